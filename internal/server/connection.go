@@ -107,7 +107,7 @@ func (c *connection) run() {
 	c.abort(quiet(e))
 	level, what := slog.LevelDebug, []any{"remote", c.nc.RemoteAddr().String(), "reason", c.closeReason.err}
 	if c.closeReason.mode == closeLogged {
-		if suppressed, due := c.server.closeLog.Due(c.server.Now()); due {
+		if suppressed, ok := c.server.closeLog.Allow(c.server.Now()); ok {
 			level = slog.LevelWarn
 			if suppressed > 0 {
 				what = append(what, "suppressed", suppressed)

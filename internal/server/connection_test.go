@@ -223,11 +223,11 @@ func TestMaxConnections(t *testing.T) {
 			h.Client().WantClosed()
 		}
 		synctest.Wait()
-		h.WantLog("max.connections", "rejected=1")
+		h.WantLog("max.connections", "suppressed=0")
 		time.Sleep(loglimit.Interval)
 		h.Client().WantClosed()
 		synctest.Wait()
-		h.WantLog("rejected=5")
+		h.WantLog("suppressed=4")
 		a.Close()
 		synctest.Wait()
 		d := h.Client()

@@ -40,9 +40,9 @@ func TestRejectedBatchLogIsRateLimited(t *testing.T) {
 		<-time.After(loglimit.Interval)
 		reject(50, gap)
 		got := strings.Join(h.Log.Lines(), "\n")
-		if got != `batch rejected topic=t partition=0 code=45 reason=expected sequence 4, got 7: 3 records before it are missing (producer 3, epoch 0) remote=pipe suppressed=0
-batch rejected topic=t partition=0 code=47 reason=expected epoch 6 or later, got 0: fenced by a newer instance of this producer (producer 3, epoch 0) remote=pipe suppressed=0
-batch rejected topic=t partition=0 code=45 reason=expected sequence 4, got 7: 3 records before it are missing (producer 3, epoch 0) remote=pipe suppressed=49` {
+		if got != `batch rejected topic=t partition=0 code=OUT_OF_ORDER_SEQUENCE_NUMBER reason=expected sequence 4, got 7: 3 records before it are missing (producer 3, epoch 0) remote=pipe suppressed=0
+batch rejected topic=t partition=0 code=INVALID_PRODUCER_EPOCH reason=expected epoch 6 or later, got 0: fenced by a newer instance of this producer (producer 3, epoch 0) remote=pipe suppressed=0
+batch rejected topic=t partition=0 code=OUT_OF_ORDER_SEQUENCE_NUMBER reason=expected sequence 4, got 7: 3 records before it are missing (producer 3, epoch 0) remote=pipe suppressed=49` {
 			t.Errorf("unexpected log:\n%s", got)
 		}
 	})

@@ -167,7 +167,7 @@ func (w *produceWriter) respond(call *produceCall) {
 				w.c.abort(logged(fmt.Errorf("topic %q partition %d: %w", topic.name, result.Index, err)))
 				return
 			}
-			w.c.server.rejectionLog.record(w.c, topic.name, &partitions[j], result)
+			w.c.logRejection(topic.name, &partitions[j], result)
 			if wire.KeyProduce.HasLeader(e.Version) && result.Code != int16(errcode.None) {
 				result.Leader = leaders.For(topic.topic, result.Index, errcode.Code(result.Code))
 			}

@@ -120,7 +120,7 @@ func (j *connReaper) report(s stalls) {
 	if s.connections == 0 {
 		return
 	}
-	if suppressed, due := j.server.closeLog.Due(j.server.Now()); due {
+	if suppressed, ok := j.server.closeLog.Allow(j.server.Now()); ok {
 		j.server.Log.Warn("closed stalled connections", "reason", s.reason, "connections", s.connections, "example_remote", s.remote, "suppressed", suppressed)
 	}
 }

@@ -35,8 +35,9 @@ type Server struct {
 
 	// Log rate limiters for connections rejected at max.connections, connections closed because
 	// of the client's behavior, and Accept errors.
-	connLimitLog, closeLog, acceptErrorLog loglimit.Line
-	rejectionLog                           rejectionLog
+	connLimitLog, closeLog, acceptErrorLog loglimit.Limiter
+	// rejectionLog rate-limits log lines about rejected batches, by rejectionCause.
+	rejectionLog loglimit.Limiter
 }
 
 // Config holds the broker settings that the server and its handlers use.
@@ -50,7 +51,7 @@ func New(config Config, node request.Node, coord *coordinator.Coordinator, log *
 		return nil, err
 	}
 	s := &Server{Env: env, Fetch: fetch.New(env), groups: groups.New(env, coord), admin: admin.New(env)}
-	s.connLimitLog.Most, s.closeLog.Most, s.acceptErrorLog.Most = 1, 100, 10
+	s.closeLog.Lines, s.acceptErrorLog.Lines = 100, 10
 	s.apis = s.dispatchTable()
 	keys := make([]wire.Key, len(s.apis))
 	for i, a := range s.apis {
@@ -100,9 +101,9 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 		}
 		nc.Close()
 		s.Metrics.ConnsRejected.Inc()
-		if suppressed, due := s.connLimitLog.Due(s.Now()); due {
+		if suppressed, ok := s.connLimitLog.Allow(s.Now()); ok {
 			s.Log.Warn("connections rejected: max.connections reached", "max_connections", s.Config.MaxConnections,
-				"rejected", suppressed+1, "remote", nc.RemoteAddr().String())
+				"remote", nc.RemoteAddr().String(), "suppressed", suppressed)
 		}
 	})
 	s.BeginStop()
@@ -133,8 +134,8 @@ func (s *Server) accept(ctx context.Context, l net.Listener, serve func(net.Conn
 			return fmt.Errorf("accept connection: %w", err)
 		default:
 			pause = min(max(2*pause, acceptPauseMin), acceptPauseMax)
-			if suppressed, due := s.acceptErrorLog.Due(s.Now()); due {
-				s.Log.Error("failed to accept connection", "err", err, "pause", pause, "suppressed", suppressed)
+			if suppressed, ok := s.acceptErrorLog.Allow(s.Now()); ok {
+				s.Log.Error("failed to accept connection", "error", err, "pause", pause, "suppressed", suppressed)
 			}
 			select {
 			case <-ctx.Done():

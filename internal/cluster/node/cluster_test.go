@@ -205,7 +205,7 @@ type testCluster struct {
 	boots     []byte  // boot ID of each machine
 	configure func(*Config)
 	clocks    [7]skewedClock
-	logs      []strings.Builder // if not nil, collects each node's log
+	logs      []logBuffer // if not nil, collects each node's log
 }
 
 // skewedClock is a wall clock that a test can step.
@@ -254,7 +254,7 @@ func (c *testCluster) start(i int) error {
 	e := env(c.t, c.fs[i], c.boots[i])
 	e.Dial, e.Clock = c.net.dialer(address), &c.clocks[i]
 	if c.logs != nil {
-		e.Logger = slog.New(slog.NewTextHandler(&c.logs[i], nil)) // the handler serializes writes
+		e.Logger = slog.New(slog.NewTextHandler(&c.logs[i], nil))
 	}
 	if out, ok := os.LookupEnv("NODE_TEST_LOG"); ok && out != "" {
 		e.Logger = slog.New(slog.NewTextHandler(io.Writer(os.Stderr), nil)).With("on", i+1)
@@ -550,7 +550,7 @@ func TestStartLogsMissingPeers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		c.stopAll()
-		c.logs = make([]strings.Builder, 3)
+		c.logs = make([]logBuffer, 3)
 		if err := c.start(0); !errors.Is(err, context.DeadlineExceeded) {
 			t.Fatalf("start without a majority: %v, want a timeout", err)
 		}

@@ -19,7 +19,7 @@ func TestFoundersLogAndPinTheClusterID(t *testing.T) {
 		for i := range c.fs {
 			c.fs[i] = memfs.New()
 		}
-		c.logs = make([]strings.Builder, 3)
+		c.logs = make([]logBuffer, 3)
 		c.startAll()
 		id := c.nodes[0].ClusterID()
 		c.stopAll()

@@ -49,6 +49,10 @@
 // replica up in the memberSet (members.go). That set holds the replicas of multi-voter Raft groups,
 // which are ticked and notified of nodes that are down.
 //
+// Operator log. leaderlog.go logs leader, ISR and quorum changes, and metadatalog.go topic and
+// config changes. They, the replicas and the transport log through a loglimit.Summarizer
+// (eventlog.go).
+//
 // Background work. A diskspace.Monitor rejects batches below the low-water mark and retries writers
 // after a full disk. maintenance.go retries failed snapshots and keeps the node's producer state
 // below its limit.

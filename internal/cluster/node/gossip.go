@@ -90,7 +90,7 @@ func (n *Node) sendRows(to transport.NodeID, rows []leaders.GroupRow) bool {
 func (n *Node) receiveRows(from uint32, body []byte) {
 	rows, err := leaders.ParseRows(from, body)
 	if err != nil {
-		n.env.Logger.Warn("ignoring leadership update in an unknown format", "node", from, "error", err)
+		n.env.Logger.Warn("ignoring leadership update in an unknown format", "peer", from, "error", err)
 		return
 	}
 	n.leaders.ApplyRemote(from, rows)

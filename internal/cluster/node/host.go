@@ -13,9 +13,10 @@ import (
 
 // host is the node as one replica sees it.
 type host struct {
-	node   *Node
-	group  seglog.GroupID
-	logger *slog.Logger // has the topic and partition as attributes
+	node      *Node
+	group     seglog.GroupID
+	logger    *slog.Logger // has the topic and partition as attributes
+	leaderLog *replicaLog  // nil in a single-voter group
 
 	mu     sync.Mutex
 	logged map[string]bool // corruption errors already logged; at most maxCorruptionLogs
@@ -24,8 +25,8 @@ type host struct {
 // maxCorruptionLogs is the number of distinct corruption errors that are logged for one partition.
 const maxCorruptionLogs = 100
 
-func (n *Node) newHost(group seglog.GroupID, logger *slog.Logger) partition.Host {
-	return &host{node: n, group: group, logger: logger}
+func (n *Node) newHost(group seglog.GroupID, logger *slog.Logger, leaderLog *replicaLog) partition.Host {
+	return &host{node: n, group: group, logger: logger, leaderLog: leaderLog}
 }
 
 // DiskFull reports whether new batches must be rejected for lack of disk space.
@@ -88,7 +89,8 @@ func (h *host) ReportCorruption(err error) {
 	h.logger.Error("log corruption detected", "error", err)
 }
 
-// LeadershipChanged updates the leader table.
+// LeadershipChanged updates the leader table and logs the change.
 func (h *host) LeadershipChanged(l raftgroup.Leadership) {
 	h.node.leaders.ApplyLocal(h.group, leaders.Row{Leader: l.Leader, Term: l.Term, Ready: l.Ready, InSync: l.InSync})
+	h.leaderLog.observe(l)
 }

@@ -22,7 +22,7 @@ var ErrNotReady = errors.New("no producer ids available yet")
 
 func (n *Node) openMetadata(ctx context.Context) error {
 	cfg := n.metadataConfig()
-	logger := n.env.Logger.With("group", "raft0")
+	logger := n.env.Logger.With("raft_group", "raft0")
 	var log *raftlog.Log
 	err := n.retryWithReserve(func() (err error) {
 		log, err = n.openGroup(cfg, logger)
@@ -31,17 +31,13 @@ func (n *Node) openMetadata(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	deleted := func(t *metadata.Topic) {
-		n.removal.recordDeletion(log.AppliedIndex())
-		n.topicDeleted(t)
-	}
-	replicaConfig := n.replicaConfig(log, n.metadataVoters(), logger)
-	replicaConfig.Host = n.newHost(metadataGroup, logger)
+	replicaConfig := n.replicaConfig(log, n.metadataVoters(), n.events.With("raft_group", "raft0"))
+	leaderLog := n.leaderLog.track(metadataGroup, n.metadataVoters(), n.events, n.metadataOpen.Load)
+	replicaConfig.Host = n.newHost(metadataGroup, logger, leaderLog)
 	if n.cluster.multiNode() {
 		replicaConfig.Peers = metadataPeers{n}
 	}
-	n.metadata, err = controller.Open(cfg.Identity.Replica, replicaConfig,
-		controller.Listener{Topic: n.topicChanged, Deleted: deleted, Nodes: n.applyBrokerSettings, Snapshot: n.deletions.recordSnapshot})
+	n.metadata, err = controller.Open(cfg.Identity.Replica, replicaConfig, n.metadataListener(log))
 	if err != nil {
 		return errors.Join(err, log.Close())
 	}
@@ -51,6 +47,26 @@ func (n *Node) openMetadata(ctx context.Context) error {
 		n.tasks.Go(n.renewLease)
 	}
 	return n.metadata.WaitOpen(ctx)
+}
+
+// metadataListener returns the callbacks of the metadata group, whose log is log.
+func (n *Node) metadataListener(log *raftlog.Log) controller.Listener {
+	return controller.Listener{
+		Topic: func(t *metadata.Topic) {
+			n.metadataLog.topicChanged(t)
+			n.topicChanged(t)
+		},
+		Deleted: func(t *metadata.Topic) {
+			n.metadataLog.topicDeleted(t)
+			n.removal.recordDeletion(log.AppliedIndex())
+			n.topicDeleted(t)
+		},
+		Nodes: func(view *metadata.View) {
+			n.metadataLog.brokersChanged(view)
+			n.applyBrokerSettings(view)
+		},
+		Snapshot: n.deletions.recordSnapshot,
+	}
 }
 
 // register registers this process and acquires its producer ID block, first creating the cluster in

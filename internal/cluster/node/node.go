@@ -14,6 +14,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 	"github.com/oncemq/oncemq/internal/cluster/controller"
@@ -127,6 +128,11 @@ type Node struct {
 	peers                 peerStatuses
 	relay                 relay
 	metadata              *controller.Controller
+	// events is Env.Logger behind summarizer; see initEventLog.
+	events      *slog.Logger
+	summarizer  *loglimit.Summarizer
+	leaderLog   leaderLog
+	metadataLog metadataLog
 	// forwarding holds a token for each command that is being forwarded to the metadata leader.
 	forwarding chan struct{}
 	// retentionRequested triggers a retention check before the next regular one. Its capacity is 1.
@@ -169,6 +175,7 @@ func Open(ctx context.Context, env Env, cfg Config) (*Node, error) {
 	cfg.PartitionsMax = cmp.Or(cfg.PartitionsMax, metadata.PartitionsMax)
 	n := &Node{env: env, cfg: cfg, forwarding: make(chan struct{}, forwardingMax), retentionRequested: make(chan struct{}, 1)}
 	n.lease.epoch = monotonicNow()
+	n.initEventLog()
 	n.effective.Store(&cfg.Settings)
 	if err := n.open(ctx); err != nil {
 		return nil, errors.Join(classify(err), n.Close())
@@ -204,6 +211,9 @@ func (n *Node) open(ctx context.Context) error {
 		return err
 	}
 	n.tasks.Go(n.runMaintenance)
+	if n.cluster.multiNode() {
+		n.tasks.Go(func() { n.repeat(leaderLogInterval, nil, n.leaderLog.check) })
+	}
 	n.tasks.Go(func() { n.repeat(n.cfg.Settings.RetentionInterval, n.retentionRequested, n.applyRetention) })
 	n.tasks.Go(func() { n.repeat(n.cfg.Settings.ProducerExpiryInterval, nil, n.expireProducers) })
 	return n.finishRecovery()
@@ -223,6 +233,7 @@ func (n *Node) openPartitions(ctx context.Context) error {
 	if err := n.register(ctx); err != nil {
 		return err
 	}
+	n.metadataLog.live.Store(true)
 	if n.cluster.multiNode() {
 		return n.resumeDeletions()
 	}
@@ -233,6 +244,7 @@ func (n *Node) initPartitions() {
 	n.partitionLimit.init(n.cfg.PartitionsMax)
 	n.members.init()
 	n.leaders = leaders.New(n.state.Node().Node)
+	n.leaderLog.init(n.NodeID(), n.Up)
 	n.balancer.init()
 	n.placer.init(n.NodeID(), &n.partitionLimit)
 }
@@ -390,6 +402,7 @@ func (n *Node) Close() error {
 	if n.lock != nil {
 		errs = append(errs, n.lock.Close())
 	}
+	n.summarizer.Close()
 	return errors.Join(errs...)
 }
 

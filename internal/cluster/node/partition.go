@@ -145,8 +145,13 @@ func (n *Node) openPartition(j job, settings *partition.Settings, logger *slog.L
 		return nil, err
 	}
 	nodes := t.Partitions[j.partition].Replicas
-	replicaConfig := n.replicaConfig(log, nodes, logger)
-	p, err := partition.Open(cfg.Identity.Replica, replicaConfig, n.newHost(cfg.Identity.Group, logger), settings)
+	events := n.events.With("topic", t.Name, "partition", j.partition)
+	leaderLog := n.leaderLog.track(cfg.Identity.Group, nodes, events, func() bool {
+		p, ok := n.Partition(t.ID, j.partition)
+		return ok && p.Status().Offline == nil
+	})
+	host := n.newHost(cfg.Identity.Group, logger, leaderLog)
+	p, err := partition.Open(cfg.Identity.Replica, n.replicaConfig(log, nodes, events), host, settings)
 	if err != nil {
 		return nil, errors.Join(err, log.Close())
 	}

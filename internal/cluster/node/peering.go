@@ -108,7 +108,7 @@ func (n *Node) joinPeers() {
 	n.producerExpirationMin.Store(math.MaxInt64) // until the first poll
 	n.cluster.transport = n.cluster.listener.Join(transport.Config{
 		Cluster: identity.Cluster, Self: transport.NodeID(identity.Node), Disk: n.cluster.identity.Disk(), Peers: n.cluster.peers,
-		Dial: n.env.Dial, Logger: n.env.Logger, Handler: peerHandler{n},
+		Dial: n.env.Dial, Logger: n.events, GroupAttrs: n.groupAttrs, Handler: peerHandler{n},
 	})
 	n.stopTicks = make(chan struct{})
 	n.ticking.Go(func() { n.tick(n.stopTicks) })
@@ -235,6 +235,7 @@ func (p peerHandler) Notified(from transport.NodeID, kind uint8, body []byte) {
 	case notifyLeaders:
 		p.node.receiveRows(uint32(from), body)
 	case notifyDraining:
+		p.node.events.Info("peer is shutting down", "peer", from)
 		p.node.leaders.SetDraining(uint32(from), true)
 	case notifyRaftMessage:
 		p.node.receiveRelayed(body)

@@ -21,7 +21,7 @@ import (
 // the deleted topic, or leaves its files behind.
 func restartWatched(t *testing.T, c *testCluster, disk *memfs.FS, deleted *metadata.Topic) {
 	t.Helper()
-	c.logs = make([]strings.Builder, len(c.nodes))
+	c.logs = make([]logBuffer, len(c.nodes))
 	c.fs[0] = errfs.Wrap(disk, onOp(func(op errfs.Op) {
 		for _, p := range deleted.Partitions {
 			if op.Kind == errfs.OpMkdirAll && strings.Contains(op.Path, groupName(seglog.GroupID(p.Group))) {

@@ -127,7 +127,7 @@ func TestOneNodeDrifts(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
-		c.logs = make([]strings.Builder, 3)
+		c.logs = make([]logBuffer, 3)
 		c.restartWith(1, func(v *settings.Values) { v.OffsetsRetention = time.Minute })
 		for _, ahead := range []time.Duration{8 * day, -8 * day, 0} {
 			c.clocks[0].ahead.Store(int64(ahead))

@@ -32,9 +32,13 @@ type Config struct {
 	Disk    [16]byte // of this node
 	Peers   []Peer   // an entry for this node is ignored
 	// Dial opens a connection; nil means TCP. The context carries the timeout.
-	Dial    func(ctx context.Context, address string) (net.Conn, error)
-	Logger  *slog.Logger
-	Handler Handler
+	Dial func(ctx context.Context, address string) (net.Conn, error)
+	// Logger gets a line for each connection and disconnection of a peer, which the caller should
+	// bound (loglimit.Summarizer). All other lines are rate-limited.
+	Logger *slog.Logger
+	// GroupAttrs, if not nil, returns log attributes that name a Raft group's partition.
+	GroupAttrs func(seglog.GroupID) []any
+	Handler    Handler
 }
 
 // Handler receives messages from peers and reports about sent ones. Its methods are called

@@ -76,8 +76,8 @@ func (c *connection) receiveHeartbeats(head []byte) error {
 func (c *connection) deliver(m *received) {
 	t, to, from := c.p.t, replicaID(m.message.GetTo()), replicaID(m.message.GetFrom())
 	if NodeOf(to) != t.config.Self || NodeOf(from) != c.p.id {
-		t.log.warn("dropped misaddressed Raft messages",
-			"from_node", c.p.id, "group", m.group, "from", from, "to", to)
+		t.warnGroup(m.group, "dropped misaddressed Raft messages",
+			"peer", c.p.id, "from", from, "to", to)
 		return
 	}
 	t.config.Handler.Message(c.p.id, m.group, &m.message)

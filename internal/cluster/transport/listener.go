@@ -30,7 +30,7 @@ const (
 type Listener struct {
 	listener    net.Listener
 	handleQuery func(query []byte) []byte
-	log         *logLimiter
+	log         *limitedLog
 	ticks       atomic.Int64
 	joined      atomic.Pointer[Transport]
 	done        chan struct{}
@@ -47,7 +47,7 @@ type Listener struct {
 // called.
 func Listen(l net.Listener, logger *slog.Logger, handleQuery func(query []byte) []byte) *Listener {
 	here := &Listener{listener: l, handleQuery: handleQuery, done: make(chan struct{}), queries: make(chan struct{}, queriesMax)}
-	here.log = newLogLimiter(logger, &here.ticks)
+	here.log = newLimitedLog(logger, &here.ticks)
 	here.running.Go(here.acceptAll)
 	here.running.Go(here.tickLoop)
 	return here

@@ -294,7 +294,7 @@ func (w *testNetwork) newNode(t testing.TB, id NodeID, address string) *testNode
 	n := &testNode{recorder: newRecorder(), id: id, log: &lines{}}
 	l, at := w.listen(t, id, address)
 	n.address = at
-	logger := slog.New(slog.NewTextHandler(n.log, nil))
+	logger := slog.New(slog.NewTextHandler(n.log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	n.listener = Listen(l, logger, func(q []byte) []byte { return append([]byte("response to "), q...) })
 	n.config = Config{Cluster: testCluster, Self: id, Disk: diskOf(id), Dial: w.dialer(id), Logger: logger, Handler: n}
 	t.Cleanup(func() { n.listener.Close() })

@@ -201,7 +201,7 @@ func FuzzFrames(f *testing.F) {
 		if r, err := parseMessage(head, payload); err == nil && r.kind != pb.MsgSnap && !bytes.Equal(appendMessage(nil, r.group, &r.message), head) {
 			t.Errorf("%v is not %x", &r.message, head)
 		}
-		transport := &Transport{config: Config{Self: 2, Handler: nopHandler{}}, log: newLogLimiter(discard, new(testTicks))}
+		transport := &Transport{config: Config{Self: 2, Handler: nopHandler{}}, log: newLimitedLog(discard, new(testTicks))}
 		c := &connection{p: &peer{t: transport, id: 1}, queue: newQueue(mib)}
 		if kind(k) == kindCall { // starts goroutines; its head is three fields
 			return

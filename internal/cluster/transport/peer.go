@@ -3,6 +3,7 @@ package transport
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -134,7 +135,7 @@ func (p *peer) attach(c *connection) *rejection {
 	}
 	p.out[c.channel].Store(c)
 	if p.out[control].Load() != nil && p.out[data].Load() != nil {
-		p.t.log.info("connected to peer", "node", p.id, "address", p.address, "process", c.process)
+		p.t.config.Logger.Info("connected to peer", "peer", p.id, "address", p.address, "process", c.process)
 		p.t.config.Handler.Up(p.id)
 	}
 	return nil
@@ -156,16 +157,20 @@ func (p *peer) detach(c *connection) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.lastAlive()
+	level := slog.LevelDebug // for all but the first of the connections that a peer's exit closes
+	if p.connections == int(directions)*int(channels) {
+		level = slog.LevelInfo
+	}
 	p.attached[c.direction()][c.channel] = nil
 	if c.dialed {
 		p.out[c.channel].Store(nil)
 	}
 	p.connections--
 	if !p.t.stopped() {
-		p.t.log.info("peer connection lost", "node", p.id, "connection", c.channel.String(), "dialed", c.dialed,
-			"process", c.process, "reason", cause(c.reason))
+		p.t.config.Logger.Log(context.Background(), level, "peer connection lost", "peer", p.id,
+			"connection", c.channel.String(), "dialed", c.dialed, "reason", cause(c.reason))
 		if p.connections == 0 {
-			p.t.log.warn("peer is down: all connections lost", "node", p.id, "process", c.process)
+			p.t.config.Logger.Warn("peer is down: all connections lost", "peer", p.id, "address", p.address, "process", c.process)
 			p.t.config.Handler.Down(p.id)
 		}
 	}
@@ -251,12 +256,12 @@ func (p *peer) logDialFailure(err error) {
 	var r *rejection
 	switch {
 	case !errors.As(err, &r):
-		p.t.log.info("failed to connect to peer; retrying", "node", p.id, "address", p.address, "error", cause(err))
+		p.t.log.info("failed to connect to peer; retrying", "peer", p.id, "address", p.address, "error", cause(err))
 	case r.code == rejectFenced:
-		p.t.log.fail("fenced a duplicate peer process", "node", p.id, "address", p.address, "reason", r.text)
+		p.t.log.fail("fenced a duplicate peer process", "peer", p.id, "address", p.address, "reason", r.text)
 	case r.code != rejectRetry:
 		p.t.log.warn("peer handshake rejected; retrying",
-			"node", p.id, "address", p.address, "reason", r.text)
+			"peer", p.id, "address", p.address, "reason", r.text)
 	}
 }
 

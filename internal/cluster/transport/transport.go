@@ -18,7 +18,7 @@ import (
 // use.
 type Transport struct {
 	config  Config
-	log     *logLimiter
+	log     *limitedLog
 	ticks   *atomic.Int64
 	process uint64 // random ID by which peers distinguish this node's processes
 	peers   map[NodeID]*peer
@@ -38,7 +38,7 @@ func newTransport(cfg Config, ticks *atomic.Int64) *Transport {
 	if cfg.Dial == nil {
 		cfg.Dial = dialTCP
 	}
-	t := &Transport{config: cfg, log: newLogLimiter(cfg.Logger, ticks), ticks: ticks, process: newProcess(), peers: make(map[NodeID]*peer)}
+	t := &Transport{config: cfg, log: newLimitedLog(cfg.Logger, ticks), ticks: ticks, process: newProcess(), peers: make(map[NodeID]*peer)}
 	t.ctx, t.stop = context.WithCancel(context.Background())
 	for _, other := range cfg.Peers {
 		if other.ID == cfg.Self {
@@ -113,8 +113,8 @@ func (t *Transport) fits(group seglog.GroupID, m *pb.Message) bool {
 	head, payload := measure(m)
 	snapshot := len(m.GetSnapshot().GetData())
 	if head+8 > messageHeadMax || payload > messagePayloadMax || snapshot > snapshotMax || m.GetType() == pb.MsgSnap && payload > 0 {
-		t.log.warn("dropped oversized Raft messages",
-			"group", group, "type", m.GetType().String(), "head", head, "entries", payload, "snapshot", snapshot)
+		t.warnGroup(group, "dropped oversized Raft messages",
+			"type", m.GetType().String(), "head", head, "entries", payload, "snapshot", snapshot)
 		return false
 	}
 	return true

@@ -7,6 +7,7 @@
 //	Deadline, Advance     expire sessions and rebalance timeouts
 //	Expire                remove offsets and empty groups that are past their retention
 //	TakeRecords           records that must be committed before earlier responses are sent
+//	TakeEvents            rebalances and timeouts, for the operator log
 //	LiveRecords           the current state as records, in chunks, for rewriting the log
 //
 // A group is Empty, PreparingRebalance (the join phase), CompletingRebalance (the sync phase) or
@@ -118,6 +119,7 @@ type Groups struct {
 
 	timers      timers
 	records     []Record // for TakeRecords
+	events      []Event  // for TakeEvents
 	bytes       int64    // size of LiveRecords
 	memberBytes int64    // size of all members, including pending ones
 }

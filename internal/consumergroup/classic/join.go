@@ -73,7 +73,7 @@ func (g *Groups) Join(now Time, j *Join, respond func(Joined)) {
 	case !g.canAdmit(gr, known, j):
 		if known != nil {
 			g.remove(known, ErrGroupFull)
-			g.rebalance(now, gr)
+			g.rebalance(now, gr, known.cause(reasonGroupFull, j.Reason))
 		} else if candidate != nil {
 			g.removePending(now, candidate)
 		}
@@ -214,7 +214,7 @@ func (g *Groups) add(now Time, gr *group, j *Join, id string, respond func(Joine
 	g.admit(m)
 	g.timers.set(&m.session, now+Time(newMemberTimeout))
 	m.awaitJoin(respond)
-	g.rebalance(now, gr)
+	g.rebalance(now, gr, m.cause(reasonJoined, j.Reason))
 }
 
 // update applies a rejoining member's request and adjusts the group's totals.
@@ -256,9 +256,13 @@ func (g *Groups) rejoin(now Time, m *member, j *Join, respond func(Joined)) {
 		respond(gr.joined(m))
 		return
 	}
+	reason := reasonRejoined
+	if !m.matches(j.Protocols) {
+		reason = reasonMetadataChanged
+	}
 	g.update(m, j)
 	m.awaitJoin(respond)
-	g.rebalance(now, gr)
+	g.rebalance(now, gr, m.cause(reason, j.Reason))
 }
 
 // replace handles a static member that joins without an ID after a restart. In a Stable group it
@@ -274,7 +278,7 @@ func (g *Groups) replace(now Time, m *member, j *Join, respond func(Joined)) {
 	g.update(m, j)
 	if gr.state != Stable || gr.selectProtocol() != gr.protocol || !sameSubscription(gr.protocolType, old, m.metadata(gr.protocol)) {
 		m.awaitJoin(respond)
-		g.rebalance(now, gr)
+		g.rebalance(now, gr, m.cause(reasonReplaced, j.Reason))
 		return
 	}
 	g.renewSession(now, m)

@@ -126,8 +126,7 @@ func (g *Groups) sessionExpired(now Time, m *member) {
 	if !m.isNew && (m.joining != nil || m.syncing != nil) {
 		return
 	}
-	g.remove(m, ErrUnknownMember)
-	g.rebalance(now, m.group)
+	g.rebalance(now, m.group, g.removeTimedOut(m, reasonSessionTimeout))
 }
 
 // admit adds a member to its group. The first member becomes the leader.

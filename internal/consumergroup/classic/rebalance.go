@@ -17,7 +17,7 @@ const (
 
 // rebalance starts a join phase after a membership change, or completes the current one if all
 // members have joined.
-func (g *Groups) rebalance(now Time, gr *group) {
+func (g *Groups) rebalance(now Time, gr *group, cause Cause) {
 	if gr.state == PreparingRebalance {
 		g.completeIfJoined(now, gr)
 		return
@@ -30,6 +30,7 @@ func (g *Groups) rebalance(now Time, gr *group) {
 	}
 	wasEmpty := gr.state == Empty
 	g.enter(now, gr, PreparingRebalance)
+	g.emit(RebalanceStarted, gr, cause)
 	timeout := gr.rebalanceTimeout()
 	if delay := g.settings.InitialRebalanceDelay; wasEmpty && delay > 0 {
 		// More members are likely to start now; wait so that one rebalance covers them all.
@@ -62,13 +63,14 @@ func (g *Groups) phaseExpired(now Time, gr *group) {
 		return
 	}
 	before := gr.members.len()
+	var cause Cause
 	for m := range gr.members.all() {
 		if !m.synced {
-			g.remove(m, ErrUnknownMember)
+			cause = g.removeTimedOut(m, reasonRebalanceTimeout)
 		}
 	}
 	if gr.members.len() < before {
-		g.rebalance(now, gr)
+		g.rebalance(now, gr, cause)
 	}
 }
 
@@ -78,7 +80,7 @@ func (g *Groups) phaseExpired(now Time, gr *group) {
 func (g *Groups) completeJoin(now Time, gr *group) {
 	for m := range gr.members.all() {
 		if m.joining == nil && m.instance == nil {
-			g.remove(m, ErrUnknownMember)
+			g.removeTimedOut(m, reasonRebalanceTimeout)
 		}
 	}
 	if gr.members.len() > 0 && gr.joining == 0 {
@@ -91,6 +93,7 @@ func (g *Groups) completeJoin(now Time, gr *group) {
 		g.timers.stop(&gr.phase)
 		gr.protocol = ""
 		g.enter(now, gr, Empty)
+		g.emit(GroupEmptied, gr, Cause{})
 		g.write(gr)
 		return
 	}

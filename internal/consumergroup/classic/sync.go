@@ -54,6 +54,7 @@ func (g *Groups) Sync(now Time, s *Sync, respond func(Synced)) {
 			return
 		}
 		g.enter(now, gr, Stable)
+		g.emit(RebalanceCompleted, gr, Cause{})
 		g.write(gr)
 		for m := range gr.members.all() {
 			if m.syncing != nil {
@@ -134,6 +135,7 @@ func (g *Groups) Leave(now Time, group string, leaving []Leaving, respond func(m
 	}
 	errs := make([]error, len(leaving))
 	gr, left := g.groups[group], false
+	var cause Cause
 	for i, l := range leaving {
 		errs[i] = ErrUnknownMember
 		if gr == nil {
@@ -150,11 +152,11 @@ func (g *Groups) Leave(now Time, group string, leaving []Leaving, respond func(m
 		m, err := gr.member(l.Member, l.Instance)
 		if errs[i] = err; err == nil {
 			g.remove(m, ErrUnknownMember)
-			left = true
+			left, cause = true, m.cause(reasonLeft, l.Reason)
 		}
 	}
 	if left {
-		g.rebalance(now, gr)
+		g.rebalance(now, gr, cause)
 	}
 	respond(errs, nil)
 }

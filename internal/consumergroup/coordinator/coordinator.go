@@ -12,6 +12,7 @@ import (
 	"unicode/utf16"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
 )
@@ -34,6 +35,10 @@ type Coordinator struct {
 	log    *slog.Logger
 	now    func() time.Time // this node's wall clock
 	began  time.Time        // origin of the monotonic clock
+
+	// events is log behind summarizer, so that rebalances neither block a shard nor flood the log.
+	events     *slog.Logger
+	summarizer *loglimit.Summarizer
 
 	running context.Context
 	stop    context.CancelFunc
@@ -61,6 +66,8 @@ func New(config Config, node Node, random io.Reader, log *slog.Logger, now func(
 		config.RewriteBytesMin = 1 << 20
 	}
 	c := &Coordinator{config: config, node: node, random: random, log: log, now: now, began: monotonicNow(), shards: make(map[partitionID]*shard)}
+	c.summarizer = loglimit.NewSummarizer(log, monotonicNow, eventBreakdown)
+	c.events = c.summarizer.Logger()
 	c.running, c.stop = context.WithCancel(context.Background())
 	return c
 }
@@ -73,6 +80,7 @@ func (c *Coordinator) Start() { c.tasks.Go(c.run) }
 func (c *Coordinator) Close() {
 	c.stop()
 	c.tasks.Wait()
+	c.summarizer.Close()
 }
 
 // run starts shards as this node gains leadership.
@@ -149,6 +157,9 @@ func (c *Coordinator) lead(s *shard) {
 		loaded := monotonicNow()
 		err := s.run()
 		if c.running.Err() != nil || !s.leads() {
+			if s.serving.Load() && c.running.Err() == nil {
+				s.logMove("coordinator unloaded consumer groups")
+			}
 			c.replace(s, nil)
 			return
 		}

@@ -123,6 +123,7 @@ func (s *shard) run() error {
 	if err := s.load(); err != nil {
 		return err
 	}
+	s.logMove("coordinator loaded consumer groups")
 	s.serving.Store(true)
 	return s.serve()
 }
@@ -224,6 +225,7 @@ func (s *shard) hold(a response) { s.held = append(s.held, a) }
 // flush batches and submits new records, and attaches the held responses to the last batch.
 func (s *shard) flush() error {
 	if len(s.inFlight) < maxInFlight {
+		s.holdEvents()
 		s.enqueue(s.groups.TakeRecords(), false)
 		s.enqueue(s.rewrite(), true)
 		if n := len(s.inFlight); n > 0 {
@@ -279,10 +281,10 @@ type appendWaiter struct {
 	number int64
 }
 
-// Taken implements partition.Done.
+// ReleaseBuffer implements partition.Completion.
 func (appendWaiter) ReleaseBuffer() {}
 
-// Done implements partition.Done.
+// Done implements partition.Completion.
 func (l appendWaiter) Done(ack partition.Ack) { l.to <- appendResult{ack, l.number} }
 
 // handleAppend processes a batch's result. Any failure discards the shard. Results can arrive out

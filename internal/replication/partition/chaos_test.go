@@ -64,7 +64,7 @@ func (c *chaos) turn() {
 		n.p.loop.Post(func(time.Time) { n.p.sm.RequestRoll() })
 	case k < 54 && !n.stopped:
 		start := n.p.Status().HighWatermark - 5
-		n.p.loop.Post(func(time.Time) { n.p.sm.proposeLogStart(start) })
+		n.p.loop.Post(func(time.Time) { n.p.sm.proposeLogStart(start, reasonDeleteRecords) })
 		maintain(n.p, raftgroup.TaskRetention)
 	case k < 56 && !n.stopped:
 		n.p.ReportNodeDown(uint32(c.rng.IntN(3) + 1))

@@ -85,7 +85,7 @@ func TestEpochEndMatchesKafka(t *testing.T) {
 				l = c.leader()
 			case 2:
 				to := batch.Offset(c.rng.IntN(next + 1))
-				l.p.loop.Post(func(time.Time) { l.p.sm.proposeLogStart(to) })
+				l.p.loop.Post(func(time.Time) { l.p.sm.proposeLogStart(to, reasonDeleteRecords) })
 				c.advance(raftgroup.TestCatchUpTimeout)
 				l = c.leader()
 				maintain(l.p, raftgroup.TaskRetention)

@@ -94,7 +94,7 @@ func TestSegmentsAreKeptTenMinutesForStuckFollower(t *testing.T) {
 	for i := 1; i < 40; i++ {
 		l.stored(batchOf(7, 0, batch.Sequence(i), 1, make([]byte, 1000)))
 	}
-	l.p.loop.Post(func(time.Time) { l.p.sm.proposeLogStart(l.p.sm.highWatermark) })
+	l.p.loop.Post(func(time.Time) { l.p.sm.proposeLogStart(l.p.sm.highWatermark, reasonDeleteRecords) })
 	c.advance(time.Second)
 	for range 30 {
 		c.clock.Advance(time.Minute)

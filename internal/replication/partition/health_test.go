@@ -202,7 +202,7 @@ func TestStalledLeaderIgnoresTransferBackoff(t *testing.T) {
 	a.full.Store(false)
 	b.full.Store(false)
 	l.frozen = true
-	l.p.loop.Post(func(time.Time) { l.p.sm.proposeLogStart(l.p.sm.highWatermark) })
+	l.p.loop.Post(func(time.Time) { l.p.sm.proposeLogStart(l.p.sm.highWatermark, reasonDeleteRecords) })
 	before := c.clock.Now()
 	c.leader(l.n)
 	if took := c.clock.Now().Sub(before); took > 3*time.Second {

@@ -75,6 +75,8 @@ type stateMachine struct {
 	freed      int // mailbox bytes to release in addition to those of responses
 	afterTurn  []func()
 	startMoved bool
+	// advance describes the log start entry in flight, for the log. It is nil if there is none.
+	advance *logStartAdvance
 	// resumed counts possibly expired producers that started at a nonzero sequence, for the log.
 	resumed int
 }

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -33,7 +34,7 @@ type Replica struct {
 	fresh     seglog.Freshness // written only by the loop goroutine
 	watchers  map[Watcher]struct{}
 
-	lastResumedLog time.Time // owned by the loop goroutine
+	resumedLog loglimit.Limiter
 }
 
 // Open starts the replica on cfg.Log with the given initial settings. host replaces cfg.Host. On
@@ -46,8 +47,9 @@ func Open(id seglog.ReplicaID, cfg raftgroup.Config, host Host, settings *Settin
 	}
 	p := &Replica{
 		sm: sm, log: cfg.Log.Segments(), host: host, clock: cfg.Clock, logger: cfg.Logger,
-		status:   sm.status(),
-		watchers: make(map[Watcher]struct{}),
+		status:     sm.status(),
+		watchers:   make(map[Watcher]struct{}),
+		resumedLog: loglimit.Limiter{Interval: reportInterval},
 	}
 	p.loop = raftgroup.NewLoop(cfg, sm.Core, (*handler)(p))
 	p.loop.Start()
@@ -320,6 +322,7 @@ func (h *handler) Publish() {
 	p := (*Replica)(h)
 	p.sm.syncProducerCount()
 	p.reportResumed()
+	p.reportDeleted()
 	p.sm.onLogStartMoved()
 	p.sm.releaseRejections()
 	p.setStatus(p.sm.status(), p.sm.oldestUse())
@@ -350,12 +353,10 @@ func (p *Replica) reportResumed() {
 	if p.sm.resumed == 0 {
 		return
 	}
-	now := p.clock.Now()
-	if !p.lastResumedLog.IsZero() && now.Sub(p.lastResumedLog) < reportInterval {
-		return
+	if _, ok := p.resumedLog.Allow(p.clock.Now()); ok {
+		p.logger.Info("possibly expired producers resumed at a nonzero sequence", "producers", p.sm.resumed)
+		p.sm.resumed = 0
 	}
-	p.logger.Info("possibly expired producers resumed at a nonzero sequence", "producers", p.sm.resumed)
-	p.lastResumedLog, p.sm.resumed = now, 0
 }
 
 func (p *Replica) setStatus(now Status, oldestUse time.Time) {

@@ -335,7 +335,7 @@ func TestLaggingReplicaCatchesUpBySnapshot(t *testing.T) {
 	for i := range 60 {
 		l.stored(batchOf(7, 0, batch.Sequence(i), 1, make([]byte, 300)))
 	}
-	l.p.loop.Post(func(now time.Time) { l.p.sm.proposeLogStart(50) })
+	l.p.loop.Post(func(now time.Time) { l.p.sm.proposeLogStart(50, reasonDeleteRecords) })
 	c.advance(time.Second)
 	if first := l.log.Segments().FirstIndex(); first != 2 {
 		t.Fatalf("log starts at index %d, want 2 while an active follower needs it", first)

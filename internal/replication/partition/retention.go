@@ -23,7 +23,8 @@ func (p *stateMachine) applyRetention(now time.Time, limit batch.Offset) {
 	}
 	segments := p.Log().Segments().Segments()
 	if !p.host.MetadataStale() {
-		p.proposeLogStart(min(p.settings.expiredBefore(now.UnixMilli(), segments), p.highWatermark, limit))
+		to := min(p.settings.expiredBefore(now.UnixMilli(), segments), p.highWatermark, limit)
+		p.proposeLogStart(to, p.settings.expiryReason(now.UnixMilli(), segments, to))
 	}
 	active := segments[len(segments)-1]
 	aged := p.segmentClock >= 0 && p.logTime(now)-p.segmentClock >= p.settings.SegmentAge.Milliseconds()
@@ -77,7 +78,7 @@ func (p *stateMachine) deleteRecords(d deletion) {
 	default:
 		p.deletions = slices.DeleteFunc(p.deletions, func(d deletion) bool { return d.canceled() })
 		p.deletions = append(p.deletions, d)
-		p.proposeLogStart(0)
+		p.proposeLogStart(0, reasonDeleteRecords)
 	}
 }
 
@@ -96,13 +97,16 @@ func (p *stateMachine) failDeletions(err error) {
 
 // proposeLogStart proposes a log start entry for the highest of to and the waiting deletions,
 // unless one is in flight. Requests on a full disk therefore add at most one entry.
-func (p *stateMachine) proposeLogStart(to batch.Offset) {
+func (p *stateMachine) proposeLogStart(to batch.Offset, reason string) {
 	for _, d := range p.deletions {
-		to = max(to, d.before)
+		if d.before > to {
+			to, reason = d.before, reasonDeleteRecords
+		}
 	}
 	if p.CheckReady() != nil || p.proposedLogStart > p.logStart || to <= p.LogStart() {
 		return
 	}
+	p.advance = p.describeAdvance(to, reason)
 	p.stageCommand(binary.BigEndian.AppendUint64(nil, uint64(to)), command{kind: seglog.KindLogStart, logStart: to})
 	p.proposeStaged()
 }
@@ -123,7 +127,7 @@ func (p *stateMachine) onLogStartMoved() {
 		return reached
 	})
 	if len(p.deletions) > 0 {
-		p.Defer(func(time.Time) { p.proposeLogStart(0) })
+		p.Defer(func(time.Time) { p.proposeLogStart(0, reasonDeleteRecords) })
 	}
 	segments := p.Log().Segments().Segments()
 	active := segments[len(segments)-1]

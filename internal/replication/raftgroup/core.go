@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -58,8 +59,8 @@ type Core struct {
 	rollRequested  bool
 	sweepRequested bool
 	rolling        seglog.Index // first index of the segment whose roll was requested last
-	// lastWarning is when a dropped peer message was last logged.
-	lastWarning time.Time
+	// droppedLog rate-limits the log line about dropped peer messages.
+	droppedLog loglimit.Limiter
 	// offline is why the replica has stopped, or nil.
 	offline error
 }
@@ -99,6 +100,7 @@ func NewCore(id seglog.ReplicaID, log *raftlog.Log, logger *slog.Logger, m State
 		stagedLast:       log.Segments().LastIndex(),
 		boundaries:       log.MissingSnapshots(),
 		pendingSnapshots: newPendingSnapshots(snapshot),
+		droppedLog:       loglimit.Limiter{Interval: warnInterval},
 	}, nil
 }
 

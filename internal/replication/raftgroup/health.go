@@ -194,8 +194,7 @@ func (c *Core) transferAway(now time.Time) error {
 	h.transferee = to
 	h.transfers++
 	h.nextTransfer = now.Add(pause)
-	c.logger.Warn("unhealthy leader is transferring leadership", "reason", reason,
-		"group", c.pendingSnapshots.template.Group, "to", nodeOf(to))
+	c.logger.Warn("unhealthy leader is transferring leadership", "reason", reason, "to", nodeOf(to))
 	return c.transferTo(now, seglog.ReplicaID(to))
 }
 

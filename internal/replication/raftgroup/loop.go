@@ -32,8 +32,10 @@ type Config struct {
 	// Flushers must keep running until the last replica is closed.
 	Flushers *raftlog.Flushers
 	Clock    Clock
-	Logger   *slog.Logger
-	Host     Host
+	// Logger names the Raft group in its attributes. The loop logs through it, so it should not
+	// block on lines below the error level.
+	Logger *slog.Logger
+	Host   Host
 	// Peers is nil for a single-voter group.
 	Peers Peers
 	// Preferred makes this replica of a multi-voter group campaign first when it is opened.

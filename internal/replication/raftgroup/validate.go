@@ -41,12 +41,10 @@ func (c *Core) receive(now time.Time, messages []*pb.Message) error {
 const warnInterval = time.Minute
 
 func (c *Core) warnDropped(now time.Time, m *pb.Message, reason error) {
-	if !c.lastWarning.IsZero() && now.Sub(c.lastWarning) < warnInterval {
-		return
+	if suppressed, ok := c.droppedLog.Allow(now); ok {
+		c.logger.Warn("dropped invalid Raft message", "type", m.GetType().String(),
+			"from", nodeOf(m.GetFrom()), "term", m.GetTerm(), "reason", reason, "suppressed", suppressed)
 	}
-	c.lastWarning = now
-	c.logger.Warn("dropped invalid Raft message", "group", c.pendingSnapshots.template.Group, "type", m.GetType().String(),
-		"from", fmt.Sprintf("%x", m.GetFrom()), "term", m.GetTerm(), "reason", reason)
 }
 
 // validate returns why m must not be stepped, or nil.

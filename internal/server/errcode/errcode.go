@@ -10,6 +10,8 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/twmb/franz-go/pkg/kerr"
+
 	"github.com/oncemq/oncemq/internal/cluster/controller"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
@@ -23,6 +25,14 @@ import (
 
 // Code is a Kafka error code.
 type Code int16
+
+// Name returns Kafka's name for the code, such as OUT_OF_ORDER_SEQUENCE_NUMBER.
+func (c Code) Name() string {
+	if c == None {
+		return "NONE"
+	}
+	return kerr.TypedErrorForCode(int16(c)).Message
+}
 
 // The codes that this broker returns, named after Kafka's.
 const (

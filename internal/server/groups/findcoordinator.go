@@ -74,8 +74,8 @@ func (h *Handler) findGroupCoordinators(c *request.Call, req *kmsg.FindCoordinat
 func (h *Handler) offsetsTopic(ctx context.Context) (*metadata.Topic, error) {
 	topic, err := h.Node.OffsetsTopic(ctx)
 	if err != nil {
-		if suppressed, due := h.StorageErrorLog.Due(h.Now()); due {
-			h.Log.Error("failed to create the offsets topic; consumer groups are unavailable", "topic", metadata.OffsetsTopic, "err", err, "suppressed", suppressed)
+		if suppressed, ok := h.StorageErrorLog.Allow(h.Now()); ok {
+			h.Log.Error("failed to create the offsets topic; consumer groups are unavailable", "topic", metadata.OffsetsTopic, "error", err, "suppressed", suppressed)
 		}
 	}
 	return topic, err

@@ -27,7 +27,7 @@ type Env struct {
 	// Metrics is set by the server, which knows the APIs, before the first request.
 	Metrics *Metrics
 	// StorageErrorLog rate-limits log lines about partitions that cannot be read or changed.
-	StorageErrorLog loglimit.Line
+	StorageErrorLog loglimit.Limiter
 
 	// changeCtx is canceled by BeginStop, and with it every ChangeContext.
 	changeCtx     context.Context
@@ -42,7 +42,6 @@ func NewEnv(config Config, node Node, log *slog.Logger, now func() time.Time) (*
 	}
 	e := &Env{Config: config, Node: node, Log: log, Now: now, Decompressors: newDecompressors()}
 	e.changeCtx, e.cancelChanges = context.WithCancel(context.Background())
-	e.StorageErrorLog.Most = 1
 	e.Budgets.setLimits(config.QueuedRequestBytesMax)
 	return e, nil
 }
@@ -67,7 +66,7 @@ func (e *Env) LogStorageError(what string, topic *metadata.Topic, index int32, o
 	if _, known := errcode.Of(err); known || errors.Is(err, raftgroup.ErrStopped) {
 		return
 	}
-	if suppressed, due := e.StorageErrorLog.Due(e.Now()); due {
-		e.Log.Error(what, "topic", topic.Name, "partition", index, "offset", int64(offset), "err", err, "suppressed", suppressed)
+	if suppressed, ok := e.StorageErrorLog.Allow(e.Now()); ok {
+		e.Log.Error(what, "topic", topic.Name, "partition", index, "offset", int64(offset), "error", err, "suppressed", suppressed)
 	}
 }

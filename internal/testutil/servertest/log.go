@@ -9,7 +9,8 @@ import (
 	"sync"
 )
 
-// LogRecorder is a slog.Handler that records lines at level Info and above.
+// LogRecorder is a slog.Handler that records lines at level Info and above, except the
+// coordinator's routine Info lines about rebalances and moves.
 type LogRecorder struct {
 	mu   sync.Mutex
 	kept []string
@@ -28,6 +29,9 @@ func (l *LogRecorder) WithGroup(string) slog.Handler { return l }
 
 // Handle implements slog.Handler.
 func (l *LogRecorder) Handle(_ context.Context, r slog.Record) error {
+	if r.Level == slog.LevelInfo && (strings.HasPrefix(r.Message, "consumer group ") || strings.HasPrefix(r.Message, "coordinator ")) {
+		return nil
+	}
 	line := r.Message
 	r.Attrs(func(a slog.Attr) bool {
 		line += fmt.Sprintf(" %s=%v", a.Key, a.Value)

@@ -1,0 +1,183 @@
+package loglimit
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+)
+
+// BurstLines is the number of lines per message and Interval that a Summarizer writes in full. It
+// covers the failover of one node of three in a cluster of about 100 partitions.
+const BurstLines = 50
+
+// SummaryMessage is the message of a summary line. Its attribute "message" names the summarized
+// lines, and "suppressed" counts them.
+const SummaryMessage = "suppressed similar log lines"
+
+// Breakdown selects the attributes that a summary aggregates over the suppressed lines.
+type Breakdown struct {
+	// Count lists attributes whose values are counted: "topic" gives by_topic="a:2900 b:50".
+	Count []string
+	// Sum lists integer attributes that are added up: "bytes" gives total_bytes=4096.
+	Sum []string
+}
+
+// Summarizer writes bursts of info and warning lines asynchronously and in bounded form. Its
+// goroutine runs only while an interval is open. It is safe for concurrent use.
+type Summarizer struct {
+	out       slog.Handler
+	now       func() time.Time
+	breakdown Breakdown
+	wake      chan struct{} // capacity 1
+	writer    sync.WaitGroup
+
+	mu sync.Mutex
+	// bursts are the open intervals, oldest first. Only the writer ends one, so a blocked output
+	// cannot make queue grow beyond BurstLines per burst.
+	bursts          []*burst
+	queue           []line
+	running, closed bool
+}
+
+// line is a record and the handler that writes it.
+type line struct {
+	out    slog.Handler
+	record slog.Record
+}
+
+// NewSummarizer returns a Summarizer that writes to out. now must advance with the timers of
+// package time. The caller must call Close.
+func NewSummarizer(out *slog.Logger, now func() time.Time, breakdown Breakdown) *Summarizer {
+	return &Summarizer{out: out.Handler(), now: now, breakdown: breakdown, wake: make(chan struct{}, 1)}
+}
+
+// Logger returns a logger whose lines are summarized. Messages must be constants, and attribute
+// values must not be modified after they are logged.
+func (s *Summarizer) Logger() *slog.Logger { return slog.New(&handler{s: s, out: s.out}) }
+
+// Close writes the queued lines and the pending summaries. Later lines are written directly.
+func (s *Summarizer) Close() {
+	s.mu.Lock()
+	s.closed = true
+	s.wakeWriter()
+	s.mu.Unlock()
+	s.writer.Wait()
+}
+
+// add queues or counts a line. It returns false after Close.
+func (s *Summarizer) add(h *handler, r slog.Record) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closed {
+		return false
+	}
+	b := s.burstOf(r.Message)
+	if b.written == BurstLines {
+		b.suppress(r, h.attrs, s.breakdown)
+		return true
+	}
+	b.written++
+	s.queue = append(s.queue, line{h.out, r.Clone()})
+	if !s.running {
+		s.running = true
+		s.writer.Go(s.run)
+	}
+	s.wakeWriter()
+	return true
+}
+
+// burstOf returns the open burst of a message, and starts one if necessary. The last of MaxKeys
+// bursts is shared by all further messages.
+func (s *Summarizer) burstOf(message string) *burst {
+	for _, b := range s.bursts {
+		if b.message == message {
+			return b
+		}
+	}
+	if len(s.bursts) >= MaxKeys-1 && message != other {
+		return s.burstOf(other)
+	}
+	b := &burst{message: message, end: s.now().Add(Interval)}
+	s.bursts = append(s.bursts, b)
+	return b
+}
+
+func (s *Summarizer) wakeWriter() {
+	select {
+	case s.wake <- struct{}{}:
+	default:
+	}
+}
+
+// run writes lines until no burst is open. It holds no lock while it writes.
+func (s *Summarizer) run() {
+	for {
+		lines, wait, ok := s.take()
+		if !ok {
+			return
+		}
+		for _, l := range lines {
+			_ = l.out.Handle(context.Background(), l.record) // slog.Logger ignores this error too
+		}
+		if len(lines) == 0 {
+			select {
+			case <-s.wake:
+			case <-time.After(wait):
+			}
+		}
+	}
+}
+
+// take returns the queued lines, followed by the summaries that are due. If there are none, it
+// returns the time until the next burst ends, or false if the writer must exit.
+func (s *Summarizer) take() (lines []line, wait time.Duration, ok bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now := s.now()
+	lines, s.queue = s.queue, nil
+	s.bursts = slices.DeleteFunc(s.bursts, func(b *burst) bool {
+		ended := s.closed || !now.Before(b.end)
+		if ended && b.suppressed > 0 {
+			lines = append(lines, line{s.out, b.summary(now, s.breakdown)})
+		}
+		return ended
+	})
+	if len(s.bursts) > 0 {
+		wait = s.bursts[0].end.Sub(now)
+	}
+	s.running = len(lines) > 0 || len(s.bursts) > 0
+	return lines, wait, s.running
+}
+
+// handler is the slog.Handler of a Summarizer.
+type handler struct {
+	s     *Summarizer
+	out   slog.Handler
+	attrs []slog.Attr // from WithAttrs, for the Breakdown
+}
+
+// Enabled implements slog.Handler.
+func (h *handler) Enabled(ctx context.Context, level slog.Level) bool {
+	return h.out.Enabled(ctx, level)
+}
+
+// Handle implements slog.Handler. Errors are written at once, because the process may exit next.
+func (h *handler) Handle(ctx context.Context, r slog.Record) error {
+	if r.Level >= slog.LevelInfo && r.Level < slog.LevelError && h.s.add(h, r) {
+		return nil
+	}
+	return h.out.Handle(ctx, r)
+}
+
+// WithAttrs implements slog.Handler.
+func (h *handler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	all := slices.Concat(h.attrs, attrs)
+	return &handler{s: h.s, out: h.out.WithAttrs(attrs), attrs: all}
+}
+
+// WithGroup implements slog.Handler.
+func (h *handler) WithGroup(name string) slog.Handler {
+	return &handler{s: h.s, out: h.out.WithGroup(name), attrs: h.attrs}
+}

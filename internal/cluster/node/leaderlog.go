@@ -1,0 +1,204 @@
+package node
+
+import (
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+const (
+	// leaderLogInterval is how often unsettled Raft groups are checked.
+	leaderLogInterval = time.Second
+	// settleChecks is the number of checks, 3 to 4 s, after which a Raft group without a leader has
+	// lost its quorum and a new leader's ISR counts as it is. An election takes at most 2 s.
+	settleChecks = 4
+	// firstElectionTerm is the term of a new Raft group's first leader.
+	firstElectionTerm = 2
+)
+
+// leaderLog logs the leader, ISR and quorum changes of the local replicas of multi-voter Raft
+// groups. It is safe for concurrent use.
+type leaderLog struct {
+	self int32
+	up   func(node int32) bool // must not block
+
+	mu sync.Mutex
+	// unsettled counts the checks of each replica that has no leader, or that leads and has not
+	// established its ISR yet.
+	unsettled map[*replicaLog]int
+}
+
+// replicaLog is the state of one replica in a leaderLog, whose mutex guards it.
+type replicaLog struct {
+	owner    *leaderLog
+	log      *slog.Logger // must not block
+	group    seglog.GroupID
+	replicas []int32     // ascending
+	online   func() bool // false once the replica is closed or offline
+
+	current raftgroup.Leadership
+	// leader and term identify the latest known leader; leader is 0 before the first.
+	leader int32
+	term   batch.Term
+	// isr is the ISR as last logged or, for a new leader, all replicas.
+	isr          []int32
+	isrSettled   bool
+	noQuorum     bool      // the loss of the quorum was logged
+	leaderLostAt time.Time // by the monotonic clock
+}
+
+func (l *leaderLog) init(self int32, up func(node int32) bool) {
+	l.self, l.up, l.unsettled = self, up, make(map[*replicaLog]int)
+}
+
+// track starts tracking a replica that is about to open. It returns nil for a single-voter group,
+// whose leadership never changes.
+func (l *leaderLog) track(group seglog.GroupID, replicas []int32, log *slog.Logger, online func() bool) *replicaLog {
+	if len(replicas) == 1 {
+		return nil
+	}
+	r := &replicaLog{
+		owner: l, log: log, group: group, replicas: slices.Sorted(slices.Values(replicas)), online: online,
+		leaderLostAt: monotonicNow(),
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.unsettled[r] = 0
+	return r
+}
+
+// observe logs how a replica's view differs from its previous one. r may be nil.
+func (r *replicaLog) observe(now raftgroup.Leadership) {
+	if r == nil {
+		return
+	}
+	l := r.owner
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	hadLeader := r.current.Leader != 0
+	r.current = now
+	if now.Leader == 0 {
+		if hadLeader {
+			l.unsettled[r], r.leaderLostAt = 0, monotonicNow()
+		}
+		return
+	}
+	leader := int32(nodeOf(now.Leader))
+	if leader != r.leader || now.Term != r.term {
+		r.logLeader(leader, now.Term)
+		r.leader, r.term, r.isr, r.isrSettled = leader, now.Term, r.replicas, false
+		l.unsettled[r] = 0
+	}
+	if r.noQuorum {
+		r.noQuorum = false
+		r.logQuorumRegained()
+	}
+	if leader != l.self || r.group == metadataGroup {
+		delete(l.unsettled, r)
+		return
+	}
+	// A new leader's ISR starts with itself and fills as the followers respond. That is no change.
+	if r.isrSettled || !slices.ContainsFunc(without(r.replicas, r.currentISR()), l.up) {
+		r.logISR()
+	}
+}
+
+// check logs the replicas that have been unsettled for too long. The node calls it every
+// leaderLogInterval.
+func (l *leaderLog) check() {
+	for _, r := range l.overdue() {
+		online := r.online() // takes other locks
+		l.mu.Lock()
+		if l.unsettled[r] >= settleChecks {
+			delete(l.unsettled, r)
+			switch {
+			case !online:
+			case r.current.Leader == 0:
+				r.noQuorum = true
+				r.logQuorumLost()
+			default:
+				r.logISR()
+			}
+		}
+		l.mu.Unlock()
+	}
+}
+
+// overdue counts a check, and returns the replicas that have reached settleChecks.
+func (l *leaderLog) overdue() (due []*replicaLog) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for r := range l.unsettled {
+		if l.unsettled[r]++; l.unsettled[r] >= settleChecks {
+			due = append(due, r)
+		}
+	}
+	return due
+}
+
+// logLeader logs a new leader. The first leader that a partition's replica learns of is no change,
+// unless the replica has itself won an election other than the partition's first.
+func (r *replicaLog) logLeader(leader int32, term batch.Term) {
+	var previous []any
+	if r.leader != 0 {
+		previous = []any{"previous_leader", r.leader}
+	}
+	switch {
+	case r.group == metadataGroup:
+		r.log.Info("metadata leader changed", append([]any{"leader", leader, "term", int64(term)}, previous...)...)
+	case r.leader != 0 || leader == r.owner.self && term > firstElectionTerm:
+		r.log.Info("partition leader changed", append([]any{"leader", leader, "leader_epoch", int64(term)}, previous...)...)
+	}
+}
+
+// logISR settles a leader's ISR and logs how it has changed.
+func (r *replicaLog) logISR() {
+	delete(r.owner.unsettled, r)
+	isr := r.currentISR()
+	if removed := without(r.isr, isr); len(removed) > 0 {
+		r.log.Warn("ISR shrank", "isr", formatNodes(isr), "removed", formatNodes(removed))
+	}
+	if added := without(isr, r.isr); len(added) > 0 {
+		r.log.Info("ISR expanded", "isr", formatNodes(isr), "added", formatNodes(added))
+	}
+	r.isr, r.isrSettled = isr, true
+}
+
+func (r *replicaLog) logQuorumLost() {
+	attrs := []any{"replicas", formatNodes(r.replicas)}
+	if down := slices.DeleteFunc(slices.Clone(r.replicas), r.owner.up); len(down) > 0 {
+		attrs = append(attrs, "unreachable", formatNodes(down))
+	}
+	if r.group == metadataGroup {
+		r.log.Warn("metadata quorum lost", attrs...)
+	} else {
+		r.log.Warn("partition quorum lost", attrs...)
+	}
+}
+
+func (r *replicaLog) logQuorumRegained() {
+	attrs := []any{"leader", r.leader, "leaderless_for", elapsed(r.leaderLostAt).Round(100 * time.Millisecond).String()}
+	if r.group == metadataGroup {
+		r.log.Info("metadata quorum regained", attrs...)
+	} else {
+		r.log.Info("partition quorum regained", attrs...)
+	}
+}
+
+func (r *replicaLog) currentISR() []int32 {
+	nodes := make([]int32, len(r.current.InSync))
+	for i, replica := range r.current.InSync {
+		nodes[i] = int32(nodeOf(replica))
+	}
+	return nodes
+}
+
+// without returns the nodes of a that are not in b.
+func without(a, b []int32) []int32 {
+	return slices.DeleteFunc(slices.Clone(a), func(node int32) bool { return slices.Contains(b, node) })
+}

@@ -1,0 +1,116 @@
+package node
+
+import (
+	"encoding/base64"
+	"log/slog"
+	"maps"
+	"slices"
+	"strings"
+	"sync/atomic"
+
+	"github.com/oncemq/oncemq/internal/base/loglimit"
+	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+)
+
+// metadataLog logs topic and config changes. The metadata group's loop calls its methods.
+type metadataLog struct {
+	log *slog.Logger
+	// live is set once the node has applied its own registration. Earlier entries are history, and
+	// are tracked but not logged.
+	live atomic.Bool
+
+	topics  map[[16]byte]*metadata.Topic // latest version of each topic
+	brokers *metadata.View               // at the latest change of broker settings
+}
+
+func (m *metadataLog) init(log *slog.Logger) {
+	m.log, m.topics, m.brokers = log, make(map[[16]byte]*metadata.Topic), &metadata.View{}
+}
+
+// topicChanged logs how a topic differs from its previous version.
+func (m *metadataLog) topicChanged(t *metadata.Topic) {
+	old := m.topics[t.ID]
+	m.topics[t.ID] = t
+	if !m.live.Load() {
+		return
+	}
+	if old == nil {
+		attrs := append(topicAttrs(t), "replication_factor", len(t.Partitions[0].Replicas))
+		if len(t.Settings) > 0 {
+			attrs = append(attrs, "configs", formatTopicConfigs(t.Settings))
+		}
+		m.log.Info("topic created", attrs...)
+		return
+	}
+	if len(t.Partitions) != len(old.Partitions) {
+		m.log.Info("partitions added", "topic", t.Name, "partitions", len(t.Partitions), "previous_partitions", len(old.Partitions))
+	}
+	for _, name := range changedConfigs(old.Settings, t.Settings) {
+		m.log.Info("topic config changed", "topic", t.Name, "config", name,
+			"value", configValue(t.Settings, name, settings.Topic), "previous", configValue(old.Settings, name, settings.Topic))
+	}
+}
+
+func (m *metadataLog) topicDeleted(t *metadata.Topic) {
+	delete(m.topics, t.ID)
+	if m.live.Load() {
+		m.log.Info("topic deleted", topicAttrs(t)...)
+	}
+}
+
+// brokersChanged logs the dynamic broker settings that differ from those at the previous call.
+func (m *metadataLog) brokersChanged(view *metadata.View) {
+	old := m.brokers
+	m.brokers = view
+	if !m.live.Load() {
+		return
+	}
+	logNode := func(node int32, label any) {
+		before, after := old.Settings(node), view.Settings(node)
+		for _, name := range changedConfigs(before, after) {
+			m.log.Info("broker config changed", "node", label, "config", name,
+				"value", configValue(after, name, settings.Broker), "previous", configValue(before, name, settings.Broker))
+		}
+	}
+	logNode(metadata.AllNodes, "all")
+	for _, b := range view.Brokers() {
+		logNode(b.ID, b.ID)
+	}
+}
+
+func topicAttrs(t *metadata.Topic) []any {
+	return []any{"topic", t.Name, "topic_id", base64.RawURLEncoding.EncodeToString(t.ID[:]), "partitions", len(t.Partitions)}
+}
+
+// changedConfigs returns the sorted names that were set, changed or removed.
+func changedConfigs(before, after metadata.Settings) []string {
+	names := slices.AppendSeq(slices.Collect(maps.Keys(before)), maps.Keys(after))
+	slices.Sort(names)
+	return slices.DeleteFunc(slices.Compact(names), func(name string) bool {
+		old, wasSet := before[name]
+		value, isSet := after[name]
+		return wasSet == isSet && old == value
+	})
+}
+
+// configValue returns a value for the log. It hides passwords, and settings that only a newer
+// version knows, which could be passwords.
+func configValue(values metadata.Settings, name string, lookup func(string) (settings.Setting, error)) string {
+	value, isSet := values[name]
+	if !isSet {
+		return "(default)"
+	}
+	if s, err := lookup(name); err != nil || s.Type.Sensitive() {
+		return "(hidden)"
+	}
+	return loglimit.Text(value)
+}
+
+func formatTopicConfigs(values metadata.Settings) string {
+	var pairs []string
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		pairs = append(pairs, name+"="+configValue(values, name, settings.Topic))
+	}
+	return loglimit.Text(strings.Join(pairs, " "))
+}

@@ -1,0 +1,58 @@
+package coordinator
+
+import (
+	"github.com/oncemq/oncemq/internal/base/loglimit"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+)
+
+// eventBreakdown is what the summary of a burst of events reports.
+var eventBreakdown = loglimit.Breakdown{Count: []string{"group", "reason"}, Sum: []string{"groups"}}
+
+// holdEvents logs the new events once the records produced so far are committed, so that a deposed
+// coordinator reports no generation that never took effect.
+func (s *shard) holdEvents() {
+	events := s.groups.TakeEvents()
+	if len(events) == 0 {
+		return
+	}
+	s.hold(response{send: func() {
+		for _, e := range events {
+			s.c.logEvent(e)
+		}
+	}})
+}
+
+func (c *Coordinator) logEvent(e classic.Event) {
+	group := loglimit.Text(e.Group)
+	switch e.Kind {
+	case classic.RebalanceStarted:
+		c.events.Info("consumer group rebalance started", causeAttrs(group, e.Cause)...)
+	case classic.RebalanceCompleted:
+		c.events.Info("consumer group rebalance completed", "group", group, "generation", e.Generation,
+			"members", e.Members, "protocol", loglimit.Text(e.Protocol))
+	case classic.GroupEmptied:
+		c.events.Info("consumer group is empty", "group", group, "generation", e.Generation)
+	case classic.MemberTimedOut:
+		c.events.Warn("consumer group member removed", causeAttrs(group, e.Cause)...)
+	}
+}
+
+func causeAttrs(group string, c classic.Cause) []any {
+	attrs := []any{
+		"group", group, "reason", c.Reason, "member_id", loglimit.Text(c.Member),
+		"client_id", loglimit.Text(c.ClientID), "client_host", loglimit.Text(c.ClientHost),
+	}
+	if c.ClientReason != "" {
+		attrs = append(attrs, "client_reason", loglimit.Text(c.ClientReason))
+	}
+	return attrs
+}
+
+// logMove logs that this node has started or stopped coordinating the shard's groups, if it has
+// any.
+func (s *shard) logMove(msg string) {
+	if groups := s.groups.Len(); groups > 0 {
+		s.c.events.Info(msg, "topic", metadata.OffsetsTopic, "partition", s.id.index, "leader_epoch", int64(s.term), "groups", groups)
+	}
+}
