@@ -10,6 +10,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
+	"time"
 )
 
 var errNoOwner = errors.New("connection is not owned by any of the processes")
@@ -36,11 +38,38 @@ func owner(conn net.Conn, processes []int) (int, error) {
 	return 0, errNoOwner
 }
 
+// socketTable shares reads of /proc/net/tcp. The table lists every socket of the machine, including
+// thousands in TIME_WAIT during a test run. With one read per connection, a burst of connections
+// takes longer than the nodes wait for a peer, and their retries prolong the burst.
+type socketTable struct {
+	mu      sync.Mutex
+	started time.Time // when the read of rows started
+	rows    []byte
+}
+
+var tcpSockets socketTable
+
+// read returns the table from a read that started after the call. The caller must not modify it.
+func (s *socketTable) read() ([]byte, error) {
+	called := time.Now()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.started.After(called) {
+		started := time.Now()
+		rows, err := os.ReadFile("/proc/net/tcp")
+		if err != nil {
+			return nil, fmt.Errorf("find connection owner: %w", err)
+		}
+		s.started, s.rows = started, rows
+	}
+	return s.rows, nil
+}
+
 // socketInode looks up the socket with the given addresses in /proc/net/tcp.
 func socketInode(local, remote string) (string, error) {
-	table, err := os.ReadFile("/proc/net/tcp")
+	table, err := tcpSockets.read()
 	if err != nil {
-		return "", fmt.Errorf("find connection owner: %w", err)
+		return "", err
 	}
 	want := [2]string{}
 	for i, addr := range []string{local, remote} {
@@ -48,12 +77,11 @@ func socketInode(local, remote string) (string, error) {
 			return "", err
 		}
 	}
-	const localField, remoteField, inodeField = 1, 2, 9
-	for line := range bytes.Lines(table) {
-		fields := strings.Fields(string(line))
-		if len(fields) > inodeField && fields[localField] == want[0] && fields[remoteField] == want[1] {
-			return fields[inodeField], nil
-		}
+	_, rest, _ := bytes.Cut(table, []byte(": "+want[0]+" "+want[1]+" "))
+	row, _, _ := bytes.Cut(rest, []byte("\n"))
+	const inodeField = 6 // counted from the field after the addresses
+	if fields := strings.Fields(string(row)); len(fields) > inodeField {
+		return fields[inodeField], nil
 	}
 	return "", errNoOwner
 }
