@@ -24,7 +24,7 @@ import (
 // producer ID is reused, and consumed records and end offsets stay valid.
 func TestLeaderChangesUnderLoadKeepGuarantees(t *testing.T) {
 	t.Parallel()
-	c := startLinkedCluster(t)
+	c := startClusterWith(t, brokerproc.ClusterConfig{Nodes: 3, Links: true})
 	topic, err := dialNode(t, c, 0).CreateReplicatedTopic(freshName(), int32(c.Nodes()), 3, nil)
 	if err != nil {
 		t.Fatal(err)
