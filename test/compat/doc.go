@@ -1,4 +1,4 @@
-// Package compat tests the two compatibility promises against every release: programs keep
+// Package compat tests the two compatibility guarantees against every release: programs keep
 // working, and stored data opens.
 //
 // Each release has a directory under testdata, written by that release's binary:
@@ -12,5 +12,5 @@
 //
 //	go run ./test/compat/generate --binary ./oncemq --release v0.2.0
 //
-// The files of a release never change. A test that fails on them has found a broken promise.
+// The files of a release never change. A test that fails on them has found a broken guarantee.
 package compat

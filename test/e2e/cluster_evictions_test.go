@@ -54,8 +54,8 @@ func TestProducerEvictionsSurviveLeaderChanges(t *testing.T) {
 	}
 	// A new leader evicts nothing for a minute, because it cannot trust the previous leader's
 	// clock.
-	room := []kadm.AlterConfig{{Name: limit, Value: new(fmt.Sprint(most + 1))}}
-	if altered, err := kadm.NewClient(newFranz(t, c.Node(0))).AlterBrokerConfigs(t.Context(), room); err != nil || altered[0].Err != nil {
+	raiseLimit := []kadm.AlterConfig{{Name: limit, Value: new(fmt.Sprint(most + 1))}}
+	if altered, err := kadm.NewClient(newFranz(t, c.Node(0))).AlterBrokerConfigs(t.Context(), raiseLimit); err != nil || altered[0].Err != nil {
 		t.Fatalf("raise the producer limit: %+v, %v", altered, err)
 	}
 	// its earlier batches may have gone to the previous leader

@@ -217,18 +217,18 @@ func derivedFiles(t *testing.T, data string) map[string][]string {
 		}
 		return found
 	}
-	metadata, indexes, bases := glob("0000000000000000/*.idx"), glob("0000000000000001/*.idx"), glob("0000000000000001/*.base")
-	if len(metadata) == 0 || len(indexes) < 4 || len(bases) < 4 {
-		t.Fatalf("found %d metadata indexes, %d indexes and %d snapshots, want several segments", len(metadata), len(indexes), len(bases))
+	metadata, indexes, snapshots := glob("0000000000000000/*.idx"), glob("0000000000000001/*.idx"), glob("0000000000000001/*.base")
+	if len(metadata) == 0 || len(indexes) < 4 || len(snapshots) < 4 {
+		t.Fatalf("found %d metadata indexes, %d indexes and %d snapshots, want several segments", len(metadata), len(indexes), len(snapshots))
 	}
-	newest := len(bases) - 1
+	newest := len(snapshots) - 1
 	return map[string][]string{
 		"metadata index":            metadata[len(metadata)-1:],
 		"oldest index":              indexes[:1],
 		"newest index":              indexes[len(indexes)-1:],
-		"newest snapshot":           bases[newest:],
-		"two newest snapshots":      {bases[newest-1], bases[newest]},
-		"all snapshots and indexes": slices.Concat(metadata, bases[1:], indexes),
+		"newest snapshot":           snapshots[newest:],
+		"two newest snapshots":      {snapshots[newest-1], snapshots[newest]},
+		"all snapshots and indexes": slices.Concat(metadata, snapshots[1:], indexes),
 	}
 }
 

@@ -255,7 +255,7 @@ func checkSnapshotSizes(t *testing.T, data string, producers int) {
 		largest = max(largest, info.Size())
 		count++
 	}
-	if bound := int64(40*producers + 4096); largest > bound || largest < 4096 {
-		t.Errorf("largest of %d snapshots = %d bytes, want 4096 to %d", count, largest, bound)
+	if limit := int64(40*producers + 4096); largest > limit || largest < 4096 {
+		t.Errorf("largest of %d snapshots = %d bytes, want 4096 to %d", count, largest, limit)
 	}
 }

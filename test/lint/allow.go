@@ -5,7 +5,8 @@ const inBubble = "runs only inside synctest.Test, in virtual time"
 var exceptions = []exception{
 	{"invariants", "internal/base/invariant", "it has no state"},
 
-	{"concurrency", "internal/base/loglimit/seldom.go", "any goroutine logs"},
+	{"concurrency", "internal/base/loglimit/limiter.go", "any goroutine logs"},
+	{"concurrency", "internal/base/loglimit/summarizer.go", "any goroutine logs"},
 	{"concurrency", "internal/base/memlimit/budget.go", "all connections reserve from the same budgets"},
 	{"concurrency", "internal/cluster/controller/controller.go", "publishes the metadata to readers"},
 	{"concurrency", "internal/cluster/metadata/producer_ids.go", "any connection takes an ID in one atomic step"},
@@ -32,6 +33,9 @@ var exceptions = []exception{
 
 	{"sleep", "internal/testutil/replicatest/replicatest.go:WaitFor", "polls a condition that has no channel"},
 	{"sleep", "internal/replication/partition/stack_test.go:settle", "polls a condition that has no channel"},
+	{"sleep", "test/compat/probe_commands.go:probeGroupMember", "polls another process"},
+	{"sleep", "test/conformance/go/kafkago/main.go:main", "polls until the client has metadata"},
+	{"sleep", "test/compat/generate/workload.go:fill", "lets a released binary write its recovery points"},
 	{"sleep", "internal/cluster/node/fixtures_test.go:advance", inBubble},
 	{"sleep", "internal/cluster/node/fulldisk_test.go:sendUntil", inBubble},
 	{"sleep", "internal/cluster/transport/faults_test.go:breakConnections", inBubble},

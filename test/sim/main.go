@@ -185,7 +185,7 @@ func (p *seedPool) take() (from uint64, ok bool) {
 func (p *seedPool) runChunk(ctx context.Context, from uint64) {
 	countersFile := filepath.Join(p.dir, fmt.Sprint(from))
 	cmd := exec.CommandContext(ctx, p.binary, "-test.run", "^TestSeeds$", "-test.timeout", "20m",
-		"-sim.seeds", fmt.Sprint(chunkSize), "-sim.from", fmt.Sprint(from), "-sim.figures", countersFile)
+		"-sim.seeds", fmt.Sprint(chunkSize), "-sim.from", fmt.Sprint(from), "-sim.counters", countersFile)
 	text, err := cmd.CombinedOutput()
 	counts := map[string]int{}
 	if err == nil {

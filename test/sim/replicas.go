@@ -56,10 +56,10 @@ var replicaBugs = []replicaBug{
 		{"parsed.(*dedupe.Table)", "dedupe.New(dedupe.RulesVersion, 0)"},
 	}, 100},
 	{"truncated batches are acknowledged", partitionDir + "acks.go", []edit{
-		{"p.abandon(gone, raftgroup.ErrLeadershipLost)", "for _, f := range gone { f.each(p.respond) }"},
+		{"p.abandon(truncated, raftgroup.ErrLeadershipLost)", "for _, f := range truncated { f.each(p.respond) }"},
 	}, 100},
 	{"truncated batches stay in flight after a step-down", partitionDir + "acks.go", []edit{
-		{"gone := p.flight.truncate(from)", "var gone []inFlight"},
+		{"truncated := p.flight.truncate(from)", "var truncated []inFlight"},
 	}, 100},
 	{"each replica expires producers by its own clock", partitionDir + "producers.go", []edit{
 		{"p.removeIdle(now, seglog.KindExpire, max(p.settings.ProducerExpiration, p.host.ProducerExpirationMin()), p.pending.Producers())",

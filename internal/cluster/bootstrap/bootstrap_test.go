@@ -21,7 +21,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-var crashSeeds = flag.Int("node.founding-seeds", 60, "number of seeds in TestBootstrapWithCrashes")
+var crashSeeds = flag.Int("bootstrap.seeds", 60, "number of seeds in TestBootstrapWithCrashes")
 
 var three = []string{"h1:9192", "h2:9192", "h3:9192"}
 

@@ -65,8 +65,8 @@ func TestDiscardRejectsReplicatedPartition(t *testing.T) {
 		leader := c.leader(topic, 0)
 		fillAndTrim(t, c.nodes[leader], topic, 5, 5) // drops the first segment and its snapshot
 		eventually(t, "the first segment dropped", func() bool {
-			bases := filesOf(t, c.fs[leader], 1, ".base")
-			return len(bases) == 1 && !strings.HasSuffix(bases[0], "02.base")
+			snapshots := filesOf(t, c.fs[leader], 1, ".base")
+			return len(snapshots) == 1 && !strings.HasSuffix(snapshots[0], "02.base")
 		})
 		c.stopAll()
 		for _, suffixes := range [][]string{{".base"}, {".log"}, {".base", ".log"}} {

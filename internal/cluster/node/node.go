@@ -260,7 +260,7 @@ func (n *Node) retryWithReserve(step func() error) error {
 }
 
 // finishRecovery records that all logs were read back since the machine booted, so that later
-// starts judge an invalid log tail as after a process crash and not a power loss. It does nothing
+// starts treat an invalid log tail as after a process crash and not a power loss. It does nothing
 // while a replica is postponed (it is called again after the retry) or a log was unreadable. A
 // corrupt log counts as read.
 func (n *Node) finishRecovery() error {

@@ -187,13 +187,13 @@ func (p *stateMachine) StepDown() {
 
 // Truncate implements raftgroup.StateMachine.
 func (p *stateMachine) Truncate(from seglog.Index) {
-	gone := p.flight.truncate(from)
-	for i := range gone {
-		if f := &gone[i]; f.awaited() { // the producer will retry it
+	truncated := p.flight.truncate(from)
+	for i := range truncated {
+		if f := &truncated[i]; f.awaited() { // the producer will retry it
 			p.expectRetry(f.id)
 		}
 	}
-	p.abandon(gone, raftgroup.ErrLeadershipLost)
+	p.abandon(truncated, raftgroup.ErrLeadershipLost)
 }
 
 // ParseSnapshot implements raftgroup.StateMachine.

@@ -332,13 +332,13 @@ func (n *clusterNode) stored(b []byte) batch.Offset {
 	return a.Base
 }
 
-// kill ends the node's process; written data survives. With tell, the other nodes notice
+// kill ends the node's process; written data survives. With notify, the other nodes notice
 // immediately.
-func (n *clusterNode) kill(tell bool) {
+func (n *clusterNode) kill(notify bool) {
 	n.stopped = true
 	n.fs = n.fs.KillClone()
 	n.c.net = slices.DeleteFunc(n.c.net, func(p packet) bool { return p.from == n.n })
-	if tell {
+	if notify {
 		for _, o := range n.c.nodes {
 			if !o.stopped {
 				o.p.ReportNodeDown(uint32(n.n))

@@ -45,12 +45,12 @@ type hookFS struct {
 	after func()
 
 	mu        sync.Mutex
-	gone      map[string][]byte // deleted segments by name
+	deleted   map[string][]byte // deleted segments by name
 	snapshots map[string][]byte // every snapshot ever written, by name
 }
 
 func newHookFS() *hookFS {
-	return &hookFS{FS: memfs.New(), after: func() {}, gone: map[string][]byte{}, snapshots: map[string][]byte{}}
+	return &hookFS{FS: memfs.New(), after: func() {}, deleted: map[string][]byte{}, snapshots: map[string][]byte{}}
 }
 
 func (f *hookFS) Create(name string) (vfs.File, error) {
@@ -70,7 +70,7 @@ func (f *hookFS) wrap(file vfs.File, err error) (vfs.File, error) {
 
 func (f *hookFS) Remove(name string) error {
 	if strings.HasSuffix(name, ".log") {
-		f.keep(f.gone, name)
+		f.keep(f.deleted, name)
 	}
 	defer f.after()
 	return f.FS.Remove(name)
@@ -208,7 +208,7 @@ func everyCrash(t *testing.T, seed uint64) {
 	checkRebuilt(t, c.s)
 	checkRecording(t, fs, c.s)
 	t.Logf("%d operations, %d producers, log from %d to %d, %d segments and %d snapshots deleted", operations,
-		len(c.model.producers), c.s.partition.sm.logStart, c.s.partition.sm.highWatermark, len(fs.gone), len(fs.snapshots)-len(c.s.files(".base")))
+		len(c.model.producers), c.s.partition.sm.logStart, c.s.partition.sm.highWatermark, len(fs.deleted), len(fs.snapshots)-len(c.s.files(".base")))
 }
 
 // check opens and verifies the disk that a crash left.
@@ -336,9 +336,9 @@ func checkRecording(t *testing.T, fs *hookFS, s *stack) {
 	dir := "data/groups/7"
 	must(t, whole.MkdirAll(dir))
 	for _, name := range s.files(".log") {
-		fs.gone[name] = readFile(fs.FS, filepath.Join(dir, name))
+		fs.deleted[name] = readFile(fs.FS, filepath.Join(dir, name))
 	}
-	for name, content := range fs.gone {
+	for name, content := range fs.deleted {
 		file, err := whole.Create(filepath.Join(dir, name))
 		must(t, err)
 		_, err = file.WriteAt(content, 0)
@@ -435,8 +435,8 @@ func everyFault(t *testing.T, seed uint64, n int, fault errfs.Injector) bool {
 		return false
 	}
 	what := fmt.Sprintf("seed %d, %v at %+v", seed, at, *op)
-	room := strings.Contains(fault.String(), errfs.ENOSPC.String()) && (op.Kind == errfs.OpWrite || op.Kind == errfs.OpCreate)
-	if err := c.failure(); err != nil && room {
+	diskFull := strings.Contains(fault.String(), errfs.ENOSPC.String()) && (op.Kind == errfs.OpWrite || op.Kind == errfs.OpCreate)
+	if err := c.failure(); err != nil && diskFull {
 		t.Errorf("%s: a full disk ended the process: %v", what, err)
 	}
 	rng := rand.New(rand.NewPCG(seed, uint64(n)))

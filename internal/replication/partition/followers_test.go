@@ -51,8 +51,8 @@ func TestAcks1ReleasesMailboxWhileFollowerIsDown(t *testing.T) {
 	c := newCluster(t, 102, func(c *cluster) { c.minInSync = 3; c.lagMax = 2 * time.Second })
 	l := c.leader()
 	c.until("a full ISR", func() bool { return len(l.p.Status().InSync) == 3 })
-	_, gone := c.others(l)
-	gone.kill(true)
+	_, dead := c.others(l)
+	dead.kill(true)
 	for i := range 2 * raftgroup.MaxHeldBytes / 100_000 {
 		p := l.submit(batchOf(7, 0, batch.Sequence(i), 1, make([]byte, 100_000)), 1)
 		c.run()
@@ -72,14 +72,14 @@ func TestDownFollowerLeavesISR(t *testing.T) {
 	l.stored(sequence(0))
 	c.until("a full ISR", func() bool { return len(l.p.Status().InSync) == 3 })
 	c.advance(300 * time.Millisecond)
-	_, gone := c.others(l)
-	gone.kill(true)
+	_, dead := c.others(l)
+	dead.kill(true)
 	c.run()
-	if in := l.p.Status().InSync; slices.Contains(in, replicaOf(gone.n)) {
+	if in := l.p.Status().InSync; slices.Contains(in, replicaOf(dead.n)) {
 		t.Errorf("ISR right after ReportNodeDown = %x, want it without the follower", in)
 	}
 	c.advance(5 * time.Second)
-	if in := l.p.Status().InSync; slices.Contains(in, replicaOf(gone.n)) {
+	if in := l.p.Status().InSync; slices.Contains(in, replicaOf(dead.n)) {
 		t.Errorf("ISR 5 s after ReportNodeDown = %x, want it without the follower", in)
 	}
 }

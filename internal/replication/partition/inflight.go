@@ -90,11 +90,11 @@ func (f *inFlightQueue) truncate(from seglog.Index) []inFlight {
 }
 
 func (f *inFlightQueue) removeFrom(at int) []inFlight {
-	gone := slices.Clone(f.queue[at:])
+	truncated := slices.Clone(f.queue[at:])
 	clear(f.queue[at:])
 	f.queue = f.queue[:at]
 	f.staged, f.onDisk = min(f.staged, at), min(f.onDisk, at)
-	return gone
+	return truncated
 }
 
 // find returns the batch at base, or nil, and whether this leader has fsynced it.

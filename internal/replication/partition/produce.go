@@ -233,9 +233,9 @@ func (p *stateMachine) handleDuplicate(s *Submission, d dedupe.Decision) {
 
 // rejectRetriable rejects a batch with a retriable error. maybeFirst means that it may be the
 // producer's first batch here.
-func (p *stateMachine) rejectRetriable(now time.Time, s *Submission, begins bool, reason error) {
+func (p *stateMachine) rejectRetriable(now time.Time, s *Submission, maybeFirst bool, reason error) {
 	id := s.Header.Identity()
-	if begins {
+	if maybeFirst {
 		p.firstBatches.Add(id, now)
 	}
 	p.retriableRejections.Add(id, now)

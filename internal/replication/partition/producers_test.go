@@ -492,8 +492,8 @@ func TestLogStartDoesNotGoBack(t *testing.T) {
 	}
 }
 
-// An expire entry raises the expiry watermark of its producers' ID block. KindMarkEverything raises
-// all of them.
+// An expire entry raises the expiry watermark of its producers' ID block. KindRaiseWatermarks
+// raises all of them.
 func TestExpiryEntriesRaiseWatermarks(t *testing.T) {
 	table := dedupe.New(dedupe.RulesVersion, 0)
 	table.Record(batch.Identity{ID: 7}, 0)
@@ -507,7 +507,7 @@ func TestExpiryEntriesRaiseWatermarks(t *testing.T) {
 	}
 	must(t, p.Apply(time.Now(), entryOf(3, raftlog.EncodeCommand(seglog.KindRaiseWatermarks, nil))))
 	if p.pending.Decide(stranger).Outcome != dedupe.Append {
-		t.Fatal("wrong state after KindMarkEverything")
+		t.Fatal("wrong state after KindRaiseWatermarks")
 	}
 }
 

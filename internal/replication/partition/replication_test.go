@@ -214,7 +214,7 @@ func TestConfigChangeAppliesToWaitingBatches(t *testing.T) {
 	_, slow := c.others(l)
 	l.stored(sequence(0))
 	slow.frozen = true
-	obey := func(change func(*Settings)) {
+	applyConfig := func(change func(*Settings)) {
 		s := testSettings()
 		s.LagMax = c.lagMax
 		change(s)
@@ -225,13 +225,13 @@ func TestConfigChangeAppliesToWaitingBatches(t *testing.T) {
 	if first.ended() {
 		t.Fatalf("response %+v with only two of three replicas", first.ack)
 	}
-	obey(func(s *Settings) { s.MinInSync = 1 })
+	applyConfig(func(s *Settings) { s.MinInSync = 1 })
 	c.until("the response", first.ended)
 	if first.ack.Err != nil || first.ack.Base != 1 {
 		t.Fatalf("%+v", first.ack)
 	}
 	l.stored(sequence(2))
-	obey(func(s *Settings) { s.MinInSync, s.MaxMessageBytes = 3, 300 })
+	applyConfig(func(s *Settings) { s.MinInSync, s.MaxMessageBytes = 3, 300 })
 	second, large := l.submit(sequence(3), -1), l.submit(batchOf(8, 0, 0, 1, make([]byte, 300)), 1)
 	c.until("the rejection", large.ended)
 	if !errors.Is(large.ack.Err, ErrTooLarge) || second.ended() {
@@ -242,7 +242,7 @@ func TestConfigChangeAppliesToWaitingBatches(t *testing.T) {
 	if second.ack.Err != nil || second.ack.Base != 3 {
 		t.Fatalf("%+v", second.ack)
 	}
-	obey(func(s *Settings) { s.SegmentBytes = 1 })
+	applyConfig(func(s *Settings) { s.SegmentBytes = 1 })
 	before := len(l.log.Segments().Segments())
 	l.stored(sequence(4))
 	l.stored(sequence(5))

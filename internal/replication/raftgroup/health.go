@@ -141,7 +141,7 @@ func (c *Core) abortDeclinedTransfer(m *pb.Message) error {
 	})
 }
 
-// checkHealth runs on every tick. An unfit leader transfers leadership. A former leader with a
+// checkHealth runs on every tick. An unhealthy leader transfers leadership. A former leader with a
 // stalled disk fails its waiters: the new leader may have stored their entries, and a retry there
 // finds out.
 func (c *Core) checkHealth(now time.Time) error {

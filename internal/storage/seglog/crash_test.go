@@ -10,7 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-var seedFactor = flag.Int("campaign", 1,
+var seedFactor = flag.Int("seglog.seed-factor", 1,
 	"multiplier for the number of seeds in random tests; above 1, byte-by-byte tests skip no byte")
 
 // byteStride returns the step of byte-by-byte tests. It is coprime with the record size.

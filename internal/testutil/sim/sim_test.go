@@ -19,7 +19,7 @@ var (
 	seeds        = flag.Int("sim.seeds", 3, "number of seeds that TestSeeds runs")
 	from         = flag.Uint64("sim.from", 1, "first seed of TestSeeds")
 	length       = flag.Duration("sim.time", 0, "run seeds for this long instead of a fixed number")
-	countersFile = flag.String("sim.figures", "", "file to which TestSeeds writes its counters as JSON")
+	countersFile = flag.String("sim.counters", "", "file to which TestSeeds writes its counters as JSON")
 	replays      = flag.Uint64("sim.replays", 1, "number of seeds that TestSeedReplays runs twice")
 	keep         = flag.String("sim.keep", "", "comma-separated kinds of faults to keep, as the swarm names them")
 	hashes       = flag.Bool("sim.hashes", false, "print the hash of each seed's history")
