@@ -22,7 +22,7 @@ type api struct {
 //
 // To add an API:
 //
-//  1. Add its key and request size limit to package wire.
+//  1. Add its key and request size limit to package wire, and to served in its tests.
 //  2. Write a Handler method, in a file named after the API, in package fetch (log reads), groups
 //     (consumer groups) or admin (topics, configs, cluster).
 //  3. Add a row here and to the table in docs/compatibility.md. A test compares the two.

@@ -124,7 +124,7 @@ func (s *Summarizer) run() {
 		if len(lines) == 0 {
 			select {
 			case <-s.wake:
-			case <-time.After(wait):
+			case <-time.After(wait): //nolint:forbidigo // only delays a summary
 			}
 		}
 	}
