@@ -26,7 +26,7 @@ test:
 	go test ./...
 
 lint:
-	@test -z "$$(gofmt -l . | tee /dev/stderr)"
+	@! gofmt -l . | sed 's/$$/: not formatted/' | grep .
 	set -e; for module in $(MODULES); do (cd $$module && \
 		go mod tidy -diff && go vet -tags integration,soak ./... && $(GOLANGCI_LINT) run ./...); done
 	go test ./test/lint

@@ -82,9 +82,10 @@ const (
 	PollTimeout = time.Second
 	// MaxPollRecords limits the records that Poll returns.
 	MaxPollRecords = 500
-	// SessionTimeout and HeartbeatInterval are shorter than the defaults, so that a crashed member
-	// is detected sooner.
-	SessionTimeout, HeartbeatInterval = 6 * time.Second, time.Second
+	// SessionTimeout is shorter than the default, so that a crashed member is detected sooner.
+	SessionTimeout = 6 * time.Second
+	// HeartbeatInterval is shortened to match SessionTimeout.
+	HeartbeatInterval = time.Second
 )
 
 // Poll reads from a client that pushes records. It waits for the first record and then takes only
