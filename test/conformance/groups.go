@@ -49,6 +49,12 @@ func (s *session) mix(others []func() (*program, error)) error {
 	if err := s.create(); err != nil {
 		return err
 	}
+	// With records to read, singleMember returns only after its member has joined, which makes it
+	// the group leader. That matters: kafka-go's subscription claims version 1 but lacks that
+	// version's fields, and librdkafka as leader assigns it nothing.
+	if err := s.produceMore(); err != nil {
+		return err
+	}
 	if err := s.singleMember(); err != nil {
 		return err
 	}
