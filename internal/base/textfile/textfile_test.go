@@ -1,0 +1,105 @@
+package textfile
+
+import (
+	"encoding/binary"
+	"errors"
+	"io"
+	"slices"
+	"strings"
+	"testing"
+	"testing/iotest"
+	"unicode/utf16"
+)
+
+func encode(text string, order binary.AppendByteOrder) string {
+	var data []byte
+	for _, unit := range utf16.Encode([]rune(text)) {
+		data = order.AppendUint16(data, unit)
+	}
+	return string(data)
+}
+
+func le(text string) string { return encode(text, binary.LittleEndian) }
+func be(text string) string { return encode(text, binary.BigEndian) }
+
+func TestReaderDecodesHoweverTheInputIsSplit(t *testing.T) {
+	text := "invoice-1:40 € 😀 \uFFFD\r\n上:2\n"
+	long := strings.Repeat(text, 2000)
+	cases := map[string]string{BOM + text: text, BOM: "", le(BOM + long): long, be(BOM + text): text, le(BOM): ""}
+	for _, same := range []string{"", "a", text, "a\n" + BOM + "b\n", "\xef\xbb", "\xff\n", "caf\xe9\n", "a\x00b\n",
+		"k:\x00\nl:\x00\n", "\x00\x00\x00\x00\x01a\x00\n"} {
+		cases[same] = same
+	}
+	for in, want := range cases {
+		for _, wrap := range []func(io.Reader) io.Reader{iotest.OneByteReader, iotest.HalfReader, iotest.DataErrReader} {
+			if got, err := io.ReadAll(NewReader(wrap(strings.NewReader(in)))); err != nil || string(got) != want {
+				t.Errorf("reading %.40q = %.40q, %v, want %.40q", in, got, err, want)
+			}
+		}
+	}
+}
+
+func TestDecodeRejectsWhatItCannotConvertExactly(t *testing.T) {
+	for in, want := range map[string]string{
+		le("a\n"):                       "UTF-16 without",
+		le("invoice-1:40.00\r\n"):       "UTF-16 without",
+		be("invoice-1:40.00"):           "UTF-16 without",
+		le("счёт:сорок\n"):              "UTF-16 without",
+		be("发票:四十元整\n"):                 "UTF-16 without",
+		le(BOM+"a") + "b":               "UTF-16 (the last",
+		le(BOM+"a") + "\x00\xd8":        "UTF-16 (the last",
+		le(BOM) + "\x00\xd8a\x00":       "UTF-16 (unpaired",
+		"\xff\xfe\x00\x00a\x00\x00\x00": "UTF-32",
+	} {
+		if _, err := Decode([]byte(in)); !errors.Is(err, ErrEncoding) || !strings.Contains(err.Error(), want) {
+			t.Errorf("Decode(%q): error = %v, want %q", in, err, want)
+		}
+	}
+}
+
+type readerFunc func([]byte) (int, error)
+
+func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
+
+func TestReaderReturnsALineWithoutReadingFurther(t *testing.T) {
+	for in, want := range map[string]string{"\n": "\n", "a\n": "a\n", BOM + "\n": "\n", le(BOM + "a\n"): "a\n", be(BOM + "\n"): "\n"} {
+		blocked := readerFunc(func([]byte) (int, error) {
+			t.Errorf("%q: read past the first line", in)
+			return 0, io.EOF
+		})
+		got := make([]byte, 16)
+		n, err := NewReader(io.MultiReader(strings.NewReader(in), blocked)).Read(got)
+		if err != nil || string(got[:n]) != want {
+			t.Errorf("%q: Read = %q, %v, want %q", in, got[:n], err, want)
+		}
+	}
+}
+
+func TestParseProperties(t *testing.T) {
+	for in, want := range map[string][]Property{
+		"":                                 nil,
+		"a=1\r\nb:2\rc 3\n\n \td\f = : 4 ": {{"a", "1", 1}, {"b", "2", 2}, {"c", "3", 3}, {"d", ": 4 ", 5}},
+		"# c\\\n ! d\na=1 # e\na\n=x":      {{"a", "1 # e", 3}, {"a", "", 4}, {"", "x", 5}},
+		"a=1,\\\r\n   2,\\\n #3\nb=\\\\\n": {{"a", "1,2,#3", 1}, {"b", `\`, 4}},
+		"a=1\\\n\nb=2\\":                   {{"a", "1", 1}, {"b", "2", 3}},
+		`a\ b\=\:=\t\n\f\r\z\é\ `:          {{"a b=:", "\t\n\f\rzé ", 1}},
+		`\u0061=\u20aC\ud83d\ude00`:        {{"a", "€😀", 1}},
+		"a=caf\xe9":                        {{"a", "café", 1}},
+		BOM + "a=é":                        {{"a", "é", 1}},
+		le(BOM + "#\r\na=é\r\n"):           {{"a", "é", 2}},
+	} {
+		if got, err := ParseProperties([]byte(in)); err != nil || !slices.Equal(got, want) {
+			t.Errorf("ParseProperties(%q) = %+v, %v, want %+v", in, got, err, want)
+		}
+	}
+	for in, want := range map[string]string{
+		"a=1\nb=C:\\users": "line 2: invalid escape",
+		`a=\u12`:           "line 1: invalid escape",
+		`a=\ud83d!`:        "line 1: unpaired surrogate",
+		le("a=1\r\n"):      "UTF-16",
+	} {
+		if _, err := ParseProperties([]byte(in)); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("ParseProperties(%q): error = %v, want %q", in, err, want)
+		}
+	}
+}
