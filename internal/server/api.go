@@ -78,7 +78,7 @@ func decoded[R any, P kmsgRequest[R]](handle func(*request.Call, P) error) func(
 	return func(c *request.Call) error {
 		req, err := P(new(R)), request.ErrAborted
 		var ok bool
-		if c.DecodedMem, ok = c.Env.Budgets.Decoded.Reserve(wire.DecodedBytes(len(c.Body))-request.UnmeteredBytes, c.Aborted, nil); ok {
+		if c.DecodedMem, ok = c.Env.Budgets.Decoded.Reserve(wire.DecodedBytes(len(c.Body))-request.UnmeteredBytes, c.Closed, nil); ok {
 			err = c.Prefix.Decode(req, c.Body)
 		}
 		c.Body = nil

@@ -80,6 +80,7 @@ type connection struct {
 
 	// These fields are safe for use by any goroutine.
 	activity    connActivity
+	watch       callWatch
 	once        sync.Once
 	aborted     chan struct{} // closed by abort, after closeReason is set
 	closeReason closeReason
@@ -90,6 +91,7 @@ func newConnection(s *Server, g *connections, nc net.Conn, ctx context.Context, 
 		server: s, nc: nc, ctx: ctx, stopping: stopping, ticks: &g.ticks,
 		in:             bufio.NewReaderSize(nc, readAhead),
 		seenPartitions: make(map[partitionKey]int),
+		watch:          callWatch{aborted: make(chan struct{})},
 		aborted:        make(chan struct{}),
 	}
 }
@@ -99,6 +101,8 @@ func (c *connection) run() {
 	e := c.read()
 	if e.mode != closeDrain {
 		c.abort(e)
+	} else if errors.Is(e, errClientClosed) {
+		c.activity.drainingSince.Store(c.ticks.Load())
 	}
 	if c.queue != nil {
 		close(c.queue)
@@ -122,6 +126,7 @@ func (c *connection) abort(e closeReason) {
 	c.once.Do(func() {
 		c.closeReason = e
 		close(c.aborted)
+		c.watch.close()
 		c.nc.Close()
 	})
 }
@@ -315,7 +320,7 @@ func (c *connection) serveRequest(size int) error {
 // execute runs a request other than Produce and writes the response. It takes ownership of f.
 func (c *connection) execute(a api, supported bool, f *request.Frame, size int) error {
 	call := request.Call{
-		Env: c.server.Env, Ctx: c.ctx, Stopping: c.stopping, Aborted: c.aborted,
+		Env: c.server.Env, Ctx: c.ctx, Stopping: c.stopping, Closed: c.aborted,
 		Prefix: c.prefix, RemoteAddr: c.nc.RemoteAddr(), Frame: f, Out: c.out[:0], Plain: c.plain(),
 	}
 	defer call.Release()
@@ -326,7 +331,9 @@ func (c *connection) execute(a api, supported bool, f *request.Frame, size int) 
 	} else if call.ClientID, call.Body, err = c.prefix.ParseHeader(f.Buf[:size]); err != nil {
 		f.Release()
 	} else {
+		call.Aborted = c.watch.begin(c.ticks.Load())
 		err = a.handle(&call)
+		c.watch.end()
 	}
 	if err == nil {
 		call.DecodedMem.Release()

@@ -37,6 +37,8 @@
 //  7. A closed connection logs exactly one line with the reason. Exceptions: the client or network
 //     closed it between requests or during a response, the server is stopping, or connReaper closed
 //     it, which logs one summary line. These lines are rate-limited (Server.closeLog).
+//  8. A client that hangs up holds its connection for a bounded time (callWatch). Every request that
+//     it sent completely is still executed, as long as the responses can be written.
 //
 // The package has no state outside Server and reads only the clock it is given; timers come from
 // package time. What it needs from the node is declared in request/backend.go.

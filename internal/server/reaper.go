@@ -35,6 +35,8 @@ type connActivity struct {
 	readingSince atomic.Int64                    // start of the wait for the rest of a request
 	budget       atomic.Pointer[memlimit.Budget] // charged for that request; may be nil
 	writingSince atomic.Int64                    // start of the wait for the client to read
+	// start of the wait for in-flight produce requests after the client hung up
+	drainingSince atomic.Int64
 }
 
 // idleClosed marks a connection that the reaper has closed as idle.
@@ -57,7 +59,7 @@ func (a *connActivity) isIdle(now, ticks int64) bool {
 	return since > 0 && now-since > ticks && a.inFlight.Load() == 0 && a.idleSince.CompareAndSwap(since, idleClosed)
 }
 
-// connReaper closes idle and stalled connections.
+// connReaper closes idle and stalled connections, and notices clients that have hung up.
 type connReaper struct {
 	server      *Server
 	connections *connections
@@ -103,6 +105,10 @@ func (j *connReaper) sweep(now int64) {
 			readers.abort(c)
 		case stalled(c.activity.writingSince.Load(), now, responsesNearLimit):
 			writers.abort(c)
+		case stalled(c.activity.drainingSince.Load(), now, false):
+			c.abort(quiet(errClientClosed)) // the batches are submitted; only their responses are lost
+		default:
+			c.watch.probe(c.nc, now)
 		}
 	})
 	j.report(readers)

@@ -19,9 +19,13 @@ type Call struct {
 	Ctx context.Context
 	// Stopping is closed when the server starts to stop. Long polls must then respond.
 	Stopping <-chan struct{}
-	// Aborted is closed when the connection is closed.
+	// Aborted is closed when the connection is closed, and within two ticks after the client hangs
+	// up. A handler must then stop waiting and respond: the client may have closed only its sending
+	// side.
 	Aborted <-chan struct{}
-	Prefix  wire.Prefix
+	// Closed is closed when the connection is closed, so that no response can be sent.
+	Closed <-chan struct{}
+	Prefix wire.Prefix
 	// ClientID and Body point into Frame.
 	ClientID, Body []byte
 	RemoteAddr     net.Addr
@@ -50,7 +54,7 @@ func (c *Call) Version() int16 {
 // most size bytes. It fails only with ErrAborted.
 func (c *Call) ReserveOut(size int, memory int64) error {
 	var ok bool
-	if c.OutMem, ok = c.Env.Budgets.Responses.Reserve(memory-UnmeteredBytes, c.Aborted, nil); !ok {
+	if c.OutMem, ok = c.Env.Budgets.Responses.Reserve(memory-UnmeteredBytes, c.Closed, nil); !ok {
 		return ErrAborted
 	}
 	c.AllocOut(size)

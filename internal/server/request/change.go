@@ -17,13 +17,26 @@ const (
 // ChangeContext returns the context for a request that changes something. It ends after
 // timeoutMillis or at BeginStop. Without a positive timeout, Kafka starts the change and reports a
 // timeout at once; this waits for Config.AutoCreateTimeout instead, because the change usually
-// finishes before the client could ask again.
+// finishes before the client could ask again. The change gets as long after the client hangs up.
 func (e *Env) ChangeContext(c *Call, timeoutMillis int32) (context.Context, context.CancelFunc) {
 	timeout := time.Duration(timeoutMillis) * time.Millisecond
 	if timeout <= 0 {
 		timeout = e.Config.AutoCreateTimeout
 	}
 	ctx, cancel := context.WithTimeout(c.Ctx, min(timeout, ChangeTimeoutMax))
+	aborted := c.Aborted
+	go func() {
+		select {
+		case <-aborted:
+		case <-ctx.Done():
+			return
+		}
+		select {
+		case <-time.After(e.Config.AutoCreateTimeout):
+			cancel()
+		case <-ctx.Done():
+		}
+	}()
 	return untilStopped(ctx, cancel, c.Env.changeCtx)
 }
 

@@ -1,0 +1,81 @@
+package server
+
+import (
+	"net"
+	"sync"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// callWatch ends the waits of a request whose client has hung up. Nothing reads the socket while a
+// handler runs, so the reaper probes the sockets of requests that have run for a whole tick.
+//
+// TCP does not tell a client that is gone from one that closed only its sending side. A hang-up
+// therefore does not close the connection: the handler responds early, and the requests that the
+// client sent before it hung up are still served. callWatch is safe for concurrent use.
+type callWatch struct {
+	mu      sync.Mutex
+	since   int64         // tick at which the running request started; 0 if there is none
+	aborted chan struct{} // Call.Aborted; reused until it is closed
+	final   bool          // the connection is closed
+}
+
+// begin records the start of a request and returns its Call.Aborted.
+func (w *callWatch) begin(now int64) <-chan struct{} {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.since = now
+	if !w.final && closed(w.aborted) {
+		w.aborted = make(chan struct{})
+	}
+	return w.aborted
+}
+
+// end records that the handler has returned.
+func (w *callWatch) end() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.since = 0
+}
+
+// probe ends the waits of a request that has run for a whole tick, if the client of nc has hung up.
+func (w *callWatch) probe(nc net.Conn, now int64) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.since > 0 && now-w.since > 1 && !closed(w.aborted) && hungUp(nc) {
+		close(w.aborted)
+	}
+}
+
+// close ends the waits of the running request and of all later ones.
+func (w *callWatch) close() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.final = true; !closed(w.aborted) {
+		close(w.aborted)
+	}
+}
+
+// hungUp reports whether the client has closed or reset the connection, even if unread requests
+// precede the close. It does not block.
+func hungUp(nc net.Conn) bool {
+	socket, ok := nc.(syscall.Conn)
+	if !ok {
+		// An in-memory pipe rejects deadlines once either end is closed.
+		return nc.SetWriteDeadline(time.Time{}) != nil
+	}
+	raw, err := socket.SyscallConn()
+	if err != nil {
+		return false
+	}
+	var events int16
+	err = raw.Control(func(fd uintptr) {
+		fds := []unix.PollFd{{Fd: int32(fd), Events: pollHangUp}}
+		if n, err := unix.Poll(fds, 0); err == nil && n > 0 {
+			events = fds[0].Revents
+		}
+	})
+	return err == nil && events&(pollHangUp|unix.POLLHUP|unix.POLLERR) != 0
+}
