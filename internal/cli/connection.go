@@ -93,8 +93,8 @@ func connect(ctx context.Context, brokers []string, n *reporter, options ...kgo.
 		if errors.Is(err, context.Canceled) {
 			return nil, ErrInterrupted
 		}
-		return nil, fmt.Errorf("cannot reach a broker at %s: %s\nstart one with `oncemq serve`, or use -b HOST:PORT",
-			strings.Join(brokers, ", "), networkCause(err))
+		return nil, fmt.Errorf("cannot reach a broker at %s: %w\nstart one with `oncemq serve`, or use -b HOST:PORT",
+			strings.Join(brokers, ", "), errors.New(networkCause(err)))
 	}
 	reach.arm()
 	return &connection{client, kadm.NewClient(client)}, nil

@@ -8,6 +8,8 @@ import (
 	"io"
 	"strings"
 	"time"
+
+	"github.com/oncemq/oncemq/internal/cli/escape"
 )
 
 // Env holds a command's standard streams, clock and source of randomness.
@@ -53,7 +55,7 @@ func (e Env) confirm(ctx context.Context, question string) error {
 	if !e.InTerminal {
 		return nil
 	}
-	if _, err := fmt.Fprintf(e.Prompt, "%s [y/N] ", question); err != nil {
+	if _, err := fmt.Fprintf(e.Prompt, "%s [y/N] ", escape.Message(question)); err != nil {
 		return err
 	}
 	in := newBlockReader(e.In) // unlike a plain read, this can be interrupted by Ctrl-C

@@ -5,6 +5,8 @@ import (
 	"io"
 	"sync"
 	"time"
+
+	"github.com/oncemq/oncemq/internal/cli/escape"
 )
 
 // reporter writes messages to stderr and, on a terminal, a status line below them. It is safe for
@@ -24,7 +26,8 @@ const (
 	autowrapOn  = "\x1b[?7h"
 )
 
-// printf writes one message line. Write errors are ignored, as there is nowhere to report them.
+// printf writes one escaped message line. Write errors are ignored, as there is nowhere to report
+// them.
 func (n *reporter) printf(format string, args ...any) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -33,7 +36,7 @@ func (n *reporter) printf(format string, args ...any) {
 		prefix = eraseLine + prefix
 		n.shown = false
 	}
-	_, _ = fmt.Fprintf(n.w, prefix+format+"\n", args...)
+	_, _ = io.WriteString(n.w, prefix+escape.Message(fmt.Sprintf(format, args...))+"\n")
 }
 
 // setStatus replaces the status line. It does nothing unless the output is a terminal.
@@ -42,7 +45,7 @@ func (n *reporter) setStatus(line string) {
 	defer n.mu.Unlock()
 	if n.terminal {
 		n.shown = true
-		_, _ = io.WriteString(n.w, eraseLine+autowrapOff+line+autowrapOn)
+		_, _ = io.WriteString(n.w, eraseLine+autowrapOff+escape.Message(line)+autowrapOn)
 	}
 }
 
