@@ -61,7 +61,9 @@ func (p *instantPartition) ReadIndex(context.Context) error { return nil }
 func (p *instantPartition) Status() partition.Status {
 	return partition.Status{Ready: true, Term: 2, HighWatermark: 10, NextOffset: 10}
 }
-func (p *instantPartition) Available(batch.Offset, int) (int, error) { return len(p.data), nil }
+func (p *instantPartition) Available(batch.Offset, int) (partition.Availability, error) {
+	return partition.Availability{Bytes: len(p.data)}, nil
+}
 func (p *instantPartition) Read(dst []byte, _ batch.Offset, _ int, _ bool) ([]byte, error) {
 	return append(dst, p.data...), nil
 }

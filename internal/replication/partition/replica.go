@@ -149,14 +149,26 @@ func (p *Replica) Read(dst []byte, from batch.Offset, maxBytes int, minOne bool)
 	return read, nil
 }
 
-// Available returns how many bytes Read with minOne would append. It fails like Read.
-func (p *Replica) Available(from batch.Offset, maxBytes int) (int, error) {
+// Availability describes what a read would return.
+type Availability struct {
+	// Bytes is the size of the whole batches that fit, or of the first batch if that is larger.
+	Bytes int
+	// More means that further batches below the high watermark did not fit.
+	More bool
+	// Sealed means that the read starts before the active segment.
+	Sealed bool
+}
+
+// Available describes what Read with minOne would append. It fails like Read.
+func (p *Replica) Available(from batch.Offset, maxBytes int) (a Availability, err error) {
+	high := p.Status().HighWatermark // not above the one that locate uses
 	ranges, err := p.locate(from, maxBytes, true)
-	total := 0
 	for _, r := range ranges {
-		total += r.Length
+		_, next := r.Offsets()
+		a.Bytes, a.More = a.Bytes+r.Length, next < high
 	}
-	return total, err
+	a.Sealed = len(ranges) > 0 && from < p.log.ActiveOffset()
+	return a, err
 }
 
 // Fresh returns the file ranges that Read without minOne would copy, for use with sendfile. It

@@ -165,16 +165,17 @@ func (f *fetchCall) takeChanged() {
 }
 
 // plan decides how much to read from each partition, in order, and reports whether to respond now.
-// A partition error ends the wait, because the partition may have lost its leader.
+// A partition error ends the wait, because the partition may have lost its leader. As in Kafka, so
+// does a full partition that reads a sealed segment, whatever the minimum.
 func (f *fetchCall) plan(minBytes int) bool {
 	f.planned = 0
-	failed, outOfRange := false, []*fetchedPartition(nil)
+	available, urgent, outOfRange := 0, false, []*fetchedPartition(nil)
 	for _, p := range f.partitions {
 		if p.code == errcode.None {
 			p.planWithin(f.handler, f.maxBytes-f.planned, f.planned == 0)
 		}
 		if p.code != errcode.None {
-			failed = true
+			urgent = true
 			continue
 		}
 		if p.outOfRange != nil {
@@ -182,12 +183,14 @@ func (f *fetchCall) plan(minBytes int) bool {
 			continue
 		}
 		f.planned += p.size
+		available += p.available()
+		urgent = urgent || p.lagging
 	}
 	if len(outOfRange) > 0 {
 		f.confirmOutOfRange(outOfRange)
 		return true
 	}
-	return failed || f.planned >= minBytes
+	return urgent || available >= minBytes
 }
 
 // confirmOutOfRange rechecks offsets that appear out of range. Clients reset their position on that

@@ -111,6 +111,7 @@ func TestFetchReportsDivergingEpoch(t *testing.T) {
 			}{
 				{3, 2, "0:0<9[3-5][6-8]"}, {6, 2, "0:0<9[6-8]"}, {6, -1, "0:0<9[6-8]"}, {8, 5, "0:0<9[6-8]"},
 				{7, 2, "0:0<9 2@6"}, {7, 4, "0:0<9 2@6"}, {3, 4, "0:0<9 2@6"}, {9, 6, "0:0<9 5@9"}, {4, 8, "0:1"}, {4, 0, "0:0<9 0@0"},
+				{10, 2, "0:0<9 2@6"}, {10, 5, "0:0<9 5@9"}, {99, 7, "0:0<9 5@9"}, {10, 8, "0:1"}, {10, -1, "0:1"}, // past the end
 			} {
 				req := kafkatest.Fetch(v, x.from)
 				req.MaxWaitMillis = 60_000
@@ -266,6 +267,48 @@ func TestLongPollCapsMinBytes(t *testing.T) {
 			t.Errorf("fetch took %v, want no wait", took)
 		}
 	})
+}
+
+// The minimum is compared with the bytes that are available up to each limit, not with the whole
+// batches that fit. Partition 0 has three batches of 161 bytes, and partition 1 has one.
+func TestMinBytesCountsAvailableBytes(t *testing.T) {
+	for name, x := range map[string]struct {
+		offsets               []int64
+		min, partition, total int32
+		active                batch.Offset
+		waits                 bool
+		want                  string
+	}{
+		"minimum at the partition's limit":    {[]int64{0}, 240, 240, 1000, 0, false, "0:0<9[0-2]"},
+		"minimum above the partition's limit": {[]int64{0}, 241, 240, 1000, 0, true, "0:0<9[0-2]"},
+		"minimum at the response's limit":     {[]int64{0}, 400, 1000, 400, 0, false, "0:0<9[0-2][3-5]"},
+		"limit not reached":                   {[]int64{6}, 240, 240, 1000, 0, true, "0:0<9[6-8]"},
+		"first batch above the limit":         {[]int64{0}, 161, 100, 1000, 0, false, "0:0<9[0-2]"},
+		"sum of two partitions":               {[]int64{0, 0}, 401, 240, 1000, 0, false, "0:0<9[0-2] 1:0<3[0-2]"},
+		"above the sum of two partitions":     {[]int64{0, 0}, 402, 240, 1000, 0, true, "0:0<9[0-2] 1:0<3[0-2]"},
+		"second partition does not fit":       {[]int64{6, 0}, 300, 1000, 300, 0, false, "0:0<9[6-8] 1:0<3"},
+		"lagging in a sealed segment":         {[]int64{0}, 900, 240, 1000, 6, false, "0:0<9[0-2]"},
+		"caught up across a segment":          {[]int64{3}, 900, 500, 1000, 6, true, "0:0<9[3-5][6-8]"},
+	} {
+		for _, sessionEpoch := range []int32{-1, 0} {
+			node := fakenode.TwoPartitions()
+			node.At("t", 0).ActiveOffset = x.active
+			servertest.Run(t, request.Config{}, node, func(t *testing.T, _ *servertest.Harness, c *kafkatest.Client) {
+				req := kafkatest.Fetch(12, x.offsets...)
+				req.MinBytes, req.MaxBytes, req.MaxWaitMillis, req.SessionEpoch = x.min, x.total, 60_000, sessionEpoch
+				for i := range req.Topics[0].Partitions {
+					req.Topics[0].Partitions[i].PartitionMaxBytes = x.partition
+				}
+				began := time.Now()
+				resp := kafkatest.Ask[*kmsg.FetchResponse](c, req)
+				resp.SessionID = 0
+				got := kafkatest.FormatFetch(t, resp)
+				if waited := time.Since(began) > 0; waited != x.waits || got != x.want {
+					t.Errorf("%s, session epoch %d: waited %t for %q, want %t and %q", name, sessionEpoch, waited, got, x.waits, x.want)
+				}
+			})
+		}
+	}
 }
 
 // A waiting fetch reserves only what it needs to wait, which is usually nothing.

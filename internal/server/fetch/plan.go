@@ -66,8 +66,10 @@ type fetchPlan struct {
 	// means that no records are planned before this partition.
 	sized, first bool
 	size, limit  int
-	leader       wire.CurrentLeader // set for some error codes
-	partition    request.Partition
+	// full means that the limit left records out, and lagging that they start in a sealed segment.
+	full, lagging bool
+	leader        wire.CurrentLeader // set for some error codes
+	partition     request.Partition
 	// From the replica's status.
 	highWatermark, logStart batch.Offset
 	term                    batch.Term        // at the first load; 0 before it
@@ -95,17 +97,29 @@ func (p *fetchedPartition) planWithin(h *Handler, remaining int, first bool) {
 	if p.sized && limit == p.limit && first == p.first {
 		return // the previous plan still holds
 	}
-	p.sized, p.limit, p.first, p.size = true, limit, first, 0
+	p.sized, p.limit, p.first, p.size, p.full, p.lagging = true, limit, first, 0, false, false
 	if p.from >= p.highWatermark || limit == 0 && !first {
 		return
 	}
-	n, err := p.partition.Available(p.from, limit)
-	switch {
-	case err != nil:
+	a, err := p.partition.Available(p.from, limit)
+	if err != nil {
 		p.code = h.readErrorCode(p, err)
-	case n <= limit || first:
-		p.size = n
+		return
 	}
+	if a.Bytes <= limit || first {
+		p.size = a.Bytes
+	}
+	p.full = a.More || p.size < a.Bytes
+	p.lagging = p.full && a.Sealed
+}
+
+// available returns the bytes that count toward the request's minimum. Whole batches rarely add up
+// to the limit, so a full partition counts as its limit.
+func (p *fetchedPartition) available() int {
+	if p.full {
+		return max(p.size, p.limit)
+	}
+	return p.size
 }
 
 // load reads the replica's status. Any watch is set first, so that no later change is missed.
@@ -150,12 +164,12 @@ func (p *fetchedPartition) continuesLog(epoch int32, end batch.Offset) bool {
 }
 
 // confirmOutOfRange confirms leadership, then rechecks an offset that appeared out of range or
-// divergent.
+// divergent. Past the log end, a client that sends its last fetched epoch learns where to resume.
 func (p *fetchedPartition) confirmOutOfRange(ctx context.Context, h *Handler) {
 	status, code := h.ConfirmLeader(ctx, p.outOfRange, p.topic.found, p.index, p.epoch)
 	switch p.code = code; {
 	case code != errcode.None:
-	case p.from < status.LogStart || p.from > status.NextOffset:
+	case p.from < status.LogStart || p.from > status.NextOffset && p.lastFetchedEpoch < 0:
 		p.code = errcode.OffsetOutOfRange
 	default:
 		p.setDiverging(status)

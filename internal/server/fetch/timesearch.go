@@ -71,10 +71,11 @@ func (s *timeSearch) run(timestamp int64) (offsetResult, error) {
 // the batch header.
 func (s *timeSearch) scanBatch(at batch.Offset, see func(r record.Record, epoch int32) (enough bool)) (batch.Header, error) {
 	at = max(at, s.from) // the log start offset may be inside the batch
-	size, err := s.log.Available(at, 0)
+	available, err := s.log.Available(at, 0)
 	if err != nil {
 		return batch.Header{}, err
 	}
+	size := available.Bytes
 	// The read is charged to the response budget, like a fetch.
 	mem, ok := s.handler.Budgets.Responses.Reserve(int64(request.BufferSize(size)), s.call.Aborted, nil)
 	if !ok {

@@ -131,9 +131,8 @@ type Partition interface {
 
 // Log is the read side of a partition. It ends at the high watermark.
 type Log interface {
-	// Available returns the number of bytes that Read would append, counting the first batch even
-	// if it exceeds maxBytes.
-	Available(from batch.Offset, maxBytes int) (int, error)
+	// Available describes what Read with minOne would append.
+	Available(from batch.Offset, maxBytes int) (partition.Availability, error)
 	// Read appends up to maxBytes of whole batches to dst, starting with the one that contains
 	// from. With minOne it appends the first batch even if that exceeds maxBytes.
 	Read(dst []byte, from batch.Offset, maxBytes int, minOne bool) ([]byte, error)

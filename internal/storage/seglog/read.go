@@ -164,6 +164,12 @@ func (l *Log) LastIndex() Index { return l.view().lastIndex() }
 // FirstOffset returns the offset of the first batch, or of the next one if there is none.
 func (l *Log) FirstOffset() batch.Offset { return l.view().segments[0].firstOffset }
 
+// ActiveOffset returns the offset at which the active segment starts.
+func (l *Log) ActiveOffset() batch.Offset {
+	segments := l.view().segments
+	return segments[len(segments)-1].firstOffset
+}
+
 // NextOffset returns the offset of the next batch to be appended.
 func (l *Log) NextOffset() batch.Offset { return l.view().tail.offset }
 

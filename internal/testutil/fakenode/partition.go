@@ -31,7 +31,9 @@ type Partition struct {
 	DeleteErr   error
 	DeleteGate  chan struct{}               // if set, DeleteRecords waits for it or its context
 	ConfirmFunc func(context.Context) error // if set, replaces ReadIndex
-	producers   partition.Producers
+	// ActiveOffset is where the active segment starts.
+	ActiveOffset batch.Offset
+	producers    partition.Producers
 }
 
 // StoredBatch is a batch and its byte position in Partition.Data.
@@ -235,11 +237,12 @@ func (p *Partition) Watchers() int {
 }
 
 // Available implements request.Partition.
-func (p *Partition) Available(from batch.Offset, maxBytes int) (int, error) {
+func (p *Partition) Available(from batch.Offset, maxBytes int) (partition.Availability, error) {
 	p.Mu.Lock()
 	defer p.Mu.Unlock()
 	b, err := p.find(from, maxBytes, true)
-	return len(b), err
+	all, _ := p.find(from, len(p.Data), true)
+	return partition.Availability{Bytes: len(b), More: len(all) > len(b), Sealed: from < p.ActiveOffset}, err
 }
 
 // Read implements request.Partition.
