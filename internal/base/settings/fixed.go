@@ -235,11 +235,7 @@ var fixedBrokerSettings = []fixedGroup{
 		{"log.cleaner.threads", integer, "1"},
 		{"log.cleanup.policy", list, "delete"},
 	}},
-	{"batches are stored as received", []fixedSetting{
-		{"compression.gzip.level", integer, "-1"},
-		{"compression.lz4.level", integer, "9"},
-		{"compression.type", text, "producer"},
-		{"compression.zstd.level", integer, "3"},
+	{"records keep their timestamps, and the decompression limit is built in", []fixedSetting{
 		{"log.message.timestamp.type", text, "CreateTime"},
 		{"max.decompressed.message.bytes", integer, "2147483639"},
 	}},

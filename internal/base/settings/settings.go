@@ -29,6 +29,10 @@ type Values struct {
 	AutoCreateTopics  bool          // auto.create.topics.enable
 	ConnectionIdleMax time.Duration // connections.max.idle.ms; negative: no limit
 	CompressedCheck   bool          // log.message.compressed.check.enable
+	CompressionType   int           // compression.type: 0 for producer, or else 1 plus the codec's number
+	GzipLevel         int           // compression.gzip.level
+	LZ4Level          int           // compression.lz4.level
+	ZstdLevel         int           // compression.zstd.level
 	Connections       int           // max.connections
 	DiskLowWaterBytes int64         // disk.low.water.bytes; 0: derived from the disk size
 	DiskReserveBytes  int64         // disk.reserve.bytes; 0: derived from the disk size
@@ -95,7 +99,8 @@ func Parse(assignments []string) (Values, error) {
 	return Defaults().With(given), err
 }
 
-// ParseMap validates assignments like Parse and returns the values as text, by name.
+// ParseMap validates assignments like Parse and returns the values as text, by name. Durations and
+// sizes with units become plain numbers.
 func ParseMap(assignments []string) (map[string]string, error) {
 	given := make(map[string]string)
 	for _, a := range assignments {
@@ -110,10 +115,12 @@ func ParseMap(assignments []string) (map[string]string, error) {
 		if _, duplicate := given[name]; duplicate {
 			return nil, fmt.Errorf("%s is set more than once", name)
 		}
-		if err := s.Validate(value); err != nil {
+		if given[name], err = ExpandUnits(name, value); err == nil {
+			err = s.Validate(given[name])
+		}
+		if err != nil {
 			return nil, fmt.Errorf("invalid value %q for %s: %w", value, name, err)
 		}
-		given[name] = value
 	}
 	return given, nil
 }

@@ -16,6 +16,7 @@ import (
 func TestDefaults(t *testing.T) {
 	want := Values{
 		AutoCreateTopics: true, CompressedCheck: true, ConnectionIdleMax: 10 * time.Minute, Connections: 10_000, FetchBytes: 55 << 20, FetchSessions: 1000,
+		GzipLevel: -1, LZ4Level: 9, ZstdLevel: 3,
 		LeaderBalance: true, LeaderBalanceInterval: 5 * time.Minute, MessageBytes: 1048588, MinInSync: 1, ReplicaLagMax: 30 * time.Second, Replication: -1,
 		NumPartitions: 1, ProducerEvictionMinAge: 15 * time.Minute, ProducerExpiration: 24 * time.Hour, ProducerExpiryInterval: 10 * time.Minute,
 		ProducersPerNode: 2_000_000, ProducersPerPartition: 100_000, QueuedRequestBytes: 256 << 20, RequestBytes: 100 << 20,
@@ -38,6 +39,9 @@ func TestEachSettingChangesOnlyItsField(t *testing.T) {
 		value := fmt.Sprint(max(s.Min, 1))
 		if s.Type == boolean {
 			value = "false"
+		}
+		if s.Type == text {
+			value = "gzip"
 		}
 		got, err := Parse([]string{s.Name + "=" + value})
 		if err != nil {
@@ -82,7 +86,7 @@ func TestTablesAreSortedAndConsistent(t *testing.T) {
 		}
 	}
 	for _, s := range table {
-		if s.Type != boolean && (s.Min < -1 || s.Max <= s.Min || s.Type == integer && s.Max > math.MaxInt32) {
+		if s.Type != boolean && (s.Max <= s.Min || s.Type == integer && s.Max > math.MaxInt32) {
 			t.Errorf("%s: invalid limits %d to %d", s.Name, s.Min, s.Max)
 		}
 		unwrapped := strings.ReplaceAll(Help(), "\n      ", " ")
@@ -158,7 +162,7 @@ func TestParseEnforcesLimits(t *testing.T) {
 		s := rapid.SampledFrom(table).Draw(t, "setting")
 		n := rapid.OneOf(rapid.Int64(), rapid.Int64Range(-3, 3), rapid.Int64Range(s.Max-2, s.Max)).Draw(t, "value")
 		v, err := Parse([]string{fmt.Sprintf("%s=%d", s.Name, n)})
-		within := s.Type != boolean && n >= s.Min && n <= s.Max && (s.Min >= 0 || n != 0)
+		within := s.Type != boolean && s.Type != text && n >= s.Min && n <= s.Max && (s.Min != -1 || n != 0)
 		if (err == nil) != within {
 			t.Fatalf("%s=%d, allowed %s: %v", s.Name, n, s.Allowed(), err)
 		}
@@ -194,7 +198,7 @@ func TestResolvedValueMatchesEffectiveValue(t *testing.T) {
 			for range rapid.IntRange(0, 4).Draw(t, label) {
 				s := rapid.SampledFrom(from).Draw(t, "setting")
 				value := s.Default
-				if s.put != nil && s.Type != boolean {
+				if s.put != nil && s.Type != boolean && s.Type != text {
 					value = fmt.Sprint(rapid.Int64Range(max(s.Min, 1), min(s.Max, 1<<20)).Draw(t, "value"))
 				}
 				into[s.Name] = value

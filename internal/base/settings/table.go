@@ -72,6 +72,9 @@ func putNumber[N int | int16 | int32 | int64](field func(*Values) *N) func(*Valu
 	return func(v *Values, n int64) { *field(v) = N(n) }
 }
 
+// compressionTypes are the values of compression.type: producer, then the codecs by number.
+var compressionTypes = []string{"producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"}
+
 // table holds the broker settings that have an effect, sorted by name. If several settings fill one
 // field, the last one that is set wins.
 var table = []Setting{
@@ -79,6 +82,14 @@ var table = []Setting{
 		func(v *Values, n int64) { v.AutoCreateTopics = n == 1 }},
 	{"auto.leader.rebalance.enable", boolean, "true", 0, 0, static, "", "Move leadership to each partition's preferred (first) replica whenever it can lead.",
 		func(v *Values, n int64) { v.LeaderBalance = n == 1 }},
+	{"compression.gzip.level", integer, "-1", -1, 9, dynamic, "", "Compression level if compression.type is gzip. -1: the codec's default.",
+		putNumber(func(v *Values) *int { return &v.GzipLevel })},
+	{"compression.lz4.level", integer, "9", 1, 17, dynamic, "", "Compression level if compression.type is lz4.",
+		putNumber(func(v *Values) *int { return &v.LZ4Level })},
+	{"compression.type", text, "producer", 0, 5, dynamic, "", "Codec of stored batches. A batch that arrives in another codec is recompressed. producer: store batches as received.",
+		putNumber(func(v *Values) *int { return &v.CompressionType })},
+	{"compression.zstd.level", integer, "3", -131072, 22, dynamic, "", "Compression level if compression.type is zstd.",
+		putNumber(func(v *Values) *int { return &v.ZstdLevel })},
 	{"connections.max.idle.ms", long, "600000", -1, maxDurationMillis, static, "", "Time after which an idle connection is closed. -1: never.",
 		putDuration(func(v *Values) *time.Duration { return &v.ConnectionIdleMax }, time.Millisecond)},
 	{"default.replication.factor", integer, "-1", -1, math.MaxInt16, static, "", "Replication factor of a topic created without one. -1: 3, or the number of nodes if lower.",
@@ -177,6 +188,8 @@ func (s Setting) Allowed() string {
 		return s.Default
 	case s.Type == boolean:
 		return "true, false"
+	case s.Type == text:
+		return strings.Join(compressionTypes, ", ")
 	case s.Min == -1:
 		return fmt.Sprintf("-1, 1 to %d", s.Max)
 	default:
@@ -204,6 +217,14 @@ func (s Setting) set(v *Values, value string) error {
 			s.put(v, n)
 		}
 		return err
+	}
+	if s.Type == text {
+		n := slices.Index(compressionTypes, value)
+		if n < 0 {
+			return fmt.Errorf("must be one of %s", s.Allowed())
+		}
+		s.put(v, int64(n))
+		return nil
 	}
 	n, err := ParseInt(value, s.Min, s.Max)
 	switch {

@@ -100,8 +100,8 @@ func replicationFlag(cmd *cobra.Command, value int32) (int16, error) {
 	return int16(n), err
 }
 
-// topicConfigs parses NAME=VALUE assignments and rejects duplicates. The broker validates the names
-// and values.
+// topicConfigs parses NAME=VALUE assignments and rejects duplicates. Durations and sizes with units
+// become plain numbers. The broker validates the names and values.
 func topicConfigs(assignments []string) (map[string]string, error) {
 	configs := make(map[string]string, len(assignments))
 	for _, a := range assignments {
@@ -112,7 +112,9 @@ func topicConfigs(assignments []string) (map[string]string, error) {
 		if _, duplicate := configs[name]; duplicate {
 			return nil, fmt.Errorf("%s is set more than once", name)
 		}
-		configs[name] = value
+		if configs[name], err = settings.ExpandUnits(name, value); err != nil {
+			return nil, fmt.Errorf("invalid value %q for %s: %w", value, name, err)
+		}
 	}
 	return configs, nil
 }

@@ -39,6 +39,7 @@ func (n *Node) topicChanged(t *metadata.Topic) {
 func partitionSettings(v settings.Values) *partition.Settings {
 	return &partition.Settings{
 		MaxMessageBytes:        v.MessageBytes,
+		Compression:            compression(v),
 		TimestampBeforeMax:     v.TimestampBeforeMax,
 		TimestampAfterMax:      v.TimestampAfterMax,
 		ProducerExpiration:     v.ProducerExpiration,
@@ -51,6 +52,15 @@ func partitionSettings(v settings.Values) *partition.Settings {
 		SegmentBytes:           v.SegmentBytes,
 		MinInSync:              v.MinInSync,
 	}
+}
+
+func compression(v settings.Values) partition.Compression {
+	if v.CompressionType == 0 {
+		return partition.Compression{}
+	}
+	codec := v.CompressionType - 1
+	levels := [...]int{0, v.GzipLevel, 0, v.LZ4Level, v.ZstdLevel}
+	return partition.Compression{Enforced: true, Codec: codec, Level: levels[codec]}
 }
 
 // AlterTopic changes the settings of a topic from a View. The caller must have validated the

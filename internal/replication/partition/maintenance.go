@@ -33,6 +33,9 @@ func (p *Replica) ScheduleMaintenance(tasks raftgroup.MaintenanceTask) {
 // ApplyConfig replaces the settings before any batch that is submitted later. It calls newest on
 // the loop goroutine, so the latest settings win whatever the order of calls. It does not block.
 func (p *Replica) ApplyConfig(newest func() *Settings) {
+	p.mu.Lock()
+	p.compression = newest().Compression
+	p.mu.Unlock()
 	if p.loop != nil {
 		p.loop.Post(func(time.Time) { p.sm.applyConfig(newest()) })
 	}

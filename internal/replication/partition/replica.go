@@ -28,11 +28,12 @@ type Replica struct {
 	args    taskArgs
 	scanner producerScanner
 
-	mu        sync.Mutex
-	status    Status           // without OldestIdle
-	oldestUse time.Time        // zero if no producer can be evicted
-	fresh     seglog.Freshness // written only by the loop goroutine
-	watchers  map[Watcher]struct{}
+	mu          sync.Mutex
+	status      Status // without OldestIdle and Compression
+	compression Compression
+	oldestUse   time.Time        // zero if no producer can be evicted
+	fresh       seglog.Freshness // written only by the loop goroutine
+	watchers    map[Watcher]struct{}
 
 	resumedLog loglimit.Limiter
 }
@@ -47,9 +48,10 @@ func Open(id seglog.ReplicaID, cfg raftgroup.Config, host Host, settings *Settin
 	}
 	p := &Replica{
 		sm: sm, log: cfg.Log.Segments(), host: host, clock: cfg.Clock, logger: cfg.Logger,
-		status:     sm.status(),
-		watchers:   make(map[Watcher]struct{}),
-		resumedLog: loglimit.Limiter{Interval: reportInterval},
+		status:      sm.status(),
+		compression: settings.Compression,
+		watchers:    make(map[Watcher]struct{}),
+		resumedLog:  loglimit.Limiter{Interval: reportInterval},
 	}
 	p.loop = raftgroup.NewLoop(cfg, sm.Core, (*handler)(p))
 	p.loop.Start()
@@ -112,6 +114,7 @@ func (s *Status) offlineError() error {
 func (p *Replica) Status() Status {
 	p.mu.Lock()
 	s, used := p.status, p.oldestUse
+	s.Compression = p.compression
 	p.mu.Unlock()
 	if !used.IsZero() {
 		s.OldestIdle = max(p.clock.Now().Sub(used), 0)

@@ -111,6 +111,20 @@ type Status struct {
 	// InSync is the ISR in ascending order, including this replica. It is set only on a leader and
 	// must not be modified.
 	InSync []seglog.ReplicaID
+	// Compression is from the latest Settings. The submitter of a batch applies it.
+	Compression Compression
+}
+
+// Compression is a topic's compression.type with the level of that codec. The zero value is
+// compression.type=producer.
+type Compression struct {
+	// Enforced means that a batch in another codec is recompressed before it is submitted.
+	Enforced bool
+	// Codec is numbered as in the batch attributes: 0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd.
+	Codec int
+	// Level is in Kafka's range for the codec: -1 or 1 to 9 for gzip, 1 to 17 for lz4, and -131072
+	// to 22 for zstd. It is 0 for the others.
+	Level int
 }
 
 // Settings configure a partition; the comments give the broker-level names. A Settings value may be
@@ -118,6 +132,8 @@ type Status struct {
 type Settings struct {
 	// MaxMessageBytes is the size of the largest accepted batch (message.max.bytes).
 	MaxMessageBytes int
+	// Compression is reported in Status; the partition stores batches as they are submitted.
+	Compression Compression
 	// TimestampBeforeMax and TimestampAfterMax are how many milliseconds a record timestamp may be
 	// before and after the broker's clock (log.message.timestamp.before.max.ms and .after.max.ms).
 	// Both are at least 0.
