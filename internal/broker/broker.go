@@ -19,7 +19,7 @@ import (
 // Broker is a running broker. Its methods are safe for concurrent use.
 type Broker struct {
 	cfg        Config
-	kafka      net.Listener
+	kafka      *listenerSet
 	advertised string
 	http       *http.Server // nil if Config.HTTP is empty
 	httpAddr   string
@@ -52,7 +52,7 @@ func Start(ctx context.Context, cfg Config) (*Broker, error) {
 	n := b.core.Node
 	cfg.Logger.Info("ready", "kafka", b.Addr(), "advertised", b.advertised, "http", b.httpAddr,
 		"data", cfg.Dir, "node", n.NodeID(), "cluster", n.ClusterID(),
-		"after", time.Since(start).Round(time.Millisecond))
+		"after", time.Since(start).Round(time.Millisecond), "listening", b.kafka.String())
 	b.setServing(true)
 
 	ctx, b.stopServing = context.WithCancel(context.WithoutCancel(ctx))
@@ -74,7 +74,7 @@ func (b *Broker) open(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if b.kafka, err = listen(KafkaListener, cfg.Listen); err != nil {
+	if b.kafka, err = systemNetwork().bind(ctx, KafkaListener, cfg.Listen); err != nil {
 		return err
 	}
 	host, port, err := advertisedAddress(cfg.Advertise, b.kafka.Addr())
@@ -83,10 +83,10 @@ func (b *Broker) open(ctx context.Context) error {
 	}
 	b.advertised = net.JoinHostPort(host, strconv.Itoa(int(port)))
 	metrics := httpserver.NewMetrics(cfg.Version, cfg.Revision)
-	if err := b.serveHTTP(metrics); err != nil {
+	if err := b.serveHTTP(ctx, metrics); err != nil {
 		return err
 	}
-	peers, err := b.listenForPeers()
+	peers, err := b.listenForPeers(ctx)
 	if err != nil {
 		return err
 	}
@@ -100,7 +100,7 @@ func (b *Broker) open(ctx context.Context) error {
 			Founders: cfg.Founders, PeerAddress: cfg.PeerAdvertise, PeerListener: peers,
 			PartitionsMax: cfg.Files.Partitions, OpenFiles: cfg.Files.Data,
 		},
-		Settings: cfg.Settings, Listen: cfg.Listen, ConnectionsMax: cfg.Files.Connections,
+		Settings: cfg.Settings, Listen: MainAddress(cfg.Listen), ConnectionsMax: cfg.Files.Connections,
 	})
 	if err != nil {
 		return err
@@ -111,11 +111,11 @@ func (b *Broker) open(ctx context.Context) error {
 	return nil
 }
 
-func (b *Broker) serveHTTP(metrics *httpserver.Metrics) error {
+func (b *Broker) serveHTTP(ctx context.Context, metrics *httpserver.Metrics) error {
 	if b.cfg.HTTP == "" {
 		return nil
 	}
-	l, err := listen(HTTPListener, b.cfg.HTTP)
+	l, err := systemNetwork().bind(ctx, HTTPListener, b.cfg.HTTP)
 	if err != nil {
 		return err
 	}
@@ -126,7 +126,7 @@ func (b *Broker) serveHTTP(metrics *httpserver.Metrics) error {
 
 // listenForPeers binds the peer listener, which the node closes. It returns nil for a single-node
 // cluster.
-func (b *Broker) listenForPeers() (net.Listener, error) {
+func (b *Broker) listenForPeers(ctx context.Context) (net.Listener, error) {
 	if b.cfg.PeerListen == "" {
 		return nil, nil
 	}
@@ -134,7 +134,11 @@ func (b *Broker) listenForPeers() (net.Listener, error) {
 		b.cfg.Logger.Warn("a two-node cluster is unavailable if either node is down; use three nodes",
 			"founders", b.cfg.Founders)
 	}
-	return listen(PeerListener, b.cfg.PeerListen)
+	l, err := systemNetwork().bind(ctx, PeerListener, b.cfg.PeerListen)
+	if err != nil {
+		return nil, err
+	}
+	return l, nil
 }
 
 func (b *Broker) setServing(serving bool) {
@@ -157,10 +161,11 @@ func (b *Broker) ready() bool {
 	return founders == 0 || up > founders/2
 }
 
-// Addr returns the address that the Kafka listener is bound to.
+// Addr returns the address that the Kafka listener is bound to. Of several, it is the one for the
+// last entry of Config.Listen, and IPv4 if possible.
 func (b *Broker) Addr() string { return b.kafka.Addr().String() }
 
-// HTTPAddr returns the address that the HTTP server is bound to, or "" if there is none.
+// HTTPAddr is Addr for the HTTP server. It returns "" if there is none.
 func (b *Broker) HTTPAddr() string { return b.httpAddr }
 
 // Done returns a channel that is closed when the broker no longer serves clients: during Close, or

@@ -12,6 +12,9 @@ import (
 )
 
 // Config configures a broker. Dir, Listen and OnFatal are required. Addresses are HOST:PORT.
+//
+// Listen, HTTP and PeerListen are comma-separated lists of addresses, which are all bound. A name
+// stands for all its addresses that this machine has, and localhost for 127.0.0.1 and ::1.
 type Config struct {
 	// Dir is the data directory. It is created if it does not exist.
 	Dir string
@@ -22,8 +25,8 @@ type Config struct {
 
 	// Listen is the address of the Kafka listener. Port 0 picks a free port; see Broker.Addr.
 	Listen string
-	// Advertise is the address that clients are given. It defaults to Listen. An empty or wildcard
-	// host is replaced by the hostname, and port 0 by the listener's port.
+	// Advertise is the address that clients are given. It defaults to MainAddress(Listen). An empty
+	// or wildcard host is replaced by the hostname, and port 0 by the listener's port.
 	Advertise string
 	// HTTP is the address of the HTTP server. If it is empty, no HTTP server runs.
 	HTTP string
@@ -35,7 +38,7 @@ type Config struct {
 	Founders []string
 	// PeerListen is the address of the peer listener.
 	PeerListen string
-	// PeerAdvertise is this node's entry in Founders. It defaults to PeerListen.
+	// PeerAdvertise is this node's entry in Founders. It defaults to MainAddress(PeerListen).
 	PeerAdvertise string
 
 	// Settings are the static broker settings, by Kafka name.
@@ -92,8 +95,8 @@ func (c Config) resolve() (Config, error) {
 		}
 	}
 	c.Settings = static
-	c.Advertise = cmp.Or(c.Advertise, c.Listen)
-	c.PeerAdvertise = cmp.Or(c.PeerAdvertise, c.PeerListen)
+	c.Advertise = cmp.Or(c.Advertise, MainAddress(c.Listen))
+	c.PeerAdvertise = cmp.Or(c.PeerAdvertise, MainAddress(c.PeerListen))
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	if c.OnReady == nil {
 		c.OnReady = func(bool) {}

@@ -1,10 +1,15 @@
 package broker
 
 import (
+	"cmp"
+	"context"
+	"errors"
 	"fmt"
 	"net"
-	"os"
-	"strconv"
+	"net/netip"
+	"slices"
+	"strings"
+	"syscall"
 )
 
 // Listener names one of a broker's listeners.
@@ -20,7 +25,7 @@ const (
 // ListenError reports that Start could not bind a listener.
 type ListenError struct {
 	Listener Listener
-	Address  string
+	Address  string // the address that failed, which for a name may be one of its IP addresses
 	Err      error
 }
 
@@ -30,39 +35,126 @@ func (e *ListenError) Error() string { return fmt.Sprintf("%s listener: %v", e.L
 // Unwrap returns the error from net.Listen.
 func (e *ListenError) Unwrap() error { return e.Err }
 
-func listen(name Listener, address string) (net.Listener, error) {
-	l, err := net.Listen("tcp", address)
-	if err != nil {
-		return nil, &ListenError{Listener: name, Address: address, Err: err}
-	}
-	return l, nil
+// portAttemptsMax limits the search for a port that is free on all addresses of a name.
+const portAttemptsMax = 32
+
+// network is the part of the machine's network that binding needs.
+type network struct {
+	lookup func(ctx context.Context, host string) ([]netip.Addr, error)
+	listen func(address netip.AddrPort) (net.Listener, error)
 }
 
-// SplitAddress parses HOST:PORT. The host may be empty and the port may be 0.
-func SplitAddress(address string) (host string, port int32, err error) {
-	host, text, err := net.SplitHostPort(address)
-	if err != nil {
-		return "", 0, fmt.Errorf("%q is not HOST:PORT", address)
+func systemNetwork() network {
+	return network{
+		lookup: func(ctx context.Context, host string) ([]netip.Addr, error) {
+			return net.DefaultResolver.LookupNetIP(ctx, "ip", host)
+		},
+		listen: func(address netip.AddrPort) (net.Listener, error) { return net.Listen("tcp", address.String()) },
 	}
-	n, err := strconv.ParseUint(text, 10, 16)
-	if err != nil {
-		return "", 0, fmt.Errorf("%q has an invalid port: must be from 0 to 65535", address)
-	}
-	return host, int32(n), nil
 }
 
-// advertisedAddress resolves Config.Advertise for a listener that is bound to bound.
-func advertisedAddress(address string, bound net.Addr) (host string, port int32, err error) {
-	if host, port, err = SplitAddress(address); err != nil {
-		return "", 0, err
-	}
-	if port == 0 {
-		_, port, err = SplitAddress(bound.String())
-	}
-	if ip := net.ParseIP(host); err == nil && (host == "" || ip != nil && ip.IsUnspecified()) {
-		if host, err = os.Hostname(); err != nil {
-			err = fmt.Errorf("get hostname (set --advertise instead): %w", err)
+// bind binds every address in a comma-separated list, or none. The error is a *ListenError.
+func (n network) bind(ctx context.Context, name Listener, list string) (*listenerSet, error) {
+	// Wildcards come first, since they cover the other addresses with the same port.
+	var wildcards, others []string
+	for _, address := range SplitList(list) {
+		if host, _, _ := SplitAddress(address); isWildcard(host) {
+			wildcards = append(wildcards, address)
+		} else {
+			others = append(others, address)
 		}
 	}
-	return host, port, err
+	set := newListenerSet()
+	for _, address := range slices.Concat(wildcards, others) {
+		bound, err := n.bindAddress(ctx, set, address)
+		if err != nil {
+			_ = set.Close()
+			err.Listener = name
+			return nil, err
+		}
+		if address == MainAddress(list) {
+			set.main = bound
+		}
+	}
+	return set, nil
+}
+
+// bindAddress adds the sockets for one HOST:PORT to set, and returns the address of the first.
+func (n network) bindAddress(ctx context.Context, set *listenerSet, address string) (net.Addr, *ListenError) {
+	host, port, err := SplitAddress(address)
+	var ips []netip.Addr
+	if err == nil {
+		ips, err = n.resolve(ctx, host)
+	}
+	if err != nil {
+		return nil, &ListenError{Address: address, Err: err}
+	}
+	for attempt, before := 1, len(set.sockets); ; attempt++ {
+		bound, err := n.bindPort(set, ips, uint16(port))
+		if err == nil || port != 0 || !errors.Is(err, syscall.EADDRINUSE) || attempt == portAttemptsMax {
+			return bound, err
+		}
+		_ = set.closeFrom(before) // the port that was picked is taken on another address
+	}
+}
+
+// bindPort binds one port on those of ips that this machine has, of which there must be one. A port
+// in use is an error even if the other addresses are free: clients would reach either process.
+func (n network) bindPort(set *listenerSet, ips []netip.Addr, port uint16) (net.Addr, *ListenError) {
+	var first net.Addr
+	var absent *ListenError
+	for _, ip := range ips {
+		address := netip.AddrPortFrom(ip, port)
+		socket, ok := set.covering(address)
+		if !ok {
+			var err error
+			if socket, err = n.listen(address); isAbsentAddress(err) {
+				absent = cmp.Or(absent, &ListenError{Address: address.String(), Err: err})
+				continue
+			} else if err != nil {
+				return nil, &ListenError{Address: address.String(), Err: err}
+			}
+			set.sockets = append(set.sockets, socket)
+		}
+		if first == nil {
+			first, port = socket.Addr(), addressOf(socket).Port()
+		}
+	}
+	if first == nil {
+		return nil, absent
+	}
+	return first, nil
+}
+
+// resolve returns at least one IP address for host, IPv4 first. localhost means both loopback
+// addresses whatever the hosts file says, since a client may have another resolver.
+func (n network) resolve(ctx context.Context, host string) ([]netip.Addr, error) {
+	if host == "" {
+		return []netip.Addr{netip.IPv4Unspecified()}, nil
+	}
+	if ip, err := netip.ParseAddr(host); err == nil {
+		return []netip.Addr{ip.Unmap()}, nil
+	}
+	if strings.EqualFold(strings.TrimSuffix(host, "."), "localhost") {
+		return []netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1}), netip.IPv6Loopback()}, nil
+	}
+	ips, err := n.lookup(ctx, host)
+	if err != nil {
+		return nil, err
+	}
+	if len(ips) == 0 {
+		return nil, fmt.Errorf("lookup %s: no addresses", host)
+	}
+	for i, ip := range ips {
+		ips[i] = ip.Unmap()
+	}
+	slices.SortStableFunc(ips, func(a, b netip.Addr) int { return cmp.Compare(a.BitLen(), b.BitLen()) })
+	return ips, nil
+}
+
+// isAbsentAddress reports whether a bind failed because this machine lacks the address or its IP
+// version. EINVAL is the result for a link-local address without a zone.
+func isAbsentAddress(err error) bool {
+	return errors.Is(err, syscall.EADDRNOTAVAIL) || errors.Is(err, syscall.EAFNOSUPPORT) ||
+		errors.Is(err, syscall.EPROTONOSUPPORT) || errors.Is(err, syscall.EINVAL)
 }

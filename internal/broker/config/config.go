@@ -86,6 +86,12 @@ func (c *Config) Source(flag string) string {
 	return "--" + flag
 }
 
+// IsSet reports whether any source sets a flag.
+func (c *Config) IsSet(flag string) bool {
+	_, ok := c.entries[flag]
+	return ok
+}
+
 // Settings returns the configured broker settings by name.
 func (c *Config) Settings() (map[string]string, error) {
 	var assignments []string

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/pelletier/go-toml/v2"
+	"github.com/spf13/pflag"
 )
 
 // file returns the values in the configuration file, or nil if there is none. The flag names the
@@ -73,9 +74,10 @@ func (c *Config) addTable(l layer, file, path string, table map[string]any) erro
 // flagText converts a TOML value to flag syntax. If the value has the wrong type, wantType
 // describes the right one.
 func (c *Config) flagText(key string, value any) (text, wantType string) {
-	kind := "setting"
-	if !strings.HasPrefix(key, settingsPrefix) {
-		kind = c.flags.Lookup(key).Value.Type()
+	kind, isList := "setting", false
+	if f := c.flags.Lookup(key); f != nil {
+		kind = f.Value.Type()
+		_, isList = f.Value.(pflag.SliceValue)
 	}
 	switch v := value.(type) {
 	case string:
@@ -91,7 +93,7 @@ func (c *Config) flagText(key string, value any) (text, wantType string) {
 			return strconv.FormatBool(v), ""
 		}
 	case []any:
-		if list, ok := stringList(v); ok && kind == "stringSlice" {
+		if list, ok := stringList(v); ok && isList {
 			return strings.Join(list, ","), ""
 		}
 	}

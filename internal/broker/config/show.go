@@ -71,9 +71,10 @@ func writeLine(b *strings.Builder, key string, value any, source string) {
 	fmt.Fprintf(b, "%-60s # %s\n", key+" ="+text, source)
 }
 
-// flagValue returns a flag's value in its TOML type.
+// flagValue returns a flag's value in its TOML type. A string flag that takes a list is an array
+// only if it has several values.
 func flagValue(f *pflag.Flag) any {
-	if list, ok := f.Value.(pflag.SliceValue); ok {
+	if list, ok := f.Value.(pflag.SliceValue); ok && (f.Value.Type() != "string" || len(list.GetSlice()) > 1) {
 		return list.GetSlice()
 	}
 	if f.Value.Type() == "bool" {

@@ -31,10 +31,12 @@ func (o peerOptions) validate(source func(flag string) string) (peerOptions, err
 	case len(o.founders) == 0:
 		return o, fmt.Errorf("%s: a list of the founding voters, including this node, is required: HOST:PORT,HOST:PORT,HOST:PORT", source("founders"))
 	}
-	if _, port, err := broker.SplitAddress(o.listen); err != nil {
-		return o, fmt.Errorf("%s: %w", source("peer-listen"), err)
-	} else if port == 0 {
-		return o, fmt.Errorf("%s: %q has port 0, but the other nodes need a fixed port", source("peer-listen"), o.listen)
+	for _, address := range broker.SplitList(o.listen) {
+		if _, port, err := broker.SplitAddress(address); err != nil {
+			return o, fmt.Errorf("%s: %w", source("peer-listen"), err)
+		} else if port == 0 {
+			return o, fmt.Errorf("%s: %q has port 0, but the other nodes need a fixed port", source("peer-listen"), address)
+		}
 	}
 	o.founders = slices.Clone(o.founders)
 	for i, founder := range o.founders { // accept "a:1, b:1"
@@ -54,6 +56,11 @@ func (o peerOptions) validate(source func(flag string) string) (peerOptions, err
 	flag := "peer-advertise"
 	if o.advertise == "" {
 		flag, o.advertise = "peer-listen", o.listen
+		for _, address := range broker.SplitList(o.listen) {
+			if slices.Contains(o.founders, address) {
+				o.advertise = address
+			}
+		}
 	}
 	if !slices.Contains(o.founders, o.advertise) {
 		return o, fmt.Errorf("%s: this node's address %s (from %s) is not among %s; set --peer-advertise to its entry",

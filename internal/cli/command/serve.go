@@ -7,7 +7,6 @@ import (
 	"io"
 	"log/slog"
 	"os"
-	"syscall"
 
 	"github.com/spf13/cobra"
 
@@ -106,17 +105,18 @@ func serveCommand() *cobra.Command {
 				_, err := fmt.Fprint(cmd.OutOrStdout(), cfg)
 				return failed(err)
 			}
+			o.useBothLoopbacks(cfg)
 			return failed(serve(cmd.Context(), o))
 		},
 	}
 	flags := cmd.Flags()
 	flags.StringVar(&o.data, "data", "oncemq-data", "data directory; created if it does not exist")
 	flags.StringVar(&o.clusterID, "cluster-id", "", "`ID` of the cluster that --data must belong to; a missing, empty or foreign data directory is then an error")
-	flags.StringVar(&o.listen, "listen", "127.0.0.1:9092", "address to listen on for Kafka clients")
-	flags.StringVar(&o.advertise, "advertise", "", "address that clients are given to connect to (default: --listen, with the hostname in place of a wildcard)")
-	flags.StringVar(&o.http, "http", "127.0.0.1:9644", "address to listen on for /livez, /readyz and /metrics")
+	listenFlag(flags, &o.listen, "listen", "127.0.0.1:9092", "address to listen on for Kafka clients; may be repeated; if not given, also [::1]")
+	flags.StringVar(&o.advertise, "advertise", "", "address that clients are given to connect to (default: the last --listen, with the hostname in place of a wildcard)")
+	listenFlag(flags, &o.http, "http", "127.0.0.1:9644", "address to listen on for /livez, /readyz and /metrics; may be repeated; if not given, also [::1]")
 	flags.BoolVar(&o.pprof, "pprof", false, "serve pprof profiles on --http, under /debug/pprof/")
-	flags.StringVar(&o.peers.listen, "peer-listen", "", "address to listen on for the other nodes of the cluster")
+	listenFlag(flags, &o.peers.listen, "peer-listen", "", "address to listen on for the other nodes of the cluster; may be repeated")
 	flags.StringVar(&o.peers.advertise, "peer-advertise", "", "this node's entry in --founders (default: --peer-listen)")
 	flags.StringSliceVar(&o.peers.founders, "founders", nil, "peer addresses of the founding voters, including this node, `HOST:PORT[,...]`; the same on all nodes")
 	flags.StringVar(&o.rack, "rack", "", "`NAME` of this node's rack or zone; a partition's replicas are spread across racks")
@@ -167,18 +167,15 @@ func (o *serveOptions) applyConfig(cfg *config.Config) (err error) {
 // validate checks the addresses, rack, cluster ID and data directory. source names where a flag's
 // value was set.
 func (o *serveOptions) validate(source func(flag string) string) error {
-	for _, f := range []struct{ flag, address string }{
-		{"listen", o.listen}, {"http", o.http}, {"advertise", o.advertise},
-	} {
-		if f.flag == "advertise" && f.address == "" {
-			continue
-		}
-		host, _, err := broker.SplitAddress(f.address)
-		if err == nil && host != "" {
-			err = metadata.CheckHost(host)
-		}
-		if err != nil {
-			return fmt.Errorf("%s: %w", source(f.flag), err)
+	if err := validateAddresses(broker.SplitList(o.listen)...); err != nil {
+		return fmt.Errorf("%s: %w", source("listen"), err)
+	}
+	if err := validateAddresses(broker.SplitList(o.http)...); err != nil {
+		return fmt.Errorf("%s: %w", source("http"), err)
+	}
+	if o.advertise != "" {
+		if err := validateAddresses(o.advertise); err != nil {
+			return fmt.Errorf("%s: %w", source("advertise"), err)
 		}
 	}
 	if err := metadata.CheckRack(o.rack); err != nil {
@@ -223,22 +220,6 @@ func serve(ctx context.Context, o serveOptions) error {
 	case <-b.Done():
 	}
 	return b.Close()
-}
-
-// nameListenFlag rewords a broker.ListenError to name the flag that sets the address. It returns
-// other errors unchanged.
-func nameListenFlag(err error) error {
-	listenErr, ok := errors.AsType[*broker.ListenError](err)
-	if !ok {
-		return err
-	}
-	flag := map[broker.Listener]string{
-		broker.KafkaListener: "listen", broker.PeerListener: "peer-listen", broker.HTTPListener: "http",
-	}[listenErr.Listener]
-	if errors.Is(err, syscall.EADDRINUSE) {
-		return fmt.Errorf("--%s: %s is already in use: stop the other process or choose another port", flag, listenErr.Address)
-	}
-	return fmt.Errorf("--%s: %w", flag, listenErr.Err)
 }
 
 // warnIfConnectionsCapped warns if the open file limit lowers a non-default max.connections.

@@ -1,0 +1,118 @@
+package broker
+
+import (
+	"errors"
+	"net"
+	"net/netip"
+	"strings"
+	"sync"
+)
+
+// listenerSet is a net.Listener over several TCP sockets. It returns their connections unwrapped,
+// because sendfile needs a *net.TCPConn.
+type listenerSet struct {
+	sockets []net.Listener // not changed after the first Accept
+	main    net.Addr       // see MainAddress
+
+	start    sync.Once
+	accepted chan acceptResult
+	closed   chan struct{}
+	close    func() error
+	running  sync.WaitGroup
+}
+
+type acceptResult struct {
+	conn net.Conn
+	err  error
+}
+
+func newListenerSet() *listenerSet {
+	s := &listenerSet{accepted: make(chan acceptResult), closed: make(chan struct{})}
+	s.close = sync.OnceValue(func() error {
+		s.start.Do(func() {}) // a later Accept starts no goroutines
+		close(s.closed)
+		defer s.running.Wait()
+		return closeAll(s.sockets)
+	})
+	return s
+}
+
+// Accept implements net.Listener. Until its first call, connections wait in the kernel's queue.
+func (s *listenerSet) Accept() (net.Conn, error) {
+	if len(s.sockets) == 1 {
+		return s.sockets[0].Accept()
+	}
+	s.start.Do(func() {
+		for _, socket := range s.sockets {
+			s.running.Go(func() { s.forward(socket) })
+		}
+	})
+	select {
+	case result := <-s.accepted:
+		return result.conn, result.err
+	case <-s.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+// forward hands a socket's connections and errors to Accept, whose caller thus sets the pace.
+func (s *listenerSet) forward(socket net.Listener) {
+	for {
+		conn, err := socket.Accept()
+		select {
+		case s.accepted <- acceptResult{conn, err}:
+		case <-s.closed:
+			if err == nil {
+				_ = conn.Close()
+			}
+			return
+		}
+	}
+}
+
+// Close implements net.Listener. Later calls return the first result.
+func (s *listenerSet) Close() error { return s.close() }
+
+// Addr implements net.Listener.
+func (s *listenerSet) Addr() net.Addr { return s.main }
+
+// String lists the addresses of all sockets.
+func (s *listenerSet) String() string {
+	var all []string
+	for _, socket := range s.sockets {
+		all = append(all, socket.Addr().String())
+	}
+	return strings.Join(all, ",")
+}
+
+// covering returns the socket that is bound to address, or to the wildcard with its port. Go's
+// wildcard sockets accept both IP versions.
+func (s *listenerSet) covering(address netip.AddrPort) (net.Listener, bool) {
+	for _, socket := range s.sockets {
+		bound := addressOf(socket)
+		if bound == address || bound.Addr().IsUnspecified() && bound.Port() == address.Port() {
+			return socket, true
+		}
+	}
+	return nil, false
+}
+
+// closeFrom closes and removes all but the first count sockets.
+func (s *listenerSet) closeFrom(count int) error {
+	err := closeAll(s.sockets[count:])
+	s.sockets = s.sockets[:count]
+	return err
+}
+
+func closeAll(sockets []net.Listener) error {
+	var errs []error
+	for _, socket := range sockets {
+		errs = append(errs, socket.Close())
+	}
+	return errors.Join(errs...)
+}
+
+func addressOf(socket net.Listener) netip.AddrPort {
+	address := socket.Addr().(*net.TCPAddr).AddrPort()
+	return netip.AddrPortFrom(address.Addr().Unmap(), address.Port())
+}
