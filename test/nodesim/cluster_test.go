@@ -63,10 +63,11 @@ func (s staticSettings) byName() map[string]string {
 
 // machine is what outlives a broker process. One goroutine at a time starts and stops it.
 type machine struct {
-	disk    *memfs.FS
-	clock   clock
-	boots   byte
-	process atomic.Pointer[process] // nil: down
+	disk     *memfs.FS
+	clock    clock
+	boots    byte
+	founders []string                // the list of the next start; nil: the right one
+	process  atomic.Pointer[process] // nil: down
 }
 
 // process is one run of a broker.
@@ -96,6 +97,15 @@ type cluster struct {
 
 // startCluster starts all nodes. It must be called in a bubble, and close at the end.
 func startCluster(seed uint64, settings staticSettings) *cluster {
+	c := newCluster(seed)
+	for _, id := range nodes {
+		c.start(id, settings)
+	}
+	return c
+}
+
+// newCluster is startCluster with all nodes down.
+func newCluster(seed uint64) *cluster {
 	c := &cluster{
 		net: newNetwork(), machines: map[nodeID]*machine{}, began: time.Now(),
 		random: &lockedRandom{source: rand.NewChaCha8([32]byte{byte(seed), byte(seed >> 8), byte(seed >> 16)})},
@@ -103,9 +113,6 @@ func startCluster(seed uint64, settings staticSettings) *cluster {
 	}
 	for _, id := range nodes {
 		c.machines[id] = &machine{disk: memfs.New()}
-	}
-	for _, id := range nodes {
-		c.start(id, settings)
 	}
 	return c
 }
@@ -136,6 +143,9 @@ func (c *cluster) start(id nodeID, settings staticSettings) {
 	}}
 	for _, founder := range nodes {
 		cfg.Node.Founders = append(cfg.Node.Founders, founder.peerAddress())
+	}
+	if m.founders != nil {
+		cfg.Node.Founders = m.founders
 	}
 	c.running.Go(func() {
 		defer close(p.done)

@@ -313,26 +313,37 @@ func TestReadinessFollowsQuorum(t *testing.T) {
 	members[0].shutdown(t)
 }
 
-// A founding voter that waits for the others can be stopped. A restart with other founders is
-// rejected.
-func TestWaitingFounderStopsAndRejectsOtherFounders(t *testing.T) {
+// A founding voter that waits for the others can be stopped. A restart without founders is
+// rejected, and one with a corrected list forms the cluster, whose list is then fixed.
+func TestWaitingFounderStopsAndAcceptsCorrectedList(t *testing.T) {
 	address, err := brokerproc.FreeAddr()
 	if err != nil {
 		t.Fatal(err)
 	}
+	absent, err := brokerproc.FreeAddr()
+	if err != nil {
+		t.Fatal(err)
+	}
 	o := serveOptions{data: filepath.Join(t.TempDir(), "data"), listen: "127.0.0.1:0", http: "127.0.0.1:0"}
-	o.peers = peerOptions{listen: address, advertise: address, founders: []string{address, "127.0.0.1:1"}}
+	o.peers = peerOptions{listen: address, advertise: address, founders: []string{address, absent}}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := serve(ctx, o); err != nil {
 		t.Error(err)
 	}
-	o.peers.founders = []string{address, "127.0.0.1:2"}
-	if err := failed(serve(t.Context(), o)); exitCode(err) != exitUsage || err == nil {
-		t.Errorf("with other founders: error = %v, want a usage error", err)
-	}
+	mistyped := o.peers
 	o.peers = peerOptions{}
 	if err := failed(serve(t.Context(), o)); exitCode(err) != exitUsage || err == nil {
 		t.Errorf("without founders: error = %v, want a usage error", err)
+	}
+	o.peers = peerOptions{listen: address, advertise: address, founders: []string{address}}
+	withBrokerOptions(t, o, func(c *rawclient.Client, _ string) {
+		if _, _, err := c.InitProducerID(); err != nil {
+			t.Errorf("with the corrected list: %v", err)
+		}
+	})
+	o.peers = mistyped
+	if err := failed(serve(t.Context(), o)); exitCode(err) != exitUsage || err == nil {
+		t.Errorf("with other founders: error = %v, want a usage error", err)
 	}
 }

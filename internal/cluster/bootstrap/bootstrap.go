@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"strings"
 	"sync"
@@ -61,6 +62,9 @@ func (i *Identity) HandleRequest(request []byte) []byte {
 	if err == nil {
 		err = i.checkRequester(requester)
 	}
+	if err == nil {
+		err = i.ensureDurable(requester)
+	}
 	if err != nil {
 		i.logRejection(requester, err.Error())
 		return mustMarshal(rejection{Version: identityVersion, Rejected: err.Error()})
@@ -105,8 +109,19 @@ func (i *Identity) checkRequester(requester *identityRecord) error {
 			requester.Node, formatFounders(requester.Founders), i.record.Node, formatFounders(i.record.Founders))
 	case requester.Node == i.record.Node:
 		return fmt.Errorf("two nodes were started as founder %d, %s", i.record.Node, i.cfg.Self)
-	case i.failed != nil:
-		return fmt.Errorf("node %d failed to write its identity", i.record.Node)
+	}
+	return nil
+}
+
+// ensureDurable writes an unsaved identity before it is reported to the first founder, which alone
+// acts on blank reports. It fails while the file's content is unknown. The caller holds mu.
+func (i *Identity) ensureDurable(requester *identityRecord) error {
+	err := i.failed
+	if i.unsaved && requester.Node == 1 {
+		err = i.write(i.record)
+	}
+	if err != nil {
+		return fmt.Errorf("node %d failed to write its identity: %w", i.record.Node, err)
 	}
 	return nil
 }
@@ -169,8 +184,15 @@ func (i *Identity) Bootstrap(ctx context.Context, send RequestFunc) error {
 		if waiting == "" {
 			continue
 		}
+		if i.cfg.OnWaiting != nil {
+			i.cfg.OnWaiting(waiting)
+		}
 		if (waiting != logged || since >= waitLogInterval) && ctx.Err() == nil {
-			i.cfg.Logger.Info("waiting for the founders of the cluster", "node", i.Node(), "waiting", waiting)
+			level := slog.LevelInfo // founders seldom start at the same moment
+			if waiting == logged {
+				level = slog.LevelWarn
+			}
+			i.cfg.Logger.Log(ctx, level, "waiting for the founders of the cluster", "node", i.Node(), "waiting", waiting)
 			logged, since = waiting, 0
 		}
 		if err := sleep(ctx, backoff); err != nil {

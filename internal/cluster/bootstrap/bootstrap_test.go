@@ -21,7 +21,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-var crashSeeds = flag.Int("bootstrap.seeds", 60, "number of seeds in TestBootstrapWithCrashes")
+var crashSeeds = flag.Int("bootstrap.seeds", 60, "number of seeds in the crash tests")
 
 var three = []string{"h1:9192", "h2:9192", "h3:9192"}
 
@@ -353,7 +353,6 @@ func TestMismatchedFounderListsAreLogged(t *testing.T) {
 		for _, self := range three[:2] {
 			f.mustStart(memfs.New(), self)
 		}
-		reordered := []string{three[1], three[0], three[2]}
 		third, err := OpenIdentity(f.config(memfs.New(), three[2], reordered))
 		if err != nil {
 			t.Fatal(err)

@@ -26,9 +26,20 @@
 // node was emptied. Crashes do not affect the argument: whatever a node reported is durable, and a
 // response in flight is lost with the process that waits for it.
 //
+// A blank node may restart with another list or position, to correct a mistake. It has no state
+// file and so has never voted. It takes a new disk ID, so its peers see an emptied directory, which
+// the argument above covers; a cluster that was created with the old ID does not admit the new one.
+// The new identity replaces the old one only when the node reports it to the first founder of the
+// new list, or creates the cluster. A mistyped list that no peer shares thus destroys nothing.
+//
+// Two lists that contain each other's first founder cannot both form a cluster. Each of the two
+// creators must report being blank during the other's round and before its own creation, but a
+// process has one list, so each creation would precede the other.
+//
 // Invariants:
 //
-//  1. Whatever a founder has reported about itself is durable.
+//  1. Whatever a founder has reported about itself to the first founder is durable.
 //  2. A node is a member only with the disk that it had at bootstrap.
-//  3. All founders that know a cluster know the same one.
+//  3. All founders of one list that know a cluster know the same one.
+//  4. A founder that knows a cluster never changes its list, position or disk ID.
 package bootstrap

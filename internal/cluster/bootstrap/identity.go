@@ -53,10 +53,13 @@ type IdentityConfig struct {
 	Dir    string    // the data directory, locked by the caller
 	Random io.Reader // cryptographically secure
 	// Self is this node's entry in Founders. Entries are peer addresses as host:port, and a node's
-	// ID is its position, from 1. The list is the same on all founders and never changes.
+	// ID is its position, from 1. The list is the same on all founders, and never changes once
+	// this node knows a cluster.
 	Self     string
 	Founders []string
 	Logger   *slog.Logger
+	// OnWaiting, if set, is called after each round of Bootstrap with the founders that it lacks.
+	OnWaiting func(missing string)
 }
 
 // Founder is a founding voter as its peers see it.
@@ -75,6 +78,8 @@ type Identity struct {
 
 	mu     sync.Mutex
 	record identityRecord
+	// unsaved means that the file still holds a blank identity for another founder list.
+	unsaved bool
 	// failed is the error of the last write. The file's content is unknown then, so requests are
 	// rejected until a write succeeds.
 	failed          error
@@ -97,6 +102,11 @@ type identityRecord struct {
 }
 
 func (r *identityRecord) bootstrapped() bool { return r.Cluster != metadata.ID{} }
+
+// matches reports whether r has the founder list and the position of cfg.
+func (r *identityRecord) matches(cfg IdentityConfig) bool {
+	return slices.Equal(r.Founders, cfg.Founders) && r.Founders[r.Node-1] == cfg.Self
+}
 
 // check rejects a record that no founder could have written.
 func (r *identityRecord) check() error {
@@ -141,16 +151,16 @@ func checkFounders(founders []string) error {
 	return nil
 }
 
-// OpenIdentity reads a data directory's identity, or creates a blank one. The identity and its
-// parent directories are durable when it returns. It may be called again after a full disk
-// (vfs.IsDiskFull). Errors are ErrFounders, ErrCorrupt, ErrNewerFormat and those of the file
-// system.
+// OpenIdentity reads a data directory's identity, or creates a blank one. A blank identity for
+// another list or position gives way to a new one, which is written when the bootstrap needs it.
+// Any other identity and its parent directories are durable when OpenIdentity returns. It may be
+// called again after a full disk (vfs.IsDiskFull). Errors are ErrFounders, ErrCorrupt,
+// ErrNewerFormat and those of the file system.
 func OpenIdentity(cfg IdentityConfig) (*Identity, error) {
-	position := slices.Index(cfg.Founders, cfg.Self)
 	if err := checkFounders(cfg.Founders); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrFounders, err)
 	}
-	if position < 0 {
+	if !slices.Contains(cfg.Founders, cfg.Self) {
 		return nil, fmt.Errorf("%w: this node's address %s is not in %s", ErrFounders, cfg.Self, formatFounders(cfg.Founders))
 	}
 	used, err := hasState(cfg.FS, cfg.Dir)
@@ -164,21 +174,30 @@ func OpenIdentity(cfg IdentityConfig) (*Identity, error) {
 		return nil, fmt.Errorf("%w: %s is the data directory of a single-node cluster; "+
 			"start it without founders, or use an empty directory", ErrFounders, cfg.Dir)
 	case errors.Is(err, fs.ErrNotExist):
-		if err := i.create(uint32(position) + 1); err != nil {
+		if err := i.create(); err != nil {
 			return nil, err
 		}
 		return i, nil
 	case err != nil:
 		return nil, err
-	case !slices.Equal(record.Founders, cfg.Founders) || record.Node != uint32(position)+1:
-		return nil, fmt.Errorf("%w: %s belongs to founder %d of %s, but was started as %s of %s", ErrFounders,
-			cfg.Dir, record.Node, formatFounders(record.Founders), cfg.Self, formatFounders(cfg.Founders))
+	case record.bootstrapped() && !record.matches(cfg):
+		return nil, fmt.Errorf("%w: %s belongs to founder %d of %s, but was started as %s of %s; "+
+			"cluster %s was formed with that list, which cannot change", ErrFounders, cfg.Dir, record.Node,
+			formatFounders(record.Founders), cfg.Self, formatFounders(cfg.Founders), FormatClusterID(record.Cluster))
 	case used && !record.bootstrapped():
 		return nil, fmt.Errorf("%w: %s has a state file, but its identity has no cluster ID", ErrCorrupt, cfg.Dir)
 	case !used && record.Started:
 		return nil, fmt.Errorf("%w: %s has lost its state file, which holds this node's votes", ErrCorrupt, cfg.Dir)
 	}
 	i.record = *record
+	if !record.matches(cfg) {
+		if i.record, err = i.blankRecord(); err != nil {
+			return nil, err
+		}
+		i.unsaved = true
+		cfg.Logger.Warn("founder list changed before this node joined a cluster", "node", i.record.Node,
+			"founders", formatFounders(cfg.Founders), "previous_node", record.Node, "previous_founders", formatFounders(record.Founders))
+	}
 	if err := vfs.SyncDirAndParents(cfg.FS, cfg.Dir); err != nil {
 		// a killed process may not have synced its rename
 		return nil, err
@@ -195,6 +214,10 @@ func CheckStandalone(fsys vfs.FS, dir string) error {
 		return nil
 	case err != nil:
 		return err
+	case !record.bootstrapped():
+		// A forgotten list must not turn a founder into a cluster of its own.
+		return fmt.Errorf("%w: %s was started as founder %d of %s and has not joined a cluster; "+
+			"start it with a founder list, or empty it to run a single node", ErrFounders, dir, record.Node, formatFounders(record.Founders))
 	}
 	return fmt.Errorf("%w: %s belongs to founder %d of %s and must be started with that list", ErrFounders,
 		dir, record.Node, formatFounders(record.Founders))
@@ -226,7 +249,7 @@ func (i *Identity) Cluster() [16]byte { return i.read().Cluster }
 // Node returns this node's position in the founder list, from 1.
 func (i *Identity) Node() uint32 { return i.read().Node }
 
-// Disk returns the random ID that the data directory got at its first use.
+// Disk returns the random ID that the data directory got at its first use with this founder list.
 func (i *Identity) Disk() [16]byte { return i.read().Disk }
 
 // Peers returns the other founders, sorted by ID. The caller owns the slice.
@@ -265,11 +288,17 @@ func (i *Identity) read() identityRecord {
 	return i.record
 }
 
+// blankRecord returns a blank identity with a new disk ID.
+func (i *Identity) blankRecord() (identityRecord, error) {
+	disk, err := i.randomID()
+	node := uint32(slices.Index(i.cfg.Founders, i.cfg.Self)) + 1
+	return identityRecord{Version: identityVersion, Node: node, Founders: slices.Clone(i.cfg.Founders), Disk: disk}, err
+}
+
 // create writes a blank identity.
-func (i *Identity) create(node uint32) error {
-	record := identityRecord{Version: identityVersion, Node: node, Founders: slices.Clone(i.cfg.Founders)}
-	var err error
-	if record.Disk, err = i.randomID(); err != nil {
+func (i *Identity) create() error {
+	record, err := i.blankRecord()
+	if err != nil {
 		return err
 	}
 	if err := i.cfg.FS.MkdirAll(i.cfg.Dir); err != nil {
@@ -304,7 +333,7 @@ func (i *Identity) write(next identityRecord) error {
 	if err != nil {
 		return fmt.Errorf("write %s: %w", name, err)
 	}
-	i.record = next
+	i.record, i.unsaved = next, false
 	return nil
 }
 

@@ -12,7 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-// A data directory opens only with its original founder list and position.
+// The data directory of a cluster opens only with its original founder list and position.
 func TestDirectoryMustMatchFounders(t *testing.T) {
 	alone := memfs.New()
 	if err := alone.MkdirAll("var/data"); err != nil {
@@ -21,7 +21,10 @@ func TestDirectoryMustMatchFounders(t *testing.T) {
 	setFile(t, alone, "var/data/"+statePrefix+"0000000000000001", nil)
 	member := memfs.New()
 	f := newTestNetwork(t, 6)
-	f.mustStart(member, three[1])
+	second := f.mustStart(member, three[1])
+	joined := second.record // before it has a state file
+	joined.Cluster, joined.Disks = metadata.ID{1}, []metadata.ID{{1}, joined.Disk, {3}}
+	setIdentityFile(t, member, encodeIdentity(&joined))
 	for _, c := range []struct {
 		name, self string
 		fs         vfs.FS
