@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -23,8 +24,12 @@ type Broker struct {
 	advertised string
 	http       *http.Server // nil if Config.HTTP is empty
 	httpAddr   string
-	core       *Core       // set before serving becomes true
-	serving    atomic.Bool // Start has finished and shutdown has not begun
+	core       *Core // set before started
+
+	waiting  atomic.Pointer[string] // see node.Config.OnWaiting
+	started  atomic.Bool            // Start has finished
+	stopping atomic.Bool            // shutdown has begun
+	checking sync.WaitGroup         // the check of the advertised address
 
 	stopServing context.CancelFunc
 	done        chan struct{} // closed when Core.Serve has returned
@@ -45,6 +50,7 @@ func Start(ctx context.Context, cfg Config) (*Broker, error) {
 		return nil, err
 	}
 	b := &Broker{cfg: cfg, done: make(chan struct{})}
+	b.waiting.Store(new(""))
 	if err := b.open(ctx); err != nil {
 		b.closeListeners()
 		return nil, err
@@ -53,17 +59,20 @@ func Start(ctx context.Context, cfg Config) (*Broker, error) {
 	cfg.Logger.Info("ready", "kafka", b.Addr(), "advertised", b.advertised, "http", b.httpAddr,
 		"data", cfg.Dir, "node", n.NodeID(), "cluster", n.ClusterID(),
 		"after", time.Since(start).Round(time.Millisecond), "listening", b.kafka.String())
-	b.setServing(true)
+	b.started.Store(true)
+	cfg.OnReady(true)
 
 	ctx, b.stopServing = context.WithCancel(context.WithoutCancel(ctx))
 	b.close = sync.OnceValue(b.shutdown)
 	go func() {
 		defer close(b.done)
 		b.serveErr = b.core.Serve(ctx, b.kafka, func() {
-			b.setServing(false)
+			b.stopping.Store(true)
+			cfg.OnReady(false)
 			cfg.Logger.Info("stopping")
 		})
 	}()
+	b.checking.Go(func() { b.checkAdvertised(ctx) })
 	return b, nil
 }
 
@@ -99,6 +108,7 @@ func (b *Broker) open(ctx context.Context) error {
 			Dir: cfg.Dir, ClusterID: cfg.ClusterID, Host: host, Port: port, Rack: cfg.Rack,
 			Founders: cfg.Founders, PeerAddress: cfg.PeerAdvertise, PeerListener: peers,
 			PartitionsMax: cfg.Files.Partitions, OpenFiles: cfg.Files.Data,
+			OnWaiting: func(reason string) { b.waiting.Store(&reason) },
 		},
 		Settings: cfg.Settings, Listen: MainAddress(cfg.Listen), ConnectionsMax: cfg.Files.Connections,
 	})
@@ -141,24 +151,22 @@ func (b *Broker) listenForPeers(ctx context.Context) (net.Listener, error) {
 	return l, nil
 }
 
-func (b *Broker) setServing(serving bool) {
-	b.serving.Store(serving)
-	b.cfg.OnReady(serving)
-}
-
-// ready is the result of /readyz. The node must hold its metadata lease and be connected to a
-// majority. Neither an election nor the restart of a minority changes that.
-func (b *Broker) ready() bool {
-	if !b.serving.Load() || !b.core.Node.MetadataCurrent() {
-		return false
+// ready returns nil, or the reason why /readyz is 503. The node must hold its metadata lease and be
+// connected to a majority. Neither an election nor the restart of a minority changes that.
+func (b *Broker) ready() error {
+	switch {
+	case b.stopping.Load():
+		return errors.New("shutting down")
+	case !b.started.Load():
+		return errors.New(cmp.Or(*b.waiting.Load(), "starting"))
 	}
-	founders, up := len(b.cfg.Founders), 0
-	for i := range int32(founders) {
-		if b.core.Node.Up(i + 1) {
-			up++
-		}
+	if reason := b.core.Node.MissingMajority(); reason != "" {
+		return errors.New(reason)
 	}
-	return founders == 0 || up > founders/2
+	if !b.core.Node.MetadataCurrent() {
+		return errors.New("no metadata lease")
+	}
+	return nil
 }
 
 // Addr returns the address that the Kafka listener is bound to. Of several, it is the one for the
@@ -179,6 +187,7 @@ func (b *Broker) Close() error { return b.close() }
 
 func (b *Broker) shutdown() error {
 	b.stopServing()
+	b.checking.Wait()
 	<-b.done
 	defer b.closeListeners()
 	return errors.Join(b.serveErr, b.core.Close())

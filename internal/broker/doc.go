@@ -9,7 +9,7 @@
 //  1. The package reads no flags or environment variables, has no global state and never exits the
 //     process, so several brokers can run in one process.
 //  2. All listeners are bound before the data directory is touched.
-//  3. The HTTP server runs while the node opens, and /readyz reports 503 until Start returns and
-//     from the moment Close is called.
+//  3. The HTTP server runs while the node opens, and /readyz reports 503 with the reason until
+//     Start returns and from the moment Close is called.
 //  4. Close stops the parts in reverse order: Kafka listener, coordinator, node, HTTP server.
 package broker

@@ -15,12 +15,12 @@ import (
 )
 
 // Handler returns the HTTP routes. GET /livez always responds with 200. GET /readyz responds with
-// 200 while ready returns true, and with 503 otherwise. GET /metrics serves metrics. If profiles is
-// set, /debug/pprof/ serves net/http/pprof.
-func Handler(ready func() bool, metrics *Metrics, profiles bool) http.Handler {
+// 200 while ready returns nil, and otherwise with 503 and the error on a second line. GET /metrics
+// serves metrics. If profiles is set, /debug/pprof/ serves net/http/pprof.
+func Handler(ready func() error, metrics *Metrics, profiles bool) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) {
-		writeHealth(w, true)
+		writeHealth(w, nil)
 	})
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
 		writeHealth(w, ready())
@@ -36,11 +36,11 @@ func Handler(ready func() bool, metrics *Metrics, profiles bool) http.Handler {
 	return mux
 }
 
-func writeHealth(w http.ResponseWriter, ok bool) {
+func writeHealth(w http.ResponseWriter, reason error) {
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
-	if !ok {
+	if reason != nil {
 		w.WriteHeader(http.StatusServiceUnavailable)
-		_, _ = io.WriteString(w, "not ready\n")
+		_, _ = io.WriteString(w, "not ready\n"+reason.Error()+"\n")
 		return
 	}
 	_, _ = io.WriteString(w, "ok\n")

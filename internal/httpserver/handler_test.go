@@ -1,6 +1,7 @@
 package httpserver
 
 import (
+	"errors"
 	"net/http"
 	"net/http/httptest"
 	"testing"
@@ -8,7 +9,12 @@ import (
 
 func TestHealthEndpoints(t *testing.T) {
 	ready := false
-	h := Handler(func() bool { return ready }, NewMetrics("1.2.3", "abc"), false)
+	h := Handler(func() error {
+		if !ready {
+			return errors.New("starting")
+		}
+		return nil
+	}, NewMetrics("1.2.3", "abc"), false)
 	status := func(method, path string) int {
 		w := httptest.NewRecorder()
 		h.ServeHTTP(w, httptest.NewRequest(method, path, nil))

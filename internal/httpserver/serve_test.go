@@ -43,7 +43,7 @@ func (p *pipeListener) dial() net.Conn {
 func withServer(t *testing.T, check func(p *pipeListener)) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &pipeListener{arrived: make(chan net.Conn), closed: make(chan struct{})}
-		server := Serve(p, Handler(func() bool { return true }, NewMetrics("1.2.3", "abc"), true), slog.New(slog.DiscardHandler))
+		server := Serve(p, Handler(func() error { return nil }, NewMetrics("1.2.3", "abc"), true), slog.New(slog.DiscardHandler))
 		check(p)
 		if err := server.Close(); err != nil {
 			t.Error(err)

@@ -265,14 +265,20 @@ func TestListOffsets(t *testing.T) {
 // Metadata returns the advertised address, not the listen address.
 func TestAdvertisedAddress(t *testing.T) {
 	t.Parallel()
-	c := dial(t, ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Advertise: "broker-1.example.com:19092"}))
+	other, err := net.Listen("tcp", "127.0.0.1:0") // the broker connects to its advertised address
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer other.Close()
+	port := other.Addr().(*net.TCPAddr).Port
+	c := dial(t, ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Advertise: fmt.Sprint("localhost:", port)}))
 	req := kmsg.NewPtrMetadataRequest()
 	req.Version = 12
 	a, err := rawclient.Roundtrip[*kmsg.MetadataResponse](c, req)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if len(a.Brokers) != 1 || a.Brokers[0].Host != "broker-1.example.com" || a.Brokers[0].Port != 19092 {
-		t.Errorf("brokers %+v, want broker-1.example.com:19092", a.Brokers)
+	if len(a.Brokers) != 1 || a.Brokers[0].Host != "localhost" || int(a.Brokers[0].Port) != port {
+		t.Errorf("brokers %+v, want localhost:%d", a.Brokers, port)
 	}
 }

@@ -92,6 +92,9 @@ type Config struct {
 	// PeerListener accepts connections from peers, and the node closes it. It is nil without
 	// Founders.
 	PeerListener net.Listener
+	// OnWaiting, if set, is called about once a second while Open waits for other nodes, with a
+	// line that names them, and with "" when the wait ends. It must not block.
+	OnWaiting func(reason string)
 	// Rack is broker.rack, and may be empty. A partition's replicas are spread over racks.
 	Rack string
 

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -44,6 +45,7 @@ func (n *Node) openIdentity() error {
 	}
 	identity, err := bootstrap.OpenIdentity(bootstrap.IdentityConfig{
 		FS: n.env.FS, Dir: n.cfg.Dir, Random: n.env.Random, Self: n.cfg.PeerAddress, Founders: n.cfg.Founders, Logger: n.env.Logger,
+		OnWaiting: func(missing string) { n.reportWaiting("waiting for the founders of the cluster: " + missing) },
 	})
 	if err != nil {
 		return err
@@ -63,6 +65,7 @@ func (n *Node) newIdentity(ctx context.Context) (raftlog.NodeIdentity, error) {
 		}
 		return standalone, nil
 	}
+	defer n.reportWaiting("")
 	err := identity.Bootstrap(ctx, func(ctx context.Context, address string, request []byte) ([]byte, error) {
 		return transport.BootstrapQuery(ctx, n.env.Dial, address, request)
 	})
@@ -122,32 +125,64 @@ func (n *Node) joinPeers() {
 }
 
 const (
-	// A start that waits for a majority logs so after waitLogDelay, and then every waitLogInterval.
-	waitLogDelay    = time.Second
-	waitLogInterval = 10 * time.Second
+	// A start that waits for a majority checks its peers every waitCheckInterval. It logs them at
+	// the first check, and then every waitLogInterval.
+	waitCheckInterval = time.Second
+	waitLogInterval   = 10 * time.Second
 )
 
-// logWhileWaiting periodically logs the disconnected peers until stop is called.
+func (n *Node) reportWaiting(reason string) {
+	if n.cfg.OnWaiting != nil {
+		n.cfg.OnWaiting(reason)
+	}
+}
+
+// logWhileWaiting periodically logs and reports the disconnected peers until stop is called.
 func (n *Node) logWhileWaiting() (stop func()) {
 	ctx, cancel := context.WithCancel(n.running)
+	if !n.cluster.multiNode() {
+		return cancel
+	}
 	n.tasks.Go(func() {
-		for wait := waitLogDelay; ; wait = waitLogInterval {
+		defer n.reportWaiting("")
+		for waited := time.Duration(0); ; waited += waitCheckInterval {
 			select {
 			case <-ctx.Done():
 				return
-			case <-time.After(wait):
+			case <-time.After(waitCheckInterval):
 			}
-			var missing []string
-			for _, p := range n.cluster.peers {
-				if !n.cluster.transport.Connected(p.ID) {
-					missing = append(missing, p.Address)
-				}
+			missing := n.disconnectedPeers()
+			n.reportWaiting(majorityWait(missing))
+			if waited%waitLogInterval == 0 {
+				n.env.Logger.Warn("waiting for a majority of the founders", "node", n.NodeID(), "founders", len(n.cluster.founders),
+					"not_connected", strings.Join(missing, ", "))
 			}
-			n.env.Logger.Warn("waiting for a majority of the founders", "node", n.NodeID(), "founders", len(n.cluster.founders),
-				"not_connected", strings.Join(missing, ", "))
 		}
 	})
 	return cancel
+}
+
+// MissingMajority returns a line that names the disconnected peers if this node, counting itself,
+// is connected to no majority, and "" otherwise.
+func (n *Node) MissingMajority() string {
+	nodes, missing := len(n.cluster.peers)+1, n.disconnectedPeers()
+	if nodes-len(missing) > nodes/2 {
+		return ""
+	}
+	return majorityWait(missing)
+}
+
+func (n *Node) disconnectedPeers() (addresses []string) {
+	for _, p := range n.cluster.peers {
+		if !n.cluster.transport.Connected(p.ID) {
+			addresses = append(addresses, p.Address)
+		}
+	}
+	return addresses
+}
+
+func majorityWait(missing []string) string {
+	return "waiting for a majority of the founders; not connected: " + cmp.Or(strings.Join(missing, ", "), "none")
 }
 
 // leavePeers stops the ticker and closes all connections. The replicas must be closed first.

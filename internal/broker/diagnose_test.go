@@ -1,0 +1,175 @@
+package broker_test
+
+import (
+	"context"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/broker"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+)
+
+func freeAddr(t *testing.T) string {
+	t.Helper()
+	address, err := brokerproc.FreeAddr()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return address
+}
+
+// logLines is a log whose lines can be awaited.
+type logLines struct {
+	mu   sync.Mutex
+	text strings.Builder
+}
+
+func (l *logLines) Write(p []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text.Write(p)
+}
+
+func (l *logLines) String() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text.String()
+}
+
+// awaitText waits until get returns text that contains want.
+func awaitText(t *testing.T, get func() string, want string) {
+	t.Helper()
+	deadline := time.After(time.Minute)
+	for !strings.Contains(get(), want) {
+		select {
+		case <-deadline:
+			t.Fatalf("got %q, want it to contain %q", get(), want)
+		case <-time.After(10 * time.Millisecond):
+		}
+	}
+}
+
+// startAdvertising starts a broker, waits for the check of its address and returns the log.
+func startAdvertising(t *testing.T, cfg broker.Config) string {
+	t.Helper()
+	var log logLines
+	cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
+	start(t, cfg).AwaitAdvertiseCheck()
+	return log.String()
+}
+
+func TestWrongAdvertisedAddressIsLogged(t *testing.T) {
+	t.Parallel()
+	other := start(t, testConfig(t))
+	foreign, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer foreign.Close()
+	go func() {
+		if conn, err := foreign.Accept(); err == nil {
+			defer conn.Close()
+			_, _ = io.WriteString(conn, "SSH-2.0-OpenSSH\r\n")
+			_, _ = io.Copy(io.Discard, conn)
+		}
+	}()
+	for address, want := range map[string]string{
+		freeAddr(t):             "connection refused",
+		other.Addr():            "a broker of another cluster responded",
+		foreign.Addr().String(): "the response is not from a Kafka broker",
+		"127.0.0.1:0":           "",
+		"localhost:0":           "",
+	} {
+		cfg := testConfig(t)
+		cfg.Advertise = address
+		log := startAdvertising(t, cfg)
+		if warned := strings.Contains(log, "--advertise"); warned != (want != "") || !strings.Contains(log, want) {
+			t.Errorf("advertising %s: log:\n%swant a warning with %q, or none if that is empty", address, log, want)
+		}
+	}
+}
+
+// twoFounders returns the configurations of a two-node cluster.
+func twoFounders(t *testing.T) (configs [2]broker.Config) {
+	founders := []string{freeAddr(t), freeAddr(t)}
+	for i, address := range founders {
+		configs[i] = testConfig(t)
+		configs[i].Listen, configs[i].HTTP = freeAddr(t), freeAddr(t)
+		configs[i].PeerListen, configs[i].Founders = address, founders
+	}
+	return configs
+}
+
+// startInBackground starts a broker that waits for its peers. stop ends the wait, or the broker.
+func startInBackground(t *testing.T, cfg broker.Config) (stop func()) {
+	ctx, cancel := context.WithCancel(t.Context())
+	var running sync.WaitGroup
+	running.Go(func() {
+		b, err := broker.Start(ctx, cfg)
+		if err == nil {
+			<-ctx.Done()
+			err = b.Close()
+		} else if ctx.Err() != nil {
+			return
+		}
+		if err != nil {
+			t.Error(err)
+		}
+	})
+	stop = func() { cancel(); running.Wait() }
+	t.Cleanup(stop)
+	return stop
+}
+
+// /readyz and the log name the missing node at bootstrap, while serving and at a restart.
+func TestWaitingNodeNamesMissingPeers(t *testing.T) {
+	t.Parallel()
+	configs := twoFounders(t)
+	var log logLines
+	configs[0].Logger = slog.New(slog.NewTextHandler(&log, nil))
+	readyz := func() string {
+		response, err := http.Get("http://" + configs[0].HTTP + "/readyz")
+		if err != nil {
+			return err.Error()
+		}
+		defer response.Body.Close()
+		var body strings.Builder
+		_, _ = io.Copy(&body, response.Body)
+		return response.Status + "\n" + body.String()
+	}
+	const notReady = "503 Service Unavailable\nnot ready\n"
+	missing := configs[1].PeerListen
+
+	stop := startInBackground(t, configs[0])
+	awaitText(t, readyz, notReady+"waiting for the founders of the cluster: founder 2 ("+missing+"): no response\n")
+	awaitText(t, log.String, `waiting="founder 2 (`+missing+`): no response"`)
+	second := start(t, configs[1])
+	awaitText(t, readyz, "200 OK\nok\n")
+
+	if err := second.Close(); err != nil {
+		t.Fatal(err)
+	}
+	noMajority := notReady + "waiting for a majority of the founders; not connected: " + missing + "\n"
+	awaitText(t, readyz, noMajority)
+	stop()
+	startInBackground(t, configs[0])
+	awaitText(t, readyz, noMajority)
+	awaitText(t, log.String, "not_connected="+missing)
+}
+
+// One configuration file on all nodes makes them advertise the same address.
+func TestSharedAdvertisedAddressIsLogged(t *testing.T) {
+	t.Parallel()
+	configs := twoFounders(t)
+	configs[1].Advertise = configs[0].Listen
+	startInBackground(t, configs[0])
+	if log := startAdvertising(t, configs[1]); !strings.Contains(log, "node 1 advertises the same address") {
+		t.Errorf("log:\n%swant a warning about node 1", log)
+	}
+}
