@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/oncemq/oncemq/internal/base/clienterr"
 )
 
 // Cluster limits. They keep a mistaken command from permanently filling every node's memory and
@@ -322,14 +324,14 @@ func (s *State) applyDeleteTopic(c *DeleteTopic) (*Topic, error) {
 // checkReplicas requires at least one replica, all on distinct registered nodes.
 func (s *State) checkReplicas(replicas []int32) error {
 	if len(replicas) == 0 {
-		return errors.New("no replicas")
+		return clienterr.New("no replicas")
 	}
 	for i, id := range replicas {
 		if slices.Contains(replicas[:i], id) {
-			return fmt.Errorf("duplicate node %d", id)
+			return clienterr.New("duplicate node %d", id)
 		}
 		if !s.isRegistered(id) {
-			return fmt.Errorf("node %d is not registered", id)
+			return clienterr.New("node %d is not registered", id)
 		}
 	}
 	return nil
