@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
@@ -45,6 +46,7 @@ type Core struct {
 // OpenCore opens the node, waiting as node.Open does, and starts its group coordinator. Clients are
 // not served before Serve. The caller must call Close.
 func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) {
+	env.Logger = loglimit.Bound(env.Logger)
 	cfg.Node.Settings = settings.Defaults().With(cfg.Settings)
 	n, err := node.Open(ctx, env, cfg.Node)
 	if err != nil {

@@ -7,6 +7,8 @@
 // wraps a logger, writes the first lines of each message from a goroutine of its own, and reports
 // the rest in one summary line.
 //
+// Bound wraps a logger and limits the length of each value, whatever a client has put into it.
+//
 // Invariants:
 //
 //  1. A Limiter allows at most Lines lines per key in an interval, which starts with its first
