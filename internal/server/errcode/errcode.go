@@ -69,6 +69,7 @@ const (
 	InvalidConfig              Code = 40
 	NotController              Code = 41
 	InvalidRequest             Code = 42
+	PolicyViolation            Code = 44
 	OutOfOrderSequenceNumber   Code = 45
 	InvalidProducerEpoch       Code = 47
 	TransactionalIDNotAllowed  Code = 53 // TRANSACTIONAL_ID_AUTHORIZATION_FAILED
@@ -202,16 +203,18 @@ func OfAck(ack partition.Ack, h batch.Header) (Code, string, bool) {
 		return c, decisionMessage(ack.Decision, h.Identity()), ok
 	case errors.Is(ack.Err, raftgroup.ErrStopped):
 		return UnknownServerError, "", false
-	case errors.Is(ack.Err, partition.ErrTooLarge):
-		return MessageTooLarge, fmt.Sprintf("%v, got %d: send smaller batches or raise max.message.bytes", ack.Err, h.Size), true
-	case errors.Is(ack.Err, partition.ErrDiskFull):
-		return StorageError, fmt.Sprintf("%v: writes are rejected until space is freed; delete records or topics, lower log.retention.*, or grow the disk, then retry", ack.Err), true
-	case errors.Is(ack.Err, raftgroup.ErrLeadershipLost):
-		return NotEnoughAfterAppend, fmt.Sprintf("%v: the batch may or may not be stored; retry to find out", ack.Err), true
-	default:
-		c, ok := Of(ack.Err)
-		return c, ack.Err.Error(), ok
 	}
+	c, ok := Of(ack.Err)
+	text, _ := Message(c, ack.Err) // the partition has logged what failed
+	switch {
+	case errors.Is(ack.Err, partition.ErrTooLarge):
+		text += fmt.Sprintf(", got %d: send smaller batches or raise max.message.bytes", h.Size)
+	case errors.Is(ack.Err, partition.ErrDiskFull):
+		c, text = StorageError, text+": writes are rejected until space is freed; delete records or topics, lower log.retention.*, or grow the disk, then retry"
+	case errors.Is(ack.Err, raftgroup.ErrLeadershipLost):
+		c, text = NotEnoughAfterAppend, text+": the batch may or may not be stored; retry to find out"
+	}
+	return c, text, ok
 }
 
 // OfRead returns the code for a failed read or a failed change of the log start offset. It is
