@@ -1,8 +1,6 @@
 package server
 
 import (
-	"bytes"
-
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/wire"
@@ -22,7 +20,7 @@ type api struct {
 //
 // To add an API:
 //
-//  1. Add its key and request size limit to package wire, and to served in its tests.
+//  1. Add its key and layouts to package wire, and to served in its tests.
 //  2. Write a Handler method, in a file named after the API, in package fetch (log reads), groups
 //     (consumer groups) or admin (topics, configs, cluster).
 //  3. Add a row here and to the table in docs/compatibility.md. A test compares the two.
@@ -50,6 +48,9 @@ func (s *Server) dispatchTable() []api {
 		{wire.KeyDeleteRecords, 0, 2, decoded(s.admin.DeleteRecords)},
 		{wire.KeyInitProducerID, 0, 5, decoded(s.initProducerID)},
 		{wire.KeyOffsetForLeaderEpoch, 2, 4, decoded(s.Fetch.OffsetForLeaderEpoch)},
+		{wire.KeyDescribeACLs, 0, 3, decoded(s.admin.DescribeACLs)},
+		{wire.KeyCreateACLs, 0, 3, decoded(s.admin.CreateACLs)},
+		{wire.KeyDeleteACLs, 0, 3, decoded(s.admin.DeleteACLs)},
 		{wire.KeyDescribeConfigs, 0, 4, decoded(s.admin.DescribeConfigs)},
 		{wire.KeyAlterConfigs, 0, 2, decoded(s.admin.AlterConfigs)},
 		{wire.KeyDescribeLogDirs, 1, 4, decoded(s.admin.DescribeLogDirs)},
@@ -76,24 +77,18 @@ type kmsgRequest[R any] interface {
 // must be wrapped in owned.
 func decoded[R any, P kmsgRequest[R]](handle func(*request.Call, P) error) func(*request.Call) error {
 	return func(c *request.Call) error {
-		req, err := P(new(R)), request.ErrAborted
-		var ok bool
-		if c.DecodedMem, ok = c.Env.Budgets.Decoded.Reserve(wire.DecodedBytes(len(c.Body))-request.UnmeteredBytes, c.Closed, nil); ok {
-			err = c.Prefix.Decode(req, c.Body)
-		}
-		c.Body = nil
-		c.Frame.Release()
-		if err != nil {
+		req := P(new(R))
+		if ok, err := c.Decode(req); !ok {
 			return err
 		}
 		return handle(c, req)
 	}
 }
 
-// owned wraps a handler that keeps bytes of the request, by copying them out of the frame first.
+// owned wraps a handler that keeps bytes of the request, which are then copied out of the frame.
 func owned(handle func(*request.Call) error) func(*request.Call) error {
 	return func(c *request.Call) error {
-		c.ClientID, c.Body = bytes.Clone(c.ClientID), bytes.Clone(c.Body)
+		c.KeepsBytes = true
 		return handle(c)
 	}
 }

@@ -24,7 +24,7 @@ const (
 	// requests it saves 1.1 us of 21, and a third when they are pipelined. With 64 KiB requests, a
 	// read-ahead of up to 4 KiB makes no difference.
 	readAhead = 1 << 10
-	// firstStep limits the memory allocated for a frame until that many bytes have arrived.
+	// firstStep limits the memory allocated for a Produce frame until that many bytes have arrived.
 	firstStep = 1<<20 + 1<<14 // the 1 MiB buffer class
 )
 
@@ -186,7 +186,7 @@ func (c *connection) readHead() (int, error) {
 		return 0, err
 	}
 	c.prefix = wire.ParsePrefix(c.head)
-	return length - wire.PrefixSize, c.prefix.CheckFrame(length)
+	return length - wire.PrefixSize, nil
 }
 
 // startRead tells the reaper that the connection is waiting for the rest of a request while holding
@@ -234,49 +234,6 @@ func (c *connection) readFailure(err error, midFrame bool) error {
 	}
 }
 
-// readFrame reads the rest of a request after its head. The buffer grows as data arrives, so a
-// client that announces much and sends little costs only firstStep bytes, which mem covers.
-// readFrame takes ownership of mem. The returned frame has a reservation for its full size.
-func (c *connection) readFrame(size int, mem memlimit.Reservation) (*request.Frame, error) {
-	f := c.server.Frames.Get(min(size, firstStep))
-	f.Mem = mem
-	for have := 0; ; {
-		n := min(size, len(f.Buf))
-		c.startRead(f.Mem.Budget())
-		err := c.fill(f.Buf[have:n], true)
-		c.endRead()
-		if have = n; err == nil && have < size {
-			err = c.grow(&f, size, have)
-		}
-		if err != nil {
-			f.Release()
-			return nil, err
-		}
-		if have == size {
-			return f, nil
-		}
-	}
-}
-
-// grow replaces a full frame with a larger one. If only the first step is reserved, grow first
-// reserves the whole frame, so that it never waits for memory again.
-func (c *connection) grow(f **request.Frame, size, have int) error {
-	full, mem := *f, (*f).Mem
-	if mem.Budget() != &c.server.Budgets.ProduceLargeStart {
-		full.Mem = memlimit.Reservation{}
-	} else {
-		var err error
-		if mem, err = c.reserveMemory(&c.server.Budgets.ProduceLarge, request.BufferSize(size)); err != nil {
-			return err
-		}
-	}
-	*f = c.server.Frames.Get(min(size, 2*have))
-	(*f).Mem = mem
-	copy((*f).Buf, full.Buf[:have])
-	full.Release()
-	return nil
-}
-
 // reserveMemory waits for memory for a request. If it fails, the request must not be executed.
 func (c *connection) reserveMemory(b *memlimit.Budget, bytes int) (memlimit.Reservation, error) {
 	mem, ok := b.Reserve(int64(bytes), c.aborted, c.stopping)
@@ -290,6 +247,10 @@ func (c *connection) reserveMemory(b *memlimit.Budget, bytes int) (memlimit.Rese
 // serveRequest serves the request whose head was just read. An error other than a closeReason or
 // request.ErrAborted closes the connection with a logged warning.
 func (c *connection) serveRequest(size int) error {
+	frameErr := c.prefix.CheckFrame(wire.PrefixSize + size)
+	if frameErr != nil && !errors.Is(frameErr, wire.ErrTooLarge) {
+		return frameErr
+	}
 	a, ok := c.server.api(c.prefix.Key)
 	supported := ok && c.prefix.Version >= a.min && c.prefix.Version <= a.max
 	if !supported && (c.prefix.Key != wire.KeyApiVersions || c.prefix.Version < 0) {
@@ -299,15 +260,10 @@ func (c *connection) serveRequest(size int) error {
 		return c.produce(size)
 	}
 	c.awaitProduces()
-	from := &c.server.Budgets.Requests
-	if size > request.SmallRequestBytesMax {
-		from = &c.server.Budgets.Assignments
+	if frameErr != nil {
+		return c.rejectFrame(size, supported, frameErr)
 	}
-	mem, err := c.reserveMemory(from, request.BufferSize(size)-request.UnmeteredBytes)
-	if err != nil {
-		return err
-	}
-	f, err := c.readFrame(size, mem)
+	f, err := c.readMeteredFrame(size)
 	if err != nil {
 		return err
 	}
@@ -317,12 +273,34 @@ func (c *connection) serveRequest(size int) error {
 	return err
 }
 
+// rejectFrame skips a frame above its API's size limit and responds with an error. It returns
+// tooLarge at once if the response would have to repeat the entries of the request.
+func (c *connection) rejectFrame(size int, supported bool, tooLarge error) error {
+	if _, ok := c.prefix.RejectionSize(nil); !ok || !supported {
+		return tooLarge
+	}
+	if err := c.skipFrame(size); err != nil {
+		return err
+	}
+	call := c.newCall()
+	defer call.Release()
+	if err := call.RejectTooLarge(tooLarge); err != nil {
+		return err
+	}
+	return c.send(call.Out)
+}
+
+func (c *connection) newCall() request.Call {
+	return request.Call{
+		Env: c.server.Env, Ctx: c.ctx, Stopping: c.stopping, Closed: c.aborted,
+		Prefix: c.prefix, RemoteAddr: c.nc.RemoteAddr(), Out: c.out[:0], Plain: c.plain(),
+	}
+}
+
 // execute runs a request other than Produce and writes the response. It takes ownership of f.
 func (c *connection) execute(a api, supported bool, f *request.Frame, size int) error {
-	call := request.Call{
-		Env: c.server.Env, Ctx: c.ctx, Stopping: c.stopping, Closed: c.aborted,
-		Prefix: c.prefix, RemoteAddr: c.nc.RemoteAddr(), Frame: f, Out: c.out[:0], Plain: c.plain(),
-	}
+	call := c.newCall()
+	call.Frame = f
 	defer call.Release()
 	var err error
 	if !supported {
@@ -337,6 +315,7 @@ func (c *connection) execute(a api, supported bool, f *request.Frame, size int) 
 	}
 	if err == nil {
 		call.DecodedMem.Release()
+		c.activity.budget.Store(call.OutMem.Budget())
 		err = c.sendSpliced(call.Out, call.Splices)
 	}
 	if call.OutFrame == nil && cap(call.Out) <= request.KeptBufferBytes {

@@ -14,7 +14,10 @@
 // Any other request starts once all earlier responses are written. The reader executes it and
 // writes the response.
 //
-//	socket → frame → kmsg → handler → kmsg or wire.FetchEncoder → socket
+//	socket → frame → wire.Measure → kmsg → handler → kmsg or wire.FetchEncoder → socket
+//
+// A request above the size limits of package wire reaches no handler. It gets INVALID_REQUEST if
+// its response can carry that, and closes the connection otherwise.
 //
 // Invariants:
 //

@@ -70,7 +70,7 @@ func (x floodCase) run(t *testing.T) {
 	h := servertest.Start(t, server.Config{QueuedRequestBytesMax: x.budget, ConnectionIdleMax: -1}, node)
 	defer h.Stop()
 	kinds := &h.Server.Budgets
-	for _, b := range []*memlimit.Budget{&kinds.ProducePartitions, &kinds.Requests, &kinds.Decoded, &kinds.Responses} {
+	for _, b := range []*memlimit.Budget{&kinds.ProducePartitions, &kinds.Requests, &kinds.Decoded, &kinds.DecodedLarge, &kinds.Responses, &kinds.ResponsesLarge} {
 		b.SetLimit(x.budget)
 	}
 	before := liveHeapBytes()

@@ -118,8 +118,10 @@ func FuzzResponses(f *testing.F) {
 				}
 			}
 			c.Release()
-			if b := &s.Budgets; b.Decoded.Reserved() != 0 || b.Responses.Reserved() != 0 {
-				t.Errorf("%s v%d: %d and %d bytes still reserved, want 0", a.key, version, b.Decoded.Reserved(), b.Responses.Reserved())
+			for _, b := range namedBudgets(&s.Budgets) {
+				if n := b.budget.Reserved(); n != 0 {
+					t.Errorf("%s v%d: %d bytes of budget %s still reserved, want 0", a.key, version, n, b.name)
+				}
 			}
 		})
 	})

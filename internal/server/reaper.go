@@ -33,7 +33,7 @@ type connActivity struct {
 	idleSince    atomic.Int64
 	inFlight     atomic.Int64                    // produce requests
 	readingSince atomic.Int64                    // start of the wait for the rest of a request
-	budget       atomic.Pointer[memlimit.Budget] // charged for that request; may be nil
+	budget       atomic.Pointer[memlimit.Budget] // charged for that request or its response; may be nil
 	writingSince atomic.Int64                    // start of the wait for the client to read
 	// start of the wait for in-flight produce requests after the client hung up
 	drainingSince atomic.Int64
@@ -91,19 +91,20 @@ type stalls struct {
 func (j *connReaper) sweep(now int64) {
 	b := &j.server.Budgets
 	nearLimit := make(map[*memlimit.Budget]bool)
-	for _, b := range []*memlimit.Budget{&b.Produce, &b.ProduceLargeStart, &b.ProduceLarge, &b.Requests, &b.Assignments} {
+	for _, b := range []*memlimit.Budget{&b.Produce, &b.ProduceLargeStart, &b.ProduceLarge, &b.Requests, &b.RequestsLarge, &b.ResponsesLarge} {
 		nearLimit[b] = b.NearLimit()
 	}
 	responsesNearLimit := b.ProducePartitions.NearLimit() || b.Responses.NearLimit()
 	readers, writers := stalls{reason: errReadStalled}, stalls{reason: errWriteStalled}
 	j.connections.each(func(c *connection) {
+		held := c.activity.budget.Load()
 		switch {
 		case closed(c.aborted):
 		case j.server.Config.ConnectionIdleMax > 0 && c.activity.isIdle(now, request.Ticks(j.server.Config.ConnectionIdleMax)):
 			c.abort(quiet(errIdle))
-		case stalled(c.activity.readingSince.Load(), now, nearLimit[c.activity.budget.Load()]):
+		case stalled(c.activity.readingSince.Load(), now, nearLimit[held]):
 			readers.abort(c)
-		case stalled(c.activity.writingSince.Load(), now, responsesNearLimit):
+		case stalled(c.activity.writingSince.Load(), now, responsesNearLimit || held == &b.ResponsesLarge && nearLimit[held]):
 			writers.abort(c)
 		case stalled(c.activity.drainingSince.Load(), now, false):
 			c.abort(quiet(errClientClosed)) // the batches are submitted; only their responses are lost

@@ -147,6 +147,21 @@ func (b *Budget) ReserveUpTo(bytes int64) Reservation {
 	return l
 }
 
+// ReserveBelow reserves bytes if nobody waits and the reserved total stays within ceiling. It does
+// not block. A request for 0 or fewer bytes succeeds.
+func (b *Budget) ReserveBelow(bytes, ceiling int64) (Reservation, bool) {
+	if bytes <= 0 {
+		return Reservation{}, true
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if len(b.queue) > 0 || b.reserved+bytes > min(ceiling, b.limit) {
+		return Reservation{}, false
+	}
+	b.reserved += bytes
+	return Reservation{b, bytes}, true
+}
+
 // NearLimit reports whether a goroutine is waiting or more than three quarters are reserved.
 func (b *Budget) NearLimit() bool {
 	b.mu.Lock()

@@ -6,7 +6,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// overheadMax is what decoding may allocate beyond DecodedBytes: the struct, an error, and the
+// overheadMax is what decoding may allocate beyond Size.Bytes: the struct, an error, and the
 // fuzzing engine's own allocations.
 const overheadMax = 64 << 10
 
@@ -66,7 +66,7 @@ func FuzzDecode(f *testing.F) {
 	for _, s := range served {
 		f.Add(int16(s.key), s.max, request(s.key, s.max).AppendTo(nil))
 		if s.key != KeyProduce {
-			f.Add(int16(s.key), s.max, worstCase(s.key, s.max, 500))
+			f.Add(int16(s.key), s.max, filler{30, 2, "", true}.request(s.key, s.max).AppendTo(nil))
 		}
 	}
 	f.Fuzz(func(t *testing.T, key, version int16, body []byte) {
@@ -74,17 +74,23 @@ func FuzzDecode(f *testing.F) {
 			if int16(s.key) != key || s.key == KeyProduce || version < s.min || version > s.max {
 				continue
 			}
-			req := kmsg.RequestForKey(key)
-			var err error
-			n := allocated(func() { err = Prefix{s.key, version, 0}.Decode(req, body) })
-			if n > uint64(DecodedBytes(len(body))+overheadMax) {
+			p, req := Prefix{s.key, version, 0}, kmsg.RequestForKey(key)
+			size, err := p.Measure(body)
+			if err != nil {
+				return
+			}
+			if n, _ := p.RejectionSize(body); n != len(p.AppendRejection(nil, body, 42)) {
+				t.Errorf("%s v%d: the rejection does not have its announced size %d", s.key, version, n)
+			}
+			n := allocated(func() { err = p.Decode(req, body) })
+			if n > uint64(size.Bytes+overheadMax) {
 				t.Errorf("%s v%d: %d bytes allocated for a body of %d", s.key, version, n, len(body))
 			}
 			if err != nil {
 				return
 			}
 			again := kmsg.RequestForKey(key)
-			if err := (Prefix{s.key, version, 0}).Decode(again, req.AppendTo(nil)); err != nil {
+			if err := p.Decode(again, req.AppendTo(nil)); err != nil {
 				t.Errorf("%s v%d: re-encoded request was rejected: %v", s.key, version, err)
 			}
 		}

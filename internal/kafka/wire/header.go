@@ -47,15 +47,15 @@ func ParsePrefix(b [PrefixSize]byte) Prefix {
 	}
 }
 
-// CheckFrame rejects an unknown API key or a frame above its API's size limit, before memory is
-// allocated for it. Produce is limited only by ParseLength's bytesMax.
+// CheckFrame rejects an unknown API key, or with ErrTooLarge a frame above its API's size limit,
+// before memory is allocated for it. Produce is limited only by ParseLength's bytesMax.
 func (p Prefix) CheckFrame(length int) error {
-	a, ok := p.Key.api()
-	if !ok {
+	a := p.Key.api()
+	if a == nil {
 		return fmt.Errorf("request with unknown %s", p.Key)
 	}
 	if a.bytesMax > 0 && length > a.bytesMax {
-		return fmt.Errorf("frame length %d is above the limit of %d bytes for %s", length, a.bytesMax, p.Key)
+		return p.tooLarge(int64(length), "bytes", a.bytesMax)
 	}
 	return nil
 }
@@ -73,15 +73,11 @@ func (p Prefix) ParseHeader(rest []byte) (clientID, body []byte, err error) {
 	return clientID, r.src, nil
 }
 
-// Decode decodes body into req at the prefix's version. Only byte fields of req alias body.
-func (p Prefix) Decode(req kmsg.Request, body []byte) (err error) {
+// Decode decodes body into req at the prefix's version. Only byte fields of req alias body. Call
+// Measure first: a body can decode to a hundred times its size.
+func (p Prefix) Decode(req kmsg.Request, body []byte) error {
 	req.SetVersion(p.Version)
-	if sync, ok := req.(*kmsg.SyncGroupRequest); ok {
-		err = readSyncGroup(sync, body)
-	} else {
-		err = req.ReadFrom(body)
-	}
-	if err != nil {
+	if err := req.ReadFrom(body); err != nil {
 		return fmt.Errorf("decode %s v%d request of %d bytes: %w", p.Key, p.Version, len(body), err)
 	}
 	return nil

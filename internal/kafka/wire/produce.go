@@ -11,8 +11,8 @@ const (
 
 // ProduceEntriesMax limits the total topics and partitions in one Produce request. An entry can be
 // six bytes on the wire but costs the broker many times that, so the 100 MiB frame limit is not
-// enough. Real clients stay far below 65,536 partitions per request.
-const ProduceEntriesMax = 1 << 16
+// enough. The limit admits 100,000 partitions of 30,000 topics.
+const ProduceEntriesMax = 1 << 17
 
 // ProduceNameBytesMax limits the total size of topic names in one Produce request. The response
 // repeats them and the broker holds unknown ones until then, so a 100 MiB frame of names would cost

@@ -148,7 +148,7 @@ func TestProduceLimitsEntries(t *testing.T) {
 	body = append(body, 0, 0)
 	var err error
 	n := allocated(func() { _, err = ParseProduce(9, body) })
-	if err == nil || !strings.Contains(err.Error(), "65536") || n > 4096 {
+	if err == nil || !strings.Contains(err.Error(), "131072") || n > 4096 {
 		t.Errorf("a million partitions: %v, %d bytes allocated", err, n)
 	}
 	body = appendArrayLength(head[:len(head):len(head)], ProduceEntriesMax-1, true)

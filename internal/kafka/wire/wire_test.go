@@ -2,8 +2,8 @@ package wire
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
-	"reflect"
 	"runtime"
 	"strings"
 	"testing"
@@ -11,7 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// served is every API that this package frames, with the versions that a broker serves.
+// served is every API that this package frames, with the versions that a broker serves. Produce is
+// the first.
 var served = []struct {
 	key      Key
 	min, max int16
@@ -23,6 +24,7 @@ var served = []struct {
 	{KeyDescribeCluster, 0, 2}, {KeyDescribeProducers, 0, 0}, {KeyDescribeTopicPartitions, 0, 0},
 	{KeyOffsetCommit, 1, 10}, {KeyOffsetFetch, 1, 10}, {KeyJoinGroup, 0, 9}, {KeyHeartbeat, 0, 4}, {KeyLeaveGroup, 0, 5}, {KeySyncGroup, 0, 5},
 	{KeyDescribeGroups, 0, 6}, {KeyListGroups, 0, 5}, {KeyDeleteGroups, 0, 3}, {KeyOffsetDelete, 0, 0},
+	{KeyDescribeACLs, 0, 3}, {KeyCreateACLs, 0, 3}, {KeyDeleteACLs, 0, 3},
 }
 
 func request(key Key, version int16) kmsg.Request {
@@ -122,7 +124,7 @@ func TestFrameSizeLimits(t *testing.T) {
 	}
 	for _, s := range served {
 		p := Prefix{Key: s.key}
-		a, _ := s.key.api()
+		a := s.key.api()
 		if s.key == KeyProduce {
 			if err := p.CheckFrame(100 << 20); err != nil {
 				t.Error(err)
@@ -132,7 +134,7 @@ func TestFrameSizeLimits(t *testing.T) {
 		if err := p.CheckFrame(a.bytesMax); err != nil {
 			t.Error(err)
 		}
-		if err := p.CheckFrame(a.bytesMax + 1); err == nil {
+		if err := p.CheckFrame(a.bytesMax + 1); !errors.Is(err, ErrTooLarge) {
 			t.Errorf("%s: a frame of %d bytes is accepted", s.key, a.bytesMax+1)
 		}
 	}
@@ -155,158 +157,6 @@ func TestResponseHeader(t *testing.T) {
 		EndResponse(b, 2)
 		if got := fmt.Sprintf("%x", b[2:]); got != c.want {
 			t.Errorf("%+v: %s, want %s", c.p, got, c.want)
-		}
-	}
-}
-
-// worstCase builds a body of about n bytes that maximizes decoding allocations: the API's smallest
-// structs, each with an unknown tagged field if the version is flexible.
-func worstCase(key Key, version int16, n int) []byte {
-	flexible := key.Flexible(version)
-	var element, before, after []byte
-	tag := []byte{1, 99, 0}
-	switch key {
-	case KeyMetadata:
-		element = []byte{0, 0}
-		if version >= 10 {
-			element = make([]byte, 17)
-		} else if flexible {
-			element = []byte{1}
-		}
-		after = make([]byte, 8)
-	case KeyFetch:
-		before = make([]byte, 4+4+4+4+1)
-		if version >= 7 {
-			before = append(before, make([]byte, 8)...)
-		}
-		if version >= 15 {
-			before = before[4:]
-		}
-		element = []byte{0, 0, 0, 0, 0, 0}
-		if version >= 13 {
-			element = append(make([]byte, 16), 1)
-		} else if flexible {
-			element = []byte{1, 1}
-		}
-		after = make([]byte, 16)
-	case KeyListOffsets:
-		before = make([]byte, 5)
-		element = []byte{0, 0, 0, 0, 0, 0}
-		if flexible {
-			element = []byte{1, 1}
-		}
-		after = make([]byte, 16)
-	case KeyCreateTopics:
-		// One topic with many configs: the smallest of its structs.
-		before = []byte{0, 0, 0, 1, 0, 1, 't', 0, 0, 0, 1, 0, 1, 0, 0, 0, 0}
-		element = []byte{0, 0, 0, 0}
-		if flexible {
-			before = []byte{2, 2, 't', 0, 0, 0, 1, 0, 1, 1}
-			element = []byte{1, 1}
-		}
-		after = make([]byte, 16)
-	case KeyDeleteTopics:
-		element = []byte{0, 0}
-		if version >= 6 {
-			element = make([]byte, 17)
-		} else if flexible {
-			element, tag = []byte{1}, nil // names, which have no tags
-		}
-		after = make([]byte, 8)
-	case KeyDeleteRecords:
-		element = []byte{0, 0, 0, 0, 0, 0}
-		if flexible {
-			element = []byte{1, 1}
-		}
-		after = make([]byte, 8)
-	case KeyDescribeConfigs, KeyAlterConfigs, KeyIncrementalAlterConfigs:
-		// resources without configs
-		element = []byte{2, 0, 0, 0, 0, 0, 0}
-		if flexible {
-			element = []byte{2, 1, 1}
-		}
-		after = make([]byte, 8)
-	case KeyCreatePartitions:
-		element = []byte{0, 0, 0, 0, 0, 0, 0, 0, 0, 0}
-		if flexible {
-			element = []byte{1, 0, 0, 0, 0, 1}
-		}
-		after = make([]byte, 8)
-	case KeyElectLeaders:
-		if version >= 1 {
-			before = []byte{0}
-		}
-		element = []byte{0, 0, 0, 0, 0, 0}
-		if flexible {
-			element = []byte{1, 1}
-		}
-		after = make([]byte, 8)
-	case KeyFindCoordinator:
-		before, element, tag = []byte{0}, []byte{2, 'k'}, nil
-		after = make([]byte, 16)
-	case KeyOffsetCommit, KeyOffsetFetch, KeyJoinGroup, KeyLeaveGroup, KeySyncGroup:
-		return worstCaseGroup(key, version, n)
-	default:
-		return worstCaseScalars(key, version, n)
-	}
-	if flexible {
-		element = append(element, tag...)
-	}
-	count := n / len(element)
-	b := appendArrayLength(before, count, flexible)
-	b = append(b, bytes.Repeat(element, count)...)
-	return append(b, after...)
-}
-
-// worstCaseGroup is worstCase for consumer group requests. It fills their struct arrays.
-func worstCaseGroup(key Key, version int16, n int) []byte {
-	var tags kmsg.Tags
-	tags.Set(99, nil)
-	with := func(count int) []byte {
-		req := request(key, version)
-		for _, field := range reflect.ValueOf(req).Elem().Fields() {
-			if field.Kind() == reflect.Slice {
-				field.Set(reflect.MakeSlice(field.Type(), count, count))
-				for i := range count {
-					field.Index(i).FieldByName("UnknownTags").Set(reflect.ValueOf(tags))
-				}
-			}
-		}
-		return req.AppendTo(nil)
-	}
-	return with(min(n, listBytesMax) / max(len(with(2))-len(with(1)), 1))
-}
-
-// worstCaseScalars is worstCase for an API without arrays. It appends distinct tags.
-func worstCaseScalars(key Key, version int16, n int) []byte {
-	b := request(key, version).AppendTo(nil)
-	if !key.Flexible(version) {
-		return b
-	}
-	b = b[:len(b)-1]
-	count := n / 5
-	b = appendUvarint(b, uint32(count))
-	for i := range count {
-		b = append(appendUvarint(b, uint32(1<<14+i)), 0)
-	}
-	return b
-}
-
-// The limits in key.go satisfy invariant 3 with the current kmsg version.
-func TestDecodingStaysBelow64MiB(t *testing.T) {
-	for _, s := range served {
-		if s.key == KeyProduce {
-			continue
-		}
-		a, _ := s.key.api()
-		for _, v := range []int16{s.min, a.flexible, s.max} {
-			body := worstCase(s.key, v, a.bytesMax-64)
-			var err error
-			n := allocated(func() { err = Prefix{s.key, v, 0}.Decode(kmsg.RequestForKey(int16(s.key)), body) })
-			t.Logf("%s v%d: %d bytes allocated for %d on the wire (x %.1f), %v", s.key, v, n, len(body), float64(n)/float64(len(body)), err)
-			if n > 64<<20 {
-				t.Errorf("%s v%d: %d bytes allocated for a frame of %d", s.key, v, n, len(body))
-			}
 		}
 	}
 }

@@ -1,30 +1,43 @@
 package request
 
-import "github.com/oncemq/oncemq/internal/base/memlimit"
+import (
+	"github.com/oncemq/oncemq/internal/base/memlimit"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
+)
 
 // UnmeteredBytes is how much of each kind of memory a connection may use without a reservation, on
 // top of its own buffers. Small requests therefore never wait for other connections, and a batch of
 // Kafka's default size always fits in a response. It equals the 32 KiB buffer class.
 const UnmeteredBytes = 32<<10 + 32<<10>>6
 
-// SmallRequestBytesMax is the largest frame charged to Budgets.Requests.
-const SmallRequestBytesMax = 512 << 10
+// The largest frame that is charged to Budgets.Requests, and the largest reservation of
+// Budgets.Decoded or, by Call.Reply, of Budgets.Responses.
+const (
+	smallFrameBytesMax  = 512 << 10
+	smallMemoryBytesMax = 8 << 20
+)
 
 // Limits of the budgets that are not configurable.
 const (
-	producePartitionsBytesMax = 64 << 20
+	producePartitionsBytesMax = 128 << 20
 	requestsBytesMax          = 64 << 20
-	assignmentsBytesMax       = 32 << 20
-	decodedBytesMax           = 128 << 20
+	decodedBytesMax           = 64 << 20
+	decodedLargeBytesMax      = 128 << 20
 	responsesBytesMax         = 128 << 20
 )
+
+// ResponseBytesMax limits a response other than Produce and Fetch, so that it fits its budget.
+const ResponseBytesMax = 128 << 20
 
 // Budgets limits the memory held by all connections together. Without it clients control how much
 // is held and for how long: thirty that fetched 55 MiB each and never read the responses held 1.7
 // GiB.
 //
 // To prevent deadlock, a request that holds memory of one budget waits only for budgets declared
-// after it. The last budget depends on no other: clients read their responses or are disconnected.
+// after it. The last two depend on no other: clients read their responses or are disconnected.
+//
+// A budget serves its waiters in order, so a large request would hold up all that follow. Large
+// frames, decoded requests and responses therefore have budgets of their own.
 type Budgets struct {
 	// Produce covers a produce request from its first byte until its partitions have responded. A
 	// request above the 1 MiB buffer class is charged to ProduceLargeStart until that much has
@@ -37,16 +50,30 @@ type Budgets struct {
 	// These four are released only as fast as the disk allows, so a slow disk applies backpressure
 	// to producers and to no one else.
 	ProducePartitions memlimit.Budget
-	// Requests covers the frames of other requests until they are decoded. Frames above
-	// SmallRequestBytesMax, which only leaders of large consumer groups send, are charged to
-	// Assignments: otherwise a few that are announced but never sent would block all requests.
-	Requests, Assignments memlimit.Budget
-	// Decoded covers decoded requests until the response is built. A long-polling fetch keeps only
-	// what it needs to wait.
-	Decoded memlimit.Budget
+	// Requests covers the frames of other requests as they arrive, until they are decoded.
+	Requests, RequestsLarge memlimit.Budget
+	// Decoded covers decoded requests and their handlers' state until the response is built. A
+	// long-polling fetch keeps only what it needs to wait.
+	Decoded, DecodedLarge memlimit.Budget
 	// Responses covers responses other than Produce, from just before they are built until they are
-	// written.
-	Responses memlimit.Budget
+	// written. Fetch responses shrink to fit, and are never charged to ResponsesLarge.
+	Responses, ResponsesLarge memlimit.Budget
+}
+
+// ForFrame returns the budget for a frame of size bytes other than Produce.
+func (b *Budgets) ForFrame(size int) *memlimit.Budget {
+	if size > smallFrameBytesMax {
+		return &b.RequestsLarge
+	}
+	return &b.Requests
+}
+
+// bySize returns the budget for a reservation of bytes.
+func bySize(bytes int64, small, large *memlimit.Budget) *memlimit.Budget {
+	if bytes > smallMemoryBytesMax {
+		return large
+	}
+	return small
 }
 
 // setLimits sets all limits. The first three budgets share queued bytes.
@@ -57,7 +84,9 @@ func (b *Budgets) setLimits(queued int64) {
 	b.ProduceLarge.SetLimit(3 * eighth)
 	b.ProducePartitions.SetLimit(producePartitionsBytesMax)
 	b.Requests.SetLimit(requestsBytesMax)
-	b.Assignments.SetLimit(assignmentsBytesMax)
+	b.RequestsLarge.SetLimit(2 * int64(BufferSize(wire.FrameBytesMax)))
 	b.Decoded.SetLimit(decodedBytesMax)
+	b.DecodedLarge.SetLimit(decodedLargeBytesMax)
 	b.Responses.SetLimit(responsesBytesMax)
+	b.ResponsesLarge.SetLimit(ResponseBytesMax)
 }

@@ -5,8 +5,6 @@ import (
 	"errors"
 	"net"
 
-	"github.com/twmb/franz-go/pkg/kmsg"
-
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -26,8 +24,9 @@ type Call struct {
 	// Closed is closed when the connection is closed, so that no response can be sent.
 	Closed <-chan struct{}
 	Prefix wire.Prefix
-	// ClientID and Body point into Frame.
+	// ClientID and Body point into Frame; see Decode.
 	ClientID, Body []byte
+	KeepsBytes     bool // the handler uses ClientID or byte fields of the request
 	RemoteAddr     net.Addr
 	Frame          *Frame               // released as soon as Body is decoded
 	DecodedMem     memlimit.Reservation // covers the decoded request
@@ -68,30 +67,6 @@ func (c *Call) AllocOut(size int) {
 		c.OutFrame = c.Env.Frames.Get(size)
 		c.Out = c.OutFrame.Buf[:0]
 	}
-}
-
-// ResponseAmplification is the maximum ratio of the memory needed to build a response (kmsg structs
-// and buffer) to its encoded size.
-const ResponseAmplification = 6
-
-// responseHeaderSize is an upper bound on the bytes before the body of a response frame.
-const responseHeaderSize = 16
-
-// Reply encodes the response frame into Out. size is an upper bound on the encoded body in bytes.
-// body is called only once memory is reserved, so a waiting request holds no response structs.
-// Reply fails only with ErrAborted.
-func (c *Call) Reply(size int, body func() kmsg.Response) error {
-	size += responseHeaderSize
-	if err := c.ReserveOut(size, ResponseAmplification*int64(size)); err != nil {
-		return err
-	}
-	response := body()
-	c.Env.Metrics.countResponseErrors(c.Prefix.Key, response)
-	response.SetVersion(c.Version())
-	c.Out = response.AppendTo(c.Prefix.BeginResponse(c.Out))
-	wire.EndResponse(c.Out, 0)
-	c.OutMem.Shrink(int64(cap(c.Out)) - UnmeteredBytes)
-	return nil
 }
 
 // Release frees the call's memory. The call must not be used afterward.

@@ -28,6 +28,8 @@ type Env struct {
 	Metrics *Metrics
 	// StorageErrorLog rate-limits log lines about partitions that cannot be read or changed.
 	StorageErrorLog loglimit.Limiter
+	// tooLargeLog rate-limits log lines about requests above the size limits.
+	tooLargeLog loglimit.Limiter
 
 	// changeCtx is canceled by BeginStop, and with it every ChangeContext.
 	changeCtx     context.Context

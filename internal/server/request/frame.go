@@ -57,14 +57,19 @@ type FramePool struct {
 func (p *FramePool) Get(size int) *Frame {
 	class := classOf(size)
 	if class > classMax {
-		f := &Frame{Buf: make([]byte, size)}
-		f.refs.Store(1)
-		return f
+		return unpooledFrame(size)
 	}
 	f, _ := p.classes[class-classMin].Get().(*Frame)
 	if f == nil {
 		f = &Frame{pool: &p.classes[class-classMin], Buf: make([]byte, classSize(class))}
 	}
+	f.refs.Store(1)
+	return f
+}
+
+// unpooledFrame returns a frame of exactly size bytes with one reference.
+func unpooledFrame(size int) *Frame {
+	f := &Frame{Buf: make([]byte, size)}
 	f.refs.Store(1)
 	return f
 }

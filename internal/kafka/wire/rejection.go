@@ -1,0 +1,89 @@
+package wire
+
+import "encoding/binary"
+
+// RejectionSize returns the size in bytes of the response body that AppendRejection appends. It
+// returns false if there is no such response: the version has no field for the error, or it has one
+// for each entry and body has no entries. A body that was not read is nil; any other must be
+// well-formed according to Measure.
+func (p Prefix) RejectionSize(body []byte) (int, bool) {
+	w := rejectionWriter{Prefix: p, dry: true}
+	w.response(body)
+	return w.size, w.codes > 0
+}
+
+// AppendRejection appends the body of a response that reports code for the whole request, or else
+// for each of its entries. It does not decode the request, so it serves requests above the limits.
+func (p Prefix) AppendRejection(dst, body []byte, code int16) []byte {
+	w := rejectionWriter{Prefix: p, dst: dst}
+	binary.BigEndian.PutUint16(w.code[:], uint16(code))
+	w.response(body)
+	return w.dst
+}
+
+// rejectionWriter encodes a response layout while it scans the request.
+type rejectionWriter struct {
+	Prefix
+	code        [2]byte
+	dry         bool // only count
+	dst         []byte
+	size, codes int
+}
+
+func (w *rejectionWriter) response(body []byte) {
+	s, a := w.scanner(body), w.Key.api()
+	w.row(&s, &field{element: a.request}, a.rejection)
+}
+
+func (w *rejectionWriter) write(b []byte) {
+	if w.size += len(b); !w.dry {
+		w.dst = append(w.dst, b...)
+	}
+}
+
+// row reads one element of the request's array from s, and writes the response struct for it.
+func (w *rejectionWriter) row(s *scanner, array *field, response layout) {
+	var encoded [roles][]byte // the element's fields
+	var nested *field
+	for i := range array.element {
+		if f, start := &array.element[i], s.src; f.presentIn(w.Version) {
+			s.field(f)
+			if encoded[f.role] = start[:len(start)-len(s.src)]; f.role == roleEntries {
+				nested = f
+			}
+		}
+	}
+	if !array.untagged {
+		s.tags()
+	}
+	for i := range response {
+		switch f := &response[i]; {
+		case !f.presentIn(w.Version):
+		case f.role == roleEntries:
+			w.rows(encoded[roleEntries], nested, f.element)
+		case f.role == roleCode:
+			w.write(w.code[:])
+			w.codes++
+		case f.role != roleNone:
+			w.write(encoded[f.role])
+		case s.flexible:
+			w.write(f.compact)
+		default:
+			w.write(f.classic)
+		}
+	}
+	if s.flexible {
+		w.write([]byte{0}) // no tagged fields
+	}
+}
+
+// rows writes a response array with one row for each element of the request's encoded array.
+func (w *rejectionWriter) rows(encoded []byte, array *field, row layout) {
+	s := w.scanner(encoded)
+	n := s.elements()
+	var length [binary.MaxVarintLen32]byte
+	w.write(appendArrayLength(length[:0], n, s.flexible))
+	for range n {
+		w.row(&s, array, row)
+	}
+}
