@@ -344,7 +344,7 @@ func TestPartitionResultsMapToCodes(t *testing.T) {
 			"fenced":       {partition.Ack{Base: -1, LogStart: 50, Err: fmt.Errorf("x: %w", partition.ErrRejected), Decision: dedupe.Decision{Outcome: dedupe.Fenced, Reason: dedupe.OldEpoch, SeenEpoch: 6}}, "0:47@-1,50", "epoch 6"},
 			"too large":    {partition.Ack{Base: -1, LogStart: 50, Err: partition.ErrTooLarge}, "0:10@-1,-1", "got 84: send smaller"},
 			"not leader":   {partition.Ack{Base: -1, LogStart: 50, Err: raftgroup.ErrNotLeader}, "0:6@-1,-1", "leader"},
-			"offline":      {partition.Ack{Base: -1, LogStart: 50, Err: fmt.Errorf("%w: %w", raftgroup.ErrOffline, fakenode.ErrDisk)}, "0:56@-1,-1", fakenode.ErrDisk.Error()},
+			"offline":      {partition.Ack{Base: -1, LogStart: 50, Err: fmt.Errorf("%w: %w", raftgroup.ErrOffline, fakenode.ErrDisk)}, "0:56@-1,-1", "partition is offline"},
 			"disk full":    {partition.Ack{Base: -1, LogStart: 50, Err: partition.ErrDiskFull}, "0:56@-1,-1", "disk is full: writes are rejected until space is freed; delete"},
 			"many":         {partition.Ack{Base: -1, LogStart: 50, Err: fmt.Errorf("%w: wait", partition.ErrTooManyProducers)}, "0:19@-1,-1", "too many producers: wait"},
 		} {
