@@ -89,6 +89,9 @@ type lookup struct {
 	leader      request.Partition
 	code        errcode.Code
 	found       offsetResult
+	// From the confirmed status.
+	logStart, highWatermark batch.Offset
+	term                    batch.Term
 }
 
 // offsetResult is a record's offset, timestamp and leader epoch. All are -1 if there is no record.
@@ -126,7 +129,9 @@ func (h *Handler) runLookups(ctx context.Context, c *request.Call, lookups []loo
 		}
 		waiting = append(waiting, int32(i))
 	}
-	request.Parallel(len(waiting), func(i int) { lookups[waiting[i]].execute(ctx, h, c) })
+	// Searches come second, so that a slow disk does not use up the time for the confirmations.
+	request.Parallel(len(waiting), func(i int) { lookups[waiting[i]].confirm(ctx, h, c.Version()) })
+	request.Parallel(len(waiting), func(i int) { lookups[waiting[i]].execute(h, c) })
 	for i := range lookups {
 		if l := &lookups[i]; l.code == errcode.NotLeaderOrFollower && !l.unconfirmed {
 			l.code = h.notLeaderCode(c.Version(), l.topic, l.requested.Partition)
@@ -134,24 +139,29 @@ func (h *Handler) runLookups(ctx context.Context, c *request.Call, lookups []loo
 	}
 }
 
-func (l *lookup) execute(ctx context.Context, h *Handler, c *request.Call) {
-	requested := l.requested.Timestamp
-	if c.Version() < firstVersion(requested) {
+func (l *lookup) confirm(ctx context.Context, h *Handler, version int16) {
+	if version < firstVersion(l.requested.Timestamp) {
 		l.code = errcode.UnsupportedVersion
 		return
 	}
 	var status partition.Status
-	if status, l.code = h.ConfirmLeader(ctx, l.leader, l.topic, l.requested.Partition, l.requested.CurrentLeaderEpoch); l.code != errcode.None {
+	status, l.code = h.ConfirmLeader(ctx, l.leader, l.topic, l.requested.Partition, l.requested.CurrentLeaderEpoch)
+	l.logStart, l.highWatermark, l.term = status.LogStart, status.HighWatermark, status.Term
+}
+
+func (l *lookup) execute(h *Handler, c *request.Call) {
+	if l.code != errcode.None {
 		return
 	}
+	requested := l.requested.Timestamp
 	switch requested {
 	case timestampLatest:
-		l.found = offsetResult{status.HighWatermark, -1, int32(status.Term)}
+		l.found = offsetResult{l.highWatermark, -1, int32(l.term)}
 	case timestampEarliest, timestampEarliestLocal:
-		l.found = offsetResult{status.LogStart, -1, int32(status.Term)}
+		l.found = offsetResult{l.logStart, -1, int32(l.term)}
 	case timestampLatestTiered, timestampEarliestPending:
 	default:
-		search := timeSearch{handler: h, call: c, log: l.leader, from: status.LogStart, end: status.HighWatermark}
+		search := timeSearch{handler: h, call: c, log: l.leader, from: l.logStart, end: l.highWatermark}
 		found, err := search.run(requested)
 		if err != nil {
 			h.LogStorageError("timestamp lookup failed", l.topic, l.requested.Partition, search.from, err)

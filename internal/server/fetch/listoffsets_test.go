@@ -147,6 +147,27 @@ func TestListOffsetsAreConfirmed(t *testing.T) {
 	})
 }
 
+// Searches on a slow disk take longer in total than a confirmation may, and all still succeed.
+func TestSlowSearchesDoNotFailLaterPartitions(t *testing.T) {
+	const partitions = 5 * request.ParallelMax
+	node := fakenode.New()
+	node.AddTopic("t", partitions)
+	req := &kmsg.ListOffsetsRequest{Version: 7, Topics: []kmsg.ListOffsetsRequestTopic{{Topic: "t"}}}
+	for i := range int32(partitions) {
+		node.At("t", i).OnSearch = func() { time.Sleep(request.ConfirmTimeout / 2) }
+		node.At("t", i).ConfirmFunc = context.Cause
+		req.Topics[0].Partitions = append(req.Topics[0].Partitions,
+			kmsg.ListOffsetsRequestTopicPartition{Partition: i, CurrentLeaderEpoch: -1, Timestamp: 1})
+	}
+	servertest.Run(t, request.Config{}, node, func(t *testing.T, _ *servertest.Harness, c *kafkatest.Client) {
+		for _, p := range kafkatest.Ask[*kmsg.ListOffsetsResponse](c, req).Topics[0].Partitions {
+			if p.ErrorCode != 0 {
+				t.Fatalf("partition %d: error code = %d, want 0", p.Partition, p.ErrorCode)
+			}
+		}
+	})
+}
+
 func TestStalledConfirmationFailsOnlyItsPartition(t *testing.T) {
 	node := fakenode.New()
 	node.AddTopic("t", 200)

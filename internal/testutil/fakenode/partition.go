@@ -31,6 +31,7 @@ type Partition struct {
 	DeleteErr   error
 	DeleteGate  chan struct{}               // if set, DeleteRecords waits for it or its context
 	ConfirmFunc func(context.Context) error // if set, replaces ReadIndex
+	OnSearch    func()                      // if set, FindTime calls it first
 	// ActiveOffset is where the active segment starts.
 	ActiveOffset batch.Offset
 	producers    partition.Producers
@@ -258,6 +259,9 @@ func (p *Partition) Fresh(batch.Offset, int) []seglog.Range { return nil } // no
 
 // FindTime scans all batches.
 func (p *Partition) FindTime(from, limit batch.Offset, timestamp int64) (batch.Offset, error) {
+	if p.OnSearch != nil {
+		p.OnSearch()
+	}
 	p.Mu.Lock()
 	defer p.Mu.Unlock()
 	for _, b := range p.Batches {
