@@ -73,7 +73,12 @@ func (p *Replica) Extent() (e LogExtent, ok bool) {
 	if !status.Ready {
 		return LogExtent{}, false
 	}
-	return LogExtent{segments: p.log.Segments(), high: status.HighWatermark}, true
+	p.mu.Lock()
+	times := p.appendTimes
+	p.mu.Unlock()
+	segments := p.log.Segments()
+	times.fill(p.clock.Now(), segments)
+	return LogExtent{segments: segments, high: status.HighWatermark}, true
 }
 
 // ExpiredBefore returns the offset below which a replica with these settings and this wall clock
@@ -101,6 +106,9 @@ func (p *Replica) runMaintenance(now time.Time) {
 		p.args.mu.Unlock()
 		p.sm.applyRetention(now, limit)
 		p.sm.RequestSweep()
+		p.mu.Lock()
+		p.appendTimes = p.sm.appendTimes
+		p.mu.Unlock()
 	}
 	if tasks&raftgroup.TaskRetrySnapshots != 0 {
 		p.loop.RetrySnapshots()

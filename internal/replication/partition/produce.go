@@ -51,6 +51,8 @@ type stateMachine struct {
 	inheritedClock int64
 	// segmentClock is the log time of the first applied batch in the segment being applied, or -1.
 	segmentClock int64
+	// appendTimes is what the latest retention check found.
+	appendTimes appendTimes
 	// counted is how many of the node's producer count belong to this partition.
 	counted int
 	// compared is when a checksum was last verified.
@@ -257,7 +259,7 @@ func (p *stateMachine) reject(s *Submission, ack Ack) {
 
 // stageBatch assigns the batch its offset and term and adds it to the next proposal.
 func (p *stateMachine) stageBatch(now time.Time, s *Submission, id batch.Identity, d dedupe.Decision) {
-	p.stageClock(now)
+	p.stageClock(now, p.settings.clockInterval())
 	p.firstBatches.Proposed(id)
 	p.retriableRejections.Proposed(id)
 	base := p.next

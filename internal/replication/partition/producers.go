@@ -37,13 +37,13 @@ func (p *stateMachine) logTime(now time.Time) int64 {
 	return applied + now.Sub(p.clockApplied).Milliseconds()
 }
 
-// stageClock stages a checksum and a clock entry if the latest clock entry is clockInterval old. A
+// stageClock stages a checksum and a clock entry if the latest clock entry is interval old. A
 // partition's first clock entry is wall time.
-func (p *stateMachine) stageClock(now time.Time) {
+func (p *stateMachine) stageClock(now time.Time, interval time.Duration) {
 	ms := p.logTime(now)
 	if ms < 0 {
 		ms = max(now.UnixMilli(), 0)
-	} else if ms-p.pending.Clock() < p.settings.clockInterval().Milliseconds() {
+	} else if ms-p.pending.Clock() < interval.Milliseconds() {
 		return
 	}
 	p.stageChecksum()

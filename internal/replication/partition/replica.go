@@ -34,6 +34,7 @@ type Replica struct {
 	oldestUse   time.Time        // zero if no producer can be evicted
 	fresh       seglog.Freshness // written only by the loop goroutine
 	watchers    map[Watcher]struct{}
+	appendTimes appendTimes
 
 	resumedLog loglimit.Limiter
 }

@@ -22,6 +22,8 @@ func (p *stateMachine) applyRetention(now time.Time, limit batch.Offset) {
 		return
 	}
 	segments := p.Log().Segments().Segments()
+	p.findAppendTimes(now, segments)
+	p.appendTimes.fill(now, segments)
 	if !p.host.MetadataStale() {
 		to := min(p.settings.expiredBefore(now.UnixMilli(), segments), p.highWatermark, limit)
 		p.proposeLogStart(to, p.settings.expiryReason(now.UnixMilli(), segments, to))
@@ -34,8 +36,8 @@ func (p *stateMachine) applyRetention(now time.Time, limit batch.Offset) {
 }
 
 // expiredBefore returns the offset after the oldest segments that exceed the retention time, at
-// wall in Unix milliseconds, or the retention size. Segments without a timestamp never expire by
-// time.
+// wall in Unix milliseconds, or the retention size. A segment whose timestamp is unknown does not
+// expire by time.
 func (s *Settings) expiredBefore(wall int64, segments []seglog.SegmentInfo) batch.Offset {
 	var bytes int64
 	for _, segment := range segments {

@@ -1,9 +1,12 @@
 package seglog
 
 import (
+	"errors"
 	"fmt"
+	"sort"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
 // maxEntriesReadBytes limits one read by Entries, unless a single entry is larger.
@@ -17,6 +20,47 @@ func (l *Log) Entry(i Index) (Entry, error) {
 		return Entry{}, err
 	}
 	return entries[0], nil
+}
+
+// ErrNoFrame means that FindFrame found none.
+var ErrNoFrame = errors.New("no such frame")
+
+// FindFrame returns the first frame of a kind that follows all batches below offset from and whose
+// index is at most last, or ErrNoFrame. It reads the index from that offset on.
+func (l *Log) FindFrame(kind Kind, from batch.Offset, last Index) (Entry, error) {
+	var found Index
+	err := l.retryRead(func() (err error) {
+		found, err = l.findFrame(kind, from, last)
+		return err
+	})
+	if err != nil {
+		return Entry{}, fmt.Errorf("find frame from offset %d in log %s: %w", from, l.cfg.Dir, err)
+	}
+	if found == 0 {
+		return Entry{}, ErrNoFrame
+	}
+	return l.Entry(found)
+}
+
+// findFrame returns the index for FindFrame, or 0.
+func (l *Log) findFrame(kind Kind, from batch.Offset, last Index) (found Index, err error) {
+	v := l.view()
+	k := sort.Search(len(v.segments), func(k int) bool { return v.tailOf(k).offset >= from })
+	if k == len(v.segments) {
+		return 0, nil
+	}
+	n, err := v.firstRecord(k, func(r record) bool { return r.offset >= from })
+	for ; err == nil && found == 0 && k < len(v.segments); k, n = k+1, 0 {
+		i := v.segments[k].first + Index(n)
+		err = v.each(k, n, func(r record) bool {
+			if i <= last && r.kind == kind {
+				found = i
+			}
+			i++
+			return found == 0 && i <= last
+		})
+	}
+	return found, l.checkRemoved(err, v.segments[0], v.segments[len(v.segments)-1])
 }
 
 // Entries returns a prefix of the entries [from, to), verified as in Open, whose data shares one

@@ -143,6 +143,10 @@ func (c *producer) encode(first history.Value, count int32) []byte {
 	b := make([]byte, batch.HeaderSize, batch.HeaderSize+400)
 	b = history.AppendPayload(b, first, history.MinPayloadSize+c.world.rng.IntN(200))
 	now := c.world.nodes[0].clock.Now().UnixMilli()
+	base, newest := now, now
+	if c.world.swarm.Untimed { // the ledger reads the virtual time from the base timestamp
+		base, newest = c.world.now.Milliseconds(), -1
+	}
 	sequence := c.next
 	if !c.idempotent {
 		sequence = -1
@@ -151,8 +155,8 @@ func (c *producer) encode(first history.Value, count int32) []byte {
 	binary.BigEndian.PutUint32(b[12:], ^uint32(0))
 	b[16] = 2
 	binary.BigEndian.PutUint32(b[23:], uint32(count-1))
-	binary.BigEndian.PutUint64(b[27:], uint64(now))
-	binary.BigEndian.PutUint64(b[35:], uint64(now))
+	binary.BigEndian.PutUint64(b[27:], uint64(base))
+	binary.BigEndian.PutUint64(b[35:], uint64(newest))
 	binary.BigEndian.PutUint64(b[43:], uint64(c.id))
 	binary.BigEndian.PutUint16(b[51:], uint16(c.epoch))
 	binary.BigEndian.PutUint32(b[53:], uint32(sequence))

@@ -3,6 +3,7 @@ package sim
 import (
 	"fmt"
 	"hash/crc64"
+	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
@@ -23,6 +24,10 @@ type ledger struct {
 	expiries          map[seglog.Index]batch.Term
 	truncatedExpiries int
 	inherited         map[batch.Offset]bool
+
+	// created holds, by its next offset, the virtual time at which a batch without timestamps was
+	// first sent.
+	created map[batch.Offset]time.Duration
 
 	initial  []byte
 	machine  machine
@@ -60,7 +65,7 @@ type table struct {
 func newLedger(m machine) *ledger {
 	return &ledger{
 		early: map[seglog.Index]arrival{}, leaders: map[batch.Term]seglog.ReplicaID{}, machine: m, initial: m.AppendTo(nil),
-		expiries: map[seglog.Index]batch.Term{}, inherited: map[batch.Offset]bool{},
+		expiries: map[seglog.Index]batch.Term{}, inherited: map[batch.Offset]bool{}, created: map[batch.Offset]time.Duration{},
 	}
 }
 
@@ -158,6 +163,9 @@ func (l *ledger) applyBatch(e seglog.Entry) error {
 		l.inherited[h.BaseOffset] = true
 	}
 	l.high = h.NextOffset()
+	if h.MaxTimestamp < 0 {
+		l.created[l.high] = time.Duration(h.BaseTimestamp) * time.Millisecond
+	}
 	return nil
 }
 

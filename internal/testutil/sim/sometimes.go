@@ -27,6 +27,7 @@ const (
 	newerLogOffline      = "replicas offline because of a newer log"
 	corruptAtOpen        = "replicas that failed to open because of corruption"
 	corruptAtRuntime     = "corruption found at run time"
+	untimedExpired       = "segments without timestamps deleted by retention"
 )
 
 // Sometimes names the Result.Counts that must not be 0 over 200 or more seeds. A situation that is
@@ -34,6 +35,7 @@ const (
 var Sometimes = []string{
 	leaderAgain, leaderAgainTruncated, producersExpired, expiryWithBatches, expiryTruncated, snapshotLed, snapshotOvertaken, falseNodeDown, readsDropped,
 	inheritedAcked, windowsMoved, wrapped, leaderFull, leaderStalled, newerLogOffline, corruptAtOpen, corruptAtRuntime,
+	untimedExpired,
 }
 
 // watchRole records when a replica steps down and when it leads again.

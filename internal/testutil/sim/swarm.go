@@ -50,6 +50,7 @@ type Swarm struct {
 	// rules version that the last partition switches to, or 0
 	Rules                           uint16
 	Wrap                            bool          // producers start just below the sequence wrap
+	Untimed                         bool          // batches have no timestamps, and only the retention time deletes them
 	Think                           time.Duration // mean time between two actions of a client
 	RequestTimeout, DeliveryTimeout time.Duration
 }
@@ -160,6 +161,9 @@ func (d drawer) settings(s *Swarm) {
 	if s.Retain > 0 {
 		s.Settings.RetentionBytes = 1024 + d.Int64N(24<<10)
 		s.Settings.SegmentAge = d.span(500*time.Millisecond, 5*time.Second)
+		if s.Untimed = s.Delete == 0 && d.IntN(2) == 0; s.Untimed {
+			s.Settings.Retention, s.Settings.RetentionBytes = d.span(500*time.Millisecond, 3*time.Second), -1
+		}
 	}
 }
 

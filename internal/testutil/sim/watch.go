@@ -79,6 +79,22 @@ func (m *member) watch() {
 	if now.HighWatermark > before.HighWatermark || m.watched.seen == 0 {
 		m.compare(m.committed(now.HighWatermark))
 	}
+	if now.LogStart > before.LogStart {
+		m.checkAppendTime(now.LogStart)
+	}
+}
+
+// checkAppendTime checks that retention deleted no batch without timestamps before its time.
+func (m *member) checkAppendTime(logStart batch.Offset) {
+	w := m.process.node.world
+	created, untimed := m.spec.ledger.created[logStart]
+	if !untimed || w.closing {
+		return
+	}
+	w.counts[untimedExpired]++
+	if age := w.now - created; age < w.swarm.Settings.Retention {
+		w.fail("group %d: the batch before offset %d was deleted after %v, want %v", m.spec.group, logStart, age, w.swarm.Settings.Retention)
+	}
 }
 
 // committed returns the last index that is certainly committed: the last batch below the high
