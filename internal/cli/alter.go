@@ -3,14 +3,14 @@ package cli
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/cli/escape"
 )
 
 // AlterTopicOptions configures AlterTopic.
@@ -35,32 +35,27 @@ type alteredTopic struct {
 
 // AlterTopic has the broker validate all changes, then applies and prints them.
 func AlterTopic(ctx context.Context, env Env, o AlterTopicOptions) error {
+	return administer(ctx, env, o.Brokers, o.run)
+}
+
+func (o AlterTopicOptions) run(ctx context.Context, env Env, c *connection) error {
 	n := env.reporter()
-	c, err := connect(ctx, o.Brokers, n, kgo.ClientID("oncemq"))
-	if err != nil {
-		return err
-	}
-	defer c.close()
 	detail, err := c.lookupTopic(ctx, o.Topic)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, 3*requestTimeout) // adding many partitions can be slow
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	defer n.watch(env.Now, waiting("altering topic "+o.Topic))()
 	if err = c.alter(ctx, o, true); err == nil && !o.DryRun {
 		err = c.alter(ctx, o, false)
-	}
-	if errors.Is(err, context.Canceled) {
-		return ErrInterrupted
 	}
 	if err != nil {
 		return fmt.Errorf("alter topic %s: %w", o.Topic, err)
 	}
 	minimum := o.Set[minInSync]
 	if minimum == "" && !o.DryRun {
-		configs, _ := c.admin.DescribeTopicConfigs(ctx, o.Topic) // needed only for a warning
-		minimum = nonDefaultConfigs(configs, o.Topic)[minInSync]
+		minimum = c.nonDefaultConfigs(ctx, []string{o.Topic})[o.Topic].value[minInSync] // only for a warning
 	}
 	warnAboutReplication(n, detail.Partitions.NumReplicas(), minimum)
 	a := alteredTopic{Topic: o.Topic, Set: o.Set, Reset: o.Reset, DryRun: o.DryRun}
@@ -70,8 +65,7 @@ func AlterTopic(ctx context.Context, env Env, o AlterTopicOptions) error {
 	if o.JSON {
 		return PrintJSON(env.Out, a)
 	}
-	_, err = fmt.Fprintln(env.Out, a)
-	return err
+	return escape.Linef(env.Out, "%v", a)
 }
 
 // alter sends the config and partition changes, as validate-only requests if check is set.
@@ -89,30 +83,21 @@ func (c *connection) alter(ctx context.Context, o AlterTopicOptions, check bool)
 	}
 	if len(configs) > 0 {
 		responses, err := alter(ctx, configs, o.Topic)
-		if err != nil {
+		response, absent := responses.On(o.Topic, nil)
+		if err := cmp.Or(simplifyError(err), absent, brokerError(response.Err, response.ErrMessage)); err != nil {
 			return err
-		}
-		if response, err := responses.On(o.Topic, nil); err != nil || response.Err != nil {
-			return brokerError(cmp.Or(err, response.Err), response.ErrMessage)
 		}
 	}
 	if o.Partitions == BrokerDefault {
 		return nil
 	}
 	responses, err := update(ctx, int(o.Partitions), o.Topic)
-	if err != nil {
-		return err
+	response, absent := responses.On(o.Topic, nil)
+	err = cmp.Or(simplifyError(err), absent, brokerError(response.Err, response.ErrMessage))
+	if err != nil && !check && len(configs) > 0 {
+		return fmt.Errorf("the settings were changed, but adding partitions failed: %w", err)
 	}
-	response, err := responses.On(o.Topic, nil)
-	return brokerError(cmp.Or(err, response.Err), response.ErrMessage)
-}
-
-// brokerError returns the broker's error message text as an error, or err if there is no message.
-func brokerError(err error, text string) error {
-	if err == nil || text == "" {
-		return err
-	}
-	return errors.New(text)
+	return err
 }
 
 // String formats the changes as text.

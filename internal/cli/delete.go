@@ -1,16 +1,15 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/cli/escape"
 )
 
 // DeleteTopicsOptions configures DeleteTopics.
@@ -28,33 +27,30 @@ type deletion struct {
 	Topic     string `json:"topic,omitempty"`
 	Partition *int32 `json:"partition,omitempty"`
 	Deleted   bool   `json:"deleted"`
-	Error     string `json:"error,omitempty"`
+	Error     string `json:"error,omitempty"` // the text of err
+	err       error
 }
 
 // String names the object of the deletion.
 func (d deletion) String() string {
 	switch {
 	case d.Partition != nil:
-		return fmt.Sprintf("offset of group %s in %s/%d", d.Group, d.Topic, *d.Partition)
+		return fmt.Sprintf("offset of group %s in %s/%d", escape.Name(d.Group), d.Topic, *d.Partition)
 	case d.Group != "":
-		return "group " + d.Group
+		return "group " + escape.Name(d.Group)
 	default:
 		return "topic " + d.Topic
 	}
 }
 
-// errMissingResult means that a response lacks an entry for a requested item.
-var errMissingResult = errors.New("missing from the broker's response")
-
 // DeleteTopics deletes topics and prints the result for each. A failure does not stop the other
 // deletions and is returned at the end.
 func DeleteTopics(ctx context.Context, env Env, o DeleteTopicsOptions) error {
+	return administer(ctx, env, o.Brokers, o.run)
+}
+
+func (o DeleteTopicsOptions) run(ctx context.Context, env Env, c *connection) error {
 	n := env.reporter()
-	c, err := connect(ctx, o.Brokers, n, kgo.ClientID("oncemq"))
-	if err != nil {
-		return err
-	}
-	defer c.close()
 	if slices.Contains(o.Names, offsetsTopic) {
 		n.printf("warning: deleting %s deletes all consumer groups and all their committed offsets", offsetsTopic)
 	}
@@ -63,59 +59,50 @@ func DeleteTopics(ctx context.Context, env Env, o DeleteTopicsOptions) error {
 			return err
 		}
 	}
-	// deleting many partitions can be slow
-	ctx, cancel := context.WithTimeout(ctx, 3*requestTimeout)
-	defer cancel()
 	defer n.watch(env.Now, waiting("deleting "+strings.Join(o.Names, ", ")))()
-	responses, err := c.admin.DeleteTopics(ctx, o.Names...)
-	if errors.Is(err, context.Canceled) {
-		return ErrInterrupted
-	}
-	if err != nil {
-		return fmt.Errorf("delete topics: %w", err)
-	}
+	responses := askInPages(ctx, topicChangePages, o.Names, nameBytes, func(ctx context.Context, page []string) (results[string, string], error) {
+		responses, err := c.admin.DeleteTopics(ctx, page...)
+		got := make(results[string, string], len(page))
+		for name, response := range responses {
+			got[name] = result[string]{response.ErrMessage, response.Err}
+		}
+		return got, err
+	})
 	list := make([]deletion, 0, len(o.Names))
 	for _, name := range o.Names {
-		response, ok := responses[name]
-		if !ok {
-			response.Err = errMissingResult
-		}
-		t := deletion{Topic: name, Deleted: response.Err == nil}
-		if !t.Deleted && !(o.IfExists && errors.Is(response.Err, kerr.UnknownTopicOrPartition)) {
-			t.Error = deletionErrorText(response)
+		r := responses[name]
+		t := deletion{Topic: name, Deleted: r.err == nil}
+		switch {
+		case !errors.Is(r.err, kerr.UnknownTopicOrPartition):
+			t.err = brokerError(r.err, r.value)
+		case !o.IfExists:
+			t.err = errors.New("it does not exist")
 		}
 		list = append(list, t)
 	}
 	return printDeleted(env, list, o.JSON)
 }
 
-// deletionErrorText explains why a topic was not deleted.
-func deletionErrorText(response kadm.DeleteTopicResponse) string {
-	if errors.Is(response.Err, kerr.UnknownTopicOrPartition) {
-		return "it does not exist"
-	}
-	return cmp.Or(response.ErrMessage, response.Err.Error())
-}
-
 // printDeleted prints the results and returns the failures as one error.
 func printDeleted(env Env, list []deletion, asJSON bool) error {
-	var failures []error
+	var failed failures
 	for _, d := range list {
+		if d.err != nil {
+			d.Error = simplifyError(d.err).Error()
+			failed.add(d.err, "%v was not deleted", d)
+		}
 		var err error
 		switch {
 		case asJSON:
 			err = PrintJSON(env.Out, d)
 		case d.Deleted:
-			_, err = fmt.Fprintf(env.Out, "deleted %v\n", d)
-		case d.Error == "":
-			_, err = fmt.Fprintf(env.Out, "%v does not exist\n", d)
+			err = escape.Linef(env.Out, "deleted %v", d)
+		case d.err == nil:
+			err = escape.Linef(env.Out, "%v does not exist", d)
 		}
 		if err != nil {
 			return err
 		}
-		if d.Error != "" {
-			failures = append(failures, fmt.Errorf("%v was not deleted: %s", d, d.Error))
-		}
 	}
-	return errors.Join(failures...)
+	return failed.err()
 }

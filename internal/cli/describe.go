@@ -1,12 +1,13 @@
 package cli
 
 import (
-	"bytes"
+	"bufio"
 	"cmp"
 	"context"
 	"encoding/base64"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"slices"
 	"strings"
@@ -14,8 +15,9 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/cli/escape"
 )
 
 // DescribeTopicsOptions configures DescribeTopics.
@@ -50,39 +52,37 @@ type describedPartition struct {
 	Bytes     *int64  `json:"bytes"` // size of the leader's log
 }
 
-// DescribeTopics prints the current state of topics and their partitions. It waits only for missing
-// leaders, for at most leaderWait.
+// DescribeTopics prints the current state of topics and their partitions. A partition without a
+// leader is a result that the output shows, so it causes only a warning, as do the missing settings
+// of a topic without any leader. Any other missing value is returned as an error at the end.
 func DescribeTopics(ctx context.Context, env Env, o DescribeTopicsOptions) error {
-	c, err := connect(ctx, o.Brokers, env.reporter(), kgo.ClientID("oncemq"))
-	if err != nil {
-		return err
-	}
-	defer c.close()
-	details, err := c.topicsAfterLeaderWait(ctx, o.UnderReplicated || o.Unavailable, o.Names...)
-	if err != nil || len(details) == 0 {
-		return err
-	}
-	list := c.describe(ctx, details)
-	if o.UnderReplicated || o.Unavailable {
-		for i := range list {
-			list[i].Partitions = slices.DeleteFunc(list[i].Partitions, func(p describedPartition) bool {
-				return !(o.Unavailable && p.Leader == nil || o.UnderReplicated && len(p.InSync) < len(p.Replicas))
-			})
+	return administer(ctx, env, o.Brokers, o.run)
+}
+
+func (o DescribeTopicsOptions) run(ctx context.Context, env Env, c *connection) error {
+	details, missing := c.topicsAfterLeaderWait(ctx, o.UnderReplicated || o.Unavailable, o.Names)
+	var selected []topicPartition
+	for _, detail := range details {
+		for _, p := range detail.Partitions.Sorted() {
+			if o.selects(p) {
+				selected = append(selected, topicPartition{detail.Topic, p.Partition})
+			}
 		}
-		list = slices.DeleteFunc(list, func(t describedTopic) bool { return len(t.Partitions) == 0 })
 	}
-	if o.JSON {
-		return PrintJSON(env.Out, list...)
+	list, warnings := c.describe(ctx, details, selected, missing)
+	if ctx.Err() != nil {
+		return ErrInterrupted
 	}
-	var text bytes.Buffer
-	for i := range list {
-		if i > 0 {
-			text.WriteByte('\n')
-		}
-		list[i].print(&text)
+	err := printDescribedTopics(env.Out, list, o.JSON)
+	for _, warning := range warnings {
+		env.reporter().printf("warning: %s", warning)
 	}
-	_, err = env.Out.Write(text.Bytes())
-	return err
+	return errors.Join(err, missing.err())
+}
+
+// selects reports whether a partition is to be printed.
+func (o DescribeTopicsOptions) selects(p kadm.PartitionDetail) bool {
+	return !o.Unavailable && !o.UnderReplicated || o.Unavailable && p.Leader < 0 || o.UnderReplicated && len(inSync(p)) < len(p.Replicas)
 }
 
 // leaderWait is how long to wait before reporting a partition as leaderless. It covers an election
@@ -90,100 +90,87 @@ func DescribeTopics(ctx context.Context, env Env, o DescribeTopicsOptions) error
 const leaderWait = time.Second
 
 // topicsAfterLeaderWait calls topics until all partitions have a leader or leaderWait has passed.
-func (c *connection) topicsAfterLeaderWait(ctx context.Context, internal bool, names ...string) ([]kadm.TopicDetail, error) {
+func (c *connection) topicsAfterLeaderWait(ctx context.Context, internal bool, names []string) ([]kadm.TopicDetail, *failures) {
 	over := time.NewTimer(leaderWait)
 	defer over.Stop()
 	for {
-		details, err := c.topics(ctx, internal, names...)
-		if err != nil || !slices.ContainsFunc(details, leaderless) {
-			return details, err
+		missing := new(failures)
+		details := c.topics(ctx, internal, names, missing)
+		if !slices.ContainsFunc(details, hasLeaderless) {
+			return details, missing
 		}
 		select {
 		case <-over.C:
-			return details, nil
 		case <-ctx.Done():
-			return nil, ErrInterrupted
 		case <-time.After(retryInterval):
+			continue
+		}
+		return details, missing
+	}
+}
+
+func hasLeaderless(topic kadm.TopicDetail) bool {
+	for _, p := range topic.Partitions {
+		if p.Leader < 0 {
+			return true
 		}
 	}
+	return false
 }
 
-func leaderless(topic kadm.TopicDetail) bool {
-	return slices.ContainsFunc(topic.Partitions.Sorted(), func(p kadm.PartitionDetail) bool { return p.Leader < 0 })
-}
-
-// topics returns the metadata of the named topics. Without names it returns all topics sorted by
-// name, including internal topics if internal is set.
-func (c *connection) topics(ctx context.Context, internal bool, names ...string) ([]kadm.TopicDetail, error) {
-	if len(names) > 0 {
-		var found []kadm.TopicDetail
-		for _, name := range names {
-			detail, err := c.lookupTopic(ctx, name)
-			if err != nil {
-				return nil, err
-			}
-			found = append(found, detail)
-		}
-		return found, nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	details, err := hedged(ctx, func(ctx context.Context) (kadm.TopicDetails, error) { return c.admin.ListTopicsWithInternal(ctx) })
-	if errors.Is(err, context.Canceled) {
-		return nil, ErrInterrupted
-	}
-	if err != nil {
-		return nil, fmt.Errorf("list topics: %w", err)
-	}
-	if !internal {
-		details.FilterInternal()
-	}
-	return details.Sorted(), nil
-}
-
-// optionalTimeout limits the wait for a response that the command can do without.
+// optionalTimeout limits the wait for a response that the command can do without, or can request
+// again.
 const optionalTimeout = 3 * time.Second
 
-// describe adds offsets, sizes and settings to the metadata. Values that no broker returns stay
-// unknown.
-func (c *connection) describe(ctx context.Context, details []kadm.TopicDetail) []describedTopic {
-	ctx, cancel := context.WithTimeout(ctx, optionalTimeout)
-	defer cancel()
-	var names []string
-	var set kadm.TopicsSet
-	for _, detail := range details {
-		names = append(names, detail.Topic)
-		set.Add(detail.Topic, detail.Partitions.Numbers()...)
-	}
-	var begins, ends kadm.ListedOffsets
-	var dirs kadm.DescribedAllLogDirs
-	var configs kadm.ResourceConfigs
+// describe adds offsets, sizes and settings to the metadata of the selected partitions, which must
+// be grouped by topic. It returns warnings for what is unknown for lack of a leader, and adds all
+// else that is unknown to missing.
+func (c *connection) describe(ctx context.Context, details []kadm.TopicDetail, selected []topicPartition, missing *failures) (list []describedTopic, warnings []string) {
+	var configs results[string, map[string]string]
 	var wg sync.WaitGroup
-	wg.Go(func() { begins, _ = c.admin.ListStartOffsets(ctx, names...) })
-	wg.Go(func() { ends, _ = c.admin.ListEndOffsets(ctx, names...) })
-	wg.Go(func() { dirs, _ = c.admin.DescribeAllLogDirs(ctx, set) })
-	wg.Go(func() { configs, _ = c.admin.DescribeTopicConfigs(ctx, names...) })
+	wg.Go(func() { configs = c.nonDefaultConfigs(ctx, byTopic(selected).Topics()) })
+	l := c.leaders(details...)
+	l.skipLeaderless = true
+	begins, ends, sizes := l.offsets(ctx, selected, logStart), l.offsets(ctx, selected, logEnd), l.sizes(ctx, selected)
 	wg.Wait()
-	list := make([]describedTopic, 0, len(details))
-	for _, detail := range details {
-		t := describedTopic{
-			Topic: detail.Topic, ID: base64.RawURLEncoding.EncodeToString(detail.ID[:]), PartitionCount: len(detail.Partitions),
-			ReplicationFactor: detail.Partitions.NumReplicas(), Configs: nonDefaultConfigs(configs, detail.Topic),
+	var leaderless, withoutSettings int64
+	for i, at := range selected {
+		topic := l.topics[at.topic]
+		if i == 0 || selected[i-1].topic != at.topic {
+			list = append(list, describedTopic{
+				Topic: at.topic, ID: base64.RawURLEncoding.EncodeToString(topic.ID[:]), PartitionCount: len(topic.Partitions),
+				ReplicationFactor: topic.Partitions.NumReplicas(), Configs: configs[at.topic].value,
+			})
 		}
-		for _, partition := range detail.Partitions.Sorted() {
-			p := describedPartition{Partition: partition.Partition, Replicas: partition.Replicas, InSync: inSync(partition)}
-			p.Begin, p.End = offset(begins, partition), offset(ends, partition)
-			if partition.Leader >= 0 {
-				p.Leader = &partition.Leader
-				if log, ok := dirs[partition.Leader].LookupPartition(detail.Topic, partition.Partition); ok {
-					p.Bytes = &log.Size
-				}
-			}
-			t.Partitions = append(t.Partitions, p)
+		detail := topic.Partitions[at.partition]
+		p := describedPartition{
+			Partition: at.partition, Replicas: detail.Replicas, InSync: inSync(detail),
+			Begin: begins.known(at), End: ends.known(at), Bytes: sizes.known(at),
 		}
-		list = append(list, t)
+		if leader := l.of(at); leader < 0 {
+			leaderless++
+		} else {
+			p.Leader = &leader
+			missing.add(cmp.Or(begins[at].err, ends[at].err), "get the offsets of %v", at)
+			missing.add(sizes[at].err, "get the size of %v", at)
+		}
+		t := &list[len(list)-1]
+		t.Partitions = append(t.Partitions, p)
 	}
-	return list
+	for _, t := range list {
+		if err := configs[t.Topic].err; slices.ContainsFunc(t.Partitions, func(p describedPartition) bool { return p.Leader != nil }) {
+			missing.add(err, "read the settings of topic %s", t.Topic)
+		} else if err != nil {
+			withoutSettings++
+		}
+	}
+	if leaderless > 0 {
+		warnings = append(warnings, "no offsets or size for "+FormatCount(leaderless, "partition")+" without a leader")
+	}
+	if withoutSettings > 0 {
+		warnings = append(warnings, "no settings for "+FormatCount(withoutSettings, "topic")+" without a leader")
+	}
+	return list, warnings
 }
 
 // inSync returns the ISR members that are up. It returns nil without a leader, because only the
@@ -195,53 +182,54 @@ func inSync(p kadm.PartitionDetail) []int32 {
 	return slices.DeleteFunc(slices.Clone(p.ISR), func(node int32) bool { return slices.Contains(p.OfflineReplicas, node) })
 }
 
-func offset(listed kadm.ListedOffsets, of kadm.PartitionDetail) *int64 {
-	at, ok := listed.Lookup(of.Topic, of.Partition)
-	if !ok || at.Err != nil {
-		return nil
-	}
-	return &at.Offset
-}
-
-// nonDefaultConfigs returns the settings of a topic that are set on it or on the brokers.
-func nonDefaultConfigs(configs kadm.ResourceConfigs, topic string) map[string]string {
-	all, err := configs.On(topic, nil)
-	if err != nil || all.Err != nil {
-		return nil
-	}
-	set := make(map[string]string)
-	for _, config := range all.Configs {
-		if config.Source != kmsg.ConfigSourceDefaultConfig {
-			set[config.Key] = config.MaybeValue()
+// nonDefaultConfigs returns the settings that are set on each topic or on the brokers.
+func (c *connection) nonDefaultConfigs(ctx context.Context, topics []string) results[string, map[string]string] {
+	return askInPages(ctx, topicPages, topics, nameBytes, func(ctx context.Context, page []string) (results[string, map[string]string], error) {
+		got := make(results[string, map[string]string], len(page))
+		described, err := hedged(ctx, func(ctx context.Context) (kadm.ResourceConfigs, error) {
+			return c.admin.DescribeTopicConfigs(ctx, page...)
+		})
+		for _, topic := range described {
+			if topic.Err != nil {
+				got[topic.Name] = result[map[string]string]{err: brokerError(topic.Err, topic.ErrMessage)}
+				continue
+			}
+			set := make(map[string]string)
+			for _, config := range topic.Configs {
+				if config.Source != kmsg.ConfigSourceDefaultConfig {
+					set[config.Key] = config.MaybeValue()
+				}
+			}
+			got[topic.Name] = result[map[string]string]{value: set}
 		}
-	}
-	return set
+		return got, err
+	})
 }
 
-// print formats the topic as text.
-func (t *describedTopic) print(text *bytes.Buffer) {
-	fmt.Fprintf(text, "%s: %s, replication factor %d\n", t.Topic, formatPartitions(t.PartitionCount), t.ReplicationFactor)
-	for _, name := range slices.Sorted(maps.Keys(t.Configs)) {
-		fmt.Fprintf(text, "%s=%s\n", name, t.Configs[name])
+func printDescribedTopics(w io.Writer, list []describedTopic, asJSON bool) error {
+	if asJSON {
+		return PrintJSON(w, list...)
 	}
-	var rows []string
-	for _, p := range t.Partitions {
-		size := "?"
-		if p.Bytes != nil {
-			size = FormatBytes(float64(*p.Bytes))
+	out := bufio.NewWriter(w) // keeps the first error for Flush
+	for i, t := range list {
+		if i > 0 {
+			_ = out.WriteByte('\n')
 		}
-		rows = append(rows, fmt.Sprintf("%d\t%s\t%s\t%s\t%s\t%s\t%s",
-			p.Partition, numberOr(p.Leader, "none"), formatNodes(p.Replicas), cmp.Or(formatNodes(p.InSync), "?"), numberOr(p.Begin, "?"), numberOr(p.End, "?"), size))
+		_ = escape.Linef(out, "%s: %s, replication factor %d", escape.Name(t.Topic), formatPartitions(t.PartitionCount), t.ReplicationFactor)
+		for _, name := range slices.Sorted(maps.Keys(t.Configs)) {
+			_ = escape.Linef(out, "%s=%s", name, escape.Name(t.Configs[name]))
+		}
+		rows := newTable("PARTITION", "LEADER", "REPLICAS", "IN SYNC", "BEGIN", "END", "SIZE")
+		for _, p := range t.Partitions {
+			size := "?"
+			if p.Bytes != nil {
+				size = FormatBytes(float64(*p.Bytes))
+			}
+			rows.add(p.Partition, numberOr(p.Leader, "none"), formatNodes(p.Replicas), cmp.Or(formatNodes(p.InSync), "?"), numberOr(p.Begin, "?"), numberOr(p.End, "?"), size)
+		}
+		_ = rows.print(out)
 	}
-	_ = printTable(text, "PARTITION\tLEADER\tREPLICAS\tIN SYNC\tBEGIN\tEND\tSIZE", rows)
-}
-
-// numberOr formats *n, or returns none if n is nil.
-func numberOr[Number int | int32 | int64](n *Number, none string) string {
-	if n == nil {
-		return none
-	}
-	return fmt.Sprint(*n)
+	return out.Flush()
 }
 
 // formatNodes formats node IDs as a comma-separated list.

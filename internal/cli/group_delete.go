@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,7 +10,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kgo"
 )
 
 // DeleteGroupsOptions configures DeleteGroups.
@@ -26,31 +24,35 @@ type DeleteGroupsOptions struct {
 // DeleteGroups deletes consumer groups with their offsets and prints the result for each. A failure
 // does not stop the other deletions and is returned at the end.
 func DeleteGroups(ctx context.Context, env Env, o DeleteGroupsOptions) error {
-	c, err := connect(ctx, o.Brokers, env.reporter(), kgo.ClientID("oncemq"))
-	if err != nil {
-		return err
-	}
-	defer c.close()
+	return administer(ctx, env, o.Brokers, o.run)
+}
+
+func (o DeleteGroupsOptions) run(ctx context.Context, env Env, c *connection) error {
 	if !o.Yes {
 		if err := env.confirm(ctx, "Permanently delete "+strings.Join(o.Names, ", ")+" with all committed offsets?"); err != nil {
 			return err
 		}
 	}
-	responses, failure := withRetry(ctx, func(ctx context.Context) (kadm.DeleteGroupResponses, error) {
-		return c.admin.DeleteGroups(ctx, o.Names...)
+	set := groupSet{anyCoordinator: o.Names}
+	responses := askCoordinators(ctx, set, func(ctx context.Context, page []string) (results[string, string], error) {
+		got := make(results[string, string], len(page))
+		// Retry only the groups without a response: a second deletion would report a missing group.
+		_, err := withRetry(ctx, func(ctx context.Context) (kadm.DeleteGroupResponses, error) {
+			page = slices.DeleteFunc(slices.Clone(page), func(name string) bool { _, done := got[name]; return done })
+			responses, err := c.admin.DeleteGroups(ctx, page...)
+			for name, response := range responses {
+				got[name] = result[string]{response.ErrMessage, response.Err}
+			}
+			return responses, err
+		})
+		return got, err
 	})
-	if errors.Is(failure, context.Canceled) {
-		return ErrInterrupted
-	}
 	list := make([]deletion, 0, len(o.Names))
 	for _, name := range o.Names {
-		response, ok := responses[name]
-		if !ok {
-			response.Err = cmp.Or(simplifyError(failure), errMissingResult)
-		}
-		g := deletion{Group: name, Deleted: response.Err == nil}
-		if !g.Deleted && !(o.IfExists && errors.Is(response.Err, kerr.GroupIDNotFound)) {
-			g.Error = groupError(response.Err, response.ErrMessage).Error()
+		r := responses[name]
+		g := deletion{Group: name, Deleted: r.err == nil}
+		if !g.Deleted && !(o.IfExists && errors.Is(r.err, kerr.GroupIDNotFound)) {
+			g.err = groupError(r.err, r.value)
 		}
 		list = append(list, g)
 	}
@@ -82,11 +84,10 @@ type DeleteOffsetsOptions struct {
 // DeleteOffsets deletes committed offsets of a group and prints the result for each. The group may
 // have members, but none that subscribe to the topic.
 func DeleteOffsets(ctx context.Context, env Env, o DeleteOffsetsOptions) error {
-	c, err := connect(ctx, o.Brokers, env.reporter(), kgo.ClientID("oncemq"))
-	if err != nil {
-		return err
-	}
-	defer c.close()
+	return administer(ctx, env, o.Brokers, o.run)
+}
+
+func (o DeleteOffsetsOptions) run(ctx context.Context, env Env, c *connection) error {
 	committed, err := c.committed(ctx, o.Group)
 	if err != nil {
 		return err
@@ -106,26 +107,24 @@ func DeleteOffsets(ctx context.Context, env Env, o DeleteOffsetsOptions) error {
 			return err
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	responses, err := c.admin.DeleteOffsets(ctx, o.Group, set)
-	if errors.Is(err, context.Canceled) {
-		return ErrInterrupted
+	var partitions []topicPartition
+	for _, t := range set.Sorted() {
+		partitions = append(partitions, partitionsOf(t.Topic, t.Partitions)...)
 	}
-	if err != nil {
-		return fmt.Errorf("delete offsets of group %s: %w", o.Group, groupError(err, ""))
-	}
-	var list []deletion
-	set.Sorted().Each(func(topic string, partition int32) {
-		err, ok := responses.Lookup(topic, partition)
-		if !ok {
-			err = errMissingResult
+	responses := askInPages(ctx, commitPages, partitions, commitBytes(o.Group), func(ctx context.Context, page []topicPartition) (results[topicPartition, struct{}], error) {
+		responses, err := c.admin.DeleteOffsets(ctx, o.Group, byTopic(page).IntoSet())
+		got := make(results[topicPartition, struct{}], len(page))
+		for topic, errs := range responses {
+			for partition, err := range errs {
+				got[topicPartition{topic, partition}] = result[struct{}]{err: err}
+			}
 		}
-		d := deletion{Group: o.Group, Topic: topic, Partition: &partition, Deleted: err == nil}
-		if err != nil {
-			d.Error = groupError(err, "").Error()
-		}
-		list = append(list, d)
+		return got, err
 	})
+	list := make([]deletion, len(partitions))
+	for i, p := range partitions {
+		err := responses[p].err
+		list[i] = deletion{Group: o.Group, Topic: p.topic, Partition: &p.partition, Deleted: err == nil, err: groupError(err, "")}
+	}
 	return printDeleted(env, list, o.JSON)
 }

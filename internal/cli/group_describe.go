@@ -1,16 +1,18 @@
 package cli
 
 import (
-	"bytes"
+	"bufio"
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/oncemq/oncemq/internal/cli/escape"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 )
 
 // DescribeGroupsOptions configures DescribeGroups.
@@ -46,90 +48,121 @@ type consumedRange struct {
 // DescribeGroups prints consumer groups with their members, offsets and lag. A failure does not
 // stop the other groups and is returned at the end.
 func DescribeGroups(ctx context.Context, env Env, o DescribeGroupsOptions) error {
-	c, err := connect(ctx, o.Brokers, env.reporter(), kgo.ClientID("oncemq"))
-	if err != nil {
-		return err
-	}
-	defer c.close()
-	var failures []error
+	return administer(ctx, env, o.Brokers, o.run)
+}
+
+func (o DescribeGroupsOptions) run(ctx context.Context, env Env, c *connection) error {
+	var missing failures
+	set := groupSet{anyCoordinator: o.Names}
 	if len(o.Names) == 0 {
-		listed, err := c.listGroups(ctx, nil)
-		failures = append(failures, err)
-		if o.Names = listed.Groups(); len(o.Names) == 0 {
-			return err
-		}
+		listed := c.listGroups(ctx, nil, &missing)
+		o.Names, set = listed.Groups(), byCoordinator(listed)
 	}
-	groups := c.groups(ctx, o.Names...)
-	committed := c.admin.FetchManyOffsets(ctx, o.Names...)
-	ends := c.endOffsets(ctx, committed, groups)
+	groups := c.groups(ctx, set)
+	for node, names := range set { // do not wait for a failed coordinator twice
+		set[node] = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return groups[name].err != nil })
+	}
+	if len(o.Names) > 1 {
+		// OffsetFetch returns topic IDs. The client looks up those that it has not seen in one
+		// request, with an entry for each group and topic, which can exceed the broker's limit.
+		_, _ = c.allTopics(ctx)
+	}
+	committed := c.committedOffsets(ctx, set)
 	var list []describedGroup
 	for _, name := range o.Names {
-		if err := cmp.Or(groups[name].err, committed[name].Err); err != nil {
-			failures = append(failures, fmt.Errorf("describe group %s: %w", name, simplifyError(err)))
+		if err := cmp.Or(groups[name].err, committed[name].err); err != nil {
+			missing.add(err, "describe group %s", escape.Name(name))
 			continue
 		}
-		list = append(list, describeGroup(name, groups[name], committed[name].Fetched, ends))
+		list = append(list, describeGroup(name, groups[name].value, committed[name].value))
 	}
+	ends := c.endOffsets(ctx, list, &missing)
 	if ctx.Err() != nil {
 		return ErrInterrupted
 	}
-	return errors.Join(printDescribedGroups(env, list, o.JSON), errors.Join(failures...))
+	for i := range list {
+		list[i].setLag(ends)
+	}
+	return errors.Join(printDescribedGroups(env, list, o.JSON), missing.err())
 }
 
-// endOffsets lists the end offsets of the topics that the groups have commits or assignments in.
-// Offsets that do not arrive within optionalTimeout are omitted.
-func (c *connection) endOffsets(ctx context.Context, committed kadm.FetchOffsetsResponses, groups map[string]group) kadm.ListedOffsets {
-	topics := committed.CommittedPartitions()
+// endOffsets returns the end offsets of the groups' partitions, and adds those that it could not get
+// to missing. A member's assignment can name anything, so a partition that does not exist is omitted
+// without a failure.
+func (c *connection) endOffsets(ctx context.Context, groups []describedGroup, missing *failures) results[topicPartition, int64] {
+	var set kadm.TopicsSet
 	for _, g := range groups {
-		for _, m := range g.members {
-			topics.Merge(m.assigned)
+		for _, p := range g.Partitions {
+			if metadata.CheckTopicName(p.Topic) == nil {
+				set.Add(p.Topic, p.Partition)
+			}
 		}
 	}
-	if len(topics) == 0 {
-		return nil // an empty list would request all topics
+	wanted := set.Sorted()
+	topics, l := c.lookupTopics(ctx, wanted.Topics()), c.leaders()
+	var partitions []topicPartition
+	for _, t := range wanted {
+		topic := topics[t.Topic]
+		if !errors.Is(topic.err, kerr.UnknownTopicOrPartition) {
+			missing.add(topic.err, "get metadata of topic %s", t.Topic)
+		}
+		l.topics[t.Topic] = topic.value
+		for _, partition := range t.Partitions {
+			if _, exists := topic.value.Partitions[partition]; exists {
+				partitions = append(partitions, topicPartition{t.Topic, partition})
+			}
+		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, optionalTimeout)
-	defer cancel()
-	ends, _ := c.admin.ListEndOffsets(ctx, topics.Topics()...)
+	ends := l.offsets(ctx, partitions, logEnd)
+	for _, p := range partitions {
+		missing.add(ends[p].err, "get the end offset of %v", p)
+	}
 	return ends
 }
 
-// describeGroup builds the output for a group. It covers the partitions that have a committed
-// offset or an assigned member.
-func describeGroup(name string, g group, committed kadm.OffsetResponses, ends kadm.ListedOffsets) describedGroup {
+// describeGroup builds the output for a group, without end offsets and lag. It covers the partitions
+// that have a committed offset or an assigned member.
+func describeGroup(name string, g group, committed kadm.OffsetResponses) describedGroup {
 	d := describedGroup{Group: name, State: g.state, ProtocolType: g.protocolType, Protocol: g.protocol, Coordinator: g.coordinator,
-		Lag: new(int64), Members: g.members, Partitions: []consumedRange{}}
-	type place struct {
-		topic     string
-		partition int32
-	}
-	set, readers := committed.Partitions(), make(map[place]*member)
+		Members: g.members, Partitions: []consumedRange{}}
+	set, readers := committed.Partitions(), make(map[topicPartition]*member)
 	for i := range g.members {
 		g.members[i].assigned.Each(func(topic string, partition int32) {
 			set.Add(topic, partition)
-			readers[place{topic, partition}] = &g.members[i]
+			readers[topicPartition{topic, partition}] = &g.members[i]
 		})
 	}
-	for _, t := range set.Sorted() {
-		for _, partition := range t.Partitions {
-			r := consumedRange{Topic: t.Topic, Partition: partition, reader: readers[place{t.Topic, partition}]}
-			if r.reader != nil {
-				r.Member = &r.reader.ID
-			}
-			if end, ok := ends.Lookup(t.Topic, partition); ok && end.Err == nil {
-				r.End = &end.Offset
-			}
-			if at, ok := committed.Lookup(t.Topic, partition); ok && at.Err == nil && at.At >= 0 {
-				r.Committed = &at.At
-				r.Lag, d.Lag = lag(r, d.Lag)
-			}
-			d.Partitions = append(d.Partitions, r)
+	set.Sorted().Each(func(topic string, partition int32) {
+		r := consumedRange{Topic: topic, Partition: partition, reader: readers[topicPartition{topic, partition}]}
+		if r.reader != nil {
+			r.Member = &r.reader.ID
+		}
+		if at, ok := committed.Lookup(topic, partition); ok && at.At >= 0 {
+			r.Committed = new(at.At)
+		}
+		d.Partitions = append(d.Partitions, r)
+	})
+	return d
+}
+
+// setLag fills in the end offsets and the lag. The total stays unknown if any part of it is.
+func (g *describedGroup) setLag(ends results[topicPartition, int64]) {
+	total, known := int64(0), g.committed()
+	for i := range g.Partitions {
+		r := &g.Partitions[i]
+		r.End = ends.known(topicPartition{r.Topic, r.Partition})
+		switch {
+		case r.Committed == nil:
+		case r.End == nil:
+			known = false
+		default:
+			r.Lag = new(max(*r.End-*r.Committed, 0)) // the commit may be newer than the end offset
+			total += *r.Lag
 		}
 	}
-	if !d.committed() {
-		d.Lag = nil
+	if known {
+		g.Lag = &total
 	}
-	return d
 }
 
 // committed reports whether the group has committed any offset.
@@ -137,65 +170,47 @@ func (g *describedGroup) committed() bool {
 	return slices.ContainsFunc(g.Partitions, func(r consumedRange) bool { return r.Committed != nil })
 }
 
-// lag returns the lag in one partition, and sum plus that lag. nil means unknown.
-func lag(of consumedRange, sum *int64) (partition, total *int64) {
-	if of.End == nil {
-		return nil, nil
-	}
-	n := max(*of.End-*of.Committed, 0) // the commit may be newer than the end offset
-	if sum != nil {
-		total = new(*sum + n)
-	}
-	return &n, total
-}
-
 func printDescribedGroups(env Env, list []describedGroup, asJSON bool) error {
 	if asJSON {
 		return PrintJSON(env.Out, list...)
 	}
-	var text bytes.Buffer
+	out := bufio.NewWriter(env.Out) // keeps the first error for Flush
 	for i, g := range list {
 		if i > 0 {
-			text.WriteByte('\n')
+			_ = out.WriteByte('\n')
 		}
 		about := []string{g.State, FormatCount(int64(len(g.Members)), "member")}
 		if g.ProtocolType != "" {
-			about = append(about, "protocol "+printable(strings.TrimSuffix(g.ProtocolType+"/"+g.Protocol, "/")))
+			about = append(about, "protocol "+escape.Name(strings.TrimSuffix(g.ProtocolType+"/"+g.Protocol, "/")))
 		}
 		lagText := "nothing committed"
 		if g.committed() {
 			lagText = "lag " + numberOr(g.Lag, "?")
 		}
-		fmt.Fprintf(&text, "%s: %s, coordinator %d, %s\n", printable(g.Group), strings.Join(about, ", "), g.Coordinator, lagText)
-		if rows := g.rows(); len(rows) > 0 {
-			_ = printTable(&text, "TOPIC\tPARTITION\tCOMMITTED\tEND\tLAG\tCLIENT\tHOST\tMEMBER", rows)
+		_ = escape.Linef(out, "%s: %s, coordinator %d, %s", escape.Name(g.Group), strings.Join(about, ", "), g.Coordinator, lagText)
+		if len(g.Partitions)+len(g.Members) > 0 {
+			_ = g.table().print(out)
 		}
 	}
-	_, err := env.Out.Write(text.Bytes())
-	return err
+	return out.Flush()
 }
 
-// rows returns a table row for each partition, then one for each member without partitions.
-func (g *describedGroup) rows() []string {
-	var rows []string
+// table returns a row for each partition, then one for each member without partitions.
+func (g *describedGroup) table() *table {
+	t := newTable("TOPIC", "PARTITION", "COMMITTED", "END", "LAG", "CLIENT", "HOST", "MEMBER")
+	shown := make(map[*member]bool)
 	for _, p := range g.Partitions {
-		lagText, reader := "-", "-\t-\t-"
+		lagText, m := "-", cmp.Or(p.reader, &member{ID: "-", Client: "-", Host: "-"})
 		if p.Committed != nil {
 			lagText = numberOr(p.Lag, "?")
 		}
-		if p.reader != nil {
-			reader = p.reader.cells()
-		}
-		rows = append(rows, fmt.Sprintf("%s\t%d\t%s\t%s\t%s\t%s", p.Topic, p.Partition, numberOr(p.Committed, "-"), numberOr(p.End, "?"), lagText, reader))
+		shown[p.reader] = true
+		t.add(p.Topic, p.Partition, numberOr(p.Committed, "-"), numberOr(p.End, "?"), lagText, m.Client, m.Host, m.ID)
 	}
-	for _, m := range g.Members {
-		if len(m.assigned) == 0 {
-			rows = append(rows, "-\t-\t-\t-\t-\t"+m.cells())
+	for i := range g.Members {
+		if m := &g.Members[i]; !shown[m] {
+			t.add("-", "-", "-", "-", "-", m.Client, m.Host, m.ID)
 		}
 	}
-	return rows
-}
-
-func (m *member) cells() string {
-	return printable(m.Client) + "\t" + printable(m.Host) + "\t" + printable(m.ID)
+	return t
 }

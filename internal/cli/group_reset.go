@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,8 +11,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/oncemq/oncemq/internal/cli/escape"
 	"github.com/oncemq/oncemq/internal/cli/offsetspec"
 )
 
@@ -25,6 +26,7 @@ type TopicPartitions struct {
 // usage errors.
 func ParseTopicPartitions(texts []string) ([]TopicPartitions, error) {
 	var all []TopicPartitions
+	seen := make(map[string]bool)
 	for _, text := range texts {
 		topic, numbers, some := strings.Cut(text, ":")
 		t := TopicPartitions{Topic: topic}
@@ -40,10 +42,10 @@ func ParseTopicPartitions(texts []string) ([]TopicPartitions, error) {
 		if topic == "" {
 			return nil, fmt.Errorf("%q has no topic name", text)
 		}
-		if slices.ContainsFunc(all, func(other TopicPartitions) bool { return other.Topic == topic }) {
+		if seen[topic] {
 			return nil, fmt.Errorf("topic %s is given more than once", topic)
 		}
-		all = append(all, t)
+		all, seen[topic] = append(all, t), true
 	}
 	return all, nil
 }
@@ -71,32 +73,40 @@ type resetPartition struct {
 }
 
 // ResetGroup commits new offsets for a group without members and prints them next to the old ones.
-// The group need not exist. Rejected commits are returned as an error at the end.
+// The group need not exist. Nothing is committed unless the new offset of every partition is known.
+// Rejected commits are returned as an error at the end.
 func ResetGroup(ctx context.Context, env Env, o ResetGroupOptions) error {
+	return administer(ctx, env, o.Brokers, o.run)
+}
+
+func (o ResetGroupOptions) run(ctx context.Context, env Env, c *connection) error {
 	n := env.reporter()
-	c, err := connect(ctx, o.Brokers, n, kgo.ClientID("oncemq"))
+	g, name := c.groups(ctx, groupSet{anyCoordinator: {o.Group}})[o.Group], escape.Name(o.Group)
+	switch {
+	case errors.Is(g.err, errNoGroup) && len(o.Topics) > 0 && o.Shift == 0:
+		n.printf("group %s does not exist yet; consumers that join it will start at these offsets", name)
+	case g.err != nil:
+		return fmt.Errorf("reset group %s: %w", name, simplifyError(g.err))
+	case len(g.value.members) > 0:
+		return fmt.Errorf("group %s has active members, which would ignore the reset; stop them first: %s", name, formatMembers(g.value.members))
+	}
+	committed, err := c.committed(ctx, o.Group)
 	if err != nil {
 		return err
 	}
-	defer c.close()
-	g := c.groups(ctx, o.Group)[o.Group]
-	switch {
-	case errors.Is(g.err, errNoGroup) && len(o.Topics) > 0 && o.Shift == 0:
-		n.printf("group %s does not exist yet; consumers that join it will start at these offsets", o.Group)
-	case g.err != nil:
-		return fmt.Errorf("reset group %s: %w", o.Group, g.err)
-	case len(g.members) > 0:
-		return fmt.Errorf("group %s has active members, which would ignore the reset; stop them first: %s", o.Group, formatMembers(g.members))
-	}
-	list, err := c.planReset(ctx, n, o)
+	var missing failures
+	list := c.planReset(ctx, n, o, committed, &missing)
 	if ctx.Err() != nil {
 		return ErrInterrupted
 	}
-	if err != nil {
-		return err
+	if err := missing.err(); err != nil {
+		if !o.Execute && len(list) > 0 {
+			err = errors.Join(printReset(env, list, o.JSON), err)
+		}
+		return fmt.Errorf("%w\nnothing was changed", err)
 	}
 	if len(list) == 0 {
-		return fmt.Errorf("group %s has no committed offsets in the selected topics; use --topic and --to", o.Group)
+		return fmt.Errorf("group %s has no committed offsets in the selected topics; use --topic and --to", name)
 	}
 	if o.Execute {
 		err = c.commit(ctx, o.Group, list)
@@ -119,93 +129,83 @@ func formatMembers(members []member) string {
 			all = append(all, fmt.Sprintf("%d more", len(members)-i))
 			break
 		}
-		all = append(all, fmt.Sprintf("%s at %s (%s)", printable(m.Client), strings.TrimPrefix(printable(m.Host), "/"), printable(m.ID)))
+		all = append(all, fmt.Sprintf("%s at %s (%s)", escape.Name(m.Client), escape.Name(strings.TrimPrefix(m.Host, "/")), escape.Name(m.ID)))
 	}
 	return strings.Join(all, ", ")
 }
 
-// planReset computes the new offset of each partition.
-func (c *connection) planReset(ctx context.Context, n *reporter, o ResetGroupOptions) ([]resetPartition, error) {
-	committed, err := c.committed(ctx, o.Group)
-	if err != nil {
-		return nil, err
-	}
+// planReset computes the new offset of each partition, and adds those that it cannot to missing.
+func (c *connection) planReset(ctx context.Context, n *reporter, o ResetGroupOptions, committed kadm.OffsetResponses, missing *failures) []resetPartition {
 	if len(o.Topics) == 0 {
 		for _, topic := range committed.Partitions().Sorted().Topics() {
 			o.Topics = append(o.Topics, TopicPartitions{Topic: topic})
 		}
 	}
+	l, chosen := c.selectTopics(ctx, o.Topics, missing)
+	begins, ends := l.offsets(ctx, chosen, logStart), l.offsets(ctx, chosen, logEnd)
+	var times results[topicPartition, int64]
+	if !o.To.From.IsZero() {
+		times = l.offsets(ctx, chosen, max(o.To.From.UnixMilli(), 0))
+	}
 	var list []resetPartition
-	for _, t := range o.Topics {
-		chosen, err := c.selectPartitions(ctx, t)
-		if err != nil {
-			return nil, err
+	for _, at := range chosen {
+		if err := cmp.Or(begins[at].err, ends[at].err, times[at].err); err != nil {
+			missing.add(err, "get the offsets of %v", at)
+			continue
 		}
-		spans, err := c.spans(ctx, t.Topic)
-		if err != nil {
-			return nil, err
+		p := resetPartition{Group: o.Group, Topic: at.topic, Partition: at.partition, DryRun: !o.Execute}
+		if old, ok := committed.Lookup(at.topic, at.partition); ok && old.At >= 0 {
+			p.Committed = new(old.At)
 		}
-		since, err := c.offsetsAtTime(ctx, t.Topic, o.To.From)
-		if err != nil {
-			return nil, err
+		if o.Shift != 0 && p.Committed == nil {
+			n.printf("%v has no committed offset to shift", at)
+			continue
 		}
-		for _, partition := range chosen {
-			p := resetPartition{Group: o.Group, Topic: t.Topic, Partition: partition, DryRun: !o.Execute}
-			if at, ok := committed.Lookup(t.Topic, partition); ok && at.At >= 0 {
-				p.Committed = &at.At
+		of, since, within := span{begin: begins[at].value, end: ends[at].value}, times[at].value, false
+		if since < 0 {
+			since = of.end
+		}
+		if p.New, within = o.target(p.Committed, of, since); !within {
+			edge := "begins"
+			if p.New == of.end {
+				edge = "ends"
 			}
-			if o.Shift != 0 && p.Committed == nil {
-				n.printf("%s/%d has no committed offset to shift", t.Topic, partition)
-				continue
-			}
-			of, within := spans[t.Topic][partition], false
-			if p.New, within = o.target(p.Committed, of, since[partition]); !within {
-				edge := "begins"
-				if p.New == of.end {
-					edge = "ends"
-				}
-				n.printf("%s/%d %s at offset %d", t.Topic, partition, edge, p.New)
-			}
-			list = append(list, p)
+			n.printf("%v %s at offset %d", at, edge, p.New)
 		}
+		list = append(list, p)
 	}
-	return list, nil
+	return list
 }
 
-// committed returns a group's committed offsets.
-func (c *connection) committed(ctx context.Context, group string) (kadm.OffsetResponses, error) {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	offsets, err := c.admin.FetchOffsets(ctx, group)
-	if err == nil {
-		err = offsets.Error()
+// selectTopics returns the selected partitions, sorted within each topic, and their leaders. It adds
+// those that do not exist to missing.
+func (c *connection) selectTopics(ctx context.Context, selected []TopicPartitions, missing *failures) (*leaders, []topicPartition) {
+	names := make([]string, len(selected))
+	for i, t := range selected {
+		names[i] = t.Topic
 	}
-	if err != nil {
-		return nil, fmt.Errorf("fetch offsets of group %s: %w", group, err)
-	}
-	return offsets, nil
-}
-
-// selectPartitions checks that the selected partitions exist and returns them sorted.
-func (c *connection) selectPartitions(ctx context.Context, of TopicPartitions) ([]int32, error) {
-	detail, err := c.lookupTopic(ctx, of.Topic)
-	if err != nil {
-		return nil, err
-	}
-	if len(of.Partitions) == 0 {
-		return selectPartitions(detail, AnyPartition)
-	}
-	for _, partition := range of.Partitions {
-		if _, err := selectPartitions(detail, partition); err != nil {
-			return nil, err
+	l := c.leaders(existingTopics(names, c.lookupTopics(ctx, names), missing)...)
+	var chosen []topicPartition
+	for _, t := range selected {
+		detail, exists := l.topics[t.Topic]
+		if !exists {
+			continue
+		}
+		if len(t.Partitions) == 0 {
+			t.Partitions = []int32{AnyPartition}
+		}
+		for _, partition := range slices.Compact(slices.Sorted(slices.Values(t.Partitions))) {
+			partitions, err := selectPartitions(detail, partition)
+			missing.addError(err)
+			chosen = append(chosen, partitionsOf(t.Topic, partitions)...)
 		}
 	}
-	return slices.Compact(slices.Sorted(slices.Values(of.Partitions))), nil
+	return l, chosen
 }
 
 // target returns a partition's new offset, clamped to its log, and whether the requested offset was
 // within the log. since is the offset at To.From if To is a time.
-func (o *ResetGroupOptions) target(committed *int64, of span, since int64) (offset int64, within bool) {
+func (o ResetGroupOptions) target(committed *int64, of span, since int64) (offset int64, within bool) {
 	switch at, named := o.To.Offset(); {
 	case o.Shift != 0:
 		by := min(max(o.Shift, of.begin-*committed), of.end-*committed)
@@ -218,52 +218,52 @@ func (o *ResetGroupOptions) target(committed *int64, of span, since int64) (offs
 	}
 }
 
+// commitBytes returns the size function for pages of a group's offsets. The coordinator limits the
+// size of the records that one request writes, and each of them repeats the group ID.
+func commitBytes(group string) func(topicPartition) int {
+	return func(p topicPartition) int { return len(group) + len(p.topic) }
+}
+
 // commit commits the new offsets and records failures in list.
 func (c *connection) commit(ctx context.Context, group string, list []resetPartition) error {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	var offsets kadm.Offsets
-	for _, p := range list {
-		offsets.AddOffset(p.Topic, p.Partition, p.New, -1)
+	partitions, targets := make([]topicPartition, len(list)), make(map[topicPartition]int64, len(list))
+	for i, p := range list {
+		partitions[i] = topicPartition{p.Topic, p.Partition}
+		targets[partitions[i]] = p.New
 	}
-	responses, err := c.admin.CommitOffsets(ctx, group, offsets)
-	if errors.Is(err, context.Canceled) {
-		err = ErrInterrupted
-	}
-	if err != nil {
-		err = simplifyError(err)
-		for i := range list {
+	responses := askInPages(ctx, commitPages, partitions, commitBytes(group), func(ctx context.Context, page []topicPartition) (results[topicPartition, struct{}], error) {
+		var offsets kadm.Offsets
+		for _, p := range page {
+			offsets.AddOffset(p.topic, p.partition, targets[p], -1)
+		}
+		responses, err := c.admin.CommitOffsets(ctx, group, offsets)
+		got := make(results[topicPartition, struct{}], len(page))
+		responses.Each(func(r kadm.OffsetResponse) { got[topicPartition{r.Topic, r.Partition}] = result[struct{}]{err: r.Err} })
+		return got, err
+	})
+	var failed failures
+	for i, p := range partitions {
+		err := simplifyError(responses[p].err)
+		if errors.Is(err, kerr.UnknownMemberID) {
+			err = errors.New("a member has joined the group")
+		}
+		if err != nil {
 			list[i].Error = err.Error()
-		}
-		return fmt.Errorf("commit offsets of group %s: %w", group, err)
-	}
-	var failures []error
-	for i := range list {
-		p := &list[i]
-		response, ok := responses.Lookup(p.Topic, p.Partition)
-		switch {
-		case !ok:
-			response.Err = errMissingResult
-		case errors.Is(response.Err, kerr.UnknownMemberID):
-			response.Err = errors.New("a member has joined the group")
-		}
-		if response.Err != nil {
-			p.Error = response.Err.Error()
-			failures = append(failures, fmt.Errorf("%s/%d was not reset: %s", p.Topic, p.Partition, p.Error))
+			failed.add(err, "%v was not reset", p)
 		}
 	}
-	return errors.Join(failures...)
+	return failed.err()
 }
 
 func printReset(env Env, list []resetPartition, asJSON bool) error {
 	if asJSON {
 		return PrintJSON(env.Out, list...)
 	}
-	var rows []string
+	t := newTable("TOPIC", "PARTITION", "COMMITTED", "NEW")
 	for _, p := range list {
 		if p.Error == "" {
-			rows = append(rows, fmt.Sprintf("%s\t%d\t%s\t%d", p.Topic, p.Partition, numberOr(p.Committed, "-"), p.New))
+			t.add(p.Topic, p.Partition, numberOr(p.Committed, "-"), p.New)
 		}
 	}
-	return printTable(env.Out, "TOPIC\tPARTITION\tCOMMITTED\tNEW", rows)
+	return t.print(env.Out)
 }

@@ -76,19 +76,21 @@ func TestResetTargetIsClampedToLog(t *testing.T) {
 // partitions.
 func TestDescribeGroupListsPartitionsAndIdleMembers(t *testing.T) {
 	var committed kadm.OffsetResponses
-	ends := make(kadm.ListedOffsets)
+	ends := make(results[topicPartition, int64])
 	commit := func(topic string, partition int32, at int64) {
 		committed.Add(kadm.OffsetResponse{Offset: kadm.Offset{Topic: topic, Partition: partition, At: at}})
 	}
 	end := func(topic string, partition int32, at int64, err error) {
-		if ends[topic] == nil {
-			ends[topic] = make(map[int32]kadm.ListedOffset)
-		}
-		ends[topic][partition] = kadm.ListedOffset{Topic: topic, Partition: partition, Offset: at, Err: err}
+		ends[topicPartition{topic, partition}] = result[int64]{at, err}
+	}
+	describe := func(name string, g group, committed kadm.OffsetResponses) describedGroup {
+		d := describeGroup(name, g, committed)
+		d.setLag(ends)
+		return d
 	}
 	reader := member{ID: "m1", Client: "c", Host: "/h"}
 	reader.assigned.Add("a", 0, 2)
-	g := group{"Stable", "consumer", "range", 3, []member{reader, {ID: "m2", Client: "\x1b[2J", Host: "/h"}}, nil}
+	g := group{"Stable", "consumer", "range", 3, []member{reader, {ID: "m2", Client: "\x1b[2J", Host: "/h"}}}
 	commit("a", 0, 5)
 	commit("a", 1, 12)
 	commit("b", 0, -1)
@@ -111,14 +113,14 @@ a      2          -          4    -    c          /h    m1
 b      0          -          ?    -    -          -     -
 -      -          -          -    -    "\x1b[2J"  /h    m2
 `
-	if got := show(describeGroup("g", g, committed, ends)); got != want {
+	if got := show(describe("g", g, committed)); got != want {
 		t.Errorf("output:\n%swant:\n%s", got, want)
 	}
 	end("a", 1, 0, kerr.NotLeaderForPartition)
-	if d := describeGroup("g", g, committed, ends); d.Lag != nil || d.Partitions[1].Lag != nil || *d.Partitions[0].Lag != 3 {
+	if d := describe("g", g, committed); d.Lag != nil || d.Partitions[1].Lag != nil || *d.Partitions[0].Lag != 3 {
 		t.Errorf("with an unknown end offset: group = %+v", d)
 	}
-	empty := describeGroup("e", group{state: "Empty"}, nil, nil)
+	empty := describe("e", group{state: "Empty"}, nil)
 	if got, want := show(empty, empty), "e: Empty, 0 members, coordinator 0, nothing committed\n"; got != want+"\n"+want || empty.Lag != nil {
 		t.Errorf("output:\n%s", got)
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/cli/escape"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
@@ -48,11 +49,10 @@ type describedBatch struct {
 // Producers prints the producer state that each partition's leader holds. A failure does not stop
 // the other partitions and is returned at the end.
 func Producers(ctx context.Context, env Env, o ProducersOptions) error {
-	c, err := connect(ctx, o.Brokers, env.reporter(), kgo.ClientID("oncemq"))
-	if err != nil {
-		return err
-	}
-	defer c.close()
+	return administer(ctx, env, o.Brokers, o.run)
+}
+
+func (o ProducersOptions) run(ctx context.Context, env Env, c *connection) error {
 	detail, err := c.lookupTopic(ctx, o.Topic)
 	if err != nil {
 		return err
@@ -63,49 +63,54 @@ func Producers(ctx context.Context, env Env, o ProducersOptions) error {
 	}
 	out := bufio.NewWriter(env.Out)
 	if !o.JSON {
-		_, _ = fmt.Fprintf(out, producerRow, "PARTITION", "PRODUCER ID", "EPOCH", "NEXT", "IDLE", "BATCHES (SEQUENCES @ OFFSET)")
+		_ = escape.Linef(out, producerRow, "PARTITION", "PRODUCER ID", "EPOCH", "NEXT", "IDLE", "BATCHES (SEQUENCES @ OFFSET)")
 	}
-	var failures []error
-	for _, partition := range chosen {
-		// Request one partition at a time, because each may have 100,000 producers.
-		producers, err := withRetry(ctx, func(ctx context.Context) ([]describedProducer, error) {
-			return c.producers(ctx, o.Topic, partition, env.Now())
-		})
-		if errors.Is(err, context.Canceled) {
-			return errors.Join(ErrInterrupted, out.Flush())
-		}
-		if err != nil {
-			failures = append(failures, fmt.Errorf("describe producers of %s/%d: %w", o.Topic, partition, err))
-			continue
-		}
-		if err := printProducers(out, producers, o.JSON); err != nil {
-			return err
+	l, describe := c.leaders(detail), describeProducers(env.Now)
+	var missing failures
+	// Print each page before requesting the next, because the producers may not fit in memory.
+	for page := range slices.Chunk(partitionsOf(o.Topic, chosen), producerPages.items) {
+		described := askLeaders(ctx, l, producerPages, page, describe)
+		for i, p := range page {
+			r := described[p]
+			if errors.Is(r.err, kerr.InvalidRequest) { // too many producers for one response
+				r = askLeaders(ctx, l, producerPages, page[i:i+1], describe)[p]
+			}
+			if ctx.Err() != nil {
+				return errors.Join(ErrInterrupted, out.Flush())
+			}
+			missing.add(r.err, "describe producers of %v", p)
+			if err := printProducers(out, r.value, o.JSON); err != nil {
+				return err
+			}
 		}
 	}
-	return errors.Join(out.Flush(), errors.Join(failures...))
+	return errors.Join(out.Flush(), missing.err())
 }
 
-// producers sends DescribeProducers to a partition's leader.
-func (c *connection) producers(ctx context.Context, topic string, partition int32, now time.Time) ([]describedProducer, error) {
-	detail, err := c.lookupTopic(ctx, topic)
-	if err != nil {
-		return nil, err
+// describeProducers returns the request for the producers of partitions of one topic.
+func describeProducers(now func() time.Time) leaderRequest[[]describedProducer] {
+	return func(ctx context.Context, leader *kgo.Broker, page []topicPartition) (results[topicPartition, []describedProducer], error) {
+		topic := byTopic(page)[0]
+		req := kmsg.NewPtrDescribeProducersRequest()
+		req.Topics = []kmsg.DescribeProducersRequestTopic{{Topic: topic.Topic, Partitions: topic.Partitions}}
+		wire.RequestProducerWindows(req)
+		resp, err := req.RequestWith(ctx, leader)
+		if err != nil {
+			return nil, err
+		}
+		got := make(results[topicPartition, []describedProducer], len(page))
+		for _, t := range resp.Topics {
+			for i := range t.Partitions {
+				list, err := producersOf(t.Topic, &t.Partitions[i], now())
+				got[topicPartition{t.Topic, t.Partitions[i].Partition}] = result[[]describedProducer]{list, err}
+			}
+		}
+		return got, nil
 	}
-	leader := detail.Partitions[partition].Leader
-	if leader < 0 {
-		return nil, kerr.LeaderNotAvailable
-	}
-	req := kmsg.NewPtrDescribeProducersRequest()
-	req.Topics = []kmsg.DescribeProducersRequestTopic{{Topic: topic, Partitions: []int32{partition}}}
-	wire.RequestProducerWindows(req)
-	response, err := req.RequestWith(ctx, c.client.Broker(int(leader)))
-	if err != nil {
-		return nil, err
-	}
-	if len(response.Topics) != 1 || len(response.Topics[0].Partitions) != 1 {
-		return nil, errMissingResult
-	}
-	row := &response.Topics[0].Partitions[0]
+}
+
+// producersOf returns the producers in one partition's response, sorted by ID.
+func producersOf(topic string, row *kmsg.DescribeProducersResponseTopicPartition, now time.Time) ([]describedProducer, error) {
 	if err := kerr.ErrorForCode(row.ErrorCode); err != nil {
 		return nil, err
 	}
@@ -116,7 +121,7 @@ func (c *connection) producers(ctx context.Context, topic string, partition int3
 	list := make([]describedProducer, len(row.ActiveProducers))
 	for i, p := range row.ActiveProducers {
 		list[i] = describedProducer{
-			Topic: topic, Partition: partition, ID: p.ProducerID, Epoch: p.ProducerEpoch, Next: (p.LastSequence + 1) & math.MaxInt32,
+			Topic: topic, Partition: row.Partition, ID: p.ProducerID, Epoch: p.ProducerEpoch, Next: (p.LastSequence + 1) & math.MaxInt32,
 			Idle: max(now.UnixMilli()-p.LastTimestamp, 0),
 		}
 		if windows != nil {
@@ -136,7 +141,7 @@ func (p *describedProducer) setWindow(w wire.ProducerWindow) {
 
 // producerRow has fixed widths that fit the longest producer ID, so rows can be printed as they
 // arrive.
-const producerRow = "%-9v  %-19v  %-5v  %-10v  %-9v  %s\n"
+const producerRow = "%-9v  %-19v  %-5v  %-10v  %-9v  %s"
 
 func printProducers(out io.Writer, list []describedProducer, asJSON bool) error {
 	if asJSON {
@@ -148,7 +153,7 @@ func printProducers(out io.Writer, list []describedProducer, asJSON bool) error 
 			batches = append(batches, fmt.Sprintf("%d-%d @ %d", b.First, b.Last, b.Offset))
 		}
 		idle := (time.Duration(p.Idle) * time.Millisecond).Truncate(time.Second)
-		if _, err := fmt.Fprintf(out, producerRow, p.Partition, p.ID, p.Epoch, p.Next, idle, strings.Join(batches, ", ")); err != nil {
+		if err := escape.Linef(out, producerRow, p.Partition, p.ID, p.Epoch, p.Next, idle, strings.Join(batches, ", ")); err != nil {
 			return err
 		}
 	}

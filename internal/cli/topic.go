@@ -1,13 +1,14 @@
 package cli
 
 import (
-	"bytes"
+	"bufio"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"maps"
+	"slices"
 	"strconv"
 	"time"
 
@@ -16,8 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/base/invariant"
-	"github.com/oncemq/oncemq/internal/cli/recordfmt"
+	"github.com/oncemq/oncemq/internal/cli/escape"
 )
 
 // BrokerDefault leaves the partition count or replication factor to the broker.
@@ -47,14 +47,12 @@ type createdTopic struct {
 
 // CreateTopic creates a topic and prints the result.
 func CreateTopic(ctx context.Context, env Env, o CreateTopicOptions) error {
+	return administer(ctx, env, o.Brokers, o.run)
+}
+
+func (o CreateTopicOptions) run(ctx context.Context, env Env, c *connection) error {
 	n := env.reporter()
-	c, err := connect(ctx, o.Brokers, n, kgo.ClientID("oncemq"))
-	if err != nil {
-		return err
-	}
-	defer c.close()
-	// creating many partitions can be slow
-	ctx, cancel := context.WithTimeout(ctx, 3*requestTimeout)
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	if o.Like != "" {
 		if err := c.inherit(ctx, &o); err != nil {
@@ -70,13 +68,10 @@ func CreateTopic(ctx context.Context, env Env, o CreateTopicOptions) error {
 		configs[name] = &value
 	}
 	responses, err := request(ctx, o.Partitions, o.Replication, configs, o.Name)
-	if errors.Is(err, context.Canceled) {
-		err = ErrInterrupted
+	response, ok := responses[o.Name]
+	if !ok {
+		return fmt.Errorf("create topic %s: %w", o.Name, cmp.Or(simplifyError(err), errMissingResult))
 	}
-	if err != nil {
-		return fmt.Errorf("create topic %s: %w", o.Name, err)
-	}
-	response := responses[o.Name]
 	made := createdTopic{Topic: o.Name, Partitions: int(response.NumPartitions), Created: !o.DryRun, DryRun: o.DryRun}
 	switch {
 	case errors.Is(response.Err, kerr.TopicAlreadyExists) && o.IfNotExists:
@@ -166,15 +161,14 @@ func (t createdTopic) print(w io.Writer, asJSON, existed bool) error {
 	if asJSON {
 		return PrintJSON(w, t)
 	}
-	text := "created topic %s with %s\n"
+	text := "created topic %s with %s"
 	switch {
 	case existed:
-		text = "topic %s exists already, with %s\n"
+		text = "topic %s exists already, with %s"
 	case t.DryRun:
-		text = "topic %s can be created, with %s\n"
+		text = "topic %s can be created, with %s"
 	}
-	_, err := fmt.Fprintf(w, text, t.Topic, formatPartitions(t.Partitions))
-	return err
+	return escape.Linef(w, text, t.Topic, formatPartitions(t.Partitions))
 }
 
 func formatPartitions(n int) string {
@@ -182,21 +176,6 @@ func formatPartitions(n int) string {
 		return "1 partition"
 	}
 	return fmt.Sprintf("%d partitions", n)
-}
-
-// PrintJSON prints one JSON object per line, without an enclosing array, so that streamed and short
-// output have the same format.
-func PrintJSON[T any](w io.Writer, things ...T) error {
-	for _, thing := range things {
-		text, err := recordfmt.MarshalLine(thing)
-		if err == nil {
-			_, err = w.Write(text)
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // listedTopic is the JSON output for one topic.
@@ -212,28 +191,71 @@ func ListTopics(ctx context.Context, env Env, brokers []string, asJSON bool) err
 		return err
 	}
 	defer c.close()
-	details, err := c.topics(ctx, false)
-	if err != nil {
-		return err
-	}
-	var text bytes.Buffer
-	for _, detail := range details {
+	return c.printTopics(ctx, env, asJSON)
+}
+
+func (c *connection) printTopics(ctx context.Context, env Env, asJSON bool) error {
+	var missing failures
+	out := bufio.NewWriter(env.Out) // keeps the first error for Flush
+	for _, detail := range c.topics(ctx, false, nil, &missing) {
 		if asJSON {
-			err = PrintJSON(&text, listedTopic{detail.Topic, len(detail.Partitions)})
+			_ = PrintJSON(out, listedTopic{detail.Topic, len(detail.Partitions)})
 		} else {
-			_, err = fmt.Fprintln(&text, detail.Topic)
+			_ = escape.Linef(out, "%s", escape.Name(detail.Topic))
 		}
-		invariant.Check(err == nil, "write to buffer: %v", err)
 	}
-	_, err = env.Out.Write(text.Bytes())
-	return err
+	return errors.Join(out.Flush(), missing.err())
+}
+
+// topics returns the metadata of the named topics. Without names it returns all topics sorted by
+// name, including internal topics if internal is set. It adds those that it cannot get to missing.
+func (c *connection) topics(ctx context.Context, internal bool, names []string, missing *failures) []kadm.TopicDetail {
+	if len(names) > 0 {
+		return existingTopics(names, c.lookupTopics(ctx, names), missing)
+	}
+	details, err := c.allTopics(ctx)
+	missing.add(err, "list topics")
+	if !internal {
+		details.FilterInternal()
+	}
+	return slices.DeleteFunc(details.Sorted(), func(t kadm.TopicDetail) bool {
+		missing.add(t.Err, "get metadata of topic %s", t.Topic)
+		return t.Err != nil
+	})
+}
+
+func (c *connection) allTopics(ctx context.Context) (kadm.TopicDetails, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	return hedged(ctx, func(ctx context.Context) (kadm.TopicDetails, error) { return c.admin.ListTopicsWithInternal(ctx) })
+}
+
+// existingTopics returns the topics that were found, in the order of names, and adds the others to
+// missing.
+func existingTopics(names []string, found results[string, kadm.TopicDetail], missing *failures) []kadm.TopicDetail {
+	var details []kadm.TopicDetail
+	for _, name := range names {
+		switch topic := found[name]; {
+		case topic.err == nil:
+			details = append(details, topic.value)
+		case errors.Is(topic.err, kerr.UnknownTopicOrPartition):
+			missing.addError(noTopicError(name))
+		default:
+			missing.add(topic.err, "get metadata of topic %s", name)
+		}
+	}
+	return details
+}
+
+func noTopicError(name string) error {
+	return fmt.Errorf("topic %s does not exist: create it with `oncemq topic create %[1]s`, or see `oncemq topic list`", name)
 }
 
 // completionTimeout limits how long shell completion waits for a broker.
 const completionTimeout = time.Second
 
 // TopicNames returns the topic names for shell completion, or none if no broker responds within a
-// second.
+// second. It omits names that are not printable.
 func TopicNames(ctx context.Context, brokers []string) []string {
 	return fetchCompletions(ctx, brokers, func(ctx context.Context, admin *kadm.Client) []string {
 		details, _ := admin.ListTopics(ctx)
@@ -257,5 +279,7 @@ func fetchCompletions(ctx context.Context, brokers []string, request func(contex
 	defer client.Close()
 	ctx, cancel := context.WithTimeout(ctx, completionTimeout)
 	defer cancel()
-	return request(ctx, kadm.NewClient(client))
+	// The shell reads a line per name and treats a tab as a separator, and it has no way to insert
+	// a name from its escaped form.
+	return slices.DeleteFunc(request(ctx, kadm.NewClient(client)), func(name string) bool { return escape.Text(name) != name })
 }

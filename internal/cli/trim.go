@@ -6,9 +6,11 @@ import (
 	"fmt"
 	"strconv"
 
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/cli/escape"
 )
 
 // TrimEnd is the DeleteRecords offset that stands for the end of a partition, deleting all records.
@@ -48,11 +50,10 @@ type trimmedPartition struct {
 // partition that already starts later is unchanged. A failure does not stop the other partitions
 // and is returned at the end.
 func TrimTopic(ctx context.Context, env Env, o TrimTopicOptions) error {
-	c, err := connect(ctx, o.Brokers, env.reporter(), kgo.ClientID("oncemq"))
-	if err != nil {
-		return err
-	}
-	defer c.close()
+	return administer(ctx, env, o.Brokers, o.run)
+}
+
+func (o TrimTopicOptions) run(ctx context.Context, env Env, c *connection) error {
 	detail, err := c.lookupTopic(ctx, o.Topic)
 	if err != nil {
 		return err
@@ -61,47 +62,51 @@ func TrimTopic(ctx context.Context, env Env, o TrimTopicOptions) error {
 	if err != nil {
 		return err
 	}
-	var offsets kadm.Offsets
-	for _, partition := range chosen {
-		offsets.Add(kadm.Offset{Topic: o.Topic, Partition: partition, At: o.Before})
-	}
 	if !o.Yes {
 		if err := env.confirm(ctx, o.question()); err != nil {
 			return err
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, 3*requestTimeout)
-	defer cancel()
-	responses, err := c.admin.DeleteRecords(ctx, offsets)
-	if errors.Is(err, context.Canceled) {
-		return ErrInterrupted
-	}
-	if err != nil {
-		return fmt.Errorf("delete records of topic %s: %w", o.Topic, err)
-	}
-	list := make([]trimmedPartition, 0, len(chosen))
-	var failures []error
-	for _, partition := range chosen {
-		p := trimmedPartition{Topic: o.Topic, Partition: partition}
-		switch response, ok := responses.Lookup(o.Topic, partition); {
-		case !ok:
-			p.Error = errMissingResult.Error()
-		case errors.Is(response.Err, kerr.OffsetOutOfRange):
-			p.Error = fmt.Sprintf("offset %d is past the log end", o.Before)
-		case response.Err != nil:
-			p.Error = response.Err.Error()
-		default:
-			p.Begin = &response.LowWatermark
+	partitions := partitionsOf(o.Topic, chosen)
+	begins := askLeaders(ctx, c.leaders(detail), trimPages, partitions, o.deleteRecords)
+	list := make([]trimmedPartition, len(partitions))
+	var failed failures
+	for i, p := range partitions {
+		list[i] = trimmedPartition{Topic: o.Topic, Partition: p.partition, Begin: begins.known(p)}
+		err := simplifyError(begins[p].err)
+		if errors.Is(err, kerr.OffsetOutOfRange) {
+			err = fmt.Errorf("offset %d is past the log end", o.Before)
 		}
-		if p.Error != "" {
-			failures = append(failures, fmt.Errorf("%s/%d was not trimmed: %s", o.Topic, partition, p.Error))
+		if err != nil {
+			list[i].Error = err.Error()
+			failed.add(err, "%v was not trimmed", p)
 		}
-		list = append(list, p)
 	}
-	return errors.Join(printTrimmed(env, list, o.JSON), errors.Join(failures...))
+	return errors.Join(printTrimmed(env, list, o.JSON), failed.err())
 }
 
-func (o *TrimTopicOptions) question() string {
+// deleteRecords is the leaderRequest that trims partitions and returns their log start offsets.
+func (o TrimTopicOptions) deleteRecords(ctx context.Context, leader *kgo.Broker, page []topicPartition) (results[topicPartition, int64], error) {
+	topic := kmsg.DeleteRecordsRequestTopic{Topic: o.Topic}
+	for _, p := range page {
+		topic.Partitions = append(topic.Partitions, kmsg.DeleteRecordsRequestTopicPartition{Partition: p.partition, Offset: o.Before})
+	}
+	req := kmsg.NewPtrDeleteRecordsRequest()
+	req.Topics = append(req.Topics, topic)
+	resp, err := req.RequestWith(ctx, leader)
+	if err != nil {
+		return nil, err
+	}
+	got := make(results[topicPartition, int64], len(page))
+	for _, t := range resp.Topics {
+		for _, p := range t.Partitions {
+			got[topicPartition{t.Topic, p.Partition}] = result[int64]{p.LowWatermark, kerr.ErrorForCode(p.ErrorCode)}
+		}
+	}
+	return got, nil
+}
+
+func (o TrimTopicOptions) question() string {
 	what, where := "all records", o.Topic
 	if o.Before != TrimEnd {
 		what = fmt.Sprintf("the records before offset %d", o.Before)
@@ -120,7 +125,7 @@ func printTrimmed(env Env, list []trimmedPartition, asJSON bool) error {
 		if p.Begin == nil {
 			continue
 		}
-		if _, err := fmt.Fprintf(env.Out, "%s/%d begins at offset %d\n", p.Topic, p.Partition, *p.Begin); err != nil {
+		if err := escape.Linef(env.Out, "%s/%d begins at offset %d", p.Topic, p.Partition, *p.Begin); err != nil {
 			return err
 		}
 	}

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
-	"unicode"
 
+	"github.com/oncemq/oncemq/internal/cli/escape"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
 )
@@ -53,7 +53,7 @@ func (a acceptedLoss) preview() string {
 		if !g.Clamped {
 			action = "you would have to reset it to"
 		}
-		fmt.Fprintf(&b, "    group %s has committed offset %d: %s %d\n", shellQuote(g.Group), g.Committed, action, g.NewOffset)
+		_ = escape.Linef(&b, "    group %s has committed offset %d: %s %d", shellQuote(g.Group), g.Committed, action, g.NewOffset)
 	}
 	if a.Topic == metadata.OffsetsTopic && len(a.Lost.Ranges) > 0 {
 		b.WriteString("    the lost records are offset commits: groups would resume at an earlier commit, or by auto.offset.reset\n")
@@ -64,18 +64,18 @@ func (a acceptedLoss) preview() string {
 // String describes the result, and what the operator still has to do.
 func (a acceptedLoss) String() string {
 	var b, commands strings.Builder
-	fmt.Fprintf(&b, "%s/%d is repaired; lost: %v\n", a.Topic, a.Partition, a.Lost)
+	_ = escape.Linef(&b, "%s/%d is repaired; lost: %v", a.Topic, a.Partition, a.Lost)
 	for _, g := range a.Groups {
 		if g.Clamped {
-			fmt.Fprintf(&b, "group %s: committed offset moved from %d to %d\n", shellQuote(g.Group), g.Committed, g.NewOffset)
+			_ = escape.Linef(&b, "group %s: committed offset moved from %d to %d", shellQuote(g.Group), g.Committed, g.NewOffset)
 		} else {
-			fmt.Fprintf(&commands, "  %s\n", g.Command)
+			_ = escape.Linef(&commands, "  %s", g.Command)
 		}
 	}
 	if a.GroupsComplete || len(a.Lost.Ranges) == 0 {
 		return b.String()
 	}
-	fmt.Fprintf(&b, "ACTION NEEDED: this node cannot change all of %s, and consumers may skip records.\n", metadata.OffsetsTopic)
+	_ = escape.Linef(&b, "ACTION NEEDED: this node cannot change all of %s, and consumers may skip records.", metadata.OffsetsTopic)
 	b.WriteString("Stop the consumers of this partition, start this node, and before any consumer starts again:\n")
 	b.WriteString(commands.String())
 	b.WriteString("  oncemq group describe   # this node may not know every group or its latest commit\n")
@@ -84,7 +84,7 @@ func (a acceptedLoss) String() string {
 		if r.ToEnd {
 			side, offset = "above", a.Lost.End
 		}
-		fmt.Fprintf(&b, "  # for each GROUP that is still %s offset %d: %s\n", side, offset, a.resetCommand("GROUP", offset))
+		_ = escape.Linef(&b, "  # for each GROUP that is still %s offset %d: %s", side, offset, a.resetCommand("GROUP", offset))
 	}
 	return b.String()
 }
@@ -96,7 +96,7 @@ func shellQuote(name string) string {
 	if shellWord.MatchString(name) {
 		return name
 	}
-	if !strings.ContainsFunc(name, func(r rune) bool { return !unicode.IsPrint(r) || r == unicode.ReplacementChar }) {
+	if escape.Text(name) == name {
 		return "'" + strings.ReplaceAll(name, "'", `'\''`) + "'"
 	}
 	var escaped strings.Builder

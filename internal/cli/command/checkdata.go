@@ -14,6 +14,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/cli"
+	"github.com/oncemq/oncemq/internal/cli/escape"
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -242,10 +243,10 @@ func (p partitionReport) name() string { return fmt.Sprintf("%s/%d", p.Topic, p.
 func (c checkReport) String() string {
 	var b strings.Builder
 	for _, d := range c.Corruption {
-		fmt.Fprintf(&b, "CORRUPT, no broker can start: %s\n", d)
+		_ = escape.Linef(&b, "CORRUPT, no broker can start: %s", d)
 	}
 	for _, n := range c.Notes {
-		fmt.Fprintf(&b, "note: %s\n", n)
+		_ = escape.Linef(&b, "note: %s", n)
 	}
 	for _, p := range c.Partitions {
 		b.WriteString(p.String())
@@ -265,27 +266,27 @@ func (p partitionReport) String() string {
 	case !p.Sound:
 		state = "CORRUPT, can be opened, but the corrupt records cannot be read"
 	}
-	fmt.Fprintf(&b, "%s: %s\n", p.name(), state)
+	_ = escape.Linef(&b, "%s: %s", p.name(), state)
 	offsets := describeOffsets(p.Begin, p.End)
-	fmt.Fprintf(&b, "    %s; %s in %s, %s\n", offsets, cli.FormatCount(p.Bytes, "byte"), cli.FormatCount(int64(p.Segments), "segment"), p.Directory)
+	_ = escape.Linef(&b, "    %s; %s in %s, %s", offsets, cli.FormatCount(p.Bytes, "byte"), cli.FormatCount(int64(p.Segments), "segment"), p.Directory)
 	for _, d := range p.Corruption {
-		fmt.Fprintf(&b, "    corruption: %s, byte %d: %s\n", d.File, d.Byte, d.Detail)
+		_ = escape.Linef(&b, "    corruption: %s, byte %d: %s", d.File, d.Byte, d.Detail)
 	}
 	switch {
 	case p.Lost != nil:
-		fmt.Fprintf(&b, "    accept-loss would lose: %v\n", p.Lost)
-		fmt.Fprintf(&b, "    accept-loss would keep: %s\n", describeOffsets(p.Lost.Begin, p.Lost.End))
+		_ = escape.Linef(&b, "    accept-loss would lose: %v", p.Lost)
+		_ = escape.Linef(&b, "    accept-loss would keep: %s", describeOffsets(p.Lost.Begin, p.Lost.End))
 	case !p.Sound:
-		fmt.Fprintf(&b, "    %s\n", p.Advice)
+		_ = escape.Linef(&b, "    %s", p.Advice)
 	}
 	if p.TornBytes > 0 {
-		fmt.Fprintf(&b, "    startup truncates %d bytes that were never acknowledged\n", p.TornBytes)
+		_ = escape.Linef(&b, "    startup truncates %d bytes that were never acknowledged", p.TornBytes)
 	}
 	for _, u := range p.Unfinished {
-		fmt.Fprintf(&b, "    startup completes: %s\n", u)
+		_ = escape.Linef(&b, "    startup completes: %s", u)
 	}
 	for _, n := range p.Notes {
-		fmt.Fprintf(&b, "    note: %s\n", n)
+		_ = escape.Linef(&b, "    note: %s", n)
 	}
 	return b.String()
 }

@@ -325,10 +325,12 @@ func atLeastOne(what string) cobra.PositionalArgs {
 }
 
 func rejectDuplicates(what string, names []string) error {
-	for i, name := range names {
-		if slices.Contains(names[:i], name) {
+	seen := make(map[string]bool, len(names))
+	for _, name := range names {
+		if seen[name] {
 			return fmt.Errorf("%s %s is given more than once", what, name)
 		}
+		seen[name] = true
 	}
 	return nil
 }

@@ -1,0 +1,20 @@
+package cli
+
+import (
+	"context"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// administer connects to a cluster and runs a topic, group or producers command.
+//
+// These commands request lists in pages (askInPages), from the leaders (askLeaders) or coordinators
+// (askCoordinators). They print what they get, and return what they do not as failures.
+func administer(ctx context.Context, env Env, brokers []string, run func(context.Context, Env, *connection) error) error {
+	c, err := connect(ctx, brokers, env.reporter(), kgo.ClientID("oncemq"))
+	if err != nil {
+		return err
+	}
+	defer c.close()
+	return run(ctx, env, c)
+}

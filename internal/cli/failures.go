@@ -1,0 +1,89 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+)
+
+// failuresPerCause limits the items that are named for one cause. The others are counted.
+const failuresPerCause = 10
+
+// failures collects what a command could not do. The zero value is empty.
+type failures struct {
+	named  []error
+	counts map[string]int // by cause
+	causes []string       // those above failuresPerCause, in order
+}
+
+// add records that the operation that format describes failed, unless cause is nil.
+func (f *failures) add(cause error, format string, args ...any) {
+	if cause == nil {
+		return
+	}
+	if f.counts == nil {
+		f.counts = make(map[string]int)
+	}
+	cause = simplifyError(cause)
+	text := cause.Error()
+	switch f.counts[text]++; {
+	case f.counts[text] <= failuresPerCause:
+		f.named = append(f.named, fmt.Errorf("%s: %w", fmt.Sprintf(format, args...), cause))
+	case f.counts[text] == failuresPerCause+1:
+		f.causes = append(f.causes, text)
+	}
+}
+
+// addError records an error that names its own item, unless it is nil.
+func (f *failures) addError(err error) {
+	if err != nil {
+		f.named = append(f.named, err)
+	}
+}
+
+// err returns the failures as one error with a line for each, or nil if there are none.
+func (f *failures) err() error {
+	var counted []error
+	for _, cause := range f.causes {
+		counted = append(counted, fmt.Errorf("and %s more: %s", formatInt(int64(f.counts[cause]-failuresPerCause)), cause))
+	}
+	return errors.Join(errors.Join(f.named...), errors.Join(counted...))
+}
+
+// simplifyError returns the first error of a sharded request, with a short text for a missing
+// coordinator or leader, an interruption, a timeout or a network error.
+func simplifyError(err error) error {
+	if _, unsent := errors.AsType[unsentError](err); unsent {
+		return err
+	}
+	if shardErrs, ok := errors.AsType[*kadm.ShardErrors](err); ok && len(shardErrs.Errs) > 0 {
+		err = shardErrs.Errs[0].Err
+	}
+	switch {
+	case errors.Is(err, kerr.CoordinatorNotAvailable):
+		return errNoCoordinator
+	case errors.Is(err, kerr.LeaderNotAvailable):
+		return errNoLeader
+	case errors.Is(err, context.Canceled):
+		return ErrInterrupted
+	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, os.ErrDeadlineExceeded):
+		return errors.New("request timed out")
+	}
+	if _, unavailable := errors.AsType[*net.OpError](err); unavailable {
+		return errors.New("broker unreachable: " + networkCause(err))
+	}
+	return err
+}
+
+// brokerError returns the broker's error message text as an error, or err if there is no message.
+func brokerError(err error, text string) error {
+	if err == nil || text == "" {
+		return err
+	}
+	return errors.New(text)
+}

@@ -1,0 +1,132 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"math"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/cli/escape"
+)
+
+// ListGroupsOptions configures ListGroups.
+type ListGroupsOptions struct {
+	Brokers []string
+	States  []string // values from GroupStates; empty: all
+	JSON    bool
+}
+
+// listedGroup is the output for one consumer group.
+type listedGroup struct {
+	Group        string `json:"group"`
+	State        string `json:"state"`
+	ProtocolType string `json:"protocol_type"`
+	Members      *int   `json:"member_count"` // null if unknown
+}
+
+// ListGroups prints the consumer groups sorted by name. If a coordinator fails, it prints what is
+// known and then returns an error.
+func ListGroups(ctx context.Context, env Env, o ListGroupsOptions) error {
+	return administer(ctx, env, o.Brokers, o.run)
+}
+
+func (o ListGroupsOptions) run(ctx context.Context, env Env, c *connection) error {
+	var missing failures
+	listed := c.listGroups(ctx, o.States, &missing)
+	described := c.groups(ctx, byCoordinator(listed))
+	if ctx.Err() != nil {
+		return ErrInterrupted
+	}
+	list := make([]listedGroup, 0, len(listed))
+	for _, g := range listed.Sorted() {
+		l := listedGroup{Group: g.Group, State: g.State, ProtocolType: g.ProtocolType}
+		switch d := described[g.Group]; {
+		case d.err == nil:
+			l.Members = new(len(d.value.members))
+		case !errors.Is(d.err, errNoGroup): // deleted since it was listed, or not a consumer group
+			missing.add(d.err, "count the members of group %s", escape.Name(g.Group))
+		}
+		list = append(list, l)
+	}
+	return errors.Join(printGroups(env, list, o.JSON), missing.err())
+}
+
+func byCoordinator(listed kadm.ListedGroups) groupSet {
+	set := make(groupSet)
+	for _, g := range listed.Sorted() {
+		set[g.Coordinator] = append(set[g.Coordinator], g.Group)
+	}
+	return set
+}
+
+// offsetsTopic stores the consumer groups. A partition's leader coordinates the groups in it.
+const offsetsTopic = "__consumer_offsets"
+
+// listGroups lists the consumer groups, and adds what it could not list to missing.
+//
+// Asking all brokers is not enough: the metadata omits a broker that is down, and no broker lists
+// the groups of a partition without a leader. So every partition of the offsets topic must be
+// covered by a response from its leader.
+func (c *connection) listGroups(ctx context.Context, states []string, missing *failures) kadm.ListedGroups {
+	topic := c.lookupTopics(ctx, []string{offsetsTopic})[offsetsTopic]
+	if topic.err != nil {
+		if !errors.Is(topic.err, kerr.UnknownTopicOrPartition) && !errors.Is(topic.err, kerr.TopicAuthorizationFailed) {
+			missing.add(topic.err, "list groups: get metadata of topic %s", offsetsTopic)
+		}
+		listed, err := withRetry(ctx, func(ctx context.Context) (kadm.ListedGroups, error) { return c.admin.ListGroups(ctx, states...) })
+		missing.add(err, "list groups")
+		return listed
+	}
+	partitions := partitionsOf(offsetsTopic, slices.Sorted(maps.Keys(topic.value.Partitions)))
+	l, onePage := c.leaders(topic.value), paging{len(partitions), math.MaxInt, optionalTimeout}
+	responses := askLeaders(ctx, l, onePage, partitions, func(ctx context.Context, leader *kgo.Broker, led []topicPartition) (results[topicPartition, *kmsg.ListGroupsResponse], error) {
+		req := kmsg.NewPtrListGroupsRequest()
+		req.StatesFilter = states
+		resp, err := req.RequestWith(ctx, leader)
+		if err != nil {
+			return nil, err
+		}
+		got := make(results[topicPartition, *kmsg.ListGroupsResponse])
+		// A broker that has lost a partition omits its groups without an error.
+		after := c.lookupTopics(ctx, []string{offsetsTopic})[offsetsTopic]
+		for _, p := range led {
+			err := cmp.Or(kerr.ErrorForCode(resp.ErrorCode), after.err)
+			if err == nil && after.value.Partitions[p.partition].Leader != l.of(p) {
+				err = kerr.NotCoordinator
+			}
+			got[p] = result[*kmsg.ListGroupsResponse]{resp, err}
+		}
+		return got, nil
+	})
+	listed, merged := make(kadm.ListedGroups), make(map[*kmsg.ListGroupsResponse]bool)
+	for _, p := range partitions {
+		r := responses[p]
+		missing.add(r.err, "list the groups stored in %v", p)
+		if r.value == nil || merged[r.value] {
+			continue
+		}
+		merged[r.value] = true
+		for _, g := range r.value.Groups {
+			listed[g.Group] = kadm.ListedGroup{Coordinator: l.of(p), Group: g.Group, ProtocolType: g.ProtocolType, State: g.GroupState}
+		}
+	}
+	return listed
+}
+
+func printGroups(env Env, list []listedGroup, asJSON bool) error {
+	if asJSON || len(list) == 0 {
+		return PrintJSON(env.Out, list...)
+	}
+	t := newTable("GROUP", "STATE", "PROTOCOL", "MEMBERS")
+	for _, g := range list {
+		t.add(g.Group, g.State, cmp.Or(g.ProtocolType, "-"), numberOr(g.Members, "?"))
+	}
+	return t.print(env.Out)
+}
