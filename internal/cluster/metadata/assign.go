@@ -12,13 +12,31 @@ type Load struct {
 	Leaders  int // replicas that are the preferred leaders of their partitions
 }
 
+// Loads maps nodes to their loads. Nodes that host nothing have no entry.
+type Loads map[int32]Load
+
+// Add counts a partition with these replicas, preferred leader first, n times. n is -1 to remove
+// the partition.
+func (l Loads) Add(replicas []int32, n int) {
+	for i, node := range replicas {
+		load := l[node]
+		load.Replicas += n
+		if i == 0 {
+			load.Leaders += n
+		}
+		if l[node] = load; load.Replicas == 0 {
+			delete(l, node)
+		}
+	}
+}
+
 // Assign chooses the nodes for each partition of a new topic, preferred leader first. A partition's
 // replicas are on distinct nodes and on as many racks as possible. Within that constraint, replicas
 // and preferred leaders are balanced across nodes. A node without a rack counts as its own rack.
 //
 // Broker IDs must be distinct, and a broker missing from load has none. The result is
 // deterministic. Errors wrap ErrInvalidReplication or ErrInvalidPartitions.
-func Assign(brokers []Broker, load map[int32]Load, partitions int32, replication int16) ([][]int32, error) {
+func Assign(brokers []Broker, load Loads, partitions int32, replication int16) ([][]int32, error) {
 	switch {
 	case replication < 1:
 		return nil, fmt.Errorf("%w: replication factor: %d, must be larger than 0", ErrInvalidReplication, replication)
@@ -59,9 +77,11 @@ type candidate struct {
 	position int // index in placement.nodes
 	rack     int
 	taken    bool // has a replica of the current partition
+	// led lists the partitions whose preferred leader is or was this node, by their other nodes.
+	led map[*candidate][][]*candidate
 }
 
-func newPlacement(brokers []Broker, load map[int32]Load) *placement {
+func newPlacement(brokers []Broker, load Loads) *placement {
 	p := &placement{}
 	racks := map[string]int{}
 	for _, b := range slices.SortedFunc(slices.Values(brokers), func(a, b Broker) int { return cmp.Compare(a.ID, b.ID) }) {
@@ -122,16 +142,38 @@ func makePreferred(replicas []*candidate, leader *candidate) {
 // balanceLeaders shifts preferred leadership along chains of nodes that share partitions, until no
 // chain ends at a node with at least two leaders fewer than its start.
 func (p *placement) balanceLeaders(chosen [][]*candidate) {
-	for p.shiftLeadership(chosen) {
+	for _, replicas := range chosen {
+		recordLed(replicas)
+	}
+	for p.shiftLeadership() {
 	}
 }
 
-// shiftLeadership finds one such chain by breadth-first search, and reports whether it found one.
-func (p *placement) shiftLeadership(chosen [][]*candidate) bool {
-	led := map[*candidate][][]*candidate{}
-	for _, replicas := range chosen {
-		led[replicas[0]] = append(led[replicas[0]], replicas)
+// recordLed adds a partition to those of its preferred leader.
+func recordLed(replicas []*candidate) {
+	leader := replicas[0]
+	if leader.led == nil {
+		leader.led = map[*candidate][][]*candidate{}
 	}
+	for _, follower := range replicas[1:] {
+		leader.led[follower] = append(leader.led[follower], replicas)
+	}
+}
+
+// ledWith returns a partition that c leads and that has a replica on follower, or nil.
+func (c *candidate) ledWith(follower *candidate) []*candidate {
+	for led := c.led[follower]; len(led) > 0; led = led[1:] {
+		if led[0][0] == c {
+			return led[0]
+		}
+		c.led[follower] = led[1:]
+	}
+	return nil
+}
+
+// shiftLeadership finds one such chain by breadth-first search, and reports whether it found one.
+// Its cost does not depend on the number of partitions.
+func (p *placement) shiftLeadership() bool {
 	for _, from := range p.nodes {
 		// via is the partition through which the search reached each node.
 		via := map[*candidate][]*candidate{from: nil}
@@ -143,16 +185,18 @@ func (p *placement) shiftLeadership(chosen [][]*candidate) bool {
 					replicas := via[to]
 					previous := replicas[0]
 					makePreferred(replicas, to)
+					recordLed(replicas)
 					to = previous
 				}
 				return true
 			}
-			for _, replicas := range led[queue[0]] {
-				for _, next := range replicas[1:] {
-					if _, seen := via[next]; !seen {
-						via[next] = replicas
-						queue = append(queue, next)
-					}
+			for _, next := range p.nodes {
+				if _, seen := via[next]; seen {
+					continue
+				}
+				if replicas := queue[0].ledWith(next); replicas != nil {
+					via[next] = replicas
+					queue = append(queue, next)
 				}
 			}
 		}

@@ -3,6 +3,8 @@ package metadata
 import (
 	"errors"
 	"fmt"
+	"maps"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -141,6 +143,51 @@ func TestCheckAssignment(t *testing.T) {
 		err := CheckAssignment(c.partitions, onRacks("", ""))
 		if !errors.Is(err, c.class) || err != nil && !strings.Contains(err.Error(), c.want) {
 			t.Errorf("err = %v, want %s", err, c.want)
+		}
+	}
+}
+
+// Uneven loads need hundreds of leader shifts. A shift must not cost a pass over all partitions.
+func TestAssignCostIsLinear(t *testing.T) {
+	loads := Loads{
+		1: {16754, 12939}, 2: {16665, 16442}, 3: {12957, 12594}, 4: {13791, 7807}, 5: {8414, 6163},
+		6: {16820, 10426}, 7: {16174, 9310}, 8: {10523, 1347}, 9: {19230, 10006}, 10: {18759, 83},
+	}
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	if _, err := Assign(onRacks(make([]string, len(loads))...), loads, PartitionsPerTopicMax, 3); err != nil {
+		t.Fatal(err)
+	}
+	runtime.ReadMemStats(&after)
+	if each := (after.TotalAlloc - before.TotalAlloc) / PartitionsPerTopicMax; each > 2<<10 {
+		t.Errorf("allocated %d bytes per partition, want at most 2 KiB", each)
+	}
+}
+
+func TestLoadsFollowEveryChange(t *testing.T) {
+	s := New()
+	for _, step := range []struct {
+		command Command
+		want    Loads
+	}{
+		{&CreateCluster{ID: ID{1}, FirstProducerIDBlock: 1}, nil},
+		{&RegisterNode{Node: 1, Nonce: ID{1}, Host: "h", Port: 1}, nil},
+		{&RegisterNode{Node: 2, Nonce: ID{1}, Host: "h", Port: 2}, nil},
+		{&CreateTopic{Name: "a", ID: ID{1}, Partitions: [][]int32{{1, 2}, {1, 2}}}, Loads{1: {2, 2}, 2: {2, 0}}},
+		{&CreateTopic{Name: "b", ID: ID{2}, Partitions: [][]int32{{2}}}, Loads{1: {2, 2}, 2: {3, 1}}},
+		{&AddPartitions{Name: "a", ID: ID{1}, From: 2, Partitions: [][]int32{{2, 1}}}, Loads{1: {3, 2}, 2: {4, 2}}},
+		{&AlterTopic{Name: "a", ID: ID{1}, Change: Change{Set: Settings{"x": "y"}}}, Loads{1: {3, 2}, 2: {4, 2}}},
+		{&DeleteTopic{Name: "a", ID: ID{1}}, Loads{2: {1, 1}}},
+	} {
+		if result, err := s.Apply(Encode(step.command)); err != nil || result.Rejected != nil {
+			t.Fatal(err, result.Rejected)
+		}
+		parsed, err := Parse(s.AppendTo(nil))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got, restored := s.View().Loads(), parsed.View().Loads(); !maps.Equal(got, step.want) || !maps.Equal(restored, step.want) {
+			t.Errorf("after %T: loads = %v, from a snapshot %v, want %v", step.command, got, restored, step.want)
 		}
 	}
 }

@@ -39,12 +39,13 @@ type Partition struct {
 }
 
 // View is an immutable version of the metadata, safe for concurrent use. Callers must not modify
-// what its methods return, except the slice from All.
+// the results of its methods, except those of All and Loads.
 type View struct {
 	cluster ID // zero before CreateCluster
 	brokers []Broker
 	names   index[*Topic] // all topics by compareNames
 	ids     index[*Topic] // all topics by ID
+	loads   Loads         // of all topics
 	deleted deletions
 	// settings are the dynamic broker settings; see Settings.
 	settings map[int32]Settings
@@ -58,6 +59,22 @@ func (v *View) Brokers() []Broker { return v.brokers }
 
 // All returns all topics sorted by name, with '.' treated as '_'. The caller owns the slice.
 func (v *View) All() []*Topic { return v.names.all() }
+
+// Loads returns what each node hosts. The caller owns the map. Its cost does not depend on the
+// number of topics.
+func (v *View) Loads() Loads { return v.loadsWith(0) }
+
+// loadsWith returns a copy of the view's loads with the partitions of topics added n times.
+func (v *View) loadsWith(n int, topics ...*Topic) Loads {
+	loads := make(Loads, len(v.loads))
+	maps.Copy(loads, v.loads)
+	for _, t := range topics {
+		for _, p := range t.Partitions {
+			loads.Add(p.Replicas, n)
+		}
+	}
+	return loads
+}
 
 // ByName returns the topic with the given name.
 func (v *View) ByName(name string) (*Topic, bool) {
@@ -115,6 +132,7 @@ func (v *View) with(t *Topic) *View {
 	next.names = v.names.inserted(p, t)
 	p, _ = v.findID(t.ID)
 	next.ids = v.ids.inserted(p, t)
+	next.loads = v.loadsWith(1, t)
 	return &next
 }
 
@@ -125,5 +143,6 @@ func (v *View) without(t *Topic) *View {
 	next.names = v.names.removed(p)
 	p, _ = v.findID(t.ID)
 	next.ids = v.ids.removed(p)
+	next.loads = v.loadsWith(-1, t)
 	return &next
 }
