@@ -7,12 +7,16 @@ import (
 	"sync"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/clienterr"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
 // fenceDelay is how long after a commit all leases that predate it have expired. The margin allows
 // for clocks that run at different rates.
 const fenceDelay = leaseDuration + leaseDuration/10
+
+// errNotFenced explains why a wait for the fence timed out.
+var errNotFenced = clienterr.New("an unreachable node may still accept writes to a deleted topic")
 
 // anyTopic stands for all names, and is not a valid name itself.
 const anyTopic = ""
@@ -90,7 +94,7 @@ func (n *Node) awaitDeletion(ctx context.Context, name string) error {
 		case <-n.running.Done():
 			return raftgroup.ErrStopped
 		case <-ctx.Done():
-			return fmt.Errorf("%w: an unreachable node may still accept writes to a deleted topic", context.Cause(ctx))
+			return fmt.Errorf("%w: %w", context.Cause(ctx), errNotFenced)
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/clienterr"
 	"github.com/oncemq/oncemq/internal/cluster/controller"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
@@ -26,7 +27,10 @@ const (
 )
 
 // errNoLeader means that this node knows no leader of the metadata group.
-var errNoLeader = errors.New("no metadata leader: a majority of the nodes must be available")
+var errNoLeader = clienterr.New("no metadata leader: a majority of the nodes must be available")
+
+// errLeaderUnavailable means that the known leader of the metadata group did not complete a call.
+var errLeaderUnavailable = clienterr.New("metadata leader is unavailable: a majority of the nodes must be available")
 
 // errMultipleRoutes marks the error of one copy of a call whose other copies may have taken effect.
 var errMultipleRoutes = errors.New("call was sent over multiple routes")
@@ -164,9 +168,9 @@ func (n *Node) attempt(ctx context.Context, f *forwardedCommand) (leaderResponse
 	return response, err
 }
 
-// refresh waits until this node's View shows everything that was committed when refresh was
-// called, and extends the lease.
-func (n *Node) refresh(ctx context.Context) error {
+// readIndex waits until this node's View shows everything that was committed before the call, and
+// extends the lease. It makes a call of its own, so client requests use Refresh.
+func (n *Node) readIndex(ctx context.Context) error {
 	if !n.cluster.multiNode() {
 		return nil
 	}
@@ -189,13 +193,21 @@ func (n *Node) retryAtLeader(ctx context.Context, attempt func(context.Context) 
 		}
 		select {
 		case <-ctx.Done():
-			// not wrapped: earlier attempts may have taken effect
-			return fmt.Errorf("%w: %s", context.Cause(ctx), err.Error())
+			return n.gaveUp(context.Cause(ctx), err)
 		case <-n.running.Done():
-			return fmt.Errorf("%w: %s", raftgroup.ErrStopped, err.Error())
+			return n.gaveUp(raftgroup.ErrStopped, err)
 		case <-time.After(callBackoff):
 		}
 	}
+}
+
+// gaveUp returns the error of retryAtLeader. The error of the last attempt contributes only its
+// text, because earlier attempts may have taken effect.
+func (n *Node) gaveUp(cause, last error) error {
+	if n.MetadataLeader() == 0 {
+		return fmt.Errorf("%w: %w", cause, errNoLeader)
+	}
+	return fmt.Errorf("%w: %w: %w", cause, errLeaderUnavailable, errors.New(last.Error()))
 }
 
 // MetadataLeader returns the node that leads the metadata group; 0 if none is known.

@@ -46,7 +46,7 @@ func (n *Node) renewLease() {
 	n.repeat(leaseRenewal, nil, func() {
 		ctx, cancel := context.WithTimeout(n.running, callTimeout)
 		defer cancel()
-		err := n.refresh(ctx)
+		err := n.readIndex(ctx)
 		switch valid := n.lease.valid(); {
 		case !valid && !lapsed && n.ready.Load():
 			lapsed = true

@@ -138,6 +138,8 @@ type Node struct {
 	metadataLog metadataLog
 	// forwarding holds a token for each command that is being forwarded to the metadata leader.
 	forwarding chan struct{}
+	// transferCalls holds a token for each callTransfer in flight.
+	transferCalls chan struct{}
 	// retentionRequested triggers a retention check before the next regular one. Its capacity is 1.
 	retentionRequested chan struct{}
 	// producerExpirationMin is the time.Duration that a majority of the nodes last agreed on.
@@ -148,6 +150,7 @@ type Node struct {
 	ids                    metadata.ProducerIDs
 	renewing               atomic.Bool
 	partitionLimit         partitionLimit
+	pending                pendingPartitions
 	placer                 placer
 	removal                removal
 	space                  *diskspace.Monitor
@@ -176,7 +179,10 @@ func Open(ctx context.Context, env Env, cfg Config) (*Node, error) {
 		env.FS = vfs.LimitOpenFiles(env.FS, cfg.OpenFiles)
 	}
 	cfg.PartitionsMax = cmp.Or(cfg.PartitionsMax, metadata.PartitionsMax)
-	n := &Node{env: env, cfg: cfg, forwarding: make(chan struct{}, forwardingMax), retentionRequested: make(chan struct{}, 1)}
+	n := &Node{
+		env: env, cfg: cfg, pending: pendingPartitions{loads: metadata.Loads{}}, retentionRequested: make(chan struct{}, 1),
+		forwarding: make(chan struct{}, forwardingMax), transferCalls: make(chan struct{}, transferCallsMax),
+	}
 	n.lease.epoch = monotonicNow()
 	n.initEventLog()
 	n.effective.Store(&cfg.Settings)

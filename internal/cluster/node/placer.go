@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sort"
 	"sync"
 	"sync/atomic"
 
@@ -24,9 +25,11 @@ type placer struct {
 	mu     sync.Mutex
 	wakeup sync.Cond                    // a job was added, or the placer was closed
 	topics map[[16]byte][]*partitionSet // by topic ID, in partition order
-	// deleted are the sets of deleted topics that still have replicas to close.
-	deleted   map[*partitionSet]struct{}
-	jobs      []job // at most two per partition
+	// deleted are the sets of deleted topics that still have replicas to close, by topic ID.
+	deleted map[[16]byte][]*partitionSet
+	// queues hold at most two jobs per partition, and none is empty. They take turns, so that a
+	// large topic does not delay the topics after it.
+	queues    [][]job
 	postponed []job // open jobs that failed and wait for resume
 	retrying  int   // unfinished jobs of kind openRetry
 	started   bool
@@ -84,7 +87,7 @@ func (p *placer) init(node int32, limit *partitionLimit) {
 	p.node, p.limit = node, limit
 	p.wakeup.L = &p.mu
 	p.topics = make(map[[16]byte][]*partitionSet)
-	p.deleted = make(map[*partitionSet]struct{})
+	p.deleted = make(map[[16]byte][]*partitionSet)
 }
 
 // add queues a topic's new partitions and applies settings to all of its partitions. The metadata
@@ -151,7 +154,7 @@ func (p *placer) remove(t *metadata.Topic) {
 		case len(topic.local) == 0:
 			close(topic.allClosed)
 		default:
-			p.deleted[topic] = struct{}{}
+			p.deleted[t.ID] = append(p.deleted[t.ID], topic)
 			p.queue(topic, closeAndDelete)
 		}
 	}
@@ -159,10 +162,18 @@ func (p *placer) remove(t *metadata.Topic) {
 }
 
 func (p *placer) queue(topic *partitionSet, kind jobKind) {
-	for _, i := range topic.local {
-		p.jobs = append(p.jobs, job{topic, i, kind})
+	jobs := make([]job, len(topic.local))
+	for i, partition := range topic.local {
+		jobs[i] = job{topic, partition, kind}
 	}
-	p.wakeup.Broadcast()
+	p.addQueue(jobs)
+}
+
+func (p *placer) addQueue(jobs []job) {
+	if len(jobs) > 0 {
+		p.queues = append(p.queues, jobs)
+		p.wakeup.Broadcast()
+	}
 }
 
 // start must be called before the first job runs: topics deleted from now on may have open
@@ -189,25 +200,27 @@ func (p *placer) endReplay() []*metadata.Topic {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	deleted := p.deletedInReplay
-	p.jobs = append(p.jobs, p.held...)
+	p.addQueue(p.held)
 	p.replaying, p.deletedInReplay, p.held = false, nil, nil
-	p.wakeup.Broadcast()
 	return deleted
 }
 
 func (p *placer) next() (job, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for len(p.jobs) == 0 && !p.closed {
+	for len(p.queues) == 0 && !p.closed {
 		p.wakeup.Wait()
 	}
 	if p.closed {
 		return job{}, false
 	}
-	j := p.jobs[0]
-	p.jobs[0] = job{}
-	p.jobs = p.jobs[1:]
-	return j, true
+	jobs := p.queues[0]
+	p.queues[0] = nil
+	p.queues = p.queues[1:]
+	if len(jobs) > 1 {
+		p.queues = append(p.queues, jobs[1:])
+	}
+	return jobs[0], true
 }
 
 // postpone keeps a failed open job until resume.
@@ -221,10 +234,9 @@ func (p *placer) postpone(j job) {
 func (p *placer) resume() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.jobs = append(p.jobs, p.postponed...)
+	p.addQueue(p.postponed)
 	p.retrying += len(p.postponed)
 	p.postponed = nil
-	p.wakeup.Broadcast()
 }
 
 // retryDone records that an openRetry job has finished or was postponed again.
@@ -252,12 +264,12 @@ func (p *placer) close() {
 func (p *placer) find(topic [16]byte, partition int32) (*partitionSet, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, t := range p.topics[topic] {
-		if at := partition - t.first; at >= 0 && int(at) < len(t.partitions) {
-			return t, true
-		}
+	sets := p.topics[topic]
+	at := sort.Search(len(sets), func(i int) bool { return partition < sets[i].first+int32(len(sets[i].partitions)) })
+	if partition < 0 || at == len(sets) {
+		return nil, false
 	}
-	return nil, false
+	return sets[at], true
 }
 
 // closing returns a channel that is closed when one more set of a deleted topic is closed, or
@@ -265,10 +277,8 @@ func (p *placer) find(topic [16]byte, partition int32) (*partitionSet, bool) {
 func (p *placer) closing(topic [16]byte) <-chan struct{} {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for t := range p.deleted {
-		if t.topic.ID == topic {
-			return t.allClosed
-		}
+	if sets := p.deleted[topic]; len(sets) > 0 {
+		return sets[0].allClosed
 	}
 	return closedChannel
 }
@@ -336,14 +346,17 @@ func (t *partitionSet) awaitUsable(ctx context.Context) error {
 func (p *placer) markClosed(t *partitionSet) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	delete(p.deleted, t)
+	id := t.topic.ID
+	if p.deleted[id] = slices.DeleteFunc(p.deleted[id], func(set *partitionSet) bool { return set == t }); len(p.deleted[id]) == 0 {
+		delete(p.deleted, id)
+	}
 	close(t.allClosed)
 }
 
 // closeAll closes all replicas concurrently, since each waits for its accepted batches.
 func (p *placer) closeAll() error {
 	p.mu.Lock()
-	topics := slices.AppendSeq(slices.Concat(slices.Collect(maps.Values(p.topics))...), maps.Keys(p.deleted))
+	topics := slices.Concat(slices.AppendSeq(slices.Collect(maps.Values(p.topics)), maps.Values(p.deleted))...)
 	p.mu.Unlock()
 	var all sync.WaitGroup
 	var mu sync.Mutex

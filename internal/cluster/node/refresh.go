@@ -47,6 +47,9 @@ func (n *Node) Refresh(ctx context.Context) error {
 	}
 }
 
+// refresh repeats Refresh until it succeeds or ctx ends, and so outlasts an election.
+func (n *Node) refresh(ctx context.Context) error { return n.retryAtLeader(ctx, n.Refresh) }
+
 // joinRefresh returns the next round and makes sure that it will run.
 func (n *Node) joinRefresh() *refreshRound {
 	r := &n.refreshes
@@ -76,7 +79,7 @@ func (n *Node) runRefreshes() {
 			return
 		}
 		ctx, cancel := context.WithTimeout(n.running, refreshTimeout)
-		round.err = n.refresh(ctx)
+		round.err = n.readIndex(ctx)
 		cancel()
 		close(round.done)
 	}

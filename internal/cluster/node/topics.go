@@ -8,6 +8,7 @@ import (
 	"io"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/clienterr"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/partition"
@@ -67,9 +68,11 @@ func (n *Node) createTopic(ctx context.Context, t NewTopic, validateOnly bool) (
 	case err != nil:
 		return nil, err
 	case validateOnly:
+		n.pending.remove(command.Partitions)
 		return planned(command), nil
 	}
-	if err := n.proposePartitions(ctx, command.ID, command.Partitions, command); err != nil {
+	err = n.proposePartitions(ctx, command.ID, command.Partitions, command)
+	if n.pending.remove(command.Partitions); err != nil {
 		return nil, err
 	}
 	if slices.ContainsFunc(command.Partitions, func(replicas []int32) bool { return len(replicas) == 2 }) {
@@ -114,26 +117,18 @@ func planned(c *metadata.CreateTopic) *metadata.Topic {
 	return t
 }
 
-// planTopic validates a new topic and returns the command that creates it.
-func (n *Node) planTopic(t NewTopic) (*metadata.CreateTopic, error) {
+// planTopic validates a new topic and returns the command that creates it. Its partitions are
+// pending; see assignPending.
+func (n *Node) planTopic(t NewTopic) (command *metadata.CreateTopic, err error) {
 	if err := n.Topics().CheckNewTopic(t.Name); err != nil {
 		return nil, err
 	}
-	partitions, err := n.assign(n.Topics(), t)
-	if err != nil {
-		return nil, err
-	}
-	command := &metadata.CreateTopic{
-		Name: t.Name, Partitions: partitions, Rules: dedupe.RulesVersion, Settings: t.Settings,
-		DeletedSince: n.deletedSince(),
-	}
-	if err := n.checkCapacity(partitions); err != nil {
-		return nil, err
-	}
+	command = &metadata.CreateTopic{Name: t.Name, Rules: dedupe.RulesVersion, Settings: t.Settings, DeletedSince: n.deletedSince()}
 	if _, err := io.ReadFull(n.env.Random, command.ID[:]); err != nil {
 		return nil, fmt.Errorf("generate topic ID: %w", err)
 	}
-	return command, nil
+	command.Partitions, err = n.assignPending(t)
+	return command, err
 }
 
 // checkCapacity fails if the partition limit or a full disk prevents creating partitions.
@@ -170,19 +165,6 @@ func (n *Node) checkReplicas(t NewTopic, brokers []metadata.Broker) error {
 			metadata.ErrInvalidReplication, replication, countNodes(len(brokers)))
 	}
 	return nil
-}
-
-// assign returns the replica assignment of a new topic.
-func (n *Node) assign(view *metadata.View, t NewTopic) ([][]int32, error) {
-	if err := n.checkReplicas(t, view.Brokers()); err != nil || t.Assignment != nil {
-		return t.Assignment, err
-	}
-	replication := n.replication(t)
-	brokers := slices.DeleteFunc(slices.Clone(view.Brokers()), func(b metadata.Broker) bool { return !n.Up(b.ID) })
-	if len(brokers) < int(replication) {
-		brokers = view.Brokers() // nodes that are down create their replicas when they return
-	}
-	return metadata.Assign(brokers, loads(view), t.Partitions, replication)
 }
 
 // replication returns the replication factor of a new topic.
@@ -223,7 +205,7 @@ func (n *Node) awaitFounders(ctx context.Context, t NewTopic) error {
 			return nil
 		}
 		if err := n.metadata.WaitApplied(ctx, applied+1); err != nil {
-			return fmt.Errorf("%w: only %d of %d nodes have started", err, len(brokers), len(n.cluster.founders))
+			return fmt.Errorf("%w: %w", err, clienterr.New("only %d of %d nodes have started", len(brokers), len(n.cluster.founders)))
 		}
 	}
 }
@@ -233,24 +215,6 @@ func countNodes(nodes int) string {
 		return "1 node"
 	}
 	return fmt.Sprintf("%d nodes", nodes)
-}
-
-// loads counts the replicas and preferred leaders of each node.
-func loads(view *metadata.View) map[int32]metadata.Load {
-	loads := make(map[int32]metadata.Load)
-	for _, t := range view.All() {
-		for _, p := range t.Partitions {
-			for i, node := range p.Replicas {
-				load := loads[node]
-				load.Replicas++
-				if i == 0 {
-					load.Leaders++
-				}
-				loads[node] = load
-			}
-		}
-	}
-	return loads
 }
 
 // countLocal counts the partitions that have a replica on this node.

@@ -37,6 +37,9 @@ const (
 	electAttempts = 4
 	// The number of concurrent transfers for leader balancing and for Drain.
 	balanceConcurrency, drainConcurrency = 16, 64
+	// transferCallsMax limits the transfers that a node requests from its peers at a time. Like
+	// forwardingMax, it leaves room for the calls that renew the lease.
+	transferCallsMax = 16
 	// drainTimeout limits Drain.
 	drainTimeout = 10 * time.Second
 	// rebalanceDelay is the time from a node's return to the leader balancing that it triggers.
@@ -53,6 +56,9 @@ func (n *Node) ElectLeader(ctx context.Context, t *metadata.Topic, partition int
 	preferred := t.Partitions[partition].Replicas[0]
 	if n.Leadership(t, partition).Leader == preferred {
 		return ErrElectionNotNeeded
+	}
+	if err := ctx.Err(); err != nil {
+		return err
 	}
 	for range electAttempts {
 		if err := n.requestTransfer(ctx, t, partition, preferred); err != nil {
@@ -85,6 +91,12 @@ func (n *Node) requestTransfer(ctx context.Context, t *metadata.Topic, partition
 	}
 	body := binary.BigEndian.AppendUint64(nil, uint64(group))
 	body = binary.BigEndian.AppendUint32(body, uint32(to))
+	select {
+	case n.transferCalls <- struct{}{}:
+		defer func() { <-n.transferCalls }()
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	if _, err := n.cluster.transport.Call(ctx, transport.NodeID(known.Leader), callTransfer, body); err != nil {

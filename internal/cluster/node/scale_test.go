@@ -1,0 +1,138 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+)
+
+// follower returns a node that does not lead the metadata group, once all nodes have registered.
+func (c *testCluster) follower() *Node {
+	c.t.Helper()
+	eventually(c.t, "a metadata leader", func() bool { return c.nodes[0].MetadataLeader() != 0 })
+	n := c.nodes[int(c.nodes[0].MetadataLeader())%len(c.nodes)]
+	eventually(c.t, "all registrations", func() bool { return len(n.Brokers()) == len(c.nodes) })
+	return n
+}
+
+// concurrently calls f for 0 to n-1, all at once, and reports the errors.
+func concurrently(t *testing.T, n int, f func(i int) error) {
+	t.Helper()
+	errs := make([]error, n)
+	var all sync.WaitGroup
+	for i := range n {
+		all.Go(func() { errs[i] = f(i) })
+	}
+	all.Wait()
+	if err := errors.Join(errs...); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// Topics that are planned before any of them is in the metadata are still spread over the nodes.
+func TestConcurrentTopicsAreBalanced(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3)
+		defer c.stopAll()
+		n := c.follower()
+		if _, err := n.CreateTopic(t.Context(), newTopic("validated", 1, 1), true); err != nil {
+			t.Fatal(err)
+		}
+		commands := make([]*metadata.CreateTopic, 12)
+		concurrently(t, len(commands), func(i int) (err error) {
+			commands[i], err = n.planTopic(newTopic(fmt.Sprint("topic", i), 1, 1))
+			return err
+		})
+		concurrently(t, len(commands), func(i int) error {
+			defer n.pending.remove(commands[i].Partitions)
+			return n.proposePartitions(t.Context(), commands[i].ID, commands[i].Partitions, commands[i])
+		})
+		got := map[int32]int{}
+		for _, topic := range n.Topics().All() {
+			got[topic.Partitions[0].Replicas[0]]++
+		}
+		if want := map[int32]int{1: 4, 2: 4, 3: 4}; !maps.Equal(got, want) {
+			t.Errorf("partitions by node = %v, want %v", got, want)
+		}
+		if len(n.pending.loads) > 0 {
+			t.Errorf("pending loads = %v, want none", n.pending.loads)
+		}
+	})
+}
+
+// A peer serves 64 calls of a node at a time, and the node's lease needs one of them. Virtual time
+// passes only if a call is rejected and retried.
+func TestConcurrentChangesShareMetadataRounds(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3)
+		defer c.stopAll()
+		n := c.follower()
+		topic := c.create(int(n.NodeID())-1, newTopic("payments", 1, 1))
+		began := time.Now()
+		concurrently(t, 1000, func(i int) error {
+			if i%2 == 0 {
+				return n.AddPartitions(t.Context(), topic, 2, nil, true)
+			}
+			_, err := n.CreateTopic(t.Context(), newTopic("orders", 1, 1), true)
+			return err
+		})
+		if took := time.Since(began); took >= callBackoff {
+			t.Errorf("validation took %v, want no retried call", took)
+		}
+	})
+}
+
+// The partitions that remain when a request times out must not all be transferred at once.
+func TestElectLeaderAfterTimeoutTransfersNothing(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3)
+		defer c.stopAll()
+		topic := c.create(0, NewTopic{Name: "payments", Assignment: [][]int32{{1, 2, 3}}})
+		advance(2 * rebalanceDelay)
+		if err := c.nodes[0].transfer(1, 2); err != nil {
+			t.Fatal(err)
+		}
+		advance(transferTimeout)
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		if err := c.nodes[1].ElectLeader(ctx, topic, 0); !errors.Is(err, context.Canceled) {
+			t.Errorf("ElectLeader = %v, want context.Canceled", err)
+		}
+		advance(transferTimeout)
+		if leader := c.leader(topic, 0) + 1; leader != 2 {
+			t.Errorf("leader = %d, want 2", leader)
+		}
+	})
+}
+
+func TestSmallTopicOpensBeforeALargeOneIsDone(t *testing.T) {
+	var limit partitionLimit
+	limit.init(metadata.PartitionsMax)
+	var p placer
+	p.init(1, &limit)
+	for i, partitions := range []int{metadata.PartitionsPerTopicMax, 2} {
+		p.add(&metadata.Topic{
+			Name: fmt.Sprint(partitions), ID: [16]byte{byte(i)},
+			Partitions: slices.Repeat([]metadata.Partition{{Replicas: []int32{1}}}, partitions),
+		}, partitionSettings(testSettings()))
+	}
+	var got []string
+	for range 6 {
+		j, _ := p.next()
+		got = append(got, fmt.Sprintf("%s/%d", j.topic.topic.Name, j.partition))
+	}
+	if want := []string{"10000/0", "2/0", "10000/1", "2/1", "10000/2", "10000/3"}; !slices.Equal(got, want) {
+		t.Errorf("jobs = %v, want %v", got, want)
+	}
+}
