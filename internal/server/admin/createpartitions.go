@@ -2,7 +2,6 @@ package admin
 
 import (
 	"context"
-	"fmt"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -19,6 +18,7 @@ func (h *Handler) CreatePartitions(c *request.Call, req *kmsg.CreatePartitionsRe
 	find := h.ConfirmedResolver(ctx)
 	place := make(map[string]int, len(req.Topics))
 	increases := make([]partitionIncrease, 0, len(req.Topics))
+	var quota creationQuota
 	for i := range req.Topics {
 		requested := &req.Topics[i]
 		if first, again := place[requested.Topic]; again {
@@ -37,9 +37,12 @@ func (h *Handler) CreatePartitions(c *request.Call, req *kmsg.CreatePartitionsRe
 		if g.topic == nil && find.Unconfirmed {
 			g.code, g.text = errcode.RequestTimedOut, errcode.MsgTopicUnconfirmed
 		}
+		if g.code == errcode.None && !quota.takePartitions(int(requested.Count)-len(g.topic.Partitions)) {
+			g.code, g.text = errcode.PolicyViolation, msgOverQuota
+		}
 		increases = append(increases, g)
 	}
-	request.Parallel(len(increases), func(i int) { increases[i].execute(ctx, h.Node, req.ValidateOnly) })
+	request.Parallel(len(increases), func(i int) { increases[i].execute(ctx, h, req.ValidateOnly) })
 	const row = 16 // upper bound on the fixed part of a row and of the response
 	size := row
 	for i := range increases {
@@ -47,6 +50,7 @@ func (h *Handler) CreatePartitions(c *request.Call, req *kmsg.CreatePartitionsRe
 	}
 	return c.Reply(size, func() kmsg.Response {
 		resp := kmsg.NewPtrCreatePartitionsResponse()
+		resp.Topics = make([]kmsg.CreatePartitionsResponseTopic, 0, len(increases))
 		for i := range increases {
 			g, row := &increases[i], kmsg.NewCreatePartitionsResponseTopic()
 			row.Topic, row.ErrorCode = g.requested.Topic, int16(g.code)
@@ -67,7 +71,7 @@ type partitionIncrease struct {
 	text      string
 }
 
-func (g *partitionIncrease) execute(ctx context.Context, node request.Node, validateOnly bool) {
+func (g *partitionIncrease) execute(ctx context.Context, h *Handler, validateOnly bool) {
 	if g.code != errcode.None {
 		return
 	}
@@ -78,11 +82,7 @@ func (g *partitionIncrease) execute(ctx context.Context, node request.Node, vali
 			assignment[i] = g.requested.Assignment[i].Replicas
 		}
 	}
-	err := node.AddPartitions(ctx, g.topic, g.requested.Count, assignment, validateOnly)
-	if err == nil {
-		return
-	}
-	if g.code, g.text = errcode.OfChange(err), err.Error(); g.code == errcode.RequestTimedOut {
-		g.text = fmt.Sprintf("timed out, but the partitions may still be added; check the topic's metadata: %v", err)
+	if err := h.Node.AddPartitions(ctx, g.topic, g.requested.Count, assignment, validateOnly); err != nil {
+		g.code, g.text = h.changeFailure(err, "the partitions may still be added: check the topic's metadata")
 	}
 }

@@ -3,87 +3,150 @@ package admin
 import (
 	"context"
 	"fmt"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// CreateTopics handles CreateTopics v0-7. Topics are created independently, in order. A topic
-// reported as created has a ready leader for every partition.
+// CreateTopics handles CreateTopics v0-7. Topics are created independently and concurrently. A
+// topic reported as created has a ready leader for every partition. A duplicate topic gets one row.
 func (h *Handler) CreateTopics(c *request.Call, req *kmsg.CreateTopicsRequest) error {
 	ctx, cancel := h.ChangeContext(c, req.TimeoutMillis)
 	defer cancel()
-	times := make(map[string]int)
-	for i := range req.Topics {
-		times[req.Topics[i].Topic]++
-	}
-	rows := make([]kmsg.CreateTopicsResponseTopic, 0, len(times))
-	configs := newCreatedConfigs(h.layers(h.Node.Topics()))
-	for i := range req.Topics {
-		requested := &req.Topics[i]
-		switch n := times[requested.Topic]; {
-		case n > 1:
-			times[requested.Topic] = -1 // duplicates share one row
-			rows = append(rows, createTopicsError(requested.Topic, errcode.InvalidRequest, "duplicate topic in request"))
-		case n == 1:
-			rows = append(rows, h.createTopic(ctx, requested, configs, req.ValidateOnly))
+	creations := listCreations(req)
+	check := creationCheck{h: h, find: h.ConfirmedResolver(ctx), names: make(map[string]string)}
+	for i := range creations {
+		if t := &creations[i]; t.code == errcode.None {
+			t.code, t.text = check.check(t)
 		}
 	}
-	return c.Reply(h.createTopicsSize(rows), func() kmsg.Response {
-		resp := kmsg.NewPtrCreateTopicsResponse()
-		resp.Topics = rows
-		return resp
+	request.Parallel(len(creations), func(i int) { creations[i].execute(ctx, h, req.ValidateOnly) })
+	configs := newCreatedConfigs(h.layers(h.Node.Topics()), c.Version())
+	const response, row = 16, 48 // upper bounds on the fixed parts
+	size := response
+	for i := range creations {
+		t := &creations[i]
+		if size += row + len(t.requested.Topic) + len(t.text); t.code == errcode.None {
+			size += configs.size(t.spec.Settings)
+		}
+	}
+	resp := kmsg.NewPtrCreateTopicsResponse()
+	return request.ReplyRows(c, size, resp, &resp.Topics, len(creations), func(i int) kmsg.CreateTopicsResponseTopic {
+		return creations[i].row(configs)
 	})
 }
 
-// createTopicsSize returns an upper bound on the encoded size of the response.
-func (h *Handler) createTopicsSize(rows []kmsg.CreateTopicsResponseTopic) int {
-	const response, topic, setting = 16, 48, 16 // upper bounds on the fixed parts
-	size := response
-	for i := range rows {
-		size += topic + len(rows[i].Topic)
-		if text := rows[i].ErrorMessage; text != nil {
-			size += len(*text)
-		}
-		for _, config := range rows[i].Configs {
-			size += setting + len(config.Name) + len(*config.Value)
-		}
-	}
-	return size
+// topicCreation is the request to create one topic.
+type topicCreation struct {
+	requested *kmsg.CreateTopicsRequestTopic
+	spec      request.NewTopic // after execute, with the actual replication factor
+	id        [16]byte         // zero unless created
+	code      errcode.Code
+	text      string
 }
 
-func createTopicsError(name string, code errcode.Code, text string) kmsg.CreateTopicsResponseTopic {
-	row := kmsg.NewCreateTopicsResponseTopic()
-	row.Topic, row.ErrorCode, row.ErrorMessage = name, int16(code), &text
-	row.NumPartitions, row.ReplicationFactor = -1, -1
-	return row
+// listCreations returns one creation per topic name, and rejects those that are listed repeatedly.
+func listCreations(req *kmsg.CreateTopicsRequest) []topicCreation {
+	place := make(map[string]int, len(req.Topics))
+	creations := make([]topicCreation, 0, len(req.Topics))
+	for i := range req.Topics {
+		requested := &req.Topics[i]
+		if first, again := place[requested.Topic]; again {
+			creations[first].code, creations[first].text = errcode.InvalidRequest, "duplicate topic in request"
+			continue
+		}
+		place[requested.Topic] = len(creations)
+		creations = append(creations, topicCreation{requested: requested})
+	}
+	return creations
 }
 
-func (h *Handler) createTopic(ctx context.Context, requested *kmsg.CreateTopicsRequestTopic, configs *createdConfigs, validateOnly bool) kmsg.CreateTopicsResponseTopic {
-	spec, code, err := h.checkPlacement(requested)
+// creationCheck validates the topics of one request, in order.
+type creationCheck struct {
+	h     *Handler
+	find  request.TopicResolver
+	quota creationQuota
+	names map[string]string // of the accepted topics, by the name with '.' replaced by '_'
+}
+
+// check sets t.spec or returns an error. An existing topic is reported as such whatever else is
+// wrong, as in Kafka: applications create their topics at each start and ignore only that error.
+func (k *creationCheck) check(t *topicCreation) (errcode.Code, string) {
+	name := t.requested.Topic
+	if k.find.ByName(name) != nil {
+		return errcode.TopicAlreadyExists, fmt.Sprintf("topic already exists: %q", name)
+	}
+	if !k.quota.takeTopic() {
+		return errcode.PolicyViolation, msgOverQuota
+	}
+	if err := metadata.CheckTopicName(name); err != nil {
+		return errcode.InvalidTopic, k.h.ErrorMessage(errcode.InvalidTopic, err)
+	}
+	code, err := k.validate(t)
+	switch {
+	case err != nil && k.find.Unconfirmed: // for a valid topic, the node waits until it can confirm
+		return errcode.RequestTimedOut, errcode.MsgTopicUnconfirmed
+	case err != nil:
+		return code, errcode.Bound(err.Error())
+	case !k.quota.takePartitions(int(t.spec.Partitions)):
+		return errcode.PolicyViolation, msgOverQuota
+	}
+	k.names[strings.ReplaceAll(name, ".", "_")] = name
+	return errcode.None, ""
+}
+
+// validate sets t.spec. It checks the name, the configs and the placement, in Kafka's order.
+func (k *creationCheck) validate(t *topicCreation) (errcode.Code, error) {
+	name := t.requested.Topic
+	if err := metadata.CheckReserved(name); err != nil {
+		return errcode.InvalidTopic, err
+	}
+	if err := k.find.View.CheckNewTopic(name); err != nil && !k.find.Unconfirmed {
+		return errcode.InvalidTopic, err
+	}
+	if other, ok := k.names[strings.ReplaceAll(name, ".", "_")]; ok {
+		return errcode.InvalidTopic, fmt.Errorf("%w: %q differs from %q in this request only in '.' and '_'", metadata.ErrInvalidName, name, other)
+	}
+	own, err := topicSettings(t.requested.Configs)
 	if err != nil {
-		return createTopicsError(requested.Topic, code, err.Error())
+		return errcode.InvalidConfig, err
 	}
-	spec.Name = requested.Topic
-	if spec.Settings, err = topicSettings(requested.Configs); err != nil {
-		return createTopicsError(requested.Topic, errcode.InvalidConfig, err.Error())
+	spec, code, err := k.h.checkPlacement(t.requested)
+	spec.Name, spec.Settings = name, own
+	t.spec = spec
+	return code, err
+}
+
+// execute creates or validates the topic unless the creation was rejected.
+func (t *topicCreation) execute(ctx context.Context, h *Handler, validateOnly bool) {
+	if t.code != errcode.None {
+		return
 	}
-	topic, err := h.Node.CreateTopic(ctx, spec, validateOnly)
+	topic, err := h.Node.CreateTopic(ctx, t.spec, validateOnly)
 	if err != nil {
-		return createTopicsError(requested.Topic, errcode.OfChange(err), err.Error())
+		t.code, t.text = h.changeFailure(err, "the topic may still be created: retry to find out")
+		return
 	}
-	row := kmsg.NewCreateTopicsResponseTopic()
-	row.Topic, row.NumPartitions, row.ReplicationFactor = requested.Topic, int32(len(topic.Partitions)), spec.Replication
-	if len(topic.Partitions) > 0 {
-		row.ReplicationFactor = int16(len(topic.Partitions[0].Replicas))
-	}
-	row.Configs = configs.of(topic.Settings)
+	t.spec.Replication = int16(len(topic.Partitions[0].Replicas))
 	if !validateOnly {
-		row.TopicID = topic.ID
+		t.id = topic.ID
 	}
+}
+
+func (t *topicCreation) row(configs *createdConfigs) kmsg.CreateTopicsResponseTopic {
+	row := kmsg.NewCreateTopicsResponseTopic()
+	row.Topic, row.ErrorCode = t.requested.Topic, int16(t.code)
+	if t.code != errcode.None {
+		row.ErrorMessage, row.NumPartitions, row.ReplicationFactor = &t.text, -1, -1
+		return row
+	}
+	row.TopicID, row.NumPartitions, row.ReplicationFactor = t.id, t.spec.Partitions, t.spec.Replication
+	row.Configs = configs.of(t.spec.Settings)
 	return row
 }
 
@@ -108,20 +171,39 @@ func topicSettings(configs []kmsg.CreateTopicsRequestTopicConfig) (map[string]st
 	return own, nil
 }
 
-// createdConfigs builds the config rows of a CreateTopics response.
+// createdConfigs builds the config rows of a CreateTopics response. The zero value builds none.
 type createdConfigs struct {
-	describer *describer
-	common    []kmsg.CreateTopicsResponseTopicConfig // for topics without overrides
+	describer  *describer
+	common     []kmsg.CreateTopicsResponseTopicConfig // for topics without overrides
+	commonSize int
 }
 
-func newCreatedConfigs(layers settings.Layers) *createdConfigs {
+// createdConfigFixed is an upper bound on the fixed part of a config row.
+const createdConfigFixed = 16
+
+func newCreatedConfigs(layers settings.Layers, version int16) *createdConfigs {
+	if version < 5 { // the response has no configs
+		return &createdConfigs{}
+	}
 	c := &createdConfigs{describer: newDescriber(layers, false, false)}
-	c.common = c.of(map[string]string{})
+	c.common = c.of(nil)
+	for _, config := range c.common {
+		c.commonSize += createdConfigFixed + len(config.Name) + len(*config.Value)
+	}
 	return c
 }
 
+// size returns an upper bound on the encoded size of the result of of, without building it.
+func (c *createdConfigs) size(own map[string]string) int {
+	size := c.commonSize
+	for _, value := range own {
+		size += createdConfigFixed + len(value)
+	}
+	return size
+}
+
 func (c *createdConfigs) of(own map[string]string) []kmsg.CreateTopicsResponseTopicConfig {
-	if len(own) == 0 && c.common != nil {
+	if c.describer == nil || len(own) == 0 && c.common != nil {
 		return c.common
 	}
 	all := c.describer.ofTopic(own, nil)

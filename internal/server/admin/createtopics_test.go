@@ -218,12 +218,17 @@ func TestCreateTopicsValidation(t *testing.T) {
 func TestCreateTopicsMapsNodeErrors(t *testing.T) {
 	node := fakenode.New()
 	servertest.Run(t, request.Config{}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
-		for err, code := range map[error]int16{raftgroup.ErrNotLeader: 41, fakenode.ErrDisk: -1, metadata.ErrInvalidPartitions: 37} {
+		for err, code := range map[error]int16{raftgroup.ErrNotLeader: 41, metadata.ErrInvalidPartitions: 37} {
 			node.CreateErr = err
 			if row := kafkatest.Ask[*kmsg.CreateTopicsResponse](c, kafkatest.CreateTopics(7, nil)).Topics[0]; row.ErrorCode != code || *row.ErrorMessage != err.Error() {
 				t.Errorf("%v: %+v", err, row)
 			}
 		}
+		node.CreateErr = fakenode.ErrDisk
+		if row := kafkatest.Ask[*kmsg.CreateTopicsResponse](c, kafkatest.CreateTopics(7, nil)).Topics[0]; row.ErrorCode != -1 || !strings.HasSuffix(*row.ErrorMessage, "See the broker's log.") {
+			t.Errorf("internal error: %+v", row)
+		}
+		h.WantLog("request failed", "UNKNOWN_SERVER_ERROR", fakenode.ErrDisk.Error())
 		node.CreateErr, node.CreateGate = nil, make(chan struct{})
 		for timeout, want := range map[int32]time.Duration{5000: 5 * time.Second, 0: 10 * time.Second, -1: 10 * time.Second} {
 			req := kafkatest.CreateTopics(7, nil)
@@ -232,6 +237,59 @@ func TestCreateTopicsMapsNodeErrors(t *testing.T) {
 			row := kafkatest.Ask[*kmsg.CreateTopicsResponse](c, req).Topics[0]
 			if took := time.Since(began); row.ErrorCode != 7 || took != want {
 				t.Errorf("timeout %d: row = %+v after %v, want error 7 at the timeout", timeout, row, took)
+			}
+		}
+	})
+}
+
+// invalidCreations are faults that CreateTopics finds in a new topic.
+var invalidCreations = map[string]func(*kmsg.CreateTopicsRequestTopic){
+	"partitions":  func(r *kmsg.CreateTopicsRequestTopic) { r.NumPartitions = 0 },
+	"replication": func(r *kmsg.CreateTopicsRequestTopic) { r.ReplicationFactor = 0 },
+	"config": func(r *kmsg.CreateTopicsRequestTopic) {
+		r.Configs = []kmsg.CreateTopicsRequestTopicConfig{{Name: "cleanup.policy", Value: new("compact")}}
+	},
+	"assignment": func(r *kmsg.CreateTopicsRequestTopic) {
+		r.ReplicaAssignment = []kmsg.CreateTopicsRequestTopicReplicaAssignment{{Partition: 5}}
+	},
+}
+
+func TestExistingTopicIsReportedBeforeOtherFaults(t *testing.T) {
+	for fault, change := range invalidCreations {
+		node := fakenode.New()
+		node.AddTopic("t", 1)
+		node.AddTopic(metadata.OffsetsTopic, 1)
+		deleted := node.AddTopic("deleted", 1)
+		servertest.Run(t, request.Config{}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
+			create := func(name string, validateOnly bool) int16 {
+				req := kafkatest.CreateTopics(7, change)
+				req.Topics[0].Topic, req.ValidateOnly = name, validateOnly
+				return kafkatest.Ask[*kmsg.CreateTopicsResponse](c, req).Topics[0].ErrorCode
+			}
+			got := []int16{create("t", false), create("t", true), create(metadata.OffsetsTopic, false)}
+			// Another node has created or deleted the topic, and this one has not applied that yet.
+			node.RefreshFunc = func() error { node.AddTopic("created", 1); return nil }
+			got = append(got, create("created", false))
+			node.RefreshFunc = func() error { return node.DeleteTopic(t.Context(), deleted) }
+			if code := create("deleted", false); code == 36 || code == 0 {
+				t.Errorf("%s of a deleted topic: code = %d, want that of the fault", fault, code)
+			}
+			node.RefreshFunc = func() error { return raftgroup.ErrNotLeader }
+			got = append(got, create("unconfirmed", false))
+			if want := []int16{36, 36, 36, 36, 7}; !reflect.DeepEqual(got, want) {
+				t.Errorf("%s: codes = %v, want %v", fault, got, want)
+			}
+		})
+	}
+}
+
+func TestFirstOfCollidingNamesIsCreated(t *testing.T) {
+	servertest.Run(t, request.Config{}, fakenode.New(), func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
+		for _, validateOnly := range []bool{true, false} {
+			req := createRequest(7, 1, "a.b", "a_b")
+			req.ValidateOnly = validateOnly
+			if rows := kafkatest.Ask[*kmsg.CreateTopicsResponse](c, req).Topics; rows[0].ErrorCode != 0 || rows[1].ErrorCode != 17 {
+				t.Errorf("validate only %t: codes = %d %d, want 0 17", validateOnly, rows[0].ErrorCode, rows[1].ErrorCode)
 			}
 		}
 	})

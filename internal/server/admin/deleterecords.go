@@ -72,6 +72,10 @@ func (t *recordDeletion) execute(ctx context.Context, h *Handler) {
 		t.code = errcode.InvalidTopic
 		return
 	}
+	if ctx.Err() != nil { // the partitions that remain must not all start at once
+		t.code = errcode.RequestTimedOut
+		return
+	}
 	var err error
 	if t.logStart, err = replica.DeleteRecords(ctx, t.before); errors.Is(err, partition.ErrOutOfRange) {
 		// A deposed leader that has not noticed yet would reject offsets that it has not seen, so

@@ -3,7 +3,6 @@ package admin
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -19,7 +18,7 @@ func (h *Handler) DeleteTopics(c *request.Call, req *kmsg.DeleteTopicsRequest) e
 	ctx, cancel := h.ChangeContext(c, req.TimeoutMillis)
 	defer cancel()
 	deletions := h.findDeletions(ctx, c.Version(), req)
-	request.Parallel(len(deletions), func(i int) { deletions[i].execute(ctx, h.Node) })
+	request.Parallel(len(deletions), func(i int) { deletions[i].execute(ctx, h) })
 	h.awaitFence(ctx, deletions)
 	const response, row = 16, 32 // upper bounds on the fixed parts
 	size := response
@@ -125,22 +124,18 @@ func (d *topicDeletion) nameOf() string {
 }
 
 // execute deletes the topic unless the deletion was rejected.
-func (d *topicDeletion) execute(ctx context.Context, node request.Node) {
+func (d *topicDeletion) execute(ctx context.Context, h *Handler) {
 	if d.code != errcode.None {
 		return
 	}
-	err := node.DeleteTopic(ctx, d.topic)
+	err := h.Node.DeleteTopic(ctx, d.topic)
 	switch {
 	case err == nil:
 	case errors.Is(err, metadata.ErrUnknownTopic) && d.name == nil:
 		d.topic = nil
 		d.reject(errcode.UnknownTopicID, "topic ID no longer exists")
 	default:
-		text := err.Error()
-		if errcode.OfChange(err) == errcode.RequestTimedOut {
-			text = fmt.Sprintf("timed out, but the topic may still be deleted; retry to find out: %v", err)
-		}
-		d.reject(errcode.OfChange(err), text)
+		d.reject(h.changeFailure(err, "the topic may still be deleted: retry to find out"))
 	}
 }
 
@@ -155,9 +150,10 @@ func (h *Handler) awaitFence(ctx context.Context, deletions []topicDeletion) {
 		return
 	}
 	if err := h.Node.AwaitDeletions(ctx); err != nil {
+		text := h.ErrorMessage(errcode.RequestTimedOut, err)
 		for i := range deletions {
 			if deleted(deletions[i]) {
-				deletions[i].reject(errcode.RequestTimedOut, err.Error())
+				deletions[i].reject(errcode.RequestTimedOut, text)
 			}
 		}
 	}

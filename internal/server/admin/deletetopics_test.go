@@ -119,18 +119,26 @@ func TestDeleteTopicsMapsNodeErrors(t *testing.T) {
 		node.AddTopic(name, 1)
 	}
 	servertest.Run(t, request.Config{}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
-		for err, code := range map[error]int16{
-			raftgroup.ErrNotLeader: 41, fakenode.ErrDisk: -1, raftgroup.ErrStopped: 7, context.Canceled: 7,
-			fmt.Errorf("%w: a", metadata.ErrUnknownTopic): 3, fmt.Errorf("%w: %w", partition.ErrDiskFull, fakenode.ErrDisk): 56,
+		for err, want := range map[error]string{
+			raftgroup.ErrNotLeader: "41 not the leader",
+			raftgroup.ErrStopped:   "7 partition is stopped; the topic may still be deleted",
+			context.Canceled:       "7 broker is shutting down; the topic may still be deleted",
+			fakenode.ErrDisk:       "-1 The server experienced an unexpected error",
+
+			fmt.Errorf("%w: a", metadata.ErrUnknownTopic):                 "3 unknown topic: a",
+			fmt.Errorf("%w: %w", partition.ErrDiskFull, fakenode.ErrDisk): "56 disk is full",
 		} {
 			node.DeleteErr = err
 			row := kafkatest.Ask[*kmsg.DeleteTopicsResponse](c, kafkatest.DeleteTopics(6, "a")).Topics[0]
-			if row.ErrorCode != code || !strings.Contains(*row.ErrorMessage, err.Error()) || *row.Topic != "a" {
+			if !strings.HasPrefix(fmt.Sprint(row.ErrorCode, " ", *row.ErrorMessage), want) || *row.Topic != "a" {
 				t.Errorf("%v: %+v", err, row)
 			}
 			row = kafkatest.Ask[*kmsg.DeleteTopicsResponse](c, kafkatest.DeleteTopics(6, "#a")).Topics[0]
 			if errors.Is(err, metadata.ErrUnknownTopic) != (row.ErrorCode == 100 && row.Topic == nil && row.TopicID == kafkatest.TopicID("a")) {
 				t.Errorf("%v, by ID: row = %+v, want error 100 for ErrUnknownTopic only", err, row)
+			}
+			if errors.Is(err, fakenode.ErrDisk) {
+				h.WantLog("request failed", err.Error())
 			}
 		}
 		node.DeleteErr, node.DeleteGates = nil, map[string]chan struct{}{"slow": make(chan struct{})}

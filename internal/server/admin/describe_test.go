@@ -44,7 +44,7 @@ func TestDescribeCluster(t *testing.T) {
 				}
 			}
 			if got != x.want || (resp.ErrorCode == 0) != (resp.ErrorMessage == nil) || resp.ClusterID != node.ClusterID() ||
-				resp.ClusterAuthorizedOperations != -1<<31 || resp.ErrorCode == 0 && resp.ControllerID != fakenode.ID {
+				(resp.ClusterAuthorizedOperations == -1<<31) == (resp.ErrorCode == 0) || resp.ErrorCode == 0 && resp.ControllerID != fakenode.ID {
 				t.Errorf("%+v: %s, %+v", x, got, resp)
 			}
 		}

@@ -39,6 +39,9 @@ func (h *Handler) DescribeCluster(c *request.Call, req *kmsg.DescribeClusterRequ
 			return resp
 		}
 		resp.ControllerID = h.Node.NodeID() // as in Metadata
+		if req.IncludeClusterAuthorizedOperations {
+			resp.ClusterAuthorizedOperations = request.ClusterOperations
+		}
 		for i := range brokers {
 			b := &brokers[i]
 			row := kmsg.NewDescribeClusterResponseBroker()

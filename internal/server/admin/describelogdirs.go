@@ -1,6 +1,8 @@
 package admin
 
 import (
+	"iter"
+	"maps"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -12,17 +14,21 @@ import (
 // DescribeLogDirs handles DescribeLogDirs v1-4 (KIP-113, KIP-827). It reports the data directory
 // and the size of each requested replica on this node. Offline replicas are omitted, as in Kafka.
 func (h *Handler) DescribeLogDirs(c *request.Call, req *kmsg.DescribeLogDirsRequest) error {
-	stored, size := h.storedPartitions(req)
+	const response, topic, partition = 64, 16, 32 // upper bounds on the fixed parts
+	stored, size := h.storedPartitions(req), response
+	for t, partitions := range stored {
+		size += topic + len(t.Name) + partition*len(partitions)
+	}
 	disk := h.Node.Disk()
 	return c.Reply(size+len(disk.Dir), func() kmsg.Response {
 		resp := kmsg.NewPtrDescribeLogDirsResponse()
 		dir := kmsg.NewDescribeLogDirsResponseDir()
 		dir.Dir, dir.TotalBytes, dir.UsableBytes = disk.Dir, disk.Total, disk.Usable
-		for _, t := range stored {
+		for t, partitions := range stored {
 			topic := kmsg.NewDescribeLogDirsResponseDirTopic()
-			topic.Topic = t.topic.Name
-			for _, index := range t.partitions {
-				here, ok := h.Node.Partition(t.topic.ID, index)
+			topic.Topic = t.Name
+			for _, index := range partitions {
+				here, ok := h.Node.Partition(t.ID, index)
 				if !ok || here.Status().Offline != nil {
 					continue
 				}
@@ -40,36 +46,35 @@ func (h *Handler) DescribeLogDirs(c *request.Call, req *kmsg.DescribeLogDirsRequ
 	})
 }
 
-// storedTopic is a topic with its requested partitions that have a local replica, in ascending
-// order.
-type storedTopic struct {
-	topic      *metadata.Topic
-	partitions []int32
-}
-
-// storedPartitions returns the requested local partitions without duplicates, and an upper bound on
-// the response size.
-func (h *Handler) storedPartitions(req *kmsg.DescribeLogDirsRequest) (stored []storedTopic, size int) {
-	const response, topic, partition = 64, 16, 32 // upper bounds on the fixed parts
-	spec := make(map[string][]int32)
+// storedPartitions returns the requested topics with their requested partitions that have a local
+// replica, ascending and without duplicates. It yields the same values each time.
+func (h *Handler) storedPartitions(req *kmsg.DescribeLogDirsRequest) iter.Seq2[*metadata.Topic, []int32] {
+	view, requested := h.Node.Topics(), make(map[string][]int32)
 	for _, t := range req.Topics {
-		spec[t.Topic] = append(spec[t.Topic], t.Partitions...)
+		requested[t.Topic] = append(requested[t.Topic], t.Partitions...)
 	}
-	size = response
-	for _, t := range h.Node.Topics().All() {
-		of, requested := spec[t.Name]
-		if !requested && req.Topics != nil {
-			continue
+	var named []*metadata.Topic
+	for _, name := range slices.Sorted(maps.Keys(requested)) {
+		if topic, ok := view.ByName(name); ok {
+			named = append(named, topic)
+			slices.Sort(requested[name])
 		}
-		slices.Sort(of)
-		here := storedTopic{topic: t}
-		for i := range t.Partitions {
-			if _, wants := slices.BinarySearch(of, int32(i)); (wants || req.Topics == nil) && slices.Contains(t.Partitions[i].Replicas, h.Node.NodeID()) {
-				here.partitions = append(here.partitions, int32(i))
+	}
+	return func(yield func(*metadata.Topic, []int32) bool) {
+		topics := named
+		if req.Topics == nil {
+			topics = view.All()
+		}
+		for _, t := range topics {
+			var local []int32
+			for i := range t.Partitions {
+				if _, wanted := slices.BinarySearch(requested[t.Name], int32(i)); (wanted || req.Topics == nil) && slices.Contains(t.Partitions[i].Replicas, h.Node.NodeID()) {
+					local = append(local, int32(i))
+				}
+			}
+			if !yield(t, local) {
+				return
 			}
 		}
-		stored = append(stored, here)
-		size += topic + len(t.Name) + partition*len(here.partitions)
 	}
-	return stored, size
 }

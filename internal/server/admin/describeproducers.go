@@ -18,20 +18,31 @@ import (
 // producersMax limits the producers in one response, unless a single partition has more.
 const producersMax = 250_000
 
+var msgTooManyProducers = fmt.Sprintf("a response holds at most %d producers: request fewer partitions at a time", producersMax)
+
+// confirmTimePerPartition extends request.ConfirmTimeout, since only request.ParallelMax partitions
+// are confirmed at a time. With 100,000 partitions the total stays below the clients' 30 s.
+const confirmTimePerPartition = 200 * time.Microsecond
+
 // DescribeProducers handles DescribeProducers v0 (KIP-664). It returns the producer state of
 // partitions that this node leads. LastTimestamp is the log time of the producer's last batch, on
 // which expiry is based. The oncemq CLI can also request each producer's recent batches
 // (wire.ProducerWindow).
 func (h *Handler) DescribeProducers(c *request.Call, req *kmsg.DescribeProducersRequest) error {
-	ctx, cancel := context.WithTimeout(c.Ctx, request.ConfirmTimeout)
+	partitions := 0
+	for i := range req.Topics {
+		partitions += len(req.Topics[i].Partitions)
+	}
+	ctx, cancel := context.WithTimeout(c.Ctx, request.ConfirmTimeout+time.Duration(partitions)*confirmTimePerPartition)
 	defer cancel()
 	find := h.Resolver(ctx)
-	const response, topic, partition, producer = 16, 16, 64, 40 // upper bounds on the fixed parts
+	// upper bounds on the fixed parts; a partition's includes the message of an error in row
+	const response, topic, partition, producer = 16, 16, 128, 40
 	size, bytes := response, producer
 	if wire.RequestsProducerWindows(req) {
 		bytes += wire.ProducerWindowBytes
 	}
-	var requested []producerQuery
+	requested := make([]producerQuery, 0, partitions)
 	for i := range req.Topics {
 		found := find.ByName(req.Topics[i].Topic)
 		size += topic + len(req.Topics[i].Topic)
@@ -43,7 +54,7 @@ func (h *Handler) DescribeProducers(c *request.Call, req *kmsg.DescribeProducers
 	producers := 0
 	for i := range requested {
 		if producers > 0 && producers+requested[i].producers > producersMax {
-			requested[i].reject(errcode.InvalidRequest, fmt.Sprintf("a response holds at most %d producers: request fewer partitions at a time", producersMax))
+			requested[i].reject(errcode.InvalidRequest, msgTooManyProducers)
 		}
 		producers += requested[i].producers
 		size += partition + len(requested[i].text) + requested[i].producers*bytes
@@ -56,7 +67,7 @@ func (h *Handler) DescribeProducers(c *request.Call, req *kmsg.DescribeProducers
 			topic.Topic = req.Topics[i].Topic
 			topic.Partitions = make([]kmsg.DescribeProducersResponseTopicPartition, len(req.Topics[i].Partitions))
 			for j := range topic.Partitions {
-				topic.Partitions[j] = requested[j].row(ctx, wire.RequestsProducerWindows(req))
+				topic.Partitions[j] = requested[j].row(ctx, h, wire.RequestsProducerWindows(req))
 			}
 			requested = requested[len(topic.Partitions):]
 		}
@@ -100,14 +111,15 @@ func (a *producerQuery) find(ctx context.Context, h *Handler) {
 	}
 }
 
-func (a *producerQuery) row(ctx context.Context, windows bool) kmsg.DescribeProducersResponseTopicPartition {
+func (a *producerQuery) row(ctx context.Context, h *Handler, windows bool) kmsg.DescribeProducersResponseTopicPartition {
 	row := kmsg.NewDescribeProducersResponseTopicPartition()
 	row.Partition = a.index
 	var state partition.Producers
 	if a.code == errcode.None {
 		var err error
 		if state, err = a.leader.Producers(ctx); err != nil {
-			a.reject(errcode.OfRead(err), err.Error())
+			code := errcode.OfRead(err)
+			a.reject(code, h.ErrorMessage(code, err))
 		}
 	}
 	if a.code != errcode.None {

@@ -29,15 +29,16 @@ func (h *Handler) DescribeTopicPartitions(c *request.Call, req *kmsg.DescribeTop
 		}
 		from = cursor{}
 	}
-	slices.SortFunc(rows, func(a, b metadataRow) int { return cmp.Compare(*a.name, *b.name) })
 	rows = slices.DeleteFunc(rows, func(r metadataRow) bool { return *r.name < from.topic })
+	slices.SortFunc(rows, func(a, b metadataRow) int { return cmp.Compare(*a.name, *b.name) })
 	limit := min(max(int(req.ResponsePartitionLimit), 1), describedPartitionsMax)
 	parts, next := paginate(rows, from, limit)
-	return c.Reply(metadataSize(nil, rows[:len(parts)])+len(next.topic), func() kmsg.Response {
+	page := slices.Clone(rows[:len(parts)]) // the other rows are freed while Reply waits
+	return c.Reply(metadataSize(nil, page)+len(next.topic), func() kmsg.Response {
 		resp := kmsg.NewPtrDescribeTopicPartitionsResponse()
 		resp.Topics = make([]kmsg.DescribeTopicPartitionsResponseTopic, len(parts))
 		for i, p := range parts {
-			resp.Topics[i] = h.describeRange(rows[i], p)
+			resp.Topics[i] = h.describeRange(page[i], p)
 		}
 		if next != (cursor{}) {
 			resp.NextCursor = &kmsg.DescribeTopicPartitionsResponseNextCursor{Topic: next.topic, Partition: int32(next.partition)}
@@ -82,10 +83,7 @@ func paginate(rows []metadataRow, from cursor, limit int) (parts []partitionRang
 // topicRows resolves the requested topics without duplicates, or all if none is named.
 func (h *Handler) topicRows(c *request.Call, req *kmsg.DescribeTopicPartitionsRequest) (rows []metadataRow) {
 	if len(req.Topics) == 0 {
-		for _, topic := range h.Node.Topics().All() {
-			rows = append(rows, metadataRow{topic: topic, name: &topic.Name})
-		}
-		return rows
+		return allRows(h.Node.Topics())
 	}
 	find := h.Resolver(c.Ctx)
 	names := make(map[string]struct{})
@@ -93,7 +91,7 @@ func (h *Handler) topicRows(c *request.Call, req *kmsg.DescribeTopicPartitionsRe
 		name := &req.Topics[i].Topic
 		if _, again := names[*name]; !again {
 			names[*name] = struct{}{}
-			rows = append(rows, h.metadataByName(&find, name, false))
+			rows = append(rows, metadataByName(&find, name))
 		}
 	}
 	return rows
@@ -104,6 +102,9 @@ func (h *Handler) topicRows(c *request.Call, req *kmsg.DescribeTopicPartitionsRe
 func (h *Handler) describeRange(r metadataRow, p partitionRange) kmsg.DescribeTopicPartitionsResponseTopic {
 	row := kmsg.NewDescribeTopicPartitionsResponseTopic()
 	row.Topic, row.ErrorCode = r.name, int16(r.code)
+	if r.code != errcode.InvalidRequest { // this API reports them without being asked
+		row.AuthorizedOperations = request.TopicOperations
+	}
 	if r.topic == nil {
 		return row
 	}

@@ -113,7 +113,7 @@ func (e *election) execute(ctx context.Context, h *Handler) {
 	if err == nil {
 		return
 	}
-	if e.code, e.text = errcode.OfChange(err), err.Error(); e.code == errcode.NotController {
+	if e.code, e.text = h.changeFailure(err, "the leader may still change"); e.code == errcode.NotController {
 		e.code = errcode.LeaderNotAvailable // the missing leader is the partition's
 	}
 }

@@ -3,6 +3,7 @@ package admin
 // Exported for the tests in package admin_test.
 const (
 	InitialLeaderEpoch = initialLeaderEpoch
+	NewTopicsMax       = newTopicsMax
 	ProducersMax       = producersMax
 	UnlistAfter        = unlistAfter
 )

@@ -1,6 +1,8 @@
 package admin
 
 import (
+	"context"
+
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -13,16 +15,24 @@ import (
 // returned with ready leaders. Duplicates get one row, so that a request cannot inflate the
 // response.
 func (h *Handler) Metadata(c *request.Call, req *kmsg.MetadataRequest) error {
-	rows := h.metadataRows(c, req)
+	listRows := h.metadataRows(c, req)
 	brokers := h.Node.Brokers()
-	return c.Reply(metadataSize(brokers, rows), func() kmsg.Response {
+	return c.Reply(metadataSize(brokers, listRows()), func() kmsg.Response {
 		resp := kmsg.NewPtrMetadataResponse()
 		clusterID := h.Node.ClusterID()
 		// any node accepts controller requests
 		resp.ClusterID, resp.ControllerID = &clusterID, h.Node.NodeID()
+		if req.IncludeClusterAuthorizedOperations {
+			resp.AuthorizedOperations = request.ClusterOperations
+		}
+		rows := listRows()
 		resp.Topics = make([]kmsg.MetadataResponseTopic, len(rows))
-		for i := range rows {
-			resp.Topics[i] = h.describeTopic(rows[i])
+		for i, row := range rows {
+			resp.Topics[i] = h.describeTopic(row)
+			// As in Kafka, a missing topic has them too, unless it was requested by ID.
+			if req.IncludeTopicAuthorizedOperations && (row.topic != nil || row.id == [16]byte{} && row.name != nil) {
+				resp.Topics[i].AuthorizedOperations = request.TopicOperations
+			}
 		}
 		for _, b := range h.listedBrokers(brokers, resp.Topics) {
 			broker := kmsg.NewMetadataResponseBroker()
@@ -68,19 +78,17 @@ func metadataSize(brokers []metadata.Broker, rows []metadataRow) int {
 	return size
 }
 
-// metadataRows resolves the requested topics, auto-creating them if allowed.
-func (h *Handler) metadataRows(c *request.Call, req *kmsg.MetadataRequest) (rows []metadataRow) {
+// metadataRows resolves the requested topics, auto-creating them if allowed. It returns a function,
+// so that a request for all topics holds no rows while it waits for memory.
+func (h *Handler) metadataRows(c *request.Call, req *kmsg.MetadataRequest) func() []metadataRow {
 	if all := req.Topics == nil || c.Version() == 0 && len(req.Topics) == 0; all {
-		for _, topic := range h.Node.Topics().All() {
-			rows = append(rows, metadataRow{topic: topic})
-		}
-		return rows
+		view := h.Node.Topics()
+		return func() []metadataRow { return allRows(view) }
 	}
-	// Before v4 a client could not opt out of auto-creation.
-	create := !h.Config.NoAutoCreateTopics && (req.AllowAutoTopicCreation || c.Version() < 4)
 	ctx, cancel := h.ChangeContext(c, 0)
 	defer cancel()
 	find := h.Resolver(ctx)
+	rows := make([]metadataRow, 0, len(req.Topics))
 	names, ids := make(map[string]struct{}), make(map[[16]byte]struct{})
 	for i := range req.Topics {
 		requested := &req.Topics[i]
@@ -91,8 +99,21 @@ func (h *Handler) metadataRows(c *request.Call, req *kmsg.MetadataRequest) (rows
 			}
 		} else if _, again := names[*requested.Topic]; !again {
 			names[*requested.Topic] = struct{}{}
-			rows = append(rows, h.metadataByName(&find, requested.Topic, create))
+			rows = append(rows, metadataByName(&find, requested.Topic))
 		}
+	}
+	// Before v4 a client could not opt out of auto-creation.
+	if !h.Config.NoAutoCreateTopics && (req.AllowAutoTopicCreation || c.Version() < 4) {
+		h.autoCreate(ctx, rows)
+	}
+	return func() []metadataRow { return rows }
+}
+
+func allRows(view *metadata.View) []metadataRow {
+	topics := view.All()
+	rows := make([]metadataRow, len(topics))
+	for i, topic := range topics {
+		rows[i] = metadataRow{topic: topic, name: &topic.Name}
 	}
 	return rows
 }
@@ -110,18 +131,40 @@ func metadataByID(find *request.TopicResolver, version int16, requested *kmsg.Me
 	return metadataRow{topic: topic, id: requested.TopicID, code: find.NotFoundCode(errcode.UnknownTopicID, errcode.LeaderNotAvailable)}
 }
 
-func (h *Handler) metadataByName(find *request.TopicResolver, name *string, create bool) metadataRow {
+func metadataByName(find *request.TopicResolver, name *string) metadataRow {
 	if metadata.CheckTopicName(*name) != nil {
 		return metadataRow{name: name, code: errcode.InvalidTopic}
 	}
 	row := metadataRow{topic: find.ByName(*name), name: name}
 	row.code = find.NotFoundCode(errcode.UnknownTopicOrPartition, errcode.LeaderNotAvailable)
-	if row.topic == nil && create && !find.Unconfirmed {
-		_, err := h.Node.CreateTopic(find.Ctx, request.NewTopic{Name: *name, Partitions: h.Config.NumPartitions, Replication: -1}, false)
-		row.topic, _ = h.Node.Topics().ByName(*name) // created by this request or a concurrent one
-		row.code = autoCreateCode(err)
-	}
 	return row
+}
+
+// autoCreate creates the topics that were requested by name and are known not to exist. Those
+// beyond the request's quota are created when the client retries, and so are those that remain
+// after half the timeout: franz-go does not wait for all of it.
+func (h *Handler) autoCreate(ctx context.Context, rows []metadataRow) {
+	var quota creationQuota
+	var missing []*metadataRow
+	for i := range rows {
+		if row := &rows[i]; row.topic == nil && row.code == errcode.UnknownTopicOrPartition {
+			row.code = errcode.LeaderNotAvailable
+			if quota.takeTopic() && quota.takePartitions(int(h.Config.NumPartitions)) {
+				missing = append(missing, row)
+			}
+		}
+	}
+	starting, cancel := context.WithTimeout(ctx, h.Config.AutoCreateTimeout/2)
+	defer cancel()
+	request.Parallel(len(missing), func(i int) {
+		if starting.Err() != nil {
+			return
+		}
+		row := missing[i]
+		_, err := h.Node.CreateTopic(ctx, request.NewTopic{Name: *row.name, Partitions: h.Config.NumPartitions, Replication: -1}, false)
+		row.topic, _ = h.Node.Topics().ByName(*row.name) // created by this request or a concurrent one
+		row.code = autoCreateCode(err)
+	})
 }
 
 // autoCreateCode returns the code for a topic that could not be auto-created.

@@ -15,8 +15,9 @@ func TestUnconfirmedTopicErrorsAreRetriable(t *testing.T) {
 	node.RefreshFunc = func() error { return errors.New("no majority") }
 	h := New(&request.Env{Node: node})
 	find := h.Resolver(context.Background())
-	row := h.metadataByName(&find, new("none"), true)
-	if row.code != errcode.LeaderNotAvailable || len(node.Created) > 0 {
+	rows := []metadataRow{metadataByName(&find, new("none"))}
+	h.autoCreate(t.Context(), rows)
+	if row := rows[0]; row.code != errcode.LeaderNotAvailable || len(node.Created) > 0 {
 		t.Errorf("Metadata: code = %d, created = %v; want LEADER_NOT_AVAILABLE and no topic", row.code, node.Created)
 	}
 	d := topicDeletion{name: new("none")}
