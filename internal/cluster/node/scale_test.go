@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/server/errcode"
 )
 
 // follower returns a node that does not lead the metadata group, once all nodes have registered.
@@ -135,4 +136,29 @@ func TestSmallTopicOpensBeforeALargeOneIsDone(t *testing.T) {
 	if want := []string{"10000/0", "2/0", "10000/1", "2/1", "10000/2", "10000/3"}; !slices.Equal(got, want) {
 		t.Errorf("jobs = %v, want %v", got, want)
 	}
+}
+
+// Clients learn why a change timed out, but not how the calls to the peers failed.
+func TestTimeoutWithoutAMajorityHasAMessageForClients(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3)
+		defer c.stopAll()
+		n := c.follower()
+		defer c.net.freeze(c.founders[n.NodeID()-1])()
+		for _, x := range []struct {
+			timeout time.Duration
+			want    string
+		}{
+			{100 * time.Millisecond, "timed out: metadata leader is unavailable: a majority of the nodes must be available"},
+			{10 * time.Second, "timed out: no metadata leader: a majority of the nodes must be available"},
+		} {
+			ctx, cancel := context.WithTimeout(t.Context(), x.timeout)
+			_, err := n.CreateTopic(ctx, newTopic("payments", 1, 1), false)
+			cancel()
+			if got, _ := errcode.Message(errcode.OfChange(err), err); got != x.want {
+				t.Errorf("message = %q, want %q", got, x.want)
+			}
+		}
+	})
 }
