@@ -73,8 +73,8 @@ func (p Prefix) ParseHeader(rest []byte) (clientID, body []byte, err error) {
 	return clientID, r.src, nil
 }
 
-// Decode decodes body into req at the prefix's version. Only byte fields of req alias body. Call
-// Measure first: a body can decode to a hundred times its size.
+// Decode decodes body into req at the prefix's version. Only byte fields and tagged fields of req
+// alias body. Call Measure first: a body can decode to a hundred times its size.
 func (p Prefix) Decode(req kmsg.Request, body []byte) error {
 	req.SetVersion(p.Version)
 	if err := req.ReadFrom(body); err != nil {

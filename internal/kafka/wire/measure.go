@@ -30,6 +30,8 @@ type Size struct {
 	Entries int
 	// Details counts the other array elements, such as configs and replicas.
 	Details int
+	// Tags counts the tagged fields. Their decoded values may alias the body.
+	Tags int
 	// Bytes is the most that Decode allocates, apart from a few KiB.
 	Bytes int64
 }
@@ -136,6 +138,7 @@ func (s *scanner) tags() (bytes int) {
 	for n := s.uvarint(); n > 0 && !s.bad; n-- {
 		s.uvarint()
 		bytes += len(s.span(int(s.uvarint())))
+		s.size.Tags++
 		s.size.Bytes += tagBytes
 	}
 	return bytes

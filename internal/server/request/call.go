@@ -28,7 +28,7 @@ type Call struct {
 	ClientID, Body []byte
 	KeepsBytes     bool // the handler uses ClientID or byte fields of the request
 	RemoteAddr     net.Addr
-	Frame          *Frame               // released as soon as Body is decoded
+	Frame          *Frame               // released, and nil, once Body is decoded
 	DecodedMem     memlimit.Reservation // covers the decoded request
 	// Out is the response frame, and OutMem its share of Budgets.Responses. A large response is
 	// built in the pooled buffer OutFrame.

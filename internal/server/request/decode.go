@@ -17,15 +17,18 @@ const (
 	detailBytes = 32
 )
 
-// Decode waits for DecodedMem, decodes Body into req and releases Frame. Afterward ClientID and the
-// byte fields of req are valid only if KeepsBytes is set.
+// Decode waits for DecodedMem, decodes Body into req and releases Frame. Afterward nothing refers
+// to the frame, which would otherwise stay in memory without a reservation. ClientID and the byte
+// fields of req may be used only if KeepsBytes is set.
 //
 // Decode reports whether the request may be executed. If not, either the error must close the
 // connection, or it is nil and Out rejects the request as too large.
 func (c *Call) Decode(req kmsg.Request) (bool, error) {
 	defer func() {
-		c.Body = nil
 		c.Frame.Release()
+		if c.Frame, c.Body = nil, nil; !c.KeepsBytes {
+			c.ClientID = nil
+		}
 	}()
 	size, err := c.Prefix.Measure(c.Body)
 	if errors.Is(err, wire.ErrTooLarge) {
@@ -35,7 +38,8 @@ func (c *Call) Decode(req kmsg.Request) (bool, error) {
 		return false, err
 	}
 	memory := size.Bytes + entryBytes*int64(size.Entries) + detailBytes*int64(size.Details) - UnmeteredBytes
-	if c.KeepsBytes {
+	copied := c.KeepsBytes || size.Tags > 0
+	if copied {
 		memory += int64(len(c.ClientID) + len(c.Body))
 	}
 	var ok bool
@@ -43,7 +47,7 @@ func (c *Call) Decode(req kmsg.Request) (bool, error) {
 	if c.DecodedMem, ok = bySize(memory, &budgets.Decoded, &budgets.DecodedLarge).Reserve(memory, c.Closed, nil); !ok {
 		return false, ErrAborted
 	}
-	if c.KeepsBytes {
+	if copied {
 		c.ClientID, c.Body = bytes.Clone(c.ClientID), bytes.Clone(c.Body)
 	}
 	err = c.Prefix.Decode(req, c.Body)
