@@ -1,6 +1,7 @@
 package server
 
 import (
+	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -19,4 +20,20 @@ const (
 // FrameOf returns the request frame that holds the batch of s.
 func FrameOf(s *partition.Submission) *request.Frame {
 	return s.Done.(*producedPartition).call.frame
+}
+
+// ServedKeys returns the APIs of the dispatch table.
+func ServedKeys() (keys []wire.Key) {
+	for _, a := range apis {
+		keys = append(keys, a.key)
+	}
+	return keys
+}
+
+// ReservedBytes returns the memory reserved in all budgets of s.
+func ReservedBytes(s *Server) (bytes int64) {
+	for _, b := range namedBudgets(&s.Budgets) {
+		bytes += b.budget.Reserved()
+	}
+	return bytes
 }

@@ -1,0 +1,227 @@
+package server_test
+
+import (
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/server/errcode"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
+)
+
+// workload is what a request asks about: the same partitions of each topic, or consumer groups.
+type workload struct {
+	topics, groups []string
+	partitions     []int32
+}
+
+// sizedAPI builds an API's request for a workload, and describes its response if the topics exist
+// and the consumer groups do not.
+type sizedAPI struct {
+	build   func(w workload) kmsg.Request
+	results func(w workload) int // the least number of error code fields that hold code
+	code    errcode.Code
+}
+
+func perPartition(w workload) int { return len(w.topics) * len(w.partitions) }
+func perTopic(w workload) int     { return len(w.topics) }
+func perGroup(w workload) int     { return len(w.groups) }
+func once(workload) int           { return 1 }
+
+func each[In, Out any](in []In, f func(In) Out) []Out {
+	out := make([]Out, len(in))
+	for i := range in {
+		out[i] = f(in[i])
+	}
+	return out
+}
+
+// topicConfigs are name and value.
+var topicConfigs = [][2]string{{"retention.ms", "86400000"}, {"segment.bytes", "1048576"}, {"max.message.bytes", "2000000"}}
+
+// sizedAPIs has a row for every row of the dispatch table. Versions are the newest that name topics.
+var sizedAPIs = map[wire.Key]sizedAPI{
+	wire.KeyProduce: {func(w workload) kmsg.Request {
+		records := kafkatest.Plain(1, "")
+		partitions := each(w.partitions, func(p int32) kmsg.ProduceRequestTopicPartition {
+			return kmsg.ProduceRequestTopicPartition{Partition: p, Records: records}
+		})
+		return &kmsg.ProduceRequest{Version: 12, Acks: -1, TimeoutMillis: 1000, Topics: each(w.topics, func(t string) kmsg.ProduceRequestTopic {
+			return kmsg.ProduceRequestTopic{Topic: t, Partitions: partitions}
+		})}
+	}, perPartition, errcode.None},
+	wire.KeyFetch: {func(w workload) kmsg.Request {
+		req := kafkatest.Fetch(12, make([]int64, len(w.partitions))...)
+		partitions := req.Topics[0].Partitions
+		for i, p := range w.partitions {
+			partitions[i].Partition = p
+		}
+		req.SessionEpoch, req.MaxWaitMillis = 0, 500
+		req.Topics = each(w.topics, func(t string) kmsg.FetchRequestTopic { return kmsg.FetchRequestTopic{Topic: t, Partitions: partitions} })
+		return req
+	}, perPartition, errcode.None},
+	wire.KeyListOffsets: {func(w workload) kmsg.Request {
+		partitions := each(w.partitions, func(p int32) kmsg.ListOffsetsRequestTopicPartition {
+			return kmsg.ListOffsetsRequestTopicPartition{Partition: p, CurrentLeaderEpoch: -1, Timestamp: -1}
+		})
+		return &kmsg.ListOffsetsRequest{Version: 9, ReplicaID: -1, Topics: each(w.topics, func(t string) kmsg.ListOffsetsRequestTopic {
+			return kmsg.ListOffsetsRequestTopic{Topic: t, Partitions: partitions}
+		})}
+	}, perPartition, errcode.None},
+	wire.KeyMetadata: {func(w workload) kmsg.Request { return kafkatest.Metadata(13, w.topics...) }, perPartition, errcode.None},
+	wire.KeyOffsetCommit: {func(w workload) kmsg.Request {
+		partitions := each(w.partitions, func(p int32) kmsg.OffsetCommitRequestTopicPartition {
+			return kmsg.OffsetCommitRequestTopicPartition{Partition: p}
+		})
+		return &kmsg.OffsetCommitRequest{Version: 9, Group: w.groups[0], Generation: -1, Topics: each(w.topics, func(t string) kmsg.OffsetCommitRequestTopic {
+			return kmsg.OffsetCommitRequestTopic{Topic: t, Partitions: partitions}
+		})}
+	}, perPartition, errcode.None},
+	wire.KeyOffsetFetch: {func(w workload) kmsg.Request {
+		req := &kmsg.OffsetFetchRequest{Version: 9, Groups: each(w.groups, func(g string) kmsg.OffsetFetchRequestGroup {
+			return kmsg.OffsetFetchRequestGroup{Group: g, MemberEpoch: -1}
+		})}
+		req.Groups[0].Topics = each(w.topics, func(t string) kmsg.OffsetFetchRequestGroupTopic {
+			return kmsg.OffsetFetchRequestGroupTopic{Topic: t, Partitions: w.partitions}
+		})
+		return req
+	}, func(w workload) int { return perGroup(w) + perPartition(w) }, errcode.None},
+	wire.KeyFindCoordinator: {func(w workload) kmsg.Request {
+		return &kmsg.FindCoordinatorRequest{Version: 6, CoordinatorKeys: w.groups}
+	}, perGroup, errcode.None},
+	wire.KeyJoinGroup: {func(w workload) kmsg.Request {
+		subscription := (&kmsg.ConsumerMemberMetadata{Topics: w.topics}).AppendTo(nil)
+		return &kmsg.JoinGroupRequest{
+			Version: 9, Group: w.groups[0], InstanceID: &w.groups[0], SessionTimeoutMillis: 10_000, RebalanceTimeoutMillis: 10_000, ProtocolType: "consumer",
+			Protocols: []kmsg.JoinGroupRequestProtocol{{Name: "range", Metadata: subscription}, {Name: "cooperative-sticky", Metadata: subscription}},
+		}
+	}, once, errcode.None},
+	wire.KeyHeartbeat: {func(w workload) kmsg.Request {
+		return &kmsg.HeartbeatRequest{Version: 4, Group: w.groups[0], MemberID: "m"}
+	}, once, errcode.UnknownMemberID},
+	wire.KeyLeaveGroup: {func(w workload) kmsg.Request {
+		return &kmsg.LeaveGroupRequest{Version: 5, Group: w.groups[0], Members: each(w.groups, func(id string) kmsg.LeaveGroupRequestMember {
+			return kmsg.LeaveGroupRequestMember{MemberID: id}
+		})}
+	}, once, errcode.UnknownMemberID},
+	wire.KeySyncGroup: {func(w workload) kmsg.Request {
+		return &kmsg.SyncGroupRequest{Version: 5, Group: w.groups[0], MemberID: "m", GroupAssignment: each(w.groups, func(id string) kmsg.SyncGroupRequestGroupAssignment {
+			return kmsg.SyncGroupRequestGroupAssignment{MemberID: id, MemberAssignment: make([]byte, 60)}
+		})}
+	}, once, errcode.UnknownMemberID},
+	wire.KeyDescribeGroups: {func(w workload) kmsg.Request {
+		return &kmsg.DescribeGroupsRequest{Version: 6, Groups: w.groups}
+	}, perGroup, errcode.GroupIDNotFound},
+	wire.KeyListGroups: {func(w workload) kmsg.Request {
+		return &kmsg.ListGroupsRequest{Version: 5, StatesFilter: w.groups[:1]}
+	}, once, errcode.None},
+	wire.KeyApiVersions: {func(w workload) kmsg.Request {
+		return &kmsg.ApiVersionsRequest{Version: 4, ClientSoftwareName: w.groups[0], ClientSoftwareVersion: "1"}
+	}, once, errcode.None},
+	wire.KeyCreateTopics: {func(w workload) kmsg.Request {
+		configs := each(topicConfigs, func(c [2]string) kmsg.CreateTopicsRequestTopicConfig {
+			return kmsg.CreateTopicsRequestTopicConfig{Name: c[0], Value: &c[1]}
+		})
+		return &kmsg.CreateTopicsRequest{Version: 7, Topics: each(w.topics, func(t string) kmsg.CreateTopicsRequestTopic {
+			return kmsg.CreateTopicsRequestTopic{Topic: t, NumPartitions: int32(len(w.partitions)), ReplicationFactor: 1, Configs: configs}
+		})}
+	}, perTopic, errcode.None},
+	wire.KeyDeleteTopics: {func(w workload) kmsg.Request { return kafkatest.DeleteTopics(5, w.topics...) }, perTopic, errcode.None},
+	wire.KeyDeleteRecords: {func(w workload) kmsg.Request {
+		partitions := each(w.partitions, func(p int32) kmsg.DeleteRecordsRequestTopicPartition {
+			return kmsg.DeleteRecordsRequestTopicPartition{Partition: p}
+		})
+		return &kmsg.DeleteRecordsRequest{Version: 2, Topics: each(w.topics, func(t string) kmsg.DeleteRecordsRequestTopic {
+			return kmsg.DeleteRecordsRequestTopic{Topic: t, Partitions: partitions}
+		})}
+	}, perPartition, errcode.None},
+	wire.KeyInitProducerID: {func(workload) kmsg.Request {
+		return &kmsg.InitProducerIDRequest{Version: 5, ProducerID: -1, ProducerEpoch: -1}
+	}, once, errcode.None},
+	wire.KeyOffsetForLeaderEpoch: {func(w workload) kmsg.Request {
+		partitions := each(w.partitions, func(p int32) kmsg.OffsetForLeaderEpochRequestTopicPartition {
+			return kmsg.OffsetForLeaderEpochRequestTopicPartition{Partition: p, CurrentLeaderEpoch: -1}
+		})
+		return &kmsg.OffsetForLeaderEpochRequest{Version: 4, ReplicaID: -1, Topics: each(w.topics, func(t string) kmsg.OffsetForLeaderEpochRequestTopic {
+			return kmsg.OffsetForLeaderEpochRequestTopic{Topic: t, Partitions: partitions}
+		})}
+	}, perPartition, errcode.None},
+	wire.KeyDescribeACLs: {func(w workload) kmsg.Request {
+		return &kmsg.DescribeACLsRequest{Version: 3, ResourceName: &w.topics[0]}
+	}, once, 54},
+	wire.KeyCreateACLs: {func(w workload) kmsg.Request {
+		return &kmsg.CreateACLsRequest{Version: 3, Creations: each(w.groups, func(g string) kmsg.CreateACLsRequestCreation {
+			return kmsg.CreateACLsRequestCreation{ResourceName: g}
+		})}
+	}, perGroup, 54},
+	wire.KeyDeleteACLs: {func(w workload) kmsg.Request {
+		return &kmsg.DeleteACLsRequest{Version: 3, Filters: each(w.groups, func(g string) kmsg.DeleteACLsRequestFilter {
+			return kmsg.DeleteACLsRequestFilter{ResourceName: &g}
+		})}
+	}, perGroup, 54},
+	wire.KeyDescribeConfigs: {func(w workload) kmsg.Request {
+		return &kmsg.DescribeConfigsRequest{Version: 4, IncludeSynonyms: true, IncludeDocumentation: true, Resources: each(w.topics, func(t string) kmsg.DescribeConfigsRequestResource {
+			return kmsg.DescribeConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: t}
+		})}
+	}, perTopic, errcode.None},
+	wire.KeyAlterConfigs: {func(w workload) kmsg.Request {
+		configs := each(topicConfigs, func(c [2]string) kmsg.AlterConfigsRequestResourceConfig {
+			return kmsg.AlterConfigsRequestResourceConfig{Name: c[0], Value: &c[1]}
+		})
+		return &kmsg.AlterConfigsRequest{Version: 2, Resources: each(w.topics, func(t string) kmsg.AlterConfigsRequestResource {
+			return kmsg.AlterConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: t, Configs: configs}
+		})}
+	}, perTopic, errcode.None},
+	wire.KeyDescribeLogDirs: {func(w workload) kmsg.Request {
+		return &kmsg.DescribeLogDirsRequest{Version: 4, Topics: each(w.topics, func(t string) kmsg.DescribeLogDirsRequestTopic {
+			return kmsg.DescribeLogDirsRequestTopic{Topic: t, Partitions: w.partitions}
+		})}
+	}, once, errcode.None},
+	wire.KeyCreatePartitions: {func(w workload) kmsg.Request {
+		return &kmsg.CreatePartitionsRequest{Version: 3, Topics: each(w.topics, func(t string) kmsg.CreatePartitionsRequestTopic {
+			return kmsg.CreatePartitionsRequestTopic{Topic: t, Count: int32(len(w.partitions)) + 1}
+		})}
+	}, perTopic, errcode.None},
+	wire.KeyDeleteGroups: {func(w workload) kmsg.Request {
+		return &kmsg.DeleteGroupsRequest{Version: 3, Groups: w.groups}
+	}, perGroup, errcode.GroupIDNotFound},
+	wire.KeyElectLeaders: {func(w workload) kmsg.Request {
+		return &kmsg.ElectLeadersRequest{Version: 2, Topics: each(w.topics, func(t string) kmsg.ElectLeadersRequestTopic {
+			return kmsg.ElectLeadersRequestTopic{Topic: t, Partitions: w.partitions}
+		})}
+	}, perPartition, errcode.None},
+	wire.KeyIncrementalAlterConfigs: {func(w workload) kmsg.Request {
+		configs := each(topicConfigs, func(c [2]string) kmsg.IncrementalAlterConfigsRequestResourceConfig {
+			return kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: c[0], Value: &c[1]}
+		})
+		return &kmsg.IncrementalAlterConfigsRequest{Version: 1, Resources: each(w.topics, func(t string) kmsg.IncrementalAlterConfigsRequestResource {
+			return kmsg.IncrementalAlterConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: t, Configs: configs}
+		})}
+	}, perTopic, errcode.None},
+	wire.KeyListPartitionReassignments: {func(w workload) kmsg.Request {
+		return &kmsg.ListPartitionReassignmentsRequest{Topics: each(w.topics, func(t string) kmsg.ListPartitionReassignmentsRequestTopic {
+			return kmsg.ListPartitionReassignmentsRequestTopic{Topic: t, Partitions: w.partitions}
+		})}
+	}, once, errcode.None},
+	wire.KeyOffsetDelete: {func(w workload) kmsg.Request {
+		partitions := each(w.partitions, func(p int32) kmsg.OffsetDeleteRequestTopicPartition {
+			return kmsg.OffsetDeleteRequestTopicPartition{Partition: p}
+		})
+		// Without compact strings, a name has at most 32,767 bytes.
+		return &kmsg.OffsetDeleteRequest{Group: "g", Topics: each(w.topics, func(t string) kmsg.OffsetDeleteRequestTopic {
+			return kmsg.OffsetDeleteRequestTopic{Topic: t[:min(len(t), 32_767)], Partitions: partitions}
+		})}
+	}, once, errcode.GroupIDNotFound},
+	wire.KeyDescribeCluster: {func(workload) kmsg.Request {
+		return &kmsg.DescribeClusterRequest{Version: 2, EndpointType: 1}
+	}, once, errcode.None},
+	wire.KeyDescribeProducers: {func(w workload) kmsg.Request {
+		return &kmsg.DescribeProducersRequest{Topics: each(w.topics, func(t string) kmsg.DescribeProducersRequestTopic {
+			return kmsg.DescribeProducersRequestTopic{Topic: t, Partitions: w.partitions}
+		})}
+	}, perPartition, errcode.None},
+	wire.KeyDescribeTopicPartitions: {func(w workload) kmsg.Request {
+		return &kmsg.DescribeTopicPartitionsRequest{ResponsePartitionLimit: 2000, Topics: each(w.topics, func(t string) kmsg.DescribeTopicPartitionsRequestTopic {
+			return kmsg.DescribeTopicPartitionsRequestTopic{Topic: t}
+		})}
+	}, func(w workload) int { return min(perPartition(w), 2000) }, errcode.None},
+}
