@@ -102,7 +102,11 @@ func TestLargeRequestsDoNotHoldUpSmallOnes(t *testing.T) {
 
 // A client that does not read a large response is closed early only if others need that memory.
 func TestUnreadLargeResponseIsDroppedForAnother(t *testing.T) {
-	servertest.Run(t, server.Config{}, fakenode.New(), func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
+	synctest.Test(t, func(t *testing.T) {
+		h := servertest.Start(t, server.Config{}, fakenode.New())
+		defer h.Stop()
+		c := h.Client()
+		defer c.Close()
 		h.Server.Budgets.ResponsesLarge.SetLimit(10 << 20)
 		large := findCoordinators(200, 10_000)
 		defer flood(h, 1, kafkatest.Frame(large, 1))()

@@ -47,8 +47,9 @@ func FuzzConnection(f *testing.F) {
 			runtime.ReadMemStats(&before)
 			c.run()
 			runtime.ReadMemStats(&after)
-			if n := after.TotalAlloc - before.TotalAlloc; n > 64<<20 {
-				t.Errorf("allocated %d bytes for a stream of %d, want at most 64 MiB", n, len(stream))
+			// One byte can be an entry of a request, with a row in the response.
+			if n, limit := after.TotalAlloc-before.TotalAlloc, uint64(max(64<<20, len(stream)<<10)); n > limit {
+				t.Errorf("allocated %d bytes for a stream of %d, want at most %d", n, len(stream), limit)
 			}
 			if nc.Len() > 0 && c.closeReason.mode == closeQuiet {
 				t.Errorf("connection closed quietly with %d bytes unread", nc.Len())
@@ -127,7 +128,8 @@ func FuzzResponses(f *testing.F) {
 	})
 }
 
-// The largest requests with the largest responses stay within the allocation limit of a connection.
+// Requests of many tiny entries, whose responses are the largest for their size, allocate at most
+// 64 MiB.
 func TestLargestResponsesStayWithinAllocationLimit(t *testing.T) {
 	name := func(i int) string {
 		return string([]byte{'a' + byte(i%26), 'a' + byte(i/26%26), 'a' + byte(i/676%26), 'a' + byte(i/17576)})

@@ -41,8 +41,16 @@ func TestHangUpFreesConnectionSlot(t *testing.T) {
 		{produce, server.StallTimeout + 2*time.Second},
 	} {
 		t.Run(kmsg.NameForKey(x.req.Key()), func(t *testing.T) {
-			node := fakenode.TwoPartitions()
-			servertest.RunWithCoordinator(t, server.Config{MaxConnections: 2}, node, func(t *testing.T, h *servertest.Harness, member *kafkatest.Client) {
+			synctest.Test(t, func(t *testing.T) {
+				node := fakenode.TwoPartitions()
+				h := servertest.Start(t, server.Config{MaxConnections: 2}, node)
+				defer h.Stop()
+				h.Coordinator.Start()
+				defer h.Coordinator.Close()
+				member := h.Client()
+				defer member.Close()
+				kafkatest.FindCoordinator(member, 4, "g")
+				synctest.Wait()
 				kafkatest.RoundTrip(member, join) // a later join waits for this member
 				node.At("t", 0).Hold()
 				node.CreateGate = make(chan struct{})
@@ -57,6 +65,7 @@ func TestHangUpFreesConnectionSlot(t *testing.T) {
 				next := h.Client()
 				defer next.Close()
 				next.WantOpen()
+				h.WantNoLog()
 			})
 		})
 	}

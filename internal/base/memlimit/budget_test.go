@@ -185,3 +185,20 @@ func TestConcurrentReservationsStayWithinLimit(t *testing.T) {
 		}
 	})
 }
+
+func TestReserveBelowKeepsCeilingAndOrder(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var b Budget
+		b.SetLimit(100)
+		held, ok := b.ReserveBelow(30, 50)
+		if _, above := b.ReserveBelow(21, 50); !ok || above || b.Reserved() != 30 {
+			t.Errorf("ReserveBelow = %v and %v with %d bytes reserved, want true, false and 30", ok, above, b.Reserved())
+		}
+		go b.Reserve(80, nil, nil)
+		synctest.Wait()
+		if _, ok := b.ReserveBelow(1, 50); ok {
+			t.Error("ReserveBelow overtook a waiter")
+		}
+		held.Release()
+	})
+}
