@@ -1,5 +1,5 @@
-// Package config loads a broker's configuration from flags, environment variables and a TOML file,
-// in that order of precedence.
+// Package config loads a broker's configuration from flags, environment variables and a file, in that
+// order of precedence. The file is TOML, or Kafka's server.properties.
 //
 // Invariants:
 //
@@ -7,14 +7,15 @@
 //     settings. A key's environment variable is ONCEMQ_ plus the key in upper case, with _ for each
 //     dot and hyphen.
 //  2. An unknown key or a value of the wrong type is an error that names the source and the key,
-//     and suggests the closest known key. Nothing is ignored.
+//     and suggests the closest known key. Of what is meant for Kafka, properties that affect
+//     neither data nor security and KAFKA_* variables are ignored with a warning.
 //  3. A source overrides lower sources for the same setting, even if they use another time unit.
+//  4. No error or warning contains the value of a setting that may be a secret.
 //
 // Load writes flag values to the flags' variables. Config.Settings returns the broker settings.
 package config
 
 import (
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -33,6 +34,8 @@ const (
 	CheckFlag = "check-config"
 )
 
+var notKeys = []string{FileFlag, SetFlag, CheckFlag, "json", "help"}
+
 // settingsPrefix starts the key of every broker setting.
 const settingsPrefix = "broker."
 
@@ -40,6 +43,15 @@ const settingsPrefix = "broker."
 type Config struct {
 	flags   *pflag.FlagSet
 	entries layer
+	// properties is the file if it is in Kafka's format, and nil otherwise.
+	properties *properties
+	warnings   []Warning
+}
+
+// Warning is a log line about input that has no effect.
+type Warning struct {
+	Message string
+	Attrs   []any // alternating keys and values, as in log/slog
 }
 
 // layer holds the values of one source, or of several merged sources, by key.
@@ -75,8 +87,17 @@ func Load(flags *pflag.FlagSet, environment []string, readFile func(name string)
 			return nil, fmt.Errorf("%s: %q is not a valid %s", c.entries[key].source, c.entries[key].value, flags.Lookup(key).Value.Type())
 		}
 	}
+	if c.properties != nil {
+		if err := c.finishProperties(); err != nil {
+			return nil, err
+		}
+	}
+	c.warnings = append(c.warnings, c.kafkaVariableWarnings(environment)...)
 	return c, nil
 }
+
+// Warnings returns what the caller must log.
+func (c *Config) Warnings() []Warning { return c.warnings }
 
 // Source names the flag, variable or file that set a flag's value, for use in an error.
 func (c *Config) Source(flag string) string {
@@ -151,17 +172,31 @@ func (c *Config) validate(key string, t entry) error {
 	if !ok {
 		return nil // Load validates it by setting the flag
 	}
-	if _, err := settings.Parse([]string{name + "=" + t.value}); err != nil {
-		return fmt.Errorf("%s: %w", t.source, err)
+	_, err := settings.Parse([]string{name + "=" + t.value})
+	if err == nil {
+		return nil
 	}
-	return nil
+	if s, unknown := settings.Broker(name); unknown == nil && s.Type.Sensitive() {
+		return fmt.Errorf("%s: %s", t.source, s.Help)
+	}
+	return fmt.Errorf("%s: %w", t.source, err)
 }
 
-// keys returns all configuration keys, flags first.
+// isKey reports whether key is accepted. Besides the result of keys, that includes the broker
+// settings without an effect, with the values that SetFlag accepts for them.
+func (c *Config) isKey(key string) bool {
+	if name, ok := strings.CutPrefix(key, settingsPrefix); ok {
+		_, err := settings.Broker(name)
+		return err == nil && kafkaFlags[name] == ""
+	}
+	return c.flags.Lookup(key) != nil && !slices.Contains(notKeys, key)
+}
+
+// keys returns the flags that are configuration keys, and then the supported broker settings.
 func (c *Config) keys() []string {
 	var keys []string
 	c.flags.VisitAll(func(f *pflag.Flag) {
-		if !slices.Contains([]string{FileFlag, SetFlag, CheckFlag, "json", "help"}, f.Name) {
+		if !slices.Contains(notKeys, f.Name) {
 			keys = append(keys, f.Name)
 		}
 	})
@@ -173,7 +208,6 @@ func (c *Config) keys() []string {
 
 // unknownKeyError reports an unknown key and suggests the closest known one.
 func unknownKeyError(source, key string, known []string) error {
+	key = fmt.Sprintf("%.100s", key)
 	return fmt.Errorf("%s: unknown key %s%s", source, key, settings.Suggest(key, known))
 }
-
-var errEmptyFileName = errors.New("empty file name")

@@ -104,7 +104,11 @@ func TestKeysSharingAFieldDifferOnlyInUnit(t *testing.T) {
 		if s.Max == 0 {
 			continue
 		}
-		v, err := settings.Parse([]string{fmt.Sprintf("%s=%d", s.Name, max(s.Min, 1)+1)})
+		value := fmt.Sprint(max(s.Min, 1) + 1)
+		if s.Name == "compression.type" {
+			value = "gzip"
+		}
+		v, err := settings.Parse([]string{s.Name + "=" + value})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -1,8 +1,13 @@
 package config
 
 import (
+	"cmp"
+	"fmt"
 	"regexp"
+	"slices"
 	"strings"
+
+	"github.com/oncemq/oncemq/internal/base/settings"
 )
 
 // envPrefix starts the name of every OnceMQ environment variable.
@@ -17,8 +22,13 @@ func EnvName(key string) string {
 }
 
 // serviceLink matches the variables that Kubernetes injects into every container of a namespace for
-// each service whose name starts with oncemq. They are ignored, and no key's variable matches.
-var serviceLink = regexp.MustCompile(`^ONCEMQ_(\w+_)?(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT(_\d+_(TCP|UDP|SCTP)(_PROTO|_PORT|_ADDR)?)?)$`)
+// each service whose name starts with oncemq or kafka. They are ignored, and no key's variable
+// matches.
+var serviceLink = regexp.MustCompile(`^(ONCEMQ|KAFKA)_(\w+_)?(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT(_\d+_(TCP|UDP|SCTP)(_PROTO|_PORT|_ADDR)?)?)$`)
+
+// launcherVariable matches the variables of Kafka's start scripts and JVM. They configure no
+// broker, and are often set in the shell of someone who uses Kafka's tools.
+var launcherVariable = regexp.MustCompile(`^KAFKA_((\w+_)?OPTS|HOME|VERSION|DEBUG|(JMX|LOG4J|TOOLS)_\w+)$`)
 
 // environment returns the values set by environment variables.
 func (c *Config) environment(all []string) (layer, error) {
@@ -27,6 +37,11 @@ func (c *Config) environment(all []string) (layer, error) {
 	for _, key := range c.keys() {
 		byVariable[EnvName(key)] = key
 		known = append(known, EnvName(key))
+	}
+	for _, s := range settings.Brokers() {
+		if key := settingsPrefix + s.Name; c.isKey(key) {
+			byVariable[EnvName(key)] = key
+		}
 	}
 	l := layer{}
 	for _, v := range all {
@@ -48,3 +63,37 @@ func (c *Config) environment(all []string) (layer, error) {
 	}
 	return l, nil
 }
+
+// kafkaVariableWarnings reports the variables that configure Kafka's container images: KAFKA_, or
+// Bitnami's KAFKA_CFG_, and a setting. They are not applied, because applications in the same
+// environment use such names too. Any value may be a secret, so none is reported.
+func (c *Config) kafkaVariableWarnings(all []string) (warnings []Warning) {
+	keys := c.keys()
+	var others []string
+	for _, v := range slices.Sorted(slices.Values(all)) {
+		variable, value, _ := strings.Cut(v, "=")
+		name, ok := strings.CutPrefix(variable, "KAFKA_")
+		if !ok || value == "" || serviceLink.MatchString(variable) || launcherVariable.MatchString(variable) {
+			continue
+		}
+		name = strings.ToLower(strings.ReplaceAll(strings.TrimPrefix(name, "CFG_"), "_", "."))
+		key := cmp.Or(kafkaFlags[name], settingsPrefix+name)
+		if slices.Contains(quorumProperties, name) {
+			key = "founders"
+		}
+		if !slices.Contains(keys, key) {
+			others = append(others, variable)
+			continue
+		}
+		warnings = append(warnings, Warning{"ignoring a Kafka environment variable; set its equivalent instead",
+			[]any{"variable", variable, "equivalent", EnvName(key)}})
+	}
+	if len(others) > 0 {
+		warnings = append(warnings, Warning{"ignoring Kafka environment variables that have no equivalent",
+			[]any{"variables", joinNames(others)}})
+	}
+	return warnings
+}
+
+// joinNames formats names for a warning, within a limit that real configurations do not reach.
+func joinNames(names []string) string { return fmt.Sprintf("%.8000s", strings.Join(names, ",")) }

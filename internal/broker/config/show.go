@@ -40,7 +40,8 @@ func (c *Config) Values() []Value {
 	for _, s := range settings.Supported() {
 		key := settingsPrefix + s.Name
 		if t, ok := c.entries[key]; ok {
-			values = append(values, Value{key, settingValue(t.value), t.source})
+			plain, _ := settings.ExpandUnits(s.Name, t.value) // Load has validated the value
+			values = append(values, Value{key, settingValue(plain), t.source})
 		} else if s.Default != "" && !configured[trimTimeUnit(key)] {
 			values = append(values, Value{key, settingValue(s.Default), "default"})
 		}

@@ -44,11 +44,11 @@ Clusters
     host b:  oncemq serve --listen b:9092 --peer-listen b:9192 --founders a:9192,b:9192,c:9192
     host c:  oncemq serve --listen c:9092 --peer-listen c:9192 --founders a:9192,b:9192,c:9192
 
-  The first start waits for all of them and bootstraps the cluster, which happens only once. After
-  that, restart a node with the same flags and data directory; a node whose directory was emptied
-  is rejected. --peer-listen identifies the node in --founders. If it listens on another address
-  than its peers dial, set --peer-advertise to its entry. Peer connections have no TLS or
-  authentication, so keep --peer-listen on a trusted network.
+  The first start waits for all of them and bootstraps the cluster, which happens only once. Until
+  then the list can be corrected. After that, restart a node with the same flags and data
+  directory; a node whose directory was emptied is rejected. --peer-listen identifies the node in
+  --founders. If it listens on another address than its peers dial, set --peer-advertise to its
+  entry. Peer connections have no TLS or authentication, so keep --peer-listen on a trusted network.
 
 Exit codes
   1  failure
@@ -69,6 +69,10 @@ Configuration
 
   Precedence is flag, environment, file, default. An unknown key is an error in every source.
   --check-config prints the result and the source of each value.
+
+  The file may also be Kafka's server.properties. Its listeners, log.dirs and supported settings
+  apply, tuning keys are ignored with a warning, and an unsupported setting that affects data or
+  security is an error. KAFKA_* variables are ignored with a warning that names their equivalent.
 
 Settings
   Set Kafka's broker settings, and a few specific to OnceMQ, with --set NAME=VALUE, with variables
@@ -95,6 +99,9 @@ func serveCommand() *cobra.Command {
 			}
 			if err := o.applyConfig(cfg); err != nil {
 				return err
+			}
+			for _, w := range cfg.Warnings() {
+				o.log.logger(cmd.ErrOrStderr()).Warn(w.Message, w.Attrs...)
 			}
 			switch {
 			case check && asJSON:
@@ -123,7 +130,7 @@ func serveCommand() *cobra.Command {
 	flags.StringVar(&o.log.format, "log-format", "text", "`FORMAT` of the log on stderr: text or json")
 	flags.StringVar(&o.log.level, "log-level", "info", "minimum log `LEVEL`: debug, info, warn or error")
 	flags.StringArray(config.SetFlag, nil, "broker setting, `NAME=VALUE`; may be repeated")
-	flags.String(config.FileFlag, "", "TOML configuration `FILE`; flags and environment variables override it")
+	flags.String(config.FileFlag, "", "configuration `FILE`, in TOML or as Kafka's server.properties; flags and environment variables override it")
 	flags.BoolVar(&check, config.CheckFlag, false, "print the configuration with the source of each value, and exit")
 	jsonFlag(cmd, &asJSON, "with --check-config: "+jsonUsage)
 	completeSetting(cmd, config.SetFlag, settings.Brokers(), "=")
@@ -136,6 +143,10 @@ func serveCommand() *cobra.Command {
 const configFileBytesMax = 1 << 20
 
 func readConfigFile(name string) ([]byte, error) {
+	name, err := expandHome(name)
+	if err != nil {
+		return nil, err
+	}
 	file, err := os.Open(name)
 	if err != nil {
 		return nil, err
@@ -153,6 +164,12 @@ func readConfigFile(name string) ([]byte, error) {
 func (o *serveOptions) applyConfig(cfg *config.Config) (err error) {
 	if err := o.validate(cfg.Source); err != nil {
 		return err
+	}
+	if o.data, err = expandHome(o.data); err == nil {
+		err = checkNotKafkaDirectory(o.data)
+	}
+	if err != nil {
+		return fmt.Errorf("%s: %w", cfg.Source("data"), err)
 	}
 	if o.peers, err = o.peers.validate(cfg.Source); err != nil {
 		return err

@@ -1,0 +1,171 @@
+package config
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/base/textfile"
+)
+
+// kafkaFlags maps the Kafka settings that are flags here to those flags.
+var kafkaFlags = map[string]string{
+	"listeners": "listen", "advertised.listeners": "advertise",
+	"log.dirs": "data", "log.dir": "data", "broker.rack": "rack",
+}
+
+// topologyProperties describe the listeners and the node. They are checked, and set no value.
+var topologyProperties = []string{"listener.security.protocol.map", "node.id", "broker.id"}
+
+// ignoredPrefixes start the names of the Kafka settings, including those of Kafka 3 and of its
+// distributions, that affect neither data nor security here. Supported settings take precedence.
+var ignoredPrefixes = []string{
+	// KRaft, ZooKeeper and Kafka's replication protocol. checkCluster reads some of them.
+	"broker.heartbeat.", "broker.id.generation.", "broker.session.", "control.plane.", "controlled.shutdown.",
+	"controller.", "initial.broker.", "inter.broker.", "leader.imbalance.", "metadata.", "process.roles", "replica.",
+	"reserved.broker.", "zookeeper.",
+	// Threads, sockets, buffers and files.
+	"background.threads", "delete.records.purgatory.", "early.start.listeners", "fetch.purgatory.", "group.coordinator.",
+	"log.cleaner.", "log.dir.failure.", "log.flush.", "log.index.", "log.preallocate", "log.roll.jitter.",
+	"log.segment.delete.delay.", "max.request.partition.", "num.io.threads", "num.network.threads", "num.recovery.threads.",
+	"num.replica.", "offsets.commit.", "offsets.load.", "offsets.topic.compression.", "producer.purgatory.",
+	"queued.max.requests", "request.timeout.ms", "socket.connection.", "socket.listen.", "socket.receive.", "socket.send.",
+	// Features whose clients get an error here.
+	"add.partitions.to.txn.", "errors.deadletterqueue.", "group.consumer.", "group.share.", "group.streams.", "share.",
+	"transaction.", "transactional.",
+	// Monitoring and the JVM.
+	"auto.include.jmx.", "confluent.balancer.", "confluent.license", "confluent.metrics.", "confluent.support.",
+	"heap.opts", "jmx.", "kafka.metrics.", "log4j.", "metric.reporters", "metrics.", "telemetry.",
+	// Settings that Kafka 4 ignores too.
+	"advertised.host.name", "advertised.port", "host.name", "log.message.downconversion.", "log.message.format.", "port",
+	// Settings that apply only with an authorizer or a secure listener, which are errors.
+	"allow.everyone.if.no.acl.found", "sasl.enabled.mechanisms", "sasl.mechanism.", "ssl.endpoint.identification.",
+	"super.users",
+}
+
+// properties is a file in the format of Kafka's server.properties.
+type properties struct {
+	file    string
+	values  map[string]string
+	ignored []string // names for the warning
+	// advertised are the different addresses that Kafka would give to clients.
+	advertised []string
+}
+
+func newProperties(file string, assignments []textfile.Property) *properties {
+	p := &properties{file: file, values: map[string]string{}}
+	for _, a := range assignments {
+		p.values[a.Name] = strings.TrimSpace(a.Value) // container images append their overrides
+	}
+	return p
+}
+
+func (p *properties) source(name string) string { return fmt.Sprintf("%s: %.200s", p.file, name) }
+
+func (p *properties) errorf(name, format string, args ...any) error {
+	return fmt.Errorf("%s: %w", p.source(name), fmt.Errorf(format, args...))
+}
+
+// list returns the elements of a comma-separated value.
+func (p *properties) list(name string) (elements []string) {
+	for element := range strings.SplitSeq(p.values[name], ",") {
+		if element = strings.TrimSpace(element); element != "" {
+			elements = append(elements, element)
+		}
+	}
+	return elements
+}
+
+func isQuoted(value string) bool {
+	return strings.HasPrefix(value, `"`) || strings.HasPrefix(value, "'")
+}
+
+// mapProperties converts c.properties to configuration keys. The file may also have the flags'
+// names as keys, since Kafka has no equivalent of some.
+func (c *Config) mapProperties() (layer, error) {
+	p, l := c.properties, layer{}
+	names := slices.Sorted(maps.Keys(p.values))
+	for _, name := range names {
+		if isQuoted(p.values[name]) {
+			return nil, p.errorf(name, "remove the quotes, which a properties file counts as part of the value")
+		}
+	}
+	if err := p.mapListeners(l); err != nil {
+		return nil, err
+	}
+	for _, name := range []string{"log.dir", "log.dirs"} { // the latter wins
+		if dirs := p.list(name); len(dirs) > 0 {
+			l["data"] = entry{dirs[0], p.source(name)}
+		}
+	}
+	if rack := p.values["broker.rack"]; rack != "" {
+		l["rack"] = entry{rack, p.source("broker.rack")}
+	}
+	keys := c.keys()
+	for _, name := range names {
+		t, setting := entry{p.values[name], p.source(name)}, settingsPrefix+name
+		switch {
+		case kafkaFlags[name] != "" || slices.Contains(topologyProperties, name):
+		case c.flags.Lookup(name) != nil && c.isKey(name):
+			if other, mapped := l[name]; mapped && name != "advertise" { // advertise picks one of several
+				return nil, fmt.Errorf("%s and %s set the same value; remove one", other.source, name)
+			}
+			l[name] = t
+		case slices.Contains(keys, setting):
+			if err := c.validate(setting, t); err != nil {
+				return nil, err
+			}
+			l[setting] = t
+		default:
+			if err := c.checkIgnorable(name, t); err != nil {
+				return nil, err
+			}
+			p.ignored = append(p.ignored, name)
+		}
+	}
+	return l, nil
+}
+
+// checkIgnorable returns an error unless ignoring an unsupported property is safe. An unknown name
+// is an error, since it may be a misspelled retention or security setting.
+func (c *Config) checkIgnorable(name string, t entry) error {
+	if slices.ContainsFunc(ignoredPrefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) }) {
+		return nil
+	}
+	if strings.HasPrefix(name, "listener.name.") {
+		return fmt.Errorf("%s: TLS, authentication and other settings per listener are not supported yet", t.source)
+	}
+	s, err := settings.Broker(name)
+	if err != nil {
+		return fmt.Errorf("%s: %w", c.properties.file, err)
+	}
+	if c.validate(settingsPrefix+name, t) != nil {
+		return fmt.Errorf("%s: this value cannot be applied, and is not safe to ignore: %s", t.source, s.Help)
+	}
+	return nil
+}
+
+// finishProperties makes the checks that depend on all sources, and adds the file's one warning.
+func (c *Config) finishProperties() error {
+	p := c.properties
+	for _, name := range []string{"log.dirs", "log.dir"} {
+		if dirs := p.list(name); len(dirs) > 1 && c.Source("data") == p.source(name) {
+			return p.errorf(name, "%d directories, but a node has one data directory", len(dirs))
+		}
+	}
+	if err := c.checkAdvertised(); err != nil {
+		return err
+	}
+	note, err := c.checkCluster()
+	if err != nil || len(p.ignored) == 0 {
+		return err
+	}
+	attrs := []any{"file", p.file, "settings", joinNames(p.ignored)}
+	if note != "" {
+		attrs = append(attrs, "note", note)
+	}
+	c.warnings = append(c.warnings, Warning{"ignoring Kafka settings that have no effect in OnceMQ", attrs})
+	return nil
+}

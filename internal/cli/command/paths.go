@@ -1,0 +1,52 @@
+package command
+
+import (
+	"fmt"
+	"os"
+	"os/user"
+	"path/filepath"
+	"strings"
+)
+
+// expandHome replaces a leading ~, ~USER or $HOME by the home directory. No shell does that in a
+// file, in a variable or after --flag=. A path that exists as written is kept: release 0.1.0
+// created such data directories, and a broker must not leave one for a new, empty cluster.
+func expandHome(path string) (string, error) {
+	first, rest, _ := strings.Cut(path, "/")
+	if !strings.HasPrefix(first, "~") && first != "$HOME" && first != "${HOME}" || exists(path) {
+		return path, nil
+	}
+	if name := strings.TrimPrefix(first, "~"); name != "" && name != first {
+		account, err := user.Lookup(name)
+		if err != nil {
+			return path, nil // an ordinary name, as in a shell
+		}
+		return filepath.Join(account.HomeDir, rest), nil
+	}
+	home, err := os.UserHomeDir()
+	if err != nil {
+		return "", fmt.Errorf("expand %q: %w", path, err)
+	}
+	return filepath.Join(home, rest), nil
+}
+
+func exists(path string) bool {
+	_, err := os.Lstat(path)
+	return err == nil
+}
+
+// checkNotKafkaDirectory rejects a log directory of Kafka. A broker would start an empty cluster
+// next to Kafka's files, which would look like the loss of all topics. A directory in which OnceMQ
+// has already run is accepted.
+func checkNotKafkaDirectory(dir string) error {
+	if exists(filepath.Join(dir, "groups")) {
+		return nil
+	}
+	for _, name := range []string{"meta.properties", "__cluster_metadata-0", "recovery-point-offset-checkpoint"} {
+		if exists(filepath.Join(dir, name)) {
+			return fmt.Errorf("%s is a Kafka data directory (it has %s), which OnceMQ cannot read; "+
+				"set --data to another directory, and copy the topics with `oncemq consume` and `oncemq produce`", dir, name)
+		}
+	}
+	return nil
+}
