@@ -61,7 +61,11 @@ Exit codes
 	jsonFlag(cmd, &asJSON, jsonUsage)
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		resetSignals()
-		return failed(acceptLoss(environment(), args[0], args[1], confirm, asJSON))
+		dir, err := expandHome(args[0])
+		if err != nil {
+			return err
+		}
+		return failed(acceptLoss(environment(), dir, args[1], confirm, asJSON))
 	}
 	return cmd
 }

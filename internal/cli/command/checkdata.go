@@ -49,7 +49,11 @@ Exit codes
 	jsonFlag(cmd, &asJSON, jsonUsage)
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		resetSignals()
-		return failed(checkData(environment(), args[0], asJSON))
+		dir, err := expandHome(args[0])
+		if err != nil {
+			return err
+		}
+		return failed(checkData(environment(), dir, asJSON))
 	}
 	return cmd
 }

@@ -62,6 +62,18 @@ func TestHomeIsExpandedInEverySource(t *testing.T) {
 	}
 }
 
+func TestHomeIsExpandedInOtherCommands(t *testing.T) {
+	home := t.TempDir()
+	t.Setenv("HOME", home)
+	for _, line := range []string{"check-data ~/missing", "accept-loss ~/missing t/0"} {
+		root := rootCommand()
+		root.SetArgs(strings.Fields(line))
+		if err := root.ExecuteContext(t.Context()); err == nil || !strings.Contains(err.Error(), home+"/missing") {
+			t.Errorf("%s: error = %v, want one about %s/missing", line, err, home)
+		}
+	}
+}
+
 func TestKafkaDataDirectoryIsRejected(t *testing.T) {
 	dir := t.TempDir()
 	createFile(t, dir+"/logs/meta.properties", "version=1\n")
