@@ -1,5 +1,5 @@
-// Package config loads a broker's configuration from flags, environment variables and a file, in that
-// order of precedence. The file is TOML, or Kafka's server.properties.
+// Package config loads a broker's configuration from flags, environment variables and a file, in
+// that order of precedence. The file is TOML, or Kafka's server.properties.
 //
 // Invariants:
 //
