@@ -47,7 +47,7 @@ func (n *Node) assignPending(t NewTopic) ([][]int32, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := n.checkCapacity(partitions); err != nil {
+	if err := n.checkCapacity(t.Name, partitions); err != nil {
 		return nil, err
 	}
 	n.pending.add(partitions, 1)

@@ -32,6 +32,12 @@ func (n *Node) newHost(group seglog.GroupID, logger *slog.Logger, leaderLog *rep
 // DiskFull reports whether new batches must be rejected for lack of disk space.
 func (h *host) DiskFull() bool { return h.node.space.Full() }
 
+// DiskLow reports whether the disk is below its low-water mark.
+func (h *host) DiskLow() bool { return h.node.space.Full() }
+
+// ClaimSpace admits batches of any size above the low-water mark.
+func (h *host) ClaimSpace(int) bool { return !h.node.space.Full() }
+
 // MetadataStale reports whether the replica must reject writes. The lease is read first: a lease
 // that was renewed after the topic's deletion implies a View that shows the deletion, while the
 // replica may still be open.

@@ -6,11 +6,16 @@ import (
 	"strconv"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/replication/partition"
 )
 
 // offsetsMessageBytes is max.message.bytes of __consumer_offsets. One record holds all members of a
 // consumer group, and package classic keeps it below this size.
 const offsetsMessageBytes = 16 << 20
+
+// emptyReplicaBytes is the disk space that a new replica takes: a block each for its directory,
+// segment, index and snapshot.
+const emptyReplicaBytes = 16 << 10
 
 // OffsetsTopic returns __consumer_offsets, creating it if necessary. The topic has no time or size
 // retention; the coordinators delete outdated records. Errors are those of CreateTopic.
@@ -38,6 +43,22 @@ func (n *Node) OffsetsTopic(ctx context.Context) (*metadata.Topic, error) {
 	}
 	return topic, err
 }
+
+// OffsetsHeadroom returns the free bytes that new writes to __consumer_offsets may use. These
+// continue below the low-water mark, so that consumers can read what must then be deleted.
+func (n *Node) OffsetsHeadroom() int64 { return n.space.Headroom() }
+
+// offsetsHost is the host of a replica of __consumer_offsets.
+type offsetsHost struct {
+	partition.Host
+	node *Node
+}
+
+// DiskFull implements partition.Host.
+func (h offsetsHost) DiskFull() bool { return h.node.OffsetsHeadroom() <= 0 }
+
+// ClaimSpace implements partition.Host.
+func (h offsetsHost) ClaimSpace(bytes int) bool { return h.node.space.Claim(int64(bytes)) }
 
 // Changed returns a channel that is closed when this node next learns of a leadership change or a
 // topic deletion.

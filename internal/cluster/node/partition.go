@@ -151,6 +151,9 @@ func (n *Node) openPartition(j job, settings *partition.Settings, logger *slog.L
 		return ok && p.Status().Offline == nil
 	})
 	host := n.newHost(cfg.Identity.Group, logger, leaderLog)
+	if t.Name == metadata.OffsetsTopic {
+		host = offsetsHost{host, n}
+	}
 	p, err := partition.Open(cfg.Identity.Replica, n.replicaConfig(log, nodes, events), host, settings)
 	if err != nil {
 		return nil, errors.Join(err, log.Close())

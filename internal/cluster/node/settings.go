@@ -135,5 +135,5 @@ func (n *Node) planPartitions(topic *metadata.Topic, count int32, assignment [][
 	if err != nil {
 		return nil, err
 	}
-	return &metadata.AddPartitions{Name: topic.Name, ID: topic.ID, From: have, Partitions: partitions}, n.checkCapacity(partitions)
+	return &metadata.AddPartitions{Name: topic.Name, ID: topic.ID, From: have, Partitions: partitions}, n.checkCapacity(topic.Name, partitions)
 }

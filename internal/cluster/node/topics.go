@@ -132,11 +132,12 @@ func (n *Node) planTopic(t NewTopic) (command *metadata.CreateTopic, err error) 
 }
 
 // checkCapacity fails if the partition limit or a full disk prevents creating partitions.
-func (n *Node) checkCapacity(partitions [][]int32) error {
-	if local := n.countLocal(partitions); !n.partitionLimit.has(local) {
+func (n *Node) checkCapacity(topic string, partitions [][]int32) error {
+	local := n.countLocal(partitions)
+	if !n.partitionLimit.has(local) {
 		return n.partitionLimitError(local)
 	}
-	if n.space.Full() {
+	if n.space.Full() && (topic != metadata.OffsetsTopic || n.OffsetsHeadroom() <= int64(local)*emptyReplicaBytes) {
 		return fmt.Errorf("%w: cannot create partitions", partition.ErrDiskFull)
 	}
 	return nil

@@ -20,6 +20,10 @@ var (
 	ErrNotCoordinator = errors.New("not the coordinator of this group")
 )
 
+// ErrDiskFull means that the disk has no space for a request that writes
+// (COORDINATOR_NOT_AVAILABLE, 15, which is retriable). Heartbeats and reads continue.
+var ErrDiskFull = errors.New("the coordinator's disk is full")
+
 // Node is the coordinator's view of the node that it runs on. It must be safe for concurrent use.
 type Node interface {
 	// Topics returns an immutable snapshot of the topic metadata.
@@ -38,6 +42,9 @@ type Node interface {
 	// OffsetExpiryCutoff returns the time before which a majority of the nodes considers committed
 	// offsets expired. It may block. After an error nothing may be expired.
 	OffsetExpiryCutoff(ctx context.Context) (time.Time, error)
+	// OffsetsHeadroom returns the free bytes for new writes to __consumer_offsets. At 0 or less the
+	// partitions still accept a little, such as the record of a session timeout. It does not block.
+	OffsetsHeadroom() int64
 }
 
 // Partition is the local replica of a partition of __consumer_offsets.

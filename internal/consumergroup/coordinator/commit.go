@@ -10,7 +10,7 @@ import (
 // Commit handles OffsetCommit. Unless err is set, it returns one error, or nil, per offset. The
 // topic IDs must come from this node's Topics.
 func (c *Coordinator) Commit(caller Caller, m classic.Membership, offsets []classic.Commit) (partitions []error, err error) {
-	s, err := c.shardForGroup(m.Group)
+	s, err := c.shardForWrite(m.Group)
 	if err != nil {
 		return nil, err
 	}

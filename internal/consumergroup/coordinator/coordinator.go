@@ -186,6 +186,19 @@ func (c *Coordinator) shardForGroup(groupID string) (*shard, error) {
 	return c.shardForPartition(partitionID{topic.ID, PartitionOf(groupID, len(topic.Partitions))})
 }
 
+// shardForWrite is shardForGroup for a request that may write. Rejecting it here keeps the shard
+// loaded, which a failed append would not.
+func (c *Coordinator) shardForWrite(groupID string) (*shard, error) {
+	s, err := c.shardForGroup(groupID)
+	if err == nil && c.diskFull() {
+		return nil, ErrDiskFull
+	}
+	return s, err
+}
+
+// diskFull reports that no new write may start.
+func (c *Coordinator) diskFull() bool { return c.node.OffsetsHeadroom() <= 0 }
+
 // shardForPartition returns the shard of a partition.
 func (c *Coordinator) shardForPartition(at partitionID) (*shard, error) {
 	if s := c.shard(at); s != nil {

@@ -24,9 +24,9 @@ func (s *shard) scheduleExpiry() {
 	s.expiring.due = s.c.time() + classic.Time(s.c.config.Groups.ExpiryInterval())
 }
 
-// askCutoff starts a round, unless there is nothing that could expire.
+// askCutoff starts a round, unless there is nothing that could expire or no space for tombstones.
 func (s *shard) askCutoff() {
-	if s.groups.Len() == 0 {
+	if s.groups.Len() == 0 || s.c.diskFull() {
 		s.scheduleExpiry()
 		return
 	}

@@ -268,6 +268,8 @@ func (n *fakeNode) OffsetExpiryCutoff(ctx context.Context) (time.Time, error) {
 	return cutoff, n.Refresh(ctx)
 }
 
+func (n *fakeNode) OffsetsHeadroom() int64 { return 1 << 40 }
+
 // restart replaces the node's coordinator and elects the node.
 func (n *fakeNode) restart() {
 	n.groups.Close()

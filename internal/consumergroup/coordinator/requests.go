@@ -17,11 +17,11 @@ type Caller struct {
 	Taken func()
 }
 
-// execute runs a request on its group's shard and waits for the response. needsReadIndex reports
-// whether a response must wait for a ReadIndex round. That applies to reads, and to rejections,
-// which can make a client discard its state.
-func execute[A any](c *Coordinator, caller Caller, groupID string, needsReadIndex func(A) bool, handle func(*classic.Groups, classic.Time, func(A))) (A, error) {
-	s, err := c.shardForGroup(groupID)
+// execute runs a request on its group's shard, as returned by find, and waits for the response.
+// needsReadIndex reports whether a response must wait for a ReadIndex round. That applies to reads,
+// and to rejections, which can make a client discard its state.
+func execute[A any](find func(string) (*shard, error), caller Caller, groupID string, needsReadIndex func(A) bool, handle func(*classic.Groups, classic.Time, func(A))) (A, error) {
+	s, err := find(groupID)
 	if err != nil {
 		return *new(A), err
 	}
@@ -70,21 +70,21 @@ func executeOn[A any](s *shard, caller Caller, needsReadIndex func(A) bool, hand
 
 // Join handles JoinGroup. It blocks until the join phase ends.
 func (c *Coordinator) Join(caller Caller, j *classic.Join) classic.Joined {
-	a, err := execute(c, caller, j.Group, func(a classic.Joined) bool { return a.Err != nil }, func(g *classic.Groups, now classic.Time, respond func(classic.Joined)) { g.Join(now, j, respond) })
+	a, err := execute(c.shardForWrite, caller, j.Group, func(a classic.Joined) bool { return a.Err != nil }, func(g *classic.Groups, now classic.Time, respond func(classic.Joined)) { g.Join(now, j, respond) })
 	a.Err = cmp.Or(err, a.Err)
 	return a
 }
 
 // Sync handles SyncGroup. It blocks until the group leader has sent the assignment.
 func (c *Coordinator) Sync(caller Caller, s *classic.Sync) classic.Synced {
-	a, err := execute(c, caller, s.Group, func(a classic.Synced) bool { return a.Err != nil }, func(g *classic.Groups, now classic.Time, respond func(classic.Synced)) { g.Sync(now, s, respond) })
+	a, err := execute(c.shardForWrite, caller, s.Group, func(a classic.Synced) bool { return a.Err != nil }, func(g *classic.Groups, now classic.Time, respond func(classic.Synced)) { g.Sync(now, s, respond) })
 	a.Err = cmp.Or(err, a.Err)
 	return a
 }
 
 // Heartbeat handles Heartbeat.
 func (c *Coordinator) Heartbeat(caller Caller, m classic.Membership) error {
-	a, err := execute(c, caller, m.Group, isError, func(g *classic.Groups, now classic.Time, respond func(error)) { g.Heartbeat(now, m, respond) })
+	a, err := execute(c.shardForGroup, caller, m.Group, isError, func(g *classic.Groups, now classic.Time, respond func(error)) { g.Heartbeat(now, m, respond) })
 	return cmp.Or(err, a)
 }
 
@@ -104,7 +104,7 @@ func always[A any](A) bool { return true }
 
 // Leave handles LeaveGroup. Unless err is set, it returns one error, or nil, per member.
 func (c *Coordinator) Leave(caller Caller, groupID string, leaving []classic.Leaving) (members []error, err error) {
-	a, err := execute(c, caller, groupID, rowResults.failed, func(g *classic.Groups, now classic.Time, respond func(rowResults)) {
+	a, err := execute(c.shardForWrite, caller, groupID, rowResults.failed, func(g *classic.Groups, now classic.Time, respond func(rowResults)) {
 		g.Leave(now, groupID, leaving, func(members []error, err error) { respond(rowResults{members, err}) })
 	})
 	return a.rows, cmp.Or(err, a.err)
@@ -113,14 +113,14 @@ func (c *Coordinator) Leave(caller Caller, groupID string, leaving []classic.Lea
 // Committed handles OffsetFetch. It returns one row per partition, with a nil Offset if none is
 // committed, or all offsets if partitions is nil.
 func (c *Coordinator) Committed(caller Caller, groupID string, partitions []classic.Partition) ([]classic.Committed, error) {
-	return execute(c, caller, groupID, always, func(g *classic.Groups, _ classic.Time, respond func([]classic.Committed)) {
+	return execute(c.shardForGroup, caller, groupID, always, func(g *classic.Groups, _ classic.Time, respond func([]classic.Committed)) {
 		g.Committed(groupID, partitions, respond)
 	})
 }
 
 // Describe handles DescribeGroups for one group. It returns nil if the group does not exist.
 func (c *Coordinator) Describe(caller Caller, groupID string) (*classic.Description, error) {
-	return execute(c, caller, groupID, always, func(g *classic.Groups, _ classic.Time, respond func(*classic.Description)) {
+	return execute(c.shardForGroup, caller, groupID, always, func(g *classic.Groups, _ classic.Time, respond func(*classic.Description)) {
 		g.Describe(groupID, respond)
 	})
 }
@@ -128,14 +128,14 @@ func (c *Coordinator) Describe(caller Caller, groupID string) (*classic.Descript
 // Delete handles DeleteGroups for one group. It always waits for ReadIndex, because a deletion may
 // write no record.
 func (c *Coordinator) Delete(caller Caller, groupID string) error {
-	a, err := execute(c, caller, groupID, always, func(g *classic.Groups, now classic.Time, respond func(error)) { g.Delete(now, groupID, respond) })
+	a, err := execute(c.shardForWrite, caller, groupID, always, func(g *classic.Groups, now classic.Time, respond func(error)) { g.Delete(now, groupID, respond) })
 	return cmp.Or(err, a)
 }
 
 // DeleteOffsets handles OffsetDelete. Unless err is set, it returns one error, or nil, per
 // partition.
 func (c *Coordinator) DeleteOffsets(caller Caller, groupID string, partitions []classic.Partition) (rows []error, err error) {
-	a, err := execute(c, caller, groupID, always, func(g *classic.Groups, now classic.Time, respond func(rowResults)) {
+	a, err := execute(c.shardForWrite, caller, groupID, always, func(g *classic.Groups, now classic.Time, respond func(rowResults)) {
 		g.DeleteOffsets(now, groupID, partitions, func(rows []error, err error) { respond(rowResults{rows, err}) })
 	})
 	return a.rows, cmp.Or(err, a.err)

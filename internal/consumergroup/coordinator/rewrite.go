@@ -40,13 +40,14 @@ func (r *rewriting) grow(bytes int) {
 }
 
 // rewrite returns the next chunk of live state, if one is due. Only one chunk is in flight at a
-// time.
+// time, and a rewrite starts only if the disk has space for it.
 func (s *shard) rewrite() []classic.Record {
 	r := &s.rewriting
-	if r.stage == notRewriting && r.logBytes >= s.c.config.RewriteBytesMin && r.logBytes > rewriteFactor*s.groups.Bytes() {
+	due := r.logBytes >= s.c.config.RewriteBytesMin && r.logBytes > rewriteFactor*s.groups.Bytes()
+	if r.stage == notRewriting && due && s.c.node.OffsetsHeadroom() > s.groups.Bytes() {
 		r.stage, r.newBytes, r.next, r.from = writing, 0, "", s.partition.Status().HighWatermark
 	}
-	if r.stage != writing || r.chunks > 0 {
+	if r.stage != writing || r.chunks > 0 || s.c.diskFull() {
 		return nil
 	}
 	var chunk []classic.Record

@@ -68,6 +68,9 @@ func (s *shard) topics() map[topic]struct{} {
 // finishSweep deletes the offsets of deleted topics and schedules the next sweep.
 func (s *shard) finishSweep(result sweepResult) {
 	now := s.c.time()
+	if s.c.diskFull() {
+		result.deleted = nil // the next sweep finds them again
+	}
 	for _, t := range result.deleted {
 		s.groups.DeleteTopicOffsets(now, t.name, t.id)
 	}

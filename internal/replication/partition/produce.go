@@ -126,14 +126,14 @@ func (p *stateMachine) applyConfig(s *Settings) {
 // produce decides on each submission in order and proposes the new batches together. Responses that
 // need not wait are left in p.responses.
 func (p *stateMachine) produce(now time.Time, subs []*Submission) {
-	full, stale := p.host.DiskFull(), p.host.MetadataStale()
+	stale := p.host.MetadataStale()
 	p.SetNow(now)
 	for _, s := range subs {
 		if stale && p.Ready() {
 			p.rejectRetriable(now, s, p.pending.Decide(s.Header.Identity()).Outcome != dedupe.Duplicate, errStaleMetadata)
 			continue
 		}
-		p.admit(now, s, full)
+		p.admit(now, s)
 	}
 	p.proposeStaged()
 }
@@ -143,7 +143,7 @@ func (p *stateMachine) produce(now time.Time, subs []*Submission) {
 // Duplicates are detected first, before any check whose result may have changed since the original
 // was stored. A full disk takes precedence over all other rejections: a client that got a disk
 // error for one batch and a sequence gap for the next would assume data loss.
-func (p *stateMachine) admit(now time.Time, s *Submission, full bool) {
+func (p *stateMachine) admit(now time.Time, s *Submission) {
 	id := s.Header.Identity()
 	reason := p.CheckReady()
 	if reason != nil && !p.CaughtUp() { // the pending state may be out of date
@@ -165,7 +165,7 @@ func (p *stateMachine) admit(now time.Time, s *Submission, full bool) {
 		p.handleDuplicate(s, d)
 		return
 	case reason != nil: // offline
-	case full:
+	case !p.host.ClaimSpace(s.held()):
 		reason = ErrDiskFull
 	default:
 		reason = p.checkMinISR(now, s.Acks)

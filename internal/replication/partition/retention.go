@@ -115,6 +115,7 @@ func (p *stateMachine) proposeLogStart(to batch.Offset, reason string) {
 
 // onLogStartMoved completes deletions and requests a segment sweep if the log start offset moved in
 // this turn. The active segment cannot be deleted, so it is rolled if all its records are obsolete.
+// A partition that still grows on a low disk cannot wait for that, and rolls it if any are.
 func (p *stateMachine) onLogStartMoved() {
 	if !p.startMoved {
 		return
@@ -133,7 +134,8 @@ func (p *stateMachine) onLogStartMoved() {
 	}
 	segments := p.Log().Segments().Segments()
 	active := segments[len(segments)-1]
-	if active.NextOffset > active.FirstOffset && active.NextOffset <= p.LogStart() {
+	reclaim := active.NextOffset <= p.LogStart() || p.host.DiskLow() && !p.host.DiskFull()
+	if min(active.NextOffset, p.LogStart()) > active.FirstOffset && reclaim {
 		p.RequestRoll()
 	}
 }

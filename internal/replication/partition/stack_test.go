@@ -56,6 +56,10 @@ type testHost struct {
 
 func (h *testHost) DiskFull() bool { return h.full.Load() }
 
+func (h *testHost) DiskLow() bool { return h.full.Load() }
+
+func (h *testHost) ClaimSpace(int) bool { return !h.full.Load() }
+
 func (h *testHost) MetadataStale() bool { return h.stale.Load() }
 
 func (h *testHost) ProducerExpirationMin() time.Duration { return 0 }

@@ -166,8 +166,13 @@ type Settings struct {
 type Host interface {
 	raftgroup.Host
 
-	// DiskFull reports that new batches must be rejected.
+	// DiskFull reports that the disk has no space for this partition's new batches. The replica
+	// then avoids leadership.
 	DiskFull() bool
+	// DiskLow reports that the disk is below its low-water mark, whether or not DiskFull.
+	DiskLow() bool
+	// ClaimSpace reports whether a new batch that takes this many bytes may be written.
+	ClaimSpace(bytes int) bool
 	// MetadataStale reports that the node cannot tell whether the partition's topic still exists
 	// and has the same settings. The replica then rejects batches, deletes and expires nothing,
 	// and transfers leadership.

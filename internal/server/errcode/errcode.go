@@ -127,6 +127,7 @@ var errorCodes = []struct {
 	{ErrPreferredNotAvailable, PreferredNotAvailable},
 	{coordinator.ErrLoading, CoordinatorLoadInProgress},
 	{coordinator.ErrNotCoordinator, NotCoordinator},
+	{coordinator.ErrDiskFull, CoordinatorNotAvailable},
 	{controller.ErrOutcomeUnknown, RequestTimedOut},
 	{classic.ErrMetadataTooLarge, OffsetMetadataTooLarge},
 	{classic.ErrCommitTooLarge, InvalidCommitOffsetSize},

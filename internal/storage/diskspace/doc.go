@@ -6,6 +6,9 @@
 // writer parks and calls ReportFull. The Monitor then removes the reserve, a file that only
 // occupies space, and has the writer retry. Everything resumes by itself when space is freed.
 //
+// Consumer groups must keep reading below the low-water mark, so their writes continue down to the
+// floor, a quarter of the mark (floor.go). The rest is left to votes, metadata and deletion.
+//
 // Invariants:
 //
 //  1. Each check finds the disk full if a writer is parked, if the free space is below the
@@ -15,4 +18,5 @@
 //  4. The reserve is created only after EnableReserve, and only if it leaves 10% more than the
 //     low-water mark free.
 //  5. The Monitor's own I/O errors are logged. They never make the disk count as full.
+//  6. Claims never take the free space below half the floor, and fail while writes fail.
 package diskspace

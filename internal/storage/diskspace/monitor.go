@@ -59,6 +59,7 @@ type Monitor struct {
 	writeFailed    chan struct{} // capacity 1: a write failed for lack of space
 	full           atomic.Bool
 	reserveEnabled atomic.Bool
+	allowance      allowance
 
 	mu       sync.Mutex // guards the reserve file: Run and startup both release it
 	reserved bool       // the reserve file is fully allocated
@@ -66,6 +67,7 @@ type Monitor struct {
 	// Owned by Run, and by New before that.
 	fullUntil          time.Time // the disk counts as full at least until then
 	reserveUnsupported bool      // the file system cannot preallocate
+	belowFloor         bool      // the measured free space is at or below the floor
 	loggedFull         bool      // the state of full that was last logged
 	loggedParked       bool      // parked writers were logged
 	// parked writers were just retried; the next check shows the result
@@ -90,6 +92,7 @@ func (m *Monitor) Full() bool { return m.full.Load() }
 // ReportFull records that a write failed for lack of space. It does not block.
 func (m *Monitor) ReportFull(error) {
 	m.full.Store(true)
+	m.allowance.exhaust()
 	select {
 	case m.writeFailed <- struct{}{}:
 	default:
@@ -131,16 +134,17 @@ func (m *Monitor) check() time.Duration {
 			m.cfg.Logger.Error("failed to read free disk space", "dir", m.cfg.Dir, "error", err)
 		}
 		m.loggedStatError = true
+		m.allowance.unknown()
 		return slowInterval
 	}
 	m.loggedStatError = false
 	if m.cfg.LowWaterBytes == 0 {
-		m.cfg.LowWaterBytes = min(lowWaterDefault, total/lowWaterDivisor)
+		m.cfg.LowWaterBytes = defaultLowWater(total)
 	}
 	if m.cfg.ReserveBytes == 0 {
 		m.cfg.ReserveBytes = min(reserveDefault, total/reserveDivisor)
 	}
-	m.updateState(free)
+	m.updateState(free, total)
 	if m.reserveEnabled.Load() && !m.full.Load() && !m.reserveUnsupported && free-m.cfg.ReserveBytes >= m.resumeThreshold() {
 		m.ensureReserve()
 	}
@@ -150,11 +154,13 @@ func (m *Monitor) check() time.Duration {
 	return slowInterval
 }
 
+func defaultLowWater(total int64) int64 { return min(lowWaterDefault, total/lowWaterDivisor) }
+
 // resumeThreshold is the free space at which batches are accepted again. The 10% above the
 // low-water mark prevents flapping.
 func (m *Monitor) resumeThreshold() int64 { return m.cfg.LowWaterBytes + m.cfg.LowWaterBytes/10 }
 
-func (m *Monitor) updateState(free int64) {
+func (m *Monitor) updateState(free, total int64) {
 	parked := m.cfg.Parked()
 	if waiting := parked > 0 || m.loggedParked && m.justRetried; waiting != m.loggedParked {
 		if m.loggedParked = waiting; waiting {
@@ -165,8 +171,10 @@ func (m *Monitor) updateState(free int64) {
 		}
 	}
 	was := m.full.Load()
-	full := parked > 0 || free < m.cfg.LowWaterBytes || was && free < m.resumeThreshold() || m.cfg.Now().Before(m.fullUntil)
+	failing := parked > 0 || m.cfg.Now().Before(m.fullUntil)
+	full := failing || free < m.cfg.LowWaterBytes || was && free < m.resumeThreshold()
 	m.full.Store(full)
+	m.updateFloor(free, total, failing)
 	if full == m.loggedFull {
 		return
 	}

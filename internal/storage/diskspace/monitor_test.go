@@ -304,3 +304,42 @@ func TestLeftoverReserveIsResized(t *testing.T) {
 		})
 	}
 }
+
+// The disk of 200 MiB has a low-water mark of 10 MiB and a floor of 2.5 MiB.
+func TestClaimsStopAtHalfTheFloor(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const floor = 2560 << 10
+		f := startMonitor(t, func(mem *memfs.FS) vfs.FS { return mem })
+		want := func(when string, headroom int64) {
+			t.Helper()
+			if got := f.Headroom(); got != headroom {
+				t.Fatalf("%s: Headroom() = %d, want %d", when, got, headroom)
+			}
+		}
+		f.fill(t, 2*floor)
+		advance(fastInterval)
+		want("below the low-water mark", floor)
+		if !f.Full() || f.Claim(floor+floor/2+1) || !f.Claim(floor+floor/2) || f.Claim(1) {
+			t.Fatal("want a full disk that grants claims down to exactly half the floor")
+		}
+		advance(fastInterval)
+		want("while the claimed bytes may be unwritten", -floor/2)
+		advance(fastInterval)
+		want("after they were not written", floor)
+
+		f.ReportFull(syscall.ENOSPC)
+		advance(MinFullDuration - time.Second)
+		if f.Claim(1) {
+			t.Fatal("Claim() succeeded after a failed write")
+		}
+		advance(2 * time.Second)
+		f.fill(t, floor-4096)
+		advance(time.Second)
+		want("below the floor", -4096)
+		f.clear(t)
+		advance(time.Second)
+		if f.Headroom() <= 0 || f.log.count("nearly exhausted") != 1 || f.log.count("accepting offset commits") != 1 {
+			t.Errorf("Headroom() = %d after recovery, with log:\n%s", f.Headroom(), f.log.String())
+		}
+	})
+}

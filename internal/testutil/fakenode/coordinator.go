@@ -17,6 +17,8 @@ type coordinatorNode struct {
 	changed func() <-chan struct{}
 }
 
+func (coordinatorNode) OffsetsHeadroom() int64 { return 1 << 40 }
+
 func (coordinatorNode) ClusterTime() time.Time { return time.Now() }
 
 func (coordinatorNode) OffsetExpiryCutoff(context.Context) (time.Time, error) {

@@ -365,6 +365,13 @@ type host struct{ member *member }
 // DiskFull implements partition.Host.
 func (h *host) DiskFull() bool { return h.member.process.node.full }
 
+// DiskLow implements partition.Host. It holds on every other node, so that both ways of rolling a
+// segment are simulated.
+func (h *host) DiskLow() bool { return h.DiskFull() || h.member.process.node.id%2 == 0 }
+
+// ClaimSpace implements partition.Host.
+func (h *host) ClaimSpace(int) bool { return !h.DiskFull() }
+
 // Background implements partition.Host.
 func (h *host) Background(run func()) {
 	p := h.member.process

@@ -1,0 +1,330 @@
+package broker_test
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/broker"
+	"github.com/oncemq/oncemq/internal/cluster/node"
+	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
+)
+
+// On a disk of 512 MiB the default low-water mark is 25.6 MiB and the floor 6.4 MiB.
+const (
+	smallDiskBytes = 512 << 20
+	belowLowWater  = 20 << 20
+	belowFloor     = 6 << 20
+)
+
+// smallDisk is an in-memory disk that reports a size of smallDiskBytes, most of which other
+// programs use.
+type smallDisk struct{ *memfs.FS }
+
+func (d smallDisk) Space(dir string) (free, total int64, err error) {
+	free, _, err = d.FS.Space(dir)
+	return free, smallDiskBytes, err
+}
+
+// smallCluster runs brokers on small disks in virtual time. Its topic "t" has one record, and its
+// only consumer group is "g".
+type smallCluster struct {
+	t       *testing.T
+	disks   []smallDisk
+	clients []*rawclient.Client
+	stop    func()
+	topic   rawclient.Topic
+}
+
+func onSmallDisks(t *testing.T, nodes int, test func(t *testing.T, c *smallCluster)) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &smallCluster{t: t}
+		for range nodes {
+			c.disks = append(c.disks, smallDisk{memfs.New()})
+			c.disks[len(c.disks)-1].SetCapacity(smallDiskBytes)
+		}
+		c.start()
+		defer func() { c.stop() }()
+		var err error
+		if c.topic, err = c.clients[0].CreateReplicatedTopic("t", 1, int16(nodes), map[string]string{"retention.ms": "-1"}); err != nil {
+			t.Fatal(err)
+		}
+		c.onSomeNode("produce", func(client *rawclient.Client) error { return c.produce(client) })
+		test(t, c)
+	})
+}
+
+func (c *smallCluster) start() {
+	founders := []string{"a:9192", "b:9192", "c:9192"}[:len(c.disks)]
+	peers := make(map[string]*pipeListener)
+	for _, address := range founders {
+		peers[address] = newPipeListener()
+	}
+	ctx, cancel := context.WithCancel(c.t.Context())
+	var running sync.WaitGroup
+	var listeners []*pipeListener
+	for i, address := range founders {
+		env := node.Env{
+			FS: c.disks[i], Clock: bubbleClock{}, Random: rand.Reader, Boot: [16]byte{1},
+			Dial:   func(ctx context.Context, to string) (net.Conn, error) { return peers[to].dial(ctx) },
+			Logger: slog.New(slog.DiscardHandler), Fatal: func(err error) { c.t.Error(err) },
+		}
+		cfg := broker.CoreConfig{
+			Node:     node.Config{Dir: "/data", Host: "localhost", Port: 9092},
+			Settings: map[string]string{"disk.reserve.bytes": "4096", "offsets.topic.num.partitions": "2", "group.initial.rebalance.delay.ms": "0"},
+		}
+		if len(founders) > 1 {
+			cfg.Node.Founders, cfg.Node.PeerAddress, cfg.Node.PeerListener = founders, address, peers[address]
+		}
+		l := newPipeListener()
+		listeners = append(listeners, l)
+		running.Go(func() {
+			core, err := broker.OpenCore(ctx, env, cfg)
+			if err == nil {
+				err = errors.Join(core.Serve(ctx, l, func() {}), core.Close())
+			}
+			if err != nil {
+				c.t.Error(err)
+			}
+		})
+	}
+	c.clients = nil
+	c.stop = func() {
+		for _, client := range c.clients {
+			client.Close()
+		}
+		cancel()
+		running.Wait()
+	}
+	for _, l := range listeners {
+		conn, err := l.dial(ctx)
+		if err != nil {
+			c.t.Fatal(err)
+		}
+		c.clients = append(c.clients, rawclient.New(conn, rawclient.Options{}))
+	}
+}
+
+func (c *smallCluster) free(node int) int64 {
+	free, _, err := c.disks[node].Space("/")
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	return free
+}
+
+// setFree sets the free bytes of each disk and waits until the nodes have noticed.
+func (c *smallCluster) setFree(bytes ...int64) {
+	for i, d := range c.disks {
+		free, capacity, err := d.FS.Space("/")
+		if err != nil {
+			c.t.Fatal(err)
+		}
+		d.SetCapacity(capacity - free + bytes[i%len(bytes)])
+	}
+	time.Sleep(time.Second)
+}
+
+// onSomeNode retries a request on all nodes until one serves it, and returns that node.
+func (c *smallCluster) onSomeNode(what string, request func(*rawclient.Client) error) int {
+	c.t.Helper()
+	var errs []error
+	for range 50 {
+		errs = nil
+		for i, client := range c.clients {
+			err := request(client)
+			if err == nil {
+				return i
+			}
+			errs = append(errs, err)
+		}
+		time.Sleep(200 * time.Millisecond)
+	}
+	c.t.Fatalf("%s: %v", what, errs)
+	return 0
+}
+
+func (c *smallCluster) produce(client *rawclient.Client) error {
+	a, err := client.Produce(rawclient.ProduceVersion, c.topic, 0, rawclient.Plain([]byte("payment")).Bytes())
+	return errors.Join(err, kerr.ErrorForCode(a.Code))
+}
+
+func answer[R kmsg.Response](t *testing.T, client *rawclient.Client, req kmsg.Request) R {
+	t.Helper()
+	resp, err := rawclient.Roundtrip[R](client, req)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return resp
+}
+
+// groupMember is the only member of "g".
+type groupMember struct {
+	*smallCluster
+	id         string
+	generation int32
+}
+
+func (m *groupMember) join(client *rawclient.Client) error {
+	found := answer[*kmsg.FindCoordinatorResponse](m.t, client, &kmsg.FindCoordinatorRequest{Version: 2, CoordinatorKey: "g"})
+	if found.ErrorCode != 0 {
+		return fmt.Errorf("FindCoordinator: %s", *found.ErrorMessage)
+	}
+	joined := answer[*kmsg.JoinGroupResponse](m.t, client, &kmsg.JoinGroupRequest{
+		Version: 3, Group: "g", MemberID: m.id, SessionTimeoutMillis: 600_000, RebalanceTimeoutMillis: 10_000,
+		ProtocolType: "consumer", Protocols: []kmsg.JoinGroupRequestProtocol{{Name: "range"}},
+	})
+	if joined.ErrorCode != 0 {
+		return kerr.ErrorForCode(joined.ErrorCode)
+	}
+	m.id, m.generation = joined.MemberID, joined.Generation
+	return kerr.ErrorForCode(answer[*kmsg.SyncGroupResponse](m.t, client, &kmsg.SyncGroupRequest{
+		Group: "g", MemberID: m.id, Generation: m.generation,
+		GroupAssignment: []kmsg.SyncGroupRequestGroupAssignment{{MemberID: m.id, MemberAssignment: []byte("t")}},
+	}).ErrorCode)
+}
+
+// commit commits an offset the given number of times, each with 4 KB of metadata.
+func (m *groupMember) commit(client *rawclient.Client, offset int64, times int) error {
+	topic := kmsg.OffsetCommitRequestTopic{Topic: "t"}
+	metadata := strings.Repeat("m", 4000)
+	for range times {
+		topic.Partitions = append(topic.Partitions, kmsg.OffsetCommitRequestTopicPartition{Offset: offset, Metadata: &metadata})
+	}
+	return kerr.ErrorForCode(answer[*kmsg.OffsetCommitResponse](m.t, client, &kmsg.OffsetCommitRequest{
+		Version: 5, Group: "g", MemberID: m.id, Generation: m.generation, Topics: []kmsg.OffsetCommitRequestTopic{topic},
+	}).Topics[0].Partitions[0].ErrorCode)
+}
+
+func (m *groupMember) wantCommitted(want int64) {
+	m.t.Helper()
+	m.onSomeNode("OffsetFetch", func(client *rawclient.Client) error {
+		resp := answer[*kmsg.OffsetFetchResponse](m.t, client, &kmsg.OffsetFetchRequest{Version: 2, Group: "g"})
+		if resp.ErrorCode == 0 && (len(resp.Topics) != 1 || resp.Topics[0].Partitions[0].Offset != want) {
+			m.t.Fatalf("committed offsets = %.200s, want %d", fmt.Sprint(resp.Topics), want)
+		}
+		return kerr.ErrorForCode(resp.ErrorCode)
+	})
+}
+
+// consume joins, reads the topic and commits offset. It returns the coordinator.
+func (m *groupMember) consume(offset int64) int {
+	m.t.Helper()
+	m.onSomeNode("join", m.join)
+	m.onSomeNode("read", func(client *rawclient.Client) error {
+		batches, _, err := client.ReadLog(rawclient.FetchVersion, m.topic, 0)
+		if err == nil && len(batches) != 1 {
+			m.t.Fatalf("read %d batches, want 1", len(batches))
+		}
+		return err
+	})
+	coordinator := m.onSomeNode("commit", func(client *rawclient.Client) error { return m.commit(client, offset, 1) })
+	m.wantCommitted(offset)
+	return coordinator
+}
+
+func TestFirstConsumerGroupWorksBelowLowWaterMark(t *testing.T) {
+	for _, nodes := range []int{1, 3} {
+		t.Run(fmt.Sprint(nodes, " nodes"), func(t *testing.T) {
+			onSmallDisks(t, nodes, func(t *testing.T, c *smallCluster) {
+				c.setFree(belowLowWater)
+				m := &groupMember{smallCluster: c}
+				m.consume(1)
+				c.stop()
+				c.start()
+				m.wantCommitted(1)
+				m.consume(2)
+				c.onSomeNode("produce", func(client *rawclient.Client) error {
+					if err := c.produce(client); !errors.Is(err, kerr.KafkaStorageError) {
+						return fmt.Errorf("got %w, want KAFKA_STORAGE_ERROR", err)
+					}
+					return nil
+				})
+			})
+		})
+	}
+}
+
+// A segment of __consumer_offsets is larger than the free space, so obsolete commits must be freed
+// before it is full.
+func TestCommitsBelowLowWaterMarkReuseTheirSpace(t *testing.T) {
+	onSmallDisks(t, 1, func(t *testing.T, c *smallCluster) {
+		c.setFree(12 << 20)
+		m := &groupMember{smallCluster: c}
+		m.consume(0)
+		for offset := range int64(40) { // 16 MB
+			if err := m.commit(c.clients[0], offset, 100); err != nil {
+				t.Fatalf("commit %d with %d bytes free: %v", offset, c.free(0), err)
+			}
+			time.Sleep(200 * time.Millisecond)
+		}
+		c.stop()
+		c.start()
+		m.wantCommitted(39)
+	})
+}
+
+func TestConsumerGroupsStopWritingAtTheFloor(t *testing.T) {
+	onSmallDisks(t, 1, func(t *testing.T, c *smallCluster) {
+		m, client := &groupMember{smallCluster: c}, c.clients[0]
+		c.setFree(belowFloor)
+		if err := m.join(client); err == nil || !strings.Contains(err.Error(), "disk is full") {
+			t.Fatalf("first join = %v, want FindCoordinator to report the full disk", err)
+		}
+		c.setFree(belowLowWater)
+		m.consume(1)
+
+		c.setFree(belowFloor)
+		for what, err := range map[string]error{"commit": m.commit(client, 2, 1), "join": m.join(client)} {
+			if !errors.Is(err, kerr.CoordinatorNotAvailable) {
+				t.Errorf("%s = %v, want COORDINATOR_NOT_AVAILABLE", what, err)
+			}
+		}
+		heartbeat := &kmsg.HeartbeatRequest{Group: "g", MemberID: m.id, Generation: m.generation}
+		if code := answer[*kmsg.HeartbeatResponse](t, client, heartbeat).ErrorCode; code != 0 {
+			t.Errorf("heartbeat: code = %d, want 0", code)
+		}
+		m.wantCommitted(1)
+
+		// No time passes, so the disk is not measured between these commits.
+		c.setFree(8 << 20)
+		for range 20 {
+			_ = m.commit(client, 2, 100)
+		}
+		if err := m.commit(client, 2, 100); !errors.Is(err, kerr.CoordinatorNotAvailable) || c.free(0) < 5<<20 {
+			t.Errorf("after a burst: commit = %v with %d bytes free, want COORDINATOR_NOT_AVAILABLE near the floor", err, c.free(0))
+		}
+		if _, err := client.DeleteRecords(c.topic, 0, 0); err != nil {
+			t.Errorf("DeleteRecords: %v", err)
+		}
+
+		c.setFree(belowLowWater)
+		m.consume(3)
+	})
+}
+
+func TestCoordinatorLeavesNodeBelowTheFloor(t *testing.T) {
+	onSmallDisks(t, 3, func(t *testing.T, c *smallCluster) {
+		free := []int64{belowLowWater, belowLowWater, belowLowWater}
+		c.setFree(free...)
+		m := &groupMember{smallCluster: c}
+		first := m.consume(1)
+		free[first] = belowFloor
+		c.setFree(free...)
+		if second := m.consume(2); second == first {
+			t.Errorf("node %d still coordinates the group", first+1)
+		}
+	})
+}

@@ -1,0 +1,84 @@
+package diskspace
+
+import (
+	"math"
+	"sync"
+)
+
+// floorDivisor is the ratio of the low-water mark to the floor. A mark above the default does not
+// raise the floor: it is meant to stop producers earlier.
+const floorDivisor = 4
+
+// allowance is the space for writes that continue below the low-water mark. It counts them as they
+// are admitted, because they could use up the floor between two checks.
+type allowance struct {
+	mu    sync.Mutex
+	floor int64
+	// headroom is the free space above the floor, less the bytes claimed since the check before the
+	// last one. Those of the earlier interval may not have been written when the space was
+	// measured.
+	headroom int64
+	claimed  int64 // since the last check
+}
+
+// measured starts an interval with free bytes of free space.
+func (a *allowance) measured(free, floor int64) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.floor, a.headroom, a.claimed = floor, free-floor-a.claimed, 0
+}
+
+// unknown starts an interval in which all claims succeed.
+func (a *allowance) unknown() { a.measured(math.MaxInt64, 0) }
+
+// exhaust makes all claims fail until the next check.
+func (a *allowance) exhaust() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.headroom = -a.floor
+}
+
+// Headroom returns the free bytes above the floor. At 0 or less, no new work may start that needs
+// Claim. It does no I/O.
+func (m *Monitor) Headroom() int64 {
+	m.allowance.mu.Lock()
+	defer m.allowance.mu.Unlock()
+	return m.allowance.headroom
+}
+
+// Claim reports whether bytes may be written although the disk may be Full, and counts them as
+// used. It grants up to half the floor, so that work that has started can finish. It does no I/O.
+func (m *Monitor) Claim(bytes int64) bool {
+	a := &m.allowance
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.headroom-bytes < -a.floor/2 {
+		return false
+	}
+	a.headroom -= bytes
+	a.claimed += bytes
+	return true
+}
+
+// updateFloor renews the allowance. failing means that writes fail whatever the free space says.
+func (m *Monitor) updateFloor(free, total int64, failing bool) {
+	floor := min(m.cfg.LowWaterBytes, defaultLowWater(total)) / floorDivisor
+	below := free <= floor || m.belowFloor && free < floor+floor/10
+	switch {
+	case failing:
+		m.allowance.measured(0, floor)
+	case below:
+		m.allowance.measured(min(free, floor), floor)
+	default:
+		m.allowance.measured(free, floor)
+	}
+	if below == m.belowFloor {
+		return
+	}
+	if m.belowFloor = below; below {
+		m.cfg.Logger.Error("disk space nearly exhausted; rejecting offset commits and consumer group changes",
+			"dir", m.cfg.Dir, "free", free, "floor", floor)
+	} else {
+		m.cfg.Logger.Info("accepting offset commits and consumer group changes again", "dir", m.cfg.Dir, "free", free, "floor", floor)
+	}
+}
