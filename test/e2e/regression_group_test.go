@@ -148,7 +148,7 @@ func (m *rawMember) consume(partition int32) int64 {
 	_, end, err := m.c.ReadLog(rawclient.FetchVersion, m.topic, partition)
 	noError(m.t, err)
 	roundtripAs[*kmsg.OffsetCommitResponse](m, &kmsg.OffsetCommitRequest{
-		Version: 2, Group: m.group, Generation: m.generation, MemberID: m.id,
+		Version: 2, Group: m.group, Generation: m.generation, MemberID: m.id, RetentionTimeMillis: -1,
 		Topics: []kmsg.OffsetCommitRequestTopic{{Topic: m.topic.Name, Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Partition: partition, Offset: int64(end)}}}},
 	})
 	return roundtripAs[*kmsg.OffsetFetchResponse](m, &kmsg.OffsetFetchRequest{

@@ -85,16 +85,18 @@ func (n *Node) expireProducers() {
 }
 
 // OffsetExpiryCutoff returns the time before which committed offsets are expired, by the clocks and
-// offsets.retention.minutes of this node and of a majority of the nodes. It asks the peers and
-// waits at most 4 s. After an error nothing may be expired.
-func (n *Node) OffsetExpiryCutoff(ctx context.Context) (time.Time, error) {
+// offsets.retention.minutes of this node and of a majority of the nodes. now is the time that those
+// clocks have reached, for offsets with their own retention. It asks the peers and waits at most
+// 4 s. After an error nothing may be expired.
+func (n *Node) OffsetExpiryCutoff(ctx context.Context) (now, cutoff time.Time, err error) {
 	p, err := n.takePoll(ctx)
 	if err != nil {
-		return time.Time{}, err
+		return now, cutoff, err
 	}
-	cutoff, ok := agree(p, n.metadataVoters(), func(v voter) int64 { return v.now.Add(-v.settings.OffsetsRetention).UnixMilli() })
+	clock, ok := agree(p, n.metadataVoters(), func(v voter) int64 { return v.now.UnixMilli() })
 	if !ok {
-		return time.Time{}, errNoMajority
+		return now, cutoff, errNoMajority
 	}
-	return time.UnixMilli(cutoff), nil
+	before, _ := agree(p, n.metadataVoters(), func(v voter) int64 { return v.now.Add(-v.settings.OffsetsRetention).UnixMilli() })
+	return time.UnixMilli(clock), time.UnixMilli(before), nil
 }

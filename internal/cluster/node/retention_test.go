@@ -133,7 +133,10 @@ func TestOneNodeDrifts(t *testing.T) {
 			c.clocks[0].ahead.Store(int64(ahead))
 			advance(2 * statusInterval)
 			n := c.nodes[0]
-			cutoff, err := n.OffsetExpiryCutoff(t.Context())
+			now, cutoff, err := n.OffsetExpiryCutoff(t.Context())
+			if off := time.Until(now) - min(ahead, 0); off.Abs() > time.Second {
+				t.Errorf("clock ahead by %v: the agreed time is off by %v", ahead, off)
+			}
 			if age := time.Since(cutoff); err != nil || age < 7*day || ahead >= 0 && age > 7*day+time.Second {
 				t.Errorf("clock ahead by %v: cutoff is %v old, %v", ahead, age, err)
 			}
@@ -146,7 +149,7 @@ func TestOneNodeDrifts(t *testing.T) {
 			}
 		}
 		c.net.isolate(c.founders[0])
-		if _, err := c.nodes[0].OffsetExpiryCutoff(t.Context()); err == nil || errors.Is(err, raftgroup.ErrStopped) {
+		if _, _, err := c.nodes[0].OffsetExpiryCutoff(t.Context()); err == nil || errors.Is(err, raftgroup.ErrStopped) {
 			t.Errorf("isolated node: %v", err)
 		}
 		c.stopAll()

@@ -1,6 +1,7 @@
 package classic
 
 import (
+	"bytes"
 	"maps"
 	"slices"
 
@@ -21,6 +22,7 @@ func NewCommits(partition Partition, topicID [16]byte) *Commits {
 }
 
 // Replay applies the next record of the log. Like Groups.Replay, it skips an unreadable record.
+// It does not retain r.
 func (c *Commits) Replay(r Record) {
 	var key kmsg.OffsetCommitKey
 	version := versionOf(r.Key)
@@ -31,7 +33,7 @@ func (c *Commits) Replay(r Record) {
 	switch version = versionOf(r.Value); {
 	case r.Value == nil:
 		delete(c.byGroup, key.Group)
-	case version < 0 || version > valueVersionMax || value.ReadFrom(r.Value) != nil:
+	case version < 0 || version > valueVersionMax || value.ReadFrom(bytes.Clone(r.Value)) != nil:
 	case value.TopicID == c.topicID:
 		c.byGroup[key.Group] = value
 	default: // committed for another topic of the same name
@@ -43,8 +45,8 @@ func (c *Commits) Replay(r Record) {
 type Clamp struct {
 	Group    string
 	From, To int64
-	// Record commits To. It keeps the metadata and the time of the original commit, and has no
-	// leader epoch, since the original one describes a record that no longer exists.
+	// Record commits To. It keeps the metadata, time and Lifetime of the original commit, and has
+	// no leader epoch, since the original one describes a record that no longer exists.
 	Record Record
 	// Committed is the time of the original commit, in milliseconds since 1970.
 	Committed int64

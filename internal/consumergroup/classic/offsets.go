@@ -18,6 +18,7 @@ type Offset struct {
 	Offset      int64
 	LeaderEpoch int32 // -1 if not given
 	Metadata    string
+	Lifetime    Lifetime
 }
 
 // offset is an Offset with the time of its commit.

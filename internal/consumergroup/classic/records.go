@@ -74,7 +74,7 @@ func (g *Groups) replayOffset(r Record) error {
 		value.LeaderEpoch = -1
 	}
 	g.putOffset(g.group(key.Group), p, offset{
-		Offset{TopicID: value.TopicID, Offset: value.Offset, LeaderEpoch: value.LeaderEpoch, Metadata: value.Metadata},
+		Offset{TopicID: value.TopicID, Offset: value.Offset, LeaderEpoch: value.LeaderEpoch, Metadata: value.Metadata, Lifetime: lifetimeOf(&value)},
 		instant{wall: Timestamp(value.CommitTimestamp)},
 	})
 	return nil
@@ -217,6 +217,7 @@ func offsetRecord(group string, p Partition, o offset) Record {
 		Version: offsetValueVersion, Offset: o.Offset.Offset, LeaderEpoch: o.LeaderEpoch, Metadata: o.Metadata,
 		CommitTimestamp: int64(o.committed.wall), TopicID: o.TopicID,
 	}
+	o.Lifetime.store(&value)
 	return Record{offsetKey(group, p), value.AppendTo(make([]byte, 0, 48+len(o.Metadata)))}
 }
 

@@ -28,6 +28,7 @@ import (
 //	leave CLIENT...
 //	evict INSTANCE...
 //	commit CLIENT TOPIC/PARTITION=OFFSET... the client "nobody" is a non-member
+//	    [retention=1h]                      as in OffsetCommit v2-4
 //	committed, list, describe, delete
 //	delete-offsets TOPIC/PARTITION
 //	delete-topic TOPIC [id=N]
@@ -115,7 +116,7 @@ func (s *scenario) pass(until Time) {
 		}
 		s.now = max(s.now, due)
 		if s.now == s.expiry {
-			s.groups.Expire(s.now, Timestamp(s.now)-Timestamp(s.settings.OffsetsRetention))
+			s.groups.Expire(s.now, Horizon{Timestamp(s.now), Timestamp(s.now) - Timestamp(s.settings.OffsetsRetention)})
 			s.expiry += expiryInterval
 		}
 		s.groups.Advance(s.now)
@@ -242,6 +243,7 @@ func (s *scenario) offsets() {
 			}
 			offsets = append(offsets, Commit{partition(arg.Key), Offset{
 				TopicID: [16]byte{byte(s.number("id", 0))}, Offset: int64(n), LeaderEpoch: -1, Metadata: s.text("metadata", ""),
+				Lifetime: RetainFor(s.millis("retention", -1)),
 			}})
 		}
 		s.groups.Commit(s.now, s.membership(), offsets, func(partitions []error) { each(partitions, nil) })

@@ -39,9 +39,10 @@ type Node interface {
 	// ClusterTime returns the wall clock, corrected to the median of the nodes' clocks. It does not
 	// block.
 	ClusterTime() time.Time
-	// OffsetExpiryCutoff returns the time before which a majority of the nodes considers committed
-	// offsets expired. It may block. After an error nothing may be expired.
-	OffsetExpiryCutoff(ctx context.Context) (time.Time, error)
+	// OffsetExpiryCutoff returns the time that the clocks of a majority of the nodes have reached,
+	// and the time before which a majority considers committed offsets expired. It may block. After
+	// an error nothing may be expired.
+	OffsetExpiryCutoff(ctx context.Context) (now, cutoff time.Time, err error)
 	// OffsetsHeadroom returns the free bytes for new writes to __consumer_offsets. At 0 or less the
 	// partitions still accept a little, such as the record of a session timeout. It does not block.
 	OffsetsHeadroom() int64

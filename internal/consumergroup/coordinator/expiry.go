@@ -15,8 +15,8 @@ type expiring struct {
 }
 
 type cutoffResult struct {
-	cutoff time.Time
-	err    error
+	now, cutoff time.Time
+	err         error
 }
 
 // scheduleExpiry sets the time of the next round.
@@ -32,8 +32,8 @@ func (s *shard) askCutoff() {
 	}
 	s.expiring.due = math.MaxInt64
 	s.c.tasks.Go(func() {
-		cutoff, err := s.c.node.OffsetExpiryCutoff(s.ctx)
-		s.expiring.found <- cutoffResult{cutoff, err}
+		now, cutoff, err := s.c.node.OffsetExpiryCutoff(s.ctx)
+		s.expiring.found <- cutoffResult{now, cutoff, err}
 	})
 }
 
@@ -44,5 +44,7 @@ func (s *shard) expire(result cutoffResult) {
 		s.c.log.Debug("offset expiry postponed", "partition", s.id.index, "error", result.err)
 		return
 	}
-	s.groups.Expire(s.c.time(), classic.Timestamp(result.cutoff.UnixMilli()))
+	s.groups.Expire(s.c.time(), classic.Horizon{
+		Now: classic.Timestamp(result.now.UnixMilli()), Cutoff: classic.Timestamp(result.cutoff.UnixMilli()),
+	})
 }

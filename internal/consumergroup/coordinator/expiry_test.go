@@ -171,3 +171,43 @@ func TestExpiryNeedsTheMajorityCutoff(t *testing.T) {
 		wantOffset(t, n, -1)
 	})
 }
+
+// A commit's own retention time outlives the coordinator and its log, and one clock that steps
+// forward does not shorten it.
+func TestOwnRetentionSurvivesRewriteAndFailover(t *testing.T) {
+	for _, own := range []time.Duration{retention / 3, 3 * retention} {
+		for _, nodes := range []int{1, 3} {
+			within(t, nodes, Config{RewriteBytesMin: 1000}, func(t *testing.T, c *cluster) {
+				n := c.nodes[0]
+				n.restart()
+				if _, err := n.groups.Commit(Caller{}, classic.Membership{Group: "g", Generation: -1}, []classic.Commit{{
+					Partition: classic.Partition{Topic: "t"},
+					Offset:    classic.Offset{TopicID: [16]byte{8}, Offset: 7, Lifetime: classic.RetainFor(classic.Millis(own.Milliseconds()))},
+				}}); err != nil {
+					t.Fatal(err)
+				}
+				for i := range int64(30) {
+					if err := n.commitOffset("other", i); err != nil {
+						t.Fatal(err)
+					}
+				}
+				pass(20 * time.Minute)
+				if n.Status().LogStart == 0 {
+					t.Fatal("the log was not rewritten")
+				}
+				next := c.nodes[nodes-1]
+				next.restart()
+				n.learn()
+				next.setSkew(step)
+				pass(own - 21*time.Minute)
+				wantOffset(t, next, 7)
+				c.set(func() { next.stale = c.state.View() })
+				pass(time.Hour)
+				wantOffset(t, next, 7)
+				c.set(func() { next.stale = nil })
+				pass(11 * time.Minute)
+				wantOffset(t, next, -1)
+			})
+		}
+	}
+}

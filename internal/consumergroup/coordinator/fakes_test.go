@@ -263,9 +263,9 @@ func (n *fakeNode) ClusterTime() time.Time {
 	return clocks[len(clocks)/2]
 }
 
-func (n *fakeNode) OffsetExpiryCutoff(ctx context.Context) (time.Time, error) {
-	cutoff := n.ClusterTime().Add(-retention)
-	return cutoff, n.Refresh(ctx)
+func (n *fakeNode) OffsetExpiryCutoff(ctx context.Context) (now, cutoff time.Time, err error) {
+	now = n.ClusterTime()
+	return now, now.Add(-retention), n.Refresh(ctx)
 }
 
 func (n *fakeNode) OffsetsHeadroom() int64 { return 1 << 40 }

@@ -10,7 +10,7 @@ import (
 )
 
 // OffsetCommit handles OffsetCommit v1-10. Unknown partitions fail individually, and the others are
-// committed together. The retention time of v2-4 is ignored, as in Kafka.
+// committed together.
 func (h *Handler) OffsetCommit(c *request.Call, req *kmsg.OffsetCommitRequest) error {
 	find := h.ConfirmedResolver(c.Ctx)
 	const response, topic, partition = 16, 32, 16 // upper bounds on the fixed parts
@@ -37,7 +37,10 @@ func (h *Handler) OffsetCommit(c *request.Call, req *kmsg.OffsetCommitRequest) e
 				rows = append(rows, row)
 				offsets = append(offsets, classic.Commit{
 					Partition: classic.Partition{Topic: known.Name, Index: p.Partition},
-					Offset:    classic.Offset{TopicID: known.ID, Offset: p.Offset, LeaderEpoch: p.LeaderEpoch, Metadata: orEmpty(p.Metadata)},
+					Offset: classic.Offset{
+						TopicID: known.ID, Offset: p.Offset, LeaderEpoch: p.LeaderEpoch, Metadata: orEmpty(p.Metadata),
+						Lifetime: requestedLifetime(c.Version(), req.RetentionTimeMillis, p.Timestamp),
+					},
 				})
 			}
 		}
@@ -53,6 +56,19 @@ func (h *Handler) OffsetCommit(c *request.Call, req *kmsg.OffsetCommitRequest) e
 		}
 	}
 	return c.Reply(size, func() kmsg.Response { return resp })
+}
+
+// requestedLifetime returns what a commit asks for its expiry: v1 has a timestamp per partition,
+// v2-4 a retention time, and later versions neither.
+func requestedLifetime(version int16, retentionMillis, timestamp int64) classic.Lifetime {
+	switch version {
+	case 1:
+		return classic.CommittedAt(classic.Timestamp(timestamp))
+	case 2, 3, 4:
+		return classic.RetainFor(classic.Millis(retentionMillis))
+	default:
+		return classic.Lifetime{}
+	}
 }
 
 // topicIDOffsetsMin is the first version of OffsetCommit and OffsetFetch that names topics by ID

@@ -21,8 +21,8 @@ func (coordinatorNode) OffsetsHeadroom() int64 { return 1 << 40 }
 
 func (coordinatorNode) ClusterTime() time.Time { return time.Now() }
 
-func (coordinatorNode) OffsetExpiryCutoff(context.Context) (time.Time, error) {
-	return time.Now().Add(-time.Hour), nil
+func (coordinatorNode) OffsetExpiryCutoff(context.Context) (now, cutoff time.Time, err error) {
+	return time.Now(), time.Now().Add(-time.Hour), nil
 }
 
 func (n coordinatorNode) Changed() <-chan struct{} { return n.changed() }
