@@ -10,8 +10,8 @@ import (
 )
 
 // offsetsMessageBytes is max.message.bytes of __consumer_offsets. One record holds all members of a
-// consumer group, and package classic keeps it below this size.
-const offsetsMessageBytes = 16 << 20
+// consumer group, and package classic uses up to this size.
+const offsetsMessageBytes = 32 << 20
 
 // emptyReplicaBytes is the disk space that a new replica takes: a block each for its directory,
 // segment, index and snapshot.
@@ -47,6 +47,17 @@ func (n *Node) OffsetsTopic(ctx context.Context) (*metadata.Topic, error) {
 // OffsetsHeadroom returns the free bytes that new writes to __consumer_offsets may use. These
 // continue below the low-water mark, so that consumers can read what must then be deleted.
 func (n *Node) OffsetsHeadroom() int64 { return n.space.Headroom() }
+
+// OffsetsBatchLimit returns max.message.bytes of __consumer_offsets, or 0 if it does not exist. It
+// is 16 MiB if release 0.1.0 created the topic, and that release must be able to rewrite every
+// record after a rollback.
+func (n *Node) OffsetsBatchLimit() int {
+	topic, ok := n.Topics().ByName(metadata.OffsetsTopic)
+	if !ok {
+		return 0
+	}
+	return n.settings().ForTopic(topic.Settings).MessageBytes
+}
 
 // offsetsHost is the host of a replica of __consumer_offsets.
 type offsetsHost struct {

@@ -10,6 +10,7 @@ import (
 // check recomputes the derived state of Groups. It returns the first inconsistency, or "".
 func check(g *Groups) string {
 	bytes, memberBytes, pending := int64(0), int64(0), map[*group]int{}
+	spareBytes := int64(0)
 	for m := range g.pending.all() {
 		pending[m.group]++
 		memberBytes += int64(m.size)
@@ -27,6 +28,12 @@ func check(g *Groups) string {
 		if !slices.Contains(g.names, name) {
 			return "a group is not listed"
 		}
+		if gr.offsetCount != len(gr.partitions()) {
+			return fmt.Sprintf("group %s counts %d offsets", name, gr.offsetCount)
+		}
+		for m := range gr.members.all() {
+			spareBytes += int64(m.spare)
+		}
 		memberBytes += int64(gr.size)
 		if gr.record != nil {
 			bytes += int64(len(name) + len(gr.record))
@@ -40,6 +47,9 @@ func check(g *Groups) string {
 	}
 	if bytes != g.bytes || memberBytes != g.memberBytes {
 		return fmt.Sprintf("%d and %d bytes, counted %d and %d", g.bytes, g.memberBytes, bytes, memberBytes)
+	}
+	if spareBytes != g.spareBytes {
+		return fmt.Sprintf("%d spare bytes, counted %d", g.spareBytes, spareBytes)
 	}
 	for i, x := range g.timers {
 		if x.heapIndex != i+1 || x.due < x.at || x.at < g.timers[max(i-1, 0)/2].at {
@@ -88,6 +98,8 @@ func (gr *group) check() string {
 	switch {
 	case joining != gr.joining || size != gr.size || !maps.Equal(supported, gr.supported) || !maps.Equal(instances, gr.instances):
 		return fmt.Sprintf("counted %d that join, %d bytes, protocols %v, instances %v", joining, size, supported, instances)
+	case gr.members.len() > 0 && gr.members.first() != slices.Collect(gr.members.all())[0]:
+		return "the first member is wrong"
 	case !shared:
 		return "no protocol in common"
 	case gr.leader == nil != (gr.members.len() == 0) || gr.leader != nil && gr.members.byID[gr.leader.id] != gr.leader:

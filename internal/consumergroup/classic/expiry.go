@@ -1,9 +1,6 @@
 package classic
 
-import (
-	"cmp"
-	"slices"
-)
+import "cmp"
 
 // ExpiryInterval returns the time between two calls of Expire, at least 1 ms.
 func (s Settings) ExpiryInterval() Millis {
@@ -47,18 +44,10 @@ func (g *Groups) Expire(now Time, h Horizon) {
 
 // expireOffsetsOf removes a group's expired offsets of topics to which no member subscribes.
 func (g *Groups) expireOffsetsOf(gr *group, expired func(offset) bool) {
-	var candidates []Partition
-	for topic, partitions := range gr.offsets {
-		for index, o := range partitions {
-			if expired(o) {
-				candidates = append(candidates, Partition{topic, index})
-			}
-		}
-	}
+	candidates := gr.partitionsWhere(func(_ string, o offset) bool { return expired(o) })
 	if len(candidates) == 0 {
 		return
 	}
-	slices.SortFunc(candidates, func(a, b Partition) int { return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Index, b.Index)) })
 	subscribed := gr.subscription()
 	for _, p := range candidates {
 		if !subscribed.has(p.Topic) {

@@ -25,9 +25,9 @@
 //  5. Every request gets exactly one response: Join by the end of the join phase, Sync by the end
 //     of the sync phase, all others during the call. Each phase lasts at most the members' longest
 //     rebalance timeout.
-//  6. Memory is limited: memberBytesMax for a group's members, pendingMax for unused member IDs,
-//     nameMax for a name, commitBytesMax for a commit, stateBytesMax for all groups together, and
-//     Settings for the rest.
+//  6. Memory is limited: pendingMax for unused member IDs, nameMax for a name, stateBytesMax and
+//     spareBytesMax for all groups together, and Settings for the rest.
+//  7. A group's record fits in one batch of the log (size.go).
 package classic
 
 import (
@@ -66,14 +66,9 @@ const (
 	// nameMax limits a group ID, client ID, group.instance.id or protocol name, in bytes. A record
 	// field holds 32,767 bytes, and a member ID is one of these names plus a suffix.
 	nameMax = 16 << 10
-	// memberBytesMax limits a group's total member metadata and, separately, its total assignments.
-	// One record holds both and must fit in a batch.
-	memberBytesMax = 4 << 20
 	// pendingMax limits member IDs that were issued but not yet used to join. The oldest is evicted
 	// first; a client that uses it later is issued a new one.
 	pendingMax = 10_000
-	// commitBytesMax limits the records of one commit, each of which repeats the group ID.
-	commitBytesMax = 4 << 20
 
 	// stateBytesMax limits the state of all groups on one partition of __consumer_offsets; above it
 	// nothing may grow until some state expires. Above softLimitBytes, about 700,000 offsets, new
@@ -108,9 +103,10 @@ type Settings struct {
 // caller may send a response only after all records that TakeRecords has returned up to then are
 // committed.
 type Groups struct {
-	settings Settings
-	newID    func() string
-	clock    clock
+	settings   Settings
+	newID      func() string
+	clock      clock
+	batchLimit int // see SetBatchLimit
 
 	groups  map[string]*group
 	names   []string // of all groups, possibly including deleted ones; sorted if inOrder
@@ -122,6 +118,7 @@ type Groups struct {
 	events      []Event  // for TakeEvents
 	bytes       int64    // size of LiveRecords
 	memberBytes int64    // size of all members, including pending ones
+	spareBytes  int64    // see spareBytesMax
 }
 
 // group is one consumer group.
@@ -149,14 +146,15 @@ type group struct {
 	initialEnd  Time
 	memberAdded bool
 
-	record  []byte // the group's value in the log, or nil
-	offsets map[string]map[int32]offset
+	record      []byte // the group's value in the log, or nil
+	offsets     map[string]map[int32]offset
+	offsetCount int
 }
 
 // New returns an empty Groups. newID generates the random part of a member ID. wallClock supplies
 // record timestamps and may step in either direction.
 func New(settings Settings, newID func() string, wallClock func() Timestamp) *Groups {
-	return &Groups{settings: settings, newID: newID, clock: clock{wall: wallClock}, groups: map[string]*group{}}
+	return &Groups{settings: settings, newID: newID, clock: clock{wall: wallClock}, batchLimit: RecordBytesMax, groups: map[string]*group{}}
 }
 
 // FinishReplay ends the replay and restarts every member's session timeout.

@@ -79,6 +79,9 @@ func (g *Groups) Join(now Time, j *Join, respond func(Joined)) {
 		}
 		g.dropUnused(gr)
 		respond(joinError(ErrGroupFull, ""))
+	case !g.hasSpareBytes(known, j):
+		g.dropUnused(gr)
+		respond(joinError(ErrStateLimit, j.Member))
 	case !gr.supports(j):
 		respond(joinError(ErrInconsistentProtocol, j.Member))
 	case candidate != nil && j.Instance == nil:
@@ -107,7 +110,7 @@ func (g *Groups) validateJoin(j *Join) error {
 		return ErrInvalidGroupID
 	case j.SessionTimeout < max(g.settings.SessionTimeoutMin, 1) || j.SessionTimeout > g.settings.SessionTimeoutMax:
 		return ErrInvalidSessionTimeout
-	case j.ProtocolType == "" || len(j.ProtocolType) > nameMax || len(j.Protocols) == 0:
+	case j.ProtocolType == "" || len(j.ProtocolType) > nameMax || len(j.Protocols) == 0 || len(j.Protocols) > protocolsMax:
 		return ErrInconsistentProtocol
 	case g.stateBytes() > stateBytesMax || g.stateBytes() > softLimitBytes && g.groups[j.Group] == nil:
 		return ErrStateLimit
@@ -126,12 +129,12 @@ func (g *Groups) validateJoin(j *Join) error {
 // replaced, if any. During a rebalance only members that have rejoined count, so the last to arrive
 // are left out if group.max.size was lowered.
 func (g *Groups) canAdmit(gr *group, known *member, j *Join) bool {
-	size := gr.size + sizeOf(j)
+	size := gr.size + footprintOf(j).size
 	if known != nil {
 		size -= known.size
 	}
 	switch {
-	case size > memberBytesMax:
+	case size > g.membersLimit(j):
 		return false
 	case gr.state == PreparingRebalance:
 		return known != nil && known.joining != nil || gr.joining < g.settings.MaxSize
@@ -139,16 +142,13 @@ func (g *Groups) canAdmit(gr *group, known *member, j *Join) bool {
 	return known != nil || gr.members.len() < g.settings.MaxSize
 }
 
-// sizeOf returns how much of memberBytesMax a member uses.
-func sizeOf(j *Join) int {
-	size := 100 + 2*len(j.ClientID) + len(j.ClientHost)
-	if j.Instance != nil {
-		size += 2 * len(*j.Instance)
+// hasSpareBytes reports whether a join fits spareBytesMax. known is as for canAdmit.
+func (g *Groups) hasSpareBytes(known *member, j *Join) bool {
+	more := footprintOf(j).spare
+	if known != nil {
+		more -= known.spare
 	}
-	for _, p := range j.Protocols {
-		size += 30 + len(p.Name) + len(p.Metadata)
-	}
-	return size
+	return more <= 0 || g.spareBytes+int64(more) <= spareBytesMax
 }
 
 // supports reports whether the joining member has a protocol that all current members support.
@@ -177,7 +177,7 @@ func (g *Groups) memberID(j *Join) string {
 
 // issueMemberID creates a pending member, which the group awaits for one session timeout.
 func (g *Groups) issueMemberID(now Time, gr *group, j *Join) string {
-	m := &member{group: gr, id: g.memberID(j), size: len(j.Group) + len(j.ClientID)}
+	m := &member{group: gr, id: g.memberID(j), footprint: footprint{size: len(j.Group) + len(j.ClientID)}}
 	g.memberBytes += int64(m.size)
 	m.session.expired = func(now Time) { g.removePending(now, m) }
 	g.timers.set(&m.session, now+Time(j.SessionTimeout))
@@ -231,7 +231,7 @@ func (m *member) setMetadata(j *Join) {
 	if m.rebalanceTimeout <= 0 {
 		m.rebalanceTimeout = m.sessionTimeout
 	}
-	m.size = sizeOf(j)
+	m.footprint = footprintOf(j)
 	m.protocols = make([]Protocol, len(j.Protocols))
 	for i, p := range j.Protocols {
 		m.protocols[i] = Protocol{p.Name, bytes.Clone(p.Metadata)}
@@ -276,7 +276,8 @@ func (g *Groups) replace(now Time, m *member, j *Join, respond func(Joined)) {
 	m.isNew = false
 	old := m.metadata(gr.protocol)
 	g.update(m, j)
-	if gr.state != Stable || gr.selectProtocol() != gr.protocol || !sameSubscription(gr.protocolType, old, m.metadata(gr.protocol)) {
+	if gr.state != Stable || gr.selectProtocol() != gr.protocol || !sameSubscription(gr.protocolType, old, m.metadata(gr.protocol)) ||
+		!g.fitsRecord(gr, func(m *member) []byte { return m.assignment }) {
 		m.awaitJoin(respond)
 		g.rebalance(now, gr, m.cause(reasonReplaced, j.Reason))
 		return

@@ -93,12 +93,15 @@ func TestSessionTimeoutLimits(t *testing.T) {
 
 // Member metadata and assignments are limited so that they fit in one record.
 func TestMemberBytesLimit(t *testing.T) {
+	const limit = 1 << 20
 	g := newGroups()
-	large := Join{Group: "g", ProtocolType: "x", Protocols: []Protocol{{"p", make([]byte, memberBytesMax)}}}
+	g.SetBatchLimit(limit)
+	much := make([]byte, limit)
+	large := Join{Group: "g", Instance: new("i"), ProtocolType: "x", Protocols: []Protocol{{"p", much}, {"q", much[:limit/2]}}}
 	if a := join(g, 1, large); a.Err != ErrGroupFull || len(g.groups) > 0 {
 		t.Fatalf("%v", a.Err)
 	}
-	large.Protocols[0].Metadata = large.Protocols[0].Metadata[sizeOf(&large)-memberBytesMax:]
+	large.Protocols[0].Metadata = much[footprintOf(&large).size-g.membersLimit(&large):]
 	a := join(g, 1, large)
 	if a.Err != nil {
 		t.Fatal(a.Err)
@@ -108,17 +111,51 @@ func TestMemberBytesLimit(t *testing.T) {
 	}
 	me := Membership{Group: "g", Member: a.Member, Generation: 1}
 	for i, want := range []error{ErrGroupFull, nil} {
-		g.Sync(1, &Sync{Membership: me, Assignments: map[string][]byte{a.Member: make([]byte, memberBytesMax+1-i)}}, func(s Synced) {
+		g.Sync(1, &Sync{Membership: me, Assignments: map[string][]byte{a.Member: much[:limit/4+1-i]}}, func(s Synced) {
 			if s.Err != want {
-				t.Errorf("%d bytes: %v", memberBytesMax+1-i, s.Err)
+				t.Errorf("%d bytes: %v", limit/4+1-i, s.Err)
 			}
 		})
 	}
+	wantRecordsWithin(t, g, limit)
+}
+
+func wantRecordsWithin(t *testing.T, g *Groups, batchLimit int) {
+	t.Helper()
+	const headers = 100 // of the batch and the record
 	for _, r := range g.TakeRecords() {
-		if len(r.Value) > 2*memberBytesMax+1000 {
+		if headers+len(r.Key)+len(r.Value) > batchLimit {
 			t.Errorf("a record of %d bytes", len(r.Value))
 		}
 	}
+}
+
+// A static member that restarts with more metadata does not keep an assignment that no longer fits.
+func TestReplacedMemberCannotOutgrowTheRecord(t *testing.T) {
+	const limit = 1 << 20
+	g := newGroups()
+	g.SetBatchLimit(limit)
+	j := Join{Group: "g", Instance: new("i"), ProtocolType: consumer, Protocols: []Protocol{{"p", subscribing("t")}}}
+	me := Membership{Group: "g", Member: join(g, 1, j).Member, Generation: 1}
+	g.Sync(1, &Sync{Membership: me, Assignments: map[string][]byte{me.Member: make([]byte, limit/2)}}, func(Synced) {})
+	j.Protocols[0].Metadata = append(subscribing("t"), make([]byte, limit/2)...)
+	if a := join(g, 1, j); a.Err != nil || a.Generation != 2 {
+		t.Errorf("generation = %d, %v; want a rebalance", a.Generation, a.Err)
+	}
+	wantRecordsWithin(t, g, limit)
+}
+
+// A member that rejoins with a short client ID keeps its long member ID, which still counts.
+func TestMemberIDsCountTowardTheRecord(t *testing.T) {
+	const limit = 200_000
+	g := newGroups()
+	g.SetBatchLimit(limit)
+	for range 20 {
+		id := join(g, 1, Join{Group: "g", ClientID: strings.Repeat("c", nameMax), NeedID: true}).Member
+		join(g, 1, Join{Group: "g", Member: id})
+	}
+	g.Advance(10_001)
+	wantRecordsWithin(t, g, limit)
 }
 
 func TestSoftLimitRejectsOnlyNewState(t *testing.T) {
@@ -150,7 +187,7 @@ func TestSoftLimitRejectsOnlyNewState(t *testing.T) {
 
 func TestCommitSizeLimit(t *testing.T) {
 	name := strings.Repeat("x", nameMax)
-	fit := int(commitBytesMax / offsetBytes(name, Partition{}, offset{}))
+	const fit = 4 << 20 / (nameMax - 256)
 	for n, want := range map[int]error{fit: nil, fit + 1: ErrCommitTooLarge} {
 		g := newGroups()
 		g.Commit(1, Membership{Group: name, Generation: -1}, make([]Commit, n), func(errs []error) {
@@ -184,7 +221,7 @@ func TestAllGrowthStopsAtStateLimit(t *testing.T) {
 			return join(g, 1, Join{Group: fmt.Sprintf("%*d", nameMax, i), ClientID: string(much[:nameMax]), NeedID: true}).Err
 		},
 		"protocols that are not chosen": func(g *Groups, i int) error {
-			return join(g, 1, Join{Group: fmt.Sprint(i), ProtocolType: "x", Protocols: []Protocol{{"a", nil}, {"b", much}}}).Err
+			return join(g, 1, Join{Group: fmt.Sprint(i), ProtocolType: "x", Protocols: []Protocol{{"a", nil}, {"b", much}, {"c", much}, {"d", much}}}).Err
 		},
 		"assignments": func(g *Groups, i int) (err error) {
 			a := join(g, 1, Join{Group: fmt.Sprint(i)})

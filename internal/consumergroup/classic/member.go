@@ -16,7 +16,7 @@ type member struct {
 	rebalanceTimeout     Millis
 	protocols            []Protocol
 	assignment           []byte
-	size                 int // in bytes, excluding the assignment
+	footprint
 
 	index   int // in its memberSet
 	session timer
@@ -30,6 +30,7 @@ type member struct {
 type memberSet struct {
 	byID  map[string]*member
 	order []*member // nil for removed members
+	head  int       // index of the first member in order
 }
 
 func (r *memberSet) len() int { return len(r.byID) }
@@ -46,10 +47,10 @@ func (r *memberSet) all() iter.Seq[*member] {
 
 // first returns the oldest member, or nil.
 func (r *memberSet) first() *member {
-	for m := range r.all() {
-		return m
+	if r.head == len(r.order) {
+		return nil
 	}
-	return nil
+	return r.order[r.head]
 }
 
 func (r *memberSet) add(m *member) {
@@ -65,12 +66,15 @@ func (r *memberSet) add(m *member) {
 func (r *memberSet) remove(m *member) {
 	delete(r.byID, m.id)
 	r.order[m.index] = nil
+	for r.head < len(r.order) && r.order[r.head] == nil {
+		r.head++
+	}
 	if len(r.order) > 2*len(r.byID)+16 {
 		order := slices.AppendSeq(make([]*member, 0, len(r.byID)), r.all())
 		for i, m := range order {
 			m.index = i
 		}
-		r.order = order
+		r.order, r.head = order, 0
 	}
 }
 
@@ -162,6 +166,7 @@ func (g *Groups) remove(m *member, err error) {
 func (g *Groups) count(m *member, by int) {
 	gr := m.group
 	g.memberBytes += int64(by * m.size)
+	g.spareBytes += int64(by * m.spare)
 	gr.size += by * m.size
 	for _, p := range m.protocols {
 		gr.supported[p.Name] += by

@@ -43,7 +43,7 @@ type Committed struct {
 // checked that the topics exist.
 func (g *Groups) Commit(now Time, m Membership, offsets []Commit, respond func(partitions []error)) {
 	errs := make([]error, len(offsets))
-	if err := cmp.Or(g.mayCommit(now, m), checkSize(m.Group, offsets)); err != nil {
+	if err := cmp.Or(CheckCommit(m.Group, len(offsets)), g.mayCommit(now, m)); err != nil {
 		for i := range errs {
 			errs[i] = err
 		}
@@ -66,19 +66,6 @@ func (g *Groups) Commit(now Time, m Membership, offsets []Commit, respond func(p
 	respond(errs)
 }
 
-// checkSize rejects a commit whose records would exceed commitBytesMax. They can be many times
-// larger than the request.
-func checkSize(group string, offsets []Commit) error {
-	size := int64(0)
-	for _, c := range offsets {
-		size += offsetBytes(group, c.Partition, offset{Offset: c.Offset})
-	}
-	if size > commitBytesMax {
-		return ErrCommitTooLarge
-	}
-	return nil
-}
-
 // canStore reports whether an offset fits the state limits. Replacing an offset with one that is no
 // larger always fits.
 func (g *Groups) canStore(group string, c Commit) bool {
@@ -95,8 +82,6 @@ func (g *Groups) canStore(group string, c Commit) bool {
 func (g *Groups) mayCommit(now Time, m Membership) error {
 	gr := g.groups[m.Group]
 	switch {
-	case len(m.Group) > nameMax:
-		return ErrInvalidGroupID
 	case gr == nil && m.Generation >= 0:
 		// Kafka returns GROUP_ID_NOT_FOUND from OffsetCommit v9, which consumers do not expect
 		// here.
@@ -129,6 +114,8 @@ func (g *Groups) putOffset(gr *group, p Partition, o offset) {
 	}
 	if old, ok := topic[p.Index]; ok {
 		g.bytes -= offsetBytes(gr.name, p, old)
+	} else {
+		gr.offsetCount++
 	}
 	g.bytes += offsetBytes(gr.name, p, o)
 	topic[p.Index] = o
@@ -142,6 +129,7 @@ func (g *Groups) removeOffset(gr *group, p Partition) bool {
 		return false
 	}
 	g.bytes -= offsetBytes(gr.name, p, old)
+	gr.offsetCount--
 	if delete(topic, p.Index); len(topic) == 0 {
 		delete(gr.offsets, p.Topic)
 	}
@@ -169,7 +157,7 @@ func (g *Groups) Committed(group string, partitions []Partition, respond func([]
 			continue
 		}
 		if o, ok := gr.offsets[p.Topic][p.Index]; ok {
-			all[i].Offset = &o.Offset
+			all[i].Offset = new(o.Offset)
 		}
 	}
 	respond(all)
@@ -187,7 +175,7 @@ func (g *Groups) Stored(group string, p Partition) (Offset, bool) {
 
 // partitions returns the partitions that have a committed offset, in order.
 func (gr *group) partitions() []Partition {
-	var all []Partition
+	all := make([]Partition, 0, gr.offsetCount)
 	for _, topic := range slices.Sorted(maps.Keys(gr.offsets)) {
 		all = append(all, gr.partitionsOf(topic)...)
 	}
@@ -230,15 +218,46 @@ func (g *Groups) DeleteOffsets(_ Time, group string, partitions []Partition, res
 	respond(errs, nil)
 }
 
-// DeleteTopicOffsets deletes, in all groups, the offsets committed for a deleted topic with exactly
-// this topic ID.
-func (g *Groups) DeleteTopicOffsets(_ Time, topic string, id [16]byte) {
-	for _, gr := range g.sorted() {
-		for _, p := range gr.partitionsOf(topic) {
-			if gr.offsets[topic][p.Index].TopicID == id {
-				g.deleteOffset(gr, p)
+// Topic is a topic as recorded in a committed offset.
+type Topic struct {
+	Name string
+	ID   [16]byte
+}
+
+// Topics returns the topics that have committed offsets.
+func (g *Groups) Topics() map[Topic]bool {
+	topics := make(map[Topic]bool)
+	for _, gr := range g.groups {
+		for name, partitions := range gr.offsets {
+			for _, o := range partitions {
+				topics[Topic{name, o.TopicID}] = true
 			}
+		}
+	}
+	return topics
+}
+
+// DeleteTopicOffsets deletes, in all groups, the offsets committed for deleted topics with exactly
+// these topic IDs.
+func (g *Groups) DeleteTopicOffsets(deleted map[Topic]bool) {
+	for _, gr := range g.sorted() {
+		for _, p := range gr.partitionsWhere(func(topic string, o offset) bool { return deleted[Topic{topic, o.TopicID}] }) {
+			g.deleteOffset(gr, p)
 		}
 		g.dropUnused(gr)
 	}
+}
+
+// partitionsWhere returns the partitions whose committed offset matches, in order.
+func (gr *group) partitionsWhere(matches func(topic string, o offset) bool) []Partition {
+	var found []Partition
+	for topic, partitions := range gr.offsets {
+		for index, o := range partitions {
+			if matches(topic, o) {
+				found = append(found, Partition{topic, index})
+			}
+		}
+	}
+	slices.SortFunc(found, func(a, b Partition) int { return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Index, b.Index)) })
+	return found
 }

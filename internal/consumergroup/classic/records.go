@@ -68,7 +68,7 @@ func (g *Groups) replayOffset(r Record) error {
 	}
 	var value kmsg.OffsetCommitValue
 	if err := value.ReadFrom(r.Value); err != nil {
-		return fmt.Errorf("decode offset of group %q: %w", key.Group, err)
+		return fmt.Errorf("decode offset of group %.100q: %w", key.Group, err)
 	}
 	if value.Version < 3 {
 		value.LeaderEpoch = -1
@@ -94,10 +94,10 @@ func (g *Groups) replayGroup(r Record) error {
 	}
 	var value kmsg.GroupMetadataValue
 	if err := value.ReadFrom(r.Value); err != nil {
-		return fmt.Errorf("group %q: %w", key.Group, err)
+		return fmt.Errorf("group %.100q: %w", key.Group, err)
 	}
 	if err := checkGroup(&value); err != nil {
-		return fmt.Errorf("group %q: %w", key.Group, err)
+		return fmt.Errorf("group %.100q: %w", key.Group, err)
 	}
 	gr := g.group(key.Group)
 	g.reset(gr)
@@ -116,7 +116,7 @@ func (g *Groups) replayGroup(r Record) error {
 		if m.rebalanceTimeout <= 0 {
 			m.rebalanceTimeout = m.sessionTimeout
 		}
-		m.size = sizeOf(&Join{ClientID: m.clientID, ClientHost: m.clientHost, Instance: m.instance, Protocols: m.protocols})
+		m.footprint = footprintOf(&Join{Member: m.id, ClientID: m.clientID, ClientHost: m.clientHost, Instance: m.instance, Protocols: m.protocols})
 		g.admit(m)
 		if value.Leader != nil && m.id == *value.Leader {
 			gr.leader = m
@@ -139,10 +139,10 @@ func checkGroup(v *kmsg.GroupMetadataValue) error {
 	ids, instances := map[string]bool{}, map[string]bool{}
 	for _, m := range v.Members {
 		if m.MemberID == "" || ids[m.MemberID] || m.InstanceID != nil && instances[*m.InstanceID] {
-			return fmt.Errorf("member %q has an empty or duplicate id", m.MemberID)
+			return fmt.Errorf("member %.100q has an empty or duplicate id", m.MemberID)
 		}
 		if m.SessionTimeoutMillis <= 0 {
-			return fmt.Errorf("member %q has an invalid session timeout of %d ms", m.MemberID, m.SessionTimeoutMillis)
+			return fmt.Errorf("member %.100q has an invalid session timeout of %d ms", m.MemberID, m.SessionTimeoutMillis)
 		}
 		ids[m.MemberID] = true
 		if m.InstanceID != nil {

@@ -219,7 +219,7 @@ func TestSubscription(t *testing.T) {
 		"": false, "\x00\x00\x00\x00\x00": false, "\xff\xff\x00\x00\x00\x00": false, "\x00\x00\x00\x00\x00\x01\x00": false,
 		"\x00\x01\x00\x00\x00\x01\x00\x02t": false, "\x00\x01\xff\xff\xff\xff\x00\x01t": false,
 	} {
-		if got := (subscription{}).read([]byte(text)); got != want {
+		if got := (subscription{}).read([]byte(text)) != nil; got != want {
 			t.Errorf("%q: %t", text, got)
 		}
 	}
@@ -273,7 +273,7 @@ func FuzzSubscription(f *testing.F) {
 	f.Add([]byte{0, 3, 0xff, 0xff, 0xff, 0xff})
 	f.Fuzz(func(t *testing.T, metadata []byte) {
 		topics := subscription{}
-		ok := topics.read(metadata)
+		ok := topics.read(metadata) != nil
 		var whole kmsg.ConsumerMemberMetadata
 		if err := whole.ReadFrom(metadata); err != nil || whole.Version < 0 || metadata[2] > 127 {
 			return // kmsg reads an array length of -1 as empty, unlike Kafka

@@ -256,7 +256,7 @@ func (s *scenario) offsets() {
 	case "delete-offsets":
 		s.groups.DeleteOffsets(s.now, group, []Partition{partition(s.d.CmdArgs[0].Key)}, each)
 	case "delete-topic":
-		s.groups.DeleteTopicOffsets(s.now, s.d.CmdArgs[0].Key, [16]byte{byte(s.number("id", 0))})
+		s.groups.DeleteTopicOffsets(map[Topic]bool{{s.d.CmdArgs[0].Key, [16]byte{byte(s.number("id", 0))}}: true})
 	case "delete":
 		s.groups.Delete(s.now, group, func(err error) { s.say("%s", show(err)) })
 	case "list":

@@ -44,7 +44,7 @@ func (g *Groups) Sync(now Time, s *Sync, respond func(Synced)) {
 		respond(gr.synced(m))
 	case m == gr.leader && g.stateBytes() > stateBytesMax:
 		respond(Synced{Err: ErrStateLimit})
-	case m == gr.leader && !gr.assign(s.Assignments):
+	case m == gr.leader && !g.assign(gr, s.Assignments):
 		respond(Synced{Err: ErrGroupFull})
 	default:
 		m.synced = true
@@ -69,14 +69,10 @@ func (gr *group) synced(m *member) Synced {
 	return Synced{ProtocolType: gr.protocolType, Protocol: gr.protocol, Assignment: m.assignment}
 }
 
-// assign stores the leader's assignments, or returns false if they exceed memberBytesMax. Members
+// assign stores the leader's assignments, or returns false if the record cannot hold them. Members
 // that are not listed get an empty assignment.
-func (gr *group) assign(assignments map[string][]byte) bool {
-	size := 0
-	for m := range gr.members.all() {
-		size += len(assignments[m.id])
-	}
-	if size > memberBytesMax {
+func (g *Groups) assign(gr *group, assignments map[string][]byte) bool {
+	if !g.fitsRecord(gr, func(m *member) []byte { return assignments[m.id] }) {
 		return false
 	}
 	for m := range gr.members.all() {

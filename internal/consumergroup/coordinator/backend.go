@@ -3,6 +3,7 @@ package coordinator
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -23,6 +24,10 @@ var (
 // ErrDiskFull means that the disk has no space for a request that writes
 // (COORDINATOR_NOT_AVAILABLE, 15, which is retriable). Heartbeats and reads continue.
 var ErrDiskFull = errors.New("the coordinator's disk is full")
+
+// ErrResponseFull means that the response has no room for a consumer group. It has the code of
+// ErrLoading, on which clients ask again for the groups that failed.
+var ErrResponseFull = fmt.Errorf("%w: response too large, ask again for this group", ErrLoading)
 
 // Node is the coordinator's view of the node that it runs on. It must be safe for concurrent use.
 type Node interface {
@@ -46,6 +51,8 @@ type Node interface {
 	// OffsetsHeadroom returns the free bytes for new writes to __consumer_offsets. At 0 or less the
 	// partitions still accept a little, such as the record of a session timeout. It does not block.
 	OffsetsHeadroom() int64
+	// OffsetsBatchLimit returns max.message.bytes of __consumer_offsets. It does not block.
+	OffsetsBatchLimit() int
 }
 
 // Partition is the local replica of a partition of __consumer_offsets.

@@ -1,28 +1,35 @@
 package coordinator
 
 import (
-	"cmp"
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
 )
 
 // Commit handles OffsetCommit. Unless err is set, it returns one error, or nil, per offset. The
-// topic IDs must come from this node's Topics.
+// topic IDs must come from this node's Topics. A commit that exceeds one batch is not atomic.
 func (c *Coordinator) Commit(caller Caller, m classic.Membership, offsets []classic.Commit) (partitions []error, err error) {
 	s, err := c.shardForWrite(m.Group)
 	if err != nil {
 		return nil, err
 	}
-	a, err := executeOn(s, caller, rowResults.failed, func(g *classic.Groups, now classic.Time, respond func(rowResults)) {
-		ordered, err := s.orderByTopicID(m.Group, offsets)
-		if err != nil {
-			respond(rowResults{err: err})
-			return
+	if err := classic.CheckCommit(m.Group, len(offsets)); err != nil {
+		return nil, err
+	}
+	next := func(first int) int {
+		end := first
+		for size := 0; end < min(len(offsets), first+stepItems) && size < batchBytes; end++ {
+			size += offsets[end].RecordBytes(m.Group)
 		}
-		g.Commit(now, m, ordered, func(rows []error) { respond(rowResults{rows: rows}) })
+		return end
+	}
+	return executeRows(s, caller, len(offsets), next, rowResults.failed, func(g *classic.Groups, now classic.Time, first, end int) (a rowResults) {
+		var ordered []classic.Commit
+		if ordered, a.err = s.orderByTopicID(m.Group, offsets[first:end]); a.err == nil {
+			g.Commit(now, m, ordered, func(rows []error) { a.rows = rows })
+		}
+		return a
 	})
-	return a.rows, cmp.Or(err, a.err)
 }
 
 // orderByTopicID stops a late commit for a deleted topic from replacing an offset of a newer topic

@@ -214,8 +214,11 @@ func (c *Coordinator) shardForPartition(at partitionID) (*shard, error) {
 // Kafka, it is the absolute value of Java's String.hashCode modulo the partition count.
 func PartitionOf(groupID string, partitions int) int32 {
 	var hash int32
-	for _, unit := range utf16.Encode([]rune(groupID)) {
-		hash = 31*hash + int32(unit)
+	var units [2]uint16
+	for _, r := range groupID {
+		for _, unit := range utf16.AppendRune(units[:0], r) {
+			hash = 31*hash + int32(unit)
+		}
 	}
 	return max(hash, -hash, 0) % int32(partitions) // math.MinInt32 maps to 0
 }

@@ -58,8 +58,7 @@ func TestResponsesWaitForCommit(t *testing.T) {
 			return nil
 		})
 		describe := new(call).run(func() error {
-			_, err := n.groups.Describe(Caller{}, "another")
-			return err
+			return n.groups.Describe(Caller{}, []string{"another"})[0].Err
 		})
 		if commit.done || read.done || describe.done {
 			t.Fatal("got a response before the commit")
@@ -158,7 +157,7 @@ func TestDeposedLeaderDoesNotRespond(t *testing.T) {
 				_, err := a.groups.DeleteOffsets(Caller{}, "g", []classic.Partition{{Topic: "t", Index: 1}})
 				return err
 			},
-			"delete group without records": func() error { return a.groups.Delete(Caller{}, "h") },
+			"delete group without records": func() error { return a.groups.Delete(Caller{}, []string{"h"})[0].Err },
 		} {
 			result := new(call).run(f)
 			if result.done {

@@ -18,8 +18,8 @@
 //  4. The log start offset advances only to a complete, committed copy of the state (rewrite.go). A
 //     crash before then leaves both copies, which replay to the same state.
 //  5. Queues are bounded. A full request queue blocks the connection, and no request is dequeued
-//     while maxInFlight batches are in flight. Each connection has at most one member waiting for a
-//     rebalance.
+//     while maxInFlight batches are in flight. A large request runs in steps, between which the
+//     shard serves others (steps.go).
 //  6. Timeouts use monotonic time and stored times use Node.ClusterTime. Offsets expire only by a
 //     cutoff that a majority of the nodes has just confirmed (expiry.go).
 //  7. A commit for a deleted topic never replaces an offset of a newer topic with the same name

@@ -41,6 +41,7 @@ type cluster struct {
 	rejectNext bool          // reject the next append, but only when rejectNow is called
 	rejectNow  func()
 	nodes      []*fakeNode
+	readRounds int           // calls of ReadIndex
 	trimming   chan struct{} // when set, DeleteRecords waits for it
 }
 
@@ -62,6 +63,9 @@ type fakeNode struct {
 	changed  chan struct{}
 	learned  chan struct{} // closed when the replica learns that it was deposed
 }
+
+// batchLimit is max.message.bytes of __consumer_offsets.
+const batchLimit = 1 << 20
 
 // retention is offsets.retention.minutes of the majority.
 const retention = 3 * time.Hour
@@ -270,6 +274,8 @@ func (n *fakeNode) OffsetExpiryCutoff(ctx context.Context) (now, cutoff time.Tim
 
 func (n *fakeNode) OffsetsHeadroom() int64 { return 1 << 40 }
 
+func (n *fakeNode) OffsetsBatchLimit() int { return batchLimit }
+
 // restart replaces the node's coordinator and elects the node.
 func (n *fakeNode) restart() {
 	n.groups.Close()
@@ -303,6 +309,8 @@ func (n *fakeNode) Submit(s *partition.Submission) error {
 	case !n.status.Ready || s.Term != n.status.Term:
 		s.Done.Done(partition.Ack{Base: -1, Err: raftgroup.ErrNotLeader})
 		return nil
+	case len(s.Batch) > batchLimit:
+		n.t.Errorf("batch of %d bytes, want at most %d", len(s.Batch), batchLimit)
 	case n.fail != nil:
 		s.Done.Done(partition.Ack{Base: -1, Err: n.fail})
 		return nil
@@ -320,6 +328,7 @@ func (n *fakeNode) Submit(s *partition.Submission) error {
 
 func (n *fakeNode) ReadIndex(ctx context.Context) error {
 	n.mu.Lock()
+	n.readRounds++
 	leads, learned := n.leader == n && n.status.Ready, n.learned
 	n.mu.Unlock()
 	if leads || learned == nil {
@@ -401,7 +410,8 @@ func (n *fakeNode) commitToTopic(groupID string, id metadata.ID, offset int64) e
 
 // committed returns a group's committed offset, or -1.
 func (n *fakeNode) committed(groupID string) (int64, error) {
-	rows, err := n.groups.Committed(Caller{}, groupID, []classic.Partition{{Topic: "t"}})
+	r := n.groups.Committed(Caller{}, []OffsetQuery{{groupID, []classic.Partition{{Topic: "t"}}}})[0]
+	rows, err := r.Value, r.Err
 	if err != nil || rows[0].Offset == nil {
 		return -1, err
 	}

@@ -93,7 +93,7 @@ func (s *shard) replay(b []byte, h batch.Header, unread *unreadable) {
 // encode builds a batch of about batchBytes from the first n records.
 func encode(records []classic.Record, milliseconds int64) (b []byte, h batch.Header, n int) {
 	b = make([]byte, batch.HeaderSize, batch.HeaderSize+1024)
-	for n < len(records) && len(b) < batchBytes {
+	for n < len(records) && (n == 0 || len(b)+len(records[n].Key)+len(records[n].Value) <= batchBytes) {
 		b = record.Append(b, int32(n), records[n].Key, records[n].Value)
 		n++
 	}

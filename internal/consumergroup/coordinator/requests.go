@@ -9,75 +9,22 @@ import (
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
 )
 
-// Caller describes the sender of a request. Closing either channel cancels the wait.
-type Caller struct {
-	Stopping, Aborted <-chan struct{}
-	// Taken, if not nil, is called once the request's memory is no longer needed. The response may
-	// take minutes longer during a rebalance.
-	Taken func()
-}
-
-// execute runs a request on its group's shard, as returned by find, and waits for the response.
-// needsReadIndex reports whether a response must wait for a ReadIndex round. That applies to reads,
-// and to rejections, which can make a client discard its state.
-func execute[A any](find func(string) (*shard, error), caller Caller, groupID string, needsReadIndex func(A) bool, handle func(*classic.Groups, classic.Time, func(A))) (A, error) {
-	s, err := find(groupID)
-	if err != nil {
-		return *new(A), err
-	}
-	return executeOn(s, caller, needsReadIndex, handle)
-}
-
-func executeOn[A any](s *shard, caller Caller, needsReadIndex func(A) bool, handle func(*classic.Groups, classic.Time, func(A))) (A, error) {
-	reply, taken := make(chan A, 1), make(chan struct{})
-	q := func(s *shard, now classic.Time) {
-		handle(s.groups, now, func(a A) { s.hold(response{send: func() { reply <- a }, needsReadIndex: needsReadIndex(a)}) })
-		close(taken)
-	}
-	var none A
-	select {
-	case s.queue <- q:
-	case <-s.ended:
-		return none, ErrNotCoordinator
-	case <-caller.Stopping:
-		return none, ErrNotCoordinator
-	case <-caller.Aborted:
-		return none, ErrNotCoordinator
-	}
-	if caller.Taken != nil {
-		select {
-		case <-taken:
-			caller.Taken()
-		case <-s.ended:
-		case <-caller.Stopping:
-		case <-caller.Aborted:
-		}
-	}
-	select {
-	case a := <-reply:
-		return a, nil
-	case <-s.ended:
-	case <-caller.Stopping:
-	case <-caller.Aborted:
-	}
-	select {
-	case a := <-reply: // the response raced with the cancellation
-		return a, nil
-	default:
-		return none, ErrNotCoordinator
-	}
-}
-
 // Join handles JoinGroup. It blocks until the join phase ends.
 func (c *Coordinator) Join(caller Caller, j *classic.Join) classic.Joined {
-	a, err := execute(c.shardForWrite, caller, j.Group, func(a classic.Joined) bool { return a.Err != nil }, func(g *classic.Groups, now classic.Time, respond func(classic.Joined)) { g.Join(now, j, respond) })
+	a, err := execute(c.shardForWrite, caller, j.Group, func(a classic.Joined) bool { return a.Err != nil }, func(g *classic.Groups, now classic.Time, respond func(classic.Joined)) {
+		g.SetBatchLimit(c.node.OffsetsBatchLimit())
+		g.Join(now, j, respond)
+	})
 	a.Err = cmp.Or(err, a.Err)
 	return a
 }
 
 // Sync handles SyncGroup. It blocks until the group leader has sent the assignment.
 func (c *Coordinator) Sync(caller Caller, s *classic.Sync) classic.Synced {
-	a, err := execute(c.shardForWrite, caller, s.Group, func(a classic.Synced) bool { return a.Err != nil }, func(g *classic.Groups, now classic.Time, respond func(classic.Synced)) { g.Sync(now, s, respond) })
+	a, err := execute(c.shardForWrite, caller, s.Group, func(a classic.Synced) bool { return a.Err != nil }, func(g *classic.Groups, now classic.Time, respond func(classic.Synced)) {
+		g.SetBatchLimit(c.node.OffsetsBatchLimit())
+		g.Sync(now, s, respond)
+	})
 	a.Err = cmp.Or(err, a.Err)
 	return a
 }
@@ -110,46 +57,110 @@ func (c *Coordinator) Leave(caller Caller, groupID string, leaving []classic.Lea
 	return a.rows, cmp.Or(err, a.err)
 }
 
-// Committed handles OffsetFetch. It returns one row per partition, with a nil Offset if none is
-// committed, or all offsets if partitions is nil.
-func (c *Coordinator) Committed(caller Caller, groupID string, partitions []classic.Partition) ([]classic.Committed, error) {
-	return execute(c.shardForGroup, caller, groupID, always, func(g *classic.Groups, _ classic.Time, respond func([]classic.Committed)) {
-		g.Committed(groupID, partitions, respond)
-	})
+// OffsetQuery asks for the offsets of one consumer group: of all partitions if Partitions is nil.
+type OffsetQuery struct {
+	Group      string
+	Partitions []classic.Partition
 }
 
-// Describe handles DescribeGroups for one group. It returns nil if the group does not exist.
-func (c *Coordinator) Describe(caller Caller, groupID string) (*classic.Description, error) {
-	return execute(c.shardForGroup, caller, groupID, always, func(g *classic.Groups, _ classic.Time, respond func(*classic.Description)) {
-		g.Describe(groupID, respond)
-	})
+// Committed handles OffsetFetch. A query's result has one row per partition, with a nil Offset if
+// none is committed.
+func (c *Coordinator) Committed(caller Caller, queries []OffsetQuery) []Result[[]classic.Committed] {
+	steps := make([]OffsetQuery, 0, len(queries))
+	for _, q := range queries {
+		for len(q.Partitions) > stepItems {
+			steps, q.Partitions = append(steps, OffsetQuery{q.Group, q.Partitions[:stepItems]}), q.Partitions[stepItems:]
+		}
+		steps = append(steps, q)
+	}
+	parts := (&bulk[OffsetQuery, []classic.Committed]{
+		items: steps, group: func(q OffsetQuery) string { return q.Group },
+		cost: func(g *classic.Groups, q OffsetQuery) (handled, gathered int) {
+			if q.Partitions != nil {
+				return len(q.Partitions), 0
+			}
+			_, offsets := g.Count(q.Group)
+			return offsets, offsets
+		},
+		run: func(g *classic.Groups, _ classic.Time, q OffsetQuery) (r Result[[]classic.Committed]) {
+			g.Committed(q.Group, q.Partitions, func(rows []classic.Committed) { r.Value = rows })
+			return r
+		},
+	}).execute(c, caller)
+	results := parts[:0]
+	for _, q := range queries {
+		r, n := parts[0], max((len(q.Partitions)+stepItems-1)/stepItems, 1)
+		for _, part := range parts[1:n] { // they share a shard, and so an error
+			r.Value = append(r.Value, part.Value...)
+		}
+		results, parts = append(results, r), parts[n:]
+	}
+	return results
 }
 
-// Delete handles DeleteGroups for one group. It always waits for ReadIndex, because a deletion may
-// write no record.
-func (c *Coordinator) Delete(caller Caller, groupID string) error {
-	a, err := execute(c.shardForWrite, caller, groupID, always, func(g *classic.Groups, now classic.Time, respond func(error)) { g.Delete(now, groupID, respond) })
-	return cmp.Or(err, a)
+func itself(groupID string) string { return groupID }
+
+// Describe handles DescribeGroups. The value is nil for a group that does not exist.
+func (c *Coordinator) Describe(caller Caller, groupIDs []string) []Result[*classic.Description] {
+	return (&bulk[string, *classic.Description]{
+		items: groupIDs, group: itself,
+		cost: func(g *classic.Groups, id string) (handled, gathered int) {
+			members, _ := g.Count(id)
+			return members, members
+		},
+		run: func(g *classic.Groups, _ classic.Time, id string) (r Result[*classic.Description]) {
+			g.Describe(id, func(d *classic.Description) { r.Value = d })
+			return r
+		},
+	}).execute(c, caller)
+}
+
+// Delete handles DeleteGroups. It always waits for ReadIndex, because a deletion may write no
+// record.
+func (c *Coordinator) Delete(caller Caller, groupIDs []string) []Result[struct{}] {
+	return (&bulk[string, struct{}]{
+		items: groupIDs, group: itself, writes: true,
+		cost: func(g *classic.Groups, id string) (handled, gathered int) {
+			_, offsets := g.Count(id)
+			return offsets, 0
+		},
+		run: func(g *classic.Groups, now classic.Time, id string) (r Result[struct{}]) {
+			g.Delete(now, id, func(err error) { r.Err = err })
+			return r
+		},
+	}).execute(c, caller)
 }
 
 // DeleteOffsets handles OffsetDelete. Unless err is set, it returns one error, or nil, per
 // partition.
 func (c *Coordinator) DeleteOffsets(caller Caller, groupID string, partitions []classic.Partition) (rows []error, err error) {
-	a, err := execute(c.shardForWrite, caller, groupID, always, func(g *classic.Groups, now classic.Time, respond func(rowResults)) {
-		g.DeleteOffsets(now, groupID, partitions, func(rows []error, err error) { respond(rowResults{rows, err}) })
+	s, err := c.shardForWrite(groupID)
+	if err != nil {
+		return nil, err
+	}
+	next := func(first int) int { return min(first+stepItems, len(partitions)) }
+	return executeRows(s, caller, len(partitions), next, always, func(g *classic.Groups, now classic.Time, first, end int) (a rowResults) {
+		g.DeleteOffsets(now, groupID, partitions[first:end], func(rows []error, err error) { a = rowResults{rows, err} })
+		if first > 0 && errors.Is(a.err, classic.ErrGroupNotFound) { // it ended with its last offset
+			return rowResults{rows: make([]error, end-first)}
+		}
+		return a
 	})
-	return a.rows, cmp.Or(err, a.err)
 }
 
 // List handles ListGroups. It returns all groups that this node coordinates, or ErrLoading while
 // any of its partitions is loading.
 func (c *Coordinator) List(caller Caller) ([]classic.Listed, error) {
 	var all []classic.Listed
+	var total gathering
 	topic, ok := c.node.Topics().ByName(metadata.OffsetsTopic)
 	for i := 0; ok && i < len(topic.Partitions); i++ {
 		s, err := c.shardForPartition(partitionID{topic.ID, int32(i)})
 		if errors.Is(err, ErrNotCoordinator) {
 			continue
+		}
+		if err == nil && !total.large && len(all) > stepItems {
+			err = total.admit(caller)
 		}
 		if err != nil {
 			return nil, err

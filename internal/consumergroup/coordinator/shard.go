@@ -19,7 +19,7 @@ const (
 	queueMax = 256
 	// maxInFlight is the number of uncommitted batches at which a shard stops dequeuing requests.
 	maxInFlight = 8
-	// batchBytes is the target batch size. A single record may exceed it.
+	// batchBytes is the target batch size. A larger record has a batch of its own.
 	batchBytes = 512 << 10
 	// maxSubmittedBytes limits the bytes submitted to the partition, except for a single batch. It
 	// is below the size at which Submit blocks.

@@ -60,16 +60,18 @@ func shardStats(g *classic.Groups, offsetsMax int) Stats {
 	v := Stats{Groups: make(map[string]int64)}
 	for _, one := range groups {
 		v.Groups[one.State]++
-		if utf8.ValidString(one.Group) {
-			v.Listed = append(v.Listed, one)
+		_, count := g.Count(one.Group)
+		v.Unlisted += int64(count)
+		if !utf8.ValidString(one.Group) {
+			continue
+		}
+		if v.Listed = append(v.Listed, one); len(v.Committed) == offsetsMax {
+			continue
 		}
 		g.Committed(one.Group, nil, func(offsets []classic.Committed) {
-			for _, o := range offsets {
-				if len(v.Committed) == offsetsMax || !utf8.ValidString(one.Group) {
-					v.Unlisted++
-					continue
-				}
+			for _, o := range offsets[:min(count, offsetsMax-len(v.Committed))] {
 				v.Committed = append(v.Committed, GroupOffset{one.Group, o.Partition, o.Offset.Offset})
+				v.Unlisted--
 			}
 		})
 	}

@@ -1,6 +1,8 @@
 package groups
 
 import (
+	"slices"
+
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/server/errcode"
@@ -8,27 +10,33 @@ import (
 )
 
 // DeleteGroups handles DeleteGroups v0-3. Each consumer group is deleted independently, with all
-// its offsets.
+// its offsets. A duplicate gets one row.
 func (h *Handler) DeleteGroups(c *request.Call, req *kmsg.DeleteGroupsRequest) error {
-	errs := make([]error, len(req.Groups))
-	const response, row = 16, 128 // upper bounds on the fixed parts
+	ids := distinct(req.Groups)
+	results := h.coordinator.Delete(callerOf(c), ids)
+	const response, row = 16, 16 // upper bounds on the fixed parts
 	size := response
-	request.Parallel(len(errs), func(i int) { errs[i] = h.coordinator.Delete(callerOf(c), req.Groups[i]) })
-	for _, id := range req.Groups {
-		size += row + len(id)
-	}
-	return c.Reply(size, func() kmsg.Response {
-		resp := kmsg.NewPtrDeleteGroupsResponse()
-		resp.Groups = make([]kmsg.DeleteGroupsResponseGroup, len(errs))
-		for i, err := range errs {
-			row := kmsg.NewDeleteGroupsResponseGroup()
-			row.Group, row.ErrorCode = req.Groups[i], errcode.OfGroup(err)
-			if err != nil {
-				text := err.Error()
-				row.ErrorMessage = &text
-			}
-			resp.Groups[i] = row
+	for i, id := range ids {
+		if size += row + len(id); results[i].Err != nil {
+			size += len(results[i].Err.Error())
 		}
-		return resp
+	}
+	resp := kmsg.NewPtrDeleteGroupsResponse()
+	return request.ReplyRows(c, size, resp, &resp.Groups, len(ids), func(i int) kmsg.DeleteGroupsResponseGroup {
+		row, err := kmsg.NewDeleteGroupsResponseGroup(), results[i].Err
+		if row.Group, row.ErrorCode = ids[i], errcode.OfGroup(err); err != nil {
+			row.ErrorMessage = new(err.Error())
+		}
+		return row
+	})
+}
+
+// distinct removes repeated IDs in place and keeps the order.
+func distinct(ids []string) []string {
+	seen := make(map[string]bool, len(ids))
+	return slices.DeleteFunc(ids, func(id string) bool {
+		repeated := seen[id]
+		seen[id] = true
+		return repeated
 	})
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
@@ -16,27 +17,42 @@ import (
 func (h *Handler) DescribeGroups(c *request.Call, req *kmsg.DescribeGroupsRequest) error {
 	slices.Sort(req.Groups)
 	ids := slices.Compact(req.Groups)
-	rows := make([]kmsg.DescribeGroupsResponseGroup, len(ids))
-	request.Parallel(len(ids), func(i int) {
-		found, err := h.coordinator.Describe(callerOf(c), ids[i])
-		if err == nil && found == nil && c.Version() >= 6 {
-			err = classic.ErrGroupNotFound
-		}
-		rows[i] = describedGroup(ids[i], found, err)
-	})
-	const response, row, member = 16, 128, 32 // upper bounds on the fixed parts
-	size := response
-	for i, id := range ids {
-		size += row + 2*len(id) + len(rows[i].State) + len(rows[i].ProtocolType) + len(rows[i].Protocol)
-		for _, m := range rows[i].Members {
-			size += member + len(m.MemberID) + len(orEmpty(m.InstanceID)) + len(m.ClientID) + len(m.ClientHost) + len(m.ProtocolMetadata) + len(m.MemberAssignment)
+	caller, done := h.readingCallerOf(c)
+	defer done()
+	results := h.coordinator.Describe(caller, ids)
+	const response, row, message = 16, 64, 128 // upper bounds on the fixed parts
+	size := responseSize(response)
+	for _, id := range ids {
+		if size += responseSize(row + len(id)); c.Version() >= 6 {
+			size += responseSize(message + min(len(id), loglimit.MaxTextBytes))
 		}
 	}
-	return c.Reply(size, func() kmsg.Response {
-		resp := kmsg.NewPtrDescribeGroupsResponse()
-		resp.Groups = rows
-		return resp
+	for i := range results {
+		switch r := &results[i]; {
+		case r.Value != nil:
+			r.Err = size.grow(descriptionBytes(r.Value))
+		case r.Err == nil && c.Version() >= 6:
+			r.Err = classic.ErrGroupNotFound
+		}
+	}
+	resp := kmsg.NewPtrDescribeGroupsResponse()
+	return request.ReplyRows(c, int(size), resp, &resp.Groups, len(ids), func(i int) kmsg.DescribeGroupsResponseGroup {
+		row := describedGroup(ids[i], results[i].Value, results[i].Err)
+		if req.IncludeAuthorizedOperations && results[i].Err == nil {
+			row.AuthorizedOperations = request.GroupOperations
+		}
+		return row
 	})
+}
+
+// descriptionBytes returns an upper bound on what d adds to its row.
+func descriptionBytes(d *classic.Description) int {
+	const member = 32 // upper bound on the fixed part
+	size := len(d.ProtocolType) + len(d.Protocol)
+	for _, m := range d.Members {
+		size += member + len(m.Member) + len(orEmpty(m.Instance)) + len(m.ClientID) + len(m.ClientHost) + len(m.Metadata) + len(m.Assignment)
+	}
+	return size
 }
 
 func describedGroup(id string, found *classic.Description, err error) kmsg.DescribeGroupsResponseGroup {
@@ -44,7 +60,7 @@ func describedGroup(id string, found *classic.Description, err error) kmsg.Descr
 	row.Group, row.ErrorCode = id, errcode.OfGroup(err)
 	switch {
 	case err != nil:
-		text := fmt.Sprintf("group %.100s: %v", id, err)
+		text := fmt.Sprintf("group %s: %v", loglimit.Text(id), err)
 		row.ErrorMessage, row.State = &text, classic.Dead
 	case found == nil:
 		row.State = classic.Dead

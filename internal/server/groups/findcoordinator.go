@@ -45,8 +45,8 @@ type coordinatorResult struct {
 	text   string
 }
 
-func sameForAll(f coordinatorResult) func(string) coordinatorResult {
-	return func(string) coordinatorResult { return f }
+func sameForAll(f coordinatorResult) func(string) *coordinatorResult {
+	return func(string) *coordinatorResult { return &f }
 }
 
 // findGroupCoordinators returns for each consumer group the leader of its __consumer_offsets
@@ -59,15 +59,24 @@ func (h *Handler) findGroupCoordinators(c *request.Call, req *kmsg.FindCoordinat
 		return h.replyCoordinators(c, req, sameForAll(coordinatorResult{code: errcode.CoordinatorNotAvailable, text: err.Error()}))
 	}
 	brokers := h.Node.Brokers()
-	return h.replyCoordinators(c, req, func(group string) coordinatorResult {
+	byPartition := make(map[int32]*coordinatorResult)
+	return h.replyCoordinators(c, req, func(group string) *coordinatorResult {
 		partition := coordinator.PartitionOf(group, len(topic.Partitions))
-		leader := h.Node.Leadership(topic, partition)
-		at := slices.IndexFunc(brokers, func(b metadata.Broker) bool { return b.ID == leader.Leader })
-		if !leader.Ready || at < 0 {
-			return coordinatorResult{code: errcode.CoordinatorNotAvailable, text: fmt.Sprintf("partition %d of %s has no leader", partition, topic.Name)}
+		if byPartition[partition] == nil {
+			byPartition[partition] = h.coordinatorOf(topic, partition, brokers)
 		}
-		return coordinatorResult{broker: brokers[at]}
+		return byPartition[partition]
 	})
+}
+
+// coordinatorOf returns the leader of a partition of __consumer_offsets.
+func (h *Handler) coordinatorOf(topic *metadata.Topic, partition int32, brokers []metadata.Broker) *coordinatorResult {
+	leader := h.Node.Leadership(topic, partition)
+	at := slices.IndexFunc(brokers, func(b metadata.Broker) bool { return b.ID == leader.Leader })
+	if !leader.Ready || at < 0 {
+		return &coordinatorResult{code: errcode.CoordinatorNotAvailable, text: fmt.Sprintf("partition %d of %s has no leader", partition, topic.Name)}
+	}
+	return &coordinatorResult{broker: brokers[at]}
 }
 
 // offsetsTopic returns __consumer_offsets, creating it if necessary.
@@ -82,35 +91,32 @@ func (h *Handler) offsetsTopic(ctx context.Context) (*metadata.Topic, error) {
 }
 
 // replyCoordinators responds with one row per key. Before v4 there is a single key and no rows.
-func (h *Handler) replyCoordinators(c *request.Call, req *kmsg.FindCoordinatorRequest, find func(key string) coordinatorResult) error {
+func (h *Handler) replyCoordinators(c *request.Call, req *kmsg.FindCoordinatorRequest, find func(key string) *coordinatorResult) error {
 	keys := req.CoordinatorKeys
 	if c.Version() < 4 {
 		keys = []string{req.CoordinatorKey}
 	}
 	const response, row = 32, 32 // upper bounds on the fixed parts
-	size, all := response, make([]coordinatorResult, len(keys))
+	size, all := response, make([]*coordinatorResult, len(keys))
 	for i, key := range keys {
 		all[i] = find(key)
 		size += row + len(key) + len(all[i].text) + len(all[i].broker.Host)
 	}
-	return c.Reply(size, func() kmsg.Response {
-		resp := kmsg.NewPtrFindCoordinatorResponse()
-		resp.Coordinators = make([]kmsg.FindCoordinatorResponseCoordinator, len(keys))
-		for i := range all {
-			row := kmsg.NewFindCoordinatorResponseCoordinator()
-			row.Key, row.NodeID, row.Host, row.Port = keys[i], all[i].broker.ID, all[i].broker.Host, all[i].broker.Port
-			if all[i].code != errcode.None {
-				row.ErrorCode, row.ErrorMessage, row.NodeID, row.Port = int16(all[i].code), &all[i].text, -1, -1
-			}
-			resp.Coordinators[i] = row
+	rowAt := func(i int) kmsg.FindCoordinatorResponseCoordinator {
+		row := kmsg.NewFindCoordinatorResponseCoordinator()
+		row.Key, row.NodeID, row.Host, row.Port = keys[i], all[i].broker.ID, all[i].broker.Host, all[i].broker.Port
+		if all[i].code != errcode.None {
+			row.ErrorCode, row.ErrorMessage, row.NodeID, row.Port = int16(all[i].code), &all[i].text, -1, -1
 		}
-		if c.Version() < 4 {
-			one := &resp.Coordinators[0]
-			resp.ErrorCode, resp.ErrorMessage, resp.NodeID, resp.Host, resp.Port = one.ErrorCode, one.ErrorMessage, one.NodeID, one.Host, one.Port
-			resp.Coordinators = nil
-		}
-		return resp
-	})
+		return row
+	}
+	resp := kmsg.NewPtrFindCoordinatorResponse()
+	if c.Version() >= 4 {
+		return request.ReplyRows(c, size, resp, &resp.Coordinators, len(keys), rowAt)
+	}
+	one := rowAt(0)
+	resp.ErrorCode, resp.ErrorMessage, resp.NodeID, resp.Host, resp.Port = one.ErrorCode, one.ErrorMessage, one.NodeID, one.Host, one.Port
+	return c.Reply(size, func() kmsg.Response { return resp })
 }
 
 // noTransactionsCode returns the code that makes a client fail at once and show the message.

@@ -440,3 +440,45 @@ func TestOffsetsTopicIsReadOnlyForClients(t *testing.T) {
 		}
 	})
 }
+
+func TestOffsetDeleteOfUnknownPartitions(t *testing.T) {
+	servertest.RunWithGroups(t, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
+		kafkatest.Commit(c, 8, "g", 5, 0, 1)
+		req := &kmsg.OffsetDeleteRequest{Group: "g"}
+		for _, topic := range []string{"t", "nowhere"} {
+			req.Topics = append(req.Topics, kmsg.OffsetDeleteRequestTopic{
+				Topic: topic, Partitions: []kmsg.OffsetDeleteRequestTopicPartition{{Partition: -1}, {Partition: 1}, {Partition: 2}},
+			})
+		}
+		var codes []int16
+		for _, topic := range kafkatest.Ask[*kmsg.OffsetDeleteResponse](c, req).Topics {
+			for _, p := range topic.Partitions {
+				codes = append(codes, p.ErrorCode)
+			}
+		}
+		if want := []int16{3, 0, 3, 3, 3, 3}; !slices.Equal(codes, want) {
+			t.Errorf("codes = %v, want %v", codes, want)
+		}
+		if got := offsetsOf(c, 8, "g", ""); got != `0 t/0:0:5:"note"` {
+			t.Errorf("offsets = %s, want only partition 0", got)
+		}
+	})
+}
+
+// Authorized operations are reported on request, in rows without an error.
+func TestDescribeGroupsAuthorizedOperations(t *testing.T) {
+	const omitted = -1 << 31
+	servertest.RunWithGroups(t, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
+		kafkatest.Commit(c, 8, "g", 5, 0)
+		for _, x := range []struct {
+			version        int16
+			include        bool
+			known, unknown int32
+		}{{3, true, request.GroupOperations, request.GroupOperations}, {6, true, request.GroupOperations, omitted}, {5, false, omitted, omitted}} {
+			req := &kmsg.DescribeGroupsRequest{Version: x.version, Groups: []string{"g", "none"}, IncludeAuthorizedOperations: x.include}
+			if rows := kafkatest.Ask[*kmsg.DescribeGroupsResponse](c, req).Groups; rows[0].AuthorizedOperations != x.known || rows[1].AuthorizedOperations != x.unknown {
+				t.Errorf("%+v: got %d and %d", x, rows[0].AuthorizedOperations, rows[1].AuthorizedOperations)
+			}
+		}
+	})
+}

@@ -14,11 +14,14 @@ import (
 type Handler struct {
 	*request.Env
 	coordinator *coordinator.Coordinator
+	// largeRead is held by the one request that may gather much more state than it names. No budget
+	// can cover that state, since its size is unknown until it is read.
+	largeRead chan struct{}
 }
 
 // New returns a Handler for the consumer groups of coord, which runs on the same node.
 func New(env *request.Env, coord *coordinator.Coordinator) *Handler {
-	return &Handler{Env: env, coordinator: coord}
+	return &Handler{Env: env, coordinator: coord, largeRead: make(chan struct{}, 1)}
 }
 
 // callerOf returns the signals that end a wait for the coordinator.
@@ -33,6 +36,43 @@ func longWaitCallerOf(c *request.Call) coordinator.Caller {
 	caller := callerOf(c)
 	caller.Taken = c.DecodedMem.Release
 	return caller
+}
+
+// readingCallerOf is callerOf for a request that may read many groups, members or offsets. The
+// handler must call done once its response is encoded.
+func (h *Handler) readingCallerOf(c *request.Call) (caller coordinator.Caller, done func()) {
+	held := false
+	caller = callerOf(c)
+	caller.Large = func() bool {
+		select {
+		case h.largeRead <- struct{}{}:
+			held = true
+		case <-c.Stopping:
+		case <-c.Aborted:
+		}
+		return held
+	}
+	return caller, func() {
+		if held {
+			<-h.largeRead
+		}
+	}
+}
+
+// responseBytesMax limits a response that returns the state of many consumer groups. librdkafka and
+// franz-go reject responses above about 100 MB.
+const responseBytesMax = 90 << 20
+
+// responseSize is an upper bound on the bytes of a response.
+type responseSize int
+
+// grow adds the state of one consumer group, or returns coordinator.ErrResponseFull.
+func (s *responseSize) grow(bytes int) error {
+	if bytes > 0 && int(*s)+bytes > responseBytesMax {
+		return coordinator.ErrResponseFull
+	}
+	*s += responseSize(bytes)
+	return nil
 }
 
 // orEmpty returns the value of a nullable string, or "" for null.

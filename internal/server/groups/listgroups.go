@@ -19,28 +19,33 @@ const classicGroup = "classic"
 // ListGroups handles ListGroups v0-5. It lists the consumer groups that this node coordinates;
 // clients ask every node.
 func (h *Handler) ListGroups(c *request.Call, req *kmsg.ListGroupsRequest) error {
+	caller, done := h.readingCallerOf(c)
+	defer done()
 	listed, err := []classic.Listed(nil), coordinator.ErrLoading
 	if !h.hasLeaderlessOffsetsPartition() {
-		listed, err = h.coordinator.List(callerOf(c))
+		listed, err = h.coordinator.List(caller)
 	}
-	listed = slices.DeleteFunc(listed, func(g classic.Listed) bool {
-		return !matchesFilter(req.StatesFilter, g.State) || !matchesFilter(req.TypesFilter, classicGroup)
-	})
-	const response, row = 16, 64 // upper bounds on the fixed parts
+	wanted := make(map[string]bool)
+	for _, state := range []string{classic.Empty, classic.PreparingRebalance, classic.CompletingRebalance, classic.Stable} {
+		wanted[state] = matchesFilter(req.StatesFilter, state) && matchesFilter(req.TypesFilter, classicGroup)
+	}
+	listed = slices.DeleteFunc(listed, func(g classic.Listed) bool { return !wanted[g.State] })
+	const response, row = 16, 40 // upper bounds on the fixed parts
 	size := response
 	for i := range listed {
 		size += row + len(listed[i].Group) + len(listed[i].ProtocolType)
 	}
-	return c.Reply(size, func() kmsg.Response {
-		resp := kmsg.NewPtrListGroupsResponse()
-		resp.ErrorCode = errcode.OfGroup(err)
-		resp.Groups = make([]kmsg.ListGroupsResponseGroup, len(listed))
-		for i, g := range listed {
-			row := kmsg.NewListGroupsResponseGroup()
-			row.Group, row.ProtocolType, row.GroupState, row.GroupType = g.Group, g.ProtocolType, g.State, classicGroup
-			resp.Groups[i] = row
-		}
-		return resp
+	resp := kmsg.NewPtrListGroupsResponse()
+	if resp.ErrorCode = errcode.OfGroup(err); size > responseBytesMax {
+		resp.ErrorCode = int16(errcode.InvalidRequest) // only a narrower filter helps
+	}
+	if resp.ErrorCode != int16(errcode.None) {
+		return c.Reply(response, func() kmsg.Response { return resp })
+	}
+	return request.ReplyRows(c, size, resp, &resp.Groups, len(listed), func(i int) kmsg.ListGroupsResponseGroup {
+		row, g := kmsg.NewListGroupsResponseGroup(), listed[i]
+		row.Group, row.ProtocolType, row.GroupState, row.GroupType = g.Group, g.ProtocolType, g.State, classicGroup
+		return row
 	})
 }
 

@@ -19,34 +19,50 @@ func (h *Handler) OffsetFetch(c *request.Call, req *kmsg.OffsetFetchRequest) err
 	if single {
 		req.Groups = []kmsg.OffsetFetchRequestGroup{singleGroup(req)}
 	}
-	groups := make([]kmsg.OffsetFetchResponseGroup, len(req.Groups))
-	seen := make(map[string]bool, len(req.Groups))
-	const response, group, topic, partition = 16, 16, 40, 32 // upper bounds on the fixed parts
-	size := response
 	find := h.ConfirmedResolver(c.Ctx)
+	fetches := make([]groupFetch, len(req.Groups))
+	queries := make([]coordinator.OffsetQuery, 0, len(req.Groups))
+	seen := make(map[string]bool, len(req.Groups))
+	size := responseSize(16)
 	for i := range req.Groups {
-		requested := &req.Groups[i]
-		if groups[i].Group = requested.Group; seen[requested.Group] {
-			groups[i].ErrorCode = int16(errcode.InvalidRequest)
-		} else {
-			h.fetchOffsets(c, &find, requested, &groups[i])
+		f, requested := &fetches[i], &req.Groups[i]
+		if f.repeated = seen[requested.Group]; !f.repeated {
+			queries = append(queries, f.plan(c.Version(), &find, requested))
 		}
 		seen[requested.Group] = true
-		size += group + len(requested.Group)
-		for _, t := range groups[i].Topics {
-			size += topic + len(t.Topic)
-			for _, p := range t.Partitions {
-				size += partition + len(orEmpty(p.Metadata))
+		size += responseSize(fetchedGroupBytes + len(requested.Group) + f.requestedBytes())
+	}
+	caller, done := h.readingCallerOf(c)
+	defer done()
+	results := h.currentOffsets(c, caller, &find, queries)
+	for i := range fetches {
+		if f := &fetches[i]; !f.repeated {
+			if f.Result, results = results[0], results[1:]; f.Err == nil {
+				f.Err = size.grow(f.committedBytes())
 			}
 		}
 	}
-	return c.Reply(size, func() kmsg.Response {
-		resp := kmsg.NewPtrOffsetFetchResponse()
-		if resp.Groups = groups; single {
-			flatten(resp, &groups[0])
-		}
+	resp := kmsg.NewPtrOffsetFetchResponse()
+	rowAt := func(i int) kmsg.OffsetFetchResponseGroup { return fetches[i].row(c.Version(), req.Groups[i].Group) }
+	if !single {
+		return request.ReplyRows(c, int(size), resp, &resp.Groups, len(fetches), rowAt)
+	}
+	return c.Reply(int(size), func() kmsg.Response {
+		flatten(resp, new(rowAt(0)))
 		return resp
 	})
+}
+
+// Upper bounds on the fixed parts of an OffsetFetch response.
+const fetchedGroupBytes, fetchedTopicBytes, fetchedPartitionBytes = 16, 24, 24
+
+// groupFetch is the part of an OffsetFetch for one consumer group.
+type groupFetch struct {
+	repeated bool // the request has named the group before
+	// topics has a row without an offset for each requested partition. It is nil if all committed
+	// offsets are requested.
+	topics []kmsg.OffsetFetchResponseGroupTopic
+	coordinator.Result[[]classic.Committed]
 }
 
 // singleGroup converts a request before v8 to the batched form.
@@ -78,17 +94,19 @@ func flatten(resp *kmsg.OffsetFetchResponse, group *kmsg.OffsetFetchResponseGrou
 	}
 }
 
-// fetchOffsets fills in the offsets of one consumer group. A duplicate partition is returned once,
-// because four request bytes would otherwise repeat all its metadata.
-func (h *Handler) fetchOffsets(c *request.Call, find *request.TopicResolver, requested *kmsg.OffsetFetchRequestGroup, out *kmsg.OffsetFetchResponseGroup) {
-	var partitions []classic.Partition
+// plan sets f.topics and returns the query for their partitions. A duplicate partition is returned
+// once, because four request bytes would otherwise repeat all its metadata.
+func (f *groupFetch) plan(version int16, find *request.TopicResolver, requested *kmsg.OffsetFetchRequestGroup) coordinator.OffsetQuery {
+	query := coordinator.OffsetQuery{Group: requested.Group}
+	if requested.Topics == nil {
+		return query
+	}
+	query.Partitions, f.topics = []classic.Partition{}, make([]kmsg.OffsetFetchResponseGroupTopic, len(requested.Topics))
 	seen := make(map[classic.Partition]bool)
-	for i := range requested.Topics {
-		t := &requested.Topics[i]
-		row := kmsg.OffsetFetchResponseGroupTopic{Topic: t.Topic, TopicID: t.TopicID}
-		code := errcode.None
-		if c.Version() >= topicIDOffsetsMin {
-			known, missing := resolveOffsetTopic(find, c.Version(), "", t.TopicID)
+	for i, t := range requested.Topics {
+		row, code := &f.topics[i], errcode.None
+		if row.Topic, row.TopicID = t.Topic, t.TopicID; version >= topicIDOffsetsMin {
+			known, missing := resolveOffsetTopic(find, version, "", t.TopicID)
 			if code = missing; known != nil {
 				row.Topic = known.Name
 			}
@@ -97,35 +115,62 @@ func (h *Handler) fetchOffsets(c *request.Call, find *request.TopicResolver, req
 			if at := groupPartition(row.Topic, p); code != errcode.None || !seen[at] {
 				seen[at] = true
 				row.Partitions = append(row.Partitions, uncommitted(p, code))
-				partitions = append(partitions, at)
+				query.Partitions = append(query.Partitions, at)
 			}
 		}
-		out.Topics = append(out.Topics, row)
 	}
-	all := requested.Topics == nil
-	if !all && partitions == nil {
-		partitions = []classic.Partition{}
+	return query
+}
+
+// requestedBytes returns an upper bound on the encoded size of f.topics.
+func (f *groupFetch) requestedBytes() (size int) {
+	for _, t := range f.topics {
+		size += fetchedTopicBytes + len(t.Topic) + fetchedPartitionBytes*len(t.Partitions)
 	}
-	committed, err := h.currentOffsets(c, find, requested.Group, partitions)
+	return size
+}
+
+// committedBytes returns an upper bound on what the committed offsets add to requestedBytes.
+func (f *groupFetch) committedBytes() (size int) {
+	for i, o := range f.Value {
+		if o.Offset != nil {
+			size += len(o.Offset.Metadata)
+		}
+		if f.topics != nil {
+			continue
+		}
+		if size += fetchedPartitionBytes; i == 0 || o.Topic != f.Value[i-1].Topic {
+			size += fetchedTopicBytes + len(o.Topic)
+		}
+	}
+	return size
+}
+
+// row returns the group's part of the response.
+func (f *groupFetch) row(version int16, group string) kmsg.OffsetFetchResponseGroup {
+	out := kmsg.OffsetFetchResponseGroup{Group: group}
 	switch {
-	case err != nil && c.Version() >= 2:
-		out.Topics, out.ErrorCode = nil, errcode.OfGroup(err)
-	case err != nil: // v1 has only per-partition error codes
-		for i := range out.Topics {
-			for j := range out.Topics[i].Partitions {
-				out.Topics[i].Partitions[j].ErrorCode = errcode.OfGroup(err)
-			}
-		}
-	case all:
-		out.Topics = offsetsByTopic(find, committed)
+	case f.repeated:
+		out.ErrorCode = int16(errcode.InvalidRequest)
+	case f.Err != nil && version >= 2:
+		out.ErrorCode = errcode.OfGroup(f.Err)
+	case f.topics == nil:
+		out.Topics = offsetsByTopic(f.Value)
 	default:
-		for i := range out.Topics {
-			for j := range out.Topics[i].Partitions {
-				fillOffset(&out.Topics[i].Partitions[j], committed[0].Offset)
+		out.Topics = f.topics
+		committed := f.Value
+		for _, t := range out.Topics {
+			for i := range t.Partitions {
+				if f.Err != nil { // v1 has only per-partition error codes
+					t.Partitions[i].ErrorCode = errcode.OfGroup(f.Err)
+					continue
+				}
+				fillOffset(&t.Partitions[i], committed[0].Offset)
 				committed = committed[1:]
 			}
 		}
 	}
+	return out
 }
 
 // groupPartition returns the coordinator's key for a partition. The coordinator looks the name up
@@ -146,48 +191,46 @@ func fillOffset(row *kmsg.OffsetFetchResponseGroupTopicPartition, o *classic.Off
 	}
 }
 
-// currentOffsets returns a consumer group's committed offsets, omitting those of deleted topics
+// currentOffsets returns the committed offsets for each query, omitting those of deleted topics
 // even if the name was reused. find must come from ConfirmedResolver.
-func (h *Handler) currentOffsets(c *request.Call, find *request.TopicResolver, groupID string, partitions []classic.Partition) ([]classic.Committed, error) {
+func (h *Handler) currentOffsets(c *request.Call, caller coordinator.Caller, find *request.TopicResolver, queries []coordinator.OffsetQuery) []coordinator.Result[[]classic.Committed] {
+	type result = coordinator.Result[[]classic.Committed]
+	unconfirmed := func() []result { return slices.Repeat([]result{{Err: coordinator.ErrNotCoordinator}}, len(queries)) }
 	if find.Unconfirmed {
-		return nil, coordinator.ErrNotCoordinator
+		return unconfirmed()
 	}
-	committed, err := h.coordinator.Committed(callerOf(c), groupID, partitions)
-	if err != nil {
-		return nil, err
-	}
+	results := h.coordinator.Committed(caller, queries)
 	outdated := func(o classic.Committed) bool {
+		if o.Offset == nil {
+			return false
+		}
 		topic := find.ByName(o.Topic)
-		return o.Offset != nil && (topic == nil || topic.ID != o.Offset.TopicID)
+		return topic == nil || topic.ID != o.Offset.TopicID
 	}
-	if !slices.ContainsFunc(committed, outdated) {
-		return committed, nil
+	if !slices.ContainsFunc(results, func(r result) bool { return slices.ContainsFunc(r.Value, outdated) }) {
+		return results
 	}
-	if *find = h.ConfirmedResolver(c.Ctx); find.Unconfirmed {
-		// the topic may be newer than the view
-		return nil, coordinator.ErrNotCoordinator
+	if *find = h.ConfirmedResolver(c.Ctx); find.Unconfirmed { // the topic may be newer than the view
+		return unconfirmed()
 	}
-	committed = slices.Clone(committed)
-	for i := range committed {
-		if outdated(committed[i]) {
-			committed[i].Offset = nil
+	for _, r := range results {
+		for i := range r.Value {
+			if outdated(r.Value[i]) {
+				r.Value[i].Offset = nil
+			}
 		}
 	}
-	return committed, nil
+	return results
 }
 
-// offsetsByTopic builds response rows for committed offsets that are sorted by topic.
-func offsetsByTopic(f *request.TopicResolver, committed []classic.Committed) (topics []kmsg.OffsetFetchResponseGroupTopic) {
+// offsetsByTopic builds response rows for current offsets that are sorted by topic.
+func offsetsByTopic(committed []classic.Committed) (topics []kmsg.OffsetFetchResponseGroupTopic) {
 	for _, o := range committed {
 		if o.Offset == nil {
 			continue
 		}
 		if n := len(topics); n == 0 || topics[n-1].Topic != o.Topic {
-			row := kmsg.OffsetFetchResponseGroupTopic{Topic: o.Topic}
-			if known := f.ByName(o.Topic); known != nil {
-				row.TopicID = known.ID
-			}
-			topics = append(topics, row)
+			topics = append(topics, kmsg.OffsetFetchResponseGroupTopic{Topic: o.Topic, TopicID: o.Offset.TopicID})
 		}
 		last := &topics[len(topics)-1]
 		row := uncommitted(o.Index, errcode.None)

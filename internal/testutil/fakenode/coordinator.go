@@ -19,6 +19,8 @@ type coordinatorNode struct {
 
 func (coordinatorNode) OffsetsHeadroom() int64 { return 1 << 40 }
 
+func (coordinatorNode) OffsetsBatchLimit() int { return classic.RecordBytesMax }
+
 func (coordinatorNode) ClusterTime() time.Time { return time.Now() }
 
 func (coordinatorNode) OffsetExpiryCutoff(context.Context) (now, cutoff time.Time, err error) {
