@@ -56,7 +56,8 @@ func (h *Handler) findGroupCoordinators(c *request.Call, req *kmsg.FindCoordinat
 	defer cancel()
 	topic, err := h.offsetsTopic(ctx)
 	if err != nil {
-		return h.replyCoordinators(c, req, sameForAll(coordinatorResult{code: errcode.CoordinatorNotAvailable, text: err.Error()}))
+		text, _ := errcode.Message(errcode.CoordinatorNotAvailable, err) // offsetsTopic logs the cause
+		return h.replyCoordinators(c, req, sameForAll(coordinatorResult{code: errcode.CoordinatorNotAvailable, text: text}))
 	}
 	brokers := h.Node.Brokers()
 	byPartition := make(map[int32]*coordinatorResult)

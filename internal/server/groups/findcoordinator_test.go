@@ -1,8 +1,10 @@
 package groups_test
 
 import (
+	"context"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -32,6 +34,20 @@ func TestFindGroupCoordinator(t *testing.T) {
 			if a := kafkatest.FindCoordinator(c, v, "g"); a.ErrorCode != int16(errcode.CoordinatorNotAvailable) || a.NodeID != -1 {
 				t.Errorf("v%d without a leader: row = %+v, want COORDINATOR_NOT_AVAILABLE", v, a)
 			}
+		}
+	})
+}
+
+func TestFindCoordinatorHidesInternalErrors(t *testing.T) {
+	node := fakenode.New()
+	node.CreateErr = context.DeadlineExceeded
+	synctest.Test(t, func(t *testing.T) {
+		h := servertest.Start(t, request.Config{}, node)
+		defer h.Stop()
+		c := h.Client()
+		defer c.Close()
+		if a := kafkatest.FindCoordinator(c, 4, "g"); a.ErrorCode != int16(errcode.CoordinatorNotAvailable) || *a.ErrorMessage != "timed out" {
+			t.Errorf("code %d with %q, want COORDINATOR_NOT_AVAILABLE with \"timed out\"", a.ErrorCode, *a.ErrorMessage)
 		}
 	})
 }
