@@ -29,6 +29,9 @@ const (
 	belowFloor     = 6 << 20
 )
 
+// pass advances the bubble's virtual time.
+func pass(d time.Duration) { time.Sleep(d) }
+
 // smallDisk is an in-memory disk that reports a size of smallDiskBytes, most of which other
 // programs use.
 type smallDisk struct{ *memfs.FS }
@@ -134,7 +137,7 @@ func (c *smallCluster) setFree(bytes ...int64) {
 		}
 		d.SetCapacity(capacity - free + bytes[i%len(bytes)])
 	}
-	time.Sleep(time.Second)
+	pass(time.Second)
 }
 
 // onSomeNode retries a request on all nodes until one serves it, and returns that node.
@@ -150,7 +153,7 @@ func (c *smallCluster) onSomeNode(what string, request func(*rawclient.Client) e
 			}
 			errs = append(errs, err)
 		}
-		time.Sleep(200 * time.Millisecond)
+		pass(200 * time.Millisecond)
 	}
 	c.t.Fatalf("%s: %v", what, errs)
 	return 0
@@ -268,7 +271,7 @@ func TestCommitsBelowLowWaterMarkReuseTheirSpace(t *testing.T) {
 			if err := m.commit(c.clients[0], offset, 100); err != nil {
 				t.Fatalf("commit %d with %d bytes free: %v", offset, c.free(0), err)
 			}
-			time.Sleep(200 * time.Millisecond)
+			pass(200 * time.Millisecond)
 		}
 		c.stop()
 		c.start()

@@ -11,11 +11,14 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
 )
 
+// pass advances the bubble's virtual time.
+func pass(d time.Duration) { time.Sleep(d) }
+
 // The broker keeps offsets for an hour, and checks once an hour.
 func TestOffsetCommitRetention(t *testing.T) {
 	const hour, never = 3600_000, math.MaxInt
 	servertest.RunWithGroups(t, func(t *testing.T, h *servertest.Harness, _ *kafkatest.Client) {
-		time.Sleep(30 * time.Minute)
+		pass(30 * time.Minute)
 		c := h.Client() // an idle connection is closed
 		defer c.Close()
 		now := time.Now().UnixMilli()
@@ -53,7 +56,7 @@ func TestOffsetCommitRetention(t *testing.T) {
 				}
 			}
 			c.Close()
-			time.Sleep(time.Hour)
+			pass(time.Hour)
 		}
 	})
 }

@@ -8,7 +8,6 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -202,7 +201,7 @@ func TestHangUpEndsWaitButKeepsMember(t *testing.T) {
 			c.Send(req)
 			synctest.Wait()
 			c.Close()
-			time.Sleep(3 * request.Tick)
+			pass(3 * request.Tick)
 			c = h.Client() // takes the slot
 			if g := describe(c, "g"); g.State != state || len(g.Members) != 2 {
 				t.Fatalf("after the hang-up: %s with %d members, want %s with 2", g.State, len(g.Members), state)
