@@ -46,7 +46,7 @@ var nodeBugs = []nodeBug{
 		"internal/cluster/node/retention.go": {{"if len(voters) == 1 {", "if false {"}},
 	}, "a record was deleted before it expired", 30},
 	{"nodes: offsets expire by the coordinator's clock and settings", overlay{
-		"internal/cluster/node/retention.go": {{"cutoff, ok := agree(p, n.metadataVoters(),", "cutoff, ok := agree(p, []int32{p.self},"}},
+		"internal/cluster/node/retention.go": {{"before, ok := agree(p, n.metadataVoters(),", "before, ok := agree(p, []int32{p.self},"}},
 	}, "a committed offset is lost", 30},
 }
 

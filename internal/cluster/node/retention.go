@@ -93,10 +93,10 @@ func (n *Node) OffsetExpiryCutoff(ctx context.Context) (now, cutoff time.Time, e
 	if err != nil {
 		return now, cutoff, err
 	}
-	clock, ok := agree(p, n.metadataVoters(), func(v voter) int64 { return v.now.UnixMilli() })
+	before, ok := agree(p, n.metadataVoters(), func(v voter) int64 { return v.now.Add(-v.settings.OffsetsRetention).UnixMilli() })
 	if !ok {
 		return now, cutoff, errNoMajority
 	}
-	before, _ := agree(p, n.metadataVoters(), func(v voter) int64 { return v.now.Add(-v.settings.OffsetsRetention).UnixMilli() })
+	clock, _ := agree(p, n.metadataVoters(), func(v voter) int64 { return v.now.UnixMilli() })
 	return time.UnixMilli(clock), time.UnixMilli(before), nil
 }
