@@ -23,7 +23,7 @@ A killed consumer remains a member until its session times out, after 45 s with 
 		Args: rejectUnknownCommand,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
-	cmd.AddCommand(groupListCommand(), groupDescribeCommand(), groupResetCommand(), groupDeleteCommand())
+	cmd.AddCommand(groupListCommand(), withGroupFlag(groupDescribeCommand()), withGroupFlag(groupResetCommand()), withGroupFlag(groupDeleteCommand()))
 	return cmd
 }
 
@@ -74,7 +74,8 @@ func groupDescribeCommand() *cobra.Command {
   LAG                    END minus COMMITTED.
   CLIENT, HOST, MEMBER   Assigned member; "-" if there is none.
 
-Members without partitions are listed last. Unavailable values are "?", or null in JSON.
+Members without partitions are listed last. Unavailable values are "?", or null in JSON, and cause
+exit code 1 unless the partition does not exist.
 
 ` + clientHelp,
 		Example: `  oncemq group describe billing
@@ -118,7 +119,8 @@ New offset (--to)
 outside a partition's log is clamped to the nearest valid one, with a warning.
 
 Stop the group's members first, because they would ignore the reset. The group need not exist:
-consumers that join it later start at the new offsets.
+consumers that join it later start at the new offsets. If a selected partition is unavailable,
+nothing is changed.
 
 ` + clientHelp,
 		Example: `  # preview the change

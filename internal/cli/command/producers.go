@@ -35,5 +35,5 @@ func producersCommand() *cobra.Command {
 		}
 		return failed(cli.Producers(cmd.Context(), environment(), o))
 	}
-	return cmd
+	return withTopicFlag(cmd)
 }

@@ -11,7 +11,6 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
-	"strings"
 	"syscall"
 
 	"github.com/spf13/cobra"
@@ -51,11 +50,16 @@ func Main(args []string) int {
 }
 
 func run(ctx context.Context, args []string) int {
-	root := rootCommand()
+	return execute(ctx, rootCommand(), args)
+}
+
+// execute runs a command line, prints its error and returns the exit code.
+func execute(ctx context.Context, root *cobra.Command, args []string) int {
 	root.SetArgs(args)
+	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error { return flagError(cmd, args, err) })
 	err := root.ExecuteContext(ctx)
 	if err != nil {
-		fmt.Fprintf(os.Stderr, "oncemq: %s\n", escape.Error(err))
+		root.PrintErrln("oncemq: " + escape.Error(err))
 	}
 	return exitCode(err)
 }
@@ -78,10 +82,11 @@ fsyncs before it acknowledges, and replicates with Raft.
 		RunE:          func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	root.SetVersionTemplate("{{.Version}}\n")
-	root.SetFlagErrorFunc(flagError)
 	root.AddCommand(serveCommand(), topicCommand(), produceCommand(), consumeCommand(), groupCommand(), producersCommand(),
 		checkDataCommand(), acceptLossCommand(), versionCommand())
 	useDecimalFlags(root)
+	trackRepeatedFlags(root)
+	root.PersistentPreRunE = resolveRepeatedFlags
 	return root
 }
 
@@ -103,12 +108,6 @@ func noArguments(cmd *cobra.Command, args []string) error {
 		return nil
 	}
 	return fmt.Errorf("unexpected argument %q: %s takes only flags (see --help)", args[0], cmd.CommandPath())
-}
-
-// flagError removes the strconv details from a flag parsing error and points to the help.
-func flagError(cmd *cobra.Command, err error) error {
-	text, _, _ := strings.Cut(err.Error(), ": strconv.")
-	return fmt.Errorf("%s (see `%s --help`)", text, cmd.CommandPath())
 }
 
 // failure marks a runtime error. Any unmarked error is a usage error.

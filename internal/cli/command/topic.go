@@ -22,7 +22,8 @@ same partition. Choose the partition count by the number of consumers that shoul
 		Args: rejectUnknownCommand,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
-	cmd.AddCommand(topicCreateCommand(), topicListCommand(), topicDescribeCommand(), topicAlterCommand(), topicTrimCommand(), topicDeleteCommand())
+	cmd.AddCommand(withTopicFlag(topicCreateCommand()), topicListCommand(), withTopicFlag(topicDescribeCommand()),
+		withTopicFlag(topicAlterCommand()), withTopicFlag(topicTrimCommand()), withTopicFlag(topicDeleteCommand()))
 	return cmd
 }
 
@@ -158,7 +159,8 @@ func topicDescribeCommand() *cobra.Command {
   END        Offset of the next record. END minus BEGIN is the number of records.
   SIZE       Size of the leader's log on disk.
 
-Unavailable values are "?", or null in JSON.
+Unavailable values are "?", or null in JSON. For a partition without a leader that is a result: the
+command warns and exits with 0. If any other value is unavailable, the exit code is 1.
 
 ` + clientHelp,
 		Example: `  oncemq topic describe payments

@@ -1,0 +1,147 @@
+package command
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
+)
+
+// parseOnly runs a command line up to the command's own work, and returns the command, its stderr
+// and the exit code.
+func parseOnly(t *testing.T, args ...string) (cmd *cobra.Command, stderr string, code int) {
+	t.Helper()
+	root := rootCommand()
+	for _, c := range commandTree(root) {
+		c.Args, c.PreRunE = cobra.ArbitraryArgs, nil
+		c.RunE = func(c *cobra.Command, _ []string) error { cmd = c; return nil }
+	}
+	var out strings.Builder
+	root.SetErr(&out)
+	code = execute(t.Context(), root, args)
+	return cmd, out.String(), code
+}
+
+func commandTree(root *cobra.Command) []*cobra.Command {
+	all := []*cobra.Command{root}
+	for _, sub := range root.Commands() {
+		all = append(all, commandTree(sub)...)
+	}
+	return all
+}
+
+// Each flag keeps both values or names the one that it drops, also when the first is given by
+// another name. TestRepeatedBrokersAreMerged covers the brokers.
+func TestNoRepeatedFlagIsDroppedSilently(t *testing.T) {
+	checked := 0
+	for _, cmd := range commandTree(rootCommand()) {
+		cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
+			name := strings.TrimPrefix(f.Usage, "same as --")
+			if f.Value.Type() != "alias" {
+				name = f.Name
+			}
+			first, second := "41", "42"
+			if f.Value.Type() == "bool" {
+				first, second = "false", "true"
+			}
+			if name == "bootstrap" {
+				return
+			}
+			checked++
+			path := strings.Fields(cmd.CommandPath())[1:]
+			ran, stderr, code := parseOnly(t, slices.Concat(path, []string{"--" + f.Name + "=" + first, "--" + name + "=" + second})...)
+			if code != 0 {
+				t.Fatalf("%v --%s: exit code %d: %s", path, f.Name, code, stderr)
+			}
+			value, want := ran.Flag(name).Value.String(), fmt.Sprintf("--%s is given more than once: ignoring %q and using %q", name, first, second)
+			if kept := strings.Contains(value, first); !strings.Contains(value, second) || kept == strings.Contains(stderr, want) {
+				t.Errorf("%v --%s: value %q, stderr %q; want both values or a warning", path, f.Name, value, stderr)
+			}
+		})
+	}
+	if checked < 50 {
+		t.Errorf("found only %d flags", checked)
+	}
+	if _, stderr, code := parseOnly(t, "topic", "create", "-p", "3", "--partitions=03", "-J", "--json"); stderr != "" || code != 0 {
+		t.Errorf("equal values: exit code %d, stderr %q, want no warning", code, stderr)
+	}
+}
+
+func TestRepeatedBrokersAreMerged(t *testing.T) {
+	down, err := brokerproc.FreeAddr()
+	if err != nil {
+		t.Fatal(err)
+	}
+	withBroker(t, t.TempDir(), func(_ *rawclient.Client, a string) {
+		withBroker(t, t.TempDir(), func(_ *rawclient.Client, b string) {
+			alsoA := strings.Replace(a, "127.0.0.1", "localhost", 1)
+			for _, c := range []struct{ first, last, want, warning string }{
+				{alsoA, a, a + "," + alsoA, ""},
+				{a, down, down + "," + a, "no response from " + down},
+				{down, a, a, "ignoring " + down},
+				{a, b, b, "ignoring " + a + ", which is another cluster"},
+				{"", a, a, `ignoring ""`},
+			} {
+				cmd, stderr, _ := parseOnly(t, "topic", "list", "-b", c.first, "--bootstrap", c.last)
+				if got := cmd.Flag("bootstrap").Value.String(); got != c.want || !strings.Contains(stderr, c.warning) || (stderr == "") != (c.warning == "") {
+					t.Errorf("-b %s -b %s: brokers %s, stderr %q; want %s and %q", c.first, c.last, got, stderr, c.want, c.warning)
+				}
+			}
+		})
+	})
+}
+
+func TestUnknownFlagsGetSuggestions(t *testing.T) {
+	for line, want := range map[string]string{
+		"topic create --partition 3":                    "unknown flag: --partition: did you mean --partitions?",
+		"topic create --replicaton-factor=3":            "did you mean --replication-factor?",
+		"topic list -json":                              "did you mean --json?",
+		"topic list -j":                                 "did you mean --json?",
+		"topic list --zookeeper z":                      "did you mean --bootstrap?",
+		"topic list --foo":                              "unknown flag: --foo (see `oncemq topic list --help`)",
+		"topic list --to-earliest":                      "unknown flag: --to-earliest (see",
+		"topic list --\x1b[2J":                          `unknown flag: --\x1b[2J`,
+		"topic describe --unavailable-partitions":       "did you mean --unavailable?",
+		"group reset --to-earliest":                     "did you mean --to beginning?",
+		"group reset --dry-run":                         "omit it, because that is the default",
+		"consume --property print.key=true":             "did you mean --format?",
+		"produce -l file":                               "did you mean --file?",
+		"serve --override a=b":                          "did you mean --set?",
+		"serve --lisen :1":                              "did you mean --listen?",
+		"topic --list":                                  "unknown flag: --list: use `oncemq topic list` without it",
+		"topic --bootstrap-server b --create --topic t": "unknown flag: --create: use `oncemq topic create` without it",
+		"group --group g --reset-offsets":               "use `oncemq group reset` without it",
+		"group list --describe":                         "use `oncemq group describe` without it",
+		"--list":                                        "use `oncemq topic list` or `oncemq group list` without it",
+		"-b b -C -t t":                                  "unknown flag: -C: use `oncemq consume` without it",
+	} {
+		if _, stderr, code := parseOnly(t, strings.Fields(line)...); code != exitUsage || !strings.Contains(stderr, want) {
+			t.Errorf("%q: exit code %d, stderr %q; want %q", line, code, stderr, want)
+		}
+	}
+}
+
+func TestSuggestedFlagsAndCommandsExist(t *testing.T) {
+	root := rootCommand()
+	for foreign, replacements := range foreignFlags {
+		for _, replacement := range replacements {
+			name := strings.Fields(replacement)[0][len("--"):]
+			if !slices.ContainsFunc(commandTree(root), func(c *cobra.Command) bool { return c.Flag(name) != nil }) {
+				t.Errorf("%s: no command has %s", foreign, replacement)
+			}
+		}
+	}
+	for action, lines := range actionFlags {
+		for _, line := range lines {
+			if cmd, stderr, _ := parseOnly(t, strings.Fields(line)...); cmd == nil || cmd.HasSubCommands() {
+				t.Errorf("%s: %q is not a command: %s", action, line, stderr)
+			}
+		}
+	}
+}
