@@ -69,7 +69,7 @@ func (o DescribeTopicsOptions) run(ctx context.Context, env Env, c *connection) 
 			}
 		}
 	}
-	list, warnings := c.describe(ctx, details, selected, missing)
+	list, warnings := c.describe(ctx, env, details, selected, missing)
 	if ctx.Err() != nil {
 		return ErrInterrupted
 	}
@@ -125,11 +125,11 @@ const optionalTimeout = 3 * time.Second
 // describe adds offsets, sizes and settings to the metadata of the selected partitions, which must
 // be grouped by topic. It returns warnings for what is unknown for lack of a leader, and adds all
 // else that is unknown to missing.
-func (c *connection) describe(ctx context.Context, details []kadm.TopicDetail, selected []topicPartition, missing *failures) (list []describedTopic, warnings []string) {
+func (c *connection) describe(ctx context.Context, env Env, details []kadm.TopicDetail, selected []topicPartition, missing *failures) (list []describedTopic, warnings []string) {
 	var configs results[string, map[string]string]
 	var wg sync.WaitGroup
 	wg.Go(func() { configs = c.nonDefaultConfigs(ctx, byTopic(selected).Topics()) })
-	l := c.leaders(details...)
+	l := c.leaders(env, details...)
 	l.skipLeaderless = true
 	begins, ends, sizes := l.offsets(ctx, selected, logStart), l.offsets(ctx, selected, logEnd), l.sizes(ctx, selected)
 	wg.Wait()

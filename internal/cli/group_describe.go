@@ -55,7 +55,7 @@ func (o DescribeGroupsOptions) run(ctx context.Context, env Env, c *connection) 
 	var missing failures
 	set := groupSet{anyCoordinator: o.Names}
 	if len(o.Names) == 0 {
-		listed := c.listGroups(ctx, nil, &missing)
+		listed := c.listGroups(ctx, env, nil, &missing)
 		o.Names, set = listed.Groups(), byCoordinator(listed)
 	}
 	groups := c.groups(ctx, set)
@@ -76,7 +76,7 @@ func (o DescribeGroupsOptions) run(ctx context.Context, env Env, c *connection) 
 		}
 		list = append(list, describeGroup(name, groups[name].value, committed[name].value))
 	}
-	ends := c.endOffsets(ctx, list, &missing)
+	ends := c.endOffsets(ctx, env, list, &missing)
 	if ctx.Err() != nil {
 		return ErrInterrupted
 	}
@@ -86,10 +86,10 @@ func (o DescribeGroupsOptions) run(ctx context.Context, env Env, c *connection) 
 	return errors.Join(printDescribedGroups(env, list, o.JSON), missing.err())
 }
 
-// endOffsets returns the end offsets of the groups' partitions, and adds those that it could not get
-// to missing. A member's assignment can name anything, so a partition that does not exist is omitted
-// without a failure.
-func (c *connection) endOffsets(ctx context.Context, groups []describedGroup, missing *failures) results[topicPartition, int64] {
+// endOffsets returns the end offsets of the groups' partitions, and adds those that it could not
+// get to missing. A member's assignment can name anything, so a partition that does not exist is
+// omitted without a failure.
+func (c *connection) endOffsets(ctx context.Context, env Env, groups []describedGroup, missing *failures) results[topicPartition, int64] {
 	var set kadm.TopicsSet
 	for _, g := range groups {
 		for _, p := range g.Partitions {
@@ -99,7 +99,7 @@ func (c *connection) endOffsets(ctx context.Context, groups []describedGroup, mi
 		}
 	}
 	wanted := set.Sorted()
-	topics, l := c.lookupTopics(ctx, wanted.Topics()), c.leaders()
+	topics, l := c.lookupTopics(ctx, wanted.Topics()), c.leaders(env)
 	var partitions []topicPartition
 	for _, t := range wanted {
 		topic := topics[t.Topic]
@@ -120,8 +120,8 @@ func (c *connection) endOffsets(ctx context.Context, groups []describedGroup, mi
 	return ends
 }
 
-// describeGroup builds the output for a group, without end offsets and lag. It covers the partitions
-// that have a committed offset or an assigned member.
+// describeGroup builds the output for a group, without end offsets and lag. It covers the
+// partitions that have a committed offset or an assigned member.
 func describeGroup(name string, g group, committed kadm.OffsetResponses) describedGroup {
 	d := describedGroup{Group: name, State: g.state, ProtocolType: g.protocolType, Protocol: g.protocol, Coordinator: g.coordinator,
 		Members: g.members, Partitions: []consumedRange{}}

@@ -39,7 +39,7 @@ func ListGroups(ctx context.Context, env Env, o ListGroupsOptions) error {
 
 func (o ListGroupsOptions) run(ctx context.Context, env Env, c *connection) error {
 	var missing failures
-	listed := c.listGroups(ctx, o.States, &missing)
+	listed := c.listGroups(ctx, env, o.States, &missing)
 	described := c.groups(ctx, byCoordinator(listed))
 	if ctx.Err() != nil {
 		return ErrInterrupted
@@ -74,7 +74,7 @@ const offsetsTopic = "__consumer_offsets"
 // Asking all brokers is not enough: the metadata omits a broker that is down, and no broker lists
 // the groups of a partition without a leader. So every partition of the offsets topic must be
 // covered by a response from its leader.
-func (c *connection) listGroups(ctx context.Context, states []string, missing *failures) kadm.ListedGroups {
+func (c *connection) listGroups(ctx context.Context, env Env, states []string, missing *failures) kadm.ListedGroups {
 	topic := c.lookupTopics(ctx, []string{offsetsTopic})[offsetsTopic]
 	if topic.err != nil {
 		if !errors.Is(topic.err, kerr.UnknownTopicOrPartition) && !errors.Is(topic.err, kerr.TopicAuthorizationFailed) {
@@ -85,7 +85,7 @@ func (c *connection) listGroups(ctx context.Context, states []string, missing *f
 		return listed
 	}
 	partitions := partitionsOf(offsetsTopic, slices.Sorted(maps.Keys(topic.value.Partitions)))
-	l, onePage := c.leaders(topic.value), paging{len(partitions), math.MaxInt, optionalTimeout}
+	l, onePage := c.leaders(env, topic.value), paging{len(partitions), math.MaxInt, optionalTimeout}
 	responses := askLeaders(ctx, l, onePage, partitions, func(ctx context.Context, leader *kgo.Broker, led []topicPartition) (results[topicPartition, *kmsg.ListGroupsResponse], error) {
 		req := kmsg.NewPtrListGroupsRequest()
 		req.StatesFilter = states

@@ -95,7 +95,7 @@ func (o ResetGroupOptions) run(ctx context.Context, env Env, c *connection) erro
 		return err
 	}
 	var missing failures
-	list := c.planReset(ctx, n, o, committed, &missing)
+	list := c.planReset(ctx, env, o, committed, &missing)
 	if ctx.Err() != nil {
 		return ErrInterrupted
 	}
@@ -135,13 +135,14 @@ func formatMembers(members []member) string {
 }
 
 // planReset computes the new offset of each partition, and adds those that it cannot to missing.
-func (c *connection) planReset(ctx context.Context, n *reporter, o ResetGroupOptions, committed kadm.OffsetResponses, missing *failures) []resetPartition {
+func (c *connection) planReset(ctx context.Context, env Env, o ResetGroupOptions, committed kadm.OffsetResponses, missing *failures) []resetPartition {
+	n := env.reporter()
 	if len(o.Topics) == 0 {
 		for _, topic := range committed.Partitions().Sorted().Topics() {
 			o.Topics = append(o.Topics, TopicPartitions{Topic: topic})
 		}
 	}
-	l, chosen := c.selectTopics(ctx, o.Topics, missing)
+	l, chosen := c.selectTopics(ctx, env, o.Topics, missing)
 	begins, ends := l.offsets(ctx, chosen, logStart), l.offsets(ctx, chosen, logEnd)
 	var times results[topicPartition, int64]
 	if !o.To.From.IsZero() {
@@ -177,14 +178,14 @@ func (c *connection) planReset(ctx context.Context, n *reporter, o ResetGroupOpt
 	return list
 }
 
-// selectTopics returns the selected partitions, sorted within each topic, and their leaders. It adds
-// those that do not exist to missing.
-func (c *connection) selectTopics(ctx context.Context, selected []TopicPartitions, missing *failures) (*leaders, []topicPartition) {
+// selectTopics returns the selected partitions, sorted within each topic, and their leaders. It
+// adds those that do not exist to missing.
+func (c *connection) selectTopics(ctx context.Context, env Env, selected []TopicPartitions, missing *failures) (*leaders, []topicPartition) {
 	names := make([]string, len(selected))
 	for i, t := range selected {
 		names[i] = t.Topic
 	}
-	l := c.leaders(existingTopics(names, c.lookupTopics(ctx, names), missing)...)
+	l := c.leaders(env, existingTopics(names, c.lookupTopics(ctx, names), missing)...)
 	var chosen []topicPartition
 	for _, t := range selected {
 		detail, exists := l.topics[t.Topic]

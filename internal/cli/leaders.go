@@ -59,7 +59,8 @@ func (c *connection) lookupTopics(ctx context.Context, names []string) results[s
 // leaders sends one command's requests to the leaders of partitions, and follows leader changes.
 // Unlike the client's own routing, it does not fetch the metadata again for each page.
 type leaders struct {
-	c *connection
+	c   *connection
+	now func() time.Time
 	// topics is the latest metadata. Requests update it.
 	topics kadm.TopicDetails
 	// skipLeaderless makes a partition without a leader fail at once, without waiting for one.
@@ -69,8 +70,8 @@ type leaders struct {
 	silent  map[int32]error // nodes that were still not responding then, and are not asked again
 }
 
-func (c *connection) leaders(topics ...kadm.TopicDetail) *leaders {
-	l := &leaders{c: c, topics: make(kadm.TopicDetails, len(topics)), silent: make(map[int32]error)}
+func (c *connection) leaders(env Env, topics ...kadm.TopicDetail) *leaders {
+	l := &leaders{c: c, now: env.Now, topics: make(kadm.TopicDetails, len(topics)), silent: make(map[int32]error)}
 	for _, t := range topics {
 		l.topics[t.Topic] = t
 	}
@@ -94,7 +95,7 @@ type leaderRequest[V any] func(ctx context.Context, leader *kgo.Broker, page []t
 func askLeaders[V any](ctx context.Context, l *leaders, p paging, pending []topicPartition, ask leaderRequest[V]) results[topicPartition, V] {
 	all := make(results[topicPartition, V], len(pending))
 	for {
-		start, asked, last := time.Now(), len(pending), l.stalled >= requestTimeout
+		start, asked, last := l.now(), len(pending), l.stalled >= requestTimeout
 		if l.stalled > 0 {
 			p.timeout = max(p.timeout, 2*requestTimeout)
 		}
@@ -103,7 +104,7 @@ func askLeaders[V any](ctx context.Context, l *leaders, p paging, pending []topi
 			return !isTransient(all[at].err) || l.skipLeaderless && l.of(at) < 0
 		})
 		if len(pending) == asked {
-			l.stalled += time.Since(start)
+			l.stalled += l.now().Sub(start)
 		}
 		for _, at := range pending {
 			if l.stalled >= requestTimeout && isUnreachable(all[at].err) {
@@ -113,9 +114,9 @@ func askLeaders[V any](ctx context.Context, l *leaders, p paging, pending []topi
 		if len(pending) == 0 || last || ctx.Err() != nil {
 			return all
 		}
-		start = time.Now()
+		start = l.now()
 		l.refresh(ctx, pending)
-		l.stalled += time.Since(start)
+		l.stalled += l.now().Sub(start)
 	}
 }
 

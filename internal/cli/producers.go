@@ -65,7 +65,7 @@ func (o ProducersOptions) run(ctx context.Context, env Env, c *connection) error
 	if !o.JSON {
 		_ = escape.Linef(out, producerRow, "PARTITION", "PRODUCER ID", "EPOCH", "NEXT", "IDLE", "BATCHES (SEQUENCES @ OFFSET)")
 	}
-	l, describe := c.leaders(detail), describeProducers(env.Now)
+	l, describe := c.leaders(env, detail), describeProducers(env.Now)
 	var missing failures
 	// Print each page before requesting the next, because the producers may not fit in memory.
 	for page := range slices.Chunk(partitionsOf(o.Topic, chosen), producerPages.items) {

@@ -13,8 +13,8 @@ import (
 	"github.com/oncemq/oncemq/internal/cli/recordfmt"
 )
 
-// columnMax is the width of the widest cell that sets its column's width; a topic name fits. A wider
-// cell shifts only its own row, so that one long name does not pad all others to kilobytes.
+// columnMax is the width of the widest cell that sets its column's width; a topic name fits. A
+// wider cell shifts only its own row, so that one long name does not pad all others to kilobytes.
 const columnMax = 256
 
 // table collects rows and prints them as aligned columns. It escapes every cell.

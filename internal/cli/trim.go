@@ -68,7 +68,7 @@ func (o TrimTopicOptions) run(ctx context.Context, env Env, c *connection) error
 		}
 	}
 	partitions := partitionsOf(o.Topic, chosen)
-	begins := askLeaders(ctx, c.leaders(detail), trimPages, partitions, o.deleteRecords)
+	begins := askLeaders(ctx, c.leaders(env, detail), trimPages, partitions, o.deleteRecords)
 	list := make([]trimmedPartition, len(partitions))
 	var failed failures
 	for i, p := range partitions {

@@ -135,7 +135,7 @@ func TestTopicTrim(t *testing.T) {
 		trimmed := func(o cli.TrimTopicOptions) result {
 			var out bytes.Buffer
 			o.Brokers, o.Topic = []string{addr}, "a"
-			return newResult(&out, cli.TrimTopic(t.Context(), cli.Env{Out: &out, Err: &out}, o))
+			return newResult(&out, cli.TrimTopic(t.Context(), cli.Env{Out: &out, Err: &out, Now: time.Now}, o))
 		}
 		trimmed(cli.TrimTopicOptions{Partition: cli.AnyPartition, Before: 2}).check(t, "one partition has records",
 			result{out: "a/0 begins at offset 2\n", err: "a/1 was not trimmed: offset 2 is past the log end\na/2 was not trimmed", code: exitFailure})

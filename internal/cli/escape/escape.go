@@ -95,7 +95,7 @@ func Error(err error) string {
 // errorLines splits the text of err at the newlines that directly follow a wrapped error.
 func errorLines(err error) []string {
 	var causes []error
-	switch wrapper := err.(type) { //nolint:errorlint // walks the tree one level at a time
+	switch wrapper := err.(type) {
 	case interface{ Unwrap() error }:
 		causes = append(causes, wrapper.Unwrap())
 	case interface{ Unwrap() []error }:
