@@ -18,14 +18,14 @@ func (h *Handler) DeleteGroups(c *request.Call, req *kmsg.DeleteGroupsRequest) e
 	size := response
 	for i, id := range ids {
 		if size += row + len(id); results[i].Err != nil {
-			size += len(results[i].Err.Error())
+			size += len(h.groupMessage(results[i].Err))
 		}
 	}
 	resp := kmsg.NewPtrDeleteGroupsResponse()
 	return request.ReplyRows(c, size, resp, &resp.Groups, len(ids), func(i int) kmsg.DeleteGroupsResponseGroup {
 		row, err := kmsg.NewDeleteGroupsResponseGroup(), results[i].Err
 		if row.Group, row.ErrorCode = ids[i], errcode.OfGroup(err); err != nil {
-			row.ErrorMessage = new(err.Error())
+			row.ErrorMessage = new(h.groupMessage(err))
 		}
 		return row
 	})

@@ -37,7 +37,7 @@ func (h *Handler) DescribeGroups(c *request.Call, req *kmsg.DescribeGroupsReques
 	}
 	resp := kmsg.NewPtrDescribeGroupsResponse()
 	return request.ReplyRows(c, int(size), resp, &resp.Groups, len(ids), func(i int) kmsg.DescribeGroupsResponseGroup {
-		row := describedGroup(ids[i], results[i].Value, results[i].Err)
+		row := h.describedGroup(ids[i], results[i].Value, results[i].Err)
 		if req.IncludeAuthorizedOperations && results[i].Err == nil {
 			row.AuthorizedOperations = request.GroupOperations
 		}
@@ -55,12 +55,12 @@ func descriptionBytes(d *classic.Description) int {
 	return size
 }
 
-func describedGroup(id string, found *classic.Description, err error) kmsg.DescribeGroupsResponseGroup {
+func (h *Handler) describedGroup(id string, found *classic.Description, err error) kmsg.DescribeGroupsResponseGroup {
 	row := kmsg.NewDescribeGroupsResponseGroup()
 	row.Group, row.ErrorCode = id, errcode.OfGroup(err)
 	switch {
 	case err != nil:
-		text := fmt.Sprintf("group %s: %v", loglimit.Text(id), err)
+		text := fmt.Sprintf("group %s: %s", loglimit.Text(id), h.groupMessage(err))
 		row.ErrorMessage, row.State = &text, classic.Dead
 	case found == nil:
 		row.State = classic.Dead
@@ -75,4 +75,9 @@ func describedGroup(id string, found *classic.Description, err error) kmsg.Descr
 		}
 	}
 	return row
+}
+
+// groupMessage returns the error message for a failure of the coordinator.
+func (h *Handler) groupMessage(err error) string {
+	return h.ErrorMessage(errcode.Code(errcode.OfGroup(err)), err)
 }
