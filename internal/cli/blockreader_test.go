@@ -118,7 +118,7 @@ func TestProducerShowsAndClearsProgress(t *testing.T) {
 		end := p.monitor()
 		p.tally.send(5)
 		<-time.After(progressInterval + 1)
-		p.tally.ack(5)
+		p.tally.ack(1, 5)
 		p.read.Store(5)
 		<-time.After(progressInterval)
 		end()
@@ -144,7 +144,7 @@ func TestProducerAbortsAfterDeliveryTimeout(t *testing.T) {
 			p.tally.send(1)
 			p.tally.send(1)
 			<-time.After(9 * time.Second)
-			p.tally.ack(1)
+			p.tally.ack(1, 1)
 		}
 		p.out.busy.Store(true)
 		<-time.After(time.Minute) // stdout is blocked

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"net"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -51,11 +50,17 @@ const DefaultBroker = "127.0.0.1:9092"
 // kafkaPort is the default port of a broker address, as in kcat.
 const kafkaPort = "9092"
 
-// ParseBrokers parses HOST[:PORT][,...]. Its errors are usage errors.
+// ParseBrokers parses [PLAINTEXT://]HOST[:PORT][,...]. Its errors are usage errors.
 func ParseBrokers(text string) ([]string, error) {
 	var brokers []string
 	for address := range strings.SplitSeq(text, ",") {
 		address = strings.TrimSpace(address)
+		if protocol, rest, ok := strings.Cut(address, "://"); ok {
+			if err := checkSecurityProtocol(protocol); err != nil {
+				return nil, fmt.Errorf("%q is not HOST:PORT: %w", address, err)
+			}
+			address = rest
+		}
 		host, port, err := net.SplitHostPort(address)
 		if err != nil {
 			// There is no port, or this is an IPv6 address without brackets, which cannot have one.
@@ -76,10 +81,32 @@ type connection struct {
 	admin  *kadm.Client
 }
 
-// connect creates a client and waits until a broker responds. The client then reconnects by itself
-// and reports connection problems to n.
+// connect creates a client and waits until a broker responds, also at its advertised address. The
+// client then reconnects by itself and reports connection problems to n.
 func connect(ctx context.Context, brokers []string, n *reporter, options ...kgo.Opt) (*connection, error) {
-	reach := &reachability{reporter: n, lost: make(map[string]struct{})}
+	first, node, err := firstResponder(ctx, probe, brokers)
+	if err != nil {
+		return nil, err
+	}
+	if err := checkAdvertised(ctx, probe, brokers[first], node); err != nil {
+		return nil, err
+	}
+	return connectUnchecked(ctx, slices.Concat(brokers[first:], brokers[:first]), n, options...)
+}
+
+// connectForMetadata is connect for a command that only sends Metadata requests. The bootstrap
+// brokers serve those whatever address they advertise.
+func connectForMetadata(ctx context.Context, brokers []string, n *reporter, options ...kgo.Opt) (*connection, error) {
+	first, _, err := firstResponder(ctx, probe, brokers)
+	if err != nil {
+		return nil, err
+	}
+	return connectUnchecked(ctx, slices.Concat(brokers[first:], brokers[:first]), n, options...)
+}
+
+// connectUnchecked creates a client and gets the list of nodes, asking brokers in order.
+func connectUnchecked(ctx context.Context, brokers []string, n *reporter, options ...kgo.Opt) (*connection, error) {
+	reach := &reachability{reporter: n, reachable: make(map[string]bool)}
 	// A retried metadata request must not be served from the client's cache.
 	options = append([]kgo.Opt{kgo.SeedBrokers(brokers...), kgo.WithHooks(reach), kgo.MetadataMinAge(retryInterval)}, options...)
 	client, err := kgo.NewClient(options...)
@@ -90,11 +117,7 @@ func connect(ctx context.Context, brokers []string, n *reporter, options ...kgo.
 	defer cancel()
 	if err := client.Ping(ctx); err != nil {
 		client.Close()
-		if errors.Is(err, context.Canceled) {
-			return nil, ErrInterrupted
-		}
-		return nil, fmt.Errorf("cannot reach a broker at %s: %w\nstart one with `oncemq serve`, or use -b HOST:PORT",
-			strings.Join(brokers, ", "), errors.New(networkCause(err)))
+		return nil, connectError([]string{strings.Join(brokers, ", ")}, []error{err})
 	}
 	reach.arm()
 	return &connection{client, kadm.NewClient(client)}, nil
@@ -113,8 +136,8 @@ func networkCause(err error) string {
 		return "connection closed immediately; the port may require TLS, which is not supported yet"
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return "connection refused"
-	case errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded):
-		return "timed out; is this a Kafka port?"
+	case timedOut(err):
+		return "timed out"
 	case strings.Contains(err.Error(), "HTTP response"): // franz-go has no error type for this
 		return "the port speaks HTTP, not the Kafka protocol"
 	case strings.Contains(err.Error(), "tls alert"):
@@ -130,7 +153,8 @@ type reachability struct {
 
 	mu    sync.Mutex
 	armed bool
-	lost  map[string]struct{} // unreachable addresses, at most one per broker
+	// reachable has the result of the last attempt for each address that a broker has had.
+	reachable map[string]bool
 }
 
 var _ kgo.HookBrokerConnect = (*reachability)(nil)
@@ -142,21 +166,28 @@ func (r *reachability) arm() {
 }
 
 // OnBrokerConnect implements kgo.HookBrokerConnect.
-func (r *reachability) OnBrokerConnect(meta kgo.BrokerMetadata, _ time.Duration, _ net.Conn, err error) {
+func (r *reachability) OnBrokerConnect(meta kgo.BrokerMetadata, _ time.Duration, conn net.Conn, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !r.armed || errors.Is(err, context.Canceled) || errors.Is(err, kgo.ErrClientClosed) {
+	if !r.armed && err != nil || errors.Is(err, context.Canceled) || errors.Is(err, kgo.ErrClientClosed) {
 		return
 	}
+	if conn != nil && timedOut(err) {
+		err = errSilent
+	}
 	address := net.JoinHostPort(meta.Host, strconv.Itoa(int(meta.Port)))
-	_, wasLost := r.lost[address]
+	wasReachable, tried := r.reachable[address]
+	r.reachable[address] = err == nil
 	switch {
-	case err != nil && !wasLost:
-		r.lost[address] = struct{}{}
+	case err == nil:
+		if tried && !wasReachable {
+			r.reporter.printf("broker %s is reachable again", address)
+		}
+	case !tried && meta.NodeID >= 0 && !errors.Is(err, errSilent): // bootstrap brokers have negative IDs
+		r.reporter.printf("broker %s is unreachable (%s); retrying; if node %d is running, check its --advertise",
+			address, networkCause(err), meta.NodeID)
+	case !tried || wasReachable:
 		r.reporter.printf("broker %s is unreachable (%s); retrying", address, networkCause(err))
-	case err == nil && wasLost:
-		delete(r.lost, address)
-		r.reporter.printf("broker %s is reachable again", address)
 	}
 }
 
@@ -174,7 +205,7 @@ func (c *connection) lookupTopic(ctx context.Context, topic string) (kadm.TopicD
 	detail, ok := details[topic]
 	switch {
 	case !ok || errors.Is(detail.Err, kerr.UnknownTopicOrPartition):
-		return detail, fmt.Errorf("topic %s does not exist: create it with `oncemq topic create %s`, or see `oncemq topic list`", topic, topic)
+		return detail, noTopicError(topic)
 	case errors.Is(detail.Err, kerr.LeaderNotAvailable):
 		return detail, errNoLeader
 	case detail.Err != nil:
@@ -258,58 +289,4 @@ func hedged[Result any](ctx context.Context, request func(context.Context) (Resu
 		case <-time.After(hedgeAfter):
 		}
 	}
-}
-
-// offsetsAtTime returns, for each partition, the first offset with a timestamp at or after t, or
-// else the log end offset. It returns nil if t is zero.
-func (c *connection) offsetsAtTime(ctx context.Context, topic string, t time.Time) (map[int32]int64, error) {
-	if t.IsZero() {
-		return nil, nil
-	}
-	return withRetry(ctx, func(ctx context.Context) (map[int32]int64, error) {
-		listed, err := c.admin.ListOffsetsAfterMilli(ctx, t.UnixMilli(), topic)
-		if err == nil {
-			err = listed.Error()
-		}
-		if err != nil {
-			return nil, fmt.Errorf("list offsets at %v: %w", t.Format(time.RFC3339), err)
-		}
-		offsets := make(map[int32]int64)
-		listed.Each(func(at kadm.ListedOffset) { offsets[at.Partition] = at.Offset })
-		return offsets, nil
-	})
-}
-
-// spans returns the offset range of every partition of the topics.
-func (c *connection) spans(ctx context.Context, topics ...string) (map[string]map[int32]span, error) {
-	return withRetry(ctx, func(ctx context.Context) (map[string]map[int32]span, error) { return c.listSpans(ctx, topics) })
-}
-
-func (c *connection) listSpans(ctx context.Context, topics []string) (map[string]map[int32]span, error) {
-	begins, err := c.admin.ListStartOffsets(ctx, topics...)
-	if err == nil {
-		err = begins.Error()
-	}
-	if err != nil {
-		return nil, fmt.Errorf("list start offsets: %w", err)
-	}
-	ends, err := c.admin.ListEndOffsets(ctx, topics...)
-	if err == nil {
-		err = ends.Error()
-	}
-	if err != nil {
-		return nil, fmt.Errorf("list end offsets: %w", err)
-	}
-	spans := make(map[string]map[int32]span)
-	ends.Each(func(end kadm.ListedOffset) {
-		begin, ok := begins.Lookup(end.Topic, end.Partition)
-		if !ok {
-			return // created between the two requests, so still empty
-		}
-		if spans[end.Topic] == nil {
-			spans[end.Topic] = make(map[int32]span)
-		}
-		spans[end.Topic][end.Partition] = span{begin.Offset, end.Offset, end.LeaderEpoch}
-	})
-	return spans, nil
 }

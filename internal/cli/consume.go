@@ -1,11 +1,13 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -22,13 +24,16 @@ const fetchStallTimeout = 60 * time.Second
 // ConsumeOptions configures Consume.
 type ConsumeOptions struct {
 	Brokers    []string
-	Topic      string
-	Group      string  // consumer group to join; empty: none
-	Partitions []int32 // empty: all, or those that the group assigns
+	ClientID   string   // empty: "oncemq"
+	Topics     []string // distinct
+	Group      string   // consumer group to join; empty: none
+	Partitions []int32  // of each topic; empty: all, or those that the group assigns
 	Range      offsetspec.Range
 	Count      int64 // stop after this many records; 0: no limit
 	ToEnd      bool  // stop at the end offsets seen at startup; implied by Range.Until
 	Format     *recordfmt.Format
+	// ReadCommitted skips aborted transactions, which only other brokers can hold.
+	ReadCommitted bool
 }
 
 // Consume prints records to env.Out, in offset order within each partition, until the requested end
@@ -37,8 +42,13 @@ func Consume(stop context.Context, env Env, o ConsumeOptions) error {
 	o.ToEnd = o.ToEnd || !o.Range.Until.IsZero()
 	n := env.reporter()
 	run := newConsumer(env, o, n)
+	isolation := kgo.ReadUncommitted()
+	if o.ReadCommitted {
+		isolation = kgo.ReadCommitted()
+	}
 	c, err := connect(stop, o.Brokers, n, append(run.groupOptions(),
-		kgo.ClientID("oncemq"),
+		kgo.ClientID(cmp.Or(o.ClientID, "oncemq")),
+		kgo.FetchIsolationLevel(isolation),
 		kgo.MetadataMinAge(metadataMinAge),
 		kgo.RetryBackoffFn(backoff(100*time.Millisecond, time.Second, env.Random)),
 		// an out-of-range offset is an error, never a silent jump
@@ -50,27 +60,26 @@ func Consume(stop context.Context, env Env, o ConsumeOptions) error {
 		return err
 	}
 	defer c.close()
-	detail, err := c.lookupTopic(stop, o.Topic)
+	l, err := c.topicLeaders(stop, o.Topics)
 	if err != nil {
 		return err
 	}
-	for _, partition := range o.Partitions {
-		if _, err := selectPartitions(detail, partition); err != nil {
-			return err
-		}
+	partitions, err := chosenPartitions(l.topics, o.Partitions)
+	if err != nil {
+		return err
 	}
 	run.cluster, run.client = c, c.client
 	defer n.clearStatus()
 	if o.Group != "" {
 		return run.runInGroup(stop, env)
 	}
-	starts, err := run.startOffsets(stop, detail.Partitions.Numbers(), nil)
+	starts, err := run.startOffsets(stop, l, partitions, nil)
 	if err != nil {
 		return err
 	}
-	maps.DeleteFunc(starts, func(partition int32, _ kgo.Offset) bool { return run.reading[partition] == nil })
+	maps.DeleteFunc(starts, func(partition topicPartition, _ kgo.Offset) bool { return run.reading[partition] == nil })
 	if len(starts) > 0 {
-		c.client.AddConsumePartitions(map[string]map[int32]kgo.Offset{o.Topic: starts})
+		c.client.AddConsumePartitions(nestByTopic(starts))
 	}
 	run.positioned = true
 	return run.run(stop)
@@ -99,14 +108,15 @@ type consumer struct {
 
 	// mu guards the fields below, which the client's rebalance callbacks also change.
 	mu           sync.Mutex
-	positioned   bool                      // the partitions and their start offsets are known
-	reading      map[int32]*partitionState // partitions that have not reached their end
-	offsetsDone  int64                     // progress toward offsetsTotal
-	offsetsTotal int64                     // 0 if there is no end
+	positioned   bool                               // the partitions and their start offsets are known
+	reading      map[topicPartition]*partitionState // partitions that have not reached their end
+	finished     []topicPartition                   // partitions that have reached their end, but are still fetched
+	offsetsDone  int64                              // progress toward offsetsTotal
+	offsetsTotal int64                              // 0 if there is no end
 }
 
 func newConsumer(env Env, o ConsumeOptions, n *reporter) *consumer {
-	c := &consumer{o: o, reporter: n, now: env.Now, started: env.Now(), showProgress: env.OutFile, reading: make(map[int32]*partitionState)}
+	c := &consumer{o: o, reporter: n, now: env.Now, started: env.Now(), showProgress: env.OutFile, reading: make(map[topicPartition]*partitionState)}
 	if o.Group == "" {
 		c.out = newOutput(env.Out, nil, env.Now)
 		return c
@@ -121,66 +131,6 @@ type partitionState struct {
 	from int64 // records below this offset are skipped
 	next int64
 	end  int64 // end offset at startup, or the offset of Range.Until
-}
-
-// startOffsets chooses where to start in each partition, preferring its committed offset.
-// Partitions with something to read are added to c.reading.
-func (c *consumer) startOffsets(ctx context.Context, partitions []int32, committed map[int32]kgo.EpochOffset) (map[int32]kgo.Offset, error) {
-	epochEnds, err := c.cluster.epochEnds(ctx, c.o.Topic, committed)
-	if err != nil {
-		return nil, err
-	}
-	spans, err := c.cluster.spans(ctx, c.o.Topic)
-	if err != nil {
-		return nil, err
-	}
-	from, err := c.cluster.offsetsAtTime(ctx, c.o.Topic, c.o.Range.From)
-	if err != nil {
-		return nil, err
-	}
-	until, err := c.cluster.offsetsAtTime(ctx, c.o.Topic, c.o.Range.Until)
-	if err != nil {
-		return nil, err
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	starts := make(map[int32]kgo.Offset)
-	for _, partition := range partitions {
-		s, ok := spans[c.o.Topic][partition]
-		if !ok || len(c.o.Partitions) > 0 && !slices.Contains(c.o.Partitions, partition) {
-			continue
-		}
-		log := s
-		if end, ok := until[partition]; ok {
-			s.end = max(min(end, s.end), s.begin)
-		}
-		start := startAt(c.o.Range.FirstOffset(s.begin, s.end, from[partition]), log)
-		commit, resumed := committed[partition]
-		if resumed {
-			var reason string
-			if start, reason = resumeAt(commit, epochEnds[partition], log); reason != "" {
-				c.reporter.printf("%s/%d: committed offset %d of group %s %s; resuming at offset %d",
-					c.o.Topic, partition, commit.Offset, c.o.Group, reason, start.Offset)
-			}
-		} else if at, named := c.o.Range.Offset(); named && at < s.begin {
-			c.reporter.printf("%s/%d begins at offset %d", c.o.Topic, partition, s.begin)
-		}
-		// Without a commit, the next run would evaluate --offset again and skip what arrived since.
-		// An offset past the log end is not committed, because it would be out of range.
-		if c.progress != nil && (!resumed || start != commit) && start.Offset <= log.end {
-			c.progress.start(partition, start)
-		}
-		next := min(start.Offset, s.end) // if the start is past the log end, wait at the log end
-		starts[partition] = kgo.NewOffset().At(next).WithEpoch(start.Epoch)
-		if c.o.ToEnd && next == s.end {
-			continue
-		}
-		c.reading[partition] = &partitionState{from: start.Offset, next: next, end: s.end}
-		if c.o.ToEnd {
-			c.offsetsTotal += s.end - next
-		}
-	}
-	return starts, nil
 }
 
 // run polls and prints records until the requested end.
@@ -291,6 +241,9 @@ func (c *consumer) poll(stop context.Context) (kgo.Fetches, error) {
 	return fetches, nil
 }
 
+// missingListedMax limits the partitions that missing names.
+const missingListedMax = 10
+
 // missing describes the partitions that have not reached their end.
 func (c *consumer) missing() string {
 	c.mu.Lock()
@@ -298,26 +251,23 @@ func (c *consumer) missing() string {
 	if !c.positioned {
 		return "an assignment from group " + c.o.Group
 	}
-	var text string
-	partitions := make([]int32, 0, len(c.reading))
-	for partition := range c.reading {
-		partitions = append(partitions, partition)
-	}
-	slices.Sort(partitions)
-	for i, partition := range partitions {
-		if i > 0 {
-			text += ", "
-		}
+	partitions := slices.SortedFunc(maps.Keys(c.reading), comparePartitions)
+	var listed []string
+	for _, partition := range partitions[:min(len(partitions), missingListedMax)] {
 		r := c.reading[partition]
-		text += fmt.Sprintf("%s/%d (offsets %d to %d)", c.o.Topic, partition, r.next, r.end-1)
+		listed = append(listed, fmt.Sprintf("%v (offsets %d to %d)", partition, r.next, r.end-1))
 	}
-	return text
+	if more := len(partitions) - len(listed); more > 0 {
+		listed = append(listed, "and "+FormatCount(int64(more), "other partition"))
+	}
+	return strings.Join(listed, ", ")
 }
 
 // handleFetches calls handleRecord for each fetched record.
 func (c *consumer) handleFetches(stop context.Context, fetches kgo.Fetches) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	defer c.pauseFinished()
 	for iter := fetches.RecordIter(); !iter.Done() && stop.Err() == nil; {
 		if err := c.handleRecord(stop, iter.Next()); err != nil {
 			return err
@@ -328,14 +278,15 @@ func (c *consumer) handleFetches(stop context.Context, fetches kgo.Fetches) erro
 
 // handleRecord advances the read position and prints r if it is in the requested range.
 func (c *consumer) handleRecord(stop context.Context, r *kgo.Record) error {
-	at, ok := c.reading[r.Partition]
+	partition := topicPartition{r.Topic, r.Partition}
+	at, ok := c.reading[partition]
 	if !ok || c.o.Count > 0 && c.printed.records == c.o.Count {
 		return nil
 	}
 	c.offsetsDone += r.Offset + 1 - at.next
 	at.next = r.Offset + 1
 	if c.o.ToEnd && at.next >= at.end {
-		c.finish(r.Partition)
+		c.finish(partition)
 	}
 	// With ToEnd, a record past the end arrives when the last ones before it no longer exist.
 	if r.Offset < at.from || c.o.ToEnd && r.Offset >= at.end {
@@ -348,18 +299,32 @@ func (c *consumer) handleRecord(stop context.Context, r *kgo.Record) error {
 			return err
 		}
 	}
-	c.checkpoint(r.Partition, kgo.EpochOffset{Epoch: r.LeaderEpoch, Offset: r.Offset + 1})
+	c.checkpoint(partition, kgo.EpochOffset{Epoch: r.LeaderEpoch, Offset: r.Offset + 1})
 	return nil
 }
 
 // finish stops reading a partition that has reached its end. mu must be held.
-func (c *consumer) finish(partition int32) {
+func (c *consumer) finish(partition topicPartition) {
 	delete(c.reading, partition)
-	c.client.PauseFetchPartitions(map[string][]int32{c.o.Topic: {partition}})
+	c.finished = append(c.finished, partition)
+}
+
+// pauseFinished stops fetching the finished partitions. Each call to the client copies its set of
+// paused partitions, so one call per partition would take quadratic time. mu must be held.
+func (c *consumer) pauseFinished() {
+	if len(c.finished) == 0 {
+		return
+	}
+	numbers := make(map[string][]int32)
+	for _, partition := range c.finished {
+		numbers[partition.topic] = append(numbers[partition.topic], partition.partition)
+	}
+	c.client.PauseFetchPartitions(numbers)
+	c.finished = nil
 }
 
 // checkpoint schedules a group commit of offset for when the reader has taken all output so far.
-func (c *consumer) checkpoint(partition int32, offset kgo.EpochOffset) {
+func (c *consumer) checkpoint(partition topicPartition, offset kgo.EpochOffset) {
 	if c.progress != nil {
 		c.progress.add(partition, offset)
 	}

@@ -1,9 +1,11 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -62,7 +64,7 @@ func (c *consumer) groupOptions() []kgo.Opt {
 func (c *consumer) runInGroup(stop context.Context, env Env) error {
 	c.joined = sync.OnceFunc(c.reporter.watch(c.now, waiting("joining group "+c.o.Group)))
 	defer c.joined()
-	c.client.AddConsumeTopics(c.o.Topic)
+	c.client.AddConsumeTopics(c.o.Topics...)
 	ctx := context.WithoutCancel(stop)
 	running, cancelCommit := context.WithCancel(ctx)
 	// A commit that fails is retried by the next one.
@@ -116,7 +118,7 @@ func (c *consumer) commit(ctx context.Context) (err error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	c.client.CommitOffsetsSync(ctx, map[string]map[int32]kgo.EpochOffset{c.o.Topic: offsets},
+	c.client.CommitOffsetsSync(ctx, nestByTopic(offsets),
 		func(_ *kgo.Client, _ *kmsg.OffsetCommitRequest, response *kmsg.OffsetCommitResponse, failure error) {
 			if err = failure; err != nil {
 				return
@@ -127,7 +129,8 @@ func (c *consumer) commit(ctx context.Context) (err error) {
 						err = kerr.ErrorForCode(p.ErrorCode)
 						continue
 					}
-					c.progress.committed(p.Partition, offsets[p.Partition])
+					partition := topicPartition{topic.Topic, p.Partition}
+					c.progress.committed(partition, offsets[partition])
 				}
 			}
 		})
@@ -137,35 +140,43 @@ func (c *consumer) commit(ctx context.Context) (err error) {
 // assigned is the callback for newly assigned partitions. If there are any, resume is called next.
 func (c *consumer) assigned(_ context.Context, _ *kgo.Client, more map[string][]int32) {
 	c.joined()
-	c.release(more[c.o.Topic])
+	partitions := flatten(more)
+	c.release(partitions)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.positioned = len(more[c.o.Topic]) == 0
+	c.positioned = len(partitions) == 0
 	if c.positioned && len(c.reading) == 0 {
-		c.reporter.printf("group %s assigned all partitions of topic %s to other members", c.o.Group, c.o.Topic)
+		c.reporter.printf("group %s assigned all partitions of topic %s to other members", c.o.Group, strings.Join(c.o.Topics, ", "))
 	}
 }
 
 // resume chooses the start offsets, given the group's committed offsets.
 func (c *consumer) resume(ctx context.Context, offsets map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
-	committed := make(map[int32]kgo.EpochOffset)
-	var partitions []int32
-	for partition, offset := range offsets[c.o.Topic] {
-		partitions = append(partitions, partition)
-		if at := c.progress.resume(partition, offset.EpochOffset()); at.Offset >= 0 {
-			committed[partition] = at
+	committed := make(map[topicPartition]kgo.EpochOffset)
+	partitions := make(map[string][]int32)
+	for topic, numbers := range offsets {
+		for number, offset := range numbers {
+			partitions[topic] = append(partitions[topic], number)
+			partition := topicPartition{topic, number}
+			if at := c.progress.resume(partition, offset.EpochOffset()); at.Offset >= 0 {
+				committed[partition] = at
+			}
 		}
 	}
-	starts, err := c.startOffsets(ctx, partitions, committed)
+	var starts map[topicPartition]kgo.Offset
+	l, err := c.cluster.topicLeaders(ctx, c.o.Topics)
+	if err == nil {
+		starts, err = c.startOffsets(ctx, l, flatten(partitions), committed)
+	}
 	if err != nil {
-		return nil, err
+		return nil, cmp.Or(ctx.Err(), err)
 	}
 	_ = c.commit(ctx) // the starting offsets; the next commit retries after a failure
-	c.client.ResumeFetchPartitions(map[string][]int32{c.o.Topic: partitions})
+	c.client.ResumeFetchPartitions(partitions)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.positioned = true
-	return map[string]map[int32]kgo.Offset{c.o.Topic: starts}, nil
+	return nestByTopic(starts), nil
 }
 
 // revoked commits before partitions go to other members.
@@ -182,7 +193,7 @@ func (c *consumer) revoked(ctx context.Context, client *kgo.Client, partitions m
 }
 
 // release drops the revoked partitions that were not assigned again.
-func (c *consumer) release(assigned []int32) {
+func (c *consumer) release(assigned []topicPartition) {
 	if c.progress.release(assigned) {
 		c.reporter.printf("group %s rebalanced before the last records were read and committed; they will be printed again", c.o.Group)
 	}
@@ -190,14 +201,15 @@ func (c *consumer) release(assigned []int32) {
 
 // lost stops reading and committing partitions that other members may have by now.
 func (c *consumer) lost(_ context.Context, _ *kgo.Client, unavailable map[string][]int32) {
+	partitions := flatten(unavailable)
 	// Waiting for a commit in flight keeps it from being sent in the next generation.
 	c.committing.Lock()
-	c.progress.suspend(unavailable[c.o.Topic])
+	c.progress.suspend(partitions)
 	c.committing.Unlock()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.positioned = false
-	for _, partition := range unavailable[c.o.Topic] {
+	for _, partition := range partitions {
 		delete(c.reading, partition)
 	}
 }

@@ -41,10 +41,10 @@ func TestGroupCommitsOnlyPrintedRecords(t *testing.T) {
 	}
 	defer client.Close()
 	var out strings.Builder
-	run := newConsumer(Env{Out: &out, Now: time.Now}, ConsumeOptions{Topic: "a", Group: "g", ToEnd: true, Format: recordfmt.Values(nil, []byte(" "))}, nil)
-	run.client, run.positioned, run.reading = client, true, map[int32]*partitionState{0: {end: 10}, 1: {end: 2}}
+	run := newConsumer(Env{Out: &out, Now: time.Now}, ConsumeOptions{Topics: []string{"a"}, Group: "g", ToEnd: true, Format: recordfmt.Values(nil, []byte(" "))}, nil)
+	run.client, run.positioned, run.reading = client, true, map[topicPartition]*partitionState{{"a", 0}: {end: 10}, {"a", 1}: {end: 2}}
 	for _, r := range []*kgo.Record{{Offset: 7}, {Offset: 12}, {Offset: 13}, {Partition: 1}, {Partition: 1, Offset: 1}, {Partition: 1, Offset: 2}, {Partition: 2}} {
-		r.Value = fmt.Append(nil, r.Partition, "/", r.Offset)
+		r.Topic, r.Value = "a", fmt.Append(nil, r.Partition, "/", r.Offset)
 		if err := run.handleRecord(t.Context(), r); err != nil {
 			t.Fatal(err)
 		}
@@ -55,7 +55,7 @@ func TestGroupCommitsOnlyPrintedRecords(t *testing.T) {
 	if err := run.out.flush(); err != nil || out.String() != "0/7 1/0 1/1 " {
 		t.Errorf("output = %q, %v", out.String(), err)
 	}
-	if ready, want := run.progress.uncommitted(), (map[int32]kgo.EpochOffset{0: {Offset: 8}, 1: {Offset: 2}}); !maps.Equal(ready, want) {
+	if ready, want := run.progress.uncommitted(), (map[topicPartition]kgo.EpochOffset{{"a", 0}: {Offset: 8}, {"a", 1}: {Offset: 2}}); !maps.Equal(ready, want) {
 		t.Errorf("ready to commit %v, want %v", ready, want)
 	}
 }

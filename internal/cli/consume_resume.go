@@ -16,27 +16,34 @@ const noEpoch = -1
 //
 // The client runs the same check, but only when it fetches. --exit needs the result earlier to
 // decide whether there is anything to fetch.
-func (c *connection) epochEnds(ctx context.Context, topic string, committed map[int32]kgo.EpochOffset) (map[int32]*kgo.EpochOffset, error) {
+func (c *connection) epochEnds(ctx context.Context, committed map[topicPartition]kgo.EpochOffset) (map[topicPartition]*kgo.EpochOffset, error) {
 	var request kadm.OffsetForLeaderEpochRequest
 	for partition, at := range committed {
 		if at.Epoch >= 0 {
-			request.Add(topic, partition, at.Epoch)
+			request.Add(partition.topic, partition.partition, at.Epoch)
 		}
 	}
 	if len(request) == 0 {
 		return nil, nil
 	}
-	return withRetry(ctx, func(ctx context.Context) (map[int32]*kgo.EpochOffset, error) {
+	return withRetry(ctx, func(ctx context.Context) (map[topicPartition]*kgo.EpochOffset, error) {
 		response, err := c.admin.OffsetForLeaderEpoch(ctx, request)
 		if err != nil {
-			return nil, fmt.Errorf("check topic %s for log truncation: %w", topic, err)
+			return nil, fmt.Errorf("check for log truncation: %w", err)
 		}
-		ends := make(map[int32]*kgo.EpochOffset)
-		for partition, end := range response[topic] {
-			if end.Err != nil {
-				return nil, fmt.Errorf("check %s/%d for log truncation: %w", topic, partition, end.Err)
+		ends := make(map[topicPartition]*kgo.EpochOffset)
+		for topic, partitions := range request {
+			for number := range partitions {
+				partition := topicPartition{topic, number}
+				end, ok := response[topic][number]
+				if !ok {
+					end.Err = errMissingResult
+				}
+				if end.Err != nil {
+					return nil, fmt.Errorf("check %v for log truncation: %w", partition, end.Err)
+				}
+				ends[partition] = &kgo.EpochOffset{Epoch: end.LeaderEpoch, Offset: end.EndOffset}
 			}
-			ends[partition] = &kgo.EpochOffset{Epoch: end.LeaderEpoch, Offset: end.EndOffset}
 		}
 		return ends, nil
 	})
@@ -78,17 +85,18 @@ func startAt(offset int64, log span) kgo.EpochOffset {
 func (c *consumer) truncated(loss *kgo.ErrDataLoss) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	at, ok := c.reading[loss.Partition]
+	partition := topicPartition{loss.Topic, loss.Partition}
+	at, ok := c.reading[partition]
 	if !ok {
 		return
 	}
-	c.reporter.printf("%s/%d was truncated: continuing at offset %d instead of %d", loss.Topic, loss.Partition, loss.ResetTo, loss.ConsumedTo)
+	c.reporter.printf("%v was truncated: continuing at offset %d instead of %d", partition, loss.ResetTo, loss.ConsumedTo)
 	at.next = loss.ResetTo
 	if at.from <= loss.ConsumedTo {
 		at.from = loss.ResetTo
-		c.checkpoint(loss.Partition, kgo.EpochOffset{Epoch: loss.ResetToEpoch, Offset: loss.ResetTo})
+		c.checkpoint(partition, kgo.EpochOffset{Epoch: loss.ResetToEpoch, Offset: loss.ResetTo})
 	}
 	if c.o.ToEnd { // the remaining records that existed at startup are gone
-		c.finish(loss.Partition)
+		c.finish(partition)
 	}
 }

@@ -5,12 +5,15 @@
 // Invariants:
 //
 //  1. Invalid input is rejected before anything is sent. A property, format or offset that is
-//     unknown, or that the client cannot honor, is an error and never ignored.
+//     unknown, or that the client cannot honor, is an error. Only a properties file, which other
+//     clients share, may hold properties that are ignored. A regular input file is checked to its
+//     end first; a stream can only be checked line by line.
 //  2. Every complete input line ends up acknowledged, failed or unacknowledged, and the counts are
 //     reported at the end. A record counts as acknowledged only after the broker's response.
 //  3. Memory is limited even for endless input and output: two input buffers, one line up to the
 //     maximum record size, and the client's buffer (buffer.memory and bufferedRecordsMax).
-//  4. Keys and values pass through unchanged; see package recordfmt.
+//  4. Keys and values pass through unchanged, apart from the decoding of text input; see
+//     ProduceOptions.Text and package recordfmt.
 //  5. A group commits a record only after it was written to stdout and, if that is a pipe, read
 //     from it.
 //  6. Waits are limited. An unreachable broker is an error after requestTimeout, a missing
@@ -18,8 +21,8 @@
 //     Only reading input, following a topic and waiting for the reader of stdout have no limit.
 //
 // Produce: blockReader reads a block on its own goroutine, and recordfmt.Splitter finds the lines.
-// producer.send copies each line, parses it with recordfmt.Input and passes the record to franz-go,
-// which blocks while its buffer is full. producer.done counts the result.
+// producer.parse copies each line and parses it with recordfmt.Input. producer.send passes the record
+// to franz-go, which blocks while its buffer is full. producer.done counts the result.
 //
 // Consume: consumer.handleRecord drops records outside the requested range and formats the rest
 // with recordfmt.Format into a buffer, which is flushed whenever no more records are waiting. In a

@@ -175,7 +175,16 @@ const (
 // offsets returns the offset of each partition at logStart, at logEnd, or at a time in Unix
 // milliseconds. The offset is -1 if all records are older than that time.
 func (l *leaders) offsets(ctx context.Context, partitions []topicPartition, timestamp int64) results[topicPartition, int64] {
-	return askLeaders(ctx, l, partitionPages, partitions, func(ctx context.Context, leader *kgo.Broker, page []topicPartition) (results[topicPartition, int64], error) {
+	offsets := make(results[topicPartition, int64], len(partitions))
+	for at, r := range l.epochOffsets(ctx, partitions, timestamp) {
+		offsets[at] = result[int64]{r.value.Offset, r.err}
+	}
+	return offsets
+}
+
+// epochOffsets is offsets with the leader epoch of each offset.
+func (l *leaders) epochOffsets(ctx context.Context, partitions []topicPartition, timestamp int64) results[topicPartition, kgo.EpochOffset] {
+	return askLeaders(ctx, l, partitionPages, partitions, func(ctx context.Context, leader *kgo.Broker, page []topicPartition) (results[topicPartition, kgo.EpochOffset], error) {
 		req := kmsg.NewPtrListOffsetsRequest()
 		for _, t := range byTopic(page) {
 			topic := kmsg.ListOffsetsRequestTopic{Topic: t.Topic}
@@ -190,10 +199,10 @@ func (l *leaders) offsets(ctx context.Context, partitions []topicPartition, time
 		if err != nil {
 			return nil, err
 		}
-		got := make(results[topicPartition, int64], len(page))
+		got := make(results[topicPartition, kgo.EpochOffset], len(page))
 		for _, t := range resp.Topics {
 			for _, p := range t.Partitions {
-				got[topicPartition{t.Topic, p.Partition}] = result[int64]{p.Offset, kerr.ErrorForCode(p.ErrorCode)}
+				got[topicPartition{t.Topic, p.Partition}] = result[kgo.EpochOffset]{kgo.EpochOffset{Epoch: p.LeaderEpoch, Offset: p.Offset}, kerr.ErrorForCode(p.ErrorCode)}
 			}
 		}
 		return got, nil

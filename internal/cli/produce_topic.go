@@ -3,32 +3,48 @@ package cli
 import (
 	"context"
 	"errors"
+	"fmt"
+	"math"
 	"strconv"
 	"strings"
+	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
-
-	"github.com/oncemq/oncemq/internal/base/settings"
 )
 
-// loadTopic checks that the topic and the chosen partition exist. For JSON input, whose records may
-// come from another topic, it also reads the settings that can reject or delete them.
+const (
+	// timestampMax is the largest timestamp in milliseconds, either side of 1970, that franz-go sends
+	// unchanged. It converts through nanoseconds.
+	timestampMax = math.MaxInt64 / int64(time.Millisecond)
+	// clockSkewMax is how far the clocks of client and broker may differ before a timestamp that the
+	// broker would accept is rejected here.
+	clockSkewMax = 24 * time.Hour
+	// A timestamp in this range is in early 1970, or between 1973 and 2286 if it is in seconds.
+	secondsMin, secondsMax = 100_000_000, 10_000_000_000
+)
+
+// timeLimits holds a topic's settings for timestamps, in milliseconds. A negative one is unlimited
+// or unknown.
+type timeLimits struct{ retention, before, after int64 }
+
+// loadTopic checks that the topic and the chosen partition exist, and reads the settings that can
+// reject or delete records.
 func (p *producer) loadTopic(ctx context.Context, c *connection) error {
 	detail, err := c.lookupTopic(ctx, p.o.Topic)
 	if err != nil {
 		return err
 	}
 	p.partitions = len(detail.Partitions)
-	if _, err := selectPartitions(detail, p.o.Partition); err != nil || !p.o.Input.JSON {
+	if _, err := selectPartitions(detail, p.o.Partition); err != nil {
 		return err
 	}
-	configs, err := c.topicConfigs(ctx, p.o.Topic)
+	configs, err := hedged(ctx, func(ctx context.Context) (map[string]*kadm.Config, error) { return c.topicConfigs(ctx, p.o.Topic) })
 	if errors.Is(err, ErrInterrupted) {
 		return err
 	}
-	if err != nil { // a broker may let a client write to a topic but not read its settings
+	if err != nil && p.o.Input.JSON { // a broker may let a client write to a topic but not read its settings
 		p.reporter.printf("warning: cannot check for expired records: %v", err)
-		return nil
 	}
 	value := func(name string) string {
 		if config, ok := configs[name]; ok {
@@ -36,24 +52,60 @@ func (p *producer) loadTopic(ctx context.Context, c *connection) error {
 		}
 		return ""
 	}
-	if strings.Contains(value("cleanup.policy"), "delete") {
-		p.retentionMs, _ = strconv.ParseInt(value("retention.ms"), 10, 64)
+	number := func(name string, applies bool) int64 {
+		if n, err := strconv.ParseInt(value(name), 10, 64); err == nil && applies {
+			return n
+		}
+		return -1
 	}
-	if limit, err := settings.ParseInt(value("max.message.bytes"), 512, 1<<30); err == nil {
-		p.o.Properties.fitBatches(int32(limit))
+	createTime := value("message.timestamp.type") == "CreateTime"
+	p.times = timeLimits{
+		retention: number("retention.ms", strings.Contains(value("cleanup.policy"), "delete")),
+		before:    number("message.timestamp.before.max.ms", createTime),
+		after:     number("message.timestamp.after.max.ms", createTime),
+	}
+	p.limits.set(p.o.Properties, p.o.Topic, int(number("max.message.bytes", true)))
+	return nil
+}
+
+// checkTimestamp rejects a timestamp that cannot be sent, or that the topic certainly rejects. A
+// zero t stands for the current time.
+func (p *producer) checkTimestamp(t time.Time) error {
+	ms := t.UnixMilli()
+	if t.IsZero() || ms == -1 { // -1 means that the record has none
+		return nil
+	}
+	if ms > timestampMax || ms < -timestampMax {
+		return fmt.Errorf("ts %d is out of range: must be Unix milliseconds, not microseconds or nanoseconds", ms)
+	}
+	ahead, skew := ms-p.now().UnixMilli(), clockSkewMax.Milliseconds()
+	switch {
+	case p.times.after >= 0 && ahead-skew > p.times.after:
+		return fmt.Errorf("ts %d is further in the future than message.timestamp.after.max.ms=%d of topic %s allows", ms, p.times.after, p.o.Topic)
+	case p.times.before >= 0 && -ahead-skew > p.times.before:
+		return fmt.Errorf("ts %d is older than message.timestamp.before.max.ms=%d of topic %s allows", ms, p.times.before, p.o.Topic)
 	}
 	return nil
 }
 
 // checkExpiry counts a record that is already older than the topic's retention, and warns at the
 // first one, while there is still time to change the setting.
-func (p *producer) checkExpiry(r *kgo.Record) {
-	// A negative timestamp means that the record has none, so it never expires.
-	if ms := r.Timestamp.UnixMilli(); p.retentionMs <= 0 || ms < 0 || p.now().UnixMilli()-ms <= p.retentionMs {
+func (p *producer) checkExpiry(line int64, r *kgo.Record) {
+	// A record with a negative timestamp has none, so it ages from when it is stored.
+	ms := r.Timestamp.UnixMilli()
+	if p.times.retention < 0 || ms < 0 || p.now().UnixMilli()-ms <= p.times.retention {
 		return
 	}
 	if p.expired++; p.expired == 1 {
 		p.reporter.printf("warning: line %d is older than retention.ms=%d of topic %s and can be deleted at the next retention check; "+
-			"to keep such records, run `oncemq topic alter %[3]s --config retention.ms=-1`", p.line, p.retentionMs, p.o.Topic)
+			"to keep such records, run `oncemq topic alter %[3]s --config retention.ms=-1`", line, p.times.retention, p.o.Topic)
+	}
+}
+
+// checkSeconds warns at the first timestamp that is probably in seconds.
+func (p *producer) checkSeconds(line int64, r *kgo.Record) {
+	if ms := r.Timestamp.UnixMilli(); ms >= secondsMin && ms < secondsMax && !p.warnedOfSeconds {
+		p.warnedOfSeconds = true
+		p.reporter.printf("warning: ts %d of line %d is in 1970: ts is in milliseconds, not seconds", ms, line)
 	}
 }

@@ -16,26 +16,26 @@ type progress struct {
 	mu sync.Mutex
 	// pending is ordered by bytes. The sizes of the output buffer and of the pipe limit its length.
 	pending []checkpoint
-	ready   map[int32]kgo.EpochOffset // by partition; taken, but not committed yet
-	stored  map[int32]int64           // by partition; the group's offset as this member last saw it
+	ready   map[topicPartition]kgo.EpochOffset // taken, but not committed yet
+	stored  map[topicPartition]int64           // the group's offset as this member last saw it
 	// suspended holds the partitions that a rebalance has revoked and may assign to this member
 	// again. They keep their checkpoints, but are not committed.
-	suspended map[int32]bool
+	suspended map[topicPartition]bool
 }
 
 // checkpoint is an offset that may be committed once the reader has taken that many bytes.
 type checkpoint struct {
 	bytes     int64
-	partition int32
+	partition topicPartition
 	offset    kgo.EpochOffset
 }
 
 func newProgress(out *output) *progress {
-	return &progress{out: out, ready: make(map[int32]kgo.EpochOffset), stored: make(map[int32]int64), suspended: make(map[int32]bool)}
+	return &progress{out: out, ready: make(map[topicPartition]kgo.EpochOffset), stored: make(map[topicPartition]int64), suspended: make(map[topicPartition]bool)}
 }
 
 // start makes the starting offset of a newly assigned partition ready to commit.
-func (p *progress) start(partition int32, offset kgo.EpochOffset) {
+func (p *progress) start(partition topicPartition, offset kgo.EpochOffset) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.ready[partition] = offset
@@ -43,7 +43,7 @@ func (p *progress) start(partition int32, offset kgo.EpochOffset) {
 
 // add records that a partition is at offset once the reader has taken all that is printed so far.
 // Only the goroutine that prints may call it.
-func (p *progress) add(partition int32, offset kgo.EpochOffset) {
+func (p *progress) add(partition topicPartition, offset kgo.EpochOffset) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	// Records that print nothing share a checkpoint, or nothing would limit their number.
@@ -70,18 +70,18 @@ func (p *progress) advance() {
 	p.pending = slices.Delete(p.pending, 0, passed)
 }
 
-// uncommitted returns the offsets that are ready to commit, by partition.
-func (p *progress) uncommitted() map[int32]kgo.EpochOffset {
+// uncommitted returns the offsets that are ready to commit.
+func (p *progress) uncommitted() map[topicPartition]kgo.EpochOffset {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.advance()
 	offsets := maps.Clone(p.ready)
-	maps.DeleteFunc(offsets, func(partition int32, _ kgo.EpochOffset) bool { return p.suspended[partition] })
+	maps.DeleteFunc(offsets, func(partition topicPartition, _ kgo.EpochOffset) bool { return p.suspended[partition] })
 	return offsets
 }
 
 // committed records that the coordinator has stored an offset.
-func (p *progress) committed(partition int32, offset kgo.EpochOffset) {
+func (p *progress) committed(partition topicPartition, offset kgo.EpochOffset) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.stored[partition] = offset.Offset
@@ -98,7 +98,7 @@ func (p *progress) unread() bool {
 }
 
 // suspend stops the commits of revoked partitions until resume or release is called for them.
-func (p *progress) suspend(partitions []int32) {
+func (p *progress) suspend(partitions []topicPartition) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, partition := range partitions {
@@ -109,7 +109,7 @@ func (p *progress) suspend(partitions []int32) {
 // resume returns where to continue in an assigned partition, given its committed offset (negative
 // if there is none). If this member had the partition before the rebalance and the offset has not
 // changed since, that is after the last record printed, which may still be in the pipe.
-func (p *progress) resume(partition int32, committed kgo.EpochOffset) kgo.EpochOffset {
+func (p *progress) resume(partition topicPartition, committed kgo.EpochOffset) kgo.EpochOffset {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.suspended, partition)
@@ -123,11 +123,15 @@ func (p *progress) resume(partition int32, committed kgo.EpochOffset) kgo.EpochO
 
 // release removes the suspended partitions except those in keep. It reports whether any of them had
 // printed records that were not committed.
-func (p *progress) release(keep []int32) (uncommitted bool) {
+func (p *progress) release(keep []topicPartition) (uncommitted bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	kept := make(map[topicPartition]bool, len(keep))
+	for _, partition := range keep {
+		kept[partition] = true
+	}
 	for partition := range p.suspended {
-		if !slices.Contains(keep, partition) {
+		if !kept[partition] {
 			_, ok := p.printed(partition)
 			uncommitted = uncommitted || ok
 			p.remove(partition)
@@ -138,7 +142,7 @@ func (p *progress) release(keep []int32) (uncommitted bool) {
 
 // printed returns the offset after the last record printed from a partition, or false if that is
 // committed. mu must be held.
-func (p *progress) printed(partition int32) (kgo.EpochOffset, bool) {
+func (p *progress) printed(partition topicPartition) (kgo.EpochOffset, bool) {
 	for _, c := range slices.Backward(p.pending) {
 		if c.partition == partition {
 			return c.offset, true
@@ -149,7 +153,7 @@ func (p *progress) printed(partition int32) (kgo.EpochOffset, bool) {
 }
 
 // remove deletes all state of a partition. mu must be held.
-func (p *progress) remove(partition int32) {
+func (p *progress) remove(partition topicPartition) {
 	p.pending = slices.DeleteFunc(p.pending, func(c checkpoint) bool { return c.partition == partition })
 	delete(p.ready, partition)
 	delete(p.stored, partition)

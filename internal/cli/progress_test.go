@@ -24,8 +24,8 @@ func TestProgressFollowsTheReader(t *testing.T) {
 		p := newProgress(out)
 		var printed []checkpoint
 		var read int64
-		want := make(map[int32]kgo.EpochOffset)
-		partitions, offset := rapid.Int32Range(0, 2), int64(0)
+		want := make(map[topicPartition]kgo.EpochOffset)
+		partitions, offset := rapid.SampledFrom([]topicPartition{{"a", 0}, {"a", 1}, {"b", 0}}), int64(0)
 		t.Repeat(map[string]func(*rapid.T){
 			"print": func(t *rapid.T) {
 				_ = out.print(t.Context(), make([]byte, rapid.IntRange(0, 2*pipeWriteBytes).Draw(t, "size")))
@@ -44,7 +44,7 @@ func TestProgressFollowsTheReader(t *testing.T) {
 						last, uncommitted = c.offset, true
 					}
 				}
-				p.suspend([]int32{partition})
+				p.suspend([]topicPartition{partition})
 				if offset, ok := p.uncommitted()[partition]; ok {
 					t.Fatalf("a revoked partition is ready to commit %v", offset)
 				}
@@ -54,7 +54,7 @@ func TestProgressFollowsTheReader(t *testing.T) {
 					if !uncommitted {
 						last = committed
 					}
-					if repeats, at := p.release([]int32{partition}), p.resume(partition, committed); repeats || at != last {
+					if repeats, at := p.release([]topicPartition{partition}), p.resume(partition, committed); repeats || at != last {
 						t.Fatalf("resumes at %v, repeats = %v; want %v", at, repeats, last)
 					}
 					return

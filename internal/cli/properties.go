@@ -1,10 +1,12 @@
 package cli
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -30,7 +32,7 @@ const (
 // ProducerProperties is a producer configuration that follows Kafka's property names and rules.
 type ProducerProperties struct {
 	acks            int16
-	batchBytes      int32 // limits a batch, and so also a record
+	batchBytes      int // a hint; see producer.makeRoom
 	batchBytesGiven bool
 	bufferBytes     int
 	clientID        string
@@ -71,12 +73,12 @@ func milliseconds(field func(*ProducerProperties) *time.Duration, low, high int6
 	}
 }
 
-// properties are the supported properties, sorted by name.
+// properties are the supported properties, in the order of the help text.
 var properties = []property{
 	{"acks", "all", "Acknowledgment to wait for: all (replicated), 1 (leader only) or 0 (none).", setAcks},
-	{"batch.size", "1048588", "Maximum batch size in bytes. Unlike in Kafka, it also limits a single record.", func(p *ProducerProperties, value string) error {
-		n, err := settings.ParseInt(value, 512, 1<<30)
-		p.batchBytes = int32(n)
+	{"batch.size", "1048588", "Preferred batch size in bytes, until the first record that is larger.", func(p *ProducerProperties, value string) error {
+		n, err := settings.ParseInt(value, 0, math.MaxInt32)
+		p.batchBytes = int(n)
 		return err
 	}},
 	{"buffer.memory", "33554432", "Maximum bytes of unacknowledged records. At the limit, reading the input pauses.", func(p *ProducerProperties, value string) error {
@@ -102,12 +104,12 @@ var properties = []property{
 	}},
 	{"linger.ms", "5", "Time a batch waits for more records.", milliseconds(
 		func(p *ProducerProperties) *time.Duration { return &p.linger }, 0, 60_000)},
-	{"max.in.flight.requests.per.connection", "5", "Maximum requests in flight. Always 5 with idempotence.", func(p *ProducerProperties, value string) error {
+	{"max.in.flight.requests.per.connection", "5", "Maximum requests in flight. With idempotence 1 to 5 all allow 5, and the order is kept.", func(p *ProducerProperties, value string) error {
 		n, err := settings.ParseInt(value, 1, math.MaxInt32)
 		p.inFlight = int(n)
 		return err
 	}},
-	{"max.request.size", "104857600", "Maximum request size in bytes.", func(p *ProducerProperties, value string) error {
+	{"max.request.size", "104857600", "Maximum request size in bytes, which also limits a record.", func(p *ProducerProperties, value string) error {
 		n, err := settings.ParseInt(value, 1024, 1<<30)
 		p.requestBytes = int32(n)
 		return err
@@ -125,6 +127,9 @@ var properties = []property{
 		func(p *ProducerProperties) *time.Duration { return &p.retryBackoffMax }, 0, math.MaxInt32)},
 	{"retry.backoff.ms", "100", "Wait before the first retry. It doubles with each further retry.", milliseconds(
 		func(p *ProducerProperties) *time.Duration { return &p.retryBackoff }, 0, math.MaxInt32)},
+	{"security.protocol", "PLAINTEXT", "Must be PLAINTEXT: TLS and authentication are not supported yet.", func(_ *ProducerProperties, value string) error {
+		return checkSecurityProtocol(value)
+	}},
 	{"socket.connection.setup.timeout.ms", "10000", "Time limit for establishing a connection.", milliseconds(
 		func(p *ProducerProperties) *time.Duration { return &p.connectionSetup }, 1, math.MaxInt32)},
 }
@@ -149,7 +154,6 @@ var unsupportedProperties = map[string]string{
 	"reconnect.backoff.max.ms":               "retry.backoff.max.ms also applies to reconnects",
 	"reconnect.backoff.ms":                   "retry.backoff.ms also applies to reconnects",
 	"sasl.":                                  "authentication is not supported yet",
-	"security.protocol":                      "TLS and authentication are not supported yet: connections are PLAINTEXT",
 	"send.buffer.bytes":                      "the operating system sizes socket buffers",
 	"socket.connection.setup.timeout.max.ms": "socket.connection.setup.timeout.ms applies to every attempt",
 	"ssl.":                                   "TLS is not supported yet",
@@ -157,6 +161,45 @@ var unsupportedProperties = map[string]string{
 	"transaction.two.phase.commit.enable":    "transactions are not supported",
 	"transactional.id":                       "transactions are not supported; this command is an idempotent producer by default",
 	"value.serializer":                       "values are sent as raw bytes",
+}
+
+// kcatNames maps librdkafka's names for properties to Kafka's.
+var kcatNames = map[string]string{
+	"auto.commit.enable":       "enable.auto.commit",
+	"compression.codec":        "compression.type",
+	"max.in.flight":            "max.in.flight.requests.per.connection",
+	"message.max.bytes":        "max.request.size",
+	"message.send.max.retries": "retries",
+	"message.timeout.ms":       "delivery.timeout.ms",
+	"metadata.broker.list":     "bootstrap.servers",
+	"queue.buffering.max.ms":   "linger.ms",
+	"request.required.acks":    "acks",
+}
+
+// assignment is a property that the user set.
+type assignment struct {
+	name    string // Kafka's name
+	written string // the name as the user wrote it
+	value   string
+	origin  string // begins an error about the assignment, as in "FILE: line N: "
+	inFile  bool
+}
+
+func newAssignment(written, value, origin string) assignment {
+	name := strings.TrimPrefix(written, "topic.") // kcat's optional prefix for per-topic properties
+	return assignment{name: cmp.Or(kcatNames[name], name), written: written, value: value, origin: origin}
+}
+
+// invalid returns the error for a value that cannot be used.
+func (a assignment) invalid(reason error) error {
+	return fmt.Errorf("%sinvalid value %q for %s: %w", a.origin, a.value, a.written, reason)
+}
+
+func checkSecurityProtocol(value string) error {
+	if !strings.EqualFold(value, "PLAINTEXT") {
+		return errors.New("the protocol must be PLAINTEXT; TLS (SSL) and authentication (SASL) are not supported yet")
+	}
+	return nil
 }
 
 func setAcks(p *ProducerProperties, value string) error {
@@ -186,35 +229,65 @@ func setCompression(p *ProducerProperties, value string) error {
 	return nil
 }
 
-// ParseProducerProperties parses NAME=VALUE assignments. Its errors are usage errors that state the
-// valid input.
-func ParseProducerProperties(assignments []string) (*ProducerProperties, error) {
+// ParseProducerProperties parses NAME=VALUE assignments, which override those of file. Its errors
+// are usage errors that state the valid input.
+func ParseProducerProperties(file ClientConfig, assignments []string) (*ProducerProperties, error) {
+	if err := file.require(producerRequirements); err != nil {
+		return nil, err
+	}
+	given := make(map[string]assignment)
+	for _, text := range assignments {
+		name, value, err := settings.Cut(text)
+		if err != nil {
+			return nil, fmt.Errorf("--property: %w", err)
+		}
+		a := newAssignment(name, value, "--property: ")
+		if !slices.Contains(ProducerPropertyNames(""), a.name) {
+			return nil, fmt.Errorf("--property: %w", unknownPropertyError(name))
+		}
+		if _, twice := given[a.name]; twice {
+			return nil, fmt.Errorf("--property: %s is set more than once", a.name)
+		}
+		given[a.name] = a
+	}
 	p := new(ProducerProperties)
 	for _, known := range properties {
-		if err := known.set(p, known.value); err != nil {
-			return nil, fmt.Errorf("invalid default for %s: %w", known.name, err)
+		a, ok := given[known.name]
+		if !ok {
+			a, ok = file.assignments[known.name]
 		}
-	}
-	given := make(map[string]bool)
-	for _, assignment := range assignments {
-		name, value, err := settings.Cut(assignment)
-		if err != nil {
+		switch {
+		case !ok:
+			a = newAssignment(known.name, known.value, "default: ")
+		case a.written == "message.timeout.ms" && a.value == "0": // librdkafka's "no limit"
+			a.value = strconv.Itoa(math.MaxInt32)
+		}
+		if err := p.set(known, a); err != nil {
 			return nil, err
 		}
-		at, found := slices.BinarySearchFunc(properties, name, func(known property, name string) int { return strings.Compare(known.name, name) })
-		switch {
-		case !found:
-			return nil, unknownPropertyError(name)
-		case given[name]:
-			return nil, fmt.Errorf("%s is set more than once", name)
-		}
-		given[name] = true
-		if err := properties[at].set(p, value); err != nil {
-			return nil, fmt.Errorf("invalid value %q for %s: %w", value, name, err)
+		if ok {
+			given[known.name] = a
 		}
 	}
-	p.batchBytesGiven = given["batch.size"]
+	_, p.batchBytesGiven = given["batch.size"]
 	return p, p.reconcile(given)
+}
+
+// tuningProperties do not affect what is stored, and have a wider range in Kafka than in franz-go.
+var tuningProperties = []string{"connections.max.idle.ms", "linger.ms", "metadata.max.age.ms"}
+
+// set applies an assignment to known. A tuning value that other clients accept keeps the default if
+// it comes from a file, which those clients share.
+func (p *ProducerProperties) set(known property, a assignment) error {
+	err := known.set(p, a.value)
+	if err == nil {
+		return nil
+	}
+	if _, notNumber := strconv.ParseFloat(a.value, 64); notNumber != nil || !a.inFile || !slices.Contains(tuningProperties, a.name) {
+		return a.invalid(err)
+	}
+	p.note("warning: %v; using %s", a.invalid(err), known.value)
+	return known.set(p, known.value)
 }
 
 // unknownPropertyError explains why a property is unsupported, or suggests a similar name.

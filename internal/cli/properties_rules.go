@@ -17,15 +17,20 @@ const bufferedRecordsMax = 50_000
 // closes the connection, so that the broker, which receives that timeout, reports it first.
 const requestTimeoutOverhead = 10 * time.Second
 
-// reconcile applies Kafka 4's rules across properties. given holds the names that the user set: a
+// reconcile applies Kafka 4's rules across properties. given holds what the user set: a
 // default may be adjusted, but an explicit value never is.
-func (p *ProducerProperties) reconcile(given map[string]bool) error {
+func (p *ProducerProperties) reconcile(given map[string]assignment) error {
 	if err := p.reconcileIdempotence(given); err != nil {
 		return err
 	}
+	timeout, timeoutGiven := given["delivery.timeout.ms"]
+	if timeout.written == "message.timeout.ms" { // librdkafka lets it end a request early
+		p.linger = min(p.linger, p.deliveryTimeout/2)
+		p.requestTimeout = min(p.requestTimeout, p.deliveryTimeout-p.linger)
+	}
 	// Otherwise a record could time out before its first request does.
 	if minimum := p.linger + p.requestTimeout; p.deliveryTimeout < minimum {
-		if given["delivery.timeout.ms"] {
+		if timeoutGiven {
 			return fmt.Errorf("delivery.timeout.ms=%d must be at least the sum of linger.ms=%d and request.timeout.ms=%d",
 				p.deliveryTimeout.Milliseconds(), p.linger.Milliseconds(), p.requestTimeout.Milliseconds())
 		}
@@ -41,7 +46,10 @@ func (p *ProducerProperties) reconcile(given map[string]bool) error {
 // reconcileIdempotence decides whether the producer is idempotent. If idempotence is explicit, any
 // conflict is an error. If it is the default, conflicting acks or retries turn it off with a note,
 // but too many requests in flight are an error, as in Kafka 4 (KAFKA-17927).
-func (p *ProducerProperties) reconcileIdempotence(given map[string]bool) error {
+//
+// Fewer than inFlightMax are accepted, although franz-go always allows that many. Users lower the
+// number to keep records in order, which the sequence numbers already do.
+func (p *ProducerProperties) reconcileIdempotence(given map[string]assignment) error {
 	if !p.idempotence {
 		return nil
 	}
@@ -52,7 +60,7 @@ func (p *ProducerProperties) reconcileIdempotence(given map[string]bool) error {
 	if p.acks != acksAll {
 		conflicts = append(conflicts, fmt.Sprintf("acks=%d", p.acks))
 	}
-	asked := given["enable.idempotence"]
+	_, asked := given["enable.idempotence"]
 	if p.inFlight > inFlightMax {
 		if !asked {
 			return fmt.Errorf("max.in.flight.requests.per.connection=%d exceeds the idempotent producer's limit of %d: "+
@@ -66,9 +74,6 @@ func (p *ProducerProperties) reconcileIdempotence(given map[string]bool) error {
 	case len(conflicts) > 0:
 		p.idempotence = false
 		p.note("idempotence is off because of %s: retries can create duplicates", list)
-	case p.inFlight < inFlightMax:
-		return fmt.Errorf("max.in.flight.requests.per.connection=%d is not supported with idempotence: this client then uses %d "+
-			"and still preserves order; omit it, or also set enable.idempotence=false", p.inFlight, inFlightMax)
 	}
 	return nil
 }
@@ -77,22 +82,12 @@ func (p *ProducerProperties) note(format string, args ...any) {
 	p.Notes = append(p.Notes, fmt.Sprintf(format, args...))
 }
 
-// recordBytesMax returns the size limit of a single-record batch. As in Kafka, buffer.memory also
-// limits it.
-func (p *ProducerProperties) recordBytesMax() int {
-	return min(int(min(p.batchBytes, p.requestBytes)), p.bufferBytes)
-}
+// batchBytesMin is the lowest batch limit that franz-go accepts in its configuration.
+const batchBytesMin = 512
 
-// fitBatches makes the topic's max.message.bytes the default of batch.size. That limit applies
-// after compression, so it only raises the default for a producer that compresses.
-func (p *ProducerProperties) fitBatches(topicMax int32) {
-	if !p.batchBytesGiven && (topicMax > p.batchBytes || p.codec == kgo.NoCompression()) {
-		p.batchBytes = topicMax
-	}
-}
-
-// options converts the properties to franz-go options. random must return numbers in [0, 1).
-func (p *ProducerProperties) options(random func() float64) []kgo.Opt {
+// options converts the properties to franz-go options. random must return numbers in [0, 1). The
+// client keeps what batchLimit returns at its first record, and fails any larger record.
+func (p *ProducerProperties) options(random func() float64, batchLimit func() int64) []kgo.Opt {
 	options := []kgo.Opt{
 		kgo.BrokerMaxWriteBytes(p.requestBytes),
 		kgo.ClientID(p.clientID),
@@ -105,8 +100,12 @@ func (p *ProducerProperties) options(random func() float64) []kgo.Opt {
 		kgo.MetadataMinAge(min(p.metadataAge, metadataMinAge)),
 		kgo.ProduceRequestTimeout(p.requestTimeout),
 		kgo.ProducerBatchCompression(p.codec),
-		// The client calls this with the first record, so fitBatches may run until then.
-		kgo.ProducerBatchMaxBytesFn(func(string) int32 { return min(p.batchBytes, p.requestBytes) }),
+		kgo.ProducerBatchMaxBytesFn(func(topic string) int32 {
+			if topic == "" { // the client is validating its configuration
+				return batchBytesMin
+			}
+			return int32(batchLimit())
+		}),
 		kgo.ProducerLinger(p.linger),
 		kgo.RecordDeliveryTimeout(p.deliveryTimeout),
 		kgo.RecordRetries(p.retries),

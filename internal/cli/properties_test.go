@@ -39,12 +39,11 @@ func TestIdempotenceRules(t *testing.T) {
 		{given: "enable.idempotence=true retries=0", err: "conflicts with retries=0:"},
 		{given: "enable.idempotence=true " + inFlight + "6", err: "conflicts with " + inFlight + "6:"},
 		{given: "enable.idempotence=True acks=1 retries=0 " + inFlight + "6", err: "conflicts with retries=0 and acks=1 and " + inFlight + "6:"},
-		// Combinations that franz-go does not support are rejected too.
-		{given: inFlight + "1", err: "is not supported with idempotence"},
-		{given: "enable.idempotence=true " + inFlight + "4", err: "is not supported with idempotence"},
+		{given: inFlight + "1", on: true},
+		{given: "enable.idempotence=true " + inFlight + "4", on: true},
 		{given: "enable.idempotence=false " + inFlight + "4"},
 	} {
-		p, err := ParseProducerProperties(strings.Fields(c.given))
+		p, err := ParseProducerProperties(ClientConfig{}, strings.Fields(c.given))
 		if c.err != "" {
 			if err == nil || !strings.Contains(err.Error(), c.err) {
 				t.Errorf("%q: error = %v, want %q", c.given, err, c.err)
@@ -59,7 +58,7 @@ func TestIdempotenceRules(t *testing.T) {
 		if (notes != "") != (c.note != "") || c.note != "" && !strings.Contains(notes, "idempotence is off because of "+c.note+":") {
 			t.Errorf("%q: notes = %q, want one about %q", c.given, notes, c.note)
 		}
-		if err := kgo.ValidateOpts(p.options(half)...); err != nil {
+		if err := kgo.ValidateOpts(p.options(half, nil)...); err != nil {
 			t.Errorf("%q: franz-go rejects the options: %v", c.given, err)
 		}
 	}
@@ -84,7 +83,7 @@ func TestDeliveryTimeout(t *testing.T) {
 		{given: "request.timeout.ms=2147483647", want: 2147483647 * time.Millisecond, note: true},
 		{given: "delivery.timeout.ms=2147483647 request.timeout.ms=2147483647", err: true},
 	} {
-		p, err := ParseProducerProperties(strings.Fields(c.given))
+		p, err := ParseProducerProperties(ClientConfig{}, strings.Fields(c.given))
 		switch {
 		case (err != nil) != c.err:
 			t.Errorf("%q: %v", c.given, err)
@@ -101,18 +100,18 @@ func TestInvalidPropertyValuesAreRejected(t *testing.T) {
 		"retries=-1": "must be an integer from 0 to 2147483647", "retries=many": "must be an integer", "retries=2147483648": "must be an integer",
 		"enable.idempotence=yes": "true or false", "compression.type=brotli": "zstd", "linger.ms=-1": "from 0 to 60000",
 		"linger.ms=60001": "from 0 to 60000", "linger.ms=1.5": "must be an integer", "max.in.flight.requests.per.connection=0": "from 1",
-		"batch.size=0": "from 512", "delivery.timeout.ms=999": "from 1000", "request.timeout.ms=99": "from 100",
+		"batch.size=-1": "from 0", "delivery.timeout.ms=999": "from 1000", "request.timeout.ms=99": "from 100",
 		"buffer.memory=0": "from 1", "client.id=" + strings.Repeat("x", 257): "256 bytes", "linger.ms": "NAME=VALUE", "=5": "did you mean",
 	} {
-		if _, err := ParseProducerProperties([]string{setting}); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := ParseProducerProperties(ClientConfig{}, []string{setting}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.40s: error = %v, want %q", setting, err, want)
 		}
 	}
-	p, err := ParseProducerProperties([]string{" acks = all ", "client.id=a=b", "linger.ms= 7"})
+	p, err := ParseProducerProperties(ClientConfig{}, []string{" acks = all ", "client.id=a=b", "linger.ms= 7"})
 	if err != nil || p.clientID != "a=b" || p.linger != 7*time.Millisecond {
 		t.Errorf("with spaces and a second =: properties = %+v, %v", p, err)
 	}
-	if _, err := ParseProducerProperties([]string{"linger.ms=1", "linger.ms=1"}); err == nil || !strings.Contains(err.Error(), "linger.ms is set more than once") {
+	if _, err := ParseProducerProperties(ClientConfig{}, []string{"linger.ms=1", "linger.ms=1"}); err == nil || !strings.Contains(err.Error(), "linger.ms is set more than once") {
 		t.Errorf("duplicate property: error = %v", err)
 	}
 }
@@ -121,12 +120,12 @@ func TestUnknownPropertyGetsSuggestionOrReason(t *testing.T) {
 	for name, want := range map[string]string{
 		"linger": "did you mean linger.ms?", "linger.msec": "did you mean linger.ms?", "ack": "did you mean acks?",
 		"enable.idempotency": "did you mean enable.idempotence?", "batch.bytes": "did you mean batch.size?",
-		"compression.codec": "compression.codec cannot be set", "max.in.flight": "did you mean", "LINGER.MS": "did you mean",
+		"compression.level": "compression.level cannot be set", "max.in.flight.requests": "did you mean", "LINGER.MS": "did you mean",
 		"delivery.timeout": "did you mean delivery.timeout.ms?", "transactional.ID": "did you mean transactional.id?",
 		"transactional.id": "transactions are not supported", "ssl.truststore.location": "TLS is not supported yet", "max.block.ms": "delivery.timeout.ms",
 		"bootstrap.servers": "-b HOST:PORT", "parse.key": "-K SEPARATOR", "partitioner.class": "-p selects one partition",
 	} {
-		if _, err := ParseProducerProperties([]string{name + "=1"}); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := ParseProducerProperties(ClientConfig{}, []string{name + "=1"}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: error = %v, want %q", name, err, want)
 		}
 	}
@@ -135,7 +134,7 @@ func TestUnknownPropertyGetsSuggestionOrReason(t *testing.T) {
 // franz-go accepts every value that the properties table accepts.
 func TestPropertyLimitsAreWithinClientLimits(t *testing.T) {
 	if !slices.IsSortedFunc(properties, func(a, b property) int { return strings.Compare(a.name, b.name) }) {
-		t.Error("properties are not sorted by name, which the lookup requires")
+		t.Error("properties are not sorted by name, as the help text should be")
 	}
 	for _, p := range properties {
 		for _, value := range []string{"0", "1", "10", "100", "512", "1000", "1024", "60000", "900000", "3600000", "1073741824", "2147483647"} {
@@ -143,11 +142,11 @@ func TestPropertyLimitsAreWithinClientLimits(t *testing.T) {
 			if p.name == "enable.idempotence" {
 				settings = settings[:1]
 			}
-			parsed, err := ParseProducerProperties(settings)
+			parsed, err := ParseProducerProperties(ClientConfig{}, settings)
 			if err != nil {
 				continue
 			}
-			if err := kgo.ValidateOpts(parsed.options(half)...); err != nil {
+			if err := kgo.ValidateOpts(parsed.options(half, nil)...); err != nil {
 				t.Errorf("%s=%s: franz-go rejects the options: %v", p.name, value, err)
 			}
 		}
@@ -158,7 +157,7 @@ func TestPropertyLimitsAreWithinClientLimits(t *testing.T) {
 }
 
 func TestBackoff(t *testing.T) {
-	p, err := ParseProducerProperties(nil)
+	p, err := ParseProducerProperties(ClientConfig{}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -177,7 +176,7 @@ func TestBackoff(t *testing.T) {
 	for given, want := range map[string]time.Duration{
 		"retry.backoff.ms=5000": 1000 * ms, "retry.backoff.max.ms=10": 10 * ms, "retry.backoff.ms=0": 0, "retry.backoff.max.ms=0": 0,
 	} {
-		p, err := ParseProducerProperties([]string{given})
+		p, err := ParseProducerProperties(ClientConfig{}, []string{given})
 		if err != nil || p.backoff(half)(3) != want {
 			t.Errorf("%s: %v, %v, want %v", given, p.backoff(half)(3), err, want)
 		}

@@ -10,10 +10,13 @@ import (
 
 // tally counts produce results. It is safe for concurrent use.
 type tally struct {
-	mu       sync.Mutex
-	sent     counts
-	acked    counts
-	failed   int64
+	mu        sync.Mutex
+	sent      counts
+	acked     counts
+	lastAcked int64 // highest line number that was acknowledged
+	// failed has the line numbers of the failed records. The first one stops the input, so the
+	// client's buffer limits their number.
+	failed   []int64
 	unknown  int64 // failed records that may have been stored
 	first    int64 // lowest line number that failed
 	firstErr error
@@ -33,10 +36,11 @@ func (t *tally) send(bytes int) {
 }
 
 // ack counts an acknowledgment and reports whether no records remain in flight.
-func (t *tally) ack(bytes int) (last bool) {
+func (t *tally) ack(line int64, bytes int) (last bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.acked.add(bytes)
+	t.lastAcked = max(t.lastAcked, line)
 	return t.waitingLocked() == 0
 }
 
@@ -44,7 +48,7 @@ func (t *tally) ack(bytes int) (last bool) {
 func (t *tally) fail(line int64, err error, unknown bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.failed++
+	t.failed = append(t.failed, line)
 	if unknown {
 		t.unknown++
 	}
@@ -53,7 +57,7 @@ func (t *tally) fail(line int64, err error, unknown bool) {
 	}
 }
 
-func (t *tally) waitingLocked() int64 { return t.sent.records - t.acked.records - t.failed }
+func (t *tally) waitingLocked() int64 { return t.sent.records - t.acked.records - int64(len(t.failed)) }
 
 // waiting returns the number of records in flight.
 func (t *tally) waiting() int64 {

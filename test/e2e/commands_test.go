@@ -331,7 +331,7 @@ func TestCompletion(t *testing.T) {
 		want bool
 	}{
 		{"produce -b " + b.Addr(), true}, {"topic describe other -b " + b.Addr(), true}, {"topic delete -b " + b.Addr() + " " + topic, false},
-		{"consume other -b " + b.Addr(), false}, {"group reset g -b " + b.Addr() + " --topic", true}, {"consume -b " + unusedAddr, false},
+		{"produce other -b " + b.Addr(), false}, {"consume other -b " + b.Addr(), true}, {"group reset g -b " + b.Addr() + " --topic", true}, {"consume -b " + unusedAddr, false},
 	} {
 		args := append(append([]string{"__complete"}, strings.Fields(c.args)...), "")
 		if code, out := runToEnd(t, args...); code != 0 || strings.Contains(out, topic+"\n") != c.want || strings.Contains(out, "oncemq:") {
@@ -430,7 +430,7 @@ func TestConsumeFormats(t *testing.T) {
 	b := sharedBroker(t)
 	topic := createTopic(t, b, 1)
 	began := time.Now().UnixMilli()
-	mustRun(t, b, "k=v\n=empty key\nempty value=\nbinary=\x00\xff\r\nlast==é", "produce", topic, "-K", "=")
+	mustRun(t, b, "k=v\n=empty key\nempty value=\nbinary=\x00\xff\r\nlast==é", "produce", topic, "-D", `\n`, "-K", "=")
 	mustRun(t, b, "no key\n\n", "produce", topic)
 	for _, c := range []struct{ args, want string }{
 		{"", "v\nempty key\n\n\x00\xff\r\n=é\nno key\n\n"},

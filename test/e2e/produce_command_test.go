@@ -66,7 +66,7 @@ func TestJSONRoundTrip(t *testing.T) {
 	t.Parallel()
 	b := sharedBroker(t)
 	from, to := createTopic(t, b, 3), createTopic(t, b, 3)
-	mustRun(t, b, "a=1\n=\n\x00\xff=\xfe\r\né=\"<&>\"\n", "produce", from, "-K", "=", "-H", "source=till", "-H", "empty=")
+	mustRun(t, b, "a=1\n=\n\x00\xff=\xfe\r\né=\"<&>\"\n", "produce", from, "-D", `\n`, "-K", "=", "-H", "source=till", "-H", "empty=")
 	mustRun(t, b, "a=\nb=\n", "produce", from, "-K", "=", "-Z")
 	mustRun(t, b, "no\nkey\n\x00other\x00", "produce", from, "-D", `\x00`, "-p", "1")
 	mustRun(t, b, "all\nin\none\n", "produce", from, "-D", "", "-k", "key")
@@ -103,11 +103,10 @@ func TestProduceBadLines(t *testing.T) {
 		{"", "short\nshort\n" + strings.Repeat("x", 3<<20) + "\n", "line 3: exceeds the maximum record size of 1048588 bytes", 2},
 		{"--json", `{"payload":"a"}` + "\nb\n", "line 2: invalid character 'b'", 1},
 		{"--json", `{"payload":"a","headers":["a","` + strings.Repeat("x", 1<<20) + `"]}`, "record too large", 0},
-		{"-X batch.size=1000", strings.Repeat("x", 1000) + "\n", "the limit is 1000 (batch.size)", 0},
 		{"-X max.request.size=2000", strings.Repeat("x", 1990) + "\n", "the limit is 2000 (max.request.size)", 0},
 		{"-X buffer.memory=200", "x\n" + strings.Repeat("x", 190) + "\n", "the limit is 200 (buffer.memory)", 1},
-		// Only the client library knows the request overhead of a batch.
-		{"-X max.request.size=2000", "x\n" + strings.Repeat("x", 1900) + "\n", "line 2: MESSAGE_TOO_LARGE", 1},
+		// max.request.size also counts the request around the batch.
+		{"-X max.request.size=2000", "x\n" + strings.Repeat("x", 1900) + "\n", "line 2: record too large", 1},
 	} {
 		topic := createTopic(t, b, 1)
 		e := runCLI(t, b, strings.NewReader(c.input), append([]string{"produce", topic}, strings.Fields(c.args)...)...)

@@ -1,7 +1,6 @@
 package command
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -13,7 +12,6 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
-	"github.com/oncemq/oncemq/internal/broker/config"
 	"github.com/oncemq/oncemq/internal/cli"
 )
 
@@ -63,12 +61,6 @@ func fileSize(f *os.File) (bytes int64, regular bool) {
 func isTerminal(f *os.File) bool {
 	_, err := unix.IoctlGetWinsize(int(f.Fd()), unix.TIOCGWINSZ)
 	return err == nil
-}
-
-// brokersFlag adds -b.
-func brokersFlag(cmd *cobra.Command) *string {
-	return cmd.Flags().StringP("bootstrap", "b", cmp.Or(os.Getenv(config.BootstrapEnv), cli.DefaultBroker),
-		"bootstrap brokers, `HOST:PORT[,...]`; "+config.BootstrapEnv+" changes the default")
 }
 
 // jsonFlag adds --json.

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"os/signal"
+	"slices"
+	"strings"
 	"syscall"
 	"time"
 
@@ -14,8 +16,9 @@ import (
 	"github.com/oncemq/oncemq/internal/cli/recordfmt"
 )
 
-const consumeHelp = `Print the records of a topic, and follow it for new records until Ctrl-C. Records are in offset
-order within a partition; there is no order across partitions. -p selects partitions.
+const consumeHelp = `Print the records of one or more topics, and follow them for new records until Ctrl-C. Records are
+in offset order within a partition; there is no order across partitions. -p selects partitions of
+each topic. --json and %t in a format name each record's topic.
 
 Start position (-o)
   beginning   The oldest record. This is the default, as in kcat; Kafka's console consumer starts
@@ -56,6 +59,12 @@ Consumer groups
   Printed records are committed within a second and at exit, so a killed command skips nothing, but
   may print its last records again.
 
+Properties
+  -F (or --consumer.config) reads a Kafka or kcat properties file. The command honors
+  bootstrap.servers, client.id, isolation.level, group.id (unless -p is given) and auto.offset.reset;
+  flags take precedence. Tuning properties are ignored. TLS, SASL, and enable.auto.commit=false
+  with a group are errors.
+
 Consumer groups with a pipe on stdout
   - A record is committed only once the reader has read it, and the command waits for that before
     it exits. A reader that exits early causes exit code 1.
@@ -71,12 +80,11 @@ Consumer groups with a pipe on stdout
 
 func consumeCommand() *cobra.Command {
 	var o cli.ConsumeOptions
-	var offsets []string
 	var format, separator, delimiter string
 	var asJSON bool
 	cmd := &cobra.Command{
-		Use:   "consume TOPIC",
-		Short: "Print the records of a topic",
+		Use:   "consume TOPIC...",
+		Short: "Print the records of topics",
 		Long:  consumeHelp + clientHelp,
 		Example: `  # all existing records
   oncemq consume payments -e
@@ -93,34 +101,38 @@ func consumeCommand() *cobra.Command {
   # copy a topic with its settings, partitions and timestamps
   oncemq topic create copy --like payments
   oncemq consume payments -e --json | oncemq produce copy --json --keep-partitions`,
-		Args:              exactlyOne("topic"),
-		ValidArgsFunction: completeTopic,
+		Args:              cobra.ArbitraryArgs,
+		ValidArgsFunction: completeTopics,
 	}
 	flags := cmd.Flags()
-	brokers := brokersFlag(cmd)
+	brokers, config := clientFlags(cmd)
+	topicsOf := topicsFlag(cmd, "`TOPIC[,...]` to read, in addition to the arguments; may be repeated")
 	flags.Int32SliceVarP(&o.Partitions, "partition", "p", nil, "read partition `N[,...]` (default: all)")
 	cmd.Flag("partition").DefValue = "" // pflag would print it as []
 	checkGroup := groupFlag(cmd, &o.Group)
-	flags.StringArrayVarP(&offsets, "offset", "o", nil, "start `OFFSET`: beginning, end, N, -N or s@TIME; or e@TIME to stop at (default: beginning)")
-	flags.Int64VarP(&o.Count, "count", "c", 0, "exit after `N` records")
-	flags.BoolVarP(&o.ToEnd, "exit", "e", false, "exit at the offsets where the topic ended when the command started")
+	readRange := rangeFlags(cmd, &o)
 	flags.StringVarP(&format, "format", "f", "", "output `FORMAT` of each record")
 	flags.StringVarP(&separator, "key-separator", "K", "", "print the key and `SEPARATOR` before each value; accepts escapes such as \\t")
 	delimiterFlag(cmd, &delimiter, "print `DELIMITER` after each value")
 	jsonFlag(cmd, &asJSON, jsonUsage)
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
-		o.Topic = args[0]
+		o.Topics = topicsOf(args)
+		if len(o.Topics) == 0 || slices.Contains(o.Topics, "") {
+			return fmt.Errorf("expected one or more topics: %s (see --help)", cmd.UseLine())
+		}
+		o.Topics = slices.Compact(slices.Sorted(slices.Values(o.Topics)))
 		if o.Brokers, err = parseFlag("--bootstrap", *brokers, cli.ParseBrokers); err != nil {
 			return err
 		}
 		if err := checkGroup(); err != nil {
 			return err
 		}
-		if o.Range, err = offsetspec.ParseRange(offsets, time.Now()); err != nil {
-			return fmt.Errorf("--offset: %w", err)
+		startGiven, err := readRange()
+		if err != nil {
+			return err
 		}
-		if cmd.Flags().Changed("count") && o.Count < 1 {
-			return fmt.Errorf("--count: invalid value %d: must be at least 1", o.Count)
+		if err := config.ConfigureConsumer(&o, startGiven); err != nil {
+			return err
 		}
 		if o.Format, err = consumeFormat(cmd, format, separator, delimiter, asJSON); err != nil {
 			return err
@@ -136,6 +148,38 @@ func consumeCommand() *cobra.Command {
 		return failed(cli.Consume(cmd.Context(), environment(), o))
 	}
 	return cmd
+}
+
+// rangeFlags adds the flags that choose where to start and stop. The returned function validates
+// them and sets them in o after the flags are parsed, and reports whether one chose the start.
+func rangeFlags(cmd *cobra.Command, o *cli.ConsumeOptions) (read func() (startGiven bool, err error)) {
+	flags := cmd.Flags()
+	offsets := flags.StringArrayP("offset", "o", nil, "start `OFFSET`: beginning, end, N, -N or s@TIME; or e@TIME to stop at (default: beginning)")
+	fromBeginning := flags.Bool("from-beginning", false, "same as -o beginning")
+	flags.Int64VarP(&o.Count, "count", "c", 0, "exit after `N` records; also --max-messages")
+	aliasFlag(cmd, "count", "max-messages")
+	flags.BoolVarP(&o.ToEnd, "exit", "e", false, "exit at the offsets where the topics ended when the command started")
+	return func() (startGiven bool, err error) {
+		if o.Range, err = offsetspec.ParseRange(*offsets, time.Now()); err != nil {
+			return false, fmt.Errorf("--offset: %w", err)
+		}
+		startGiven = slices.ContainsFunc(*offsets, func(text string) bool { return !strings.HasPrefix(text, "e@") })
+		switch {
+		case startGiven && *fromBeginning:
+			return false, errors.New("--from-beginning and a start in --offset are mutually exclusive")
+		case flags.Changed("count") && o.Count < 1:
+			return false, fmt.Errorf("--count: invalid value %d: must be at least 1", o.Count)
+		}
+		return startGiven || *fromBeginning, nil
+	}
+}
+
+// topicsFlag adds --topic. The returned function lists the topics of the arguments and the flag.
+func topicsFlag(cmd *cobra.Command, usage string) (topics func(args []string) []string) {
+	named := cmd.Flags().StringSliceP("topic", "t", nil, usage)
+	cmd.Flag("topic").DefValue = "" // pflag would print it as []
+	_ = cmd.RegisterFlagCompletionFunc("topic", completeTopics)
+	return func(args []string) []string { return slices.Concat(args, *named) }
 }
 
 // groupFlag adds --group. The returned function validates it after the flags are parsed.

@@ -14,13 +14,21 @@ import (
 	"github.com/oncemq/oncemq/internal/cli/recordfmt"
 )
 
-const produceHelp = `Send each line of stdin, or of a file, as a record to an existing topic. A line ends at a newline
-or at the -D delimiter. All other bytes are sent unchanged, and an empty line is an empty value.
-With -D '' the whole input is one record.
+const produceHelp = `Send each line of stdin, or of a file, as a record to an existing topic.
 
-The exit code is 0 once every record is acknowledged, which means stored and fsynced. An invalid
-line stops the reading; earlier lines are still delivered. Ctrl-C also stops the reading, waits for
-the records in flight and reports any that were not delivered. A second Ctrl-C aborts the wait.
+The exit code is 0 once every record is acknowledged, which means stored and fsynced. Ctrl-C stops
+the reading, waits for the records in flight and reports any that were not delivered. A second
+Ctrl-C aborts the wait.
+
+Input
+  A line ends at LF or CRLF. A leading byte order mark is dropped, and UTF-16 with one is converted
+  to UTF-8. Blank lines are skipped with -K and --json; otherwise an empty line is an empty value.
+  With -D a line ends at that delimiter and every other byte is kept, so use -D '\n' for binary
+  lines. With -D '' the whole input is one record.
+
+  A file is checked first, and nothing is sent if a line is invalid. From a pipe, the lines before
+  an invalid one are delivered. After any failure the error says which lines are stored, and
+  --from-line continues after them.
 
 Idempotence
   This command is an idempotent producer by default. If a response is lost, because a connection
@@ -28,7 +36,7 @@ Idempotence
   sequence numbers, and the broker stores them once and in order.
 
   That covers one run only. Each run has a new producer ID, and the broker does not compare
-  contents. After a failed run, check with "oncemq consume" what was stored before you resend.
+  contents. After a failed run, send only the lines that were not stored.
 
 Keys and partitions
   -K   Split each line into key and value at the first separator. A line without one is an error.
@@ -47,23 +55,30 @@ JSON
 
     {"key": "invoice-1", "payload": "40.00", "headers": ["source", "till 3"], "ts": 1769817600000}
 
-  A null payload is a tombstone, invalid UTF-8 is {"base64": "..."}, and ts defaults to now. -v
-  prints objects too: topic, partition, offset. Retention counts from ts, so the command warns
-  about records that are already older than the topic's retention.ms. batch.size defaults to the
-  topic's max.message.bytes.
+  A null payload is a tombstone, invalid UTF-8 is {"base64": "..."}, and any other object, array or
+  number is sent as its JSON text. value is another name for payload, and headers may be an object.
+  ts is in Unix milliseconds and defaults to now. Retention counts from ts, so the command warns
+  about records that are already older than the topic's retention.ms. -v prints objects too: topic,
+  partition, offset.
 
 Properties
-  --property NAME=VALUE takes Kafka's producer properties, with Kafka's rules: acks=1, acks=0 or
-  retries=0 turn idempotence off with a warning, and are errors with enable.idempotence=true. An
-  unknown or unsupported property is an error. The defaults are Kafka's, except for client.id,
-  batch.size and max.request.size:
+  --property NAME=VALUE takes Kafka's producer properties, also under kcat's names, with Kafka's
+  rules: acks=1, acks=0 or retries=0 turn idempotence off with a warning, and are errors with
+  enable.idempotence=true. An unknown or unsupported property is an error.
+
+  -F (or --producer.config) reads a properties file, which may also hold bootstrap.servers and the
+  properties of other clients. Those that only tune another client are ignored. Those that cannot be
+  honored, such as TLS, SASL, transactions or another partitioner, are errors.
+
+  The defaults are Kafka's, except for client.id, max.request.size and batch.size, which is the
+  topic's max.message.bytes:
 
 `
 
 func produceCommand() *cobra.Command {
 	var o cli.ProduceOptions
-	var file, separator, delimiter, key, codec string
-	var headers, properties []string
+	var file, codec string
+	var properties []string
 	cmd := &cobra.Command{
 		Use:   "produce TOPIC",
 		Short: "Send lines as records to a topic",
@@ -73,58 +88,82 @@ func produceCommand() *cobra.Command {
   # a tombstone
   echo 'invoice-1:' | oncemq produce payments -K : -Z
   seq 100000 | oncemq produce payments -z zstd -X linger.ms=50`,
-		Args:              exactlyOne("topic"),
 		ValidArgsFunction: completeTopic,
 	}
 	flags := cmd.Flags()
-	topicOf := topicFlags(cmd, "send all records to partition `N`")
+	brokers, config := clientFlags(cmd)
+	topicsOf := topicsFlag(cmd, "`TOPIC` to send to, instead of the argument")
+	cmd.Args = func(cmd *cobra.Command, args []string) error { return exactlyOne("topic")(cmd, topicsOf(args)) }
+	partition := flags.Int32P("partition", "p", 0, "send all records to partition `N`")
 	flags.StringVarP(&file, "file", "f", "-", "read lines from `FILE` (-: stdin)")
-	flags.StringVarP(&separator, "key-separator", "K", "", "split each line into key and value at `SEPARATOR`; accepts escapes such as \\t")
-	flags.StringVarP(&key, "key", "k", "", "`KEY` for all records")
-	delimiterFlag(cmd, &delimiter, "`DELIMITER` between records")
-	flags.BoolVarP(&o.Input.EmptyIsNull, "null", "Z", false, "send an empty key or value as null")
-	flags.StringArrayVarP(&headers, "header", "H", nil, "header for all records, `NAME=VALUE`; may be repeated")
+	readInputFlags := inputFlags(cmd, &o)
 	flags.StringVarP(&codec, "compression", "z", "", "compress with `CODEC`: gzip, snappy, lz4 or zstd; same as -X compression.type=CODEC")
 	flags.StringArrayVarP(&properties, "property", "X", nil, "Kafka producer property, `NAME=VALUE`; may be repeated")
 	flags.BoolVarP(&o.Verbose, "verbose", "v", false, "print TOPIC/PARTITION @ OFFSET for each acknowledged record")
-	jsonFlag(cmd, &o.Input.JSON, "read JSON objects in the format of consume --json")
-	flags.BoolVar(&o.Input.KeepPartition, "keep-partitions", false, "with --json: send each record to the partition in its object")
+	aliasFlag(cmd, "property", "command-property", "producer-property")
 	_ = cmd.RegisterFlagCompletionFunc("property", completeProperty)
 	completeWord(cmd, "compression", "none", "gzip", "snappy", "lz4", "zstd")
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
+		o.Topic = topicsOf(args)[0]
+		if err := readInputFlags(); err != nil {
+			return err
+		}
+		if o.Partition, err = partitionFlag(cmd, "partition", *partition, 0, cli.AnyPartition); err != nil {
+			return err
+		}
+		if o.Brokers, err = parseFlag("--bootstrap", *brokers, cli.ParseBrokers); err != nil {
+			return err
+		}
+		if codec != "" {
+			properties = append(properties, "compression.type="+codec)
+		}
+		if o.Properties, err = cli.ParseProducerProperties(*config, properties); err != nil {
+			return err
+		}
+		return failed(produce(cmd, file, o))
+	}
+	return cmd
+}
+
+// inputFlags adds the flags that describe how lines become records. The returned function validates
+// them and sets them in o after the flags are parsed.
+func inputFlags(cmd *cobra.Command, o *cli.ProduceOptions) (read func() error) {
+	var delimiter string
+	flags := cmd.Flags()
+	separator := flags.StringP("key-separator", "K", "", "split each line into key and value at `SEPARATOR`; accepts escapes such as \\t")
+	key := flags.StringP("key", "k", "", "`KEY` for all records")
+	delimiterFlag(cmd, &delimiter, "`DELIMITER` between records; all other bytes are kept")
+	flags.BoolVarP(&o.Input.EmptyIsNull, "null", "Z", false, "send an empty key or value as null")
+	headers := flags.StringArrayP("header", "H", nil, "header for all records, `NAME=VALUE`; may be repeated")
+	jsonFlag(cmd, &o.Input.JSON, "read JSON objects in the format of consume --json")
+	flags.BoolVar(&o.Input.KeepPartition, "keep-partitions", false, "with --json: send each record to the partition in its object")
+	fromLine := flags.Int64("from-line", 1, "start at line `N`, to continue a failed run or to skip a header")
+	return func() (err error) {
 		if err := checkInputFlags(cmd, o.Input); err != nil {
 			return err
 		}
-		if o.Brokers, o.Topic, o.Partition, err = topicOf(args); err != nil {
-			return err
+		if *fromLine < 1 {
+			return fmt.Errorf("--from-line: invalid value %d: must be at least 1", *fromLine)
 		}
-		if cmd.Flags().Changed("key-separator") {
-			if o.Input.Separator, err = parseFlag("--key-separator", separator, recordfmt.ParseSeparator); err != nil {
+		o.SkipLines, o.Text = *fromLine-1, !flags.Changed("delimiter")
+		if flags.Changed("key-separator") {
+			if o.Input.Separator, err = parseFlag("--key-separator", *separator, recordfmt.ParseSeparator); err != nil {
 				return err
 			}
 		}
-		if cmd.Flags().Changed("key") {
-			o.Input.Key = []byte(key)
+		if flags.Changed("key") {
+			o.Input.Key = []byte(*key)
 		}
-		if o.Delimiter, err = parseFlag("--delimiter", delimiter, recordfmt.Unescape); err != nil {
-			return err
-		}
-		for _, text := range headers {
+		for _, text := range *headers {
 			h, err := parseFlag("--header", text, recordfmt.ParseHeader)
 			if err != nil {
 				return err
 			}
 			o.Headers = append(o.Headers, h)
 		}
-		if codec != "" {
-			properties = append(properties, "compression.type="+codec)
-		}
-		if o.Properties, err = cli.ParseProducerProperties(properties); err != nil {
-			return fmt.Errorf("--property: %w", err)
-		}
-		return failed(produce(cmd, file, o))
+		o.Delimiter, err = parseFlag("--delimiter", delimiter, recordfmt.Unescape)
+		return err
 	}
-	return cmd
 }
 
 // checkInputFlags rejects flags that describe the input in conflicting ways.

@@ -120,6 +120,9 @@ func parseTime(text string, now time.Time) (time.Time, error) {
 	return time.Time{}, fmt.Errorf("invalid time %q: must be Unix milliseconds, 2026-01-31, 2026-01-31T15:04, or -15m for 15 minutes ago", text)
 }
 
+// FromEnd returns r with its start at the end of the partition.
+func (r Range) FromEnd() Range { return Range{start: fromEnd, Until: r.Until} }
+
 // Offset returns the start offset and whether the range starts at an absolute offset.
 func (r Range) Offset() (offset int64, named bool) { return r.n, r.start == fromOffset }
 

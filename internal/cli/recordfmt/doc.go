@@ -3,8 +3,8 @@
 //
 // Invariants:
 //
-//  1. Keys and values pass through byte for byte. Delimiters and separators are removed; nothing
-//     else is trimmed.
+//  1. Keys and values pass through byte for byte. Line ends, delimiters and separators are removed;
+//     nothing else is trimmed.
 //  2. JSON output round-trips through Input with the same key, value, headers and timestamp.
 //     Invalid UTF-8 is base64-encoded, null differs from empty, and input that JSON decoding would
 //     alter is rejected.

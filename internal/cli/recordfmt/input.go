@@ -5,6 +5,8 @@ import (
 	"fmt"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/base/textfile"
 )
 
 // Input describes how an input line maps to a record.
@@ -18,10 +20,22 @@ type Input struct {
 	EmptyIsNull bool
 }
 
+// Blank reports whether line is only white space in a format in which a record has more than that.
+// Without a separator or JSON, such a line is a value.
+func (in *Input) Blank(line []byte) bool {
+	if in.JSON {
+		line = trimBOM(line)
+	}
+	return (in.JSON || in.Separator != nil) && len(bytes.TrimSpace(line)) == 0
+}
+
+// trimBOM removes the byte order mark that begins each part of concatenated files.
+func trimBOM(line []byte) []byte { return bytes.TrimPrefix(line, []byte(textfile.BOM)) }
+
 // Parse sets the key and value of r, and for JSON its headers and timestamp. r may alias line.
 func (in *Input) Parse(line []byte, r *kgo.Record) error {
 	if in.JSON {
-		return parseJSON(line, r, in.KeepPartition)
+		return parseJSON(trimBOM(line), r, in.KeepPartition)
 	}
 	r.Key, r.Value = in.Key, line
 	if in.Separator != nil {

@@ -216,3 +216,34 @@ func TestSplitterDelimiters(t *testing.T) {
 		t.Errorf("empty delimiter: split() = %q, %v", lines, err)
 	}
 }
+
+func TestSplitterCRLFAndSkip(t *testing.T) {
+	for _, c := range []struct {
+		text, want string // want is separated by |
+		skip       int64
+		err        error
+	}{
+		{"12345\r\nb\n\r\nc\r\r\nd\re\n", "12345|b||c\r|d\re", 0, nil},
+		{"a\r\nb\r", "a|b", 0, nil},
+		{"a\nb\r", "a|b\r", 0, nil},
+		{"a\rb\r", "", 0, ErrCRLineEnds},
+		{"far too long\r\nb\nc", "c", 2, nil},
+		{"a\nfar too long", "", 2, nil},
+	} {
+		for _, size := range []int{1, len(c.text)} {
+			var lines []string
+			s := &Splitter{Delimiter: []byte("\n"), CRLF: true, Skip: c.skip, Max: 5, TooLong: func() error { return errTooLong }}
+			s.Line = func(line []byte) error {
+				lines = append(lines, string(line))
+				return nil
+			}
+			var err error
+			for block := range slices.Chunk([]byte(c.text), size) {
+				err = errors.Join(err, s.Write(block))
+			}
+			if err = errors.Join(err, s.End()); strings.Join(lines, "|") != c.want || !errors.Is(err, c.err) || s.Skip != 0 {
+				t.Errorf("%q in blocks of %d: %q, %v, want %q, %v", c.text, size, lines, err, c.want, c.err)
+			}
+		}
+	}
+}

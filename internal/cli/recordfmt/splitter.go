@@ -1,15 +1,26 @@
 package recordfmt
 
-import "bytes"
+import (
+	"bytes"
+	"errors"
+)
+
+// ErrCRLineEnds means that the input is one line only because its lines end in a bare CR.
+var ErrCRLineEnds = errors.New("the lines end in CR without LF")
 
 // Splitter splits blocks of input at a delimiter. The parts are called lines.
 type Splitter struct {
 	Delimiter []byte // if empty, the whole input is one line
+	CRLF      bool   // a CR before the delimiter belongs to the line end
 	// receives each line without its delimiter, valid only during the call
 	Line    func(line []byte) error
 	TooLong func() error // called when a line exceeds Max bytes
 	Max     int
+	Skip    int64 // lines that are still to be discarded, whatever their length
+
 	partial []byte // incomplete line from earlier blocks
+	split   bool   // a delimiter was found
+	hadCR   bool   // the last line ended in CRLF
 }
 
 // Write processes a block. It returns the first error from Line or TooLong, after which the
@@ -24,28 +35,45 @@ func (s *Splitter) Write(block []byte) error {
 			break
 		}
 		line := rest[:searched+at]
-		if len(line) > s.Max {
-			return s.TooLong()
+		rest, searched, s.split = rest[len(line)+len(s.Delimiter):], 0, true
+		if s.CRLF {
+			line, s.hadCR = bytes.CutSuffix(line, []byte{'\r'})
 		}
-		if err := s.Line(line); err != nil {
+		if err := s.emit(line); err != nil {
 			return err
 		}
-		rest, searched = rest[len(line)+len(s.Delimiter):], 0
 	}
-	if len(rest) > s.Max+max(len(s.Delimiter)-1, 0) {
+	switch {
+	case s.Skip > 0:
+		rest = rest[max(0, len(rest)-len(s.Delimiter)-1):]
+	case len(bytes.TrimSuffix(rest, []byte{'\r'})) > s.Max+max(len(s.Delimiter)-1, 0):
 		return s.TooLong()
 	}
 	s.partial = append(s.partial[:0], rest...)
 	return nil
 }
 
-// End emits the last line if the input did not end with a delimiter.
+// End emits the last line if the input did not end with a delimiter. With CRLF it may return
+// ErrCRLineEnds instead.
 func (s *Splitter) End() error {
 	switch {
 	case len(s.partial) == 0:
 		return nil
-	case len(s.partial) > s.Max:
+	case s.CRLF && !s.split && bytes.Count(s.partial, []byte{'\r'}) > 1:
+		return ErrCRLineEnds
+	case s.hadCR: // a shell's "$(cat FILE)" removes only the LF of the last line
+		return s.emit(bytes.TrimSuffix(s.partial, []byte{'\r'}))
+	}
+	return s.emit(s.partial)
+}
+
+func (s *Splitter) emit(line []byte) error {
+	switch {
+	case s.Skip > 0:
+		s.Skip--
+		return nil
+	case len(line) > s.Max:
 		return s.TooLong()
 	}
-	return s.Line(s.partial)
+	return s.Line(line)
 }

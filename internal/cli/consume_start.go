@@ -1,0 +1,148 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+func comparePartitions(a, b topicPartition) int {
+	return cmp.Or(strings.Compare(a.topic, b.topic), cmp.Compare(a.partition, b.partition))
+}
+
+// flatten converts from the client's form of a set of partitions, and sorts them.
+func flatten(numbers map[string][]int32) []topicPartition {
+	var partitions []topicPartition
+	for topic := range numbers {
+		partitions = append(partitions, partitionsOf(topic, numbers[topic])...)
+	}
+	slices.SortFunc(partitions, comparePartitions)
+	return partitions
+}
+
+// nestByTopic converts to the client's form of a value per partition.
+func nestByTopic[Value any](values map[topicPartition]Value) map[string]map[int32]Value {
+	nested := make(map[string]map[int32]Value)
+	for partition, value := range values {
+		if nested[partition.topic] == nil {
+			nested[partition.topic] = make(map[int32]Value)
+		}
+		nested[partition.topic][partition.partition] = value
+	}
+	return nested
+}
+
+// topicLeaders returns the leaders of topics, which must all exist.
+func (c *connection) topicLeaders(ctx context.Context, topics []string) (*leaders, error) {
+	var missing failures
+	details := existingTopics(topics, c.lookupTopics(ctx, topics), &missing)
+	return c.leaders(details...), missing.err()
+}
+
+// chosenPartitions returns the partitions of each topic that have the given numbers, which must
+// exist, or all partitions if there are no numbers.
+func chosenPartitions(topics kadm.TopicDetails, numbers []int32) ([]topicPartition, error) {
+	if len(numbers) == 0 {
+		numbers = []int32{AnyPartition}
+	}
+	var partitions []topicPartition
+	for _, topic := range topics.Sorted() {
+		for _, number := range numbers {
+			selected, err := selectPartitions(topic, number)
+			if err != nil {
+				return nil, err
+			}
+			partitions = append(partitions, partitionsOf(topic.Topic, selected)...)
+		}
+	}
+	slices.SortFunc(partitions, comparePartitions)
+	return slices.Compact(partitions), nil
+}
+
+// bounds holds the offsets of a partition that decide where to start and stop.
+type bounds struct {
+	log      span
+	from     int64            // first offset at or after Range.From
+	end      int64            // the log end, or the offset of Range.Until
+	epochEnd *kgo.EpochOffset // where the epoch of the committed offset ends; nil if there is none
+}
+
+// listBounds returns the bounds of every partition or an error, because reading only some of them
+// would look like a complete result.
+func (c *consumer) listBounds(ctx context.Context, l *leaders, partitions []topicPartition, committed map[topicPartition]kgo.EpochOffset) (map[topicPartition]bounds, error) {
+	epochEnds, err := c.cluster.epochEnds(ctx, committed)
+	if err != nil {
+		return nil, err
+	}
+	atTime := func(t time.Time) results[topicPartition, int64] {
+		if t.IsZero() {
+			return nil
+		}
+		return l.offsets(ctx, partitions, max(t.UnixMilli(), 0))
+	}
+	begins, ends := l.offsets(ctx, partitions, logStart), l.epochOffsets(ctx, partitions, logEnd)
+	from, until := atTime(c.o.Range.From), atTime(c.o.Range.Until)
+	if ctx.Err() != nil {
+		return nil, ErrInterrupted
+	}
+	var missing failures
+	all := make(map[topicPartition]bounds, len(partitions))
+	for _, at := range partitions {
+		missing.add(cmp.Or(begins[at].err, ends[at].err, from[at].err, until[at].err), "list offsets of %v", at)
+		log := span{begins[at].value, ends[at].value.Offset, ends[at].value.Epoch}
+		orLogEnd := func(offsets results[topicPartition, int64]) int64 {
+			if offset := offsets.known(at); offset != nil && *offset >= 0 {
+				return *offset
+			}
+			return log.end
+		}
+		all[at] = bounds{log, orLogEnd(from), max(min(orLogEnd(until), log.end), log.begin), epochEnds[at]}
+	}
+	return all, missing.err()
+}
+
+// startOffsets chooses where to start in each partition, preferring its committed offset.
+// Partitions with something to read are added to c.reading.
+func (c *consumer) startOffsets(ctx context.Context, l *leaders, partitions []topicPartition, committed map[topicPartition]kgo.EpochOffset) (map[topicPartition]kgo.Offset, error) {
+	all, err := c.listBounds(ctx, l, partitions, committed)
+	if err != nil {
+		return nil, err
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	starts := make(map[topicPartition]kgo.Offset)
+	for _, partition := range partitions {
+		b := all[partition]
+		start := startAt(c.o.Range.FirstOffset(b.log.begin, b.end, b.from), b.log)
+		commit, resumed := committed[partition]
+		if resumed {
+			var reason string
+			if start, reason = resumeAt(commit, b.epochEnd, b.log); reason != "" {
+				c.reporter.printf("%v: committed offset %d of group %s %s; resuming at offset %d",
+					partition, commit.Offset, c.o.Group, reason, start.Offset)
+			}
+		} else if at, named := c.o.Range.Offset(); named && at < b.log.begin {
+			c.reporter.printf("%v begins at offset %d", partition, b.log.begin)
+		}
+		// Without a commit, the next run would evaluate --offset again and skip what arrived since.
+		// An offset past the log end is not committed, because it would be out of range.
+		if c.progress != nil && (!resumed || start != commit) && start.Offset <= b.log.end {
+			c.progress.start(partition, start)
+		}
+		next := min(start.Offset, b.end) // if the start is past the log end, wait at the log end
+		starts[partition] = kgo.NewOffset().At(next).WithEpoch(start.Epoch)
+		if c.o.ToEnd && next == b.end {
+			continue
+		}
+		c.reading[partition] = &partitionState{from: start.Offset, next: next, end: b.end}
+		if c.o.ToEnd {
+			c.offsetsTotal += b.end - next
+		}
+	}
+	return starts, nil
+}

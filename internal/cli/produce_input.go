@@ -1,0 +1,140 @@
+package cli
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"sync/atomic"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/base/textfile"
+	"github.com/oncemq/oncemq/internal/cli/recordfmt"
+)
+
+// jsonGrowth is the maximum factor by which JSON escaping expands a record.
+const jsonGrowth = 6
+
+// checkFile parses a regular file to its end and rewinds it. A run that stops at an invalid line
+// invites a second run with the corrected file, which would store the earlier lines twice.
+func (p *producer) checkFile(in io.Reader) error {
+	file, ok := in.(io.Seeker)
+	if !ok || p.inBytes == 0 {
+		return nil
+	}
+	start, err := file.Seek(0, io.SeekCurrent)
+	if err != nil {
+		return nil // each line is checked again before it is sent
+	}
+	defer p.reporter.watch(p.now, func(took time.Duration) string {
+		return "checking the input" + FormatProgress(p.read.Load(), p.inBytes, took)
+	})()
+	err = p.scan(in, func(*kgo.Record) error { return nil })
+	if errors.Is(err, ErrInterrupted) {
+		err = ErrInterrupted // the line number is of no use
+	}
+	if err == nil {
+		_, err = file.Seek(start, io.SeekStart)
+	}
+	if err != nil {
+		return fmt.Errorf("%w; nothing was sent", err)
+	}
+	return nil
+}
+
+// scan calls visit with the record of each line of in, and sets p.line to each line that it has
+// finished. It stops at the first error, which names the line.
+func (p *producer) scan(in io.Reader, visit func(*kgo.Record) error) error {
+	p.read.Store(0)
+	p.line = p.o.SkipLines
+	in = countingReader{in, &p.read}
+	limit := p.limits.record
+	lines := &recordfmt.Splitter{Delimiter: p.o.Delimiter, CRLF: p.o.Text, Skip: p.o.SkipLines, Max: limit.bytes}
+	if p.o.Text {
+		in = textfile.NewReader(in)
+	}
+	if p.o.Input.JSON {
+		lines.Max *= jsonGrowth
+	}
+	lines.TooLong = func() error {
+		return fmt.Errorf("exceeds the maximum record size of %d bytes (%s)", limit.bytes, limit.name)
+	}
+	lines.Line = func(line []byte) error {
+		record, err := p.parse(line)
+		if record != nil {
+			err = visit(record)
+		}
+		if err == nil {
+			p.line++
+		}
+		return err
+	}
+	source := newBlockReader(in)
+	defer source.close()
+	err := source.each(p.stop, lines.Write)
+	if err == nil && p.inBytes == 0 {
+		err = p.stop.Err() // Ctrl-C also ends the writer of a pipe, perhaps within a line
+	}
+	if err == nil {
+		err = lines.End()
+	}
+	return p.scanError(err, lines.Skip)
+}
+
+// scanError adds the position to the error that ended a scan. unskipped is the number of lines that
+// were still to be skipped.
+func (p *producer) scanError(err error, unskipped int64) error {
+	switch {
+	case err == nil && unskipped > 0:
+		return fmt.Errorf("cannot start at line %d: the input has only %s", p.o.SkipLines+1, FormatCount(p.line-unskipped, "line"))
+	case err == nil:
+		return nil
+	case p.stop.Err() != nil && errors.Is(err, context.Canceled):
+		return fmt.Errorf("%w after line %d", ErrInterrupted, p.line)
+	case p.o.Input.JSON: // the advice below does not apply
+	case errors.Is(err, recordfmt.ErrCRLineEnds):
+		err = fmt.Errorf(`%w: use -D '\r' to split at CR, or -D '' for one record`, err)
+	case errors.Is(err, textfile.ErrEncoding):
+		err = fmt.Errorf(`%w, or use -D '\n' to send its bytes unchanged`, err)
+	}
+	return fmt.Errorf("line %d: %w", p.line-unskipped+1, err)
+}
+
+// parse returns the record of a line, or nil for a line that is skipped.
+func (p *producer) parse(line []byte) (*kgo.Record, error) {
+	if p.o.Text && p.o.Input.Blank(line) {
+		return nil, nil
+	}
+	record := &kgo.Record{Topic: p.o.Topic, Partition: max(p.o.Partition, 0)}
+	if err := p.o.Input.Parse(bytes.Clone(line), record); err != nil {
+		return nil, err
+	}
+	if int(record.Partition) >= p.partitions {
+		return nil, fmt.Errorf("topic %s has no partition %d", p.o.Topic, record.Partition)
+	}
+	if err := p.checkTimestamp(record.Timestamp); err != nil {
+		return nil, err
+	}
+	record.Headers = append(record.Headers, p.o.Headers...)
+	if size, limit := batchBytes(record), p.limits.record; size+limit.overhead > limit.bytes {
+		return nil, fmt.Errorf("record too large: %d bytes take %d with their framing, and the limit is %d (%s)",
+			len(line), size+limit.overhead, limit.bytes, limit.name)
+	}
+	return record, nil
+}
+
+// countingReader adds the bytes that it reads to a counter.
+type countingReader struct {
+	r     io.Reader
+	bytes *atomic.Int64
+}
+
+// Read implements io.Reader.
+func (c countingReader) Read(p []byte) (int, error) {
+	n, err := c.r.Read(p)
+	c.bytes.Add(int64(n))
+	return n, err
+}
