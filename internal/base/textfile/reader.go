@@ -1,8 +1,12 @@
 // Package textfile reads text as editors and shells save it, and parses Java properties files.
 //
-// Decoding never replaces a character: input that cannot be converted exactly is an error. The
-// decoders of golang.org/x/text substitute U+FFFD instead, and hold back a first line that is
-// shorter than a byte order mark (BOM).
+// Invariants:
+//
+//  1. Decoding never replaces a character: input that cannot be converted exactly is an error.
+//  2. A complete line is returned without waiting for more input.
+//
+// The decoders of golang.org/x/text keep neither: they substitute U+FFFD, and hold back a first
+// line that is shorter than a byte order mark (BOM).
 package textfile
 
 import (
