@@ -21,8 +21,8 @@
 //     Only reading input, following a topic and waiting for the reader of stdout have no limit.
 //
 // Produce: blockReader reads a block on its own goroutine, and recordfmt.Splitter finds the lines.
-// producer.parse copies each line and parses it with recordfmt.Input. producer.send passes the record
-// to franz-go, which blocks while its buffer is full. producer.done counts the result.
+// producer.parse copies each line and parses it with recordfmt.Input. producer.send passes the
+// record to franz-go, which blocks while its buffer is full. producer.done counts the result.
 //
 // Consume: consumer.handleRecord drops records outside the requested range and formats the rest
 // with recordfmt.Format into a buffer, which is flushed whenever no more records are waiting. In a

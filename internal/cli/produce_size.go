@@ -30,7 +30,7 @@ func requestOverhead(clientID, topic string) int {
 	return fixed + len(clientID) + max(len(topic), topicIDBytes)
 }
 
-// set derives the limits. topicMax is the topic's max.message.bytes, or negative if that is unknown.
+// set derives the limits. topicMax is the topic's max.message.bytes, or negative if unknown.
 func (l *sizeLimits) set(p *ProducerProperties, topic string, topicMax int) {
 	l.record = sizeLimit{"max.request.size", int(p.requestBytes), requestOverhead(p.clientID, topic)}
 	tighten := func(name string, bytes int) {

@@ -11,8 +11,8 @@ import (
 )
 
 // ClientConfig is a client properties file, as Kafka's tools and kcat read it. Producers, consumers
-// and admin tools share such a file, so each command takes the properties that apply to it. The zero
-// value is an empty file.
+// and admin tools share such a file, so each command takes the properties that apply to it. The
+// zero value is an empty file.
 type ClientConfig struct {
 	Brokers  []string // from bootstrap.servers; nil if that is not set
 	Warnings []string // about ignored properties
@@ -20,7 +20,7 @@ type ClientConfig struct {
 	assignments map[string]assignment // by Kafka's name
 }
 
-// checkedProperties are the properties, other than the producer's, that a command honors or rejects.
+// checkedProperties are those, other than the producer's, that a command honors or rejects.
 var checkedProperties = []string{"auto.offset.reset", "bootstrap.servers", "enable.auto.commit", "group.id", "isolation.level"}
 
 // rejectedProperties change where or what any client sends, in ways that these commands cannot.

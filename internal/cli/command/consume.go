@@ -61,9 +61,9 @@ Consumer groups
 
 Properties
   -F (or --consumer.config) reads a Kafka or kcat properties file. The command honors
-  bootstrap.servers, client.id, isolation.level, group.id (unless -p is given) and auto.offset.reset;
-  flags take precedence. Tuning properties are ignored. TLS, SASL, and enable.auto.commit=false
-  with a group are errors.
+  bootstrap.servers, client.id, isolation.level, auto.offset.reset and, without -p, group.id. Flags
+  take precedence. Tuning properties are ignored. TLS, SASL, and enable.auto.commit=false with a
+  group are errors.
 
 Consumer groups with a pipe on stdout
   - A record is committed only once the reader has read it, and the command waits for that before
