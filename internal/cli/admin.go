@@ -11,7 +11,7 @@ import (
 // These commands request lists in pages (askInPages), from the leaders (askLeaders) or coordinators
 // (askCoordinators). They print what they get, and return what they do not as failures.
 func administer(ctx context.Context, env Env, brokers []string, run func(context.Context, Env, *connection) error) error {
-	c, err := connect(ctx, brokers, env.reporter(), kgo.ClientID("oncemq"))
+	c, err := connectToNodes(ctx, brokers, env.reporter(), kgo.ClientID("oncemq"))
 	if err != nil {
 		return err
 	}

@@ -81,9 +81,9 @@ type connection struct {
 	admin  *kadm.Client
 }
 
-// connect creates a client and waits until a broker responds, also at its advertised address. The
-// client then reconnects by itself and reports connection problems to n.
-func connect(ctx context.Context, brokers []string, n *reporter, options ...kgo.Opt) (*connection, error) {
+// connectToNodes is connect for a command that sends requests to particular nodes. It also checks
+// the advertised address of the broker that responds.
+func connectToNodes(ctx context.Context, brokers []string, n *reporter, options ...kgo.Opt) (*connection, error) {
 	first, node, err := firstResponder(ctx, probe, brokers)
 	if err != nil {
 		return nil, err
@@ -91,21 +91,21 @@ func connect(ctx context.Context, brokers []string, n *reporter, options ...kgo.
 	if err := checkAdvertised(ctx, probe, brokers[first], node); err != nil {
 		return nil, err
 	}
-	return connectUnchecked(ctx, slices.Concat(brokers[first:], brokers[:first]), n, options...)
+	return newConnection(ctx, slices.Concat(brokers[first:], brokers[:first]), n, options...)
 }
 
-// connectForMetadata is connect for a command that only sends Metadata requests. The bootstrap
-// brokers serve those whatever address they advertise.
-func connectForMetadata(ctx context.Context, brokers []string, n *reporter, options ...kgo.Opt) (*connection, error) {
+// connect creates a client and waits until a bootstrap broker responds, which is enough for
+// Metadata requests. The client then reconnects by itself and reports connection problems to n.
+func connect(ctx context.Context, brokers []string, n *reporter, options ...kgo.Opt) (*connection, error) {
 	first, _, err := firstResponder(ctx, probe, brokers)
 	if err != nil {
 		return nil, err
 	}
-	return connectUnchecked(ctx, slices.Concat(brokers[first:], brokers[:first]), n, options...)
+	return newConnection(ctx, slices.Concat(brokers[first:], brokers[:first]), n, options...)
 }
 
-// connectUnchecked creates a client and gets the list of nodes, asking brokers in order.
-func connectUnchecked(ctx context.Context, brokers []string, n *reporter, options ...kgo.Opt) (*connection, error) {
+// newConnection creates a client and gets the list of nodes, asking brokers in order.
+func newConnection(ctx context.Context, brokers []string, n *reporter, options ...kgo.Opt) (*connection, error) {
 	reach := &reachability{reporter: n, reachable: make(map[string]bool)}
 	// A retried metadata request must not be served from the client's cache.
 	options = append([]kgo.Opt{kgo.SeedBrokers(brokers...), kgo.WithHooks(reach), kgo.MetadataMinAge(retryInterval)}, options...)

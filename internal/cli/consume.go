@@ -46,7 +46,7 @@ func Consume(stop context.Context, env Env, o ConsumeOptions) error {
 	if o.ReadCommitted {
 		isolation = kgo.ReadCommitted()
 	}
-	c, err := connect(stop, o.Brokers, n, append(run.groupOptions(),
+	c, err := connectToNodes(stop, o.Brokers, n, append(run.groupOptions(),
 		kgo.ClientID(cmp.Or(o.ClientID, "oncemq")),
 		kgo.FetchIsolationLevel(isolation),
 		kgo.MetadataMinAge(metadataMinAge),
@@ -60,7 +60,7 @@ func Consume(stop context.Context, env Env, o ConsumeOptions) error {
 		return err
 	}
 	defer c.close()
-	l, err := c.topicLeaders(stop, o.Topics)
+	l, err := c.topicLeaders(stop, env, o.Topics)
 	if err != nil {
 		return err
 	}

@@ -164,7 +164,7 @@ func (c *consumer) resume(ctx context.Context, offsets map[string]map[int32]kgo.
 		}
 	}
 	var starts map[topicPartition]kgo.Offset
-	l, err := c.cluster.topicLeaders(ctx, c.o.Topics)
+	l, err := c.cluster.topicLeaders(ctx, Env{Now: c.now}, c.o.Topics)
 	if err == nil {
 		starts, err = c.startOffsets(ctx, l, flatten(partitions), committed)
 	}

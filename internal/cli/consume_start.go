@@ -38,10 +38,10 @@ func nestByTopic[Value any](values map[topicPartition]Value) map[string]map[int3
 }
 
 // topicLeaders returns the leaders of topics, which must all exist.
-func (c *connection) topicLeaders(ctx context.Context, topics []string) (*leaders, error) {
+func (c *connection) topicLeaders(ctx context.Context, env Env, topics []string) (*leaders, error) {
 	var missing failures
 	details := existingTopics(topics, c.lookupTopics(ctx, topics), &missing)
-	return c.leaders(details...), missing.err()
+	return c.leaders(env, details...), missing.err()
 }
 
 // chosenPartitions returns the partitions of each topic that have the given numbers, which must

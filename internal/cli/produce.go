@@ -60,7 +60,7 @@ func Produce(stop, abort context.Context, env Env, o ProduceOptions) error {
 		// JSON input. Only monitor enforces the timeout here.
 		options = append(options, kgo.RecordDeliveryTimeout(0))
 	}
-	c, err := connect(stop, o.Brokers, n, options...)
+	c, err := connectToNodes(stop, o.Brokers, n, options...)
 	if err != nil {
 		return err
 	}

@@ -186,7 +186,7 @@ type listedTopic struct {
 
 // ListTopics prints the topic names in sorted order.
 func ListTopics(ctx context.Context, env Env, brokers []string, asJSON bool) error {
-	c, err := connectForMetadata(ctx, brokers, env.reporter(), kgo.ClientID("oncemq"))
+	c, err := connect(ctx, brokers, env.reporter(), kgo.ClientID("oncemq"))
 	if err != nil {
 		return err
 	}
