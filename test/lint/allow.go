@@ -43,6 +43,7 @@ var exceptions = []exception{
 	{"sleep", "internal/cluster/node/fulldisk_test.go:sendUntil", inBubble},
 	{"sleep", "internal/cluster/transport/faults_test.go:breakConnections", inBubble},
 	{"sleep", "internal/consumergroup/coordinator/fakes_test.go:pass", inBubble},
+	{"sleep", "internal/server/fetch/listoffsets_test.go:TestSlowSearchesDoNotFailLaterPartitions", inBubble},
 	{"sleep", "internal/server/groups/retention_test.go:pass", inBubble},
 	{"sleep", "internal/server/reaper_test.go:TestNegativeIdleTimeoutKeepsConnections", inBubble},
 	{"sleep", "internal/server/reaper_test.go:TestSlowSenderStaysConnected", inBubble},
