@@ -53,7 +53,7 @@ func clientFlags(cmd *cobra.Command) (brokers *string, file *cli.ClientConfig) {
 }
 
 func readClientConfig(path string) (cli.ClientConfig, error) {
-	f, err := os.Open(path)
+	f, err := openPath(path)
 	if err != nil {
 		return cli.ClientConfig{}, err
 	}

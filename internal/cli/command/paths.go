@@ -30,6 +30,15 @@ func expandHome(path string) (string, error) {
 	return filepath.Join(home, rest), nil
 }
 
+// openPath opens a file that the user has named, for reading.
+func openPath(path string) (*os.File, error) {
+	path, err := expandHome(path)
+	if err != nil {
+		return nil, err
+	}
+	return os.Open(path)
+}
+
 func exists(path string) bool {
 	_, err := os.Lstat(path)
 	return err == nil

@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
 // checkConfig runs serve --check-config, and returns its standard output and standard error.
@@ -65,7 +67,14 @@ func TestHomeIsExpandedInEverySource(t *testing.T) {
 func TestHomeIsExpandedInOtherCommands(t *testing.T) {
 	home := t.TempDir()
 	t.Setenv("HOME", home)
-	for _, line := range []string{"check-data ~/missing", "accept-loss ~/missing t/0"} {
+	unused, err := brokerproc.FreeAddr()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, line := range []string{
+		"check-data ~/missing", "accept-loss ~/missing t/0",
+		"produce t --file=~/missing -b " + unused, "topic list --command-config=~/missing -b " + unused,
+	} {
 		root := rootCommand()
 		root.SetArgs(strings.Fields(line))
 		if err := root.ExecuteContext(t.Context()); err == nil || !strings.Contains(err.Error(), home+"/missing") {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"os"
 	"os/signal"
 	"syscall"
 
@@ -178,7 +177,7 @@ func checkInputFlags(cmd *cobra.Command, input recordfmt.Input) error {
 func produce(cmd *cobra.Command, file string, o cli.ProduceOptions) error {
 	env := environment()
 	if file != "-" {
-		f, err := os.Open(file)
+		f, err := openPath(file)
 		if err != nil {
 			return err
 		}

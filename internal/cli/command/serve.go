@@ -143,11 +143,7 @@ func serveCommand() *cobra.Command {
 const configFileBytesMax = 1 << 20
 
 func readConfigFile(name string) ([]byte, error) {
-	name, err := expandHome(name)
-	if err != nil {
-		return nil, err
-	}
-	file, err := os.Open(name)
+	file, err := openPath(name)
 	if err != nil {
 		return nil, err
 	}
