@@ -88,7 +88,7 @@ func TestRepeatedBrokersAreMerged(t *testing.T) {
 				{a, b, b, "ignoring " + a + ", which is another cluster"},
 				{"", a, a, `ignoring ""`},
 			} {
-				cmd, stderr, _ := parseOnly(t, "topic", "list", "-b", c.first, "--bootstrap", c.last)
+				cmd, stderr, _ := parseOnly(t, "topic", "list", "-b", c.first, "--bootstrap-server", c.last)
 				if got := cmd.Flag("bootstrap").Value.String(); got != c.want || !strings.Contains(stderr, c.warning) || (stderr == "") != (c.warning == "") {
 					t.Errorf("-b %s -b %s: brokers %s, stderr %q; want %s and %q", c.first, c.last, got, stderr, c.want, c.warning)
 				}
