@@ -27,7 +27,7 @@ func (c *CoreConfig) serverConfig(node int32) server.Config {
 // serverSettings picks the settings that the request handlers apply.
 func serverSettings(v settings.Values) server.Config {
 	return server.Config{
-		MaxConnections: v.Connections, ConnectionIdleMax: v.ConnectionIdleMax,
+		MaxConnections: v.Connections, NoConnections: v.Connections == 0, ConnectionIdleMax: v.ConnectionIdleMax,
 		RequestBytesMax: v.RequestBytes, QueuedRequestBytesMax: v.QueuedRequestBytes, FetchBytesMax: v.FetchBytes, FetchSessionsMax: v.FetchSessions,
 		NumPartitions: v.NumPartitions, NoAutoCreateTopics: !v.AutoCreateTopics, NoCompressedCheck: !v.CompressedCheck,
 	}

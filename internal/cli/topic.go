@@ -150,7 +150,7 @@ const minInSync = "min.insync.replicas"
 // is the topic's min.insync.replicas, or empty if unknown.
 func warnAboutReplication(n *reporter, factor int, minimum string) {
 	if required, _ := strconv.Atoi(minimum); factor > 0 && required > factor {
-		n.printf("warning: %s=%d exceeds the replication factor %d: every record with acks=all will be rejected", minInSync, required, factor)
+		n.printf("warning: %s=%d exceeds the replication factor %d: the broker caps it, so acks=all waits for all replicas", minInSync, required, factor)
 	}
 	if factor == 2 {
 		n.printf("warning: with replication factor 2, a OnceMQ partition is unavailable if either replica is down; 3 tolerates one failure")

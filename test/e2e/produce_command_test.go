@@ -369,9 +369,9 @@ func TestSecondInterruptEndsBlockedProduce(t *testing.T) {
 // A retriable error is reported once while produce retries, and again when it fails.
 func TestProduceReportsRetriableError(t *testing.T) {
 	t.Parallel()
-	b := sharedBroker(t)
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir(), Set: []string{"producer.id.max.per.partition=1"}})
 	topic := createTopic(t, b, 1)
-	mustRun(t, b, "", "topic", "alter", topic, "--config", "min.insync.replicas=2")
+	mustRun(t, b, "the only producer\n", "produce", topic)
 	e := runCLI(t, b, strings.NewReader("a\n"), "produce", topic, "-X", "delivery.timeout.ms=3000", "-X", "request.timeout.ms=2000")
 	const reason = "NOT_ENOUGH_REPLICAS (the ISR is smaller than min.insync.replicas"
 	meanwhile, end, _ := strings.Cut(e.stderr, "not acknowledged")

@@ -118,8 +118,10 @@ var settingCases = map[string]settingCase{
 		s.must(a.Code == 10, "%+v", a)
 	}},
 	"min.insync.replicas": {"2", nil, func(s *settingEnv) {
-		a := produce(s.t, s.c, s.topic, rawclient.Plain([]byte("x")).Bytes())
-		s.must(a.Code == 19, "%+v", a)
+		s.send(1, 10, time.Now()) // capped at the one replica
+		eventually(s.t, func() (bool, string) {
+			return strings.Contains(s.b.Output(), "min_insync_replicas=2 replication_factor=1"), s.b.Output()
+		})
 	}},
 	"num.partitions": {"3", nil, func(s *settingEnv) {
 		topic, err := s.c.CreateTopic(freshName(), -1)
@@ -158,6 +160,10 @@ var settingCases = map[string]settingCase{
 // testedElsewhere names the package tests for settings whose effect a single broker cannot show.
 var testedElsewhere = map[string]string{
 	"auto.leader.rebalance.enable":            "internal/cluster/node/transfer_test.go:TestLeaderBalanceFollowsSettings",
+	"compression.gzip.level":                  "internal/cluster/node/topicsettings_test.go:TestCompressionSettingsReachPartitionStatus",
+	"compression.lz4.level":                   "internal/cluster/node/topicsettings_test.go:TestCompressionSettingsReachPartitionStatus",
+	"compression.type":                        "internal/cluster/node/topicsettings_test.go:TestCompressionSettingsReachPartitionStatus",
+	"compression.zstd.level":                  "internal/cluster/node/topicsettings_test.go:TestCompressionSettingsReachPartitionStatus",
 	"leader.imbalance.check.interval.seconds": "internal/cluster/node/transfer_test.go:TestLeaderBalanceFollowsSettings",
 	"offsets.retention.check.interval.ms":     "internal/consumergroup/coordinator/coordinator_test.go:TestDeletedTopics",
 	"offsets.retention.minutes":               "internal/consumergroup/coordinator/coordinator_test.go:TestOffsetsExpire",
@@ -375,7 +381,7 @@ func mustBeTest(t *testing.T, location string) {
 	}
 }
 
-// A setting without an effect accepts only its default, and the rejection explains why.
+// A setting that is neither effective nor harmless accepts only its default. The rejection says why.
 func TestUnsupportedSettingsAreRejected(t *testing.T) {
 	t.Parallel()
 	b := sharedBroker(t)
@@ -389,12 +395,12 @@ func TestUnsupportedSettingsAreRejected(t *testing.T) {
 		}
 	}
 	for _, s := range settings.Brokers() {
-		if !s.Effective() {
+		if !s.Effective() && !s.Harmless() {
 			rejected(kmsg.ConfigResourceTypeBroker, "1", s)
 		}
 	}
 	for _, s := range settings.Topics() {
-		if s.Effective() {
+		if s.Effective() || s.Harmless() {
 			continue
 		}
 		rejected(kmsg.ConfigResourceTypeTopic, topic.Name, s)

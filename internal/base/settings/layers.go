@@ -1,7 +1,6 @@
 package settings
 
 import (
-	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -44,8 +43,8 @@ var topicOverrides = []struct{ name, broker string }{
 
 // brokers and topics hold all known settings, sorted by name.
 var (
-	brokers = sortByName(slices.Concat(table, flatten(fixedBrokerSettings)))
-	topics  = sortByName(slices.Concat(inheritFrom(brokers), flatten(fixedTopicSettings)))
+	brokers = sortByName(slices.Concat(table, flatten(fixedBrokerSettings), flattenHarmless(harmlessBrokerSettings)))
+	topics  = sortByName(slices.Concat(inheritFrom(brokers), flatten(fixedTopicSettings), flattenHarmless(harmlessTopicSettings)))
 )
 
 func sortByName(list []Setting) []Setting {
@@ -66,6 +65,9 @@ func inheritFrom(brokers []Setting) (list []Setting) {
 	for _, f := range topicOverrides {
 		s, _ := find(brokers, f.broker)
 		s.Name, s.Fallback = f.name, f.broker
+		if s.Name == "retention.ms" { // Kafka takes other negative times only from a broker
+			s.Min = -1
+		}
 		list = append(list, s)
 	}
 	return list
@@ -77,10 +79,10 @@ func Brokers() []Setting { return slices.Clone(brokers) }
 // Topics returns all known topic settings, sorted by name.
 func Topics() []Setting { return slices.Clone(topics) }
 
-// Broker looks up a broker setting. For an unknown name, the error suggests a similar one.
+// Broker looks up a broker setting. The error is an *UnknownError.
 func Broker(name string) (Setting, error) { return lookup(brokers, name) }
 
-// Topic looks up a topic setting. For an unknown name, the error suggests a similar one.
+// Topic looks up a topic setting. The error is an *UnknownError.
 func Topic(name string) (Setting, error) { return lookup(topics, name) }
 
 func lookup(list []Setting, name string) (Setting, error) {
@@ -88,11 +90,7 @@ func lookup(list []Setting, name string) (Setting, error) {
 	if ok {
 		return s, nil
 	}
-	var names []string
-	for _, s := range list {
-		names = append(names, s.Name)
-	}
-	return Setting{}, fmt.Errorf("unknown setting %.100s%s", name, Suggest(name, names))
+	return Setting{}, &UnknownError{name, list}
 }
 
 func find(list []Setting, name string) (Setting, bool) {
@@ -139,7 +137,7 @@ func (l Layers) Resolve(s Setting) []Value {
 	var values []Value
 	for source := FromNode; source < FromDefault; source++ {
 		for _, s := range chain {
-			if text, set := l[source][s.Name]; set {
+			if text, set := load(l[source], s.Name); set {
 				values = append(values, Value{s.Name, text, source})
 			}
 		}
@@ -153,7 +151,7 @@ func (l Layers) Resolve(s Setting) []Value {
 // ResolveTopic is Resolve for a topic setting. own holds the topic's overrides.
 func (l Layers) ResolveTopic(s Setting, own map[string]string) []Value {
 	var values []Value
-	if text, set := own[s.Name]; set {
+	if text, set := load(own, s.Name); set {
 		values = append(values, Value{s.Name, text, FromTopic})
 	}
 	if followed, ok := find(brokers, s.Fallback); ok {
@@ -162,24 +160,17 @@ func (l Layers) ResolveTopic(s Setting, own map[string]string) []Value {
 	return append(values, Value{s.Name, s.Default, FromDefault})
 }
 
-// TextFor returns the value converted to the time unit of s.
+// TextFor returns the value converted to the time unit of s. A negative time is unlimited in any
+// unit, and is only raised into the range of s.
 func (v Value) TextFor(s Setting) string {
-	from, to := unitMillis(v.Name), unitMillis(s.Name)
+	from, to := timeUnit(v.Name).Milliseconds(), timeUnit(s.Name).Milliseconds()
 	n, err := strconv.ParseInt(v.Text, 10, 64)
-	if from == to || err != nil || n < 0 {
+	switch {
+	case err != nil || to == 0 || !s.Effective():
 		return v.Text
-	}
-	return strconv.FormatInt(n*from/to, 10)
-}
-
-// unitMillis returns the unit of a setting in milliseconds, or 1 unless it is minutes or hours.
-func unitMillis(name string) int64 {
-	switch name[strings.LastIndexByte(name, '.')+1:] {
-	case "minutes":
-		return 60_000
-	case "hours":
-		return 3600_000
+	case n < 0:
+		return strconv.FormatInt(max(n, s.Min), 10)
 	default:
-		return 1
+		return strconv.FormatInt(n*(from/to), 10)
 	}
 }

@@ -1,25 +1,23 @@
 // Package settings defines the broker and topic settings: names, types, defaults, limits,
 // descriptions and precedence. Names and defaults are Kafka's where Kafka has the setting. Every
-// setting of Kafka 4.4 is known; those without an effect in OnceMQ accept only their default.
+// setting of Kafka 4.4 is known; one without an effect in OnceMQ accepts only its default, unless
+// every value is harmless.
 //
 // Invariants:
 //
 //  1. There is one table. Parsing, DescribeConfigs, the help text and the docs are generated from
 //     it or tested against it.
-//  2. An unknown name, a duplicate name or a value out of range is an error. Nothing is ignored or
-//     corrected.
-//  3. No duration exceeds 100 years, so adding one to a time in any unit cannot overflow.
+//  2. An unknown name, a duplicate name or a value out of range is an error. The ranges are
+//     Kafka's; where this broker has a narrower limit, Values holds the limit.
+//  3. No duration in Values exceeds 100 years, so adding one to a time in any unit cannot overflow.
+//  4. Store writes only values that release 0.1.0 applies safely.
 //
 // Parse turns an operator's NAME=VALUE into a field of Values. Dynamic changes are stored in the
 // cluster metadata, and each node applies them with Values.With and, per topic, Values.ForTopic.
 package settings
 
 import (
-	"cmp"
-	"errors"
 	"fmt"
-	"slices"
-	"strconv"
 	"strings"
 	"time"
 )
@@ -115,8 +113,9 @@ func ParseMap(assignments []string) (map[string]string, error) {
 		if _, duplicate := given[name]; duplicate {
 			return nil, fmt.Errorf("%s is set more than once", name)
 		}
-		if given[name], err = ExpandUnits(name, value); err == nil {
-			err = s.Validate(given[name])
+		plain, err := ExpandUnits(name, value)
+		if err == nil {
+			given[name], err = s.Canonical(plain)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("invalid value %q for %s: %w", value, name, err)
@@ -141,7 +140,7 @@ func (v Values) ForTopic(set map[string]string) Values {
 // unit comes last and wins.
 func (v Values) with(table []Setting, set map[string]string) Values {
 	for _, s := range table {
-		if value, ok := set[s.Name]; ok {
+		if value, ok := load(set, s.Name); ok {
 			_ = s.set(&v, value) // an invalid value leaves v unchanged
 		}
 	}
@@ -155,63 +154,4 @@ func Cut(assignment string) (name, value string, err error) {
 		return "", "", fmt.Errorf("%q is not NAME=VALUE", assignment)
 	}
 	return strings.TrimSpace(name), strings.TrimSpace(value), nil
-}
-
-// ParseInt parses a decimal integer from low to high, inclusive. The error states the range.
-func ParseInt(value string, low, high int64) (int64, error) {
-	n, err := strconv.ParseInt(value, 10, 64)
-	if err != nil || n < low || n > high {
-		return 0, fmt.Errorf("must be an integer from %d to %d", low, high)
-	}
-	return n, nil
-}
-
-// ParseBool parses true or false, ignoring case.
-func ParseBool(value string) (bool, error) {
-	switch {
-	case strings.EqualFold(value, "true"):
-		return true, nil
-	case strings.EqualFold(value, "false"):
-		return false, nil
-	default:
-		return false, errors.New("must be true or false")
-	}
-}
-
-// Suggest returns a ": did you mean X?" suffix for an error about an unknown name. X is the closest
-// of names, which must not be empty; names that have name as a prefix are preferred. It returns ""
-// if more than half of the characters would have to change.
-func Suggest(name string, names []string) string {
-	name = strings.ToLower(name)
-	prefixed := slices.DeleteFunc(slices.Clone(names), func(other string) bool { return !strings.HasPrefix(strings.ToLower(other), name) })
-	if len(prefixed) > 0 {
-		names = prefixed
-	}
-	changes := func(other string) int { return editDistance(name, strings.ToLower(other)) }
-	nearest := slices.MinFunc(names, func(a, b string) int { return cmp.Compare(changes(a), changes(b)) })
-	if len(prefixed) == 0 && 2*changes(nearest) > max(len(name), len(nearest)) {
-		return ""
-	}
-	return ": did you mean " + nearest + "?"
-}
-
-// editDistance returns the Levenshtein distance between a and b, in bytes.
-func editDistance(a, b string) int {
-	row := make([]int, len(b)+1)
-	for j := range row {
-		row[j] = j
-	}
-	for i := range len(a) {
-		diagonal := row[0]
-		row[0] = i + 1
-		for j := range len(b) {
-			replace := diagonal
-			if a[i] != b[j] {
-				replace++
-			}
-			diagonal = row[j+1]
-			row[j+1] = min(replace, row[j]+1, diagonal+1)
-		}
-	}
-	return row[len(b)]
 }

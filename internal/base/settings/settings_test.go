@@ -86,7 +86,7 @@ func TestTablesAreSortedAndConsistent(t *testing.T) {
 		}
 	}
 	for _, s := range table {
-		if s.Type != boolean && (s.Max <= s.Min || s.Type == integer && s.Max > math.MaxInt32) {
+		if s.Type != boolean && s.Type != text && (s.Max <= s.Min || s.Type == integer && s.Max > math.MaxInt32) {
 			t.Errorf("%s: invalid limits %d to %d", s.Name, s.Min, s.Max)
 		}
 		unwrapped := strings.ReplaceAll(Help(), "\n      ", " ")
@@ -118,30 +118,33 @@ func TestFinestTimeUnitWins(t *testing.T) {
 
 func TestParseRejectsInvalidSettings(t *testing.T) {
 	for given, want := range map[string]string{
-		"num.partitions":                       `"num.partitions" is not NAME=VALUE`,
-		"":                                     `"" is not NAME=VALUE`,
-		"=1":                                   "did you mean",
-		"num.partition=1":                      "unknown setting num.partition: did you mean num.partitions?",
-		"retention.ms=1":                       "did you mean log.retention.ms?",
-		"num.partitions=0":                     `invalid value "0" for num.partitions: must be an integer from 1 to 10000`,
-		"num.partitions=10001":                 "must be an integer from 1 to 10000",
-		"num.partitions=":                      `invalid value "" for num.partitions: must be an integer`,
-		"num.partitions=one":                   `invalid value "one" for num.partitions: must be an integer`,
-		"num.partitions=1.0":                   "must be an integer",
-		"num.partitions=99999999999999999999":  "must be an integer",
-		"log.retention.ms=0":                   `invalid value "0" for log.retention.ms: must be an integer from 1 to 3153600000000, or -1`,
-		"log.retention.ms=-2":                  "to 3153600000000, or -1",
-		"log.retention.ms=9223372036854775807": "to 3153600000000, or -1",
-		"log.retention.bytes=0":                "or -1",
-		"auto.create.topics.enable=yes":        `invalid value "yes" for auto.create.topics.enable: must be true or false`,
-		"unclean.leader.election.enable=true":  `must be "false": A replica that lacks`,
-		"unclean.leader.election.enable=x":     `must be "false"`,
-		"ssl.protocol=SSLv3":                   `invalid value "SSLv3" for ssl.protocol: must be "TLSv1.3": TLS is not supported yet`,
-		"num.io.threads=9":                     `must be "8"`,
-		"default.replication.factor=0":         "or -1",
-		"default.replication.factor=32768":     "from 1 to 32767, or -1",
-		"min.insync.replicas=0":                "must be an integer from 1 to 32767",
-		"max.connections=1 max.connections=1":  "max.connections is set more than once",
+		"num.partitions":                      `"num.partitions" is not NAME=VALUE`,
+		"":                                    `"" is not NAME=VALUE`,
+		"=1":                                  "did you mean",
+		"num.partition=1":                     "unknown setting num.partition: did you mean num.partitions?",
+		"retention.ms=1":                      "did you mean log.retention.ms?",
+		"num.partitions=0":                    `invalid value "0" for num.partitions: must be an integer from 1 to 10000`,
+		"num.partitions=10001":                "must be an integer from 1 to 10000",
+		"num.partitions=":                     `invalid value "" for num.partitions: must be an integer`,
+		"num.partitions=one":                  `invalid value "one" for num.partitions: must be an integer`,
+		"num.partitions=1.0":                  "must be an integer",
+		"num.partitions=99999999999999999999": "must be an integer",
+		"log.retention.ms=0":                  `invalid value "0" for log.retention.ms: must be an integer from -9223372036854775808 to 9223372036854775807, except 0`,
+		"log.retention.hours=2147483648":      "to 2147483647, except 0",
+		"compression.gzip.level=0":            "from -1 to 9, except 0",
+		"compression.type=GZIP":               "must be one of producer, uncompressed, gzip, snappy, lz4, zstd",
+		"log.cleaner.min.cleanable.ratio=NaN": "must be a number from 0 to 1",
+		"log.cleanup.policy=":                 `must be "delete"`,
+		"auto.create.topics.enable=yes":       `invalid value "yes" for auto.create.topics.enable: must be true or false`,
+		"unclean.leader.election.enable=true": `must be "false": A replica that lacks`,
+		"unclean.leader.election.enable=x":    `must be "false"`,
+		"ssl.protocol=SSLv3":                  `invalid value "SSLv3" for ssl.protocol: must be "TLSv1.3": TLS is not supported yet`,
+		"num.io.threads=0":                    "must be an integer from 1 to",
+		"request.timeout.ms=9":                `must be "30000"`,
+		"default.replication.factor=0":        "except 0",
+		"default.replication.factor=32768":    "from -1 to 32767, except 0",
+		"min.insync.replicas=0":               "must be an integer from 1 to 2147483647",
+		"max.connections=1 max.connections=1": "max.connections is set more than once",
 	} {
 		list := strings.Fields(given)
 		if given == "" {
@@ -160,9 +163,9 @@ func TestParseRejectsInvalidSettings(t *testing.T) {
 func TestParseEnforcesLimits(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := rapid.SampledFrom(table).Draw(t, "setting")
-		n := rapid.OneOf(rapid.Int64(), rapid.Int64Range(-3, 3), rapid.Int64Range(s.Max-2, s.Max)).Draw(t, "value")
+		n := rapid.OneOf(rapid.Int64(), rapid.Int64Range(-3, 3), rapid.Int64Range(s.Max-2, s.Max), rapid.Just(s.Min)).Draw(t, "value")
 		v, err := Parse([]string{fmt.Sprintf("%s=%d", s.Name, n)})
-		within := s.Type != boolean && s.Type != text && n >= s.Min && n <= s.Max && (s.Min != -1 || n != 0)
+		within := s.Type != boolean && s.Type != text && n >= s.Min && n <= s.Max && (n != 0 || !slices.Contains(nonzero, s.Name))
 		if (err == nil) != within {
 			t.Fatalf("%s=%d, allowed %s: %v", s.Name, n, s.Allowed(), err)
 		}
@@ -216,7 +219,7 @@ func TestResolvedValueMatchesEffectiveValue(t *testing.T) {
 		set(topics, own, "topic")
 		v := Defaults().With(layers[FromStatic]).With(layers[FromCluster]).With(layers[FromNode])
 		for _, s := range table {
-			if values := layers.Resolve(s); s.put != nil && unitMillis(s.Name) == 1 {
+			if values := layers.Resolve(s); s.put != nil && timeUnit(s.Name) <= time.Millisecond {
 				if reported := v.With(map[string]string{s.Name: values[0].TextFor(s)}); reported != v {
 					t.Fatalf("%s: reported %+v, effective %+v", s.Name, values, v)
 				}

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 )
@@ -43,8 +42,7 @@ type Setting struct {
 	Type Type
 	// Default is the default as an operator would write it. If it is empty, Fallback may have one.
 	Default string
-	// Min and Max are the inclusive limits of a number. If Min is -1, the value -1 means unlimited
-	// and is the only valid value below 1.
+	// Min and Max are the inclusive limits of a number.
 	Min, Max int64
 	// Dynamic reports whether a broker setting can change at run time. Topic settings always can.
 	Dynamic bool
@@ -53,27 +51,49 @@ type Setting struct {
 	// Help is a one-line description, or the reason why the setting has no effect.
 	Help string
 
-	// put stores a validated number, or 0 and 1 for false and true. It is nil if only Default is
-	// accepted.
+	// put stores a validated number, or 0 and 1 for false and true. It is nil if the setting has
+	// no effect.
 	put func(*Values, int64)
 }
 
 // maxDurationMillis is the longest duration: 100 years.
 const maxDurationMillis = 100 * 365 * 24 * 3600 * 1000
 
+// batchBytesMax is the largest batch that nodes can replicate.
+const batchBytesMax = 64 << 20
+
 // putDuration returns a put function for a duration given in unit. A negative number means
-// unlimited and is stored as -1 ns.
+// unlimited and is stored as -1 ns. A duration above 100 years is stored as 100 years.
 func putDuration(field func(*Values) *time.Duration, unit time.Duration) func(*Values, int64) {
-	return func(v *Values, n int64) { *field(v) = max(time.Duration(n)*unit, -1) }
+	return func(v *Values, n int64) {
+		*field(v) = -1
+		if n >= 0 {
+			*field(v) = time.Duration(min(n, maxDurationMillis/unit.Milliseconds())) * unit
+		}
+	}
+}
+
+// putRetention returns the put function for the retention time in unit. A time above 100 years is
+// unlimited.
+func putRetention(unit time.Duration) func(*Values, int64) {
+	put := putDuration(func(v *Values) *time.Duration { return &v.Retention }, unit)
+	return func(v *Values, n int64) {
+		if n > maxDurationMillis/unit.Milliseconds() {
+			n = -1
+		}
+		put(v, n)
+	}
+}
+
+// clamped returns a put function that replaces a number outside low to high by the closest limit.
+func clamped(low, high int64, put func(*Values, int64)) func(*Values, int64) {
+	return func(v *Values, n int64) { put(v, min(max(n, low), high)) }
 }
 
 // putNumber returns a put function for an integer field.
 func putNumber[N int | int16 | int32 | int64](field func(*Values) *N) func(*Values, int64) {
 	return func(v *Values, n int64) { *field(v) = N(n) }
 }
-
-// compressionTypes are the values of compression.type: producer, then the codecs by number.
-var compressionTypes = []string{"producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"}
 
 // table holds the broker settings that have an effect, sorted by name. If several settings fill one
 // field, the last one that is set wins.
@@ -86,11 +106,11 @@ var table = []Setting{
 		putNumber(func(v *Values) *int { return &v.GzipLevel })},
 	{"compression.lz4.level", integer, "9", 1, 17, dynamic, "", "Compression level if compression.type is lz4.",
 		putNumber(func(v *Values) *int { return &v.LZ4Level })},
-	{"compression.type", text, "producer", 0, 5, dynamic, "", "Codec of stored batches. A batch that arrives in another codec is recompressed. producer: store batches as received.",
+	{"compression.type", text, "producer", 0, 0, dynamic, "", "Codec of stored batches. A batch that arrives in another codec is recompressed. producer: store batches as received.",
 		putNumber(func(v *Values) *int { return &v.CompressionType })},
 	{"compression.zstd.level", integer, "3", -131072, 22, dynamic, "", "Compression level if compression.type is zstd.",
 		putNumber(func(v *Values) *int { return &v.ZstdLevel })},
-	{"connections.max.idle.ms", long, "600000", -1, maxDurationMillis, static, "", "Time after which an idle connection is closed. -1: never.",
+	{"connections.max.idle.ms", long, "600000", math.MinInt64, math.MaxInt64, static, "", "Time after which an idle connection is closed. Negative: never.",
 		putDuration(func(v *Values) *time.Duration { return &v.ConnectionIdleMax }, time.Millisecond)},
 	{"default.replication.factor", integer, "-1", -1, math.MaxInt16, static, "", "Replication factor of a topic created without one. -1: 3, or the number of nodes if lower.",
 		putNumber(func(v *Values) *int16 { return &v.Replication })},
@@ -98,17 +118,17 @@ var table = []Setting{
 		putNumber(func(v *Values) *int64 { return &v.DiskLowWaterBytes })},
 	{"disk.reserve.bytes", long, "0", 0, 1 << 50, static, "", "Disk space reserved for batches already accepted when the disk fills up. 0: 64 MiB, at most 2% of the disk.",
 		putNumber(func(v *Values) *int64 { return &v.DiskReserveBytes })},
-	{"fetch.max.bytes", integer, "57671680", 1024, 1 << 30, static, "", "Maximum size of a fetch response. A single larger batch is still returned.",
-		putNumber(func(v *Values) *int { return &v.FetchBytes })},
-	{"group.initial.rebalance.delay.ms", integer, "3000", 0, math.MaxInt32, static, "", "Time a new consumer group waits for more members before its first rebalance.",
-		putDuration(func(v *Values) *time.Duration { return &v.GroupInitialDelay }, time.Millisecond)},
-	{"group.max.session.timeout.ms", integer, "1800000", 1, math.MaxInt32, static, "", "Maximum session.timeout.ms that a consumer may request.",
-		putDuration(func(v *Values) *time.Duration { return &v.GroupSessionMax }, time.Millisecond)},
+	{"fetch.max.bytes", integer, "57671680", 1024, math.MaxInt32, static, "", "Maximum size of a fetch response, capped at 1 GiB. A single larger batch is still returned.",
+		clamped(0, 1<<30, putNumber(func(v *Values) *int { return &v.FetchBytes }))},
+	{"group.initial.rebalance.delay.ms", integer, "3000", math.MinInt32, math.MaxInt32, static, "", "Time a new consumer group waits for more members before its first rebalance.",
+		clamped(0, math.MaxInt32, putDuration(func(v *Values) *time.Duration { return &v.GroupInitialDelay }, time.Millisecond))},
+	{"group.max.session.timeout.ms", integer, "1800000", math.MinInt32, math.MaxInt32, static, "", "Maximum session.timeout.ms that a consumer may request.",
+		clamped(0, math.MaxInt32, putDuration(func(v *Values) *time.Duration { return &v.GroupSessionMax }, time.Millisecond))},
 	{"group.max.size", integer, "2147483647", 1, math.MaxInt32, static, "", "Maximum number of members in a consumer group.",
 		putNumber(func(v *Values) *int { return &v.GroupSize })},
-	{"group.min.session.timeout.ms", integer, "6000", 1, math.MaxInt32, static, "", "Minimum session.timeout.ms that a consumer may request.",
-		putDuration(func(v *Values) *time.Duration { return &v.GroupSessionMin }, time.Millisecond)},
-	{"leader.imbalance.check.interval.seconds", long, "300", 1, maxDurationMillis / 1000, static, "", "Interval between checks for preferred leader election.",
+	{"group.min.session.timeout.ms", integer, "6000", math.MinInt32, math.MaxInt32, static, "", "Minimum session.timeout.ms that a consumer may request.",
+		clamped(0, math.MaxInt32, putDuration(func(v *Values) *time.Duration { return &v.GroupSessionMin }, time.Millisecond))},
+	{"leader.imbalance.check.interval.seconds", long, "300", 1, math.MaxInt64, static, "", "Interval between checks for preferred leader election.",
 		putDuration(func(v *Values) *time.Duration { return &v.LeaderBalanceInterval }, time.Second)},
 	{"log.message.compressed.check.enable", boolean, "true", 0, 0, static, "", "Decompress produced batches to validate their records. false: trust the producer.",
 		func(v *Values, n int64) { v.CompressedCheck = n == 1 }},
@@ -116,46 +136,46 @@ var table = []Setting{
 		putNumber(func(v *Values) *int64 { return &v.TimestampAfterMax })},
 	{"log.message.timestamp.before.max.ms", long, "9223372036854775807", 0, math.MaxInt64, dynamic, "", "Maximum time by which a record's timestamp may be behind the broker's clock.",
 		putNumber(func(v *Values) *int64 { return &v.TimestampBeforeMax })},
-	{"log.retention.bytes", long, "-1", -1, math.MaxInt64, dynamic, "", "Retention size per partition. The oldest segment is deleted if at least this much remains. -1: no limit.",
+	{"log.retention.bytes", long, "-1", math.MinInt64, math.MaxInt64, dynamic, "", "Retention size per partition. The oldest segment is deleted if at least this much remains. Negative: no limit.",
 		putNumber(func(v *Values) *int64 { return &v.RetentionBytes })},
-	{"log.retention.check.interval.ms", long, "300000", 1, maxDurationMillis, static, "", "Interval between checks for segments to delete or roll.",
+	{"log.retention.check.interval.ms", long, "300000", 1, math.MaxInt64, static, "", "Interval between checks for segments to delete or roll.",
 		putDuration(func(v *Values) *time.Duration { return &v.RetentionInterval }, time.Millisecond)},
-	{"log.retention.hours", integer, "168", -1, maxDurationMillis / 3600_000, static, "", "Retention time. A segment is deleted when its newest record is older than this. -1: no limit.",
-		putDuration(func(v *Values) *time.Duration { return &v.Retention }, time.Hour)},
-	{"log.retention.minutes", integer, "", -1, maxDurationMillis / 60_000, static, "log.retention.hours", "Retention time in minutes. Overrides log.retention.hours.",
-		putDuration(func(v *Values) *time.Duration { return &v.Retention }, time.Minute)},
-	{"log.retention.ms", long, "", -1, maxDurationMillis, dynamic, "log.retention.minutes", "Retention time in milliseconds. Overrides log.retention.minutes and log.retention.hours.",
-		putDuration(func(v *Values) *time.Duration { return &v.Retention }, time.Millisecond)},
-	{"log.roll.hours", integer, "168", 1, maxDurationMillis / 3600_000, static, "", "Age after which a segment is rolled, so that the next record starts a new one.",
+	{"log.retention.hours", integer, "168", math.MinInt32, math.MaxInt32, static, "", "Retention time. A segment is deleted when its newest record is older than this. Negative, or above 100 years: no limit.",
+		putRetention(time.Hour)},
+	{"log.retention.minutes", integer, "", math.MinInt32, math.MaxInt32, static, "log.retention.hours", "Retention time in minutes. Overrides log.retention.hours.",
+		putRetention(time.Minute)},
+	{"log.retention.ms", long, "", math.MinInt64, math.MaxInt64, dynamic, "log.retention.minutes", "Retention time in milliseconds. Overrides log.retention.minutes and log.retention.hours.",
+		putRetention(time.Millisecond)},
+	{"log.roll.hours", integer, "168", 1, math.MaxInt32, static, "", "Age after which a segment is rolled, so that the next record starts a new one.",
 		putDuration(func(v *Values) *time.Duration { return &v.SegmentAge }, time.Hour)},
-	{"log.roll.ms", long, "", 1, maxDurationMillis, dynamic, "log.roll.hours", "Segment roll age in milliseconds. Overrides log.roll.hours.",
+	{"log.roll.ms", long, "", 1, math.MaxInt64, dynamic, "log.roll.hours", "Segment roll age in milliseconds. Overrides log.roll.hours.",
 		putDuration(func(v *Values) *time.Duration { return &v.SegmentAge }, time.Millisecond)},
 	{"log.segment.bytes", integer, "1073741824", 64 << 10, math.MaxInt32, dynamic, "", "Maximum size of a segment. Only a single larger batch can exceed it.",
 		putNumber(func(v *Values) *int64 { return &v.SegmentBytes })},
 	{"log.segment.entries", integer, "262144", 16, 1 << 20, static, "", "Maximum number of batches in a segment. Limits how much of each partition a restart reads.",
 		putNumber(func(v *Values) *int { return &v.SegmentEntries })},
-	{"max.connections", integer, "10000", 1, 1 << 30, static, "", "Maximum number of client connections. Further connections are closed on accept.",
-		putNumber(func(v *Values) *int { return &v.Connections })},
-	{"max.incremental.fetch.session.cache.slots", integer, "1000", 0, 100_000, static, "", "Maximum number of fetch sessions. A consumer without one lists all its partitions in every fetch.",
+	{"max.connections", integer, "10000", 0, math.MaxInt32, static, "", "Maximum number of client connections. Further connections are closed on accept.",
+		clamped(0, 1<<30, putNumber(func(v *Values) *int { return &v.Connections }))},
+	{"max.incremental.fetch.session.cache.slots", integer, "1000", 0, math.MaxInt32, static, "", "Maximum number of fetch sessions. A consumer without one lists all its partitions in every fetch.",
 		func(v *Values, n int64) { v.FetchSessions = cmp.Or(int(n), -1) }},
-	{"message.max.bytes", integer, "1048588", 1024, 64 << 20, dynamic, "", "Maximum size of a record batch, after compression.",
-		putNumber(func(v *Values) *int { return &v.MessageBytes })},
-	{"min.insync.replicas", integer, "1", 1, math.MaxInt16, dynamic, "", "Minimum number of replicas that must fsync a batch before an acks=all request succeeds. A majority is always required.",
+	{"message.max.bytes", integer, "1048588", 0, math.MaxInt32, dynamic, "", "Maximum size of a record batch, after compression, capped at 64 MiB.",
+		clamped(0, batchBytesMax, putNumber(func(v *Values) *int { return &v.MessageBytes }))},
+	{"min.insync.replicas", integer, "1", 1, math.MaxInt32, dynamic, "", "Minimum number of replicas that must fsync a batch before an acks=all request succeeds, capped at the replication factor. A majority is always required.",
 		putNumber(func(v *Values) *int { return &v.MinInSync })},
 	{"num.partitions", integer, "1", 1, 10_000, static, "", "Partition count of a topic created without one.",
 		putNumber(func(v *Values) *int32 { return &v.NumPartitions })},
-	{"offset.metadata.max.bytes", integer, "4096", 0, math.MaxInt32, static, "", "Maximum size of the metadata committed with an offset.",
-		putNumber(func(v *Values) *int { return &v.OffsetMetadataBytes })},
-	{"offsets.retention.check.interval.ms", long, "600000", 1, maxDurationMillis, static, "", "Interval between checks for committed offsets that have expired or whose topic was deleted.",
+	{"offset.metadata.max.bytes", integer, "4096", math.MinInt32, math.MaxInt32, static, "", "Maximum size of the metadata committed with an offset.",
+		clamped(0, math.MaxInt32, putNumber(func(v *Values) *int { return &v.OffsetMetadataBytes }))},
+	{"offsets.retention.check.interval.ms", long, "600000", 1, math.MaxInt64, static, "", "Interval between checks for committed offsets that have expired or whose topic was deleted.",
 		putDuration(func(v *Values) *time.Duration { return &v.OffsetsInterval }, time.Millisecond)},
-	{"offsets.retention.minutes", integer, "10080", 1, maxDurationMillis / 60_000, static, "", "Time after which the committed offsets of a consumer group without members expire.",
+	{"offsets.retention.minutes", integer, "10080", 1, math.MaxInt32, static, "", "Time after which the committed offsets of a consumer group without members expire.",
 		putDuration(func(v *Values) *time.Duration { return &v.OffsetsRetention }, time.Minute)},
 	{"offsets.topic.num.partitions", integer, "50", 1, 10_000, static, "", "Partition count of __consumer_offsets, applied when the topic is created.",
 		putNumber(func(v *Values) *int32 { return &v.OffsetsPartitions })},
 	{"offsets.topic.replication.factor", short, "-1", -1, math.MaxInt16, static, "", "Replication factor of __consumer_offsets, applied when the topic is created. -1: 3, or the number of nodes if lower.",
 		putNumber(func(v *Values) *int16 { return &v.OffsetsReplication })},
-	{"offsets.topic.segment.bytes", integer, "104857600", 64 << 10, math.MaxInt32, static, "", "Segment size of __consumer_offsets, applied when the topic is created.",
-		putNumber(func(v *Values) *int64 { return &v.OffsetsSegmentBytes })},
+	{"offsets.topic.segment.bytes", integer, "104857600", 1, math.MaxInt32, static, "", "Segment size of __consumer_offsets, applied when the topic is created. At least 64 KiB are used.",
+		clamped(64<<10, math.MaxInt32, putNumber(func(v *Values) *int64 { return &v.OffsetsSegmentBytes }))},
 	{"producer.id.eviction.min.age.ms", long, "900000", 0, maxDurationMillis, dynamic, "", "Minimum idle time before a producer can be evicted at a producer limit.",
 		putDuration(func(v *Values) *time.Duration { return &v.ProducerEvictionMinAge }, time.Millisecond)},
 	{"producer.id.expiration.check.interval.ms", long, "600000", 1, maxDurationMillis, static, "", "Interval between checks for expired producers.",
@@ -166,87 +186,17 @@ var table = []Setting{
 		putNumber(func(v *Values) *int { return &v.ProducersPerNode })},
 	{"producer.id.max.per.partition", integer, "100000", 1, 5_000_000, dynamic, "", "Maximum number of producer states per partition.",
 		putNumber(func(v *Values) *int { return &v.ProducersPerPartition })},
-	{"queued.max.request.bytes", long, "268435456", -1, 1 << 40, static, "", "Maximum size of the produce requests in flight on all connections. At the limit, the broker stops reading. -1: no limit.",
-		putNumber(func(v *Values) *int64 { return &v.QueuedRequestBytes })},
-	{"replica.lag.time.max.ms", long, "30000", 1, maxDurationMillis, static, "", "Time after which a follower that has not caught up with the leader leaves the ISR.",
+	{"queued.max.request.bytes", long, "268435456", math.MinInt64, math.MaxInt64, static, "", "Maximum size of the produce requests in flight on all connections. At the limit, the broker stops reading. 0 or negative: no limit.",
+		func(v *Values, n int64) { v.QueuedRequestBytes = cmp.Or(min(n, 1<<60), -1) }},
+	{"replica.lag.time.max.ms", long, "30000", 1, math.MaxInt64, static, "", "Time after which a follower that has not caught up with the leader leaves the ISR.",
 		putDuration(func(v *Values) *time.Duration { return &v.ReplicaLagMax }, time.Millisecond)},
-	{"socket.request.max.bytes", integer, "104857600", 1024, 1 << 30, static, "", "Maximum size of a produce request, and of the requests in flight on one connection. Other request types have lower limits.",
-		putNumber(func(v *Values) *int { return &v.RequestBytes })},
+	{"socket.request.max.bytes", integer, "104857600", 1, math.MaxInt32, static, "", "Maximum size of a produce request, and of the requests in flight on one connection, capped at 1 GiB. Other request types have lower limits.",
+		clamped(1, 1<<30, putNumber(func(v *Values) *int { return &v.RequestBytes }))},
 	{"unclean.leader.election.enable", boolean, "false", 0, 0, static, "", "A replica that lacks acknowledged records never becomes the leader.", nil},
 }
 
 // Supported returns the broker settings that OnceMQ implements, sorted by name.
 func Supported() []Setting { return slices.Clone(table) }
-
-// Effective reports whether the setting has an effect and so accepts values other than its default.
-func (s Setting) Effective() bool { return s.put != nil }
-
-// Allowed describes the valid values, for the docs.
-func (s Setting) Allowed() string {
-	switch {
-	case s.put == nil:
-		return s.Default
-	case s.Type == boolean:
-		return "true, false"
-	case s.Type == text:
-		return strings.Join(compressionTypes, ", ")
-	case s.Min == -1:
-		return fmt.Sprintf("-1, 1 to %d", s.Max)
-	default:
-		return fmt.Sprintf("%d to %d", s.Min, s.Max)
-	}
-}
-
-// Validate returns an error that states the valid input if value is invalid.
-func (s Setting) Validate(value string) error { return s.set(&Values{}, value) }
-
-func (s Setting) set(v *Values, value string) error {
-	if s.put == nil {
-		if !s.isDefault(value) {
-			return fmt.Errorf("must be %q: %s", s.Default, s.Help)
-		}
-		return nil
-	}
-	if s.Type == boolean {
-		on, err := ParseBool(value)
-		n := int64(0)
-		if on {
-			n = 1
-		}
-		if err == nil {
-			s.put(v, n)
-		}
-		return err
-	}
-	if s.Type == text {
-		n := slices.Index(compressionTypes, value)
-		if n < 0 {
-			return fmt.Errorf("must be one of %s", s.Allowed())
-		}
-		s.put(v, int64(n))
-		return nil
-	}
-	n, err := ParseInt(value, s.Min, s.Max)
-	switch {
-	case n == 0 && s.Min == -1: // also after an error, whose range would include 0
-		return fmt.Errorf("must be an integer from 1 to %d, or -1", s.Max)
-	case err == nil:
-		s.put(v, n)
-	}
-	return err
-}
-
-// isDefault reports whether value is equivalent to the default.
-func (s Setting) isDefault(value string) bool {
-	if s.Type == boolean {
-		return strings.EqualFold(value, s.Default)
-	}
-	if is, err := strconv.ParseFloat(s.Default, 64); err == nil {
-		x, err := strconv.ParseFloat(value, 64)
-		return err == nil && x == is
-	}
-	return value == s.Default
-}
 
 // Help returns the supported settings with their defaults and descriptions, for a help text.
 func Help() string {

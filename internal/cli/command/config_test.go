@@ -75,11 +75,19 @@ func TestConfigDocMatchesSettingsTable(t *testing.T) {
 		}
 		fmt.Fprintf(&effective, "| `%s` | %s | %s | %s | %s |\n", s.Name, value, s.Allowed(), later, s.Help)
 	}
-	names := map[string][]string{}
+	var harmless strings.Builder
+	names, harmlessNames := map[string][]string{}, map[string][]string{}
 	for _, s := range slices.Concat(settings.Brokers(), settings.Topics()) {
-		if !s.Effective() && !slices.Contains(names[s.Help], s.Name) {
-			names[s.Help] = append(names[s.Help], s.Name)
+		byReason := names
+		if s.Harmless() {
+			byReason = harmlessNames
 		}
+		if !s.Effective() && !slices.Contains(byReason[s.Help], s.Name) {
+			byReason[s.Help] = append(byReason[s.Help], s.Name)
+		}
+	}
+	for _, reason := range slices.Sorted(maps.Keys(harmlessNames)) {
+		fmt.Fprintf(&harmless, "| %s | %s |\n", reason, strings.Join(harmlessNames[reason], ", "))
 	}
 	for _, reason := range slices.Sorted(maps.Keys(names)) {
 		fmt.Fprintf(&fixed, "| %s | %s |\n", reason, strings.Join(names[reason], ", "))
@@ -87,6 +95,7 @@ func TestConfigDocMatchesSettingsTable(t *testing.T) {
 	for head, want := range map[string]string{
 		"| Setting | Default | Valid values | Dynamic | Description |\n|---|---|---|---|---|\n": effective.String(),
 		"| Reason | Settings |\n|---|---|\n":                                                    fixed.String(),
+		"| Why it is harmless | Settings |\n|---|---|\n":                                        harmless.String(),
 	} {
 		_, table, _ := strings.Cut(readConfigDoc(t), head)
 		table, _, _ = strings.Cut(table, "\n\n")

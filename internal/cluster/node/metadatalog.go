@@ -38,7 +38,7 @@ func (m *metadataLog) topicChanged(t *metadata.Topic) {
 	if old == nil {
 		attrs := append(topicAttrs(t), "replication_factor", len(t.Partitions[0].Replicas))
 		if len(t.Settings) > 0 {
-			attrs = append(attrs, "configs", formatTopicConfigs(t.Settings))
+			attrs = append(attrs, "configs", formatTopicConfigs(settings.Load(t.Settings)))
 		}
 		m.log.Info("topic created", attrs...)
 		return
@@ -46,9 +46,10 @@ func (m *metadataLog) topicChanged(t *metadata.Topic) {
 	if len(t.Partitions) != len(old.Partitions) {
 		m.log.Info("partitions added", "topic", t.Name, "partitions", len(t.Partitions), "previous_partitions", len(old.Partitions))
 	}
-	for _, name := range changedConfigs(old.Settings, t.Settings) {
+	before, after := settings.Load(old.Settings), settings.Load(t.Settings)
+	for _, name := range changedConfigs(before, after) {
 		m.log.Info("topic config changed", "topic", t.Name, "config", name,
-			"value", configValue(t.Settings, name, settings.Topic), "previous", configValue(old.Settings, name, settings.Topic))
+			"value", configValue(after, name, settings.Topic), "previous", configValue(before, name, settings.Topic))
 	}
 }
 
@@ -67,7 +68,7 @@ func (m *metadataLog) brokersChanged(view *metadata.View) {
 		return
 	}
 	logNode := func(node int32, label any) {
-		before, after := old.Settings(node), view.Settings(node)
+		before, after := settings.Load(old.Settings(node)), settings.Load(view.Settings(node))
 		for _, name := range changedConfigs(before, after) {
 			m.log.Info("broker config changed", "node", label, "config", name,
 				"value", configValue(after, name, settings.Broker), "previous", configValue(before, name, settings.Broker))

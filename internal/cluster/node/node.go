@@ -243,6 +243,7 @@ func (n *Node) openPartitions(ctx context.Context) error {
 		return err
 	}
 	n.metadataLog.live.Store(true)
+	n.warnAboutSettings()
 	if n.cluster.multiNode() {
 		return n.resumeDeletions()
 	}

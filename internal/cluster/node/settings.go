@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -32,7 +33,36 @@ func effectiveSettings(static settings.Values, view *metadata.View, node int32) 
 
 // topicChanged handles a created or changed topic. The metadata group's loop calls it.
 func (n *Node) topicChanged(t *metadata.Topic) {
-	n.placer.add(t, partitionSettings(n.settings().ForTopic(t.Settings)))
+	v := topicSettings(*n.settings(), t)
+	n.placer.add(t, partitionSettings(v))
+	if n.metadataLog.live.Load() {
+		n.warnIfMinISRCapped(t, v.MinInSync)
+	}
+}
+
+// topicSettings applies a topic's overrides to the broker settings. Limits that are meant for
+// clients' batches do not apply to __consumer_offsets, where they would stop the coordinators.
+func topicSettings(broker settings.Values, t *metadata.Topic) settings.Values {
+	v := broker.ForTopic(t.Settings)
+	if metadata.IsInternal(t.Name) {
+		v.MessageBytes = max(v.MessageBytes, offsetsMessageBytes)
+		v.TimestampBeforeMax, v.TimestampAfterMax = math.MaxInt64, math.MaxInt64
+	}
+	return v
+}
+
+// warnAboutSettings logs the warnings that topicChanged omits while old metadata is replayed.
+func (n *Node) warnAboutSettings() {
+	for _, t := range n.Topics().All() {
+		n.warnIfMinISRCapped(t, topicSettings(*n.settings(), t).MinInSync)
+	}
+}
+
+func (n *Node) warnIfMinISRCapped(t *metadata.Topic, minInSync int) {
+	if replicas := len(t.Partitions[0].Replicas); minInSync > replicas {
+		n.events.Warn("min.insync.replicas exceeds the replication factor; acks=all waits for all replicas",
+			"topic", t.Name, "min_insync_replicas", minInSync, "replication_factor", replicas)
+	}
 }
 
 // partitionSettings converts a topic's effective settings to those of its replicas.

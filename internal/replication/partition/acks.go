@@ -149,7 +149,7 @@ func (p *stateMachine) abandon(entries []inFlight, reason error) {
 
 // checkMinISR returns ErrNotEnoughReplicas if the ISR is too small for an acks=all batch.
 func (p *stateMachine) checkMinISR(now time.Time, acks int16) error {
-	minInSync := p.settings.MinInSync
+	minInSync := p.MinISR()
 	if acks != -1 || len(p.ISR()) >= minInSync {
 		return nil
 	}

@@ -158,7 +158,7 @@ type Settings struct {
 	SegmentAge   time.Duration
 	SegmentBytes int64
 	// MinInSync is how many replicas must fsync a batch before acks=all succeeds
-	// (min.insync.replicas). A majority is always required.
+	// (min.insync.replicas). A majority is always required, and all replicas always suffice.
 	MinInSync int
 }
 

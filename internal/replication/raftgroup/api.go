@@ -84,6 +84,9 @@ func (c *Core) ConfigureISR(minInSync int, maxLag time.Duration) {
 // caller must not modify the slice.
 func (c *Core) ISR() []seglog.ReplicaID { return c.followers.isr }
 
+// MinISR returns min.insync.replicas, capped at the number of voters as in Kafka.
+func (c *Core) MinISR() int { return min(c.followers.minInSync, len(c.followers.peers)) }
+
 // MajoritySuffices reports whether every committed entry satisfies min.insync.replicas.
 func (c *Core) MajoritySuffices() bool { return c.followers.majoritySuffices() }
 

@@ -110,6 +110,10 @@ func TestDescribeConfigs(t *testing.T) {
 		if resp := kafkatest.Ask[*kmsg.DescribeConfigsResponse](c, few); len(resp.Resources[0].Configs) != 1 {
 			t.Errorf("%+v", resp)
 		}
+		few.Resources[0].ConfigNames = []string{}
+		if resp := kafkatest.Ask[*kmsg.DescribeConfigsResponse](c, few); len(resp.Resources[0].Configs) != len(settings.Topics()) {
+			t.Errorf("empty name list: %d configs, want all", len(resp.Resources[0].Configs))
+		}
 		for r, want := range map[configResource]int16{
 			{ofTopic, "nope"}: 3, {ofTopic, ""}: 17, {ofTopic, "a b"}: 17, {ofBroker, "8"}: 42, {ofBroker, "x"}: 42, {8, "7"}: 42, {32, "g"}: 42,
 		} {
@@ -180,9 +184,9 @@ func TestAlterConfigs(t *testing.T) {
 			{orders, unset, "segment.ms|min.insync.replicas", "0", "map[retention.ms:-1]"},
 			{orders, nil, "cleanup.policy=delete|segment.ms=6", "0", "map[cleanup.policy:delete segment.ms:6]"},
 			{orders, set, "retention.m=1", "40 unknown setting retention.m: did you mean retention.ms?", ""},
-			{orders, unset, "nonsense", "40 unknown setting nonsense", ""},
+			{orders, unset, "nonsense|exact:segment.ms", "0", ""},
 			{orders, set, "retention.ms=x", "40 retention.ms=x: must be an integer", ""},
-			{orders, set, "retention.ms=0", "40 retention.ms=0: must be an integer from 1 to", ""},
+			{orders, set, "retention.ms=-2", "40 retention.ms=-2: must be an integer from -1 to", ""},
 			{orders, set, "retention.ms", "42 config retention.ms has no value", ""},
 			{orders, nil, "retention.ms", "42 config retention.ms has no value", ""},
 			{orders, set, "segment.ms=1|cleanup.policy=compact", `40 cleanup.policy=compact: must be "delete": log compaction is not supported yet`, ""},
@@ -193,6 +197,12 @@ func TestAlterConfigs(t *testing.T) {
 			{orders, subtract, "cleanup.policy=compact", "0", ""},
 			{orders, subtract, "cleanup.policy=delete", "40 cleanup.policy=: must be", ""},
 			{orders, set, "", "0", ""},
+			{orders, nil, "retention.ms=9223372036854775807", "0", "map[exact:retention.ms:9223372036854775807 retention.ms:-1]"},
+			{orders, set, "retention.ms=-1", "0", "map[retention.ms:-1]"},
+			{orders, set, "retention.ms=0", "0", "map[exact:retention.ms:0 retention.ms:1]"},
+			{orders, unset, "retention.ms", "0", "map[]"},
+			{orders, set, "flush.ms=+007|preallocate= TRUE|cleanup.policy=delete , delete", "0", "map[cleanup.policy:delete flush.ms:7 preallocate:true]"},
+			{orders, set, "retention.ms=7d", "40 retention.ms=7d: must be an integer", ""},
 			{orders, nil, "", "0", "map[]"},
 			{configResource{ofTopic, "nope"}, set, "retention.ms=1", "3 topic nope does not exist", ""},
 			{configResource{ofBroker, "8"}, set, "log.retention.ms=1", "42 request for broker", ""},

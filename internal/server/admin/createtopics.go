@@ -68,10 +68,11 @@ func listCreations(req *kmsg.CreateTopicsRequest) []topicCreation {
 
 // creationCheck validates the topics of one request, in order.
 type creationCheck struct {
-	h     *Handler
-	find  request.TopicResolver
-	quota creationQuota
-	names map[string]string // of the accepted topics, by the name with '.' replaced by '_'
+	h       *Handler
+	find    request.TopicResolver
+	quota   creationQuota
+	configs configParser
+	names   map[string]string // of the accepted topics, by the name with '.' replaced by '_'
 }
 
 // check sets t.spec or returns an error. An existing topic is reported as such whatever else is
@@ -112,7 +113,7 @@ func (k *creationCheck) validate(t *topicCreation) (errcode.Code, error) {
 	if other, ok := k.names[strings.ReplaceAll(name, ".", "_")]; ok {
 		return errcode.InvalidTopic, fmt.Errorf("%w: %q differs from %q in this request only in '.' and '_'", metadata.ErrInvalidName, name, other)
 	}
-	own, err := topicSettings(t.requested.Configs)
+	own, err := k.configs.topicSettings(t.requested.Configs)
 	if err != nil {
 		return errcode.InvalidConfig, err
 	}
@@ -148,27 +149,6 @@ func (t *topicCreation) row(configs *createdConfigs) kmsg.CreateTopicsResponseTo
 	row.TopicID, row.NumPartitions, row.ReplicationFactor = t.id, t.spec.Partitions, t.spec.Replication
 	row.Configs = configs.of(t.spec.Settings)
 	return row
-}
-
-// topicSettings validates and returns the config overrides of a new topic.
-func topicSettings(configs []kmsg.CreateTopicsRequestTopicConfig) (map[string]string, error) {
-	if len(configs) == 0 {
-		return nil, nil
-	}
-	own := make(map[string]string, len(configs))
-	for _, config := range configs {
-		known, err := settings.Topic(config.Name)
-		if err != nil {
-			return nil, err
-		}
-		if config.Value == nil {
-			return nil, fmt.Errorf("config %s has no value", config.Name)
-		}
-		if own[config.Name], err = validateValue(known, *config.Value); err != nil {
-			return nil, err
-		}
-	}
-	return own, nil
 }
 
 // createdConfigs builds the config rows of a CreateTopics response. The zero value builds none.

@@ -65,7 +65,7 @@ func TestCreateTopicsInACluster(t *testing.T) {
 				t.Errorf("case %d: node received unexpected topic %+v", i, got)
 			}
 		}
-		for _, value := range []string{"0", "-1", "x", "", "1.5", "32768", "99999999999"} {
+		for _, value := range []string{"0", "-1", "x", "", "1.5", "2147483648", "99999999999"} {
 			row := kafkatest.Ask[*kmsg.CreateTopicsResponse](c, kafkatest.CreateTopics(7, func(r *kmsg.CreateTopicsRequestTopic) { r.Configs = minInSync(value) })).Topics[0]
 			if row.ErrorCode != 40 || row.ErrorMessage == nil {
 				t.Errorf("min.insync.replicas=%q: row = %+v, want error 40", value, row)
@@ -173,7 +173,7 @@ func TestCreateTopicsValidation(t *testing.T) {
 			{4, config("cleanup.policy", "delete"), 0, "", 2},
 			{4, config("min.cleanable.dirty.ratio", "0.50"), 0, "", 2},
 			{4, config("preallocate", "FALSE"), 0, "", 2},
-			{4, config("preallocate", "true"), 40, "preallocate", 0},
+			{4, config("preallocate", "yes"), 40, "preallocate", 0},
 			{4, config("unclean.leader.election.enable", "true"), 40, "unclean", 0},
 			{4, config("no.such.setting", "x"), 40, "unknown setting no.such.setting", 0},
 			{4, func(r *kmsg.CreateTopicsRequestTopic) {

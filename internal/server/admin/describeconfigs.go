@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -14,9 +15,9 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// describedBytesMax limits a DescribeConfigs response, because a topic name of a few bytes yields
-// up to 8 KiB. It suffices for 15,000 topics without documentation and synonyms.
-const describedBytesMax = 28 << 20
+// errDescribedTooLarge rejects the resources that do not fit in request.ResponseBytesMax. That
+// suffices for 20,000 topics with synonyms and documentation, and for 70,000 without.
+var errDescribedTooLarge = errors.New("response too large: request fewer resources at a time")
 
 // DescribeConfigs handles DescribeConfigs v0-4. It returns the requested configs, or all known ones
 // whether set or not. A duplicate resource gets one row.
@@ -31,34 +32,22 @@ func (h *Handler) DescribeConfigs(c *request.Call, req *kmsg.DescribeConfigsRequ
 		if r := (resource{requested.ResourceType, requested.ResourceName}); !seen[r] {
 			seen[r] = true
 			d := configQuery{resource: r, names: requested.ConfigNames}
+			slices.Sort(d.names)
 			d.target, d.code, d.err = h.resolveResource(&find, r)
 			all = append(all, d)
 		}
 	}
 	d := newDescriber(h.layers(find.View), req.IncludeSynonyms, req.IncludeDocumentation)
-	size := 16 // upper bound on the fixed part of the response
-	for i := range all {
-		more := d.size(&all[i])
-		if size+more > describedBytesMax && all[i].err == nil {
-			all[i].code, all[i].err = errcode.InvalidRequest, errors.New("response too large: request fewer resources at a time")
-			more = d.size(&all[i])
+	resp := kmsg.NewPtrDescribeConfigsResponse()
+	return request.ReplyRows(c, d.fit(all), resp, &resp.Resources, len(all), func(i int) kmsg.DescribeConfigsResponseResource {
+		q, row := &all[i], kmsg.NewDescribeConfigsResponseResource()
+		row.ResourceType, row.ResourceName = q.kind, q.name
+		if q.err != nil {
+			row.ErrorCode, row.ErrorMessage = int16(q.code), new(q.err.Error())
+		} else {
+			row.Configs = d.rows(q.target, q.names)
 		}
-		size += more
-	}
-	return c.Reply(size, func() kmsg.Response {
-		resp := kmsg.NewPtrDescribeConfigsResponse()
-		resp.Resources = make([]kmsg.DescribeConfigsResponseResource, len(all))
-		for i := range all {
-			row := &resp.Resources[i]
-			row.ResourceType, row.ResourceName = all[i].kind, all[i].name
-			if err := all[i].err; err != nil {
-				text := err.Error()
-				row.ErrorCode, row.ErrorMessage = int16(all[i].code), &text
-				continue
-			}
-			row.Configs = d.rows(all[i].target, all[i].names)
-		}
-		return resp
+		return row
 	})
 }
 
@@ -117,7 +106,7 @@ func (h *Handler) layers(view *metadata.View) settings.Layers {
 // configQuery is the request to describe one resource.
 type configQuery struct {
 	resource
-	names  []string // config names; nil means all
+	names  []string // sorted config names; empty means all
 	target configTarget
 	code   errcode.Code
 	err    error
@@ -133,6 +122,7 @@ type describer struct {
 
 	topics []settings.Setting
 	common []configRow // for topics without overrides, the usual case
+	buffer []configRow // reused by ofTopic
 }
 
 func newDescriber(layers settings.Layers, synonyms, documentation bool) *describer {
@@ -143,8 +133,8 @@ func newDescriber(layers settings.Layers, synonyms, documentation bool) *describ
 	return d
 }
 
-// rows describes the named configs of a resource, or all if names is nil. The caller must not
-// modify the result.
+// rows describes the named configs of a resource, or all if names is empty. names must be sorted.
+// The result is valid until the next call and must not be modified.
 func (d *describer) rows(on configTarget, names []string) []configRow {
 	if on.topic != nil {
 		return d.ofTopic(on.topic.Settings, names)
@@ -152,7 +142,7 @@ func (d *describer) rows(on configTarget, names []string) []configRow {
 	var rows []configRow
 	for _, s := range settings.Brokers() {
 		switch _, set := d.layers[settings.FromCluster][s.Name]; {
-		case names != nil && !slices.Contains(names, s.Name):
+		case !selects(names, s.Name):
 		case on.node != metadata.AllNodes:
 			rows = append(rows, d.row(s, d.layers.Resolve(s), !s.Dynamic))
 		case set: // as in Kafka, the cluster-wide resource lists only its overrides
@@ -162,20 +152,27 @@ func (d *describer) rows(on configTarget, names []string) []configRow {
 	return rows
 }
 
+// selects reports whether name is among the sorted names of a query. As in Kafka, no names mean all.
+func selects(names []string, name string) bool {
+	_, found := slices.BinarySearch(names, name)
+	return found || len(names) == 0
+}
+
 func (d *describer) ofTopic(own map[string]string, names []string) []configRow {
-	if len(own) == 0 && names == nil {
+	if len(own) == 0 && len(names) == 0 {
 		return d.common
 	}
-	rows := make([]configRow, 0, len(d.common))
+	rows := d.buffer[:0]
 	for i, s := range d.topics {
 		switch _, set := own[s.Name]; {
-		case names != nil && !slices.Contains(names, s.Name):
+		case !selects(names, s.Name):
 		case set:
 			rows = append(rows, d.row(s, d.layers.ResolveTopic(s, own), false))
 		default:
 			rows = append(rows, d.common[i])
 		}
 	}
+	d.buffer = rows
 	return rows
 }
 
@@ -205,23 +202,33 @@ func (d *describer) row(s settings.Setting, values []settings.Value, readOnly bo
 	return row
 }
 
-// size returns an upper bound on the encoded size of a resource without building its rows.
-func (d *describer) size(r *configQuery) int {
-	size := describedFixed + len(r.name)
-	switch {
-	case r.err != nil:
-		return size + len(r.err.Error())
-	case r.target.topic == nil: // at most two per request: this broker and all brokers
-		return size + sizeOf(d.rows(r.target, r.names))
+// fit rejects the queries whose configs would exceed request.ResponseBytesMax, and returns an upper
+// bound on the encoded size of the response.
+func (d *describer) fit(all []configQuery) int {
+	size := describedFixed
+	for i := range all { // any row may have to carry an error
+		size += describedFixed + len(all[i].name) + len(cmp.Or(all[i].err, errDescribedTooLarge).Error())
 	}
-	for name, value := range r.target.topic.Settings {
-		// an override appears as the value and as a synonym
-		size += describedFixed + len(name) + 2*len(value)
+	full := false
+	for i := range all {
+		q := &all[i]
+		if q.err != nil {
+			continue
+		}
+		if !full {
+			more := sizeOf(d.rows(q.target, q.names))
+			if full = size+more+describedFixed > request.ResponseBytesMax; !full {
+				size += more
+				continue
+			}
+		}
+		q.code, q.err = errcode.InvalidRequest, errDescribedTooLarge
 	}
-	return size + sizeOf(d.ofTopic(nil, r.names))
+	return size
 }
 
-// describedFixed is an upper bound on the fixed part of a resource, config or synonym.
+// describedFixed is an upper bound on the fixed part of the response, its header, a resource, a
+// config or a synonym.
 const describedFixed = 16
 
 func sizeOf(rows []configRow) int {

@@ -10,6 +10,8 @@ type Config struct {
 	// MaxConnections is max.connections. Further connections are closed on accept. Default 10,000.
 	// Kafka has no default limit; an idle connection was measured at about 14 KiB.
 	MaxConnections int
+	// NoConnections is max.connections=0, and overrides MaxConnections.
+	NoConnections bool
 	// ConnectionIdleMax is connections.max.idle.ms. A connection with no traffic, no produce
 	// request in flight and no waiting fetch is closed silently after this time. Default 10 min;
 	// negative means never.
@@ -64,6 +66,9 @@ func (c Config) withDefaults() (Config, error) {
 		if *field.value < 0 || *field.value > 1<<30 {
 			return c, fmt.Errorf("invalid value for %s: %d is not between 1 and %d", field.name, *field.value, 1<<30)
 		}
+	}
+	if c.NoConnections {
+		c.MaxConnections = 0
 	}
 	switch {
 	case c.QueuedRequestBytesMax == 0:

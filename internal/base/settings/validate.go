@@ -1,0 +1,159 @@
+package settings
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// valueBytesMax is the longest value that the cluster metadata stores.
+const valueBytesMax = 1024
+
+// compressionTypes are the values of compression.type: producer, then the codecs by number.
+var compressionTypes = []string{"producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"}
+
+// nonzero are the settings whose range includes 0 although Kafka rejects it. A topic's retention.ms
+// may be 0.
+var nonzero = []string{
+	"compression.gzip.level", "connections.max.idle.ms", "default.replication.factor", "log.retention.hours",
+	"log.retention.minutes", "log.retention.ms", "offsets.topic.replication.factor",
+}
+
+// Effective reports whether the setting's value changes what the broker does.
+func (s Setting) Effective() bool { return s.put != nil }
+
+// Harmless reports whether the setting accepts Kafka's range although it has no effect, because no
+// value promises clients anything that the broker does not do. A setting that is neither effective
+// nor harmless accepts only its default.
+func (s Setting) Harmless() bool { return s.put == nil && s.Min < s.Max }
+
+// Allowed describes the valid values, for the docs.
+func (s Setting) Allowed() string {
+	switch {
+	case !s.Effective() && !s.Harmless():
+		return s.Default
+	case s.Type == boolean:
+		return "true, false"
+	case s.Type == text:
+		return strings.Join(compressionTypes, ", ")
+	case slices.Contains(nonzero, s.Name):
+		return fmt.Sprintf("%d to %d, except 0", s.Min, s.Max)
+	default:
+		return fmt.Sprintf("%d to %d", s.Min, s.Max)
+	}
+}
+
+// Validate returns an error that states the valid input if value is invalid.
+func (s Setting) Validate(value string) error {
+	_, _, err := s.parse(value)
+	return err
+}
+
+// Canonical validates a client's value and returns it as Kafka describes it: without surrounding
+// white space, a plus sign or leading zeros, and with booleans in lower case.
+func (s Setting) Canonical(value string) (string, error) {
+	canonical, _, err := s.parse(value)
+	return canonical, err
+}
+
+// set applies a value to v. An invalid value leaves v unchanged.
+func (s Setting) set(v *Values, value string) error {
+	_, n, err := s.parse(value)
+	if err == nil && s.put != nil {
+		s.put(v, n)
+	}
+	return err
+}
+
+// parse returns a value's canonical text, and the number that put takes.
+func (s Setting) parse(value string) (canonical string, n int64, err error) {
+	switch value = strings.TrimSpace(value); {
+	case len(value) > valueBytesMax:
+		return "", 0, fmt.Errorf("must be at most %d bytes long", valueBytesMax)
+	case !s.Effective() && !s.Harmless():
+		if !s.isDefault(value) {
+			return "", 0, fmt.Errorf("must be %q: %s", s.Default, s.Help)
+		}
+		return s.Default, 0, nil
+	case s.Type == boolean:
+		on, err := ParseBool(value)
+		if on {
+			n = 1
+		}
+		return strconv.FormatBool(on), n, err
+	case s.Type == text:
+		if n = int64(slices.Index(compressionTypes, value)); n < 0 {
+			return "", 0, fmt.Errorf("must be one of %s", s.Allowed())
+		}
+		return value, n, nil
+	case s.Type == double:
+		return value, 0, s.checkDouble(value)
+	}
+	n, err = ParseInt(value, s.Min, s.Max)
+	if err != nil || n == 0 && slices.Contains(nonzero, s.Name) {
+		return "", 0, fmt.Errorf("must be an integer from %s", s.Allowed())
+	}
+	return strconv.FormatInt(n, 10), n, nil
+}
+
+// checkDouble validates a floating-point value. A Max of math.MaxInt64 means no upper limit.
+func (s Setting) checkDouble(value string) error {
+	x, err := strconv.ParseFloat(value, 64)
+	switch valid := err == nil && x >= float64(s.Min) && !math.IsInf(x, 0); {
+	case valid && (x <= float64(s.Max) || s.Max == math.MaxInt64):
+		return nil
+	case s.Max == math.MaxInt64:
+		return fmt.Errorf("must be a number of at least %d", s.Min)
+	default:
+		return fmt.Errorf("must be a number from %s", s.Allowed())
+	}
+}
+
+// isDefault reports whether value is equivalent to the default.
+func (s Setting) isDefault(value string) bool {
+	if s.Type == boolean {
+		return strings.EqualFold(value, s.Default)
+	}
+	if s.Type == list {
+		return maps.Equal(listItems(value), listItems(s.Default))
+	}
+	if is, err := strconv.ParseFloat(s.Default, 64); err == nil {
+		x, err := strconv.ParseFloat(value, 64)
+		return err == nil && x == is
+	}
+	return value == s.Default
+}
+
+// listItems returns the items of a comma-separated list, without surrounding white space.
+func listItems(value string) map[string]bool {
+	items := map[string]bool{}
+	for item := range strings.SplitSeq(value, ",") {
+		items[strings.TrimSpace(item)] = true
+	}
+	return items
+}
+
+// ParseInt parses a decimal integer from low to high, inclusive. The error states the range.
+func ParseInt(value string, low, high int64) (int64, error) {
+	n, err := strconv.ParseInt(value, 10, 64)
+	if err != nil || n < low || n > high {
+		return 0, fmt.Errorf("must be an integer from %d to %d", low, high)
+	}
+	return n, nil
+}
+
+// ParseBool parses true or false, ignoring case.
+func ParseBool(value string) (bool, error) {
+	switch {
+	case strings.EqualFold(value, "true"):
+		return true, nil
+	case strings.EqualFold(value, "false"):
+		return false, nil
+	default:
+		return false, errors.New("must be true or false")
+	}
+}

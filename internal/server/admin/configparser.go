@@ -1,0 +1,149 @@
+package admin
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/server/errcode"
+)
+
+// suggestionsMax is how many unknown names of one request get a suggestion, which costs as much as
+// parsing a thousand configs.
+const suggestionsMax = 10
+
+// configParser validates the configs of one request. The zero value is ready for use. It is not
+// safe for concurrent use.
+type configParser struct{ suggestions int }
+
+// explain returns the error for the client after a failed lookup of a name.
+func (p *configParser) explain(err error) error {
+	if unknown, ok := errors.AsType[*settings.UnknownError](err); ok && p.suggestions >= suggestionsMax {
+		return errors.New(unknown.Brief())
+	}
+	p.suggestions++
+	return errors.New(err.Error())
+}
+
+// topicSettings validates the config overrides of a new topic, and returns them as the metadata
+// stores them.
+func (p *configParser) topicSettings(configs []kmsg.CreateTopicsRequestTopicConfig) (map[string]string, error) {
+	if len(configs) == 0 {
+		return nil, nil
+	}
+	own := make(map[string]string)
+	for _, config := range configs {
+		known, err := settings.Topic(config.Name)
+		if err != nil {
+			return nil, p.explain(err)
+		}
+		if config.Value == nil {
+			return nil, fmt.Errorf("config %s has no value", config.Name)
+		}
+		value, err := canonicalValue(known, *config.Value)
+		if err != nil {
+			return nil, err
+		}
+		settings.Store(own, known.Name, value)
+	}
+	return own, nil
+}
+
+// canonicalValue is Setting.Canonical with an error that is meant for the user.
+func canonicalValue(s settings.Setting, value string) (string, error) {
+	canonical, err := s.Canonical(value)
+	if err != nil {
+		return "", fmt.Errorf("%s=%.100s: %w", s.Name, strings.TrimSpace(value), err)
+	}
+	return canonical, nil
+}
+
+// configEdit adds the operations of one resource to its alteration.
+type configEdit struct {
+	*alteration
+	parser *configParser
+	find   func(name string) (settings.Setting, error)
+	before map[string]string // the resource's overrides before the change
+	named  map[string]bool   // config names so far
+}
+
+func (p *configParser) edit(a *alteration, view *metadata.View) configEdit {
+	e := configEdit{a, p, settings.Broker, settings.Load(view.Settings(a.target.node)), map[string]bool{}}
+	if a.target.topic != nil {
+		e.find, e.before = settings.Topic, settings.Load(a.target.topic.Settings)
+	}
+	return e
+}
+
+// apply adds one operation to the change, or rejects the alteration.
+func (e *configEdit) apply(op kmsg.IncrementalAlterConfigOp, name string, value *string) {
+	duplicate := e.named[name]
+	e.named[name] = true
+	switch s, err := e.find(name); {
+	case op < kmsg.IncrementalAlterConfigOpSet || op > kmsg.IncrementalAlterConfigOpSubtract:
+		e.reject(errcode.InvalidRequest, fmt.Errorf("config %.100s: unknown operation %d", name, op))
+	case duplicate:
+		e.reject(errcode.InvalidRequest, fmt.Errorf("duplicate config %.100s in request", name))
+	case op == kmsg.IncrementalAlterConfigOpDelete:
+		// Deleting an unknown name succeeds, as in Kafka. A newer version may have set it.
+		if _, set := e.before[name]; set || err == nil {
+			e.change.Unset = append(e.change.Unset, settings.StoredNames(name)...)
+		}
+	case err != nil:
+		e.reject(errcode.InvalidConfig, e.parser.explain(err))
+	case op != kmsg.IncrementalAlterConfigOpSet && !s.Type.List():
+		e.reject(errcode.InvalidConfig, fmt.Errorf("%s is not a list: cannot append or subtract", name))
+	case value == nil:
+		e.reject(errcode.InvalidRequest, fmt.Errorf("config %s has no value", name))
+	case op == kmsg.IncrementalAlterConfigOpSet:
+		e.set(s, *value)
+	default:
+		e.editList(s, *value, op)
+	}
+}
+
+func (e *configEdit) set(s settings.Setting, value string) {
+	value, err := canonicalValue(s, value)
+	switch {
+	case err != nil:
+		e.reject(errcode.InvalidConfig, err)
+		return
+	case e.target.topic == nil && !s.Dynamic:
+		e.reject(errcode.InvalidRequest, fmt.Errorf("%s cannot be changed dynamically: set it at broker startup", s.Name))
+		return
+	case e.change.Set == nil:
+		e.change.Set = make(metadata.Settings)
+	}
+	settings.Store(e.change.Set, s.Name, value)
+	for _, name := range settings.StoredNames(s.Name) {
+		if _, set := e.change.Set[name]; !set && !e.change.Replace {
+			e.change.Unset = append(e.change.Unset, name)
+		}
+	}
+}
+
+// editList appends to or subtracts from a list config. Every list config supports only its default
+// value, so the first item that changes the list rejects the edit.
+func (e *configEdit) editList(s settings.Setting, items string, op kmsg.IncrementalAlterConfigOp) {
+	list := strings.Split(s.Default, ",")
+	for item := range strings.SplitSeq(items, ",") {
+		item = strings.TrimSpace(item)
+		switch at := slices.Index(list, item); {
+		case op == kmsg.IncrementalAlterConfigOpSubtract && at >= 0:
+			list = slices.Delete(list, at, at+1)
+		case op == kmsg.IncrementalAlterConfigOpAppend && at < 0:
+			list = append(list, item)
+		default:
+			continue
+		}
+		if _, err := canonicalValue(s, strings.Join(list, ",")); err != nil {
+			e.reject(errcode.InvalidConfig, err)
+			return
+		}
+	}
+}
