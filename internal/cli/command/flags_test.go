@@ -8,9 +8,6 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-
-	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
-	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 // parseOnly runs a command line up to the command's own work, and returns the command, its stderr
@@ -37,7 +34,7 @@ func commandTree(root *cobra.Command) []*cobra.Command {
 }
 
 // Each flag keeps both values or names the one that it drops, also when the first is given by
-// another name. TestRepeatedBrokersAreMerged covers the brokers.
+// another name.
 func TestNoRepeatedFlagIsDroppedSilently(t *testing.T) {
 	checked := 0
 	for _, cmd := range commandTree(rootCommand()) {
@@ -49,9 +46,6 @@ func TestNoRepeatedFlagIsDroppedSilently(t *testing.T) {
 			first, second := "41", "42"
 			if f.Value.Type() == "bool" {
 				first, second = "false", "true"
-			}
-			if name == "bootstrap" {
-				return
 			}
 			checked++
 			path := strings.Fields(cmd.CommandPath())[1:]
@@ -71,30 +65,6 @@ func TestNoRepeatedFlagIsDroppedSilently(t *testing.T) {
 	if _, stderr, code := parseOnly(t, "topic", "create", "-p", "3", "--partitions=03", "-J", "--json"); stderr != "" || code != 0 {
 		t.Errorf("equal values: exit code %d, stderr %q, want no warning", code, stderr)
 	}
-}
-
-func TestRepeatedBrokersAreMerged(t *testing.T) {
-	down, err := brokerproc.FreeAddr()
-	if err != nil {
-		t.Fatal(err)
-	}
-	withBroker(t, t.TempDir(), func(_ *rawclient.Client, a string) {
-		withBroker(t, t.TempDir(), func(_ *rawclient.Client, b string) {
-			alsoA := strings.Replace(a, "127.0.0.1", "localhost", 1)
-			for _, c := range []struct{ first, last, want, warning string }{
-				{alsoA, a, a + "," + alsoA, ""},
-				{a, down, down + "," + a, "no response from " + down},
-				{down, a, a, "ignoring " + down},
-				{a, b, b, "ignoring " + a + ", which is another cluster"},
-				{"", a, a, `ignoring ""`},
-			} {
-				cmd, stderr, _ := parseOnly(t, "topic", "list", "-b", c.first, "--bootstrap-server", c.last)
-				if got := cmd.Flag("bootstrap").Value.String(); got != c.want || !strings.Contains(stderr, c.warning) || (stderr == "") != (c.warning == "") {
-					t.Errorf("-b %s -b %s: brokers %s, stderr %q; want %s and %q", c.first, c.last, got, stderr, c.want, c.warning)
-				}
-			}
-		})
-	})
 }
 
 func TestUnknownFlagsGetSuggestions(t *testing.T) {

@@ -8,7 +8,6 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/oncemq/oncemq/internal/cli"
 	"github.com/oncemq/oncemq/internal/cli/escape"
 )
 
@@ -43,44 +42,21 @@ func (v *trackedValue) Set(text string) error {
 	return nil
 }
 
-// resolveRepeatedFlags handles the flags that were given with different values. Brokers are merged.
-// Otherwise the last value wins with a warning, because scripts override flags by appending them.
-func resolveRepeatedFlags(cmd *cobra.Command, _ []string) (err error) {
+// warnRepeatedFlags names the values that a later one replaced. The last value wins because scripts
+// override flags by appending them. That holds for --bootstrap too: with merged lists, a command
+// could act on the overridden cluster.
+func warnRepeatedFlags(cmd *cobra.Command, _ []string) {
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
 		v, ok := f.Value.(*trackedValue)
 		if !ok || len(v.given) < 2 {
 			return
 		}
-		if f.Name == "bootstrap" {
-			err = mergeBrokers(cmd, v)
-			return
-		}
 		for _, dropped := range v.given[:len(v.given)-1] {
-			warnDropped(cmd, f.Name, dropped, v.String())
+			text := fmt.Sprintf("warning: --%s is given more than once: ignoring %q and using %q", f.Name, dropped, v.String())
+			if f.Name == "bootstrap" {
+				text += "; separate the brokers of one cluster with commas"
+			}
+			cmd.PrintErrln("oncemq: " + escape.Message(text))
 		}
 	})
-	return err
-}
-
-func warnDropped(cmd *cobra.Command, flag, dropped, used string) {
-	cmd.PrintErrln("oncemq: " + escape.Message(fmt.Sprintf("warning: --%s is given more than once: ignoring %q and using %q", flag, dropped, used)))
-}
-
-// mergeBrokers sets v to the brokers of all its values. Only the last one must be valid, since an
-// earlier one may be an empty variable that the last overrides.
-func mergeBrokers(cmd *cobra.Command, v *trackedValue) error {
-	var lists [][]string
-	for i, text := range v.given {
-		brokers, err := parseFlag("--bootstrap", text, cli.ParseBrokers)
-		switch {
-		case err == nil:
-			lists = append(lists, brokers)
-		case i == len(v.given)-1:
-			return err
-		default:
-			warnDropped(cmd, "bootstrap", text, v.String())
-		}
-	}
-	env := cli.Env{Err: cmd.ErrOrStderr()}
-	return v.Value.Set(strings.Join(cli.MergeBrokers(cmd.Context(), env, lists), ","))
 }

@@ -86,7 +86,7 @@ fsyncs before it acknowledges, and replicates with Raft.
 		checkDataCommand(), acceptLossCommand(), versionCommand())
 	useDecimalFlags(root)
 	trackRepeatedFlags(root)
-	root.PersistentPreRunE = resolveRepeatedFlags
+	root.PersistentPreRun = warnRepeatedFlags
 	return root
 }
 
