@@ -26,7 +26,7 @@ type alteration struct {
 
 func (a *alteration) reject(code errcode.Code, err error) {
 	if a.code == errcode.None {
-		a.code, a.text = code, err.Error()
+		a.code, a.text = code, errcode.Bound(err.Error())
 	}
 }
 

@@ -69,7 +69,7 @@ func (h *Handler) resolveResource(find *request.TopicResolver, r resource) (conf
 	switch r.kind {
 	case kmsg.ConfigResourceTypeTopic:
 		if err := metadata.CheckTopicName(r.name); err != nil {
-			return configTarget{}, errcode.InvalidTopic, err
+			return configTarget{}, errcode.InvalidTopic, errors.New(errcode.Bound(err.Error()))
 		}
 		topic := find.ByName(r.name)
 		switch {
