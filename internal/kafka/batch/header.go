@@ -158,6 +158,16 @@ func SetMaxTimestamp(b []byte, milliseconds int64) Header {
 	return parseHeader((*[HeaderSize]byte)(b))
 }
 
+// SetCodec sets the codec, length and CRC in b and returns the new header. b must be the header of a
+// batch that has passed CheckProduce, followed by exactly its records in that codec.
+func SetCodec(b []byte, codec int8) Header {
+	invariant.Check(codec >= 0 && codec <= codecMax, "set codec %d", codec)
+	b[atAttributes+1] = b[atAttributes+1]&^codecMask | byte(codec)
+	binary.BigEndian.PutUint32(b[atBatchLength:], uint32(len(b)-lengthOrigin))
+	binary.BigEndian.PutUint32(b[atCRC:], crc32.Checksum(b[atAttributes:], castagnoli))
+	return parseHeader((*[HeaderSize]byte)(b))
+}
+
 // PutHeader writes and returns the header of a batch that the broker builds itself. The header is
 // followed in b by count >= 1 uncompressed records that share one timestamp. The batch has no
 // producer ID.

@@ -2,7 +2,6 @@ package record
 
 import (
 	"bytes"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -25,6 +24,8 @@ const (
 	codecZstd
 )
 
+var codecNames = [...]string{"uncompressed", "gzip", "snappy", "lz4", "zstd"}
+
 // WindowMax is the zstd window size at the highest compression level, in bytes. To accept every
 // client's batches, however small, a Decompressor needs at least this limit.
 const WindowMax = 128 << 20
@@ -45,15 +46,29 @@ type Decompressor struct {
 	gzip gzip.Reader
 	lz4  *lz4.Reader
 	zstd *zstd.Decoder
+	// firstMember is the uncompressed size of the first member of the latest gzip input.
+	firstMember int
 }
 
 // NewDecompressor returns a Decompressor whose output is at most limit bytes. It allocates on
 // demand.
 func NewDecompressor(limit int) *Decompressor { return &Decompressor{limit: limit} }
 
+// DecompressProduced is like Decompress for a new batch that has passed CheckFormat. It also rejects
+// records after the first gzip member, which librdkafka does not read.
+func (d *Decompressor) DecompressProduced(h batch.Header, compressed []byte) ([]byte, error) {
+	plain, err := d.Decompress(h, compressed)
+	if err == nil && h.Codec() == codecGzip && d.firstMember < len(plain) {
+		return nil, formatError(codecGzip, errors.New("data follows the first member: send exactly one member"))
+	}
+	return plain, err
+}
+
 // Decompress returns the uncompressed records of a batch, given the bytes after its header. The
 // result is valid until the next call; for an uncompressed batch it is the input itself. The error
 // is ErrTooLarge or wraps the codec's.
+//
+// It accepts formats that CheckFormat rejects, because release 0.1.0 stored such batches.
 func (d *Decompressor) Decompress(h batch.Header, compressed []byte) ([]byte, error) {
 	if h.Codec() == codecNone {
 		return compressed, nil
@@ -76,10 +91,7 @@ func (d *Decompressor) decompress(codec int8, compressed []byte) ([]byte, error)
 	defer d.src.Reset(nil)
 	switch codec {
 	case codecGzip:
-		if err := d.gzip.Reset(&d.src); err != nil {
-			return nil, err
-		}
-		return d.read(&d.gzip)
+		return d.decodeGzip()
 	case codecSnappy:
 		return d.decodeSnappy(compressed)
 	case codecLZ4:
@@ -87,7 +99,7 @@ func (d *Decompressor) decompress(codec int8, compressed []byte) ([]byte, error)
 			d.lz4 = lz4.NewReader(nil)
 		}
 		d.lz4.Reset(&d.src)
-		return d.read(d.lz4)
+		return d.read(d.buf, d.lz4)
 	case codecZstd:
 		return d.decodeZstd(compressed)
 	default:
@@ -95,9 +107,25 @@ func (d *Decompressor) decompress(codec int8, compressed []byte) ([]byte, error)
 	}
 }
 
-// read reads r to EOF, up to the limit.
-func (d *Decompressor) read(r io.Reader) ([]byte, error) {
-	for plain := d.buf; ; {
+// decodeGzip decodes all members in d.src.
+func (d *Decompressor) decodeGzip() ([]byte, error) {
+	if err := d.gzip.Reset(&d.src); err != nil {
+		return nil, err
+	}
+	d.gzip.Multistream(false)
+	plain, err := d.read(d.buf, &d.gzip)
+	if d.firstMember = len(plain); err != nil || d.src.Len() == 0 {
+		return plain, err
+	}
+	if err := d.gzip.Reset(&d.src); err != nil {
+		return nil, err
+	}
+	return d.read(plain, &d.gzip)
+}
+
+// read appends r to plain until EOF, up to the limit.
+func (d *Decompressor) read(plain []byte, r io.Reader) ([]byte, error) {
+	for {
 		if len(plain) == cap(plain) {
 			plain = slices.Grow(plain, min(max(len(plain), 64<<10), d.limit+1-len(plain)))
 		}
@@ -128,31 +156,13 @@ func (d *Decompressor) decodeZstd(compressed []byte) (plain []byte, err error) {
 	return plain, err
 }
 
-// xerial is the magic of snappy-java's framing. It is followed by two 4-byte versions and then
-// blocks, each with a 4-byte length prefix. Other clients send a single raw block, which cannot
-// start with this magic.
-var xerial = []byte("\x82SNAPPY\x00")
-
 func (d *Decompressor) decodeSnappy(compressed []byte) ([]byte, error) {
-	if !bytes.HasPrefix(compressed, xerial) {
-		return d.appendBlock(d.buf, compressed)
-	}
-	if len(compressed) < len(xerial)+8 {
-		return nil, io.ErrUnexpectedEOF
-	}
 	plain := d.buf
-	for compressed = compressed[len(xerial)+8:]; len(compressed) > 0; {
-		if len(compressed) < 4 || int64(binary.BigEndian.Uint32(compressed)) > int64(len(compressed)-4) {
-			return nil, io.ErrUnexpectedEOF
-		}
-		end := 4 + int(binary.BigEndian.Uint32(compressed))
-		var err error
-		if plain, err = d.appendBlock(plain, compressed[4:end]); err != nil {
-			return nil, err
-		}
-		compressed = compressed[end:]
-	}
-	return plain, nil
+	err := eachSnappyBlock(compressed, func(block []byte) (err error) {
+		plain, err = d.appendBlock(plain, block)
+		return err
+	})
+	return plain, err
 }
 
 func (d *Decompressor) appendBlock(plain, block []byte) ([]byte, error) {

@@ -1,8 +1,9 @@
 // Package record validates and iterates over the records of a v2 record batch, compressed or not.
 //
 // Records are validated before they are stored, so that a malformed one cannot block consumers, and
-// are read again to look one up. A client's records are never modified; Append is for the broker's
-// own records. The layout is Kafka's (KIP-98), with zigzag varints:
+// are read again to look one up. A client's records are never modified, though a Compressor may
+// change their codec; Append is for the broker's own records. The layout is Kafka's (KIP-98), with
+// zigzag varints:
 //
 //	length            of the rest of the record
 //	attributes        1 byte, unused
@@ -18,7 +19,9 @@
 //     trailing bytes.
 //  2. Neither allocates for a valid batch, and both make a single pass over any input.
 //  3. A Decompressor never produces more than its limit, so a decompression bomb is rejected.
+//  4. The Java client and librdkafka both decode whatever passes CheckFormat and
+//     DecompressProduced. The output of a Compressor passes both.
 //
-// Data flow: batch.CheckProduce, then Decompressor.Decompress, then Check for a produced batch or
-// All for a stored one.
+// Data flow: a produced batch passes batch.CheckProduce, CheckFormat, DecompressProduced and Check.
+// A stored one is read with Decompress and All.
 package record
