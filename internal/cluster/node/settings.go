@@ -90,7 +90,7 @@ func compression(v settings.Values) partition.Compression {
 	}
 	codec := v.CompressionType - 1
 	levels := [...]int{0, v.GzipLevel, 0, v.LZ4Level, v.ZstdLevel}
-	return partition.Compression{Enforced: true, Codec: codec, Level: levels[codec]}
+	return partition.Compression{Enforced: true, Codec: codec, Level: levels[codec], MaxBatchBytes: v.MessageBytes}
 }
 
 // AlterTopic changes the settings of a topic from a View. The caller must have validated the

@@ -209,6 +209,8 @@ func (p *stateMachine) admit(now time.Time, s *Submission) {
 func (settings *Settings) validate(s *Submission, now time.Time) error {
 	wall, newest := now.UnixMilli(), s.Header.MaxTimestamp
 	switch {
+	case s.Invalid:
+		return ErrInvalid
 	case s.Header.Size > settings.MaxMessageBytes:
 		return fmt.Errorf("%w: expected at most %d bytes", ErrTooLarge, settings.MaxMessageBytes)
 	case newest > wall && newest-wall > settings.TimestampAfterMax:

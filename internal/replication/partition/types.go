@@ -22,6 +22,9 @@ var (
 	// message.timestamp.after.max.ms, and the batch is not a retry of a stored batch (Kafka error
 	// code 32).
 	ErrTimestamp = errors.New("timestamp out of bounds")
+	// ErrInvalid means that Submission.Invalid is set and the batch is not a retry of a stored
+	// batch. The submitter has the reason and the Kafka error code.
+	ErrInvalid = errors.New("invalid batch")
 	// ErrDiskFull means that the disk has too little space for new batches. The batch was not
 	// accepted (Kafka error code 56).
 	ErrDiskFull = errors.New("disk is full")
@@ -63,7 +66,10 @@ type Submission struct {
 	// raftgroup.ErrNotLeader. It fences a writer whose view of the log predates another leader's
 	// writes.
 	Term batch.Term
-	Done Completion
+	// Invalid means that the batch must not be stored. A retry of a stored batch is still
+	// acknowledged; any other fails with ErrInvalid.
+	Invalid bool
+	Done    Completion
 }
 
 // submissionBytes approximates a submission's overhead in the mailbox, in Raft and in flight.
@@ -125,6 +131,9 @@ type Compression struct {
 	// Level is in Kafka's range for the codec: -1 or 1 to 9 for gzip, 1 to 17 for lz4, and -131072
 	// to 22 for zstd. It is 0 for the others.
 	Level int
+	// MaxBatchBytes is Settings.MaxMessageBytes, which limits a batch before and after
+	// recompression.
+	MaxBatchBytes int
 }
 
 // Settings configure a partition; the comments give the broker-level names. A Settings value may be

@@ -156,7 +156,9 @@ func (p *Partition) Finish(n int) {
 	defer p.Mu.Unlock()
 	for _, s := range p.Pending[:n] {
 		ack := partition.Ack{Base: p.State.NextOffset, LogStart: p.State.LogStart}
-		if p.AckFunc != nil {
+		if s.Invalid {
+			ack.Base, ack.Err = -1, partition.ErrInvalid
+		} else if p.AckFunc != nil {
 			ack = p.AckFunc(s.Header)
 		}
 		if ack.Err == nil && ack.Decision.Outcome != dedupe.Duplicate {
