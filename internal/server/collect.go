@@ -63,6 +63,7 @@ type namedBudget struct {
 func namedBudgets(b *request.Budgets) []namedBudget {
 	return []namedBudget{
 		{"produce", &b.Produce}, {"produce_large_begun", &b.ProduceLargeStart}, {"produce_large", &b.ProduceLarge}, {"produce_partitions", &b.ProducePartitions},
+		{"produce_recompressed", &b.Recompressed},
 		{"request", &b.Requests}, {"group_assignments", &b.RequestsLarge}, {"request_decoded", &b.Decoded}, {"request_decoded_large", &b.DecodedLarge},
 		{"answer", &b.Responses}, {"answer_large", &b.ResponsesLarge},
 	}

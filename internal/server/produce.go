@@ -1,6 +1,7 @@
 package server
 
 import (
+	"errors"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -16,6 +17,10 @@ import (
 
 // partitionsKept is the largest partition count for which a produceCall is pooled.
 const partitionsKept = 1024
+
+// defaultProduceTimeout replaces a timeout_ms of 0 or less, which no fsync could meet. Kafka accepts
+// such requests, because its timeout covers only replication. It is the clients' usual timeout.
+const defaultProduceTimeout = 30 * time.Second
 
 // produceCall is one produce request, from the socket to its response.
 //
@@ -62,19 +67,55 @@ type producedPartition struct {
 	rejection  rejection // if it has a code, the batch is not submitted
 	partition  request.Partition
 	submission partition.Submission
+	// invalid is the result if the submission is invalid and not a retry of a stored batch.
+	invalid rejection
+
+	// compression is the topic's, and plainBytes the uncompressed size of the records. frame holds
+	// the submitted batch. If that is a recompressed one, mem covers it until Done.
+	compression partition.Compression
+	plainBytes  int
+	frame       *request.Frame
+	mem         memlimit.Reservation
 
 	ack   partition.Ack
 	acked atomic.Bool // ack is set
 }
 
+// markInvalid makes the partition reject the batch with r, unless it has stored the batch before.
+func (p *producedPartition) markInvalid(r rejection) {
+	p.invalid, p.submission.Invalid = r, true
+}
+
+// takeBuffer gives the submission a reference to its batch, which it first converts to the topic's
+// compression.type.
+func (p *producedPartition) takeBuffer(env *request.Env) {
+	s := &p.submission
+	if request.MustRecompress(s.Header, p.compression) {
+		r, err := env.Recompress(s.Batch, s.Header, p.plainBytes, p.compression)
+		if err == nil {
+			s.Batch, s.Header, p.frame, p.mem = r.Frame.Buf[:r.Header.Size], r.Header, r.Frame, r.Mem
+			return
+		}
+		p.markInvalid(reject(errcode.MessageTooLarge, err.Error()))
+	}
+	p.frame = p.call.frame
+	p.frame.Retain()
+}
+
 // ReleaseBuffer implements partition.Completion.
 func (p *producedPartition) ReleaseBuffer() {
-	p.call.frame.Release()
+	p.frame.Release()
+	p.mem.Shrink(int64(p.submission.Header.Size)) // the partition's copy
 }
 
 // Done implements partition.Completion.
 func (p *producedPartition) Done(ack partition.Ack) {
-	p.call.metrics.CountBatch(&p.submission.Header, &ack)
+	p.mem.Release()
+	if errors.Is(ack.Err, partition.ErrInvalid) {
+		p.call.metrics.CountRejectedBatch(p.invalid.code)
+	} else {
+		p.call.metrics.CountBatch(&p.submission.Header, &ack)
+	}
 	p.ack = ack
 	p.acked.Store(true)
 	p.call.closeOne()
@@ -119,7 +160,7 @@ func (s *Server) recycle(call *produceCall) {
 
 // producedBytes is an upper bound on the memory of one topic or partition of a produce request,
 // including its part of the response.
-const producedBytes = 768
+const producedBytes = 1024
 
 // produce reads, validates and submits a Produce v0-13 request (KIP-98). The writer goroutine
 // responds.
@@ -144,7 +185,7 @@ func (c *connection) produce(size int) error {
 	}
 	call.frameMem, f.Mem = f.Mem, memlimit.Reservation{}
 	c.enqueue(call)
-	call.submit()
+	call.submit(c.server.Env)
 	return nil
 }
 
@@ -167,7 +208,9 @@ func (c *connection) newProduceCall(f *request.Frame, size int) (*produceCall, e
 	}
 	call := c.server.newProduceCall(&req)
 	call.prefix, call.acks, call.size, call.frame, call.callMem = c.prefix, req.Acks, size, f, producing
-	call.timeout = time.Duration(max(req.TimeoutMillis, 0)) * time.Millisecond
+	if call.timeout = time.Duration(req.TimeoutMillis) * time.Millisecond; call.timeout <= 0 {
+		call.timeout = defaultProduceTimeout
+	}
 	call.deadline = c.server.Now().Add(call.timeout)
 	call.open.Store(1)
 	call.users.Store(2)
@@ -180,15 +223,17 @@ func (c *connection) newProduceCall(f *request.Frame, size int) (*produceCall, e
 	return call, nil
 }
 
-// submit hands the batches to their partitions in order.
-func (c *produceCall) submit() {
+// submit hands the batches to their partitions in order. It recompresses each only when its turn
+// comes, because together they may be far larger than the request.
+func (c *produceCall) submit(env *request.Env) {
 	for i := range c.partitions {
 		p := &c.partitions[i]
 		if p.rejection.code != errcode.None {
+			c.metrics.CountRejectedBatch(p.rejection.code)
 			continue
 		}
 		c.open.Add(1)
-		c.frame.Retain()
+		p.takeBuffer(env)
 		if err := p.partition.Submit(&p.submission); err != nil {
 			// The partition is closed because its topic was deleted; on shutdown, partitions close
 			// only after all connections. It did not accept this submission and calls neither

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/server/errcode"
@@ -26,7 +27,7 @@ func (c *connection) logRejection(topic string, p *producedPartition, result wir
 	}
 	s := c.server
 	if suppressed, ok := s.rejectionLog.AllowKey(s.Now(), rejectionCause{code, p.ack.Decision.Reason}); ok {
-		s.Log.Warn("batch rejected", "topic", topic, "partition", result.Index, "code", code.Name(), "reason", result.Message,
+		s.Log.Warn("batch rejected", "topic", loglimit.Text(topic), "partition", result.Index, "code", code.Name(), "reason", result.Message,
 			"remote", c.nc.RemoteAddr().String(), "suppressed", suppressed)
 	}
 }

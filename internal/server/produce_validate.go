@@ -135,15 +135,30 @@ func (k *produceCheck) partition(i int, topic *metadata.Topic, records []byte) (
 	case header.Codec() == codecZstd && k.req.Version < zstdVersionMin:
 		p.rejection = reject(errcode.UnsupportedCompressionType, "zstd requires Produce version 7 or later: use a newer client or another codec")
 	default:
-		header, oldest, err := k.server.ValidateRecords(records, header)
-		if err != nil {
-			p.rejection = rejection{errcode.InvalidRecord, err.Error(), replica.Status().LogStart}
-			break
-		}
-		p.partition = replica
-		p.submission = partition.Submission{Batch: records, Header: header, MinTimestamp: oldest, Acks: k.req.Acks, Done: p}
+		k.records(p, replica, records, header)
 	}
 	return rejection{}
+}
+
+// records validates the records of a batch with a valid header, and prepares its submission or
+// rejection.
+//
+// An invalid compressed batch may be a retry of a stored one: release 0.1.0 accepted more formats,
+// and the check can be turned off. Only the partition knows, so such a batch is submitted as
+// invalid.
+func (k *produceCheck) records(p *producedPartition, replica request.Partition, records []byte, header batch.Header) {
+	status := replica.Status()
+	v, err := k.server.ValidateRecords(records, header, status.Compression)
+	p.partition = replica
+	p.submission = partition.Submission{Batch: records, Header: v.Header, MinTimestamp: v.MinTimestamp, Acks: k.req.Acks, Done: p}
+	switch {
+	case err == nil:
+		p.compression, p.plainBytes = status.Compression, v.PlainBytes
+	case header.Codec() == 0:
+		p.rejection = rejection{errcode.InvalidRecord, err.Error(), status.LogStart}
+	default:
+		p.markInvalid(rejection{errcode.InvalidRecord, err.Error(), status.LogStart})
+	}
 }
 
 // notFound returns the code and message for a partition without a local replica.

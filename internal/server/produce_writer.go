@@ -1,10 +1,13 @@
 package server
 
 import (
+	"errors"
 	"fmt"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -164,7 +167,7 @@ func (w *produceWriter) respond(call *produceCall) {
 			}
 			if err != nil {
 				w.flush() // earlier responses are still valid
-				w.c.abort(logged(fmt.Errorf("topic %q partition %d: %w", topic.name, result.Index, err)))
+				w.c.abort(logged(fmt.Errorf("topic %q partition %d: %w", loglimit.Text(topic.name), result.Index, err)))
 				return
 			}
 			w.c.logRejection(topic.name, &partitions[j], result)
@@ -184,17 +187,23 @@ func (w *produceWriter) respond(call *produceCall) {
 	}
 }
 
+func (r rejection) result(index int32) wire.ProduceResult {
+	return wire.ProduceResult{Index: index, Code: int16(r.code), Message: r.text, BaseOffset: -1, LogStartOffset: int64(r.logStart)}
+}
+
 // result returns the partition's current result. An error means that no response may be sent.
 func (p *producedPartition) result() (wire.ProduceResult, error) {
 	r := wire.ProduceResult{Index: p.index, BaseOffset: -1, LogStartOffset: -1}
 	if p.rejection.code != errcode.None {
-		r.Code, r.Message, r.LogStartOffset = int16(p.rejection.code), p.rejection.text, int64(p.rejection.logStart)
-		return r, nil
+		return p.rejection.result(p.index), nil
 	}
 	if !p.acked.Load() {
 		r.Code = int16(errcode.RequestTimedOut)
 		r.Message = fmt.Sprintf("not fsynced on enough replicas within %v: the batch may still be stored; retry to find out", p.call.timeout)
 		return r, nil
+	}
+	if errors.Is(p.ack.Err, partition.ErrInvalid) {
+		return p.invalid.result(p.index), nil
 	}
 	code, text, ok := errcode.OfAck(p.ack, p.submission.Header)
 	if !ok {

@@ -20,6 +20,7 @@ const (
 // Limits of the budgets that are not configurable.
 const (
 	producePartitionsBytesMax = 128 << 20
+	recompressedBytesMax      = 128 << 20
 	requestsBytesMax          = 64 << 20
 	decodedBytesMax           = 64 << 20
 	decodedLargeBytesMax      = 128 << 20
@@ -46,10 +47,13 @@ type Budgets struct {
 	Produce, ProduceLargeStart, ProduceLarge memlimit.Budget
 	// ProducePartitions covers the per-partition state of a multi-partition produce request until
 	// its response is encoded.
-	//
-	// These four are released only as fast as the disk allows, so a slow disk applies backpressure
-	// to producers and to no one else.
 	ProducePartitions memlimit.Budget
+	// Recompressed covers a batch that is converted to its topic's compression.type: the encoder
+	// while it runs, and the result until its partition has responded.
+	//
+	// These five are released only as fast as the disk allows, so a slow disk applies backpressure
+	// to producers and to no one else.
+	Recompressed memlimit.Budget
 	// Requests covers the frames of other requests as they arrive, until they are decoded.
 	Requests, RequestsLarge memlimit.Budget
 	// Decoded covers decoded requests and their handlers' state until the response is built. A
@@ -83,6 +87,7 @@ func (b *Budgets) setLimits(queued int64) {
 	b.ProduceLargeStart.SetLimit(eighth)
 	b.ProduceLarge.SetLimit(3 * eighth)
 	b.ProducePartitions.SetLimit(producePartitionsBytesMax)
+	b.Recompressed.SetLimit(recompressedBytesMax)
 	b.Requests.SetLimit(requestsBytesMax)
 	b.RequestsLarge.SetLimit(2 * int64(BufferSize(wire.FrameBytesMax)))
 	b.Decoded.SetLimit(decodedBytesMax)

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
@@ -38,7 +39,7 @@ func TestValidateRecordsAllocatesNothing(t *testing.T) {
 	raw := kafkatest.Plain(100, "x")
 	h, _ := batch.ParseHeader(raw)
 	if n := testing.AllocsPerRun(10, func() {
-		if _, _, err := s.ValidateRecords(raw, h); err != nil {
+		if _, err := s.ValidateRecords(raw, h, partition.Compression{}); err != nil {
 			t.Fatal(err)
 		}
 	}); n != 0 {

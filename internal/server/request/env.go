@@ -24,6 +24,7 @@ type Env struct {
 	Frames        FramePool
 	Budgets       Budgets
 	Decompressors Decompressors
+	compressors   compressors
 	// Metrics is set by the server, which knows the APIs, before the first request.
 	Metrics *Metrics
 	// StorageErrorLog rate-limits log lines about partitions that cannot be read or changed.

@@ -1,7 +1,6 @@
 package request
 
 import (
-	"errors"
 	"reflect"
 	"time"
 
@@ -9,47 +8,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
-	"github.com/oncemq/oncemq/internal/replication/dedupe"
-	"github.com/oncemq/oncemq/internal/replication/partition"
-	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 )
-
-// batchLabels are the label values of oncemq_batches_total.
-type batchLabels struct{ verdict, cause string }
-
-// reasonLabels maps each dedupe decision to its labels.
-var reasonLabels = [...]batchLabels{
-	dedupe.NoProducer:                  {"stored", "no_producer"},
-	dedupe.UnknownProducer:             {"stored", "first_contact"},
-	dedupe.UnknownProducerMaybeExpired: {"stored", "first_contact_forgotten"},
-	dedupe.NextInSequence:              {"stored", "next_in_sequence"},
-	dedupe.NewEpoch:                    {"stored", "new_epoch"},
-	dedupe.InWindow:                    {"duplicate", "in_window"},
-	dedupe.OldEpoch:                    {"fenced", "old_epoch"},
-	dedupe.Gap:                         {"out_of_order", "gap"},
-	dedupe.Stale:                       {"out_of_order", "stale"},
-	dedupe.EpochNotFromZero:            {"out_of_order", "epoch_not_from_zero"},
-	dedupe.UnknownProducerNotFromZero:  {"out_of_order", "first_contact_not_zero"},
-}
-
-// errorLabels maps partition errors to their labels. "postponed" batches were not stored and
-// clients retry them; "uncertain" ones may or may not be stored.
-var errorLabels = []struct {
-	err error
-	batchLabels
-}{
-	{partition.ErrTooLarge, batchLabels{"refused", "too_large"}},
-	{raftgroup.ErrLeadershipLost, batchLabels{"uncertain", "leadership_lost"}},
-	{raftgroup.ErrStopped, batchLabels{"uncertain", "stopped"}},
-	{partition.ErrDiskFull, batchLabels{"postponed", "disk_full"}},
-	{partition.ErrTooManyProducers, batchLabels{"postponed", "too_many_producers"}},
-	{partition.ErrNotEnoughReplicas, batchLabels{"postponed", "not_enough_replicas"}},
-	{raftgroup.ErrOffline, batchLabels{"postponed", "offline"}},
-	{raftgroup.ErrNotLeader, batchLabels{"postponed", "not_leader"}},
-}
 
 // Metrics holds the server's counters and histograms. Gauges are computed at scrape time by the
 // server.
@@ -77,9 +38,9 @@ func counter(name, help string) prometheus.Counter {
 func NewMetrics(keys []wire.Key) *Metrics {
 	m := &Metrics{
 		batches: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "oncemq_batches_total",
-			Help: "Produced batches that reached their partition, by outcome and cause."}, []string{"verdict", "cause"}),
+			Help: "Produced batches, by outcome and cause."}, []string{"verdict", "cause"}),
 		storedRecords:  counter("oncemq_stored_records_total", "Records stored, excluding duplicates."),
-		storedBytes:    counter("oncemq_stored_bytes_total", "Bytes of stored batches as received, excluding duplicates."),
+		storedBytes:    counter("oncemq_stored_bytes_total", "Bytes of stored batches, excluding duplicates."),
 		fetchedRecords: counter("oncemq_fetched_records_total", "Records sent to consumers."),
 		fetchedBytes:   counter("oncemq_fetched_bytes_total", "Bytes of batches sent to consumers."),
 		SendfileBytes:  counter("oncemq_fetched_sendfile_bytes_total", "Bytes of batches sent to consumers with sendfile."),
@@ -93,12 +54,7 @@ func NewMetrics(keys []wire.Key) *Metrics {
 			Buckets: []float64{.0001, .00025, .0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 10}}, []string{"api"}),
 		apis: make(map[wire.Key]apiMetrics),
 	}
-	for reason, j := range reasonLabels {
-		m.byReason[reason] = m.batches.WithLabelValues(j.verdict, j.cause)
-	}
-	for _, u := range errorLabels {
-		m.batches.WithLabelValues(u.verdict, u.cause)
-	}
+	m.initBatches()
 	for _, key := range keys {
 		row := apiMetrics{duration: m.durations.WithLabelValues(key.String())}
 		if response := kmsg.ResponseForKey(int16(key)); response != nil {
@@ -112,27 +68,6 @@ func NewMetrics(keys []wire.Key) *Metrics {
 // Collectors returns all metrics, for the server to collect.
 func (m *Metrics) Collectors() []prometheus.Collector {
 	return []prometheus.Collector{m.batches, m.storedRecords, m.storedBytes, m.fetchedRecords, m.fetchedBytes, m.SendfileBytes, m.ProducerIDs, m.ConnsAccepted, m.ConnsRejected, m.errors, m.durations}
-}
-
-// CountBatch counts a partition's result for a produced batch.
-func (m *Metrics) CountBatch(h *batch.Header, ack *partition.Ack) {
-	switch {
-	case ack.Err == nil:
-		m.byReason[ack.Decision.Reason].Inc()
-		if ack.Decision.Outcome != dedupe.Duplicate {
-			m.storedRecords.Add(float64(h.Count))
-			m.storedBytes.Add(float64(h.Size))
-		}
-	case errors.Is(ack.Err, partition.ErrRejected):
-		m.byReason[ack.Decision.Reason].Inc()
-	default:
-		for _, u := range errorLabels {
-			if errors.Is(ack.Err, u.err) {
-				m.batches.WithLabelValues(u.verdict, u.cause).Inc()
-				return
-			}
-		}
-	}
 }
 
 // ObserveRequest records the duration of a completed request.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/replication/partition"
 )
 
 // Limits on the decompressed size of a batch, in bytes. Almost all clients limit a batch before
@@ -40,11 +41,18 @@ func newDecompressors() Decompressors {
 // Decompress calls use with the uncompressed records of batch b. They are valid only during the
 // call. It fails with record.ErrTooLarge above DecompressedBytesMax.
 func (f *Decompressors) Decompress(b []byte, h batch.Header, use func(plain []byte) error) error {
+	return f.run((*record.Decompressor).Decompress, b, h, use)
+}
+
+// decodeFunc is a method of record.Decompressor.
+type decodeFunc func(*record.Decompressor, batch.Header, []byte) ([]byte, error)
+
+func (f *Decompressors) run(decode decodeFunc, b []byte, h batch.Header, use func(plain []byte) error) error {
 	if h.Codec() == 0 {
 		return use(b[batch.HeaderSize:])
 	}
 	attempt := func(decompressor *record.Decompressor) error {
-		plain, err := decompressor.Decompress(h, b[batch.HeaderSize:])
+		plain, err := decode(decompressor, h, b[batch.HeaderSize:])
 		if err != nil {
 			return err
 		}
@@ -64,26 +72,41 @@ func (f *Decompressors) Decompress(b []byte, h batch.Header, use func(plain []by
 	return err
 }
 
-// ValidateRecords checks the records of a produced batch. It returns the header and the smallest
-// timestamp, as defined by record.Times. An error is meant for the client and is not retriable.
+// Validated describes a batch that has passed ValidateRecords.
+type Validated struct {
+	Header batch.Header
+	// MinTimestamp is the smallest timestamp, as defined by record.Times.
+	MinTimestamp int64
+	// PlainBytes is the uncompressed size of the records, or 0 if they were not decompressed.
+	PlainBytes int
+}
+
+// ValidateRecords checks the records of a produced batch for a topic with the given compression. An
+// error is meant for the client and is not retriable. Config.NoCompressedCheck leaves only
+// record.CheckFormat of a compressed batch, unless the batch must be recompressed.
 //
 // Like Kafka, it corrects a wrong max timestamp in b instead of rejecting it, since some clients
 // always send -1. Retention and timestamp lookups rely on that field: a wrong value would keep data
 // forever or hide it.
-func (e *Env) ValidateRecords(b []byte, h batch.Header) (_ batch.Header, oldest int64, err error) {
-	if h.Codec() != 0 && e.Config.NoCompressedCheck {
-		if oldest = h.BaseTimestamp; oldest == -1 { // the first record has no timestamp
-			oldest = math.MaxInt64
+func (e *Env) ValidateRecords(b []byte, h batch.Header, topic partition.Compression) (Validated, error) {
+	v := Validated{Header: h, MinTimestamp: h.BaseTimestamp}
+	if err := record.CheckFormat(h, b[batch.HeaderSize:]); err != nil {
+		return v, err
+	}
+	if h.Codec() != 0 && e.Config.NoCompressedCheck && !MustRecompress(h, topic) {
+		if v.MinTimestamp == -1 { // the first record has no timestamp
+			v.MinTimestamp = math.MaxInt64
 		}
-		return h, oldest, nil
+		return v, nil
 	}
 	var times record.Times
-	err = e.Decompressors.Decompress(b, h, func(plain []byte) (err error) {
+	err := e.Decompressors.run((*record.Decompressor).DecompressProduced, b, h, func(plain []byte) (err error) {
+		v.PlainBytes = len(plain)
 		times, err = record.Check(plain, h)
 		return err
 	})
-	if err == nil && times.Newest != h.MaxTimestamp {
-		h = batch.SetMaxTimestamp(b, times.Newest)
+	if v.MinTimestamp = times.Oldest; err == nil && times.Newest != h.MaxTimestamp {
+		v.Header = batch.SetMaxTimestamp(b, times.Newest)
 	}
-	return h, times.Oldest, err
+	return v, err
 }

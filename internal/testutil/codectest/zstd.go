@@ -13,6 +13,7 @@ const zstdWindow64 = 6 << 3
 
 var zstdVariants = []variant{
 	{"one frame", Readable, zstdEncoded},
+	{"no checksum", Readable, cut(flip(zstdEncoded, 4, 0x04), 4)},
 	{"no content size", Readable, zstdPlain},
 	{"content size", Readable, zstdSized(0)},
 	{"window of 128 MiB", Readable, zstdFrame(zstdRaw, 0, 17<<3)},

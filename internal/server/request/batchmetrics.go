@@ -1,0 +1,112 @@
+package request
+
+import (
+	"errors"
+	"maps"
+	"slices"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/server/errcode"
+)
+
+// batchLabels are the label values of oncemq_batches_total.
+type batchLabels struct{ verdict, cause string }
+
+// reasonLabels maps each dedupe decision to its labels.
+var reasonLabels = [...]batchLabels{
+	dedupe.NoProducer:                  {"stored", "no_producer"},
+	dedupe.UnknownProducer:             {"stored", "first_contact"},
+	dedupe.UnknownProducerMaybeExpired: {"stored", "first_contact_forgotten"},
+	dedupe.NextInSequence:              {"stored", "next_in_sequence"},
+	dedupe.NewEpoch:                    {"stored", "new_epoch"},
+	dedupe.InWindow:                    {"duplicate", "in_window"},
+	dedupe.OldEpoch:                    {"fenced", "old_epoch"},
+	dedupe.Gap:                         {"out_of_order", "gap"},
+	dedupe.Stale:                       {"out_of_order", "stale"},
+	dedupe.EpochNotFromZero:            {"out_of_order", "epoch_not_from_zero"},
+	dedupe.UnknownProducerNotFromZero:  {"out_of_order", "first_contact_not_zero"},
+}
+
+// errorLabels maps partition errors to their labels. "postponed" batches were not stored and
+// clients retry them; "uncertain" ones may or may not be stored.
+var errorLabels = []struct {
+	err error
+	batchLabels
+}{
+	{partition.ErrTooLarge, batchLabels{"refused", "too_large"}},
+	{partition.ErrTimestamp, batchLabels{"refused", "invalid_timestamp"}},
+	{raftgroup.ErrLeadershipLost, batchLabels{"uncertain", "leadership_lost"}},
+	{raftgroup.ErrStopped, batchLabels{"uncertain", "stopped"}},
+	{partition.ErrDiskFull, batchLabels{"postponed", "disk_full"}},
+	{partition.ErrTooManyProducers, batchLabels{"postponed", "too_many_producers"}},
+	{partition.ErrNotEnoughReplicas, batchLabels{"postponed", "not_enough_replicas"}},
+	{raftgroup.ErrOffline, batchLabels{"postponed", "offline"}},
+	{raftgroup.ErrNotLeader, batchLabels{"postponed", "not_leader"}},
+}
+
+// rejectionLabels maps the codes with which the server rejects a batch to their labels.
+var rejectionLabels = map[errcode.Code]batchLabels{
+	errcode.CorruptMessage:            {"refused", "corrupt"},
+	errcode.InvalidRecord:             {"refused", "invalid_record"},
+	errcode.InvalidTimestamp:          {"refused", "invalid_timestamp"},
+	errcode.MessageTooLarge:           {"refused", "too_large"},
+	errcode.TransactionalIDNotAllowed: {"refused", "transactional"},
+	errcode.UnknownTopicOrPartition:   {"refused", "unknown_partition"},
+	errcode.UnknownTopicID:            {"refused", "unknown_partition"},
+	errcode.NotLeaderOrFollower:       {"postponed", "not_leader"},
+}
+
+// The labels of all other partition errors and codes, so that every batch is counted.
+var (
+	otherError     = batchLabels{"uncertain", "other"}
+	otherRejection = batchLabels{"refused", "invalid_request"}
+)
+
+// initBatches creates every series of oncemq_batches_total, so that its first increase shows.
+func (m *Metrics) initBatches() {
+	for reason, l := range reasonLabels {
+		m.byReason[reason] = m.batches.WithLabelValues(l.verdict, l.cause)
+	}
+	all := slices.AppendSeq([]batchLabels{otherError, otherRejection}, maps.Values(rejectionLabels))
+	for _, e := range errorLabels {
+		all = append(all, e.batchLabels)
+	}
+	for _, l := range all {
+		m.batches.WithLabelValues(l.verdict, l.cause)
+	}
+}
+
+// CountBatch counts a partition's result for a produced batch.
+func (m *Metrics) CountBatch(h *batch.Header, ack *partition.Ack) {
+	switch {
+	case ack.Err == nil:
+		m.byReason[ack.Decision.Reason].Inc()
+		if ack.Decision.Outcome != dedupe.Duplicate {
+			m.storedRecords.Add(float64(h.Count))
+			m.storedBytes.Add(float64(h.Size))
+		}
+	case errors.Is(ack.Err, partition.ErrRejected):
+		m.byReason[ack.Decision.Reason].Inc()
+	default:
+		for _, u := range errorLabels {
+			if errors.Is(ack.Err, u.err) {
+				m.batches.WithLabelValues(u.verdict, u.cause).Inc()
+				return
+			}
+		}
+		m.batches.WithLabelValues(otherError.verdict, otherError.cause).Inc()
+	}
+}
+
+// CountRejectedBatch counts a produced batch that the server, not its partition, has found fault
+// with.
+func (m *Metrics) CountRejectedBatch(code errcode.Code) {
+	l, ok := rejectionLabels[code]
+	if !ok {
+		l = otherRejection
+	}
+	m.batches.WithLabelValues(l.verdict, l.cause).Inc()
+}
