@@ -30,7 +30,8 @@ func BenchmarkCheck(b *testing.B) {
 	}
 }
 
-// BenchmarkDecompress measures decompressing a 64 KiB batch. Throughput is in uncompressed bytes.
+// BenchmarkDecompress measures decompressing a 64 KiB batch, and checking its format. Throughput is
+// in uncompressed bytes.
 func BenchmarkDecompress(b *testing.B) {
 	var values [][]byte
 	for i := range 300 {
@@ -39,9 +40,17 @@ func BenchmarkDecompress(b *testing.B) {
 	}
 	raw := rawclient.Plain(values...).Bytes()
 	for _, codec := range rawclient.Codecs[1:] {
+		compressed := codec.Compress(raw)
+		h, _ := batch.ParseHeader(compressed)
+		b.Run(codec.Name+"-format", func(b *testing.B) {
+			b.SetBytes(int64(len(raw)))
+			for b.Loop() {
+				if err := CheckFormat(h, compressed[batch.HeaderSize:]); err != nil {
+					b.Fatal(err)
+				}
+			}
+		})
 		b.Run(codec.Name, func(b *testing.B) {
-			compressed := codec.Compress(raw)
-			h, _ := batch.ParseHeader(compressed)
 			f := NewDecompressor(8 << 20)
 			b.SetBytes(int64(len(raw)))
 			b.ReportAllocs()

@@ -99,34 +99,40 @@ func checkSnappyBlock(b []byte) error {
 	}
 	var size uint64
 	for at < len(b) {
-		tag := b[at]
-		length, extra := uint64(tag>>2)+1, [4]int{max(int(tag>>2)-59, 0), 1, 2, 4}[tag&3]
-		if at++; extra > len(b)-at {
-			return errTruncated
+		var word uint64 // the tag and the four bytes after it
+		if len(b)-at >= 8 {
+			word = binary.LittleEndian.Uint64(b[at:])
+		} else {
+			var tail [8]byte
+			copy(tail[:], b[at:])
+			word = binary.LittleEndian.Uint64(tail[:])
 		}
-		var operand uint64
-		for i, c := range b[at : at+extra] {
-			operand |= uint64(c) << (8 * i)
-		}
-		at += extra
-		switch tag & 3 {
+		length, operand := word>>2&63+1, word>>8
+		switch word & 3 {
 		case 0: // literal
-			if extra > 0 {
-				length = operand + 1
+			if at++; length > 60 {
+				extra := length - 60
+				at, length = at+int(extra), operand&(1<<(8*extra)-1)+1
 			}
-			if length > uint64(len(b)-at) {
+			if int64(length) > int64(len(b)-at) {
 				return errTruncated
 			}
-			at += int(length)
+			at, size = at+int(length), size+length
+			continue
 		case 1: // copy with three bits of the offset in the tag
-			length, operand = uint64(tag>>2&7)+4, operand|uint64(tag>>5)<<8
-			fallthrough
+			at, length, operand = at+2, word>>2&7+4, word&0xe0<<3|operand&0xff
+		case 2:
+			at, operand = at+3, operand&0xffff
 		default:
-			if operand == 0 || operand > size {
-				return errSnappyOffset
-			}
+			at, operand = at+5, operand&0xffffffff
+		}
+		if operand == 0 || operand > size {
+			return errSnappyOffset
 		}
 		size += length
+	}
+	if at > len(b) {
+		return errTruncated
 	}
 	if size != declared {
 		return errSnappyLength
@@ -161,13 +167,18 @@ func checkZstd(b []byte) error {
 }
 
 // skipZstdBlocks returns what follows the blocks and checksum of a frame. The Java client's
-// streaming decoder limits each block to the window, which for a single segment is the content size.
+// decoder limits each block to the window, which for a single segment is the content size.
+//
+// A content size that the blocks cannot reach is rejected here, because the decoder would allocate
+// it first.
 func skipZstdBlocks(b []byte, h *zstd.Header) ([]byte, error) {
-	const headerBytes, checksumBytes, typeRLE = 3, 4, 1
+	const headerBytes, checksumBytes = 3, 4
+	const typeRLE, typeCompressed = 1, 2
 	limit := min(h.WindowSize, 128<<10)
 	if h.SingleSegment {
 		limit = min(h.FrameContentSize, 128<<10)
 	}
+	var contentMax uint64
 	for last := false; !last; {
 		if len(b) < headerBytes {
 			return nil, errTruncated
@@ -177,8 +188,13 @@ func skipZstdBlocks(b []byte, h *zstd.Header) ([]byte, error) {
 		if uint64(size) > limit {
 			return nil, errBlockSize
 		}
-		if header>>1&3 == typeRLE {
-			size = 1
+		switch header >> 1 & 3 {
+		case typeCompressed:
+			contentMax += limit
+		case typeRLE:
+			contentMax, size = contentMax+uint64(size), 1
+		default:
+			contentMax += uint64(size)
 		}
 		if last = header&1 != 0; last && h.HasCheckSum {
 			size += checksumBytes
@@ -187,6 +203,9 @@ func skipZstdBlocks(b []byte, h *zstd.Header) ([]byte, error) {
 			return nil, errTruncated
 		}
 		b = b[headerBytes+size:]
+	}
+	if h.FrameContentSize > contentMax {
+		return nil, fmt.Errorf("expected a content size of at most %d bytes, got %d", contentMax, h.FrameContentSize)
 	}
 	return b, nil
 }

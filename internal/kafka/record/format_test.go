@@ -31,7 +31,7 @@ func TestOnlyReadableVariantsAreAccepted(t *testing.T) {
 		"gzip: two members", "gzip: empty first member", "gzip: wrong header checksum", "gzip: wrong checksum",
 		"gzip: wrong size", "gzip: trailing byte", "gzip: trailing bytes", "gzip: name of 600 bytes",
 		"lz4: wrong header checksum", "lz4: wrong block checksum", "lz4: wrong content checksum", "lz4: wrong content size",
-		"zstd: content size too small", "zstd: content size too large", "zstd: wrong checksum",
+		"zstd: content size too small", "zstd: wrong checksum",
 		"zstd: compressed block expands beyond the window",
 	}
 	d := NewDecompressor(WindowMax)
