@@ -18,8 +18,9 @@ import (
 // partitionsKept is the largest partition count for which a produceCall is pooled.
 const partitionsKept = 1024
 
-// defaultProduceTimeout replaces a timeout_ms of 0 or less, which no fsync could meet. Kafka accepts
-// such requests, because its timeout covers only replication. It is the clients' usual timeout.
+// defaultProduceTimeout replaces a timeout_ms of 0 or less, which no fsync could meet. Kafka
+// accepts such requests, because its timeout covers only replication. 30 s is what clients send by
+// default.
 const defaultProduceTimeout = 30 * time.Second
 
 // produceCall is one produce request, from the socket to its response.

@@ -158,8 +158,8 @@ func SetMaxTimestamp(b []byte, milliseconds int64) Header {
 	return parseHeader((*[HeaderSize]byte)(b))
 }
 
-// SetCodec sets the codec, length and CRC in b and returns the new header. b must be the header of a
-// batch that has passed CheckProduce, followed by exactly its records in that codec.
+// SetCodec sets the codec, length and CRC in b and returns the new header. b must be the header of
+// a batch that has passed CheckProduce, followed by exactly its records in that codec.
 func SetCodec(b []byte, codec int8) Header {
 	invariant.Check(codec >= 0 && codec <= codecMax, "set codec %d", codec)
 	b[atAttributes+1] = b[atAttributes+1]&^codecMask | byte(codec)

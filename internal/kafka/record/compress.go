@@ -16,8 +16,8 @@ import (
 // ErrNoRoom means that the compressed records do not fit the buffer. Compression stops there.
 var ErrNoRoom = errors.New("compressed records are too large")
 
-// Encoding is a codec, numbered as in the batch attributes, and a compression level in Kafka's range
-// for that codec. The Go encoders have fewer levels, so neighboring ones may be equal.
+// Encoding is a codec, numbered as in the batch attributes, and a compression level in Kafka's
+// range for that codec. The Go encoders have fewer levels, so neighboring ones may be equal.
 type Encoding struct{ Codec, Level int }
 
 // String returns the codec's name as in compression.type.

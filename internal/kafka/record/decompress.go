@@ -54,8 +54,8 @@ type Decompressor struct {
 // demand.
 func NewDecompressor(limit int) *Decompressor { return &Decompressor{limit: limit} }
 
-// DecompressProduced is like Decompress for a new batch that has passed CheckFormat. It also rejects
-// records after the first gzip member, which librdkafka does not read.
+// DecompressProduced is like Decompress for a new batch that has passed CheckFormat. It also
+// rejects records after the first gzip member, which librdkafka does not read.
 func (d *Decompressor) DecompressProduced(h batch.Header, compressed []byte) ([]byte, error) {
 	plain, err := d.Decompress(h, compressed)
 	if err == nil && h.Codec() == codecGzip && d.firstMember < len(plain) {
