@@ -105,6 +105,7 @@ var errorCodes = []struct {
 	{raftgroup.ErrNotLeader, NotLeaderOrFollower},
 	{partition.ErrTooLarge, MessageTooLarge},
 	{partition.ErrTimestamp, InvalidTimestamp},
+	{partition.ErrInvalid, InvalidRecord},
 	{raftgroup.ErrOffline, StorageError},
 	{partition.ErrCorrupt, StorageError},
 	{partition.ErrDiskFull, StorageError},

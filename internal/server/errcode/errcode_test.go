@@ -97,6 +97,7 @@ func TestEveryErrorHasACode(t *testing.T) {
 		"raftgroup.ErrNotLeader":           {raftgroup.ErrNotLeader, 6},
 		"partition.ErrTooLarge":            {partition.ErrTooLarge, 10},
 		"partition.ErrTimestamp":           {partition.ErrTimestamp, 32},
+		"partition.ErrInvalid":             {partition.ErrInvalid, 87},
 		"raftgroup.ErrOffline":             {raftgroup.ErrOffline, 56},
 		"partition.ErrCorrupt":             {partition.ErrCorrupt, 56},
 		"partition.ErrDiskFull":            {partition.ErrDiskFull, 56},
