@@ -38,6 +38,9 @@ func TestCompressionSettingsReachPartitionStatus(t *testing.T) {
 		"snappy": {Enforced: true, Codec: 2}, "lz4": {Enforced: true, Codec: 3, Level: 17}, "zstd": {Enforced: true, Codec: 4, Level: -7},
 	} {
 		alterTopic(t, n, topic, "compression.type="+name)
+		if want.Enforced {
+			want.MaxBatchBytes = 1048588
+		}
 		if got := replica.Status().Compression; got != want {
 			t.Errorf("compression.type=%s: Status has %+v, want %+v", name, got, want)
 		}
