@@ -78,7 +78,7 @@ func (d *Decompressor) Decompress(h batch.Header, compressed []byte) ([]byte, er
 		return nil, ErrTooLarge
 	}
 	if err != nil {
-		return nil, fmt.Errorf("decompress records: %w", err)
+		return nil, fmt.Errorf("decompress records: %w", truncatedAtEOF(err))
 	}
 	if cap(plain) <= maxRetainedBuffer {
 		d.buf = plain[:0]
@@ -178,4 +178,12 @@ func (d *Decompressor) appendBlock(plain, block []byte) ([]byte, error) {
 		return nil, err
 	}
 	return plain[:len(plain)+n], nil
+}
+
+// truncatedAtEOF replaces a codec's EOF, which a client would take for a broken connection.
+func truncatedAtEOF(err error) error {
+	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
+		return errTruncated
+	}
+	return err
 }

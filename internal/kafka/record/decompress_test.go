@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/klauspost/compress/zstd"
@@ -124,4 +125,18 @@ func FuzzDecompress(f *testing.F) {
 			t.Fatalf("next batch = %q, %v; want \"next\"", got, err)
 		}
 	})
+}
+
+// The error becomes the message of INVALID_RECORD, where "EOF" would suggest a broken connection.
+func TestTruncatedInputIsNotReportedAsEOF(t *testing.T) {
+	d := NewDecompressor(1 << 20)
+	for _, codec := range rawclient.Codecs {
+		h, compressed := batch.Header{Attributes: int16(codec.Attributes)}, codec.Pack(text(200))
+		for size := range compressed {
+			if _, err := decodeProduced(d, h, compressed[:size]); err != nil && strings.Contains(err.Error(), "EOF") {
+				t.Errorf("%s, %d of %d bytes: %v", codec.Name, size, len(compressed), err)
+				break
+			}
+		}
+	}
 }

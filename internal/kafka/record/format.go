@@ -148,7 +148,7 @@ func checkZstd(b []byte) error {
 		rest, err := h.DecodeAndStrip(b)
 		switch {
 		case err != nil:
-			return fmt.Errorf("frame header: %w", err)
+			return fmt.Errorf("frame header: %w", truncatedAtEOF(err))
 		case h.Skippable && int64(h.SkippableSize) > int64(len(rest)):
 			return errTruncated
 		case h.Skippable:
