@@ -162,3 +162,33 @@ func TestTimeoutWithoutAMajorityHasAMessageForClients(t *testing.T) {
 		}
 	})
 }
+
+func TestConcurrentlyAddedPartitionsAreBalanced(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3)
+		defer c.stopAll()
+		n := c.follower()
+		topics := make([]*metadata.Topic, 6)
+		for i := range topics {
+			topics[i] = c.create(int(n.NodeID())-1, newTopic(fmt.Sprint("topic", i), 1, 1))
+		}
+		commands := make([]*metadata.AddPartitions, len(topics))
+		concurrently(t, len(topics), func(i int) (err error) {
+			commands[i], err = n.planPartitions(topics[i], 2, nil)
+			return err
+		})
+		got := map[int32]int{}
+		for _, command := range commands {
+			got[command.Partitions[0][0]]++
+			n.pending.remove(command.Partitions)
+		}
+		if want := map[int32]int{1: 2, 2: 2, 3: 2}; !maps.Equal(got, want) {
+			t.Errorf("new partitions by node = %v, want %v", got, want)
+		}
+		concurrently(t, len(topics), func(i int) error { return n.AddPartitions(t.Context(), topics[i], 2, nil, i%2 == 0) })
+		if len(n.pending.loads) > 0 {
+			t.Errorf("pending loads = %v, want none", n.pending.loads)
+		}
+	})
+}

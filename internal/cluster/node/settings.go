@@ -126,10 +126,13 @@ func (n *Node) AddPartitions(ctx context.Context, topic *metadata.Topic, count i
 		return err
 	}
 	command, err := n.planPartitions(topic, count, assignment)
-	if err != nil || validateOnly {
+	if err != nil {
 		return err
 	}
-	if err := n.proposePartitions(ctx, command.ID, command.Partitions, command); err != nil {
+	if !validateOnly {
+		err = n.proposePartitions(ctx, command.ID, command.Partitions, command)
+	}
+	if n.pending.remove(command.Partitions); err != nil || validateOnly {
 		return err
 	}
 	grown, ok := n.Topics().ByID(command.ID)
@@ -139,10 +142,10 @@ func (n *Node) AddPartitions(ctx context.Context, topic *metadata.Topic, count i
 	return n.awaitPartitions(ctx, grown, int32(command.From))
 }
 
-// planPartitions validates an AddPartitions request and returns its command.
+// planPartitions validates an AddPartitions request and returns its command. Its partitions are
+// pending; see assignPending.
 func (n *Node) planPartitions(topic *metadata.Topic, count int32, assignment [][]int32) (*metadata.AddPartitions, error) {
-	view := n.Topics()
-	topic, ok := view.ByID(topic.ID)
+	topic, ok := n.Topics().ByID(topic.ID)
 	if !ok {
 		return nil, fmt.Errorf("%w: topic was deleted", metadata.ErrUnknownTopic)
 	}
@@ -161,9 +164,9 @@ func (n *Node) planPartitions(topic *metadata.Topic, count int32, assignment [][
 		return nil, fmt.Errorf("%w: topic %q has replication factor %d, but the assignment has %d",
 			metadata.ErrInvalidAssignment, topic.Name, replication, len(assignment[0]))
 	}
-	partitions, err := n.assign(view, NewTopic{Partitions: int32(more), Replication: int16(replication), Assignment: assignment})
+	partitions, err := n.assignPending(NewTopic{Name: topic.Name, Partitions: int32(more), Replication: int16(replication), Assignment: assignment})
 	if err != nil {
 		return nil, err
 	}
-	return &metadata.AddPartitions{Name: topic.Name, ID: topic.ID, From: have, Partitions: partitions}, n.checkCapacity(topic.Name, partitions)
+	return &metadata.AddPartitions{Name: topic.Name, ID: topic.ID, From: have, Partitions: partitions}, nil
 }
