@@ -85,7 +85,7 @@ func TestLargeRequestsDoNotHoldUpSmallOnes(t *testing.T) {
 				all, _ := budget.Reserve(budget.Limit(), nil, nil)
 				large := h.Client()
 				defer large.Close()
-				large.Raw <- kafkatest.Frame(findCoordinators(30_000, 36), 1)
+				large.Raw <- kafkatest.Frame(findCoordinators(900, 10_000), 1)
 				synctest.Wait()
 				if n := budget.Waiters(); n != 1 {
 					t.Errorf("%d requests wait for the budget, want 1", n)
@@ -107,8 +107,8 @@ func TestUnreadLargeResponseIsDroppedForAnother(t *testing.T) {
 		defer h.Stop()
 		c := h.Client()
 		defer c.Close()
-		h.Server.Budgets.ResponsesLarge.SetLimit(10 << 20)
-		large := findCoordinators(200, 10_000)
+		h.Server.Budgets.ResponsesLarge.SetLimit(16 << 20) // for one response, but not for two
+		large := findCoordinators(900, 10_000)
 		defer flood(h, 1, kafkatest.Frame(large, 1))()
 		time.Sleep(server.StallTimeout / 2)
 		h.WantNoLog()

@@ -142,7 +142,7 @@ func eachAPI(t *testing.T, f func(t *testing.T, key wire.Key, api sizedAPI)) {
 }
 
 // testEveryAPI checks that every API serves a workload of n topics, and that it costs at most twice
-// as much per entry as one of a quarter of the size. A quadratic cost would be four times as much.
+// as much per entry as a quarter of it on the same cluster. A quadratic cost would be four times.
 func testEveryAPI(t *testing.T, n int) {
 	large, small, same, sameSmall := distinct(n), distinct(n/4), repeated(n), repeated(n/4)
 	eachAPI(t, func(t *testing.T, _ wire.Key, api sizedAPI) {
@@ -154,7 +154,7 @@ func testEveryAPI(t *testing.T, n int) {
 			}
 		}
 		got := serve(t, large.topics, api.build(large))
-		wantLinear("distinct entries", got, serve(t, small.topics, api.build(small)))
+		wantLinear("distinct entries", got, serve(t, large.topics, api.build(small)))
 		wantLinear("repeated entries", serve(t, same.topics, api.build(same)), serve(t, same.topics, api.build(sameSmall)))
 		results := got.codes[api.code]
 		delete(got.codes, api.code)
