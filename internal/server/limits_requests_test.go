@@ -147,17 +147,17 @@ var sizedAPIs = map[wire.Key]sizedAPI{
 	}, perPartition, errcode.None},
 	wire.KeyDescribeACLs: {func(w workload) kmsg.Request {
 		return &kmsg.DescribeACLsRequest{Version: 3, ResourceName: &w.topics[0]}
-	}, once, 54},
+	}, once, errcode.SecurityDisabled},
 	wire.KeyCreateACLs: {func(w workload) kmsg.Request {
 		return &kmsg.CreateACLsRequest{Version: 3, Creations: each(w.groups, func(g string) kmsg.CreateACLsRequestCreation {
 			return kmsg.CreateACLsRequestCreation{ResourceName: g}
 		})}
-	}, perGroup, 54},
+	}, perGroup, errcode.SecurityDisabled},
 	wire.KeyDeleteACLs: {func(w workload) kmsg.Request {
 		return &kmsg.DeleteACLsRequest{Version: 3, Filters: each(w.groups, func(g string) kmsg.DeleteACLsRequestFilter {
 			return kmsg.DeleteACLsRequestFilter{ResourceName: &g}
 		})}
-	}, perGroup, 54},
+	}, perGroup, errcode.SecurityDisabled},
 	wire.KeyDescribeConfigs: {func(w workload) kmsg.Request {
 		return &kmsg.DescribeConfigsRequest{Version: 4, IncludeSynonyms: true, IncludeDocumentation: true, Resources: each(w.topics, func(t string) kmsg.DescribeConfigsRequestResource {
 			return kmsg.DescribeConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: t}

@@ -73,6 +73,7 @@ const (
 	OutOfOrderSequenceNumber   Code = 45
 	InvalidProducerEpoch       Code = 47
 	TransactionalIDNotAllowed  Code = 53 // TRANSACTIONAL_ID_AUTHORIZATION_FAILED
+	SecurityDisabled           Code = 54
 	StorageError               Code = 56
 	NonEmptyGroup              Code = 68
 	GroupIDNotFound            Code = 69
