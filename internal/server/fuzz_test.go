@@ -129,7 +129,7 @@ func FuzzResponses(f *testing.F) {
 }
 
 // Requests of many tiny entries, whose responses are the largest for their size, allocate at most
-// 64 MiB.
+// 64 MiB, or for the configs of 20,000 topics the budget of large responses.
 func TestLargestResponsesStayWithinAllocationLimit(t *testing.T) {
 	name := func(i int) string {
 		return string([]byte{'a' + byte(i%26), 'a' + byte(i/26%26), 'a' + byte(i/676%26), 'a' + byte(i/17576)})
@@ -199,8 +199,12 @@ func TestLargestResponsesStayWithinAllocationLimit(t *testing.T) {
 		c.run()
 		runtime.ReadMemStats(&after)
 		t.Logf("%T v%d: request %d bytes, response %d, allocated %d: %v", req, req.GetVersion(), len(stream), nc.written, after.TotalAlloc-before.TotalAlloc, c.closeReason)
-		if n := after.TotalAlloc - before.TotalAlloc; n > 64<<20 || nc.written < len(stream)/2 {
-			t.Errorf("%T: allocated %d bytes for a response of %d, want at most 64 MiB and a complete response", req, n, nc.written)
+		limit := uint64(64 << 20)
+		if req == configs { // the response alone has 93 MiB
+			limit = request.ResponseBytesMax
+		}
+		if n := after.TotalAlloc - before.TotalAlloc; n > limit || nc.written < len(stream)/2 {
+			t.Errorf("%T: allocated %d bytes for a response of %d, want at most %d and a complete response", req, n, nc.written, limit)
 		}
 	}
 }
