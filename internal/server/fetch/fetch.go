@@ -11,7 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// fetchWaitMax limits a long poll, because a disconnected client is not noticed during the wait.
+// fetchWaitMax limits a long poll, because a client can vanish without closing its connection.
 const fetchWaitMax = 5 * time.Minute
 
 // Fetch handles Fetch v4-17. It returns records below the high watermark, for the partitions named
