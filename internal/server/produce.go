@@ -144,7 +144,10 @@ func (s *Server) newProduceCall(req *wire.ProduceRequest) *produceCall {
 		call = &produceCall{complete: make(chan struct{}, 1), metrics: s.Metrics}
 	}
 	call.topics = slices.Grow(call.topics, req.Topics)
-	call.partitions = slices.Grow(call.partitions, req.Partitions)[:req.Partitions]
+	if cap(call.partitions) < req.Partitions { // slices.Grow allocates twice under the race detector
+		call.partitions = make([]producedPartition, req.Partitions)
+	}
+	call.partitions = call.partitions[:req.Partitions]
 	return call
 }
 
