@@ -69,6 +69,7 @@ func (i *Identity) HandleRequest(request []byte) []byte {
 		i.logRejection(requester, err.Error())
 		return mustMarshal(rejection{Version: identityVersion, Rejected: err.Error()})
 	}
+	i.reached = true
 	if !i.record.bootstrapped() && requester.Node == 1 {
 		i.blankReportedTo.add(requester.Disk)
 	}
@@ -274,6 +275,8 @@ func (i *Identity) decide(results []peerResult) (waiting string, err error) {
 		return strings.Join(missing, "; "), nil
 	case i.record.Node != 1:
 		return fmt.Sprintf("founder 1 (%s): has not created the cluster yet", i.record.Founders[0]), nil
+	case len(results) > 0 && !i.reached:
+		return fmt.Sprintf("founder 1 (%s): no other founder has reached this node at that address", i.cfg.Self), nil
 	}
 	next := i.record
 	if next.Cluster, err = i.randomID(); err != nil {

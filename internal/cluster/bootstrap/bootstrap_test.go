@@ -119,6 +119,14 @@ func (f *testNetwork) set(self string, i *Identity) {
 	f.alive[self] = i
 }
 
+// reached gives a first founder the request from a peer without which it creates no cluster.
+func reached(first *Identity) *Identity {
+	peer := first.read()
+	peer.Node = 2
+	first.HandleRequest(mustMarshal(peer))
+	return first
+}
+
 var errLost = errors.New("lost")
 
 func (f *testNetwork) send(ctx context.Context, address string, request []byte) ([]byte, error) {
@@ -334,7 +342,7 @@ func TestFirstFounderWaitsForAll(t *testing.T) {
 		mustBootstrap(t, f, disks)
 		f.set(three[1], nil)
 		f.mustStart(memfs.New(), three[2]) // also emptied, so blank
-		i := f.mustStart(memfs.New(), three[0])
+		i := reached(f.mustStart(memfs.New(), three[0]))
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
 		if err := i.Bootstrap(ctx, f.send); !errors.Is(err, context.DeadlineExceeded) || i.Bootstrapped() {
@@ -386,7 +394,7 @@ func TestMismatchedFounderListsAreLogged(t *testing.T) {
 // it reported being blank to a different first founder.
 func TestStaleResponseOfReplacedFirstFounderIsIgnored(t *testing.T) {
 	f := newTestNetwork(t, 5)
-	first := f.mustStart(memfs.New(), three[0])
+	first := reached(f.mustStart(memfs.New(), three[0]))
 	second := f.mustStart(memfs.New(), three[1])
 	f.mustStart(memfs.New(), three[2])
 	if err := first.Bootstrap(t.Context(), f.send); err != nil {
@@ -403,7 +411,7 @@ func TestStaleResponseOfReplacedFirstFounderIsIgnored(t *testing.T) {
 		}
 		stale = false
 		resp := first.HandleRequest(request)
-		replacement := f.mustStart(emptied, three[0])
+		replacement := reached(f.mustStart(emptied, three[0]))
 		return resp, replacement.Bootstrap(ctx, f.send)
 	}
 	if err := second.Bootstrap(t.Context(), send); err != nil {
@@ -424,7 +432,7 @@ func TestRequestsAreRejectedAfterFailedWrite(t *testing.T) {
 		second.failed = errLost
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		if err := f.alive[three[0]].Bootstrap(ctx, f.send); !errors.Is(err, context.DeadlineExceeded) {
+		if err := reached(f.alive[three[0]]).Bootstrap(ctx, f.send); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("Bootstrap = %v, want a timeout", err)
 		}
 	})
@@ -483,7 +491,7 @@ func TestRolledBackFirstFounderIsRejected(t *testing.T) {
 		f.mustStart(disks[0], three[0])
 		earlier := disks[0].KillClone()
 		mustBootstrap(t, f, disks)
-		if err := f.mustStart(earlier, three[0]).Bootstrap(t.Context(), f.send); !errors.Is(err, ErrEmptied) {
+		if err := reached(f.mustStart(earlier, three[0])).Bootstrap(t.Context(), f.send); !errors.Is(err, ErrEmptied) {
 			t.Errorf("Bootstrap = %v, want ErrEmptied", err)
 		}
 	})

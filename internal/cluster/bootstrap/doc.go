@@ -31,6 +31,8 @@
 // the argument above covers; a cluster that was created with the old ID does not admit the new one.
 // The new identity replaces the old one only when the node reports it to the first founder of the
 // new list, or creates the cluster. A mistyped list that no peer shares thus destroys nothing.
+// The first founder's polls prove every entry but its own, so it also waits for a peer's request.
+// Otherwise a mistake in that entry would bind it to a cluster of which no peer can learn.
 //
 // Two lists that contain each other's first founder cannot both form a cluster. Each of the two
 // creators must report being blank during the other's round and before its own creation, but a

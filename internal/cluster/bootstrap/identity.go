@@ -84,6 +84,8 @@ type Identity struct {
 	// rejected until a write succeeds.
 	failed          error
 	blankReportedTo firstFounderDisks
+	// reached means that a founder with the same list has sent this process a request.
+	reached bool
 	// lastRejection is the last logged reason by the requester's claimed node ID.
 	lastRejection map[uint32]string
 }

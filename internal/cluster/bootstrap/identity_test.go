@@ -140,7 +140,7 @@ func TestLostStateIsCorruption(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs := memfs.New()
 		f := newTestNetwork(t, 8)
-		i := f.mustStart(fs, three[0])
+		i := reached(f.mustStart(fs, three[0]))
 		blank := identityFile(t, fs)
 		f.mustStart(memfs.New(), three[1])
 		f.mustStart(memfs.New(), three[2])

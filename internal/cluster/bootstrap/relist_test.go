@@ -42,7 +42,7 @@ func TestCorrectedFounderListFormsCluster(t *testing.T) {
 		f.mustStartWith(disks[1], three[1], mistyped)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		if err := f.mustStartWith(disks[0], three[0], mistyped).Bootstrap(ctx, f.send); !errors.Is(err, context.DeadlineExceeded) {
+		if err := reached(f.mustStartWith(disks[0], three[0], mistyped)).Bootstrap(ctx, f.send); !errors.Is(err, context.DeadlineExceeded) {
 			t.Fatalf("Bootstrap with the mistyped list = %v, want a timeout", err)
 		}
 		mustBootstrap(t, f, disks)
@@ -63,7 +63,7 @@ func TestMistypedListKeepsReportedIdentity(t *testing.T) {
 		disk := memfs.New()
 		first, third := f.mustStart(memfs.New(), three[0]), f.mustStart(memfs.New(), three[2])
 		f.mustStart(disk, three[1])
-		if err := errors.Join(first.Bootstrap(t.Context(), f.send), third.Bootstrap(t.Context(), f.send)); err != nil {
+		if err := errors.Join(reached(first).Bootstrap(t.Context(), f.send), third.Bootstrap(t.Context(), f.send)); err != nil {
 			t.Fatal(err)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -86,12 +86,12 @@ func TestFounderCannotReturnToEarlierList(t *testing.T) {
 		disk := memfs.New()
 		f.mustStart(disk, three[1])
 		f.mustStart(memfs.New(), three[2])
-		if err := f.mustStart(memfs.New(), three[0]).Bootstrap(t.Context(), f.send); err != nil {
+		if err := reached(f.mustStart(memfs.New(), three[0])).Bootstrap(t.Context(), f.send); err != nil {
 			t.Fatal(err)
 		}
 		other := []string{"h4:9192", three[1]}
 		f.mustStartWith(disk, other[1], other)
-		if err := f.mustStartWith(memfs.New(), other[0], other).Bootstrap(t.Context(), f.send); err != nil {
+		if err := reached(f.mustStartWith(memfs.New(), other[0], other)).Bootstrap(t.Context(), f.send); err != nil {
 			t.Fatal(err)
 		}
 		if err := f.mustStart(disk.CrashClone(0, nil), three[1]).Bootstrap(t.Context(), f.send); !errors.Is(err, ErrEmptied) {
@@ -188,4 +188,34 @@ func (l *crashingFounder) runWithRandomLists(t *testing.T) {
 		kill()
 		l.crash(false)
 	}
+}
+
+// No peer can learn of a cluster from a first founder whose own entry is mistyped, although it
+// reaches them all. It creates none, so the list can still be corrected.
+func TestMistypedFirstFounderCreatesNoCluster(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newTestNetwork(t, 24)
+		disks := []*memfs.FS{memfs.New(), memfs.New(), memfs.New()}
+		list := []string{"h1:9129", three[1], three[2]}
+		var nodes []*Identity
+		for at, self := range list {
+			nodes = append(nodes, f.mustStartWith(disks[at], self, list))
+		}
+		f.set(list[0], nil)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		var all sync.WaitGroup
+		for _, i := range nodes {
+			all.Go(func() {
+				if err := i.Bootstrap(ctx, f.send); !errors.Is(err, context.DeadlineExceeded) {
+					t.Errorf("node %d: Bootstrap = %v, want a timeout", i.Node(), err)
+				}
+			})
+		}
+		all.Wait()
+		if want := "founder 1 (h1:9129): no other founder has reached this node"; !strings.Contains(f.log.String(), want) {
+			t.Errorf("log:\n%swant %q", f.log, want)
+		}
+		mustBootstrap(t, f, disks)
+	})
 }
