@@ -42,8 +42,14 @@ func (b *Broker) checkAdvertised(ctx context.Context) {
 }
 
 func (b *Broker) probeAdvertised(ctx context.Context) error {
-	if b.advertisesOwnSocket() {
-		return nil
+	// A response does not name its sender, but a node that is reached there advertises it too.
+	for _, other := range b.core.Node.Brokers() {
+		if other.ID != b.core.Node.NodeID() && net.JoinHostPort(other.Host, strconv.Itoa(int(other.Port))) == b.advertised {
+			return fmt.Errorf("node %d advertises the same address", other.ID)
+		}
+	}
+	if own, err := b.advertisesOwnSocket(ctx); own || err != nil {
+		return err
 	}
 	resp, err := fetchMetadata(ctx, b.advertised)
 	if err != nil {
@@ -52,23 +58,33 @@ func (b *Broker) probeAdvertised(ctx context.Context) error {
 	if resp.ClusterID == nil || *resp.ClusterID != b.core.Node.ClusterID() {
 		return errors.New("a broker of another cluster responded")
 	}
-	// A response does not name its sender, but a node that is reached there advertises it too.
-	for _, other := range resp.Brokers {
-		if other.NodeID != b.core.Node.NodeID() && net.JoinHostPort(other.Host, strconv.Itoa(int(other.Port))) == b.advertised {
-			return fmt.Errorf("node %d advertises the same address", other.NodeID)
-		}
-	}
 	return nil
 }
 
-// advertisesOwnSocket reports whether the advertised address is literally one that the broker is
-// bound to. No probe is needed then, which would show in the metrics and take a connection slot.
-func (b *Broker) advertisesOwnSocket() bool {
-	address, err := netip.ParseAddrPort(b.advertised)
-	return err == nil && slices.ContainsFunc(b.kafka.sockets, func(s net.Listener) bool { return addressOf(s) == address })
+// advertisesOwnSocket reports whether the advertised address resolves to one on which the broker
+// listens. No probe is needed then, which would show in the metrics and take a connection slot.
+func (b *Broker) advertisesOwnSocket(ctx context.Context) (bool, error) {
+	host, port, err := SplitAddress(b.advertised)
+	if err != nil {
+		return false, err
+	}
+	ips, err := systemNetwork().resolve(ctx, host)
+	return slices.ContainsFunc(ips, func(ip netip.Addr) bool {
+		socket, ok := b.kafka.covering(netip.AddrPortFrom(ip, uint16(port)))
+		return ok && (addressOf(socket).Addr() == ip || isLocal(ip))
+	}), err
 }
 
-// fetchMetadata asks the broker at address for its cluster ID and brokers.
+// isLocal reports whether ip is known to be an address of this machine.
+func isLocal(ip netip.Addr) bool {
+	addresses, _ := net.InterfaceAddrs() // without them, the probe decides
+	return ip.IsLoopback() || slices.ContainsFunc(addresses, func(address net.Addr) bool {
+		prefix, err := netip.ParsePrefix(address.String())
+		return err == nil && prefix.Addr() == ip
+	})
+}
+
+// fetchMetadata asks the broker at address for its cluster ID.
 func fetchMetadata(ctx context.Context, address string) (*kmsg.MetadataResponse, error) {
 	conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
 	if err != nil {

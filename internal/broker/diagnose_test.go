@@ -95,6 +95,32 @@ func TestWrongAdvertisedAddressIsLogged(t *testing.T) {
 	}
 }
 
+// A right address costs no connection, which would take a client's slot and show in the metrics.
+func TestOwnAdvertisedAddressIsNotProbed(t *testing.T) {
+	t.Parallel()
+	for _, listen := range []string{"localhost:0", "0.0.0.0:0"} {
+		cfg := testConfig(t)
+		cfg.Listen, cfg.Advertise, cfg.HTTP = listen, "localhost:0", "127.0.0.1:0"
+		b := start(t, cfg)
+		b.AwaitAdvertiseCheck()
+		if metrics := httpText(b.HTTPAddr(), "/metrics"); !strings.Contains(metrics, "\noncemq_connections_accepted_total 0\n") {
+			t.Errorf("listening on %s: want no accepted connection in:\n%s", listen, metrics)
+		}
+	}
+}
+
+// httpText returns the status and body of a GET, or its error.
+func httpText(address, path string) string {
+	response, err := http.Get("http://" + address + path)
+	if err != nil {
+		return err.Error()
+	}
+	defer response.Body.Close()
+	var body strings.Builder
+	_, _ = io.Copy(&body, response.Body)
+	return response.Status + "\n" + body.String()
+}
+
 // twoFounders returns the configurations of a two-node cluster.
 func twoFounders(t *testing.T) (configs [2]broker.Config) {
 	founders := []string{freeAddr(t), freeAddr(t)}
@@ -133,16 +159,7 @@ func TestWaitingNodeNamesMissingPeers(t *testing.T) {
 	configs := twoFounders(t)
 	var log logLines
 	configs[0].Logger = slog.New(slog.NewTextHandler(&log, nil))
-	readyz := func() string {
-		response, err := http.Get("http://" + configs[0].HTTP + "/readyz")
-		if err != nil {
-			return err.Error()
-		}
-		defer response.Body.Close()
-		var body strings.Builder
-		_, _ = io.Copy(&body, response.Body)
-		return response.Status + "\n" + body.String()
-	}
+	readyz := func() string { return httpText(configs[0].HTTP, "/readyz") }
 	const notReady = "503 Service Unavailable\nnot ready\n"
 	missing := configs[1].PeerListen
 
