@@ -83,7 +83,7 @@ func (b *Broker) open(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if b.kafka, err = systemNetwork().bind(ctx, KafkaListener, cfg.Listen); err != nil {
+	if b.kafka, err = b.listen(ctx, KafkaListener, cfg.Listen); err != nil {
 		return err
 	}
 	host, port, err := advertisedAddress(cfg.Advertise, b.kafka.Addr())
@@ -125,7 +125,7 @@ func (b *Broker) serveHTTP(ctx context.Context, metrics *httpserver.Metrics) err
 	if b.cfg.HTTP == "" {
 		return nil
 	}
-	l, err := systemNetwork().bind(ctx, HTTPListener, b.cfg.HTTP)
+	l, err := b.listen(ctx, HTTPListener, b.cfg.HTTP)
 	if err != nil {
 		return err
 	}
@@ -144,7 +144,7 @@ func (b *Broker) listenForPeers(ctx context.Context) (net.Listener, error) {
 		b.cfg.Logger.Warn("a two-node cluster is unavailable if either node is down; use three nodes",
 			"founders", b.cfg.Founders)
 	}
-	l, err := systemNetwork().bind(ctx, PeerListener, b.cfg.PeerListen)
+	l, err := b.listen(ctx, PeerListener, b.cfg.PeerListen)
 	if err != nil {
 		return nil, err
 	}

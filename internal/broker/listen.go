@@ -53,7 +53,20 @@ func systemNetwork() network {
 	}
 }
 
-// bind binds every address in a comma-separated list, or none. The error is a *ListenError.
+// listen binds a list of addresses on this machine, and logs those that it has to leave out.
+func (b *Broker) listen(ctx context.Context, name Listener, list string) (*listenerSet, error) {
+	set, err := systemNetwork().bind(ctx, name, list)
+	if err != nil {
+		return nil, err
+	}
+	for _, skipped := range set.skipped {
+		b.cfg.Logger.Warn("cannot listen on one of a name's addresses; clients that choose it do not reach this broker",
+			"listener", name, "address", skipped.Address, "error", skipped.Err, "listening", set.String())
+	}
+	return set, nil
+}
+
+// bind binds every entry of a comma-separated list, or none. The error is a *ListenError.
 func (n network) bind(ctx context.Context, name Listener, list string) (*listenerSet, error) {
 	// Wildcards come first, since they cover the other addresses with the same port.
 	var wildcards, others []string
@@ -98,11 +111,13 @@ func (n network) bindAddress(ctx context.Context, set *listenerSet, address stri
 	}
 }
 
-// bindPort binds one port on those of ips that this machine has, of which there must be one. A port
-// in use is an error even if the other addresses are free: clients would reach either process.
+// bindPort binds one port on those of ips that this machine has. The first of them must succeed. If
+// a fixed port fails on a later one, that goes to set.skipped: a process that holds only [::1]:PORT
+// must not keep a broker from starting on 127.0.0.1.
 func (n network) bindPort(set *listenerSet, ips []netip.Addr, port uint16) (net.Addr, *ListenError) {
 	var first net.Addr
 	var absent *ListenError
+	fixed := port != 0
 	for _, ip := range ips {
 		address := netip.AddrPortFrom(ip, port)
 		socket, ok := set.covering(address)
@@ -110,6 +125,9 @@ func (n network) bindPort(set *listenerSet, ips []netip.Addr, port uint16) (net.
 			var err error
 			if socket, err = n.listen(address); isAbsentAddress(err) {
 				absent = cmp.Or(absent, &ListenError{Address: address.String(), Err: err})
+				continue
+			} else if err != nil && first != nil && fixed {
+				set.skipped = append(set.skipped, &ListenError{Address: address.String(), Err: err})
 				continue
 			} else if err != nil {
 				return nil, &ListenError{Address: address.String(), Err: err}

@@ -76,9 +76,13 @@ func TestBindCoversEveryLocalAddress(t *testing.T) {
 		{"127.0.0.1:1,localhost:1,[::1]:1", fakeMachine{}, "[127.0.0.1:1 [::1]:1] [::1]:1"},
 		{"localhost:1,:1,[::]:1,10.0.0.1:2", fakeMachine{}, "[0.0.0.0:1 10.0.0.1:2] 10.0.0.1:2"},
 
-		{"localhost:1", fakeMachine{taken: []string{"[::1]:1"}}, "[] [::1]:1: " + syscall.EADDRINUSE.Error()},
+		{"localhost:1", fakeMachine{taken: []string{"[::1]:1"}}, "[127.0.0.1:1] 127.0.0.1:1 without [::1]:1"},
+		{"localhost:1", fakeMachine{absent: map[string]error{"::1": syscall.EACCES}}, "[127.0.0.1:1] 127.0.0.1:1 without [::1]:1"},
+		{"multi:1", fakeMachine{taken: []string{"10.0.0.2:1"}}, "[10.0.0.1:1 [fd00::1]:1] 10.0.0.1:1 without 10.0.0.2:1"},
+
+		{"localhost:1,[::1]:1", fakeMachine{taken: []string{"[::1]:1"}}, "[] [::1]:1: " + syscall.EADDRINUSE.Error()},
 		{"localhost:1", fakeMachine{taken: []string{"127.0.0.1:1"}}, "[] 127.0.0.1:1: " + syscall.EADDRINUSE.Error()},
-		{"localhost:1", fakeMachine{absent: map[string]error{"::1": syscall.EMFILE}}, "[] [::1]:1: " + syscall.EMFILE.Error()},
+		{"localhost:0", fakeMachine{absent: map[string]error{"::1": syscall.EMFILE}}, "[] [::1]:1001: " + syscall.EMFILE.Error()},
 		{"127.0.0.1:1,[::1]:1", fakeMachine{absent: map[string]error{"::1": syscall.EADDRNOTAVAIL}}, "[] [::1]:1: " + syscall.EADDRNOTAVAIL.Error()},
 		{"127.0.0.1:1,typo:1", fakeMachine{}, "[] typo:1: lookup typo: no such host"},
 	} {
@@ -88,6 +92,9 @@ func TestBindCoversEveryLocalAddress(t *testing.T) {
 			got += fmt.Sprintf("%s: %v", failed.Address, failed.Err)
 		} else {
 			got += set.Addr().String()
+			for _, skipped := range set.skipped {
+				got += " without " + skipped.Address
+			}
 		}
 		if got != c.want {
 			t.Errorf("bind(%q) = %s, want %s", c.list, got, c.want)

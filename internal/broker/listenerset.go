@@ -13,6 +13,7 @@ import (
 type listenerSet struct {
 	sockets []net.Listener // not changed after the first Accept
 	main    net.Addr       // see MainAddress
+	skipped []*ListenError // further addresses of a name that could not be bound
 
 	start    sync.Once
 	accepted chan acceptResult
