@@ -102,16 +102,19 @@ func permutations(n int) func(yield func([]int) bool) {
 // Regression test for a batch that timed out but was stored, after which the client reused its
 // sequence and the broker dropped the new record as a duplicate (twmb/franz-go issue 1217).
 // REQUEST_TIMED_OUT leaves the outcome open; a retry succeeds only once the original is readable,
-// and gets its offset. The test uses a timeout of 0 on many connections at once.
+// and gets its offset. The test uses a timeout of 1 ms on many connections at once.
 func TestTimedOutBatchIsStoredOnce(t *testing.T) {
 	t.Parallel()
 	b := sharedBroker(t)
 	p := newProducerOn(t, b)
-	const connections, rounds = 8, 60
+	const connections, rounds = 8, 30
 	var retries []*rawclient.Client
 	for range connections {
 		retries = append(retries, dial(t, b))
 	}
+	// Validating this batch for another topic uses up the timeout before the real one is submitted.
+	gzip := rawclient.Codecs[1]
+	slow := rawclient.ProduceRequest(rawclient.ProduceVersion, newTopic(t, p.c, 1), 0, gzip.Compress(rawclient.Plain(make([]byte, 7<<20)).Bytes()))
 	timedOut := 0
 	var mu sync.Mutex
 	for round := range batch.Sequence(rounds) {
@@ -120,13 +123,13 @@ func TestTimedOutBatchIsStoredOnce(t *testing.T) {
 		for _, c := range retries {
 			done.Go(func() {
 				req := p.request(p.bytes(0, round, 1))
-				req.TimeoutMillis = 0
+				req.TimeoutMillis, req.Topics = 1, slices.Concat(slow.Topics, req.Topics)
 				resp, err := rawclient.Roundtrip[*kmsg.ProduceResponse](c, req)
 				if err != nil {
 					t.Error(err)
 					return
 				}
-				switch a := resp.Topics[0].Partitions[0]; {
+				switch a := resp.Topics[1].Partitions[0]; {
 				case a.ErrorCode == codeTimedOut && a.BaseOffset == -1:
 					mu.Lock()
 					timedOut++
@@ -145,6 +148,7 @@ func TestTimedOutBatchIsStoredOnce(t *testing.T) {
 		p.markStored(0, round, 1)
 		p.retry(0, round, 1, base)
 	}
+	t.Logf("%d of %d requests timed out", timedOut, connections*rounds)
 	if timedOut == 0 {
 		t.Error("no request timed out, so the test checked nothing")
 	}

@@ -83,10 +83,9 @@ var settingCases = map[string]settingCase{
 		s.must(one.ErrorCode == 26 && two.ErrorCode == 0, "%+v, then %+v", one, two)
 	}},
 	"log.message.compressed.check.enable": {"false", nil, func(s *settingEnv) {
-		// the records are not valid gzip
 		raw := rawclient.Plain([]byte("x")).Bytes()
-		raw[rawclient.FieldAttributes+1] |= 1
-		rawclient.Seal(raw)
+		raw[rawclient.BatchHeaderSize] = 0x7f // a negative record length
+		raw = rawclient.Codecs[1].Compress(raw)
 		mustStore(s.t, s.c, s.topic, raw, 0)
 	}},
 	"log.message.timestamp.after.max.ms":  {"60000", nil, func(s *settingEnv) { s.rejectsTimestamp(time.Now().Add(2 * time.Minute)) }},

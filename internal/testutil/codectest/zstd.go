@@ -3,7 +3,6 @@ package codectest
 import (
 	"encoding/binary"
 	"slices"
-	"sync"
 
 	"github.com/klauspost/compress/zstd"
 )
@@ -51,17 +50,15 @@ var zstdVariants = []variant{
 	}},
 }
 
-var (
-	zstdPlain   = zstdFrame(zstdRaw, 0, zstdWindow64)
-	zstdEncoder = sync.OnceValue(func() *zstd.Encoder {
-		e, err := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(64<<10))
-		must(err)
-		return e
-	})
-)
+var zstdPlain = zstdFrame(zstdRaw, 0, zstdWindow64)
 
-// zstdEncoded writes a compressed frame with a content size and a checksum.
-func zstdEncoded(plain []byte) []byte { return zstdEncoder().EncodeAll(plain, nil) }
+// zstdEncoded writes a compressed frame with a content size and a checksum. An encoder has channels,
+// so tests in different synctest bubbles cannot share one.
+func zstdEncoded(plain []byte) []byte {
+	e, err := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(64<<10))
+	must(err)
+	return e.EncodeAll(plain, nil)
+}
 
 // zstdFrame writes a frame with the given header, the output of blocks and an empty last block.
 func zstdFrame(blocks packer, header ...byte) packer {
