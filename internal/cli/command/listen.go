@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strings"
 	"syscall"
 
@@ -24,16 +25,32 @@ func listenFlag(flags *pflag.FlagSet, list *string, name, value, usage string) {
 // addressList is the value of a listenFlag. Its type is string, so that one address is written and
 // printed as such.
 type addressList struct {
-	list *string
-	set  bool // list no longer holds the default
+	list     *string
+	set      bool     // list no longer holds the default
+	replaced []string // values that a later flag overrode
 }
 
 var _ pflag.SliceValue = (*addressList)(nil)
 
-func (a *addressList) Type() string          { return "string" }
-func (a *addressList) String() string        { return *a.list }
-func (a *addressList) GetSlice() []string    { return broker.SplitList(*a.list) }
-func (a *addressList) Set(text string) error { return a.Append(text) }
+func (a *addressList) Type() string       { return "string" }
+func (a *addressList) String() string     { return *a.list }
+func (a *addressList) GetSlice() []string { return broker.SplitList(*a.list) }
+
+// Set adds to earlier addresses only if they are loopback addresses. A script that overrides a
+// public address by appending a flag must not leave the port exposed.
+func (a *addressList) Set(text string) error {
+	if a.set && *a.list != text && slices.ContainsFunc(a.GetSlice(), isPublic) {
+		a.replaced = append(a.replaced, *a.list)
+		return a.Replace([]string{text})
+	}
+	return a.Append(text)
+}
+
+// isPublic reports whether other machines may reach a HOST:PORT.
+func isPublic(address string) bool {
+	host, _, err := net.SplitHostPort(address)
+	return err != nil || host != "localhost" && !net.ParseIP(host).IsLoopback()
+}
 
 func (a *addressList) Append(text string) error {
 	if a.set && *a.list != "" {

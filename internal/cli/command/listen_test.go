@@ -79,3 +79,16 @@ func TestDefaultAddressesUseBothLoopbacks(t *testing.T) {
 		}
 	}
 }
+
+func TestLaterListenFlagOverridesAPublicAddress(t *testing.T) {
+	for first, want := range map[string]string{
+		"0.0.0.0:1": "127.0.0.1:1", ":2": "127.0.0.1:1", "a:1": "127.0.0.1:1", "[::1]:1,10.0.0.1:1": "127.0.0.1:1",
+		"[::1]:1": "[::1]:1,127.0.0.1:1", "localhost:2": "localhost:2,127.0.0.1:1",
+	} {
+		cmd, stderr, _ := parseOnly(t, "serve", "--listen", first, "--listen", "127.0.0.1:1")
+		got := cmd.Flag("listen").Value.String()
+		if warned := strings.Contains(stderr, first); got != want || warned == strings.Contains(got, first) {
+			t.Errorf("after %s: --listen = %s, stderr %q; want %s, and a warning only if it is replaced", first, got, stderr, want)
+		}
+	}
+}

@@ -47,14 +47,18 @@ func (v *trackedValue) Set(text string) error {
 // could act on the overridden cluster.
 func warnRepeatedFlags(cmd *cobra.Command, _ []string) {
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
-		v, ok := f.Value.(*trackedValue)
-		if !ok || len(v.given) < 2 {
-			return
+		var replaced []string
+		takesList := f.Name == "bootstrap"
+		switch v := f.Value.(type) {
+		case *trackedValue:
+			replaced = v.given[:max(len(v.given)-1, 0)]
+		case *addressList:
+			replaced, takesList = v.replaced, true
 		}
-		for _, dropped := range v.given[:len(v.given)-1] {
-			text := fmt.Sprintf("warning: --%s is given more than once: ignoring %q and using %q", f.Name, dropped, v.String())
-			if f.Name == "bootstrap" {
-				text += "; separate the brokers of one cluster with commas"
+		for _, dropped := range replaced {
+			text := fmt.Sprintf("warning: --%s is given more than once: ignoring %q and using %q", f.Name, dropped, f.Value.String())
+			if takesList {
+				text += "; to use both, separate them with a comma"
 			}
 			cmd.PrintErrln("oncemq: " + escape.Message(text))
 		}
