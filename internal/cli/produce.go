@@ -166,7 +166,7 @@ func (p *producer) send(record *kgo.Record) error {
 // done is the delivery callback of a record. The client calls it serially.
 func (p *producer) done(line int64, size int, r *kgo.Record, err error) {
 	if err != nil {
-		p.tally.fail(line, err, !certainlyNotStored(err))
+		p.tally.fail(line, err, !p.certainlyNotStored(err))
 		p.failed.Store(true)
 		p.cancel()
 		return
@@ -179,10 +179,11 @@ func (p *producer) done(line int64, size int, r *kgo.Record, err error) {
 }
 
 // certainlyNotStored reports whether err is a fatal Kafka error, with which the broker or the
-// client rejected the record.
-func certainlyNotStored(err error) bool {
+// client rejected the record. The client gives a batch's error to the later batches in flight too,
+// and only their sequence numbers keep the broker from storing those.
+func (p *producer) certainlyNotStored(err error) bool {
 	kafkaErr, ok := errors.AsType[*kerr.Error](err)
-	return ok && !kafkaErr.Retriable
+	return ok && !kafkaErr.Retriable && kafkaErr.Code != kerr.UnknownServerError.Code && p.o.Properties.idempotence
 }
 
 // monitor updates the status line and aborts the run if no acknowledgment arrives for

@@ -119,7 +119,7 @@ func (p *producer) parse(line []byte) (*kgo.Record, error) {
 		return nil, err
 	}
 	record.Headers = append(record.Headers, p.o.Headers...)
-	if size, limit := batchBytes(record), p.limits.record; size+limit.overhead > limit.bytes {
+	if size, limit := batchBytes(record), p.limits.record; size > limit.batchBytesMax() {
 		return nil, fmt.Errorf("record too large: %d bytes take %d with their framing, and the limit is %d (%s)",
 			len(line), size+limit.overhead, limit.bytes, limit.name)
 	}

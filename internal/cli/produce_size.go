@@ -8,11 +8,17 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
+// lengthPrefixBytes precede a batch in a request. The client's limit counts them, the topic's does
+// not.
+const lengthPrefixBytes = 4
+
 // sizeLimit limits the batchBytes of a record plus overhead.
 type sizeLimit struct {
 	name            string
 	bytes, overhead int
 }
+
+func (l sizeLimit) batchBytesMax() int { return l.bytes - l.overhead }
 
 // sizeLimits holds the size limits of one Produce call.
 type sizeLimits struct {
@@ -33,17 +39,17 @@ func requestOverhead(clientID, topic string) int {
 // set derives the limits. topicMax is the topic's max.message.bytes, or negative if unknown.
 func (l *sizeLimits) set(p *ProducerProperties, topic string, topicMax int) {
 	l.record = sizeLimit{"max.request.size", int(p.requestBytes), requestOverhead(p.clientID, topic)}
-	tighten := func(name string, bytes int) {
-		if bytes < l.record.bytes-l.record.overhead {
-			l.record = sizeLimit{name: name, bytes: bytes}
+	tighten := func(limit sizeLimit) {
+		if limit.batchBytesMax() < l.record.batchBytesMax() {
+			l.record = limit
 		}
 	}
-	tighten("buffer.memory", p.bufferBytes) // as in Kafka
+	tighten(sizeLimit{"buffer.memory", p.bufferBytes, 0}) // as in Kafka
 	l.topic = topicMax
 	if topicMax < 0 {
 		l.topic = max(maxMessageBytes, p.batchBytes)
 	} else if p.codec == kgo.NoCompression() { // the topic's limit applies after compression
-		tighten("max.message.bytes of topic "+topic, topicMax)
+		tighten(sizeLimit{"max.message.bytes of topic " + topic, topicMax, -lengthPrefixBytes})
 	}
 	batch := min(l.topic, int(p.requestBytes))
 	if p.batchBytesGiven {
@@ -72,7 +78,7 @@ func (p *producer) makeRoom(size int) error {
 	if size <= batch {
 		return nil
 	}
-	l.batch.Store(int64(l.record.bytes))
+	l.batch.Store(int64(l.record.batchBytesMax()))
 	client, err := kgo.NewClient(p.client.Opts()...)
 	if err != nil {
 		return fmt.Errorf("create client: %w", err)
@@ -81,10 +87,9 @@ func (p *producer) makeRoom(size int) error {
 	return nil
 }
 
-// batchBytes returns the size of a batch that holds only r, including the 4-byte length prefix that
-// the client counts.
+// batchBytes returns the size of a batch that holds only r, including its length prefix.
 func batchBytes(r *kgo.Record) int {
-	const header, fixed = 4 + 61, 1 + 1 + 1 // attributes, timestamp delta, offset delta
+	const header, fixed = lengthPrefixBytes + 61, 1 + 1 + 1 // attributes, timestamp delta, offset delta
 	field := func(length int) int { return kbin.VarintLen(int32(length)) + length }
 	bytes := fixed + field(len(r.Key)) + field(len(r.Value)) + kbin.VarintLen(int32(len(r.Headers)))
 	for _, h := range r.Headers {

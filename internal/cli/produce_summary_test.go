@@ -42,6 +42,28 @@ func TestSummarySaysWhichLinesAreStored(t *testing.T) {
 	}
 }
 
+// Without idempotence the broker stores the batches behind a rejected one, although the client fails
+// them with its error. Continuing at the first failure would store them twice.
+func TestUncertainRejectionGivesNoLineToContinueAt(t *testing.T) {
+	for _, c := range []struct {
+		idempotence bool
+		err         error
+		want        string
+	}{
+		{true, kerr.InvalidTimestamp, "this run stored nothing"},
+		{true, kerr.UnknownServerError, "may have been stored"},
+		{false, kerr.InvalidTimestamp, "may have been stored"},
+	} {
+		p := &producer{reporter: &reporter{w: io.Discard}, rejections: new(rejectionLogger), now: time.Now, abort: t.Context(), cancel: func() {}, line: 1}
+		p.o.Properties = &ProducerProperties{acks: acksAll, idempotence: c.idempotence}
+		p.tally.send(1)
+		p.done(1, 1, nil, c.err)
+		if err := p.summary(nil); err == nil || !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%+v: error = %v", c, err)
+		}
+	}
+}
+
 // Ctrl-C ends the writer of a pipe too. The end of that input is not the end of its last line.
 func TestInterruptedPipeSendsNoPartialLine(t *testing.T) {
 	p := &producer{o: ProduceOptions{Delimiter: []byte("\n")}, partitions: 1}

@@ -99,7 +99,7 @@ func TestProduceBadLines(t *testing.T) {
 	}{
 		{"-K :", "k:1\nk:2\nno key\nk:4\n", `line 3: missing key separator ":"`, 2},
 		{"", "short\n" + strings.Repeat("x", 1048577) + "\nshort\n", "line 2: record too large: 1048577 bytes", 1},
-		{"", strings.Repeat("x", 1048513) + "\n", "line 1: record too large: 1048513 bytes", 0},
+		{"", strings.Repeat("x", 1048517) + "\n", "line 1: record too large: 1048517 bytes", 0},
 		{"", "short\nshort\n" + strings.Repeat("x", 3<<20) + "\n", "line 3: exceeds the maximum record size of 1048588 bytes", 2},
 		{"--json", `{"payload":"a"}` + "\nb\n", "line 2: invalid character 'b'", 1},
 		{"--json", `{"payload":"a","headers":["a","` + strings.Repeat("x", 1<<20) + `"]}`, "record too large", 0},
@@ -118,8 +118,8 @@ func TestProduceBadLines(t *testing.T) {
 		}
 	}
 	topic := createTopic(t, b, 1)
-	// plus 61 bytes of batch header, 11 of record and 4 of length prefix
-	largest := strings.Repeat("x", 1048512)
+	// with 61 bytes of batch header and 11 of record, exactly max.message.bytes
+	largest := strings.Repeat("x", 1048516)
 	if out := mustRun(t, b, largest+"\n"+largest+"\n", "produce", topic, "-v"); strings.Count(out, "\n") != 2 {
 		t.Errorf("lines of %d bytes: printed %q", len(largest), out)
 	}

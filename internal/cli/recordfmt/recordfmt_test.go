@@ -227,6 +227,7 @@ func TestSplitterCRLFAndSkip(t *testing.T) {
 		{"a\r\nb\r", "a|b", 0, nil},
 		{"a\nb\r", "a|b\r", 0, nil},
 		{"a\rb\r", "", 0, ErrCRLineEnds},
+		{"\r\x00\r\x01", "\r\x00\r\x01", 0, nil},
 		{"far too long\r\nb\nc", "c", 2, nil},
 		{"a\nfar too long", "", 2, nil},
 	} {

@@ -59,12 +59,18 @@ func (s *Splitter) End() error {
 	switch {
 	case len(s.partial) == 0:
 		return nil
-	case s.CRLF && !s.split && bytes.Count(s.partial, []byte{'\r'}) > 1:
+	case s.CRLF && !s.split && hasCRLines(s.partial):
 		return ErrCRLineEnds
 	case s.hadCR: // a shell's "$(cat FILE)" removes only the LF of the last line
 		return s.emit(bytes.TrimSuffix(s.partial, []byte{'\r'}))
 	}
 	return s.emit(s.partial)
+}
+
+// hasCRLines reports whether data is text with several CRs. In binary data a CR is no line end.
+func hasCRLines(data []byte) bool {
+	binary := bytes.ContainsFunc(data, func(c rune) bool { return c < ' ' && c != '\r' && c != '\t' })
+	return !binary && bytes.Count(data, []byte{'\r'}) > 1
 }
 
 func (s *Splitter) emit(line []byte) error {
