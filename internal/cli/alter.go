@@ -44,11 +44,11 @@ func (o AlterTopicOptions) run(ctx context.Context, env Env, c *connection) erro
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	ctx, cancel := c.waitForPartitions(ctx, o.Partitions-int32(len(detail.Partitions)))
 	defer cancel()
 	defer n.watch(env.Now, waiting("altering topic "+o.Topic))()
 	if err = c.alter(ctx, o, true); err == nil && !o.DryRun {
-		err = c.alter(ctx, o, false)
+		err = adviseIfUnknown(c.alter(ctx, o, false), o.Topic)
 	}
 	if err != nil {
 		return fmt.Errorf("alter topic %s: %w", o.Topic, err)

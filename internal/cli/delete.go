@@ -89,7 +89,7 @@ func printDeleted(env Env, list []deletion, asJSON bool) error {
 	for _, d := range list {
 		if d.err != nil {
 			d.Error = simplifyError(d.err).Error()
-			failed.add(d.err, "%v was not deleted", d)
+			failed.addChange(d.err, d, "deleted")
 		}
 		var err error
 		switch {

@@ -55,6 +55,32 @@ func (f *failures) err() error {
 	return errors.Join(errors.Join(f.named...), errors.Join(counted...))
 }
 
+var errTimedOut = errors.New("request timed out")
+
+// outcomeUnknown reports whether a change that failed with err may have been applied, or still be.
+func outcomeUnknown(err error) bool {
+	err = simplifyError(err)
+	_, unsent := errors.AsType[unsentError](err)
+	return !unsent && (errors.Is(err, errTimedOut) || errors.Is(err, kerr.RequestTimedOut) || errors.Is(err, ErrInterrupted))
+}
+
+// addChange records that item was not changed, or may have been. done is a past participle.
+func (f *failures) addChange(cause error, item any, done string) {
+	if outcomeUnknown(cause) {
+		f.add(cause, "%v may or may not be %s", item, done)
+	} else {
+		f.add(cause, "%v was not %s", item, done)
+	}
+}
+
+// adviseIfUnknown adds a line to the error of a change to topic if its outcome is unknown.
+func adviseIfUnknown(err error, topic string) error {
+	if !outcomeUnknown(err) {
+		return err
+	}
+	return fmt.Errorf("%w\nthe outcome is unknown: check with `oncemq topic describe %s`", err, topic)
+}
+
 // simplifyError returns the first error of a sharded request, with a short text for a missing
 // coordinator or leader, an interruption, a timeout or a network error.
 func simplifyError(err error) error {
@@ -72,7 +98,7 @@ func simplifyError(err error) error {
 	case errors.Is(err, context.Canceled):
 		return ErrInterrupted
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, os.ErrDeadlineExceeded):
-		return errors.New("request timed out")
+		return errTimedOut
 	}
 	if _, unavailable := errors.AsType[*net.OpError](err); unavailable {
 		return errors.New("broker unreachable: " + networkCause(err))
@@ -84,6 +110,9 @@ func simplifyError(err error) error {
 func brokerError(err error, text string) error {
 	if err == nil || text == "" {
 		return err
+	}
+	if errors.Is(err, kerr.RequestTimedOut) {
+		return fmt.Errorf("%w (%s)", errTimedOut, text)
 	}
 	return errors.New(text)
 }

@@ -95,6 +95,27 @@ func TestTopicCommandsReportWhatIsMissing(t *testing.T) {
 	})
 }
 
+// A broker waits for a change as long as the request says, and may finish it after that.
+func TestSlowChanges(t *testing.T) {
+	const unknown = "\nthe outcome is unknown: check with `oncemq topic describe t`"
+	timeout, text := kerr.RequestTimedOut.Code, new("no leader yet")
+	slow := func(f *fakeCluster) { f.changeTakes = 4 * time.Minute }
+	create := func(partitions int32) adminCommand { return CreateTopicOptions{Name: "t", Partitions: partitions}.run }
+	grow := func(partitions int32) adminCommand { return AlterTopicOptions{Topic: "t", Partitions: partitions}.run }
+	checkFaults(t, map[string]faultCase{
+		"create many": {create(10_000), slow, "created topic t", ""},
+		"add many":    {grow(10_000), slow, "altered topic t", ""},
+		"create one":  {create(1), slow, "", unknown},
+		"add one":     {grow(3), slow, "", unknown},
+		"no response": {create(1), onResponse(func(*fakeCluster, int32, *kmsg.CreateTopicsResponse) time.Duration { return time.Hour }), "", unknown},
+		"delete": {DeleteTopicsOptions{Names: []string{"t"}}.run, edit(func(r *kmsg.DeleteTopicsResponse) {
+			r.Topics[0].ErrorCode, r.Topics[0].ErrorMessage = timeout, text
+		}), "", "topic t may or may not be deleted: request timed out (no leader yet)"},
+		"trim": {TrimTopicOptions{Topic: "t"}.run, onResponse(func(*fakeCluster, int32, *kmsg.DeleteRecordsResponse) time.Duration { return time.Hour }),
+			"", "t/0 may or may not be trimmed"},
+	})
+}
+
 func TestGroupCommandsReportWhatIsMissing(t *testing.T) {
 	list, describe := ListGroupsOptions{}.run, DescribeGroupsOptions{}.run
 	reset, execute := ResetGroupOptions{Group: "a", Shift: 1}.run, ResetGroupOptions{Group: "a", Shift: 1, Execute: true}.run
@@ -109,7 +130,7 @@ func TestGroupCommandsReportWhatIsMissing(t *testing.T) {
 				r.Groups[0].Topics[0].Partitions[0].ErrorCode = kerr.UnstableOffsetCommit.Code
 			}
 		}), "a: Empty", "describe group b: UNSTABLE"},
-		"delete":    {DeleteGroupsOptions{Names: []string{"a", "b"}}.run, nodeDown, "deleted group a", "group b was not deleted"},
+		"delete":    {DeleteGroupsOptions{Names: []string{"a", "b"}}.run, nodeDown, "deleted group a", "group b may or may not be deleted: request timed out"},
 		"dry run":   {reset, noLeader("t"), "t 0 4 5", "get the offsets of t/1: no leader"},
 		"no commit": {execute, noLeader("t"), "", "nothing was changed"},
 		"rejected commit": {execute, edit(func(r *kmsg.OffsetCommitResponse) {

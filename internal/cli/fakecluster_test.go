@@ -34,6 +34,8 @@ type fakeCluster struct {
 	config  string // value of each topic's only setting
 	down    int32  // node that refuses connections
 	traffic int    // bytes of all requests and responses
+	// changeTakes is the time to create partitions. A request with a shorter timeout times out.
+	changeTakes time.Duration
 	// intercept may change the cluster and a response, and returns how long to delay the response.
 	intercept func(node int32, resp kmsg.Response) time.Duration
 }
@@ -122,9 +124,10 @@ func (f *fakeCluster) serve(ctx context.Context, t *testing.T, node int32, conn 
 			return
 		}
 		f.mu.Lock()
-		resp, delay := f.respond(node, req), time.Duration(0)
+		resp := f.respond(node, req)
+		delay := f.awaitChange(req, resp)
 		if f.intercept != nil {
-			delay = f.intercept(node, resp)
+			delay += f.intercept(node, resp)
 		}
 		out = resp.AppendTo(out)
 		f.traffic += len(frame) + len(out)
@@ -137,6 +140,27 @@ func (f *fakeCluster) serve(ctx context.Context, t *testing.T, node int32, conn 
 			_, _ = conn.Write(out)
 		}
 	}
+}
+
+// awaitChange applies changeTakes to a response, and returns how long to delay it.
+func (f *fakeCluster) awaitChange(request kmsg.Request, response kmsg.Response) time.Duration {
+	wait := func(millis int32, validateOnly bool, code *int16) time.Duration {
+		timeout := time.Duration(millis) * time.Millisecond
+		if validateOnly {
+			return 0
+		}
+		if timeout < f.changeTakes {
+			*code = kerr.RequestTimedOut.Code
+		}
+		return min(timeout, f.changeTakes)
+	}
+	switch req := request.(type) {
+	case *kmsg.CreateTopicsRequest:
+		return wait(req.TimeoutMillis, req.ValidateOnly, &response.(*kmsg.CreateTopicsResponse).Topics[0].ErrorCode)
+	case *kmsg.CreatePartitionsRequest:
+		return wait(req.TimeoutMillis, req.ValidateOnly, &response.(*kmsg.CreatePartitionsResponse).Topics[0].ErrorCode)
+	}
+	return 0
 }
 
 // code returns the error code for a request about a partition that node gets.

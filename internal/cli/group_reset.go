@@ -250,7 +250,7 @@ func (c *connection) commit(ctx context.Context, group string, list []resetParti
 		}
 		if err != nil {
 			list[i].Error = err.Error()
-			failed.add(err, "%v was not reset", p)
+			failed.addChange(err, p, "reset")
 		}
 	}
 	return failed.err()

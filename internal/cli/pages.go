@@ -27,7 +27,7 @@ const (
 	itemBytes = 40
 )
 
-// changeTimeout limits the wait for a request that creates, changes or deletes many partitions.
+// changeTimeout limits the wait for a request that trims or deletes many partitions.
 const changeTimeout = 3 * requestTimeout
 
 // A group can have thousands of members and offsets, and a partition 100,000 producers, so their

@@ -52,13 +52,13 @@ func CreateTopic(ctx context.Context, env Env, o CreateTopicOptions) error {
 
 func (o CreateTopicOptions) run(ctx context.Context, env Env, c *connection) error {
 	n := env.reporter()
-	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
-	defer cancel()
 	if o.Like != "" {
 		if err := c.inherit(ctx, &o); err != nil {
 			return fmt.Errorf("--like: %w", err)
 		}
 	}
+	ctx, cancel := c.waitForPartitions(ctx, o.Partitions)
+	defer cancel()
 	request := c.admin.CreateTopics
 	if o.DryRun {
 		request = c.admin.ValidateCreateTopics
@@ -67,10 +67,12 @@ func (o CreateTopicOptions) run(ctx context.Context, env Env, c *connection) err
 	for name, value := range o.Configs {
 		configs[name] = &value
 	}
+	endStatus := n.watch(env.Now, waiting("creating topic "+o.Name))
 	responses, err := request(ctx, o.Partitions, o.Replication, configs, o.Name)
+	endStatus()
 	response, ok := responses[o.Name]
 	if !ok {
-		return fmt.Errorf("create topic %s: %w", o.Name, cmp.Or(simplifyError(err), errMissingResult))
+		response.Err = cmp.Or(simplifyError(err), errMissingResult)
 	}
 	made := createdTopic{Topic: o.Name, Partitions: int(response.NumPartitions), Created: !o.DryRun, DryRun: o.DryRun}
 	switch {
@@ -86,12 +88,32 @@ func (o CreateTopicOptions) run(ctx context.Context, env Env, c *connection) err
 	case errors.Is(response.Err, kerr.TopicAlreadyExists):
 		return fmt.Errorf("topic %s already exists; use --if-not-exists to ignore this", o.Name)
 	case response.Err != nil:
-		return fmt.Errorf("create topic %s: %s", o.Name, cmp.Or(response.ErrMessage, response.Err.Error()))
+		err := brokerError(response.Err, response.ErrMessage)
+		if !o.DryRun {
+			err = adviseIfUnknown(err, o.Name)
+		}
+		return fmt.Errorf("create topic %s: %w", o.Name, err)
 	default:
 		minimum := response.Configs[minInSync]
 		warnAboutReplication(n, int(response.ReplicationFactor), minimum.MaybeValue())
 	}
 	return made.print(env.Out, o.JSON, response.Err != nil)
+}
+
+// A broker gets createWait plus partitionWait for each new partition, whose replicas must create
+// their files and elect a leader. createWaitMax is the longest timeout that OnceMQ honors.
+const (
+	createWait    = 15 * time.Second
+	partitionWait = 50 * time.Millisecond
+	createWaitMax = 5 * time.Minute
+)
+
+// waitForPartitions sets the timeout that c sends with its changes to suit that many new partitions.
+// The returned context outlasts it, so that the broker can say what is unfinished.
+func (c *connection) waitForPartitions(ctx context.Context, partitions int32) (context.Context, context.CancelFunc) {
+	wait := min(createWait+time.Duration(max(partitions, 0))*partitionWait, createWaitMax)
+	c.admin.SetTimeoutMillis(int32(wait.Milliseconds()))
+	return context.WithTimeout(ctx, wait+createWait)
 }
 
 // inherit fills in what o leaves open from the topic o.Like. Broker defaults are not copied, so

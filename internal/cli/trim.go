@@ -79,7 +79,7 @@ func (o TrimTopicOptions) run(ctx context.Context, env Env, c *connection) error
 		}
 		if err != nil {
 			list[i].Error = err.Error()
-			failed.add(err, "%v was not trimmed", p)
+			failed.addChange(err, p, "trimmed")
 		}
 	}
 	return errors.Join(printTrimmed(env, list, o.JSON), failed.err())
