@@ -46,7 +46,9 @@ func probe(ctx context.Context, address string) (nodeIdentity, error) {
 	client, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.ClientID("oncemq"), kgo.DisableClientMetrics(),
 		kgo.Dialer(func(ctx context.Context, network, address string) (net.Conn, error) {
 			conn, err := new(net.Dialer).DialContext(ctx, network, address)
-			accepted.Store(err == nil)
+			if err == nil { // the client may dial again as the deadline passes
+				accepted.Store(true)
+			}
 			return conn, err
 		}))
 	if err != nil {

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/cli/escape"
@@ -55,6 +57,40 @@ func hostileCluster() *fakeCluster {
 	return f
 }
 
+func TestMessagesOfProduceAndConsumeStayText(t *testing.T) {
+	var stderr strings.Builder
+	n := &reporter{w: &stderr}
+	p := &producer{reporter: n, rejections: new(rejectionLogger), now: time.Now, abort: t.Context(), cancel: func() {}}
+	p.o = ProduceOptions{Topic: hostile, Properties: new(ProducerProperties)}
+	p.tally.send(1)
+	p.done(1, 1, nil, errors.New(hostile))
+	c := newConsumer(Env{Now: time.Now}, ConsumeOptions{}, n)
+	c.reading[topicPartition{hostile, 0}] = new(partitionState)
+	reach := &reachability{reporter: n, reachable: make(map[string]bool), armed: true}
+	for name, report := range map[string]func(){
+		"totals":      func() { _ = p.summary(nil) },
+		"failure":     func() { err := p.summary(nil); stderr.Reset(); stderr.WriteString(escape.Error(err)) },
+		"truncation":  func() { c.truncated(&kgo.ErrDataLoss{Topic: hostile}) },
+		"broker host": func() { reach.OnBrokerConnect(kgo.BrokerMetadata{Host: hostile}, 0, nil, errors.New(hostile)) },
+	} {
+		stderr.Reset()
+		report()
+		if !strings.Contains(stderr.String(), `\nforged`) {
+			t.Errorf("%s: stderr = %q, want the escaped text", name, &stderr)
+		}
+		checkEscaped(t, name, stderr.String())
+	}
+}
+
+func checkEscaped(t *testing.T, name, text string) {
+	t.Helper()
+	for line := range strings.SplitSeq(text, "\n") {
+		if escape.Text(line) != line || strings.HasPrefix(line, "forged") {
+			t.Errorf("%s: unescaped line %q", name, line)
+		}
+	}
+}
+
 func TestTextOfClientsStaysText(t *testing.T) {
 	for _, asJSON := range []bool{false, true} {
 		for name, c := range map[string]struct {
@@ -82,11 +118,7 @@ func TestTextOfClientsStaysText(t *testing.T) {
 				if !strings.Contains(all, `\nforged`) || (failure != "") != c.fails {
 					t.Errorf("%s: output %q, error %q, want the escaped text", name, out+warnings, failure)
 				}
-				for line := range strings.SplitSeq(all, "\n") {
-					if escape.Text(line) != line || strings.HasPrefix(line, "forged") {
-						t.Errorf("%s: unescaped line %q", name, line)
-					}
-				}
+				checkEscaped(t, name, all)
 				for line := range strings.Lines(out) {
 					if asJSON && !json.Valid([]byte(line)) {
 						t.Errorf("%s: invalid JSON %q", name, line)

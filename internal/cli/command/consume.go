@@ -177,7 +177,6 @@ func rangeFlags(cmd *cobra.Command, o *cli.ConsumeOptions) (read func() (startGi
 // topicsFlag adds --topic. The returned function lists the topics of the arguments and the flag.
 func topicsFlag(cmd *cobra.Command, usage string) (topics func(args []string) []string) {
 	named := cmd.Flags().StringSliceP("topic", "t", nil, usage)
-	cmd.Flag("topic").DefValue = "" // pflag would print it as []
 	_ = cmd.RegisterFlagCompletionFunc("topic", completeTopics)
 	return func(args []string) []string { return slices.Concat(args, *named) }
 }

@@ -33,6 +33,14 @@ func commandTree(root *cobra.Command) []*cobra.Command {
 	return all
 }
 
+func TestHelpShowsNoEmptyDefault(t *testing.T) {
+	for _, cmd := range commandTree(rootCommand()) {
+		if usage := cmd.LocalFlags().FlagUsages(); strings.Contains(usage, "(default )") || strings.Contains(usage, "(default [])") {
+			t.Errorf("%s:\n%s", cmd.CommandPath(), usage)
+		}
+	}
+}
+
 // Each flag keeps both values or names the one that it drops, also when the first is given by
 // another name.
 func TestNoRepeatedFlagIsDroppedSilently(t *testing.T) {

@@ -114,7 +114,8 @@ func topicConfigs(assignments []string) (map[string]string, error) {
 			return nil, fmt.Errorf("%s is set more than once", name)
 		}
 		if configs[name], err = settings.ExpandUnits(name, value); err != nil {
-			return nil, fmt.Errorf("invalid value %q for %s: %w", value, name, err)
+			// The exit code is that of a value which the broker rejects.
+			return nil, failed(fmt.Errorf("invalid value %q for %s: %w", value, name, err))
 		}
 	}
 	return configs, nil
