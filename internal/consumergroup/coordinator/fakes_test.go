@@ -65,7 +65,7 @@ type fakeNode struct {
 }
 
 // batchLimit is max.message.bytes of __consumer_offsets.
-const batchLimit = 1 << 20
+const batchLimit = 16 << 20
 
 // retention is offsets.retention.minutes of the majority.
 const retention = 3 * time.Hour

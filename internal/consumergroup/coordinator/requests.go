@@ -12,7 +12,7 @@ import (
 // Join handles JoinGroup. It blocks until the join phase ends.
 func (c *Coordinator) Join(caller Caller, j *classic.Join) classic.Joined {
 	a, err := execute(c.shardForWrite, caller, j.Group, func(a classic.Joined) bool { return a.Err != nil }, func(g *classic.Groups, now classic.Time, respond func(classic.Joined)) {
-		g.SetBatchLimit(c.node.OffsetsBatchLimit())
+		g.SetBatchLimit(c.groupBatchLimit())
 		g.Join(now, j, respond)
 	})
 	a.Err = cmp.Or(err, a.Err)
@@ -22,11 +22,20 @@ func (c *Coordinator) Join(caller Caller, j *classic.Join) classic.Joined {
 // Sync handles SyncGroup. It blocks until the group leader has sent the assignment.
 func (c *Coordinator) Sync(caller Caller, s *classic.Sync) classic.Synced {
 	a, err := execute(c.shardForWrite, caller, s.Group, func(a classic.Synced) bool { return a.Err != nil }, func(g *classic.Groups, now classic.Time, respond func(classic.Synced)) {
-		g.SetBatchLimit(c.node.OffsetsBatchLimit())
+		g.SetBatchLimit(c.groupBatchLimit())
 		g.Sync(now, s, respond)
 	})
 	a.Err = cmp.Or(err, a.Err)
 	return a
+}
+
+// groupBatchLimit returns the size limit for the batch with a group's record. It leaves room for
+// the batchBytes of other records that release 0.1.0 may put in the same batch after a rollback,
+// unless the record is one that it would write itself.
+func (c *Coordinator) groupBatchLimit() int {
+	const firstReleaseRecordBytes = 8 << 20
+	limit := c.node.OffsetsBatchLimit()
+	return max(limit-batchBytes, min(limit, firstReleaseRecordBytes))
 }
 
 // Heartbeat handles Heartbeat.

@@ -117,3 +117,24 @@ func TestLargestGroupFitsOneBatch(t *testing.T) {
 		}
 	})
 }
+
+// After a rollback, release 0.1.0 rewrites a group's record behind up to batchBytes of others.
+func TestLargestGroupLeavesRoomInItsBatch(t *testing.T) {
+	within(t, 1, Config{}, func(t *testing.T, c *cluster) {
+		n := c.nodes[0]
+		n.restart()
+		joined := n.groups.Join(Caller{}, &classic.Join{Group: "g", SessionTimeout: 10_000, ProtocolType: "x", Protocols: []classic.Protocol{{Name: "p"}}})
+		assign := func(bytes int) error {
+			return n.groups.Sync(Caller{}, &classic.Sync{
+				Membership:  classic.Membership{Group: "g", Member: joined.Member, Generation: joined.Generation},
+				Assignments: map[string][]byte{joined.Member: make([]byte, bytes)},
+			}).Err
+		}
+		if err := assign(batchLimit - batchBytes); !errors.Is(err, classic.ErrGroupFull) {
+			t.Errorf("assignment that leaves no room = %v, want ErrGroupFull", err)
+		}
+		if err := assign(batchLimit - batchBytes - 1000); err != nil {
+			t.Errorf("assignment that leaves room = %v", err)
+		}
+	})
+}
