@@ -13,6 +13,9 @@ import (
 // consumer group, and package classic uses up to this size.
 const offsetsMessageBytes = 32 << 20
 
+// offsetsMessageBytesMin is the default max.message.bytes.
+const offsetsMessageBytesMin = 1048588
+
 // emptyReplicaBytes is the disk space that a new replica takes: a block each for its directory,
 // segment, index and snapshot.
 const emptyReplicaBytes = 16 << 10
@@ -50,13 +53,14 @@ func (n *Node) OffsetsHeadroom() int64 { return n.space.Headroom() }
 
 // OffsetsBatchLimit returns max.message.bytes of __consumer_offsets, or 0 if it does not exist. It
 // is 16 MiB if release 0.1.0 created the topic, and that release must be able to rewrite every
-// record after a rollback.
+// record after a rollback. A limit below the default is meant for clients' batches and does not
+// count, since it would keep groups from forming.
 func (n *Node) OffsetsBatchLimit() int {
 	topic, ok := n.Topics().ByName(metadata.OffsetsTopic)
 	if !ok {
 		return 0
 	}
-	return n.settings().ForTopic(topic.Settings).MessageBytes
+	return max(n.settings().ForTopic(topic.Settings).MessageBytes, offsetsMessageBytesMin)
 }
 
 // offsetsHost is the host of a replica of __consumer_offsets.

@@ -9,7 +9,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
@@ -84,8 +83,7 @@ func (l *alterations) execute(ctx context.Context, h *Handler, validateOnly bool
 }
 
 // protectOffsetsTopic rejects time or size retention on __consumer_offsets, which would delete live
-// consumer groups; the coordinators remove outdated records themselves. It also rejects a small
-// max.message.bytes, which nodes of release 0.1.0 would apply to the coordinators' batches.
+// consumer groups; the coordinators remove outdated records themselves.
 func (a *alteration) protectOffsetsTopic() {
 	if a.target.topic == nil || !metadata.IsInternal(a.target.topic.Name) {
 		return
@@ -95,9 +93,6 @@ func (a *alteration) protectOffsetsTopic() {
 		if set && value != "-1" || !set && (a.change.Replace || slices.Contains(a.change.Unset, name)) {
 			a.reject(errcode.InvalidConfig, fmt.Errorf("%s of %s must be -1", name, a.target.topic.Name))
 		}
-	}
-	if defaults := settings.Defaults(); defaults.ForTopic(a.change.Set).MessageBytes < defaults.MessageBytes {
-		a.reject(errcode.InvalidConfig, fmt.Errorf("max.message.bytes of %s must be at least %d", a.target.topic.Name, defaults.MessageBytes))
 	}
 }
 

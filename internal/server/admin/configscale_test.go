@@ -109,14 +109,14 @@ func TestLargeConfigsAreRejectedBriefly(t *testing.T) {
 	})
 }
 
-func TestOffsetsTopicRejectsLimitsThatStopCoordinators(t *testing.T) {
+func TestOffsetsTopicRejectsOnlyRetention(t *testing.T) {
 	node := fakenode.New()
 	node.AddTopic(metadata.OffsetsTopic, 1)
 	set := kmsg.IncrementalAlterConfigOpSet
 	servertest.Run(t, request.Config{}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
 		for assignment, want := range map[string]string{
-			"retention.ms=0": "40", "retention.bytes=0": "40", "max.message.bytes=1000": "40",
-			"retention.ms=9223372036854775807": "0", "max.message.bytes=2097152": "0",
+			"retention.ms=0": "40", "retention.bytes=0": "40",
+			"retention.ms=9223372036854775807": "0", "max.message.bytes=1000000": "0",
 		} {
 			if got := alter(c, configResource{ofTopic, metadata.OffsetsTopic}, &set, false, assignment); !strings.HasPrefix(got, want) {
 				t.Errorf("%s: response = %s, want code %s", assignment, got, want)
