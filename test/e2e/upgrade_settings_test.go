@@ -1,0 +1,83 @@
+//go:build soak
+
+package e2e
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/codectest"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
+)
+
+// In every mix with the first release, a topic with values outside that release's ranges keeps its
+// records although the brokers' default would delete them. A retry is deduplicated by a leader of
+// the other release, whether its original was recompressed or has a format that is not accepted.
+func TestRollbackAndUpgradeDeduplicateWithWideSettings(t *testing.T) {
+	t.Parallel()
+	released, current := buildFirstRelease(t), oncemq(t)
+	c := startClusterWith(t, brokerproc.ClusterConfig{Nodes: 3, Set: []string{
+		noLeaderRebalance, "log.retention.check.interval.ms=50", "log.retention.ms=1",
+	}})
+	const forever = "9223372036854775807"
+	wide := map[string]string{
+		"retention.ms": forever, "retention.bytes": "-2", "segment.ms": forever,
+		"max.message.bytes": "1000", "compression.type": "zstd", "flush.ms": "0",
+	}
+	p := newClusterProducer(t, c, replicatedTopic(t, c, wide))
+	untimed := replicatedTopic(t, c, map[string]string{"retention.ms": "100"})
+	variants := codectest.Variants()
+	legacy := variants[slices.IndexFunc(variants, func(v codectest.Variant) bool { return v.Name == "lz4: legacy frame" })]
+	binaries := []string{current, current, current}
+	restart := func(node int) {
+		terminate(t, c.Node(node))
+		noError(t, c.StartWith(node, func(cfg *brokerproc.Config) { cfg.Binary = binaries[node] }))
+		awaitFullISR(t, c, p.topic)
+		awaitFullISR(t, c, untimed)
+	}
+	write := func() (leader int) {
+		leader = leaderOf(t, c, p.topic)
+		if raw := p.next(2); binaries[leader] == released {
+			raw[1] = legacy.Compress(raw[1])
+		}
+		p.retry(t, min(len(p.sent), 4))
+		if node := leaderOf(t, c, untimed); binaries[node] == current {
+			expireUntimed(t, dialNode(t, c, node), untimed)
+		}
+		return leader
+	}
+	write()
+	for step, binary := range []string{released, released, released, current, current, current} {
+		binaries[step%3] = binary
+		restart(step % 3)
+		restart(write())
+		write()
+	}
+	got := mustRun(t, c.Node(0), "", "consume", p.topic.Name, "-e")
+	if n := strings.Count(got, "\n"); n != len(p.sent) {
+		t.Errorf("%d records, want %d", n, len(p.sent))
+	}
+	s := &settingEnv{t: t, c: dialNode(t, c, 0)}
+	for name, want := range wide {
+		got := s.describedOf(kmsg.ConfigResourceTypeTopic, p.topic.Name, name)
+		s.must(got == want, "after the upgrade: %s=%s, want %s", name, got, want)
+	}
+}
+
+// expireUntimed writes a record without a timestamp and waits for its deletion, which takes clock
+// entries that no batch follows.
+func expireUntimed(t *testing.T, c *rawclient.Client, topic rawclient.Topic) {
+	t.Helper()
+	b := rawclient.Plain([]byte("x"))
+	b.Timestamp = -1
+	stored := produce(t, c, topic, b.Bytes())
+	eventually(t, func() (bool, string) {
+		first, _, err := c.Offsets(topic, 0)
+		return stored.Code == 0 && err == nil && first == stored.Base+1, fmt.Sprintf("%+v: log start offset %d, %v", stored, first, err)
+	})
+}
