@@ -237,24 +237,34 @@ type span struct {
 
 var errNoLeader = errors.New("no leader: too few of the partition's replicas are up; see `oncemq topic describe --unavailable`")
 
+// retriesExhaustedError wraps the error of the last attempt that ended by itself.
+type retriesExhaustedError struct{ error }
+
+func (e retriesExhaustedError) Unwrap() error { return e.error }
+
 // withRetry repeats request after retriable and network errors, for at most requestTimeout. That
-// covers a leader that is still starting, and a failover.
-func withRetry[Result any](ctx context.Context, request func(context.Context) (Result, error)) (Result, error) {
+// covers a leader that is still starting, and a failover. An attempt that the timeout cuts off says
+// nothing about the cause, so the result of the one before it is returned.
+func withRetry[Result any](ctx context.Context, request func(context.Context) (Result, error)) (last Result, lastErr error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	for {
 		response, err := request(ctx)
+		if lastErr != nil && errors.Is(simplifyError(err), errTimedOut) {
+			return last, lastErr
+		}
 		if _, unavailable := errors.AsType[*net.OpError](err); !unavailable && !kerr.IsRetriable(err) {
 			return response, err
 		}
 		if errors.Is(err, kerr.LeaderNotAvailable) {
 			err = errNoLeader
 		}
+		last, lastErr = response, retriesExhaustedError{err}
 		timer := time.NewTimer(retryInterval)
 		select {
 		case <-ctx.Done():
 			timer.Stop()
-			return response, err
+			return last, lastErr
 		case <-timer.C:
 		}
 	}

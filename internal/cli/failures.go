@@ -59,9 +59,10 @@ var errTimedOut = errors.New("request timed out")
 
 // outcomeUnknown reports whether a change that failed with err may have been applied, or still be.
 func outcomeUnknown(err error) bool {
-	err = simplifyError(err)
 	_, unsent := errors.AsType[unsentError](err)
-	return !unsent && (errors.Is(err, errTimedOut) || errors.Is(err, kerr.RequestTimedOut) || errors.Is(err, ErrInterrupted))
+	_, retried := errors.AsType[retriesExhaustedError](err)
+	err = simplifyError(err)
+	return !unsent && (retried || errors.Is(err, errTimedOut) || errors.Is(err, kerr.RequestTimedOut) || errors.Is(err, ErrInterrupted))
 }
 
 // addChange records that item was not changed, or may have been. done is a past participle.

@@ -130,7 +130,7 @@ func TestGroupCommandsReportWhatIsMissing(t *testing.T) {
 				r.Groups[0].Topics[0].Partitions[0].ErrorCode = kerr.UnstableOffsetCommit.Code
 			}
 		}), "a: Empty", "describe group b: UNSTABLE"},
-		"delete":    {DeleteGroupsOptions{Names: []string{"a", "b"}}.run, nodeDown, "deleted group a", "group b may or may not be deleted: request timed out"},
+		"delete":    {DeleteGroupsOptions{Names: []string{"a", "b"}}.run, nodeDown, "deleted group a", "group b may or may not be deleted: broker unreachable"},
 		"dry run":   {reset, noLeader("t"), "t 0 4 5", "get the offsets of t/1: no leader"},
 		"no commit": {execute, noLeader("t"), "", "nothing was changed"},
 		"rejected commit": {execute, edit(func(r *kmsg.OffsetCommitResponse) {
