@@ -180,13 +180,16 @@ func TestWaitingNodeNamesMissingPeers(t *testing.T) {
 	awaitText(t, log.String, "not_connected="+missing)
 }
 
-// One configuration file on all nodes makes them advertise the same address.
+// One configuration file on all nodes makes them advertise the same address. The node that
+// registers second sees it.
 func TestSharedAdvertisedAddressIsLogged(t *testing.T) {
 	t.Parallel()
 	configs := twoFounders(t)
 	configs[1].Advertise = configs[0].Listen
-	startInBackground(t, configs[0])
-	if log := startAdvertising(t, configs[1]); !strings.Contains(log, "node 1 advertises the same address") {
-		t.Errorf("log:\n%swant a warning about node 1", log)
+	var log logLines
+	for _, cfg := range configs {
+		cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
+		startInBackground(t, cfg)
 	}
+	awaitText(t, log.String, "advertises the same address")
 }
