@@ -133,7 +133,7 @@ func produceEdgeCases(t *testing.T, c *rawclient.Client) (results []string) {
 		}
 		req := rawclient.ProduceRequest(x.produce, topic, 0, x.records)
 		req.TimeoutMillis = x.timeout
-		code := produceWhenReady(t, c, req)
+		code := produceWhenReady(t, c, topic, req)
 		fetchCode, headers := fetchHeaders(t, c, x.fetch, topic)
 		var codecs []int8
 		for _, h := range headers {
@@ -145,16 +145,17 @@ func produceEdgeCases(t *testing.T, c *rawclient.Client) (results []string) {
 }
 
 // produceWhenReady returns the error code of req. Kafka reports a topic as created before its
-// partitions have leaders.
-func produceWhenReady(t *testing.T, c *rawclient.Client, req *kmsg.ProduceRequest) int16 {
+// partitions have leaders, and returns some produce errors without one.
+func produceWhenReady(t *testing.T, c *rawclient.Client, topic rawclient.Topic, req *kmsg.ProduceRequest) int16 {
 	t.Helper()
-	for deadline := time.Now().Add(waitTimeout); ; <-time.After(20 * time.Millisecond) {
-		resp, err := rawclient.Roundtrip[*kmsg.ProduceResponse](c, req)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if code := resp.Topics[0].Partitions[0].ErrorCode; code != 3 && code != 6 || time.Now().After(deadline) {
-			return code
+	for deadline := time.Now().Add(waitTimeout); time.Now().Before(deadline); <-time.After(20 * time.Millisecond) {
+		if code, _ := fetchHeaders(t, c, 12, topic); code == 0 {
+			break
 		}
 	}
+	resp, err := rawclient.Roundtrip[*kmsg.ProduceResponse](c, req)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return resp.Topics[0].Partitions[0].ErrorCode
 }
