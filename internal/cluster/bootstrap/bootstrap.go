@@ -189,7 +189,7 @@ func (i *Identity) Bootstrap(ctx context.Context, send RequestFunc) error {
 			i.cfg.OnWaiting(waiting)
 		}
 		if (waiting != logged || since >= waitLogInterval) && ctx.Err() == nil {
-			level := slog.LevelInfo // founders seldom start at the same moment
+			level := slog.LevelInfo // the nodes rarely start at the same moment
 			if waiting == logged {
 				level = slog.LevelWarn
 			}
