@@ -318,6 +318,29 @@ func TestSetMaxTimestamp(t *testing.T) {
 	}
 }
 
+func TestSetCodec(t *testing.T) {
+	want := clientBatch()
+	want.Records = append(want.Records, "longer"...)
+	for codec := range int8(codecMax + 1) {
+		before := clientBatch()
+		before.Attributes, want.Attributes = timestampTypeBit|1, timestampTypeBit|int16(codec)
+		data := append(seal(before), "longer"...)
+		if h := SetCodec(data, codec); h.Codec() != codec || h.Size != len(data) || !bytes.Equal(data, seal(want)) {
+			t.Errorf("codec %d: header %+v, batch %x, want %x", codec, h, data, seal(want))
+		}
+	}
+	for _, codec := range []int8{-1, codecMax + 1} {
+		func() {
+			defer func() {
+				if recover() == nil {
+					t.Errorf("SetCodec(%d) did not panic", codec)
+				}
+			}()
+			SetCodec(seal(clientBatch()), codec)
+		}()
+	}
+}
+
 func TestCheckStored(t *testing.T) {
 	for _, c := range []struct {
 		name   string
