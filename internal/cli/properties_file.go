@@ -28,7 +28,7 @@ var rejectedProperties = []requirement{
 	{"bootstrap.controllers", "", "use bootstrap.servers"},
 	{"config.providers", "", "config providers are not supported; write the values in the file"},
 	{"interceptor.classes", "", "Java classes are not supported"},
-	{"plugin.library.paths", "", "plugins are not supported"},
+	{"plugin.library.paths", "", "plugins are not supported"}, // librdkafka's interceptors
 }
 
 // producerRequirements are the properties that would change which records are stored, or where.
