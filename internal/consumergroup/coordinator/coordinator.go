@@ -29,6 +29,10 @@ type Config struct {
 
 // Coordinator is this node's consumer group coordinator. It is safe for concurrent use.
 type Coordinator struct {
+	// rescan makes run look for partitions without a shard. A new partition can report its leader
+	// before the node lists it, and no later change announces it.
+	rescan chan struct{}
+
 	config Config
 	node   Node
 	random io.Reader
@@ -65,7 +69,7 @@ func New(config Config, node Node, random io.Reader, log *slog.Logger, now func(
 	if config.RewriteBytesMin == 0 {
 		config.RewriteBytesMin = 1 << 20
 	}
-	c := &Coordinator{config: config, node: node, random: random, log: log, now: now, began: monotonicNow(), shards: make(map[partitionID]*shard)}
+	c := &Coordinator{rescan: make(chan struct{}, 1), config: config, node: node, random: random, log: log, now: now, began: monotonicNow(), shards: make(map[partitionID]*shard)}
 	c.summarizer = loglimit.NewSummarizer(log, monotonicNow, eventBreakdown)
 	c.events = c.summarizer.Logger()
 	c.running, c.stop = context.WithCancel(context.Background())
@@ -90,6 +94,7 @@ func (c *Coordinator) run() {
 		c.startShards()
 		select {
 		case <-changed:
+		case <-c.rescan:
 		case <-c.running.Done():
 			return
 		}
@@ -205,7 +210,11 @@ func (c *Coordinator) shardForPartition(at partitionID) (*shard, error) {
 		return s, s.ready()
 	}
 	if p, here := c.node.Partition(at.topic, at.index); here && p.Status().Ready {
-		return nil, ErrLoading // the shard is about to start
+		select {
+		case c.rescan <- struct{}{}:
+		default:
+		}
+		return nil, ErrLoading
 	}
 	return nil, ErrNotCoordinator
 }

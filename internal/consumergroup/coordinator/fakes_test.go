@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -62,6 +63,7 @@ type fakeNode struct {
 	watchers map[partition.Watcher]struct{}
 	changed  chan struct{}
 	learned  chan struct{} // closed when the replica learns that it was deposed
+	unlisted atomic.Bool   // Partition does not find the replica
 }
 
 // batchLimit is max.message.bytes of __consumer_offsets.
@@ -286,6 +288,9 @@ func (n *fakeNode) restart() {
 }
 
 func (n *fakeNode) Partition(topic [16]byte, _ int32) (Partition, bool) {
+	if n.unlisted.Load() {
+		return nil, false
+	}
 	return n, topic == metadata.ID{9}
 }
 
