@@ -7,6 +7,7 @@
 //	errfs.OnIndex(3, errfs.PathSuffix(".log",
 //		errfs.On(errfs.OpWrite, errfs.ShortWrite(100, syscall.ENOSPC))))
 //
+// Faults is an Injector that also delays or hangs operations, and that can change during a test.
 // FileLimit is a separate wrapper that limits the number of open files.
 package errfs
 
