@@ -27,7 +27,9 @@ func (m *Controller) ReportUnreachable(node uint32) { m.loop.ReportUnreachable(n
 func (m *Controller) ReportSnapshot(to seglog.ReplicaID, ok bool) { m.loop.ReportSnapshot(to, ok) }
 
 // TransferLeadership implements raftgroup.Member.
-func (m *Controller) TransferLeadership(to seglog.ReplicaID) { m.loop.TransferLeadership(to) }
+func (m *Controller) TransferLeadership(to seglog.ReplicaID) <-chan struct{} {
+	return m.loop.TransferLeadership(to)
+}
 
 // ReadIndex implements raftgroup.Member.
 func (m *Controller) ReadIndex(ctx context.Context) error { return m.loop.ReadIndex(ctx) }

@@ -40,8 +40,8 @@ const (
 	// transferCallsMax limits the transfers that a node requests from its peers at a time. Like
 	// forwardingMax, it leaves room for the calls that renew the lease.
 	transferCallsMax = 16
-	// drainTimeout limits Drain.
-	drainTimeout = 10 * time.Second
+	// drainTimeout limits Drain. drainRoundMin spaces its rounds while transfers are declined.
+	drainTimeout, drainRoundMin = 10 * time.Second, 100 * time.Millisecond
 	// rebalanceDelay is the time from a node's return to the leader balancing that it triggers.
 	rebalanceDelay = 5 * time.Second
 )
@@ -163,10 +163,11 @@ func (n *Node) transferAll(ctx context.Context, groups []plannedTransfer, concur
 		}
 		all.Go(func() {
 			defer func() { <-free }()
-			g.member.TransferLeadership(replicaOn(g.to))
-			attemptCtx, cancel := context.WithTimeout(ctx, transferTimeout)
-			defer cancel()
-			n.awaitStepDown(attemptCtx, g)
+			select {
+			case <-g.member.TransferLeadership(replicaOn(g.to)):
+			case <-time.After(transferTimeout):
+			case <-ctx.Done():
+			}
 		})
 	}
 	all.Wait()
@@ -174,24 +175,8 @@ func (n *Node) transferAll(ctx context.Context, groups []plannedTransfer, concur
 
 // plannedTransfer is a Raft group that this node leads, and its transferee.
 type plannedTransfer struct {
-	group  seglog.GroupID
 	member raftgroup.Member
 	to     int32
-}
-
-// awaitStepDown waits until the local replica no longer leads, or ctx ends.
-func (n *Node) awaitStepDown(ctx context.Context, g plannedTransfer) {
-	for {
-		changed := n.leaders.Changed()
-		if g.member.Leadership().Leader != n.replicaID() {
-			return
-		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return
-		}
-	}
 }
 
 // balancer triggers leader balancing.
@@ -243,7 +228,7 @@ func (n *Node) balanceTransfers() []plannedTransfer {
 			group := seglog.GroupID(p.Group)
 			r, ok := n.members.get(group)
 			if ok && slices.Contains(n.transferees(r.Leadership()), to) {
-				list = append(list, plannedTransfer{group, r, to})
+				list = append(list, plannedTransfer{r, to})
 			}
 		}
 	}
@@ -269,7 +254,11 @@ func (n *Node) Drain(ctx context.Context) {
 		if len(rest) == 0 {
 			return
 		}
+		pause := time.After(drainRoundMin)
 		n.transferAll(ctx, rest, drainConcurrency)
+		if len(n.drainTransfers(round)) > 0 {
+			<-pause
+		}
 	}
 }
 
@@ -278,22 +267,22 @@ func (n *Node) Drain(ctx context.Context) {
 // be connected but stalled.
 func (n *Node) drainTransfers(round int) []plannedTransfer {
 	var list []plannedTransfer
-	add := func(g seglog.GroupID, r raftgroup.Member, order []int32) {
+	add := func(r raftgroup.Member, order []int32) {
 		candidates := n.transferees(r.Leadership())
 		if len(candidates) == 0 {
 			return
 		}
 		slices.SortFunc(candidates, func(a, b int32) int { return cmp.Compare(slices.Index(order, a), slices.Index(order, b)) })
-		list = append(list, plannedTransfer{g, r, candidates[round%len(candidates)]})
+		list = append(list, plannedTransfer{r, candidates[round%len(candidates)]})
 	}
 	for _, t := range n.placer.all() {
 		for _, i := range t.local {
 			p := t.topic.Partitions[i]
 			if r, ok := n.members.get(seglog.GroupID(p.Group)); ok {
-				add(seglog.GroupID(p.Group), r, p.Replicas)
+				add(r, p.Replicas)
 			}
 		}
 	}
-	add(metadataGroup, n.metadata, n.metadataVoters())
+	add(n.metadata, n.metadataVoters())
 	return list
 }

@@ -27,7 +27,9 @@ func (p *Replica) ReportUnreachable(node uint32) { p.loop.ReportUnreachable(node
 func (p *Replica) ReportSnapshot(to seglog.ReplicaID, ok bool) { p.loop.ReportSnapshot(to, ok) }
 
 // TransferLeadership implements raftgroup.Member.
-func (p *Replica) TransferLeadership(to seglog.ReplicaID) { p.loop.TransferLeadership(to) }
+func (p *Replica) TransferLeadership(to seglog.ReplicaID) <-chan struct{} {
+	return p.loop.TransferLeadership(to)
+}
 
 // ReadIndex implements raftgroup.Member.
 func (p *Replica) ReadIndex(ctx context.Context) error {

@@ -106,7 +106,9 @@ func newStateMachine(id seglog.ReplicaID, cfg raftgroup.Config, host Host, setti
 	if p.Core, err = raftgroup.NewCore(id, cfg.Log, cfg.Logger, p); err != nil {
 		return nil, err
 	}
-	p.SetHealthChecks(host.DiskFull, host.MetadataStale)
+	p.AddConditions(func() raftgroup.Conditions {
+		return raftgroup.DiskFull.If(host.DiskFull()) | raftgroup.MetadataStale.If(host.MetadataStale())
+	})
 	p.applyConfig(settings)
 	if p.MultiVoter() { // unapplied entries may be truncated
 		p.next = p.highWatermark

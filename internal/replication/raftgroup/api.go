@@ -98,12 +98,6 @@ func (c *Core) FlushedIndex() seglog.Index { return c.followers.flushed }
 // MajoritySuffices.
 func (c *Core) MinISRIndex() seglog.Index { return c.followers.minISRIndex }
 
-// SetHealthChecks makes the replica avoid leadership while diskFull or metadataStale reports true
-// (invariants 8 and 9). Neither function may block.
-func (c *Core) SetHealthChecks(diskFull, metadataStale func() bool) {
-	c.health.full, c.health.stale = diskFull, metadataStale
-}
-
 // Diverged returns the value last passed to SetDiverged.
 func (c *Core) Diverged() bool { return c.health.diverged }
 

@@ -48,6 +48,8 @@ type Core struct {
 	reads     readRounds
 	incoming  *incomingSnapshot // the snapshot being installed, or nil
 
+	conditionSources []func() Conditions
+
 	// out holds the messages to send to other replicas. afterPublish runs when the turn is
 	// published.
 	out          []*pb.Message

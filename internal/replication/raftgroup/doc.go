@@ -29,7 +29,8 @@
 //  8. A replica with a stalled or full disk leads only until another one can. It transfers
 //     leadership or goes silent, and meanwhile neither campaigns nor accepts leadership
 //     (health.go). If no other replica can lead, it keeps leading.
-//  9. A leader with stale metadata transfers leadership to a replica that accepts it.
+//  9. A replica under any of the Conditions declines leadership, and as a leader transfers it to a
+//     replica that accepts it (conditions.go).
 //  10. ReadIndex succeeds only after a majority has confirmed this leader since the call
 //     (readindex.go).
 //

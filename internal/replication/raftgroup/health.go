@@ -18,14 +18,14 @@ const (
 	// unhealthyCampaignTicks is how long an unhealthy replica leaves campaigning to the others. It
 	// is longer than they need to time out and elect a leader.
 	unhealthyCampaignTicks = 3 * electionTicks
-	// staleTicks is how long a leader's metadata is stale before it transfers leadership. A node
+	// startupTicks is how long startupConditions last before a leader transfers leadership. A node
 	// that has just started needs that long to confirm its metadata.
-	staleTicks = electionTicks
+	startupTicks = electionTicks
 	// maxProgressAge is how recently a replica must have been reachable and caught up to be a
 	// transferee.
 	maxProgressAge = electionTicks * 100 * time.Millisecond
-	// minTransferBackoff is the minimum time between leadership transfers because of a full disk.
-	// It doubles up to maxTransferBackoff, since the other disks may be full too.
+	// minTransferBackoff is the minimum time between leadership transfers because of Conditions.
+	// It doubles up to maxTransferBackoff, since they may hold on the other replicas too.
 	minTransferBackoff = 2 * time.Second
 	maxTransferBackoff = time.Minute
 )
@@ -37,22 +37,17 @@ const (
 // while the disk is stalled, the leader goes silent, which forces an election. If the others cannot
 // form a majority, it keeps leading, which costs nothing.
 type health struct {
-	// full reports that the node's disk accepts no new batches. It is nil if that does not affect
-	// this Raft group.
-	full func() bool
-	// stale reports that the node's metadata is not confirmed; nil for the metadata group itself.
-	stale func() bool
 	// diverged is set if the state differed from the leader's at the last comparison.
 	diverged bool
 	// writing is the last entry being written, or 0.
 	writing seglog.Index
-	// Consecutive ticks with pending writes but no progress, with a full disk, with stale metadata,
-	// and without a known leader.
-	stalledFor, fullFor, staleFor, leaderlessFor int
+	// Consecutive ticks with pending writes but no progress, with replicaConditions, with
+	// startupConditions, and without a known leader.
+	stalledFor, unfitFor, startingFor, leaderlessFor int
 
 	// Leader state: when a transfer because of a stalled disk started and to which replica, whether
-	// the leader has gone silent, and the backoff and attempt count of transfers because of a full
-	// disk.
+	// the leader has gone silent, and the backoff and attempt count of transfers because of
+	// Conditions.
 	transferStarted time.Time
 	transferee      uint64
 	silent          bool
@@ -75,21 +70,21 @@ func (h *health) recordWrite(m *pb.Message) {
 func (h *health) stalled() bool { return h.stalledFor >= stallTicks }
 
 // tick advances the counters.
-func (h *health) tick(leaderless bool) {
+func (h *health) tick(conditions Conditions, leaderless bool) {
 	count := func(n *int, holds bool) {
 		if *n++; !holds {
 			*n = 0
 		}
 	}
 	count(&h.stalledFor, h.writing != 0)
-	count(&h.fullFor, h.full != nil && h.full())
-	count(&h.staleFor, h.stale != nil && h.stale())
+	count(&h.unfitFor, conditions&replicaConditions&^Diverged != 0)
+	count(&h.startingFor, conditions&startupConditions != 0)
 	count(&h.leaderlessFor, leaderless)
 }
 
 // unhealthy reports whether this replica should not lead while another one can.
 func (c *Core) unhealthy() bool {
-	return c.MultiVoter() && (c.health.diverged || c.health.stalled() || c.health.full != nil && c.health.full())
+	return c.MultiVoter() && (c.health.stalled() || c.conditions()&replicaConditions != 0)
 }
 
 // shouldDrop reports whether an outgoing Raft message must be dropped.
@@ -108,17 +103,11 @@ func (c *Core) shouldDrop(m *pb.Message) bool {
 	}
 }
 
-// declineTransfers removes MsgTimeoutNow from messages if this replica is unhealthy. It notifies
-// the leader, which keeps leading and tries another replica.
-//
-// A replica with stale metadata declines too, but still campaigns: after a restart or a lost
-// majority the metadata is stale on every node, and elections must not wait for it.
+// declineTransfers removes MsgTimeoutNow from messages if the disk is stalled or any of the
+// Conditions holds. It notifies the leader, which keeps leading and tries another replica.
 func (c *Core) declineTransfers(messages []*pb.Message) []*pb.Message {
-	if !c.unhealthy() && (c.health.staleFor == 0 || !c.health.stale()) {
-		return messages
-	}
 	return slices.DeleteFunc(messages, func(m *pb.Message) bool {
-		if m.GetType() != pb.MsgTimeoutNow {
+		if m.GetType() != pb.MsgTimeoutNow || !c.health.stalled() && c.conditions() == 0 {
 			return false
 		}
 		c.out = append(c.out, &pb.Message{ // Raft ignores it unless it is counting votes
@@ -146,7 +135,7 @@ func (c *Core) abortDeclinedTransfer(m *pb.Message) error {
 // finds out.
 func (c *Core) checkHealth(now time.Time) error {
 	h := &c.health
-	h.tick(c.leader == 0)
+	h.tick(c.conditions(), c.leader == 0)
 	if !h.stalled() {
 		h.transferStarted, h.silent = noTime, false
 	}
@@ -163,7 +152,7 @@ func (c *Core) checkHealth(now time.Time) error {
 			c.sendTimeoutNow(h.transferee)
 		}
 		return nil
-	case h.stalled() || max(h.fullFor, h.staleFor-staleTicks) > int(c.pendingSnapshots.template.Group%electionTicks):
+	case h.stalled() || max(h.unfitFor, h.startingFor-startupTicks) > int(c.pendingSnapshots.template.Group%electionTicks):
 		// spread the Raft groups over ticks
 		return c.transferAway(now)
 	case now.Sub(h.nextTransfer) > maxTransferBackoff:
@@ -179,10 +168,7 @@ func (c *Core) transferAway(now time.Time) error {
 	if h.stalled() && !canElect || !h.stalled() && now.Before(h.nextTransfer) {
 		return nil
 	}
-	pause, reason := min(minTransferBackoff<<min(h.transfers, 10), maxTransferBackoff), "disk full"
-	if h.staleFor > 0 {
-		reason = "metadata stale"
-	}
+	pause, reason := min(minTransferBackoff<<min(h.transfers, 10), maxTransferBackoff), c.conditions().String()
 	if h.stalled() {
 		h.transferStarted = now // even without a candidate: the others can still elect a leader
 		pause, reason = minTransferBackoff, "disk stalled"

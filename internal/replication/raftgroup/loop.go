@@ -38,6 +38,8 @@ type Config struct {
 	Host   Host
 	// Peers is nil for a single-voter group.
 	Peers Peers
+	// Conditions, if set, is passed to Core.AddConditions.
+	Conditions func() Conditions
 	// Preferred makes this replica of a multi-voter group campaign first when it is opened.
 	Preferred bool
 	// After calls f once on any goroutine after d, like time.AfterFunc. If it is nil, scheduled
@@ -80,6 +82,8 @@ type Loop[S any] struct {
 	drain     func()     // runs the remaining turns of a stepped replica
 	spare     mail[S]    // the previous turn's mail, reused
 
+	transfers []chan struct{} // returned by TransferLeadership and not closed yet
+
 	leadership atomic.Pointer[Leadership] // published, for other goroutines
 
 	openDone bool          // opened is closed
@@ -95,6 +99,9 @@ func NewLoop[S any](cfg Config, c *Core, s Handler[S]) *Loop[S] {
 		host: cfg.Host, clock: cfg.Clock, logger: cfg.Logger,
 		peers: cfg.Peers, after: cfg.After, preferred: cfg.Preferred, stepped: cfg.Stepped,
 		opened: make(chan struct{}), done: make(chan struct{}),
+	}
+	if cfg.Conditions != nil {
+		c.AddConditions(cfg.Conditions)
 	}
 	l.writer = cfg.Flushers.NewWriter(cfg.Log, l.box)
 	l.snapshots = newSnapshotWriter(cfg, c.pendingSnapshots, l.box.post, l.writer.Roll)
@@ -263,6 +270,7 @@ func (l *Loop[S]) Publish() {
 	}
 	clear(l.core.afterPublish)
 	l.core.afterPublish = l.core.afterPublish[:0]
+	l.finishTransfers()
 	if !l.openDone && (l.core.Ready() || l.core.offline != nil || l.core.MultiVoter()) {
 		l.openDone, l.openErr = true, l.core.offline
 		close(l.opened)

@@ -44,8 +44,9 @@ type Member interface {
 	// ReportSnapshot reports the result of sending a MsgSnap. It must be called once for each.
 	ReportSnapshot(to seglog.ReplicaID, ok bool)
 	// TransferLeadership starts a leadership transfer if this replica is the leader and the
-	// transferee has nearly caught up. Submissions wait for the transfer for at most 500 ms.
-	TransferLeadership(to seglog.ReplicaID)
+	// transferee has nearly caught up. Submissions wait for the transfer for at most 500 ms. The
+	// channel is closed when the attempt is over, whether or not leadership has moved.
+	TransferLeadership(to seglog.ReplicaID) <-chan struct{}
 	// ReadIndex returns nil if this replica was a ready leader at some time after the call.
 	// Everything committed by then is applied and published. It returns ErrNotLeader if the replica
 	// is not the leader or steps down first, ErrOffline, ErrStopped, or the context's error.
@@ -101,8 +102,29 @@ func (l *Loop[S]) ReportSnapshot(to seglog.ReplicaID, ok bool) {
 }
 
 // TransferLeadership implements Member. It does nothing on a nil Loop.
-func (l *Loop[S]) TransferLeadership(to seglog.ReplicaID) {
-	l.postIfOnline(func(now time.Time) error { return l.core.maybeTransfer(now, to) })
+func (l *Loop[S]) TransferLeadership(to seglog.ReplicaID) <-chan struct{} {
+	done := make(chan struct{})
+	posted := l != nil && l.box.post(func(now time.Time) {
+		l.transfers = append(l.transfers, done)
+		if l.core.offline == nil {
+			l.check(l.core.maybeTransfer(now, to))
+		}
+	})
+	if !posted {
+		close(done)
+	}
+	return done
+}
+
+// finishTransfers closes the channels of TransferLeadership unless a transfer is in progress.
+func (l *Loop[S]) finishTransfers() {
+	if len(l.transfers) == 0 || l.core.offline == nil && l.core.node.BasicStatus().LeadTransferee != 0 {
+		return
+	}
+	for _, done := range l.transfers {
+		close(done)
+	}
+	l.transfers = nil
 }
 
 // postIfOnline runs f on the loop goroutine of a multi-voter group, unless the replica is offline

@@ -1,0 +1,61 @@
+package raftgroup
+
+import "math/bits"
+
+// Conditions is a set of reasons why a replica should leave leadership to another one. Under any of
+// them it declines leadership transfers. It still follows and votes, and it leads if no other
+// replica can.
+type Conditions uint8
+
+const (
+	// NotReady means that the node does not serve clients yet.
+	NotReady Conditions = 1 << iota
+	// MetadataStale means that the node's metadata is not confirmed.
+	MetadataStale
+	// DiskFull means that the node's disk accepts no new batches.
+	DiskFull
+	// Corrupt means that a part of the replica's log cannot be read.
+	Corrupt
+	// Diverged means that the state machine differed from the leader's at the last comparison.
+	Diverged
+)
+
+const (
+	// startupConditions hold on every node after a restart or a lost majority, so elections must
+	// not wait for them. A leader transfers leadership when they have lasted for startupTicks.
+	startupConditions = NotReady | MetadataStale
+	// replicaConditions make a replica leave campaigning to the others for a while, and make a
+	// leader transfer leadership at once, except for Diverged: the fault may have been its
+	// predecessor's.
+	replicaConditions = DiskFull | Corrupt | Diverged
+)
+
+var conditionNames = [...]string{"node not ready", "metadata stale", "disk full", "log corrupt", "state diverged", "none"}
+
+// String names the first condition in the set.
+func (c Conditions) String() string {
+	return conditionNames[min(bits.TrailingZeros8(uint8(c)), len(conditionNames)-1)]
+}
+
+// If returns c if holds is true, and otherwise the empty set.
+func (c Conditions) If(holds bool) Conditions {
+	if holds {
+		return c
+	}
+	return 0
+}
+
+// AddConditions adds a source of Conditions. The source is called on the loop goroutine in every
+// tick, so it must be fast and must not block. AddConditions must be called before the loop starts.
+func (c *Core) AddConditions(source func() Conditions) {
+	c.conditionSources = append(c.conditionSources, source)
+}
+
+// conditions returns the conditions that hold now.
+func (c *Core) conditions() Conditions {
+	set := Diverged.If(c.health.diverged)
+	for _, source := range c.conditionSources {
+		set |= source()
+	}
+	return set
+}
