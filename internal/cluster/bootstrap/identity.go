@@ -14,8 +14,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 
+	"github.com/oncemq/oncemq/internal/base/iolock"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
@@ -76,7 +76,7 @@ type Founder struct {
 type Identity struct {
 	cfg IdentityConfig
 
-	mu     sync.Mutex
+	mu     iolock.Mutex
 	record identityRecord
 	// unsaved means that the file still holds a blank identity for another founder list.
 	unsaved bool

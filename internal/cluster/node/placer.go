@@ -10,6 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/oncemq/oncemq/internal/base/iolock"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -65,7 +66,7 @@ type slot struct {
 	replica atomic.Pointer[partition.Replica]
 	// busy is held while a worker opens or closes the replica. A topic can be deleted while it is
 	// being created, and the close must then wait for the open.
-	busy sync.Mutex
+	busy iolock.Mutex
 }
 
 // job opens a partition's replica, or closes it because the topic was deleted.

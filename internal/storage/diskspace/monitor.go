@@ -7,10 +7,10 @@ import (
 	"io/fs"
 	"log/slog"
 	"path/filepath"
-	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/iolock"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -61,8 +61,8 @@ type Monitor struct {
 	reserveEnabled atomic.Bool
 	allowance      allowance
 
-	mu       sync.Mutex // guards the reserve file: Run and startup both release it
-	reserved bool       // the reserve file is fully allocated
+	mu       iolock.Mutex // guards the reserve file: Run and startup both release it
+	reserved bool         // the reserve file is fully allocated
 
 	// Owned by Run, and by New before that.
 	fullUntil          time.Time // the disk counts as full at least until then

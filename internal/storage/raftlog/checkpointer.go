@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/iolock"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -19,7 +20,7 @@ type checkpointer struct {
 	fatal func(error)
 
 	// taken before mu; held while a recovery point moves from pending to the state file
-	writing sync.Mutex
+	writing iolock.Mutex
 
 	mu      sync.Mutex
 	pending map[seglog.GroupID]seglog.RecoveryPoint

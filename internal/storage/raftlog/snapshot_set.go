@@ -14,6 +14,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/base/iolock"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -23,7 +24,7 @@ const segmentSuffix = ".log"
 // and the unread ones that are older than the snapshot it was loaded from.
 type snapshotSet struct {
 	// filesMu is held while files are created or removed. The Raft loop never waits for it.
-	filesMu sync.Mutex
+	filesMu iolock.Mutex
 	closed  bool // guarded by filesMu; no more files are created or removed
 
 	mu      sync.Mutex // guards indexes; never held during I/O

@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/base/iolock"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
@@ -54,7 +55,7 @@ type StateFile struct {
 	dir  string
 	boot [16]byte // current boot ID; recorded by FinishRecovery
 
-	mu         sync.Mutex
+	mu         iolock.Mutex
 	syncDone   *sync.Cond // broadcast when a sync ends
 	table      *stateTable
 	file       vfs.File

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/base/iolock"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
@@ -25,8 +26,8 @@ type Log struct {
 	failed   error // an ErrSync that blocks all further writes (L8)
 	closed   bool
 
-	removal sync.Mutex // taken before mu; serializes segment removal, index rebuilds and Close
-	dropped []*segment // detached and closed segments whose files still exist, oldest first
+	removal iolock.Mutex // taken before mu; serializes segment removal, index rebuilds and Close
+	dropped []*segment   // detached and closed segments whose files still exist, oldest first
 
 	segmentBytes atomic.Int64 // see SetSegmentBytes
 	appender     appender
