@@ -32,6 +32,7 @@ var exceptions = []exception{
 	{"maporder", "internal/consumergroup/classic/offsets.go:Topics", "builds a set"},
 	{"maporder", "internal/consumergroup/classic/offsets.go:partitionsWhere", "sorts only the few matching offsets"},
 	{"maporder", "internal/replication/partition/replica.go:setStatus", "wakes each watcher independently"},
+	{"maporder", "internal/replication/reorder/gaps.go:BeginFailover", "resets each entry independently"},
 	{"maporder", "internal/server/fetch/session/cache.go:victim", "the minimum is the same in any order"},
 
 	{"sleep", "internal/testutil/replicatest/replicatest.go:WaitFor", "polls a condition that has no channel"},

@@ -50,7 +50,7 @@ var replicaBugs = []replicaBug{
 	{"a stale leader rejects a batch with a fatal error", partitionDir + "rejection.go", []edit{
 		{"p.ReadIndex(", "v.confirmed = true\n\tp.ReadIndex("},
 		// Remove the failover grace period too: most stale leaders step down within that second.
-		{"releaseRejections() {", "releaseRejections() {\n\tp.failoverGrace = stateMachine{}.failoverGrace"},
+		{"releaseRejections() {", "releaseRejections() {\n\tp.gaps.BeginFailover(stateMachine{}.clockApplied)"},
 	}, 400},
 	{"a snapshot install loses the producer state", partitionDir + "acks.go", []edit{
 		{"parsed.(*dedupe.Table)", "dedupe.New(dedupe.RulesVersion, 0)"},

@@ -170,7 +170,7 @@ func (p *stateMachine) StartServing() {
 	p.pending, p.next, p.proposedLogStart = dedupe.NewPendingState(p.table), p.highWatermark, p.logStart
 	p.clockApplied = p.Now()
 	if p.MultiVoter() && p.TermStart() > firstLeaderIndex {
-		p.failoverGrace = reorder.NewFailoverGrace(p.Now())
+		p.gaps.BeginFailover(p.Now())
 		p.priorWindows.BeginTerm(p.Term(), p.highWatermark, p.Now())
 	}
 }
@@ -206,7 +206,7 @@ func (p *stateMachine) Restore(now time.Time, b raftlog.Snapshot, parsed any) {
 	p.pending, p.next, p.proposedLogStart = dedupe.NewPendingState(p.table), p.highWatermark, p.logStart
 	p.clockApplied, p.inheritedClock, p.segmentClock = now, p.table.Clock(), -1
 	// the entries that would clear them are never applied here
-	p.firstBatches, p.priorWindows = reorder.PendingFirstBatches{}, reorder.PriorTermWindows{}
+	p.gaps, p.priorWindows = reorder.Gaps{}, reorder.PriorTermWindows{}
 	p.startMoved = true
 	p.SetDiverged(false)
 }

@@ -54,7 +54,7 @@ func (p *stateMachine) applyBatch(now time.Time, e *pb.Entry) error {
 		p.priorWindows.Save(p.table, id.ID)
 	}
 	p.table.Record(id, h.BaseOffset)
-	p.firstBatches.Applied(id)
+	p.gaps.Applied(id)
 	p.highWatermark = h.NextOffset()
 	p.next = max(p.next, p.highWatermark)
 	if p.segmentClock < 0 {
@@ -86,7 +86,6 @@ func (p *stateMachine) applyCommand(now time.Time, c raftlog.Command) error {
 			return fmt.Errorf("%w: %w", newer(), err)
 		}
 		p.table.Expire(list)
-		p.firstBatches.ProducersRemoved(list)
 		p.priorWindows.ProducersRemoved(list)
 	case c.Kind == seglog.KindLogStart && number >= 0:
 		if batch.Offset(number) > p.highWatermark {

@@ -28,9 +28,9 @@ func openWithExpired(t *testing.T, change func(*Settings)) *stack {
 
 // awaitsFirstBatch reports whether the batch after s would be rejected as its producer's first.
 func awaitsFirstBatch(c *stateMachine, s batch.Identity) bool {
-	d := dedupe.Decision{Outcome: dedupe.Append}
+	d := dedupe.Decision{Outcome: dedupe.Append, Reason: dedupe.UnknownProducerMaybeExpired}
 	s.First = batch.AddSequence(s.Last, 1)
-	c.firstBatches.Check(&d, s, time.Time{})
+	c.gaps.Check(&d, s, time.Time{})
 	return d.Outcome != dedupe.Append
 }
 
@@ -47,7 +47,7 @@ func checkFirstBatchRetry(t *testing.T, s *stack, first, again, second []byte, r
 		if a := s.produce(second); a.Err != errGapAfterRejection {
 			t.Fatalf("second batch right after the rejection = %+v, want errGapAfterRejection", a)
 		}
-		s.clock.Advance(2 * reorder.RejectionTTL)
+		s.clock.Advance(reorder.RetryTimeout)
 	}
 	h, _ := batch.ParseHeader(first)
 	if a := s.produce(second); !errors.Is(a.Err, ErrRejected) || a.Decision.Outcome != dedupe.OutOfOrder ||
@@ -98,7 +98,7 @@ func TestFirstBatchRejectedBeforeReadyKeepsItsPlace(t *testing.T) {
 	if a := s.produce(next(7, 6)); a.Err != errGapAfterRejection {
 		t.Fatalf("second batch right after the rejection = %+v, want errGapAfterRejection", a)
 	}
-	s.clock.Advance(2 * reorder.RejectionTTL)
+	s.clock.Advance(reorder.RetryTimeout)
 	if a := s.produce(next(7, 6)); a.Decision.Reason != dedupe.Gap || a.Decision.Expected != 5 {
 		t.Fatalf("second batch = %+v, want a gap", a)
 	}
@@ -124,7 +124,7 @@ func TestStoredBatchIsNotAPendingFirstBatch(t *testing.T) {
 		if awaitsFirstBatch(c, h.Identity()) {
 			t.Error("stored batch is tracked as a pending first batch")
 		}
-		c.firstBatches.Add(h.Identity(), now)
+		c.gaps.HoldFirst(h.Identity(), now)
 	})
 	s.accepted(next(7, 6)) // applied
 	if awaitsFirstBatch(s.partition.sm, h.Identity()) {

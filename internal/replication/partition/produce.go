@@ -21,6 +21,8 @@ var errGapAfterRejection = fmt.Errorf("%w: sequence gap after a retriable error:
 // errGapAfterFailover rejects a batch whose predecessor may have gone to an earlier leader.
 var errGapAfterFailover = fmt.Errorf("%w: sequence gap after a leader change: retry the earlier batches first", raftgroup.ErrNotLeader)
 
+var gapErrors = [...]error{reorder.AfterRejection: errGapAfterRejection, reorder.AfterFailover: errGapAfterFailover}
+
 // errStaleMetadata rejects a batch for a topic that may have been deleted or reconfigured.
 var errStaleMetadata = fmt.Errorf("%w: this node cannot confirm that its metadata is current", raftgroup.ErrNotLeader)
 
@@ -62,12 +64,10 @@ type stateMachine struct {
 	waitingRetries []waitingRetry // ascending by index
 	// deletions wait for the log start offset to advance: one per running DeleteRecords call, plus
 	// the calls canceled since the latest one arrived.
-	deletions           []deletion
-	rejections          []*pendingRejection // ascending by index
-	firstBatches        reorder.PendingFirstBatches
-	retriableRejections reorder.RetriableRejections
-	failoverGrace       reorder.FailoverGrace
-	priorWindows        reorder.PriorTermWindows
+	deletions    []deletion
+	rejections   []*pendingRejection // ascending by index
+	gaps         reorder.Gaps
+	priorWindows reorder.PriorTermWindows
 
 	entries []*pb.Entry   // the next proposal; each is also staged in flight
 	staged  []*Submission // the submissions among entries
@@ -132,7 +132,7 @@ func (p *stateMachine) produce(now time.Time, subs []*Submission) {
 	p.SetNow(now)
 	for _, s := range subs {
 		if stale && p.Ready() {
-			p.rejectRetriable(now, s, p.pending.Decide(s.Header.Identity()).Outcome != dedupe.Duplicate, errStaleMetadata)
+			p.rejectRetriable(s, errStaleMetadata)
 			continue
 		}
 		p.admit(now, s)
@@ -149,8 +149,7 @@ func (p *stateMachine) admit(now time.Time, s *Submission) {
 	id := s.Header.Identity()
 	reason := p.CheckReady()
 	if reason != nil && !p.CaughtUp() { // the pending state may be out of date
-		// a duplicate was stored by another leader
-		p.rejectRetriable(now, s, p.table.Decide(id).Outcome != dedupe.Duplicate, reason)
+		p.rejectRetriable(s, reason)
 		return
 	}
 	if s.Term != 0 && s.Term != p.Term() {
@@ -159,9 +158,6 @@ func (p *stateMachine) admit(now time.Time, s *Submission) {
 	}
 	d := p.pending.Decide(id)
 	p.priorWindows.Check(&d, id, p.table, p.next, now)
-	if d.AddsProducer() {
-		p.firstBatches.Check(&d, id, now)
-	}
 	switch {
 	case d.Outcome == dedupe.Duplicate:
 		p.handleDuplicate(s, d)
@@ -172,33 +168,29 @@ func (p *stateMachine) admit(now time.Time, s *Submission) {
 	default:
 		reason = p.checkMinISR(now, s.Acks)
 	}
-	invalid := p.settings.validate(s, now)
-	switch {
-	case reason != nil:
-	case invalid != nil:
+	if reason != nil {
+		p.rejectRetriable(s, reason)
+		return
+	}
+	if invalid := p.settings.validate(s, now); invalid != nil {
 		if d.AddsProducer() {
-			p.firstBatches.Add(id, now)
+			p.gaps.HoldFirst(id, now)
 		}
 		p.rejectFatal(s, Ack{Err: invalid})
 		return
-	case p.retriableRejections.ExplainGap(d, id, now):
-		p.reject(s, Ack{Err: errGapAfterRejection})
-		return
-	case p.failoverGrace.CoversGap(d, id, now):
-		if d.AddsProducer() {
-			p.firstBatches.Add(id, now)
-		}
-		p.reject(s, Ack{Err: errGapAfterFailover})
+	}
+	switch cause := p.gaps.Check(&d, id, now); {
+	case cause != reorder.None:
+		p.reject(s, Ack{Err: gapErrors[cause]})
 		return
 	case d.Outcome != dedupe.Append:
 		p.rejectFatal(s, Ack{Decision: d, Err: ErrRejected})
 		return
 	case d.AddsProducer():
-		reason = p.admitProducer(now)
-	}
-	if reason != nil {
-		p.rejectRetriable(now, s, d.AddsProducer(), reason)
-		return
+		if err := p.admitProducer(now); err != nil {
+			p.rejectRetriable(s, err)
+			return
+		}
 	}
 	if d.Reason == dedupe.UnknownProducerMaybeExpired {
 		p.resumed++
@@ -237,22 +229,19 @@ func (p *stateMachine) handleDuplicate(s *Submission, d dedupe.Decision) {
 	p.wait(d.Base, responseTo(s, Ack{Base: d.Base, Decision: d}))
 }
 
-// rejectRetriable rejects a batch with a retriable error. maybeFirst means that it may be the
-// producer's first batch here.
-func (p *stateMachine) rejectRetriable(now time.Time, s *Submission, maybeFirst bool, reason error) {
-	id := s.Header.Identity()
-	if maybeFirst {
-		p.firstBatches.Add(id, now)
-	}
-	p.retriableRejections.Add(id, now)
+// rejectRetriable rejects a batch with a retriable error, and keeps the gap that it leaves from
+// being reported as a loss.
+func (p *stateMachine) rejectRetriable(s *Submission, reason error) {
+	p.expectRetry(s.Header.Identity())
 	p.reject(s, Ack{Err: reason})
 }
 
-// expectRetry records a batch that was withdrawn, truncated or left undecided. It may be its
-// producer's first batch here.
+// expectRetry records a batch that was rejected, withdrawn, truncated or left undecided. A late
+// copy of an applied batch leaves no gap, and would block its producer once that has expired.
 func (p *stateMachine) expectRetry(id batch.Identity) {
-	p.firstBatches.Add(id, p.Now())
-	p.retriableRejections.Add(id, p.Now())
+	if d := p.table.Decide(id); d.Outcome != dedupe.Duplicate && d.Reason != dedupe.Stale {
+		p.gaps.ExpectRetry(id, p.Now())
+	}
 }
 
 func (p *stateMachine) reject(s *Submission, ack Ack) {
@@ -264,8 +253,6 @@ func (p *stateMachine) reject(s *Submission, ack Ack) {
 // stageBatch assigns the batch its offset and term and adds it to the next proposal.
 func (p *stateMachine) stageBatch(now time.Time, s *Submission, id batch.Identity, d dedupe.Decision) {
 	p.stageClock(now, p.settings.clockInterval())
-	p.firstBatches.Proposed(id)
-	p.retriableRejections.Proposed(id)
 	base := p.next
 	batch.SetOffsetAndTerm(s.Batch, base, p.Term())
 	p.staged = append(p.staged, s)
@@ -297,7 +284,6 @@ func (p *stateMachine) track(f *inFlight) {
 		p.proposedLogStart = c.logStart
 	case c.kind == seglog.KindExpire || c.kind == seglog.KindEvict:
 		p.pending.Expire(c.remove)
-		p.firstBatches.ProducersRemoved(c.remove)
 	}
 }
 

@@ -93,7 +93,7 @@ func TestFailedLeaderTransferKeepsGapsRetriable(t *testing.T) {
 	l.stored(sequence(1))
 	l.stored(sequence(2))
 	wantGapAfterRejection(t, l.produce(sequence(6))) // 5 got a retriable error too
-	c.advance(2 * reorder.RejectionTTL)
+	c.advance(reorder.RetryTimeout)
 	wantRejected(t, l.produce(sequence(6)), dedupe.Gap)
 }
 
@@ -197,7 +197,7 @@ func TestUnrelatedRejectionsStayFatal(t *testing.T) {
 	if a := s.produce(batchOf(7, 1, 7, 2, make([]byte, testMaxMessageBytes))); !errors.Is(a.Err, ErrTooLarge) {
 		t.Fatalf("%+v", a)
 	}
-	s.clock.Advance(2 * reorder.RejectionTTL)
+	s.clock.Advance(reorder.RetryTimeout)
 	wantRejected(t, s.produce(batchOf(7, 1, 9, 1, []byte("x"))), dedupe.Gap)
 }
 
@@ -213,8 +213,8 @@ func TestPersistentGapBecomesFatal(t *testing.T) {
 		a := s.produce(next(7, 2))
 		if a.Err != errGapAfterRejection {
 			wantRejected(t, a, dedupe.Gap)
-			if waited < reorder.RejectionTTL || waited > 2*reorder.RejectionTTL {
-				t.Errorf("fatal error after %v, want between one and two RejectionTTL", waited)
+			if waited != reorder.RetryTimeout {
+				t.Errorf("fatal error after %v, want RetryTimeout", waited)
 			}
 			return
 		}

@@ -16,8 +16,10 @@
 //     plain decision of package dedupe.
 //  3. Entries are limited in number and lifetime, so a producer that really lost a batch eventually
 //     gets the error.
+//  4. While Gaps holds a producer epoch's first missing sequence, no later batch is stored ahead of
+//     it. Later batches get a retriable error until the entry's deadline, then the sequence error.
 //
-// Package partition consults these types before it acts on a decision, and reports the batches that
-// it rejects and stores. Each zero value is ready for use and belongs to the partition's loop
-// goroutine.
+// Package partition consults Gaps and PriorTermWindows before it acts on a decision, and reports
+// the batches that it rejects and applies. Each zero value is ready for use and belongs to the
+// partition's loop goroutine.
 package reorder
