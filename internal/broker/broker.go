@@ -100,7 +100,7 @@ func (b *Broker) open(ctx context.Context) error {
 		return err
 	}
 	env := node.Env{
-		FS: vfs.Timed(vfs.OS(), time.Now, metrics.ObserveFsync), Clock: wallClock{},
+		FS: vfs.Timed(cfg.FS, time.Now, metrics.ObserveFsync), Clock: wallClock{},
 		Random: rand.Reader, Logger: cfg.Logger, Boot: boot, Fatal: cfg.OnFatal,
 	}
 	b.core, err = OpenCore(ctx, env, CoreConfig{

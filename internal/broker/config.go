@@ -9,6 +9,7 @@ import (
 	"strconv"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // Config configures a broker. Dir, Listen and OnFatal are required. Addresses are HOST:PORT.
@@ -18,6 +19,8 @@ import (
 type Config struct {
 	// Dir is the data directory. It is created if it does not exist.
 	Dir string
+	// FS is the file system that holds Dir. It defaults to the operating system's.
+	FS vfs.FS
 	// ClusterID, if set, is the cluster that Dir must already belong to.
 	ClusterID string
 	// Rack is the node's broker.rack. It may be empty.
@@ -98,6 +101,9 @@ func (c Config) resolve() (Config, error) {
 	c.Advertise = cmp.Or(c.Advertise, MainAddress(c.Listen))
 	c.PeerAdvertise = cmp.Or(c.PeerAdvertise, MainAddress(c.PeerListen))
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
+	if c.FS == nil {
+		c.FS = vfs.OS()
+	}
 	if c.OnReady == nil {
 		c.OnReady = func(bool) {}
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cli/escape"
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 	"github.com/oncemq/oncemq/internal/cluster/node"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // Exit codes. They are a stable interface: scripts and service managers use them to decide whether
@@ -36,9 +37,12 @@ const (
 
 // Main runs the command line args, which exclude the program name, and returns the exit code. It
 // installs handlers for SIGINT and SIGTERM.
-func Main(args []string) int {
+func Main(args []string) int { return MainWithFS(vfs.OS(), args) }
+
+// MainWithFS is Main with the file system on which `serve` keeps its data directory.
+func MainWithFS(fsys vfs.FS, args []string) int {
 	signaled, restore := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	ctx, cancel := context.WithCancelCause(context.Background())
+	ctx, cancel := context.WithCancelCause(context.WithValue(context.Background(), fsKey{}, fsys))
 	// A second signal kills the process. Restore the default action before the command sees the
 	// first signal: otherwise a second one, sent after the command logs that it is stopping, could
 	// still be caught and dropped.
@@ -47,6 +51,15 @@ func Main(args []string) int {
 		cancel(context.Cause(signaled))
 	})
 	return run(ctx, args)
+}
+
+// fsKey is the context key of the file system that MainWithFS passes to the commands.
+type fsKey struct{}
+
+// fileSystem returns the file system in ctx, or nil for the default.
+func fileSystem(ctx context.Context) vfs.FS {
+	fsys, _ := ctx.Value(fsKey{}).(vfs.FS)
+	return fsys
 }
 
 func run(ctx context.Context, args []string) int {

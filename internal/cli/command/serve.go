@@ -215,7 +215,7 @@ func serve(ctx context.Context, o serveOptions) error {
 	}
 	warnIfConnectionsCapped(settings.Defaults().With(o.settings).Connections, files.Connections, logger)
 	b, err := broker.Start(ctx, broker.Config{
-		Dir: o.data, ClusterID: o.clusterID, Rack: o.rack,
+		Dir: o.data, FS: fileSystem(ctx), ClusterID: o.clusterID, Rack: o.rack,
 		Listen: o.listen, Advertise: o.advertise, HTTP: o.http, Pprof: o.pprof,
 		Founders: o.peers.founders, PeerListen: o.peers.listen, PeerAdvertise: o.peers.advertise,
 		Settings: o.settings, Files: files, Version: buildVersion(), Revision: revision(),
