@@ -268,7 +268,10 @@ func (f *file) ReadAt(b []byte, off int64) (int, error) {
 }
 
 func (f *file) SendAt(socket uintptr, off int64, n int) (int, error) {
-	return vfs.SendCopy(f, socket, off, n)
+	if err := f.w.check(OpRead, f.name, off); err != nil {
+		return 0, err
+	}
+	return f.f.SendAt(socket, off, n)
 }
 
 func (f *file) WriteAt(b []byte, off int64) (int, error) {
