@@ -23,7 +23,14 @@ const outputBytesMax = 64 << 10
 
 // Build compiles the oncemq binary into dir and returns its path. The working directory must be
 // inside the module. Call it from a test, not from TestMain: see touchSources.
-func Build(ctx context.Context, dir string) (string, error) {
+func Build(ctx context.Context, dir string) (string, error) { return build(ctx, dir, "cmd/oncemq") }
+
+// BuildWithDiskFaults is Build for the binary that ClusterConfig.DiskFaults needs.
+func BuildWithDiskFaults(ctx context.Context, dir string) (string, error) {
+	return build(ctx, dir, "internal/testutil/brokerproc/faultbroker")
+}
+
+func build(ctx context.Context, dir, pkg string) (string, error) {
 	root, err := exec.CommandContext(ctx, "go", "list", "-m", "-f", "{{.Dir}}").Output()
 	if err != nil {
 		return "", fmt.Errorf("find module root: %w", err)
@@ -31,8 +38,8 @@ func Build(ctx context.Context, dir string) (string, error) {
 	if err := touchSources(strings.TrimSpace(string(root))); err != nil {
 		return "", err
 	}
-	binary := filepath.Join(dir, "oncemq")
-	cmd := exec.CommandContext(ctx, "go", "build", "-o", binary, "github.com/oncemq/oncemq/cmd/oncemq")
+	binary := filepath.Join(dir, filepath.Base(pkg))
+	cmd := exec.CommandContext(ctx, "go", "build", "-o", binary, "github.com/oncemq/oncemq/"+pkg)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build binary: %w\n%s", err, out)
 	}
@@ -73,6 +80,7 @@ type Config struct {
 	// Wrapper is an optional command prefix for the binary and its arguments. It must exec the
 	// binary, as `strace -D` does, so that the broker keeps the process ID.
 	Wrapper []string
+	Env     []string  // NAME=VALUE, added to this process's environment
 	Output  io.Writer // if not nil, receives a copy of the process's output
 }
 
@@ -112,6 +120,7 @@ func Start(cfg Config) (*Broker, error) {
 	b := &Broker{cfg: cfg, done: make(chan struct{})}
 	command := slices.Concat(cfg.Wrapper, []string{cfg.Binary}, cfg.arguments())
 	b.cmd = exec.Command(command[0], command[1:]...)
+	b.cmd.Env = append(os.Environ(), cfg.Env...)
 	var out io.Writer = &b.output
 	if cfg.Output != nil {
 		out = io.MultiWriter(&b.output, cfg.Output)

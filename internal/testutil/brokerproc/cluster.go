@@ -7,8 +7,11 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
+
+	"github.com/oncemq/oncemq/internal/testutil/faultdisk"
 )
 
 // ClusterConfig describes a cluster to run.
@@ -19,7 +22,9 @@ type ClusterConfig struct {
 	// Links puts a proxy in front of each peer listener, so that links between nodes can be cut or
 	// slowed. The nodes advertise the proxies' addresses. Linux only.
 	Links bool
-	Set   []string // broker settings for all nodes, NAME=VALUE
+	// DiskFaults gives each node a disk in Cluster.Disks. Binary must be from BuildWithDiskFaults.
+	DiskFaults bool
+	Set        []string // broker settings for all nodes, NAME=VALUE
 	// Wrapper, if not nil, returns the Config.Wrapper of a node.
 	Wrapper func(node int) []string
 }
@@ -28,7 +33,9 @@ type ClusterConfig struct {
 // addresses. Nodes are numbered from 0. All methods are safe for concurrent use.
 type Cluster struct {
 	// Links is nil unless ClusterConfig.Links was set.
-	Links   *Links
+	Links *Links
+	// Disks has the disk of each node. It is nil unless ClusterConfig.DiskFaults was set.
+	Disks   []*faultdisk.Remote
 	configs []Config
 	logs    []*os.File
 
@@ -38,6 +45,21 @@ type Cluster struct {
 
 // StartCluster starts all nodes without waiting for readiness. The caller must call Close.
 func StartCluster(cfg ClusterConfig) (*Cluster, error) {
+	c, err := NewCluster(cfg)
+	if err != nil {
+		return nil, err
+	}
+	for i := range c.configs {
+		if err := c.Start(i); err != nil {
+			return nil, errors.Join(err, c.Close())
+		}
+	}
+	return c, nil
+}
+
+// NewCluster returns a cluster whose nodes have not started, so that faults can be set first. The
+// caller must call Close.
+func NewCluster(cfg ClusterConfig) (*Cluster, error) {
 	c := &Cluster{nodes: make([]*Broker, cfg.Nodes)}
 	var peers []string
 	for i := range cfg.Nodes {
@@ -56,6 +78,13 @@ func StartCluster(cfg ClusterConfig) (*Cluster, error) {
 			}
 		}
 		peers = append(peers, node.Peer)
+		if cfg.DiskFaults {
+			control, err := FreeAddr()
+			if err != nil {
+				return nil, errors.Join(err, c.Close())
+			}
+			c.Disks = append(c.Disks, faultdisk.NewRemote(node.Data, control))
+		}
 		log, err := logFile(node.Data + ".log")
 		if err != nil {
 			return nil, errors.Join(err, c.Close())
@@ -78,9 +107,6 @@ func StartCluster(cfg ClusterConfig) (*Cluster, error) {
 	for i := range c.configs {
 		if c.configs[i].Peer != "" {
 			c.configs[i].Founders = founders
-		}
-		if err := c.Start(i); err != nil {
-			return nil, errors.Join(err, c.Close())
 		}
 	}
 	return c, nil
@@ -138,7 +164,7 @@ func (c *Cluster) Addrs() []string {
 	return addrs
 }
 
-// Start restarts a node that has exited, without waiting for readiness.
+// Start starts a node that is not running, without waiting for readiness.
 func (c *Cluster) Start(i int) error { return c.StartWithWrapper(i, c.configs[i].Wrapper) }
 
 // StartWithWrapper is Start with a different Config.Wrapper, for this run only.
@@ -150,14 +176,25 @@ func (c *Cluster) StartWithWrapper(i int, wrapper []string) error {
 func (c *Cluster) StartWith(i int, change func(*Config)) error {
 	cfg := c.configs[i]
 	change(&cfg)
+	if c.Disks == nil {
+		_, err := c.start(i, cfg)
+		return err
+	}
+	return c.Disks[i].Setup(func(value string) (<-chan struct{}, error) {
+		cfg.Env = append(slices.Clip(cfg.Env), faultdisk.Variable+"="+value)
+		return c.start(i, cfg)
+	})
+}
+
+func (c *Cluster) start(i int, cfg Config) (exited <-chan struct{}, err error) {
 	b, err := Start(cfg)
 	if err != nil {
-		return fmt.Errorf("node %d: %w", i+1, err)
+		return nil, fmt.Errorf("node %d: %w", i+1, err)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.nodes[i] = b
-	return nil
+	return b.Done(), nil
 }
 
 // AwaitReady waits until all nodes are ready and returns the longest startup time.

@@ -138,6 +138,42 @@ func TestSlowLinkDelaysData(t *testing.T) {
 	}
 }
 
+// A lost large packet stalls its own connection and direction, including later small writes.
+func TestLargePacketStallsOnlyItsConnection(t *testing.T) {
+	l, conn := linked(t)
+	large := strings.Repeat("x", 101)
+	l.Set(0, 1, Condition{PacketBytesMax: 100})
+	send(t, conn, large[:100])
+	expect(t, conn, large[:100])
+	send(t, conn, large)
+	send(t, conn, "small")
+	other, err := net.Dial("tcp", l.Addr(1))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer other.Close()
+	send(t, other, "other")
+	expect(t, other, "other")
+	for l.Traffic(0, 1).Stalls == 0 {
+		expectSilence(t, conn)
+	}
+	expectSilence(t, conn)
+	l.Heal(1)
+	expect(t, conn, large+"small")
+	if there, back := l.Traffic(0, 1), l.Traffic(1, 0); there.Stalls != 1 || back.Stalls != 0 || there.Bytes < 100 {
+		t.Errorf("traffic = %+v there and %+v back, want at least 100 bytes and one stall, there", there, back)
+	}
+}
+
+func TestMetricsSumSelectsByNameAndLabels(t *testing.T) {
+	m := Metrics{`a{k="1",l="x"}`: 1, `a{k="2",l="x"}`: 2, `a{kk="1"}`: 4, "a_total": 8}
+	for want, labels := range map[float64][]string{7: nil, 3: {`l="x"`}, 1: {`k="1"`}, 0: {`k="2"`, `l="y"`}} {
+		if sum, found := m.Sum("a", labels...); sum != want || found != (want > 0) {
+			t.Errorf("Sum(a, %v) = %v, %t, want %v", labels, sum, found, want)
+		}
+	}
+}
+
 func TestOwnerFindsDialingProcess(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -8,5 +8,6 @@
 //     node's full output to a file.
 //
 // Cluster runs several nodes. Links are proxies in front of their peer listeners that cut or slow
-// the traffic between nodes, without any support from the binary.
+// the traffic between nodes or lose its large packets, without any support from the binary. Disk
+// faults need the test binary faultbroker; see package faultdisk.
 package brokerproc

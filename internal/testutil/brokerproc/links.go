@@ -17,8 +17,26 @@ type Condition struct {
 	Cut bool
 	// Delay is the added latency.
 	Delay time.Duration
-	// BytesPerSecond limits the throughput; 0 means unlimited.
+	// BytesPerSecond limits the throughput of each connection; 0 means unlimited.
 	BytesPerSecond int
+	// PacketBytesMax, unless 0, loses larger packets, like an MTU black hole. TCP retransmits them
+	// in vain, so a connection stalls at its first larger write until the condition ends, while
+	// connections with only small writes pass. Small writes that the proxy reads together count as
+	// one. It must be below 32 KiB.
+	PacketBytesMax int
+}
+
+// blocks reports whether a packet of the given size cannot pass.
+func (c Condition) blocks(bytes int) bool {
+	return c.Cut || c.PacketBytesMax > 0 && bytes > c.PacketBytesMax
+}
+
+// Traffic counts what has happened on one direction of a link.
+type Traffic struct {
+	// Bytes is the number of bytes delivered.
+	Bytes int64
+	// Stalls is the number of times that a connection stalled at a lost large packet.
+	Stalls int64
 }
 
 const (
@@ -40,6 +58,7 @@ type Links struct {
 
 	mu         sync.Mutex
 	conditions map[direction]Condition
+	traffic    map[direction]Traffic
 	changed    chan struct{} // closed and replaced when a condition changes
 	open       map[net.Conn]direction
 }
@@ -62,6 +81,7 @@ func newLinks(targets []string, origin func(net.Conn) (int, error)) (*Links, err
 	l := &Links{
 		origin: origin, targets: targets, ctx: ctx, stop: stop,
 		conditions: make(map[direction]Condition), changed: make(chan struct{}), open: make(map[net.Conn]direction),
+		traffic: make(map[direction]Traffic),
 	}
 	for range targets {
 		addr, err := FreeAddr()
@@ -90,6 +110,19 @@ func (l *Links) Set(from, to int, c Condition) {
 	l.conditions[direction{from, to}] = c
 	close(l.changed)
 	l.changed = make(chan struct{})
+}
+
+// Traffic returns the totals of the traffic from one node to another.
+func (l *Links) Traffic(from, to int) Traffic {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.traffic[direction{from, to}]
+}
+
+func (l *Links) count(w direction, bytes, stalls int64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.traffic[w] = Traffic{Bytes: l.traffic[w].Bytes + bytes, Stalls: l.traffic[w].Stalls + stalls}
 }
 
 // Isolate partitions a node from all others, in both directions.
@@ -191,7 +224,7 @@ func (l *Links) serve(conn net.Conn, to int) {
 		return
 	}
 	defer l.release(conn)
-	if l.await(w) != nil || l.await(w.reverse()) != nil {
+	if l.await(w, 0) != nil || l.await(w.reverse(), 0) != nil {
 		return
 	}
 	target, err := (&net.Dialer{Timeout: linkDialTimeout}).DialContext(l.ctx, "tcp", l.targets[to])
@@ -205,14 +238,18 @@ func (l *Links) serve(conn net.Conn, to int) {
 	copying.Wait()
 }
 
-// await waits until a direction is not cut. It fails after Close.
-func (l *Links) await(w direction) error {
-	for {
+// await waits until a direction passes a packet of the given size. It fails after Close.
+func (l *Links) await(w direction, bytes int) error {
+	for stalled := false; ; {
 		l.mu.Lock()
-		cut, changed := l.conditions[w].Cut, l.changed
+		condition, changed := l.conditions[w], l.changed
 		l.mu.Unlock()
-		if !cut {
+		if !condition.blocks(bytes) {
 			return nil
+		}
+		if !condition.Cut && !stalled {
+			stalled = true
+			l.count(w, 0, 1)
 		}
 		select {
 		case <-changed:
@@ -262,7 +299,7 @@ func (l *Links) forward(from, to net.Conn, w direction) {
 			break
 		}
 	}
-	_ = l.await(w) // a cut link delays the close too
+	_ = l.await(w, 0) // a cut link delays the close too
 	close(abandoned)
 	_, _ = from.Close(), to.Close()
 	reading.Wait()
@@ -274,12 +311,13 @@ func (l *Links) deliver(c chunk, to io.Writer, w direction) error {
 	if err := l.wait(time.Until(c.at.Add(condition.Delay))); err != nil {
 		return err
 	}
-	if err := l.await(w); err != nil {
+	if err := l.await(w, len(c.data)); err != nil {
 		return err
 	}
 	if _, err := to.Write(c.data); err != nil {
 		return fmt.Errorf("write to node: %w", err)
 	}
+	l.count(w, int64(len(c.data)), 0)
 	if rate := condition.BytesPerSecond; rate > 0 {
 		return l.wait(time.Duration(len(c.data)) * time.Second / time.Duration(rate))
 	}

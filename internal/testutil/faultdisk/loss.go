@@ -1,0 +1,62 @@
+package faultdisk
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+)
+
+// loss is a range of a file that a failed sync did not write. The process that wrote it still reads
+// it, as from the page cache, so losses wait in a journal for the next process.
+type loss struct {
+	Path          string
+	Offset, Bytes int64
+}
+
+// journalPath returns the name of the journal, which is next to the data directory.
+func journalPath(dir string) string { return filepath.Clean(dir) + ".losses" }
+
+func recordLoss(dir string, l loss) error {
+	journal, err := os.OpenFile(journalPath(dir), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
+	if err != nil {
+		return fmt.Errorf("record lost writes: %w", err)
+	}
+	return errors.Join(json.NewEncoder(journal).Encode(l), journal.Close())
+}
+
+// applyLosses zeroes the ranges in the journal and removes it.
+func applyLosses(dir string) error {
+	journal, err := os.ReadFile(journalPath(dir))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("read lost writes: %w", err)
+	}
+	for line := range bytes.Lines(journal) {
+		var l loss
+		if err := json.Unmarshal(line, &l); err != nil {
+			return fmt.Errorf("read lost writes: %w", err)
+		}
+		if err := l.apply(); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("apply lost writes: %w", err)
+		}
+	}
+	return os.Remove(journalPath(dir))
+}
+
+func (l loss) apply() error {
+	f, err := os.OpenFile(l.Path, os.O_WRONLY, 0)
+	if err != nil {
+		return err
+	}
+	info, err := f.Stat()
+	if err == nil && info.Size() > l.Offset {
+		_, err = f.WriteAt(make([]byte, min(l.Bytes, info.Size()-l.Offset)), l.Offset)
+	}
+	return errors.Join(err, f.Close())
+}
