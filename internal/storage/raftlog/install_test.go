@@ -115,7 +115,7 @@ func TestParkedInstallSurvivesBackgroundSnapshots(t *testing.T) {
 	for seed := range uint64(4) {
 		for n := 0; ; n++ {
 			injector := errfs.OnIndex(n, errfs.ENOSPC)
-			p := newParkedInstall(t, seed+7, mayNeedSpace{injector})
+			p := newParkedInstall(t, seed+7, mayNeedSpace{exceptSyncMark{injector}})
 			p.onFull = func() {
 				p.runBackgroundWork(t, int(seed))
 				p.checkDisk(t, p.mem.KillClone(), boot1)

@@ -117,7 +117,7 @@ func TestDeleteCanBeRetriedAfterEveryError(t *testing.T) {
 			cfg := c.cfg
 			cfg.FS = errfs.Wrap(mem, injectEachIf(func(op errfs.Op) error {
 				if armed {
-					return injector.Inject(op)
+					return exceptSyncMark{injector}.Inject(op)
 				}
 				return nil
 			}))
@@ -280,7 +280,7 @@ func TestCreateGroupCanBeRetriedAfterFullDisk(t *testing.T) {
 			armed := false
 			fs := errfs.Wrap(mem, needsSpace{injectEachIf(func(op errfs.Op) error {
 				if armed {
-					return injector.Inject(op)
+					return exceptSyncMark{injector}.Inject(op)
 				}
 				return nil
 			})})

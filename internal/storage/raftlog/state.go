@@ -208,6 +208,9 @@ func (s *StateFile) syncWritten() {
 	s.syncing = true
 	s.mu.Unlock()
 	err := file.SyncData()
+	if err == nil {
+		writeSyncMark(s.fs, s.dir, written)
+	}
 	s.mu.Lock()
 	s.syncing = false
 	if err != nil {

@@ -200,7 +200,7 @@ func stateBytes(t *testing.T, mem *memfs.FS) []byte {
 	t.Helper()
 	names, err := mem.List(stateDir)
 	must(t, err)
-	f, err := mem.Open(stateDir + "/" + names[len(names)-1])
+	f, err := mem.Open(stateDir + "/" + names[len(names)-2]) // the last is the sync mark
 	must(t, err)
 	size, err := f.Size()
 	must(t, err)
@@ -321,8 +321,8 @@ func TestStateRewriteSurvivesEveryCrash(t *testing.T) {
 	must(t, c.state.Close())
 	names, err := mem.List(stateDir)
 	must(t, err)
-	if len(names) != 1 {
-		t.Fatalf("files = %v, want one", names)
+	if len(names) != 2 {
+		t.Fatalf("files = %v, want one generation and the sync mark", names)
 	}
 }
 
@@ -471,7 +471,7 @@ func TestFlippedByteInRewrittenFileIsNeverTornTail(t *testing.T) {
 // provenBy returns the newest element of the history that the file proves durable.
 func (c *stateScript) provenBy(t *testing.T, content []byte) int {
 	t.Helper()
-	r, err := recoverState("test", content, func(*stateTable) bool { return true })
+	r, err := recoverState("test", content, func(*stateTable, uint64) bool { return true })
 	must(t, err)
 	proven := 0
 	for i, written := range c.written {

@@ -26,7 +26,7 @@ func TestStateResumesAfterFullDiskAtEveryWrite(t *testing.T) {
 	for _, fits := range []int{0, 1, 31, 60, 500} {
 		for n := 1; ; n++ { // write 0 creates the file
 			injector := errfs.OnIndex(n, errfs.ShortWrite(fits, syscall.ENOSPC))
-			stateOnFullDisk(t, errfs.On(errfs.OpWrite, injector), n == 7)
+			stateOnFullDisk(t, errfs.On(errfs.OpWrite, exceptSyncMark{injector}), n == 7)
 			if !injector.Reached() {
 				if n < 25 {
 					t.Fatalf("only %d writes", n)
@@ -87,8 +87,8 @@ func TestRewriteIsPostponedOnFullDisk(t *testing.T) {
 	next := seglog.Index(2)
 	grow := func(until func() bool) {
 		for ; !until(); next++ {
-			// enough for this record
-			mem.SetCapacity((s.end + recordSize(recordRecoveryPoint) + 4095) / 4096 * 4096)
+			// enough for this record and the sync mark
+			mem.SetCapacity((s.end+recordSize(recordRecoveryPoint)+4095)/4096*4096 + 4096)
 			_, err := s.SetRecoveryPoint(1, seglog.RecoveryPoint{Index: next, Segment: 2})
 			must(t, err)
 		}
@@ -100,7 +100,7 @@ func TestRewriteIsPostponedOnFullDisk(t *testing.T) {
 	}
 	names, err := mem.List(stateDir)
 	must(t, err)
-	if !slices.Equal(names, []string{stateName(1)}) {
+	if !slices.Equal(names, []string{stateName(1), syncMarkName}) {
 		t.Fatalf("files = %v, want only the first generation", names)
 	}
 	grow(func() bool { return attempts == 2 })

@@ -59,6 +59,7 @@ func CreateState(fsys vfs.FS, dir string, id NodeIdentity, boot [16]byte) (*Stat
 	if err := s.writeGeneration(1); err != nil {
 		return nil, err
 	}
+	writeSyncMark(fsys, dir, s.durable)
 	return s, nil
 }
 
@@ -92,6 +93,7 @@ func OpenState(fsys vfs.FS, dir string, boot [16]byte) (*StateFile, StateReport,
 	if err != nil {
 		return nil, StateReport{}, errors.Join(err, s.file.Close())
 	}
+	writeSyncMark(fsys, dir, s.durable)
 	return s, read.report, nil
 }
 
@@ -154,7 +156,8 @@ func (s *StateFile) read() (read stateContent, err error) {
 		return read, fmt.Errorf("read state file: %w", err)
 	}
 	sameBoot := func(t *stateTable) bool { return t.boot == s.boot }
-	if read.recovery, err = recoverState(s.name, read.bytes, sameBoot); err != nil {
+	synced := func(t *stateTable, sequence uint64) bool { return sameBoot(t) && sequence <= readSyncMark(s.fs, s.dir) }
+	if read.recovery, err = recoverState(s.name, read.bytes, synced); err != nil {
 		return read, err
 	}
 	s.table, s.end, s.sum = read.table, read.end, read.sum

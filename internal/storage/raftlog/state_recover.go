@@ -43,15 +43,15 @@ type recovery struct {
 }
 
 // recoverState recovers the state from the content b of a state file, whose length is a multiple of
-// 8. sameBoot decides from the table whether the machine has stayed up since the file was written.
+// 8. synced reports whether the sync mark shows that a record was synced in this boot.
 //
-// The state is the prefix of valid records, chained by sequence and CRC. What a bad record after it
-// means depends on the crash. A process crash leaves at most the last write incomplete, so valid
-// records after a bad one are corruption. A machine crash loses unsynced pages in any order, so a
-// later write may survive alone; that is not corruption, since neither write was acknowledged. But
-// each record stores the sequence that was durable when it was written, so the file is corrupt if
-// any record, before or after the bad one, says that the missing one was durable.
-func recoverState(file string, b []byte, sameBoot func(*stateTable) bool) (recovery, error) {
+// The state is the prefix of valid records, chained by sequence and CRC. A machine crash or a
+// failed sync loses unsynced pages in any order, so a later write may survive alone; that is not
+// corruption, since neither write was acknowledged. But each record stores the sequence that was
+// durable when it was written, so the file is corrupt if any record, before or after the bad one,
+// says that the missing one was durable. The sync mark says the same of the last sync, which no
+// record may have followed.
+func recoverState(file string, b []byte, synced func(t *stateTable, sequence uint64) bool) (recovery, error) {
 	r := recovery{table: newStateTable()}
 	starts, err := r.readChain(file, b)
 	if err != nil {
@@ -64,7 +64,7 @@ func recoverState(file string, b []byte, sameBoot func(*stateTable) bool) (recov
 		detail := fmt.Sprintf("record %d was durable and is now invalid", missing)
 		return r, &StateCorruptionError{File: file, Position: r.end, Detail: detail}
 	}
-	if validAfter && sameBoot(r.table) {
+	if validAfter && synced(r.table, missing) {
 		detail := fmt.Sprintf("record %d is invalid, but a later one is valid and the machine has not restarted", missing)
 		return r, &StateCorruptionError{File: file, Position: r.end, Detail: detail}
 	}

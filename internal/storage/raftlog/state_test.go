@@ -289,7 +289,7 @@ func TestFailedStateWriteIsPermanent(t *testing.T) {
 	must(t, s.Close())
 	// The first write is OpenState rewriting the last records.
 	second := errfs.OnIndex(1, errfs.ShortWrite(30, syscall.EIO))
-	s, _ = openState(t, errfs.Wrap(mem, errfs.On(errfs.OpWrite, second)), boot1)
+	s, _ = openState(t, errfs.Wrap(mem, errfs.On(errfs.OpWrite, exceptSyncMark{second})), boot1)
 	if _, err := s.SetVote(1, 2, 70); !errors.Is(err, syscall.EIO) {
 		t.Fatalf("SetVote = %v, want EIO", err)
 	}
@@ -481,7 +481,7 @@ func TestOpenStateRemovesLeftovers(t *testing.T) {
 	wantGroup(t, s, 1, GroupState{Replica: 70, Live: true, Term: 1})
 	names, err := mem.List(stateDir)
 	must(t, err)
-	if got := fmt.Sprint(names); got != fmt.Sprintf("[%s state-000000000000000A state-1]", stateName(2)) {
+	if got := fmt.Sprint(names); got != fmt.Sprintf("[%s state-000000000000000A state-1 synced]", stateName(2)) {
 		t.Fatalf("files = %s, want the newest generation and the unrelated files", got)
 	}
 }

@@ -280,7 +280,7 @@ func orderedFS(mem *memfs.FS, o *order) vfs.FS {
 		switch {
 		case bytes.Contains([]byte(op.Path), []byte("state-")):
 			file = "state"
-		case bytes.HasSuffix([]byte(op.Path), []byte(".idx")):
+		case bytes.HasSuffix([]byte(op.Path), []byte(".idx")), op.Path == syncMarkPath:
 			return
 		}
 		switch op.Kind {

@@ -146,7 +146,7 @@ func (w *Writer) flush() error {
 	}
 	if len(w.entries) > 0 {
 		if err := w.log.segments.Sync(); err != nil {
-			return err
+			return asFull(err)
 		}
 		if err := w.advanceRecoveryPoint(); err != nil {
 			return err

@@ -19,8 +19,9 @@
 //	(L3)  A segment's header and directory entry are durable before its first entry is written.
 //	(L4)  A segment is durable before the next one is started, so only the last segment can
 //	      have a torn tail.
-//	(L5)  Index record k describes entry first+k. It is written after that entry and truncated
-//	      before it, so an indexed entry was completely written when the process ended.
+//	(L5)  Index record k describes entry first+k. It is written after that entry is synced and
+//	      truncated before it. So an indexed entry was durable, and a failed fsync needs no
+//	      record: what it may have lost is not indexed.
 //	(L6)  Readers see only complete entries, which never change. A read of data removed by
 //	      DropBefore, TruncateSuffix or Reset gets ErrOutOfRange; other reads are unaffected.
 //	(L7)  Open never truncates valid data, and changes nothing until it has validated all that
@@ -41,8 +42,8 @@
 //
 // # Data path
 //
-// Append checks the entries, writes them from the caller's buffers with one pwritev, writes their
-// index records, and publishes them to readers. Sync makes them durable. End then returns the
+// Append checks the entries, writes them from the caller's buffers with one pwritev, and publishes
+// them to readers. Sync makes them durable and writes their index records. End then returns the
 // recovery point, which the caller stores elsewhere and passes to Open.
 //
 // Locate finds the batches in an offset range, FindTime finds a batch by timestamp, and Read copies

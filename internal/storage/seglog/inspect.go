@@ -210,7 +210,7 @@ func (r *recovery) inspection() (Inspection, error) {
 			info.FirstOffset, info.NextOffset, info.Bytes = -1, -1, 0
 		}
 		i.Segments = append(i.Segments, info)
-		if r.invalidIndex[s.first] {
+		if r.invalidIndex[s.first] && s.unindexed == 0 {
 			i.InvalidIndexes = append(i.InvalidIndexes, segmentName(r.cfg.Dir, s.first, indexSuffix))
 		}
 	}

@@ -213,10 +213,8 @@ func (l *Log) write(entries []Entry, staged []record, next batch.Offset) error {
 	if err := s.file.WriteVAt(l.gather(entries, staged, s.next().index), s.tail.position); err != nil {
 		return fmt.Errorf("write segment: %w", err)
 	}
-	if _, err := s.idx.WriteAt(l.encode(staged), int64(s.tail.entries)*recordSize); err != nil {
-		return fmt.Errorf("write index: %w", err)
-	}
 	l.appender.dirtyTail = false
+	s.unindexed += len(staged)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	s.records = append(s.records, staged...)
@@ -274,14 +272,14 @@ func (l *Log) gather(entries []Entry, staged []record, first Index) [][]byte {
 	return bufs
 }
 
-// encode returns the index records in their on-disk form.
-func (l *Log) encode(staged []record) []byte {
-	encoded := l.appender.encoded[:0]
-	for _, r := range staged {
-		encoded = r.appendTo(encoded)
+// syncAndIndex makes the active segment s durable, and then writes the index records that its file
+// lacks (L5).
+func (l *Log) syncAndIndex(s *segment) (err error) {
+	if err := s.sync(); err != nil {
+		return err
 	}
-	l.appender.encoded = encoded
-	return encoded
+	l.appender.encoded, err = s.completeIndex(l.appender.encoded)
+	return err
 }
 
 // Roll seals the active segment, which makes all entries durable, and starts a new one; End then
@@ -304,7 +302,10 @@ func (l *Log) roll() error {
 	if err := l.truncateDirtyTail(old); err != nil {
 		return err
 	}
-	if err := old.seal(); err != nil { // (L4)
+	if err := l.syncAndIndex(old); err != nil { // (L4)
+		return err
+	}
+	if err := old.syncIndex(); err != nil { // Open may use it without a scan
 		return err
 	}
 	if a.next == nil {
@@ -320,11 +321,12 @@ func (l *Log) roll() error {
 	return nil
 }
 
-// Sync makes all appended entries durable. Any error is ErrSync and is permanent.
+// Sync makes all appended entries durable and adds them to the index file. ErrSync is permanent.
+// After any other error, such as a full disk, the call may be retried.
 func (l *Log) Sync() error {
 	err := l.failure()
 	if err == nil {
-		err = l.failSync(l.active().sync())
+		err = l.failSync(l.syncAndIndex(l.active()))
 	}
 	if err != nil {
 		return fmt.Errorf("sync log %s: %w", l.cfg.Dir, err)

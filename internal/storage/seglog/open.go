@@ -19,8 +19,8 @@ type OpenOptions struct {
 	// From is the first index of the first segment to scan, verify and visit, or 0 for all
 	// segments. Older segments were durable when that one was started (L4) and are only opened.
 	From Index
-	// SameBoot reports that the machine has not restarted since the last write. All writes are then
-	// in the files, and only an interrupted last write can have left a partial entry.
+	// SameBoot reports that the machine has not restarted since the last write. The last segment's
+	// index file is then current, and shows which entries after the recovery point were synced.
 	SameBoot bool
 	// Visit is called for each scanned entry in order. Data is the first batch.HeaderSize bytes of
 	// a batch or the whole payload of a frame, and is valid only during the call. An error aborts
@@ -39,6 +39,9 @@ type Report struct {
 	QuarantineFile string
 	// RebuiltIndexes lists the index files that were missing or disagreed with their segment.
 	RebuiltIndexes []string
+	// CompletedIndex is the last segment's index file if it only lacked records after the recovery
+	// point, as it does when a process ends between a write and its sync.
+	CompletedIndex string
 	// RewrittenBytes is the number of bytes after the recovery point that were written again. It is
 	// 0 after a clean shutdown.
 	RewrittenBytes int64
@@ -49,11 +52,10 @@ type Report struct {
 // another replica's file, all before it changes anything (L7).
 //
 //   - Everything up to the recovery point, and every segment but the last, must be intact.
-//   - The last segment may have a torn tail. After a process crash an interrupted write is
-//     truncated, but an indexed entry and all before it were completely written (L5): a bad or
-//     missing indexed entry, or a valid entry after a bad one, is corruption. After a machine crash
-//     any page after the recovery point may be missing: the log ends at the first bad entry, and
-//     the rest goes to a quarantine file.
+//   - The last segment may have a torn tail. After a machine crash or a failed fsync, any page that
+//     was not synced may be missing: the log ends at the first bad entry, and the rest goes to a
+//     quarantine file. In the same boot, an indexed entry and all before it are known to have been
+//     synced (L5), so a bad or missing one is corruption.
 //   - The newest segment is removed if its header is incomplete and nothing follows: the process
 //     crashed while creating it.
 //   - Trailing zeros in a file are a clean end.
@@ -68,7 +70,7 @@ func Open(cfg Config, opt OpenOptions) (*Log, Report, error) {
 	r := &recovery{cfg: cfg, opt: opt}
 	for _, step := range []func() error{
 		r.list, r.readHeaders, r.scan, r.validateEnd, // read-only
-		r.removeLeftovers, r.truncateTornTail, r.repairIndexes, r.rewrite,
+		r.removeLeftovers, r.truncateTornTail, r.rewrite, r.repairIndexes,
 	} {
 		if err == nil {
 			err = step()
@@ -98,6 +100,10 @@ type recovery struct {
 	invalidIndex map[Index]bool             // segments whose index file disagrees with them
 	// the recovery point is at the end of an entry or header
 	recoveryPointFound bool
+	// the last segment's tail at the recovery point, or its start if the point is not in it
+	durable tail
+	// the last segment's index file is valid, but ends between the recovery point and the tail
+	indexLags bool
 	// why the last segment has data after its last valid entry
 	bad error
 }

@@ -2,6 +2,7 @@ package seglog
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -69,16 +70,24 @@ func (r *recovery) endsInside(at int64) (bool, error) {
 	return bad == nil && length > left, nil
 }
 
-// repairIndexes rebuilds the index files that disagree with their segments.
+// repairIndexes rebuilds the index files that disagree with their segments, which must be durable
+// (L5).
 func (r *recovery) repairIndexes() error {
 	for k, s := range r.segments {
 		if !r.invalidIndex[s.first] {
 			continue
 		}
 		name := segmentName(r.cfg.Dir, s.first, indexSuffix)
-		r.report.RebuiltIndexes = append(r.report.RebuiltIndexes, name)
-		err := r.repairIndex(s, name)
-		if err == nil && k < len(r.segments)-1 {
+		sealed := k < len(r.segments)-1
+		var err error
+		if r.indexLags && !sealed {
+			r.report.CompletedIndex = name
+			_, err = s.completeIndex(nil)
+		} else {
+			r.report.RebuiltIndexes = append(r.report.RebuiltIndexes, name)
+			err = r.repairIndex(s, name)
+		}
+		if err == nil && sealed {
 			err = s.syncIndex()
 		}
 		if err != nil {
@@ -148,10 +157,41 @@ func (r *recovery) rewrite() error {
 			return err
 		}
 	}
-	if err := copyRange(last.idx, 0, int64(last.tail.entries)*recordSize, last.idx, 0); err != nil {
-		return fmt.Errorf("rewrite index of %s: %w", last.name, err)
+	if err := r.verifyRewritten(last); err != nil {
+		return fmt.Errorf("rewrite segment %s: %w", last.name, err)
+	}
+	if r.indexLags || !r.invalidIndex[last.first] {
+		if err := copyRange(last.idx, 0, int64(last.indexed())*recordSize, last.idx, 0); err != nil {
+			return fmt.Errorf("rewrite index of %s: %w", last.name, err)
+		}
 	}
 	return r.cfg.syncDir()
+}
+
+// errTailChanged is not corruption: the next Open finds a torn tail.
+var errTailChanged = errors.New("unsynced data changed during recovery, as it can after a failed fsync; retry")
+
+// verifyRewritten scans the rewritten part of the last segment again. A page that a failed fsync
+// left only in the cache may have been evicted between the scan and the rewrite.
+func (r *recovery) verifyRewritten(s *segment) error {
+	if err := r.window.open(s.file, windowBytes); err != nil {
+		return err
+	}
+	if r.durable.entries == 0 {
+		header, err := r.window.at(0, headerSize)
+		if err != nil {
+			return err
+		}
+		if _, _, err := parseHeader(header); err != nil {
+			return errTailChanged
+		}
+	}
+	for c := (scanner{s: s, w: &r.window, tail: r.durable}); c.tail.entries < s.tail.entries; {
+		if more, err := c.next(); !more {
+			return cmp.Or(err, errTailChanged)
+		}
+	}
+	return nil
 }
 
 // indexReader reads an index file sequentially. An unreadable index counts as a mismatch, since it
@@ -161,7 +201,9 @@ type indexReader struct {
 	at       int64
 	chunk    []byte
 	mismatch bool
-	want     []byte
+	// the first mismatch is the end of the file
+	endsEarly bool
+	want      []byte
 }
 
 // next returns the next record, or nil at the end of the file, at a partial record or on a read
@@ -196,6 +238,7 @@ func (c *indexReader) compare(r record) {
 		return
 	}
 	b := c.next()
+	c.endsEarly = b == nil && c.file != nil && !c.mismatch
 	c.want = r.appendTo(c.want[:0])
 	c.mismatch = !bytes.Equal(b, c.want)
 }

@@ -33,6 +33,9 @@ type segment struct {
 	// Guarded by Log.mu while the segment is active, and immutable once it is sealed.
 	tail    tail
 	records []record // nil once sealed: records are then read from idx
+	// unindexed counts the last records, which idx lacks until their entries are synced. Only the
+	// appender uses it.
+	unindexed int
 
 	// For a sealed segment, guarded by Log.removal.
 	rescanned  bool  // a read hit corruption and the segment was rescanned
@@ -123,13 +126,25 @@ func (s *segment) sync() error {
 	return nil
 }
 
-// seal makes the segment durable, including its index, which Open may use without a scan.
-func (s *segment) seal() error {
-	if err := s.sync(); err != nil {
-		return err
+// completeIndex writes the records that the index file lacks. Their entries must be durable (L5).
+// It encodes them in buf, which it returns for reuse.
+func (s *segment) completeIndex(buf []byte) ([]byte, error) {
+	if s.unindexed == 0 {
+		return buf, nil
 	}
-	return s.syncIndex()
+	buf = buf[:0]
+	for _, r := range s.records[s.indexed():] {
+		buf = r.appendTo(buf)
+	}
+	if _, err := s.idx.WriteAt(buf, int64(s.indexed())*recordSize); err != nil {
+		return buf, fmt.Errorf("write index: %w", err)
+	}
+	s.unindexed = 0
+	return buf, nil
 }
+
+// indexed returns the number of records in the index file.
+func (s *segment) indexed() int { return s.tail.entries - s.unindexed }
 
 func (s *segment) syncIndex() error {
 	if err := s.idx.SyncData(); err != nil {
@@ -142,7 +157,7 @@ func (s *segment) syncIndex() error {
 // process crash in between leaves no record without its entry (L5).
 func (s *segment) truncateToTail() error {
 	if s.idx != nil {
-		if err := s.idx.Truncate(int64(s.tail.entries) * recordSize); err != nil {
+		if err := s.idx.Truncate(int64(s.indexed()) * recordSize); err != nil {
 			return fmt.Errorf("truncate index: %w", err)
 		}
 	}

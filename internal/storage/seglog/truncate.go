@@ -145,6 +145,7 @@ func (v view) segmentPrefix(from Index) (int, *segment, error) {
 	s.tail, s.records = v.tail, v.records
 	s.rescanned, s.rebuildErr = false, nil
 	n := int(min(from, v.lastIndex()+1) - s.first)
+	s.unindexed = max(n-v.segments[k].indexed(), 0)
 	switch {
 	case k < last: // its index file is unverified
 		s.records = make([]record, 0, n)

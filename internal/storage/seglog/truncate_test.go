@@ -290,12 +290,17 @@ func TestTruncateRemovesFailedWrite(t *testing.T) {
 			m := newEntryGen(3)
 			m.resumeAfter(s.entries)
 			fail = true
-			if err := l.Append([]Entry{m.batch(1, 50), m.batch(1, 50), m.batch(1, 50)}); !errors.Is(err, syscall.ENOSPC) {
+			added, want := []Entry{m.batch(1, 50), m.batch(1, 50), m.batch(1, 50)}, s.entries
+			err := l.Append(added)
+			if suffix == indexSuffix { // the roll after the first entry failed to index it
+				want = append(want[:len(want):len(want)], added[0])
+			}
+			if !errors.Is(err, syscall.ENOSPC) {
 				t.Fatal(err)
 			}
 			must(t, l.TruncateSuffix(from))
 			again, _ := open(t, testConfig(s.disk.KillClone()), OpenOptions{SameBoot: true})
-			check(t, again, s.entries[:min(from-2, 23)], m.rng)
+			check(t, again, want[:min(int(from)-2, len(want))], m.rng)
 		}
 	}
 	l, s := opened(t)

@@ -116,6 +116,7 @@ func (r *recovery) scanSegment(k int) (complete bool, err error) {
 	}
 	c := scanner{s: s, w: &r.window, tail: s.start()}
 	check := indexReader{file: s.idx}
+	r.durable = c.tail
 	for {
 		r.matchRecoveryPoint(s, c.tail)
 		more, err := c.next()
@@ -138,6 +139,9 @@ func (r *recovery) scanSegment(k int) (complete bool, err error) {
 	}
 	s.tail = c.tail
 	r.invalidIndex[s.first] = !check.complete()
+	if indexed := int(check.at / recordSize); last && check.endsEarly && indexed >= r.durable.entries {
+		r.indexLags, s.unindexed = true, s.tail.entries-indexed
+	}
 	if c.bad != nil && (!last || r.incomplete != nil) {
 		err = r.reportCorruption(s.findingAt(s.tail, fmt.Sprintf("%v; this is not a torn write, because another segment follows", c.bad)))
 	}
@@ -172,7 +176,9 @@ func (r *recovery) visit(i Index, e Entry, h batch.Header) error {
 // matchRecoveryPoint records whether the recovery point is at t, the end of an entry or header.
 func (r *recovery) matchRecoveryPoint(s *segment, t tail) {
 	here := RecoveryPoint{Index: s.first + Index(t.entries) - 1, Segment: s.first, Position: uint32(t.position)}
-	r.recoveryPointFound = r.recoveryPointFound || here == r.opt.RecoveryPoint
+	if here == r.opt.RecoveryPoint {
+		r.recoveryPointFound, r.durable = true, t
+	}
 }
 
 // validateEnd checks that the log may end where it does, and that a torn tail may be truncated.
@@ -213,8 +219,8 @@ func (r *recovery) validateEnd() error {
 }
 
 // evidenceOfCompleteWrite explains why the data after the last valid entry of the last segment,
-// which must be in the window, cannot be a torn write, or returns "". Entries are written in order,
-// and each before its index record (L5).
+// which must be in the window, cannot be a torn write, or returns "". Entries are synced in order,
+// and each before its index record is written (L5).
 func (r *recovery) evidenceOfCompleteWrite(s *segment) (string, error) {
 	if s.idx == nil {
 		return "", nil

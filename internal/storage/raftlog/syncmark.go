@@ -1,0 +1,69 @@
+package raftlog
+
+import (
+	"encoding/binary"
+	"errors"
+	"hash/crc32"
+	"io/fs"
+	"math"
+	"path/filepath"
+
+	"github.com/oncemq/oncemq/internal/storage/vfs"
+)
+
+// The sync mark is a file with the sequence up to which the state file was synced. It is written
+// after each successful sync, before that sync is reported, and is never synced itself, so it
+// counts only in the same boot. A failed sync needs no record, which the disk might refuse: what it
+// may have lost is above the mark.
+//
+//	at  size  field
+//	 0     4  magic "OMY1"
+//	 4     8  sequence
+//	12     4  CRC of bytes 0-11
+const (
+	syncMarkName  = "synced"
+	syncMarkMagic = "OMY1"
+	syncMarkSize  = 16
+)
+
+func encodeSyncMark(sequence uint64) []byte {
+	b := binary.BigEndian.AppendUint64([]byte(syncMarkMagic), sequence)
+	return binary.BigEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
+}
+
+// parseSyncMark returns the sequence in b, or 0 if b is invalid.
+func parseSyncMark(b []byte) uint64 {
+	if len(b) != syncMarkSize || string(b[:4]) != syncMarkMagic ||
+		binary.BigEndian.Uint32(b[12:]) != crc32.Checksum(b[:12], castagnoli) {
+		return 0
+	}
+	return binary.BigEndian.Uint64(b[4:])
+}
+
+// writeSyncMark records that the state file in dir is durable up to sequence. It ignores errors,
+// since an older mark is still true.
+func writeSyncMark(fsys vfs.FS, dir string, sequence uint64) {
+	name := filepath.Join(dir, syncMarkName)
+	file, err := fsys.Open(name)
+	if errors.Is(err, fs.ErrNotExist) {
+		file, err = fsys.Create(name)
+	}
+	if err == nil {
+		_, _ = file.WriteAt(encodeSyncMark(sequence), 0)
+		_ = file.Close()
+	}
+}
+
+// readSyncMark returns the sequence up to which records count as synced in the same boot. A mark
+// that a failing disk has lost shows nothing. Release 0.1.0 writes no mark, so without the file any
+// record may have been acknowledged.
+func readSyncMark(fsys vfs.FS, dir string) uint64 {
+	file, err := fsys.Open(filepath.Join(dir, syncMarkName))
+	if err != nil {
+		return math.MaxUint64
+	}
+	b := make([]byte, syncMarkSize)
+	n, _ := file.ReadAt(b, 0)
+	_ = file.Close()
+	return parseSyncMark(b[:n])
+}

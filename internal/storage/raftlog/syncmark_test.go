@@ -1,0 +1,110 @@
+package raftlog
+
+import (
+	"bytes"
+	"errors"
+	"path/filepath"
+	"syscall"
+	"testing"
+
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
+	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
+	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+)
+
+var syncMarkPath = filepath.Join(stateDir, syncMarkName)
+
+// exceptSyncMark spares the sync mark, whose errors are not reported.
+type exceptSyncMark struct{ errfs.Injector }
+
+func (i exceptSyncMark) Inject(op errfs.Op) error {
+	if op.Path == syncMarkPath {
+		return nil
+	}
+	return i.Injector.Inject(op)
+}
+
+func overwrite(t *testing.T, fsys vfs.FS, name string, at int64, b []byte) {
+	t.Helper()
+	f, err := fsys.Open(name)
+	must(t, err)
+	_, err = f.WriteAt(b, at)
+	must(t, errors.Join(err, f.Close()))
+}
+
+// Two votes share the last sync, and the first is lost without a reboot. That is corruption only if
+// the sync succeeded, or if the writer kept no sync mark. ReadState agrees with OpenState.
+func TestLostVoteIsCorruptionOnlyIfSynced(t *testing.T) {
+	failSync := func(t *testing.T, mem *memfs.FS, s *StateFile) {
+		mem.FailSync(syscall.EIO)
+		if err := s.Sync(StatePosition(s.written)); !errors.Is(err, seglog.ErrSync) {
+			t.Fatalf("Sync = %v, want ErrSync", err)
+		}
+	}
+	for _, c := range []struct {
+		name    string
+		end     func(t *testing.T, mem *memfs.FS, s *StateFile)
+		corrupt bool
+	}{
+		{"failed sync", failSync, false},
+		{"killed before the sync returns", func(*testing.T, *memfs.FS, *StateFile) {}, false},
+		{"failed sync and lost mark", func(t *testing.T, mem *memfs.FS, s *StateFile) {
+			failSync(t, mem, s)
+			overwrite(t, mem, syncMarkPath, 0, make([]byte, syncMarkSize))
+		}, false},
+		{"synced", func(t *testing.T, _ *memfs.FS, s *StateFile) { must(t, s.Sync(StatePosition(s.written))) }, true},
+		{"synced by the next start", func(t *testing.T, mem *memfs.FS, s *StateFile) {
+			failSync(t, mem, s)
+			openState(t, mem, boot1)
+		}, true},
+		{"no mark", func(t *testing.T, mem *memfs.FS, _ *StateFile) { must(t, mem.Remove(syncMarkPath)) }, true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			mem := newStateFS(t)
+			s := createState(t, mem)
+			must(t, errors.Join(s.CreateReplica(1, 70, 1), s.CreateReplica(2, 70, 1)))
+			first := s.end
+			for g := seglog.GroupID(1); g <= 2; g++ {
+				_, err := s.SetVote(g, 2, 70)
+				must(t, err)
+			}
+			c.end(t, mem, s)
+			mem = mem.KillClone()
+			overwrite(t, mem, s.name, first, make([]byte, recordSize(recordVote)))
+			for _, open := range []func(vfs.FS, string, [16]byte) (*StateFile, StateReport, error){ReadState, OpenState} {
+				s, _, err := open(mem, stateDir, boot1)
+				if _, corrupt := errors.AsType[*StateCorruptionError](err); corrupt != c.corrupt {
+					t.Fatalf("err = %v, want corruption: %v", err, c.corrupt)
+				}
+				if !c.corrupt {
+					must(t, err)
+					wantGroup(t, s, 2, GroupState{Replica: 70, Live: true, Term: 1})
+				}
+			}
+		})
+	}
+}
+
+// A disk that rejects the sync mark still stores votes.
+func TestSyncSucceedsWithoutMark(t *testing.T) {
+	for _, failure := range []errfs.Injector{errfs.EIO, errfs.On(errfs.OpWrite, errfs.ShortWrite(7, syscall.ENOSPC))} {
+		mem := newStateFS(t)
+		s := createState(t, errfs.Wrap(mem, errfs.PathSuffix(syncMarkName, failure)))
+		must(t, s.CreateReplica(1, 70, 1))
+		synced(t, s)(s.SetVote(1, 2, 70))
+		s, _ = openState(t, mem.KillClone(), boot1)
+		wantGroup(t, s, 1, GroupState{Replica: 70, Live: true, Term: 2, Vote: 70})
+	}
+}
+
+// FuzzSyncMark checks that only the encoding of a sequence is read as that sequence.
+func FuzzSyncMark(f *testing.F) {
+	f.Add(encodeSyncMark(9))
+	f.Add(make([]byte, syncMarkSize))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		if sequence := parseSyncMark(b); sequence != 0 && !bytes.Equal(b, encodeSyncMark(sequence)) {
+			t.Fatalf("%x was read as sequence %d", b, sequence)
+		}
+	})
+}
