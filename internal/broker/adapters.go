@@ -17,6 +17,8 @@ type serverNode struct {
 	dir string // the data directory, absolute
 }
 
+func (n serverNode) Up(id int32) bool { return n.Available(id) }
+
 func (n serverNode) Disk() request.Disk {
 	disk := request.Disk{Dir: n.dir}
 	var err error

@@ -80,6 +80,7 @@ var (
 	diskFull         = gauge("oncemq_disk_full", "1 while new batches are rejected because the disk is out of space, else 0.")
 	diskWaiting      = gauge("oncemq_disk_waiting_partitions", "Partitions with accepted batches that are waiting for disk space.")
 
+	readsHung       = gauge("oncemq_disk_reads_hung", "1 from a disk read that takes more than 3 s until a minute after it returns, else 0. The node avoids leadership meanwhile.")
 	metadataCurrent = gauge("oncemq_metadata_current", "1 while this node holds a metadata lease and accepts writes, else 0.")
 	clockSkew       = gauge("oncemq_node_clock_skew_seconds", "How far each node's wall clock is ahead of this node's.", "node")
 	settingsDiffer  = gauge("oncemq_node_settings_differing", "Static retention and expiration settings of each node that differ from this node's.", "node")
@@ -102,7 +103,7 @@ var (
 
 var nodeMetrics = []metric{
 	producers, producersMax, producersRemoved, leaderships, diskFree, diskSize, diskFull, diskWaiting,
-	metadataCurrent, clockSkew, settingsDiffer,
+	readsHung, metadataCurrent, clockSkew, settingsDiffer,
 	replicas, replicasOffline, replicasDiverged, leading, underReplicated, leaderless, unlisted,
 	brokers, partitions, currentOffset, oldestOffset, inSync, partitionUnderReplicated,
 }
@@ -145,6 +146,7 @@ func (c nodeCollector) Collect(to chan<- prometheus.Metric) {
 	s.put(diskSize, v.DiskSize)
 	s.put(diskFull, boolToInt(v.DiskFull))
 	s.put(diskWaiting, int64(v.Parked))
+	s.put(readsHung, boolToInt(v.ReadsHung))
 	s.put(metadataCurrent, boolToInt(v.MetadataCurrent))
 	for _, p := range v.Drift {
 		id := strconv.Itoa(int(p.Node))

@@ -309,7 +309,7 @@ func (c *connection) execute(a api, supported bool, f *request.Frame, size int) 
 	} else if call.ClientID, call.Body, err = c.prefix.ParseHeader(f.Buf[:size]); err != nil {
 		f.Release()
 	} else {
-		call.Aborted = c.watch.begin(c.ticks.Load())
+		call.Aborted = c.watch.begin(c.ticks.Load(), a.key == wire.KeyFetch || a.key == wire.KeyListOffsets)
 		err = a.handle(&call)
 		c.watch.end()
 	}

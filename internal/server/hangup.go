@@ -19,14 +19,15 @@ type callWatch struct {
 	mu      sync.Mutex
 	since   int64         // tick at which the running request started; 0 if there is none
 	aborted chan struct{} // Call.Aborted; reused until it is closed
+	reads   bool          // the running request reads logs
 	final   bool          // the connection is closed
 }
 
 // begin records the start of a request and returns its Call.Aborted.
-func (w *callWatch) begin(now int64) <-chan struct{} {
+func (w *callWatch) begin(now int64, reads bool) <-chan struct{} {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.since = now
+	w.since, w.reads = now, reads
 	if !w.final && closed(w.aborted) {
 		w.aborted = make(chan struct{})
 	}
@@ -47,6 +48,21 @@ func (w *callWatch) probe(nc net.Conn, now int64) {
 	if w.since > 0 && now-w.since > 1 && !closed(w.aborted) && hungUp(nc) {
 		close(w.aborted)
 	}
+}
+
+// stuckReading ends the waits of a request that reads logs and has run for a whole tick. It reports
+// whether they had ended before, so that the request can only be waiting for the disk or for memory.
+func (w *callWatch) stuckReading(now int64) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.since == 0 || !w.reads || now-w.since <= 1 {
+		return false
+	}
+	if closed(w.aborted) {
+		return true
+	}
+	close(w.aborted)
+	return false
 }
 
 // close ends the waits of the running request and of all later ones.

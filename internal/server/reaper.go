@@ -18,12 +18,17 @@ const (
 	stallTimeoutNearLimit = 3 * time.Second
 	readProgressBytes     = 64 << 10
 	writeProgressBytes    = 256 << 10
+	// hungReadWindow is how long after a read began to hang the reaper closes connections that wait
+	// for the disk, so that their clients find the new leaders. Later requests are for partitions
+	// that could not move, and each retry would only hang as well.
+	hungReadWindow = 10 * time.Second
 )
 
 var (
 	errIdle         = errors.New("idle for longer than connections.max.idle.ms")
 	errReadStalled  = errors.New("client stalled while sending a request")
 	errWriteStalled = errors.New("client stalled while reading a response")
+	errDiskHung     = errors.New("request is waiting for a hung disk read")
 )
 
 // connActivity is the reaper's view of a connection. It is safe for concurrent use. Times are in
@@ -63,6 +68,7 @@ func (a *connActivity) isIdle(now, ticks int64) bool {
 type connReaper struct {
 	server      *Server
 	connections *connections
+	hungFor     int64 // consecutive ticks in which a disk read has hung
 }
 
 // run sweeps the connections and counts broker downtime once per tick, until ctx ends.
@@ -96,6 +102,10 @@ func (j *connReaper) sweep(now int64) {
 	}
 	responsesNearLimit := b.ProducePartitions.NearLimit() || b.Responses.NearLimit()
 	readers, writers := stalls{reason: errReadStalled}, stalls{reason: errWriteStalled}
+	if j.hungFor++; !j.server.Node.ReadsHung() {
+		j.hungFor = 0
+	}
+	hung, evacuating := stalls{reason: errDiskHung}, j.hungFor > 0 && j.hungFor <= request.Ticks(hungReadWindow)
 	j.connections.each(func(c *connection) {
 		held := c.activity.budget.Load()
 		switch {
@@ -108,12 +118,15 @@ func (j *connReaper) sweep(now int64) {
 			writers.abort(c)
 		case stalled(c.activity.drainingSince.Load(), now, false):
 			c.abort(quiet(errClientClosed)) // the batches are submitted; only their responses are lost
+		case evacuating && c.watch.stuckReading(now):
+			hung.abort(c)
 		default:
 			c.watch.probe(c.nc, now)
 		}
 	})
 	j.report(readers)
 	j.report(writers)
+	j.report(hung)
 }
 
 func (s *stalls) abort(c *connection) {

@@ -1,69 +1,143 @@
 package node
 
 import (
+	"fmt"
+	"maps"
 	"slices"
 	"sync"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/transport"
 )
 
-// pendingPartitions counts the partitions that this node has assigned but that are not in the
-// metadata yet. Without it, topics that are created concurrently would all go to the same nodes.
+// pendingPartitions holds the partitions that this node has assigned but that may not be in the
+// metadata yet. Without it, topics that are created concurrently would all go to the same nodes,
+// and could exceed their partition limits.
 type pendingPartitions struct {
-	// assigning is held from reading the loads until the new partitions are counted.
+	// assigning is held from reading the loads until the new partitions are added.
 	assigning sync.Mutex
 
-	mu    sync.Mutex
-	loads metadata.Loads
+	mu       sync.Mutex
+	assigned map[partitionRange]*pendingRange
 }
 
-func (p *pendingPartitions) add(partitions [][]int32, n int) {
+// partitionRange names the partitions of a topic from index first on.
+type partitionRange struct {
+	topic string
+	first int
+}
+
+// pendingRange is the load of a partitionRange. Of several requests for it, only one can succeed,
+// and only the first is counted.
+type pendingRange struct {
+	loads    metadata.Loads
+	requests int
+}
+
+func (p *pendingPartitions) add(key partitionRange, loads metadata.Loads) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, replicas := range partitions {
-		p.loads.Add(replicas, n)
+	if p.assigned[key] == nil {
+		p.assigned[key] = &pendingRange{loads: loads}
+	}
+	p.assigned[key].requests++
+}
+
+// remove ends a request that assignPending has accepted.
+func (p *pendingPartitions) remove(topic string, first int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	key := partitionRange{topic, first}
+	if p.assigned[key].requests--; p.assigned[key].requests == 0 {
+		delete(p.assigned, key)
 	}
 }
 
-// remove stops counting partitions from assignPending.
-func (p *pendingPartitions) remove(partitions [][]int32) { p.add(partitions, -1) }
-
-// addTo adds the pending partitions to loads, and returns it.
-func (p *pendingPartitions) addTo(loads metadata.Loads) metadata.Loads {
+// loads returns the loads of view, plus the pending partitions that it lacks, other than except.
+func (p *pendingPartitions) loads(view *metadata.View, except partitionRange) metadata.Loads {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for node, pending := range p.loads {
-		loads[node] = metadata.Load{Replicas: loads[node].Replicas + pending.Replicas, Leaders: loads[node].Leaders + pending.Leaders}
+	loads := view.Loads()
+	for key, pending := range p.assigned {
+		if t, ok := view.ByName(key.topic); key == except || ok && len(t.Partitions) > key.first {
+			continue
+		}
+		for node, more := range pending.loads {
+			loads[node] = metadata.Load{Replicas: loads[node].Replicas + more.Replicas, Leaders: loads[node].Leaders + more.Leaders}
+		}
 	}
 	return loads
 }
 
-// assignPending is assign for partitions that this node has capacity for. They are pending until
-// the caller passes them to pendingPartitions.remove.
-func (n *Node) assignPending(t NewTopic) ([][]int32, error) {
+// assignPending returns the replica assignment of a topic's new partitions, which start at index
+// first. It is balanced against the existing and the pending partitions, and leaves out nodes that
+// would exceed their partition limit if the others suffice. The partitions are pending until the
+// caller calls pendingPartitions.remove.
+func (n *Node) assignPending(t NewTopic, first int) ([][]int32, error) {
 	n.pending.assigning.Lock()
 	defer n.pending.assigning.Unlock()
-	partitions, err := n.assign(n.Topics(), t)
-	if err != nil {
+	view, key := n.Topics(), partitionRange{t.Name, first}
+	if err := n.checkReplicas(t, view.Brokers()); err != nil {
 		return nil, err
 	}
-	if err := n.checkCapacity(t.Name, partitions); err != nil {
-		return nil, err
+	loads, candidates := n.pending.loads(view, key), slices.Clone(view.Brokers())
+	for {
+		partitions, err := n.assign(t, candidates, loads)
+		if err != nil {
+			return nil, err
+		}
+		added := metadata.Loads{}
+		for _, replicas := range partitions {
+			added.Add(replicas, 1)
+		}
+		full, err := n.checkPartitionLimits(loads, added)
+		if err != nil && t.Assignment == nil && len(candidates) > int(n.replication(t)) {
+			candidates = slices.DeleteFunc(candidates, func(b metadata.Broker) bool { return b.ID == full })
+			continue
+		}
+		if err == nil {
+			err = n.checkDiskSpace(t.Name, added[n.NodeID()].Replicas)
+		}
+		if err != nil {
+			return nil, err
+		}
+		n.pending.add(key, added)
+		return partitions, nil
 	}
-	n.pending.add(partitions, 1)
-	return partitions, nil
 }
 
-// assign returns the replica assignment of new partitions, balanced against the existing and the
-// pending ones.
-func (n *Node) assign(view *metadata.View, t NewTopic) ([][]int32, error) {
-	if err := n.checkReplicas(t, view.Brokers()); err != nil || t.Assignment != nil {
-		return t.Assignment, err
+// assign places new partitions on the available candidates, or on all if those are too few. Nodes
+// that are down create their replicas when they return.
+func (n *Node) assign(t NewTopic, candidates []metadata.Broker, loads metadata.Loads) ([][]int32, error) {
+	if t.Assignment != nil {
+		return t.Assignment, nil
 	}
 	replication := n.replication(t)
-	brokers := slices.DeleteFunc(slices.Clone(view.Brokers()), func(b metadata.Broker) bool { return !n.Up(b.ID) })
-	if len(brokers) < int(replication) {
-		brokers = view.Brokers() // nodes that are down create their replicas when they return
+	available := slices.DeleteFunc(slices.Clone(candidates), func(b metadata.Broker) bool { return !n.Available(b.ID) })
+	if len(available) >= int(replication) {
+		candidates = available
 	}
-	return metadata.Assign(brokers, n.pending.addTo(view.Loads()), t.Partitions, replication)
+	return metadata.Assign(candidates, loads, t.Partitions, replication)
+}
+
+// checkPartitionLimits returns the first node whose partition limit the added replicas would
+// exceed, and the error. A peer's limit is the one that it last reported, even if it is down; a
+// peer that has reported none passes.
+func (n *Node) checkPartitionLimits(loads, added metadata.Loads) (node int32, err error) {
+	for _, node := range slices.Sorted(maps.Keys(added)) {
+		limit := n.cfg.PartitionsMax
+		if node != n.NodeID() {
+			status, _ := n.peers.recent(transport.NodeID(node))
+			limit = status.PartitionsMax
+		}
+		if free := max(limit-loads[node].Replicas, 0); limit > 0 && added[node].Replicas > free {
+			return node, partitionLimitError(node, added[node].Replicas, free)
+		}
+	}
+	return 0, nil
+}
+
+func partitionLimitError(node int32, partitions, free int) error {
+	return fmt.Errorf("%w: %d, but node %d can open only %d more: raise its open file limit (ulimit -n) and restart it",
+		metadata.ErrInvalidPartitions, partitions, node, free)
 }

@@ -17,6 +17,9 @@ const (
 	notifyDraining = 2
 	// notifyRaftMessage carries a message of the metadata group through a third node; see relay.go.
 	notifyRaftMessage = 3
+	// notifyStatusChanged announces that the sender's statusReport has changed, and that it may
+	// accept leadership again.
+	notifyStatusChanged = 4
 )
 
 const (

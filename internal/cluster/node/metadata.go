@@ -44,6 +44,7 @@ func (n *Node) openMetadata(ctx context.Context) error {
 	if n.cluster.multiNode() {
 		n.members.add(metadataGroup, n.metadata)
 		n.metadataOpen.Store(true)
+		n.announceStatus()
 		n.tasks.Go(n.renewLease)
 	}
 	return n.metadata.WaitOpen(ctx)
@@ -147,7 +148,13 @@ func (n *Node) Up(node int32) bool {
 }
 
 // Space returns the free and total bytes of the data directory's file system.
-func (n *Node) Space() (free, total int64, err error) { return n.env.FS.Space(n.cfg.Dir) }
+// It fails while reads hang, since the query may be one of them.
+func (n *Node) Space() (free, total int64, err error) {
+	if n.ReadsHung() {
+		return 0, 0, errors.New("disk reads are hung")
+	}
+	return n.env.FS.Space(n.cfg.Dir)
+}
 
 // Topics returns this node's current view of the metadata.
 func (n *Node) Topics() *metadata.View { return n.metadata.View() }

@@ -130,6 +130,7 @@ type Node struct {
 	deletions             recentDeletions
 	peers                 peerStatuses
 	relay                 relay
+	reads                 readHealth
 	metadata              *controller.Controller
 	// events is Env.Logger behind summarizer; see initEventLog.
 	events      *slog.Logger
@@ -175,12 +176,15 @@ type Node struct {
 // replica's Status then give the reason. In a multi-node cluster, the first start waits for all
 // founding voters and later starts wait for a majority.
 func Open(ctx context.Context, env Env, cfg Config) (*Node, error) {
+	reads := vfs.WatchReads(env.FS)
+	env.FS = reads
 	if cfg.OpenFiles > 0 {
 		env.FS = vfs.LimitOpenFiles(env.FS, cfg.OpenFiles)
 	}
 	cfg.PartitionsMax = cmp.Or(cfg.PartitionsMax, metadata.PartitionsMax)
 	n := &Node{
-		env: env, cfg: cfg, pending: pendingPartitions{loads: metadata.Loads{}}, retentionRequested: make(chan struct{}, 1),
+		env: env, cfg: cfg, pending: pendingPartitions{assigned: map[partitionRange]*pendingRange{}},
+		retentionRequested: make(chan struct{}, 1), reads: readHealth{watch: reads},
 		forwarding: make(chan struct{}, forwardingMax), transferCalls: make(chan struct{}, transferCallsMax),
 	}
 	n.lease.epoch = monotonicNow()
@@ -190,6 +194,7 @@ func Open(ctx context.Context, env Env, cfg Config) (*Node, error) {
 		return nil, errors.Join(classify(err), n.Close())
 	}
 	n.ready.Store(true)
+	n.announceStatus()
 	return n, nil
 }
 
@@ -220,6 +225,7 @@ func (n *Node) open(ctx context.Context) error {
 		return err
 	}
 	n.tasks.Go(n.runMaintenance)
+	n.tasks.Go(n.watchReads)
 	if n.cluster.multiNode() {
 		n.tasks.Go(func() { n.repeat(leaderLogInterval, nil, n.leaderLog.check) })
 	}

@@ -4,8 +4,8 @@ import "sync"
 
 // partitionLimit counts how many more replicas this node can open. Running out of file descriptors
 // while opening a partition would end the process, and every later start too, so the node creates
-// no topic whose local replicas exceed the limit. Topics created through other nodes are opened
-// regardless.
+// no topic whose local replicas exceed the limit. Other nodes check the limit too (assign.go). Topics
+// that exceed it anyway, because several nodes created them at once, are opened regardless.
 //
 // Invariant: remaining is the limit minus the existing replicas and the reservations.
 type partitionLimit struct {
@@ -24,8 +24,6 @@ func (r *partitionLimit) available() int {
 	defer r.mu.Unlock()
 	return max(r.remaining, 0)
 }
-
-func (r *partitionLimit) has(partitions int) bool { return partitions <= r.available() }
 
 // reserve reserves capacity for a topic's new replicas. It fails if there is too little, or if the
 // topic already has a reservation.

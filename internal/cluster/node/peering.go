@@ -272,6 +272,9 @@ func (p peerHandler) Notified(from transport.NodeID, kind uint8, body []byte) {
 	case notifyDraining:
 		p.node.events.Info("peer is shutting down", "peer", from)
 		p.node.leaders.SetDraining(uint32(from), true)
+	case notifyStatusChanged:
+		p.node.peers.wake(from)
+		p.node.balancer.nodeUp()
 	case notifyRaftMessage:
 		p.node.receiveRelayed(body)
 	}

@@ -33,6 +33,10 @@ type statusReport struct {
 	Settings map[string]string `json:"settings"`
 	// Connected are the peers that the node can send to.
 	Connected []transport.NodeID `json:"connected"`
+	// PartitionsMax is the node's Config.PartitionsMax.
+	PartitionsMax int `json:"partitions_max"`
+	// SlowStart is set if the node has been starting for longer than slowStart.
+	SlowStart bool `json:"slow_start"`
 }
 
 // peerStatus is the latest response of a peer.
@@ -156,6 +160,7 @@ func (n *Node) serveStatus(ctx context.Context, body []byte) ([]byte, error) {
 	// the report shows how far it got
 	_ = n.metadata.WaitApplied(ctx, seglog.Index(binary.BigEndian.Uint64(body)))
 	report := statusReport{Applied: n.metadata.Applied(), Clock: n.env.Clock.Now().UnixMilli(), Settings: expirySettings(&n.cfg.Settings)}
+	report.PartitionsMax, report.SlowStart = n.cfg.PartitionsMax, !n.ready.Load() && elapsed(n.lease.epoch) > slowStart
 	for _, p := range n.cluster.peers {
 		if n.cluster.transport.Connected(p.ID) {
 			report.Connected = append(report.Connected, p.ID)

@@ -54,7 +54,7 @@ func TestConcurrentTopicsAreBalanced(t *testing.T) {
 			return err
 		})
 		concurrently(t, len(commands), func(i int) error {
-			defer n.pending.remove(commands[i].Partitions)
+			defer n.pending.remove(commands[i].Name, 0)
 			return n.proposePartitions(t.Context(), commands[i].ID, commands[i].Partitions, commands[i])
 		})
 		got := map[int32]int{}
@@ -64,8 +64,8 @@ func TestConcurrentTopicsAreBalanced(t *testing.T) {
 		if want := map[int32]int{1: 4, 2: 4, 3: 4}; !maps.Equal(got, want) {
 			t.Errorf("partitions by node = %v, want %v", got, want)
 		}
-		if len(n.pending.loads) > 0 {
-			t.Errorf("pending loads = %v, want none", n.pending.loads)
+		if len(n.pending.assigned) > 0 {
+			t.Errorf("pending partitions = %v, want none", n.pending.assigned)
 		}
 	})
 }
@@ -181,14 +181,14 @@ func TestConcurrentlyAddedPartitionsAreBalanced(t *testing.T) {
 		got := map[int32]int{}
 		for _, command := range commands {
 			got[command.Partitions[0][0]]++
-			n.pending.remove(command.Partitions)
+			n.pending.remove(command.Name, command.From)
 		}
 		if want := map[int32]int{1: 2, 2: 2, 3: 2}; !maps.Equal(got, want) {
 			t.Errorf("new partitions by node = %v, want %v", got, want)
 		}
 		concurrently(t, len(topics), func(i int) error { return n.AddPartitions(t.Context(), topics[i], 2, nil, i%2 == 0) })
-		if len(n.pending.loads) > 0 {
-			t.Errorf("pending loads = %v, want none", n.pending.loads)
+		if len(n.pending.assigned) > 0 {
+			t.Errorf("pending partitions = %v, want none", n.pending.assigned)
 		}
 	})
 }

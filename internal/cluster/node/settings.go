@@ -132,7 +132,7 @@ func (n *Node) AddPartitions(ctx context.Context, topic *metadata.Topic, count i
 	if !validateOnly {
 		err = n.proposePartitions(ctx, command.ID, command.Partitions, command)
 	}
-	if n.pending.remove(command.Partitions); err != nil || validateOnly {
+	if n.pending.remove(command.Name, command.From); err != nil || validateOnly {
 		return err
 	}
 	grown, ok := n.Topics().ByID(command.ID)
@@ -164,7 +164,7 @@ func (n *Node) planPartitions(topic *metadata.Topic, count int32, assignment [][
 		return nil, fmt.Errorf("%w: topic %q has replication factor %d, but the assignment has %d",
 			metadata.ErrInvalidAssignment, topic.Name, replication, len(assignment[0]))
 	}
-	partitions, err := n.assignPending(NewTopic{Name: topic.Name, Partitions: int32(more), Replication: int16(replication), Assignment: assignment})
+	partitions, err := n.assignPending(NewTopic{Name: topic.Name, Partitions: int32(more), Replication: int16(replication), Assignment: assignment}, have)
 	if err != nil {
 		return nil, err
 	}

@@ -15,6 +15,8 @@ type Stats struct {
 	DiskFree, DiskSize int64
 	DiskFull           bool
 	Parked             int
+	// ReadsHung is set from a hung read until the node accepts leadership again.
+	ReadsHung bool
 	// MetadataCurrent is the result of Node.MetadataCurrent.
 	MetadataCurrent bool
 	// Drift has this node and the peers that have reported their clocks and settings recently.
@@ -27,9 +29,9 @@ func (n *Node) Stats() Stats {
 		Producers: n.producers.Load(), ProducersMax: int64(n.cfg.Settings.ProducersPerNode),
 		Expired: n.expired.Load(), Evicted: n.evicted.Load(), ElectionsWon: n.leaders.ElectionsWon(),
 		DiskFull: n.space.Full(), Parked: n.flushers.Parked(),
-		MetadataCurrent: n.MetadataCurrent(), Drift: n.drift(),
+		MetadataCurrent: n.MetadataCurrent(), Drift: n.drift(), ReadsHung: n.reads.suspect.Load(),
 	}
-	if free, size, err := n.env.FS.Space(n.cfg.Dir); err == nil {
+	if free, size, err := n.Space(); err == nil {
 		v.DiskFree, v.DiskSize = free, size
 	}
 	return v

@@ -68,11 +68,11 @@ func (n *Node) createTopic(ctx context.Context, t NewTopic, validateOnly bool) (
 	case err != nil:
 		return nil, err
 	case validateOnly:
-		n.pending.remove(command.Partitions)
+		n.pending.remove(t.Name, 0)
 		return planned(command), nil
 	}
 	err = n.proposePartitions(ctx, command.ID, command.Partitions, command)
-	if n.pending.remove(command.Partitions); err != nil {
+	if n.pending.remove(t.Name, 0); err != nil {
 		return nil, err
 	}
 	if slices.ContainsFunc(command.Partitions, func(replicas []int32) bool { return len(replicas) == 2 }) {
@@ -127,16 +127,12 @@ func (n *Node) planTopic(t NewTopic) (command *metadata.CreateTopic, err error) 
 	if _, err := io.ReadFull(n.env.Random, command.ID[:]); err != nil {
 		return nil, fmt.Errorf("generate topic ID: %w", err)
 	}
-	command.Partitions, err = n.assignPending(t)
+	command.Partitions, err = n.assignPending(t, 0)
 	return command, err
 }
 
-// checkCapacity fails if the partition limit or a full disk prevents creating partitions.
-func (n *Node) checkCapacity(topic string, partitions [][]int32) error {
-	local := n.countLocal(partitions)
-	if !n.partitionLimit.has(local) {
-		return n.partitionLimitError(local)
-	}
+// checkDiskSpace fails if a full disk prevents creating partitions, local of them on this node.
+func (n *Node) checkDiskSpace(topic string, local int) error {
 	if n.space.Full() && (topic != metadata.OffsetsTopic || n.OffsetsHeadroom() <= int64(local)*emptyReplicaBytes) {
 		return fmt.Errorf("%w: cannot create partitions", partition.ErrDiskFull)
 	}
@@ -235,7 +231,7 @@ func (n *Node) countLocal(partitions [][]int32) int {
 func (n *Node) proposePartitions(ctx context.Context, topic metadata.ID, partitions [][]int32, command metadata.Command) error {
 	local := n.countLocal(partitions)
 	if !n.partitionLimit.reserve(topic, local) {
-		return n.partitionLimitError(local)
+		return n.reservationError(local)
 	}
 	result, err := n.propose(ctx, command)
 	switch {
@@ -259,13 +255,13 @@ func outcomeKnown(err error) bool {
 	return err == nil || errors.Is(err, raftgroup.ErrNotLeader) || errors.Is(err, raftgroup.ErrOffline)
 }
 
-func (n *Node) partitionLimitError(partitions int) error {
+// reservationError explains why partitionLimit.reserve has failed.
+func (n *Node) reservationError(partitions int) error {
 	free := n.partitionLimit.available()
 	if partitions <= free {
 		return fmt.Errorf("%w: partitions are already being added to this topic", metadata.ErrInvalidPartitions)
 	}
-	return fmt.Errorf("%w: %d, but this node can open only %d more: raise the open file limit (ulimit -n) and restart it",
-		metadata.ErrInvalidPartitions, partitions, free)
+	return partitionLimitError(n.NodeID(), partitions, free)
 }
 
 // awaitLeadership waits until this node's view of a partition's leadership satisfies accept.

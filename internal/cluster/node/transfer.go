@@ -184,7 +184,8 @@ type balancer struct{ woken chan struct{} }
 
 func (b *balancer) init() { b.woken = make(chan struct{}, 1) }
 
-// nodeUp reports that a node has connected. It may be the preferred leader of partitions led here.
+// nodeUp reports that a node has connected or recovered. It may be the preferred leader of partitions
+// led here.
 func (b *balancer) nodeUp() {
 	select {
 	case b.woken <- struct{}{}:

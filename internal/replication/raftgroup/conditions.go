@@ -14,6 +14,8 @@ const (
 	MetadataStale
 	// DiskFull means that the node's disk accepts no new batches.
 	DiskFull
+	// ReadsHung means that reads from the node's disk hang, or did recently.
+	ReadsHung
 	// Corrupt means that a part of the replica's log cannot be read.
 	Corrupt
 	// Diverged means that the state machine differed from the leader's at the last comparison.
@@ -27,10 +29,10 @@ const (
 	// replicaConditions make a replica leave campaigning to the others for a while, and make a
 	// leader transfer leadership at once, except for Diverged: the fault may have been its
 	// predecessor's.
-	replicaConditions = DiskFull | Corrupt | Diverged
+	replicaConditions = DiskFull | ReadsHung | Corrupt | Diverged
 )
 
-var conditionNames = [...]string{"node not ready", "metadata stale", "disk full", "log corrupt", "state diverged", "none"}
+var conditionNames = [...]string{"node not ready", "metadata stale", "disk full", "disk read hung", "log corrupt", "state diverged", "none"}
 
 // String names the first condition in the set.
 func (c Conditions) String() string {

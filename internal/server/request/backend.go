@@ -25,8 +25,10 @@ type Cluster interface {
 	ClusterID() string
 	// Brokers returns all nodes with their advertised addresses.
 	Brokers() []metadata.Broker
-	// Up reports whether this node sees node as up.
+	// Up reports whether this node sees node as up and serving clients.
 	Up(node int32) bool
+	// ReadsHung reports whether a read from this node's disk hangs. It does not block.
+	ReadsHung() bool
 	// Disk describes this node's data directory.
 	Disk() Disk
 }

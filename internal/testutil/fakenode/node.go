@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -44,6 +45,7 @@ type Node struct {
 	ElectFunc     func(topic string, index int32) error
 	Elected       []string
 	Down          map[int32]bool
+	Hung          atomic.Bool // the result of ReadsHung
 	DeleteErr     error
 	FenceErr      error
 	ChangeErr     error
@@ -112,6 +114,9 @@ func (n *Node) Brokers() []metadata.Broker {
 
 // Up implements request.Node.
 func (n *Node) Up(node int32) bool { return !n.Down[node] }
+
+// ReadsHung implements request.Node.
+func (n *Node) ReadsHung() bool { return n.Hung.Load() }
 
 // Disk implements request.Node.
 func (n *Node) Disk() request.Disk { return request.Disk{Dir: "/data", Usable: 5, Total: 9} }

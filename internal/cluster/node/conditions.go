@@ -1,0 +1,78 @@
+package node
+
+import (
+	"sync/atomic"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/transport"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
+)
+
+const (
+	// slowStart is how long a node starts before its peers stop counting it as available. A shorter
+	// start is not worth changing Metadata responses and replica assignments for.
+	slowStart = 2 * time.Second
+
+	// readCheckInterval is the tick of the vfs.ReadWatch. Missed ticks are not replayed, so a
+	// paused process does not blame its disk.
+	readCheckInterval = 250 * time.Millisecond
+	// readTimeout is how long one read of at most 1 MiB may take before it counts as hung.
+	readTimeout = 3 * time.Second
+	// readProbation is how long a node avoids leadership after its last hung read has returned.
+	// Without leadership it reads little, so the absence of hung reads proves nothing.
+	readProbation = time.Minute
+)
+
+// readHealth tracks hung reads. They affect the whole node: each one holds a client connection,
+// with the other partitions of its request, and a share of the memory for responses.
+type readHealth struct {
+	watch *vfs.ReadWatch
+	// hung is set while a read hangs, and suspect until readProbation later.
+	hung, suspect atomic.Bool
+}
+
+// conditions returns the reasons why none of this node's replicas should lead.
+func (n *Node) conditions() raftgroup.Conditions {
+	return raftgroup.NotReady.If(!n.ready.Load()) | raftgroup.ReadsHung.If(n.reads.suspect.Load())
+}
+
+// ReadsHung reports whether a read from the data directory has been in flight for more than 3 s.
+func (n *Node) ReadsHung() bool { return n.reads.hung.Load() }
+
+// watchReads updates n.reads until the node is closed. It starts after the logs were opened.
+func (n *Node) watchReads() {
+	var lastHung time.Time
+	n.repeat(readCheckInterval, nil, func() {
+		hung := n.reads.watch.Tick() >= int(readTimeout/readCheckInterval)
+		n.reads.hung.Store(hung)
+		switch suspect := n.reads.suspect.Load(); {
+		case hung:
+			lastHung = monotonicNow()
+			if !n.reads.suspect.Swap(true) {
+				n.env.Logger.Warn("disk read is hung; avoiding leadership", "timeout", readTimeout)
+			}
+		case suspect && elapsed(lastHung) >= readProbation:
+			n.reads.suspect.Store(false)
+			n.env.Logger.Info("disk reads have recovered; accepting leadership")
+			n.announceStatus()
+		}
+	})
+}
+
+// announceStatus makes the peers read this node's status at once, and then return the leaderships
+// that it prefers.
+func (n *Node) announceStatus() {
+	for _, p := range n.cluster.peers {
+		n.cluster.transport.Notify(p.ID, notifyStatusChanged, nil)
+	}
+}
+
+// Available reports whether a node is Up and serves clients, or is expected to at any moment.
+func (n *Node) Available(node int32) bool {
+	if !n.Up(node) {
+		return false
+	}
+	status, recent := n.peers.recent(transport.NodeID(node))
+	return !recent || !status.SlowStart
+}
