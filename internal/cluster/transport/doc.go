@@ -26,7 +26,8 @@
 //  1. A peer is admitted only if its cluster ID, node ID and disk ID match the configuration and it
 //     meant to dial this node. A rejected process is sent the reason, and both sides log it once a
 //     minute.
-//  2. Messages on one connection are delivered in order, and so are a Raft group's MsgApps.
+//  2. Messages on one connection are delivered in order, and so are a Raft group's MsgApps, except
+//     that catch-up traffic can be overtaken (bulk.go).
 //  3. All connections attached to a peer belong to one of its processes. Down is called once per
 //     process, when its last connection has closed and its last message was delivered; only then is
 //     a later process attached. A second concurrent process is fenced (fence.go).

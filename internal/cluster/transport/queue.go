@@ -57,6 +57,9 @@ type queue struct {
 	mu            sync.Mutex
 	items         []item
 	bytes         int
+	taken         uint64 // items taken so far
+	bulk          []bulkItem
+	bulkBytes     int
 	ping          kind // kindPing or kindPong when one is due
 	snapshots     []*outgoingSnapshot
 	snapshotBytes int
@@ -127,8 +130,8 @@ func (q *queue) due(k kind) {
 	q.signal()
 }
 
-// take appends up to batchBytes of items to batch. It also returns the snapshot whose turn it is,
-// or nil, and the ping or pong that is due, or 0.
+// take appends up to batchBytes of items to batch, and then bulk items. It also returns the
+// snapshot whose turn it is, or nil, and the ping or pong that is due, or 0.
 func (q *queue) take(batch []item, turn int) ([]item, *outgoingSnapshot, kind) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -143,6 +146,8 @@ func (q *queue) take(batch []item, turn int) ([]item, *outgoingSnapshot, kind) {
 	if q.items = q.items[n:]; len(q.items) == 0 {
 		q.items = nil
 	}
+	q.taken += uint64(n)
+	batch = q.takeBulk(batch)
 	ping := q.ping
 	q.ping = 0
 	if open := min(len(q.snapshots), snapshotsOpen); open > 0 {
@@ -170,5 +175,6 @@ func (q *queue) close() ([]item, []*outgoingSnapshot) {
 	defer q.mu.Unlock()
 	items, snapshots := q.items, q.snapshots
 	q.items, q.snapshots, q.bytes, q.snapshotBytes, q.closed = nil, nil, 0, 0, true
+	q.bulk, q.bulkBytes = nil, 0
 	return items, snapshots
 }

@@ -95,8 +95,7 @@ func (t *Transport) send(group seglog.GroupID, m *pb.Message) {
 		if snapshot {
 			v = c.queue.pushSnapshot(group, m)
 		} else {
-			head, payload := measure(m)
-			v = c.queue.push(item{group: group, message: m, size: payload + head + itemBytes + entryCost*len(m.GetEntries())})
+			v = c.queue.push(messageItem(group, m))
 		}
 		if v == queued {
 			return
