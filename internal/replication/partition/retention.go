@@ -15,24 +15,32 @@ import (
 // replayed.
 func (p *stateMachine) LogStart() batch.Offset { return max(p.logStart, p.firstRetained) }
 
-// applyRetention advances the log start offset past the segments that exceed the retention time or
-// size, at most to limit, and rolls the active segment if it is old enough.
+// applyRetention rolls the active segment if it is due. On a leader it also advances the log start
+// offset past the segments that exceed the retention time or size, at most to limit.
 func (p *stateMachine) applyRetention(now time.Time, limit batch.Offset) {
-	if p.CheckReady() != nil {
+	if p.Offline() != nil {
 		return
 	}
 	segments := p.Log().Segments().Segments()
-	p.findAppendTimes(now, segments)
-	p.appendTimes.fill(now, segments)
-	if !p.host.MetadataStale() {
+	if p.Ready() {
+		p.findAppendTimes(now, segments)
+		p.appendTimes.fill(now, segments)
+	}
+	if p.Ready() && !p.host.MetadataStale() {
 		to := min(p.settings.expiredBefore(now.UnixMilli(), segments), p.highWatermark, limit)
 		p.proposeLogStart(to, p.settings.expiryReason(now.UnixMilli(), segments, to))
 	}
-	active := segments[len(segments)-1]
-	aged := p.segmentClock >= 0 && p.logTime(now)-p.segmentClock >= p.settings.SegmentAge.Milliseconds()
-	if aged && active.First <= p.Applied() {
+	if active := segments[len(segments)-1]; active.First <= p.Applied() && p.rollDue(now, active) {
 		p.RequestRoll()
 	}
+}
+
+// rollDue reports whether the active segment is older than segment.ms. On a follower it is also due
+// if the log start offset lies within it: the leader has deleted a segment that ends there, and the
+// follower can do the same only after a roll.
+func (p *stateMachine) rollDue(now time.Time, active seglog.SegmentInfo) bool {
+	aged := p.segmentClock >= 0 && p.logTime(now)-p.segmentClock >= p.settings.SegmentAge.Milliseconds()
+	return aged || p.TermStart() == 0 && p.LogStart() > active.FirstOffset
 }
 
 // expiredBefore returns the offset after the oldest segments that exceed the retention time, at
