@@ -80,6 +80,11 @@ var (
 	diskFull         = gauge("oncemq_disk_full", "1 while new batches are rejected because the disk is out of space, else 0.")
 	diskWaiting      = gauge("oncemq_disk_waiting_partitions", "Partitions with accepted batches that are waiting for disk space.")
 
+	catchUpReplicas = gauge("oncemq_catchup_replicas", "Lagging followers that this node is reading for (active) or that wait for their turn (waiting).", "state")
+	catchUpRead     = counter("oncemq_catchup_read_bytes_total", "Bytes of entries and snapshots that this node read for lagging followers.")
+	catchUpStalls   = counter("oncemq_catchup_stalls_total", "Catch-up rounds that were lost or made no progress for 2 s.")
+	catchUpCutoffs  = counter("oncemq_catchup_cutoffs_total", "Times that this node deleted expired segments which a follower still needed, so that it gets a snapshot.")
+
 	readsHung       = gauge("oncemq_disk_reads_hung", "1 from a disk read that takes more than 3 s until a minute after it returns, else 0. The node avoids leadership meanwhile.")
 	metadataCurrent = gauge("oncemq_metadata_current", "1 while this node holds a metadata lease and accepts writes, else 0.")
 	clockSkew       = gauge("oncemq_node_clock_skew_seconds", "How far each node's wall clock is ahead of this node's.", "node")
@@ -104,6 +109,7 @@ var (
 var nodeMetrics = []metric{
 	producers, producersMax, producersRemoved, leaderships, diskFree, diskSize, diskFull, diskWaiting,
 	readsHung, metadataCurrent, clockSkew, settingsDiffer,
+	catchUpReplicas, catchUpRead, catchUpStalls, catchUpCutoffs,
 	replicas, replicasOffline, replicasDiverged, leading, underReplicated, leaderless, unlisted,
 	brokers, partitions, currentOffset, oldestOffset, inSync, partitionUnderReplicated,
 }
@@ -147,6 +153,11 @@ func (c nodeCollector) Collect(to chan<- prometheus.Metric) {
 	s.put(diskFull, boolToInt(v.DiskFull))
 	s.put(diskWaiting, int64(v.Parked))
 	s.put(readsHung, boolToInt(v.ReadsHung))
+	s.put(catchUpReplicas, int64(v.CatchUp.Active), "active")
+	s.put(catchUpReplicas, int64(v.CatchUp.Waiting), "waiting")
+	s.put(catchUpRead, v.CatchUp.ReadBytes)
+	s.put(catchUpStalls, v.CatchUp.Stalls)
+	s.put(catchUpCutoffs, v.CatchUp.Cutoffs)
 	s.put(metadataCurrent, boolToInt(v.MetadataCurrent))
 	for _, p := range v.Drift {
 		id := strconv.Itoa(int(p.Node))

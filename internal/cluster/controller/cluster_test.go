@@ -158,14 +158,13 @@ func TestDeposedLeaderCatchesUpBySnapshot(t *testing.T) {
 	for i := range 5 {
 		c.apply(topicCommand(i + 2))
 	}
-	c.until("the catch-up timeout of the partitioned follower", func() bool {
-		return c.clock.Now().After(next.m.sm.TestHooks().ActiveAt(replicaOf(old.n)).Add(raftgroup.TestCatchUpTimeout))
-	})
 	for range 2 {
 		next.m.loop.Post(func(time.Time) { next.m.sm.RequestRoll() })
 		c.apply(registerCommand(uint32(next.m.Applied())))
 	}
 	next.m.ScheduleMaintenance(raftgroup.TaskRetrySnapshots)
+	deletable := c.clock.Now()
+	c.until("the catch-up timeout", func() bool { return c.clock.Now().Sub(deletable) > raftgroup.TestCatchUpTimeout })
 	c.until("old segments to be deleted", func() bool { return next.log.Segments().FirstIndex() > old.m.sm.LastIndex() })
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()

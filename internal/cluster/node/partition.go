@@ -266,6 +266,7 @@ func (n *Node) replicaConfig(log *raftlog.Log, nodes []int32, logger *slog.Logge
 	}
 	if len(nodes) > 1 {
 		cfg.Peers, cfg.Preferred, cfg.After = n.cluster.transport, nodes[0] == n.NodeID(), afterFunc
+		cfg.CatchUp, cfg.Go = n.cluster.catchUp, func(read func()) { go read() }
 	}
 	return cfg
 }

@@ -25,8 +25,9 @@ type cluster struct {
 	identity  *bootstrap.Identity
 	listener  *transport.Listener
 	transport *transport.Transport
-	peers     []transport.Peer // the other nodes
-	founders  []int32          // all nodes, ascending; nil on a standalone node
+	catchUp   *raftgroup.CatchUpBudget // of the partitions; nil until the transport has started
+	peers     []transport.Peer         // the other nodes
+	founders  []int32                  // all nodes, ascending; nil on a standalone node
 }
 
 func (c *cluster) multiNode() bool { return len(c.peers) > 0 }
@@ -113,6 +114,7 @@ func (n *Node) joinPeers() {
 		Cluster: identity.Cluster, Self: transport.NodeID(identity.Node), Disk: n.cluster.identity.Disk(), Peers: n.cluster.peers,
 		Dial: n.env.Dial, Logger: n.events, GroupAttrs: n.groupAttrs, Handler: peerHandler{n},
 	})
+	n.cluster.catchUp = raftgroup.NewCatchUpBudget(n.cluster.transport)
 	n.stopTicks = make(chan struct{})
 	n.ticking.Go(func() { n.tick(n.stopTicks) })
 	n.tasks.Go(n.gossip)

@@ -1,5 +1,7 @@
 package node
 
+import "github.com/oncemq/oncemq/internal/replication/raftgroup"
+
 // Stats is a snapshot of a node's metrics. Counters start at 0 when the node starts.
 type Stats struct {
 	// Producers is the number of producers in the state of all local partitions, and ProducersMax
@@ -17,6 +19,8 @@ type Stats struct {
 	Parked             int
 	// ReadsHung is set from a hung read until the node accepts leadership again.
 	ReadsHung bool
+	// CatchUp describes the reads for lagging followers of the partitions that this node leads.
+	CatchUp raftgroup.CatchUpStats
 	// MetadataCurrent is the result of Node.MetadataCurrent.
 	MetadataCurrent bool
 	// Drift has this node and the peers that have reported their clocks and settings recently.
@@ -30,6 +34,7 @@ func (n *Node) Stats() Stats {
 		Expired: n.expired.Load(), Evicted: n.evicted.Load(), ElectionsWon: n.leaders.ElectionsWon(),
 		DiskFull: n.space.Full(), Parked: n.flushers.Parked(),
 		MetadataCurrent: n.MetadataCurrent(), Drift: n.drift(), ReadsHung: n.reads.suspect.Load(),
+		CatchUp: n.cluster.catchUp.Stats(),
 	}
 	if free, size, err := n.Space(); err == nil {
 		v.DiskFree, v.DiskSize = free, size

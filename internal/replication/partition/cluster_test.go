@@ -17,6 +17,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/replicatest"
 )
@@ -38,6 +39,9 @@ type cluster struct {
 	late      time.Duration     // maximum message delay
 	events    []event           // timers
 	open      []*pending
+	// wrap, if not nil, wraps the file system of each log. budget is the CatchUpBudget of node 1.
+	wrap   func(*clusterNode, vfs.FS) vfs.FS
+	budget *raftgroup.CatchUpBudget
 }
 
 type packet struct {
@@ -103,6 +107,9 @@ func (n *clusterNode) start() {
 	identity := testIdentity
 	identity.Replica = replicaOf(n.n)
 	cfg := raftlog.Config{FS: n.fs, Dir: "data/groups/7", Identity: identity, State: state, SameBoot: true, SegmentBytes: segmentBytes}
+	if n.c.wrap != nil {
+		cfg.FS = n.c.wrap(n, n.fs)
+	}
 	if _, exists := state.Group(testGroup); !exists {
 		base := raftlog.Snapshot{Body: dedupe.New(dedupe.RulesVersion, n.c.expired).AppendTo(nil)}
 		base.Cluster, base.Group, base.Index, base.Term = identity.Cluster, testGroup, 1, 1
@@ -118,8 +125,12 @@ func (n *clusterNode) start() {
 	n.flushers = raftlog.NewFlushers(0, state, raftlog.Events{Fatal: func(err error) { t.Errorf("node %d: fatal: %v", n.n, err) }, Full: func(error) {}})
 	settings := testSettings()
 	settings.LagMax, settings.MinInSync = n.c.lagMax, n.c.minInSync
+	var budget *raftgroup.CatchUpBudget
+	if n.n == 1 {
+		budget = n.c.budget
+	}
 	n.p, err = Open(replicaOf(n.n), raftgroup.Config{
-		Log: n.log, Flushers: n.flushers, Clock: n.c.clock, Logger: quiet(), Peers: n,
+		Log: n.log, Flushers: n.flushers, Clock: n.c.clock, Logger: quiet(), Peers: n, CatchUp: budget,
 		Preferred: n.n == 1, After: n.c.after, Stepped: func(step func() bool) { n.step = step },
 	}, n, settings)
 	must(t, err)

@@ -43,6 +43,8 @@ type Core struct {
 	pendingSnapshots *pendingSnapshots
 
 	followers followers
+	catchUp   catchUp
+	holds     holds
 	election  election
 	health    health
 	reads     readRounds
@@ -91,7 +93,7 @@ func NewCore(id seglog.ReplicaID, log *raftlog.Log, logger *slog.Logger, m State
 	if err != nil {
 		return nil, fmt.Errorf("start Raft for replica %x: %w", uint64(id), err)
 	}
-	return &Core{
+	storage.core = &Core{
 		id: id, voters: snapshot.Members.Voters, logger: logger, node: node, storage: storage, log: log, sm: m,
 		multi:            len(snapshot.Members.Voters) > 1,
 		followers:        newFollowers(id, snapshot.Members.Voters),
@@ -103,7 +105,8 @@ func NewCore(id seglog.ReplicaID, log *raftlog.Log, logger *slog.Logger, m State
 		boundaries:       log.MissingSnapshots(),
 		pendingSnapshots: newPendingSnapshots(snapshot),
 		droppedLog:       loglimit.Limiter{Interval: warnInterval},
-	}, nil
+	}
+	return storage.core, nil
 }
 
 // raftConfig leaves MaxUncommittedEntriesSize unset. Raft would add each batch's full size when it
@@ -178,7 +181,7 @@ func (c *Core) advance(now time.Time) (store []*pb.Message, err error) {
 		}
 		if !more {
 			c.updateMatch()
-			return store, nil
+			return store, c.advanceCatchUp(now)
 		}
 		c.observe(ready)
 		c.recordReadStates(ready.ReadStates)
@@ -232,9 +235,9 @@ func (c *Core) stage(ready raft.Ready) {
 func (c *Core) takeReady() (ready raft.Ready, some bool, err error) {
 	err = c.storage.guard(func() error {
 		if some = c.node.HasReady(); some {
-			c.log.BeginReady()
+			c.storage.beginReady()
 			ready = c.node.Ready()
-			c.log.EndReady()
+			c.storage.endReady()
 		}
 		return nil
 	})
@@ -315,6 +318,7 @@ func (c *Core) takeOffline(err error) {
 	if c.offline = err; c.termStart > 0 && c.MultiVoter() && err != ErrStopped {
 		c.sendTimeoutNow(0)
 	}
+	c.stopCatchUp()
 	c.sm.Fail(err)
 	c.failReads(c.OfflineError())
 }

@@ -19,7 +19,8 @@
 //  3. A snapshot is exactly the state after the last entry of a segment. It is copied on the loop
 //     goroutine when the applied index is at that entry, and written in the background.
 //  4. A segment is deleted only when all of it is below the applied log start offset and the next
-//     segment has a durable snapshot. A leader also keeps it while an active follower needs it.
+//     segment has a durable snapshot. A leader also keeps it while a follower needs it, for at
+//     most 10 minutes and not while its disk is low (hold.go).
 //  5. A peer message that no correct replica sends is dropped before Raft can panic on it
 //     (validate.go). A replica that has lost the end of its log stays behind, and the process
 //     lives.
@@ -33,6 +34,10 @@
 //     replica that accepts it (conditions.go).
 //  10. ReadIndex succeeds only after a majority has confirmed this leader since the call
 //     (readindex.go).
+//  11. For a follower that is behind, a leader reads only outside the loop, only what the node's
+//     CatchUpBudget has granted, only while the follower responds, and no entry that may still be
+//     in flight (catchup.go). It sends what Raft could have sent: stored entries of its own log, or
+//     its oldest snapshot, in the term in which it read them.
 //
 // A single-voter group never ticks. It campaigns once at startup, confirms its own leadership and
 // waits only for its own disk. A multi-voter group gets a tick from the node every 100 ms. Besides

@@ -15,8 +15,6 @@ import (
 const (
 	// defaultMaxLag is the default of replica.lag.time.max.ms.
 	defaultMaxLag = 30 * time.Second
-	// catchUpTimeout is how long segments are kept for a voter that makes no progress.
-	catchUpTimeout = 10 * time.Minute
 	// An append is not resent until a link of minLinkRate bytes per second could have carried it,
 	// plus resendDelay.
 	minLinkRate = 1 << 20
@@ -42,15 +40,16 @@ type followers struct {
 	peers           []peerProgress // all voters including this one, ascending
 	lastIndexAtTick seglog.Index   // end of this log at the last tick
 	match           []seglog.Index
+	terms           storedTerms
+	electedAt       time.Time
 }
 
 // peerProgress is a leader's view of one voter. A zero time means never.
 type peerProgress struct {
-	id   uint64
-	next seglog.Index // first entry that the voter may still need
-	// caughtUpAt is when the voter last had everything that the log held one tick earlier. activeAt
-	// is when it was last caught up or made progress.
-	caughtUpAt, activeAt time.Time
+	id uint64
+	stream
+	// caughtUpAt is when the voter last had everything that the log held one tick earlier.
+	caughtUpAt time.Time
 	// seenAt is when Raft last considered the voter recently active.
 	seenAt time.Time
 	match  seglog.Index
@@ -58,6 +57,8 @@ type peerProgress struct {
 	down bool
 	// sent is the last append with entries, unless it was reported as dropped.
 	sent sentAppend
+	// cutOffAt is where the log started when it was last cut although the voter needed it.
+	cutOffAt seglog.Index
 }
 
 // sentAppend identifies a sent append by its term and preceding index. It may be in flight until
@@ -65,6 +66,10 @@ type peerProgress struct {
 type sentAppend struct {
 	term, index uint64
 	until       time.Time
+}
+
+func (s sentAppend) covers(now time.Time, m *pb.Message) bool {
+	return s.term == m.GetTerm() && s.index == m.GetIndex() && now.Before(s.until)
 }
 
 func newFollowers(id seglog.ReplicaID, voters []uint64) followers {
@@ -95,7 +100,7 @@ func (f *followers) setVoters(voters []uint64) {
 
 // reset discards the progress recorded in an earlier term.
 func (f *followers) reset() {
-	f.flushed, f.lastIndexAtTick = 0, 0
+	f.flushed, f.lastIndexAtTick, f.terms = 0, 0, storedTerms{}
 	f.configure(f.minInSync, f.maxLag)
 	for i := range f.peers {
 		f.peers[i] = peerProgress{id: f.peers[i].id}
@@ -119,15 +124,24 @@ func (f *followers) peer(id uint64) *peerProgress {
 // recordMessage notes that a voter's process is running. An append sent while it was down is no
 // longer in flight, since its node may have been up before the replica. Neither is an append to a
 // voter in StateReplicate that rejects one.
-func (c *Core) recordMessage(m *pb.Message) {
+func (c *Core) recordMessage(now time.Time, m *pb.Message) {
 	v := c.followers.peer(m.GetFrom())
 	if v == nil {
 		return
 	}
+	if !v.responsive(now) && (v.down || now.Sub(c.followers.electedAt) > maxSilence) {
+		c.fallBehind(v)
+	}
 	if v.down {
 		v.down, v.sent = false, sentAppend{}
 	}
-	if m.GetType() != pb.MsgAppResp || !m.GetReject() {
+	if v.heardAt = now; m.GetType() != pb.MsgAppResp {
+		return
+	}
+	if c.termStart > 0 && m.GetTerm() == uint64(c.term) {
+		c.recordAppendResponse(now, v, m)
+	}
+	if !m.GetReject() {
 		return
 	}
 	c.node.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
@@ -140,29 +154,57 @@ func (c *Core) recordMessage(m *pb.Message) {
 // unreachable records that messages to a voter were dropped.
 func (c *Core) unreachable(voter uint64) {
 	if v := c.followers.peer(voter); v != nil {
-		v.sent = sentAppend{}
+		v.sent, v.losses = sentAppend{}, 0
+		c.fallBehind(v)
 	}
 	c.node.ReportUnreachable(voter)
+}
+
+// readsInline reports whether Raft may read the entries from index from on the loop goroutine: for
+// a follower that has lost no message, has not been silent, and keeps up within
+// replica.lag.time.max.ms. Those entries were written recently.
+func (c *Core) readsInline(from seglog.Index) (allowed bool) {
+	c.node.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
+		v := c.followers.peer(id)
+		if v == nil || id == uint64(c.id) || seglog.Index(p.Next) != from || v.behind || v.down {
+			return
+		}
+		lag := min(c.now.Sub(v.caughtUpAt), c.now.Sub(v.liveAt), c.now.Sub(c.followers.electedAt))
+		if from < c.termStart || lag > c.followers.maxLag {
+			c.fallBehind(v)
+			return
+		}
+		allowed = allowed || p.State == tracker.StateReplicate
+	})
+	return allowed
 }
 
 // isDuplicateAppend reports whether m repeats an append that is still in flight and must be
 // dropped.
 //
 // While Raft probes a follower, it resends the same entries after every heartbeat response, and
-// every ReadIndex round triggers a heartbeat. On a slow link, a follower that catches up would get
-// the same megabyte many times. Dropping a message is always safe, and a silently lost append is
+// every ReadIndex round triggers a heartbeat. A follower that is behind would also get an empty
+// append for every proposal. Dropping a message is always safe, and a silently lost append is
 // resent later.
 func (c *Core) isDuplicateAppend(now time.Time, m *pb.Message) bool {
-	if m.GetType() != pb.MsgApp || len(m.GetEntries()) == 0 {
+	if m.GetType() != pb.MsgApp {
 		return false
 	}
 	v := c.followers.peer(m.GetTo())
 	if v == nil {
 		return false
 	}
-	if s := v.sent; s.term == m.GetTerm() && s.index == m.GetIndex() && now.Before(s.until) {
+	if len(m.GetEntries()) == 0 {
+		if v.behind && v.probe.covers(now, m) {
+			return true
+		}
+		v.probe = sentAppend{m.GetTerm(), m.GetIndex(), now.Add(resendDelay)}
+		return false
+	}
+	if v.sent.covers(now, m) {
 		return true
 	}
+	v.recordSent(m)
 	bytes := 0
 	for _, e := range m.GetEntries() {
 		bytes += len(e.GetData())
@@ -207,21 +249,14 @@ func (c *Core) UpdateISR(now time.Time) {
 		if v == nil {
 			return
 		}
-		v.next = seglog.Index(p.Match) + 1
-		if p.State == tracker.StateSnapshot {
-			v.next = seglog.Index(p.Next)
-		}
 		own := id == uint64(c.id)
 		if p.RecentActive && !v.down {
 			v.seenAt = now
 		}
 		if own || p.RecentActive && !v.down && p.State == tracker.StateReplicate && seglog.Index(p.Match) >= max(f.lastIndexAtTick, c.termStart) {
-			v.caughtUpAt, v.activeAt = now, now
+			v.caughtUpAt = now
 		}
-		if grown := seglog.Index(p.Match) > v.match; grown || v.activeAt.IsZero() {
-			// a new leader grants one catchUpTimeout
-			v.match, v.activeAt = seglog.Index(p.Match), now
-		}
+		v.match = seglog.Index(p.Match)
 	})
 	var inSync []seglog.ReplicaID
 	for _, v := range f.peers {
@@ -234,22 +269,15 @@ func (c *Core) UpdateISR(now time.Time) {
 	}
 }
 
-// firstNeededIndex returns the first entry that a follower still needs. Entries from there on must
-// not be deleted.
-func (c *Core) firstNeededIndex(now time.Time) seglog.Index {
-	switch {
-	case c.termStart == 0:
-		return MaxIndex
-	case !c.CaughtUp():
-		return 0 // the followers' progress is not known yet
-	}
-	first := MaxIndex
-	for _, v := range c.followers.peers {
-		if v.id != uint64(c.id) && now.Sub(v.activeAt) < catchUpTimeout {
-			first = min(first, v.next)
+// eachFollowerNeed calls visit with each follower that can use a log that starts at retained, and
+// with the first entry that it may need. It skips followers that wait for a snapshot.
+func (c *Core) eachFollowerNeed(retained seglog.Index, visit func(v *peerProgress, next seglog.Index)) {
+	c.node.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
+		v := c.followers.peer(id)
+		if v != nil && id != uint64(c.id) && (seglog.Index(p.Next) >= retained || v.inRound && v.last+1 >= retained) {
+			visit(v, max(seglog.Index(p.Match)+1, retained))
 		}
-	}
-	return first
+	})
 }
 
 // voter returns the ID of a node's replica in this Raft group, or 0.

@@ -40,6 +40,15 @@ type Config struct {
 	Peers Peers
 	// Conditions, if set, is passed to Core.AddConditions.
 	Conditions func() Conditions
+	// CatchUp is the node's budget for lagging followers. If it is nil, the replica has one of its
+	// own and never waits for other Raft groups.
+	CatchUp *CatchUpBudget
+	// Go runs a read for a lagging follower on a new goroutine, so that a hung read delays nothing
+	// else. If it is nil, Host.Background is used.
+	Go func(read func())
+	// DiskLow, if not nil, reports that the disk is below its low-water mark. A leader then keeps no
+	// obsolete segments for its followers. It must not block.
+	DiskLow func() bool
 	// Preferred makes this replica of a multi-voter group campaign first when it is opened.
 	Preferred bool
 	// After calls f once on any goroutine after d, like time.AfterFunc. If it is nil, scheduled
@@ -105,6 +114,7 @@ func NewLoop[S any](cfg Config, c *Core, s Handler[S]) *Loop[S] {
 	}
 	l.writer = cfg.Flushers.NewWriter(cfg.Log, l.box)
 	l.snapshots = newSnapshotWriter(cfg, c.pendingSnapshots, l.box.post, l.writer.Roll)
+	c.catchUp, c.holds.diskLow = l.newCatchUp(cfg.CatchUp, cfg.Go), cfg.DiskLow
 	l.published = c.leadership()
 	first := l.published
 	l.leadership.Store(&first)
@@ -297,7 +307,11 @@ func (l *Loop[S]) startDeferred() {
 		l.snapshots.startNext(l.core.sm.LogStart(), MaxIndex)
 		return
 	}
-	l.snapshots.startNext(l.core.sm.LogStart(), l.core.firstNeededIndex(l.clock.Now()))
+	needed := MaxIndex
+	if l.snapshots.sweep = l.snapshots.sweep || l.core.holdCheckDue(l.core.now); l.snapshots.sweep {
+		needed = l.core.firstNeededIndex(l.core.now)
+	}
+	l.snapshots.startNext(l.core.sm.LogStart(), needed)
 	l.arm()
 }
 
@@ -338,6 +352,10 @@ func (l *Loop[S]) send() {
 		l.peers.Send(l.core.pendingSnapshots.template.Group, l.core.out)
 	}
 	l.core.out = nil
+	if k := &l.core.catchUp; len(k.out) > 0 {
+		k.budget.bulk.SendBulk(l.core.pendingSnapshots.template.Group, k.out)
+		k.out = nil
+	}
 }
 
 // check takes the replica offline if err is not nil, and reports err as corruption unless it is

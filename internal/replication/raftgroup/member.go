@@ -4,7 +4,6 @@ import (
 	"context"
 	"time"
 
-	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -91,12 +90,8 @@ func (l *Loop[S]) ReportUnreachable(node uint32) {
 
 // ReportSnapshot implements Member. It does nothing on a nil Loop.
 func (l *Loop[S]) ReportSnapshot(to seglog.ReplicaID, ok bool) {
-	status := raft.SnapshotFailure
-	if ok {
-		status = raft.SnapshotFinish
-	}
-	l.postIfOnline(func(time.Time) error {
-		l.core.node.ReportSnapshot(uint64(to), status)
+	l.postIfOnline(func(now time.Time) error {
+		l.core.snapshotSent(now, uint64(to), ok)
 		return nil
 	})
 }

@@ -51,6 +51,7 @@ func (c *Core) becomeLeader(ready raft.Ready) {
 			c.termStart = seglog.Index(e.GetIndex())
 			c.reads = readRounds{counter: c.reads.counter}
 			c.followers.reset()
+			c.followers.electedAt = c.now
 			return
 		}
 	}
@@ -60,6 +61,7 @@ func (c *Core) becomeLeader(ready raft.Ready) {
 // stepDown clears the leader's state.
 func (c *Core) stepDown() {
 	c.termStart = 0
+	c.stopCatchUp()
 	c.election.transferUntil = noTime
 	c.sm.StepDown()
 	c.failReads(ErrNotLeader)

@@ -7,31 +7,71 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // storage is the log as Raft sees it. Raft panics when its storage fails, so storage remembers the
 // error to distinguish an unreadable file from a bug.
+//
+// A leader's Raft gets from it only what followers that keep up need; catchUp sends the rest.
 type storage struct {
 	*raftlog.Log
+	core   *Core // nil until Raft has started
 	failed error
+	// inReady is set while Raft asks for entries to apply.
+	inReady bool
 }
 
-// Entries implements raft.Storage.
+func (s *storage) beginReady() {
+	s.inReady = true
+	s.BeginReady()
+}
+
+func (s *storage) endReady() {
+	s.inReady = false
+	s.EndReady()
+}
+
+// leads reports whether Raft is the leader of the term that the Core knows. The Core learns of a
+// change only from the next Ready.
+func (s *storage) leads() bool {
+	if s.core == nil || !s.core.multi || s.core.termStart == 0 || s.inReady {
+		return false
+	}
+	status := s.core.node.BasicStatus()
+	return status.RaftState == raft.StateLeader && status.GetTerm() == uint64(s.core.term)
+}
+
+// Entries implements raft.Storage. Raft sends an empty append if a leader gets no entries.
 func (s *storage) Entries(lo, hi, maxSize uint64) ([]*pb.Entry, error) {
-	entries, err := s.Log.Entries(lo, hi, maxSize)
+	if !s.leads() {
+		entries, err := s.Log.Entries(lo, hi, maxSize)
+		return entries, s.record(err)
+	}
+	if !s.core.readsInline(seglog.Index(lo)) {
+		return nil, nil
+	}
+	entries, err := s.ReadEntries(seglog.Index(lo), seglog.Index(hi), int(min(maxSize, maxMessageBytes)))
 	return entries, s.record(err)
 }
 
-// Term implements raft.Storage.
+// Term implements raft.Storage. Raft sends nothing after an entry whose term is unavailable, and
+// does not commit it; such an entry is of an earlier term.
 func (s *storage) Term(i uint64) (uint64, error) {
-	term, err := s.Log.Term(i)
-	return term, s.record(err)
+	if !s.leads() {
+		term, err := s.Log.Term(i)
+		return term, s.record(err)
+	}
+	if term, ok := s.core.knownTerm(seglog.Index(i)); ok {
+		return term, nil
+	}
+	return 0, raft.ErrUnavailable
 }
 
-// Snapshot implements raft.Storage.
+// Snapshot implements raft.Storage. Raft calls it when it cannot send entries to a follower.
 func (s *storage) Snapshot() (*pb.Snapshot, error) {
-	snapshot, err := s.Log.Snapshot()
-	return snapshot, s.record(err)
+	s.core.catchUp.active = true
+	return nil, raft.ErrSnapshotTemporarilyUnavailable
 }
 
 // record remembers the first error that Raft does not expect.

@@ -81,11 +81,6 @@ func (h CoreHooks) Settled() bool { return h.c.settled() }
 // AppliedTerm returns the term of the last applied entry.
 func (h CoreHooks) AppliedTerm() batch.Term { return h.c.appliedTerm }
 
-// ActiveAt returns when a voter was last caught up or made progress.
-func (h CoreHooks) ActiveAt(voter seglog.ReplicaID) time.Time {
-	return h.c.followers.peer(uint64(voter)).activeAt
-}
-
 // Validate returns why a message from another replica would be dropped, or nil.
 func (h CoreHooks) Validate(m *pb.Message) error { return h.c.validate(m) }
 

@@ -24,7 +24,7 @@ func (c *Core) receive(now time.Time, messages []*pb.Message) error {
 			c.warnDropped(now, m, err)
 			continue
 		}
-		c.recordMessage(m)
+		c.recordMessage(now, m)
 		c.retrySplitVote(now, m)
 		err := c.storage.guard(func() error {
 			_ = c.node.Step(m) // only local proposals can be rejected

@@ -1,0 +1,112 @@
+package partition
+
+import (
+	"testing"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+)
+
+// sharedBudget is several partitions that node 1 leads with one budget. Node 3 is behind in all of
+// them, and the leader's reads do not finish until the test lets them.
+type sharedBudget struct {
+	budget     *raftgroup.CatchUpBudget
+	partitions []*cluster
+	reads      [][]func() // unfinished, by partition
+	hung       []bool
+}
+
+func newSharedBudget(t *testing.T, partitions int) *sharedBudget {
+	s := &sharedBudget{budget: raftgroup.NewCatchUpBudget(nil), reads: make([][]func(), partitions), hung: make([]bool, partitions)}
+	for i := range partitions {
+		c := newCluster(t, 210, func(c *cluster) {
+			if c.budget = s.budget; i > 0 {
+				c.clock = s.partitions[0].clock
+			}
+		})
+		s.partitions = append(s.partitions, c)
+		l := c.leader()
+		c.nodes[2].kill(true)
+		l.p.ReportUnreachable(3)
+		l.storeBatches(3, 100)
+		c.nodes[2].start()
+		step := l.step
+		s.hung[i], l.step = true, func() bool {
+			worked := step()
+			if s.reads[i], l.jobs = append(s.reads[i], l.jobs...), nil; !s.hung[i] {
+				s.reads[i], l.jobs = nil, s.reads[i]
+			}
+			return worked
+		}
+	}
+	t.Cleanup(func() { clear(s.hung) })
+	return s
+}
+
+// advance ticks all partitions for d.
+func (s *sharedBudget) advance(d time.Duration) {
+	for ; d > 0; d -= 100 * time.Millisecond {
+		s.partitions[0].clock.Advance(100 * time.Millisecond)
+		for _, c := range s.partitions {
+			for _, n := range c.nodes {
+				if !n.stopped {
+					n.p.Tick()
+				}
+			}
+			c.run()
+		}
+	}
+}
+
+func (s *sharedBudget) want(t *testing.T, active, waiting int) {
+	t.Helper()
+	if got := s.budget.Stats(); got.Active != active || got.Waiting != waiting {
+		t.Fatalf("budget = %+v, want %d active and %d waiting", got, active, waiting)
+	}
+}
+
+// Four partitions read at a time. Those whose reads hang keep serving, and lose their turn.
+func TestHungCatchUpReadsStopNothingElse(t *testing.T) {
+	s := newSharedBudget(t, 6)
+	s.advance(time.Second)
+	s.want(t, 4, 2)
+	s.hung[4], s.hung[5] = false, false
+	s.advance(2 * time.Second)
+	for i, c := range s.partitions {
+		if caughtUp := c.nodes[2].hasAllOf(c.nodes[0]); caughtUp == s.hung[i] {
+			t.Errorf("partition %d: caught up = %v, read hangs = %v", i, caughtUp, s.hung[i])
+		}
+		c.nodes[0].storeBatches(1, 100)
+	}
+	s.want(t, 0, 0)
+}
+
+// A partition that cannot commit without the lagging follower is the next to read.
+func TestPartitionThatCannotCommitCatchesUpFirst(t *testing.T) {
+	s := newSharedBudget(t, 7)
+	s.advance(500 * time.Millisecond)
+	last := s.partitions[6]
+	last.nodes[1].kill(true)
+	p := last.nodes[0].submit(sequence(0), -1)
+	s.advance(200 * time.Millisecond)
+	s.want(t, 4, 3)
+	s.hung[0], s.hung[6] = false, false
+	s.advance(200 * time.Millisecond)
+	if !p.ended() || p.ack.Err != nil {
+		t.Errorf("batch has ended = %v with %+v, want success", p.ended(), p.ack)
+	}
+}
+
+// Claims end with their follower's process and with leadership.
+func TestCatchUpClaimsAreReleased(t *testing.T) {
+	s := newSharedBudget(t, 6)
+	s.advance(500 * time.Millisecond)
+	s.partitions[5].nodes[2].kill(true)
+	s.advance(100 * time.Millisecond)
+	s.want(t, 4, 1)
+	for _, c := range s.partitions[:2] {
+		c.nodes[0].p.TransferLeadership(replicaOf(2))
+	}
+	s.advance(200 * time.Millisecond)
+	s.want(t, 3, 0)
+}

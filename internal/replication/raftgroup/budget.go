@@ -1,0 +1,226 @@
+package raftgroup
+
+import (
+	"container/list"
+	"slices"
+	"sync"
+	"time"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+const (
+	// roundBytes is how much a leader reads for a follower at a time. The last message of a round
+	// may exceed it, and so may a snapshot.
+	roundBytes = 4 << 20
+	// peerBudgetBytes limits the rounds that are being read or are unacknowledged, for one peer.
+	peerBudgetBytes = 4 * roundBytes
+	// minRoundBytes is the least that a round is charged, which limits the number of small rounds.
+	minRoundBytes = 128 << 10
+	// claimTimeout is how long a round keeps its share of the budget without progress.
+	claimTimeout = 2 * time.Second
+	// maxReads limits the running reads for one peer, including those that have outlived their
+	// claims.
+	maxReads = 16
+	// urgentStreak is how many urgent claims are granted in a row while others wait.
+	urgentStreak = 7
+	// pollInterval is how often waiting claims look for expired ones and for room in the transport.
+	pollInterval = 100 * time.Millisecond
+)
+
+// BulkPeers carries catch-up traffic, so that it neither delays nor displaces other messages.
+type BulkPeers interface {
+	// SendBulk is like Peers.Send. Its messages are delivered in order and after the appends that
+	// were passed to Send earlier, but later appends may overtake them.
+	SendBulk(group seglog.GroupID, messages []*pb.Message)
+	// BulkBytes returns the bytes passed to SendBulk that are still queued for a node.
+	BulkBytes(node uint32) int
+}
+
+// CatchUpBudget limits what the leaders on one node read for lagging followers, per peer node. A
+// leader claims one round at a time and then queues again, so the Raft groups take turns. It is
+// safe for concurrent use.
+type CatchUpBudget struct {
+	bulk BulkPeers
+
+	mu    sync.Mutex
+	peers []*peerBudget
+	stats CatchUpStats
+}
+
+// CatchUpStats describes a CatchUpBudget, summed over all peers.
+type CatchUpStats struct {
+	// Waiting and Active are the followers that wait for a round, and that have one.
+	Waiting, Active int
+	// ReadBytes counts the bytes of the entries and snapshots that were read.
+	ReadBytes int64
+	// Stalls counts the rounds that were lost or made no progress for 2 s.
+	Stalls int64
+	// Cutoffs counts how often a leader deleted entries that a follower still needed.
+	Cutoffs int64
+}
+
+type peerBudget struct {
+	node           uint32
+	urgent, normal list.List // of waiting *claim, oldest first
+	streak         int       // urgent claims granted since the last normal one
+	active         []*claim
+	bytes          int // charged to active
+	reads          int
+	polled         time.Time
+}
+
+// claim is a leader's request for one round. The budget's lock guards its fields.
+type claim struct {
+	peer *peerBudget
+	wake func() // called when the claim is granted; must not block
+	// place is the claim's element in queue, or nil once it is granted or released.
+	queue *list.List
+	place *list.Element
+
+	bytes    int
+	deadline time.Time
+}
+
+// NewCatchUpBudget returns a budget whose traffic goes through bulk, or through each replica's
+// Config.Peers if bulk is nil.
+func NewCatchUpBudget(bulk BulkPeers) *CatchUpBudget { return &CatchUpBudget{bulk: bulk} }
+
+// Stats returns the current statistics, or zeros for a nil budget.
+func (b *CatchUpBudget) Stats() CatchUpStats {
+	if b == nil {
+		return CatchUpStats{}
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	s := b.stats
+	for _, p := range b.peers {
+		s.Waiting += p.urgent.Len() + p.normal.Len()
+		s.Active += len(p.active)
+	}
+	return s
+}
+
+func (b *CatchUpBudget) count(change func(*CatchUpStats)) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	change(&b.stats)
+}
+
+// claim queues a claim for a round to a node. The caller must release it.
+func (b *CatchUpBudget) claim(now time.Time, node uint32, urgent bool, wake func()) *claim {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	at := slices.IndexFunc(b.peers, func(p *peerBudget) bool { return p.node == node })
+	if at < 0 {
+		at, b.peers = len(b.peers), append(b.peers, &peerBudget{node: node})
+	}
+	c := &claim{peer: b.peers[at], wake: wake}
+	c.enqueue(urgent)
+	b.grant(now, c.peer)
+	return c
+}
+
+// enqueue moves the claim to the end of the queue for its urgency, unless it is in that queue.
+func (c *claim) enqueue(urgent bool) {
+	queue := &c.peer.normal
+	if urgent {
+		queue = &c.peer.urgent
+	}
+	if queue != c.queue {
+		c.dequeue()
+		c.queue, c.place = queue, queue.PushBack(c)
+	}
+}
+
+func (c *claim) dequeue() {
+	if c.place != nil {
+		c.queue.Remove(c.place)
+		c.queue, c.place = nil, nil
+	}
+}
+
+// beginRead reports whether c is granted. If so, the caller must read and then call endRead.
+// Otherwise it must ask again when woken and on every tick.
+func (b *CatchUpBudget) beginRead(now time.Time, c *claim, urgent bool) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if c.bytes == 0 && (urgent || c.place == nil) { // promoted, or expired before it was used
+		c.enqueue(urgent)
+	}
+	if p := c.peer; c.bytes == 0 && now.Sub(p.polled) >= pollInterval {
+		b.grant(now, p)
+	}
+	if c.bytes > 0 {
+		c.peer.reads++
+	}
+	return c.bytes > 0
+}
+
+// endRead charges c with the bytes that were read instead of a full round.
+func (b *CatchUpBudget) endRead(now time.Time, c *claim, bytes int) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	c.peer.reads--
+	b.stats.ReadBytes += int64(bytes)
+	if c.bytes > 0 {
+		c.charge(max(bytes, minRoundBytes))
+		c.deadline = now.Add(claimTimeout)
+	}
+	b.grant(now, c.peer)
+}
+
+// extend postpones the expiry of c because its follower has made progress.
+func (b *CatchUpBudget) extend(now time.Time, c *claim) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	c.deadline = now.Add(claimTimeout)
+}
+
+// release ends a claim, whether it is waiting, granted or expired.
+func (b *CatchUpBudget) release(now time.Time, c *claim) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	c.dequeue()
+	c.charge(0)
+	b.grant(now, c.peer)
+}
+
+func (c *claim) charge(bytes int) {
+	c.peer.bytes += bytes - c.bytes
+	c.bytes = bytes
+}
+
+// grant expires claims and grants as many waiting ones as fit. Expiry does not depend on the
+// claim's owner, whose loop or read may hang.
+func (b *CatchUpBudget) grant(now time.Time, p *peerBudget) {
+	p.polled = now
+	p.active = slices.DeleteFunc(p.active, func(c *claim) bool {
+		if c.bytes > 0 && now.After(c.deadline) {
+			b.stats.Stalls++
+			c.charge(0)
+		}
+		return c.bytes == 0
+	})
+	for p.urgent.Len()+p.normal.Len() > 0 && b.hasRoom(p) {
+		queue := &p.urgent
+		if p.streak++; p.urgent.Len() == 0 || p.streak > urgentStreak && p.normal.Len() > 0 {
+			queue, p.streak = &p.normal, 0
+		}
+		c := queue.Front().Value.(*claim)
+		c.dequeue()
+		c.charge(roundBytes)
+		c.deadline = now.Add(claimTimeout)
+		p.active = append(p.active, c)
+		c.wake()
+	}
+}
+
+// hasRoom reports whether another round fits. On a slow link the bytes of expired claims are still
+// in the transport.
+func (b *CatchUpBudget) hasRoom(p *peerBudget) bool {
+	return p.bytes+roundBytes <= peerBudgetBytes && p.reads < maxReads &&
+		(b.bulk == nil || b.bulk.BulkBytes(p.node) < peerBudgetBytes)
+}

@@ -1,0 +1,350 @@
+package raftgroup
+
+import (
+	"errors"
+	"time"
+
+	"go.etcd.io/raft/v3"
+	pb "go.etcd.io/raft/v3/raftpb"
+	"go.etcd.io/raft/v3/tracker"
+
+	"github.com/oncemq/oncemq/internal/base/loglimit"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+const (
+	// confirmInterval is how often a follower is asked whether unacknowledged entries have arrived.
+	confirmInterval = 500 * time.Millisecond
+	// maxSilence is how recently a follower must have responded for anything to be read for it.
+	maxSilence = time.Second
+	// The wait after a lost round doubles from resendDelay up to maxLossBackoff, or up to
+	// maxUrgentLossBackoff if writes depend on the follower.
+	maxLossBackoff       = 10 * time.Second
+	maxUrgentLossBackoff = time.Second
+)
+
+// catchUp sends stored entries and snapshots to the followers that are behind (invariant 11).
+//
+// Raft would read for them on the loop goroutine, whenever it probes and whether or not the message
+// can be sent. So storage gives it nothing for such a follower, and the Core sends the same
+// messages itself, in rounds that a CatchUpBudget grants and a background job reads. Raft sees only
+// the responses, and takes over when a round has reached the end of the log.
+type catchUp struct {
+	budget *CatchUpBudget
+	// background runs job on another goroutine, and then the task that it returns on the loop.
+	background func(job func() task)
+	clock      Clock
+	wake       func()
+	// active is set while the followers need attention after each turn.
+	active bool
+	// out holds the messages for the budget's BulkPeers.
+	out     []*pb.Message
+	lossLog loglimit.Limiter
+}
+
+// stream is a leader's record of what it has sent to one follower in this term.
+type stream struct {
+	// behind is set while only catchUp reads for the follower. liveAt is when it was last cleared.
+	behind          bool
+	liveAt, heardAt time.Time
+
+	// last is the last entry sent, or 0 if it is known to be lost. lastTerm is its term, and
+	// lastPrev the index that precedes its message.
+	last, lastPrev seglog.Index
+	lastTerm       uint64
+	confirmAt      time.Time // when to ask whether last has arrived
+	probe          sentAppend
+
+	claim   *claim
+	reading bool
+	read    *round // read and not sent yet
+	// inRound is set until the last round is acknowledged or lost. final means that it reached the
+	// end of the stored log. snapshot means that the transport has not finished sending it.
+	inRound, final, snapshot bool
+
+	// losses counts the rounds that were lost since the follower's last progress.
+	losses uint
+	lostAt time.Time
+	acked  seglog.Index // the last entry that the follower has acknowledged
+}
+
+// round is the result of one read. Its messages lack the fields that depend on Raft's state.
+type round struct {
+	messages []*pb.Message
+	bytes    int
+	final    bool
+	err      error
+}
+
+func (l *Loop[S]) newCatchUp(budget *CatchUpBudget, spawn func(func())) catchUp {
+	if budget == nil {
+		budget = NewCatchUpBudget(nil)
+	}
+	if spawn == nil {
+		spawn = func(job func()) { l.host.Background(job) }
+	}
+	return catchUp{
+		budget: budget, clock: l.clock, wake: l.box.wake, lossLog: loglimit.Limiter{Interval: warnInterval},
+		background: func(job func() task) { spawn(func() { l.box.post(job()) }) },
+	}
+}
+
+// recordSent notes a message with entries or a snapshot.
+func (s *stream) recordSent(m *pb.Message) {
+	if entries := m.GetEntries(); len(entries) > 0 {
+		e := entries[len(entries)-1]
+		s.last, s.lastTerm, s.lastPrev = seglog.Index(e.GetIndex()), e.GetTerm(), seglog.Index(m.GetIndex())
+		return
+	}
+	meta := m.GetSnapshot().GetMetadata()
+	s.last, s.lastTerm, s.lastPrev = seglog.Index(meta.GetIndex()), meta.GetTerm(), seglog.Index(meta.GetIndex())
+	s.snapshot = true
+}
+
+// responsive reports whether the follower has sent a message lately.
+func (v *peerProgress) responsive(now time.Time) bool {
+	return !v.down && now.Sub(v.heardAt) <= maxSilence
+}
+
+// fallBehind stops Raft's reads for a follower that may lack any number of entries.
+func (c *Core) fallBehind(v *peerProgress) {
+	if c.termStart > 0 {
+		v.behind, v.confirmAt, v.probe, c.catchUp.active = true, noTime, sentAppend{}, true
+	}
+}
+
+// recordAppendResponse ends a round, before Raft steps the response m and reads what follows.
+// Appends arrive in order, so a rejection of the last one shows that nothing is in flight.
+func (c *Core) recordAppendResponse(now time.Time, v *peerProgress, m *pb.Message) {
+	index := seglog.Index(m.GetIndex())
+	if m.GetReject() {
+		c.fallBehind(v)
+		if index >= v.lastPrev && !v.snapshot {
+			c.loseRound(now, v)
+		}
+		return
+	}
+	if index > v.acked {
+		v.acked, v.losses = index, 0
+		if v.inRound {
+			c.catchUp.budget.extend(now, v.claim)
+		}
+	}
+	if v.inRound && index >= v.last {
+		c.releaseClaim(now, v)
+		if v.snapshot = false; v.final {
+			v.behind, v.liveAt = false, now
+		}
+	}
+}
+
+// loseRound records that nothing which was sent to a follower is still in flight.
+func (c *Core) loseRound(now time.Time, v *peerProgress) {
+	if v.last = 0; !v.inRound {
+		return
+	}
+	c.releaseClaim(now, v)
+	v.losses, v.lostAt = v.losses+1, now
+	c.catchUp.budget.count(func(s *CatchUpStats) { s.Stalls++ })
+	if v.losses < 3 { // a broken connection loses one
+		return
+	}
+	if suppressed, ok := c.catchUp.lossLog.Allow(now); ok {
+		c.logger.Warn("follower does not accept catch-up entries; backing off",
+			"follower", nodeOf(v.id), "match", v.acked, "suppressed", suppressed)
+	}
+}
+
+// snapshotSent handles the transport's report about a snapshot.
+func (c *Core) snapshotSent(now time.Time, to uint64, ok bool) {
+	v := c.followers.peer(to)
+	if v == nil || !v.snapshot {
+		return
+	}
+	if v.snapshot = false; !ok {
+		c.loseRound(now, v)
+	}
+}
+
+func (c *Core) releaseClaim(now time.Time, v *peerProgress) {
+	if v.claim != nil {
+		c.catchUp.budget.release(now, v.claim)
+	}
+	v.claim, v.inRound = nil, false
+}
+
+// stopCatchUp releases the claims of a leader that steps down or goes offline.
+func (c *Core) stopCatchUp() {
+	for i := range c.followers.peers {
+		v := &c.followers.peers[i]
+		c.releaseClaim(c.now, v)
+		v.stream = stream{}
+	}
+	c.catchUp.active = false
+}
+
+// advanceCatchUp takes the next step for each follower that is behind. Raft must have no output
+// left, so that the Core's term and role are current. An error is that of a failed read.
+func (c *Core) advanceCatchUp(now time.Time) (err error) {
+	if !c.catchUp.active || c.termStart == 0 {
+		return nil
+	}
+	c.catchUp.active = false
+	c.node.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
+		if v := c.followers.peer(id); v != nil && id != uint64(c.id) && err == nil {
+			err = c.advanceStream(now, v, &p)
+			c.catchUp.active = c.catchUp.active || v.behind
+		}
+	})
+	return err
+}
+
+func (c *Core) advanceStream(now time.Time, v *peerProgress, p *tracker.Progress) error {
+	next, stored := seglog.Index(p.Next), max(c.applied, c.followers.flushed)
+	compacted := next < c.log.RetainedFrom()
+	if (p.State == tracker.StateProbe || !v.behind) && !compacted && v.responsive(now) {
+		if err := c.loadTerm(next - 1); err != nil {
+			return err
+		}
+	}
+	switch v.behind = v.behind || compacted; {
+	case !v.behind || v.reading:
+	case v.read != nil:
+		return c.sendRound(now, v)
+	case v.last > seglog.Index(p.Match) && (v.inRound || next <= stored):
+		c.confirm(now, v)
+	case p.State == tracker.StateReplicate && next > stored && c.followers.flushed > 0:
+		c.releaseClaim(now, v) // Raft has the rest in memory
+		v.behind, v.liveAt = false, now
+	case v.responsive(now) && (compacted || p.State == tracker.StateReplicate && next <= stored):
+		c.beginRound(now, v, next, stored)
+	default:
+		c.releaseClaim(now, v)
+	}
+	return nil
+}
+
+// confirm sends an empty append after the last entry sent. The follower accepts it if that entry
+// has arrived and rejects it otherwise, so no entry is read again while it may be in flight.
+func (c *Core) confirm(now time.Time, v *peerProgress) {
+	if !v.inRound {
+		c.releaseClaim(now, v)
+	}
+	if v.snapshot || now.Before(v.confirmAt) || !v.responsive(now) {
+		return
+	}
+	v.confirmAt = now.Add(confirmInterval)
+	c.sendCatchUp(v, &pb.Message{Type: pb.MsgApp.Enum(), Index: new(uint64(v.last)), LogTerm: new(v.lastTerm)})
+}
+
+// beginRound starts to read the entries from next to at most stored, once the budget allows it.
+// After a loss it reads a single entry, since the follower may be dropping them all.
+func (c *Core) beginRound(now time.Time, v *peerProgress, next, stored seglog.Index) {
+	k, urgent := &c.catchUp, c.writesDependOn(now, v)
+	limit, backoff := roundBytes, maxLossBackoff
+	if urgent {
+		backoff = maxUrgentLossBackoff
+	}
+	if v.losses > 0 {
+		if limit = 1; v.losses > 1 && now.Sub(v.lostAt) < min(resendDelay<<min(v.losses-2, 10), backoff) {
+			return
+		}
+	}
+	if v.inRound { // the follower had all of it already
+		c.releaseClaim(now, v)
+	}
+	if v.claim == nil {
+		v.claim = k.budget.claim(now, nodeOf(v.id), urgent, k.wake)
+	}
+	if !k.budget.beginRead(now, v.claim, urgent) {
+		return
+	}
+	v.reading = true
+	log, budget, clock, claim, id := c.log, k.budget, k.clock, v.claim, v.id
+	k.background(func() task {
+		r := readRound(log, next, stored, limit)
+		budget.endRead(clock.Now(), claim, r.bytes)
+		return func(time.Time) {
+			if v := c.followers.peer(id); v != nil && v.claim == claim { // else the term has ended
+				v.reading, v.read = false, r
+			}
+		}
+	})
+}
+
+// writesDependOn reports whether writes wait for a follower, or are rejected until it has caught
+// up.
+func (c *Core) writesDependOn(now time.Time, v *peerProgress) bool {
+	if c.MajoritySuffices() && c.applied == c.lastIndex {
+		return false
+	}
+	current := 1
+	for i := range c.followers.peers {
+		o := &c.followers.peers[i]
+		if o != v && o.id != uint64(c.id) && !o.behind && now.Sub(o.caughtUpAt) <= maxSilence {
+			current++
+		}
+	}
+	return current < max(len(c.voters)/2+1, c.MinISR())
+}
+
+// readRound reads about limit bytes of the entries from next to last, or the oldest snapshot if the
+// log starts after next. It runs outside the loop.
+func readRound(log *raftlog.Log, next, last seglog.Index, limit int) *round {
+	r := &round{}
+	if next < log.RetainedFrom() {
+		snapshot, err := log.Snapshot()
+		r.messages, r.err = []*pb.Message{{Type: pb.MsgSnap.Enum(), Snapshot: snapshot}}, err
+		r.bytes = len(snapshot.GetData())
+		return r
+	}
+	term, err := log.Term(uint64(next - 1))
+	for err == nil && next <= last && r.bytes < limit && len(r.messages) < maxInflight {
+		var entries []*pb.Entry
+		if entries, err = log.ReadEntries(next, last+1, min(limit-r.bytes, maxMessageBytes)); err != nil {
+			break
+		}
+		r.messages = append(r.messages, &pb.Message{
+			Type: pb.MsgApp.Enum(), Index: new(uint64(next - 1)), LogTerm: new(term), Entries: entries,
+		})
+		for _, e := range entries {
+			r.bytes += len(e.GetData())
+		}
+		next, term = next+seglog.Index(len(entries)), entries[len(entries)-1].GetTerm()
+	}
+	if r.final = next > last; !errors.Is(err, raft.ErrCompacted) { // the next round is a snapshot
+		r.err = err
+	}
+	return r
+}
+
+// sendRound sends the round that was read for a follower.
+func (c *Core) sendRound(now time.Time, v *peerProgress) error {
+	r := v.read
+	if v.read = nil; r.err != nil || len(r.messages) == 0 {
+		c.releaseClaim(now, v)
+		return r.err
+	}
+	for _, m := range r.messages {
+		v.recordSent(m)
+		c.sendCatchUp(v, m)
+	}
+	v.inRound, v.final, v.confirmAt = true, r.final, now.Add(confirmInterval)
+	return nil
+}
+
+// sendCatchUp completes m and sends it to a follower.
+func (c *Core) sendCatchUp(v *peerProgress, m *pb.Message) {
+	m.From, m.To, m.Term = new(uint64(c.id)), new(v.id), new(uint64(c.term))
+	if m.GetType() == pb.MsgApp {
+		m.Commit = new(uint64(c.applied))
+	}
+	switch {
+	case c.shouldDrop(m):
+	case c.catchUp.budget.bulk != nil:
+		c.catchUp.out = append(c.catchUp.out, m)
+	default:
+		c.out = append(c.out, m)
+	}
+}

@@ -1,0 +1,73 @@
+package raftgroup
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"go.etcd.io/raft/v3"
+
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// maxTermRuns limits the runs that a leader remembers. Each lagging follower needs one at a time.
+const maxTermRuns = 16
+
+// storedTerms holds what a leader knows about the terms of its entries. Raft asks for the term
+// before a follower's next entry at every heartbeat, which in a sealed segment is a disk read.
+type storedTerms struct {
+	runs    []raftlog.TermRun // oldest first
+	loading bool
+	err     error // of the last load
+}
+
+func (t *storedTerms) add(run raftlog.TermRun) {
+	if len(t.runs) == maxTermRuns {
+		t.runs = slices.Delete(t.runs, 0, 1)
+	}
+	t.runs = append(t.runs, run)
+}
+
+// knownTerm returns the term of a leader's stored entry if that takes no disk read.
+func (c *Core) knownTerm(i seglog.Index) (term uint64, ok bool) {
+	if i >= c.termStart {
+		return uint64(c.term), true
+	}
+	t := &c.followers.terms
+	for _, run := range t.runs {
+		if run.First <= i && i <= run.Last {
+			return uint64(run.Term), true
+		}
+	}
+	run, ok := c.log.KnownTermRun(i)
+	if ok && run.First < run.Last {
+		t.add(run)
+	}
+	return uint64(run.Term), ok
+}
+
+// loadTerm reads the term of entry i in the background unless it is known, so that Raft can probe
+// there after the next heartbeat. It returns the error of an earlier load.
+func (c *Core) loadTerm(i seglog.Index) error {
+	t := &c.followers.terms
+	if _, known := c.knownTerm(i); known || t.loading || t.err != nil {
+		return t.err
+	}
+	t.loading = true
+	log, term := c.log, c.term
+	c.catchUp.background(func() task {
+		run, err := log.ReadTermRun(i)
+		return func(time.Time) {
+			if c.term != term {
+				return
+			}
+			if t.loading = false; err == nil {
+				t.add(run)
+			} else if !errors.Is(err, raft.ErrCompacted) {
+				t.err = err
+			}
+		}
+	})
+	return nil
+}
