@@ -52,6 +52,7 @@ type instantPartition struct {
 
 func (p *instantPartition) Submit(s *partition.Submission) error {
 	p.next++
+	s.Claim.Release()
 	s.Done.ReleaseBuffer()
 	s.Done.Done(partition.Ack{Base: p.next})
 	return nil

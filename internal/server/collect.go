@@ -3,7 +3,6 @@ package server
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
@@ -57,13 +56,16 @@ func (s *Server) Collect(to chan<- prometheus.Metric) {
 // namedBudget is a budget with its metric label value.
 type namedBudget struct {
 	name   string
-	budget *memlimit.Budget
+	budget interface {
+		Reserved() int64
+		Limit() int64
+	}
 }
 
 func namedBudgets(b *request.Budgets) []namedBudget {
 	return []namedBudget{
 		{"produce", &b.Produce}, {"produce_large_begun", &b.ProduceLargeStart}, {"produce_large", &b.ProduceLarge}, {"produce_partitions", &b.ProducePartitions},
-		{"produce_recompressed", &b.Recompressed},
+		{"produce_recompressed", &b.Recompressed}, {"produce_accepted", &b.Partitions},
 		{"request", &b.Requests}, {"group_assignments", &b.RequestsLarge}, {"request_decoded", &b.Decoded}, {"request_decoded_large", &b.DecodedLarge},
 		{"answer", &b.Responses}, {"answer_large", &b.ResponsesLarge},
 	}

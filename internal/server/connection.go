@@ -77,6 +77,8 @@ type connection struct {
 	outstanding    outstanding
 	written        chan struct{} // closed when the writer goroutine exits
 	seenPartitions map[partitionKey]int
+	share          *memlimit.Client // what its batches hold of Budgets.Partitions; outlives it
+	skipped        map[producerKey]skippedBatch
 
 	// These fields are safe for use by any goroutine.
 	activity    connActivity
@@ -90,6 +92,7 @@ func newConnection(s *Server, g *connections, nc net.Conn, ctx context.Context, 
 	return &connection{
 		server: s, nc: nc, ctx: ctx, stopping: stopping, ticks: &g.ticks,
 		in:             bufio.NewReaderSize(nc, readAhead),
+		share:          new(memlimit.Client),
 		seenPartitions: make(map[partitionKey]int),
 		watch:          callWatch{aborted: make(chan struct{})},
 		aborted:        make(chan struct{}),
@@ -292,7 +295,7 @@ func (c *connection) rejectFrame(size int, supported bool, tooLarge error) error
 
 func (c *connection) newCall() request.Call {
 	return request.Call{
-		Env: c.server.Env, Ctx: c.ctx, Stopping: c.stopping, Closed: c.aborted,
+		Env: c.server.Env, Ctx: c.ctx, Stopping: c.stopping, Closed: c.aborted, Holdings: &c.watch.holdings,
 		Prefix: c.prefix, RemoteAddr: c.nc.RemoteAddr(), Out: c.out[:0], Plain: c.plain(),
 	}
 }

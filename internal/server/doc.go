@@ -7,7 +7,7 @@
 // requests are pipelined: their batches enter the partitions' mailboxes in that order, and a writer
 // goroutine sends the responses in the same order.
 //
-//	socket → frame → wire.ParseProduce → batch.CheckProduce → queue, Submit  (reader)
+//	socket → frame → wire.ParseProduce → batch.CheckProduce → claim, Submit  (reader)
 //	                                                   Done ← partition's goroutine
 //	socket ← wire.ProduceEncoder ← one result per partition                  (writer)
 //
@@ -30,18 +30,22 @@
 //     the buffer is reused. Nothing else refers to a frame once its request is parsed.
 //  4. A connection's memory is limited: a frame by its API's size limit, the frame's buffer by the
 //     bytes received so far, in-flight produce requests by count and bytes, and accepted batches by
-//     the partition. At a limit the connection is not read. Fetch sessions belong to no connection
+//     their shares. At a limit the connection is not read. Fetch sessions belong to no connection
 //     and are limited as a whole, by count and bytes.
 //  5. The memory of all connections together is limited (request.Budgets): requests, decoded
 //     requests and responses. At a limit a request waits, before it is read or before its response
-//     is built; it never fails. It waits for the disk, for requests that do not wait for an earlier
-//     budget, or for clients, and connReaper limits the wait for a client.
+//     is built; it never fails. It waits for requests that do not wait for an earlier budget, or
+//     for clients, and connReaper limits the wait for a client.
 //  6. A connection is closed as idle only between requests, with none in flight.
 //  7. A closed connection logs exactly one line with the reason. Exceptions: the client or network
 //     closed it between requests or during a response, the server is stopping, or connReaper closed
 //     it, which logs one summary line. These lines are rate-limited (Server.closeLog).
 //  8. A client that hangs up holds its connection for a bounded time (callWatch). Every request that
 //     it sent completely is still executed, as long as the responses can be written.
+//  9. Only accepted batches hold shared memory for as long as a Raft group takes, and their
+//     partition, topic and connection each hold only a share (request.Budgets.Partitions). A request
+//     that waits for a Raft group or for a share ends at its deadline or with its connection, and
+//     within seconds if others wait for its memory. It then releases all that it holds.
 //
 // The package has no state outside Server and reads only the clock it is given; timers come from
 // package time. What it needs from the node is declared in request/backend.go.

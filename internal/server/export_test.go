@@ -9,6 +9,9 @@ import (
 // Exported for the tests in package server_test.
 const (
 	FirstStep             = firstStep
+	HangUpAfter           = hangUpAfter
+	ShareWaitMax          = shareWaitMax
+	SlowShare             = slowShare
 	OutstandingMax        = outstandingMax
 	ProducedBytes         = producedBytes
 	ReadProgressBytes     = readProgressBytes
@@ -19,7 +22,7 @@ const (
 
 // FrameOf returns the request frame that holds the batch of s.
 func FrameOf(s *partition.Submission) *request.Frame {
-	return s.Done.(*producedPartition).call.frame
+	return s.Done.(*producedPartition).frame
 }
 
 // ServedKeys returns the APIs of the dispatch table.

@@ -7,10 +7,13 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// callWatch ends the waits of a request whose client has hung up. Nothing reads the socket while a
-// handler runs, so the reaper probes the sockets of requests that have run for a whole tick.
+// callWatch ends the waits of a request whose client has hung up, or that keeps other requests
+// waiting for memory. Nothing reads the socket while a handler runs, so the reaper probes the
+// sockets of requests that have run for a whole tick.
 //
 // TCP does not tell a client that is gone from one that closed only its sending side. A hang-up
 // therefore does not close the connection: the handler responds early, and the requests that the
@@ -21,6 +24,8 @@ type callWatch struct {
 	aborted chan struct{} // Call.Aborted; reused until it is closed
 	reads   bool          // the running request reads logs
 	final   bool          // the connection is closed
+
+	holdings request.Holdings // of the running request
 }
 
 // begin records the start of a request and returns its Call.Aborted.
@@ -39,15 +44,21 @@ func (w *callWatch) end() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.since = 0
+	w.holdings.Clear()
 }
 
 // probe ends the waits of a request that has run for a whole tick, if the client of nc has hung up.
-func (w *callWatch) probe(nc net.Conn, now int64) {
+// It also ends them if the request must give way, and reports that. Call it once per tick.
+func (w *callWatch) probe(nc net.Conn, now int64) (preempted bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.since > 0 && now-w.since > 1 && !closed(w.aborted) && hungUp(nc) {
+	if w.since == 0 || closed(w.aborted) {
+		return false
+	}
+	if preempted = w.holdings.Tick(); preempted || now-w.since > 1 && hungUp(nc) {
 		close(w.aborted)
 	}
+	return preempted
 }
 
 // stuckReading ends the waits of a request that reads logs and has run for a whole tick. It reports

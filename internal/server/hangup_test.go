@@ -38,7 +38,7 @@ func TestHangUpFreesConnectionSlot(t *testing.T) {
 		{longFetch(), 2 * time.Second},
 		{join, 2 * time.Second},
 		{create, 13 * time.Second},
-		{produce, server.StallTimeout + 2*time.Second},
+		{produce, 2 * time.Second},
 	} {
 		t.Run(kmsg.NameForKey(x.req.Key()), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

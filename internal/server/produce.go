@@ -10,7 +10,6 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/partition"
-	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -26,24 +25,28 @@ const defaultProduceTimeout = 30 * time.Second
 // produceCall is one produce request, from the socket to its response.
 //
 // The reader goroutine fills it, queues it for the writer goroutine, and then submits its batches,
-// which blocks while a partition is at its limit. After that only the partitions modify it, each
-// its own producedPartition, which the writer reads once acked is set. Done may be called at any
-// time, even after the call has timed out (timeout_ms) or was dropped. That is safe because a call
-// is reused only if all its partitions have responded.
+// which waits while a partition's share is full. After that only the partitions modify it, each its
+// own producedPartition, which the writer reads once acked is set. Done may be called at any time,
+// even after the writer has given up on the call. That is safe because such a call is not reused.
 type produceCall struct {
-	prefix   wire.Prefix
-	acks     int16
-	timeout  time.Duration
-	deadline time.Time
-	size     int // frame size in bytes
-	frame    *request.Frame
-	metrics  *request.Metrics
-	// frameMem covers the frame, and later the partitions' copies of its batches. It is released
-	// when all partitions have responded. callMem covers the call itself and is released when users
-	// drops to 0. The two users are the partitions as a whole and the writer goroutine, which may
-	// finish much earlier (timeout_ms).
-	frameMem, callMem memlimit.Reservation
-	users             atomic.Int32
+	prefix  wire.Prefix
+	acks    int16
+	start   time.Time
+	timeout time.Duration
+	size    int            // frame size in bytes
+	frame   *request.Frame // nil once all batches are submitted
+	metrics *request.Metrics
+	// callMem covers the call itself and is released when users drops to 0. The two users are the
+	// partitions as a whole and the writer goroutine.
+	callMem memlimit.Reservation
+	users   atomic.Int32
+	// frameBudget and callBudget are those of the frame and of callMem; callBudget may be nil.
+	// buffers counts the submitted batches whose buffer is not released yet.
+	frameBudget, callBudget *memlimit.Budget
+	buffers                 atomic.Int32
+	// ended is set when the writer goroutine gives up, after waited.
+	ended  atomic.Bool
+	waited time.Duration
 
 	topics     []producedTopic
 	partitions []producedPartition // of all topics, in order
@@ -65,26 +68,38 @@ type producedTopic struct {
 type producedPartition struct {
 	call       *produceCall
 	index      int32
-	rejection  rejection // if it has a code, the batch is not submitted
+	topic      string             // name, for the log
+	key        memlimit.Partition // of its share
+	rejection  rejection          // if it has a code, the batch is not submitted
 	partition  request.Partition
 	submission partition.Submission
 	// invalid is the result if the submission is invalid and not a retry of a stored batch.
 	invalid rejection
 
 	// compression is the topic's, and plainBytes the uncompressed size of the records. frame holds
-	// the submitted batch. If that is a recompressed one, mem covers it until Done.
+	// the submitted batch. If that is a recompressed one, mem covers it.
 	compression partition.Compression
 	plainBytes  int
 	frame       *request.Frame
 	mem         memlimit.Reservation
 
-	ack   partition.Ack
-	acked atomic.Bool // ack is set
+	ack       partition.Ack
+	submitted atomic.Bool // the partition has accepted submission
+	acked     atomic.Bool // ack is set
 }
 
 // markInvalid makes the partition reject the batch with r, unless it has stored the batch before.
 func (p *producedPartition) markInvalid(r rejection) {
 	p.invalid, p.submission.Invalid = r, true
+}
+
+// claimBytes returns an upper bound on what the partition will need for the batch.
+func (p *producedPartition) claimBytes() int64 {
+	size := p.submission.Header.Size
+	if request.MustRecompress(p.submission.Header, p.compression) {
+		size = max(size, request.RecompressedBytesMax(p.plainBytes, p.compression))
+	}
+	return partition.ClaimBytes(size)
 }
 
 // takeBuffer gives the submission a reference to its batch, which it first converts to the topic's
@@ -106,12 +121,13 @@ func (p *producedPartition) takeBuffer(env *request.Env) {
 // ReleaseBuffer implements partition.Completion.
 func (p *producedPartition) ReleaseBuffer() {
 	p.frame.Release()
-	p.mem.Shrink(int64(p.submission.Header.Size)) // the partition's copy
+	p.mem.Release()
+	p.frame, p.submission.Batch = nil, nil
+	p.call.buffers.Add(-1)
 }
 
 // Done implements partition.Completion.
 func (p *producedPartition) Done(ack partition.Ack) {
-	p.mem.Release()
 	if errors.Is(ack.Err, partition.ErrInvalid) {
 		p.call.metrics.CountRejectedBatch(p.invalid.code)
 	} else {
@@ -124,9 +140,24 @@ func (p *producedPartition) Done(ack partition.Ack) {
 
 func (c *produceCall) closeOne() {
 	if c.open.Add(-1) == 0 {
-		c.frameMem.Release()
 		c.leave() // before signaling: the receiver may reuse the call
 		c.complete <- struct{}{}
+	}
+}
+
+// end gives up on the partitions that have not responded. The reader goroutine cancels those that
+// it submits later.
+func (c *produceCall) end(now time.Time) {
+	c.waited = min(now.Sub(c.start).Round(time.Millisecond), c.timeout)
+	c.ended.Store(true)
+	for i := range c.partitions {
+		c.partitions[i].cancel()
+	}
+}
+
+func (p *producedPartition) cancel() {
+	if p.submitted.Load() && !p.acked.Load() {
+		p.partition.Cancel(&p.submission)
 	}
 }
 
@@ -158,7 +189,7 @@ func (s *Server) recycle(call *produceCall) {
 	}
 	clear(call.topics)
 	clear(call.partitions)
-	call.topics, call.partitions, call.frame = call.topics[:0], call.partitions[:0], nil
+	call.topics, call.partitions = call.topics[:0], call.partitions[:0]
 	s.produceCalls.Put(call)
 }
 
@@ -187,10 +218,8 @@ func (c *connection) produce(size int) error {
 	if err != nil {
 		return err
 	}
-	call.frameMem, f.Mem = f.Mem, memlimit.Reservation{}
 	c.enqueue(call)
-	call.submit(c.server.Env)
-	return nil
+	return c.submit(call)
 }
 
 // newProduceCall parses a request and validates all that does not depend on partition state.
@@ -215,7 +244,7 @@ func (c *connection) newProduceCall(f *request.Frame, size int) (*produceCall, e
 	if call.timeout = time.Duration(req.TimeoutMillis) * time.Millisecond; call.timeout <= 0 {
 		call.timeout = defaultProduceTimeout
 	}
-	call.deadline = c.server.Now().Add(call.timeout)
+	call.start, call.frameBudget, call.callBudget = c.server.Now(), f.Mem.Budget(), producing.Budget()
 	call.open.Store(1)
 	call.users.Store(2)
 	check := produceCheck{server: c.server, topics: c.server.Resolver(c.ctx), call: call, req: req, seen: c.seenPartitions}
@@ -225,27 +254,4 @@ func (c *connection) newProduceCall(f *request.Frame, size int) (*produceCall, e
 	}
 	clear(c.seenPartitions)
 	return call, nil
-}
-
-// submit hands the batches to their partitions in order. It recompresses each only when its turn
-// comes, because together they may be far larger than the request.
-func (c *produceCall) submit(env *request.Env) {
-	for i := range c.partitions {
-		p := &c.partitions[i]
-		if p.rejection.code != errcode.None {
-			c.metrics.CountRejectedBatch(p.rejection.code)
-			continue
-		}
-		c.open.Add(1)
-		p.takeBuffer(env)
-		if err := p.partition.Submit(&p.submission); err != nil {
-			// The partition is closed because its topic was deleted; on shutdown, partitions close
-			// only after all connections. It did not accept this submission and calls neither
-			// ReleaseBuffer nor Done. It may have accepted the same batch earlier, and
-			// NOT_LEADER_OR_FOLLOWER does not deny that: clients just refresh their metadata.
-			p.ReleaseBuffer()
-			p.Done(partition.Ack{Base: -1, Err: raftgroup.ErrNotLeader})
-		}
-	}
-	c.closeOne()
 }

@@ -173,13 +173,12 @@ func TestLateAckAfterProduceTimeoutIsHarmless(t *testing.T) {
 			t.Errorf("response after %v, want 1.5s", took)
 		}
 		kafkatest.WantProduced(t, c.Receive(), "0:0@1,0")
-		producing := &h.Server.Budgets.ProducePartitions
-		if held := producing.Reserved(); held != 3*server.ProducedBytes {
-			t.Errorf("%d bytes reserved while a partition is pending, want 3*producedBytes", held)
+		if held, want := server.ReservedBytes(h.Server), partition.ClaimBytes(len(kafkatest.Plain(1, "late"))); held != want {
+			t.Errorf("%d bytes reserved after the timeout, want the %d of the pending batch", held, want)
 		}
 		slow.Finish(1)
 		synctest.Wait()
-		if held := producing.Reserved(); held != 0 {
+		if held := server.ReservedBytes(h.Server); held != 0 {
 			t.Errorf("%d bytes reserved after all partitions responded, want 0", held)
 		}
 		if slow.Status().HighWatermark != 1 {
@@ -477,8 +476,7 @@ func TestInFlightProducesAreLimited(t *testing.T) {
 	}
 }
 
-// A frame is freed exactly when the last partition releases its batch, whether or not the response
-// was sent.
+// A frame is freed exactly when the last partition releases its batch, which a timeout makes it do.
 func TestFrameIsFreedAfterLastBatchIsReleased(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := fakenode.New()
@@ -501,7 +499,7 @@ func TestFrameIsFreedAfterLastBatchIsReleased(t *testing.T) {
 		}{
 			{func() {}, 2},
 			{func() { p.Finish(1) }, 1},
-			{func() { kafkatest.WantProduced(t, c.Receive(), "0:0@0,0 1:7@-1,-1 2:3@-1,-1") }, 1},
+			{func() { kafkatest.WantProduced(t, c.Receive(), "0:0@0,0 1:7@-1,-1 2:3@-1,-1") }, 0},
 			{func() { q.Finish(1) }, 0},
 		} {
 			step.do()

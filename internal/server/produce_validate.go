@@ -3,6 +3,7 @@ package server
 import (
 	"fmt"
 
+	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
@@ -135,6 +136,7 @@ func (k *produceCheck) partition(i int, topic *metadata.Topic, records []byte) (
 	case header.Codec() == codecZstd && k.req.Version < zstdVersionMin:
 		p.rejection = reject(errcode.UnsupportedCompressionType, "zstd requires Produce version 7 or later: use a newer client or another codec")
 	default:
+		p.topic, p.key = topic.Name, memlimit.Partition{Topic: topic.ID, Index: p.index}
 		k.records(p, replica, records, header)
 	}
 	return rejection{}

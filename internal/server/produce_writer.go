@@ -3,6 +3,7 @@ package server
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
@@ -18,6 +19,9 @@ const (
 	outstandingMax = 64
 	// flushBytes is how many response bytes are buffered before a write.
 	flushBytes = 16 << 10
+	// hangUpAfter is how long a produce request waits for a client that has hung up, and may have
+	// closed only its sending side.
+	hangUpAfter = 2 * time.Second
 )
 
 // outstanding counts in-flight produce requests and their frame bytes.
@@ -65,8 +69,10 @@ func (c *connection) enqueue(call *produceCall) {
 type produceWriter struct {
 	c     *connection
 	timer *time.Timer
-	out   []byte
-	done  outstanding // completed calls not yet reported to the reader goroutine
+	// backlog holds the calls that were taken from the queue ahead of their turn.
+	backlog []*produceCall
+	out     []byte
+	done    outstanding // completed calls not yet reported to the reader goroutine
 }
 
 // run returns when the queue is closed and empty. It keeps draining the queue after an abort, to
@@ -80,9 +86,12 @@ func (w *produceWriter) run() {
 			return
 		}
 		complete := w.await(call)
+		if !complete {
+			call.end(w.c.server.Now())
+		}
 		if !closed(w.c.aborted) {
 			w.respond(call)
-			w.c.server.Metrics.ObserveRequest(wire.KeyProduce, w.c.server.Now().Sub(call.deadline)+call.timeout)
+			w.c.server.Metrics.ObserveRequest(wire.KeyProduce, w.c.server.Now().Sub(call.start))
 		}
 		w.done.calls++
 		w.done.bytes += call.size
@@ -98,6 +107,11 @@ func (w *produceWriter) run() {
 
 // next returns the next call. It flushes buffered responses before it blocks.
 func (w *produceWriter) next() (*produceCall, bool) {
+	if len(w.backlog) > 0 {
+		call := w.backlog[0]
+		w.backlog = slices.Delete(w.backlog, 0, 1)
+		return call, true
+	}
 	select {
 	case call, ok := <-w.c.queue:
 		if !ok {
@@ -111,8 +125,9 @@ func (w *produceWriter) next() (*produceCall, bool) {
 	}
 }
 
-// await waits until all partitions have responded or the deadline passes, and reports whether the
-// call is complete. It flushes buffered responses before it blocks.
+// await reports whether all partitions respond before the call has to give up: at its deadline,
+// with its connection, or once other requests wait for memory that it keeps the connection from
+// releasing. It flushes buffered responses before it blocks.
 func (w *produceWriter) await(call *produceCall) bool {
 	select {
 	case <-call.complete:
@@ -120,15 +135,37 @@ func (w *produceWriter) await(call *produceCall) bool {
 	default:
 	}
 	w.flush()
-	w.timer.Reset(max(call.deadline.Sub(w.c.server.Now()), 0))
-	select {
-	case <-call.complete:
-		return true
-	case <-w.timer.C:
-		return false
-	case <-w.c.aborted:
-		return false
+	for {
+		waited := w.c.server.Now().Sub(call.start)
+		if waited >= call.timeout || waited >= hangUpAfter && hungUp(w.c.nc) {
+			return false
+		}
+		if waited >= stallTimeoutNearLimit && w.holdsWantedMemory(call) {
+			w.c.server.reportPreempted(w.c)
+			return false
+		}
+		w.timer.Reset(min(call.timeout-waited, request.Tick))
+		select {
+		case <-call.complete:
+			return true
+		case <-w.timer.C:
+		case <-w.c.aborted:
+			return false
+		}
 	}
+}
+
+// holdsWantedMemory reports whether a request waits for a budget of which first, or a call behind it,
+// holds a part. A submitted batch holds its buffer that long only if its partition's goroutine hangs.
+func (w *produceWriter) holdsWantedMemory(first *produceCall) bool {
+	for range len(w.c.queue) {
+		w.backlog = append(w.backlog, <-w.c.queue)
+	}
+	holds := func(call *produceCall) bool {
+		return call.callBudget != nil && call.callBudget.Waiters() > 0 ||
+			call.buffers.Load() > 0 && call.frameBudget.Waiters()+w.c.server.Budgets.Recompressed.Waiters() > 0
+	}
+	return holds(first) || slices.ContainsFunc(w.backlog, holds)
 }
 
 // flush writes the buffered responses and reports the completed calls to the reader goroutine.
@@ -197,9 +234,13 @@ func (p *producedPartition) result() (wire.ProduceResult, error) {
 	if p.rejection.code != errcode.None {
 		return p.rejection.result(p.index), nil
 	}
-	if !p.acked.Load() {
+	if !p.acked.Load() || errors.Is(p.ack.Err, partition.ErrCanceled) {
 		r.Code = int16(errcode.RequestTimedOut)
-		r.Message = fmt.Sprintf("not fsynced on enough replicas within %v: the batch may still be stored; retry to find out", p.call.timeout)
+		r.Message = fmt.Sprintf("not fsynced on enough replicas within %v: the batch may still be stored; retry to find out", p.call.waited)
+		return r, nil
+	}
+	if errors.Is(p.ack.Err, request.ErrShareFull) {
+		r.Code, r.Message = int16(errcode.RequestTimedOut), request.ErrShareFull.Error()+": retry later"
 		return r, nil
 	}
 	if errors.Is(p.ack.Err, partition.ErrInvalid) {

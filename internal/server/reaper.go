@@ -81,6 +81,7 @@ func (j *connReaper) run(ctx context.Context) {
 			return
 		case <-ticker.C:
 			j.sweep(j.connections.ticks.Add(1))
+			j.server.Budgets.Partitions.Sweep()
 			j.server.admin.CountDownBrokers()
 		}
 	}
@@ -120,8 +121,8 @@ func (j *connReaper) sweep(now int64) {
 			c.abort(quiet(errClientClosed)) // the batches are submitted; only their responses are lost
 		case evacuating && c.watch.stuckReading(now):
 			hung.abort(c)
-		default:
-			c.watch.probe(c.nc, now)
+		case c.watch.probe(c.nc, now):
+			j.server.reportPreempted(c)
 		}
 	})
 	j.report(readers)
@@ -142,6 +143,14 @@ func (j *connReaper) report(s stalls) {
 	}
 	if suppressed, ok := j.server.closeLog.Allow(j.server.Now()); ok {
 		j.server.Log.Warn("closed stalled connections", "reason", s.reason, "connections", s.connections, "example_remote", s.remote, "suppressed", suppressed)
+	}
+}
+
+// reportPreempted counts and logs that a request of c was ended early to free its memory.
+func (s *Server) reportPreempted(c *connection) {
+	s.Metrics.Preempted.Inc()
+	if suppressed, ok := s.preemptedLog.Allow(s.Now()); ok {
+		s.Log.Warn("ending a stalled request to free its memory", "remote", c.nc.RemoteAddr().String(), "suppressed", suppressed)
 	}
 }
 

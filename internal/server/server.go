@@ -12,6 +12,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/server/admin"
 	"github.com/oncemq/oncemq/internal/server/fetch"
@@ -38,6 +39,10 @@ type Server struct {
 	connLimitLog, closeLog, acceptErrorLog loglimit.Limiter
 	// rejectionLog rate-limits log lines about rejected batches, by rejectionCause.
 	rejectionLog loglimit.Limiter
+	// Log rate limiters for batches that got no share, and for requests that were ended early.
+	shareLog, preemptedLog loglimit.Limiter
+	// storedLate is every partition.Submission.StoredLate.
+	storedLate func(batch.Header)
 }
 
 // Config holds the broker settings that the server and its handlers use.
@@ -58,6 +63,7 @@ func New(config Config, node request.Node, coord *coordinator.Coordinator, log *
 		keys[i] = a.key
 	}
 	env.Metrics = request.NewMetrics(keys)
+	s.storedLate = env.Metrics.CountStored
 	return s, nil
 }
 

@@ -18,15 +18,15 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
 )
 
-// With slow partitions, produce requests accumulate up to the memory limit, and then only producers
-// wait. Once the partitions recover, every batch is stored in order and without errors.
+// With slow partitions, batches accumulate up to their topic's share and requests up to the memory
+// limit, and then only producers wait. Every batch is stored in order and without errors.
 func TestSlowPartitionsSlowProducersDown(t *testing.T) {
 	const producers, pipeline, payload = 20, 3, 100 << 10
 	synctest.Test(t, func(t *testing.T) {
 		node := fakenode.New()
 		node.AddTopic("t", producers+1)
 		for i := range producers {
-			node.At("t", int32(i)).Hold()
+			node.At("t", int32(i)).Stall()
 		}
 		h := servertest.Start(t, server.Config{QueuedRequestBytesMax: 2 << 20, ConnectionIdleMax: -1}, node)
 		defer h.Stop()
@@ -52,11 +52,11 @@ func TestSlowPartitionsSlowProducersDown(t *testing.T) {
 			}
 			return n
 		}
-		most := (1 << 20) / request.BufferSize(payload)
+		most := (1<<20)/2/payload + 1
 		if n := held(); n != most {
 			t.Errorf("%d requests pending, want %d", n, most)
 		}
-		time.Sleep(5 * time.Minute)
+		time.Sleep(server.SlowShare / 2)
 		consumer := h.Client()
 		defer consumer.Close()
 		consumer.WantOpen()
@@ -80,7 +80,7 @@ func TestSlowPartitionsSlowProducersDown(t *testing.T) {
 				kafkatest.WantProduced(t, c.Receive(), fmt.Sprintf("%d:0@%d,0", i, sequence))
 			}
 		}
-		if mem := h.Server.Budgets.Produce.Reserved(); mem != 0 {
+		if mem := server.ReservedBytes(h.Server); mem != 0 {
 			t.Errorf("%d bytes still reserved, want 0", mem)
 		}
 		h.WantNoLog()
@@ -146,7 +146,7 @@ func TestMemoryWaitEndsOnStopOrClose(t *testing.T) {
 		node := fakenode.New()
 		node.AddTopic("t", 1)
 		p := node.At("t", 0)
-		p.Hold()
+		p.SubmitGate = make(chan struct{})
 		h := servertest.Start(t, server.Config{QueuedRequestBytesMax: 1, ConnectionIdleMax: -1}, node)
 		produces := &h.Server.Budgets.Produce
 		stalled, holds, waits := h.Client(), h.Client(), h.Client()
@@ -174,7 +174,7 @@ func TestMemoryWaitEndsOnStopOrClose(t *testing.T) {
 		began := time.Now()
 		h.Cancel()
 		waits.WantClosed()
-		p.Finish(1)
+		close(p.SubmitGate)
 		kafkatest.WantProduced(t, holds.Receive(), "0:0@0,0")
 		holds.Close()
 		h.Stop()

@@ -48,7 +48,7 @@ var replicaBugs = []replicaBug{
 		{"case !c.MultiVoter():", "case c.CaughtUp():"},
 	}, 300},
 	{"a stale leader rejects a batch with a fatal error", partitionDir + "rejection.go", []edit{
-		{"p.ReadIndex(", "v.confirmed = true\n\tp.ReadIndex("},
+		{"p.ReadIndexWhile(", "v.confirmed = true\n\tp.ReadIndexWhile("},
 		// Remove the failover grace period too: most stale leaders step down within that second.
 		{"releaseRejections() {", "releaseRejections() {\n\tp.gaps.BeginFailover(stateMachine{}.clockApplied)"},
 	}, 400},

@@ -15,16 +15,26 @@ import (
 
 // response is an Ack that has not been delivered yet.
 type response struct {
-	done Completion // nil once the response is released
-	ack  Ack
-	size int // bytes held in the mailbox
+	done       Completion  // nil once the response is released
+	submission *Submission // nil likewise
+	ack        Ack
+	held       charge // nothing for a new batch, whose entry holds the charge
 	// all is true for acks=all, which waits for the commit and min.insync.replicas. Other responses
 	// wait only for the leader's fsync.
 	all bool
 }
 
 func responseTo(s *Submission, ack Ack) response {
-	return response{done: s.Done, size: s.held(), ack: ack, all: s.Acks == -1}
+	return response{done: s.Done, submission: s, ack: ack, all: s.Acks == -1}
+}
+
+// responseWithoutEntry is responseTo for a submission that adds no entry and has released its
+// buffer. Only its overhead stays charged.
+func (p *stateMachine) responseWithoutEntry(s *Submission, ack Ack) response {
+	w := responseTo(s, ack)
+	w.held = chargeOf(s)
+	p.shrink(&w.held, submissionBytes)
+	return w
 }
 
 // waitingRetry is a retry of an applied batch that is no longer in flight: an earlier leader stored
@@ -56,13 +66,6 @@ func (p *stateMachine) wait(base batch.Offset, w response) {
 // Replicated implements raftgroup.StateMachine.
 func (p *stateMachine) Replicated() {
 	for f := p.flight.nextFlushed(p.FlushedIndex()); f != nil; f = p.flight.nextFlushed(p.FlushedIndex()) {
-		if !f.response.all && f.command == nil {
-			f.heldBytes = f.response.size
-			if f.index <= p.Applied() {
-				f.heldBytes = submissionBytes
-			}
-			f.response.size -= f.heldBytes
-		}
 		f.each(func(w *response) {
 			if !w.all {
 				p.respond(w)
@@ -96,7 +99,7 @@ func (p *stateMachine) releaseReplicated() {
 		if !ok {
 			return
 		}
-		p.freed += f.heldBytes
+		p.shrink(&f.held, 0)
 		sure := p.stillLeads(&f) || p.MajoritySuffices()
 		f.each(func(w *response) {
 			if w.all && !sure {
@@ -125,24 +128,21 @@ func (p *stateMachine) respond(w *response) {
 		return
 	}
 	w.ack.LogStart = p.LogStart()
+	p.shrink(&w.held, 0)
 	p.responses = append(p.responses, *w)
-	w.done = nil
+	w.done, w.submission = nil, nil
 }
 
 // respondError queues w with an error, unless it was released already.
 func (p *stateMachine) respondError(w *response, reason error) {
-	if w.done == nil {
-		return
-	}
-	w.ack = Ack{Base: -1, LogStart: p.LogStart(), Err: reason}
-	p.responses = append(p.responses, *w)
-	w.done = nil
+	w.ack = Ack{Base: -1, Err: reason}
+	p.respond(w)
 }
 
 // abandon fails the waiters of entries that this replica will not apply.
 func (p *stateMachine) abandon(entries []inFlight, reason error) {
 	for i := range entries {
-		p.freed += entries[i].heldBytes
+		p.shrink(&entries[i].held, 0)
 		entries[i].each(func(w *response) { p.respondError(w, reason) })
 	}
 }
@@ -189,7 +189,7 @@ func (p *stateMachine) StepDown() {
 func (p *stateMachine) Truncate(from seglog.Index) {
 	truncated := p.flight.truncate(from)
 	for i := range truncated {
-		if f := &truncated[i]; f.awaited() { // the producer will retry it
+		if f := &truncated[i]; f.awaited() || f.late != nil { // the producer will retry it
 			p.expectRetry(f.id)
 		}
 	}

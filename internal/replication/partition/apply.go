@@ -29,10 +29,8 @@ func (p *stateMachine) Apply(now time.Time, e *pb.Entry) error {
 	}
 	if f := p.flight.markApplied(seglog.Index(e.GetIndex()), batch.Term(e.GetTerm())); f != nil {
 		p.onApplied(f)
-		if f.heldBytes > submissionBytes { // Raft no longer holds the batch
-			p.freed += f.heldBytes - submissionBytes
-			f.heldBytes = submissionBytes
-		}
+		f.late.stored()
+		p.shrink(&f.held, submissionBytes) // Raft no longer holds the batch
 		p.releaseReplicated()
 	}
 	return nil

@@ -25,9 +25,9 @@
 //  5. The high watermark is the offset after the last applied batch. It is published before the
 //     responses that depend on it, so a read that starts after a response finds the record.
 //  6. Once Raft has accepted a batch, the batch and its recognized retries end in success,
-//     raftgroup.ErrLeadershipLost or raftgroup.ErrStopped, never in an error that means "not
-//     stored". A leader that steps down keeps its waiters: they succeed if it applies the entry
-//     with that index and term, and get ErrLeadershipLost if another entry replaces it.
+//     raftgroup.ErrLeadershipLost, raftgroup.ErrStopped or ErrCanceled, never in an error that
+//     means "not stored". A leader that steps down keeps its waiters: they succeed if it applies
+//     the entry with that index and term, and get ErrLeadershipLost if another entry replaces it.
 //  7. Only the leader expires or evicts producers and advances the log start offset, and only
 //     through log entries. A producer is never removed before its configured idle time has passed
 //     since its last batch, nor while it has a batch in flight.
@@ -48,6 +48,10 @@
 //     other replica does, until a later checksum matches (checksum.go).
 //  12. While the node's metadata is stale (Host.MetadataStale), a leader rejects batches with a
 //     retriable error, expires nothing, and transfers leadership to a replica that accepts it.
+//  13. Every submission is charged, to the mailbox or to its claim, for what it keeps in memory: its
+//     batch until that is applied, truncated or found to need no entry, and its overhead while a
+//     response or an entry is left. Cancel ends the response, never the entry, so Raft's copies stay
+//     bounded while nothing commits (waiters.go).
 //
 // The path of a batch: Submit queues it in call order. The loop decides on it against the pending
 // state, assigns its base offset and term, and proposes all waiting batches together. Raft

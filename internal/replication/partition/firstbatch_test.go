@@ -92,7 +92,7 @@ func TestFirstBatchRejectedBeforeReadyKeepsItsPlace(t *testing.T) {
 		c.TestHooks().SetTermStart(c.Applied() + 1)
 		h, _ := batch.ParseHeader(b)
 		c.produce(now, []*Submission{{Batch: b, Header: h, Done: ignored{}}})
-		c.responses = c.responses[:0] // its bytes are not held in the mailbox
+		c.responses, c.freed = c.responses[:0], 0 // its bytes are not held in the mailbox
 		c.TestHooks().SetTermStart(own)
 	})
 	if a := s.produce(next(7, 6)); a.Err != errGapAfterRejection {
@@ -119,7 +119,7 @@ func TestStoredBatchIsNotAPendingFirstBatch(t *testing.T) {
 		own := c.TermStart()
 		c.TestHooks().SetTermStart(c.Applied() + 1)
 		c.produce(now, []*Submission{{Batch: b, Header: h, Done: ignored{}}})
-		c.responses = c.responses[:0]
+		c.responses, c.freed = c.responses[:0], 0
 		c.TestHooks().SetTermStart(own)
 		if awaitsFirstBatch(c, h.Identity()) {
 			t.Error("stored batch is tracked as a pending first batch")
@@ -185,7 +185,7 @@ func TestOfflinePartitionNeverDeniesAcceptedBatch(t *testing.T) {
 		h, _ := batch.ParseHeader(b)
 		c.produce(now, []*Submission{{Batch: b, Header: h, Done: ignored{}}})
 		s.partition.loop.TestHooks().Fail(broken)
-		c.responses = c.responses[:0] // its bytes are not held in the mailbox
+		c.responses, c.freed = c.responses[:0], 0 // its bytes are not held in the mailbox
 	})
 	if a := s.produce(applied); a.Err != nil || a.Base != base || a.Decision.Outcome != dedupe.Duplicate {
 		t.Errorf("applied batch = %+v, want a duplicate", a)

@@ -19,7 +19,7 @@ import (
 // Indexes and offsets ascend, and all proposed entries have the same term. Applied entries come
 // first, then the other proposed entries (index set), then the staged ones.
 //
-// The queue is bounded: batches and retries by the bytes they hold in the mailbox, clock entries
+// The queue is bounded: batches and retries by their charges (invariant 13), clock entries
 // because each precedes a batch, expire and evict entries because no two name the same producer,
 // and log start entries because there is at most one.
 type inFlightQueue struct {
@@ -38,10 +38,10 @@ type inFlight struct {
 	id       batch.Identity
 	response response
 	retries  []response
-	// heldBytes is what an acknowledged batch still holds in the mailbox: its full size until it is
-	// applied, then submissionBytes while it is queued after an entry that has waiters.
-	heldBytes int
-	command   *command // nil for a batch
+	// held is a batch's full size until it is applied, then submissionBytes while it is queued.
+	held    charge
+	late    *lateBatch // set once the batch's own submission is canceled
+	command *command   // nil for a batch
 }
 
 // command is an entry without records. Its kind determines which of clock, remove and logStart is

@@ -13,15 +13,15 @@ func TestBusyInFlightQueueDoesNotGrow(t *testing.T) {
 	const pending = 10
 	landed := seglog.Index(0)
 	for i := range batch.Offset(10_000) {
-		f.stage(inFlight{base: i, next: i + 1, response: response{size: int(i)}})
+		f.stage(inFlight{base: i, next: i + 1, response: response{held: charge{size: int(i)}}})
 		if i%3 == 0 { // proposed together with the next entry
 			continue
 		}
 		f.proposed(seglog.Index(f.queue[f.staged].base)+1, 1)
-		join(t, &f, i, response{size: -1})
+		join(t, &f, i, response{held: charge{size: -1}})
 		for len(f.queue)-f.first > pending {
 			b, ok := pop(&f, landed+1)
-			if !ok || b.base != batch.Offset(landed) || b.response.size != int(landed) || len(b.retries) != 0 && b.retries[0].size != -1 {
+			if !ok || b.base != batch.Offset(landed) || b.response.held.size != int(landed) || len(b.retries) != 0 && b.retries[0].held.size != -1 {
 				t.Fatalf("popped %+v, %v; want base %d", b, ok, landed)
 			}
 			landed++
@@ -44,11 +44,11 @@ func TestBusyInFlightQueueDoesNotGrow(t *testing.T) {
 
 func TestWithdrawRemovesOnlyStagedEntries(t *testing.T) {
 	var f inFlightQueue
-	f.stage(inFlight{base: 0, next: 1, response: response{size: 1}})
+	f.stage(inFlight{base: 0, next: 1, response: response{held: charge{size: 1}}})
 	f.proposed(7, 1)
-	f.stage(inFlight{base: 1, next: 2, response: response{size: 2}})
-	join(t, &f, 1, response{size: 3})
-	if w := f.withdraw(); len(w) != 1 || w[0].response.size != 2 || len(w[0].retries) != 1 || w[0].retries[0].size != 3 {
+	f.stage(inFlight{base: 1, next: 2, response: response{held: charge{size: 2}}})
+	join(t, &f, 1, response{held: charge{size: 3}})
+	if w := f.withdraw(); len(w) != 1 || w[0].response.held.size != 2 || len(w[0].retries) != 1 || w[0].retries[0].held.size != 3 {
 		t.Fatalf("withdrawn %+v", w)
 	}
 	if b, ok := pop(&f, 7); !ok || b.base != 0 {

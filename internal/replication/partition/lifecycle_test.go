@@ -66,7 +66,7 @@ func TestEveryOutcomeReleasesMailboxBytes(t *testing.T) {
 	<-gate.Blocked
 	retry := s.submit(batchOf(8, 0, 0, 1, []byte("b, in flight")))
 	wait(t, "the retry", retry.taken)
-	if want := first.size + retry.size + 2*submissionBytes; s.held() != want {
+	if want := first.size + 2*submissionBytes; s.held() != want {
 		t.Fatalf("held bytes = %d, want %d", s.held(), want)
 	}
 	broken := errors.New("input/output error")

@@ -74,7 +74,7 @@ type stateMachine struct {
 
 	// Results of the current turn, for Publish.
 	responses  []response
-	freed      int // mailbox bytes to release in addition to those of responses
+	freed      int // mailbox bytes to release
 	afterTurn  []func()
 	startMoved bool
 	// advance describes the log start entry in flight, for the log. It is nil if there is none.
@@ -226,7 +226,7 @@ func (p *stateMachine) handleDuplicate(s *Submission, d dedupe.Decision) {
 		return
 	}
 	s.Done.ReleaseBuffer()
-	p.wait(d.Base, responseTo(s, Ack{Base: d.Base, Decision: d}))
+	p.wait(d.Base, p.responseWithoutEntry(s, Ack{Base: d.Base, Decision: d}))
 }
 
 // rejectRetriable rejects a batch with a retriable error, and keeps the gap that it leaves from
@@ -246,8 +246,9 @@ func (p *stateMachine) expectRetry(id batch.Identity) {
 
 func (p *stateMachine) reject(s *Submission, ack Ack) {
 	s.Done.ReleaseBuffer()
-	ack.Base, ack.LogStart = -1, p.LogStart()
-	p.responses = append(p.responses, responseTo(s, ack))
+	ack.Base = -1
+	w := p.responseWithoutEntry(s, ack)
+	p.respond(&w)
 }
 
 // stageBatch assigns the batch its offset and term and adds it to the next proposal.
@@ -258,7 +259,7 @@ func (p *stateMachine) stageBatch(now time.Time, s *Submission, id batch.Identit
 	p.staged = append(p.staged, s)
 	p.stage(s.Batch, inFlight{
 		base: base, next: base + batch.Offset(s.Header.LastOffsetDelta) + 1, id: id,
-		response: responseTo(s, Ack{Base: base, Decision: d}),
+		response: responseTo(s, Ack{Base: base, Decision: d}), held: chargeOf(s),
 	})
 }
 

@@ -24,9 +24,9 @@ type pendingRejection struct {
 func (p *stateMachine) rejectFatal(s *Submission, ack Ack) {
 	s.Done.ReleaseBuffer()
 	ack.Base = -1
-	v := &pendingRejection{response: responseTo(s, ack), id: s.Header.Identity(), index: p.LastIndex() + seglog.Index(len(p.entries))}
+	v := &pendingRejection{response: p.responseWithoutEntry(s, ack), id: s.Header.Identity(), index: p.LastIndex() + seglog.Index(len(p.entries))}
 	p.rejections = append(p.rejections, v)
-	p.ReadIndex(func(err error) {
+	p.ReadIndexWhile(func() bool { return v.response.done != nil }, func(err error) {
 		if v.confirmed = err == nil; !v.confirmed {
 			p.cancelRejection(v, err)
 		}

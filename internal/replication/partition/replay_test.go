@@ -356,15 +356,17 @@ func (r *replay) advance() {
 	r.core.releaseRejections()
 	for _, a := range r.core.responses {
 		s := a.done.(*scripted)
-		if !r.open[s] || a.size != s.size {
-			r.t.Fatalf("response releases %d bytes for a submission of %d (open: %v)", a.size, s.size, r.open[s])
+		if !r.open[s] {
+			r.t.Fatal("second response to a submission")
 		}
 		delete(r.open, s)
-		r.held -= a.size
 		s.Done(a.ack)
 		r.checkResponses(s)
 	}
 	r.core.responses = r.core.responses[:0]
+	if r.held, r.core.freed = r.held-r.core.freed, 0; r.held < len(r.open)*submissionBytes || len(r.open) == 0 && r.held > 0 {
+		r.t.Fatalf("%d bytes are held for %d waiting submissions", r.held, len(r.open))
+	}
 	r.core.onLogStartMoved()
 	for _, end := range r.core.afterTurn {
 		end()

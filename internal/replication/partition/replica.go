@@ -25,6 +25,7 @@ type Replica struct {
 	clock   raftgroup.Clock
 	logger  *slog.Logger
 	tasks   raftgroup.TaskQueue
+	waiters raftgroup.TaskQueue // for Cancel and ExpectRetry
 	args    taskArgs
 	scanner producerScanner
 
@@ -35,6 +36,7 @@ type Replica struct {
 	fresh       seglog.Freshness // written only by the loop goroutine
 	watchers    map[Watcher]struct{}
 	appendTimes appendTimes
+	unsubmitted []batch.Identity // from ExpectRetry, until the next turn
 
 	resumedLog loglimit.Limiter
 }
@@ -69,18 +71,19 @@ func (p *Replica) WaitOpen(ctx context.Context) error {
 }
 
 // Submit queues a batch. One caller's submissions are decided in call order. Submit does not wait
-// for the disk, but blocks while the partition holds raftgroup.MaxHeldBytes of unfinished
+// for the disk. Without s.Claim it blocks while the partition holds raftgroup.MaxHeldBytes of such
 // submissions.
 //
-// An error means that the partition is closed, and s.Done is not called. A Replica from OpenOffline
-// calls both methods of s.Done before Submit returns.
+// An error means that the partition is closed: s.Done is not called, and the caller keeps s.Claim.
+// A Replica from OpenOffline calls both methods of s.Done before Submit returns.
 func (p *Replica) Submit(s *Submission) error {
 	if p.loop == nil {
+		s.Claim.Release()
 		s.Done.ReleaseBuffer()
 		s.Done.Done(Ack{Base: -1, LogStart: -1, Err: p.offline()})
 		return nil
 	}
-	if !p.loop.Submit(s, s.held()) {
+	if !p.loop.Submit(s, chargeOf(s).size) {
 		return raftgroup.ErrStopped
 	}
 	return nil
@@ -330,7 +333,11 @@ func (h *handler) Admit(now time.Time, submissions []*Submission) {
 		p.fresh.Record(now, end)
 		p.mu.Unlock()
 	}
+	canceled := slices.ContainsFunc(submissions, func(s *Submission) bool { return s.canceled.Load() })
 	p.sm.produce(now, submissions)
+	if canceled {
+		p.sm.endCanceled()
+	}
 }
 
 // Publish implements raftgroup.Handler. The status is published before the responses (invariant 5).
@@ -342,17 +349,15 @@ func (h *handler) Publish() {
 	p.sm.onLogStartMoved()
 	p.sm.releaseRejections()
 	p.setStatus(p.sm.status(), p.sm.oldestUse())
-	released := p.sm.freed
-	p.sm.freed = 0
 	for i := range p.sm.responses {
 		a := &p.sm.responses[i]
-		released += a.size
 		a.done.Done(a.ack)
 		*a = response{}
 	}
 	p.sm.responses = p.sm.responses[:0]
-	if released > 0 {
-		p.loop.Release(released)
+	if p.sm.freed > 0 {
+		p.loop.Release(p.sm.freed)
+		p.sm.freed = 0
 	}
 	for _, end := range p.sm.afterTurn {
 		end()

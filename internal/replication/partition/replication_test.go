@@ -264,14 +264,14 @@ func TestAcks1AfterWaitingAcksAllReleasesMailbox(t *testing.T) {
 	c.advance(300 * time.Millisecond)
 	held := func(batches int) {
 		t.Helper()
-		if got := l.p.loop.TestHooks().HeldBytes(); got != all.size+submissionBytes+batches*submissionBytes {
-			t.Fatalf("%d bytes held for %d acknowledged batches, want only their overhead", got-all.size-submissionBytes, batches)
+		if got := l.p.loop.TestHooks().HeldBytes(); got != submissionBytes+batches*submissionBytes {
+			t.Fatalf("%d bytes held for %d acknowledged batches, want only their overhead", got-submissionBytes, batches)
 		}
 	}
 	a.frozen = true
 	one := l.submit(batchOf(8, 0, 0, 1, make([]byte, 1000)), 1)
 	c.advance(300 * time.Millisecond)
-	if got := l.p.loop.TestHooks().HeldBytes(); !one.ended() || got != all.size+one.size+2*submissionBytes {
+	if got := l.p.loop.TestHooks().HeldBytes(); !one.ended() || got != one.size+2*submissionBytes {
 		t.Fatalf("unapplied batch: done = %v, %d bytes held; want done with its full size held", one.ended(), got)
 	}
 	a.frozen = false

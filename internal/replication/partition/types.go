@@ -2,8 +2,10 @@ package partition
 
 import (
 	"errors"
+	"sync/atomic"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -40,13 +42,17 @@ var (
 	// ErrNotEnoughReplicas means that the ISR is smaller than min.insync.replicas. The batch was
 	// not accepted (Kafka error code 19).
 	ErrNotEnoughReplicas = errors.New("fewer replicas in sync than min.insync.replicas")
+	// ErrCanceled means that Replica.Cancel ended the wait. The batch may or may not be stored
+	// (Kafka error code 7).
+	ErrCanceled = errors.New("wait canceled")
 )
 
 // Completion receives the outcome of one submission.
 type Completion interface {
 	// ReleaseBuffer returns ownership of Submission.Batch. It is called exactly once, before Done.
 	ReleaseBuffer()
-	// Done delivers the response, exactly once, on the loop goroutine. It must not block.
+	// Done delivers the response, exactly once, on the loop goroutine or in Replica.Cancel. It must
+	// not block.
 	Done(Ack)
 }
 
@@ -70,14 +76,25 @@ type Submission struct {
 	// acknowledged; any other fails with ErrInvalid.
 	Invalid bool
 	Done    Completion
+	// Claim, if set, is the ClaimBytes of the batch. The partition releases it as the memory is
+	// freed, which may be before or after Done.
+	Claim memlimit.Claim
+	// StoredLate, if not nil, is called on the loop goroutine if the batch is stored although Done
+	// gets ErrCanceled. It must not block.
+	StoredLate func(batch.Header)
+
+	canceled atomic.Bool
 }
 
 // submissionBytes approximates a submission's overhead in the mailbox, in Raft and in flight.
 // Without it, tiny batches would use many times raftgroup.MaxHeldBytes.
 const submissionBytes = 512
 
-// held returns the bytes that the submission holds in the mailbox.
+// held returns the bytes that the submission holds at first.
 func (s *Submission) held() int { return s.Header.Size + submissionBytes }
+
+// ClaimBytes returns the memory that a partition needs for a batch of size bytes.
+func ClaimBytes(size int) int64 { return int64(size) + submissionBytes }
 
 // Ack is the response to a Submission.
 type Ack struct {

@@ -137,9 +137,17 @@ func (l *Loop[S]) Start() {
 }
 
 // Submit queues s for Handler.Admit and holds size bytes until they are passed to Release. It
-// blocks, first come first served, while MaxHeldBytes are held. It returns false if the loop is
-// closed.
+// blocks, first come first served, while MaxHeldBytes are held. A caller that limits its
+// submissions itself passes a size of 0, and never blocks. It returns false if the loop is closed.
 func (l *Loop[S]) Submit(s S, size int) bool { return l.box.put(s, size) }
+
+// Replace replaces the first submission that matches and that the loop has not taken yet, and
+// reports whether there was one. Neither function may call the Loop.
+func (l *Loop[S]) Replace(match func(S) bool, with func(S) S) bool { return l.box.replace(match, with) }
+
+// Held returns the submissions that wait for a leadership transfer. It must be called on the loop
+// goroutine, which may replace the elements.
+func (l *Loop[S]) Held() []S { return l.waiting }
 
 // Release returns the bytes of completed submissions.
 func (l *Loop[S]) Release(size int) { l.box.release(size) }

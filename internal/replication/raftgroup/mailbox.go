@@ -1,6 +1,7 @@
 package raftgroup
 
 import (
+	"slices"
 	"sync"
 	"time"
 
@@ -60,11 +61,11 @@ func newMailbox[S any]() *mailbox[S] {
 }
 
 // put adds a submission of size bytes. It blocks, first come first served, while MaxHeldBytes are
-// held. It returns false and adds nothing if the mailbox is closed.
+// held, unless size is 0. It returns false and adds nothing if the mailbox is closed.
 func (m *mailbox[S]) put(s S, size int) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if len(m.blocked) > 0 || !m.fits(size) {
+	if size > 0 && (len(m.blocked) > 0 || !m.fits(size)) {
 		m.wait(size)
 	}
 	if m.closed {
@@ -97,6 +98,17 @@ func (m *mailbox[S]) wakeNext() {
 	if len(m.blocked) > 0 {
 		m.blocked[0].Signal()
 	}
+}
+
+// replace implements Loop.Replace.
+func (m *mailbox[S]) replace(match func(S) bool, with func(S) S) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	i := slices.IndexFunc(m.waiting.submissions, match)
+	if i >= 0 {
+		m.waiting.submissions[i] = with(m.waiting.submissions[i])
+	}
+	return i >= 0
 }
 
 // release returns the bytes of completed submissions.

@@ -2,6 +2,7 @@ package raftgroup
 
 import (
 	"encoding/binary"
+	"slices"
 
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
@@ -16,17 +17,27 @@ import (
 type readRounds struct {
 	counter   uint64 // number of the latest round, across terms
 	rounds    uint64 // rounds in this term
-	waiting   []func(error)
-	current   []func(error) // requests of the running round, or nil
-	confirmed bool          // the round finishes when index is applied
+	waiting   []read
+	current   []read // requests of the running round, or nil
+	confirmed bool   // the round finishes when index is applied
 	index     seglog.Index
+}
+
+// read is a request that waits for a round.
+type read struct {
+	wanted func() bool // nil means always
+	done   func(error)
 }
 
 // ReadIndex calls done on the loop goroutine, possibly before it returns, and before that turn is
 // published. The error is nil if this replica was the leader at some time after the call and has
 // applied everything committed by then. It is ErrNotLeader if the replica is not ready or steps
 // down first, and OfflineError if it is or goes offline.
-func (c *Core) ReadIndex(done func(error)) {
+func (c *Core) ReadIndex(done func(error)) { c.ReadIndexWhile(nil, done) }
+
+// ReadIndexWhile is ReadIndex for a caller that may give up. Once wanted reports false, the request
+// may be dropped without a call of done, so that requests do not pile up behind a stalled round.
+func (c *Core) ReadIndexWhile(wanted func() bool, done func(error)) {
 	switch {
 	case c.offline != nil:
 		done(c.OfflineError())
@@ -35,8 +46,18 @@ func (c *Core) ReadIndex(done func(error)) {
 	case !c.MultiVoter():
 		done(nil)
 	default:
-		c.reads.waiting = append(c.reads.waiting, done)
+		c.reads.add(read{wanted, done})
 	}
+}
+
+// add queues a request for the next round. It drops the unwanted ones whenever the slice is full,
+// and leaves room for as many as remain, so the cost per request is constant.
+func (r *readRounds) add(request read) {
+	if len(r.waiting) == cap(r.waiting) {
+		r.waiting = slices.DeleteFunc(r.waiting, func(w read) bool { return w.wanted != nil && !w.wanted() })
+		r.waiting = slices.Grow(r.waiting, len(r.waiting))
+	}
+	r.waiting = append(r.waiting, request)
 }
 
 // startReadRound starts a round if requests are waiting and none is running.
@@ -77,8 +98,8 @@ func (c *Core) finishReadRound() {
 	}
 	current := r.current
 	r.current, r.confirmed = nil, false
-	for _, done := range current {
-		done(nil)
+	for _, w := range current {
+		w.done(nil)
 	}
 }
 
@@ -86,8 +107,8 @@ func (c *Core) finishReadRound() {
 func (c *Core) failReads(err error) {
 	ending := append(c.reads.current, c.reads.waiting...)
 	c.reads = readRounds{counter: c.reads.counter}
-	for _, done := range ending {
-		done(err)
+	for _, w := range ending {
+		w.done(err)
 	}
 }
 

@@ -113,6 +113,7 @@ var errorCodes = []struct {
 	{partition.ErrTooManyProducers, NotEnoughReplicas},
 	{partition.ErrNotEnoughReplicas, NotEnoughReplicas},
 	{raftgroup.ErrLeadershipLost, NotEnoughAfterAppend},
+	{partition.ErrCanceled, RequestTimedOut},
 	{partition.ErrOutOfRange, OffsetOutOfRange},
 	{metadata.ErrInvalidName, InvalidTopic},
 	{metadata.ErrTopicExists, TopicAlreadyExists},

@@ -105,6 +105,7 @@ func TestEveryErrorHasACode(t *testing.T) {
 		"partition.ErrNotEnoughReplicas":   {partition.ErrNotEnoughReplicas, 19},
 		"raftgroup.ErrLeadershipLost":      {raftgroup.ErrLeadershipLost, 20},
 		"controller.ErrOutcomeUnknown":     {controller.ErrOutcomeUnknown, 7},
+		"partition.ErrCanceled":            {partition.ErrCanceled, 7},
 		"partition.ErrOutOfRange":          {partition.ErrOutOfRange, 1},
 		"errcode.ErrNoLeader":              {ErrNoLeader, 5},
 		"errcode.ErrElectionNotNeeded":     {ErrElectionNotNeeded, 84},

@@ -6,6 +6,7 @@
 package groups
 
 import (
+	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -16,12 +17,14 @@ type Handler struct {
 	coordinator *coordinator.Coordinator
 	// largeRead is held by the one request that may gather much more state than it names. No budget
 	// can cover that state, since its size is unknown until it is read.
-	largeRead chan struct{}
+	largeRead memlimit.Budget
 }
 
 // New returns a Handler for the consumer groups of coord, which runs on the same node.
 func New(env *request.Env, coord *coordinator.Coordinator) *Handler {
-	return &Handler{Env: env, coordinator: coord, largeRead: make(chan struct{}, 1)}
+	h := &Handler{Env: env, coordinator: coord}
+	h.largeRead.SetLimit(1)
+	return h
 }
 
 // callerOf returns the signals that end a wait for the coordinator.
@@ -34,29 +37,21 @@ func callerOf(c *request.Call) coordinator.Caller {
 // need it.
 func longWaitCallerOf(c *request.Call) coordinator.Caller {
 	caller := callerOf(c)
-	caller.Taken = c.DecodedMem.Release
+	caller.Taken = c.ReleaseDecoded
 	return caller
 }
 
 // readingCallerOf is callerOf for a request that may read many groups, members or offsets. The
 // handler must call done once its response is encoded.
 func (h *Handler) readingCallerOf(c *request.Call) (caller coordinator.Caller, done func()) {
-	held := false
+	var held memlimit.Reservation
 	caller = callerOf(c)
-	caller.Large = func() bool {
-		select {
-		case h.largeRead <- struct{}{}:
-			held = true
-		case <-c.Stopping:
-		case <-c.Aborted:
-		}
-		return held
+	caller.Large = func() (ok bool) {
+		held, ok = h.largeRead.Reserve(1, c.Aborted, c.Stopping)
+		c.Holdings.Add(held)
+		return ok
 	}
-	return caller, func() {
-		if held {
-			<-h.largeRead
-		}
-	}
+	return caller, held.Release
 }
 
 // responseBytesMax limits a response that returns the state of many consumer groups. librdkafka and

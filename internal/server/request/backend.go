@@ -111,9 +111,15 @@ type Topics interface {
 type Partition interface {
 	Log
 	// Submit hands one batch to the partition. One caller's batches are decided in submission
-	// order. Submit blocks while the partition is at its byte limit. It fails only if the partition
-	// is stopped, and then calls neither ReleaseBuffer nor Done.
+	// order. Submit does not block if the submission has a claim. It fails only if the partition is
+	// stopped, and then calls neither ReleaseBuffer nor Done, and leaves the claim to the caller.
 	Submit(*partition.Submission) error
+	// Cancel ends the wait of a submission soon, with partition.ErrCanceled unless it has another
+	// result. Its batch may still be stored. Cancel does not block, and may be repeated.
+	Cancel(*partition.Submission)
+	// ExpectRetry reports a batch that got a retriable error without being submitted, so that the
+	// gap is not reported as a loss. It does not block.
+	ExpectRetry(batch.Identity)
 	// DeleteRecords advances the log start offset to before, or to the high watermark if before is
 	// -1. It returns the durable log start offset, which may be higher. It fails with
 	// partition.ErrOutOfRange if before is above the high watermark or below -1. After a context

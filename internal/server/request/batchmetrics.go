@@ -40,6 +40,8 @@ var errorLabels = []struct {
 	{partition.ErrTimestamp, batchLabels{"refused", "invalid_timestamp"}},
 	{raftgroup.ErrLeadershipLost, batchLabels{"uncertain", "leadership_lost"}},
 	{raftgroup.ErrStopped, batchLabels{"uncertain", "stopped"}},
+	{partition.ErrCanceled, batchLabels{"uncertain", "timed_out"}},
+	{ErrShareFull, batchLabels{"postponed", "share_full"}},
 	{partition.ErrDiskFull, batchLabels{"postponed", "disk_full"}},
 	{partition.ErrTooManyProducers, batchLabels{"postponed", "too_many_producers"}},
 	{partition.ErrNotEnoughReplicas, batchLabels{"postponed", "not_enough_replicas"}},
@@ -85,8 +87,7 @@ func (m *Metrics) CountBatch(h *batch.Header, ack *partition.Ack) {
 	case ack.Err == nil:
 		m.byReason[ack.Decision.Reason].Inc()
 		if ack.Decision.Outcome != dedupe.Duplicate {
-			m.storedRecords.Add(float64(h.Count))
-			m.storedBytes.Add(float64(h.Size))
+			m.CountStored(*h)
 		}
 	case errors.Is(ack.Err, partition.ErrRejected):
 		m.byReason[ack.Decision.Reason].Inc()
@@ -99,6 +100,12 @@ func (m *Metrics) CountBatch(h *batch.Header, ack *partition.Ack) {
 		}
 		m.batches.WithLabelValues(otherError.verdict, otherError.cause).Inc()
 	}
+}
+
+// CountStored counts the records and bytes of a newly stored batch.
+func (m *Metrics) CountStored(h batch.Header) {
+	m.storedRecords.Add(float64(h.Count))
+	m.storedBytes.Add(float64(h.Size))
 }
 
 // CountRejectedBatch counts a produced batch that the server, not its partition, has found fault

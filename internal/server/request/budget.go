@@ -1,8 +1,11 @@
 package request
 
 import (
+	"errors"
+
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
 // UnmeteredBytes is how much of each kind of memory a connection may use without a reservation, on
@@ -30,6 +33,9 @@ const (
 // ResponseBytesMax limits a response other than Produce and Fetch, so that it fits its budget.
 const ResponseBytesMax = 128 << 20
 
+// ErrShareFull ends a batch that was not submitted because it got no share of Budgets.Partitions.
+var ErrShareFull = errors.New("too much uncommitted data for this partition, topic or connection")
+
 // Budgets limits the memory held by all connections together. Without it clients control how much
 // is held and for how long: thirty that fetched 55 MiB each and never read the responses held 1.7
 // GiB.
@@ -40,19 +46,20 @@ const ResponseBytesMax = 128 << 20
 // A budget serves its waiters in order, so a large request would hold up all that follow. Large
 // frames, decoded requests and responses therefore have budgets of their own.
 type Budgets struct {
-	// Produce covers a produce request from its first byte until its partitions have responded. A
-	// request above the 1 MiB buffer class is charged to ProduceLargeStart until that much has
-	// arrived, and then in full to ProduceLarge. A client that announces a large request and sends
-	// little thus takes nothing from the others.
+	// Produce covers a produce request from its first byte until its partitions have copied or
+	// rejected its batches. A request above the 1 MiB buffer class is charged to ProduceLargeStart
+	// until that much has arrived, and then in full to ProduceLarge. A client that announces a large
+	// request and sends little thus takes nothing from the others.
 	Produce, ProduceLargeStart, ProduceLarge memlimit.Budget
 	// ProducePartitions covers the per-partition state of a multi-partition produce request until
 	// its response is encoded.
 	ProducePartitions memlimit.Budget
+	// Partitions covers a batch from its submission until it is applied or dropped, and then its
+	// waiting response. It is released only as fast as each partition commits, so a slow disk
+	// applies backpressure to producers and to no one else, and a stalled partition only to its own.
+	Partitions memlimit.Shares
 	// Recompressed covers a batch that is converted to its topic's compression.type: the encoder
-	// while it runs, and the result until its partition has responded.
-	//
-	// These five are released only as fast as the disk allows, so a slow disk applies backpressure
-	// to producers and to no one else.
+	// while it runs, and the result until its partition has copied it.
 	Recompressed memlimit.Budget
 	// Requests covers the frames of other requests as they arrive, until they are decoded.
 	Requests, RequestsLarge memlimit.Budget
@@ -80,13 +87,15 @@ func bySize(bytes int64, small, large *memlimit.Budget) *memlimit.Budget {
 	return small
 }
 
-// setLimits sets all limits. The first three budgets share queued bytes.
+// setLimits sets all limits. The first three budgets share queued bytes, and Partitions gets
+// half as much again.
 func (b *Budgets) setLimits(queued int64) {
 	eighth := max(queued/8, 1)
 	b.Produce.SetLimit(4 * eighth)
 	b.ProduceLargeStart.SetLimit(eighth)
 	b.ProduceLarge.SetLimit(3 * eighth)
 	b.ProducePartitions.SetLimit(producePartitionsBytesMax)
+	b.Partitions.SetLimits(4*eighth, raftgroup.MaxHeldBytes, UnmeteredBytes)
 	b.Recompressed.SetLimit(recompressedBytesMax)
 	b.Requests.SetLimit(requestsBytesMax)
 	b.RequestsLarge.SetLimit(2 * int64(BufferSize(wire.FrameBytesMax)))

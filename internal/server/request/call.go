@@ -17,10 +17,11 @@ type Call struct {
 	Ctx context.Context
 	// Stopping is closed when the server starts to stop. Long polls must then respond.
 	Stopping <-chan struct{}
-	// Aborted is closed when the connection is closed, and within two ticks after the client hangs
-	// up. A handler must then stop waiting and respond: the client may have closed only its sending
-	// side.
-	Aborted <-chan struct{}
+	// Aborted is closed when the connection is closed, within two ticks after the client hangs up,
+	// and when the request has long held a budget of Holdings that others wait for. A handler must
+	// then stop waiting and respond: the client may have closed only its sending side.
+	Aborted  <-chan struct{}
+	Holdings *Holdings
 	// Closed is closed when the connection is closed, so that no response can be sent.
 	Closed <-chan struct{}
 	Prefix wire.Prefix
@@ -67,6 +68,12 @@ func (c *Call) AllocOut(size int) {
 		c.OutFrame = c.Env.Frames.Get(size)
 		c.Out = c.OutFrame.Buf[:0]
 	}
+}
+
+// ReleaseDecoded frees DecodedMem, for a request that goes on waiting without any budget.
+func (c *Call) ReleaseDecoded() {
+	c.DecodedMem.Release()
+	c.Holdings.Clear()
 }
 
 // Release frees the call's memory. The call must not be used afterward.

@@ -21,9 +21,10 @@ type Config struct {
 	// MiB.
 	RequestBytesMax int
 	// QueuedRequestBytesMax is queued.max.request.bytes. It limits the produce requests of all
-	// connections, from their first byte until their partitions have responded. Half is for
+	// connections, from their first byte until their partitions have accepted them. Half is for
 	// requests of up to 1 MiB and half for larger ones. At the limit, requests stay in the socket;
-	// a single request is always admitted. Default 256 MiB; negative means unlimited.
+	// a single request is always admitted. Accepted batches may take half as much again until they
+	// commit. Default 256 MiB; negative means unlimited.
 	QueuedRequestBytesMax int64
 	// FetchBytesMax is fetch.max.bytes, the limit on the records in one fetch response. A single
 	// larger batch is still returned. Default 55 MiB.

@@ -47,6 +47,7 @@ func (c *Call) Decode(req kmsg.Request) (bool, error) {
 	if c.DecodedMem, ok = bySize(memory, &budgets.Decoded, &budgets.DecodedLarge).Reserve(memory, c.Closed, nil); !ok {
 		return false, ErrAborted
 	}
+	c.Holdings.Add(c.DecodedMem)
 	if copied {
 		c.ClientID, c.Body = bytes.Clone(c.ClientID), bytes.Clone(c.Body)
 	}

@@ -18,7 +18,7 @@ type Metrics struct {
 	batches                                                                 *prometheus.CounterVec
 	byReason                                                                [len(reasonLabels)]prometheus.Counter
 	storedRecords, storedBytes, fetchedRecords, fetchedBytes, SendfileBytes prometheus.Counter
-	ProducerIDs, ConnsAccepted, ConnsRejected                               prometheus.Counter
+	ProducerIDs, ConnsAccepted, ConnsRejected, Preempted                    prometheus.Counter
 	errors                                                                  *prometheus.CounterVec
 	durations                                                               *prometheus.HistogramVec
 	apis                                                                    map[wire.Key]apiMetrics
@@ -47,6 +47,7 @@ func NewMetrics(keys []wire.Key) *Metrics {
 		ProducerIDs:    counter("oncemq_producer_ids_total", "Producer IDs allocated."),
 		ConnsAccepted:  counter("oncemq_connections_accepted_total", "Kafka client connections accepted."),
 		ConnsRejected:  counter("oncemq_connections_refused_total", "Connections rejected because max.connections was reached."),
+		Preempted:      counter("oncemq_requests_preempted_total", "Stalled requests that were ended early because others waited for their memory."),
 		errors: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "oncemq_request_errors_total",
 			Help: "Error codes in responses, counted per occurrence, by API and Kafka error name."}, []string{"api", "error"}),
 		durations: prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: "oncemq_request_duration_seconds",
@@ -67,7 +68,8 @@ func NewMetrics(keys []wire.Key) *Metrics {
 
 // Collectors returns all metrics, for the server to collect.
 func (m *Metrics) Collectors() []prometheus.Collector {
-	return []prometheus.Collector{m.batches, m.storedRecords, m.storedBytes, m.fetchedRecords, m.fetchedBytes, m.SendfileBytes, m.ProducerIDs, m.ConnsAccepted, m.ConnsRejected, m.errors, m.durations}
+	return []prometheus.Collector{m.batches, m.storedRecords, m.storedBytes, m.fetchedRecords, m.fetchedBytes, m.SendfileBytes, m.ProducerIDs, m.ConnsAccepted, m.ConnsRejected,
+		m.Preempted, m.errors, m.durations}
 }
 
 // ObserveRequest records the duration of a completed request.

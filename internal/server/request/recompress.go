@@ -18,7 +18,7 @@ type Recompressed struct {
 	// Frame starts with the batch. The caller must release it.
 	Frame  *Frame
 	Header batch.Header
-	// Mem covers the frame, and later the partition's copy. The caller must release it.
+	// Mem covers the frame. The caller must release it.
 	Mem memlimit.Reservation
 }
 
@@ -28,19 +28,24 @@ func MustRecompress(h batch.Header, to partition.Compression) bool {
 	return to.Enforced && int(h.Codec()) != to.Codec
 }
 
+// RecompressedBytesMax returns an upper bound on the size of the batch that Recompress returns.
+func RecompressedBytesMax(plainBytes int, to partition.Compression) int {
+	return min(batch.HeaderSize+record.CompressedBytesMax(plainBytes), to.MaxBatchBytes)
+}
+
 // Recompress returns a converted copy of batch b. h and plainBytes must come from ValidateRecords.
 // Like Kafka, it fails if the batch exceeds max.message.bytes either before or after; the error is
 // meant for the client.
 //
-// Recompress waits for Budgets.Recompressed, as long as the disks take to free it. The wait cannot
-// be canceled: a batch that is skipped would leave a gap before the connection's later batches.
+// Recompress waits for Budgets.Recompressed. The wait cannot be canceled, and depends on no disk or
+// replica: a partition copies a batch as soon as it gets it.
 func (e *Env) Recompress(b []byte, h batch.Header, plainBytes int, to partition.Compression) (Recompressed, error) {
 	const advice = "send smaller batches or raise max.message.bytes"
 	if len(b) > to.MaxBatchBytes {
 		return Recompressed{}, fmt.Errorf("%w: expected at most %d bytes, got %d: %s", partition.ErrTooLarge, to.MaxBatchBytes, len(b), advice)
 	}
 	encoding := record.Encoding{Codec: to.Codec, Level: to.Level}
-	room := min(batch.HeaderSize+record.CompressedBytesMax(plainBytes), to.MaxBatchBytes)
+	room := RecompressedBytesMax(plainBytes, to)
 	mem, _ := e.Budgets.Recompressed.Reserve(int64(BufferSize(room)+encoding.WorkingBytes()), nil, nil)
 	f := e.Frames.Get(room)
 	var n int

@@ -16,16 +16,19 @@ import (
 // Partition is an in-memory request.Partition. It acknowledges batches from its own goroutine, at
 // once unless Hold was called.
 type Partition struct {
-	Mu          sync.Mutex
-	State       partition.Status
-	Data        []byte
-	Batches     []StoredBatch
-	watchers    map[partition.Watcher]struct{}
-	ReadErr     error
-	Stopped     bool
-	AckFunc     func(batch.Header) partition.Ack // if set, decides the result of each batch
-	Held        bool
-	Pending     []*partition.Submission
+	Mu       sync.Mutex
+	State    partition.Status
+	Data     []byte
+	Batches  []StoredBatch
+	watchers map[partition.Watcher]struct{}
+	ReadErr  error
+	Stopped  bool
+	AckFunc  func(batch.Header) partition.Ack // if set, decides the result of each batch
+	Held     bool
+	Pending  []*partition.Submission
+	// copied is set by Stall. It holds the submissions whose buffers are released.
+	copied      map[*partition.Submission][]byte
+	Expected    []batch.Identity           // arguments of ExpectRetry
 	Arrived     chan *partition.Submission // if set, receives every submission
 	SubmitGate  chan struct{}              // if set, Submit waits for it
 	DeleteErr   error
@@ -68,10 +71,39 @@ func (p *Partition) Submit(s *partition.Submission) error {
 		p.Arrived <- s
 	}
 	p.Pending = append(p.Pending, s)
+	if p.copied != nil {
+		p.copied[s] = slices.Clone(s.Batch)
+		s.Done.ReleaseBuffer()
+	}
 	if !p.Held {
 		go p.Finish(1)
 	}
 	return nil
+}
+
+// Cancel implements request.Partition. The batch stays pending.
+func (p *Partition) Cancel(s *partition.Submission) {
+	p.Mu.Lock()
+	defer p.Mu.Unlock()
+	i := slices.Index(p.Pending, s)
+	if i < 0 {
+		return
+	}
+	p.Pending[i] = s.Detach()
+	if b, ok := p.copied[s]; ok {
+		p.Pending[i].Batch = b
+		delete(p.copied, s)
+	} else {
+		s.Done.ReleaseBuffer()
+	}
+	s.Done.Done(partition.Ack{Base: -1, Err: partition.ErrCanceled})
+}
+
+// ExpectRetry implements request.Partition.
+func (p *Partition) ExpectRetry(id batch.Identity) {
+	p.Mu.Lock()
+	defer p.Mu.Unlock()
+	p.Expected = append(p.Expected, id)
 }
 
 // ReadIndex implements request.Partition.
@@ -143,7 +175,15 @@ func (p *Partition) DeleteRecords(ctx context.Context, before batch.Offset) (bat
 	return p.State.LogStart, nil
 }
 
-// Hold keeps submissions pending until Finish.
+// Stall is Hold for a partition that commits nothing but whose goroutine runs: it copies each batch
+// and releases the buffer at once.
+func (p *Partition) Stall() {
+	p.Mu.Lock()
+	defer p.Mu.Unlock()
+	p.Held, p.copied = true, make(map[*partition.Submission][]byte)
+}
+
+// Hold keeps submissions pending, with their buffers, until Finish.
 func (p *Partition) Hold() {
 	p.Mu.Lock()
 	defer p.Mu.Unlock()
@@ -161,14 +201,21 @@ func (p *Partition) Finish(n int) {
 		} else if p.AckFunc != nil {
 			ack = p.AckFunc(s.Header)
 		}
+		b, released := p.copied[s]
+		if delete(p.copied, s); !released {
+			b = s.Batch
+		}
 		if ack.Err == nil && ack.Decision.Outcome != dedupe.Duplicate {
-			p.place(s.Batch)
+			p.place(b)
 		}
 		// Overwrite the frame to expose any use after release.
 		for i := range s.Batch {
 			s.Batch[i] = 0xdd
 		}
-		s.Done.ReleaseBuffer()
+		if !released {
+			s.Done.ReleaseBuffer()
+		}
+		s.Claim.Release()
 		s.Done.Done(ack)
 	}
 	p.Pending = slices.Delete(p.Pending, 0, n)

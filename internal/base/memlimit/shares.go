@@ -1,0 +1,242 @@
+package memlimit
+
+import (
+	"maps"
+	"slices"
+	"sync"
+	"time"
+)
+
+// Shares divides a limit among partitions, so that those which release nothing leave room for the
+// others. It is safe for concurrent use. Call SetLimits before use.
+//
+// A claim is granted while its partition holds less than its own maximum, its client holds less than
+// three quarters of the limit, and
+//
+//	held by the partition + held by its topic + held by all < limit
+//
+// One partition therefore stops at a third of the limit and one topic at half, and each further one
+// at that part of what is left. The size of the claim does not matter, so small claims cannot starve
+// a large one, and each bound is exceeded by at most one claim. A small claim for a topic that holds
+// nothing is always granted. The claims of one partition are granted in arrival order, except for
+// those whose client is at its bound.
+type Shares struct {
+	limit, partitionMax, smallMax int64
+
+	mu         sync.Mutex
+	total      int64
+	topics     map[[16]byte]*usage
+	partitions map[Partition]*share
+	blocked    []*share // those with waiters, least recently served first
+}
+
+// Partition identifies the owner of a share.
+type Partition struct {
+	Topic [16]byte
+	Index int32
+}
+
+// Client counts what one client holds of one Shares. The zero value holds nothing.
+type Client struct{ held int64 }
+
+// usage is what a partition or topic holds.
+type usage struct {
+	held int64
+	// owed is what was held at since, less what has been released from then on.
+	owed  int64
+	since time.Time
+}
+
+// share is the state of one partition.
+type share struct {
+	usage
+	of      *Shares
+	topic   *usage
+	waiters []*Ticket
+}
+
+// Claim is a part of a partition's share. The zero value holds nothing. A Claim belongs to one
+// goroutine at a time.
+type Claim struct {
+	share  *share
+	client *Client
+	bytes  int64
+}
+
+// Ticket is a queued claim.
+type Ticket struct {
+	// Granted is closed once End will succeed.
+	Granted chan struct{}
+	claim   Claim
+}
+
+// SetLimits sets the limit, the maximum of one partition and the size up to which a claim is small,
+// all in bytes.
+func (s *Shares) SetLimits(limit, partitionMax, smallMax int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.limit, s.partitionMax, s.smallMax = limit, partitionMax, smallMax
+	s.topics, s.partitions = make(map[[16]byte]*usage), make(map[Partition]*share)
+}
+
+// Limit returns the limit in bytes.
+func (s *Shares) Limit() int64 { return s.limit }
+
+// Reserved returns the bytes of all claims.
+func (s *Shares) Reserved() int64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.total
+}
+
+// TryClaim claims bytes, at least 1, if that needs no wait.
+func (s *Shares) TryClaim(p Partition, client *Client, bytes int64) (Claim, bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if c := (Claim{s.find(p), client, bytes}); s.grant(c) {
+		return c, true
+	}
+	return Claim{}, false
+}
+
+// Enqueue queues a claim of bytes, at least 1. The caller must call End on the result.
+func (s *Shares) Enqueue(p Partition, client *Client, bytes int64) *Ticket {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	sh := s.find(p)
+	t := &Ticket{make(chan struct{}), Claim{sh, client, bytes}}
+	if s.grant(t.claim) {
+		close(t.Granted)
+		return t
+	}
+	if sh.waiters = append(sh.waiters, t); len(sh.waiters) == 1 {
+		s.blocked = append(s.blocked, sh)
+	}
+	return t
+}
+
+// End returns the claim if it was granted, and otherwise withdraws it.
+func (t *Ticket) End() (Claim, bool) {
+	sh := t.claim.share
+	s := sh.of
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	i := slices.Index(sh.waiters, t)
+	if i < 0 {
+		return t.claim, true
+	}
+	if sh.waiters = slices.Delete(sh.waiters, i, i+1); len(sh.waiters) == 0 {
+		s.blocked = slices.DeleteFunc(s.blocked, func(b *share) bool { return b == sh })
+	}
+	return Claim{}, false
+}
+
+// SlowSince returns the earliest time of a call, by any ticket, since which the ticket's partition
+// or topic has released less than it held then. It returns now if there is none.
+func (t *Ticket) SlowSince(now time.Time) time.Time {
+	sh := t.claim.share
+	sh.of.mu.Lock()
+	defer sh.of.mu.Unlock()
+	earliest := now
+	for _, u := range [...]*usage{&sh.usage, sh.topic} {
+		if u.owed <= 0 {
+			u.owed, u.since = u.held, now
+		}
+		if u.since.Before(earliest) {
+			earliest = u.since
+		}
+	}
+	return earliest
+}
+
+// Sweep forgets the partitions and topics that hold nothing. Call it periodically.
+func (s *Shares) Sweep() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	maps.DeleteFunc(s.partitions, func(_ Partition, sh *share) bool { return sh.held == 0 && len(sh.waiters) == 0 })
+	clear(s.topics)
+	for p, sh := range s.partitions {
+		s.topics[p.Topic] = sh.topic
+	}
+}
+
+// find returns the share of p, which it creates if necessary. The caller holds s.mu.
+func (s *Shares) find(p Partition) *share {
+	sh := s.partitions[p]
+	if sh == nil {
+		if s.topics[p.Topic] == nil {
+			s.topics[p.Topic] = new(usage)
+		}
+		sh = &share{of: s, topic: s.topics[p.Topic]}
+		s.partitions[p] = sh
+	}
+	return sh
+}
+
+// hasRoom reports whether the partition may hold more. The caller holds s.mu.
+func (s *Shares) hasRoom(sh *share) bool {
+	return sh.held < s.partitionMax && sh.held+sh.topic.held+s.total < s.limit
+}
+
+// grant counts c as held if the rule allows it. The caller holds s.mu.
+func (s *Shares) grant(c Claim) bool {
+	sh := c.share
+	allowed := s.hasRoom(sh) && c.client.held < s.limit-s.limit/4 || sh.topic.held == 0 && c.bytes <= s.smallMax
+	if allowed {
+		c.add(c.bytes)
+	}
+	return allowed
+}
+
+// grantWaiters serves the waiters that the rule now allows. The caller holds s.mu.
+func (s *Shares) grantWaiters() {
+	var served []*share
+	s.blocked = slices.DeleteFunc(s.blocked, func(sh *share) bool {
+		if !s.hasRoom(sh) && sh.topic.held > 0 {
+			return false
+		}
+		before := len(sh.waiters)
+		sh.waiters = slices.DeleteFunc(sh.waiters, func(t *Ticket) bool {
+			granted := s.grant(t.claim)
+			if granted {
+				close(t.Granted)
+			}
+			return granted
+		})
+		if n := len(sh.waiters); n > 0 && n < before {
+			served = append(served, sh)
+		}
+		return len(sh.waiters) < before
+	})
+	s.blocked = append(s.blocked, served...)
+}
+
+// add changes all counts that include c. The caller holds the mutex of its Shares.
+func (c Claim) add(bytes int64) {
+	c.share.held += bytes
+	c.share.topic.held += bytes
+	c.share.of.total += bytes
+	c.client.held += bytes
+}
+
+// Bytes returns the number of bytes currently held.
+func (c Claim) Bytes() int64 { return c.bytes }
+
+// Shrink reduces the claim to bytes, which must not be negative. It never grows it.
+func (c *Claim) Shrink(bytes int64) {
+	back := c.bytes - bytes
+	if back <= 0 {
+		return
+	}
+	c.bytes = bytes
+	s := c.share.of
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	c.add(-back)
+	c.share.owed -= back
+	c.share.topic.owed -= back
+	s.grantWaiters()
+}
+
+// Release frees the whole claim. It is idempotent.
+func (c *Claim) Release() { c.Shrink(0) }

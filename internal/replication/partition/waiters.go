@@ -1,0 +1,165 @@
+package partition
+
+import (
+	"bytes"
+	"slices"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/base/memlimit"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+)
+
+// charge is the memory that a response or an entry in flight holds (invariant 13): bytes of the
+// mailbox, or of the submitter's claim.
+type charge struct {
+	size  int
+	claim memlimit.Claim
+}
+
+func chargeOf(s *Submission) charge {
+	if s.Claim.Bytes() > 0 {
+		return charge{claim: s.Claim}
+	}
+	return charge{size: s.held()}
+}
+
+// shrink reduces c to at most keep bytes.
+func (p *stateMachine) shrink(c *charge, keep int) {
+	if c.size > keep {
+		p.freed += c.size - keep
+		c.size = keep
+	}
+	c.claim.Shrink(int64(keep))
+}
+
+// Cancel ends the wait of a submission that Submit has accepted: s.Done gets ErrCanceled soon,
+// unless it gets another result first. The batch is still decided, and may be stored. If the loop
+// has not taken s yet, both methods of s.Done are called before Cancel returns.
+//
+// Cancel does not block, and may be called repeatedly and after Done. s must not be reused.
+func (p *Replica) Cancel(s *Submission) {
+	if p.loop == nil || s.canceled.Swap(true) {
+		return
+	}
+	if p.loop.Replace(func(queued *Submission) bool { return queued == s }, (*Submission).Detach) {
+		s.endDetached()
+		return
+	}
+	p.waiters.Add(taskEndCanceled, func() bool { return p.loop.Post(p.runWaiterTasks) })
+}
+
+// Detach returns a canceled submission with its own copy of the batch, which takes over the claim.
+// The caller must own s, and then complete it.
+func (s *Submission) Detach() *Submission {
+	c := &Submission{
+		Batch: bytes.Clone(s.Batch), Header: s.Header, MinTimestamp: s.MinTimestamp, Acks: s.Acks, Term: s.Term, Invalid: s.Invalid,
+		Claim: s.Claim, StoredLate: s.StoredLate, Done: detached{},
+	}
+	c.canceled.Store(true)
+	return c
+}
+
+func (s *Submission) endDetached() {
+	s.Done.ReleaseBuffer()
+	s.Done.Done(Ack{Base: -1, LogStart: -1, Err: ErrCanceled})
+}
+
+// detached is the Completion of a submission that nobody waits for.
+type detached struct{}
+
+// ReleaseBuffer implements Completion.
+func (detached) ReleaseBuffer() {}
+
+// Done implements Completion.
+func (detached) Done(Ack) {}
+
+// ExpectRetry reports a batch that got a retriable error without being submitted. Its producer's
+// later batches then get retriable errors too, instead of a sequence error (invariant 9). That
+// holds for every batch submitted after the call. ExpectRetry does not block.
+func (p *Replica) ExpectRetry(id batch.Identity) {
+	if p.loop == nil || id.ID < 0 {
+		return
+	}
+	p.mu.Lock()
+	if len(p.unsubmitted) < maxUnsubmitted {
+		p.unsubmitted = append(p.unsubmitted, id)
+	}
+	p.mu.Unlock()
+	p.waiters.Add(taskExpectRetries, func() bool { return p.loop.Post(p.runWaiterTasks) })
+}
+
+// maxUnsubmitted limits the calls of ExpectRetry that are kept for one turn. It is above five
+// batches for each of 10,000 connections.
+const maxUnsubmitted = 1 << 16
+
+// The tasks of Replica.waiters.
+const (
+	taskEndCanceled = 1 << iota
+	taskExpectRetries
+)
+
+// runWaiterTasks runs the work of Cancel and ExpectRetry on the loop goroutine.
+func (p *Replica) runWaiterTasks(now time.Time) {
+	tasks := p.waiters.Take()
+	p.sm.SetNow(now)
+	p.mu.Lock()
+	unsubmitted := p.unsubmitted
+	p.unsubmitted = nil
+	p.mu.Unlock()
+	for _, id := range unsubmitted {
+		p.sm.expectRetry(id)
+	}
+	if tasks&taskEndCanceled == 0 {
+		return
+	}
+	held := p.loop.Held()
+	for i, s := range held {
+		if s.canceled.Load() && s.Done != (detached{}) {
+			held[i] = s.Detach()
+			s.endDetached()
+		}
+	}
+	p.sm.endCanceled()
+}
+
+// canceled reports whether w still waits although its submission is canceled.
+func (w *response) canceled() bool { return w.done != nil && w.submission.canceled.Load() }
+
+// endCanceled responds to the canceled submissions that wait, and drops what refers to them. Their
+// entries stay in flight until they are applied or truncated.
+func (p *stateMachine) endCanceled() {
+	end := func(w *response) (ended bool) {
+		if w.canceled() {
+			p.respondError(w, ErrCanceled)
+		}
+		return w.done == nil
+	}
+	for i := p.flight.first; i < len(p.flight.queue); i++ {
+		f := &p.flight.queue[i]
+		if f.response.canceled() {
+			s := f.response.submission
+			f.late = &lateBatch{s.Header, s.StoredLate}
+			if i < p.flight.applied {
+				f.late.stored()
+			}
+		}
+		end(&f.response)
+		f.retries = slices.DeleteFunc(f.retries, func(w response) bool { return end(&w) })
+	}
+	p.waitingRetries = slices.DeleteFunc(p.waitingRetries, func(w waitingRetry) bool { return end(&w.response) })
+	p.rejections = slices.DeleteFunc(p.rejections, func(v *pendingRejection) bool { return end(&v.response) })
+	p.releaseReplicated()
+}
+
+// lateBatch is a batch in flight whose submission was canceled.
+type lateBatch struct {
+	header batch.Header
+	report func(batch.Header) // Submission.StoredLate
+}
+
+// stored reports that the batch is applied. It does nothing on a nil lateBatch.
+func (b *lateBatch) stored() {
+	if b != nil && b.report != nil {
+		b.report(b.header)
+	}
+}

@@ -1,0 +1,173 @@
+package partition
+
+import (
+	"bytes"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/base/memlimit"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+)
+
+// claimer submits batches with claims, as the server does.
+type claimer struct {
+	n      *clusterNode
+	shares memlimit.Shares
+	late   int // calls of StoredLate
+}
+
+func newClaimer(n *clusterNode) *claimer {
+	c := &claimer{n: n}
+	c.shares.SetLimits(1<<30, 1<<30, 0)
+	return c
+}
+
+func (c *claimer) submit(b []byte, acks int16) (*Submission, *pending) {
+	p := newPending()
+	p.batch = bytes.Clone(b)
+	s := &Submission{Batch: p.batch, Acks: acks, Done: p, StoredLate: func(batch.Header) { c.late++ }}
+	s.Header, _ = batch.CheckProduce(b)
+	s.Claim, _ = c.shares.TryClaim(memlimit.Partition{}, new(memlimit.Client), ClaimBytes(len(b)))
+	must(c.n.c.t, c.n.p.Submit(s))
+	return s, p
+}
+
+// timeOut submits a batch that must wait, and cancels it.
+func (c *claimer) timeOut(b []byte) {
+	t := c.n.c.t
+	t.Helper()
+	s, p := c.submit(b, -1)
+	if c.n.c.run(); p.ended() {
+		t.Fatalf("ack = %+v before Cancel, want none", p.ack)
+	}
+	c.n.p.Cancel(s)
+	c.n.p.Cancel(s)
+	if c.n.c.run(); !p.ended() || !errors.Is(p.ack.Err, ErrCanceled) {
+		t.Fatalf("after Cancel: ended = %v, ack = %+v; want ErrCanceled", p.ended(), p.ack)
+	}
+}
+
+func (c *claimer) want(held int64, late int) {
+	c.n.c.t.Helper()
+	if got := c.shares.Reserved(); got != held || c.late != late {
+		c.n.c.t.Fatalf("%d bytes claimed and %d batches stored late, want %d and %d", got, c.late, held, late)
+	}
+}
+
+func fullISR(t *testing.T, minInSync int) (*cluster, *clusterNode) {
+	c := newCluster(t, 181, func(c *cluster) { c.minInSync = minInSync })
+	l := c.leader()
+	c.until("a full ISR", func() bool { return len(l.p.Status().InSync) == 3 })
+	l.stored(sequence(0))
+	return c, l
+}
+
+// A batch that waits for min.insync.replicas and its retries leave nothing behind. A later retry
+// still waits for the last replica, and gets the original offset.
+func TestCanceledWaitersForMinISRHoldNothing(t *testing.T) {
+	c, l := fullISR(t, 3)
+	_, slow := c.others(l)
+	slow.frozen = true
+	client := newClaimer(l)
+	for range 20 {
+		client.timeOut(sequence(1))
+		client.want(0, 1)
+	}
+	if sm := l.p.sm; !sm.flight.empty() || len(sm.waitingRetries) > 0 {
+		t.Fatalf("%d entries and %d retries still wait", len(sm.flight.queue), len(sm.waitingRetries))
+	}
+	_, retry := client.submit(sequence(1), -1)
+	if c.advance(time.Second); retry.ended() {
+		t.Fatalf("retry got %+v before the last replica had the batch", retry.ack)
+	}
+	client.want(submissionBytes, 1)
+	slow.frozen = false
+	if c.until("the retry", retry.ended); retry.ack.Err != nil || retry.ack.Base != 1 {
+		t.Fatalf("retry: ack = %+v, want offset 1", retry.ack)
+	}
+	client.want(0, 1)
+}
+
+// While nothing commits, Raft's copies stay charged, whether their waiters were canceled or
+// acknowledged with acks=1. Retries and held rejections add nothing.
+func TestUncommittedBatchesStayCharged(t *testing.T) {
+	for _, truncated := range []bool{false, true} {
+		c, l := fullISR(t, 2)
+		c.isolate(l, true)
+		client := newClaimer(l)
+		other := batchOf(8, 0, 0, 1, []byte("acks=1"))
+		client.submit(other, 1)
+		for range 20 {
+			client.timeOut(sequence(1))
+			client.timeOut(batchOf(9, 0, 0, 1, make([]byte, testMaxMessageBytes)))
+		}
+		client.want(ClaimBytes(len(other))+ClaimBytes(len(sequence(1))), 0)
+		last := l.p.sm.flight.queue[len(l.p.sm.flight.queue)-1]
+		if len(last.retries)+len(l.p.sm.rejections) > 0 {
+			t.Fatalf("%d retries and %d rejections still wait", len(last.retries), len(l.p.sm.rejections))
+		}
+		late := 1
+		if truncated {
+			c.leader(l.n).stored(batchOf(10, 0, 0, 1, []byte("x")))
+			late = 0
+		}
+		c.isolate(l, false)
+		c.until("the entries to end", l.p.sm.flight.empty)
+		client.want(0, late)
+	}
+}
+
+// A submission that the loop has not decided yet gives its buffer back, and is stored from a copy.
+func TestCancelBeforeDecisionKeepsBatch(t *testing.T) {
+	for _, transfer := range []bool{false, true} {
+		c, l := fullISR(t, 2)
+		client := newClaimer(l)
+		if to, _ := c.others(l); transfer {
+			to.stopped = true
+			l.p.TransferLeadership(replicaOf(to.n))
+			defer func() { to.stopped = false }()
+		}
+		s, p := client.submit(sequence(1), -1)
+		if transfer {
+			if c.run(); l.p.loop.TestHooks().Waiting() != 1 {
+				t.Fatal("submission is not held for the transfer")
+			}
+		}
+		if l.p.Cancel(s); transfer {
+			c.run()
+		}
+		if !p.ended() || !errors.Is(p.ack.Err, ErrCanceled) {
+			t.Fatalf("transfer %v: ended = %v, ack = %+v; want ErrCanceled", transfer, p.ended(), p.ack)
+		}
+		client.want(ClaimBytes(len(sequence(1))), 0)
+		c.until("the claim to end", func() bool { return client.shares.Reserved() == 0 })
+		if transfer {
+			continue // Raft drops the proposal
+		}
+		client.want(0, 1)
+		stored, err := l.p.Read(nil, 1, 1, true)
+		if want := sequence(1); err != nil || !bytes.Equal(stored[batch.HeaderSize:], want[batch.HeaderSize:]) {
+			t.Fatalf("read %x, %v; want the records of %x", stored, err, want)
+		}
+	}
+}
+
+// The batches behind one that was never submitted get a retriable error, also from a new producer.
+func TestExpectRetryKeepsGapRetriable(t *testing.T) {
+	c, l := fullISR(t, 2)
+	c.advance(time.Minute)
+	for id, first := range []batch.Sequence{7: 1, 8: 0}[7:] {
+		of := func(s batch.Sequence) []byte { return batchOf(batch.ProducerID(7+id), 0, s, 1, []byte("x")) }
+		h, _ := batch.CheckProduce(of(first))
+		l.p.ExpectRetry(h.Identity())
+		if a := l.produce(of(first + 1)); !errors.Is(a.Err, raftgroup.ErrNotLeader) {
+			t.Fatalf("batch behind the gap: ack = %+v, want a retriable error", a)
+		}
+		l.stored(of(first))
+		l.stored(of(first + 1))
+		wantRejected(t, l.produce(of(first+3)), dedupe.Gap)
+	}
+}
