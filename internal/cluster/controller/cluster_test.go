@@ -112,6 +112,7 @@ func (c *metadataCluster) until(what string, so func() bool) {
 		}
 		c.clock.Advance(100 * time.Millisecond)
 		for _, n := range c.nodes {
+			n.flushers.Tick()
 			n.m.Tick()
 		}
 	}

@@ -70,6 +70,7 @@ func (n *Node) tick(stop <-chan struct{}) {
 			return
 		case <-ticker.C:
 		}
+		n.flushers.Tick()
 		for _, r := range n.members.all() {
 			r.Tick()
 		}

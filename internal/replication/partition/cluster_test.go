@@ -242,6 +242,7 @@ func (c *cluster) advance(d time.Duration) {
 		if d%(100*time.Millisecond) == 0 {
 			for _, n := range c.nodes {
 				if !n.stopped {
+					n.flushers.Tick()
 					n.p.Tick()
 				}
 			}

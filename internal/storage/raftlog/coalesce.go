@@ -34,7 +34,7 @@ func changesLog(m *pb.Message) bool { return m.GetSnapshot() != nil || len(m.Get
 
 // mergeInto merges m into an earlier message. Neither may change the log.
 func mergeInto(earlier, m *pb.Message) {
-	if m.GetTerm() != 0 { // the newest wins, as in recordVote
+	if m.GetTerm() != 0 { // the newest wins, as in newVote
 		earlier.Term, earlier.Vote, earlier.Commit = m.Term, m.Vote, m.Commit
 	}
 	for _, r := range m.GetResponses() {

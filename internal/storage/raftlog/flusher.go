@@ -66,11 +66,13 @@ type Flushers struct {
 	work    sync.Cond // signaled when waiting grows, broadcast on close
 	waiting []*Writer // writers in writerQueued that no flusher has taken, each at most once
 	parked  []*Writer // writers in writerParked, in the order in which they hit the full disk
+	voting  []*Writer // writers in writerQueued that wait for the next sync of votes
 	closed  bool
 	stepped bool // there are no goroutines; immutable
 	done    sync.WaitGroup
 
 	checkpointer checkpointer
+	meter        diskMeter
 }
 
 // NewFlushers starts n flushers over the node's state file. With n = 0 it starts no goroutines, and
@@ -78,6 +80,7 @@ type Flushers struct {
 func NewFlushers(n int, state *StateFile, events Events) *Flushers {
 	f := &Flushers{state: state, events: events, stepped: n == 0}
 	f.work.L = &f.mu
+	f.meter.now.Store(1)
 	f.checkpointer.init(state, events.Fatal)
 	if !f.stepped {
 		f.checkpointer.done.Go(f.checkpointer.run)
@@ -98,7 +101,7 @@ func (f *Flushers) Step() bool {
 	if w == nil {
 		return false
 	}
-	f.flushWriter(w)
+	f.finishFlush(w, w.flush())
 	return true
 }
 
@@ -162,17 +165,12 @@ func (f *Flushers) run() {
 		if w == nil {
 			return
 		}
-		f.flushWriter(w)
+		if _, _, changed := w.newVote(); changed {
+			f.shareVoteSync(w)
+		} else {
+			f.finishFlush(w, w.flush())
+		}
 	}
-}
-
-// flushWriter flushes a writer taken from the queue.
-func (f *Flushers) flushWriter(w *Writer) {
-	err := w.flush()
-	if err != nil {
-		err = fmt.Errorf("flush group %d: %w", w.log.group, err)
-	}
-	f.finishFlush(w, err)
 }
 
 // next waits for a queued writer. It returns nil once the flushers are closed and the queue is
@@ -197,17 +195,22 @@ func (f *Flushers) take() *Writer {
 	w := f.waiting[0]
 	f.waiting[0] = nil
 	f.waiting = f.waiting[1:]
-	if len(w.flushing) == 0 { // otherwise it resumes the flush that was parked
+	if len(w.flushing) == 0 { // otherwise it resumes a flush that was parked or has voted
 		w.flushing, w.pending = w.pending, w.flushing
 	}
+	w.flushingSince.CompareAndSwap(0, f.meter.now.Load())
 	return w
 }
 
 // finishFlush sets the writer's next state after a flush and runs the callbacks.
 func (f *Flushers) finishFlush(w *Writer, err error) {
+	if err != nil {
+		err = fmt.Errorf("flush group %d: %w", w.log.group, err)
+	}
 	f.mu.Lock()
 	switch full := errors.Is(err, ErrDiskFull); {
 	case err == nil:
+		f.measureFlush(w, slices.ContainsFunc(w.flushing, changesLog))
 		clear(w.flushing)
 		w.flushing = w.flushing[:0]
 		if len(w.pending) > 0 {
@@ -233,6 +236,7 @@ func (f *Flushers) finishFlush(w *Writer, err error) {
 // enqueue appends w to the queue. The caller must hold f.mu.
 func (f *Flushers) enqueue(w *Writer) {
 	w.setState(writerQueued)
+	w.waitingSince.CompareAndSwap(0, f.meter.now.Load())
 	f.waiting = append(f.waiting, w)
 	f.work.Signal()
 }

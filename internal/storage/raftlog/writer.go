@@ -3,6 +3,7 @@ package raftlog
 import (
 	"errors"
 	"sync"
+	"sync/atomic"
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
@@ -29,7 +30,7 @@ type writerState uint8
 
 const (
 	writerIdle   writerState = iota
-	writerQueued             // in Flushers.waiting, or being flushed
+	writerQueued             // in Flushers.waiting or Flushers.voting, or being flushed
 	writerParked             // in Flushers.parked: its flush hit a full disk
 	// writerFailed is final: its flush failed, and later entries must not be written after a gap.
 	writerFailed
@@ -47,6 +48,10 @@ type Writer struct {
 	pending      []*pb.Message
 	closing      bool      // a full disk fails the writer instead of parking it
 	stateChanged sync.Cond // broadcast when state changes
+
+	// The times of diskMeter since which the writer has waited for a flush to end, and at which that
+	// flush started. A flush that is parked goes on counting.
+	waitingSince, flushingSince atomic.Int64
 
 	// Owned by the flusher that is flushing this writer.
 	flushing             []*pb.Message // messages of the current flush; empty if there is none
@@ -74,6 +79,12 @@ func (f *Flushers) NewWriter(log *Log, sink Sink) *Writer {
 
 // setState changes the state. The caller must hold flushers.mu.
 func (w *Writer) setState(state writerState) {
+	if w.state == writerQueued {
+		w.flushers.meter.unfinished--
+	}
+	if state == writerQueued {
+		w.flushers.meter.unfinished++
+	}
 	w.state = state
 	w.stateChanged.Broadcast()
 }
@@ -137,8 +148,10 @@ func (w *Writer) queue(m *pb.Message) {
 // responses (invariant 1). A message without entries or a new term or vote causes no sync, since it
 // is queued after the writes that it depends on. After ErrDiskFull, flush resumes where it stopped.
 func (w *Writer) flush() error {
-	if err := w.recordVote(); err != nil {
-		return err
+	if _, _, changed := w.newVote(); changed {
+		if err := recordVotes(w.flushers.state, w); err != nil {
+			return err
+		}
 	}
 	w.gather()
 	if err := w.write(); err != nil {
@@ -159,27 +172,24 @@ func (w *Writer) flush() error {
 	return nil
 }
 
-// recordVote durably records the newest term and vote in w.flushing if they changed. The commit
-// index needs no record: a single voter commits its whole log again, and otherwise the leader
-// resends it.
-func (w *Writer) recordVote() error {
-	term, vote := w.term, w.vote
-	for _, m := range w.flushing {
-		if m.GetTerm() != 0 {
-			term, vote = m.GetTerm(), m.GetVote()
+// recordVotes durably records the new terms and votes of writers with one sync. After an error none
+// counts as recorded.
+func recordVotes(state *StateFile, writers ...*Writer) error {
+	var end StatePosition
+	for _, w := range writers {
+		term, vote, _ := w.newVote()
+		position, err := state.SetVote(w.log.group, term, vote)
+		if err != nil {
+			return err
 		}
+		end = position
 	}
-	if term == w.term && vote == w.vote {
-		return nil
-	}
-	position, err := w.flushers.state.SetVote(w.log.group, term, vote)
-	if err != nil {
+	if err := state.Sync(end); err != nil {
 		return err
 	}
-	if err := w.flushers.state.Sync(position); err != nil {
-		return err
+	for _, w := range writers {
+		w.term, w.vote, _ = w.newVote()
 	}
-	w.term, w.vote = term, vote
 	return nil
 }
 

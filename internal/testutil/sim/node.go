@@ -234,6 +234,7 @@ func replicaOn(node uint32) seglog.ReplicaID { return seglog.ReplicaID(node)<<32
 // tick ticks all replicas periodically. After a pause, the missed ticks count as one.
 func (p *process) tick() {
 	p.later(tickTime+p.node.world.between(0, 2*time.Millisecond), func() {
+		p.flushers.Tick()
 		for _, m := range p.ordered() {
 			m.raft.Tick()
 		}

@@ -1,0 +1,51 @@
+package raftlog
+
+import "slices"
+
+// newVote returns the newest term and vote in w.flushing, and whether they are yet to be recorded.
+// The commit index needs no record: a single voter commits its whole log again, and otherwise the
+// leader resends it.
+func (w *Writer) newVote() (term, vote uint64, changed bool) {
+	term, vote = w.term, w.vote
+	for _, m := range w.flushing {
+		if m.GetTerm() != 0 {
+			term, vote = m.GetTerm(), m.GetVote()
+		}
+	}
+	return term, vote, term != w.term || vote != w.vote
+}
+
+// shareVoteSync records the vote of w, which the caller has taken from the queue, and then puts w
+// back at the front. One flusher does that for all writers with a vote, while the others go on. So
+// any number of elections share a sync, and a hung state file holds only one flusher.
+func (f *Flushers) shareVoteSync(w *Writer) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.voting = append(f.voting, w)
+	m := &f.meter
+	if m.votingSince.Load() != 0 {
+		return
+	}
+	for len(f.voting) > 0 {
+		writers := f.voting
+		f.voting = nil
+		m.votingSince.Store(m.now.Load())
+		f.mu.Unlock()
+		err := recordVotes(f.state, writers...)
+		if err != nil {
+			for _, w := range writers {
+				f.finishFlush(w, err)
+			}
+		}
+		f.mu.Lock()
+		if err == nil {
+			m.record(m.since(&m.votingSince))
+			for _, w := range writers {
+				w.flushingSince.Store(0)
+			}
+			f.waiting = slices.Concat(writers, f.waiting)
+			f.work.Broadcast()
+		}
+	}
+	m.votingSince.Store(0)
+}
