@@ -38,7 +38,10 @@ type connection struct {
 	echoed   atomic.Int64 // latest local tick that the peer echoed; it was alive after that
 
 	lastRead atomic.Int64 // tick of the last received frame
-	writing  atomic.Int64 // tick at which the current write started, or 0
+	writing  atomic.Int64 // tick at which the current write started or last made progress, or 0
+
+	delivery delivery // of a dialed data connection
+	arrived  int64    // bytes of an accepted data connection at the last tick; guarded by peer.mu
 
 	once   sync.Once
 	done   chan struct{} // closed by close
@@ -75,6 +78,7 @@ func newConnection(p *peer, nc net.Conn, in *frameReader, ch channel, dialed boo
 		c.incoming.running = make(map[uint64]context.CancelFunc)
 	}
 	c.queue = newQueue(size)
+	in.meter.bytes.Store(0) // receipts do not count the handshake
 	c.generation = began.generation
 	c.echoed.Store(began.tick)
 	c.lastRead.Store(p.t.ticks.Load())
@@ -159,8 +163,8 @@ func (c *connection) receiveEcho(head []byte) error {
 	return nil
 }
 
-// watch runs on every tick. It enforces the idle and write timeouts, and schedules the dialer's
-// pings.
+// watch runs on every tick. It enforces the idle and write timeouts, and schedules pings and
+// receipts.
 func (c *connection) watch(now int64) error {
 	if c.channel == control && now-c.lastRead.Load() >= idleTimeoutTicks {
 		return errIdleTimeout
@@ -170,6 +174,9 @@ func (c *connection) watch(now int64) error {
 	}
 	if c.channel == control && c.dialed && now%pingTicks == 0 {
 		c.queue.due(kindPing)
+	}
+	if c.channel == data && !c.dialed {
+		c.watchArrivals(now)
 	}
 	return nil
 }

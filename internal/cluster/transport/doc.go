@@ -50,5 +50,7 @@
 // Failure detection: a killed process's connections close within milliseconds. A frozen or
 // partitioned one is detected by pings every 200 ms: after 3 s of silence on a control connection,
 // all its connections are closed. Time is counted in 100 ms ticks that this process has observed,
-// so that its own stall is not mistaken for a peer's failure.
+// so that its own stall is not mistaken for a peer's failure. A data connection can stall
+// alone, as when a path loses large packets. Its acceptor therefore reports every second how many
+// bytes have arrived, and the dialer replaces it after 5 s without progress (receipt.go).
 package transport

@@ -134,13 +134,16 @@ var errNotPeer = errors.New("not a OnceMQ peer connection: bad magic")
 // frameReader reads frames of the expected kinds.
 type frameReader struct {
 	in     *bufio.Reader
+	meter  meteredReader // below in
 	expect kinds
 	prefix [prefixBytes]byte
 	head   []byte
 }
 
 func newFrameReader(r io.Reader, size int) *frameReader {
-	return &frameReader{in: bufio.NewReaderSize(r, size)}
+	f := &frameReader{meter: meteredReader{Reader: r}}
+	f.in = bufio.NewReaderSize(&f.meter, size)
+	return f
 }
 
 // magic reads and checks the magic. It returns io.EOF if the connection closes before any byte.

@@ -50,6 +50,10 @@ func (c *connection) receive(f frame) error {
 		if len(f.head) != 1 {
 			return errMessage
 		}
+		if f.head[0] == notifyReceipt {
+			c.p.receiveReceipt(f.payload)
+			return nil
+		}
 		c.p.t.config.Handler.Notified(c.p.id, f.head[0], f.payload)
 	case kindCall:
 		return c.receiveCall(f.head, f.payload)

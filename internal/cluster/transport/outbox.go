@@ -181,7 +181,8 @@ func (c *connection) send() error {
 	}()
 	for len(rest) > 0 {
 		o.writev = scratch[:0]
-		for bytes := 0; len(rest) > 0 && bytes < maxWriteBytes; {
+		bytes := 0
+		for len(rest) > 0 && bytes < maxWriteBytes {
 			n := min(len(rest[0]), maxWriteBytes-bytes)
 			o.writev = append(o.writev, rest[0][:n])
 			bytes += n
@@ -190,6 +191,7 @@ func (c *connection) send() error {
 			}
 		}
 		scratch = o.writev
+		c.delivery.written.Add(int64(bytes))
 		c.writing.Store(max(1, c.p.t.ticks.Load()))
 		_, err := o.writev.WriteTo(c.nc)
 		c.writing.Store(0)

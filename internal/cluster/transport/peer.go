@@ -36,6 +36,8 @@ type peer struct {
 	// out holds the attached dialed connections, for Send and Call on any goroutine.
 	out [channels]atomic.Pointer[connection]
 
+	receivingUntil atomic.Int64 // tick at which Receiving stops being true
+
 	dropped  atomic.Bool // messages were dropped since the last Unreachable
 	slots    chan struct{}
 	retries  [channels]chan struct{} // signaled when the peer connects to us: redial now

@@ -22,7 +22,8 @@ type Transport struct {
 	ticks   *atomic.Int64
 	process uint64 // random ID by which peers distinguish this node's processes
 	peers   map[NodeID]*peer
-	list    []*peer // the same peers, in the order of Config.Peers
+	list    []*peer      // the same peers, in the order of Config.Peers
+	stalls  atomic.Int64 // see StalledConnections
 
 	ctx     context.Context // canceled by Close
 	stop    context.CancelFunc
@@ -122,7 +123,7 @@ func (t *Transport) fits(group seglog.GroupID, m *pb.Message) bool {
 // Notify sends a one-way message to a peer's Handler.Notified. The body is limited to 1 MiB and
 // must not be modified afterwards. Notify returns false and sends nothing if the body is too large,
 // the node is not connected or the queue is full. An accepted message may still be lost with the
-// connection.
+// connection. Kind 10 is reserved for the transport's receipts.
 func (t *Transport) Notify(node NodeID, kind uint8, body []byte) bool {
 	p := t.peers[node]
 	if p == nil || len(body) > notifyMax {

@@ -46,7 +46,7 @@ func TestOrderOnEachConnection(t *testing.T) {
 			payload = [][]byte{make([]byte, random.IntN(2000))}
 		}
 		a.transport.Send(1, []*pb.Message{appOf(1, 2, i, payload...), testMessage(pb.MsgAppResp, 1, 2, i)})
-		if !a.transport.Notify(2, byte(i), []byte{byte(i >> 8)}) {
+		if !a.transport.Notify(2, byte(i%8), []byte{byte(i >> 3), byte(i >> 11)}) {
 			t.Fatal("Notify returned false")
 		}
 	}
@@ -58,7 +58,7 @@ func TestOrderOnEachConnection(t *testing.T) {
 		case "message":
 			what, got = e.m.GetType().String(), e.m.GetIndex()
 		case "notified":
-			got = uint64(e.kind) | uint64(e.body[0])<<8
+			got = uint64(e.kind) | uint64(e.body[0])<<3 | uint64(e.body[1])<<11
 		default:
 			t.Fatalf("unexpected event %+v", e)
 		}
@@ -251,8 +251,8 @@ func (b *blocked) Message(from NodeID, group seglog.GroupID, m *pb.Message) {
 	b.recorder.Message(from, group, m)
 }
 
-// If a peer stops reading, the queue stays within its limit and the write timeout closes the
-// connection.
+// If a peer that sends no receipts stops reading, the queue stays within its limit and the write
+// timeout closes the connection.
 func TestStalledPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestNetwork(true)
@@ -261,6 +261,7 @@ func TestStalledPeer(t *testing.T) {
 		b.config.Peers = []Peer{{1, a.address, diskOf(1)}}
 		until := make(chan struct{})
 		b.config.Handler = &blocked{b.recorder, until}
+		b.config.Peers[0].Address = "nowhere" // receipts need a connection that b dials
 		a.join()
 		b.join()
 		a.await(t, "up")
