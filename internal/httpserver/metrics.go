@@ -80,6 +80,10 @@ var (
 	diskFull         = gauge("oncemq_disk_full", "1 while new batches are rejected because the disk is out of space, else 0.")
 	diskWaiting      = gauge("oncemq_disk_waiting_partitions", "Partitions with accepted batches that are waiting for disk space.")
 
+	resignations       = counter("oncemq_leader_resignations_total", "Times that a leader on this node gave up leadership because it made no progress while the other replicas could.", "cause")
+	flushDelay         = gauge("oncemq_disk_flush_delay_seconds", "How long the disk takes for one flush, without queueing, in steps of 0.1 s. It keeps rising while the disk hangs. 0 on a single node.")
+	stalledConnections = counter("oncemq_peer_connections_stalled_total", "Data connections to other nodes that were replaced because none of their bytes arrived for 5 s.")
+
 	catchUpReplicas = gauge("oncemq_catchup_replicas", "Lagging followers that this node is reading for (active) or that wait for their turn (waiting).", "state")
 	catchUpRead     = counter("oncemq_catchup_read_bytes_total", "Bytes of entries and snapshots that this node read for lagging followers.")
 	catchUpStalls   = counter("oncemq_catchup_stalls_total", "Catch-up rounds that were lost or made no progress for 2 s.")
@@ -108,6 +112,7 @@ var (
 
 var nodeMetrics = []metric{
 	producers, producersMax, producersRemoved, leaderships, diskFree, diskSize, diskFull, diskWaiting,
+	resignations, flushDelay, stalledConnections,
 	readsHung, metadataCurrent, clockSkew, settingsDiffer,
 	catchUpReplicas, catchUpRead, catchUpStalls, catchUpCutoffs,
 	replicas, replicasOffline, replicasDiverged, leading, underReplicated, leaderless, unlisted,
@@ -148,6 +153,10 @@ func (c nodeCollector) Collect(to chan<- prometheus.Metric) {
 	s.put(producersRemoved, v.Expired, "expired")
 	s.put(producersRemoved, v.Evicted, "evicted")
 	s.put(leaderships, v.ElectionsWon)
+	s.put(resignations, v.DiskResignations, "disk")
+	s.put(resignations, v.LinkResignations, "link")
+	s.put(stalledConnections, v.StalledConnections)
+	to <- prometheus.MustNewConstMetric(flushDelay.desc, flushDelay.kind, v.FlushDelay.Seconds())
 	s.put(diskFree, v.DiskFree)
 	s.put(diskSize, v.DiskSize)
 	s.put(diskFull, boolToInt(v.DiskFull))

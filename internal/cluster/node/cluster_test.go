@@ -36,6 +36,8 @@ type testNetwork struct {
 	isolated  map[string]bool
 	// held are the link directions, as sender and receiver, in which no bytes arrive.
 	held map[[2]string]bool
+	// paths are the link directions that are slow or lose large packets.
+	paths map[[2]string]badPath
 }
 
 func newTestNetwork() *testNetwork {
@@ -50,7 +52,8 @@ type testConn struct {
 	net.Conn
 	net         *testNetwork
 	node, other string
-	closed      bool // guarded by net.mu
+	closed      bool        // guarded by net.mu
+	stalled     atomic.Bool // see badPath
 }
 
 func (e *testConn) awaitThaw() {
@@ -73,8 +76,9 @@ func (e *testConn) Write(b []byte) (int, error) {
 	for e.net.held[[2]string{e.node, e.other}] && !e.closed {
 		e.net.thawed.Wait()
 	}
+	path := e.net.paths[[2]string{e.node, e.other}]
 	e.net.mu.Unlock()
-	return e.Conn.Write(b)
+	return path.write(e, b)
 }
 
 func (e *testConn) Close() error {

@@ -95,6 +95,9 @@ func (h *host) ReportCorruption(err error) {
 	h.logger.Error("log corruption detected", "error", err)
 }
 
+// Resigned implements raftgroup.StallObserver.
+func (h *host) Resigned(s raftgroup.Stall) { h.node.resignations[s].Add(1) }
+
 // LeadershipChanged updates the leader table and logs the change.
 func (h *host) LeadershipChanged(l raftgroup.Leadership) {
 	h.node.leaders.ApplyLocal(h.group, leaders.Row{Leader: l.Leader, Term: l.Term, Ready: l.Ready, InSync: l.InSync})

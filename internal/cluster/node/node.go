@@ -160,7 +160,8 @@ type Node struct {
 	producers atomic.Int64
 	// expired and evicted count removed producers for Stats.
 	expired, evicted atomic.Int64
-	ready            atomic.Bool // set between Open and Close
+	resignations     [raftgroup.Stalls]atomic.Int64 // for Stats
+	ready            atomic.Bool                    // set between Open and Close
 
 	// running is canceled by Close, which then waits for tasks.
 	running context.Context

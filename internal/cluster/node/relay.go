@@ -49,6 +49,9 @@ func (p metadataPeers) Send(group seglog.GroupID, messages []*pb.Message) {
 	}
 }
 
+// Receiving implements raftgroup.LinkMonitor. Relayed messages do not count.
+func (p metadataPeers) Receiving(node uint32) bool { return p.node.cluster.transport.Receiving(node) }
+
 func targetOf(m *pb.Message) transport.NodeID { return transport.NodeOf(seglog.ReplicaID(m.GetTo())) }
 
 // relayMessage sends a Raft message through another node without blocking, and reports whether it

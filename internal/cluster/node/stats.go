@@ -1,6 +1,10 @@
 package node
 
-import "github.com/oncemq/oncemq/internal/replication/raftgroup"
+import (
+	"time"
+
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+)
 
 // Stats is a snapshot of a node's metrics. Counters start at 0 when the node starts.
 type Stats struct {
@@ -11,6 +15,14 @@ type Stats struct {
 	Expired, Evicted int64
 	// ElectionsWon counts how often a local replica became its partition's leader.
 	ElectionsWon int64
+	// DiskResignations and LinkResignations count how often a local leader gave up leadership
+	// because of raftgroup.DiskStall and raftgroup.LinkStall.
+	DiskResignations, LinkResignations int64
+	// FlushDelay is how long the disk takes for one flush, in steps of 100 ms. It is 0 on a single
+	// node.
+	FlushDelay time.Duration
+	// StalledConnections counts the data connections to peers that stalled and were replaced.
+	StalledConnections int64
 	// DiskFree and DiskSize are the bytes of the data directory's file system, both 0 if unknown.
 	// DiskFull reports that new batches are rejected for lack of space. Parked is the number of
 	// partitions whose accepted writes wait for space.
@@ -34,7 +46,12 @@ func (n *Node) Stats() Stats {
 		Expired: n.expired.Load(), Evicted: n.evicted.Load(), ElectionsWon: n.leaders.ElectionsWon(),
 		DiskFull: n.space.Full(), Parked: n.flushers.Parked(),
 		MetadataCurrent: n.MetadataCurrent(), Drift: n.drift(), ReadsHung: n.reads.suspect.Load(),
-		CatchUp: n.cluster.catchUp.Stats(),
+		CatchUp:          n.cluster.catchUp.Stats(),
+		DiskResignations: n.resignations[raftgroup.DiskStall].Load(), LinkResignations: n.resignations[raftgroup.LinkStall].Load(),
+		FlushDelay: time.Duration(n.flushers.ExpectedDelay()) * tickInterval,
+	}
+	if n.cluster.multiNode() {
+		v.StalledConnections = n.cluster.transport.StalledConnections()
 	}
 	if free, size, err := n.Space(); err == nil {
 		v.DiskFree, v.DiskSize = free, size

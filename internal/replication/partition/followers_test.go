@@ -23,11 +23,8 @@ func TestAcks1WaitsForTheDiskAfterReelection(t *testing.T) {
 	c.isolate(a, true) // no other node can be elected
 	p := old.submit(sequence(1), 1)
 	// a replica with a stalled disk may not lead
-	soon := func() { old.p.sm.TestHooks().ResetStall() }
-	c.until("the old leader to step down", func() bool {
-		soon()
-		return !old.p.Status().Ready
-	})
+	old.p.sm.TestHooks().IgnoreDisk()
+	c.until("the old leader to step down", func() bool { return !old.p.Status().Ready })
 	onDisk := old.log.Segments().LastIndex()
 	if p.ended() {
 		t.Fatal("acknowledged while the disk is stalled")
@@ -35,10 +32,7 @@ func TestAcks1WaitsForTheDiskAfterReelection(t *testing.T) {
 	for _, o := range []*clusterNode{a, b} {
 		c.cut[[2]int{o.n, old.n}], c.cut[[2]int{old.n, o.n}] = false, false
 	}
-	c.until("the old leader to lead again", func() bool {
-		soon()
-		return old.p.sm.TermStart() > 0
-	})
+	c.until("the old leader to lead again", func() bool { return old.p.sm.TermStart() > 0 })
 	c.run()
 	if p.ended() && p.ack.Err == nil && old.log.Segments().LastIndex() == onDisk {
 		t.Errorf("acks=1 succeeded (%+v), but the log on disk still ends at %d", p.ack, onDisk)

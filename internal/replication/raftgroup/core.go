@@ -50,6 +50,7 @@ type Core struct {
 	reads     readRounds
 	incoming  *incomingSnapshot // the snapshot being installed, or nil
 
+	resignation      resignation
 	conditionSources []func() Conditions
 
 	// out holds the messages to send to other replicas. afterPublish runs when the turn is
@@ -139,11 +140,11 @@ func (c *Core) campaign() error {
 // step delivers the responses to completed storage messages, to Raft or to other replicas.
 func (c *Core) step(now time.Time, responses []*pb.Message) error {
 	for _, m := range responses {
+		c.election.recordStored(m)
 		if m.GetTo() != uint64(c.id) {
 			c.out = append(c.out, m)
 			continue
 		}
-		c.health.recordWrite(m)
 		if m.GetSnapshot() != nil {
 			c.finishInstall(now, m.GetSnapshot())
 		}
@@ -189,6 +190,7 @@ func (c *Core) advance(now time.Time) (store []*pb.Message, err error) {
 		for _, m := range ready.Messages {
 			switch m.GetTo() {
 			case raft.LocalAppendThread:
+				c.awaitVote(m)
 				store = append(store, m)
 			case raft.LocalApplyThread:
 				if err := c.apply(now, m.GetEntries()); err != nil {
@@ -200,6 +202,7 @@ func (c *Core) advance(now time.Time) (store []*pb.Message, err error) {
 			default:
 				invariant.Check(c.MultiVoter(), "%s to %x in a single-voter group", m.GetType(), m.GetTo())
 				if !c.shouldDrop(m) && !c.isDuplicateAppend(now, m) {
+					c.attachReport(m)
 					c.out = append(c.out, m)
 				}
 			}
@@ -223,7 +226,7 @@ func (c *Core) stage(ready raft.Ready) {
 		c.rolling = 0 // the truncation may remove the segment after it
 	}
 	c.stagedLast = seglog.Index(ready.Entries[len(ready.Entries)-1].GetIndex())
-	c.lastIndex, c.health.writing = c.stagedLast, c.stagedLast
+	c.lastIndex = c.stagedLast
 	if c.incoming != nil {
 		c.incoming.following = append(c.incoming.following, ready.Entries)
 		return

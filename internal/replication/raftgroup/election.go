@@ -27,6 +27,10 @@ const (
 	// many entries the transferee may lag.
 	transferHold   = 500 * time.Millisecond
 	maxTransferLag = 1024
+	// maxVotePatience limits the ticks that a replica grants the others because its own vote was
+	// slow. maxCandidatePatience limits those that it grants because its candidacies have failed.
+	maxVotePatience      = 5 * electionTicks
+	maxCandidatePatience = 32 * electionTicks
 )
 
 // election holds the timers that a replica runs in addition to Raft's timeouts.
@@ -36,10 +40,55 @@ type election struct {
 	attempts   uint // campaigns since a leader was last known
 	// transferUntil is when submissions stop waiting for a leadership transfer.
 	transferUntil time.Time
+
+	// vote is the response that the log writer delivers when this replica's latest vote or pre-vote
+	// is stored, or nil. patience is how many ticks the next campaign is put off after that.
+	vote        *pb.Message
+	patience    int
+	candidacies uint // terms that this replica has started since a leader was last known
 }
 
 // reset cancels the planned campaign once there is a leader.
-func (e *election) reset() { e.campaignAt, e.attempts = noTime, 0 }
+func (e *election) reset() { *e = election{transferUntil: e.transferUntil} }
+
+// awaitVote notes if a storage message holds a vote of this replica, or its own pre-vote.
+func (c *Core) awaitVote(store *pb.Message) {
+	if c.leader != 0 {
+		return
+	}
+	for _, m := range store.GetResponses() {
+		ownPreVote := m.GetType() == pb.MsgPreVoteResp && m.GetTo() == uint64(c.id)
+		if ownPreVote || m.GetType() == pb.MsgVoteResp && !m.GetReject() {
+			c.election.vote = m
+		}
+	}
+}
+
+// recordStored is called with each response that the log writer delivers.
+func (e *election) recordStored(m *pb.Message) {
+	if m == e.vote {
+		e.vote = nil
+	}
+}
+
+// waitForVotes reports whether Raft's election timeout stands still in this tick.
+//
+// A new campaign discards the votes in flight, so fixed timeouts elect nobody if a vote takes longer
+// to store. A replica therefore waits for its own vote, and then as long again for the others.
+func (c *Core) waitForVotes() bool {
+	e := &c.election
+	switch {
+	case e.vote != nil && c.health.measure().Waited >= busyTicks:
+		if e.patience < maxVotePatience {
+			e.patience++
+		}
+	case e.patience > 0:
+		e.patience--
+	default:
+		return false
+	}
+	return true
+}
 
 // open starts or schedules the first campaign. It is called once, before the first turn.
 func (c *Core) open(now time.Time, preferred bool) error {
@@ -96,10 +145,16 @@ func (c *Core) retrySplitVote(now time.Time, m *pb.Message) {
 }
 
 // deferCampaignAfterVote gives the candidate that this replica voted for in a new term time to win.
-// A campaign started while the vote is being fsynced would depose the winner.
+// A campaign started while the vote is being fsynced would depose the winner. From its third
+// candidacy on, a replica gives itself ever more time, since a voter's disk may be the slow one.
 func (c *Core) deferCampaignAfterVote(candidate uint64) {
-	if candidate != 0 && candidate != uint64(c.id) && !c.election.campaignAt.IsZero() {
-		c.election.campaignAt = c.now.Add(c.campaignInterval())
+	switch e := &c.election; {
+	case candidate == uint64(c.id):
+		if e.candidacies++; e.candidacies >= 3 {
+			e.patience = min(electionTicks<<min(e.candidacies-3, 10), maxCandidatePatience)
+		}
+	case candidate != 0 && !e.campaignAt.IsZero():
+		e.campaignAt = c.now.Add(c.campaignInterval())
 	}
 }
 
@@ -112,7 +167,7 @@ func (c *Core) removeFromISR(voter uint64) {
 // maybeCampaign starts a scheduled campaign and schedules the next, until there is a leader.
 func (c *Core) maybeCampaign(now time.Time) error {
 	at := c.election.campaignAt
-	if at.IsZero() || now.Before(at) || c.offline != nil {
+	if at.IsZero() || now.Before(at) || c.election.patience > 0 || c.offline != nil {
 		return nil
 	}
 	c.election.campaignAt = now.Add(c.campaignInterval())
@@ -129,9 +184,9 @@ func (c *Core) campaignInterval() time.Duration {
 }
 
 // maybeTransfer transfers leadership if this replica is ready and the transferee has nearly caught
-// up.
+// up and keeps up.
 func (c *Core) maybeTransfer(now time.Time, to seglog.ReplicaID) error {
-	if !c.MultiVoter() || !c.Ready() || to == c.id {
+	if !c.MultiVoter() || !c.Ready() || to == c.id || c.lagsBehind(uint64(to)) {
 		return nil
 	}
 	near := false
@@ -167,7 +222,9 @@ func (c *Core) tick(now time.Time) error {
 		return nil
 	}
 	err := c.storage.guard(func() error {
-		c.node.Tick()
+		if !c.waitForVotes() {
+			c.node.Tick()
+		}
 		return nil
 	})
 	c.UpdateISR(now)

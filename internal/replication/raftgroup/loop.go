@@ -113,6 +113,9 @@ func NewLoop[S any](cfg Config, c *Core, s Handler[S]) *Loop[S] {
 		c.AddConditions(cfg.Conditions)
 	}
 	l.writer = cfg.Flushers.NewWriter(cfg.Log, l.box)
+	c.health.measure = l.writer.Delay
+	c.health.observer, _ = cfg.Host.(StallObserver)
+	c.health.link, _ = cfg.Peers.(LinkMonitor)
 	l.snapshots = newSnapshotWriter(cfg, c.pendingSnapshots, l.box.post, l.writer.Roll)
 	c.catchUp, c.holds.diskLow = l.newCatchUp(cfg.CatchUp, cfg.Go), cfg.DiskLow
 	l.published = c.leadership()

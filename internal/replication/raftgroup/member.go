@@ -18,6 +18,14 @@ type Peers interface {
 	Send(group seglog.GroupID, messages []*pb.Message)
 }
 
+// LinkMonitor is a Peers that can tell a slow link from a stalled one. Without it, a link that
+// delivers none of a Raft group's entries for 3 s counts as stalled.
+type LinkMonitor interface {
+	// Receiving reports whether any part of an append or snapshot, of any Raft group, has arrived
+	// from a node within the last second. It must not block.
+	Receiving(node uint32) bool
+}
+
 // Leadership is a replica's view of its Raft group's leadership.
 type Leadership struct {
 	Leader seglog.ReplicaID // 0 if unknown

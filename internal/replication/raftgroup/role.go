@@ -52,6 +52,7 @@ func (c *Core) becomeLeader(ready raft.Ready) {
 			c.reads = readRounds{counter: c.reads.counter}
 			c.followers.reset()
 			c.followers.electedAt = c.now
+			c.resignation = newResignation(c.id, c.voters)
 			return
 		}
 	}
@@ -62,6 +63,7 @@ func (c *Core) becomeLeader(ready raft.Ready) {
 func (c *Core) stepDown() {
 	c.termStart = 0
 	c.stopCatchUp()
+	c.resignation = resignation{}
 	c.election.transferUntil = noTime
 	c.sm.StepDown()
 	c.failReads(ErrNotLeader)

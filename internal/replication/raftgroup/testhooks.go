@@ -8,6 +8,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -84,8 +85,8 @@ func (h CoreHooks) AppliedTerm() batch.Term { return h.c.appliedTerm }
 // Validate returns why a message from another replica would be dropped, or nil.
 func (h CoreHooks) Validate(m *pb.Message) error { return h.c.validate(m) }
 
-// ResetStall restarts the detection of a stalled disk.
-func (h CoreHooks) ResetStall() { h.c.health.stalledFor = 0 }
+// IgnoreDisk makes the replica consider its disk fast, whatever it does.
+func (h CoreHooks) IgnoreDisk() { h.c.health.measure = func() raftlog.Delay { return raftlog.Delay{} } }
 
 // FailStorage simulates a failed read of the log by Raft.
 func (h CoreHooks) FailStorage(err error) { h.c.storage.failed = err }

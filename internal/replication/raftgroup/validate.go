@@ -25,6 +25,7 @@ func (c *Core) receive(now time.Time, messages []*pb.Message) error {
 			continue
 		}
 		c.recordMessage(now, m)
+		c.recordReport(m)
 		c.retrySplitVote(now, m)
 		err := c.storage.guard(func() error {
 			_ = c.node.Step(m) // only local proposals can be rejected

@@ -1,0 +1,240 @@
+package node
+
+import (
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
+)
+
+var (
+	syncs     = []errfs.Kind{errfs.OpSyncData, errfs.OpSyncDir}
+	blackHole = badPath{mtu: 400}
+	allLinks  = [][2]int{{0, 1}, {0, 2}, {1, 0}, {1, 2}, {2, 0}, {2, 1}}
+)
+
+const largeBatch = 2000 // above blackHole.mtu
+
+// dir returns a text that the paths of a partition's files contain.
+func (w *workload) dir(partition int) string {
+	return groupsName + "/" + groupName(seglog.GroupID(w.topic.Partitions[partition].Group))
+}
+
+func (w *workload) slowAllDisks(delays ...time.Duration) {
+	for i := range w.disks {
+		w.disks[i].Set(errfs.Fault{Kinds: syncs, Delay: delays[i%len(delays)]})
+	}
+}
+
+// With five partitions per flusher, a write waits 1.5 s on disks that take 300 ms. No leader
+// changes, and the flushers stay busy.
+func TestQueueingForFlushersMovesNoLeader(t *testing.T) {
+	t.Parallel()
+	const partitions, fsync, duration = 5 * flusherCount, 300 * time.Millisecond, 9 * time.Second
+	runWorkload(t, partitions, nil, func(t *testing.T, w *workload) {
+		w.slowAllDisks(fsync)
+		w.produce(10, time.Millisecond)
+		elections, acked := w.electionsDuring(duration), int64(0)
+		for i := range w.acked {
+			acked += w.acked[i].Load()
+		}
+		if want := int64(flusherCount*duration/fsync) * 8 / 10; elections != 0 || acked < want {
+			t.Errorf("%d elections and %d batches, want none and at least %d", elections, acked, want)
+		}
+	})
+}
+
+// Disks that take 1 to 3 s, a different one being the slowest all the time, move no leader. When a
+// node then fails, the others elect leaders although each vote outlasts the election timeout.
+func TestVerySlowDisksKeepAndElectLeaders(t *testing.T) {
+	t.Parallel()
+	runWorkload(t, 6, nil, func(t *testing.T, w *workload) {
+		delays := []time.Duration{time.Second, 2 * time.Second, 3 * time.Second}
+		w.slowAllDisks(delays...)
+		w.produce(10, 100*time.Millisecond)
+		for range 4 {
+			if n := w.electionsDuring(7 * time.Second); n != 0 {
+				t.Fatalf("%d elections with fsyncs of %v, want none", n, delays)
+			}
+			rand.Shuffle(len(delays), func(i, j int) { delays[i], delays[j] = delays[j], delays[i] })
+			w.slowAllDisks(delays...)
+		}
+		w.slowAllDisks(3 * time.Second)
+		w.net.isolate(w.founders[w.nodes[0].MetadataLeader()-1])
+		advance(leaseDuration + time.Second)
+		w.awaitProgress(40 * time.Second)
+	})
+}
+
+// A fast candidate waits for the vote of the only other replica, whose disk crawls.
+func TestElectionWaitsForSlowVoter(t *testing.T) {
+	t.Parallel()
+	runWorkload(t, 1, nil, func(t *testing.T, w *workload) {
+		w.disks[2].Set(errfs.Fault{Kinds: syncs, Delay: 4 * time.Second})
+		w.produce(10, 100*time.Millisecond)
+		advance(5 * time.Second)
+		w.net.isolate(w.founders[0])
+		advance(leaseDuration + time.Second)
+		w.awaitProgress(90 * time.Second)
+	})
+}
+
+// A node whose disk alone is bad loses its leaderships, including the metadata group's, and gets
+// them back only when the disk works again.
+func TestBadDiskLosesLeadershipUntilHealed(t *testing.T) {
+	t.Parallel()
+	for name, fault := range map[string]errfs.Fault{
+		"hung":     {Kinds: syncs, Hang: true},
+		"crawling": {Kinds: syncs, Delay: 2 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runWorkload(t, 6, nil, func(t *testing.T, w *workload) {
+				bad, good, _ := w.roles()
+				w.produce(10, 500*time.Millisecond)
+				w.disks[bad].Set(fault)
+				advance(3 * time.Second)
+				if n := leading(w.nodes[bad], w.topic); n != 0 {
+					t.Fatalf("the node still leads %d partitions after 3 s", n)
+				}
+				w.changeMetadata(good, 8*time.Second)
+				if n := w.electionsDuring(25 * time.Second); n != 0 {
+					t.Errorf("%d more elections, want none", n)
+				}
+				w.awaitProgress(time.Second)
+				stats := w.nodes[bad].Stats()
+				if stats.DiskResignations != 3 || stats.LinkResignations != 0 || stats.FlushDelay < 2*time.Second {
+					t.Errorf("stats = %+v, want 3 resignations because of the disk and a delay of 2 s or more", stats)
+				}
+				if w.logs[bad].lines("giving up leadership") == 0 {
+					t.Errorf("nothing logged:\n%s", w.logs[bad].String())
+				}
+				w.heal()
+				w.awaitBalance()
+			})
+		})
+	}
+}
+
+// One hung file moves only the leadership of its partition.
+func TestHungFileMovesOnlyItsPartition(t *testing.T) {
+	t.Parallel()
+	for _, kinds := range [][]errfs.Kind{syncs, {errfs.OpWrite}} {
+		runWorkload(t, 6, nil, func(t *testing.T, w *workload) {
+			w.produce(10, 500*time.Millisecond)
+			w.disks[0].Set(errfs.Fault{Kinds: kinds, Path: w.dir(0), Hang: true})
+			if n := w.electionsDuring(25 * time.Second); n != 1 || w.leaderOf(0) == 0 {
+				t.Errorf("%v: %d elections and node %d leads, want one election of another node", kinds, n, w.leaderOf(0)+1)
+			}
+			w.awaitProgress(time.Second)
+		})
+	}
+}
+
+// When hung files hold all flushers, the partitions that queue behind them move too.
+func TestStuckFlushersMoveAllLeadership(t *testing.T) {
+	t.Parallel()
+	runWorkload(t, flusherCount+3, nil, func(t *testing.T, w *workload) {
+		var faults []errfs.Fault
+		for i := 3; i < len(w.acked); i++ {
+			faults = append(faults, errfs.Fault{Kinds: syncs, Path: w.dir(i), Hang: true})
+		}
+		w.disks[0].Set(faults...)
+		w.produce(10, 500*time.Millisecond)
+		advance(time.Second)
+		w.awaitProgress(4 * time.Second)
+	})
+}
+
+// A hung state file stops the replicas that must record a term, however many they are, but not the
+// leaders on that node.
+func TestHungStateFileStopsOnlyVotes(t *testing.T) {
+	t.Parallel()
+	runWorkload(t, 2*flusherCount, nil, func(t *testing.T, w *workload) {
+		w.produce(10, 500*time.Millisecond)
+		w.disks[0].Set(errfs.Fault{Kinds: syncs, Path: "state-", Hang: true})
+		led := leading(w.nodes[0], w.topic)
+		for i := range w.acked {
+			if from := i % 3; from != 0 {
+				p, _ := w.nodes[from].Partition(w.topic.ID, int32(i))
+				<-p.TransferLeadership(replicaOn(int32(3-from) + 1))
+			}
+		}
+		advance(2 * time.Second)
+		p, _ := w.nodes[w.leaderOf(1)].Partition(w.topic.ID, 1)
+		p.TransferLeadership(replicaOn(1))
+		w.awaitProgress(2 * time.Second)
+		if now := leading(w.nodes[0], w.topic); now != led {
+			t.Errorf("the node leads %d partitions, want %d as before", now, led)
+		}
+	})
+}
+
+// A leader whose large packets reach no follower is replaced. Each time the balancer returns
+// leadership to it, it stays away for longer.
+func TestBlackHoleMovesLeadershipAndBacksOff(t *testing.T) {
+	t.Parallel()
+	runWorkload(t, 1, nil, func(t *testing.T, w *workload) {
+		w.setPaths(blackHole, [2]int{0, 1}, [2]int{0, 2})
+		w.produce(largeBatch, 500*time.Millisecond)
+		w.awaitProgress(6 * time.Second)
+		if n := w.electionsDuring(12 * time.Second); n != 0 {
+			t.Errorf("%d elections during the first backoff, want none", n)
+		}
+		if n := w.electionsDuring(60 * time.Second); n != 2 || w.leaderOf(0) == 0 {
+			t.Errorf("%d elections in the next minute and node %d leads, want one return and one resignation", n, w.leaderOf(0)+1)
+		}
+		if stats := w.nodes[0].Stats(); stats.LinkResignations != 2 || stats.DiskResignations != 0 || stats.StalledConnections < 2 {
+			t.Errorf("stats = %+v, want 2 resignations because of the link and its stalled connections", stats)
+		}
+		w.heal()
+		w.awaitBalance()
+		w.awaitInSync(2)
+		w.awaitProgress(time.Second)
+	})
+}
+
+func TestBlackHoleMovesMetadataLeadership(t *testing.T) {
+	t.Parallel()
+	runWorkload(t, 1, nil, func(t *testing.T, w *workload) {
+		leader, follower, third := w.roles()
+		w.setPaths(blackHole, [2]int{leader, follower}, [2]int{leader, third})
+		w.changeMetadata(follower, 10*time.Second)
+		if n := w.nodes[leader].Stats().LinkResignations; n != 1 {
+			t.Errorf("%d resignations, want 1", n)
+		}
+	})
+}
+
+// Faults that another leader would not cure move no leadership, or only a few times. Everything
+// works again after them.
+func TestLinkFaultsCauseNoElectionStorm(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		path      badPath
+		links     [][2]int
+		batch     int
+		minISR    string
+		elections int64
+	}{
+		"black hole to one follower":      {blackHole, allLinks[:1], largeBatch, "2", 0},
+		"black hole to the leader":        {blackHole, [][2]int{{1, 0}, {2, 0}}, largeBatch, "2", 0},
+		"black hole to a needed follower": {blackHole, allLinks[:1], largeBatch, "3", 0},
+		"slow links, 20 s for each batch": {badPath{rate: 10_000}, allLinks, 200_000, "2", 0},
+		"black hole on all links":         {blackHole, allLinks, largeBatch, "2", 6},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runWorkload(t, 1, map[string]string{"min.insync.replicas": c.minISR}, func(t *testing.T, w *workload) {
+				w.setPaths(c.path, c.links...)
+				w.produce(c.batch, 500*time.Millisecond)
+				if n := w.electionsDuring(45 * time.Second); n > c.elections {
+					t.Errorf("%d elections, want at most %d", n, c.elections)
+				}
+				w.heal()
+				w.awaitProgress(30 * time.Second)
+				w.awaitInSync(2)
+			})
+		})
+	}
+}

@@ -1,0 +1,215 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
+	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+)
+
+// badPath is a fault of one direction of a link. The zero value is none.
+type badPath struct {
+	// mtu, if not 0, is the largest write that arrives. As in TCP, nothing follows a lost write on
+	// its connection.
+	mtu int
+	// rate, if not 0, limits each connection to that many bytes per second.
+	rate int
+}
+
+func (p badPath) write(c *testConn, b []byte) (int, error) {
+	if c.stalled.Load() || p.mtu > 0 && len(b) > p.mtu {
+		c.stalled.Store(true)
+		return len(b), nil
+	}
+	if p.rate == 0 {
+		return c.Conn.Write(b)
+	}
+	for part := range slices.Chunk(b, p.rate/5) {
+		time.Sleep(time.Duration(len(part)) * time.Second / time.Duration(p.rate))
+		if _, err := c.Conn.Write(part); err != nil {
+			return 0, err
+		}
+	}
+	return len(b), nil
+}
+
+// workload is a cluster of three nodes with faulty disks and links, and one topic.
+type workload struct {
+	*testCluster
+	disks [3]errfs.Faults
+	topic *metadata.Topic
+	// acked counts the acknowledged batches of each partition.
+	acked     []atomic.Int64
+	stopped   atomic.Bool
+	producers sync.WaitGroup
+}
+
+// runWorkload runs test in virtual time. Partition i starts with its leader on node i%3, which is
+// also the preferred one, and the balancer runs every 5 s.
+func runWorkload(t *testing.T, partitions int, settings map[string]string, test func(*testing.T, *workload)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		w := &workload{acked: make([]atomic.Int64, partitions)}
+		w.testCluster = &testCluster{t: t, net: newTestNetwork(), nodes: make([]*Node, 3), boots: make([]byte, 3), logs: make([]logBuffer, 3)}
+		w.configure = func(cfg *Config) { cfg.Settings.LeaderBalanceInterval = 5 * time.Second }
+		for i := range w.nodes {
+			w.founders = append(w.founders, fmt.Sprintf("node%d:9192", i+1))
+			w.fs = append(w.fs, errfs.Wrap(memfs.New(), &w.disks[i]))
+		}
+		w.startAll()
+		defer func() {
+			w.stopped.Store(true)
+			w.heal()
+			w.producers.Wait()
+			w.stopAll()
+		}()
+		topic := NewTopic{Name: "load", Settings: settings}
+		for i := range int32(partitions) {
+			topic.Assignment = append(topic.Assignment, []int32{i%3 + 1, (i+1)%3 + 1, (i+2)%3 + 1})
+		}
+		w.topic = w.create(0, topic)
+		w.awaitInSync(partitions + 1)
+		w.awaitBalance()
+		test(t, w)
+	})
+}
+
+// awaitBalance waits until every partition is led by its preferred replica.
+func (w *workload) awaitBalance() {
+	w.t.Helper()
+	eventually(w.t, "the preferred leaders", func() bool {
+		for i := range w.acked {
+			if w.leaderOf(i) != i%3 {
+				return false
+			}
+		}
+		return true
+	})
+}
+
+// leaderOf returns the index of the node that serves a partition in the highest term, or -1.
+func (w *workload) leaderOf(partition int) int {
+	leader, term := -1, int64(0)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for i, n := range w.nodes {
+		if n == nil {
+			continue
+		}
+		if p, ok := n.Partition(w.topic.ID, int32(partition)); ok && p.Leadership().Ready && int64(p.Leadership().Term) > term {
+			leader, term = i, int64(p.Leadership().Term)
+		}
+	}
+	return leader
+}
+
+// produce sends batches of size bytes to every partition, one at a time with a pause between them,
+// until the test ends. A batch without a response is retried when another node leads.
+func (w *workload) produce(size int, pause time.Duration) {
+	id, text := producerID(w.t, w.nodes[0]), strings.Repeat("x", size)
+	for i := range w.acked {
+		w.producers.Go(func() {
+			for ; !w.stopped.Load(); time.Sleep(pause) {
+				if w.produceOne(i, id, text) {
+					w.acked[i].Add(1)
+				}
+			}
+		})
+	}
+}
+
+func (w *workload) produceOne(partition int, id batch.ProducerID, text string) (acked bool) {
+	leader := w.leaderOf(partition)
+	if leader < 0 {
+		return false
+	}
+	p, _ := w.nodes[leader].Partition(w.topic.ID, int32(partition))
+	d := make(done, 1)
+	next := w.acked[partition].Load()
+	s := submissionOf(w.t, id, batch.Sequence(next), d, text)
+	if s.Acks = -1; p.Submit(s) != nil {
+		return false
+	}
+	for !w.stopped.Load() && w.leaderOf(partition) == leader {
+		select {
+		case a := <-d:
+			if a.Err == nil && a.Base != batch.Offset(next) {
+				w.t.Errorf("partition %d: batch %d acknowledged at offset %d", partition, next, a.Base)
+			}
+			return a.Err == nil
+		case <-time.After(500 * time.Millisecond):
+		}
+	}
+	return false
+}
+
+// awaitProgress fails the test unless every partition acknowledges a new batch within limit.
+func (w *workload) awaitProgress(limit time.Duration) {
+	w.t.Helper()
+	advance(time.Millisecond)
+	var before []int64
+	for i := range w.acked {
+		before = append(before, w.acked[i].Load())
+	}
+	deadline := time.Now().Add(limit)
+	for i := range w.acked {
+		for ; w.acked[i].Load() == before[i]; advance(100 * time.Millisecond) {
+			if time.Now().After(deadline) {
+				w.t.Fatalf("partition %d acknowledged nothing for %v; its leader is node %d", i, limit, w.leaderOf(i)+1)
+			}
+		}
+	}
+}
+
+// electionsDuring lets d pass and returns how many elections of partitions were won meanwhile.
+func (w *workload) electionsDuring(d time.Duration) int64 {
+	before := w.elections()
+	advance(d)
+	return w.elections() - before
+}
+
+func (w *workload) elections() (sum int64) {
+	for _, n := range w.nodes {
+		sum += n.leaders.ElectionsWon()
+	}
+	return sum
+}
+
+// changeMetadata fails the test unless node i creates a topic with a large command within limit.
+func (w *workload) changeMetadata(i int, limit time.Duration) {
+	w.t.Helper()
+	ctx, cancel := context.WithTimeout(w.t.Context(), limit)
+	defer cancel()
+	topic := NewTopic{Name: strings.Repeat("n", 240), Assignment: slices.Repeat([][]int32{{int32(i) + 1}}, 30)}
+	if _, err := w.nodes[i].CreateTopic(ctx, topic, false); err != nil {
+		w.t.Fatalf("create a topic on node %d: %v", i+1, err)
+	}
+}
+
+// setPaths gives a fault to link directions, as indexes of sender and receiver.
+func (w *workload) setPaths(path badPath, links ...[2]int) {
+	w.net.mu.Lock()
+	defer w.net.mu.Unlock()
+	w.net.paths = map[[2]string]badPath{}
+	for _, link := range links {
+		w.net.paths[[2]string{w.founders[link[0]], w.founders[link[1]]}] = path
+	}
+}
+
+// heal removes all faults. Stalled connections stay stalled.
+func (w *workload) heal() {
+	w.setPaths(badPath{})
+	for i := range w.disks {
+		w.disks[i].Set()
+	}
+}

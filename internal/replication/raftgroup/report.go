@@ -1,0 +1,67 @@
+package raftgroup
+
+import (
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+)
+
+// report is what a replica tells others about its health. It travels in the commit index of
+// MsgHeartbeatResp and MsgTimeoutNow, which Raft does not use. The low 32 bits are the replica's
+// raftlog.Delay.Expected. Release 0.1.0 ignores reports and sends 0.
+type report uint64
+
+const (
+	// reportPresent is set in every report.
+	reportPresent report = 1 << (32 + iota)
+	// reportIdle means that the replica has nothing to write and no data arrives from its leader's
+	// node.
+	reportIdle
+	// reportUnfit means that the replica would rather not lead.
+	reportUnfit
+
+	reportDelayMask = reportPresent - 1
+)
+
+// assumedDelay is the disk delay of a replica that sends no reports.
+const assumedDelay raftlog.Ticks = 2
+
+// delay returns how long the sender's disk takes for a flush.
+func (r report) delay() raftlog.Ticks {
+	if r&reportPresent == 0 {
+		return assumedDelay
+	}
+	return raftlog.Ticks(r & reportDelayMask)
+}
+
+// updateReport recomputes this replica's report. It allocates only if the report has changed.
+func (c *Core) updateReport(conditions Conditions) {
+	h := &c.health
+	r := reportPresent | min(report(h.disk.Expected), reportDelayMask)
+	if c.termStart == 0 && h.disk.Waited < busyTicks && (h.link == nil || !h.link.Receiving(nodeOf(uint64(c.leader)))) {
+		r |= reportIdle
+	}
+	if conditions&replicaConditions != 0 || h.backingOff() {
+		r |= reportUnfit
+	}
+	if h.report == nil || *h.report != uint64(r) {
+		h.report = new(uint64(r)) // queued messages still point to the old one
+	}
+}
+
+// attachReport adds this replica's report to an outgoing message of a type that carries one.
+func (c *Core) attachReport(m *pb.Message) {
+	if t := m.GetType(); t == pb.MsgHeartbeatResp || t == pb.MsgTimeoutNow {
+		m.Commit = c.health.report
+	}
+}
+
+// recordReport stores the report in a follower's heartbeat response.
+func (c *Core) recordReport(m *pb.Message) {
+	if m.GetType() != pb.MsgHeartbeatResp || m.GetTerm() != uint64(c.term) {
+		return
+	}
+	if f := c.resignation.follower(m.GetFrom()); f != nil {
+		f.report, f.reportValidFor = report(m.GetCommit()), electionTicks
+	}
+}

@@ -1,0 +1,207 @@
+package raftgroup
+
+import (
+	"slices"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// Stall is the reason why a leader makes no commit progress although the other replicas could.
+type Stall uint8
+
+const (
+	// DiskStall means that the leader's disk is hung, or much slower than those of its followers.
+	DiskStall Stall = iota
+	// LinkStall means that the followers get the leader's heartbeats but not its entries.
+	LinkStall
+	// Stalls is the number of reasons.
+	Stalls
+)
+
+// String returns the reason as it is logged.
+func (s Stall) String() string { return [Stalls]string{"disk stalled", "entries not delivered"}[s] }
+
+// StallObserver is a Host that counts resignations.
+type StallObserver interface {
+	// Resigned is called when the replica gives up leadership because of a Stall. It must not block.
+	Resigned(Stall)
+}
+
+const (
+	// A disk is slow compared to another if a flush takes stallTicks plus slowFactor times as long.
+	// The factor covers disks that are all slow, but not equally so in every flush.
+	stallTicks = electionTicks
+	slowFactor = 4
+	// starvationTicks is how long a follower must be idle while it lacks entries to count as
+	// starved.
+	starvationTicks = 3 * electionTicks
+	// After resigning, a replica avoids leadership for minBackoff: 15 s. Each further resignation
+	// quadruples that up to maxBackoff, 10 minutes, until the replica has gone maxBackoff without
+	// one after its backoff ended.
+	minBackoff = 150
+	maxBackoff = 6000
+	// maxToleranceShift limits how much longer a leader that was elected during its backoff
+	// tolerates a stall.
+	maxToleranceShift = 2
+)
+
+// slowerThan reports whether a disk delay is far above another replica's.
+func slowerThan(delay, other raftlog.Ticks) bool { return delay >= stallTicks+slowFactor*other }
+
+// resignation is a leader's evidence for invariant 8, and the progress of giving up leadership.
+// It is empty on other replicas.
+type resignation struct {
+	followers []followerHealth
+	// started is when the leader resigned, and transferee the target of its transfer, or 0.
+	started    time.Time
+	transferee uint64
+	silent     bool // the leader sends no heartbeats or appends until it has stepped down
+}
+
+// followerHealth is what a leader knows about why a follower does or does not make progress.
+type followerHealth struct {
+	id             uint64
+	report         report
+	reportValidFor int          // ticks; 0 if the follower does not respond to heartbeats
+	match          seglog.Index // at the last tick
+	// starvedFor rises in each tick in which the follower lacks entries and is idle, and falls while
+	// it is busy. It is not reset then, because each new connection carries a few bytes before it
+	// stalls too.
+	starvedFor raftlog.Ticks
+}
+
+func newResignation(leader seglog.ReplicaID, voters []uint64) resignation {
+	var r resignation
+	for _, id := range voters {
+		if id != uint64(leader) {
+			r.followers = append(r.followers, followerHealth{id: id})
+		}
+	}
+	return r
+}
+
+// follower returns the entry of a follower, or nil.
+func (r *resignation) follower(id uint64) *followerHealth {
+	for i := range r.followers {
+		if r.followers[i].id == id {
+			return &r.followers[i]
+		}
+	}
+	return nil
+}
+
+// tick updates the evidence from the follower's progress.
+func (f *followerHealth) tick(progress *peerProgress, lastIndex seglog.Index) {
+	if f.reportValidFor--; f.reportValidFor < 0 || progress.down {
+		f.reportValidFor = 0
+	}
+	switch {
+	case f.reportValidFor == 0 || progress.match > f.match || progress.match >= lastIndex:
+		f.starvedFor = 0
+	case f.report&reportIdle != 0:
+		f.starvedFor++
+	default:
+		f.starvedFor = max(f.starvedFor-1, 0)
+	}
+	f.match = progress.match
+}
+
+// findStall reports whether this leader makes no commit progress while a majority without it could.
+//
+// For DiskStall, that majority has much faster disks, and one of them has stored an entry that this
+// leader is still waiting to store. For LinkStall, that majority is starved, and one of them is
+// willing to lead. Followers that are receiving or writing are not starved, however long it takes.
+func (c *Core) findStall() (_ Stall, found bool) {
+	h, shift := &c.health, uint(0)
+	if h.backingOff() { // no other replica won the last time
+		shift = min(h.resignations, maxToleranceShift)
+	}
+	faster, starved, ahead, willing := 0, 0, false, false
+	for i := range c.resignation.followers {
+		f := &c.resignation.followers[i]
+		if f.reportValidFor == 0 {
+			continue
+		}
+		if slowerThan(h.disk.Blocked>>shift, f.report.delay()) {
+			faster++
+			ahead = ahead || f.match > c.followers.flushed
+		}
+		if f.starvedFor>>shift >= starvationTicks+slowFactor*f.report.delay() {
+			starved++
+			willing = willing || f.report&reportUnfit == 0
+		}
+	}
+	majority := len(c.voters)/2 + 1
+	if faster >= majority && ahead {
+		return DiskStall, true
+	}
+	return LinkStall, starved >= majority && willing
+}
+
+// checkProgress runs on every tick of a leader, and reports whether the leader has resigned.
+func (c *Core) checkProgress(now time.Time) (resigned bool, err error) {
+	r := &c.resignation
+	for i := range r.followers {
+		r.followers[i].tick(c.followers.peer(r.followers[i].id), c.lastIndex)
+	}
+	if !r.started.IsZero() {
+		if !r.silent && now.Sub(r.started) >= maxProgressAge {
+			c.forceElection()
+		}
+		return true, nil
+	}
+	stall, found := c.findStall()
+	if !found {
+		return false, nil
+	}
+	return true, c.resign(now, stall)
+}
+
+// resign gives up leadership, by a transfer if a suitable follower is caught up.
+func (c *Core) resign(now time.Time, stall Stall) error {
+	h, r := &c.health, &c.resignation
+	h.resignations++
+	h.resignedFor = 0
+	r.started = now
+	c.logger.Warn("leader makes no progress; giving up leadership", "reason", stall.String(),
+		"backoff", time.Duration(h.backoff())*tickInterval)
+	if h.observer != nil {
+		h.observer.Resigned(stall)
+	}
+	candidates := slices.DeleteFunc(c.transferCandidates(now), func(id uint64) bool {
+		return r.follower(id).report&reportUnfit != 0 || c.lagsBehind(id)
+	})
+	if len(candidates) == 0 {
+		c.forceElection()
+		return nil
+	}
+	r.transferee = candidates[0]
+	return c.transferTo(now, seglog.ReplicaID(r.transferee))
+}
+
+// forceElection asks a follower to campaign without the end of this leader's log. The leader also
+// goes silent, so that the followers time out if that request fails.
+func (c *Core) forceElection() {
+	c.resignation.silent = true
+	c.sendTimeoutNow(c.resignation.transferee)
+}
+
+// lagsBehind reports whether a follower gets no entries, or has a much slower disk than this
+// leader. A transfer to it would only hold up submissions.
+func (c *Core) lagsBehind(id uint64) bool {
+	f := c.resignation.follower(id)
+	return f != nil && (f.starvedFor >= electionTicks || slowerThan(f.report.delay(), c.health.disk.Expected))
+}
+
+// backoff returns for how many ticks the replica avoids leadership after its last resignation.
+func (h *health) backoff() int {
+	if h.resignations == 0 {
+		return 0
+	}
+	return min(minBackoff<<(2*min(h.resignations-1, 3)), maxBackoff)
+}
+
+// backingOff reports whether the replica avoids leadership because it has resigned.
+func (h *health) backingOff() bool { return h.resignedFor < h.backoff() }
