@@ -54,6 +54,8 @@ type StateFile struct {
 	fs   vfs.FS
 	dir  string
 	boot [16]byte // current boot ID; recorded by FinishRecovery
+	// owner is table.identity, for readers that must not wait for mu, which is held across writes.
+	owner NodeIdentity
 
 	mu         iolock.Mutex
 	syncDone   *sync.Cond // broadcast when a sync ends
@@ -73,12 +75,8 @@ type StateFile struct {
 	err             error
 }
 
-// Node returns the owner of the file.
-func (s *StateFile) Node() NodeIdentity {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.table.identity
-}
+// Node returns the owner of the file. It does not wait for the disk.
+func (s *StateFile) Node() NodeIdentity { return s.owner }
 
 // Group returns the written state of a Raft group, durable or not. ok is false if there is no
 // record: no replica was ever created here, or its tombstone was dropped (see ReleaseTombstone).

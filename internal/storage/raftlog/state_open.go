@@ -49,7 +49,7 @@ func CreateState(fsys vfs.FS, dir string, id NodeIdentity, boot [16]byte) (*Stat
 	if err := removeAll(fsys, dir, found.temporary); err != nil {
 		return nil, err
 	}
-	s := &StateFile{fs: fsys, dir: dir, boot: boot, table: newStateTable()}
+	s := &StateFile{fs: fsys, dir: dir, boot: boot, owner: id, table: newStateTable()}
 	s.syncDone = sync.NewCond(&s.mu)
 	node := stateRecord{recordType: recordNode, format: stateFormat, oldestReader: stateFormat, identity: id}
 	if err := s.table.apply(node, 0); err != nil {
@@ -160,7 +160,7 @@ func (s *StateFile) read() (read stateContent, err error) {
 	if read.recovery, err = recoverState(s.name, read.bytes, synced); err != nil {
 		return read, err
 	}
-	s.table, s.end, s.sum = read.table, read.end, read.sum
+	s.table, s.owner, s.end, s.sum = read.table, read.table.identity, read.end, read.sum
 	s.written, s.durable = read.last.sequence, read.last.sequence
 	read.report = StateReport{SameBoot: sameBoot(read.table), TruncatedBytes: read.tornBytes}
 	return read, nil
