@@ -34,6 +34,7 @@ const (
 type violation struct {
 	rule     rule
 	evidence []*op
+	detail   string
 }
 
 // checkResult is the result of checking a history.
@@ -50,6 +51,7 @@ const (
 	retriesVerified = "retries acknowledged again"
 	commitsVerified = "committed offsets read back"
 	commitsExpired  = "committed offsets found expired"
+	waitsVerified   = "waits that ended in time"
 )
 
 // span is a period in which a retention value may have been in force.
@@ -72,6 +74,7 @@ func check(h *history) checkResult {
 	}
 	ops := slices.SortedStableFunc(slices.Values(h.ops), func(a, b *op) int { return cmp.Compare(a.end, b.end) })
 	byTopic := groupBy(ops, func(o *op) string { return o.topic })
+	c.checkLiveness(ops)
 	unset := &op{kind: alterConfig, start: -1}
 	c.clusterRetention = spans(c.checkConfig(append(byTopic[allBrokers], unset)), func(*op) bool { return true })
 	delete(byTopic, allBrokers)
@@ -83,7 +86,7 @@ func check(h *history) checkResult {
 
 func (c *checker) report(r rule, evidence ...*op) {
 	if !slices.ContainsFunc(c.violations, func(v violation) bool { return v.rule == r }) {
-		c.violations = append(c.violations, violation{r, slices.DeleteFunc(evidence, func(o *op) bool { return o == nil })})
+		c.violations = append(c.violations, violation{rule: r, evidence: slices.DeleteFunc(evidence, func(o *op) bool { return o == nil })})
 	}
 }
 
@@ -352,7 +355,7 @@ func (v checkResult) describe(h *history) string {
 	var text strings.Builder
 	for _, violation := range v.violations {
 		rules = append(rules, string(violation.rule))
-		fmt.Fprintf(&text, "%s:\n", violation.rule)
+		fmt.Fprintf(&text, "%s:\n%s", violation.rule, violation.detail)
 		for _, o := range slices.Compact(slices.Clone(violation.evidence)) {
 			fmt.Fprintf(&text, "    %v\n", o)
 		}

@@ -1,6 +1,8 @@
 package nodesim
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"strconv"
 	"time"
@@ -15,7 +17,7 @@ const (
 	// adminTimeout outlasts a metadata lease, for which DeleteTopics may have to wait.
 	adminTimeout   = 15 * time.Second
 	produceTimeout = 2 * time.Second
-	// clientTimeout is how long a client waits for any response.
+	// clientTimeout is the longest that a client waits for a response.
 	clientTimeout = 20 * time.Second
 	// versionBase is added to a config version to make a segment age in milliseconds.
 	versionBase = 2000
@@ -33,6 +35,14 @@ func (t topicRef) version(firstByID int16) int16 {
 		return firstByID - 1
 	}
 	return firstByID
+}
+
+// timeoutOf returns how long a client waits for the response before it closes the connection.
+func (c *cluster) timeoutOf(req kmsg.Request) time.Duration {
+	if req, ok := req.(*kmsg.ProduceRequest); ok && req.TimeoutMillis < millis(produceTimeout) {
+		return time.Duration(req.TimeoutMillis) * time.Millisecond // see record.timeout
+	}
+	return c.requestTimeout
 }
 
 // roundtrip sends a request to a node. sent is false if there was no connection; the response is
@@ -55,7 +65,11 @@ func (c *cluster) roundtrip(to nodeID, req kmsg.Request) (resp kmsg.Response, se
 		client.Close()
 		return nil, false
 	}
+	giveUp := time.AfterFunc(c.timeoutOf(req), func() { client.Close() })
 	resp, err := client.Receive()
+	if !giveUp.Stop() {
+		return nil, true
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err != nil { // the node is probably down, so its idle connections are broken too
@@ -100,13 +114,27 @@ func configKeys(topic string) (resource kmsg.ConfigResourceType, version, retent
 	return kmsg.ConfigResourceTypeTopic, "segment.ms", "retention.ms"
 }
 
-func (c *cluster) newConfig(retention time.Duration) (cfg config, versionValue *string) {
-	cfg = config{c.serial.Add(1), retention}
+// newConfig returns a config with a new version. Its segment age is a few seconds above extraAge.
+func (c *cluster) newConfig(retention, extraAge time.Duration) (cfg config, versionValue *string) {
+	cfg = config{c.serial.Add(1) + extraAge.Milliseconds(), retention}
 	return cfg, new(strconv.FormatInt(versionBase+cfg.version, 10))
 }
 
+// topicSpec describes a topic to create.
+type topicSpec struct {
+	retention time.Duration
+	extraAge  time.Duration // see newConfig
+	minInSync int           // 0: the default
+	replicas  [][]nodeID
+}
+
 func (c *cluster) createTopic(to nodeID, name string, retention time.Duration, replicas ...[]nodeID) *op {
-	cfg, version := c.newConfig(retention)
+	return c.createTopicAs(to, name, topicSpec{retention: retention, replicas: replicas})
+}
+
+func (c *cluster) createTopicAs(to nodeID, name string, spec topicSpec) *op {
+	retention, replicas := spec.retention, spec.replicas
+	cfg, version := c.newConfig(retention, spec.extraAge)
 	o := &op{kind: createTopic, node: to, topic: name, config: cfg, replicas: replicas}
 	_, versionKey, retentionKey := configKeys(name)
 	topic := kmsg.CreateTopicsRequestTopic{
@@ -115,6 +143,9 @@ func (c *cluster) createTopic(to nodeID, name string, retention time.Duration, r
 	}
 	if retention != inherited {
 		topic.Configs = append(topic.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: retentionKey, Value: new(formatRetention(retention))})
+	}
+	if spec.minInSync > 0 {
+		topic.Configs = append(topic.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: "min.insync.replicas", Value: new(strconv.Itoa(spec.minInSync))})
 	}
 	for i, ids := range replicas {
 		topic.ReplicaAssignment = append(topic.ReplicaAssignment,
@@ -150,13 +181,14 @@ func (c *cluster) describeTopic(to nodeID, name string) *op {
 		o.code, o.id = r.Topics[0].ErrorCode, r.Topics[0].TopicID
 		for _, p := range r.Topics[0].Partitions {
 			o.replicas = append(o.replicas, convert[nodeID](p.Replicas))
+			o.leaders = append(o.leaders, leadership{nodeID(p.Leader), p.LeaderEpoch, len(p.ISR)})
 		}
 	})
 }
 
 // alterConfig sets the retention of a topic, or of allBrokers.
 func (c *cluster) alterConfig(to nodeID, name string, retention time.Duration) *op {
-	cfg, version := c.newConfig(retention)
+	cfg, version := c.newConfig(retention, 0)
 	o := &op{kind: alterConfig, node: to, topic: name, config: cfg}
 	resource, versionKey, retentionKey := configKeys(name)
 	changes := []kmsg.IncrementalAlterConfigsRequestResourceConfig{
@@ -202,6 +234,8 @@ type record struct {
 	sequence  batch.Sequence
 	value     int64
 	timestamp time.Duration
+	padding   int           // bytes after the value
+	timeout   time.Duration // of the client and of its request; 0: the usual ones
 }
 
 // newProducer returns a new producer ID, or false if the node did not give one.
@@ -214,16 +248,16 @@ func (c *cluster) newProducer(to nodeID) (batch.ProducerID, bool) {
 }
 
 func (c *cluster) newRecord(producer batch.ProducerID, sequence batch.Sequence, age time.Duration) record {
-	return record{producer, sequence, c.serial.Add(1), (c.now() - age).Truncate(time.Millisecond)}
+	return record{producer: producer, sequence: sequence, value: c.serial.Add(1), timestamp: (c.now() - age).Truncate(time.Millisecond)}
 }
 
 // produce sends a record with acks=all.
 func (c *cluster) produce(to nodeID, t topicRef, partition int32, r record) *op {
 	o := &op{kind: produce, node: to, topic: t.name, id: t.id, partition: partition, value: r.value, timestamp: r.timestamp}
-	b := rawclient.Idempotent(r.producer, 0, r.sequence, strconv.AppendInt(nil, r.value, 10))
+	b := rawclient.Idempotent(r.producer, 0, r.sequence, append(strconv.AppendInt(nil, r.value, 10), make([]byte, r.padding)...))
 	b.Timestamp = c.began.Add(r.timestamp).UnixMilli()
 	req := rawclient.ProduceRequest(t.version(13), rawclient.Topic{Name: t.name, ID: t.id}, partition, b.Bytes())
-	req.TimeoutMillis = millis(produceTimeout)
+	req.TimeoutMillis = millis(cmp.Or(r.timeout, produceTimeout))
 	return send(c, o, req, func(r *kmsg.ProduceResponse) {
 		o.code, o.offset = r.Topics[0].Partitions[0].ErrorCode, r.Topics[0].Partitions[0].BaseOffset
 	})
@@ -231,14 +265,19 @@ func (c *cluster) produce(to nodeID, t topicRef, partition int32, r record) *op 
 
 // readLog fetches a whole partition of the incarnation t.id.
 func (c *cluster) readLog(to nodeID, t topicRef, partition int32) *op {
-	o := &op{kind: fetch, node: to, topic: t.name, id: t.id, partition: partition, final: c.settled.Load(), code: noResponse}
-	topic := rawclient.Topic{Name: t.name, ID: t.id}
-	resp, _ := c.roundtrip(to, rawclient.ListOffsetsRequest(7, topic, partition, -2))
+	final := c.settled.Load()
+	resp, _ := c.roundtrip(to, rawclient.ListOffsetsRequest(7, rawclient.Topic{Name: t.name, ID: t.id}, partition, -2))
 	earliest, ok := resp.(*kmsg.ListOffsetsResponse)
 	if !ok || earliest.Topics[0].Partitions[0].ErrorCode != 0 {
-		return o
+		return &op{kind: fetch, node: to, topic: t.name, id: t.id, partition: partition, code: noResponse}
 	}
-	o.offset = earliest.Topics[0].Partitions[0].Offset
+	return c.readFrom(to, t, partition, earliest.Topics[0].Partitions[0].Offset, final)
+}
+
+// readFrom fetches a partition of the incarnation t.id from an offset on. See op for final.
+func (c *cluster) readFrom(to nodeID, t topicRef, partition int32, offset int64, final bool) *op {
+	o := &op{kind: fetch, node: to, topic: t.name, id: t.id, partition: partition, offset: offset, final: final}
+	topic := rawclient.Topic{Name: t.name, ID: t.id}
 	return send(c, o, rawclient.FetchRequest(13, topic, partition, batch.Offset(o.offset), 0), func(r *kmsg.FetchResponse) {
 		got, err := rawclient.FetchResultOf(r)
 		if err != nil {
@@ -250,7 +289,8 @@ func (c *cluster) readLog(to nodeID, t topicRef, partition int32) *op {
 			if int64(b.BaseOffset) != o.offset+int64(i) {
 				c.fail("fetch from %s/%d at %d on %v: batch %d has offset %d", t.name, partition, o.offset, to, i, b.BaseOffset)
 			}
-			o.values = append(o.values, c.parse(string(b.Records[0])))
+			value, _, _ := bytes.Cut(b.Records[0], []byte{0})
+			o.values = append(o.values, c.parse(string(value)))
 		}
 	})
 }

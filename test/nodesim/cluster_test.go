@@ -16,6 +16,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/cluster/node"
+	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
@@ -63,20 +64,25 @@ func (s staticSettings) byName() map[string]string {
 
 // machine is what outlives a broker process. One goroutine at a time starts and stops it.
 type machine struct {
-	disk     *memfs.FS
-	clock    clock
-	boots    byte
-	founders []string                // the list of the next start; nil: the right one
-	process  atomic.Pointer[process] // nil: down
+	disk       *memfs.FS
+	diskFaults []errfs.Fault
+	clock      clock
+	boots      byte
+	founders   []string                // the list of the next start; nil: the right one
+	process    atomic.Pointer[process] // nil: down
 }
 
 // process is one run of a broker.
 type process struct {
-	host      *host
-	broker    atomic.Pointer[broker.Core] // nil until it is open
-	poweredOn atomic.Bool
-	stop      context.CancelFunc
-	done      chan struct{}
+	host       *host
+	broker     atomic.Pointer[broker.Core] // nil until it is open
+	disk       errfs.Faults
+	hitsBefore int // disk.Hits when the faults were last set
+	poweredOn  atomic.Bool
+	// mayExit is set once its disk has returned errors, and exited when it has given up over one.
+	mayExit, exited atomic.Bool
+	stop            context.CancelFunc
+	done            chan struct{}
 }
 
 // cluster is three brokers, the connections of their clients, and the history of both.
@@ -89,6 +95,10 @@ type cluster struct {
 	running  sync.WaitGroup // processes
 	serial   atomic.Int64   // makes written values unique
 	settled  atomic.Bool    // see op.final
+	// Set before the first start: settings beyond commonSettings, and how long clients wait for a
+	// response.
+	overrides      map[string]string
+	requestTimeout time.Duration
 
 	mu      sync.Mutex
 	history history
@@ -109,7 +119,7 @@ func newCluster(seed uint64) *cluster {
 	c := &cluster{
 		net: newNetwork(), machines: map[nodeID]*machine{}, began: time.Now(),
 		random: &lockedRandom{source: rand.NewChaCha8([32]byte{byte(seed), byte(seed >> 8), byte(seed >> 16)})},
-		idle:   map[nodeID][]*rawclient.Client{},
+		idle:   map[nodeID][]*rawclient.Client{}, requestTimeout: clientTimeout,
 	}
 	for _, id := range nodes {
 		c.machines[id] = &machine{disk: memfs.New()}
@@ -126,21 +136,27 @@ func (c *cluster) start(id nodeID, settings staticSettings) {
 	ctx, stop := context.WithCancel(context.Background())
 	p := &process{host: &host{net: c.net, id: id}, stop: stop, done: make(chan struct{})}
 	p.poweredOn.Store(true)
+	p.setDiskFaults(m.diskFaults)
 	m.process.Store(p)
 	c.record(func(h *history) { h.starts = append(h.starts, nodeStart{c.now(), id, settings}) })
 	fatal := func(err error) {
-		if err != nil && !errors.Is(err, context.Canceled) && p.poweredOn.Load() {
+		switch {
+		case err == nil || errors.Is(err, context.Canceled) || !p.poweredOn.Load():
+		case p.mayExit.Load():
+			c.exit(p, err)
+		default:
 			c.fail("%v failed: %v", id, err)
 		}
 	}
 	env := node.Env{
-		FS: m.disk, Clock: &m.clock, Random: c.random, Dial: p.host.dial, Boot: [16]byte{1, m.boots},
+		FS: errfs.Wrap(m.disk, &p.disk), Clock: &m.clock, Random: c.random, Dial: p.host.dial, Boot: [16]byte{1, m.boots},
 		Logger: c.logger(id), Fatal: fatal,
 	}
 	cfg := broker.CoreConfig{Settings: settings.byName(), Listen: id.kafkaAddress(), Node: node.Config{
 		Dir: "/data", Host: id.String(), Port: 9092,
 		PeerAddress: id.peerAddress(), PeerListener: p.host.listen(id.peerAddress()),
 	}}
+	maps.Copy(cfg.Settings, c.overrides)
 	for _, founder := range nodes {
 		cfg.Node.Founders = append(cfg.Node.Founders, founder.peerAddress())
 	}
@@ -176,8 +192,49 @@ func (c *cluster) powerOff(id nodeID, rng *rand.Rand) {
 	p.host.powerOff()
 	m.disk = m.disk.CrashClone(50, rng)
 	m.boots++
+	p.disk.Set()
 	p.stop()
 	<-p.done
+}
+
+// exit ends a process as far as others can tell: its connections close and its files stay as they
+// are. Its goroutines run until restartExited.
+func (c *cluster) exit(p *process, reason error) {
+	if p.poweredOn.Swap(false) {
+		c.note("%v exits: %v", p.host.id, reason)
+		p.disk.Set(errfs.Fault{Hang: true})
+		p.host.exit()
+		p.exited.Store(true)
+	}
+}
+
+// restartExited does the job of a service manager: it starts a broker again if it has exited.
+func (c *cluster) restartExited(id nodeID, settings staticSettings) {
+	m := c.machines[id]
+	if p := m.process.Load(); p != nil && p.exited.Load() {
+		m.disk = m.disk.CrashClone(100, nil)
+		p.disk.Set()
+		p.stop()
+		<-p.done
+		c.start(id, settings)
+	}
+}
+
+// setDiskFaults replaces the faults of a machine's disk; none heals it.
+func (c *cluster) setDiskFaults(id nodeID, faults ...errfs.Fault) {
+	m := c.machines[id]
+	m.diskFaults = faults
+	if p := m.process.Load(); p != nil && p.poweredOn.Load() {
+		p.setDiskFaults(faults)
+	}
+}
+
+func (p *process) setDiskFaults(faults []errfs.Fault) {
+	if slices.ContainsFunc(faults, func(f errfs.Fault) bool { return f.Errno != 0 }) {
+		p.mayExit.Store(true)
+	}
+	p.hitsBefore = p.disk.Hits()
+	p.disk.Set(faults...)
 }
 
 // stepClock sets how far a machine's wall clock is off.
@@ -211,6 +268,7 @@ func (c *cluster) close() *history {
 	}
 	for _, m := range c.machines {
 		if p := m.process.Swap(nil); p != nil {
+			p.disk.Set()
 			p.stop()
 		}
 	}

@@ -6,16 +6,24 @@
 // delayed, nodes restart or lose power, and one node gets other settings or a wrong clock. The
 // checker then reads nothing but that history.
 //
+// A second kind of run, a trial, has partial failures: one disk operation or one direction of a
+// link hangs, crawls or fails, while a majority stays healthy. The checker then also limits how
+// long clients wait and how often leaders change.
+//
 //	go test ./test/nodesim                                             # scenarios and a few seeds
 //	go test ./test/nodesim -run TestSeeds -seeds 500 -first-seed 1000  # a long run
-//	go run ./test/sim --planted --only nodes:                      # planted bugs must be found
+//	go test ./test/nodesim -run TestPartialFailure -all-faults         # each partial failure
+//	go run ./test/sim --planted --only nodes:                          # planted bugs must be found
 //
 // A seed fixes the random choices but not the goroutine schedule, so a failure may need several
 // runs to recur. The checker accepts every outcome that some legal schedule explains.
 //
-//	network, clock, cluster   the simulated machines
-//	client, history           Kafka requests and their record
-//	topics, register, checker the checker; planted_test.go tests it with planted histories
-//	workload, faults, seeds   the random test
-//	scenarios                 scripted failures with the expected results
+//	network, clock, cluster         the simulated machines
+//	client, history                 Kafka requests and their record
+//	topics, register, checker       the checker; planted_test.go tests it with planted histories
+//	workload, faults, seeds         the random test
+//	scenarios                       scripted failures with the expected results
+//	probes, partialfaults, partial  the clients, faults and tests of trials
+//	liveness                        the checker's rules for trials
+//	watchdog                        explains a stop of virtual time
 package nodesim

@@ -55,6 +55,13 @@ type config struct {
 	retention time.Duration
 }
 
+// leadership is what Metadata says about a partition.
+type leadership struct {
+	leader nodeID // -1: none
+	epoch  int32
+	inSync int // size of the ISR
+}
+
 // op is a request and its response.
 type op struct {
 	kind       kind
@@ -69,9 +76,10 @@ type op struct {
 	partition int32
 	group     string
 
-	config   config     // createTopic, alterConfig, describeConfig
-	replicas [][]nodeID // createTopic, describeTopic
-	count    int        // addPartitions: the new total
+	config   config       // createTopic, alterConfig, describeConfig
+	replicas [][]nodeID   // createTopic, describeTopic
+	leaders  []leadership // describeTopic
+	count    int          // addPartitions: the new total
 	// offset is the result of produce and fetchOffset, the argument of deleteRecords and
 	// commitOffset, and the first offset that a fetch returned.
 	offset    int64
@@ -128,6 +136,9 @@ type history struct {
 	steps    []clockStep
 	notes    []note // faults and phases
 	failures []note // found while running
+	// For the liveness checker, in runs that always have a healthy majority.
+	waits    []wait
+	episodes []episode
 }
 
 func seconds(d time.Duration) string { return fmt.Sprintf("%.3f", d.Seconds()) }
@@ -159,7 +170,7 @@ func (o *op) String() string {
 	case addPartitions:
 		request = fmt.Sprint(" to ", o.count)
 	case describeTopic:
-		response = fmt.Sprint(o.replicas)
+		response = fmt.Sprint(o.replicas, " leader, epoch, ISR size ", o.leaders)
 	case alterConfig:
 		request = fmt.Sprint(" ", o.config)
 	case describeConfig:

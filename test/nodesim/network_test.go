@@ -3,6 +3,7 @@ package nodesim
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"os"
@@ -28,16 +29,28 @@ type link struct{ from, to nodeID }
 type linkFault struct {
 	cut   bool
 	delay time.Duration // of bytes written from now on
+	// writeMax makes the link lose packets by size. A write of more bytes is held back like on a cut
+	// link, and so is the rest of its connection's stream. 0: no limit.
+	writeMax int
+	rate     int // bytes per second and connection; 0: no limit
 }
 
 func (l link) String() string { return l.from.String() + "->" + l.to.String() }
 
 func (f linkFault) String() string {
-	if f.cut {
+	switch {
+	case f.cut:
 		return "cut"
+	case f.writeMax > 0:
+		return fmt.Sprintf("lose writes above %d bytes", f.writeMax)
+	case f.rate > 0:
+		return fmt.Sprintf("limited to %d bytes per second", f.rate)
 	}
 	return "delayed by " + f.delay.String()
 }
+
+// holds reports whether the fault keeps a packet from arriving.
+func (f linkFault) holds(p packet) bool { return f.cut || f.writeMax > 0 && p.size > f.writeMax }
 
 // network connects processes by ordered byte streams.
 type network struct {
@@ -58,15 +71,21 @@ func newNetwork() *network {
 	return &network{faults: map[link]linkFault{}, listeners: map[string]*listener{}, conns: map[*conn]struct{}{}}
 }
 
-// set replaces the fault of links; the zero fault heals them.
+// set replaces the fault of links; the zero fault heals them. What waits for a limited rate arrives.
 func (n *network) set(fault linkFault, links ...link) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	for c := range n.conns {
+		if inbound := (link{c.peer.host.id, c.host.id}); n.faults[inbound].rate > 0 && slices.Contains(links, inbound) {
+			c.peer.sending = time.Time{}
+			for i := range c.inbox {
+				c.inbox[i].due = time.Now().Add(latency)
+			}
+		}
+		c.wake()
+	}
 	for _, l := range links {
 		n.faults[l] = fault
-	}
-	for c := range n.conns {
-		c.wake()
 	}
 }
 
@@ -98,6 +117,19 @@ func (h *host) powerOff() {
 	}
 }
 
+// exit closes the connections of a process, as the kernel does when the process ends.
+func (h *host) exit() {
+	h.net.mu.Lock()
+	defer h.net.mu.Unlock()
+	h.dead = true
+	for c := range h.net.conns {
+		if c.host == h {
+			c.send(packet{eof: true})
+			c.abort()
+		}
+	}
+}
+
 // both returns the two directions between two machines.
 func both(a, b nodeID) []link { return []link{{a, b}, {b, a}} }
 
@@ -111,7 +143,8 @@ func linksOf(id nodeID) (links []link) {
 
 // packet is the bytes of one write, or the end of the stream.
 type packet struct {
-	data []byte
+	data []byte // not yet read
+	size int
 	eof  bool
 	due  time.Time
 }
@@ -124,6 +157,7 @@ type conn struct {
 	signal chan struct{} // wakes the reader
 
 	inbox    []packet
+	sending  time.Time // until then a link with a limited rate carries earlier writes
 	closed   bool
 	deadline time.Time
 }
@@ -145,7 +179,12 @@ func (c *conn) send(p packet) {
 	if c.peer.closed {
 		return
 	}
-	p.due = time.Now().Add(latency + c.host.net.faults[link{c.host.id, c.peer.host.id}].delay)
+	fault, sent := c.host.net.faults[link{c.host.id, c.peer.host.id}], time.Now()
+	if fault.rate > 0 {
+		sent = sent.Add(max(c.sending.Sub(sent), 0) + time.Duration(p.size)*time.Second/time.Duration(fault.rate))
+		c.sending = sent
+	}
+	p.due = sent.Add(latency + fault.delay)
 	if c.peer.inbox = append(c.peer.inbox, p); len(c.peer.inbox) == 1 {
 		c.peer.wake()
 	}
@@ -158,7 +197,7 @@ func (c *conn) Write(b []byte) (int, error) {
 		return 0, net.ErrClosed
 	}
 	if len(b) > 0 {
-		c.send(packet{data: slices.Clone(b)})
+		c.send(packet{data: slices.Clone(b), size: len(b)})
 	}
 	return len(b), nil
 }
@@ -192,7 +231,7 @@ func (c *conn) take(b []byte) (n int, next time.Time, err error) {
 		return 0, next, net.ErrClosed
 	case !c.deadline.IsZero() && !now.Before(c.deadline):
 		return 0, next, os.ErrDeadlineExceeded
-	case len(c.inbox) == 0 || c.host.net.faults[link{c.peer.host.id, c.host.id}].cut:
+	case len(c.inbox) == 0 || c.host.net.faults[link{c.peer.host.id, c.host.id}].holds(c.inbox[0]):
 		return 0, c.deadline, nil
 	}
 	p := &c.inbox[0]
@@ -229,10 +268,20 @@ func (c *conn) SetReadDeadline(t time.Time) error {
 	return nil
 }
 
-func (c *conn) SetDeadline(t time.Time) error    { return c.SetReadDeadline(t) }
-func (c *conn) SetWriteDeadline(time.Time) error { return nil }
-func (c *conn) LocalAddr() net.Addr              { return c.host.addr() }
-func (c *conn) RemoteAddr() net.Addr             { return c.peer.host.addr() }
+// SetWriteDeadline fails once a client has hung up, which is how the server probes a connection
+// without a socket.
+func (c *conn) SetWriteDeadline(time.Time) error {
+	c.host.net.mu.Lock()
+	defer c.host.net.mu.Unlock()
+	if c.peer.closed && c.peer.host.id == outside {
+		return io.ErrClosedPipe
+	}
+	return nil
+}
+
+func (c *conn) SetDeadline(t time.Time) error { return c.SetReadDeadline(t) }
+func (c *conn) LocalAddr() net.Addr           { return c.host.addr() }
+func (c *conn) RemoteAddr() net.Addr          { return c.peer.host.addr() }
 
 func (h *host) addr() net.Addr { return &net.UnixAddr{Name: h.id.String(), Net: "memory"} }
 

@@ -219,6 +219,43 @@ func TestCheckerOffsets(t *testing.T) {
 	}...)
 }
 
+func TestCheckerLiveness(t *testing.T) {
+	waited := func(r rule, took time.Duration) history {
+		return history{waits: []wait{{rule: r, from: time.Second, until: time.Second + took}}}
+	}
+	// led returns a fault from second 10 to 20, and the leader epoch that Metadata showed by second.
+	led := func(epochs map[int]int32) history {
+		h := history{episodes: []episode{{from: 10 * time.Second, until: 20 * time.Second, electionsMax: 2}}}
+		for second, epoch := range epochs {
+			h.ops = append(h.ops, at(second, op{kind: describeTopic, id: idA, leaders: []leadership{{leader: 1, epoch: epoch}}}))
+		}
+		return h
+	}
+	for _, tc := range []struct {
+		name    string
+		history history
+		want    []rule
+	}{
+		{"commit at the limit", waited(commitStalled, outageMax), nil},
+		{"late commit", waited(commitStalled, outageMax+1), []rule{commitStalled}},
+		{"late read", waited(readStalled, outageMax+1), []rule{readStalled}},
+		{"space freed at the limit", waited(spaceNotFreed, recoveryMax), nil},
+		{"space freed late", waited(spaceNotFreed, recoveryMax+1), []rule{spaceNotFreed}},
+		{"elections at the limit", led(map[int]int32{9: 5, 19: 7}), nil},
+		{"elections before and after", led(map[int]int32{1: 2, 9: 9, 19: 9, 21: 30}), nil},
+		{"too many elections", led(map[int]int32{9: 5, 19: 8}), []rule{leadersUnstable}},
+		{"a stale node hides none", led(map[int]int32{9: 5, 18: 8, 19: 5}), []rule{leadersUnstable}},
+	} {
+		var got []rule
+		for _, v := range check(&tc.history).violations {
+			got = append(got, v.rule)
+		}
+		if !slices.Equal(got, tc.want) {
+			t.Errorf("%s: violations = %q, want %q", tc.name, got, tc.want)
+		}
+	}
+}
+
 // A failure shows the rule, the requests that break it, and what led to them.
 func TestResultIsReadable(t *testing.T) {
 	h := &history{

@@ -16,12 +16,15 @@ type nodeBug struct {
 	maxSeeds  uint64
 }
 
+// livenessBug is a nodeBug that only partial failures reveal.
+type livenessBug struct{ nodeBug }
+
 var noDeletionWait = []edit{{"if remaining <= 0 {", "if true {"}}
 
 var nodeBugs = []nodeBug{
 	{"nodes: retention acts on unconfirmed metadata", overlay{
 		"internal/cluster/node/poll.go": {{"n.Refresh(ctx)", "error(nil)"}},
-		partitionDir + "retention.go":   {{"if !p.host.MetadataStale() {", "if true {"}},
+		partitionDir + "retention.go":   {{"if p.Ready() && !p.host.MetadataStale() {", "if p.Ready() {"}},
 	}, "a record was deleted before it expired", 30},
 	{"nodes: a node without a metadata lease acknowledges writes", overlay{
 		"internal/cluster/node/host.go": {{"n.cluster.multiNode() && (!n.MetadataCurrent() ||", "false && (!n.MetadataCurrent() ||"}},
@@ -50,18 +53,41 @@ var nodeBugs = []nodeBug{
 	}, "a committed offset is lost", 30},
 }
 
+var livenessBugs = []livenessBug{
+	// Waiters that do not end hold too little to matter, so they also keep their frames.
+	{nodeBug{"nodes: liveness: produce requests that timed out keep their memory", overlay{
+		"internal/server/produce_writer.go": {{"call.end(w.c.server.Now())", "_ = call"}},
+		"internal/server/produce.go": {
+			{"p.frame.Release()\n\tp.mem.Release()\n\tp.frame, p.submission.Batch = nil, nil", "p.mem.Release()"},
+			{"p.ack = ack", "if p.ack = ack; p.frame != nil { p.frame.Release() }"},
+		},
+	}, "a partition did not commit in time", 20}},
+	{nodeBug{"nodes: liveness: a starting node accepts leadership", overlay{
+		"internal/cluster/node/conditions.go": {{"raftgroup.NotReady.If(!n.ready.Load())", "raftgroup.NotReady.If(false)"}},
+	}, "a partition did not commit in time", 20}},
+}
+
 func (b nodeBug) describe() (string, uint64) { return b.name, b.maxSeeds }
 func (b nodeBug) overlay() overlay           { return b.edits }
 
-// find runs the seeds sequentially. A seed that reports a different violation does not count.
 func (b nodeBug) find(ctx context.Context, _ config, tmp string) (string, error) {
+	return b.findWith(ctx, "^TestSeeds$", tmp)
+}
+
+func (b livenessBug) find(ctx context.Context, _ config, tmp string) (string, error) {
+	return b.findWith(ctx, "^TestPartialSeeds$", tmp)
+}
+
+// findWith runs the seeds of a test sequentially. A seed that reports a different violation does
+// not count.
+func (b nodeBug) findWith(ctx context.Context, test, tmp string) (string, error) {
 	binary, err := b.edits.build(ctx, nodeSim, tmp)
 	if err != nil {
 		return "", err
 	}
 	for seed := uint64(1); seed <= b.maxSeeds && ctx.Err() == nil; seed++ {
-		text, err := exec.CommandContext(ctx, binary, "-test.run", "^TestSeeds$", "-test.timeout", "5m",
-			"-seeds", "1", "-first-seed", fmt.Sprint(seed)).CombinedOutput()
+		text, err := exec.CommandContext(ctx, binary, "-test.run", test, "-test.timeout", "5m",
+			"-seeds", "1", "-partial-seeds", "1", "-first-seed", fmt.Sprint(seed)).CombinedOutput()
 		switch failure := failureLine.FindString(string(text)); {
 		case err == nil:
 		case failure == "":

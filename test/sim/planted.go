@@ -31,6 +31,9 @@ func allBugs() (bugs []bug) {
 	for _, b := range nodeBugs {
 		bugs = append(bugs, b)
 	}
+	for _, b := range livenessBugs {
+		bugs = append(bugs, b)
+	}
 	return bugs
 }
 
