@@ -25,6 +25,7 @@ var exceptions = []exception{
 	{"concurrency", "internal/storage/raftlog/delay.go", "every loop reads the flushers' delays in every tick"},
 	{"concurrency", "internal/storage/raftlog/delete.go", "removes directories in parallel"},
 	{"concurrency", "internal/storage/raftlog/flusher.go", "the pool of goroutines that wait for the disk"},
+	{"concurrency", "internal/storage/raftlog/gate.go", "the node asks whether a flusher has parked batches"},
 	{"concurrency", "internal/storage/raftlog/snapshot_set.go", "snapshots are written and removed in the background"},
 	{"concurrency", "internal/storage/raftlog/state.go", "all flushers share the state file's fsyncs"},
 	{"concurrency", "internal/storage/raftlog/state_open.go", "creates the condition variable of state.go"},

@@ -19,4 +19,6 @@
 //     low-water mark free.
 //  5. The Monitor's own I/O errors are logged. They never make the disk count as full.
 //  6. Claims never take the free space below half the floor, and fail while writes fail.
+//  7. On a full disk, writes that pass BeginWrite leave half the floor free, also of a released
+//     reserve (gate.go).
 package diskspace

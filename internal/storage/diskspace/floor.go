@@ -1,6 +1,7 @@
 package diskspace
 
 import (
+	"cmp"
 	"math"
 	"sync"
 )
@@ -60,9 +61,15 @@ func (m *Monitor) Claim(bytes int64) bool {
 	return true
 }
 
+// floorOf returns the floor of a disk of total bytes.
+func (m *Monitor) floorOf(total int64) int64 {
+	mark := defaultLowWater(total)
+	return min(cmp.Or(m.configuredMark, mark), mark) / floorDivisor
+}
+
 // updateFloor renews the allowance. failing means that writes fail whatever the free space says.
 func (m *Monitor) updateFloor(free, total int64, failing bool) {
-	floor := min(m.cfg.LowWaterBytes, defaultLowWater(total)) / floorDivisor
+	floor := m.floorOf(total)
 	below := free <= floor || m.belowFloor && free < floor+floor/10
 	switch {
 	case failing:

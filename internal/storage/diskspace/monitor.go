@@ -55,11 +55,14 @@ type Config struct {
 // Monitor watches the free space of one directory's file system. It is safe for concurrent use.
 type Monitor struct {
 	cfg Config // check fills in the default sizes
+	// configuredMark is the original Config.LowWaterBytes, which any goroutine may read.
+	configuredMark int64
 
 	writeFailed    chan struct{} // capacity 1: a write failed for lack of space
 	full           atomic.Bool
 	reserveEnabled atomic.Bool
 	allowance      allowance
+	writing        atomic.Int64 // bytes between BeginWrite and EndWrite
 
 	mu       iolock.Mutex // guards the reserve file: Run and startup both release it
 	reserved bool         // the reserve file is fully allocated
@@ -77,7 +80,7 @@ type Monitor struct {
 
 // New returns a Monitor that has measured the free space once.
 func New(cfg Config) *Monitor {
-	m := &Monitor{cfg: cfg, writeFailed: make(chan struct{}, 1)}
+	m := &Monitor{cfg: cfg, configuredMark: cfg.LowWaterBytes, writeFailed: make(chan struct{}, 1)}
 	m.check()
 	return m
 }

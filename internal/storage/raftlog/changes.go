@@ -80,7 +80,7 @@ func (w *Writer) write() error {
 			end = w.changes[0].after
 		}
 		last := segments.LastIndex()
-		err := segments.Append(w.entries[w.appended:end])
+		err := w.log.appendGated(w.entries[w.appended:end])
 		w.appended += int(segments.LastIndex() - last)
 		if err != nil || len(w.changes) == 0 {
 			return err

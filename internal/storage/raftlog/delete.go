@@ -135,6 +135,9 @@ func (s *StateFile) ReleaseTombstone(g seglog.GroupID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.table.release(g)
+	if !s.table.groups[g].Live {
+		delete(s.interrupted, g)
+	}
 }
 
 // AppliedIndex returns the index of the last applied entry. The log is durable and committed up to

@@ -36,6 +36,9 @@
 //     overwritten.
 //  10. A received snapshot is durable under a name that startup ignores before its install intent
 //     is written, and the old log is untouched until then.
+//  11. The first segment never starts above the log start offset that any snapshot and the entries
+//     after it record. A log start offset that has no entry here is therefore written into the
+//     snapshots before a segment is removed for it (reclaim.go).
 //
 // # Data path
 //

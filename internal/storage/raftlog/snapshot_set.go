@@ -15,10 +15,14 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/base/iolock"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-const segmentSuffix = ".log"
+const (
+	segmentSuffix = ".log"
+	indexSuffix   = ".idx"
+)
 
 // snapshotSet tracks the snapshots of a Raft group: those verified or written since it was opened,
 // and the unread ones that are older than the snapshot it was loaded from.
@@ -26,6 +30,8 @@ type snapshotSet struct {
 	// filesMu is held while files are created or removed. The Raft loop never waits for it.
 	filesMu iolock.Mutex
 	closed  bool // guarded by filesMu; no more files are created or removed
+	// minLogStart, guarded by filesMu, is the lowest log start offset that a new snapshot records.
+	minLogStart batch.Offset
 
 	mu      sync.Mutex // guards indexes; never held during I/O
 	indexes []seglog.Index
@@ -125,10 +131,8 @@ func (l *Log) AddSnapshot(b Snapshot) error {
 	}
 	invariant.Check(b.matchesSegment(segments[at]), "snapshot of group %d at index %d, term %d, next offset %d does not match segment %+v",
 		l.group, b.Index, b.Term, b.NextOffset, segments[at])
-	if err := WriteSnapshot(l.cfg.FS, l.cfg.Dir, b); err != nil {
-		if errors.Is(err, seglog.ErrSync) {
-			l.segments.Fail(err)
-		}
+	b.LogStart = max(b.LogStart, min(l.snapshots.minLogStart, b.NextOffset))
+	if err := l.writeSnapshot(b); err != nil {
 		return err
 	}
 	l.snapshots.add(b.Index)

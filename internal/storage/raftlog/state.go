@@ -72,7 +72,9 @@ type StateFile struct {
 	// the file is not rewritten below this size, because the last attempt ran out of space
 	nextRewriteSize int64
 	syncing         bool
-	err             error
+	// interrupted holds the groups with a record that hit a full disk; see syncInterrupted.
+	interrupted map[seglog.GroupID]bool
+	err         error
 }
 
 // Node returns the owner of the file. It does not wait for the disk.
@@ -245,12 +247,45 @@ func (s *StateFile) append(records ...stateRecord) (StatePosition, error) {
 	}
 	s.nextLink = next
 	if err := s.writeBuffered(); err != nil {
+		s.markInterrupted(records)
 		return 0, err
 	}
 	if s.mustRewrite() && !s.syncing {
 		s.rewrite()
 	}
 	return StatePosition(s.written), s.err
+}
+
+// markInterrupted records that the table is ahead of the disk for the groups of records. Lower
+// bounds do not count. The caller must hold mu.
+func (s *StateFile) markInterrupted(records []stateRecord) {
+	for _, r := range records {
+		if r.recordType == recordRecoveryPoint || r.recordType == recordCommit || r.recordType == recordBoot {
+			continue
+		}
+		if s.interrupted == nil {
+			s.interrupted = make(map[seglog.GroupID]bool)
+		}
+		s.interrupted[r.group] = true
+	}
+}
+
+// syncInterrupted makes a group's records durable if one of them hit a full disk. A log that is
+// opened by the same process must not act on a vote or an intent that a crash would undo.
+func (s *StateFile) syncInterrupted(g seglog.GroupID) error {
+	s.mu.Lock()
+	interrupted := s.interrupted[g]
+	s.mu.Unlock()
+	if !interrupted {
+		return nil
+	}
+	if err := s.record(); err != nil {
+		return err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.interrupted, g)
+	return nil
 }
 
 // writeBuffered writes buf to the file. The caller must hold mu.

@@ -34,6 +34,8 @@ type Config struct {
 	// SegmentBytes and SegmentEntries limit a segment; 0 selects the seglog default.
 	SegmentBytes   int64
 	SegmentEntries int
+	// Gate, if set, admits the writes of batches.
+	Gate Gate
 }
 
 // Log is the Raft log of one group and implements raft.Storage. Unless noted, its methods may be
@@ -55,6 +57,8 @@ type Log struct {
 	truncateFrom seglog.Index // first entry of a pending truncation, or 0
 	// during open: the highest log start offset in the snapshot and entries
 	logStart batch.Offset
+
+	gate gateState
 }
 
 // Report describes what OpenGroup found and repaired.
@@ -89,6 +93,9 @@ func OpenGroup(cfg Config) (*Log, Report, error) {
 func (l *Log) open() (Report, error) {
 	recorded, exists := l.cfg.State.Group(l.group)
 	invariant.Check(exists && recorded.Live, "group %d is opened but has no replica on this node", l.group)
+	if err := l.cfg.State.syncInterrupted(l.group); err != nil {
+		return Report{}, err
+	}
 	if err := l.resumeIntent(); err != nil {
 		return Report{}, err
 	}

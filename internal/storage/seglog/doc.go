@@ -31,7 +31,8 @@
 //	(L9)  Segments are removed one at a time from either end, each durably before the next, so
 //	      a crash leaves no gap. Only Reset removes all; its caller records that it has started.
 //	(L10) Corrupt data is never deleted. Open rejects it. DiscardCorrupt, and truncation after a
-//	      machine crash, make a quarantine file durable before they shorten the log.
+//	      machine crash, make a quarantine file durable before they shorten the log. Only a
+//	      single partial entry is truncated without one if the disk has no space for it.
 //
 // The appender assumes (L1) and (L2) for stored data and checks them for new entries. Open verifies
 // (L1) to (L4) for everything from OpenOptions.From on. Every read verifies what it returns,

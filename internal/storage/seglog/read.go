@@ -194,6 +194,8 @@ func (l *Log) term(i Index) (batch.Term, error) {
 		return v.segments[0].previousTerm, nil
 	case i < v.firstIndex() || i > v.lastIndex():
 		return 0, ErrOutOfRange
+	case i == v.segments[len(v.segments)-1].first-1: // after a roll; needs no index file
+		return v.segments[len(v.segments)-1].previousTerm, nil
 	}
 	s, r, err := v.findVerified(i)
 	return r.term, l.checkRemoved(err, s)

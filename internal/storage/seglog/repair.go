@@ -50,13 +50,25 @@ func (r *recovery) truncateTornTail() error {
 		return fmt.Errorf("read segment %s: %w", s.name, err)
 	}
 	if !r.opt.SameBoot || r.invalidIndex[s.first] || !partial {
-		if r.report.QuarantineFile, err = copyToQuarantine(r.cfg, s, s.tail.position, size); err != nil {
+		r.report.QuarantineFile, err = copyToQuarantine(r.cfg, s, s.tail.position, size)
+		// A full disk leaves a partial entry, and the log must open for its space to be freed.
+		if err != nil && (!partial || !isOutOfSpace(err) || r.mayHaveBeenComplete(s)) {
 			return err
 		}
 	}
 	r.report.TruncatedBytes = size - s.tail.position
 	return s.truncateToTail()
 }
+
+// mayHaveBeenComplete reports whether the last segment's tail may only look partial, because of a
+// corrupt length.
+func (r *recovery) mayHaveBeenComplete(s *segment) bool {
+	evidence, err := r.evidenceOfCompleteWrite(s)
+	return evidence != "" || err != nil
+}
+
+// isOutOfSpace reports whether err is a full disk that has left the files in a known state.
+func isOutOfSpace(err error) bool { return vfs.IsDiskFull(err) && !errors.Is(err, ErrSync) }
 
 // endsInside reports whether the segment in the window ends inside the entry that starts at
 // position at.
@@ -82,7 +94,9 @@ func (r *recovery) repairIndexes() error {
 		var err error
 		if r.indexLags && !sealed {
 			r.report.CompletedIndex = name
-			_, err = s.completeIndex(nil)
+			if _, err = s.completeIndex(nil); isOutOfSpace(err) {
+				r.report.CompletedIndex, err = "", nil // the next Sync completes it
+			}
 		} else {
 			r.report.RebuiltIndexes = append(r.report.RebuiltIndexes, name)
 			err = r.repairIndex(s, name)

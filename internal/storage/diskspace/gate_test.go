@@ -1,0 +1,25 @@
+package diskspace
+
+import (
+	"syscall"
+	"testing"
+	"testing/synctest"
+)
+
+// The reserve is 4 MiB and the floor 2.5 MiB. Concurrent writes share what exceeds half the floor.
+func TestGatedWritesLeavePartOfReleasedReserve(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := startMonitor(t, plain)
+		f.fill(t, 0)
+		f.ReportFull(syscall.ENOSPC)
+		synctest.Wait()
+		const spare = 4<<20 - 5<<20/4
+		if f.BeginWrite(spare+1) || !f.BeginWrite(spare) || f.BeginWrite(1) {
+			t.Fatalf("want exactly %d bytes to pass", spare)
+		}
+		f.EndWrite(spare)
+		if !f.BeginWrite(spare) {
+			t.Error("a write that took no space still counts")
+		}
+	})
+}

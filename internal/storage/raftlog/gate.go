@@ -1,0 +1,55 @@
+package raftlog
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"sync/atomic"
+
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// Gate keeps record batches from taking the last free space, which votes, other entries and
+// deletion need. Its methods are called concurrently, and may do I/O.
+type Gate interface {
+	// BeginWrite reports whether bytes may be written. After true, EndWrite must follow.
+	BeginWrite(bytes int64) bool
+	EndWrite(bytes int64)
+}
+
+// gateState is what a Log knows about its gated writes.
+type gateState struct {
+	parked atomic.Bool // see BatchesParked
+}
+
+var errGateClosed = fmt.Errorf("%w: the remaining space is kept for votes, metadata and deletion", ErrDiskFull)
+
+// appendGated appends entries like seglog.Log.Append, unless they include batches that Config.Gate
+// refuses.
+func (l *Log) appendGated(entries []seglog.Entry) error {
+	var bytes int64
+	for i := range entries {
+		if entries[i].Kind == seglog.KindBatch {
+			bytes += int64(len(entries[i].Data))
+		}
+	}
+	gate := l.cfg.Gate
+	if gate == nil || bytes == 0 {
+		return l.segments.Append(entries)
+	}
+	if !gate.BeginWrite(bytes) {
+		l.gate.parked.Store(true)
+		return cmp.Or(l.segments.DiscardFailedWrite(), errGateClosed)
+	}
+	defer gate.EndWrite(bytes)
+	err := asFull(l.segments.Append(entries))
+	l.gate.parked.Store(errors.Is(err, ErrDiskFull))
+	return err
+}
+
+// BatchesParked reports whether batches wait for disk space, and with them all later writes of the
+// Raft group. It is always false without Config.Gate. It is safe for concurrent use.
+func (l *Log) BatchesParked() bool { return l.gate.parked.Load() }
+
+// ReportFull passes on to Events.Full that a write outside the flushers ran out of space.
+func (f *Flushers) ReportFull(err error) { f.events.Full(err) }
