@@ -79,6 +79,7 @@ var (
 	diskSize         = gauge("oncemq_disk_size_bytes", "Size of the data directory's disk.")
 	diskFull         = gauge("oncemq_disk_full", "1 while new batches are rejected because the disk is out of space, else 0.")
 	diskWaiting      = gauge("oncemq_disk_waiting_partitions", "Partitions with accepted batches that are waiting for disk space.")
+	diskReopened     = counter("oncemq_disk_full_reopens_total", "Replicas that were reopened to give up unacknowledged batches that did not fit on the disk.")
 
 	resignations       = counter("oncemq_leader_resignations_total", "Times that a leader on this node gave up leadership because it made no progress while the other replicas could.", "cause")
 	flushDelay         = gauge("oncemq_disk_flush_delay_seconds", "How long the disk takes for one flush, without queueing, in steps of 0.1 s. It keeps rising while the disk hangs. 0 on a single node.")
@@ -111,7 +112,7 @@ var (
 )
 
 var nodeMetrics = []metric{
-	producers, producersMax, producersRemoved, leaderships, diskFree, diskSize, diskFull, diskWaiting,
+	producers, producersMax, producersRemoved, leaderships, diskFree, diskSize, diskFull, diskWaiting, diskReopened,
 	resignations, flushDelay, stalledConnections,
 	readsHung, metadataCurrent, clockSkew, settingsDiffer,
 	catchUpReplicas, catchUpRead, catchUpStalls, catchUpCutoffs,
@@ -161,6 +162,7 @@ func (c nodeCollector) Collect(to chan<- prometheus.Metric) {
 	s.put(diskSize, v.DiskSize)
 	s.put(diskFull, boolToInt(v.DiskFull))
 	s.put(diskWaiting, int64(v.Parked))
+	s.put(diskReopened, v.Reopened)
 	s.put(readsHung, boolToInt(v.ReadsHung))
 	s.put(catchUpReplicas, int64(v.CatchUp.Active), "active")
 	s.put(catchUpReplicas, int64(v.CatchUp.Waiting), "waiting")

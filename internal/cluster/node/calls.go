@@ -32,6 +32,9 @@ const (
 	// callStatus asks for a node's statusReport. The request is a metadata index as u64, which the
 	// node waits a moment to apply.
 	callStatus = 7
+	// callDeletedGroups asks which Raft groups belong to deleted topics. The request and the
+	// response are lists of u64.
+	callDeletedGroups = 9
 )
 
 const (

@@ -160,6 +160,7 @@ type Node struct {
 	producers atomic.Int64
 	// expired and evicted count removed producers for Stats.
 	expired, evicted atomic.Int64
+	reopened         atomic.Int64                   // for Stats
 	resignations     [raftgroup.Stalls]atomic.Int64 // for Stats
 	ready            atomic.Bool                    // set between Open and Close
 
@@ -219,6 +220,7 @@ func (n *Node) open(ctx context.Context) error {
 		return err
 	}
 	n.space.EnableReserve()
+	n.tasks.Go(n.runRescue)
 	if err := n.openPartitions(ctx); err != nil {
 		return err
 	}

@@ -140,6 +140,9 @@ func (n *Node) openPartition(j job, settings *partition.Settings, logger *slog.L
 		return nil, fmt.Errorf("create partition with rules version %d: %w", t.Rules, dedupe.ErrUnknownRules)
 	}
 	cfg := n.partitionConfig(t, j.partition)
+	if n.cluster.multiNode() { // a standalone node has no votes to keep its reserve for
+		cfg.Gate = n.space
+	}
 	log, err := n.openGroup(cfg, logger)
 	if err != nil {
 		return nil, err
@@ -170,7 +173,7 @@ func (n *Node) openGroup(cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log,
 	case exists && !known.Live:
 		return nil, fmt.Errorf("%w: the state file records the replica in %s as removed", ErrCorrupt, cfg.Dir)
 	case !exists:
-		if err := raftlog.CreateGroup(cfg, *cfg.InitialSnapshot); err != nil {
+		if err := createGroup(cfg); err != nil {
 			return nil, err
 		}
 	}
@@ -262,7 +265,7 @@ func (n *Node) partitionConfig(t *metadata.Topic, partition int32) raftlog.Confi
 func (n *Node) replicaConfig(log *raftlog.Log, nodes []int32, logger *slog.Logger) raftgroup.Config {
 	cfg := raftgroup.Config{
 		Log: log, Flushers: n.flushers, Clock: n.env.Clock, Logger: logger,
-		Conditions: n.conditions,
+		Conditions: n.conditions, ClaimSpace: n.claimSpace,
 	}
 	if len(nodes) > 1 {
 		cfg.Peers, cfg.Preferred, cfg.After = n.cluster.transport, nodes[0] == n.NodeID(), afterFunc

@@ -298,6 +298,8 @@ func (p peerHandler) Call(ctx context.Context, from transport.NodeID, method uin
 		return nil, p.node.serveRaftChunk(body)
 	case callStatus:
 		return p.node.serveStatus(ctx, body)
+	case callDeletedGroups:
+		return p.node.serveDeletedGroups(body)
 	case callTransfer:
 		return nil, p.node.serveTransfer(body)
 	}

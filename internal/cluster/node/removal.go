@@ -62,6 +62,7 @@ func (n *Node) removeNext() {
 		case err == nil, errors.Is(err, context.Canceled):
 		case isDiskFull(err):
 			n.space.ReportFull(err)
+			_ = n.shedIndexes(groups[i]) // the removal reports a bad directory
 			postponed = append(postponed, groups[i])
 		default:
 			n.env.Logger.Error("failed to remove files of deleted topic; retrying at next start",

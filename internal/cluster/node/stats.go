@@ -29,6 +29,8 @@ type Stats struct {
 	DiskFree, DiskSize int64
 	DiskFull           bool
 	Parked             int
+	// Reopened counts the replicas that gave up batches which did not fit on the disk.
+	Reopened int64
 	// ReadsHung is set from a hung read until the node accepts leadership again.
 	ReadsHung bool
 	// CatchUp describes the reads for lagging followers of the partitions that this node leads.
@@ -44,7 +46,7 @@ func (n *Node) Stats() Stats {
 	v := Stats{
 		Producers: n.producers.Load(), ProducersMax: int64(n.cfg.Settings.ProducersPerNode),
 		Expired: n.expired.Load(), Evicted: n.evicted.Load(), ElectionsWon: n.leaders.ElectionsWon(),
-		DiskFull: n.space.Full(), Parked: n.flushers.Parked(),
+		DiskFull: n.space.Full(), Parked: n.flushers.Parked(), Reopened: n.reopened.Load(),
 		MetadataCurrent: n.MetadataCurrent(), Drift: n.drift(), ReadsHung: n.reads.suspect.Load(),
 		CatchUp:          n.cluster.catchUp.Stats(),
 		DiskResignations: n.resignations[raftgroup.DiskStall].Load(), LinkResignations: n.resignations[raftgroup.LinkStall].Load(),

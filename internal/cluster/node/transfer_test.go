@@ -13,7 +13,6 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
-	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
 // leading counts the partitions of a topic whose replica on n considers itself the leader.
@@ -260,21 +259,20 @@ func TestPartitionSurvivesCorruptReplica(t *testing.T) {
 	})
 }
 
-// A preferred replica with a full disk declines leadership, and repeated transfer attempts delay no
+// A preferred replica that is in sync declines leadership, and repeated transfer attempts delay no
 // producer.
-func TestPreferredLeaderWithAFullDisk(t *testing.T) {
+func TestDecliningPreferredLeaderDelaysNoProducer(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		topic := c.create(0, newTopic("payments", 1, 3))
 		id := producerID(t, c.nodes[0])
 		preferred := c.leader(topic, 0)
-		c.nodes[preferred].space.ReportFull(nil)
+		c.nodes[preferred].ready.Store(false)
 		eventually(t, "another replica leads", func() bool { return c.leader(topic, 0) != preferred })
 		leader := c.nodes[c.leader(topic, 0)]
 		eventually(t, "all are in sync", func() bool { return len(leader.Leadership(topic, 0).InSync) == 3 })
-		// The deadline falls within ElectLeader's last attempt, while the disk still counts as
-		// full.
+		// The deadline falls within ElectLeader's last attempt.
 		ctx, cancel := context.WithTimeout(t.Context(), electAttempts*transferTimeout-transferTimeout/2)
 		defer cancel()
 		elected := make(chan error, 1)
@@ -293,8 +291,8 @@ func TestPreferredLeaderWithAFullDisk(t *testing.T) {
 	})
 }
 
-// ElectLeader fails within 5 s if the preferred replica is in sync but declines, here because of a
-// full disk.
+// ElectLeader fails within 5 s if the preferred replica is in sync but declines, here because its
+// node is not ready.
 func TestElectLeaderFailsIfPreferredDeclines(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -302,17 +300,7 @@ func TestElectLeaderFailsIfPreferredDeclines(t *testing.T) {
 		topic := c.create(0, newTopic("payments", 1, 3))
 		defer c.stopAll()
 		preferred := int(topic.Partitions[0].Replicas[0]) - 1
-		const capacity = 100 << 20
-		disk := c.fs[preferred].(*memfs.FS)
-		disk.SetCapacity(capacity)
-		free, _, err := disk.Space("/")
-		if err != nil {
-			t.Fatal(err)
-		}
-		ballast, err := disk.Create("/ballast")
-		if err != nil || errors.Join(ballast.Allocate(free-config.Settings.DiskLowWaterBytes/2), ballast.Close()) != nil {
-			t.Fatal("failed to fill the disk")
-		}
+		c.nodes[preferred].ready.Store(false)
 		advance(time.Minute)
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()

@@ -169,6 +169,7 @@ func (p *stateMachine) StartServing() {
 	invariant.Check(p.flight.empty(), "entries of an earlier term in flight when the leader starts serving")
 	p.pending, p.next, p.proposedLogStart = dedupe.NewPendingState(p.table), p.highWatermark, p.logStart
 	p.clockApplied = p.Now()
+	p.firstRetained = p.Log().Segments().FirstOffset() // a full follower deletes ahead of its log
 	if p.MultiVoter() && p.TermStart() > firstLeaderIndex {
 		p.gaps.BeginFailover(p.Now())
 		p.priorWindows.BeginTerm(p.Term(), p.highWatermark, p.Now())

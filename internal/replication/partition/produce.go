@@ -1,6 +1,7 @@
 package partition
 
 import (
+	"cmp"
 	"fmt"
 	"log/slog"
 	"time"
@@ -165,6 +166,8 @@ func (p *stateMachine) admit(now time.Time, s *Submission) {
 	case reason != nil: // offline
 	case !p.host.ClaimSpace(s.held()):
 		reason = ErrDiskFull
+	case p.MajorityFull():
+		reason = cmp.Or(p.checkMinISR(now, s.Acks), errMajorityFull)
 	default:
 		reason = p.checkMinISR(now, s.Acks)
 	}

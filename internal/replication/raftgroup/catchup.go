@@ -217,7 +217,7 @@ func (c *Core) advanceStream(now time.Time, v *peerProgress, p *tracker.Progress
 	case p.State == tracker.StateReplicate && next > stored && c.followers.flushed > 0:
 		c.releaseClaim(now, v) // Raft has the rest in memory
 		v.behind, v.liveAt = false, now
-	case v.responsive(now) && (compacted || p.State == tracker.StateReplicate && next <= stored):
+	case v.responsive(now) && (compacted || p.State == tracker.StateReplicate && next <= stored && !c.refuses(v.id, next)):
 		c.beginRound(now, v, next, stored)
 	default:
 		c.releaseClaim(now, v)

@@ -47,6 +47,7 @@ type Core struct {
 	holds     holds
 	election  election
 	health    health
+	space     space
 	reads     readRounds
 	incoming  *incomingSnapshot // the snapshot being installed, or nil
 

@@ -39,6 +39,10 @@
 //     CatchUpBudget has granted, only while the follower responds, and no entry that may still be
 //     in flight (catchup.go). It sends what Raft could have sent: stored entries of its own log, or
 //     its oldest snapshot, in the term in which it read them.
+//  12. A follower with a full disk writes a new batch only if its leader cannot commit otherwise,
+//     and the leader then accepts no more. It never takes back an acknowledgment: it refuses
+//     entries before Raft sees them, and deletes only applied segments that a durable snapshot
+//     replaces and that lie below a log start offset that its leader has applied (space.go).
 //
 // A single-voter group never ticks. It campaigns once at startup, confirms its own leadership and
 // waits only for its own disk. A multi-voter group gets a tick from the node every 100 ms. Besides

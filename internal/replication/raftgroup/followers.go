@@ -260,7 +260,7 @@ func (c *Core) UpdateISR(now time.Time) {
 	})
 	var inSync []seglog.ReplicaID
 	for _, v := range f.peers {
-		if !v.caughtUpAt.IsZero() && now.Sub(v.caughtUpAt) <= f.maxLag {
+		if !v.caughtUpAt.IsZero() && now.Sub(v.caughtUpAt) <= f.maxLag && c.fullPeer(v.id) == nil {
 			inSync = append(inSync, seglog.ReplicaID(v.id))
 		}
 	}
@@ -270,11 +270,12 @@ func (c *Core) UpdateISR(now time.Time) {
 }
 
 // eachFollowerNeed calls visit with each follower that can use a log that starts at retained, and
-// with the first entry that it may need. It skips followers that wait for a snapshot.
+// with the first entry that it may need. It skips followers that wait for a snapshot, and
+// those with a full disk, which need space more than obsolete entries.
 func (c *Core) eachFollowerNeed(retained seglog.Index, visit func(v *peerProgress, next seglog.Index)) {
 	c.node.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
 		v := c.followers.peer(id)
-		if v != nil && id != uint64(c.id) && (seglog.Index(p.Next) >= retained || v.inRound && v.last+1 >= retained) {
+		if v != nil && id != uint64(c.id) && c.fullPeer(id) == nil && (seglog.Index(p.Next) >= retained || v.inRound && v.last+1 >= retained) {
 			visit(v, max(seglog.Index(p.Match)+1, retained))
 		}
 	})

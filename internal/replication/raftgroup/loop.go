@@ -49,6 +49,9 @@ type Config struct {
 	// DiskLow, if not nil, reports that the disk is below its low-water mark. A leader then keeps no
 	// obsolete segments for its followers. It must not block.
 	DiskLow func() bool
+	// ClaimSpace reports whether a follower under the condition DiskFull may write this many bytes
+	// that its leader cannot commit otherwise. It must not block. nil allows everything.
+	ClaimSpace func(bytes int) bool
 	// Preferred makes this replica of a multi-voter group campaign first when it is opened.
 	Preferred bool
 	// After calls f once on any goroutine after d, like time.AfterFunc. If it is nil, scheduled
@@ -112,6 +115,7 @@ func NewLoop[S any](cfg Config, c *Core, s Handler[S]) *Loop[S] {
 	if cfg.Conditions != nil {
 		c.AddConditions(cfg.Conditions)
 	}
+	c.space.claim = cfg.ClaimSpace
 	l.writer = cfg.Flushers.NewWriter(cfg.Log, l.box)
 	c.health.measure = l.writer.Delay
 	c.health.observer, _ = cfg.Host.(StallObserver)
@@ -245,6 +249,7 @@ func (l *Loop[S]) stepPeers(now time.Time, in *mail[S]) error {
 		return err
 	}
 	if in.ticked {
+		l.core.tickSpace(now)
 		if err := l.core.tick(now); err != nil {
 			return err
 		}
@@ -309,6 +314,7 @@ func (l *Loop[S]) startDeferred() {
 	}
 	clear(l.core.deferred)
 	l.core.deferred = l.core.deferred[:0]
+	l.startReclaim()
 	if l.core.rollDue() {
 		l.writer.Roll()
 	}

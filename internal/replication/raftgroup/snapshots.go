@@ -96,6 +96,8 @@ type snapshotWriter struct {
 	// flush forces a log write. After a failed directory fsync the next write ends the process, and
 	// that must happen at once, not when the next batch arrives.
 	flush func()
+	// flushers learn of a job that ran out of space, so that the node releases its reserve.
+	flushers *raftlog.Flushers
 
 	busy bool
 	// failed is the newest pending index at the last failed write. No write is attempted until
@@ -105,16 +107,25 @@ type snapshotWriter struct {
 	// which files could not be deleted; the log no longer tracks those files.
 	sweep           bool
 	undeletedBefore seglog.Index
+	// The arguments of reclaim. shedBefore is 0 once its job has started.
+	leaderStart batch.Offset
+	shedBefore  seglog.Index
 }
 
 func newSnapshotWriter(cfg Config, s *pendingSnapshots, post func(task) bool, flush func()) *snapshotWriter {
-	return &snapshotWriter{log: cfg.Log, pending: s, host: cfg.Host, logger: cfg.Logger, post: post, flush: flush, sweep: true}
+	return &snapshotWriter{
+		log: cfg.Log, pending: s, host: cfg.Host, logger: cfg.Logger, post: post, flush: flush, flushers: cfg.Flushers, sweep: true,
+	}
 }
 
 // startNext starts the next job unless one is running. A segment is obsolete if it is below both
 // the offset start and the index needed.
 func (k *snapshotWriter) startNext(start batch.Offset, needed seglog.Index) {
 	if k.busy {
+		return
+	}
+	if k.shedBefore > 0 {
+		k.shed()
 		return
 	}
 	if k.pending.newest() > k.failed {
@@ -129,9 +140,32 @@ func (k *snapshotWriter) startNext(start batch.Offset, needed seglog.Index) {
 	if !ok {
 		first = k.undeletedBefore
 	}
-	if first > 0 {
-		k.drop(first)
+	drop := k.log.DropBefore
+	if k.leaderStart > start {
+		if further, ok := dropBoundary(k.log, k.leaderStart, needed); ok && further > first {
+			first, drop = further, k.log.Reclaim
+		}
 	}
+	if first > 0 {
+		k.drop(first, drop)
+	}
+}
+
+// reclaim has the segments below start deleted, a committed log start offset that this replica may
+// not have applied. The segments before entry shedBefore lose their indexes first.
+func (k *snapshotWriter) reclaim(start batch.Offset, shedBefore seglog.Index) {
+	k.leaderStart, k.shedBefore = max(k.leaderStart, start), shedBefore
+	k.retry()
+}
+
+func (k *snapshotWriter) shed() {
+	before := k.shedBefore
+	k.shedBefore = 0
+	k.run(func() error { return k.log.ShedIndexes(before) }, func(err error) {
+		if err != nil {
+			k.logger.Warn("failed to free the indexes of obsolete segments", "error", err)
+		}
+	})
 }
 
 // retry enables another attempt at failed writes and deletions.
@@ -150,10 +184,11 @@ func (k *snapshotWriter) write(u pendingSnapshot) {
 	})
 }
 
-func (k *snapshotWriter) drop(first seglog.Index) {
-	k.run(func() error { return k.log.DropBefore(first) }, func(err error) {
+func (k *snapshotWriter) drop(first seglog.Index, drop func(seglog.Index) error) {
+	k.run(func() error { return drop(first) }, func(err error) {
 		if k.undeletedBefore = 0; err != nil {
-			k.undeletedBefore = first
+			// Segments that a failed Reclaim has left in the log must not go to DropBefore.
+			k.undeletedBefore = min(first, k.log.Segments().FirstIndex())
 			k.logger.Warn("failed to delete segments below the log start offset; will retry", "before", first, "error", err)
 		}
 	})
@@ -165,6 +200,9 @@ func (k *snapshotWriter) run(job func() error, ended func(error)) {
 	k.busy = true
 	k.host.Background(func() {
 		err := job()
+		if errors.Is(err, raftlog.ErrDiskFull) {
+			k.flushers.ReportFull(err)
+		}
 		k.post(func(time.Time) {
 			k.busy = false
 			ended(err)

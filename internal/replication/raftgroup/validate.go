@@ -24,6 +24,9 @@ func (c *Core) receive(now time.Time, messages []*pb.Message) error {
 			c.warnDropped(now, m, err)
 			continue
 		}
+		if !c.filterForSpace(now, m) {
+			continue
+		}
 		c.recordMessage(now, m)
 		c.recordReport(m)
 		c.retrySplitVote(now, m)

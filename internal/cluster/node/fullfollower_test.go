@@ -1,0 +1,288 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/storage/diskspace"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
+	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+)
+
+// spaceCluster is three nodes with small disks and one topic of about 1 MiB.
+type spaceCluster struct {
+	*testCluster
+	topic *metadata.Topic
+	id    batch.ProducerID
+	next  batch.Sequence
+	// lead and follower are node indexes.
+	lead, follower int
+}
+
+// startSpaceCluster must run in a synctest bubble. The test must call stopAll.
+func startSpaceCluster(t *testing.T, segmentEntries int, topicSettings map[string]string) *spaceCluster {
+	t.Helper()
+	c := &spaceCluster{testCluster: &testCluster{
+		t: t, net: newTestNetwork(), fs: make([]vfs.FS, 3), nodes: make([]*Node, 3), boots: make([]byte, 3),
+		configure: func(cfg *Config) {
+			cfg.Settings = smallDiskConfig().Settings
+			cfg.Settings.SegmentEntries, cfg.Settings.RetentionInterval, cfg.Settings.LeaderBalance = segmentEntries, time.Second, false
+		},
+	}}
+	for i := range c.nodes {
+		c.founders, c.fs[i] = append(c.founders, fmt.Sprintf("node%d:9192", i+1)), smallDisk()
+	}
+	c.startAll()
+	topic := newTopic("payments", 1, 3)
+	topic.Settings = topicSettings
+	c.topic, c.id = c.create(0, topic), producerID(t, c.nodes[0])
+	c.lead = c.leader(c.topic, 0)
+	c.follower = (c.lead + 1) % 3
+	c.store(600, 2<<10)
+	advance(2 * time.Second)
+	return c
+}
+
+// store submits batches to the leader at once and waits until all are acknowledged.
+func (c *spaceCluster) store(batches, bytes int) {
+	c.t.Helper()
+	d := make(done, batches)
+	for range batches {
+		s := submissionOf(c.t, c.id, c.next, d, text16[:bytes])
+		s.Acks = -1
+		submit(c.t, c.nodes[c.lead], c.topic, s)
+		c.next++
+	}
+	for range batches {
+		if a := await(c.t, d); a.Err != nil {
+			c.t.Fatalf("produce: %v", a.Err)
+		}
+	}
+}
+
+func (c *spaceCluster) disk(i int) *memfs.FS { return c.fs[i].(*memfs.FS) }
+
+func (c *spaceCluster) free(i int) int64 {
+	free, _, err := c.fs[i].Space("/")
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	return free
+}
+
+func (c *spaceCluster) fill(i int, left int64) {
+	(&diskFiller{mem: c.disk(i)}).fill(c.t, left)
+}
+
+// fillWithReserve leaves neither free space nor a reserve, as release 0.1.0 does.
+func (c *spaceCluster) fillWithReserve(i int) {
+	if err := c.fs[i].Remove(filepath.Join(config.Dir, diskspace.ReserveFile)); err != nil {
+		c.t.Fatal(err)
+	}
+	c.fill(i, 0)
+}
+
+// appendPartialEntry leaves the log of a stopped node as a write that hit a full disk does.
+func (c *spaceCluster) appendPartialEntry(i int) {
+	segments := filesOf(c.t, c.fs[i], 1, ".log")
+	file, err := c.fs[i].Open(segments[len(segments)-1])
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	size, err := file.Size()
+	if err == nil {
+		_, err = file.WriteAt(submissionOf(c.t, c.id, c.next, nil, text16).Batch[:100], size)
+	}
+	if err = errors.Join(err, file.Close()); err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+// deleteRecords deletes all records.
+func (c *spaceCluster) deleteRecords() {
+	c.t.Helper()
+	ctx, cancel := context.WithTimeout(c.t.Context(), 30*time.Second)
+	defer cancel()
+	p, _ := c.nodes[c.lead].Partition(c.topic.ID, 0)
+	if start, err := p.DeleteRecords(ctx, -1); err != nil || start != batch.Offset(c.next) {
+		c.t.Fatalf("DeleteRecords = %d, %v, want %d", start, err, c.next)
+	}
+}
+
+// awaitRecovery waits until node i has space and has applied a new batch.
+func (c *spaceCluster) awaitRecovery(i int) {
+	c.t.Helper()
+	eventually(c.t, "free space", func() bool { return !c.nodes[i].Stats().DiskFull })
+	advance(2 * time.Second)
+	c.lead = c.leader(c.topic, 0)
+	c.store(1, 100)
+	eventually(c.t, "the follower to catch up", func() bool {
+		p, ok := c.nodes[i].Partition(c.topic.ID, 0)
+		return ok && p.Status().HighWatermark == batch.Offset(c.next)
+	})
+}
+
+// checkFiles stops the cluster and checks that all data directories are intact.
+func (c *spaceCluster) checkFiles() {
+	c.t.Helper()
+	c.stopAll()
+	for i, fs := range c.fs {
+		found, err := Inspect(env(c.t, fs, c.boots[i]), config.Dir)
+		if err != nil || len(found.Problems) > 0 {
+			c.t.Errorf("node %d: %+v, %v", i+1, found.Problems, err)
+		}
+		for _, g := range found.Groups {
+			if !g.Opens && !g.Deleted || len(g.Findings) > 0 {
+				c.t.Errorf("node %d: %+v", i+1, g)
+			}
+		}
+	}
+}
+
+// fillers are the ways in which a follower's disk fills up before more batches arrive.
+var fillers = map[string]func(*spaceCluster){
+	"below the mark":    func(c *spaceCluster) { c.fill(c.follower, 128<<10); advance(time.Second) },
+	"by other program":  func(c *spaceCluster) { c.fill(c.follower, 0) },
+	"including reserve": func(c *spaceCluster) { c.fillWithReserve(c.follower) },
+}
+
+func TestDeleteRecordsFreesFullFollower(t *testing.T) {
+	t.Parallel()
+	for name, fill := range fillers {
+		for layout, entries := range map[string]int{"one segment": 1000, "many segments": 64} {
+			t.Run(name+"/"+layout, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					c := startSpaceCluster(t, entries, nil)
+					defer c.checkFiles()
+					fill(c)
+					c.store(40, 16<<10)
+					if name == "below the mark" && c.free(c.follower) < 120<<10 {
+						t.Fatalf("the follower has written batches: %d bytes are free", c.free(c.follower))
+					}
+					c.deleteRecords()
+					c.awaitRecovery(c.follower)
+				})
+			})
+		}
+	}
+}
+
+func TestRetentionFreesFullFollower(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := startSpaceCluster(t, 64, map[string]string{"retention.ms": "8000"})
+		defer c.checkFiles()
+		c.fillWithReserve(c.follower)
+		c.store(40, 16<<10)
+		eventually(t, "a full disk", func() bool { return c.nodes[c.follower].Stats().DiskFull })
+		c.awaitRecovery(c.follower)
+	})
+}
+
+func TestTopicDeletionFreesFullFollower(t *testing.T) {
+	t.Parallel()
+	for name, fill := range fillers {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := startSpaceCluster(t, 1000, nil)
+				defer c.checkFiles()
+				fill(c)
+				c.store(40, 16<<10)
+				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+				defer cancel()
+				for i := range 12 { // these fill the last page of the metadata log
+					c.create(c.lead, newTopic(fmt.Sprintf("%0240d", i), 1, 3))
+				}
+				if err := c.nodes[c.lead].DeleteTopic(ctx, c.topic); err != nil {
+					t.Fatal(err)
+				}
+				eventually(t, "free space", func() bool { return c.free(c.follower) > 512<<10 })
+			})
+		})
+	}
+}
+
+// A follower that is restarted without any space becomes ready once the leader has deleted records.
+func TestRestartFreesFullFollower(t *testing.T) {
+	t.Parallel()
+	for layout, entries := range map[string]int{"one segment": 1000, "many segments": 64} {
+		t.Run(layout, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := startSpaceCluster(t, entries, nil)
+				defer c.checkFiles()
+				c.kill(c.follower)
+				c.boots[c.follower]++
+				c.appendPartialEntry(c.follower)
+				c.fillWithReserve(c.follower)
+				c.store(40, 16<<10)
+				c.deleteRecords()
+				if err := c.start(c.follower); err != nil {
+					t.Fatal(err)
+				}
+				c.awaitRecovery(c.follower)
+			})
+		})
+	}
+}
+
+// Batches do not use up the released reserve, so the follower keeps its lease and its votes.
+func TestFullFollowerKeepsReserveForVotes(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := startSpaceCluster(t, 1000, nil)
+		defer c.checkFiles()
+		c.fill(c.follower, 0)
+		c.store(100, 16<<10)
+		advance(6 * time.Second)
+		full := c.nodes[c.follower]
+		if s := full.Stats(); s.DiskFree < 32<<10 || s.Parked != 0 || s.Reopened != 1 || !s.MetadataCurrent {
+			t.Fatalf("stats = %+v, want half the floor free, nothing parked after one reopen, and a lease", s)
+		}
+		c.kill(c.lead)
+		eventually(t, "a leader that the full follower has voted for", func() bool {
+			p, _ := full.Partition(c.topic.ID, 0)
+			return nodeOf(p.Status().Leader) == uint32(3-c.lead-c.follower)+1
+		})
+		if err := full.DeleteTopic(t.Context(), c.topic); err != nil { // needs its metadata log
+			t.Fatal(err)
+		}
+	})
+}
+
+// With all disks below the mark, batches are rejected, but a new leader serves and deletes.
+func TestAllNodesBelowMarkCanDelete(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := startSpaceCluster(t, 64, nil)
+		defer c.checkFiles()
+		for i := range c.nodes {
+			if i != c.lead {
+				c.fill(i, 200<<10)
+			}
+		}
+		advance(2 * time.Second)
+		a := await(t, send(t, c.nodes[c.lead], c.topic, c.id, c.next))
+		if !errors.Is(a.Err, partition.ErrDiskFull) && !errors.Is(a.Err, partition.ErrNotEnoughReplicas) {
+			t.Fatalf("produce with two full followers: %+v, want a rejection", a)
+		}
+		c.fill(c.lead, 200<<10)
+		old := c.lead
+		c.kill(old)
+		c.lead = c.leader(c.topic, 0)
+		c.deleteRecords()
+		if err := c.start(old); err != nil {
+			t.Fatal(err)
+		}
+		for i := range c.nodes {
+			c.awaitRecovery(i)
+		}
+	})
+}

@@ -1,0 +1,178 @@
+package node
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/base/loglimit"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+const (
+	// rescueInterval is how often a node with a full disk looks for a way out.
+	rescueInterval = time.Second
+	// reopenAfter is how long the batches of a replicated partition wait for space before the
+	// replica gives them up. reopenPause limits how often one replica does, since it rereads its
+	// active segment.
+	reopenAfter = 3 * time.Second
+	reopenPause = 30 * time.Second
+	// deletedGroupsMax limits the Raft groups in one callDeletedGroups.
+	deletedGroupsMax = 1 << 18
+)
+
+// rescue keeps a full disk from blocking the work that frees it.
+type rescue struct {
+	node *Node
+	// retriedAt is the lowest free space since postponed work was last retried, or -1.
+	retriedAt int64
+	// reopenAt is when a replica is reopened if its batches are still parked.
+	reopenAt map[seglog.GroupID]time.Time
+	shedLog  loglimit.Limiter
+}
+
+// runRescue runs until the node is closed. It starts before the node is ready, which takes a write.
+func (n *Node) runRescue() {
+	r := &rescue{node: n, retriedAt: -1, reopenAt: make(map[seglog.GroupID]time.Time), shedLog: loglimit.Limiter{Interval: time.Minute}}
+	n.repeat(rescueInterval, nil, func() {
+		if !n.space.Full() {
+			r.retriedAt = -1
+			return
+		}
+		if n.ready.Load() {
+			r.reopenParked()
+			r.retryPostponed()
+		}
+		if n.flushers.Parked() > 0 {
+			r.shedDeleted()
+		}
+	})
+}
+
+// retryPostponed retries opens, removals and snapshots whenever some space is freed, the reserve
+// for example. The disk may not recover without them.
+func (r *rescue) retryPostponed() {
+	n := r.node
+	free, _, err := n.Space()
+	if err != nil {
+		return
+	}
+	if free > r.retriedAt {
+		n.resume()
+		n.scheduleOnAll(raftgroup.TaskRetrySnapshots)
+	}
+	r.retriedAt = free
+}
+
+// reopenParked closes and reopens the replicas of replicated partitions whose batches wait for
+// space. Votes, segment rolls and snapshots queue behind those batches. To its Raft group this is a
+// restart of the replica, which loses only what it has not acknowledged.
+func (r *rescue) reopenParked() {
+	n, now := r.node, monotonicNow()
+	for group, at := range r.reopenAt {
+		if now.Sub(at) > reopenAfter { // the batches were written
+			delete(r.reopenAt, group)
+		}
+	}
+	for _, set := range n.placer.all() {
+		for _, i := range set.local {
+			p, placement := set.slot(i).replica.Load(), &set.topic.Partitions[i]
+			if p == nil || len(placement.Replicas) == 1 || !p.BatchesParked() {
+				continue
+			}
+			group := seglog.GroupID(placement.Group)
+			if at, known := r.reopenAt[group]; !known {
+				r.reopenAt[group] = now.Add(reopenAfter)
+			} else if !now.Before(at) {
+				r.reopenAt[group] = now.Add(reopenPause)
+				n.reopenReplica(job{topic: set, partition: i}, p)
+			}
+		}
+	}
+}
+
+// reopenReplica closes p, unless its topic was deleted, and has the placer open it again.
+func (n *Node) reopenReplica(j job, p *partition.Replica) {
+	s := j.topic.slot(j.partition)
+	s.busy.Lock()
+	defer s.busy.Unlock()
+	if j.topic.deleted.Load() {
+		return
+	}
+	logger := n.events.With("topic", j.topic.topic.Name, "partition", j.partition)
+	logger.Warn("disk full; reopening replica without its unwritten batches, which it has not acknowledged")
+	n.reopened.Add(1)
+	n.members.remove(seglog.GroupID(j.topic.topic.Partitions[j.partition].Group))
+	s.replica.Store(partition.OpenOffline(p.Status().Term, partition.ErrDiskFull))
+	if err := p.Close(); err != nil {
+		logger.Warn("failed to close replica", "error", err)
+	}
+	n.placer.postpone(j)
+	n.placer.resume()
+}
+
+// shedDeleted sheds the indexes of the local Raft groups whose topics a peer knows to be deleted.
+// Without any free space this node cannot store the metadata entry that would tell it.
+func (r *rescue) shedDeleted() {
+	n := r.node
+	groups := n.state.Groups()
+	var request []byte
+	for _, g := range groups[:min(len(groups), deletedGroupsMax)] {
+		request = binary.BigEndian.AppendUint64(request, uint64(g))
+	}
+	for _, peer := range n.cluster.peers {
+		ctx, cancel := context.WithTimeout(n.running, rescueInterval)
+		reply, err := n.cluster.transport.Call(ctx, peer.ID, callDeletedGroups, request)
+		cancel()
+		for ; err == nil && len(reply) >= 8; reply = reply[8:] {
+			g := seglog.GroupID(binary.BigEndian.Uint64(reply))
+			if g == metadataGroup {
+				continue
+			}
+			if err := n.shedIndexes(g); err != nil {
+				r.logShedFailure(err)
+			}
+		}
+	}
+}
+
+func (r *rescue) logShedFailure(err error) {
+	if suppressed, ok := r.shedLog.Allow(monotonicNow()); ok {
+		r.node.env.Logger.Warn("failed to free the indexes of a deleted topic", "error", err, "suppressed", suppressed)
+	}
+}
+
+// shedIndexes calls raftlog.ShedIndexes for a Raft group of a deleted topic.
+func (n *Node) shedIndexes(g seglog.GroupID) error {
+	return raftlog.ShedIndexes(n.groupConfig(g, [16]byte{}, -1), raftgroup.MaxIndex)
+}
+
+func (n *Node) serveDeletedGroups(body []byte) (reply []byte, err error) {
+	if len(body)%8 != 0 {
+		return nil, errMalformedCall
+	}
+	for view := n.Topics(); len(body) > 0; body = body[8:] {
+		if view.GroupDeleted(binary.BigEndian.Uint64(body)) {
+			reply = append(reply, body[:8]...)
+		}
+	}
+	return reply, nil
+}
+
+// createGroup creates a Raft group's files. They must pass the same gate as its batches.
+func createGroup(cfg raftlog.Config) error {
+	if gate := cfg.Gate; gate != nil {
+		if !gate.BeginWrite(emptyReplicaBytes) {
+			return fmt.Errorf("create group %d: %w", cfg.Identity.Group, raftlog.ErrDiskFull)
+		}
+		defer gate.EndWrite(emptyReplicaBytes)
+	}
+	return raftlog.CreateGroup(cfg, *cfg.InitialSnapshot)
+}
+
+// claimSpace is raftgroup.Config.ClaimSpace.
+func (n *Node) claimSpace(bytes int) bool { return n.space.Claim(int64(bytes)) }

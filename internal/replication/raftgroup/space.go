@@ -1,0 +1,120 @@
+package raftgroup
+
+import (
+	"encoding/binary"
+	"time"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// space is the state of a replica's exchange about full disks (invariant 12).
+//
+// A follower under the condition DiskFull tells its leader so once a second, and stops taking
+// batches (space_follower.go). The leader removes it from the ISR, and responds with the log start
+// offset and with the entries that it needs the follower to take anyway (space_leader.go).
+type space struct {
+	term     batch.Term // of follower and peers
+	follower fullFollower
+	peers    []fullPeer // a leader's followers that report a full disk
+	// majorityFull is set on a leader that cannot commit without one of peers.
+	majorityFull bool
+	progress     map[uint64]voterProgress // by voter; kept only while there are peers
+
+	claim func(bytes int) bool // Config.ClaimSpace
+	ticks uint
+}
+
+const (
+	// noteTicks is the interval between a full follower's notes.
+	noteTicks = 10
+	// noteTimeout is how long a note is valid, and how long a follower waits for the first one.
+	noteTimeout = 3 * time.Second
+)
+
+// spaceNote is what a full follower and its leader tell each other. It travels in the context of a
+// MsgAppResp that rejects index 0, which Raft never sends and a replica of release 0.1.0 ignores.
+type spaceNote struct {
+	// full is from the follower. The first note after its disk has recovered clears it.
+	full bool
+	// logStart is from the leader, and is committed.
+	logStart batch.Offset
+	// needed is from the leader: accepted entries up to it wait for this follower.
+	needed seglog.Index
+}
+
+// An encoded note is noteMagic, full as a byte, logStart and needed. Further bytes are ignored.
+const (
+	noteMagic = "disk"
+	noteBytes = len(noteMagic) + 1 + 8 + 8
+)
+
+func (c *Core) sendNote(to uint64, n spaceNote) {
+	b := append([]byte(noteMagic), 0)
+	if n.full {
+		b[len(noteMagic)] = 1
+	}
+	b = binary.BigEndian.AppendUint64(b, uint64(n.logStart))
+	b = binary.BigEndian.AppendUint64(b, uint64(n.needed))
+	c.out = append(c.out, &pb.Message{
+		Type: pb.MsgAppResp.Enum(), From: new(uint64(c.id)), To: new(to), Term: new(uint64(c.term)),
+		Reject: new(true), Context: b,
+	})
+}
+
+// parseNote returns the note in m, if m is one.
+func parseNote(m *pb.Message) (_ spaceNote, ok bool) {
+	b := m.GetContext()
+	if len(b) < noteBytes || m.GetType() != pb.MsgAppResp || !m.GetReject() || string(b[:len(noteMagic)]) != noteMagic {
+		return spaceNote{}, false
+	}
+	b = b[len(noteMagic):]
+	return spaceNote{
+		full:     b[0] == 1,
+		logStart: batch.Offset(binary.BigEndian.Uint64(b[1:])), needed: seglog.Index(binary.BigEndian.Uint64(b[9:])),
+	}, true
+}
+
+// filterForSpace handles a valid message as far as full disks are concerned, and reports whether
+// Raft is to see it. It may remove entries from the end of a MsgApp.
+func (c *Core) filterForSpace(now time.Time, m *pb.Message) bool {
+	c.syncSpaceTerm()
+	if note, ok := parseNote(m); ok {
+		switch {
+		case m.GetTerm() != uint64(c.term):
+		case c.termStart > 0:
+			c.receiveFollowerNote(now, m.GetFrom(), note)
+		case m.GetFrom() == uint64(c.leader):
+			c.receiveLeaderNote(note)
+		}
+		return false
+	}
+	writes := m.GetType() == pb.MsgApp || m.GetType() == pb.MsgSnap
+	if !writes || m.GetTerm() < uint64(c.term) || c.conditions()&DiskFull == 0 {
+		return true
+	}
+	if m.GetType() == pb.MsgSnap {
+		return c.admitSnapshot(now, m)
+	}
+	return c.admitAppend(now, m)
+}
+
+// tickSpace sends the notes that are due.
+func (c *Core) tickSpace(now time.Time) {
+	c.syncSpaceTerm()
+	c.space.ticks++
+	if c.termStart > 0 {
+		c.tickFullPeers(now)
+	} else {
+		c.tickFullFollower(now)
+	}
+}
+
+// syncSpaceTerm forgets the notes of earlier terms.
+func (c *Core) syncSpaceTerm() {
+	if s := &c.space; s.term != c.term {
+		s.term, s.follower, s.peers, s.majorityFull = c.term, fullFollower{}, nil, false
+	}
+}

@@ -1,0 +1,169 @@
+package raftgroup
+
+import (
+	"time"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+const (
+	// claimPause is how long a follower takes nothing after Config.ClaimSpace has failed.
+	claimPause = 5 * time.Second
+	// snapshotSlack is how much larger than the log a snapshot may be without taking more space: it
+	// also replaces the log's own snapshot, which takes a block at least.
+	snapshotSlack = 4 << 10
+)
+
+// fullFollower is the state of a follower with a full disk, within one term.
+type fullFollower struct {
+	reportedAt time.Time // of the first note; zero unless the last one said that the disk is full
+	note       spaceNote // the leader's latest
+	answered   bool      // note is set
+
+	refused    seglog.Index // the entry that was refused last, or 0
+	claimAfter time.Time    // see claimPause
+
+	reclaimDue bool // a note has arrived since the last turn
+	attempts   int  // notes with the same log start offset that found obsolete segments
+}
+
+// tickFullFollower reports a full disk periodically, and a refusal or a recovery at once. The Raft
+// groups take turns.
+func (c *Core) tickFullFollower(now time.Time) {
+	f := &c.space.follower
+	due := (c.space.ticks+uint(c.pendingSnapshots.template.Group))%noteTicks == 0
+	reported := !f.reportedAt.IsZero()
+	if c.leader == 0 || !due && !reported && f.refused == 0 {
+		return
+	}
+	switch full := c.conditions()&DiskFull != 0; {
+	case !full:
+		*f = fullFollower{}
+		if reported {
+			c.sendNote(uint64(c.leader), spaceNote{})
+		}
+	case !reported:
+		f.reportedAt = now
+		fallthrough
+	case due:
+		c.sendNote(uint64(c.leader), spaceNote{full: true})
+	}
+}
+
+func (c *Core) receiveLeaderNote(note spaceNote) {
+	f := &c.space.follower
+	if f.reportedAt.IsZero() {
+		return // the disk has recovered
+	}
+	if note.logStart != f.note.logStart {
+		f.attempts = 0
+	}
+	f.note, f.answered, f.reclaimDue = note, true, true
+}
+
+// needs reports whether the leader needs this follower to take an entry despite its full disk. A
+// leader that sends no notes is of release 0.1.0 and may need any.
+func (f *fullFollower) needs(now time.Time, index seglog.Index) bool {
+	legacy := !f.answered && !f.reportedAt.IsZero() && now.Sub(f.reportedAt) >= noteTimeout
+	return (legacy || index <= f.note.needed) && !now.Before(f.claimAfter)
+}
+
+// mayTake reports whether a full follower takes bytes for the entry or snapshot at index.
+func (c *Core) mayTake(now time.Time, index seglog.Index, bytes int) bool {
+	f := &c.space.follower
+	switch {
+	case !f.needs(now, index):
+		return false
+	case c.space.claim == nil || c.space.claim(bytes):
+		return true
+	}
+	f.claimAfter = now.Add(claimPause)
+	return false
+}
+
+// admitAppend cuts a MsgApp before the first new batch that this full follower does not take. To
+// Raft that is a shorter message, so the follower acknowledges what it has and learns the commit
+// index.
+//
+// Until the leader has sent a note, the messages that continue after a refused entry are dropped
+// without a response. A rejection would make release 0.1.0 send the entry again and again; without
+// one, it stops when its window of messages in flight is full.
+func (c *Core) admitAppend(now time.Time, m *pb.Message) bool {
+	f := &c.space.follower
+	afterRefused := f.refused > c.lastIndex && seglog.Index(m.GetIndex()) >= f.refused
+	if afterRefused && m.GetTerm() == uint64(c.term) {
+		m.Entries = nil
+		return f.answered || f.needs(now, f.refused)
+	}
+	for i, e := range m.GetEntries() {
+		index, data := seglog.Index(e.GetIndex()), e.GetData()
+		if _, command := raftlog.DecodeCommand(data); command || len(data) == 0 || index <= c.lastIndex {
+			continue
+		}
+		if !c.mayTake(now, index, len(data)) {
+			f.refused, m.Entries = index, m.GetEntries()[:i]
+			return true
+		}
+		f.refused = 0
+	}
+	return true
+}
+
+// admitSnapshot reports whether this full follower takes a snapshot. It does if the install frees
+// space.
+func (c *Core) admitSnapshot(now time.Time, m *pb.Message) bool {
+	size, replaced := len(m.GetSnapshot().GetData()), int64(snapshotSlack)
+	for _, s := range c.log.Segments().Segments() {
+		replaced += s.Bytes
+	}
+	return int64(size) <= replaced || c.mayTake(now, seglog.Index(m.GetSnapshot().GetMetadata().GetIndex()), size)
+}
+
+const (
+	// shedAttempts is the number of notes after which a follower that still has obsolete segments
+	// assumes that it lacks the space to delete them.
+	shedAttempts = 2
+	// After eagerAttempts, deletion is retried only at every lateAttemptInterval'th note.
+	eagerAttempts       = 5
+	lateAttemptInterval = 10
+)
+
+// startReclaim has a full follower delete its segments below the log start offset in the leader's
+// note. The active segment is rolled if all its records are obsolete and all its entries applied.
+func (l *Loop[S]) startReclaim() {
+	c, f := l.core, &l.core.space.follower
+	if !f.reclaimDue {
+		return
+	}
+	f.reclaimDue = false
+	segments := c.log.Segments().Segments()
+	// shedBefore ends the obsolete segments whose index files Raft does not read: those that are
+	// applied, and the active one.
+	var shedBefore seglog.Index
+	obsolete, applied := false, true
+	for i, s := range segments {
+		if s.NextOffset > f.note.logStart {
+			break
+		}
+		hasRecords, active := s.NextOffset > s.FirstOffset, i == len(segments)-1
+		obsolete = obsolete || hasRecords
+		if applied = applied && (active || segments[i+1].First <= c.applied+1); applied && hasRecords {
+			shedBefore = s.First + 1
+		}
+		if active && hasRecords && c.applied == c.lastIndex {
+			c.RequestRoll()
+		}
+	}
+	if !obsolete {
+		return
+	}
+	if f.attempts++; f.attempts <= shedAttempts {
+		shedBefore = 0
+	}
+	if f.attempts <= eagerAttempts || f.attempts%lateAttemptInterval == 0 {
+		l.snapshots.reclaim(f.note.logStart, shedBefore)
+	}
+}

@@ -1,0 +1,110 @@
+package raftgroup
+
+import (
+	"slices"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// maxStandstill is how long a follower may lack entries without making progress before the leader
+// turns to a follower with a full disk instead.
+const maxStandstill = 3 * time.Second
+
+// fullPeer is a leader's view of a follower with a full disk.
+type fullPeer struct {
+	id      uint64
+	heardAt time.Time // of its latest note
+	asked   bool      // that note has no response yet
+	sent    spaceNote
+	// owed ends the entries that were accepted while min.insync.replicas counted on this follower.
+	owed seglog.Index
+}
+
+// voterProgress records when a voter last had the whole log or acknowledged more of it.
+type voterProgress struct {
+	match seglog.Index
+	at    time.Time
+}
+
+// MajorityFull reports that this leader cannot commit without a follower whose disk is full. It
+// should then propose no new batches: that follower would have to write them below its low-water
+// mark.
+func (c *Core) MajorityFull() bool {
+	return c.space.majorityFull && c.space.term == c.term && c.termStart > 0
+}
+
+// fullPeer returns the state of a follower that reports a full disk to this leader, or nil.
+func (c *Core) fullPeer(id uint64) *fullPeer {
+	for i := range c.space.peers {
+		if p := &c.space.peers[i]; p.id == id && c.space.term == c.term {
+			return p
+		}
+	}
+	return nil
+}
+
+func (c *Core) receiveFollowerNote(now time.Time, from uint64, note spaceNote) {
+	p := c.fullPeer(from)
+	switch {
+	case p != nil && note.full:
+		p.heardAt, p.asked = now, true
+	case p != nil:
+		p.heardAt = noTime // the next tick removes it
+	case note.full:
+		added := fullPeer{id: from, heardAt: now, asked: true}
+		if !c.MajoritySuffices() && slices.Contains(c.ISR(), seglog.ReplicaID(from)) {
+			added.owed = c.lastIndex
+		}
+		if len(c.space.peers) == 0 {
+			c.space.progress = make(map[uint64]voterProgress)
+		}
+		c.space.peers = append(c.space.peers, added)
+		c.logger.Warn("follower's disk is full; replicating to it only what cannot commit otherwise", "follower", nodeOf(from))
+		c.UpdateISR(now)
+		c.RequestSweep() // it no longer holds back segments
+	}
+}
+
+// tickFullPeers expires the full followers' notes, and sends each follower what it has asked for or
+// what has changed.
+func (c *Core) tickFullPeers(now time.Time) {
+	s := &c.space
+	if len(s.peers) == 0 {
+		return
+	}
+	s.peers = slices.DeleteFunc(s.peers, func(p fullPeer) bool { return now.Sub(p.heardAt) > noteTimeout })
+	s.majorityFull = len(s.peers) > 0 && c.votersWithSpace(now) <= len(c.voters)/2
+	for i := range s.peers {
+		p := &s.peers[i]
+		note := spaceNote{logStart: c.sm.LogStart(), needed: p.owed}
+		if s.majorityFull {
+			note.needed = c.lastIndex
+		}
+		if p.asked || note != p.sent {
+			p.asked, p.sent = false, note
+			c.sendNote(p.id, note)
+		}
+	}
+}
+
+// votersWithSpace counts this leader and the followers that have space and are not at a standstill.
+func (c *Core) votersWithSpace(now time.Time) (count int) {
+	for _, v := range c.followers.peers {
+		known, ok := c.space.progress[v.id]
+		if !ok || v.match != known.match || v.match >= c.followers.lastIndexAtTick {
+			known = voterProgress{v.match, now}
+			c.space.progress[v.id] = known
+		}
+		if v.id == uint64(c.id) || !v.down && c.fullPeer(v.id) == nil && now.Sub(known.at) < maxStandstill {
+			count++
+		}
+	}
+	return count
+}
+
+// refuses reports whether a follower would refuse the entry next because its disk is full.
+func (c *Core) refuses(id uint64, next seglog.Index) bool {
+	p := c.fullPeer(id)
+	return p != nil && next > p.sent.needed
+}
