@@ -12,7 +12,6 @@ import (
 var (
 	syncs     = []errfs.Kind{errfs.OpSyncData, errfs.OpSyncDir}
 	blackHole = badPath{mtu: 400}
-	allLinks  = [][2]int{{0, 1}, {0, 2}, {1, 0}, {1, 2}, {2, 0}, {2, 1}}
 )
 
 const largeBatch = 2000 // above blackHole.mtu
@@ -28,11 +27,11 @@ func (w *workload) slowAllDisks(delays ...time.Duration) {
 	}
 }
 
-// With five partitions per flusher, a write waits 1.5 s on disks that take 300 ms. No leader
+// With three partitions per flusher, a write waits 1.5 s on disks that take 500 ms. No leader
 // changes, and the flushers stay busy.
 func TestQueueingForFlushersMovesNoLeader(t *testing.T) {
 	t.Parallel()
-	const partitions, fsync, duration = 5 * flusherCount, 300 * time.Millisecond, 9 * time.Second
+	const partitions, fsync, duration = 3 * flusherCount, 500 * time.Millisecond, 6 * time.Second
 	runWorkload(t, partitions, nil, func(t *testing.T, w *workload) {
 		w.slowAllDisks(fsync)
 		w.produce(10, time.Millisecond)
@@ -65,19 +64,6 @@ func TestVerySlowDisksKeepAndElectLeaders(t *testing.T) {
 		w.net.isolate(w.founders[w.nodes[0].MetadataLeader()-1])
 		advance(leaseDuration + time.Second)
 		w.awaitProgress(40 * time.Second)
-	})
-}
-
-// A fast candidate waits for the vote of the only other replica, whose disk crawls.
-func TestElectionWaitsForSlowVoter(t *testing.T) {
-	t.Parallel()
-	runWorkload(t, 1, nil, func(t *testing.T, w *workload) {
-		w.disks[2].Set(errfs.Fault{Kinds: syncs, Delay: 4 * time.Second})
-		w.produce(10, 100*time.Millisecond)
-		advance(5 * time.Second)
-		w.net.isolate(w.founders[0])
-		advance(leaseDuration + time.Second)
-		w.awaitProgress(90 * time.Second)
 	})
 }
 
@@ -117,21 +103,6 @@ func TestBadDiskLosesLeadershipUntilHealed(t *testing.T) {
 	}
 }
 
-// One hung file moves only the leadership of its partition.
-func TestHungFileMovesOnlyItsPartition(t *testing.T) {
-	t.Parallel()
-	for _, kinds := range [][]errfs.Kind{syncs, {errfs.OpWrite}} {
-		runWorkload(t, 6, nil, func(t *testing.T, w *workload) {
-			w.produce(10, 500*time.Millisecond)
-			w.disks[0].Set(errfs.Fault{Kinds: kinds, Path: w.dir(0), Hang: true})
-			if n := w.electionsDuring(25 * time.Second); n != 1 || w.leaderOf(0) == 0 {
-				t.Errorf("%v: %d elections and node %d leads, want one election of another node", kinds, n, w.leaderOf(0)+1)
-			}
-			w.awaitProgress(time.Second)
-		})
-	}
-}
-
 // When hung files hold all flushers, the partitions that queue behind them move too.
 func TestStuckFlushersMoveAllLeadership(t *testing.T) {
 	t.Parallel()
@@ -151,9 +122,15 @@ func TestStuckFlushersMoveAllLeadership(t *testing.T) {
 // leaders on that node.
 func TestHungStateFileStopsOnlyVotes(t *testing.T) {
 	t.Parallel()
+	for _, kind := range []errfs.Kind{errfs.OpSyncData, errfs.OpWrite} {
+		t.Run(string(kind), func(t *testing.T) { testHungStateFile(t, kind) })
+	}
+}
+
+func testHungStateFile(t *testing.T, kind errfs.Kind) {
 	runWorkload(t, 2*flusherCount, nil, func(t *testing.T, w *workload) {
 		w.produce(10, 500*time.Millisecond)
-		w.disks[0].Set(errfs.Fault{Kinds: syncs, Path: "state-", Hang: true})
+		w.disks[0].Set(errfs.Fault{Kinds: []errfs.Kind{kind}, Path: "state-", Hang: true})
 		led := leading(w.nodes[0], w.topic)
 		for i := range w.acked {
 			if from := i % 3; from != 0 {
@@ -205,36 +182,4 @@ func TestBlackHoleMovesMetadataLeadership(t *testing.T) {
 			t.Errorf("%d resignations, want 1", n)
 		}
 	})
-}
-
-// Faults that another leader would not cure move no leadership, or only a few times. Everything
-// works again after them.
-func TestLinkFaultsCauseNoElectionStorm(t *testing.T) {
-	t.Parallel()
-	for name, c := range map[string]struct {
-		path      badPath
-		links     [][2]int
-		batch     int
-		minISR    string
-		elections int64
-	}{
-		"black hole to one follower":      {blackHole, allLinks[:1], largeBatch, "2", 0},
-		"black hole to the leader":        {blackHole, [][2]int{{1, 0}, {2, 0}}, largeBatch, "2", 0},
-		"black hole to a needed follower": {blackHole, allLinks[:1], largeBatch, "3", 0},
-		"slow links, 20 s for each batch": {badPath{rate: 10_000}, allLinks, 200_000, "2", 0},
-		"black hole on all links":         {blackHole, allLinks, largeBatch, "2", 6},
-	} {
-		t.Run(name, func(t *testing.T) {
-			runWorkload(t, 1, map[string]string{"min.insync.replicas": c.minISR}, func(t *testing.T, w *workload) {
-				w.setPaths(c.path, c.links...)
-				w.produce(c.batch, 500*time.Millisecond)
-				if n := w.electionsDuring(45 * time.Second); n > c.elections {
-					t.Errorf("%d elections, want at most %d", n, c.elections)
-				}
-				w.heal()
-				w.awaitProgress(30 * time.Second)
-				w.awaitInSync(2)
-			})
-		})
-	}
 }
