@@ -87,6 +87,9 @@ func (c *Core) waitForVotes() bool {
 	default:
 		return false
 	}
+	if !e.campaignAt.IsZero() { // or else the voters' campaigns would all be due when the wait ends
+		e.campaignAt = e.campaignAt.Add(tickInterval)
+	}
 	return true
 }
 

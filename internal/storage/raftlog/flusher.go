@@ -63,8 +63,9 @@ type Flushers struct {
 	events Events
 
 	mu      sync.Mutex
-	work    sync.Cond // signaled when waiting grows, broadcast on close
+	work    sync.Cond // signaled when waiting or urgent grows, broadcast on close
 	waiting []*Writer // writers in writerQueued that no flusher has taken, each at most once
+	urgent  []*Writer // the same for writers that only vote, which are taken first
 	parked  []*Writer // writers in writerParked, in the order in which they hit the full disk
 	voting  []*Writer // writers in writerQueued that wait for the next sync of votes
 	closed  bool
@@ -178,7 +179,7 @@ func (f *Flushers) run() {
 func (f *Flushers) next() *Writer {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for len(f.waiting) == 0 {
+	for len(f.urgent)+len(f.waiting) == 0 {
 		if f.closed {
 			return nil
 		}
@@ -189,12 +190,16 @@ func (f *Flushers) next() *Writer {
 
 // take dequeues the first writer, or returns nil. The caller must hold f.mu.
 func (f *Flushers) take() *Writer {
-	if len(f.waiting) == 0 {
+	queue := &f.urgent
+	if len(f.urgent) == 0 {
+		queue = &f.waiting
+	}
+	if len(*queue) == 0 {
 		return nil
 	}
-	w := f.waiting[0]
-	f.waiting[0] = nil
-	f.waiting = f.waiting[1:]
+	w := (*queue)[0]
+	(*queue)[0] = nil
+	*queue = (*queue)[1:]
 	if len(w.flushing) == 0 { // otherwise it resumes a flush that was parked or has voted
 		w.flushing, w.pending = w.pending, w.flushing
 	}
@@ -237,6 +242,10 @@ func (f *Flushers) finishFlush(w *Writer, err error) {
 func (f *Flushers) enqueue(w *Writer) {
 	w.setState(writerQueued)
 	w.waitingSince.CompareAndSwap(0, f.meter.now.Load())
-	f.waiting = append(f.waiting, w)
+	if w.onlyVotes() {
+		f.urgent = append(f.urgent, w)
+	} else {
+		f.waiting = append(f.waiting, w)
+	}
 	f.work.Signal()
 }

@@ -1,6 +1,10 @@
 package raftlog
 
-import "slices"
+import (
+	"slices"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+)
 
 // newVote returns the newest term and vote in w.flushing, and whether they are yet to be recorded.
 // The commit index needs no record: a single voter commits its whole log again, and otherwise the
@@ -13,6 +17,18 @@ func (w *Writer) newVote() (term, vote uint64, changed bool) {
 		}
 	}
 	return term, vote, term != w.term || vote != w.vote
+}
+
+// onlyVotes reports whether w's next flush holds a vote or pre-vote and does not change the log.
+// Such a flush skips the queue: if votes take longer than the spread of the election timeouts, every
+// replica campaigns before it hears of the others, and no candidate wins.
+func (w *Writer) onlyVotes() bool {
+	if len(w.flushing) > 0 || len(w.pending) != 1 || changesLog(w.pending[0]) {
+		return false
+	}
+	return slices.ContainsFunc(w.pending[0].GetResponses(), func(r *pb.Message) bool {
+		return r.GetType() == pb.MsgVoteResp || r.GetType() == pb.MsgPreVoteResp
+	})
 }
 
 // shareVoteSync records the vote of w, which the caller has taken from the queue, and then puts w
