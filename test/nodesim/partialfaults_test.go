@@ -31,7 +31,11 @@ func faultFamilies() [][]partialFault {
 			{"retries while a follower is isolated", stuckRetries(func(s *trial) { s.net.set(linkFault{cut: true}, linksOf(s.victim)...) })},
 			{"retries while a follower's disk hangs", stuckRetries(func(s *trial) { s.setDiskFaults(s.victim, errfs.Fault{Kinds: syncs, Hang: true}) })},
 		},
-		{{"all disks are slow", slowDisks(true)}, {"one disk is slow", slowDisks(false)}},
+		{
+			{"all disks are slow", slowDisks(allSlow)},
+			{"one disk is slow", slowDisks(victimSlow)},
+			{"failover while all disks are slow", slowDisks(allSlowAndVictimIsolated)},
+		},
 		linkFaults("loses large packets", linkFault{writeMax: packetBytes}),
 		{
 			{"full follower and DeleteRecords", fullFollower(deleteAllRecords)},
@@ -81,21 +85,37 @@ func stuckRetries(freeze func(*trial)) func(*trial, episode) {
 	}
 }
 
+// slowScope says which disks are slow.
+type slowScope int
+
+const (
+	victimSlow slowScope = iota
+	allSlow
+	allSlowAndVictimIsolated
+)
+
 // slowDisks slows every sync while more partitions are busy than a node has flushers, so that a
 // write waits longer for a flusher than an election timeout.
-func slowDisks(all bool) func(*trial, episode) {
+func slowDisks(scope slowScope) func(*trial, episode) {
 	const partitions, syncTime = 60, 400 * time.Millisecond
 	return func(s *trial, e episode) {
 		var wide probes
 		wide.watch(s.d, s.create("wide", topicSpec{retention: forever, extraAge: rarely, replicas: spread(partitions)}), s.producer)
 		s.awaitReplicas()
-		slow := []nodeID{s.victim}
-		if all {
-			slow, e.electionsMax = nodes, 1 // no node would do better, but the balancer may have work left
+		slow := nodes
+		switch scope {
+		case victimSlow:
+			slow = []nodeID{s.victim}
+		case allSlow:
+			e.electionsMax = 1 // no node would do better, but the balancer may have work left
 		}
 		s.run(e, func() {
 			for _, id := range slow {
 				s.setDiskFaults(id, errfs.Fault{Kinds: syncs, Delay: syncTime})
+			}
+			if scope == allSlowAndVictimIsolated {
+				pause(3 * time.Second) // for the flushers' queues to fill
+				s.net.set(linkFault{cut: true}, linksOf(s.victim)...)
 			}
 		})
 		wide.stop()

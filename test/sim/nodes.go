@@ -62,6 +62,16 @@ var livenessBugs = []livenessBug{
 			{"p.ack = ack", "if p.ack = ack; p.frame != nil { p.frame.Release() }"},
 		},
 	}, "a partition did not commit in time", 20}},
+	{nodeBug{"nodes: liveness: a wait for a flusher counts as a hung disk", overlay{
+		"internal/replication/raftgroup/resign.go": {
+			{"slowerThan(h.disk.Blocked>>shift, f.report.delay())", "h.disk.Waited >= stallTicks"},
+			{"faster >= majority && ahead", "faster >= majority"},
+			{"h.resignations++", "h.resignations = 0"},
+		},
+	}, "leaders changed too often", 30}},
+	{nodeBug{"nodes: liveness: a leader whose entries are lost keeps leading", overlay{
+		"internal/replication/raftgroup/resign.go": {{"starved >= majority && willing", "false && willing"}},
+	}, "a partition did not commit in time", 30}},
 	{nodeBug{"nodes: liveness: a starting node accepts leadership", overlay{
 		"internal/cluster/node/conditions.go": {{"raftgroup.NotReady.If(!n.ready.Load())", "raftgroup.NotReady.If(false)"}},
 	}, "a partition did not commit in time", 20}},
