@@ -49,5 +49,11 @@ func (l *Links) Heal(node int) { l.both(func(one *brokerproc.Links) { one.Heal(n
 // Reset closes all connections from and to a node. Data in flight is lost.
 func (l *Links) Reset(node int) { l.both(func(one *brokerproc.Links) { one.Reset(node) }) }
 
+// Traffic returns the totals of the links from one node to another.
+func (l *Links) Traffic(from, to int) brokerproc.Traffic {
+	r, c := l.replication.Traffic(from, to), l.controllers.Traffic(from, to)
+	return brokerproc.Traffic{Bytes: r.Bytes + c.Bytes, Stalls: r.Stalls + c.Stalls}
+}
+
 // Close closes all connections and stops listening.
 func (l *Links) Close() error { return errors.Join(l.replication.Close(), l.controllers.Close()) }

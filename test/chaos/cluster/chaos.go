@@ -7,17 +7,15 @@ import (
 	"io"
 	"math/rand/v2"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 	"github.com/oncemq/oncemq/test/internal/harness"
 	"github.com/oncemq/oncemq/test/internal/rawproducer"
-	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
 const (
@@ -33,11 +31,14 @@ const (
 	maxPause = 1500 * time.Millisecond
 	// quietPeriod is the time without writes before the nodes are stopped and compared.
 	quietPeriod = 2 * time.Second
+	// clockFormat formats the start of a fault, for comparison with the nodes' logs.
+	clockFormat = "15:04:05.000"
 )
 
 // Producer names in the history. The raw producers are numbered from 0.
 const (
 	franzName, kcatName, probeName, externalName = 1000, 2000, 3000, 4000
+	stormName                                    = 1 << 30 // above the names of producers that start over
 	franzClients                                 = 2
 )
 
@@ -56,11 +57,16 @@ type chaosTest struct {
 	pool          *rawproducer.Pool
 	franz         []*franz
 	externals     []*externalClient
-	probes        []*probe
+	probes        []*probe // one for each partition, except that of stuckTopic
 	outages       *outages
 	injected      map[kind]int
 	shutdownTimes []time.Duration // from SIGTERM to exit
 	phases        phases
+	elections     elections
+	failures      error // see fail
+	stormNames    int32 // used so far
+
+	diskFull atomic.Bool // the latest fault is full-follower; read by any goroutine
 
 	settleTimeout time.Duration // longer with --kafka
 
@@ -77,6 +83,7 @@ func newChaosTest(cfg config, out io.Writer) *chaosTest {
 		rng:           rand.New(rand.NewPCG(cfg.seed, 1)),
 		outages:       newOutages(),
 		injected:      make(map[kind]int),
+		elections:     make(elections),
 		rejections:    make(rejections),
 	}
 	c.pool = newPool(c)
@@ -118,100 +125,6 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 	return c.Run(ctx, c.load, c.verify)
 }
 
-// prepare builds and starts the nodes and creates two topics: one with the default
-// min.insync.replicas and one with 2.
-func (c *chaosTest) prepare(ctx context.Context, dir string) (err error) {
-	fmt.Fprintf(c.Out, "cluster test: seed %d, %d nodes, 2 topics of %d partitions, %d producers, faults %v for %v, data in %s\n",
-		c.cfg.seed, c.cfg.nodes, c.cfg.partitions, c.cfg.producers, c.cfg.faults, c.cfg.duration, c.Data)
-	if err := c.prepareClients(ctx, dir); err != nil {
-		return err
-	}
-	if c.cfg.kafka {
-		err = c.startKafka(ctx, dir)
-	} else {
-		err = c.startNodes(ctx, dir)
-	}
-	if err != nil {
-		return err
-	}
-	waitCtx, cancel := context.WithTimeout(ctx, c.settleTimeout)
-	defer cancel()
-	took, err := c.nodes.AwaitReady(waitCtx)
-	if err != nil {
-		return err
-	}
-	fmt.Fprintf(c.Out, "cluster bootstrapped and ready after %v, at %v\n", rounded(took), c.nodes.Addrs())
-	return c.createTopics(waitCtx)
-}
-
-// prepareClients finds or builds the clients that run as child processes.
-func (c *chaosTest) prepareClients(ctx context.Context, dir string) (err error) {
-	if slices.Contains(c.cfg.clients, "kcat") {
-		if c.kcat, err = exec.LookPath("kcat"); err != nil {
-			return fmt.Errorf("%w: install it or exclude it with --clients", err)
-		}
-	}
-	for i, title := range []string{"sarama", "java"} {
-		if !slices.Contains(c.cfg.clients, title) {
-			continue
-		}
-		f := &externalClient{c: c, title: title, name: int32(externalName + i)}
-		if f.command, err = programs[title](ctx, dir); err != nil {
-			return fmt.Errorf("%w; exclude the client with --clients", err)
-		}
-		c.externals = append(c.externals, f)
-	}
-	return nil
-}
-
-// startNodes builds and starts the nodes.
-func (c *chaosTest) startNodes(ctx context.Context, dir string) (err error) {
-	if c.Binary, err = runner.Binary(ctx, c.cfg.binary, dir); err != nil {
-		return err
-	}
-	cluster, err := brokerproc.StartCluster(brokerproc.ClusterConfig{
-		Binary: c.Binary, Dir: c.Data, Nodes: c.cfg.nodes, Links: c.cfg.nodes > 1,
-		Set: []string{"log.segment.bytes=1048576", "log.segment.entries=2000", "log.retention.ms=-1"},
-	})
-	if err != nil {
-		return err
-	}
-	if c.nodes = (oncemq{cluster}); cluster.Links != nil {
-		c.links = cluster.Links
-	}
-	return nil
-}
-
-func (c *chaosTest) createTopics(ctx context.Context) error {
-	for i, settings := range []map[string]string{nil, {"min.insync.replicas": fmt.Sprint(min(2, c.cfg.nodes))}} {
-		if c.cfg.nodes == 1 {
-			settings = nil
-		}
-		if c.cfg.kafka { // with Kafka's default of 1, acknowledged records may be lost
-			settings = map[string]string{"min.insync.replicas": fmt.Sprint(min(2, c.cfg.nodes))}
-		}
-		conn, closeConn, err := harness.DialTo(ctx, c.nodes.Addr(i%c.cfg.nodes), c.settleTimeout)
-		if err != nil {
-			return err
-		}
-		topic, err := conn.CreateReplicatedTopic(fmt.Sprintf("cluster-%d", i), int32(c.cfg.partitions), int16(min(3, c.cfg.nodes)), settings)
-		closeConn()
-		if err != nil {
-			return err
-		}
-		c.AddTopic(topic, c.cfg.partitions)
-	}
-	c.routes = newRoutes(c)
-	for i, p := range c.Partitions {
-		p.Parse = parseValue
-		c.probes = append(c.probes, newProbe(c, i))
-	}
-	for i := range c.cfg.producers {
-		c.producers = append(c.producers, newProducer(c, int32(i)))
-	}
-	return nil
-}
-
 // topicNames returns the names of the topics under test.
 func (c *chaosTest) topicNames() []string {
 	var all []string
@@ -248,7 +161,9 @@ func (c *chaosTest) load(ctx context.Context) error {
 	reader := harness.NewConsumer(c.Harness, harness.CodeNotLeader)
 	for i := range c.Partitions {
 		others.Go(func() { c.consume(ctx, reader, i) })
-		senders.Go(func() { c.probes[i].run(ctx, stop) })
+	}
+	for _, p := range c.probes {
+		senders.Go(func() { p.run(ctx, stop) })
 	}
 	for _, p := range c.producers {
 		senders.Go(func() { p.Run(ctx, stop, func() int { return c.routes.leader(p.partition) }) })
@@ -300,14 +215,19 @@ func (c *chaosTest) drain(ctx context.Context, senders *sync.WaitGroup) error {
 		close(done)
 	}()
 	if _, err := await(ctx, c, done, c.settleTimeout); err != nil {
-		if errors.Is(err, errTimeout) && !c.cfg.kafka {
-			// a violation, so that the logs are still checked
-			c.Violate("wait for the last responses: %v", err)
-			return harness.ErrViolated
-		}
-		return fmt.Errorf("wait for the last responses: %w", err)
+		return c.notRecovered(ctx, fmt.Errorf("wait for the last responses: %w", err))
 	}
 	return nil
+}
+
+// notRecovered turns the error of a wait for the cluster into a violation, so that the logs are
+// still checked.
+func (c *chaosTest) notRecovered(ctx context.Context, err error) error {
+	if c.cfg.kafka || ctx.Err() != nil || errors.Is(err, harness.ErrViolated) {
+		return err
+	}
+	c.Violate("%v", err)
+	return harness.ErrViolated
 }
 
 // runFaults injects faults for --duration, and until each kind has occurred.
@@ -330,7 +250,7 @@ func (c *chaosTest) runFaults(ctx context.Context) error {
 		}
 	}
 	if missing := c.missing(); missing != "" {
-		return fmt.Errorf("inconclusive: fault %s never occurred", missing)
+		c.fail("inconclusive: fault %s never took effect", missing)
 	}
 	return nil
 }
@@ -347,10 +267,16 @@ func (c *chaosTest) missing() kind {
 
 // runFault injects one fault, waits for the cluster to recover, and measures each partition's
 // outage.
-func (c *chaosTest) runFault(ctx context.Context, round int) error {
+func (c *chaosTest) runFault(ctx context.Context, round int) (err error) {
 	f := c.faults.next(c.pickNode)
-	leaders := c.routes.leaders()
+	leaders, epochs := c.routes.leaders(), c.routes.epochs()
+	c.diskFull.Store(f.kind == fullFollower)
 	start := time.Now()
+	defer func() {
+		if err != nil {
+			fmt.Fprintf(c.Out, "%d %s %v: %v\n", round, start.Format(clockFormat), f, err)
+		}
+	}()
 	c.phases.fault(f, c.written())
 	injected, err := c.inject(ctx, &f)
 	c.phases.over(c.written())
@@ -359,7 +285,14 @@ func (c *chaosTest) runFault(ctx context.Context, round int) error {
 	}
 	over := time.Now()
 	if !injected {
-		return nil
+		if f.kind == transfer { // nothing was changed
+			return nil
+		}
+		fmt.Fprintf(c.Out, "%d %s %v: no effect\n", round, start.Format(clockFormat), f)
+		if c.injected[f.kind] == 0 { // the run would otherwise need another whole round
+			c.faults.repeat(f.kind)
+		}
+		return c.settle(ctx, over)
 	}
 	c.injected[f.kind]++
 	if err := c.settle(ctx, over); err != nil {
@@ -368,15 +301,15 @@ func (c *chaosTest) runFault(ctx context.Context, round int) error {
 	for _, client := range c.externals {
 		client.checkProgress(over)
 	}
-	worst := c.measure(f, leaders, start, over)
-	fmt.Fprintf(c.Out, "%d %s %v: recovered %v later, longest outage %s; %d batches acknowledged, %d resent\n",
-		round, start.Format("15:04:05.000"), f, rounded(time.Since(over)), worst, c.pool.Batches.Load(), c.pool.Resent.Load())
+	worst, changes := c.measure(f, leaders, start, over), c.countElections(f, epochs)
+	fmt.Fprintf(c.Out, "%d %s %v: recovered %v later, longest outage %s; %d leader changes, %d batches acknowledged, %d resent\n",
+		round, start.Format(clockFormat), f, rounded(time.Since(over)), worst, changes, c.pool.Batches.Load(), c.pool.Resent.Load())
 	return nil
 }
 
 // pickNode picks the target of a fault: the leader of a random partition, or the controller.
 func (c *chaosTest) pickNode(rng *rand.Rand) int {
-	partition, controller := rng.IntN(len(c.Partitions)), rng.IntN(controllerOneIn) == 0
+	partition, controller := rng.IntN(len(c.probes)), rng.IntN(controllerOneIn) == 0
 	any := rng.IntN(c.nodes.Nodes())
 	if node := c.controller(); controller && node != noNode {
 		return node
@@ -394,7 +327,7 @@ func (c *chaosTest) settle(ctx context.Context, since time.Time) error {
 	waitCtx, cancel := context.WithTimeout(ctx, c.settleTimeout)
 	defer cancel()
 	if _, err := c.nodes.AwaitReady(waitCtx); err != nil {
-		return err
+		return c.notRecovered(ctx, err)
 	}
 	for !c.routes.settled(since) {
 		if waitCtx.Err() != nil {
@@ -408,7 +341,7 @@ func (c *chaosTest) settle(ctx context.Context, since time.Time) error {
 	for waiting := c.cfg.producers; waiting > 0; {
 		reached, err := await(ctx, c, c.pool.CaughtUp, c.settleTimeout)
 		if err != nil {
-			return fmt.Errorf("wait for %d producers to confirm their recent batches: %w", waiting, err)
+			return c.notRecovered(ctx, fmt.Errorf("wait for %d producers to confirm their recent batches: %w", waiting, err))
 		}
 		if reached == generation {
 			waiting--

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"encoding/binary"
 	"encoding/hex"
 	"errors"
@@ -60,7 +61,8 @@ func wantViolation(t *testing.T, c *chaosTest, problem string) {
 
 func TestParseFlags(t *testing.T) {
 	for _, args := range []string{"x", "--partitions 0", "--producers 65", "--nodes 0", "--rate -1", "--duration -1s", "--p99 -1s",
-		"--faults flood", "--faults kill,", "--nodes 1 --faults isolate"} {
+		"--faults flood", "--faults kill,", "--nodes 1 --faults isolate",
+		"--nodes 2 --faults hung-disk", "--kafka --faults slow-disk"} {
 		if _, err := parseFlags(strings.Fields(args)); err == nil {
 			t.Errorf("parseFlags(%q) succeeded, want an error", args)
 		}
@@ -69,7 +71,7 @@ func TestParseFlags(t *testing.T) {
 	if err != nil || cfg.seed == 0 || !slices.Equal(cfg.faults, []kind{pause, kill}) {
 		t.Errorf("%+v, %v", cfg, err)
 	}
-	for args, want := range map[string]int{"": len(kinds), "--faults none": 0, "--nodes 1": 4} {
+	for args, want := range map[string]int{"": len(kinds), "--faults none": 0, "--nodes 1": 4, "--nodes 2": 9, "--kafka": 11} {
 		if cfg, err := parseFlags(strings.Fields(args)); err != nil || len(cfg.faults) != want {
 			t.Errorf("%q: faults %v, %v", args, cfg.faults, err)
 		}
@@ -91,12 +93,13 @@ func TestSchedule(t *testing.T) {
 			}
 			seen[f.kind] = true
 			switch {
-			case (f.kind == killAll || f.kind == transfer) != (f.node == -1):
+			case slices.Contains([]kind{killAll, transfer, slowDisks, retryStorm}, f.kind) != (f.node == -1):
 				t.Errorf("%v has node %d", f, f.node)
 			case f.node >= 0:
 				nodes[f.node]++
 			}
-			if f.duration > maxFaultTime || f.kind == kill && f.duration > maxDowntime || (f.kind == pause || f.kind == isolate) && f.duration < minFaultTime {
+			longest := cmp.Or(map[kind]time.Duration{slowStart: maxSlowStart, retryStorm: maxStormTime}[f.kind], maxFaultTime)
+			if f.duration > longest || f.kind == kill && f.duration > maxDowntime || (f.kind == pause || f.kind == isolate) && f.duration < minFaultTime {
 				t.Errorf("%v lasts %v", f, f.duration)
 			}
 			if f.kind == slow && f.slowed == (brokerproc.Condition{}) {

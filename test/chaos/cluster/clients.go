@@ -113,7 +113,7 @@ func (f *franz) run(ctx context.Context, stop <-chan struct{}) {
 
 // produceOne sends a record. It blocks while franzBuffered records are unacknowledged.
 func (f *franz) produceOne(ctx context.Context) {
-	i := f.rng.IntN(len(f.c.Partitions))
+	i := f.rng.IntN(len(f.c.probes))
 	p := f.c.Partitions[i]
 	value := history.AppendPayload(nil, history.Value{Producer: f.name, Number: f.numbers[i]}, f.rng.IntN(maxPayload))
 	id := p.History.Invoke(f.name, f.numbers[i], 1)

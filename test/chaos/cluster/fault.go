@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"syscall"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/faultdisk"
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
@@ -25,9 +27,31 @@ const (
 	restart  kind = "restart"
 	slow     kind = "slow"
 	transfer kind = "transfer"
+
+	largePackets kind = "large-packets"
+	retryStorm   kind = "retry-storm"
+
+	slowDisk     kind = "slow-disk"
+	slowDisks    kind = "slow-disks"
+	hungDisk     kind = "hung-disk"
+	fullFollower kind = "full-follower"
+	slowStart    kind = "slow-start"
+	failedSync   kind = "failed-fsync"
 )
 
-var kinds = []kind{kill, killMost, killAll, pause, isolate, oneWay, restart, slow, transfer}
+var (
+	// basicKinds need two nodes, and the others three. diskKinds also need the faultbroker binary.
+	basicKinds = []kind{kill, killMost, killAll, pause, isolate, oneWay, restart, slow, transfer}
+	diskKinds  = []kind{slowDisk, slowDisks, hungDisk, fullFollower, slowStart, failedSync}
+	kinds      = slices.Concat(basicKinds, []kind{largePackets, retryStorm}, diskKinds)
+)
+
+func (k kind) onDisk() bool { return slices.Contains(diskKinds, k) }
+
+// scheduledNode reports whether the schedule picks a node for the fault.
+func (k kind) scheduledNode() bool {
+	return k != killAll && k != transfer && k != slowDisks && k != retryStorm
+}
 
 func names(of []kind) []string {
 	var all []string
@@ -53,12 +77,18 @@ const (
 // fault is one scheduled fault.
 type fault struct {
 	kind     kind
-	node     int // -1 for kill-all and transfer
+	node     int // -1 if the fault has no single target
 	duration time.Duration
 	rekill   time.Duration        // kill: time from the restart to a second kill; 0: none
 	reset    bool                 // isolate, one-way: reset the connections afterward
-	inbound  bool                 // one-way: drop traffic to the node instead of from it
+	inbound  bool                 // one-way, large-packets: drop traffic to the node instead of from it
 	slowed   brokerproc.Condition // slow
+
+	packetBytesMax int           // large-packets
+	syncDelay      time.Duration // slow-disk, slow-disks
+	target         diskTarget    // hung-disk, slow-start, failed-fsync
+	freeBytes      int64         // full-follower: the space that is left
+
 	// partition is the only partition affected, or -1 for all that the node leads.
 	partition int
 }
@@ -80,6 +110,26 @@ func (f fault) String() string {
 		return fmt.Sprintf("slow link to node %d (delay %v, %d bytes/s) for %v", f.node+1, f.slowed.Delay, f.slowed.BytesPerSecond, rounded(f.duration))
 	case restart:
 		return fmt.Sprintf("restart node %d", f.node+1)
+	case largePackets:
+		direction := "from"
+		if f.inbound {
+			direction = "to"
+		}
+		return fmt.Sprintf("lose packets over %d bytes %s node %d for %v", f.packetBytesMax, direction, f.node+1, rounded(f.duration))
+	case retryStorm:
+		return fmt.Sprintf("retry storm while node %d is frozen for %v", f.node+1, rounded(f.duration))
+	case slowDisk:
+		return fmt.Sprintf("delay each fsync of node %d by %v for %v", f.node+1, rounded(f.syncDelay), rounded(f.duration))
+	case slowDisks:
+		return fmt.Sprintf("delay each fsync of all nodes by %v for %v", rounded(f.syncDelay), rounded(f.duration))
+	case hungDisk:
+		return fmt.Sprintf("hang %v of node %d for %v", f.target, f.node+1, rounded(f.duration))
+	case fullFollower:
+		return fmt.Sprintf("leave %d bytes free on node %d for %v", f.freeBytes, f.node+1, rounded(f.duration))
+	case slowStart:
+		return fmt.Sprintf("kill node %d, and at its start hang %v for %v", f.node+1, f.target, rounded(f.duration))
+	case failedSync:
+		return fmt.Sprintf("fail %v of node %d, and restart it after %v", f.target, f.node+1, rounded(f.duration))
 	case kill:
 		if f.rekill > 0 {
 			return fmt.Sprintf("kill node %d for %v, and again %v after its start", f.node+1, rounded(f.duration), rounded(f.rekill))
@@ -108,7 +158,7 @@ func (s *schedule) next(leader func(*rand.Rand) int) fault {
 	}
 	f := fault{kind: s.bag[0], node: -1, partition: -1}
 	s.bag = s.bag[1:]
-	if f.kind != killAll && f.kind != transfer {
+	if f.kind.scheduledNode() {
 		f.node = leader(s.rng)
 	}
 	switch f.kind {
@@ -131,16 +181,38 @@ func (s *schedule) next(leader func(*rand.Rand) int) fault {
 		} else {
 			f.slowed.BytesPerSecond = 100_000 + s.rng.IntN(1_000_000)
 		}
+	case largePackets:
+		f.duration = s.between(minFaultTime, maxFaultTime)
+		f.packetBytesMax, f.inbound = pick(s.rng, packetLimits), s.rng.IntN(3) == 0
+	case retryStorm:
+		f.duration = s.between(minStormTime, maxStormTime)
+	case slowDisk, slowDisks:
+		f.duration = s.between(maxFaultTime/2, maxFaultTime)
+		f.syncDelay = s.between(minSyncDelay, pick(s.rng, []time.Duration{maxSyncDelay / 5, maxSyncDelay}))
+	case hungDisk:
+		f.duration, f.target = s.between(minFaultTime, maxFaultTime), pick(s.rng, hungTargets)
+	case fullFollower:
+		f.duration = s.between(minFaultTime, maxFaultTime)
+		f.freeBytes = pick(s.rng, []int64{0, s.rng.Int64N(lowWaterBytes)})
+	case slowStart:
+		f.duration = s.between(minSlowStart, maxSlowStart)
+	case failedSync:
+		f.duration, f.target = s.between(0, time.Second), pick(s.rng, failedSyncTargets)
 	}
 	return f
 }
+
+// repeat makes k the next kind.
+func (s *schedule) repeat(k kind) { s.bag = slices.Insert(s.bag, 0, k) }
 
 func (s *schedule) between(least, most time.Duration) time.Duration {
 	return least + time.Duration(s.rng.Int64N(int64(most-least)))
 }
 
+func pick[T any](rng *rand.Rand, from []T) T { return from[rng.IntN(len(from))] }
+
 // inject causes a fault and then undoes it, leaving recovery to the cluster. It reports whether the
-// fault occurred.
+// fault took effect.
 func (c *chaosTest) inject(ctx context.Context, f *fault) (injected bool, err error) {
 	switch f.kind {
 	case kill:
@@ -169,6 +241,20 @@ func (c *chaosTest) inject(ctx context.Context, f *fault) (injected bool, err er
 		return true, c.restartOne(ctx, f.node)
 	case transfer:
 		return c.transferOne(ctx, f)
+	case largePackets:
+		return c.loseLargePackets(ctx, *f)
+	case retryStorm:
+		return c.retryStorm(ctx, f)
+	case slowDisk, slowDisks:
+		return c.slowDisks(ctx, *f)
+	case hungDisk:
+		return c.holdRule(ctx, *f, f.target.rule(faultdisk.Rule{Hang: true}), nil, f.node)
+	case fullFollower:
+		return c.fillDisk(ctx, *f)
+	case slowStart:
+		return c.startSlowly(ctx, f)
+	case failedSync:
+		return c.failSync(ctx, *f)
 	}
 	panic("unknown kind of fault: " + f.kind)
 }
@@ -192,13 +278,18 @@ func (c *chaosTest) partitionNode(f fault) {
 		c.links.Isolate(f.node)
 		return
 	}
+	c.setOneWay(f, brokerproc.Condition{Cut: true})
+}
+
+// setOneWay applies a condition to the traffic from a node, or to it.
+func (c *chaosTest) setOneWay(f fault, condition brokerproc.Condition) {
 	for other := range c.nodes.Nodes() {
 		switch {
 		case other == f.node:
 		case f.inbound:
-			c.links.Set(other, f.node, brokerproc.Condition{Cut: true})
+			c.links.Set(other, f.node, condition)
 		default:
-			c.links.Set(f.node, other, brokerproc.Condition{Cut: true})
+			c.links.Set(f.node, other, condition)
 		}
 	}
 }

@@ -179,6 +179,9 @@ func (c *chaosTest) runKafka(ctx context.Context) error {
 	if errors.Is(err, harness.ErrViolated) { // from settle
 		err = fmt.Errorf("cluster did not recover within %v: %s", c.settleTimeout, c.routes.why())
 	}
+	if missing := c.missing(); err == nil && missing != "" {
+		err = fmt.Errorf("inconclusive: fault %s never took effect", missing)
+	}
 	return errors.Join(err, c.verify(ctx))
 }
 
@@ -191,6 +194,9 @@ func (c *chaosTest) kafkaReport() error {
 	fmt.Fprint(c.Out, c.rejections)
 	for _, f := range c.Findings() {
 		fmt.Fprintf(c.Out, "%d occurrences of what would be a violation for OnceMQ, first: %s\n", f.Count, f.First)
+	}
+	if c.failures != nil {
+		fmt.Fprintf(c.Out, "what would be failures for OnceMQ:\n%v\n", c.failures)
 	}
 	fmt.Fprintln(c.Out, "measurement only; skipped: the data directory check, the byte-for-byte replica comparison "+
 		"and the outage limits")

@@ -22,6 +22,22 @@
 //	slow      delay or throttle the traffic to one node
 //	transfer  move leadership to the preferred leader (ElectLeaders)
 //
+// These partial failures leave the rest of a node working:
+//
+//	large-packets  lose large packets from or to one node, while heartbeats pass
+//	retry-storm    freeze a follower of a min.insync.replicas=3 topic, whose clients retry
+//	slow-disk      delay each fsync of one node by up to 1.5 s
+//	slow-disks     the same on all nodes
+//	hung-disk      hang one kind of disk operation, or all, on one node
+//	full-follower  fill one node's disk, completely or beyond the low-water mark
+//	slow-start     SIGKILL one node, and hang the reads of one log at its start
+//	failed-fsync   fail an fsync and lose unsynced bytes; the node must exit, and is restarted
+//
+// A partial failure counts only with evidence of its effect: a matched disk operation, a stalled
+// connection, a timed-out request, the node's metric or its exit. Except for failed-fsync, it then
+// lasts until every partition has stored a record despite it; after 30 s the run fails. For the
+// disk faults the nodes run the faultbroker binary of internal/testutil/brokerproc.
+//
 // The target is the leader of a random partition, or the controller. It is a leader fault for the
 // partitions that the node leads and a follower fault for the others.
 //
@@ -29,12 +45,14 @@
 // that stored the last one, then at all nodes. A partition's outage is the longest gap between two
 // successes that overlaps the fault. After several nodes were killed it counts from their restart.
 // The report has the median, p99 and maximum per fault, separately for leader and follower faults.
-// With --check-timing, outages while a majority is up must be within --p99 and --worst.
+// With --check-timing, outages while a majority is up must be within --p99 and --worst, or
+// within 10 s for large-packets and slow-disks. In every run, a fault may raise a partition's
+// leader epoch by at most 6, and slow-disks by 2.
 //
 // At the end all nodes must be serving and agree on the leaders. The logs are read back and checked
 // with internal/verify/history, and the nodes are stopped with SIGTERM. Each data directory must
 // pass check-data, and all replicas of a partition must hold byte-identical batches. On a
-// violation, or if a selected fault never occurred, the command prints the seed, keeps the data
+// violation, or if a selected fault never took effect, the command prints the seed, keeps the data
 // directories and exits with status 1.
 //
 // With --kafka it runs against Apache Kafka 4.4.0, downloaded with Maven, for comparison:
@@ -44,7 +62,8 @@
 // Kafka uses its defaults, with min.insync.replicas=2 and no retention, and has proxies in front of
 // its broker and controller listeners. It is only measured: violations are counted by kind, a
 // producer that gets a fatal error starts over with a new ID, and the status is 0 if the run
-// completes. Its data directories are not checked and its replicas are not compared.
+// completes. It gets no disk faults, its data directories are not checked, and its replicas are not
+// compared.
 //
 // The seed fixes the random choices but not process scheduling, so it makes a violation likely to
 // recur, not certain. The proxies need Linux.
@@ -80,6 +99,9 @@ type config struct {
 	clients     []string
 }
 
+// diskFaults reports whether any selected fault needs the faultbroker binary.
+func (cfg config) diskFaults() bool { return slices.ContainsFunc(cfg.faults, kind.onDisk) }
+
 // clients lists the optional clients, which run as child processes. The raw producers and franz-go
 // always run.
 var clients = []string{"kcat", "sarama", "java"}
@@ -89,18 +111,18 @@ func parseFlags(args []string) (config, error) {
 	flags := flag.NewFlagSet("cluster", flag.ContinueOnError)
 	flags.DurationVar(&cfg.duration, "duration", 90*time.Second, "minimum time to inject faults; each selected fault occurs at least once")
 	faults := flags.String("faults", "all", "comma-separated faults to inject: "+strings.Join(names(kinds), ", ")+"; none; or all")
-	flags.IntVar(&cfg.nodes, "nodes", 3, "nodes, 1 to 9; a single node supports only some faults")
+	flags.IntVar(&cfg.nodes, "nodes", 3, "nodes, 1 to 9; fewer than 3 support only some faults")
 	flags.IntVar(&cfg.partitions, "partitions", 3, "partitions in each of the two topics, 1 to 64")
 	flags.IntVar(&cfg.producers, "producers", 6, "concurrent raw producers, 1 to 64")
 	flags.IntVar(&cfg.rate, "rate", 400, "total batches per second of the raw producers; 0: no limit")
 	flags.BoolVar(&cfg.checkTiming, "check-timing", false, "fail if an outage exceeds --p99 or --worst (default: only report outages)")
 	flags.DurationVar(&cfg.p99, "p99", 3*time.Second, "with --check-timing: limit on the p99 outage while a majority is up, given at least 100 samples; 0: no limit")
-	flags.DurationVar(&cfg.worst, "worst", 6*time.Second, "with --check-timing: limit on any outage while a majority is up; 0: no limit")
+	flags.DurationVar(&cfg.worst, "worst", 6*time.Second, "with --check-timing: limit on any outage while a majority is up, at least 10s for large-packets and slow-disks; 0: no limit")
 	flags.Uint64Var(&cfg.seed, "seed", 0, "random seed (default: generated and printed)")
 	flags.StringVar(&cfg.data, "data", "", "parent of the data directories, which must not exist (default: temporary, removed on success)")
 	flags.BoolVar(&cfg.kafka, "kafka", false, "measure Apache Kafka 4.4.0 instead, without failing on violations; needs java and mvn")
 	names := flags.String("clients", strings.Join(clients, ","), "comma-separated clients to run besides the raw producers and franz-go, or none")
-	flags.StringVar(&cfg.binary, "binary", "", "broker binary to run (default: build ./cmd/oncemq)")
+	flags.StringVar(&cfg.binary, "binary", "", "broker binary to run; for disk faults, a build of faultbroker (default: build it)")
 	if err := runner.Parse(flags, args); err != nil {
 		return cfg, err
 	}
@@ -127,7 +149,7 @@ func parseFlags(args []string) (config, error) {
 		return cfg, fmt.Errorf("--rate, --duration, --p99 and --worst must be at least 0")
 	}
 	var err error
-	if cfg.faults, err = parseFaults(*faults, cfg.nodes); err != nil {
+	if cfg.faults, err = parseFaults(*faults, cfg.nodes, cfg.kafka); err != nil {
 		return cfg, err
 	}
 	if cfg.seed == 0 {
@@ -136,11 +158,16 @@ func parseFlags(args []string) (config, error) {
 	return cfg, nil
 }
 
-// parseFaults parses --faults. "all" selects every kind that the cluster size allows.
-func parseFaults(list string, nodes int) ([]kind, error) {
+// parseFaults parses --faults. "all" selects every kind that the cluster allows.
+func parseFaults(list string, nodes int, kafka bool) ([]kind, error) {
 	possible := kinds
-	if nodes == 1 {
+	switch {
+	case nodes == 1:
 		possible = []kind{kill, killAll, pause, restart}
+	case nodes == 2:
+		possible = basicKinds
+	case kafka:
+		possible = slices.DeleteFunc(slices.Clone(kinds), kind.onDisk)
 	}
 	switch list {
 	case "all":

@@ -34,11 +34,15 @@ func (o *outages) add(k kind, r role, outage time.Duration) {
 	o.of[row{k, r}] = append(o.of[row{k, r}], outage)
 }
 
-// limited reports whether the outage limits apply, which needs a majority to be up throughout.
-func (r row) limited() bool { return r.kind.majority() }
-
 // majority reports whether a majority of the nodes stays up during the fault.
 func (k kind) majority() bool { return k != killAll && k != killMost }
+
+// slowFailoverLimit is the outage limit of the faults that leave heartbeats working and take longer
+// to tell from a busy cluster.
+const slowFailoverLimit = 10 * time.Second
+
+// slowFailover reports whether slowFailoverLimit applies to the fault instead of --p99 and --worst.
+func (k kind) slowFailover() bool { return k == largePackets || k == slowDisks }
 
 // percentile returns the nearest-rank percentile of sorted, which must not be empty.
 func percentile(sorted []time.Duration, of int) time.Duration {
@@ -48,7 +52,7 @@ func percentile(sorted []time.Duration, of int) time.Duration {
 // String formats the outages as a table.
 func (o *outages) String() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%-10s %-36s %6s %9s %9s %9s\n", "fault", "outage of", "count", "p50", "p99", "worst")
+	fmt.Fprintf(&b, "%-13s %-36s %6s %9s %9s %9s\n", "fault", "outage of", "count", "p50", "p99", "worst")
 	for _, k := range kinds {
 		for _, r := range []role{ofLeader, ofOthers, ofAll} {
 			if all := o.of[row{k, r}]; len(all) > 0 {
@@ -56,23 +60,24 @@ func (o *outages) String() string {
 			}
 		}
 	}
-	if all := o.withMajority(ofLeader); len(all) > 0 {
-		o.line(&b, "all", "led by the node", all)
+	if all := o.failovers(); len(all) > 0 {
+		o.line(&b, "under --p99", "led by the node", all)
 	}
 	return b.String()
 }
 
 func (o *outages) line(b *strings.Builder, fault, role string, all []time.Duration) {
 	sorted := slices.Sorted(slices.Values(all))
-	fmt.Fprintf(b, "%-10s %-36s %6d %9v %9v %9v\n", fault, role, len(sorted), rounded(percentile(sorted, 50)),
+	fmt.Fprintf(b, "%-13s %-36s %6d %9v %9v %9v\n", fault, role, len(sorted), rounded(percentile(sorted, 50)),
 		rounded(percentile(sorted, 99)), rounded(sorted[len(sorted)-1]))
 }
 
-// withMajority returns the outages of the given roles during which a majority was up.
-func (o *outages) withMajority(roles ...role) []time.Duration {
+// failovers returns the outages to which --p99 applies: those of the faulty node's partitions while
+// a majority was up.
+func (o *outages) failovers() []time.Duration {
 	var all []time.Duration
 	for r, outage := range o.of {
-		if r.limited() && slices.Contains(roles, r.role) {
+		if r.role == ofLeader && r.kind.majority() && !r.kind.slowFailover() {
 			all = append(all, outage...)
 		}
 	}
@@ -83,14 +88,22 @@ func (o *outages) withMajority(roles ...role) []time.Duration {
 const minPercentileSamples = 100
 
 // checkLimits checks the outages against the limits; 0 disables a limit. p99 applies to leader
-// faults, given minPercentileSamples of them, and worst applies to all partitions.
+// faults, given minPercentileSamples of them. worst applies to all partitions while a majority is
+// up, and is raised to slowFailoverLimit for some faults.
 func (o *outages) checkLimits(p99, worst time.Duration) error {
 	var errs []error
-	if led := slices.Sorted(slices.Values(o.withMajority(ofLeader))); p99 > 0 && len(led) >= minPercentileSamples && percentile(led, 99) > p99 {
+	if led := slices.Sorted(slices.Values(o.failovers())); p99 > 0 && len(led) >= minPercentileSamples && percentile(led, 99) > p99 {
 		errs = append(errs, fmt.Errorf("p99 outage is %v, limit %v", rounded(percentile(led, 99)), p99))
 	}
-	if all := o.withMajority(ofLeader, ofOthers); worst > 0 && len(all) > 0 && slices.Max(all) > worst {
-		errs = append(errs, fmt.Errorf("longest outage is %v, limit %v", rounded(slices.Max(all)), worst))
+	for _, k := range kinds {
+		limit := worst
+		if k.slowFailover() {
+			limit = max(worst, slowFailoverLimit)
+		}
+		all := slices.Concat(o.of[row{k, ofLeader}], o.of[row{k, ofOthers}])
+		if worst > 0 && len(all) > 0 && slices.Max(all) > limit {
+			errs = append(errs, fmt.Errorf("%s: longest outage is %v, limit %v", k, rounded(slices.Max(all)), limit))
+		}
 	}
 	return errors.Join(errs...)
 }

@@ -130,12 +130,12 @@ func (p *probe) attempt(node int, raw []byte, id history.SendID) bool {
 		p.conns[node] = nil
 		return false
 	}
-	switch a.Code {
-	case 0:
+	switch {
+	case a.Code == 0:
 		p.at.History.Stored(id, a.Base)
 		p.success(time.Now())
 		return true
-	case harness.CodeNotLeader, harness.CodeTimedOut, harness.CodeNotEnoughReplicas, harness.CodeNotEnoughReplicasAfterAppend:
+	case p.c.retriable(a.Code):
 	default:
 		if p.c.cfg.kafka {
 			p.rejectedByKafka(a.Code)
@@ -158,6 +158,13 @@ func (p *probe) success(at time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.successes = append(p.successes, at)
+}
+
+// storedSince reports whether a record was stored after a time.
+func (p *probe) storedSince(since time.Time) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return len(p.successes) > 0 && p.successes[len(p.successes)-1].After(since)
 }
 
 // outage returns the longest gap between two successes that overlaps (from, to), and its start.

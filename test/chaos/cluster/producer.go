@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -27,6 +28,9 @@ func newPool(c *chaosTest) *rawproducer.Pool {
 	if c.cfg.rate > 0 {
 		cfg.Load.Interval = time.Second * time.Duration(c.cfg.producers) / time.Duration(c.cfg.rate)
 	}
+	if slices.Contains(c.cfg.faults, fullFollower) {
+		cfg.Rejected = append(cfg.Rejected, harness.CodeStorage) // newProducer checks when it occurs
+	}
 	if c.cfg.kafka {
 		cfg.OnUnexpected = c.rejectedByKafka
 	}
@@ -42,7 +46,23 @@ type producer struct {
 func newProducer(c *chaosTest, name int32) producer {
 	partition := int(name) % len(c.Partitions)
 	rng := rand.New(rand.NewPCG(c.cfg.seed, 100+uint64(name)))
-	return producer{c.pool.New(name, rng, c.Partitions[partition]), partition}
+	p := c.pool.New(name, rng, c.Partitions[partition])
+	p.OnResponse = func(_ rawproducer.Attempt, code int16) {
+		if code != 0 && !c.retriable(code) {
+			c.Violate("producer %d, %v: error code %d although no disk is full", name, c.Partitions[partition], code)
+		}
+	}
+	return producer{p, partition}
+}
+
+// retriable reports whether a valid batch may get an error code under the current fault.
+func (c *chaosTest) retriable(code int16) bool {
+	switch code {
+	case harness.CodeNotLeader, harness.CodeTimedOut, harness.CodeNotEnoughReplicas, harness.CodeNotEnoughReplicasAfterAppend:
+		return true
+	default:
+		return code == harness.CodeStorage && c.diskFull.Load()
+	}
 }
 
 // requestID requests a producer ID from a node and checks it.

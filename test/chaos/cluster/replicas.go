@@ -32,8 +32,8 @@ type checkedData struct {
 
 // compareReplicas checks that no data directory is corrupt and that all replicas of a partition
 // hold the same batches. The nodes must be stopped. It returns the total number of batches,
-// counting one replica per partition.
-func (c *chaosTest) compareReplicas(ctx context.Context) (batches int, err error) {
+// counting one replica per partition, and whether all replicas are there and equal.
+func (c *chaosTest) compareReplicas(ctx context.Context) (batches int, equal bool, err error) {
 	type held struct {
 		node int
 		log  []storedBatch
@@ -43,7 +43,7 @@ func (c *chaosTest) compareReplicas(ctx context.Context) (batches int, err error
 		dir := c.nodes.Data(node)
 		found, err := checkData(ctx, c.Binary, dir)
 		if err != nil {
-			return 0, err
+			return 0, false, err
 		}
 		if !found.OK {
 			c.Violate("node %d: data directory is corrupt: %+v", node+1, found)
@@ -52,19 +52,22 @@ func (c *chaosTest) compareReplicas(ctx context.Context) (batches int, err error
 		for _, p := range found.Partitions {
 			log, err := readReplica(filepath.Join(dir, p.Directory))
 			if err != nil {
-				return 0, fmt.Errorf("node %d: %w", node+1, err)
+				return 0, false, fmt.Errorf("node %d: %w", node+1, err)
 			}
 			name := fmt.Sprintf("%s/%d", p.Topic, p.Partition)
 			replicas[name] = append(replicas[name], held{node, log})
 		}
 	}
+	equal = true
 	for _, p := range c.Partitions {
 		all := replicas[p.String()]
 		if want := min(3, c.cfg.nodes); len(all) != want {
+			equal = false
 			c.Violate("%v has %d replicas on disk, want %d", p, len(all), want)
 		}
 		for _, other := range all {
 			if problem := difference(all[0].log, other.log); problem != "" {
+				equal = false
 				c.Violate("%v: the replicas of nodes %d and %d differ: %s", p, all[0].node+1, other.node+1, problem)
 			}
 		}
@@ -72,7 +75,7 @@ func (c *chaosTest) compareReplicas(ctx context.Context) (batches int, err error
 			batches += len(all[0].log)
 		}
 	}
-	return batches, nil
+	return batches, equal, nil
 }
 
 // checkData runs `oncemq check-data`. Corruption is reported in the result, not as an error.

@@ -79,30 +79,30 @@ func (c *chaosTest) verify(ctx context.Context) error {
 	if c.cfg.kafka {
 		return c.kafkaReport()
 	}
-	batches := 0
-	if err := c.nodes.(oncemq).Terminate(waitCtx); err != nil {
+	replicas := "the replicas were not compared"
+	if err := c.cluster().Terminate(waitCtx); err != nil {
 		c.Violate("%v", err)
-	} else if batches, err = c.compareReplicas(ctx); err != nil {
-		return err
+	} else if batches, equal, err := c.compareReplicas(ctx); err != nil {
+		c.Violate("%v", err)
+	} else if replicas = "the replicas differ"; equal {
+		replicas = fmt.Sprintf("%d batches on each replica, all equal", batches)
 	}
-	c.report(fmt.Sprintf("%d batches on each replica, all equal", batches))
+	c.report(replicas)
 	sum := c.Check()
 	fmt.Fprintln(c.Out, sum)
 	if !sum.OK() {
-		return errors.New("history check failed")
+		return errors.Join(errors.New("history check failed"), c.failures)
 	}
-	if !c.cfg.checkTiming {
-		return nil
+	if !c.cfg.checkTiming || c.cfg.nodes < 3 { // with fewer nodes, losing one loses the majority
+		return c.failures
 	}
-	if c.cfg.nodes < 3 { // losing one node loses the majority
-		return nil
-	}
-	return c.outages.checkLimits(c.cfg.p99, c.cfg.worst)
+	return errors.Join(c.failures, c.outages.checkLimits(c.cfg.p99, c.cfg.worst))
 }
 
 // report prints the measurements, ending with the result of the replica comparison.
 func (c *chaosTest) report(replicas string) {
 	fmt.Fprint(c.Out, c.outages)
+	fmt.Fprintln(c.Out, c.elections)
 	shutdownTimes := slices.Sorted(slices.Values(c.shutdownTimes))
 	if len(shutdownTimes) > 0 {
 		fmt.Fprintf(c.Out, "SIGTERM to exit: median %v, max %v\n", rounded(percentile(shutdownTimes, 50)), rounded(shutdownTimes[len(shutdownTimes)-1]))

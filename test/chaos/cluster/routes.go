@@ -29,8 +29,8 @@ const (
 type partitionView struct {
 	leader    int // a node, or noNode
 	epoch     int32
-	preferred int // a node, or noNode
-	replicas  int
+	preferred int   // a node, or noNode
+	replicas  []int // nodes
 	inSync    int
 }
 
@@ -141,7 +141,10 @@ func (r *routes) update(node int, at time.Time, resp *kmsg.MetadataResponse) {
 }
 
 func viewOf(reported kmsg.MetadataResponseTopicPartition, nodeOf func(int32) int) partitionView {
-	s := partitionView{leader: nodeOf(reported.Leader), epoch: reported.LeaderEpoch, preferred: noNode, replicas: len(reported.Replicas), inSync: len(reported.ISR)}
+	s := partitionView{leader: nodeOf(reported.Leader), epoch: reported.LeaderEpoch, preferred: noNode, inSync: len(reported.ISR)}
+	for _, id := range reported.Replicas {
+		s.replicas = append(s.replicas, nodeOf(id))
+	}
 	if len(reported.Replicas) > 0 {
 		s.preferred = nodeOf(reported.Replicas[0])
 	}
@@ -172,6 +175,25 @@ func (r *routes) leaders() []int {
 	var all []int
 	for i := range r.newest {
 		all = append(all, r.leader(i))
+	}
+	return all
+}
+
+// followers returns the known nodes that have a replica of a partition and do not lead it.
+func (r *routes) followers(partition int) []int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	s := r.newest[partition]
+	return slices.DeleteFunc(slices.Clone(s.replicas), func(node int) bool { return node == s.leader || node == noNode })
+}
+
+// epochs returns the last known leader epoch of each partition.
+func (r *routes) epochs() []int32 {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	var all []int32
+	for _, s := range r.newest {
+		all = append(all, s.epoch)
 	}
 	return all
 }
@@ -214,9 +236,9 @@ func (r *routes) settled(since time.Time) bool {
 		}
 		for i, s := range v.partitions {
 			first := r.views[0].partitions[i]
-			if s.leader == noNode || s.leader != first.leader || s.epoch != first.epoch || s.inSync != s.replicas || s.replicas == 0 {
+			if s.leader == noNode || s.leader != first.leader || s.epoch != first.epoch || s.inSync != len(s.replicas) || s.inSync == 0 {
 				r.problem = fmt.Sprintf("node %d reports for %v: leader %d, epoch %d, %d of %d replicas in sync; node 1: leader %d, epoch %d",
-					node+1, r.c.Partitions[i], s.leader+1, s.epoch, s.inSync, s.replicas, first.leader+1, first.epoch)
+					node+1, r.c.Partitions[i], s.leader+1, s.epoch, s.inSync, len(s.replicas), first.leader+1, first.epoch)
 				return false
 			}
 		}

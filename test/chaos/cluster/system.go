@@ -43,6 +43,7 @@ type links interface {
 	Slow(node int, c brokerproc.Condition)
 	Heal(node int)
 	Reset(node int)
+	Traffic(from, to int) brokerproc.Traffic
 }
 
 // oncemq is an OnceMQ cluster.
