@@ -15,6 +15,9 @@ integration_files = $(shell grep -rl --include='*_test.go' '^//go:build.*integra
 integration_tests = go test -tags integration $(sort $(dir $(call integration_files,$(1)))) \
 	-run "^($$(sed -n 's/^func \(Test[^(]*\).*/\1/p' $(call integration_files,$(1)) | paste -sd '|' -))$$"
 
+# The faults of the short cluster chaos test. soak-chaos has all.
+CI_FAULTS := kill,kill-most,kill-all,pause,isolate,one-way,restart,slow,transfer,large-packets,failed-fsync
+
 SOAK := soak-build soak-upgrade soak-race soak-timing soak-mutants soak-sim soak-nodesim soak-chaos
 
 .PHONY: build test lint race sim tools integration-core integration chaos soak $(SOAK)
@@ -57,7 +60,7 @@ chaos: tools
 	go run ./test/chaos/diskfull --hold 300ms
 	go run ./test/chaos/network --records 10000
 	go run ./test/chaos/groups --kills 10 --nodes 3 --groups 200
-	go run ./test/chaos/cluster --duration 45s
+	go run ./test/chaos/cluster --duration 45s --faults $(CI_FAULTS)
 
 soak: integration $(SOAK)
 
@@ -93,4 +96,4 @@ soak-chaos: tools
 	go run ./test/chaos/network
 	go run ./test/chaos/groups
 	go run ./test/chaos/groups --nodes 3
-	go run ./test/chaos/cluster --duration 10m --check-timing
+	go run ./test/chaos/cluster --duration 30m --check-timing
