@@ -1,6 +1,7 @@
 package node
 
 import (
+	"slices"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/leaders"
@@ -20,6 +21,9 @@ const (
 	// notifyStatusChanged announces that the sender's statusReport has changed, and that it may
 	// accept leadership again.
 	notifyStatusChanged = 4
+	// notifyRelayedLeaders is a notifyLeaders through a third node. The sending and the receiving
+	// node precede the rows, each as u32.
+	notifyRelayedLeaders = 5
 )
 
 const (
@@ -68,21 +72,22 @@ func (n *Node) sendLeaderUpdates() {
 		if needFullSync[node] {
 			rows = n.leaders.LocalRows()
 		}
-		if !n.sendRows(p.ID, rows) {
+		if !n.sendRows(p.ID, notifyLeaders, nil, rows) {
 			n.leaders.RequestFullSync(node)
 		}
 	}
 }
 
-// sendRows reports whether the peer's send queue accepted all rows.
-func (n *Node) sendRows(to transport.NodeID, rows []leaders.GroupRow) bool {
+// sendRows sends rows in messages that start with prefix, and reports whether the peer's send queue
+// accepted all of them.
+func (n *Node) sendRows(to transport.NodeID, kind uint8, prefix []byte, rows []leaders.GroupRow) bool {
 	for len(rows) > 0 {
-		var body []byte
+		body := slices.Clone(prefix)
 		for len(rows) > 0 && len(body) < gossipMessageBytes {
 			body = rows[0].AppendTo(body)
 			rows = rows[1:]
 		}
-		if !n.cluster.transport.Notify(to, notifyLeaders, body) {
+		if !n.cluster.transport.Notify(to, kind, body) {
 			return false
 		}
 	}

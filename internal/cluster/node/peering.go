@@ -118,6 +118,7 @@ func (n *Node) joinPeers() {
 	n.stopTicks = make(chan struct{})
 	n.ticking.Go(func() { n.tick(n.stopTicks) })
 	n.tasks.Go(n.gossip)
+	n.tasks.Go(n.relayRows)
 	for _, p := range n.cluster.peers {
 		n.tasks.Go(func() { n.watchPeer(p.ID) })
 	}
@@ -274,6 +275,8 @@ func (p peerHandler) Notified(from transport.NodeID, kind uint8, body []byte) {
 	case notifyDraining:
 		p.node.events.Info("peer is shutting down", "peer", from)
 		p.node.leaders.SetDraining(uint32(from), true)
+	case notifyRelayedLeaders:
+		p.node.receiveRelayedRows(body)
 	case notifyStatusChanged:
 		p.node.peers.wake(from)
 		p.node.balancer.nodeUp()
