@@ -16,6 +16,7 @@ var exceptions = []exception{
 	{"concurrency", "internal/replication/partition/producerscan.go", "concurrent callers share one scan"},
 	{"concurrency", "internal/replication/partition/replica.go", "publishes the partition's status to readers"},
 	{"concurrency", "internal/replication/partition/types.go", "any goroutine cancels a submission"},
+	{"concurrency", "internal/replication/raftgroup/budget.go", "all leaders of a node share each peer's catch-up budget"},
 	{"concurrency", "internal/replication/raftgroup/loop.go", "starts the replica's goroutine and publishes its leader"},
 	{"concurrency", "internal/replication/raftgroup/mailbox.go", "the only way into the loop, for any goroutine"},
 	{"concurrency", "internal/replication/raftgroup/maintenance.go", "the node's goroutines queue tasks for the loop"},
@@ -32,6 +33,7 @@ var exceptions = []exception{
 	{"concurrency", "internal/storage/raftlog/writer.go", "the queue between a loop and its flusher"},
 	{"concurrency", "internal/storage/seglog/log.go", "readers run concurrently with the appender"},
 	{"concurrency", "internal/storage/vfs/filelimit.go", "closes idle files while others are in use"},
+	{"concurrency", "internal/storage/vfs/readwatch.go", "any goroutine reads"},
 
 	{"maporder", "internal/base/memlimit/shares.go:Sweep", "builds a set"},
 	{"maporder", "internal/consumergroup/classic/offsets.go:Topics", "builds a set"},
