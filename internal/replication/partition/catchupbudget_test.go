@@ -110,3 +110,22 @@ func TestCatchUpClaimsAreReleased(t *testing.T) {
 	s.advance(200 * time.Millisecond)
 	s.want(t, 3, 0)
 }
+
+// Followers that get nothing while the leader's reads are slow are not starved by a bad link.
+func TestWaitingForCatchUpReadsIsNoReasonToResign(t *testing.T) {
+	s := newSharedBudget(t, 6)
+	for _, c := range s.partitions {
+		l := c.nodes[0]
+		c.lose = func(p packet) bool { return carriesEntriesTo(p, c.nodes[1]) }
+		l.submit(sequence(0), -1)
+		c.run()
+		c.lose = nil
+		l.p.ReportUnreachable(2)
+	}
+	s.advance(8 * time.Second)
+	for i, c := range s.partitions {
+		if status := c.nodes[0].p.Status(); !status.Ready || status.HighWatermark != 3 {
+			t.Errorf("partition %d: status = %+v, want a leader that waits for its followers", i, status)
+		}
+	}
+}

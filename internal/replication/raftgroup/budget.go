@@ -172,6 +172,13 @@ func (b *CatchUpBudget) endRead(now time.Time, c *claim, bytes int) {
 	b.grant(now, c.peer)
 }
 
+// reading reports whether any read for the peer of c is running.
+func (b *CatchUpBudget) reading(c *claim) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return c.peer.reads > 0
+}
+
 // extend postpones the expiry of c because its follower has made progress.
 func (b *CatchUpBudget) extend(now time.Time, c *claim) {
 	b.mu.Lock()

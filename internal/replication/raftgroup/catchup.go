@@ -273,6 +273,12 @@ func (c *Core) beginRound(now time.Time, v *peerProgress, next, stored seglog.In
 	})
 }
 
+// awaitsReads reports whether a follower's next round waits for this node's disk, in its own read or
+// behind those of other Raft groups. A wait behind rounds that the link does not deliver is not one.
+func (c *Core) awaitsReads(v *peerProgress) bool {
+	return v.claim != nil && !v.inRound && c.catchUp.budget.reading(v.claim)
+}
+
 // writesDependOn reports whether writes wait for a follower, or are rejected until it has caught
 // up.
 func (c *Core) writesDependOn(now time.Time, v *peerProgress) bool {

@@ -93,13 +93,14 @@ func (r *resignation) follower(id uint64) *followerHealth {
 }
 
 // tick updates the evidence from the follower's progress.
-func (f *followerHealth) tick(progress *peerProgress, lastIndex seglog.Index) {
+func (f *followerHealth) tick(progress *peerProgress, lastIndex seglog.Index, awaitsReads bool) {
 	if f.reportValidFor--; f.reportValidFor < 0 || progress.down {
 		f.reportValidFor = 0
 	}
 	switch {
 	case f.reportValidFor == 0 || progress.match > f.match || progress.match >= lastIndex:
 		f.starvedFor = 0
+	case awaitsReads: // nothing was sent, so its idleness says nothing about the link
 	case f.report&reportIdle != 0:
 		f.starvedFor++
 	default:
@@ -144,7 +145,8 @@ func (c *Core) findStall() (_ Stall, found bool) {
 func (c *Core) checkProgress(now time.Time) (resigned bool, err error) {
 	r := &c.resignation
 	for i := range r.followers {
-		r.followers[i].tick(c.followers.peer(r.followers[i].id), c.lastIndex)
+		v := c.followers.peer(r.followers[i].id)
+		r.followers[i].tick(v, c.lastIndex, c.awaitsReads(v))
 	}
 	if !r.started.IsZero() {
 		if !r.silent && now.Sub(r.started) >= maxProgressAge {
