@@ -32,9 +32,11 @@ type readHealth struct {
 	hung, suspect atomic.Bool
 }
 
-// conditions returns the reasons why none of this node's replicas should lead.
+// conditions returns the reasons why none of this node's replicas should lead. Draining is one, so
+// that the transfers of Drain are urgent and a peer that is backing off accepts them.
 func (n *Node) conditions() raftgroup.Conditions {
-	return raftgroup.NotReady.If(!n.ready.Load()) | raftgroup.ReadsHung.If(n.reads.suspect.Load())
+	return raftgroup.NotReady.If(!n.ready.Load()) | raftgroup.NotReady.If(n.draining.Load()) |
+		raftgroup.ReadsHung.If(n.reads.suspect.Load())
 }
 
 // ReadsHung reports whether a read from the data directory has been in flight for more than 3 s.

@@ -183,3 +183,24 @@ func TestBlackHoleMovesMetadataLeadership(t *testing.T) {
 		}
 	})
 }
+
+// A node that shuts down hands its leadership even to a replica that is backing off.
+func TestDrainOverridesBackoff(t *testing.T) {
+	t.Parallel()
+	runWorkload(t, 1, nil, func(t *testing.T, w *workload) {
+		w.produce(10, 100*time.Millisecond)
+		w.disks[0].Set(errfs.Fault{Kinds: syncs, Path: w.dir(0), Hang: true})
+		advance(2 * time.Second)
+		w.heal()
+		advance(2 * time.Second)
+		successor := w.leaderOf(0)
+		leader := w.nodes[successor]
+		w.net.isolate(w.founders[3-successor]) // only node 0 is left to take over
+		advance(3 * time.Second)
+		began := time.Now()
+		leader.Drain(t.Context())
+		if took := time.Since(began); took > 2*time.Second || leading(leader, w.topic) != 0 {
+			t.Errorf("Drain took %v and left %d leaderships, want at most 2 s and none", took, leading(leader, w.topic))
+		}
+	})
+}

@@ -87,3 +87,34 @@ func TestLeaderStaysIfOthersCouldNotCommit(t *testing.T) {
 		})
 	}
 }
+
+// The backoff from earlier faults does not slow the failover from a new one, although every replica
+// has resigned before.
+func TestBackoffDoesNotDelayLaterFailovers(t *testing.T) {
+	for name, kind := range map[string]struct {
+		fault func(c *cluster, l *clusterNode)
+		limit time.Duration
+	}{
+		"disk": {func(_ *cluster, l *clusterNode) { l.frozen = true }, 1500 * time.Millisecond},
+		"link": {func(c *cluster, l *clusterNode) { loseBatches(c, func(p packet) bool { return p.from == l.n }) }, 4 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := newCluster(t, 380, nil)
+			for round := range 8 {
+				old := c.leader()
+				kind.fault(c, old)
+				old.submit(sequence(2*round), -1)
+				before := c.clock.Now()
+				next := c.leader(old.n)
+				if took := c.clock.Now().Sub(before); took > kind.limit {
+					t.Fatalf("failover %d took %v, want at most %v", round+1, took, kind.limit)
+				}
+				old.frozen, c.lose = false, nil
+				next.stored(sequence(2 * round))
+				c.advance(11 * time.Second)
+				next.stored(sequence(2*round + 1))
+				c.advance(time.Second)
+			}
+		})
+	}
+}

@@ -27,9 +27,9 @@
 //  6. A snapshot from another replica is fully validated before Raft sees it, and becomes the state
 //     in the turn in which the log writer has installed it (install.go).
 //  7. An offline replica neither ticks nor responds. The others elect a leader among themselves.
-//  8. A leader resigns only while it makes no commit progress and a majority without it could: their
-//     disks are much faster, or they are idle for lack of its entries (resign.go). It then avoids
-//     leadership for a time that grows with each resignation. Resigning and avoiding only drop
+//  8. A leader resigns only while it makes no commit progress and a majority without it could:
+//     their disks are much faster, or they are idle for lack of its entries (resign.go). It then
+//     avoids leadership for a time that grows with each resignation (backoff.go). Both only drop
 //     messages and start elections, so no wrong judgment can lose a committed entry.
 //  9. A replica under any of the Conditions declines leadership, and as a leader transfers it to a
 //     replica that accepts it (conditions.go).

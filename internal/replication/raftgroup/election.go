@@ -73,8 +73,8 @@ func (e *election) recordStored(m *pb.Message) {
 
 // waitForVotes reports whether Raft's election timeout stands still in this tick.
 //
-// A new campaign discards the votes in flight, so fixed timeouts elect nobody if a vote takes longer
-// to store. A replica therefore waits for its own vote, and then as long again for the others.
+// A new campaign discards the votes in flight, so fixed timeouts elect nobody if a vote takes
+// longer to store. A replica therefore waits for its own vote, and as long again for the others.
 func (c *Core) waitForVotes() bool {
 	e := &c.election
 	switch {

@@ -53,6 +53,12 @@ type health struct {
 	// resignations counts the recent resignations, and resignedFor the ticks since the last one.
 	resignations uint
 	resignedFor  int
+	// stall is the reason for the last resignation. It is unresolved until another leader works,
+	// which is judged by the ticks since that leader was elected and by the applied index.
+	stall         Stall
+	unresolved    bool
+	leaderFor     int
+	appliedAtTick seglog.Index
 
 	// The backoff and attempt count of a leader's transfers because of Conditions.
 	nextTransfer time.Time
@@ -70,10 +76,6 @@ func (h *health) tick(conditions Conditions, leaderless bool) {
 	count(&h.unfitFor, conditions&replicaConditions&^Diverged != 0)
 	count(&h.startingFor, conditions&startupConditions != 0)
 	count(&h.leaderlessFor, leaderless)
-	count(&h.resignedFor, h.resignations > 0)
-	if h.resignedFor > h.backoff()+maxBackoff {
-		h.resignations = 0
-	}
 }
 
 // shouldDrop reports whether an outgoing Raft message must be dropped.
@@ -87,7 +89,7 @@ func (c *Core) shouldDrop(m *pb.Message) bool {
 	case pb.MsgHeartbeat, pb.MsgApp:
 		return c.resignation.silent
 	case pb.MsgPreVote:
-		if h.backingOff() { // it may have the longest log, and would win against slow votes
+		if h.yielding() { // it may have the longest log, and would win against slow votes
 			return h.leaderlessFor < unhealthyCampaignTicks+slowFactor*int(min(h.disk.Expected, unhealthyCampaignTicks))
 		}
 		unhealthy := h.disk.Expected >= stallTicks || c.conditions()&replicaConditions != 0
@@ -100,7 +102,9 @@ func (c *Core) shouldDrop(m *pb.Message) bool {
 // declines reports whether this replica declines a leadership transfer from a leader with the given
 // report.
 func (c *Core) declines(leader report) bool {
-	return c.conditions() != 0 || c.health.backingOff() || slowerThan(c.health.disk.Expected, leader.delay())
+	h := &c.health
+	return c.conditions() != 0 || h.yielding() || h.backingOff() && leader&reportUrgent == 0 ||
+		slowerThan(h.disk.Expected, leader.delay())
 }
 
 // declineTransfers removes each MsgTimeoutNow that this replica declines from messages. It notifies
@@ -136,6 +140,7 @@ func (c *Core) abortDeclinedTransfer(m *pb.Message) error {
 func (c *Core) checkHealth(now time.Time) error {
 	h, conditions := &c.health, c.conditions()
 	h.tick(conditions, c.leader == 0)
+	c.tickBackoff()
 	c.updateReport(conditions)
 	if c.termStart == 0 {
 		if h.disk.Blocked >= stallTicks {
@@ -187,7 +192,7 @@ func (c *Core) sendTimeoutNow(skip uint64) {
 	if best != nil {
 		c.out = append(c.out, &pb.Message{
 			Type: pb.MsgTimeoutNow.Enum(), From: new(uint64(c.id)), To: new(best.id), Term: new(uint64(c.term)),
-			Commit: c.health.report,
+			Commit: c.health.urgentReport(),
 		})
 	}
 }

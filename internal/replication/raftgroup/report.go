@@ -19,6 +19,8 @@ const (
 	reportIdle
 	// reportUnfit means that the replica would rather not lead.
 	reportUnfit
+	// reportUrgent, in MsgTimeoutNow, means that the sender cannot go on leading.
+	reportUrgent
 
 	reportDelayMask = reportPresent - 1
 )
@@ -41,7 +43,7 @@ func (c *Core) updateReport(conditions Conditions) {
 	if c.termStart == 0 && h.disk.Waited < busyTicks && (h.link == nil || !h.link.Receiving(nodeOf(uint64(c.leader)))) {
 		r |= reportIdle
 	}
-	if conditions&replicaConditions != 0 || h.backingOff() {
+	if conditions&replicaConditions != 0 || h.yielding() {
 		r |= reportUnfit
 	}
 	if h.report == nil || *h.report != uint64(r) {
@@ -51,9 +53,21 @@ func (c *Core) updateReport(conditions Conditions) {
 
 // attachReport adds this replica's report to an outgoing message of a type that carries one.
 func (c *Core) attachReport(m *pb.Message) {
-	if t := m.GetType(); t == pb.MsgHeartbeatResp || t == pb.MsgTimeoutNow {
+	switch t := m.GetType(); {
+	case t == pb.MsgTimeoutNow && (!c.resignation.started.IsZero() || c.conditions() != 0):
+		m.Commit = c.health.urgentReport()
+	case t == pb.MsgTimeoutNow || t == pb.MsgHeartbeatResp:
 		m.Commit = c.health.report
 	}
+}
+
+// urgentReport returns the replica's report with reportUrgent set.
+func (h *health) urgentReport() *uint64 {
+	r := uint64(reportUrgent)
+	if h.report != nil {
+		r |= *h.report
+	}
+	return &r
 }
 
 // recordReport stores the report in a follower's heartbeat response.

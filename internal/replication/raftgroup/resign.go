@@ -37,13 +37,8 @@ const (
 	// starvationTicks is how long a follower must be idle while it lacks entries to count as
 	// starved.
 	starvationTicks = 3 * electionTicks
-	// After resigning, a replica avoids leadership for minBackoff: 15 s. Each further resignation
-	// quadruples that up to maxBackoff, 10 minutes, until the replica has gone maxBackoff without
-	// one after its backoff ended.
-	minBackoff = 150
-	maxBackoff = 6000
-	// maxToleranceShift limits how much longer a leader that was elected during its backoff
-	// tolerates a stall.
+	// maxToleranceShift limits how much longer a leader tolerates a stall if it was elected while
+	// it yielded.
 	maxToleranceShift = 2
 )
 
@@ -116,7 +111,7 @@ func (f *followerHealth) tick(progress *peerProgress, lastIndex seglog.Index, aw
 // willing to lead. Followers that are receiving or writing are not starved, however long it takes.
 func (c *Core) findStall() (_ Stall, found bool) {
 	h, shift := &c.health, uint(0)
-	if h.backingOff() { // no other replica won the last time
+	if h.yielding() { // no other replica won the last time
 		shift = min(h.resignations, maxToleranceShift)
 	}
 	faster, starved, ahead, willing := 0, 0, false, false
@@ -165,7 +160,7 @@ func (c *Core) checkProgress(now time.Time) (resigned bool, err error) {
 func (c *Core) resign(now time.Time, stall Stall) error {
 	h, r := &c.health, &c.resignation
 	h.resignations++
-	h.resignedFor = 0
+	h.resignedFor, h.stall, h.unresolved = 0, stall, true
 	r.started = now
 	c.logger.Warn("leader makes no progress; giving up leadership", "reason", stall.String(),
 		"backoff", time.Duration(h.backoff())*tickInterval)
@@ -196,14 +191,3 @@ func (c *Core) lagsBehind(id uint64) bool {
 	f := c.resignation.follower(id)
 	return f != nil && (f.starvedFor >= electionTicks || slowerThan(f.report.delay(), c.health.disk.Expected))
 }
-
-// backoff returns for how many ticks the replica avoids leadership after its last resignation.
-func (h *health) backoff() int {
-	if h.resignations == 0 {
-		return 0
-	}
-	return min(minBackoff<<(2*min(h.resignations-1, 3)), maxBackoff)
-}
-
-// backingOff reports whether the replica avoids leadership because it has resigned.
-func (h *health) backingOff() bool { return h.resignedFor < h.backoff() }

@@ -25,7 +25,7 @@ func (c *Core) observe(ready raft.Ready) {
 	if soft == nil {
 		return
 	}
-	c.leader = seglog.ReplicaID(soft.Lead)
+	c.leader, c.health.leaderFor = seglog.ReplicaID(soft.Lead), 0
 	if c.leader != 0 {
 		c.election.reset()
 	}
