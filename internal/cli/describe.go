@@ -18,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/cli/escape"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
 // DescribeTopicsOptions configures DescribeTopics.
@@ -50,6 +51,9 @@ type describedPartition struct {
 	Begin     *int64  `json:"begin_offset"`
 	End       *int64  `json:"end_offset"`
 	Bytes     *int64  `json:"bytes"` // size of the leader's log
+	// replicas whose node is down or that are out of service; replicas with corrupt data
+	Offline []int32 `json:"offline_replicas"`
+	Corrupt []int32 `json:"corrupt_replicas"`
 }
 
 // DescribeTopics prints the current state of topics and their partitions. A partition without a
@@ -129,6 +133,8 @@ func (c *connection) describe(ctx context.Context, env Env, details []kadm.Topic
 	var configs results[string, map[string]string]
 	var wg sync.WaitGroup
 	wg.Go(func() { configs = c.nonDefaultConfigs(ctx, byTopic(selected).Topics()) })
+	var corrupt results[string, map[int32][]int32]
+	wg.Go(func() { corrupt = c.corruptReplicas(ctx, byTopic(selected).Topics()) })
 	l := c.leaders(env, details...)
 	l.skipLeaderless = true
 	begins, ends, sizes := l.offsets(ctx, selected, logStart), l.offsets(ctx, selected, logEnd), l.sizes(ctx, selected)
@@ -146,6 +152,7 @@ func (c *connection) describe(ctx context.Context, env Env, details []kadm.Topic
 		p := describedPartition{
 			Partition: at.partition, Replicas: detail.Replicas, InSync: inSync(detail),
 			Begin: begins.known(at), End: ends.known(at), Bytes: sizes.known(at),
+			Offline: append([]int32{}, detail.OfflineReplicas...), Corrupt: corrupt[at.topic].value[at.partition],
 		}
 		if leader := l.of(at); leader < 0 {
 			leaderless++
@@ -206,6 +213,37 @@ func (c *connection) nonDefaultConfigs(ctx context.Context, topics []string) res
 	})
 }
 
+// corruptReplicas returns the nodes with a corrupt replica, by topic and partition. They are nil if
+// the broker does not report them.
+func (c *connection) corruptReplicas(ctx context.Context, topics []string) results[string, map[int32][]int32] {
+	pages := topicPages
+	pages.timeout = optionalTimeout
+	return askInPages(ctx, pages, topics, nameBytes, func(ctx context.Context, page []string) (results[string, map[int32][]int32], error) {
+		resp, err := hedged(ctx, func(ctx context.Context) (*kmsg.MetadataResponse, error) {
+			req := kmsg.NewPtrMetadataRequest()
+			for _, name := range page {
+				req.Topics = append(req.Topics, kmsg.MetadataRequestTopic{Topic: &name})
+			}
+			wire.RequestCorruptReplicas(req)
+			return req.RequestWith(ctx, c.client)
+		})
+		if err != nil {
+			return nil, err
+		}
+		got := make(results[string, map[int32][]int32], len(page))
+		for _, topic := range resp.Topics {
+			nodes := make(map[int32][]int32, len(topic.Partitions))
+			for i := range topic.Partitions {
+				nodes[topic.Partitions[i].Partition] = wire.CorruptReplicas(&topic.Partitions[i])
+			}
+			if topic.Topic != nil {
+				got[*topic.Topic] = result[map[int32][]int32]{value: nodes}
+			}
+		}
+		return got, nil
+	})
+}
+
 func printDescribedTopics(w io.Writer, list []describedTopic, asJSON bool) error {
 	if asJSON {
 		return PrintJSON(w, list...)
@@ -228,8 +266,25 @@ func printDescribedTopics(w io.Writer, list []describedTopic, asJSON bool) error
 			rows.add(p.Partition, numberOr(p.Leader, "none"), formatNodes(p.Replicas), cmp.Or(formatNodes(p.InSync), "?"), numberOr(p.Begin, "?"), numberOr(p.End, "?"), size)
 		}
 		_ = rows.print(out)
+		for _, p := range t.Partitions {
+			printCorruptReplicas(out, p)
+		}
 	}
 	return out.Flush()
+}
+
+// printCorruptReplicas prints a line for each corrupt replica of a partition.
+func printCorruptReplicas(out *bufio.Writer, p describedPartition) {
+	for _, node := range p.Corrupt {
+		effect := "; it leads only if no other replica can"
+		switch {
+		case slices.Contains(p.Offline, node):
+			effect = " and offline"
+		case len(p.Replicas) == 1:
+			effect = "; its intact records are served"
+		}
+		_ = escape.Linef(out, "partition %d: the replica on node %d is corrupt%s", p.Partition, node, effect)
+	}
 }
 
 // formatNodes formats node IDs as a comma-separated list.

@@ -97,6 +97,7 @@ var (
 
 	replicas         = gauge("oncemq_replicas", "Partition replicas on this node.")
 	replicasOffline  = gauge("oncemq_replicas_offline", "Replicas on this node that are offline because of corruption or a lack of space.")
+	replicasCorrupt  = gauge("oncemq_replicas_corrupt", "Replicas on this node with corrupt or unreadable data, whether they are offline or still follow. The metadata group counts too.")
 	replicasDiverged = gauge("oncemq_replicas_diverged", "Replicas on this node whose producer state differs from the leader's.")
 	leading          = gauge("oncemq_partitions_led", "Partitions that this node leads.")
 	underReplicated  = gauge("oncemq_partitions_under_replicated", "Partitions that this node leads and that have a replica outside the ISR.")
@@ -116,7 +117,7 @@ var nodeMetrics = []metric{
 	resignations, flushDelay, stalledConnections,
 	readsHung, metadataCurrent, clockSkew, settingsDiffer,
 	catchUpReplicas, catchUpRead, catchUpStalls, catchUpCutoffs,
-	replicas, replicasOffline, replicasDiverged, leading, underReplicated, leaderless, unlisted,
+	replicas, replicasOffline, replicasCorrupt, replicasDiverged, leading, underReplicated, leaderless, unlisted,
 	brokers, partitions, currentOffset, oldestOffset, inSync, partitionUnderReplicated,
 }
 
@@ -182,6 +183,7 @@ func (c nodeCollector) Collect(to chan<- prometheus.Metric) {
 	}
 	s.put(replicas, t.replicas)
 	s.put(replicasOffline, t.offline)
+	s.put(replicasCorrupt, int64(v.CorruptReplicas))
 	s.put(replicasDiverged, t.diverged)
 	s.put(leading, t.led)
 	s.put(underReplicated, t.underReplicated)

@@ -3,7 +3,8 @@
 //
 // A Table is fed by the node's own replicas (ApplyLocal) and by the rows that peers send about the
 // Raft groups that they lead (ParseRows, ApplyRemote). The package does no I/O: the node waits on
-// Pending, encodes the result of TakeUnsent and sends it.
+// Pending, encodes the result of TakeUnsent and sends it. Each node also reports which of its own
+// replicas are corrupt or offline (SetFaults).
 //
 // Invariants:
 //

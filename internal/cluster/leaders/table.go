@@ -20,6 +20,9 @@ type Leadership struct {
 	InSync []int32
 	// Ready reports whether there is a Leader.
 	Ready bool
+	// Offline and Corrupt are the running nodes that report their replica as such, in assignment
+	// order. A corrupt replica that is not offline follows and votes.
+	Offline, Corrupt []int32
 }
 
 // metadataGroup is the Raft group of the cluster metadata, which has no row.
@@ -43,6 +46,7 @@ type Table struct {
 	pending      chan struct{}               // capacity 1: there are rows to send
 	// draining are the nodes that have announced their shutdown.
 	draining map[uint32]bool
+	faults   map[uint32]Faults // by node, including this one; no empty values
 }
 
 // Row is the known leadership of one Raft group.
@@ -66,6 +70,7 @@ func New(self uint32) *Table {
 		needFullSync: make(map[uint32]bool),
 		pending:      make(chan struct{}, 1),
 		draining:     make(map[uint32]bool),
+		faults:       make(map[uint32]Faults),
 	}
 }
 
@@ -122,11 +127,12 @@ func (r Row) supersedes(known Row, from uint32) bool {
 	return known.Leader == 0 && r.Leader != 0
 }
 
-// NodeDown marks the partitions led by a node as leaderless. If the node was only partitioned,
-// it resends its rows when it reconnects.
+// NodeDown marks the partitions led by a node as leaderless, and drops its faults. If the node was
+// only partitioned, it resends both when it reconnects.
 func (t *Table) NodeDown(node uint32) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	delete(t.faults, node)
 	for g, r := range t.rows {
 		if r.Ready && nodeOf(r.Leader) == node {
 			r.Ready = false
@@ -245,17 +251,14 @@ func (t *Table) Changed() <-chan struct{} {
 	return t.changed
 }
 
-func (t *Table) row(g seglog.GroupID) Row {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.rows[g]
-}
-
 // Leadership returns the leader and ISR of a partition, as the local replica or the leader last
 // reported them.
 func (t *Table) Leadership(p *metadata.Partition) Leadership {
-	r := t.row(seglog.GroupID(p.Group))
+	t.mu.Lock()
+	r := t.rows[seglog.GroupID(p.Group)]
 	known := Leadership{Leader: -1, Epoch: int32(min(max(r.Term, 1), maxTerm)), InSync: p.Replicas}
+	known.Offline, known.Corrupt = t.faultyLocked(p, Offline), t.faultyLocked(p, Corrupt)
+	t.mu.Unlock()
 	// Never send clients to a node without a replica, whatever it claims.
 	if leader := int32(nodeOf(r.Leader)); r.Ready && slices.Contains(p.Replicas, leader) {
 		known.Leader, known.Ready = leader, true

@@ -18,6 +18,9 @@ const (
 	notifyDraining = 2
 	// notifyRaftMessage carries a message of the metadata group through a third node; see relay.go.
 	notifyRaftMessage = 3
+	// notifyFaults carries all of the sender's corrupt and offline replicas, as leaders.Faults
+	// encodes them.
+	notifyFaults = 12
 	// notifyStatusChanged announces that the sender's statusReport has changed, and that it may
 	// accept leadership again.
 	notifyStatusChanged = 4

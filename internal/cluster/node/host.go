@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/leaders"
-	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -17,6 +16,7 @@ type host struct {
 	group     seglog.GroupID
 	logger    *slog.Logger // has the topic and partition as attributes
 	leaderLog *replicaLog  // nil in a single-voter group
+	replica   *suspect     // for Node.faults; nil in the metadata group
 
 	mu     sync.Mutex
 	logged map[string]bool // corruption errors already logged; at most maxCorruptionLogs
@@ -25,7 +25,7 @@ type host struct {
 // maxCorruptionLogs is the number of distinct corruption errors that are logged for one partition.
 const maxCorruptionLogs = 100
 
-func (n *Node) newHost(group seglog.GroupID, logger *slog.Logger, leaderLog *replicaLog) partition.Host {
+func (n *Node) newHost(group seglog.GroupID, logger *slog.Logger, leaderLog *replicaLog) *host {
 	return &host{node: n, group: group, logger: logger, leaderLog: leaderLog}
 }
 
@@ -82,6 +82,9 @@ func (h *host) ProducersRemoved(n int, evicted bool) {
 
 // ReportCorruption logs each distinct error once, however often clients fetch the corrupt records.
 func (h *host) ReportCorruption(err error) {
+	if h.replica != nil && !h.node.faults.has(h.group) { // it may be going offline
+		h.node.faults.add(*h.replica)
+	}
 	text := err.Error()
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -124,6 +124,7 @@ type Node struct {
 	cluster               cluster
 	members               memberSet
 	leaders               *leaders.Table
+	faults                faultTracker
 	balancer              balancer
 	refreshes             refreshes
 	lease                 lease
@@ -221,6 +222,7 @@ func (n *Node) open(ctx context.Context) error {
 	}
 	n.space.EnableReserve()
 	n.tasks.Go(n.runRescue)
+	n.startFaultTasks()
 	if err := n.openPartitions(ctx); err != nil {
 		return err
 	}
@@ -265,6 +267,7 @@ func (n *Node) initPartitions() {
 	n.leaders = leaders.New(n.state.Node().Node)
 	n.leaderLog.init(n.NodeID(), n.Up)
 	n.balancer.init()
+	n.faults.init()
 	n.placer.init(n.NodeID(), &n.partitionLimit)
 }
 

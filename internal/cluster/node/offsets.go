@@ -6,7 +6,6 @@ import (
 	"strconv"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/replication/partition"
 )
 
 // offsetsMessageBytes is max.message.bytes of __consumer_offsets. One record holds all members of a
@@ -64,10 +63,7 @@ func (n *Node) OffsetsBatchLimit() int {
 }
 
 // offsetsHost is the host of a replica of __consumer_offsets.
-type offsetsHost struct {
-	partition.Host
-	node *Node
-}
+type offsetsHost struct{ *host }
 
 // DiskFull implements partition.Host.
 func (h offsetsHost) DiskFull() bool { return h.node.OffsetsHeadroom() <= 0 }

@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -19,6 +18,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // runPlacer opens and closes queued replicas until the node is closed.
@@ -125,13 +125,14 @@ func (n *Node) fillSlot(s *slot, j job, logger *slog.Logger) (*partition.Replica
 	}
 	recorded, _ := n.state.Group(seglog.GroupID(j.topic.topic.Partitions[j.partition].Group))
 	s.replica.Store(partition.OpenOffline(batch.Term(recorded.Term), err))
+	n.faults.add(suspect{id: n.partitionConfig(j.topic.topic, j.partition).Identity, logger: logger})
 	return nil, nil
 }
 
-// isUnreadable reports whether a read failed with EIO, which is corruption that the disk detected.
+// isUnreadable reports whether a read failed because of corruption that the disk detected.
 func isUnreadable(err error) bool {
 	bad, ok := errors.AsType[*fs.PathError](err)
-	return ok && bad.Op == "read" && errors.Is(bad, syscall.EIO)
+	return ok && bad.Op == "read" && vfs.IsUnreadable(bad)
 }
 
 func (n *Node) openPartition(j job, settings *partition.Settings, logger *slog.Logger) (*partition.Replica, error) {
@@ -153,9 +154,11 @@ func (n *Node) openPartition(j job, settings *partition.Settings, logger *slog.L
 		p, ok := n.Partition(t.ID, j.partition)
 		return ok && p.Status().Offline == nil
 	})
-	host := n.newHost(cfg.Identity.Group, logger, leaderLog)
+	base := n.newHost(cfg.Identity.Group, logger, leaderLog)
+	base.replica = &suspect{cfg.Identity, log.Segments(), logger}
+	var host partition.Host = base
 	if t.Name == metadata.OffsetsTopic {
-		host = offsetsHost{host, n}
+		host = offsetsHost{base}
 	}
 	p, err := partition.Open(cfg.Identity.Replica, n.replicaConfig(log, nodes, events), host, settings)
 	if err != nil {
@@ -185,6 +188,7 @@ func (n *Node) openGroup(cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log,
 		return nil, err
 	}
 	logRecovery(cfg, log, report, logger)
+	n.faults.watch(suspect{cfg.Identity, log.Segments(), logger})
 	return log, nil
 }
 

@@ -248,6 +248,7 @@ func (p peerHandler) SnapshotSent(group seglog.GroupID, to seglog.ReplicaID, ok 
 // Up implements transport.Handler.
 func (p peerHandler) Up(node transport.NodeID) {
 	p.node.leaders.RequestFullSync(uint32(node))
+	p.node.faults.peerUp(node)
 	p.node.balancer.nodeUp()
 	p.node.peers.wake(node)
 }
@@ -280,6 +281,8 @@ func (p peerHandler) Notified(from transport.NodeID, kind uint8, body []byte) {
 	case notifyStatusChanged:
 		p.node.peers.wake(from)
 		p.node.balancer.nodeUp()
+	case notifyFaults:
+		p.node.receiveFaults(uint32(from), body)
 	case notifyRaftMessage:
 		p.node.receiveRelayed(body)
 	}

@@ -37,6 +37,8 @@ type Stats struct {
 	CatchUp raftgroup.CatchUpStats
 	// MetadataCurrent is the result of Node.MetadataCurrent.
 	MetadataCurrent bool
+	// CorruptReplicas is the number of local replicas with corrupt or unreadable data.
+	CorruptReplicas int
 	// Drift has this node and the peers that have reported their clocks and settings recently.
 	Drift []Drift
 }
@@ -55,6 +57,7 @@ func (n *Node) Stats() Stats {
 	if n.cluster.multiNode() {
 		v.StalledConnections = n.cluster.transport.StalledConnections()
 	}
+	v.CorruptReplicas = n.faults.corrupt()
 	if free, size, err := n.Space(); err == nil {
 		v.DiskFree, v.DiskSize = free, size
 	}

@@ -82,6 +82,8 @@ func (n *Node) requestTransfer(ctx context.Context, t *metadata.Topic, partition
 		return fmt.Errorf("%w: %s/%d", ErrNoLeader, t.Name, partition)
 	case known.Leader == to:
 		return nil
+	case slices.Contains(known.Corrupt, to):
+		return fmt.Errorf("%w: %s/%d, the replica on node %d is corrupt", ErrPreferredNotAvailable, t.Name, partition, to)
 	case !slices.Contains(known.InSync, to):
 		return fmt.Errorf("%w: %s/%d, node %d", ErrPreferredNotAvailable, t.Name, partition, to)
 	}
@@ -223,7 +225,7 @@ func (n *Node) balanceTransfers() []plannedTransfer {
 		for _, i := range t.local {
 			p := t.topic.Partitions[i]
 			to := p.Replicas[0]
-			if to == n.NodeID() {
+			if to == n.NodeID() || n.leaders.Fault(uint32(to), seglog.GroupID(p.Group)) != 0 {
 				continue
 			}
 			group := seglog.GroupID(p.Group)
@@ -268,8 +270,9 @@ func (n *Node) Drain(ctx context.Context) {
 // be connected but stalled.
 func (n *Node) drainTransfers(round int) []plannedTransfer {
 	var list []plannedTransfer
-	add := func(r raftgroup.Member, order []int32) {
-		candidates := n.transferees(r.Leadership())
+	add := func(g seglog.GroupID, r raftgroup.Member, order []int32) {
+		faulty := func(node int32) bool { return n.leaders.Fault(uint32(node), g) != 0 }
+		candidates := slices.DeleteFunc(n.transferees(r.Leadership()), faulty)
 		if len(candidates) == 0 {
 			return
 		}
@@ -280,10 +283,10 @@ func (n *Node) drainTransfers(round int) []plannedTransfer {
 		for _, i := range t.local {
 			p := t.topic.Partitions[i]
 			if r, ok := n.members.get(seglog.GroupID(p.Group)); ok {
-				add(r, p.Replicas)
+				add(seglog.GroupID(p.Group), r, p.Replicas)
 			}
 		}
 	}
-	add(n.metadata, n.metadataVoters())
+	add(metadataGroup, n.metadata, n.metadataVoters())
 	return list
 }

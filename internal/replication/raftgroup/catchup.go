@@ -75,6 +75,7 @@ type round struct {
 	bytes    int
 	final    bool
 	err      error
+	failedAt seglog.Index // the entry that err is about
 }
 
 func (l *Loop[S]) newCatchUp(budget *CatchUpBudget, spawn func(func())) catchUp {
@@ -306,6 +307,9 @@ func readRound(log *raftlog.Log, next, last seglog.Index, limit int) *round {
 		return r
 	}
 	term, err := log.Term(uint64(next - 1))
+	if err != nil && !errors.Is(err, raft.ErrCompacted) {
+		return &round{err: err, failedAt: next - 1}
+	}
 	for err == nil && next <= last && r.bytes < limit && len(r.messages) < maxInflight {
 		var entries []*pb.Entry
 		if entries, err = log.ReadEntries(next, last+1, min(limit-r.bytes, maxMessageBytes)); err != nil {
@@ -320,7 +324,7 @@ func readRound(log *raftlog.Log, next, last seglog.Index, limit int) *round {
 		next, term = next+seglog.Index(len(entries)), entries[len(entries)-1].GetTerm()
 	}
 	if r.final = next > last; !errors.Is(err, raft.ErrCompacted) { // the next round is a snapshot
-		r.err = err
+		r.err, r.failedAt = err, next
 	}
 	return r
 }
@@ -328,6 +332,9 @@ func readRound(log *raftlog.Log, next, last seglog.Index, limit int) *round {
 // sendRound sends the round that was read for a follower.
 func (c *Core) sendRound(now time.Time, v *peerProgress) error {
 	r := v.read
+	if c.othersHave(r.failedAt, r.err) { // send what precedes the entry, and back off
+		r.err, v.losses, v.lostAt = nil, v.losses+1, now
+	}
 	if v.read = nil; r.err != nil || len(r.messages) == 0 {
 		c.releaseClaim(now, v)
 		return r.err

@@ -43,6 +43,8 @@
 //     and the leader then accepts no more. It never takes back an acknowledgment: it refuses
 //     entries before Raft sees them, and deletes only applied segments that a durable snapshot
 //     replaces and that lie below a log start offset that its leader has applied (space.go).
+//  13. A leader that cannot read a committed entry for a follower stays online, under the condition
+//     Corrupt (corruption.go).
 //
 // A single-voter group never ticks. It campaigns once at startup, confirms its own leadership and
 // waits only for its own disk. A multi-voter group gets a tick from the node every 100 ms. Besides

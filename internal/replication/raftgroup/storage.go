@@ -52,6 +52,10 @@ func (s *storage) Entries(lo, hi, maxSize uint64) ([]*pb.Entry, error) {
 		return nil, nil
 	}
 	entries, err := s.ReadEntries(seglog.Index(lo), seglog.Index(hi), int(min(maxSize, maxMessageBytes)))
+	if s.core.othersHave(seglog.Index(lo), err) {
+		s.core.leaveToCatchUp(seglog.Index(lo))
+		return nil, nil
+	}
 	return entries, s.record(err)
 }
 

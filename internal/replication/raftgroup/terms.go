@@ -20,6 +20,8 @@ type storedTerms struct {
 	runs    []raftlog.TermRun // oldest first
 	loading bool
 	err     error // of the last load
+	// retryAt is the earliest time of a load after one that found corruption.
+	retryAt time.Time
 }
 
 func (t *storedTerms) add(run raftlog.TermRun) {
@@ -51,20 +53,23 @@ func (c *Core) knownTerm(i seglog.Index) (term uint64, ok bool) {
 // there after the next heartbeat. It returns the error of an earlier load.
 func (c *Core) loadTerm(i seglog.Index) error {
 	t := &c.followers.terms
-	if _, known := c.knownTerm(i); known || t.loading || t.err != nil {
+	if _, known := c.knownTerm(i); known || t.loading || t.err != nil || c.now.Before(t.retryAt) {
 		return t.err
 	}
 	t.loading = true
 	log, term := c.log, c.term
 	c.catchUp.background(func() task {
 		run, err := log.ReadTermRun(i)
-		return func(time.Time) {
+		return func(now time.Time) {
 			if c.term != term {
 				return
 			}
-			if t.loading = false; err == nil {
+			switch t.loading = false; {
+			case err == nil:
 				t.add(run)
-			} else if !errors.Is(err, raft.ErrCompacted) {
+			case c.othersHave(i, err):
+				t.retryAt = now.Add(maxUrgentLossBackoff)
+			case !errors.Is(err, raft.ErrCompacted):
 				t.err = err
 			}
 		}

@@ -2,10 +2,12 @@ package admin
 
 import (
 	"context"
+	"slices"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -17,7 +19,12 @@ import (
 func (h *Handler) Metadata(c *request.Call, req *kmsg.MetadataRequest) error {
 	listRows := h.metadataRows(c, req)
 	brokers := h.Node.Brokers()
-	return c.Reply(metadataSize(brokers, listRows()), func() kmsg.Response {
+	withCorrupt := wire.RequestsCorruptReplicas(req)
+	size := metadataSize(brokers, listRows())
+	if withCorrupt {
+		size += corruptReplicasSize(listRows())
+	}
+	return c.Reply(size, func() kmsg.Response {
 		resp := kmsg.NewPtrMetadataResponse()
 		clusterID := h.Node.ClusterID()
 		// any node accepts controller requests
@@ -29,6 +36,9 @@ func (h *Handler) Metadata(c *request.Call, req *kmsg.MetadataRequest) error {
 		resp.Topics = make([]kmsg.MetadataResponseTopic, len(rows))
 		for i, row := range rows {
 			resp.Topics[i] = h.describeTopic(row)
+			if withCorrupt {
+				h.addCorruptReplicas(row.topic, resp.Topics[i].Partitions)
+			}
 			// As in Kafka, a missing topic has them too, unless it was requested by ID.
 			if req.IncludeTopicAuthorizedOperations && (row.topic != nil || row.id == [16]byte{} && row.name != nil) {
 				resp.Topics[i].AuthorizedOperations = request.TopicOperations
@@ -76,6 +86,23 @@ func metadataSize(brokers []metadata.Broker, rows []metadataRow) int {
 		}
 	}
 	return size
+}
+
+// corruptReplicasSize returns an upper bound on what addCorruptReplicas adds to the response.
+func corruptReplicasSize(rows []metadataRow) (size int) {
+	for _, row := range rows {
+		for i := 0; row.topic != nil && i < len(row.topic.Partitions); i++ {
+			size += wire.CorruptReplicasBytes + 4*len(row.topic.Partitions[i].Replicas)
+		}
+	}
+	return size
+}
+
+// addCorruptReplicas attaches the corrupt replicas to the response rows of a topic's partitions.
+func (h *Handler) addCorruptReplicas(topic *metadata.Topic, partitions []kmsg.MetadataResponseTopicPartition) {
+	for i := range partitions {
+		wire.SetCorruptReplicas(&partitions[i], h.Node.Leadership(topic, partitions[i].Partition).Corrupt)
+	}
 }
 
 // metadataRows resolves the requested topics, auto-creating them if allowed. It returns a function,
@@ -210,7 +237,8 @@ func (h *Handler) describePartition(topic *metadata.Topic, index int32) kmsg.Met
 	}
 	here, ok := h.Node.Partition(topic.ID, index)
 	for _, node := range p.Replicas {
-		if node != p.Leader && !h.Node.Up(node) || ok && node == h.Node.NodeID() && here.Status().Offline != nil {
+		if node != p.Leader && (!h.Node.Up(node) || slices.Contains(known.Offline, node)) ||
+			ok && node == h.Node.NodeID() && here.Status().Offline != nil {
 			p.OfflineReplicas = append(p.OfflineReplicas, node)
 		}
 	}

@@ -49,6 +49,9 @@ type Leadership struct {
 	InSync []int32
 	// Ready reports whether there is a Leader.
 	Ready bool
+	// Offline and Corrupt are the running nodes that report their replica as such, in assignment
+	// order. A corrupt replica that is not offline follows and votes.
+	Offline, Corrupt []int32
 }
 
 // NewTopic describes a topic to create.

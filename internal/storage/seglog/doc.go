@@ -33,6 +33,9 @@
 //	(L10) Corrupt data is never deleted. Open rejects it. DiscardCorrupt, and truncation after a
 //	      machine crash, make a quarantine file durable before they shorten the log. Only a
 //	      single partial entry is truncated without one if the disk has no space for it.
+//	(L11) A read that finds corruption, or cannot read, marks its segment as corrupt. The mark ends
+//	      only when the segment leaves the log or all of it is verified, by Open or VerifyCorrupt.
+//	      SaveCorrupt carries the marks across a restart. They never keep a read from being tried.
 //
 // The appender assumes (L1) and (L2) for stored data and checks them for new entries. Open verifies
 // (L1) to (L4) for everything from OpenOptions.From on. Every read verifies what it returns,

@@ -151,18 +151,21 @@ func limitBytes(records []record, maxBytes int64) []record {
 }
 
 // entriesAt reads and verifies the entries of adjacent records with one read. The first has index
-// from.
+// from. It returns the valid entries before corruption without an error.
 func (s *segment) entriesAt(records []record, from Index) ([]Entry, error) {
 	start := int64(records[0].position)
 	b := make([]byte, records[len(records)-1].end()-start)
-	if err := readFull(s.file, b, start); err != nil {
-		return nil, fmt.Errorf("read %s: %w", s.name, err)
-	}
+	n, unreadable := s.readPrefix(b, start)
 	entries := make([]Entry, 0, len(records))
 	for i, r := range records {
 		at := int64(r.position) - start
-		e, err := s.parseAt(b[at:at+int64(r.length):at+int64(r.length)], r, from+Index(i))
-		if err != nil {
+		e, err := Entry{}, unreadable
+		if end := at + int64(r.length); end <= int64(n) {
+			e, err = s.parseAt(b[at:end:end], r, from+Index(i))
+		}
+		if err != nil && i > 0 {
+			break // the next read starts at the corruption
+		} else if err != nil {
 			return nil, err
 		}
 		entries = append(entries, e)

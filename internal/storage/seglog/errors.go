@@ -3,6 +3,10 @@ package seglog
 import (
 	"errors"
 	"fmt"
+	"io"
+	"io/fs"
+
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 var (
@@ -18,15 +22,30 @@ var (
 // errSegmentRemoved means that a segment left the log during a read.
 var errSegmentRemoved = fmt.Errorf("segment removed during read: %w", ErrOutOfRange)
 
-// CorruptionError reports that stored data differs from what was written. No segment was changed.
+// CorruptionError reports that stored data differs from what was written, or that an open log cannot
+// read it. No segment was changed.
 type CorruptionError struct {
 	File     string
 	Position int64 // byte at which the corruption starts
 	Detail   string
+	cause    error // of a failed read, or nil
 }
 
 func (e *CorruptionError) Error() string {
 	return fmt.Sprintf("%s is corrupt at byte %d: %s", e.File, e.Position, e.Detail)
+}
+
+// Unwrap returns the error of the file system if the data is unreadable, and otherwise nil.
+func (e *CorruptionError) Unwrap() error { return e.cause }
+
+// readFailure returns the error for a failed read of the segment or its index. It is a
+// *CorruptionError if the data is lost, and not if the process lacks a resource or has closed the
+// file.
+func (s *segment) readFailure(position int64, err error) error {
+	if vfs.IsUnreadable(err) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, fs.ErrNotExist) {
+		return &CorruptionError{File: s.name, Position: position, Detail: fmt.Sprintf("unreadable: %v", err), cause: err}
+	}
+	return fmt.Errorf("read %s: %w", s.name, err)
 }
 
 // FormatError reports a file written by a newer version that this one cannot read. Nothing was

@@ -26,6 +26,11 @@ type Log struct {
 	failed   error // an ErrSync that blocks all further writes (L8)
 	closed   bool
 
+	marks        map[Index]mark // the corrupt segments, by first index (L11)
+	marksUnsaved bool           // the corruption marker differs from marks
+	marksChanged func()         // see OnCorruptionChange
+	corrupt      atomic.Bool    // marks is not empty; read without mu
+
 	removal iolock.Mutex // taken before mu; serializes segment removal, index rebuilds and Close
 	dropped []*segment   // detached and closed segments whose files still exist, oldest first
 
@@ -74,7 +79,7 @@ func Create(cfg Config, first Index, previous batch.Term, firstOffset batch.Offs
 	if err := s.create(cfg); err != nil {
 		return nil, fmt.Errorf("create log %s: %w", cfg.Dir, errors.Join(err, s.close()))
 	}
-	return &Log{cfg: cfg, segments: []*segment{s}}, nil
+	return &Log{cfg: cfg, segments: []*segment{s}, marks: map[Index]mark{}}, nil
 }
 
 // Append writes entries at the end of the log and publishes them to readers; Sync makes them

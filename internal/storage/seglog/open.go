@@ -79,7 +79,11 @@ func Open(cfg Config, opt OpenOptions) (*Log, Report, error) {
 	if err != nil {
 		return nil, r.report, fmt.Errorf("open log %s: %w", cfg.Dir, errors.Join(err, r.close()))
 	}
-	return &Log{cfg: cfg, segments: r.segments}, r.report, nil
+	l := &Log{cfg: cfg, segments: r.segments, marks: map[Index]mark{}}
+	if r.hasMarker {
+		l.loadMarks(r.segments[:r.firstScanned])
+	}
+	return l, r.report, nil
 }
 
 // recovery is the state of one Open or Inspect.
@@ -95,6 +99,7 @@ type recovery struct {
 	firstScanned int      // number of the first segment to scan
 	incomplete   *segment // the newest segment, if its header is incomplete
 	leftover     []string // names of orphaned files
+	hasMarker    bool     // there is a corruption marker
 
 	badHeaders   map[Index]*CorruptionError // segments with a bad header, which Inspect skips
 	invalidIndex map[Index]bool             // segments whose index file disagrees with them
@@ -136,6 +141,7 @@ func (r *recovery) list() error {
 		return fmt.Errorf("list directory: %w", err)
 	}
 	r.invalidIndex, r.badHeaders = map[Index]bool{}, map[Index]*CorruptionError{}
+	r.hasMarker = slices.Contains(names, markerName)
 	exists := map[Index]bool{}
 	for _, name := range names {
 		isLog := strings.HasSuffix(name, logSuffix)

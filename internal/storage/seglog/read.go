@@ -2,6 +2,7 @@ package seglog
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"sort"
@@ -69,7 +70,7 @@ func (v view) each(k, n int, yield func(record) bool) error {
 // corrupted since Open or Append, so records that point outside the segment are rejected.
 func (s *segment) readRecords(n int, dst []record) error {
 	if err := readRecords(s.idx, n, dst); err != nil {
-		return fmt.Errorf("read index of %s: %w", s.name, err)
+		return s.readFailure(0, err)
 	}
 	for i, r := range dst {
 		if r.position < headerSize || r.length < frameHeaderSize || r.end() > s.tail.position {
@@ -216,7 +217,7 @@ func (s *segment) headerAt(r record, i Index) (batch.Header, error) {
 	var buf [batch.HeaderSize]byte
 	b := buf[:min(len(buf), int(r.length))]
 	if err := readFull(s.file, b, int64(r.position)); err != nil {
-		return batch.Header{}, fmt.Errorf("read %s: %w", s.name, err)
+		return batch.Header{}, s.readFailure(int64(r.position), err)
 	}
 	h, _ := batch.ParseHeader(b)
 	return h, s.withPosition(int64(r.position), r.checkHeader(b, i))
@@ -420,18 +421,24 @@ func (l *Log) read(dst []byte, ranges []Range) ([]byte, error) {
 	for _, r := range ranges {
 		out = slices.Grow(out, r.Length)
 		b := out[len(out) : len(out)+r.Length]
-		if err := readFull(r.segment.file, b, r.Position); err != nil {
-			return dst, fmt.Errorf("read offset %d from %s: %w", r.first, r.segment.name, l.checkRemoved(err, r.segment))
-		}
-		complete, err := r.check(b)
+		complete, err := r.readInto(b)
 		out = out[:len(out)+complete]
-		if err != nil && len(out) > len(dst) {
+		err = l.checkRemoved(err, r.segment)
+		if _, corrupt := errors.AsType[*CorruptionError](err); corrupt && len(out) > len(dst) {
 			break // the next read starts at the corruption
 		} else if err != nil {
-			return dst, fmt.Errorf("read offset %d: %w", r.first, l.checkRemoved(err, r.segment))
+			return dst, fmt.Errorf("read offset %d: %w", r.first, err)
 		}
 	}
 	return out, nil
+}
+
+// readInto reads the range into b, which has its length, and returns the length of the valid
+// prefix.
+func (r Range) readInto(b []byte) (complete int, err error) {
+	n, err := r.segment.readPrefix(b, r.Position)
+	complete, bad := r.check(b[:n])
+	return complete, cmp.Or(err, bad)
 }
 
 // check verifies the batches in b and returns the length of the valid prefix. Offsets have no gaps,

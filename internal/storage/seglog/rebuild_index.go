@@ -11,7 +11,8 @@ const maxReadRestarts = 8
 
 // retryRead calls read, and retries once for each segment whose index is rebuilt because of
 // corruption that read hit. It also retries if a segment was removed or truncated meanwhile: the
-// data may be in the part that remains, and otherwise the retry finds it out of range.
+// data may be in the part that remains, and otherwise the retry finds it out of range. Every
+// read goes through it, so it is where corruption that remains marks its segment (L11).
 func (l *Log) retryRead(read func() error) error {
 	err := read()
 	removals := 0
@@ -28,6 +29,7 @@ func (l *Log) retryRead(read func() error) error {
 		}
 		s, failed := l.rebuildIndex(corruption)
 		if s == nil || slices.Contains(tried, s) {
+			l.markCorrupt(corruption)
 			return errors.Join(err, failed)
 		}
 		tried = append(tried, s)

@@ -191,14 +191,8 @@ func (r *recovery) verifyRewritten(s *segment) error {
 	if err := r.window.open(s.file, windowBytes); err != nil {
 		return err
 	}
-	if r.durable.entries == 0 {
-		header, err := r.window.at(0, headerSize)
-		if err != nil {
-			return err
-		}
-		if _, _, err := parseHeader(header); err != nil {
-			return errTailChanged
-		}
+	if err := s.verifyHeader(r.cfg.Identity); err != nil {
+		return err
 	}
 	for c := (scanner{s: s, w: &r.window, tail: r.durable}); c.tail.entries < s.tail.entries; {
 		if more, err := c.next(); !more {

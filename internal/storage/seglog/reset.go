@@ -64,6 +64,8 @@ func (l *Log) detachAll(fresh *segment) error {
 		return fs.ErrClosed
 	}
 	removed := l.segments
+	l.segments = nil // fresh may have the name of a corrupt segment
+	l.dropRemovedMarks()
 	l.segments = []*segment{fresh}
 	l.mu.Unlock()
 	if a.next != nil {

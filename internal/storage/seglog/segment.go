@@ -3,6 +3,7 @@ package seglog
 import (
 	"errors"
 	"fmt"
+	"io"
 	"math"
 	"path/filepath"
 	"strconv"
@@ -176,6 +177,29 @@ func (s *segment) close() error {
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// pageBytes is the unit in which the kernel reads a file, and in which a read fails.
+const pageBytes = 4096
+
+// readPrefix fills b from position on. If a part is unreadable, it returns the number of bytes
+// before the first bad page, so that the entries there can still be served.
+func (s *segment) readPrefix(b []byte, position int64) (int, error) {
+	if readFull(s.file, b, position) == nil {
+		return len(b), nil
+	}
+	for n := 0; n < len(b); {
+		at := position + int64(n)
+		page := b[n:min(len(b), n+int(pageBytes-at%pageBytes))]
+		read, err := s.file.ReadAt(page, at)
+		if n += read; read < len(page) {
+			if err == io.EOF {
+				err = io.ErrUnexpectedEOF
+			}
+			return n, s.readFailure(position+int64(n), err)
+		}
+	}
+	return len(b), nil
 }
 
 // corruptionAt returns a *CorruptionError for a position in the segment.

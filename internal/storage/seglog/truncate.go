@@ -48,6 +48,7 @@ func (l *Log) detachBefore(first Index) error {
 	}
 	removed := l.segments[:n]
 	l.segments = slices.Clone(l.segments[n:])
+	l.dropRemovedMarks()
 	l.mu.Unlock()
 	for _, s := range removed {
 		err = errors.Join(err, s.close())
@@ -108,6 +109,7 @@ func (l *Log) truncateSuffix(from Index) error {
 	removed := l.segments[k+1:]
 	// a copy, because readers share the list and the segment
 	l.segments = append(slices.Clone(l.segments[:k]), kept)
+	l.dropRemovedMarks()
 	l.mu.Unlock()
 	if a.next != nil {
 		removed = append(slices.Clone(removed), a.next)

@@ -1,0 +1,240 @@
+package node
+
+import (
+	"errors"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/leaders"
+	"github.com/oncemq/oncemq/internal/cluster/transport"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+const (
+	// faultInterval is how often suspect replicas are looked at, and failed notifications and saves
+	// are repeated.
+	faultInterval = time.Second
+	// faultResendInterval is how often peers get unchanged faults. A peer drops them when it takes
+	// this node for down, which this node may not notice.
+	faultResendInterval = 10 * time.Second
+	// verifyInterval is how often corrupt segments are read again. It also limits how often a
+	// replica with intermittent read errors becomes fit to lead.
+	verifyInterval = time.Minute
+)
+
+// faultTracker tracks the local replicas that are corrupt or offline. Three tasks work on it, so that a
+// slow disk does not delay the report and a long verification does not delay the marker.
+type faultTracker struct {
+	mu sync.Mutex
+	// suspects are the replicas that have had a fault since the node started. Healthy replicas cost
+	// nothing.
+	suspects map[seglog.GroupID]suspect
+	// informed are the peers that have the current faults.
+	informed map[transport.NodeID]bool
+
+	report, save, verify chan struct{} // trigger the tasks; capacity 1
+
+	// Written by reportFaults, with mu held.
+	current leaders.Faults
+	resent  time.Time // when all peers were last due to be informed
+	// Owned by saveCorruption: the logs whose failed save was logged.
+	unsaved map[seglog.GroupID]bool
+}
+
+// suspect is a replica that has or had a fault.
+type suspect struct {
+	id     seglog.Identity
+	log    *seglog.Log // nil if it failed to open
+	logger *slog.Logger
+}
+
+func (f *faultTracker) init() {
+	f.suspects, f.informed, f.unsaved = map[seglog.GroupID]suspect{}, map[transport.NodeID]bool{}, map[seglog.GroupID]bool{}
+	f.report, f.save, f.verify = make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1)
+}
+
+// add starts or continues to track a replica whose state may have changed. It does not block.
+func (f *faultTracker) add(s suspect) {
+	f.mu.Lock()
+	f.suspects[s.id.Group] = s
+	f.mu.Unlock()
+	signal(f.report)
+	signal(f.save)
+}
+
+// watch tracks a newly opened log from its first corruption on.
+func (f *faultTracker) watch(s suspect) {
+	s.log.OnCorruptionChange(func() { f.add(s) })
+	if f.has(s.id.Group) { // it has a marker, or replaces a log that was closed
+		f.add(s)
+		signal(f.verify) // the operator may have restored a file
+	}
+}
+
+// has reports whether a replica is a suspect.
+func (f *faultTracker) has(g seglog.GroupID) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	_, known := f.suspects[g]
+	return known
+}
+
+func (f *faultTracker) all() []suspect {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return slices.Collect(maps.Values(f.suspects))
+}
+
+// corrupt returns the number of corrupt replicas as of the last report.
+func (f *faultTracker) corrupt() (count int) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, fault := range f.current {
+		if fault&leaders.Corrupt != 0 {
+			count++
+		}
+	}
+	return count
+}
+
+// peerUp makes the next report inform a peer that has connected.
+func (f *faultTracker) peerUp(peer transport.NodeID) {
+	f.mu.Lock()
+	delete(f.informed, peer)
+	f.mu.Unlock()
+	signal(f.report)
+}
+
+// startFaultTasks runs the tasks of n.faults until the node is closed.
+func (n *Node) startFaultTasks() {
+	n.tasks.Go(func() { n.repeatWhileSuspect(n.faults.report, n.reportFaults) })
+	n.tasks.Go(func() {
+		n.repeatWhileSuspect(n.faults.save, n.saveCorruption)
+		n.saveCorruption()
+	})
+	n.tasks.Go(func() { n.repeat(verifyInterval, n.faults.verify, n.verifyCorruption) })
+}
+
+// repeatWhileSuspect runs a task whenever trigger is signaled, and every faultInterval while there
+// are suspects, until the node is closed.
+func (n *Node) repeatWhileSuspect(trigger <-chan struct{}, task func()) {
+	for {
+		var due <-chan time.Time
+		if len(n.faults.all()) > 0 {
+			due = time.After(faultInterval)
+		}
+		select {
+		case <-n.running.Done():
+			return
+		case <-due:
+		case <-trigger:
+		}
+		task()
+	}
+}
+
+// reportFaults logs changes of the local replicas' faults, and passes them to the leader table and
+// the peers.
+func (n *Node) reportFaults() {
+	f, found := &n.faults, leaders.Faults{}
+	for _, s := range f.all() {
+		group := s.id.Group
+		if group != metadataGroup && n.Topics().GroupDeleted(uint64(group)) {
+			f.mu.Lock()
+			delete(f.suspects, group)
+			f.mu.Unlock()
+			continue
+		}
+		fault := n.faultOf(s)
+		if fault != 0 {
+			found[group] = fault
+		}
+		s.logChange(f.current[group], fault)
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if !maps.Equal(found, f.current) || len(found) > 0 && time.Since(f.resent) >= faultResendInterval {
+		f.current, f.resent = found, time.Now()
+		clear(f.informed)
+		n.leaders.SetFaults(uint32(n.NodeID()), found)
+	}
+	for _, p := range n.cluster.peers {
+		if !f.informed[p.ID] && n.cluster.transport.Connected(p.ID) {
+			f.informed[p.ID] = n.cluster.transport.Notify(p.ID, notifyFaults, found.AppendTo(nil))
+		}
+	}
+}
+
+// faultOf returns what is wrong with a replica now.
+func (n *Node) faultOf(s suspect) (fault leaders.Fault) {
+	if s.log != nil && s.log.Corrupt() {
+		fault = leaders.Corrupt
+	}
+	if p, ok := n.Partition(s.id.Topic, s.id.Partition); ok {
+		switch err := p.Status().Offline; {
+		case isCorruption(err) || isUnreadable(err):
+			fault = leaders.Offline | leaders.Corrupt
+		case err != nil:
+			fault |= leaders.Offline
+		}
+	}
+	return fault
+}
+
+// logChange logs that a running replica has become corrupt or intact. An offline one has logged its
+// reason.
+func (s suspect) logChange(before, now leaders.Fault) {
+	if before == leaders.Corrupt && now == 0 {
+		s.logger.Info("corrupt segments are deleted or intact again; replica may lead")
+	}
+	if before == leaders.Corrupt || now != leaders.Corrupt {
+		return
+	}
+	if corrupt := s.log.CorruptSegments(); len(corrupt) > 0 {
+		s.logger.Warn("replica has a corrupt segment and leads only if no other can",
+			"file", corrupt[0].File, "position", corrupt[0].Position, "segments", len(corrupt))
+	}
+}
+
+// receiveFaults applies a peer's notifyFaults message.
+func (n *Node) receiveFaults(from uint32, body []byte) {
+	faults, err := leaders.ParseFaults(body)
+	if err != nil {
+		n.events.Warn("ignoring list of faulty replicas in an unknown format", "peer", from, "error", err)
+		return
+	}
+	n.leaders.SetFaults(from, faults)
+}
+
+// saveCorruption writes the corruption markers that have changed. A replica whose marker cannot be
+// written still avoids leadership until the node stops.
+func (n *Node) saveCorruption() {
+	for _, s := range n.faults.all() {
+		if s.log == nil {
+			continue
+		}
+		switch err := s.log.SaveCorrupt(); {
+		case err == nil:
+			delete(n.faults.unsaved, s.id.Group)
+		case n.faults.unsaved[s.id.Group]:
+		case errors.Is(err, seglog.ErrSync):
+			n.faults.unsaved[s.id.Group] = true
+			n.env.Fatal(err)
+		default:
+			n.faults.unsaved[s.id.Group] = true
+			s.logger.Warn("failed to save corruption marker; retrying", "error", err)
+		}
+	}
+}
+
+// verifyCorruption reads the corrupt segments again, one at a time.
+func (n *Node) verifyCorruption() {
+	for _, s := range n.faults.all() {
+		if s.log != nil && s.log.Corrupt() {
+			s.log.VerifyCorrupt(n.running)
+		}
+	}
+}

@@ -1,0 +1,161 @@
+package seglog
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+)
+
+// CorruptSegment is a segment in which a read has found corruption, or which it could not read.
+type CorruptSegment struct {
+	First Index  // the segment's first index
+	File  string // its path
+	// Position is the byte at which a read failed, or 0 if it is unknown. The segment may be corrupt
+	// in other places too.
+	Position int64
+}
+
+// mark records that a segment is corrupt.
+type mark struct {
+	position int64
+	// failedAt is the tail before the entry at which the last verification failed. It is zero if
+	// there was none.
+	failedAt tail
+}
+
+// Corrupt reports whether the log has a corrupt segment (L11). It takes no lock.
+func (l *Log) Corrupt() bool { return l.corrupt.Load() }
+
+// CorruptSegments returns the corrupt segments, oldest first.
+func (l *Log) CorruptSegments() []CorruptSegment {
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	var list []CorruptSegment
+	for _, first := range slices.Sorted(maps.Keys(l.marks)) {
+		list = append(list, CorruptSegment{First: first, File: segmentName(l.cfg.Dir, first, logSuffix), Position: l.marks[first].position})
+	}
+	return list
+}
+
+// OnCorruptionChange sets the function that is called after CorruptSegments has changed, and at
+// once if Open found a corruption marker. It must neither block nor call the log.
+func (l *Log) OnCorruptionChange(changed func()) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.marksChanged = changed
+	if len(l.marks) > 0 || l.marksUnsaved {
+		changed()
+	}
+}
+
+// markCorrupt marks the segment in which a read has failed, unless it has left the log.
+func (l *Log) markCorrupt(corruption *CorruptionError) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	k := slices.IndexFunc(l.segments, func(s *segment) bool { return s.name == corruption.File })
+	if k < 0 {
+		return
+	}
+	if _, known := l.marks[l.segments[k].first]; !known {
+		l.marks[l.segments[k].first] = mark{position: corruption.Position}
+		l.publishMarks()
+	}
+}
+
+// dropRemovedMarks forgets the segments that have left the log. The caller must hold mu.
+func (l *Log) dropRemovedMarks() {
+	before := len(l.marks)
+	maps.DeleteFunc(l.marks, func(first Index, _ mark) bool {
+		return !slices.ContainsFunc(l.segments, func(s *segment) bool { return s.first == first })
+	})
+	if len(l.marks) < before {
+		l.publishMarks()
+	}
+}
+
+// publishMarks announces a change of the marks. The caller must hold mu.
+func (l *Log) publishMarks() {
+	l.corrupt.Store(len(l.marks) > 0)
+	l.marksUnsaved = true
+	if l.marksChanged != nil {
+		l.marksChanged()
+	}
+}
+
+// VerifyCorrupt reads the corrupt segments again, and forgets those that are intact: a read error
+// was transient, or the file was restored. A segment that is corrupt where it was at the last call
+// costs one read. It stops early if ctx ends. Only one call may run at a time.
+func (l *Log) VerifyCorrupt(ctx context.Context) {
+	v := l.view()
+	for k, s := range v.segments {
+		l.mu.RLock()
+		m, marked := l.marks[s.first]
+		l.mu.RUnlock()
+		if !marked {
+			continue
+		}
+		var intact bool
+		m.failedAt, intact = l.verify(ctx, v, k, m.failedAt)
+		l.mu.Lock()
+		switch _, marked := l.marks[s.first]; {
+		case !marked || !slices.Contains(l.segments, s): // removed or truncated meanwhile
+		case intact:
+			delete(l.marks, s.first)
+			l.publishMarks()
+		default:
+			l.marks[s.first] = m
+		}
+		l.mu.Unlock()
+	}
+}
+
+// verify reports whether segment k and its index are intact. If not, it returns the tail before the
+// first bad entry, which the next call gets as failedAt and tries first.
+func (l *Log) verify(ctx context.Context, v view, k int, failedAt tail) (tail, bool) {
+	s, end := v.segments[k], v.tailOf(k)
+	var w window
+	if failedAt.position > 0 && failedAt.position < end.position {
+		c := scanner{s: s, w: &w, tail: failedAt}
+		if w.open(s.file, headBytes) != nil {
+			return failedAt, false
+		}
+		if more, _ := c.next(); !more {
+			return failedAt, false
+		}
+	}
+	if s.verifyHeader(l.cfg.Identity) != nil {
+		return tail{}, false
+	}
+	check := indexReader{file: s.idx}
+	reached, err := s.scanTo(&w, end.entries, func(r record) error {
+		check.compare(r)
+		return ctx.Err()
+	})
+	if err != nil || reached.position != end.position {
+		return reached, false
+	}
+	if k < len(v.segments)-1 && !check.complete() { // reads of the active segment use no index file
+		l.removal.Lock()
+		s.rescanned, s.rebuildErr = false, nil
+		l.removal.Unlock()
+		_, _ = l.rebuildIndex(&CorruptionError{File: s.name}) // the next call checks the result
+		return tail{}, false
+	}
+	return tail{}, true
+}
+
+// verifyHeader reads the segment's header frame and compares it with what was written.
+func (s *segment) verifyHeader(id Identity) error {
+	header := make([]byte, headerSize)
+	if err := readFull(s.file, header, 0); err != nil {
+		return fmt.Errorf("read header: %w", err)
+	}
+	if !slices.Equal(header, appendHeader(nil, id, logPosition{index: s.first, offset: s.firstOffset, term: s.previousTerm})) {
+		return errHeaderChanged
+	}
+	return nil
+}
+
+var errHeaderChanged = errors.New("segment header differs from what was written")
