@@ -47,7 +47,7 @@ var everydayFaults = []string{
 }
 
 // unfixed matches the faults that the cluster does not survive yet. Only -all-faults runs them.
-var unfixed = regexp.MustCompile(`full follower|outbound traffic crawls|^read.*fails`)
+var unfixed = regexp.MustCompile(`outbound traffic crawls|^read.*fails`)
 
 // Each fault on its own leaves every partition available, and loses nothing.
 func TestPartialFailure(t *testing.T) {

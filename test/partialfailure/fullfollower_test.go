@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
@@ -73,11 +72,7 @@ func TestFollowerStopsAtLowWaterMark(t *testing.T) {
 	payments := c.CreateTopic("payments", 1, leader)
 	p := c.NewProducer(payments, 0)
 	p.RecordBytes = 128 << 10
-	p.Produce(180)
-	stop := p.Run(20 * time.Millisecond) // the free space is measured ten times a second
-	p.AwaitProgress(100)
-	stop()
-	p.Produce(1)
+	p.Produce(300)
 	if _, err := os.Stat(filepath.Join(c.Config(follower).Data, "reserve")); err != nil {
 		t.Fatalf("the follower has released its reserve: %v", err)
 	}

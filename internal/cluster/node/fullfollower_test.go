@@ -233,6 +233,22 @@ func TestRestartFreesFullFollower(t *testing.T) {
 	}
 }
 
+// Batches that arrive between two checks of the free space do not pass the low-water mark.
+func TestFullFollowerStopsAtMarkWithinBurst(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := startSpaceCluster(t, 1000, nil)
+		defer c.checkFiles()
+		c.fill(c.follower, 512<<10)
+		advance(time.Second)
+		c.store(100, 16<<10)
+		advance(5 * time.Second)
+		if s := c.nodes[c.follower].Stats(); s.DiskFree < 200<<10 || !s.DiskFull || s.Reopened != 0 {
+			t.Fatalf("stats = %+v, want a full disk within a few batches of its mark of 256 KiB", s)
+		}
+	})
+}
+
 // Batches do not use up the released reserve, so the follower keeps its lease and its votes.
 func TestFullFollowerKeepsReserveForVotes(t *testing.T) {
 	t.Parallel()

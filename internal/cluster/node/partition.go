@@ -269,7 +269,7 @@ func (n *Node) partitionConfig(t *metadata.Topic, partition int32) raftlog.Confi
 func (n *Node) replicaConfig(log *raftlog.Log, nodes []int32, logger *slog.Logger) raftgroup.Config {
 	cfg := raftgroup.Config{
 		Log: log, Flushers: n.flushers, Clock: n.env.Clock, Logger: logger,
-		Conditions: n.conditions, ClaimSpace: n.claimSpace,
+		Conditions: n.conditions, ClaimSpace: n.claimSpace, SpendSpace: n.spendSpace,
 	}
 	if len(nodes) > 1 {
 		cfg.Peers, cfg.Preferred, cfg.After = n.cluster.transport, nodes[0] == n.NodeID(), afterFunc

@@ -20,7 +20,7 @@ const (
 	// replica gives them up. reopenPause limits how often one replica does, since it rereads its
 	// active segment.
 	reopenAfter = 3 * time.Second
-	reopenPause = 30 * time.Second
+	reopenPause = 10 * time.Second
 	// deletedGroupsMax limits the Raft groups in one callDeletedGroups.
 	deletedGroupsMax = 1 << 18
 )
@@ -176,3 +176,6 @@ func createGroup(cfg raftlog.Config) error {
 
 // claimSpace is raftgroup.Config.ClaimSpace.
 func (n *Node) claimSpace(bytes int) bool { return n.space.Claim(int64(bytes)) }
+
+// spendSpace is raftgroup.Config.SpendSpace.
+func (n *Node) spendSpace(bytes int) bool { return n.space.Spend(int64(bytes)) }

@@ -52,6 +52,9 @@ type Config struct {
 	// ClaimSpace reports whether a follower under the condition DiskFull may write this many bytes
 	// that its leader cannot commit otherwise. It must not block. nil allows everything.
 	ClaimSpace func(bytes int) bool
+	// SpendSpace, if not nil, is told of each other batch that a follower takes, and reports whether
+	// DiskFull may hold after it. It must not block.
+	SpendSpace func(bytes int) (low bool)
 	// Preferred makes this replica of a multi-voter group campaign first when it is opened.
 	Preferred bool
 	// After calls f once on any goroutine after d, like time.AfterFunc. If it is nil, scheduled
@@ -115,7 +118,7 @@ func NewLoop[S any](cfg Config, c *Core, s Handler[S]) *Loop[S] {
 	if cfg.Conditions != nil {
 		c.AddConditions(cfg.Conditions)
 	}
-	c.space.claim = cfg.ClaimSpace
+	c.space.claim, c.space.spend = cfg.ClaimSpace, cfg.SpendSpace
 	l.writer = cfg.Flushers.NewWriter(cfg.Log, l.box)
 	c.health.measure = l.writer.Delay
 	c.health.observer, _ = cfg.Host.(StallObserver)

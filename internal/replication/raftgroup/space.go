@@ -24,6 +24,7 @@ type space struct {
 	progress     map[uint64]voterProgress // by voter; kept only while there are peers
 
 	claim func(bytes int) bool // Config.ClaimSpace
+	spend func(bytes int) bool // Config.SpendSpace
 	ticks uint
 }
 
@@ -92,14 +93,16 @@ func (c *Core) filterForSpace(now time.Time, m *pb.Message) bool {
 		return false
 	}
 	writes := m.GetType() == pb.MsgApp || m.GetType() == pb.MsgSnap
-	if !writes || m.GetTerm() < uint64(c.term) || c.conditions()&DiskFull == 0 {
+	if !writes || m.GetTerm() < uint64(c.term) {
 		return true
 	}
 	if m.GetType() == pb.MsgSnap {
-		return c.admitSnapshot(now, m)
+		return !c.diskFull() || c.admitSnapshot(now, m)
 	}
 	return c.admitAppend(now, m)
 }
+
+func (c *Core) diskFull() bool { return c.conditions()&DiskFull != 0 }
 
 // tickSpace sends the notes that are due.
 func (c *Core) tickSpace(now time.Time) {

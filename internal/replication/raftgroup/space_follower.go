@@ -39,8 +39,8 @@ func (c *Core) tickFullFollower(now time.Time) {
 	if c.leader == 0 || !due && !reported && f.refused == 0 {
 		return
 	}
-	switch full := c.conditions()&DiskFull != 0; {
-	case !full:
+	switch {
+	case !c.diskFull():
 		*f = fullFollower{}
 		if reported {
 			c.sendNote(uint64(c.leader), spaceNote{})
@@ -84,7 +84,7 @@ func (c *Core) mayTake(now time.Time, index seglog.Index, bytes int) bool {
 	return false
 }
 
-// admitAppend cuts a MsgApp before the first new batch that this full follower does not take. To
+// admitAppend cuts a MsgApp before the first new batch that this follower has no space for. To
 // Raft that is a shorter message, so the follower acknowledges what it has and learns the commit
 // index.
 //
@@ -92,8 +92,8 @@ func (c *Core) mayTake(now time.Time, index seglog.Index, bytes int) bool {
 // without a response. A rejection would make release 0.1.0 send the entry again and again; without
 // one, it stops when its window of messages in flight is full.
 func (c *Core) admitAppend(now time.Time, m *pb.Message) bool {
-	f := &c.space.follower
-	afterRefused := f.refused > c.lastIndex && seglog.Index(m.GetIndex()) >= f.refused
+	f, full := &c.space.follower, c.diskFull()
+	afterRefused := full && f.refused > c.lastIndex && seglog.Index(m.GetIndex()) >= f.refused
 	if afterRefused && m.GetTerm() == uint64(c.term) {
 		m.Entries = nil
 		return f.answered || f.needs(now, f.refused)
@@ -103,7 +103,9 @@ func (c *Core) admitAppend(now time.Time, m *pb.Message) bool {
 		if _, command := raftlog.DecodeCommand(data); command || len(data) == 0 || index <= c.lastIndex {
 			continue
 		}
-		if !c.mayTake(now, index, len(data)) {
+		if !full {
+			full = c.space.spend != nil && c.space.spend(len(data)) && c.diskFull()
+		} else if !c.mayTake(now, index, len(data)) {
 			f.refused, m.Entries = index, m.GetEntries()[:i]
 			return true
 		}

@@ -12,7 +12,8 @@
 // Invariants:
 //
 //  1. Each check finds the disk full if a writer is parked, if the free space is below the
-//     low-water mark, or if a write failed within MinFullDuration. ReportFull takes effect at once.
+//     low-water mark, or if a write failed within MinFullDuration. ReportFull takes effect at once,
+//     and so does a Spend that reaches the mark.
 //  2. A full disk recovers only at 10% above the low-water mark.
 //  3. Parked writers are retried at every check until they succeed, whatever the free space says.
 //  4. The reserve is created only after EnableReserve, and only if it leaves 10% more than the

@@ -19,3 +19,17 @@ func (m *Monitor) BeginWrite(bytes int64) bool {
 
 // EndWrite ends a write that BeginWrite has allowed.
 func (m *Monitor) EndWrite(bytes int64) { m.writing.Add(-bytes) }
+
+// Spend counts bytes that are about to be written without a Claim, and reports whether the disk is
+// Full after them. A follower that catches up could otherwise use up the low-water mark between two
+// checks. It does no I/O.
+func (m *Monitor) Spend(bytes int64) (full bool) {
+	if m.spent.Add(bytes) > m.spendable.Load() {
+		m.full.Store(true)
+	}
+	return m.Full()
+}
+
+// renewSpending starts an interval with room bytes above the low-water mark. What was spent in the
+// last interval may not have been written when they were measured.
+func (m *Monitor) renewSpending(room int64) { m.spendable.Store(room - m.spent.Swap(0)) }

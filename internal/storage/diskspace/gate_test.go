@@ -4,6 +4,7 @@ import (
 	"syscall"
 	"testing"
 	"testing/synctest"
+	"time"
 )
 
 // The reserve is 4 MiB and the floor 2.5 MiB. Concurrent writes share what exceeds half the floor.
@@ -20,6 +21,22 @@ func TestGatedWritesLeavePartOfReleasedReserve(t *testing.T) {
 		f.EndWrite(spare)
 		if !f.BeginWrite(spare) {
 			t.Error("a write that took no space still counts")
+		}
+	})
+}
+
+// The low-water mark is 10 MiB. Spending what lies above it takes effect before the next check.
+func TestSpendReachesMarkBetweenChecks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := startMonitor(t, plain)
+		f.fill(t, 12<<20)
+		advance(time.Second)
+		if f.Spend(2<<20) || !f.Spend(1) || !f.Full() {
+			t.Fatal("want a full disk after exactly 2 MiB")
+		}
+		advance(time.Second)
+		if f.Spend(1) {
+			t.Error("bytes that were never written still count")
 		}
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"math"
 	"path/filepath"
 	"sync/atomic"
 	"time"
@@ -58,11 +59,12 @@ type Monitor struct {
 	// configuredMark is the original Config.LowWaterBytes, which any goroutine may read.
 	configuredMark int64
 
-	writeFailed    chan struct{} // capacity 1: a write failed for lack of space
-	full           atomic.Bool
-	reserveEnabled atomic.Bool
-	allowance      allowance
-	writing        atomic.Int64 // bytes between BeginWrite and EndWrite
+	writeFailed      chan struct{} // capacity 1: a write failed for lack of space
+	full             atomic.Bool
+	reserveEnabled   atomic.Bool
+	allowance        allowance
+	writing          atomic.Int64 // bytes between BeginWrite and EndWrite
+	spent, spendable atomic.Int64 // bytes of Spend since the last check, and their limit
 
 	mu       iolock.Mutex // guards the reserve file: Run and startup both release it
 	reserved bool         // the reserve file is fully allocated
@@ -138,6 +140,7 @@ func (m *Monitor) check() time.Duration {
 		}
 		m.loggedStatError = true
 		m.allowance.unknown()
+		m.renewSpending(math.MaxInt64)
 		return slowInterval
 	}
 	m.loggedStatError = false
@@ -147,6 +150,7 @@ func (m *Monitor) check() time.Duration {
 	if m.cfg.ReserveBytes == 0 {
 		m.cfg.ReserveBytes = min(reserveDefault, total/reserveDivisor)
 	}
+	m.renewSpending(free - m.cfg.LowWaterBytes)
 	m.updateState(free, total)
 	if m.reserveEnabled.Load() && !m.full.Load() && !m.reserveUnsupported && free-m.cfg.ReserveBytes >= m.resumeThreshold() {
 		m.ensureReserve()
