@@ -156,8 +156,8 @@ func (n *Node) reportFaults() {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if !maps.Equal(found, f.current) || len(found) > 0 && time.Since(f.resent) >= faultResendInterval {
-		f.current, f.resent = found, time.Now()
+	if !maps.Equal(found, f.current) || len(found) > 0 && monotonicNow().Sub(f.resent) >= faultResendInterval {
+		f.current, f.resent = found, monotonicNow()
 		clear(f.informed)
 		n.leaders.SetFaults(uint32(n.NodeID()), found)
 	}
