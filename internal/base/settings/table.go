@@ -186,7 +186,7 @@ var table = []Setting{
 		putNumber(func(v *Values) *int { return &v.ProducersPerNode })},
 	{"producer.id.max.per.partition", integer, "100000", 1, 5_000_000, dynamic, "", "Maximum number of producer states per partition.",
 		putNumber(func(v *Values) *int { return &v.ProducersPerPartition })},
-	{"queued.max.request.bytes", long, "268435456", math.MinInt64, math.MaxInt64, static, "", "Maximum size of the produce requests in flight on all connections. At the limit, the broker stops reading. 0 or negative: no limit.",
+	{"queued.max.request.bytes", long, "268435456", math.MinInt64, math.MaxInt64, static, "", "Maximum size of the produce requests in flight on all connections. At the limit, the broker stops reading. Accepted batches take up to half as much again until they commit. 0 or negative: no limit.",
 		func(v *Values, n int64) { v.QueuedRequestBytes = cmp.Or(min(n, 1<<60), -1) }},
 	{"replica.lag.time.max.ms", long, "30000", 1, math.MaxInt64, static, "", "Time after which a follower that has not caught up with the leader leaves the ISR.",
 		putDuration(func(v *Values) *time.Duration { return &v.ReplicaLagMax }, time.Millisecond)},
