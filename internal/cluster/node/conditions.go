@@ -19,7 +19,10 @@ const (
 	readCheckInterval = 250 * time.Millisecond
 	// readTimeout is how long one read of at most 1 MiB may take before it counts as hung.
 	readTimeout = 3 * time.Second
-	// readProbation is how long a node avoids leadership after its last hung read has returned.
+	// readRecovery is how long after its last hung read a node still gives up leadership, so that
+	// reads that crawl count too.
+	readRecovery = 2 * time.Second
+	// readProbation is how long it takes leadership back only from a leader that cannot go on.
 	// Without leadership it reads little, so the absence of hung reads proves nothing.
 	readProbation = time.Minute
 )
@@ -28,15 +31,15 @@ const (
 // with the other partitions of its request, and a share of the memory for responses.
 type readHealth struct {
 	watch *vfs.ReadWatch
-	// hung is set while a read hangs, and suspect until readProbation later.
-	hung, suspect atomic.Bool
+	// hung is set while a read hangs, and failing until readRecovery later. probation starts then.
+	hung, failing, probation atomic.Bool
 }
 
 // conditions returns the reasons why none of this node's replicas should lead. Draining is one, so
 // that the transfers of Drain are urgent and a peer that is backing off accepts them.
 func (n *Node) conditions() raftgroup.Conditions {
 	return raftgroup.NotReady.If(!n.ready.Load()) | raftgroup.NotReady.If(n.draining.Load()) |
-		raftgroup.ReadsHung.If(n.reads.suspect.Load())
+		raftgroup.ReadsHung.If(n.reads.failing.Load()) | raftgroup.Probation.If(n.reads.probation.Load())
 }
 
 // ReadsHung reports whether a read from the data directory has been in flight for more than 3 s.
@@ -46,16 +49,19 @@ func (n *Node) ReadsHung() bool { return n.reads.hung.Load() }
 func (n *Node) watchReads() {
 	var lastHung time.Time
 	n.repeat(readCheckInterval, nil, func() {
-		hung := n.reads.watch.Tick() >= int(readTimeout/readCheckInterval)
-		n.reads.hung.Store(hung)
-		switch suspect := n.reads.suspect.Load(); {
-		case hung:
+		r := &n.reads
+		r.hung.Store(r.watch.Tick() >= int(readTimeout/readCheckInterval))
+		switch {
+		case r.hung.Load():
 			lastHung = monotonicNow()
-			if !n.reads.suspect.Swap(true) {
+			if !r.failing.Swap(true) && !r.probation.Load() {
 				n.env.Logger.Warn("disk read is hung; avoiding leadership", "timeout", readTimeout)
 			}
-		case suspect && elapsed(lastHung) >= readProbation:
-			n.reads.suspect.Store(false)
+		case r.failing.Load() && elapsed(lastHung) >= readRecovery:
+			r.probation.Store(true)
+			r.failing.Store(false)
+		case r.probation.Load() && elapsed(lastHung) >= readProbation:
+			r.probation.Store(false)
 			n.env.Logger.Info("disk reads have recovered; accepting leadership")
 			n.announceStatus()
 		}

@@ -119,3 +119,27 @@ func TestHungReadMovesLeadership(t *testing.T) {
 		}
 	})
 }
+
+// Nodes whose reads hung a while ago do not slow a failover.
+func TestProbationDoesNotSlowFailover(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3)
+		defer c.stopAll()
+		topic := c.create(0, NewTopic{Name: "payments", Assignment: [][]int32{{1, 2, 3}}})
+		for _, i := range []int{1, 2} {
+			faults := c.restartWithFaults(i)
+			if err := c.start(i); err != nil {
+				t.Fatal(err)
+			}
+			faults.Set(errfs.Fault{Kinds: []errfs.Kind{errfs.OpSpace}, Hang: true})
+			eventually(t, "a hung read", c.nodes[i].ReadsHung)
+			faults.Set()
+		}
+		advance(2 * readRecovery)
+		c.nodes[0].Drain(t.Context())
+		if leading(c.nodes[0], topic) != 0 || !c.nodes[1].Stats().ReadsHung || !c.nodes[2].Stats().ReadsHung {
+			t.Error("want nodes 2 and 3 in probation, and one of them to take over from a node that drains")
+		}
+	})
+}

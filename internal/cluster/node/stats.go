@@ -49,7 +49,7 @@ func (n *Node) Stats() Stats {
 		Producers: n.producers.Load(), ProducersMax: int64(n.cfg.Settings.ProducersPerNode),
 		Expired: n.expired.Load(), Evicted: n.evicted.Load(), ElectionsWon: n.leaders.ElectionsWon(),
 		DiskFull: n.space.Full(), Parked: n.flushers.Parked(), Reopened: n.reopened.Load(),
-		MetadataCurrent: n.MetadataCurrent(), Drift: n.drift(), ReadsHung: n.reads.suspect.Load(),
+		MetadataCurrent: n.MetadataCurrent(), Drift: n.drift(), ReadsHung: n.reads.failing.Load() || n.reads.probation.Load(),
 		CatchUp:          n.cluster.catchUp.Stats(),
 		DiskResignations: n.resignations[raftgroup.DiskStall].Load(), LinkResignations: n.resignations[raftgroup.LinkStall].Load(),
 		FlushDelay: time.Duration(n.flushers.ExpectedDelay()) * tickInterval,

@@ -14,12 +14,15 @@ const (
 	MetadataStale
 	// DiskFull means that the node's disk accepts no new batches.
 	DiskFull
-	// ReadsHung means that reads from the node's disk hang, or did recently.
+	// ReadsHung means that reads from the node's disk hang.
 	ReadsHung
 	// Corrupt means that a part of the replica's log cannot be read.
 	Corrupt
 	// Diverged means that the state machine differed from the leader's at the last comparison.
 	Diverged
+	// Probation means that the node has had ReadsHung recently. It is weaker than the others: the
+	// replica declines only the transfers that are not urgent, and does not give up leadership.
+	Probation
 )
 
 const (
@@ -32,12 +35,16 @@ const (
 	replicaConditions = DiskFull | ReadsHung | Corrupt | Diverged
 )
 
-var conditionNames = [...]string{"node not ready", "metadata stale", "disk full", "disk read hung", "log corrupt", "state diverged", "none"}
+var conditionNames = [...]string{"node not ready", "metadata stale", "disk full", "disk read hung", "log corrupt", "state diverged", "probation", "none"}
 
 // String names the first condition in the set.
 func (c Conditions) String() string {
 	return conditionNames[min(bits.TrailingZeros8(uint8(c)), len(conditionNames)-1)]
 }
+
+// urgent reports whether a leader under c cannot go on. Reads that hang again during a probation do
+// not count, or slow reads on all nodes would pass leadership around without end.
+func (c Conditions) urgent() bool { return c == ReadsHung || c&^(ReadsHung|Probation) != 0 }
 
 // If returns c if holds is true, and otherwise the empty set.
 func (c Conditions) If(holds bool) Conditions {

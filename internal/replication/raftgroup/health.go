@@ -102,8 +102,9 @@ func (c *Core) shouldDrop(m *pb.Message) bool {
 // declines reports whether this replica declines a leadership transfer from a leader with the given
 // report.
 func (c *Core) declines(leader report) bool {
-	h := &c.health
-	return c.conditions() != 0 || h.yielding() || h.backingOff() && leader&reportUrgent == 0 ||
+	h, conditions := &c.health, c.conditions()
+	reluctant := h.backingOff() || conditions&Probation != 0
+	return conditions&^Probation != 0 || h.yielding() || reluctant && leader&reportUrgent == 0 ||
 		slowerThan(h.disk.Expected, leader.delay())
 }
 

@@ -54,7 +54,7 @@ func (c *Core) updateReport(conditions Conditions) {
 // attachReport adds this replica's report to an outgoing message of a type that carries one.
 func (c *Core) attachReport(m *pb.Message) {
 	switch t := m.GetType(); {
-	case t == pb.MsgTimeoutNow && (!c.resignation.started.IsZero() || c.conditions() != 0):
+	case t == pb.MsgTimeoutNow && (!c.resignation.started.IsZero() || c.conditions().urgent()):
 		m.Commit = c.health.urgentReport()
 	case t == pb.MsgTimeoutNow || t == pb.MsgHeartbeatResp:
 		m.Commit = c.health.report
