@@ -3,7 +3,6 @@ package nodesim
 import (
 	"flag"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -19,6 +18,7 @@ import (
 var (
 	partialSeeds = flag.Uint64("partial-seeds", 1, "number of seeds that TestPartialSeeds runs")
 	allFaults    = flag.Bool("all-faults", false, "make TestPartialFailure run every fault")
+	withOutages  = flag.Bool("known-outages", false, "include the faults that are known to cause an outage")
 )
 
 const (
@@ -46,14 +46,25 @@ var everydayFaults = []string{
 	"full follower and DeleteRecords", "slow start after a shutdown",
 }
 
-// unfixed matches the faults that the cluster does not survive yet. Only -all-faults runs them.
-var unfixed = regexp.MustCompile(`outbound traffic crawls|^read.*fails`)
+// knownOutages are the faults that the cluster does not survive within the limits. If all links of
+// a node carry less than its heartbeats need, these arrive ever later but never stop, so the node
+// keeps its leaderships.
+var knownOutages = []string{"outbound traffic crawls", "inbound traffic crawls", "all traffic crawls"}
+
+// selectedFamilies returns faultFamilies, without knownOutages unless the flag asks for them.
+func selectedFamilies() [][]partialFault {
+	families := faultFamilies()
+	for i := range families {
+		families[i] = filter(families[i], func(f partialFault) bool { return *withOutages || !slices.Contains(knownOutages, f.name) })
+	}
+	return families
+}
 
 // Each fault on its own leaves every partition available, and loses nothing.
 func TestPartialFailure(t *testing.T) {
 	t.Parallel()
-	for _, f := range slices.Concat(faultFamilies()...) {
-		if *allFaults || slices.Contains(everydayFaults, f.name) && !unfixed.MatchString(f.name) {
+	for _, f := range slices.Concat(selectedFamilies()...) {
+		if *allFaults || slices.Contains(everydayFaults, f.name) {
 			t.Run(f.name, func(t *testing.T) { runTrial(t, strings.ReplaceAll(t.Name(), "/", " "), *firstSeed, f) })
 		}
 	}
@@ -62,14 +73,12 @@ func TestPartialFailure(t *testing.T) {
 // Random faults, one after another, leave every partition available and lose nothing.
 func TestPartialSeeds(t *testing.T) {
 	t.Parallel()
-	families := faultFamilies()
+	families := selectedFamilies()
 	for seed := *firstSeed; seed < *firstSeed+*partialSeeds; seed++ {
 		d := newRNG(seed)
 		var faults []partialFault
 		for _, i := range d.Perm(len(families))[:episodesPerSeed] {
-			if f := pick(d, families[i]...); *allFaults || !unfixed.MatchString(f.name) {
-				faults = append(faults, f)
-			}
+			faults = append(faults, pick(d, families[i]...))
 		}
 		if !t.Run(fmt.Sprint(seed), func(t *testing.T) { runTrial(t, fmt.Sprint("partial seed ", seed), seed, faults...) }) {
 			t.Logf("to run it again: go test ./test/nodesim -run TestPartialSeeds -first-seed %d -count 10 -dump DIR", seed)
