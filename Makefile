@@ -39,7 +39,7 @@ race:
 
 sim:
 	go run ./test/sim
-	go test ./test/nodesim -run Seeds -seeds 10 -partial-seeds 4
+	go test ./test/nodesim -run Seeds -seeds 10 -partial-seeds 4 -episodes 3
 
 tools:
 	@test/install-tools
@@ -87,7 +87,7 @@ soak-sim:
 	go run ./test/sim --time 8m
 
 soak-nodesim:
-	go test -count 1 -timeout 60m ./test/nodesim -run 'Seeds|PartialFailure' -seeds 200 -partial-seeds 100 -all-faults
+	go test -count 1 -timeout 60m ./test/nodesim -run 'Seeds|PartialFailure' -seeds 200 -partial-seeds 100 -episodes 3 -all-faults
 	go run ./test/sim --planted --only nodes:
 
 soak-chaos: tools

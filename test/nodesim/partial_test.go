@@ -17,6 +17,7 @@ import (
 
 var (
 	partialSeeds = flag.Uint64("partial-seeds", 1, "number of seeds that TestPartialSeeds runs")
+	episodes     = flag.Uint("episodes", 1, "number of faults in a seed of TestPartialSeeds, at most one of each family")
 	allFaults    = flag.Bool("all-faults", false, "make TestPartialFailure run every fault")
 	withOutages  = flag.Bool("known-outages", false, "include the faults that are known to cause an outage")
 )
@@ -24,8 +25,6 @@ var (
 const (
 	// episodeLength is how long a fault lasts. An outage that lasts as long is well above outageMax.
 	episodeLength = 25 * time.Second
-	// episodesPerSeed is the number of faults in a random run.
-	episodesPerSeed = 3
 	// rollingTopic starts a segment every few seconds and deletes old ones, so that files are
 	// created, renamed and removed all the time.
 	rollingTopic = "events"
@@ -77,11 +76,11 @@ func TestPartialSeeds(t *testing.T) {
 	for seed := *firstSeed; seed < *firstSeed+*partialSeeds; seed++ {
 		d := newRNG(seed)
 		var faults []partialFault
-		for _, i := range d.Perm(len(families))[:episodesPerSeed] {
+		for _, i := range d.Perm(len(families))[:min(int(*episodes), len(families))] {
 			faults = append(faults, pick(d, families[i]...))
 		}
 		if !t.Run(fmt.Sprint(seed), func(t *testing.T) { runTrial(t, fmt.Sprint("partial seed ", seed), seed, faults...) }) {
-			t.Logf("to run it again: go test ./test/nodesim -run TestPartialSeeds -first-seed %d -count 10 -dump DIR", seed)
+			t.Logf("to run it again: go test ./test/nodesim -run TestPartialSeeds -first-seed %d -episodes %d -count 10 -dump DIR", seed, *episodes)
 			return
 		}
 	}
