@@ -128,3 +128,35 @@ func TestReopenSyncsInterruptedVote(t *testing.T) {
 	}
 	must(t, errors.Join(log.Close(), r.cfg.State.Close()))
 }
+
+// Votes share a sync. If the disk fills after the first is written, a log that is reopened finds
+// that vote in the table and repeats it without a sync, so it must be durable.
+func TestReopenAfterSharedVoteSyncHitFullDisk(t *testing.T) {
+	r := newReclaimable(t)
+	r.flush.WriteRecoveryPoints()
+	must(t, r.cfg.State.CreateReplica(2, logReplica, 1))
+	writes := 0
+	r.onOp = func(op errfs.Op) error {
+		if op.Kind != errfs.OpWrite {
+			return nil
+		}
+		if writes++; writes > 1 {
+			return syscall.ENOSPC
+		}
+		return nil
+	}
+	vote := []*pb.Message{storageAppend(9, 70, 0)}
+	err := recordVotes(r.cfg.State, &Writer{log: r.log, flushing: vote}, &Writer{log: &Log{group: 2}, flushing: vote})
+	if !errors.Is(err, ErrDiskFull) {
+		t.Fatalf("recordVotes = %v, want ErrDiskFull", err)
+	}
+	r.onOp = func(errfs.Op) error { return nil }
+	must(t, r.log.Close())
+	log, _, err := OpenGroup(r.cfg)
+	must(t, err)
+	crashed, _ := openState(t, r.mem.CrashClone(0, nil), boot2)
+	if got, _ := crashed.Group(1); got.Term != log.hard.GetTerm() || got.Vote != log.hard.GetVote() {
+		t.Errorf("after a crash: term %d, vote %d; the reopened log had %v", got.Term, got.Vote, log.hard)
+	}
+	must(t, errors.Join(log.Close(), r.cfg.State.Close()))
+}

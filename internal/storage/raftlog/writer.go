@@ -1,6 +1,7 @@
 package raftlog
 
 import (
+	"cmp"
 	"errors"
 	"sync"
 	"sync/atomic"
@@ -180,7 +181,8 @@ func recordVotes(state *StateFile, writers ...*Writer) error {
 		term, vote, _ := w.newVote()
 		position, err := state.SetVote(w.log.group, term, vote)
 		if err != nil {
-			return err
+			// The earlier votes are in the table, where a reopened log takes them for durable.
+			return cmp.Or(state.Sync(end), err)
 		}
 		end = position
 	}
