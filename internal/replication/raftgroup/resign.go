@@ -110,9 +110,9 @@ func (f *followerHealth) tick(progress *peerProgress, lastIndex seglog.Index, aw
 // leader is still waiting to store. For LinkStall, that majority is starved, and one of them is
 // willing to lead. Followers that are receiving or writing are not starved, however long it takes.
 func (c *Core) findStall() (_ Stall, found bool) {
-	h, shift := &c.health, uint(0)
+	h, shift := &c.health, [Stalls]uint{}
 	if h.yielding() { // no other replica won the last time
-		shift = min(h.resignations, maxToleranceShift)
+		shift[h.stall] = min(h.resignations, maxToleranceShift)
 	}
 	faster, starved, ahead, willing := 0, 0, false, false
 	for i := range c.resignation.followers {
@@ -120,11 +120,11 @@ func (c *Core) findStall() (_ Stall, found bool) {
 		if f.reportValidFor == 0 {
 			continue
 		}
-		if slowerThan(h.disk.Blocked>>shift, f.report.delay()) {
+		if slowerThan(h.disk.Blocked>>shift[DiskStall], f.report.delay()) {
 			faster++
 			ahead = ahead || f.match > c.followers.flushed
 		}
-		if f.starvedFor>>shift >= starvationTicks+slowFactor*f.report.delay() {
+		if f.starvedFor>>shift[LinkStall] >= starvationTicks+slowFactor*f.report.delay() {
 			starved++
 			willing = willing || f.report&reportUnfit == 0
 		}
