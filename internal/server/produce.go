@@ -41,9 +41,11 @@ type produceCall struct {
 	callMem memlimit.Reservation
 	users   atomic.Int32
 	// frameBudget and callBudget are those of the frame and of callMem; callBudget may be nil.
-	// buffers counts the submitted batches whose buffer is not released yet.
+	// buffers counts the submitted batches whose buffer is not released yet, and submittedAt is the
+	// tick of the latest submission.
 	frameBudget, callBudget *memlimit.Budget
 	buffers                 atomic.Int32
+	submittedAt             atomic.Int64
 	// ended is set when the writer goroutine gives up, after waited.
 	ended  atomic.Bool
 	waited time.Duration

@@ -18,8 +18,12 @@ const (
 	// read meanwhile, and a hang-up can be hidden behind data that the socket has no room for.
 	shareWaitMax = 30 * time.Second
 	// slowShare is how long a full share may take to turn over before its waiters give way to
-	// requests that need their memory. A faster one only slows its producers down.
-	slowShare = time.Second
+	// requests that need their memory. A faster one only slows its producers down. It exceeds the
+	// commit latency of a saturated disk, since giving way loses a batch with acks=0.
+	slowShare = 5 * time.Second
+	// slowWait is when a waiter gives way although its own share turns over: it is held up by its
+	// connection's share, or by other topics.
+	slowWait = 2 * slowShare
 )
 
 // submit hands the batches of a call to their partitions. Those whose share is full go last, so
@@ -42,25 +46,28 @@ func (c *connection) submit(call *produceCall) (err error) {
 	wait := true
 	for _, p := range full {
 		ticket := c.server.Budgets.Partitions.Enqueue(p.key, c.share, p.claimBytes())
-		wait = wait && c.awaitShare(call, ticket)
+		wait = wait && (c.awaitShare(p, ticket) || !p.leads())
 		if claim, ok := ticket.End(); ok {
 			c.submitBatch(p, claim)
 			continue
 		}
-		c.skip(p)
-		if call.acks == 0 {
-			err = fmt.Errorf("produce with acks=0 failed: %w", request.ErrShareFull)
+		if reason := c.skip(p); call.acks == 0 {
+			err = fmt.Errorf("produce with acks=0 failed: %w", reason)
 		}
 	}
 	call.frame = nil // a call that waits must not keep a released buffer alive
 	return err
 }
 
-// awaitShare reports whether ticket is granted before the call has to give up: at its deadline, with
-// its connection, or once the share is slow and other requests wait for memory that the call holds.
-// With acks=0 the client waits for nothing, so neither its timeout nor its hang-up counts.
-func (c *connection) awaitShare(call *produceCall, ticket *memlimit.Ticket) bool {
-	limit := shareWaitMax
+// leads reports whether the local replica accepts batches.
+func (p *producedPartition) leads() bool { return p.partition.Status().Ready }
+
+// awaitShare reports whether ticket is granted before p has to give up: at its call's deadline, with
+// its connection or the replica's leadership, or once the share is slow and other requests wait for
+// memory that the call holds. With acks=0 the client waits for nothing, so neither its timeout nor
+// its hang-up counts.
+func (c *connection) awaitShare(p *producedPartition, ticket *memlimit.Ticket) bool {
+	call, limit := p.call, shareWaitMax
 	if call.acks != 0 {
 		limit = min(limit, call.timeout)
 	}
@@ -69,13 +76,13 @@ func (c *connection) awaitShare(call *produceCall, ticket *memlimit.Ticket) bool
 	for !closed(ticket.Granted) {
 		now := c.server.Now()
 		waited := now.Sub(call.start)
-		if waited >= limit || call.acks != 0 && waited >= hangUpAfter && hungUp(c.nc) {
+		if waited >= limit || !p.leads() || call.acks != 0 && waited >= hangUpAfter && hungUp(c.nc) {
 			return false
 		}
 		var frameWanted, callWanted <-chan struct{}
 		pause := request.Tick
-		if slowFor := max(waited, now.Sub(ticket.SlowSince(now))); slowFor < slowShare {
-			pause = slowShare - slowFor
+		if left := min(slowWait-waited, slowShare-now.Sub(ticket.SlowSince(now))); left > 0 {
+			pause = min(pause, left)
 		} else if frameWanted = call.frameBudget.Contended(); call.callBudget != nil {
 			callWanted = call.callBudget.Contended()
 		}
@@ -106,6 +113,7 @@ func (c *connection) submitBatch(p *producedPartition, claim memlimit.Claim) {
 		c.renewSkipped(p)
 	}
 	err := p.partition.Submit(s)
+	call.submittedAt.Store(c.ticks.Load())
 	call.buffers.Add(1)
 	if err != nil {
 		// The partition is closed because its topic was deleted; on shutdown, partitions close only
@@ -122,9 +130,10 @@ func (c *connection) submitBatch(p *producedPartition, claim memlimit.Claim) {
 	}
 }
 
-// skip ends a batch that got no share. Its result is REQUEST_TIMED_OUT, because only the partition
-// knows whether it has stored another copy.
-func (c *connection) skip(p *producedPartition) {
+// skip ends a batch that got no share, and returns the reason. Its result is REQUEST_TIMED_OUT,
+// because only the partition knows whether it has stored another copy. A deposed leader redirects
+// the client instead: its share stays full until it hears from its successor.
+func (c *connection) skip(p *producedPartition) error {
 	s, id := c.server, p.submission.Header.Identity()
 	p.partition.ExpectRetry(id)
 	if id.ID >= 0 {
@@ -133,13 +142,17 @@ func (c *connection) skip(p *producedPartition) {
 		}
 		c.skipped[producerKey{p.key, id.ID}] = skippedBatch{id, s.Now().Add(skippedTTL), producerWindow}
 	}
-	if suppressed, ok := s.shareLog.Allow(s.Now()); ok {
+	reason := request.ErrShareFull
+	if !p.leads() {
+		reason = raftgroup.ErrNotLeader
+	} else if suppressed, ok := s.shareLog.Allow(s.Now()); ok {
 		s.Log.Warn("partition is at its share of produce memory; rejecting batches", "topic", loglimit.Text(p.topic), "partition", p.index,
 			"remote", c.nc.RemoteAddr().String(), "suppressed", suppressed)
 	}
 	p.submission.Batch = nil
 	p.call.open.Add(1)
-	p.Done(partition.Ack{Base: -1, Err: request.ErrShareFull})
+	p.Done(partition.Ack{Base: -1, LogStart: -1, Err: reason})
+	return reason
 }
 
 const (

@@ -156,14 +156,15 @@ func (w *produceWriter) await(call *produceCall) bool {
 }
 
 // holdsWantedMemory reports whether a request waits for a budget of which first, or a call behind it,
-// holds a part. A submitted batch holds its buffer that long only if its partition's goroutine hangs.
+// holds a part. A buffer counts only after a whole tick, when its partition's goroutine hangs.
 func (w *produceWriter) holdsWantedMemory(first *produceCall) bool {
 	for range len(w.c.queue) {
 		w.backlog = append(w.backlog, <-w.c.queue)
 	}
 	holds := func(call *produceCall) bool {
 		return call.callBudget != nil && call.callBudget.Waiters() > 0 ||
-			call.buffers.Load() > 0 && call.frameBudget.Waiters()+w.c.server.Budgets.Recompressed.Waiters() > 0
+			call.buffers.Load() > 0 && w.c.ticks.Load()-call.submittedAt.Load() > 1 &&
+				call.frameBudget.Waiters()+w.c.server.Budgets.Recompressed.Waiters() > 0
 	}
 	return holds(first) || slices.ContainsFunc(w.backlog, holds)
 }

@@ -101,6 +101,7 @@ func TestStalledTopicTakesOnlyItsShare(t *testing.T) {
 	} {
 		runStalled(t, func(t *testing.T, h *servertest.Harness) {
 			var all []*kafkatest.Client
+			slow := time.Now().Add(server.SlowShare)
 			for round := range 3 {
 				for i := range int32(stalledPartitions) {
 					c := h.Client()
@@ -110,7 +111,7 @@ func TestStalledTopicTakesOnlyItsShare(t *testing.T) {
 				}
 				synctest.Wait()
 				wantHealthy(t, h, server.SlowShare*time.Duration(1-min(round, 1)))
-				<-time.After(time.Second)
+				<-time.After(max(time.Second, time.Until(slow)))
 			}
 			for _, c := range all {
 				c.Close()
