@@ -64,7 +64,7 @@ var livenessBugs = []livenessBug{
 	}, "a partition did not commit in time", 20}},
 	{nodeBug{"nodes: liveness: a wait for a flusher counts as a hung disk", overlay{
 		"internal/replication/raftgroup/resign.go": {
-			{"slowerThan(h.disk.Blocked>>shift, f.report.delay())", "h.disk.Waited >= stallTicks"},
+			{"slowerThan(h.disk.Blocked>>shift[DiskStall], f.report.delay())", "h.disk.Waited >= stallTicks"},
 			{"faster >= majority && ahead", "faster >= majority"},
 			{"h.resignations++", "h.resignations = 0"},
 		},
