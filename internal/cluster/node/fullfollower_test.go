@@ -175,6 +175,23 @@ func TestDeleteRecordsFreesFullFollower(t *testing.T) {
 	}
 }
 
+// Metadata entries take a part of the space that the emptied index has freed. The replica, whose
+// batches are parked, is then reopened without the space to rebuild that index.
+func TestFullFollowerReopensWithEmptiedIndex(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := startSpaceCluster(t, 1000, nil)
+		defer c.checkFiles()
+		c.fillWithReserve(c.follower)
+		c.store(40, 16<<10)
+		c.deleteRecords()
+		for i := range 12 {
+			c.create(c.lead, newTopic(fmt.Sprintf("%0240d", i), 1, 3))
+		}
+		c.awaitRecovery(c.follower)
+	})
+}
+
 func TestRetentionFreesFullFollower(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -76,9 +76,9 @@ const shedBelowBytes = 1 << 20
 
 // ShedIndexes is the last resort on a disk without free space, where every deletion starts with a
 // write that fails. It empties the index files of a Raft group's segments that start before entry
-// before, which needs no write. An index is derived from its segment, so nothing is lost, but the
-// log cannot be reopened without the space to rebuild it. Use it only for segments that are about
-// to be deleted. The log may be open.
+// before, which needs no write. An index is derived from its segment, so nothing is lost, but a
+// sealed segment cannot be read without the space to rebuild it. Use it only for segments that are
+// about to be deleted. The log may be open.
 func ShedIndexes(cfg Config, before seglog.Index) error {
 	free, _, err := cfg.FS.Space(cfg.Dir)
 	if errors.Is(err, fs.ErrNotExist) || err == nil && free >= shedBelowBytes {

@@ -111,7 +111,11 @@ func (r *recovery) repairIndexes() error {
 	return nil
 }
 
+// repairIndex rebuilds one index file. A file that was emptied to free a full disk stays empty if
+// there is no space, because the log must open for its segment to be deleted. A read rebuilds it if
+// it is needed after all.
 func (r *recovery) repairIndex(s *segment, name string) error {
+	emptied := s.idx != nil && lacksFirstRecord(s.idx)
 	if s.idx == nil {
 		idx, err := r.cfg.FS.Create(name)
 		if err != nil {
@@ -120,7 +124,17 @@ func (r *recovery) repairIndex(s *segment, name string) error {
 		s.idx = idx
 	}
 	_, err := s.writeIndex(&r.window)
+	if emptied && isOutOfSpace(err) {
+		return s.idx.Truncate(0)
+	}
 	return err
+}
+
+// lacksFirstRecord reports whether an index file is empty, or starts with the hole that appends
+// leave after it was emptied.
+func lacksFirstRecord(idx vfs.File) bool {
+	b := (&indexReader{file: idx}).next()
+	return b == nil || [recordSize]byte(b) == [recordSize]byte{}
 }
 
 // writeIndex scans the segment and rewrites its index in place, since there may be readers. It
