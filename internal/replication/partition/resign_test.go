@@ -27,6 +27,26 @@ func TestStalledLeaderResignsWithoutReports(t *testing.T) {
 	}
 }
 
+// Followers whose last flush happened to span a tick do not make a leader tolerate a longer stall.
+func TestFlushAcrossTickDoesNotDelayResignation(t *testing.T) {
+	failover := func(reportedTicks uint64) time.Duration {
+		c := newCluster(t, 351, nil)
+		c.lose = func(p packet) bool {
+			if p.m.GetType() == pb.MsgHeartbeatResp {
+				p.m.Commit = new(p.m.GetCommit() | reportedTicks)
+			}
+			return false
+		}
+		old, _ := stallLeader(c)
+		before := c.clock.Now()
+		c.leader(old.n)
+		return c.clock.Now().Sub(before)
+	}
+	if none, one, two := failover(0), failover(1), failover(2); one != none || two <= none {
+		t.Errorf("failover took %v, %v and %v with reports of 0, 1 and 2 ticks, want only the last to be longer", none, one, two)
+	}
+}
+
 // loseBatches drops the appends with batches on the links that lost selects.
 func loseBatches(c *cluster, lost func(p packet) bool) {
 	c.lose = func(p packet) bool {

@@ -26,7 +26,7 @@ const (
 )
 
 // assumedDelay is the disk delay of a replica that sends no reports.
-const assumedDelay raftlog.Ticks = 2
+const assumedDelay raftlog.Ticks = 3
 
 // delay returns how long the sender's disk takes for a flush.
 func (r report) delay() raftlog.Ticks {

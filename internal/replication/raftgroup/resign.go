@@ -42,8 +42,11 @@ const (
 	maxToleranceShift = 2
 )
 
-// slowerThan reports whether a disk delay is far above another replica's.
-func slowerThan(delay, other raftlog.Ticks) bool { return delay >= stallTicks+slowFactor*other }
+// slowerThan reports whether a disk delay is far above another replica's. One tick of other does not
+// count: the fastest flush measures that much if a tick happens to fall within it.
+func slowerThan(delay, other raftlog.Ticks) bool {
+	return delay >= stallTicks+slowFactor*max(other-1, 0)
+}
 
 // resignation is a leader's evidence for invariant 8, and the progress of giving up leadership.
 // It is empty on other replicas.
