@@ -19,7 +19,6 @@ var (
 	partialSeeds = flag.Uint64("partial-seeds", 1, "number of seeds that TestPartialSeeds runs")
 	episodes     = flag.Uint("episodes", 1, "number of faults in a seed of TestPartialSeeds, at most one of each family")
 	allFaults    = flag.Bool("all-faults", false, "make TestPartialFailure run every fault")
-	withOutages  = flag.Bool("known-outages", false, "include the faults that are known to cause an outage")
 )
 
 const (
@@ -45,24 +44,10 @@ var everydayFaults = []string{
 	"full follower and DeleteRecords", "slow start after a shutdown",
 }
 
-// knownOutages are the faults that the cluster does not survive within the limits. If all links of
-// a node carry less than its heartbeats need, these arrive ever later but never stop, so the node
-// keeps its leaderships.
-var knownOutages = []string{"outbound traffic crawls", "inbound traffic crawls", "all traffic crawls"}
-
-// selectedFamilies returns faultFamilies, without knownOutages unless the flag asks for them.
-func selectedFamilies() [][]partialFault {
-	families := faultFamilies()
-	for i := range families {
-		families[i] = filter(families[i], func(f partialFault) bool { return *withOutages || !slices.Contains(knownOutages, f.name) })
-	}
-	return families
-}
-
 // Each fault on its own leaves every partition available, and loses nothing.
 func TestPartialFailure(t *testing.T) {
 	t.Parallel()
-	for _, f := range slices.Concat(selectedFamilies()...) {
+	for _, f := range slices.Concat(faultFamilies()...) {
 		if *allFaults || slices.Contains(everydayFaults, f.name) {
 			t.Run(f.name, func(t *testing.T) { runTrial(t, strings.ReplaceAll(t.Name(), "/", " "), *firstSeed, f) })
 		}
@@ -72,7 +57,7 @@ func TestPartialFailure(t *testing.T) {
 // Random faults, one after another, leave every partition available and lose nothing.
 func TestPartialSeeds(t *testing.T) {
 	t.Parallel()
-	families := selectedFamilies()
+	families := faultFamilies()
 	for seed := *firstSeed; seed < *firstSeed+*partialSeeds; seed++ {
 		d := newRNG(seed)
 		var faults []partialFault

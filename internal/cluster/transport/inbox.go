@@ -28,6 +28,7 @@ func (c *connection) receive(f frame) error {
 	switch f.kind {
 	case kindPing:
 		c.queue.due(kindPong)
+		defer c.checkLag()
 		return c.receiveEcho(f.head)
 	case kindPong:
 		return c.receiveEcho(f.head)
@@ -76,7 +77,8 @@ func (c *connection) receiveHeartbeats(head []byte) error {
 	return nil
 }
 
-// deliver passes a message to the Handler if it is from this peer's replica to one of this node's.
+// deliver passes a message to the Handler if it is from this peer's replica to one of this node's,
+// and the peer is not late.
 func (c *connection) deliver(m *received) {
 	t, to, from := c.p.t, replicaID(m.message.GetTo()), replicaID(m.message.GetFrom())
 	if NodeOf(to) != t.config.Self || NodeOf(from) != c.p.id {
@@ -84,7 +86,9 @@ func (c *connection) deliver(m *received) {
 			"peer", c.p.id, "from", from, "to", to)
 		return
 	}
-	t.config.Handler.Message(c.p.id, m.group, &m.message)
+	if !c.p.late.Load() {
+		t.config.Handler.Message(c.p.id, m.group, &m.message)
+	}
 }
 
 func (c *connection) beginSnapshot(head []byte) error {

@@ -37,6 +37,7 @@ type peer struct {
 	out [channels]atomic.Pointer[connection]
 
 	receivingUntil atomic.Int64 // tick at which Receiving stops being true
+	late           atomic.Bool  // its Raft messages are discarded (lag.go)
 
 	dropped  atomic.Bool // messages were dropped since the last Unreachable
 	slots    chan struct{}
@@ -127,6 +128,9 @@ func (p *peer) attach(c *connection) *rejection {
 	p.fence.alive = max(p.fence.alive, c.echoed.Load())
 	p.connections++
 	if !c.dialed {
+		if c.channel == control {
+			p.late.Store(false)
+		}
 		for _, retry := range p.retries {
 			select {
 			case retry <- struct{}{}:
