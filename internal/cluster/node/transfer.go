@@ -213,7 +213,7 @@ func (n *Node) balance() {
 		case <-ticker.C:
 		}
 		if !n.draining.Load() {
-			n.transferAll(n.running, n.balanceTransfers(), balanceConcurrency)
+			n.transferAll(n.running, n.withoutSlowPeers(n.balanceTransfers()), balanceConcurrency)
 		}
 	}
 }
@@ -236,6 +236,24 @@ func (n *Node) balanceTransfers() []plannedTransfer {
 		}
 	}
 	return list
+}
+
+// withoutSlowPeers removes the transfers to peers that do not respond to a call within an election
+// timeout, and has the balancer try those again. Such a peer can be in the ISR, but its campaign
+// would only depose a leader that works.
+func (n *Node) withoutSlowPeers(transfers []plannedTransfer) []plannedTransfer {
+	slow := map[int32]bool{}
+	return slices.DeleteFunc(transfers, func(t plannedTransfer) bool {
+		if _, known := slow[t.to]; !known {
+			ctx, cancel := context.WithTimeout(n.running, transferTimeout)
+			defer cancel()
+			_, err := n.fetchStatus(ctx, transport.NodeID(t.to), 0)
+			if slow[t.to] = err != nil; err != nil {
+				n.balancer.nodeUp()
+			}
+		}
+		return slow[t.to]
+	})
 }
 
 // Drain transfers every leadership that another node can take, so that a shutdown causes no
