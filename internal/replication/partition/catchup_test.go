@@ -82,7 +82,7 @@ func carriesEntriesTo(p packet, n *clusterNode) bool {
 }
 
 // A leader reads what a follower lacks once, and outside its loop, however often the follower is
-// probed or reported unreachable while the entries are on their way. Two batches do not fit into one
+// probed or reported unreachable while the entries are in flight. Two batches do not fit into one
 // message.
 func TestCatchUpReadsEachEntryOnce(t *testing.T) {
 	const count, size = 10, 600_000

@@ -42,7 +42,7 @@ type election struct {
 	transferUntil time.Time
 
 	// vote is the response that the log writer delivers when this replica's latest vote or pre-vote
-	// is stored, or nil. patience is how many ticks the next campaign is put off after that.
+	// is stored, or nil. patience is how many ticks the next campaign is delayed after that.
 	vote        *pb.Message
 	patience    int
 	candidacies uint // terms that this replica has started since a leader was last known
@@ -71,7 +71,7 @@ func (e *election) recordStored(m *pb.Message) {
 	}
 }
 
-// waitForVotes reports whether Raft's election timeout stands still in this tick.
+// waitForVotes reports whether Raft's election timeout is paused in this tick.
 //
 // A new campaign discards the votes in flight, so fixed timeouts elect nobody if a vote takes
 // longer to store. A replica therefore waits for its own vote, and as long again for the others.
@@ -140,10 +140,18 @@ func (c *Core) nodeDown(now time.Time, node uint32) {
 
 // retrySplitVote schedules another campaign when a vote is rejected. If two voters time out in the
 // same tick and each votes for itself, Raft would wait another full election timeout.
+//
+// If votes take longer to store than campaignStagger, the two would split the vote again. The one
+// with the higher ID then waits for several of its flushes.
 func (c *Core) retrySplitVote(now time.Time, m *pb.Message) {
+	e, flush := &c.election, c.health.disk.Expected
+	rival := m.GetType() == pb.MsgVote && m.GetTerm() == uint64(c.term) && e.candidacies > 0
+	if rival && m.GetFrom() < uint64(c.id) && flush >= busyTicks {
+		e.patience += int(min(slowFactor*flush, maxVotePatience))
+	}
 	rejected := m.GetType() == pb.MsgVoteResp && m.GetReject() && m.GetTerm() == uint64(c.term)
-	if rejected && c.leader == 0 && c.election.campaignAt.IsZero() {
-		c.election.campaignAt = now.Add(campaignStagger + c.campaignDelay(0))
+	if rejected && c.leader == 0 && e.campaignAt.IsZero() {
+		e.campaignAt = now.Add(campaignStagger + c.campaignDelay(0))
 	}
 }
 
