@@ -31,6 +31,9 @@ func (m *Controller) TransferLeadership(to seglog.ReplicaID) <-chan struct{} {
 	return m.loop.TransferLeadership(to)
 }
 
+// ElectLeader implements raftgroup.Member.
+func (m *Controller) ElectLeader(to seglog.ReplicaID) { m.loop.ElectLeader(to) }
+
 // ReadIndex implements raftgroup.Member.
 func (m *Controller) ReadIndex(ctx context.Context) error { return m.loop.ReadIndex(ctx) }
 

@@ -110,8 +110,12 @@ func TestHungReadMovesLeadership(t *testing.T) {
 		}
 		faults.Set()
 		advance(readProbation / 2)
-		if err := n.ElectLeader(t.Context(), topic, 0); !errors.Is(err, ErrPreferredNotAvailable) {
-			t.Errorf("ElectLeader during the probation = %v, want ErrPreferredNotAvailable", err)
+		for _, peer := range c.nodes {
+			peer.balancer.nodeUp()
+		}
+		advance(2 * rebalanceDelay)
+		if err := n.ElectLeader(t.Context(), topic, 0); err != nil || leading(n, topic) != 1 {
+			t.Errorf("ElectLeader during the probation = %v with %d leaderships, want only the requested one", err, leading(n, topic))
 		}
 		advance(readProbation/2 + rebalanceDelay)
 		if led := leading(n, topic); led != 2 || n.Stats().ReadsHung {

@@ -126,7 +126,7 @@ func (n *Node) transfer(group seglog.GroupID, to int32) error {
 	if !slices.Contains(n.transferees(r.Leadership()), to) {
 		return fmt.Errorf("%w: node %d", ErrPreferredNotAvailable, to)
 	}
-	r.TransferLeadership(replicaOn(to))
+	r.ElectLeader(replicaOn(to))
 	return nil
 }
 

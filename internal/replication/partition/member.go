@@ -31,6 +31,9 @@ func (p *Replica) TransferLeadership(to seglog.ReplicaID) <-chan struct{} {
 	return p.loop.TransferLeadership(to)
 }
 
+// ElectLeader implements raftgroup.Member.
+func (p *Replica) ElectLeader(to seglog.ReplicaID) { p.loop.ElectLeader(to) }
+
 // ReadIndex implements raftgroup.Member.
 func (p *Replica) ReadIndex(ctx context.Context) error {
 	if p.loop == nil {

@@ -40,6 +40,7 @@ type election struct {
 	attempts   uint // campaigns since a leader was last known
 	// transferUntil is when submissions stop waiting for a leadership transfer.
 	transferUntil time.Time
+	requested     bool // the latest transfer is from Member.ElectLeader
 
 	// vote is the response that the log writer delivers when this replica's latest vote or pre-vote
 	// is stored, or nil. patience is how many ticks the next campaign is delayed after that.
@@ -214,7 +215,7 @@ func (c *Core) maybeTransfer(now time.Time, to seglog.ReplicaID) error {
 // transferTo starts a leadership transfer. It completes when the transferee has the whole log, or
 // not at all.
 func (c *Core) transferTo(now time.Time, to seglog.ReplicaID) error {
-	c.election.transferUntil = now.Add(transferHold)
+	c.election.transferUntil, c.election.requested = now.Add(transferHold), false
 	return c.storage.guard(func() error {
 		c.node.TransferLeader(uint64(to))
 		return nil

@@ -103,9 +103,11 @@ func (c *Core) shouldDrop(m *pb.Message) bool {
 // report.
 func (c *Core) declines(leader report) bool {
 	h, conditions := &c.health, c.conditions()
+	if conditions&^Probation != 0 || slowerThan(h.disk.Expected, leader.delay()) {
+		return true
+	}
 	reluctant := h.backingOff() || conditions&Probation != 0
-	return conditions&^Probation != 0 || h.yielding() || reluctant && leader&reportUrgent == 0 ||
-		slowerThan(h.disk.Expected, leader.delay())
+	return leader&reportRequested == 0 && (h.yielding() || reluctant && leader&reportUrgent == 0)
 }
 
 // declineTransfers removes each MsgTimeoutNow that this replica declines from messages. It notifies
@@ -193,7 +195,7 @@ func (c *Core) sendTimeoutNow(skip uint64) {
 	if best != nil {
 		c.out = append(c.out, &pb.Message{
 			Type: pb.MsgTimeoutNow.Enum(), From: new(uint64(c.id)), To: new(best.id), Term: new(uint64(c.term)),
-			Commit: c.health.urgentReport(),
+			Commit: c.health.reportWith(reportUrgent),
 		})
 	}
 }

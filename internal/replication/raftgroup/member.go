@@ -54,6 +54,9 @@ type Member interface {
 	// transferee has nearly caught up. Submissions wait for the transfer for at most 500 ms. The
 	// channel is closed when the attempt is over, whether or not leadership has moved.
 	TransferLeadership(to seglog.ReplicaID) <-chan struct{}
+	// ElectLeader is TransferLeadership on an operator's request. The transferee does not decline it
+	// because of earlier faults, only because of those that it still has.
+	ElectLeader(to seglog.ReplicaID)
 	// ReadIndex returns nil if this replica was a ready leader at some time after the call.
 	// Everything committed by then is applied and published. It returns ErrNotLeader if the replica
 	// is not the leader or steps down first, ErrOffline, ErrStopped, or the context's error.
@@ -117,6 +120,15 @@ func (l *Loop[S]) TransferLeadership(to seglog.ReplicaID) <-chan struct{} {
 		close(done)
 	}
 	return done
+}
+
+// ElectLeader implements Member. It does nothing on a nil Loop.
+func (l *Loop[S]) ElectLeader(to seglog.ReplicaID) {
+	l.postIfOnline(func(now time.Time) error {
+		err := l.core.maybeTransfer(now, to)
+		l.core.election.requested = l.core.node.BasicStatus().LeadTransferee == uint64(to)
+		return err
+	})
 }
 
 // finishTransfers closes the channels of TransferLeadership unless a transfer is in progress.

@@ -21,6 +21,8 @@ const (
 	reportUnfit
 	// reportUrgent, in MsgTimeoutNow, means that the sender cannot go on leading.
 	reportUrgent
+	// reportRequested, in MsgTimeoutNow, means that an operator has asked for the transfer.
+	reportRequested
 
 	reportDelayMask = reportPresent - 1
 )
@@ -55,15 +57,17 @@ func (c *Core) updateReport(conditions Conditions) {
 func (c *Core) attachReport(m *pb.Message) {
 	switch t := m.GetType(); {
 	case t == pb.MsgTimeoutNow && (!c.resignation.started.IsZero() || c.conditions().urgent()):
-		m.Commit = c.health.urgentReport()
+		m.Commit = c.health.reportWith(reportUrgent)
+	case t == pb.MsgTimeoutNow && c.election.requested:
+		m.Commit = c.health.reportWith(reportRequested)
 	case t == pb.MsgTimeoutNow || t == pb.MsgHeartbeatResp:
 		m.Commit = c.health.report
 	}
 }
 
-// urgentReport returns the replica's report with reportUrgent set.
-func (h *health) urgentReport() *uint64 {
-	r := uint64(reportUrgent)
+// reportWith returns the replica's report with a flag set.
+func (h *health) reportWith(flag report) *uint64 {
+	r := uint64(flag)
 	if h.report != nil {
 		r |= *h.report
 	}
