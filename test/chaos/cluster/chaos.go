@@ -66,7 +66,7 @@ type chaosTest struct {
 	failures      error // see fail
 	stormNames    int32 // used so far
 
-	diskFull atomic.Bool // the latest fault is full-follower; read by any goroutine
+	badDisk atomic.Bool // the latest fault is one of storageKinds; read by any goroutine
 
 	settleTimeout time.Duration // longer with --kafka
 
@@ -159,6 +159,7 @@ func (c *chaosTest) load(ctx context.Context) error {
 	var senders, others sync.WaitGroup
 	others.Go(func() { c.routes.run(ctx) })
 	reader := harness.NewConsumer(c.Harness, harness.CodeNotLeader)
+	reader.StorageFault = c.badDisk.Load
 	for i := range c.Partitions {
 		others.Go(func() { c.consume(ctx, reader, i) })
 	}
@@ -270,7 +271,7 @@ func (c *chaosTest) missing() kind {
 func (c *chaosTest) runFault(ctx context.Context, round int) (err error) {
 	f := c.faults.next(c.pickNode)
 	leaders, epochs := c.routes.leaders(), c.routes.epochs()
-	c.diskFull.Store(f.kind == fullFollower)
+	c.badDisk.Store(slices.Contains(storageKinds, f.kind))
 	start := time.Now()
 	defer func() {
 		if err != nil {

@@ -96,12 +96,12 @@ func TestOutageLimitDependsOnFault(t *testing.T) {
 	}
 }
 
-func TestStorageErrorIsValidOnlyWithFullDisk(t *testing.T) {
+func TestStorageErrorIsValidOnlyWithBadDisk(t *testing.T) {
 	for full, violation := range map[bool]string{true: "", false: "error code 56 although no disk is full"} {
 		c := newFixture(t)
 		c.cfg.faults = []kind{fullFollower}
 		c.pool = newPool(c)
-		c.diskFull.Store(full)
+		c.badDisk.Store(full)
 		p := newProducer(c, 0)
 		p.Begin(4, 0)
 		p.Next(0)

@@ -17,6 +17,10 @@ const (
 	idTimeout = time.Second
 )
 
+// storageKinds are the faults under which KAFKA_STORAGE_ERROR is a true response. After a failed
+// fsync, a replica is offline for the moment before its process exits.
+var storageKinds = []kind{fullFollower, failedSync}
+
 func newPool(c *chaosTest) *rawproducer.Pool {
 	cfg := rawproducer.Config{
 		MaxPayload: maxPayload, LargeOneIn: 200, MaxLargePayload: 100 << 10,
@@ -28,7 +32,7 @@ func newPool(c *chaosTest) *rawproducer.Pool {
 	if c.cfg.rate > 0 {
 		cfg.Load.Interval = time.Second * time.Duration(c.cfg.producers) / time.Duration(c.cfg.rate)
 	}
-	if slices.Contains(c.cfg.faults, fullFollower) {
+	if slices.ContainsFunc(c.cfg.faults, func(k kind) bool { return slices.Contains(storageKinds, k) }) {
 		cfg.Rejected = append(cfg.Rejected, harness.CodeStorage) // newProducer checks when it occurs
 	}
 	if c.cfg.kafka {
@@ -49,7 +53,7 @@ func newProducer(c *chaosTest, name int32) producer {
 	p := c.pool.New(name, rng, c.Partitions[partition])
 	p.OnResponse = func(_ rawproducer.Attempt, code int16) {
 		if code != 0 && !c.retriable(code) {
-			c.Violate("producer %d, %v: error code %d although no disk is full", name, c.Partitions[partition], code)
+			c.Violate("producer %d, %v: error code %d although no disk is full or failing", name, c.Partitions[partition], code)
 		}
 	}
 	return producer{p, partition}
@@ -61,7 +65,7 @@ func (c *chaosTest) retriable(code int16) bool {
 	case harness.CodeNotLeader, harness.CodeTimedOut, harness.CodeNotEnoughReplicas, harness.CodeNotEnoughReplicasAfterAppend:
 		return true
 	default:
-		return code == harness.CodeStorage && c.diskFull.Load()
+		return code == harness.CodeStorage && c.badDisk.Load()
 	}
 }
 

@@ -18,6 +18,9 @@ const fetchMaxWait = 5 * time.Millisecond
 // Consumer tails all partitions during a test, across restarts. Every record that it sees must
 // still be at the same offset at the end, unless it was deleted.
 type Consumer struct {
+	// StorageFault, if set, reports whether a fetch may get CodeStorage at the moment.
+	StorageFault func() bool
+
 	s         *Harness
 	retriable []int16
 	cursor    []cursor // per partition
@@ -73,7 +76,7 @@ func (r *Consumer) poll(conn *rawclient.Client, p *Partition, at *cursor) bool {
 	}
 	requested := batch.Offset(p.RequestedStart.Load())
 	switch {
-	case slices.Contains(r.retriable, resp.Code):
+	case slices.Contains(r.retriable, resp.Code), resp.Code == CodeStorage && r.StorageFault != nil && r.StorageFault():
 		return false
 	case resp.Code == CodeOffsetOutOfRange && at.read.End < requested:
 		return r.skip(conn, p, at)
