@@ -81,6 +81,26 @@ func TestStarvedFollowersReplaceLeader(t *testing.T) {
 	}
 }
 
+// The loss may also stall the connection that carries heartbeats, so that a follower responds only
+// for a moment after each reconnection.
+func TestStarvedFollowerThatKeepsReconnectingCounts(t *testing.T) {
+	c := newCluster(t, 366, nil)
+	old := c.leader()
+	old.stored(sequence(0))
+	flapping, _ := c.others(old)
+	loseBatches(c, func(p packet) bool { return p.from == old.n })
+	batches, before := c.lose, c.clock.Now()
+	c.lose = func(p packet) bool {
+		cut := c.clock.Now().Sub(before)%(4*time.Second) < 3*time.Second
+		return batches(p) || cut && p.from == old.n && p.to == flapping.n
+	}
+	old.submit(sequence(1), -1)
+	c.leader(old.n)
+	if took := c.clock.Now().Sub(before); took > 7*time.Second {
+		t.Errorf("failover took %v, want at most 7s", took)
+	}
+}
+
 // A leader keeps leading if another one could not commit either.
 func TestLeaderStaysIfOthersCouldNotCommit(t *testing.T) {
 	for name, fault := range map[string]func(c *cluster, l, a, b *clusterNode){

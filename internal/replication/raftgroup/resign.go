@@ -96,8 +96,12 @@ func (f *followerHealth) tick(progress *peerProgress, lastIndex seglog.Index, aw
 		f.reportValidFor = 0
 	}
 	switch {
-	case f.reportValidFor == 0 || progress.match > f.match || progress.match >= lastIndex:
+	case progress.match > f.match || progress.match >= lastIndex:
 		f.starvedFor = 0
+	case f.reportValidFor == 0: // the same loss may stall its heartbeats until it reconnects
+		if f.starvedFor < starvationTicks {
+			f.starvedFor++
+		}
 	case awaitsReads: // nothing was sent, so its idleness says nothing about the link
 	case f.report&reportIdle != 0:
 		f.starvedFor++
