@@ -1,0 +1,197 @@
+package demo
+
+import "github.com/oncemq/oncemq/internal/kafka/batch"
+
+// Event is one step of a run, and one line of `oncemq demo --json`. Type says which other fields
+// are set. An event is never modified after it is emitted.
+//
+// A scene is a TypeScene event, a TypeCluster event, the attempts, and a TypeResult event. An
+// attempt is a TypeRequest, a TypeResponse and a TypeAttempt event; several can be in flight.
+// TypeCluster and TypeNote events occur anywhere in a scene. TypeSummary ends the run.
+type Event struct {
+	Type Type `json:"type"`
+	// Scene is set in all events but the summary.
+	Scene Scene  `json:"scene,omitempty"`
+	Title string `json:"title,omitempty"`
+	// Text describes the event in full sentences. A TypeCluster event has none.
+	Text string `json:"text,omitempty"`
+
+	Cluster  *Cluster  `json:"cluster,omitempty"`
+	Request  *Request  `json:"request,omitempty"`
+	Response *Response `json:"response,omitempty"`
+	Attempt  *Attempt  `json:"attempt,omitempty"`
+	Result   *Result   `json:"result,omitempty"`
+	*Summary
+}
+
+// Type is the kind of an Event.
+type Type string
+
+// The event types, with the fields that they set.
+const (
+	TypeScene    Type = "scene"    // Title: a scene starts, with new brokers and an empty log
+	TypeCluster  Type = "cluster"  // Cluster: the nodes or the log have changed
+	TypeNote     Type = "note"     // something happens between attempts, such as a kill
+	TypeRequest  Type = "request"  // Request: a producer sends a batch
+	TypeResponse Type = "response" // Request, Response: the request ends
+	TypeAttempt  Type = "attempt"  // Request, Attempt: a row of the table
+	TypeResult   Type = "result"   // Result: the scene ends
+	TypeSummary  Type = "summary"  // Summary: the run ends
+)
+
+// Scene names a scene.
+type Scene string
+
+// The scenes, in the order in which they run. The first two always run.
+const (
+	SceneWithoutIdempotence Scene = "without_idempotence"
+	SceneWithIdempotence    Scene = "with_idempotence"
+	SceneKillLeader         Scene = "kill_leader"
+	SceneOverflowWindow     Scene = "overflow_window"
+	SceneTwoSends           Scene = "two_sends"
+	SceneRestartedProducer  Scene = "restarted_producer"
+	SceneTwoProducers       Scene = "two_producers"
+)
+
+// Cluster is the state of the brokers and of the topic's only partition.
+type Cluster struct {
+	Topic string `json:"topic"`
+	Nodes []Node `json:"nodes"` // ascending by ID
+	// HighWatermark is the offset after the last record that a majority has on disk.
+	HighWatermark batch.Offset `json:"high_watermark"`
+	// Log holds the records below HighWatermark, as last fetched from the leader.
+	Log []Record `json:"log"`
+}
+
+// Node is a broker and its replica of the partition.
+type Node struct {
+	ID    int   `json:"id"` // from 1
+	Role  Role  `json:"role"`
+	State State `json:"state"`
+	// LogEnd is the offset after the last committed record that the replica has on disk. For a node
+	// that is down it is the last value read.
+	LogEnd batch.Offset `json:"log_end"`
+}
+
+// Role is a replica's role in its partition.
+type Role string
+
+// The roles. A node that is down is a follower.
+const (
+	RoleLeader   Role = "leader"
+	RoleFollower Role = "follower"
+)
+
+// State is what the demo has done to a node.
+type State string
+
+// The states of a node.
+const (
+	StateUp   State = "up"
+	StateSlow State = "slow" // its fsyncs do not return
+	StateDown State = "down"
+)
+
+// Payment is the content of a record.
+type Payment struct {
+	Invoice string `json:"invoice"`
+	Amount  string `json:"amount"` // such as "40.00"
+}
+
+// Record is a payment in the log.
+type Record struct {
+	Offset batch.Offset `json:"offset"`
+	Payment
+	// ProducerID and Sequence are -1 without idempotence.
+	ProducerID batch.ProducerID `json:"producer_id"`
+	Sequence   batch.Sequence   `json:"sequence"`
+	// Duplicate means that the same payment is also at a lower offset.
+	Duplicate bool `json:"duplicate"`
+}
+
+// Request is a produce request with one batch, as it was sent.
+type Request struct {
+	// Number counts the requests of a scene from 1.
+	Number int `json:"number"`
+	// Producer names the client instance: "A" or "B".
+	Producer string `json:"producer"`
+	Node     int    `json:"node"` // the receiver
+	// Retry means that the producer has sent the same batch before.
+	Retry bool `json:"retry"`
+	// ProducerID, Epoch and Sequence are -1 without idempotence.
+	ProducerID batch.ProducerID `json:"producer_id"`
+	Epoch      batch.Epoch      `json:"epoch"`
+	Sequence   batch.Sequence   `json:"sequence"` // of the first record
+	Payments   []Payment        `json:"payments"`
+}
+
+// Response is how a request ended for its producer.
+type Response struct {
+	Outcome Outcome      `json:"outcome"`
+	Offset  batch.Offset `json:"offset"`          // -1 unless the outcome is OutcomeAcknowledged
+	Error   string       `json:"error,omitempty"` // Kafka's name of the error code
+}
+
+// Outcome is the kind of a Response.
+type Outcome string
+
+// The outcomes of a request.
+const (
+	OutcomeAcknowledged Outcome = "acknowledged"
+	OutcomeTimedOut     Outcome = "timed_out"
+	OutcomeDisconnected Outcome = "disconnected" // the connection closed before the response
+	OutcomeRejected     Outcome = "rejected"
+)
+
+// Attempt is what the leader made of a request. For a batch whose response is still outstanding it
+// precedes the TypeResponse event.
+type Attempt struct {
+	// ExpectedSequence is the next sequence in the leader's state for the producer before the
+	// request: 0 if it had no state, and -1 without idempotence.
+	ExpectedSequence batch.Sequence `json:"expected_sequence"`
+	Action           Action         `json:"action"`
+	// Offset is where the batch was appended or where the leader's window has it; otherwise -1.
+	Offset batch.Offset `json:"offset"`
+	// LogEnd is the high watermark after the request.
+	LogEnd batch.Offset `json:"log_end"`
+	// Window holds the first sequences of the producer's batches that the leader remembers after
+	// the request, oldest first.
+	Window []batch.Sequence `json:"window"`
+	Row    Row              `json:"row"`
+}
+
+// Action is what a leader did with a batch.
+type Action string
+
+// The actions of a leader.
+const (
+	ActionAppended     Action = "appended"
+	ActionDeduplicated Action = "deduplicated"
+	ActionRejected     Action = "rejected"
+)
+
+// Row holds the cells of an attempt's row in the table, as short phrases.
+type Row struct {
+	Attempt       string `json:"attempt"`
+	BatchCarries  string `json:"batch_carries"`
+	LeaderExpects string `json:"leader_expects"`
+	LeaderDoes    string `json:"leader_does"`
+	LogAfter      string `json:"log_after"`
+}
+
+// Result counts the copies of the scene's first payment in the log.
+type Result struct {
+	Payment
+	Copies  int            `json:"copies"`
+	Offsets []batch.Offset `json:"offsets"`
+	// AsPromised is false if the brokers broke a guarantee in this scene.
+	AsPromised bool `json:"as_promised"`
+}
+
+// Summary compares the first two scenes.
+type Summary struct {
+	CopiesWithoutIdempotence int `json:"copies_without_idempotence"`
+	CopiesWithIdempotence    int `json:"copies_with_idempotence"`
+	// AsPromised is false if it is false in any Result.
+	AsPromised bool `json:"as_promised"`
+}
