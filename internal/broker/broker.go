@@ -101,7 +101,7 @@ func (b *Broker) open(ctx context.Context) error {
 	}
 	env := node.Env{
 		FS: vfs.Timed(cfg.FS, time.Now, metrics.ObserveFsync), Clock: wallClock{},
-		Random: rand.Reader, Logger: cfg.Logger, Boot: boot, Fatal: cfg.OnFatal,
+		Random: rand.Reader, Logger: cfg.Logger, Boot: boot, Fatal: cfg.OnFatal, Dial: cfg.Dial,
 	}
 	b.core, err = OpenCore(ctx, env, CoreConfig{
 		Node: node.Config{
@@ -115,6 +115,7 @@ func (b *Broker) open(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	b.core.Server.DropProduceResponse = cfg.DropProduceResponse
 	metrics.AddNode(b.core.Node)
 	metrics.AddGroups(b.core.Groups, b.core.Node)
 	metrics.Add(b.core.Server)
@@ -130,7 +131,7 @@ func (b *Broker) serveHTTP(ctx context.Context, metrics *httpserver.Metrics) err
 		return err
 	}
 	b.httpAddr = l.Addr().String()
-	b.http = httpserver.Serve(l, httpserver.Handler(b.ready, metrics, b.cfg.Pprof), b.cfg.Logger)
+	b.http = httpserver.Serve(l, httpserver.Handler(b.Ready, metrics, b.cfg.Pprof), b.cfg.Logger)
 	return nil
 }
 
@@ -151,9 +152,9 @@ func (b *Broker) listenForPeers(ctx context.Context) (net.Listener, error) {
 	return l, nil
 }
 
-// ready returns nil, or the reason why /readyz is 503. The node must hold its metadata lease and be
+// Ready returns nil, or the reason why /readyz is 503. The node must hold its metadata lease and be
 // connected to a majority. Neither an election nor the restart of a minority changes that.
-func (b *Broker) ready() error {
+func (b *Broker) Ready() error {
 	switch {
 	case b.stopping.Load():
 		return errors.New("shutting down")
@@ -173,6 +174,9 @@ func (b *Broker) ready() error {
 // last entry of Config.Listen, and IPv4 if possible.
 func (b *Broker) Addr() string { return b.kafka.Addr().String() }
 
+// Node returns the broker's node, which the broker closes.
+func (b *Broker) Node() *node.Node { return b.core.Node }
+
 // HTTPAddr is Addr for the HTTP server. It returns "" if there is none.
 func (b *Broker) HTTPAddr() string { return b.httpAddr }
 
@@ -184,6 +188,10 @@ func (b *Broker) Done() <-chan struct{} { return b.done }
 // in flight (up to 10 s for both), and closes the data directory. Later calls return the first
 // result.
 func (b *Broker) Close() error { return b.close() }
+
+// Abort makes a running or later Close skip the leadership transfers and the wait for requests. It
+// does not block.
+func (b *Broker) Abort() { b.core.Abort() }
 
 func (b *Broker) shutdown() error {
 	b.stopServing()

@@ -2,10 +2,13 @@ package broker
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
+	"net"
+	"net/netip"
 	"strconv"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
@@ -44,6 +47,14 @@ type Config struct {
 	// PeerAdvertise is this node's entry in Founders. It defaults to MainAddress(PeerListen).
 	PeerAdvertise string
 
+	// Bind, if set, opens the listeners in place of net.Listen. They must have TCP addresses, and
+	// the broker closes them.
+	Bind func(address netip.AddrPort) (net.Listener, error)
+	// Dial, if set, opens the connections to other nodes.
+	Dial func(ctx context.Context, address string) (net.Conn, error)
+	// DropProduceResponse is optional; see server.Server.
+	DropProduceResponse func() bool
+
 	// Settings are the static broker settings, by Kafka name.
 	Settings map[string]string
 	// DiskReserveBytes, unless 0, is used for disk.reserve.bytes if Settings does not have it.
@@ -59,8 +70,8 @@ type Config struct {
 	// shutdown begins.
 	OnReady func(ready bool)
 	// OnFatal is called when a write or fsync fails, which leaves the disk state unknown, or with
-	// node.ErrSuperseded. The broker must not be used afterward, so OnFatal should end the process.
-	// It may be called more than once and concurrently.
+	// node.ErrSuperseded. The broker must not be used afterward, so OnFatal should end the process,
+	// or cut the broker off from its disk and network. It may be called more than once and concurrently.
 	OnFatal func(error)
 }
 

@@ -41,6 +41,9 @@ type Core struct {
 	Node   *node.Node
 	Groups *coordinator.Coordinator
 	Server *server.Server
+
+	aborted context.Context // canceled by Abort
+	abort   context.CancelFunc
 }
 
 // OpenCore opens the node, waiting as node.Open does, and starts its group coordinator. Clients are
@@ -57,6 +60,7 @@ func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) 
 		return nil, errors.Join(fmt.Errorf("resolve the data directory: %w", err), n.Close())
 	}
 	c := &Core{Node: n}
+	c.aborted, c.abort = context.WithCancel(context.Background())
 	c.Groups = coordinator.New(groupsConfig(cfg.Node.Settings), groupsNode{n}, env.Random, env.Logger, env.Clock.Now)
 	c.Groups.Start()
 	c.Server, err = server.New(cfg.serverConfig(n.NodeID()), serverNode{n, dir}, c.Groups, env.Logger, env.Clock.Now)
@@ -80,7 +84,10 @@ func (c *Core) Serve(ctx context.Context, l net.Listener, stopping func()) error
 		c.Server.BeginStop()
 		draining, cancel := context.WithTimeout(serving, drainTimeout)
 		defer cancel()
-		c.Node.Drain(draining)
+		defer context.AfterFunc(c.aborted, cancel)()
+		if c.aborted.Err() == nil {
+			c.Node.Drain(draining)
+		}
 	})
 	err := c.Server.Serve(serving, l)
 	if !cancelDrain() {
@@ -88,6 +95,13 @@ func (c *Core) Serve(ctx context.Context, l net.Listener, stopping func()) error
 		<-drained // the node is closed next
 	}
 	return err
+}
+
+// Abort makes Serve, once its context has ended, neither transfer leaderships nor wait for requests.
+// It may be called at any time, and repeatedly.
+func (c *Core) Abort() {
+	c.abort()
+	c.Server.Abort()
 }
 
 // Close closes the group coordinator and then the node. Serve must have returned.

@@ -55,7 +55,11 @@ func systemNetwork() network {
 
 // listen binds a list of addresses on this machine, and logs those that it has to leave out.
 func (b *Broker) listen(ctx context.Context, name Listener, list string) (*listenerSet, error) {
-	set, err := systemNetwork().bind(ctx, name, list)
+	machine := systemNetwork()
+	if b.cfg.Bind != nil {
+		machine.listen = b.cfg.Bind
+	}
+	set, err := machine.bind(ctx, name, list)
 	if err != nil {
 		return nil, err
 	}

@@ -55,6 +55,8 @@ var (
 	// errOutcomeUnknown means that a batch may or may not be stored. Closing the connection is the
 	// only way to tell the client.
 	errOutcomeUnknown = errors.New("produce outcome unknown")
+	// errResponseDropped is the result of Server.DropProduceResponse.
+	errResponseDropped = errors.New("produce response dropped on purpose")
 )
 
 // connection is one client connection. Its fields belong to the goroutine that calls run, unless

@@ -54,32 +54,34 @@ func (g *connections) each(f func(*connection)) int {
 }
 
 // stop closes all connections; start must not be called again. It returns how many were aborted
-// after timeout, and how many of those are still blocked on a partition.
-func (g *connections) stop(timeout time.Duration, abortHandlers context.CancelFunc) (aborted, waiting int) {
+// after timeout or once abort is closed, and how many of those are still blocked on a partition.
+func (g *connections) stop(timeout time.Duration, abort <-chan struct{}, abortHandlers context.CancelFunc) (aborted, waiting int) {
 	ended := make(chan struct{})
 	go func() {
 		g.running.Wait()
 		close(ended)
 	}()
 	g.each((*connection).stopReading)
-	if wait(ended, timeout) {
+	if wait(ended, abort, timeout) {
 		return 0, 0
 	}
 	abortHandlers()
 	aborted = g.each(func(c *connection) { c.abort(quiet(errServerStopping)) })
-	if !wait(ended, abortTimeout) {
+	if !wait(ended, nil, abortTimeout) {
 		waiting = g.each(func(*connection) {})
 	}
 	return aborted, waiting
 }
 
-// wait reports whether done is closed within timeout.
-func wait(done <-chan struct{}, timeout time.Duration) bool {
+// wait reports whether done is closed within timeout and before abort, which may be nil.
+func wait(done, abort <-chan struct{}, timeout time.Duration) bool {
 	timer := time.NewTimer(timeout)
 	defer timer.Stop()
 	select {
 	case <-done:
 		return true
+	case <-abort:
+		return false
 	case <-timer.C:
 		return false
 	}

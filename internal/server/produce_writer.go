@@ -194,7 +194,7 @@ func (w *produceWriter) respond(call *produceCall) {
 	e := wire.ProduceEncoder{Dst: call.prefix.BeginResponse(w.out), Version: call.prefix.Version}
 	e.Begin(len(call.topics))
 	leaders := request.LeaderHints{Env: w.c.server.Env}
-	partitions := call.partitions
+	partitions, acknowledged := call.partitions, false
 	for i := range call.topics {
 		topic := &call.topics[i]
 		e.Topic(topic.name, topic.id, topic.partitions)
@@ -214,15 +214,22 @@ func (w *produceWriter) respond(call *produceCall) {
 			}
 			w.c.server.Metrics.CountError(wire.KeyProduce, result.Code)
 			e.Partition(result)
+			acknowledged = acknowledged || result.Code == int16(errcode.None)
 		}
 		e.EndTopic()
 		partitions = partitions[topic.partitions:]
 	}
 	e.End(leaders.Endpoints)
 	wire.EndResponse(e.Dst, start)
-	if call.acks != 0 {
-		w.out = e.Dst
+	if call.acks == 0 {
+		return
 	}
+	if drop := w.c.server.DropProduceResponse; drop != nil && acknowledged && drop() {
+		w.flush() // earlier responses are still valid
+		w.c.abort(logged(errResponseDropped))
+		return
+	}
+	w.out = e.Dst
 }
 
 func (r rejection) result(index int32) wire.ProduceResult {

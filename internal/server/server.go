@@ -25,6 +25,11 @@ import (
 type Server struct {
 	*request.Env
 
+	// DropProduceResponse, if set before Serve, is called for each produce response that
+	// acknowledges a batch. If it returns true, the connection is closed in place of the response.
+	// It is called concurrently and must not block.
+	DropProduceResponse func() bool
+
 	// Fetch is exported because the tests of package fetch inspect its sessions.
 	Fetch  *fetch.Handler
 	groups *groups.Handler
@@ -33,6 +38,8 @@ type Server struct {
 
 	produceCalls sync.Pool                   // of *produceCall
 	serving      atomic.Pointer[connections] // of the latest Serve; nil before the first
+	aborted      chan struct{}               // closed by Abort
+	abortOnce    sync.Once
 
 	// Log rate limiters for connections rejected at max.connections, connections closed because
 	// of the client's behavior, and Accept errors.
@@ -56,6 +63,7 @@ func New(config Config, node request.Node, coord *coordinator.Coordinator, log *
 		return nil, err
 	}
 	s := &Server{Env: env, Fetch: fetch.New(env), groups: groups.New(env, coord), admin: admin.New(env)}
+	s.aborted = make(chan struct{})
 	s.closeLog.Lines, s.acceptErrorLog.Lines = 100, 10
 	s.apis = s.dispatchTable()
 	keys := make([]wire.Key, len(s.apis))
@@ -115,12 +123,16 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 	s.BeginStop()
 	end()
 	watching.Wait()
-	if aborted, waiting := group.stop(s.Config.StopTimeout, abortHandlers); aborted > 0 {
+	if aborted, waiting := group.stop(s.Config.StopTimeout, s.aborted, abortHandlers); aborted > 0 {
 		s.Log.Warn("closed connections with unfinished requests or unread responses at shutdown",
 			"connections", aborted, "after", s.Config.StopTimeout, "waiting_for_partition", waiting)
 	}
 	return err
 }
+
+// Abort makes Serve, once its context has ended, close the connections without waiting for their
+// requests. It may be called at any time, and repeatedly.
+func (s *Server) Abort() { s.abortOnce.Do(func() { close(s.aborted) }) }
 
 // accept passes connections to serve until ctx ends or the listener fails permanently.
 func (s *Server) accept(ctx context.Context, l net.Listener, serve func(net.Conn)) error {
