@@ -1,0 +1,197 @@
+package localcluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/broker"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
+)
+
+// ErrClosed is returned by the methods of a closed Cluster.
+var ErrClosed = errors.New("cluster is closed")
+
+// Cluster is a running cluster. Nodes are numbered by node ID, from 1. Its methods are safe for
+// concurrent use.
+type Cluster struct {
+	cfg       Config
+	dir       string
+	kafka     []port // by node ID - 1
+	peers     []port // the same; empty for a single node
+	drops     drops
+	closeOnce func() error
+
+	mu        sync.Mutex
+	processes []*process // the latest of each node, which may have ended
+	failures  []error    // the latest of each node
+	closed    bool
+}
+
+// Start starts a cluster and returns when all nodes serve clients. ctx limits only the startup. If
+// Config.Port is in use, the error wraps syscall.EADDRINUSE. The caller must call Close.
+func Start(ctx context.Context, cfg Config) (*Cluster, error) {
+	cfg, err := cfg.resolve()
+	if err != nil {
+		return nil, err
+	}
+	c := &Cluster{cfg: cfg, dir: cfg.Dir, failures: make([]error, cfg.Nodes)}
+	c.closeOnce = sync.OnceValue(c.close)
+	if err := c.start(ctx); err != nil {
+		return nil, errors.Join(err, c.Close())
+	}
+	return c, nil
+}
+
+func (c *Cluster) start(ctx context.Context) (err error) {
+	if c.kafka, err = reservePorts(c.cfg.Port, c.cfg.Nodes); err != nil {
+		return err
+	}
+	if c.cfg.Nodes > 1 {
+		if c.peers, err = reservePorts(0, c.cfg.Nodes); err != nil {
+			return err
+		}
+	}
+	if c.dir == "" {
+		if c.dir, err = os.MkdirTemp("", "oncemq-"); err != nil {
+			return fmt.Errorf("create temporary directory: %w", err)
+		}
+	}
+	for i := range c.cfg.Nodes {
+		c.processes = append(c.processes, c.startNode(i+1))
+	}
+	return c.await(ctx, "start cluster", func(processes []*process) (bool, error) {
+		for i, p := range processes {
+			if !p.alive() {
+				return false, startError(i+1, p)
+			}
+		}
+		return settled(processes), nil
+	})
+}
+
+func (c *Cluster) startNode(node int) *process {
+	cfg := broker.Config{
+		Dir: filepath.Join(c.dir, fmt.Sprint("node", node)), Listen: c.kafka[node-1].address.String(),
+		Settings: c.cfg.Settings, Files: broker.FileShares{Data: openFilesMax},
+		Logger: c.cfg.Logger.With("broker", node), DropProduceResponse: c.drops.take,
+	}
+	for _, peer := range c.peers {
+		cfg.Founders = append(cfg.Founders, peer.address.String())
+	}
+	if len(cfg.Founders) > 0 {
+		cfg.PeerListen = cfg.Founders[node-1]
+	}
+	return startProcess(cfg, newDisk(vfs.OS(), c.cfg.NoSync), func(err error) {
+		err = fmt.Errorf("node %d failed: %w", node, err)
+		c.mu.Lock()
+		c.failures[node-1] = err
+		c.mu.Unlock()
+		c.cfg.OnFailure(err)
+	})
+}
+
+// startError waits for a process that is no longer alive, and returns why it did not start.
+func startError(node int, p *process) error {
+	<-p.done
+	if p.err == nil {
+		return fmt.Errorf("node %d was stopped while it started", node)
+	}
+	return fmt.Errorf("start node %d: %w", node, p.err)
+}
+
+// settled reports whether all live nodes accept writes, know each other and are connected, so that a
+// client gets the same metadata from each.
+func settled(processes []*process) bool {
+	for _, p := range processes {
+		if !p.alive() {
+			continue
+		}
+		b := p.broker.Load()
+		if b == nil || b.Ready() != nil || len(b.Node().Brokers()) < len(processes) {
+			return false
+		}
+		for i, peer := range processes {
+			if peer.alive() && !b.Node().Available(int32(i+1)) {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// await polls with a backoff in this range.
+const (
+	pollMin = 100 * time.Microsecond
+	pollMax = 5 * time.Millisecond
+)
+
+// await calls check with the nodes' latest processes until it returns true or an error, ctx ends or
+// the cluster is closed. operation is named in the error for ctx.
+func (c *Cluster) await(ctx context.Context, operation string, check func([]*process) (bool, error)) error {
+	for pause := pollMin; ; pause = min(pause+pause/4, pollMax) {
+		if ctx.Err() != nil {
+			return fmt.Errorf("%s: %w", operation, context.Cause(ctx))
+		}
+		c.mu.Lock()
+		processes, closed := slices.Clone(c.processes), c.closed
+		c.mu.Unlock()
+		if closed {
+			return ErrClosed
+		}
+		if done, err := check(processes); done || err != nil {
+			return err
+		}
+		time.Sleep(pause)
+	}
+}
+
+// Addrs returns the nodes' Kafka addresses as HOST:PORT, by node ID - 1. They never change.
+func (c *Cluster) Addrs() []string {
+	addresses := make([]string, len(c.kafka))
+	for i, p := range c.kafka {
+		addresses[i] = p.address.String()
+	}
+	return addresses
+}
+
+// Dir returns the directory that holds the nodes' data directories.
+func (c *Cluster) Dir() string { return c.dir }
+
+// Close kills all nodes, releases the ports and removes a temporary directory. It returns the errors
+// that were passed to Config.OnFailure, and its own. Later calls return the first result.
+func (c *Cluster) Close() error { return c.closeOnce() }
+
+func (c *Cluster) close() error {
+	c.mu.Lock()
+	c.closed = true // c.processes no longer changes
+	c.mu.Unlock()
+	for _, p := range c.processes {
+		p.killed.Store(true) // or else the last nodes would log the loss of the first
+	}
+	for _, p := range c.processes {
+		p.kill()
+	}
+	for _, p := range c.processes {
+		<-p.done
+	}
+	for _, p := range slices.Concat(c.kafka, c.peers) {
+		p.release()
+	}
+	err := errors.Join(c.failures...)
+	if c.cfg.Dir == "" {
+		err = errors.Join(err, os.RemoveAll(c.dir))
+	}
+	return err
+}
+
+// Err returns ErrClosed once Close has been called, and nil before.
+func (c *Cluster) Err() error {
+	_, err := c.process(1)
+	return err
+}

@@ -1,0 +1,79 @@
+package localcluster
+
+import (
+	"cmp"
+	"fmt"
+	"log/slog"
+	"maps"
+	"math"
+)
+
+// NodesMax is the size of the largest cluster.
+const NodesMax = 7
+
+// Config configures a cluster. The zero value is one node on a free port, in a temporary directory.
+type Config struct {
+	// Nodes is the number of nodes, up to NodesMax. 0 means 1.
+	Nodes int
+	// Dir holds the data directories node1, node2 and so on, which must not exist yet. If it is
+	// empty, a temporary directory is used, which Close removes.
+	Dir string
+	// Port is the Kafka port of node 1 on 127.0.0.1, and the other nodes use the following ports. 0
+	// picks free ports, as for all peer listeners.
+	Port int
+	// Settings are static broker settings by Kafka name, for all nodes. They override
+	// defaultSettings.
+	Settings map[string]string
+	// NoSync skips fsyncs. Data then survives Kill, but not a crash of the machine. Slow still
+	// applies.
+	NoSync bool
+	// Logger receives the logs of all nodes, with the attribute "broker" set to the node ID. If it is
+	// nil, nothing is logged.
+	Logger *slog.Logger
+	// OnFailure, if set, is called when a node fails on its own, for example after a write error. The
+	// node is killed, and Close returns the error too. OnFailure must not block or call the Cluster.
+	// It may be called concurrently, but not after Close has returned.
+	OnFailure func(error)
+}
+
+// defaultSettings replace the defaults that suit only a long-lived broker with a disk of its own.
+var defaultSettings = map[string]string{
+	// A nearly full disk must not reject writes, and a start must not allocate 64 MiB.
+	"disk.low.water.bytes": "1048576",
+	"disk.reserve.bytes":   "4096",
+	// The first consumer group would otherwise wait for 50 partitions, and each group for 3 s.
+	"offsets.topic.num.partitions":     "1",
+	"group.initial.rebalance.delay.ms": "0",
+}
+
+// openFilesMax limits the data files that a node keeps open, since all nodes share the file
+// descriptors of one process.
+const openFilesMax = 128
+
+// CheckNodes returns an error unless a cluster can have this number of nodes.
+func CheckNodes(nodes int) error {
+	if nodes < 1 || nodes > NodesMax {
+		return fmt.Errorf("invalid number of nodes %d: must be from 1 to %d", nodes, NodesMax)
+	}
+	return nil
+}
+
+// resolve validates c and returns a copy with the defaults filled in. broker.Start validates the
+// settings.
+func (c Config) resolve() (Config, error) {
+	c.Nodes = cmp.Or(c.Nodes, 1)
+	if err := CheckNodes(c.Nodes); err != nil {
+		return c, err
+	}
+	if last := math.MaxUint16 - c.Nodes + 1; c.Port < 0 || c.Port > last {
+		return c, fmt.Errorf("invalid port %d: must be from 0 to %d", c.Port, last)
+	}
+	given := c.Settings
+	c.Settings = maps.Clone(defaultSettings)
+	maps.Copy(c.Settings, given)
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
+	if c.OnFailure == nil {
+		c.OnFailure = func(error) {}
+	}
+	return c, nil
+}

@@ -1,0 +1,110 @@
+package localcluster
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync/atomic"
+
+	"github.com/oncemq/oncemq/internal/broker"
+)
+
+// process is one run of a node, from its start to its stop or kill.
+type process struct {
+	disk    *disk
+	network *network
+	// broker is nil until the node serves clients.
+	broker atomic.Pointer[broker.Broker]
+	killed atomic.Bool
+
+	stopping context.Context // canceled by stop and kill
+	cancel   context.CancelFunc
+	done     chan struct{} // closed when the process has ended
+	err      error         // why it failed to start or to stop; set before done is closed
+}
+
+// startProcess starts a broker in the background. If the broker fails while it runs, the process is
+// killed and onFailure is called, before the process ends.
+func startProcess(cfg broker.Config, disk *disk, onFailure func(error)) *process {
+	p := &process{disk: disk, network: newNetwork(), done: make(chan struct{})}
+	p.stopping, p.cancel = context.WithCancel(context.Background())
+	cfg.FS, cfg.Bind, cfg.Dial = disk, p.network.listen, p.network.dial
+	cfg.Logger = slog.New(mutedAfterKill{cfg.Logger.Handler(), &p.killed})
+	cfg.OnFatal = func(err error) {
+		if p.kill() {
+			onFailure(err)
+		}
+	}
+	go func() {
+		defer close(p.done)
+		defer p.cancel()
+		if err := p.run(cfg); !p.killed.Load() && !errors.Is(err, context.Canceled) {
+			p.err = err
+		}
+	}()
+	return p
+}
+
+func (p *process) run(cfg broker.Config) error {
+	b, err := broker.Start(p.stopping, cfg)
+	if err != nil {
+		return err
+	}
+	p.broker.Store(b)
+	select {
+	case <-p.stopping.Done():
+	case <-b.Done():
+		cfg.OnFatal(errors.New("the Kafka listener has failed"))
+	}
+	if p.killed.Load() { // possibly before kill could see the broker
+		b.Abort()
+	}
+	return b.Close()
+}
+
+// stop begins a graceful shutdown.
+func (p *process) stop() {
+	p.cancel()
+	p.disk.setDelay(0)
+}
+
+// kill cuts the broker off and begins its shutdown. It reports whether this was the first call.
+func (p *process) kill() bool {
+	first := !p.killed.Swap(true)
+	p.network.cut() // before the disk, whose errors must reach no client
+	p.disk.cut()
+	if b := p.broker.Load(); b != nil {
+		b.Abort()
+	}
+	p.cancel()
+	return first
+}
+
+// alive reports whether the process is starting or serving.
+func (p *process) alive() bool { return p.stopping.Err() == nil }
+
+// serving returns the broker, or nil if it is starting or stopping.
+func (p *process) serving() *broker.Broker {
+	if !p.alive() {
+		return nil
+	}
+	return p.broker.Load()
+}
+
+// mutedAfterKill drops the log of a killed broker, which reports only the errors that the kill causes.
+type mutedAfterKill struct {
+	slog.Handler
+	killed *atomic.Bool
+}
+
+func (m mutedAfterKill) Enabled(ctx context.Context, level slog.Level) bool {
+	return !m.killed.Load() && m.Handler.Enabled(ctx, level)
+}
+
+func (m mutedAfterKill) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return mutedAfterKill{m.Handler.WithAttrs(attrs), m.killed}
+}
+
+func (m mutedAfterKill) WithGroup(name string) slog.Handler {
+	return mutedAfterKill{m.Handler.WithGroup(name), m.killed}
+}
