@@ -53,11 +53,14 @@ linters:
         below-broker:
           files: ["**/internal/{base,kafka,storage,replication,cluster,consumergroup,server,httpserver}/**", "!$test"]
           deny: [{ pkg: github.com/oncemq/oncemq/internal/broker }]
-        below-verify:
+        below-localcluster:
           files: ["**/internal/{base,kafka,storage,replication,cluster,consumergroup,server,httpserver,broker}/**", "!$test"]
+          deny: [{ pkg: github.com/oncemq/oncemq/internal/localcluster }]
+        below-verify:
+          files: ["**/internal/{base,kafka,storage,replication,cluster,consumergroup,server,httpserver,broker,localcluster}/**", "!$test"]
           deny: [{ pkg: github.com/oncemq/oncemq/internal/verify }]
         below-cli:
-          files: ["**/internal/{base,kafka,storage,replication,cluster,consumergroup,server,httpserver,broker,verify}/**", "!$test"]
+          files: ["**/internal/{base,kafka,storage,replication,cluster,consumergroup,server,httpserver,broker,localcluster,verify}/**", "!$test"]
           deny: [{ pkg: github.com/oncemq/oncemq/internal/cli }]
         test-support:
           files: ["**/internal/**", "**/cmd/**", "!$test", "!**/test/**", "!**/internal/testutil/**", "!**/vfs/{errfs,memfs}/**"]
@@ -65,6 +68,11 @@ linters:
             - { pkg: github.com/oncemq/oncemq/internal/testutil, desc: only tests import test support }
             - { pkg: github.com/oncemq/oncemq/internal/storage/vfs/errfs, desc: only tests import test support }
             - { pkg: github.com/oncemq/oncemq/internal/storage/vfs/memfs, desc: only tests import test support }
+        no-testing:
+          files: ["**/internal/**", "**/cmd/**", "!$test", "!**/test/**", "!**/internal/testutil/**", "!**/vfs/{errfs,memfs}/**"]
+          deny:
+            - { pkg: testing, desc: the binary does not link package testing }
+            - { pkg: github.com/oncemq/oncemq/oncemqtest, desc: commands use package localcluster }
         handlers:
           files: ["**/internal/server/{request,fetch,groups,admin}/*.go", "!$test"]
           deny:
@@ -142,9 +150,9 @@ linters:
       - { path: _test\.go, linters: [funlen], text: 'too long \((\d\d|100) >' }
       - { path: _test\.go, linters: [revive], text: 'file length is ([5-7]\d\d|800) lines' }
       # Real clocks and global loggers belong to the outermost shell and to tests.
-      - path: '_test\.go|^(test|cmd|internal/(testutil|verify|broker|cli/command))/'
+      - path: '_test\.go|^(test|cmd|oncemqtest|internal/(testutil|verify|localcluster|broker|cli/command))/'
         linters: [forbidigo]
         text: comes in through the constructor
-      - path: '_test\.go|^(test|cmd|internal/(testutil|verify|broker|cli|server|httpserver|consumergroup/coordinator|cluster/(node|transport|bootstrap)))/'
+      - path: '_test\.go|^(test|cmd|oncemqtest|internal/(testutil|verify|localcluster|broker|cli|server|httpserver|consumergroup/coordinator|cluster/(node|transport|bootstrap)))/'
         linters: [forbidigo]
         text: the core has no timers
