@@ -1,0 +1,126 @@
+// Package browser drives headless Chromium from tests, through chromedriver and the WebDriver
+// protocol. Both programs must be on PATH; test/install-tools installs them.
+//
+// The browser resolves no host names, so it reaches only servers on 127.0.0.1. Every method fails
+// the test on an error, and must be called from the test's goroutine.
+package browser
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"syscall"
+	"testing"
+	"time"
+)
+
+// timeout limits the start of the browser and each command. It only ends hangs, so it is generous.
+const timeout = 90 * time.Second
+
+// Browser is a Chromium process with one tab.
+type Browser struct {
+	t       testing.TB
+	session string // URL of the WebDriver session
+}
+
+// Start starts a browser with an empty profile. The browser is killed when the test ends.
+func Start(t testing.TB) *Browser {
+	t.Helper()
+	// The path of t.TempDir can be too long for the Unix socket that Chromium creates in TMPDIR.
+	dir, err := os.MkdirTemp("", "browser-")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := os.RemoveAll(dir); err != nil {
+			t.Errorf("remove browser profile: %v", err)
+		}
+	})
+
+	driver := startDriver(t, dir)
+	capabilities := object{
+		"goog:chromeOptions": object{
+			"binary": find(t, "chromium", "chromium-browser", "google-chrome"),
+			"args":   chromiumFlags(filepath.Join(dir, "profile")),
+		},
+		"goog:loggingPrefs": object{"browser": "WARNING", "performance": "INFO"},
+		"timeouts":          object{"script": timeout.Milliseconds()},
+	}
+	var session struct{ SessionID string }
+	request := object{"capabilities": object{"alwaysMatch": capabilities}}
+	if err := call("POST", driver+"/session", request, &session); err != nil {
+		t.Fatalf("start Chromium: %v", err)
+	}
+	b := &Browser{t: t, session: driver + "/session/" + session.SessionID}
+	t.Cleanup(func() {
+		if err := call("DELETE", b.session, object{}, nil); err != nil {
+			t.Errorf("close Chromium: %v", err)
+		}
+	})
+	return b
+}
+
+func chromiumFlags(profile string) []string {
+	flags := []string{
+		"--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-sync",
+		"--disable-background-networking", "--disable-component-update", "--disable-dev-shm-usage",
+		"--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
+		"--hide-scrollbars", "--user-data-dir=" + profile,
+	}
+	if os.Geteuid() == 0 {
+		flags = append(flags, "--no-sandbox") // Chromium's sandbox does not run as root
+	}
+	return flags
+}
+
+// find returns the path of the first of the programs that is installed.
+func find(t testing.TB, programs ...string) string {
+	t.Helper()
+	for _, name := range programs {
+		if path, err := exec.LookPath(name); err == nil {
+			return path
+		}
+	}
+	t.Fatalf("%s is not on PATH: run test/install-tools", programs[0])
+	return ""
+}
+
+var driverStarted = regexp.MustCompile(`started successfully on port (\d+)`)
+
+// startDriver starts chromedriver on a free loopback port and returns its URL. The driver and the
+// browser keep all their files in dir.
+func startDriver(t testing.TB, dir string) string {
+	t.Helper()
+	cmd := exec.Command(find(t, "chromedriver"), "--port=0")
+	cmd.Env = append(os.Environ(), "TMPDIR="+dir, "XDG_CONFIG_HOME="+dir, "XDG_CACHE_HOME="+dir)
+	// The browser joins the driver's process group, so that one signal ends both.
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	stdout, err := cmd.StdoutPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	kill := func() { _ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
+	t.Cleanup(func() {
+		kill()
+		_ = cmd.Wait()
+	})
+	defer time.AfterFunc(timeout, kill).Stop()
+
+	var output string
+	for lines := bufio.NewScanner(stdout); lines.Scan(); {
+		if port := driverStarted.FindStringSubmatch(lines.Text()); port != nil {
+			go func() { _, _ = io.Copy(io.Discard, stdout) }()
+			return "http://127.0.0.1:" + port[1]
+		}
+		output += fmt.Sprintln(lines.Text())
+	}
+	t.Fatalf("chromedriver did not start:\n%s", output)
+	return ""
+}
