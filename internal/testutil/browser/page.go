@@ -86,6 +86,12 @@ func (b *Browser) EmulateMedia(feature, value string) {
 	b.devTools("Emulation.setEmulatedMedia", object{"features": features}, nil)
 }
 
+// FreezeAnimations stops the clock of the page's animations, so that a new one stays at its start.
+func (b *Browser) FreezeAnimations() {
+	b.t.Helper()
+	b.devTools("Animation.setPlaybackRate", object{"playbackRate": 0}, nil)
+}
+
 // Screenshot returns the viewport as a PNG image.
 func (b *Browser) Screenshot() []byte {
 	b.t.Helper()

@@ -1,0 +1,72 @@
+// @ts-check
+// The stream of events, and the fields of event.go that the page uses.
+
+/**
+ * @typedef {{invoice: string, amount: string}} Payment
+ * @typedef {Payment & {offset: number, duplicate: boolean}} LogRecord
+ * @typedef {Payment & {copies: number, as_promised: boolean}} Result
+ *
+ * @typedef {object} Broker
+ * @property {number} id
+ * @property {"leader" | "follower"} role
+ * @property {"up" | "slow" | "down"} state
+ * @property {number} log_end
+ *
+ * @typedef {object} Cluster
+ * @property {string} topic
+ * @property {Broker[]} nodes
+ * @property {number} high_watermark
+ * @property {LogRecord[] | null} log
+ *
+ * @typedef {object} ProduceRequest
+ * @property {number} number
+ * @property {string} producer
+ * @property {number} node
+ * @property {boolean} retry
+ * @property {number} producer_id -1 without idempotence
+ * @property {number} sequence -1 without idempotence
+ * @property {Payment[]} payments
+ *
+ * @typedef {object} ProduceResponse
+ * @property {"acknowledged" | "timed_out" | "disconnected" | "rejected"} outcome
+ * @property {number} offset
+ * @property {string} [error]
+ *
+ * @typedef {object} Attempt
+ * @property {"appended" | "deduplicated" | "rejected"} action
+ * @property {number[] | null} window
+ * @property {Record<
+ *   "attempt" | "batch_carries" | "leader_expects" | "leader_does" | "log_after", string>} row
+ *
+ * @typedef {{text?: string} & (
+ *   | {type: "scene", scene: string, title: string}
+ *   | {type: "cluster", cluster: Cluster}
+ *   | {type: "note"}
+ *   | {type: "request", request: ProduceRequest}
+ *   | {type: "response", request: ProduceRequest, response: ProduceResponse}
+ *   | {type: "attempt", request: ProduceRequest, attempt: Attempt}
+ *   | {type: "result", result: Result}
+ *   | {type: "summary"}
+ * )} DemoEvent
+ */
+
+/**
+ * Receives the run's events from the start. It does not reconnect: a server that later listens on
+ * the same address has another run.
+ *
+ * @param {(event: DemoEvent) => void} onEvent
+ * @param {(failure: string) => void} onEnd called once, with "" if the run succeeded
+ */
+export function subscribe(onEvent, onEnd) {
+  const source = new EventSource("events");
+  source.addEventListener("message", (message) => onEvent(JSON.parse(message.data)));
+  source.addEventListener("end", (message) => {
+    source.close();
+    const { error } = JSON.parse(message.data);
+    onEnd(error ? `The run failed: ${error}` : "");
+  });
+  source.addEventListener("error", () => {
+    source.close();
+    onEnd("The connection to oncemq demo was lost before the run ended. See its terminal.");
+  });
+}

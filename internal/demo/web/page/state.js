@@ -1,0 +1,90 @@
+// @ts-check
+// What the page shows, as a pure function of a prefix of the events.
+
+/** @import {Attempt, Cluster, DemoEvent, ProduceRequest, ProduceResponse, Result} from "./events.js" */
+import { describeChange } from "./words.js";
+
+/**
+ * @typedef {object} Exchange A request, with its response once it has ended.
+ * @property {ProduceRequest} request
+ * @property {ProduceResponse} [response]
+ *
+ * @typedef {object} Replication Records that a follower has copied from the leader.
+ * @property {number} from
+ * @property {number} to
+ * @property {number} records
+ *
+ * @typedef {object} State
+ * @property {{title: string, result?: Result}[]} scenes the scenes so far; the last is current
+ * @property {string} description of the current scene
+ * @property {string} narration of the last event
+ * @property {DemoEvent["type"]} [last] the type of the last event
+ * @property {Cluster} [cluster]
+ * @property {Exchange[]} exchanges of the current scene, in the order of their last event
+ * @property {Replication[]} replications caused by the last event
+ * @property {{request: ProduceRequest, attempt: Attempt}[]} attempts of the current scene
+ */
+
+/** @type {State} */
+const empty = {
+  scenes: [], description: "", narration: "", exchanges: [], replications: [], attempts: [],
+};
+
+/**
+ * @param {DemoEvent[]} events
+ * @returns {State}
+ */
+export function stateAfter(events) {
+  return events.reduce(apply, empty);
+}
+
+/**
+ * @param {State} before
+ * @param {DemoEvent} event
+ * @returns {State}
+ */
+function apply(before, event) {
+  const state = { ...before, last: event.type, narration: event.text ?? "", replications: [] };
+  switch (event.type) {
+    case "scene": {
+      const scenes = [...before.scenes, { title: event.title }];
+      return { ...empty, scenes, description: state.narration };
+    }
+    case "cluster":
+      return {
+        ...state,
+        cluster: event.cluster,
+        narration: describeChange(before.cluster, event.cluster) || before.narration,
+        replications: before.cluster ? replications(before.cluster, event.cluster) : [],
+      };
+    case "request":
+      return { ...state, exchanges: [...before.exchanges, { request: event.request }] };
+    case "response": {
+      const { request, response } = event;
+      const others = before.exchanges.filter((e) => e.request.number !== request.number);
+      return { ...state, exchanges: [...others, { request, response }] };
+    }
+    case "attempt":
+      return { ...state, attempts: [...before.attempts, event] };
+    case "result": {
+      const current = before.scenes.length - 1;
+      const scenes = before.scenes.map((s, i) => (i === current ? { ...s, result: event.result } : s));
+      return { ...state, scenes };
+    }
+    default:
+      return state;
+  }
+}
+
+/**
+ * @param {Cluster} before
+ * @param {Cluster} after
+ * @returns {Replication[]}
+ */
+function replications(before, after) {
+  const leader = after.nodes.find((node) => node.role === "leader");
+  return after.nodes.flatMap((node, i) => {
+    const records = node.log_end - before.nodes[i].log_end;
+    return leader && node !== leader && records > 0 ? [{ from: leader.id, to: node.id, records }] : [];
+  });
+}

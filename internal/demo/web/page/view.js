@@ -1,0 +1,120 @@
+// @ts-check
+// Renders a state: the producers, the brokers, the table of attempts and the results.
+
+/** @import {Broker, Cluster, LogRecord, Result} from "./events.js" */
+/** @import {State} from "./state.js" */
+import { byId, element, setText } from "./dom.js";
+import { count, describeResponse } from "./words.js";
+
+/** @param {State} state */
+export function render(state) {
+  const { cluster } = state;
+  const scene = state.scenes.at(-1);
+  if (!scene || !cluster) return;
+  setText(byId("title"), scene.title);
+  setText(byId("description"), state.description);
+  setText(byId("narration"), state.narration);
+  byId("producers").replaceChildren(...producers(state));
+  byId("brokers").replaceChildren(...cluster.nodes.map((node) => broker(node, cluster, state)));
+  byId("attempts").replaceChildren(...rows(state));
+  byId("results").replaceChildren(...results(state));
+}
+
+/** @param {State} state */
+function producers(state) {
+  const exchanges = state.exchanges.toSorted((a, b) => a.request.number - b.request.number);
+  if (exchanges.length === 0) {
+    const waiting = element("p", "muted", "nothing sent yet");
+    return [element("li", "producer", element("h3", "", "Producer"), waiting)];
+  }
+  return [...Map.groupBy(exchanges, (e) => e.request.producer)].map(([name, sent]) => {
+    const id = sent[sent.length - 1].request.producer_id;
+    const requests = sent.map(({ request, response }) =>
+      element("li", response?.outcome ?? "request",
+        element("b", "number", String(request.number)), " ", describeResponse(response)));
+    const card = element("li", "producer",
+      element("h3", "", `Producer ${name}`),
+      element("p", "muted", id < 0 ? "no producer ID" : `ID ${id}`),
+      element("ol", "requests", ...requests));
+    card.id = `producer-${name}`;
+    return card;
+  });
+}
+
+/**
+ * @param {Broker} node
+ * @param {Cluster} cluster
+ * @param {State} state
+ */
+function broker(node, cluster, state) {
+  const labels = element("p", "");
+  if (node.state !== "down") labels.append(element("span", `badge ${node.role}`, node.role), " ");
+  if (node.state !== "up") labels.append(element("span", `badge ${node.state}`, node.state));
+
+  const heading = element("div", "name", element("h3", "", `Broker ${node.id}`), labels);
+  const remembered = state.attempts.findLast((a) => a.request.node === node.id)?.attempt.window;
+  if (node.role === "leader" && remembered?.length) {
+    heading.append(element("p", "window muted", `window: seq ${remembered.join(", ")}`));
+  }
+
+  const records = (cluster.log ?? []).map((r) => record(r, r.offset < node.log_end));
+  const log = element("ol", "log", ...records);
+  log.ariaLabel = `Log of ${cluster.topic} on broker ${node.id}`;
+  if (node.role === "leader") {
+    log.append(element("li", "watermark", `high watermark ${cluster.high_watermark}`));
+  }
+  const card = element("li", `broker ${node.role} ${node.state}`, heading, log);
+  card.id = `broker-${node.id}`;
+  return card;
+}
+
+/**
+ * @param {LogRecord} r
+ * @param {boolean} stored whether this replica has the record on disk
+ */
+function record(r, stored) {
+  const offset = element("span", "offset", String(r.offset));
+  if (!stored) return element("li", "record missing", offset, element("span", "", "not on disk"));
+  return element("li", r.duplicate ? "record stored duplicate" : "record stored",
+    offset,
+    element("span", "mark", r.duplicate ? "duplicate" : ""),
+    element("span", "invoice", r.invoice),
+    element("b", "amount", r.amount));
+}
+
+/** @param {State} state */
+function rows(state) {
+  const headings = [...document.querySelectorAll("thead th")].map((th) => th.textContent ?? "");
+  return state.attempts.map(({ request, attempt: { row, action } }) => {
+    const texts = [row.attempt, row.batch_carries, row.leader_expects, row.leader_does, row.log_after];
+    const cells = texts.map((text, i) => {
+      const cell = element("td", "", text);
+      cell.dataset.heading = headings[i]; // shown in the cell on narrow screens
+      return cell;
+    });
+    return element("tr", request.retry ? `${action} retry` : action, ...cells);
+  });
+}
+
+/**
+ * The first two scenes are compared with each other, and so is the summary. Later scenes stand alone.
+ *
+ * @param {State} state
+ */
+function results({ scenes, last }) {
+  const shown = scenes.length <= 2 || last === "summary" ? scenes.slice(0, 2) : scenes.slice(-1);
+  return shown.map(({ title, result }) =>
+    element("div", "result", element("h3", "", title), ...charges(result)));
+}
+
+/** @param {Result} [result] */
+function charges(result) {
+  if (!result) return [element("p", "muted", "counted when the scene ends")];
+  const { copies, amount, invoice } = result;
+  const lines = [
+    element("p", copies === 1 ? "charges once" : "charges", `${count(copies, "charge")} of ${amount}`),
+    element("p", "muted", `for ${invoice}`),
+  ];
+  if (!result.as_promised) lines.push(element("p", "broken", "The brokers broke a guarantee."));
+  return lines;
+}
