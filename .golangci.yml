@@ -59,8 +59,11 @@ linters:
         below-verify:
           files: ["**/internal/{base,kafka,storage,replication,cluster,consumergroup,server,httpserver,broker,localcluster}/**", "!$test"]
           deny: [{ pkg: github.com/oncemq/oncemq/internal/verify }]
-        below-cli:
+        below-demo:
           files: ["**/internal/{base,kafka,storage,replication,cluster,consumergroup,server,httpserver,broker,localcluster,verify}/**", "!$test"]
+          deny: [{ pkg: github.com/oncemq/oncemq/internal/demo }]
+        below-cli:
+          files: ["**/internal/{base,kafka,storage,replication,cluster,consumergroup,server,httpserver,broker,localcluster,verify,demo}/**", "!$test"]
           deny: [{ pkg: github.com/oncemq/oncemq/internal/cli }]
         test-support:
           files: ["**/internal/**", "**/cmd/**", "!$test", "!**/test/**", "!**/internal/testutil/**", "!**/vfs/{errfs,memfs}/**"]
@@ -153,6 +156,6 @@ linters:
       - path: '_test\.go|^(test|cmd|oncemqtest|internal/(testutil|verify|localcluster|broker|cli/command))/'
         linters: [forbidigo]
         text: comes in through the constructor
-      - path: '_test\.go|^(test|cmd|oncemqtest|internal/(testutil|verify|localcluster|broker|cli|server|httpserver|consumergroup/coordinator|cluster/(node|transport|bootstrap)))/'
+      - path: '_test\.go|^(test|cmd|oncemqtest|internal/(testutil|verify|localcluster|demo|broker|cli|server|httpserver|consumergroup/coordinator|cluster/(node|transport|bootstrap)))/'
         linters: [forbidigo]
         text: the core has no timers

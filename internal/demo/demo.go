@@ -1,5 +1,19 @@
 // Package demo shows what idempotence does, on three real brokers in this process.
+//
+// A scene (scenes.go) injects faults and makes producers send. It never states an outcome: before
+// and after each request the brokers are read (observe.go), and the difference is what the leader
+// did (attempt.go). Every step waits for a condition, so a busy machine only makes a run slower.
+//
+// The producers are franz-go clients that batch, number and retry by themselves (producer.go). A
+// relay holds each of their produce requests until the scene is ready for it (relay.go).
 package demo
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+)
 
 // Options selects the scenes that run after the first two.
 type Options struct {
@@ -9,4 +23,48 @@ type Options struct {
 	OverflowWindow bool
 	// Duplicates adds SceneTwoSends, SceneRestartedProducer and SceneTwoProducers.
 	Duplicates bool
+}
+
+// ErrBrokenPromise means that a scene ran to its end, but the brokers did not behave as documented.
+var ErrBrokenPromise = errors.New("the brokers did not behave as promised")
+
+// Run plays the scenes, each on new brokers in a temporary directory, and calls emit for every
+// event on the calling goroutine. Run does not pause for a viewer, and the time that emit takes
+// counts toward a scene's limit of one minute.
+//
+// An error that wraps ErrBrokenPromise follows the summary. Any other error, including that of ctx,
+// ends the run without one. Run leaves no broker, goroutine or directory behind.
+func Run(ctx context.Context, o Options, emit func(Event)) error {
+	return playAll(ctx, o.scripts(), emit)
+}
+
+func playAll(ctx context.Context, scripts []script, emit func(Event)) error {
+	results := make(map[Scene]Result)
+	var broken []string
+	for _, s := range scripts {
+		result, err := play(ctx, s, emit)
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		if err != nil {
+			return fmt.Errorf("scene %s: %w", s.name, err)
+		}
+		if results[s.name] = result; !result.AsPromised {
+			broken = append(broken, string(s.name))
+		}
+	}
+	without, with := results[SceneWithoutIdempotence], results[SceneWithIdempotence]
+	emit(Event{
+		Type: TypeSummary,
+		Text: fmt.Sprintf("One invoice: %s of %s without idempotence, %d with it.",
+			count(without.Copies, "charge"), without.Amount, with.Copies),
+		Summary: &Summary{
+			CopiesWithoutIdempotence: without.Copies, CopiesWithIdempotence: with.Copies,
+			AsPromised: len(broken) == 0,
+		},
+	})
+	if len(broken) > 0 {
+		return fmt.Errorf("%w in scene %s", ErrBrokenPromise, strings.Join(broken, ", "))
+	}
+	return nil
 }

@@ -96,7 +96,7 @@ fsyncs before it acknowledges, and replicates with Raft.
 	}
 	root.SetVersionTemplate("{{.Version}}\n")
 	root.AddCommand(serveCommand(), topicCommand(), produceCommand(), consumeCommand(), groupCommand(), producersCommand(),
-		checkDataCommand(), acceptLossCommand(), versionCommand())
+		checkDataCommand(), acceptLossCommand(), demoCommand(), versionCommand())
 	useDecimalFlags(root)
 	trackRepeatedFlags(root)
 	root.PersistentPreRun = warnRepeatedFlags

@@ -1,0 +1,162 @@
+package demo
+
+import (
+	"fmt"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
+)
+
+// script describes a scene.
+type script struct {
+	name        Scene
+	title, text string
+	steps       func(*scene) error
+	// promised is how many copies of the first payment the guarantees lead to. It is compared with
+	// the log, and lesson is shown only if the two agree.
+	promised int
+	lesson   string
+}
+
+// timeouts is how often a request times out in the first two scenes.
+const timeouts = 2
+
+func (o Options) scripts() []script {
+	scripts := []script{withoutIdempotence(timeouts), withIdempotence(timeouts)}
+	if o.KillLeader {
+		scripts = append(scripts, killLeader)
+	}
+	if o.OverflowWindow {
+		scripts = append(scripts, overflowWindow)
+	}
+	if o.Duplicates {
+		scripts = append(scripts, twoSends, restartedProducer, twoProducers)
+	}
+	return scripts
+}
+
+func withoutIdempotence(timeouts int) script {
+	return script{
+		name: SceneWithoutIdempotence, title: "Without idempotence",
+		text: "A producer sends three invoices as one batch to the topic payments. The leader responds " +
+			"once all 3 replicas have the batch. After a timeout the producer retries.",
+		promised: timeouts + 1, lesson: "Every retry was stored.",
+		steps: func(s *scene) error { return s.send("A", plain, payments[:3], timeouts) },
+	}
+}
+
+func withIdempotence(timeouts int) script {
+	return script{
+		name: SceneWithIdempotence, title: "With idempotence",
+		text: "Now each batch carries a producer ID (pid) and a sequence number (seq). The leader " +
+			"remembers each producer's last five batches, its window.",
+		promised: 1, lesson: "No retry was stored.",
+		steps: func(s *scene) error {
+			if err := s.send("A", idempotent, payments[:3], timeouts); err != nil {
+				return err
+			}
+			return s.send("A", idempotent, payments[3:5], 0)
+		},
+	}
+}
+
+var killLeader = script{
+	name: SceneKillLeader, title: "The leader is killed before the retry",
+	text: "The producer ID and sequence are stored with the batch, on every replica. A new leader " +
+		"builds its window from its own log.",
+	promised: 1, lesson: "The window survived.",
+	steps: func(s *scene) error {
+		p, err := s.sendAndTimeOut("A", payments[:3])
+		if err != nil {
+			return err
+		}
+		killed, err := s.killLeader()
+		if err != nil {
+			return err
+		}
+		// With a node down, min.insync.replicas=3 cannot be met, so this retry times out too.
+		if _, err := s.forward(p, shortTimeout); err != nil {
+			return err
+		}
+		if err := s.restart(killed); err != nil {
+			return err
+		}
+		return s.complete(p)
+	},
+}
+
+var overflowWindow = script{
+	name: SceneOverflowWindow, title: "A sixth batch in flight",
+	text: "Client libraries keep at most five batches in flight, because the window holds five. " +
+		"This producer writes its own requests and sends six.",
+	promised: 2, lesson: "So clients stop at five.",
+	steps: func(s *scene) error {
+		id, epoch, err := s.initProducerID()
+		if err != nil {
+			return err
+		}
+		var batches []rawclient.Batch
+		for i, p := range payments[:wire.WindowMax+1] {
+			batches = append(batches, rawclient.Idempotent(id, epoch, batch.Sequence(i), p.value()))
+		}
+		if err := s.slowFollower(); err != nil {
+			return err
+		}
+		if err := s.sendAndDisconnect("A", batches); err != nil {
+			return err
+		}
+		if err := s.releaseFollower(); err != nil {
+			return err
+		}
+		first := batches[0]
+		response, err := s.sendRaw("A", first)
+		if err != nil || response.Outcome == OutcomeAcknowledged {
+			return err
+		}
+		first.Epoch++
+		s.note("%s does not say whether the batch is stored. A client that assumes it is lost "+
+			"starts epoch %d and sends it again.", response.Error, first.Epoch)
+		_, err = s.sendRaw("A", first)
+		return err
+	},
+}
+
+var twoSends = script{
+	name: SceneTwoSends, title: "Not stopped: two send calls",
+	text:     "The application calls send twice with the same payment.",
+	promised: 2, lesson: "The sequences differ.",
+	steps: func(s *scene) error { return sendFromEach(s, "A", "A") },
+}
+
+var restartedProducer = script{
+	name: SceneRestartedProducer, title: "Not stopped: a restarted producer",
+	text:     "A producer stops before it gets a response. A new one sends the payment again.",
+	promised: 2, lesson: "The producer ID is new.",
+	steps: func(s *scene) error {
+		p, err := s.sendAndTimeOut("A", payments[:1])
+		if err != nil {
+			return err
+		}
+		p.close()
+		s.note("Producer A stops before its retry, and producer B takes its place.")
+		return s.send("B", idempotent, payments[:1], 0)
+	},
+}
+
+var twoProducers = script{
+	name: SceneTwoProducers, title: "Not stopped: two producers",
+	text:     "Two producers send the same payment.",
+	promised: 2, lesson: "The producer IDs differ.",
+	steps: func(s *scene) error { return sendFromEach(s, "A", "B") },
+}
+
+// sendFromEach makes the named producers send the first payment, one after the other.
+func sendFromEach(s *scene, producers ...string) error {
+	for _, name := range producers {
+		if err := s.send(name, idempotent, payments[:1], 0); err != nil {
+			return fmt.Errorf("producer %s: %w", name, err)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,99 @@
+package demo
+
+import (
+	"slices"
+	"time"
+)
+
+// send makes the named producer send one batch, and plays its attempts until one is acknowledged.
+// A slow follower makes the first timeouts attempts time out.
+func (s *scene) send(name string, m mode, batch []Payment, timeouts int) error {
+	p, err := s.producer(name, m)
+	if err != nil {
+		return err
+	}
+	p.send(batch)
+	for range timeouts {
+		if err := s.timeOut(p); err != nil {
+			return err
+		}
+	}
+	return s.complete(p)
+}
+
+// sendAndTimeOut makes an idempotent producer send one batch, and plays only the first attempt.
+func (s *scene) sendAndTimeOut(name string, batch []Payment) (*producer, error) {
+	p, err := s.producer(name, idempotent)
+	if err != nil {
+		return nil, err
+	}
+	p.send(batch)
+	return p, s.timeOut(p)
+}
+
+// producer returns the named producer, which it starts on first use.
+func (s *scene) producer(name string, m mode) (*producer, error) {
+	if p, ok := s.producers[name]; ok {
+		return p, nil
+	}
+	p, err := newProducer(s.ctx, name, m, s.brokers.Addrs())
+	if err == nil {
+		s.producers[name] = p
+	}
+	return p, err
+}
+
+// timeOut plays p's attempts until the leader has accepted one and a slow follower has held up the
+// response.
+func (s *scene) timeOut(p *producer) error {
+	for {
+		if err := s.slowFollower(); err != nil {
+			return err
+		}
+		x, err := s.forward(p, shortTimeout)
+		if err != nil || x.action != ActionRejected {
+			return err
+		}
+		// A starved machine can cause an election, after which the slow follower is not in the ISR.
+		if err := s.releaseFollower(); err != nil {
+			return err
+		}
+	}
+}
+
+// complete plays p's attempts without a slow follower until its batch is acknowledged.
+func (s *scene) complete(p *producer) error {
+	if err := s.releaseFollower(); err != nil {
+		return err
+	}
+	for {
+		x, err := s.forward(p, longTimeout)
+		if err != nil {
+			return err
+		}
+		if x.response.Outcome == OutcomeAcknowledged {
+			return p.awaitDelivery()
+		}
+	}
+}
+
+// forward plays p's next request to the leader and hands p the response. A request to any other
+// node gets a closed connection, which makes the client look up the leader.
+func (s *scene) forward(p *producer, timeout time.Duration) (exchange, error) {
+	for {
+		held, err := p.nextRequest()
+		if err == nil {
+			err = s.observe()
+		}
+		if err != nil {
+			return exchange{}, err
+		}
+		if node := slices.Index(s.brokers.Addrs(), held.addr) + 1; node != s.seen.leader {
+			held.reply <- nil
+			continue
+		}
+		x, err := s.attempt(p.name, held.request, timeout)
+		held.reply <- x.raw
+		return x, err
+	}
+}
