@@ -17,6 +17,8 @@ type DemoOptions struct {
 	JSON   bool
 	// Color allows ANSI colors if Env.Out is a terminal.
 	Color bool
+	// Observe, if set, gets each event before it is printed, on another goroutine. It must not block.
+	Observe func(demo.Event)
 }
 
 // demoBacklog exceeds the events of a run, so that a slow reader does not hold up the brokers.
@@ -39,7 +41,12 @@ func Demo(ctx context.Context, env Env, o DemoOptions) error {
 	var runErr error // set before events is closed
 	go func() {
 		defer close(events)
-		runErr = demo.Run(running, o.Scenes, func(e demo.Event) { events <- e })
+		runErr = demo.Run(running, o.Scenes, func(e demo.Event) {
+			if o.Observe != nil {
+				o.Observe(e)
+			}
+			events <- e
+		})
 	}()
 	printErr := o.print(ctx, env, events)
 	stop()

@@ -28,15 +28,20 @@ The brokers run in this process, on free loopback ports and in a temporary
 directory. The exit code is 1 if they do not behave as promised.`,
 		Example: `  oncemq demo
   oncemq demo --kill-leader --duplicates
+  oncemq demo --all --web
   oncemq demo --json | tail -1`,
 		Args: noArguments,
 	}
 	scenes := sceneFlags(cmd)
+	page := webFlags(cmd)
 	jsonFlag(cmd, &o.JSON, jsonUsage)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		o.Scenes, o.Color = scenes(), os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb"
 		ctx, stop := surviveSignals(cmd.Context())
 		defer stop()
+		if page.enabled {
+			return failed(page.serve(ctx, environment(), o))
+		}
 		return failed(cli.Demo(ctx, environment(), o))
 	}
 	return cmd
