@@ -50,6 +50,10 @@ type pageEvent struct {
 	}
 }
 
+func indexOfType(events []pageEvent, eventType string) int {
+	return slices.IndexFunc(events, func(e pageEvent) bool { return e.Type == eventType })
+}
+
 // webDemo is a running `oncemq demo --web --json`.
 type webDemo struct {
 	*command
@@ -128,6 +132,11 @@ func (p demoPage) open(url, status string) {
 	p.Await(fmt.Sprintf(`document.getElementById("run").textContent === %q`, status))
 }
 
+func (p demoPage) repeat(key browser.Key, times int) {
+	p.t.Helper()
+	p.Press(slices.Repeat([]browser.Key{key}, times)...)
+}
+
 // mustShow compares the text of the elements that match selector, ignoring the kind of white space.
 func (p demoPage) mustShow(selector string, want ...string) {
 	p.t.Helper()
@@ -164,7 +173,7 @@ func (p demoPage) mustShowScene(events []pageEvent) {
 
 	var want []string
 	for _, node := range last.Cluster.Nodes {
-		want = append(want, fmt.Sprint("Broker ", node.ID))
+		want = append(want, fmt.Sprint("Node ", node.ID))
 		want = append(want, map[string][]string{"up": {node.Role}, "slow": {node.Role, "slow"}, "down": {"down"}}[node.State]...)
 		for _, r := range last.Cluster.Log {
 			if mark := map[bool]string{true: "duplicate"}[r.Duplicate]; r.Offset < node.LogEnd {
@@ -207,7 +216,9 @@ func TestDemoPage(t *testing.T) {
 	demo.stop()
 
 	if *screenshot != "" {
-		p.open(startWebDemo(t).url, "Run complete")
+		short := startWebDemo(t)
+		defer short.stop()
+		p.open(short.url, "Run complete")
 		p.Press(browser.End)
 		if err := os.WriteFile(*screenshot, p.Screenshot(), 0o644); err != nil {
 			t.Fatal(err)
@@ -221,9 +232,9 @@ func (p demoPage) checkScenes(url string, scenes [][]pageEvent) {
 	for i, events := range scenes {
 		p.Press(browser.Key(strconv.Itoa(i + 1)))
 		shown := 2 // the first step has the scene and its brokers
-		end := slices.IndexFunc(events, func(e pageEvent) bool { return e.Type == "result" }) + 1
+		end := indexOfType(events, "result") + 1
 		for _, n := range []int{end / 2, end} {
-			p.Press(slices.Repeat([]browser.Key{browser.Right}, n-shown)...)
+			p.repeat(browser.Right, n-shown)
 			shown = n
 			p.mustShowScene(events[:n])
 		}
@@ -245,7 +256,7 @@ func (p demoPage) checkControls(url string, events []pageEvent) {
 	p.open(url, "Run complete")
 	mustBeAt := func(step int) { p.mustHold(fmt.Sprintf(`document.getElementById("step").value == %d`, step)) }
 	tabTo := func(id string, tabs int) {
-		p.Press(slices.Repeat([]browser.Key{browser.Tab}, tabs)...)
+		p.repeat(browser.Tab, tabs)
 		p.mustHold(fmt.Sprintf(`document.activeElement.matches(%q) &&
 			getComputedStyle(document.activeElement).outlineStyle === "solid"`, id))
 	}
@@ -279,11 +290,11 @@ func (p demoPage) checkControls(url string, events []pageEvent) {
 	p.mustShowScene(events[:2])
 }
 
-// checkMessageMoves follows the first request from its producer to the leader.
+// checkMessageMoves follows the first request from its producer to the leader, and to its timeout.
 func (p demoPage) checkMessageMoves(url string, events []pageEvent) {
 	p.open(url, "Run complete")
-	request := slices.IndexFunc(events, func(e pageEvent) bool { return e.Type == "request" })
-	p.Press(slices.Repeat([]browser.Key{browser.Right}, request-1)...)
+	request := indexOfType(events, "request")
+	p.repeat(browser.Right, request-1)
 	p.mustShow(".packet", "1")
 	p.mustHold(`document.getAnimations().length === 0`)
 
@@ -296,6 +307,14 @@ func (p demoPage) checkMessageMoves(url string, events []pageEvent) {
 	p.mustHold(fmt.Sprintf(touches+" && !"+touches, ".producer", ".broker.leader"))
 	p.Eval(`document.querySelector(".packet").getAnimations()[0].finish()`, nil)
 	p.mustHold(fmt.Sprintf(touches+" && !"+touches, ".broker.leader", ".producer"))
+
+	p.Press(browser.Right) // the follower that is not slow copies the batch
+	p.mustShow(".packet.replication", "+3")
+	p.repeat(browser.Right, indexOfType(events, "response")-request-1)
+	p.mustShow(".label.timed_out", "timed out attempt 1")
+
+	p.Open(url) // without reduced motion, the page plays by itself
+	p.Await(`document.getElementById("step").value > 1`)
 }
 
 // checkFailures serves the binary's page with a made-up stream, which has markup in every text.
@@ -308,7 +327,7 @@ func (p demoPage) checkFailures(demoURL string) {
 		`"type":"cluster","cluster":{"topic":"@","nodes":[{"id":1,"role":"leader","state":"up","log_end":1}],` +
 			`"log":[{"offset":0,"invoice":"@","amount":"@"}]}`,
 		`"type":"request",` + request,
-		`"type":"response","response":{"outcome":"rejected","error":"@"},` + request,
+		`"type":"response","response":{"outcome":"rejected"},` + request,
 		`"type":"attempt","attempt":{"row":{"attempt":"@"}},` + request,
 		`"type":"result","result":{"invoice":"@","amount":"@","copies":2,"as_promised":false}`,
 	} {
@@ -318,22 +337,22 @@ func (p demoPage) checkFailures(demoURL string) {
 	if err != nil {
 		p.t.Fatal(err)
 	}
-	for ending, failure := range map[string]string{
-		"event: end\ndata: {\"error\":\"@\"}\n\n": "The run failed: " + markup,
-		"": "The connection to oncemq demo was lost before the run ended. See its terminal.",
+	for _, c := range []struct{ ending, status, failure string }{
+		{"event: end\ndata: {\"error\":\"@\"}\n\n", "Run failed", "The run failed: " + markup},
+		{"", "Disconnected", "The server stopped responding before the run ended. See its terminal."},
 	} {
 		mux := http.NewServeMux()
 		mux.Handle("/", httputil.NewSingleHostReverseProxy(target))
 		mux.HandleFunc("/events", func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Type", "text/event-stream")
-			fmt.Fprint(w, strings.ReplaceAll(stream+ending, "@", markup))
+			fmt.Fprint(w, strings.ReplaceAll(stream+c.ending, "@", markup))
 		})
 		server := httptest.NewServer(mux)
 		p.t.Cleanup(server.Close)
 
-		p.open(server.URL, "Run failed")
+		p.open(server.URL, c.status)
 		p.Press(browser.End)
-		p.mustShow("[role=alert]", failure)
+		p.mustShow("[role=alert]", c.failure)
 		p.mustShow("#title, #description, #narration, .invoice, .amount, td:first-child", slices.Repeat([]string{markup}, 6)...)
 		p.mustShow(".broken", "The brokers broke a guarantee.")
 		p.mustHold(`document.querySelector(".injected") === null`)

@@ -95,10 +95,16 @@ var driverStarted = regexp.MustCompile(`started successfully on port (\d+)`)
 // browser keep all their files in dir.
 func startDriver(t testing.TB, dir string) string {
 	t.Helper()
-	cmd := exec.Command(find(t, "chromedriver"), "--port=0")
+	// The shell, the driver and the browser form a process group. The shell kills it when its stdin
+	// closes, so that nothing outlives a test process that crashes or is interrupted.
+	const script = `"$0" --port=0 & exec >&-; read -r _; kill -KILL 0`
+	cmd := exec.Command("/bin/sh", "-c", script, find(t, "chromedriver"))
 	cmd.Env = append(os.Environ(), "TMPDIR="+dir, "XDG_CONFIG_HOME="+dir, "XDG_CACHE_HOME="+dir)
-	// The browser joins the driver's process group, so that one signal ends both.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	stdin, err := cmd.StdinPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
 	stdout, err := cmd.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)
@@ -106,7 +112,7 @@ func startDriver(t testing.TB, dir string) string {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	kill := func() { _ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
+	kill := func() { _ = stdin.Close() }
 	t.Cleanup(func() {
 		kill()
 		_ = cmd.Wait()

@@ -30,7 +30,6 @@
  * @typedef {object} ProduceResponse
  * @property {"acknowledged" | "timed_out" | "disconnected" | "rejected"} outcome
  * @property {number} offset
- * @property {string} [error]
  *
  * @typedef {object} Attempt
  * @property {"appended" | "deduplicated" | "rejected"} action
@@ -55,7 +54,7 @@
  * the same address has another run.
  *
  * @param {(event: DemoEvent) => void} onEvent
- * @param {(failure: string) => void} onEnd called once, with "" if the run succeeded
+ * @param {(status: string, failure: string) => void} onEnd failure is "" if the run succeeded
  */
 export function subscribe(onEvent, onEnd) {
   const source = new EventSource("events");
@@ -63,10 +62,11 @@ export function subscribe(onEvent, onEnd) {
   source.addEventListener("end", (message) => {
     source.close();
     const { error } = JSON.parse(message.data);
-    onEnd(error ? `The run failed: ${error}` : "");
+    if (error) onEnd("Run failed", `The run failed: ${error}`);
+    else onEnd("Run complete", "");
   });
   source.addEventListener("error", () => {
     source.close();
-    onEnd("The connection to oncemq demo was lost before the run ended. See its terminal.");
+    onEnd("Disconnected", "The server stopped responding before the run ended. See its terminal.");
   });
 }

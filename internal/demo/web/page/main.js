@@ -28,8 +28,8 @@ subscribe(
     setText(byId("run"), "Run in progress");
     player.add(event);
   },
-  (failure) => {
-    setText(byId("run"), failure ? "Run failed" : "Run complete");
+  (status, failure) => {
+    setText(byId("run"), status);
     setText(byId("failure"), failure);
     if (player.lastStep === 0) setText(byId("title"), "No scene has run");
     player.end();

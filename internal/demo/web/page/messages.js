@@ -18,17 +18,18 @@ const clearance = 15;
 export function drawMessages(state, moving) {
   byId("wires").replaceChildren();
   byId("messages").replaceChildren();
-  const exchange = state.exchanges.at(-1);
-  if (exchange && state.cluster) {
-    drawExchange(exchange, moving && (state.last === "request" || state.last === "response"));
+  if (state.onWire) {
+    drawExchange(state.onWire, moving && (state.last === "request" || state.last === "response"));
   }
   for (const { from, to, records } of state.replications) {
     const [start, end] = [from, to].map((id) => box(`broker-${id}`));
     const x = start.right + clearance;
-    const bend = x + 14 * Math.abs(to - from);
+    const bend = x + 8 * Math.abs(to - from);
     const curve = [
-      { x: start.right, y: start.middle }, { x: bend + 12, y: start.middle },
-      { x: bend, y: end.middle }, { x, y: end.middle },
+      { x: start.right, y: start.middle },
+      { x: bend + 12, y: start.middle },
+      { x: bend, y: end.middle },
+      { x, y: end.middle },
     ];
     drawWire(curve, "replication", `+${records}`, moving);
   }
@@ -47,20 +48,26 @@ function drawExchange({ request, response }, moving) {
     const start = { x: producer.right + clearance, y: producer.middle };
     const x = (start.x + end.x) / 2;
     curve = [start, { x, y: start.y }, { x, y: end.y }, end];
-    labelAt = { x, y: (start.y + end.y) / 2 - clearance };
+    // The label is beside the producer's end of the wire, on the side that the wire leaves free.
+    labelAt = { x, y: start.y + (end.y < start.y - clearance ? 40 : -40) };
   } else {
     // On a narrow screen the producers are above the brokers, and the wire runs down the margin.
     const start = { x: producer.left + clearance, y: producer.bottom + clearance };
     const brokers = box("brokers");
     curve = [start, { x: 0, y: brokers.top }, { x: 0, y: start.y }, end];
-    labelAt = { x: (brokers.left + brokers.right) / 2, y: brokers.top - 8 };
+    labelAt = {
+      x: (brokers.left + brokers.right) / 2,
+      y: (box("producers").bottom + brokers.top) / 2,
+    };
   }
 
   const kind = response?.outcome ?? "request";
   const [title, detail] = response
-    ? [describeResponse(response), response.error ?? `request ${request.number}`]
-    : [`${request.retry ? "retry" : "batch"} of ${count(request.payments.length, "record")}`,
-      request.sequence < 0 ? "no sequence" : `sequence ${request.sequence}`];
+    ? [describeResponse(response), `attempt ${request.number}`]
+    : [
+        `${request.retry ? "retry" : "batch"} of ${count(request.payments.length, "record")}`,
+        request.sequence < 0 ? "no sequence" : `sequence ${request.sequence}`,
+      ];
   const symbol = !response ? String(request.number) : kind === "acknowledged" ? "✓" : "✕";
   drawWire(response ? curve.toReversed() : curve, kind, symbol, moving);
 

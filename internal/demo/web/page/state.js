@@ -1,7 +1,8 @@
 // @ts-check
 // What the page shows, as a pure function of a prefix of the events.
 
-/** @import {Attempt, Cluster, DemoEvent, ProduceRequest, ProduceResponse, Result} from "./events.js" */
+/** @import {Attempt, Cluster, DemoEvent, Result} from "./events.js" */
+/** @import {ProduceRequest, ProduceResponse} from "./events.js" */
 import { describeChange } from "./words.js";
 
 /**
@@ -20,14 +21,20 @@ import { describeChange } from "./words.js";
  * @property {string} narration of the last event
  * @property {DemoEvent["type"]} [last] the type of the last event
  * @property {Cluster} [cluster]
- * @property {Exchange[]} exchanges of the current scene, in the order of their last event
+ * @property {Exchange[]} exchanges of the current scene
+ * @property {Exchange} [onWire] the latest request or response, until something else happens
  * @property {Replication[]} replications caused by the last event
  * @property {{request: ProduceRequest, attempt: Attempt}[]} attempts of the current scene
  */
 
 /** @type {State} */
 const empty = {
-  scenes: [], description: "", narration: "", exchanges: [], replications: [], attempts: [],
+  scenes: [],
+  description: "",
+  narration: "",
+  exchanges: [],
+  replications: [],
+  attempts: [],
 };
 
 /**
@@ -54,21 +61,26 @@ function apply(before, event) {
       return {
         ...state,
         cluster: event.cluster,
+        onWire: before.onWire?.response ? undefined : before.onWire,
         narration: describeChange(before.cluster, event.cluster) || before.narration,
         replications: before.cluster ? replications(before.cluster, event.cluster) : [],
       };
+    case "note":
+      return { ...state, onWire: undefined };
     case "request":
-      return { ...state, exchanges: [...before.exchanges, { request: event.request }] };
+      return { ...state, exchanges: [...before.exchanges, event], onWire: event };
     case "response": {
-      const { request, response } = event;
-      const others = before.exchanges.filter((e) => e.request.number !== request.number);
-      return { ...state, exchanges: [...others, { request, response }] };
+      const { number } = event.request;
+      const exchanges = before.exchanges.map((e) => (e.request.number === number ? event : e));
+      return { ...state, exchanges, onWire: event };
     }
     case "attempt":
       return { ...state, attempts: [...before.attempts, event] };
     case "result": {
       const current = before.scenes.length - 1;
-      const scenes = before.scenes.map((s, i) => (i === current ? { ...s, result: event.result } : s));
+      const scenes = before.scenes.map((s, i) =>
+        i === current ? { ...s, result: event.result } : s,
+      );
       return { ...state, scenes };
     }
     default:
@@ -85,6 +97,8 @@ function replications(before, after) {
   const leader = after.nodes.find((node) => node.role === "leader");
   return after.nodes.flatMap((node, i) => {
     const records = node.log_end - before.nodes[i].log_end;
-    return leader && node !== leader && records > 0 ? [{ from: leader.id, to: node.id, records }] : [];
+    return leader && node !== leader && records > 0
+      ? [{ from: leader.id, to: node.id, records }]
+      : [];
   });
 }

@@ -21,8 +21,7 @@ export function render(state) {
 }
 
 /** @param {State} state */
-function producers(state) {
-  const exchanges = state.exchanges.toSorted((a, b) => a.request.number - b.request.number);
+function producers({ exchanges }) {
   if (exchanges.length === 0) {
     const waiting = element("p", "muted", "nothing sent yet");
     return [element("li", "producer", element("h3", "", "Producer"), waiting)];
@@ -30,12 +29,21 @@ function producers(state) {
   return [...Map.groupBy(exchanges, (e) => e.request.producer)].map(([name, sent]) => {
     const id = sent[sent.length - 1].request.producer_id;
     const requests = sent.map(({ request, response }) =>
-      element("li", response?.outcome ?? "request",
-        element("b", "number", String(request.number)), " ", describeResponse(response)));
-    const card = element("li", "producer",
+      element(
+        "li",
+        response?.outcome ?? "request",
+        element("b", "number", String(request.number)),
+        " ",
+        describeResponse(response),
+      ),
+    );
+    const card = element(
+      "li",
+      "producer",
       element("h3", "", `Producer ${name}`),
       element("p", "muted", id < 0 ? "no producer ID" : `ID ${id}`),
-      element("ol", "requests", ...requests));
+      element("ol", "requests", ...requests),
+    );
     card.id = `producer-${name}`;
     return card;
   });
@@ -51,15 +59,16 @@ function broker(node, cluster, state) {
   if (node.state !== "down") labels.append(element("span", `badge ${node.role}`, node.role), " ");
   if (node.state !== "up") labels.append(element("span", `badge ${node.state}`, node.state));
 
-  const heading = element("div", "name", element("h3", "", `Broker ${node.id}`), labels);
-  const remembered = state.attempts.findLast((a) => a.request.node === node.id)?.attempt.window;
-  if (node.role === "leader" && remembered?.length) {
-    heading.append(element("p", "window muted", `window: seq ${remembered.join(", ")}`));
+  const heading = element("div", "name", element("h3", "", `Node ${node.id}`), labels);
+  const latest = state.attempts.findLast((a) => a.request.node === node.id);
+  if (node.role === "leader" && latest?.attempt.window?.length) {
+    const text = `${latest.request.producer}'s window: ${latest.attempt.window.join(" ")}`;
+    heading.append(element("p", "window muted", text));
   }
 
   const records = (cluster.log ?? []).map((r) => record(r, r.offset < node.log_end));
   const log = element("ol", "log", ...records);
-  log.ariaLabel = `Log of ${cluster.topic} on broker ${node.id}`;
+  log.ariaLabel = `Log of ${cluster.topic} on node ${node.id}`;
   if (node.role === "leader") {
     log.append(element("li", "watermark", `high watermark ${cluster.high_watermark}`));
   }
@@ -75,18 +84,27 @@ function broker(node, cluster, state) {
 function record(r, stored) {
   const offset = element("span", "offset", String(r.offset));
   if (!stored) return element("li", "record missing", offset, element("span", "", "not on disk"));
-  return element("li", r.duplicate ? "record stored duplicate" : "record stored",
+  return element(
+    "li",
+    r.duplicate ? "record stored duplicate" : "record stored",
     offset,
     element("span", "mark", r.duplicate ? "duplicate" : ""),
     element("span", "invoice", r.invoice),
-    element("b", "amount", r.amount));
+    element("b", "amount", r.amount),
+  );
 }
 
 /** @param {State} state */
 function rows(state) {
   const headings = [...document.querySelectorAll("thead th")].map((th) => th.textContent ?? "");
   return state.attempts.map(({ request, attempt: { row, action } }) => {
-    const texts = [row.attempt, row.batch_carries, row.leader_expects, row.leader_does, row.log_after];
+    const texts = [
+      row.attempt,
+      row.batch_carries,
+      row.leader_expects,
+      row.leader_does,
+      row.log_after,
+    ];
     const cells = texts.map((text, i) => {
       const cell = element("td", "", text);
       cell.dataset.heading = headings[i]; // shown in the cell on narrow screens
@@ -97,14 +115,15 @@ function rows(state) {
 }
 
 /**
- * The first two scenes are compared with each other, and so is the summary. Later scenes stand alone.
+ * The second scene and the summary compare the first two results. Other scenes show only their own.
  *
  * @param {State} state
  */
 function results({ scenes, last }) {
   const shown = scenes.length <= 2 || last === "summary" ? scenes.slice(0, 2) : scenes.slice(-1);
   return shown.map(({ title, result }) =>
-    element("div", "result", element("h3", "", title), ...charges(result)));
+    element("div", "result", element("h3", "", title), ...charges(result)),
+  );
 }
 
 /** @param {Result} [result] */
@@ -112,7 +131,11 @@ function charges(result) {
   if (!result) return [element("p", "muted", "counted when the scene ends")];
   const { copies, amount, invoice } = result;
   const lines = [
-    element("p", copies === 1 ? "charges once" : "charges", `${count(copies, "charge")} of ${amount}`),
+    element(
+      "p",
+      copies === 1 ? "charges once" : "charges",
+      `${count(copies, "charge")} of ${amount}`,
+    ),
     element("p", "muted", `for ${invoice}`),
   ];
   if (!result.as_promised) lines.push(element("p", "broken", "The brokers broke a guarantee."));

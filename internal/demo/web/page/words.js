@@ -18,7 +18,7 @@ export function count(n, noun) {
  * @param {number} end
  */
 function offsets(start, end) {
-  return end - start === 1 ? `offset ${start}` : `offsets ${start} to ${end - 1}`;
+  return end - start === 1 ? `offset ${start}` : `offsets ${start}-${end - 1}`;
 }
 
 /** @param {ProduceResponse} [response] */
@@ -39,15 +39,17 @@ export function describeResponse(response) {
  * @param {Cluster} after
  */
 export function describeChange(before, after) {
-  return after.nodes.flatMap((node, i) => {
-    const old = before?.nodes[i] ?? { role: "follower", state: "up", log_end: 0 };
-    const changes = [];
-    if (node.state !== old.state) changes.push(`is ${node.state}`);
-    if (node.role === "leader" && old.role !== "leader") changes.push(`leads ${after.topic}`);
-    if (node.log_end > old.log_end) {
-      const verb = node.role === "leader" ? "appends" : "copies";
-      changes.push(`${verb} ${offsets(old.log_end, node.log_end)}`);
-    }
-    return changes.length > 0 ? [`Broker ${node.id} ${changes.join(" and ")}.`] : [];
-  }).join(" ");
+  return after.nodes
+    .flatMap((node, i) => {
+      const old = before?.nodes[i] ?? { role: "follower", state: "up", log_end: 0 };
+      const changes = [];
+      if (node.state !== old.state) changes.push(`is ${node.state}`);
+      if (node.role === "leader" && old.role !== "leader") changes.push(`leads ${after.topic}`);
+      if (node.log_end > old.log_end) {
+        const verb = old.role === "leader" ? "appends" : "copies";
+        changes.push(`${verb} ${offsets(old.log_end, node.log_end)}`);
+      }
+      return changes.length > 0 ? [`Node ${node.id} ${changes.join(" and ")}.`] : [];
+    })
+    .join(" ");
 }
