@@ -86,6 +86,20 @@ type FileShares struct {
 	Partitions int
 }
 
+// CheckSettings returns an error if static is not a valid Config.Settings.
+func CheckSettings(static map[string]string) error {
+	for name, value := range static {
+		s, err := settings.Broker(name)
+		if err != nil {
+			return err
+		}
+		if err := s.Validate(value); err != nil {
+			return fmt.Errorf("invalid value %q for %s: %w", value, name, err)
+		}
+	}
+	return nil
+}
+
 // resolve validates c and returns a copy with the defaults filled in.
 func (c Config) resolve() (Config, error) {
 	switch {
@@ -99,14 +113,8 @@ func (c Config) resolve() (Config, error) {
 		static["disk.reserve.bytes"] = strconv.FormatInt(c.DiskReserveBytes, 10)
 	}
 	maps.Copy(static, c.Settings)
-	for name, value := range static {
-		s, err := settings.Broker(name)
-		if err != nil {
-			return c, fmt.Errorf("broker config: %w", err)
-		}
-		if err := s.Validate(value); err != nil {
-			return c, fmt.Errorf("broker config: invalid value %q for %s: %w", value, name, err)
-		}
+	if err := CheckSettings(static); err != nil {
+		return c, fmt.Errorf("broker config: %w", err)
 	}
 	c.Settings = static
 	c.Advertise = cmp.Or(c.Advertise, MainAddress(c.Listen))

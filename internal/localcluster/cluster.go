@@ -11,11 +11,14 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/broker"
-	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
-// ErrClosed is returned by the methods of a closed Cluster.
-var ErrClosed = errors.New("cluster is closed")
+var (
+	// ErrClosed is returned by the methods of a closed Cluster.
+	ErrClosed = errors.New("cluster is closed")
+	// ErrNodeFailed means that a node has failed on its own; see Config.OnFailure.
+	ErrNodeFailed = errors.New("fatal error")
+)
 
 // Cluster is a running cluster. Nodes are numbered by node ID, from 1. Its methods are safe for
 // concurrent use.
@@ -87,8 +90,8 @@ func (c *Cluster) startNode(node int) *process {
 	if len(cfg.Founders) > 0 {
 		cfg.PeerListen = cfg.Founders[node-1]
 	}
-	return startProcess(cfg, newDisk(vfs.OS(), c.cfg.NoSync), func(err error) {
-		err = fmt.Errorf("node %d failed: %w", node, err)
+	return startProcess(cfg, newDisk(c.cfg.fs, c.cfg.NoSync), func(err error) {
+		err = fmt.Errorf("%w on node %d: %w", ErrNodeFailed, node, err)
 		c.mu.Lock()
 		c.failures[node-1] = err
 		c.mu.Unlock()
@@ -106,10 +109,10 @@ func startError(node int, p *process) error {
 }
 
 // settled reports whether all live nodes accept writes, know each other and are connected, so that a
-// client gets the same metadata from each.
+// client gets the same metadata from each. Slow nodes may be behind for any time, and do not count.
 func settled(processes []*process) bool {
 	for _, p := range processes {
-		if !p.alive() {
+		if !p.alive() || p.disk.slow() {
 			continue
 		}
 		b := p.broker.Load()
@@ -117,7 +120,7 @@ func settled(processes []*process) bool {
 			return false
 		}
 		for i, peer := range processes {
-			if peer.alive() && !b.Node().Available(int32(i+1)) {
+			if peer.alive() && !peer.disk.slow() && !b.Node().Available(int32(i+1)) {
 				return false
 			}
 		}
@@ -160,6 +163,12 @@ func (c *Cluster) Addrs() []string {
 	return addresses
 }
 
+// Serving reports whether a node serves clients. A restarted node does not until it has a majority.
+func (c *Cluster) Serving(node int) bool {
+	p, err := c.process(node)
+	return err == nil && p.serving() != nil
+}
+
 // Dir returns the directory that holds the nodes' data directories.
 func (c *Cluster) Dir() string { return c.dir }
 
@@ -172,7 +181,7 @@ func (c *Cluster) close() error {
 	c.closed = true // c.processes no longer changes
 	c.mu.Unlock()
 	for _, p := range c.processes {
-		p.killed.Store(true) // or else the last nodes would log the loss of the first
+		p.killed.Store(true) // mutes the log, where the last nodes would report the loss of the first
 	}
 	for _, p := range c.processes {
 		p.kill()

@@ -6,6 +6,9 @@ import (
 	"log/slog"
 	"maps"
 	"math"
+
+	"github.com/oncemq/oncemq/internal/broker"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // NodesMax is the size of the largest cluster.
@@ -31,9 +34,11 @@ type Config struct {
 	// nil, nothing is logged.
 	Logger *slog.Logger
 	// OnFailure, if set, is called when a node fails on its own, for example after a write error. The
-	// node is killed, and Close returns the error too. OnFailure must not block or call the Cluster.
-	// It may be called concurrently, but not after Close has returned.
+	// node is killed, and Close returns the error too. It wraps ErrNodeFailed. OnFailure must not block
+	// or call the Cluster. It may be called concurrently, but not after Close has returned.
 	OnFailure func(error)
+
+	fs vfs.FS // nil: the operating system's
 }
 
 // defaultSettings replace the defaults that suit only a long-lived broker with a disk of its own.
@@ -58,20 +63,33 @@ func CheckNodes(nodes int) error {
 	return nil
 }
 
-// resolve validates c and returns a copy with the defaults filled in. broker.Start validates the
-// settings.
+// CheckPort returns an error unless port is a valid Config.Port for this number of nodes.
+func CheckPort(port, nodes int) error {
+	if last := math.MaxUint16 - nodes + 1; port < 0 || port > last {
+		return fmt.Errorf("invalid port %d: must be from 0 to %d", port, last)
+	}
+	return nil
+}
+
+// resolve validates c and returns a copy with the defaults filled in.
 func (c Config) resolve() (Config, error) {
 	c.Nodes = cmp.Or(c.Nodes, 1)
 	if err := CheckNodes(c.Nodes); err != nil {
 		return c, err
 	}
-	if last := math.MaxUint16 - c.Nodes + 1; c.Port < 0 || c.Port > last {
-		return c, fmt.Errorf("invalid port %d: must be from 0 to %d", c.Port, last)
+	if err := CheckPort(c.Port, c.Nodes); err != nil {
+		return c, err
+	}
+	if err := broker.CheckSettings(c.Settings); err != nil {
+		return c, err
 	}
 	given := c.Settings
 	c.Settings = maps.Clone(defaultSettings)
 	maps.Copy(c.Settings, given)
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
+	if c.fs == nil {
+		c.fs = vfs.OS()
+	}
 	if c.OnFailure == nil {
 		c.OnFailure = func(error) {}
 	}

@@ -2,6 +2,7 @@ package localcluster
 
 import (
 	"errors"
+	"io"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -34,6 +35,12 @@ func (d *disk) setDelay(delay time.Duration) {
 	d.delay = delay
 	close(d.changed)
 	d.changed = make(chan struct{})
+}
+
+func (d *disk) slow() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.delay > 0
 }
 
 // cut makes all later changes fail, and the fsyncs that are waiting.
@@ -87,6 +94,10 @@ func (d *disk) wrap(f vfs.File, err error) (vfs.File, error) {
 		return nil, err
 	}
 	return file{f, d}, nil
+}
+
+func (d *disk) Lock(name string) (io.Closer, error) {
+	return reacquire(vfs.ErrLocked, func() (io.Closer, error) { return d.FS.Lock(name) })
 }
 
 func (d *disk) Remove(name string) error {

@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/netip"
 	"sync"
+	"syscall"
 )
 
 // network holds the sockets of one process, so that a kill can close them as the kernel would.
@@ -18,7 +19,7 @@ func newNetwork() *network { return &network{open: make(map[io.Closer]struct{})}
 
 // listen is broker.Config.Bind.
 func (n *network) listen(address netip.AddrPort) (net.Listener, error) {
-	l, err := net.Listen("tcp", address.String())
+	l, err := reacquire(syscall.EADDRINUSE, func() (net.Listener, error) { return net.Listen("tcp", address.String()) })
 	if err == nil {
 		err = n.add(l)
 	}

@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"sync"
 	"sync/atomic"
 
 	"github.com/oncemq/oncemq/internal/broker"
+	"github.com/oncemq/oncemq/internal/cluster/node"
 )
 
 // process is one run of a node, from its start to its stop or kill.
@@ -16,6 +18,7 @@ type process struct {
 	// broker is nil until the node serves clients.
 	broker atomic.Pointer[broker.Broker]
 	killed atomic.Bool
+	inUse  sync.RWMutex // read-locked by use
 
 	stopping context.Context // canceled by stop and kill
 	cancel   context.CancelFunc
@@ -40,6 +43,7 @@ func startProcess(cfg broker.Config, disk *disk, onFailure func(error)) *process
 		defer p.cancel()
 		if err := p.run(cfg); !p.killed.Load() && !errors.Is(err, context.Canceled) {
 			p.err = err
+			cfg.Logger.Error("node exited", "error", err)
 		}
 	}()
 	return p
@@ -56,6 +60,8 @@ func (p *process) run(cfg broker.Config) error {
 	case <-b.Done():
 		cfg.OnFatal(errors.New("the Kafka listener has failed"))
 	}
+	p.inUse.Lock()
+	defer p.inUse.Unlock()
 	if p.killed.Load() { // possibly before kill could see the broker
 		b.Abort()
 	}
@@ -89,6 +95,31 @@ func (p *process) serving() *broker.Broker {
 		return nil
 	}
 	return p.broker.Load()
+}
+
+// errNotServing is returned by use.
+var errNotServing = errors.New("node is not serving")
+
+// use calls f with the node, which stays open until f returns, and with a context that ends when the
+// process stops. It returns errNotServing if the process does not serve, or in place of an error that
+// the stop may have caused.
+func (p *process) use(ctx context.Context, f func(context.Context, *node.Node) error) error {
+	if !p.inUse.TryRLock() {
+		return errNotServing
+	}
+	defer p.inUse.RUnlock()
+	b := p.serving()
+	if b == nil {
+		return errNotServing
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(p.stopping, cancel)()
+	err := f(ctx, b.Node())
+	if err != nil && (!p.alive() || p.killed.Load()) {
+		return errNotServing
+	}
+	return err
 }
 
 // mutedAfterKill drops the log of a killed broker, which reports only the errors that the kill causes.
