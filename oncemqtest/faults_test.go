@@ -4,8 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -80,5 +82,39 @@ func TestAllNodesRestartOneAfterAnother(t *testing.T) {
 			produce(t, client, "third")
 			wantValues(t, c, "first", "second", "third")
 		})
+	}
+}
+
+func TestSlowFollowerDelaysAcknowledgmentUntilReleased(t *testing.T) {
+	t.Parallel()
+	c := oncemqtest.Start(t, oncemqtest.Nodes(3), oncemqtest.Setting("min.insync.replicas", "3"))
+	client := newClient(t, c)
+	produce(t, client, "fast")
+	follower := c.Leader(topic, 0)%3 + 1
+	c.Slow(follower, time.Hour)
+	done := make(chan error, 1)
+	client.Produce(testContext(t), kgo.StringRecord("slow"), func(_ *kgo.Record, err error) { done <- err })
+	select {
+	case err := <-done:
+		t.Fatalf("produce returned %v without the slow follower", err)
+	case <-time.After(200 * time.Millisecond):
+	}
+	c.Slow(follower, 0)
+	if err := <-done; err != nil {
+		t.Fatal(err)
+	}
+	wantValues(t, c, "fast", "slow")
+}
+
+func TestLeaderFailsAtOnceWithoutItsOnlyReplica(t *testing.T) {
+	t.Parallel()
+	f := runFakeTest(func(fake testing.TB) {
+		c := oncemqtest.Start(fake, oncemqtest.Nodes(3), oncemqtest.Setting("default.replication.factor", "1"))
+		c.CreateTopic(topic, 1)
+		c.Stop(c.Leader(topic, 0))
+		c.Leader(topic, 0)
+	})
+	if got, want := f.errors.String(), "a majority of the replicas of partition 0 must be running"; !strings.Contains(got, want) {
+		t.Errorf("reported %q, want %q", got, want)
 	}
 }
