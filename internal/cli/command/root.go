@@ -95,7 +95,7 @@ fsyncs before it acknowledges, and replicates with Raft.
 		RunE:          func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	root.SetVersionTemplate("{{.Version}}\n")
-	root.AddCommand(serveCommand(), topicCommand(), produceCommand(), consumeCommand(), groupCommand(), producersCommand(),
+	root.AddCommand(serveCommand(), devCommand(), topicCommand(), produceCommand(), consumeCommand(), groupCommand(), producersCommand(),
 		checkDataCommand(), acceptLossCommand(), demoCommand(), versionCommand())
 	useDecimalFlags(root)
 	trackRepeatedFlags(root)

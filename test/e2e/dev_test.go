@@ -1,0 +1,215 @@
+package e2e
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"io"
+	"net"
+	"os"
+	"os/exec"
+	"os/signal"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
+)
+
+// devProcess is a running `oncemq dev`.
+type devProcess struct {
+	*command
+	output    io.Closer // the read end of stdout
+	temp      string    // its TMPDIR
+	addresses []string
+}
+
+// startDev runs `oncemq dev` with args and reads its banner.
+func startDev(t *testing.T, args ...string) *devProcess {
+	t.Helper()
+	binary, temp := oncemq(t), t.TempDir()
+	ctx, cancel := context.WithTimeout(context.Background(), 2*waitTimeout)
+	cmd := exec.CommandContext(ctx, binary, append([]string{"dev"}, args...)...)
+	cmd.Env = append(os.Environ(), "TMPDIR="+temp)
+	stdin, stdinErr := cmd.StdinPipe()
+	stdout, stdoutErr := cmd.StdoutPipe()
+	stderr, stderrErr := cmd.StderrPipe()
+	t.Cleanup(func() {
+		cancel()
+		_ = cmd.Wait()
+	})
+	if err := errors.Join(stdinErr, stdoutErr, stderrErr, cmd.Start()); err != nil {
+		t.Fatal(err)
+	}
+	d := &devProcess{
+		command: &command{t: t, cmd: cmd, stdin: stdin, stdout: bufio.NewReader(stdout), stderr: bufio.NewReader(stderr)},
+		output:  stdout, temp: temp,
+	}
+	_, list, _ := strings.Cut(d.awaitLine(d.stdout, "OnceMQ is ready"), "bootstrap.servers=")
+	d.addresses = strings.Split(strings.TrimSpace(list), ",")
+	d.awaitLine(d.stdout, "removes its data in "+temp)
+	d.awaitLine(d.stdout, "oncemq consume payments -b "+d.addresses[0])
+	d.awaitLine(d.stdout, "Type here")
+	return d
+}
+
+// awaitLine returns the next line that contains want.
+func (d *devProcess) awaitLine(from *bufio.Reader, want string) string {
+	d.t.Helper()
+	for {
+		line, err := from.ReadString('\n')
+		if strings.Contains(line, want) {
+			return line
+		}
+		if err != nil {
+			rest, _ := io.ReadAll(d.stderr)
+			d.t.Fatalf("no line contains %q: %v\n%s", want, err, rest)
+		}
+	}
+}
+
+// enter types a console command and waits for its reply.
+func (d *devProcess) enter(line, reply string) {
+	d.t.Helper()
+	d.write(line + "\n")
+	d.awaitLine(d.stdout, reply)
+}
+
+// mustExitClean waits for the exit, and checks its code and that the data is removed.
+func (d *devProcess) mustExitClean(want int) {
+	d.t.Helper()
+	stderr, _ := io.ReadAll(d.stderr)
+	_ = d.cmd.Wait()
+	if code := d.cmd.ProcessState.ExitCode(); code != want {
+		d.t.Errorf("%v, want exit code %d\n%s", d.cmd.ProcessState, want, stderr)
+	}
+	if left, err := os.ReadDir(d.temp); err != nil || len(left) > 0 {
+		d.t.Errorf("temporary directory has %v, %v; want nothing", left, err)
+	}
+}
+
+// client runs a client command against the cluster and returns its stdout.
+func (d *devProcess) client(stdin string, args ...string) string {
+	d.t.Helper()
+	ctx, cancel := context.WithTimeout(d.t.Context(), 2*waitTimeout)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, oncemq(d.t), append(args, "-b", strings.Join(d.addresses, ","))...)
+	var stderr strings.Builder
+	cmd.Stdin, cmd.Stderr = strings.NewReader(stdin), &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		d.t.Fatalf("oncemq %s: %v\n%s", strings.Join(args, " "), err, &stderr)
+	}
+	return string(out)
+}
+
+func TestDevAppliesFaultsFromStdin(t *testing.T) {
+	t.Parallel()
+	d := startDev(t, "--nodes", "3", "--port", "0", "--log-level", "warn")
+	d.client("", "topic", "create", "payments", "-p", "1")
+	d.enter("slow 3 1ms", "node 3 delays each fsync by 1ms")
+	d.enter("drop", "will be dropped")
+	d.client("40.00\n", "produce", "payments")
+	d.awaitLine(d.stderr, "produce response dropped")
+	d.enter("stop 1", "node 1 is stopped")
+	d.enter("kill 2", "node 2 is killed")
+	d.enter("kill 3", "node 3 is killed")
+	d.enter("restart 1", "node 1 is waiting for a majority")
+	d.enter("restart 2", "node 2 is ready")
+	d.enter("restart 3", "node 3 is ready")
+	if got := d.client("", "consume", "payments", "-e"); got != "40.00\n" {
+		t.Errorf("consumed %q, want one record", got)
+	}
+}
+
+func TestDevSurvivesInvalidCommandsAndEndOfStdin(t *testing.T) {
+	t.Parallel()
+	address, err := brokerproc.FreeAddr()
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, port, _ := net.SplitHostPort(address)
+	d := startDev(t, "--port", port, "--set", "num.partitions=2")
+	for line, want := range map[string]string{
+		"restrat 1": "did you mean restart", "stop": "usage: stop NODE", "kill 2": "invalid node ID 2", "kill x": `invalid node ID "x"`,
+		"slow 1 5": `invalid delay "5"`, "\x1b[2J": `"\x1b[2J"`, strings.Repeat("x", 5000): "line is longer than",
+	} {
+		d.write("\n" + line + "\n")
+		d.awaitLine(d.stderr, want)
+	}
+	d.write("restart 1") // the last line needs no newline
+	_ = d.stdin.Close()
+	d.awaitLine(d.stdout, "node 1 is ready")
+	client, err := rawclient.Dial(address, rawclient.Options{Timeout: waitTimeout})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	if _, err := client.CreateTopic("payments", -1); err != nil {
+		t.Fatal(err)
+	}
+	if resp, err := client.Metadata("payments"); err != nil || len(resp.Topics[0].Partitions) != 2 {
+		t.Errorf("metadata = %+v, %v; want the two partitions of --set", resp, err)
+	}
+}
+
+func TestDevRemovesItsDataOnSignal(t *testing.T) {
+	t.Parallel()
+	for _, sig := range []syscall.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP} {
+		// Under nohup a child would inherit an ignored SIGHUP, but not from a process that handles it.
+		handled := make(chan os.Signal, 1)
+		signal.Notify(handled, syscall.SIGHUP)
+		d := startDev(t, "--port", "0")
+		signal.Stop(handled)
+		d.enter("slow 1 1h", "delays")
+		if err := d.cmd.Process.Signal(sig); err != nil {
+			t.Fatal(err)
+		}
+		d.mustExitClean(0)
+	}
+}
+
+func TestDevRemovesItsDataDespiteRepeatedInterrupts(t *testing.T) {
+	t.Parallel()
+	d := startDev(t, "--port", "0", "--nodes", "3")
+	eventually(t, func() (bool, string) {
+		_ = d.cmd.Process.Signal(syscall.SIGINT) // fails after the exit
+		left, err := os.ReadDir(d.temp)
+		return err == nil && len(left) == 0, "the data is not removed"
+	})
+}
+
+func TestDevRemovesItsDataIfStdoutIsClosed(t *testing.T) {
+	t.Parallel()
+	d := startDev(t, "--port", "0")
+	_ = d.output.Close()
+	d.write("help\n")
+	d.mustExitClean(1)
+}
+
+func TestDevRejectsInvalidFlags(t *testing.T) {
+	t.Parallel()
+	held, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer held.Close()
+	_, port, _ := net.SplitHostPort(held.Addr().String())
+	for _, c := range []struct {
+		args string
+		code int
+		want string
+	}{
+		{"--port " + port, 1, held.Addr().String() + ": address already in use: stop the other process, or choose another --port"},
+		{"--port 0 --nodes 0", 2, "--nodes: invalid number of nodes 0"},
+		{"--port 65535 --nodes 2", 2, "--port: invalid port 65535"},
+		{"--port 0 --set num.partition=2", 2, "did you mean num.partitions"},
+		{"--port 0 --log-level loud", 2, "--log-level: must be one of"},
+	} {
+		code, output := runToEnd(t, strings.Fields("dev "+c.args)...)
+		if code != c.code || !strings.Contains(output, c.want) {
+			t.Errorf("dev %s: code %d and %q, want %d and %q", c.args, code, output, c.code, c.want)
+		}
+	}
+}
