@@ -65,6 +65,11 @@ linters:
         below-cli:
           files: ["**/internal/{base,kafka,storage,replication,cluster,consumergroup,server,httpserver,broker,localcluster,verify,demo}/**", "!$test"]
           deny: [{ pkg: github.com/oncemq/oncemq/internal/cli }]
+        producer:
+          files: ["**/producer/*.go", "!$test"]
+          list-mode: lax
+          allow: [github.com/oncemq/oncemq/internal/base, github.com/oncemq/oncemq/internal/kafka]
+          deny: [{ pkg: github.com/oncemq/oncemq, desc: importing the producer must not pull in the broker }]
         test-support:
           files: ["**/internal/**", "**/cmd/**", "!$test", "!**/test/**", "!**/internal/testutil/**", "!**/vfs/{errfs,memfs}/**"]
           deny:
@@ -153,9 +158,9 @@ linters:
       - { path: _test\.go, linters: [funlen], text: 'too long \((\d\d|100) >' }
       - { path: _test\.go, linters: [revive], text: 'file length is ([5-7]\d\d|800) lines' }
       # Real clocks and global loggers belong to the outermost shell and to tests.
-      - path: '_test\.go|^(test|cmd|oncemqtest|internal/(testutil|verify|localcluster|broker|cli/command))/'
+      - path: '_test\.go|^(test|cmd|oncemqtest|producer|internal/(testutil|verify|localcluster|broker|cli/command))/'
         linters: [forbidigo]
         text: comes in through the constructor
-      - path: '_test\.go|^(test|cmd|oncemqtest|internal/(testutil|verify|localcluster|demo|broker|cli|server|httpserver|consumergroup/coordinator|cluster/(node|transport|bootstrap)))/'
+      - path: '_test\.go|^(test|cmd|oncemqtest|producer|internal/(testutil|verify|localcluster|demo|broker|cli|server|httpserver|consumergroup/coordinator|cluster/(node|transport|bootstrap)))/'
         linters: [forbidigo]
         text: the core has no timers

@@ -35,7 +35,7 @@ lint:
 	go test ./test/lint
 
 race:
-	go test -race $(addprefix ./internal/,$(CONCURRENT))
+	go test -race $(addprefix ./internal/,$(CONCURRENT)) ./producer
 
 sim:
 	go run ./test/sim

@@ -1,0 +1,32 @@
+package producerconfig
+
+import (
+	"errors"
+	"log/slog"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// ErrStopped is the cause for records that are not sent because of Options.StopAtFailure.
+var ErrStopped = errors.New("an earlier record failed")
+
+// Options is what a producer.Option changes. Only the logger has a public option. `oncemq produce`
+// sets the other fields, which keeps its needs out of the public API.
+type Options struct {
+	Logger *slog.Logger
+	// Random returns numbers in [0, 1) and is safe for concurrent use.
+	Random func() float64
+	// Config, if not nil, is used instead of the properties.
+	Config *Config
+	// Topics, if not nil, has the max.message.bytes of the only topics that the producer sends to.
+	// The producer then neither looks them up nor asks the broker to create them.
+	Topics map[string]int
+	// Client is applied after the producer's own franz-go options.
+	Client []kgo.Opt
+	// StopAtFailure fails every record that is sent after one has failed in the client.
+	StopAtFailure bool
+	// OnResponse, if not nil, gets the broker's error for each batch, or nil if it was stored. Calls
+	// for different brokers are concurrent.
+	OnResponse func(*kerr.Error)
+}

@@ -1,0 +1,57 @@
+package producerconfig
+
+import (
+	"math"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kbin"
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// DefaultTopicBytes is the default max.message.bytes of a topic.
+const DefaultTopicBytes = 1048588
+
+// LengthPrefixBytes precede a batch in a request. The client's limit counts them, the topic's does
+// not.
+const LengthPrefixBytes = 4
+
+// TimestampMax is the largest timestamp in milliseconds, either side of 1970, that franz-go sends
+// unchanged. It converts through nanoseconds.
+const TimestampMax = math.MaxInt64 / int64(time.Millisecond)
+
+// SizeLimit limits the BatchBytes of a record plus Overhead.
+type SizeLimit struct {
+	Name            string // of the property or topic setting
+	Bytes, Overhead int
+}
+
+// BatchBytesMax returns the largest BatchBytes within the limit.
+func (l SizeLimit) BatchBytesMax() int { return l.Bytes - l.Overhead }
+
+// Tighten returns the lower of two limits.
+func (l SizeLimit) Tighten(other SizeLimit) SizeLimit {
+	if other.BatchBytesMax() < l.BatchBytesMax() {
+		return other
+	}
+	return l
+}
+
+// RecordLimit returns the producer's limit for a record of topic. As in Kafka, a record must fit
+// into a request and into the buffer.
+func (c *Config) RecordLimit(topic string) SizeLimit {
+	// franz-go reserves this much for the request around one batch.
+	const fixed, topicIDBytes = 41, 16
+	request := SizeLimit{"max.request.size", c.RequestBytes, fixed + len(c.ClientID) + max(len(topic), topicIDBytes)}
+	return request.Tighten(SizeLimit{"buffer.memory", c.BufferBytes, 0})
+}
+
+// BatchBytes returns the size of a batch that holds only r, including its length prefix.
+func BatchBytes(r *kgo.Record) int {
+	const header, fixed = LengthPrefixBytes + 61, 1 + 1 + 1 // attributes, timestamp delta, offset delta
+	field := func(length int) int { return kbin.VarintLen(int32(length)) + length }
+	bytes := fixed + field(len(r.Key)) + field(len(r.Value)) + kbin.VarintLen(int32(len(r.Headers)))
+	for _, h := range r.Headers {
+		bytes += field(len(h.Key)) + field(len(h.Value))
+	}
+	return header + field(bytes)
+}

@@ -1,0 +1,152 @@
+package producer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
+)
+
+const (
+	// requestTimeoutOverhead is how much longer than request.timeout.ms the client waits before it
+	// closes the connection, so that the broker, which receives that timeout, reports it first.
+	requestTimeoutOverhead = 10 * time.Second
+	// metadataMinAge is the minimum time between metadata refreshes. It limits how long the client
+	// stalls after a failover.
+	metadataMinAge = 100 * time.Millisecond
+)
+
+// client is a franz-go client, and so one producer ID. Producer.mu guards the fields after promise.
+type client struct {
+	kafka   *kgo.Client
+	lane    lane
+	ledger  *ledger
+	promise func(*kgo.Record, error)
+
+	records int     // passed to kafka and not finished
+	cohort  *cohort // the newest one; nil if it has no records left
+	closed  error   // why the client was closed; nil while it is open
+}
+
+// clientOf returns the client that takes a lane's new records. p.mu must be held.
+func (p *Producer) clientOf(l lane) (*client, error) {
+	if c := p.lanes[l]; c != nil {
+		return c, nil
+	}
+	compressor, err := kgo.DefaultCompressor(p.config.Codec)
+	if err != nil {
+		return nil, fmt.Errorf("create compressor: %w", err)
+	}
+	c := &client{lane: l, ledger: newLedger(p.sent.Load, p.config.Idempotence), promise: p.finish}
+	c.kafka, err = kgo.NewClient(slices.Concat(p.clientOptions(), []kgo.Opt{
+		kgo.Dialer(p.dialer(c.ledger)),
+		kgo.ProducerBatchMaxBytesFn(func(name string) int32 { return int32(p.batchBytesMax(l, name)) }),
+		kgo.WithCompressor(countingCompressor{compressor, c.ledger}),
+		kgo.WithHooks(c.ledger),
+	}, p.options.Client)...)
+	if err != nil {
+		return nil, fmt.Errorf("create client: %w", err)
+	}
+	p.lanes[l], p.clients = c, append(p.clients, c)
+	return c, nil
+}
+
+// clientOptions converts the configuration to franz-go options. delivery.timeout.ms is not among
+// them: see cohort.
+func (p *Producer) clientOptions() []kgo.Opt {
+	c := p.config
+	options := []kgo.Opt{
+		kgo.BrokerMaxWriteBytes(int32(c.RequestBytes)),
+		kgo.ClientID(c.ClientID),
+		kgo.ConnIdleTimeout(c.ConnectionIdle),
+		kgo.DisableClientMetrics(),
+		kgo.MaxBufferedRecords(2 * bufferedRecordsMax), // never reached
+		kgo.MetadataMaxAge(c.MetadataAge),
+		kgo.MetadataMinAge(min(c.MetadataAge, metadataMinAge)),
+		kgo.ProduceRequestTimeout(c.RequestTimeout),
+		kgo.ProducerLinger(c.Linger),
+		kgo.RecordPartitioner(partitioner{}),
+		kgo.RecordRetries(c.Retries),
+		kgo.RequestTimeoutOverhead(min(c.RequestTimeout, requestTimeoutOverhead)),
+		kgo.RequiredAcks(map[producerconfig.Acks]kgo.Acks{
+			producerconfig.AcksNone: kgo.NoAck(), producerconfig.AcksLeader: kgo.LeaderAck(), producerconfig.AcksAll: kgo.AllISRAcks(),
+		}[c.Acks]),
+		kgo.RetryBackoffFn(p.backoff),
+		kgo.SeedBrokers(c.Brokers...),
+	}
+	if p.options.Topics == nil {
+		options = append(options, kgo.AllowAutoTopicCreation(), kgo.UnknownTopicRetries(-1))
+	}
+	if !c.Idempotence {
+		// More requests than records cannot be in flight.
+		return append(options, kgo.DisableIdempotentWrite(), kgo.MaxProduceRequestsInflightPerBroker(min(c.InFlight, bufferedRecordsMax)))
+	}
+	return append(options,
+		// Without this option the client waits forever for a batch with an unknown outcome. When it
+		// gives up on one, it starts a new epoch, so no later batch can pass for its duplicate.
+		kgo.AllowIdempotentProduceCancellation(),
+		// Without this option the client resends a batch under a new epoch after a sequence error,
+		// which stores it twice if an earlier attempt succeeded.
+		kgo.StopProducerOnDataLossDetected())
+}
+
+// batchBytesMax returns the batch limit that a client keeps for a topic.
+func (p *Producer) batchBytesMax(l lane, name string) int {
+	if name == "" { // the client is validating its configuration, with p.mu held
+		return batchBytesMin
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if t := p.topics[name]; t != nil && l == regularLane {
+		return t.regularBytes
+	}
+	return p.config.RequestBytes
+}
+
+func (p *Producer) dialer(l *ledger) func(context.Context, string, string) (net.Conn, error) {
+	dialer := &net.Dialer{Timeout: p.config.ConnectionSetup}
+	return func(ctx context.Context, network, address string) (net.Conn, error) {
+		c, err := dialer.DialContext(ctx, network, address)
+		if err != nil {
+			return nil, err
+		}
+		return newConn(c, l, p.config, p.options.OnResponse), nil
+	}
+}
+
+// clientEndingErrors are those after which franz-go fails every later record, of all topics or of
+// one that was deleted and created again.
+var clientEndingErrors = []*kerr.Error{
+	kerr.ClusterAuthorizationFailed, kerr.InvalidProducerEpoch, kerr.InvalidProducerIDMapping, kerr.OutOfOrderSequenceNumber,
+	kerr.UnknownProducerID, kerr.UnknownServerError, kerr.UnknownTopicID,
+}
+
+func isOneOf(err error, list []*kerr.Error) bool {
+	kafkaErr, ok := errors.AsType[*kerr.Error](err)
+	return ok && slices.Contains(list, kafkaErr)
+}
+
+// retire makes new records go to a new client. p.mu must be held.
+func (p *Producer) retire(c *client) {
+	if p.lanes[c.lane] == c {
+		p.lanes[c.lane] = nil
+	}
+}
+
+// closeClient closes c in the background, which fails its records with reason. p.mu must be held.
+func (p *Producer) closeClient(c *client, reason error) {
+	if c.closed != nil {
+		return
+	}
+	c.closed = reason
+	p.retire(c)
+	p.clients = slices.DeleteFunc(p.clients, func(other *client) bool { return other == c })
+	p.background.Go(c.kafka.Close)
+}

@@ -1,0 +1,184 @@
+package producer
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kbin"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
+)
+
+// conn is a connection to a broker that shows its produce requests and responses to the ledger,
+// before franz-go acts on them. None of franz-go's hooks sees a response's error codes.
+//
+// It relies on franz-go to write each request in one call, and to send no other request on a
+// connection while a produce request is in flight.
+type conn struct {
+	net.Conn
+	ledger     *ledger
+	config     *producerconfig.Config
+	onResponse func(*kerr.Error) // may be nil
+
+	mu       sync.Mutex
+	room     sync.Cond     // signals a change of inFlight
+	inFlight []wire.Prefix // produce requests, oldest first
+	received []byte        // the part of the oldest one's response that has been read
+	broken   error
+}
+
+func newConn(c net.Conn, l *ledger, config *producerconfig.Config, onResponse func(*kerr.Error)) *conn {
+	tapped := &conn{Conn: c, ledger: l, config: config, onResponse: onResponse}
+	tapped.room.L = &tapped.mu
+	return tapped
+}
+
+// Write implements net.Conn.
+func (c *conn) Write(frame []byte) (int, error) {
+	if len(frame) >= wire.LengthSize+wire.PrefixSize {
+		prefix := wire.ParsePrefix([wire.PrefixSize]byte(frame[wire.LengthSize:]))
+		if int16(prefix.Key) == kmsg.Produce.Int16() {
+			if err := c.beginRequest(prefix, countBatches(prefix, frame[wire.LengthSize+wire.PrefixSize:])); err != nil {
+				return 0, err
+			}
+		}
+	}
+	n, err := c.Conn.Write(frame)
+	if err != nil {
+		c.fail(err)
+	}
+	return n, err
+}
+
+// countBatches returns the number of batches in a produce request. It returns 0 for a request that
+// it cannot parse, which leaves the ledger in doubt.
+func countBatches(prefix wire.Prefix, rest []byte) (batches int) {
+	_, body, err := prefix.ParseHeader(rest)
+	if err != nil {
+		return 0
+	}
+	request, err := wire.ParseProduce(prefix.Version, body)
+	if err != nil {
+		return 0
+	}
+	cursor := request.Cursor()
+	for _, ok := cursor.NextTopic(); ok; _, ok = cursor.NextTopic() {
+		for partition, ok := cursor.NextPartition(); ok; partition, ok = cursor.NextPartition() {
+			if partition.Records != nil { // nil for a batch that failed before it was encoded
+				batches++
+			}
+		}
+	}
+	return batches
+}
+
+// beginRequest registers a produce request. It also enforces max.in.flight.requests.per.connection,
+// for which franz-go has no option with idempotence. The read timeout limits that wait.
+func (c *conn) beginRequest(prefix wire.Prefix, batches int) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for len(c.inFlight) >= c.config.InFlight {
+		c.room.Wait()
+		_ = c.SetWriteDeadline(time.Now().Add(c.config.RequestTimeout)) // fails only if the write does
+	}
+	c.ledger.beginRequest(batches)
+	switch {
+	case c.broken != nil:
+		c.ledger.endRequest()
+	case c.config.Acks == producerconfig.AcksNone:
+		c.ledger.loseRequests(1, nil)
+	default:
+		c.inFlight = append(c.inFlight, prefix)
+	}
+	return c.broken
+}
+
+// Read implements net.Conn.
+func (c *conn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	if invalid := c.receive(p[:n]); invalid != nil {
+		n, err = 0, invalid
+	}
+	// With acks=0 franz-go reads only to notice a closed connection, and survives the timeout.
+	if err != nil && (c.config.Acks != producerconfig.AcksNone || !errors.Is(err, os.ErrDeadlineExceeded)) {
+		c.fail(err)
+	}
+	return n, err
+}
+
+// receive passes each response that data completes to the ledger. franz-go limits their size.
+func (c *conn) receive(data []byte) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if len(c.inFlight) == 0 {
+		return nil
+	}
+	c.received = append(c.received, data...)
+	for len(c.inFlight) > 0 && len(c.received) >= wire.LengthSize {
+		end := wire.LengthSize + int(binary.BigEndian.Uint32(c.received))
+		if len(c.received) < end {
+			break
+		}
+		if err := c.noteResponse(c.inFlight[0], c.received[wire.LengthSize:end]); err != nil {
+			return fmt.Errorf("invalid produce response: %w", err)
+		}
+		c.ledger.endRequest()
+		c.inFlight, c.received = c.inFlight[1:], append(c.received[:0], c.received[end:]...)
+		c.room.Signal()
+	}
+	return nil
+}
+
+func (c *conn) noteResponse(request wire.Prefix, frame []byte) error {
+	response := kmsg.ProduceResponse{Version: request.Version}
+	header := kbin.Reader{Src: frame}
+	if header.Int32() != request.CorrelationID {
+		return errors.New("wrong correlation ID")
+	}
+	if response.IsFlexible() {
+		kmsg.SkipTags(&header)
+	}
+	if err := response.ReadFrom(header.Src); err != nil {
+		return err
+	}
+	now := time.Now()
+	for _, t := range response.Topics {
+		for _, partition := range t.Partitions {
+			err := kerr.TypedErrorForCode(partition.ErrorCode)
+			c.ledger.noteResponse(partitionID{t.Topic, t.TopicID, partition.Partition}, err, now)
+			if c.onResponse != nil {
+				c.onResponse(err)
+			}
+		}
+	}
+	return nil
+}
+
+// Close implements net.Conn.
+func (c *conn) Close() error {
+	c.fail(net.ErrClosed)
+	return c.Conn.Close()
+}
+
+// fail gives up on the requests in flight. franz-go closes a connection after any error.
+func (c *conn) fail(err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if len(c.inFlight) > 0 {
+		problem := fmt.Errorf("no response from broker %s: %w", c.RemoteAddr(), err)
+		if errors.Is(err, net.ErrClosed) { // the client's own doing
+			problem = nil
+		}
+		c.ledger.loseRequests(len(c.inFlight), problem)
+	}
+	c.broken, c.inFlight, c.received = err, nil, nil
+	c.room.Broadcast()
+}

@@ -1,0 +1,91 @@
+package producer
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+)
+
+// The outcomes of a failed send. Its error matches exactly one of them with [errors.Is].
+var (
+	// ErrNotStored means that the record is not in the log and never will be.
+	ErrNotStored = errors.New("record not stored")
+	// ErrInDoubt means that the record may be in the log, or may still get there.
+	ErrInDoubt = errors.New("record may have been stored")
+)
+
+// Causes that the error of a failed send can match in addition to its outcome.
+var (
+	// ErrClosed means that the producer was closed.
+	ErrClosed = errors.New("producer closed")
+	// ErrTimeout means that max.block.ms or delivery.timeout.ms has passed. If the caller's context
+	// ends first, the cause is the context's error instead.
+	ErrTimeout = errors.New("timed out")
+)
+
+// ConfigError is the error of [New] for a property that is missing, invalid, unsupported or in
+// conflict with another one.
+type ConfigError struct {
+	Key   string // the property's name
+	Value string // its value; empty if it may be a secret, as for sasl.*, ssl.* and unknown names
+	Rule  string // what is wrong, and what is valid
+}
+
+// Error names the key, the value and the rule.
+func (e *ConfigError) Error() string {
+	if e.Value == "" {
+		return fmt.Sprintf("producer property %q: %s", e.Key, e.Rule)
+	}
+	return fmt.Sprintf("producer property %s=%q: %s", e.Key, e.Value, e.Rule)
+}
+
+// SendError is the error of a failed send.
+type SendError struct {
+	Topic string
+	// InDoubt tells whether the error matches [ErrInDoubt] or [ErrNotStored].
+	InDoubt bool
+	// Code is the Kafka error code of the cause, or 0 if it has none. An oversized record has 10
+	// (MESSAGE_TOO_LARGE), whether the producer or the broker rejects it.
+	Code int16
+	// Err is the cause.
+	Err error
+}
+
+func newSendError(topic string, inDoubt bool, cause error) *SendError {
+	e := &SendError{Topic: topic, InDoubt: inDoubt, Err: cause}
+	if kafkaErr, ok := errors.AsType[*kerr.Error](cause); ok {
+		e.Code = kafkaErr.Code
+	}
+	return e
+}
+
+// Error names the topic, the outcome and the cause.
+func (e *SendError) Error() string {
+	return fmt.Sprintf("send to topic %q: %v: %v", e.Topic, e.outcome(), e.Err)
+}
+
+// Is reports whether target is the outcome: [ErrInDoubt] or [ErrNotStored].
+func (e *SendError) Is(target error) bool { return target == e.outcome() }
+
+// Unwrap returns the cause.
+func (e *SendError) Unwrap() error { return e.Err }
+
+func (e *SendError) outcome() error {
+	if e.InDoubt {
+		return ErrInDoubt
+	}
+	return ErrNotStored
+}
+
+// withProblem adds the last problem with the brokers, if any, to the error that ended a wait. The
+// problem's own timeouts are not the caller's, so only a Kafka error stays in the chain.
+func withProblem(err, problem error) error {
+	if _, isKafka := errors.AsType[*kerr.Error](problem); isKafka {
+		return fmt.Errorf("%w; last error: %w", err, problem)
+	}
+	if problem != nil {
+		return fmt.Errorf("%w; last error: %s", err, problem.Error())
+	}
+	return err
+}

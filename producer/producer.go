@@ -1,0 +1,188 @@
+package producer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
+)
+
+// Producer sends records to one cluster. It is safe for concurrent use, and a program usually needs
+// only one. It must be closed.
+type Producer struct {
+	options options
+	config  *producerconfig.Config
+	backoff func(failures int) time.Duration
+
+	closing      context.Context // ends when the producer stops taking records
+	startClosing context.CancelFunc
+	background   sync.WaitGroup // topic lookups and the closing of clients
+	sent         atomic.Uint64  // number of the last record that entered the buffer; set under mu
+
+	mu      sync.Mutex
+	lanes   [laneCount]*client // nil until needed
+	clients []*client          // all that are open, including retired ones
+	topics  map[string]*topic
+	lookups map[string]*lookup
+	buffer  buffer
+	results results
+}
+
+// Option changes how [New] creates a producer.
+type Option func(*options)
+
+type options = producerconfig.Options
+
+// WithLogger sets the logger for warnings about the properties, such as idempotence being turned
+// off. The default is [slog.Default].
+func WithLogger(logger *slog.Logger) Option {
+	return func(o *options) { o.Logger = logger }
+}
+
+// producers numbers the default client IDs, as the Java client does.
+var producers atomic.Int64
+
+// New returns a producer for Kafka's producer properties, which the package comment lists. It does
+// not connect to a broker until the first send. Invalid properties give a [*ConfigError].
+func New(properties map[string]string, opts ...Option) (*Producer, error) {
+	p := &Producer{options: options{Random: rand.Float64}, topics: make(map[string]*topic), lookups: make(map[string]*lookup)}
+	for _, apply := range opts {
+		apply(&p.options)
+	}
+	if p.config = p.options.Config; p.config == nil {
+		var err error
+		if p.config, err = parse(properties, cmp.Or(p.options.Logger, slog.Default())); err != nil {
+			return nil, err
+		}
+	}
+	p.backoff = producerconfig.Backoff(p.config.RetryBackoff, p.config.RetryBackoffMax, p.options.Random)
+	for name, bytesMax := range p.options.Topics {
+		p.topics[name] = newTopic(p.config, bytesMax)
+	}
+	if _, err := p.clientOf(regularLane); err != nil {
+		return nil, err
+	}
+	p.closing, p.startClosing = context.WithCancel(context.Background())
+	return p, nil
+}
+
+func parse(properties map[string]string, logger *slog.Logger) (*producerconfig.Config, error) {
+	config, err := producerconfig.Parse(properties)
+	if invalid, ok := errors.AsType[*producerconfig.Error](err); ok {
+		return nil, (*ConfigError)(invalid)
+	}
+	if config.ClientID == "" {
+		config.ClientID = fmt.Sprintf("producer-%d", producers.Add(1))
+	}
+	for _, w := range config.Warnings {
+		logger.Warn("producer property adjusted", "client_id", config.ClientID, "property", w.Key, "reason", w.Text)
+	}
+	return config, nil
+}
+
+// Send sends a record and waits for its acknowledgment. It first blocks as [Producer.SendAsync]
+// does, and then waits for at most delivery.timeout.ms and about a second. Its error is a
+// [*SendError].
+//
+// If ctx ends before the record has entered the buffer, the error matches [ErrNotStored]. If it
+// ends later, the error matches [ErrInDoubt], and the producer keeps trying to deliver the record.
+// Neither affects other records.
+func (p *Producer) Send(ctx context.Context, r Record) (Metadata, error) {
+	finished := make(chan struct{})
+	s, err := p.start(ctx, r, nil, finished)
+	if err != nil {
+		return noMetadata(r.Topic), err
+	}
+	select {
+	case <-finished:
+	case <-ctx.Done():
+		select {
+		case <-finished:
+		default:
+			return noMetadata(r.Topic), newSendError(r.Topic, true, withProblem(ctx.Err(), s.client.ledger.lastProblem()))
+		}
+	}
+	return p.result(s)
+}
+
+// SendAsync puts a record into the buffer and returns. It blocks for at most max.block.ms while the
+// topic's metadata is unknown or the buffer is full, and ctx limits only that wait. A record above
+// batch.size may also wait for the earlier records of its topic.
+//
+// done is called exactly once, with the result that [Producer.Send] would return. If done is nil,
+// the next [Producer.Flush] or [Producer.Close] reports a failure.
+//
+// For a record that does not enter the buffer, done is called before SendAsync returns. All other
+// callbacks run one at a time on a goroutine of the producer, in the order of each partition. A
+// slow callback delays the later ones, and eventually fills the buffer. A callback may call Send and
+// SendAsync. It must not call Flush, Close or Shutdown, which wait for it.
+func (p *Producer) SendAsync(ctx context.Context, r Record, done func(Metadata, error)) {
+	_, err := p.start(ctx, r, done, nil)
+	switch {
+	case err == nil:
+	case done != nil:
+		done(noMetadata(r.Topic), err)
+	default:
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.results.unreported.add(err)
+	}
+}
+
+// send is a record on its way. It is also the record's context in franz-go, which lets the
+// partitioner and the promise find it without an allocation.
+type send struct {
+	*cohort
+	record      kgo.Record
+	bytes       int   // of the key, value and headers
+	batchBytes  int   // see producerconfig.BatchBytes
+	partition   int32 // Record.Partition, or unknown
+	noPartition bool  // the topic does not have that partition
+
+	number uint64 // see Producer.sent
+	topic  *topic
+	client *client
+
+	done     func(Metadata, error) // for SendAsync
+	finished chan struct{}         // for Send
+	failure  *SendError
+}
+
+func sendOf(r *kgo.Record) *send { return r.Context.(*send) }
+
+// start passes a record to franz-go. After an error the record is not stored.
+func (p *Producer) start(ctx context.Context, r Record, done func(Metadata, error), finished chan struct{}) (*send, *SendError) {
+	s, err := newSend(p.config, r)
+	if err == nil {
+		s.done, s.finished = done, finished
+		err = p.admit(ctx, s)
+	}
+	if err != nil {
+		return nil, newSendError(r.Topic, false, err)
+	}
+	// franz-go fails a whole partition when the context of its first record ends, so it never gets
+	// the caller's.
+	s.client.kafka.Produce(s.cohort.Context, &s.record, s.client.promise)
+	return s, nil
+}
+
+func (p *Producer) result(s *send) (Metadata, error) {
+	switch {
+	case s.failure != nil:
+		return noMetadata(s.record.Topic), s.failure
+	case p.config.Acks == producerconfig.AcksNone:
+		return Metadata{s.record.Topic, s.record.Partition, unknown}, nil
+	}
+	return Metadata{s.record.Topic, s.record.Partition, s.record.Offset}, nil
+}
+
+func noMetadata(topic string) Metadata { return Metadata{topic, unknown, unknown} }

@@ -1,0 +1,102 @@
+package producer
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
+)
+
+// Record is a record to send. The producer copies it, so the caller may reuse its slices as soon as
+// [Producer.Send] or [Producer.SendAsync] returns.
+type Record struct {
+	// Topic is required. The broker is asked to create it if it does not exist.
+	Topic string
+	// Key selects the partition as in the Java client, also if it is empty. Records with a nil key
+	// fill batches for one partition at a time.
+	Key []byte
+	// Value is nil for a tombstone.
+	Value   []byte
+	Headers []Header
+	// Timestamp is stored in milliseconds. The zero value stands for the current time.
+	Timestamp time.Time
+	// Partition, if not nil, overrides the choice by key, as in Partition: new(int32(3)).
+	Partition *int32
+}
+
+// Header is a record header. Keys may repeat, and the order is kept.
+type Header struct {
+	Key   string
+	Value []byte
+}
+
+// Metadata says where a record is stored. After a failed send, Partition and Offset are -1.
+type Metadata struct {
+	Topic     string
+	Partition int32
+	Offset    int64 // -1 with acks=0
+}
+
+// unknown is a partition or offset that is not known.
+const unknown = -1
+
+// topicNameBytesMax is Kafka's limit for a topic name.
+const topicNameBytesMax = 249
+
+var (
+	timestampMin = time.UnixMilli(-producerconfig.TimestampMax)
+	timestampMax = time.UnixMilli(producerconfig.TimestampMax)
+)
+
+// newSend validates r and copies it.
+func newSend(config *producerconfig.Config, r Record) (*send, error) {
+	switch {
+	case r.Topic == "":
+		return nil, errors.New("the record has no topic")
+	case len(r.Topic) > topicNameBytesMax:
+		return nil, fmt.Errorf("the topic name is longer than %d bytes: %w", topicNameBytesMax, kerr.InvalidTopicException)
+	case r.Partition != nil && *r.Partition < 0:
+		return nil, fmt.Errorf("invalid partition %d: must be at least 0", *r.Partition)
+	case !r.Timestamp.IsZero() && (r.Timestamp.Before(timestampMin) || r.Timestamp.After(timestampMax)):
+		return nil, fmt.Errorf("invalid timestamp %v: must be between the years 1678 and 2262", r.Timestamp)
+	}
+	s := &send{partition: unknown, bytes: len(r.Key) + len(r.Value)}
+	s.record = kgo.Record{Topic: r.Topic, Key: r.Key, Value: r.Value, Timestamp: r.Timestamp, Partition: unknown, Context: s}
+	if r.Partition != nil {
+		s.partition = *r.Partition
+	}
+	if len(r.Headers) > 0 {
+		s.record.Headers = make([]kgo.RecordHeader, len(r.Headers))
+		for i, h := range r.Headers {
+			s.record.Headers[i] = kgo.RecordHeader(h)
+			s.bytes += len(h.Key) + len(h.Value)
+		}
+	}
+	s.batchBytes = producerconfig.BatchBytes(&s.record)
+	if limit := config.RecordLimit(r.Topic); s.batchBytes > limit.BatchBytesMax() {
+		return nil, fmt.Errorf("record too large: %d bytes take %d with their framing, and the limit is %d (%s): %w",
+			s.bytes, s.batchBytes+limit.Overhead, limit.Bytes, limit.Name, kerr.MessageTooLarge)
+	}
+	copyBytes(&s.record, s.bytes)
+	return s, nil
+}
+
+// copyBytes moves the slices of r into one allocation. It keeps nil and empty slices apart.
+func copyBytes(r *kgo.Record, bytes int) {
+	all := make([]byte, 0, bytes)
+	move := func(b *[]byte) {
+		if *b != nil {
+			all = append(all, *b...)
+			*b = all[len(all)-len(*b):]
+		}
+	}
+	move(&r.Key)
+	move(&r.Value)
+	for i := range r.Headers {
+		move(&r.Headers[i].Value)
+	}
+}

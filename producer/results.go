@@ -1,0 +1,149 @@
+package producer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// results tracks records until their result has been delivered. Producer.mu guards it.
+type results struct {
+	open       int     // records that entered the buffer and whose result is not delivered
+	callbacks  []*send // finished records whose callback has not started
+	calling    bool    // runCallbacks is running
+	flushes    []*flush
+	unreported failures
+}
+
+// deliver notes that the result of s has reached its caller.
+func (r *results) deliver(s *send) {
+	r.open--
+	for _, f := range r.flushes {
+		if s.number <= f.last {
+			if f.open--; f.open == 0 {
+				close(f.done)
+			}
+		}
+	}
+}
+
+// failures summarizes the failed records that had no callback.
+type failures struct {
+	count   int
+	example *SendError // the first one in doubt, or else the first one
+}
+
+func (f *failures) add(err *SendError) {
+	f.count++
+	if f.example == nil || err.InDoubt && !f.example.InDoubt {
+		f.example = err
+	}
+}
+
+// take returns the failures as one error, or nil, and forgets them.
+func (f *failures) take() error {
+	taken := *f
+	*f = failures{}
+	switch taken.count {
+	case 0:
+		return nil
+	case 1:
+		return taken.example
+	}
+	return fmt.Errorf("%d records failed, including: %w", taken.count, taken.example)
+}
+
+// finish is franz-go's promise for every record. It never blocks and runs no callback, because
+// franz-go finishes no other record meanwhile.
+func (p *Producer) finish(r *kgo.Record, err error) {
+	s := sendOf(r)
+	if s.noPartition {
+		s.client.kafka.ForceMetadataRefresh() // the partition may be new
+	}
+	r.Key, r.Value, r.Headers = nil, nil, nil
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if err != nil {
+		p.fail(s, err)
+	}
+	s.leaveCohort()
+	s.topic.batchBytes -= s.batchBytes
+	p.buffer.bytes -= s.bytes
+	p.buffer.wake()
+	if s.client.records--; s.client.records == 0 && p.lanes[s.client.lane] != s.client {
+		p.closeClient(s.client, ErrClosed)
+	}
+	switch {
+	case s.done != nil:
+		p.results.callbacks = append(p.results.callbacks, s)
+		if !p.results.calling {
+			p.results.calling = true
+			go p.runCallbacks()
+		}
+		return
+	case s.finished != nil:
+		close(s.finished)
+	case s.failure != nil:
+		p.results.unreported.add(s.failure)
+	}
+	p.buffer.records--
+	p.results.deliver(s)
+}
+
+// fail sets the error of a record that franz-go has failed with err. p.mu must be held.
+func (p *Producer) fail(s *send, err error) {
+	// franz-go sets the partition before it adds a record to a batch.
+	inDoubt := s.record.Partition != unknown && !s.client.ledger.notStored(s.number, err)
+	s.failure = newSendError(s.record.Topic, inDoubt, p.explain(s, err))
+	p.buffer.stopped = p.options.StopAtFailure
+	if isOneOf(err, clientEndingErrors) {
+		p.retire(s.client)
+	}
+}
+
+// explain rewords a franz-go error in terms of the properties. p.mu must be held.
+func (p *Producer) explain(s *send, err error) error {
+	closed := errors.Is(err, kgo.ErrClientClosed)
+	switch {
+	case s.noPartition:
+		return fmt.Errorf("the topic has no partition %d: %w", s.partition, kerr.UnknownTopicOrPartition)
+	case isOneOf(err, batchErrors):
+		return err
+	case closed && s.client.closed == ErrClosed:
+		return withProblem(ErrClosed, s.client.ledger.lastProblem())
+	case closed, s.cohort.Err() != nil, errors.Is(err, context.Canceled):
+		return p.deliveryTimeout(s)
+	case errors.Is(err, kgo.ErrRecordRetries):
+		return withProblem(fmt.Errorf("no acknowledgment after retries=%d", p.config.Retries), s.client.ledger.lastProblem())
+	}
+	return err
+}
+
+// callbackChunk is how many callbacks run between two updates of the buffer.
+const callbackChunk = 1024
+
+// runCallbacks calls the queued callbacks in order until there are none.
+func (p *Producer) runCallbacks() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	r := &p.results
+	for len(r.callbacks) > 0 {
+		chunk := r.callbacks[:min(len(r.callbacks), callbackChunk)]
+		r.callbacks = r.callbacks[len(chunk):]
+		p.buffer.records -= len(chunk) // first, so that a callback finds room to send
+		p.buffer.wake()
+		p.mu.Unlock()
+		for _, s := range chunk {
+			s.done(p.result(s))
+		}
+		p.mu.Lock()
+		for _, s := range chunk {
+			r.deliver(s)
+		}
+		clear(chunk)
+	}
+	r.calling = false
+}

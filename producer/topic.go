@@ -1,0 +1,180 @@
+package producer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
+)
+
+// lane selects one of a producer's two clients. franz-go has one fixed limit for batches and
+// records, whereas Kafka's batch.size does not limit a record, so larger records need a client of
+// their own. To keep the order, a topic has records in only one client at a time.
+type lane int
+
+const (
+	regularLane lane = iota // batches up to batch.size
+	largeLane               // batches up to max.request.size
+	laneCount
+)
+
+// batchBytesMin is the lowest batch limit that franz-go accepts in its configuration.
+const batchBytesMin = 512
+
+// topic is a topic that is known to exist. Producer.mu guards it.
+type topic struct {
+	regularBytes int // the batch limit in the regular lane
+	// windowBytes, if positive, limits batchBytes in the large lane, whose batches could otherwise
+	// exceed max.message.bytes. franz-go does not split a rejected batch as the Java client does.
+	windowBytes int
+
+	client     *client // has the topic's records, if there are any
+	batchBytes int     // the sum over those records
+	first      *send   // like buffer.first, for a record that waits for those records
+}
+
+// newTopic returns a topic whose max.message.bytes is bytesMax.
+func newTopic(config *producerconfig.Config, bytesMax int) *topic {
+	t := &topic{regularBytes: min(max(config.BatchBytes, batchBytesMin), bytesMax, config.RequestBytes)}
+	if config.RequestBytes > bytesMax {
+		t.windowBytes = max(bytesMax, 1)
+	}
+	return t
+}
+
+// laneFor returns the lane for s. A small record follows large ones instead of waiting for them.
+func (t *topic) laneFor(s *send) lane {
+	if s.batchBytes > t.regularBytes || t.batchBytes > 0 && t.client.lane == largeLane {
+		return largeLane
+	}
+	return regularLane
+}
+
+// fits reports whether s may join the topic's records in c. A record above max.message.bytes goes
+// alone, so its rejection fails no other. It is sent because the limit applies after compression.
+func (t *topic) fits(s *send, c *client) bool {
+	if t.batchBytes == 0 {
+		return true
+	}
+	return t.client == c && (c.lane == regularLane || t.windowBytes == 0 || t.batchBytes+s.batchBytes <= t.windowBytes)
+}
+
+// lookup is one attempt to get a topic's metadata, shared by all records that wait for it.
+type lookup struct {
+	done chan struct{}
+	err  error // valid once done is closed
+}
+
+// awaitTopic sets s.topic, and first waits until the topic exists. A record that waited in franz-go
+// instead could not be withdrawn. p.mu must be held.
+func (p *Producer) awaitTopic(ctx context.Context, s *send) error {
+	const obstacle = "the topic's metadata"
+	var problem error
+	for failures := 1; ; failures++ {
+		if s.topic = p.topics[s.record.Topic]; s.topic != nil {
+			return nil
+		}
+		l, err := p.startLookup(s.record.Topic)
+		if err != nil {
+			return err
+		}
+		if !p.block(ctx, l.done) {
+			return p.blockError(ctx, obstacle, problem)
+		}
+		if l.err == nil {
+			continue
+		}
+		if kafkaErr, ok := errors.AsType[*kerr.Error](l.err); ok && !kafkaErr.Retriable {
+			return l.err
+		}
+		problem = l.err
+		pause, cancel := context.WithTimeout(ctx, max(p.backoff(failures), lookupPauseMin))
+		ok := p.block(ctx, pause.Done())
+		cancel()
+		if !ok {
+			return p.blockError(ctx, obstacle, problem)
+		}
+	}
+}
+
+// lookupPauseMin keeps lookups from spinning with retry.backoff.ms=0.
+const lookupPauseMin = 10 * time.Millisecond
+
+// startLookup returns the topic's running lookup or starts one. A lookup outlives the records that
+// wait for it, so sends succeed eventually even with max.block.ms=0. p.mu must be held.
+func (p *Producer) startLookup(name string) (*lookup, error) {
+	if p.closing.Err() != nil {
+		return nil, ErrClosed
+	}
+	if l := p.lookups[name]; l != nil {
+		return l, nil
+	}
+	c, err := p.clientOf(regularLane)
+	if err != nil {
+		return nil, err
+	}
+	l := &lookup{done: make(chan struct{})}
+	p.lookups[name] = l
+	p.background.Go(func() {
+		defer close(l.done)
+		var t *topic
+		if l.err = checkTopic(p.closing, c.kafka, name); l.err == nil {
+			t = newTopic(p.config, topicBytesMax(p.closing, c.kafka, name, max(producerconfig.DefaultTopicBytes, p.config.BatchBytes)))
+		}
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		delete(p.lookups, name)
+		if t != nil {
+			p.topics[name] = t
+		}
+	})
+	return l, nil
+}
+
+// checkTopic asks for a topic's metadata, and for its creation if it does not exist.
+func checkTopic(ctx context.Context, client *kgo.Client, name string) error {
+	request := kmsg.NewPtrMetadataRequest()
+	request.AllowAutoTopicCreation = true
+	request.Topics = []kmsg.MetadataRequestTopic{{Topic: &name}}
+	response, err := request.RequestWith(ctx, client)
+	if err != nil {
+		return err
+	}
+	if len(response.Topics) != 1 {
+		return fmt.Errorf("the broker returned metadata for %d topics instead of 1", len(response.Topics))
+	}
+	return kerr.ErrorForCode(response.Topics[0].ErrorCode)
+}
+
+// describeTimeout limits the wait for a topic's settings, which the producer can do without.
+const describeTimeout = 2 * time.Second
+
+// topicBytesMax returns a topic's max.message.bytes, or fallback if the broker does not tell it.
+func topicBytesMax(ctx context.Context, client *kgo.Client, name string, fallback int) int {
+	const setting = "max.message.bytes"
+	ctx, cancel := context.WithTimeout(ctx, describeTimeout)
+	defer cancel()
+	request := kmsg.NewPtrDescribeConfigsRequest()
+	request.Resources = []kmsg.DescribeConfigsRequestResource{
+		{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: name, ConfigNames: []string{setting}},
+	}
+	response, err := request.RequestWith(ctx, client)
+	if err != nil || len(response.Resources) != 1 {
+		return fallback
+	}
+	for _, config := range response.Resources[0].Configs {
+		if config.Name == setting && config.Value != nil {
+			if n, err := strconv.Atoi(*config.Value); err == nil && n >= 0 {
+				return n
+			}
+		}
+	}
+	return fallback
+}
