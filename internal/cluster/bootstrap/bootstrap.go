@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	minBackoff = 50 * time.Millisecond
+	minBackoff = 5 * time.Millisecond
 	maxBackoff = time.Second
 	// requestTimeout limits one round of requests.
 	requestTimeout = 2 * time.Second
@@ -170,7 +170,7 @@ func (i *Identity) decodeResponse(b []byte, node uint32) (*identityRecord, error
 }
 
 // Bootstrap returns once the cluster exists and this node has durably recorded it, at once if that
-// is already so. It polls with a backoff from 50 ms to 1 s, and logs what it waits for on every
+// is already so. It polls with a backoff from 5 ms to 1 s, and logs what it waits for on every
 // change and about every 10 s. It may be called again after a full disk (vfs.IsDiskFull). Errors
 // are ErrEmptied, those of the file system, and ctx's cause.
 func (i *Identity) Bootstrap(ctx context.Context, send RequestFunc) error {
