@@ -53,10 +53,6 @@ func (s *scene) attempt(producer string, req *kmsg.ProduceRequest, timeout time.
 	if err := s.observe(); err != nil {
 		return x, err
 	}
-	if r := x.response; r.Outcome == OutcomeAcknowledged && !s.seen.holds(r.Offset, request.Payments) {
-		s.violations = append(s.violations, fmt.Sprintf(
-			"Attempt %d was acknowledged with offset %d, but is not stored there.", request.Number, r.Offset))
-	}
 	s.emitResponse(request, x.response)
 	x.action = s.emitAttempt(request, &x.response, before)
 	return x, nil
@@ -108,7 +104,12 @@ func responseOf(resp *kmsg.ProduceResponse) (Response, error) {
 	}
 }
 
+// emitResponse emits a response, and records a violation if the log contradicts it.
 func (s *scene) emitResponse(request *Request, r Response) {
+	if r.Outcome == OutcomeAcknowledged && !s.seen.holds(r.Offset, request.Payments) {
+		s.violations = append(s.violations, fmt.Sprintf(
+			"Attempt %d was acknowledged with offset %d, but is not stored there.", request.Number, r.Offset))
+	}
 	s.emit(Event{Type: TypeResponse, Text: describeResponse(request, r), Request: request, Response: &r})
 }
 

@@ -54,15 +54,11 @@ func playAll(ctx context.Context, scripts []script, emit func(Event)) error {
 		}
 	}
 	without, with := results[SceneWithoutIdempotence], results[SceneWithIdempotence]
-	emit(Event{
-		Type: TypeSummary,
-		Text: fmt.Sprintf("One invoice: %s of %s without idempotence, %d with it.",
-			count(without.Copies, "charge"), without.Amount, with.Copies),
-		Summary: &Summary{
-			CopiesWithoutIdempotence: without.Copies, CopiesWithIdempotence: with.Copies,
-			AsPromised: len(broken) == 0,
-		},
-	})
+	summary := Summary{
+		CopiesWithoutIdempotence: without.Copies, CopiesWithIdempotence: with.Copies,
+		AsPromised: len(broken) == 0,
+	}
+	emit(Event{Type: TypeSummary, Text: describeSummary(summary, payments[0]), Summary: &summary})
 	if len(broken) > 0 {
 		return fmt.Errorf("%w in scene %s", ErrBrokenPromise, strings.Join(broken, ", "))
 	}

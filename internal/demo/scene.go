@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/localcluster"
@@ -40,11 +39,14 @@ type scene struct {
 func play(ctx context.Context, sc script, emit func(Event)) (_ Result, err error) {
 	ctx, cancel := context.WithTimeout(ctx, sceneTimeout)
 	defer cancel()
-	brokers, err := localcluster.Start(ctx, localcluster.Config{Nodes: nodeCount, Settings: map[string]string{
-		// Only a script changes the leader or the ISR.
-		"auto.leader.rebalance.enable": "false",
-		"replica.lag.time.max.ms":      fmt.Sprint(sceneTimeout.Milliseconds()),
-	}})
+	// Only a script may change the leader or the ISR: not the balancer, and not a busy disk.
+	brokers, err := localcluster.Start(ctx, localcluster.Config{
+		Nodes: nodeCount, NoSync: true,
+		Settings: map[string]string{
+			"auto.leader.rebalance.enable": "false",
+			"replica.lag.time.max.ms":      fmt.Sprint(sceneTimeout.Milliseconds()),
+		},
+	})
 	if err != nil {
 		return Result{}, fmt.Errorf("start the brokers: %w", err)
 	}
@@ -96,7 +98,7 @@ func (s *scene) createTopic() error {
 func (s *scene) conclude(sc script) Result {
 	r := Result{Payment: payments[0], Offsets: s.seen.offsetsOf(payments[0])}
 	r.Copies = len(r.Offsets)
-	violations := slices.Clone(s.violations)
+	violations := s.violations
 	if r.Copies != sc.promised {
 		violations = append(violations, fmt.Sprintf("The log should hold %s.", count(sc.promised, "charge")))
 	}

@@ -1,8 +1,6 @@
 package demo
 
 import (
-	"fmt"
-
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
@@ -39,8 +37,8 @@ func (o Options) scripts() []script {
 func withoutIdempotence(timeouts int) script {
 	return script{
 		name: SceneWithoutIdempotence, title: "Without idempotence",
-		text: "A producer sends three invoices as one batch to the topic payments. The leader responds " +
-			"once all 3 replicas have the batch. After a timeout the producer retries.",
+		text: "A producer sends 3 invoices as one batch to the topic payments. The leader responds " +
+			"once all 3 replicas have it. After a timeout the producer retries.",
 		promised: timeouts + 1, lesson: "Every retry was stored.",
 		steps: func(s *scene) error { return s.send("A", plain, payments[:3], timeouts) },
 	}
@@ -155,7 +153,7 @@ var twoProducers = script{
 func sendFromEach(s *scene, producers ...string) error {
 	for _, name := range producers {
 		if err := s.send(name, idempotent, payments[:1], 0); err != nil {
-			return fmt.Errorf("producer %s: %w", name, err)
+			return err
 		}
 	}
 	return nil

@@ -135,6 +135,15 @@ func describeResult(r Result, lesson string, violations []string) string {
 	return text + ". " + lesson
 }
 
+func describeSummary(s Summary, p Payment) string {
+	text := fmt.Sprintf("One invoice: %s of %s without idempotence, %d with it.",
+		count(s.CopiesWithoutIdempotence, "charge"), p.Amount, s.CopiesWithIdempotence)
+	if !s.AsPromised {
+		text += " The brokers did not behave as promised."
+	}
+	return text
+}
+
 // span returns "3-5", or "3" if first and last are equal.
 func span[N batch.Offset | batch.Sequence](first, last N) string {
 	if first == last {

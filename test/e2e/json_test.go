@@ -40,6 +40,7 @@ func TestJSONDocument(t *testing.T) {
 	_, printed["check-data"] = runToEnd(t, "check-data", b.Config().Data, "--json")
 	_, printed["version"] = runToEnd(t, "version", "--json")
 	_, printed["serve --check-config"] = runToEnd(t, "serve", "--check-config", "--json")
+	_, printed["demo"] = runToEnd(t, "demo", "--json")
 	printed["accept-loss"] = loseLastRecord(t, b.Config().Data)
 
 	for _, section := range strings.Split(string(document), "\n## `oncemq ")[1:] {

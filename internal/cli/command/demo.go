@@ -67,5 +67,6 @@ func surviveSignals(ctx context.Context) (context.Context, context.CancelFunc) {
 	if !signal.Ignored(syscall.SIGHUP) { // as under nohup
 		signals = append(signals, syscall.SIGHUP)
 	}
+	signal.Notify(make(chan os.Signal, 1), signals...) // never stopped, to keep the exit code
 	return signal.NotifyContext(ctx, signals...)
 }
