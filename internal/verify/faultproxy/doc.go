@@ -1,9 +1,10 @@
 // Package faultproxy is a TCP proxy between Kafka clients and a broker that injects seeded network
-// faults: lost responses, closed connections, delays and fragmentation. Tests use it to force
+// faults: lost responses, closed connections, delays and fragmentation. It is used to force
 // retries.
 //
-// The broker must advertise the proxy's address, so nothing is rewritten. The proxy only knows that
-// requests and responses are length-prefixed frames.
+// Either the broker advertises the proxy's address (Start), or the client connects to all brokers
+// through the proxy's dialer (New), so nothing is rewritten. The proxy only knows that requests and
+// responses are length-prefixed frames.
 //
 //  1. Frames are delivered in order and unchanged. As with TCP, nothing follows lost data in the
 //     same direction of a connection.

@@ -104,6 +104,10 @@ func (l *link) relayResponses(rng *rand.Rand) {
 		if l.proxy.opt.OnResponse != nil {
 			l.proxy.opt.OnResponse(l.number, frame)
 		}
+		if l.proxy.opt.MustDrop != nil && l.proxy.opt.MustDrop(l.number, frame) {
+			l.count(DropAndClose)
+			return
+		}
 		if held {
 			continue
 		}

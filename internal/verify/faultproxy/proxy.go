@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// Options configure a Proxy. Broker is required. A zero rate disables the fault.
+// Options configure a Proxy. Start requires Broker. A zero rate disables the fault.
 type Options struct {
 	Broker string // HOST:PORT; the broker need not be up until the first client connects
 	Seed   uint64
@@ -25,6 +25,9 @@ type Options struct {
 	// field and is only valid during the call. Calls are serialized per connection and direction,
 	// and otherwise concurrent. Both may be nil.
 	OnRequest, OnResponse func(conn uint64, frame []byte)
+	// MustDrop, if set, is called like OnResponse and after it. If it returns true, the response
+	// gets DropAndClose, whatever the rates, and even while faults are paused.
+	MustDrop func(conn uint64, frame []byte) bool
 }
 
 func (o Options) withDefaults() Options {
@@ -40,13 +43,13 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// dialTimeout limits connecting to the broker, which runs on the same machine.
+// dialTimeout limits connecting to a broker.
 const dialTimeout = 5 * time.Second
 
 // Proxy relays connections until Close is called.
 type Proxy struct {
 	opt      Options
-	listener net.Listener
+	listener net.Listener // nil unless the proxy is from Start
 	counts   [numFaults]atomic.Int64
 	paused   atomic.Bool
 	running  sync.WaitGroup
@@ -60,7 +63,7 @@ type Proxy struct {
 
 // Start starts a proxy on a free loopback port.
 func Start(opt Options) (*Proxy, error) {
-	p, err := newProxy(opt)
+	p, err := New(opt)
 	if err != nil {
 		return nil, err
 	}
@@ -71,14 +74,15 @@ func Start(opt Options) (*Proxy, error) {
 	return p, nil
 }
 
-func newProxy(opt Options) (*Proxy, error) {
+// New returns a proxy without a listener. Clients connect through Dial.
+func New(opt Options) (*Proxy, error) {
 	if err := opt.Rates.check(); err != nil {
 		return nil, err
 	}
 	return &Proxy{opt: opt.withDefaults(), links: make(map[*link]struct{})}, nil
 }
 
-// Addr returns the HOST:PORT for clients.
+// Addr returns the HOST:PORT for clients of a proxy from Start.
 func (p *Proxy) Addr() string { return p.listener.Addr().String() }
 
 // Counts returns how often each fault has happened so far.
@@ -116,9 +120,11 @@ func (p *Proxy) Close() error {
 		l.closeBoth()
 	}
 	p.mu.Unlock()
-	err := p.listener.Close()
-	p.running.Wait()
-	if err != nil {
+	defer p.running.Wait()
+	if p.listener == nil {
+		return nil
+	}
+	if err := p.listener.Close(); err != nil {
 		return fmt.Errorf("close the listener: %w", err)
 	}
 	return nil

@@ -33,7 +33,7 @@ func framed(rng *rand.Rand, n int) []byte {
 // their far ends. Use it in a synctest bubble.
 func startPiped(t *testing.T, opt Options) (p *Proxy, client, broker net.Conn) {
 	t.Helper()
-	p, err := newProxy(opt)
+	p, err := New(opt)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -23,7 +23,7 @@ type Result struct {
 	Lost, Duplicate, Phantom, WrongOffset, Reordered int
 	Divergent, Gap, Torn, Contradicted, Stale        int
 
-	Examples []string // the first few violations of each kind
+	Examples []Example // the first few violations of each kind
 }
 
 // OK reports whether there are no violations.
@@ -54,7 +54,7 @@ func (v Result) Plus(w Result) Result {
 func (v Result) WithPrefix(place string) Result {
 	v.Examples = slices.Clone(v.Examples)
 	for i, example := range v.Examples {
-		v.Examples[i] = place + ": " + example
+		v.Examples[i].Place = place + ": " + example.Place
 	}
 	return v
 }
@@ -66,15 +66,15 @@ func (v Result) String() string {
 		"%d torn, %d contradicted, %d divergent, %d gaps, %d stale", v.Sends, v.Records, v.Lost, v.Duplicate, v.Phantom,
 		v.Reordered, v.WrongOffset, v.Torn, v.Contradicted, v.Divergent, v.Gap, v.Stale)
 	for _, e := range v.Examples {
-		b.WriteString("\n  " + e)
+		b.WriteString("\n  " + e.String())
 	}
 	return b.String()
 }
 
-func (v *Result) add(count *int, kind, format string, args ...any) {
+func (v *Result) add(count *int, e Example) {
 	*count++
 	if *count <= maxExamples {
-		v.Examples = append(v.Examples, kind+": "+fmt.Sprintf(format, args...))
+		v.Examples = append(v.Examples, e)
 	}
 }
 
@@ -92,15 +92,15 @@ func (j *checker) checkReadOrder(r Read) {
 	for _, rec := range r.Records {
 		switch {
 		case rec.Offset > next:
-			j.result.add(&j.result.Gap, "gap", "offset %d is missing before %d (%v)", next, rec.Offset, rec.Value)
+			j.result.add(&j.result.Gap, newExample(Gap, nil, "offset %d is missing, and the log continues at %d", next, rec.Offset))
 			j.result.Gap += int(rec.Offset-next) - 1
 		case rec.Offset < next:
-			j.result.add(&j.result.Gap, "gap", "got offset %d (%v), want %d", rec.Offset, rec.Value, next)
+			j.result.add(&j.result.Gap, newExample(Gap, new(rec.Value), "was read at offset %d when %d was next", rec.Offset, next))
 		}
 		next = max(next, rec.Offset+1)
 	}
 	if next < r.End {
-		j.result.add(&j.result.Gap, "gap", "offset %d is missing, read up to %d", next, r.End)
+		j.result.add(&j.result.Gap, newExample(Gap, nil, "offset %d is missing, and the log ends at %d", next, r.End))
 		j.result.Gap += int(r.End-next) - 1
 	}
 }
@@ -116,7 +116,7 @@ func (j *checker) checkDivergence() {
 	for i := 1; i < len(j.seen); i++ {
 		if a, b := j.seen[i-1], j.seen[i]; a.Offset == b.Offset {
 			j.result.Records--
-			j.result.add(&j.result.Divergent, "divergent", "offset %d holds %v and %v", a.Offset, a.Value, b.Value)
+			j.result.add(&j.result.Divergent, newExample(Divergent, new(a.Value), "is at offset %d, and so is %v", a.Offset, b.Value))
 		}
 	}
 }
@@ -144,7 +144,7 @@ func (j *checker) checkOffsets() {
 // reportUnsent reports the records with values less than below as phantoms, and returns the rest.
 func (j *checker) reportUnsent(seen []Record, below Value) []Record {
 	for len(seen) > 0 && seen[0].Value.compare(below) < 0 {
-		j.result.add(&j.result.Phantom, "phantom", "%v at offset %d was never sent", seen[0].Value, seen[0].Offset)
+		j.result.add(&j.result.Phantom, newExample(Phantom, new(seen[0].Value), "is at offset %d but was never sent", seen[0].Offset))
 		seen = seen[1:]
 	}
 	return seen
@@ -185,7 +185,8 @@ func (j *checker) checkSend(s *send, seen []Record) []Record {
 		j.result.Unknown++
 	case found == 0: // it may have been trimmed
 	case base < 0 || !whole || !trimmed:
-		j.result.add(&j.result.Torn, "torn", "%v: batch of %d records is incomplete or not contiguous, %d found", s.value(0), s.count, found)
+		j.result.add(&j.result.Torn, newExample(Torn, new(s.value(0)),
+			"starts a batch of %d records that is incomplete or not contiguous, %d found", s.count, found))
 	default:
 		s.base = base
 	}
@@ -194,7 +195,7 @@ func (j *checker) checkSend(s *send, seen []Record) []Record {
 
 func (v *Result) duplicate(at []Record) {
 	for i := 1; i < len(at); i++ {
-		v.add(&v.Duplicate, "duplicate", "%v at offsets %d and %d", at[i].Value, at[0].Offset, at[i].Offset)
+		v.add(&v.Duplicate, newExample(Duplicate, new(at[i].Value), "is at offsets %d and %d", at[0].Offset, at[i].Offset))
 	}
 }
 
@@ -203,18 +204,19 @@ func (j *checker) checkValue(s *send, i int32, at []Record) {
 	want := s.base + batch.Offset(i)
 	switch {
 	case s.outcome == rejected && len(at) > 0:
-		j.result.add(&j.result.Phantom, "phantom", "%v was rejected but is at offset %d", s.value(i), at[0].Offset)
+		j.result.add(&j.result.Phantom, newExample(Phantom, new(s.value(i)), "was rejected but is at offset %d", at[0].Offset))
 	case s.outcome == stored && s.base < 0:
 		if len(at) == 0 && j.trimmed == 0 {
-			j.result.add(&j.result.Lost, "lost", "%v was acknowledged", s.value(i))
+			j.result.add(&j.result.Lost, newExample(Lost, new(s.value(i)), "was acknowledged but is not in the log"))
 		}
 	case s.outcome == stored && len(at) == 0:
 		if want >= j.trimmed {
-			j.result.add(&j.result.Lost, "lost", "%v was acknowledged at offset %d", s.value(i), want)
+			j.result.add(&j.result.Lost, newExample(Lost, new(s.value(i)), "was acknowledged at offset %d but is not in the log", want))
 		}
 	case s.outcome == stored:
 		if !slices.ContainsFunc(at, func(r Record) bool { return r.Offset == want }) {
-			j.result.add(&j.result.WrongOffset, "wrong offset", "%v is at offset %d but was acknowledged at %d", s.value(i), at[0].Offset, want)
+			j.result.add(&j.result.WrongOffset, newExample(WrongOffset, new(s.value(i)),
+				"is at offset %d but was acknowledged at %d", at[0].Offset, want))
 		}
 	}
 }
@@ -229,8 +231,8 @@ func (j *checker) checkOrder() {
 	for _, r := range firsts {
 		top, known := highest[r.Value.Producer]
 		if known && r.Value.Number < top.Value.Number {
-			j.result.add(&j.result.Reordered, "reordered", "%v at offset %d follows number %d at %d",
-				r.Value, r.Offset, top.Value.Number, top.Offset)
+			j.result.add(&j.result.Reordered, newExample(Reordered, new(r.Value),
+				"is at offset %d, after its producer's later record %d at offset %d", r.Offset, top.Value.Number, top.Offset))
 			continue
 		}
 		highest[r.Value.Producer] = r
@@ -244,17 +246,15 @@ func (j *checker) checkRealTime() {
 	acked := slices.DeleteFunc(slices.Clone(placed), func(s send) bool { return s.outcome != stored })
 	slices.SortFunc(placed, func(a, b send) int { return cmp.Compare(a.invoked, b.invoked) })
 	slices.SortFunc(acked, func(a, b send) int { return cmp.Compare(a.ended, b.ended) })
-	last, lastOf := batch.Offset(-1), send{}
+	last := batch.Offset(-1)
 	for _, s := range placed {
 		for len(acked) > 0 && acked[0].ended < s.invoked {
-			if end := acked[0].base + batch.Offset(acked[0].count) - 1; end > last {
-				last, lastOf = end, acked[0]
-			}
+			last = max(last, acked[0].base+batch.Offset(acked[0].count)-1)
 			acked = acked[1:]
 		}
 		if s.base <= last {
-			j.result.add(&j.result.Stale, "stale", "%v at offset %d was sent after the acknowledgment of %v, which ends at %d",
-				s.value(0), s.base, lastOf.value(0), last)
+			j.result.add(&j.result.Stale, newExample(Stale, new(s.value(0)),
+				"is at offset %d but was sent after offset %d was acknowledged", s.base, last))
 		}
 	}
 }

@@ -1,5 +1,5 @@
-// Package history is the exactly-once checker of the chaos and end-to-end tests. It records the
-// batches sent to one partition and their acknowledgments, and compares them with what was read
+// Package history is the exactly-once checker of `oncemq verify` and the chaos tests. It records
+// the batches sent to one partition and their acknowledgments, and compares them with what was read
 // back.
 //
 // Every record carries a unique value: a producer and an increasing number (Value, AppendPayload,

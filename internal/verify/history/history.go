@@ -52,7 +52,7 @@ type History struct {
 	sends        []send
 	reads        []Read
 	trimmed      batch.Offset // lower offsets may have been deleted
-	contradicted []string     // one message per response that contradicts an earlier one
+	contradicted []Example    // one per response that contradicts an earlier one
 }
 
 // New returns an empty History.
@@ -86,10 +86,10 @@ func (h *History) Stored(id SendID, base batch.Offset) {
 		if s.base < 0 {
 			s.base = base
 		} else if s.base != base {
-			h.contradict("%v: acknowledged at offset %d, its retry at %d", s.value(0), s.base, base)
+			h.contradict(s, "was acknowledged at offset %d, its retry at %d", s.base, base)
 		}
 	case rejected:
-		h.contradict("%v: rejected, then acknowledged at offset %d", s.value(0), base)
+		h.contradict(s, "was rejected, then acknowledged at offset %d", base)
 	}
 }
 
@@ -104,7 +104,7 @@ func (h *History) Acknowledged(id SendID) {
 		h.events++
 		s.outcome, s.ended = stored, h.events
 	case rejected:
-		h.contradict("%v: rejected, then acknowledged", s.value(0))
+		h.contradict(s, "was rejected, then acknowledged")
 	}
 }
 
@@ -115,7 +115,7 @@ func (h *History) Rejected(id SendID) {
 	defer h.mu.Unlock()
 	s := &h.sends[id]
 	if s.outcome == stored {
-		h.contradict("%v: acknowledged at offset %d, then rejected", s.value(0), s.base)
+		h.contradict(s, "was acknowledged at offset %d, then rejected", s.base)
 		return
 	}
 	if s.outcome == unknown {
@@ -124,8 +124,8 @@ func (h *History) Rejected(id SendID) {
 	}
 }
 
-// MayRepeat records that a retry of the send may have arrived after its producer expired, so that a
-// second copy is allowed.
+// MayRepeat records that a retry of the send may have arrived after its producer expired, or under
+// a new epoch, so that a second copy is allowed.
 func (h *History) MayRepeat(id SendID) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -139,8 +139,8 @@ func (h *History) Trim(start batch.Offset) {
 	h.trimmed = max(h.trimmed, start)
 }
 
-func (h *History) contradict(format string, args ...any) {
-	h.contradicted = append(h.contradicted, fmt.Sprintf(format, args...))
+func (h *History) contradict(s *send, format string, args ...any) {
+	h.contradicted = append(h.contradicted, newExample(Contradicted, new(s.value(0)), format, args...))
 }
 
 // Read adds one reader's records, which the History then owns. An acknowledged value that is in no
@@ -172,8 +172,8 @@ func (h *History) CheckRealTime() Result {
 
 func (h *History) runChecks() *checker {
 	j := &checker{sends: slices.Clone(h.sends), trimmed: h.trimmed}
-	for _, text := range h.contradicted {
-		j.result.add(&j.result.Contradicted, "contradicted", "%s", text)
+	for _, example := range h.contradicted {
+		j.result.add(&j.result.Contradicted, example)
 	}
 	for _, r := range h.reads {
 		j.checkReadOrder(r)

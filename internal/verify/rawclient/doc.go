@@ -1,5 +1,5 @@
-// Package rawclient is a minimal Kafka client for tests: one connection, with requests and
-// responses passed through unchanged.
+// Package rawclient is a minimal Kafka client for checking brokers: one connection, with requests
+// and responses passed through unchanged.
 //
 // It allows what client libraries hide or forbid: a byte-identical retry, five requests in flight,
 // a batch with one invalid field, half a frame. Client sends raw bytes, or kmsg types at exactly

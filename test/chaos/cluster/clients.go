@@ -5,7 +5,6 @@ import (
 	"bytes"
 	"context"
 	"encoding/hex"
-	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -16,9 +15,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kgo"
-
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/verify"
 	"github.com/oncemq/oncemq/internal/verify/history"
 	"github.com/oncemq/oncemq/test/internal/kcat"
 	"github.com/oncemq/oncemq/test/internal/rawproducer"
@@ -48,86 +46,48 @@ func parseValue(record []byte) (history.Value, error) {
 
 // franz produces to all partitions with franz-go. A fault must only delay it.
 type franz struct {
-	c       *chaosTest
-	name    int32 // in the history
-	rng     *rand.Rand
-	client  *kgo.Client
-	numbers []int64      // next value per partition
-	stored  atomic.Int64 // records
-	failed  atomic.Bool  // a record failed, so no later one can succeed
+	c        *chaosTest
+	name     int32 // in the history
+	rng      *rand.Rand
+	producer *verify.Producer
+	stored   atomic.Int64 // records
 }
 
-// newFranzClient creates a client. StopProducerOnDataLossDetected turns a wrong rejection into an
-// error; by default franz-go would reset its sequence numbers and resend. Without AlwaysRetryEOF,
-// franz-go takes a close before the first response to mean that TLS is required, and fails.
-func newFranzClient(c *chaosTest) (*kgo.Client, error) {
-	client, err := kgo.NewClient(
-		kgo.SeedBrokers(c.nodes.Addrs()...),
-		kgo.RecordPartitioner(kgo.ManualPartitioner()),
-		kgo.ProducerBatchCompression(kgo.NoCompression()),
-		kgo.ProducerBatchMaxBytes(franzBatch),
-		kgo.ProducerLinger(0),
-		kgo.MaxBufferedRecords(franzBuffered),
-		kgo.StopProducerOnDataLossDetected(),
-		kgo.AlwaysRetryEOF(),
-		kgo.ProduceRequestTimeout(clientTimeout),
-		kgo.RequestTimeoutOverhead(time.Second),
-		kgo.RetryTimeout(time.Hour),
-		kgo.RequestRetries(1_000_000),
-		kgo.UnknownTopicRetries(-1),
-		kgo.RetryBackoffFn(func(int) time.Duration { return retryBackoff }),
-		kgo.MetadataMinAge(retryBackoff),
-	)
-	if err != nil {
-		return nil, fmt.Errorf("create franz-go client: %w", err)
-	}
-	return client, nil
+func newFranz(c *chaosTest, name int32) (f *franz, err error) {
+	f = &franz{c: c, name: name, rng: rand.New(rand.NewPCG(c.cfg.seed, uint64(name)))}
+	f.producer, err = f.newProducer()
+	return f, err
 }
 
-func newFranz(c *chaosTest, name int32) (*franz, error) {
-	client, err := newFranzClient(c)
-	if err != nil {
-		return nil, err
-	}
-	return &franz{
-		c: c, name: name, rng: rand.New(rand.NewPCG(c.cfg.seed, uint64(name))), client: client, numbers: make([]int64, len(c.Partitions)),
-	}, nil
+func (f *franz) newProducer() (*verify.Producer, error) {
+	return verify.NewProducer(f.name, verify.ClientOptions{
+		Brokers: f.c.nodes.Addrs(), BatchBytes: franzBatch, Buffered: franzBuffered,
+		RequestTimeout: clientTimeout, TimeoutOverhead: time.Second, Backoff: retryBackoff,
+	}, func(t verify.Target, err error) {
+		if err != nil {
+			f.c.Violate("franz-go failed a record for %v: %v", t, err)
+			return
+		}
+		f.stored.Add(1)
+	})
 }
 
 // run produces until stop is closed. It returns when every record is acknowledged or ctx is done.
 func (f *franz) run(ctx context.Context, stop <-chan struct{}) {
-	defer func() { f.client.Close() }()
+	defer func() { f.producer.Close() }()
 	f.c.bursts(ctx, stop, func() bool {
-		if f.c.cfg.kafka && f.failed.Load() {
+		if f.c.cfg.kafka && f.producer.Err() != nil {
 			return f.reset()
 		}
 		for range clientBurst {
-			f.produceOne(ctx)
+			p := f.c.Partitions[f.rng.IntN(len(f.c.probes))]
+			f.producer.Send(ctx, p.Target(), f.rng.IntN(maxPayload))
 		}
 		return true
 	})
-	if err := f.client.Flush(ctx); err != nil && ctx.Err() == nil {
+	if err := f.producer.Flush(ctx); err != nil && ctx.Err() == nil {
 		f.c.Violate("franz-go: flush: %v", err)
 	}
-}
-
-// produceOne sends a record. It blocks while franzBuffered records are unacknowledged.
-func (f *franz) produceOne(ctx context.Context) {
-	i := f.rng.IntN(len(f.c.probes))
-	p := f.c.Partitions[i]
-	value := history.AppendPayload(nil, history.Value{Producer: f.name, Number: f.numbers[i]}, f.rng.IntN(maxPayload))
-	id := p.History.Invoke(f.name, f.numbers[i], 1)
-	f.numbers[i]++
-	f.client.Produce(ctx, &kgo.Record{Topic: p.Topic.Name, Partition: p.Index, Value: value}, func(r *kgo.Record, err error) {
-		switch {
-		case err == nil:
-			p.History.Stored(id, batch.Offset(r.Offset))
-			f.stored.Add(1)
-		case ctx.Err() == nil && !errors.Is(err, kgo.ErrClientClosed):
-			f.c.Violate("franz-go failed a record for %v: %v", p, err)
-			f.failed.Store(true)
-		}
-	})
 }
 
 // bursts calls write every clientInterval until stop is closed, ctx is done or write returns false.

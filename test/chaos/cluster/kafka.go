@@ -156,16 +156,14 @@ func (p *probe) reset(ctx context.Context) {
 
 // reset replaces a failed client and reports whether that succeeded.
 func (f *franz) reset() bool {
-	client, err := newFranzClient(f.c)
+	f.name += rawproducer.NameStep
+	producer, err := f.newProducer()
 	if err != nil {
 		f.c.Violate("%v", err)
 		return false
 	}
-	f.client.Close()
-	f.client = client
-	f.failed.Store(false)
-	f.name += rawproducer.NameStep
-	clear(f.numbers)
+	f.producer.Close()
+	f.producer = producer
 	return true
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/faultproxy"
 	"github.com/oncemq/oncemq/internal/verify/history"
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
+	"github.com/oncemq/oncemq/internal/verify/wiretap"
 	"github.com/oncemq/oncemq/test/internal/extproducer"
 	"github.com/oncemq/oncemq/test/internal/runner"
 )
@@ -26,8 +27,8 @@ const (
 	// A round may take roundTimeout plus timeoutPerRecord for each record. A slower client is
 	// stuck.
 	roundTimeout, timeoutPerRecord = 2 * time.Minute, 5 * time.Millisecond
-	// retryForever is a client timeout that is never reached.
-	retryForever = 24 * time.Hour
+	// maxProblems limits the violation messages that are kept.
+	maxProblems = 10
 	// maxDelay limits the proxy's delays, and maxFragment its fragments, in bytes.
 	maxDelay, maxFragment = 20 * time.Millisecond, 16
 )
@@ -48,12 +49,12 @@ type chaosTest struct {
 	programs map[string]extproducer.Command // the selected external clients
 	broker   *brokerproc.Broker
 	proxy    *faultproxy.Proxy
-	tap      *wiretap
+	tap      *wiretap.Tap
 
 	rounds        int
 	result        history.Result
 	withoutOffset int64
-	traffic       map[string]traffic // by client
+	traffic       map[string]wiretap.Traffic // by client
 
 	mu             sync.Mutex
 	violations     []string
@@ -86,7 +87,7 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 	if err != nil {
 		return fmt.Errorf("create working directory: %w", err)
 	}
-	c := &chaosTest{cfg: cfg, out: out, dir: dir, tap: newWiretap(), programs: make(map[string]extproducer.Command), traffic: make(map[string]traffic)}
+	c := &chaosTest{cfg: cfg, out: out, dir: dir, tap: wiretap.New(), programs: make(map[string]extproducer.Command), traffic: make(map[string]wiretap.Traffic)}
 	defer func() {
 		if c.broker != nil {
 			err = errors.Join(err, c.broker.Kill())
@@ -148,8 +149,8 @@ func (c *chaosTest) prepare(ctx context.Context) (err error) {
 	}
 	c.proxy, err = faultproxy.Start(faultproxy.Options{
 		Broker: kafka, Seed: c.cfg.seed, Rates: scaled, MaxDelay: maxDelay, MaxFragmentBytes: maxFragment,
-		OnRequest:  func(conn uint64, frame []byte) { c.tap.request(conn, frame) },
-		OnResponse: func(conn uint64, frame []byte) { c.tap.response(conn, frame) },
+		OnRequest:  c.tap.Request,
+		OnResponse: func(conn uint64, frame []byte) { c.tap.Response(conn, frame) },
 	})
 	if err != nil {
 		return err
@@ -176,7 +177,7 @@ func (c *chaosTest) round(ctx context.Context) error {
 	if r.topic, err = conn.CreateTopic(fmt.Sprintf("network-%d", c.rounds), partitions); err != nil {
 		return err
 	}
-	c.tap.addTopic(r.topic)
+	c.tap.AddTopic(r.topic)
 	for i := range r.histories {
 		r.histories[i] = history.New()
 	}
@@ -230,20 +231,11 @@ func (c *chaosTest) load(ctx context.Context, r *round) error {
 
 // checkRound adds a round's results to the totals and reports its violations.
 func (c *chaosTest) checkRound(r *round, result history.Result) {
-	c.tap.mu.Lock() // closing connections may still call the wiretap
-	defer c.tap.mu.Unlock()
 	want := 0
 	for _, p := range r.producers {
 		want += int(p.count)
 		c.withoutOffset += p.withoutOffset
-		seen := c.tap.traffic(p.String())
-		sum := c.traffic[p.client]
-		sum.batches += seen.batches
-		sum.resent += seen.resent
-		sum.deduplicated += seen.deduplicated
-		sum.early += seen.early
-		sum.retriable += seen.retriable
-		c.traffic[p.client] = sum
+		c.traffic[p.client] = c.traffic[p.client].Plus(c.tap.Traffic(p.String()))
 	}
 	c.result = c.result.Plus(result)
 	if !result.OK() {
@@ -252,11 +244,12 @@ func (c *chaosTest) checkRound(r *round, result history.Result) {
 	if result.Records != want {
 		c.violate("read %d records, want %d", result.Records, want)
 	}
-	for _, text := range c.tap.problems {
+	problems, count := c.tap.Problems()
+	for _, text := range problems {
 		c.violate("%s", text)
 	}
-	if c.tap.violationCount > len(c.tap.problems) {
-		c.violate("%d more of this kind", c.tap.violationCount-len(c.tap.problems))
+	if count > len(problems) {
+		c.violate("%d more of this kind", count-len(problems))
 	}
 	if err := c.proxy.Err(); err != nil {
 		c.violate("proxy: %v", err)
@@ -273,7 +266,7 @@ func (c *chaosTest) checkCoverage() {
 		}
 	}
 	for _, name := range c.cfg.clients {
-		if c.traffic[name].deduplicated == 0 {
+		if c.traffic[name].Deduplicated == 0 {
 			c.violate("inconclusive: %s resent no stored batch (raise --records or --faults)", name)
 		}
 	}
@@ -285,9 +278,9 @@ func (c *chaosTest) report(took time.Duration, ok bool) {
 	deduplicated := 0
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(c.cfg.clients))) {
 		t := c.traffic[name]
-		deduplicated += t.deduplicated
+		deduplicated += t.Deduplicated
 		fmt.Fprintf(c.out, "%s: %d batches, %d resends, of which deduplicated %d, "+
-			"sent ahead of a lost batch %d, retriable errors %d\n", name, t.batches, t.resent, t.deduplicated, t.early, t.retriable)
+			"sent ahead of a lost batch %d, retriable errors %d\n", name, t.Batches, t.Resent, t.Deduplicated, t.Early, t.Retriable)
 	}
 	fmt.Fprintln(c.out, c.result)
 	word := "OK, every record once, in order, at the acknowledged offset"

@@ -11,6 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/oncemq/oncemq/internal/verify"
 	"github.com/oncemq/oncemq/test/internal/extproducer"
 )
 
@@ -20,8 +21,9 @@ const (
 	// backoff is the clients' retry backoff.
 	backoff = 10 * time.Millisecond
 	// batchRecords and batchBytes keep batches small, so that there are many for the proxy to lose.
-	batchRecords = 20
-	batchBytes   = 2048
+	batchRecords  = 20
+	batchBytes    = 2048
+	franzBuffered = 10_000 // records
 )
 
 // client produces the records of p.all and reports each outcome to p. It returns after the last
@@ -31,35 +33,18 @@ type client func(ctx context.Context, c *chaosTest, p *producer) error
 // clients maps the names in --clients to their implementations.
 var clients = map[string]client{"franz-go": runFranz, "sarama": runProgram, "java": runProgram, "kcat": runKcat}
 
-// runFranz produces with franz-go in this process. StopProducerOnDataLossDetected turns a wrong
-// rejection into an error; by default franz-go would reset its sequence numbers and resend. Without
-// AlwaysRetryEOF, franz-go takes a close before the first response to mean that TLS is required,
-// and fails.
+// runFranz produces with franz-go in this process.
 func runFranz(ctx context.Context, c *chaosTest, p *producer) error {
-	client, err := kgo.NewClient(
-		kgo.ClientID(p.String()),
-		kgo.SeedBrokers(c.proxy.Addr()),
-		kgo.DefaultProduceTopic(p.round.topic.Name),
-		kgo.RecordPartitioner(kgo.ManualPartitioner()),
-		kgo.ProducerBatchCompression(kgo.NoCompression()),
-		kgo.ProducerBatchMaxBytes(batchBytes),
-		kgo.ProducerLinger(0),
-		kgo.StopProducerOnDataLossDetected(),
-		kgo.AlwaysRetryEOF(),
-		kgo.ProduceRequestTimeout(requestTimeout),
-		kgo.RequestTimeoutOverhead(requestTimeout),
-		kgo.RetryTimeout(retryForever),
-		kgo.RequestRetries(1_000_000),
-		kgo.UnknownTopicRetries(-1),
-		kgo.RetryBackoffFn(func(int) time.Duration { return backoff }),
-		kgo.MetadataMinAge(backoff),
-	)
+	client, err := verify.NewClient(verify.ClientOptions{
+		Brokers: []string{c.proxy.Addr()}, ID: p.String(), BatchBytes: batchBytes, Buffered: franzBuffered,
+		RequestTimeout: requestTimeout, TimeoutOverhead: requestTimeout, Backoff: backoff,
+	})
 	if err != nil {
-		return fmt.Errorf("create client: %w", err)
+		return err
 	}
 	defer client.Close()
 	for r := range p.all() {
-		record := &kgo.Record{Value: r.line, Partition: r.partition}
+		record := &kgo.Record{Topic: p.round.topic.Name, Value: r.line, Partition: r.partition}
 		client.Produce(ctx, record, func(record *kgo.Record, err error) {
 			if err != nil {
 				p.failed(r.number, err.Error())

@@ -12,6 +12,7 @@ import (
 	"sync"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/verify"
 	"github.com/oncemq/oncemq/internal/verify/history"
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
@@ -141,31 +142,23 @@ func (r *round) readBack(c *chaosTest, conn *rawclient.Client) (history.Result, 
 			return sum, err
 		}
 		r.logs[i] = log
-		c.tap.checkLog(r.topic.Name, int32(i), log)
-		h.Read(history.Read{End: end, Records: c.records(r, i, log)})
+		c.tap.CheckLog(r.topic.Name, int32(i), log)
+		records := verify.AppendRecords(nil, log, 0, parseLine, func(offset batch.Offset, err error) {
+			c.violate("%s/%d offset %d: %v", r.topic.Name, i, offset, err)
+		})
+		h.Read(history.Read{End: end, Records: records})
 		sum = sum.Plus(h.CheckRealTime().WithPrefix(fmt.Sprintf("%s/%d", r.topic.Name, i)))
 	}
 	return sum, nil
 }
 
-// records decodes the values in a log. A corrupt payload is a violation.
-func (c *chaosTest) records(r *round, partition int, log []rawclient.Batch) (all []history.Record) {
-	for _, b := range log {
-		for i, line := range b.Records {
-			offset := b.BaseOffset + batch.Offset(i)
-			payload, err := base64.StdEncoding.AppendDecode(nil, line)
-			var value history.Value
-			if err == nil {
-				value, err = history.ParsePayload(payload)
-			}
-			if err != nil {
-				c.violate("%s/%d offset %d: %v", r.topic.Name, partition, offset, err)
-				continue
-			}
-			all = append(all, history.Record{Offset: offset, Value: value})
-		}
+// parseLine extracts a record's value.
+func parseLine(line []byte) (history.Value, error) {
+	payload, err := base64.StdEncoding.AppendDecode(nil, line)
+	if err != nil {
+		return history.Value{}, err
 	}
-	return all
+	return history.ParsePayload(payload)
 }
 
 // dump writes the header of each batch to a file and prints its path, to help diagnose a violation.

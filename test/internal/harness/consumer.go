@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/verify"
 	"github.com/oncemq/oncemq/internal/verify/history"
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
@@ -166,21 +167,9 @@ func (s *Harness) records(p *Partition, dst []history.Record, from batch.Offset,
 	if parse == nil {
 		parse = history.ParsePayload
 	}
-	for _, b := range batches {
-		for i, payload := range b.Records {
-			offset := b.BaseOffset + batch.Offset(i)
-			if offset < from {
-				continue
-			}
-			value, err := parse(payload)
-			if err != nil {
-				s.Violate("%v offset %d: %v", p, offset, err)
-				continue
-			}
-			dst = append(dst, history.Record{Offset: offset, Value: value})
-		}
-	}
-	return dst
+	return verify.AppendRecords(dst, batches, from, parse, func(offset batch.Offset, err error) {
+		s.Violate("%v offset %d: %v", p, offset, err)
+	})
 }
 
 // Check checks the histories of all partitions.

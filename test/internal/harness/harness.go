@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/verify"
 	"github.com/oncemq/oncemq/internal/verify/history"
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
@@ -63,6 +64,11 @@ type Partition struct {
 
 // String returns TOPIC/INDEX.
 func (p *Partition) String() string { return fmt.Sprintf("%s/%d", p.Topic.Name, p.Index) }
+
+// Target returns the partition for a verify.Producer.
+func (p *Partition) Target() verify.Target {
+	return verify.Target{Topic: p.Topic.Name, Partition: p.Index, History: p.History}
+}
 
 // Harness is a broker under test. Its fields belong to the controller goroutine, except that any
 // goroutine may read Partitions once it is filled. Violate, Err, Violated, Dial and Reconnect are

@@ -1,10 +1,17 @@
-package main
+// Package wiretap follows the idempotent produce requests that pass through a faultproxy.Proxy, and
+// all their responses, including the dropped ones. It counts retries, which a client library hides.
+//
+// It also notes problems: responses to a batch that disagree, a valid batch that is rejected, and a
+// log that does not match the responses. These rules are strict. They hold for a single healthy
+// broker, while a cluster under faults may rightly return other error codes.
+package wiretap
 
 import (
 	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -15,8 +22,8 @@ import (
 
 const produceKey = 0
 
-// maxProblems limits the problem messages that are kept.
-const maxProblems = 10
+// maxProblems limits the problem messages that are kept, and maxContradictions the contradictions.
+const maxProblems, maxContradictions = 10, 3
 
 // batchKey identifies a batch the way the broker's deduplication does.
 type batchKey struct {
@@ -58,7 +65,7 @@ func (k batchKey) end() batchKey {
 	return k
 }
 
-// seenBatch is what the wiretap saw of one batch.
+// seenBatch is what the Tap saw of one batch.
 type seenBatch struct {
 	crc      uint32
 	acks     int          // success responses, whether or not they reached the client
@@ -67,13 +74,35 @@ type seenBatch struct {
 	base     batch.Offset // acknowledged offset, or -1
 }
 
-// traffic counts one client's batches.
-type traffic struct {
-	batches      int // distinct
-	resent       int // complete resends
-	deduplicated int // resends that were acknowledged again
-	early        int // rightly rejected, because the previous batch was lost
-	retriable    int // responses with a retriable error
+// Traffic counts batches and their responses.
+type Traffic struct {
+	Batches      int // distinct
+	Resent       int // complete resends
+	ResentStored int // resends of a batch that the broker had acknowledged
+	Deduplicated int // resends that the broker recognized
+	Early        int // rightly rejected, because the previous batch was lost
+	Retriable    int // responses with NOT_LEADER_OR_FOLLOWER or REQUEST_TIMED_OUT
+	Contradicted int // resends that were acknowledged at another offset than the original
+}
+
+// Plus returns the sum.
+func (t Traffic) Plus(u Traffic) Traffic {
+	t.Batches += u.Batches
+	t.Resent += u.Resent
+	t.ResentStored += u.ResentStored
+	t.Deduplicated += u.Deduplicated
+	t.Early += u.Early
+	t.Retriable += u.Retriable
+	t.Contradicted += u.Contradicted
+	return t
+}
+
+// Contradiction is a batch that was acknowledged at two offsets.
+type Contradiction struct {
+	Partition       int32
+	ProducerID      batch.ProducerID
+	Sequence        batch.Sequence
+	Original, Retry batch.Offset
 }
 
 // partitionKey identifies a partition in a request and its response, by topic name or, in newer
@@ -94,39 +123,70 @@ type exchange struct {
 	batches     map[partitionKey]batchKey // for produce requests
 }
 
-// wiretap sees all traffic through the proxy, including dropped responses. It checks that all
-// responses to a batch agree, that no valid batch is rejected, and that the final log matches the
-// responses.
-type wiretap struct {
+// Tap records the traffic of one proxy. It is safe for concurrent use. Its memory grows with the
+// number of batches until CheckLog discards them.
+type Tap struct {
 	mu             sync.Mutex
 	events         uint64                // requests and responses so far
 	pending        map[uint64][]exchange // by connection, oldest first
 	topics         map[[16]byte]string   // names by topic ID
 	batches        map[batchKey]*seenBatch
 	ends           map[batchKey]*seenBatch // batches, by batchKey.end
-	clients        map[string]*traffic
+	clients        map[string]*Traffic
+	lastCodes      map[int32]int16 // by partition
+	contradictions []Contradiction
 	problems       []string
-	violationCount int // including those not kept in problems
+	problemCount   int // including those not kept in problems
 }
 
-func newWiretap() *wiretap {
-	return &wiretap{
-		pending: make(map[uint64][]exchange),
-		topics:  make(map[[16]byte]string),
-		batches: make(map[batchKey]*seenBatch),
-		ends:    make(map[batchKey]*seenBatch),
-		clients: make(map[string]*traffic),
+// New returns an empty Tap.
+func New() *Tap {
+	return &Tap{
+		pending:   make(map[uint64][]exchange),
+		topics:    make(map[[16]byte]string),
+		batches:   make(map[batchKey]*seenBatch),
+		ends:      make(map[batchKey]*seenBatch),
+		clients:   make(map[string]*Traffic),
+		lastCodes: make(map[int32]int16),
 	}
 }
 
-func (w *wiretap) problem(format string, args ...any) {
-	if w.violationCount++; w.violationCount <= maxProblems {
+// Traffic returns the counts of one client ID.
+func (w *Tap) Traffic(client string) Traffic {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return *w.traffic(client)
+}
+
+// LastCode returns the error code of the last response for a partition number, or 0.
+func (w *Tap) LastCode(partition int32) int16 {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.lastCodes[partition]
+}
+
+// Contradictions returns the first few of the batches that Traffic.Contradicted counts.
+func (w *Tap) Contradictions() []Contradiction {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return slices.Clone(w.contradictions)
+}
+
+// Problems returns the first few problems, and the number of all.
+func (w *Tap) Problems() (first []string, count int) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return slices.Clone(w.problems), w.problemCount
+}
+
+func (w *Tap) problem(format string, args ...any) {
+	if w.problemCount++; w.problemCount <= maxProblems {
 		w.problems = append(w.problems, fmt.Sprintf(format, args...))
 	}
 }
 
-// request is called for every request to the broker.
-func (w *wiretap) request(conn uint64, frame []byte) {
+// Request records a request. It is a faultproxy.Options.OnRequest.
+func (w *Tap) Request(conn uint64, frame []byte) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	x, body, err := readHeader(frame[4:])
@@ -169,7 +229,7 @@ func readHeader(b []byte) (x exchange, body []byte, err error) {
 	return x, body[1:], nil
 }
 
-func (w *wiretap) produce(x *exchange, body []byte) error {
+func (w *Tap) produce(x *exchange, body []byte) error {
 	req := kmsg.NewPtrProduceRequest()
 	req.SetVersion(x.version)
 	if err := req.ReadFrom(body); err != nil {
@@ -194,11 +254,14 @@ func (w *wiretap) produce(x *exchange, body []byte) error {
 			case b == nil:
 				b = &seenBatch{crc: crc, base: -1}
 				w.batches[k], w.ends[k.end()] = b, b
-				count.batches++
+				count.Batches++
 			case b.crc != crc:
 				w.problem("%s: %v was resent with different content", x.client, k)
 			default:
-				count.resent++
+				count.Resent++
+				if b.acks > 0 {
+					count.ResentStored++
+				}
 			}
 			x.batches[partitionKey{t.Topic, t.TopicID, p.Partition}] = k
 		}
@@ -206,23 +269,23 @@ func (w *wiretap) produce(x *exchange, body []byte) error {
 	return nil
 }
 
-func (w *wiretap) traffic(client string) *traffic {
+func (w *Tap) traffic(client string) *Traffic {
 	t := w.clients[client]
 	if t == nil {
-		t = new(traffic)
+		t = new(Traffic)
 		w.clients[client] = t
 	}
 	return t
 }
 
-// response is called for every response from the broker.
-func (w *wiretap) response(conn uint64, frame []byte) {
+// Response records a response, and returns the partitions for which it acknowledges a batch.
+func (w *Tap) Response(conn uint64, frame []byte) (acknowledged []int32) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	waiting := w.pending[conn]
 	if len(waiting) == 0 || len(frame) < 8 {
 		w.problem("connection %d: response of %d bytes without a request", conn, len(frame))
-		return
+		return nil
 	}
 	w.events++
 	x := waiting[0]
@@ -231,13 +294,16 @@ func (w *wiretap) response(conn uint64, frame []byte) {
 	}
 	if got := int32(binary.BigEndian.Uint32(frame[4:])); got != x.correlation {
 		w.problem("connection %d: response has correlation ID %d, want %d", conn, got, x.correlation)
-		return
+		return nil
 	}
-	if x.key == produceKey {
-		if err := w.produced(conn, x, frame[8:]); err != nil {
-			w.problem("%s: malformed response: %v", x.client, err)
-		}
+	if x.key != produceKey {
+		return nil
 	}
+	acknowledged, err := w.produced(conn, x, frame[8:])
+	if err != nil {
+		w.problem("%s: malformed response: %v", x.client, err)
+	}
+	return acknowledged
 }
 
 // Error codes that a valid batch may get.
@@ -247,54 +313,70 @@ const (
 	codeOutOfOrder = 45
 )
 
-func (w *wiretap) produced(conn uint64, x exchange, body []byte) error {
+// codeDuplicate is how some brokers recognize a retry whose offset they no longer know.
+const codeDuplicate = 46
+
+func (w *Tap) produced(conn uint64, x exchange, body []byte) (acknowledged []int32, err error) {
 	resp := kmsg.NewPtrProduceResponse()
 	resp.SetVersion(x.version)
 	if resp.IsFlexible() {
 		if len(body) < 1 || body[0] != 0 {
-			return errors.New("tagged fields in the header")
+			return nil, errors.New("tagged fields in the header")
 		}
 		body = body[1:]
 	}
 	if err := resp.ReadFrom(body); err != nil {
-		return err
+		return nil, err
 	}
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
 			key := partitionKey{t.Topic, t.TopicID, p.Partition}
 			k, asked := x.batches[key]
 			if !asked {
-				return fmt.Errorf("partition %d was not requested", p.Partition)
+				return nil, fmt.Errorf("partition %d was not requested", p.Partition)
 			}
 			delete(x.batches, key)
-			if b := w.batches[k]; b != nil { // nil if the round was already checked
+			if w.lastCodes[p.Partition] = p.ErrorCode; p.ErrorCode == 0 {
+				acknowledged = append(acknowledged, p.Partition)
+			}
+			if b := w.batches[k]; b != nil { // nil after CheckLog
 				w.checkResult(conn, x, k, b, p)
 			}
 		}
 	}
 	if len(x.batches) != 0 {
-		return fmt.Errorf("%d partitions have no response", len(x.batches))
+		return nil, fmt.Errorf("%d partitions have no response", len(x.batches))
 	}
-	return nil
+	return acknowledged, nil
 }
 
 // checkResult checks and records the broker's response to one batch.
-func (w *wiretap) checkResult(conn uint64, x exchange, k batchKey, b *seenBatch, p kmsg.ProduceResponseTopicPartition) {
+func (w *Tap) checkResult(conn uint64, x exchange, k batchKey, b *seenBatch, p kmsg.ProduceResponseTopicPartition) {
 	count := w.traffic(x.client)
 	switch {
 	case p.ErrorCode == codeNotLeader, p.ErrorCode == codeTimedOut:
-		count.retriable++
+		count.Retriable++
 	case p.ErrorCode == codeOutOfOrder && w.predecessorMissing(conn, x, k, b):
-		count.early++
+		count.Early++
 	case p.ErrorCode != 0:
+		if p.ErrorCode == codeDuplicate && b.acks > 0 {
+			count.Deduplicated++
+		}
 		w.problem("%s: batch rejected with code %d after %d acknowledgments: %v", x.client, p.ErrorCode, b.acks, k)
 	case b.acks == 0:
 		b.acks, b.firstAck, b.conn, b.base = 1, w.events, conn, batch.Offset(p.BaseOffset)
 	case b.base != batch.Offset(p.BaseOffset):
 		w.problem("%s: batch stored at %d, but its retry got %d: %v", x.client, b.base, p.BaseOffset, k)
+		if b.base < 0 || p.BaseOffset < 0 { // a response without an offset contradicts nothing
+			count.Deduplicated++
+			return
+		}
+		if count.Contradicted++; len(w.contradictions) < maxContradictions {
+			w.contradictions = append(w.contradictions, Contradiction{k.partition, k.id, k.first, b.base, batch.Offset(p.BaseOffset)})
+		}
 	default:
 		b.acks++
-		count.deduplicated++
+		count.Deduplicated++
 	}
 }
 
@@ -302,7 +384,7 @@ func (w *wiretap) checkResult(conn uint64, x exchange, k batchKey, b *seenBatch,
 // the broker. It was not missing if it was acknowledged before this one was sent, or earlier on the
 // same connection. franz-go does send a batch whose predecessor was lost: after a reconnect it
 // sends its prepared requests before it retries the lost ones, and ignores the rejection.
-func (w *wiretap) predecessorMissing(conn uint64, x exchange, k batchKey, b *seenBatch) bool {
+func (w *Tap) predecessorMissing(conn uint64, x exchange, k batchKey, b *seenBatch) bool {
 	if b.acks > 0 || k.first == 0 {
 		return false
 	}
@@ -310,59 +392,9 @@ func (w *wiretap) predecessorMissing(conn uint64, x exchange, k batchKey, b *see
 	return before == nil || before.acks == 0 || before.firstAck > x.sent && before.conn != conn
 }
 
-// addTopic registers a topic's name. Call it before anything is produced to the topic.
-func (w *wiretap) addTopic(topic rawclient.Topic) {
+// AddTopic registers a topic's name. Call it before anything is produced to the topic.
+func (w *Tap) AddTopic(topic rawclient.Topic) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.topics[topic.ID] = topic.Name
-}
-
-// checkLog compares a partition's log with the requests and responses seen, and then discards
-// those.
-func (w *wiretap) checkLog(topic string, partition int32, log []rawclient.Batch) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	type producer struct {
-		epoch batch.Epoch
-		next  int64
-	}
-	producers := make(map[batch.ProducerID]producer)
-	stored := make(map[batchKey]bool)
-	for _, l := range log {
-		k, crc, err := keyOf(topic, partition, l.Raw)
-		if err != nil {
-			w.problem("offset %d: %v", l.BaseOffset, err)
-			continue
-		}
-		if stored[k] {
-			w.problem("offset %d: stored twice: %v", l.BaseOffset, k)
-		}
-		stored[k] = true
-		switch b := w.batches[k]; {
-		case b == nil:
-			w.problem("offset %d: never sent: %v", l.BaseOffset, k)
-		case b.crc != crc:
-			w.problem("offset %d: content differs from the request: %v", l.BaseOffset, k)
-		case b.acks > 0 && b.base != l.BaseOffset:
-			w.problem("offset %d: acknowledged at %d: %v", l.BaseOffset, b.base, k)
-		}
-		last, known := producers[k.id]
-		if next := last.next & (1<<31 - 1); known && k.epoch == last.epoch && int64(k.first) != next {
-			w.problem("offset %d: want sequence %d: %v", l.BaseOffset, next, k)
-		}
-		if (!known || k.epoch != last.epoch) && k.first != 0 || known && k.epoch < last.epoch {
-			w.problem("offset %d: invalid start of an epoch: %v", l.BaseOffset, k)
-		}
-		producers[k.id] = producer{epoch: k.epoch, next: int64(k.first) + int64(k.count)}
-	}
-	for k, b := range w.batches {
-		if k.topic != topic || k.partition != partition {
-			continue
-		}
-		if b.acks > 0 && !stored[k] {
-			w.problem("acknowledged at offset %d but not in the log: %v", b.base, k)
-		}
-		delete(w.batches, k)
-		delete(w.ends, k.end())
-	}
 }

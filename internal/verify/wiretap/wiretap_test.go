@@ -1,4 +1,4 @@
-package main
+package wiretap
 
 import (
 	"encoding/binary"
@@ -11,11 +11,11 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// wire replaces the proxy. It feeds a wiretap produce requests and responses for partition 0 of one
+// wire replaces the proxy. It feeds a Tap produce requests and responses for partition 0 of one
 // topic.
 type wire struct {
 	t         *testing.T
-	tap       *wiretap
+	tap       *Tap
 	version   int16
 	formatter *kmsg.RequestFormatter
 	sent      map[uint64][]int32 // correlation IDs in flight, by connection
@@ -25,9 +25,9 @@ type wire struct {
 var wireTopic = rawclient.Topic{Name: "t", ID: [16]byte{1, 2, 3}}
 
 func newWire(t *testing.T, version int16) *wire {
-	w := &wire{t: t, tap: newWiretap(), version: version, sent: make(map[uint64][]int32),
+	w := &wire{t: t, tap: New(), version: version, sent: make(map[uint64][]int32),
 		formatter: kmsg.NewRequestFormatter(kmsg.FormatterClientID("client"))}
-	w.tap.addTopic(wireTopic)
+	w.tap.AddTopic(wireTopic)
 	return w
 }
 
@@ -43,7 +43,7 @@ func records(n int, content string) []byte {
 func (w *wire) request(conn uint64, req kmsg.Request) {
 	w.next++
 	w.sent[conn] = append(w.sent[conn], w.next)
-	w.tap.request(conn, w.formatter.AppendRequest(nil, req, w.next))
+	w.tap.Request(conn, w.formatter.AppendRequest(nil, req, w.next))
 }
 
 func (w *wire) send(conn uint64, raw []byte) {
@@ -75,7 +75,7 @@ func (w *wire) respondWith(conn uint64, a kmsg.Response) {
 	}
 	frame = a.AppendTo(frame)
 	binary.BigEndian.PutUint32(frame, uint32(len(frame)-4))
-	w.tap.response(conn, frame)
+	w.tap.Response(conn, frame)
 }
 
 // logged returns the batches as a fetch would, with consecutive offsets from 0.
@@ -128,7 +128,7 @@ func TestWiretapChecksProduceResponses(t *testing.T) {
 			w.send(1, records(1, "a"))
 			w.respond(1, 0, 0)
 			w.respond(1, 0, 10)
-			w.tap.checkLog("t", 0, logged(w.t, records(0, "a"), records(1, "a")))
+			w.tap.CheckLog("t", 0, logged(w.t, records(0, "a"), records(1, "a")))
 		}, ""},
 		{"retry gets the original offset", func(w *wire) {
 			w.send(1, records(0, "a"))
@@ -217,10 +217,10 @@ func TestWiretapChecksFrames(t *testing.T) {
 		{"without idempotence", func(w *wire) {
 			w.send(1, rawclient.Plain([]byte("a")).Bytes())
 		}, "batch without a producer ID"},
-		{"truncated request", func(w *wire) { w.tap.request(1, make([]byte, 13)) }, "malformed request"},
+		{"truncated request", func(w *wire) { w.tap.Request(1, make([]byte, 13)) }, "malformed request"},
 		{"truncated response", func(w *wire) {
 			w.send(1, records(0, "a"))
-			w.tap.response(1, make([]byte, 7))
+			w.tap.Response(1, make([]byte, 7))
 		}, "response of 7 bytes"},
 	})
 }
@@ -230,56 +230,56 @@ func TestWiretapChecksLog(t *testing.T) {
 		{"lost", func(w *wire) {
 			w.send(1, records(0, "a"))
 			w.respond(1, 0, 0)
-			w.tap.checkLog("t", 0, nil)
+			w.tap.CheckLog("t", 0, nil)
 		}, "acknowledged at offset 0 but not in the log"},
 		{"unacknowledged and not stored", func(w *wire) {
 			w.send(1, records(0, "a"))
-			w.tap.checkLog("t", 0, nil)
+			w.tap.CheckLog("t", 0, nil)
 		}, ""},
 		{"stored twice", func(w *wire) {
 			w.send(1, records(0, "a"))
-			w.tap.checkLog("t", 0, logged(w.t, records(0, "a"), records(0, "a")))
+			w.tap.CheckLog("t", 0, logged(w.t, records(0, "a"), records(0, "a")))
 		}, "offset 10: stored twice"},
 		{"at another offset", func(w *wire) {
 			w.send(1, records(0, "a"))
 			w.respond(1, 0, 10)
-			w.tap.checkLog("t", 0, logged(w.t, records(0, "a")))
+			w.tap.CheckLog("t", 0, logged(w.t, records(0, "a")))
 		}, "offset 0: acknowledged at 10"},
 		{"different content stored", func(w *wire) {
 			w.send(1, records(0, "a"))
-			w.tap.checkLog("t", 0, logged(w.t, records(0, "b")))
+			w.tap.CheckLog("t", 0, logged(w.t, records(0, "b")))
 		}, "content differs from the request"},
 		{"batch that was never sent", func(w *wire) {
-			w.tap.checkLog("t", 0, logged(w.t, records(0, "a")))
+			w.tap.CheckLog("t", 0, logged(w.t, records(0, "a")))
 		}, "never sent"},
 		{"a gap", func(w *wire) {
 			for n := range 3 {
 				w.send(1, records(n, "a"))
 			}
-			w.tap.checkLog("t", 0, logged(w.t, records(0, "a"), records(2, "a")))
+			w.tap.CheckLog("t", 0, logged(w.t, records(0, "a"), records(2, "a")))
 		}, "want sequence 10"},
 		{"first batch missing", func(w *wire) {
 			w.send(1, records(1, "a"))
-			w.tap.checkLog("t", 0, logged(w.t, records(1, "a")))
+			w.tap.CheckLog("t", 0, logged(w.t, records(1, "a")))
 		}, "invalid start of an epoch"},
 		{"a new epoch", func(w *wire) {
 			w.send(1, records(0, "a"))
 			w.send(1, epoch1(0))
-			w.tap.checkLog("t", 0, logged(w.t, records(0, "a"), epoch1(0)))
+			w.tap.CheckLog("t", 0, logged(w.t, records(0, "a"), epoch1(0)))
 		}, ""},
 		{"a new epoch not from 0", func(w *wire) {
 			w.send(1, records(0, "a"))
 			w.send(1, epoch1(10))
-			w.tap.checkLog("t", 0, logged(w.t, records(0, "a"), epoch1(10)))
+			w.tap.CheckLog("t", 0, logged(w.t, records(0, "a"), epoch1(10)))
 		}, "invalid start of an epoch"},
 		{"epoch goes back", func(w *wire) {
 			w.send(1, records(0, "a"))
 			w.send(1, epoch1(0))
-			w.tap.checkLog("t", 0, logged(w.t, epoch1(0), records(0, "a")))
+			w.tap.CheckLog("t", 0, logged(w.t, epoch1(0), records(0, "a")))
 		}, "invalid start of an epoch"},
 		{"response after the check", func(w *wire) {
 			w.send(1, records(0, "a"))
-			w.tap.checkLog("t", 0, logged(w.t, records(0, "a")))
+			w.tap.CheckLog("t", 0, logged(w.t, records(0, "a")))
 			w.respond(1, 0, 99)
 		}, ""},
 	})
@@ -296,8 +296,29 @@ func TestWiretapCountsTraffic(t *testing.T) {
 	w.respond(2, 0, 0)
 	w.respond(2, codeTimedOut, -1)
 	w.respond(3, codeOutOfOrder, -1)
-	want := traffic{batches: 3, resent: 2, deduplicated: 1, early: 1, retriable: 1}
-	if got := *w.tap.traffic("client"); got != want {
+	want := Traffic{Batches: 3, Resent: 2, ResentStored: 1, Deduplicated: 1, Early: 1, Retriable: 1}
+	if got := w.tap.Traffic("client"); got != want {
 		t.Errorf("traffic = %+v, want %+v", got, want)
+	}
+}
+
+func TestOnlyAnotherOffsetContradicts(t *testing.T) {
+	w := newWire(t, 9)
+	for _, response := range []struct {
+		code int16
+		base int64
+	}{{0, 5}, {0, -1}, {codeDuplicate, -1}, {0, 15}} {
+		w.send(1, records(1, "a"))
+		w.respond(1, response.code, response.base)
+	}
+	want := Traffic{Batches: 1, Resent: 3, ResentStored: 3, Deduplicated: 2, Contradicted: 1}
+	if got := w.tap.Traffic("client"); got != want {
+		t.Errorf("traffic = %+v, want %+v", got, want)
+	}
+	if got := w.tap.Contradictions(); len(got) != 1 || got[0] != (Contradiction{ProducerID: 9, Sequence: 10, Original: 5, Retry: 15}) {
+		t.Errorf("contradictions = %+v, want sequence 10 at offsets 5 and 15", got)
+	}
+	if problems, count := w.tap.Problems(); count != 3 {
+		t.Errorf("problems = %q, want one for each retry", problems)
 	}
 }

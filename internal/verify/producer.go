@@ -1,0 +1,205 @@
+package verify
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"net"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/verify/history"
+)
+
+// ClientOptions configures an idempotent franz-go client. ID, Dial and MaxBackoff are optional.
+type ClientOptions struct {
+	Brokers    []string
+	ID         string
+	Dial       func(ctx context.Context, network, address string) (net.Conn, error)
+	BatchBytes int32
+	Buffered   int // records without an outcome, above which a send blocks
+	// RequestTimeout is the timeout in a produce request. The client waits TimeoutOverhead longer.
+	RequestTimeout, TimeoutOverhead time.Duration
+	// The wait before a retry is Backoff times the number of failures, up to MaxBackoff.
+	Backoff, MaxBackoff time.Duration
+}
+
+// NewClient returns a client that retries forever and takes the partition from each record. The
+// caller must close it.
+func NewClient(o ClientOptions) (*kgo.Client, error) {
+	options := []kgo.Opt{
+		kgo.SeedBrokers(o.Brokers...),
+		kgo.Dialer(o.Dial),
+		kgo.DisableClientMetrics(),
+		kgo.RecordPartitioner(kgo.ManualPartitioner()),
+		kgo.ProducerBatchCompression(kgo.NoCompression()),
+		kgo.ProducerBatchMaxBytes(o.BatchBytes),
+		kgo.ProducerLinger(0),
+		kgo.MaxBufferedRecords(o.Buffered),
+		// By default franz-go renumbers and resends after a sequence error, which hides the error
+		// and can write duplicates that are not the broker's fault.
+		kgo.StopProducerOnDataLossDetected(),
+		// By default a close before the first response means that TLS is required.
+		kgo.AlwaysRetryEOF(),
+		kgo.ProduceRequestTimeout(o.RequestTimeout),
+		kgo.RequestTimeoutOverhead(o.TimeoutOverhead),
+		kgo.RetryTimeout(0),
+		kgo.RequestRetries(math.MaxInt32),
+		kgo.UnknownTopicRetries(-1),
+		kgo.RetryBackoffFn(func(failures int) time.Duration {
+			return max(o.Backoff, min(time.Duration(failures)*o.Backoff, o.MaxBackoff))
+		}),
+		kgo.MetadataMinAge(o.Backoff),
+	}
+	if o.ID != "" {
+		options = append(options, kgo.ClientID(o.ID))
+	}
+	client, err := kgo.NewClient(options...)
+	if err != nil {
+		return nil, fmt.Errorf("create franz-go client: %w", err)
+	}
+	return client, nil
+}
+
+// Target is a partition and its history.
+type Target struct {
+	Topic     string
+	Partition int32
+	History   *history.History
+}
+
+// String returns TOPIC/PARTITION.
+func (t Target) String() string { return fmt.Sprintf("%s/%d", t.Topic, t.Partition) }
+
+var (
+	errNotIdempotent = errors.New("the broker issued no producer ID")
+	errRenumbered    = errors.New("the client renumbered its batches under a new epoch")
+)
+
+// Producer sends unique records with franz-go and enters them in the histories. It numbers the
+// records of each partition from 0, so a record's number is also its sequence number.
+//
+// A Producer stops at its first failure. The client may then reuse or change sequence numbers, so
+// neither a later acknowledgment nor a second copy of an outstanding record says anything about the
+// broker. Only one goroutine at a time may call Send.
+type Producer struct {
+	name   int32
+	client *kgo.Client
+	done   func(Target, error)
+
+	mu          sync.Mutex
+	numbers     map[Target]int64 // of the next record
+	outstanding map[outstanding]struct{}
+	id          batch.ProducerID // -1 until the first acknowledgment
+	epoch       batch.Epoch
+	err         error
+	closed      bool
+}
+
+// outstanding is a record without an outcome.
+type outstanding struct {
+	target Target
+	id     history.SendID
+}
+
+// NewProducer returns a producer whose name must be unique in its histories. done is called for
+// each acknowledged record and for the first failed one, and must not call the Producer.
+func NewProducer(name int32, o ClientOptions, done func(Target, error)) (*Producer, error) {
+	client, err := NewClient(o)
+	if err != nil {
+		return nil, err
+	}
+	return &Producer{
+		name: name, client: client, done: done, id: -1,
+		numbers: make(map[Target]int64), outstanding: make(map[outstanding]struct{}),
+	}, nil
+}
+
+// Send sends a record of size bytes, and reports false if the producer has stopped. It blocks while
+// the buffer is full. The end of ctx abandons the record, which is not a failure.
+func (p *Producer) Send(ctx context.Context, t Target, size int) bool {
+	p.mu.Lock()
+	if p.err != nil || p.closed {
+		p.mu.Unlock()
+		return false
+	}
+	value := history.Value{Producer: p.name, Number: p.numbers[t]}
+	p.numbers[t]++
+	o := outstanding{t, t.History.Invoke(p.name, value.Number, 1)}
+	p.outstanding[o] = struct{}{}
+	p.mu.Unlock()
+	record := &kgo.Record{Topic: t.Topic, Partition: t.Partition, Value: history.AppendPayload(nil, value, size)}
+	p.client.Produce(ctx, record, func(r *kgo.Record, err error) {
+		if err == nil || ctx.Err() == nil && !errors.Is(err, kgo.ErrClientClosed) {
+			p.finish(o, r, err)
+		}
+	})
+	return true
+}
+
+// finish enters a record's outcome.
+func (p *Producer) finish(o outstanding, r *kgo.Record, err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.err != nil || p.closed {
+		return
+	}
+	if err == nil {
+		err = p.checkIdentity(batch.ProducerID(r.ProducerID), batch.Epoch(r.ProducerEpoch))
+	}
+	switch {
+	case err != nil:
+		p.err = err
+		for o := range p.outstanding {
+			o.target.History.MayRepeat(o.id)
+		}
+	case r.Offset < 0:
+		o.target.History.Acknowledged(o.id)
+	default:
+		o.target.History.Stored(o.id, batch.Offset(r.Offset))
+	}
+	delete(p.outstanding, o)
+	p.done(o.target, err)
+}
+
+// checkIdentity requires that all records are stored under one producer ID and epoch. franz-go
+// gives up idempotence if a broker lacks it, and starts a new epoch if its records were deleted.
+func (p *Producer) checkIdentity(id batch.ProducerID, epoch batch.Epoch) error {
+	switch {
+	case id < 0:
+		return errNotIdempotent
+	case p.id >= 0 && (id != p.id || epoch != p.epoch):
+		return errRenumbered
+	}
+	p.id, p.epoch = id, epoch
+	return nil
+}
+
+// ID returns the producer ID, or -1 if no record was acknowledged.
+func (p *Producer) ID() batch.ProducerID {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.id
+}
+
+// Err returns the failure that stopped the producer, or nil.
+func (p *Producer) Err() error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.err
+}
+
+// Flush waits until every record has an outcome, or returns the error of ctx.
+func (p *Producer) Flush(ctx context.Context) error { return p.client.Flush(ctx) }
+
+// Close abandons the outstanding records. The histories do not change after it returns.
+func (p *Producer) Close() {
+	p.client.Close()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.closed = true
+}
