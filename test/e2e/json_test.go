@@ -33,6 +33,7 @@ func TestJSONDocument(t *testing.T) {
 		"consume a -e --group g", "group list", "group describe g", "group reset g --topic a --to beginning", "group delete g --topic a", "group delete g missing",
 		"topic trim a --before end", "topic trim a --before 9",
 		"topic alter a -p 2 --config retention.ms=3600000 --delete-config min.insync.replicas", "topic delete a missing", "topic create b", "produce -v b",
+		"verify --duration 1ms -p 1",
 	} {
 		run(args)
 	}

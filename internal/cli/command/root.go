@@ -96,7 +96,7 @@ fsyncs before it acknowledges, and replicates with Raft.
 	}
 	root.SetVersionTemplate("{{.Version}}\n")
 	root.AddCommand(serveCommand(), devCommand(), topicCommand(), produceCommand(), consumeCommand(), groupCommand(), producersCommand(),
-		checkDataCommand(), acceptLossCommand(), demoCommand(), versionCommand())
+		verifyCommand(), checkDataCommand(), acceptLossCommand(), demoCommand(), versionCommand())
 	useDecimalFlags(root)
 	trackRepeatedFlags(root)
 	root.PersistentPreRun = warnRepeatedFlags

@@ -1,0 +1,108 @@
+package command
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"os/signal"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/oncemq/oncemq/internal/cli"
+)
+
+// Limits of the flags of verify.
+const (
+	verifyPartitionsMax = 100
+	verifyRateMax       = 100_000
+	verifyTimeoutMax    = time.Hour
+)
+
+func verifyCommand() *cobra.Command {
+	var o cli.VerifyOptions
+	cmd := &cobra.Command{
+		Use:   "verify",
+		Short: "Check that a Kafka-compatible cluster stores each record exactly once",
+		Long: `Check that a Kafka-compatible cluster stores each record once, in order and at the acknowledged
+offset. The command creates a topic of its own, writes to it with idempotent producers, reads it
+back and deletes it. It prints lost, duplicated and reordered records with evidence.
+
+With --chaos it drops responses and breaks its own connections, so that the cluster gets retries of
+batches that it has already stored. Other clients are not affected.
+
+A run writes about 500,000 records of 100 bytes at most; a long one lowers its rate. Ctrl-C ends
+the writing early and checks what was written. A second Ctrl-C skips the check.
+
+Exit codes: 0 passed; 1 a violation, an inconclusive run or another failure; 2 usage error;
+130 interrupted.`,
+		Example: `  oncemq verify --duration 10s --chaos
+  oncemq verify -b kafka-1:9092,kafka-2:9092 --duration 1h --chaos --json`,
+		Args: noArguments,
+	}
+	brokers := brokersFlag(cmd)
+	flags := cmd.Flags()
+	flags.DurationVar(&o.Duration, "duration", 10*time.Second, "write for this `DURATION`")
+	flags.BoolVar(&o.Chaos, "chaos", false, "inject network faults, and require retries of stored batches")
+	flags.Uint64Var(&o.Seed, "seed", 0, "seed `N` of the faults (default: random, and printed)")
+	flags.IntVar(&o.Rate, "rate", 1000, "write at most `N` records per second")
+	flags.Int32VarP(&o.Topic.Partitions, "partitions", "p", 6, "`N` partitions")
+	flags.Int16Var(&o.Topic.Replication, "replication-factor", 0, "`N` replicas (default: 3, or the number of brokers if lower)")
+	flags.Int16Var(&o.Topic.MinInSync, "min-insync-replicas", 0, "min.insync.replicas `N` (default: a majority of the replicas)")
+	flags.BoolVar(&o.KeepTopic, "keep-topic", false, "do not delete the topic")
+	flags.DurationVar(&o.Timeout, "timeout", 15*time.Second, "give up after this `DURATION` without acknowledgments or records")
+	jsonFlag(cmd, &o.JSON, "print the report as one JSON object")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
+		if err := checkVerifyFlags(cmd, o); err != nil {
+			return err
+		}
+		if o.Brokers, err = parseFlag("--bootstrap", *brokers, cli.ParseBrokers); err != nil {
+			return err
+		}
+		if !flags.Changed("seed") {
+			o.Seed = uint64(rand.Uint32()) // short, and exact in any JSON reader
+		}
+		return failed(runVerify(cmd, o))
+	}
+	return cmd
+}
+
+func checkVerifyFlags(cmd *cobra.Command, o cli.VerifyOptions) error {
+	given := cmd.Flags().Changed
+	for _, check := range []struct {
+		flag  string
+		valid bool
+		rule  string
+	}{
+		{"duration", o.Duration > 0, "positive"},
+		{"timeout", o.Timeout > 0 && o.Timeout <= verifyTimeoutMax, "positive and at most 1h"},
+		{"rate", o.Rate >= 1 && o.Rate <= verifyRateMax, fmt.Sprint("1 to ", verifyRateMax)},
+		{"partitions", o.Topic.Partitions >= 1 && o.Topic.Partitions <= verifyPartitionsMax, fmt.Sprint("1 to ", verifyPartitionsMax)},
+		{"replication-factor", o.Topic.Replication >= 1, "at least 1"},
+		{"min-insync-replicas", o.Topic.MinInSync >= 1, "at least 1"},
+		{"min-insync-replicas", !given("replication-factor") || o.Topic.MinInSync <= o.Topic.Replication, "at most --replication-factor"},
+	} {
+		if given(check.flag) && !check.valid {
+			return fmt.Errorf("--%s: invalid value %s: must be %s", check.flag, cmd.Flag(check.flag).Value, check.rule)
+		}
+	}
+	return nil
+}
+
+// runVerify runs the command so that neither a closed pipe nor a closed terminal ends the process
+// before it has deleted its topic.
+func runVerify(cmd *cobra.Command, o cli.VerifyOptions) error {
+	ctx := cmd.Context()
+	abort, release := secondSignal(ctx)
+	defer release()
+	brokenPipes := make(chan os.Signal, 1)
+	signal.Notify(brokenPipes, syscall.SIGPIPE)
+	defer signal.Stop(brokenPipes)
+	if !signal.Ignored(syscall.SIGHUP) { // as it is under nohup
+		var restore func()
+		ctx, restore = signal.NotifyContext(ctx, syscall.SIGHUP)
+		defer restore()
+	}
+	return cli.Verify(ctx, abort, environment(), o)
+}

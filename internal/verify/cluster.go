@@ -1,0 +1,160 @@
+package verify
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
+)
+
+const (
+	clientID = "oncemq-verify"
+	// responseTimeout limits a dial, and a request that depends only on one broker.
+	responseTimeout = 3 * time.Second
+	// retryInterval is the wait before a request is repeated.
+	retryInterval = 50 * time.Millisecond
+	// maxBatchBytes limits a batch after decompression.
+	maxBatchBytes = 16 << 20
+)
+
+// cluster sends all requests except Produce, without faults. The client negotiates their versions
+// but does not retry them, since a change must not be repeated unnoticed.
+type cluster struct {
+	client  *kgo.Client
+	timeout time.Duration
+}
+
+func newCluster(brokers []string, timeout time.Duration) (*cluster, error) {
+	client, err := kgo.NewClient(kgo.SeedBrokers(brokers...), kgo.ClientID(clientID), kgo.DisableClientMetrics(),
+		kgo.RequestRetries(0), kgo.DialTimeout(responseTimeout), kgo.RequestTimeoutOverhead(responseTimeout),
+		kgo.MaxDecompressBatchBytes(maxBatchBytes))
+	if err != nil {
+		return nil, fmt.Errorf("create client: %w", err)
+	}
+	return &cluster{client, timeout}, nil
+}
+
+// finalError marks an error after which a retry is useless.
+type finalError struct{ error }
+
+func (e finalError) Unwrap() error { return e.error }
+
+// codeError returns the error for a Kafka error code and its optional message, or nil for 0.
+func codeError(code int16, message *string) error {
+	err := kerr.ErrorForCode(code)
+	if err == nil {
+		return nil
+	}
+	if message != nil && *message != "" {
+		err = fmt.Errorf("%s: %s", kerr.TypedErrorForCode(code).Message, *message)
+	}
+	if !kerr.TypedErrorForCode(code).Retriable {
+		return finalError{err}
+	}
+	return err
+}
+
+// retry repeats attempt until it succeeds or returns a finalError, for at most limit. It then
+// returns the last error that the limit did not cause.
+func retry(ctx context.Context, limit time.Duration, attempt func(context.Context) error) error {
+	limited, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	last := fmt.Errorf("no response within %v", limit)
+	for limited.Err() == nil {
+		err := attempt(limited)
+		if _, final := errors.AsType[finalError](err); err == nil || final {
+			return err
+		}
+		if limited.Err() == nil {
+			last = err
+		}
+		sleep(limited, retryInterval)
+	}
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	return last
+}
+
+// sleep waits for d, or until ctx ends.
+func sleep(ctx context.Context, d time.Duration) {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+}
+
+// metadata asks the next broker for the cluster's brokers and the given topics.
+func (c *cluster) metadata(ctx context.Context, topics ...string) (*kmsg.MetadataResponse, error) {
+	req := kmsg.NewPtrMetadataRequest()
+	req.Topics = []kmsg.MetadataRequestTopic{}
+	for _, name := range topics {
+		req.Topics = append(req.Topics, kmsg.MetadataRequestTopic{Topic: &name})
+	}
+	resp, err := req.RequestWith(ctx, c.client)
+	switch {
+	case err != nil:
+		return nil, err
+	case len(resp.Brokers) == 0 || len(resp.Topics) < len(topics):
+		return nil, errors.New("incomplete metadata")
+	}
+	return resp, nil
+}
+
+// controller returns the broker that takes topic changes.
+func (c *cluster) controller(ctx context.Context) (*kgo.Broker, error) {
+	resp, err := c.metadata(ctx)
+	if err != nil {
+		return nil, err
+	}
+	id := resp.ControllerID
+	if id < 0 {
+		id = resp.Brokers[0].NodeID
+	}
+	return c.client.Broker(int(id)), nil
+}
+
+// countBrokers returns the number of brokers in the metadata.
+func (c *cluster) countBrokers(ctx context.Context) (n int, err error) {
+	err = retry(ctx, c.timeout, func(ctx context.Context) error {
+		resp, err := c.metadata(ctx)
+		if err == nil {
+			n = len(resp.Brokers)
+		}
+		return err
+	})
+	if err != nil {
+		return 0, fmt.Errorf("get metadata: %w", err)
+	}
+	return n, nil
+}
+
+// checkIdempotence requests a producer ID.
+func (c *cluster) checkIdempotence(ctx context.Context) error {
+	err := retry(ctx, c.timeout, func(ctx context.Context) error {
+		versions, err := kmsg.NewPtrApiVersionsRequest().RequestWith(ctx, c.client)
+		if err != nil {
+			return err
+		}
+		if _, ok := kversion.FromApiVersionsResponse(versions).LookupMaxKeyVersion(int16(kmsg.InitProducerID)); !ok {
+			return finalError{errors.New("the cluster does not support InitProducerId")}
+		}
+		resp, err := kmsg.NewPtrInitProducerIDRequest().RequestWith(ctx, c.client)
+		switch {
+		case err != nil:
+			return err
+		case resp.ErrorCode == 0 && resp.ProducerID < 0:
+			return finalError{errNotIdempotent}
+		}
+		return codeError(resp.ErrorCode, nil)
+	})
+	if err != nil {
+		return fmt.Errorf("start an idempotent producer: %w", err)
+	}
+	return nil
+}
