@@ -52,7 +52,7 @@ func Verify(ctx, abort context.Context, env Env, o VerifyOptions) error {
 }
 
 // showVerifyProgress shows the counts until the returned function is called: as a status line on a
-// terminal, and otherwise as about ten lines per run, between a second and a minute apart.
+// terminal, and otherwise as a line every 1 to 10 seconds, depending on the duration.
 func showVerifyProgress(n *reporter, now func() time.Time, duration time.Duration, p *verify.Progress) (end func()) {
 	text := func(took time.Duration) string {
 		acknowledged := p.Acknowledged.Load() // before Sent, so that it is never higher
@@ -63,5 +63,5 @@ func showVerifyProgress(n *reporter, now func() time.Time, duration time.Duratio
 		return n.watch(now, text)
 	}
 	start := now()
-	return every(min(max(duration/10, time.Second), time.Minute), func() { n.printf("%s", text(now().Sub(start))) }, func() {})
+	return every(min(max(duration/10, time.Second), 10*time.Second), func() { n.printf("%s", text(now().Sub(start))) }, func() {})
 }

@@ -52,8 +52,11 @@ func TestNoRepeatedFlagIsDroppedSilently(t *testing.T) {
 				name = f.Name
 			}
 			first, second := "41", "42"
-			if f.Value.Type() == "bool" {
+			switch f.Value.Type() {
+			case "bool":
 				first, second = "false", "true"
+			case "duration":
+				first, second = "41s", "42s"
 			}
 			checked++
 			path := strings.Fields(cmd.CommandPath())[1:]

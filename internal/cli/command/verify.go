@@ -3,7 +3,6 @@ package command
 import (
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"os/signal"
 	"syscall"
 	"time"
@@ -45,7 +44,7 @@ Exit codes: 0 passed; 1 a violation, an inconclusive run or another failure; 2 u
 	flags := cmd.Flags()
 	flags.DurationVar(&o.Duration, "duration", 10*time.Second, "write for this `DURATION`")
 	flags.BoolVar(&o.Chaos, "chaos", false, "inject network faults, and require retries of stored batches")
-	flags.Uint64Var(&o.Seed, "seed", 0, "seed `N` of the faults (default: random, and printed)")
+	seed := flags.Int64("seed", 0, "seed `N` of the faults (default: random, and printed)")
 	flags.IntVar(&o.Rate, "rate", 1000, "write at most `N` records per second")
 	flags.Int32VarP(&o.Topic.Partitions, "partitions", "p", 6, "`N` partitions")
 	flags.Int16Var(&o.Topic.Replication, "replication-factor", 0, "`N` replicas (default: 3, or the number of brokers if lower)")
@@ -54,13 +53,13 @@ Exit codes: 0 passed; 1 a violation, an inconclusive run or another failure; 2 u
 	flags.DurationVar(&o.Timeout, "timeout", 15*time.Second, "give up after this `DURATION` without acknowledgments or records")
 	jsonFlag(cmd, &o.JSON, "print the report as one JSON object")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
-		if err := checkVerifyFlags(cmd, o); err != nil {
+		if err := checkVerifyFlags(cmd, o, *seed); err != nil {
 			return err
 		}
 		if o.Brokers, err = parseFlag("--bootstrap", *brokers, cli.ParseBrokers); err != nil {
 			return err
 		}
-		if !flags.Changed("seed") {
+		if o.Seed = uint64(*seed); !flags.Changed("seed") {
 			o.Seed = uint64(rand.Uint32()) // short, and exact in any JSON reader
 		}
 		return failed(runVerify(cmd, o))
@@ -68,7 +67,7 @@ Exit codes: 0 passed; 1 a violation, an inconclusive run or another failure; 2 u
 	return cmd
 }
 
-func checkVerifyFlags(cmd *cobra.Command, o cli.VerifyOptions) error {
+func checkVerifyFlags(cmd *cobra.Command, o cli.VerifyOptions, seed int64) error {
 	given := cmd.Flags().Changed
 	for _, check := range []struct {
 		flag  string
@@ -77,6 +76,7 @@ func checkVerifyFlags(cmd *cobra.Command, o cli.VerifyOptions) error {
 	}{
 		{"duration", o.Duration > 0, "positive"},
 		{"timeout", o.Timeout > 0 && o.Timeout <= verifyTimeoutMax, "positive and at most 1h"},
+		{"seed", seed >= 0, "at least 0"},
 		{"rate", o.Rate >= 1 && o.Rate <= verifyRateMax, fmt.Sprint("1 to ", verifyRateMax)},
 		{"partitions", o.Topic.Partitions >= 1 && o.Topic.Partitions <= verifyPartitionsMax, fmt.Sprint("1 to ", verifyPartitionsMax)},
 		{"replication-factor", o.Topic.Replication >= 1, "at least 1"},
@@ -96,9 +96,7 @@ func runVerify(cmd *cobra.Command, o cli.VerifyOptions) error {
 	ctx := cmd.Context()
 	abort, release := secondSignal(ctx)
 	defer release()
-	brokenPipes := make(chan os.Signal, 1)
-	signal.Notify(brokenPipes, syscall.SIGPIPE)
-	defer signal.Stop(brokenPipes)
+	signal.Ignore(syscall.SIGPIPE)
 	if !signal.Ignored(syscall.SIGHUP) { // as it is under nohup
 		var restore func()
 		ctx, restore = signal.NotifyContext(ctx, syscall.SIGHUP)
