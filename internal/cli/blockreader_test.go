@@ -10,10 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
 	"go.uber.org/goleak"
-	"pgregory.net/rapid"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -84,38 +81,11 @@ func TestBlockReaderStopsDuringBlockedRead(t *testing.T) {
 	}
 }
 
-// batchBytes agrees with kmsg's encoding of a single-record batch.
-func TestBatchBytesMatchesEncodedSize(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
-		length := rapid.OneOf(rapid.IntRange(0, 300), rapid.IntRange(8000, 8400), rapid.IntRange(1<<20-100, 1<<20+100))
-		r := kmsg.NewRecord()
-		r.Value = make([]byte, length.Draw(t, "value"))
-		if rapid.Bool().Draw(t, "with key") {
-			r.Key = make([]byte, length.Draw(t, "key"))
-		}
-		for range rapid.IntRange(0, 3).Draw(t, "headers") {
-			r.Headers = append(r.Headers, kmsg.Header{Key: "name", Value: make([]byte, rapid.IntRange(0, 200).Draw(t, "header"))})
-		}
-		sent := &kgo.Record{Key: r.Key, Value: r.Value}
-		// minus the length field, which is still 0 and takes one byte
-		r.Length = int32(len(r.AppendTo(nil)) - 1)
-		const header, lengthBefore = 61, 4
-		for i := range r.Headers {
-			sent.Headers = append(sent.Headers, kgo.RecordHeader{Key: r.Headers[i].Key, Value: r.Headers[i].Value})
-		}
-		if got, want := batchBytes(sent), lengthBefore+header+len(r.AppendTo(nil)); got != want {
-			t.Fatalf("batchBytes() = %d, want %d", got, want)
-		}
-	})
-}
-
 func TestProducerShowsAndClearsProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var b strings.Builder
-		p := &producer{reporter: &reporter{w: &b, terminal: true}, now: time.Now, started: time.Now(), showProgress: true}
-		p.o.Properties = &ProducerProperties{deliveryTimeout: time.Hour}
-		p.inBytes = 20
-		end := p.monitor()
+		p := &produceRun{reporter: &reporter{w: &b, terminal: true}, inBytes: 20}
+		end := p.reporter.watch(time.Now, p.progress)
 		p.tally.send(5)
 		<-time.After(progressInterval + 1)
 		p.tally.ack(1, 5)
@@ -126,36 +96,6 @@ func TestProducerShowsAndClearsProgress(t *testing.T) {
 			eraseLine + autowrapOff + "1 record, 5 bytes, 10 bytes/s, 0 waiting, 25 %, 2 s left" + autowrapOn + eraseLine
 		if b.String() != want {
 			t.Errorf("stderr = %q, want %q", b.String(), want)
-		}
-	})
-}
-
-// A run aborts only after delivery.timeout.ms without an acknowledgment while records are in
-// flight.
-func TestProducerAbortsAfterDeliveryTimeout(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		p := &producer{reporter: &reporter{w: io.Discard}, now: time.Now, started: time.Now()}
-		p.o.Properties = &ProducerProperties{deliveryTimeout: 10 * time.Second}
-		p.abort, p.cancelAbort = context.WithCancelCause(t.Context())
-		p.out = new(offsetPrinter)
-		defer p.monitor()()
-		<-time.After(time.Minute) // nothing is in flight
-		for range 5 {
-			p.tally.send(1)
-			p.tally.send(1)
-			<-time.After(9 * time.Second)
-			p.tally.ack(1, 1)
-		}
-		p.out.busy.Store(true)
-		<-time.After(time.Minute) // stdout is blocked
-		p.out.busy.Store(false)
-		<-time.After(9 * time.Second)
-		if p.abort.Err() != nil {
-			t.Fatal("aborted although acknowledgments arrived")
-		}
-		<-time.After(time.Second + 2*progressInterval)
-		if !errors.Is(context.Cause(p.abort), kgo.ErrRecordTimeout) {
-			t.Errorf("abort cause = %v, want a record timeout", context.Cause(p.abort))
 		}
 	})
 }

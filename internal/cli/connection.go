@@ -16,6 +16,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
 )
 
 // requestTimeout limits the wait for a response that depends only on the broker.
@@ -28,57 +30,19 @@ const retryInterval = 100 * time.Millisecond
 // after its broker is back.
 const metadataMinAge = time.Second
 
-// backoffJitter is the fraction by which a backoff varies either way, so that clients that lost a
-// broker together do not reconnect together. The value is Kafka's.
-const backoffJitter = 0.2
-
-// backoff returns a function that gives the wait before the n-th retry, doubling from first up to
-// limit. random must return numbers in [0, 1).
-func backoff(first, limit time.Duration, random func() float64) func(int) time.Duration {
-	return func(failures int) time.Duration {
-		wait := first
-		for i := 1; i < failures && wait < limit; i++ {
-			wait *= 2
-		}
-		return time.Duration(float64(min(wait, limit)) * (1 - backoffJitter + 2*backoffJitter*random()))
-	}
-}
-
 // DefaultBroker is the default listen address of `oncemq serve`.
 const DefaultBroker = "127.0.0.1:9092"
 
-// kafkaPort is the default port of a broker address, as in kcat.
-const kafkaPort = "9092"
-
 // ParseBrokers parses [PLAINTEXT://]HOST[:PORT][,...]. Its errors are usage errors.
-func ParseBrokers(text string) ([]string, error) {
-	var brokers []string
-	for address := range strings.SplitSeq(text, ",") {
-		address = strings.TrimSpace(address)
-		if protocol, rest, ok := strings.Cut(address, "://"); ok {
-			if err := checkSecurityProtocol(protocol); err != nil {
-				return nil, fmt.Errorf("%q is not HOST:PORT: %w", address, err)
-			}
-			address = rest
-		}
-		host, port, err := net.SplitHostPort(address)
-		if err != nil {
-			// There is no port, or this is an IPv6 address without brackets, which cannot have one.
-			host, port = strings.TrimSuffix(strings.TrimPrefix(address, "["), "]"), kafkaPort
-		}
-		n, err := strconv.ParseUint(port, 10, 16)
-		if err != nil || n == 0 || host == "" || strings.ContainsAny(host, " /[]") || strings.Contains(host, ":") && net.ParseIP(host) == nil {
-			return nil, fmt.Errorf("%q is not HOST:PORT", address)
-		}
-		brokers = append(brokers, net.JoinHostPort(host, port))
-	}
-	return brokers, nil
-}
+func ParseBrokers(text string) ([]string, error) { return producerconfig.ParseBrokers(text) }
 
 // connection is a client of a cluster that has responded at least once.
 type connection struct {
 	client *kgo.Client
 	admin  *kadm.Client
+	// brokers and reach let a second client connect and report as the first does.
+	brokers []string
+	reach   *reachability
 }
 
 // connectToNodes is connect for a command that sends requests to particular nodes. It also checks
@@ -120,7 +84,7 @@ func newConnection(ctx context.Context, brokers []string, n *reporter, options .
 		return nil, connectError([]string{strings.Join(brokers, ", ")}, []error{err})
 	}
 	reach.arm()
-	return &connection{client, kadm.NewClient(client)}, nil
+	return &connection{client, kadm.NewClient(client), brokers, reach}, nil
 }
 
 func (c *connection) close() { c.client.Close() }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cli/offsetspec"
 	"github.com/oncemq/oncemq/internal/cli/recordfmt"
+	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
 )
 
 // fetchStallTimeout limits the wait for a record that is known to exist.
@@ -50,7 +51,7 @@ func Consume(stop context.Context, env Env, o ConsumeOptions) error {
 		kgo.ClientID(cmp.Or(o.ClientID, "oncemq")),
 		kgo.FetchIsolationLevel(isolation),
 		kgo.MetadataMinAge(metadataMinAge),
-		kgo.RetryBackoffFn(backoff(100*time.Millisecond, time.Second, env.Random)),
+		kgo.RetryBackoffFn(producerconfig.Backoff(100*time.Millisecond, time.Second, env.Random)),
 		// an out-of-range offset is an error, never a silent jump
 		kgo.ConsumeResetOffset(kgo.NoResetOffset()),
 		// a control record may hold the last offset before the end

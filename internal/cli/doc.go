@@ -11,7 +11,7 @@
 //  2. Every complete input line ends up acknowledged, failed or unacknowledged, and the counts are
 //     reported at the end. A record counts as acknowledged only after the broker's response.
 //  3. Memory is limited even for endless input and output: two input buffers, one line up to the
-//     maximum record size, and the client's buffer (buffer.memory and bufferedRecordsMax).
+//     maximum record size, and the producer's buffer (buffer.memory and a number of records).
 //  4. Keys and values pass through unchanged, apart from the decoding of text input; see
 //     ProduceOptions.Text and package recordfmt.
 //  5. A group commits a record only after it was written to stdout and, if that is a pipe, read
@@ -21,8 +21,9 @@
 //     Only reading input, following a topic and waiting for the reader of stdout have no limit.
 //
 // Produce: blockReader reads a block on its own goroutine, and recordfmt.Splitter finds the lines.
-// producer.parse copies each line and parses it with recordfmt.Input. producer.send passes the
-// record to franz-go, which blocks while its buffer is full. producer.done counts the result.
+// produceRun.parse parses each line with recordfmt.Input. produceRun.send passes the record to
+// package producer, which copies it and blocks while its buffer is full. produceRun.done counts the
+// result.
 //
 // Consume: consumer.handleRecord drops records outside the requested range and formats the rest
 // with recordfmt.Format into a buffer, which is flushed whenever no more records are waiting. In a

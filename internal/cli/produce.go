@@ -7,18 +7,18 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/cli/recordfmt"
+	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
+	"github.com/oncemq/oncemq/producer"
 )
 
 // ErrInterrupted means that a signal stopped a command early. The work up to that point is
 // complete: every record sent was acknowledged, and every record read was printed.
 var ErrInterrupted = errors.New("interrupted")
 
-// progressInterval is the time between status line updates and between checks for a delivery
-// timeout.
+// progressInterval is the time between status line updates.
 const progressInterval = 250 * time.Millisecond
 
 // AnyPartition selects no specific partition: a producer uses the partitioner, and other commands
@@ -37,7 +37,7 @@ type ProduceOptions struct {
 	Text       bool
 	SkipLines  int64              // lines at the start of the input that are not sent
 	Headers    []kgo.RecordHeader // appended to every record's own headers
-	Properties *ProducerProperties
+	Properties *producerconfig.Config
 	Verbose    bool // print each record's partition and offset, as JSON if the input is JSON
 }
 
@@ -47,31 +47,13 @@ type ProduceOptions struct {
 // ErrInterrupted if stop ended the run and all records read were delivered.
 func Produce(stop, abort context.Context, env Env, o ProduceOptions) error {
 	n := env.reporter()
-	for _, note := range o.Properties.Notes {
-		n.printf("%s", note)
+	for _, warning := range o.Properties.Warnings {
+		n.printf("%s", warning.Text)
 	}
-	p := &producer{o: o, reporter: n, rejections: &rejectionLogger{reporter: n}, now: env.Now, inBytes: env.InBytes}
-	options := append(o.Properties.options(env.Random, p.limits.batch.Load), kgo.WithLogger(p.rejections))
-	if o.Partition != AnyPartition || o.Input.KeepPartition {
-		options = append(options, kgo.RecordPartitioner(kgo.ManualPartitioner()))
-	}
-	if o.Input.JSON {
-		// franz-go measures the delivery timeout from the record's timestamp, which may be old in
-		// JSON input. Only monitor enforces the timeout here.
-		options = append(options, kgo.RecordDeliveryTimeout(0))
-	}
-	c, err := connectToNodes(stop, o.Brokers, n, options...)
+	p := &produceRun{o: o, abort: abort, reporter: n, now: env.Now, inBytes: env.InBytes}
+	p.rejections = &rejectionReporter{reporter: n, retries: o.Properties.Retries > 0}
+	options, err := p.prepare(stop, env.Random)
 	if err != nil {
-		return err
-	}
-	defer c.close()
-	p.client = c.client
-	defer func() {
-		if p.client != c.client { // see makeRoom
-			p.client.Close()
-		}
-	}()
-	if err := p.loadTopic(stop, c); err != nil {
 		return err
 	}
 	p.stop, p.cancel = context.WithCancel(stop)
@@ -82,127 +64,134 @@ func Produce(stop, abort context.Context, env Env, o ProduceOptions) error {
 	if env.InTerminal {
 		n.printf("type one record per line; press Ctrl-D to finish")
 	}
+	if p.producer, err = producer.New(nil, options); err != nil {
+		return err
+	}
 	p.started = env.Now()
-	p.abort, p.cancelAbort = context.WithCancelCause(abort)
-	defer p.cancelAbort(nil)
 	defer context.AfterFunc(stop, p.reportWaiting)()
 	if o.Verbose {
-		p.out = newOffsetPrinter(env.Out, o.Input.JSON, o.Properties.acks != acksNone)
+		p.out = newOffsetPrinter(env.Out, o.Input.JSON, o.Properties.Acks != producerconfig.AcksNone)
 	}
-	p.showProgress = !env.InTerminal && !(o.Verbose && env.OutTerminal)
-	defer p.monitor()()
-	return p.run(env.In)
+	return p.run(env.In, !env.InTerminal && !(o.Verbose && env.OutTerminal))
 }
 
-// producer is the state of one Produce call.
-type producer struct {
-	o           ProduceOptions
-	client      *kgo.Client
-	stop        context.Context // ends reading
-	cancel      context.CancelFunc
-	abort       context.Context // ends the wait for acknowledgments
-	cancelAbort context.CancelCauseFunc
-	reporter    *reporter
-	rejections  *rejectionLogger
-	now         func() time.Time
-	started     time.Time
+// prepare checks the cluster and the topic, and returns the option that configures the producer.
+func (p *produceRun) prepare(ctx context.Context, random func() float64) (producer.Option, error) {
+	config := *p.o.Properties
+	c, err := connectToNodes(ctx, p.o.Brokers, p.reporter,
+		kgo.ClientID(config.ClientID), kgo.DialTimeout(config.ConnectionSetup), kgo.DisableClientMetrics())
+	if err != nil {
+		return nil, err
+	}
+	defer c.close()
+	topicBytes, err := p.loadTopic(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	config.Brokers = c.brokers
+	if !config.Given("batch.size") {
+		config.BatchBytes = topicBytes
+	}
+	return func(o *producerconfig.Options) {
+		o.Config, o.Topics, o.Random = &config, map[string]int{p.o.Topic: topicBytes}, random
+		o.Client = []kgo.Opt{kgo.WithHooks(c.reach), kgo.MetadataMinAge(min(config.MetadataAge, metadataMinAge))}
+		o.StopAtFailure, o.OnResponse = true, p.rejections.note
+	}, nil
+}
 
-	partitions int // the topic's partition count
-	limits     sizeLimits
+// produceRun is the state of one Produce call.
+type produceRun struct {
+	o          ProduceOptions
+	producer   *producer.Producer
+	stop       context.Context // ends reading
+	cancel     context.CancelFunc
+	abort      context.Context // ends the wait for acknowledgments
+	reporter   *reporter
+	rejections *rejectionReporter
+	now        func() time.Time
+	started    time.Time
+
+	partitions int                      // the topic's partition count
+	sizeLimit  producerconfig.SizeLimit // the tightest limit of a record
 	times      timeLimits
 	expired    int64 // records that were older than the topic's retention when they were sent
 
 	warnedOfSeconds bool
 
-	showProgress bool
-	inBytes      int64 // total input size; 0 if unknown
+	inBytes int64 // total input size; 0 if unknown
 
+	record kgo.Record // of the current line, whose bytes it may alias
 	tally  tally
 	read   atomic.Int64   // input bytes read
 	line   int64          // number of the last line sent or skipped, starting at 1
 	out    *offsetPrinter // nil unless Verbose is set
 	failed atomic.Bool    // a record was not acknowledged, or its offset could not be printed
+	// withdrawn means that the current line was not sent, because an earlier one has failed.
+	withdrawn bool
 }
 
 // errDelivery stops reading after a failure. The summary reports the cause.
 var errDelivery = errors.New("a record was not delivered")
 
-func (p *producer) run(in io.Reader) error {
-	readErr := p.scan(in, p.send)
-	if p.client.Flush(p.abort) != nil {
-		// The records' context has ended, so the client fails them. Wait for those callbacks.
-		short, cancel := context.WithTimeout(context.WithoutCancel(p.abort), time.Second)
-		defer cancel()
-		_ = p.client.Flush(short)
+func (p *produceRun) run(in io.Reader, showProgress bool) error {
+	endProgress := func() {}
+	if showProgress {
+		endProgress = p.reporter.watch(p.now, p.progress)
 	}
-	p.reporter.clearStatus()
+	readErr := p.scan(in, p.send)
+	_ = p.producer.Shutdown(p.abort) // the tally has the result of every record
+	endProgress()
 	return p.summary(readErr)
 }
 
+func (p *produceRun) progress(took time.Duration) string {
+	return p.tally.progress(took) + FormatProgress(p.read.Load(), p.inBytes, took)
+}
+
 // reportWaiting explains why the command does not exit at once after a signal.
-func (p *producer) reportWaiting() {
+func (p *produceRun) reportWaiting() {
 	if waiting := p.tally.waiting(); waiting > 0 {
 		p.reporter.printf("waiting for %s in flight; press Ctrl-C again to abort", formatRecords(waiting))
 	}
 }
 
-// send passes the record of the next line to the client. It blocks while the client's buffer is
-// full.
-func (p *producer) send(record *kgo.Record) error {
+// send passes the record of the next line to the producer. It blocks while the buffer is full.
+func (p *produceRun) send(r *kgo.Record) error {
 	if p.failed.Load() {
 		return errDelivery
 	}
-	if err := p.makeRoom(batchBytes(record)); err != nil {
-		return err
+	line, size := p.line+1, len(r.Key)+len(r.Value)
+	p.checkSeconds(line, r)
+	p.checkExpiry(line, r)
+	record := producer.Record{Topic: r.Topic, Key: r.Key, Value: r.Value, Timestamp: r.Timestamp}
+	for _, h := range r.Headers {
+		record.Headers = append(record.Headers, producer.Header(h))
 	}
-	line, size := p.line+1, len(record.Key)+len(record.Value)
-	p.checkSeconds(line, record)
-	p.checkExpiry(line, record)
+	if p.o.Partition != AnyPartition || p.o.Input.KeepPartition {
+		record.Partition = &r.Partition
+	}
 	p.tally.send(size)
-	p.client.Produce(p.abort, record, func(r *kgo.Record, err error) { p.done(line, size, r, err) })
+	p.producer.SendAsync(p.abort, record, func(stored producer.Metadata, err error) { p.done(line, size, stored, err) })
+	if p.withdrawn {
+		return errDelivery
+	}
 	return nil
 }
 
-// done is the delivery callback of a record. The client calls it serially.
-func (p *producer) done(line int64, size int, r *kgo.Record, err error) {
-	if err != nil {
-		p.tally.fail(line, err, !p.certainlyNotStored(err))
-		p.failed.Store(true)
-		p.cancel()
-		return
-	}
-	last := p.tally.ack(line, size)
-	if p.out != nil && p.out.print(r, last) != nil {
-		p.failed.Store(true)
-		p.cancel()
-	}
-}
-
-// certainlyNotStored reports whether err is a fatal Kafka error, with which the broker or the
-// client rejected the record. The client gives a batch's error to the later batches in flight too,
-// and only their sequence numbers keep the broker from storing those.
-func (p *producer) certainlyNotStored(err error) bool {
-	kafkaErr, ok := errors.AsType[*kerr.Error](err)
-	return ok && !kafkaErr.Retriable && kafkaErr.Code != kerr.UnknownServerError.Code && p.o.Properties.idempotence
-}
-
-// monitor updates the status line and aborts the run if no acknowledgment arrives for
-// delivery.timeout.ms, until the returned function is called. The client enforces that timeout too,
-// but only between attempts, which can take several times as long.
-func (p *producer) monitor() (end func()) {
-	lastAcked, since := int64(0), p.now()
-	return every(progressInterval, func() {
-		now := p.now()
-		acked := p.tally.ackedRecords()
-		// While stdout is blocked, acknowledgments that have arrived cannot be counted.
-		if acked != lastAcked || p.tally.waiting() == 0 || p.out != nil && p.out.busy.Load() {
-			lastAcked, since = acked, now
-		} else if now.Sub(since) >= p.o.Properties.deliveryTimeout {
-			p.cancelAbort(kgo.ErrRecordTimeout)
+// done is the callback of a record.
+func (p *produceRun) done(line int64, size int, stored producer.Metadata, err error) {
+	switch {
+	case err == nil:
+		last := p.tally.ack(line, size)
+		if p.out == nil || p.out.print(stored, last) == nil {
+			return
 		}
-		if p.showProgress {
-			took := now.Sub(p.started)
-			p.reporter.setStatus(p.tally.progress(took) + FormatProgress(p.read.Load(), p.inBytes, took))
-		}
-	}, p.reporter.clearStatus)
+	case errors.Is(err, producerconfig.ErrStopped): // SendAsync reports this before it returns
+		p.tally.withdraw(size)
+		p.withdrawn = true
+	default:
+		p.tally.fail(line, err, errors.Is(err, producer.ErrInDoubt))
+	}
+	p.failed.Store(true)
+	p.cancel()
 }

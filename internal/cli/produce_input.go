@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/textfile"
 	"github.com/oncemq/oncemq/internal/cli/recordfmt"
+	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
 )
 
 // jsonGrowth is the maximum factor by which JSON escaping expands a record.
@@ -20,7 +20,7 @@ const jsonGrowth = 6
 
 // checkFile parses a regular file to its end and rewinds it. A run that stops at an invalid line
 // invites a second run with the corrected file, which would store the earlier lines twice.
-func (p *producer) checkFile(in io.Reader) error {
+func (p *produceRun) checkFile(in io.Reader) error {
 	file, ok := in.(io.Seeker)
 	if !ok || p.inBytes == 0 {
 		return nil
@@ -47,12 +47,12 @@ func (p *producer) checkFile(in io.Reader) error {
 
 // scan calls visit with the record of each line of in, and sets p.line to each line that it has
 // finished. It stops at the first error, which names the line.
-func (p *producer) scan(in io.Reader, visit func(*kgo.Record) error) error {
+func (p *produceRun) scan(in io.Reader, visit func(*kgo.Record) error) error {
 	p.read.Store(0)
 	p.line = p.o.SkipLines
 	in = countingReader{in, &p.read}
-	limit := p.limits.record
-	lines := &recordfmt.Splitter{Delimiter: p.o.Delimiter, CRLF: p.o.Text, Skip: p.o.SkipLines, Max: limit.bytes}
+	limit := p.sizeLimit
+	lines := &recordfmt.Splitter{Delimiter: p.o.Delimiter, CRLF: p.o.Text, Skip: p.o.SkipLines, Max: limit.Bytes}
 	if p.o.Text {
 		in = textfile.NewReader(in)
 	}
@@ -60,7 +60,7 @@ func (p *producer) scan(in io.Reader, visit func(*kgo.Record) error) error {
 		lines.Max *= jsonGrowth
 	}
 	lines.TooLong = func() error {
-		return fmt.Errorf("exceeds the maximum record size of %d bytes (%s)", limit.bytes, limit.name)
+		return fmt.Errorf("exceeds the maximum record size of %d bytes (%s)", limit.Bytes, limit.Name)
 	}
 	lines.Line = func(line []byte) error {
 		record, err := p.parse(line)
@@ -86,7 +86,7 @@ func (p *producer) scan(in io.Reader, visit func(*kgo.Record) error) error {
 
 // scanError adds the position to the error that ended a scan. unskipped is the number of lines that
 // were still to be skipped.
-func (p *producer) scanError(err error, unskipped int64) error {
+func (p *produceRun) scanError(err error, unskipped int64) error {
 	switch {
 	case err == nil && unskipped > 0:
 		return fmt.Errorf("cannot start at line %d: the input has only %s", p.o.SkipLines+1, FormatCount(p.line-unskipped, "line"))
@@ -103,13 +103,15 @@ func (p *producer) scanError(err error, unskipped int64) error {
 	return fmt.Errorf("line %d: %w", p.line-unskipped+1, err)
 }
 
-// parse returns the record of a line, or nil for a line that is skipped.
-func (p *producer) parse(line []byte) (*kgo.Record, error) {
+// parse returns the record of a line, or nil for a line that is skipped. The record is valid only
+// as long as line is, and until the next call.
+func (p *produceRun) parse(line []byte) (*kgo.Record, error) {
 	if p.o.Text && p.o.Input.Blank(line) {
 		return nil, nil
 	}
-	record := &kgo.Record{Topic: p.o.Topic, Partition: max(p.o.Partition, 0)}
-	if err := p.o.Input.Parse(bytes.Clone(line), record); err != nil {
+	record := &p.record
+	*record = kgo.Record{Topic: p.o.Topic, Partition: max(p.o.Partition, 0)}
+	if err := p.o.Input.Parse(line, record); err != nil {
 		return nil, err
 	}
 	if int(record.Partition) >= p.partitions {
@@ -119,9 +121,9 @@ func (p *producer) parse(line []byte) (*kgo.Record, error) {
 		return nil, err
 	}
 	record.Headers = append(record.Headers, p.o.Headers...)
-	if size, limit := batchBytes(record), p.limits.record; size > limit.batchBytesMax() {
+	if size, limit := producerconfig.BatchBytes(record), p.sizeLimit; size > limit.BatchBytesMax() {
 		return nil, fmt.Errorf("record too large: %d bytes take %d with their framing, and the limit is %d (%s)",
-			len(line), size+limit.overhead, limit.bytes, limit.name)
+			len(line), size+limit.Overhead, limit.Bytes, limit.Name)
 	}
 	return record, nil
 }

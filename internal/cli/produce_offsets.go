@@ -6,17 +6,15 @@ import (
 	"fmt"
 	"io"
 	"sync"
-	"sync/atomic"
 
-	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/oncemq/oncemq/producer"
 )
 
 // offsetPrinter prints the partition and offset of each acknowledged record. It needs a lock
-// because the client's goroutine may still be blocked in print when an aborted run calls flush.
+// because the producer's goroutine may still be blocked in print when an aborted run calls flush.
 type offsetPrinter struct {
-	format  string      // takes topic, partition and offset
-	unknown string      // printed instead of the offset with acks=0
-	busy    atomic.Bool // a print call is in progress
+	format  string // takes topic, partition and offset
+	unknown string // printed instead of the offset with acks=0
 
 	mu sync.Mutex
 	w  *bufio.Writer // keeps the first error
@@ -36,9 +34,7 @@ func newOffsetPrinter(w io.Writer, asJSON, offsetsKnown bool) *offsetPrinter {
 }
 
 // print writes one line, and flushes it if last is set.
-func (p *offsetPrinter) print(r *kgo.Record, last bool) error {
-	p.busy.Store(true)
-	defer p.busy.Store(false)
+func (p *offsetPrinter) print(r producer.Metadata, last bool) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	var offset any = r.Offset

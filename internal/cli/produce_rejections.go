@@ -3,27 +3,22 @@ package cli
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
 
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// rejectionLogger reports each kind of retriable produce error once. franz-go has no hook for these
-// responses, so it extracts the error names from the client's debug log.
-type rejectionLogger struct {
+// rejectionReporter reports each kind of retriable produce error once.
+type rejectionReporter struct {
 	reporter *reporter
+	retries  bool // the producer retries at all
 
 	mu       sync.Mutex
 	reported []string // error names, at most one per Kafka error
 	last     string   // the last rejection; empty if a batch was stored since
 }
-
-// retrying matches an error's name and description in the client's log of a produce response.
-var retrying = regexp.MustCompile(`retrying@[-\d,]+\((\w+): (.*?)\.?\)}`)
 
 // errorHints replace those of Kafka's error descriptions that do not say what to check.
 var errorHints = map[string]string{
@@ -31,33 +26,28 @@ var errorHints = map[string]string{
 	kerr.KafkaStorageError.Message: "the disk is full or the partition is corrupt, see the broker's log",
 }
 
-// Level implements kgo.Logger.
-func (*rejectionLogger) Level() kgo.LogLevel { return kgo.LogLevelDebug }
-
-// Log implements kgo.Logger.
-func (r *rejectionLogger) Log(_ kgo.LogLevel, message string, pairs ...any) {
-	if message != "produced" || len(pairs) == 0 {
-		return
-	}
-	response, _ := pairs[len(pairs)-1].(string)
+// note takes the broker's response for a batch. err is nil if the batch was stored.
+func (r *rejectionReporter) note(err *kerr.Error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if strings.Contains(response, "=>") { // part of a stored batch's offset range
+	if err == nil {
 		r.last = ""
+		return
 	}
-	for _, found := range retrying.FindAllStringSubmatch(response, -1) {
-		name := found[1]
-		r.last = "the broker returned " + name + " (" + cmp.Or(errorHints[name], found[2]) + ")"
-		if name != kerr.NotLeaderForPartition.Message && !slices.Contains(r.reported, name) {
-			// a leader change is routine
-			r.reported = append(r.reported, name)
-			r.reporter.printf("%s; retrying", r.last)
-		}
+	if !err.Retriable || err == kerr.CorruptMessage { // the record fails with it
+		return
+	}
+	name := err.Message
+	r.last = "the broker returned " + name + " (" + cmp.Or(errorHints[name], strings.TrimSuffix(err.Description, ".")) + ")"
+	// A leader change is routine.
+	if r.retries && err != kerr.NotLeaderForPartition && !slices.Contains(r.reported, name) {
+		r.reported = append(r.reported, name)
+		r.reporter.printf("%s; retrying", r.last)
 	}
 }
 
 // addTo appends the last rejection, if any, to err.
-func (r *rejectionLogger) addTo(err error) error {
+func (r *rejectionReporter) addTo(err error) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.last == "" {

@@ -9,13 +9,14 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
+	"github.com/oncemq/oncemq/producer"
 )
 
 // summary reports the totals. It returns an error if readErr ended the input early, a record was
 // not acknowledged or its offset was not printed. That error says which lines are stored, because a
 // second run of the whole input would store them again.
-func (p *producer) summary(readErr error) error {
+func (p *produceRun) summary(readErr error) error {
 	var outErr error
 	if p.out != nil {
 		if err := p.out.flush(); err != nil {
@@ -27,7 +28,7 @@ func (p *producer) summary(readErr error) error {
 	defer p.tally.mu.Unlock()
 	t := &p.tally
 	outcome := "acknowledged"
-	if p.o.Properties.acks == acksNone {
+	if p.o.Properties.Acks == producerconfig.AcksNone {
 		outcome = "sent without acknowledgment (acks=0)"
 	}
 	p.reporter.printf("%s: %s %s, %s", p.o.Topic, formatRecords(t.acked.records), outcome, t.acked.summary(took))
@@ -49,7 +50,7 @@ func (p *producer) summary(readErr error) error {
 }
 
 // deliveryError describes the records that were not acknowledged. The tally must be locked.
-func (p *producer) deliveryError(missing int64) error {
+func (p *produceRun) deliveryError(missing int64) error {
 	t := &p.tally
 	err := fmt.Errorf("%s of %s not acknowledged", formatInt(missing), formatRecords(t.sent.records))
 	if t.firstErr != nil {
@@ -64,7 +65,7 @@ func (p *producer) deliveryError(missing int64) error {
 
 // continueAt returns the advice for a run that stored the lines before next and no others. The
 // tally must be locked.
-func (p *producer) continueAt(next int64) error {
+func (p *produceRun) continueAt(next int64) error {
 	if p.tally.acked.records == 0 {
 		return errors.New("this run stored nothing")
 	}
@@ -72,9 +73,9 @@ func (p *producer) continueAt(next int64) error {
 }
 
 // storedBefore says that the lines of this run before next are stored.
-func (p *producer) storedBefore(next int64) string {
+func (p *produceRun) storedBefore(next int64) string {
 	verb := "stored"
-	if p.o.Properties.acks == acksNone {
+	if p.o.Properties.Acks == producerconfig.AcksNone {
 		verb = "sent"
 	}
 	if first := p.o.SkipLines + 1; first < next-1 {
@@ -88,7 +89,7 @@ const rangesPerLine = 50
 
 // afterFailures returns the advice for a run with unacknowledged records, or nil if the client has
 // not reported all of them. The tally must be locked.
-func (p *producer) afterFailures() error {
+func (p *produceRun) afterFailures() error {
 	t := &p.tally
 	if t.waitingLocked() > 0 {
 		return nil
@@ -123,17 +124,18 @@ func lineRanges(lines []int64) []string {
 	return ranges
 }
 
-// explain rewords a franz-go error in terms of the command's properties.
-func (p *producer) explain(err error) error {
+// explain returns the cause of a failed send in the command's terms.
+func (p *produceRun) explain(err error) error {
+	if failure, ok := errors.AsType[*producer.SendError](err); ok {
+		err = failure.Err
+	}
 	network, _ := errors.AsType[*net.OpError](err)
 	switch {
 	case network != nil:
 		return fmt.Errorf("broker unreachable (%s)", networkCause(network))
-	case errors.Is(err, kgo.ErrRecordTimeout), errors.Is(context.Cause(p.abort), kgo.ErrRecordTimeout):
-		return fmt.Errorf("no acknowledgment within delivery.timeout.ms=%d", p.o.Properties.deliveryTimeout.Milliseconds())
-	case errors.Is(err, kgo.ErrRecordRetries):
-		return fmt.Errorf("no acknowledgment after retries=%d", p.o.Properties.retries)
-	case errors.Is(err, context.Canceled):
+	case errors.Is(err, producer.ErrTimeout):
+		return fmt.Errorf("no acknowledgment within delivery.timeout.ms=%d", p.o.Properties.DeliveryTimeout.Milliseconds())
+	case errors.Is(err, producer.ErrClosed), errors.Is(err, context.Canceled):
 		return errors.New("aborted")
 	default:
 		return err

@@ -9,6 +9,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
+	"github.com/oncemq/oncemq/producer"
 )
 
 func TestSummarySaysWhichLinesAreStored(t *testing.T) {
@@ -21,8 +24,8 @@ func TestSummarySaysWhichLinesAreStored(t *testing.T) {
 		"att":    "can create duplicates\nlines not acknowledged: 2-3\n",
 		"arf":    "can create duplicates",
 	} {
-		p := &producer{reporter: &reporter{w: io.Discard}, rejections: new(rejectionLogger), now: time.Now, abort: context.Background()}
-		p.o.Properties = &ProducerProperties{acks: acksAll}
+		p := &produceRun{reporter: &reporter{w: io.Discard}, rejections: new(rejectionReporter), now: time.Now, abort: context.Background()}
+		p.o.Properties = &producerconfig.Config{Acks: producerconfig.AcksAll}
 		for _, outcome := range outcomes {
 			p.line++
 			p.tally.send(1)
@@ -32,7 +35,7 @@ func TestSummarySaysWhichLinesAreStored(t *testing.T) {
 			case 'r':
 				p.tally.fail(p.line, kerr.InvalidRecord, false)
 			case 't':
-				p.tally.fail(p.line, kgo.ErrRecordTimeout, true)
+				p.tally.fail(p.line, producer.ErrTimeout, true)
 			}
 		}
 		err := p.summary(ErrInterrupted)
@@ -42,32 +45,23 @@ func TestSummarySaysWhichLinesAreStored(t *testing.T) {
 	}
 }
 
-// Without idempotence the broker stores the batches behind a rejected one, although the client fails
-// them with its error. Continuing at the first failure would store them twice.
-func TestUncertainRejectionGivesNoLineToContinueAt(t *testing.T) {
-	for _, c := range []struct {
-		idempotence bool
-		err         error
-		want        string
-	}{
-		{true, kerr.InvalidTimestamp, "this run stored nothing"},
-		{true, kerr.UnknownServerError, "may have been stored"},
-		{false, kerr.InvalidTimestamp, "may have been stored"},
-	} {
-		p := &producer{reporter: &reporter{w: io.Discard}, rejections: new(rejectionLogger), now: time.Now, abort: t.Context(), cancel: func() {}, line: 1}
-		p.o.Properties = &ProducerProperties{acks: acksAll, idempotence: c.idempotence}
+// Continuing at a record in doubt could store it twice.
+func TestRecordInDoubtGivesNoLineToContinueAt(t *testing.T) {
+	for inDoubt, want := range map[bool]string{false: "this run stored nothing", true: "may have been stored"} {
+		p := &produceRun{reporter: &reporter{w: io.Discard}, rejections: new(rejectionReporter), now: time.Now, cancel: func() {}, line: 1}
+		p.o.Properties = producerconfig.Default()
 		p.tally.send(1)
-		p.done(1, 1, nil, c.err)
-		if err := p.summary(nil); err == nil || !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%+v: error = %v", c, err)
+		p.done(1, 1, producer.Metadata{}, &producer.SendError{InDoubt: inDoubt, Err: kerr.InvalidTimestamp})
+		if err := p.summary(nil); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("in doubt %v: error = %v, want %q", inDoubt, err, want)
 		}
 	}
 }
 
 // Ctrl-C ends the writer of a pipe too. The end of that input is not the end of its last line.
 func TestInterruptedPipeSendsNoPartialLine(t *testing.T) {
-	p := &producer{o: ProduceOptions{Delimiter: []byte("\n")}, partitions: 1}
-	p.limits.record.bytes = 1000
+	p := &produceRun{o: ProduceOptions{Delimiter: []byte("\n")}, partitions: 1}
+	p.sizeLimit.Bytes = 1000
 	p.stop, p.cancel = context.WithCancel(t.Context())
 	var sent []string
 	err := p.scan(&dataThenEOF{"amount=400\namount=4"}, func(r *kgo.Record) error {

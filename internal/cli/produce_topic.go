@@ -4,19 +4,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
 )
 
 const (
-	// timestampMax is the largest timestamp in milliseconds, either side of 1970, that franz-go sends
-	// unchanged. It converts through nanoseconds.
-	timestampMax = math.MaxInt64 / int64(time.Millisecond)
 	// clockSkewMax is how far the clocks of client and broker may differ before a timestamp that the
 	// broker would accept is rejected here.
 	clockSkewMax = 24 * time.Hour
@@ -29,19 +27,19 @@ const (
 type timeLimits struct{ retention, before, after int64 }
 
 // loadTopic checks that the topic and the chosen partition exist, and reads the settings that can
-// reject or delete records.
-func (p *producer) loadTopic(ctx context.Context, c *connection) error {
+// reject or delete records. It returns the size up to which the topic accepts any batch.
+func (p *produceRun) loadTopic(ctx context.Context, c *connection) (batchBytes int, err error) {
 	detail, err := c.lookupTopic(ctx, p.o.Topic)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	p.partitions = len(detail.Partitions)
 	if _, err := selectPartitions(detail, p.o.Partition); err != nil {
-		return err
+		return 0, err
 	}
 	configs, err := hedged(ctx, func(ctx context.Context) (map[string]*kadm.Config, error) { return c.topicConfigs(ctx, p.o.Topic) })
 	if errors.Is(err, ErrInterrupted) {
-		return err
+		return 0, err
 	}
 	if err != nil && p.o.Input.JSON { // a broker may let a client write to a topic but not read its settings
 		p.reporter.printf("warning: cannot check for expired records: %v", err)
@@ -64,18 +62,27 @@ func (p *producer) loadTopic(ctx context.Context, c *connection) error {
 		before:    number("message.timestamp.before.max.ms", createTime),
 		after:     number("message.timestamp.after.max.ms", createTime),
 	}
-	p.limits.set(p.o.Properties, p.o.Topic, int(number("max.message.bytes", true)))
-	return nil
+	config := p.o.Properties
+	p.sizeLimit = config.RecordLimit(p.o.Topic)
+	if batchBytes = int(number("max.message.bytes", true)); batchBytes < 0 {
+		return max(producerconfig.DefaultTopicBytes, config.BatchBytes), nil
+	}
+	if config.Codec == kgo.NoCompression() { // the topic's limit applies after compression
+		p.sizeLimit = p.sizeLimit.Tighten(producerconfig.SizeLimit{
+			Name: "max.message.bytes of topic " + p.o.Topic, Bytes: batchBytes, Overhead: -producerconfig.LengthPrefixBytes,
+		})
+	}
+	return batchBytes, nil
 }
 
 // checkTimestamp rejects a timestamp that cannot be sent, or that the topic certainly rejects. A
 // zero t stands for the current time.
-func (p *producer) checkTimestamp(t time.Time) error {
+func (p *produceRun) checkTimestamp(t time.Time) error {
 	ms := t.UnixMilli()
 	if t.IsZero() || ms == -1 { // -1 means that the record has none
 		return nil
 	}
-	if ms > timestampMax || ms < -timestampMax {
+	if ms > producerconfig.TimestampMax || ms < -producerconfig.TimestampMax {
 		return fmt.Errorf("ts %d is out of range: must be Unix milliseconds, not microseconds or nanoseconds", ms)
 	}
 	ahead, skew := ms-p.now().UnixMilli(), clockSkewMax.Milliseconds()
@@ -90,7 +97,7 @@ func (p *producer) checkTimestamp(t time.Time) error {
 
 // checkExpiry counts a record that is already older than the topic's retention, and warns at the
 // first one, while there is still time to change the setting.
-func (p *producer) checkExpiry(line int64, r *kgo.Record) {
+func (p *produceRun) checkExpiry(line int64, r *kgo.Record) {
 	// A record with a negative timestamp has none, so it ages from when it is stored.
 	ms := r.Timestamp.UnixMilli()
 	if p.times.retention < 0 || ms < 0 || p.now().UnixMilli()-ms <= p.times.retention {
@@ -103,7 +110,7 @@ func (p *producer) checkExpiry(line int64, r *kgo.Record) {
 }
 
 // checkSeconds warns at the first timestamp that is probably in seconds.
-func (p *producer) checkSeconds(line int64, r *kgo.Record) {
+func (p *produceRun) checkSeconds(line int64, r *kgo.Record) {
 	if ms := r.Timestamp.UnixMilli(); ms >= secondsMin && ms < secondsMax && !p.warnedOfSeconds {
 		p.warnedOfSeconds = true
 		p.reporter.printf("warning: ts %d of line %d is in 1970: ts is in milliseconds, not seconds", ms, line)

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/oncemq/oncemq/internal/base/textfile"
+	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
 )
 
 // ClientConfig is a client properties file, as Kafka's tools and kcat read it. Producers, consumers
@@ -88,7 +89,7 @@ func ParseClientConfig(path string, data []byte) (ClientConfig, error) {
 		c.assignments[a.name] = a
 	}
 	if a, ok := c.assignments["security.protocol"]; ok {
-		if err := checkSecurityProtocol(a.value); err != nil {
+		if err := producerconfig.CheckSecurityProtocol(a.value); err != nil {
 			return c, a.invalid(err)
 		}
 	}
@@ -96,9 +97,7 @@ func ParseClientConfig(path string, data []byte) (ClientConfig, error) {
 		return c, err
 	}
 	if a, ok := c.assignments["bootstrap.servers"]; ok {
-		// kcat also separates addresses with spaces, and both clients skip empty ones.
-		addresses := strings.Fields(strings.ReplaceAll(a.value, ",", " "))
-		if c.Brokers, err = ParseBrokers(strings.Join(addresses, ",")); err != nil {
+		if c.Brokers, err = producerconfig.ParseBrokerList(a.value); err != nil {
 			return c, fmt.Errorf("%s%s: %w", a.origin, a.written, err)
 		}
 	}
@@ -108,7 +107,7 @@ func ParseClientConfig(path string, data []byte) (ClientConfig, error) {
 // checkNames rejects security properties and misspelled names. Other unknown names get a warning,
 // as in Kafka, because applications keep their own properties in the same file.
 func (c *ClientConfig) checkNames(path string) error {
-	known := slices.Concat(ProducerPropertyNames(""), checkedProperties, slices.Sorted(maps.Keys(kcatNames)))
+	known := slices.Concat(ProducerPropertyNames(""), checkedProperties, slices.Sorted(maps.Keys(producerconfig.KafkaNames)))
 	for _, r := range slices.Concat(rejectedProperties, producerRequirements) {
 		known = append(known, r.name)
 	}

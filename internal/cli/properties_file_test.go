@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/cli/offsetspec"
+	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
 )
 
 func TestClientConfigHonorsKafkaAndKcatNames(t *testing.T) {
@@ -24,11 +25,11 @@ func TestClientConfigHonorsKafkaAndKcatNames(t *testing.T) {
 			t.Fatalf("%q: brokers %v, warnings %v, %v", text, file.Brokers, file.Warnings, err)
 		}
 		p, err := ParseProducerProperties(file, []string{"client.id=flag"})
-		if err != nil || p.acks != acksLeader || p.linger != 20*time.Millisecond || p.retries != 7 || p.codec != kgo.Lz4Compression() ||
-			p.deliveryTimeout != 5*time.Second || p.requestTimeout != 4980*time.Millisecond || p.clientID != "flag" {
+		if err != nil || p.Acks != producerconfig.AcksLeader || p.Linger != 20*time.Millisecond || p.Retries != 7 || p.Codec != kgo.Lz4Compression() ||
+			p.DeliveryTimeout != 5*time.Second || p.RequestTimeout != 4980*time.Millisecond || p.ClientID != "flag" {
 			t.Errorf("%q: properties = %+v, %v", text, p, err)
 		}
-		if p, err := ParseProducerProperties(file, []string{"acks=all", "security.protocol=PLAINTEXT"}); err != nil || !p.idempotence {
+		if p, err := ParseProducerProperties(file, []string{"acks=all", "security.protocol=PLAINTEXT"}); err != nil || !p.Idempotence {
 			t.Errorf("%q with acks=all as a flag: properties = %+v, %v", text, p, err)
 		}
 	}
@@ -73,7 +74,7 @@ func TestClientConfigRejectsWhatMatters(t *testing.T) {
 		check("consumer error", err, err != nil, want.consume)
 		p, err := ParseProducerProperties(file, nil)
 		if check("producer error", err, err != nil, want.produce); err == nil {
-			warnings := append(file.Warnings, p.Notes...)
+			warnings := append(file.Warnings, warningTexts(p)...)
 			check("warnings", warnings, len(warnings) > 0, want.warning)
 		}
 	}

@@ -1,13 +1,11 @@
 package cli
 
 import (
-	"fmt"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
 )
 
 // Kafka's matrix of enable.idempotence, acks, retries and max.in.flight.requests.per.connection, as
@@ -50,18 +48,22 @@ func TestIdempotenceRules(t *testing.T) {
 			}
 			continue
 		}
-		if err != nil || p.idempotence != c.on {
-			t.Errorf("%q: idempotence = %v, %v, want %v", c.given, p.idempotence, err, c.on)
+		if err != nil || p.Idempotence != c.on {
+			t.Errorf("%q: idempotence = %v, %v, want %v", c.given, p.Idempotence, err, c.on)
 			continue
 		}
-		notes := strings.Join(p.Notes, "\n")
+		notes := strings.Join(warningTexts(p), "\n")
 		if (notes != "") != (c.note != "") || c.note != "" && !strings.Contains(notes, "idempotence is off because of "+c.note+":") {
 			t.Errorf("%q: notes = %q, want one about %q", c.given, notes, c.note)
 		}
-		if err := kgo.ValidateOpts(p.options(half, nil)...); err != nil {
-			t.Errorf("%q: franz-go rejects the options: %v", c.given, err)
-		}
 	}
+}
+
+func warningTexts(c *producerconfig.Config) (texts []string) {
+	for _, w := range c.Warnings {
+		texts = append(texts, w.Text)
+	}
+	return texts
 }
 
 func half() float64 { return 0.5 }
@@ -81,14 +83,14 @@ func TestDeliveryTimeout(t *testing.T) {
 		{given: "request.timeout.ms=200000", want: 200_005 * time.Millisecond, note: true},
 		{given: "request.timeout.ms=119995", want: 2 * time.Minute},
 		{given: "request.timeout.ms=2147483647", want: 2147483647 * time.Millisecond, note: true},
-		{given: "delivery.timeout.ms=2147483647 request.timeout.ms=2147483647", err: true},
+		{given: "delivery.timeout.ms=2147483647 request.timeout.ms=2147483647", want: 2147483647 * time.Millisecond},
 	} {
 		p, err := ParseProducerProperties(ClientConfig{}, strings.Fields(c.given))
 		switch {
 		case (err != nil) != c.err:
 			t.Errorf("%q: %v", c.given, err)
-		case err == nil && (p.deliveryTimeout != c.want || (len(p.Notes) > 0) != c.note):
-			t.Errorf("%q: %v with notes %q, want %v", c.given, p.deliveryTimeout, p.Notes, c.want)
+		case err == nil && (p.DeliveryTimeout != c.want || (len(p.Warnings) > 0) != c.note):
+			t.Errorf("%q: %v with notes %q, want %v", c.given, p.DeliveryTimeout, p.Warnings, c.want)
 		}
 	}
 }
@@ -108,7 +110,7 @@ func TestInvalidPropertyValuesAreRejected(t *testing.T) {
 		}
 	}
 	p, err := ParseProducerProperties(ClientConfig{}, []string{" acks = all ", "client.id=a=b", "linger.ms= 7"})
-	if err != nil || p.clientID != "a=b" || p.linger != 7*time.Millisecond {
+	if err != nil || p.ClientID != "a=b" || p.Linger != 7*time.Millisecond {
 		t.Errorf("with spaces and a second =: properties = %+v, %v", p, err)
 	}
 	if _, err := ParseProducerProperties(ClientConfig{}, []string{"linger.ms=1", "linger.ms=1"}); err == nil || !strings.Contains(err.Error(), "linger.ms is set more than once") {
@@ -131,54 +133,11 @@ func TestUnknownPropertyGetsSuggestionOrReason(t *testing.T) {
 	}
 }
 
-// franz-go accepts every value that the properties table accepts.
-func TestPropertyLimitsAreWithinClientLimits(t *testing.T) {
-	if !slices.IsSortedFunc(properties, func(a, b property) int { return strings.Compare(a.name, b.name) }) {
-		t.Error("properties are not sorted by name, as the help text should be")
-	}
-	for _, p := range properties {
-		for _, value := range []string{"0", "1", "10", "100", "512", "1000", "1024", "60000", "900000", "3600000", "1073741824", "2147483647"} {
-			settings := []string{p.name + "=" + value, "enable.idempotence=false"}
-			if p.name == "enable.idempotence" {
-				settings = settings[:1]
-			}
-			parsed, err := ParseProducerProperties(ClientConfig{}, settings)
-			if err != nil {
-				continue
-			}
-			if err := kgo.ValidateOpts(parsed.options(half, nil)...); err != nil {
-				t.Errorf("%s=%s: franz-go rejects the options: %v", p.name, value, err)
-			}
-		}
-		if !strings.Contains(ProducerPropertiesHelp(), fmt.Sprintf("  %s=%s\n", p.name, p.value)) {
-			t.Errorf("%s is missing from the help text", p.name)
-		}
-	}
-}
-
-func TestBackoff(t *testing.T) {
-	p, err := ParseProducerProperties(ClientConfig{}, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	var waits []time.Duration
-	for _, failures := range []int{0, 1, 2, 3, 4, 5, 6, 1 << 30} {
-		waits = append(waits, p.backoff(half)(failures))
-	}
-	ms := time.Millisecond
-	if want := []time.Duration{100 * ms, 100 * ms, 200 * ms, 400 * ms, 800 * ms, 1000 * ms, 1000 * ms, 1000 * ms}; !slices.Equal(waits, want) {
-		t.Errorf("waits = %v, want %v", waits, want)
-	}
-	low, high := p.backoff(func() float64 { return 0 })(1), p.backoff(func() float64 { return 1 })(1)
-	if low != 80*ms || high != 120*ms {
-		t.Errorf("jitter of a 100 ms wait = %v to %v, want 80 to 120 ms", low, high)
-	}
-	for given, want := range map[string]time.Duration{
-		"retry.backoff.ms=5000": 1000 * ms, "retry.backoff.max.ms=10": 10 * ms, "retry.backoff.ms=0": 0, "retry.backoff.max.ms=0": 0,
-	} {
-		p, err := ParseProducerProperties(ClientConfig{}, []string{given})
-		if err != nil || p.backoff(half)(3) != want {
-			t.Errorf("%s: %v, %v, want %v", given, p.backoff(half)(3), err, want)
+// Each of the producer's properties is described in the help text or has an alternative.
+func TestHelpCoversEveryProperty(t *testing.T) {
+	for _, p := range producerconfig.Properties {
+		if listed := strings.Contains(ProducerPropertiesHelp(), "  "+p.Name+"="); listed == (alternatives[p.Name] != "") {
+			t.Errorf("%s: in the help text = %v, alternative = %q", p.Name, listed, alternatives[p.Name])
 		}
 	}
 }

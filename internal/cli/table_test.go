@@ -14,6 +14,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/cli/escape"
+	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
+	"github.com/oncemq/oncemq/producer"
 )
 
 func TestTableAlignsByDisplayWidth(t *testing.T) {
@@ -60,10 +62,10 @@ func hostileCluster() *fakeCluster {
 func TestMessagesOfProduceAndConsumeStayText(t *testing.T) {
 	var stderr strings.Builder
 	n := &reporter{w: &stderr}
-	p := &producer{reporter: n, rejections: new(rejectionLogger), now: time.Now, abort: t.Context(), cancel: func() {}}
-	p.o = ProduceOptions{Topic: hostile, Properties: new(ProducerProperties)}
+	p := &produceRun{reporter: n, rejections: new(rejectionReporter), now: time.Now, abort: t.Context(), cancel: func() {}}
+	p.o = ProduceOptions{Topic: hostile, Properties: new(producerconfig.Config)}
 	p.tally.send(1)
-	p.done(1, 1, nil, errors.New(hostile))
+	p.done(1, 1, producer.Metadata{}, errors.New(hostile))
 	c := newConsumer(Env{Now: time.Now}, ConsumeOptions{}, n)
 	c.reading[topicPartition{hostile, 0}] = new(partitionState)
 	reach := &reachability{reporter: n, reachable: make(map[string]bool), armed: true}

@@ -15,7 +15,7 @@ type tally struct {
 	acked     counts
 	lastAcked int64 // highest line number that was acknowledged
 	// failed has the line numbers of the failed records. The first one stops the input, so the
-	// client's buffer limits their number.
+	// producer's buffer limits their number.
 	failed   []int64
 	unknown  int64 // failed records that may have been stored
 	first    int64 // lowest line number that failed
@@ -33,6 +33,14 @@ func (t *tally) send(bytes int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.sent.add(bytes)
+}
+
+// withdraw undoes send.
+func (t *tally) withdraw(bytes int) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.sent.records--
+	t.sent.bytes -= int64(bytes)
 }
 
 // ack counts an acknowledgment and reports whether no records remain in flight.
@@ -64,13 +72,6 @@ func (t *tally) waiting() int64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.waitingLocked()
-}
-
-// ackedRecords returns the number of acknowledged records.
-func (t *tally) ackedRecords() int64 {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.acked.records
 }
 
 // progress returns the status line.
