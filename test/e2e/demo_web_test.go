@@ -188,8 +188,8 @@ func (p demoPage) mustShowScene(events []pageEvent) {
 }
 
 // TestDemoPage operates the page by keyboard alone. Its checks share one run and one browser.
+// It does not run in parallel, because Chromium would take the CPU from the clusters of other tests.
 func TestDemoPage(t *testing.T) {
-	t.Parallel()
 	demo := startWebDemo(t, "--all")
 	var scenes [][]pageEvent
 	for _, e := range demo.events() {

@@ -5,6 +5,7 @@
 // stop, corrupt or measure a broker start their own. Tests run in parallel.
 //
 // Without build tags the tests need only Go and /bin/sh. The integration tag adds the multi-node
-// fault tests and the tests that need bash, kcat, strace, setpriv or unshare with user namespaces.
-// The soak tag adds the upgrade test, enforces latency limits and runs one test at a time.
+// fault tests and the tests that need bash, kcat, Chromium, strace, setpriv or unshare with user
+// namespaces. The soak tag adds the upgrade test, enforces latency limits and runs one test at a
+// time.
 package e2e
