@@ -49,13 +49,14 @@ func (p *Producer) admit(ctx context.Context, s *send) error {
 		return err
 	}
 	defer p.leaveQueue(s)
-	for flushing := false; ; flushing = true {
+	for hurried := false; ; hurried = true {
 		obstacle, err := p.tryAdmit(s)
 		if obstacle == "" {
 			return err
 		}
-		if !flushing {
-			p.stopLingering(ctx)
+		if !hurried {
+			p.suspendLinger()
+			defer p.resumeLinger()
 		}
 		if p.buffer.changed == nil {
 			p.buffer.changed = make(chan struct{})
@@ -100,6 +101,7 @@ func (p *Producer) tryAdmit(s *send) (obstacle string, err error) {
 	t.batchBytes += s.batchBytes
 	c.records++
 	p.results.open++
+	p.flushIfHurried(c)
 	return "", nil
 }
 
@@ -153,14 +155,4 @@ func (p *Producer) blockError(ctx context.Context, obstacle string, problem erro
 		}
 	}
 	return withProblem(fmt.Errorf("%w while waiting for %s", err, obstacle), problem)
-}
-
-// stopLingering makes the clients ignore linger.ms until they are empty or ctx ends. p.mu must be
-// held.
-func (p *Producer) stopLingering(ctx context.Context) {
-	for _, c := range p.clients {
-		if c.records > 0 && p.config.Linger > 0 {
-			go func() { _ = c.kafka.Flush(ctx) }()
-		}
-	}
 }

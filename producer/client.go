@@ -30,9 +30,10 @@ type client struct {
 	ledger  *ledger
 	promise func(*kgo.Record, error)
 
-	records int     // passed to kafka and not finished
-	cohort  *cohort // the newest one; nil if it has no records left
-	closed  error   // why the client was closed; nil while it is open
+	records  int             // passed to kafka and not finished
+	cohort   *cohort         // the newest one; nil if it has no records left
+	flushing context.Context // hurry.ctx while a goroutine flushes kafka
+	closed   error           // why the client was closed; nil while it is open
 }
 
 // clientOf returns the client that takes a lane's new records. p.mu must be held.

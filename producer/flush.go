@@ -76,9 +76,8 @@ func (p *Producer) awaitResults(ctx context.Context) error {
 	if r.open == 0 {
 		return nil
 	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	p.stopLingering(ctx)
+	p.suspendLinger()
+	defer p.resumeLinger()
 	f := &flush{last: p.sent.Load(), open: r.open, done: make(chan struct{})}
 	r.flushes = append(r.flushes, f)
 	p.mu.Unlock()

@@ -35,6 +35,7 @@ type Producer struct {
 	lookups map[string]*lookup
 	buffer  buffer
 	results results
+	hurry   hurry
 }
 
 // Option changes how [New] creates a producer.

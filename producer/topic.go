@@ -154,7 +154,7 @@ func checkTopic(ctx context.Context, client *kgo.Client, name string) error {
 }
 
 // describeTimeout limits the wait for a topic's settings, which the producer can do without.
-const describeTimeout = 2 * time.Second
+const describeTimeout = 10 * time.Second
 
 // topicBytesMax returns a topic's max.message.bytes, or fallback if the broker does not tell it.
 func topicBytesMax(ctx context.Context, client *kgo.Client, name string, fallback int) int {

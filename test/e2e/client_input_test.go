@@ -89,6 +89,27 @@ func TestProduceTreatsBatchSizeAsHint(t *testing.T) {
 	}
 }
 
+// Only the broker can reject a record that is too large after compression. No later line is sent.
+func TestProduceStopsAtRejectedRecord(t *testing.T) {
+	t.Parallel()
+	b := sharedBroker(t)
+	topic := freshName()
+	mustRun(t, b, "", "topic", "create", topic, "--config", "max.message.bytes=2048")
+	var incompressible strings.Builder
+	for i := range 2000 {
+		fmt.Fprintf(&incompressible, "%x", i*i*i*7919)
+	}
+	e := runCLI(t, b, strings.NewReader("a\n"+incompressible.String()+"\nb\n"), "produce", topic, "-z", "gzip")
+	for _, want := range []string{"1 of 2 records not acknowledged; first failure at line 2: MESSAGE_TOO_LARGE", "add --from-line 2"} {
+		if e.code != exitFailure || !strings.Contains(e.stderr, want) {
+			t.Errorf("code %d, want %q in\n%s", e.code, want, e.stderr)
+		}
+	}
+	if out := mustRun(t, b, "", "consume", topic, "-e"); out != "a\n" {
+		t.Errorf("unexpected topic contents %.40q", out)
+	}
+}
+
 func TestKafkaFlagsAndClientProperties(t *testing.T) {
 	t.Parallel()
 	b := sharedBroker(t)

@@ -1,0 +1,242 @@
+package producer
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+)
+
+// eager makes a producer send and retry at once.
+const eager = "linger.ms=0;retry.backoff.ms=1;retry.backoff.max.ms=10;"
+
+// sendLater sends a record asynchronously and returns a channel for its error.
+func sendLater(t *testing.T, p *Producer, value string) <-chan error {
+	result := make(chan error, 1)
+	p.SendAsync(t.Context(), Record{Topic: "t", Value: []byte(value)}, func(_ Metadata, err error) { result <- err })
+	return result
+}
+
+// storeOne stores a record, after which franz-go sends several batches at a time.
+func storeOne(t *testing.T, b *scriptedBroker, p *Producer) attempt {
+	t.Helper()
+	result := sendLater(t, p, "stored")
+	a := <-b.attempts
+	a.respond(nil)
+	if err := <-result; err != nil {
+		t.Fatal(err)
+	}
+	return a
+}
+
+func wantOutcome(t *testing.T, err, outcome error, causes ...error) {
+	t.Helper()
+	if _, typed := errors.AsType[*SendError](err); !typed || errors.Is(err, ErrNotStored) == errors.Is(err, ErrInDoubt) {
+		t.Fatalf("error = %v, want a *SendError with one outcome", err)
+	}
+	for _, want := range append(causes, outcome) {
+		if !errors.Is(err, want) {
+			t.Errorf("error = %v, want %q", err, want)
+		}
+	}
+}
+
+// lost stands for a connection that closes instead of a response.
+var lost = new(kerr.Error)
+
+// The outcome depends on all attempts, not only on the last error.
+func TestOutcomeOfAttempts(t *testing.T) {
+	t.Parallel()
+	const plain = "enable.idempotence=false;"
+	for name, c := range map[string]struct {
+		properties string
+		responses  []*kerr.Error
+		want       error
+	}{
+		"rejected":                       {"", []*kerr.Error{kerr.InvalidTimestamp}, ErrNotStored},
+		"rejected without idempotence":   {plain, []*kerr.Error{kerr.MessageTooLarge}, ErrNotStored},
+		"rejected after a rejection":     {"", []*kerr.Error{kerr.NotEnoughReplicas, kerr.MessageTooLarge}, ErrNotStored},
+		"rejected after a lost response": {"", []*kerr.Error{lost, kerr.MessageTooLarge}, ErrInDoubt},
+		"rejected after a timeout":       {"", []*kerr.Error{kerr.RequestTimedOut, kerr.MessageTooLarge}, ErrInDoubt},
+		"rejected after a leader change": {"", []*kerr.Error{kerr.NotLeaderForPartition, kerr.InvalidRecord}, ErrInDoubt},
+		"retries used up by rejections":  {"retries=1", []*kerr.Error{kerr.NotEnoughReplicas, kerr.NotEnoughReplicas}, ErrNotStored},
+		"retries used up after append":   {"retries=1", []*kerr.Error{kerr.NotEnoughReplicasAfterAppend, kerr.NotEnoughReplicas}, ErrInDoubt},
+		"lost without retries":           {"retries=0", []*kerr.Error{lost}, ErrInDoubt},
+		"unknown server error":           {"", []*kerr.Error{kerr.UnknownServerError}, ErrInDoubt},
+		"sequence error":                 {"", []*kerr.Error{kerr.OutOfOrderSequenceNumber}, ErrNotStored},
+		"sequence error for a retry":     {"", []*kerr.Error{lost, kerr.OutOfOrderSequenceNumber}, ErrInDoubt},
+		"unknown producer for a retry":   {"", []*kerr.Error{lost, kerr.UnknownProducerID}, ErrInDoubt},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			b := startScripted(t)
+			p := open(t, b.addr(), eager+c.properties)
+			storeOne(t, b, p)
+			result := sendLater(t, p, "failed")
+			var failed attempt
+			for _, response := range c.responses {
+				if failed = <-b.attempts; response == lost {
+					failed.conn.Close()
+				} else {
+					failed.respond(response)
+				}
+			}
+			select {
+			case err := <-result:
+				wantOutcome(t, err, c.want)
+				if last := c.responses[len(c.responses)-1]; err.(*SendError).Code != last.Code {
+					t.Errorf("error = %#v, want code %d", err, last.Code)
+				}
+			case again := <-b.attempts:
+				t.Fatalf("the batch was sent again, with epoch %d", again.ProducerEpoch)
+			}
+			// The broker must not take the next record for a retry of the failed one.
+			next := storeOne(t, b, p)
+			if next.ProducerID >= 0 && next.ProducerID == failed.ProducerID && next.ProducerEpoch == failed.ProducerEpoch {
+				t.Errorf("the next record has the producer ID and epoch of the failed one, and sequence %d", next.FirstSequence)
+			}
+		})
+	}
+}
+
+// franz-go gives a batch's error to the batches in flight behind it. Only sequence numbers keep the
+// broker from storing those.
+func TestOutcomeBehindRejectedBatch(t *testing.T) {
+	t.Parallel()
+	for given, want := range map[string]error{"enable.idempotence=true": ErrNotStored, "enable.idempotence=false": ErrInDoubt} {
+		b := startScripted(t)
+		p := open(t, b.addr(), eager+given)
+		storeOne(t, b, p)
+		sendLater(t, p, "rejected")
+		rejected := <-b.attempts
+		behind := sendLater(t, p, "behind")
+		<-b.attempts
+		rejected.respond(kerr.InvalidRecord)
+		wantOutcome(t, <-behind, want, kerr.InvalidRecord)
+	}
+}
+
+// Kafka accepts any sequence from a producer that it has forgotten.
+func TestOutcomeBehindRejectedBatchOfIdleProducer(t *testing.T) {
+	for idle, want := range map[time.Duration]bool{time.Second: true, 25 * time.Hour: false} {
+		last, start := uint64(1), time.Unix(0, 0)
+		l := newLedger(func() uint64 { return last }, true)
+		l.noteResponse(partitionID{}, nil, start)
+		last = 3
+		l.beginRequest(0)
+		l.noteResponse(partitionID{}, kerr.InvalidRecord, start.Add(idle))
+		if got := l.notStored(3, kerr.InvalidRecord); got != want {
+			t.Errorf("after %v: notStored = %v, want %v", idle, got, want)
+		}
+		l.noteResponse(partitionID{}, nil, start.Add(idle))
+		if !want && l.notStored(3, kerr.InvalidRecord) {
+			t.Errorf("after %v and the response for the batch behind: notStored = true", idle)
+		}
+	}
+}
+
+func TestRecordBetweenEncodingAndWriteIsInDoubt(t *testing.T) {
+	l := newLedger(func() uint64 { return 1 }, true)
+	if !l.notStored(1, context.Canceled) {
+		t.Error("before encoding: notStored = false")
+	}
+	countingCompressor{ledger: l}.Compress(nil, nil)
+	if l.notStored(1, context.Canceled) {
+		t.Error("after encoding: notStored = true")
+	}
+}
+
+// delivery.timeout.ms interrupts a request, whatever the record's timestamp.
+func TestDeliveryTimeoutEndsRequestInFlight(t *testing.T) {
+	t.Parallel()
+	b := startScripted(t)
+	p := open(t, b.addr(), eager)
+	storeOne(t, b, p)
+	p.config.DeliveryTimeout = 200 * time.Millisecond // far below request.timeout.ms
+	_, err := p.Send(t.Context(), Record{Topic: "t", Timestamp: time.Now().AddDate(1, 0, 0)})
+	if errors.Is(err, ErrNotStored) && len(b.attempts) == 0 { // a stalled machine may not get to send it
+		wantOutcome(t, err, ErrNotStored, ErrTimeout)
+		return
+	}
+	wantOutcome(t, err, ErrInDoubt, ErrTimeout)
+}
+
+func TestOldTimestampDoesNotExpireRecord(t *testing.T) {
+	t.Parallel()
+	b := startScripted(t)
+	p := open(t, b.addr(), eager)
+	p.SendAsync(t.Context(), Record{Topic: "t", Timestamp: time.UnixMilli(1234)}, nil)
+	(<-b.attempts).respond(kerr.NotEnoughReplicas)
+	retry := <-b.attempts
+	retry.respond(nil)
+	if err := p.Flush(t.Context()); err != nil || retry.FirstTimestamp != 1234 {
+		t.Errorf("Flush() = %v, timestamp = %d", err, retry.FirstTimestamp)
+	}
+}
+
+// The first record may go to the dead connection. The second cannot be written anywhere.
+func TestRecordForStoppedBrokerIsNotStored(t *testing.T) {
+	t.Parallel()
+	b := startScripted(t)
+	p := open(t, b.addr(), eager)
+	first := storeOne(t, b, p)
+	b.listener.Close()
+	first.conn.Close()
+	p.config.DeliveryTimeout = 200 * time.Millisecond
+	for {
+		err := <-sendLater(t, p, "x")
+		if errors.Is(err, ErrNotStored) && strings.Contains(err.Error(), "connection refused") {
+			wantOutcome(t, err, ErrNotStored, ErrTimeout)
+			return
+		}
+		if !errors.Is(err, ErrTimeout) || p.sent.Load() > 20 {
+			t.Fatalf("record %d: error = %v", p.sent.Load(), err)
+		}
+	}
+}
+
+func TestCancelledContextFailsOnlyItsOwnSend(t *testing.T) {
+	t.Parallel()
+	b := startScripted(t)
+	p := open(t, b.addr(), eager)
+	ctx, cancel := context.WithCancel(t.Context())
+	cancelled := make(chan error)
+	go func() {
+		_, err := p.Send(ctx, Record{Topic: "t"})
+		cancelled <- err
+	}()
+	first := <-b.attempts
+	other := sendLater(t, p, "other")
+	cancel()
+	wantOutcome(t, <-cancelled, ErrInDoubt, context.Canceled)
+	first.respond(kerr.NotEnoughReplicas)
+	(<-b.attempts).respond(nil)
+	(<-b.attempts).respond(nil)
+	if err := <-other; err != nil {
+		t.Errorf("the other record: %v", err)
+	}
+	_, err := p.Send(ctx, Record{Topic: "t"})
+	wantOutcome(t, err, ErrNotStored, context.Canceled)
+}
+
+func TestInvalidRecordsAreNotStored(t *testing.T) {
+	t.Parallel()
+	p := open(t, startScripted(t).addr(), "")
+	for want, r := range map[string]Record{
+		"no topic":             {},
+		"longer than 249":      {Topic: strings.Repeat("t", 250)},
+		"invalid partition -1": {Topic: "t", Partition: new(int32(-1))},
+		"no partition 1":       {Topic: "t", Partition: new(int32(1))},
+		"invalid timestamp":    {Topic: "t", Timestamp: time.Unix(1<<40, 0)},
+		"max.request.size":     {Topic: "t", Headers: []Header{{"h", make([]byte, 1<<20)}}},
+	} {
+		stored, err := p.Send(t.Context(), r)
+		wantOutcome(t, err, ErrNotStored)
+		if !strings.Contains(err.Error(), want) || stored != (Metadata{r.Topic, -1, -1}) {
+			t.Errorf("Send() = %+v, %v, want %q", stored, err, want)
+		}
+	}
+}

@@ -1,0 +1,116 @@
+package producer
+
+import (
+	"encoding/binary"
+	"io"
+	"net"
+	"sync"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/kafka/wire"
+)
+
+// scriptedBroker has every topic, with one partition, and lets the test answer each batch.
+type scriptedBroker struct {
+	listener net.Listener
+	attempts chan attempt
+}
+
+// attempt is a batch that waits for the test's response.
+type attempt struct {
+	kmsg.RecordBatch
+	conn    net.Conn
+	respond func(*kerr.Error) // nil stores the batch at its first sequence
+}
+
+func startScripted(t *testing.T) *scriptedBroker {
+	t.Helper()
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	b := &scriptedBroker{listener, make(chan attempt, 100)}
+	var running sync.WaitGroup
+	running.Go(func() {
+		for producerID := int64(0); ; producerID++ {
+			conn, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			running.Go(func() { b.serve(conn, producerID) })
+		}
+	})
+	t.Cleanup(func() {
+		listener.Close()
+		running.Wait() // the producer's cleanup has closed the connections
+	})
+	return b
+}
+
+func (b *scriptedBroker) addr() string { return b.listener.Addr().String() }
+
+func (b *scriptedBroker) serve(conn net.Conn, producerID int64) {
+	defer conn.Close()
+	for {
+		var length uint32
+		if binary.Read(conn, binary.BigEndian, &length) != nil {
+			return
+		}
+		frame := make([]byte, length)
+		if _, err := io.ReadFull(conn, frame); err != nil {
+			return
+		}
+		prefix := wire.ParsePrefix([wire.PrefixSize]byte(frame))
+		request := kmsg.RequestForKey(int16(prefix.Key))
+		request.SetVersion(prefix.Version)
+		if _, body, err := prefix.ParseHeader(frame[wire.PrefixSize:]); err != nil || request.ReadFrom(body) != nil {
+			return
+		}
+		response := request.ResponseKind()
+		write := func() {
+			out := response.AppendTo(prefix.BeginResponse(nil))
+			wire.EndResponse(out, 0)
+			_, _ = conn.Write(out)
+		}
+		if produce, ok := request.(*kmsg.ProduceRequest); ok {
+			b.queue(conn, produce.Topics[0], response.(*kmsg.ProduceResponse), write)
+			continue
+		}
+		b.fill(request, response, producerID)
+		write()
+	}
+}
+
+func (b *scriptedBroker) queue(conn net.Conn, topic kmsg.ProduceRequestTopic, response *kmsg.ProduceResponse, write func()) {
+	a := attempt{conn: conn}
+	_ = a.ReadFrom(topic.Partitions[0].Records)
+	a.respond = func(err *kerr.Error) {
+		partition := kmsg.NewProduceResponseTopicPartition()
+		partition.BaseOffset = int64(a.FirstSequence)
+		if err != nil {
+			partition.ErrorCode = err.Code
+		}
+		response.Topics = []kmsg.ProduceResponseTopic{{Topic: topic.Topic, Partitions: []kmsg.ProduceResponseTopicPartition{partition}}}
+		write()
+	}
+	b.attempts <- a
+}
+
+func (b *scriptedBroker) fill(request kmsg.Request, response kmsg.Response, producerID int64) {
+	switch response := response.(type) {
+	case *kmsg.ApiVersionsResponse:
+		for key, version := range map[kmsg.Key]int16{kmsg.Produce: 11, kmsg.Metadata: 9, kmsg.InitProducerID: 4, kmsg.DescribeConfigs: 4, kmsg.ApiVersions: 3} {
+			response.ApiKeys = append(response.ApiKeys, kmsg.ApiVersionsResponseApiKey{ApiKey: key.Int16(), MaxVersion: version})
+		}
+	case *kmsg.InitProducerIDResponse:
+		response.ProducerID, response.ProducerEpoch = producerID, 0
+	case *kmsg.MetadataResponse:
+		response.Brokers = []kmsg.MetadataResponseBroker{{Host: "127.0.0.1", Port: int32(b.listener.Addr().(*net.TCPAddr).Port)}}
+		for _, topic := range request.(*kmsg.MetadataRequest).Topics {
+			response.Topics = append(response.Topics, kmsg.MetadataResponseTopic{Topic: topic.Topic, Partitions: make([]kmsg.MetadataResponseTopicPartition, 1)})
+		}
+	}
+}
