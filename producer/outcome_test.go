@@ -164,6 +164,38 @@ func TestDeliveryTimeoutEndsRequestInFlight(t *testing.T) {
 	wantOutcome(t, err, ErrInDoubt, ErrTimeout)
 }
 
+// franz-go does not look at a record's deadline while it waits for metadata.
+func TestDeliveryTimeoutClosesStuckClient(t *testing.T) {
+	t.Parallel()
+	b := startScripted(t)
+	p := open(t, b.addr(), eager)
+	storeOne(t, b, p)
+	result := sendLater(t, p, "stuck")
+	b.frozen.Store(true)
+	(<-b.attempts).respond(kerr.NotEnoughReplicas)
+	<-b.ignored
+	p.mu.Lock()
+	stuck := p.lanes[regularLane]
+	stuck.cohort.timer.Reset(0)
+	p.mu.Unlock()
+	wantOutcome(t, <-result, ErrNotStored, ErrTimeout, kerr.NotEnoughReplicas)
+	if stuck.closed != ErrTimeout {
+		t.Errorf("the client was closed with %v, want a timeout", stuck.closed)
+	}
+	b.frozen.Store(false)
+	storeOne(t, b, p)
+}
+
+func TestSilentBrokerFailsSendAfterMaxBlock(t *testing.T) {
+	t.Parallel()
+	b := startScripted(t)
+	b.frozen.Store(true)
+	err := <-sendLater(t, open(t, b.addr(), "max.block.ms=50"), "x")
+	if wantOutcome(t, err, ErrNotStored, ErrTimeout); !strings.Contains(err.Error(), "max.block.ms=50 while waiting for the topic's metadata") {
+		t.Errorf("error = %v", err)
+	}
+}
+
 func TestOldTimestampDoesNotExpireRecord(t *testing.T) {
 	t.Parallel()
 	b := startScripted(t)

@@ -5,6 +5,7 @@ import (
 	"io"
 	"net"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -17,6 +18,9 @@ import (
 type scriptedBroker struct {
 	listener net.Listener
 	attempts chan attempt
+	// While frozen is set, requests other than Produce get no response and are sent to ignored.
+	frozen  atomic.Bool
+	ignored chan kmsg.Request
 }
 
 // attempt is a batch that waits for the test's response.
@@ -32,7 +36,7 @@ func startScripted(t *testing.T) *scriptedBroker {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b := &scriptedBroker{listener, make(chan attempt, 100)}
+	b := &scriptedBroker{listener: listener, attempts: make(chan attempt, 100), ignored: make(chan kmsg.Request, 100)}
 	var running sync.WaitGroup
 	running.Go(func() {
 		for producerID := int64(0); ; producerID++ {
@@ -77,6 +81,10 @@ func (b *scriptedBroker) serve(conn net.Conn, producerID int64) {
 		}
 		if produce, ok := request.(*kmsg.ProduceRequest); ok {
 			b.queue(conn, produce.Topics[0], response.(*kmsg.ProduceResponse), write)
+			continue
+		}
+		if b.frozen.Load() {
+			b.ignored <- request
 			continue
 		}
 		b.fill(request, response, producerID)
