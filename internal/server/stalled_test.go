@@ -272,6 +272,7 @@ func TestStalledCallGivesWay(t *testing.T) {
 			other.Conn.SetReadDeadline(began.Add(time.Minute))
 			kafkatest.RoundTrip(other, kafkatest.Metadata(9, slices.Repeat([]string{"t"}, entries)...))
 			c.Receive()
+			synctest.Wait() // the reaper counts and logs after it has ended the request
 			took, limit := time.Since(began), request.Tick+h.Server.Config.AutoCreateTimeout
 			registry := prometheus.NewRegistry()
 			registry.MustRegister(h.Server.Metrics.Preempted)
