@@ -21,8 +21,9 @@ var errTimeout = fmt.Errorf("timed out after %v", waitTimeout)
 // Cluster is a running cluster of one or more nodes, which are numbered by node ID, from 1.
 //
 // Its methods may be called from any goroutine, and wait for at most a minute. A method that fails,
-// for example on an unknown node ID, marks the test as failed with t.Errorf and returns zero values.
-// It panics instead if there is no test to fail: on a cluster from [New], or after the test's end.
+// for example on an unknown node ID, marks the test as failed with t.Errorf and returns zero
+// values. It panics instead if there is no test to fail: on a cluster from [New], or after the
+// test's end.
 type Cluster struct {
 	local *localcluster.Cluster
 	// helper is t.Helper, so that a failure is reported at the line that called the method.

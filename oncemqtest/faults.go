@@ -7,30 +7,31 @@ import (
 )
 
 // Stop shuts a node down as SIGTERM does: the node transfers its leaderships and completes the
-// requests in flight. Connections to it are then refused. Stopping a node that is down does nothing.
+// requests in flight. Connections to it are then refused. Stopping a node that is down does
+// nothing.
 func (c *Cluster) Stop(node int) {
 	c.helper()
 	c.call(fmt.Sprintf("Stop(%d)", node), func(context.Context) error { return c.local.Stop(node) })
 }
 
 // Kill crashes a node as kill -9 does: its connections break, and it sends and writes nothing more.
-// The other nodes elect new leaders, and [Cluster.Restart] recovers its logs. Killing a node that is
-// down does nothing.
+// The other nodes elect new leaders, and [Cluster.Restart] recovers its logs. Killing a node that
+// is down does nothing.
 func (c *Cluster) Kill(node int) {
 	c.helper()
 	c.call(fmt.Sprintf("Kill(%d)", node), func(context.Context) error { return c.local.Kill(node) })
 }
 
-// Restart starts a node again with its address and data, after a [Cluster.Stop] if it is running. It
-// returns when the node serves clients. If the running nodes are no majority, it returns at once,
-// and the node serves when enough others have been restarted.
+// Restart starts a node again with its address and data, after a [Cluster.Stop] if it is running.
+// It returns when the node serves clients. If the running nodes are no majority, it returns at
+// once, and the node serves when enough others have been restarted.
 func (c *Cluster) Restart(node int) {
 	c.helper()
 	c.call(fmt.Sprintf("Restart(%d)", node), func(ctx context.Context) error { return c.local.Restart(ctx, node) })
 }
 
-// Slow delays each fsync of a running node, and with it the node's acknowledgments. A delay of 0 ends
-// that and releases the fsyncs that are waiting, and so do Stop, Kill and Restart.
+// Slow delays each fsync of a running node, and with it the node's acknowledgments. A delay of 0
+// ends that and releases the fsyncs that are waiting, and so do Stop, Kill and Restart.
 //
 // A majority of the replicas is enough to acknowledge a batch. One slow node of three therefore
 // delays producers only if min.insync.replicas is 3.

@@ -24,8 +24,8 @@ type Header struct {
 }
 
 // CreateTopic creates a topic and returns when each of its partitions has a leader. The replication
-// factor is default.replication.factor: 3, or the number of nodes if that is lower. CreateTopic fails
-// if the topic exists.
+// factor is default.replication.factor: 3, or the number of nodes if that is lower. CreateTopic
+// fails if the topic exists.
 func (c *Cluster) CreateTopic(name string, partitions int) {
 	c.helper()
 	c.call(fmt.Sprintf("CreateTopic(%q, %d)", name, partitions), func(ctx context.Context) error {

@@ -71,7 +71,8 @@ type Config struct {
 	OnReady func(ready bool)
 	// OnFatal is called when a write or fsync fails, which leaves the disk state unknown, or with
 	// node.ErrSuperseded. The broker must not be used afterward, so OnFatal should end the process,
-	// or cut the broker off from its disk and network. It may be called more than once and concurrently.
+	// or cut the broker off from its disk and network. It may be called more than once and
+	// concurrently.
 	OnFatal func(error)
 }
 

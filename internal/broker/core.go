@@ -97,8 +97,8 @@ func (c *Core) Serve(ctx context.Context, l net.Listener, stopping func()) error
 	return err
 }
 
-// Abort makes Serve, once its context has ended, neither transfer leaderships nor wait for requests.
-// It may be called at any time, and repeatedly.
+// Abort makes Serve, once its context has ended, neither transfer leaderships nor wait for
+// requests. It may be called at any time, and repeatedly.
 func (c *Core) Abort() {
 	c.abort()
 	c.Server.Abort()

@@ -108,8 +108,9 @@ func startError(node int, p *process) error {
 	return fmt.Errorf("start node %d: %w", node, p.err)
 }
 
-// settled reports whether all live nodes accept writes, know each other and are connected, so that a
-// client gets the same metadata from each. Slow nodes may be behind for any time, and do not count.
+// settled reports whether all live nodes accept writes, know each other and are connected, so that
+// a client gets the same metadata from each. Slow nodes may be behind for any time, and do not
+// count.
 func settled(processes []*process) bool {
 	for _, p := range processes {
 		if !p.alive() || p.disk.slow() {
@@ -172,8 +173,8 @@ func (c *Cluster) Serving(node int) bool {
 // Dir returns the directory that holds the nodes' data directories.
 func (c *Cluster) Dir() string { return c.dir }
 
-// Close kills all nodes, releases the ports and removes a temporary directory. It returns the errors
-// that were passed to Config.OnFailure, and its own. Later calls return the first result.
+// Close kills all nodes, releases the ports and removes a temporary directory. It returns the
+// errors that were passed to Config.OnFailure, and its own. Later calls return the first result.
 func (c *Cluster) Close() error { return c.closeOnce() }
 
 func (c *Cluster) close() error {

@@ -30,12 +30,13 @@ type Config struct {
 	// NoSync skips fsyncs. Data then survives Kill, but not a crash of the machine. Slow still
 	// applies.
 	NoSync bool
-	// Logger receives the logs of all nodes, with the attribute "broker" set to the node ID. If it is
-	// nil, nothing is logged.
+	// Logger receives the logs of all nodes, with the attribute "broker" set to the node ID. If it
+	// is nil, nothing is logged.
 	Logger *slog.Logger
-	// OnFailure, if set, is called when a node fails on its own, for example after a write error. The
-	// node is killed, and Close returns the error too. It wraps ErrNodeFailed. OnFailure must not block
-	// or call the Cluster. It may be called concurrently, but not after Close has returned.
+	// OnFailure, if set, is called when a node fails on its own, for example after a write error.
+	// The node is killed, and Close returns the error too. It wraps ErrNodeFailed. OnFailure must
+	// not block or call the Cluster. It may be called concurrently, but not after Close has
+	// returned.
 	OnFailure func(error)
 
 	fs vfs.FS // nil: the operating system's

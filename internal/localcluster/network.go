@@ -79,8 +79,8 @@ type listener struct {
 
 func (l listener) Accept() (net.Conn, error) { return l.network.track(l.Listener.Accept()) }
 
-// conn embeds the TCP connection to keep its writev and the server's check for a hang-up. The server
-// does not use sendfile on it, and copies the batches instead.
+// conn embeds the TCP connection to keep its writev and the server's check for a hang-up. The
+// server does not use sendfile on it, and copies the batches instead.
 type conn struct {
 	*net.TCPConn
 	network *network

@@ -10,9 +10,9 @@ import (
 
 var loopback = [4]byte{127, 0, 0, 1}
 
-// port is a loopback port that is reserved by a socket that is bound but does not listen. The kernel
-// assigns the port to no other socket, a listener that asks for it can still bind it, and without
-// that listener connections are refused.
+// port is a loopback port that is reserved by a socket that is bound but does not listen. The
+// kernel assigns the port to no other socket, a listener that asks for it can still bind it, and
+// without that listener connections are refused.
 //
 // Accepting and closing them would not do: franz-go looks for a new leader only if the dial fails.
 type port struct {

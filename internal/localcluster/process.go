@@ -100,9 +100,9 @@ func (p *process) serving() *broker.Broker {
 // errNotServing is returned by use.
 var errNotServing = errors.New("node is not serving")
 
-// use calls f with the node, which stays open until f returns, and with a context that ends when the
-// process stops. It returns errNotServing if the process does not serve, or in place of an error that
-// the stop may have caused.
+// use calls f with the node, which stays open until f returns, and with a context that ends when
+// the process stops. It returns errNotServing if the process does not serve, or in place of an
+// error that the stop may have caused.
 func (p *process) use(ctx context.Context, f func(context.Context, *node.Node) error) error {
 	if !p.inUse.TryRLock() {
 		return errNotServing
@@ -122,7 +122,8 @@ func (p *process) use(ctx context.Context, f func(context.Context, *node.Node) e
 	return err
 }
 
-// mutedAfterKill drops the log of a killed broker, which reports only the errors that the kill causes.
+// mutedAfterKill drops the log of a killed broker, which reports only the errors that the kill
+// causes.
 type mutedAfterKill struct {
 	slog.Handler
 	killed *atomic.Bool

@@ -34,9 +34,9 @@ func (c *Cluster) CreateTopic(ctx context.Context, name string, partitions int) 
 	return err
 }
 
-// Leader returns the node that leads a partition. It waits until all running nodes agree on a leader
-// that is running. It fails if the partition does not exist, or if no majority of the nodes or of the
-// partition's replicas is running.
+// Leader returns the node that leads a partition. It waits until all running nodes agree on a
+// leader that is running. It fails if the partition does not exist, or if no majority of the nodes
+// or of the partition's replicas is running.
 func (c *Cluster) Leader(ctx context.Context, topic string, index int32) (int, error) {
 	t, err := c.topic(ctx, topic)
 	if err != nil {
@@ -63,8 +63,8 @@ func (c *Cluster) topic(ctx context.Context, name string) (topic *metadata.Topic
 	return topic, err
 }
 
-// atAnyNode calls f on one node after another, until the result is not errNotServing. Slow nodes come
-// last.
+// atAnyNode calls f on one node after another, until the result is not errNotServing. Slow nodes
+// come last.
 func (c *Cluster) atAnyNode(ctx context.Context, operation string, f func(context.Context, *node.Node) error) error {
 	return c.await(ctx, operation, func(processes []*process) (bool, error) {
 		if !hasMajority(processes) {
@@ -84,8 +84,8 @@ func (c *Cluster) atAnyNode(ctx context.Context, operation string, f func(contex
 	})
 }
 
-// atLeader calls f with the replica of a partition's leader, once all serving nodes name that leader
-// and a majority has confirmed it. It repeats that while f returns errNotServing.
+// atLeader calls f with the replica of a partition's leader, once all serving nodes name that
+// leader and a majority has confirmed it. It repeats that while f returns errNotServing.
 func (c *Cluster) atLeader(ctx context.Context, t *metadata.Topic, index int32, f func(*partition.Replica) error) (int, error) {
 	var leader int32
 	err := c.await(ctx, fmt.Sprint("wait for the leader of partition ", index), func(processes []*process) (bool, error) {
@@ -119,7 +119,8 @@ func (c *Cluster) atLeader(ctx context.Context, t *metadata.Topic, index int32, 
 	return int(leader), nil
 }
 
-// agreedLeader returns the node that all serving nodes name as a partition's leader, or less than 1.
+// agreedLeader returns the node that all serving nodes name as a partition's leader, or less than
+// 1.
 func agreedLeader(processes []*process, t *metadata.Topic, index int32) (leader int32) {
 	for _, p := range processes {
 		if b := p.serving(); b != nil {

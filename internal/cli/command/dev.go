@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"os/signal"
 	"strings"
 	"syscall"
@@ -70,7 +69,9 @@ func devCommand() *cobra.Command {
 
 // dev runs a cluster until a signal arrives, a node fails or stdout is closed.
 func dev(cmd *cobra.Command, cfg localcluster.Config) error {
-	ctx, stop := devSignals(cmd.Context())
+	// A read from the terminal then fails in a background job, instead of suspending the brokers.
+	signal.Ignore(syscall.SIGTTIN)
+	ctx, stop := surviveSignals(cmd.Context())
 	defer stop()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -102,18 +103,6 @@ func dev(cmd *cobra.Command, cfg localcluster.Config) error {
 		cancel()
 	}
 	return errors.Join(err, cluster.Close())
-}
-
-// devSignals returns a context that ends with SIGINT, SIGTERM or SIGHUP. Until stop is called, no
-// repeat of them and no closed stdout kills the process, which would leave the data behind.
-func devSignals(parent context.Context) (ctx context.Context, stop context.CancelFunc) {
-	// A read from the terminal then fails in a background job, instead of suspending the brokers.
-	signal.Ignore(syscall.SIGPIPE, syscall.SIGTTIN)
-	signals := []os.Signal{os.Interrupt, syscall.SIGTERM}
-	if !signal.Ignored(syscall.SIGHUP) { // as under nohup
-		signals = append(signals, syscall.SIGHUP)
-	}
-	return signal.NotifyContext(parent, signals...)
 }
 
 func devBanner(addresses []string, dir string) string {

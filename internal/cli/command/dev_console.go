@@ -46,8 +46,8 @@ type devConsole struct {
 	out, errOut io.Writer
 }
 
-// run executes the lines of in until it ends or ctx does. It reports invalid commands on errOut, and
-// returns only an error from out.
+// run executes the lines of in until it ends or ctx does. It reports invalid commands on errOut,
+// and returns only an error from out.
 func (c devConsole) run(ctx context.Context, in io.Reader) error {
 	lines := bufio.NewReaderSize(in, devLineBytesMax+1)
 	for {
@@ -72,8 +72,8 @@ func (c devConsole) run(ctx context.Context, in io.Reader) error {
 	}
 }
 
-// readConsoleLine returns the next line, or skips it and returns errLineTooLong. In a background job
-// it waits until the job is in the foreground.
+// readConsoleLine returns the next line, or skips it and returns errLineTooLong. In a background
+// job it waits until the job is in the foreground.
 func readConsoleLine(ctx context.Context, lines *bufio.Reader) (string, error) {
 	for tooLong := false; ; {
 		line, err := lines.ReadSlice('\n')
