@@ -1,0 +1,101 @@
+package module
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	// These imports make the test cache depend on the packages that the other module uses.
+	_ "github.com/oncemq/oncemq/oncemqtest"
+	_ "github.com/oncemq/oncemq/producer"
+)
+
+const (
+	modulePath = "github.com/oncemq/oncemq"
+	root       = "../.."
+)
+
+func readFile(t *testing.T, path ...string) string {
+	t.Helper()
+	content, err := os.ReadFile(filepath.Join(path...))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(content)
+}
+
+func writeFile(t *testing.T, content string, path ...string) {
+	t.Helper()
+	if err := os.WriteFile(filepath.Join(path...), []byte(content), 0o644); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// newShop returns the directory of a module that holds testdata/shop and requires this module. It
+// gets this module's other requirements too, because `go mod tidy` would need the network.
+func newShop(t *testing.T) string {
+	t.Helper()
+	dir := t.TempDir()
+	if err := os.CopyFS(dir, os.DirFS(filepath.Join("testdata", "shop"))); err != nil {
+		t.Fatal(err)
+	}
+	source, err := filepath.Abs(root)
+	if err != nil {
+		t.Fatal(err)
+	}
+	goMod := strings.Replace(readFile(t, root, "go.mod"), "module "+modulePath, "module example.com/shop", 1)
+	writeFile(t, fmt.Sprintf("%s\nrequire %s v0.0.0\n\nreplace %[2]s => %q\n", goMod, modulePath, source), dir, "go.mod")
+	writeFile(t, readFile(t, root, "go.sum"), dir, "go.sum")
+	return dir
+}
+
+// runGo runs the go command in dir, without the network, and returns its standard output.
+func runGo(t *testing.T, dir string, args ...string) string {
+	t.Helper()
+	cmd := exec.CommandContext(t.Context(), "go", args...)
+	var stderr bytes.Buffer
+	cmd.Dir, cmd.Stderr = dir, &stderr
+	cmd.Env = append(cmd.Environ(), "GOPROXY=off", "GOWORK=off")
+	stdout, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("go %s: %v\n%s%s", strings.Join(args, " "), err, stdout, &stderr)
+	}
+	return string(stdout)
+}
+
+var testFunc = regexp.MustCompile(`(?m)^func (Test\w*)\(`)
+
+func TestAnotherModuleUsesBothPackages(t *testing.T) {
+	t.Parallel()
+	dir := newShop(t)
+	tests := readFile(t, dir, "shop_test.go")
+	output := runGo(t, dir, "test", "-count=1", "-v", "-vet=off", "-timeout=5m", ".")
+	for _, match := range testFunc.FindAllStringSubmatch(tests, -1) {
+		if !strings.Contains(output, "--- PASS: "+match[1]+" ") {
+			t.Errorf("%s did not pass:\n%s", match[1], output)
+		}
+	}
+}
+
+func TestProducerLinksNothingOfTheBroker(t *testing.T) {
+	t.Parallel()
+	linked := strings.Fields(runGo(t, newShop(t), "list", "-deps", "-f", "{{if not .Standard}}{{.ImportPath}}{{end}}", "."))
+	if !slices.Contains(linked, modulePath+"/producer") {
+		t.Fatalf("packages = %q, want the producer among them", linked)
+	}
+	allowed := []string{
+		"example.com/shop", modulePath + "/producer", modulePath + "/internal/base/", modulePath + "/internal/kafka/",
+		"github.com/twmb/franz-go/", "github.com/klauspost/compress", "github.com/pierrec/lz4/",
+	}
+	for _, path := range linked {
+		if !slices.ContainsFunc(allowed, func(prefix string) bool { return strings.HasPrefix(path, prefix) }) {
+			t.Errorf("a program that imports only the producer links %s", path)
+		}
+	}
+}
