@@ -4,6 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
+	"os"
+	"strconv"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -60,7 +63,7 @@ func codeError(code int16, message *string) error {
 }
 
 // retry repeats attempt until it succeeds or returns a finalError, for at most limit. It then
-// returns the last error that the limit did not cause.
+// returns the last error other than a timeout, which says least about the cause.
 func retry(ctx context.Context, limit time.Duration, attempt func(context.Context) error) error {
 	limited, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -70,7 +73,7 @@ func retry(ctx context.Context, limit time.Duration, attempt func(context.Contex
 		if _, final := errors.AsType[finalError](err); err == nil || final {
 			return err
 		}
-		if limited.Err() == nil {
+		if limited.Err() == nil && !errors.Is(err, os.ErrDeadlineExceeded) {
 			last = err
 		}
 		sleep(limited, retryInterval)
@@ -119,19 +122,22 @@ func (c *cluster) controller(ctx context.Context) (*kgo.Broker, error) {
 	return c.client.Broker(int(id)), nil
 }
 
-// countBrokers returns the number of brokers in the metadata.
-func (c *cluster) countBrokers(ctx context.Context) (n int, err error) {
+// brokers returns the HOST:PORT of each broker in the metadata.
+func (c *cluster) brokers(ctx context.Context) (addrs []string, err error) {
 	err = retry(ctx, c.timeout, func(ctx context.Context) error {
 		resp, err := c.metadata(ctx)
-		if err == nil {
-			n = len(resp.Brokers)
+		if err != nil {
+			return err
 		}
-		return err
+		for _, b := range resp.Brokers {
+			addrs = append(addrs, net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port))))
+		}
+		return nil
 	})
 	if err != nil {
-		return 0, fmt.Errorf("get metadata: %w", err)
+		return nil, fmt.Errorf("get metadata: %w", err)
 	}
-	return n, nil
+	return addrs, nil
 }
 
 // checkIdempotence requests a producer ID.

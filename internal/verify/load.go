@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"net"
 	"sync"
 	"time"
 
@@ -105,7 +106,8 @@ func (r *run) watchResponse(conn uint64, frame []byte) (drop bool) {
 // clientOptions returns the options of a producer that connects directly.
 func (r *run) clientOptions() ClientOptions {
 	return ClientOptions{
-		Brokers: r.Brokers, ID: clientID, BatchBytes: 16 << 10, Buffered: bufferedRecords,
+		Brokers: r.Brokers, ID: clientID, Dial: (&net.Dialer{Timeout: responseTimeout}).DialContext,
+		BatchBytes: 16 << 10, Buffered: bufferedRecords,
 		RequestTimeout: time.Second, TimeoutOverhead: time.Second, Backoff: 25 * time.Millisecond, MaxBackoff: 500 * time.Millisecond,
 	}
 }

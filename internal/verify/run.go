@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -103,13 +104,15 @@ func Run(ctx, stop context.Context, o Options, progress *Progress) (report *Repo
 	return report, errors.Join(err, deleteErr)
 }
 
-// checkCluster checks that the cluster can take the run, and completes r.Topic.
+// checkCluster checks that the cluster can take the run, and completes the options.
 func (r *run) checkCluster(ctx context.Context) error {
-	brokers, err := r.cluster.countBrokers(ctx)
+	brokers, err := r.cluster.brokers(ctx)
 	if err != nil {
 		return err
 	}
-	if r.Topic, err = r.Topic.withDefaults(brokers); err != nil {
+	// A producer that starts later must not depend on a bootstrap broker that has failed since.
+	r.Brokers = slices.Concat(r.Brokers, brokers)
+	if r.Topic, err = r.Topic.withDefaults(len(brokers)); err != nil {
 		return err
 	}
 	return r.cluster.checkIdempotence(ctx)

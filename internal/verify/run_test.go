@@ -70,10 +70,10 @@ func TestCorrectClusterPasses(t *testing.T) {
 	}
 }
 
-func TestKilledAndRestartedNodePasses(t *testing.T) {
+func TestKilledNodesAreNoViolation(t *testing.T) {
 	t.Parallel()
 	cluster := oncemqtest.Start(t, oncemqtest.Nodes(3))
-	o := shortRun(t, cluster.Addrs()...)
+	o := shortRun(t, cluster.Addrs()[0])
 	o.Topic.Partitions, o.Duration, o.Chaos = 3, 5*time.Minute, true
 	stop, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -100,6 +100,7 @@ func TestKilledAndRestartedNodePasses(t *testing.T) {
 	awaitAcknowledgments()
 	cluster.Restart(leader)
 	awaitAcknowledgments()
+	cluster.Kill(1) // the bootstrap broker, for good
 	cancel()
 	if err := <-result; err != nil {
 		t.Fatal(err)
