@@ -186,7 +186,8 @@ func (c *Client) ReceiveFrame() ([]byte, error) {
 
 // AwaitClose waits for the broker to close the connection. It fails on timeout or if data arrives.
 func (c *Client) AwaitClose() error {
-	if err := c.conn.SetReadDeadline(time.Now().Add(c.opt.Timeout)); err != nil {
+	// A net.Pipe takes no deadline once its other end is closed.
+	if err := c.conn.SetReadDeadline(time.Now().Add(c.opt.Timeout)); err != nil && !errors.Is(err, io.ErrClosedPipe) {
 		return fmt.Errorf("set read deadline: %w", err)
 	}
 	b, err := c.reader.ReadByte()
