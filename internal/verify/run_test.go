@@ -35,12 +35,15 @@ func mustRun(t *testing.T, o Options) *Report {
 	if err != nil {
 		t.Fatal(err)
 	}
+	if report.TopicDeleted == o.KeepTopic {
+		t.Errorf("TopicDeleted = KeepTopic = %v", o.KeepTopic)
+	}
 	return report
 }
 
 func mustPass(t *testing.T, r *Report) {
 	t.Helper()
-	if len(r.Violations)+len(r.Evidence)+len(r.Inconclusive) > 0 || r.Acknowledged == 0 || r.Read < r.Acknowledged || !r.TopicDeleted {
+	if len(r.Violations)+len(r.Evidence)+len(r.Inconclusive) > 0 || r.Acknowledged == 0 || r.Read < r.Acknowledged {
 		t.Errorf("report = %+v, want a pass", r)
 	}
 }
@@ -75,6 +78,7 @@ func TestKilledNodesAreNoViolation(t *testing.T) {
 	cluster := oncemqtest.Start(t, oncemqtest.Nodes(3))
 	o := shortRun(t, cluster.Addrs()[0])
 	o.Topic.Partitions, o.Duration, o.Chaos = 3, 5*time.Minute, true
+	o.KeepTopic = true // a deletion would wait for the lease of the killed node
 	stop, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	var progress Progress
