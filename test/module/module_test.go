@@ -69,12 +69,32 @@ func runGo(t *testing.T, dir string, args ...string) string {
 	return string(stdout)
 }
 
-var testFunc = regexp.MustCompile(`(?m)^func (Test\w*)\(`)
+// readmeHeader is what a reader adds to the README's test to make it a file.
+const readmeHeader = `package shop
 
-func TestAnotherModuleUsesBothPackages(t *testing.T) {
+import (
+	"testing"
+
+	"github.com/oncemq/oncemq/oncemqtest"
+	"github.com/oncemq/oncemq/producer"
+)
+
+`
+
+var (
+	goBlock  = regexp.MustCompile("(?s)```go\n(.*?)```")
+	testFunc = regexp.MustCompile(`(?m)^func (Test\w*)\(`)
+)
+
+func TestREADMEAndUserCodeRunInAnotherModule(t *testing.T) {
 	t.Parallel()
 	dir := newShop(t)
-	tests := readFile(t, dir, "shop_test.go")
+	block := goBlock.FindStringSubmatch(readFile(t, root, "README.md"))
+	if block == nil || !testFunc.MatchString(block[1]) {
+		t.Fatalf("first Go block of README.md = %q, want a test", block)
+	}
+	writeFile(t, readmeHeader+block[1], dir, "readme_test.go")
+	tests := block[1] + readFile(t, dir, "shop_test.go")
 	output := runGo(t, dir, "test", "-count=1", "-v", "-vet=off", "-timeout=5m", ".")
 	for _, match := range testFunc.FindAllStringSubmatch(tests, -1) {
 		if !strings.Contains(output, "--- PASS: "+match[1]+" ") {
