@@ -33,7 +33,8 @@ type client struct {
 	records  int             // passed to kafka and not finished
 	cohort   *cohort         // the newest one; nil if it has no records left
 	flushing context.Context // hurry.ctx while a goroutine flushes kafka
-	closed   error           // why the client was closed; nil while it is open
+	expiry   expiry
+	closed   error // why the client was closed; nil while it is open
 }
 
 // clientOf returns the client that takes a lane's new records. p.mu must be held.
@@ -64,6 +65,7 @@ func (p *Producer) clientOf(l lane) (*client, error) {
 func (p *Producer) clientOptions() []kgo.Opt {
 	c := p.config
 	options := []kgo.Opt{
+		kgo.AlwaysRetryEOF(), // a broker that stops during the handshake is not misconfigured
 		kgo.BrokerMaxWriteBytes(int32(c.RequestBytes)),
 		kgo.ClientID(c.ClientID),
 		kgo.ConnIdleTimeout(c.ConnectionIdle),

@@ -28,11 +28,12 @@ type conn struct {
 	config     *producerconfig.Config
 	onResponse func(*kerr.Error) // may be nil
 
-	mu       sync.Mutex
-	room     sync.Cond     // signals a change of inFlight
-	inFlight []wire.Prefix // produce requests, oldest first
-	received []byte        // the part of the oldest one's response that has been read
-	broken   error
+	mu        sync.Mutex
+	room      sync.Cond     // signals a change of inFlight
+	inFlight  []wire.Prefix // produce requests, oldest first
+	received  []byte        // the part of the oldest one's response that has been read
+	responded bool          // a produce response has been read
+	broken    error
 }
 
 func newConn(c net.Conn, l *ledger, config *producerconfig.Config, onResponse func(*kerr.Error)) *conn {
@@ -132,6 +133,7 @@ func (c *conn) receive(data []byte) error {
 		}
 		c.ledger.endRequest()
 		c.inFlight, c.received = c.inFlight[1:], append(c.received[:0], c.received[end:]...)
+		c.responded = true
 		c.room.Signal()
 	}
 	return nil
@@ -178,6 +180,9 @@ func (c *conn) fail(err error) {
 			problem = nil
 		}
 		c.ledger.loseRequests(len(c.inFlight), problem)
+	}
+	if c.responded { // the response may still be in franz-go's read buffer
+		c.ledger.noteIgnored()
 	}
 	c.broken, c.inFlight, c.received = err, nil, nil
 	c.room.Broadcast()

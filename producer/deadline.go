@@ -23,6 +23,13 @@ type cohort struct {
 	timer   *time.Timer
 }
 
+// expiry is the error with which franz-go last failed an expired record. It gives the same error,
+// which may be that of a metadata request, to the records behind that one.
+type expiry struct {
+	err  error
+	last uint64 // Producer.sent at that time
+}
+
 // joinCohort returns the cohort for a record that enters c now. p.mu must be held.
 func (p *Producer) joinCohort(c *client, now time.Time) *cohort {
 	if c.cohort == nil || now.After(c.cohort.until) {
@@ -53,7 +60,7 @@ func (p *Producer) expire(c *client, h *cohort, cancel context.CancelFunc) {
 	if h.records == 0 {
 		return
 	}
-	c.ledger.abandonRequests()
+	c.ledger.noteIgnored() // cancel may interrupt a request
 	cancel()
 	h.timer = time.AfterFunc(expiryGrace, func() {
 		p.mu.Lock()

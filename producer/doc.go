@@ -17,7 +17,8 @@
 // # Order
 //
 // With idempotence, records of one partition are stored in the order in which they were sent. When
-// a record in the buffer fails, the records behind it in that partition fail with it.
+// a record in the buffer fails, the records behind it in that partition fail with it. A record
+// that failed in doubt may be stored after later ones.
 //
 // # Properties
 //

@@ -49,10 +49,12 @@ type ledger struct {
 	inFlight  int    // requests
 	doubtful  uint64 // lastSent when an attempt last ended with an unknown outcome
 	stored    uint64 // lastSent when a batch was last stored
+	ignored   uint64 // lastSent when franz-go may last have dropped a response
 	storedAt  map[partitionID]time.Time
-	// unfenced holds the partitions where a batch was rejected and sequence numbers may not stop the
-	// ones behind it: without idempotence, or if Kafka has forgotten the producer.
-	unfenced map[partitionID]bool
+	// unfenced means that a batch was rejected and sequence numbers may not stop the ones behind it:
+	// without idempotence, or if Kafka has forgotten the producer. franz-go sends such batches until it
+	// acts on the response, which is certain only once the client is empty.
+	unfenced bool
 	problem  error // the last failure since a batch was stored
 }
 
@@ -64,7 +66,7 @@ type partitionID struct {
 }
 
 func newLedger(lastSent func() uint64, idempotent bool) *ledger {
-	return &ledger{lastSent: lastSent, idempotent: idempotent, storedAt: make(map[partitionID]time.Time), unfenced: make(map[partitionID]bool)}
+	return &ledger{lastSent: lastSent, idempotent: idempotent, storedAt: make(map[partitionID]time.Time)}
 }
 
 // notStored reports whether the record with the given number, which franz-go has failed with err,
@@ -76,7 +78,7 @@ func (l *ledger) notStored(number uint64, err error) bool {
 		return false
 	}
 	// The record was in the rejected batch, or behind it and so out of sequence.
-	if isOneOf(err, batchErrors) && len(l.unfenced) == 0 {
+	if isOneOf(err, batchErrors) && !l.unfenced && number > l.ignored {
 		return true
 	}
 	// Every attempt since the record entered the buffer, if there was any, has been rejected.
@@ -109,13 +111,18 @@ func (l *ledger) loseRequests(n int, problem error) {
 	}
 }
 
-// abandonRequests notes that franz-go may ignore the responses to the requests in flight.
-func (l *ledger) abandonRequests() {
+// noteIgnored notes that franz-go may retry batches without looking at their responses.
+func (l *ledger) noteIgnored() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.inFlight > 0 || l.unwritten > 0 {
-		l.doubtful = l.lastSent()
-	}
+	l.ignored = l.lastSent()
+}
+
+// noteEmpty notes that all records of the client have their result.
+func (l *ledger) noteEmpty() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.unfenced = false
 }
 
 // noteResponse records the broker's response for one batch. err is nil if it was stored.
@@ -124,10 +131,6 @@ func (l *ledger) noteResponse(partition partitionID, err *kerr.Error, now time.T
 	defer l.mu.Unlock()
 	if err == nil {
 		l.stored, l.storedAt[partition], l.problem = l.lastSent(), now, nil
-		if l.unfenced[partition] { // franz-go ignores this response if the batch was behind the rejected one
-			l.doubtful = l.stored
-			delete(l.unfenced, partition)
-		}
 		return
 	}
 	l.problem = err
@@ -136,7 +139,7 @@ func (l *ledger) noteResponse(partition partitionID, err *kerr.Error, now time.T
 	}
 	// franz-go sends one batch at a time until the partition has stored one.
 	if at, pipelined := l.storedAt[partition]; pipelined && (!l.idempotent || now.Sub(at) > producerStateAge) {
-		l.unfenced[partition] = true
+		l.unfenced = true
 	}
 }
 

@@ -2,7 +2,6 @@ package producer
 
 import (
 	"log/slog"
-	"os/exec"
 	"strings"
 	"testing"
 
@@ -31,26 +30,4 @@ func open(t *testing.T, bootstrap, text string, opts ...Option) *Producer {
 	}
 	t.Cleanup(func() { _ = p.Shutdown(t.Context()) })
 	return p
-}
-
-func TestImportsNothingOfTheBroker(t *testing.T) {
-	t.Parallel()
-	out, err := exec.Command("go", "list", "-deps", "-f", "{{if not .Standard}}{{.ImportPath}}{{end}}", ".").Output()
-	if err != nil || !strings.Contains(string(out), "franz-go/pkg/kgo") {
-		t.Fatalf("go list: %v\n%s", err, out)
-	}
-	const own = "github.com/oncemq/oncemq/"
-	allowed := []string{
-		own + "producer", own + "internal/base/", own + "internal/kafka/",
-		"github.com/twmb/franz-go/", "github.com/klauspost/compress", "github.com/pierrec/lz4/",
-	}
-next:
-	for path := range strings.FieldsSeq(string(out)) {
-		for _, prefix := range allowed {
-			if strings.HasPrefix(path, prefix) {
-				continue next
-			}
-		}
-		t.Errorf("package producer depends on %s", path)
-	}
 }

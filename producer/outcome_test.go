@@ -132,9 +132,20 @@ func TestOutcomeBehindRejectedBatchOfIdleProducer(t *testing.T) {
 			t.Errorf("after %v: notStored = %v, want %v", idle, got, want)
 		}
 		l.noteResponse(partitionID{}, nil, start.Add(idle))
-		if !want && l.notStored(3, kerr.InvalidRecord) {
+		if last++; !want && l.notStored(4, kerr.InvalidRecord) {
 			t.Errorf("after %v and the response for the batch behind: notStored = true", idle)
 		}
+	}
+}
+
+// A retry can be rejected although the first attempt was stored, if franz-go dropped that response.
+func TestRejectionAfterIgnoredResponseIsInDoubt(t *testing.T) {
+	l := newLedger(func() uint64 { return 1 }, true)
+	l.noteResponse(partitionID{}, nil, time.Time{})
+	l.noteIgnored()
+	l.noteResponse(partitionID{}, kerr.MessageTooLarge, time.Time{})
+	if l.notStored(1, kerr.MessageTooLarge) {
+		t.Error("notStored = true")
 	}
 }
 

@@ -19,7 +19,7 @@ import (
 // Producer sends records to one cluster. It is safe for concurrent use, and a program usually needs
 // only one. It must be closed.
 type Producer struct {
-	options options
+	options producerconfig.Options
 	config  *producerconfig.Config
 	backoff func(failures int) time.Duration
 
@@ -39,14 +39,12 @@ type Producer struct {
 }
 
 // Option changes how [New] creates a producer.
-type Option func(*options)
-
-type options = producerconfig.Options
+type Option producerconfig.Option
 
 // WithLogger sets the logger for warnings about the properties, such as idempotence being turned
 // off. The default is [slog.Default].
 func WithLogger(logger *slog.Logger) Option {
-	return func(o *options) { o.Logger = logger }
+	return Option(producerconfig.NewOption(func(o *producerconfig.Options) { o.Logger = logger }))
 }
 
 // producers numbers the default client IDs, as the Java client does.
@@ -54,10 +52,11 @@ var producers atomic.Int64
 
 // New returns a producer for Kafka's producer properties, which the package comment lists. It does
 // not connect to a broker until the first send. Invalid properties give a [*ConfigError].
-func New(properties map[string]string, opts ...Option) (*Producer, error) {
-	p := &Producer{options: options{Random: rand.Float64}, topics: make(map[string]*topic), lookups: make(map[string]*lookup)}
-	for _, apply := range opts {
-		apply(&p.options)
+func New(properties map[string]string, options ...Option) (*Producer, error) {
+	p := &Producer{topics: make(map[string]*topic), lookups: make(map[string]*lookup)}
+	p.options.Random = rand.Float64
+	for _, option := range options {
+		producerconfig.Option(option).Apply(&p.options)
 	}
 	if p.config = p.options.Config; p.config == nil {
 		var err error

@@ -73,8 +73,11 @@ func (p *Producer) finish(r *kgo.Record, err error) {
 	s.topic.batchBytes -= s.batchBytes
 	p.buffer.bytes -= s.bytes
 	p.buffer.wake()
-	if s.client.records--; s.client.records == 0 && p.lanes[s.client.lane] != s.client {
-		p.closeClient(s.client, ErrClosed)
+	if s.client.records--; s.client.records == 0 {
+		s.client.ledger.noteEmpty()
+		if p.lanes[s.client.lane] != s.client {
+			p.closeClient(s.client, ErrClosed)
+		}
 	}
 	switch {
 	case s.done != nil:
@@ -114,7 +117,10 @@ func (p *Producer) explain(s *send, err error) error {
 		return err
 	case closed && s.client.closed == ErrClosed:
 		return withProblem(ErrClosed, s.client.ledger.lastProblem())
-	case closed, s.cohort.Err() != nil, errors.Is(err, context.Canceled):
+	case s.cohort.Err() != nil:
+		s.client.expiry = expiry{err, p.sent.Load()}
+		return p.deliveryTimeout(s)
+	case closed, errors.Is(err, context.Canceled), s.number <= s.client.expiry.last && errors.Is(err, s.client.expiry.err):
 		return p.deliveryTimeout(s)
 	case errors.Is(err, kgo.ErrRecordRetries):
 		return withProblem(fmt.Errorf("no acknowledgment after retries=%d", p.config.Retries), s.client.ledger.lastProblem())

@@ -52,7 +52,7 @@ func Produce(stop, abort context.Context, env Env, o ProduceOptions) error {
 	}
 	p := &produceRun{o: o, abort: abort, reporter: n, now: env.Now, inBytes: env.InBytes}
 	p.rejections = &rejectionReporter{reporter: n, retries: o.Properties.Retries > 0}
-	options, err := p.prepare(stop, env.Random)
+	option, err := p.prepare(stop, env.Random)
 	if err != nil {
 		return err
 	}
@@ -64,7 +64,7 @@ func Produce(stop, abort context.Context, env Env, o ProduceOptions) error {
 	if env.InTerminal {
 		n.printf("type one record per line; press Ctrl-D to finish")
 	}
-	if p.producer, err = producer.New(nil, options); err != nil {
+	if p.producer, err = producer.New(nil, option); err != nil {
 		return err
 	}
 	p.started = env.Now()
@@ -76,27 +76,27 @@ func Produce(stop, abort context.Context, env Env, o ProduceOptions) error {
 }
 
 // prepare checks the cluster and the topic, and returns the option that configures the producer.
-func (p *produceRun) prepare(ctx context.Context, random func() float64) (producer.Option, error) {
+func (p *produceRun) prepare(ctx context.Context, random func() float64) (option producer.Option, err error) {
 	config := *p.o.Properties
 	c, err := connectToNodes(ctx, p.o.Brokers, p.reporter,
 		kgo.ClientID(config.ClientID), kgo.DialTimeout(config.ConnectionSetup), kgo.DisableClientMetrics())
 	if err != nil {
-		return nil, err
+		return option, err
 	}
 	defer c.close()
 	topicBytes, err := p.loadTopic(ctx, c)
 	if err != nil {
-		return nil, err
+		return option, err
 	}
 	config.Brokers = c.brokers
 	if !config.Given("batch.size") {
 		config.BatchBytes = topicBytes
 	}
-	return func(o *producerconfig.Options) {
+	return producer.Option(producerconfig.NewOption(func(o *producerconfig.Options) {
 		o.Config, o.Topics, o.Random = &config, map[string]int{p.o.Topic: topicBytes}, random
 		o.Client = []kgo.Opt{kgo.WithHooks(c.reach), kgo.MetadataMinAge(min(config.MetadataAge, metadataMinAge))}
 		o.StopAtFailure, o.OnResponse = true, p.rejections.note
-	}, nil
+	})), nil
 }
 
 // produceRun is the state of one Produce call.

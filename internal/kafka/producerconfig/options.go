@@ -30,3 +30,16 @@ type Options struct {
 	// for different brokers are concurrent.
 	OnResponse func(*kerr.Error)
 }
+
+// Option is the type behind producer.Option, to which it converts. The zero value changes nothing.
+type Option struct{ change func(*Options) }
+
+// NewOption returns an Option that calls change.
+func NewOption(change func(*Options)) Option { return Option{change} }
+
+// Apply changes o.
+func (option Option) Apply(o *Options) {
+	if option.change != nil {
+		option.change(o)
+	}
+}

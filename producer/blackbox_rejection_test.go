@@ -1,0 +1,67 @@
+package producer_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
+	"github.com/oncemq/oncemq/oncemqtest"
+	"github.com/oncemq/oncemq/producer"
+)
+
+// laggingLogger makes franz-go act late on produce responses, as on a busy machine.
+type laggingLogger struct{}
+
+func (laggingLogger) Level() kgo.LogLevel { return kgo.LogLevelDebug }
+
+func (laggingLogger) Log(_ kgo.LogLevel, message string, _ ...any) {
+	if message == "produced" {
+		pause(context.Background(), 2*time.Millisecond)
+	}
+}
+
+// franz-go fails all records behind a rejected batch with that batch's error. Without idempotence the
+// broker stores those that are in flight, including the ones written after the rejection has arrived.
+func TestRecordsBehindARejectedBatchAreNotMisreported(t *testing.T) {
+	t.Parallel()
+	for _, idempotence := range []string{"true", "false"} {
+		t.Run("enable.idempotence="+idempotence, func(t *testing.T) {
+			t.Parallel()
+			cluster, ctx := oncemqtest.Start(t), hangContext(t)
+			lagging := producerconfig.NewOption(func(o *producerconfig.Options) { o.Client = []kgo.Opt{kgo.WithLogger(laggingLogger{})} })
+			p, err := producer.New(map[string]string{
+				"bootstrap.servers": cluster.BootstrapServers(), "enable.idempotence": idempotence, "linger.ms": "0",
+			}, producer.Option(lagging))
+			if err != nil {
+				t.Fatal(err)
+			}
+			results := make([]error, 400)
+			for i := range results {
+				r := producer.Record{Topic: "payments", Value: fmt.Append(nil, i)}
+				if i%20 == 19 {
+					r.Timestamp = time.Now().AddDate(1, 0, 0)
+				}
+				p.SendAsync(ctx, r, func(_ producer.Metadata, err error) { results[i] = err })
+				pause(ctx, 200*time.Microsecond) // so that the records are in separate batches
+			}
+			if err := p.Close(); err != nil {
+				t.Fatal(err)
+			}
+			copies := map[string]int{}
+			for _, r := range cluster.Records("payments") {
+				copies[string(r.Value)]++
+			}
+			for i, err := range results {
+				if n := copies[strconv.Itoa(i)]; n > 1 || n == 0 && err == nil || n > 0 && errors.Is(err, producer.ErrNotStored) {
+					t.Fatalf("record %d is stored %d times, and its error is %v", i, n, err)
+				}
+			}
+		})
+	}
+}
