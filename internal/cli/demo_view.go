@@ -55,7 +55,7 @@ func (v *demoView) render(e demo.Event) string {
 		return v.header() + v.row(cells, v.styleOf(e.Attempt))
 	case demo.TypeResult:
 		s := red
-		if e.Result.Copies == 1 && e.Result.AsPromised {
+		if e.Result.Copies == 1 && e.Result.GuaranteesHeld {
 			s = green
 		}
 		return v.paragraph(s, "=> ", e.Text) + "\n"

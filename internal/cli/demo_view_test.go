@@ -23,7 +23,7 @@ func renderDemo(color bool) string {
 		}),
 		{Type: demo.TypeNote, Text: strings.Repeat("word ", 16) + "\a"},
 		attempt(demo.ActionRejected, demo.Row{Attempt: "3", LeaderDoes: "rejects with OUT_OF_ORDER_SEQUENCE_NUMBER"}),
-		{Type: demo.TypeResult, Text: "Result.", Result: &demo.Result{Copies: 1, AsPromised: true}},
+		{Type: demo.TypeResult, Text: "Result.", Result: &demo.Result{Copies: 1, GuaranteesHeld: true}},
 		{Type: demo.TypeSummary, Text: "Summary."},
 	} {
 		text += view.render(e)

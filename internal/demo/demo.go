@@ -25,14 +25,14 @@ type Options struct {
 	Duplicates bool
 }
 
-// ErrBrokenPromise means that a scene ran to its end, but the brokers did not behave as documented.
-var ErrBrokenPromise = errors.New("the brokers did not behave as promised")
+// ErrGuaranteeBroken means that a scene ran to its end, but its log contradicts a guarantee.
+var ErrGuaranteeBroken = errors.New("the brokers broke a guarantee")
 
 // Run plays the scenes, each on new brokers in a temporary directory, and calls emit for every
 // event on the calling goroutine. Run does not pause for a viewer, and the time that emit takes
 // counts toward a scene's limit of one minute.
 //
-// An error that wraps ErrBrokenPromise follows the summary. Any other error, including that of ctx,
+// An error that wraps ErrGuaranteeBroken follows the summary. Any other error, including that of ctx,
 // ends the run without one. Run leaves no broker, goroutine or directory behind.
 func Run(ctx context.Context, o Options, emit func(Event)) error {
 	return playAll(ctx, o.scripts(), emit)
@@ -49,18 +49,18 @@ func playAll(ctx context.Context, scripts []script, emit func(Event)) error {
 		if err != nil {
 			return fmt.Errorf("scene %s: %w", s.name, err)
 		}
-		if results[s.name] = result; !result.AsPromised {
+		if results[s.name] = result; !result.GuaranteesHeld {
 			broken = append(broken, string(s.name))
 		}
 	}
 	without, with := results[SceneWithoutIdempotence], results[SceneWithIdempotence]
 	summary := Summary{
 		CopiesWithoutIdempotence: without.Copies, CopiesWithIdempotence: with.Copies,
-		AsPromised: len(broken) == 0,
+		GuaranteesHeld: len(broken) == 0,
 	}
 	emit(Event{Type: TypeSummary, Text: describeSummary(summary, payments[0]), Summary: &summary})
 	if len(broken) > 0 {
-		return fmt.Errorf("%w in scene %s", ErrBrokenPromise, strings.Join(broken, ", "))
+		return fmt.Errorf("%w in scene %s", ErrGuaranteeBroken, strings.Join(broken, ", "))
 	}
 	return nil
 }

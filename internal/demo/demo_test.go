@@ -26,7 +26,8 @@ func ofType(events []Event, want Type) []Event {
 	return slices.DeleteFunc(slices.Clone(events), func(e Event) bool { return e.Type != want })
 }
 
-// attempts returns a line for each attempt, except those that met an unplanned election.
+// attempts returns a line for each attempt, except those that a starved machine adds: they meet an
+// election or time out before the append, and store nothing.
 func attempts(events []Event) (lines []string) {
 	responses := make(map[int]*Response)
 	for _, e := range ofType(events, TypeResponse) {
@@ -34,7 +35,7 @@ func attempts(events []Event) (lines []string) {
 	}
 	for _, e := range ofType(events, TypeAttempt) {
 		r, a, response := e.Request, e.Attempt, responses[e.Request.Number]
-		if a.Action == ActionRejected && strings.HasPrefix(response.Error, "NOT_") {
+		if a.Action == ActionRejected && response.Error != "OUT_OF_ORDER_SEQUENCE_NUMBER" {
 			continue
 		}
 		lines = append(lines, fmt.Sprintf("%s epoch %d seq %d, expects %d: %s at %d, %s %d, log end %d",
@@ -107,7 +108,7 @@ func TestScenes(t *testing.T) {
 				t.Errorf("attempts:\n%s\nwant:\n%s", strings.Join(got, "\n"), strings.Join(want.attempts, "\n"))
 			}
 			r := ofType(events, TypeResult)[0].Result
-			if !slices.Equal(r.Offsets, want.offsets) || r.Copies != len(want.offsets) || !r.AsPromised {
+			if !slices.Equal(r.Offsets, want.offsets) || r.Copies != len(want.offsets) || !r.GuaranteesHeld {
 				t.Errorf("result = %+v, want copies at %v", r, want.offsets)
 			}
 			want.check(t, events)
@@ -174,7 +175,9 @@ func checkProducerIDs(n int) func(*testing.T, []Event) {
 
 func TestCopiesFollowTheNumberOfTimeouts(t *testing.T) {
 	t.Parallel()
-	events, err := record(t, withoutIdempotence(4), withIdempotence(1))
+	without := withoutIdempotence(timeouts)
+	without.steps = withoutIdempotence(4).steps // unplanned retries break no guarantee
+	events, err := record(t, without, withIdempotence(1))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -185,25 +188,25 @@ func TestCopiesFollowTheNumberOfTimeouts(t *testing.T) {
 }
 
 // A producer without idempotence stands in for brokers that fail to deduplicate.
-func TestStoredRetryIsReportedAsBrokenPromise(t *testing.T) {
+func TestStoredRetryIsReportedAsBrokenGuarantee(t *testing.T) {
 	t.Parallel()
 	sc := withIdempotence(1)
 	sc.steps = withoutIdempotence(1).steps
 	events, err := record(t, sc)
-	if !errors.Is(err, ErrBrokenPromise) {
-		t.Fatalf("error = %v, want ErrBrokenPromise", err)
+	if !errors.Is(err, ErrGuaranteeBroken) {
+		t.Fatalf("error = %v, want ErrGuaranteeBroken", err)
 	}
 	result, summary := events[len(events)-2], events[len(events)-1]
-	const want = "2 charges of 40.00 for invoice-1 (offsets 0, 3). NOT AS PROMISED: The log should hold 1 charge."
-	if result.Text != want || result.Result.AsPromised {
+	const want = "2 charges of 40.00 for invoice-1 (offsets 0, 3). GUARANTEE BROKEN: The log should hold 1 charge."
+	if result.Text != want || result.Result.GuaranteesHeld {
 		t.Errorf("result = %+v %q, want %q", result.Result, result.Text, want)
 	}
-	if summary.CopiesWithIdempotence != 2 || summary.AsPromised || !strings.Contains(summary.Text, "not behave as promised") {
-		t.Errorf("summary = %+v %q, want 2 copies and a broken promise", summary.Summary, summary.Text)
+	if summary.CopiesWithIdempotence != 2 || summary.GuaranteesHeld || !strings.Contains(summary.Text, "broke a guarantee") {
+		t.Errorf("summary = %+v %q, want 2 copies and a broken guarantee", summary.Summary, summary.Text)
 	}
 }
 
-func TestAcknowledgmentWithWrongOffsetIsReportedAsBrokenPromise(t *testing.T) {
+func TestAcknowledgmentWithWrongOffsetIsReportedAsBrokenGuarantee(t *testing.T) {
 	t.Parallel()
 	sc := twoSends
 	sc.steps = func(s *scene) error {
@@ -212,8 +215,8 @@ func TestAcknowledgmentWithWrongOffsetIsReportedAsBrokenPromise(t *testing.T) {
 		return err
 	}
 	events, err := record(t, sc)
-	if !errors.Is(err, ErrBrokenPromise) {
-		t.Fatalf("error = %v, want ErrBrokenPromise", err)
+	if !errors.Is(err, ErrGuaranteeBroken) {
+		t.Fatalf("error = %v, want ErrGuaranteeBroken", err)
 	}
 	if text := ofType(events, TypeResult)[0].Text; !strings.Contains(text, "Attempt 3 was acknowledged with offset 1, but") {
 		t.Errorf("result = %q, want it to name the attempt", text)

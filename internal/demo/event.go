@@ -184,14 +184,14 @@ type Result struct {
 	Payment
 	Copies  int            `json:"copies"`
 	Offsets []batch.Offset `json:"offsets"`
-	// AsPromised is false if the brokers broke a guarantee in this scene.
-	AsPromised bool `json:"as_promised"`
+	// GuaranteesHeld is false if the brokers broke a guarantee in this scene.
+	GuaranteesHeld bool `json:"guarantees_held"`
 }
 
 // Summary compares the first two scenes.
 type Summary struct {
 	CopiesWithoutIdempotence int `json:"copies_without_idempotence"`
 	CopiesWithIdempotence    int `json:"copies_with_idempotence"`
-	// AsPromised is false if it is false in any Result.
-	AsPromised bool `json:"as_promised"`
+	// GuaranteesHeld is false if it is false in any Result.
+	GuaranteesHeld bool `json:"guarantees_held"`
 }

@@ -14,7 +14,7 @@ import (
 )
 
 // relay sits between a client and the brokers. It hands produce requests to the scene, and passes
-// all others through.
+// all others through. Unlike a faultproxy.Proxy, it lets the scene change a request or withhold it.
 type relay struct {
 	ctx  context.Context
 	held chan heldRequest

@@ -99,10 +99,10 @@ func (s *scene) conclude(sc script) Result {
 	r := Result{Payment: payments[0], Offsets: s.seen.offsetsOf(payments[0])}
 	r.Copies = len(r.Offsets)
 	violations := s.violations
-	if r.Copies != sc.promised {
-		violations = append(violations, fmt.Sprintf("The log should hold %s.", count(sc.promised, "charge")))
+	if r.Copies < sc.copies || r.Copies > sc.copies && !sc.orMore {
+		violations = append(violations, fmt.Sprintf("The log should hold %s.", count(sc.copies, "charge")))
 	}
-	r.AsPromised = len(violations) == 0
+	r.GuaranteesHeld = len(violations) == 0
 	s.emit(Event{Type: TypeResult, Text: describeResult(r, sc.lesson, violations), Result: &r})
 	return r
 }

@@ -11,10 +11,11 @@ type script struct {
 	name        Scene
 	title, text string
 	steps       func(*scene) error
-	// promised is how many copies of the first payment the guarantees lead to. It is compared with
-	// the log, and lesson is shown only if the two agree.
-	promised int
-	lesson   string
+	// copies is how often the log must hold the first payment; with orMore, at least. lesson is
+	// shown only if it does.
+	copies int
+	orMore bool
+	lesson string
 }
 
 // timeouts is how often a request times out in the first two scenes.
@@ -39,7 +40,8 @@ func withoutIdempotence(timeouts int) script {
 		name: SceneWithoutIdempotence, title: "Without idempotence",
 		text: "A producer sends 3 invoices as one batch to the topic payments. The leader responds " +
 			"once all 3 replicas have it. After a timeout the producer retries.",
-		promised: timeouts + 1, lesson: "Every retry was stored.",
+		// An unplanned election can add a retry, and no guarantee keeps that one out of the log.
+		copies: timeouts + 1, orMore: true, lesson: "Every retry was stored.",
 		steps: func(s *scene) error { return s.send("A", plain, payments[:3], timeouts) },
 	}
 }
@@ -49,7 +51,7 @@ func withIdempotence(timeouts int) script {
 		name: SceneWithIdempotence, title: "With idempotence",
 		text: "Now each batch carries a producer ID (pid) and a sequence number (seq). The leader " +
 			"remembers each producer's last five batches, its window.",
-		promised: 1, lesson: "No retry was stored.",
+		copies: 1, lesson: "No retry was stored.",
 		steps: func(s *scene) error {
 			if err := s.send("A", idempotent, payments[:3], timeouts); err != nil {
 				return err
@@ -63,7 +65,7 @@ var killLeader = script{
 	name: SceneKillLeader, title: "The leader is killed before the retry",
 	text: "The producer ID and sequence are stored with the batch, on every replica. A new leader " +
 		"builds its window from its own log.",
-	promised: 1, lesson: "The window survived.",
+	copies: 1, lesson: "The new leader recognized the retry.",
 	steps: func(s *scene) error {
 		p, err := s.sendAndTimeOut("A", payments[:3])
 		if err != nil {
@@ -88,7 +90,7 @@ var overflowWindow = script{
 	name: SceneOverflowWindow, title: "A sixth batch in flight",
 	text: "Client libraries keep at most five batches in flight, because the window holds five. " +
 		"This producer writes its own requests and sends six.",
-	promised: 2, lesson: "So clients stop at five.",
+	copies: 2, lesson: "The retry missed the window.",
 	steps: func(s *scene) error {
 		id, epoch, err := s.initProducerID()
 		if err != nil {
@@ -121,16 +123,16 @@ var overflowWindow = script{
 }
 
 var twoSends = script{
-	name: SceneTwoSends, title: "Not stopped: two send calls",
-	text:     "The application calls send twice with the same payment.",
-	promised: 2, lesson: "The sequences differ.",
+	name: SceneTwoSends, title: "Duplicate from two send calls",
+	text:   "The application calls send twice with the same payment.",
+	copies: 2, lesson: "The sequences differ.",
 	steps: func(s *scene) error { return sendFromEach(s, "A", "A") },
 }
 
 var restartedProducer = script{
-	name: SceneRestartedProducer, title: "Not stopped: a restarted producer",
-	text:     "A producer stops before it gets a response. A new one sends the payment again.",
-	promised: 2, lesson: "The producer ID is new.",
+	name: SceneRestartedProducer, title: "Duplicate from a restarted producer",
+	text:   "A producer stops before it gets a response. A new one sends the payment again.",
+	copies: 2, lesson: "The producer ID is new.",
 	steps: func(s *scene) error {
 		p, err := s.sendAndTimeOut("A", payments[:1])
 		if err != nil {
@@ -143,9 +145,9 @@ var restartedProducer = script{
 }
 
 var twoProducers = script{
-	name: SceneTwoProducers, title: "Not stopped: two producers",
-	text:     "Two producers send the same payment.",
-	promised: 2, lesson: "The producer IDs differ.",
+	name: SceneTwoProducers, title: "Duplicate from two producers",
+	text:   "Two producers send the same payment.",
+	copies: 2, lesson: "The producer IDs differ.",
 	steps: func(s *scene) error { return sendFromEach(s, "A", "B") },
 }
 

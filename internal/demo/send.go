@@ -54,7 +54,8 @@ func (s *scene) timeOut(p *producer) error {
 		if err != nil || x.action != ActionRejected {
 			return err
 		}
-		// A starved machine can cause an election, after which the slow follower is not in the ISR.
+		// On a starved machine the timeout can precede the append, or an election can leave the slow
+		// follower out of the ISR.
 		if err := s.releaseFollower(); err != nil {
 			return err
 		}

@@ -130,7 +130,7 @@ func describeResult(r Result, lesson string, violations []string) string {
 		text += ")"
 	}
 	if len(violations) > 0 {
-		return text + ". NOT AS PROMISED: " + strings.Join(violations, " ")
+		return text + ". GUARANTEE BROKEN: " + strings.Join(violations, " ")
 	}
 	return text + ". " + lesson
 }
@@ -138,8 +138,8 @@ func describeResult(r Result, lesson string, violations []string) string {
 func describeSummary(s Summary, p Payment) string {
 	text := fmt.Sprintf("One invoice: %s of %s without idempotence, %d with it.",
 		count(s.CopiesWithoutIdempotence, "charge"), p.Amount, s.CopiesWithIdempotence)
-	if !s.AsPromised {
-		text += " The brokers did not behave as promised."
+	if !s.GuaranteesHeld {
+		text += " The brokers broke a guarantee."
 	}
 	return text
 }

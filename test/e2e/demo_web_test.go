@@ -27,6 +27,9 @@ import (
 
 var screenshot = flag.String("screenshot", "", "make TestDemoPage write the README's picture to this `file`")
 
+// phoneWidth is the narrowest screen that the page must fit, in CSS pixels.
+const phoneWidth = 360
+
 // pageEvent holds the fields of a line of `oncemq demo --json` that the page must show.
 type pageEvent struct {
 	Type, Title, Text string
@@ -52,6 +55,25 @@ type pageEvent struct {
 
 func indexOfType(events []pageEvent, eventType string) int {
 	return slices.IndexFunc(events, func(e pageEvent) bool { return e.Type == eventType })
+}
+
+func lastCluster(events []pageEvent) (last pageEvent) {
+	for _, e := range events {
+		if e.Type == "cluster" {
+			last = e
+		}
+	}
+	return last
+}
+
+// records returns the text of each record of a cluster event below the offset end.
+func (e pageEvent) records(end int) (texts []string) {
+	for _, r := range e.Cluster.Log {
+		if mark := map[bool]string{true: "duplicate"}[r.Duplicate]; r.Offset < end {
+			texts = append(texts, fmt.Sprintln(r.Offset, mark, r.Invoice, r.Amount))
+		}
+	}
+	return texts
 }
 
 // webDemo is a running `oncemq demo --web --json`.
@@ -137,6 +159,13 @@ func (p demoPage) repeat(key browser.Key, times int) {
 	p.Press(slices.Repeat([]browser.Key{key}, times)...)
 }
 
+// seek moves the slider, which renders the page once instead of once per step.
+func (p demoPage) seek(step int) {
+	p.t.Helper()
+	p.Eval(fmt.Sprintf(`Object.assign(document.getElementById("step"), {value: %d})
+		.dispatchEvent(new Event("input"))`, step), nil)
+}
+
 // mustShow compares the text of the elements that match selector, ignoring the kind of white space.
 func (p demoPage) mustShow(selector string, want ...string) {
 	p.t.Helper()
@@ -159,27 +188,20 @@ func (p demoPage) mustHold(condition string) {
 func (p demoPage) mustShowScene(events []pageEvent) {
 	p.t.Helper()
 	var cells []string
-	var last pageEvent
 	for _, e := range events {
-		switch row := e.Attempt.Row; e.Type {
-		case "attempt":
+		if row := e.Attempt.Row; e.Type == "attempt" {
 			cells = append(cells, row["attempt"], row["batch_carries"], row["leader_expects"], row["leader_does"], row["log_after"])
-		case "cluster":
-			last = e
 		}
 	}
 	p.mustShow("#title", events[0].Title)
 	p.mustShow("#attempts td", cells...)
 
 	var want []string
+	last := lastCluster(events)
 	for _, node := range last.Cluster.Nodes {
 		want = append(want, fmt.Sprint("Node ", node.ID))
 		want = append(want, map[string][]string{"up": {node.Role}, "slow": {node.Role, "slow"}, "down": {"down"}}[node.State]...)
-		for _, r := range last.Cluster.Log {
-			if mark := map[bool]string{true: "duplicate"}[r.Duplicate]; r.Offset < node.LogEnd {
-				want = append(want, fmt.Sprintln(r.Offset, mark, r.Invoice, r.Amount))
-			}
-		}
+		want = append(want, last.records(node.LogEnd)...)
 		if node.Role == "leader" {
 			want = append(want, fmt.Sprint("high watermark ", last.Cluster.HighWatermark))
 		}
@@ -187,10 +209,11 @@ func (p demoPage) mustShowScene(events []pageEvent) {
 	p.mustShow(".broker :is(h3, .badge, .stored, .watermark)", want...)
 }
 
-// TestDemoPage operates the page by keyboard alone. Its checks share one run and one browser.
-// It does not run in parallel, because Chromium would take the CPU from the clusters of other tests.
+// TestDemoPage compares the page with the run, and operates it by keyboard. Its checks share one
+// run and one browser. It is not parallel, because Chromium would take the CPU from other clusters.
 func TestDemoPage(t *testing.T) {
 	demo := startWebDemo(t, "--all")
+	p := demoPage{browser.Start(t), t}
 	var scenes [][]pageEvent
 	for _, e := range demo.events() {
 		if e.Type == "scene" {
@@ -198,10 +221,10 @@ func TestDemoPage(t *testing.T) {
 		}
 		scenes[len(scenes)-1] = append(scenes[len(scenes)-1], e)
 	}
-	p := demoPage{browser.Start(t), t}
-	p.Resize(1280, 800)
 
+	p.Resize(phoneWidth, 740)
 	p.checkScenes(demo.url, scenes)
+	p.Resize(1024, 600)
 	p.checkControls(demo.url, scenes[0])
 	p.checkMessageMoves(demo.url, scenes[0])
 	if errors := p.ConsoleErrors(); len(errors) > 0 {
@@ -218,6 +241,7 @@ func TestDemoPage(t *testing.T) {
 	if *screenshot != "" {
 		short := startWebDemo(t)
 		defer short.stop()
+		p.Resize(1280, 980)
 		p.open(short.url, "Run complete")
 		p.Press(browser.End)
 		if err := os.WriteFile(*screenshot, p.Screenshot(), 0o644); err != nil {
@@ -226,29 +250,31 @@ func TestDemoPage(t *testing.T) {
 	}
 }
 
-// checkScenes compares the start, the middle and the end of each scene with its events.
+// checkScenes compares the middle and the end of each scene with its events.
 func (p demoPage) checkScenes(url string, scenes [][]pageEvent) {
 	p.open(url, "Run complete")
 	for i, events := range scenes {
 		p.Press(browser.Key(strconv.Itoa(i + 1)))
-		shown := 2 // the first step has the scene and its brokers
+		var first int
+		p.Eval(`document.getElementById("step").valueAsNumber`, &first)
 		end := indexOfType(events, "result") + 1
 		for _, n := range []int{end / 2, end} {
-			p.repeat(browser.Right, n-shown)
-			shown = n
+			p.seek(first + n - 2) // the first step has two events: the scene and its brokers
 			p.mustShowScene(events[:n])
+			p.mustHold(fmt.Sprint("document.documentElement.scrollWidth <= ", phoneWidth))
 		}
 		result := events[end-1]
 		p.mustShow("[aria-live]", result.Text)
 		noun := map[bool]string{true: "charge", false: "charges"}[result.Result.Copies == 1]
 		p.mustShow(".result:last-child .charges", fmt.Sprintln(result.Result.Copies, noun, "of", result.Result.Amount))
-
-		p.Resize(360, 740)
-		p.mustHold(`document.documentElement.scrollWidth <= 360`)
-		p.Resize(1280, 800)
 	}
 	p.Press(browser.End)
 	p.mustShow(".charges", "3 charges of 40.00", "1 charge of 40.00")
+	p.mustShowScene(scenes[1])
+	without, with := lastCluster(scenes[0]), lastCluster(scenes[1])
+	p.mustShow(".result .record", slices.Concat(
+		without.records(without.Cluster.HighWatermark), with.records(with.Cluster.HighWatermark))...)
+	p.mustShow(".counted .amount", "40.00", "40.00", "40.00", "40.00")
 }
 
 // checkControls reaches each control with Tab, and operates it.
@@ -329,7 +355,7 @@ func (p demoPage) checkFailures(demoURL string) {
 		`"type":"request",` + request,
 		`"type":"response","response":{"outcome":"rejected"},` + request,
 		`"type":"attempt","attempt":{"row":{"attempt":"@"}},` + request,
-		`"type":"result","result":{"invoice":"@","amount":"@","copies":2,"as_promised":false}`,
+		`"type":"result","result":{"invoice":"@","amount":"@","copies":2,"guarantees_held":false}`,
 	} {
 		stream += `data: {"text":"@",` + event + "}\n\n"
 	}

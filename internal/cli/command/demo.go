@@ -25,7 +25,7 @@ A slow follower makes a producer's request time out twice. Each attempt is shown
 with what the leader expected and did, as read from the brokers.
 
 The brokers run in this process, on free loopback ports and in a temporary
-directory. The exit code is 1 if they do not behave as promised.`,
+directory. The exit code is 1 if they break a guarantee.`,
 		Example: `  oncemq demo
   oncemq demo --kill-leader --duplicates
   oncemq demo --all --web

@@ -56,7 +56,7 @@ func (w *webOptions) serve(ctx context.Context, env cli.Env, o cli.DemoOptions) 
 		complete = e.Type == demo.TypeSummary
 	}
 	err = cli.Demo(ctx, env, o)
-	if ctx.Err() != nil || err == nil && !complete { // or the reader of stdout has exited
+	if errors.Is(err, cli.ErrInterrupted) || err == nil && !complete { // or the reader of stdout has exited
 		return err
 	}
 	feed.End(err)

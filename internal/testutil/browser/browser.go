@@ -1,5 +1,6 @@
 // Package browser drives headless Chromium from tests, through chromedriver and the WebDriver
-// protocol. Both programs must be on PATH; test/install-tools installs them.
+// protocol. chromedriver must be on PATH, and finds Chromium or Chrome by itself;
+// test/install-tools installs them.
 //
 // The browser resolves no host names, so it reaches only servers on 127.0.0.1. Every method fails
 // the test on an error, and must be called from the test's goroutine.
@@ -43,12 +44,9 @@ func Start(t testing.TB) *Browser {
 
 	driver := startDriver(t, dir)
 	capabilities := object{
-		"goog:chromeOptions": object{
-			"binary": find(t, "chromium", "chromium-browser", "google-chrome"),
-			"args":   chromiumFlags(filepath.Join(dir, "profile")),
-		},
-		"goog:loggingPrefs": object{"browser": "WARNING", "performance": "INFO"},
-		"timeouts":          object{"script": timeout.Milliseconds()},
+		"goog:chromeOptions": object{"args": chromiumFlags(filepath.Join(dir, "profile"))},
+		"goog:loggingPrefs":  object{"browser": "WARNING", "performance": "INFO"},
+		"timeouts":           object{"script": timeout.Milliseconds()},
 	}
 	var session struct{ SessionID string }
 	request := object{"capabilities": object{"alwaysMatch": capabilities}}
@@ -77,28 +75,21 @@ func chromiumFlags(profile string) []string {
 	return flags
 }
 
-// find returns the path of the first of the programs that is installed.
-func find(t testing.TB, programs ...string) string {
-	t.Helper()
-	for _, name := range programs {
-		if path, err := exec.LookPath(name); err == nil {
-			return path
-		}
-	}
-	t.Fatalf("%s is not on PATH: run test/install-tools", programs[0])
-	return ""
-}
-
 var driverStarted = regexp.MustCompile(`started successfully on port (\d+)`)
 
 // startDriver starts chromedriver on a free loopback port and returns its URL. The driver and the
 // browser keep all their files in dir.
 func startDriver(t testing.TB, dir string) string {
 	t.Helper()
+	driver, err := exec.LookPath("chromedriver")
+	if err != nil {
+		t.Fatalf("%v: run test/install-tools", err)
+	}
 	// The shell, the driver and the browser form a process group. The shell kills it when its stdin
 	// closes, so that nothing outlives a test process that crashes or is interrupted.
-	const script = `"$0" --port=0 & exec >&-; read -r _; kill -KILL 0`
-	cmd := exec.Command("/bin/sh", "-c", script, find(t, "chromedriver"))
+	// The driver needs one port number for IPv4 and IPv6, and exits if its pick is free in only one.
+	const script = `{ "$0" --port=0 || "$0" --port=0; } & exec >&-; read -r _; kill -KILL 0`
+	cmd := exec.Command("/bin/sh", "-c", script, driver)
 	cmd.Env = append(os.Environ(), "TMPDIR="+dir, "XDG_CONFIG_HOME="+dir, "XDG_CACHE_HOME="+dir)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	stdin, err := cmd.StdinPipe()

@@ -4,7 +4,7 @@
 /**
  * @typedef {{invoice: string, amount: string}} Payment
  * @typedef {Payment & {offset: number, duplicate: boolean}} LogRecord
- * @typedef {Payment & {copies: number, as_promised: boolean}} Result
+ * @typedef {Payment & {copies: number, guarantees_held: boolean}} Result
  *
  * @typedef {object} Broker
  * @property {number} id

@@ -56,7 +56,7 @@ function drawExchange({ request, response }, moving) {
     const brokers = box("brokers");
     curve = [start, { x: 0, y: brokers.top }, { x: 0, y: start.y }, end];
     labelAt = {
-      x: (brokers.left + brokers.right) / 2,
+      x: Math.max((brokers.left + brokers.right) / 2, start.x + 85), // clear of the packet
       y: (box("producers").bottom + brokers.top) / 2,
     };
   }

@@ -15,8 +15,13 @@ import { describeChange } from "./words.js";
  * @property {number} to
  * @property {number} records
  *
+ * @typedef {object} Scene
+ * @property {string} title
+ * @property {Result} [result]
+ * @property {State} [end] the state at its result
+ *
  * @typedef {object} State
- * @property {{title: string, result?: Result}[]} scenes the scenes so far; the last is current
+ * @property {Scene[]} scenes the scenes so far; the last is current
  * @property {string} description of the current scene
  * @property {string} narration of the last event
  * @property {DemoEvent["type"]} [last] the type of the last event
@@ -79,9 +84,14 @@ function apply(before, event) {
     case "result": {
       const current = before.scenes.length - 1;
       const scenes = before.scenes.map((s, i) =>
-        i === current ? { ...s, result: event.result } : s,
+        i === current ? { ...s, result: event.result, end: state } : s,
       );
       return { ...state, scenes };
+    }
+    case "summary": {
+      // The summary is about the first two scenes, so the page returns to the end of the second.
+      const scenes = before.scenes.slice(0, 2);
+      return { ...(scenes.at(-1)?.end ?? state), scenes, narration: state.narration };
     }
     default:
       return state;

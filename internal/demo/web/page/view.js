@@ -2,7 +2,7 @@
 // Renders a state: the producers, the brokers, the table of attempts and the results.
 
 /** @import {Broker, Cluster, LogRecord, Result} from "./events.js" */
-/** @import {State} from "./state.js" */
+/** @import {Scene, State} from "./state.js" */
 import { byId, element, setText } from "./dom.js";
 import { count, describeResponse } from "./words.js";
 
@@ -17,7 +17,12 @@ export function render(state) {
   byId("producers").replaceChildren(...producers(state));
   byId("brokers").replaceChildren(...cluster.nodes.map((node) => broker(node, cluster, state)));
   byId("attempts").replaceChildren(...rows(state));
-  byId("results").replaceChildren(...results(state));
+
+  // The second scene is compared with the first, log against log.
+  const comparing = state.scenes.length === 2;
+  const results = comparing ? state.scenes.map(resultWithLog) : [result(scene)];
+  byId("results").replaceChildren(...results);
+  byId("outcome").classList.toggle("comparing", comparing);
 }
 
 /** @param {State} state */
@@ -62,7 +67,7 @@ function broker(node, cluster, state) {
   const heading = element("div", "name", element("h3", "", `Node ${node.id}`), labels);
   const latest = state.attempts.findLast((a) => a.request.node === node.id);
   if (node.role === "leader" && latest?.attempt.window?.length) {
-    const text = `${latest.request.producer}'s window: ${latest.attempt.window.join(" ")}`;
+    const text = `${latest.request.producer}'s window: seq ${latest.attempt.window.join(", ")}`;
     heading.append(element("p", "window muted", text));
   }
 
@@ -114,16 +119,24 @@ function rows(state) {
   });
 }
 
-/**
- * The second scene and the summary compare the first two results. Other scenes show only their own.
- *
- * @param {State} state
- */
-function results({ scenes, last }) {
-  const shown = scenes.length <= 2 || last === "summary" ? scenes.slice(0, 2) : scenes.slice(-1);
-  return shown.map(({ title, result }) =>
-    element("div", "result", element("h3", "", title), ...charges(result)),
-  );
+/** @param {Scene} scene */
+function result(scene) {
+  const counted = element("div", "", element("h3", "", scene.title), ...charges(scene.result));
+  return element("div", "result", counted);
+}
+
+/** @param {Scene} scene */
+function resultWithLog(scene) {
+  const records = (scene.end?.cluster?.log ?? []).map((r) => {
+    const item = record(r, true);
+    item.classList.toggle("counted", r.invoice === scene.result?.invoice);
+    return item;
+  });
+  const log = element("ol", "log", ...records);
+  log.ariaLabel = `Log at the end of the scene ${scene.title}`;
+  const row = result(scene);
+  row.append(log);
+  return row;
 }
 
 /** @param {Result} [result] */
@@ -138,6 +151,6 @@ function charges(result) {
     ),
     element("p", "muted", `for ${invoice}`),
   ];
-  if (!result.as_promised) lines.push(element("p", "broken", "The brokers broke a guarantee."));
+  if (!result.guarantees_held) lines.push(element("p", "broken", "The brokers broke a guarantee."));
   return lines;
 }

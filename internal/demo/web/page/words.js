@@ -43,7 +43,9 @@ export function describeChange(before, after) {
     .flatMap((node, i) => {
       const old = before?.nodes[i] ?? { role: "follower", state: "up", log_end: 0 };
       const changes = [];
-      if (node.state !== old.state) changes.push(`is ${node.state}`);
+      if (node.state !== old.state) {
+        changes.push(node.state === "up" ? "recovers" : `is ${node.state}`);
+      }
       if (node.role === "leader" && old.role !== "leader") changes.push(`leads ${after.topic}`);
       if (node.log_end > old.log_end) {
         const verb = old.role === "leader" ? "appends" : "copies";
