@@ -111,6 +111,7 @@ func (p *Producer) Send(ctx context.Context, r Record) (Metadata, error) {
 			return noMetadata(r.Topic), newSendError(r.Topic, true, withProblem(ctx.Err(), s.client.ledger.lastProblem()))
 		}
 	}
+	defer s.release()
 	return p.result(s)
 }
 
@@ -138,10 +139,8 @@ func (p *Producer) SendAsync(ctx context.Context, r Record, done func(Metadata, 
 	}
 }
 
-// send is a record on its way. It is also the record's context in franz-go, which lets the
-// partitioner and the promise find it without an allocation.
+// send is a record on its way.
 type send struct {
-	*cohort
 	record      kgo.Record
 	bytes       int   // of the key, value and headers
 	batchBytes  int   // see producerconfig.BatchBytes
@@ -151,13 +150,30 @@ type send struct {
 	number uint64 // see Producer.sent
 	topic  *topic
 	client *client
+	cohort *cohort
 
 	done     func(Metadata, error) // for SendAsync
 	finished chan struct{}         // for Send
 	failure  *SendError
 }
 
-func sendOf(r *kgo.Record) *send { return r.Context.(*send) }
+// sends holds zeroed sends, whose allocation would dominate the cost of a small record. The context
+// of each one's record leads back to it.
+var sends = sync.Pool{New: func() any {
+	s := new(send)
+	s.record.Context = context.WithValue(context.Background(), sendKey{}, s)
+	return s
+}}
+
+type sendKey struct{}
+
+func sendOf(r *kgo.Record) *send { return r.Context.Value(sendKey{}).(*send) }
+
+// release recycles a send whose result has been delivered.
+func (s *send) release() {
+	*s = send{record: kgo.Record{Context: s.record.Context}}
+	sends.Put(s)
+}
 
 // start passes a record to franz-go. After an error the record is not stored.
 func (p *Producer) start(ctx context.Context, r Record, done func(Metadata, error), finished chan struct{}) (*send, *SendError) {

@@ -64,8 +64,9 @@ func newSend(config *producerconfig.Config, r Record) (*send, error) {
 	case !r.Timestamp.IsZero() && (r.Timestamp.Before(timestampMin) || r.Timestamp.After(timestampMax)):
 		return nil, fmt.Errorf("invalid timestamp %v: must be between the years 1678 and 2262", r.Timestamp)
 	}
-	s := &send{partition: unknown, bytes: len(r.Key) + len(r.Value)}
-	s.record = kgo.Record{Topic: r.Topic, Key: r.Key, Value: r.Value, Timestamp: r.Timestamp, Partition: unknown, Context: s}
+	s := sends.Get().(*send)
+	s.partition, s.bytes = unknown, len(r.Key)+len(r.Value)
+	s.record = kgo.Record{Topic: r.Topic, Key: r.Key, Value: r.Value, Timestamp: r.Timestamp, Partition: unknown, Context: s.record.Context}
 	if r.Partition != nil {
 		s.partition = *r.Partition
 	}

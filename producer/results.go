@@ -18,11 +18,11 @@ type results struct {
 	unreported failures
 }
 
-// deliver notes that the result of s has reached its caller.
-func (r *results) deliver(s *send) {
+// deliver notes that the result of the record with that number has reached its caller.
+func (r *results) deliver(number uint64) {
 	r.open--
 	for _, f := range r.flushes {
-		if s.number <= f.last {
+		if number <= f.last {
 			if f.open--; f.open == 0 {
 				close(f.done)
 			}
@@ -79,21 +79,24 @@ func (p *Producer) finish(r *kgo.Record, err error) {
 			p.closeClient(s.client, ErrClosed)
 		}
 	}
-	switch {
-	case s.done != nil:
+	if s.done != nil {
 		p.results.callbacks = append(p.results.callbacks, s)
 		if !p.results.calling {
 			p.results.calling = true
 			go p.runCallbacks()
 		}
 		return
-	case s.finished != nil:
-		close(s.finished)
-	case s.failure != nil:
-		p.results.unreported.add(s.failure)
 	}
 	p.buffer.records--
-	p.results.deliver(s)
+	p.results.deliver(s.number)
+	if s.finished != nil {
+		close(s.finished) // Send now owns s
+		return
+	}
+	if s.failure != nil {
+		p.results.unreported.add(s.failure)
+	}
+	s.release()
 }
 
 // fail sets the error of a record that franz-go has failed with err. p.mu must be held.
@@ -147,7 +150,8 @@ func (p *Producer) runCallbacks() {
 		}
 		p.mu.Lock()
 		for _, s := range chunk {
-			r.deliver(s)
+			r.deliver(s.number)
+			s.release()
 		}
 		clear(chunk)
 	}
