@@ -201,6 +201,20 @@ func (c *Coordinator) shardForWrite(groupID string) (*shard, error) {
 	return s, err
 }
 
+// shardForJoin is shardForWrite, but waits up to 127 ms for a shard that is loading. The first
+// JoinGroup arrives just after FindCoordinator has created __consumer_offsets, and after ErrLoading
+// sarama backs off for 2 s.
+func (c *Coordinator) shardForJoin(groupID string) (*shard, error) {
+	const pauseMax = 64 * time.Millisecond
+	for pause := time.Millisecond; ; pause *= 2 {
+		s, err := c.shardForWrite(groupID)
+		if !errors.Is(err, ErrLoading) || pause > pauseMax {
+			return s, err
+		}
+		<-time.After(pause)
+	}
+}
+
 // diskFull reports that no new write may start.
 func (c *Coordinator) diskFull() bool { return c.node.OffsetsHeadroom() <= 0 }
 

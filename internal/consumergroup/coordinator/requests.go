@@ -11,7 +11,7 @@ import (
 
 // Join handles JoinGroup. It blocks until the join phase ends.
 func (c *Coordinator) Join(caller Caller, j *classic.Join) classic.Joined {
-	a, err := execute(c.shardForWrite, caller, j.Group, func(a classic.Joined) bool { return a.Err != nil }, func(g *classic.Groups, now classic.Time, respond func(classic.Joined)) {
+	a, err := execute(c.shardForJoin, caller, j.Group, func(a classic.Joined) bool { return a.Err != nil }, func(g *classic.Groups, now classic.Time, respond func(classic.Joined)) {
 		g.SetBatchLimit(c.groupBatchLimit())
 		g.Join(now, j, respond)
 	})
