@@ -61,6 +61,19 @@ func TestNothingOutlivesCloseOrFailedStart(t *testing.T) {
 	}
 }
 
+// The test is not parallel, because it lowers the limit of the process.
+func TestDataFilesLeaveDescriptorsForConnections(t *testing.T) {
+	var limit syscall.Rlimit
+	must(t, syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit))
+	must(t, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &syscall.Rlimit{Cur: 256, Max: limit.Max}))
+	defer func() { must(t, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &limit)) }()
+	for nodes := 1; nodes <= NodesMax; nodes++ {
+		if got := nodes * openFiles(nodes); got < 32 || got > 64 {
+			t.Errorf("%d nodes keep %d files open, want from 32 to 64", nodes, got)
+		}
+	}
+}
+
 func TestCloseKeepsGivenDirectory(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"maps"
 	"math"
+	"syscall"
 
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -52,9 +53,17 @@ var defaultSettings = map[string]string{
 	"group.initial.rebalance.delay.ms": "0",
 }
 
-// openFilesMax limits the data files that a node keeps open, since all nodes share the file
-// descriptors of one process.
-const openFilesMax = 128
+// openFiles returns the number of data files that each node of a cluster keeps open. The nodes
+// share the descriptors of one process with their clients and with other clusters, so they get at
+// most a quarter of the limit.
+func openFiles(nodes int) int {
+	const perNodeMax = 128
+	var limit syscall.Rlimit
+	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
+		return perNodeMax
+	}
+	return max(1, int(min(limit.Cur/4/uint64(nodes), perNodeMax)))
+}
 
 // CheckNodes returns an error unless a cluster can have this number of nodes.
 func CheckNodes(nodes int) error {

@@ -70,6 +70,17 @@ func TestOnlyStopAnnouncesShutdown(t *testing.T) {
 	replicatest.WaitFor(t, func() bool { return log.contains(announcement) })
 }
 
+func TestFaultsLogNoError(t *testing.T) {
+	t.Parallel()
+	var log logBuffer
+	c := startWithTopic(t, Config{NoSync: true, Logger: slog.New(slog.NewTextHandler(&log, nil))})
+	ctx := testContext(t)
+	must(t, errors.Join(c.Stop(1), c.Restart(ctx, 1), c.Kill(1), c.Restart(ctx, 1), c.Close()))
+	if log.contains("level=ERROR") {
+		t.Errorf("the log has an error:\n%s", &log.text)
+	}
+}
+
 func TestDropSkipsResponsesThatAcknowledgeNothing(t *testing.T) {
 	t.Parallel()
 	c := startWithTopic(t, Config{NoSync: true})

@@ -41,7 +41,7 @@ func startProcess(cfg broker.Config, disk *disk, onFailure func(error)) *process
 	go func() {
 		defer close(p.done)
 		defer p.cancel()
-		if err := p.run(cfg); !p.killed.Load() && !errors.Is(err, context.Canceled) {
+		if err := p.run(cfg); err != nil && !p.killed.Load() && !errors.Is(err, context.Canceled) {
 			p.err = err
 			cfg.Logger.Error("node exited", "error", err)
 		}
