@@ -96,7 +96,8 @@ func (c *Cluster) start(logger *slog.Logger, options []Option) (err error) {
 
 // Close kills all nodes and removes their data. It returns an error if the data cannot be removed,
 // or if a node has failed on its own, for example after a disk error. Later calls return the first
-// result. A cluster from [Start] does not need it.
+// result. A cluster from [Start] needs it only before a deferred check for leaked goroutines, which
+// runs before the test's cleanup.
 func (c *Cluster) Close() error {
 	if err := c.local.Close(); err != nil {
 		return fmt.Errorf("oncemqtest: %w", err)

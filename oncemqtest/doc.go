@@ -9,7 +9,7 @@
 //
 // Each cluster has free ports on 127.0.0.1 and a temporary directory of its own, so tests can run
 // in parallel. It ends with its test and leaves no goroutine, socket or file behind. Topics are
-// created when a client requests it, with one partition and up to three replicas.
+// created when a client asks for auto-creation, with one partition and up to three replicas.
 //
 // The brokers differ from `oncemq serve` in three ways. They skip fsync, so their data survives
 // [Cluster.Kill] but not a crash of the machine. They accept writes until the disk has 1 MiB left.

@@ -33,8 +33,9 @@ func (c *Cluster) Restart(node int) {
 // Slow delays each fsync of a running node, and with it the node's acknowledgments. A delay of 0
 // ends that and releases the fsyncs that are waiting, and so do Stop, Kill and Restart.
 //
-// A majority of the replicas is enough to acknowledge a batch. One slow node of three therefore
-// delays producers only if min.insync.replicas is 3.
+// A slow leader delays its producers, but with a delay of about a second or more it hands over to a
+// faster replica if there is one. A slow follower of three replicas delays producers only if
+// min.insync.replicas is 3.
 func (c *Cluster) Slow(node int, delay time.Duration) {
 	c.helper()
 	c.call(fmt.Sprintf("Slow(%d, %v)", node, delay), func(context.Context) error { return c.local.Slow(node, delay) })

@@ -34,7 +34,8 @@ func (c *Cluster) CreateTopic(name string, partitions int) {
 }
 
 // Leader returns the ID of the node that leads a partition, and waits for an election if necessary.
-// It fails if the partition does not exist or no majority of the nodes is running.
+// It fails if the partition does not exist, or unless a majority of the nodes and of the
+// partition's replicas is running.
 func (c *Cluster) Leader(topic string, partition int32) (node int) {
 	c.helper()
 	c.call(fmt.Sprintf("Leader(%q, %d)", topic, partition), func(ctx context.Context) (err error) {
@@ -45,8 +46,9 @@ func (c *Cluster) Leader(topic string, partition int32) (node int) {
 }
 
 // Records returns the records that a consumer would read from a topic now, ordered by partition and
-// offset. They include every record that was acknowledged with acks=all. Records waits and fails as
-// [Cluster.Leader] does, and holds the whole topic in memory.
+// offset. They include every record that was acknowledged with acks=all. Records waits as
+// [Cluster.Leader] does, and holds the whole topic in memory. It fails if the topic does not exist,
+// so call [Cluster.CreateTopic] first in a test that polls or that expects no records.
 func (c *Cluster) Records(topic string) (records []Record) {
 	c.helper()
 	c.call(fmt.Sprintf("Records(%q)", topic), func(ctx context.Context) error {

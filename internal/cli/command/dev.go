@@ -19,7 +19,7 @@ import (
 )
 
 const devHelp = `Run a temporary cluster in one process, to develop and test clients against. It listens on
-127.0.0.1 and creates topics when a client requests it. Ctrl-C stops it and removes its data.
+127.0.0.1 and creates topics for clients that ask for it. Ctrl-C stops it and removes its data.
 
 It is the cluster that the Go package oncemqtest gives a test: real brokers that skip fsync and
 start consumer groups without a delay. To keep data, use ` + "`oncemq serve`" + `.
