@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"net"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/verify"
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
@@ -200,11 +202,11 @@ func (k *loadClient) plain() {
 
 // franz produces with franz-go, fifty records in flight. Every record must be delivered.
 func (k *loadClient) franz() {
-	client, err := kgo.NewClient(kgo.SeedBrokers(k.c.Addrs()...), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0),
-		kgo.ProduceRequestTimeout(2*loadRequestTimeout), kgo.RequestTimeoutOverhead(2*loadRequestTimeout), kgo.DialTimeout(2*loadRequestTimeout),
-		kgo.MetadataMinAge(50*time.Millisecond), kgo.RetryBackoffFn(func(int) time.Duration { return 20 * time.Millisecond }),
-		kgo.StopProducerOnDataLossDetected(),
-		kgo.ProducerBatchCompression(kgo.NoCompression()))
+	const inFlight, timeout = 50, 2 * loadRequestTimeout
+	client, err := verify.NewClient(verify.ClientOptions{
+		Brokers: k.c.Addrs(), Dial: (&net.Dialer{Timeout: timeout}).DialContext, BatchBytes: 16 << 10, Buffered: inFlight,
+		RequestTimeout: timeout, TimeoutOverhead: timeout, Backoff: 20 * time.Millisecond,
+	})
 	if err != nil {
 		k.t.Error(err)
 		return
@@ -214,7 +216,7 @@ func (k *loadClient) franz() {
 	defer cancel()
 	for number := 0; !k.halted(); {
 		var records []*kgo.Record
-		for range 50 {
+		for range inFlight {
 			text := fmt.Sprintf("%s: %d", k.producer, number)
 			number++
 			k.order = append(k.order, text)
