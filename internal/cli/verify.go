@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/verify"
@@ -42,7 +43,8 @@ func Verify(ctx, abort context.Context, env Env, o VerifyOptions) error {
 		}
 	}
 	if leftover != nil {
-		err = errors.Join(err, fmt.Errorf("the topic may still exist: remove it with `oncemq topic delete %s`", leftover.Topic))
+		err = errors.Join(err, fmt.Errorf("the topic may still exist: remove it with `oncemq topic delete %s -b %s`",
+			leftover.Topic, strings.Join(o.Brokers, ",")))
 	}
 	if report == nil {
 		return err

@@ -13,6 +13,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 const (
@@ -25,17 +28,17 @@ const (
 	maxBatchBytes = 16 << 20
 )
 
-// cluster sends all requests except Produce, without faults. The client negotiates their versions
-// but does not retry them, since a change must not be repeated unnoticed.
+// cluster sends single requests. The client negotiates their versions but does not retry them,
+// since a change must not be repeated unnoticed.
 type cluster struct {
 	client  *kgo.Client
 	timeout time.Duration
 }
 
-func newCluster(brokers []string, timeout time.Duration) (*cluster, error) {
-	client, err := kgo.NewClient(kgo.SeedBrokers(brokers...), kgo.ClientID(clientID), kgo.DisableClientMetrics(),
+func newCluster(brokers []string, timeout time.Duration, options ...kgo.Opt) (*cluster, error) {
+	client, err := kgo.NewClient(append(options, kgo.SeedBrokers(brokers...), kgo.ClientID(clientID), kgo.DisableClientMetrics(),
 		kgo.RequestRetries(0), kgo.DialTimeout(responseTimeout), kgo.RequestTimeoutOverhead(responseTimeout),
-		kgo.MaxDecompressBatchBytes(maxBatchBytes))
+		kgo.MaxDecompressBatchBytes(maxBatchBytes))...)
 	if err != nil {
 		return nil, fmt.Errorf("create client: %w", err)
 	}
@@ -140,9 +143,9 @@ func (c *cluster) brokers(ctx context.Context) (addrs []string, err error) {
 	return addrs, nil
 }
 
-// checkIdempotence requests a producer ID.
-func (c *cluster) checkIdempotence(ctx context.Context) error {
-	err := retry(ctx, c.timeout, func(ctx context.Context) error {
+// initProducer returns an empty batch with a new producer ID and its epoch.
+func (c *cluster) initProducer(ctx context.Context) (b rawclient.Batch, err error) {
+	err = retry(ctx, c.timeout, func(ctx context.Context) error {
 		versions, err := kmsg.NewPtrApiVersionsRequest().RequestWith(ctx, c.client)
 		if err != nil {
 			return err
@@ -157,10 +160,11 @@ func (c *cluster) checkIdempotence(ctx context.Context) error {
 		case resp.ErrorCode == 0 && resp.ProducerID < 0:
 			return finalError{errNotIdempotent}
 		}
+		b = rawclient.Idempotent(batch.ProducerID(resp.ProducerID), batch.Epoch(resp.ProducerEpoch), 0)
 		return codeError(resp.ErrorCode, nil)
 	})
 	if err != nil {
-		return fmt.Errorf("start an idempotent producer: %w", err)
+		return b, fmt.Errorf("start an idempotent producer: %w", err)
 	}
-	return nil
+	return b, nil
 }

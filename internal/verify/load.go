@@ -5,8 +5,11 @@ import (
 	"errors"
 	"math/rand/v2"
 	"net"
+	"slices"
 	"sync"
 	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/oncemq/oncemq/internal/verify/faultproxy"
 )
@@ -30,6 +33,10 @@ var chaosRates = faultproxy.Rates{
 	faultproxy.DropAndClose: 0.02, faultproxy.DropAndHang: 0.001, faultproxy.TruncateRequest: 0.01, faultproxy.TruncateResponse: 0.01,
 	faultproxy.DelayRequest: 0.05, faultproxy.DelayResponse: 0.05, faultproxy.FragmentRequest: 0.05, faultproxy.FragmentResponse: 0.05,
 }
+
+// idempotenceErrors are the failures after which most clients resend batches in a form that no
+// broker can recognize. The producers of a run stop instead, so the log shows no duplicate.
+var idempotenceErrors = []error{kerr.OutOfOrderSequenceNumber, kerr.UnknownProducerID, errRenumbered, errNotIdempotent}
 
 // errUnacknowledged means that records were still outstanding at the timeout.
 var errUnacknowledged = errors.New("records are outstanding")
@@ -88,7 +95,10 @@ func (r *run) load(ctx, stop context.Context) (took time.Duration, writable bool
 			break
 		}
 	}
-	return took, true, nil
+	if r.Chaos {
+		err = r.retryWindows(ctx)
+	}
+	return took, true, err
 }
 
 // watchResponse passes a response to the wiretap and reports whether to drop it. With chaos, the
@@ -115,9 +125,7 @@ func (r *run) clientOptions() ClientOptions {
 // closeProducer closes a producer and keeps its ID for the evidence.
 func (r *run) closeProducer(p *Producer) {
 	p.Close()
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.ids[p.name] = p.ID()
+	r.setID(p.name, p.ID())
 }
 
 // keepProducing runs one producer at a time until stop ends, and replaces one that fails, as an
@@ -141,6 +149,9 @@ func (r *run) keepProducing(ctx, stop context.Context, rng *rand.Rand, interval 
 			return err
 		}
 		r.Logf("warning: a producer failed, and its outstanding records may or may not be stored: %v", p.Err())
+		if slices.ContainsFunc(idempotenceErrors, func(target error) bool { return errors.Is(p.Err(), target) }) {
+			r.doubt("a producer lost its idempotence, so an application could write duplicates: %v", p.Err())
+		}
 		if fruitless++; p.ID() >= 0 {
 			fruitless = 0
 		}

@@ -83,9 +83,8 @@ var (
 // Producer sends unique records with franz-go and enters them in the histories. It numbers the
 // records of each partition from 0, so a record's number is also its sequence number.
 //
-// A Producer stops at its first failure. The client may then reuse or change sequence numbers, so
-// neither a later acknowledgment nor a second copy of an outstanding record says anything about the
-// broker. Only one goroutine at a time may call Send.
+// A Producer stops at its first failure, after which the client numbers new batches under a new
+// epoch. Only one goroutine at a time may call Send.
 type Producer struct {
 	name   int32
 	client *kgo.Client
@@ -145,25 +144,37 @@ func (p *Producer) Send(ctx context.Context, t Target, size int) bool {
 func (p *Producer) finish(o outstanding, r *kgo.Record, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.err != nil || p.closed {
+	if p.closed {
 		return
 	}
+	defer delete(p.outstanding, o)
 	if err == nil {
 		err = p.checkIdentity(batch.ProducerID(r.ProducerID), batch.Epoch(r.ProducerEpoch))
+		if err != nil && p.err == nil {
+			// No broker can recognize a batch that the client resent under another identity.
+			for o := range p.outstanding {
+				o.target.History.MayRepeat(o.id)
+			}
+		}
 	}
 	switch {
-	case err != nil:
+	case err == nil:
+		acknowledge(o.target.History, o.id, batch.Offset(r.Offset))
+	case p.err == nil:
 		p.err = err
-		for o := range p.outstanding {
-			o.target.History.MayRepeat(o.id)
-		}
-	case r.Offset < 0:
-		o.target.History.Acknowledged(o.id)
 	default:
-		o.target.History.Stored(o.id, batch.Offset(r.Offset))
+		return
 	}
-	delete(p.outstanding, o)
 	p.done(o.target, err)
+}
+
+// acknowledge enters an acknowledgment, whose offset is negative if the response had none.
+func acknowledge(h *history.History, id history.SendID, offset batch.Offset) {
+	if offset < 0 {
+		h.Acknowledged(id)
+		return
+	}
+	h.Stored(id, offset)
 }
 
 // checkIdentity requires that all records are stored under one producer ID and epoch. franz-go

@@ -105,11 +105,17 @@ func (r *run) report() *Report {
 		}
 		return "the log was not read to its end: " + p.log.err.Error()
 	})
-	switch {
-	case r.Chaos && report.Traffic.ResentStored == 0:
-		r.doubt("no stored batch was retried")
-	case r.Chaos && report.Traffic.Deduplicated+report.Traffic.Contradicted == 0:
+	r.doubtPartitions(func(p *partition) string {
+		if p.windowErr == nil {
+			return ""
+		}
+		return p.windowErr.Error()
+	})
+	if r.Chaos && report.Traffic.Deduplicated+report.Traffic.Contradicted == 0 {
 		r.doubt("no retry of a stored batch was acknowledged")
+	}
+	if n := report.Traffic.WithoutOffset; n > 0 {
+		r.doubt("acknowledgments without an offset: %d", n)
 	}
 	report.Inconclusive = r.inconclusive
 	return report

@@ -58,7 +58,7 @@ type run struct {
 	names atomic.Int32 // producers so far
 
 	mu           sync.Mutex
-	ids          map[int32]batch.ProducerID // of closed producers, by name
+	ids          map[int32]batch.ProducerID // of the producers, by name
 	inconclusive []string
 }
 
@@ -67,6 +67,7 @@ type partition struct {
 	Target
 	sent, acknowledged atomic.Int64 // records of the load
 	forcedRetry        atomic.Bool  // an acknowledgment was dropped on purpose
+	windowErr          error        // the outcome of retryWindow
 	log                logReader
 }
 
@@ -91,13 +92,14 @@ func Run(ctx, stop context.Context, o Options, progress *Progress) (report *Repo
 	}
 	// The creation outlasts stop, since the deletion could otherwise overtake it.
 	ours, err := r.cluster.createTopic(ctx, r.Topic)
-	if err == nil {
+	created := err == nil
+	if created {
 		report, err = r.useTopic(ctx, stop)
 	}
 	if !ours {
 		return nil, err
 	}
-	deleted, deleteErr := r.cleanUp(ctx)
+	deleted, deleteErr := r.cleanUp(ctx, created)
 	if report != nil {
 		report.TopicDeleted = deleted
 	}
@@ -115,7 +117,8 @@ func (r *run) checkCluster(ctx context.Context) error {
 	if r.Topic, err = r.Topic.withDefaults(len(brokers)); err != nil {
 		return err
 	}
-	return r.cluster.checkIdempotence(ctx)
+	_, err = r.cluster.initProducer(ctx)
+	return err
 }
 
 // useTopic writes to the new topic, reads it back and checks it.
@@ -142,9 +145,10 @@ func (r *run) useTopic(ctx, stop context.Context) (*Report, error) {
 	return report, nil
 }
 
-// cleanUp deletes the topic unless it is to be kept.
-func (r *run) cleanUp(ctx context.Context) (deleted bool, err error) {
-	if r.KeepTopic {
+// cleanUp deletes the topic unless it is to be kept. Unless created is set, the outcome of the
+// creation is unknown.
+func (r *run) cleanUp(ctx context.Context, created bool) (deleted bool, err error) {
+	if r.KeepTopic && created {
 		r.Logf("kept topic %s", r.Topic.Name)
 		return false, nil
 	}
@@ -154,8 +158,11 @@ func (r *run) cleanUp(ctx context.Context) (deleted bool, err error) {
 		sleep(grace, abortGrace)
 		cancel(fmt.Errorf("no response within %v", abortGrace))
 	})()
-	if err := r.cluster.deleteTopic(grace, r.Topic.Name); err != nil {
+	switch found, err := r.cluster.deleteTopic(grace, r.Topic.Name); {
+	case err != nil:
 		return false, &LeftoverError{r.Topic.Name, err}
+	case !found && !created:
+		return false, &LeftoverError{r.Topic.Name, errors.New("not found, but its creation may still complete")}
 	}
 	r.Logf("deleted topic %s", r.Topic.Name)
 	return true, nil
@@ -170,9 +177,18 @@ type LeftoverError struct {
 // Error implements error.
 func (e *LeftoverError) Error() string { return fmt.Sprintf("delete topic %s: %v", e.Topic, e.Cause) }
 
-// doubt records a reason why the run proves nothing.
+// setID keeps a producer's ID for the evidence.
+func (r *run) setID(name int32, id batch.ProducerID) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.ids[name] = id
+}
+
+// doubt records a reason why the run proves nothing, unless it is already recorded.
 func (r *run) doubt(format string, args ...any) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.inconclusive = append(r.inconclusive, fmt.Sprintf(format, args...))
+	if reason := fmt.Sprintf(format, args...); !slices.Contains(r.inconclusive, reason) {
+		r.inconclusive = append(r.inconclusive, reason)
+	}
 }

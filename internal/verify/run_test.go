@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"go.uber.org/goleak"
 
+	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/testutil/brokershim"
 	"github.com/oncemq/oncemq/internal/verify/history"
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
@@ -66,8 +68,8 @@ func TestCorrectClusterPasses(t *testing.T) {
 			if report.Topic != want {
 				t.Errorf("topic = %+v, want %+v", report.Topic, want)
 			}
-			if chaos && report.Traffic.ResentStored < 3 {
-				t.Errorf("traffic = %+v, want a retry of a stored batch on each partition", report.Traffic)
+			if chaos && report.Traffic.Deduplicated < 3*(1+windowBatches) {
+				t.Errorf("traffic = %+v, want a dropped acknowledgment and a window retried on each partition", report.Traffic)
 			}
 		}
 	}
@@ -205,19 +207,22 @@ func TestDeletedRecordsAreLost(t *testing.T) {
 }
 
 // A fatal error for a batch that was stored must neither make it a phantom, nor let the client
-// store it again under a new epoch or reuse its sequence numbers.
+// store it again under a new epoch. A sequence error makes the run inconclusive.
 func TestFatalErrorForAStoredBatchIsNoViolation(t *testing.T) {
 	t.Parallel()
-	for _, code := range []*kerr.Error{kerr.OutOfOrderSequenceNumber, kerr.UnknownProducerID, kerr.UnknownServerError} {
+	for code, reasons := range map[*kerr.Error]int{kerr.OutOfOrderSequenceNumber: 1, kerr.UnknownProducerID: 1, kerr.UnknownServerError: 0} {
 		stop, cancel := context.WithCancel(t.Context())
-		batches := 0
+		batches, victim := 0, ""
 		o := shortRun(t, shimmed(t, brokershim.OnBatch(func(b rawclient.Batch, store storeFunc) brokershim.Result {
 			result := store(b)
 			switch batches++; batches {
 			case 10:
-				return brokershim.Respond(code.Code, -1)
+				victim = string(b.Raw)
 			case 40:
 				cancel()
+			}
+			if string(b.Raw) == victim {
+				return brokershim.Respond(code.Code, -1)
 			}
 			return result
 		})))
@@ -227,7 +232,60 @@ func TestFatalErrorForAStoredBatchIsNoViolation(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		mustPass(t, report)
+		if len(report.Violations) > 0 || len(report.Inconclusive) != reasons {
+			t.Errorf("%s: report = %+v, want no violation and %d reasons", code.Message, report, reasons)
+		}
+	}
+}
+
+// forgetting returns a broker that remembers one batch too few of each producer, and passes a retry
+// of the forgotten batch to handle.
+func forgetting(handle func(rawclient.Batch, storeFunc) brokershim.Result) brokershim.Handler {
+	last := make(map[batch.ProducerID]batch.Sequence)
+	return brokershim.OnBatch(func(b rawclient.Batch, store storeFunc) brokershim.Result {
+		if last[b.ProducerID] = max(last[b.ProducerID], b.Sequence); last[b.ProducerID]-b.Sequence >= windowBatches-1 {
+			return handle(b, store)
+		}
+		return store(b)
+	})
+}
+
+// Each broker deduplicates a retry of a producer's last batch, and loses nothing.
+func TestSubtleFaultsDoNotPass(t *testing.T) {
+	t.Parallel()
+	var first sync.Once
+	for name, test := range map[string]struct {
+		broker    brokershim.Handler
+		duplicate bool
+		reason    string
+	}{
+		"short window, stores again": {broker: forgetting(func(b rawclient.Batch, store storeFunc) brokershim.Result {
+			return store(rawclient.Plain(b.Records...))
+		}), duplicate: true},
+		"short window, rejects": {broker: forgetting(func(rawclient.Batch, storeFunc) brokershim.Result {
+			return brokershim.Respond(kerr.OutOfOrderSequenceNumber.Code, -1)
+		}), reason: "partition 0: a retry of one of the producer's last 5 batches was not acknowledged"},
+		"duplicate behind a fatal error": {broker: brokershim.OnBatch(func(b rawclient.Batch, store storeFunc) brokershim.Result {
+			result := store(b)
+			first.Do(func() {
+				store(rawclient.Plain(b.Records...))
+				result = brokershim.Respond(kerr.UnknownServerError.Code, -1)
+			})
+			return result
+		}), duplicate: true},
+		"no offsets": {broker: brokershim.OnBatch(func(b rawclient.Batch, store storeFunc) brokershim.Result {
+			return brokershim.Respond(store(b).ErrorCode, -1)
+		}), reason: "acknowledgments without an offset"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			o := shortRun(t, shimmed(t, test.broker))
+			o.Chaos = true
+			report := mustRun(t, o)
+			if report.Violations[history.Duplicate] > 0 != test.duplicate || !strings.Contains(strings.Join(report.Inconclusive, "\n"), test.reason) {
+				t.Errorf("report = %+v, want duplicates %v and reason %q", report, test.duplicate, test.reason)
+			}
+		})
 	}
 }
 
@@ -260,6 +318,36 @@ func TestCreationWithUnknownOutcomeOwnsTheTopic(t *testing.T) {
 		}
 		return resp
 	})))))
+}
+
+func TestStopDuringCreationDeletesTheTopic(t *testing.T) {
+	t.Parallel()
+	stop, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	addr := oncemqtest.Start(t).Addrs()[0]
+	o := shortRun(t, brokershim.Start(t, addr, brokershim.On(func(req *kmsg.CreateTopicsRequest, forward brokershim.Forward) kmsg.Response {
+		cancel()
+		return forward(req)
+	})))
+	if report, err := Run(t.Context(), stop, o, new(Progress)); report != nil || !errors.Is(err, context.Canceled) {
+		t.Errorf("Run = %+v, %v, want no report and context.Canceled", report, err)
+	}
+	mustPass(t, mustRun(t, shortRun(t, addr))) // the name is free again
+}
+
+// The deletion finds nothing, but the broker may still execute the creation.
+func TestUnansweredCreationMayLeaveTheTopic(t *testing.T) {
+	t.Parallel()
+	ctx, abort := context.WithCancel(t.Context())
+	defer abort()
+	o := shortRun(t, shimmed(t, brokershim.On(func(*kmsg.CreateTopicsRequest, brokershim.Forward) kmsg.Response {
+		abort()
+		return nil
+	})))
+	_, err := Run(ctx, t.Context(), o, new(Progress))
+	if leftover, _ := errors.AsType[*LeftoverError](err); leftover == nil || leftover.Topic != o.Topic.Name {
+		t.Errorf("Run = %v, want a LeftoverError", err)
+	}
 }
 
 func TestAbortedRunReturnsItsCause(t *testing.T) {

@@ -106,12 +106,12 @@ func (c *cluster) awaitLeader(ctx context.Context, t Target) error {
 	return nil
 }
 
-// deleteTopic deletes a topic, if it exists.
-func (c *cluster) deleteTopic(ctx context.Context, name string) error {
+// deleteTopic deletes a topic, and reports whether the last attempt found it.
+func (c *cluster) deleteTopic(ctx context.Context, name string) (found bool, err error) {
 	req := kmsg.NewPtrDeleteTopicsRequest()
 	req.TimeoutMillis = int32(c.timeout.Milliseconds())
 	req.TopicNames, req.Topics = []string{name}, []kmsg.DeleteTopicsRequestTopic{{Topic: &name}}
-	return retry(ctx, c.timeout, func(ctx context.Context) error {
+	err = retry(ctx, c.timeout, func(ctx context.Context) error {
 		controller, err := c.controller(ctx)
 		if err != nil {
 			return err
@@ -125,6 +125,8 @@ func (c *cluster) deleteTopic(ctx context.Context, name string) error {
 		case resp.Topics[0].ErrorCode == kerr.UnknownTopicOrPartition.Code:
 			return nil
 		}
+		found = resp.Topics[0].ErrorCode == 0
 		return codeError(resp.Topics[0].ErrorCode, resp.Topics[0].ErrorMessage)
 	})
+	return found, err
 }

@@ -166,14 +166,18 @@ func (f plantedFault) handler(hit chan<- victim) brokershim.Handler {
 	}
 	var end int64
 	planted, results := false, make(map[identity]brokershim.Result)
+	next := make(map[batch.ProducerID]batch.Sequence)
 	return brokershim.OnBatch(func(b rawclient.Batch, store storeFunc) brokershim.Result {
 		storePlain := func(b rawclient.Batch) brokershim.Result {
 			end += int64(len(b.Records))
 			return store(rawclient.Plain(b.Records...))
 		}
 		id := identity{b.ProducerID, b.Sequence}
-		switch _, retry := results[id]; {
+		switch result, retry := results[id]; {
 		case retry:
+			return result
+		case b.Sequence != next[b.ProducerID]: // after a timeout, a batch can overtake a retry
+			return brokershim.Respond(kerr.OutOfOrderSequenceNumber.Code, -1)
 		case planted || len(b.Records) < 2:
 			results[id] = storePlain(b)
 		default:
@@ -181,6 +185,7 @@ func (f plantedFault) handler(hit chan<- victim) brokershim.Handler {
 			hit <- victim{b, int(end)}
 			results[id] = f.plant(b, end, storePlain)
 		}
+		next[b.ProducerID] += batch.Sequence(len(b.Records))
 		return results[id]
 	})
 }

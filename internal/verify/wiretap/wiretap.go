@@ -83,6 +83,8 @@ type Traffic struct {
 	Early        int // rightly rejected, because the previous batch was lost
 	Retriable    int // responses with NOT_LEADER_OR_FOLLOWER or REQUEST_TIMED_OUT
 	Contradicted int // resends that were acknowledged at another offset than the original
+
+	WithoutOffset int // responses with neither an error code nor an offset
 }
 
 // Plus returns the sum.
@@ -94,6 +96,7 @@ func (t Traffic) Plus(u Traffic) Traffic {
 	t.Early += u.Early
 	t.Retriable += u.Retriable
 	t.Contradicted += u.Contradicted
+	t.WithoutOffset += u.WithoutOffset
 	return t
 }
 
@@ -353,6 +356,9 @@ func (w *Tap) produced(conn uint64, x exchange, body []byte) (acknowledged []int
 // checkResult checks and records the broker's response to one batch.
 func (w *Tap) checkResult(conn uint64, x exchange, k batchKey, b *seenBatch, p kmsg.ProduceResponseTopicPartition) {
 	count := w.traffic(x.client)
+	if p.ErrorCode == 0 && p.BaseOffset < 0 {
+		count.WithoutOffset++
+	}
 	switch {
 	case p.ErrorCode == codeNotLeader, p.ErrorCode == codeTimedOut:
 		count.Retriable++

@@ -311,7 +311,7 @@ func TestOnlyAnotherOffsetContradicts(t *testing.T) {
 		w.send(1, records(1, "a"))
 		w.respond(1, response.code, response.base)
 	}
-	want := Traffic{Batches: 1, Resent: 3, ResentStored: 3, Deduplicated: 2, Contradicted: 1}
+	want := Traffic{Batches: 1, Resent: 3, ResentStored: 3, Deduplicated: 2, Contradicted: 1, WithoutOffset: 1}
 	if got := w.tap.Traffic("client"); got != want {
 		t.Errorf("traffic = %+v, want %+v", got, want)
 	}
