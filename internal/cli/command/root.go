@@ -87,7 +87,10 @@ fsyncs before it acknowledges, and replicates with Raft.
   oncemq serve                   start a broker on 127.0.0.1:9092, with its data in ./oncemq-data
   oncemq topic create payments   create a topic
   oncemq produce payments        send lines from stdin as records
-  oncemq consume payments        print the records`,
+  oncemq consume payments        print the records
+  oncemq demo                    watch three brokers deduplicate a retried payment
+  oncemq dev --nodes 3           start a temporary cluster
+  oncemq verify --chaos          check a cluster for lost and duplicated records`,
 		Version:       versionLine(),
 		SilenceErrors: true,
 		SilenceUsage:  true,
