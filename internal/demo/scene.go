@@ -39,6 +39,12 @@ type scene struct {
 func play(ctx context.Context, sc script, emit func(Event)) (_ Result, err error) {
 	ctx, cancel := context.WithTimeout(ctx, sceneTimeout)
 	defer cancel()
+	defer func() {
+		// The time limit closes the connections, so err alone would blame the network.
+		if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+			err = fmt.Errorf("not finished within %v: %w", sceneTimeout, err)
+		}
+	}()
 	// Only a script may change the leader or the ISR: not the balancer, and not a busy disk.
 	brokers, err := localcluster.Start(ctx, localcluster.Config{
 		Nodes: nodeCount, NoSync: true,
