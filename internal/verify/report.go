@@ -168,7 +168,11 @@ func (r *run) doubtPartitions(reasonOf func(*partition) string) {
 		numbers[reason] = append(numbers[reason], strconv.Itoa(int(p.Partition)))
 	}
 	for _, reason := range reasons {
-		r.doubt("partition %s: %s", strings.Join(numbers[reason], ", "), reason)
+		subject := "partition"
+		if len(numbers[reason]) > 1 {
+			subject = "partitions"
+		}
+		r.doubt("%s %s: %s", subject, strings.Join(numbers[reason], ", "), reason)
 	}
 }
 
