@@ -7,8 +7,8 @@ MODULES := . test/conformance/go
 
 # The packages that start goroutines. soak-race covers all packages.
 CONCURRENT := base/loglimit base/memlimit broker cli/... cluster/bootstrap cluster/controller \
-	cluster/node cluster/transport consumergroup/coordinator httpserver localcluster \
-	replication/partition replication/raftgroup server/...
+	cluster/node cluster/transport consumergroup/coordinator demo/... httpserver localcluster \
+	replication/partition replication/raftgroup server/... verify
 
 # integration_tests runs the tests under directory $(1) that have the build tag, and not the others again.
 integration_files = $(shell grep -rl --include='*_test.go' '^//go:build.*integration' $(1))
