@@ -66,6 +66,9 @@ type faultRun struct {
 	topic        *testTopic
 	producer     *producer.Producer
 
+	// sending is read-locked during each random send, so that the test can suspend the senders.
+	sending sync.RWMutex
+
 	mu       sync.Mutex
 	attempts []*faultAttempt
 }
@@ -145,7 +148,12 @@ func (r *faultRun) run() {
 	r.slowAll(time.Hour)
 	r.sendUntil(1, producer.ErrInDoubt)
 	r.slowAll(0)
-	r.sendUntil(2, nil)
+	// On a busy machine the senders' backlog could make every new record time out.
+	r.mustReturn("a sender", r.sending.Lock)
+	func() {
+		defer r.sending.Unlock()
+		r.sendUntil(2, nil)
+	}()
 
 	heal := r.injectFault()
 	pause(ctx, upTo(r.random, 50*time.Millisecond))
@@ -280,11 +288,13 @@ func (r *faultRun) sendRandomly(ctx context.Context, id int32) {
 		}
 		sendCtx, cancel := context.WithTimeout(context.Background(),
 			oneOf(random, hangTimeout, hangTimeout, hangTimeout, upTo(random, 10*time.Millisecond)))
+		r.sending.RLock()
 		if id == 0 || id == 1 && random.IntN(10) == 0 {
 			done(r.producer.Send(sendCtx, record))
 		} else {
 			r.producer.SendAsync(sendCtx, record, done)
 		}
+		r.sending.RUnlock()
 		if random.IntN(200) == 0 {
 			_ = r.producer.Flush(sendCtx) // every record has a callback, so only the wait can fail
 		}
