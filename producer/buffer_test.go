@@ -15,7 +15,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
-	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/oncemqtest"
 )
 
@@ -109,19 +108,19 @@ func TestConnectionLimitsRequestsInFlight(t *testing.T) {
 		config.InFlight = 2
 		client, broker := net.Pipe()
 		defer broker.Close()
-		l := newLedger(func() uint64 { return 0 }, true)
+		l := newLedger(func() uint64 { return 0 }, true, new(sync.Map))
 		c := newConn(client, l, config, nil)
 		results := make(chan error, 3)
 		for range cap(results) {
-			go func() { results <- c.beginRequest(wire.Prefix{}, 0) }()
+			go func() { results <- c.beginRequest(produceRequest{partitions: []partitionID{{}}}) }()
 		}
 		synctest.Wait()
 		if len(results) != 2 {
 			t.Errorf("%d requests have begun, want 2", len(results))
 		}
 		c.Close()
-		if err := errors.Join(<-results, <-results, <-results); !errors.Is(err, net.ErrClosed) || l.inFlight != 0 {
-			t.Errorf("after Close: error = %v, %d in flight", err, l.inFlight)
+		if err := errors.Join(<-results, <-results, <-results); !errors.Is(err, net.ErrClosed) || l.byID[partitionID{}].inFlight != 0 {
+			t.Errorf("after Close: error = %v, %d in flight", err, l.byID[partitionID{}].inFlight)
 		}
 	})
 }

@@ -46,7 +46,7 @@ func (p *Producer) clientOf(l lane) (*client, error) {
 	if err != nil {
 		return nil, fmt.Errorf("create compressor: %w", err)
 	}
-	c := &client{lane: l, ledger: newLedger(p.sent.Load, p.config.Idempotence), promise: p.finish}
+	c := &client{lane: l, ledger: newLedger(p.sent.Load, p.config.Idempotence, &p.topicNames), promise: p.finish}
 	c.kafka, err = kgo.NewClient(slices.Concat(p.clientOptions(), []kgo.Opt{
 		kgo.Dialer(p.dialer(c.ledger)),
 		kgo.ProducerBatchMaxBytesFn(func(name string) int32 { return int32(p.batchBytesMax(l, name)) }),

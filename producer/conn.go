@@ -29,10 +29,10 @@ type conn struct {
 	onResponse func(*kerr.Error) // may be nil
 
 	mu        sync.Mutex
-	room      sync.Cond     // signals a change of inFlight
-	inFlight  []wire.Prefix // produce requests, oldest first
-	received  []byte        // the part of the oldest one's response that has been read
-	responded bool          // a produce response has been read
+	room      sync.Cond        // signals a change of inFlight
+	inFlight  []produceRequest // oldest first
+	received  []byte           // the part of the oldest one's response that has been read
+	responded bool             // a produce response has been read
 	broken    error
 }
 
@@ -47,7 +47,7 @@ func (c *conn) Write(frame []byte) (int, error) {
 	if len(frame) >= wire.LengthSize+wire.PrefixSize {
 		prefix := wire.ParsePrefix([wire.PrefixSize]byte(frame[wire.LengthSize:]))
 		if int16(prefix.Key) == kmsg.Produce.Int16() {
-			if err := c.beginRequest(prefix, countBatches(prefix, frame[wire.LengthSize+wire.PrefixSize:])); err != nil {
+			if err := c.beginRequest(parseRequest(prefix, frame[wire.LengthSize+wire.PrefixSize:])); err != nil {
 				return 0, err
 			}
 		}
@@ -59,45 +59,54 @@ func (c *conn) Write(frame []byte) (int, error) {
 	return n, err
 }
 
-// countBatches returns the number of batches in a produce request. It returns 0 for a request that
-// it cannot parse, which leaves the ledger in doubt.
-func countBatches(prefix wire.Prefix, rest []byte) (batches int) {
+// produceRequest is what the ledger needs to know of a request.
+type produceRequest struct {
+	wire.Prefix
+	partitions []partitionID
+	batches    int
+}
+
+// parseRequest parses the rest of a produce request. A request that it cannot parse has no batches,
+// which leaves the ledger in doubt.
+func parseRequest(prefix wire.Prefix, rest []byte) produceRequest {
+	r := produceRequest{Prefix: prefix}
 	_, body, err := prefix.ParseHeader(rest)
 	if err != nil {
-		return 0
+		return r
 	}
 	request, err := wire.ParseProduce(prefix.Version, body)
 	if err != nil {
-		return 0
+		return r
 	}
 	cursor := request.Cursor()
-	for _, ok := cursor.NextTopic(); ok; _, ok = cursor.NextTopic() {
+	for topic, ok := cursor.NextTopic(); ok; topic, ok = cursor.NextTopic() {
 		for partition, ok := cursor.NextPartition(); ok; partition, ok = cursor.NextPartition() {
+			r.partitions = append(r.partitions, partitionID{string(topic.Name), topic.ID, partition.Index})
 			if partition.Records != nil { // nil for a batch that failed before it was encoded
-				batches++
+				r.batches++
 			}
 		}
 	}
-	return batches
+	return r
 }
 
 // beginRequest registers a produce request. It also enforces max.in.flight.requests.per.connection,
 // for which franz-go has no option with idempotence. The read timeout limits that wait.
-func (c *conn) beginRequest(prefix wire.Prefix, batches int) error {
+func (c *conn) beginRequest(r produceRequest) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for len(c.inFlight) >= c.config.InFlight {
 		c.room.Wait()
 		_ = c.SetWriteDeadline(time.Now().Add(c.config.RequestTimeout)) // fails only if the write does
 	}
-	c.ledger.beginRequest(batches)
+	c.ledger.beginRequest(r.partitions, r.batches)
 	switch {
 	case c.broken != nil:
-		c.ledger.endRequest()
+		c.ledger.endRequest(r.partitions)
 	case c.config.Acks == producerconfig.AcksNone:
-		c.ledger.loseRequests(1, nil)
+		c.ledger.loseRequest(r.partitions, nil)
 	default:
-		c.inFlight = append(c.inFlight, prefix)
+		c.inFlight = append(c.inFlight, r)
 	}
 	return c.broken
 }
@@ -128,10 +137,10 @@ func (c *conn) receive(data []byte) error {
 		if len(c.received) < end {
 			break
 		}
-		if err := c.noteResponse(c.inFlight[0], c.received[wire.LengthSize:end]); err != nil {
+		if err := c.noteResponse(c.inFlight[0].Prefix, c.received[wire.LengthSize:end]); err != nil {
 			return fmt.Errorf("invalid produce response: %w", err)
 		}
-		c.ledger.endRequest()
+		c.ledger.endRequest(c.inFlight[0].partitions)
 		c.inFlight, c.received = c.inFlight[1:], append(c.received[:0], c.received[end:]...)
 		c.responded = true
 		c.room.Signal()
@@ -174,12 +183,12 @@ func (c *conn) Close() error {
 func (c *conn) fail(err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(c.inFlight) > 0 {
+	for _, r := range c.inFlight {
 		problem := fmt.Errorf("no response from broker %s: %w", c.RemoteAddr(), err)
 		if errors.Is(err, net.ErrClosed) { // the client's own doing
 			problem = nil
 		}
-		c.ledger.loseRequests(len(c.inFlight), problem)
+		c.ledger.loseRequest(r.partitions, problem)
 	}
 	if c.responded { // the response may still be in franz-go's read buffer
 		c.ledger.noteIgnored()

@@ -78,5 +78,5 @@ func (p *Producer) deliveryTimeout(s *send) error {
 		whose = " for an earlier record"
 	}
 	err := fmt.Errorf("%w: no acknowledgment%s within delivery.timeout.ms=%d", ErrTimeout, whose, p.config.DeliveryTimeout.Milliseconds())
-	return withProblem(err, s.client.ledger.lastProblem())
+	return withProblem(err, s.client.ledger.partitionProblem(s.partitionName()))
 }

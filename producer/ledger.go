@@ -37,77 +37,123 @@ const producerStateAge = time.Minute
 // ledger decides whether a failed record is certainly not stored. franz-go's error cannot tell,
 // because it describes only the last attempt of the partition's first batch.
 //
-// The ledger sees every batch that a client encodes, every produce request and every response, but
-// not which records they hold. So it assumes that an attempt may hold any record that entered the
-// buffer before the attempt ended. It is safe for concurrent use.
+// The ledger sees the partitions of every produce request and response, but not their records. So it
+// assumes that an attempt may hold any record of its partition that entered the buffer before the
+// attempt ended. It is safe for concurrent use.
 type ledger struct {
 	lastSent   func() uint64 // number of the last record that entered the buffer
 	idempotent bool
+	topicNames *sync.Map // see Producer.topicNames
 
 	mu        sync.Mutex
 	unwritten int    // batches that are encoded, but not passed to a connection yet
-	inFlight  int    // requests
-	doubtful  uint64 // lastSent when an attempt last ended with an unknown outcome
-	stored    uint64 // lastSent when a batch was last stored
 	ignored   uint64 // lastSent when franz-go may last have dropped a response
-	storedAt  map[partitionID]time.Time
-	// unfenced means that a batch was rejected and sequence numbers may not stop the ones behind it:
-	// without idempotence, or if Kafka has forgotten the producer. franz-go sends such batches until it
-	// acts on the response, which is certain only once the client is empty.
-	unfenced bool
+	byID      map[partitionID]*attempts
+	byName    map[partitionName][]*attempts
+	// unfenced has the partitions with a rejected batch where sequence numbers may not stop the ones
+	// behind it: without idempotence, or if Kafka has forgotten the producer. franz-go sends such
+	// batches until it acts on the response, which is certain only once the client is empty.
+	unfenced map[*attempts]bool
 	problem  error // the last failure since a batch was stored
 }
 
-// partitionID names a partition as a response does: by the topic's name or by its ID.
+// attempts summarizes the attempts to store batches in one partition.
+type attempts struct {
+	inFlight int
+	doubtful uint64 // lastSent when an attempt last ended with an unknown outcome
+	stored   uint64 // lastSent when a batch was last stored
+	storedAt time.Time
+	problem  error // the last failure since then
+}
+
+// partitionID names a partition as a request does: by the topic's name or by its ID.
 type partitionID struct {
 	topic   string
 	topicID [16]byte
 	index   int32
 }
 
-func newLedger(lastSent func() uint64, idempotent bool) *ledger {
-	return &ledger{lastSent: lastSent, idempotent: idempotent, storedAt: make(map[partitionID]time.Time)}
+// partitionName names a partition as a record does. The topic is empty if only its ID is known.
+type partitionName struct {
+	topic string
+	index int32
+}
+
+func newLedger(lastSent func() uint64, idempotent bool, topicNames *sync.Map) *ledger {
+	return &ledger{
+		lastSent: lastSent, idempotent: idempotent, topicNames: topicNames,
+		byID: make(map[partitionID]*attempts), byName: make(map[partitionName][]*attempts), unfenced: make(map[*attempts]bool),
+	}
+}
+
+// attemptsOf returns the entry for a partition of a request. l.mu must be held.
+func (l *ledger) attemptsOf(id partitionID) *attempts {
+	a := l.byID[id]
+	if a == nil {
+		name := partitionName{id.topic, id.index}
+		if topic, ok := l.topicNames.Load(id.topicID); ok && id.topic == "" {
+			name.topic = topic.(string)
+		}
+		a = new(attempts)
+		l.byID[id], l.byName[name] = a, append(l.byName[name], a)
+	}
+	return a
+}
+
+// candidates returns the entries that may belong to a record's partition. l.mu must be held.
+func (l *ledger) candidates(name partitionName) []*attempts {
+	return slices.Concat(l.byName[name], l.byName[partitionName{"", name.index}])
 }
 
 // notStored reports whether the record with the given number, which franz-go has failed with err,
 // is certainly not stored.
-func (l *ledger) notStored(number uint64, err error) bool {
+func (l *ledger) notStored(partition partitionName, number uint64, err error) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if number <= l.doubtful {
-		return false
-	}
 	// The record was in the rejected batch, or behind it and so out of sequence.
-	if isOneOf(err, batchErrors) && !l.unfenced && number > l.ignored {
-		return true
-	}
+	fenced := isOneOf(err, batchErrors) && number > l.ignored
 	// Every attempt since the record entered the buffer, if there was any, has been rejected.
-	return l.unwritten == 0 && l.inFlight == 0 && number > l.stored
+	rejected := l.unwritten == 0
+	for _, a := range l.candidates(partition) {
+		if number <= a.doubtful {
+			return false
+		}
+		fenced = fenced && !l.unfenced[a]
+		rejected = rejected && a.inFlight == 0 && number > a.stored
+	}
+	return fenced || rejected
 }
 
 // beginRequest notes that a request with that many batches is about to be written.
-func (l *ledger) beginRequest(batches int) {
+func (l *ledger) beginRequest(partitions []partitionID, batches int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.unwritten -= batches
-	l.inFlight++
+	for _, id := range partitions {
+		l.attemptsOf(id).inFlight++
+	}
 }
 
 // endRequest follows the calls of noteResponse for all batches of a request.
-func (l *ledger) endRequest() {
+func (l *ledger) endRequest(partitions []partitionID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.inFlight--
+	for _, id := range partitions {
+		l.attemptsOf(id).inFlight--
+	}
 }
 
-// loseRequests ends requests that get no response. problem may be nil.
-func (l *ledger) loseRequests(n int, problem error) {
+// loseRequest ends a request that gets no response. problem may be nil.
+func (l *ledger) loseRequest(partitions []partitionID, problem error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.inFlight -= n
-	l.doubtful = l.lastSent()
-	if problem != nil {
-		l.problem = problem
+	for _, id := range partitions {
+		a := l.attemptsOf(id)
+		a.inFlight--
+		a.doubtful = l.lastSent()
+		if problem != nil {
+			a.problem, l.problem = problem, problem
+		}
 	}
 }
 
@@ -122,24 +168,25 @@ func (l *ledger) noteIgnored() {
 func (l *ledger) noteEmpty() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.unfenced = false
+	clear(l.unfenced)
 }
 
 // noteResponse records the broker's response for one batch. err is nil if it was stored.
 func (l *ledger) noteResponse(partition partitionID, err *kerr.Error, now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	a := l.attemptsOf(partition)
 	if err == nil {
-		l.stored, l.storedAt[partition], l.problem = l.lastSent(), now, nil
+		a.stored, a.storedAt, a.problem, l.problem = l.lastSent(), now, nil, nil
 		return
 	}
-	l.problem = err
+	a.problem, l.problem = err, err
 	if !slices.Contains(rejections, err) {
-		l.doubtful = l.lastSent()
+		a.doubtful = l.lastSent()
 	}
 	// franz-go sends one batch at a time until the partition has stored one.
-	if at, pipelined := l.storedAt[partition]; pipelined && (!l.idempotent || now.Sub(at) > producerStateAge) {
-		l.unfenced = true
+	if pipelined := a.stored > 0; pipelined && (!l.idempotent || now.Sub(a.storedAt) > producerStateAge) {
+		l.unfenced[a] = true
 	}
 }
 
@@ -158,6 +205,21 @@ func (l *ledger) lastProblem() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.problem
+}
+
+// partitionProblem is lastProblem without the responses for other partitions.
+func (l *ledger) partitionProblem(partition partitionName) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if _, response := errors.AsType[*kerr.Error](l.problem); l.problem != nil && !response {
+		return l.problem
+	}
+	for _, a := range l.candidates(partition) {
+		if a.problem != nil {
+			return a.problem
+		}
+	}
+	return nil
 }
 
 // countingCompressor tells the ledger of each batch that franz-go encodes. franz-go calls it under

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -123,16 +124,16 @@ func TestOutcomeBehindRejectedBatch(t *testing.T) {
 func TestOutcomeBehindRejectedBatchOfIdleProducer(t *testing.T) {
 	for idle, want := range map[time.Duration]bool{time.Second: true, 25 * time.Hour: false} {
 		last, start := uint64(1), time.Unix(0, 0)
-		l := newLedger(func() uint64 { return last }, true)
+		l := newLedger(func() uint64 { return last }, true, new(sync.Map))
 		l.noteResponse(partitionID{}, nil, start)
 		last = 3
-		l.beginRequest(0)
+		l.beginRequest([]partitionID{{}}, 0)
 		l.noteResponse(partitionID{}, kerr.InvalidRecord, start.Add(idle))
-		if got := l.notStored(3, kerr.InvalidRecord); got != want {
+		if got := l.notStored(partitionName{}, 3, kerr.InvalidRecord); got != want {
 			t.Errorf("after %v: notStored = %v, want %v", idle, got, want)
 		}
 		l.noteResponse(partitionID{}, nil, start.Add(idle))
-		if last++; !want && l.notStored(4, kerr.InvalidRecord) {
+		if last++; !want && l.notStored(partitionName{}, 4, kerr.InvalidRecord) {
 			t.Errorf("after %v and the response for the batch behind: notStored = true", idle)
 		}
 	}
@@ -140,22 +141,70 @@ func TestOutcomeBehindRejectedBatchOfIdleProducer(t *testing.T) {
 
 // A retry can be rejected although the first attempt was stored, if franz-go dropped that response.
 func TestRejectionAfterIgnoredResponseIsInDoubt(t *testing.T) {
-	l := newLedger(func() uint64 { return 1 }, true)
+	l := newLedger(func() uint64 { return 1 }, true, new(sync.Map))
 	l.noteResponse(partitionID{}, nil, time.Time{})
 	l.noteIgnored()
 	l.noteResponse(partitionID{}, kerr.MessageTooLarge, time.Time{})
-	if l.notStored(1, kerr.MessageTooLarge) {
+	if l.notStored(partitionName{}, 1, kerr.MessageTooLarge) {
 		t.Error("notStored = true")
 	}
 }
 
+// An attempt puts only the records of its own partition in doubt. A topic ID whose name is unknown
+// may be that of any topic.
+func TestDoubtIsLimitedToThePartition(t *testing.T) {
+	var names sync.Map
+	names.Store([16]byte{1}, "t")
+	names.Store([16]byte{2}, "other")
+	for id, want := range map[partitionID]bool{
+		{topic: "t"}:                     false,
+		{topic: "t", index: 1}:           true,
+		{topic: "other"}:                 true,
+		{topicID: [16]byte{1}}:           false,
+		{topicID: [16]byte{1}, index: 1}: true,
+		{topicID: [16]byte{2}}:           true,
+		{topicID: [16]byte{3}}:           false,
+	} {
+		for state, end := range map[string]func(*ledger){
+			"in flight": func(*ledger) {},
+			"lost":      func(l *ledger) { l.loseRequest([]partitionID{id}, nil) },
+			"stored": func(l *ledger) {
+				l.noteResponse(id, nil, time.Time{})
+				l.endRequest([]partitionID{id})
+			},
+		} {
+			l := newLedger(func() uint64 { return 1 }, true, &names)
+			l.beginRequest([]partitionID{id}, 0)
+			end(l)
+			if got := l.notStored(partitionName{topic: "t"}, 1, context.Canceled); got != want {
+				t.Errorf("attempt for %v %s: notStored = %v, want %v", id, state, got, want)
+			}
+		}
+	}
+}
+
+func TestRejectedRecordIsNotStoredWhileAnotherTopicStores(t *testing.T) {
+	t.Parallel()
+	b := startScripted(t)
+	p := open(t, b.addr(), eager+"retries=1")
+	storeOne(t, b, p)
+	result := sendLater(t, p, "rejected")
+	first := <-b.attempts
+	p.SendAsync(t.Context(), Record{Topic: "other"}, nil)
+	other := <-b.attempts
+	first.respond(kerr.NotEnoughReplicas)
+	other.respond(nil)
+	(<-b.attempts).respond(kerr.NotEnoughReplicas)
+	wantOutcome(t, <-result, ErrNotStored, kerr.NotEnoughReplicas)
+}
+
 func TestRecordBetweenEncodingAndWriteIsInDoubt(t *testing.T) {
-	l := newLedger(func() uint64 { return 1 }, true)
-	if !l.notStored(1, context.Canceled) {
+	l := newLedger(func() uint64 { return 1 }, true, new(sync.Map))
+	if !l.notStored(partitionName{}, 1, context.Canceled) {
 		t.Error("before encoding: notStored = false")
 	}
 	countingCompressor{ledger: l}.Compress(nil, nil)
-	if l.notStored(1, context.Canceled) {
+	if l.notStored(partitionName{}, 1, context.Canceled) {
 		t.Error("after encoding: notStored = true")
 	}
 }

@@ -27,6 +27,8 @@ type Producer struct {
 	startClosing context.CancelFunc
 	background   sync.WaitGroup // topic lookups and the closing of clients
 	sent         atomic.Uint64  // number of the last record that entered the buffer; set under mu
+	// topicNames maps the IDs in produce requests to names, for the topics that were looked up.
+	topicNames sync.Map
 
 	mu      sync.Mutex
 	lanes   [laneCount]*client // nil until needed
@@ -168,6 +170,11 @@ var sends = sync.Pool{New: func() any {
 type sendKey struct{}
 
 func sendOf(r *kgo.Record) *send { return r.Context.Value(sendKey{}).(*send) }
+
+// partitionName returns the partition of a record that franz-go has finished.
+func (s *send) partitionName() partitionName {
+	return partitionName{s.record.Topic, s.record.Partition}
+}
 
 // release recycles a send whose result has been delivered.
 func (s *send) release() {

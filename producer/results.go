@@ -102,7 +102,7 @@ func (p *Producer) finish(r *kgo.Record, err error) {
 // fail sets the error of a record that franz-go has failed with err. p.mu must be held.
 func (p *Producer) fail(s *send, err error) {
 	// franz-go sets the partition before it adds a record to a batch.
-	inDoubt := s.record.Partition != unknown && !s.client.ledger.notStored(s.number, err)
+	inDoubt := s.record.Partition != unknown && !s.client.ledger.notStored(s.partitionName(), s.number, err)
 	s.failure = newSendError(s.record.Topic, inDoubt, p.explain(s, err))
 	p.buffer.stopped = p.options.StopAtFailure
 	if isOneOf(err, clientEndingErrors) {
@@ -119,14 +119,14 @@ func (p *Producer) explain(s *send, err error) error {
 	case isOneOf(err, batchErrors):
 		return err
 	case closed && s.client.closed == ErrClosed:
-		return withProblem(ErrClosed, s.client.ledger.lastProblem())
+		return withProblem(ErrClosed, s.client.ledger.partitionProblem(s.partitionName()))
 	case s.cohort.Err() != nil:
 		s.client.expiry = expiry{err, p.sent.Load()}
 		return p.deliveryTimeout(s)
 	case closed, errors.Is(err, context.Canceled), s.number <= s.client.expiry.last && errors.Is(err, s.client.expiry.err):
 		return p.deliveryTimeout(s)
 	case errors.Is(err, kgo.ErrRecordRetries):
-		return withProblem(fmt.Errorf("no acknowledgment after retries=%d", p.config.Retries), s.client.ledger.lastProblem())
+		return withProblem(fmt.Errorf("no acknowledgment after retries=%d", p.config.Retries), s.client.ledger.partitionProblem(s.partitionName()))
 	}
 	return err
 }

@@ -125,7 +125,7 @@ func (p *Producer) startLookup(name string) (*lookup, error) {
 	p.background.Go(func() {
 		defer close(l.done)
 		var t *topic
-		if l.err = checkTopic(p.closing, c.kafka, name); l.err == nil {
+		if l.err = p.checkTopic(c.kafka, name); l.err == nil {
 			t = newTopic(p.config, topicBytesMax(p.closing, c.kafka, name, max(producerconfig.DefaultTopicBytes, p.config.BatchBytes)))
 		}
 		p.mu.Lock()
@@ -139,18 +139,24 @@ func (p *Producer) startLookup(name string) (*lookup, error) {
 }
 
 // checkTopic asks for a topic's metadata, and for its creation if it does not exist.
-func checkTopic(ctx context.Context, client *kgo.Client, name string) error {
+func (p *Producer) checkTopic(client *kgo.Client, name string) error {
 	request := kmsg.NewPtrMetadataRequest()
 	request.AllowAutoTopicCreation = true
 	request.Topics = []kmsg.MetadataRequestTopic{{Topic: &name}}
-	response, err := request.RequestWith(ctx, client)
+	response, err := request.RequestWith(p.closing, client)
 	if err != nil {
 		return err
 	}
 	if len(response.Topics) != 1 {
 		return fmt.Errorf("the broker returned metadata for %d topics instead of 1", len(response.Topics))
 	}
-	return kerr.ErrorForCode(response.Topics[0].ErrorCode)
+	if err := kerr.ErrorForCode(response.Topics[0].ErrorCode); err != nil {
+		return err
+	}
+	if id := response.Topics[0].TopicID; id != [16]byte{} {
+		p.topicNames.Store(id, name)
+	}
+	return nil
 }
 
 // describeTimeout limits the wait for a topic's settings, which the producer can do without.
