@@ -90,6 +90,24 @@ func TestMixedSizesKeepOrderWithinTopicLimit(t *testing.T) {
 	}
 }
 
+// Only a topic's first large record waits for the earlier ones.
+func TestLaterLargeRecordDoesNotBlock(t *testing.T) {
+	t.Parallel()
+	b := startScripted(t)
+	p := open(t, b.addr(), eager)
+	large := strings.Repeat("x", 20_000)
+	first := sendLater(t, p, large)
+	(<-b.attempts).respond(nil)
+	if err := <-first; err != nil {
+		t.Fatal(err)
+	}
+	p.config.MaxBlock = 0
+	sendLater(t, p, "never answered")
+	if second := sendLater(t, p, large); len(second) > 0 {
+		t.Error(<-second)
+	}
+}
+
 func TestBatchSizeLimitsBatches(t *testing.T) {
 	t.Parallel()
 	b := startScripted(t)

@@ -11,6 +11,9 @@ const (
 	cohortSpan = 50 * time.Millisecond
 	// expiryGrace is how long franz-go may take to fail the records of an expired cohort.
 	expiryGrace = time.Second
+	// expiryGraceMax replaces expiryGrace while other records are stored. It outlasts franz-go's
+	// timeouts for a handshake and a metadata request.
+	expiryGraceMax = 3 * requestTimeoutOverhead
 )
 
 // cohort enforces delivery.timeout.ms for the records that entered a client at about the same time,
@@ -35,7 +38,7 @@ func (p *Producer) joinCohort(c *client, now time.Time) *cohort {
 	if c.cohort == nil || now.After(c.cohort.until) {
 		ctx, cancel := context.WithCancel(context.Background())
 		h := &cohort{Context: ctx, until: now.Add(cohortSpan)}
-		h.timer = time.AfterFunc(cohortSpan+p.config.DeliveryTimeout, func() { p.expire(c, h, cancel) })
+		p.afterIfUnfinished(h, cohortSpan+p.config.DeliveryTimeout, func() { p.expire(c, h, cancel) })
 		c.cohort = h
 	}
 	c.cohort.records++
@@ -52,21 +55,35 @@ func (s *send) leaveCohort() {
 	}
 }
 
-// expire makes franz-go fail the records of h. It notices that only between attempts, so if it is
-// stuck in one, as with a cluster that does not respond, the whole client is closed.
+// expire makes franz-go fail the records of h. p.mu must be held.
 func (p *Producer) expire(c *client, h *cohort, cancel context.CancelFunc) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if h.records == 0 {
-		return
-	}
 	c.ledger.noteIgnored() // cancel may interrupt a request
 	cancel()
-	h.timer = time.AfterFunc(expiryGrace, func() {
+	p.closeIfStuck(c, h, expiryGraceMax)
+}
+
+// closeIfStuck closes c unless franz-go fails the expired records of h in time. It does that only
+// between attempts, and an attempt can wait for a broker that does not respond. Closing fails the
+// records of healthy partitions too, so it is put off, up to limit, while c stores batches. p.mu
+// must be held.
+func (p *Producer) closeIfStuck(c *client, h *cohort, limit time.Duration) {
+	before := c.ledger.batchesStored.Load()
+	p.afterIfUnfinished(h, expiryGrace, func() {
+		if limit > expiryGrace && c.ledger.batchesStored.Load() > before {
+			p.closeIfStuck(c, h, limit-expiryGrace)
+		} else {
+			p.closeClient(c, ErrTimeout)
+		}
+	})
+}
+
+// afterIfUnfinished calls f after d if h still has records. p.mu must be held, and is held for f.
+func (p *Producer) afterIfUnfinished(h *cohort, d time.Duration, f func()) {
+	h.timer = time.AfterFunc(d, func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		if h.records > 0 {
-			p.closeClient(c, ErrTimeout)
+			f()
 		}
 	})
 }

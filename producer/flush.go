@@ -32,8 +32,8 @@ func (p *Producer) Flush(ctx context.Context) error {
 }
 
 // Close stops taking records, waits for the buffered ones as [Producer.Flush] does, and closes the
-// connections. It reports failures like Flush. Each record ends by delivery.timeout.ms, so Close
-// takes at most that and a few seconds; [Producer.Shutdown] can take less.
+// connections. It reports failures like Flush. Close takes at most delivery.timeout.ms and a few
+// seconds; [Producer.Shutdown] can take less.
 //
 // Sends that are blocked or come later fail with [ErrClosed] and [ErrNotStored]. Close may be called
 // more than once.

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -44,6 +45,8 @@ type ledger struct {
 	lastSent   func() uint64 // number of the last record that entered the buffer
 	idempotent bool
 	topicNames *sync.Map // see Producer.topicNames
+
+	batchesStored atomic.Uint64
 
 	mu        sync.Mutex
 	unwritten int    // batches that are encoded, but not passed to a connection yet
@@ -178,6 +181,7 @@ func (l *ledger) noteResponse(partition partitionID, err *kerr.Error, now time.T
 	a := l.attemptsOf(partition)
 	if err == nil {
 		a.stored, a.storedAt, a.problem, l.problem = l.lastSent(), now, nil, nil
+		l.batchesStored.Add(1)
 		return
 	}
 	a.problem, l.problem = err, err

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -244,6 +245,40 @@ func TestDeliveryTimeoutClosesStuckClient(t *testing.T) {
 	}
 	b.frozen.Store(false)
 	storeOne(t, b, p)
+}
+
+// Closing a client would fail the records of its healthy partitions.
+func TestStuckClientStaysOpenWhileItStores(t *testing.T) {
+	addr := startScripted(t).addr()
+	for storing, want := range map[time.Duration]time.Duration{
+		0:               expiryGrace,
+		5 * expiryGrace: 6 * expiryGrace,
+		time.Hour:       expiryGraceMax,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			p := open(t, addr, "")
+			p.mu.Lock()
+			defer p.mu.Unlock()
+			stuck := p.lanes[regularLane]
+			p.joinCohort(stuck, time.Now())
+			sleep := func(d time.Duration) {
+				p.mu.Unlock()
+				defer p.mu.Lock()
+				time.Sleep(d)
+			}
+			sleep(cohortSpan + p.config.DeliveryTimeout + expiryGrace/2)
+			var waited time.Duration
+			for ; stuck.closed == nil; waited += expiryGrace {
+				if waited < storing {
+					stuck.ledger.noteResponse(partitionID{}, nil, time.Now())
+				}
+				sleep(expiryGrace)
+			}
+			if waited != want {
+				t.Errorf("storing for %v: closed %v after the expiry, want %v", storing, waited, want)
+			}
+		})
+	}
 }
 
 func TestSilentBrokerFailsSendAfterMaxBlock(t *testing.T) {

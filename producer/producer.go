@@ -92,7 +92,8 @@ func parse(properties map[string]string, logger *slog.Logger) (*producerconfig.C
 }
 
 // Send sends a record and waits for its acknowledgment. It first blocks as [Producer.SendAsync]
-// does, and then waits for at most delivery.timeout.ms and about a second. Its error is a
+// does, and then waits for at most delivery.timeout.ms. A broker that does not respond can add a
+// second to that, or up to 30 seconds while other brokers store records. The error is a
 // [*SendError].
 //
 // If ctx ends before the record has entered the buffer, the error matches [ErrNotStored]. If it
@@ -118,8 +119,9 @@ func (p *Producer) Send(ctx context.Context, r Record) (Metadata, error) {
 }
 
 // SendAsync puts a record into the buffer and returns. It blocks for at most max.block.ms while the
-// topic's metadata is unknown or the buffer is full, and ctx limits only that wait. A record above
-// batch.size may also wait for the earlier records of its topic.
+// topic's metadata is unknown or the buffer is full, and ctx limits only that wait. A topic's first
+// record above batch.size also waits for the earlier ones, as may later records if the topic's
+// max.message.bytes is below max.request.size.
 //
 // done is called exactly once, with the result that [Producer.Send] would return. If done is nil,
 // the next [Producer.Flush] or [Producer.Close] reports a failure.

@@ -35,7 +35,7 @@ type topic struct {
 	// exceed max.message.bytes. franz-go does not split a rejected batch as the Java client does.
 	windowBytes int
 
-	client     *client // has the topic's records, if there are any
+	client     *client // took the topic's last record, and has all that are buffered
 	batchBytes int     // the sum over those records
 	first      *send   // like buffer.first, for a record that waits for those records
 }
@@ -49,9 +49,12 @@ func newTopic(config *producerconfig.Config, bytesMax int) *topic {
 	return t
 }
 
-// laneFor returns the lane for s. A small record follows large ones instead of waiting for them.
+// laneFor returns the lane for s. A change of lane blocks the topic until its slowest partition has
+// no records, so a topic stays in the large lane. It returns only if windowBytes would slow it down
+// there and it has no records to wait for.
 func (t *topic) laneFor(s *send) lane {
-	if s.batchBytes > t.regularBytes || t.batchBytes > 0 && t.client.lane == largeLane {
+	stays := t.client != nil && t.client.lane == largeLane && (t.windowBytes == 0 || t.batchBytes > 0)
+	if stays || s.batchBytes > t.regularBytes {
 		return largeLane
 	}
 	return regularLane
