@@ -120,6 +120,41 @@ func TestBatchSizeLimitsBatches(t *testing.T) {
 	}
 }
 
+// See writeBytesMax. Whether the last record takes a batch beyond the limit depends on the sizes.
+func TestFirstFullBatchFitsIntoRequest(t *testing.T) {
+	t.Parallel()
+	cluster := oncemqtest.Start(t)
+	cluster.CreateTopic("t", 1)
+	for size := 0; size < 40; size += 10 {
+		p := open(t, cluster.BootstrapServers(), "max.request.size=1024;linger.ms=60000;delivery.timeout.ms=90000")
+		for range 100 {
+			p.SendAsync(t.Context(), Record{Topic: "t", Value: make([]byte, size)}, nil)
+		}
+		if err := p.Close(); err != nil {
+			t.Fatalf("records of %d bytes: %v", size, err)
+		}
+	}
+}
+
+// See writeBytesMax. The batch is filled for the old leader and is the first for the new one.
+func TestBatchOfSmallRecordsSurvivesFailover(t *testing.T) {
+	t.Parallel()
+	cluster := oncemqtest.Start(t, oncemqtest.Nodes(3))
+	cluster.CreateTopic("t", 1)
+	p := open(t, cluster.BootstrapServers(), "max.request.size=4096;linger.ms=60000;delivery.timeout.ms=90000")
+	p.SendAsync(t.Context(), Record{Topic: "t"}, nil)
+	if err := p.Flush(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	for range 300 {
+		p.SendAsync(t.Context(), Record{Topic: "t"}, nil)
+	}
+	cluster.Stop(cluster.Leader("t", 0))
+	if err := p.Close(); err != nil {
+		t.Fatal(err)
+	}
+}
+
 func TestConnectionLimitsRequestsInFlight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		config := producerconfig.Default()

@@ -48,6 +48,7 @@ func (p *Producer) clientOf(l lane) (*client, error) {
 	}
 	c := &client{lane: l, ledger: newLedger(p.sent.Load, p.config.Idempotence, &p.topicNames), promise: p.finish}
 	c.kafka, err = kgo.NewClient(slices.Concat(p.clientOptions(), []kgo.Opt{
+		kgo.BrokerMaxWriteBytes(int32(p.writeBytesMax(l))),
 		kgo.Dialer(p.dialer(c.ledger)),
 		kgo.ProducerBatchMaxBytesFn(func(name string) int32 { return int32(p.batchBytesMax(l, name)) }),
 		kgo.WithCompressor(countingCompressor{compressor, c.ledger}),
@@ -66,7 +67,6 @@ func (p *Producer) clientOptions() []kgo.Opt {
 	c := p.config
 	options := []kgo.Opt{
 		kgo.AlwaysRetryEOF(), // a broker that stops during the handshake is not misconfigured
-		kgo.BrokerMaxWriteBytes(int32(c.RequestBytes)),
 		kgo.ClientID(c.ClientID),
 		kgo.ConnIdleTimeout(c.ConnectionIdle),
 		kgo.DisableClientMetrics(),
@@ -107,10 +107,29 @@ func (p *Producer) batchBytesMax(l lane, name string) int {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	limit := p.config.RecordLimit(name).BatchBytesMax()
 	if t := p.topics[name]; t != nil && l == regularLane {
-		return t.regularBytes
+		return min(t.regularBytes, limit)
 	}
-	return p.config.RequestBytes
+	return limit
+}
+
+// writeBytesMax returns a client's limit for a request: max.request.size, or more if a batch needs
+// it. Until a broker has responded to a produce request, franz-go measures a batch in Kafka's older
+// record format, and never sends one that exceeds the limit by that measure.
+func (p *Producer) writeBytesMax(l lane) int {
+	const (
+		recordBytesMin = 7
+		oldFormatExtra = 34 - recordBytesMin // per record, at most
+		headerBytesMax = 1024                // of a request with one batch
+		franzBytesMax  = 1 << 30
+	)
+	batch := p.config.RequestBytes
+	if l == regularLane {
+		batch = min(batch, max(p.config.BatchBytes, batchBytesMin))
+	}
+	needed := headerBytesMax + batch + oldFormatExtra*min(batch/recordBytesMin, bufferedRecordsMax)
+	return min(max(needed, p.config.RequestBytes), franzBytesMax)
 }
 
 func (p *Producer) dialer(l *ledger) func(context.Context, string, string) (net.Conn, error) {
