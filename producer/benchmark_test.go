@@ -10,8 +10,8 @@ import (
 	"github.com/oncemq/oncemq/producer"
 )
 
-// BenchmarkSendAsync compares the producer with plain franz-go, both with batches of up to 1 MB, and
-// shows the cost of the default batch.size.
+// BenchmarkSendAsync compares the producer with plain franz-go, both with batches of up to 1 MB,
+// and shows the cost of the default batch.size.
 func BenchmarkSendAsync(b *testing.B) {
 	for _, load := range []struct {
 		name   string

@@ -21,7 +21,8 @@ import (
 // before franz-go acts on them. None of franz-go's hooks sees a response's error codes.
 //
 // It relies on franz-go to write each request in one call, and to send no other request on a
-// connection while a produce request is in flight.
+// connection while a produce request is in flight. A program may be built with a later franz-go, so
+// traffic that does not fit these rules puts records in doubt.
 type conn struct {
 	net.Conn
 	ledger     *ledger
@@ -44,12 +45,11 @@ func newConn(c net.Conn, l *ledger, config *producerconfig.Config, onResponse fu
 
 // Write implements net.Conn.
 func (c *conn) Write(frame []byte) (int, error) {
-	if len(frame) >= wire.LengthSize+wire.PrefixSize {
-		prefix := wire.ParsePrefix([wire.PrefixSize]byte(frame[wire.LengthSize:]))
-		if int16(prefix.Key) == kmsg.Produce.Int16() {
-			if err := c.beginRequest(parseRequest(prefix, frame[wire.LengthSize+wire.PrefixSize:])); err != nil {
-				return 0, err
-			}
+	if r, err := parseRequest(frame); err != nil {
+		c.ledger.doubtAll()
+	} else if int16(r.Key) == kmsg.Produce.Int16() {
+		if err := c.beginRequest(r); err != nil {
+			return 0, err
 		}
 	}
 	n, err := c.Conn.Write(frame)
@@ -66,17 +66,22 @@ type produceRequest struct {
 	batches    int
 }
 
-// parseRequest parses the rest of a produce request. A request that it cannot parse has no batches,
-// which leaves the ledger in doubt.
-func parseRequest(prefix wire.Prefix, rest []byte) produceRequest {
-	r := produceRequest{Prefix: prefix}
-	_, body, err := prefix.ParseHeader(rest)
-	if err != nil {
-		return r
+// parseRequest parses a whole frame. Of a request other than Produce it returns only the prefix.
+func parseRequest(frame []byte) (r produceRequest, err error) {
+	const start = wire.LengthSize + wire.PrefixSize
+	if len(frame) < start || int(binary.BigEndian.Uint32(frame)) != len(frame)-wire.LengthSize {
+		return r, errors.New("not a whole request")
 	}
-	request, err := wire.ParseProduce(prefix.Version, body)
+	if r.Prefix = wire.ParsePrefix([wire.PrefixSize]byte(frame[wire.LengthSize:])); int16(r.Key) != kmsg.Produce.Int16() {
+		return r, nil
+	}
+	_, body, err := r.ParseHeader(frame[start:])
 	if err != nil {
-		return r
+		return r, err
+	}
+	request, err := wire.ParseProduce(r.Version, body)
+	if err != nil {
+		return r, err
 	}
 	cursor := request.Cursor()
 	for topic, ok := cursor.NextTopic(); ok; topic, ok = cursor.NextTopic() {
@@ -87,7 +92,7 @@ func parseRequest(prefix wire.Prefix, rest []byte) produceRequest {
 			}
 		}
 	}
-	return r
+	return r, nil
 }
 
 // beginRequest registers a produce request. It also enforces max.in.flight.requests.per.connection,

@@ -38,9 +38,9 @@ const producerStateAge = time.Minute
 // ledger decides whether a failed record is certainly not stored. franz-go's error cannot tell,
 // because it describes only the last attempt of the partition's first batch.
 //
-// The ledger sees the partitions of every produce request and response, but not their records. So it
-// assumes that an attempt may hold any record of its partition that entered the buffer before the
-// attempt ended. It is safe for concurrent use.
+// The ledger sees the partitions of every produce request and response, but not their records. So
+// it assumes that an attempt may hold any record of its partition that entered the buffer before
+// the attempt ended. It is safe for concurrent use.
 type ledger struct {
 	lastSent   func() uint64 // number of the last record that entered the buffer
 	idempotent bool
@@ -49,6 +49,7 @@ type ledger struct {
 	batchesStored atomic.Uint64
 
 	mu        sync.Mutex
+	blind     bool   // see doubtAll
 	unwritten int    // batches that are encoded, but not passed to a connection yet
 	ignored   uint64 // lastSent when franz-go may last have dropped a response
 	byID      map[partitionID]*attempts
@@ -113,6 +114,9 @@ func (l *ledger) candidates(name partitionName) []*attempts {
 func (l *ledger) notStored(partition partitionName, number uint64, err error) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if l.blind {
+		return false
+	}
 	// The record was in the rejected batch, or behind it and so out of sequence.
 	fenced := isOneOf(err, batchErrors) && number > l.ignored
 	// Every attempt since the record entered the buffer, if there was any, has been rejected.
@@ -131,7 +135,9 @@ func (l *ledger) notStored(partition partitionName, number uint64, err error) bo
 func (l *ledger) beginRequest(partitions []partitionID, batches int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.unwritten -= batches
+	if l.unwritten -= batches; l.unwritten < 0 { // a batch was not counted when it was encoded
+		l.blind = true
+	}
 	for _, id := range partitions {
 		l.attemptsOf(id).inFlight++
 	}
@@ -158,6 +164,13 @@ func (l *ledger) loseRequest(partitions []partitionID, problem error) {
 			a.problem, l.problem = problem, problem
 		}
 	}
+}
+
+// doubtAll puts every record that fails from now on in doubt, after a request was missed.
+func (l *ledger) doubtAll() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.blind = true
 }
 
 // noteIgnored notes that franz-go may retry batches without looking at their responses.

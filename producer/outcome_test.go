@@ -3,6 +3,7 @@ package producer
 import (
 	"context"
 	"errors"
+	"net"
 	"strings"
 	"sync"
 	"testing"
@@ -10,6 +11,9 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
 )
 
 // eager makes a producer send and retry at once.
@@ -197,6 +201,32 @@ func TestRejectedRecordIsNotStoredWhileAnotherTopicStores(t *testing.T) {
 	other.respond(nil)
 	(<-b.attempts).respond(kerr.NotEnoughReplicas)
 	wantOutcome(t, <-result, ErrNotStored, kerr.NotEnoughReplicas)
+}
+
+// A later franz-go may write or encode requests in another way.
+func TestUnexpectedTrafficPutsRecordsInDoubt(t *testing.T) {
+	request := kmsg.ProduceRequest{Version: 9, Acks: -1, Topics: []kmsg.ProduceRequestTopic{
+		{Topic: "other", Partitions: []kmsg.ProduceRequestTopicPartition{{Records: []byte("batch")}}},
+	}}
+	frame := kmsg.NewRequestFormatter().AppendRequest(nil, &request, 0)
+	for name, c := range map[string]struct {
+		encoded int
+		written []byte
+		want    bool
+	}{
+		"as expected":       {1, frame, true},
+		"part of a request": {1, frame[:20], false},
+		"uncounted batch":   {0, frame, false},
+	} {
+		l := newLedger(func() uint64 { return 1 }, true, new(sync.Map))
+		l.unwritten = c.encoded
+		client, broker := net.Pipe()
+		broker.Close()
+		_, _ = newConn(client, l, producerconfig.Default(), nil).Write(c.written)
+		if got := l.notStored(partitionName{topic: "t"}, 1, kerr.InvalidRecord); got != c.want {
+			t.Errorf("%s: notStored = %v, want %v", name, got, c.want)
+		}
+	}
 }
 
 func TestRecordBetweenEncodingAndWriteIsInDoubt(t *testing.T) {

@@ -143,7 +143,7 @@ func (p *Producer) SendAsync(ctx context.Context, r Record, done func(Metadata, 
 	}
 }
 
-// send is a record on its way.
+// send is the state of one record, from Send or SendAsync until its result is delivered.
 type send struct {
 	record      kgo.Record
 	bytes       int   // of the key, value and headers
