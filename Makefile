@@ -18,7 +18,8 @@ integration_tests = go test -tags integration $(sort $(dir $(call integration_fi
 # The faults of the short cluster chaos test. soak-chaos has all.
 CI_FAULTS := kill,kill-most,kill-all,pause,isolate,one-way,restart,slow,transfer,large-packets,failed-fsync
 
-SOAK := soak-build soak-upgrade soak-race soak-timing soak-mutants soak-sim soak-nodesim soak-chaos
+SOAK := soak-build soak-upgrade soak-race soak-timing soak-mutants soak-sim soak-nodesim \
+	soak-producer soak-chaos
 
 .PHONY: build test lint race sim tools integration-core integration chaos soak $(SOAK)
 
@@ -89,6 +90,9 @@ soak-sim:
 soak-nodesim:
 	go test -count 1 -timeout 60m ./test/nodesim -run 'Seeds|PartialFailure' -seeds 200 -partial-seeds 100 -episodes 3 -all-faults
 	go run ./test/sim --planted --only nodes:
+
+soak-producer:
+	go test -count 1 -timeout 30m ./producer -run Truthful -seeds 500 -faults 8 -parallel 8
 
 soak-chaos: tools
 	go run ./test/chaos/crash --kills 200
