@@ -64,8 +64,8 @@ func (p *Producer) expire(c *client, h *cohort, cancel context.CancelFunc) {
 
 // closeIfStuck closes c unless franz-go fails the expired records of h in time. It does that only
 // between attempts, and an attempt can wait for a broker that does not respond. Closing fails the
-// records of healthy partitions too, so it is put off, up to limit, while c stores batches. p.mu
-// must be held.
+// records of healthy partitions too, so it waits, up to limit, while c stores batches. p.mu must be
+// held.
 func (p *Producer) closeIfStuck(c *client, h *cohort, limit time.Duration) {
 	before := c.ledger.batchesStored.Load()
 	p.afterIfUnfinished(h, expiryGrace, func() {

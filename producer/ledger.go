@@ -240,8 +240,8 @@ func (l *ledger) partitionProblem(partition partitionName) error {
 }
 
 // countingCompressor tells the ledger of each batch that franz-go encodes. franz-go calls it under
-// the lock that it needs to fail the batch, so no record can fail unnoticed on its way to the
-// connection.
+// the lock that it needs to fail the batch, so no record can fail unnoticed between encoding and
+// the write.
 type countingCompressor struct {
 	codec  kgo.Compressor // nil without compression
 	ledger *ledger
