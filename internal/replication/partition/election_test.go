@@ -13,20 +13,16 @@ import (
 // even if the other is slow to fsync its vote.
 func TestSplitVoteResolvesWithoutElectionTimeout(t *testing.T) {
 	for _, slowDisk := range []bool{false, true} {
-		c := newCluster(t, 207, nil)
+		c, voters := leaderlessVoters(t)
 		withoutTicks := func(d time.Duration) {
 			for range d / (10 * time.Millisecond) {
 				c.advance(10 * time.Millisecond)
 			}
 		}
-		old := c.leader()
-		old.stored(sequence(0))
-		old.kill(false)
-		a, b := c.others(old)
+		a, b := voters[0], voters[1]
 		split := a.p.sm.Term() + 1
-		for _, n := range []*clusterNode{a, b} {
-			must(t, n.p.sm.TestHooks().Raft().ForgetLeader())
-			must(t, n.p.sm.TestHooks().Campaign())
+		for _, n := range voters { // without pre-votes, which would prevent the split
+			must(t, n.p.sm.TestHooks().Raft().Step(&pb.Message{Type: pb.MsgTimeoutNow.Enum()}))
 			n.p.Tick()
 		}
 		if c.run(); a.p.sm.Term() != split || b.p.sm.Term() != split || a.p.sm.Leader() != 0 {
@@ -42,4 +38,63 @@ func TestSplitVoteResolvesWithoutElectionTimeout(t *testing.T) {
 			t.Fatalf("slow disk %v: %+v, %+v", slowDisk, a.p.Status(), b.p.Status())
 		}
 	}
+}
+
+// Two voters start their pre-votes while slow disks hold the responses. In whatever order they start
+// and their disks finish, the one with the lower ID leads in the next term.
+func TestOverlappingPreVotesDoNotSplitTheVote(t *testing.T) {
+	for _, starts := range [][2]int{{0, 1}, {1, 0}} {
+		for _, finishes := range [][]int{{0, 1}, {1, 0}, nil} { // nil: both at once
+			c, voters := leaderlessVoters(t)
+			next := voters[0].p.sm.Term() + 1
+			voters[0].frozen, voters[1].frozen = true, true
+			for _, i := range starts {
+				campaign(voters[i])
+			}
+			for _, i := range finishes {
+				voters[i].frozen = false
+				c.run()
+			}
+			voters[0].frozen, voters[1].frozen = false, false
+			if c.run(); !voters[0].p.Status().Ready || voters[0].p.sm.Term() != next {
+				t.Errorf("starts %v, finishes %v: status = %+v, want Ready in term %d", starts, finishes, voters[0].p.Status(), next)
+			}
+		}
+	}
+}
+
+// A voter that has left a round to one that cannot win wins its next round.
+func TestConcededPreVoteLastsOneRound(t *testing.T) {
+	c, voters := leaderlessVoters(t)
+	low, high := voters[0], voters[1]
+	c.lose = func(p packet) bool { return p.to == low.n && p.m.GetType() == pb.MsgPreVoteResp }
+	high.frozen = true
+	campaign(low)
+	campaign(high)
+	high.frozen = false
+	if c.run(); high.p.sm.Leader() != 0 {
+		t.Fatalf("status = %+v, want no leader after the conceded round", high.p.Status())
+	}
+	if campaign(high); !high.p.Status().Ready {
+		t.Fatalf("status = %+v, want Ready", high.p.Status())
+	}
+}
+
+// leaderlessVoters returns the two voters, lower ID first, that remain after their leader's crash.
+func leaderlessVoters(t *testing.T) (*cluster, [2]*clusterNode) {
+	c := newCluster(t, 207, nil)
+	old := c.leader()
+	old.stored(sequence(0))
+	old.kill(false)
+	a, b := c.others(old)
+	must(t, a.p.sm.TestHooks().Raft().ForgetLeader())
+	must(t, b.p.sm.TestHooks().Raft().ForgetLeader())
+	return c, [2]*clusterNode{a, b}
+}
+
+// campaign starts a voter's pre-vote, and runs the cluster until it is idle.
+func campaign(n *clusterNode) {
+	must(n.c.t, n.p.sm.TestHooks().Campaign())
+	n.p.Tick()
+	n.c.run()
 }

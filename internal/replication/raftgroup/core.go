@@ -192,6 +192,7 @@ func (c *Core) advance(now time.Time) (store []*pb.Message, err error) {
 			switch m.GetTo() {
 			case raft.LocalAppendThread:
 				c.awaitVote(m)
+				c.concedePreVote(m)
 				store = append(store, m)
 			case raft.LocalApplyThread:
 				if err := c.apply(now, m.GetEntries()); err != nil {

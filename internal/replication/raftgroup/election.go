@@ -47,6 +47,11 @@ type election struct {
 	vote        *pb.Message
 	patience    int
 	candidacies uint // terms that this replica has started since a leader was last known
+
+	// grant is a pre-vote for a voter with a lower ID that the log writer has not delivered yet, or
+	// nil. conceded means that this replica leaves its current pre-vote round to such a voter.
+	grant    *pb.Message
+	conceded bool
 }
 
 // reset cancels the planned campaign once there is a leader.
@@ -65,10 +70,37 @@ func (c *Core) awaitVote(store *pb.Message) {
 	}
 }
 
+// concedePreVote notes if a storage message grants a pre-vote to a voter with a lower ID, or starts
+// this replica's own round.
+//
+// Pre-votes wait for the log writer. On a slow disk, two pre-candidates have time to grant each
+// other's, and would split the vote round after round. The one with the higher ID therefore gives
+// up the round that overlaps with its grant. That is only one round, since the other may not win.
+func (c *Core) concedePreVote(store *pb.Message) {
+	e := &c.election
+	for _, m := range store.GetResponses() {
+		switch {
+		case !grantsPreVote(m):
+		case m.GetTo() < uint64(c.id):
+			e.grant, e.conceded = m, true
+		case m.GetTo() == uint64(c.id):
+			e.grant, e.conceded = nil, e.grant != nil
+		}
+	}
+}
+
+// ignores reports whether m, from another replica, is a pre-vote for a conceded round.
+func (e *election) ignores(m *pb.Message) bool { return e.conceded && grantsPreVote(m) }
+
+func grantsPreVote(m *pb.Message) bool { return m.GetType() == pb.MsgPreVoteResp && !m.GetReject() }
+
 // recordStored is called with each response that the log writer delivers.
 func (e *election) recordStored(m *pb.Message) {
-	if m == e.vote {
+	switch m {
+	case e.vote:
 		e.vote = nil
+	case e.grant:
+		e.grant = nil
 	}
 }
 

@@ -24,7 +24,7 @@ func (c *Core) receive(now time.Time, messages []*pb.Message) error {
 			c.warnDropped(now, m, err)
 			continue
 		}
-		if !c.filterForSpace(now, m) {
+		if !c.filterForSpace(now, m) || c.election.ignores(m) {
 			continue
 		}
 		c.recordMessage(now, m)
