@@ -80,6 +80,23 @@ func TestConcededPreVoteLastsOneRound(t *testing.T) {
 	}
 }
 
+// A candidate's own vote is so slow that its voter times out and asks for a pre-vote. The candidate
+// wins, and keeps its term.
+func TestSlowCandidateIsNotDeposedByItsOwnPreVote(t *testing.T) {
+	c, voters := leaderlessVoters(t)
+	slow, other := voters[0], voters[1]
+	next := slow.p.sm.Term() + 1
+	slow.frozen = true
+	must(t, slow.p.sm.TestHooks().Raft().Step(&pb.Message{Type: pb.MsgTimeoutNow.Enum()}))
+	slow.p.Tick()
+	c.run()
+	campaign(other)
+	slow.frozen = false
+	if c.run(); !slow.p.Status().Ready || slow.p.sm.Term() != next {
+		t.Fatalf("status = %+v, want Ready in term %d", slow.p.Status(), next)
+	}
+}
+
 // leaderlessVoters returns the two voters, lower ID first, that remain after their leader's crash.
 func leaderlessVoters(t *testing.T) (*cluster, [2]*clusterNode) {
 	c := newCluster(t, 207, nil)

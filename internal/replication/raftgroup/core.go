@@ -143,7 +143,9 @@ func (c *Core) step(now time.Time, responses []*pb.Message) error {
 	for _, m := range responses {
 		c.election.recordStored(m)
 		if m.GetTo() != uint64(c.id) {
-			c.out = append(c.out, m)
+			if !c.outdatedGrant(m) {
+				c.out = append(c.out, m)
+			}
 			continue
 		}
 		if m.GetSnapshot() != nil {

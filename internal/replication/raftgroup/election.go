@@ -92,6 +92,12 @@ func (c *Core) concedePreVote(store *pb.Message) {
 // ignores reports whether m, from another replica, is a pre-vote for a conceded round.
 func (e *election) ignores(m *pb.Message) bool { return e.conceded && grantsPreVote(m) }
 
+// outdatedGrant reports whether m, which the log writer delivers, is a pre-vote that this replica
+// granted before it won. The recipient would depose it at once.
+func (c *Core) outdatedGrant(m *pb.Message) bool {
+	return grantsPreVote(m) && c.node.BasicStatus().RaftState == raft.StateLeader
+}
+
 func grantsPreVote(m *pb.Message) bool { return m.GetType() == pb.MsgPreVoteResp && !m.GetReject() }
 
 // recordStored is called with each response that the log writer delivers.
