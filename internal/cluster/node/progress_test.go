@@ -67,6 +67,32 @@ func TestVerySlowDisksKeepAndElectLeaders(t *testing.T) {
 	})
 }
 
+// While all disks are slow, leader balancing waits for them to recover, but not forever.
+func TestSlowDisksPostponeLeaderBalancing(t *testing.T) {
+	t.Parallel()
+	for _, recovers := range []bool{true, false} {
+		runWorkload(t, 1, nil, func(t *testing.T, w *workload) {
+			w.slowAllDisks(400 * time.Millisecond)
+			w.produce(10, 100*time.Millisecond)
+			advance(2 * time.Second)
+			if err := w.nodes[0].transfer(seglog.GroupID(w.topic.Partitions[0].Group), 2); err != nil {
+				advance(2 * time.Second) // the votes can outlast the transfer's timeout
+			}
+			if advance(3 * rebalanceDelay); w.leaderOf(0) != 1 {
+				t.Fatalf("leader = node %d while the disks are slow, want 2", w.leaderOf(0)+1)
+			}
+			wait := (balancePostponementsMax + 1) * rebalanceDelay
+			if recovers {
+				w.heal()
+				wait = 2 * rebalanceDelay
+			}
+			if advance(wait); w.leaderOf(0) != 0 {
+				t.Errorf("disks recover: %v; leader = node %d after %v, want 1", recovers, w.leaderOf(0)+1, wait)
+			}
+		})
+	}
+}
+
 // A node whose disk alone is bad loses its leaderships, including the metadata group's, and gets
 // them back only when the disk works again.
 func TestBadDiskLosesLeadershipUntilHealed(t *testing.T) {

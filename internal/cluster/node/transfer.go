@@ -13,6 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -44,6 +45,11 @@ const (
 	drainTimeout, drainRoundMin = 10 * time.Second, 100 * time.Millisecond
 	// rebalanceDelay is the time from a node's return to the leader balancing that it triggers.
 	rebalanceDelay = 5 * time.Second
+	// Leader balancing waits for up to balancePostponementsMax times rebalanceDelay while a flush
+	// takes slowFlush or longer. Each transfer would stop its partition for several queued flushes.
+	// The wait is limited because the preferred replica's disk may be the faster one.
+	slowFlush               raftlog.Ticks = 3
+	balancePostponementsMax               = 12
 )
 
 // ElectLeader transfers a partition's leadership to its preferred replica, and returns when this
@@ -202,6 +208,7 @@ func (n *Node) balance() {
 	defer ticker.Stop()
 	settled := time.NewTimer(rebalanceDelay)
 	defer settled.Stop()
+	postponements := 0
 	for {
 		select {
 		case <-n.running.Done():
@@ -212,6 +219,12 @@ func (n *Node) balance() {
 		case <-settled.C:
 		case <-ticker.C:
 		}
+		if n.flushers.ExpectedDelay() >= slowFlush && postponements < balancePostponementsMax {
+			postponements++
+			settled.Reset(rebalanceDelay)
+			continue
+		}
+		postponements = 0
 		if !n.draining.Load() {
 			n.transferAll(n.running, n.withoutSlowPeers(n.balanceTransfers()), balanceConcurrency)
 		}
