@@ -73,7 +73,7 @@ var livenessBugs = []livenessBug{
 		"internal/replication/raftgroup/resign.go": {{"starved >= majority && willing", "false && willing"}},
 	}, "a partition did not commit in time", 30}},
 	{nodeBug{"nodes: liveness: a follower ignores the low-water mark", overlay{
-		"internal/replication/raftgroup/validate.go": {{"if !c.filterForSpace(now, m) {", "if _, note := parseNote(m); note {"}},
+		"internal/replication/raftgroup/validate.go": {{"if !c.filterForSpace(now, m) ||", "if _, note := parseNote(m); note ||"}},
 	}, "a full follower did not get its space back", 30}},
 	{nodeBug{"nodes: liveness: a starting node accepts leadership", overlay{
 		"internal/cluster/node/conditions.go": {{"raftgroup.NotReady.If(!n.ready.Load())", "raftgroup.NotReady.If(false)"}},
