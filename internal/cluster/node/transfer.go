@@ -48,8 +48,8 @@ const (
 	// Leader balancing waits for up to balancePostponementsMax times rebalanceDelay while a flush
 	// takes slowFlush or longer. Each transfer would stop its partition for several queued flushes.
 	// The wait is limited because the preferred replica's disk may be the faster one.
-	slowFlush               raftlog.Ticks = 3
-	balancePostponementsMax               = 12
+	slowFlush               = raftlog.Ticks(3)
+	balancePostponementsMax = 12
 )
 
 // ElectLeader transfers a partition's leadership to its preferred replica, and returns when this
