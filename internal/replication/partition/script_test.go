@@ -106,11 +106,12 @@ func (c *script) open() error {
 	c.s = newStack(c.t, c.fs, state, log)
 	c.s.clock, c.s.settings = c.clock, scriptSettings()
 	made := make(chan struct{})
-	flushers := raftlog.NewFlushers(2, state, raftlog.Events{
+	var flushers *raftlog.Flushers
+	flushers = raftlog.NewFlushers(2, state, raftlog.Events{
 		Fatal: c.end,
-		Full: func(error) {
+		Full: func(error) { // a snapshot job can call it after the next boot has replaced c.s
 			<-made
-			c.s.flushers.Retry()
+			flushers.Retry()
 		},
 	})
 	c.s.flushers = flushers
