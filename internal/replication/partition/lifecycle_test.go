@@ -66,8 +66,9 @@ func TestEveryOutcomeReleasesMailboxBytes(t *testing.T) {
 	<-gate.Blocked
 	retry := s.submit(batchOf(8, 0, 0, 1, []byte("b, in flight")))
 	wait(t, "the retry", retry.taken)
-	if want := first.size + 2*submissionBytes; s.held() != want {
-		t.Fatalf("held bytes = %d, want %d", s.held(), want)
+	s.do(func(time.Time) {}) // a turn releases its bytes only when it ends
+	if got, want := s.held(), first.size+2*submissionBytes; got != want {
+		t.Fatalf("held bytes = %d, want %d", got, want)
 	}
 	broken := errors.New("input/output error")
 	gate.SyncErr.Store(&broken)
