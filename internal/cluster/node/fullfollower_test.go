@@ -14,6 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/diskspace"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
+	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
@@ -272,8 +273,18 @@ func TestFullFollowerKeepsReserveForVotes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startSpaceCluster(t, 1000, nil)
 		defer c.checkFiles()
-		c.fill(c.follower, 0)
+		filler, faults := diskFiller{mem: c.disk(c.follower)}, c.restartWithFaults(c.follower)
+		if err := c.start(c.follower); err != nil {
+			t.Fatal(err)
+		}
+		c.awaitRecovery(c.follower)
+		advance(time.Second)
+		// The follower takes more than its reserve before a write tells it that the disk is full.
+		faults.Set(errfs.Fault{Kinds: []errfs.Kind{errfs.OpWrite}, Hang: true})
+		filler.fill(t, 0)
 		c.store(100, 16<<10)
+		synctest.Wait()
+		faults.Set()
 		advance(6 * time.Second)
 		full := c.nodes[c.follower]
 		if s := full.Stats(); s.DiskFree < 32<<10 || s.Parked != 0 || s.Reopened != 1 || !s.MetadataCurrent {
