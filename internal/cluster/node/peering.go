@@ -249,7 +249,7 @@ func (p peerHandler) SnapshotSent(group seglog.GroupID, to seglog.ReplicaID, ok 
 func (p peerHandler) Up(node transport.NodeID) {
 	p.node.leaders.RequestFullSync(uint32(node))
 	p.node.faults.peerUp(node)
-	p.node.balancer.nodeUp()
+	p.node.balancer.connected(node)
 	p.node.peers.wake(node)
 }
 

@@ -188,9 +188,25 @@ type plannedTransfer struct {
 }
 
 // balancer triggers leader balancing.
-type balancer struct{ woken chan struct{} }
+type balancer struct {
+	woken       chan struct{}
+	connectedAt sync.Map // from a peer's transport.NodeID to the time.Time of its latest connection
+}
 
 func (b *balancer) init() { b.woken = make(chan struct{}, 1) }
+
+// connected reports that a peer has connected.
+func (b *balancer) connected(node transport.NodeID) {
+	b.connectedAt.Store(node, monotonicNow())
+	b.nodeUp()
+}
+
+// settled reports whether a peer last connected at least rebalanceDelay ago. A peer whose connections
+// keep breaking would soon lose its leadership again.
+func (b *balancer) settled(node transport.NodeID) bool {
+	at, ok := b.connectedAt.Load(node)
+	return ok && elapsed(at.(time.Time)) >= rebalanceDelay
+}
 
 // nodeUp reports that a node has connected or recovered. It may be the preferred leader of partitions
 // led here.
@@ -238,7 +254,7 @@ func (n *Node) balanceTransfers() []plannedTransfer {
 		for _, i := range t.local {
 			p := t.topic.Partitions[i]
 			to := p.Replicas[0]
-			if to == n.NodeID() || n.leaders.Fault(uint32(to), seglog.GroupID(p.Group)) != 0 {
+			if to == n.NodeID() || !n.balancer.settled(transport.NodeID(to)) || n.leaders.Fault(uint32(to), seglog.GroupID(p.Group)) != 0 {
 				continue
 			}
 			group := seglog.GroupID(p.Group)
