@@ -43,7 +43,7 @@
 // Leadership. Replicas report leader changes to the node (host.go), which keeps them in a
 // leaders.Table and sends its own to the peers (gossip.go). Clients are directed by that table.
 // Leadership is transferred to the preferred replica when it returns, and to other replicas before
-// a shutdown (transfer.go).
+// a shutdown (balancer.go, transfer.go).
 //
 // Raft messages. The transport passes them to peerHandler.Message (peering.go), which looks the
 // replica up in the memberSet (members.go). That set holds the replicas of multi-voter Raft groups,

@@ -246,10 +246,10 @@ func (p peerHandler) SnapshotSent(group seglog.GroupID, to seglog.ReplicaID, ok 
 }
 
 // Up implements transport.Handler.
-func (p peerHandler) Up(node transport.NodeID) {
+func (p peerHandler) Up(node transport.NodeID, process uint64) {
 	p.node.leaders.RequestFullSync(uint32(node))
 	p.node.faults.peerUp(node)
-	p.node.balancer.connected(node)
+	p.node.balancer.connected(node, process)
 	p.node.peers.wake(node)
 }
 

@@ -13,7 +13,6 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -43,13 +42,6 @@ const (
 	transferCallsMax = 16
 	// drainTimeout limits Drain. drainRoundMin spaces its rounds while transfers are declined.
 	drainTimeout, drainRoundMin = 10 * time.Second, 100 * time.Millisecond
-	// rebalanceDelay is the time from a node's return to the leader balancing that it triggers.
-	rebalanceDelay = 5 * time.Second
-	// Leader balancing waits for up to balancePostponementsMax times rebalanceDelay while a flush
-	// takes slowFlush or longer. Each transfer would stop its partition for several queued flushes.
-	// The wait is limited because the preferred replica's disk may be the faster one.
-	slowFlush               = raftlog.Ticks(3)
-	balancePostponementsMax = 12
 )
 
 // ElectLeader transfers a partition's leadership to its preferred replica, and returns when this
@@ -185,104 +177,6 @@ func (n *Node) transferAll(ctx context.Context, groups []plannedTransfer, concur
 type plannedTransfer struct {
 	member raftgroup.Member
 	to     int32
-}
-
-// balancer triggers leader balancing.
-type balancer struct {
-	woken       chan struct{}
-	connectedAt sync.Map // from a peer's transport.NodeID to the time.Time of its latest connection
-}
-
-func (b *balancer) init() { b.woken = make(chan struct{}, 1) }
-
-// connected reports that a peer has connected.
-func (b *balancer) connected(node transport.NodeID) {
-	b.connectedAt.Store(node, monotonicNow())
-	b.nodeUp()
-}
-
-// settled reports whether a peer last connected at least rebalanceDelay ago. A peer whose connections
-// keep breaking would soon lose its leadership again.
-func (b *balancer) settled(node transport.NodeID) bool {
-	at, ok := b.connectedAt.Load(node)
-	return ok && elapsed(at.(time.Time)) >= rebalanceDelay
-}
-
-// nodeUp reports that a node has connected or recovered. It may be the preferred leader of partitions
-// led here.
-func (b *balancer) nodeUp() {
-	select {
-	case b.woken <- struct{}{}:
-	default:
-	}
-}
-
-// balance transfers leadership to the preferred replicas, periodically and after a node returns,
-// until the node is closed.
-func (n *Node) balance() {
-	ticker := time.NewTicker(n.cfg.Settings.LeaderBalanceInterval)
-	defer ticker.Stop()
-	settled := time.NewTimer(rebalanceDelay)
-	defer settled.Stop()
-	postponements := 0
-	for {
-		select {
-		case <-n.running.Done():
-			return
-		case <-n.balancer.woken:
-			settled.Reset(rebalanceDelay)
-			continue
-		case <-settled.C:
-		case <-ticker.C:
-		}
-		if n.flushers.ExpectedDelay() >= slowFlush && postponements < balancePostponementsMax {
-			postponements++
-			settled.Reset(rebalanceDelay)
-			continue
-		}
-		postponements = 0
-		if !n.draining.Load() {
-			n.transferAll(n.running, n.withoutSlowPeers(n.balanceTransfers()), balanceConcurrency)
-		}
-	}
-}
-
-// balanceTransfers returns the partitions led here whose preferred replica could take over.
-func (n *Node) balanceTransfers() []plannedTransfer {
-	var list []plannedTransfer
-	for _, t := range n.placer.all() {
-		for _, i := range t.local {
-			p := t.topic.Partitions[i]
-			to := p.Replicas[0]
-			if to == n.NodeID() || !n.balancer.settled(transport.NodeID(to)) || n.leaders.Fault(uint32(to), seglog.GroupID(p.Group)) != 0 {
-				continue
-			}
-			group := seglog.GroupID(p.Group)
-			r, ok := n.members.get(group)
-			if ok && slices.Contains(n.transferees(r.Leadership()), to) {
-				list = append(list, plannedTransfer{r, to})
-			}
-		}
-	}
-	return list
-}
-
-// withoutSlowPeers removes the transfers to peers that do not respond to a call within an election
-// timeout, and has the balancer try those again. Such a peer can be in the ISR, but its campaign
-// would only depose a leader that works.
-func (n *Node) withoutSlowPeers(transfers []plannedTransfer) []plannedTransfer {
-	slow := map[int32]bool{}
-	return slices.DeleteFunc(transfers, func(t plannedTransfer) bool {
-		if _, known := slow[t.to]; !known {
-			ctx, cancel := context.WithTimeout(n.running, transferTimeout)
-			defer cancel()
-			_, err := n.fetchStatus(ctx, transport.NodeID(t.to), 0)
-			if slow[t.to] = err != nil; err != nil {
-				n.balancer.nodeUp()
-			}
-		}
-		return slow[t.to]
-	})
 }
 
 // Drain transfers every leadership that another node can take, so that a shutdown causes no

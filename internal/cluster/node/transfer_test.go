@@ -221,7 +221,7 @@ func TestLeaderBalanceFollowsSettings(t *testing.T) {
 	}
 }
 
-// Periodic leader balancing skips a node whose connections keep breaking, and only that node.
+// Leader balancing waits ever longer for a node whose connections keep breaking, and only for it.
 func TestLeaderBalanceWaitsForStableConnection(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -231,28 +231,34 @@ func TestLeaderBalanceWaitsForStableConnection(t *testing.T) {
 		c.stopAll()
 		c.startAll()
 		topic := c.create(0, NewTopic{Name: "payments", Assignment: [][]int32{{3, 1, 2}, {2, 1, 3}}})
-		flap := func() {
+		flap := func(connectedFor time.Duration) {
 			c.net.isolate(c.founders[2])
 			advance(time.Second)
 			c.net.reconnect(c.founders[2])
-			advance(rebalanceDelay - time.Second)
+			if advance(connectedFor); c.leader(topic, 0) == 2 {
+				t.Fatalf("node 3 leads %v after it has reconnected", connectedFor)
+			}
 		}
-		flap()
+		flap(rebalanceDelay - time.Second)
 		advance(100 * time.Millisecond) // between two rounds of the balancer
 		if err := c.nodes[c.leader(topic, 1)].transfer(seglog.GroupID(topic.Partitions[1].Group), 1); err != nil {
 			t.Fatal(err)
 		}
 		eventually(t, "node 1 to lead partition 1", func() bool { return c.leader(topic, 1) == 0 })
-		for range 3 {
-			if flap(); c.leader(topic, 0) == 2 {
-				t.Fatal("node 3 leads although it has just reconnected")
-			}
-		}
+		flap(2*rebalanceDelay - time.Second)
+		flap(4*rebalanceDelay - time.Second)
 		if got := c.leader(topic, 1) + 1; got != 2 {
 			t.Errorf("leader of partition 1 = node %d, want 2", got)
 		}
 		if advance(rebalanceDelay); c.leader(topic, 0) != 2 {
 			t.Error("node 3 does not lead although it has stayed connected")
+		}
+		c.stop(2)
+		if err := c.start(2); err != nil {
+			t.Fatal(err)
+		}
+		if advance(2 * rebalanceDelay); c.leader(topic, 0) != 2 {
+			t.Error("node 3 does not lead after a restart: the breaks of its old process still count")
 		}
 	})
 }

@@ -56,7 +56,8 @@ type Handler interface {
 	SnapshotSent(group seglog.GroupID, to seglog.ReplicaID, ok bool)
 	// Up reports that both dialed connections to the node are established. Messages from the node
 	// may arrive earlier. Up is called again after either connection is reestablished.
-	Up(node NodeID)
+	// process changes when the node restarts.
+	Up(node NodeID, process uint64)
 	// Down reports that no connection to or from the node's process remains. It is called once for
 	// each process that was connected, even if it was never Up. No message from that process
 	// follows.

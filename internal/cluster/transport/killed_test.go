@@ -43,7 +43,7 @@ type upOnly struct {
 	up chan struct{}
 }
 
-func (u *upOnly) Up(NodeID)          { u.up <- struct{}{} }
+func (u *upOnly) Up(NodeID, uint64)  { u.up <- struct{}{} }
 func (u *upOnly) Down(NodeID)        { os.Exit(1) }
 func (u *upOnly) Unreachable(NodeID) {}
 

@@ -53,8 +53,8 @@ func (r *recorder) Unreachable(node NodeID) { r.events <- event{what: "unreachab
 func (r *recorder) SnapshotSent(group seglog.GroupID, to seglog.ReplicaID, ok bool) {
 	r.events <- event{what: "sent", group: group, to: to, ok: ok}
 }
-func (r *recorder) Up(node NodeID)   { r.events <- event{what: "up", node: node} }
-func (r *recorder) Down(node NodeID) { r.events <- event{what: "down", node: node} }
+func (r *recorder) Up(node NodeID, _ uint64) { r.events <- event{what: "up", node: node} }
+func (r *recorder) Down(node NodeID)         { r.events <- event{what: "down", node: node} }
 func (r *recorder) Superseded(by NodeID, _ string) {
 	r.events <- event{what: "superseded", node: by}
 }

@@ -142,7 +142,7 @@ func (p *peer) attach(c *connection) *rejection {
 	p.out[c.channel].Store(c)
 	if p.out[control].Load() != nil && p.out[data].Load() != nil {
 		p.t.config.Logger.Info("connected to peer", "peer", p.id, "address", p.address, "process", c.process)
-		p.t.config.Handler.Up(p.id)
+		p.t.config.Handler.Up(p.id, c.process)
 	}
 	return nil
 }
