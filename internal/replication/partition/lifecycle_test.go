@@ -36,7 +36,7 @@ func background(f func()) <-chan struct{} {
 	return ended
 }
 
-func wait(t *testing.T, what string, ended <-chan struct{}) {
+func wait(t testing.TB, what string, ended <-chan struct{}) {
 	t.Helper()
 	select {
 	case <-ended:
@@ -65,8 +65,7 @@ func TestEveryOutcomeReleasesMailboxBytes(t *testing.T) {
 	first := s.submit(batchOf(8, 0, 0, 1, []byte("b")))
 	<-gate.Blocked
 	retry := s.submit(batchOf(8, 0, 0, 1, []byte("b, in flight")))
-	wait(t, "the retry", retry.taken)
-	s.do(func(time.Time) {}) // a turn releases its bytes only when it ends
+	s.awaitAdmission(retry)
 	if got, want := s.held(), first.size+2*submissionBytes; got != want {
 		t.Fatalf("held bytes = %d, want %d", got, want)
 	}
@@ -118,7 +117,7 @@ func closeWhileFlushing(t *testing.T) {
 	a := s.submit(batchOf(7, 0, 0, 1, []byte("a")))
 	<-gate.Blocked
 	b := s.submit(batchOf(7, 0, 1, 1, []byte("b")))
-	wait(t, "the second batch", b.taken)
+	s.awaitAdmission(b)
 	// Make the next applied entry contradict the table. The loop reads the table only after the
 	// fsync.
 	h, _ := batch.ParseHeader(batchOf(7, 0, 0, 1, nil))

@@ -80,8 +80,7 @@ func TestNoResponseBeforeFsync(t *testing.T) {
 	<-fs.Blocked // written, and blocked in fdatasync
 	retry := s.submit(first)
 	second := s.submit(batchOf(7, 0, 1, 1, []byte("b")))
-	<-retry.taken
-	<-second.taken
+	s.awaitAdmission(retry, second)
 	for name, p := range map[string]*pending{"original": original, "retry": retry, "second": second} {
 		select {
 		case <-p.done:
@@ -110,9 +109,7 @@ func TestWaitingBatchesShareOneFsync(t *testing.T) {
 	for id := range batch.ProducerID(50) {
 		all = append(all, s.submit(batchOf(id+2, 0, 0, 1, []byte("b"))))
 	}
-	for _, p := range all {
-		<-p.taken
-	}
+	s.awaitAdmission(all...)
 	before := fs.Syncs.Load()
 	fs.Gate.Store(nil)
 	close(gate)

@@ -76,8 +76,7 @@ func TestRejectionWaitsForFsync(t *testing.T) {
 	earlier := s.submit(newEpoch())
 	<-gate.Blocked
 	rejection := s.submit(oldEpoch())
-	wait(t, "the decision", rejection.taken)
-	s.do(func(time.Time) {})
+	s.awaitAdmission(rejection)
 	if rejection.ended() {
 		t.Fatalf("rejection depends on a batch that is not fsynced: %+v", rejection.ack)
 	}
@@ -91,7 +90,7 @@ func TestRejectionWaitsForFsync(t *testing.T) {
 	never := s.submit(oldEpoch())
 	broken := errors.New("input/output error")
 	gate.SyncErr.Store(&broken)
-	wait(t, "the decision", never.taken)
+	s.awaitAdmission(never)
 	open()
 	if a := never.wait(t); !errors.Is(a.Err, raftgroup.ErrOffline) || a.Base != -1 {
 		t.Fatalf("rejection that depends on a lost batch = %+v, want ErrOffline", a)

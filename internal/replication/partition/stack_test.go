@@ -276,6 +276,16 @@ func (s *stack) do(f func(now time.Time)) {
 	}
 }
 
+// awaitAdmission waits until the turns that took the batches have ended. Only then are their entries
+// with the flushers, and the bytes of retries released.
+func (s *stack) awaitAdmission(batches ...*pending) {
+	s.t.Helper()
+	for _, p := range batches {
+		wait(s.t, "the loop to take a batch", p.taken)
+	}
+	s.do(func(time.Time) {})
+}
+
 // settle waits until no entry, task, snapshot or deletion is pending.
 func (s *stack) settle() {
 	s.t.Helper()

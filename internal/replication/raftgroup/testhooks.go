@@ -134,6 +134,8 @@ func (h LoopHooks[S]) Busy() string {
 		return fmt.Sprintf("entries %d to %d", c.applied+1, c.lastIndex)
 	case c.rolling == active || c.rollRequested || len(c.boundaries) > 0:
 		return fmt.Sprintf("roll of segment %d, segment boundaries %v", active, c.boundaries)
+	case h.l.writer.Flushing() || h.rolledUnread(): // the log shows a new segment before the loop knows
+		return "a flush"
 	case len(c.deferred) > 0:
 		return "deferred tasks"
 	case w.busy || w.pending.newest() > w.failed:
@@ -143,4 +145,10 @@ func (h LoopHooks[S]) Busy() string {
 	default:
 		return ""
 	}
+}
+
+func (h LoopHooks[S]) rolledUnread() bool {
+	h.l.box.mu.Lock()
+	defer h.l.box.mu.Unlock()
+	return len(h.l.box.waiting.rolled) > 0
 }

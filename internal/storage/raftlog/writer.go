@@ -90,6 +90,14 @@ func (w *Writer) setState(state writerState) {
 	w.stateChanged.Broadcast()
 }
 
+// Flushing reports whether a flush is queued or running. If not, the Sink has the results of all
+// flushes so far.
+func (w *Writer) Flushing() bool {
+	w.flushers.mu.Lock()
+	defer w.flushers.mu.Unlock()
+	return w.state == writerQueued
+}
+
 // BeginClose makes the writer stop waiting for disk space. A parked writer tries once more and then
 // fails. Submitted messages are still executed.
 func (w *Writer) BeginClose() {
