@@ -2,7 +2,6 @@ package raftgroup
 
 import (
 	"slices"
-	"sync"
 	"testing"
 	"testing/synctest"
 
@@ -16,24 +15,17 @@ func TestMailboxAdmitsBlockedSubmittersInOrder(t *testing.T) {
 		if !box.put("first", MaxHeldBytes/2) {
 			t.Fatal("closed")
 		}
-		var out []string
-		var mu sync.Mutex
 		enter := func(name string, size int) {
-			go func() {
-				box.put(name, size)
-				mu.Lock()
-				defer mu.Unlock()
-				out = append(out, name)
-			}()
+			go box.put(name, size)
 			synctest.Wait()
 		}
 		entered := func(want ...string) {
 			t.Helper()
 			synctest.Wait()
-			mu.Lock()
-			defer mu.Unlock()
-			if !slices.Equal(out, want) {
-				t.Fatalf("admitted = %q, want %q", out, want)
+			box.mu.Lock()
+			defer box.mu.Unlock()
+			if got := box.waiting.submissions[1:]; !slices.Equal(got, want) {
+				t.Fatalf("admitted = %q, want %q", got, want)
 			}
 		}
 		enter("larger than all", 2*MaxHeldBytes)
@@ -47,10 +39,6 @@ func TestMailboxAdmitsBlockedSubmittersInOrder(t *testing.T) {
 		entered("larger than all")
 		box.release(2 * MaxHeldBytes)
 		entered("larger than all", "small", "half", "last")
-		in, _ := box.take(mail[string]{}, false)
-		if want := []string{"first", "larger than all", "small", "half", "last"}; !slices.Equal(in.submissions, want) {
-			t.Fatalf("unexpected submission order %q", in.submissions)
-		}
 		box.release(1 + MaxHeldBytes/2 + 1)
 		if box.held != 0 {
 			t.Fatalf("held bytes = %d, want 0", box.held)
