@@ -158,6 +158,7 @@ func TestMaxMessageBytesAppliesBeforeAndAfterRecompression(t *testing.T) {
 				t.Errorf("%s: got %d %q, want %d with %q", name, code, message, x.code, x.text)
 			}
 		}
+		synctest.Wait()
 		if stored, held := len(node.At("t", 0).Batches), h.Server.Budgets.Recompressed.Reserved(); stored != 3 || held != 0 {
 			t.Errorf("%d batches stored and %d bytes reserved, want 3 and 0", stored, held)
 		}

@@ -173,6 +173,7 @@ func TestLateAckAfterProduceTimeoutIsHarmless(t *testing.T) {
 			t.Errorf("response after %v, want 1.5s", took)
 		}
 		kafkatest.WantProduced(t, c.Receive(), "0:0@1,0")
+		synctest.Wait()
 		if held, want := server.ReservedBytes(h.Server), partition.ClaimBytes(len(kafkatest.Plain(1, "late"))); held != want {
 			t.Errorf("%d bytes reserved after the timeout, want the %d of the pending batch", held, want)
 		}
@@ -215,6 +216,7 @@ func TestBlockedSubmitStillTimesOut(t *testing.T) {
 		if end := node.At("t", 1).Status().NextOffset; end != 2 {
 			t.Errorf("other partition's log end offset = %d, want 2", end)
 		}
+		synctest.Wait()
 		if mem := h.Server.Budgets.Produce.Reserved(); mem != 0 {
 			t.Errorf("%d bytes still reserved, want 0", mem)
 		}
@@ -389,6 +391,7 @@ func TestStoppedPartitionAcceptsNothing(t *testing.T) {
 			resp := kafkatest.Ask[*kmsg.ProduceResponse](c, kafkatest.Produce(9, -1, map[string][][]byte{"t": {kafkatest.Plain(1, ""), kafkatest.Plain(1, ""), kafkatest.Plain(1, "")}}))
 			kafkatest.WantProduced(t, resp, fmt.Sprintf("0:0@%d,0 1:6@-1,-1 2:0@%d,0", i, i))
 		}
+		synctest.Wait()
 		if mem := h.Server.Budgets.Produce.Reserved(); mem != 0 {
 			t.Errorf("%d bytes still reserved, want 0", mem)
 		}

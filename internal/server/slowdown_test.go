@@ -80,6 +80,7 @@ func TestSlowPartitionsSlowProducersDown(t *testing.T) {
 				kafkatest.WantProduced(t, c.Receive(), fmt.Sprintf("%d:0@%d,0", i, sequence))
 			}
 		}
+		synctest.Wait()
 		if mem := server.ReservedBytes(h.Server); mem != 0 {
 			t.Errorf("%d bytes still reserved, want 0", mem)
 		}
