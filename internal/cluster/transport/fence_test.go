@@ -80,6 +80,7 @@ func TestReplacedProcessIsFencedWithItsReplacement(t *testing.T) {
 		b.await(t, "superseded")
 		second.await(t, "superseded")
 		a.await(t, "down")
+		synctest.Wait() // until both have stopped: a handshake in flight would fence the third too
 		third := w.copied(t, b)
 		w.listeners[b.address] = w.listeners[third.address]
 		third.join()
