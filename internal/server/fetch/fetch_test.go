@@ -344,11 +344,16 @@ func TestLongPollOfTheSamePartitionTwice(t *testing.T) {
 		defer c.Close()
 		req := kafkatest.Fetch(12, 9, 9)
 		req.Topics[0].Partitions[1].Partition = 0
-		req.MaxWaitMillis = 10_000
+		b := kafkatest.Plain(1, "")
+		req.MaxWaitMillis, req.MinBytes = 10_000, int32(2*len(b)) // the two are woken one after the other
 		c.Send(req)
 		synctest.Wait()
-		node.At("t", 0).Append(kafkatest.Plain(1, ""))
+		committed := time.Now()
+		node.At("t", 0).Append(b)
 		kafkatest.WantFetched(t, c.Receive(), "0:0<10[9-9] 0:0<10[9-9]")
+		if waited := time.Since(committed); waited != 0 {
+			t.Errorf("response %v after the commit, want at once", waited)
+		}
 	})
 }
 
