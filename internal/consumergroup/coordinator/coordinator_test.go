@@ -309,11 +309,12 @@ func TestRewrite(t *testing.T) {
 		for round := range int64(30) {
 			commitAll(a, round)
 		}
+		synctest.Wait()
 		if c.start != 0 {
 			t.Fatalf("log start offset = %d, want 0", c.start)
 		}
-		c.elect(b, 0) // the log holds both the old and the rewritten records
-		c.set(func() { c.trimming = nil })
+		c.set(func() { c.trimming = nil }) // a's trim stays blocked, and b's must not
+		c.elect(b, 0)                      // the log holds both the old and the rewritten records
 		synctest.Wait()
 		checkAll(b, 29)
 		for round := range int64(100) {
