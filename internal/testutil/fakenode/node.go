@@ -263,7 +263,11 @@ func (n *Node) OffsetsTopic(ctx context.Context) (*metadata.Topic, error) {
 	if topic, ok := n.Topics().ByName(metadata.OffsetsTopic); ok {
 		return topic, nil
 	}
-	return n.CreateTopic(ctx, request.NewTopic{Name: metadata.OffsetsTopic, Partitions: 5, Replication: -1}, false)
+	topic, err := n.CreateTopic(ctx, request.NewTopic{Name: metadata.OffsetsTopic, Partitions: 5, Replication: -1}, false)
+	if existing, ok := n.Topics().ByName(metadata.OffsetsTopic); ok && errors.Is(err, metadata.ErrTopicExists) {
+		return existing, nil // created concurrently
+	}
+	return topic, err
 }
 
 // Changed returns a channel that is closed when the next topic is created.
