@@ -36,6 +36,7 @@ type ledger struct {
 
 	producers int          // producer numbers assigned so far
 	acked     batch.Offset // offset after the last acknowledged batch
+	published batch.Offset // highest log start offset in any replica's status
 }
 
 // record is a committed entry and the state after it.

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"syscall"
 	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
@@ -52,6 +53,7 @@ func (m *member) watch() {
 	w, n := m.process.node.world, m.process.node.id
 	before, now := m.watched.status, m.partition.Status()
 	m.watched.status = now
+	m.spec.ledger.published = max(m.spec.ledger.published, now.LogStart)
 	switch {
 	case now.Offline != nil:
 		newer := m.spec.newer() && errors.Is(now.Offline, raftgroup.ErrNewerLog)
@@ -136,14 +138,27 @@ func (m *member) compare(last seglog.Index) {
 	m.watched.seen = max(m.watched.seen, last)
 }
 
-// unreadable fails the run for a read error, unless it is injected corruption or a deleted entry.
+// unreadable fails the run for a read error, unless it is injected corruption or a deleted entry, or
+// a full follower has shed the index of an obsolete segment and has no space to rebuild it.
 func (m *member) unreadable(i seglog.Index, err error) {
 	switch {
 	case m.expectedCorruption(err):
 		m.process.node.world.counts[corruptAtRuntime]++
+	case errors.Is(err, syscall.ENOSPC) && m.obsolete(i):
 	case !errors.Is(err, seglog.ErrOutOfRange):
 		m.process.node.world.fail("node %d group %d: read entry %d: %v", m.process.node.id, m.spec.group, i, err)
 	}
+}
+
+// obsolete reports whether an entry is in a sealed segment that ends at or below a committed log
+// start offset.
+func (m *member) obsolete(i seglog.Index) bool {
+	for _, next := range m.log.Segments().Segments() {
+		if next.First > i {
+			return next.FirstOffset <= m.spec.ledger.published
+		}
+	}
+	return false
 }
 
 // checkSnapshots checks the snapshots on disk that are not verified yet. Everything that a snapshot
