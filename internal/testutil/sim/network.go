@@ -103,10 +103,10 @@ func (n *network) carry(l *link, from, to *process, group seglog.GroupID, m *pb.
 				r.raft.Receive(m)
 				r.wake()
 			}
-			if m.GetType() == pb.MsgSnap {
-				from.snapshotSent(group, seglog.ReplicaID(m.GetTo()), true)
-			}
 		})
+		if m.GetType() == pb.MsgSnap { // even if the receiver exits before it reads the message
+			from.snapshotSent(group, seglog.ReplicaID(m.GetTo()), true)
+		}
 	})
 }
 
