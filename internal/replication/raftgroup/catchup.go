@@ -202,7 +202,7 @@ func (c *Core) advanceCatchUp(now time.Time) (err error) {
 }
 
 func (c *Core) advanceStream(now time.Time, v *peerProgress, p *tracker.Progress) error {
-	next, stored := seglog.Index(p.Next), max(c.applied, c.followers.flushed)
+	next, stored := seglog.Index(p.Next), c.stableIndex()
 	compacted := next < c.log.RetainedFrom()
 	if (p.State == tracker.StateProbe || !v.behind) && !compacted && v.responsive(now) {
 		if err := c.loadTerm(next - 1); err != nil {

@@ -24,12 +24,19 @@ type storedTerms struct {
 	retryAt time.Time
 }
 
-func (t *storedTerms) add(run raftlog.TermRun) {
+// add remembers the part of run up to stable, the result of stableIndex before run was read.
+func (t *storedTerms) add(run raftlog.TermRun, stable seglog.Index) {
+	run.Last = min(run.Last, stable)
 	if len(t.runs) == maxTermRuns {
 		t.runs = slices.Delete(t.runs, 0, 1)
 	}
 	t.runs = append(t.runs, run)
 }
+
+// stableIndex returns an index up to which the disk is known to hold this leader's entries. A replica
+// can be elected before its last writes are done, and the disk may then lack later entries or hold
+// those that they replace.
+func (c *Core) stableIndex() seglog.Index { return max(c.applied, c.followers.flushed) }
 
 // knownTerm returns the term of a leader's stored entry if that takes no disk read.
 func (c *Core) knownTerm(i seglog.Index) (term uint64, ok bool) {
@@ -43,17 +50,18 @@ func (c *Core) knownTerm(i seglog.Index) (term uint64, ok bool) {
 		}
 	}
 	run, ok := c.log.KnownTermRun(i)
-	if ok && run.First < run.Last {
-		t.add(run)
+	if ok && run.First < run.Last && i <= c.stableIndex() {
+		t.add(run, c.stableIndex())
 	}
 	return uint64(run.Term), ok
 }
 
 // loadTerm reads the term of entry i in the background unless it is known, so that Raft can probe
-// there after the next heartbeat. It returns the error of an earlier load.
+// there after the next heartbeat. It leaves an entry above stableIndex to a later call. It returns
+// the error of an earlier load.
 func (c *Core) loadTerm(i seglog.Index) error {
-	t := &c.followers.terms
-	if _, known := c.knownTerm(i); known || t.loading || t.err != nil || c.now.Before(t.retryAt) {
+	t, stable := &c.followers.terms, c.stableIndex()
+	if _, known := c.knownTerm(i); known || i > stable || t.loading || t.err != nil || c.now.Before(t.retryAt) {
 		return t.err
 	}
 	t.loading = true
@@ -66,7 +74,7 @@ func (c *Core) loadTerm(i seglog.Index) error {
 			}
 			switch t.loading = false; {
 			case err == nil:
-				t.add(run)
+				t.add(run, stable)
 			case c.othersHave(i, err):
 				t.retryAt = now.Add(maxUrgentLossBackoff)
 			case !errors.Is(err, raft.ErrCompacted):
