@@ -5,6 +5,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -39,3 +40,16 @@ func (m *Controller) ReadIndex(ctx context.Context) error { return m.loop.ReadIn
 
 // Leadership implements raftgroup.Member.
 func (m *Controller) Leadership() raftgroup.Leadership { return m.loop.Leadership() }
+
+// Membership implements raftgroup.Member.
+func (m *Controller) Membership() raftgroup.Membership { return m.loop.Membership() }
+
+// Reconcile implements raftgroup.Member.
+func (m *Controller) Reconcile(ctx context.Context, term batch.Term, target raftgroup.Target, prove bool) (raftgroup.Reconciled, error) {
+	return m.loop.Reconcile(ctx, term, target, prove)
+}
+
+// Progress implements raftgroup.Member.
+func (m *Controller) Progress(ctx context.Context) ([]raftgroup.ReplicaProgress, error) {
+	return m.loop.Progress(ctx)
+}

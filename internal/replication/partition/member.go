@@ -5,6 +5,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -48,4 +49,23 @@ func (p *Replica) Leadership() raftgroup.Leadership {
 		return raftgroup.Leadership{Term: p.Status().Term}
 	}
 	return p.loop.Leadership()
+}
+
+// Membership implements raftgroup.Member.
+func (p *Replica) Membership() raftgroup.Membership { return p.loop.Membership() }
+
+// Reconcile implements raftgroup.Member.
+func (p *Replica) Reconcile(ctx context.Context, term batch.Term, target raftgroup.Target, prove bool) (raftgroup.Reconciled, error) {
+	if p.loop == nil {
+		return raftgroup.Reconciled{}, p.offline()
+	}
+	return p.loop.Reconcile(ctx, term, target, prove)
+}
+
+// Progress implements raftgroup.Member.
+func (p *Replica) Progress(ctx context.Context) ([]raftgroup.ReplicaProgress, error) {
+	if p.loop == nil {
+		return nil, p.offline()
+	}
+	return p.loop.Progress(ctx)
 }

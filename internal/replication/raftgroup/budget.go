@@ -48,6 +48,8 @@ type CatchUpBudget struct {
 	mu    sync.Mutex
 	peers []*peerBudget
 	stats CatchUpStats
+
+	learnerRate int64
 }
 
 // CatchUpStats describes a CatchUpBudget, summed over all peers.
@@ -87,6 +89,13 @@ type claim struct {
 // NewCatchUpBudget returns a budget whose traffic goes through bulk, or through each replica's
 // Config.Peers if bulk is nil.
 func NewCatchUpBudget(bulk BulkPeers) *CatchUpBudget { return &CatchUpBudget{bulk: bulk} }
+
+// SetLearnerRate limits what all learners together are sent to catch up, in bytes per second.
+func (b *CatchUpBudget) SetLearnerRate(bytesPerSecond int64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.learnerRate = bytesPerSecond
+}
 
 // Stats returns the current statistics, or zeros for a nil budget.
 func (b *CatchUpBudget) Stats() CatchUpStats {

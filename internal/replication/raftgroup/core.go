@@ -20,6 +20,7 @@ import (
 // lock or goroutine of its own, and belongs to the loop goroutine.
 type Core struct {
 	id      seglog.ReplicaID
+	members Membership
 	voters  []uint64 // ascending
 	multi   bool     // the Raft group had several voters when it was opened
 	logger  *slog.Logger
@@ -97,6 +98,7 @@ func NewCore(id seglog.ReplicaID, log *raftlog.Log, logger *slog.Logger, m State
 	}
 	storage.core = &Core{
 		id: id, voters: snapshot.Members.Voters, logger: logger, node: node, storage: storage, log: log, sm: m,
+		members:          Membership{Voters: replicaIDs(snapshot.Members.Voters), Index: snapshot.Index},
 		multi:            len(snapshot.Members.Voters) > 1,
 		followers:        newFollowers(id, snapshot.Members.Voters),
 		term:             batch.Term(node.BasicStatus().GetTerm()),

@@ -36,7 +36,7 @@ type Leadership struct {
 }
 
 // Member is the node's interface to a replica of any Raft group. Its methods are safe for
-// concurrent use, and only ReadIndex blocks.
+// concurrent use, and only those with a context block.
 type Member interface {
 	// Tick advances Raft's clock by 100 ms. Ticks that arrive before the next turn count once.
 	Tick()
@@ -63,6 +63,18 @@ type Member interface {
 	ReadIndex(ctx context.Context) error
 	// Leadership returns the replica's current view of its Raft group's leadership.
 	Leadership() Leadership
+	// Membership returns the Raft group's configuration as this replica has applied it.
+	Membership() Membership
+	// Reconcile takes at most one step towards target, and waits until that step is committed. It
+	// returns ErrNotLeader unless the replica is the ready leader of term, which the caller must have
+	// read before it confirmed that target is current. If prove is set and there is no step to take
+	// now, it commits one more entry to show that the membership is the newest. It fails like
+	// ReadIndex otherwise, and a step may take effect despite an error. A leader leaves a joint
+	// configuration without a call.
+	Reconcile(ctx context.Context, term batch.Term, target Target, prove bool) (Reconciled, error)
+	// Progress returns a leader's view of all members, in ascending order. It fails like ReadIndex,
+	// but does not confirm the leadership.
+	Progress(ctx context.Context) ([]ReplicaProgress, error)
 }
 
 var _ Member = (*Loop[any])(nil)
