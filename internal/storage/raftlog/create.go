@@ -32,6 +32,10 @@ func CreateGroup(cfg Config, snap Snapshot) error {
 func createGroup(cfg Config, snap Snapshot) error {
 	known, exists := cfg.State.Group(cfg.Identity.Group)
 	invariant.Check(!exists || !known.Live, "group %d is created twice", cfg.Identity.Group)
+	// If a crash undid an earlier replica's tombstone, its intent would take the new files too.
+	if err := cfg.State.syncInterrupted(cfg.Identity.Group); err != nil {
+		return err
+	}
 	if err := removeUnused(cfg); err != nil {
 		return err
 	}

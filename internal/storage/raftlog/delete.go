@@ -44,7 +44,7 @@ func deleteGroups(ctx context.Context, groups []Config, errs []error) error {
 	state := groups[0].State
 	var intents, tombstones []stateRecord
 	for _, cfg := range groups {
-		if g := cfg.Identity.Group; state.HasReplica(g) {
+		if g := cfg.Identity.Group; state.undeleted(g) {
 			intents = append(intents, stateRecord{recordType: recordIntent, group: g, intent: intentDelete})
 		}
 	}
@@ -108,9 +108,17 @@ func removeFiles(cfg Config) error {
 	return nil
 }
 
-// HasReplica reports whether a group has a replica here that was fully created and whose deletion
-// has not started.
+// HasReplica reports whether a group has a replica here that was fully created and is neither being
+// deleted nor being set aside.
 func (s *StateFile) HasReplica(g seglog.GroupID) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	state := s.table.groups[g]
+	return state.Live && state.created() && !s.table.intents[g].record.intent.endsReplica()
+}
+
+// undeleted is like HasReplica, but includes a replica that is being set aside.
+func (s *StateFile) undeleted(g seglog.GroupID) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	state := s.table.groups[g]

@@ -29,9 +29,9 @@
 //     is not acknowledged until then.
 //  7. A snapshot is durable before the segments that it replaces are removed. A corrupt or missing
 //     snapshot costs time, not data: an older one and the entries after it give the same state.
-//  8. Every multi-step change (truncation, snapshot install, DeleteGroups, DiscardCorrupt) syncs an
-//     intent to the state file before its first step, and is redone from the start after a crash.
-//     Nothing else is written for the group until the intent is recorded as done.
+//  8. Every multi-step change (truncation, snapshot install, DeleteGroups, SetAside,
+//     DiscardCorrupt) syncs an intent to the state file before its first step, and is redone from
+//     the start after a crash. Nothing else is written for the group until the intent is done.
 //  9. Entries that are applied, recorded as committed or covered by a snapshot are never
 //     overwritten.
 //  10. A received snapshot is durable under a name that startup ignores before its install intent

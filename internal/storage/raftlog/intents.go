@@ -19,7 +19,7 @@ func (l *Log) resumeIntent() error {
 		return executeDiscard(l.cfg, active.index)
 	case active.intent == intentInstall:
 		return executeInstall(l.cfg, active.index)
-	case active.intent == intentDelete:
+	case active.intent.endsReplica():
 		return fmt.Errorf("group is being deleted: %w", fs.ErrNotExist)
 	}
 	l.truncateFrom = active.index

@@ -51,7 +51,12 @@ const (
 	intentInstall  intent = 2 // replace the log with the snapshot at index and term
 	intentDelete   intent = 3 // remove all files; ended by the replica's tombstone
 	intentDiscard  intent = 4 // quarantine the corrupt entries from index on
+
+	intentSetAside intent = 6 // move all files to another directory; ended by the replica's tombstone
 )
+
+// endsReplica reports whether the replica never opens again once the intent is durable.
+func (i intent) endsReplica() bool { return i == intentDelete || i == intentSetAside }
 
 // The states in the body of a recordReplica.
 const (

@@ -33,8 +33,8 @@ type GroupState struct {
 //  3. The commit index and recovery point of a live replica never decrease, except that a truncate
 //     or discard intent lowers them and an install intent sets the recovery point.
 //  4. A group's replica IDs increase: a deleted replica is never live again.
-//  5. A group has at most one pending intent, and only while its replica is live. A delete intent
-//     replaces any other.
+//  5. A group has at most one pending intent, and only while its replica is live. An intent that
+//     ends the replica replaces any other.
 //  6. live is the size in bytes of the table when rewritten.
 type stateTable struct {
 	identity NodeIdentity
@@ -162,7 +162,7 @@ func (t *stateTable) applyIntent(r stateRecord, sequence uint64) error {
 		return fmt.Errorf("group %d: intent for a replica that is not live", r.group)
 	}
 	active, pending := t.intents[r.group]
-	if pending && r.intent != intentDelete {
+	if pending && !r.intent.endsReplica() {
 		return fmt.Errorf("group %d: intent %d while intent %d is pending", r.group, sequence, active.sequence)
 	}
 	switch r.intent {
@@ -185,7 +185,7 @@ func (t *stateTable) applyIntent(r stateRecord, sequence uint64) error {
 		// By the time the intent is done, the log is one segment with only its header.
 		state.RecoveryPoint = seglog.RecoveryPoint{Index: r.index, Segment: r.index + 1, Position: seglog.HeaderBytes}
 		t.set(r.group, state)
-	case intentDelete:
+	case intentDelete, intentSetAside:
 	default:
 		return &newerError{fmt.Sprintf("group %d: unknown intent %d", r.group, r.intent)}
 	}
