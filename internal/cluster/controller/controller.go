@@ -49,13 +49,18 @@ type outcome struct {
 // Listener receives metadata changes on the loop goroutine, before a View shows them and before
 // their proposer gets its result. Its functions must not block.
 type Listener struct {
-	// Topic is called for each created or changed topic, and for every topic at startup.
+	// Topic is called for each created or changed topic, also if only a placement has changed, and
+	// for every topic at startup.
 	Topic func(*metadata.Topic)
 	// Deleted is called for each deleted topic, and at startup for every deletion still in the log.
 	Deleted func(*metadata.Topic)
 	// Nodes is called when broker settings change, with the View right after that change, without
 	// later topic changes. At startup it is called first.
 	Nodes func(*metadata.View)
+	// Membership, unless it is nil, is called when the version, the nodes or the metadata group's
+	// placement change, with the View right after that change and before its topics. It is also
+	// called at startup and after a snapshot.
+	Membership func(*metadata.View)
 	// Snapshot, unless it is nil, is called when a snapshot has replaced the state, also at a
 	// start. Topics that were both created and deleted before the snapshot are not reported to
 	// Deleted.
@@ -70,6 +75,7 @@ func Open(id seglog.ReplicaID, cfg raftgroup.Config, listener Listener) (*Contro
 	}
 	m := &Controller{sm: sm, listener: listener}
 	listener.Nodes(sm.state.View())
+	m.notifyMembership(sm.state.View())
 	for _, t := range sm.state.View().All() {
 		listener.Topic(t)
 	}
@@ -210,6 +216,10 @@ func (h *handler) Admit(_ time.Time, proposals []*Proposal) { h.sm.proposeAll(pr
 func (h *handler) Publish() {
 	m := (*Controller)(h)
 	for _, r := range m.sm.changes {
+		m.notifyMembership(r.Membership)
+		for _, t := range r.Moved {
+			m.listener.Topic(t)
+		}
 		if r.Topic != nil {
 			m.listener.Topic(r.Topic)
 		}
@@ -233,6 +243,12 @@ func (h *handler) Publish() {
 	m.sm.completed = m.sm.completed[:0]
 	if released > 0 {
 		m.loop.Release(released)
+	}
+}
+
+func (m *Controller) notifyMembership(view *metadata.View) {
+	if view != nil && m.listener.Membership != nil {
+		m.listener.Membership(view)
 	}
 }
 
@@ -392,7 +408,7 @@ func (m *stateMachine) Restore(_ time.Time, b raftlog.Snapshot, parsed any) {
 	before := m.state.View()
 	m.state = parsed.(*metadata.State)
 	now := m.state.View()
-	m.changes = append(m.changes, metadata.Result{Nodes: now})
+	m.changes = append(m.changes, metadata.Result{Nodes: now, Membership: now})
 	for _, t := range before.All() {
 		if _, kept := now.ByID(t.ID); !kept {
 			m.changes = append(m.changes, metadata.Result{Deleted: t})

@@ -31,8 +31,8 @@ func (id *ID) UnmarshalText(text []byte) error {
 	return err
 }
 
-// Command is a metadata change: a pointer to one of the structs below. It is encoded as its type, a
-// big-endian u16, followed by JSON.
+// Command is a metadata change: a pointer to one of the structs below, in nodes.go or in moves.go.
+// It is encoded as its type, a big-endian u16, followed by JSON.
 type Command interface {
 	commandType() uint16
 }
@@ -45,6 +45,16 @@ const (
 	typeAlterTopic    = 5
 	typeAlterNodes    = 6
 	typeAddPartitions = 7
+
+	// Version2 adds the following.
+	typeFinalize      = 8
+	typeJoinNode      = 9
+	typeReplaceDisk   = 10
+	typeSetAddress    = 11
+	typeSetNodeState  = 12
+	typeReassign      = 13
+	typeRebuild       = 14
+	typeReportMembers = 15
 )
 
 // CreateCluster is the first command of a cluster. Later ones are rejected with ErrClusterExists,
@@ -133,6 +143,14 @@ func (*DeleteTopic) commandType() uint16   { return typeDeleteTopic }
 func (*AlterTopic) commandType() uint16    { return typeAlterTopic }
 func (*AlterNodes) commandType() uint16    { return typeAlterNodes }
 func (*AddPartitions) commandType() uint16 { return typeAddPartitions }
+func (*Finalize) commandType() uint16      { return typeFinalize }
+func (*JoinNode) commandType() uint16      { return typeJoinNode }
+func (*ReplaceDisk) commandType() uint16   { return typeReplaceDisk }
+func (*SetAddress) commandType() uint16    { return typeSetAddress }
+func (*SetNodeState) commandType() uint16  { return typeSetNodeState }
+func (*Reassign) commandType() uint16      { return typeReassign }
+func (*Rebuild) commandType() uint16       { return typeRebuild }
+func (*ReportMembers) commandType() uint16 { return typeReportMembers }
 
 // Encode returns the encoding of a command, which Decode reads.
 func Encode(c Command) []byte {
@@ -165,11 +183,30 @@ func Decode(b []byte) (Command, error) {
 		c = &AlterNodes{}
 	case typeAddPartitions:
 		c = &AddPartitions{}
+	case typeFinalize:
+		c = &Finalize{}
+	case typeJoinNode:
+		c = &JoinNode{}
+	case typeReplaceDisk:
+		c = &ReplaceDisk{}
+	case typeSetAddress:
+		c = &SetAddress{}
+	case typeSetNodeState:
+		c = &SetNodeState{}
+	case typeReassign:
+		c = &Reassign{}
+	case typeRebuild:
+		c = &Rebuild{}
+	case typeReportMembers:
+		c = &ReportMembers{}
 	default:
 		return nil, fmt.Errorf("%w: unknown command type %d", ErrNewerVersion, t)
 	}
 	if err := decodeStrictly(b[2:], c); err != nil {
 		return nil, fmt.Errorf("%w: command type %d: %w", ErrNewerVersion, c.commandType(), err)
+	}
+	if f, ok := c.(*Finalize); ok && f.Version > VersionMax {
+		return nil, fmt.Errorf("%w: cluster version %d", ErrNewerVersion, f.Version)
 	}
 	return c, nil
 }

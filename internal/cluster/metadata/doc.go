@@ -1,5 +1,5 @@
-// Package metadata is the state machine of the cluster metadata: brokers, topics, the Raft group of
-// each partition, producer ID blocks, dynamic settings and deletions.
+// Package metadata is the state machine of the cluster metadata: nodes and their disks, topics, the
+// Raft group and replicas of each partition, producer ID blocks, dynamic settings and deletions.
 //
 // Its commands are the entries of the metadata group (raft0). Every node applies the same commands
 // in the same order and so has the same State. The package uses no clock, randomness, file or lock;
@@ -20,6 +20,14 @@
 //     ID of one of the last DeletedNamesMax deleted topics.
 //  7. On request, a new topic treats producers from all earlier ID blocks as possibly expired,
 //     since they may have survived a deleted topic of the same name.
+//  8. At Version1, commands and snapshots have only what release 0.1.0 can read.
+//  9. A replica ID is issued once for a Raft group, and never below the admission of its node's
+//     disk. It gets its tombstone only from a report of the current revision that shows it is no
+//     member (moves.go).
+//  10. A disk or replica is given up only if each of its Raft groups keeps a majority.
+//
+// Joins, disk replacements, repairs and reassignments only change a Placement's wanted replicas.
+// The group's leader changes its members to match, and reports them.
 //
 // A node encodes a Command and proposes it. When the entry commits, each node's metadata loop calls
 // Apply, publishes State.View to the request handlers, and returns the Result to the proposer. A

@@ -23,6 +23,7 @@ type snapshot struct {
 	// Settings are the dynamic broker settings by node ID, or AllNodes.
 	Settings map[int32]Settings `json:"settings,omitempty"`
 	snapshotDeletions
+	snapshotMembership
 }
 
 type snapshotNode struct {
@@ -44,8 +45,9 @@ type snapshotTopic struct {
 }
 
 type snapshotPartition struct {
-	Group    uint64  `json:"group"`
-	Replicas []int32 `json:"replicas"`
+	Group     uint64     `json:"group"`
+	Replicas  []int32    `json:"replicas"`
+	Placement *Placement `json:"placement,omitempty"`
 }
 
 // AppendTo appends the state's snapshot, which Parse reads. Equal states produce equal bytes.
@@ -58,6 +60,7 @@ func (s *State) AppendTo(dst []byte) []byte {
 		Topics:              []snapshotTopic{}, // encodes as [], not null
 		Settings:            s.view.settings,
 		snapshotDeletions:   s.snapshotDeletions(),
+		snapshotMembership:  s.view.snapshotMembership(),
 	}
 	for i, n := range s.nodes {
 		broker := s.view.brokers[i]
@@ -66,7 +69,7 @@ func (s *State) AppendTo(dst []byte) []byte {
 	for _, t := range s.view.All() {
 		partitions := make([]snapshotPartition, len(t.Partitions))
 		for j, p := range t.Partitions {
-			partitions[j] = snapshotPartition(p)
+			partitions[j] = snapshotPartition{p.Group, p.Replicas, p.placement}
 		}
 		b.Topics = append(b.Topics, snapshotTopic{
 			Name: t.Name, ID: t.ID, Rules: t.Rules, ExpiryFloor: t.ExpiryFloor, Settings: t.Settings, Partitions: partitions,
@@ -96,7 +99,7 @@ func Parse(src []byte) (*State, error) {
 func (b *snapshot) state() (*State, error) {
 	s := New()
 	if b.Cluster == (ID{}) {
-		if b.NextProducerIDBlock != 0 || b.NextGroup != 1 || len(b.Nodes) > 0 || len(b.Topics) > 0 || len(b.Settings) > 0 || !b.isEmpty() {
+		if b.NextProducerIDBlock != 0 || b.NextGroup != 1 || len(b.Nodes) > 0 || len(b.Topics) > 0 || len(b.Settings) > 0 || !b.isEmpty() || b.isSet() {
 			return nil, errors.New("snapshot has nodes, topics, settings, deletions or counters, but no cluster ID")
 		}
 		return s, nil
@@ -107,6 +110,9 @@ func (b *snapshot) state() (*State, error) {
 	}
 	s.view.cluster, s.nextBlock, s.nextGroup = b.Cluster, b.NextProducerIDBlock, b.NextGroup
 	if err := s.addNodes(b.Nodes); err != nil {
+		return nil, err
+	}
+	if err := s.addMembership(&b.snapshotMembership); err != nil {
 		return nil, err
 	}
 	if err := s.addSettings(b.Settings); err != nil {
@@ -185,12 +191,24 @@ func (s *State) readTopic(b *snapshotTopic) (*Topic, error) {
 	s.partitions += n
 	t := &Topic{Name: b.Name, ID: b.ID, Rules: b.Rules, ExpiryFloor: b.ExpiryFloor, Settings: b.Settings, Partitions: make([]Partition, n)}
 	for i, p := range b.Partitions {
-		if err := s.checkReplicas(p.Replicas); err != nil {
+		if err := s.view.checkPartition(p); err != nil {
 			return nil, fmt.Errorf("partition %d: %w", i, err)
 		}
-		t.Partitions[i] = Partition(p)
+		t.Partitions[i] = Partition{p.Group, p.Replicas, p.Placement}
 	}
 	return t, nil
+}
+
+func (v *View) checkPartition(p snapshotPartition) error {
+	if p.Placement != nil {
+		if err := v.checkPlacement(*p.Placement); err != nil {
+			return err
+		}
+		if len(p.Placement.Observers) > 0 || !slices.Equal(p.Replicas, p.Placement.nodes()) {
+			return errors.New("replicas contradict the placement")
+		}
+	}
+	return v.checkReplicas(p.Replicas)
 }
 
 // addTopics builds the indexes of the state's view, which must not be published yet.

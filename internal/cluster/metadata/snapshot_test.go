@@ -115,7 +115,7 @@ func TestDecodeErrorNamesProblem(t *testing.T) {
 	}{
 		{nil, "command of 0 bytes"},
 		{[]byte{0}, "command of 1 bytes"},
-		{[]byte{0, 9}, "unknown command type 9"},
+		{[]byte{0, 99}, "unknown command type 99"},
 		{[]byte{0, 4}, "command type 4: EOF"},
 	} {
 		if _, err := Decode(c.command); !errors.Is(err, ErrNewerVersion) || !strings.Contains(err.Error(), c.want) {

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/oncemq/oncemq/internal/base/clienterr"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // Cluster limits. They keep a mistaken command from permanently filling every node's memory and
@@ -64,6 +65,11 @@ type Result struct {
 	Deleted *Topic
 	// Nodes is the View after an executed AlterNodes, and otherwise nil.
 	Nodes *View
+	// Moved are the topics in which a placement has changed.
+	Moved []*Topic
+	// Membership is the View after a change of the version, the nodes or the metadata group's
+	// placement, and otherwise nil.
+	Membership *View
 }
 
 // State is the mutable metadata. One goroutine owns it, and others read its Views.
@@ -110,7 +116,16 @@ func (s *State) Apply(command []byte) (Result, error) {
 	var result Result
 	switch c := decoded.(type) {
 	case *RegisterNode:
-		result.ProducerIDBlock, result.Rejected = s.applyRegisterNode(c)
+		first := !s.isRegistered(c.Node)
+		block, err := s.applyRegisterNode(c)
+		if n, ok := s.view.Node(c.Node); ok && first && err == nil {
+			e := s.newEdit()
+			e.registered(n)
+			result = s.commit(e)
+		}
+		result.ProducerIDBlock, result.Rejected = block, err
+	case editCommand:
+		result = s.applyEdit(c)
 	case *CreateTopic:
 		result.Topic, result.Rejected = s.applyCreateTopic(c)
 	case *DeleteTopic:
@@ -151,6 +166,9 @@ func (s *State) applyRegisterNode(c *RegisterNode) (uint32, error) {
 	}
 	broker := Broker{ID: c.Node, Host: c.Host, Port: c.Port, Rack: c.Rack}
 	if err := broker.check(); err != nil {
+		return 0, err
+	}
+	if _, err := s.view.member(c.Node); err != nil && s.view.Version() >= Version2 {
 		return 0, err
 	}
 	switch {
@@ -265,15 +283,30 @@ func (s *State) addPartitions(topic *Topic, assignment [][]int32) error {
 	}
 	partitions := slices.Clip(topic.Partitions)
 	for i, replicas := range assignment {
-		if err := s.checkReplicas(replicas); err != nil {
+		if err := s.view.checkNewReplicas(replicas); err != nil {
 			return fmt.Errorf("%w: partition %d of topic %q: %w", ErrInvalidAssignment, len(partitions), topic.Name, err)
 		}
-		partitions = append(partitions, Partition{Group: s.nextGroup + uint64(i), Replicas: replicas})
+		partitions = append(partitions, s.view.newPartition(s.nextGroup+uint64(i), replicas))
 	}
 	topic.Partitions = partitions
 	s.nextGroup += uint64(n)
 	s.partitions += n
 	return nil
+}
+
+// newPartition returns a partition whose replicas have the first incarnation of each node's disk.
+func (v *View) newPartition(group uint64, nodes []int32) Partition {
+	p := Partition{Group: group, Replicas: nodes}
+	voters, founders := make([]seglog.ReplicaID, len(nodes)), true
+	for i, id := range nodes {
+		n, _ := v.Node(id)
+		voters[i] = ReplicaID(id, max(n.Admitted, FirstIncarnation))
+		founders = founders && n.Admitted <= FirstIncarnation
+	}
+	if founders {
+		return p
+	}
+	return p.WithPlacement(initialPlacement(voters))
 }
 
 func (s *State) applyAddPartitions(c *AddPartitions) (*Topic, error) {
@@ -322,7 +355,7 @@ func (s *State) applyDeleteTopic(c *DeleteTopic) (*Topic, error) {
 }
 
 // checkReplicas requires at least one replica, all on distinct registered nodes.
-func (s *State) checkReplicas(replicas []int32) error {
+func (v *View) checkReplicas(replicas []int32) error {
 	if len(replicas) == 0 {
 		return clienterr.New("no replicas")
 	}
@@ -330,14 +363,24 @@ func (s *State) checkReplicas(replicas []int32) error {
 		if slices.Contains(replicas[:i], id) {
 			return clienterr.New("duplicate node %d", id)
 		}
-		if !s.isRegistered(id) {
+		if _, ok := v.Broker(id); !ok {
 			return clienterr.New("node %d is not registered", id)
 		}
 	}
 	return nil
 }
 
+// checkNewReplicas is checkReplicas for nodes that must also stay in the cluster.
+func (v *View) checkNewReplicas(replicas []int32) error {
+	for _, id := range replicas {
+		if n, ok := v.Node(id); ok && !n.State.Staying() {
+			return clienterr.New("node %d is %s", id, n.State)
+		}
+	}
+	return v.checkReplicas(replicas)
+}
+
 func (s *State) isRegistered(id int32) bool {
-	_, known := slices.BinarySearchFunc(s.nodes, id, func(n node, id int32) int { return cmp.Compare(n.id, id) })
+	_, known := s.view.Broker(id)
 	return known
 }

@@ -2,8 +2,10 @@ package metadata
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"maps"
+	"slices"
 )
 
 // Broker is a node as Kafka clients see it.
@@ -29,13 +31,16 @@ type Topic struct {
 
 // Equal reports whether two versions of the same topic have the same partitions and settings.
 func (t *Topic) Equal(other *Topic) bool {
-	return len(t.Partitions) == len(other.Partitions) && maps.Equal(t.Settings, other.Settings)
+	return slices.EqualFunc(t.Partitions, other.Partitions, Partition.Equal) && maps.Equal(t.Settings, other.Settings)
 }
 
 // Partition is one partition of a topic.
 type Partition struct {
-	Group    uint64  // Raft group ID, from 1 and never reused
-	Replicas []int32 // nodes, preferred leader first
+	Group uint64 // Raft group ID, from 1 and never reused
+	// Replicas are the wanted nodes, preferred leader first, and then those that are being left.
+	Replicas []int32
+	// placement is nil as long as the replicas are the initial ones and have FirstIncarnation.
+	placement *Placement
 }
 
 // View is an immutable version of the metadata, safe for concurrent use. Callers must not modify
@@ -49,13 +54,28 @@ type View struct {
 	deleted deletions
 	// settings are the dynamic broker settings; see Settings.
 	settings map[int32]Settings
+
+	// The following are zero at Version1.
+	version         Version
+	nodes           []Node // sorted by ID
+	retired         []ID   // the last replaced disks, oldest first
+	quorum          Placement
+	nextIncarnation uint32
 }
 
 // Cluster returns the cluster ID. ok is false before CreateCluster.
 func (v *View) Cluster() (id [16]byte, ok bool) { return v.cluster, v.cluster != ID{} }
 
-// Brokers returns all nodes that have ever registered, sorted by ID.
+// Brokers returns the nodes that have registered and are not removed, sorted by ID.
 func (v *View) Brokers() []Broker { return v.brokers }
+
+// Broker returns one of Brokers.
+func (v *View) Broker(id int32) (Broker, bool) {
+	if at, ok := slices.BinarySearchFunc(v.brokers, id, func(b Broker, id int32) int { return cmp.Compare(b.ID, id) }); ok {
+		return v.brokers[at], true
+	}
+	return Broker{}, false
+}
 
 // All returns all topics sorted by name, with '.' treated as '_'. The caller owns the slice.
 func (v *View) All() []*Topic { return v.names.all() }

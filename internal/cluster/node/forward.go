@@ -57,6 +57,8 @@ var rejectionCodes = []error{
 	metadata.ErrTopicExists, metadata.ErrUnknownTopic, metadata.ErrInvalidName, metadata.ErrInvalidPartitions, metadata.ErrInvalidReplication,
 	metadata.ErrInvalidTopicID, metadata.ErrInvalidNode, metadata.ErrInvalidCluster, metadata.ErrClusterExists, metadata.ErrNoCluster,
 	metadata.ErrProducerIDBlocksExhausted, metadata.ErrInvalidAssignment, metadata.ErrInvalidSetting,
+	metadata.ErrNotFinalized, metadata.ErrUnknownNode, metadata.ErrDiskRetired, metadata.ErrMajorityAtRisk, metadata.ErrConflict,
+	metadata.ErrNoReassignment,
 }
 
 // remoteRejection is a rejection decoded from a leaderResponse.
@@ -127,10 +129,11 @@ type forwardedCommand struct {
 }
 
 // repeatable reports whether applying the command again is harmless. Package metadata recognizes a
-// repeat of every command but a change of settings, which would undo the changes in between.
+// repeat of every command but a change of settings or of a node's state, which would undo the
+// changes in between, and a reassignment, which would be rejected as a conflict.
 func (f *forwardedCommand) repeatable() bool {
 	switch f.command.(type) {
-	case *metadata.AlterTopic, *metadata.AlterNodes:
+	case *metadata.AlterTopic, *metadata.AlterNodes, *metadata.SetNodeState, *metadata.Reassign:
 		return false
 	}
 	return true

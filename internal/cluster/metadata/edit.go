@@ -1,0 +1,120 @@
+package metadata
+
+import (
+	"fmt"
+	"iter"
+	"math"
+	"slices"
+)
+
+// editCommand is a command that changes nodes or placements.
+type editCommand interface {
+	// apply changes e, which is discarded after an error.
+	apply(e *edit) error
+}
+
+// edit is the next View while a command is applied. Changes of partitions are collected in topics,
+// so the embedded View does not show them.
+type edit struct {
+	View
+	topics     map[ID]*Topic // changed copies
+	order      []*Topic      // the same, in the order of their first change
+	membership bool          // the version, the nodes or the metadata group have changed
+	issued     bool          // the command uses the next incarnation
+}
+
+func (s *State) newEdit() *edit { return &edit{View: *s.view, topics: map[ID]*Topic{}} }
+
+func (s *State) applyEdit(c editCommand) Result {
+	if _, finalizes := c.(*Finalize); !finalizes && s.view.Version() < Version2 {
+		return Result{Rejected: ErrNotFinalized}
+	}
+	e := s.newEdit()
+	if err := c.apply(e); err != nil {
+		return Result{Rejected: err}
+	}
+	return s.commit(e)
+}
+
+// commit makes an edit the current View.
+func (s *State) commit(e *edit) Result {
+	if e.issued {
+		if e.nextIncarnation == math.MaxUint32 {
+			return Result{Rejected: fmt.Errorf("%w: replica IDs are exhausted", ErrInvalidCluster)}
+		}
+		e.nextIncarnation++
+	}
+	next := new(e.View)
+	for _, t := range e.order {
+		old, _ := next.ByID(t.ID)
+		next = next.without(old).with(t)
+	}
+	s.view = next
+	s.nodes = slices.DeleteFunc(s.nodes, func(registered node) bool {
+		n, _ := next.Node(registered.id)
+		return n.State == NodeRemoved
+	})
+	result := Result{Moved: e.order}
+	if e.membership {
+		result.Membership = next
+	}
+	return result
+}
+
+// incarnation returns the incarnation of the replicas that the command adds.
+func (e *edit) incarnation() uint32 {
+	e.issued = true
+	return e.nextIncarnation
+}
+
+// current returns a placement with the changes of this edit.
+func (e *edit) current(id PartitionID) (Placement, bool) {
+	p, ok := e.Placement(id)
+	if t := e.topics[id.Topic]; ok && t != nil {
+		p = t.Partitions[id.Partition].Placement()
+	}
+	return p, ok
+}
+
+// place changes the placement of an existing Raft group.
+func (e *edit) place(id PartitionID, p Placement) {
+	if id == MetadataGroup {
+		e.quorum, e.membership = p, true
+		return
+	}
+	t := e.topics[id.Topic]
+	if t == nil {
+		old, _ := e.ByID(id.Topic)
+		t = new(*old)
+		t.Partitions = slices.Clone(t.Partitions)
+		e.topics[id.Topic], e.order = t, append(e.order, t)
+	}
+	t.Partitions[id.Partition] = t.Partitions[id.Partition].WithPlacement(p)
+}
+
+// placementsOn yields the Raft groups that have a live replica on a node, the metadata group first.
+func (v *View) placementsOn(node int32) iter.Seq2[PartitionID, Placement] {
+	return func(yield func(PartitionID, Placement) bool) {
+		if !yield(MetadataGroup, v.quorum) {
+			return
+		}
+		for _, t := range v.All() {
+			for i, p := range t.Partitions {
+				if slices.Contains(p.Replicas, node) && !yield(PartitionID{t.ID, int32(i)}, p.Placement()) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// describe names a Raft group in a message.
+func (v *View) describe(id PartitionID) string {
+	if id == MetadataGroup {
+		return "the metadata group"
+	}
+	if t, ok := v.ByID(id.Topic); ok {
+		return fmt.Sprintf("partition %d of topic %q", id.Partition, t.Name)
+	}
+	return fmt.Sprintf("partition %d of the topic with ID %x", id.Partition, id.Topic)
+}

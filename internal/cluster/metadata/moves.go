@@ -1,0 +1,175 @@
+package metadata
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// Move changes the wanted nodes of one Raft group.
+type Move struct {
+	PartitionID
+	// Revision is the Placement.Revision on which the move was planned. With any other, the move is
+	// rejected with ErrConflict.
+	Revision uint64 `json:"revision,omitempty"`
+	// Nodes are the new voters' nodes, preferred leader first. nil cancels the reassignment in
+	// progress, or is rejected with ErrNoReassignment.
+	Nodes []int32 `json:"nodes"`
+	// Pinned is the new Placement.Pinned.
+	Pinned bool `json:"pinned,omitempty"`
+}
+
+// Reassign starts all of its moves or none. A replica that is still live keeps its ID.
+type Reassign struct {
+	Moves []Move `json:"moves"`
+	// Balanced are nodes that no longer await balancing.
+	Balanced []int32 `json:"balanced,omitempty"`
+}
+
+// Rebuild gives up a partition's replica and, if it is wanted, wants a new one on the same node. It
+// does nothing if the replica is given up already. It is rejected with ErrMajorityAtRisk while
+// another replica of the partition is rebuilt, or if the others are no majority.
+type Rebuild struct {
+	PartitionID
+	Replica seglog.ReplicaID `json:"replica"`
+}
+
+// Report is a Raft group's membership outside of a joint configuration. The leader must have read
+// Revision from confirmed metadata, and committed an entry after that in the same term. No leader
+// then adds a replica that this revision does not want.
+type Report struct {
+	PartitionID
+	Revision uint64 `json:"revision,omitempty"`
+	// Index is the entry that made Voters and Learners the members.
+	Index    seglog.Index       `json:"index"`
+	Voters   []seglog.ReplicaID `json:"voters"`
+	Learners []seglog.ReplicaID `json:"learners,omitempty"`
+}
+
+// ReportMembers records reports, and gives a tombstone to each replica that is neither wanted nor a
+// member. It ignores reports of another revision, of an older membership and of deleted topics.
+type ReportMembers struct {
+	Reports []Report `json:"reports"`
+}
+
+// CheckMove returns the reason why a Reassign with only this move would be rejected, or nil.
+func (v *View) CheckMove(m Move) error {
+	_, _, err := v.resolve(m)
+	return err
+}
+
+// resolve validates a move, and returns the placement that it changes and the new nodes.
+func (v *View) resolve(m Move) (Placement, []int32, error) {
+	if v.Version() < Version2 {
+		return Placement{}, nil, ErrNotFinalized
+	}
+	p, ok := v.Placement(m.PartitionID)
+	nodes := m.Nodes
+	switch {
+	case !ok:
+		return p, nil, fmt.Errorf("%w: no %s", ErrUnknownTopic, v.describe(m.PartitionID))
+	case m.Revision != p.Revision:
+		return p, nil, fmt.Errorf("%w: the replicas of %s were changed meanwhile; check them and try again", ErrConflict, v.describe(m.PartitionID))
+	case nodes == nil && p.Previous == nil:
+		return p, nil, fmt.Errorf("%w for %s", ErrNoReassignment, v.describe(m.PartitionID))
+	case nodes == nil:
+		nodes = p.Previous
+	}
+	if err := v.checkNewReplicas(nodes); err != nil {
+		return p, nil, fmt.Errorf("%w: %s: %w", ErrInvalidAssignment, v.describe(m.PartitionID), err)
+	}
+	return p, nodes, nil
+}
+
+func (c *Reassign) apply(e *edit) error {
+	seen := make(map[PartitionID]bool, len(c.Moves))
+	for _, m := range c.Moves {
+		if seen[m.PartitionID] {
+			return fmt.Errorf("%w: %s is listed twice", ErrInvalidAssignment, e.describe(m.PartitionID))
+		}
+		seen[m.PartitionID] = true
+		p, nodes, err := e.resolve(m)
+		if err != nil {
+			return err
+		}
+		if m.PartitionID == MetadataGroup {
+			e.placeQuorum(nodes)
+			continue
+		}
+		if current := NodesOf(p.Wanted); !slices.Equal(nodes, current) {
+			if p.Previous == nil {
+				p.Previous = current
+			}
+			p.want(e.replicasOn(p, nodes), nil)
+		}
+		if m.Nodes == nil {
+			p.Previous = nil
+		}
+		p.Pinned = m.Pinned
+		e.place(m.PartitionID, p)
+	}
+	for _, id := range c.Balanced {
+		if n, ok := e.Node(id); ok {
+			n.AwaitsBalancing = false
+			if err := e.setNode(n); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// replicasOn returns a partition's replica on each node: its live one, or a new one.
+func (e *edit) replicasOn(p Placement, nodes []int32) []seglog.ReplicaID {
+	replicas := make([]seglog.ReplicaID, len(nodes))
+	for i, node := range nodes {
+		var ok bool
+		if replicas[i], ok = p.On(node); !ok {
+			replicas[i] = ReplicaID(node, e.incarnation())
+		}
+	}
+	return replicas
+}
+
+func (c *Rebuild) apply(e *edit) error {
+	p, ok := e.Placement(c.PartitionID)
+	if !ok || c.PartitionID == MetadataGroup {
+		return fmt.Errorf("%w: cannot rebuild a replica of %s", ErrUnknownTopic, e.describe(c.PartitionID))
+	}
+	node := NodeOf(c.Replica)
+	switch current, _ := p.On(node); {
+	case current != c.Replica:
+		return nil
+	case slices.ContainsFunc(p.Lost, func(r seglog.ReplicaID) bool { return NodeOf(r) != node }):
+		return fmt.Errorf("%w: another replica of %s is being rebuilt", ErrMajorityAtRisk, e.describe(c.PartitionID))
+	case !p.keepsMajority([]int32{node}):
+		return fmt.Errorf("%w: %s needs its replica on node %d", ErrMajorityAtRisk, e.describe(c.PartitionID), node)
+	}
+	p.replace(node, e.incarnation())
+	e.place(c.PartitionID, p)
+	return nil
+}
+
+func (c *ReportMembers) apply(e *edit) error {
+	for _, r := range c.Reports {
+		p, ok := e.current(r.PartitionID)
+		members := sorted(r.Voters, r.Learners)
+		if !ok || r.Revision != p.Revision || r.Index < p.Index || len(r.Voters) == 0 ||
+			len(members) != len(r.Voters)+len(r.Learners) || !isSubset(members, p.Live) {
+			continue
+		}
+		p.Voters, p.Learners, p.Index, p.Reported = sorted(r.Voters), sorted(r.Learners), r.Index, r.Revision
+		p.Live = sorted(members, p.Wanted, p.Observers)
+		p.Lost = sorted(slices.DeleteFunc(slices.Clone(p.Lost), func(r seglog.ReplicaID) bool { return !slices.Contains(members, r) }))
+		if p.Settled() {
+			p.Previous = nil
+		}
+		e.place(r.PartitionID, p)
+	}
+	return nil
+}
+
+func isSubset(some, all []seglog.ReplicaID) bool {
+	return !slices.ContainsFunc(some, func(r seglog.ReplicaID) bool { return !slices.Contains(all, r) })
+}

@@ -1,0 +1,444 @@
+package metadata
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"net"
+	"slices"
+
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// Version is the cluster version. It limits what nodes may write, so that all of them can read it.
+type Version uint16
+
+const (
+	// Version1 has only what release 0.1.0 can read.
+	Version1 Version = 1
+	// Version2 adds changes of nodes and replicas.
+	Version2 Version = 2
+	// VersionMax is the highest version that this release supports.
+	VersionMax = Version2
+)
+
+// retiredDisksMax is the number of replaced disks that are remembered. An older one is still
+// recognized by its admission.
+const retiredDisksMax = 1024
+
+// The reasons for rejecting a change of nodes or replicas. Result.Rejected wraps them with details.
+var (
+	ErrNotFinalized = errors.New("this needs cluster version 2: upgrade all nodes, then run `oncemq cluster finalize`")
+	ErrUnknownNode  = errors.New("unknown node")
+	ErrDiskRetired  = errors.New("data directory is retired")
+	// ErrMajorityAtRisk means that giving up a disk or a replica could lose acknowledged records.
+	ErrMajorityAtRisk = errors.New("a Raft group would lose its majority")
+	// ErrConflict means that another change came first.
+	ErrConflict = errors.New("conflicting change")
+	// ErrNoReassignment means that there is no reassignment to cancel.
+	ErrNoReassignment = errors.New("no reassignment is in progress")
+)
+
+// NodeState is what an operator has asked of a node.
+type NodeState string
+
+const (
+	// NodeActive is the normal state.
+	NodeActive NodeState = "active"
+	// NodeDrained keeps its replicas, but avoids leadership.
+	NodeDrained NodeState = "drained"
+	// NodeDecommissioning avoids leadership, and its replicas move to other nodes.
+	NodeDecommissioning NodeState = "decommissioning"
+	// NodeRemoved has left the cluster for good. Its ID is never reused.
+	NodeRemoved NodeState = "removed"
+)
+
+// Staying reports whether a node in this state may be given replicas.
+func (s NodeState) Staying() bool { return s == NodeActive || s == NodeDrained }
+
+func (s NodeState) valid() bool { return s.Staying() || s == NodeDecommissioning || s == NodeRemoved }
+
+// Node is a member of a cluster at Version2. Its ID outlives its disks.
+type Node struct {
+	ID int32 `json:"id"`
+	// Disk is the ID of its data directory.
+	Disk ID `json:"disk"`
+	// Address is its peer listener as host:port, or empty if it has none.
+	Address string `json:"address,omitempty"`
+	// Admitted is the first incarnation that Disk may open. A later disk has a higher one.
+	Admitted uint32    `json:"admitted"`
+	State    NodeState `json:"state"`
+	// AwaitsBalancing is set from the node's join until replicas have been balanced with it.
+	AwaitsBalancing bool `json:"awaits_balancing,omitempty"`
+}
+
+// Founder is a founding node in a Finalize.
+type Founder struct {
+	Node    int32  `json:"node"`
+	Disk    ID     `json:"disk"`
+	Address string `json:"address,omitempty"`
+}
+
+// Finalize raises the cluster version and records the founders, who are the metadata group's
+// voters. It does nothing if the cluster has that version.
+type Finalize struct {
+	Version  Version   `json:"version"`
+	Founders []Founder `json:"founders"`
+}
+
+// JoinNode adds a node, as an observer of the metadata group. It does nothing if a node has the
+// disk; View.NodeByDisk returns the node either way. The metadata group and __consumer_offsets grow
+// when the node registers, which shows that it works.
+type JoinNode struct {
+	Disk    ID     `json:"disk"`
+	Address string `json:"address"`
+	// Node is an ID that was never used, or 0 for the one after the highest.
+	Node int32 `json:"node,omitempty"`
+}
+
+// ReplaceDisk retires a node's disk and admits an empty one, which gets a new replica for each
+// wanted one. It does nothing if the node has the new disk. It is rejected with ErrMajorityAtRisk
+// unless every Raft group keeps a majority without the old disk, the disks retired before and the
+// nodes in Down.
+type ReplaceDisk struct {
+	Node    int32  `json:"node"`
+	Old     ID     `json:"old"`
+	New     ID     `json:"new"`
+	Address string `json:"address"`
+	// Down are the other nodes that the proposer cannot reach. Their disks may be lost too.
+	Down []int32 `json:"down,omitempty"`
+}
+
+// SetAddress records the peer address of the node that has this disk.
+type SetAddress struct {
+	Node    int32  `json:"node"`
+	Disk    ID     `json:"disk"`
+	Address string `json:"address"`
+}
+
+// SetNodeState changes a node's state. NodeDecommissioning is rejected with ErrInvalidReplication
+// if too few nodes would stay for some partition. NodeRemoved is final, and is rejected with
+// ErrConflict until a decommissioning node has no replica left and does not vote on the metadata.
+type SetNodeState struct {
+	Node  int32     `json:"node"`
+	State NodeState `json:"state"`
+}
+
+// Version returns the cluster version.
+func (v *View) Version() Version { return max(v.version, Version1) }
+
+// Nodes returns all nodes, including removed ones, sorted by ID. It is empty at Version1.
+func (v *View) Nodes() []Node { return v.nodes }
+
+// Node returns the node with this ID, which may be removed.
+func (v *View) Node(id int32) (Node, bool) {
+	if at, ok := v.findNode(id); ok {
+		return v.nodes[at], true
+	}
+	return Node{}, false
+}
+
+// NodeByDisk returns the node that has this disk, which may be removed.
+func (v *View) NodeByDisk(disk ID) (Node, bool) {
+	if at := slices.IndexFunc(v.nodes, func(n Node) bool { return n.Disk == disk }); at >= 0 {
+		return v.nodes[at], true
+	}
+	return Node{}, false
+}
+
+// DiskRetired reports whether a disk was replaced, or its node removed.
+func (v *View) DiskRetired(disk ID) bool {
+	n, ok := v.NodeByDisk(disk)
+	return ok && n.State == NodeRemoved || slices.Contains(v.retired, disk)
+}
+
+// StayingBrokers returns the brokers that may be given replicas. The caller owns the slice.
+func (v *View) StayingBrokers() []Broker {
+	return slices.DeleteFunc(slices.Clone(v.brokers), func(b Broker) bool {
+		n, ok := v.Node(b.ID)
+		return ok && !n.State.Staying()
+	})
+}
+
+func (v *View) findNode(id int32) (int, bool) {
+	return slices.BinarySearchFunc(v.nodes, id, func(n Node, id int32) int { return cmp.Compare(n.ID, id) })
+}
+
+// member returns a node that is not removed.
+func (v *View) member(id int32) (Node, error) {
+	n, ok := v.Node(id)
+	switch {
+	case !ok:
+		return n, fmt.Errorf("%w %d; `oncemq node list` shows the nodes", ErrUnknownNode, id)
+	case n.State == NodeRemoved:
+		return n, fmt.Errorf("%w %d: it was decommissioned, and its ID cannot be used again", ErrUnknownNode, id)
+	}
+	return n, nil
+}
+
+// check validates a node's own fields.
+func (n Node) check() error {
+	if n.ID < 1 || n.Disk == (ID{}) || !n.State.valid() {
+		return fmt.Errorf("%w: ID %d, disk %x, state %q", ErrInvalidNode, n.ID, n.Disk, n.State)
+	}
+	if n.Address == "" {
+		return nil
+	}
+	_, _, err := net.SplitHostPort(n.Address)
+	if err != nil || len(n.Address) > hostMax+len("[]:65535") || firstUnprintable(n.Address) >= 0 {
+		return fmt.Errorf("%w: node %d has the peer address %.300q, must be host:port", ErrInvalidNode, n.ID, n.Address)
+	}
+	return nil
+}
+
+// setNode adds or changes a node.
+func (e *edit) setNode(n Node) error {
+	if err := n.check(); err != nil {
+		return err
+	}
+	if other, ok := e.NodeByDisk(n.Disk); ok && other.ID != n.ID {
+		return fmt.Errorf("%w: disk %x belongs to node %d", ErrInvalidNode, n.Disk, other.ID)
+	}
+	e.nodes, e.membership = slices.Clone(e.nodes), true
+	switch at, known := e.findNode(n.ID); {
+	case known:
+		e.nodes[at] = n
+	case len(e.nodes) == NodesMax:
+		return fmt.Errorf("%w: a cluster can have at most %d nodes, counting removed ones", ErrInvalidNode, NodesMax)
+	default:
+		e.nodes = slices.Insert(e.nodes, at, n)
+	}
+	return nil
+}
+
+func (c *Finalize) apply(e *edit) error {
+	switch {
+	case c.Version <= e.Version():
+		return nil
+	case len(c.Founders) == 0:
+		return fmt.Errorf("%w: no founders", ErrInvalidCluster)
+	}
+	var voters []seglog.ReplicaID
+	for _, f := range c.Founders {
+		if _, listed := e.Node(f.Node); listed {
+			return fmt.Errorf("%w: founder %d is listed twice", ErrInvalidCluster, f.Node)
+		}
+		err := e.setNode(Node{ID: f.Node, Disk: f.Disk, Address: f.Address, Admitted: FirstIncarnation, State: NodeActive})
+		if err != nil {
+			return err
+		}
+		voters = append(voters, ReplicaID(f.Node, FirstIncarnation))
+	}
+	for _, b := range e.brokers {
+		if _, listed := e.Node(b.ID); !listed {
+			return fmt.Errorf("%w: node %d is not among the founders", ErrInvalidCluster, b.ID)
+		}
+	}
+	e.version, e.nextIncarnation, e.quorum = c.Version, FirstIncarnation+1, initialPlacement(sorted(voters))
+	return nil
+}
+
+func (c *JoinNode) apply(e *edit) error {
+	if e.DiskRetired(c.Disk) {
+		return fmt.Errorf("%w: disk %x; start the node on an empty directory", ErrDiskRetired, c.Disk)
+	}
+	if n, joined := e.NodeByDisk(c.Disk); joined && (c.Node == 0 || c.Node == n.ID) {
+		return nil
+	}
+	if c.Address == "" {
+		return fmt.Errorf("%w: a joining node needs a peer address", ErrInvalidNode)
+	}
+	for _, n := range e.nodes {
+		switch {
+		case n.ID == c.Node && n.State == NodeRemoved:
+			return fmt.Errorf("%w: node %d was decommissioned, and its ID cannot be used again", ErrInvalidNode, n.ID)
+		case n.ID == c.Node:
+			return fmt.Errorf("%w: node %d exists", ErrConflict, n.ID)
+		case n.Address == c.Address && n.State != NodeRemoved:
+			return fmt.Errorf("%w: node %d has the peer address %s", ErrConflict, n.ID, n.Address)
+		}
+	}
+	id := cmp.Or(c.Node, e.nodes[len(e.nodes)-1].ID+1)
+	err := e.setNode(Node{ID: id, Disk: c.Disk, Address: c.Address, Admitted: e.incarnation(), State: NodeActive, AwaitsBalancing: true})
+	if err == nil {
+		e.placeQuorum(NodesOf(e.quorum.Wanted))
+	}
+	return err
+}
+
+func (c *ReplaceDisk) apply(e *edit) error {
+	n, err := e.member(c.Node)
+	switch {
+	case err != nil || n.Disk == c.New:
+		return err
+	case e.DiskRetired(c.New):
+		return fmt.Errorf("%w: disk %x; start the node on an empty directory", ErrDiskRetired, c.New)
+	case n.Disk != c.Old:
+		return fmt.Errorf("%w: node %d has disk %x, not %x", ErrConflict, n.ID, n.Disk, c.Old)
+	}
+	gone := append(slices.Clip(c.Down), n.ID)
+	for id, p := range e.placementsOn(n.ID) {
+		if !p.keepsMajority(gone) {
+			return fmt.Errorf("%w: %s needs the old disk of node %d; %s", ErrMajorityAtRisk, e.describe(id), n.ID, remedy(p, c.Down))
+		}
+		p.replace(n.ID, e.incarnation())
+		e.place(id, p)
+	}
+	e.retire(n.Disk)
+	n.Disk, n.Address, n.Admitted = c.New, c.Address, e.incarnation()
+	return e.setNode(n)
+}
+
+// remedy says what lets a Raft group do without a disk.
+func remedy(p Placement, down []int32) string {
+	const recover = "put the disk back, or give up its records with `oncemq cluster recover`"
+	for _, node := range p.nodes() {
+		if slices.Contains(down, node) {
+			return fmt.Sprintf("start node %d, %s", node, recover)
+		}
+	}
+	switch {
+	case p.Previous != nil:
+		return "cancel its reassignment, " + recover
+	case p.Repairing():
+		return "wait until its other replica is rebuilt, " + recover
+	}
+	return recover
+}
+
+func (e *edit) retire(disk ID) {
+	e.retired = append(slices.Clip(e.retired[max(len(e.retired)-retiredDisksMax+1, 0):]), disk)
+}
+
+func (c *SetAddress) apply(e *edit) error {
+	n, err := e.member(c.Node)
+	switch {
+	case err != nil:
+		return err
+	case n.Disk != c.Disk:
+		return fmt.Errorf("%w: node %d has disk %x, not %x", ErrDiskRetired, n.ID, n.Disk, c.Disk)
+	}
+	n.Address = c.Address
+	return e.setNode(n)
+}
+
+func (c *SetNodeState) apply(e *edit) error {
+	if n, ok := e.Node(c.Node); ok && n.State == NodeRemoved && c.State == NodeRemoved {
+		return nil
+	}
+	n, err := e.member(c.Node)
+	if err != nil {
+		return err
+	}
+	switch c.State {
+	case NodeDecommissioning:
+		err = e.checkDecommission(n.ID)
+	case NodeRemoved:
+		err = e.checkRemoval(n)
+		e.brokers = slices.DeleteFunc(slices.Clone(e.brokers), func(b Broker) bool { return b.ID == n.ID })
+		e.settings = maps.Clone(e.settings)
+		delete(e.settings, n.ID)
+	}
+	n.State = c.State
+	if err = cmp.Or(err, e.setNode(n)); err == nil {
+		e.chooseVoters()
+	}
+	return err
+}
+
+func (e *edit) checkDecommission(node int32) error {
+	staying := len(slices.DeleteFunc(e.StayingBrokers(), func(b Broker) bool { return b.ID == node }))
+	if staying == 0 {
+		return fmt.Errorf("%w: node %d is the last node", ErrInvalidReplication, node)
+	}
+	for _, t := range e.All() {
+		for _, p := range t.Partitions {
+			if factor := p.ReplicationFactor(); factor > staying {
+				return fmt.Errorf("%w: topic %q has %d replicas, but only %d nodes would stay; add a node, or lower the factor with "+
+					"`oncemq topic alter --replication-factor`", ErrInvalidReplication, t.Name, factor, staying)
+			}
+		}
+	}
+	return nil
+}
+
+func (e *edit) checkRemoval(n Node) error {
+	switch q := e.quorum; {
+	case n.State != NodeDecommissioning:
+		return fmt.Errorf("%w: node %d is not being decommissioned", ErrConflict, n.ID)
+	case e.loads[n.ID].Replicas > 0:
+		return fmt.Errorf("%w: node %d still has %d replicas", ErrConflict, n.ID, e.loads[n.ID].Replicas)
+	case q.Reported != q.Revision || slices.Contains(NodesOf(q.Voters), n.ID):
+		return fmt.Errorf("%w: node %d may still vote in the metadata group", ErrConflict, n.ID)
+	}
+	return nil
+}
+
+// registered grows the metadata group and __consumer_offsets after a node's first registration.
+func (e *edit) registered(node Node) {
+	if node.Admitted == FirstIncarnation {
+		return // a founder
+	}
+	e.chooseVoters()
+	const offsetsReplication = 3
+	staying := e.StayingBrokers()
+	t, exists := e.ByName(OffsetsTopic)
+	if !exists || len(staying) != offsetsReplication {
+		return
+	}
+	for i, partition := range t.Partitions {
+		if partition.ReplicationFactor() < offsetsReplication {
+			p, nodes := partition.Placement(), make([]int32, offsetsReplication)
+			for j := range nodes {
+				nodes[j] = staying[(i+j)%offsetsReplication].ID
+			}
+			p.want(e.replicasOn(p, nodes), nil)
+			e.place(PartitionID{t.ID, int32(i)}, p)
+		}
+	}
+}
+
+// chooseVoters keeps the metadata group's staying voters, and adds more until it has 3 of at least
+// three staying brokers, or 5 of at least five. It prefers racks with few voters.
+func (e *edit) chooseVoters() {
+	voters := slices.DeleteFunc(NodesOf(e.quorum.Wanted), func(id int32) bool {
+		n, _ := e.Node(id)
+		return !n.State.Staying()
+	})
+	staying := e.StayingBrokers()
+	for len(voters) < min(len(staying)-1+len(staying)%2, 5) {
+		best, fewest := int32(0), math.MaxInt
+		for _, b := range staying {
+			neighbors := 0
+			for _, other := range staying {
+				if b.Rack != "" && other.Rack == b.Rack && slices.Contains(voters, other.ID) {
+					neighbors++
+				}
+			}
+			if !slices.Contains(voters, b.ID) && neighbors < fewest {
+				best, fewest = b.ID, neighbors
+			}
+		}
+		voters = append(voters, best)
+	}
+	e.placeQuorum(voters)
+}
+
+// placeQuorum wants the metadata group's voters on these nodes, and an observer on each other one.
+func (e *edit) placeQuorum(nodes []int32) {
+	var voters, observers []seglog.ReplicaID
+	for _, n := range e.nodes {
+		switch {
+		case slices.Contains(nodes, n.ID):
+			voters = append(voters, ReplicaID(n.ID, n.Admitted))
+		case n.State != NodeRemoved:
+			observers = append(observers, ReplicaID(n.ID, n.Admitted))
+		}
+	}
+	if q := e.quorum; !slices.Equal(voters, q.Wanted) || !slices.Equal(observers, q.Observers) {
+		q.want(voters, observers)
+		e.place(MetadataGroup, q)
+	}
+}

@@ -1,0 +1,220 @@
+package metadata
+
+import (
+	"slices"
+
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// FirstIncarnation is the incarnation of every replica at Version1, and of the founders' disks.
+const FirstIncarnation = 1
+
+// ReplicaID returns the ID of a replica on a node. An incarnation is used at most once for a Raft
+// group and node, so a replica that has lost its state never votes again.
+func ReplicaID(node int32, incarnation uint32) seglog.ReplicaID {
+	return seglog.ReplicaID(node)<<32 | seglog.ReplicaID(incarnation)
+}
+
+// NodeOf returns the node of a replica.
+func NodeOf(replica seglog.ReplicaID) int32 { return int32(replica >> 32) }
+
+// IncarnationOf returns the incarnation of a replica.
+func IncarnationOf(replica seglog.ReplicaID) uint32 { return uint32(replica) }
+
+// NodesOf returns the nodes of replicas in their order, each once.
+func NodesOf(replicas []seglog.ReplicaID) []int32 {
+	nodes := make([]int32, 0, len(replicas))
+	for _, r := range replicas {
+		if !slices.Contains(nodes, NodeOf(r)) {
+			nodes = append(nodes, NodeOf(r))
+		}
+	}
+	return nodes
+}
+
+// PartitionID names a Raft group by its topic's ID and its index. The zero value is the metadata
+// group.
+type PartitionID struct {
+	Topic     ID    `json:"topic,omitzero"`
+	Partition int32 `json:"partition,omitempty"`
+}
+
+// MetadataGroup names the metadata group.
+var MetadataGroup PartitionID
+
+// Placement says where a Raft group's replicas should be, and where its leader last reported them.
+// Its slices must not be modified. All but Wanted and Previous are ascending.
+type Placement struct {
+	// Initial are the voters of the group's initial snapshot, from which every replica starts.
+	Initial []seglog.ReplicaID `json:"initial"`
+	// Wanted are the voters that the group should have, preferred leader first. Observers are the
+	// learners that it should keep: in the metadata group, one on every other node.
+	Wanted    []seglog.ReplicaID `json:"wanted"`
+	Observers []seglog.ReplicaID `json:"observers,omitempty"`
+	// Revision counts the changes of Wanted and Observers.
+	Revision uint64 `json:"revision,omitempty"`
+
+	// Voters and Learners are the members as of the log entry Index, which the leader reported
+	// while it knew the revision Reported.
+	Voters   []seglog.ReplicaID `json:"voters"`
+	Learners []seglog.ReplicaID `json:"learners,omitempty"`
+	Index    seglog.Index       `json:"index,omitempty"`
+	Reported uint64             `json:"reported,omitempty"`
+
+	// Live are the replicas without a tombstone: all that are wanted or may be members. Lost are
+	// those among them that never run again, because their disk was replaced or they are rebuilt.
+	Live []seglog.ReplicaID `json:"live"`
+	Lost []seglog.ReplicaID `json:"lost,omitempty"`
+
+	// Previous are the wanted nodes before the reassignment in progress, or nil if there is none.
+	Previous []int32 `json:"previous,omitempty"`
+	// Pinned means that an operator chose the nodes, so balancing leaves them alone.
+	Pinned bool `json:"pinned,omitempty"`
+}
+
+// initialPlacement returns the placement of a new Raft group.
+func initialPlacement(voters []seglog.ReplicaID) Placement {
+	initial := sorted(voters)
+	return Placement{Initial: initial, Wanted: voters, Voters: initial, Live: initial}
+}
+
+// Settled reports whether the group is known to have exactly the wanted members.
+func (p Placement) Settled() bool {
+	return p.Reported == p.Revision && slices.Equal(p.Learners, p.Observers) && len(p.Voters) == len(p.Wanted) &&
+		!slices.ContainsFunc(p.Wanted, func(r seglog.ReplicaID) bool { return !slices.Contains(p.Voters, r) })
+}
+
+// Repairing reports whether the group may still have a member that never runs again.
+func (p Placement) Repairing() bool { return len(p.Lost) > 0 }
+
+// On returns the replica that a node should run: the one that is live and not lost.
+func (p Placement) On(node int32) (seglog.ReplicaID, bool) {
+	for _, r := range p.Live {
+		if NodeOf(r) == node && !slices.Contains(p.Lost, r) {
+			return r, true
+		}
+	}
+	return 0, false
+}
+
+// nodes returns the wanted nodes, and then the others that have a live replica.
+func (p Placement) nodes() []int32 { return NodesOf(slices.Concat(p.Wanted, p.Live)) }
+
+func (p Placement) equal(q Placement) bool {
+	return p.Revision == q.Revision && p.Reported == q.Reported && p.Index == q.Index && p.Pinned == q.Pinned &&
+		slices.Equal(p.Wanted, q.Wanted) && slices.Equal(p.Observers, q.Observers) &&
+		slices.Equal(p.Voters, q.Voters) && slices.Equal(p.Learners, q.Learners) &&
+		slices.Equal(p.Live, q.Live) && slices.Equal(p.Lost, q.Lost) && slices.Equal(p.Previous, q.Previous)
+}
+
+// want starts a new revision with these voters and observers.
+func (p *Placement) want(voters, observers []seglog.ReplicaID) {
+	settled := p.Settled()
+	p.Wanted, p.Observers, p.Live = voters, sorted(observers), sorted(p.Live, voters, observers)
+	p.Revision++
+	if reordered := *p; settled {
+		if reordered.Reported = p.Revision; reordered.Settled() {
+			p.Reported, p.Previous = p.Revision, nil // only the preferred leader has changed
+		}
+	}
+}
+
+// replace marks the replica on a node as lost. If it was wanted, a replica of the given
+// incarnation takes its place.
+func (p *Placement) replace(node int32, incarnation uint32) {
+	old, ok := p.On(node)
+	if !ok {
+		return
+	}
+	swap := func(replicas []seglog.ReplicaID) []seglog.ReplicaID {
+		replicas = slices.Clone(replicas)
+		if at := slices.Index(replicas, old); at >= 0 {
+			replicas[at] = ReplicaID(node, incarnation)
+		}
+		return replicas
+	}
+	p.Lost = sorted(p.Lost, []seglog.ReplicaID{old})
+	p.want(swap(p.Wanted), swap(p.Observers))
+}
+
+// keepsMajority reports whether every voter set that the group may have keeps a majority without
+// its lost replicas and those on the nodes gone. Between two reports that set is unknown, but it
+// has at most one voter on a node and is no smaller than both the reported and the wanted one.
+func (p Placement) keepsMajority(gone []int32) bool {
+	candidates := slices.Concat(p.Voters, p.Wanted)
+	if p.Reported != p.Revision && len(p.Observers) == 0 {
+		candidates = slices.Clone(p.Live) // wanted by an earlier revision, and perhaps promoted
+	}
+	missing := len(NodesOf(slices.DeleteFunc(candidates, func(r seglog.ReplicaID) bool {
+		return !slices.Contains(p.Lost, r) && !slices.Contains(gone, NodeOf(r))
+	})))
+	voters := min(len(p.Voters), len(p.Wanted))
+	return voters-missing > voters/2
+}
+
+// sorted returns the ascending union of lists, or nil if it is empty.
+func sorted(lists ...[]seglog.ReplicaID) []seglog.ReplicaID {
+	all := slices.Concat(lists...)
+	if len(all) == 0 {
+		return nil
+	}
+	slices.Sort(all)
+	return slices.Compact(all)
+}
+
+// Placement returns the partition's placement, also at Version1.
+func (p Partition) Placement() Placement {
+	if p.placement != nil {
+		return *p.placement
+	}
+	voters := make([]seglog.ReplicaID, len(p.Replicas))
+	for i, node := range p.Replicas {
+		voters[i] = ReplicaID(node, FirstIncarnation)
+	}
+	return initialPlacement(voters)
+}
+
+// Settled is Placement().Settled() without allocations.
+func (p Partition) Settled() bool { return p.placement == nil || p.placement.Settled() }
+
+// ReplicationFactor returns the number of wanted replicas, which are the first of Replicas.
+func (p Partition) ReplicationFactor() int {
+	if p.placement != nil {
+		return len(p.placement.Wanted)
+	}
+	return len(p.Replicas)
+}
+
+// Equal reports whether two versions of a partition have the same placement.
+func (p Partition) Equal(other Partition) bool {
+	if p.placement == other.placement {
+		return slices.Equal(p.Replicas, other.Replicas)
+	}
+	return p.Placement().equal(other.Placement())
+}
+
+// WithPlacement returns the partition with another placement.
+func (p Partition) WithPlacement(placement Placement) Partition {
+	return Partition{Group: p.Group, Replicas: placement.nodes(), placement: &placement}
+}
+
+// Placement returns a Raft group's placement. ok is false for an unknown partition, and for the
+// metadata group at Version1.
+func (v *View) Placement(id PartitionID) (_ Placement, ok bool) {
+	if id == MetadataGroup {
+		return v.quorum, v.version >= Version2
+	}
+	t, ok := v.ByID(id.Topic)
+	if !ok || id.Partition < 0 || int(id.Partition) >= len(t.Partitions) {
+		return Placement{}, false
+	}
+	return t.Partitions[id.Partition].Placement(), true
+}
+
+// Tombstoned reports whether a replica has left its Raft group for good, so that its files may be
+// deleted. It is false if the View is too old to know the group or the replica. For the replicas of
+// deleted topics see GroupDeleted.
+func (v *View) Tombstoned(id PartitionID, replica seglog.ReplicaID) bool {
+	p, ok := v.Placement(id)
+	return ok && IncarnationOf(replica) < v.nextIncarnation && !slices.Contains(p.Live, replica)
+}
