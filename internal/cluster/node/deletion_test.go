@@ -278,6 +278,7 @@ func TestOrphanedGroupIsNotRemoved(t *testing.T) {
 	n := open(t, fs, 1)
 	create(t, n, "payments", 1)
 	cfg := n.groupConfig(77, [16]byte{1}, 0)
+	cfg.Identity.Replica = replicaOn(1)
 	cfg.InitialSnapshot = initialSnapshot(cfg.Identity, []uint64{uint64(cfg.Identity.Replica)}, dedupe.New(dedupe.RulesVersion, 0).AppendTo(nil))
 	created, err := n.openGroup(cfg, n.env.Logger)
 	if err = errors.Join(err, created.Close()); err != nil {

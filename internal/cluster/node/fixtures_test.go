@@ -10,8 +10,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
+
+// replicaOn returns the first replica ID of a node.
+func replicaOn(node int32) seglog.ReplicaID { return makeReplicaID(node, firstIncarnation) }
 
 // logBuffer collects log output.
 type logBuffer struct {

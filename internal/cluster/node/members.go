@@ -18,21 +18,25 @@ const tickInterval = 100 * time.Millisecond
 type memberSet struct {
 	mu      sync.RWMutex
 	byGroup map[seglog.GroupID]raftgroup.Member
+	ids     map[seglog.GroupID]seglog.ReplicaID
 	list    []raftgroup.Member // cached values of byGroup; nil after a change
 }
 
-func (m *memberSet) init() { m.byGroup = make(map[seglog.GroupID]raftgroup.Member) }
+func (m *memberSet) init() {
+	m.byGroup, m.ids = make(map[seglog.GroupID]raftgroup.Member), make(map[seglog.GroupID]seglog.ReplicaID)
+}
 
-func (m *memberSet) add(g seglog.GroupID, r raftgroup.Member) {
+func (m *memberSet) add(g seglog.GroupID, id seglog.ReplicaID, r raftgroup.Member) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.byGroup[g], m.list = r, nil
+	m.byGroup[g], m.ids[g], m.list = r, id, nil
 }
 
 func (m *memberSet) remove(g seglog.GroupID) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	delete(m.byGroup, g)
+	delete(m.ids, g)
 	m.list = nil
 }
 
@@ -41,6 +45,15 @@ func (m *memberSet) get(g seglog.GroupID) (raftgroup.Member, bool) {
 	defer m.mu.RUnlock()
 	r, ok := m.byGroup[g]
 	return r, ok
+}
+
+// addressee is like get, but fails unless the replica has the given ID. A Raft group keeps sending
+// to a replaced replica until it has removed that member.
+func (m *memberSet) addressee(g seglog.GroupID, id seglog.ReplicaID) (raftgroup.Member, bool) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	r, ok := m.byGroup[g]
+	return r, ok && m.ids[g] == id
 }
 
 // all returns all members. The caller must not modify the slice.

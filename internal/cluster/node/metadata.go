@@ -43,7 +43,7 @@ func (n *Node) openMetadata(ctx context.Context) error {
 		return errors.Join(err, log.Close())
 	}
 	if n.cluster.multiNode() {
-		n.members.add(metadataGroup, n.metadata)
+		n.members.add(metadataGroup, cfg.Identity.Replica, n.metadata)
 		n.metadataOpen.Store(true)
 		n.announceStatus()
 		n.tasks.Go(n.renewLease)

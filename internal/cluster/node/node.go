@@ -51,12 +51,8 @@ const (
 	groupsName = "groups"
 )
 
-const (
-	// firstNode is the ID of a standalone node.
-	firstNode = 1
-	// diskGeneration counts a node's disks. It is the lower half of each replica ID.
-	diskGeneration = 1
-)
+// firstNode is the ID of a standalone node.
+const firstNode = 1
 
 // Env holds a node's external dependencies.
 type Env struct {
@@ -441,17 +437,15 @@ func (n *Node) groupsDir() string { return filepath.Join(n.cfg.Dir, groupsName) 
 
 func groupName(g seglog.GroupID) string { return fmt.Sprintf("%016x", uint64(g)) }
 
-func (n *Node) replicaID() seglog.ReplicaID {
-	return seglog.ReplicaID(n.state.Node().Node)<<32 | diskGeneration
-}
-
-// groupConfig returns the directory, identity and segment settings of a Raft group.
+// groupConfig returns the directory, identity and segment settings of a Raft group. The replica ID
+// is the one in the state file, or 0.
 func (n *Node) groupConfig(group seglog.GroupID, topic [16]byte, partition int32) raftlog.Config {
+	recorded, _ := n.state.Group(group)
 	return raftlog.Config{
 		FS:  n.env.FS,
 		Dir: filepath.Join(n.groupsDir(), groupName(group)),
 		Identity: seglog.Identity{
-			Cluster: n.state.Node().Cluster, Group: group, Replica: n.replicaID(),
+			Cluster: n.state.Node().Cluster, Group: group, Replica: recorded.Replica,
 			Topic: topic, Partition: partition,
 		},
 		State:          n.state,

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -165,7 +166,7 @@ func (n *Node) openPartition(j job, settings *partition.Settings, logger *slog.L
 		return nil, errors.Join(err, log.Close())
 	}
 	if len(nodes) > 1 {
-		n.members.add(cfg.Identity.Group, p)
+		n.members.add(cfg.Identity.Group, cfg.Identity.Replica, p)
 	}
 	return p, nil
 }
@@ -235,7 +236,8 @@ func initialSnapshot(id seglog.Identity, voters []uint64, body []byte) *raftlog.
 // metadataConfig returns the log configuration of the metadata group.
 func (n *Node) metadataConfig() raftlog.Config {
 	cfg := n.groupConfig(metadataGroup, [16]byte{}, -1)
-	cfg.InitialSnapshot = initialSnapshot(cfg.Identity, votersOn(n.metadataVoters()), metadata.New().AppendTo(nil))
+	cfg.Identity.Replica = cmp.Or(cfg.Identity.Replica, n.metadataReplica())
+	cfg.InitialSnapshot = initialSnapshot(cfg.Identity, votersOn(n.initialMetadataVoters()), metadata.New().AppendTo(nil))
 	return cfg
 }
 
@@ -247,11 +249,11 @@ func (n *Node) metadataVoters() []int32 {
 	return n.cluster.founders
 }
 
-// votersOn returns the replica IDs on nodes, ascending.
+// votersOn returns the first replica IDs of nodes, ascending.
 func votersOn(nodes []int32) []uint64 {
 	voters := make([]uint64, len(nodes))
 	for i, node := range nodes {
-		voters[i] = uint64(replicaOn(node))
+		voters[i] = uint64(makeReplicaID(node, firstIncarnation))
 	}
 	slices.Sort(voters)
 	return voters
@@ -260,6 +262,7 @@ func votersOn(nodes []int32) []uint64 {
 // partitionConfig returns the log configuration of a partition.
 func (n *Node) partitionConfig(t *metadata.Topic, partition int32) raftlog.Config {
 	cfg := n.groupConfig(seglog.GroupID(t.Partitions[partition].Group), t.ID, partition)
+	cfg.Identity.Replica = cmp.Or(cfg.Identity.Replica, makeReplicaID(n.NodeID(), firstIncarnation))
 	cfg.InitialSnapshot = initialSnapshot(cfg.Identity, votersOn(t.Partitions[partition].Replicas), dedupe.New(t.Rules, t.ExpiryFloor).AppendTo(nil))
 	return cfg
 }

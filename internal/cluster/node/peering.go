@@ -141,10 +141,10 @@ var _ transport.Handler = peerHandler{}
 // Message implements transport.Handler. It drops a message if the replica is not open here or the
 // sender is not on the node that sent it. Raft resends whatever still matters.
 func (p peerHandler) Message(from transport.NodeID, group seglog.GroupID, m *pb.Message) {
-	if seglog.ReplicaID(m.GetTo()) != p.node.replicaID() || nodeOf(seglog.ReplicaID(m.GetFrom())) != uint32(from) {
+	if nodeOf(seglog.ReplicaID(m.GetFrom())) != uint32(from) {
 		return
 	}
-	if r, ok := p.node.members.get(group); ok {
+	if r, ok := p.node.members.addressee(group, seglog.ReplicaID(m.GetTo())); ok {
 		r.Receive(m)
 	}
 }
@@ -157,7 +157,7 @@ func (p peerHandler) Unreachable(node transport.NodeID) {
 		relayed, _ = p.node.members.get(metadataGroup)
 	}
 	for _, r := range p.node.members.all() {
-		if r != relayed && r.Leadership().Leader == p.node.replicaID() {
+		if r != relayed && p.node.isLocal(r.Leadership().Leader) {
 			r.ReportUnreachable(uint32(node))
 		}
 	}

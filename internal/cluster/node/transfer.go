@@ -121,28 +121,24 @@ func (n *Node) transfer(group seglog.GroupID, to int32) error {
 	if !ok {
 		return ErrNoLeader
 	}
-	if !slices.Contains(n.transferees(r.Leadership()), to) {
+	leadership := r.Leadership()
+	if !slices.Contains(n.transferees(leadership), to) {
 		return fmt.Errorf("%w: node %d", ErrPreferredNotAvailable, to)
 	}
-	r.ElectLeader(replicaOn(to))
+	r.ElectLeader(newestOn(leadership.InSync, to))
 	return nil
 }
-
-// nodeOf returns the node that hosts a replica.
-func nodeOf(r seglog.ReplicaID) uint32 { return uint32(r >> 32) }
-
-func replicaOn(node int32) seglog.ReplicaID { return seglog.ReplicaID(node)<<32 | diskGeneration }
 
 // transferees returns the nodes that can take over from a local leader: in the ISR, connected and
 // not draining. It returns nil if the local replica does not lead.
 func (n *Node) transferees(l raftgroup.Leadership) []int32 {
-	if l.Leader != n.replicaID() {
+	if !n.isLocal(l.Leader) {
 		return nil
 	}
 	var nodes []int32
 	for _, id := range l.InSync {
 		node := nodeOf(id)
-		if id != n.replicaID() && n.cluster.transport.Connected(transport.NodeID(node)) && !n.leaders.Draining(node) {
+		if !n.isLocal(id) && n.cluster.transport.Connected(transport.NodeID(node)) && !n.leaders.Draining(node) {
 			nodes = append(nodes, int32(node))
 		}
 	}
@@ -163,8 +159,12 @@ func (n *Node) transferAll(ctx context.Context, groups []plannedTransfer, concur
 		}
 		all.Go(func() {
 			defer func() { <-free }()
+			to := newestOn(g.member.Leadership().InSync, g.to)
+			if to == 0 {
+				return
+			}
 			select {
-			case <-g.member.TransferLeadership(replicaOn(g.to)):
+			case <-g.member.TransferLeadership(to):
 			case <-time.After(transferTimeout):
 			case <-ctx.Done():
 			}

@@ -19,7 +19,7 @@ import (
 func leading(n *Node, topic *metadata.Topic) int {
 	count := 0
 	for i := range topic.Partitions {
-		if p, ok := n.Partition(topic.ID, int32(i)); ok && p.Leadership().Leader == n.replicaID() {
+		if p, ok := n.Partition(topic.ID, int32(i)); ok && n.isLocal(p.Leadership().Leader) {
 			count++
 		}
 	}
@@ -56,7 +56,7 @@ func TestDrainTransfersAllLeadership(t *testing.T) {
 			if led := leading(n, topic); led > 0 {
 				t.Errorf("node %d leads %d partitions after Drain, want 0", i+1, led)
 			}
-			if n.metadata.Leadership().Leader == n.replicaID() {
+			if n.metadata.Leadership().Leader == n.metadataReplica() {
 				t.Errorf("node %d leads the metadata group after Drain", i+1)
 			}
 			start := time.Now()

@@ -1,0 +1,30 @@
+package node
+
+import "github.com/oncemq/oncemq/internal/storage/seglog"
+
+// firstIncarnation is the lower half of every replica ID at cluster version 1.
+const firstIncarnation = 1
+
+// makeReplicaID returns the ID of a replica on a node.
+func makeReplicaID(node int32, incarnation uint32) seglog.ReplicaID {
+	return seglog.ReplicaID(node)<<32 | seglog.ReplicaID(incarnation)
+}
+
+// nodeOf returns the node that hosts a replica.
+func nodeOf(r seglog.ReplicaID) uint32 { return uint32(r >> 32) }
+
+// isLocal reports whether a replica ID belongs to this node, on this disk or an earlier one.
+func (n *Node) isLocal(r seglog.ReplicaID) bool { return nodeOf(r) == n.state.Node().Node }
+
+// newestOn returns the highest of the replica IDs that belong to a node, or 0.
+func newestOn(replicas []seglog.ReplicaID, node int32) (newest seglog.ReplicaID) {
+	for _, r := range replicas {
+		if nodeOf(r) == uint32(node) {
+			newest = max(newest, r)
+		}
+	}
+	return newest
+}
+
+// metadataReplica returns the ID of this disk's replica of the metadata group.
+func (n *Node) metadataReplica() seglog.ReplicaID { return makeReplicaID(n.NodeID(), n.admitted()) }
