@@ -27,8 +27,8 @@ func BenchmarkMsgApp(b *testing.B) {
 		b.Run(fmt.Sprintf("%dx%dKiB", size.entries, size.bytes/kib), func(b *testing.B) {
 			w := newTestNetwork(false)
 			x, y := w.newNode(b, 1, "127.0.0.1:0"), w.newNode(b, 2, "127.0.0.1:0")
-			x.config.Peers = []Peer{{2, y.address, diskOf(2)}}
-			y.config.Peers = []Peer{{1, x.address, diskOf(1)}}
+			x.config.Peers = []Peer{{ID: 2, Address: y.address, Disk: diskOf(2)}}
+			y.config.Peers = []Peer{{ID: 1, Address: x.address, Disk: diskOf(1)}}
 			sink := &counter{y.recorder, make(chan struct{}, 1024)}
 			y.config.Handler = sink
 			x.join()

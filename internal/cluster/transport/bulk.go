@@ -21,7 +21,7 @@ type bulkItem struct {
 // that were passed to Send before.
 func (t *Transport) SendBulk(group seglog.GroupID, messages []*pb.Message) {
 	for _, m := range messages {
-		p := t.peers[NodeOf(replicaOf(m))]
+		p := t.peer(NodeOf(replicaOf(m)))
 		if p == nil || m.GetType() != pb.MsgApp {
 			t.send(group, m)
 			continue
@@ -34,7 +34,7 @@ func (t *Transport) SendBulk(group seglog.GroupID, messages []*pb.Message) {
 
 // BulkBytes returns the bytes of the bulk messages and snapshots that are queued for a node.
 func (t *Transport) BulkBytes(node uint32) int {
-	p := t.peers[NodeID(node)]
+	p := t.peer(NodeID(node))
 	if p == nil {
 		return 0
 	}

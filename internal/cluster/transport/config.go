@@ -23,6 +23,14 @@ type Peer struct {
 	Address string // peer listener, host:port
 	// data directory ID; a node with a different one has lost its votes and is rejected
 	Disk [16]byte
+	// Admitted orders the disks of a node: a higher one replaces a lower one. 0 counts as 1.
+	Admitted uint32
+	// Removed means that the node has left the cluster. It is rejected, and not dialed.
+	Removed bool
+	// Durable is the highest state sequence that the disk has reported, and Process the process
+	// that reported it. Both are only for carrying the result of Transport.Peer over a restart.
+	Durable Sequence
+	Process uint64
 }
 
 // Config describes this node and its peers. It must not change while the Transport is open.
@@ -30,7 +38,19 @@ type Config struct {
 	Cluster [16]byte
 	Self    NodeID
 	Disk    [16]byte // of this node
-	Peers   []Peer   // an entry for this node is ignored
+	// Address and Admitted are this node's as in Peer. Address has at most AddressMax bytes.
+	Address  string
+	Admitted uint32
+	// Sequence is the sequence of this node's state file at its start. It must be durable.
+	Sequence Sequence
+	Peers    []Peer // until SetPeers
+	// Seeds are addresses at which any node of the cluster may listen.
+	Seeds []string
+	// RequireProtocol is the version to require from the start; see Transport.RequireProtocol.
+	RequireProtocol uint16
+	// Expelled, if not nil, is called like Handler.Superseded, and instead of it, if a peer rejects
+	// this node for good. The error wraps ErrRetired, ErrRemoved or ErrRestored.
+	Expelled func(error)
 	// Dial opens a connection; nil means TCP. The context carries the timeout.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 	// Logger gets a line for each connection and disconnection of a peer, which the caller should

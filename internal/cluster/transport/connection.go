@@ -25,14 +25,14 @@ const (
 // connection is an accepted or dialed peer connection after its handshake. Messages flow from the
 // dialer to the acceptor; only pongs and replies on a control connection flow back.
 type connection struct {
-	p          *peer
-	nc         net.Conn
-	in         *frameReader
-	queue      *queue
-	channel    channel
-	dialed     bool
-	process    uint64 // the peer's process ID
-	generation int64  // fence generation when the handshake started
+	p       *peer
+	nc      net.Conn
+	in      *frameReader
+	queue   *queue
+	channel channel
+	dialed  bool
+	remote
+	generation int64 // fence generation when the handshake started
 
 	peerTick atomic.Int64 // the peer's tick from its last ping or pong, to be echoed
 	echoed   atomic.Int64 // latest local tick that the peer echoed; it was alive after that
@@ -61,8 +61,8 @@ var (
 )
 
 // newConnection wraps nc after a handshake that started at began.
-func newConnection(p *peer, nc net.Conn, in *frameReader, ch channel, dialed bool, process uint64, began moment) *connection {
-	c := &connection{p: p, nc: nc, in: in, channel: ch, dialed: dialed, process: process, done: make(chan struct{})}
+func newConnection(p *peer, nc net.Conn, in *frameReader, ch channel, dialed bool, r remote, began moment) *connection {
+	c := &connection{p: p, nc: nc, in: in, channel: ch, dialed: dialed, remote: r, done: make(chan struct{})}
 	size := controlQueueMax
 	switch {
 	case ch == data:

@@ -95,9 +95,9 @@ func (w *testNetwork) breakOne(random *rand.Rand) {
 
 // The dialer validates the acceptor too, and sends it the reason for a rejection.
 func TestDialerRejectsWrongAcceptor(t *testing.T) {
-	right := accept{1, testCluster, 2, diskOf(2), 77}
+	right := accept{1, testCluster, 2, diskOf(2), 77, introduction{}}
 	for text, change := range map[string]func(*accept){
-		"chose peer protocol version 2": func(a *accept) { a.version = 2 },
+		"chose peer protocol version 3": func(a *accept) { a.version = 3 },
 		"node 2 belongs to":             func(a *accept) { a.cluster[0] = 9 },
 		"but node 3 responded":          func(a *accept) { a.node = 3 },
 		"node 2 has disk id":            func(a *accept) { a.disk[0] = 9 },
@@ -106,7 +106,7 @@ func TestDialerRejectsWrongAcceptor(t *testing.T) {
 			w := newTestNetwork(true)
 			d := w.newNode(t, 1, "")
 			l, address := w.listen(t, 2, "")
-			d.config.Peers = []Peer{{2, address, diskOf(2)}}
+			d.config.Peers = []Peer{{ID: 2, Address: address, Disk: diskOf(2)}}
 			d.join()
 			nc, err := l.Accept()
 			if err != nil {
@@ -140,7 +140,7 @@ func TestDialerRejectsWrongAcceptor(t *testing.T) {
 func TestHeartbeatsShareAFrame(t *testing.T) {
 	here, there := net.Pipe()
 	defer there.Close()
-	c := newConnection(newPeer(&Transport{ticks: new(testTicks)}, Peer{ID: 2}), here, newFrameReader(here, kib), control, true, 1, moment{})
+	c := newConnection(newPeer(&Transport{ticks: new(testTicks), ctx: t.Context()}, Peer{ID: 2}), here, newFrameReader(here, kib), control, true, remote{process: 1}, moment{})
 	for g := range seglog.GroupID(1000) {
 		m := testMessage(pb.MsgHeartbeat, 1, 2, 0)
 		c.queue.push(item{group: g, message: m, size: itemBytes})

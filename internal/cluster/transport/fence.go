@@ -24,7 +24,8 @@ import "fmt"
 //   - A copy starts while the original is running but partitioned from a peer. Different peers then
 //     admit different processes, and both can count toward a majority.
 //   - A copy starts after the original has stopped, as when a directory is restored from a backup.
-//     It has lost later votes and entries, but like the first case it looks like a restart.
+//     It has lost later votes and entries. Only a peer that remembers a later state of the node
+//     can tell it from a restart (sequence.go).
 //   - Two machines resume from one memory image. They share a process ID and take over each other's
 //     connections.
 //
@@ -161,13 +162,6 @@ func (p *peer) lastAlive() int64 {
 		}
 	}
 	return p.fence.alive
-}
-
-// lockAndCheckFence is checkFence for a process that is not attached yet.
-func (p *peer) lockAndCheckFence(process uint64, generation int64) *rejection {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.checkFence(process, generation)
 }
 
 // supersede stops the transport because a peer has fenced this process.

@@ -109,7 +109,7 @@ func TestLateHandshakeDoesNotFenceSuccessor(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		h := hello{versionMin, versionMax, data, testCluster, 2, diskOf(2), 1, b.transport.process}
+		h := hello{versionMin, versionMax, data, testCluster, 2, diskOf(2), 1, b.transport.process, introduction{}}
 		nc.Write(appendFrame([]byte(magic), kindHello, h.append(nil), nil))
 		in := newFrameReader(nc, kib)
 		in.expect = kindSet(kindAccept, kindBegin, kindReject)
@@ -145,7 +145,7 @@ func TestLateFramesDoNotFenceSuccessor(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		h := hello{versionMin, versionMax, control, testCluster, 2, diskOf(2), 1, b.transport.process}
+		h := hello{versionMin, versionMax, control, testCluster, 2, diskOf(2), 1, b.transport.process, introduction{}}
 		nc.Write(appendFrame([]byte(magic), kindHello, h.append(nil), nil))
 		in := newFrameReader(nc, kib)
 		in.expect = kindSet(kindAccept, kindBegin, kindPong)
@@ -181,7 +181,7 @@ func TestUnidentifiedAcceptorCannotFence(t *testing.T) {
 			w := newTestNetwork(true)
 			d := w.newNode(t, 1, "")
 			l, address := w.listen(t, 2, "")
-			d.config.Peers = []Peer{{2, address, diskOf(2)}}
+			d.config.Peers = []Peer{{ID: 2, Address: address, Disk: diskOf(2)}}
 			d.join()
 			nc, err := l.Accept()
 			if err != nil {
@@ -192,7 +192,7 @@ func TestUnidentifiedAcceptorCannotFence(t *testing.T) {
 			in.magic()
 			in.next()
 			if accepts {
-				writeFrame(nc, kindAccept, accept{1, testCluster, 2, [16]byte{0xee}, 77}.append(nil), nil)
+				writeFrame(nc, kindAccept, accept{1, testCluster, 2, [16]byte{0xee}, 77, introduction{}}.append(nil), nil)
 				in.next()
 			}
 			go writeFrame(nc, kindReject, superseded(1).append(nil), nil)

@@ -7,11 +7,8 @@ import (
 	"net"
 )
 
-// The supported peer protocol versions. Two nodes use the highest that both support.
-const (
-	versionMin = 1
-	versionMax = 1
-)
+// anyNode is the addressee of a hello that only asks which node listens (seeds.go).
+const anyNode NodeID = 0
 
 // channel distinguishes the two connections that a node dials to each peer.
 type channel uint8
@@ -33,6 +30,11 @@ type hello struct {
 	disk                   [16]byte // of from
 	to                     NodeID
 	process                uint64 // the dialer's random process ID
+	introduction                  // if versionMax is at least Protocol2
+}
+
+func (h hello) remote() remote {
+	return remote{min(h.versionMax, versionMax), h.disk, h.process, h.introduction}
 }
 
 func (h hello) append(dst []byte) []byte {
@@ -44,7 +46,11 @@ func (h hello) append(dst []byte) []byte {
 	dst = order.AppendUint32(dst, uint32(h.from))
 	dst = append(dst, h.disk[:]...)
 	dst = order.AppendUint32(dst, uint32(h.to))
-	return order.AppendUint64(dst, h.process)
+	dst = order.AppendUint64(dst, h.process)
+	if h.versionMax >= Protocol2 {
+		dst = h.introduction.append(dst)
+	}
+	return dst
 }
 
 var errHandshake = errors.New("malformed handshake")
@@ -60,6 +66,9 @@ func parseHello(head []byte) (h hello, err error) {
 	h.disk = f.id()
 	h.to = NodeID(f.u32())
 	h.process = f.u64()
+	if h.versionMax >= Protocol2 {
+		h.introduction = f.introduction()
+	}
 	if f.bad {
 		return hello{}, errHandshake
 	}
@@ -68,12 +77,15 @@ func parseHello(head []byte) (h hello, err error) {
 
 // accept is the acceptor's response to a valid hello.
 type accept struct {
-	version uint16
-	cluster [16]byte
-	node    NodeID
-	disk    [16]byte
-	process uint64
+	version      uint16
+	cluster      [16]byte
+	node         NodeID
+	disk         [16]byte
+	process      uint64
+	introduction // if version is at least Protocol2
 }
+
+func (a accept) remote() remote { return remote{a.version, a.disk, a.process, a.introduction} }
 
 func (a accept) append(dst []byte) []byte {
 	order := binary.BigEndian
@@ -81,7 +93,11 @@ func (a accept) append(dst []byte) []byte {
 	dst = append(dst, a.cluster[:]...)
 	dst = order.AppendUint32(dst, uint32(a.node))
 	dst = append(dst, a.disk[:]...)
-	return order.AppendUint64(dst, a.process)
+	dst = order.AppendUint64(dst, a.process)
+	if a.version >= Protocol2 {
+		dst = a.introduction.append(dst)
+	}
+	return dst
 }
 
 func parseAccept(head []byte) (a accept, err error) {
@@ -91,6 +107,9 @@ func parseAccept(head []byte) (a accept, err error) {
 	a.node = NodeID(f.u32())
 	a.disk = f.id()
 	a.process = f.u64()
+	if a.version >= Protocol2 {
+		a.introduction = f.introduction()
+	}
 	if f.bad {
 		return accept{}, errHandshake
 	}
@@ -110,6 +129,9 @@ const (
 	rejectMismatch rejectionCode = iota // the nodes do not belong together; an operator must act
 	rejectRetry                         // the node is not ready yet
 	rejectFenced                        // the rejected process must exit; see fence.go
+	rejectRetired                       // the rejected process must exit: ErrRetired
+	rejectRemoved                       // likewise: ErrRemoved
+	rejectRestored                      // likewise: ErrRestored
 )
 
 // rejectionTextMax limits the text of a rejection, in bytes.
@@ -136,45 +158,72 @@ var (
 	stopping        = &rejection{rejectRetry, "this node is shutting down"}
 )
 
-// validateHello returns the protocol version to use, or the reason to reject the dialer.
-func (t *Transport) validateHello(h hello) (version uint16, rej *rejection) {
-	version = min(h.versionMax, versionMax)
-	p := t.peers[h.from]
+// validateHello returns the peer that sent a hello, which is nil for a hello to anyNode, or the
+// reason to reject it.
+func (t *Transport) validateHello(h hello) (*peer, *rejection) {
+	r := h.remote()
 	switch {
-	case version < max(h.versionMin, versionMin):
-		return 0, rejectf("node %d supports peer protocol versions %d to %d, node %d supports %d to %d",
+	case r.version < max(h.versionMin, versionMin):
+		return nil, rejectf("node %d supports peer protocol versions %d to %d, node %d supports %d to %d",
 			h.from, h.versionMin, h.versionMax, t.config.Self, versionMin, versionMax)
 	case h.cluster != t.config.Cluster:
-		return 0, rejectf("node %d belongs to cluster %x, node %d to cluster %x", h.from, h.cluster, t.config.Self, t.config.Cluster)
+		return nil, rejectf("node %d belongs to cluster %x, node %d to cluster %x", h.from, h.cluster, t.config.Self, t.config.Cluster)
+	case h.to == anyNode:
+		return nil, nil
 	case h.to != t.config.Self:
-		return 0, rejectf("node %d dialed node %d, but this is node %d", h.from, h.to, t.config.Self)
-	case p == nil:
-		return 0, rejectf("node %d is not known to node %d", h.from, t.config.Self)
-	case h.disk != p.disk:
-		return 0, rejectf("node %d has disk id %x, but node %d expects %x: "+
-			"a node id must not be reused with a different data directory", h.from, h.disk, t.config.Self, p.disk)
+		return nil, rejectf("node %d dialed node %d, but this is node %d", h.from, h.to, t.config.Self)
 	case h.channel >= channels:
-		return 0, rejectf("node %d requested channel %d, but there are only %d", h.from, h.channel, channels)
+		return nil, rejectf("node %d requested channel %d, but there are only %d", h.from, h.channel, channels)
 	}
-	return version, nil
+	p, rej := t.meet(h.from, r)
+	if rej == nil {
+		rej = t.checkProtocol(h.from, r.version)
+	}
+	if rej != nil {
+		return nil, rej
+	}
+	// An expulsion is sent only after the accept, once the dialer knows who sends it.
+	if rej := p.checkDisk(r); rej != nil && rej.expulsion() == nil {
+		return nil, rej
+	}
+	return p, nil
 }
 
-// validateAccept returns the reason to reject the acceptor, or nil.
-func (p *peer) validateAccept(a accept) *rejection {
-	own := &p.t.config
+// validateAccept returns the reason to reject the acceptor of a connection to a node, or nil.
+func (t *Transport) validateAccept(a accept, node NodeID) *rejection {
+	own := &t.config
 	switch {
 	case a.version < versionMin || a.version > versionMax:
 		return rejectf("node %d chose peer protocol version %d, node %d supports %d to %d",
 			a.node, a.version, own.Self, versionMin, versionMax)
 	case a.cluster != own.Cluster:
 		return rejectf("node %d belongs to cluster %x, node %d to cluster %x", a.node, a.cluster, own.Self, own.Cluster)
-	case a.node != p.id:
-		return rejectf("node %d dialed node %d, but node %d responded", own.Self, p.id, a.node)
-	case a.disk != p.disk:
-		return rejectf("node %d has disk id %x, but node %d expects %x: "+
-			"a node id must not be reused with a different data directory", a.node, a.disk, own.Self, p.disk)
+	case a.node != node:
+		return rejectf("node %d dialed node %d, but node %d responded", own.Self, node, a.node)
 	}
 	return nil
+}
+
+// greet sends a hello and returns the accept.
+func (t *Transport) greet(nc net.Conn, in *frameReader, ch channel, to NodeID) (accept, error) {
+	own := &t.config
+	h := hello{versionMin, versionMax, ch, own.Cluster, own.Self, own.Disk, to, t.process, t.introduce()}
+	if _, err := nc.Write(appendFrame([]byte(magic), kindHello, h.append(nil), nil)); err != nil {
+		return accept{}, err
+	}
+	in.expect = kindSet(kindAccept, kindReject)
+	f, err := in.next()
+	if err != nil {
+		return accept{}, err
+	}
+	if f.kind == kindReject {
+		r := parseRejection(f.head)
+		if r.code != rejectRetry {
+			r.code = rejectMismatch // an unidentified acceptor may not stop this process
+		}
+		return accept{}, r
+	}
+	return parseAccept(f.head)
 }
 
 func writeFrame(nc net.Conn, k kind, head, payload []byte) error {

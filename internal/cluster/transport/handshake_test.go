@@ -35,8 +35,8 @@ func TestWrongPeersAreRejected(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newTestNetwork(true)
 				d, a := w.newNode(t, 1, ""), w.newNode(t, 2, "")
-				d.config.Peers = []Peer{{2, a.address, diskOf(2)}}
-				a.config.Peers = []Peer{{1, "nowhere", diskOf(1)}}
+				d.config.Peers = []Peer{{ID: 2, Address: a.address, Disk: diskOf(2)}}
+				a.config.Peers = []Peer{{ID: 1, Address: "nowhere", Disk: diskOf(1)}}
 				c.change(d, a)
 				a.join()
 				d.join()
@@ -60,14 +60,14 @@ func TestVersionNegotiation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestNetwork(true)
 		a := w.newNode(t, 2, "")
-		a.config.Peers = []Peer{{1, "nowhere", diskOf(1)}}
+		a.config.Peers = []Peer{{ID: 1, Address: "nowhere", Disk: diskOf(1)}}
 		a.join()
-		right := hello{versionMin, versionMax, control, testCluster, 1, diskOf(1), 2, 77}
+		right := hello{versionMin, versionMax, control, testCluster, 1, diskOf(1), 2, 77, introduction{}}
 		for _, c := range []struct {
 			change func(*hello)
 			text   string
 		}{
-			{func(h *hello) { h.versionMin, h.versionMax = 2, 3 }, "node 1 supports peer protocol versions 2 to 3, node 2 supports 1 to 1"},
+			{func(h *hello) { h.versionMin, h.versionMax = 3, 4 }, "node 1 supports peer protocol versions 3 to 4, node 2 supports 1 to 2"},
 			{func(h *hello) { h.versionMin, h.versionMax = 0, 0 }, "node 1 supports peer protocol versions 0 to 0"},
 			{func(h *hello) { h.channel = 2 }, "requested channel 2"},
 			{func(h *hello) { h.versionMin, h.versionMax = 0, 9 }, ""},
@@ -86,8 +86,8 @@ func TestVersionNegotiation(t *testing.T) {
 			case err != nil:
 				t.Error(err)
 			case c.text == "":
-				if got, err := parseAccept(f.head); f.kind != kindAccept || err != nil || got.version != 1 || got.disk != diskOf(2) {
-					t.Errorf("response to a newer build = %d, %+v, %v; want accept with version 1", f.kind, got, err)
+				if got, err := parseAccept(f.head); f.kind != kindAccept || err != nil || got.version != 2 || got.disk != diskOf(2) {
+					t.Errorf("response to a newer build = %d, %+v, %v; want accept with version 2", f.kind, got, err)
 				}
 			case f.kind != kindReject || !strings.Contains(parseRejection(f.head).text, c.text):
 				t.Errorf("versions %d to %d: unexpected response %q", h.versionMin, h.versionMax, f.head)
@@ -149,8 +149,8 @@ func TestSilentConnectionsDoNotBlockPeers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestNetwork(true)
 		a, b := w.newNode(t, 1, ""), w.newNode(t, 2, "")
-		a.config.Peers = []Peer{{2, b.address, diskOf(2)}}
-		b.config.Peers = []Peer{{1, a.address, diskOf(1)}}
+		a.config.Peers = []Peer{{ID: 2, Address: b.address, Disk: diskOf(2)}}
+		b.config.Peers = []Peer{{ID: 1, Address: a.address, Disk: diskOf(1)}}
 		var all []net.Conn
 		come := func(n int) {
 			for range n {
@@ -226,8 +226,8 @@ func TestBootstrapQueriesBeforeAndAfterJoin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestNetwork(true)
 		a, b := w.newNode(t, 1, ""), w.newNode(t, 2, "")
-		a.config.Peers = []Peer{{2, b.address, diskOf(2)}}
-		b.config.Peers = []Peer{{1, a.address, diskOf(1)}}
+		a.config.Peers = []Peer{{ID: 2, Address: b.address, Disk: diskOf(2)}}
+		b.config.Peers = []Peer{{ID: 1, Address: a.address, Disk: diskOf(1)}}
 		ask := func(query string) {
 			t.Helper()
 			if got, err := BootstrapQuery(t.Context(), w.dialer(1), b.address, []byte(query)); err != nil || string(got) != "response to "+query {

@@ -51,11 +51,14 @@ func (c *connection) receive(f frame) error {
 		if len(f.head) != 1 {
 			return errMessage
 		}
-		if f.head[0] == notifyReceipt {
+		switch f.head[0] {
+		case notifyReceipt:
 			c.p.receiveReceipt(f.payload)
-			return nil
+		case notifySequence:
+			c.receiveSequence(f.payload)
+		default:
+			c.p.t.config.Handler.Notified(c.p.id, f.head[0], f.payload)
 		}
-		c.p.t.config.Handler.Notified(c.p.id, f.head[0], f.payload)
 	case kindCall:
 		return c.receiveCall(f.head, f.payload)
 	case kindCancel:

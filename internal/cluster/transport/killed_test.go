@@ -25,7 +25,7 @@ func childNode(parent string) {
 	}
 	up := make(chan struct{}, 1)
 	here := Listen(l, slog.New(slog.DiscardHandler), func([]byte) []byte { return nil })
-	transport := here.Join(Config{Cluster: testCluster, Self: 2, Disk: diskOf(2), Peers: []Peer{{1, parent, diskOf(1)}},
+	transport := here.Join(Config{Cluster: testCluster, Self: 2, Disk: diskOf(2), Peers: []Peer{{ID: 1, Address: parent, Disk: diskOf(1)}},
 		Logger: slog.New(slog.DiscardHandler), Handler: &upOnly{up: up}})
 	json.NewEncoder(os.Stdout).Encode(l.Addr().String())
 	<-up
@@ -76,7 +76,7 @@ func TestKilledProcess(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	a.config.Peers = []Peer{{2, address, diskOf(2)}}
+	a.config.Peers = []Peer{{ID: 2, Address: address, Disk: diskOf(2)}}
 	a.join()
 	a.await(t, "up")
 	for range 1000 {

@@ -13,6 +13,6 @@ func (c *connection) checkLag() {
 	p := c.p
 	late := p.t.ticks.Load()-c.echoed.Load() > maxRoundTripTicks
 	if was := p.late.Swap(late); late && !was {
-		p.t.log.warn("peer's messages are more than 3 s late; discarding its Raft messages", "peer", p.id, "address", p.address)
+		p.t.log.warn("peer's messages are more than 3 s late; discarding its Raft messages", "peer", p.id, "address", p.address())
 	}
 }

@@ -208,7 +208,7 @@ func (l *Listener) logRejection(nc net.Conn, err error) {
 }
 
 // handshake runs the acceptor's side of the handshake. It returns a nil connection after a
-// bootstrap query or an error.
+// bootstrap query, a hello to anyNode or an error.
 func (l *Listener) handshake(nc net.Conn) (*connection, error) {
 	in := newFrameReader(nc, readAhead)
 	if err := in.magic(); err != nil {
@@ -262,14 +262,16 @@ func reject(nc net.Conn, r *rejection) error {
 
 // acceptHello responds to a hello and waits for the dialer's begin.
 func (t *Transport) acceptHello(nc net.Conn, in *frameReader, h hello) (*connection, error) {
-	version, rej := t.validateHello(h)
+	p, rej := t.validateHello(h)
 	if rej != nil {
 		return nil, reject(nc, rej)
 	}
 	own := &t.config
-	p := t.peers[h.from]
+	a := accept{h.remote().version, own.Cluster, own.Self, own.Disk, t.process, t.introduce()}
+	if p == nil {
+		return nil, writeFrame(nc, kindAccept, a.append(nil), nil)
+	}
 	began := p.moment()
-	a := accept{version, own.Cluster, own.Self, own.Disk, t.process}
 	if err := writeFrame(nc, kindAccept, a.append(nil), nil); err != nil {
 		return nil, err
 	}
@@ -281,7 +283,7 @@ func (t *Transport) acceptHello(nc net.Conn, in *frameReader, h hello) (*connect
 	if f.kind == kindReject {
 		return nil, p.handleRejection(parseRejection(f.head))
 	}
-	return newConnection(p, nc, in, h.channel, false, h.process, began), nil
+	return newConnection(p, nc, in, h.channel, false, h.remote(), began), nil
 }
 
 // BootstrapQuery sends a query to the node at address, which need not have joined a cluster, and

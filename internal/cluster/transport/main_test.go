@@ -307,7 +307,7 @@ func (n *testNode) join() { n.transport = n.listener.Join(n.config) }
 func (w *testNetwork) pair(t testing.TB) (a, b *testNode) {
 	t.Helper()
 	a, b = w.newNode(t, 1, "127.0.0.1:0"), w.newNode(t, 2, "127.0.0.1:0")
-	a.config.Peers = []Peer{{1, a.address, diskOf(1)}, {2, b.address, diskOf(2)}}
+	a.config.Peers = []Peer{{ID: 1, Address: a.address, Disk: diskOf(1)}, {ID: 2, Address: b.address, Disk: diskOf(2)}}
 	b.config.Peers = a.config.Peers
 	a.join()
 	b.join()

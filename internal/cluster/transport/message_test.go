@@ -192,17 +192,26 @@ func FuzzFrames(f *testing.F) {
 	f.Add(byte(kindChunk), make([]byte, 16), []byte("abc"))
 	f.Add(byte(kindHello), hello{versionMin: 1, versionMax: 1}.append(nil), []byte(nil))
 	f.Add(byte(kindAccept), accept{version: 1}.append(nil), []byte(nil))
+	introduced := introduction{Protocol2, 7, 8, 9, "node1:9192"}
+	f.Add(byte(kindHello), hello{versionMin: 1, versionMax: 2, introduction: introduced}.append(nil), []byte(nil))
+	f.Add(byte(kindAccept), accept{version: 2, introduction: introduced}.append(nil), []byte(nil))
+	f.Add(byte(kindNotify), []byte{notifySequence}, make([]byte, 8))
 	f.Add(byte(kindReject), rejectf("no").append(nil), []byte(nil))
 	f.Add(byte(kindCall), make([]byte, 9), []byte("abc"))
 	f.Fuzz(func(t *testing.T, k byte, head, payload []byte) {
-		parseHello(head)
-		parseAccept(head)
+		if h, err := parseHello(head); err == nil && (!bytes.HasPrefix(head, h.append(nil)) || len(h.address) > AddressMax) {
+			t.Errorf("%+v is not a valid start of %x", h, head)
+		}
+		if a, err := parseAccept(head); err == nil && (!bytes.HasPrefix(head, a.append(nil)) || len(a.address) > AddressMax) {
+			t.Errorf("%+v is not a valid start of %x", a, head)
+		}
 		parseRejection(head)
 		if r, err := parseMessage(head, payload); err == nil && r.kind != pb.MsgSnap && !bytes.Equal(appendMessage(nil, r.group, &r.message), head) {
 			t.Errorf("%v is not %x", &r.message, head)
 		}
 		transport := &Transport{config: Config{Self: 2, Handler: nopHandler{}}, log: newLimitedLog(discard, new(testTicks))}
-		c := &connection{p: &peer{t: transport, id: 1}, queue: newQueue(mib)}
+		transport.ctx, transport.ticks = t.Context(), new(testTicks)
+		c := &connection{p: newPeer(transport, Peer{ID: 1}), queue: newQueue(mib)}
 		if kind(k) == kindCall { // starts goroutines; its head is three fields
 			return
 		}

@@ -28,10 +28,19 @@ const (
 
 // peer is the state of one other node.
 type peer struct {
-	t       *Transport
-	id      NodeID
-	address string
-	disk    [16]byte
+	t      *Transport
+	id     NodeID
+	ctx    context.Context // ends with the Transport, or by forget
+	forget context.CancelFunc
+
+	// known and current are written under mu. current is the process that the attached connections
+	// belong to, or nil.
+	known   atomic.Pointer[Peer]
+	current atomic.Pointer[remote]
+	// asked is closed when a dial has ended with anything but a retriable rejection.
+	asked     chan struct{}
+	markAsked func()
+	listed    bool // by the last SetPeers; guarded by Transport.setMu
 
 	// out holds the attached dialed connections, for Send and Call on any goroutine.
 	out [channels]atomic.Pointer[connection]
@@ -39,10 +48,9 @@ type peer struct {
 	receivingUntil atomic.Int64 // tick at which Receiving stops being true
 	late           atomic.Bool  // its Raft messages are discarded (lag.go)
 
-	dropped  atomic.Bool // messages were dropped since the last Unreachable
-	slots    chan struct{}
-	retries  [channels]chan struct{} // signaled when the peer connects to us: redial now
-	failures failures
+	dropped atomic.Bool // messages were dropped since the last Unreachable
+	slots   chan struct{}
+	retries [channels]chan struct{} // signaled when the peer connects to us: redial now
 
 	// mu guards the fields below. It is held while calling Up and Down, to keep them in order.
 	mu          sync.Mutex
@@ -50,10 +58,13 @@ type peer struct {
 	attached    [directions][channels]*connection // all to the same process
 	connections int                               // of attached connections
 	fence       processFence                      // which process they belong to
+	// other addresses to try: from SetPeers, and the seed at which the peer last responded
+	listedAddress, seedAddress string
+	lastNeeded                 int64 // last tick at which the peer was listed or had a connection
 }
 
 // failures are dropped snapshots that SnapshotSent has not reported yet. There is at most one per
-// Raft group with a replica on the peer, because Raft waits for the report before sending another.
+// Raft group and peer, because Raft waits for the report before sending another.
 type failures struct {
 	mu   sync.Mutex
 	list []failure
@@ -79,7 +90,11 @@ func (f *failures) take() []failure {
 }
 
 func newPeer(t *Transport, cfg Peer) *peer {
-	p := &peer{t: t, id: cfg.ID, address: cfg.Address, disk: cfg.Disk, slots: make(chan struct{}, callsMax)}
+	p := &peer{t: t, id: cfg.ID, slots: make(chan struct{}, callsMax), asked: make(chan struct{}), lastNeeded: t.ticks.Load()}
+	p.ctx, p.forget = context.WithCancel(t.ctx)
+	p.markAsked = sync.OnceFunc(func() { close(p.asked) })
+	cfg.Admitted = max(cfg.Admitted, firstAdmission)
+	p.known.Store(&cfg)
 	p.changed.L = &p.mu
 	for ch := range p.retries {
 		p.retries[ch] = make(chan struct{}, 1)
@@ -107,10 +122,7 @@ func (p *peer) attach(c *connection) *rejection {
 	defer p.mu.Unlock()
 	at := &p.attached[c.direction()][c.channel]
 	for {
-		if p.t.stopped() {
-			return stopping
-		}
-		if rej := p.checkFence(c.process, c.generation); rej != nil {
+		if rej := p.check(c.remote, c.generation); rej != nil {
 			return rej
 		}
 		if *at == nil && (p.connections == 0 || p.fence.process == c.process) {
@@ -127,24 +139,34 @@ func (p *peer) attach(c *connection) *rejection {
 	p.fence.take(c.process)
 	p.fence.alive = max(p.fence.alive, c.echoed.Load())
 	p.connections++
+	p.current.Store(&c.remote)
+	p.learn(c.remote)
 	if !c.dialed {
 		if c.channel == control {
 			p.late.Store(false)
 		}
-		for _, retry := range p.retries {
-			select {
-			case retry <- struct{}{}:
-			default:
-			}
-		}
+		p.redial()
 		return nil
 	}
 	p.out[c.channel].Store(c)
+	if c.channel == control {
+		p.sendSequence() // it may have risen since the hello
+	}
 	if p.out[control].Load() != nil && p.out[data].Load() != nil {
-		p.t.config.Logger.Info("connected to peer", "peer", p.id, "address", p.address, "process", c.process)
+		p.t.config.Logger.Info("connected to peer", "peer", p.id, "address", p.address(), "process", c.process)
 		p.t.config.Handler.Up(p.id, c.process)
 	}
 	return nil
+}
+
+// redial ends the dialers' backoff.
+func (p *peer) redial() {
+	for _, retry := range p.retries {
+		select {
+		case retry <- struct{}{}:
+		default:
+		}
+	}
 }
 
 // admit attaches an accepted connection and sends the result to the dialer.
@@ -171,12 +193,14 @@ func (p *peer) detach(c *connection) {
 	if c.dialed {
 		p.out[c.channel].Store(nil)
 	}
-	p.connections--
+	if p.connections--; p.connections == 0 {
+		p.current.Store(nil)
+	}
 	if !p.t.stopped() {
 		p.t.config.Logger.Log(context.Background(), level, "peer connection lost", "peer", p.id,
 			"connection", c.channel.String(), "dialed", c.dialed, "reason", cause(c.reason))
 		if p.connections == 0 {
-			p.t.config.Logger.Warn("peer is down: all connections lost", "peer", p.id, "address", p.address, "process", c.process)
+			p.t.config.Logger.Warn("peer is down: all connections lost", "peer", p.id, "address", p.address(), "process", c.process)
 			p.t.config.Handler.Down(p.id)
 		}
 	}
@@ -194,12 +218,9 @@ func (p *peer) closeAll(reason error) {
 	}
 }
 
-// tick enforces timeouts and reports dropped messages and snapshots.
+// tick enforces timeouts and reports dropped messages.
 func (p *peer) tick(now int64) {
 	p.watch(now)
-	for _, f := range p.failures.take() {
-		p.t.config.Handler.SnapshotSent(f.group, f.to, false)
-	}
 	if p.dropped.Swap(false) {
 		p.t.config.Handler.Unreachable(p.id)
 	}
@@ -230,26 +251,21 @@ func (p *peer) connected() bool {
 	return true
 }
 
-// keepDialing keeps one of the two dialed connections open until the transport stops.
+// keepDialing keeps one of the two dialed connections open until the peer is forgotten or the
+// transport stops.
 func (p *peer) keepDialing(ch channel) {
-	for wait := backoffMin; ; wait = min(2*wait, backoffMax) {
-		c, err := p.dial(ch)
-		if err == nil {
-			if rej := p.attach(c); rej != nil {
-				c.close(rej) // the peer gets the rejection on the next dial
-			} else {
-				c.run()
-				wait = backoffMin
-			}
-		} else if !p.t.stopped() {
-			p.logDialFailure(err)
+	for wait, attempt := backoffMin, 0; ; wait = min(2*wait, backoffMax) {
+		if p.known.Load().Removed {
+			p.markAsked()
+		} else if attempt++; p.connect(ch, p.addressFor(attempt-1)) {
+			wait, attempt = backoffMin, 0
 		}
 		timer := time.NewTimer(wait)
 		select {
 		case <-timer.C:
 		case <-p.retries[ch]:
 			wait = backoffMin
-		case <-p.t.ctx.Done():
+		case <-p.ctx.Done():
 			timer.Stop()
 			return
 		}
@@ -257,17 +273,37 @@ func (p *peer) keepDialing(ch channel) {
 	}
 }
 
+// connect dials a connection and serves it until it closes. It reports whether it was attached.
+func (p *peer) connect(ch channel, address string) bool {
+	c, err := p.dial(ch, address)
+	if r, rejected := errors.AsType[*rejection](err); !rejected || r.code != rejectRetry {
+		p.markAsked()
+	}
+	if err != nil {
+		if p.ctx.Err() == nil {
+			p.logDialFailure(address, err)
+		}
+		return false
+	}
+	if rej := p.attach(c); rej != nil {
+		c.close(rej) // the peer gets the rejection on the next dial
+		return false
+	}
+	c.run()
+	return true
+}
+
 // logDialFailure logs a failed dial, unless it was a retriable rejection.
-func (p *peer) logDialFailure(err error) {
+func (p *peer) logDialFailure(address string, err error) {
 	var r *rejection
 	switch {
 	case !errors.As(err, &r):
-		p.t.log.info("failed to connect to peer; retrying", "peer", p.id, "address", p.address, "error", cause(err))
+		p.t.log.info("failed to connect to peer; retrying", "peer", p.id, "address", address, "error", cause(err))
 	case r.code == rejectFenced:
-		p.t.log.fail("fenced a duplicate peer process", "peer", p.id, "address", p.address, "reason", r.text)
+		p.t.log.fail("fenced a duplicate peer process", "peer", p.id, "address", address, "reason", r.text)
 	case r.code != rejectRetry:
 		p.t.log.warn("peer handshake rejected; retrying",
-			"peer", p.id, "address", p.address, "reason", r.text)
+			"peer", p.id, "address", address, "reason", r.text)
 	}
 }
 
@@ -281,10 +317,10 @@ func cause(err error) error {
 }
 
 // dial opens a connection and runs the handshake.
-func (p *peer) dial(ch channel) (*connection, error) {
-	ctx, cancel := context.WithTimeout(p.t.ctx, handshakeTimeout)
+func (p *peer) dial(ch channel, address string) (*connection, error) {
+	ctx, cancel := context.WithTimeout(p.ctx, handshakeTimeout)
 	defer cancel()
-	nc, err := p.t.config.Dial(ctx, p.address)
+	nc, err := p.t.config.Dial(ctx, address)
 	if err != nil {
 		return nil, err
 	}
@@ -302,32 +338,15 @@ func (p *peer) dial(ch channel) (*connection, error) {
 
 // handshake runs the dialer's side of the handshake.
 func (p *peer) handshake(nc net.Conn, ch channel) (*connection, error) {
-	own := &p.t.config
-	h := hello{versionMin, versionMax, ch, own.Cluster, own.Self, own.Disk, p.id, p.t.process}
 	began := p.moment()
-	if _, err := nc.Write(appendFrame([]byte(magic), kindHello, h.append(nil), nil)); err != nil {
-		return nil, err
-	}
 	in := newFrameReader(nc, readAhead)
-	in.expect = kindSet(kindAccept, kindReject)
-	f, err := in.next()
+	a, err := p.t.greet(nc, in, ch, p.id)
 	if err != nil {
 		return nil, err
 	}
-	if f.kind == kindReject {
-		r := parseRejection(f.head)
-		if r.code == rejectFenced {
-			r.code = rejectMismatch // an unidentified acceptor may not fence this process
-		}
-		return nil, r
-	}
-	a, err := parseAccept(f.head)
-	if err != nil {
-		return nil, err
-	}
-	rej := p.validateAccept(a)
+	rej := p.t.validateAccept(a, p.id)
 	if rej == nil {
-		rej = p.lockAndCheckFence(a.process, began.generation)
+		rej = p.lockAndCheck(a.remote(), began.generation)
 	}
 	if rej != nil {
 		return nil, reject(nc, rej)
@@ -335,7 +354,7 @@ func (p *peer) handshake(nc net.Conn, ch channel) (*connection, error) {
 	if err := p.begin(nc, in); err != nil {
 		return nil, err
 	}
-	return newConnection(p, nc, in, ch, true, a.process, began), nil
+	return newConnection(p, nc, in, ch, true, a.remote(), began), nil
 }
 
 // begin sends begin and waits for the acceptor to attach the connection.
@@ -355,6 +374,8 @@ func (p *peer) begin(nc net.Conn, in *frameReader) error {
 func (p *peer) handleRejection(r *rejection) error {
 	if r.code == rejectFenced {
 		p.t.supersede(p.id, r)
+	} else if r.expulsion() != nil {
+		p.t.expel(p.id, r)
 	}
 	return r
 }

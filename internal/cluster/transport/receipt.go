@@ -77,7 +77,7 @@ func (p *peer) receiveReceipt(body []byte) {
 	}
 	if d.stalled++; d.stalled == stalledReceipts {
 		p.t.stalls.Add(1)
-		p.t.log.warn("data connection to peer is stalled; reconnecting", "peer", p.id, "address", p.address)
+		p.t.log.warn("data connection to peer is stalled; reconnecting", "peer", p.id, "address", p.address())
 		c.close(errDataStalled)
 	}
 }
@@ -85,7 +85,7 @@ func (p *peer) receiveReceipt(body []byte) {
 // Receiving reports whether any bytes have arrived on a node's data connection within the last
 // second. It implements raftgroup.LinkMonitor.
 func (t *Transport) Receiving(node uint32) bool {
-	p := t.peers[NodeID(node)]
+	p := t.peer(NodeID(node))
 	return p != nil && t.ticks.Load() < p.receivingUntil.Load()
 }
 

@@ -24,7 +24,7 @@ func (c shapedConn) Write(b []byte) (int, error) { return c.write(c.Conn, b) }
 func shapedPair(t *testing.T, write func(nc net.Conn, b []byte) (int, error)) (a, b *testNode) {
 	w := newTestNetwork(true)
 	a, b = w.newNode(t, 1, ""), w.newNode(t, 2, "")
-	a.config.Peers, b.config.Peers = []Peer{{2, b.address, diskOf(2)}}, []Peer{{1, a.address, diskOf(1)}}
+	a.config.Peers, b.config.Peers = []Peer{{ID: 2, Address: b.address, Disk: diskOf(2)}}, []Peer{{ID: 1, Address: a.address, Disk: diskOf(1)}}
 	a.config.Dial = func(ctx context.Context, address string) (net.Conn, error) {
 		nc, err := w.dialer(1)(ctx, address)
 		return shapedConn{nc, write}, err

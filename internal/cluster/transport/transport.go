@@ -10,7 +10,6 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
-	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -20,16 +19,20 @@ type Transport struct {
 	config  Config
 	log     *limitedLog
 	ticks   *atomic.Int64
-	process uint64 // random ID by which peers distinguish this node's processes
-	peers   map[NodeID]*peer
-	list    []*peer      // the same peers, in the order of Config.Peers
-	stalls  atomic.Int64 // see StalledConnections
+	process uint64        // random ID by which peers distinguish this node's processes
+	stalls  atomic.Int64  // see StalledConnections
+	durable atomic.Uint64 // see SetDurable
 
-	ctx     context.Context // canceled by Close
-	stop    context.CancelFunc
-	ending  sync.Once      // guards supersede
-	strays  failures       // snapshots addressed to unknown nodes
-	running sync.WaitGroup // connections, dialers, calls being served and the current tick
+	// setMu serializes changes of the fields below. It is taken before any peer.mu.
+	setMu    sync.Mutex
+	peers    atomic.Pointer[peerSet]
+	required atomic.Uint32 // see RequireProtocol
+
+	ctx      context.Context // canceled by Close
+	stop     context.CancelFunc
+	ending   sync.Once // guards supersede and expel
+	failures failures
+	running  sync.WaitGroup // connections, dialers, calls being served and the current tick
 
 	mu      sync.Mutex
 	closing bool // only goroutines in running may add to it
@@ -39,20 +42,15 @@ func newTransport(cfg Config, ticks *atomic.Int64) *Transport {
 	if cfg.Dial == nil {
 		cfg.Dial = dialTCP
 	}
-	t := &Transport{config: cfg, log: newLimitedLog(cfg.Logger, ticks), ticks: ticks, process: newProcess(), peers: make(map[NodeID]*peer)}
+	t := &Transport{config: cfg, log: newLimitedLog(cfg.Logger, ticks), ticks: ticks, process: newProcess()}
 	t.ctx, t.stop = context.WithCancel(context.Background())
-	for _, other := range cfg.Peers {
-		if other.ID == cfg.Self {
-			continue
-		}
-		invariant.Check(t.peers[other.ID] == nil, "peer %d is configured twice", other.ID)
-		p := newPeer(t, other)
-		t.peers[other.ID] = p
-		t.list = append(t.list, p)
-	}
-	for _, p := range t.list {
-		for ch := range channels {
-			t.running.Go(func() { p.keepDialing(ch) })
+	t.peers.Store(new(peerSet))
+	t.durable.Store(uint64(cfg.Sequence))
+	t.RequireProtocol(max(cfg.RequireProtocol, versionMin))
+	t.SetPeers(cfg.Peers)
+	for _, seed := range cfg.Seeds {
+		if seed != cfg.Address {
+			t.running.Go(func() { t.probeSeed(seed) })
 		}
 	}
 	return t
@@ -80,10 +78,10 @@ func (t *Transport) Send(group seglog.GroupID, messages []*pb.Message) {
 }
 
 func (t *Transport) send(group seglog.GroupID, m *pb.Message) {
-	p, snapshot := t.peers[NodeOf(replicaOf(m))], m.GetType() == pb.MsgSnap
+	p, snapshot := t.peer(NodeOf(replicaOf(m))), m.GetType() == pb.MsgSnap
 	if p == nil {
 		if snapshot {
-			t.strays.add(group, replicaOf(m))
+			t.failures.add(group, replicaOf(m))
 		}
 		return
 	}
@@ -104,7 +102,7 @@ func (t *Transport) send(group seglog.GroupID, m *pb.Message) {
 	}
 	p.dropped.Store(true)
 	if snapshot {
-		p.failures.add(group, replicaOf(m))
+		t.failures.add(group, replicaOf(m))
 	}
 }
 
@@ -123,9 +121,9 @@ func (t *Transport) fits(group seglog.GroupID, m *pb.Message) bool {
 // Notify sends a one-way message to a peer's Handler.Notified. The body is limited to 1 MiB and
 // must not be modified afterwards. Notify returns false and sends nothing if the body is too large,
 // the node is not connected or the queue is full. An accepted message may still be lost with the
-// connection. Kind 10 is reserved for the transport's receipts.
+// connection. Kinds 10 and 16 are reserved for the transport.
 func (t *Transport) Notify(node NodeID, kind uint8, body []byte) bool {
-	p := t.peers[node]
+	p := t.peer(node)
 	if p == nil || len(body) > notifyMax {
 		return false
 	}
@@ -140,7 +138,7 @@ func (t *Transport) Notify(node NodeID, kind uint8, body []byte) bool {
 // is ErrNotConnected, ErrBusy, ErrTooLarge or the context's error. After ErrNotConnected or the
 // context's error the call may have been executed.
 func (t *Transport) Call(ctx context.Context, node NodeID, method uint8, body []byte) ([]byte, error) {
-	p := t.peers[node]
+	p := t.peer(node)
 	if p == nil {
 		return nil, ErrNotConnected
 	}
@@ -156,7 +154,7 @@ func (t *Transport) Call(ctx context.Context, node NodeID, method uint8, body []
 
 // Connected reports whether both dialed connections to a node are established.
 func (t *Transport) Connected(node NodeID) bool {
-	p := t.peers[node]
+	p := t.peer(node)
 	return p != nil && p.connected()
 }
 
@@ -174,7 +172,7 @@ func (t *Transport) Close() error {
 // end stops the dialers and closes all connections.
 func (t *Transport) end() {
 	t.stop()
-	for _, p := range t.list {
+	for _, p := range t.peers.Load().list {
 		p.mu.Lock()
 		p.closeAll(stopping)
 		p.changed.Broadcast()
@@ -182,7 +180,7 @@ func (t *Transport) end() {
 	}
 }
 
-// stopped reports whether Close was called or this process was fenced.
+// stopped reports whether Close was called or this process was fenced or expelled.
 func (t *Transport) stopped() bool { return t.ctx.Err() != nil }
 
 // run calls f, which Close then waits for, unless the transport is closing.
@@ -201,11 +199,14 @@ func (t *Transport) run(f func()) {
 // tick is called every 100 ms.
 func (t *Transport) tick(now int64) {
 	t.run(func() {
-		for _, f := range t.strays.take() {
+		for _, f := range t.failures.take() {
 			t.config.Handler.SnapshotSent(f.group, f.to, false)
 		}
-		for _, p := range t.list {
+		for _, p := range t.peers.Load().list {
 			p.tick(now)
+		}
+		if now%receiptTicks == 0 {
+			t.forgetGuests(now)
 		}
 	})
 }

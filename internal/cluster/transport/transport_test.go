@@ -172,7 +172,7 @@ func TestLostConnectionIsNotDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestNetwork(true)
 		a, b := w.pair(t)
-		a.transport.peers[2].out[data].Load().close(errWriteTimeout)
+		a.transport.peer(2).out[data].Load().close(errWriteTimeout)
 		a.await(t, "up")
 		synctest.Wait()
 		for len(a.events) > 0 {
@@ -212,7 +212,7 @@ func TestUnreachableIsRateLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestNetwork(true)
 		a := w.newNode(t, 1, "")
-		a.config.Peers = []Peer{{2, "node2", diskOf(2)}}
+		a.config.Peers = []Peer{{ID: 2, Address: "node2", Disk: diskOf(2)}}
 		a.join()
 		for range 1000 {
 			a.transport.Send(1, []*pb.Message{testMessage(pb.MsgVote, 1, 2, 0), snapOf(1, 2, nil), snapOf(1, 9, nil)})
@@ -257,8 +257,8 @@ func TestStalledPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestNetwork(true)
 		a, b := w.newNode(t, 1, ""), w.newNode(t, 2, "")
-		a.config.Peers = []Peer{{2, b.address, diskOf(2)}}
-		b.config.Peers = []Peer{{1, a.address, diskOf(1)}}
+		a.config.Peers = []Peer{{ID: 2, Address: b.address, Disk: diskOf(2)}}
+		b.config.Peers = []Peer{{ID: 1, Address: a.address, Disk: diskOf(1)}}
 		until := make(chan struct{})
 		b.config.Handler = &blocked{b.recorder, until}
 		b.config.Peers[0].Address = "nowhere" // receipts need a connection that b dials
@@ -270,7 +270,7 @@ func TestStalledPeer(t *testing.T) {
 			a.transport.Send(1, []*pb.Message{appOf(1, 2, i, payload)})
 		}
 		synctest.Wait()
-		q := a.transport.peers[2].out[data].Load().queue
+		q := a.transport.peer(2).out[data].Load().queue
 		q.mu.Lock()
 		if q.bytes > dataQueueMax || q.bytes < dataQueueMax-4*mib {
 			t.Errorf("queued bytes = %d, want just under dataQueueMax", q.bytes)

@@ -1,0 +1,57 @@
+package transport
+
+// The peer protocol versions. Two nodes use the highest that both support.
+const (
+	// Protocol1 is the protocol of release 0.1.0.
+	Protocol1 = 1
+	// Protocol2 adds an introduction to the handshake.
+	Protocol2 = 2
+
+	versionMin = Protocol1
+	versionMax = Protocol2
+)
+
+// Protocol returns the protocol version in use with a node, or 0 if it has no connection. It is set
+// before the node's first message is delivered and before Handler.Up. It does not block.
+func (t *Transport) Protocol(node NodeID) uint16 { return t.attachedAs(node).version }
+
+// PeerRequires returns the protocol version that a node required when it last connected, or 0 if it
+// has no connection or uses Protocol1. It does not block.
+func (t *Transport) PeerRequires(node NodeID) uint16 { return t.attachedAs(node).requires }
+
+func (t *Transport) attachedAs(node NodeID) remote {
+	if p := t.peer(node); p != nil {
+		if r := p.current.Load(); r != nil {
+			return *r
+		}
+	}
+	return remote{}
+}
+
+// RequireProtocol disconnects the peers that use an older protocol version, and rejects them from
+// now on. The required version never decreases. The Handler must not call RequireProtocol.
+func (t *Transport) RequireProtocol(version uint16) {
+	t.setMu.Lock()
+	defer t.setMu.Unlock()
+	t.required.Store(uint32(max(version, t.requires())))
+	for _, p := range t.peers.Load().list {
+		p.mu.Lock()
+		if r := p.current.Load(); r != nil {
+			if rej := t.checkProtocol(p.id, r.version); rej != nil {
+				p.closeAll(rej)
+			}
+		}
+		p.mu.Unlock()
+	}
+}
+
+func (t *Transport) requires() uint16 { return uint16(t.required.Load()) }
+
+// checkProtocol rejects a node whose protocol version is older than required.
+func (t *Transport) checkProtocol(node NodeID, version uint16) *rejection {
+	if version >= t.requires() {
+		return nil
+	}
+	return rejectf("node %d uses peer protocol %d, but node %d requires %d since the cluster was finalized: upgrade oncemq on node %d",
+		node, version, t.config.Self, t.requires(), node)
+}
