@@ -45,6 +45,7 @@ type Values struct {
 	LeaderBalanceInterval time.Duration // leader.imbalance.check.interval.seconds
 	MessageBytes          int           // message.max.bytes
 	MinInSync             int           // min.insync.replicas
+	NodeDead              time.Duration // node.dead.ms; negative: never
 	NumPartitions         int32         // num.partitions
 	OffsetMetadataBytes   int           // offset.metadata.max.bytes
 	OffsetsInterval       time.Duration // offsets.retention.check.interval.ms
@@ -59,6 +60,7 @@ type Values struct {
 	ProducersPerNode       int           // producer.id.max.per.node
 	ProducersPerPartition  int           // producer.id.max.per.partition
 	QueuedRequestBytes     int64         // queued.max.request.bytes; negative: no limit
+	ReplicaBalance         int           // replica.balance
 	ReplicaLagMax          time.Duration // replica.lag.time.max.ms
 	Replication            int16         // default.replication.factor; negative: min(3, nodes)
 	RequestBytes           int           // socket.request.max.bytes
@@ -155,3 +157,10 @@ func Cut(assignment string) (name, value string, err error) {
 	}
 	return strings.TrimSpace(name), strings.TrimSpace(value), nil
 }
+
+// The values of Values.ReplicaBalance.
+const (
+	BalanceOff = iota
+	BalanceOnJoin
+	BalanceAlways
+)

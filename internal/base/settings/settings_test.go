@@ -16,7 +16,7 @@ import (
 func TestDefaults(t *testing.T) {
 	want := Values{
 		AutoCreateTopics: true, CompressedCheck: true, ConnectionIdleMax: 10 * time.Minute, Connections: 10_000, FetchBytes: 55 << 20, FetchSessions: 1000,
-		GzipLevel: -1, LZ4Level: 9, ZstdLevel: 3,
+		GzipLevel: -1, LZ4Level: 9, ZstdLevel: 3, NodeDead: 30 * time.Minute, ReplicaBalance: BalanceOnJoin,
 		LeaderBalance: true, LeaderBalanceInterval: 5 * time.Minute, MessageBytes: 1048588, MinInSync: 1, ReplicaLagMax: 30 * time.Second, Replication: -1,
 		NumPartitions: 1, ProducerEvictionMinAge: 15 * time.Minute, ProducerExpiration: 24 * time.Hour, ProducerExpiryInterval: 10 * time.Minute,
 		ProducersPerNode: 2_000_000, ProducersPerPartition: 100_000, QueuedRequestBytes: 256 << 20, RequestBytes: 100 << 20,
@@ -41,7 +41,7 @@ func TestEachSettingChangesOnlyItsField(t *testing.T) {
 			value = "false"
 		}
 		if s.Type == text {
-			value = "gzip"
+			value = choices[s.Name][len(choices[s.Name])-1]
 		}
 		got, err := Parse([]string{s.Name + "=" + value})
 		if err != nil {

@@ -16,6 +16,12 @@ const valueBytesMax = 1024
 // compressionTypes are the values of compression.type: producer, then the codecs by number.
 var compressionTypes = []string{"producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"}
 
+// choices holds the values of each text setting that has an effect. put gets a value's position.
+var choices = map[string][]string{
+	"compression.type": compressionTypes,
+	"replica.balance":  {BalanceOff: "off", BalanceOnJoin: "join", BalanceAlways: "always"},
+}
+
 // nonzero are the settings whose range includes 0 although Kafka rejects it. A topic's retention.ms
 // may be 0.
 var nonzero = []string{
@@ -39,7 +45,7 @@ func (s Setting) Allowed() string {
 	case s.Type == boolean:
 		return "true, false"
 	case s.Type == text:
-		return strings.Join(compressionTypes, ", ")
+		return strings.Join(choices[s.Name], ", ")
 	case slices.Contains(nonzero, s.Name):
 		return fmt.Sprintf("%d to %d, except 0", s.Min, s.Max)
 	default:
@@ -86,7 +92,7 @@ func (s Setting) parse(value string) (canonical string, n int64, err error) {
 		}
 		return strconv.FormatBool(on), n, err
 	case s.Type == text:
-		if n = int64(slices.Index(compressionTypes, value)); n < 0 {
+		if n = int64(slices.Index(choices[s.Name], value)); n < 0 {
 			return "", 0, fmt.Errorf("must be one of %s", s.Allowed())
 		}
 		return value, n, nil
