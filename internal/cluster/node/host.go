@@ -84,6 +84,7 @@ func (h *host) ProducersRemoved(n int, evicted bool) {
 func (h *host) ReportCorruption(err error) {
 	if h.replica != nil && !h.node.faults.has(h.group) { // it may be going offline
 		h.node.faults.add(*h.replica)
+		h.node.members.scheduler.Wake(h.group) // a corrupt leader transfers leadership
 	}
 	text := err.Error()
 	h.mu.Lock()

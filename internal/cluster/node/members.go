@@ -1,11 +1,10 @@
 package node
 
 import (
-	"maps"
-	"slices"
 	"sync"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -19,7 +18,9 @@ type memberSet struct {
 	mu      sync.RWMutex
 	byGroup map[seglog.GroupID]raftgroup.Member
 	ids     map[seglog.GroupID]seglog.ReplicaID
-	list    []raftgroup.Member // cached values of byGroup; nil after a change
+
+	// scheduler ticks the partitions. The metadata group never sleeps: it confirms the leases.
+	scheduler raftgroup.Scheduler
 }
 
 func (m *memberSet) init() {
@@ -29,7 +30,7 @@ func (m *memberSet) init() {
 func (m *memberSet) add(g seglog.GroupID, id seglog.ReplicaID, r raftgroup.Member) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.byGroup[g], m.ids[g], m.list = r, id, nil
+	m.byGroup[g], m.ids[g] = r, id
 }
 
 func (m *memberSet) remove(g seglog.GroupID) {
@@ -37,7 +38,6 @@ func (m *memberSet) remove(g seglog.GroupID) {
 	defer m.mu.Unlock()
 	delete(m.byGroup, g)
 	delete(m.ids, g)
-	m.list = nil
 }
 
 func (m *memberSet) get(g seglog.GroupID) (raftgroup.Member, bool) {
@@ -56,27 +56,14 @@ func (m *memberSet) addressee(g seglog.GroupID, id seglog.ReplicaID) (raftgroup.
 	return r, ok && m.ids[g] == id
 }
 
-// all returns all members. The caller must not modify the slice.
-func (m *memberSet) all() []raftgroup.Member {
-	m.mu.RLock()
-	list := m.list
-	m.mu.RUnlock()
-	if list != nil {
-		return list
-	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.list == nil {
-		m.list = slices.Collect(maps.Values(m.byGroup))
-	}
-	return m.list
-}
-
-// tick ticks all members until stop is closed. Ticks missed while the process was paused are
-// dropped: a burst would make every follower of a healthy leader campaign.
+// tick ticks the metadata group and the partitions that are awake until stop is closed. Ticks
+// missed while the process was paused are dropped: a burst would make every follower of a healthy
+// leader campaign.
 func (n *Node) tick(stop <-chan struct{}) {
 	ticker := time.NewTicker(tickInterval)
 	defer ticker.Stop()
+	var live []transport.Liveness
+	var peers []raftgroup.LivePeer
 	for {
 		select {
 		case <-stop:
@@ -84,8 +71,14 @@ func (n *Node) tick(stop <-chan struct{}) {
 		case <-ticker.C:
 		}
 		n.flushers.Tick()
-		for _, r := range n.members.all() {
+		if r, ok := n.members.get(metadataGroup); ok {
 			r.Tick()
 		}
+		live, peers = n.cluster.transport.AppendLive(live[:0]), peers[:0]
+		for _, p := range live {
+			peers = append(peers, raftgroup.LivePeer{Node: uint32(p.Node), Process: p.Process, Sleeps: p.Protocol >= transport.Protocol2})
+		}
+		n.members.scheduler.Tick(peers, n.conditions()|
+			raftgroup.DiskFull.If(n.space.Full())|raftgroup.MetadataStale.If(!n.MetadataCurrent()))
 	}
 }

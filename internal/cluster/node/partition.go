@@ -161,7 +161,9 @@ func (n *Node) openPartition(j job, settings *partition.Settings, logger *slog.L
 	if t.Name == metadata.OffsetsTopic {
 		host = offsetsHost{base}
 	}
-	p, err := partition.Open(cfg.Identity.Replica, n.replicaConfig(log, nodes, events), host, settings)
+	replica := n.replicaConfig(log, nodes, events)
+	replica.Scheduler = &n.members.scheduler
+	p, err := partition.Open(cfg.Identity.Replica, replica, host, settings)
 	if err != nil {
 		return nil, errors.Join(err, log.Close())
 	}

@@ -149,17 +149,12 @@ func (p peerHandler) Message(from transport.NodeID, group seglog.GroupID, m *pb.
 	}
 }
 
-// Unreachable implements transport.Handler. It is called ten times a second while a node is down,
-// so it wakes only leaders, which track what they have sent.
+// Unreachable implements transport.Handler.
 func (p peerHandler) Unreachable(node transport.NodeID) {
-	var relayed raftgroup.Member // the metadata group, if its messages are relayed
-	if _, ok := p.node.relayFor(node); ok {
-		relayed, _ = p.node.members.get(metadataGroup)
-	}
-	for _, r := range p.node.members.all() {
-		if r != relayed && p.node.isLocal(r.Leadership().Leader) {
-			r.ReportUnreachable(uint32(node))
-		}
+	p.node.members.scheduler.Unreachable(uint32(node))
+	_, relayed := p.node.relayFor(node)
+	if r, ok := p.node.members.get(metadataGroup); ok && !relayed && p.node.isLocal(r.Leadership().Leader) {
+		r.ReportUnreachable(uint32(node))
 	}
 }
 
@@ -182,7 +177,8 @@ func (p peerHandler) Up(node transport.NodeID, process uint64) {
 func (p peerHandler) Down(node transport.NodeID) {
 	p.node.leaders.NodeDown(uint32(node))
 	p.node.leaders.SetDraining(uint32(node), false) // its next process is not draining
-	for _, r := range p.node.members.all() {
+	p.node.members.scheduler.NodeDown(uint32(node))
+	if r, ok := p.node.members.get(metadataGroup); ok {
 		r.ReportNodeDown(uint32(node))
 	}
 }

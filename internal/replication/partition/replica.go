@@ -56,6 +56,7 @@ func Open(id seglog.ReplicaID, cfg raftgroup.Config, host Host, settings *Settin
 		watchers:    make(map[Watcher]struct{}),
 		resumedLog:  loglimit.Limiter{Interval: reportInterval},
 	}
+	cfg.Watched = p.watched
 	p.loop = raftgroup.NewLoop(cfg, sm.Core, (*handler)(p))
 	p.loop.Start()
 	return p, nil
@@ -299,6 +300,12 @@ func (p *Replica) Watch(w Watcher) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.watchers[w] = struct{}{}
+}
+
+func (p *Replica) watched() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return len(p.watchers) > 0
 }
 
 // Unwatch cancels Watch.

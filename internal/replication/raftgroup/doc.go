@@ -49,7 +49,8 @@
 // A single-voter group never ticks. It campaigns once at startup, confirms its own leadership and
 // waits only for its own disk. A multi-voter group gets a tick from the node every 100 ms. Besides
 // Raft's timeouts, its voters campaign one after another when the leader's process has exited or a
-// vote was split, and of two overlapping pre-votes only one goes on (election.go).
+// vote was split, and of two overlapping pre-votes only one goes on (election.go). An idle group
+// sleeps and gets no ticks (sleep.go), while the node's Scheduler watches its peers (scheduler.go).
 //
 // The path of a segment: a flusher creates it, and the loop learns its first index before any of
 // its entries can be applied. When the applied index reaches the boundary, the loop takes a

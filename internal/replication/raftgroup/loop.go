@@ -60,6 +60,11 @@ type Config struct {
 	// After calls f once on any goroutine after d, like time.AfterFunc. If it is nil, scheduled
 	// campaigns start at the next Tick.
 	After func(d time.Duration, f func())
+	// Scheduler, if set, ticks the replica and lets it sleep while its Raft group is idle. Otherwise
+	// the node must call Member.Tick, ReportNodeDown and ReportUnreachable itself.
+	Scheduler *Scheduler
+	// Watched, if not nil, reports whether clients wait for new entries. It must not block.
+	Watched func() bool
 	// Stepped is for simulations. If it is set, the Loop starts no goroutine and passes it a
 	// function that runs one turn and reports whether there was any work.
 	Stepped func(step func() bool)
@@ -97,6 +102,8 @@ type Loop[S any] struct {
 	drain     func()     // runs the remaining turns of a stepped replica
 	spare     mail[S]    // the previous turn's mail, reused
 
+	sleep sleep
+
 	transfers []chan struct{} // returned by TransferLeadership and not closed yet
 
 	leadership atomic.Pointer[Leadership] // published, for other goroutines
@@ -113,6 +120,7 @@ func NewLoop[S any](cfg Config, c *Core, s Handler[S]) *Loop[S] {
 		core: c, handler: s, box: newMailbox[S](),
 		host: cfg.Host, clock: cfg.Clock, logger: cfg.Logger,
 		peers: cfg.Peers, after: cfg.After, preferred: cfg.Preferred, stepped: cfg.Stepped,
+		sleep:  sleep{scheduler: cfg.Scheduler, watched: cfg.Watched},
 		opened: make(chan struct{}), done: make(chan struct{}),
 	}
 	if cfg.Conditions != nil {
@@ -133,6 +141,7 @@ func NewLoop[S any](cfg Config, c *Core, s Handler[S]) *Loop[S] {
 
 // Start starts the loop goroutine, or hands the turns to Config.Stepped if that is set.
 func (l *Loop[S]) Start() {
+	l.schedule()
 	if l.stepped == nil {
 		go l.run()
 		return
@@ -210,6 +219,7 @@ func (l *Loop[S]) work(in *mail[S]) {
 func (l *Loop[S]) finish() {
 	if l.core.offline == nil {
 		l.core.takeOffline(ErrStopped)
+		l.unschedule()
 	}
 	l.resume(l.clock.Now())
 	l.Publish()
@@ -224,6 +234,7 @@ func (l *Loop[S]) turn(in *mail[S]) {
 		l.host.ReportCorruption(in.failure)
 	}
 	now := l.clock.Now()
+	l.screenMail(now, in)
 	if l.core.offline == nil {
 		l.core.segmentsRolled(in.rolled)
 		l.check(l.core.step(now, in.responses))
@@ -359,6 +370,7 @@ func (l *Loop[S]) WaitOpen(ctx context.Context) error {
 // advance processes Raft's output and sends its messages to the peers and the log writer.
 func (l *Loop[S]) advance(now time.Time) error {
 	store, err := l.core.advance(now)
+	l.updateSleep(now)
 	l.send()
 	for _, m := range store {
 		l.writer.Submit(m)
@@ -398,6 +410,7 @@ func (l *Loop[S]) goOffline(err error) {
 	}
 	l.logger.Error("taking replica offline", "error", err)
 	l.core.takeOffline(err)
+	l.unschedule()
 	l.send()
 }
 

@@ -1,0 +1,357 @@
+package raftgroup
+
+import (
+	"encoding/binary"
+	"slices"
+	"time"
+
+	"go.etcd.io/raft/v3"
+	pb "go.etcd.io/raft/v3/raftpb"
+	"go.etcd.io/raft/v3/tracker"
+
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// An idle Raft group sleeps: its replicas get no ticks, and their nodes' pings stand in for the
+// heartbeats (scheduler.go). A sleeping replica still runs a turn for any other mail.
+//
+// An idle leader marks its heartbeats as offers. A follower that has applied the whole log accepts
+// in its response and sleeps. The leader sleeps when every follower that is not down has accepted.
+// Any other message wakes its recipient, and a replica that wakes for another reason tells the
+// others with an ordinary heartbeat or heartbeat response. Only entries and reads make a leader
+// wait before its next offer, so any other wake-up costs one round of heartbeats.
+//
+// To Raft, sleep is a clock that stands still. It can delay an election, but cannot affect safety.
+
+const (
+	// idleTicks is how long after its last entry or read a leader offers sleep.
+	idleTicks = 20
+	// ignoredPreVotes is how many pre-votes a sleeping follower ignores between two offers while
+	// its leader's node is live. A restarted replica sends one before the leader's heartbeat arrives.
+	ignoredPreVotes = 2
+	// clientMemory is how long after its last entry or read a Raft group counts as having clients.
+	clientMemory = 5 * time.Minute
+)
+
+// sleep is a replica's part in the sleep of its Raft group. Only the loop goroutine uses it.
+type sleep struct {
+	scheduler *Scheduler // nil if the replica never sleeps, or is offline
+	entry     scheduled
+	watched   func() bool // Config.Watched
+
+	asleep  bool
+	sleptAt time.Time
+	// wakeUp asks for a wake-up in this turn. failover is set from the loss of a sleeping
+	// follower's leader until another one has committed an entry.
+	wakeUp, failover bool
+	preVotes         int // ignored since the last offer
+
+	// A leader's ticks since its last work, and the end of its log and its last read round then.
+	idleFor   int
+	lastIndex seglog.Index
+	lastRead  uint64
+	workedAt  time.Time
+	accepted  []uint64 // the followers that sleep
+}
+
+// sleepNote is the context of a heartbeat that offers sleep, and of a response that accepts it.
+type sleepNote struct {
+	kind  byte
+	index seglog.Index // the end of the leader's log
+}
+
+// An encoded note is sleepMagic, the kind and the index. A follower that does not know notes echoes
+// the offer, which is no acceptance.
+const (
+	sleepMagic     = "sleep"
+	sleepNoteBytes = len(sleepMagic) + 1 + 8
+
+	offerIdle        = 1
+	offerWithClients = 2
+	offerAccepted    = 3
+)
+
+func (n sleepNote) encode() []byte {
+	b := append(make([]byte, 0, sleepNoteBytes), sleepMagic...)
+	return binary.BigEndian.AppendUint64(append(b, n.kind), uint64(n.index))
+}
+
+// parseSleepNote returns the note in a heartbeat or heartbeat response, if it has one.
+func parseSleepNote(m *pb.Message) (_ sleepNote, ok bool) {
+	b, kind := m.GetContext(), m.GetType()
+	if kind != pb.MsgHeartbeat && kind != pb.MsgHeartbeatResp || len(b) != sleepNoteBytes || string(b[:len(sleepMagic)]) != sleepMagic {
+		return sleepNote{}, false
+	}
+	b = b[len(sleepMagic):]
+	return sleepNote{b[0], seglog.Index(binary.BigEndian.Uint64(b[1:]))}, true
+}
+
+// schedule registers the replica with its node's Scheduler, if it has one.
+func (l *Loop[S]) schedule() {
+	s := &l.sleep
+	if s.scheduler == nil {
+		return
+	}
+	wakeUp := func(time.Time) { s.wakeUp = true }
+	s.entry = scheduled{group: l.core.pendingSnapshots.template.Group, member: l, wake: func() { l.box.post(wakeUp) }}
+	s.scheduler.add(&s.entry)
+}
+
+// screenMail runs before a turn. It wakes a sleeping replica if the mail calls for that, and takes
+// the sleep notes out of the responses, which Raft would take for confirmations of a read.
+func (l *Loop[S]) screenMail(now time.Time, in *mail[S]) {
+	c, s := l.core, &l.sleep
+	if s.scheduler == nil {
+		return
+	}
+	if s.asleep {
+		in.ticked = false
+		c.vouchFor(now, s.accepted)
+	} else if in.ticked {
+		s.idleFor++
+	}
+	in.received = slices.DeleteFunc(in.received, func(m *pb.Message) bool { return !l.screenMessage(now, m) })
+}
+
+// screenMessage reports whether the replica is to receive m.
+func (l *Loop[S]) screenMessage(now time.Time, m *pb.Message) bool {
+	c, s, from := l.core, &l.sleep, m.GetFrom()
+	note, noted := parseSleepNote(m)
+	current := m.GetTerm() == uint64(c.term)
+	if noted && m.GetType() == pb.MsgHeartbeatResp {
+		m.Context = nil
+		if current && note == (sleepNote{offerAccepted, c.lastIndex}) && c.followers.peer(from) != nil {
+			if !slices.Contains(s.accepted, from) {
+				s.accepted = append(s.accepted, from)
+			}
+			return true
+		}
+	}
+	s.accepted = slices.DeleteFunc(s.accepted, func(id uint64) bool { return id == from })
+	fromLeader := from == uint64(c.leader)
+	switch {
+	case !s.asleep || noted && current && fromLeader:
+	case m.GetType() == pb.MsgPreVote && c.termStart == 0 && !fromLeader && s.preVotes < ignoredPreVotes && !s.scheduler.orphaned(&s.entry):
+		s.preVotes++
+		return false
+	default:
+		l.wake(now, fromLeader && m.GetType() != pb.MsgPreVote)
+		if s.failover && m.GetType() == pb.MsgPreVote { // a campaign of its own would only compete
+			c.election.campaignAt = now.Add(c.campaignInterval())
+		}
+	}
+	return true
+}
+
+// vouchFor counts sleeping followers as responsive and caught up. Their nodes' pings have been.
+func (c *Core) vouchFor(now time.Time, sleepers []uint64) {
+	for _, id := range sleepers {
+		if v := c.followers.peer(id); v != nil && !v.down {
+			v.heardAt, v.seenAt, v.caughtUpAt = now, now, now
+		}
+	}
+}
+
+// wake has a sleeping replica ticked again. A follower whose leader is gone schedules a campaign.
+// Any other tells its leader, unless the leader is known to be awake.
+func (l *Loop[S]) wake(now time.Time, leaderAwake bool) {
+	c, s := l.core, &l.sleep
+	s.asleep, s.accepted = false, s.accepted[:0]
+	c.health.skip(int(now.Sub(s.sleptAt) / tickInterval))
+	switch gone := s.scheduler.resume(&s.entry); {
+	case leaderAwake:
+	case gone != 0:
+		s.failover = true
+		c.nodeDown(now, gone)
+	default:
+		c.wakeLeader()
+	}
+}
+
+// skip accounts for the ticks that a replica has slept through, under one leader.
+func (h *health) skip(ticks int) {
+	if h.resignations > 0 {
+		h.resignedFor += ticks
+		h.leaderFor += ticks
+	}
+}
+
+// wakeLeader sends a follower's leader an ordinary heartbeat response.
+func (c *Core) wakeLeader() {
+	if c.leader != 0 && c.leader != c.id {
+		c.out = append(c.out, &pb.Message{
+			Type: pb.MsgHeartbeatResp.Enum(), From: new(uint64(c.id)), To: new(uint64(c.leader)), Term: new(uint64(c.term)),
+			Commit: c.health.report,
+		})
+	}
+}
+
+// wakeFollowers sends each follower of a leader an ordinary heartbeat.
+func (c *Core) wakeFollowers() {
+	for i := range c.followers.peers {
+		if to := c.followers.peers[i].id; to != uint64(c.id) {
+			c.out = append(c.out, &pb.Message{Type: pb.MsgHeartbeat.Enum(), From: new(uint64(c.id)), To: new(to), Term: new(uint64(c.term))})
+		}
+	}
+}
+
+// updateSleep runs when Raft has no output left, before the turn's messages are sent. It marks them
+// as offers and acceptances, and lets the replica sleep or wakes it.
+func (l *Loop[S]) updateSleep(now time.Time) {
+	c, s := l.core, &l.sleep
+	if s.scheduler == nil {
+		return
+	}
+	if s.failover && c.leader != 0 && c.appliedTerm == c.term {
+		s.failover = false
+		s.scheduler.elected(&s.entry)
+	}
+	var sleeps bool
+	switch {
+	case !c.MultiVoter():
+		sleeps = s.asleep || s.scheduler.sleep(&s.entry, rest{}, s.scheduler.currentEpoch())
+	case c.termStart > 0:
+		sleeps = l.offerSleep(now)
+	default:
+		sleeps = l.acceptSleep()
+	}
+	switch s.wakeUp = false; {
+	case sleeps && !s.asleep:
+		s.asleep, s.sleptAt = true, now
+	case !sleeps && s.asleep:
+		l.wake(now, false)
+		if s.failover {
+			l.box.wake() // for the campaign that may be due
+		}
+	}
+}
+
+// offerSleep marks the heartbeats of an idle leader as offers, and reports whether it sleeps.
+func (l *Loop[S]) offerSleep(now time.Time) bool {
+	c, s := l.core, &l.sleep
+	if s.lastIndex != c.lastIndex || s.lastRead != c.reads.counter {
+		if s.idleFor = idleTicks; c.lastIndex > c.termStart || s.lastRead != c.reads.counter { // not just an election
+			s.idleFor, s.workedAt = 0, now
+		}
+		s.lastIndex, s.lastRead = c.lastIndex, c.reads.counter
+	}
+	if s.idleFor < idleTicks {
+		s.accepted = s.accepted[:0]
+		return false
+	}
+	epoch := s.scheduler.currentEpoch()
+	if s.wakeUp && s.asleep || !c.leaderIdle(now) || !c.followersIdle(now, s.scheduler) {
+		s.accepted = s.accepted[:0]
+		return false
+	}
+	for _, m := range c.out {
+		if m.GetType() == pb.MsgHeartbeat {
+			note := sleepNote{offerIdle, c.lastIndex}
+			if now.Sub(s.workedAt) < clientMemory || s.watched != nil && s.watched() {
+				note.kind = offerWithClients
+			}
+			m.Context = note.encode()
+		}
+	}
+	on, sleepers := rest{voters: c.voters, self: uint64(c.id)}, 0
+	for i := range c.followers.peers {
+		switch v := &c.followers.peers[i]; {
+		case v.down:
+			on.missing = true
+		case v.id != on.self && !slices.Contains(s.accepted, v.id):
+			return false
+		case slices.Contains(c.voters, v.id):
+			sleepers++
+		}
+	}
+	return sleepers > len(c.voters)/2 && s.scheduler.sleep(&s.entry, on, epoch)
+}
+
+// leaderIdle reports whether a leader has nothing that ticks would advance.
+//
+// Under a condition it must first offer its leadership to each of the others. If all decline, the
+// condition may be that of an overloaded cluster, which must not keep every Raft group awake.
+func (c *Core) leaderIdle(now time.Time) bool {
+	h := &c.health
+	unfit := c.conditions()&^(Probation|Diverged) != 0
+	declined := h.transfers >= uint(len(c.voters)) && now.Before(h.nextTransfer)
+	return c.Ready() && c.applied == c.lastIndex && c.membershipIdle() && (!unfit || declined) &&
+		len(c.reads.current)+len(c.reads.waiting) == 0 && len(c.holds.list) == 0 && len(c.space.peers) == 0 &&
+		c.resignation.started.IsZero() && !c.transferring(now) && c.node.BasicStatus().LeadTransferee == raft.None
+}
+
+// followersIdle reports whether each follower is either down, or has the whole log on a node that
+// can sleep. It marks the followers as down that are silent and out of the ISR, if their node is
+// silent too or replica.lag.time.max.ms has passed.
+func (c *Core) followersIdle(now time.Time, nodes *Scheduler) bool {
+	idle, f := true, &c.followers
+	c.node.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
+		v := f.peer(id)
+		if v == nil || id == uint64(c.id) {
+			idle = idle && seglog.Index(p.Match) == c.lastIndex
+			return
+		}
+		node, inSync := nodes.peerState(nodeOf(id)), slices.Contains(f.isr, seglog.ReplicaID(id))
+		if !inSync && !v.down && !v.responsive(now) && (!node.live || min(now.Sub(v.heardAt), now.Sub(f.electedAt)) > f.maxLag) {
+			c.removeFromISR(id)
+		}
+		if node.live && !node.Sleeps {
+			idle = false
+		} else if !v.down {
+			complete := p.State == tracker.StateReplicate && seglog.Index(p.Match) == c.lastIndex && !v.behind
+			idle = idle && node.live && complete && (inSync || p.IsLearner)
+		}
+	})
+	return idle
+}
+
+// acceptSleep responds to the offers that Raft has echoed in this turn, and reports whether the
+// follower sleeps.
+func (l *Loop[S]) acceptSleep() bool {
+	c, s := l.core, &l.sleep
+	idle := func() bool {
+		return c.leader != 0 && c.applied == c.lastIndex && c.incoming == nil && c.election.campaignAt.IsZero() &&
+			c.space.follower.reportedAt.IsZero() && !c.diskFull()
+	}
+	if len(c.out) == 0 {
+		return s.asleep && !s.wakeUp && idle()
+	}
+	last := c.out[len(c.out)-1] // any later message would cancel an acceptance
+	offer, offered := parseSleepNote(last)
+	for _, m := range c.out {
+		if _, ok := parseSleepNote(m); ok {
+			m.Context = nil
+		}
+	}
+	if !offered || last.GetTo() != uint64(c.leader) || last.GetTerm() != uint64(c.term) || offer.index != c.lastIndex {
+		return false
+	}
+	epoch := s.scheduler.currentEpoch()
+	on := rest{leader: nodeOf(uint64(c.leader)), clients: offer.kind == offerWithClients}
+	if !idle() || !s.scheduler.sleep(&s.entry, on, epoch) {
+		return false
+	}
+	last.Context, s.preVotes = sleepNote{offerAccepted, c.lastIndex}.encode(), 0
+	return true
+}
+
+// unschedule removes a replica that is going offline from its Scheduler, and wakes the replicas
+// that may sleep in reliance on it. A node that shuts down leaves that to the other nodes'
+// Schedulers, which limit the elections.
+func (l *Loop[S]) unschedule() {
+	c, s := l.core, &l.sleep
+	if s.scheduler == nil {
+		return
+	}
+	s.scheduler.remove(&s.entry)
+	s.scheduler.elected(&s.entry)
+	if c.conditions()&NotReady == 0 {
+		if c.termStart > 0 && s.idleFor >= idleTicks {
+			c.wakeFollowers()
+		} else if s.asleep {
+			c.wakeLeader()
+		}
+		l.send()
+	}
+	s.scheduler, s.asleep = nil, false
+}
