@@ -37,6 +37,7 @@ func (w *Writer) gather() {
 			w.changes = append(w.changes, change{after: len(w.entries), snap: &snap})
 			next = snap.Index + 1
 		}
+		w.commits.observe(m)
 		next = w.gatherEntries(m.GetEntries(), next)
 		w.responses = append(w.responses, m.GetResponses()...)
 	}

@@ -39,6 +39,8 @@
 //  11. The first segment never starts above the log start offset that any snapshot and the entries
 //     after it record. A log start offset that has no entry here is therefore written into the
 //     snapshots before a segment is removed for it (reclaim.go).
+//  12. When the commit index passes a membership entry, that is recorded after the entries and before
+//     any response. At startup, all membership entries but the last count as committed (commit.go).
 //
 // # Data path
 //

@@ -47,6 +47,8 @@ type Log struct {
 	snap      Snapshot // see LoadedSnapshot
 	snapshots snapshotSet
 	hard      *pb.HardState // as recorded when the log was opened
+	// membershipEntries are the indexes of those that followed snap when the log was opened.
+	membershipEntries []seglog.Index
 
 	// ring[i] is the stub of entry ringBase+1+i.
 	ring     []*pb.Entry
@@ -137,7 +139,7 @@ func (l *Log) open() (Report, error) {
 	l.hard = &pb.HardState{
 		Term:   new(recorded.Term),
 		Vote:   new(recorded.Vote),
-		Commit: new(uint64(max(l.snap.Index, recorded.Commit))),
+		Commit: new(uint64(l.initialCommit(recorded.Commit))),
 	}
 	return report, nil
 }
@@ -155,6 +157,9 @@ func (l *Log) visitRecovered(index seglog.Index, entry seglog.Entry, _ batch.Hea
 		return nil
 	}
 	l.logStart = max(l.logStart, logStartOf(entry))
+	if entry.Kind == seglog.KindConfChangeV2 {
+		l.membershipEntries = append(l.membershipEntries, index)
+	}
 	entry.Data = bytes.Clone(entry.Data)
 	l.ring = append(l.ring, fromLog(index, entry))
 	return nil

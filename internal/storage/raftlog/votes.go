@@ -7,8 +7,8 @@ import (
 )
 
 // newVote returns the newest term and vote in w.flushing, and whether they are yet to be recorded.
-// The commit index needs no record: a single voter commits its whole log again, and otherwise the
-// leader resends it.
+// The commit index needs a record only at membership entries (commit.go): a single voter commits its
+// whole log again, and otherwise the leader resends it.
 func (w *Writer) newVote() (term, vote uint64, changed bool) {
 	term, vote = w.term, w.vote
 	for _, m := range w.flushing {

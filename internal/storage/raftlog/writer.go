@@ -65,6 +65,7 @@ type Writer struct {
 	term, vote           uint64       // as recorded in the state file
 	segment              seglog.Index // newest segment reported to sink
 	bytesSinceCheckpoint int64        // bytes that the recovery point does not cover
+	commits              commitRecorder
 }
 
 // NewWriter returns a Writer for a Raft group's log.
@@ -72,7 +73,7 @@ func (f *Flushers) NewWriter(log *Log, sink Sink) *Writer {
 	w := &Writer{
 		flushers: f, log: log, sink: sink,
 		term: log.hard.GetTerm(), vote: log.hard.GetVote(),
-		segment: log.segments.End().Segment,
+		segment: log.segments.End().Segment, commits: newCommitRecorder(log),
 	}
 	w.stateChanged.L = &f.mu
 	return w
@@ -153,9 +154,10 @@ func (w *Writer) queue(m *pb.Message) {
 	}
 }
 
-// flush executes w.flushing: the vote, then changes and entries in order, the sync, and the
-// responses (invariant 1). A message without entries or a new term or vote causes no sync, since it
-// is queued after the writes that it depends on. After ErrDiskFull, flush resumes where it stopped.
+// flush executes w.flushing: the vote, then changes and entries in order, the sync, the commit of a
+// membership entry, and the responses (invariant 1). A message with none of these causes no sync,
+// since it is queued after the writes that it depends on. After ErrDiskFull, flush resumes where it
+// stopped.
 func (w *Writer) flush() error {
 	if _, _, changed := w.newVote(); changed {
 		if err := recordVotes(w.flushers.state, w); err != nil {
@@ -173,6 +175,9 @@ func (w *Writer) flush() error {
 		if err := w.advanceRecoveryPoint(); err != nil {
 			return err
 		}
+	}
+	if err := w.recordCommit(); err != nil {
+		return err
 	}
 	w.sink.Flushed(w.responses, w.rolled())
 	clear(w.entries)

@@ -1,0 +1,82 @@
+package raftlog
+
+import (
+	"slices"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// This file keeps invariant 12. Raft takes its configuration from the entries that it knows to be
+// committed, and a restart forgets the commit index. Without these two rules a replica would return
+// to the membership of its snapshot: one that has grown from a single voter would elect itself.
+
+// LastMembershipEntry returns the index of the last membership entry that followed LoadedSnapshot
+// when the log was opened, or 0.
+func (l *Log) LastMembershipEntry() seglog.Index {
+	if len(l.membershipEntries) == 0 {
+		return 0
+	}
+	return l.membershipEntries[len(l.membershipEntries)-1]
+}
+
+// initialCommit returns the commit index that Raft starts with. A leader proposes a membership entry
+// only after it has applied the previous one, so all but the last are committed, even if a crash
+// came before their record.
+func (l *Log) initialCommit(recorded seglog.Index) seglog.Index {
+	commit := max(l.snap.Index, recorded)
+	if n := len(l.membershipEntries); n > 1 {
+		commit = max(commit, l.membershipEntries[n-2])
+	}
+	return commit
+}
+
+// commitRecorder tracks the membership entries whose commit a Writer has yet to record.
+type commitRecorder struct {
+	unrecorded []seglog.Index // ascending
+	commit     seglog.Index   // the newest in any storage message
+}
+
+func newCommitRecorder(l *Log) commitRecorder {
+	r := commitRecorder{commit: seglog.Index(l.hard.GetCommit())}
+	if last := l.LastMembershipEntry(); last > r.commit {
+		r.unrecorded = []seglog.Index{last}
+	}
+	return r
+}
+
+// observe must be called with each storage message, in order.
+func (r *commitRecorder) observe(m *pb.Message) {
+	r.commit = max(r.commit, seglog.Index(m.GetCommit()))
+	if m.GetSnapshot() != nil {
+		r.unrecorded = nil
+	}
+	for i, e := range m.GetEntries() {
+		index := seglog.Index(e.GetIndex())
+		if i == 0 { // it may truncate the log
+			r.unrecorded = slices.DeleteFunc(r.unrecorded, func(old seglog.Index) bool { return old >= index })
+		}
+		if e.GetType() != pb.EntryNormal {
+			r.unrecorded = append(r.unrecorded, index)
+		}
+	}
+}
+
+// recordCommit durably records the commit of the newest committed membership entry, unless that is
+// done already. The entries of the flush must be durable.
+func (w *Writer) recordCommit() error {
+	r := &w.commits
+	committed, _ := slices.BinarySearch(r.unrecorded, r.commit+1)
+	if committed == 0 {
+		return nil
+	}
+	position, err := w.flushers.state.SetCommit(w.log.group, r.unrecorded[committed-1])
+	if err == nil {
+		err = w.flushers.state.Sync(position)
+	}
+	if err == nil {
+		r.unrecorded = r.unrecorded[committed:]
+	}
+	return err
+}
