@@ -36,6 +36,8 @@
 //	(L11) A read that finds corruption, or cannot read, marks its segment as corrupt. The mark ends
 //	      only when the segment leaves the log or all of it is verified, by Open or VerifyCorrupt.
 //	      SaveCorrupt carries the marks across a restart. They never keep a read from being tried.
+//	(L12) Patch writes only bytes that the log once had in the same place, and only after an
+//	      intact entry or segment header has proved it (patch.go).
 //
 // The appender assumes (L1) and (L2) for stored data and checks them for new entries. Open verifies
 // (L1) to (L4) for everything from OpenOptions.From on. Every read verifies what it returns,
@@ -57,4 +59,9 @@
 // start, TruncateSuffix removes entries that conflict with a new leader's, and Reset removes
 // everything for a snapshot. If Open finds corruption, Inspect reports its extent, and
 // BeginSegment, DiscardCorruptBefore and DiscardCorrupt reduce the log to one Run of valid entries.
+//
+// # Repair
+//
+// Scrub finds corruption before a read does. Patch replaces corrupt entries with those that other
+// replicas Lend. Salvage reads and lends the intact entries of a log that Open rejects.
 package seglog

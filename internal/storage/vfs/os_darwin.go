@@ -36,3 +36,6 @@ func allocate(fd int, size int64) error {
 
 // blockSize returns the unit of the block counts in stat, in bytes.
 func blockSize(stat *unix.Statfs_t) uint64 { return uint64(stat.Bsize) }
+
+// dropCache does nothing: macOS cannot evict a range of a file.
+func dropCache(int, int64, int64) error { return nil }

@@ -18,3 +18,10 @@ func blockSize(stat *unix.Statfs_t) uint64 {
 	}
 	return uint64(stat.Bsize) // the file system reports no fragment size
 }
+
+// dropCache evicts the clean pages of a range of fd from the page cache. The kernel keeps a page
+// that is only partly in the range.
+func dropCache(fd int, off, n int64) error {
+	before := off % int64(unix.Getpagesize())
+	return unix.Fadvise(fd, off-before, before+n+int64(unix.Getpagesize())-1, unix.FADV_DONTNEED)
+}

@@ -89,6 +89,9 @@ type File interface {
 	Allocate(size int64) error
 	// SyncData makes the content and size durable (fdatasync).
 	SyncData() error
+	// DropCache asks that the next read of n bytes at off come from the disk, as far as they have
+	// been written to it. It is only a hint.
+	DropCache(off, n int64)
 	// Size returns the size in bytes.
 	Size() (int64, error)
 	// Close releases the file without syncing it. Later calls fail with fs.ErrClosed.

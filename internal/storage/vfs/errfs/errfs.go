@@ -337,3 +337,5 @@ func (f *file) Size() (int64, error) {
 func (f *file) Close() error {
 	return errors.Join(f.w.check(OpClose, f.name, 0), f.f.Close())
 }
+
+func (f *file) DropCache(off, n int64) { f.f.DropCache(off, n) }

@@ -298,3 +298,6 @@ func (f *file) Close() error {
 	f.fs.release(f.node)
 	return nil
 }
+
+// DropCache does nothing: reads always see the latest writes.
+func (f *file) DropCache(int64, int64) {}

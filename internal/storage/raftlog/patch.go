@@ -1,0 +1,221 @@
+package raftlog
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"slices"
+
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// Lender is another replica of the same Raft group, from which corrupt data is patched. Its results
+// are not trusted.
+type Lender struct {
+	// Entries calls Lend on that replica's segment log or Salvage.
+	Entries seglog.Lender
+	// Snapshot calls LendSnapshot on that replica.
+	Snapshot func(index seglog.Index, skip int) ([]byte, error)
+}
+
+func entryLenders(lenders []Lender) []seglog.Lender {
+	list := make([]seglog.Lender, len(lenders))
+	for i, l := range lenders {
+		list[i] = l.Entries
+	}
+	return list
+}
+
+// Patched counts what a patch has rewritten.
+type Patched struct {
+	seglog.Patched
+	Snapshots int
+}
+
+// Patch repairs what it can of the corruption for which OpenGroup has returned openErr, and returns
+// the first reason for which it left something corrupt. Only another OpenGroup tells whether that
+// was enough. guard may be nil; see seglog.PatchOptions, and seglog.Patch for crashes and errors.
+func Patch(ctx context.Context, cfg Config, openErr error, lenders []Lender, guard func(change func() error) error) (Patched, error) {
+	if guard == nil {
+		guard = func(change func() error) error { return change() }
+	}
+	opt := seglog.PatchOptions{Lenders: entryLenders(lenders), Guard: guard}
+	if corruption, ok := errors.AsType[*seglog.CorruptionError](openErr); ok {
+		opt.Around = corruption.File
+	} else if failed, ok := errors.AsType[*fs.PathError](openErr); ok {
+		opt.Around = failed.Path
+	}
+	indexes, err := ListSnapshots(cfg.FS, cfg.Dir)
+	if err != nil {
+		return Patched{}, err
+	}
+	for _, index := range indexes {
+		if snap, err := readGroupSnapshot(cfg, index); err == nil {
+			opt.From, opt.Starts = index+1, append(opt.Starts, snap.start())
+		}
+	}
+	if cfg.InitialSnapshot != nil {
+		opt.Starts = append(opt.Starts, cfg.InitialSnapshot.start())
+	}
+	var patched Patched
+	if patched.Patched, err = seglog.Patch(ctx, cfg.segments(), opt); errors.Is(err, seglog.ErrSync) {
+		return patched, err
+	}
+	if _, snapErr := findSnapshots(cfg); snapErr != nil {
+		if snapErr = borrowNewestSnapshot(cfg, lenders, guard); snapErr == nil {
+			patched.Snapshots++
+		}
+		err = errors.Join(err, snapErr)
+	}
+	return patched, err
+}
+
+// start describes the segment that follows the snapshot.
+func (b Snapshot) start() seglog.SegmentInfo {
+	return seglog.SegmentInfo{First: b.Index + 1, FirstOffset: b.NextOffset, PreviousTerm: b.Term}
+}
+
+// borrowNewestSnapshot gives a closed log without a valid snapshot the newest one that a lender has
+// for any of its segments.
+func borrowNewestSnapshot(cfg Config, lenders []Lender, guard func(func() error) error) error {
+	if _, pending := cfg.State.pendingIntent(cfg.Identity.Group); pending {
+		return errors.New("no valid snapshot, and an interrupted operation is pending")
+	}
+	starts, err := NewSalvage(cfg).Starts()
+	for _, s := range slices.Backward(starts) {
+		var snap Snapshot
+		if snap, err = borrowSnapshot(cfg, s, lenders); err == nil {
+			snap.LogStart = max(snap.LogStart, starts[0].FirstOffset) // (invariant 11)
+			return guard(func() error { return WriteSnapshot(cfg.FS, cfg.Dir, snap) })
+		}
+	}
+	return cmp.Or(err, errors.New("no valid snapshot and no valid segment header"))
+}
+
+// borrowSnapshot returns a lender's snapshot for the start of a segment. Two logs that have an
+// entry of the same index and term have the same state after it. A lender has such a snapshot only
+// if a segment of its own starts there.
+func borrowSnapshot(cfg Config, s seglog.SegmentInfo, lenders []Lender) (Snapshot, error) {
+	for _, lender := range lenders {
+		snap, err := DecodeSnapshot("", lender.wholeSnapshot(s.First-1))
+		if err == nil && snap.Cluster == cfg.Identity.Cluster && snap.Group == cfg.Identity.Group && snap.matchesSegment(s) {
+			return snap, nil
+		}
+	}
+	return Snapshot{}, fmt.Errorf("no replica supplies the snapshot at entry %d", s.First-1)
+}
+
+// wholeSnapshot returns as much of a snapshot file as the lender supplies.
+func (l Lender) wholeSnapshot(index seglog.Index) (b []byte) {
+	for size := snapshotHeaderSize; len(b) < size && size <= maxSnapshotBytes; {
+		part, err := l.Snapshot(index, len(b))
+		if err != nil || len(part) == 0 {
+			break
+		}
+		if b = append(b, part...); len(b) >= snapshotHeaderSize {
+			size = 12 + int(binary.BigEndian.Uint32(b[8:]))
+		}
+	}
+	return b
+}
+
+// LendSnapshot returns at most seglog.MaxLoanBytes of the snapshot file at index, without its first
+// skip bytes and unverified. The group may be open or not.
+func LendSnapshot(cfg Config, index seglog.Index, skip int) ([]byte, error) {
+	file, err := cfg.FS.Open(snapshotPath(cfg.Dir, index))
+	if err != nil {
+		return nil, fmt.Errorf("lend snapshot: %w", err)
+	}
+	b := make([]byte, seglog.MaxLoanBytes)
+	n, err := file.ReadAt(b, int64(skip))
+	if err == io.EOF {
+		err = nil
+	}
+	if err = errors.Join(err, file.Close()); err != nil {
+		return nil, fmt.Errorf("lend snapshot: %w", err)
+	}
+	return b[:n], nil
+}
+
+// NewSalvage returns a reader of the intact entries of a group that OpenGroup rejects.
+func NewSalvage(cfg Config) *seglog.Salvage { return seglog.NewSalvage(cfg.segments()) }
+
+// Patch repairs what it can of the segments that are marked as corrupt, and removes the marks of
+// those that are then intact. It is safe for concurrent use with everything but another Patch or
+// VerifyCorrupt.
+func (l *Log) Patch(ctx context.Context, lenders []Lender) (Patched, error) {
+	patched, err := l.segments.Patch(ctx, entryLenders(lenders))
+	for range 2 { // the first verification may have to rebuild an index
+		l.segments.VerifyCorrupt(ctx)
+	}
+	return Patched{Patched: patched}, err
+}
+
+// ScrubSnapshot reads the snapshot of the segment that starts at first from the disk, after passing
+// its size to pace. It returns a *SnapshotCorruptionError if the snapshot is invalid or was lost,
+// and nil if the segment has none. It is safe for concurrent use.
+func (l *Log) ScrubSnapshot(first seglog.Index, pace func(bytes int) error) error {
+	path := snapshotPath(l.cfg.Dir, first-1)
+	file, err := l.cfg.FS.Open(path)
+	if err == nil {
+		var size int64
+		if size, err = file.Size(); err == nil {
+			err = pace(int(min(size, maxSnapshotBytes)))
+		}
+		file.DropCache(0, size)
+		err = errors.Join(err, file.Close())
+	}
+	if err == nil {
+		_, err = readGroupSnapshot(l.cfg, first-1)
+	}
+	if !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if l.HasSnapshot(first) {
+		return &SnapshotCorruptionError{Path: path, Detail: "file is missing"}
+	}
+	return nil
+}
+
+// PatchSnapshot replaces the corrupt snapshot of the segment that starts at first. If no lender has
+// it, it is removed instead, unless it is the oldest: an older snapshot and the entries after it
+// give the same state (invariant 7). It is safe for concurrent use.
+func (l *Log) PatchSnapshot(first seglog.Index, lenders []Lender) error {
+	segments := l.segments.Segments()
+	k := slices.IndexFunc(segments, func(s seglog.SegmentInfo) bool { return s.First == first })
+	if k < 0 {
+		return nil
+	}
+	snap, err := borrowSnapshot(l.cfg, segments[k], lenders)
+	if initial := l.cfg.InitialSnapshot; err != nil && initial != nil && initial.matchesSegment(segments[k]) {
+		snap, err = *initial, nil
+	}
+	switch {
+	case err == nil:
+		snap.LogStart = max(snap.LogStart, segments[0].FirstOffset) // (invariant 11)
+		return l.AddSnapshot(snap)
+	case first-1 > l.snapshots.oldest():
+		return l.removeSnapshot(first - 1)
+	}
+	return err
+}
+
+// removeSnapshot removes the snapshot at index, unless it has become the oldest.
+func (l *Log) removeSnapshot(index seglog.Index) error {
+	if err := l.snapshots.lockFiles(); err != nil {
+		return err
+	}
+	defer l.snapshots.filesMu.Unlock()
+	if index <= l.snapshots.oldest() {
+		return fmt.Errorf("no replica supplies the snapshot at entry %d", index)
+	}
+	l.snapshots.remove(func(other seglog.Index) bool { return other == index })
+	if err := l.cfg.FS.Remove(snapshotPath(l.cfg.Dir, index)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("remove corrupt snapshot: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,49 @@
+package raftlog
+
+import (
+	"fmt"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// ReadOnlyLog is what can be read of a Raft group that OpenGroup rejects.
+type ReadOnlyLog struct {
+	*seglog.Salvage
+	// LogStart is the highest log start offset that is still readable. Records below it stay
+	// deleted.
+	LogStart batch.Offset
+	// End follows the last record. If CorruptEnd is set, it follows at least one record that
+	// cannot be read, and there may have been more.
+	End        batch.Offset
+	CorruptEnd bool
+}
+
+// OpenReadOnly reads a corrupt Raft group from its newest valid snapshot on, and changes nothing.
+// It takes every entry for committed, which holds only in a group of one replica.
+func OpenReadOnly(cfg Config) (*ReadOnlyLog, error) {
+	group := cfg.Identity.Group
+	if _, pending := cfg.State.pendingIntent(group); pending {
+		return nil, fmt.Errorf("open group %d for reading: an interrupted operation is pending", group)
+	}
+	recorded, _ := cfg.State.Group(group)
+	l := &ReadOnlyLog{Salvage: NewSalvage(cfg)}
+	opt := seglog.OpenOptions{RecoveryPoint: recorded.RecoveryPoint, SameBoot: cfg.SameBoot}
+	if found, err := findSnapshots(cfg); err == nil {
+		opt.From, l.LogStart = found.newest.Index+1, found.newest.LogStart
+	}
+	log, err := l.Inspect(opt)
+	if err != nil {
+		return nil, fmt.Errorf("open group %d for reading: %w", group, err)
+	}
+	if len(log.Runs) == 0 {
+		return nil, fmt.Errorf("open group %d for reading: no entry is intact", group)
+	}
+	last := log.Runs[len(log.Runs)-1]
+	l.LogStart, l.End = max(l.LogStart, log.LogStart), log.NextOffset
+	if l.CorruptEnd = last.Next < log.Next || !log.EndsClean; l.CorruptEnd {
+		l.End = max(l.End, last.NextOffset+1)
+	}
+	l.End = max(l.End, l.LogStart)
+	return l, nil
+}
