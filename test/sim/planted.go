@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/oncemq/oncemq/test/internal/runner"
@@ -25,7 +26,7 @@ type bug interface {
 }
 
 func allBugs() (bugs []bug) {
-	for _, b := range replicaBugs {
+	for _, b := range slices.Concat(replicaBugs, sleepBugs) {
 		bugs = append(bugs, b)
 	}
 	for _, b := range nodeBugs {

@@ -101,7 +101,7 @@ func (c *producer) reinitialize() {
 func (c *producer) act() {
 	w := c.world
 	switch {
-	case w.closing || w.resting || c.retrying:
+	case w.closing || w.resting || w.lulled() || c.retrying:
 	case len(c.unacked) == 0 && w.chance(20):
 		c.reinitialize()
 	case c.idempotent && len(c.recent) > 0 && w.chance(60):

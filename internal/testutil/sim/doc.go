@@ -30,4 +30,6 @@
 //  7. A read after ReadIndex sees everything that was acknowledged before it started.
 //  8. No request is left waiting once the cluster is idle.
 //  9. A replica goes offline, or a process exits, only because of an injected fault.
+//  10. Idle Raft groups sleep, also while a node is down. Without any client they elect a new
+//     leader, keep the ISR truthful and bring a returning replica up to date (sleep.go).
 package sim

@@ -51,6 +51,7 @@ func (w *world) plan() {
 	w.every(s.Transfer, w.transfer)
 	w.every(s.Leap, func() { w.leap(w.victim()) })
 	w.every(s.Rest, w.rest)
+	w.every(s.Lull, w.lull)
 	w.every(s.Retain, func() { w.scheduleMaintenance(raftgroup.TaskRetention) })
 	w.every(s.Expire, func() { w.scheduleMaintenance(raftgroup.TaskExpireProducers) })
 }
@@ -173,6 +174,9 @@ func (n *node) isolate() {
 		}
 	}
 	w.trace.add(w.now, "node %d is partitioned, mode %d, peer %d", n.id, mode, one.id)
+	if n.process != nil {
+		n.process.countSleep(cutAsleep)
+	}
 	for _, l := range cut {
 		l.cut = true
 	}

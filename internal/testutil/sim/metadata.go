@@ -68,7 +68,7 @@ func (m *metadataModel) act() {
 	if l := w.leader(m.groupSpec); l != nil && !w.chance(200) {
 		p = l.process
 	}
-	if w.closing || p == nil || p.frozen {
+	if w.closing || w.lulled() || p == nil || p.frozen {
 		return
 	}
 	to := p.replicas[0]

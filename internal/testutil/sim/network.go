@@ -58,7 +58,7 @@ func (n *network) send(from *process, group seglog.GroupID, m *pb.Message) {
 	}
 	w.checkSent(m)
 	l := n.link(from.node.id, to.id)
-	if l.cut || to.process == nil || w.fault(w.swarm.Loss) {
+	if l.cut || from.mute || to.process == nil || w.fault(w.swarm.Loss) {
 		n.lost(from, group, m)
 		return
 	}
@@ -78,7 +78,7 @@ func (n *network) carry(l *link, from, to *process, group seglog.GroupID, m *pb.
 	at := w.now + w.between(50*time.Microsecond, w.swarm.Latency)
 	if m.GetType() == pb.MsgSnap {
 		at += w.between(0, 20*w.swarm.Latency)
-		if spec := w.groups[group]; group > 0 && w.swarm.Delete+w.swarm.Retain > 0 {
+		if spec := w.groups[group]; group > 0 && w.swarm.Delete+w.swarm.Retain > 0 && !w.swarm.Untimed {
 			w.after(w.between(0, at-w.now), func() { w.deleteRecords(spec) })
 		}
 	}
@@ -117,7 +117,8 @@ func (n *network) lost(from *process, group seglog.GroupID, m *pb.Message) {
 	}
 	if n.world.chance(500) {
 		from.later(n.world.between(0, 100*time.Millisecond), func() {
-			for _, r := range from.ordered() {
+			from.scheduler.Unreachable(nodeOf(m.GetTo()))
+			if r := from.replicas[0]; r != nil {
 				r.raft.ReportUnreachable(nodeOf(m.GetTo()))
 			}
 			from.wake()
@@ -155,8 +156,13 @@ func (n *network) reportDown(at, of uint32) {
 		for _, r := range p.ordered() {
 			if r.spec.on(of) {
 				r.countFalseNodeDown(of)
-				r.raft.ReportNodeDown(of)
 			}
+		}
+		p.countSleep(nodeDownAsleep)
+		delete(p.pings, of)
+		p.scheduler.NodeDown(of)
+		if r := p.replicas[0]; r != nil {
+			r.raft.ReportNodeDown(of)
 		}
 		p.wake()
 	})

@@ -37,17 +37,22 @@ type node struct {
 	process *process
 	full    bool // the process has noticed that the disk is full
 	stalled bool // the disk is stalled
+	held    bool // the node stays down
 }
 
 // process is one run of the broker on a node.
 type process struct {
-	node     *node
-	state    *raftlog.StateFile
-	flushers *raftlog.Flushers
-	replicas map[seglog.GroupID]*member
-	ended    bool
-	frozen   bool // paused
-	backlogs []*backlog
+	node      *node
+	id        uint64
+	scheduler raftgroup.Scheduler
+	pings     map[uint32]ping // by node
+	mute      bool            // its Raft messages are lost
+	state     *raftlog.StateFile
+	flushers  *raftlog.Flushers
+	replicas  map[seglog.GroupID]*member
+	ended     bool
+	frozen    bool // paused
+	backlogs  []*backlog
 	// flushing and draining are set while such an event is scheduled.
 	flushing, draining bool
 	jobs               []job
@@ -78,6 +83,7 @@ type member struct {
 	metadata  *controller.Controller // nil in a partition
 	step      func() bool
 	due       bool // a turn is scheduled
+	closed    bool // while its process runs
 	watched   watched
 }
 
@@ -95,7 +101,8 @@ func (p *process) ordered() []*member {
 // start starts a process on the node's disk. It retries after a full disk or an injected failure.
 func (n *node) start() {
 	w := n.world
-	p := &process{node: n, replicas: map[seglog.GroupID]*member{}}
+	w.processes++
+	p := &process{node: n, id: w.processes, replicas: map[seglog.GroupID]*member{}, pings: map[uint32]ping{}}
 	err := p.open()
 	w.trace.add(w.now, "node %d starts: %v", n.id, err)
 	switch {
@@ -116,7 +123,7 @@ func (n *node) start() {
 // restart starts a process unless one is running.
 func (n *node) restart() {
 	switch {
-	case n.process != nil:
+	case n.process != nil || n.held:
 	case n.stalled:
 		n.world.after(100*time.Millisecond, n.restart)
 	default:
@@ -213,6 +220,7 @@ func (m *member) openWith(cfg raftgroup.Config) (err error) {
 		return err
 	}
 	swarm := m.process.node.world.swarm
+	cfg.Scheduler = &m.process.scheduler
 	settings := swarm.Settings
 	settings.MinInSync = swarm.MinInSync
 	m.partition, err = partition.Open(id, cfg, &host{m}, &settings)
@@ -231,13 +239,15 @@ func (p *groupSpec) identity(node uint32) seglog.Identity {
 
 func replicaOn(node uint32) seglog.ReplicaID { return seglog.ReplicaID(node)<<32 | 1 }
 
-// tick ticks all replicas periodically. After a pause, the missed ticks count as one.
+// tick ticks the partitions that are awake, and the metadata group, which never sleeps. After a
+// pause, the missed ticks count as one.
 func (p *process) tick() {
 	p.later(tickTime+p.node.world.between(0, 2*time.Millisecond), func() {
 		p.flushers.Tick()
-		for _, m := range p.ordered() {
+		if m := p.replicas[0]; m != nil {
 			m.raft.Tick()
 		}
+		p.scheduler.Tick(p.livePeers(), raftgroup.DiskFull.If(p.node.full))
 		p.wake()
 		p.tick()
 	})
@@ -284,7 +294,9 @@ func (m *member) wake() {
 	}
 	m.due = true
 	p.later(w.pace(w.swarm.Turn), func() {
-		m.due = false
+		if m.due = false; m.closed {
+			return
+		}
 		worked := m.step()
 		m.watch()
 		if worked {
@@ -326,6 +338,10 @@ func (p *process) drain() {
 		at := w.rng.IntN(len(p.jobs))
 		job := p.jobs[at]
 		p.jobs = slices.Delete(p.jobs, at, at+1)
+		if job.member.closed {
+			p.drain()
+			return
+		}
 		job.member.watch() // the job may delete entries that were not checked yet
 		job.run()
 		job.member.checkSnapshots()
@@ -352,6 +368,7 @@ func (p *process) onDiskFull(err error) {
 
 // end ends the process. Its waiters never get a response.
 func (p *process) end() {
+	p.countSleep(exitAsleep)
 	p.ended = true
 	p.node.process = nil
 	p.node.world.calls.cancel(p)

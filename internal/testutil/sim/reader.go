@@ -63,7 +63,7 @@ func (w *world) readIndex(spec *groupSpec) {
 	if m := w.leader(spec); m != nil && w.chance(400) {
 		p = m.process
 	}
-	if w.closing || p == nil || p.replicas[spec.group] == nil {
+	if w.closing || w.lulled() || p == nil || p.replicas[spec.group] == nil {
 		return
 	}
 	m, floor := p.replicas[spec.group], spec.ledger.acked
@@ -92,7 +92,7 @@ func (w *world) readIndex(spec *groupSpec) {
 // deleteRecords advances the log start offset to a random position.
 func (w *world) deleteRecords(spec *groupSpec) {
 	m := w.leader(spec)
-	if w.closing || m == nil || m.process.frozen {
+	if w.closing || w.lulled() || m == nil || m.process.frozen {
 		return
 	}
 	s := m.partition.Status()

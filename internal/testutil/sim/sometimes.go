@@ -28,6 +28,10 @@ const (
 	corruptAtOpen        = "replicas that failed to open because of corruption"
 	corruptAtRuntime     = "corruption found at run time"
 	untimedExpired       = "segments without timestamps deleted by retention"
+	exitAsleep           = "processes that ended with sleeping replicas"
+	nodeDownAsleep       = "nodes seen as down by sleeping replicas"
+	cutAsleep            = "network partitions of sleeping replicas"
+	drills               = "faults injected into a sleeping cluster after healing"
 )
 
 // Sometimes names the Result.Counts that must not be 0 over 200 or more seeds. A situation that is
@@ -35,7 +39,7 @@ const (
 var Sometimes = []string{
 	leaderAgain, leaderAgainTruncated, producersExpired, expiryWithBatches, expiryTruncated, snapshotLed, snapshotOvertaken, falseNodeDown, readsDropped,
 	inheritedAcked, windowsMoved, wrapped, leaderFull, leaderStalled, newerLogOffline, corruptAtOpen, corruptAtRuntime,
-	untimedExpired,
+	untimedExpired, exitAsleep, nodeDownAsleep, cutAsleep, drills,
 }
 
 // watchRole records when a replica steps down and when it leads again.

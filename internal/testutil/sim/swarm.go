@@ -15,6 +15,8 @@ import (
 // fault is absent in about half of the seeds, so that no fault hides another.
 type Swarm struct {
 	Nodes, Partitions, Replicas, MinInSync int
+	// Sleepless is a node whose release does not let Raft groups sleep, or 0.
+	Sleepless uint32
 	// Safety is the length of the phase with faults.
 	Safety time.Duration
 
@@ -35,6 +37,7 @@ type Swarm struct {
 	Stop                   time.Duration // clean shutdown
 	Leap                   time.Duration // time skip while a machine is down
 	Rest                   time.Duration // all clients idle until producers may expire
+	Lull                   time.Duration // all clients idle until the Raft groups sleep
 	MaxDowntime            time.Duration // longest that a node is down, paused or partitioned
 	Unsynced               int           // percentage of unsynced data that survives a power loss
 
@@ -75,6 +78,7 @@ func draw(rng *rand.Rand) *Swarm {
 	}
 	d.faults(s)
 	d.settings(s)
+	d.sleep(s)
 	return s
 }
 
@@ -138,6 +142,15 @@ func (d drawer) faults(s *Swarm) {
 	}
 }
 
+func (d drawer) sleep(s *Swarm) {
+	if s.Lull = d.maybe(time.Second, 5*time.Second); s.Lull > 0 {
+		s.Safety *= 2
+	}
+	if d.IntN(10) == 0 {
+		s.Sleepless = 1 + d.Uint32N(uint32(s.Nodes))
+	}
+}
+
 func (d drawer) settings(s *Swarm) {
 	s.Retain, s.Expire, s.Delete = d.maybe(200*time.Millisecond, 2*time.Second), d.maybe(200*time.Millisecond, 2*time.Second),
 		d.maybe(500*time.Millisecond, 4*time.Second)
@@ -190,7 +203,7 @@ func (s *Swarm) kinds() []kind {
 	return []kind{
 		{"crash", &s.Crash}, {"power", &s.Power}, {"blackout", &s.Blackout}, {"stop", &s.Stop}, {"pause", &s.Pause}, {"cut", &s.Cut},
 		{"reset", &s.Reset}, {"full", &s.Full}, {"sync", &s.SyncFailure}, {"clock", &s.ClockJump}, {"transfer", &s.Transfer},
-		{"leap", &s.Leap}, {"rest", &s.Rest}, {"hang", &s.Hang}, {"rot", &s.Rot}, {"depose", &s.Depose},
+		{"leap", &s.Leap}, {"rest", &s.Rest}, {"lull", &s.Lull}, {"hang", &s.Hang}, {"rot", &s.Rot}, {"depose", &s.Depose},
 		{"retain", &s.Retain}, {"expire", &s.Expire}, {"delete", &s.Delete},
 	}
 }

@@ -60,13 +60,15 @@ type world struct {
 	trace  *trace
 	logger *slog.Logger
 
-	now     time.Duration
-	seq     uint64
-	events  queue
-	skipped time.Duration // time skipped by leaps and rests
-	healed  bool
-	closing bool // clients start no more requests
-	resting bool // clients start no requests for a while
+	now       time.Duration
+	seq       uint64
+	events    queue
+	skipped   time.Duration // time skipped by leaps and rests
+	healed    bool
+	closing   bool          // clients start no more requests
+	resting   bool          // clients start no requests for a while
+	lullEnd   time.Duration // clients start no requests until then
+	processes uint64        // started so far
 
 	nodes         []*node
 	net           *network
@@ -210,6 +212,11 @@ func (w *world) checkLiveness() {
 	for _, p := range w.partitions {
 		w.reread(p)
 	}
+	drillStart := w.now
+	if w.drill(); w.failed() {
+		return
+	}
+	end += w.now - drillStart
 	if !w.moveLeadersOffCorrupt(end) {
 		w.stuck("leadership did not move off a corrupt replica")
 		return
