@@ -45,7 +45,7 @@ var replicaBugs = []replicaBug{
 		{"f.match[max(len(f.match)-f.minInSync, 0)]", "MaxIndex"},
 	}, 50},
 	{"ReadIndex succeeds without a quorum", raftgroupDir + "readindex.go", []edit{
-		{"case !c.MultiVoter():", "case c.CaughtUp():"},
+		{"case c.members.soleVoter(c.id):", "case c.CaughtUp():"},
 	}, 300},
 	{"a stale leader rejects a batch with a fatal error", partitionDir + "rejection.go", []edit{
 		{"p.ReadIndexWhile(", "v.confirmed = true\n\tp.ReadIndexWhile("},

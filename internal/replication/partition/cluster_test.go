@@ -2,6 +2,7 @@ package partition
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -31,6 +32,7 @@ type cluster struct {
 	minInSync int
 	lagMax    time.Duration
 	expired   uint32 // producer ID blocks below it may have expired
+	founders  int    // the first nodes, which are the initial voters; 0 means 3
 	nodes     []*clusterNode
 	net       []packet
 	cut       map[[2]int]bool   // directed links that drop all messages
@@ -60,6 +62,7 @@ type clusterNode struct {
 	*testHost
 	c        *cluster
 	n        int // node ID, from 1
+	disks    int // how often the disk was replaced
 	fs       *memfs.FS
 	state    *raftlog.StateFile
 	flushers *raftlog.Flushers
@@ -73,6 +76,8 @@ type clusterNode struct {
 }
 
 func replicaOf(n int) seglog.ReplicaID { return seglog.ReplicaID(n)<<32 | 1 }
+
+func (n *clusterNode) id() seglog.ReplicaID { return replicaOf(n.n) + seglog.ReplicaID(n.disks) }
 
 func newCluster(t *testing.T, seed uint64, change func(*cluster)) *cluster {
 	t.Helper()
@@ -105,7 +110,7 @@ func (n *clusterNode) start() {
 	}
 	must(t, err)
 	identity := testIdentity
-	identity.Replica = replicaOf(n.n)
+	identity.Replica = n.id()
 	cfg := raftlog.Config{FS: n.fs, Dir: "data/groups/7", Identity: identity, State: state, SameBoot: true, SegmentBytes: segmentBytes}
 	if n.c.wrap != nil {
 		cfg.FS = n.c.wrap(n, n.fs)
@@ -113,7 +118,7 @@ func (n *clusterNode) start() {
 	if _, exists := state.Group(testGroup); !exists {
 		base := raftlog.Snapshot{Body: dedupe.New(dedupe.RulesVersion, n.c.expired).AppendTo(nil)}
 		base.Cluster, base.Group, base.Index, base.Term = identity.Cluster, testGroup, 1, 1
-		for v := 1; v <= 3; v++ {
+		for v := 1; v <= cmp.Or(n.c.founders, 3); v++ {
 			base.Members.Voters = append(base.Members.Voters, uint64(replicaOf(v)))
 		}
 		must(t, raftlog.CreateGroup(cfg, base))
@@ -129,7 +134,7 @@ func (n *clusterNode) start() {
 	if n.n == 1 {
 		budget = n.c.budget
 	}
-	n.p, err = Open(replicaOf(n.n), raftgroup.Config{
+	n.p, err = Open(n.id(), raftgroup.Config{
 		Log: n.log, Flushers: n.flushers, Clock: n.c.clock, Logger: quiet(), Peers: n, CatchUp: budget,
 		Preferred: n.n == 1, After: n.c.after, Stepped: func(step func() bool) { n.step = step },
 	}, n, settings)
@@ -262,7 +267,9 @@ func (c *cluster) until(what string, so func() bool) {
 		c.advance(100 * time.Millisecond)
 	}
 	for _, n := range c.nodes {
-		c.t.Logf("node %d: stopped %v, %+v, %+v", n.n, n.stopped, n.p.Status(), n.p.sm.TestHooks().Raft().BasicStatus())
+		if n.p != nil {
+			c.t.Logf("node %d: stopped %v, %+v, %+v, %x", n.n, n.stopped, n.p.Status(), n.p.sm.TestHooks().Raft().BasicStatus(), n.p.Membership())
+		}
 	}
 	c.t.Fatalf("timed out after a minute of virtual time waiting for: %s", what)
 }

@@ -15,8 +15,10 @@ import (
 // Log returns the replica's log.
 func (c *Core) Log() *raftlog.Log { return c.log }
 
-// MultiVoter reports whether the Raft group had more than one voter when the replica was opened.
-func (c *Core) MultiVoter() bool { return c.multi }
+// MultiVoter reports whether the replica exchanges messages and takes ticks. It is false as long as
+// the replica has been its Raft group's only member since it was opened, and is safe for concurrent
+// use.
+func (c *Core) MultiVoter() bool { return c.multi.Load() }
 
 // Term returns the current Raft term.
 func (c *Core) Term() batch.Term { return c.term }
@@ -84,8 +86,9 @@ func (c *Core) ConfigureISR(minInSync int, maxLag time.Duration) {
 // caller must not modify the slice.
 func (c *Core) ISR() []seglog.ReplicaID { return c.followers.isr }
 
-// MinISR returns min.insync.replicas, capped at the number of voters as in Kafka.
-func (c *Core) MinISR() int { return min(c.followers.minInSync, len(c.followers.peers)) }
+// MinISR returns min.insync.replicas, capped at the number of voters as in Kafka. Learners and
+// outgoing voters do not count.
+func (c *Core) MinISR() int { return min(c.followers.minInSync, c.followers.voters) }
 
 // MajoritySuffices reports whether every committed entry satisfies min.insync.replicas.
 func (c *Core) MajoritySuffices() bool { return c.followers.majoritySuffices() }

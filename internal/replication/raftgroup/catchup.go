@@ -41,6 +41,8 @@ type catchUp struct {
 	// out holds the messages for the budget's BulkPeers.
 	out     []*pb.Message
 	lossLog loglimit.Limiter
+	// withheld is set if this leader has no snapshot for a learner; see withholdsSnapshot.
+	withheld bool
 }
 
 // stream is a leader's record of what it has sent to one follower in this term.
@@ -182,7 +184,7 @@ func (c *Core) stopCatchUp() {
 		c.releaseClaim(c.now, v)
 		v.stream = stream{}
 	}
-	c.catchUp.active = false
+	c.catchUp.active, c.catchUp.withheld = false, false
 }
 
 // advanceCatchUp takes the next step for each follower that is behind. Raft must have no output
@@ -191,7 +193,7 @@ func (c *Core) advanceCatchUp(now time.Time) (err error) {
 	if !c.catchUp.active || c.termStart == 0 {
 		return nil
 	}
-	c.catchUp.active = false
+	c.catchUp.active, c.catchUp.withheld = false, false
 	c.node.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
 		if v := c.followers.peer(id); v != nil && id != uint64(c.id) && err == nil {
 			err = c.advanceStream(now, v, &p)
@@ -218,6 +220,8 @@ func (c *Core) advanceStream(now time.Time, v *peerProgress, p *tracker.Progress
 	case p.State == tracker.StateReplicate && next > stored && c.followers.flushed > 0:
 		c.releaseClaim(now, v) // Raft has the rest in memory
 		v.behind, v.liveAt = false, now
+	case compacted && v.responsive(now) && c.withholdsSnapshot(now, v):
+		c.releaseClaim(now, v)
 	case v.responsive(now) && (compacted || p.State == tracker.StateReplicate && next <= stored && !c.refuses(v.id, next)):
 		c.beginRound(now, v, next, stored)
 	default:
@@ -283,17 +287,14 @@ func (c *Core) awaitsReads(v *peerProgress) bool {
 // writesDependOn reports whether writes wait for a follower, or are rejected until it has caught
 // up.
 func (c *Core) writesDependOn(now time.Time, v *peerProgress) bool {
-	if c.MajoritySuffices() && c.applied == c.lastIndex {
+	if v.learner || c.MajoritySuffices() && c.applied == c.lastIndex {
 		return false
 	}
-	current := 1
-	for i := range c.followers.peers {
-		o := &c.followers.peers[i]
-		if o != v && o.id != uint64(c.id) && !o.behind && now.Sub(o.caughtUpAt) <= maxSilence {
-			current++
-		}
+	keepsUp := func(id uint64) bool {
+		o := c.followers.peer(id)
+		return id == uint64(c.id) || o != v && !o.behind && now.Sub(o.caughtUpAt) <= maxSilence
 	}
-	return current < max(len(c.voters)/2+1, c.MinISR())
+	return !c.members.quorum(keepsUp) || v.staying && countVoters(c.members.Voters, keepsUp) < c.MinISR()
 }
 
 // readRound reads about limit bytes of the entries from next to last, or the oldest snapshot if the
@@ -334,6 +335,9 @@ func (c *Core) sendRound(now time.Time, v *peerProgress) error {
 	r := v.read
 	if c.othersHave(r.failedAt, r.err) { // send what precedes the entry, and back off
 		r.err, v.losses, v.lostAt = nil, v.losses+1, now
+	}
+	if len(r.messages) > 0 && r.messages[0].GetType() == pb.MsgSnap && c.withholdsSnapshot(now, v) {
+		r.messages = nil // the read has skipped a corrupt snapshot
 	}
 	if v.read = nil; r.err != nil || len(r.messages) == 0 {
 		c.releaseClaim(now, v)

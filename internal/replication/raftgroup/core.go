@@ -1,9 +1,11 @@
 package raftgroup
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/raft/v3"
@@ -21,8 +23,8 @@ import (
 type Core struct {
 	id      seglog.ReplicaID
 	members Membership
-	voters  []uint64 // ascending
-	multi   bool     // the Raft group had several voters when it was opened
+	voters  []uint64    // of both sets, ascending
+	multi   atomic.Bool // see MultiVoter
 	logger  *slog.Logger
 	node    *raft.RawNode
 	storage *storage // the log as node reads it
@@ -51,7 +53,10 @@ type Core struct {
 	space     space
 	reads     readRounds
 	incoming  *incomingSnapshot // the snapshot being installed, or nil
+	// timeoutNow is a MsgTimeoutNow that waits for the committed entries to be applied in this turn.
+	timeoutNow *pb.Message
 
+	reconciler       reconciler
 	resignation      resignation
 	conditionSources []func() Conditions
 
@@ -97,10 +102,8 @@ func NewCore(id seglog.ReplicaID, log *raftlog.Log, logger *slog.Logger, m State
 		return nil, fmt.Errorf("start Raft for replica %x: %w", uint64(id), err)
 	}
 	storage.core = &Core{
-		id: id, voters: snapshot.Members.Voters, logger: logger, node: node, storage: storage, log: log, sm: m,
-		members:          Membership{Voters: replicaIDs(snapshot.Members.Voters), Index: snapshot.Index},
-		multi:            len(snapshot.Members.Voters) > 1,
-		followers:        newFollowers(id, snapshot.Members.Voters),
+		id: id, logger: logger, node: node, storage: storage, log: log, sm: m,
+		followers:        followers{maxLag: defaultMaxLag, isr: []seglog.ReplicaID{id}},
 		term:             batch.Term(node.BasicStatus().GetTerm()),
 		applied:          snapshot.Index,
 		appliedTerm:      snapshot.Term,
@@ -110,7 +113,10 @@ func NewCore(id seglog.ReplicaID, log *raftlog.Log, logger *slog.Logger, m State
 		pendingSnapshots: newPendingSnapshots(snapshot),
 		droppedLog:       loglimit.Limiter{Interval: warnInterval},
 	}
-	return storage.core, nil
+	c := storage.core
+	c.setMembers(snapshot.Members, snapshot.Index)
+	c.multi.Store(!c.members.alone(id) || log.LastMembershipEntry() > 0)
+	return c, nil
 }
 
 // raftConfig leaves MaxUncommittedEntriesSize unset. Raft would add each batch's full size when it
@@ -153,7 +159,9 @@ func (c *Core) step(now time.Time, responses []*pb.Message) error {
 		if m.GetSnapshot() != nil {
 			c.finishInstall(now, m.GetSnapshot())
 		}
-		if err := c.storage.guard(func() error { return c.node.Step(m) }); err != nil {
+		// Raft rejects the own acknowledgment or vote of a replica that was removed meanwhile.
+		err := c.storage.guard(func() error { return c.node.Step(m) })
+		if err != nil && !errors.Is(err, raft.ErrStepPeerNotFound) {
 			return fmt.Errorf("step %s: %w", m.GetType(), err)
 		}
 	}
@@ -186,6 +194,13 @@ func (c *Core) advance(now time.Time) (store []*pb.Message, err error) {
 			return store, err
 		}
 		if !more {
+			acted, err := c.actWhenIdle(now)
+			if err != nil {
+				return store, err
+			}
+			if acted {
+				continue
+			}
 			c.updateMatch()
 			return store, c.advanceCatchUp(now)
 		}
@@ -215,6 +230,19 @@ func (c *Core) advance(now time.Time) (store []*pb.Message, err error) {
 		}
 		c.finishReadRound()
 	}
+}
+
+// actWhenIdle takes the steps that need all committed entries to be applied. It reports whether Raft
+// may have new output.
+func (c *Core) actWhenIdle(now time.Time) (acted bool, err error) {
+	if c.election.opening {
+		return true, c.finishOpen()
+	}
+	if m := c.timeoutNow; m != nil {
+		c.timeoutNow = nil
+		return true, c.storage.guard(func() error { return c.node.Step(m) })
+	}
+	return c.finishJoint(now)
 }
 
 // stage records the entries and the snapshot that are about to be written. Entries at or below the
@@ -262,6 +290,7 @@ func (c *Core) apply(now time.Time, entries []*pb.Entry) error {
 		}
 		c.applied, c.appliedTerm = index, batch.Term(e.GetTerm())
 		c.snapshotAtBoundary()
+		c.finishReconcileCalls()
 		if index == c.termStart {
 			c.sm.StartServing()
 			c.UpdateISR(now)
@@ -272,8 +301,11 @@ func (c *Core) apply(now time.Time, entries []*pb.Entry) error {
 }
 
 func (c *Core) applyEntry(now time.Time, e *pb.Entry) error {
+	if e.GetType() == pb.EntryConfChangeV2 {
+		return c.applyMembership(now, e)
+	}
 	if e.GetType() != pb.EntryNormal {
-		return fmt.Errorf("%w: membership entry", ErrNewerLog)
+		return fmt.Errorf("%w: entry of type %s", ErrNewerLog, e.GetType())
 	}
 	if len(e.GetData()) == 0 {
 		return nil
@@ -330,6 +362,7 @@ func (c *Core) takeOffline(err error) {
 	c.stopCatchUp()
 	c.sm.Fail(err)
 	c.failReads(c.OfflineError())
+	c.stopReconciling(c.OfflineError())
 }
 
 // settled reports whether the loop may end: every accepted entry is applied or never will be here.

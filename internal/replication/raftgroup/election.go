@@ -1,6 +1,7 @@
 package raftgroup
 
 import (
+	"slices"
 	"time"
 
 	"go.etcd.io/raft/v3"
@@ -35,6 +36,7 @@ const (
 
 // election holds the timers that a replica runs in addition to Raft's timeouts.
 type election struct {
+	opening bool // finishOpen is due
 	// campaignAt is when to campaign, unless a leader is known by then.
 	campaignAt time.Time
 	attempts   uint // campaigns since a leader was last known
@@ -132,17 +134,26 @@ func (c *Core) waitForVotes() bool {
 	return true
 }
 
-// open starts or schedules the first campaign. It is called once, before the first turn.
-func (c *Core) open(now time.Time, preferred bool) error {
-	switch {
-	case !c.MultiVoter():
-		return c.campaign()
-	case preferred:
+// open schedules the first campaign. It is called once, before the first turn.
+func (c *Core) open(now time.Time, preferred bool) {
+	c.election.opening = true
+	c.election.campaignAt = now.Add(defaultCampaignDelay + c.campaignDelay(0))
+	if preferred {
 		c.election.campaignAt = now.Add(preferredCampaignDelay)
-	default:
-		c.election.campaignAt = now.Add(defaultCampaignDelay + c.campaignDelay(0))
 	}
-	return nil
+}
+
+// finishOpen makes the only voter campaign at once. It runs in the first turn, when the membership
+// entries that are known to be committed have been applied.
+func (c *Core) finishOpen() error {
+	if c.election.opening = false; !c.members.soleVoter(c.id) {
+		return nil
+	}
+	if c.members.alone(c.id) && c.log.LastMembershipEntry() <= c.applied { // it has shrunk to one
+		c.multi.Store(false)
+	}
+	c.election.campaignAt = noTime
+	return c.campaign()
 }
 
 // campaignDelay returns how long this voter lets the voters with lower IDs, except skip, go first.
@@ -159,16 +170,21 @@ func (c *Core) campaignDelay(skip uint64) time.Duration {
 // nodeDown handles the exit of a node's process. A leader removes that node's replica from the ISR;
 // a follower of that replica schedules a campaign.
 func (c *Core) nodeDown(now time.Time, node uint32) {
-	down := c.voter(node)
-	if !c.MultiVoter() || c.offline != nil || down == 0 || down == uint64(c.id) {
+	if !c.MultiVoter() || c.offline != nil || node == nodeOf(uint64(c.id)) {
 		return
 	}
 	if c.termStart > 0 {
-		c.removeFromISR(down)
+		for _, id := range c.membersOn(node) {
+			c.removeFromISR(id)
+		}
 		c.UpdateISR(now)
 		return
 	}
-	if c.leader != 0 && c.leader != seglog.ReplicaID(down) {
+	down := uint64(c.leader)
+	if down == 0 {
+		down = c.voter(node)
+	}
+	if down == 0 || nodeOf(down) != node {
 		return
 	}
 	_ = c.node.ForgetLeader() // fails only on a candidate, which has no leader
@@ -220,6 +236,10 @@ func (c *Core) maybeCampaign(now time.Time) error {
 	if at.IsZero() || now.Before(at) || c.election.patience > 0 || c.offline != nil {
 		return nil
 	}
+	if !c.members.Votes(c.id) {
+		c.election.campaignAt = noTime
+		return nil
+	}
 	c.election.campaignAt = now.Add(c.campaignInterval())
 	c.election.attempts++
 	return c.campaign()
@@ -236,7 +256,7 @@ func (c *Core) campaignInterval() time.Duration {
 // maybeTransfer transfers leadership if this replica is ready and the transferee has nearly caught
 // up and keeps up.
 func (c *Core) maybeTransfer(now time.Time, to seglog.ReplicaID) error {
-	if !c.MultiVoter() || !c.Ready() || to == c.id || c.lagsBehind(uint64(to)) {
+	if !c.MultiVoter() || !c.Ready() || to == c.id || !slices.Contains(c.members.Voters, to) || c.lagsBehind(uint64(to)) {
 		return nil
 	}
 	near := false

@@ -26,7 +26,7 @@ const (
 // noTime marks a time as unset.
 var noTime time.Time
 
-// followers is a leader's view of the voters' logs.
+// followers is a leader's view of the members' logs.
 type followers struct {
 	maxLag    time.Duration
 	minInSync int
@@ -37,16 +37,20 @@ type followers struct {
 	// isr holds the in-sync replicas in ascending order. It is never modified in place.
 	isr []seglog.ReplicaID
 
-	peers           []peerProgress // all voters including this one, ascending
+	// voters and outgoing are the sizes of the two voter sets.
+	voters, outgoing int
+
+	peers           []peerProgress // all members including this one, ascending
 	lastIndexAtTick seglog.Index   // end of this log at the last tick
 	match           []seglog.Index
 	terms           storedTerms
 	electedAt       time.Time
 }
 
-// peerProgress is a leader's view of one voter. A zero time means never.
+// peerProgress is a leader's view of one member. A zero time means never.
 type peerProgress struct {
 	id uint64
+	role
 	stream
 	// caughtUpAt is when the voter last had everything that the log held one tick earlier.
 	caughtUpAt time.Time
@@ -61,6 +65,16 @@ type peerProgress struct {
 	cutOffAt seglog.Index
 }
 
+// role is a member's place in the configuration.
+type role struct {
+	learner bool
+	// staying is set for a voter that is not just outgoing. Only those count for
+	// min.insync.replicas, and are offered the leadership.
+	staying bool
+	// replaced is set for an outgoing voter whose node has a staying one, and so runs it no more.
+	replaced bool
+}
+
 // sentAppend identifies a sent append by its term and preceding index. It may be in flight until
 // until.
 type sentAppend struct {
@@ -70,12 +84,6 @@ type sentAppend struct {
 
 func (s sentAppend) covers(now time.Time, m *pb.Message) bool {
 	return s.term == m.GetTerm() && s.index == m.GetIndex() && now.Before(s.until)
-}
-
-func newFollowers(id seglog.ReplicaID, voters []uint64) followers {
-	f := followers{maxLag: defaultMaxLag, isr: []seglog.ReplicaID{id}}
-	f.setVoters(voters)
-	return f
 }
 
 // configure sets the ISR requirements. updateMatch must then recompute minISRIndex.
@@ -89,13 +97,29 @@ func (f *followers) configure(minInSync int, lagMax time.Duration) {
 	}
 }
 
-// setVoters replaces the voters and resets their progress.
-func (f *followers) setVoters(voters []uint64) {
-	f.peers = nil
-	for _, v := range voters {
-		f.peers = append(f.peers, peerProgress{id: v})
+// updatePeers adapts the followers to a new membership. Those that remain keep their progress.
+func (c *Core) updatePeers() {
+	f, m := &c.followers, c.members
+	ids := slices.Compact(slices.Sorted(slices.Values(slices.Concat(m.Voters, m.Outgoing, m.Learners))))
+	peers := make([]peerProgress, len(ids))
+	for i, id := range ids {
+		v := &peers[i]
+		if old := f.peer(uint64(id)); old != nil {
+			*v = *old
+		} else {
+			v.id = uint64(id)
+			c.fallBehind(v)
+		}
+		v.role = role{learner: !m.Votes(id), staying: slices.Contains(m.Voters, id)}
+		v.replaced = !v.staying && slices.ContainsFunc(m.Voters, func(other seglog.ReplicaID) bool { return sameNode(id, other) })
 	}
-	f.reset()
+	for i := range f.peers {
+		if v := &f.peers[i]; !m.Contains(seglog.ReplicaID(v.id)) {
+			c.releaseClaim(c.now, v)
+		}
+	}
+	f.peers, f.voters, f.outgoing = peers, len(m.Voters), len(m.Outgoing)
+	f.configure(f.minInSync, f.maxLag)
 }
 
 // reset discards the progress recorded in an earlier term.
@@ -103,16 +127,18 @@ func (f *followers) reset() {
 	f.flushed, f.lastIndexAtTick, f.terms = 0, 0, storedTerms{}
 	f.configure(f.minInSync, f.maxLag)
 	for i := range f.peers {
-		f.peers[i] = peerProgress{id: f.peers[i].id}
+		f.peers[i] = peerProgress{id: f.peers[i].id, role: f.peers[i].role}
 	}
 }
 
-// majoritySuffices reports whether every committed entry satisfies min.insync.replicas.
+// majoritySuffices reports whether every committed entry satisfies min.insync.replicas. The entries
+// up to the start of a joint configuration were committed by the outgoing voters alone.
 func (f *followers) majoritySuffices() bool {
-	return len(f.peers) <= 1 || f.minInSync <= len(f.peers)/2+1
+	suffices := func(voters int) bool { return voters <= 1 || f.minInSync <= voters/2+1 }
+	return suffices(f.voters) && suffices(f.outgoing)
 }
 
-// peer returns a voter's progress, or nil if id is not a voter.
+// peer returns a member's progress, or nil if id is not a member.
 func (f *followers) peer(id uint64) *peerProgress {
 	at := slices.IndexFunc(f.peers, func(v peerProgress) bool { return v.id == id })
 	if at < 0 {
@@ -228,7 +254,9 @@ func (c *Core) updateMatch() {
 			}
 			f.flushed = match
 		}
-		f.match = append(f.match, match)
+		if v := f.peer(id); v != nil && v.staying {
+			f.match = append(f.match, match)
+		}
 	})
 	if !f.majoritySuffices() {
 		slices.Sort(f.match)
@@ -260,7 +288,7 @@ func (c *Core) UpdateISR(now time.Time) {
 	})
 	var inSync []seglog.ReplicaID
 	for _, v := range f.peers {
-		if !v.caughtUpAt.IsZero() && now.Sub(v.caughtUpAt) <= f.maxLag && c.fullPeer(v.id) == nil {
+		if !v.learner && !v.replaced && !v.caughtUpAt.IsZero() && now.Sub(v.caughtUpAt) <= f.maxLag && c.fullPeer(v.id) == nil {
 			inSync = append(inSync, seglog.ReplicaID(v.id))
 		}
 	}
@@ -281,7 +309,17 @@ func (c *Core) eachFollowerNeed(retained seglog.Index, visit func(v *peerProgres
 	})
 }
 
-// voter returns the ID of a node's replica in this Raft group, or 0.
+// membersOn returns the members on a node. There are several while one replaces another.
+func (c *Core) membersOn(node uint32) (ids []uint64) {
+	for i := range c.followers.peers {
+		if id := c.followers.peers[i].id; nodeOf(id) == node {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
+// voter returns the ID of a voter on a node, or 0.
 func (c *Core) voter(node uint32) uint64 {
 	for _, v := range c.voters {
 		if nodeOf(v) == node {

@@ -85,6 +85,9 @@ func (h *health) tick(conditions Conditions, leaderless bool) {
 // a leader.
 func (c *Core) shouldDrop(m *pb.Message) bool {
 	h := &c.health
+	if nodeOf(m.GetTo()) == nodeOf(uint64(c.id)) { // a node runs one replica of a Raft group
+		return true
+	}
 	switch m.GetType() {
 	case pb.MsgHeartbeat, pb.MsgApp:
 		return c.resignation.silent
@@ -188,7 +191,7 @@ func (c *Core) sendTimeoutNow(skip uint64) {
 	var best *peerProgress
 	for i := range c.followers.peers {
 		v := &c.followers.peers[i]
-		if v.id != uint64(c.id) && v.id != skip && !v.down && (best == nil || v.match > best.match) {
+		if v.id != uint64(c.id) && v.id != skip && v.staying && !v.down && (best == nil || v.match > best.match) {
 			best = v
 		}
 	}
@@ -205,7 +208,7 @@ func (c *Core) transferCandidates(now time.Time) (candidates []uint64) {
 	fresh := func(at time.Time) bool { return !at.IsZero() && now.Sub(at) <= maxProgressAge }
 	var caughtUp []peerProgress
 	for _, v := range c.followers.peers {
-		if v.id != uint64(c.id) && !v.down && fresh(v.seenAt) && fresh(v.caughtUpAt) {
+		if v.id != uint64(c.id) && v.staying && !v.down && fresh(v.seenAt) && fresh(v.caughtUpAt) {
 			caughtUp = append(caughtUp, v)
 		}
 	}

@@ -46,8 +46,7 @@ func (c *Core) finishInstall(now time.Time, s *pb.Snapshot) {
 		c.log.Staged(entries)
 	}
 	c.applied, c.appliedTerm = b.Index, b.Term
-	c.voters = b.Members.Voters
-	c.followers.setVoters(c.voters)
+	c.setMembers(b.Members, b.Index)
 	for len(c.boundaries) > 0 && c.boundaries[0] <= b.Index+1 {
 		c.boundaries = c.boundaries[1:]
 	}

@@ -36,7 +36,7 @@ type Config struct {
 	// block on lines below the error level.
 	Logger *slog.Logger
 	Host   Host
-	// Peers is nil for a single-voter group.
+	// Peers may be nil if the Raft group never has another member.
 	Peers Peers
 	// Conditions, if set, is passed to Core.AddConditions.
 	Conditions func() Conditions
@@ -107,6 +107,7 @@ type Loop[S any] struct {
 	transfers []chan struct{} // returned by TransferLeadership and not closed yet
 
 	leadership atomic.Pointer[Leadership] // published, for other goroutines
+	membership atomic.Pointer[Membership] // likewise
 
 	openDone bool          // opened is closed
 	opened   chan struct{} // closed when WaitOpen may return
@@ -136,6 +137,7 @@ func NewLoop[S any](cfg Config, c *Core, s Handler[S]) *Loop[S] {
 	l.published = c.leadership()
 	first := l.published
 	l.leadership.Store(&first)
+	l.publishMembership()
 	return l
 }
 
@@ -185,7 +187,7 @@ func (l *Loop[S]) Done() <-chan struct{} { return l.done }
 
 // run runs turns until the mailbox is closed and the Core has settled. The replica is then offline.
 func (l *Loop[S]) run() {
-	l.check(l.core.open(l.clock.Now(), l.preferred))
+	l.core.open(l.clock.Now(), l.preferred)
 	for more := true; more; l.spare, more = l.box.take(l.spare, l.core.settled()) {
 		l.work(&l.spare)
 	}
@@ -198,7 +200,7 @@ func (l *Loop[S]) steps() func() bool {
 	return func() (some bool) {
 		if !begun {
 			begun = true
-			l.check(l.core.open(l.clock.Now(), l.preferred))
+			l.core.open(l.clock.Now(), l.preferred)
 			l.work(&l.spare)
 			return true
 		}
@@ -301,6 +303,7 @@ func (l *Loop[S]) Publish() {
 		l.published = now
 		l.leadership.Store(&now)
 	}
+	l.publishMembership()
 	l.handler.Publish()
 	if changed {
 		l.host.LeadershipChanged(now)
@@ -311,7 +314,7 @@ func (l *Loop[S]) Publish() {
 	clear(l.core.afterPublish)
 	l.core.afterPublish = l.core.afterPublish[:0]
 	l.finishTransfers()
-	if !l.openDone && (l.core.Ready() || l.core.offline != nil || l.core.MultiVoter()) {
+	if !l.openDone && (l.core.Ready() || l.core.offline != nil || !l.core.members.soleVoter(l.core.id)) {
 		l.openDone, l.openErr = true, l.core.offline
 		close(l.opened)
 	}

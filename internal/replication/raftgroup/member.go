@@ -104,8 +104,8 @@ func (l *Loop[S]) ReportNodeDown(node uint32) {
 // ReportUnreachable implements Member. It does nothing on a nil Loop.
 func (l *Loop[S]) ReportUnreachable(node uint32) {
 	l.postIfOnline(func(time.Time) error {
-		if v := l.core.voter(node); v != 0 {
-			l.core.unreachable(v)
+		for _, id := range l.core.membersOn(node) {
+			l.core.unreachable(id)
 		}
 		return nil
 	})

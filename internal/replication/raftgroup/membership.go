@@ -1,8 +1,13 @@
 package raftgroup
 
 import (
+	"fmt"
 	"slices"
+	"time"
 
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -54,13 +59,92 @@ func replicaIDs(ids []uint64) (converted []seglog.ReplicaID) {
 	return converted
 }
 
+// alone reports whether id is the only member.
+func (m Membership) alone(id seglog.ReplicaID) bool { return m.soleVoter(id) && len(m.Learners) == 0 }
+
+// soleVoter reports whether id is the only voter, and so commits by itself.
+func (m Membership) soleVoter(id seglog.ReplicaID) bool {
+	return len(m.Voters) == 1 && m.Voters[0] == id && !m.Joint()
+}
+
 // membershipIdle reports whether no membership change is in progress.
-func (c *Core) membershipIdle() bool { return !c.members.Joint() }
+func (c *Core) membershipIdle() bool {
+	r := &c.reconciler
+	return !c.members.Joint() && r.proposed <= c.applied && !c.now.Before(r.pursuedUntil)
+}
+
+// becomeReplicated makes a replica that has been alone exchange messages and take ticks, until it is
+// reopened.
+func (c *Core) becomeReplicated() { c.multi.Store(true) }
+
+// applyMembership applies a membership entry.
+func (c *Core) applyMembership(now time.Time, e *pb.Entry) error {
+	change, err := raftlog.DecodeChange(e.GetData())
+	if err != nil {
+		return fmt.Errorf("%w: %w", ErrNewerLog, err)
+	}
+	// Raft's own result would not do: it may include this replica too early (see includeSelf).
+	members, err := c.pendingSnapshots.template.Members.After(change)
+	if err != nil {
+		return err
+	}
+	c.setMembers(members, seglog.Index(e.GetIndex()))
+	err = c.storage.guard(func() error {
+		c.node.ApplyConfChange(change)
+		return nil
+	})
+	if c.termStart > 0 {
+		c.logger.Info("membership changed", "index", c.members.Index, "voters", nodesOf(c.members.Voters),
+			"outgoing", nodesOf(c.members.Outgoing), "learners", nodesOf(c.members.Learners))
+		c.UpdateISR(now)
+		c.confirmReadsAlone()
+		c.RequestSweep() // a removed replica no longer holds back segments
+	}
+	return err
+}
+
+// setMembers makes m the membership from index on, for everything but Raft.
+func (c *Core) setMembers(m raftlog.Members, index seglog.Index) {
+	c.pendingSnapshots.template.Members = m
+	c.members = Membership{Voters: replicaIDs(m.Voters), Outgoing: replicaIDs(m.Outgoing), Learners: replicaIDs(m.Learners), Index: index}
+	c.voters = slices.Compact(slices.Sorted(slices.Values(slices.Concat(m.Voters, m.Outgoing))))
+	c.updatePeers()
+	if c.termStart > 0 {
+		c.resignation.setVoters(c.id, c.voters)
+	}
+}
+
+// includeSelf adds this replica as a learner to the ConfState of a validated MsgSnap that omits it.
+// Raft would ignore that snapshot, but a leader sends its oldest one, which may predate the replica.
+// The snapshot's data, which is what gets stored, stays as it is.
+func (c *Core) includeSelf(m *pb.Message) {
+	if m.GetType() != pb.MsgSnap {
+		return
+	}
+	s, id := m.GetSnapshot().GetMetadata().GetConfState(), uint64(c.id)
+	if !slices.Contains(slices.Concat(s.GetVoters(), s.GetVotersOutgoing(), s.GetLearners()), id) {
+		s.Learners = append(slices.Clip(s.GetLearners()), id)
+	}
+}
+
+func nodesOf(ids []seglog.ReplicaID) (nodes []uint32) {
+	for _, id := range ids {
+		nodes = append(nodes, nodeOf(uint64(id)))
+	}
+	return nodes
+}
 
 // Membership implements Member. It returns the zero value on a nil Loop.
 func (l *Loop[S]) Membership() Membership {
 	if l == nil {
 		return Membership{}
 	}
-	return l.core.members
+	return *l.membership.Load()
+}
+
+// publishMembership makes the applied membership visible to other goroutines.
+func (l *Loop[S]) publishMembership() {
+	if old := l.membership.Load(); old == nil || old.Index != l.core.members.Index {
+		l.membership.Store(new(l.core.members))
+	}
 }

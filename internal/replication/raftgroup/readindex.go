@@ -43,7 +43,7 @@ func (c *Core) ReadIndexWhile(wanted func() bool, done func(error)) {
 		done(c.OfflineError())
 	case !c.CaughtUp():
 		done(ErrNotLeader)
-	case !c.MultiVoter():
+	case c.members.soleVoter(c.id):
 		done(nil)
 	default:
 		c.reads.add(read{wanted, done})
@@ -100,6 +100,16 @@ func (c *Core) finishReadRound() {
 	r.current, r.confirmed = nil, false
 	for _, w := range current {
 		w.done(nil)
+	}
+}
+
+// confirmReadsAlone confirms all requests if this leader has just become the only voter. Raft would
+// wait for another heartbeat response.
+func (c *Core) confirmReadsAlone() {
+	r := &c.reads
+	if c.members.soleVoter(c.id) && len(r.current)+len(r.waiting) > 0 {
+		r.current, r.waiting = append(r.current, r.waiting...), nil
+		r.confirmed, r.index = true, seglog.Index(c.node.BasicStatus().GetCommit())
 	}
 }
 

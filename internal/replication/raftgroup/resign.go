@@ -1,6 +1,7 @@
 package raftgroup
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -70,14 +71,15 @@ type followerHealth struct {
 	starvedFor raftlog.Ticks
 }
 
-func newResignation(leader seglog.ReplicaID, voters []uint64) resignation {
-	var r resignation
+// setVoters sets the followers. Those that remain keep their evidence.
+func (r *resignation) setVoters(leader seglog.ReplicaID, voters []uint64) {
+	var followers []followerHealth
 	for _, id := range voters {
 		if id != uint64(leader) {
-			r.followers = append(r.followers, followerHealth{id: id})
+			followers = append(followers, *cmp.Or(r.follower(id), &followerHealth{id: id}))
 		}
 	}
-	return r
+	r.followers = followers
 }
 
 // follower returns the entry of a follower, or nil.
@@ -121,26 +123,23 @@ func (c *Core) findStall() (_ Stall, found bool) {
 	if h.yielding() { // no other replica won the last time
 		shift[h.stall] = min(h.resignations, maxToleranceShift)
 	}
-	faster, starved, ahead, willing := 0, 0, false, false
-	for i := range c.resignation.followers {
-		f := &c.resignation.followers[i]
-		if f.reportValidFor == 0 {
-			continue
-		}
-		if slowerThan(h.disk.Blocked>>shift[DiskStall], f.report.delay()) {
-			faster++
-			ahead = ahead || f.match > c.followers.flushed
-		}
-		if f.starvedFor>>shift[LinkStall] >= starvationTicks+slowFactor*f.report.delay() {
-			starved++
-			willing = willing || f.report&reportUnfit == 0
-		}
+	ahead, willing := false, false
+	faster := func(id uint64) bool {
+		f := c.resignation.follower(id)
+		is := f != nil && f.reportValidFor > 0 && slowerThan(h.disk.Blocked>>shift[DiskStall], f.report.delay())
+		ahead = ahead || is && f.match > c.followers.flushed
+		return is
 	}
-	majority := len(c.voters)/2 + 1
-	if faster >= majority && ahead {
+	starved := func(id uint64) bool {
+		f := c.resignation.follower(id)
+		is := f != nil && f.reportValidFor > 0 && f.starvedFor>>shift[LinkStall] >= starvationTicks+slowFactor*f.report.delay()
+		willing = willing || is && f.report&reportUnfit == 0
+		return is
+	}
+	if c.members.quorum(faster) && ahead {
 		return DiskStall, true
 	}
-	return LinkStall, starved >= majority && willing
+	return LinkStall, c.members.quorum(starved) && willing
 }
 
 // checkProgress runs on every tick of a leader, and reports whether the leader has resigned.

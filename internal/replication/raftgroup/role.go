@@ -52,7 +52,7 @@ func (c *Core) becomeLeader(ready raft.Ready) {
 			c.reads = readRounds{counter: c.reads.counter}
 			c.followers.reset()
 			c.followers.electedAt = c.now
-			c.resignation = newResignation(c.id, c.voters)
+			c.resignation.setVoters(c.id, c.voters)
 			return
 		}
 	}
@@ -67,6 +67,7 @@ func (c *Core) stepDown() {
 	c.election.transferUntil = noTime
 	c.sm.StepDown()
 	c.failReads(ErrNotLeader)
+	c.stopReconciling(ErrNotLeader)
 }
 
 // leadership returns the view that is reported to the host.

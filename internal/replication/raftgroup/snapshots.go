@@ -23,15 +23,17 @@ const (
 // If segments roll faster than snapshots are written, or the disk is full, the oldest snapshot is
 // dropped. The segment that ends there can then be deleted only together with the next one.
 type pendingSnapshots struct {
-	template raftlog.Snapshot  // the fields that all snapshots of the Raft group share
+	// template has the fields that all snapshots of the Raft group share, and the applied membership.
+	template raftlog.Snapshot
 	queue    []pendingSnapshot // ascending by index
 	bytes    int
 }
 
 type pendingSnapshot struct {
-	index seglog.Index
-	term  batch.Term
-	state Snapshot
+	index   seglog.Index
+	term    batch.Term
+	members raftlog.Members
+	state   Snapshot
 }
 
 func newPendingSnapshots(template raftlog.Snapshot) *pendingSnapshots {
@@ -45,7 +47,7 @@ func (s *pendingSnapshots) reset(template raftlog.Snapshot) {
 }
 
 func (s *pendingSnapshots) add(index seglog.Index, term batch.Term, st Snapshot) {
-	s.queue = append(s.queue, pendingSnapshot{index: index, term: term, state: st})
+	s.queue = append(s.queue, pendingSnapshot{index: index, term: term, members: s.template.Members, state: st})
 	s.bytes += st.Size
 	for len(s.queue) > 1 && (len(s.queue) > maxPendingSnapshots || s.bytes > maxPendingSnapshotBytes) {
 		s.take()
@@ -79,7 +81,7 @@ func (s *pendingSnapshots) requeue(u pendingSnapshot) {
 
 // encode fills the template b with the snapshot. It is slow, so it runs outside the loop.
 func (u pendingSnapshot) encode(b raftlog.Snapshot) raftlog.Snapshot {
-	b.Index, b.Term = u.index, u.term
+	b.Index, b.Term, b.Members = u.index, u.term, u.members
 	b.LogStart, b.NextOffset = u.state.LogStart, u.state.NextOffset
 	b.Body = u.state.Body.AppendTo(make([]byte, 0, u.state.Size))
 	return b

@@ -100,7 +100,7 @@ func (c *Core) admitAppend(now time.Time, m *pb.Message) bool {
 	}
 	for i, e := range m.GetEntries() {
 		index, data := seglog.Index(e.GetIndex()), e.GetData()
-		if _, command := raftlog.DecodeCommand(data); command || len(data) == 0 || index <= c.lastIndex {
+		if _, command := raftlog.DecodeCommand(data); command || len(data) == 0 || e.GetType() != pb.EntryNormal || index <= c.lastIndex {
 			continue
 		}
 		if !full {

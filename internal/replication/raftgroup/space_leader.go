@@ -74,11 +74,12 @@ func (c *Core) tickFullPeers(now time.Time) {
 		return
 	}
 	s.peers = slices.DeleteFunc(s.peers, func(p fullPeer) bool { return now.Sub(p.heardAt) > noteTimeout })
-	s.majorityFull = len(s.peers) > 0 && c.votersWithSpace(now) <= len(c.voters)/2
+	votes := func(p fullPeer) bool { return c.members.Votes(seglog.ReplicaID(p.id)) }
+	s.majorityFull = !c.members.quorum(func(id uint64) bool { return c.hasSpace(now, id) }) && slices.ContainsFunc(s.peers, votes)
 	for i := range s.peers {
 		p := &s.peers[i]
 		note := spaceNote{logStart: c.sm.LogStart(), needed: p.owed}
-		if s.majorityFull {
+		if s.majorityFull && votes(*p) {
 			note.needed = c.lastIndex
 		}
 		if p.asked || note != p.sent {
@@ -88,19 +89,16 @@ func (c *Core) tickFullPeers(now time.Time) {
 	}
 }
 
-// votersWithSpace counts this leader and the followers that have space and are not at a standstill.
-func (c *Core) votersWithSpace(now time.Time) (count int) {
-	for _, v := range c.followers.peers {
-		known, ok := c.space.progress[v.id]
-		if !ok || v.match != known.match || v.match >= c.followers.lastIndexAtTick {
-			known = voterProgress{v.match, now}
-			c.space.progress[v.id] = known
-		}
-		if v.id == uint64(c.id) || !v.down && c.fullPeer(v.id) == nil && now.Sub(known.at) < maxStandstill {
-			count++
-		}
+// hasSpace reports whether a voter is this leader, or a follower that has space and is not at a
+// standstill.
+func (c *Core) hasSpace(now time.Time, id uint64) bool {
+	v := c.followers.peer(id)
+	known, ok := c.space.progress[id]
+	if !ok || v.match != known.match || v.match >= c.followers.lastIndexAtTick {
+		known = voterProgress{v.match, now}
+		c.space.progress[id] = known
 	}
-	return count
+	return id == uint64(c.id) || !v.down && c.fullPeer(id) == nil && now.Sub(known.at) < maxStandstill
 }
 
 // refuses reports whether a follower would refuse the entry next because its disk is full.

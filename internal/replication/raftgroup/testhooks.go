@@ -85,6 +85,11 @@ func (h CoreHooks) AppliedTerm() batch.Term { return h.c.appliedTerm }
 // Validate returns why a message from another replica would be dropped, or nil.
 func (h CoreHooks) Validate(m *pb.Message) error { return h.c.validate(m) }
 
+// Reconcile is Member.Reconcile with a callback, which may run in this turn or a later one.
+func (h CoreHooks) Reconcile(now time.Time, term batch.Term, target Target, prove bool, done func(Reconciled, error)) {
+	h.c.reconcile(now, term, target, reconcileCall{proof: prove, canceled: func() bool { return false }, done: done})
+}
+
 // IgnoreDisk makes the replica consider its disk fast, whatever it does.
 func (h CoreHooks) IgnoreDisk() { h.c.health.measure = func() raftlog.Delay { return raftlog.Delay{} } }
 

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"math"
-	"slices"
 	"time"
 
 	"go.etcd.io/raft/v3"
@@ -20,6 +19,9 @@ import (
 // behind instead of crashing the process.
 func (c *Core) receive(now time.Time, messages []*pb.Message) error {
 	for _, m := range messages {
+		if c.outdatedByMove(m) {
+			continue
+		}
 		if err := c.validate(m); err != nil {
 			c.warnDropped(now, m, err)
 			continue
@@ -27,6 +29,11 @@ func (c *Core) receive(now time.Time, messages []*pb.Message) error {
 		if !c.filterForSpace(now, m) || c.election.ignores(m) {
 			continue
 		}
+		if m.GetType() == pb.MsgTimeoutNow && c.node.BasicStatus().GetCommit() > uint64(c.applied) {
+			c.timeoutNow = m // Raft would ignore it if one of those entries changes the membership
+			continue
+		}
+		c.includeSelf(m)
 		c.recordMessage(now, m)
 		c.recordReport(m)
 		c.retrySplitVote(now, m)
@@ -40,6 +47,19 @@ func (c *Core) receive(now time.Time, messages []*pb.Message) error {
 	}
 	return nil
 }
+
+// outdatedByMove reports whether m is addressed to another replica of this node, or is a response
+// from a replica that is not a member. Both are normal during a membership change.
+//
+// Requests from unknown replicas must reach Raft, since this replica's membership may be stale. A
+// removed replica still disturbs nobody: it lacks committed entries, and so wins no pre-vote.
+func (c *Core) outdatedByMove(m *pb.Message) bool {
+	return m.GetTo() != uint64(c.id) && nodeOf(m.GetTo()) == nodeOf(uint64(c.id)) ||
+		raft.IsResponseMsg(m.GetType()) && c.followers.peer(m.GetFrom()) == nil
+}
+
+// validReplica reports whether id has a possible node ID, unlike Raft's own special IDs.
+func validReplica(id uint64) bool { return nodeOf(id) > 0 && nodeOf(id) <= math.MaxInt32 }
 
 // warnInterval is the minimum time between log lines about dropped messages.
 const warnInterval = time.Minute
@@ -56,8 +76,8 @@ func (c *Core) validate(m *pb.Message) error {
 	switch {
 	case m.GetTo() != uint64(c.id):
 		return fmt.Errorf("addressed to replica %x", m.GetTo())
-	case m.GetFrom() == uint64(c.id) || !slices.Contains(c.voters, m.GetFrom()):
-		return fmt.Errorf("sender is not another voter of the group")
+	case !validReplica(m.GetFrom()) || nodeOf(m.GetFrom()) == nodeOf(uint64(c.id)):
+		return fmt.Errorf("sender is not a replica on another node")
 	case m.GetTerm() == 0 || m.GetTerm() >= math.MaxInt32:
 		return fmt.Errorf("term out of range")
 	}
@@ -122,8 +142,11 @@ func (c *Core) validateSnapshot(s *pb.Snapshot) error {
 	if err != nil {
 		return err
 	}
-	if raft.IsEmptySnap(s) || !slices.Contains(b.Members.Voters, uint64(c.id)) {
-		return fmt.Errorf("snapshot at index %d is empty or omits this replica from voters %x", b.Index, b.Members.Voters)
+	if !b.Members.Equal(raftlog.MembersOf(s.GetMetadata().GetConfState())) {
+		return fmt.Errorf("membership of the snapshot at index %d does not match its metadata", b.Index)
+	}
+	if err := b.Members.Check(); err != nil {
+		return err
 	}
 	_, err = c.sm.ParseSnapshot(b.Body)
 	return err
@@ -139,13 +162,8 @@ func (c *Core) decodeSnapshot(s *pb.Snapshot) (raftlog.Snapshot, error) {
 	if b.Cluster != template.Cluster || b.Group != template.Group {
 		return b, fmt.Errorf("snapshot belongs to group %d of cluster %x", b.Group, b.Cluster)
 	}
-	if b.Index != seglog.Index(meta.GetIndex()) || uint64(b.Term) != meta.GetTerm() || !sameMembers(b.Members, meta.GetConfState()) {
+	if b.Index != seglog.Index(meta.GetIndex()) || uint64(b.Term) != meta.GetTerm() {
 		return b, fmt.Errorf("snapshot metadata (index %d, term %d) does not match its content (index %d, term %d)", meta.GetIndex(), meta.GetTerm(), b.Index, b.Term)
 	}
 	return b, nil
-}
-
-func sameMembers(m raftlog.Members, c *pb.ConfState) bool {
-	return slices.Equal(m.Voters, c.GetVoters()) && slices.Equal(m.Learners, c.GetLearners()) &&
-		slices.Equal(m.Outgoing, c.GetVotersOutgoing()) && slices.Equal(m.LearnersNext, c.GetLearnersNext()) && m.AutoLeave == c.GetAutoLeave()
 }

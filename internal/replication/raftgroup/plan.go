@@ -1,0 +1,102 @@
+package raftgroup
+
+import (
+	"cmp"
+	"slices"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// fitness is a leader's judgment of one member. A higher value is better.
+type fitness uint8
+
+const (
+	silent fitness = iota
+	lagging
+	current // responds, and has the log up to nearly its end
+	leading
+)
+
+// planner chooses the next membership change of a configuration that is not joint. It is pure.
+//
+// A replica enters as a learner and leaves as one, and voters change only through a joint
+// configuration. So every step can be reversed until the replica is removed.
+type planner struct {
+	members   Membership
+	target    Target
+	minInSync int
+	fitness   func(id uint64) fitness
+}
+
+// next returns the first step that is possible now, or nil.
+func (p planner) next() *pb.ConfChangeV2 {
+	wanted := slices.Concat(p.target.Voters, p.target.Learners)
+	for _, id := range p.members.Learners {
+		if !slices.Contains(wanted, id) {
+			return &pb.ConfChangeV2{Changes: changesOf(pb.ConfChangeRemoveNode, id)}
+		}
+	}
+	for _, id := range wanted {
+		if !p.members.Contains(id) {
+			return &pb.ConfChangeV2{Changes: changesOf(pb.ConfChangeAddLearnerNode, id)}
+		}
+	}
+	promoted, demoted := p.exchange()
+	if len(promoted)+len(demoted) == 0 || !p.staysAvailable(slices.Concat(without(p.members.Voters, demoted), promoted)) {
+		return nil
+	}
+	return &pb.ConfChangeV2{
+		Transition: pb.ConfChangeTransitionJointExplicit.Enum(),
+		Changes:    slices.Concat(changesOf(pb.ConfChangeAddNode, promoted...), changesOf(pb.ConfChangeAddLearnerNode, demoted...)),
+	}
+}
+
+// exchange returns the learners to promote and the voters to demote. While other wanted voters still
+// catch up, the Raft group does not shrink: the move may be canceled.
+func (p planner) exchange() (promoted, demoted []seglog.ReplicaID) {
+	missing := without(p.target.Voters, p.members.Voters)
+	for _, id := range missing {
+		if p.isCurrent(uint64(id)) {
+			promoted = append(promoted, id)
+		}
+	}
+	unwanted := without(p.members.Voters, p.target.Voters)
+	for _, id := range unwanted { // a node must not hold two votes
+		if slices.ContainsFunc(promoted, func(other seglog.ReplicaID) bool { return sameNode(id, other) }) {
+			demoted = append(demoted, id)
+		}
+	}
+	surplus := len(p.members.Voters) + len(promoted) - len(p.target.Voters)
+	if len(promoted) < len(missing) {
+		surplus = min(surplus, len(promoted))
+	}
+	rest := without(unwanted, demoted)
+	slices.SortStableFunc(rest, func(a, b seglog.ReplicaID) int { return cmp.Compare(p.fitness(uint64(a)), p.fitness(uint64(b))) })
+	return promoted, append(demoted, rest[:max(surplus-len(demoted), 0)]...)
+}
+
+// staysAvailable reports whether writes go on with the given voters. A joint configuration can be
+// left only with both majorities.
+func (p planner) staysAvailable(voters []seglog.ReplicaID) bool {
+	inSync := min(p.minInSync, len(voters), countVoters(p.members.Voters, p.isCurrent))
+	return majority(p.members.Voters, func(id uint64) bool { return p.fitness(id) > silent }) &&
+		majority(voters, p.isCurrent) && countVoters(voters, p.isCurrent) >= inSync
+}
+
+func (p planner) isCurrent(id uint64) bool { return p.fitness(id) >= current }
+
+func changesOf(kind pb.ConfChangeType, ids ...seglog.ReplicaID) (changes []*pb.ConfChangeSingle) {
+	for _, id := range ids {
+		changes = append(changes, &pb.ConfChangeSingle{Type: kind.Enum(), NodeId: new(uint64(id))})
+	}
+	return changes
+}
+
+// without returns a new list of the ids that are not in excluded.
+func without(ids, excluded []seglog.ReplicaID) []seglog.ReplicaID {
+	return slices.DeleteFunc(slices.Clone(ids), func(id seglog.ReplicaID) bool { return slices.Contains(excluded, id) })
+}
+
+func sameNode(a, b seglog.ReplicaID) bool { return nodeOf(uint64(a)) == nodeOf(uint64(b)) }
