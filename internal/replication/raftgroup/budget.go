@@ -40,8 +40,8 @@ type BulkPeers interface {
 }
 
 // CatchUpBudget limits what the leaders on one node read for lagging followers, per peer node. A
-// leader claims one round at a time and then queues again, so the Raft groups take turns. It is
-// safe for concurrent use.
+// leader claims one round at a time and then queues again, so the Raft groups take turns.
+// Learners are also throttled (throttle.go). It is safe for concurrent use.
 type CatchUpBudget struct {
 	bulk BulkPeers
 
@@ -49,7 +49,7 @@ type CatchUpBudget struct {
 	peers []*peerBudget
 	stats CatchUpStats
 
-	learnerRate int64
+	learners learnerThrottle
 }
 
 // CatchUpStats describes a CatchUpBudget, summed over all peers.
@@ -88,13 +88,8 @@ type claim struct {
 
 // NewCatchUpBudget returns a budget whose traffic goes through bulk, or through each replica's
 // Config.Peers if bulk is nil.
-func NewCatchUpBudget(bulk BulkPeers) *CatchUpBudget { return &CatchUpBudget{bulk: bulk} }
-
-// SetLearnerRate limits what all learners together are sent to catch up, in bytes per second.
-func (b *CatchUpBudget) SetLearnerRate(bytesPerSecond int64) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.learnerRate = bytesPerSecond
+func NewCatchUpBudget(bulk BulkPeers) *CatchUpBudget {
+	return &CatchUpBudget{bulk: bulk, learners: learnerThrottle{followers: map[uint32]*bucket{}}}
 }
 
 // Stats returns the current statistics, or zeros for a nil budget.

@@ -36,6 +36,9 @@ type catchUp struct {
 	background func(job func() task)
 	clock      Clock
 	wake       func()
+	// throttle is Config.Throttle. proposedBytes counts the data of this replica's proposals.
+	throttle      func(node uint32) Throttle
+	proposedBytes int64
 	// active is set while the followers need attention after each turn.
 	active bool
 	// out holds the messages for the budget's BulkPeers.
@@ -58,9 +61,10 @@ type stream struct {
 	confirmAt      time.Time // when to ask whether last has arrived
 	probe          sentAppend
 
-	claim   *claim
-	reading bool
-	read    *round // read and not sent yet
+	throttled learner
+	claim     *claim
+	reading   bool
+	read      *round // read and not sent yet
 	// inRound is set until the last round is acknowledged or lost. final means that it reached the
 	// end of the stored log. snapshot means that the transport has not finished sending it.
 	inRound, final, snapshot bool
@@ -182,6 +186,7 @@ func (c *Core) stopCatchUp() {
 	for i := range c.followers.peers {
 		v := &c.followers.peers[i]
 		c.releaseClaim(c.now, v)
+		c.releaseSlot(c.now, v)
 		v.stream = stream{}
 	}
 	c.catchUp.active, c.catchUp.withheld = false, false
@@ -198,6 +203,9 @@ func (c *Core) advanceCatchUp(now time.Time) (err error) {
 		if v := c.followers.peer(id); v != nil && id != uint64(c.id) && err == nil {
 			err = c.advanceStream(now, v, &p)
 			c.catchUp.active = c.catchUp.active || v.behind
+			if !v.behind || !v.learner || !v.responsive(now) {
+				c.releaseSlot(now, v)
+			}
 		}
 	})
 	return err
@@ -260,12 +268,15 @@ func (c *Core) beginRound(now time.Time, v *peerProgress, next, stored seglog.In
 		c.releaseClaim(now, v)
 	}
 	if v.claim == nil {
+		if !c.grantRound(now, v) {
+			return
+		}
 		v.claim = k.budget.claim(now, nodeOf(v.id), urgent, k.wake)
 	}
 	if !k.budget.beginRead(now, v.claim, urgent) {
 		return
 	}
-	v.reading = true
+	v.reading, limit = true, min(limit, v.throttled.grant.bytes)
 	log, budget, clock, claim, id := c.log, k.budget, k.clock, v.claim, v.id
 	k.background(func() task {
 		r := readRound(log, next, stored, limit)
@@ -273,6 +284,7 @@ func (c *Core) beginRound(now time.Time, v *peerProgress, next, stored seglog.In
 		return func(time.Time) {
 			if v := c.followers.peer(id); v != nil && v.claim == claim { // else the term has ended
 				v.reading, v.read = false, r
+				c.settleRound(v, r.bytes)
 			}
 		}
 	})

@@ -176,6 +176,9 @@ func (c *Core) Propose(entries []*pb.Entry) (seglog.Index, error) {
 	if err != nil {
 		return 0, err
 	}
+	for _, e := range entries {
+		c.catchUp.proposedBytes += int64(len(e.GetData()))
+	}
 	first := c.lastIndex + 1
 	c.lastIndex += seglog.Index(len(entries))
 	return first, nil

@@ -116,6 +116,7 @@ func (c *Core) updatePeers() {
 	for i := range f.peers {
 		if v := &f.peers[i]; !m.Contains(seglog.ReplicaID(v.id)) {
 			c.releaseClaim(c.now, v)
+			c.releaseSlot(c.now, v)
 		}
 	}
 	f.peers, f.voters, f.outgoing = peers, len(m.Voters), len(m.Outgoing)

@@ -43,6 +43,9 @@ type Config struct {
 	// CatchUp is the node's budget for lagging followers. If it is nil, the replica has one of its
 	// own and never waits for other Raft groups.
 	CatchUp *CatchUpBudget
+	// Throttle returns the limits for a learner on a node. It must not block. If it is nil, learners
+	// catch up like voters.
+	Throttle func(node uint32) Throttle
 	// Go runs a read for a lagging follower on a new goroutine, so that a hung read delays nothing
 	// else. If it is nil, Host.Background is used.
 	Go func(read func())
@@ -134,6 +137,7 @@ func NewLoop[S any](cfg Config, c *Core, s Handler[S]) *Loop[S] {
 	c.health.link, _ = cfg.Peers.(LinkMonitor)
 	l.snapshots = newSnapshotWriter(cfg, c.pendingSnapshots, l.box.post, l.writer.Roll)
 	c.catchUp, c.holds.diskLow = l.newCatchUp(cfg.CatchUp, cfg.Go), cfg.DiskLow
+	c.catchUp.throttle = cfg.Throttle
 	l.published = c.leadership()
 	first := l.published
 	l.leadership.Store(&first)
