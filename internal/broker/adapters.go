@@ -14,6 +14,7 @@ import (
 // serverNode adapts a node to request.Node.
 type serverNode struct {
 	*node.Node
+	pending
 	dir string // the data directory, absolute
 }
 

@@ -1,17 +1,13 @@
 package cli
 
-import (
-	"context"
-
-	"github.com/twmb/franz-go/pkg/kgo"
-)
+import "context"
 
 // administer connects to a cluster and runs a topic, group or producers command.
 //
 // These commands request lists in pages (askInPages), from the leaders (askLeaders) or coordinators
 // (askCoordinators). They print what they get, and return what they do not as failures.
 func administer(ctx context.Context, env Env, brokers []string, run func(context.Context, Env, *connection) error) error {
-	c, err := connectToNodes(ctx, brokers, env.reporter(), kgo.ClientID("oncemq"))
+	c, err := connectToNodes(ctx, brokers, env.reporter(), adminOptions()...)
 	if err != nil {
 		return err
 	}

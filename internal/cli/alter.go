@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"github.com/oncemq/oncemq/internal/cli/escape"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
 
 // AlterTopicOptions configures AlterTopic.
@@ -20,17 +21,23 @@ type AlterTopicOptions struct {
 	Partitions int32             // new partition count, or BrokerDefault to keep it
 	Set        map[string]string // topic settings to set
 	Reset      []string          // topic settings to revert to the broker's value
-	DryRun     bool              // validate only
-	JSON       bool
+	// Replication is the new replication factor, or 0 or BrokerDefault to keep it.
+	Replication int16
+	Wait        bool // until the replicas have moved
+	Yes         bool // skip the confirmation prompt for a lower replication factor
+	DryRun      bool // validate only
+	JSON        bool
 }
 
 // alteredTopic is the output of AlterTopic.
 type alteredTopic struct {
-	Topic      string            `json:"topic"`
-	Partitions *int32            `json:"partition_count,omitempty"`
-	Set        map[string]string `json:"set,omitempty"`
-	Reset      []string          `json:"reset,omitempty"`
-	DryRun     bool              `json:"dry_run"`
+	Topic       string            `json:"topic"`
+	Partitions  *int32            `json:"partition_count,omitempty"`
+	Replication int16             `json:"replication_factor,omitempty"`
+	Moves       *int              `json:"moves,omitempty"`
+	Set         map[string]string `json:"set,omitempty"`
+	Reset       []string          `json:"reset,omitempty"`
+	DryRun      bool              `json:"dry_run"`
 }
 
 // AlterTopic has the broker validate all changes, then applies and prints them.
@@ -39,33 +46,58 @@ func AlterTopic(ctx context.Context, env Env, o AlterTopicOptions) error {
 }
 
 func (o AlterTopicOptions) run(ctx context.Context, env Env, c *connection) error {
-	n := env.reporter()
 	detail, err := c.lookupTopic(ctx, o.Topic)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := c.waitForPartitions(ctx, o.Partitions-int32(len(detail.Partitions)))
-	defer cancel()
-	defer n.watch(env.Now, waiting("altering topic "+o.Topic))()
-	if err = c.alter(ctx, o, true); err == nil && !o.DryRun {
-		err = adviseIfUnknown(c.alter(ctx, o, false), o.Topic)
-	}
+	cluster := newClusterAdmin(c)
+	plan, err := o.apply(ctx, env, c, cluster, len(detail.Partitions))
 	if err != nil {
 		return fmt.Errorf("alter topic %s: %w", o.Topic, err)
+	}
+	a, replicas := alteredTopic{Topic: o.Topic, Set: o.Set, Reset: o.Reset, DryRun: o.DryRun}, detail.Partitions.NumReplicas()
+	if o.Partitions != BrokerDefault {
+		a.Partitions = &o.Partitions
+	}
+	if o.Replication > 0 {
+		a.Replication, a.Moves, replicas = o.Replication, &plan.Count, int(o.Replication)
 	}
 	minimum := o.Set[minInSync]
 	if minimum == "" && !o.DryRun {
 		minimum = c.nonDefaultConfigs(ctx, []string{o.Topic})[o.Topic].value[minInSync] // only for a warning
 	}
-	warnAboutReplication(n, detail.Partitions.NumReplicas(), minimum)
-	a := alteredTopic{Topic: o.Topic, Set: o.Set, Reset: o.Reset, DryRun: o.DryRun}
-	if o.Partitions != BrokerDefault {
-		a.Partitions = &o.Partitions
-	}
+	warnAboutReplication(env.reporter(), replicas, minimum)
 	if o.JSON {
-		return PrintJSON(env.Out, a)
+		err = PrintJSON(env.Out, a)
+	} else {
+		err = escape.Linef(env.Out, "%v", a)
 	}
-	return escape.Linef(env.Out, "%v", a)
+	if err != nil || !o.Wait {
+		return err
+	}
+	if _, err := cluster.wait(ctx, env, adminapi.StatusArguments{Topic: o.Topic}, untilReplicated(o.Replication)); err != nil || o.JSON {
+		return err
+	}
+	return escape.Linef(env.Out, "each partition of %s has %s", o.Topic, FormatCount(int64(o.Replication), "replica"))
+}
+
+// apply validates all changes and then, unless DryRun is set, makes them. It returns the moves.
+func (o AlterTopicOptions) apply(ctx context.Context, env Env, c *connection, cluster *clusterAdmin, partitions int) (plan adminapi.Plan, err error) {
+	if o.Replication > 0 {
+		if plan, err = o.checkReplication(ctx, env, cluster); err != nil {
+			return plan, err
+		}
+	}
+	altering, cancel := c.waitForPartitions(ctx, o.Partitions-int32(partitions))
+	defer cancel()
+	defer env.Watch(waiting("altering topic " + o.Topic))()
+	if err = c.alter(altering, o, true); err != nil || o.DryRun {
+		return plan, err
+	}
+	if err = adviseIfUnknown(c.alter(altering, o, false), o.Topic); err != nil || o.Replication <= 0 {
+		return plan, err
+	}
+	return o.changeReplication(ctx, cluster)
 }
 
 // alter sends the config and partition changes, as validate-only requests if check is set.
@@ -105,6 +137,9 @@ func (a alteredTopic) String() string {
 	var changes []string
 	if a.Partitions != nil {
 		changes = append(changes, formatPartitions(int(*a.Partitions)))
+	}
+	if a.Moves != nil {
+		changes = append(changes, fmt.Sprintf("replication factor %d (%s to move)", a.Replication, formatPartitions(*a.Moves)))
 	}
 	for _, name := range slices.Sorted(maps.Keys(a.Set)) {
 		changes = append(changes, name+"="+a.Set[name])

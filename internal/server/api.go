@@ -16,7 +16,7 @@ type api struct {
 	handle func(*request.Call) error
 }
 
-// dispatchTable returns the supported APIs in key order. ApiVersions responds from it.
+// dispatchTable returns the supported Kafka APIs in key order. ApiVersions responds from it.
 //
 // To add an API:
 //
@@ -58,10 +58,14 @@ func (s *Server) dispatchTable() []api {
 		{wire.KeyDeleteGroups, 0, 3, decoded(s.groups.DeleteGroups)},
 		{wire.KeyElectLeaders, 0, 2, decoded(s.admin.ElectLeaders)},
 		{wire.KeyIncrementalAlterConfigs, 0, 1, decoded(s.admin.IncrementalAlterConfigs)},
+		{wire.KeyAlterPartitionReassignments, 0, 1, decoded(s.admin.AlterPartitionReassignments)},
 		{wire.KeyListPartitionReassignments, 0, 0, decoded(s.admin.ListPartitionReassignments)},
 		{wire.KeyOffsetDelete, 0, 0, decoded(s.groups.OffsetDelete)},
+		{wire.KeyDescribeQuorum, 0, 2, decoded(s.admin.DescribeQuorum)},
+		{wire.KeyUpdateFeatures, 0, 2, decoded(s.admin.UpdateFeatures)},
 		{wire.KeyDescribeCluster, 0, 2, decoded(s.admin.DescribeCluster)},
 		{wire.KeyDescribeProducers, 0, 0, decoded(s.admin.DescribeProducers)},
+		{wire.KeyUnregisterBroker, 0, 0, decoded(s.admin.UnregisterBroker)},
 		{wire.KeyDescribeTopicPartitions, 0, 0, decoded(s.admin.DescribeTopicPartitions)},
 	}
 }

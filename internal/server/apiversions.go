@@ -3,17 +3,22 @@ package server
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/server/admin"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
 // Upper bounds on the encoded size of an ApiVersions response: the fixed part and each row.
 const (
-	apiVersionsBytes    = 16
+	apiVersionsBytes    = 80
 	apiVersionsRowBytes = 8
 )
 
-// apiVersions handles ApiVersions v0-4 (KIP-35) from the dispatch table.
+// apiVersions handles ApiVersions v0-4 (KIP-35) from the dispatch table. From v3 it reports the
+// cluster version as a feature (KIP-584).
 func (s *Server) apiVersions(c *request.Call, req *kmsg.ApiVersionsRequest) error {
 	return c.Reply(apiVersionsBytes+len(s.apis)*apiVersionsRowBytes, func() kmsg.Response {
 		resp := kmsg.NewPtrApiVersionsResponse()
@@ -22,8 +27,17 @@ func (s *Server) apiVersions(c *request.Call, req *kmsg.ApiVersionsRequest) erro
 			return resp
 		}
 		for _, a := range s.apis {
-			resp.ApiKeys = append(resp.ApiKeys, apiVersionsRow(a))
+			if a.key != wire.KeyAdmin || req.ClientSoftwareName == adminapi.SoftwareName {
+				resp.ApiKeys = append(resp.ApiKeys, apiVersionsRow(a))
+			}
 		}
+		// The version only rises, so it also serves as the epoch.
+		version := int16(s.Node.Topics().Version())
+		resp.SupportedFeatures = []kmsg.ApiVersionsResponseSupportedFeature{
+			{Name: admin.VersionFeature, MinVersion: int16(metadata.Version1), MaxVersion: int16(metadata.VersionMax)},
+		}
+		resp.FinalizedFeaturesEpoch = int64(version)
+		resp.FinalizedFeatures = []kmsg.ApiVersionsResponseFinalizedFeature{{Name: admin.VersionFeature, MinVersionLevel: version, MaxVersionLevel: version}}
 		return resp
 	})
 }

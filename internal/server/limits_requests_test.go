@@ -197,6 +197,17 @@ var sizedAPIs = map[wire.Key]sizedAPI{
 			return kmsg.IncrementalAlterConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: t, Configs: configs}
 		})}
 	}, perTopic, errcode.None},
+	wire.KeyAlterPartitionReassignments: {func(w workload) kmsg.Request {
+		partitions := each(w.partitions, func(p int32) kmsg.AlterPartitionAssignmentsRequestTopicPartition {
+			return kmsg.AlterPartitionAssignmentsRequestTopicPartition{Partition: p}
+		})
+		return &kmsg.AlterPartitionAssignmentsRequest{Topics: each(w.topics, func(t string) kmsg.AlterPartitionAssignmentsRequestTopic {
+			return kmsg.AlterPartitionAssignmentsRequestTopic{Topic: t, Partitions: partitions}
+		})}
+	}, perPartition, errcode.UnsupportedVersion},
+	wire.KeyDescribeQuorum:   {func(workload) kmsg.Request { return &kmsg.DescribeQuorumRequest{} }, once, errcode.InvalidRequest},
+	wire.KeyUpdateFeatures:   {func(workload) kmsg.Request { return &kmsg.UpdateFeaturesRequest{} }, once, errcode.InvalidRequest},
+	wire.KeyUnregisterBroker: {func(workload) kmsg.Request { return &kmsg.UnregisterBrokerRequest{} }, once, errcode.UnsupportedVersion},
 	wire.KeyListPartitionReassignments: {func(w workload) kmsg.Request {
 		return &kmsg.ListPartitionReassignmentsRequest{Topics: each(w.topics, func(t string) kmsg.ListPartitionReassignmentsRequestTopic {
 			return kmsg.ListPartitionReassignmentsRequestTopic{Topic: t, Partitions: w.partitions}

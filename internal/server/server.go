@@ -65,7 +65,7 @@ func New(config Config, node request.Node, coord *coordinator.Coordinator, log *
 	s := &Server{Env: env, Fetch: fetch.New(env), groups: groups.New(env, coord), admin: admin.New(env)}
 	s.aborted = make(chan struct{})
 	s.closeLog.Lines, s.acceptErrorLog.Lines = 100, 10
-	s.apis = s.dispatchTable()
+	s.apis = append(s.dispatchTable(), api{wire.KeyAdmin, 0, 0, owned(decoded(s.admin.Admin))})
 	keys := make([]wire.Key, len(s.apis))
 	for i, a := range s.apis {
 		keys[i] = a.key

@@ -190,20 +190,23 @@ command warns and exits with 0. If any other value is unavailable, the exit code
 
 func topicAlterCommand() *cobra.Command {
 	var o cli.AlterTopicOptions
-	var partitions int32
+	var partitions, replication int32
 	var configs []string
 	cmd := &cobra.Command{
 		Use:   "alter NAME",
-		Short: "Change the settings of a topic, or add partitions",
-		Long: `Change the settings of a topic, or add partitions. The broker validates all changes first; if one is
-invalid, nothing is changed.
+		Short: "Change the settings or the replication factor of a topic, or add partitions",
+		Long: `Change the settings or the replication factor of a topic, or add partitions. The broker validates
+all changes first; if one is invalid, nothing is changed.
 
 Partitions can be added but not removed. Existing records stay in place, and a key may map to another
 partition afterward, so its records are not ordered across the change.
 
-` + clientHelp,
+--replication-factor adds or removes replicas in the background, while clients keep working. Lowering
+it deletes copies, so the command asks for confirmation; without a terminal, --yes is required.
+` + waitHelp + "\n\n" + clientHelp,
 		Example: `  oncemq topic alter payments --partitions 12
   oncemq topic alter payments --config retention.ms=3600000 --config min.insync.replicas=1
+  oncemq topic alter payments --replication-factor 1 --yes --wait
   # revert to the broker's value
   oncemq topic alter payments --delete-config retention.ms`,
 		Args:              exactlyOne("topic"),
@@ -212,6 +215,9 @@ partition afterward, so its records are not ordered across the change.
 	flags := cmd.Flags()
 	brokers := brokersFlag(cmd)
 	flags.Int32VarP(&partitions, "partitions", "p", 0, "increase the partition count to `N`")
+	flags.Int32Var(&replication, "replication-factor", 0, "keep `N` replicas of each partition")
+	waitFlag(cmd, &o.Wait, "the replicas have moved")
+	yesFlag(cmd, &o.Yes)
 	flags.StringArrayVar(&configs, "config", nil, "set a topic setting, `NAME=VALUE`; may be repeated")
 	flags.StringArrayVar(&o.Reset, "delete-config", nil, "revert the setting `NAME` to the broker's value; may be repeated")
 	completeSetting(cmd, "config", settings.Topics(), "=")
@@ -226,13 +232,11 @@ partition afterward, so its records are not ordered across the change.
 		if o.Set, err = parseFlag("--config", configs, topicConfigs); err != nil {
 			return err
 		}
-		for _, name := range o.Reset {
-			if _, both := o.Set[name]; both {
-				return fmt.Errorf("--delete-config: %s is also set by --config", name)
-			}
+		if o.Replication, err = replicationFlag(cmd, replication); err != nil {
+			return err
 		}
-		if o.Partitions == cli.BrokerDefault && len(o.Set)+len(o.Reset) == 0 {
-			return errors.New("one of --partitions, --config or --delete-config is required")
+		if err := checkAlterFlags(cmd, o); err != nil {
+			return err
 		}
 		if o.Brokers, err = parseFlag("--bootstrap", *brokers, cli.ParseBrokers); err != nil {
 			return err
@@ -240,6 +244,24 @@ partition afterward, so its records are not ordered across the change.
 		return failed(cli.AlterTopic(cmd.Context(), environment(), o))
 	}
 	return cmd
+}
+
+// checkAlterFlags rejects flags of `topic alter` that contradict each other or change nothing.
+func checkAlterFlags(cmd *cobra.Command, o cli.AlterTopicOptions) error {
+	for _, name := range o.Reset {
+		if _, both := o.Set[name]; both {
+			return fmt.Errorf("--delete-config: %s is also set by --config", name)
+		}
+	}
+	switch {
+	case o.Replication != cli.BrokerDefault:
+		return exclusiveFlags(cmd, "wait", "dry-run")
+	case o.Wait:
+		return errors.New("--wait requires --replication-factor")
+	case o.Partitions == cli.BrokerDefault && len(o.Set)+len(o.Reset) == 0:
+		return errors.New("one of --replication-factor, --partitions, --config or --delete-config is required")
+	}
+	return nil
 }
 
 func topicTrimCommand() *cobra.Command {

@@ -19,6 +19,9 @@ type api struct {
 
 // api returns the description of the API, or nil if it is unknown.
 func (k Key) api() *api {
+	if k == KeyAdmin {
+		return &adminAPI
+	}
 	if k < 0 || int(k) >= len(apis) {
 		return nil
 	}
@@ -221,6 +224,15 @@ var apis = [...]*api{
 		},
 		rejection: layout{throttle, rows(errorCode, nullText, resourceType, name)},
 	},
+	KeyAlterPartitionReassignments: {
+		name: "AlterPartitionReassignments", flexible: 0, bytesMax: FrameBytesMax,
+		request: layout{
+			fixed(4), fixed(1).from(1),
+			entries[kmsg.AlterPartitionAssignmentsRequestTopic](name,
+				entries[kmsg.AlterPartitionAssignmentsRequestTopicPartition](index, details[int32](fixed(4)))),
+		},
+		rejection: layout{throttle, zeros(1).from(1), errorCode, nullText, emptyArray},
+	},
 	KeyListPartitionReassignments: {
 		name: "ListPartitionReassignments", flexible: 0, bytesMax: FrameBytesMax,
 		request:   layout{fixed(4), entries[kmsg.ListPartitionReassignmentsRequestTopic](name, entries[int32](index))},
@@ -231,6 +243,16 @@ var apis = [...]*api{
 		request:   layout{text, entries[kmsg.OffsetDeleteRequestTopic](name, entries[kmsg.OffsetDeleteRequestTopicPartition](index))},
 		rejection: layout{errorCode, throttle, emptyArray},
 	},
+	KeyDescribeQuorum: {
+		name: "DescribeQuorum", flexible: 0, bytesMax: shortBytesMax,
+		request:   layout{entries[kmsg.DescribeQuorumRequestTopic](name, entries[kmsg.DescribeQuorumRequestTopicPartition](index))},
+		rejection: layout{errorCode, nullText.from(2), emptyArray, emptyArray.from(2)},
+	},
+	KeyUpdateFeatures: {
+		name: "UpdateFeatures", flexible: 0, bytesMax: shortBytesMax,
+		request:   layout{fixed(4), entries[kmsg.UpdateFeaturesRequestFeatureUpdate](name, fixed(3)), fixed(1).from(1)},
+		rejection: layout{throttle, errorCode, nullText, emptyArray.upTo(1)},
+	},
 	KeyDescribeCluster: {
 		name: "DescribeCluster", flexible: 0, bytesMax: shortBytesMax,
 		request:   layout{fixed(1), fixed(1).from(1), fixed(1).from(2)},
@@ -240,6 +262,11 @@ var apis = [...]*api{
 		name: "DescribeProducers", flexible: 0, bytesMax: FrameBytesMax,
 		request:   layout{entries[kmsg.DescribeProducersRequestTopic](name, entries[int32](index))},
 		rejection: layout{throttle, rows(name, rows(index, errorCode, nullText, emptyArray))},
+	},
+	KeyUnregisterBroker: {
+		name: "UnregisterBroker", flexible: 0, bytesMax: shortBytesMax,
+		request:   layout{fixed(4)},
+		rejection: layout{throttle, errorCode, nullText},
 	},
 	KeyDescribeTopicPartitions: {
 		name: "DescribeTopicPartitions", flexible: 0, bytesMax: FrameBytesMax,

@@ -25,6 +25,7 @@ var served = []struct {
 	{KeyOffsetCommit, 1, 10}, {KeyOffsetFetch, 1, 10}, {KeyJoinGroup, 0, 9}, {KeyHeartbeat, 0, 4}, {KeyLeaveGroup, 0, 5}, {KeySyncGroup, 0, 5},
 	{KeyDescribeGroups, 0, 6}, {KeyListGroups, 0, 5}, {KeyDeleteGroups, 0, 3}, {KeyOffsetDelete, 0, 0},
 	{KeyDescribeACLs, 0, 3}, {KeyCreateACLs, 0, 3}, {KeyDeleteACLs, 0, 3},
+	{KeyAlterPartitionReassignments, 0, 1}, {KeyDescribeQuorum, 0, 2}, {KeyUpdateFeatures, 0, 2}, {KeyUnregisterBroker, 0, 0},
 }
 
 func request(key Key, version int16) kmsg.Request {
@@ -49,7 +50,8 @@ func TestFlexibleVersionsMatchKmsg(t *testing.T) {
 				t.Errorf("%s v%d: flexible %v, want %v", s.key, v, got, want)
 			}
 		}
-		if got, want := s.key.String(), kmsg.NameForKey(int16(s.key)); !strings.EqualFold(got, want) {
+		want := strings.Replace(kmsg.NameForKey(int16(s.key)), "PartitionAssignments", "PartitionReassignments", 1) // Kafka's name
+		if got := s.key.String(); !strings.EqualFold(got, want) {
 			t.Errorf("name of key %d is %s, want %s", int16(s.key), got, want)
 		}
 	}

@@ -18,11 +18,16 @@ type Handler struct {
 	// downTicks maps each unavailable broker to the number of ticks it has been down. The map is
 	// replaced, never modified.
 	downTicks atomic.Pointer[map[int32]int64]
+	// operations holds a token for each operation of package adminapi that is running.
+	operations [accesses]chan struct{}
 }
 
 // New returns a Handler. The caller must call CountDownBrokers once per request.Tick.
 func New(env *request.Env) *Handler {
 	h := &Handler{Env: env}
 	h.downTicks.Store(new(map[int32]int64))
+	for i := range h.operations {
+		h.operations[i] = make(chan struct{}, operationsMax)
+	}
 	return h
 }

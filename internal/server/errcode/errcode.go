@@ -75,6 +75,7 @@ const (
 	TransactionalIDNotAllowed  Code = 53 // TRANSACTIONAL_ID_AUTHORIZATION_FAILED
 	SecurityDisabled           Code = 54
 	StorageError               Code = 56
+	ReassignmentInProgress     Code = 60
 	NonEmptyGroup              Code = 68
 	GroupIDNotFound            Code = 69
 	FetchSessionIDNotFound     Code = 70
@@ -88,9 +89,13 @@ const (
 	GroupMaxSizeReached        Code = 81
 	FencedInstanceID           Code = 82
 	ElectionNotNeeded          Code = 84
+	NoReassignmentInProgress   Code = 85
 	GroupSubscribedToTopic     Code = 86
 	InvalidRecord              Code = 87
+	InvalidUpdateVersion       Code = 95
+	FeatureUpdateFailed        Code = 96
 	UnknownTopicID             Code = 100
+	BrokerIDNotRegistered      Code = 102
 	FetchSessionTopicIDError   Code = 106
 	MismatchedEndpointType     Code = 114
 	UnsupportedEndpointType    Code = 115
@@ -122,6 +127,12 @@ var errorCodes = []struct {
 	{metadata.ErrInvalidReplication, InvalidReplicationFactor},
 	{metadata.ErrInvalidAssignment, InvalidReplicaAssignment},
 	{metadata.ErrInvalidSetting, InvalidConfig},
+	{metadata.ErrNotFinalized, UnsupportedVersion},
+	{metadata.ErrUnknownNode, BrokerIDNotRegistered},
+	{metadata.ErrConflict, ReassignmentInProgress},
+	{metadata.ErrNoReassignment, NoReassignmentInProgress},
+	{metadata.ErrMajorityAtRisk, PolicyViolation},
+	{ErrInvalidRequest, InvalidRequest},
 	{session.ErrNotFound, FetchSessionIDNotFound},
 	{session.ErrEpoch, InvalidFetchSessionEpoch},
 	{session.ErrTopicID, FetchSessionTopicIDError},
@@ -246,6 +257,9 @@ func OfChange(err error) Code {
 	}
 	return code
 }
+
+// ErrInvalidRequest means that the arguments of an operation are malformed (code 42).
+var ErrInvalidRequest = errors.New("invalid request")
 
 // Errors of a preferred leader election.
 var (

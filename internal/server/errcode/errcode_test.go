@@ -122,6 +122,13 @@ func TestEveryErrorHasACode(t *testing.T) {
 		"metadata.ErrInvalidReplication": {metadata.ErrInvalidReplication, 38},
 		"metadata.ErrInvalidAssignment":  {metadata.ErrInvalidAssignment, 39},
 		"metadata.ErrInvalidSetting":     {metadata.ErrInvalidSetting, 40},
+		"metadata.ErrNotFinalized":       {metadata.ErrNotFinalized, 35},
+		"metadata.ErrUnknownNode":        {metadata.ErrUnknownNode, 102},
+		"metadata.ErrConflict":           {metadata.ErrConflict, 60},
+		"metadata.ErrNoReassignment":     {metadata.ErrNoReassignment, 85},
+		"metadata.ErrMajorityAtRisk":     {metadata.ErrMajorityAtRisk, 44},
+		"metadata.ErrDiskRetired":        {metadata.ErrDiskRetired, none}, // only between nodes
+		"errcode.ErrInvalidRequest":      {ErrInvalidRequest, 42},
 		// stops the process
 		"metadata.ErrNewerVersion":              {metadata.ErrNewerVersion, none},
 		"metadata.ErrInvalidTopicID":            {metadata.ErrInvalidTopicID, none},

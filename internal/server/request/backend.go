@@ -13,6 +13,7 @@ import (
 type Node interface {
 	Cluster
 	Topics
+	Membership
 	// NextProducerID returns a producer ID that is unique in the cluster for all time. It does not
 	// block. An error is retriable.
 	NextProducerID() (batch.ProducerID, error)

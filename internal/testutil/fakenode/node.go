@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/server/request"
@@ -51,7 +52,9 @@ type Node struct {
 	ChangeErr     error
 	changed       chan struct{}
 	// DeleteTopic waits for the topic's channel or its context
-	DeleteGates map[string]chan struct{}
+	DeleteGates    map[string]chan struct{}
+	ClusterStatus  adminapi.Status
+	BeforeReassign func() // if set, Reassign calls it first, without the lock
 }
 
 // New returns the only node of a cluster without topics.

@@ -1,0 +1,71 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/oncemq/oncemq/internal/cli/escape"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+)
+
+// RebalanceOptions configures Rebalance.
+type RebalanceOptions struct {
+	Brokers []string
+	DryRun  bool // only print the moves
+	Wait    bool // until no partition is moving
+	JSON    bool
+}
+
+// plannedMove is one line of the output of Rebalance.
+type plannedMove struct {
+	adminapi.Move
+	DryRun bool `json:"dry_run"`
+}
+
+// Rebalance starts and prints the moves that even out the replicas.
+func Rebalance(ctx context.Context, env Env, o RebalanceOptions) error {
+	return administerCluster(ctx, env, o.Brokers, o.run)
+}
+
+func (o RebalanceOptions) run(ctx context.Context, env Env, a *clusterAdmin) error {
+	var plan adminapi.Plan
+	s, err := a.currentStatus(ctx, adminapi.StatusArguments{})
+	if err == nil {
+		plan, err = change(ctx, a, adminapi.Rebalance, adminapi.RebalanceArguments{DryRun: o.DryRun})
+	}
+	if err != nil {
+		return fmt.Errorf("rebalance: %w", err)
+	}
+	if err := o.print(env, plan, s.Moving); err != nil || !o.Wait {
+		return err
+	}
+	if _, err := a.wait(ctx, env, adminapi.StatusArguments{}, untilMoved); err != nil || o.JSON || plan.Count+s.Moving == 0 {
+		return err
+	}
+	return escape.Linef(env.Out, "all moves are complete")
+}
+
+// print prints a plan. moving counts the partitions that were moving before.
+func (o RebalanceOptions) print(env Env, plan adminapi.Plan, moving int) error {
+	if len(plan.Moves) < plan.Count {
+		env.reporter().printf("listing only %s of %s moves", formatInt(int64(len(plan.Moves))), formatInt(int64(plan.Count)))
+	}
+	t := newTable("TOPIC", "PARTITION", "FROM", "TO")
+	var lines []plannedMove
+	for _, m := range plan.Moves {
+		t.add(m.Topic, m.Partition, formatNodes(m.From), formatNodes(m.To))
+		lines = append(lines, plannedMove{m, o.DryRun})
+	}
+	switch {
+	case o.JSON:
+		return PrintJSON(env.Out, lines...)
+	case plan.Count == 0 && moving > 0:
+		return escape.Linef(env.Out, "nothing more to move; %s still moving", FormatCount(int64(moving), "partition"))
+	case plan.Count == 0:
+		return escape.Linef(env.Out, "nothing to move")
+	case o.DryRun:
+		return errors.Join(t.print(env.Out), escape.Linef(env.Out, "would move %s", formatPartitions(plan.Count)))
+	}
+	return errors.Join(t.print(env.Out), escape.Linef(env.Out, "moving %s", formatPartitions(plan.Count)))
+}

@@ -1,0 +1,181 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
+
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
+)
+
+const (
+	// statusHedgeAfter is how long a status request waits before another node is asked too. A node
+	// needs a second if one of its peers is frozen.
+	statusHedgeAfter = 1500 * time.Millisecond
+	// operationTimeout limits a change of the membership. responseMargin is the extra wait for the
+	// node's own timeout error, which names the cause.
+	operationTimeout, responseMargin = 20 * time.Second, 2 * time.Second
+	// adminSoftwareVersion accompanies adminapi.SoftwareName, which is invalid without a version.
+	adminSoftwareVersion = "1"
+)
+
+var (
+	errOldRelease = errors.New("the broker runs OnceMQ 0.1.0, which does not support this command: upgrade all nodes, then run `oncemq cluster finalize`")
+	errNotOnceMQ  = errors.New("the broker is not OnceMQ: use Kafka's tools, such as kafka-reassign-partitions and kafka-metadata-quorum")
+	errNoMajority = errors.New("no node can confirm the metadata: a majority of the metadata voters must be up; see `oncemq cluster status`")
+)
+
+// adminOptions let a client send the operations of package adminapi.
+func adminOptions() []kgo.Opt {
+	versions := kversion.Stable()
+	versions.SetMaxKeyVersion(int16(wire.KeyAdmin), 0)
+	return []kgo.Opt{kgo.ClientID("oncemq"), kgo.MaxVersions(versions), kgo.SoftwareNameAndVersion(adminapi.SoftwareName, adminSoftwareVersion)}
+}
+
+// clusterAdmin sends the operations of package adminapi. It is not safe for concurrent use.
+type clusterAdmin struct {
+	// nodes are the bootstrap brokers and then the cluster's nodes. The first one gave the latest
+	// status.
+	nodes []*kgo.Broker
+}
+
+// newClusterAdmin needs a connection with adminOptions.
+func newClusterAdmin(c *connection) *clusterAdmin {
+	return &clusterAdmin{nodes: slices.Concat(c.client.SeedBrokers(), c.client.DiscoveredBrokers())}
+}
+
+// administerCluster connects to a cluster and runs a node or cluster command.
+func administerCluster(ctx context.Context, env Env, brokers []string, run func(context.Context, Env, *clusterAdmin) error) error {
+	// These commands report unreachable nodes in their own output.
+	c, err := connect(ctx, brokers, &reporter{w: io.Discard}, adminOptions()...)
+	if err != nil {
+		return err
+	}
+	defer c.close()
+	return run(ctx, env, newClusterAdmin(c))
+}
+
+// rejectedError is a node's error response to an operation.
+type rejectedError struct{ error }
+
+func (e rejectedError) Unwrap() error { return e.error }
+
+// call sends an operation to a node, once.
+func call[Arguments, Result any](ctx context.Context, node *kgo.Broker, o adminapi.Operation[Arguments, Result], arguments Arguments, timeout time.Duration) (result Result, err error) {
+	req, err := o.Request(arguments, timeout)
+	if err != nil {
+		return result, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout+responseMargin)
+	defer cancel()
+	response, err := node.Request(ctx, req)
+	if err != nil {
+		return result, explainUnsupported(ctx, node, err)
+	}
+	resp := response.(*wire.AdminResponse)
+	if err := brokerError(kerr.ErrorForCode(resp.ErrorCode), resp.ErrorMessage); err != nil {
+		return result, rejectedError{err}
+	}
+	return o.DecodeResult(resp.Result)
+}
+
+// explainUnsupported replaces the error of a request if the broker does not have the API.
+func explainUnsupported(ctx context.Context, node *kgo.Broker, cause error) error {
+	if isUnreachable(cause) {
+		return cause
+	}
+	req := kmsg.NewPtrApiVersionsRequest()
+	req.ClientSoftwareName, req.ClientSoftwareVersion = adminapi.SoftwareName, adminSoftwareVersion
+	resp, err := req.RequestWith(ctx, node)
+	if err != nil {
+		return cause
+	}
+	switch versions := kversion.FromApiVersionsResponse(resp); {
+	case versions.HasKey(int16(wire.KeyAdmin)):
+		return cause
+	case versions.HasKey(int16(kmsg.EndTxn)): // OnceMQ has no transactions
+		return errNotOnceMQ
+	}
+	return errOldRelease
+}
+
+// change sends an operation that changes something to the node that gave the latest status. It does
+// not retry, since another operator may have acted meanwhile.
+func change[Arguments, Result any](ctx context.Context, a *clusterAdmin, o adminapi.Operation[Arguments, Result], arguments Arguments) (Result, error) {
+	result, err := call(ctx, a.nodes[0], o, arguments, operationTimeout)
+	if isUnreachable(err) || outcomeUnknown(err) {
+		err = fmt.Errorf("%w\nthe outcome is unknown: check with `oncemq cluster status`", simplifyError(err))
+	}
+	return result, err
+}
+
+// currentStatus is status from a node whose metadata is current.
+func (a *clusterAdmin) currentStatus(ctx context.Context, arguments adminapi.StatusArguments) (adminapi.Status, error) {
+	return a.status(ctx, arguments, true)
+}
+
+// status returns the first status that a node gives. It asks the next node as soon as one fails or
+// is slow.
+func (a *clusterAdmin) status(ctx context.Context, arguments adminapi.StatusArguments, mustBeCurrent bool) (adminapi.Status, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	type outcome struct {
+		index  int
+		status adminapi.Status
+		err    error
+	}
+	outcomes := make(chan outcome, len(a.nodes))
+	var failure error
+	for asked, pending := 0, 0; asked < len(a.nodes) || pending > 0; {
+		if asked < len(a.nodes) {
+			index, node := asked, a.nodes[asked]
+			asked, pending = asked+1, pending+1
+			go func() {
+				status, err := call(ctx, node, adminapi.DescribeStatus, arguments, requestTimeout)
+				outcomes <- outcome{index, status, err}
+			}()
+		}
+		select {
+		case <-time.After(statusHedgeAfter):
+			if asked == len(a.nodes) && failure == errNoMajority {
+				return adminapi.Status{}, failure // the others are frozen
+			}
+		case o := <-outcomes:
+			pending--
+			_, rejected := errors.AsType[rejectedError](o.err)
+			switch {
+			case o.err == nil && (o.status.Current || !mustBeCurrent):
+				a.nodes[0], a.nodes[o.index] = a.nodes[o.index], a.nodes[0]
+				return o.status, nil
+			case o.err == nil:
+				failure = errNoMajority
+			case errors.Is(o.err, context.Canceled):
+				return adminapi.Status{}, ErrInterrupted
+			case rejected && !outcomeUnknown(o.err):
+				return adminapi.Status{}, o.err
+			case failure == nil:
+				failure = simplifyError(o.err)
+			}
+		}
+	}
+	return adminapi.Status{}, failure
+}
+
+// confirmAlways prints what a command is about to do and asks for confirmation. Unlike confirm, it
+// fails if there is no terminal to ask on.
+func (e Env) confirmAlways(ctx context.Context, consequences, question string) error {
+	e.reporter().printf("%s", consequences)
+	if !e.InTerminal {
+		return fmt.Errorf("%w; stdin is not a terminal, so pass --yes to confirm", errNotConfirmed)
+	}
+	return e.confirm(ctx, question)
+}

@@ -1,0 +1,194 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+)
+
+// clusterStatusTimeout limits Status, which waits that long only for a frozen node or a missing
+// majority.
+const clusterStatusTimeout = time.Second
+
+// Status describes the cluster from the metadata, the leader table and one call to each node. It
+// wakes no Raft group that is not moving. It fails only with metadata.ErrUnknownTopic.
+func (n *Node) Status(ctx context.Context, arguments adminapi.StatusArguments) (adminapi.Status, error) {
+	ctx, cancel := context.WithTimeout(ctx, clusterStatusTimeout)
+	defer cancel()
+	confirmed := make(chan bool)
+	go func() { confirmed <- n.Refresh(ctx) == nil }()
+	reports := n.collectReports(ctx)
+	s := adminapi.Status{ClusterID: n.ClusterID(), ReportedBy: n.NodeID(), Current: <-confirmed}
+	view := n.Topics()
+	s.Version, s.Nodes, s.Quorum = int16(view.Version()), n.describeNodes(view, reports), n.describeQuorum(view, reports)
+	topics := view.All()
+	if arguments.Topic != "" {
+		t, ok := view.ByName(arguments.Topic)
+		if !ok && s.Current {
+			return s, fmt.Errorf("%w: %.300q", metadata.ErrUnknownTopic, arguments.Topic)
+		}
+		topics = slices.DeleteFunc(topics, func(other *metadata.Topic) bool { return other != t })
+	}
+	addPartitions(&s, topics, n.Leadership, reports, min(max(arguments.Listed, 0), adminapi.ListedMax))
+	return s, nil
+}
+
+// describeNodes returns the nodes without their counts of replicas.
+func (n *Node) describeNodes(view *metadata.View, reports nodeReports) []adminapi.Node {
+	members := slices.Clone(view.Nodes())
+	if view.Version() == metadata.Version1 {
+		members = []metadata.Node{{ID: n.NodeID(), Address: n.cfg.PeerAddress, State: metadata.NodeActive}}
+		for _, p := range n.cluster.peers {
+			members = append(members, metadata.Node{ID: int32(p.ID), Address: p.Address, State: metadata.NodeActive})
+		}
+		slices.SortFunc(members, func(a, b metadata.Node) int { return int(a.ID - b.ID) })
+	}
+	nodes := make([]adminapi.Node, len(members))
+	for i, m := range members {
+		nodes[i] = adminapi.Node{ID: m.ID, PeerAddress: m.Address, State: adminapi.NodeState(m.State)}
+		if b, ok := view.Broker(m.ID); ok {
+			nodes[i].Address, nodes[i].Rack = net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port))), b.Rack
+		}
+		if r, ok := reports[m.ID]; ok {
+			nodes[i].Up, nodes[i].VersionMax, nodes[i].FreeBytes = true, new(int16(r.VersionMax)), r.FreeBytes
+		}
+	}
+	return nodes
+}
+
+// describeQuorum returns the metadata group as its leader reports it, or else as this node knows it.
+func (n *Node) describeQuorum(view *metadata.View, reports nodeReports) adminapi.Quorum {
+	q := n.localQuorum()
+	for _, r := range reports {
+		if r.Quorum != nil && r.Quorum.Term >= q.Term {
+			q = *r.Quorum
+		}
+	}
+	if p, ok := view.Placement(metadata.MetadataGroup); ok {
+		q.Moving = !p.Settled()
+	}
+	return q
+}
+
+// addPartitions adds the partitions of topics to the counts of s and its nodes, and lists up to
+// limit of them.
+func addPartitions(s *adminapi.Status, topics []*metadata.Topic, leadership func(*metadata.Topic, int32) Leadership, reports nodeReports, limit int) {
+	nodes := make(map[int32]*adminapi.Node, len(s.Nodes))
+	for i := range s.Nodes {
+		nodes[s.Nodes[i].ID] = &s.Nodes[i]
+	}
+	var lists [3][]adminapi.Partition // in the order of Status.Partitions
+	for _, t := range topics {
+		for i, p := range t.Partitions {
+			known := leadership(t, int32(i))
+			countReplicas(nodes, p, known.Leader)
+			s.PartitionCount++
+			list, left := 2, reports.bytesLeft(p, known.Leader)
+			switch {
+			case !known.Ready:
+				list, s.Leaderless = 0, s.Leaderless+1
+			case underReplicated(p, known):
+				list, s.UnderReplicated = 1, s.UnderReplicated+1
+			case p.Settled():
+				continue
+			}
+			if s.Affected++; !p.Settled() {
+				s.Moving++
+			}
+			if left != nil {
+				s.BytesLeft += *left
+			}
+			if len(lists[list]) < limit {
+				row := describePartition(p, known, reports)
+				row.Topic, row.Partition = t.Name, int32(i)
+				lists[list] = append(lists[list], row)
+			}
+		}
+	}
+	all := append([]adminapi.Partition{}, slices.Concat(lists[:]...)...)
+	s.Partitions = all[:min(len(all), limit)]
+}
+
+func countReplicas(nodes map[int32]*adminapi.Node, p metadata.Partition, leader int32) {
+	for _, id := range p.Replicas {
+		node, ok := nodes[id]
+		if !ok {
+			continue
+		}
+		if node.Replicas++; len(p.Replicas) == 1 {
+			node.SoleReplicas++
+		}
+		if id == leader {
+			node.Leaders++
+		}
+	}
+}
+
+// underReplicated reports whether a partition with a leader has fewer good copies than it should.
+// As in Kafka, a move alone does not count.
+func underReplicated(p metadata.Partition, known Leadership) bool {
+	copies := len(p.Replicas)
+	if !p.Settled() {
+		placement := p.Placement()
+		copies = min(len(placement.Voters), len(placement.Wanted))
+	}
+	return len(known.InSync) < copies || len(known.Corrupt) > 0
+}
+
+func describePartition(p metadata.Partition, known Leadership, reports nodeReports) adminapi.Partition {
+	row := adminapi.Partition{
+		Replicas: p.Replicas, Adding: []int32{}, Removing: p.Replicas[p.ReplicationFactor():], BytesLeft: reports.bytesLeft(p, known.Leader),
+	}
+	if known.Ready {
+		row.Leader, row.InSync = &known.Leader, known.InSync
+	}
+	placement := p.Placement()
+	for _, r := range placement.Wanted {
+		if !slices.Contains(placement.Voters, r) {
+			row.Adding = append(row.Adding, metadata.NodeOf(r))
+		}
+	}
+	row.WaitsFor = waitsFor(row, known, reports)
+	return row
+}
+
+// waitsFor returns what must happen next for a partition to become healthy and settled.
+func waitsFor(p adminapi.Partition, known Leadership, reports nodeReports) string {
+	without := func(nodes, others []int32) []int32 {
+		return slices.DeleteFunc(slices.Clone(nodes), func(id int32) bool { return slices.Contains(others, id) })
+	}
+	needed := p.Replicas
+	if known.Ready {
+		needed = without(p.Replicas, p.Removing)
+	}
+	down := slices.DeleteFunc(slices.Clone(needed), func(id int32) bool { _, up := reports[id]; return up })
+	switch behind := without(needed, known.InSync); {
+	case len(down) > 0:
+		return nameNodes(down) + " to come up"
+	case len(known.Offline) > 0:
+		return "the offline replica on " + nameNodes(known.Offline)
+	case len(known.Corrupt) > 0:
+		return "the repair of corrupt data on " + nameNodes(known.Corrupt)
+	case !known.Ready:
+		return "an election"
+	case len(behind) > 0:
+		return nameNodes(behind) + " to catch up"
+	}
+	return "the membership change to commit"
+}
+
+// nameNodes returns "node 1" or "nodes 1,2".
+func nameNodes(ids []int32) string {
+	list := strings.ReplaceAll(strings.Trim(fmt.Sprint(ids), "[]"), " ", ",")
+	if len(ids) == 1 {
+		return "node " + list
+	}
+	return "nodes " + list
+}

@@ -1,0 +1,163 @@
+package node
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/transport"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// nodeReportTimeout limits how long a node asks its replicas for a nodeReport. It leaves time for
+// the response within clusterStatusTimeout.
+const nodeReportTimeout = 500 * time.Millisecond
+
+// nodeReport is what only one node knows of the cluster's status, and the response to a
+// callNodeReport. Unknown fields are ignored, so versions can mix.
+type nodeReport struct {
+	VersionMax metadata.Version `json:"version_max"`
+	FreeBytes  *int64           `json:"free_bytes,omitempty"`
+	// Quorum is set by the metadata leader.
+	Quorum *adminapi.Quorum `json:"quorum,omitempty"`
+	// BytesLeft has, for up to adminapi.ListedMax moving partitions that the node leads, what their
+	// new replicas have yet to copy.
+	BytesLeft map[seglog.GroupID]int64 `json:"bytes_left,omitempty"`
+}
+
+// nodeReports has the report of each node that responded.
+type nodeReports map[int32]nodeReport
+
+// bytesLeft returns nil unless the partition's leader has reported it.
+func (r nodeReports) bytesLeft(p metadata.Partition, leader int32) *int64 {
+	if left, ok := r[leader].BytesLeft[seglog.GroupID(p.Group)]; ok && !p.Settled() {
+		return &left
+	}
+	return nil
+}
+
+// collectReports asks all nodes at once, until ctx ends.
+func (n *Node) collectReports(ctx context.Context) nodeReports {
+	reports := make(nodeReports)
+	var mu sync.Mutex
+	var calls sync.WaitGroup
+	for _, p := range n.cluster.peers {
+		calls.Go(func() {
+			if report, ok := n.fetchNodeReport(ctx, p.ID); ok {
+				mu.Lock()
+				defer mu.Unlock()
+				reports[int32(p.ID)] = report
+			}
+		})
+	}
+	local := n.localReport(ctx)
+	calls.Wait()
+	reports[n.NodeID()] = local
+	return reports
+}
+
+func (n *Node) fetchNodeReport(ctx context.Context, node transport.NodeID) (report nodeReport, ok bool) {
+	reply, err := n.cluster.transport.Call(ctx, node, callNodeReport, nil)
+	if isUnsupported(err, callNodeReport) {
+		return nodeReport{VersionMax: metadata.Version1}, true
+	}
+	ok = err == nil && json.Unmarshal(reply, &report) == nil
+	return report, ok
+}
+
+func (n *Node) serveNodeReport(ctx context.Context) ([]byte, error) {
+	return json.Marshal(n.localReport(ctx))
+}
+
+func (n *Node) localReport(ctx context.Context) nodeReport {
+	ctx, cancel := context.WithTimeout(ctx, nodeReportTimeout)
+	defer cancel()
+	report := nodeReport{VersionMax: metadata.VersionMax, Quorum: n.leaderQuorum(ctx), BytesLeft: make(map[seglog.GroupID]int64)}
+	if free, _, err := n.Space(); err == nil {
+		report.FreeBytes = &free
+	}
+	for _, t := range n.Topics().All() {
+		for i, p := range t.Partitions {
+			if p.Settled() || len(report.BytesLeft) == adminapi.ListedMax || ctx.Err() != nil {
+				continue
+			}
+			if left, ok := n.bytesToCopy(ctx, t, int32(i)); ok {
+				report.BytesLeft[seglog.GroupID(p.Group)] = left
+			}
+		}
+	}
+	return report
+}
+
+// bytesToCopy returns what the wanted replicas that do not vote yet lack. ok is false unless this
+// node leads the partition.
+func (n *Node) bytesToCopy(ctx context.Context, t *metadata.Topic, partition int32) (left int64, ok bool) {
+	r, ok := n.Partition(t.ID, partition)
+	if !ok || !r.Leadership().Ready {
+		return 0, false
+	}
+	progress, err := r.Progress(ctx)
+	for _, wanted := range t.Partitions[partition].Placement().Wanted {
+		switch i := slices.IndexFunc(progress, func(p raftgroup.ReplicaProgress) bool { return p.ID == wanted }); {
+		case i < 0:
+			left += r.Size()
+		case progress[i].Learner:
+			left += progress[i].BytesBehind
+		}
+	}
+	return left, err == nil
+}
+
+// localQuorum returns what any replica knows about the metadata group.
+func (n *Node) localQuorum() adminapi.Quorum {
+	l, m := n.metadata.Leadership(), n.metadata.Membership()
+	q := adminapi.Quorum{Term: int64(l.Term), Applied: int64(n.metadata.Applied()), Members: []adminapi.QuorumMember{}}
+	if l.Leader != 0 {
+		q.Leader = new(metadata.NodeOf(l.Leader))
+	}
+	all := slices.Concat(m.Voters, m.Outgoing, m.Learners)
+	slices.Sort(all)
+	for _, id := range slices.Compact(all) {
+		q.Members = append(q.Members, adminapi.QuorumMember{Node: metadata.NodeOf(id), Voter: m.Votes(id)})
+	}
+	return q
+}
+
+// leaderQuorum returns the metadata group with each member's progress, or nil unless this node
+// leads it.
+func (n *Node) leaderQuorum(ctx context.Context) *adminapi.Quorum {
+	q := n.localQuorum() // before the progress, so that the leader's match index covers Applied
+	progress, err := n.metadata.Progress(ctx)
+	if err != nil {
+		return nil
+	}
+	now := n.env.Clock.Now()
+	age := func(at time.Time, leader bool) *int64 {
+		switch {
+		case leader:
+			return new(int64(0))
+		case at.IsZero():
+			return nil
+		}
+		return new(max(now.Sub(at).Milliseconds(), 0))
+	}
+	q.Members = nil
+	for _, p := range progress {
+		m := adminapi.QuorumMember{
+			Node: metadata.NodeOf(p.ID), Voter: !p.Learner, SilentMillis: age(p.LastContact, p.Leader), BehindMillis: age(p.LastCaughtUp, p.Leader),
+		}
+		if p.Match > 0 {
+			m.Match = new(int64(p.Match))
+		}
+		q.Members = append(q.Members, m)
+	}
+	return &q
+}
+
+// callNodeReport asks for a node's nodeReport. The request is empty.
+const callNodeReport = 17

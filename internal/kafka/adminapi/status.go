@@ -1,0 +1,91 @@
+package adminapi
+
+// StatusArguments are the arguments of DescribeStatus.
+type StatusArguments struct {
+	// Topic, if set, restricts all counts and lists of partitions and replicas to that topic.
+	Topic string `json:"topic,omitempty"`
+	// Listed is how many partitions to list, at most ListedMax.
+	Listed int `json:"listed,omitempty"`
+}
+
+// Status is the state of a cluster as one node sees it. `oncemq cluster status --json` prints it,
+// so its field names are stable. A nil pointer is an unknown value.
+type Status struct {
+	ClusterID string `json:"cluster_id"`
+	Version   int16  `json:"cluster_version"`
+	// ReportedBy is the node that responded. Current is false if that node could not confirm its
+	// metadata with a majority, so that everything else may be outdated.
+	ReportedBy int32  `json:"reported_by"`
+	Current    bool   `json:"current"`
+	Nodes      []Node `json:"nodes"` // ascending, including removed nodes
+	Quorum     Quorum `json:"metadata_quorum"`
+
+	PartitionCount  int `json:"partition_count"`
+	Leaderless      int `json:"leaderless"`
+	UnderReplicated int `json:"under_replicated"` // not counting the leaderless
+	Moving          int `json:"moving"`
+	// Affected counts the partitions that are any of these.
+	Affected int `json:"affected"`
+	// BytesLeft is what the moves have yet to copy, as far as their leaders reported it.
+	BytesLeft int64 `json:"bytes_left"`
+	// Partitions lists the leaderless partitions, then the under-replicated, then the moving ones.
+	Partitions []Partition `json:"partitions"`
+}
+
+// Node is the state of a node.
+type Node struct {
+	ID          int32     `json:"node"`
+	Address     string    `json:"address"`
+	PeerAddress string    `json:"peer_address"`
+	Rack        string    `json:"rack"`
+	State       NodeState `json:"state"`
+	// Up means that the node responded just now.
+	Up bool `json:"up"`
+	// VersionMax is the highest cluster version that the node's binary supports.
+	VersionMax *int16 `json:"max_cluster_version"`
+	// Replicas includes those that are being added or removed. SoleReplicas are those of partitions
+	// without another replica.
+	Replicas     int    `json:"replicas"`
+	SoleReplicas int    `json:"sole_replicas"`
+	Leaders      int    `json:"leaders"`
+	FreeBytes    *int64 `json:"free_bytes"`
+}
+
+// Quorum is the state of the metadata group.
+type Quorum struct {
+	Leader *int32 `json:"leader"`
+	Term   int64  `json:"term"`
+	// Applied is the index of the last entry that the leader has applied, or else the reporting
+	// node.
+	Applied int64 `json:"applied_index"`
+	// Moving means that the voters or observers are being changed.
+	Moving  bool           `json:"moving"`
+	Members []QuorumMember `json:"members"` // ascending
+}
+
+// QuorumMember is a replica of the metadata group.
+type QuorumMember struct {
+	Node  int32 `json:"node"`
+	Voter bool  `json:"voter"`
+	// Match is the last index that the leader knows to be on the replica's disk.
+	Match *int64 `json:"match_index"`
+	// SilentMillis is the time since the leader last heard from the replica.
+	SilentMillis *int64 `json:"silent_ms"`
+	// BehindMillis is the time since the replica last had the leader's whole log.
+	BehindMillis *int64 `json:"behind_ms"`
+}
+
+// Partition is the state of a partition that is leaderless, under-replicated or moving.
+type Partition struct {
+	Topic     string  `json:"topic"`
+	Partition int32   `json:"partition"`
+	Leader    *int32  `json:"leader"`
+	Replicas  []int32 `json:"replicas"`
+	InSync    []int32 `json:"in_sync_replicas"` // nil without a leader
+	Adding    []int32 `json:"adding_replicas"`
+	Removing  []int32 `json:"removing_replicas"`
+	// BytesLeft is what the replicas that are being added have yet to copy.
+	BytesLeft *int64 `json:"bytes_left"`
+	// WaitsFor says in words what must happen next.
+	WaitsFor string `json:"waits_for"`
+}

@@ -1,0 +1,105 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/server/errcode"
+	"github.com/oncemq/oncemq/internal/server/request"
+)
+
+// operationsMax limits the operations that read and, separately, those that change something. A
+// result exists before memory is reserved for its response, so this also limits that memory.
+const operationsMax = 4
+
+const (
+	msgBusy        = "the node is busy with other operations"
+	msgUnconfirmed = "the node cannot confirm its metadata: a majority of the metadata voters must be available"
+)
+
+// access is what an operation does to the cluster.
+type access int
+
+const (
+	reads access = iota
+	changes
+	accesses
+)
+
+// operation is one row of the table of package adminapi's operations.
+type operation struct {
+	name   string
+	access access
+	run    func(ctx context.Context, arguments []byte) (result []byte, err error)
+}
+
+func (h *Handler) operationTable() []operation {
+	return []operation{
+		serve(adminapi.DescribeStatus, reads, h.Node.Status),
+		serve(adminapi.Finalize, changes, h.finalize),
+		serve(adminapi.SetNodeState, changes, h.setNodeState),
+		serve(adminapi.Rebalance, changes, h.rebalance),
+		serve(adminapi.SetReplicationFactor, changes, h.setReplicationFactor),
+	}
+}
+
+// serve adapts a typed handler. Clients see its errors as package errcode describes.
+func serve[Arguments, Result any](o adminapi.Operation[Arguments, Result], a access, handle func(context.Context, Arguments) (Result, error)) operation {
+	return operation{string(o), a, func(ctx context.Context, encoded []byte) ([]byte, error) {
+		arguments, err := o.DecodeArguments(encoded)
+		if err != nil {
+			return nil, fmt.Errorf("%w: %s", errcode.ErrInvalidRequest, err.Error())
+		}
+		result, err := handle(ctx, arguments)
+		if err != nil {
+			return nil, err
+		}
+		return o.EncodeResult(result)
+	}}
+}
+
+// Admin handles OnceMQ's own API, which package adminapi describes.
+func (h *Handler) Admin(c *request.Call, req *wire.AdminRequest) error {
+	ctx, cancel := h.ChangeContext(c, req.TimeoutMillis)
+	defer cancel()
+	for _, o := range h.operationTable() {
+		if o.name != req.Operation {
+			continue
+		}
+		release, ok := h.admit(ctx, o.access)
+		if !ok {
+			return h.replyAdmin(c, errcode.RequestTimedOut, msgBusy, nil)
+		}
+		defer release()
+		result, err := o.run(ctx, req.Arguments)
+		if err != nil {
+			code := errcode.OfChange(err)
+			return h.replyAdmin(c, code, h.ErrorMessage(code, err), nil)
+		}
+		return h.replyAdmin(c, errcode.None, "", result)
+	}
+	text := fmt.Sprintf("node %d does not have the operation %q: upgrade the node", h.Node.NodeID(), req.Operation)
+	return h.replyAdmin(c, errcode.UnsupportedVersion, errcode.Bound(text), nil)
+}
+
+// admit waits until fewer than operationsMax operations run. It returns false if ctx ends first.
+func (h *Handler) admit(ctx context.Context, a access) (release func(), ok bool) {
+	select {
+	case h.operations[a] <- struct{}{}:
+		return func() { <-h.operations[a] }, true
+	case <-ctx.Done():
+		return nil, false
+	}
+}
+
+func (h *Handler) replyAdmin(c *request.Call, code errcode.Code, text string, result []byte) error {
+	const fixed = 8
+	h.Metrics.CountError(wire.KeyAdmin, int16(code))
+	return c.Reply(fixed+len(text)+len(result), func() kmsg.Response {
+		return &wire.AdminResponse{ErrorCode: int16(code), ErrorMessage: text, Result: result}
+	})
+}

@@ -1,0 +1,79 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/server/errcode"
+)
+
+// The handlers of package adminapi's membership operations.
+
+func (h *Handler) finalize(ctx context.Context, a adminapi.FinalizeArguments) (struct{}, error) {
+	return struct{}{}, h.Node.Finalize(ctx, a.Without)
+}
+
+func (h *Handler) setNodeState(ctx context.Context, a adminapi.NodeStateArguments) (none struct{}, err error) {
+	state := metadata.NodeState(a.State)
+	if !state.Staying() && state != metadata.NodeDecommissioning {
+		return none, fmt.Errorf("%w: node state %.100q: must be active, drained or decommissioning", errcode.ErrInvalidRequest, state)
+	}
+	if !a.DryRun {
+		return none, h.Node.SetNodeState(ctx, a.Node, state)
+	}
+	if err := h.Node.Refresh(ctx); err != nil {
+		return none, err
+	}
+	return none, h.Node.Topics().CheckNodeState(a.Node, state)
+}
+
+func (h *Handler) rebalance(ctx context.Context, a adminapi.RebalanceArguments) (adminapi.Plan, error) {
+	if err := h.Node.Refresh(ctx); err != nil {
+		return adminapi.Plan{}, err
+	}
+	before := h.Node.Topics()
+	moves, err := h.Node.Rebalance(ctx, a.DryRun)
+	return describePlan(before, moves), err
+}
+
+func (h *Handler) setReplicationFactor(ctx context.Context, a adminapi.ReplicationFactorArguments) (adminapi.Plan, error) {
+	if err := h.Node.Refresh(ctx); err != nil {
+		return adminapi.Plan{}, err
+	}
+	view := h.Node.Topics()
+	topic, ok := view.ByName(a.Topic)
+	switch {
+	case !ok:
+		return adminapi.Plan{}, fmt.Errorf("%w: %.300q", metadata.ErrUnknownTopic, a.Topic)
+	case view.Version() < metadata.Version2:
+		return adminapi.Plan{}, metadata.ErrNotFinalized
+	}
+	// A partition that already moves to this factor is no conflict, so a command can be repeated.
+	if i := slices.IndexFunc(topic.Partitions, func(p metadata.Partition) bool {
+		return p.ReplicationFactor() != int(a.Factor) && p.Placement().Previous != nil
+	}); i >= 0 {
+		return adminapi.Plan{}, fmt.Errorf("%w: %s/%d is already moving to nodes %v; wait with `oncemq cluster status --wait`, "+
+			"or cancel the move with `kafka-reassign-partitions --cancel`",
+			metadata.ErrConflict, topic.Name, i, metadata.NodesOf(topic.Partitions[i].Placement().Wanted))
+	}
+	moves, err := h.Node.PlanReplicationFactor(topic, int(a.Factor))
+	if err == nil && !a.DryRun && len(moves) > 0 {
+		err = h.Node.Reassign(ctx, moves)
+	}
+	return describePlan(view, moves), err
+}
+
+// describePlan names the moves by a view from before they started.
+func describePlan(view *metadata.View, moves []metadata.Move) adminapi.Plan {
+	plan := adminapi.Plan{Count: len(moves)}
+	for _, m := range moves[:min(len(moves), adminapi.ListedMax)] {
+		if p, ok := view.Placement(m.PartitionID); ok && m.PartitionID != metadata.MetadataGroup {
+			topic, _ := view.ByID(m.Topic)
+			plan.Moves = append(plan.Moves, adminapi.Move{Topic: topic.Name, Partition: m.Partition, From: metadata.NodesOf(p.Wanted), To: m.Nodes})
+		}
+	}
+	return plan
+}

@@ -1,0 +1,27 @@
+package request
+
+import (
+	"context"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+)
+
+// Membership describes and changes the cluster's nodes and the placement of replicas. A change
+// returns once it is committed, and the replicas move afterward. It fails with an error of package
+// metadata, such as ErrNotFinalized, or with a context error, after which it may still take effect.
+type Membership interface {
+	// Status waits at most about a second. It fails only with metadata.ErrUnknownTopic.
+	Status(ctx context.Context, arguments adminapi.StatusArguments) (adminapi.Status, error)
+	// Finalize raises the cluster version to metadata.VersionMax, if all nodes but those in without
+	// support it.
+	Finalize(ctx context.Context, without []int32) error
+	// SetNodeState drains or decommissions a node, or makes it active again.
+	SetNodeState(ctx context.Context, node int32, state metadata.NodeState) error
+	// Reassign starts all of the moves or none.
+	Reassign(ctx context.Context, moves []metadata.Move) error
+	// Rebalance returns the moves that even out the replicas, and starts them unless dryRun is set.
+	Rebalance(ctx context.Context, dryRun bool) ([]metadata.Move, error)
+	// PlanReplicationFactor returns the moves that give each partition of a topic factor replicas.
+	PlanReplicationFactor(topic *metadata.Topic, factor int) ([]metadata.Move, error)
+}

@@ -1,0 +1,61 @@
+package fakenode
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+)
+
+// Status implements request.Node with the field ClusterStatus.
+func (n *Node) Status(context.Context, adminapi.StatusArguments) (adminapi.Status, error) {
+	n.Mu.Lock()
+	defer n.Mu.Unlock()
+	return n.ClusterStatus, nil
+}
+
+// Finalize implements request.Node. All brokers become founders.
+func (n *Node) Finalize(context.Context, []int32) error {
+	c := &metadata.Finalize{Version: metadata.VersionMax}
+	for _, b := range n.Brokers() {
+		c.Founders = append(c.Founders, metadata.Founder{Node: b.ID, Disk: metadata.ID{byte(b.ID)}, Address: fmt.Sprintf("%s:9192", b.Host)})
+	}
+	return n.change(c)
+}
+
+// SetNodeState implements request.Node.
+func (n *Node) SetNodeState(_ context.Context, node int32, state metadata.NodeState) error {
+	return n.change(&metadata.SetNodeState{Node: node, State: state})
+}
+
+// Reassign implements request.Node. A move ends only when a test applies a metadata.ReportMembers.
+func (n *Node) Reassign(_ context.Context, moves []metadata.Move) error {
+	if n.BeforeReassign != nil {
+		n.BeforeReassign()
+	}
+	return n.change(&metadata.Reassign{Moves: moves})
+}
+
+// Rebalance implements request.Node. The cluster is always balanced.
+func (n *Node) Rebalance(context.Context, bool) ([]metadata.Move, error) { return nil, nil }
+
+// PlanReplicationFactor implements request.Node. It moves each partition that has another factor to
+// the first brokers.
+func (n *Node) PlanReplicationFactor(topic *metadata.Topic, factor int) (moves []metadata.Move, _ error) {
+	brokers := n.Brokers()
+	if factor < 1 || factor > len(brokers) {
+		return nil, metadata.ErrInvalidReplication
+	}
+	var nodes []int32
+	for _, b := range brokers[:factor] {
+		nodes = append(nodes, b.ID)
+	}
+	for i, p := range topic.Partitions {
+		if p.ReplicationFactor() != factor {
+			id := metadata.PartitionID{Topic: topic.ID, Partition: int32(i)}
+			moves = append(moves, metadata.Move{PartitionID: id, Revision: p.Placement().Revision, Nodes: nodes})
+		}
+	}
+	return moves, nil
+}
