@@ -68,6 +68,8 @@ type Values struct {
 	RetentionBytes         int64         // log.retention.bytes; negative: no limit
 	RetentionInterval      time.Duration // log.retention.check.interval.ms
 	SegmentAge             time.Duration // log.roll.ms or log.roll.hours
+	ScrubInterval          time.Duration // log.scrub.interval.ms
+	ScrubRate              int64         // log.scrub.rate, in bytes per second; 0: no scrubbing
 	SegmentBytes           int64         // log.segment.bytes
 	SegmentEntries         int           // log.segment.entries
 	TimestampAfterMax      int64         // log.message.timestamp.after.max.ms, in milliseconds

@@ -16,6 +16,8 @@ const (
 	DiskFull
 	// ReadsHung means that reads from the node's disk hang.
 	ReadsHung
+	// WritesHung means that writes to the node's disk hang or fail.
+	WritesHung
 	// Corrupt means that a part of the replica's log cannot be read.
 	Corrupt
 	// Diverged means that the state machine differed from the leader's at the last comparison.
@@ -32,10 +34,12 @@ const (
 	// replicaConditions make a replica leave campaigning to the others for a while, and make a
 	// leader transfer leadership at once, except for Diverged: the fault may have been its
 	// predecessor's.
-	replicaConditions = DiskFull | ReadsHung | Corrupt | Diverged
+	replicaConditions = DiskFull | ReadsHung | WritesHung | Corrupt | Diverged
 )
 
-var conditionNames = [...]string{"node not ready", "metadata stale", "disk full", "disk read hung", "log corrupt", "state diverged", "probation", "none"}
+var conditionNames = [...]string{
+	"node not ready", "metadata stale", "disk full", "disk read hung", "disk write hung", "log corrupt", "state diverged", "probation", "none",
+}
 
 // String names the first condition in the set.
 func (c Conditions) String() string {

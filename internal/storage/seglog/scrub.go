@@ -26,7 +26,7 @@ func (f pacedFile) ReadAt(b []byte, off int64) (int, error) {
 // Scrub verifies the segment that starts at first, up to its current end, through handles of its
 // own. It marks a corrupt segment (L11) and returns the *CorruptionError, and it rebuilds a sealed
 // segment's index that is wrong. pace is called before each read, and its error ends the call. A
-// segment that is not in the log, or is truncated or removed meanwhile, is ErrOutOfRange.
+// segment that is not in the log, or is truncated, removed or closed meanwhile, is ErrOutOfRange.
 func (l *Log) Scrub(first Index, pace func(bytes int) error) error {
 	v := l.view()
 	k := slices.IndexFunc(v.segments, func(s *segment) bool { return s.first == first })
@@ -36,8 +36,11 @@ func (l *Log) Scrub(first Index, pace func(bytes int) error) error {
 	s, sealed := v.segments[k], k < len(v.segments)-1
 	validIndex, err := l.scrub(s, v.tailOf(k), sealed, pace)
 	corruption, corrupt := errors.AsType[*CorruptionError](err)
+	l.mu.RLock()
+	closed := l.closed
+	l.mu.RUnlock()
 	switch {
-	case !l.has(s):
+	case closed || !l.has(s):
 		return errSegmentRemoved
 	case corrupt:
 		l.markCorrupt(corruption)
