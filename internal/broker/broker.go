@@ -106,7 +106,8 @@ func (b *Broker) open(ctx context.Context) error {
 	b.core, err = OpenCore(ctx, env, CoreConfig{
 		Node: node.Config{
 			Dir: cfg.Dir, ClusterID: cfg.ClusterID, Host: host, Port: port, Rack: cfg.Rack,
-			Founders: cfg.Founders, PeerAddress: cfg.PeerAdvertise, PeerListener: peers,
+			Founders: cfg.Founders, Join: cfg.Join, NodeID: cfg.NodeID, Version1: cfg.Version1,
+			PeerAddress: cfg.PeerAdvertise, PeerListener: peers,
 			PartitionsMax: cfg.Files.Partitions, OpenFiles: cfg.Files.Data,
 			OnWaiting: func(reason string) { b.waiting.Store(&reason) },
 		},
@@ -135,8 +136,8 @@ func (b *Broker) serveHTTP(ctx context.Context, metrics *httpserver.Metrics) err
 	return nil
 }
 
-// listenForPeers binds the peer listener, which the node closes. It returns nil for a single-node
-// cluster.
+// listenForPeers binds the peer listener, which the node closes. It returns nil without
+// Config.PeerListen.
 func (b *Broker) listenForPeers(ctx context.Context) (net.Listener, error) {
 	if b.cfg.PeerListen == "" {
 		return nil, nil

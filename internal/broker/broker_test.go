@@ -139,7 +139,7 @@ func TestFailedStartLeavesDirectoryUntouched(t *testing.T) {
 	taken := held.Addr().String()
 	for want, change := range map[string]func(*broker.Config){
 		"are required":           func(c *broker.Config) { c.OnFatal = nil },
-		"must be set together":   func(c *broker.Config) { c.Founders = []string{taken} },
+		"need PeerListen":        func(c *broker.Config) { c.Founders = []string{taken} },
 		"for num.partitions":     func(c *broker.Config) { c.Settings = map[string]string{"num.partitions": "0"} },
 		"unknown setting":        func(c *broker.Config) { c.Settings = map[string]string{"no.such.setting": "1"} },
 		"for disk.reserve.bytes": func(c *broker.Config) { c.DiskReserveBytes = -1 },

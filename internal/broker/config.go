@@ -40,11 +40,16 @@ type Config struct {
 	Pprof bool
 
 	// Founders are the peer addresses of the founding voters, in the same order on every node.
-	// Founders, PeerListen and PeerAdvertise are all empty for a single-node cluster.
-	Founders []string
-	// PeerListen is the address of the peer listener.
+	// Join are peer addresses of a cluster to join. Both lists need PeerListen.
+	Founders, Join []string
+	// NodeID, unless 0, is the ID that this node must have, take or replace.
+	NodeID int32
+	// Version1 makes a new cluster start at cluster version 1. It is for tests of the upgrade.
+	Version1 bool
+	// PeerListen is the address of the peer listener. Only a single node runs without one.
 	PeerListen string
-	// PeerAdvertise is this node's entry in Founders. It defaults to MainAddress(PeerListen).
+	// PeerAdvertise is the address that peers dial, and a founder's entry in Founders. It defaults
+	// to MainAddress(PeerListen).
 	PeerAdvertise string
 
 	// Bind, if set, opens the listeners in place of net.Listen. They must have TCP addresses, and
@@ -106,8 +111,8 @@ func (c Config) resolve() (Config, error) {
 	switch {
 	case c.Dir == "" || c.Listen == "" || c.OnFatal == nil:
 		return c, errors.New("broker config: Dir, Listen and OnFatal are required")
-	case (c.PeerListen == "") != (len(c.Founders) == 0):
-		return c, errors.New("broker config: PeerListen and Founders must be set together")
+	case c.PeerListen == "" && len(c.Founders)+len(c.Join) > 0:
+		return c, errors.New("broker config: Founders and Join need PeerListen")
 	}
 	static := make(map[string]string)
 	if c.DiskReserveBytes != 0 {

@@ -117,10 +117,9 @@ func TestPeerPortRejectsForeignNodes(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer other.Kill()
-	awaitOutput(t, other, "founder lists differ")
-	awaitOutput(t, c.Node(0), "founder lists differ")
+	const exitUsage = 2
+	mustExit(t, other, exitUsage, "has no node with the peer address "+addr)
 	mustServe(t, c, topic)
-	terminate(t, other)
 
 	foreign, err := brokerproc.StartCluster(brokerproc.ClusterConfig{Binary: oncemq(t), Dir: t.TempDir(), Nodes: 3})
 	if err != nil {

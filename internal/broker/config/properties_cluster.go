@@ -3,6 +3,7 @@ package config
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -25,6 +26,9 @@ func (c *Config) checkCluster() (note string, err error) {
 	if len(roles) > 0 && !slices.Contains(roles, "broker") {
 		return "", p.errorf("process.roles", "every OnceMQ node is a broker; there are no separate controller nodes")
 	}
+	if c.IsSet("join") || len(founders) == 0 && c.IsSet("peer-listen") {
+		return "", c.applyJoiningNodeID() // this node creates no cluster of its own
+	}
 	if len(founders) < 2 {
 		if len(roles) > 0 && !slices.Contains(roles, "controller") {
 			return "", p.errorf("process.roles", "this broker belongs to a cluster of several nodes; %s", foundersHint)
@@ -44,17 +48,40 @@ func (c *Config) checkCluster() (note string, err error) {
 	return c.applyNodeID(founders)
 }
 
-// applyNodeID makes node.id select this node among the founders, or checks that it agrees with the
-// selection. A single node is always node 1, which makes no difference to its clients.
-func (c *Config) applyNodeID(founders []string) (note string, err error) {
-	p, name := c.properties, "node.id"
+// nodeID returns node.id or else broker.id, and its name. id is negative if neither is set.
+func (p *properties) nodeID() (id int, name string, err error) {
+	name = "node.id"
 	if p.values[name] == "" {
 		name = "broker.id"
 	}
-	id, err := strconv.Atoi(cmp.Or(p.values[name], "-1"))
+	if id, err = strconv.Atoi(cmp.Or(p.values[name], "-1")); err != nil {
+		return 0, name, p.errorf(name, "invalid value %.100q: must be an integer", p.values[name])
+	}
+	return id, name, nil
+}
+
+// applyJoiningNodeID makes node.id the default of --node-id.
+func (c *Config) applyJoiningNodeID() error {
+	p := c.properties
+	id, name, err := p.nodeID()
+	if err != nil || id < 0 || c.IsSet("node-id") {
+		return err
+	}
+	c.entries["node-id"] = entry{strconv.Itoa(id), p.source(name)}
+	if id == 0 || c.flags.Set("node-id", strconv.Itoa(id)) != nil {
+		return p.errorf(name, "must be from 1 to %d", math.MaxInt32)
+	}
+	return nil
+}
+
+// applyNodeID makes node.id select this node among the founders, or checks that it agrees with the
+// selection. A single node is always node 1, which makes no difference to its clients.
+func (c *Config) applyNodeID(founders []string) (note string, err error) {
+	p := c.properties
+	id, name, err := p.nodeID()
 	switch {
 	case err != nil:
-		return "", p.errorf(name, "invalid value %.100q: must be an integer", p.values[name])
+		return "", err
 	case id < 0: // Kafka would generate an ID
 		return "", nil
 	case len(founders) < 2 && id != 1:

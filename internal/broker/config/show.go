@@ -28,7 +28,7 @@ func (c *Config) Values() []Value {
 			if !ok {
 				t.source = "default"
 			}
-			if ok || f.DefValue != "" && f.DefValue != "[]" {
+			if ok || f.DefValue != "" && f.DefValue != "[]" && f.DefValue != "0" {
 				values = append(values, Value{key, flagValue(f), t.source})
 			}
 		}
@@ -78,8 +78,12 @@ func flagValue(f *pflag.Flag) any {
 	if list, ok := f.Value.(pflag.SliceValue); ok && (f.Value.Type() != "string" || len(list.GetSlice()) > 1) {
 		return list.GetSlice()
 	}
-	if f.Value.Type() == "bool" {
+	switch f.Value.Type() {
+	case "bool":
 		return f.Value.String() == "true"
+	case "int32":
+		n, _ := strconv.ParseInt(f.Value.String(), 10, 64)
+		return n
 	}
 	return f.Value.String()
 }

@@ -107,7 +107,7 @@ func (c *Config) flagText(key string, value any) (text, wantType string) {
 			return v, ""
 		}
 	case int64:
-		if kind == "setting" {
+		if kind == "int32" || kind == "setting" {
 			return strconv.FormatInt(v, 10), ""
 		}
 	case bool:
@@ -121,7 +121,7 @@ func (c *Config) flagText(key string, value any) (text, wantType string) {
 	}
 	return "", map[string]string{
 		"string": "a string", "bool": "true or false", "stringSlice": "an array of strings",
-		"setting": "an integer, a boolean or a string",
+		"int32": "an integer", "setting": "an integer, a boolean or a string",
 	}[kind]
 }
 

@@ -59,7 +59,7 @@ func startCluster(t *testing.T) []*member {
 	}
 	var members []*member
 	for i := range 3 {
-		peers, err := peerOptions{listen: addresses[3+i], founders: addresses[3:6]}.validate((&config.Config{}).Source)
+		peers, err := peerOptions{listen: addresses[3+i], founders: addresses[3:6]}.validate(true, (&config.Config{}).Source)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -331,7 +331,6 @@ func TestWaitingFounderStopsAndAcceptsCorrectedList(t *testing.T) {
 	if err := serve(ctx, o); err != nil {
 		t.Error(err)
 	}
-	mistyped := o.peers
 	o.peers = peerOptions{}
 	if err := failed(serve(t.Context(), o)); exitCode(err) != exitUsage || err == nil {
 		t.Errorf("without founders: error = %v, want a usage error", err)
@@ -342,8 +341,4 @@ func TestWaitingFounderStopsAndAcceptsCorrectedList(t *testing.T) {
 			t.Errorf("with the corrected list: %v", err)
 		}
 	})
-	o.peers = mistyped
-	if err := failed(serve(t.Context(), o)); exitCode(err) != exitUsage || err == nil {
-		t.Errorf("with other founders: error = %v, want a usage error", err)
-	}
 }

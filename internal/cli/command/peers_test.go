@@ -11,7 +11,7 @@ import (
 
 // The exit code shows a service manager that a restart will not help.
 func TestBootstrapErrorsMapToExitCodes(t *testing.T) {
-	for err, want := range map[error]int{bootstrap.ErrFounders: exitUsage, bootstrap.ErrEmptied: exitCorrupt} {
+	for err, want := range map[error]int{bootstrap.ErrFounders: exitUsage, bootstrap.ErrJoin: exitUsage, bootstrap.ErrEmptied: exitCorrupt} {
 		if got := exitCode(failed(fmt.Errorf("open: %w", err))); got != want {
 			t.Errorf("%v: exit code = %d, want %d", err, got, want)
 		}
@@ -42,6 +42,11 @@ func TestInvalidPeerFlagsAreUsageErrors(t *testing.T) {
 		"--founders a:9192,[::]:9192 --peer-listen a:9192":             "is a wildcard address",
 		"--founders a:9192,,b:9192 --peer-listen a:9192":               "--founders: \"\" is not HOST:PORT",
 		"--founders a:1,a:2,a:3,a:4,a:5,a:6,a:7,a:8 --peer-listen a:1": "--founders: 8 nodes, at most 7",
+		"--join a:9192":                                                "--peer-listen: HOST:PORT is required",
+		"--join= --peer-listen d:9192":                                 "--join: the peer address of at least one node",
+		"--join a --peer-listen d:9192":                                "--join: \"a\" is not HOST:PORT",
+		"--join a:9192 --peer-listen 0.0.0.0:9192":                     "set --peer-advertise to the address",
+		"--join a:9192 --peer-listen d:9192 --node-id -1":              "--node-id: invalid value -1",
 		"--rack r\tr":                                                  "--rack: ",
 		"--rack " + strings.Repeat("r", 256):                           "--rack: ",
 	} {
@@ -67,12 +72,14 @@ func TestPeerAdvertiseResolvesToFounderEntry(t *testing.T) {
 		{peerOptions{listen: "a:9192", founders: three}, "a:9192"},
 		{peerOptions{listen: "[::1]:9192", founders: three}, "[::1]:9192"},
 		{peerOptions{listen: ":9192", advertise: "10.0.0.3:9192", founders: three}, "10.0.0.3:9192"},
+		{peerOptions{listen: "d:9192", founders: three, join: three}, "d:9192"},
+		{peerOptions{listen: "127.0.0.1:9192,d:9192"}, "d:9192"},
 		// with port mapping
 		{peerOptions{listen: "0.0.0.0:1", advertise: "a:9192", founders: three}, "a:9192"},
 		{peerOptions{listen: "a:9192", founders: three[:1]}, "a:9192"},
 		{peerOptions{listen: "a:9192", founders: []string{"b:9192", " a:9192 "}}, "a:9192"},
 	} {
-		if o, err := x.o.validate((&config.Config{}).Source); err != nil || o.advertise != x.want {
+		if o, err := x.o.validate(false, (&config.Config{}).Source); err != nil || o.advertise != x.want {
 			t.Errorf("%+v: %q, %v", x.o, o.advertise, err)
 		}
 	}

@@ -147,7 +147,7 @@ func exitCode(err error) int {
 		return exitNewer
 	case errors.Is(err, node.ErrCorrupt), errors.Is(err, bootstrap.ErrEmptied), errors.Is(err, node.ErrNoCluster):
 		return exitCorrupt
-	case errors.Is(err, bootstrap.ErrFounders), errors.Is(err, node.ErrWrongCluster):
+	case errors.Is(err, bootstrap.ErrFounders), errors.Is(err, bootstrap.ErrJoin), errors.Is(err, node.ErrWrongCluster):
 		return exitUsage
 	default:
 		return exitFailure

@@ -17,6 +17,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 type serveOptions struct {
@@ -36,27 +37,36 @@ The first start creates a cluster and logs its ID. Pass that ID as --cluster-id 
 that an unmounted volume or a wrong --data is an error instead of a new, empty cluster.
 
 Clusters
-  Without --founders the broker is a single-node cluster. Three nodes store each record three times
-  and tolerate one failure; five nodes tolerate two. Start every node with the same founding
-  voters, in the same order:
+  Without --founders or --join the broker is a single-node cluster. Three nodes store each record
+  three times and tolerate one failure; five nodes tolerate two. Start every node with the same
+  founding voters, in the same order:
 
     host a:  oncemq serve --listen a:9092 --peer-listen a:9192 --founders a:9192,b:9192,c:9192
     host b:  oncemq serve --listen b:9092 --peer-listen b:9192 --founders a:9192,b:9192,c:9192
     host c:  oncemq serve --listen c:9092 --peer-listen c:9192 --founders a:9192,b:9192,c:9192
 
   The first start waits for all of them and bootstraps the cluster, which happens only once. Until
-  then the list can be corrected. After that, restart a node with the same flags and data
-  directory; a node whose directory was emptied is rejected. --peer-listen identifies the node in
-  --founders. If it listens on another address than its peers dial, set --peer-advertise to its
-  entry. Peer connections have no TLS or authentication, so keep --peer-listen on a trusted network.
+  then the list can be corrected. --peer-listen identifies the node in --founders. If it listens
+  on another address than its peers dial, set --peer-advertise. Peer connections have no TLS or
+  authentication, so keep --peer-listen on a trusted network.
+
+  To add a node, give it the peer addresses of some existing ones. A single node must first be
+  restarted with --peer-listen. --join never creates a cluster; with --founders as well, the listed
+  nodes create one and the others join it.
+
+    host d:  oncemq serve --listen d:9092 --peer-listen d:9192 --join a:9192,b:9192
+
+  To replace a dead disk, run the same command on an empty one. It takes the place of the silent
+  node that has its peer address, or --node-id. With --cluster-id, that needs --join. A cluster
+  that release 0.1.0 created needs "oncemq cluster finalize" before it can add or replace a node.
 
 Exit codes
   1  failure
-  2  usage error, or --founders or --cluster-id does not match the data directory
+  2  usage error, or the cluster flags do not match the data directory or the cluster
   3  another process is using the data directory or a copy of it
   4  the data directory has a newer format
-  5  the data directory has node-wide corruption or was emptied; with --cluster-id, also if it is
-     missing or empty
+  5  the data directory has node-wide corruption, or is retired or out of date; also if it is
+     empty, at cluster version 1 or with --cluster-id
 
 Configuration
   A flag can also be set by an environment variable (ONCEMQ_ and the flag in upper case, such as
@@ -118,14 +128,16 @@ func serveCommand() *cobra.Command {
 	}
 	flags := cmd.Flags()
 	flags.StringVar(&o.data, "data", "oncemq-data", "data directory; created if it does not exist")
-	flags.StringVar(&o.clusterID, "cluster-id", "", "`ID` of the cluster that --data must belong to; a missing, empty or foreign data directory is then an error")
+	flags.StringVar(&o.clusterID, "cluster-id", "", "`ID` of the cluster that --data must belong to; a foreign data directory is then an error, and without --join a missing or empty one")
 	listenFlag(flags, &o.listen, "listen", "127.0.0.1:9092", "address to listen on for Kafka clients, or a comma-separated list; if not given, also [::1]")
 	flags.StringVar(&o.advertise, "advertise", "", "address that clients are given to connect to (default: the last --listen, with the hostname in place of a wildcard)")
 	listenFlag(flags, &o.http, "http", "127.0.0.1:9644", "address to listen on for /livez, /readyz and /metrics, or a comma-separated list; if not given, also [::1]")
 	flags.BoolVar(&o.pprof, "pprof", false, "serve pprof profiles on --http, under /debug/pprof/")
 	listenFlag(flags, &o.peers.listen, "peer-listen", "", "address to listen on for the other nodes of the cluster, or a comma-separated list")
-	flags.StringVar(&o.peers.advertise, "peer-advertise", "", "this node's entry in --founders (default: --peer-listen)")
+	flags.StringVar(&o.peers.advertise, "peer-advertise", "", "address that the other nodes dial, and a founder's entry in --founders (default: --peer-listen)")
 	flags.StringSliceVar(&o.peers.founders, "founders", nil, "peer addresses of the founding voters, including this node, `HOST:PORT[,...]`; the same on all nodes")
+	flags.StringSliceVar(&o.peers.join, "join", nil, "peer addresses of nodes of an existing cluster, `HOST:PORT[,...]`, which an empty --data joins")
+	flags.Int32Var(&o.peers.nodeID, "node-id", 0, "node `ID` that an empty --data takes or replaces (default: that of the node with this peer address, or the next free one)")
 	flags.StringVar(&o.rack, "rack", "", "`NAME` of this node's rack or zone; a partition's replicas are spread across racks")
 	flags.StringVar(&o.log.format, "log-format", "text", "`FORMAT` of the log on stderr: text or json")
 	flags.StringVar(&o.log.level, "log-level", "info", "minimum log `LEVEL`: debug, info, warn or error")
@@ -167,7 +179,7 @@ func (o *serveOptions) applyConfig(cfg *config.Config) (err error) {
 	if err != nil {
 		return fmt.Errorf("%s: %w", cfg.Source("data"), err)
 	}
-	if o.peers, err = o.peers.validate(cfg.Source); err != nil {
+	if o.peers, err = o.peers.validate(bootstrap.IsEmpty(vfs.OS(), o.data), cfg.Source); err != nil {
 		return err
 	}
 	if err := o.log.validate(cfg.Source); err != nil {
@@ -217,7 +229,8 @@ func serve(ctx context.Context, o serveOptions) error {
 	b, err := broker.Start(ctx, broker.Config{
 		Dir: o.data, FS: fileSystem(ctx), ClusterID: o.clusterID, Rack: o.rack,
 		Listen: o.listen, Advertise: o.advertise, HTTP: o.http, Pprof: o.pprof,
-		Founders: o.peers.founders, PeerListen: o.peers.listen, PeerAdvertise: o.peers.advertise,
+		Founders: o.peers.founders, Join: o.peers.join, NodeID: o.peers.nodeID,
+		PeerListen: o.peers.listen, PeerAdvertise: o.peers.advertise,
 		Settings: o.settings, Files: files, Version: buildVersion(), Revision: revision(),
 		Logger: logger, OnReady: systemdNotifier(logger), OnFatal: exitOnFatal(logger),
 	})

@@ -28,10 +28,19 @@ const (
 // RequestFunc sends a bootstrap request to the node at address and returns its response.
 type RequestFunc func(ctx context.Context, address string, request []byte) ([]byte, error)
 
-// response is the responder's identity, or its reason for rejecting the request.
+// request is the requester's identity, with the highest version that it supports.
+type request struct {
+	identityRecord
+	Application *Application `json:"join,omitempty"`
+}
+
+// response is the responder's identity, or its reason for rejecting the request. The version of a
+// blank identity is the highest that both nodes support.
 type response struct {
 	identityRecord
 	Rejected string `json:"refused,omitempty"`
+	// Code classifies the rejection of an application; see applicationErrors.
+	Code string `json:"code,omitempty"`
 }
 
 // firstFounderDisks tracks the first founders to which this node has reported being blank during
@@ -54,32 +63,54 @@ func (h *firstFounderDisks) only(disk metadata.ID) bool {
 }
 
 // HandleRequest responds to a bootstrap request, which may be arbitrary bytes. It blocks while the
-// identity file is being written. Requests and responses have at most 64 KiB.
-func (i *Identity) HandleRequest(request []byte) []byte {
-	requester, err := decodeRequest(request)
+// identity file is being written, and in IdentityConfig.Admit. Requests and responses have at most
+// 64 KiB.
+func (i *Identity) HandleRequest(b []byte) []byte {
+	req, err := decodeRequest(b)
+	if err == nil && req.Application != nil {
+		return i.handleApplication(req.Application)
+	}
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if err == nil {
-		err = i.checkRequester(requester)
+	if err != nil {
+		i.logRejection(nil, err.Error())
+		return reject(err, "")
 	}
+	own, requester := i.record.public(), &req.identityRecord
+	switch {
+	case own.bootstrapped() && (requester.Node == 0 || min(own.Version, requester.Version) >= version2):
+		return mustMarshal(own) // whatever the requester's list, it may apply for admission
+	case i.found != metadata.ID{}:
+		return reject(fmt.Errorf("this node waits for admission to cluster %s", FormatClusterID(i.found)), "")
+	case !own.bootstrapped() && (requester.Node == 0 || own.Node == 0 || i.cfg.ClusterID != ""):
+		return reject(errors.New("this node has not joined a cluster yet"), "")
+	}
+	return i.respondToFounder(requester)
+}
+
+// respondToFounder responds to the poll of a founder. The caller holds mu.
+func (i *Identity) respondToFounder(requester *identityRecord) []byte {
+	err := i.checkRequester(requester)
 	if err == nil {
 		err = i.ensureDurable(requester)
 	}
 	if err != nil {
 		i.logRejection(requester, err.Error())
-		return mustMarshal(rejection{Version: identityVersion, Rejected: err.Error()})
+		return reject(err, "")
 	}
 	i.reached = true
-	if !i.record.bootstrapped() && requester.Node == 1 {
-		i.blankReportedTo.add(requester.Disk)
+	resp := i.record.public()
+	if !resp.bootstrapped() {
+		resp.Version = min(requester.Version, i.cfg.version())
+		if requester.Node == 1 {
+			i.blankReportedTo.add(requester.Disk)
+		}
 	}
-	if i.record.bootstrapped() && i.record.Disks[requester.Node-1] != requester.Disk {
+	if resp.bootstrapped() && resp.Disks[requester.Node-1] != requester.Disk {
 		i.logRejection(requester, "data directory is empty or differs from the one used at bootstrap")
 	} else {
 		delete(i.lastRejection, requester.Node)
 	}
-	resp := i.record
-	resp.Started = false // local state, not part of the protocol
 	return mustMarshal(resp)
 }
 
@@ -87,24 +118,35 @@ func (i *Identity) HandleRequest(request []byte) []byte {
 type rejection struct {
 	Version  int    `json:"version"`
 	Rejected string `json:"refused"`
+	Code     string `json:"code,omitempty"`
 }
 
-func decodeRequest(b []byte) (*identityRecord, error) {
+// reject encodes a rejection. Without a code, release 0.1.0 can decode it.
+func reject(reason error, code string) []byte {
+	return mustMarshal(rejection{Version: version1, Rejected: reason.Error(), Code: code})
+}
+
+func decodeRequest(b []byte) (*request, error) {
 	if len(b) > identityBytesMax {
 		return nil, fmt.Errorf("request of %d bytes is too large", len(b))
 	}
-	var requester identityRecord
+	var requester request
 	if err := decodeVersioned(b, &requester); err != nil {
 		return nil, fmt.Errorf("invalid request: %w", err)
 	}
 	if err := requester.check(); err != nil {
 		return nil, fmt.Errorf("invalid request: %w", err)
 	}
+	if requester.Node > uint32(len(requester.Founders)) {
+		return nil, errors.New("invalid request: the node is no founder")
+	}
 	return &requester, nil
 }
 
 func (i *Identity) checkRequester(requester *identityRecord) error {
 	switch {
+	case requester.Version < i.record.Version:
+		return errors.New("the cluster is at version 2, which release 0.1.0 cannot join: upgrade this node")
 	case !slices.Equal(requester.Founders, i.record.Founders):
 		return fmt.Errorf("founder lists differ: node %d has %s, node %d has %s",
 			requester.Node, formatFounders(requester.Founders), i.record.Node, formatFounders(i.record.Founders))
@@ -141,8 +183,8 @@ func (i *Identity) logRejection(requester *identityRecord, reason string) {
 	i.cfg.Logger.Warn("rejected bootstrap request", "founder", node, "address", address, "reason", reason)
 }
 
-// decodeResponse decodes and validates the response of the founder with the given ID.
-func (i *Identity) decodeResponse(b []byte, node uint32) (*identityRecord, error) {
+// parseResponse decodes and validates a response. A rejection is a *remoteError.
+func parseResponse(b []byte) (*identityRecord, error) {
 	if len(b) > identityBytesMax {
 		return nil, fmt.Errorf("response of %d bytes is too large", len(b))
 	}
@@ -151,49 +193,75 @@ func (i *Identity) decodeResponse(b []byte, node uint32) (*identityRecord, error
 		return nil, fmt.Errorf("malformed response: %w", err)
 	}
 	if resp.Rejected != "" {
-		return nil, fmt.Errorf("request rejected: %.1000q", resp.Rejected)
+		return nil, fmt.Errorf("request rejected: %w", newRemoteError(resp.Rejected, resp.Code))
 	}
 	if err := resp.check(); err != nil {
 		return nil, fmt.Errorf("invalid response: %w", err)
 	}
-	if !slices.Equal(resp.Founders, i.cfg.Founders) {
-		return nil, fmt.Errorf("founder lists differ: the peer has %s, this node has %s",
-			formatFounders(resp.Founders), formatFounders(i.cfg.Founders))
-	}
-	if resp.Node != node {
-		return nil, fmt.Errorf("peer identifies as founder %d", resp.Node)
-	}
-	if resp.bootstrapped() && resp.Disks[node-1] != resp.Disk {
-		return nil, errors.New("peer's disk ID differs from the one recorded at bootstrap")
-	}
 	return &resp.identityRecord, nil
 }
 
-// Bootstrap returns once the cluster exists and this node has durably recorded it, at once if that
-// is already so. It polls with a backoff from 5 ms to 1 s, and logs what it waits for on every
-// change and about every 10 s. It may be called again after a full disk (vfs.IsDiskFull). Errors
-// are ErrEmptied, those of the file system, and ctx's cause.
+// decodeResponse decodes and validates the response of the founder with the given ID, or of
+// another seed if node is 0.
+func (i *Identity) decodeResponse(b []byte, node uint32) (*identityRecord, error) {
+	resp, err := parseResponse(b)
+	switch {
+	case err != nil:
+		return nil, err
+	case node == 0 && !resp.bootstrapped():
+		return nil, errors.New("has not joined a cluster yet")
+	case node == 0, resp.bootstrapped() && resp.Version >= version2:
+		return resp, nil // addresses can change at version 2
+	case !slices.Equal(resp.Founders, i.cfg.Founders):
+		return nil, fmt.Errorf("founder lists differ: the peer has %s, this node has %s",
+			formatFounders(resp.Founders), formatFounders(i.cfg.Founders))
+	case resp.Node != node:
+		return nil, fmt.Errorf("peer identifies as founder %d", resp.Node)
+	case resp.bootstrapped() && !resp.ownsDisk():
+		return nil, errors.New("peer's disk ID differs from the one recorded at bootstrap")
+	}
+	return resp, nil
+}
+
+// wait is what a round of Bootstrap waits for. It is zero if the node knows its cluster.
+type wait struct{ what, detail string }
+
+func waitForFounders(detail string) wait {
+	return wait{"waiting for the founders of the cluster", detail}
+}
+
+// Bootstrap returns once this node has created a cluster or was admitted to one, and has durably
+// recorded it, at once if that is already so. It polls with a backoff from 5 ms to 1 s, and logs
+// what it waits for on every change and about every 10 s. It may be called again after a full disk
+// (vfs.IsDiskFull). Errors are ErrEmptied, ErrJoin, those of the file system, and ctx's cause.
 func (i *Identity) Bootstrap(ctx context.Context, send RequestFunc) error {
+	if !i.cfg.hasSeeds() && !i.Bootstrapped() {
+		return i.createAlone()
+	}
+	a := applicant{Identity: i, send: send}
 	backoff := minBackoff
-	logged, since := "", time.Duration(0)
+	logged, since := wait{}, time.Duration(0)
 	for !i.Bootstrapped() {
 		results := i.queryPeers(ctx, send)
-		waiting, err := i.decide(results)
+		waiting, apply, err := i.decide(results)
+		if apply {
+			waiting, err = a.apply(ctx, results)
+		}
 		if err != nil {
 			return err
 		}
-		if waiting == "" {
+		if waiting == (wait{}) {
 			continue
 		}
 		if i.cfg.OnWaiting != nil {
-			i.cfg.OnWaiting(waiting)
+			i.cfg.OnWaiting(waiting.what + ": " + waiting.detail)
 		}
 		if (waiting != logged || since >= waitLogInterval) && ctx.Err() == nil {
 			level := slog.LevelInfo // the nodes rarely start at the same moment
 			if waiting == logged {
 				level = slog.LevelWarn
 			}
-			i.cfg.Logger.Log(ctx, level, "waiting for the founders of the cluster", "node", i.Node(), "waiting", waiting)
+			i.cfg.Logger.Log(ctx, level, waiting.what, "node", i.Node(), "waiting", waiting.detail)
 			logged, since = waiting, 0
 		}
 		if err := sleep(ctx, backoff); err != nil {
@@ -203,6 +271,24 @@ func (i *Identity) Bootstrap(ctx context.Context, send RequestFunc) error {
 		backoff = min(2*backoff, maxBackoff)
 	}
 	return nil
+}
+
+// createAlone creates the cluster of a single node, which has no identity file at version 1.
+func (i *Identity) createAlone() (err error) {
+	if i.cfg.Version1 {
+		return nil
+	}
+	next := identityRecord{Version: version2, Node: 1}
+	if next.Disk, err = i.randomID(); err != nil {
+		return err
+	}
+	if next.Cluster, err = i.randomID(); err != nil {
+		return err
+	}
+	next.Disks = []metadata.ID{next.Disk}
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	return i.write(next)
 }
 
 func sleep(ctx context.Context, d time.Duration) error {
@@ -216,93 +302,149 @@ func sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// peerResult is the outcome of a request to one peer.
+// peerResult is the outcome of a request to one address.
 type peerResult struct {
-	Founder
-	resp *identityRecord // nil if err is set
-	err  error
+	node    uint32 // the address's position in the founder list; 0 if the requester is no founder
+	address string
+	resp    *identityRecord // nil if err is set
+	err     error
 }
 
-// queryPeers sends one request to all peers concurrently.
+func (t *peerResult) knowsCluster() bool { return t.err == nil && t.resp.bootstrapped() }
+
+// seeds returns a result to fill in for each configured address but this node's.
+func (cfg *IdentityConfig) seeds() []peerResult {
+	var results []peerResult
+	for at, address := range slices.Concat(cfg.Founders, cfg.Join) {
+		if address == cfg.Self || slices.ContainsFunc(results, func(t peerResult) bool { return t.address == address }) {
+			continue
+		}
+		t := peerResult{address: address}
+		if at < len(cfg.Founders) && cfg.position() > 0 {
+			t.node = uint32(at) + 1
+		}
+		results = append(results, t)
+	}
+	return results
+}
+
+// errNoResponse hides the cause, because a varying one would be logged repeatedly.
+var errNoResponse = errors.New("no response")
+
+// queryPeers sends this node's identity to all seeds concurrently.
 func (i *Identity) queryPeers(ctx context.Context, send RequestFunc) []peerResult {
 	i.mu.Lock()
 	i.blankReportedTo = firstFounderDisks{}
-	request := mustMarshal(i.record)
+	own := i.record
 	i.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	var results []peerResult
-	for _, peer := range i.Peers() {
-		results = append(results, peerResult{Founder: peer})
+	query := func(t *peerResult, version int) {
+		req := own
+		req.Version = version
+		if b, err := send(ctx, t.address, mustMarshal(req)); err != nil {
+			t.err = errNoResponse
+		} else {
+			t.resp, t.err = i.decodeResponse(b, t.node)
+		}
 	}
+	results := i.cfg.seeds()
 	var all sync.WaitGroup
 	for at := range results {
 		t := &results[at]
 		all.Go(func() {
-			b, err := send(ctx, t.Address, request)
-			if err != nil {
-				// a varying cause would be logged repeatedly
-				t.err = errors.New("no response")
-				return
+			if query(t, version2); t.node > 0 && isFirstRelease(t.err) {
+				query(t, version1)
 			}
-			t.resp, t.err = i.decodeResponse(b, t.Node)
 		})
 	}
 	all.Wait()
 	return results
 }
 
+// isFirstRelease reports whether err is how release 0.1.0 rejects a request of version 2.
+func isFirstRelease(err error) bool {
+	remote, ok := errors.AsType[*remoteError](err)
+	return ok && remote.text == "invalid request: written by a newer version of oncemq: 2"
+}
+
 // decide creates or adopts the cluster if one round's results allow it. Otherwise it returns what
-// it is waiting for.
-func (i *Identity) decide(results []peerResult) (waiting string, err error) {
+// it is waiting for, or that this node must apply for admission.
+func (i *Identity) decide(results []peerResult) (waiting wait, apply bool, err error) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	var missing []string
-	disks := make([]metadata.ID, len(i.record.Founders))
-	disks[i.record.Node-1] = i.record.Disk
+	own := &i.record
+	if own.Node == 0 {
+		return wait{}, true, nil
+	}
+	var other *identityRecord // the newest of a cluster that was created without this disk
 	for _, t := range results {
 		switch {
+		case !t.knowsCluster():
+		case i.cfg.ClusterID != "" && i.cfg.ClusterID != FormatClusterID(t.resp.Cluster):
+			return wait{}, true, nil // the application fails
+		case slices.Equal(t.resp.Founders, own.Founders) && t.resp.Disks[own.Node-1] == own.Disk:
+			waiting, err = i.adoptCluster(t.resp)
+			return waiting, false, err
+		case other == nil || t.resp.Version > other.Version:
+			other = t.resp
+		}
+	}
+	switch {
+	case other != nil && other.Version == version1 && slices.Equal(other.Founders, own.Founders):
+		return wait{}, false, fmt.Errorf("%w: %s is empty, but cluster %s knows node %d with another data directory, and cannot "+
+			"replace a disk at version 1: upgrade the other nodes, run `oncemq cluster finalize --without %[4]d` and start this node again",
+			ErrEmptied, i.cfg.Dir, FormatClusterID(other.Cluster), own.Node)
+	case other != nil || i.found != metadata.ID{} || i.cfg.ClusterID != "":
+		return wait{}, true, nil
+	}
+	waiting, err = i.createCluster(results)
+	return waiting, false, err
+}
+
+// createCluster creates the cluster if this is the first founder and all others are blank. Other
+// seeds need not respond, since they may not exist yet. The caller holds mu.
+func (i *Identity) createCluster(results []peerResult) (_ wait, err error) {
+	var missing []string
+	next := i.record
+	next.Version, next.Disks = i.cfg.version(), make([]metadata.ID, len(next.Founders))
+	next.Disks[next.Node-1] = next.Disk
+	for _, t := range results {
+		switch {
+		case t.node == 0:
 		case t.err != nil:
-			missing = append(missing, fmt.Sprintf("founder %d (%s): %v", t.Node, t.Address, t.err))
-		case t.resp.bootstrapped():
-			return i.adoptCluster(t.resp)
+			missing = append(missing, fmt.Sprintf("founder %d (%s): %v", t.node, t.address, t.err))
 		default:
-			disks[t.Node-1] = t.resp.Disk
+			next.Version, next.Disks[t.node-1] = min(next.Version, t.resp.Version), t.resp.Disk
 		}
 	}
 	switch {
 	case len(missing) > 0:
-		return strings.Join(missing, "; "), nil
-	case i.record.Node != 1:
-		return fmt.Sprintf("founder 1 (%s): has not created the cluster yet", i.record.Founders[0]), nil
-	case len(results) > 0 && !i.reached:
-		return fmt.Sprintf("founder 1 (%s): no other founder has reached this node at that address", i.cfg.Self), nil
+		return waitForFounders(strings.Join(missing, "; ")), nil
+	case next.Node != 1:
+		return waitForFounders(fmt.Sprintf("founder 1 (%s): has not created the cluster yet", next.Founders[0])), nil
+	case len(next.Founders) > 1 && !i.reached:
+		return waitForFounders(fmt.Sprintf("founder 1 (%s): no other founder has reached this node at that address", i.cfg.Self)), nil
 	}
-	next := i.record
 	if next.Cluster, err = i.randomID(); err != nil {
-		return "", err
+		return wait{}, err
 	}
-	next.Disks = disks
-	return "", i.write(next)
+	return wait{}, i.write(next)
 }
 
-// adoptCluster durably joins the cluster that a peer reported. The caller holds mu.
-func (i *Identity) adoptCluster(from *identityRecord) (waiting string, err error) {
-	own := i.record
+// adoptCluster durably joins a cluster that was created with this disk. The caller holds mu.
+func (i *Identity) adoptCluster(from *identityRecord) (wait, error) {
+	next := i.record
 	switch {
-	case from.Disks[own.Node-1] != own.Disk:
-		return "", fmt.Errorf("%w: %s is empty, but cluster %s knows node %d with another data directory: a node that lost its "+
-			"data cannot rejoin under its old identity, because its votes and log are gone",
-			ErrEmptied, i.cfg.Dir, FormatClusterID(from.Cluster), own.Node)
-	case own.Node == 1:
-		return "", fmt.Errorf("%w: %s is out of date: node %d knows cluster %s, which was created from this directory",
+	case next.Node == 1:
+		return wait{}, fmt.Errorf("%w: %s is out of date: node %d knows cluster %s, which was created from this directory",
 			ErrEmptied, i.cfg.Dir, from.Node, FormatClusterID(from.Cluster))
 	case !i.blankReportedTo.only(from.Disks[0]):
-		return "founder 1 restarted with a different disk", nil
+		return waitForFounders("founder 1 restarted with a different disk"), nil
 	}
-	next := own
+	next.Version, next.Upgraded = from.Version, from.Upgraded
 	next.Cluster, next.Disks = from.Cluster, slices.Clone(from.Disks)
-	return "", i.write(next)
+	return wait{}, i.write(next)
 }
 
 func mustMarshal(v any) []byte {

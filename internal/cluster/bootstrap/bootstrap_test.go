@@ -80,6 +80,8 @@ type testNetwork struct {
 	rng  *seededRand
 	loss int // percentage of requests, and of responses, that are lost
 	log  *logBuffer
+	// version1 makes the founders create their cluster at version 1.
+	version1 bool
 
 	mu    sync.Mutex
 	alive map[string]*Identity
@@ -92,7 +94,8 @@ func newTestNetwork(t testing.TB, seed uint64) *testNetwork {
 func (f *testNetwork) config(fs vfs.FS, self string, list []string) IdentityConfig {
 	return IdentityConfig{
 		FS: fs, Dir: "var/data", Random: newSeededRand(uint64(f.rng.below(1<<62, "ids of "+self))), Self: self, Founders: list,
-		Logger: slog.New(slog.NewTextHandler(f.log, nil)).With("self", self),
+		Logger: slog.New(slog.NewTextHandler(f.log, nil)).With("self", self), Version1: f.version1,
+		Admit: func(Application) (Admission, error) { return Admission{}, ErrEmptied },
 	}
 }
 
@@ -271,7 +274,7 @@ func TestBootstrapWithCrashes(t *testing.T) {
 
 func bootstrapWithCrashes(t *testing.T, seed uint64) {
 	f := newTestNetwork(t, seed)
-	f.loss = f.rng.below(40, "loss")
+	f.loss, f.version1 = f.rng.below(40, "loss"), seed%4 < 2
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 	defer cancel()
 	var known clusterLog
@@ -310,13 +313,14 @@ func mustBootstrap(t *testing.T, f *testNetwork, disks []*memfs.FS) {
 	all.Wait()
 }
 
-// A founder that has lost its data directory cannot rejoin, and the first founder creates no second
-// cluster.
+// At version 1, a founder that has lost its data directory cannot rejoin, and the first founder
+// creates no second cluster.
 func TestEmptiedDiskIsRejected(t *testing.T) {
 	for at, self := range three {
 		t.Run(self, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f := newTestNetwork(t, 2)
+				f.version1 = true
 				disks := []*memfs.FS{memfs.New(), memfs.New(), memfs.New()}
 				mustBootstrap(t, f, disks)
 				i := f.mustStart(memfs.New(), self)
@@ -453,7 +457,7 @@ func TestInvalidMessagesAreRejected(t *testing.T) {
 	}{
 		{long, "request of"},
 		{nil, "unexpected end"},
-		{[]byte(`{"version":2}`), "by a newer version of oncemq: 2"},
+		{[]byte(`{"version":3}`), "by a newer version of oncemq: 3"},
 		{[]byte(`{"version":1,"color":1}`), "unknown field"},
 		{change(second.record, func(r *identityRecord) { r.Node = 4 }), "node 4 of 3 founders"},
 		{change(second.record, func(r *identityRecord) { r.Node = 1 }), "two nodes were started as founder 1"},

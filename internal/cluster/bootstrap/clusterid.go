@@ -18,7 +18,7 @@ func CheckClusterID(name string) error {
 	return nil
 }
 
-// ReadClusterID returns the cluster ID in a founder's identity file, or zero if there is no such
+// ReadClusterID returns the cluster ID in the identity file, or zero if there is no such
 // file or no cluster yet. It changes nothing. Errors are those of OpenIdentity.
 func ReadClusterID(fsys vfs.FS, dir string) ([16]byte, error) {
 	record, err := readIdentity(fsys, dir)

@@ -35,7 +35,8 @@ func TestDirectoryMustMatchFounders(t *testing.T) {
 		{"another node's directory", three[2], member, three, "belongs to founder 2"},
 		{"different list", three[1], member, three[:2], "belongs to founder 2"},
 		{"not in the list", "h4:9192", memfs.New(), three, "h4:9192 is not in"},
-		{"no list", three[0], memfs.New(), nil, "is not in"},
+		{"no list", three[0], memfs.New(), nil, "--peer-listen needs --founders or --join"},
+		{"founder as a single node", "", member, nil, "must be started with that list"},
 		{"twice in the list", three[0], memfs.New(), []string{three[0], three[0]}, "twice"},
 		{"no port", "h1", memfs.New(), []string{"h1"}, "missing port"},
 		{"port 0", "h1:0", memfs.New(), []string{"h1:0"}, "port"},
@@ -43,9 +44,6 @@ func TestDirectoryMustMatchFounders(t *testing.T) {
 		{"too many", "h:1", memfs.New(), many(FoundersMax + 1), "16 founders"},
 	} {
 		_, err := OpenIdentity(f.config(c.fs, c.self, c.list))
-		if c.list == nil {
-			c.want = "0 founders"
-		}
 		if !errors.Is(err, ErrFounders) || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: err = %v, want %s", c.name, err, c.want)
 		}
@@ -53,11 +51,10 @@ func TestDirectoryMustMatchFounders(t *testing.T) {
 	if _, err := OpenIdentity(f.config(memfs.New(), "h:1", many(FoundersMax))); err != nil {
 		t.Error(err)
 	}
-	if err := CheckStandalone(member, "var/data"); !errors.Is(err, ErrFounders) {
-		t.Errorf("CheckStandalone = %v, want ErrFounders", err)
-	}
-	if err := errors.Join(CheckStandalone(alone, "var/data"), CheckStandalone(memfs.New(), "var/data")); err != nil {
-		t.Error(err)
+	for _, fs := range []vfs.FS{alone, memfs.New()} {
+		if _, err := OpenIdentity(f.config(fs, "", nil)); err != nil {
+			t.Errorf("single node: %v", err)
+		}
 	}
 }
 
@@ -118,7 +115,8 @@ func TestCorruptIdentityIsDetected(t *testing.T) {
 		change func(r *identityRecord)
 		want   error
 	}{
-		{func(r *identityRecord) { r.Version = 2 }, ErrNewerFormat},
+		{func(r *identityRecord) { r.Version = 3 }, ErrNewerFormat},
+		{func(r *identityRecord) { r.Admitted = 2 }, ErrCorrupt},
 		{func(r *identityRecord) { r.Version = 0 }, ErrCorrupt},
 		{func(r *identityRecord) { r.Node = 4 }, ErrCorrupt},
 		{func(r *identityRecord) { r.Disk = metadata.ID{} }, ErrCorrupt},

@@ -35,6 +35,10 @@ const (
 	// callDeletedGroups asks which Raft groups belong to deleted topics. The request and the
 	// response are lists of u64.
 	callDeletedGroups = 9
+	// callCanFinalize succeeds on a node that supports cluster version 2, and callFinalize makes
+	// that node's identity version 2. Requests and responses are empty.
+	callCanFinalize = 10
+	callFinalize    = 11
 )
 
 const (

@@ -220,7 +220,16 @@ func (c *skewedClock) Now() time.Time { return time.Now().Add(time.Duration(c.ah
 // startCluster bootstraps a cluster. The test must call stopAll.
 func startCluster(t *testing.T, count int) *testCluster {
 	t.Helper()
+	return startClusterWith(t, count, nil)
+}
+
+func atVersion1(cfg *Config) { cfg.Version1 = true }
+
+// startClusterWith is startCluster with testCluster.configure set from the first start.
+func startClusterWith(t *testing.T, count int, configure func(*Config)) *testCluster {
+	t.Helper()
 	c := &testCluster{t: t, net: newTestNetwork(), fs: make([]vfs.FS, count), nodes: make([]*Node, count), boots: make([]byte, count)}
+	c.configure = configure
 	for i := range count {
 		c.founders = append(c.founders, fmt.Sprintf("node%d:9192", i+1))
 		c.fs[i] = memfs.New()
@@ -512,11 +521,11 @@ func produceAt(t testing.TB, n *Node, topic *metadata.Topic, partition int32, id
 	return <-d
 }
 
-// A founder does not start on an emptied disk or without its founder list.
+// At version 1, a founder does not start on an emptied disk or without its founder list.
 func TestFounderRejectsWrongDataDirectory(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, 3)
+		c := startClusterWith(t, 3, atVersion1)
 		c.stop(2)
 		whole := c.fs[2]
 		if _, err := Open(t.Context(), env(t, whole, 1), config); !errors.Is(err, bootstrap.ErrFounders) {

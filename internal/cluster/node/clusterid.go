@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 )
 
@@ -28,6 +29,11 @@ func (n *Node) checkClusterID() error {
 	switch {
 	case err != nil:
 		return fmt.Errorf("read the cluster id in %s: %w", n.cfg.Dir, err)
+	case stored == [16]byte{} && len(n.cfg.Join) > 0:
+		return nil // the bootstrap checks the cluster that it finds, and creates none
+	case stored == [16]byte{} && len(n.cfg.Founders) > 0:
+		return fmt.Errorf("%w: expected cluster %s in %s; check that the volume is mounted, add --join to replace a dead disk, "+
+			"or start without --cluster-id to create a new cluster", ErrNoCluster, n.cfg.ClusterID, n.absoluteDir())
 	case stored == [16]byte{}:
 		return fmt.Errorf("%w: expected cluster %s in %s; check that the volume is mounted, "+
 			"or start without --cluster-id to create a new cluster", ErrNoCluster, n.cfg.ClusterID, n.absoluteDir())
@@ -60,8 +66,12 @@ func (n *Node) readClusterID() (id [16]byte, err error) {
 	return id, err
 }
 
-// logClusterCreated logs a warning, because an unmounted volume looks exactly like a first start.
-func (n *Node) logClusterCreated() {
+// logFirstStart logs a warning, because an unmounted volume looks exactly like a first start.
+func (n *Node) logFirstStart() {
+	if n.admitted() > metadata.FirstIncarnation {
+		n.env.Logger.Warn("joined a cluster with an empty data directory", "cluster", n.ClusterID(), "data", n.absoluteDir(), "node", n.NodeID())
+		return
+	}
 	n.env.Logger.Warn("created a new cluster in an empty data directory",
 		"cluster", n.ClusterID(), "data", n.absoluteDir(), "node", n.NodeID(), "nodes", max(1, len(n.cfg.Founders)),
 		"hint", "restart with --cluster-id="+n.ClusterID()+" to reject an empty or wrong data directory")

@@ -241,7 +241,7 @@ func checkAfterDeletion(t *testing.T, fs vfs.FS) {
 	t.Helper()
 	n := &Node{env: env(t, fs, 1), cfg: config}
 	state, report, err := raftlog.ReadState(fs, config.Dir, [16]byte{1})
-	if err != nil {
+	if err = errors.Join(err, n.readIdentity()); err != nil {
 		t.Fatal(err)
 	}
 	n.setState(state, report.SameBoot)

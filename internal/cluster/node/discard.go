@@ -111,7 +111,7 @@ func (n *Node) lockAndReadMetadata() (*metadata.View, error) {
 		return nil, err
 	}
 	n.setState(state, report.SameBoot)
-	if err := n.readFounders(); err != nil {
+	if err := n.readIdentity(); err != nil {
 		return nil, err
 	}
 	// readTopics stops silently at corruption, and would return outdated metadata.
@@ -135,7 +135,7 @@ func (n *Node) planDiscard(view *metadata.View, topic *metadata.Topic, partition
 	offsets, ok := view.ByName(metadata.OffsetsTopic)
 	if !ok || offsets.ID == topic.ID {
 		// In a cluster, the topic may have been created while this node was down.
-		plan.GroupsComplete = ok || len(n.cluster.founders) <= 1
+		plan.GroupsComplete = ok || !n.cluster.identity.MultiNode()
 		return plan, nil
 	}
 	plan.GroupsComplete = true

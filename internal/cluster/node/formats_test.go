@@ -64,16 +64,17 @@ func TestFormatsDocument(t *testing.T) {
 	}
 }
 
-// writeExample bootstraps a cluster, creates the topic "payments" and stores one batch of two
-// records.
+// writeExample bootstraps a cluster at version 1, creates the topic "payments" and stores one batch
+// of two records.
 func writeExample(t *testing.T) *memfs.FS {
-	fsys := memfs.New()
+	fsys, cfg := memfs.New(), config
+	cfg.Version1 = true
 	n, err := Open(t.Context(), Env{
 		FS: fsys, Random: mathrand.NewChaCha8([32]byte{1}), Boot: [16]byte{0xb0, 0x07},
 		Clock:  fixedClock(time.Date(2026, 11, 30, 12, 0, 0, 0, time.UTC)),
 		Logger: slog.New(slog.DiscardHandler),
 		Fatal:  func(err error) { t.Errorf("fatal: %v", err) },
-	}, config)
+	}, cfg)
 	if err != nil {
 		t.Fatal(err)
 	}

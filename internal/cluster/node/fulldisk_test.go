@@ -28,10 +28,10 @@ func smallDiskConfig() Config {
 	return cfg
 }
 
-// smallDisk is a disk of 8 MiB and a page for the sync mark.
+// smallDisk is a disk of 8 MiB, and a page each for the sync mark and the identity.
 func smallDisk() *memfs.FS {
 	mem := memfs.New()
-	mem.SetCapacity(8<<20 + 4096)
+	mem.SetCapacity(8<<20 + 2*4096)
 	return mem
 }
 

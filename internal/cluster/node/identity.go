@@ -12,52 +12,53 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 )
 
-// openIdentity loads or creates this founder's identity and starts serving bootstrap requests.
-// Without Config.Founders it checks that the directory is not a founder's.
-func (n *Node) openIdentity() error {
-	if len(n.cfg.Founders) == 0 {
-		return bootstrap.CheckStandalone(n.env.FS, n.cfg.Dir)
-	}
-	if n.cfg.PeerListener == nil {
-		return fmt.Errorf("%w: no peer listener", bootstrap.ErrFounders)
-	}
+// openIdentity loads or creates this node's identity and starts serving bootstrap requests.
+func (n *Node) openIdentity(ctx context.Context) error {
 	if n.cluster.identity != nil {
 		return nil // this is a retry after a full disk
 	}
-	identity, err := bootstrap.OpenIdentity(bootstrap.IdentityConfig{
-		FS: n.env.FS, Dir: n.cfg.Dir, Random: n.env.Random, Self: n.cfg.PeerAddress, Founders: n.cfg.Founders, Logger: n.env.Logger,
-		OnWaiting: func(missing string) { n.reportWaiting("waiting for the founders of the cluster: " + missing) },
-	})
+	cfg := bootstrap.IdentityConfig{
+		FS: n.env.FS, Dir: n.cfg.Dir, Random: n.env.Random, Founders: n.cfg.Founders, Join: n.cfg.Join, Node: uint32(n.cfg.NodeID),
+		ClusterID: n.cfg.ClusterID, Version1: n.cfg.Version1, Admit: n.admit, Logger: n.env.Logger, OnWaiting: n.reportWaiting,
+	}
+	if n.cfg.PeerListener != nil {
+		cfg.Self = n.cfg.PeerAddress
+	} else if len(cfg.Founders)+len(cfg.Join) > 0 {
+		return fmt.Errorf("%w: no peer listener", bootstrap.ErrFounders)
+	}
+	identity, err := bootstrap.OpenIdentity(cfg)
 	if err != nil {
 		return err
 	}
 	n.cluster.identity = identity
-	n.cluster.listener = transport.Listen(n.cfg.PeerListener, n.env.Logger, identity.HandleRequest)
-	return nil
-}
-
-// newIdentity bootstraps the cluster, alone or with the other founders.
-func (n *Node) newIdentity(ctx context.Context) (raftlog.NodeIdentity, error) {
-	identity := n.cluster.identity
-	if identity == nil {
-		standalone := raftlog.NodeIdentity{Node: firstNode}
-		if _, err := io.ReadFull(n.env.Random, standalone.Cluster[:]); err != nil {
-			return standalone, fmt.Errorf("generate cluster ID: %w", err)
-		}
-		return standalone, nil
-	}
-	defer n.reportWaiting("")
-	err := identity.Bootstrap(ctx, func(ctx context.Context, address string, request []byte) ([]byte, error) {
-		return transport.BootstrapQuery(ctx, n.env.Dial, address, request)
-	})
-	return raftlog.NodeIdentity{Cluster: identity.Cluster(), Node: identity.Node()}, err
-}
-
-// verifyIdentityOrClose calls adoptIdentity on a founder, and closes the state file if that fails.
-func (n *Node) verifyIdentityOrClose() error {
-	if n.cluster.identity == nil {
+	if n.cfg.PeerListener == nil {
 		return nil
 	}
+	n.cluster.listener = transport.Listen(n.cfg.PeerListener, n.env.Logger, identity.HandleRequest)
+	return identity.CheckSeeds(ctx, n.sendBootstrapQuery)
+}
+
+func (n *Node) sendBootstrapQuery(ctx context.Context, address string, request []byte) ([]byte, error) {
+	return transport.BootstrapQuery(ctx, n.env.Dial, address, request)
+}
+
+// newIdentity creates the cluster, alone or with the other founders, or gets this node admitted to
+// an existing one.
+func (n *Node) newIdentity(ctx context.Context) (raftlog.NodeIdentity, error) {
+	defer n.reportWaiting("")
+	identity := n.cluster.identity
+	err := identity.Bootstrap(ctx, n.sendBootstrapQuery)
+	result := raftlog.NodeIdentity{Cluster: identity.Cluster(), Node: identity.Node()}
+	if err == nil && !identity.Bootstrapped() { // a single node at version 1
+		if _, err := io.ReadFull(n.env.Random, result.Cluster[:]); err != nil {
+			return result, fmt.Errorf("generate cluster ID: %w", err)
+		}
+	}
+	return result, err
+}
+
+// verifyIdentityOrClose calls adoptIdentity, and closes the state file if that fails.
+func (n *Node) verifyIdentityOrClose() error {
 	err := n.adoptIdentity(n.cluster.identity)
 	if err != nil {
 		err = errors.Join(err, n.state.Close())
@@ -69,28 +70,52 @@ func (n *Node) verifyIdentityOrClose() error {
 // adoptIdentity checks that the state file matches the identity, takes the peers from the identity,
 // and marks it as started.
 func (n *Node) adoptIdentity(identity *bootstrap.Identity) error {
-	if stored := n.state.Node(); stored.Cluster != identity.Cluster() || stored.Node != identity.Node() {
+	n.cluster.founders = n.initialMetadataVoters()
+	stored := n.state.Node()
+	switch {
+	case !identity.Bootstrapped() && stored.Node == firstNode:
+		return nil // a single node at version 1
+	case !identity.Bootstrapped():
+		return n.errIdentityLost()
+	case stored.Cluster != identity.Cluster() || stored.Node != identity.Node():
 		return fmt.Errorf("%w: the state file in %s belongs to node %d of cluster %s, but the identity file to node %d of cluster %s",
 			ErrCorrupt,
 			n.cfg.Dir, stored.Node, bootstrap.FormatClusterID(stored.Cluster), identity.Node(), bootstrap.FormatClusterID(identity.Cluster()))
 	}
-	n.cluster.founders = []int32{int32(identity.Node())}
 	n.cluster.peers = nil
-	for _, f := range identity.Peers() {
-		n.cluster.peers = append(n.cluster.peers, transport.Peer{ID: transport.NodeID(f.Node), Address: f.Address, Disk: f.Disk})
-		n.cluster.founders = append(n.cluster.founders, int32(f.Node))
+	for _, p := range identity.Peers() {
+		n.cluster.peers = append(n.cluster.peers, transport.Peer{ID: transport.NodeID(p.Node), Address: p.Address, Disk: p.Disk, Admitted: p.Admitted})
 	}
-	slices.Sort(n.cluster.founders)
 	return identity.MarkStarted()
 }
 
+func (n *Node) errIdentityLost() error {
+	return fmt.Errorf("%w: %s has lost its identity file", ErrCorrupt, n.cfg.Dir)
+}
+
+// seeds returns the configured addresses at which other nodes of the cluster may listen.
+func (n *Node) seeds() []string {
+	all := slices.Compact(slices.Sorted(slices.Values(slices.Concat(n.cfg.Founders, n.cfg.Join))))
+	return slices.DeleteFunc(all, func(address string) bool { return address == n.cfg.PeerAddress })
+}
+
+// readIdentity loads the identity of a stopped node.
+func (n *Node) readIdentity() (err error) {
+	n.cluster.identity, err = bootstrap.ReadIdentity(n.env.FS, n.cfg.Dir)
+	if err == nil {
+		n.cluster.founders = n.initialMetadataVoters()
+	}
+	return err
+}
+
 // admitted returns the first incarnation of a replica ID that this disk may open.
-func (n *Node) admitted() uint32 { return 1 }
+func (n *Node) admitted() uint32 { return n.cluster.identity.Admitted() }
 
 // initialMetadataVoters returns the nodes in the metadata group's initial snapshot, ascending.
 func (n *Node) initialMetadataVoters() []int32 {
-	if n.cluster.founders == nil {
-		return []int32{firstNode}
+	voters := make([]int32, n.cluster.identity.FounderCount())
+	for i := range voters {
+		voters[i] = int32(i) + 1
 	}
-	return n.cluster.founders
+	return voters
 }

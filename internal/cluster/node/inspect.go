@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
@@ -83,8 +82,8 @@ func (n *Node) inspect() (Inspection, error) {
 	if err := n.lockExisting(); err != nil {
 		return result, err
 	}
-	foundersErr := n.readFounders()
-	result.MultiNode = len(n.cluster.founders) > 1
+	identityErr := n.readIdentity()
+	result.MultiNode = identityErr == nil && n.cluster.identity.MultiNode()
 	state, report, err := raftlog.ReadState(n.env.FS, n.cfg.Dir, n.env.Boot)
 	if isCorruption(err) {
 		result.Problems = []string{err.Error()}
@@ -95,11 +94,11 @@ func (n *Node) inspect() (Inspection, error) {
 	}
 	n.setState(state, report.SameBoot)
 	result.Cluster, result.Node = n.ClusterID(), n.NodeID()
-	if isCorruption(foundersErr) {
-		result.Problems = []string{foundersErr.Error()}
+	if isCorruption(identityErr) {
+		result.Problems = []string{identityErr.Error()}
 		return result, nil
-	} else if foundersErr != nil {
-		return result, foundersErr
+	} else if identityErr != nil {
+		return result, identityErr
 	}
 	view, err := n.readTopics()
 	if isNewer(err) {
@@ -144,15 +143,6 @@ func (n *Node) lockExisting() error {
 
 func (n *Node) takeLock() (io.Closer, error) {
 	return n.env.FS.Lock(filepath.Join(n.cfg.Dir, lockName))
-}
-
-// readFounders loads the voters of the metadata group from the identity file.
-func (n *Node) readFounders() error {
-	founders, err := bootstrap.ReadFounders(n.env.FS, n.cfg.Dir)
-	for i := range founders {
-		n.cluster.founders = append(n.cluster.founders, int32(i)+1)
-	}
-	return err
 }
 
 // readTopics replays the metadata log, up to the first corruption if there is any.

@@ -77,7 +77,10 @@ func (n *Node) metadataListener(log *raftlog.Log) controller.Listener {
 func (n *Node) register(ctx context.Context) error {
 	defer n.logWhileWaiting()()
 	for {
-		err := n.acquireProducerIDBlock(ctx)
+		err := n.settleVersion(ctx)
+		if err == nil {
+			err = n.acquireProducerIDBlock(ctx)
+		}
 		if !errors.Is(err, metadata.ErrNoCluster) {
 			return err
 		}

@@ -75,18 +75,25 @@ type Config struct {
 	// Dir is the data directory.
 	Dir string
 	// ClusterID, if set, is the cluster that Dir must already belong to, formatted like
-	// Node.ClusterID. Open fails with ErrNoCluster or ErrWrongCluster otherwise.
+	// Node.ClusterID. Open fails with ErrNoCluster or ErrWrongCluster otherwise. With Join, Dir may
+	// be empty, and the node joins only this cluster.
 	ClusterID string
 	// Host and Port are the address advertised to clients.
 	Host string
 	Port int32
 
-	// Founders are the peer addresses of the founding voters. The list is the same on all nodes and
-	// includes PeerAddress. If it is empty, the node is a single-node cluster.
-	Founders    []string
+	// Founders are the peer addresses of the founding voters, the same on all of them. Join are
+	// peer addresses of an existing cluster. With neither, an empty Dir becomes a single-node
+	// cluster. See bootstrap.IdentityConfig.
+	Founders, Join []string
+	// NodeID, unless 0, is the ID that this node must have, take or replace.
+	NodeID int32
+	// Version1 makes a new cluster start at cluster version 1. It is for tests of the upgrade.
+	Version1 bool
+	// PeerAddress is the address at which peers reach PeerListener.
 	PeerAddress string
-	// PeerListener accepts connections from peers, and the node closes it. It is nil without
-	// Founders.
+	// PeerListener accepts connections from peers, and the node closes it. Only a single node runs
+	// without one.
 	PeerListener net.Listener
 	// OnWaiting, if set, is called about once a second while Open waits for other nodes, with a
 	// line that names them, and with "" when the wait ends. It must not block.
@@ -344,7 +351,7 @@ func (n *Node) openDirectory() error {
 // openState opens the state file, or creates it at the first start. Raft group directories without
 // a state file mean that the file and its votes were lost, which is corruption.
 func (n *Node) openState(ctx context.Context) error {
-	if err := n.openIdentity(); err != nil {
+	if err := n.openIdentity(ctx); err != nil {
 		return err
 	}
 	state, report, err := raftlog.OpenState(n.env.FS, n.cfg.Dir, n.env.Boot)
@@ -386,7 +393,7 @@ func (n *Node) createState(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	n.logClusterCreated()
+	n.logFirstStart()
 	return n.verifyIdentityOrClose()
 }
 

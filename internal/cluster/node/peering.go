@@ -17,14 +17,14 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// cluster is a node's membership and connections. It is zero on a standalone node.
+// cluster is a node's membership and connections.
 type cluster struct {
 	identity  *bootstrap.Identity
 	listener  *transport.Listener
 	transport *transport.Transport
 	catchUp   *raftgroup.CatchUpBudget // of the partitions; nil until the transport has started
 	peers     []transport.Peer         // the other nodes
-	founders  []int32                  // all nodes, ascending; nil on a standalone node
+	founders  []int32                  // ascending
 }
 
 func (c *cluster) multiNode() bool { return len(c.peers) > 0 }
@@ -38,6 +38,7 @@ func (n *Node) joinPeers() {
 	n.cluster.transport = n.cluster.listener.Join(transport.Config{
 		Cluster: identity.Cluster, Self: transport.NodeID(identity.Node), Disk: n.cluster.identity.Disk(), Peers: n.cluster.peers,
 		Dial: n.env.Dial, Logger: n.events, GroupAttrs: n.groupAttrs, Handler: peerHandler{n},
+		Address: n.cfg.PeerAddress, Admitted: n.admitted(), Seeds: n.seeds(), RequireProtocol: n.requiredProtocol(),
 	})
 	n.cluster.catchUp = raftgroup.NewCatchUpBudget(n.cluster.transport)
 	n.stopTicks = make(chan struct{})
@@ -227,6 +228,10 @@ func (p peerHandler) Call(ctx context.Context, from transport.NodeID, method uin
 		return p.node.serveStatus(ctx, body)
 	case callDeletedGroups:
 		return p.node.serveDeletedGroups(body)
+	case callCanFinalize:
+		return nil, nil
+	case callFinalize:
+		return nil, p.node.finalizeIdentity()
 	case callTransfer:
 		return nil, p.node.serveTransfer(body)
 	}

@@ -122,6 +122,7 @@ func (p *peerStatuses) awaitedIndex() seglog.Index {
 func (n *Node) watchPeer(node transport.NodeID) {
 	var logged Drift
 	n.repeat(statusInterval, n.peers.wakers[node], func() {
+		n.followFinalizedPeer(node)
 		status, err := n.fetchStatus(n.running, node, n.peers.awaitedIndex())
 		if err != nil {
 			return

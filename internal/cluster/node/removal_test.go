@@ -46,7 +46,7 @@ func deleteOffline(t *testing.T, disk vfs.FS, topic *metadata.Topic) {
 	t.Helper()
 	n := &Node{env: env(t, disk, 0), cfg: config}
 	state, report, err := raftlog.OpenState(disk, config.Dir, n.env.Boot)
-	if err != nil {
+	if err = errors.Join(err, n.readIdentity()); err != nil {
 		t.Fatal(err)
 	}
 	n.setState(state, report.SameBoot)

@@ -1,0 +1,236 @@
+package bootstrap
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"log/slog"
+	"slices"
+
+	"github.com/oncemq/oncemq/internal/storage/vfs"
+)
+
+// IdentityConfig configures OpenIdentity.
+type IdentityConfig struct {
+	FS     vfs.FS
+	Dir    string    // the data directory, locked by the caller
+	Random io.Reader // cryptographically secure
+	// Self is this node's peer address as host:port, or "" without a peer listener.
+	Self string
+	// Founders are the peer addresses of the nodes that create the cluster, and a founder's ID is
+	// its position, from 1. The list is the same on all founders, and cannot change at version 1.
+	Founders []string
+	// Join are peer addresses at which to look for an existing cluster. A blank node that is not in
+	// Founders needs them.
+	Join []string
+	// Node, unless 0, is the ID that this node must have or get.
+	Node uint32
+	// ClusterID, if set, is the only cluster that a blank node joins. It creates none.
+	ClusterID string
+	// Version1 makes a new cluster start at version 1, as it does if a founder runs release 0.1.0.
+	Version1 bool
+	// Admit decides on the application of another node. Its errors are sent to the applicant, which
+	// gives up on ErrJoin, ErrEmptied or a lasting ErrNodeRunning, and otherwise applies again.
+	Admit  func(Application) (Admission, error)
+	Logger *slog.Logger
+	// OnWaiting, if set, is called after each round of Bootstrap with what it waits for.
+	OnWaiting func(reason string)
+}
+
+// position returns this node's position in Founders, from 1, or 0.
+func (cfg *IdentityConfig) position() uint32 { return uint32(slices.Index(cfg.Founders, cfg.Self) + 1) }
+
+// hasSeeds reports whether the configuration names other nodes.
+func (cfg *IdentityConfig) hasSeeds() bool { return len(cfg.Founders)+len(cfg.Join) > 0 }
+
+// version returns the highest version at which this node creates a cluster.
+func (cfg *IdentityConfig) version() int {
+	if cfg.Version1 {
+		return version1
+	}
+	return version2
+}
+
+func (cfg *IdentityConfig) check() error {
+	if len(cfg.Founders) > 0 {
+		if err := checkFounders(cfg.Founders); err != nil {
+			return fmt.Errorf("%w: %w", ErrFounders, err)
+		}
+		if cfg.position() == 0 && len(cfg.Join) == 0 {
+			return fmt.Errorf("%w: this node's address %s is not in %s", ErrFounders, cfg.Self, formatFounders(cfg.Founders))
+		}
+	}
+	if len(cfg.Join) == 0 {
+		return nil
+	}
+	for _, address := range append([]string{cfg.Self}, cfg.Join...) {
+		if err := checkAddress(address); err != nil {
+			return fmt.Errorf("%w: peer address %w", ErrJoin, err)
+		}
+	}
+	return nil
+}
+
+// matches reports whether r has the founder list and the position of cfg, or neither is a founder.
+func (r *identityRecord) matches(cfg *IdentityConfig) bool {
+	return r.Node == cfg.position() && (r.Node == 0 || slices.Equal(r.Founders, cfg.Founders))
+}
+
+// OpenIdentity reads a data directory's identity, or creates a blank one. A blank identity for
+// another list or position gives way to a new one. That one, and the first of a node that is no
+// founder, is written when the bootstrap needs it. Any other identity and its parent directories
+// are durable when OpenIdentity returns. It may be called again after a full disk (vfs.IsDiskFull).
+// Errors are ErrFounders, ErrJoin, ErrCorrupt, ErrNewerFormat and those of the file system.
+func OpenIdentity(cfg IdentityConfig) (*Identity, error) {
+	if err := cfg.check(); err != nil {
+		return nil, err
+	}
+	used, err := hasState(cfg.FS, cfg.Dir)
+	if err != nil {
+		return nil, err
+	}
+	i := &Identity{cfg: cfg, lastRejection: map[uint32]string{}}
+	record, err := readIdentity(cfg.FS, cfg.Dir)
+	switch {
+	case errors.Is(err, fs.ErrNotExist) && used:
+		i.record = identityRecord{Version: version1, Node: 1}
+		err = i.checkMember()
+	case errors.Is(err, fs.ErrNotExist):
+		err = i.openBlank(nil)
+	case err != nil:
+	case used && !record.bootstrapped():
+		err = fmt.Errorf("%w: %s has a state file, but its identity has no cluster ID", ErrCorrupt, cfg.Dir)
+	case !record.bootstrapped():
+		err = i.openBlank(record)
+	default:
+		i.record = *record
+		if err = i.checkMember(); err == nil && !used && record.Started {
+			err = fmt.Errorf("%w: %s has lost its state file, which holds this node's votes", ErrCorrupt, cfg.Dir)
+		}
+	}
+	if err == nil && (record != nil || cfg.position() > 0) {
+		err = vfs.SyncDirAndParents(cfg.FS, cfg.Dir) // a killed process may not have synced its rename
+	}
+	if err != nil {
+		return nil, err
+	}
+	return i, nil
+}
+
+// checkMember verifies that the configuration suits a data directory that belongs to a cluster.
+func (i *Identity) checkMember() error {
+	cfg, r := &i.cfg, &i.record
+	single := len(r.Founders) == 0 && !r.multiNode()
+	switch {
+	case cfg.Node != 0 && cfg.Node != r.Node:
+		return fmt.Errorf("%w: %s belongs to node %d, but --node-id is %d", ErrJoin, cfg.Dir, r.Node, cfg.Node)
+	case single && len(cfg.Founders) > 0 && len(cfg.Join) == 0:
+		return fmt.Errorf("%w: %s is the data directory of a single-node cluster; start it without founders, "+
+			"or use an empty directory; to add nodes to it, start those with --join", ErrFounders, cfg.Dir)
+	case single && r.Version == version1 && cfg.Self != "":
+		return fmt.Errorf("%w: %s is the data directory of a single-node cluster at version 1; to add nodes to it, start it "+
+			"without --peer-listen and run `oncemq cluster finalize` first; to join another cluster, use an empty directory",
+			ErrJoin, cfg.Dir)
+	case r.Version >= version2 && r.multiNode() && cfg.Self == "":
+		return fmt.Errorf("%w: %s belongs to node %d of a cluster of several nodes and must be started with --peer-listen",
+			ErrFounders, cfg.Dir, r.Node)
+	case r.Version >= version2 || single:
+		return nil
+	case len(cfg.Founders) == 0:
+		return fmt.Errorf("%w: %s belongs to founder %d of %s and must be started with that list", ErrFounders,
+			cfg.Dir, r.Node, formatFounders(r.Founders))
+	case !r.matches(cfg):
+		return fmt.Errorf("%w: %s belongs to founder %d of %s, but was started as %s of %s; cluster %s was formed with that "+
+			"list, which cannot change before `oncemq cluster finalize`", ErrFounders, cfg.Dir, r.Node,
+			formatFounders(r.Founders), cfg.Self, formatFounders(cfg.Founders), FormatClusterID(r.Cluster))
+	}
+	return nil
+}
+
+// openBlank sets the identity of a node that knows no cluster. stored is nil without a file.
+func (i *Identity) openBlank(stored *identityRecord) (err error) {
+	cfg := &i.cfg
+	if err := cfg.checkBlank(stored); err != nil {
+		return err
+	}
+	switch {
+	case !cfg.hasSeeds():
+		i.record = identityRecord{Version: version1, Node: 1}
+		return nil
+	case stored != nil && stored.matches(cfg):
+		i.record = *stored
+		return nil
+	}
+	// A blank founder stays at version 1, so that release 0.1.0 can take its place.
+	blank := identityRecord{Version: version1, Node: cfg.position(), Founders: slices.Clone(cfg.Founders)}
+	if blank.Node == 0 {
+		blank = identityRecord{Version: version2}
+	}
+	if blank.Disk, err = i.randomID(); err != nil {
+		return err
+	}
+	i.record, i.unsaved = blank, true
+	if stored != nil {
+		i.previousDisk = stored.Disk
+		cfg.Logger.Warn("founder list changed before this node joined a cluster", "node", blank.Node,
+			"founders", formatFounders(cfg.Founders), "previous_node", stored.Node, "previous_founders", formatFounders(stored.Founders))
+		return nil
+	}
+	if err := cfg.FS.MkdirAll(cfg.Dir); err != nil {
+		return fmt.Errorf("create data directory: %w", err)
+	}
+	if blank.Node == 0 {
+		return nil
+	}
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	return i.write(blank)
+}
+
+// checkBlank verifies that the configuration suits a data directory that belongs to no cluster. A
+// forgotten flag must not turn a node into a cluster of its own.
+func (cfg *IdentityConfig) checkBlank(stored *identityRecord) error {
+	switch {
+	case cfg.position() > 0 && cfg.Node != 0 && cfg.Node != cfg.position():
+		return fmt.Errorf("%w: --node-id is %d, but this node is founder %d", ErrFounders, cfg.Node, cfg.position())
+	case cfg.position() == 0 && cfg.hasSeeds() && len(cfg.seeds()) == 0:
+		return fmt.Errorf("%w: %s is empty, so --join needs the address of another node", ErrJoin, cfg.Dir)
+	case cfg.hasSeeds():
+		return nil
+	case stored != nil && stored.Node > 0:
+		return fmt.Errorf("%w: %s was started as founder %d of %s and has not joined a cluster; start it with a founder list, "+
+			"or empty it to run a single node", ErrFounders, cfg.Dir, stored.Node, formatFounders(stored.Founders))
+	case stored != nil:
+		return fmt.Errorf("%w: %s was started with --join and has not been admitted; start it with --join, "+
+			"or empty it to run a single node", ErrJoin, cfg.Dir)
+	case cfg.Self != "":
+		return fmt.Errorf("%w: %s is empty, so --peer-listen needs --founders or --join", ErrFounders, cfg.Dir)
+	case cfg.Node > 1:
+		return fmt.Errorf("%w: --node-id %d needs --join; a single node is node 1", ErrJoin, cfg.Node)
+	}
+	return nil
+}
+
+// ReadIdentity returns the identity of a data directory that has a state file, for inspection only.
+// It changes nothing. Errors are those of OpenIdentity.
+func ReadIdentity(fsys vfs.FS, dir string) (*Identity, error) {
+	record, err := readIdentity(fsys, dir)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return &Identity{record: identityRecord{Version: version1, Node: 1}}, nil
+	case err != nil:
+		return nil, err
+	}
+	return &Identity{record: *record}, nil
+}
+
+// IsEmpty reports whether a directory is missing, or has neither an identity nor a state file. An
+// unreadable directory is not empty.
+func IsEmpty(fsys vfs.FS, dir string) bool {
+	if used, err := hasState(fsys, dir); used || err != nil {
+		return false
+	}
+	_, err := readIdentity(fsys, dir)
+	return errors.Is(err, fs.ErrNotExist)
+}

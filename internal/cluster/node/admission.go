@@ -1,0 +1,158 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/transport"
+)
+
+// admissionPeersMax keeps an admission within the size of a bootstrap response. The admitted node
+// learns of further peers from the metadata.
+const admissionPeersMax = 100
+
+// admit decides on a blank node's application; see bootstrap.IdentityConfig.Admit.
+func (n *Node) admit(a bootstrap.Application) (bootstrap.Admission, error) {
+	if !n.metadataOpen.Load() {
+		return bootstrap.Admission{}, errors.New("this node is starting or shutting down")
+	}
+	ctx, cancel := context.WithTimeout(n.running, bootstrap.AdmitTimeout)
+	defer cancel()
+	if err := n.confirmForAdmission(ctx); err != nil {
+		return bootstrap.Admission{}, err
+	}
+	command, err := n.admissionCommand(ctx, n.metadata.View(), a)
+	if err == nil && command != nil {
+		err = n.commitAdmission(ctx, command)
+	}
+	if err != nil {
+		return bootstrap.Admission{}, err
+	}
+	view := n.metadata.View()
+	node, ok := view.NodeByDisk(a.Disk)
+	if !ok {
+		return bootstrap.Admission{}, errors.New("another disk was admitted at the same time")
+	}
+	switch command.(type) {
+	case *metadata.JoinNode:
+		n.env.Logger.Info("admitted a new node", "peer", node.ID, "address", a.Address)
+	case *metadata.ReplaceDisk:
+		n.env.Logger.Warn("admitted an empty data directory and retired the node's old one", "peer", node.ID, "address", a.Address)
+	}
+	return bootstrap.Admission{Node: uint32(node.ID), Admitted: node.Admitted, Peers: n.peersOf(view, node.ID)}, nil
+}
+
+// confirmForAdmission confirms the metadata, or says what would give it a majority.
+func (n *Node) confirmForAdmission(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
+	defer cancel()
+	if n.readIndex(ctx) == nil {
+		return nil
+	}
+	return fmt.Errorf("the metadata group has no majority (not connected: %s); start the nodes that are down; if their disks were "+
+		"emptied, put one back or run `oncemq cluster recover`", cmp.Or(strings.Join(n.disconnectedPeers(), ", "), "none"))
+}
+
+// admissionCommand returns the command that admits an applicant, or nil if it is admitted already.
+func (n *Node) admissionCommand(ctx context.Context, view *metadata.View, a bootstrap.Application) (metadata.Command, error) {
+	wanted := int32(a.Node)
+	switch node, admitted := view.NodeByDisk(a.Disk); {
+	case view.Version() < metadata.Version2:
+		return nil, metadata.ErrNotFinalized
+	case view.DiskRetired(a.Disk):
+		return nil, fmt.Errorf("%w: the cluster has retired this one; empty it and start again", bootstrap.ErrEmptied)
+	case admitted && wanted != 0 && wanted != node.ID:
+		return nil, fmt.Errorf("%w: this data directory was admitted as node %d, but --node-id is %d", bootstrap.ErrJoin, node.ID, wanted)
+	case admitted:
+		return nil, nil
+	}
+	claimed, exists := view.Node(wanted)
+	at := slices.IndexFunc(view.Nodes(), func(node metadata.Node) bool { return node.Address == a.Address && node.State != metadata.NodeRemoved })
+	if at >= 0 {
+		claimed, exists = view.Nodes()[at], true
+	}
+	switch {
+	case exists && wanted != 0 && wanted != claimed.ID:
+		return nil, fmt.Errorf("%w: node %d has the peer address %s, but --node-id is %d", bootstrap.ErrJoin, claimed.ID, a.Address, wanted)
+	case exists && claimed.State == metadata.NodeRemoved:
+		return nil, fmt.Errorf("%w: node %d was decommissioned, and its ID cannot be used again; leave out --node-id", bootstrap.ErrJoin, wanted)
+	case exists:
+		return n.replacement(ctx, view, claimed, a)
+	case a.ReplaceOnly:
+		return nil, fmt.Errorf("%w: cluster %s exists and has no node with the peer address %s; add a node with --join, "+
+			"or replace one with --node-id", bootstrap.ErrJoin, n.ClusterID(), a.Address)
+	}
+	return &metadata.JoinNode{Disk: a.Disk, Address: a.Address, Node: wanted}, n.cluster.identity.MarkGrown()
+}
+
+// replacement returns the command that gives a silent node the applicant's disk.
+func (n *Node) replacement(ctx context.Context, view *metadata.View, claimed metadata.Node, a bootstrap.Application) (metadata.Command, error) {
+	running, err := n.runningNodes(ctx, view)
+	if err != nil {
+		return nil, err
+	}
+	if running[claimed.ID] {
+		return nil, fmt.Errorf("%w: node %d (%s) is connected to the cluster; stop it, or join with a peer address and an ID that are not in use",
+			bootstrap.ErrNodeRunning, claimed.ID, claimed.Address)
+	}
+	command := &metadata.ReplaceDisk{Node: claimed.ID, Old: claimed.Disk, New: a.Disk, Address: a.Address}
+	for _, node := range view.Nodes() {
+		if !running[node.ID] && node.ID != claimed.ID && node.State != metadata.NodeRemoved {
+			command.Down = append(command.Down, node.ID)
+		}
+	}
+	return command, nil
+}
+
+// runningNodes returns this node, its connected peers and theirs. It asks each peer anew.
+func (n *Node) runningNodes(ctx context.Context, view *metadata.View) (map[int32]bool, error) {
+	nodes := view.Nodes()
+	statuses, errs := make([]peerStatus, len(nodes)), make([]error, len(nodes))
+	running := map[int32]bool{n.NodeID(): true}
+	var calls sync.WaitGroup
+	for i, node := range nodes {
+		if node.ID != n.NodeID() && n.Up(node.ID) {
+			running[node.ID] = true
+			calls.Go(func() { statuses[i], errs[i] = n.fetchStatus(ctx, transport.NodeID(node.ID), 0) })
+		}
+	}
+	calls.Wait()
+	for _, status := range statuses {
+		for _, node := range status.Connected {
+			running[int32(node)] = true
+		}
+	}
+	return running, cmp.Or(errs...)
+}
+
+// commitAdmission proposes a JoinNode or a ReplaceDisk.
+func (n *Node) commitAdmission(ctx context.Context, command metadata.Command) error {
+	result, err := n.propose(ctx, command)
+	if errors.Is(result.Rejected, metadata.ErrInvalidNode) {
+		return fmt.Errorf("%w: %w", bootstrap.ErrJoin, result.Rejected)
+	}
+	return cmp.Or(err, result.Rejected)
+}
+
+// peersOf returns the nodes other than the given one, with their latest known addresses.
+func (n *Node) peersOf(view *metadata.View, self int32) (peers []bootstrap.Peer) {
+	for _, node := range view.Nodes() {
+		if node.ID == self || node.State == metadata.NodeRemoved || len(peers) >= admissionPeersMax && node.ID != n.NodeID() {
+			continue
+		}
+		if node.ID == n.NodeID() {
+			node.Address = n.cfg.PeerAddress
+		} else if known, ok := n.cluster.transport.Peer(transport.NodeID(node.ID)); ok && known.Disk == node.Disk {
+			node.Address = known.Address
+		}
+		peers = append(peers, bootstrap.Peer{Node: uint32(node.ID), Address: node.Address, Disk: node.Disk, Admitted: node.Admitted})
+	}
+	return peers
+}

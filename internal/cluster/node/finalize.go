@@ -1,0 +1,138 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/oncemq/oncemq/internal/base/clienterr"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/transport"
+)
+
+// ErrCannotFinalize means that Finalize changed nothing, because a node is not ready for it.
+var ErrCannotFinalize = clienterr.New("cannot finalize the cluster")
+
+// Finalize raises the cluster to version 2, after which no node can return to release 0.1.0. It
+// does nothing at that version. All nodes must be connected and run this release, except for a
+// minority in without, which follow when they next connect. After any error but ErrCannotFinalize,
+// some nodes may be finalized; calling Finalize again, on any node, completes the change.
+func (n *Node) Finalize(ctx context.Context, without []int32) error {
+	if err := n.refresh(ctx); err != nil {
+		return err
+	}
+	if n.metadata.View().Version() >= metadata.Version2 {
+		return nil
+	}
+	peers, err := n.checkFinalize(ctx, without)
+	if err != nil {
+		return err
+	}
+	// No node may commit the version while one that gets the entry can still be rolled back.
+	if err := n.finalizeIdentity(); err != nil {
+		return err
+	}
+	for _, node := range peers {
+		if err := n.callForFinalize(ctx, node, callFinalize); err != nil {
+			return fmt.Errorf("%w: %w", clienterr.New("node %d was not finalized; run `oncemq cluster finalize` again", node), err)
+		}
+	}
+	return n.commitVersion(ctx)
+}
+
+// checkFinalize asks all other nodes whether they can be finalized, and returns those that can.
+func (n *Node) checkFinalize(ctx context.Context, without []int32) (ready []transport.NodeID, err error) {
+	reject := func(format string, args ...any) error {
+		return fmt.Errorf("%w: %w", ErrCannotFinalize, clienterr.New(format, args...))
+	}
+	founders := n.initialMetadataVoters()
+	for _, node := range without {
+		if !slices.Contains(founders, node) {
+			return nil, reject("--without names node %d, but the nodes are 1 to %d", node, len(founders))
+		}
+	}
+	for _, p := range n.cluster.identity.Peers() {
+		node := transport.NodeID(p.Node)
+		switch err := n.callForFinalize(ctx, node, callCanFinalize); {
+		case err == nil:
+			ready = append(ready, node)
+		case isUnsupported(err, callCanFinalize):
+			return nil, reject("node %d runs release 0.1.0; upgrade it first", node)
+		case ctx.Err() != nil:
+			return nil, context.Cause(ctx)
+		case !slices.Contains(without, int32(node)):
+			return nil, reject("node %d does not respond to node %d; start it, or skip it with --without %[1]d", node, n.NodeID())
+		}
+	}
+	if len(ready)+1 <= len(founders)/2 {
+		return nil, reject("only %d of %d nodes respond, and a majority must", len(ready)+1, len(founders))
+	}
+	return ready, nil
+}
+
+func (n *Node) callForFinalize(ctx context.Context, node transport.NodeID, method uint8) error {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	_, err := n.cluster.transport.Call(ctx, node, method, nil)
+	return err
+}
+
+// finalizeIdentity makes release 0.1.0 reject this data directory, and rejects it as a peer.
+func (n *Node) finalizeIdentity() error {
+	if !n.cluster.identity.Finalized() {
+		if err := n.cluster.identity.Finalize(n.state.Node().Cluster); err != nil {
+			return fmt.Errorf("finalize node %d: %w", n.NodeID(), err)
+		}
+		n.env.Logger.Info("finalized the data directory; release 0.1.0 can no longer open it", "cluster_version", metadata.Version2)
+	}
+	if n.cluster.transport != nil {
+		n.cluster.transport.RequireProtocol(transport.Protocol2)
+	}
+	return nil
+}
+
+// requiredProtocol returns the oldest peer protocol that this node accepts.
+func (n *Node) requiredProtocol() uint16 {
+	if n.cluster.identity.Finalized() {
+		return transport.Protocol2
+	}
+	return transport.Protocol1
+}
+
+// followFinalizedPeer finalizes a node that Finalize skipped, once it meets a finalized peer.
+func (n *Node) followFinalizedPeer(node transport.NodeID) {
+	if n.cluster.transport.PeerRequires(node) < transport.Protocol2 || n.cluster.identity.Finalized() {
+		return
+	}
+	if err := n.finalizeIdentity(); err != nil {
+		n.events.Error("failed to finalize the data directory; retrying", "error", err)
+	}
+}
+
+// commitVersion commits version 2 with the founders' disks and addresses.
+func (n *Node) commitVersion(ctx context.Context) error {
+	identity := n.cluster.identity
+	founders := []metadata.Founder{{Node: n.NodeID(), Disk: identity.Disk(), Address: n.cfg.PeerAddress}}
+	for _, p := range identity.Peers() {
+		founders = append(founders, metadata.Founder{Node: int32(p.Node), Disk: p.Disk, Address: p.Address})
+	}
+	result, err := n.propose(ctx, &metadata.Finalize{Version: metadata.Version2, Founders: founders})
+	if err = errors.Join(err, result.Rejected); err != nil {
+		return fmt.Errorf("commit cluster version: %w", err)
+	}
+	return nil
+}
+
+// settleVersion runs before the node registers. It commits the version of a cluster that was
+// created at version 2, so that no client sees version 1.
+func (n *Node) settleVersion(ctx context.Context) error {
+	identity := n.cluster.identity
+	switch version := n.metadata.View().Version(); {
+	case version >= metadata.Version2 && !identity.Bootstrapped():
+		return n.errIdentityLost()
+	case version < metadata.Version2 && identity.CreatedFinalized() && n.admitted() == metadata.FirstIncarnation:
+		return n.commitVersion(ctx)
+	}
+	return nil
+}
