@@ -2,16 +2,6 @@ package command
 
 import "testing"
 
-func TestFileSharesCoverPartitions(t *testing.T) {
-	files, err := fileShares()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if files.Connections < 1 || files.Partitions < 1 || files.Partitions*filesPerPartition > files.Data {
-		t.Errorf("fileShares() = %+v", files)
-	}
-}
-
 func TestInvalidSetFlagIsUsageError(t *testing.T) {
 	for _, args := range [][]string{
 		{"--set", "num.partitions"}, {"--set", "num.partitions=0"}, {"--set", "no.such.setting=1"}, {"--set", "num.partitions=1", "--set", "num.partitions=1"},

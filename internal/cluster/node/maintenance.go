@@ -6,11 +6,14 @@ import (
 
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 const (
 	// retryInterval is how often failed background work is retried.
 	retryInterval = time.Minute
+	// idleFileInterval is how often the files are closed that were not used since the last time.
+	idleFileInterval = 10 * time.Second
 	// evictionInterval is how often the producer count is compared with the node's limit.
 	evictionInterval = time.Second
 	// evictionBackoffDivisor divides the minimum eviction age to give the delay after a round that
@@ -20,6 +23,7 @@ const (
 
 // runMaintenance does the node's periodic work until the node is closed.
 func (n *Node) runMaintenance() {
+	n.tasks.Go(func() { n.repeat(idleFileInterval, nil, func() { vfs.CloseIdle(n.env.FS) }) })
 	retry, eviction := time.NewTicker(retryInterval), time.NewTicker(evictionInterval)
 	defer retry.Stop()
 	defer eviction.Stop()

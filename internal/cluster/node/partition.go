@@ -27,6 +27,7 @@ func (n *Node) runPlacer() {
 	stopped := context.AfterFunc(n.running, n.placer.close)
 	defer stopped()
 	var workers sync.WaitGroup
+	creating := make(chan struct{}, placerCreations)
 	for range placerWorkers {
 		workers.Go(func() {
 			for {
@@ -34,10 +35,17 @@ func (n *Node) runPlacer() {
 				if !ok {
 					return
 				}
-				if j.kind == closeAndDelete {
+				switch {
+				case j.kind == closeAndDelete:
 					n.deleteReplica(j)
-				} else {
+				case n.state.HasReplica(seglog.GroupID(j.topic.topic.Partitions[j.partition].Group)):
 					n.openReplica(j)
+				default:
+					creating <- struct{}{}
+					workers.Go(func() {
+						defer func() { <-creating }()
+						n.openReplica(j)
+					})
 				}
 			}
 		})
@@ -179,9 +187,11 @@ func (n *Node) openGroup(cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log,
 	case exists && !known.Live:
 		return nil, fmt.Errorf("%w: the state file records the replica in %s as removed", ErrCorrupt, cfg.Dir)
 	case !exists:
-		if err := createGroup(cfg); err != nil {
-			return nil, err
+		log, err := n.createGroup(cfg)
+		if err == nil {
+			n.faults.watch(suspect{cfg.Identity, log.Segments(), logger})
 		}
+		return log, err
 	}
 	log, report, err := raftlog.OpenGroup(cfg)
 	if errors.Is(err, fs.ErrNotExist) {

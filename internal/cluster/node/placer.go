@@ -14,18 +14,24 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
 )
 
 // placerWorkers is the number of replicas that are opened or closed concurrently.
 const placerWorkers = 16
 
+// placerCreations is the number of replicas that are created concurrently, and so can share their
+// syncs; see raftlog.Creator.
+const placerCreations = 512
+
 // placer tracks the local replicas and queues the jobs that open and close them.
 type placer struct {
-	node   int32 // this node
-	limit  *partitionLimit
-	mu     sync.Mutex
-	wakeup sync.Cond                    // a job was added, or the placer was closed
-	topics map[[16]byte][]*partitionSet // by topic ID, in partition order
+	node    int32 // this node
+	limit   *partitionLimit
+	creator raftlog.Creator
+	mu      sync.Mutex
+	wakeup  sync.Cond                    // a job was added, or the placer was closed
+	topics  map[[16]byte][]*partitionSet // by topic ID, in partition order
 	// deleted are the sets of deleted topics that still have replicas to close, by topic ID.
 	deleted map[[16]byte][]*partitionSet
 	// queues hold at most two jobs per partition, and none is empty. They take turns, so that a

@@ -163,15 +163,15 @@ func (n *Node) serveDeletedGroups(body []byte) (reply []byte, err error) {
 	return reply, nil
 }
 
-// createGroup creates a Raft group's files. They must pass the same gate as its batches.
-func createGroup(cfg raftlog.Config) error {
+// createGroup creates and opens a Raft group's log. Its files must pass the same gate as its batches.
+func (n *Node) createGroup(cfg raftlog.Config) (*raftlog.Log, error) {
 	if gate := cfg.Gate; gate != nil {
 		if !gate.BeginWrite(emptyReplicaBytes) {
-			return fmt.Errorf("create group %d: %w", cfg.Identity.Group, raftlog.ErrDiskFull)
+			return nil, fmt.Errorf("create group %d: %w", cfg.Identity.Group, raftlog.ErrDiskFull)
 		}
 		defer gate.EndWrite(emptyReplicaBytes)
 	}
-	return raftlog.CreateGroup(cfg, *cfg.InitialSnapshot)
+	return n.placer.creator.Create(cfg)
 }
 
 // claimSpace is raftgroup.Config.ClaimSpace.

@@ -25,9 +25,13 @@ type taskArgs struct {
 
 // ScheduleMaintenance runs tasks soon on the loop goroutine. It does not block.
 func (p *Replica) ScheduleMaintenance(tasks raftgroup.MaintenanceTask) {
-	if p.loop != nil {
-		p.tasks.Add(tasks, func() bool { return p.loop.Post(p.runMaintenance) })
+	if p.loop == nil {
+		return
 	}
+	if !p.loop.SnapshotsFailed() { // spare the idle replicas a turn
+		tasks &^= raftgroup.TaskRetrySnapshots
+	}
+	p.tasks.Add(tasks, func() bool { return p.loop.Post(p.runMaintenance) })
 }
 
 // ApplyConfig replaces the settings before any batch that is submitted later. It calls newest on

@@ -3,6 +3,7 @@ package raftgroup
 import (
 	"errors"
 	"log/slog"
+	"sync/atomic"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -101,6 +102,9 @@ type snapshotWriter struct {
 	// flushers learn of a job that ran out of space, so that the node releases its reserve.
 	flushers *raftlog.Flushers
 
+	// troubled is set from a failed job until retry. Any goroutine may read it.
+	troubled atomic.Bool
+
 	busy bool
 	// failed is the newest pending index at the last failed write. No write is attempted until
 	// there is a newer snapshot or retry is called.
@@ -171,7 +175,13 @@ func (k *snapshotWriter) shed() {
 }
 
 // retry enables another attempt at failed writes and deletions.
-func (k *snapshotWriter) retry() { k.failed, k.sweep = 0, true }
+func (k *snapshotWriter) retry() {
+	k.failed, k.sweep = 0, true
+	k.troubled.Store(false)
+}
+
+// SnapshotsFailed reports whether RetrySnapshots has anything to retry.
+func (l *Loop[S]) SnapshotsFailed() bool { return l.snapshots.troubled.Load() }
 
 func (k *snapshotWriter) write(u pendingSnapshot) {
 	template := k.pending.template // a snapshot install may change it while the job runs
@@ -206,7 +216,9 @@ func (k *snapshotWriter) run(job func() error, ended func(error)) {
 			k.flushers.ReportFull(err)
 		}
 		k.post(func(time.Time) {
-			k.busy = false
+			if k.busy = false; err != nil {
+				k.troubled.Store(true)
+			}
 			ended(err)
 			if errors.Is(err, seglog.ErrSync) {
 				k.flush()

@@ -109,11 +109,15 @@ func (s *StateFile) Groups() []seglog.GroupID {
 // CreateReplica durably records a new replica with the term of its snapshot and no vote. The Raft
 // group's files must already be durable. Concurrent calls share their syncs.
 func (s *StateFile) CreateReplica(g seglog.GroupID, replica seglog.ReplicaID, term uint64) error {
+	return s.record(replicaRecords(g, replica, term)...)
+}
+
+func replicaRecords(g seglog.GroupID, replica seglog.ReplicaID, term uint64) []stateRecord {
 	invariant.Check(term > 0, "group %d created with term 0", g)
-	return s.record(
-		stateRecord{recordType: recordReplica, group: g, replica: replica, life: replicaLive},
-		stateRecord{recordType: recordVote, group: g, term: term},
-	)
+	return []stateRecord{
+		{recordType: recordReplica, group: g, replica: replica, life: replicaLive},
+		{recordType: recordVote, group: g, term: term},
+	}
 }
 
 // SetVote writes a Raft group's term and vote, which is a replica ID or 0 for none. It panics if

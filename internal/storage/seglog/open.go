@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // OpenOptions holds what is known about a log besides its files.
@@ -222,6 +223,7 @@ func (r *recovery) openFiles(s *segment) error {
 	idx, err := r.cfg.FS.Open(segmentName(r.cfg.Dir, s.first, indexSuffix))
 	switch {
 	case err == nil:
+		vfs.MarkDerived(idx)
 		s.idx = idx
 	case !errors.Is(err, fs.ErrNotExist):
 		return fmt.Errorf("open index: %w", err)

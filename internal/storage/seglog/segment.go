@@ -93,6 +93,19 @@ func (s *segment) next() logPosition {
 // create creates the files of a new segment and makes its header and name durable (L3). After an
 // error, another call resumes where it stopped.
 func (s *segment) create(cfg Config) error {
+	if err := s.writeHeader(cfg); err != nil {
+		return err
+	}
+	if err := s.sync(); err != nil {
+		return err
+	}
+	if err := cfg.syncDir(); err != nil {
+		return err
+	}
+	return s.createIndex(cfg)
+}
+
+func (s *segment) writeHeader(cfg Config) error {
 	if s.file == nil {
 		file, err := cfg.FS.Create(s.name)
 		if err != nil {
@@ -104,17 +117,16 @@ func (s *segment) create(cfg Config) error {
 	if _, err := s.file.WriteAt(header, 0); err != nil {
 		return fmt.Errorf("write segment header: %w", err)
 	}
-	if err := s.sync(); err != nil {
-		return err
-	}
-	if err := cfg.syncDir(); err != nil {
-		return err
-	}
+	return nil
+}
+
+func (s *segment) createIndex(cfg Config) error {
 	if s.idx == nil {
 		idx, err := cfg.FS.Create(segmentName(cfg.Dir, s.first, indexSuffix))
 		if err != nil {
 			return fmt.Errorf("create index: %w", err)
 		}
+		vfs.MarkDerived(idx)
 		s.idx = idx
 	}
 	return nil

@@ -18,7 +18,7 @@ import (
 // The FS contract still holds:
 //
 //  1. A handle with unsynced writes is synced before it is closed, because a later I/O error would
-//     be lost. The next SyncData returns the error of that sync.
+//     be lost. The next SyncData returns the error of that sync. But see MarkDerived.
 //  2. A File whose name was removed or replaced keeps its handle. Files must be renamed and removed
 //     only through this file system.
 func LimitOpenFiles(inner FS, files int) FS {
@@ -60,6 +60,8 @@ type limitedFile struct {
 
 	unsynced atomic.Bool // written since the last sync
 	recent   atomic.Bool // used since the clock hand last passed
+	used     atomic.Bool // used since the last CloseIdle
+	derived  atomic.Bool // see MarkDerived
 }
 
 // lockNames locks clean file names. It takes all of them at once, so two renames cannot deadlock.
@@ -125,6 +127,7 @@ func (b *limitedFS) openHandle(f *limitedFile, open func(string) (File, error)) 
 	}
 	f.handle, f.slot = handle, len(b.open)
 	f.recent.Store(true)
+	f.used.Store(true)
 	b.open = append(b.open, f)
 	return nil
 }
@@ -133,20 +136,25 @@ func (b *limitedFS) openHandle(f *limitedFile, open func(string) (File, error)) 
 // it found one. The caller must hold mu, which is released during I/O.
 func (b *limitedFS) evictOne() bool {
 	f := b.findIdle()
-	if f == nil {
-		return false
+	if f != nil {
+		b.evict(f)
 	}
+	return f != nil
+}
+
+// evict closes the handle of f and unlocks f.use. The caller must hold mu, which is released during
+// I/O.
+func (b *limitedFS) evict(f *limitedFile) {
 	b.removeOpen(f)
 	b.mu.Unlock()
 	var err error
-	if f.unsynced.Swap(false) {
+	if f.unsynced.Swap(false) && !f.derived.Load() {
 		err = f.handle.SyncData()
 	}
 	err = errors.Join(err, f.handle.Close())
 	b.mu.Lock()
 	f.handle, f.evictionErr = nil, errors.Join(f.evictionErr, err)
 	f.use.Unlock()
-	return true
 }
 
 // findIdle returns an evictable file with its use write-locked, or nil. It does not wait for files
@@ -237,8 +245,9 @@ func (f *limitedFile) withHandle(op string, do func(File) error) error {
 	f.use.RLock()
 	if f.handle != nil && !f.closed {
 		defer f.use.RUnlock()
-		if !f.recent.Load() {
+		if !f.recent.Load() || !f.used.Load() {
 			f.recent.Store(true)
+			f.used.Store(true)
 		}
 		return do(f.handle)
 	}

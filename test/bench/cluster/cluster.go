@@ -64,6 +64,13 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 		}
 		err = errors.Join(err, os.RemoveAll(dir))
 	}()
+	if err := p.startNodes(ctx); err != nil {
+		return err
+	}
+	if cfg.idle {
+		fmt.Fprintf(out, "%d idle partitions of %d replicas, ulimit -n %d; in %s\n", cfg.partitions, nodes, idleFileLimit, dir)
+		return p.runIdle(ctx)
+	}
 	if err := p.prepare(ctx); err != nil {
 		return err
 	}
@@ -81,38 +88,51 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 	return p.found.checkLimits(cfg.limits)
 }
 
-// prepare builds and starts the nodes, and creates the topic and the producers.
-func (p *benchmark) prepare(ctx context.Context) error {
-	_, _ = rand.Read(p.block) // never fails
+// startNodes builds and starts the nodes.
+func (p *benchmark) startNodes(ctx context.Context) error {
 	binary, err := runner.Binary(ctx, p.cfg.binary, p.dir)
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(p.out, "%d rounds; %d partitions of %d replicas, %d producers, batches of up to %d bytes, records of %d bytes; in %s\n",
-		p.cfg.rounds, p.cfg.partitions, nodes, p.cfg.producers, p.cfg.batch, p.cfg.record, p.dir)
 	cluster := brokerproc.ClusterConfig{Binary: binary, Dir: filepath.Join(p.dir, "data"), Nodes: nodes}
 	if p.cfg.follower.on {
 		// move leadership only on request, and drop a replica from the ISR after one second of lag
 		cluster.Set = []string{"auto.leader.rebalance.enable=false", "replica.lag.time.max.ms=1000"}
 	}
-	p.nodes, err = brokerproc.StartCluster(cluster)
-	if err != nil {
+	if p.cfg.idle {
+		cluster.Wrapper = func(int) []string {
+			return []string{"sh", "-c", fmt.Sprintf(`ulimit -n %d && exec "$@"`, idleFileLimit), "sh"}
+		}
+	}
+	if p.nodes, err = brokerproc.StartCluster(cluster); err != nil {
 		return err
 	}
-	waitCtx, cancel := context.WithTimeout(ctx, settleTimeout)
+	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
-	if _, err := p.nodes.AwaitReady(waitCtx); err != nil {
+	_, err = p.nodes.AwaitReady(ctx)
+	return err
+}
+
+// prepare creates the topic and the producers.
+func (p *benchmark) prepare(ctx context.Context) (err error) {
+	_, _ = rand.Read(p.block) // never fails
+	fmt.Fprintf(p.out, "%d rounds; %d partitions of %d replicas, %d producers, batches of up to %d bytes, records of %d bytes; in %s\n",
+		p.cfg.rounds, p.cfg.partitions, nodes, p.cfg.producers, p.cfg.batch, p.cfg.record, p.dir)
+	if err := p.createTopic(ctx); err != nil {
 		return err
 	}
-	conn, closeConn, err := harness.DialTo(waitCtx, p.nodes.Addr(0), settleTimeout)
+	p.load, err = newLoad(p.cfg, p.nodes.Addrs(), p.block[:p.cfg.record])
+	return err
+}
+
+// createTopic returns when every partition has a leader.
+func (p *benchmark) createTopic(ctx context.Context) error {
+	conn, closeConn, err := harness.DialTo(ctx, p.nodes.Addr(0), settleTimeout)
 	if err != nil {
 		return err
 	}
 	defer closeConn()
-	if p.topic, err = conn.CreateReplicatedTopic(topicName, int32(p.cfg.partitions), nodes, nil); err != nil {
-		return err
-	}
-	p.load, err = newLoad(p.cfg, p.nodes.Addrs(), p.block[:p.cfg.record])
+	p.topic, err = conn.CreateReplicatedTopic(topicName, int32(p.cfg.partitions), nodes, nil)
 	return err
 }
 

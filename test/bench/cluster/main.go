@@ -4,6 +4,7 @@
 //	go run ./test/bench/cluster
 //	go run ./test/bench/cluster --duration 10s --rounds 5 --partitions 64 --batch 65536
 //	go run ./test/bench/cluster --follower
+//	go run ./test/bench/cluster --idle
 //
 // The nodes run on loopback ports. Several franz-go producers (acks=all, idempotent, uncompressed)
 // write batches of 16 KiB to partitions with three replicas. Each round measures the raw disk, the
@@ -37,6 +38,10 @@
 // With --follower it instead measures how one struggling follower affects the producers of one
 // partition at half their peak throughput (follower.go). That also needs strace and takes about
 // five minutes.
+//
+// With --idle it instead creates 10,000 partitions and writes nothing (idle.go). It measures the
+// time to create them, their CPU and memory usage over a minute, and the time until all have a
+// leader again after a node is killed. That takes about four minutes.
 package main
 
 import (
@@ -60,6 +65,7 @@ type config struct {
 	rate       int
 	limits     limits
 	follower   followerConfig
+	idle       bool
 	dir        string
 	binary     string
 }
@@ -69,7 +75,7 @@ func parseFlags(args []string) (config, error) {
 	flags := flag.NewFlagSet("bench/cluster", flag.ContinueOnError)
 	flags.DurationVar(&cfg.duration, "duration", 5*time.Second, "length of each measurement, at least 100ms")
 	flags.IntVar(&cfg.rounds, "rounds", 3, "rounds, 1 to 100")
-	flags.IntVar(&cfg.partitions, "partitions", 8, "partitions, each with three replicas, 1 to 1000")
+	flags.IntVar(&cfg.partitions, "partitions", 8, "partitions, each with three replicas, 1 to 10000")
 	flags.IntVar(&cfg.producers, "producers", 4, "concurrent producers, 1 to 64")
 	flags.IntVar(&cfg.batch, "batch", 16<<10, "maximum batch size and raw block size in bytes, 1024 to 1048576")
 	flags.IntVar(&cfg.record, "record", 1000, "record value size in bytes, at most half of --batch")
@@ -82,16 +88,27 @@ func parseFlags(args []string) (config, error) {
 	flags.DurationVar(&cfg.follower.sync, "sync", 8*time.Second, "with --follower: duration of each fdatasync (of at most 8 MiB) on the slow disk")
 	flags.IntVar(&cfg.follower.behind, "behind", 2048, "with --follower: lag in MiB when the follower returns, 1 to 1048576")
 	flags.Float64Var(&cfg.follower.least, "catch-up", 0.5, "with --follower: minimum ratio of the worst second's throughput to the healthy one; 0: no limit")
+	flags.BoolVar(&cfg.idle, "idle", false, "measure idle partitions; the defaults are then --partitions 10000 and --duration 1m")
 	flags.StringVar(&cfg.dir, "dir", "", "parent of the working directory (default: the temporary directory)")
 	flags.StringVar(&cfg.binary, "binary", "", "broker binary to run (default: build ./cmd/oncemq)")
 	if err := runner.Parse(flags, args); err != nil {
 		return cfg, err
 	}
+	if cfg.idle {
+		given := map[string]bool{}
+		flags.Visit(func(f *flag.Flag) { given[f.Name] = true })
+		if !given["partitions"] {
+			cfg.partitions = idlePartitions
+		}
+		if !given["duration"] {
+			cfg.duration = time.Minute
+		}
+	}
 	for _, n := range []struct {
 		name              string
 		value, least, max int
 	}{
-		{"rounds", cfg.rounds, 1, 100}, {"partitions", cfg.partitions, 1, 1000}, {"producers", cfg.producers, 1, 64},
+		{"rounds", cfg.rounds, 1, 100}, {"partitions", cfg.partitions, 1, 10_000}, {"producers", cfg.producers, 1, 64},
 		{"batch", cfg.batch, 1 << 10, 1 << 20}, {"record", cfg.record, 1, cfg.batch / 2}, {"rate", cfg.rate, 1, 100_000},
 		{"behind", cfg.follower.behind, 1, 1 << 20},
 	} {

@@ -1,0 +1,154 @@
+package raftlog
+
+import (
+	"errors"
+	"fmt"
+	"path/filepath"
+	"sync"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
+)
+
+const (
+	// maxSingleCreations is the number of Raft groups that are created concurrently, each with its
+	// own syncs.
+	maxSingleCreations = 16
+	// minBulkCreations is the number of waiting Raft groups from which they share one sync.
+	minBulkCreations = 64
+)
+
+// Creator creates and opens the Raft groups of one data directory. CreateGroup and OpenGroup take
+// eight syncs for a group. When many callers wait, a Creator writes all their files, syncs the
+// whole file system once, and records them with one more sync. The zero value is ready for
+// concurrent use.
+type Creator struct {
+	mu      sync.Mutex
+	single  int  // creations in progress with their own syncs
+	bulk    bool // a bulk creation is in progress
+	waiting []*creation
+}
+
+// creation is one call of Create.
+type creation struct {
+	cfg Config
+	// start lets the caller proceed: alone if the value is nil, and otherwise by creating these
+	// groups in bulk. It is closed when another caller's bulk creation has ended.
+	start chan []*creation
+	// alone is set if the group is not to be created in bulk. log and err are the result.
+	alone bool
+	log   *Log
+	err   error
+}
+
+// Create does what CreateGroup and OpenGroup do, from cfg.InitialSnapshot, and fails like them. The
+// number of concurrent calls limits the size of a bulk creation.
+func (c *Creator) Create(cfg Config) (*Log, error) {
+	_, known := cfg.State.Group(cfg.Identity.Group)
+	own := &creation{cfg: cfg, alone: known}
+	for own.log == nil && own.err == nil {
+		own.start = make(chan []*creation, 1)
+		c.update(func() { c.waiting = append(c.waiting, own) })
+		switch batch, chosen := <-own.start; {
+		case batch != nil:
+			createInBulk(batch)
+			c.update(func() { c.bulk = false })
+			for _, other := range batch[1:] {
+				close(other.start)
+			}
+		case chosen:
+			if own.err = CreateGroup(cfg, *cfg.InitialSnapshot); own.err == nil {
+				own.log, _, own.err = OpenGroup(cfg)
+			}
+			c.update(func() { c.single-- })
+		}
+	}
+	return own.log, own.err
+}
+
+// update runs change under the mutex, and then starts the waiting creations that can start. While a
+// bulk creation runs, new callers gather for the next.
+func (c *Creator) update(change func()) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if change(); c.bulk {
+		return
+	}
+	if len(c.waiting) >= minBulkCreations && !c.waiting[0].alone {
+		c.waiting[0].start <- c.waiting
+		c.waiting, c.bulk = nil, true
+	}
+	for ; len(c.waiting) > 0 && c.single < maxSingleCreations; c.single++ {
+		c.waiting[0].start <- nil
+		c.waiting[0], c.waiting = nil, c.waiting[1:]
+	}
+}
+
+// createInBulk writes the files of all groups, syncs them, and then records the replicas. A group
+// whose files fail gets no result and is created alone, which replaces them and finds the cause.
+func createInBulk(batch []*creation) {
+	first := batch[0].cfg
+	syncAll := vfs.BulkSync(first.FS, filepath.Dir(first.Dir))
+	var records []stateRecord
+	for _, c := range batch {
+		if !c.alone && syncAll != nil {
+			c.log, _ = createUnsynced(c.cfg)
+		}
+		if c.alone = true; c.log != nil {
+			records = append(records, replicaRecords(c.log.group, c.cfg.Identity.Replica, uint64(c.log.snap.Term))...)
+		}
+	}
+	if len(records) == 0 {
+		return
+	}
+	var err error
+	if syncAll() == nil {
+		if err = first.State.record(records...); err == nil {
+			return
+		}
+	}
+	for _, c := range batch {
+		if c.log == nil {
+			continue
+		}
+		_ = c.log.Close() // nothing in it was used
+		if c.log = nil; err != nil {
+			c.err = fmt.Errorf("create group %d: %w", c.cfg.Identity.Group, asFull(err))
+		}
+	}
+}
+
+// createUnsynced writes a new Raft group's files without syncing them, and returns its log.
+func createUnsynced(cfg Config) (*Log, error) {
+	snap := *cfg.InitialSnapshot
+	if err := cfg.State.syncInterrupted(cfg.Identity.Group); err != nil {
+		return nil, err
+	}
+	if err := removeUnused(cfg); err != nil {
+		return nil, err
+	}
+	if err := cfg.FS.MkdirAll(cfg.Dir); err != nil {
+		return nil, err
+	}
+	file, err := cfg.FS.Create(snapshotPath(cfg.Dir, snap.Index))
+	if err != nil {
+		return nil, err
+	}
+	_, err = file.WriteAt(snap.AppendTo(nil), 0)
+	if err = errors.Join(err, file.Close()); err != nil {
+		return nil, err
+	}
+	segments, err := seglog.CreateUnsynced(cfg.segments(), snap.Index+1, snap.Term, snap.NextOffset)
+	if err != nil {
+		return nil, err
+	}
+	l := &Log{
+		cfg: cfg, group: cfg.Identity.Group, segments: segments, snap: snap,
+		applied: snap.Index, ringBase: snap.Index, logStart: snap.LogStart,
+		hard: &pb.HardState{Term: new(uint64(snap.Term)), Vote: new(uint64(0)), Commit: new(uint64(snap.Index))},
+	}
+	l.snapshots.indexes = []seglog.Index{snap.Index}
+	return l, nil
+}
