@@ -79,6 +79,8 @@ var (
 	diskSize         = gauge("oncemq_disk_size_bytes", "Size of the data directory's disk.")
 	diskFull         = gauge("oncemq_disk_full", "1 while new batches are rejected because the disk is out of space, else 0.")
 	diskWaiting      = gauge("oncemq_disk_waiting_partitions", "Partitions with accepted batches that are waiting for disk space.")
+	sleepingReplicas = gauge("oncemq_replicas_sleeping", "Local replicas of idle partitions, which exchange no heartbeats. 0 on a single node.")
+	awakeReplicas    = gauge("oncemq_replicas_awake", "Local replicas of partitions that exchange heartbeats. 0 on a single node.")
 	diskReopened     = counter("oncemq_disk_full_reopens_total", "Replicas that were reopened to give up unacknowledged batches that did not fit on the disk.")
 
 	resignations       = counter("oncemq_leader_resignations_total", "Times that a leader on this node gave up leadership because it made no progress while the other replicas could.", "cause")
@@ -114,6 +116,7 @@ var (
 
 var nodeMetrics = []metric{
 	producers, producersMax, producersRemoved, leaderships, diskFree, diskSize, diskFull, diskWaiting, diskReopened,
+	sleepingReplicas, awakeReplicas,
 	resignations, flushDelay, stalledConnections,
 	readsHung, metadataCurrent, clockSkew, settingsDiffer,
 	catchUpReplicas, catchUpRead, catchUpStalls, catchUpCutoffs,
@@ -164,6 +167,8 @@ func (c nodeCollector) Collect(to chan<- prometheus.Metric) {
 	s.put(diskFull, boolToInt(v.DiskFull))
 	s.put(diskWaiting, int64(v.Parked))
 	s.put(diskReopened, v.Reopened)
+	s.put(sleepingReplicas, int64(v.SleepingReplicas))
+	s.put(awakeReplicas, int64(v.AwakeReplicas))
 	s.put(readsHung, boolToInt(v.ReadsHung))
 	s.put(catchUpReplicas, int64(v.CatchUp.Active), "active")
 	s.put(catchUpReplicas, int64(v.CatchUp.Waiting), "waiting")

@@ -13,6 +13,9 @@ type Stats struct {
 	Producers, ProducersMax int64
 	// Expired and Evicted count the producers removed by partitions while this node led them.
 	Expired, Evicted int64
+	// AwakeReplicas and SleepingReplicas count the partitions' local replicas that do and do not get
+	// ticks. Both are 0 on a node without a peer listener.
+	AwakeReplicas, SleepingReplicas int
 	// ElectionsWon counts how often a local replica became its partition's leader.
 	ElectionsWon int64
 	// DiskResignations and LinkResignations count how often a local leader gave up leadership
@@ -55,6 +58,7 @@ func (n *Node) Stats() Stats {
 		FlushDelay: time.Duration(n.flushers.ExpectedDelay()) * tickInterval,
 	}
 	if n.cluster.multiNode() {
+		v.AwakeReplicas, v.SleepingReplicas = n.members.scheduler.Counts()
 		v.StalledConnections = n.cluster.transport.StalledConnections()
 	}
 	v.CorruptReplicas = n.faults.corrupt()
