@@ -12,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // DiscardPlan describes what DiscardCorrupt does to a partition and its consumer groups.
@@ -87,17 +88,16 @@ func (n *Node) discardCorrupt(name string, partition int32, confirm func(Discard
 	n.setState(state, report.SameBoot)
 	// The offsets go first: once the log is repaired, a repeated call finds nothing left to do.
 	for _, w := range plan.clamps {
-		if err := raftlog.AppendBatches(n.partitionConfig(w.topic, w.partition), w.batches); err != nil {
+		if err := raftlog.AppendBatches(n.offlineConfig(w.topic, w.partition), w.batches); err != nil {
 			return plan, fmt.Errorf("clamp committed offsets in %s/%d: %w", w.topic.Name, w.partition, err)
 		}
 	}
 	empty := dedupe.New(topic.Rules, 0)
 	empty.RaiseAllWatermarks()
-	return plan, raftlog.DiscardCorrupt(n.partitionConfig(topic, partition), empty.AppendTo(nil))
+	return plan, raftlog.DiscardCorrupt(n.offlineConfig(topic, partition), empty.AppendTo(nil))
 }
 
 // lockAndReadMetadata locks the directory and returns its metadata without changing anything else.
-// The metadata may lag behind the cluster's, but the replicas of a partition never change.
 func (n *Node) lockAndReadMetadata() (*metadata.View, error) {
 	err := n.lockExisting()
 	if err == nil && n.lock == nil {
@@ -122,8 +122,11 @@ func (n *Node) lockAndReadMetadata() (*metadata.View, error) {
 }
 
 func (n *Node) planDiscard(view *metadata.View, topic *metadata.Topic, partition int32) (DiscardPlan, error) {
-	if replicas := topic.Partitions[partition].Replicas; !n.holdsOnlyReplica(topic, partition) {
+	if replicas := topic.Partitions[partition].Replicas; !slices.Equal(replicas, []int32{n.NodeID()}) {
 		return DiscardPlan{}, fmt.Errorf("the partition has replicas on nodes %v, not only on this node", replicas)
+	}
+	if !n.holdsOnlyReplica(topic, partition) {
+		return DiscardPlan{}, errors.New("the partition's last move has not finished, so it may have replicas on other nodes")
 	}
 	plan := DiscardPlan{Partition: n.inspectPartition(topic, partition)}
 	switch p := plan.Partition; {
@@ -148,13 +151,27 @@ func (n *Node) planDiscard(view *metadata.View, topic *metadata.Topic, partition
 	return plan, nil
 }
 
+// holdsOnlyReplica reports whether this node's replica of a partition is its only member. Stale
+// metadata cannot mislead it: the only member adds another only after it has applied that request.
+// A move that was canceled before the replica's first membership change does not count.
 func (n *Node) holdsOnlyReplica(t *metadata.Topic, partition int32) bool {
-	return slices.Equal(t.Partitions[partition].Replicas, []int32{n.NodeID()})
+	p := t.Partitions[partition]
+	placement := p.Placement()
+	own, _ := n.state.Group(seglog.GroupID(p.Group))
+	unchanged := own.Commit == 0 && slices.Equal(placement.Initial, placement.Wanted)
+	return slices.Equal(p.Replicas, []int32{n.NodeID()}) && (placement.Settled() || unchanged)
+}
+
+// offlineConfig is partitionConfig for the tools that work on a stopped node.
+func (n *Node) offlineConfig(t *metadata.Topic, partition int32) raftlog.Config {
+	cfg := n.partitionConfig(t, partition)
+	cfg.Alone = n.holdsOnlyReplica(t, partition) && t.Partitions[partition].Placement().Wanted[0] == cfg.Identity.Replica
+	return cfg
 }
 
 // planClamps adds the affected groups of one partition of __consumer_offsets to the plan.
 func (n *Node) planClamps(plan *DiscardPlan, offsets *metadata.Topic, index int32) error {
-	cfg, writable := n.partitionConfig(offsets, index), n.holdsOnlyReplica(offsets, index)
+	cfg, writable := n.offlineConfig(offsets, index), n.holdsOnlyReplica(offsets, index)
 	if _, exists := n.state.Group(cfg.Identity.Group); !exists { // on other nodes, or still empty
 		plan.GroupsComplete = plan.GroupsComplete && writable
 		return nil

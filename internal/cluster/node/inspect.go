@@ -202,7 +202,7 @@ func (n *Node) inspectTopics(view *metadata.View, result *Inspection) {
 func relativeGroupDir(g seglog.GroupID) string { return filepath.Join(groupsName, groupName(g)) }
 
 func (n *Node) inspectPartition(t *metadata.Topic, partition int32) GroupInspection {
-	result := n.inspectGroup(n.partitionConfig(t, partition))
+	result := n.inspectGroup(n.offlineConfig(t, partition))
 	result.Topic, result.TopicID, result.Partition, result.Replicas = t.Name, t.ID, partition, len(t.Partitions[partition].Replicas)
 	return result
 }

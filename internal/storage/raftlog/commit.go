@@ -40,8 +40,9 @@ type commitRecorder struct {
 
 func newCommitRecorder(l *Log) commitRecorder {
 	r := commitRecorder{commit: seglog.Index(l.hard.GetCommit())}
-	if last := l.LastMembershipEntry(); last > r.commit {
-		r.unrecorded = []seglog.Index{last}
+	if len(l.membershipEntries) > 0 {
+		recorded, _ := l.cfg.State.Group(l.group)
+		r.unrecorded = slices.DeleteFunc(slices.Clone(l.membershipEntries), func(i seglog.Index) bool { return i <= recorded.Commit })
 	}
 	return r
 }

@@ -169,7 +169,8 @@ func executeDiscard(cfg Config, from seglog.Index) error {
 	return cfg.State.finishIntent(cfg.Identity.Group, end)
 }
 
-// appendClosingEntries durably restores the log start and marks all producers as possibly expired.
+// appendClosingEntries durably restores the membership and the log start, and marks all producers as
+// possibly expired.
 func appendClosingEntries(cfg Config, segments *seglog.Log, logStart batch.Offset) error {
 	term, err := segments.Term(segments.LastIndex())
 	if err != nil {
@@ -178,7 +179,10 @@ func appendClosingEntries(cfg Config, segments *seglog.Log, logStart batch.Offse
 	if err := rollToSnapshot(cfg, segments); err != nil {
 		return err
 	}
-	var entries []seglog.Entry
+	entries, err := soleVoterEntries(cfg, term)
+	if err != nil {
+		return err
+	}
 	if logStart = min(logStart, segments.NextOffset()); logStart > 0 {
 		payload := binary.BigEndian.AppendUint64(nil, uint64(logStart))
 		entries = append(entries, seglog.Entry{Kind: seglog.KindLogStart, Version: payloadVersion, Term: term, Data: payload})

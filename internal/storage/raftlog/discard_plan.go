@@ -49,20 +49,21 @@ func (i *Inspection) makePlan(cfg Config) {
 }
 
 // mayDiscard reports whether the group is a partition with one replica whose only problem is its
-// log. Both the metadata, through Config.InitialSnapshot, and every valid snapshot must list a
-// single voter: removing entries from one of several replicas would let it diverge from the others.
+// log. Removing entries from one of several replicas would let it diverge from the others.
 func (i *Inspection) mayDiscard(cfg Config) bool {
-	replicated := func(b SnapshotInspection) bool { return b.Err == nil && !b.snap.Members.single() }
 	lostVote := func(r seglog.Run) bool { return uint64(r.LastTerm) > i.State.Term }
 	return cfg.Identity.Group != 0 && i.State.Term < math.MaxInt32 &&
-		(i.PendingIntent == "" || i.PendingIntent == intentNames[intentDiscard]) &&
-		(cfg.InitialSnapshot == nil || cfg.InitialSnapshot.Members.single()) && !slices.ContainsFunc(i.Snapshots, replicated) &&
+		(i.PendingIntent == "" || i.PendingIntent == intentNames[intentDiscard]) && (cfg.Alone || i.alwaysAlone(cfg)) &&
 		!slices.ContainsFunc(i.Log.Runs, lostVote) && !slices.ContainsFunc(i.Log.Findings, isForeign)
 }
 
-// single reports whether the group has one voter and no other member.
-func (m Members) single() bool {
-	return len(m.Voters) == 1 && len(m.Learners)+len(m.Outgoing)+len(m.LearnersNext) == 0
+// alwaysAlone reports whether the initial snapshot and every valid one list only this replica, and no
+// membership entry is recorded as committed.
+func (i *Inspection) alwaysAlone(cfg Config) bool {
+	self := uint64(cfg.Identity.Replica)
+	replicated := func(b SnapshotInspection) bool { return b.Err == nil && !b.snap.Members.only(self) }
+	return i.State.Commit == 0 && (cfg.InitialSnapshot == nil || cfg.InitialSnapshot.Members.only(self)) &&
+		!slices.ContainsFunc(i.Snapshots, replicated)
 }
 
 // isForeign reports whether a finding is a file that belongs to no log.

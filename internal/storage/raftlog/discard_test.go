@@ -260,6 +260,7 @@ func TestDiscardRepairsLogShorterThanStateFile(t *testing.T) {
 			_, err := state.SetRecoveryPoint(1, seglog.RecoveryPoint{Index: p.last() + beyond, Segment: p.firsts[2], Position: 1 << 20})
 			must(t, err)
 		} else {
+			p.cfg.Alone = true // only a membership entry gives a partition a commit record
 			_, err := state.SetCommit(1, p.last()+beyond)
 			must(t, err)
 		}

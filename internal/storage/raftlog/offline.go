@@ -46,7 +46,7 @@ func AppendBatches(cfg Config, batches [][]byte) error {
 }
 
 func (l *Log) appendBatches(batches [][]byte) error {
-	if !l.snap.Members.single() {
+	if !l.cfg.Alone && (!l.snap.Members.only(uint64(l.cfg.Identity.Replica)) || l.LastMembershipEntry() > 0) {
 		return errors.New("group has several replicas")
 	}
 	term, err := l.segments.Term(l.segments.LastIndex())

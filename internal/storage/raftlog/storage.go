@@ -31,6 +31,9 @@ type Config struct {
 	// InitialSnapshot is the snapshot that the group was created with, or nil if unknown. It is
 	// used if no snapshot is valid and the log still starts there.
 	InitialSnapshot *Snapshot
+	// Alone, for DiscardCorrupt and AppendBatches, means that this replica is known to be the only
+	// member, whatever its snapshots and entries show. Otherwise they must show that it always was.
+	Alone bool
 	// SegmentBytes and SegmentEntries limit a segment; 0 selects the seglog default.
 	SegmentBytes   int64
 	SegmentEntries int

@@ -1,0 +1,174 @@
+package raftlog
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+)
+
+const otherReplica = uint64(logReplica) + 1<<32
+
+func changeOf(kind pb.ConfChangeType, id uint64) []*pb.ConfChangeSingle {
+	return []*pb.ConfChangeSingle{{Type: kind.Enum(), NodeId: new(id)}}
+}
+
+// moveHere are the changes by which the group moves from otherReplica to logReplica.
+func moveHere() []*pb.ConfChangeV2 {
+	return []*pb.ConfChangeV2{
+		{Changes: changeOf(pb.ConfChangeAddLearnerNode, uint64(logReplica))},
+		{
+			Transition: pb.ConfChangeTransitionJointExplicit.Enum(),
+			Changes:    slices.Concat(changeOf(pb.ConfChangeAddNode, uint64(logReplica)), changeOf(pb.ConfChangeAddLearnerNode, otherReplica)),
+		},
+		{},
+		{Changes: changeOf(pb.ConfChangeRemoveNode, otherReplica)},
+	}
+}
+
+// movedGroup is a group that otherReplica founded. It is its own Sink.
+type movedGroup struct {
+	t        *testing.T
+	disk     *memfs.FS
+	cfg      Config
+	log      *Log
+	flushers *Flushers
+	writer   *Writer
+	flushed  *memfs.FS // what a power cut would have left when the last responses were delivered
+}
+
+func newMovedGroup(t *testing.T) *movedGroup {
+	g := &movedGroup{t: t, disk: newStateFS(t)}
+	g.cfg = Config{
+		FS: g.disk, Dir: stateDir + "/1", State: createState(t, g.disk), SameBoot: true,
+		Identity: seglog.Identity{Cluster: [16]byte{1}, Group: 1, Replica: logReplica},
+	}
+	must(t, CreateGroup(g.cfg, Snapshot{Cluster: [16]byte{1}, Group: 1, Index: 1, Term: 1, Members: Members{Voters: []uint64{otherReplica}}}))
+	g.open()
+	return g
+}
+
+func (g *movedGroup) open() {
+	var err error
+	g.log, _, err = OpenGroup(g.cfg)
+	must(g.t, err)
+	g.flushers = NewFlushers(0, g.cfg.State, Events{})
+	g.writer = g.flushers.NewWriter(g.log, g)
+}
+
+func (g *movedGroup) Flushed([]*pb.Message, []seglog.Index) { g.flushed = g.disk.CrashClone(0, nil) }
+
+func (g *movedGroup) Failed(err error) { g.t.Error(err) }
+
+// store flushes entries from index first on, with a commit index. A nil change is an empty entry.
+func (g *movedGroup) store(term, first, commit uint64, changes ...*pb.ConfChangeV2) {
+	m := &pb.Message{Type: pb.MsgStorageAppend.Enum(), Term: &term, Commit: &commit}
+	for i, change := range changes {
+		e := &pb.Entry{Index: new(first + uint64(i)), Term: &term}
+		if change != nil {
+			e.Type, e.Data = pb.EntryConfChangeV2.Enum(), EncodeChange(change)
+		}
+		m.Entries = append(m.Entries, e)
+	}
+	g.writer.Submit(m)
+	g.flushers.Step()
+}
+
+// restart reopens the group after a power cut, and returns its commit index.
+func (g *movedGroup) restart(disk *memfs.FS) uint64 {
+	g.disk, g.cfg.FS, g.cfg.SameBoot = disk, disk, false
+	g.cfg.State, _ = openState(g.t, disk, boot2)
+	g.open()
+	return g.log.hard.GetCommit()
+}
+
+func TestCommitOfMembershipEntriesSurvivesPowerCut(t *testing.T) {
+	g, move := newMovedGroup(t), moveHere()
+	for _, step := range []struct {
+		what                string
+		term, first, commit uint64
+		changes             []*pb.ConfChangeV2
+		want                uint64
+	}{
+		{"an uncommitted entry", 2, 2, 2, []*pb.ConfChangeV2{nil, move[0]}, 1},
+		{"its commit, after a restart", 2, 0, 3, nil, 3},
+		{"an entry together with its commit", 2, 4, 5, []*pb.ConfChangeV2{move[1], nil}, 4},
+		{"a second entry, which implies the commit of the first", 2, 6, 5, move[2:], 6},
+		{"the commit of an entry that replaces the last", 3, 7, 7, []*pb.ConfChangeV2{nil}, 6},
+	} {
+		g.store(step.term, step.first, step.commit, step.changes...)
+		if got := g.restart(g.flushed); got != step.want {
+			t.Fatalf("after %s: commit index = %d, want %d", step.what, got, step.want)
+		}
+	}
+}
+
+// However much of a move DiscardCorrupt removes, the replica must start as the only member.
+func TestDiscardLeavesMovedReplicaAlone(t *testing.T) {
+	g := newMovedGroup(t)
+	g.store(2, 2, 2, nil)
+	for i, change := range append(moveHere(), nil) { // one segment each, without snapshots
+		g.writer.Roll()
+		g.store(2, uint64(3+i), uint64(3+i), change)
+	}
+	g.flushers.Close()
+	must(t, errors.Join(g.log.Close(), g.cfg.State.Close()))
+	intact := g.disk
+	for lost := range seglog.Index(6) {
+		for what, damage := range map[string]func(path func(seglog.Index, string) string){
+			"end": func(path func(seglog.Index, string) string) {
+				corruptByte(t, g.disk, path(2+lost, ".log"), seglog.HeaderBytes+30)
+			},
+			"start": func(path func(seglog.Index, string) string) {
+				must(t, g.disk.Remove(path(2, snapshotSuffix)))
+				for i := range lost {
+					must(t, errors.Join(g.disk.Remove(path(2+i, ".log")), g.disk.Remove(path(2+i, ".idx"))))
+				}
+			},
+		} {
+			g.disk = intact.CrashClone(0, nil)
+			damage(func(first seglog.Index, suffix string) string { return fmt.Sprintf("%s/%020d%s", g.cfg.Dir, first, suffix) })
+			g.cfg.FS, g.cfg.Alone = g.disk, false
+			g.cfg.State, _ = openState(t, g.disk, boot1)
+			if Inspect(g.cfg).Salvageable {
+				t.Fatalf("%s %d: salvageable without proof that the replica is alone", what, lost)
+			}
+			g.cfg.Alone = true
+			must(t, DiscardCorrupt(g.cfg, []byte(emptyBody)))
+			commit, members := g.restart(g.disk.CrashClone(0, nil)), g.log.snap.Members
+			for _, e := range g.log.ring {
+				if e.GetType() == pb.EntryConfChangeV2 && e.GetIndex() <= commit {
+					change, err := DecodeChange(e.GetData())
+					must(t, err)
+					members, err = members.After(change)
+					must(t, err)
+				}
+			}
+			if !members.only(uint64(logReplica)) {
+				t.Errorf("%s %d: committed membership = %+v, want only this replica", what, lost, members)
+			}
+		}
+	}
+}
+
+func TestInvalidMembershipIsAnError(t *testing.T) {
+	if err := (Members{Voters: []uint64{1}, Learners: []uint64{1}}).Check(); err == nil {
+		t.Error("a voter that is also a learner was accepted")
+	}
+	for _, change := range []*pb.ConfChangeV2{{}, {Changes: changeOf(pb.ConfChangeRemoveNode, 1)}, {Changes: changeOf(9, 2)}} {
+		if got, err := (Members{Voters: []uint64{1}}).After(change); err == nil {
+			t.Errorf("After(%v) = %+v, want an error", change, got)
+		}
+	}
+	automatic := &pb.ConfChangeV2{Changes: moveHere()[1].GetChanges()}
+	for _, data := range [][]byte{{0xff}, {15 << 3, 1}, EncodeChange(automatic)} {
+		if got, err := DecodeChange(data); err == nil {
+			t.Errorf("DecodeChange(%x) = %v, want an error", data, got)
+		}
+	}
+}

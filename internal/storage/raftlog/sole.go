@@ -1,0 +1,83 @@
+package raftlog
+
+import (
+	"slices"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// soleVoterEntries returns the membership entries of a term that make this replica the only member
+// at the end of its log, or none if it has always been since the newest snapshot. Discarding the end
+// of a log may have removed the entries by which the Raft group shrank to this replica.
+func soleVoterEntries(cfg Config, term batch.Term) ([]seglog.Entry, error) {
+	self := uint64(cfg.Identity.Replica)
+	members, changed, err := replayMembers(cfg)
+	if err != nil || !changed && members.only(self) {
+		return nil, err
+	}
+	single := func(kind pb.ConfChangeType, id uint64) *pb.ConfChangeSingle {
+		return &pb.ConfChangeSingle{Type: kind.Enum(), NodeId: new(id)}
+	}
+	promote := []*pb.ConfChangeSingle{single(pb.ConfChangeAddNode, self)}
+	enter := &pb.ConfChangeV2{Transition: pb.ConfChangeTransitionJointExplicit.Enum(), Changes: slices.Clone(promote)}
+	for _, id := range slices.Concat(members.Voters, members.Learners, members.LearnersNext) {
+		if id != self {
+			enter.Changes = append(enter.Changes, single(pb.ConfChangeRemoveNode, id))
+		}
+	}
+	// The last entry changes nothing, but makes the others count as committed (invariant 12).
+	changes := []*pb.ConfChangeV2{enter, {}, {Changes: promote}}
+	if len(members.Outgoing) > 0 {
+		changes = slices.Insert(changes, 0, &pb.ConfChangeV2{})
+	}
+	var entries []seglog.Entry
+	for _, change := range changes {
+		entries = append(entries, seglog.Entry{Kind: seglog.KindConfChangeV2, Version: payloadVersion, Term: term, Data: EncodeChange(change)})
+	}
+	return entries, nil
+}
+
+// replayMembers returns the membership at the end of a log, and whether any entry after the newest
+// snapshot has changed it.
+//
+// A snapshot that DiscardCorrupt has made up may not fit the entries after it. It is then rewritten
+// with a membership that fits any: one voter that no entry names, since no replica has incarnation 0.
+func replayMembers(cfg Config) (_ Members, changed bool, _ error) {
+	var changes []*pb.ConfChangeV2
+	snap, err := ReadGroup(cfg, func(e seglog.Entry) error {
+		if e.Kind != seglog.KindConfChangeV2 {
+			return nil
+		}
+		change, err := DecodeChange(e.Data)
+		changes = append(changes, change)
+		return err
+	})
+	if err != nil {
+		return Members{}, false, err
+	}
+	members, err := snap.Members.afterAll(changes)
+	if err == nil {
+		return members, len(changes) > 0, nil
+	}
+	snap.Members = Members{Voters: []uint64{uint64(cfg.Identity.Replica) >> 32 << 32}}
+	if changes[0].LeaveJoint() {
+		snap.Members.Outgoing = snap.Members.Voters
+	}
+	if members, err = snap.Members.afterAll(changes); err != nil {
+		return Members{}, false, err
+	}
+	return members, true, WriteSnapshot(cfg.FS, cfg.Dir, snap)
+}
+
+func (m Members) afterAll(changes []*pb.ConfChangeV2) (_ Members, err error) {
+	for i := 0; i < len(changes) && err == nil; i++ {
+		m, err = m.After(changes[i])
+	}
+	return m, err
+}
+
+// only reports whether id is the only member.
+func (m Members) only(id uint64) bool { return m.Equal(Members{Voters: []uint64{id}}) }
