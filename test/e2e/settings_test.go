@@ -167,6 +167,9 @@ var testedElsewhere = map[string]string{
 	"offsets.retention.check.interval.ms":     "internal/consumergroup/coordinator/coordinator_test.go:TestDeletedTopics",
 	"offsets.retention.minutes":               "internal/consumergroup/coordinator/coordinator_test.go:TestOffsetsExpire",
 	"queued.max.request.bytes":                "internal/server/slowdown_test.go:TestSlowPartitionsSlowProducersDown",
+	"follower.replication.throttled.rate":     "internal/replication/raftgroup/throttle_test.go:TestThrottleSharesRates",
+	"leader.replication.throttled.rate":       "internal/replication/raftgroup/throttle_test.go:TestThrottleSharesRates",
+	"replica.catchup.rate":                    "internal/replication/raftgroup/throttle_test.go:TestThrottleSharesRates",
 	"replica.lag.time.max.ms":                 "internal/replication/partition/replication_test.go:TestShrunkISRRejectsNewBatches",
 }
 

@@ -12,8 +12,6 @@ retention.bytes=-1
 retention.ms=9223372036854775807
 narrower cleanup.policy
 narrower errors.deadletterqueue.group.enable
-narrower follower.replication.throttled.replicas
-narrower leader.replication.throttled.replicas
 narrower max.decompressed.message.bytes
 narrower message.timestamp.type
 narrower remote.storage.enable

@@ -16,10 +16,6 @@ type fixedSetting struct {
 // fixedTopicSettings are the topic settings that have no effect and no broker equivalent.
 var fixedTopicSettings = []fixedGroup{
 	{"share groups are not supported", []fixedSetting{{"errors.deadletterqueue.group.enable", boolean, "false"}}},
-	{"partition reassignment is not supported yet", []fixedSetting{
-		{"follower.replication.throttled.replicas", list, ""},
-		{"leader.replication.throttled.replicas", list, ""},
-	}},
 	{"remote storage is not supported", []fixedSetting{
 		{"remote.storage.enable", boolean, "false"},
 	}},
@@ -264,7 +260,7 @@ var fixedBrokerSettings = []fixedGroup{
 		{"log.dir.failure.timeout.ms", long, "30000"},
 		{"num.replica.alter.log.dirs.threads", integer, ""},
 	}},
-	{"partitions and metadata are replicated by Raft, whose only setting is replica.lag.time.max.ms", []fixedSetting{
+	{"partitions and metadata are replicated by Raft, which has no such setting", []fixedSetting{
 		{"broker.heartbeat.interval.ms", integer, "2000"},
 		{"broker.session.timeout.ms", integer, "9000"},
 		{"controlled.shutdown.enable", boolean, "true"},

@@ -83,6 +83,9 @@ var harmlessBrokerSettings = []harmlessGroup{
 		{"producer.purgatory.purge.interval.requests", integer, "1000", math.MinInt32, math.MaxInt32, static},
 		{"queued.max.requests", integer, "500", 1, math.MaxInt32, static},
 	}},
+	{"a node has one data directory, so no replica moves between directories", []harmlessSetting{
+		{"replica.alter.log.dirs.io.max.bytes.per.second", long, "9223372036854775807", 0, math.MaxInt64, dynamic},
+	}},
 	{"the operating system sizes the socket buffers", []harmlessSetting{
 		{"socket.receive.buffer.bytes", integer, "102400", math.MinInt32, math.MaxInt32, static},
 		{"socket.send.buffer.bytes", integer, "102400", math.MinInt32, math.MaxInt32, static},

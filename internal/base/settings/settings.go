@@ -25,6 +25,7 @@ import (
 // Values holds the effective settings of a broker, all within their limits.
 type Values struct {
 	AutoCreateTopics  bool          // auto.create.topics.enable
+	CatchUpRate       int64         // replica.catchup.rate, in bytes per second
 	ConnectionIdleMax time.Duration // connections.max.idle.ms; negative: no limit
 	CompressedCheck   bool          // log.message.compressed.check.enable
 	CompressionType   int           // compression.type: 0 for producer, or else 1 plus the codec's number
@@ -37,12 +38,14 @@ type Values struct {
 	FetchBytes        int           // fetch.max.bytes
 	// max.incremental.fetch.session.cache.slots; negative: none
 	FetchSessions         int
+	FollowerThrottledRate int64         // follower.replication.throttled.rate, or Unthrottled
 	GroupInitialDelay     time.Duration // group.initial.rebalance.delay.ms
 	GroupSessionMax       time.Duration // group.max.session.timeout.ms
 	GroupSessionMin       time.Duration // group.min.session.timeout.ms
 	GroupSize             int           // group.max.size
 	LeaderBalance         bool          // auto.leader.rebalance.enable
 	LeaderBalanceInterval time.Duration // leader.imbalance.check.interval.seconds
+	LeaderThrottledRate   int64         // leader.replication.throttled.rate, or Unthrottled
 	MessageBytes          int           // message.max.bytes
 	MinInSync             int           // min.insync.replicas
 	NodeDead              time.Duration // node.dead.ms; negative: never

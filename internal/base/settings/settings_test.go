@@ -25,6 +25,7 @@ func TestDefaults(t *testing.T) {
 		GroupInitialDelay: 3 * time.Second, GroupSessionMax: 30 * time.Minute, GroupSessionMin: 6 * time.Second, GroupSize: math.MaxInt32,
 		OffsetMetadataBytes: 4096, OffsetsInterval: 10 * time.Minute, OffsetsPartitions: 50, OffsetsReplication: -1,
 		OffsetsRetention: 7 * 24 * time.Hour, OffsetsSegmentBytes: 100 << 20,
+		CatchUpRate: 100 << 20, FollowerThrottledRate: Unthrottled, LeaderThrottledRate: Unthrottled,
 		SegmentBytes: 1 << 30, SegmentEntries: 1 << 18, TimestampAfterMax: 3_600_000, TimestampBeforeMax: math.MaxInt64,
 	}
 	if got, err := Parse(nil); err != nil || got != want {
@@ -202,7 +203,7 @@ func TestResolvedValueMatchesEffectiveValue(t *testing.T) {
 			for range rapid.IntRange(0, 4).Draw(t, label) {
 				s := rapid.SampledFrom(from).Draw(t, "setting")
 				value := s.Default
-				if s.put != nil && s.Type != boolean && s.Type != text {
+				if s.put != nil && s.Type != boolean && s.Type != text && s.Type != list {
 					value = fmt.Sprint(rapid.Int64Range(max(s.Min, 1), min(s.Max, 1<<20)).Draw(t, "value"))
 				}
 				into[s.Name] = value

@@ -1,6 +1,7 @@
 package settings
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"math"
@@ -29,8 +30,12 @@ var releasedRanges = map[string][2]int64{
 }
 
 // ignoredSafely are the settings that release 0.1.0 ignores without harm: it stores batches as
-// received.
-var ignoredSafely = []string{"compression.gzip.level", "compression.lz4.level", "compression.type", "compression.zstd.level"}
+// received, and moves no replicas.
+var ignoredSafely = []string{
+	"compression.gzip.level", "compression.lz4.level", "compression.type", "compression.zstd.level",
+	"follower.replication.throttled.rate", "leader.replication.throttled.rate", "replica.catchup.rate",
+	FollowerThrottledReplicas, LeaderThrottledReplicas,
+}
 
 // Release 0.1.0 applies the stored form of every valid value, and retains no less than was asked
 // for. This build reads the exact value back.
@@ -65,7 +70,7 @@ func TestStoredValuesAreSafeForFirstRelease(t *testing.T) {
 		check(s, s.Name)
 	}
 	for _, s := range topics {
-		check(s, s.Fallback)
+		check(s, cmp.Or(s.Fallback, s.Name))
 	}
 }
 

@@ -132,7 +132,7 @@ func timeUnit(name string) time.Duration {
 func isSize(name string) bool {
 	for _, suffix := range []string{
 		".bytes", ".bytes.between.snapshots", ".buffer.size", ".receive.size", ".request.size",
-		"batch.size", "buffer.memory",
+		".rate", "batch.size", "buffer.memory",
 	} {
 		if strings.HasSuffix(name, suffix) {
 			return true

@@ -78,6 +78,9 @@ func (s Setting) set(v *Values, value string) error {
 // parse returns a value's canonical text, and the number that put takes.
 func (s Setting) parse(value string) (canonical string, n int64, err error) {
 	switch value = strings.TrimSpace(value); {
+	case s.Type == list && s.Effective():
+		canonical, err = parseReplicaList(value)
+		return canonical, 0, err
 	case len(value) > valueBytesMax:
 		return "", 0, fmt.Errorf("must be at most %d bytes long", valueBytesMax)
 	case !s.Effective() && !s.Harmless():

@@ -21,6 +21,8 @@ type memberSet struct {
 
 	// scheduler ticks the partitions. The metadata group never sleeps: it confirms the leases.
 	scheduler raftgroup.Scheduler
+
+	throttledSenders throttledSenders
 }
 
 func (m *memberSet) init() {

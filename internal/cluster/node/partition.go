@@ -171,6 +171,7 @@ func (n *Node) openPartition(j job, settings *partition.Settings, logger *slog.L
 	}
 	replica := n.replicaConfig(log, nodes, events)
 	replica.Scheduler = &n.members.scheduler
+	replica.Throttle = n.learnerThrottle(metadata.PartitionID{Topic: t.ID, Partition: j.partition})
 	p, err := partition.Open(cfg.Identity.Replica, replica, host, settings)
 	if err != nil {
 		return nil, errors.Join(err, log.Close())

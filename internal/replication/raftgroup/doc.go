@@ -45,8 +45,16 @@
 //     replaces and that lie below a log start offset that its leader has applied (space.go).
 //  13. A leader that cannot read a committed entry for a follower stays online, under the condition
 //     Corrupt (corruption.go).
+//  14. A replica joins and leaves as a learner, and voters change only through an explicit joint
+//     configuration (plan.go). A learner is promoted only when it has the log from the log start
+//     offset, and no voter set has two replicas of one node. Only the voters that stay count for
+//     min.insync.replicas.
+//  15. A snapshot holds the membership at its index, even if that omits the replica that stores it
+//     (membership.go). A replica answers requests from replicas that it does not know.
+//  16. A leader changes the membership only in the term in which its target was confirmed, and
+//     reports one only after it has committed a further entry (reconcile.go).
 //
-// A single-voter group never ticks. It campaigns once at startup, confirms its own leadership and
+// A group of one member never ticks. It campaigns once at startup, confirms its own leadership and
 // waits only for its own disk. A multi-voter group gets a tick from the node every 100 ms. Besides
 // Raft's timeouts, its voters campaign one after another when the leader's process has exited or a
 // vote was split, and of two overlapping pre-votes only one goes on (election.go). An idle group

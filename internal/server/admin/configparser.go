@@ -102,6 +102,8 @@ func (e *configEdit) apply(op kmsg.IncrementalAlterConfigOp, name string, value 
 		e.reject(errcode.InvalidRequest, fmt.Errorf("config %s has no value", name))
 	case op == kmsg.IncrementalAlterConfigOpSet:
 		e.set(s, *value)
+	case s.Effective():
+		e.set(s, editedList(e.before[name], *value, op))
 	default:
 		e.editList(s, *value, op)
 	}
@@ -127,8 +129,25 @@ func (e *configEdit) set(s settings.Setting, value string) {
 	}
 }
 
-// editList appends to or subtracts from a list config. Every list config supports only its default
-// value, so the first item that changes the list rejects the edit.
+// editedList returns a stored list with items appended or subtracted. It may have empty items.
+func editedList(stored, items string, op kmsg.IncrementalAlterConfigOp) string {
+	list := strings.Split(stored, ",")
+	keep := make(map[string]bool)
+	for _, item := range list {
+		keep[item] = true
+	}
+	for item := range strings.SplitSeq(items, ",") {
+		if item = strings.TrimSpace(item); op == kmsg.IncrementalAlterConfigOpSubtract {
+			delete(keep, item)
+		} else if !keep[item] {
+			list, keep[item] = append(list, item), true
+		}
+	}
+	return strings.Join(slices.DeleteFunc(list, func(item string) bool { return !keep[item] }), ",")
+}
+
+// editList appends to or subtracts from a list config that supports only its default value. The
+// first item that changes the list rejects the edit.
 func (e *configEdit) editList(s settings.Setting, items string, op kmsg.IncrementalAlterConfigOp) {
 	list := strings.Split(s.Default, ",")
 	for item := range strings.SplitSeq(items, ",") {

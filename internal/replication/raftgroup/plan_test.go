@@ -1,0 +1,78 @@
+package raftgroup
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// replicasOf parses replicas such as "1 2 3'", where a prime marks a later incarnation.
+func replicasOf(list string) (ids []seglog.ReplicaID) {
+	for name := range strings.FieldsSeq(list) {
+		ids = append(ids, seglog.ReplicaID(name[0]-'0')<<32|seglog.ReplicaID(len(name)))
+	}
+	return ids
+}
+
+// Replica 1 leads. A step lists its changes: + makes a voter, ~ a learner, and - removes.
+func TestPlannerChoosesNextStep(t *testing.T) {
+	for _, c := range []struct {
+		name, voters, learners, wanted, observers, silent, lagging string
+		minInSync                                                  int
+		step                                                       string
+	}{
+		{name: "settled", voters: "1 2 3", learners: "4", wanted: "3 2 1", observers: "4"},
+		{name: "removes before it adds", voters: "1 2 3", learners: "5", wanted: "1 2 4", step: "-5"},
+		{name: "adds as a learner", voters: "1 2 3", wanted: "1 2 4", step: "~4"},
+		{name: "waits for the learner", voters: "1 2 3", learners: "4", wanted: "1 4", lagging: "4"},
+		{name: "exchanges", voters: "1 2 3", learners: "4", wanted: "1 2 4", step: "+4 ~3"},
+		{name: "demotes the dead first", voters: "1 2 3", learners: "4 5", wanted: "1 4 5", silent: "3", lagging: "5", step: "+4 ~3"},
+		{name: "demotes the leader last", voters: "1 2 3", learners: "4 5", wanted: "3 4 5", lagging: "5", step: "+4 ~2"},
+		{name: "demotes the voter of the same node", voters: "1 2 3", learners: "3' 4", wanted: "1 3' 4", silent: "2 4", step: "+3' ~3"},
+		{name: "one vote per node while growing", voters: "1 2 3", learners: "3' 4", wanted: "1 2 3' 4", silent: "3 4", step: "+3' ~3"},
+		{name: "keeps its size until all have caught up", voters: "1 2 3", learners: "4 5", wanted: "4 5", lagging: "5", step: "+4 ~2"},
+		{name: "shrinks", voters: "1 2 3", wanted: "2", step: "~3 ~1"},
+		{name: "keeps a voter as an observer", voters: "1 2 3", wanted: "1 2", observers: "3", step: "~3"},
+		{name: "needs the old majority", voters: "1 2 3", learners: "4 5", wanted: "1 4 5", silent: "2 3"},
+		{name: "needs the new majority", voters: "1 2 3", wanted: "1 2", lagging: "2"},
+		{name: "keeps min.insync.replicas", voters: "1 2 3 4", wanted: "1 2 3", silent: "3", minInSync: 3},
+		{name: "restores min.insync.replicas", voters: "1 2 3", learners: "4", wanted: "1 2 4", silent: "3", minInSync: 3, step: "+4 ~3"},
+	} {
+		judged := map[seglog.ReplicaID]fitness{}
+		for f, list := range []string{silent: c.silent, lagging: c.lagging, leading: "1"} {
+			for _, id := range replicasOf(list) {
+				judged[id] = fitness(f)
+			}
+		}
+		p := planner{
+			members: Membership{Voters: replicasOf(c.voters), Learners: replicasOf(c.learners)},
+			target:  Target{Voters: replicasOf(c.wanted), Learners: replicasOf(c.observers)}, minInSync: c.minInSync,
+			fitness: func(id uint64) fitness {
+				if f, ok := judged[seglog.ReplicaID(id)]; ok {
+					return f
+				}
+				return current
+			},
+		}
+		var step []string
+		for _, change := range p.next().GetChanges() {
+			id := change.GetNodeId()
+			step = append(step, fmt.Sprintf("%c%d%s", "+- ~"[change.GetType()], nodeOf(id), strings.Repeat("'", int(uint32(id))-1)))
+		}
+		if got := strings.Join(step, " "); got != c.step {
+			t.Errorf("%s: step = %q, want %q", c.name, got, c.step)
+		}
+	}
+}
+
+func TestInvalidTargetsAreRejected(t *testing.T) {
+	for _, target := range []Target{
+		{}, {Voters: replicasOf("1 1")}, {Voters: replicasOf("1 2"), Learners: replicasOf("1'")}, {Voters: replicasOf("0")},
+	} {
+		if target.check() == nil {
+			t.Errorf("target %x was accepted", target.Voters)
+		}
+	}
+}
