@@ -63,7 +63,8 @@ type Header struct {
 	Attributes int16
 	// LastOffsetDelta is the last record's offset (and sequence) minus the first's.
 	LastOffsetDelta int32
-	// BaseTimestamp and MaxTimestamp are Unix milliseconds, set by the client.
+	// BaseTimestamp and MaxTimestamp are Unix milliseconds, set by the client. With LogAppendTime
+	// the leader sets MaxTimestamp.
 	BaseTimestamp, MaxTimestamp int64
 	ProducerID                  ProducerID
 	ProducerEpoch               Epoch
@@ -121,6 +122,14 @@ func (h Header) NextOffset() Offset { return h.LastOffset() + 1 }
 // undefined.
 func (h Header) Codec() int8 { return int8(h.Attributes & codecMask) }
 
+// AppendTime returns the log append time in Unix milliseconds, or 0 if the batch has CreateTime.
+func (h Header) AppendTime() int64 {
+	if h.Attributes&timestampTypeBit == 0 {
+		return 0
+	}
+	return max(h.MaxTimestamp, 0)
+}
+
 // Identity returns the batch's identity. The header must have passed CheckProduce or CheckStored.
 func (h Header) Identity() Identity {
 	if h.ProducerID < 0 {
@@ -156,6 +165,13 @@ func SetMaxTimestamp(b []byte, milliseconds int64) Header {
 	binary.BigEndian.PutUint64(b[atMaxTimestamp:], uint64(milliseconds))
 	binary.BigEndian.PutUint32(b[atCRC:], crc32.Checksum(b[atAttributes:], castagnoli))
 	return parseHeader((*[HeaderSize]byte)(b))
+}
+
+// SetAppendTime is like SetMaxTimestamp, and also sets the timestamp type to LogAppendTime.
+// Consumers then give every record that time, so the records stay as they are.
+func SetAppendTime(b []byte, milliseconds int64) Header {
+	b[atAttributes+1] |= timestampTypeBit
+	return SetMaxTimestamp(b, milliseconds)
 }
 
 // SetCodec sets the codec, length and CRC in b and returns the new header. b must be the header of

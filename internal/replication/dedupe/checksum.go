@@ -15,20 +15,21 @@ func (t *Table) Checksum() uint64 { return NewPendingState(t).Checksum() }
 
 // Checksum returns the checksum that the table will have once all proposals are applied.
 func (ps *PendingState) Checksum() uint64 {
-	b := appendHeader(nil, ps.table.rules, ps.Clock(), ps.watermarks)
+	rules := ps.Rules()
+	b := appendHeader(nil, rules, ps.Clock(), ps.LeaderStart(), ps.watermarks)
 	sum := uint64(crc32.Checksum(b, castagnoli))
-	add := func(id batch.ProducerID, p *producer) {
-		b = p.appendTo(b[:0], id)
+	add := func(id batch.ProducerID, p *producer, times appendTimes) {
+		b = p.appendTo(b[:0], id, rules, times)
 		sum += uint64(crc32.Checksum(b, castagnoli))
 	}
 	for id, p := range ps.table.producers.all {
 		if ps.overlay.get(id) == nil {
-			add(id, p)
+			add(id, p, ps.table.timesOf(id))
 		}
 	}
 	for id, p := range ps.overlay.all {
 		if p.n != 0 {
-			add(id, &p.producer)
+			add(id, &p.producer, p.times)
 		}
 	}
 	return sum

@@ -10,10 +10,17 @@ import (
 
 // checksumOf computes the checksum from a table's encoding, as specified in docs/formats.md.
 func checksumOf(table []byte) uint64 {
-	n := tableBytes + watermarkBytes*int(binary.BigEndian.Uint32(table[tableBytes-4:]))
+	n, rules2 := tableBytes, binary.BigEndian.Uint16(table) == Rules2
+	if rules2 {
+		n += leaderStartBytes
+	}
+	n += watermarkBytes * int(binary.BigEndian.Uint32(table[n-4:]))
 	sum := uint64(crc32.Checksum(table[:n], castagnoli))
 	for rest := table[n+4:]; len(rest) > 0; rest = rest[n:] {
-		n = producerBytes + batchBytes*int(rest[producerBytes-1])
+		batches := int(rest[producerBytes-1])
+		if n = producerBytes + batchBytes*batches; rules2 {
+			n += runBytes + int(rest[n+runBytes-1])*batches*appendTimeBytes
+		}
 		sum += uint64(crc32.Checksum(rest[:n], castagnoli))
 	}
 	return sum

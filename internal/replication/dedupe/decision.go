@@ -10,7 +10,8 @@ type Outcome uint8
 const (
 	// Append: the batch is new and in sequence. Store it.
 	Append Outcome = iota + 1
-	// Duplicate: the batch is already stored. Respond with the original offset and store nothing.
+	// Duplicate: the batch is already stored. Store nothing, and respond with the original offset
+	// or, if that is not known, with DUPLICATE_SEQUENCE_NUMBER (46).
 	Duplicate
 	// Fenced: a newer epoch has replaced the producer (INVALID_PRODUCER_EPOCH, 47).
 	Fenced
@@ -60,6 +61,9 @@ const (
 	// UnknownProducerNotFromZero (OutOfOrder): a producer that never wrote to this partition must
 	// start at sequence 0.
 	UnknownProducerNotFromZero
+	// BeforeLeaderChange (Duplicate): the batch is older than the window, and all its sequences were
+	// stored before the producer's first write under its newest leader. Its offset is not known.
+	BeforeLeaderChange
 )
 
 var reasonNames = [...]string{
@@ -74,6 +78,7 @@ var reasonNames = [...]string{
 	Stale:                       "Stale",
 	EpochNotFromZero:            "EpochNotFromZero",
 	UnknownProducerNotFromZero:  "UnknownProducerNotFromZero",
+	BeforeLeaderChange:          "BeforeLeaderChange",
 }
 
 // String returns the reason's name.
@@ -84,13 +89,16 @@ type Decision struct {
 	Outcome Outcome
 	Reason  Reason
 	// Base and Last are the offsets of the original batch's first and last record. Both are -1
-	// unless the outcome is Duplicate.
+	// unless the reason is InWindow.
 	Base, Last batch.Offset
 	// Expected is the sequence at which a new batch of this producer and epoch must start: 0 for an
 	// unknown producer, -1 for an old epoch or a batch without a producer ID.
 	Expected batch.Sequence
 	// SeenEpoch is the producer's current epoch on this partition, or -1 if it is unknown.
 	SeenEpoch batch.Epoch
+	// AppendTime is the original batch's log append time in Unix milliseconds. It is 0 unless the
+	// reason is InWindow and the original was stored with LogAppendTime.
+	AppendTime int64
 }
 
 // AddsProducer reports whether recording the batch adds a producer to the table.

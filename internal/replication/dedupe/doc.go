@@ -14,11 +14,21 @@
 //  4. The batch starts at the next expected sequence: Append.
 //  5. Unknown producer: Append if the batch starts at 0 or the producer's state may have expired,
 //     else OutOfOrder.
-//  6. Anything else: OutOfOrder.
+//  6. From [Rules2]: the batch is older than the window, and lies wholly between the start of the
+//     producer's run and its first write under its newest leader: Duplicate, without offsets.
+//  7. Anything else: OutOfOrder.
 //
 // A batch without a producer ID is always appended. Sequences wrap from 2147483647 to 0, possibly
 // within a batch. Rule 1 compares both ends because a batch that shares only its first sequence
 // with a stored one may contain new records; acknowledging it as a duplicate would lose them.
+//
+// # Runs
+//
+// A client limits its batches in flight per connection. While five wait for a deposed leader, it
+// can store any number at the next one, which pushes the five out of the window. A run is the
+// sequences that a producer has stored since its epoch began or its state last expired. A run has
+// no gaps, so every sequence in it is stored, although its offset is forgotten. Rule 6 says so only
+// for sequences from before a leader change, because nothing else lets a client outrun the window.
 //
 // # Expiry watermarks
 //
@@ -42,6 +52,7 @@
 //	(D4) if n < 5 and no watermark covers the ID, the window starts at sequence 0
 //	(D5) -1 <= producer's clock <= table's clock
 //	(D6) at most maxWatermarks watermarks, with blocks ascending and >= floor
+//	(D7) a run is zero, or covers the window and has 1 <= recent <= length <= runMax
 //
 // A proposal is pending from when Raft accepts it until it is applied. For a [PendingState]:
 //
@@ -57,7 +68,8 @@
 // on the PendingState at once ([PendingState.Expire]).
 //
 // Every replica applies committed entries to its Table: batches with [Table.Record], clock entries
-// with [Table.SetClock], expire and evict entries with [Table.Expire]. The leader then calls
+// with [Table.SetClock], rules entries with [Table.SetRules], leader change entries with
+// [Table.SetLeaderStart], expire and evict entries with [Table.Expire]. The leader then calls
 // [PendingState.Applied] or [PendingState.ExpireApplied]. A Table depends only on these entries, so
 // equal logs give equal tables, and [Table.AppendTo] encodes equal tables as equal bytes.
 //

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
@@ -17,29 +18,40 @@ const (
 	watermarkBytes = 4 + 4
 	producerBytes  = 8 + 2 + 4 + 8 + 1 // excluding its batches
 	batchBytes     = 4 + 4 + 8
+	// Rules2 adds these.
+	leaderStartBytes = 8
+	runBytes         = 4 + 4 + 1 // with the flag for append times
+	appendTimeBytes  = 8
 )
 
 // AppendTo appends the table's canonical encoding to dst and returns the result. Equal tables give
 // equal bytes. Integers are big-endian:
 //
-//	rules u16, clock i64 (-1: none), floor u32
+//	rules u16, clock i64 (-1: none), [leader start i64], floor u32
 //	u32 count, watermarks ascending {producer ID block u32, highest counter u32}
 //	u32 count, producers ascending {id i64, epoch i16, next sequence i32, clock i64, u8 count,
-//	    batches oldest first {base sequence i32, last sequence i32, base offset i64}}
+//	    batches oldest first {base sequence i32, last sequence i32, base offset i64},
+//	    [run length u32, records under the newest leader u32, timed u8,
+//	    if timed is 1: an append time i64 (0: none) per batch, oldest first]}
+//
+// Rules1 lacks the fields in brackets. Timed is 1 if any batch has an append time.
 func (t *Table) AppendTo(dst []byte) []byte {
-	dst = appendHeader(dst, t.rules, t.clock, &t.watermarks)
+	dst = appendHeader(dst, t.rules, t.clock, t.leaderStart, &t.watermarks)
 	dst = binary.BigEndian.AppendUint32(dst, uint32(t.producers.n))
 	for _, e := range t.producers.ascending() {
-		dst = e.value.appendTo(dst, e.id)
+		dst = e.value.appendTo(dst, e.id, t.rules, t.timesOf(e.id))
 	}
 	return dst
 }
 
 // appendHeader appends everything that precedes the producer count.
-func appendHeader(dst []byte, rules uint16, clock int64, m *expiryWatermarks) []byte {
+func appendHeader(dst []byte, rules uint16, clock int64, leaderStart batch.Offset, m *expiryWatermarks) []byte {
 	order := binary.BigEndian
 	dst = order.AppendUint16(dst, rules)
 	dst = order.AppendUint64(dst, uint64(clock))
+	if rules >= Rules2 {
+		dst = order.AppendUint64(dst, uint64(leaderStart))
+	}
 	dst = order.AppendUint32(dst, m.floor)
 	dst = order.AppendUint32(dst, uint32(len(m.list)))
 	for _, k := range m.list {
@@ -49,7 +61,7 @@ func appendHeader(dst []byte, rules uint16, clock int64, m *expiryWatermarks) []
 	return dst
 }
 
-func (p *producer) appendTo(dst []byte, id batch.ProducerID) []byte {
+func (p *producer) appendTo(dst []byte, id batch.ProducerID, rules uint16, times appendTimes) []byte {
 	order := binary.BigEndian
 	dst = order.AppendUint64(dst, uint64(id))
 	dst = order.AppendUint16(dst, uint16(p.epoch))
@@ -60,6 +72,18 @@ func (p *producer) appendTo(dst []byte, id batch.ProducerID) []byte {
 		dst = order.AppendUint32(dst, uint32(p.firstOf(k)))
 		dst = order.AppendUint32(dst, uint32(p.last[k]))
 		dst = order.AppendUint64(dst, uint64(p.base[k]))
+	}
+	if rules < Rules2 {
+		return dst
+	}
+	dst = order.AppendUint32(dst, p.run.length)
+	dst = order.AppendUint32(dst, p.run.recent)
+	if times == (appendTimes{}) {
+		return append(dst, 0)
+	}
+	dst = append(dst, 1)
+	for k := range int(p.n) {
+		dst = order.AppendUint64(dst, uint64(times.of(p, k)))
 	}
 	return dst
 }
@@ -79,6 +103,14 @@ func Parse(src []byte) (*Table, error) {
 	t := New(rules, 0)
 	if t.clock = int64(r.u64()); t.clock < -1 {
 		return nil, r.fail("invalid clock %d", t.clock)
+	}
+	if rules >= Rules2 {
+		if !r.has(leaderStartBytes + 4 + 4) {
+			return nil, r.fail("truncated header")
+		}
+		if t.leaderStart = batch.Offset(r.u64()); t.leaderStart < 0 {
+			return nil, r.fail("invalid leader start %d", t.leaderStart)
+		}
 	}
 	t.watermarks.floor = r.u32()
 	if err := t.parseWatermarks(&r); err != nil {
@@ -125,6 +157,9 @@ func (t *Table) parseProducers(r *reader) error {
 		}
 		previous = id
 		p, err := r.producer(id)
+		if err == nil && t.rules >= Rules2 {
+			err = t.parseRunAndTimes(r, id, &p)
+		}
 		if err != nil {
 			return err
 		}
@@ -133,6 +168,29 @@ func (t *Table) parseProducers(r *reader) error {
 		}
 		*t.producers.add(id) = p
 	}
+	return nil
+}
+
+// parseRunAndTimes decodes the fields that Rules2 adds to a producer.
+func (t *Table) parseRunAndTimes(r *reader, id batch.ProducerID, p *producer) error {
+	if !r.has(runBytes) {
+		return r.fail("producer %d: truncated run", id)
+	}
+	p.run = run{length: r.u32(), recent: r.u32()}
+	timed := r.src[r.at]
+	if r.at++; timed == 0 {
+		return nil
+	}
+	var times appendTimes
+	if timed == 1 && r.has(int(p.n)*appendTimeBytes) {
+		for i := range int(p.n) {
+			times[int(p.n)-1-i] = int64(r.u64())
+		}
+	}
+	if times == (appendTimes{}) || slices.Min(times[:]) < 0 {
+		return r.fail("producer %d: invalid append times", id)
+	}
+	t.setTimes(id, times)
 	return nil
 }
 

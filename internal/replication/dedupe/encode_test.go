@@ -14,7 +14,7 @@ import (
 
 // sample returns a table with a clock, a floor, a watermark and two producers.
 func sample() *Table {
-	t := New(RulesVersion, 2)
+	t := New(Rules1, 2)
 	t.SetClock(1000)
 	t.Record(batch.Identity{ID: 3<<32 | 9, Epoch: 1, First: 0, Last: 4}, 10)
 	t.Expire([]ExpiredProducer{{ID: 3<<32 | 9, Epoch: 1, NextSequence: 5}})
@@ -128,7 +128,7 @@ func TestParseRejectsWrongLength(t *testing.T) {
 
 // The error names the conflicting values, also for a full window.
 func TestParseErrorNamesConflictingValues(t *testing.T) {
-	table := New(RulesVersion, 0)
+	table := New(Rules1, 0)
 	for i := range batch.Sequence(windowMax) {
 		table.Record(batch.Identity{ID: 7, First: 10 * i, Last: 10*i + 9}, batch.Offset(10*i))
 	}
@@ -151,7 +151,7 @@ func TestParseErrorNamesConflictingValues(t *testing.T) {
 }
 
 func TestParseRejectsInvalidClockInEmptyTable(t *testing.T) {
-	data := New(RulesVersion, 0).AppendTo(nil)
+	data := New(Rules1, 0).AppendTo(nil)
 	data[9]-- // -1 becomes -2
 	if _, err := Parse(data); err == nil {
 		t.Error("Parse accepted clock -2")
@@ -160,7 +160,7 @@ func TestParseRejectsInvalidClockInEmptyTable(t *testing.T) {
 
 func TestParseRejectsNewerRules(t *testing.T) {
 	data := sample().AppendTo(nil)
-	data[1]++
+	data[1] = byte(RulesVersion + 1)
 	if _, err := Parse(data); !errors.Is(err, ErrUnknownRules) {
 		t.Errorf("err = %v, want ErrUnknownRules", err)
 	}
@@ -168,7 +168,7 @@ func TestParseRejectsNewerRules(t *testing.T) {
 
 // Counts that exceed the input must not cause large allocations.
 func TestParseLimitsAllocation(t *testing.T) {
-	data := New(RulesVersion, 0).AppendTo(nil)
+	data := New(Rules1, 0).AppendTo(nil)
 	data = append(data, make([]byte, producerBytes+batchBytes)...)
 	for _, count := range []byte{0x00, 0x7f, 0xff} {
 		for _, at := range []int{14, 18} { // watermark count, producer count
@@ -191,9 +191,10 @@ func TestParseLimitsAllocation(t *testing.T) {
 
 // FuzzParse checks that any accepted input is a valid table and re-encodes to the same bytes.
 func FuzzParse(f *testing.F) {
-	f.Add(New(RulesVersion, 0).AppendTo(nil))
-	f.Add(New(RulesVersion, math.MaxUint32).AppendTo(nil))
+	f.Add(New(Rules1, 0).AppendTo(nil))
+	f.Add(New(Rules1, math.MaxUint32).AppendTo(nil))
 	f.Add(sample().AppendTo(nil))
+	f.Add(sampleRules2().AppendTo(nil))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		table, err := Parse(data)
 		if err != nil {

@@ -19,18 +19,20 @@ import (
 // the table lags and would treat the retry of a proposed batch as new. The copy of an expired
 // producer is empty until its next batch.
 //
-// Rules and raise-watermarks entries are not tracked and must not be proposed while the leader is
-// serving. A proposal cannot be undone: if Raft drops one, create a new PendingState and record the
-// remaining proposals again in log order.
+// Raise-watermarks entries are not tracked and must not be proposed while the leader is serving. A
+// proposal cannot be undone: if Raft drops one, create a new PendingState and record the remaining
+// proposals again in log order.
 //
 // A PendingState is valid for one term, because it does not see other leaders' proposals. A leader
 // discards it on stepping down, and creates one after applying the first entry of its term. With no
 // pending proposals it stays correct whatever is applied to the table. It belongs to the Table's
 // goroutine.
 type PendingState struct {
-	table   *Table
-	clock   int64
-	overlay byID[pendingProducer]
+	table       *Table
+	clock       int64
+	rules       uint16
+	leaderStart batch.Offset
+	overlay     byID[pendingProducer]
 	// watermarks points to the table's watermarks, or to an updated copy while an expiry is
 	// pending.
 	watermarks      *expiryWatermarks
@@ -44,6 +46,7 @@ type PendingState struct {
 // pendingProducer is a producer with pending proposals. Its window is empty if it is expired.
 type pendingProducer struct {
 	producer
+	times      appendTimes
 	pending    uint32 // number of pending proposals, >= 1
 	notInTable bool   // the table lacks the producer until its oldest pending batch is applied
 }
@@ -60,12 +63,33 @@ func (ps *PendingState) Clock() int64 { return max(ps.clock, ps.table.Clock()) }
 // SetClock records a proposed clock entry. As in a Table, an earlier time is ignored.
 func (ps *PendingState) SetClock(ms int64) { ps.clock = max(ps.clock, ms) }
 
+// Rules returns the newest proposed or applied rules version.
+func (ps *PendingState) Rules() uint16 { return max(ps.rules, ps.table.rules) }
+
+// SetRules records a proposed rules entry with a supported version.
+func (ps *PendingState) SetRules(version uint16) { ps.rules = max(ps.rules, version) }
+
+// LeaderStart returns the offset of the newest proposed or applied leader change entry, or 0.
+func (ps *PendingState) LeaderStart() batch.Offset { return max(ps.leaderStart, ps.table.leaderStart) }
+
+// SetLeaderStart records a proposed leader change entry; see Table.SetLeaderStart.
+func (ps *PendingState) SetLeaderStart(offset batch.Offset) {
+	ps.leaderStart = max(ps.leaderStart, offset)
+}
+
 // Producers returns the number of producers once all proposals are applied.
 func (ps *PendingState) Producers() int { return ps.table.Producers() + ps.producerDelta }
 
 // Decide is like Table.Decide but includes pending proposals. It does not modify state or allocate.
 func (ps *PendingState) Decide(s batch.Identity) (d Decision) {
-	decide(ps.find(s), ps.watermarks, s, &d)
+	p := ps.find(s)
+	if decide(p, ps.watermarks, s, &d); d.Reason == InWindow {
+		times := ps.table.timesOf(s.ID)
+		if pending := ps.overlay.get(s.ID); pending != nil {
+			times = pending.times
+		}
+		d.AppendTime = times.at(p, d.Base)
+	}
 	return d
 }
 
@@ -84,7 +108,10 @@ func (ps *PendingState) find(s batch.Identity) *producer {
 // Record adds a batch that Raft has accepted as a proposal, to be stored at offset base. Its
 // outcome must be Append, and base must be above the producer's earlier offsets. A batch without a
 // producer ID is ignored.
-func (ps *PendingState) Record(s batch.Identity, base batch.Offset) {
+func (ps *PendingState) Record(s batch.Identity, base batch.Offset) { ps.RecordWithTime(s, base, 0) }
+
+// RecordWithTime is Record with a log append time; see Table.RecordWithTime.
+func (ps *PendingState) RecordWithTime(s batch.Identity, base batch.Offset, appendTime int64) {
 	if s.ID < 0 {
 		return
 	}
@@ -94,14 +121,20 @@ func (ps *PendingState) Record(s batch.Identity, base batch.Offset) {
 	if p == nil {
 		p = ps.overlay.add(s.ID)
 		if known != nil {
-			p.producer = *known
+			p.producer, p.times = *known, ps.table.timesOf(s.ID)
 		}
 	}
 	if known == nil {
 		p.notInTable = true
 		ps.producerDelta++
 	}
-	p.record(s, base, ps.Clock())
+	rules2 := ps.Rules() >= Rules2
+	if rules2 {
+		p.extendRun(s, ps.LeaderStart(), ps.watermarks)
+	}
+	if p.record(s, base, ps.Clock()); rules2 {
+		p.times.add(&p.producer, appendTime)
+	}
 	p.pending++
 }
 

@@ -15,6 +15,7 @@ import (
 // leader is a PendingState, its Table, and the log that both are built from.
 type leader struct {
 	floor            uint32
+	old              bool // starts with Rules1
 	table            *Table
 	pendingState     *PendingState
 	applied, pending []modelEvent
@@ -37,8 +38,12 @@ func (l *leader) note(e modelEvent) {
 		l.pendingState.SetClock(*e.clock)
 	case e.expire != nil:
 		l.pendingState.Expire(e.expire)
+	case e.upgrade:
+		l.pendingState.SetRules(Rules2)
+	case e.leaderStart != nil:
+		l.pendingState.SetLeaderStart(*e.leaderStart)
 	default:
-		l.pendingState.Record(e.identity, e.base)
+		l.pendingState.RecordWithTime(e.identity, e.base, e.appendTime)
 	}
 }
 
@@ -74,7 +79,7 @@ func (l *leader) log() []modelEvent { return slices.Concat(l.applied, l.pending)
 
 // whole returns the model state of the whole log.
 func (l *leader) whole() modelState {
-	m := model{floor: l.floor, events: l.log()}
+	m := model{floor: l.floor, old: l.old, events: l.log()}
 	return m.state()
 }
 
@@ -133,7 +138,7 @@ func (l *leader) idle(state modelState, before int64, limit int) (list []Expired
 // mismatch names the first way in which the PendingState differs from the whole log or the table
 // differs from the applied entries. It returns "" if both agree.
 func (l *leader) mismatch(state modelState) string {
-	m := model{floor: l.floor, events: l.applied}
+	m := model{floor: l.floor, old: l.old, events: l.applied}
 	tableState := m.state()
 	oldest := l.pendingState.OldestClock()
 	_, want := l.idle(state, math.MaxInt64, 0)

@@ -21,8 +21,9 @@ type producer struct {
 	n     uint8
 	first batch.Sequence            // first sequence of the oldest batch
 	last  [windowMax]batch.Sequence // last sequence of each batch
-	base  [windowMax]batch.Offset   // base offset of each batch
-	clock int64                     // log time of the last batch
+	run   run
+	base  [windowMax]batch.Offset // base offset of each batch
+	clock int64                   // log time of the last batch
 }
 
 // next returns the next expected sequence. The window must not be empty.
@@ -44,7 +45,7 @@ func (p *producer) lastOffset(i int) batch.Offset {
 // distance returns to - from modulo 2^31.
 func distance(from, to batch.Sequence) uint32 { return (uint32(to) - uint32(from)) & math.MaxInt32 }
 
-// decide applies rules 1 to 4 and 6 to a producer with a non-empty window. It writes the result to
+// decide applies rules 1 to 4, 6 and 7 to a producer with a non-empty window. It writes the result to
 // d because copying a returned Decision through each call cost more than the rules themselves.
 func (p *producer) decide(s batch.Identity, d *Decision) {
 	next := p.next()
@@ -71,6 +72,8 @@ func (p *producer) decide(s batch.Identity, d *Decision) {
 		d.Outcome, d.Reason = Append, NextInSequence
 	case distance(next, s.First) <= math.MaxInt32/2:
 		d.Outcome, d.Reason = OutOfOrder, Gap
+	case p.storedBeforeLeaderChange(s):
+		d.Outcome, d.Reason = Duplicate, BeforeLeaderChange
 	default:
 		d.Outcome, d.Reason = OutOfOrder, Stale
 	}

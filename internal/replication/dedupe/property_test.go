@@ -94,18 +94,27 @@ func (e modelEvent) apply(t *Table) {
 		t.Expire(e.expire)
 	case e.everything:
 		t.RaiseAllWatermarks()
+	case e.upgrade:
+		if err := t.SetRules(Rules2); err != nil {
+			panic(err)
+		}
+	case e.leaderStart != nil:
+		t.SetLeaderStart(*e.leaderStart)
 	default:
-		t.Record(e.identity, e.base)
+		t.RecordWithTime(e.identity, e.base, e.appendTime)
 	}
 }
 
-func (e modelEvent) isBatch() bool { return e.clock == nil && e.expire == nil && !e.everything }
+func (e modelEvent) isBatch() bool {
+	return e.clock == nil && e.expire == nil && !e.everything && !e.upgrade && e.leaderStart == nil
+}
 
 // tableProgram runs a random program on a table and the model, which must agree on every decision
 // and on the encoding. A parsed or cloned table must equal the original and be independent of it.
 func tableProgram(t *rapid.T) {
 	floor := rapid.SampledFrom([]uint32{0, 0, 0, 1, 8, math.MaxUint32}).Draw(t, "floor")
-	m, table, next := &model{floor: floor}, New(RulesVersion, floor), batch.Offset(0)
+	rules := rapid.Uint16Range(Rules1, Rules2).Draw(t, "rules")
+	m, table, next := &model{floor: floor, old: rules == Rules1}, New(rules, floor), batch.Offset(0)
 	left := map[*Table][]byte{} // abandoned tables and their last encoding
 	for range rapid.IntRange(1, 40).Draw(t, "steps") {
 		state := m.state()

@@ -12,6 +12,7 @@ import (
 type ProducerState struct {
 	ID       batch.ProducerID
 	producer producer
+	times    appendTimes
 }
 
 // Epoch returns the epoch of the producer's last batch.
@@ -34,13 +35,14 @@ func (r *ProducerState) Batch(i int) (first, last batch.Sequence, base batch.Off
 // Decide checks a batch of this producer as the table would have when the copy was made.
 func (r *ProducerState) Decide(s batch.Identity) (d Decision) {
 	r.producer.decide(s, &d)
+	d.AppendTime = r.times.at(&r.producer, d.Base)
 	return d
 }
 
 // ProducerStateBelow returns the state of a known producer whose last batch starts below offset.
 func (t *Table) ProducerStateBelow(id batch.ProducerID, offset batch.Offset) (ProducerState, bool) {
 	if p := t.producers.get(id); p != nil && p.base[p.n-1] < offset {
-		return ProducerState{id, *p}, true
+		return ProducerState{id, *p, t.timesOf(id)}, true
 	}
 	return ProducerState{}, false
 }
@@ -60,7 +62,9 @@ func (t *Table) AppendProducerStates(list []ProducerState, from uint64) (_ []Pro
 	if to < from {
 		to = math.MaxUint64
 	}
-	t.producers.between(from, to, func(id batch.ProducerID, p *producer) { list = append(list, ProducerState{id, *p}) })
+	t.producers.between(from, to, func(id batch.ProducerID, p *producer) {
+		list = append(list, ProducerState{id, *p, t.timesOf(id)})
+	})
 	return list, to + 1
 }
 

@@ -7,12 +7,19 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// RulesVersion is the version of the rules in the package comment, and the only one so far. A
-// partition's version is stored in its log, so that different builds make the same decisions.
-const RulesVersion uint16 = 1
+// The versions of the rules in the package comment. A partition's version is stored in its log, so
+// that different builds make the same decisions.
+const (
+	// Rules1 is the version of release 0.1.0 and of cluster version 1.
+	Rules1 uint16 = 1
+	// Rules2 adds rule 6 and log append times.
+	Rules2 uint16 = 2
+	// RulesVersion is the newest version.
+	RulesVersion = Rules2
+)
 
 // SupportsRules reports whether this build implements a rules version.
-func SupportsRules(version uint16) bool { return version == RulesVersion }
+func SupportsRules(version uint16) bool { return version >= Rules1 && version <= RulesVersion }
 
 // Table is the producer state of one partition. It depends only on the partition's committed
 // entries. It is not safe for concurrent use.
@@ -21,6 +28,9 @@ type Table struct {
 	clock      int64
 	watermarks expiryWatermarks
 	producers  byID[producer]
+	// Both are zero under Rules1.
+	leaderStart batch.Offset      // of the latest leader change entry
+	times       byID[appendTimes] // of the producers that have any
 }
 
 // New returns the table of a new partition. It panics unless SupportsRules(rules). Producer IDs in
@@ -35,15 +45,19 @@ func New(rules uint16, floor uint32) *Table {
 // Rules returns the table's rules version.
 func (t *Table) Rules() uint16 { return t.rules }
 
-// SetRules applies a rules entry. For an unsupported version it changes nothing and returns an
-// error that wraps ErrUnknownRules.
+// SetRules applies a rules entry. The version never decreases: an older one is ignored. For an
+// unsupported version it changes nothing and returns an error that wraps ErrUnknownRules.
 func (t *Table) SetRules(version uint16) error {
 	if !SupportsRules(version) {
 		return fmt.Errorf("set rules %d: %w", version, ErrUnknownRules)
 	}
-	t.rules = version
+	t.rules = max(t.rules, version)
 	return nil
 }
+
+// SetLeaderStart applies a leader change entry: the batches below offset were stored by earlier
+// leaders. The table must use Rules2 or later. A lower offset than before is ignored.
+func (t *Table) SetLeaderStart(offset batch.Offset) { t.leaderStart = max(t.leaderStart, offset) }
 
 // Clock returns the log time of the last clock entry in milliseconds, or -1 before the first.
 func (t *Table) Clock() int64 { return t.clock }
@@ -60,13 +74,18 @@ func (t *Table) Clone() *Table {
 	c := *t
 	c.watermarks = t.watermarks.clone()
 	c.producers = t.producers.clone()
+	c.times = t.times.clone()
 	return &c
 }
 
 // Decide checks a batch against the rules in the package comment. It does not modify the table or
 // allocate. s must come from a batch that passed batch.CheckProduce or batch.CheckStored.
 func (t *Table) Decide(s batch.Identity) (d Decision) {
-	decide(t.find(s), &t.watermarks, s, &d)
+	p := t.find(s)
+	if decide(p, &t.watermarks, s, &d); d.Reason == InWindow {
+		times := t.timesOf(s.ID)
+		d.AppendTime = times.at(p, d.Base)
+	}
 	return d
 }
 
@@ -106,7 +125,11 @@ func (m *expiryWatermarks) decideUnknown(s batch.Identity, d *Decision) {
 
 // Record adds a batch stored at offset base. Its outcome must be Append, and base must be above the
 // producer's earlier offsets. A batch without a producer ID is ignored.
-func (t *Table) Record(s batch.Identity, base batch.Offset) {
+func (t *Table) Record(s batch.Identity, base batch.Offset) { t.RecordWithTime(s, base, 0) }
+
+// RecordWithTime is Record for a batch with a log append time in Unix milliseconds, or 0 for none.
+// Rules1 does not keep the time.
+func (t *Table) RecordWithTime(s batch.Identity, base batch.Offset, appendTime int64) {
 	if s.ID < 0 {
 		return
 	}
@@ -115,7 +138,15 @@ func (t *Table) Record(s batch.Identity, base batch.Offset) {
 	if p == nil {
 		p = t.producers.add(s.ID)
 	}
+	if t.rules >= Rules2 {
+		p.extendRun(s, t.leaderStart, &t.watermarks)
+	}
 	p.record(s, base, t.clock)
+	if t.rules >= Rules2 && (appendTime != 0 || t.times.n > 0) {
+		times := t.timesOf(s.ID)
+		times.add(p, appendTime)
+		t.setTimes(s.ID, times)
+	}
 }
 
 // mustAppend panics, before any state changes, unless the batch may be stored at base. Callers
@@ -143,6 +174,7 @@ func (t *Table) Expire(list []ExpiredProducer) {
 			continue
 		}
 		t.producers.remove(f.ID)
+		t.setTimes(f.ID, appendTimes{})
 		t.watermarks.add(f.ID)
 	}
 }
@@ -151,7 +183,7 @@ func (t *Table) Expire(list []ExpiredProducer) {
 // now on every producer ID counts as possibly expired. Existing producer state is kept.
 func (t *Table) RaiseAllWatermarks() { t.watermarks = expiryWatermarks{floor: floorAll} }
 
-// Check returns an error for the first violation of invariants (D1) to (D6).
+// Check returns an error for the first violation of invariants (D1) to (D7).
 func (t *Table) Check() error {
 	if err := t.watermarks.check(); err != nil {
 		return err
@@ -164,7 +196,7 @@ func (t *Table) Check() error {
 	return nil
 }
 
-// check verifies (D1) to (D5) for one producer. The watermarks must be valid.
+// check verifies (D1) to (D5) and (D7) for one producer. The watermarks must be valid.
 func (t *Table) check(id batch.ProducerID, p *producer) error {
 	if err := p.check(id); err != nil {
 		return err
@@ -175,5 +207,5 @@ func (t *Table) check(id batch.ProducerID, p *producer) error {
 	if p.clock < -1 || p.clock > t.clock {
 		return fmt.Errorf("check producer %d: clock %d out of range, table clock is %d", id, p.clock, t.clock)
 	}
-	return nil
+	return p.checkRun(id)
 }

@@ -130,7 +130,7 @@ func TestRules(t *testing.T) {
 	if err := table.SetRules(RulesVersion + 1); !errors.Is(err, ErrUnknownRules) {
 		t.Errorf("err = %v, want ErrUnknownRules", err)
 	}
-	if err := table.SetRules(RulesVersion); err != nil || table.Rules() != RulesVersion {
+	if err := table.SetRules(Rules1); err != nil || table.Rules() != RulesVersion {
 		t.Errorf("rules %d, %v", table.Rules(), err)
 	}
 }

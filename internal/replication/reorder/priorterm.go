@@ -71,23 +71,23 @@ func (h *PriorTermWindows) ProducersRemoved(list []dedupe.ExpiredProducer) {
 	h.windows = slices.DeleteFunc(h.windows, func(w dedupe.ProducerState) bool { return removed[w.ID] })
 }
 
-// Check changes d from stale to Duplicate if s is in a saved window; the original is then applied.
-// d is the decision of the pending state over table, and next the offset after its last batch.
+// Check changes d from stale, or from a duplicate without an offset, to a duplicate with its offset
+// if s is in a saved window; the original is then applied. d is the decision of the pending state
+// over table, and next the offset after its last batch.
 //
 // Producers retry in order. One that has retried its latest batch on this leader has caught up: it
-// has nothing in flight elsewhere, and only the regular window of five applies to it.
+// has nothing in flight elsewhere, so a stale batch stays stale.
 func (h *PriorTermWindows) Check(d *dedupe.Decision, s batch.Identity, table *dedupe.Table, next batch.Offset, now time.Time) {
 	if d.Outcome == dedupe.Append || h.from == 0 || !now.Before(h.until) {
 		return
 	}
 	switch _, caughtUp := h.caughtUp[s.ID]; {
-	case caughtUp:
-	case d.Reason == dedupe.Stale:
+	case d.Reason == dedupe.BeforeLeaderChange, d.Reason == dedupe.Stale && !caughtUp:
 		// After 2^31 records the sequence may have wrapped and name another batch.
 		if old, ok := h.find(s, table); ok && next-old.Base <= math.MaxInt32 {
-			d.Outcome, d.Reason, d.Base, d.Last = old.Outcome, old.Reason, old.Base, old.Last
+			d.Outcome, d.Reason, d.Base, d.Last, d.AppendTime = old.Outcome, old.Reason, old.Base, old.Last, old.AppendTime
 		}
-	case d.Outcome == dedupe.Duplicate && d.Expected == batch.AddSequence(s.Last, 1) && len(h.caughtUp) < maxWindows:
+	case d.Reason == dedupe.InWindow && d.Expected == batch.AddSequence(s.Last, 1) && len(h.caughtUp) < maxWindows:
 		if h.caughtUp == nil {
 			h.caughtUp = make(map[batch.ProducerID]struct{})
 		}
@@ -98,12 +98,12 @@ func (h *PriorTermWindows) Check(d *dedupe.Decision, s batch.Identity, table *de
 // find searches for the original of s, newest window first. The newest is still in table while the
 // batches that advanced the pending window are unapplied.
 func (h *PriorTermWindows) find(s batch.Identity, table *dedupe.Table) (dedupe.Decision, bool) {
-	if d := table.Decide(s); d.Outcome == dedupe.Duplicate && d.Base < h.from {
+	if d := table.Decide(s); d.Reason == dedupe.InWindow && d.Base < h.from {
 		return d, true
 	}
 	for i := range slices.Backward(h.windows) {
 		if w := &h.windows[i]; w.ID == s.ID {
-			if d := w.Decide(s); d.Outcome == dedupe.Duplicate {
+			if d := w.Decide(s); d.Reason == dedupe.InWindow {
 				return d, true
 			}
 		}
