@@ -169,6 +169,9 @@ func (c *conn) noteResponse(request wire.Prefix, frame []byte) error {
 	for _, t := range response.Topics {
 		for _, partition := range t.Partitions {
 			err := kerr.TypedErrorForCode(partition.ErrorCode)
+			if partition.ErrorCode == kerr.DuplicateSequenceNumber.Code {
+				err = nil // stored, at an offset that the broker no longer knows
+			}
 			c.ledger.noteResponse(partitionID{t.Topic, t.TopicID, partition.Partition}, err, now)
 			if c.onResponse != nil {
 				c.onResponse(err)

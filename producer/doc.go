@@ -4,6 +4,8 @@
 // idempotent unless its properties say otherwise: it retries until delivery.timeout.ms, and the
 // broker stores each record once. Batching and retries are those of franz-go.
 //
+// A send without an error has succeeded, even if its [Metadata] has no offset.
+//
 // # Failed sends
 //
 // The error of a failed send is a [*SendError] that matches exactly one of two errors:

@@ -108,6 +108,28 @@ func TestOutcomeOfAttempts(t *testing.T) {
 	}
 }
 
+// A retry that the broker reports as stored succeeds, and the producer continues in sequence.
+func TestDuplicateSequenceIsSuccessWithoutOffset(t *testing.T) {
+	t.Parallel()
+	b := startScripted(t)
+	p := open(t, b.addr(), eager)
+	storeOne(t, b, p)
+	go func() {
+		(<-b.attempts).conn.Close()
+		(<-b.attempts).respond(kerr.DuplicateSequenceNumber)
+	}()
+	stored, err := p.Send(t.Context(), Record{Topic: "t", Value: []byte("retried")})
+	if want := (Metadata{Topic: "t", Offset: -1}); err != nil || stored != want {
+		t.Fatalf("Send = %+v, %v; want %+v", stored, err, want)
+	}
+	if problem := p.lanes[0].ledger.lastProblem(); problem != nil {
+		t.Errorf("last problem = %v, want none", problem)
+	}
+	if next := storeOne(t, b, p); next.ProducerEpoch != 0 || next.FirstSequence != 2 {
+		t.Errorf("next batch has epoch %d and sequence %d, want 0 and 2", next.ProducerEpoch, next.FirstSequence)
+	}
+}
+
 // franz-go gives a batch's error to the batches in flight behind it. Only sequence numbers keep the
 // broker from storing those.
 func TestOutcomeBehindRejectedBatch(t *testing.T) {

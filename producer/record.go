@@ -38,7 +38,9 @@ type Header struct {
 type Metadata struct {
 	Topic     string
 	Partition int32
-	Offset    int64 // -1 with acks=0
+	// Offset is -1 after a success with acks=0, or if the broker has recognized a retry as stored but
+	// no longer knows where (DUPLICATE_SEQUENCE_NUMBER). Such a record must not be sent again.
+	Offset int64
 }
 
 // unknown is a partition or offset that is not known.

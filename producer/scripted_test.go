@@ -99,7 +99,7 @@ func (b *scriptedBroker) queue(conn net.Conn, topic kmsg.ProduceRequestTopic, re
 		partition := kmsg.NewProduceResponseTopicPartition()
 		partition.BaseOffset = int64(a.FirstSequence)
 		if err != nil {
-			partition.ErrorCode = err.Code
+			partition.ErrorCode, partition.BaseOffset = err.Code, -1
 		}
 		response.Topics = []kmsg.ProduceResponseTopic{{Topic: topic.Topic, Partitions: []kmsg.ProduceResponseTopicPartition{partition}}}
 		write()

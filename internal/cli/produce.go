@@ -70,7 +70,7 @@ func Produce(stop, abort context.Context, env Env, o ProduceOptions) error {
 	p.started = env.Now()
 	defer context.AfterFunc(stop, p.reportWaiting)()
 	if o.Verbose {
-		p.out = newOffsetPrinter(env.Out, o.Input.JSON, o.Properties.Acks != producerconfig.AcksNone)
+		p.out = newOffsetPrinter(env.Out, o.Input.JSON)
 	}
 	return p.run(env.In, !env.InTerminal && !(o.Verbose && env.OutTerminal))
 }

@@ -14,21 +14,17 @@ import (
 // because the producer's goroutine may still be blocked in print when an aborted run calls flush.
 type offsetPrinter struct {
 	format  string // takes topic, partition and offset
-	unknown string // printed instead of the offset with acks=0
+	unknown string // printed instead of an offset that is not known
 
 	mu sync.Mutex
 	w  *bufio.Writer // keeps the first error
 }
 
-func newOffsetPrinter(w io.Writer, asJSON, offsetsKnown bool) *offsetPrinter {
-	p := &offsetPrinter{format: "%s/%d @ %v\n", w: bufio.NewWriter(w)}
-	unknown := "?"
+func newOffsetPrinter(w io.Writer, asJSON bool) *offsetPrinter {
+	p := &offsetPrinter{format: "%s/%d @ %v\n", unknown: "?", w: bufio.NewWriter(w)}
 	if asJSON {
 		p.format = `{"topic":%q,"partition":%d,"offset":%v}` + "\n"
-		unknown = "null"
-	}
-	if !offsetsKnown {
-		p.unknown = unknown
+		p.unknown = "null"
 	}
 	return p
 }
@@ -38,7 +34,7 @@ func (p *offsetPrinter) print(r producer.Metadata, last bool) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	var offset any = r.Offset
-	if p.unknown != "" {
+	if r.Offset < 0 {
 		offset = p.unknown
 	}
 	_, err := fmt.Fprintf(p.w, p.format, r.Topic, r.Partition, offset)

@@ -58,7 +58,7 @@ func (p *produceRun) loadTopic(ctx context.Context, c *connection) (batchBytes i
 	}
 	createTime := value("message.timestamp.type") == "CreateTime"
 	p.times = timeLimits{
-		retention: number("retention.ms", strings.Contains(value("cleanup.policy"), "delete")),
+		retention: number("retention.ms", strings.Contains(value("cleanup.policy"), "delete") && value("message.timestamp.type") != "LogAppendTime"),
 		before:    number("message.timestamp.before.max.ms", createTime),
 		after:     number("message.timestamp.after.max.ms", createTime),
 	}

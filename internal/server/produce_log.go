@@ -18,7 +18,7 @@ type rejectionCause struct {
 func (c *connection) logRejection(topic string, p *producedPartition, result wire.ProduceResult) {
 	code := errcode.Code(result.Code)
 	switch code {
-	case errcode.None, errcode.RequestTimedOut, errcode.NotEnoughAfterAppend:
+	case errcode.None, errcode.DuplicateSequenceNumber, errcode.RequestTimedOut, errcode.NotEnoughAfterAppend:
 		// stored, or possibly stored
 		return
 	case errcode.NotLeaderOrFollower, errcode.UnknownTopicOrPartition, errcode.UnknownTopicID:

@@ -200,7 +200,8 @@ func (w *produceWriter) respond(call *produceCall) {
 		e.Topic(topic.name, topic.id, topic.partitions)
 		for j := range partitions[:topic.partitions] {
 			result, err := partitions[j].result()
-			if err == nil && call.acks == 0 && result.Code != int16(errcode.None) && result.Code != int16(errcode.RequestTimedOut) {
+			stored := result.Code == int16(errcode.None) || result.Code == int16(errcode.DuplicateSequenceNumber)
+			if err == nil && call.acks == 0 && !stored && result.Code != int16(errcode.RequestTimedOut) {
 				err = fmt.Errorf("produce with acks=0 failed with error code %d: %s", result.Code, result.Message)
 			}
 			if err != nil {
@@ -214,7 +215,7 @@ func (w *produceWriter) respond(call *produceCall) {
 			}
 			w.c.server.Metrics.CountError(wire.KeyProduce, result.Code)
 			e.Partition(result)
-			acknowledged = acknowledged || result.Code == int16(errcode.None)
+			acknowledged = acknowledged || stored
 		}
 		e.EndTopic()
 		partitions = partitions[topic.partitions:]
@@ -261,8 +262,8 @@ func (p *producedPartition) result() (wire.ProduceResult, error) {
 	r.Code, r.Message = int16(code), text
 	switch code {
 	case errcode.None:
-		r.BaseOffset, r.LogStartOffset = int64(p.ack.Base), int64(p.ack.LogStart)
-	case errcode.OutOfOrderSequenceNumber, errcode.InvalidProducerEpoch:
+		r.BaseOffset, r.LogStartOffset, r.AppendTime = int64(p.ack.Base), int64(p.ack.LogStart), p.ack.Decision.AppendTime
+	case errcode.DuplicateSequenceNumber, errcode.OutOfOrderSequenceNumber, errcode.InvalidProducerEpoch:
 		r.LogStartOffset = int64(p.ack.LogStart)
 	}
 	return r, nil

@@ -238,6 +238,28 @@ func TestFatalErrorForAStoredBatchIsNoViolation(t *testing.T) {
 	}
 }
 
+// DUPLICATE_SEQUENCE_NUMBER is a success without an offset, so its batch must be in the log.
+func TestDuplicateSequenceIsAnAcknowledgment(t *testing.T) {
+	t.Parallel()
+	for _, stores := range []bool{true, false} {
+		seen := make(map[string]bool)
+		o := shortRun(t, shimmed(t, brokershim.OnBatch(func(b rawclient.Batch, store storeFunc) brokershim.Result {
+			lastOfWindow := b.ProducerID >= 0 && b.Sequence == windowBatches-1 && len(b.Records) == 1
+			if seen[string(b.Raw)] || lastOfWindow && !stores {
+				return brokershim.Respond(kerr.DuplicateSequenceNumber.Code, -1)
+			}
+			result := store(b)
+			seen[string(b.Raw)] = result.ErrorCode == 0
+			return result
+		})))
+		o.Chaos = true
+		report := mustRun(t, o)
+		if stores && len(report.Violations)+len(report.Inconclusive) > 0 || !stores && report.Violations[history.Lost] == 0 {
+			t.Errorf("stores = %v: report = %+v", stores, report)
+		}
+	}
+}
+
 // forgetting returns a broker that remembers one batch too few of each producer, and passes a retry
 // of the forgotten batch to handle.
 func forgetting(handle func(rawclient.Batch, storeFunc) brokershim.Result) brokershim.Handler {

@@ -162,7 +162,7 @@ func TestLateRetriesFromPriorTermAreDeduplicated(t *testing.T) {
 	for sequence := batch.Sequence(1); sequence < 6; sequence++ {
 		p.retry(0, sequence, 1, batch.Offset(sequence))
 	}
-	p.rejected(0, 0, 1, codeOutOfOrder)
+	p.rejected(0, 24, 1, codeOutOfOrder) // sixth-oldest, with no leader change since
 	p.mustHold(t, p.c, 0)
 }
 

@@ -65,6 +65,9 @@ var replicaBugs = []replicaBug{
 		{"p.removeIdle(now, seglog.KindExpire, max(p.settings.ProducerExpiration, p.host.ProducerExpirationMin()), p.pending.Producers())",
 			"if p.flight.empty() { p.table.Expire(p.pending.Idle(p.idleBefore(now, p.settings.ProducerExpiration), 100)) }"},
 	}, 100},
+	{"a leader change is not recorded", partitionDir + "acks.go", []edit{
+		{"p.leaderStart = p.highWatermark", ""},
+	}, 100},
 	{"sequence numbers wrap one too early", "internal/replication/dedupe/producer.go", []edit{
 		{"batch.AddSequence(p.last[p.n-1], 1)", "batch.AddSequence(p.last[p.n-1], 1) % math.MaxInt32"},
 	}, 300},

@@ -72,7 +72,7 @@ func TestTopicWithNewerRulesFailsWithNewerFormat(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	newer := &metadata.CreateTopic{Name: "payments", ID: metadata.ID{1}, Partitions: [][]int32{{1}}, Rules: dedupe.RulesVersion + 1}
+	newer := &metadata.CreateTopic{Name: "payments", ID: metadata.ID{1}, Partitions: [][]int32{{1}}, Rules: dedupe.Rules2 + 1}
 	if result, err := n.metadata.Propose(t.Context(), newer); err != nil || result.Rejected != nil {
 		t.Fatal(err, result.Rejected)
 	}

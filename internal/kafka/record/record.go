@@ -1,6 +1,7 @@
 package record
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"iter"
@@ -39,7 +40,8 @@ func Check(plain []byte, h batch.Header) (Times, error) {
 // Record is one record of a batch. Its slices alias the input.
 type Record struct {
 	Offset batch.Offset
-	// Timestamp is in Unix milliseconds, as set by the client; -1 means none.
+	// Timestamp is in Unix milliseconds: the batch's log append time, or else as set by the client.
+	// -1 means none.
 	Timestamp int64
 	// Key and Value are nil if null.
 	Key, Value []byte
@@ -57,7 +59,7 @@ func All(plain []byte, h batch.Header) iter.Seq2[Record, error] {
 				yield(Record{}, recordError(i, h, err))
 				return
 			}
-			r := Record{Offset: h.BaseOffset + batch.Offset(i), Timestamp: timestamp}
+			r := Record{Offset: h.BaseOffset + batch.Offset(i), Timestamp: cmp.Or(h.AppendTime(), timestamp)}
 			r.parseFields(plain[at:end])
 			if !yield(r, nil) {
 				return

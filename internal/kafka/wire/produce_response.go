@@ -1,9 +1,9 @@
 package wire
 
-import "encoding/binary"
-
-// noTime is the timestamp -1.
-const noTime = ^uint64(0)
+import (
+	"cmp"
+	"encoding/binary"
+)
 
 // ProduceResult is one partition of a Produce response.
 type ProduceResult struct {
@@ -11,6 +11,8 @@ type ProduceResult struct {
 	Code  int16 // Kafka's error code; 0 is success
 	// BaseOffset is the offset of the batch's first record, or -1 on error.
 	BaseOffset int64
+	// AppendTime is the log append time in Unix milliseconds; 0 is encoded as -1, none (v2+).
+	AppendTime int64
 	// LogStartOffset is -1 if unknown (v5+).
 	LogStartOffset int64
 	// Message is the error message; empty is encoded as null (v8+, KIP-467).
@@ -22,8 +24,6 @@ type ProduceResult struct {
 // ProduceEncoder appends the body of a Produce response, v0 to v13, to Dst. Call Begin; then Topic,
 // Partition for each partition, and EndTopic for each topic; then End. It allocates only to grow
 // Dst.
-//
-// The log append time is always -1, because batches keep their producer's timestamps.
 type ProduceEncoder struct {
 	Dst     []byte
 	Version int16
@@ -50,7 +50,7 @@ func (e *ProduceEncoder) Partition(r ProduceResult) {
 	dst = binary.BigEndian.AppendUint16(dst, uint16(r.Code))
 	dst = binary.BigEndian.AppendUint64(dst, uint64(r.BaseOffset))
 	if e.Version >= 2 {
-		dst = binary.BigEndian.AppendUint64(dst, noTime)
+		dst = binary.BigEndian.AppendUint64(dst, uint64(cmp.Or(r.AppendTime, -1)))
 	}
 	if e.Version >= 5 {
 		dst = binary.BigEndian.AppendUint64(dst, uint64(r.LogStartOffset))

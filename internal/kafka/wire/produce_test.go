@@ -2,6 +2,7 @@ package wire
 
 import (
 	"bytes"
+	"cmp"
 	"math"
 	"math/rand/v2"
 	"slices"
@@ -222,7 +223,7 @@ func TestProduceResponseEachVersion(t *testing.T) {
 			for range i {
 				p := kmsg.NewProduceResponseTopicPartition()
 				p.Partition, p.ErrorCode, p.BaseOffset = rng.Int32(), int16(rng.Int32()), rng.Int64()
-				p.LogAppendTime, p.LogStartOffset = -1, rng.Int64()
+				p.LogAppendTime, p.LogStartOffset = cmp.Or(rng.Int64N(2)*rng.Int64(), -1), rng.Int64()
 				message := strings.Repeat("m", rng.IntN(2)*200)
 				if message != "" {
 					p.ErrorMessage = &message
@@ -234,7 +235,7 @@ func TestProduceResponseEachVersion(t *testing.T) {
 				if v >= 10 && leader.Epoch > 0 {
 					p.CurrentLeader.LeaderID, p.CurrentLeader.LeaderEpoch = leader.ID, leader.Epoch
 				}
-				e.Partition(ProduceResult{p.Partition, p.ErrorCode, p.BaseOffset, p.LogStartOffset, message, leader})
+				e.Partition(ProduceResult{p.Partition, p.ErrorCode, p.BaseOffset, max(p.LogAppendTime, 0), p.LogStartOffset, message, leader})
 				topic.Partitions = append(topic.Partitions, p)
 			}
 			e.EndTopic()

@@ -12,7 +12,7 @@ import (
 // filled returns a table of n producers with full windows. Like real IDs, theirs come from a few
 // blocks.
 func filled(n int) (*Table, []batch.ProducerID) {
-	t := New(RulesVersion, 0)
+	t := New(Rules2, 0)
 	t.SetClock(1_790_000_000_000)
 	ids := make([]batch.ProducerID, n)
 	for i := range ids {

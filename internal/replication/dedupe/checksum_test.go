@@ -29,7 +29,7 @@ func checksumOf(table []byte) uint64 {
 // BenchmarkChecksum uses a partition at the default producer limit.
 func BenchmarkChecksum(b *testing.B) {
 	const producers = 100_000
-	table := New(RulesVersion, 0)
+	table := New(Rules2, 0)
 	for i := range windowMax * producers {
 		sequence := batch.Sequence(i / producers)
 		table.Record(batch.Identity{ID: batch.ProducerID(i % producers), First: sequence, Last: sequence}, batch.Offset(i))

@@ -22,7 +22,7 @@ type leader struct {
 }
 
 func newLeader(floor uint32) *leader {
-	table := New(RulesVersion, floor)
+	table := New(Rules2, floor)
 	return &leader{floor: floor, table: table, pendingState: NewPendingState(table)}
 }
 
@@ -271,7 +271,7 @@ func TestIdleOfMany(t *testing.T) {
 // No valid log time or ID is mistaken for a sentinel.
 func TestIdleAtTheExtremes(t *testing.T) {
 	for _, clock := range []int64{-1, 0, math.MaxInt64} {
-		table := New(RulesVersion, 0)
+		table := New(Rules2, 0)
 		table.SetClock(clock)
 		table.Record(batch.Identity{ID: 0}, 0)
 		pendingState := NewPendingState(table)

@@ -81,7 +81,7 @@ func TestEveryScriptOfATable(t *testing.T) {
 	} {
 		t.Run(w.name, func(t *testing.T) {
 			v := tableScripts{scope: w, all: w.identities(), model: &model{floor: w.floor}}
-			v.visit(t, New(RulesVersion, w.floor), 0, w.depth())
+			v.visit(t, New(Rules2, w.floor), 0, w.depth())
 			t.Logf("%d scripts of up to %d steps, %d decisions", v.scripts, w.depth(), v.scripts*len(v.all))
 		})
 	}

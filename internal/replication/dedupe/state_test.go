@@ -12,7 +12,7 @@ import (
 func TestAppendProducerStatesListsEachOnce(t *testing.T) {
 	for seed := range uint64(40) {
 		rng := rand.New(rand.NewPCG(seed, seed))
-		table, base := New(RulesVersion, 0), batch.Offset(0)
+		table, base := New(Rules2, 0), batch.Offset(0)
 		add := func(id batch.ProducerID) {
 			table.Record(batch.Identity{ID: id, First: 0, Last: 4}, base)
 			base += 5
@@ -64,7 +64,7 @@ func TestAppendProducerStatesListsEachOnce(t *testing.T) {
 
 // A large table is copied in chunks, so that its goroutine can work in between.
 func TestAppendProducerStatesReturnsChunks(t *testing.T) {
-	table := New(RulesVersion, 0)
+	table := New(Rules2, 0)
 	for i := range 3 * statesPerCall {
 		table.Record(batch.Identity{ID: batch.ProducerID(i)}, batch.Offset(i))
 	}
@@ -75,7 +75,7 @@ func TestAppendProducerStatesReturnsChunks(t *testing.T) {
 
 // A ProducerState decides as the table did, whatever the table records later.
 func TestProducerStateBelow(t *testing.T) {
-	table, first := New(RulesVersion, 0), batch.Identity{ID: 7}
+	table, first := New(Rules2, 0), batch.Identity{ID: 7}
 	table.Record(first, 10)
 	table.Record(batch.Identity{ID: 7, First: 1, Last: 1}, 20)
 	for id, offset := range map[batch.ProducerID]batch.Offset{7: 20, 8: 21, -1: 21} {

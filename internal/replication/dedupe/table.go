@@ -14,12 +14,12 @@ const (
 	Rules1 uint16 = 1
 	// Rules2 adds rule 6 and log append times.
 	Rules2 uint16 = 2
-	// RulesVersion is the newest version.
-	RulesVersion = Rules2
+	// RulesVersion is the version with which new topics start.
+	RulesVersion = Rules1
 )
 
 // SupportsRules reports whether this build implements a rules version.
-func SupportsRules(version uint16) bool { return version >= Rules1 && version <= RulesVersion }
+func SupportsRules(version uint16) bool { return version >= Rules1 && version <= Rules2 }
 
 // Table is the producer state of one partition. It depends only on the partition's committed
 // entries. It is not safe for concurrent use.
@@ -37,7 +37,7 @@ type Table struct {
 // blocks below floor count as possibly expired and may start at any sequence.
 func New(rules uint16, floor uint32) *Table {
 	if !SupportsRules(rules) {
-		invariant.Bug("new table with rules version %d, this build supports %d", rules, RulesVersion)
+		invariant.Bug("new table with rules version %d, this build supports %d", rules, Rules2)
 	}
 	return &Table{rules: rules, clock: -1, watermarks: expiryWatermarks{floor: floor}}
 }
@@ -67,6 +67,9 @@ func (t *Table) SetClock(ms int64) { t.clock = max(t.clock, ms) }
 
 // Producers returns the number of producers in the table.
 func (t *Table) Producers() int { return t.producers.n }
+
+// TimedProducers returns the number of producers that have a log append time in their window.
+func (t *Table) TimedProducers() int { return t.times.n }
 
 // Clone returns a deep copy. It only copies memory, so the table's goroutine can continue while
 // another one encodes the copy.

@@ -12,7 +12,7 @@ import (
 )
 
 func TestDecideAllocatesNothing(t *testing.T) {
-	table := New(RulesVersion, 3)
+	table := New(Rules2, 3)
 	identity := batch.Identity{ID: 7 << 32, Epoch: 1, First: 0, Last: 4}
 	table.Record(identity, 0)
 	pendingState := NewPendingState(table)
@@ -40,7 +40,7 @@ func TestDecideAllocatesNothing(t *testing.T) {
 func TestExcessWatermarksMergeIntoFloor(t *testing.T) {
 	const seed = 20
 	rng := rand.New(rand.NewPCG(seed, seed))
-	m, table, base := &model{}, New(RulesVersion, 0), batch.Offset(0)
+	m, table, base := &model{}, New(Rules2, 0), batch.Offset(0)
 	step := func(e modelEvent) {
 		e.apply(table)
 		m.events = append(m.events, e)
@@ -107,7 +107,7 @@ func TestCloneIsIndependent(t *testing.T) {
 
 // A producer enters the overlay once, and its state in the table is unchanged.
 func TestProposalsDoNotTouchTheTable(t *testing.T) {
-	table := New(RulesVersion, 0)
+	table := New(Rules2, 0)
 	table.Record(batch.Identity{ID: 7, Last: 4}, 0)
 	before := table.AppendTo(nil)
 	pendingState := NewPendingState(table)
@@ -126,11 +126,11 @@ func TestProposalsDoNotTouchTheTable(t *testing.T) {
 }
 
 func TestRules(t *testing.T) {
-	table := New(RulesVersion, 0)
-	if err := table.SetRules(RulesVersion + 1); !errors.Is(err, ErrUnknownRules) {
+	table := New(Rules2, 0)
+	if err := table.SetRules(Rules2 + 1); !errors.Is(err, ErrUnknownRules) {
 		t.Errorf("err = %v, want ErrUnknownRules", err)
 	}
-	if err := table.SetRules(Rules1); err != nil || table.Rules() != RulesVersion {
+	if err := table.SetRules(Rules1); err != nil || table.Rules() != Rules2 {
 		t.Errorf("rules %d, %v", table.Rules(), err)
 	}
 }
@@ -141,7 +141,7 @@ func TestContractViolationsPanic(t *testing.T) {
 		name string
 		do   func(*Table, *PendingState)
 	}{
-		{"unknown rules", func(*Table, *PendingState) { New(RulesVersion+1, 0) }},
+		{"unknown rules", func(*Table, *PendingState) { New(Rules2+1, 0) }},
 		{"record a duplicate", func(t *Table, _ *PendingState) { t.Record(batch.Identity{ID: 7, Last: 4}, 20) }},
 		{"record a gap", func(t *Table, _ *PendingState) { t.Record(batch.Identity{ID: 7, First: 6, Last: 6}, 20) }},
 		{"record a gap of an unknown producer", func(t *Table, _ *PendingState) { t.Record(batch.Identity{ID: 8, First: 1, Last: 1}, 20) }},
@@ -164,7 +164,7 @@ func TestContractViolationsPanic(t *testing.T) {
 		{"oversized expire entry", func(*Table, *PendingState) { AppendExpired(nil, make([]ExpiredProducer, MaxExpiredPerEntry+1)) }},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			table := New(RulesVersion, 0)
+			table := New(Rules2, 0)
 			table.Record(batch.Identity{ID: 7, Last: 4}, 10)
 			pendingState, before := NewPendingState(table), table.AppendTo(nil)
 			defer func() {
@@ -211,7 +211,7 @@ func TestInvalidExpiryPanics(t *testing.T) {
 					t.Errorf("panic = %q, want prefix BUG", text)
 				}
 			}()
-			table := New(RulesVersion, 0)
+			table := New(Rules2, 0)
 			table.Record(batch.Identity{ID: 7, Last: 4}, 10)
 			do(table, NewPendingState(table))
 		})
@@ -220,7 +220,7 @@ func TestInvalidExpiryPanics(t *testing.T) {
 
 // AddsProducer is true exactly when recording the batch increases the producer count.
 func TestAddsProducer(t *testing.T) {
-	table := New(RulesVersion, 3)
+	table := New(Rules2, 3)
 	table.Record(batch.Identity{ID: 5 << 32, Epoch: 1, Last: 4}, 0)
 	seen := map[Reason]bool{}
 	for _, s := range []batch.Identity{
@@ -274,7 +274,7 @@ func TestCheck(t *testing.T) {
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			table := New(RulesVersion, 3)
+			table := New(Rules2, 3)
 			table.watermarks.list = []watermark{{block: 5}, {block: 6}}
 			table.SetClock(10)
 			table.Record(batch.Identity{ID: 7 << 32, Last: 4}, 0)
@@ -294,7 +294,7 @@ func TestCheck(t *testing.T) {
 
 // The largest batch can be stored at batch.MaxBaseOffset.
 func TestHighestOffset(t *testing.T) {
-	table := New(RulesVersion, 0)
+	table := New(Rules2, 0)
 	table.Record(batch.Identity{ID: 7, Last: maxSequence - 1}, batch.MaxBaseOffset)
 	if _, err := Parse(table.AppendTo(nil)); err != nil {
 		t.Error(err)

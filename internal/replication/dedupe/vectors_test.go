@@ -66,7 +66,7 @@ func (s *scenario) run(t *testing.T, d *datadriven.TestData) string {
 		} else {
 			d.MaybeScanArgs(t, "floor", &s.model.floor)
 		}
-		s.table = New(RulesVersion, s.model.floor)
+		s.table = New(Rules2, s.model.floor)
 	case "send", "ask", "propose", "ask-pending":
 		var out strings.Builder
 		for line := range strings.Lines(d.Input) {

@@ -45,7 +45,8 @@ type waitingRetry struct {
 	index    seglog.Index
 }
 
-// wait holds w until the batch at base satisfies w's acks.
+// wait holds w until the batch at base satisfies w's acks. base is -1 for an applied batch whose
+// offset is not known.
 func (p *stateMachine) wait(base batch.Offset, w response) {
 	f, onDisk := p.flight.find(base)
 	switch {
@@ -171,6 +172,7 @@ func (p *stateMachine) StartServing() {
 	p.clockApplied = p.Now()
 	p.firstRetained = p.Log().Segments().FirstOffset() // a full follower deletes ahead of its log
 	if p.MultiVoter() && p.TermStart() > firstLeaderIndex {
+		p.leaderStart = p.highWatermark
 		p.gaps.BeginFailover(p.Now())
 		p.priorWindows.BeginTerm(p.Term(), p.highWatermark, p.Now())
 	}

@@ -51,7 +51,7 @@ func (p *stateMachine) applyBatch(now time.Time, e *pb.Entry) error {
 		p.priorWindows.BeginTerm(batch.Term(e.GetTerm()), h.BaseOffset, now)
 		p.priorWindows.Save(p.table, id.ID)
 	}
-	p.table.Record(id, h.BaseOffset)
+	p.table.RecordWithTime(id, h.BaseOffset, h.AppendTime())
 	p.gaps.Applied(id)
 	p.highWatermark = h.NextOffset()
 	p.next = max(p.next, p.highWatermark)
@@ -95,6 +95,11 @@ func (p *stateMachine) applyCommand(now time.Time, c raftlog.Command) error {
 		p.verifyChecksum(now, uint64(number))
 	case c.Kind == seglog.KindRaiseWatermarks && len(c.Payload) == 0:
 		p.table.RaiseAllWatermarks()
+	case c.Kind == seglog.KindLeaderChange && number >= 0 && p.table.Rules() >= dedupe.Rules2:
+		if batch.Offset(number) > p.highWatermark {
+			return &MismatchError{Detail: fmt.Sprintf("leader change at %d above the high watermark %d", number, p.highWatermark)}
+		}
+		p.table.SetLeaderStart(batch.Offset(number))
 	case c.Kind == seglog.KindRules && len(c.Payload) == 2:
 		if err := p.table.SetRules(binary.BigEndian.Uint16(c.Payload)); err != nil {
 			return fmt.Errorf("%w: %w", raftgroup.ErrNewerLog, err)
@@ -135,15 +140,16 @@ func (p *stateMachine) Snapshot() raftgroup.Snapshot {
 	p.segmentClock = -1
 	return raftgroup.Snapshot{
 		LogStart: p.logStart, NextOffset: p.highWatermark,
-		Body: p.table.Clone(), Size: tableBytes + p.table.Producers()*producerBytes,
+		Body: p.table.Clone(), Size: tableBytes + p.table.Producers()*producerBytes + p.table.TimedProducers()*appendTimesBytes,
 	}
 }
 
-// A cloned table takes about producerBytes per producer plus tableBytes for its expiry watermarks.
-// Its encoding is never larger.
+// A cloned table takes about producerBytes per producer, appendTimesBytes more for each with log
+// append times, and tableBytes for its expiry watermarks. Its encoding is never larger.
 const (
-	producerBytes = 160
-	tableBytes    = 10 << 10
+	producerBytes    = 176
+	appendTimesBytes = 88
+	tableBytes       = 10 << 10
 )
 
 // MismatchError reports a committed entry that contradicts the partition's state (invariant 4).

@@ -31,6 +31,7 @@ type cluster struct {
 	clock     *replicatest.Clock
 	minInSync int
 	lagMax    time.Duration
+	rules     uint16 // of the initial snapshot; 0 for the newest
 	expired   uint32 // producer ID blocks below it may have expired
 	founders  int    // the first nodes, which are the initial voters; 0 means 3
 	nodes     []*clusterNode
@@ -116,7 +117,7 @@ func (n *clusterNode) start() {
 		cfg.FS = n.c.wrap(n, n.fs)
 	}
 	if _, exists := state.Group(testGroup); !exists {
-		base := raftlog.Snapshot{Body: dedupe.New(dedupe.RulesVersion, n.c.expired).AppendTo(nil)}
+		base := raftlog.Snapshot{Body: dedupe.New(cmp.Or(n.c.rules, dedupe.Rules2), n.c.expired).AppendTo(nil)}
 		base.Cluster, base.Group, base.Index, base.Term = identity.Cluster, testGroup, 1, 1
 		for v := 1; v <= cmp.Or(n.c.founders, 3); v++ {
 			base.Members.Voters = append(base.Members.Voters, uint64(replicaOf(v)))

@@ -18,7 +18,7 @@
 //  3. A batch and its retries wait in the same place. With acks=all they wait until the original is
 //     applied and fsynced on min.insync.replicas replicas; with acks=1, until the leader has
 //     fsynced it. A retry is never acknowledged before its original could be, and gets the same
-//     offset.
+//     offset and log append time, or neither if only its sequences are known to be stored.
 //  4. Every replica repeats the decision when it applies a batch. A different outcome means that
 //     the log contradicts the deduplication rules: the partition goes offline with a MismatchError
 //     and acknowledges nothing that was not already certain.
@@ -38,7 +38,7 @@
 //     For some seconds, the batches after any such batch get retriable errors too, so that the
 //     producer resends all of them in order. So does a batch that may have overtaken one sent to an
 //     earlier leader. A batch that an earlier leader stored is recognized even if it has left the
-//     window (package reorder).
+//     window (package reorder, and rules.go).
 //  10. A fatal error is returned only after every entry that the decision depends on is applied and,
 //     in a multi-voter group, a majority has confirmed this leader after the decision
 //     (rejection.go). A partitioned leader, or one deposed before that, returns only retriable

@@ -107,7 +107,7 @@ func TestRetryOutsideWindowIsRecognizedAfterFailover(t *testing.T) {
 	for name, happen := range meanwhile {
 		for _, ahead := range []batch.Sequence{1, 5, 27} {
 			t.Run(fmt.Sprintf("%s/%d", name, ahead), func(t *testing.T) {
-				c := newCluster(t, 207, nil)
+				c := newCluster(t, 207, withRules1)
 				l := failOverWithUnackedBatches(c)
 				for n := range ahead {
 					l.submit(next(7, 6+n), -1)
@@ -127,9 +127,9 @@ func TestRetryOutsideWindowIsRecognizedAfterFailover(t *testing.T) {
 	}
 }
 
-// A producer that retries before it writes on has the regular window of five.
+// Under dedupe.Rules1, a producer that retries before it writes on has the regular window of five.
 func TestCaughtUpProducerHasRegularWindow(t *testing.T) {
-	l := failOverWithUnackedBatches(newCluster(t, 208, nil))
+	l := failOverWithUnackedBatches(newCluster(t, 208, withRules1))
 	for n := range batch.Sequence(6) {
 		l.stored(next(7, 1+n))
 	}

@@ -21,7 +21,7 @@ import (
 //
 // The queue is bounded: batches and retries by their charges (invariant 13), clock entries
 // because each precedes a batch, expire and evict entries because no two name the same producer,
-// and log start entries because there is at most one.
+// and the other entries because there is at most one of each kind.
 type inFlightQueue struct {
 	// queue[first:] holds the entries: queue[first:applied] are applied, queue[first:staged] are
 	// proposed, and queue[first:onDisk] are known to be fsynced by this leader.
@@ -31,26 +31,28 @@ type inFlightQueue struct {
 
 // inFlight is a batch or a command in the inFlightQueue.
 type inFlight struct {
-	index    seglog.Index // 0 while staged
-	term     batch.Term
-	base     batch.Offset // for a command, the offset of the next batch
-	next     batch.Offset // offset after the last record; base for a command
-	id       batch.Identity
-	response response
-	retries  []response
+	index      seglog.Index // 0 while staged
+	term       batch.Term
+	base       batch.Offset // for a command, the offset of the next batch
+	next       batch.Offset // offset after the last record; base for a command
+	id         batch.Identity
+	appendTime int64 // 0 without LogAppendTime
+	response   response
+	retries    []response
 	// held is a batch's full size until it is applied, then submissionBytes while it is queued.
 	held    charge
 	late    *lateBatch // set once the batch's own submission is canceled
 	command *command   // nil for a batch
 }
 
-// command is an entry without records. Its kind determines which of clock, remove and logStart is
-// set.
+// command is an entry without records. Its kind determines which of the other fields is set.
 type command struct {
-	kind     seglog.Kind
-	clock    int64
-	remove   []dedupe.ExpiredProducer
-	logStart batch.Offset
+	kind        seglog.Kind
+	clock       int64
+	remove      []dedupe.ExpiredProducer
+	logStart    batch.Offset
+	rules       uint16
+	leaderStart batch.Offset
 	// applied, if not nil, runs when the entry is applied.
 	applied func()
 }

@@ -46,6 +46,8 @@ type stateMachine struct {
 	// proposed one; they differ while one is in flight. firstRetained is the log's first offset
 	// when it was opened.
 	logStart, proposedLogStart, firstRetained batch.Offset
+	// leaderStart is the high watermark at which this replica last took over from another leader.
+	leaderStart batch.Offset
 	// clockApplied is when the table got its clock from an entry or a snapshot, or when this
 	// replica started serving if that was later.
 	clockApplied time.Time
@@ -175,7 +177,7 @@ func (p *stateMachine) admit(now time.Time, s *Submission) {
 		p.rejectRetriable(s, reason)
 		return
 	}
-	if invalid := p.settings.validate(s, now); invalid != nil {
+	if invalid := p.settings.validate(s, now, p.logAppendTime()); invalid != nil {
 		if d.AddsProducer() {
 			p.gaps.HoldFirst(id, now)
 		}
@@ -202,14 +204,17 @@ func (p *stateMachine) admit(now time.Time, s *Submission) {
 }
 
 // validate checks a new batch against the size and timestamp limits. A retry fails the same way
-// until the settings change or, for a timestamp, time passes.
-func (settings *Settings) validate(s *Submission, now time.Time) error {
+// until the settings change or, for a timestamp, time passes. As in Kafka, timestamps that
+// logAppendTime replaces have no limits.
+func (settings *Settings) validate(s *Submission, now time.Time, logAppendTime bool) error {
 	wall, newest := now.UnixMilli(), s.Header.MaxTimestamp
 	switch {
 	case s.Invalid:
 		return ErrInvalid
 	case s.Header.Size > settings.MaxMessageBytes:
 		return fmt.Errorf("%w: expected at most %d bytes", ErrTooLarge, settings.MaxMessageBytes)
+	case logAppendTime:
+		return nil
 	case newest > wall && newest-wall > settings.TimestampAfterMax:
 		return fmt.Errorf("%w: expected at most %d (broker time plus message.timestamp.after.max.ms=%d), got %d",
 			ErrTimestamp, wall+settings.TimestampAfterMax, settings.TimestampAfterMax, newest)
@@ -257,11 +262,13 @@ func (p *stateMachine) reject(s *Submission, ack Ack) {
 // stageBatch assigns the batch its offset and term and adds it to the next proposal.
 func (p *stateMachine) stageBatch(now time.Time, s *Submission, id batch.Identity, d dedupe.Decision) {
 	p.stageClock(now, p.settings.clockInterval())
+	p.stageRules(id)
+	d.AppendTime = p.stamp(now, s)
 	base := p.next
 	batch.SetOffsetAndTerm(s.Batch, base, p.Term())
 	p.staged = append(p.staged, s)
 	p.stage(s.Batch, inFlight{
-		base: base, next: base + batch.Offset(s.Header.LastOffsetDelta) + 1, id: id,
+		base: base, next: base + batch.Offset(s.Header.LastOffsetDelta) + 1, id: id, appendTime: d.AppendTime,
 		response: responseTo(s, Ack{Base: base, Decision: d}), held: chargeOf(s),
 	})
 }
@@ -281,7 +288,11 @@ func (p *stateMachine) track(f *inFlight) {
 	p.next = f.next
 	switch c := f.command; {
 	case c == nil:
-		p.pending.Record(f.id, f.base)
+		p.pending.RecordWithTime(f.id, f.base, f.appendTime)
+	case c.kind == seglog.KindRules:
+		p.pending.SetRules(c.rules)
+	case c.kind == seglog.KindLeaderChange:
+		p.pending.SetLeaderStart(c.leaderStart)
 	case c.kind == seglog.KindClock:
 		p.pending.SetClock(c.clock)
 	case c.kind == seglog.KindLogStart:

@@ -120,7 +120,7 @@ func countKind(kinds []seglog.Kind, kind seglog.Kind) int {
 // More producers than fit into one entry are removed entry by entry, with other work in between.
 func TestMassExpiryUsesSeveralEntries(t *testing.T) {
 	setSegmentBytes(t, 1<<20)
-	table := dedupe.New(dedupe.RulesVersion, 0)
+	table := dedupe.New(dedupe.Rules2, 0)
 	table.SetClock(1000)
 	const many = 2*dedupe.MaxExpiredPerEntry + 17
 	for id := range batch.ProducerID(many) {
@@ -209,7 +209,7 @@ func TestProducerLimitEvictsLeastRecentlyUsed(t *testing.T) {
 func TestRejectionsAtProducerLimitDoNotRescan(t *testing.T) {
 	const many, clock = 50_000, 10_000_000
 	lastUsedAt := func(ms int64) *dedupe.Table {
-		table := dedupe.New(dedupe.RulesVersion, 0)
+		table := dedupe.New(dedupe.Rules2, 0)
 		table.SetClock(ms)
 		for id := range batch.ProducerID(many) {
 			table.Record(batch.Identity{ID: id}, batch.Offset(id))
@@ -444,7 +444,10 @@ func TestApplyAcceptsOnlyValidCommands(t *testing.T) {
 		wrong   error // nil for a valid command
 	}{
 		{seglog.KindRules, []byte{0, 1}, nil},
-		{seglog.KindRules, []byte{0, 2}, dedupe.ErrUnknownRules},
+		{seglog.KindRules, []byte{0, 2}, nil},
+		{seglog.KindRules, []byte{0, 3}, dedupe.ErrUnknownRules},
+		{seglog.KindLeaderChange, make([]byte, 8), nil},
+		{seglog.KindLeaderChange, []byte{1}, raftgroup.ErrNewerLog},
 		{seglog.KindRules, []byte{1}, raftgroup.ErrNewerLog},
 		{seglog.KindClock, number(5), nil},
 		{seglog.KindClock, number(-1), raftgroup.ErrNewerLog},
@@ -460,7 +463,7 @@ func TestApplyAcceptsOnlyValidCommands(t *testing.T) {
 		{seglog.KindCommand, []byte{0}, raftgroup.ErrNewerLog},
 		{99, nil, raftgroup.ErrNewerLog},
 	} {
-		table := dedupe.New(dedupe.RulesVersion, 0)
+		table := dedupe.New(dedupe.Rules2, 0)
 		table.Record(batch.Identity{ID: 7}, 0)
 		p := &stateMachine{Core: &raftgroup.Core{}, table: table, pending: dedupe.NewPendingState(table), highWatermark: 1, settings: testSettings()}
 		before := table.AppendTo(nil)
@@ -481,7 +484,7 @@ func TestApplyAcceptsOnlyValidCommands(t *testing.T) {
 
 // A log start entry below the current log start offset has no effect.
 func TestLogStartDoesNotGoBack(t *testing.T) {
-	table := dedupe.New(dedupe.RulesVersion, 0)
+	table := dedupe.New(dedupe.Rules2, 0)
 	p := &stateMachine{Core: &raftgroup.Core{}, table: table, pending: dedupe.NewPendingState(table), highWatermark: 9, settings: testSettings()}
 	for i, c := range []struct{ to, want int64 }{{5, 5}, {3, 5}, {0, 5}, {9, 9}} {
 		payload := binary.BigEndian.AppendUint64(nil, uint64(c.to))
@@ -495,7 +498,7 @@ func TestLogStartDoesNotGoBack(t *testing.T) {
 // An expire entry raises the expiry watermark of its producers' ID block. KindRaiseWatermarks
 // raises all of them.
 func TestExpiryEntriesRaiseWatermarks(t *testing.T) {
-	table := dedupe.New(dedupe.RulesVersion, 0)
+	table := dedupe.New(dedupe.Rules2, 0)
 	table.Record(batch.Identity{ID: 7}, 0)
 	p := &stateMachine{Core: &raftgroup.Core{}, table: table, pending: dedupe.NewPendingState(table), highWatermark: 1, settings: testSettings()}
 	stranger := batch.Identity{ID: 1 << 40, First: 9, Last: 9}

@@ -43,7 +43,8 @@ func testSettings() *Settings {
 
 // testHost is the Host of one replica.
 type testHost struct {
-	full atomic.Bool
+	full  atomic.Bool
+	rules atomic.Uint32 // 0 keeps the version of the log
 
 	mu         sync.Mutex
 	stale      atomic.Bool
@@ -61,6 +62,8 @@ func (h *testHost) DiskLow() bool { return h.full.Load() }
 func (h *testHost) ClaimSpace(int) bool { return !h.full.Load() }
 
 func (h *testHost) MetadataStale() bool { return h.stale.Load() }
+
+func (h *testHost) Rules() uint16 { return uint16(h.rules.Load()) }
 
 func (h *testHost) ProducerExpirationMin() time.Duration { return 0 }
 

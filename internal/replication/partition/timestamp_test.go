@@ -27,7 +27,7 @@ func TestTimestampOutsideLimitsIsRejected(t *testing.T) {
 	} {
 		settings := Settings{MaxMessageBytes: 1, TimestampBeforeMax: c.before, TimestampAfterMax: c.after}
 		s := Submission{Header: batch.Header{Size: 1, MaxTimestamp: c.newest}, MinTimestamp: c.oldest}
-		if err := settings.validate(&s, time.UnixMilli(wall)); (err == nil) != c.fits || err != nil && !errors.Is(err, ErrTimestamp) {
+		if err := settings.validate(&s, time.UnixMilli(wall), false); (err == nil) != c.fits || err != nil && !errors.Is(err, ErrTimestamp) {
 			t.Errorf("%+v: %v", c, err)
 		}
 	}

@@ -59,7 +59,7 @@ type Completion interface {
 // Submission is a request to append one record batch.
 type Submission struct {
 	// Batch is the whole record batch. The partition owns it until Done.ReleaseBuffer is called,
-	// and writes the base offset and term into it.
+	// and writes the base offset, the term and any log append time into it.
 	Batch  []byte
 	Header batch.Header
 	// MinTimestamp is the smallest record timestamp in Unix milliseconds, or math.MaxInt64 if no
@@ -99,11 +99,11 @@ func ClaimBytes(size int) int64 { return int64(size) + submissionBytes }
 // Ack is the response to a Submission.
 type Ack struct {
 	// Base is the offset of the batch's first record; for a retry, that of the original. It is -1
-	// if Err is set.
+	// if Err is set, and for a success with the reason dedupe.BeforeLeaderChange.
 	Base batch.Offset
 	// LogStart is the log start offset at the time of the response.
 	LogStart batch.Offset
-	// Decision is set if Err is nil or ErrRejected.
+	// Decision is set if Err is nil or ErrRejected. Its AppendTime is also set for a new batch.
 	Decision dedupe.Decision
 	// Err is nil or an error of this package or of raftgroup, possibly wrapped.
 	Err error
@@ -164,6 +164,8 @@ type Settings struct {
 	// before and after the broker's clock (log.message.timestamp.before.max.ms and .after.max.ms).
 	// Both are at least 0.
 	TimestampBeforeMax, TimestampAfterMax int64
+	// LogAppendTime gives new batches the leader's time (log.message.timestamp.type).
+	LogAppendTime bool
 	// ProducerExpiration is the idle time after which a producer expires
 	// (producer.id.expiration.ms). ProducerEvictionMinAge is the minimum idle time for eviction at
 	// a producer limit (producer.id.eviction.min.age.ms).
@@ -206,6 +208,9 @@ type Host interface {
 	// ProducerExpirationMin is how long a producer must be idle before it expires, if that is
 	// longer than Settings.ProducerExpiration: the other nodes may be configured differently.
 	ProducerExpirationMin() time.Duration
+	// Rules returns the newest version of the deduplication rules that every node of the cluster
+	// supports. A partition with an older one switches at its next batch.
+	Rules() uint16
 	// ReserveProducer adds one to the node's producer count. At the limit
 	// (producer.id.max.per.node) it returns false and adds nothing.
 	ReserveProducer() bool

@@ -71,6 +71,7 @@ const (
 	InvalidRequest             Code = 42
 	PolicyViolation            Code = 44
 	OutOfOrderSequenceNumber   Code = 45
+	DuplicateSequenceNumber    Code = 46
 	InvalidProducerEpoch       Code = 47
 	TransactionalIDNotAllowed  Code = 53 // TRANSACTIONAL_ID_AUTHORIZATION_FAILED
 	SecurityDisabled           Code = 54
@@ -211,6 +212,8 @@ func ofDecision(v dedupe.Outcome) (Code, bool) {
 // may not be stored and no code can say so; the caller must then close the connection.
 func OfAck(ack partition.Ack, h batch.Header) (Code, string, bool) {
 	switch {
+	case ack.Err == nil && ack.Decision.Reason == dedupe.BeforeLeaderChange:
+		return DuplicateSequenceNumber, decisionMessage(ack.Decision, h.Identity()), true
 	case ack.Err == nil:
 		return None, "", true
 	case errors.Is(ack.Err, partition.ErrRejected):

@@ -36,8 +36,8 @@ const MsgNoTransactions = "OnceMQ has idempotent producers and no transactions: 
 // MsgTopicUnconfirmed explains that a topic was not found but may exist.
 const MsgTopicUnconfirmed = "broker cannot confirm at the moment whether the topic exists"
 
-// decisionMessage explains a rejected sequence or epoch: what was expected, what arrived, and how
-// many records are missing.
+// decisionMessage explains a decision that has an error code: what was expected, what arrived, and
+// how many records are missing.
 func decisionMessage(d dedupe.Decision, s batch.Identity) string {
 	text := ""
 	switch d.Reason {
@@ -54,6 +54,8 @@ func decisionMessage(d dedupe.Decision, s batch.Identity) string {
 	case dedupe.Stale:
 		text = fmt.Sprintf("expected sequence %d, got %d to %d: not a retry of any of the last %d batches; it is older or has different boundaries",
 			d.Expected, s.First, s.Last, wire.WindowMax)
+	case dedupe.BeforeLeaderChange:
+		text = fmt.Sprintf("sequences %d to %d were stored before a leader change; their offset is no longer known", s.First, s.Last)
 	default:
 		text = d.Reason.String()
 	}

@@ -23,6 +23,7 @@ var reasonLabels = [...]batchLabels{
 	dedupe.NextInSequence:              {"stored", "next_in_sequence"},
 	dedupe.NewEpoch:                    {"stored", "new_epoch"},
 	dedupe.InWindow:                    {"duplicate", "in_window"},
+	dedupe.BeforeLeaderChange:          {"duplicate", "before_leader_change"},
 	dedupe.OldEpoch:                    {"fenced", "old_epoch"},
 	dedupe.Gap:                         {"out_of_order", "gap"},
 	dedupe.Stale:                       {"out_of_order", "stale"},

@@ -132,7 +132,7 @@ func parseFrame(b []byte) (frame, error) {
 func (k Kind) isEntry() bool {
 	switch k {
 	case KindEmpty, KindConfChange, KindConfChangeV2, KindRules, KindClock, KindExpire, KindEvict, KindLogStart,
-		KindRaiseWatermarks, KindChecksum, KindCommand:
+		KindRaiseWatermarks, KindChecksum, KindLeaderChange, KindCommand:
 		return true
 	}
 	return false

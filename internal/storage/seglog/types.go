@@ -35,6 +35,7 @@ const (
 	KindLogStart        Kind = 20
 	KindRaiseWatermarks Kind = 21
 	KindChecksum        Kind = 22
+	KindLeaderChange    Kind = 23
 	KindCommand         Kind = 32 // metadata group only
 	kindHeader          Kind = 127
 )

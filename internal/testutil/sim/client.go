@@ -20,6 +20,9 @@ import (
 // window.
 const maxInFlight = 5
 
+// maxRecent is how many acknowledged batches a producer may repeat. It exceeds the window.
+const maxRecent = 3 * maxInFlight
+
 // producerIDBlock is the block of all producer IDs.
 const producerIDBlock = 1
 
@@ -62,6 +65,7 @@ type sentBatch struct {
 	maybeStored bool       // an attempt had an unknown outcome
 	wraps       bool       // the sequence wraps to 0 after it
 	done        bool
+	base        batch.Offset // once it is done; -1 if the response had none
 }
 
 // addClients creates the clients of a partition.
@@ -177,7 +181,7 @@ func (c *producer) transmit(s *sentBatch) {
 	if c.conn == nil || c.conn.closed {
 		c.conn = c.dial()
 	}
-	c.conn.send(&attempt{producer: c, send: s, oldest: len(c.unacked) > 0 && c.unacked[0] == s})
+	c.conn.send(&attempt{producer: c, send: s, oldest: len(c.unacked) > 0 && c.unacked[0] == s, provable: c.mustRecognize(s)})
 }
 
 // retry schedules a resend of all unacknowledged batches.
@@ -244,6 +248,7 @@ func (c *producer) onResponse(a *attempt, ack partition.Ack) {
 	c.world.counts[outcome(ack)]++
 	switch {
 	case ack.Err == nil:
+		c.checkRetry(a, ack)
 		c.stored(s, ack.Base)
 	case errors.Is(ack.Err, partition.ErrRejected):
 		c.onRejected(a, ack.Decision)
@@ -274,7 +279,9 @@ func (c *producer) stored(s *sentBatch, base batch.Offset) {
 	if c.spec.newer() {
 		c.world.fail("group %d: batch stored after an entry of an unknown version", c.spec.group)
 	}
-	if c.acks == -1 {
+	if base < 0 {
+		c.spec.history.Acknowledged(s.id)
+	} else if c.acks == -1 {
 		c.world.counts["acked"]++
 		c.spec.history.Stored(s.id, base)
 		c.spec.ledger.acked = max(c.spec.ledger.acked, base+batch.Offset(s.count))
@@ -282,14 +289,14 @@ func (c *producer) stored(s *sentBatch, base batch.Offset) {
 	if s.done {
 		return
 	}
-	s.done = true
+	s.done, s.base = true, base
 	if at := slices.Index(c.unacked, s); at >= 0 {
 		c.used, c.known = c.world.now, true
 		if s.wraps {
 			c.world.counts[wrapped]++
 		}
 		c.unacked = slices.Delete(c.unacked, at, at+1)
-		if c.recent = append(c.recent, s); len(c.recent) > maxInFlight {
+		if c.recent = append(c.recent, s); len(c.recent) > maxRecent {
 			c.recent = c.recent[1:]
 		}
 	}
@@ -339,11 +346,11 @@ func (c *producer) abandon(s *sentBatch) {
 
 // onRejected handles a sequence or epoch error. A batch is never out of order if all earlier ones
 // were acknowledged when it was sent or rejected, and an acknowledged batch is deduplicated until
-// five more follow it.
+// five more follow it under the same leader.
 func (c *producer) onRejected(a *attempt, d dedupe.Decision) {
 	s := a.send
 	current := slices.Contains(c.unacked, s) || slices.Contains(c.recent, s)
-	remembered := s.done && current && c.sent-s.position <= maxInFlight
+	remembered := s.done && current && (c.sent-s.position <= maxInFlight || a.provable)
 	due := !s.done && (a.oldest || len(c.unacked) > 0 && c.unacked[0] == s)
 	if !c.idempotent || current && (due || remembered || d.Outcome == dedupe.Fenced) {
 		c.world.fail("group %d: batch %d of producer %d epoch %d was wrongly rejected: %v, %v, expected sequence %d",

@@ -26,6 +26,7 @@ type attempt struct {
 	conn     *conn
 	send     *sentBatch
 	oldest   bool // all earlier batches were acknowledged when it was sent
+	provable bool // producer.mustRecognize held when it was sent
 	bytes    []byte
 	released bool
 	done     bool // ack is set

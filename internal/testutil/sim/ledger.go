@@ -60,7 +60,9 @@ type machine interface {
 // table is the reference state of a partition.
 type table struct {
 	*dedupe.Table
-	expired int
+	expired     int
+	runs        map[batch.ProducerID]*run
+	appendTimes map[batch.Offset]int64 // of the batches that have one, by base offset
 }
 
 func newLedger(m machine) *ledger {
@@ -159,7 +161,7 @@ func (l *ledger) applyBatch(e seglog.Entry) error {
 		return fmt.Errorf("batch has term %d, offset %d, %d bytes, decision %v %v; want an append with term %d, %d bytes, offset %d",
 			h.Term, h.BaseOffset, h.Size, d.Outcome, d.Reason, e.Term, len(e.Data), l.high)
 	}
-	t.Record(h.Identity(), h.BaseOffset)
+	t.record(h)
 	if e.Term < l.term {
 		l.inherited[h.BaseOffset] = true
 	}
@@ -175,6 +177,8 @@ func (t *table) command(e seglog.Entry) error {
 	switch e.Kind {
 	case seglog.KindRules:
 		return t.SetRules(uint16(number(e.Data)))
+	case seglog.KindLeaderChange:
+		t.SetLeaderStart(batch.Offset(number(e.Data)))
 	case seglog.KindClock:
 		t.SetClock(number(e.Data))
 	case seglog.KindChecksum:
@@ -188,6 +192,9 @@ func (t *table) command(e seglog.Entry) error {
 		}
 		t.Expire(list)
 		t.expired += len(list)
+		for _, f := range list {
+			delete(t.runs, f.ID)
+		}
 	default:
 		return fmt.Errorf("kind %d", e.Kind)
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/controller"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
@@ -406,6 +407,15 @@ func (h *host) MetadataStale() bool { return false }
 
 // ProducerExpirationMin implements partition.Host.
 func (h *host) ProducerExpirationMin() time.Duration { return 0 }
+
+// Rules implements partition.Host. The nodes learn of an upgrade one after another.
+func (h *host) Rules() uint16 {
+	n := h.member.process.node
+	if n.world.now < n.world.swarm.Upgrade*time.Duration(n.id) {
+		return dedupe.Rules1
+	}
+	return dedupe.Rules2
+}
 
 // CountProducers implements partition.Host.
 func (h *host) CountProducers(int) {}

@@ -9,9 +9,9 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// A log entry can switch the version of the deduplication rules. This release knows one version and
-// never proposes such an entry, so the simulator writes it as the first entry on all replicas. No
-// batch may be decided after an entry with unknown rules.
+// A log entry can switch the version of the deduplication rules. No leader proposes an unknown
+// version, so the simulator writes the entry as the first on all replicas. No batch may be decided
+// after an entry with unknown rules.
 
 // switchRules appends the entry to the log of a newly created replica.
 func (p *groupSpec) switchRules(cfg seglog.Config) error {
@@ -28,7 +28,7 @@ func (p *groupSpec) switchRules(cfg seglog.Config) error {
 }
 
 // newer reports whether the partition's log uses rules that this version does not know.
-func (p *groupSpec) newer() bool { return p.rules > dedupe.RulesVersion }
+func (p *groupSpec) newer() bool { return p.rules > dedupe.Rules2 }
 
 // checkNewer checks that no replica serves a partition with a newer log, and counts those that
 // report it.

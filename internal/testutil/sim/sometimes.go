@@ -21,6 +21,8 @@ const (
 	readsDropped         = "ReadIndex calls failed by a step-down"
 	inheritedAcked       = "retries acknowledged from an earlier leader's tail"
 	windowsMoved         = "windows of five retried on another leader"
+	ackedWithoutOffset   = "retries from before a leader change acknowledged without an offset"
+	retriesWithTime      = "retries acknowledged with a log append time"
 	wrapped              = "batches after which the sequence wraps"
 	leaderFull           = "full disks of leaders"
 	leaderStalled        = "stalled disks of leaders"
@@ -37,6 +39,7 @@ const (
 // Sometimes names the Result.Counts that must not be 0 over 200 or more seeds. A situation that is
 // never reached is never checked.
 var Sometimes = []string{
+	ackedWithoutOffset, retriesWithTime,
 	leaderAgain, leaderAgainTruncated, producersExpired, expiryWithBatches, expiryTruncated, snapshotLed, snapshotOvertaken, falseNodeDown, readsDropped,
 	inheritedAcked, windowsMoved, wrapped, leaderFull, leaderStalled, newerLogOffline, corruptAtOpen, corruptAtRuntime,
 	untimedExpired, exitAsleep, nodeDownAsleep, cutAsleep, drills,

@@ -52,6 +52,7 @@ type Swarm struct {
 	Producers, Anonymous   int // idempotent and other producers per partition
 	// rules version that the last partition switches to, or 0
 	Rules                           uint16
+	Upgrade                         time.Duration // node n may use dedupe.Rules2 from n times this on; 0 for a new cluster
 	Wrap                            bool          // producers start just below the sequence wrap
 	Untimed                         bool          // batches have no timestamps, and only the retention time deletes them
 	Think                           time.Duration // mean time between two actions of a client
@@ -132,7 +133,7 @@ func (d drawer) faults(s *Swarm) {
 	}
 	s.Wrap = d.IntN(4) == 0
 	if d.IntN(8) == 0 {
-		s.Rules = dedupe.RulesVersion + uint16(d.IntN(2))
+		s.Rules = dedupe.Rules2 + uint16(d.IntN(2))
 	}
 	if d.IntN(4) == 0 {
 		s.Flush *= 20
@@ -154,6 +155,7 @@ func (d drawer) sleep(s *Swarm) {
 func (d drawer) settings(s *Swarm) {
 	s.Retain, s.Expire, s.Delete = d.maybe(200*time.Millisecond, 2*time.Second), d.maybe(200*time.Millisecond, 2*time.Second),
 		d.maybe(500*time.Millisecond, 4*time.Second)
+	s.Upgrade = d.maybe(500*time.Millisecond, 4*time.Second)
 	s.Settings = partition.Settings{
 		MaxMessageBytes: 1 << 20, ProducerExpiration: 24 * time.Hour, ProducerEvictionMinAge: 15 * time.Minute, ProducersMax: 1000,
 		TimestampBeforeMax: math.MaxInt64, TimestampAfterMax: math.MaxInt64,
@@ -178,6 +180,7 @@ func (d drawer) settings(s *Swarm) {
 			s.Settings.Retention, s.Settings.RetentionBytes = d.span(500*time.Millisecond, 3*time.Second), -1
 		}
 	}
+	s.Settings.LogAppendTime = !s.Untimed && d.IntN(3) == 0
 }
 
 // String describes the swarm, omitting disabled faults.

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/verify/history"
@@ -132,7 +131,7 @@ func newWorld(seed uint64, o Options) *world {
 	w.metadataGroup = newMetadata(w)
 	w.groups = []*groupSpec{w.metadataGroup.groupSpec}
 	for g := range w.swarm.Partitions {
-		p := &groupSpec{group: seglog.GroupID(g + 1), history: history.New(), ledger: newLedger(&table{Table: dedupe.New(dedupe.RulesVersion, w.swarm.floor())})}
+		p := &groupSpec{group: seglog.GroupID(g + 1), history: history.New(), ledger: newLedger(newTable(w.swarm))}
 		for _, at := range w.rng.Perm(len(w.nodes))[:w.swarm.Replicas] {
 			p.nodes = append(p.nodes, uint32(at+1))
 		}

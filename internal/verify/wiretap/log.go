@@ -31,7 +31,7 @@ func (w *Tap) CheckLog(topic string, partition int32, log []rawclient.Batch) {
 			w.problem("offset %d: never sent: %v", l.BaseOffset, k)
 		case b.crc != crc:
 			w.problem("offset %d: content differs from the request: %v", l.BaseOffset, k)
-		case b.acks > 0 && b.base != l.BaseOffset:
+		case b.acks > b.duplicates && b.base != l.BaseOffset:
 			w.problem("offset %d: acknowledged at %d: %v", l.BaseOffset, b.base, k)
 		}
 		last, known := producers[k.id]

@@ -67,11 +67,13 @@ func (k batchKey) end() batchKey {
 
 // seenBatch is what the Tap saw of one batch.
 type seenBatch struct {
-	crc      uint32
-	acks     int          // success responses, whether or not they reached the client
-	firstAck uint64       // event number of the first success
-	conn     uint64       // connection of the first success
-	base     batch.Offset // acknowledged offset, or -1
+	crc        uint32
+	resent     bool
+	acks       int          // success responses, whether or not they reached the client
+	duplicates int          // those of acks with codeDuplicate
+	firstAck   uint64       // event number of the first success
+	conn       uint64       // connection of the first success
+	base       batch.Offset // acknowledged offset, or -1
 }
 
 // Traffic counts batches and their responses.
@@ -261,6 +263,7 @@ func (w *Tap) produce(x *exchange, body []byte) error {
 			case b.crc != crc:
 				w.problem("%s: %v was resent with different content", x.client, k)
 			default:
+				b.resent = true
 				count.Resent++
 				if b.acks > 0 {
 					count.ResentStored++
@@ -316,7 +319,7 @@ const (
 	codeOutOfOrder = 45
 )
 
-// codeDuplicate is how some brokers recognize a retry whose offset they no longer know.
+// codeDuplicate acknowledges a retry whose offset the broker no longer knows.
 const codeDuplicate = 46
 
 func (w *Tap) produced(conn uint64, x exchange, body []byte) (acknowledged []int32, err error) {
@@ -339,7 +342,7 @@ func (w *Tap) produced(conn uint64, x exchange, body []byte) (acknowledged []int
 				return nil, fmt.Errorf("partition %d was not requested", p.Partition)
 			}
 			delete(x.batches, key)
-			if w.lastCodes[p.Partition] = p.ErrorCode; p.ErrorCode == 0 {
+			if w.lastCodes[p.Partition] = p.ErrorCode; p.ErrorCode == 0 || p.ErrorCode == codeDuplicate {
 				acknowledged = append(acknowledged, p.Partition)
 			}
 			if b := w.batches[k]; b != nil { // nil after CheckLog
@@ -364,13 +367,19 @@ func (w *Tap) checkResult(conn uint64, x exchange, k batchKey, b *seenBatch, p k
 		count.Retriable++
 	case p.ErrorCode == codeOutOfOrder && w.predecessorMissing(conn, x, k, b):
 		count.Early++
-	case p.ErrorCode != 0:
-		if p.ErrorCode == codeDuplicate && b.acks > 0 {
-			count.Deduplicated++
+	case p.ErrorCode == codeDuplicate && b.resent:
+		if b.acks++; b.acks == 1 {
+			b.firstAck, b.conn = w.events, conn
 		}
+		b.duplicates++
+		count.Deduplicated++
+	case p.ErrorCode != 0:
 		w.problem("%s: batch rejected with code %d after %d acknowledgments: %v", x.client, p.ErrorCode, b.acks, k)
 	case b.acks == 0:
 		b.acks, b.firstAck, b.conn, b.base = 1, w.events, conn, batch.Offset(p.BaseOffset)
+	case b.acks == b.duplicates: // the first response with an offset
+		b.acks, b.base = b.acks+1, batch.Offset(p.BaseOffset)
+		count.Deduplicated++
 	case b.base != batch.Offset(p.BaseOffset):
 		w.problem("%s: batch stored at %d, but its retry got %d: %v", x.client, b.base, p.BaseOffset, k)
 		if b.base < 0 || p.BaseOffset < 0 { // a response without an offset contradicts nothing

@@ -318,7 +318,27 @@ func TestOnlyAnotherOffsetContradicts(t *testing.T) {
 	if got := w.tap.Contradictions(); len(got) != 1 || got[0] != (Contradiction{ProducerID: 9, Sequence: 10, Original: 5, Retry: 15}) {
 		t.Errorf("contradictions = %+v, want sequence 10 at offsets 5 and 15", got)
 	}
-	if problems, count := w.tap.Problems(); count != 3 {
-		t.Errorf("problems = %q, want one for each retry", problems)
+	if problems, count := w.tap.Problems(); count != 2 {
+		t.Errorf("problems = %q, want one for each retry without an error code", problems)
+	}
+}
+
+// DUPLICATE_SEQUENCE_NUMBER acknowledges a retry, which must then be in the log. It cannot be right
+// for a first attempt.
+func TestDuplicateSequenceAcknowledgesOnlyRetries(t *testing.T) {
+	w := newWire(t, 9)
+	for _, code := range []int16{codeTimedOut, codeDuplicate} {
+		w.send(1, records(0, "a"))
+		w.respond(1, code, -1)
+	}
+	if problems, _ := w.tap.Problems(); len(problems) > 0 || w.tap.Traffic("client").Deduplicated != 1 {
+		t.Errorf("problems = %q, traffic = %+v; want none and one deduplicated retry", problems, w.tap.Traffic("client"))
+	}
+	w.send(1, records(1, "b"))
+	w.respond(1, codeDuplicate, -1)
+	w.tap.CheckLog("t", 0, nil)
+	problems, _ := w.tap.Problems()
+	if len(problems) != 2 || !strings.Contains(problems[0], "code 46") || !strings.Contains(problems[1], "not in the log") {
+		t.Errorf("problems = %q, want the first attempt and the missing batch", problems)
 	}
 }
