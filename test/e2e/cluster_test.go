@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -43,7 +44,7 @@ func startCluster(t *testing.T) *brokerproc.Cluster {
 // exit with 0 on SIGTERM.
 func startClusterWith(t *testing.T, cfg brokerproc.ClusterConfig) *brokerproc.Cluster {
 	t.Helper()
-	cfg.Binary, cfg.Dir, cfg.Set = oncemq(t), t.TempDir(), withSmallReserve(cfg.Set)
+	cfg.Binary, cfg.Dir, cfg.Set = cmp.Or(cfg.Binary, oncemq(t)), t.TempDir(), withSmallReserve(cfg.Set)
 	c, err := brokerproc.StartCluster(cfg)
 	if err != nil {
 		t.Fatal(err)

@@ -30,6 +30,7 @@ func TestRollbackAndUpgradeKeepsWideSettings(t *testing.T) {
 		}
 		return &settingEnv{t: t, b: b, c: dial(t, b)}
 	}
+	terminate(t, start(released).b) // creates the cluster at version 1
 	s := start(oncemq(t))
 	set := func(kind kmsg.ConfigResourceType, resource string, configs map[string]string) {
 		for name, value := range configs {

@@ -18,7 +18,7 @@ import (
 func TestRollbackAndUpgradeKeepGroupRecords(t *testing.T) {
 	t.Parallel()
 	released := buildFirstRelease(t)
-	c := startClusterWith(t, brokerproc.ClusterConfig{Nodes: 3, Set: []string{
+	c := startAtVersion1(t, released, brokerproc.ClusterConfig{Nodes: 3, Set: []string{
 		noLeaderRebalance, "offsets.topic.num.partitions=1", "offsets.retention.check.interval.ms=100", "group.initial.rebalance.delay.ms=0",
 	}})
 	topic := replicatedTopic(t, c, nil)

@@ -21,7 +21,7 @@ import (
 func TestRollbackAndUpgradeDeduplicateWithWideSettings(t *testing.T) {
 	t.Parallel()
 	released, current := buildFirstRelease(t), oncemq(t)
-	c := startClusterWith(t, brokerproc.ClusterConfig{Nodes: 3, Set: []string{
+	c := startAtVersion1(t, released, brokerproc.ClusterConfig{Nodes: 3, Set: []string{
 		noLeaderRebalance, "log.retention.check.interval.ms=50", "log.retention.ms=1",
 	}})
 	const forever = "9223372036854775807"

@@ -33,7 +33,7 @@ func buildFirstRelease(t *testing.T) string {
 func TestRollbackAndUpgrade(t *testing.T) {
 	t.Parallel()
 	released := buildFirstRelease(t)
-	c := startClusterWith(t, brokerproc.ClusterConfig{Nodes: 3, Set: []string{"log.retention.check.interval.ms=200"}})
+	c := startAtVersion1(t, released, brokerproc.ClusterConfig{Nodes: 3, Set: []string{"log.retention.check.interval.ms=200"}})
 	kept := replicatedTopic(t, c, nil)
 	for step, binary := range []string{released, released, released, oncemq(t), oncemq(t), oncemq(t)} {
 		node := step % 3

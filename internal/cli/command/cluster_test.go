@@ -314,7 +314,7 @@ func TestReadinessFollowsQuorum(t *testing.T) {
 }
 
 // A founding voter that waits for the others can be stopped. A restart without founders is
-// rejected, and one with a corrected list forms the cluster, whose list is then fixed.
+// rejected, and one with a corrected list forms the cluster.
 func TestWaitingFounderStopsAndAcceptsCorrectedList(t *testing.T) {
 	address, err := brokerproc.FreeAddr()
 	if err != nil {

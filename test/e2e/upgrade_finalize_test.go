@@ -1,0 +1,98 @@
+//go:build soak
+
+package e2e
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+)
+
+// startAtVersion1 starts a cluster with the first release, and restarts its nodes with this one.
+func startAtVersion1(t *testing.T, released string, cfg brokerproc.ClusterConfig) *brokerproc.Cluster {
+	t.Helper()
+	cfg.Binary = released
+	c := startClusterWith(t, cfg)
+	for node := range c.Nodes() {
+		restartWith(t, c, node, oncemq(t))
+		awaitNodes(t, c)
+	}
+	return c
+}
+
+// restartWith stops a node if it runs, and starts it with a binary.
+func restartWith(t *testing.T, c *brokerproc.Cluster, node int, binary string) {
+	t.Helper()
+	select {
+	case <-c.Node(node).Done():
+	default:
+		terminate(t, c.Node(node))
+	}
+	noError(t, c.StartWith(node, func(cfg *brokerproc.Config) { cfg.Binary = binary }))
+}
+
+func wantExit(t *testing.T, b *brokerproc.Broker, code int, text string) {
+	t.Helper()
+	if got, err := waitExit(t, b); err != nil || got != code || !strings.Contains(b.Output(), text) {
+		_ = b.Kill()
+		t.Fatalf("exit code = %d (%v), want %d and %q:\n%s", got, err, code, text, b.Output())
+	}
+}
+
+// Founders of both releases create a cluster that can be rolled back until it is finalized. After
+// that the first release opens no data directory, and is no peer on the one that was skipped.
+func TestRollbackAndUpgradeUntilFinalized(t *testing.T) {
+	t.Parallel()
+	released, current := buildFirstRelease(t), oncemq(t)
+	c, err := brokerproc.NewCluster(brokerproc.ClusterConfig{Binary: current, Dir: t.TempDir(), Nodes: 3, Set: withSmallReserve(nil)})
+	noError(t, err)
+	defer c.Close()
+	for node, binary := range []string{current, current, released} {
+		noError(t, c.StartWith(node, func(cfg *brokerproc.Config) { cfg.Binary = binary }))
+	}
+	awaitNodes(t, c)
+	topic := replicatedTopic(t, c, nil)
+	mustRun(t, c.Node(0), "before\n", "produce", topic.Name)
+	if e := runCLI(t, c.Node(0), nil, "cluster", "finalize", "--yes"); e.code == 0 || !strings.Contains(e.stderr, "node 3 runs release 0.1.0") {
+		t.Fatalf("finalize with the first release: code %d\n%s", e.code, e.stderr)
+	}
+	for _, binary := range []string{released, current} {
+		restartWith(t, c, 0, binary)
+		awaitFullISR(t, c, topic)
+	}
+
+	terminate(t, c.Node(2))
+	mustRun(t, c.Node(0), "", "cluster", "finalize", "--yes", "--without", "3")
+	restartWith(t, c, 2, released)
+	eventually(t, func() (bool, string) {
+		return strings.Contains(c.Node(2).Output(), "protocol"), "the skipped node was not rejected:\n" + c.Node(2).Output()
+	})
+	restartWith(t, c, 2, current)
+	for node := range c.Nodes() {
+		awaitFullISR(t, c, topic)
+		restartWith(t, c, node, released)
+		wantExit(t, c.Node(node), exitNewerFormat, "newer format")
+		restartWith(t, c, node, current)
+	}
+	awaitFullISR(t, c, topic)
+	if got := mustRun(t, c.Node(2), "", "consume", topic.Name, "-e"); got != "before\n" {
+		t.Errorf("records = %q, want the one from before the upgrade", got)
+	}
+}
+
+// The first release opens a single node's directory until it is finalized, and never a new one.
+func TestRollbackAndUpgradeSingleNode(t *testing.T) {
+	t.Parallel()
+	released := buildFirstRelease(t)
+	upgraded := startAtVersion1(t, released, brokerproc.ClusterConfig{Nodes: 1})
+	for _, binary := range []string{released, oncemq(t)} {
+		restartWith(t, upgraded, 0, binary)
+		awaitNodes(t, upgraded)
+	}
+	mustRun(t, upgraded.Node(0), "", "cluster", "finalize", "--yes")
+	for _, c := range []*brokerproc.Cluster{upgraded, startClusterWith(t, brokerproc.ClusterConfig{Nodes: 1})} {
+		restartWith(t, c, 0, released)
+		wantExit(t, c.Node(0), exitNewerFormat, "newer format")
+	}
+}
