@@ -189,13 +189,27 @@ func (l *Loop[S]) RetrySnapshots() { l.snapshots.retry() }
 // Done returns a channel that is closed when the loop has ended.
 func (l *Loop[S]) Done() <-chan struct{} { return l.done }
 
-// run runs turns until the mailbox is closed and the Core has settled. The replica is then offline.
+// run opens the Core and runs its turns.
 func (l *Loop[S]) run() {
 	l.core.open(l.clock.Now(), l.preferred)
-	for more := true; more; l.spare, more = l.box.take(l.spare, l.core.settled()) {
-		l.work(&l.spare)
+	l.work(&l.spare)
+	l.runTurns()
+}
+
+// runTurns runs turns until the mailbox is closed and the Core has settled. The replica is then
+// offline. A sleeping replica gives up its goroutine, whose stack is a third of its memory.
+func (l *Loop[S]) runTurns() {
+	for more := true; ; l.work(&l.spare) {
+		if l.sleep.asleep && l.core.MultiVoter() {
+			if l.spare = (mail[S]{}); l.box.park(l.runTurns) {
+				return
+			}
+		}
+		if l.spare, more = l.box.take(l.spare, l.core.settled()); !more {
+			l.finish()
+			return
+		}
 	}
-	l.finish()
 }
 
 // steps returns a function that runs one turn if there is any work.

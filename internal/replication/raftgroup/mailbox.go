@@ -26,6 +26,8 @@ type mailbox[S any] struct {
 	held    int          // bytes put and not yet released
 	blocked []*sync.Cond // callers of put that wait for space, in arrival order
 	closed  bool
+	// resume is set while the loop has no goroutine; see park.
+	resume func()
 }
 
 // mail is the input of one turn.
@@ -73,7 +75,7 @@ func (m *mailbox[S]) put(s S, size int) bool {
 	}
 	m.held += size
 	m.waiting.submissions = append(m.waiting.submissions, s)
-	m.filled.Signal()
+	m.signal()
 	m.wakeNext() // one release may free enough for several
 	return true
 }
@@ -126,7 +128,7 @@ func (m *mailbox[S]) Flushed(responses []*pb.Message, rolled []seglog.Index) {
 	defer m.mu.Unlock()
 	m.waiting.responses = append(m.waiting.responses, responses...)
 	m.waiting.rolled = append(m.waiting.rolled, rolled...)
-	m.filled.Signal()
+	m.signal()
 }
 
 // Failed implements raftlog.Sink.
@@ -134,7 +136,7 @@ func (m *mailbox[S]) Failed(err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.waiting.failure = err
-	m.filled.Signal()
+	m.signal()
 }
 
 // post adds a task. It returns false and adds nothing if the mailbox is closed.
@@ -145,7 +147,7 @@ func (m *mailbox[S]) post(t task) bool {
 		return false
 	}
 	m.waiting.tasks = append(m.waiting.tasks, t)
-	m.filled.Signal()
+	m.signal()
 	return true
 }
 
@@ -163,7 +165,7 @@ func (m *mailbox[S]) receive(message *pb.Message) {
 	}
 	m.waiting.received = append(m.waiting.received, message)
 	m.waiting.receivedBytes += size
-	m.filled.Signal()
+	m.signal()
 }
 
 // Limits on the peer messages queued in one mailbox.
@@ -191,8 +193,30 @@ func (m *mailbox[S]) setFlag(flag *bool) {
 	defer m.mu.Unlock()
 	if !m.closed {
 		*flag = true
-		m.filled.Signal()
+		m.signal()
 	}
+}
+
+// signal tells the loop of new mail or of close. The caller must hold mu.
+func (m *mailbox[S]) signal() {
+	if resume := m.resume; resume != nil {
+		m.resume = nil
+		go resume()
+		return
+	}
+	m.filled.Signal()
+}
+
+// park reports whether the mailbox is open and empty. The loop must then end its goroutine, and the
+// next mail starts resume on a new one.
+func (m *mailbox[S]) park(resume func()) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.closed || !m.waiting.empty() {
+		return false
+	}
+	m.waiting, m.resume = mail[S]{}, resume
+	return true
 }
 
 // take blocks until there is mail and returns all of it. It reuses the slices of used, the previous
@@ -243,7 +267,7 @@ func (m *mailbox[S]) close() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.closed = true
-	m.filled.Signal()
+	m.signal()
 	for _, turn := range m.blocked {
 		turn.Signal()
 	}

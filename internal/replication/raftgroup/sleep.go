@@ -18,13 +18,14 @@ import (
 // An idle leader marks its heartbeats as offers. A follower that has applied the whole log accepts
 // in its response and sleeps. The leader sleeps when every follower that is not down has accepted.
 // Any other message wakes its recipient, and a replica that wakes for another reason tells the
-// others with an ordinary heartbeat or heartbeat response. Only entries and reads make a leader
-// wait before its next offer, so any other wake-up costs one round of heartbeats.
+// others with an ordinary heartbeat or heartbeat response. Only entries make a leader wait before
+// its next offer, so any other wake-up costs one round of heartbeats. The heartbeats that confirm a
+// read wake nobody: monitoring tools list the offsets of all partitions at once.
 //
 // To Raft, sleep is a clock that stands still. It can delay an election, but cannot affect safety.
 
 const (
-	// idleTicks is how long after its last entry or read a leader offers sleep.
+	// idleTicks is how long after its last entry a leader offers sleep.
 	idleTicks = 20
 	// ignoredPreVotes is how many pre-votes a sleeping follower ignores between two offers while
 	// its leader's node is live. A restarted replica sends one before the leader's heartbeat arrives.
@@ -46,10 +47,9 @@ type sleep struct {
 	wakeUp, failover bool
 	preVotes         int // ignored since the last offer
 
-	// A leader's ticks since its last work, and the end of its log and its last read round then.
+	// A leader's ticks since its last entry, that entry, and when it last had an entry or a read.
 	idleFor   int
 	lastIndex seglog.Index
-	lastRead  uint64
 	workedAt  time.Time
 	accepted  []uint64 // the followers that sleep
 }
@@ -84,6 +84,11 @@ func parseSleepNote(m *pb.Message) (_ sleepNote, ok bool) {
 	}
 	b = b[len(sleepMagic):]
 	return sleepNote{b[0], seglog.Index(binary.BigEndian.Uint64(b[1:]))}, true
+}
+
+// confirmsRead reports whether m is a heartbeat or heartbeat response of a ReadIndex round.
+func confirmsRead(m *pb.Message) bool {
+	return (m.GetType() == pb.MsgHeartbeat || m.GetType() == pb.MsgHeartbeatResp) && len(m.GetContext()) == 8
 }
 
 // schedule registers the replica with its node's Scheduler, if it has one.
@@ -127,8 +132,11 @@ func (l *Loop[S]) screenMessage(now time.Time, m *pb.Message) bool {
 			return true
 		}
 	}
-	s.accepted = slices.DeleteFunc(s.accepted, func(id uint64) bool { return id == from })
 	fromLeader := from == uint64(c.leader)
+	if !noted && current && confirmsRead(m) && (fromLeader || slices.Contains(s.accepted, from)) {
+		return true
+	}
+	s.accepted = slices.DeleteFunc(s.accepted, func(id uint64) bool { return id == from })
 	switch {
 	case !s.asleep || noted && current && fromLeader:
 	case m.GetType() == pb.MsgPreVote && c.termStart == 0 && !fromLeader && s.preVotes < ignoredPreVotes && !s.scheduler.orphaned(&s.entry):
@@ -156,7 +164,7 @@ func (c *Core) vouchFor(now time.Time, sleepers []uint64) {
 // Any other tells its leader, unless the leader is known to be awake.
 func (l *Loop[S]) wake(now time.Time, leaderAwake bool) {
 	c, s := l.core, &l.sleep
-	s.asleep, s.accepted = false, s.accepted[:0]
+	s.asleep = false
 	c.health.skip(int(now.Sub(s.sleptAt) / tickInterval))
 	switch gone := s.scheduler.resume(&s.entry); {
 	case leaderAwake:
@@ -229,14 +237,13 @@ func (l *Loop[S]) updateSleep(now time.Time) {
 // offerSleep marks the heartbeats of an idle leader as offers, and reports whether it sleeps.
 func (l *Loop[S]) offerSleep(now time.Time) bool {
 	c, s := l.core, &l.sleep
-	if s.lastIndex != c.lastIndex || s.lastRead != c.reads.counter {
-		if s.idleFor = idleTicks; c.lastIndex > c.termStart || s.lastRead != c.reads.counter { // not just an election
+	if s.lastIndex != c.lastIndex {
+		s.lastIndex, s.idleFor, s.accepted = c.lastIndex, idleTicks, s.accepted[:0]
+		if c.lastIndex > c.termStart { // not just an election
 			s.idleFor, s.workedAt = 0, now
 		}
-		s.lastIndex, s.lastRead = c.lastIndex, c.reads.counter
 	}
 	if s.idleFor < idleTicks {
-		s.accepted = s.accepted[:0]
 		return false
 	}
 	epoch := s.scheduler.currentEpoch()
@@ -244,8 +251,12 @@ func (l *Loop[S]) offerSleep(now time.Time) bool {
 		s.accepted = s.accepted[:0]
 		return false
 	}
+	if len(c.reads.current)+len(c.reads.waiting) > 0 { // ticks repeat the round's heartbeats
+		s.workedAt = now
+		return false
+	}
 	for _, m := range c.out {
-		if m.GetType() == pb.MsgHeartbeat {
+		if m.GetType() == pb.MsgHeartbeat && !confirmsRead(m) {
 			note := sleepNote{offerIdle, c.lastIndex}
 			if now.Sub(s.workedAt) < clientMemory || s.watched != nil && s.watched() {
 				note.kind = offerWithClients
@@ -276,7 +287,7 @@ func (c *Core) leaderIdle(now time.Time) bool {
 	unfit := c.conditions()&^(Probation|Diverged) != 0
 	declined := h.transfers >= uint(len(c.voters)) && now.Before(h.nextTransfer)
 	return c.Ready() && c.applied == c.lastIndex && c.membershipIdle() && (!unfit || declined) &&
-		len(c.reads.current)+len(c.reads.waiting) == 0 && len(c.holds.list) == 0 && len(c.space.peers) == 0 &&
+		len(c.holds.list) == 0 && len(c.space.peers) == 0 &&
 		c.resignation.started.IsZero() && !c.transferring(now) && c.node.BasicStatus().LeadTransferee == raft.None
 }
 
@@ -313,7 +324,7 @@ func (l *Loop[S]) acceptSleep() bool {
 		return c.leader != 0 && c.applied == c.lastIndex && c.incoming == nil && c.election.campaignAt.IsZero() &&
 			c.space.follower.reportedAt.IsZero() && !c.diskFull()
 	}
-	if len(c.out) == 0 {
+	if !slices.ContainsFunc(c.out, func(m *pb.Message) bool { return !confirmsRead(m) }) {
 		return s.asleep && !s.wakeUp && idle()
 	}
 	last := c.out[len(c.out)-1] // any later message would cancel an acceptance
