@@ -10,7 +10,13 @@ import "runtime"
 const heapBallastBytes = 64 << 20
 
 // keepHeapBallast allocates the ballast and keeps it alive until the returned function is called.
+// Until then it also trims the heap of an idle process.
 func keepHeapBallast() (release func()) {
 	ballast := make([]byte, heapBallastBytes)
-	return func() { runtime.KeepAlive(ballast) }
+	stop := make(chan struct{})
+	go trimHeapWhenIdle(stop)
+	return func() {
+		close(stop)
+		runtime.KeepAlive(ballast)
+	}
 }
