@@ -6,8 +6,8 @@ import (
 	"fmt"
 )
 
-// AddressMax limits a peer address, in bytes: a host name, a colon and a port.
-const AddressMax = 253 + 6
+// AddressMax limits a peer address, in bytes. It is above the longest host name with a port.
+const AddressMax = 300
 
 // introduction ends a hello or accept of peer protocol 2. It is zero for protocol 1.
 type introduction struct {

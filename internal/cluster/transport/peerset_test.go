@@ -1,0 +1,269 @@
+package transport
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// member is a node of a finalized cluster.
+type member struct {
+	*testNode
+	expelled chan error
+}
+
+// newMember returns a listening node with the given address, which knows peers.
+func (w *testNetwork) newMember(t *testing.T, id NodeID, address string, peers ...Peer) member {
+	t.Helper()
+	m := member{w.newNode(t, id, ""), make(chan error, 1)}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	l := w.listeners[m.address]
+	delete(w.listeners, m.address)
+	w.listeners[address], m.address = l, address
+	m.config.Address, m.config.Peers, m.config.RequireProtocol = address, peers, Protocol2
+	m.config.Expelled = func(err error) { m.expelled <- err }
+	return m
+}
+
+func founder(id NodeID, address string) Peer { return Peer{ID: id, Address: address, Disk: diskOf(id)} }
+
+// settle lets all dialers go through their longest backoff several times.
+func settle() {
+	time.Sleep(10 * backoffMax)
+	synctest.Wait()
+}
+
+func wantConnected(t *testing.T, want bool, a, b member) {
+	t.Helper()
+	settle()
+	if got := a.transport.Connected(b.id) && b.transport.Connected(a.id); got != want {
+		t.Fatalf("nodes %d and %d connected = %v, want %v:\n%s\n%s", a.id, b.id, got, want, a.log.text(), b.log.text())
+	}
+}
+
+func (m member) wantExpelled(t *testing.T, want error) {
+	t.Helper()
+	settle()
+	var got error
+	select {
+	case got = <-m.expelled:
+	default:
+	}
+	if !errors.Is(got, want) {
+		t.Fatalf("node %d was expelled with %v, want %v:\n%s", m.id, got, want, m.log.text())
+	}
+}
+
+// dialAs sends a hello, and a begin if it is accepted. It returns the rejection, if any.
+func (w *testNetwork) dialAs(t *testing.T, address string, h hello) (net.Conn, *rejection) {
+	t.Helper()
+	nc, err := w.dialer(h.from)(t.Context(), address)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { nc.Close() })
+	nc.Write(appendFrame([]byte(magic), kindHello, h.append(nil), nil))
+	in := newFrameReader(nc, kib)
+	in.expect = kindSet(kindAccept, kindBegin, kindReject)
+	f, err := in.next()
+	if f.kind == kindAccept {
+		if want := len(accept{version: 1}.append(nil)); h.versionMax == Protocol1 && len(f.head) != want {
+			t.Errorf("accept for protocol 1 has %d bytes, want %d", len(f.head), want)
+		}
+		writeFrame(nc, kindBegin, nil, nil)
+		f, err = in.next()
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	if f.kind == kindReject {
+		return nc, parseRejection(f.head)
+	}
+	return nc, nil
+}
+
+// A peer of protocol 1 is admitted, whatever is remembered of its sequence, until protocol 2 is
+// required.
+func TestRequireProtocol(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestNetwork(true)
+		a := w.newMember(t, 1, "a", Peer{ID: 2, Address: "b", Disk: diskOf(2), Durable: 50, Process: 5})
+		a.config.RequireProtocol = 0
+		a.join()
+		old := hello{versionMin: 1, versionMax: 1, cluster: testCluster, from: 2, disk: diskOf(2), to: 1, process: 7}
+		if _, rej := w.dialAs(t, "a", old); rej != nil || a.transport.Protocol(2) != Protocol1 {
+			t.Fatalf("rejection = %v, protocol = %d; want none and 1", rej, a.transport.Protocol(2))
+		}
+		a.transport.RequireProtocol(Protocol2)
+		a.transport.RequireProtocol(Protocol1)
+		synctest.Wait()
+		if got := a.transport.Protocol(2); got != 0 {
+			t.Errorf("protocol = %d after RequireProtocol, want no connection", got)
+		}
+		if _, rej := w.dialAs(t, "a", old); rej == nil || !strings.Contains(rej.text, "upgrade oncemq on node 2") {
+			t.Errorf("rejection = %v, want one that asks for an upgrade", rej)
+		}
+		b := w.newMember(t, 2, "b", founder(1, "a"))
+		b.config.RequireProtocol, b.config.Sequence = 0, 50
+		b.join()
+		wantConnected(t, true, a, b)
+		if got := [3]uint16{a.transport.Protocol(2), a.transport.PeerRequires(2), b.transport.PeerRequires(1)}; got != [3]uint16{2, 1, 2} {
+			t.Errorf("protocol and the peers' requirements = %v, want 2, 1, 2", got)
+		}
+		closeAll(a.testNode, b.testNode)
+	})
+}
+
+// A peer admits a newer disk before its list has it, and no list brings the older one back.
+func TestNewerDiskReplacesOlder(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestNetwork(true)
+		a, old := w.newMember(t, 1, "a", founder(2, "old")), w.newMember(t, 2, "old", founder(1, "a"))
+		old.config.Sequence = 100
+		a.join()
+		old.join()
+		wantConnected(t, true, a, old)
+		fresh := w.newMember(t, 2, "fresh", founder(1, "a"))
+		fresh.config.Disk, fresh.config.Admitted = [16]byte{0xf0}, 9
+		fresh.join()
+		old.wantExpelled(t, ErrRetired)
+		a.transport.SetPeers([]Peer{founder(2, "old")})
+		wantConnected(t, true, a, fresh)
+		closeAll(old.testNode, fresh.testNode)
+
+		// whichever side dials
+		for _, peerAddress := range []string{"a", "nowhere"} {
+			address := map[string]string{"a": "elsewhere", "nowhere": "fresh"}[peerAddress]
+			back := w.newMember(t, 2, address, founder(1, peerAddress))
+			back.join()
+			back.wantExpelled(t, ErrRetired)
+			closeAll(back.testNode)
+		}
+		a.wantExpelled(t, nil)
+		closeAll(a.testNode)
+	})
+}
+
+func TestRemovedPeerIsExpelled(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestNetwork(true)
+		a, b := w.newMember(t, 1, "a"), w.newMember(t, 2, "b", founder(1, "a"))
+		a.join()
+		a.transport.SetPeers([]Peer{founder(2, "b")})
+		b.join()
+		wantConnected(t, true, a, b)
+		a.transport.SetPeers([]Peer{{ID: 2, Address: "b", Disk: diskOf(2), Removed: true}})
+		a.transport.SetPeers([]Peer{founder(2, "b")}) // stale
+		b.wantExpelled(t, ErrRemoved)
+		a.await(t, "down")
+		closeAll(a.testNode, b.testNode)
+	})
+}
+
+// Unknown nodes are admitted only from a finalized cluster, up to a limit, and are forgotten when
+// they leave. A listed node is not.
+func TestUnknownNodesAreGuests(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestNetwork(true)
+		a, b := w.newMember(t, 1, "a", founder(3, "c")), w.newMember(t, 2, "b", founder(1, "a"))
+		a.join()
+		b.join()
+		wantConnected(t, true, a, b)
+		dial := func(node NodeID, requires uint16) *rejection {
+			_, rej := w.dialAs(t, "a", hello{1, 2, control, testCluster, node, diskOf(node), 1, 7, introduction{requires: requires}})
+			return rej
+		}
+		for node, requires := range map[NodeID]uint16{4: Protocol1, 0: Protocol2, 1: Protocol2, 1 << 31: Protocol2} {
+			if rej := dial(node, requires); rej == nil || !strings.Contains(rej.text, "is not known") {
+				t.Errorf("node %d, which requires protocol %d: rejection = %v", node, requires, rej)
+			}
+		}
+		for i := range NodeID(guestsMax) {
+			if rej := dial(10+i, Protocol2); (rej != nil) != (i == guestsMax-1) { // b is a guest too
+				t.Fatalf("guest %d: rejection = %v", i, rej)
+			}
+		}
+		time.Sleep(guestTicks * tickInterval)
+		wantConnected(t, true, a, b)
+		if got := len(a.transport.peers.Load().list); got != 2 {
+			t.Errorf("%d peers remain, want nodes 2 and 3", got)
+		}
+		closeAll(a.testNode, b.testNode)
+	})
+}
+
+// All nodes get new addresses, some of which others had before, and only the last one gets seeds.
+func TestSeedsFindMovedPeers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestNetwork(true)
+		before := []Peer{founder(1, "a"), founder(2, "b"), founder(3, "c")}
+		a, b, c := w.newMember(t, 1, "b", before...), w.newMember(t, 2, "x", before...), w.newMember(t, 3, "y", before...)
+		c.config.Seeds = []string{"nowhere", "b", "x", "y"}
+		a.join()
+		b.join()
+		c.join()
+		wantConnected(t, true, a, c)
+		wantConnected(t, true, b, c)
+		wantConnected(t, false, a, b)
+		a.transport.SetPeers([]Peer{founder(2, "x"), founder(3, "c")})
+		wantConnected(t, true, a, b)
+		for node, want := range map[NodeID]string{2: "x", 3: "y"} {
+			if p, _ := a.transport.Peer(node); p.Address != want {
+				t.Errorf("address of node %d = %q, want %q", node, p.Address, want)
+			}
+		}
+		closeAll(a.testNode, b.testNode, c.testNode)
+	})
+}
+
+func TestOlderSequenceIsExpelled(t *testing.T) {
+	for opened, want := range map[Sequence]error{19: ErrRestored, 20: nil, 21: nil} {
+		t.Run(fmt.Sprint(opened), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := newTestNetwork(true)
+				a, b := w.newMember(t, 1, "a", founder(2, "b")), w.newMember(t, 2, "b", founder(1, "a"))
+				b.config.Sequence = 10
+				a.join()
+				b.join()
+				wantConnected(t, true, a, b)
+				b.transport.SetDurable(20)
+				settle()
+				// The process that has reported a sequence may reconnect.
+				a.transport.peer(2).out[control].Load().close(errWriteTimeout)
+				wantConnected(t, true, a, b)
+				closeAll(b.testNode)
+				settle()
+
+				b = w.newMember(t, 2, "b", founder(1, "a"))
+				b.config.Sequence = opened
+				b.join()
+				b.transport.SetDurable(30) // what it writes after its start does not count
+				b.transport.AwaitVerdicts(t.Context())
+				synctest.Wait()
+				if b.transport.stopped() != (want != nil) {
+					t.Errorf("after AwaitVerdicts: stopped = %v", b.transport.stopped())
+				}
+				b.wantExpelled(t, want)
+				wantConnected(t, want == nil, a, b)
+				closeAll(a.testNode, b.testNode)
+			})
+		})
+	}
+}
+
+func TestIntroductionRejectsBadAddresses(t *testing.T) {
+	for address, valid := range map[string]bool{
+		"": true, "[::1]:9192": true, strings.Repeat("a", AddressMax): true,
+		strings.Repeat("a", AddressMax+1): false, "a\n:1": false, "a b:1": false, "\xff:1": false,
+	} {
+		h := hello{versionMax: Protocol2, introduction: introduction{address: address}}
+		if got, err := parseHello(h.append(nil)); (err == nil) != valid || valid && got != h {
+			t.Errorf("address %.20q: parsed %+v, %v", address, got, err)
+		}
+	}
+}
