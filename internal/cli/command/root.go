@@ -145,7 +145,8 @@ func exitCode(err error) int {
 		return exitInUse
 	case errors.Is(err, node.ErrNewerFormat):
 		return exitNewer
-	case errors.Is(err, node.ErrCorrupt), errors.Is(err, bootstrap.ErrEmptied), errors.Is(err, node.ErrNoCluster):
+	case errors.Is(err, node.ErrCorrupt), errors.Is(err, bootstrap.ErrEmptied), errors.Is(err, node.ErrNoCluster),
+		errors.Is(err, node.ErrRejected):
 		return exitCorrupt
 	case errors.Is(err, bootstrap.ErrFounders), errors.Is(err, bootstrap.ErrJoin), errors.Is(err, node.ErrWrongCluster):
 		return exitUsage

@@ -265,6 +265,10 @@ func exitOnFatal(logger *slog.Logger) func(error) {
 				"error", err)
 			os.Exit(exitInUse)
 		}
+		if errors.Is(err, node.ErrRejected) {
+			logger.Error("this node is no longer part of the cluster; exiting", "error", err)
+			os.Exit(exitCorrupt)
+		}
 		logger.Error("storage failure; exiting to avoid acknowledging data that may not be on disk", "error", err)
 		os.Exit(exitFailure)
 	}

@@ -57,7 +57,7 @@ func (n *Node) confirmForAdmission(ctx context.Context) error {
 		return nil
 	}
 	return fmt.Errorf("the metadata group has no majority (not connected: %s); start the nodes that are down; if their disks were "+
-		"emptied, put one back or run `oncemq cluster recover`", cmp.Or(strings.Join(n.disconnectedPeers(), ", "), "none"))
+		"emptied, put one back or run `oncemq cluster recover`", cmp.Or(strings.Join(n.reachVoters().missing, ", "), "none"))
 }
 
 // admissionCommand returns the command that admits an applicant, or nil if it is admitted already.

@@ -302,7 +302,7 @@ func (n *Node) routesToLeader(leader transport.NodeID, method uint8, body []byte
 		return routes
 	}
 	relayed := relayRequest(toLeader, method, body)
-	for _, p := range n.cluster.peers {
+	for _, p := range n.peerList() {
 		if p.ID != leader && n.cluster.transport.Connected(p.ID) {
 			routes = append(routes, route{p.ID, callRelay, relayed})
 		}

@@ -66,7 +66,7 @@ func (n *Node) gossip() {
 // sync when it reconnects.
 func (n *Node) sendLeaderUpdates() {
 	changes, needFullSync := n.leaders.TakeUnsent()
-	for _, p := range n.cluster.peers {
+	for _, p := range n.peerList() {
 		node := uint32(p.ID)
 		if !n.cluster.transport.Connected(p.ID) {
 			continue

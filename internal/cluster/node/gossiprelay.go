@@ -2,7 +2,6 @@ package node
 
 import (
 	"encoding/binary"
-	"slices"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/transport"
@@ -19,7 +18,7 @@ const gossipRelayInterval = time.Second
 func (n *Node) relayRows() {
 	relayed := map[transport.NodeID]bool{}
 	n.repeat(gossipRelayInterval, nil, func() {
-		for _, p := range n.cluster.peers {
+		for _, p := range n.peerList() {
 			via, ok := n.relayFor(p.ID)
 			if ok {
 				route := binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(nil, uint32(n.NodeID())), uint32(p.ID))
@@ -39,7 +38,7 @@ func (n *Node) receiveRelayedRows(body []byte) {
 		return
 	}
 	sender, target := transport.NodeID(binary.BigEndian.Uint32(body)), transport.NodeID(binary.BigEndian.Uint32(body[4:]))
-	if !slices.Contains(n.cluster.founders, int32(sender)) {
+	if !n.isPeer(sender) {
 		return
 	}
 	if target != transport.NodeID(n.NodeID()) {

@@ -67,6 +67,9 @@ func (n *Node) metadataListener(log *raftlog.Log) controller.Listener {
 			n.metadataLog.brokersChanged(view)
 			n.applyBrokerSettings(view)
 		},
+		Membership: func(view *metadata.View) {
+			n.nodesChanged(view)
+		},
 		Snapshot: n.deletions.recordSnapshot,
 	}
 }

@@ -65,8 +65,8 @@ type Env struct {
 	// Boot is the machine's boot ID.
 	Boot [16]byte
 	// Fatal is called after a failed write or fsync, which leaves the disk contents unknown, or
-	// with ErrSuperseded. The process must then exit. Fatal may be called repeatedly and
-	// concurrently.
+	// with ErrSuperseded or ErrRejected. The process must then exit. Fatal may be called repeatedly
+	// and concurrently.
 	Fatal func(error)
 }
 
@@ -133,6 +133,9 @@ type Node struct {
 	lease                 lease
 	deletions             recentDeletions
 	peers                 peerStatuses
+	roster                roster
+	peerFile              peerFile
+	expulsion             expulsion
 	relay                 relay
 	reads                 readHealth
 	metadata              *controller.Controller
@@ -196,7 +199,7 @@ func Open(ctx context.Context, env Env, cfg Config) (*Node, error) {
 	n.lease.epoch = monotonicNow()
 	n.initEventLog()
 	n.effective.Store(&cfg.Settings)
-	if err := n.open(ctx); err != nil {
+	if err := n.expulsion.during(ctx, n.open); err != nil {
 		return nil, errors.Join(classify(err), n.Close())
 	}
 	n.ready.Store(true)
@@ -218,7 +221,9 @@ func (n *Node) open(ctx context.Context) error {
 	n.initPartitions()
 	n.tasks.Go(func() { n.space.Run(n.running) })
 	if n.cluster.multiNode() {
-		n.joinPeers()
+		if err := n.joinPeers(ctx); err != nil {
+			return err
+		}
 	}
 	if err := n.openMetadata(ctx); err != nil {
 		return err
@@ -258,10 +263,13 @@ func (n *Node) openPartitions(ctx context.Context) error {
 	}
 	n.metadataLog.live.Store(true)
 	n.warnAboutSettings()
-	if n.cluster.multiNode() {
-		return n.resumeDeletions()
+	if !n.cluster.multiNode() {
+		return nil
 	}
-	return nil
+	if err := n.announceStart(ctx); err != nil {
+		return err
+	}
+	return n.resumeDeletions()
 }
 
 func (n *Node) initPartitions() {

@@ -1,13 +1,11 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"math"
-	"strings"
-	"time"
+	"slices"
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
@@ -23,95 +21,63 @@ type cluster struct {
 	listener  *transport.Listener
 	transport *transport.Transport
 	catchUp   *raftgroup.CatchUpBudget // of the partitions; nil until the transport has started
-	peers     []transport.Peer         // the other nodes
-	founders  []int32                  // ascending
+	// peers are the other nodes as the identity has them; see Node.peerList for the current ones.
+	peers    []transport.Peer
+	founders []int32 // ascending
 }
 
-func (c *cluster) multiNode() bool { return len(c.peers) > 0 }
+// multiNode reports whether the node has a peer listener. It may have no peer yet.
+func (c *cluster) multiNode() bool { return c.listener != nil }
 
-// joinPeers starts the transport. From then on messages can arrive, even for replicas that are not
-// open yet.
-func (n *Node) joinPeers() {
+// joinPeers starts the transport, and gives the peers a moment to reject this data directory before
+// any replica is opened. From then on messages can arrive, even for replicas that are not open yet.
+func (n *Node) joinPeers(ctx context.Context) error {
+	saved := n.loadPeers()
+	if saved.Restored {
+		n.expel(fmt.Errorf("%w, as an earlier start found", transport.ErrRestored))
+		return n.expulsion.cause()
+	}
+	opened, err := n.state.SyncAll()
+	if err != nil {
+		return err
+	}
 	identity := n.state.Node()
-	n.peers.init(n.cluster.peers)
+	cfg := transport.Config{
+		Cluster: identity.Cluster, Self: transport.NodeID(identity.Node), Disk: n.cluster.identity.Disk(),
+		Address: n.cfg.PeerAddress, Admitted: n.admitted(), Sequence: transport.Sequence(opened),
+		Peers: slices.Concat(saved.peers(), n.cluster.peers), Seeds: n.seeds(), RequireProtocol: n.requiredProtocol(),
+		Dial: n.env.Dial, Logger: n.events, GroupAttrs: n.groupAttrs, Handler: peerHandler{n}, Expelled: n.expel,
+	}
+	n.peers.init()
+	n.roster.changed = make(chan struct{}, 1)
 	n.producerExpirationMin.Store(math.MaxInt64) // until the first poll
-	n.cluster.transport = n.cluster.listener.Join(transport.Config{
-		Cluster: identity.Cluster, Self: transport.NodeID(identity.Node), Disk: n.cluster.identity.Disk(), Peers: n.cluster.peers,
-		Dial: n.env.Dial, Logger: n.events, GroupAttrs: n.groupAttrs, Handler: peerHandler{n},
-		Address: n.cfg.PeerAddress, Admitted: n.admitted(), Seeds: n.seeds(), RequireProtocol: n.requiredProtocol(),
-	})
+	n.cluster.transport = n.cluster.listener.NewTransport(cfg)
 	n.cluster.catchUp = raftgroup.NewCatchUpBudget(n.cluster.transport)
+	n.cluster.listener.Start(n.cluster.transport)
+	n.publishPeers(cfg.Peers)
+	n.cluster.transport.AwaitVerdicts(ctx)
+	if err := n.expulsion.cause(); err != nil {
+		return err
+	}
 	n.stopTicks = make(chan struct{})
 	n.ticking.Go(func() { n.tick(n.stopTicks) })
 	n.tasks.Go(n.gossip)
 	n.tasks.Go(n.relayRows)
-	for _, p := range n.cluster.peers {
-		n.tasks.Go(func() { n.watchPeer(p.ID) })
-	}
+	n.tasks.Go(n.watchPeers)
+	n.tasks.Go(n.keepPeers)
 	if n.cfg.Settings.LeaderBalance {
 		n.tasks.Go(n.balance)
 	}
+	return nil
 }
 
-const (
-	// A start that waits for a majority checks its peers every waitCheckInterval. It logs them at
-	// the first check, and then every waitLogInterval.
-	waitCheckInterval = time.Second
-	waitLogInterval   = 10 * time.Second
-)
-
-func (n *Node) reportWaiting(reason string) {
-	if n.cfg.OnWaiting != nil {
-		n.cfg.OnWaiting(reason)
+// announceStart follows the registration of a node with a peer listener.
+func (n *Node) announceStart(ctx context.Context) error {
+	n.confirmPeers()
+	if err := n.advanceSequence(); err != nil {
+		return err
 	}
-}
-
-// logWhileWaiting periodically logs and reports the disconnected peers until stop is called.
-func (n *Node) logWhileWaiting() (stop func()) {
-	ctx, cancel := context.WithCancel(n.running)
-	if !n.cluster.multiNode() {
-		return cancel
-	}
-	n.tasks.Go(func() {
-		defer n.reportWaiting("")
-		for waited := time.Duration(0); ; waited += waitCheckInterval {
-			select {
-			case <-ctx.Done():
-				return
-			case <-time.After(waitCheckInterval):
-			}
-			missing := n.disconnectedPeers()
-			n.reportWaiting(majorityWait(missing))
-			if waited%waitLogInterval == 0 {
-				n.env.Logger.Warn("waiting for a majority of the founders", "node", n.NodeID(), "founders", len(n.cluster.founders),
-					"not_connected", strings.Join(missing, ", "))
-			}
-		}
-	})
-	return cancel
-}
-
-// MissingMajority returns a line that names the disconnected peers if this node, counting itself,
-// is connected to no majority, and "" otherwise.
-func (n *Node) MissingMajority() string {
-	nodes, missing := len(n.cluster.peers)+1, n.disconnectedPeers()
-	if nodes-len(missing) > nodes/2 {
-		return ""
-	}
-	return majorityWait(missing)
-}
-
-func (n *Node) disconnectedPeers() (addresses []string) {
-	for _, p := range n.cluster.peers {
-		if !n.cluster.transport.Connected(p.ID) {
-			addresses = append(addresses, p.Address)
-		}
-	}
-	return addresses
-}
-
-func majorityWait(missing []string) string {
-	return "waiting for a majority of the founders; not connected: " + cmp.Or(strings.Join(missing, ", "), "none")
+	return n.recordAddress(ctx)
 }
 
 // leavePeers stops the ticker and closes all connections. The replicas must be closed first.
@@ -172,6 +138,7 @@ func (p peerHandler) Up(node transport.NodeID, process uint64) {
 	p.node.faults.peerUp(node)
 	p.node.balancer.connected(node, process)
 	p.node.peers.wake(node)
+	signal(p.node.roster.changed) // it may have a new address or disk
 }
 
 // Down implements transport.Handler.

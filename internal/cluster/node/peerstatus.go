@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -52,28 +53,60 @@ func (s peerStatus) clock() time.Time { return time.UnixMilli(s.Clock).Add(elaps
 
 // peerStatuses holds the latest status of every peer.
 type peerStatuses struct {
-	wakers map[transport.NodeID]chan struct{} // of each watchPeer; the map does not change
+	peersChanged chan struct{} // triggers watchPeers; capacity 1
 
-	mu      sync.Mutex
+	mu sync.Mutex
+	// wakers has the trigger of each peer's watchPeer, which is closed when the peer leaves.
+	wakers  map[transport.NodeID]chan struct{}
 	latest  map[transport.NodeID]peerStatus
 	awaited seglog.Index  // the highest index that haveApplied was asked for
-	changed chan struct{} // closed at the next response; nil if nobody waits
+	changed chan struct{} // closed at the next response or change of peers; nil if nobody waits
 }
 
-func (p *peerStatuses) init(peers []transport.Peer) {
+func (p *peerStatuses) init() {
+	p.peersChanged = make(chan struct{}, 1)
 	p.wakers, p.latest = make(map[transport.NodeID]chan struct{}), make(map[transport.NodeID]peerStatus)
-	for _, other := range peers {
-		p.wakers[other.ID] = make(chan struct{}, 1)
+}
+
+// setPeers replaces the set of peers.
+func (p *peerStatuses) setPeers(peers []transport.Peer) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for node, waker := range p.wakers {
+		if !containsPeer(peers, node) {
+			close(waker)
+			delete(p.wakers, node)
+			delete(p.latest, node)
+		}
 	}
+	for _, other := range peers {
+		if p.wakers[other.ID] == nil {
+			p.wakers[other.ID] = make(chan struct{}, 1)
+			signal(p.wakers[other.ID]) // it may be connected already
+		}
+	}
+	p.notify()
+	signal(p.peersChanged)
 }
 
 // wake triggers an immediate status request to a peer.
-func (p *peerStatuses) wake(node transport.NodeID) { signal(p.wakers[node]) }
+func (p *peerStatuses) wake(node transport.NodeID) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	signal(p.wakers[node])
+}
 
 func (p *peerStatuses) record(node transport.NodeID, status peerStatus) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.latest[node] = status
+	if p.wakers[node] != nil {
+		p.latest[node] = status
+	}
+	p.notify()
+}
+
+// notify wakes the callers of haveApplied. p.mu must be held.
+func (p *peerStatuses) notify() {
 	if p.changed != nil {
 		close(p.changed)
 		p.changed = nil
@@ -94,7 +127,7 @@ func (p *peerStatuses) haveApplied(index seglog.Index) (bool, <-chan struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	all := true
-	for node := range p.wakers {
+	for node, waker := range p.wakers {
 		status := p.latest[node]
 		// A peer that was legacy some time ago may have been upgraded, and hold a lease.
 		if status.Applied >= index || status.legacy && elapsed(status.received) <= statusTimeout {
@@ -102,7 +135,7 @@ func (p *peerStatuses) haveApplied(index seglog.Index) (bool, <-chan struct{}) {
 		}
 		all = false
 		if index > p.awaited {
-			p.wake(node)
+			signal(waker)
 		}
 	}
 	p.awaited = max(p.awaited, index)
@@ -118,20 +151,51 @@ func (p *peerStatuses) awaitedIndex() seglog.Index {
 	return p.awaited
 }
 
-// watchPeer asks a peer for its status until the node is closed, and logs how it differs.
-func (n *Node) watchPeer(node transport.NodeID) {
+// watchPeers runs a watchPeer for each peer until the node is closed.
+func (n *Node) watchPeers() {
+	var watched map[transport.NodeID]chan struct{}
+	for {
+		select {
+		case <-n.running.Done():
+			return
+		case <-n.peers.peersChanged:
+		}
+		n.peers.mu.Lock()
+		wakers := maps.Clone(n.peers.wakers)
+		n.peers.mu.Unlock()
+		for node, waker := range wakers {
+			if watched[node] != waker {
+				n.tasks.Go(func() { n.watchPeer(node, waker) })
+			}
+		}
+		watched = wakers
+	}
+}
+
+// watchPeer asks a peer for its status, and logs how it differs, until waker or the node is closed.
+func (n *Node) watchPeer(node transport.NodeID, waker <-chan struct{}) {
+	ticker := time.NewTicker(statusInterval)
+	defer ticker.Stop()
 	var logged Drift
-	n.repeat(statusInterval, n.peers.wakers[node], func() {
-		n.followFinalizedPeer(node)
+	for {
+		select {
+		case <-n.running.Done():
+			return
+		case <-ticker.C:
+		case _, listed := <-waker:
+			if !listed {
+				return
+			}
+		}
 		status, err := n.fetchStatus(n.running, node, n.peers.awaitedIndex())
 		if err != nil {
-			return
+			continue
 		}
 		n.peers.record(node, status)
 		if !status.legacy {
 			logged = n.logDifferences(logged, node, status)
 		}
-	})
+	}
 }
 
 // fetchStatus calls a peer, which first waits up to statusInterval to apply a metadata index.
@@ -162,7 +226,7 @@ func (n *Node) serveStatus(ctx context.Context, body []byte) ([]byte, error) {
 	_ = n.metadata.WaitApplied(ctx, seglog.Index(binary.BigEndian.Uint64(body)))
 	report := statusReport{Applied: n.metadata.Applied(), Clock: n.env.Clock.Now().UnixMilli(), Settings: expirySettings(&n.cfg.Settings)}
 	report.PartitionsMax, report.SlowStart = n.cfg.PartitionsMax, !n.ready.Load() && elapsed(n.lease.epoch) > slowStart
-	for _, p := range n.cluster.peers {
+	for _, p := range n.peerList() {
 		if n.cluster.transport.Connected(p.ID) {
 			report.Connected = append(report.Connected, p.ID)
 		}
@@ -175,7 +239,7 @@ func (n *Node) relayFor(target transport.NodeID) (via transport.NodeID, ok bool)
 	if n.cluster.transport.Connected(target) {
 		return 0, false
 	}
-	for _, p := range n.cluster.peers {
+	for _, p := range n.peerList() {
 		status, recent := n.peers.recent(p.ID)
 		if recent && slices.Contains(status.Connected, target) && n.cluster.transport.Connected(p.ID) {
 			return p.ID, true

@@ -33,7 +33,7 @@ func (n *Node) takePoll(ctx context.Context) (*poll, error) {
 	p := &poll{self: n.NodeID(), voters: map[int32]voter{n.NodeID(): {n.env.Clock.Now(), n.cfg.Settings}}}
 	var mu sync.Mutex
 	var calls sync.WaitGroup
-	for _, other := range n.cluster.peers {
+	for _, other := range n.peerList() {
 		calls.Go(func() {
 			status, err := n.fetchStatus(ctx, other.ID, 0)
 			mu.Lock()
@@ -58,8 +58,21 @@ func (n *Node) takePoll(ctx context.Context) (*poll, error) {
 	return p, nil
 }
 
-// agree returns the highest value that this node and a majority of nodes vote for or exceed. nodes
-// must include this node. ok is false if fewer than a majority responded.
+// electorate returns the nodes that decide for the whole cluster: the metadata group's voters, of
+// which a majority is up, and the other nodes that responded. A node that is down and does not vote
+// thus holds nothing up, and the only voter of a cluster of two does not decide alone.
+func (n *Node) electorate(p *poll) []int32 {
+	nodes := n.votingNodes()
+	for node := range p.voters {
+		if !slices.Contains(nodes, node) {
+			nodes = append(nodes, node)
+		}
+	}
+	return nodes
+}
+
+// agree returns the highest value that this node and a majority of nodes vote for or exceed. ok is
+// false if fewer than a majority responded.
 func agree[T ~int64](p *poll, nodes []int32, vote func(voter) T) (agreed T, ok bool) {
 	electorate := 0
 	var votes []T

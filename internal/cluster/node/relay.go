@@ -98,6 +98,13 @@ func (r *relay) endSending(target transport.NodeID) {
 	delete(r.sending, target)
 }
 
+// forget drops the chunks from a node that has left the cluster.
+func (r *relay) forget(sender transport.NodeID) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.received, sender)
+}
+
 func (n *Node) sendChunks(via, target transport.NodeID, encoded []byte) error {
 	offset := 0
 	for chunk := range slices.Chunk(encoded, relayChunkBytes) {
@@ -134,7 +141,7 @@ func (n *Node) serveRaftChunk(body []byte) error {
 		return errMalformedCall
 	}
 	sender, offset, size := binary.BigEndian.Uint32(body), binary.BigEndian.Uint32(body[4:]), binary.BigEndian.Uint32(body[8:])
-	if !slices.Contains(n.cluster.founders, int32(sender)) || size > relayMessageMax {
+	if !n.isPeer(transport.NodeID(sender)) || size > relayMessageMax {
 		return errMalformedCall
 	}
 	encoded, err := n.relay.addChunk(transport.NodeID(sender), int(offset), int(size), body[12:])

@@ -6,6 +6,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -41,9 +42,10 @@ func (n *Node) applyRetention() {
 		if !exists {
 			continue
 		}
-		voters := topic.Partitions[l.index].Replicas
+		// not Replicas, which has the nodes that a move is still waiting for
+		voters := metadata.NodesOf(topic.Partitions[l.index].Placement().Voters)
 		if len(voters) == 1 { // its node must not decide alone either
-			voters = n.metadataVoters()
+			voters = n.electorate(p)
 		}
 		limit, ok := agree(p, voters, func(v voter) batch.Offset {
 			return l.extent.ExpiredBefore(partitionSettings(v.settings.ForTopic(topic.Settings)), v.now)
@@ -75,7 +77,7 @@ func (n *Node) expireProducers() {
 		expiration := time.Duration(math.MaxInt64)
 		if p, err := n.takePoll(n.running); err == nil {
 			// Negated, since a shorter time expires more.
-			if agreed, ok := agree(p, n.metadataVoters(), func(v voter) time.Duration { return -v.settings.ProducerExpiration }); ok {
+			if agreed, ok := agree(p, n.electorate(p), func(v voter) time.Duration { return -v.settings.ProducerExpiration }); ok {
 				expiration = -agreed
 			}
 		}
@@ -93,10 +95,10 @@ func (n *Node) OffsetExpiryCutoff(ctx context.Context) (now, cutoff time.Time, e
 	if err != nil {
 		return now, cutoff, err
 	}
-	before, ok := agree(p, n.metadataVoters(), func(v voter) int64 { return v.now.Add(-v.settings.OffsetsRetention).UnixMilli() })
+	before, ok := agree(p, n.electorate(p), func(v voter) int64 { return v.now.Add(-v.settings.OffsetsRetention).UnixMilli() })
 	if !ok {
 		return now, cutoff, errNoMajority
 	}
-	clock, _ := agree(p, n.metadataVoters(), func(v voter) int64 { return v.now.UnixMilli() })
+	clock, _ := agree(p, n.electorate(p), func(v voter) int64 { return v.now.UnixMilli() })
 	return time.UnixMilli(clock), time.UnixMilli(before), nil
 }

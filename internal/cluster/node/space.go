@@ -124,7 +124,7 @@ func (r *rescue) shedDeleted() {
 	for _, g := range groups[:min(len(groups), deletedGroupsMax)] {
 		request = binary.BigEndian.AppendUint64(request, uint64(g))
 	}
-	for _, peer := range n.cluster.peers {
+	for _, peer := range n.peerList() {
 		ctx, cancel := context.WithTimeout(n.running, rescueInterval)
 		reply, err := n.cluster.transport.Call(ctx, peer.ID, callDeletedGroups, request)
 		cancel()

@@ -57,7 +57,17 @@ func Listen(l net.Listener, logger *slog.Logger, handleQuery func(query []byte) 
 // be called at most once. Bootstrap queries are still served. The Handler may be called before Join
 // returns.
 func (l *Listener) Join(cfg Config) *Transport {
-	t := newTransport(cfg, &l.ticks)
+	t := l.NewTransport(cfg)
+	l.Start(t)
+	return t
+}
+
+// NewTransport and Start are the two halves of Join, for a Handler that uses the Transport.
+func (l *Listener) NewTransport(cfg Config) *Transport { return newTransport(cfg, &l.ticks) }
+
+// Start starts the result of NewTransport.
+func (l *Listener) Start(t *Transport) {
+	t.start()
 	invariant.Check(l.joined.CompareAndSwap(nil, t), "Join called twice")
 	l.mu.Lock()
 	closing := l.closing
@@ -65,7 +75,6 @@ func (l *Listener) Join(cfg Config) *Transport {
 	if closing {
 		t.Close()
 	}
-	return t
 }
 
 // Close stops listening, closes the Transport and waits for all goroutines. It is idempotent.

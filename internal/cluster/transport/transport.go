@@ -5,6 +5,7 @@ import (
 	"crypto/rand" //nolint:depguard // the process ID only has to be unique
 	"encoding/binary"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -47,13 +48,17 @@ func newTransport(cfg Config, ticks *atomic.Int64) *Transport {
 	t.peers.Store(new(peerSet))
 	t.durable.Store(uint64(cfg.Sequence))
 	t.RequireProtocol(max(cfg.RequireProtocol, versionMin))
-	t.SetPeers(cfg.Peers)
-	for _, seed := range cfg.Seeds {
-		if seed != cfg.Address {
+	return t
+}
+
+// start starts dialing.
+func (t *Transport) start() {
+	t.SetPeers(t.config.Peers)
+	for _, seed := range slices.Compact(slices.Sorted(slices.Values(t.config.Seeds))) {
+		if seed != t.config.Address {
 			t.running.Go(func() { t.probeSeed(seed) })
 		}
 	}
-	return t
 }
 
 // newProcess returns a random process ID.

@@ -1,0 +1,124 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/transport"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+const (
+	// A start that waits for a majority checks its peers every waitCheckInterval. It logs them at
+	// the first check, and then every waitLogInterval.
+	waitCheckInterval = time.Second
+	waitLogInterval   = 10 * time.Second
+)
+
+func (n *Node) reportWaiting(reason string) {
+	if n.cfg.OnWaiting != nil {
+		n.cfg.OnWaiting(reason)
+	}
+}
+
+// logWhileWaiting periodically logs and reports the disconnected voters until stop is called.
+func (n *Node) logWhileWaiting() (stop func()) {
+	ctx, cancel := context.WithCancel(n.running)
+	if !n.cluster.multiNode() {
+		return cancel
+	}
+	n.tasks.Go(func() {
+		defer n.reportWaiting("")
+		for waited := time.Duration(0); ; waited += waitCheckInterval {
+			select {
+			case <-ctx.Done():
+				return
+			case <-time.After(waitCheckInterval):
+			}
+			q := n.reachVoters()
+			n.reportWaiting(q.String())
+			switch missing := strings.Join(q.missing, ", "); {
+			case waited%waitLogInterval != 0:
+			case q.founders:
+				n.env.Logger.Warn(waitingForFounders, "node", n.NodeID(), "founders", q.voters, "not_connected", missing)
+			default:
+				n.env.Logger.Warn(waitingForVoters, "node", n.NodeID(), "voters", q.voters, "not_connected", missing)
+			}
+		}
+	})
+	return cancel
+}
+
+// MissingMajority returns a line that names the disconnected voters of the metadata group if this
+// node, counting itself if it votes, is connected to no majority of them, and "" otherwise.
+func (n *Node) MissingMajority() string {
+	if !n.cluster.multiNode() {
+		return ""
+	}
+	if q := n.reachVoters(); !q.majority {
+		return q.String()
+	}
+	return ""
+}
+
+const (
+	waitingForFounders = "waiting for a majority of the founders"
+	waitingForVoters   = "waiting for a majority of the metadata voters"
+)
+
+// voterReach describes this node's connections to the voters of the metadata group.
+type voterReach struct {
+	voters   int
+	founders bool     // the voters are the founders
+	missing  []string // the addresses of the disconnected voters
+	majority bool     // of both voter sets, during a change of membership
+}
+
+func (q voterReach) String() string {
+	waiting := waitingForVoters
+	if q.founders {
+		waiting = waitingForFounders
+	}
+	return waiting + "; not connected: " + cmp.Or(strings.Join(q.missing, ", "), "none")
+}
+
+func (n *Node) reachVoters() voterReach {
+	members, nodes := n.metadata.Membership(), n.votingNodes()
+	q := voterReach{voters: len(nodes), founders: slices.Equal(nodes, n.initialMetadataVoters())}
+	for _, node := range nodes {
+		if !n.Up(node) {
+			p, _ := n.cluster.transport.Peer(transport.NodeID(node))
+			q.missing = append(q.missing, cmp.Or(p.Address, "node "+strconv.Itoa(int(node))))
+		}
+	}
+	q.majority = n.reachesMajority(members.Voters) && (!members.Joint() || n.reachesMajority(members.Outgoing))
+	return q
+}
+
+// reachesMajority reports whether most of these replicas are here or on a connected node. A replica
+// on a replaced disk does not count.
+func (n *Node) reachesMajority(voters []seglog.ReplicaID) bool {
+	reached := 0
+	for _, r := range voters {
+		admitted := n.admitted()
+		if p, ok := n.cluster.transport.Peer(transport.NodeOf(r)); ok {
+			admitted = p.Admitted
+		}
+		if n.Up(metadata.NodeOf(r)) && metadata.IncarnationOf(r) >= admitted {
+			reached++
+		}
+	}
+	return reached > len(voters)/2
+}
+
+// votingNodes returns the nodes that vote in the metadata group as this node has applied it,
+// ascending.
+func (n *Node) votingNodes() []int32 {
+	members := n.metadata.Membership()
+	return slices.Sorted(slices.Values(metadata.NodesOf(slices.Concat(members.Voters, members.Outgoing))))
+}

@@ -1,0 +1,152 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/transport"
+)
+
+// roster tracks the other nodes of the cluster. They come from the identity and the peers file at
+// first, and from the metadata at cluster version 2. Until this node has registered, its metadata
+// may be older than those files, so it only adds to them. The transport keeps the newest disk and
+// address of each node.
+type roster struct {
+	current atomic.Pointer[[]transport.Peer] // see Node.peerList
+	changed chan struct{}                    // triggers savePeers; capacity 1
+
+	mu     sync.Mutex
+	listed []transport.NodeID // ascending, with the removed nodes
+	nodes  []metadata.Node    // as of the last applied change
+	// confirmed is set once the metadata is at least as new as anything known at the start.
+	confirmed bool
+}
+
+// peerList returns the other nodes that were not removed, sorted by ID. It shows a change of the
+// metadata before the View does. The caller must not modify the slice.
+func (n *Node) peerList() []transport.Peer {
+	if list := n.roster.current.Load(); list != nil {
+		return *list
+	}
+	return nil
+}
+
+// isPeer reports whether the transport admits a node, which the metadata need not show yet.
+func (n *Node) isPeer(node transport.NodeID) bool {
+	p, known := n.cluster.transport.Peer(node)
+	return known && !p.Removed
+}
+
+// nodesChanged follows the nodes of the metadata. It does not block.
+func (n *Node) nodesChanged(view *metadata.View) {
+	if !n.cluster.multiNode() || view.Version() < metadata.Version2 {
+		return
+	}
+	switch self, listed := view.Node(n.NodeID()); {
+	case !listed || self.Admitted < n.admitted(): // the metadata is older than this disk
+	case self.Disk != n.cluster.identity.Disk():
+		n.expel(fmt.Errorf("%w: node %d now has disk id %x", transport.ErrRetired, self.ID, self.Disk))
+	case self.State == metadata.NodeRemoved:
+		n.expel(fmt.Errorf("%w: node %d was decommissioned", transport.ErrRemoved, self.ID))
+	}
+	n.roster.mu.Lock()
+	defer n.roster.mu.Unlock()
+	n.roster.nodes = view.Nodes()
+	n.followNodes()
+}
+
+// confirmPeers drops the peers that the metadata does not list, which happens only if the metadata
+// was recovered from an older replica. The node must have applied its own registration.
+func (n *Node) confirmPeers() {
+	n.roster.mu.Lock()
+	defer n.roster.mu.Unlock()
+	if n.roster.confirmed = true; n.roster.nodes != nil {
+		n.followNodes()
+	}
+}
+
+// followNodes passes roster.nodes to the transport. roster.mu must be held.
+func (n *Node) followNodes() {
+	r := &n.roster
+	var peers []transport.Peer
+	for _, node := range r.nodes {
+		peers = append(peers, transport.Peer{
+			ID: transport.NodeID(node.ID), Address: node.Address, Disk: node.Disk, Admitted: node.Admitted,
+			Removed: node.State == metadata.NodeRemoved,
+		})
+	}
+	for _, id := range r.listed {
+		if !r.confirmed && !containsPeer(peers, id) {
+			known, _ := n.cluster.transport.Peer(id)
+			peers = append(peers, known)
+		}
+	}
+	n.cluster.transport.SetPeers(peers)
+	n.publishPeers(peers)
+}
+
+// publishPeers updates peerList and what depends on it, after the transport was given these peers.
+// roster.mu must be held once the metadata group is open.
+func (n *Node) publishPeers(peers []transport.Peer) {
+	r, before := &n.roster, n.peerList()
+	var current []transport.Peer
+	r.listed = nil
+	for _, p := range slices.SortedFunc(slices.Values(peers), func(a, b transport.Peer) int { return cmp.Compare(a.ID, b.ID) }) {
+		known, ok := n.cluster.transport.Peer(p.ID)
+		if !ok || slices.Contains(r.listed, p.ID) {
+			continue // this node, or a duplicate
+		}
+		if r.listed = append(r.listed, p.ID); !known.Removed {
+			current = append(current, known)
+		}
+	}
+	r.current.Store(&current)
+	n.peers.setPeers(current)
+	for _, p := range current {
+		if !containsPeer(before, p.ID) { // it may have connected while nothing was sent to it
+			n.leaders.RequestFullSync(uint32(p.ID))
+			n.faults.peerUp(p.ID)
+		}
+	}
+	for _, p := range before {
+		if !containsPeer(current, p.ID) {
+			n.relay.forget(p.ID)
+		}
+	}
+	signal(r.changed)
+}
+
+func containsPeer(peers []transport.Peer, node transport.NodeID) bool {
+	return slices.ContainsFunc(peers, func(p transport.Peer) bool { return p.ID == node })
+}
+
+// listedPeers returns what the transport knows now of the listed peers, including removed ones.
+func (n *Node) listedPeers() (peers []transport.Peer) {
+	n.roster.mu.Lock()
+	defer n.roster.mu.Unlock()
+	for _, id := range n.roster.listed {
+		known, _ := n.cluster.transport.Peer(id)
+		peers = append(peers, known)
+	}
+	return peers
+}
+
+// recordAddress updates this node's peer address in the metadata, for the nodes that it cannot tell
+// itself because their addresses have changed too, and for those that join later.
+func (n *Node) recordAddress(ctx context.Context) error {
+	self, listed := n.Topics().Node(n.NodeID())
+	if !listed || self.Address == n.cfg.PeerAddress {
+		return nil
+	}
+	result, err := n.propose(ctx, &metadata.SetAddress{Node: self.ID, Disk: n.cluster.identity.Disk(), Address: n.cfg.PeerAddress})
+	if err = cmp.Or(err, result.Rejected); err != nil {
+		return fmt.Errorf("record peer address %s: %w", n.cfg.PeerAddress, err)
+	}
+	n.env.Logger.Info("peer address changed", "address", n.cfg.PeerAddress, "previous", self.Address)
+	return nil
+}
