@@ -4,12 +4,19 @@ import (
 	"encoding/binary"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // minChecksumInterval is the minimum time from a matching checksum to the next verification. Each
 // one scans all producers, and a replica that catches up applies days of checksums in seconds.
 const minChecksumInterval = time.Second
+
+// Comparison is a replica's result for a checksum entry, which Offset and Leader identify.
+type Comparison struct {
+	Offset      batch.Offset // of the next batch
+	Leader, Own uint64       // checksums of the producer state
+}
 
 // stageChecksum stages the checksum of the producer state at this log position (invariant 11).
 func (p *stateMachine) stageChecksum() {
@@ -30,6 +37,6 @@ func (p *stateMachine) verifyChecksum(now time.Time, leaderSum uint64) {
 		p.logger.Error("producer state checksum mismatch; replica will avoid leadership",
 			"offset", int64(p.highWatermark), "producers", p.table.Producers(), "checksum", own, "leader_checksum", leaderSum)
 	}
-	p.compared = now
+	p.compared, p.comparison = now, Comparison{Offset: p.highWatermark, Leader: leaderSum, Own: own}
 	p.SetDiverged(own != leaderSum)
 }

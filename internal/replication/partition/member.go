@@ -37,6 +37,9 @@ func (p *Replica) ElectLeader(to seglog.ReplicaID) { p.loop.ElectLeader(to) }
 
 // ReadIndex implements raftgroup.Member.
 func (p *Replica) ReadIndex(ctx context.Context) error {
+	if p.readOnly != nil {
+		return nil
+	}
 	if p.loop == nil {
 		return p.offline()
 	}

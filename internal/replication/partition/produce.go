@@ -61,7 +61,8 @@ type stateMachine struct {
 	// counted is how many of the node's producer count belong to this partition.
 	counted int
 	// compared is when a checksum was last verified.
-	compared time.Time
+	compared   time.Time
+	comparison Comparison
 
 	flight         inFlightQueue
 	waitingRetries []waitingRetry // ascending by index
@@ -358,7 +359,7 @@ func (p *stateMachine) status() Status {
 		LogStart: p.LogStart(), HighWatermark: p.highWatermark, NextOffset: p.next,
 		Producers: p.pending.Producers(),
 		Leader:    p.Leader(),
-		Diverged:  p.Diverged(),
+		Diverged:  p.Diverged(), Comparison: p.comparison,
 	}
 	if p.TermStart() > 0 {
 		s.InSync = p.ISR()

@@ -28,6 +28,8 @@ type Replica struct {
 	waiters raftgroup.TaskQueue // for Cancel and ExpectRetry
 	args    taskArgs
 	scanner producerScanner
+	// readOnly is set by OpenReadOnly.
+	readOnly *readOnlyLog
 
 	mu          sync.Mutex
 	status      Status // without OldestIdle and Compression
@@ -146,6 +148,9 @@ func (p *Replica) Size() (bytes int64) {
 // raftgroup.ErrOffline if it is offline, ErrOutOfRange if from is outside the log, and ErrCorrupt
 // if the stored data is corrupt.
 func (p *Replica) Read(dst []byte, from batch.Offset, maxBytes int, minOne bool) ([]byte, error) {
+	if p.readOnly != nil {
+		return p.readOnly.read(dst, from, maxBytes, minOne)
+	}
 	ranges, err := p.locate(from, maxBytes, minOne)
 	if err != nil {
 		return dst, err
@@ -169,6 +174,9 @@ type Availability struct {
 
 // Available describes what Read with minOne would append. It fails like Read.
 func (p *Replica) Available(from batch.Offset, maxBytes int) (a Availability, err error) {
+	if p.readOnly != nil {
+		return p.readOnly.available(from, maxBytes)
+	}
 	high := p.Status().HighWatermark // not above the one that locate uses
 	ranges, err := p.locate(from, maxBytes, true)
 	for _, r := range ranges {
@@ -256,6 +264,8 @@ func (p *Replica) NewestTime(from, limit batch.Offset) (int64, error) {
 func (p *Replica) EpochEnd(epoch int32) (last int32, end batch.Offset, err error) {
 	s := p.Status()
 	switch {
+	case s.ReadOnly: // no leader has ever replaced entries of the only replica
+		return epoch, s.NextOffset, nil
 	case s.Offline != nil:
 		return -1, -1, s.offlineError()
 	case !s.Ready:

@@ -127,6 +127,10 @@ type Status struct {
 	OldestIdle time.Duration
 	// Offline is why the partition can neither write nor read, or nil.
 	Offline error
+	// ReadOnly means that the intact records can be read although Offline is set; see OpenReadOnly.
+	ReadOnly bool
+	// Comparison is the result of the last checksum entry that was verified.
+	Comparison Comparison
 	// Diverged means that the producer state differed from the leader's at the last comparison.
 	Diverged bool
 	// Leader is the known leader, or 0.

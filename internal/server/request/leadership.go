@@ -38,13 +38,13 @@ func (e *Env) LeaderPartition(topic *metadata.Topic, index, epoch int32) (Partit
 }
 
 // CheckLeader returns the status of p, and an error code unless p is the ready leader in epoch. A
-// negative epoch matches any.
+// negative epoch matches any. A read-only replica passes, and rejects writes itself.
 func CheckLeader(p Partition, epoch int32) (status partition.Status, code errcode.Code) {
 	status = p.Status()
 	switch {
-	case status.Offline != nil:
+	case status.Offline != nil && !status.ReadOnly:
 		code = errcode.StorageError
-	case !status.Ready:
+	case !status.Ready && !status.ReadOnly:
 		code = errcode.NotLeaderOrFollower
 	case epoch >= 0 && int64(epoch) < int64(status.Term):
 		code = errcode.FencedLeaderEpoch
