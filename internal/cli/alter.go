@@ -55,7 +55,7 @@ func (o AlterTopicOptions) run(ctx context.Context, env Env, c *connection) erro
 	if err != nil {
 		return fmt.Errorf("alter topic %s: %w", o.Topic, err)
 	}
-	a, replicas := alteredTopic{Topic: o.Topic, Set: o.Set, Reset: o.Reset, DryRun: o.DryRun}, detail.Partitions.NumReplicas()
+	a, replicas := alteredTopic{Topic: o.Topic, Set: o.Set, Reset: o.Reset, DryRun: o.DryRun}, len(detail.Partitions[0].Replicas)
 	if o.Partitions != BrokerDefault {
 		a.Partitions = &o.Partitions
 	}

@@ -44,7 +44,7 @@ func (o ClusterStatusOptions) run(ctx context.Context, env Env, a *clusterAdmin)
 
 func warnIfOutdated(env Env, s adminapi.Status) {
 	if !s.Current {
-		env.reporter().printf("warning: node %d cannot reach a majority of the metadata voters, so its view may be outdated", s.ReportedBy)
+		env.reporter().printf("warning: node %d could not confirm its metadata with a majority, so this may be outdated", s.ReportedBy)
 	}
 }
 

@@ -21,6 +21,8 @@ const (
 	// statusHedgeAfter is how long a status request waits before another node is asked too. A node
 	// needs a second if one of its peers is frozen.
 	statusHedgeAfter = 1500 * time.Millisecond
+	// electionWait is how long a command waits for a metadata leader.
+	electionWait = 3 * time.Second
 	// operationTimeout limits a change of the membership. responseMargin is the extra wait for the
 	// node's own timeout error, which names the cause.
 	operationTimeout, responseMargin = 20 * time.Second, 2 * time.Second
@@ -118,9 +120,20 @@ func change[Arguments, Result any](ctx context.Context, a *clusterAdmin, o admin
 	return result, err
 }
 
-// currentStatus is status from a node whose metadata is current.
+// currentStatus is status from a node whose metadata is current. It outlasts an election.
 func (a *clusterAdmin) currentStatus(ctx context.Context, arguments adminapi.StatusArguments) (adminapi.Status, error) {
-	return a.status(ctx, arguments, true)
+	electing := time.After(electionWait)
+	for {
+		s, err := a.status(ctx, arguments, true)
+		if !errors.Is(err, errNoMajority) {
+			return s, err
+		}
+		select {
+		case <-electing:
+			return s, err
+		case <-time.After(retryInterval):
+		}
+	}
 }
 
 // status returns the first status that a node gives. It asks the next node as soon as one fails or
@@ -136,7 +149,8 @@ func (a *clusterAdmin) status(ctx context.Context, arguments adminapi.StatusArgu
 	outcomes := make(chan outcome, len(a.nodes))
 	var failure error
 	for asked, pending := 0, 0; asked < len(a.nodes) || pending > 0; {
-		if asked < len(a.nodes) {
+		// Without a majority, several nodes may be frozen, so all are asked at once.
+		for more := true; more && asked < len(a.nodes); more = errors.Is(failure, errNoMajority) {
 			index, node := asked, a.nodes[asked]
 			asked, pending = asked+1, pending+1
 			go func() {
@@ -146,7 +160,7 @@ func (a *clusterAdmin) status(ctx context.Context, arguments adminapi.StatusArgu
 		}
 		select {
 		case <-time.After(statusHedgeAfter):
-			if asked == len(a.nodes) && failure == errNoMajority {
+			if asked == len(a.nodes) && errors.Is(failure, errNoMajority) {
 				return adminapi.Status{}, failure // the others are frozen
 			}
 		case o := <-outcomes:

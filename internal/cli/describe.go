@@ -145,7 +145,7 @@ func (c *connection) describe(ctx context.Context, env Env, details []kadm.Topic
 		if i == 0 || selected[i-1].topic != at.topic {
 			list = append(list, describedTopic{
 				Topic: at.topic, ID: base64.RawURLEncoding.EncodeToString(topic.ID[:]), PartitionCount: len(topic.Partitions),
-				ReplicationFactor: topic.Partitions.NumReplicas(), Configs: configs[at.topic].value,
+				ReplicationFactor: len(topic.Partitions[0].Replicas), Configs: configs[at.topic].value,
 			})
 		}
 		detail := topic.Partitions[at.partition]

@@ -1,6 +1,7 @@
 // Package cli implements the topic, produce, consume, group and producers commands. It is an
-// ordinary Kafka client built on franz-go, so it also works with other brokers. Flags and help
-// texts are in package command.
+// ordinary Kafka client built on franz-go, so it also works with other brokers. Only the node and
+// cluster commands and a change of the replication factor need OnceMQ's own API (clusterAdmin).
+// Flags and help texts are in package command.
 //
 // Invariants:
 //
@@ -18,7 +19,8 @@
 //     from it.
 //  6. Waits are limited. An unreachable broker is an error after requestTimeout, a missing
 //     acknowledgment after delivery.timeout.ms, and stderr shows what the command is waiting for.
-//     Only reading input, following a topic and waiting for the reader of stdout have no limit.
+//     Only reading input, following a topic, --wait and waiting for the reader of stdout have no
+//     limit.
 //
 // Produce: blockReader reads a block on its own goroutine, and recordfmt.Splitter finds the lines.
 // produceRun.parse parses each line with recordfmt.Input. produceRun.send passes the record to

@@ -35,10 +35,16 @@ func untilMoved(s adminapi.Status) (workLeft, error) {
 }
 
 func untilHealthy(s adminapi.Status) (workLeft, error) {
-	if s.Affected == 0 && s.Quorum.Moving {
+	down := nodeIDs(s, func(n adminapi.Node) bool { return !n.Up && metadataRole(s.Quorum, n.ID) == "voter" })
+	switch {
+	case s.Affected > 0:
+		return workLeft{s.Affected, s.BytesLeft, FormatCount(int64(s.Affected), "partition") + " left"}, nil
+	case len(down) > 0:
+		return workLeft{steps: 1, text: "the metadata quorum waits for " + nameNodes(down)}, nil
+	case s.Quorum.Moving:
 		return workLeft{steps: 1, text: "the metadata quorum is changing"}, nil
 	}
-	return workLeft{s.Affected, s.BytesLeft, FormatCount(int64(s.Affected), "partition") + " left"}, nil
+	return workLeft{}, nil
 }
 
 func untilDrained(node int32) goal {
@@ -89,7 +95,7 @@ func (a *clusterAdmin) wait(ctx context.Context, env Env, arguments adminapi.Sta
 	view := waitView{reporter: env.reporter(), now: env.Now, start: env.Now()}
 	defer view.reporter.clearStatus()
 	for {
-		s, err := a.currentStatus(ctx, arguments)
+		s, err := a.status(ctx, arguments, true)
 		if _, rejected := errors.AsType[rejectedError](err); rejected && !outcomeUnknown(err) {
 			return latest, err
 		}

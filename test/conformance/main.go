@@ -3,6 +3,7 @@
 //	go run ./test/conformance                        # the clients that most others build on
 //	go run ./test/conformance --all                  # all clients, plus --tools and --kgo
 //	go run ./test/conformance --tools                # Apache Kafka 4.4's command-line tools
+//	go run ./test/conformance --cluster-tools        # its tools for reassignment, on four nodes
 //	go run ./test/conformance --kgo                  # franz-go's tests, except those in kgo.go
 //	go run ./test/conformance --clients java,kcat
 //	go run ./test/conformance --bootstrap HOST:PORT  # against another broker
@@ -61,14 +62,15 @@ import (
 
 // config holds the flags.
 type config struct {
-	clients     []string
-	tools       bool
-	kgo         bool
-	bootstrap   string
-	kafka       bool
-	binary      string
-	write       string
-	checkTiming bool
+	clients      []string
+	tools        bool
+	clusterTools bool
+	kgo          bool
+	bootstrap    string
+	kafka        bool
+	binary       string
+	write        string
+	checkTiming  bool
 }
 
 func parseFlags(args []string) (cfg config, err error) {
@@ -77,6 +79,7 @@ func parseFlags(args []string) (cfg config, err error) {
 	all := flags.Bool("all", false, "run all clients, the tools and kgo; the default clients are "+strings.Join(clientNames(false), ", "))
 	flags.BoolVar(&cfg.kgo, "kgo", false, "run franz-go's own tests")
 	flags.BoolVar(&cfg.tools, "tools", false, "run Apache Kafka's command-line tools")
+	flags.BoolVar(&cfg.clusterTools, "cluster-tools", false, "run only Apache Kafka's tools for reassignment and the quorum, on four nodes")
 	flags.StringVar(&cfg.bootstrap, "bootstrap", "", "HOST:PORT of another broker (default: start OnceMQ)")
 	flags.BoolVar(&cfg.kafka, "kafka", false, "start Apache Kafka 4.4 instead of OnceMQ")
 	flags.StringVar(&cfg.binary, "binary", "", "broker binary to run (default: build ./cmd/oncemq)")
@@ -89,6 +92,10 @@ func parseFlags(args []string) (cfg config, err error) {
 		return cfg, fmt.Errorf("unexpected argument %q", flags.Arg(0))
 	}
 	switch {
+	case cfg.clusterTools:
+		if *names != "" || *all || cfg.tools || cfg.kgo || !cfg.startsOnceMQ() {
+			return cfg, errors.New("--cluster-tools can be combined only with --binary")
+		}
 	case *names != "":
 		cfg.clients = strings.Split(*names, ",")
 	case *all || !cfg.tools && !cfg.kgo:

@@ -38,7 +38,7 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	lib := ""
-	if cfg.tools || cfg.kafka {
+	if cfg.tools || cfg.clusterTools || cfg.kafka {
 		if lib, err = apachekafka.Download(ctx, filepath.Join(dir, "kafka")); err != nil {
 			return err
 		}
@@ -58,7 +58,10 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 		err = runClients(ctx, cfg, t, module, dir, out)
 	}
 	if cfg.tools {
-		err = errors.Join(err, runTools(ctx, t, module, dir, lib, out))
+		err = errors.Join(err, runTools(ctx, t, toolsScript, module, dir, lib, out))
+	}
+	if cfg.clusterTools {
+		err = runTools(ctx, t, clusterToolsScript, module, dir, lib, out)
 	}
 	if cfg.kgo {
 		err = errors.Join(err, runKgo(ctx, t, module, out))

@@ -47,6 +47,8 @@ func startTarget(ctx context.Context, cfg config, dir, lib string) (*target, err
 	switch {
 	case cfg.bootstrap != "":
 		return &target{name: cfg.bootstrap, bootstrap: cfg.bootstrap, stop: func() error { return nil }}, nil
+	case cfg.clusterTools:
+		return startCluster(ctx, cfg.binary, dir)
 	case cfg.kafka:
 		return startKafka(ctx, dir, lib)
 	}

@@ -27,10 +27,13 @@ var toolClasses = map[string]string{
 	"kafka-consumer-groups":     "consumer.group.ConsumerGroupCommand",
 	"kafka-consumer-perf-test":  "ConsumerPerformance",
 	"kafka-delete-records":      "DeleteRecordsCommand",
+	"kafka-features":            "FeatureCommand",
 	"kafka-get-offsets":         "GetOffsetShell",
 	"kafka-leader-election":     "LeaderElectionCommand",
 	"kafka-log-dirs":            "LogDirsCommand",
+	"kafka-metadata-quorum":     "MetadataQuorumCommand",
 	"kafka-producer-perf-test":  "ProducerPerformance",
+	"kafka-reassign-partitions": "reassign.ReassignPartitionsCommand",
 	"kafka-topics":              "TopicCommand",
 	"kafka-transactions":        "TransactionsCommand",
 	"kafka-verifiable-consumer": "VerifiableConsumer",
@@ -42,9 +45,10 @@ var stackTrace = regexp.MustCompile(`^(\tat |Caused by: )`)
 
 // toolCall is one command of tools.txt.
 type toolCall struct {
-	command string
-	input   []string
-	output  strings.Builder // a regular expression
+	command    string
+	eventually bool // repeat the command until its output matches
+	input      []string
+	output     strings.Builder // a regular expression
 }
 
 // parseTools parses tools.txt.
@@ -52,7 +56,8 @@ func parseTools(text string) (calls []*toolCall) {
 	for line := range strings.Lines(text) {
 		line = strings.TrimSuffix(line, "\n")
 		if command, ok := strings.CutPrefix(line, "$ "); ok {
-			calls = append(calls, &toolCall{command: command})
+			command, eventually := strings.CutPrefix(command, "eventually ")
+			calls = append(calls, &toolCall{command: command, eventually: eventually})
 			continue
 		}
 		if line == "" || strings.HasPrefix(line, "#") {
@@ -81,8 +86,8 @@ type toolbox struct {
 // standaloneTools finish their work in JVM shutdown hooks, and so need their own JVM.
 var standaloneTools = []string{"kafka-console-producer", "kafka-verifiable-consumer", "kafka-verifiable-producer"}
 
-// runTools runs every command in tools.txt.
-func runTools(ctx context.Context, t *target, root, dir, lib string, out io.Writer) error {
+// runTools runs every command of a script in the format of tools.txt.
+func runTools(ctx context.Context, t *target, script, root, dir, lib string, out io.Writer) error {
 	b := toolbox{broker: t.bootstrap, input: filepath.Join(dir, "input"),
 		java: []string{"java", "-Dorg.apache.logging.log4j.level=OFF", "-cp", filepath.Join(lib, "*")}}
 	var err error
@@ -90,10 +95,14 @@ func runTools(ctx context.Context, t *target, root, dir, lib string, out io.Writ
 		return err
 	}
 	failed := 0
-	for _, call := range parseTools(toolsScript) {
+	for _, call := range parseTools(script) {
 		begin := time.Now()
 		status := "ok"
-		if err := b.check(ctx, call); err != nil {
+		err := b.check(ctx, call)
+		for err != nil && call.eventually && time.Since(begin) < commandTimeout && ctx.Err() == nil {
+			err = b.check(ctx, call)
+		}
+		if err != nil {
 			failed++
 			status = "FAILED: " + err.Error()
 		}

@@ -53,7 +53,7 @@ may be outdated. An unhealthy cluster is a result, so the exit code is 0.
 	}
 	brokers := brokersFlag(cmd)
 	cmd.Flags().IntVar(&o.Limit, "limit", 50, "list at most `N` partitions")
-	cmd.Flags().BoolVar(&o.Wait, "wait", false, "first wait until no partition is leaderless, under-replicated or moving")
+	cmd.Flags().BoolVar(&o.Wait, "wait", false, "first wait until all metadata voters are up and no partition is leaderless, under-replicated or moving")
 	jsonFlag(cmd, &o.JSON, jsonUsage)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
 		if o.Limit < 0 || o.Limit > adminapi.ListedMax {

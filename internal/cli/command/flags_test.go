@@ -99,7 +99,8 @@ func TestUnknownFlagsGetSuggestions(t *testing.T) {
 		"topic --bootstrap-server b --create --topic t": "unknown flag: --create: use `oncemq topic create` without it",
 		"group --group g --reset-offsets":               "use `oncemq group reset` without it",
 		"group list --describe":                         "use `oncemq group describe` without it",
-		"--list":                                        "use `oncemq topic list` or `oncemq group list` without it",
+		"--list":                                        "use `oncemq topic list` or `oncemq group list` or `oncemq node list` without it",
+		"cluster --generate":                            "use `oncemq cluster rebalance --dry-run` without it",
 		"-b b -C -t t":                                  "unknown flag: -C: use `oncemq consume` without it",
 	} {
 		if _, stderr, code := parseOnly(t, strings.Fields(line)...); code != exitUsage || !strings.Contains(stderr, want) {

@@ -88,6 +88,7 @@ fsyncs before it acknowledges, and replicates with Raft.
   oncemq topic create payments   create a topic
   oncemq produce payments        send lines from stdin as records
   oncemq consume payments        print the records
+  oncemq cluster status          show the nodes and the partitions that need attention
   oncemq demo                    watch three brokers deduplicate a retried payment
   oncemq dev --nodes 3           start a temporary cluster
   oncemq verify --chaos          check a cluster for lost and duplicated records`,
@@ -99,7 +100,7 @@ fsyncs before it acknowledges, and replicates with Raft.
 	}
 	root.SetVersionTemplate("{{.Version}}\n")
 	root.AddCommand(serveCommand(), devCommand(), topicCommand(), produceCommand(), consumeCommand(), groupCommand(), producersCommand(),
-		verifyCommand(), checkDataCommand(), acceptLossCommand(), demoCommand(), versionCommand())
+		nodeCommand(), clusterCommand(), verifyCommand(), checkDataCommand(), acceptLossCommand(), demoCommand(), versionCommand())
 	useDecimalFlags(root)
 	trackRepeatedFlags(root)
 	root.PersistentPreRun = warnRepeatedFlags

@@ -33,7 +33,9 @@ func flagError(cmd *cobra.Command, args []string, err error) error {
 var actionFlags = map[string][]string{
 	"--create":         {"topic create"},
 	"--alter":          {"topic alter"},
-	"--list":           {"topic list", "group list"},
+	"--list":           {"topic list", "group list", "node list"},
+	"--status":         {"cluster status"},
+	"--generate":       {"cluster rebalance --dry-run"},
 	"--describe":       {"topic describe", "group describe"},
 	"--delete":         {"topic delete", "group delete"},
 	"--reset-offsets":  {"group reset"},
@@ -79,6 +81,7 @@ var foreignFlags = map[string][]string{
 	"--add-config":                  {"--config"},
 	"--entity-name":                 {"--topic"},
 	"--validate-only":               {"--dry-run"},
+	"--verify":                      {"--wait"},
 	"--force":                       {"--yes"},
 	"--offset-json-file":            {"--before"},
 	"--to-earliest":                 {"--to beginning"},

@@ -39,6 +39,8 @@ const (
 	// that node's identity version 2. Requests and responses are empty.
 	callCanFinalize = 10
 	callFinalize    = 11
+	// callNodeReport asks for a node's nodeReport. The request is empty.
+	callNodeReport = 17
 )
 
 const (

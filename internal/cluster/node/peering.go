@@ -193,6 +193,8 @@ func (p peerHandler) Call(ctx context.Context, from transport.NodeID, method uin
 		return nil, p.node.serveRaftChunk(body)
 	case callStatus:
 		return p.node.serveStatus(ctx, body)
+	case callNodeReport:
+		return p.node.serveNodeReport(ctx)
 	case callDeletedGroups:
 		return p.node.serveDeletedGroups(body)
 	case callCanFinalize:

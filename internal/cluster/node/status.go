@@ -186,7 +186,7 @@ func waitsFor(p adminapi.Partition, known Leadership, reports nodeReports) strin
 
 // nameNodes returns "node 1" or "nodes 1,2".
 func nameNodes(ids []int32) string {
-	list := strings.ReplaceAll(strings.Trim(fmt.Sprint(ids), "[]"), " ", ",")
+	list := strings.ReplaceAll(strings.Trim(fmt.Sprint(slices.Sorted(slices.Values(ids))), "[]"), " ", ",")
 	if len(ids) == 1 {
 		return "node " + list
 	}

@@ -158,6 +158,3 @@ func (n *Node) leaderQuorum(ctx context.Context) *adminapi.Quorum {
 	}
 	return &q
 }
-
-// callNodeReport asks for a node's nodeReport. The request is empty.
-const callNodeReport = 17

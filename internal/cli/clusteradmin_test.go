@@ -1,0 +1,192 @@
+package cli
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"net"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/server"
+	"github.com/oncemq/oncemq/internal/testutil/fakenode"
+	"github.com/oncemq/oncemq/internal/testutil/servertest"
+)
+
+// adminNode returns nodes 7 to 10 at cluster version 2, and a status in which node 10 has a state
+// and four replicas.
+func adminNode(t *testing.T, state adminapi.NodeState) *fakenode.Node {
+	node := fakenode.ThreeNodes()
+	node.AddBroker(10, "")
+	if err := node.Finalize(t.Context(), nil); err != nil {
+		t.Fatal(err)
+	}
+	node.ClusterStatus = adminapi.Status{Version: 2, ReportedBy: 7, Current: true, Nodes: []adminapi.Node{
+		{ID: 7, State: adminapi.NodeActive}, {ID: 9, State: adminapi.NodeActive}, {ID: 10, State: state, Replicas: 4},
+	}}
+	return node
+}
+
+// serveAdmin serves a fake node on a loopback port, which becomes the address of all its brokers.
+// After crash the port stays bound, and closes every connection.
+func serveAdmin(t *testing.T, node *fakenode.Node) (address string, crash func()) {
+	l, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, b := range node.Brokers() {
+		node.Apply(&metadata.RegisterNode{Node: b.ID, Nonce: metadata.ID{99}, Host: "127.0.0.1", Port: int32(l.Addr().(*net.TCPAddr).Port)})
+	}
+	crashing := &crashingListener{Listener: l}
+	crashing.crashed, crash = context.WithCancel(t.Context())
+	t.Cleanup(servertest.StartOn(t, server.Config{}, node, crashing).Stop)
+	return l.Addr().String(), crash
+}
+
+type crashingListener struct {
+	net.Listener
+	crashed context.Context
+}
+
+func (l *crashingListener) Accept() (net.Conn, error) {
+	conn, err := l.Listener.Accept()
+	if err == nil {
+		context.AfterFunc(l.crashed, func() { _ = conn.Close() })
+	}
+	return conn, err
+}
+
+// watchedWriter collects text, and calls onWrite for each write.
+type watchedWriter struct {
+	text    strings.Builder
+	onWrite func(text string)
+}
+
+func (w *watchedWriter) Write(p []byte) (int, error) {
+	if w.onWrite != nil {
+		w.onWrite(string(p))
+	}
+	return w.text.Write(p)
+}
+
+func adminEnv(answer string) (env Env, stdout *bytes.Buffer, stderr *watchedWriter) {
+	stdout, stderr = new(bytes.Buffer), new(watchedWriter)
+	return Env{In: strings.NewReader(answer), InTerminal: answer != "", Out: stdout, Err: stderr, Prompt: stderr, Now: time.Now}, stdout, stderr
+}
+
+func TestDecommissionNeedsConfirmation(t *testing.T) {
+	for _, x := range []struct {
+		name, answer string
+		node         int32
+		yes          bool
+		want         string // in the error; "" for success
+	}{
+		{"confirmed", "y\n", 10, false, ""},
+		{"--yes", "", 10, true, ""},
+		{"declined", "\n", 10, false, "not confirmed"},
+		{"no terminal", "", 10, false, "pass --yes"},
+		{"unknown node", "y\n", 4, false, "the cluster has nodes 7,9,10"},
+	} {
+		node := adminNode(t, adminapi.NodeActive)
+		address, _ := serveAdmin(t, node)
+		env, _, stderr := adminEnv(x.answer)
+		err := DecommissionNode(t.Context(), env, NodeStateOptions{Brokers: []string{address}, Node: x.node, Yes: x.yes})
+		n, _ := node.Topics().Node(10)
+		if (err == nil) != (x.want == "") || err != nil && !strings.Contains(err.Error(), x.want) || (n.State == metadata.NodeDecommissioning) != (err == nil) {
+			t.Errorf("%s: error %v, state %s; want %q", x.name, err, n.State, x.want)
+		}
+		if explained := strings.Contains(stderr.text.String(), "this moves 4 replicas"); explained != (!x.yes && x.node == 10) {
+			t.Errorf("%s: stderr = %q", x.name, stderr.text.String())
+		}
+	}
+}
+
+func TestRejectedDecommissionAsksNothing(t *testing.T) {
+	node := adminNode(t, adminapi.NodeActive)
+	if err := node.SetNodeState(t.Context(), 10, metadata.NodeDecommissioning); err != nil {
+		t.Fatal(err)
+	}
+	address, _ := serveAdmin(t, node)
+	env, _, stderr := adminEnv("y\n")
+	err := DecommissionNode(t.Context(), env, NodeStateOptions{Brokers: []string{address}, Node: 9})
+	if err == nil || !strings.Contains(err.Error(), "only 2 nodes would stay") || stderr.text.Len() > 0 {
+		t.Errorf("error %v, stderr %q; want the replication factor as the reason, and no question", err, stderr.text.String())
+	}
+}
+
+func TestDrainLeavesDecommissionAlone(t *testing.T) {
+	address, _ := serveAdmin(t, adminNode(t, adminapi.NodeDecommissioning))
+	for _, cancel := range []bool{false, true} {
+		env, _, _ := adminEnv("")
+		err := DrainNode(t.Context(), env, NodeStateOptions{Brokers: []string{address}, Node: 10, Cancel: cancel})
+		if err == nil || !strings.Contains(err.Error(), "decommission 10 --cancel") {
+			t.Errorf("cancel = %v: error %v, want the command that cancels the decommission", cancel, err)
+		}
+	}
+}
+
+// The first node exits during the wait, and the others first have outdated metadata.
+func TestWaitOutlastsItsNodeAndIgnoresOutdatedStatus(t *testing.T) {
+	t.Parallel()
+	nodes := []*fakenode.Node{adminNode(t, adminapi.NodeDecommissioning), adminNode(t, adminapi.NodeActive)}
+	nodes[1].ClusterStatus.Current = false
+	first, crash := serveAdmin(t, nodes[0])
+	second, _ := serveAdmin(t, nodes[1])
+	env, stdout, stderr := adminEnv("")
+	env.ErrTerminal = true
+	stderr.onWrite = func(text string) {
+		if crash(); strings.Contains(text, "no node can confirm") {
+			nodes[1].Mu.Lock()
+			defer nodes[1].Mu.Unlock()
+			nodes[1].ClusterStatus.Current, nodes[1].ClusterStatus.Nodes = true, []adminapi.Node{{ID: 10, State: adminapi.NodeRemoved}}
+		}
+	}
+	err := DecommissionNode(t.Context(), env, NodeStateOptions{Brokers: []string{first, second}, Node: 10, Wait: true})
+	if err != nil || !strings.Contains(stdout.String(), "node 10 is removed") || !strings.Contains(stderr.text.String(), "[--------------------] 0 %") {
+		t.Errorf("error %v, stdout %q, stderr %q; want a progress bar and then the removal", err, stdout, stderr.text.String())
+	}
+}
+
+func TestWaitEndsWithoutItsGoal(t *testing.T) {
+	t.Parallel()
+	for _, interrupted := range []bool{true, false} {
+		node := adminNode(t, adminapi.NodeDecommissioning)
+		address, _ := serveAdmin(t, node)
+		ctx, cancel := context.WithCancel(t.Context())
+		env, _, stderr := adminEnv("")
+		want := "only the wait has ended"
+		if stderr.onWrite = func(string) { cancel() }; !interrupted {
+			want, stderr.onWrite = "another operator canceled", func(string) {
+				node.Mu.Lock()
+				defer node.Mu.Unlock()
+				node.ClusterStatus.Nodes = []adminapi.Node{{ID: 10, State: adminapi.NodeActive}}
+			}
+		}
+		err := DecommissionNode(ctx, env, NodeStateOptions{Brokers: []string{address}, Node: 10, Wait: true})
+		if cancel(); err == nil || errors.Is(err, ErrInterrupted) != interrupted || !strings.Contains(err.Error(), want) {
+			t.Errorf("error = %v, want %q", err, want)
+		}
+		if got := stderr.text.String(); got != "oncemq: 0 %: 4 replicas left\n" {
+			t.Errorf("stderr = %q, want one plain line", got)
+		}
+	}
+}
+
+func TestProgressNeverGoesBack(t *testing.T) {
+	var out strings.Builder
+	now := time.Unix(100, 0)
+	v := waitView{reporter: &reporter{w: &out}, now: func() time.Time { return now }}
+	for _, x := range []struct {
+		seconds time.Duration
+		left    workLeft
+	}{{0, workLeft{4, 0, "a"}}, {1, workLeft{3, 0, "too soon"}}, {5, workLeft{1, stepBytes, "b"}}, {5, workLeft{8, 0, "c"}}, {5, workLeft{8, 0, "c"}}} {
+		now = now.Add(x.seconds * time.Second)
+		v.update(x.left, adminapi.Status{})
+	}
+	if want := "oncemq: 0 %: a\noncemq: 50 %: b, 1.0 MB to copy\noncemq: 50 %: c\n"; out.String() != want {
+		t.Errorf("lines = %q, want %q", out.String(), want)
+	}
+}

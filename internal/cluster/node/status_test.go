@@ -1,0 +1,100 @@
+package node
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+func summarizeStatus(s adminapi.Status) string {
+	text := fmt.Sprintf("%d partitions, %d leaderless, %d under-replicated, %d moving", s.PartitionCount, s.Leaderless, s.UnderReplicated, s.Moving)
+	for _, p := range s.Partitions {
+		text += fmt.Sprintf("\n%s/%d +%v -%v waits for %s", p.Topic, p.Partition, p.Adding, p.Removing, p.WaitsFor)
+	}
+	return text
+}
+
+// Status responds within its timeout while nodes are frozen, with and without a majority.
+func TestStatusWithFrozenNodes(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3)
+		defer c.stopAll()
+		c.create(0, newTopic("payments", 1, 3))
+		c.create(0, newTopic("other", 2, 1))
+		await := func(want string, up int, current bool) (s adminapi.Status) {
+			t.Helper()
+			eventually(t, want, func() bool {
+				start := time.Now()
+				s, _ = c.nodes[0].Status(t.Context(), adminapi.StatusArguments{Topic: "payments", Listed: 10})
+				if took := time.Since(start); took > clusterStatusTimeout {
+					t.Fatalf("Status took %v", took)
+				}
+				return summarizeStatus(s) == want && s.Current == current && s.Nodes[1].Up == (up > 1) && s.Nodes[2].Up == (up > 2)
+			})
+			return s
+		}
+		s := await("1 partitions, 0 leaderless, 0 under-replicated, 0 moving", 3, true)
+		if q := s.Quorum; q.Leader == nil || len(q.Members) != 3 || s.Nodes[2].Replicas != 1 || *s.Nodes[2].VersionMax != int16(metadata.VersionMax) {
+			t.Errorf("healthy cluster: %+v", s)
+		}
+		if _, err := c.nodes[0].Status(t.Context(), adminapi.StatusArguments{Topic: "missing"}); !errors.Is(err, metadata.ErrUnknownTopic) {
+			t.Errorf("missing topic: error = %v", err)
+		}
+		defer c.net.freeze(c.nodes[2].cfg.PeerAddress)()
+		await("1 partitions, 0 leaderless, 1 under-replicated, 0 moving\npayments/0 +[] -[] waits for node 3 to come up", 2, true)
+		c.net.freeze(c.nodes[1].cfg.PeerAddress)
+		await("1 partitions, 1 leaderless, 0 under-replicated, 0 moving\npayments/0 +[] -[] waits for nodes 2,3 to come up", 1, false)
+	})
+}
+
+func TestStatusOfMovingPartitions(t *testing.T) {
+	ids := func(nodes ...int32) (replicas []seglog.ReplicaID) {
+		for _, node := range nodes {
+			replicas = append(replicas, metadata.ReplicaID(node, 1))
+		}
+		return replicas
+	}
+	moving := func(group uint64, wanted ...int32) metadata.Partition {
+		return metadata.Partition{Group: group}.WithPlacement(metadata.Placement{Wanted: ids(wanted...), Revision: 1, Voters: ids(1, 2), Live: ids(append(wanted, 1, 2)...)})
+	}
+	topic := &metadata.Topic{Name: "t", Partitions: []metadata.Partition{
+		moving(1, 1, 2, 3), moving(2, 1, 4), moving(3, 1), {Replicas: []int32{1, 2}}, {Replicas: []int32{1, 2}}, {Replicas: []int32{1, 2}},
+	}}
+	leadership := func(_ *metadata.Topic, partition int32) Leadership {
+		l := Leadership{Leader: 1, Ready: true, InSync: []int32{1, 2}}
+		switch partition {
+		case 3:
+			l.Corrupt = []int32{2}
+		case 4:
+			l.Leader, l.Ready = -1, false
+		}
+		return l
+	}
+	reports := nodeReports{1: {BytesLeft: map[seglog.GroupID]int64{1: 10, 2: 5}}, 2: {}, 3: {}}
+	want := []string{
+		"6 partitions, 1 leaderless, 1 under-replicated, 3 moving",
+		"t/4 +[] -[] waits for an election",
+		"t/3 +[] -[] waits for the repair of corrupt data on node 2",
+		"t/0 +[3] -[] waits for node 3 to catch up",
+		"t/1 +[4] -[2] waits for node 4 to come up",
+		"t/2 +[] -[2] waits for the membership change to commit",
+	}
+	for _, limit := range []int{0, 3, 5} {
+		s := adminapi.Status{Nodes: []adminapi.Node{{ID: 1}, {ID: 4}}}
+		addPartitions(&s, []*metadata.Topic{topic}, leadership, reports, limit)
+		if got := summarizeStatus(s); got != strings.Join(want[:1+limit], "\n") {
+			t.Errorf("limit %d: status =\n%s", limit, got)
+		}
+		if s.BytesLeft != 15 || s.Affected != 5 || s.Nodes[0].Leaders != 5 || s.Nodes[0].Replicas != 6 || s.Nodes[1].Replicas != 1 {
+			t.Errorf("limit %d: unexpected counts in %+v", limit, s)
+		}
+	}
+}

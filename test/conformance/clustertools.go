@@ -1,0 +1,28 @@
+package main
+
+import (
+	"context"
+	_ "embed"
+	"errors"
+
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+)
+
+//go:embed clustertools.txt
+var clusterToolsScript string
+
+// startCluster starts the four nodes that clustertools.txt expects.
+func startCluster(ctx context.Context, binary, dir string) (*target, error) {
+	cluster, err := brokerproc.StartCluster(brokerproc.ClusterConfig{
+		Binary: binary, Dir: dir, Nodes: 4, Set: []string{"auto.leader.rebalance.enable=false"},
+	})
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
+	defer cancel()
+	if _, err := cluster.AwaitReady(ctx); err != nil {
+		return nil, errors.Join(err, cluster.Close())
+	}
+	return &target{name: "OnceMQ", bootstrap: cluster.Addr(0), stop: cluster.Close}, nil
+}
