@@ -63,7 +63,7 @@ func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) 
 	c.aborted, c.abort = context.WithCancel(context.Background())
 	c.Groups = coordinator.New(groupsConfig(cfg.Node.Settings), groupsNode{n}, env.Random, env.Logger, env.Clock.Now)
 	c.Groups.Start()
-	c.Server, err = server.New(cfg.serverConfig(n.NodeID()), serverNode{Node: n, dir: dir}, c.Groups, env.Logger, env.Clock.Now)
+	c.Server, err = server.New(cfg.serverConfig(n), serverNode{Node: n, dir: dir}, c.Groups, env.Logger, env.Clock.Now)
 	if err != nil {
 		return nil, errors.Join(err, c.Close())
 	}

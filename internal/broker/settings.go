@@ -1,24 +1,28 @@
 package broker
 
 import (
+	"cmp"
 	"maps"
 	"net"
 	"strconv"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
 	"github.com/oncemq/oncemq/internal/server"
 )
 
-// serverConfig returns the configuration of the request handlers of the node with this id.
-func (c *CoreConfig) serverConfig(node int32) server.Config {
+// serverConfig returns the configuration of the request handlers of a node.
+func (c *CoreConfig) serverConfig(n *node.Node) server.Config {
 	config := serverSettings(c.Node.Settings)
-	config.StaticConfig = c.staticConfig(node)
+	config.StaticConfig = c.staticConfig(n.NodeID())
+	config.DerivedConfig = func() map[string]string { return c.replicationConfig(n.Topics()) }
 	if c.ConnectionsMax > 0 {
 		config.MaxConnections = min(config.MaxConnections, c.ConnectionsMax)
 	}
-	if len(c.Node.Founders) > 1 {
+	if c.Node.PeerListener != nil {
 		config.StopTimeout = stopTimeout
 	}
 	return config
@@ -46,17 +50,26 @@ func groupsConfig(v settings.Values) coordinator.Config {
 	}
 }
 
-// staticConfig returns what DescribeConfigs reports as static: the given settings, those that are
-// flags here, and the default replication factor, which clients use for their own topics.
-func (c *CoreConfig) staticConfig(node int32) map[string]string {
-	id := strconv.Itoa(int(node))
-	replication := strconv.Itoa(min(max(len(c.Node.Founders), 1), 3))
+// replicationConfig returns the default replication factor, which clients use for their own topics.
+func (c *CoreConfig) replicationConfig(view *metadata.View) map[string]string {
+	nodes := 0
+	for _, n := range view.Nodes() {
+		if n.State.Staying() {
+			nodes++
+		}
+	}
+	replication := strconv.Itoa(min(cmp.Or(nodes, len(c.Node.Founders), 1), 3)) // version 1 records no nodes
+	return map[string]string{"default.replication.factor": replication, "offsets.topic.replication.factor": replication}
+}
+
+// staticConfig returns what DescribeConfigs reports as static: the given settings, and those that
+// are flags here.
+func (c *CoreConfig) staticConfig(nodeID int32) map[string]string {
+	id := strconv.Itoa(int(nodeID))
 	static := map[string]string{
 		"node.id": id, "broker.id": id, "log.dirs": c.Node.Dir,
-		"listeners":                        "PLAINTEXT://" + c.Listen,
-		"advertised.listeners":             "PLAINTEXT://" + net.JoinHostPort(c.Node.Host, strconv.Itoa(int(c.Node.Port))),
-		"default.replication.factor":       replication,
-		"offsets.topic.replication.factor": replication,
+		"listeners":            "PLAINTEXT://" + c.Listen,
+		"advertised.listeners": "PLAINTEXT://" + net.JoinHostPort(c.Node.Host, strconv.Itoa(int(c.Node.Port))),
 	}
 	if c.Node.Rack != "" {
 		static["broker.rack"] = c.Node.Rack

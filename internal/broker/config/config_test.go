@@ -19,6 +19,8 @@ func flagSet() *pflag.FlagSet {
 	flags.String("listen", "here:1", "")
 	flags.String("peer-listen", "", "")
 	flags.StringSlice("founders", nil, "")
+	flags.StringSlice("join", nil, "")
+	flags.Int32("node-id", 0, "")
 	flags.Bool("pprof", false, "")
 	flags.StringArray(SetFlag, nil, "")
 	flags.String(FileFlag, "", "")
@@ -204,5 +206,13 @@ func TestPrintedConfigLoadsBackUnchanged(t *testing.T) {
 	}
 	if again := second.String(); !reflect.DeepEqual(values(again), values(shown)) {
 		t.Errorf("reloaded config:\n%s\nwant:\n%s", again, shown)
+	}
+}
+
+func TestJoinFromFileAndEnvironment(t *testing.T) {
+	for file, environment := range map[string]string{"join = ['a:1', 'b:1']\nnode-id = 4": "", "": "ONCEMQ_JOIN=a:1,b:1 ONCEMQ_NODE_ID=4"} {
+		if got, _, err := loadFile(t, "f.toml", file, "", environment); err != nil || got != "join=[a:1 b:1] node-id=4" {
+			t.Errorf("file %q, environment %q: %s, %v", file, environment, got, err)
+		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 
@@ -99,7 +100,7 @@ func (h *Handler) layers(view *metadata.View) settings.Layers {
 	return settings.Layers{
 		settings.FromNode:    view.Settings(h.Node.NodeID()),
 		settings.FromCluster: view.Settings(metadata.AllNodes),
-		settings.FromStatic:  h.Config.StaticConfig,
+		settings.FromStatic:  h.staticConfig(),
 	}
 }
 
@@ -247,4 +248,14 @@ func sizeOf(rows []configRow) int {
 		}
 	}
 	return size
+}
+
+// staticConfig returns the settings that are reported as static.
+func (h *Handler) staticConfig() map[string]string {
+	if h.Config.DerivedConfig == nil {
+		return h.Config.StaticConfig
+	}
+	static := h.Config.DerivedConfig()
+	maps.Copy(static, h.Config.StaticConfig)
+	return static
 }

@@ -38,6 +38,9 @@ type Config struct {
 	NoAutoCreateTopics bool
 	// StaticConfig holds the settings given at startup, by name, for DescribeConfigs.
 	StaticConfig map[string]string
+	// DerivedConfig, if set, returns settings that follow the cluster's size, for DescribeConfigs.
+	// StaticConfig overrides them. The caller owns the map.
+	DerivedConfig func() map[string]string
 	// NoCompressedCheck is the inverse of log.message.compressed.check.enable. If set, the records
 	// of compressed batches are not validated.
 	NoCompressedCheck bool
