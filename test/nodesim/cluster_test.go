@@ -163,6 +163,9 @@ func (c *cluster) start(id nodeID, settings staticSettings) {
 	if m.founders != nil {
 		cfg.Node.Founders = m.founders
 	}
+	if !slices.Contains(nodes, id) {
+		cfg.Node.Join, cfg.Node.NodeID = cfg.Node.Founders, int32(id)
+	}
 	c.running.Go(func() {
 		defer close(p.done)
 		b, err := broker.OpenCore(ctx, env, cfg)

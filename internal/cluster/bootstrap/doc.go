@@ -1,8 +1,9 @@
-// Package bootstrap creates a multi-node cluster exactly once, and stores each node's identity in
-// it.
+// Package bootstrap creates a cluster exactly once, gets later nodes admitted to it, and stores each
+// node's identity.
 //
-// Identity is the identity file (identity.go). Bootstrap and HandleRequest are the two sides of the
-// protocol (bootstrap.go). Messages are opaque bytes, and the caller transports them.
+// Identity is the identity file (identity.go, record.go, open.go). Bootstrap and HandleRequest are
+// the two sides of the protocol (bootstrap.go, admission.go). Messages are opaque bytes, and the
+// caller transports them.
 //
 // All nodes start with the same list of founding voters ("founders"). A node with an empty data
 // directory generates a disk ID and makes it durable before it sends anything. It is blank until it
@@ -38,10 +39,18 @@
 // creators must report being blank during the other's round and before its own creation, but a
 // process has one list, so each creation would precede the other.
 //
+// The cluster starts at version 2 if every founder reported support for it, and each adopts that
+// version with the cluster ID. A blank node that finds such a cluster, and whose disk is not among
+// the founders', applies for admission: as a new node, or in place of a silent one. A member commits
+// the decision to the metadata under the applicant's durable disk ID, so after a crash on either
+// side the same application gets the same result. The applicant writes its identity before its state
+// file, and so has never voted until then.
+//
 // Invariants:
 //
 //  1. Whatever a founder has reported about itself to the first founder is durable.
-//  2. A node is a member only with the disk that it had at bootstrap.
+//  2. A node is a member only with the disk that it had at bootstrap, or one that was admitted.
 //  3. All founders of one list that know a cluster know the same one.
-//  4. A founder that knows a cluster never changes its list, position or disk ID.
+//  4. A node that knows a cluster never changes its node ID or disk ID, nor at version 1 its list.
+//  5. A process that has applied for admission creates no cluster, and helps no founder to.
 package bootstrap

@@ -77,6 +77,7 @@ type Config struct {
 	// this node's entry in the list; "" means Peer.
 	Founders      []string
 	PeerAdvertise string
+	Join          []string // peer addresses of a cluster to join
 	// Wrapper is an optional command prefix for the binary and its arguments. It must exec the
 	// binary, as `strace -D` does, so that the broker keeps the process ID.
 	Wrapper []string
@@ -87,7 +88,13 @@ type Config struct {
 func (cfg Config) arguments() []string {
 	args := []string{"serve", "--data", cfg.Data, "--listen", cfg.Kafka, "--advertise", cmp.Or(cfg.Advertise, cfg.Kafka), "--http", cfg.HTTP}
 	if cfg.Peer != "" {
-		args = append(args, "--peer-listen", cfg.Peer, "--founders", strings.Join(cfg.Founders, ","))
+		args = append(args, "--peer-listen", cfg.Peer)
+	}
+	if len(cfg.Founders) > 0 {
+		args = append(args, "--founders", strings.Join(cfg.Founders, ","))
+	}
+	if len(cfg.Join) > 0 {
+		args = append(args, "--join", strings.Join(cfg.Join, ","))
 	}
 	if cfg.PeerAdvertise != "" {
 		args = append(args, "--peer-advertise", cfg.PeerAdvertise)
