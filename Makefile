@@ -86,6 +86,7 @@ soak-mutants:
 
 soak-sim:
 	go run ./test/sim --time 8m
+	go test -tags soak -count 1 -run MovesSurviveFaults ./internal/replication/partition
 
 soak-nodesim:
 	go test -count 1 -timeout 60m ./test/nodesim -run 'Seeds|PartialFailure' -seeds 200 -partial-seeds 100 -episodes 3 -all-faults

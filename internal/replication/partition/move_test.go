@@ -3,6 +3,7 @@ package partition
 import (
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"testing"
 	"time"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -94,12 +96,7 @@ func sweepMoves(t *testing.T, stride int) {
 					if m.turnsUntil("the fault", func() bool { return *struck || m.reached() }); *struck {
 						m.during(2500 * time.Millisecond)
 					}
-					clear(m.cut)
-					for _, n := range m.nodes {
-						if n.stopped && n.p != nil {
-							n.start()
-						}
-					}
+					m.heal()
 					m.finish()
 				})
 			}
@@ -311,5 +308,98 @@ func TestIsolatedLeaderProvesNothing(t *testing.T) {
 	m.isolate(m.leader(), true)
 	if m.during(500 * time.Millisecond); m.proven.Index != 0 {
 		t.Fatalf("proved %x without a majority", m.proven)
+	}
+}
+
+func hasChange(m *pb.Message, so func(*pb.ConfChangeV2) bool) bool {
+	return slices.ContainsFunc(m.GetEntries(), func(e *pb.Entry) bool {
+		change, err := raftlog.DecodeChange(e.GetData())
+		return e.GetType() == pb.EntryConfChangeV2 && err == nil && so(change)
+	})
+}
+
+// The outgoing leader commits the end of the joint configuration, and is then a learner with the
+// longest log. The new voter has missed that commit, and waits for its vote.
+func TestVoterLearnsCommitFromDemotedLeader(t *testing.T) {
+	m := newMover(t, 1, nil)
+	old, arrived := m.node(1), false
+	m.lose = func(p packet) bool {
+		if !arrived && hasChange(p.m, (*pb.ConfChangeV2).LeaveJoint) {
+			arrived, m.node(2).frozen = true, true
+			return false
+		}
+		return p.m.GetType() == pb.MsgTimeoutNow || arrived && p.from == 1
+	}
+	m.want(2)
+	m.turnsUntil("the last membership entry", func() bool { return arrived })
+	old.submit(batchOf(8, 0, 0, 1, nil), -1)
+	m.run()
+	m.node(2).frozen = false
+	if m.run(); old.p.Membership().Votes(old.id()) || old.p.sm.LastIndex() <= m.node(2).p.sm.LastIndex() {
+		t.Fatal("want the old leader to be a learner with the longer log")
+	}
+	m.lose = nil
+	m.leader()
+}
+
+// A learner has missed the commit of its promotion, and has an entry that the restarted leader lost.
+func TestLearnerLearnsPromotionFromCandidate(t *testing.T) {
+	m := newMover(t, 1, nil)
+	old, promoted := m.node(1), false
+	m.lose = func(p packet) bool {
+		if promoted = promoted || hasChange(p.m, func(c *pb.ConfChangeV2) bool { _, enters := c.EnterJoint(); return enters }); promoted {
+			p.m.Commit = nil // as if the learner crashed before each commit record
+		}
+		return promoted && p.from == 2
+	}
+	m.want(1, 2)
+	m.turnsUntil("the promotion", func() bool { return promoted })
+	old.frozen = true
+	old.submit(batchOf(8, 0, 0, 1, nil), -1)
+	m.run()
+	old.cutPower()
+	old.frozen, m.lose = false, nil
+	old.start()
+	if m.run(); m.node(2).p.Membership().Votes(m.node(2).id()) || old.p.sm.LastIndex() >= m.node(2).p.sm.LastIndex() {
+		t.Fatal("want node 2 to be a learner with the longer log")
+	}
+	m.leader()
+}
+
+// wander changes the target at random while nodes crash, disks stall and messages get lost.
+func wander(t *testing.T, seed uint64) {
+	setSegmentBytes(t, 4<<10)
+	m := newMover(t, 1+int(seed%3), func(c *cluster) { c.rng, c.minInSync = rand.New(rand.NewPCG(seed, 7)), int(seed%4) })
+	m.want(1, 2, 3, 4, 5, 6)
+	m.loss, m.late = 5, 40*time.Millisecond
+	for range 300 {
+		switch n, k := m.nodes[m.rng.IntN(6)], m.rng.IntN(100); {
+		case k < 6:
+			nodes := m.rng.Perm(6)[:1+m.rng.IntN(4)]
+			for i := range nodes {
+				nodes[i]++
+			}
+			m.want(slices.Sorted(slices.Values(nodes))...)
+		case k < 11:
+			n.cutPower()
+		case k < 14:
+			m.isolate(n, true)
+		case k < 19:
+			n.frozen = true
+		case k < 23 && !n.stopped:
+			n.p.loop.Post(func(time.Time) { n.p.sm.proposeLogStart(n.p.sm.highWatermark, reasonDeleteRecords) })
+		case k < 35:
+			m.heal()
+		}
+		m.during(100 * time.Millisecond)
+	}
+	m.loss, m.late = 0, 0
+	m.heal()
+	m.finish()
+}
+
+func TestRandomMovesSurviveFaults(t *testing.T) {
+	for seed := range uint64(4) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) { wander(t, seed) })
 	}
 }

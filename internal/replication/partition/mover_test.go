@@ -81,6 +81,16 @@ func (n *clusterNode) cutPower() {
 	}
 }
 
+// heal reconnects all nodes, thaws their disks, and restarts those that have a replica.
+func (m *mover) heal() {
+	clear(m.cut)
+	for _, n := range m.nodes {
+		if n.frozen = false; n.stopped && n.p != nil {
+			n.start()
+		}
+	}
+}
+
 // reconcile makes each ready leader take a step, unless it is busy with one.
 func (m *mover) reconcile() {
 	for _, n := range m.nodes {

@@ -152,6 +152,7 @@ func (c *Core) step(now time.Time, responses []*pb.Message) error {
 		c.election.recordStored(m)
 		if m.GetTo() != uint64(c.id) {
 			if !c.outdatedGrant(m) {
+				c.attachCommitHint(m)
 				c.out = append(c.out, m)
 			}
 			continue
@@ -227,6 +228,7 @@ func (c *Core) advance(now time.Time) (store []*pb.Message, err error) {
 				invariant.Check(c.MultiVoter(), "%s to %x in a single-voter group", m.GetType(), m.GetTo())
 				if !c.shouldDrop(m) && !c.isDuplicateAppend(now, m) {
 					c.attachReport(m)
+					c.attachCommitHint(m)
 					c.out = append(c.out, m)
 				}
 			}

@@ -50,7 +50,8 @@
 //     offset, and no voter set has two replicas of one node. Only the voters that stay count for
 //     min.insync.replicas.
 //  15. A snapshot holds the membership at its index, even if that omits the replica that stores it
-//     (membership.go). A replica answers requests from replicas that it does not know.
+//     (membership.go). A replica answers requests from replicas that it does not know, and
+//     learns a commit from pre-votes if there is no leader to tell it (commithint.go).
 //  16. A leader changes the membership only in the term in which its target was confirmed, and
 //     reports one only after it has committed a further entry (reconcile.go).
 //

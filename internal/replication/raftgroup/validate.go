@@ -41,7 +41,7 @@ func (c *Core) receive(now time.Time, messages []*pb.Message) error {
 			_ = c.node.Step(m) // only local proposals can be rejected
 			return nil
 		})
-		if err = cmp.Or(err, c.abortDeclinedTransfer(m)); err != nil {
+		if err = cmp.Or(err, c.abortDeclinedTransfer(m), c.followCommitHint(m)); err != nil {
 			return fmt.Errorf("step %s: %w", m.GetType(), err)
 		}
 	}
