@@ -45,7 +45,7 @@ func (n *Node) describeNodes(view *metadata.View, reports nodeReports) []adminap
 	members := slices.Clone(view.Nodes())
 	if view.Version() == metadata.Version1 {
 		members = []metadata.Node{{ID: n.NodeID(), Address: n.cfg.PeerAddress, State: metadata.NodeActive}}
-		for _, p := range n.cluster.peers {
+		for _, p := range n.peerList() {
 			members = append(members, metadata.Node{ID: int32(p.ID), Address: p.Address, State: metadata.NodeActive})
 		}
 		slices.SortFunc(members, func(a, b metadata.Node) int { return int(a.ID - b.ID) })

@@ -46,7 +46,7 @@ func (n *Node) collectReports(ctx context.Context) nodeReports {
 	reports := make(nodeReports)
 	var mu sync.Mutex
 	var calls sync.WaitGroup
-	for _, p := range n.cluster.peers {
+	for _, p := range n.peerList() {
 		calls.Go(func() {
 			if report, ok := n.fetchNodeReport(ctx, p.ID); ok {
 				mu.Lock()
