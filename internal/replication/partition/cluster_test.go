@@ -43,8 +43,9 @@ type cluster struct {
 	events    []event           // timers
 	open      []*pending
 	// wrap, if not nil, wraps the file system of each log. budget is the CatchUpBudget of node 1.
-	wrap   func(*clusterNode, vfs.FS) vfs.FS
-	budget *raftgroup.CatchUpBudget
+	wrap     func(*clusterNode, vfs.FS) vfs.FS
+	budget   *raftgroup.CatchUpBudget
+	throttle func(node uint32) raftgroup.Throttle
 }
 
 type packet struct {
@@ -136,7 +137,7 @@ func (n *clusterNode) start() {
 		budget = n.c.budget
 	}
 	n.p, err = Open(n.id(), raftgroup.Config{
-		Log: n.log, Flushers: n.flushers, Clock: n.c.clock, Logger: quiet(), Peers: n, CatchUp: budget,
+		Log: n.log, Flushers: n.flushers, Clock: n.c.clock, Logger: quiet(), Peers: n, CatchUp: budget, Throttle: n.c.throttle,
 		Preferred: n.n == 1, After: n.c.after, Stepped: func(step func() bool) { n.step = step },
 	}, n, settings)
 	must(t, err)
