@@ -365,7 +365,7 @@ func (i *Identity) queryPeers(ctx context.Context, send RequestFunc) []peerResul
 // isFirstRelease reports whether err is how release 0.1.0 rejects a request of version 2.
 func isFirstRelease(err error) bool {
 	remote, ok := errors.AsType[*remoteError](err)
-	return ok && remote.text == "invalid request: written by a newer version of oncemq: 2"
+	return ok && strings.HasSuffix(remote.text, "a newer version of oncemq: 2")
 }
 
 // decide creates or adopts the cluster if one round's results allow it. Otherwise it returns what

@@ -1,0 +1,88 @@
+package bootstrap
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+)
+
+// A founder of release 0.1.0 keeps the cluster at version 1, which admits no node.
+func TestFirstReleaseAmongFounders(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newTestNetwork(t, 30)
+		send := func(ctx context.Context, address string, request []byte) ([]byte, error) {
+			if address == three[2] && !bytes.HasPrefix(request, []byte(`{"version":1,`)) {
+				return []byte(`{"version":1,"refused":"question: it is of a newer version of oncemq: 2"}`), nil
+			}
+			return f.send(ctx, address, request)
+		}
+		first := reached(f.mustStart(memfs.New(), three[0]))
+		f.mustStart(memfs.New(), three[1])
+		f.mustStart(memfs.New(), three[2])
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		if err := first.Bootstrap(ctx, send); err != nil || first.Finalized() {
+			t.Fatalf("Bootstrap = %v, Finalized = %t, want a cluster at version 1", err, first.Finalized())
+		}
+		cfg := f.config(memfs.New(), "h4:9192", nil)
+		cfg.Join = three[2:]
+		joiner, err := OpenIdentity(cfg)
+		if err == nil {
+			err = joiner.Bootstrap(ctx, send)
+		}
+		if !errors.Is(err, ErrJoin) || !strings.Contains(err.Error(), "oncemq cluster finalize") {
+			t.Errorf("join = %v, want ErrJoin that names finalize", err)
+		}
+	})
+}
+
+// A founder that is rolled back before it has adopted a cluster at version 2 does not learn of it.
+func TestFirstReleaseCannotAdoptVersion2(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newTestNetwork(t, 31)
+		first, second := reached(f.mustStart(memfs.New(), three[0])), f.mustStart(memfs.New(), three[1])
+		f.mustStart(memfs.New(), three[2])
+		if err := first.Bootstrap(t.Context(), f.send); err != nil || !first.CreatedFinalized() {
+			t.Fatalf("Bootstrap = %v, want a cluster at version 2", err)
+		}
+		want := `{"version":1,"refused":"the cluster is at version 2, which release 0.1.0 cannot join: upgrade this node"}`
+		if got := first.HandleRequest(mustMarshal(second.record)); string(got) != want {
+			t.Errorf("response = %s, want %s", got, want)
+		}
+	})
+}
+
+// An invalid application is rejected before a member decides on it.
+func TestInvalidApplicationIsRejected(t *testing.T) {
+	f := newTestNetwork(t, 32)
+	cfg := f.config(memfs.New(), "h:1", []string{"h:1"})
+	cfg.Admit = func(Application) (Admission, error) { return Admission{}, errors.New("not\nnow") }
+	member, err := OpenIdentity(cfg)
+	if err == nil {
+		err = member.Bootstrap(t.Context(), f.send)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	for want, change := range map[string]func(*Application){
+		"not\uFFFDnow":        func(*Application) {},
+		"member of cluster":   func(a *Application) { a.Cluster[0]++ },
+		"invalid node 0":      func(a *Application) { a.Disk = metadata.ID{} },
+		"node 2147483648":     func(a *Application) { a.Node = 1 << 31 },
+		`peer address "h2:0"`: func(a *Application) { a.Address = "h2:0" },
+	} {
+		a := Application{Cluster: member.Cluster(), Disk: metadata.ID{1}, Address: "h2:1"}
+		change(&a)
+		_, err := parseResponse(member.HandleRequest(mustMarshal(request{identityRecord{Version: version2, Disk: metadata.ID{1}}, &a})))
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%+v: err = %v, want %q", a, err, want)
+		}
+	}
+}
