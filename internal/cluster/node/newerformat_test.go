@@ -23,7 +23,7 @@ func TestNewerSnapshotFailsWithNewerFormat(t *testing.T) {
 		name, group string
 		newer       func(body []byte) []byte
 	}{
-		{"deduplication rules", "0000000000000001", func(b []byte) []byte { b[1]++; return b }},
+		{"deduplication rules", "0000000000000001", func(b []byte) []byte { b[1] = 99; return b }},
 		{"metadata field", "0000000000000000", func(b []byte) []byte {
 			return []byte(strings.Replace(string(b), "{", `{"colour":1,`, 1))
 		}},
