@@ -187,6 +187,7 @@ func (n *Node) watchPeer(node transport.NodeID, waker <-chan struct{}) {
 				return
 			}
 		}
+		n.followFinalizedPeer(node)
 		status, err := n.fetchStatus(n.running, node, n.peers.awaitedIndex())
 		if err != nil {
 			continue
