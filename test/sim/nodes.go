@@ -49,7 +49,7 @@ var nodeBugs = []nodeBug{
 		"internal/cluster/node/retention.go": {{"if len(voters) == 1 {", "if false {"}},
 	}, "a record was deleted before it expired", 30},
 	{"nodes: offsets expire by the coordinator's clock and settings", overlay{
-		"internal/cluster/node/retention.go": {{"before, ok := agree(p, n.metadataVoters(),", "before, ok := agree(p, []int32{p.self},"}},
+		"internal/cluster/node/retention.go": {{"before, ok := agree(p, n.electorate(p),", "before, ok := agree(p, []int32{p.self},"}},
 	}, "a committed offset is lost", 30},
 }
 
@@ -65,12 +65,12 @@ var livenessBugs = []livenessBug{
 	{nodeBug{"nodes: liveness: a wait for a flusher counts as a hung disk", overlay{
 		"internal/replication/raftgroup/resign.go": {
 			{"slowerThan(h.disk.Blocked>>shift[DiskStall], f.report.delay())", "h.disk.Waited >= stallTicks"},
-			{"faster >= majority && ahead", "faster >= majority"},
+			{"quorum(faster) && ahead", "quorum(faster)"},
 			{"h.resignations++", "h.resignations = 0"},
 		},
 	}, "leaders changed too often", 30}},
 	{nodeBug{"nodes: liveness: a leader whose entries are lost keeps leading", overlay{
-		"internal/replication/raftgroup/resign.go": {{"starved >= majority && willing", "false && willing"}},
+		"internal/replication/raftgroup/resign.go": {{"quorum(starved) && willing", "quorum(starved) && willing && false"}},
 	}, "a partition did not commit in time", 30}},
 	{nodeBug{"nodes: liveness: a follower ignores the low-water mark", overlay{
 		"internal/replication/raftgroup/validate.go": {{"if !c.filterForSpace(now, m) ||", "if _, note := parseNote(m); note ||"}},

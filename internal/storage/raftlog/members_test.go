@@ -132,7 +132,9 @@ func TestDiscardLeavesMovedReplicaAlone(t *testing.T) {
 			},
 		} {
 			g.disk = intact.CrashClone(0, nil)
-			damage(func(first seglog.Index, suffix string) string { return fmt.Sprintf("%s/%020d%s", g.cfg.Dir, first, suffix) })
+			damage(func(first seglog.Index, suffix string) string {
+				return fmt.Sprintf("%s/%020d%s", g.cfg.Dir, first, suffix)
+			})
 			g.cfg.FS, g.cfg.Alone = g.disk, false
 			g.cfg.State, _ = openState(t, g.disk, boot1)
 			if Inspect(g.cfg).Salvageable {
