@@ -22,6 +22,9 @@ const (
 	// election counts until it has a result, or for failoverTicks.
 	maxFailovers  = 256
 	failoverTicks = electionTicks
+	// maxStarts is the corresponding limit for replicas that were just opened and know no leader.
+	// The others sleep until it is their turn, or a message arrives.
+	maxStarts = 512
 	// maxWakes limits the replicas that are woken in one tick for any other reason.
 	maxWakes = 256
 )
@@ -49,8 +52,9 @@ type Scheduler struct {
 
 	all, awake []*scheduled
 	// orphans are the sleeping followers whose leader is gone, in the order of their elections.
-	// electing are those whose election is running. due are the other sleepers that must wake.
-	orphans, electing, due []*scheduled
+	// unstarted are the new replicas that wait for their first. electing are those of both kinds
+	// that look for a leader now. due are the other sleepers that must wake.
+	orphans, unstarted, electing, due []*scheduled
 }
 
 // peerWatch is what is known about another node.
@@ -83,6 +87,8 @@ type rest struct {
 	leader  uint32
 	process uint64
 	clients bool // the leader has reported clients
+	// unstarted is set on a replica that has not been awake yet.
+	unstarted bool
 }
 
 // Tick ticks the replicas that are awake, and wakes the sleepers that a change of peers or of the
@@ -256,11 +262,18 @@ func (s *Scheduler) majorityLive(r rest) bool {
 	return live > len(r.voters)/2
 }
 
-// startFailovers wakes as many orphans as maxFailovers allows.
+// startFailovers wakes as many orphans as maxFailovers allows, and then unstarted replicas.
 func (s *Scheduler) startFailovers() {
 	for len(s.orphans) > 0 && len(s.electing) < maxFailovers {
 		r := s.orphans[0]
 		if s.orphans = s.orphans[1:]; s.leaderGone(r) && !slices.Contains(s.electing, r) {
+			r.since, s.electing = s.ticks, append(s.electing, r)
+			r.wake()
+		}
+	}
+	for len(s.orphans) == 0 && len(s.unstarted) > 0 && len(s.electing) < maxStarts {
+		r := s.unstarted[0]
+		if s.unstarted[0], s.unstarted = nil, s.unstarted[1:]; r.rest.unstarted {
 			r.since, s.electing = s.ticks, append(s.electing, r)
 			r.wake()
 		}
@@ -285,12 +298,21 @@ func (s *Scheduler) peer(node uint32) *peerWatch {
 
 // The remaining methods are called by the replicas' loops.
 
-// add registers a replica as awake.
-func (s *Scheduler) add(r *scheduled) {
+// add registers a replica and reports whether it is awake. One that has yet to find a leader may
+// have to wait for its turn.
+func (s *Scheduler) add(r *scheduled, leaderless bool) (awake bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r.index, s.all = len(s.all), append(s.all, r)
+	if leaderless {
+		if len(s.unstarted) > 0 || len(s.electing) >= maxStarts {
+			r.awakeIndex, r.rest.unstarted, s.unstarted = -1, true, append(s.unstarted, r)
+			return false
+		}
+		r.since, s.electing = s.ticks, append(s.electing, r)
+	}
 	r.awakeIndex, s.awake = len(s.awake), append(s.awake, r)
+	return true
 }
 
 // remove unregisters a replica that has gone offline.

@@ -30,6 +30,8 @@ const (
 	// ignoredPreVotes is how many pre-votes a sleeping follower ignores between two offers while
 	// its leader's node is live. A restarted replica sends one before the leader's heartbeat arrives.
 	ignoredPreVotes = 2
+	// A leader stays awake this long for a follower that does not respond although its node does.
+	absentVoterTime, absentLearnerTime = 2 * time.Second, time.Minute
 	// clientMemory is how long after its last entry or read a Raft group counts as having clients.
 	clientMemory = 5 * time.Minute
 )
@@ -42,10 +44,11 @@ type sleep struct {
 
 	asleep  bool
 	sleptAt time.Time
-	// wakeUp asks for a wake-up in this turn. failover is set from the loss of a sleeping
-	// follower's leader until another one has committed an entry.
+	// wakeUp asks for a wake-up in this turn. failover is set from the replica's start, or from the
+	// loss of its leader while it slept, until a leader has committed an entry.
 	wakeUp, failover bool
-	preVotes         int // ignored since the last offer
+	unstarted        bool // it has slept since it was opened
+	preVotes         int  // ignored since the last offer
 
 	// A leader's ticks since its last entry, that entry, and when it last had an entry or a read.
 	idleFor   int
@@ -99,7 +102,9 @@ func (l *Loop[S]) schedule() {
 	}
 	wakeUp := func(time.Time) { s.wakeUp = true }
 	s.entry = scheduled{group: l.core.pendingSnapshots.template.Group, member: l, wake: func() { l.box.post(wakeUp) }}
-	s.scheduler.add(&s.entry)
+	s.failover = l.core.MultiVoter()
+	s.asleep = !s.scheduler.add(&s.entry, s.failover)
+	s.unstarted = s.asleep
 }
 
 // screenMail runs before a turn. It wakes a sleeping replica if the mail calls for that, and takes
@@ -108,6 +113,9 @@ func (l *Loop[S]) screenMail(now time.Time, in *mail[S]) {
 	c, s := l.core, &l.sleep
 	if s.scheduler == nil {
 		return
+	}
+	if s.unstarted {
+		c.election.campaignAt = noTime
 	}
 	if s.asleep {
 		in.ticked = false
@@ -139,7 +147,7 @@ func (l *Loop[S]) screenMessage(now time.Time, m *pb.Message) bool {
 	s.accepted = slices.DeleteFunc(s.accepted, func(id uint64) bool { return id == from })
 	switch {
 	case !s.asleep || noted && current && fromLeader:
-	case m.GetType() == pb.MsgPreVote && c.termStart == 0 && !fromLeader && s.preVotes < ignoredPreVotes && !s.scheduler.orphaned(&s.entry):
+	case m.GetType() == pb.MsgPreVote && c.leader != 0 && c.termStart == 0 && !fromLeader && s.preVotes < ignoredPreVotes && !s.scheduler.orphaned(&s.entry):
 		s.preVotes++
 		return false
 	default:
@@ -167,6 +175,10 @@ func (l *Loop[S]) wake(now time.Time, leaderAwake bool) {
 	s.asleep = false
 	c.health.skip(int(now.Sub(s.sleptAt) / tickInterval))
 	switch gone := s.scheduler.resume(&s.entry); {
+	case s.unstarted:
+		if s.unstarted = false; c.leader == 0 { // a sole voter has elected itself
+			c.open(now, l.preferred)
+		}
 	case leaderAwake:
 	case gone != 0:
 		s.failover = true
@@ -216,6 +228,8 @@ func (l *Loop[S]) updateSleep(now time.Time) {
 	}
 	var sleeps bool
 	switch {
+	case s.unstarted:
+		sleeps = !s.wakeUp && c.leader == 0
 	case !c.MultiVoter():
 		sleeps = s.asleep || s.scheduler.sleep(&s.entry, rest{}, s.scheduler.currentEpoch())
 	case c.termStart > 0:
@@ -292,8 +306,9 @@ func (c *Core) leaderIdle(now time.Time) bool {
 }
 
 // followersIdle reports whether each follower is either down, or has the whole log on a node that
-// can sleep. It marks the followers as down that are silent and out of the ISR, if their node is
-// silent too or replica.lag.time.max.ms has passed.
+// can sleep. It marks the followers as down that are silent and out of the ISR: at once if their
+// node is silent too. A voter that returns asks for a pre-vote; a learner gets more time, since it
+// must wait for a heartbeat.
 func (c *Core) followersIdle(now time.Time, nodes *Scheduler) bool {
 	idle, f := true, &c.followers
 	c.node.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
@@ -303,7 +318,11 @@ func (c *Core) followersIdle(now time.Time, nodes *Scheduler) bool {
 			return
 		}
 		node, inSync := nodes.peerState(nodeOf(id)), slices.Contains(f.isr, seglog.ReplicaID(id))
-		if !inSync && !v.down && !v.responsive(now) && (!node.live || min(now.Sub(v.heardAt), now.Sub(f.electedAt)) > f.maxLag) {
+		patience := absentVoterTime
+		if p.IsLearner {
+			patience = absentLearnerTime
+		}
+		if !inSync && !v.down && !v.responsive(now) && (!node.live || min(now.Sub(v.heardAt), now.Sub(f.electedAt)) > patience) {
 			c.removeFromISR(id)
 		}
 		if node.live && !node.Sleeps {

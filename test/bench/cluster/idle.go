@@ -106,7 +106,7 @@ func (p *benchmark) timed(name string, limit time.Duration, down int, step func(
 func (p *benchmark) awaitAll(ctx context.Context, done func(*kmsg.MetadataResponseTopicPartition) bool) error {
 	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
-	conn, closeConn, err := harness.DialTo(ctx, p.nodes.Addr(0), requestTimeout)
+	conn, closeConn, err := harness.DialTo(ctx, p.nodes.Addr(0), settleTimeout)
 	if err != nil {
 		return err
 	}

@@ -1,0 +1,156 @@
+package node
+
+import (
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+)
+
+// awake returns the number of replicas that are awake on the running nodes.
+func (c *testCluster) awake() (count int) {
+	synctest.Wait()
+	for _, n := range c.nodes {
+		if n != nil {
+			awake, _ := n.members.scheduler.Counts()
+			count += awake
+		}
+	}
+	return count
+}
+
+// startSleeping starts three nodes with a topic, and waits until its partitions sleep.
+func startSleeping(t *testing.T, partitions int32, configure func(*Config)) (*testCluster, *metadata.Topic) {
+	t.Helper()
+	c := startClusterWith(t, 3, configure)
+	topic := c.create(0, newTopic("idle", partitions, 3))
+	c.awaitSleep(topic, 1, 2, 3)
+	return c, topic
+}
+
+// awaitSleep waits until all replicas sleep, and the first node sees each partition with a leader
+// among isr and that ISR.
+func (c *testCluster) awaitSleep(topic *metadata.Topic, isr ...int32) time.Duration {
+	c.t.Helper()
+	return eventually(c.t, "all partitions asleep", func() bool { return c.awake() == 0 && c.ledBy(topic, isr) })
+}
+
+func (c *testCluster) ledBy(topic *metadata.Topic, isr []int32) bool {
+	for i := range int32(len(topic.Partitions)) {
+		if l := c.nodes[0].Leadership(topic, i); !slices.Contains(isr, l.Leader) || !slices.Equal(l.InSync, isr) {
+			return false
+		}
+	}
+	return true
+}
+
+func (c *testCluster) electionsWon() (count int64) {
+	for _, n := range c.nodes {
+		if n != nil {
+			count += n.leaders.ElectionsWon()
+		}
+	}
+	return count
+}
+
+// The topic is large enough to be created in bulk. Sleep needs no cluster version 2.
+func TestIdlePartitionsSleepUntilWritten(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, topic := startSleeping(t, 120, atVersion1)
+		defer c.stopAll()
+		elections := c.electionsWon()
+		for range 200 { // past the heartbeats, and past replica.lag.time.max.ms
+			time.Sleep(time.Second)
+			if awake := c.awake(); awake > 30 || !c.ledBy(topic, []int32{1, 2, 3}) {
+				t.Fatalf("%d of 360 replicas are awake, or a partition is not in sync", awake)
+			}
+		}
+		if now := c.electionsWon(); now != elections {
+			t.Errorf("%d elections in an idle cluster", now-elections)
+		}
+
+		c.awaitSleep(topic, 1, 2, 3)
+		leader := c.nodes[c.leader(topic, 0)]
+		p, _ := leader.Partition(topic.ID, 0)
+		if err := p.ReadIndex(t.Context()); err != nil || c.awake() != 0 {
+			t.Errorf("ReadIndex() = %v with %d replicas awake, want nil and none", err, c.awake())
+		}
+		if ack := produceAt(t, leader, topic, 0, producerID(t, leader), 0); ack.Err != nil || c.awake() != 3 {
+			t.Errorf("produce: %v with %d replicas awake, want nil and 3", ack.Err, c.awake())
+		}
+		if took := c.awaitSleep(topic, 1, 2, 3); took > 3*time.Second {
+			t.Errorf("asleep again after %v, want about 2s", took)
+		}
+	})
+}
+
+func TestSleepingPartitionsFailOverAndSleepWithoutNode(t *testing.T) {
+	t.Parallel()
+	for name, fault := range map[string]func(*testCluster) (end func()){
+		"killed": func(c *testCluster) func() {
+			c.kill(2)
+			return func() {
+				if err := c.start(2); err != nil {
+					c.t.Fatal(err)
+				}
+			}
+		},
+		"frozen": func(c *testCluster) func() {
+			thaw, n := c.net.freeze(c.founders[2]), c.set(2, nil)
+			return func() {
+				c.set(2, n)
+				thaw()
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c, topic := startSleeping(t, 12, func(cfg *Config) { cfg.Settings.LeaderBalance = false })
+				defer c.stopAll()
+				end := fault(c)
+				if took := c.awaitSleep(topic, 1, 2); took > 5*time.Second {
+					t.Errorf("led and asleep without node 3 after %v, want at most 5s", took)
+				}
+				if ack := produceAt(t, c.nodes[c.leader(topic, 0)], topic, 0, producerID(t, c.nodes[0]), 0); ack.Err != nil {
+					t.Error(ack.Err)
+				}
+				c.awaitSleep(topic, 1, 2)
+
+				elections := c.nodes[0].leaders.ElectionsWon() + c.nodes[1].leaders.ElectionsWon()
+				end()
+				if took := c.awaitSleep(topic, 1, 2, 3); took > 5*time.Second {
+					t.Errorf("in sync and asleep with node 3 after %v, want at most 5s", took)
+				}
+				if p, _ := c.nodes[2].Partition(topic.ID, 0); p.Status().HighWatermark != 1 {
+					t.Errorf("status on node 3 = %+v, want the record that it missed", p.Status())
+				}
+				if now := c.nodes[0].leaders.ElectionsWon() + c.nodes[1].leaders.ElectionsWon(); now != elections {
+					t.Errorf("the return of node 3 caused %d elections", now-elections)
+				}
+			})
+		})
+	}
+}
+
+func TestSleepingLeadersTransferLeadershipUnderCondition(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, topic := startSleeping(t, 6, nil)
+		defer c.stopAll()
+		c.nodes[2].draining.Store(true)
+		took := eventually(t, "node 3 leads nothing", func() bool {
+			for i := range int32(len(topic.Partitions)) {
+				if leader := c.nodes[0].Leadership(topic, i).Leader; leader != 1 && leader != 2 {
+					return false
+				}
+			}
+			return true
+		})
+		if took > 3*time.Second {
+			t.Errorf("leadership moved after %v, want at most 3s", took)
+		}
+	})
+}
