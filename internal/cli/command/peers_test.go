@@ -7,11 +7,14 @@ import (
 
 	"github.com/oncemq/oncemq/internal/broker/config"
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
+	"github.com/oncemq/oncemq/internal/cluster/node"
 )
 
 // The exit code shows a service manager that a restart will not help.
 func TestBootstrapErrorsMapToExitCodes(t *testing.T) {
-	for err, want := range map[error]int{bootstrap.ErrFounders: exitUsage, bootstrap.ErrJoin: exitUsage, bootstrap.ErrEmptied: exitCorrupt} {
+	for err, want := range map[error]int{
+		bootstrap.ErrFounders: exitUsage, bootstrap.ErrJoin: exitUsage, bootstrap.ErrEmptied: exitCorrupt, node.ErrRejected: exitCorrupt,
+	} {
 		if got := exitCode(failed(fmt.Errorf("open: %w", err))); got != want {
 			t.Errorf("%v: exit code = %d, want %d", err, got, want)
 		}

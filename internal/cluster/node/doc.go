@@ -20,8 +20,9 @@
 //     commit index is recorded. A group that the metadata does not know is logged and kept.
 //  7. An accepted batch is eventually written, however long the disk is full. Batches that would
 //     not fit are rejected beforehand.
-//  8. Only the founding voters are members of the cluster, each with its original data directory
-//     (package bootstrap).
+//  8. A node is a member only with the data directory that was last admitted for it (package
+//     bootstrap, peerlist.go). It opens no replica until the reachable peers have accepted that
+//     directory as current, and stops if one rejects it later (expulsion.go).
 //  9. A Raft message reaches a replica only from the node that hosts its sender, and only if it is
 //     addressed to that replica's ID.
 //  10. Whatever all nodes must agree on is decided when a metadata command is applied, independently

@@ -8,8 +8,9 @@
 // connections, and the two directions are independent.
 //
 //	dialer                                  acceptor
-//	magic, hello {versions, cluster, from, disk, to, channel, process}
-//	                                        accept {version, cluster, node, disk, process}
+//	magic, hello {versions, cluster, from, disk, to, channel, process, introduction}
+//	                                        accept {version, cluster, node, disk, process,
+//	                                                introduction}
 //	                                        or reject {text}
 //	begin or reject {text}
 //	                                        begin or reject {text}
@@ -17,15 +18,19 @@
 //	         notify, call, cancel
 //	data:    message, snapshot, chunk
 //
+// The set of peers changes (peerset.go), and this node may hear of a change from the peer itself
+// before its metadata shows it. Moved peers are found through seeds (seeds.go).
+//
 // A frame is a 20-byte prefix, a head and a payload (frame.go). One CRC-32C covers the prefix and
 // head, and another the payload. The payload (entry data, a snapshot chunk or a call body) is
 // written without copying. Heads have fixed big-endian layouts (message.go, handshake.go).
 //
 // Invariants:
 //
-//  1. A peer is admitted only if its cluster ID, node ID and disk ID match the configuration and it
-//     meant to dial this node. A rejected process is sent the reason, and both sides log it once a
-//     minute.
+//  1. A peer is admitted only if it belongs to this cluster, meant to dial this node, was not
+//     removed, and has the newest known disk of its node or a newer one (introduction.go). That disk
+//     must not have gone back to an older state (sequence.go). A rejected process is sent the
+//     reason, and both sides log it once a minute.
 //  2. Messages on one connection are delivered in order, and so are a Raft group's MsgApps, except
 //     that catch-up traffic can be overtaken (bulk.go).
 //  3. All connections attached to a peer belong to one of its processes. Down is called once per

@@ -1,0 +1,275 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"path"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/transport"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
+	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+)
+
+// startAt starts node i, which may be the next new one, at a peer address and with seeds instead of
+// the founder list. It returns what the node passes to Env.Fatal.
+func (c *testCluster) startAt(i int, address string, seeds ...string) (fatal <-chan error, err error) {
+	c.mu.Lock()
+	if i == len(c.nodes) {
+		c.nodes, c.fs, c.boots = append(c.nodes, nil), append(c.fs, memfs.New()), append(c.boots, 0)
+	}
+	e := env(c.t, c.fs[i], c.boots[i])
+	c.mu.Unlock()
+	failed := make(chan error, 1)
+	e.Dial, e.Clock, e.Fatal = c.net.dialer(address), &c.clocks[i], func(err error) { failed <- err }
+	if os.Getenv("NODE_TEST_LOG") != "" {
+		e.Logger = slog.New(slog.NewTextHandler(os.Stderr, nil)).With("on", i+1)
+	}
+	c.net.reconnect(address)
+	cfg := config
+	cfg.Host, cfg.Join, cfg.PeerAddress, cfg.PeerListener = fmt.Sprintf("kafka%d", i+1), seeds, address, c.net.listen(address)
+	ctx, cancel := context.WithTimeout(c.t.Context(), time.Minute)
+	defer cancel()
+	n, err := Open(ctx, e, cfg)
+	c.set(i, n)
+	return failed, err
+}
+
+func (c *testCluster) mustStartAt(i int, address string, seeds ...string) (fatal <-chan error) {
+	c.t.Helper()
+	fatal, err := c.startAt(i, address, seeds...)
+	if err != nil {
+		c.t.Fatalf("node %d: %v", i+1, err)
+	}
+	return fatal
+}
+
+func (c *testCluster) mustRestart(nodes ...int) {
+	c.t.Helper()
+	var all sync.WaitGroup
+	for _, i := range nodes {
+		all.Go(func() {
+			if err := c.start(i); err != nil {
+				c.t.Errorf("node %d: %v", i+1, err)
+			}
+		})
+	}
+	if all.Wait(); c.t.Failed() {
+		c.t.FailNow()
+	}
+}
+
+func (c *testCluster) copyOf(i int) vfs.FS { return c.fs[i].(*memfs.FS).KillClone() }
+
+// contentsOf returns the files below a directory.
+func contentsOf(t *testing.T, fsys vfs.FS, dir string) map[string]string {
+	t.Helper()
+	names, err := fsys.List(dir)
+	if err == nil {
+		files := map[string]string{}
+		for _, name := range names {
+			maps.Copy(files, contentsOf(t, fsys, path.Join(dir, name)))
+		}
+		return files
+	}
+	file, err := fsys.Open(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	size, err := file.Size()
+	content := make([]byte, size)
+	if err == nil && size > 0 {
+		_, err = file.ReadAt(content, 0)
+	}
+	if err = errors.Join(err, file.Close()); err != nil {
+		t.Fatal(err)
+	}
+	return map[string]string{dir: string(content)}
+}
+
+func wantRejected(t *testing.T, err, reason error, remedy string) {
+	t.Helper()
+	if !errors.Is(err, ErrRejected) || !errors.Is(err, reason) || !strings.Contains(err.Error(), remedy) {
+		t.Fatalf("error = %v, want ErrRejected for %q that says %q", err, reason, remedy)
+	}
+}
+
+// wantRejectedStart starts node i, which must fail and change no file but those named.
+func (c *testCluster) wantRejectedStart(i int, address string, reason error, remedy string, changed ...string) {
+	c.t.Helper()
+	before := contentsOf(c.t, c.fs[i], config.Dir)
+	_, err := c.startAt(i, address)
+	wantRejected(c.t, err, reason, remedy)
+	for name, content := range contentsOf(c.t, c.fs[i], config.Dir) {
+		if was, existed := before[name]; (!existed || was != content) && !slices.Contains(changed, path.Base(name)) {
+			c.t.Errorf("the rejected start has changed %s", name)
+		}
+	}
+}
+
+// A directory is recognized as older if the node has since started or only appended, also after its
+// peers have restarted. The current directory still starts.
+func TestRestoredDirectoryIsRejected(t *testing.T) {
+	t.Parallel()
+	for name, age := range map[string]func(c *testCluster, topic *metadata.Topic) (older vfs.FS){
+		"restarted": func(c *testCluster, _ *metadata.Topic) vfs.FS {
+			c.stop(2)
+			older := c.copyOf(2)
+			c.mustRestart(2)
+			synctest.Wait()
+			return older
+		},
+		"appended": func(c *testCluster, topic *metadata.Topic) vfs.FS {
+			older, leader := c.copyOf(2), c.nodes[c.leader(topic, 0)]
+			if a := produceAt(c.t, leader, topic, 0, producerID(c.t, leader), 0); a.Err != nil {
+				c.t.Fatal(a.Err)
+			}
+			time.Sleep(3 * time.Second)
+			return older
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := startCluster(t, 3)
+				defer c.stopAll()
+				topic := c.create(0, newTopic("payments", 1, 3))
+				time.Sleep(15 * time.Second) // leadership has settled
+				older := age(c, topic)
+				c.stopAll()
+				current := c.fs[2]
+				c.fs[2] = older
+				c.mustRestart(0, 1)
+				c.wantRejectedStart(2, c.founders[2], transport.ErrRestored, "empty this one", peersName, "synced")
+
+				c.stopAll() // the directory remembers the verdict
+				c.wantRejectedStart(2, c.founders[2], transport.ErrRestored, "empty this one")
+				c.fs[2] = current
+				c.startAll()
+			})
+		})
+	}
+}
+
+// A restored node that only a peer without memory of it could judge stops when another one returns.
+func TestRestoredNodeStopsWhenAWitnessReturns(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3)
+		defer c.stopAll()
+		c.stop(1)
+		c.stop(2)
+		older := c.copyOf(2)
+		c.mustRestart(2)
+		synctest.Wait()
+		c.stopAll()
+		c.fs[2] = older
+		var second sync.WaitGroup
+		second.Go(func() { c.mustRestart(1) })
+		fatal := c.mustStartAt(2, c.founders[2])
+		second.Wait()
+		c.mustRestart(0)
+		wantRejected(t, <-fatal, transport.ErrRestored, "empty this one")
+	})
+}
+
+// Whatever a crash or power loss takes from a node, it is never mistaken for a restored one.
+func TestPowerLossIsNotARestore(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, rng := startCluster(t, 3), rand.New(rand.NewPCG(3, 4))
+		defer c.stopAll()
+		topic := c.create(0, newTopic("payments", 1, 3))
+		for range 12 {
+			leader := c.nodes[c.leader(topic, 0)]
+			if a := produceAt(t, leader, topic, 0, producerID(t, leader), 0); a.Err != nil {
+				t.Fatal(a.Err)
+			}
+			time.Sleep(time.Duration(rng.IntN(2500)) * time.Millisecond)
+			victim := rng.IntN(3)
+			c.powerOff(victim, rng)
+			c.mustRestart(victim)
+		}
+	})
+}
+
+// All nodes move at once, one of them to the old address of another, and get one seed.
+func TestAllAddressesChange(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3)
+		defer c.stopAll()
+		topic := c.create(0, newTopic("payments", 1, 3))
+		addresses := []string{"new1:9192", c.founders[0], "new3:9192"}
+		for _, seeds := range [][]string{addresses[2:], nil} { // the second start needs no seed
+			c.stopAll()
+			var all sync.WaitGroup
+			for i, address := range addresses {
+				all.Go(func() {
+					if _, err := c.startAt(i, address, seeds...); err != nil {
+						t.Errorf("node %d: %v", i+1, err)
+					}
+				})
+			}
+			if all.Wait(); t.Failed() {
+				return
+			}
+			eventually(t, "all are connected and have recorded their addresses", func() bool {
+				return !slices.ContainsFunc(c.nodes, func(n *Node) bool {
+					same := func(node metadata.Node, address string) bool { return node.Address == address && n.Up(node.ID) }
+					return !slices.EqualFunc(n.Topics().Nodes(), addresses, same)
+				})
+			})
+			leader := c.nodes[c.leader(topic, 0)]
+			if a := produceAt(t, leader, topic, 0, producerID(t, leader), 0); a.Err != nil {
+				t.Error(a.Err)
+			}
+		}
+	})
+}
+
+// A peers file that is corrupt, or is another node's, does not keep a node from starting.
+func TestUnusablePeersFileIsIgnored(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 2)
+		defer c.stopAll()
+		c.stopAll()
+		name := path.Join(config.Dir, peersName)
+		foreign, err := readPeers(c.fs[1], name)
+		foreign.Restored = true
+		file, openErr := c.fs[1].Open(name)
+		if err = errors.Join(err, openErr, writePeers(c.fs[0], name, foreign)); err != nil {
+			t.Fatal(err)
+		}
+		if err := errors.Join(file.Truncate(20), file.Close()); err != nil {
+			t.Fatal(err)
+		}
+		c.startAll()
+	})
+}
+
+func FuzzPeersFile(f *testing.F) {
+	f.Add(`{"peers":[{"id":2,"address":"node2:9192","admitted":3,"sequence":40,"process":5}],"restored":true}`)
+	f.Fuzz(func(t *testing.T, line string) {
+		r, err := decodePeers([]byte(line + "\n" + checksumLine([]byte(line+"\n"))))
+		if err != nil {
+			return
+		}
+		content, err := r.encode()
+		again, decodeErr := decodePeers(content)
+		if err != nil || decodeErr != nil || !slices.Equal(again.peers(), r.peers()) || again.Restored != r.Restored {
+			t.Errorf("%+v became %+v: %v, %v", r, again, err, decodeErr)
+		}
+	})
+}
