@@ -199,16 +199,18 @@ func (l *Loop[S]) run() {
 // runTurns runs turns until the mailbox is closed and the Core has settled. The replica is then
 // offline. A sleeping replica gives up its goroutine, whose stack is a third of its memory.
 func (l *Loop[S]) runTurns() {
-	for more := true; ; l.work(&l.spare) {
+	for {
 		if l.sleep.asleep && l.core.MultiVoter() {
 			if l.spare = (mail[S]{}); l.box.park(l.runTurns) {
 				return
 			}
 		}
+		var more bool
 		if l.spare, more = l.box.take(l.spare, l.core.settled()); !more {
 			l.finish()
 			return
 		}
+		l.work(&l.spare)
 	}
 }
 

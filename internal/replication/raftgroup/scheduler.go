@@ -26,7 +26,7 @@ const (
 	// The others sleep until it is their turn, or a message arrives.
 	maxStarts = 512
 	// maxWakes limits the replicas that are woken in one tick for any other reason.
-	maxWakes = 256
+	maxWakes = 128
 )
 
 // LivePeer is another node that has responded to a ping within the last second.
@@ -128,13 +128,13 @@ func (s *Scheduler) NodeDown(node uint32) {
 	if p := s.peer(node); p != nil {
 		p.live = false
 	}
+	s.peersChanged(false)
+	s.startFailovers()
 	for _, r := range s.all {
 		if !r.asleep() || r.rest.voters != nil {
 			r.member.ReportNodeDown(node)
 		}
 	}
-	s.peersChanged(false)
-	s.startFailovers()
 }
 
 // Unreachable calls Member.ReportUnreachable on the leaders that are awake. No other replica tracks
@@ -166,6 +166,13 @@ func (s *Scheduler) Counts() (awake, asleep int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.awake), len(s.all) - len(s.awake)
+}
+
+// Starting reports whether replicas still wait for their turn to look for a leader.
+func (s *Scheduler) Starting() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.unstarted) > 0
 }
 
 func (r *scheduled) asleep() bool { return r.index >= 0 && r.awakeIndex < 0 }
