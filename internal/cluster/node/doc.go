@@ -48,7 +48,7 @@
 //
 // Raft messages. The transport passes them to peerHandler.Message (peering.go), which looks the
 // replica up in the memberSet (members.go). That set holds the replicas of multi-voter Raft groups,
-// which are ticked and notified of nodes that are down.
+// and the raftgroup.Scheduler that ticks the partitions and lets the idle ones sleep.
 //
 // Operator log. leaderlog.go logs leader, ISR and quorum changes, and metadatalog.go topic and
 // config changes. They, the replicas and the transport log through a loglimit.Summarizer
@@ -59,5 +59,6 @@
 // below its limit.
 //
 // Replicas hold a handle for each segment and index, possibly hundreds; vfs.LimitOpenFiles keeps
-// only those in use open. Inspect and DiscardCorrupt work on a directory that no node is using.
+// only those in use open, and a file that is unused for 10 to 20 s is closed. Inspect and
+// DiscardCorrupt work on a directory that no node is using.
 package node
