@@ -42,7 +42,9 @@ func TestConfigDocListsServeFlags(t *testing.T) {
 			want = "same as `--listen`"
 		case "peer-advertise":
 			want = "same as `--peer-listen`"
-		case "set", "peer-listen", "founders", "rack", "config", "cluster-id":
+		case "node-id":
+			want = "automatic"
+		case "set", "peer-listen", "founders", "join", "rack", "config", "cluster-id":
 			want = "none"
 		}
 		if value != want {

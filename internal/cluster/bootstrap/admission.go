@@ -109,8 +109,8 @@ func (a *Application) check(own *identityRecord) error {
 type applicant struct {
 	*Identity
 	send RequestFunc
-	// runningSince is when the claimed node was first reported as running, or zero.
-	runningSince time.Time
+	// giveUp fires runningWaitMax after the claimed node was first reported as running.
+	giveUp *time.Timer
 }
 
 func waitForAdmission(detail string) wait {
@@ -168,13 +168,15 @@ func (a *applicant) rejected(reason *remoteError) (wait, error) {
 	if !errors.Is(reason, ErrNodeRunning) {
 		return wait{}, reason
 	}
-	if a.runningSince.IsZero() {
-		a.runningSince = time.Now()
+	if a.giveUp == nil {
+		a.giveUp = time.NewTimer(runningWaitMax)
 	}
-	if time.Since(a.runningSince) >= runningWaitMax {
+	select {
+	case <-a.giveUp.C:
 		return wait{}, fmt.Errorf("%w: %w", ErrJoin, reason)
+	default:
+		return waitForAdmission(reason.text), nil
 	}
-	return waitForAdmission(reason.text), nil
 }
 
 // chooseMembers returns the results of nodes that can admit this one. It fails if their cluster is
