@@ -169,6 +169,7 @@ func (p peerHandler) Notified(from transport.NodeID, kind uint8, body []byte) {
 		p.node.receiveRelayedRows(body)
 	case notifyStatusChanged:
 		p.node.peers.wake(from)
+		signal(p.node.roster.changed) // if it has just started, it has advanced its state sequence
 		p.node.balancer.nodeUp()
 	case notifyFaults:
 		p.node.receiveFaults(uint32(from), body)

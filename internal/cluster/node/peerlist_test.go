@@ -128,6 +128,8 @@ func TestRestoredDirectoryIsRejected(t *testing.T) {
 			older := c.copyOf(2)
 			c.mustRestart(2)
 			synctest.Wait()
+			c.kill(0) // the peers have saved the start already
+			c.kill(1)
 			return older
 		},
 		"appended": func(c *testCluster, topic *metadata.Topic) vfs.FS {
