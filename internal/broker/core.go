@@ -10,6 +10,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
 	"github.com/oncemq/oncemq/internal/server"
@@ -54,6 +55,10 @@ func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) 
 	n, err := node.Open(ctx, env, cfg.Node)
 	if err != nil {
 		return nil, err
+	}
+	if cfg.Node.Settings.LogAppendTime && n.Topics().Version() < metadata.Version2 {
+		err := fmt.Errorf("log.message.timestamp.type=LogAppendTime: %w; start without the setting until then", metadata.ErrNotFinalized)
+		return nil, errors.Join(err, n.Close())
 	}
 	dir, err := filepath.Abs(cfg.Node.Dir)
 	if err != nil {

@@ -90,7 +90,12 @@ var settingCases = map[string]settingCase{
 	}},
 	"log.message.timestamp.after.max.ms":  {"60000", nil, func(s *settingEnv) { s.rejectsTimestamp(time.Now().Add(2 * time.Minute)) }},
 	"log.message.timestamp.before.max.ms": {"60000", nil, func(s *settingEnv) { s.rejectsTimestamp(time.Now().Add(-2 * time.Minute)) }},
-	"log.retention.bytes":                 {"1", []string{"log.segment.bytes=65536"}, func(s *settingEnv) { s.send(4, 40_000, time.Now()); s.awaitRetention() }},
+	"log.message.timestamp.type": {"LogAppendTime", nil, func(s *settingEnv) {
+		began := time.Now().UnixMilli()
+		a := produce(s.t, s.c, s.topic, rawclient.Plain([]byte("x")).Bytes())
+		s.must(a.Code == 0 && a.AppendTime >= began, "%+v", a)
+	}},
+	"log.retention.bytes": {"1", []string{"log.segment.bytes=65536"}, func(s *settingEnv) { s.send(4, 40_000, time.Now()); s.awaitRetention() }},
 	"log.retention.check.interval.ms": {"20", []string{"log.retention.ms=1"}, func(s *settingEnv) {
 		s.send(1, 10, time.Now())
 		s.awaitRetention()
@@ -169,6 +174,7 @@ var testedElsewhere = map[string]string{
 	"queued.max.request.bytes":                "internal/server/slowdown_test.go:TestSlowPartitionsSlowProducersDown",
 	"follower.replication.throttled.rate":     "internal/replication/raftgroup/throttle_test.go:TestThrottleSharesRates",
 	"leader.replication.throttled.rate":       "internal/replication/raftgroup/throttle_test.go:TestThrottleSharesRates",
+	"replica.selector.class":                  "internal/server/fetch/follower_test.go:TestLeaderNamesPreferredReadReplica",
 	"replica.catchup.rate":                    "internal/replication/raftgroup/throttle_test.go:TestThrottleSharesRates",
 	"replica.lag.time.max.ms":                 "internal/replication/partition/replication_test.go:TestShrunkISRRejectsNewBatches",
 }

@@ -13,7 +13,6 @@ retention.ms=9223372036854775807
 narrower cleanup.policy
 narrower errors.deadletterqueue.group.enable
 narrower max.decompressed.message.bytes
-narrower message.timestamp.type
 narrower remote.storage.enable
 narrower unclean.leader.election.enable
 `

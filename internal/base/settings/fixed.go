@@ -209,8 +209,7 @@ var fixedBrokerSettings = []fixedGroup{
 	{"log compaction is not supported yet", []fixedSetting{
 		{"log.cleanup.policy", list, "delete"},
 	}},
-	{"records keep their timestamps, and the decompression limit is built in", []fixedSetting{
-		{"log.message.timestamp.type", text, "CreateTime"},
+	{"the decompression limit is built in", []fixedSetting{
 		{"max.decompressed.message.bytes", integer, "2147483639"},
 	}},
 	{"remote storage is not supported", []fixedSetting{
@@ -294,7 +293,6 @@ var fixedBrokerSettings = []fixedGroup{
 		{"replica.fetch.response.max.bytes", integer, "10485760"},
 		{"replica.fetch.wait.max.ms", integer, "500"},
 		{"replica.high.watermark.checkpoint.interval.ms", long, "5000"},
-		{"replica.selector.class", text, ""},
 		{"replica.socket.receive.buffer.bytes", integer, "65536"},
 		{"replica.socket.timeout.ms", integer, "30000"},
 		{"socket.connection.setup.timeout.max.ms", long, "30000"},

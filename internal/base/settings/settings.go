@@ -39,6 +39,7 @@ type Values struct {
 	// max.incremental.fetch.session.cache.slots; negative: none
 	FetchSessions         int
 	FollowerThrottledRate int64         // follower.replication.throttled.rate, or Unthrottled
+	FollowerFetching      bool          // replica.selector.class
 	GroupInitialDelay     time.Duration // group.initial.rebalance.delay.ms
 	GroupSessionMax       time.Duration // group.max.session.timeout.ms
 	GroupSessionMin       time.Duration // group.min.session.timeout.ms
@@ -46,6 +47,7 @@ type Values struct {
 	LeaderBalance         bool          // auto.leader.rebalance.enable
 	LeaderBalanceInterval time.Duration // leader.imbalance.check.interval.seconds
 	LeaderThrottledRate   int64         // leader.replication.throttled.rate, or Unthrottled
+	LogAppendTime         bool          // log.message.timestamp.type
 	MessageBytes          int           // message.max.bytes
 	MinInSync             int           // min.insync.replicas
 	NodeDead              time.Duration // node.dead.ms; negative: never

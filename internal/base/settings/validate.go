@@ -18,9 +18,22 @@ var compressionTypes = []string{"producer", "uncompressed", "gzip", "snappy", "l
 
 // choices holds the values of each text setting that has an effect. put gets a value's position.
 var choices = map[string][]string{
-	"compression.type": compressionTypes,
-	"replica.balance":  {BalanceOff: "off", BalanceOnJoin: "join", BalanceAlways: "always"},
+	"compression.type":           compressionTypes,
+	"log.message.timestamp.type": timestampTypes,
+	"message.timestamp.type":     timestampTypes,
+	"replica.selector.class":     {rackAwareSelector, "org.apache.kafka.common.replica.LeaderSelector"},
+	"replica.balance":            {BalanceOff: "off", BalanceOnJoin: "join", BalanceAlways: "always"},
 }
+
+// timestampTypes are the values of message.timestamp.type.
+var timestampTypes = []string{"CreateTime", LogAppendTime}
+
+// LogAppendTime is the value of message.timestamp.type that needs cluster version 2.
+const LogAppendTime = "LogAppendTime"
+
+// rackAwareSelector is the default of replica.selector.class, for which Kafka's files have an empty
+// value.
+const rackAwareSelector = "org.apache.kafka.common.replica.RackAwareReplicaSelector"
 
 // nonzero are the settings whose range includes 0 although Kafka rejects it. A topic's retention.ms
 // may be 0.
@@ -94,6 +107,8 @@ func (s Setting) parse(value string) (canonical string, n int64, err error) {
 			n = 1
 		}
 		return strconv.FormatBool(on), n, err
+	case s.Default == rackAwareSelector && value == "":
+		return s.Default, 0, nil
 	case s.Type == text:
 		if n = int64(slices.Index(choices[s.Name], value)); n < 0 {
 			return "", 0, fmt.Errorf("must be one of %s", s.Allowed())

@@ -92,7 +92,7 @@ func TestUnsafeKafkaPropertiesAreErrors(t *testing.T) {
 		{"node.id=one", "", "must be an integer"},
 
 		{"log.cleanup.policy=compact", "", "log.cleanup.policy: this value cannot be applied"},
-		{"log.message.timestamp.type=LogAppendTime", "", "log.message.timestamp.type: this value cannot be applied"},
+		{"replica.selector.class=com.example.Selector", "", "must be one of org.apache.kafka.common.replica.RackAwareReplicaSelector"},
 		{"delete.topic.enable=false", "", "topic deletion is always enabled"},
 		{"remote.log.storage.system.enable=true", "", "remote storage is not supported"},
 		{"authorizer.class.name=secret", "", "authentication is not supported"},

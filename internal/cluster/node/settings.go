@@ -72,6 +72,7 @@ func partitionSettings(v settings.Values) *partition.Settings {
 		Compression:            compression(v),
 		TimestampBeforeMax:     v.TimestampBeforeMax,
 		TimestampAfterMax:      v.TimestampAfterMax,
+		LogAppendTime:          v.LogAppendTime,
 		ProducerExpiration:     v.ProducerExpiration,
 		ProducerEvictionMinAge: v.ProducerEvictionMinAge,
 		ProducersMax:           v.ProducersPerPartition,

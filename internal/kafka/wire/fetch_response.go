@@ -1,6 +1,9 @@
 package wire
 
-import "encoding/binary"
+import (
+	"cmp"
+	"encoding/binary"
+)
 
 // FetchResult is one partition of a Fetch response, without its records.
 type FetchResult struct {
@@ -13,6 +16,9 @@ type FetchResult struct {
 	LogStartOffset int64
 	// Leader is the current leader, set if the client's is out of date (v16+, KIP-951).
 	Leader CurrentLeader
+	// PreferredReplica is the node that the client should read from instead; 0 is encoded as -1, none
+	// (v11+, KIP-392).
+	PreferredReplica int32
 	// Diverging is where the log diverges from what the client has read, or nil (v12+, sent without
 	// an error code).
 	Diverging *EpochEnd
@@ -124,7 +130,7 @@ func (e *FetchEncoder) appendHeader(dst []byte, r FetchResult, recordBytes int) 
 	}
 	dst = appendArrayLength(dst, 0, e.flexible()) // aborted transactions
 	if e.Version >= 11 {
-		dst = append(dst, 0xff, 0xff, 0xff, 0xff) // preferred read replica: none
+		dst = binary.BigEndian.AppendUint32(dst, uint32(cmp.Or(r.PreferredReplica, -1)))
 	}
 	return appendArrayLength(dst, recordBytes, e.flexible())
 }

@@ -29,7 +29,7 @@ func TestFetchResponseEachVersion(t *testing.T) {
 			for j, size := range sizes {
 				p := kmsg.NewFetchResponseTopicPartition()
 				p.Partition, p.ErrorCode, p.HighWatermark, p.LogStartOffset = int32(j), int16(i), int64(size[1]), int64(-i)
-				p.LastStableOffset, p.PreferredReadReplica = p.HighWatermark, -1
+				p.LastStableOffset, p.PreferredReadReplica = p.HighWatermark, []int32{-1, 2}[p.Partition&1]
 				p.AbortedTransactions = []kmsg.FetchResponseTopicPartitionAbortedTransaction{}
 				p.RecordBatches = records[:size[1]]
 				e.BeginPartition(size[0])
@@ -48,7 +48,7 @@ func TestFetchResponseEachVersion(t *testing.T) {
 				if v >= 12 && j%4 == 2 {
 					p.DivergingEpoch.Epoch, p.DivergingEpoch.EndOffset = diverging.Epoch, diverging.Offset
 				}
-				e.EndPartition(FetchResult{p.Partition, p.ErrorCode, p.HighWatermark, p.LogStartOffset, leader, diverging})
+				e.EndPartition(FetchResult{p.Partition, p.ErrorCode, p.HighWatermark, p.LogStartOffset, leader, max(p.PreferredReadReplica, 0), diverging})
 				topic.Partitions = append(topic.Partitions, p)
 			}
 			e.EndTopic()

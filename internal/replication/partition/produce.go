@@ -362,7 +362,9 @@ func (p *stateMachine) status() Status {
 		Diverged:  p.Diverged(), Comparison: p.comparison,
 	}
 	if p.TermStart() > 0 {
-		s.InSync = p.ISR()
+		s.InSync, s.Current = p.ISR(), p.CurrentISR()
+	} else if s.Following = s.Leader != 0 && p.Offline() == nil; s.Following {
+		s.LogEnd = p.Log().Segments().NextOffset()
 	}
 	if p.Offline() != raftgroup.ErrStopped {
 		s.Offline = p.Offline()

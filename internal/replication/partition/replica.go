@@ -144,9 +144,9 @@ func (p *Replica) Size() (bytes int64) {
 // from, up to maxBytes in total. With minOne the first batch is returned even if it is larger. A
 // read at the high watermark returns nothing.
 //
-// It returns dst unchanged with raftgroup.ErrNotLeader if the replica is not ready,
-// raftgroup.ErrOffline if it is offline, ErrOutOfRange if from is outside the log, and ErrCorrupt
-// if the stored data is corrupt.
+// It returns dst unchanged with raftgroup.ErrNotLeader if the replica is neither ready nor a
+// follower that has committed up to from, raftgroup.ErrOffline if it is offline, ErrOutOfRange if
+// from is outside the log, and ErrCorrupt if the stored data is corrupt.
 func (p *Replica) Read(dst []byte, from batch.Offset, maxBytes int, minOne bool) ([]byte, error) {
 	if p.readOnly != nil {
 		return p.readOnly.read(dst, from, maxBytes, minOne)
@@ -224,7 +224,9 @@ func (p *Replica) readable(from batch.Offset) (batch.Offset, error) {
 	switch {
 	case s.Offline != nil:
 		return 0, s.offlineError()
-	case !s.Ready:
+	case !s.Ready && !s.Following:
+		return 0, raftgroup.ErrNotLeader
+	case s.Following && from > s.HighWatermark: // only the leader knows where the log ends
 		return 0, raftgroup.ErrNotLeader
 	case from < s.LogStart || from > s.NextOffset:
 		return 0, ErrOutOfRange
@@ -268,7 +270,7 @@ func (p *Replica) EpochEnd(epoch int32) (last int32, end batch.Offset, err error
 		return epoch, s.NextOffset, nil
 	case s.Offline != nil:
 		return -1, -1, s.offlineError()
-	case !s.Ready:
+	case !s.Ready && !s.Following:
 		return -1, -1, raftgroup.ErrNotLeader
 	case epoch < 0 || int64(epoch) > int64(s.Term):
 		return -1, -1, nil
@@ -305,7 +307,7 @@ func (p *Replica) readError(from batch.Offset, err error) error {
 type Watcher interface{ Changed() }
 
 // Watch notifies w once, at the next change of the high watermark, log start offset, term or
-// readiness. To miss no change, call Watch again and then read Status.
+// role. To miss no change, call Watch again and then read Status.
 func (p *Replica) Watch(w Watcher) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -403,7 +405,7 @@ func (p *Replica) setStatus(now Status, oldestUse time.Time) {
 	before := p.status
 	p.status, p.oldestUse = now, oldestUse
 	if before.HighWatermark == now.HighWatermark && before.LogStart == now.LogStart &&
-		before.Term == now.Term && before.Ready == now.Ready {
+		before.Term == now.Term && before.Ready == now.Ready && before.Following == now.Following {
 		return
 	}
 	for w := range p.watchers {

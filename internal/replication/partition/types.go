@@ -112,13 +112,18 @@ type Ack struct {
 // Status is a point-in-time view of a partition.
 type Status struct {
 	// Ready means that this replica is the leader and has applied the first entry of its term.
-	// Until then all reads and writes get a retriable error.
+	// Until then all writes get a retriable error, and so do reads unless Following is set.
 	Ready bool
+	// Following means that this replica is online and knows another one as the leader.
+	Following bool
 	// Term is the Raft term, which is Kafka's leader epoch. It never decreases.
 	Term batch.Term
 	// LogStart is the first readable offset, HighWatermark the first that is not readable yet, and
 	// NextOffset the first that is not assigned yet. LogStart <= HighWatermark <= NextOffset.
 	LogStart, HighWatermark, NextOffset batch.Offset
+	// LogEnd is the offset after a follower's last record, committed or not. It is set only with
+	// Following.
+	LogEnd batch.Offset
 	// Producers is the number of known producers, including those with batches in flight.
 	Producers int
 	// OldestIdle is the idle time, in log time, of the least recently used evictable producer as of
@@ -138,6 +143,8 @@ type Status struct {
 	// InSync is the ISR in ascending order, including this replica. It is set only on a leader and
 	// must not be modified.
 	InSync []seglog.ReplicaID
+	// Current has bit i set if InSync[i] lags by at most a second.
+	Current uint64
 	// Compression is from the latest Settings. The submitter of a batch applies it.
 	Compression Compression
 }

@@ -32,7 +32,7 @@ func (p *configParser) explain(err error) error {
 
 // topicSettings validates the config overrides of a new topic, and returns them as the metadata
 // stores them.
-func (p *configParser) topicSettings(configs []kmsg.CreateTopicsRequestTopicConfig) (map[string]string, error) {
+func (p *configParser) topicSettings(configs []kmsg.CreateTopicsRequestTopicConfig, version metadata.Version) (map[string]string, error) {
 	if len(configs) == 0 {
 		return nil, nil
 	}
@@ -45,7 +45,7 @@ func (p *configParser) topicSettings(configs []kmsg.CreateTopicsRequestTopicConf
 		if config.Value == nil {
 			return nil, fmt.Errorf("config %s has no value", config.Name)
 		}
-		value, err := canonicalValue(known, *config.Value)
+		value, err := canonicalValue(known, *config.Value, version)
 		if err != nil {
 			return nil, err
 		}
@@ -54,9 +54,13 @@ func (p *configParser) topicSettings(configs []kmsg.CreateTopicsRequestTopicConf
 	return own, nil
 }
 
-// canonicalValue is Setting.Canonical with an error that is meant for the user.
-func canonicalValue(s settings.Setting, value string) (string, error) {
+// canonicalValue is Setting.Canonical with an error that is meant for the user. It also rejects a
+// value that the cluster version does not allow.
+func canonicalValue(s settings.Setting, value string, version metadata.Version) (string, error) {
 	canonical, err := s.Canonical(value)
+	if canonical == settings.LogAppendTime && version < metadata.Version2 {
+		err = metadata.ErrNotFinalized
+	}
 	if err != nil {
 		return "", fmt.Errorf("%s=%.100s: %w", s.Name, strings.TrimSpace(value), err)
 	}
@@ -66,14 +70,15 @@ func canonicalValue(s settings.Setting, value string) (string, error) {
 // configEdit adds the operations of one resource to its alteration.
 type configEdit struct {
 	*alteration
-	parser *configParser
-	find   func(name string) (settings.Setting, error)
-	before map[string]string // the resource's overrides before the change
-	named  map[string]bool   // config names so far
+	parser  *configParser
+	find    func(name string) (settings.Setting, error)
+	before  map[string]string // the resource's overrides before the change
+	named   map[string]bool   // config names so far
+	version metadata.Version
 }
 
 func (p *configParser) edit(a *alteration, view *metadata.View) configEdit {
-	e := configEdit{a, p, settings.Broker, settings.Load(view.Settings(a.target.node)), map[string]bool{}}
+	e := configEdit{a, p, settings.Broker, settings.Load(view.Settings(a.target.node)), map[string]bool{}, view.Version()}
 	if a.target.topic != nil {
 		e.find, e.before = settings.Topic, settings.Load(a.target.topic.Settings)
 	}
@@ -110,7 +115,7 @@ func (e *configEdit) apply(op kmsg.IncrementalAlterConfigOp, name string, value 
 }
 
 func (e *configEdit) set(s settings.Setting, value string) {
-	value, err := canonicalValue(s, value)
+	value, err := canonicalValue(s, value, e.version)
 	switch {
 	case err != nil:
 		e.reject(errcode.InvalidConfig, err)
@@ -160,7 +165,7 @@ func (e *configEdit) editList(s settings.Setting, items string, op kmsg.Incremen
 		default:
 			continue
 		}
-		if _, err := canonicalValue(s, strings.Join(list, ",")); err != nil {
+		if _, err := canonicalValue(s, strings.Join(list, ","), e.version); err != nil {
 			e.reject(errcode.InvalidConfig, err)
 			return
 		}

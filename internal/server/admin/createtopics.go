@@ -113,7 +113,7 @@ func (k *creationCheck) validate(t *topicCreation) (errcode.Code, error) {
 	if other, ok := k.names[strings.ReplaceAll(name, ".", "_")]; ok {
 		return errcode.InvalidTopic, fmt.Errorf("%w: %q differs from %q in this request only in '.' and '_'", metadata.ErrInvalidName, name, other)
 	}
-	own, err := k.configs.topicSettings(t.requested.Configs)
+	own, err := k.configs.topicSettings(t.requested.Configs, k.find.View.Version())
 	if err != nil {
 		return errcode.InvalidConfig, err
 	}

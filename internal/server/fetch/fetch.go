@@ -23,12 +23,16 @@ const fetchWaitMax = 5 * time.Minute
 func (h *Handler) Fetch(c *request.Call, req *kmsg.FetchRequest) error {
 	f := fetchCall{handler: h, ctx: c.Ctx, version: c.Version(), maxBytes: h.Config.FetchBytesMax, leaders: request.LeaderHints{Env: h.Env}}
 	f.maxBytes = min(f.maxBytes, int(max(req.MaxBytes, 0)))
+	f.rack = h.consumerRack(req.Rack)
 	if code := f.begin(req); code != errcode.None {
 		f.reject(c, code)
 		return nil
 	}
 	c.DecodedMem.Shrink(f.memory() - request.UnmeteredBytes) // req is not used once the wait starts
 	f.wait(c, time.Duration(max(req.MaxWaitMillis, 0))*time.Millisecond, int(req.MinBytes))
+	for _, p := range f.partitions {
+		p.endFollowerWait()
+	}
 	f.addLeaderHints()
 	err := f.reserveResponse(c)
 	if err == nil {
@@ -44,6 +48,7 @@ type fetchCall struct {
 	ctx      context.Context
 	version  int16
 	follower bool // the client claims to be a follower
+	rack     consumerRack
 	maxBytes int
 	// partitions are those that may have an update, in planning order. Without a session, they are
 	// all partitions of the request.
@@ -122,8 +127,16 @@ func (f *fetchCall) wait(c *request.Call, timeout time.Duration, minBytes int) {
 	if c.DecodedMem.Bytes() > 0 {
 		contended = c.DecodedMem.Budget().Contended()
 	}
+	var recheck <-chan time.Time
+	if f.rack.local {
+		ticker := time.NewTicker(followerCheckInterval)
+		defer ticker.Stop()
+		recheck = ticker.C
+	}
 	for !f.plan(minBytes) {
 		select {
+		case <-recheck:
+			f.reloadFollowers()
 		case <-f.changes.wake:
 			f.takeChanged()
 		case <-timer.C:
@@ -166,15 +179,15 @@ func (f *fetchCall) takeChanged() {
 
 // plan decides how much to read from each partition, in order, and reports whether to respond now.
 // A partition error ends the wait, because the partition may have lost its leader. As in Kafka, so
-// does a full partition that reads a sealed segment, whatever the minimum.
+// does a preferred read replica, or a full partition that reads a sealed segment.
 func (f *fetchCall) plan(minBytes int) bool {
 	f.planned = 0
 	available, urgent, outOfRange := 0, false, []*fetchedPartition(nil)
 	for _, p := range f.partitions {
 		if p.code == errcode.None {
-			p.planWithin(f.handler, f.maxBytes-f.planned, f.planned == 0)
+			p.planWithin(f.handler, f.rack, f.maxBytes-f.planned, f.planned == 0)
 		}
-		if p.code != errcode.None {
+		if p.code != errcode.None || p.preferred != 0 {
 			urgent = true
 			continue
 		}

@@ -6,7 +6,8 @@
 // returned only after the leader has confirmed its leadership.
 //
 // fetch.go plans, waits and responds; plan.go does so for one partition; sessions.go implements
-// incremental fetch sessions (KIP-227) on top of package session.
+// incremental fetch sessions (KIP-227) on top of package session; follower.go lets a consumer read
+// from a follower in its rack (KIP-392).
 package fetch
 
 import (

@@ -76,6 +76,9 @@ type fetchPlan struct {
 	outOfRange              request.Partition // set if the offset appears out of range or divergent
 	// where the log diverges from what the client has read
 	diverging *wire.EpochEnd
+	preferred int32        // the follower that the client should read from instead, or 0
+	following bool         // the replica serves as a follower
+	logEnd    batch.Offset // of a follower
 }
 
 // update takes the fetch position and limits from the request.
@@ -86,11 +89,11 @@ func (p *fetchedPartition) update(requested *kmsg.FetchRequestTopicPartition) {
 
 // planWithin plans one partition given the remaining bytes of the response. The first batch of a
 // response is returned even if it exceeds every limit, so that consumers always progress (KIP-74).
-func (p *fetchedPartition) planWithin(h *Handler, remaining int, first bool) {
+func (p *fetchedPartition) planWithin(h *Handler, rack consumerRack, remaining int, first bool) {
 	if !p.loaded && p.diverging == nil {
-		p.load(h)
+		p.load(h, rack)
 	}
-	if p.code != errcode.None || p.diverging != nil || p.outOfRange != nil {
+	if p.code != errcode.None || p.diverging != nil || p.outOfRange != nil || p.preferred != 0 {
 		return
 	}
 	limit := max(min(int(p.maxBytes), remaining), 0)
@@ -123,8 +126,8 @@ func (p *fetchedPartition) available() int {
 }
 
 // load reads the replica's status. Any watch is set first, so that no later change is missed.
-func (p *fetchedPartition) load(h *Handler) {
-	p.sized, p.size = false, 0
+func (p *fetchedPartition) load(h *Handler, rack consumerRack) {
+	p.sized, p.size, p.preferred = false, 0, 0
 	replica, code := h.LocalPartition(p.topic.found, p.index)
 	var status partition.Status
 	if code == errcode.None {
@@ -132,6 +135,9 @@ func (p *fetchedPartition) load(h *Handler) {
 			p.watch(replica)
 		}
 		status, code = request.CheckLeader(replica, p.epoch)
+		if p.following = rack.local && p.servesAsFollower(h, &status); p.following {
+			code = request.CheckEpoch(status.Term, p.epoch)
+		}
 	}
 	if code == errcode.None && p.term != 0 && p.term != status.Term {
 		code = errcode.NotLeaderOrFollower // leadership changed during the wait
@@ -141,11 +147,18 @@ func (p *fetchedPartition) load(h *Handler) {
 	}
 	firstLoad := p.term == 0
 	p.loaded, p.term = true, status.Term
+	if p.following {
+		p.loadFollower(replica, &status)
+		return
+	}
 	if p.from < status.LogStart || p.from > status.NextOffset || firstLoad && p.diverges(replica) {
 		p.outOfRange = replica
 		return
 	}
 	p.partition, p.highWatermark, p.logStart = replica, status.HighWatermark, status.LogStart
+	if p.from <= status.HighWatermark {
+		p.preferred = p.preferredReplica(h, rack, &status)
+	}
 }
 
 // diverges reports whether the client appears to have read records that are not in the log.
@@ -244,7 +257,7 @@ func (p *fetchedPartition) result(code errcode.Code) wire.FetchResult {
 	if code == errcode.None {
 		// The plan is newer than the loaded status and may extend past that high watermark.
 		result.HighWatermark = int64(max(p.highWatermark, p.partition.Status().HighWatermark))
-		result.LogStartOffset = int64(p.logStart)
+		result.LogStartOffset, result.PreferredReplica = int64(p.logStart), p.preferred
 	}
 	return result
 }

@@ -134,13 +134,14 @@ func (s *sessionPartitions) forget(key sessionKey) {
 
 // hasUpdate reports whether an incremental response must include the partition.
 func (p *fetchedPartition) hasUpdate() bool {
-	return p.code != errcode.None || p.size > 0 || p.diverging != nil ||
+	return p.code != errcode.None || p.size > 0 || p.diverging != nil || p.preferred != 0 ||
 		int64(p.highWatermark) != p.sentHighWatermark || int64(p.logStart) != p.sentLogStart
 }
 
-// idle reports whether the partition can have no update until it changes.
+// idle reports whether the partition can have no update until it changes. A follower can leave
+// the ISR without a change.
 func (p *fetchedPartition) idle() bool {
-	return p.loaded && p.code == errcode.None && p.diverging == nil && p.from >= p.highWatermark
+	return p.loaded && p.code == errcode.None && p.diverging == nil && p.preferred == 0 && !p.following && p.from >= p.highWatermark
 }
 
 // requeue prepares the queue for the next request after a response.

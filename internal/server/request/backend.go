@@ -28,6 +28,9 @@ type Cluster interface {
 	Brokers() []metadata.Broker
 	// Up reports whether this node sees node as up and serving clients.
 	Up(node int32) bool
+	// ServesAsFollower reports whether another node is up and runs a release whose followers serve
+	// fetches. It does not block.
+	ServesAsFollower(node int32) bool
 	// ReadsHung reports whether a read from this node's disk hangs. It does not block.
 	ReadsHung() bool
 	// Disk describes this node's data directory.
@@ -160,8 +163,8 @@ type Log interface {
 	FindTime(from, limit batch.Offset, timestamp int64) (batch.Offset, error)
 	NewestTime(from, limit batch.Offset) (int64, error)
 	// Watch notifies w once, at the next change of the high watermark, log start offset,
-	// Status.Ready or Status.Term, unless Unwatch is called first. w must neither block nor call
-	// the partition.
+	// Status.Ready, Status.Following or Status.Term, unless Unwatch is called first. w must neither
+	// block nor call the partition.
 	Watch(w partition.Watcher)
 	Unwatch(w partition.Watcher)
 }

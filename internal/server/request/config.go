@@ -32,6 +32,9 @@ type Config struct {
 	// FetchSessionsMax is max.incremental.fetch.session.cache.slots. Consumers beyond it send full
 	// fetch requests. Default 1,000; negative disables sessions.
 	FetchSessionsMax int
+	// NoFollowerFetching is replica.selector.class=LeaderSelector: the partitions that this node
+	// leads send no consumer to a follower.
+	NoFollowerFetching bool
 	// NumPartitions is num.partitions, used when a client gives no partition count. Default 1.
 	NumPartitions int32
 	// NoAutoCreateTopics is the inverse of auto.create.topics.enable.

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/server/errcode"
@@ -46,12 +47,22 @@ func CheckLeader(p Partition, epoch int32) (status partition.Status, code errcod
 		code = errcode.StorageError
 	case !status.Ready && !status.ReadOnly:
 		code = errcode.NotLeaderOrFollower
-	case epoch >= 0 && int64(epoch) < int64(status.Term):
-		code = errcode.FencedLeaderEpoch
-	case epoch >= 0 && int64(epoch) > int64(status.Term):
-		code = errcode.UnknownLeaderEpoch
+	default:
+		code = CheckEpoch(status.Term, epoch)
 	}
 	return status, code
+}
+
+// CheckEpoch compares a client's leader epoch with a replica's term. A negative epoch matches any.
+func CheckEpoch(term batch.Term, epoch int32) errcode.Code {
+	switch {
+	case epoch < 0 || int64(epoch) == int64(term):
+		return errcode.None
+	case int64(epoch) < int64(term):
+		return errcode.FencedLeaderEpoch
+	default:
+		return errcode.UnknownLeaderEpoch
+	}
 }
 
 // ConfirmLeader confirms with a ReadIndex round that p leads, then repeats the checks of

@@ -118,6 +118,9 @@ func (n *Node) Brokers() []metadata.Broker {
 // Up implements request.Node.
 func (n *Node) Up(node int32) bool { return !n.Down[node] }
 
+// ServesAsFollower implements request.Node.
+func (n *Node) ServesAsFollower(node int32) bool { return n.Up(node) }
+
 // ReadsHung implements request.Node.
 func (n *Node) ReadsHung() bool { return n.Hung.Load() }
 

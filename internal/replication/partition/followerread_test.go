@@ -1,0 +1,56 @@
+package partition
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+)
+
+// Followers learn of a commit without waiting for a heartbeat, and serve nothing uncommitted.
+func TestFollowerReadsCommittedRecordsAtOnce(t *testing.T) {
+	c := newCluster(t, 220, nil)
+	l := c.leader()
+	c.advance(time.Second)
+	a, b := c.others(l)
+	for n := range batch.Sequence(3) {
+		l.submit(next(7, n), -1)
+		c.run()
+		for _, f := range []*clusterNode{a, b} {
+			if read, err := f.p.Read(nil, batch.Offset(n), 0, true); err != nil || len(read) == 0 {
+				t.Fatalf("node %d: read at %d = %d bytes, %v; status = %+v", f.n, n, len(read), err, f.p.Status())
+			}
+		}
+	}
+	l.frozen, b.frozen = true, true
+	l.submit(next(7, 3), -1)
+	c.run()
+	read, err := a.p.Read(nil, 3, 0, true)
+	if s := a.p.Status(); err != nil || len(read) > 0 || s.HighWatermark != 3 || s.LogEnd != 4 {
+		t.Fatalf("uncommitted read = %d bytes, %v; status = %+v", len(read), err, s)
+	}
+	if _, err := a.p.Read(nil, 4, 0, true); !errors.Is(err, raftgroup.ErrNotLeader) {
+		t.Fatalf("read above the high watermark: %v, want ErrNotLeader", err)
+	}
+	l.frozen, b.frozen = false, false
+}
+
+// A follower that is cut off stops serving, and the leader stops naming it long before it leaves
+// the ISR.
+func TestPartitionedFollowerIsNotCurrent(t *testing.T) {
+	c := newCluster(t, 221, nil)
+	l := c.leader()
+	c.advance(time.Second)
+	a, _ := c.others(l)
+	if s := l.p.Status(); s.Current != 0b111 || !a.p.Status().Following {
+		t.Fatalf("leader = %+v, follower = %+v; want three current replicas", s, a.p.Status())
+	}
+	c.isolate(a, true)
+	c.advance(3 * time.Second)
+	if s := l.p.Status(); len(s.InSync) != 3 || s.Current != 0b111&^(1<<(a.n-1)) || a.p.Status().Following {
+		t.Fatalf("leader = %+v, follower = %+v; want node %d in sync but not current", s, a.p.Status(), a.n)
+	}
+	c.isolate(a, false)
+}

@@ -1,0 +1,91 @@
+package fetch
+
+import (
+	"slices"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/server/errcode"
+	"github.com/oncemq/oncemq/internal/server/request"
+)
+
+// followerCheckInterval is how often a long poll checks that its followers may still serve. A
+// replica that stalls or leaves the ISR does not notify its watchers.
+const followerCheckInterval = time.Second
+
+// consumerRack is where a consumer is, as seen from this node (KIP-392). The zero value is a
+// consumer without client.rack, which reads only from leaders.
+type consumerRack struct {
+	name  string
+	local bool // this node is in the rack
+}
+
+func (h *Handler) consumerRack(name string) consumerRack {
+	return consumerRack{name, name != "" && h.rackOf(h.Node.NodeID()) == name}
+}
+
+func (h *Handler) rackOf(node int32) string {
+	b, _ := h.Node.Topics().Broker(node)
+	return b.Rack
+}
+
+// preferredReplica returns the follower to which the leader sends a consumer in rack, or 0 if the
+// leader serves it. The leader is stricter than servesAsFollower, so that no consumer goes back and
+// forth. Partitions take turns if the rack has several replicas.
+func (p *fetchedPartition) preferredReplica(h *Handler, rack consumerRack, status *partition.Status) int32 {
+	if rack.name == "" || rack.local || h.Config.NoFollowerFetching {
+		return 0
+	}
+	for i := range status.InSync {
+		at := (i + int(p.index)) % len(status.InSync)
+		node := metadata.NodeOf(status.InSync[at])
+		if status.Current>>at&1 == 0 || h.rackOf(node) != rack.name || !h.Node.ServesAsFollower(node) {
+			continue
+		}
+		if known := h.Node.Leadership(p.topic.found, p.index); !slices.Contains(known.Offline, node) && !slices.Contains(known.Corrupt, node) {
+			return node
+		}
+	}
+	return 0
+}
+
+// servesAsFollower reports whether the local replica hears from a leader that counts it as in sync.
+// A learner or a removed replica is not in the ISR.
+func (p *fetchedPartition) servesAsFollower(h *Handler, status *partition.Status) bool {
+	if !status.Following {
+		return false
+	}
+	known := h.Node.Leadership(p.topic.found, p.index)
+	return known.Ready && int64(known.Epoch) == int64(status.Term) && slices.Contains(known.InSync, h.Node.NodeID())
+}
+
+// loadFollower is the rest of load on a follower. A follower may be behind, so it leaves every
+// verdict that moves a consumer to the leader. An offset above its high watermark waits.
+func (p *fetchedPartition) loadFollower(replica request.Partition, status *partition.Status) {
+	if p.from < status.LogStart || p.from <= status.HighWatermark && p.diverges(replica) {
+		p.code = errcode.NotLeaderOrFollower
+		return
+	}
+	p.partition, p.highWatermark, p.logStart, p.logEnd = replica, status.HighWatermark, status.LogStart, status.LogEnd
+}
+
+// endFollowerWait fails a partition whose follower has not committed the requested offset by the end
+// of the wait. If the follower lacks even the records, the offset may be wrong, and the consumer has
+// to ask the leader.
+func (p *fetchedPartition) endFollowerWait() {
+	switch {
+	case !p.following || p.code != errcode.None || p.from <= p.highWatermark:
+	case p.from <= p.logEnd:
+		p.code = errcode.OffsetNotAvailable
+	default:
+		p.code = errcode.NotLeaderOrFollower
+	}
+}
+
+// reloadFollowers makes the next plan check the partitions that this node follows.
+func (f *fetchCall) reloadFollowers() {
+	for _, p := range f.partitions {
+		p.loaded = p.loaded && !p.following
+	}
+}
