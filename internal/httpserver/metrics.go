@@ -3,7 +3,6 @@ package httpserver
 import (
 	"net/http"
 	"runtime"
-	"slices"
 	"strconv"
 	"time"
 
@@ -106,6 +105,9 @@ var (
 	leaderless       = gauge("oncemq_partitions_without_leader", "Partitions in the cluster with no leader known to this node. They cannot be written or read.")
 	unlisted         = gauge("oncemq_partitions_unlisted", "Partitions that this node leads but that have no series of their own because of the series limit.")
 
+	reassigning     = gauge("oncemq_partitions_reassigning", "Partitions that this node leads and whose replicas are being moved or rebuilt.")
+	replicasRetired = counter("oncemq_replicas_retired_total", "Replicas on this node that were deleted after leaving their partition (removed) or replaced by a new copy (rebuilt).", "cause")
+
 	brokers                  = gauge("kafka_brokers", "Nodes in the cluster.")
 	partitions               = gauge("kafka_topic_partitions", "Partition count of a topic. Reported by the leader of partition 0.", "topic")
 	currentOffset            = gauge("kafka_topic_partition_current_offset", "High watermark of a partition. Reported by the leader.", "topic", "partition")
@@ -121,6 +123,7 @@ var nodeMetrics = []metric{
 	readsHung, metadataCurrent, clockSkew, settingsDiffer,
 	catchUpReplicas, catchUpRead, catchUpStalls, catchUpCutoffs,
 	replicas, replicasOffline, replicasCorrupt, replicasDiverged, leading, underReplicated, leaderless, unlisted,
+	reassigning, replicasRetired,
 	brokers, partitions, currentOffset, oldestOffset, inSync, partitionUnderReplicated,
 }
 
@@ -190,6 +193,9 @@ func (c nodeCollector) Collect(to chan<- prometheus.Metric) {
 	s.put(replicasOffline, t.offline)
 	s.put(replicasCorrupt, int64(v.CorruptReplicas))
 	s.put(replicasDiverged, t.diverged)
+	s.put(reassigning, int64(v.Reassigning))
+	s.put(replicasRetired, v.ReplicasRemoved, "removed")
+	s.put(replicasRetired, v.ReplicasRebuilt, "rebuilt")
 	s.put(leading, t.led)
 	s.put(underReplicated, t.underReplicated)
 	s.put(leaderless, t.leaderless)
@@ -216,7 +222,8 @@ func (t *totals) addTopic(n *node.Node, topic *metadata.Topic, s sink) {
 			continue
 		}
 		t.led++
-		outOfSync := slices.ContainsFunc(topic.Partitions[i].Replicas, func(r int32) bool { return !slices.Contains(known.InSync, r) })
+		placement := topic.Partitions[i].Placement() // replicas that are being added or removed do not count
+		outOfSync := len(known.InSync) < min(len(placement.Voters), len(placement.Wanted))
 		t.underReplicated += boolToInt(outOfSync)
 		if i == 0 {
 			s.put(partitions, int64(len(topic.Partitions)), topic.Name)

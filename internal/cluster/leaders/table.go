@@ -262,10 +262,8 @@ func (t *Table) Leadership(p *metadata.Partition) Leadership {
 	// Never send clients to a node without a replica, whatever it claims.
 	if leader := int32(nodeOf(r.Leader)); r.Ready && slices.Contains(p.Replicas, leader) {
 		known.Leader, known.Ready = leader, true
-		known.InSync = make([]int32, len(r.InSync))
-		for i, replica := range r.InSync {
-			known.InSync[i] = int32(nodeOf(replica))
-		}
+		// During a move, the leader's members may be ahead of or behind this node's metadata.
+		known.InSync = slices.DeleteFunc(metadata.NodesOf(r.InSync), func(node int32) bool { return !slices.Contains(p.Replicas, node) })
 	}
 	return known
 }

@@ -105,8 +105,8 @@ func (n *Node) balance() {
 func (n *Node) balanceTransfers() []plannedTransfer {
 	var list []plannedTransfer
 	for _, t := range n.placer.all() {
-		for _, i := range t.local {
-			p := t.topic.Partitions[i]
+		for _, i := range t.occupied() {
+			p := t.partition(i)
 			to := p.Replicas[0]
 			if to == n.NodeID() || n.leaders.Fault(uint32(to), seglog.GroupID(p.Group)) != 0 {
 				continue

@@ -24,20 +24,43 @@ func (n *Node) deleteReplica(j job) {
 	}
 }
 
-// resumeDeletions finishes the deletions of earlier runs and lets the placer create replicas. The
-// View must include everything that was committed before this run started.
-func (n *Node) resumeDeletions() error {
-	names, err := n.env.FS.List(n.groupsDir())
-	if err != nil {
-		return fmt.Errorf("list Raft group directories: %w", err)
+// storedGroups returns the Raft groups with a directory or a record in the state file, ascending,
+// and the names of all directories.
+func (n *Node) storedGroups() (groups []seglog.GroupID, names []string, err error) {
+	if names, err = n.env.FS.List(n.groupsDir()); err != nil {
+		return nil, nil, fmt.Errorf("list Raft group directories: %w", err)
 	}
-	groups := n.state.Groups()
+	groups = n.state.Groups()
 	for _, name := range names {
 		if g, err := strconv.ParseUint(name, 16, 64); err == nil {
 			groups = append(groups, seglog.GroupID(g))
 		}
 	}
 	slices.Sort(groups)
+	return slices.Compact(groups), names, nil
+}
+
+// findStoredGroups makes the placer look at every Raft group that an earlier run has left here. Its
+// replica may have got a tombstone since, which a metadata snapshot does not show as a change.
+func (n *Node) findStoredGroups() error {
+	groups, names, err := n.storedGroups()
+	n.placer.stored = make(map[seglog.GroupID]bool, len(groups))
+	for _, g := range groups {
+		_, hasDirectory := slices.BinarySearch(names, groupName(g))
+		recorded, _ := n.state.Group(g)
+		n.placer.stored[g] = hasDirectory || recorded.Live
+	}
+	n.moves.hasAside.Store(slices.ContainsFunc(names, func(name string) bool { _, _, ok := parseAside(name); return ok }))
+	return err
+}
+
+// resumeDeletions finishes the deletions of earlier runs and lets the placer create replicas. The
+// View must include everything that was committed before this run started.
+func (n *Node) resumeDeletions() error {
+	groups, _, err := n.storedGroups()
+	if err != nil {
+		return err
+	}
 	view := n.Topics()
 	live := liveGroups(view)
 	for _, t := range n.placer.endReplay() {
@@ -45,7 +68,7 @@ func (n *Node) resumeDeletions() error {
 			live[seglog.GroupID(p.Group)] = true // removed when its replica is closed
 		}
 	}
-	for _, g := range slices.Compact(groups) {
+	for _, g := range groups {
 		if n.mayRemove(g, view, live) {
 			n.remove(g)
 		}

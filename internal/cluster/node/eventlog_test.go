@@ -172,7 +172,7 @@ func withReplicaLogs(t *testing.T, partitions int, test func(t *testing.T, n *No
 		replicas := make([]*replicaLog, partitions)
 		for i := range replicas {
 			log := n.events.With("topic", "payments", "partition", i)
-			replicas[i] = n.leaderLog.track(seglog.GroupID(i+1), []int32{3, 1, 2}, log, func() bool { return true })
+			replicas[i] = n.leaderLog.track(seglog.GroupID(i+1), metadata.Partition{Replicas: []int32{3, 1, 2}}.Placement, log, func() bool { return true })
 			replicas[i].observe(ledBy(3, 2))
 		}
 		test(t, n, replicas, &logs)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/leaders"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -59,7 +60,9 @@ func (f *faultTracker) init() {
 // add starts or continues to track a replica whose state may have changed. It does not block.
 func (f *faultTracker) add(s suspect) {
 	f.mu.Lock()
-	f.suspects[s.id.Group] = s
+	if f.suspects[s.id.Group].id.Replica <= s.id.Replica { // not a late report of a replaced replica
+		f.suspects[s.id.Group] = s
+	}
 	f.mu.Unlock()
 	signal(f.report)
 	signal(f.save)
@@ -142,9 +145,11 @@ func (n *Node) reportFaults() {
 	f, found := &n.faults, leaders.Faults{}
 	for _, s := range f.all() {
 		group := s.id.Group
-		if group != metadataGroup && n.Topics().GroupDeleted(uint64(group)) {
+		if group != metadataGroup && n.placer.replicaID(metadata.PartitionID{Topic: s.id.Topic, Partition: s.id.Partition}) != s.id.Replica {
 			f.mu.Lock()
-			delete(f.suspects, group)
+			if f.suspects[group].id == s.id { // deleted, moved away or replaced
+				delete(f.suspects, group)
+			}
 			f.mu.Unlock()
 			continue
 		}

@@ -10,12 +10,15 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
 // replicaOn returns the first replica ID of a node.
-func replicaOn(node int32) seglog.ReplicaID { return makeReplicaID(node, firstIncarnation) }
+func replicaOn(node int32) seglog.ReplicaID {
+	return metadata.ReplicaID(node, metadata.FirstIncarnation)
+}
 
 // logBuffer collects log output.
 type logBuffer struct {

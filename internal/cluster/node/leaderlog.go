@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -35,11 +36,11 @@ type leaderLog struct {
 
 // replicaLog is the state of one replica in a leaderLog, whose mutex guards it.
 type replicaLog struct {
-	owner    *leaderLog
-	log      *slog.Logger // must not block
-	group    seglog.GroupID
-	replicas []int32     // ascending
-	online   func() bool // false once the replica is closed or offline
+	owner     *leaderLog
+	log       *slog.Logger // must not block
+	group     seglog.GroupID
+	placement func() metadata.Placement // must not block
+	online    func() bool               // false once the replica is closed or offline
 
 	current raftgroup.Leadership
 	// leader and term identify the latest known leader; leader is 0 before the first.
@@ -56,25 +57,32 @@ func (l *leaderLog) init(self int32, up func(node int32) bool) {
 	l.self, l.up, l.unsettled = self, up, make(map[*replicaLog]int)
 }
 
-// track starts tracking a replica that is about to open. It returns nil for a single-voter group,
-// whose leadership never changes.
-func (l *leaderLog) track(group seglog.GroupID, replicas []int32, log *slog.Logger, online func() bool) *replicaLog {
-	if len(replicas) == 1 {
-		return nil
-	}
+// track starts tracking a replica that is about to open. Nothing is logged while its Raft group has
+// a single voter.
+func (l *leaderLog) track(group seglog.GroupID, placement func() metadata.Placement, log *slog.Logger, online func() bool) *replicaLog {
 	r := &replicaLog{
-		owner: l, log: log, group: group, replicas: slices.Sorted(slices.Values(replicas)), online: online,
+		owner: l, log: log, group: group, placement: placement, online: online,
 		leaderLostAt: monotonicNow(),
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.unsettled[r] = 0
+	if !r.alone() {
+		l.unsettled[r] = 0
+	}
 	return r
 }
 
-// observe logs how a replica's view differs from its previous one. r may be nil.
+func (r *replicaLog) alone() bool { return len(r.placement().Live) == 1 }
+
+// staying returns the nodes of the voters that are not being removed, ascending.
+func (r *replicaLog) staying() []int32 {
+	p := r.placement()
+	return metadata.NodesOf(slices.DeleteFunc(slices.Clone(p.Voters), func(id seglog.ReplicaID) bool { return !slices.Contains(p.Wanted, id) }))
+}
+
+// observe logs how a replica's view differs from its previous one.
 func (r *replicaLog) observe(now raftgroup.Leadership) {
-	if r == nil {
+	if r.alone() {
 		return
 	}
 	l := r.owner
@@ -91,7 +99,7 @@ func (r *replicaLog) observe(now raftgroup.Leadership) {
 	leader := int32(nodeOf(now.Leader))
 	if leader != r.leader || now.Term != r.term {
 		r.logLeader(leader, now.Term)
-		r.leader, r.term, r.isr, r.isrSettled = leader, now.Term, r.replicas, false
+		r.leader, r.term, r.isr, r.isrSettled = leader, now.Term, r.staying(), false
 		l.unsettled[r] = 0
 	}
 	if r.noQuorum {
@@ -103,7 +111,7 @@ func (r *replicaLog) observe(now raftgroup.Leadership) {
 		return
 	}
 	// A new leader's ISR starts with itself and fills as the followers respond. That is no change.
-	if r.isrSettled || !slices.ContainsFunc(without(r.replicas, r.currentISR()), l.up) {
+	if r.isrSettled || !slices.ContainsFunc(without(r.staying(), r.currentISR()), l.up) {
 		r.logISR()
 	}
 }
@@ -117,7 +125,7 @@ func (l *leaderLog) check() {
 		if l.unsettled[r] >= settleChecks {
 			delete(l.unsettled, r)
 			switch {
-			case !online:
+			case !online, r.group != metadataGroup && !slices.Contains(r.staying(), l.self):
 			case r.current.Leader == 0:
 				r.noQuorum = true
 				r.logQuorumLost()
@@ -160,7 +168,7 @@ func (r *replicaLog) logLeader(leader int32, term batch.Term) {
 func (r *replicaLog) logISR() {
 	delete(r.owner.unsettled, r)
 	isr := r.currentISR()
-	if removed := without(r.isr, isr); len(removed) > 0 {
+	if removed := without(without(r.isr, isr), without(r.isr, r.staying())); len(removed) > 0 {
 		r.log.Warn("ISR shrank", "isr", formatNodes(isr), "removed", formatNodes(removed))
 	}
 	if added := without(isr, r.isr); len(added) > 0 {
@@ -170,8 +178,9 @@ func (r *replicaLog) logISR() {
 }
 
 func (r *replicaLog) logQuorumLost() {
-	attrs := []any{"replicas", formatNodes(r.replicas)}
-	if down := slices.DeleteFunc(slices.Clone(r.replicas), r.owner.up); len(down) > 0 {
+	voters := metadata.NodesOf(r.placement().Voters)
+	attrs := []any{"replicas", formatNodes(voters)}
+	if down := slices.DeleteFunc(voters, r.owner.up); len(down) > 0 {
 		attrs = append(attrs, "unreachable", formatNodes(down))
 	}
 	if r.group == metadataGroup {
@@ -190,13 +199,7 @@ func (r *replicaLog) logQuorumRegained() {
 	}
 }
 
-func (r *replicaLog) currentISR() []int32 {
-	nodes := make([]int32, len(r.current.InSync))
-	for i, replica := range r.current.InSync {
-		nodes[i] = int32(nodeOf(replica))
-	}
-	return nodes
-}
+func (r *replicaLog) currentISR() []int32 { return metadata.NodesOf(r.current.InSync) }
 
 // without returns the nodes of a that are not in b.
 func without(a, b []int32) []int32 {

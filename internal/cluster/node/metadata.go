@@ -31,8 +31,9 @@ func (n *Node) openMetadata(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	replicaConfig := n.replicaConfig(log, n.metadataVoters(), n.events.With("raft_group", "raft0"))
-	leaderLog := n.leaderLog.track(metadataGroup, n.metadataVoters(), n.events, n.metadataOpen.Load)
+	replicaConfig := n.replicaConfig(log, cfg.Identity.Replica, n.foundingPlacement(), n.events.With("raft_group", "raft0"))
+	leaderLog := n.leaderLog.track(metadataGroup, func() metadata.Placement { return *n.moves.quorum.Load() },
+		n.events, n.metadataOpen.Load)
 	replicaConfig.Host = n.newHost(metadataGroup, logger, leaderLog)
 	if n.cluster.multiNode() {
 		replicaConfig.Peers = metadataPeers{n}
@@ -56,11 +57,13 @@ func (n *Node) metadataListener(log *raftlog.Log) controller.Listener {
 	return controller.Listener{
 		Topic: func(t *metadata.Topic) {
 			n.metadataLog.topicChanged(t)
+			n.moves.announce(log.AppliedIndex())
 			n.topicChanged(t)
 		},
 		Deleted: func(t *metadata.Topic) {
 			n.metadataLog.topicDeleted(t)
 			n.removal.recordDeletion(log.AppliedIndex())
+			n.moves.announce(log.AppliedIndex())
 			n.topicDeleted(t)
 		},
 		Nodes: func(view *metadata.View) {
@@ -68,7 +71,9 @@ func (n *Node) metadataListener(log *raftlog.Log) controller.Listener {
 			n.applyBrokerSettings(view)
 		},
 		Membership: func(view *metadata.View) {
+			n.quorumChanged(view)
 			n.nodesChanged(view)
+			n.moves.announce(log.AppliedIndex())
 		},
 		Snapshot: n.deletions.recordSnapshot,
 	}

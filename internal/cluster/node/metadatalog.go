@@ -43,6 +43,7 @@ func (m *metadataLog) topicChanged(t *metadata.Topic) {
 		m.log.Info("topic created", attrs...)
 		return
 	}
+	m.partitionsMoved(old, t)
 	if len(t.Partitions) != len(old.Partitions) {
 		m.log.Info("partitions added", "topic", t.Name, "partitions", len(t.Partitions), "previous_partitions", len(old.Partitions))
 	}

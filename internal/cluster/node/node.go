@@ -161,6 +161,7 @@ type Node struct {
 	pending                pendingPartitions
 	placer                 placer
 	removal                removal
+	moves                  moves
 	space                  *diskspace.Monitor
 	jobs                   workerPool
 	// producers is the number of producers in the state of all local partitions; see host.
@@ -219,6 +220,9 @@ func (n *Node) open(ctx context.Context) error {
 	n.running, n.stop = context.WithCancel(context.WithoutCancel(ctx))
 	n.jobs.start()
 	n.initPartitions()
+	if err := n.findStoredGroups(); err != nil {
+		return err
+	}
 	n.tasks.Go(func() { n.space.Run(n.running) })
 	if n.cluster.multiNode() {
 		if err := n.joinPeers(ctx); err != nil {
@@ -237,6 +241,7 @@ func (n *Node) open(ctx context.Context) error {
 	if err := n.placer.awaitAllOpen(ctx); err != nil {
 		return err
 	}
+	n.startMoveTasks()
 	n.tasks.Go(n.runMaintenance)
 	n.tasks.Go(n.watchReads)
 	if n.cluster.multiNode() {
@@ -279,7 +284,8 @@ func (n *Node) initPartitions() {
 	n.leaderLog.init(n.NodeID(), n.Up)
 	n.balancer.init()
 	n.faults.init()
-	n.placer.init(n.NodeID(), &n.partitionLimit)
+	n.moves.init(n.foundingPlacement())
+	n.placer.init(n.NodeID(), n.admitted(), &n.partitionLimit)
 }
 
 // retryWithReserve runs a startup step. If the disk is full, it releases the reserve and retries

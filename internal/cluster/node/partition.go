@@ -38,7 +38,7 @@ func (n *Node) runPlacer() {
 				switch {
 				case j.kind == closeAndDelete:
 					n.deleteReplica(j)
-				case n.state.HasReplica(seglog.GroupID(j.topic.topic.Partitions[j.partition].Group)):
+				case n.state.HasReplica(j.group()):
 					n.openReplica(j)
 				default:
 					creating <- struct{}{}
@@ -53,16 +53,15 @@ func (n *Node) runPlacer() {
 	workers.Wait()
 }
 
-// openReplica creates and opens one replica. An error fails the start, or is fatal after it.
-//
-// While old metadata is replayed, only existing replicas are opened. A missing one may belong to a
-// topic that a later entry deletes, and must be neither created nor reported as corrupt.
+// errHeld means that a job waits for the end of the replay.
+var errHeld = errors.New("job is held")
+
+// openReplica runs a job other than closeAndDelete. An error fails the start, or is fatal after it.
 func (n *Node) openReplica(j job) {
-	group := seglog.GroupID(j.topic.topic.Partitions[j.partition].Group)
-	if !n.state.HasReplica(group) && n.placer.hold(j) {
+	err := n.openSlot(j)
+	if errors.Is(err, errHeld) {
 		return
 	}
-	err := n.openSlot(j)
 	if err != nil {
 		err = fmt.Errorf("open %s/%d: %w", j.topic.topic.Name, j.partition, err)
 		j.topic.failure.CompareAndSwap(nil, &err)
@@ -77,7 +76,7 @@ func (n *Node) openReplica(j job) {
 		}
 		return
 	}
-	if j.topic.remaining.Add(-1) == 0 {
+	if j.kind == openFirst && j.topic.remaining.Add(-1) == 0 {
 		close(j.topic.done)
 	}
 }
@@ -97,16 +96,38 @@ func (n *Node) openSlot(j job) error {
 	return nil // an offline replica has logged the reason itself
 }
 
-// fillSlot opens a replica, stores it in the slot and returns it. If only this partition is
-// affected by a failure, it stores an offline placeholder and returns nil.
+// fillSlot opens the wanted replica in place of any other, stores it in the slot and returns it. It
+// returns nil if none is wanted. If only this partition is affected by a failure, it stores an
+// offline placeholder and returns nil.
+//
+// While old metadata is replayed, only existing replicas are opened. A missing one may have been
+// moved away or deleted by a later entry, and must be neither created nor reported as corrupt.
 func (n *Node) fillSlot(s *slot, j job, logger *slog.Logger) (*partition.Replica, error) {
 	s.busy.Lock()
 	defer s.busy.Unlock()
 	if j.topic.deleted.Load() {
 		return nil, nil
 	}
+	id := n.placer.wanted(j)
+	if p := s.replica.Load(); p != nil && s.id.Load() == uint64(id) && (j.kind != openRetry || !s.waiting.Load()) {
+		return p, nil // another job was first
+	}
+	if recorded, _ := n.state.Group(j.group()); (recorded.Replica != id || !n.state.HasReplica(j.group())) && n.placer.hold(j) {
+		return nil, errHeld
+	}
+	s.waiting.Store(false)
+	err := n.vacate(j, id, logger)
+	switch {
+	case err != nil && (errors.Is(err, errTopicDeleted) || n.running.Err() != nil):
+		return nil, nil
+	case id == 0:
+		return nil, n.leaveSlot(j, err, logger)
+	}
+	var p *partition.Replica
 	settings := j.topic.settings.Load()
-	p, err := n.openPartition(j, settings, logger)
+	if err == nil {
+		p, err = n.openPartition(j, id, settings, logger)
+	}
 	switch {
 	case err == nil:
 		s.replica.Store(p)
@@ -132,9 +153,11 @@ func (n *Node) fillSlot(s *slot, j job, logger *slog.Logger) (*partition.Replica
 	default:
 		return nil, err
 	}
-	recorded, _ := n.state.Group(seglog.GroupID(j.topic.topic.Partitions[j.partition].Group))
+	recorded, _ := n.state.Group(j.group())
 	s.replica.Store(partition.OpenOffline(batch.Term(recorded.Term), err))
-	n.faults.add(suspect{id: n.partitionConfig(j.topic.topic, j.partition).Identity, logger: logger})
+	identity := n.groupConfig(j.group(), j.topic.topic.ID, j.partition).Identity
+	identity.Replica = id
+	n.faults.add(suspect{id: identity, logger: logger})
 	return nil, nil
 }
 
@@ -144,12 +167,13 @@ func isUnreadable(err error) bool {
 	return ok && bad.Op == "read" && vfs.IsUnreadable(bad)
 }
 
-func (n *Node) openPartition(j job, settings *partition.Settings, logger *slog.Logger) (*partition.Replica, error) {
+func (n *Node) openPartition(j job, id seglog.ReplicaID, settings *partition.Settings, logger *slog.Logger) (*partition.Replica, error) {
 	t := j.topic.topic
 	if !dedupe.SupportsRules(t.Rules) { // a newer version created the topic
 		return nil, fmt.Errorf("create partition with rules version %d: %w", t.Rules, dedupe.ErrUnknownRules)
 	}
 	cfg := n.partitionConfig(t, j.partition)
+	cfg.Identity.Replica = id
 	if n.cluster.multiNode() { // a standalone node has no votes to keep its reserve for
 		cfg.Gate = n.space
 	}
@@ -157,9 +181,9 @@ func (n *Node) openPartition(j job, settings *partition.Settings, logger *slog.L
 	if err != nil {
 		return nil, err
 	}
-	nodes := t.Partitions[j.partition].Replicas
+	placement := func() metadata.Placement { return j.topic.partition(j.partition).Placement() }
 	events := n.events.With("topic", t.Name, "partition", j.partition)
-	leaderLog := n.leaderLog.track(cfg.Identity.Group, nodes, events, func() bool {
+	leaderLog := n.leaderLog.track(cfg.Identity.Group, placement, events, func() bool {
 		p, ok := n.Partition(t.ID, j.partition)
 		return ok && p.Status().Offline == nil
 	})
@@ -169,25 +193,27 @@ func (n *Node) openPartition(j job, settings *partition.Settings, logger *slog.L
 	if t.Name == metadata.OffsetsTopic {
 		host = offsetsHost{base}
 	}
-	replica := n.replicaConfig(log, nodes, events)
+	replica := n.replicaConfig(log, id, placement(), events)
 	replica.Scheduler = &n.members.scheduler
 	replica.Throttle = n.learnerThrottle(metadata.PartitionID{Topic: t.ID, Partition: j.partition})
 	p, err := partition.Open(cfg.Identity.Replica, replica, host, settings)
 	if err != nil {
 		return nil, errors.Join(err, log.Close())
 	}
-	if len(nodes) > 1 {
+	if n.cluster.multiNode() {
 		n.members.add(cfg.Identity.Group, cfg.Identity.Replica, p)
 	}
 	return p, nil
 }
 
-// openGroup opens a Raft group's log, creating it if necessary.
+// openGroup opens a Raft group's log, creating it if necessary. It never opens or creates a replica
+// that is older than the one in the state file.
 func (n *Node) openGroup(cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log, error) {
 	switch known, exists := n.state.Group(cfg.Identity.Group); {
-	case exists && !known.Live:
+	case known.Live && known.Replica == cfg.Identity.Replica:
+	case known.Live || exists && known.Replica >= cfg.Identity.Replica:
 		return nil, fmt.Errorf("%w: the state file records the replica in %s as removed", ErrCorrupt, cfg.Dir)
-	case !exists:
+	default:
 		log, err := n.createGroup(cfg)
 		if err == nil {
 			n.faults.watch(suspect{cfg.Identity, log.Segments(), logger})
@@ -250,45 +276,41 @@ func initialSnapshot(id seglog.Identity, voters []uint64, body []byte) *raftlog.
 func (n *Node) metadataConfig() raftlog.Config {
 	cfg := n.groupConfig(metadataGroup, [16]byte{}, -1)
 	cfg.Identity.Replica = cmp.Or(cfg.Identity.Replica, n.metadataReplica())
-	cfg.InitialSnapshot = initialSnapshot(cfg.Identity, votersOn(n.initialMetadataVoters()), metadata.New().AppendTo(nil))
+	cfg.InitialSnapshot = initialSnapshot(cfg.Identity, initialVoters(n.foundingPlacement()), metadata.New().AppendTo(nil))
 	return cfg
 }
 
-// metadataVoters returns the nodes that have a replica of the metadata group.
-func (n *Node) metadataVoters() []int32 {
-	if n.cluster.founders == nil {
-		return []int32{n.NodeID()}
+// initialVoters returns the voters of a Raft group's initial snapshot.
+func initialVoters(p metadata.Placement) []uint64 {
+	voters := make([]uint64, len(p.Initial))
+	for i, id := range p.Initial {
+		voters[i] = uint64(id)
 	}
-	return n.cluster.founders
-}
-
-// votersOn returns the first replica IDs of nodes, ascending.
-func votersOn(nodes []int32) []uint64 {
-	voters := make([]uint64, len(nodes))
-	for i, node := range nodes {
-		voters[i] = uint64(makeReplicaID(node, firstIncarnation))
-	}
-	slices.Sort(voters)
 	return voters
 }
 
-// partitionConfig returns the log configuration of a partition.
+// foundingPlacement returns the first placement of the metadata group.
+func (n *Node) foundingPlacement() metadata.Placement {
+	return metadata.Partition{Replicas: n.initialMetadataVoters()}.Placement()
+}
+
+// partitionConfig returns the log configuration of a partition, with the replica ID of groupConfig.
 func (n *Node) partitionConfig(t *metadata.Topic, partition int32) raftlog.Config {
 	cfg := n.groupConfig(seglog.GroupID(t.Partitions[partition].Group), t.ID, partition)
-	cfg.Identity.Replica = cmp.Or(cfg.Identity.Replica, makeReplicaID(n.NodeID(), firstIncarnation))
-	cfg.InitialSnapshot = initialSnapshot(cfg.Identity, votersOn(t.Partitions[partition].Replicas), dedupe.New(t.Rules, t.ExpiryFloor).AppendTo(nil))
+	cfg.InitialSnapshot = initialSnapshot(cfg.Identity, initialVoters(t.Partitions[partition].Placement()),
+		dedupe.New(t.Rules, t.ExpiryFloor).AppendTo(nil))
 	return cfg
 }
 
-// replicaConfig returns the configuration of the local replica of a Raft group. nodes lists the
-// preferred leader first.
-func (n *Node) replicaConfig(log *raftlog.Log, nodes []int32, logger *slog.Logger) raftgroup.Config {
+// replicaConfig returns the configuration of the local replica of a Raft group.
+func (n *Node) replicaConfig(log *raftlog.Log, id seglog.ReplicaID, p metadata.Placement, logger *slog.Logger) raftgroup.Config {
 	cfg := raftgroup.Config{
 		Log: log, Flushers: n.flushers, Clock: n.env.Clock, Logger: logger,
 		Conditions: n.conditions, ClaimSpace: n.claimSpace, SpendSpace: n.spendSpace,
 	}
-	if len(nodes) > 1 {
-		cfg.Peers, cfg.Preferred, cfg.After = n.cluster.transport, nodes[0] == n.NodeID(), afterFunc
+	if n.cluster.multiNode() {
+		cfg.Peers, cfg.After = n.cluster.transport, afterFunc
+		cfg.Preferred = p.Wanted[0] == id && slices.Contains(p.Voters, id)
 		cfg.CatchUp, cfg.Go = n.cluster.catchUp, func(read func()) { go read() }
 	}
 	return cfg

@@ -15,6 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // placerWorkers is the number of replicas that are opened or closed concurrently.
@@ -26,7 +27,12 @@ const placerCreations = 512
 
 // placer tracks the local replicas and queues the jobs that open and close them.
 type placer struct {
-	node    int32 // this node
+	node int32 // this node
+	// admitted is the first incarnation that this disk may open.
+	admitted uint32
+	// stored are the Raft groups that had files or a live record at the start, and that the metadata
+	// has not shown yet.
+	stored  map[seglog.GroupID]bool
 	limit   *partitionLimit
 	creator raftlog.Creator
 	mu      sync.Mutex
@@ -34,8 +40,8 @@ type placer struct {
 	topics  map[[16]byte][]*partitionSet // by topic ID, in partition order
 	// deleted are the sets of deleted topics that still have replicas to close, by topic ID.
 	deleted map[[16]byte][]*partitionSet
-	// queues hold at most two jobs per partition, and none is empty. They take turns, so that a
-	// large topic does not delay the topics after it.
+	// queues hold at most one job of each kind per partition, and none is empty. They take turns,
+	// so that a large topic does not delay the topics after it.
 	queues    [][]job
 	postponed []job // open jobs that failed and wait for resume
 	retrying  int   // unfinished jobs of kind openRetry
@@ -52,13 +58,17 @@ type placer struct {
 // partitionSet is the partitions of a topic that this node learned of together: the initial ones,
 // or those added later.
 type partitionSet struct {
-	topic      *metadata.Topic // as of when the set was added
-	first      int32
-	local      []int32       // partitions with a replica on this node, ascending
-	partitions []slot        // indexed from first; empty unless local
-	remaining  atomic.Int32  // local replicas still to open
-	done       chan struct{} // closed when remaining is 0
-	failure    atomic.Pointer[error]
+	// topic is the topic as of when the set was added, and latest its newest version.
+	topic  *metadata.Topic
+	latest atomic.Pointer[metadata.Topic]
+	first  int32
+	// occupiedList is replaced, not modified, with the mutex of the placer held.
+	occupiedList atomic.Pointer[[]int32]
+	local        []int32       // occupied as of when the set was added
+	partitions   []slot        // indexed from first; empty unless local
+	remaining    atomic.Int32  // jobs of kind openFirst still to finish
+	done         chan struct{} // closed when remaining is 0
+	failure      atomic.Pointer[error]
 	// settings are the replicas' current or pending settings.
 	settings atomic.Pointer[partition.Settings]
 
@@ -73,9 +83,15 @@ type slot struct {
 	// busy is held while a worker opens or closes the replica. A topic can be deleted while it is
 	// being created, and the close must then wait for the open.
 	busy iolock.Mutex
+	// id is the seglog.ReplicaID that the slot holds or is about to, or 0. It is set with busy held.
+	id atomic.Uint64
+	// waiting is set while replica is a placeholder for a postponed job to replace.
+	waiting atomic.Bool
+	queued  bool // a job of kind follow is queued or held; guarded by the placer's mutex
 }
 
-// job opens a partition's replica, or closes it because the topic was deleted.
+// job gives a slot the replica that the newest placement has for this node, if any, or closes the
+// replica because the topic was deleted.
 type job struct {
 	topic     *partitionSet
 	partition int32
@@ -87,18 +103,29 @@ type jobKind uint8
 const (
 	openFirst jobKind = iota
 	openRetry         // after postpone
+	follow            // after a change of the placement
 	closeAndDelete
 )
 
-func (p *placer) init(node int32, limit *partitionLimit) {
-	p.node, p.limit = node, limit
+func (j job) slot() *slot { return j.topic.slot(j.partition) }
+
+func (j job) group() seglog.GroupID {
+	return seglog.GroupID(j.topic.topic.Partitions[j.partition].Group)
+}
+
+func (j job) id() metadata.PartitionID {
+	return metadata.PartitionID{Topic: j.topic.topic.ID, Partition: j.partition}
+}
+
+func (p *placer) init(node int32, admitted uint32, limit *partitionLimit) {
+	p.node, p.admitted, p.limit = node, admitted, limit
 	p.wakeup.L = &p.mu
 	p.topics = make(map[[16]byte][]*partitionSet)
 	p.deleted = make(map[[16]byte][]*partitionSet)
 }
 
-// add queues a topic's new partitions and applies settings to all of its partitions. The metadata
-// group's loop calls it before publishing the change. It does not block.
+// add queues a topic's new and moved partitions and applies settings to all of its partitions. The
+// metadata group's loop calls it before publishing the change. It does not block.
 func (p *placer) add(t *metadata.Topic, settings *partition.Settings) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -106,6 +133,7 @@ func (p *placer) add(t *metadata.Topic, settings *partition.Settings) {
 	first := 0
 	for _, k := range known {
 		k.applyConfig(settings)
+		p.followMoves(k, t)
 		first += len(k.partitions)
 	}
 	if first == len(t.Partitions) {
@@ -116,29 +144,108 @@ func (p *placer) add(t *metadata.Topic, settings *partition.Settings) {
 		done: make(chan struct{}), allClosed: make(chan struct{}),
 	}
 	topic.settings.Store(settings)
+	topic.latest.Store(t)
+	var local []int32
 	for i := first; i < len(t.Partitions); i++ {
-		if slices.Contains(t.Partitions[i].Replicas, p.node) {
-			topic.local = append(topic.local, int32(i))
+		group := seglog.GroupID(t.Partitions[i].Group)
+		if p.stored[group] || p.replicaFor(&t.Partitions[i]) != 0 {
+			local = append(local, int32(i))
 		}
+		delete(p.stored, group)
 	}
-	topic.remaining.Store(int32(len(topic.local)))
-	topic.unclosed.Store(int32(len(topic.local)))
-	if len(topic.local) == 0 {
+	topic.occupiedList.Store(&local)
+	topic.local = local
+	topic.remaining.Store(int32(len(local)))
+	if len(local) == 0 {
 		close(topic.done)
 	}
 	p.topics[t.ID] = append(known, topic)
-	p.limit.commit(t.ID, len(topic.local))
+	p.limit.commit(t.ID, len(local))
 	p.queue(topic, openFirst)
 }
 
+// replicaFor returns the replica of a partition that this disk is to run, or 0. A replica from before
+// the disk's admission may have voted and acknowledged with state that this disk does not have.
+func (p *placer) replicaFor(partition *metadata.Partition) seglog.ReplicaID {
+	if !slices.Contains(partition.Replicas, p.node) {
+		return 0
+	}
+	if id, ok := partition.Placement().On(p.node); ok && metadata.IncarnationOf(id) >= p.admitted {
+		return id
+	}
+	return 0
+}
+
+// followMoves queues the partitions of a set whose local replica differs in t. The caller must hold
+// mu.
+func (p *placer) followMoves(set *partitionSet, t *metadata.Topic) {
+	old, local := set.latest.Swap(t), set.occupied()
+	var added []int32
+	var jobs []job
+	for i := set.first; i < set.first+int32(len(set.partitions)); i++ {
+		before, now := &old.Partitions[i], &t.Partitions[i]
+		if before.Equal(*now) || p.replicaFor(before) == p.replicaFor(now) {
+			continue
+		}
+		if _, occupied := slices.BinarySearch(local, i); !occupied {
+			added = append(added, i)
+		}
+		if s := set.slot(i); !s.queued {
+			s.queued, jobs = true, append(jobs, job{set, i, follow})
+		}
+	}
+	if len(added) > 0 {
+		p.limit.free(-len(added))
+		added = append(added, local...)
+		slices.Sort(added)
+		set.occupiedList.Store(&added)
+	}
+	p.addQueue(jobs)
+}
+
+// wanted returns the replica that a job's slot is to hold, or 0. The slot stays local until release.
+func (p *placer) wanted(j job) seglog.ReplicaID {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.replicaFor(j.topic.partition(j.partition))
+}
+
+// release records that a job's slot has neither a replica nor files, unless it is to get new ones.
+// The caller must hold the slot's lock.
+func (p *placer) release(j job) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	at, occupied := slices.BinarySearch(j.topic.occupied(), j.partition)
+	if occupied && !j.topic.deleted.Load() && p.replicaFor(j.topic.partition(j.partition)) == 0 {
+		j.topic.occupiedList.Store(new(slices.Delete(slices.Clone(j.topic.occupied()), at, at+1)))
+		p.limit.free(1)
+	}
+}
+
+// replicaID returns the ID of a partition's local replica, which may be offline or still opening, or
+// 0 if there is none.
+func (p *placer) replicaID(id metadata.PartitionID) seglog.ReplicaID {
+	if set, ok := p.find(id.Topic, id.Partition); ok {
+		return seglog.ReplicaID(set.slot(id.Partition).id.Load())
+	}
+	return 0
+}
+
 func (t *partitionSet) slot(partition int32) *slot { return &t.partitions[partition-t.first] }
+
+// occupied returns the partitions that have or are to get a replica on this node, ascending. The caller
+// must not modify the slice.
+func (t *partitionSet) occupied() []int32 { return *t.occupiedList.Load() }
+
+// partition returns the newest version of a partition.
+func (t *partitionSet) partition(i int32) *metadata.Partition { return &t.latest.Load().Partitions[i] }
 
 // applyConfig passes changed settings to the open replicas. fillSlot covers those being opened.
 func (t *partitionSet) applyConfig(settings *partition.Settings) {
 	if *t.settings.Swap(settings) == *settings {
 		return
 	}
-	for _, i := range t.local {
+	for _, i := range t.occupied() {
 		if r := t.slot(i).replica.Load(); r != nil {
 			r.ApplyConfig(t.settings.Load)
 		}
@@ -157,10 +264,11 @@ func (p *placer) remove(t *metadata.Topic) {
 		topic.deleted.Store(true)
 		switch {
 		case !p.started: // deleted in an earlier run; see resumeDeletions
-			p.limit.free(len(topic.local))
-		case len(topic.local) == 0:
+			p.limit.free(len(topic.occupied()))
+		case len(topic.occupied()) == 0:
 			close(topic.allClosed)
 		default:
+			topic.unclosed.Store(int32(len(topic.occupied())))
 			p.deleted[t.ID] = append(p.deleted[t.ID], topic)
 			p.queue(topic, closeAndDelete)
 		}
@@ -169,8 +277,8 @@ func (p *placer) remove(t *metadata.Topic) {
 }
 
 func (p *placer) queue(topic *partitionSet, kind jobKind) {
-	jobs := make([]job, len(topic.local))
-	for i, partition := range topic.local {
+	jobs := make([]job, len(topic.occupied()))
+	for i, partition := range topic.occupied() {
 		jobs[i] = job{topic, partition, kind}
 	}
 	p.addQueue(jobs)
@@ -195,8 +303,8 @@ func (p *placer) start() {
 func (p *placer) hold(j job) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.replaying {
-		p.held = append(p.held, j)
+	if s := j.slot(); p.replaying && (j.kind != follow || !s.queued) {
+		p.held, s.queued = append(p.held, j), s.queued || j.kind == follow
 	}
 	return p.replaying
 }
@@ -227,6 +335,9 @@ func (p *placer) next() (job, bool) {
 	if len(jobs) > 1 {
 		p.queues = append(p.queues, jobs[1:])
 	}
+	if jobs[0].kind == follow {
+		jobs[0].slot().queued = false
+	}
 	return jobs[0], true
 }
 
@@ -234,6 +345,7 @@ func (p *placer) next() (job, bool) {
 func (p *placer) postpone(j job) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	j.slot().waiting.Store(true)
 	p.postponed = append(p.postponed, job{j.topic, j.partition, openRetry})
 }
 
@@ -302,7 +414,7 @@ func (p *placer) all() []*partitionSet {
 func (p *placer) replicas() []*partition.Replica {
 	var list []*partition.Replica
 	for _, t := range p.all() {
-		for _, i := range t.local {
+		for _, i := range t.occupied() {
 			if r := t.slot(i).replica.Load(); r != nil {
 				list = append(list, r)
 			}
@@ -339,8 +451,8 @@ func (t *partitionSet) awaitUsable(ctx context.Context) error {
 	if err := t.awaitOpen(ctx); err != nil {
 		return err
 	}
-	for _, i := range t.local {
-		if r := t.slot(i).replica.Load(); r != nil && len(t.topic.Partitions[i].Replicas) == 1 {
+	for _, i := range t.occupied() {
+		if r := t.slot(i).replica.Load(); r != nil && len(t.partition(i).Replicas) == 1 {
 			if err := r.Status().Offline; err != nil {
 				return fmt.Errorf("%w: %s/%d: %w", raftgroup.ErrOffline, t.topic.Name, i, err)
 			}
@@ -369,7 +481,7 @@ func (p *placer) closeAll() error {
 	var mu sync.Mutex
 	var errs []error
 	for _, t := range topics {
-		for _, i := range t.local {
+		for _, i := range t.occupied() {
 			all.Go(func() {
 				err := t.slot(i).close()
 				mu.Lock()

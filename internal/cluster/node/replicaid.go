@@ -1,14 +1,9 @@
 package node
 
-import "github.com/oncemq/oncemq/internal/storage/seglog"
-
-// firstIncarnation is the lower half of every replica ID at cluster version 1.
-const firstIncarnation = 1
-
-// makeReplicaID returns the ID of a replica on a node.
-func makeReplicaID(node int32, incarnation uint32) seglog.ReplicaID {
-	return seglog.ReplicaID(node)<<32 | seglog.ReplicaID(incarnation)
-}
+import (
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
 
 // nodeOf returns the node that hosts a replica.
 func nodeOf(r seglog.ReplicaID) uint32 { return uint32(r >> 32) }
@@ -27,4 +22,6 @@ func newestOn(replicas []seglog.ReplicaID, node int32) (newest seglog.ReplicaID)
 }
 
 // metadataReplica returns the ID of this disk's replica of the metadata group.
-func (n *Node) metadataReplica() seglog.ReplicaID { return makeReplicaID(n.NodeID(), n.admitted()) }
+func (n *Node) metadataReplica() seglog.ReplicaID {
+	return metadata.ReplicaID(n.NodeID(), n.admitted())
+}

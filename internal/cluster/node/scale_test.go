@@ -121,7 +121,7 @@ func TestSmallTopicOpensBeforeALargeOneIsDone(t *testing.T) {
 	var limit partitionLimit
 	limit.init(metadata.PartitionsMax)
 	var p placer
-	p.init(1, &limit)
+	p.init(1, metadata.FirstIncarnation, &limit)
 	for i, partitions := range []int{metadata.PartitionsPerTopicMax, 2} {
 		p.add(&metadata.Topic{
 			Name: fmt.Sprint(partitions), ID: [16]byte{byte(i)},

@@ -79,8 +79,8 @@ func (r *rescue) reopenParked() {
 		}
 	}
 	for _, set := range n.placer.all() {
-		for _, i := range set.local {
-			p, placement := set.slot(i).replica.Load(), &set.topic.Partitions[i]
+		for _, i := range set.occupied() {
+			p, placement := set.slot(i).replica.Load(), set.partition(i)
 			if p == nil || len(placement.Replicas) == 1 || !p.BatchesParked() {
 				continue
 			}
@@ -95,12 +95,12 @@ func (r *rescue) reopenParked() {
 	}
 }
 
-// reopenReplica closes p, unless its topic was deleted, and has the placer open it again.
+// reopenReplica closes p, unless it was deleted or replaced, and has the placer open it again.
 func (n *Node) reopenReplica(j job, p *partition.Replica) {
 	s := j.topic.slot(j.partition)
 	s.busy.Lock()
 	defer s.busy.Unlock()
-	if j.topic.deleted.Load() {
+	if j.topic.deleted.Load() || s.replica.Load() != p {
 		return
 	}
 	logger := n.events.With("topic", j.topic.topic.Name, "partition", j.partition)

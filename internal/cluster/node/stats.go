@@ -42,6 +42,11 @@ type Stats struct {
 	MetadataCurrent bool
 	// CorruptReplicas is the number of local replicas with corrupt or unreadable data.
 	CorruptReplicas int
+	// Reassigning is the number of partitions led here whose replicas are being changed.
+	Reassigning int
+	// ReplicasRebuilt and ReplicasRemoved count the local replicas that were set aside for a rebuild,
+	// and those that were deleted after they had left their partition.
+	ReplicasRebuilt, ReplicasRemoved int64
 	// Drift has this node and the peers that have reported their clocks and settings recently.
 	Drift []Drift
 }
@@ -61,6 +66,7 @@ func (n *Node) Stats() Stats {
 		v.AwakeReplicas, v.SleepingReplicas = n.members.scheduler.Counts()
 		v.StalledConnections = n.cluster.transport.StalledConnections()
 	}
+	v.Reassigning, v.ReplicasRebuilt, v.ReplicasRemoved = n.countReassigning(), n.moves.rebuilt.Load(), n.moves.removed.Load()
 	v.CorruptReplicas = n.faults.corrupt()
 	if free, size, err := n.Space(); err == nil {
 		v.DiskFree, v.DiskSize = free, size

@@ -1,0 +1,294 @@
+package node
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
+	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+)
+
+// movingPartition is a partition with one idempotent producer, in a cluster at version 2.
+type movingPartition struct {
+	*testCluster
+	id       metadata.PartitionID
+	group    seglog.GroupID
+	producer batch.ProducerID
+	written  batch.Sequence
+}
+
+// withMovingPartition runs a test on a cluster of three with a partition on the given nodes.
+func withMovingPartition(t *testing.T, nodes []int32, test func(*testing.T, *movingPartition)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3)
+		defer c.stopAll()
+		topic := c.create(0, NewTopic{Name: "payments", Assignment: [][]int32{nodes}})
+		m := &movingPartition{
+			testCluster: c, id: metadata.PartitionID{Topic: topic.ID}, group: seglog.GroupID(topic.Partitions[0].Group),
+			producer: producerID(t, c.nodes[0]),
+		}
+		m.write()
+		test(t, m)
+	})
+}
+
+// current returns a running node with confirmed metadata.
+func (m *movingPartition) current() *Node {
+	m.t.Helper()
+	n := m.nodes[slices.IndexFunc(m.nodes, func(n *Node) bool { return n != nil })]
+	if err := n.refresh(m.t.Context()); err != nil {
+		m.t.Fatal(err)
+	}
+	return n
+}
+
+func (m *movingPartition) topic() *metadata.Topic {
+	topic, _ := m.current().Topics().ByID(m.id.Topic)
+	return topic
+}
+
+func (m *movingPartition) placement() metadata.Placement { return m.topic().Partitions[0].Placement() }
+
+// write retries the latest batch and writes the next one. Both must get their own offsets.
+func (m *movingPartition) write() {
+	m.t.Helper()
+	topic := m.topic()
+	for sequence := max(m.written-1, 0); sequence <= m.written; sequence++ {
+		eventually(m.t, "an acknowledgment", func() bool {
+			p, ok := m.nodes[m.leader(topic, 0)].Partition(topic.ID, 0)
+			acks := make(done, 1)
+			if !ok || p.Submit(submission(m.t, m.producer, sequence, acks)) != nil {
+				return false
+			}
+			ack := <-acks
+			if ack.Err == nil && ack.Base != batch.Offset(sequence) {
+				m.t.Fatalf("sequence %d is stored at offset %d", sequence, ack.Base)
+			}
+			return ack.Err == nil
+		})
+	}
+	m.written++
+}
+
+// moveTo starts a reassignment. Without nodes it cancels one.
+func (m *movingPartition) moveTo(nodes ...int32) {
+	m.t.Helper()
+	move := metadata.Move{PartitionID: m.id, Revision: m.placement().Revision, Nodes: nodes}
+	result, err := m.current().propose(m.t.Context(), &metadata.Reassign{Moves: []metadata.Move{move}})
+	if err = cmp.Or(err, result.Rejected); err != nil {
+		m.t.Fatal(err)
+	}
+}
+
+// dirs returns the names of the partition's directories on node i, set aside or not.
+func (m *movingPartition) dirs(i int) []string {
+	return slices.DeleteFunc(groupDirs(m.t, m.fs[i]), func(name string) bool { return !strings.Contains(name, groupName(m.group)) })
+}
+
+// awaitSettled waits until the partition is on exactly these nodes, and checks that each running
+// node has the files, counts and ISR that follow from that.
+func (m *movingPartition) awaitSettled(nodes ...int32) {
+	m.t.Helper()
+	eventually(m.t, fmt.Sprint("the partition is on nodes ", nodes), func() bool {
+		p := m.topic().Partitions[0]
+		return p.Settled() && slices.Equal(p.Replicas, nodes)
+	})
+	m.write()
+	topic := m.topic()
+	for i, n := range m.nodes {
+		if n == nil {
+			continue
+		}
+		id, _ := topic.Partitions[0].Placement().On(n.NodeID())
+		replicas := min(int(id), 1)
+		eventually(m.t, fmt.Sprintf("node %d has %d replicas", i+1, replicas), func() bool {
+			p, open := n.Partition(topic.ID, 0)
+			return open == (id != 0) && (!open || p.Status().HighWatermark == batch.Offset(m.written)) &&
+				n.placer.replicaID(m.id) == id && len(m.dirs(i)) == replicas &&
+				n.partitionLimit.available() == n.cfg.PartitionsMax-replicas && n.producers.Load() == int64(replicas)
+		})
+		eventually(m.t, fmt.Sprintf("node %d sees the ISR", i+1), func() bool {
+			l := n.Leadership(topic, 0)
+			return l.Ready && len(l.Offline)+len(l.Corrupt) == 0 && slices.Equal(l.InSync, slices.DeleteFunc(slices.Sorted(slices.Values(nodes)),
+				func(node int32) bool { return m.nodes[node-1] == nil }))
+		})
+	}
+}
+
+func (m *movingPartition) restart(i int) {
+	m.t.Helper()
+	if err := m.start(i); err != nil {
+		m.t.Fatal(err)
+	}
+}
+
+// A partition keeps its records and producer state through every kind of move. A replica that
+// returns to a node has a higher ID, also after a restart.
+func TestPartitionFollowsItsPlacement(t *testing.T) {
+	t.Parallel()
+	withMovingPartition(t, []int32{1}, func(t *testing.T, m *movingPartition) {
+		first := m.placement().Wanted[0]
+		want, _ := readAll(t, m.nodes[0], m.topic())
+		for _, nodes := range [][]int32{{2}, {2, 3, 1}, {3, 1}, {2, 3}, {1}} {
+			m.moveTo(nodes...)
+			m.write()
+			m.awaitSettled(nodes...)
+		}
+		m.stopAll()
+		m.startAll()
+		m.awaitSettled(1)
+		if last := m.placement().Wanted[0]; last <= first {
+			t.Errorf("replica ID after the return = %x, want more than %x", last, first)
+		}
+		if got, offsets := readAll(t, m.nodes[0], m.topic()); !bytes.HasPrefix(got, want) || len(offsets) != int(m.written) {
+			t.Errorf("%d batches after the moves, want %d that start with the first one", len(offsets), m.written)
+		}
+	})
+}
+
+// Files stay while their replica is unwanted but still a member.
+func TestReplicaIsKeptUntilItsTombstone(t *testing.T) {
+	t.Parallel()
+	withMovingPartition(t, []int32{1}, func(t *testing.T, m *movingPartition) {
+		first := m.placement().Wanted[0]
+		m.stop(2)
+		m.moveTo(3)
+		advance(10 * time.Second)
+		m.stop(0)
+		m.restart(0)
+		m.write()
+		if moving := m.nodes[0].Stats().Reassigning; moving != 1 {
+			t.Errorf("reassigning partitions = %d, want 1", moving)
+		}
+		m.moveTo()
+		m.awaitSettled(1)
+		m.restart(2)
+		m.awaitSettled(1)
+		if id := m.placement().Wanted[0]; id != first {
+			t.Errorf("replica ID after the cancellation = %x, want %x", id, first)
+		}
+	})
+}
+
+// A node that was down deletes the replica that it has lost meanwhile, and creates none that was
+// only wanted for a while.
+func TestReturningNodeFollowsMissedMoves(t *testing.T) {
+	t.Parallel()
+	for _, last := range [][]int32{{1, 2}, {1, 2, 3}} {
+		t.Run(fmt.Sprint(last), func(t *testing.T) {
+			withMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *movingPartition) {
+				m.awaitSettled(1, 2, 3)
+				m.stop(2)
+				m.moveTo(1, 2)
+				m.awaitSettled(1, 2)
+				m.moveTo(1, 2, 3)
+				padMetadata(t, m.nodes[0])
+				m.moveTo(1, 2)
+				m.awaitSettled(1, 2)
+				m.moveTo(last...)
+				created := 0
+				m.fs[2] = errfs.Wrap(m.fs[2], onOp(func(op errfs.Op) {
+					if op.Kind == errfs.OpMkdirAll && strings.Contains(op.Path, groupName(m.group)) {
+						created++
+					}
+				}))
+				m.restart(2)
+				m.awaitSettled(last...)
+				if m.stop(2); created != len(last)-2 {
+					t.Errorf("%d directories were created, want %d", created, len(last)-2)
+				}
+			})
+		})
+	}
+}
+
+// A rebuild waits for a majority of the others, and keeps the old files until the new replica votes.
+func TestRebuildSetsReplicaAside(t *testing.T) {
+	t.Parallel()
+	withMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *movingPartition) {
+		m.awaitSettled(1, 2, 3)
+		n, old := m.nodes[2], m.nodes[2].placer.replicaID(m.id)
+		m.stop(1)
+		advance(time.Second)
+		n.rebuildReplica(m.id, errors.New("test"))
+		if advance(10 * time.Second); !m.placement().Settled() || n.placer.replicaID(m.id) != old {
+			t.Fatal("the replica was given up while another one was down")
+		}
+		m.restart(1)
+		eventually(t, "a new replica", func() bool { return n.placer.replicaID(m.id) > old })
+		m.awaitSettled(1, 2, 3)
+		if stats := n.Stats(); stats.ReplicasRebuilt != 1 || n.MissingRedundancy() != "" {
+			t.Errorf("rebuilt = %d, missing redundancy %q, want 1 and none", stats.ReplicasRebuilt, n.MissingRedundancy())
+		}
+	})
+}
+
+// crashDuring cuts the power of node 3 before each change that it makes to the partition's
+// directories, each time in a new cluster. After the restart the partition must settle on nodes.
+func crashDuring(t *testing.T, change func(*movingPartition), nodes ...int32) {
+	t.Parallel()
+	for at, crashed := 1, true; crashed; at++ {
+		withMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *movingPartition) {
+			m.stop(2)
+			var mu sync.Mutex
+			var image *memfs.FS
+			mem, left := m.fs[2].(*memfs.FS), -1
+			m.fs[2] = errfs.Wrap(mem, onOp(func(op errfs.Op) {
+				changes := slices.Contains([]errfs.Kind{errfs.OpMkdirAll, errfs.OpRename, errfs.OpRemove, errfs.OpSyncDir}, op.Kind)
+				mu.Lock()
+				defer mu.Unlock()
+				if !changes || !strings.Contains(op.Path, groupsName) {
+					return
+				}
+				if left--; left == 0 {
+					m.net.isolate(m.founders[2])
+					image = mem.CrashClone(50, rand.New(rand.NewPCG(1, uint64(at))))
+				}
+			}))
+			m.restart(2)
+			m.awaitSettled(1, 2, 3)
+			old := m.nodes[2].placer.replicaID(m.id)
+			mu.Lock()
+			left = at
+			mu.Unlock()
+			change(m)
+			advance(3 * time.Second)
+			mu.Lock()
+			crashed, left = image != nil, -1
+			mu.Unlock()
+			if crashed {
+				m.stop(2)
+				m.fs[2] = image
+				m.boots[2]++
+				m.restart(2)
+			} else if at < 5 {
+				t.Errorf("only %d operations", at-1)
+			}
+			m.awaitSettled(nodes...)
+			if recorded, _ := m.nodes[2].state.Group(m.group); recorded.Live && recorded.Replica <= old || recorded.Replica < old {
+				t.Errorf("crash at operation %d: the state file has %+v after replica %x", at, recorded, old)
+			}
+		})
+	}
+}
+
+func TestCrashWhileReplicaIsRemoved(t *testing.T) {
+	crashDuring(t, func(m *movingPartition) { m.moveTo(1, 2) }, 1, 2)
+}
+
+func TestCrashWhileReplicaIsRebuilt(t *testing.T) {
+	crashDuring(t, func(m *movingPartition) { m.nodes[2].rebuildReplica(m.id, errors.New("test")) }, 1, 2, 3)
+}

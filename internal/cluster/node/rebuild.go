@@ -1,0 +1,164 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// rebuildInterval is how often a rebuild that was not granted is requested again.
+const rebuildInterval = time.Second
+
+var errRebuildNeedsLeader = errors.New("the other replicas have no leader with an in-sync majority")
+
+// rebuildRequests are the local replicas that wait for the metadata to grant their rebuild.
+type rebuildRequests struct {
+	mu      sync.Mutex
+	pending map[metadata.PartitionID]*rebuildRequest
+	added   chan struct{} // capacity 1
+}
+
+type rebuildRequest struct {
+	replica seglog.ReplicaID
+	why     error
+	// obstacle is the reason for waiting that was last logged. It belongs to runRebuilds.
+	obstacle string
+}
+
+func (r *rebuildRequests) init() {
+	r.pending, r.added = map[metadata.PartitionID]*rebuildRequest{}, make(chan struct{}, 1)
+}
+
+// rebuildReplica asks for a partition's current local replica to be replaced by a new one, which
+// copies the leader's log. It does not block, and may be called repeatedly. The request stays until
+// it is granted, which takes cluster version 2 and a majority of the other replicas in sync. The old
+// files are kept until the new replica votes.
+func (n *Node) rebuildReplica(id metadata.PartitionID, why error) {
+	replica, r := n.placer.replicaID(id), &n.moves.rebuilds
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if known := r.pending[id]; replica != 0 && (known == nil || known.replica != replica) {
+		r.pending[id] = &rebuildRequest{replica: replica, why: why}
+		signal(r.added)
+	}
+}
+
+// cancelRebuild withdraws a request of rebuildReplica, unless it is being granted already.
+func (n *Node) cancelRebuild(id metadata.PartitionID) {
+	r := &n.moves.rebuilds
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.pending, id)
+}
+
+// runRebuilds proposes the requested rebuilds until the node is closed.
+func (n *Node) runRebuilds() {
+	r := &n.moves.rebuilds
+	for {
+		r.mu.Lock()
+		pending := maps.Clone(r.pending)
+		r.mu.Unlock()
+		var due <-chan time.Time
+		for id, request := range pending {
+			if !n.tryRebuild(id, request) {
+				due = time.After(rebuildInterval)
+				continue
+			}
+			r.mu.Lock()
+			if r.pending[id] == request {
+				delete(r.pending, id)
+			}
+			r.mu.Unlock()
+		}
+		select {
+		case <-n.running.Done():
+			return
+		case <-r.added:
+		case <-due:
+		}
+	}
+}
+
+// tryRebuild reports whether a request is granted or obsolete.
+func (n *Node) tryRebuild(id metadata.PartitionID, request *rebuildRequest) bool {
+	view, err := n.announcedView()
+	if err != nil {
+		return false
+	}
+	p, _ := view.Placement(id)
+	if current, _ := p.On(n.NodeID()); current != request.replica {
+		return true
+	}
+	topic, _ := view.ByID(id.Topic)
+	logger := n.events.With("topic", topic.Name, "partition", id.Partition)
+	switch {
+	case view.Version() < metadata.Version2:
+		err = metadata.ErrNotFinalized
+	case !n.ledWithoutThisNode(topic, id.Partition):
+		err = errRebuildNeedsLeader
+	default:
+		ctx, cancel := context.WithTimeout(n.running, reconcileTimeout)
+		defer cancel()
+		result, failed := n.propose(ctx, &metadata.Rebuild{PartitionID: id, Replica: request.replica})
+		err = cmp.Or(failed, result.Rejected)
+	}
+	request.log(logger, err)
+	return err == nil
+}
+
+func (r *rebuildRequest) log(logger *slog.Logger, obstacle error) {
+	switch {
+	case obstacle == nil:
+		logger.Warn("rebuilding replica from the leader", "reason", r.why)
+	case obstacle.Error() != r.obstacle:
+		r.obstacle = obstacle.Error()
+		logger.Warn("replica cannot be rebuilt yet", "reason", r.why, "error", obstacle)
+	}
+}
+
+// ledWithoutThisNode reports whether a partition would keep its leader and a majority in sync if
+// the local replica stopped. A local leader counts, since any follower in the ISR can succeed it.
+func (n *Node) ledWithoutThisNode(t *metadata.Topic, partition int32) bool {
+	l := n.Leadership(t, partition)
+	others := slices.DeleteFunc(slices.Clone(l.InSync), func(node int32) bool {
+		return node == n.NodeID() || !n.Up(node) || slices.Contains(l.Offline, node)
+	})
+	return l.Ready && len(others) > len(t.Partitions[partition].Placement().Voters)/2
+}
+
+// MissingRedundancy returns a line that says in how many Raft groups a voter on an earlier disk of
+// this node has not been replaced yet, or "" if there is none. Stopping another node meanwhile would
+// cost those groups their majority.
+func (n *Node) MissingRedundancy() string {
+	if n.admitted() == metadata.FirstIncarnation {
+		return ""
+	}
+	retired := func(r seglog.ReplicaID) bool { return n.isLocal(r) && metadata.IncarnationOf(r) < n.admitted() }
+	view, partitions := n.Topics(), 0
+	for _, t := range view.All() {
+		for _, p := range t.Partitions {
+			if !p.Settled() && slices.ContainsFunc(p.Placement().Voters, retired) {
+				partitions++
+			}
+		}
+	}
+	const line = "rebuilding the replicas of this node's previous disk; not voting yet in "
+	switch quorum, _ := view.Placement(metadata.MetadataGroup); {
+	case partitions == 1:
+		return line + "1 partition"
+	case partitions > 1:
+		return fmt.Sprintf("%s%d partitions", line, partitions)
+	case slices.ContainsFunc(quorum.Voters, retired):
+		return line + "the metadata group"
+	}
+	return ""
+}

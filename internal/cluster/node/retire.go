@@ -1,0 +1,168 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"path/filepath"
+	"slices"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// A replica of a live topic leaves this node in one of two ways. With a tombstone in the metadata,
+// its files are deleted. If it is rebuilt, they are set aside until it has one. The state file keeps
+// the replica's ID either way, for as long as the topic exists, so no start opens or creates that
+// replica again, however old its metadata is.
+
+// asideFormat names the directory of a replica that is set aside, by Raft group and incarnation.
+const asideFormat = "%016x.aside-%d"
+
+// errUnknownReplica means that the metadata neither wants a local replica nor has given it up.
+var errUnknownReplica = errors.New("the metadata does not know the local replica")
+
+// vacate closes a slot's replica and retires its files, unless its ID is next. next is 0 if the node
+// is to have none. The caller must hold the slot's lock.
+func (n *Node) vacate(j job, next seglog.ReplicaID, logger *slog.Logger) error {
+	s, group := j.slot(), j.group()
+	if seglog.ReplicaID(s.id.Swap(uint64(next))) != next {
+		if r := s.replica.Swap(nil); r != nil {
+			if to := n.transferees(r.Leadership()); len(to) > 0 { // spares the others an election
+				n.transferAll(n.running, []plannedTransfer{{r, to[0]}}, 1)
+			}
+			n.members.remove(group)
+			if err := r.Close(); err != nil {
+				logger.Warn("failed to close replica", "error", err)
+			}
+			signal(n.faults.report)
+		}
+	}
+	recorded, _ := n.state.Group(group)
+	cfg := n.groupConfig(group, j.topic.topic.ID, j.partition)
+	switch {
+	case recorded.Live && recorded.Replica != next:
+		return n.retire(j.id(), cfg)
+	case !recorded.Live && next == 0: // a crash may have interrupted its creation
+		return raftlog.DeleteGroups(n.running, []raftlog.Config{cfg})[0]
+	}
+	return nil
+}
+
+// retire deletes a closed replica or sets it aside, as the metadata says.
+func (n *Node) retire(id metadata.PartitionID, cfg raftlog.Config) error {
+	view, err := n.announcedView()
+	if err != nil {
+		return err
+	}
+	topic, exists := view.ByID(id.Topic)
+	if !exists {
+		return errTopicDeleted
+	}
+	replica, logger := cfg.Identity.Replica, n.events.With("topic", topic.Name, "partition", id.Partition)
+	switch p, _ := view.Placement(id); {
+	case view.Tombstoned(id, replica):
+		if err = raftlog.DeleteGroups(n.running, []raftlog.Config{cfg})[0]; err == nil {
+			n.moves.removed.Add(1)
+			logger.Info("deleted replica that has left its partition")
+		} else if isDiskFull(err) {
+			_ = n.shedIndexes(cfg.Identity.Group) // the retry reports a bad directory
+		}
+	case slices.Contains(p.Lost, replica):
+		dir := filepath.Join(n.groupsDir(), fmt.Sprintf(asideFormat, uint64(cfg.Identity.Group), metadata.IncarnationOf(replica)))
+		if err = raftlog.SetAside(cfg, dir); err == nil {
+			n.moves.rebuilt.Add(1)
+			logger.Info("set replica aside until it is rebuilt", "dir", dir)
+		}
+	default:
+		return fmt.Errorf("%w: %w in %s; not removing it", ErrCorrupt, errUnknownReplica, cfg.Dir)
+	}
+	n.moves.hasAside.Store(true) // also from an attempt of an earlier run
+	signal(n.moves.sweep)
+	return err
+}
+
+// errTopicDeleted means that a job is obsolete: the deletion of its topic takes over.
+var errTopicDeleted = errors.New("topic was deleted")
+
+// leaveSlot ends the job of a partition that this node is to have no replica of. err is the result of
+// vacate. It returns only errors that are fatal for the node.
+func (n *Node) leaveSlot(j job, err error, logger *slog.Logger) error {
+	switch {
+	case err == nil:
+		n.placer.release(j)
+	case errors.Is(err, seglog.ErrSync):
+		return err
+	case isCorruption(err):
+		logger.Error("orphaned partition directory; not removing it", "error", err)
+	case !errors.Is(err, context.Canceled):
+		if isDiskFull(err) {
+			n.space.ReportFull(err)
+		}
+		logger.Error("failed to remove replica that has left its partition; retrying", "error", err)
+		n.placer.postpone(j)
+	}
+	return nil
+}
+
+// parseAside returns the Raft group and incarnation in the name of a directory that was set aside.
+func parseAside(name string) (group seglog.GroupID, incarnation uint32, ok bool) {
+	_, err := fmt.Sscanf(name, asideFormat, &group, &incarnation)
+	return group, incarnation, err == nil && name == fmt.Sprintf(asideFormat, uint64(group), incarnation)
+}
+
+// runSweeps removes the files that were set aside as their tombstones arrive, until the node is
+// closed.
+func (n *Node) runSweeps() {
+	n.repeat(retryInterval, n.moves.sweep, func() {
+		if !n.moves.hasAside.Load() {
+			return
+		}
+		if err := n.sweepAside(); err != nil && n.running.Err() == nil {
+			n.moves.hasAside.Store(true)
+			n.events.Warn("failed to remove files of a rebuilt replica; retrying", "error", err)
+		}
+	})
+}
+
+func (n *Node) sweepAside() error {
+	n.moves.hasAside.Store(false)
+	names, err := n.env.FS.List(n.groupsDir())
+	if err != nil {
+		return err
+	}
+	var errs []error
+	for _, name := range names {
+		group, incarnation, ok := parseAside(name)
+		if !ok {
+			continue
+		}
+		n.moves.hasAside.Store(true) // before the View is read, so that no tombstone is missed
+		view, err := n.announcedView()
+		if err != nil {
+			return err
+		}
+		replica := metadata.ReplicaID(n.NodeID(), incarnation)
+		if recorded, _ := n.state.Group(group); recorded.Live && recorded.Replica == replica && !view.GroupDeleted(uint64(group)) {
+			continue // still being set aside
+		}
+		if id, live := partitionOf(view, group); live && view.Tombstoned(id, replica) || view.GroupDeleted(uint64(group)) {
+			errs = append(errs, raftlog.RemoveAside(n.env.FS, filepath.Join(n.groupsDir(), name)))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// partitionOf returns the partition that a Raft group stores. It scans all partitions.
+func partitionOf(view *metadata.View, group seglog.GroupID) (metadata.PartitionID, bool) {
+	for _, t := range view.All() {
+		for i, p := range t.Partitions {
+			if p.Group == uint64(group) {
+				return metadata.PartitionID{Topic: t.ID, Partition: int32(i)}, true
+			}
+		}
+	}
+	return metadata.PartitionID{}, false
+}
