@@ -58,6 +58,7 @@ var exceptions = []exception{
 	{"sleep", "internal/cluster/node/workload_test.go:produce", inBubble},
 	{"sleep", "internal/cluster/node/workload_test.go:write", inBubble},
 	{"sleep", "internal/cluster/transport/faults_test.go:breakConnections", inBubble},
+	{"sleep", "internal/cluster/transport/peerset_test.go:settle", inBubble},
 	{"sleep", "internal/consumergroup/coordinator/fakes_test.go:pass", inBubble},
 	{"sleep", "internal/server/fetch/listoffsets_test.go:TestSlowSearchesDoNotFailLaterPartitions", inBubble},
 	{"sleep", "internal/server/groups/retention_test.go:pass", inBubble},

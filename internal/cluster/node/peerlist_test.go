@@ -118,6 +118,13 @@ func (c *testCluster) wantRejectedStart(i int, address string, reason error, rem
 	}
 }
 
+func peerIDs(n *Node) (ids []transport.NodeID) {
+	for _, p := range n.peerList() {
+		ids = append(ids, p.ID)
+	}
+	return ids
+}
+
 // A directory is recognized as older if the node has since started or only appended, also after its
 // peers have restarted. The current directory still starts.
 func TestRestoredDirectoryIsRejected(t *testing.T) {
@@ -137,7 +144,7 @@ func TestRestoredDirectoryIsRejected(t *testing.T) {
 			if a := produceAt(c.t, leader, topic, 0, producerID(c.t, leader), 0); a.Err != nil {
 				c.t.Fatal(a.Err)
 			}
-			time.Sleep(3 * time.Second)
+			advance(3 * time.Second)
 			return older
 		},
 	} {
@@ -236,6 +243,128 @@ func TestAllAddressesChange(t *testing.T) {
 			if a := produceAt(t, leader, topic, 0, producerID(t, leader), 0); a.Err != nil {
 				t.Error(a.Err)
 			}
+		}
+	})
+}
+
+// The old disk of a node is rejected untouched, even by a peer that was down when it was replaced
+// and has only met the new one.
+func TestRetiredDiskIsRejected(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 5)
+		defer c.stopAll()
+		c.stop(3)
+		c.stop(4)
+		retired := c.fs[4]
+		c.fs[4] = memfs.New()
+		c.mustStartAt(4, c.founders[4], c.founders[0])
+		c.mustRestart(3)
+		eventually(t, "node 4 meets the new disk", func() bool { return c.nodes[3].Up(5) })
+		c.stopAll()
+
+		c.fs[4] = retired
+		ctx, stop := context.WithCancel(t.Context())
+		var alone sync.WaitGroup
+		alone.Go(func() { // without a majority, it does not get beyond replaying its metadata
+			e, cfg := env(t, c.fs[3], 0), config
+			e.Dial, cfg.PeerAddress, cfg.PeerListener = c.net.dialer(c.founders[3]), c.founders[3], c.net.listen(c.founders[3])
+			if _, err := Open(ctx, e, cfg); !errors.Is(err, context.Canceled) {
+				t.Errorf("node 4 without a majority: %v", err)
+			}
+		})
+		defer alone.Wait()
+		defer stop()
+		time.Sleep(5 * time.Second)
+		c.wantRejectedStart(4, c.founders[4], transport.ErrRetired, "stop using this directory", "synced")
+	})
+}
+
+// A node that does not vote is a peer of all, also of one that missed its join, but counts for no
+// majority.
+func TestNonVotingNode(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3)
+		defer c.stopAll()
+		c.stop(2)
+		c.mustStartAt(3, "node4:9192", c.founders[0])
+		c.mustRestart(2)
+		if got := peerIDs(c.nodes[2]); !slices.Equal(got, []transport.NodeID{1, 2, 4}) {
+			t.Errorf("peers of node 3 = %v, want 1, 2, 4", got)
+		}
+		topic := c.create(3, newTopic("payments", 4, 1))
+		for partition := range int32(4) {
+			c.leader(topic, partition) // gossip reaches all
+		}
+
+		c.stop(2)
+		c.stop(3)
+		eventually(t, "two of three voters can expire offsets", func() bool {
+			_, _, err := c.nodes[0].OffsetExpiryCutoff(t.Context())
+			return err == nil
+		})
+		if missing := c.nodes[0].MissingMajority(); missing != "" {
+			t.Errorf("with two of three voters: %s", missing)
+		}
+		c.mustStartAt(3, "node4:9192")
+		c.stop(1)
+		synctest.Wait()
+		for _, n := range []*Node{c.nodes[0], c.nodes[3]} {
+			if got, want := n.MissingMajority(), waitingForFounders+"; not connected: node2:9192, node3:9192"; got != want {
+				t.Errorf("node %d with one of three voters: %q, want %q", n.NodeID(), got, want)
+			}
+		}
+	})
+}
+
+func TestRemovedNodeStops(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3)
+		defer c.stopAll()
+		fatal := c.mustStartAt(3, "node4:9192", c.founders[0])
+		for _, state := range []metadata.NodeState{metadata.NodeDecommissioning, metadata.NodeRemoved} {
+			eventually(t, "node 4 is "+string(state), func() bool {
+				result, err := c.nodes[0].propose(t.Context(), &metadata.SetNodeState{Node: 4, State: state})
+				return err == nil && result.Rejected == nil
+			})
+		}
+		wantRejected(t, <-fatal, transport.ErrRemoved, "shut down for good")
+		if got := peerIDs(c.nodes[0]); !slices.Equal(got, []transport.NodeID{2, 3}) {
+			t.Errorf("peers of node 1 = %v, want 2, 3", got)
+		}
+		c.stopAll()
+		c.mustRestart(0, 1, 2)
+		c.wantRejectedStart(3, "node4:9192", transport.ErrRemoved, "shut down for good", "synced")
+	})
+}
+
+// A node returns when the only running voters are nodes that joined while it was down.
+func TestLaggingNodeMeetsOnlyNewNodes(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3)
+		defer c.stopAll()
+		c.stop(2)
+		c.mustStartAt(3, "node4:9192", c.founders[0])
+		c.mustStartAt(4, "node5:9192", c.founders[0])
+		eventually(t, "all five nodes vote", func() bool {
+			return !slices.ContainsFunc(c.nodes[3:], func(n *Node) bool {
+				members := n.metadata.Membership()
+				return len(members.Voters) != 5 || members.Joint()
+			})
+		})
+		c.stop(0)
+		c.stop(1)
+		synctest.Wait()
+		want := waitingForVoters + "; not connected: node1:9192, node2:9192, node3:9192"
+		if got := c.nodes[3].MissingMajority(); got != want {
+			t.Errorf("with two of five voters: %q, want %q", got, want)
+		}
+		c.mustRestart(2)
+		if got := peerIDs(c.nodes[2]); !slices.Equal(got, []transport.NodeID{1, 2, 4, 5}) {
+			t.Errorf("peers of node 3 = %v, want 1, 2, 4, 5", got)
 		}
 	})
 }
