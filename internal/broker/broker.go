@@ -154,7 +154,8 @@ func (b *Broker) listenForPeers(ctx context.Context) (net.Listener, error) {
 }
 
 // Ready returns nil, or the reason why /readyz is 503. The node must hold its metadata lease and be
-// connected to a majority. Neither an election nor the restart of a minority changes that.
+// connected to a majority. Neither an election nor the restart of a minority changes that. A node
+// with a replaced disk must also vote again wherever its previous disk did.
 func (b *Broker) Ready() error {
 	switch {
 	case b.stopping.Load():
@@ -167,6 +168,9 @@ func (b *Broker) Ready() error {
 	}
 	if !b.core.Node.MetadataCurrent() {
 		return errors.New("no metadata lease")
+	}
+	if reason := b.core.Node.MissingRedundancy(); reason != "" {
+		return errors.New(reason)
 	}
 	return nil
 }

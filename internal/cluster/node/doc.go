@@ -16,8 +16,9 @@
 //     offline with the reason logged. A partition whose only replica is local then has a ready
 //     leader. A corrupt partition or a full disk never stops the node; a corrupt metadata group or
 //     state file fails the start.
-//  6. A Raft group's files are removed only after the topic's deletion is applied and the metadata
-//     commit index is recorded. A group that the metadata does not know is logged and kept.
+//  6. A Raft group's files are removed only on the replica's tombstone in the metadata, or after the
+//     topic's deletion is applied and the metadata commit index is recorded. A group or replica that
+//     the metadata does not know is logged and kept.
 //  7. An accepted batch is eventually written, however long the disk is full. Batches that would
 //     not fit are rejected beforehand.
 //  8. A node is a member only with the data directory that was last admitted for it (package
@@ -32,6 +33,7 @@
 //  12. Records, producers and committed offsets expire only under confirmed metadata, and only if a
 //     majority's clocks and settings agree (poll.go, retention.go).
 //  13. A forwarded command takes effect at most once (forward.go).
+//  14. A disk never opens a replica ID from before its admission, or below the one in its state file.
 //
 // Topics. CreateTopic, on any node, assigns the replicas and forwards a command to the metadata
 // leader (forward.go). Applying it allocates the Raft group IDs and queues the topic in every
@@ -40,6 +42,10 @@
 // replays the metadata log. DeleteTopic also proposes a command, and returns when the placer has
 // closed the local replicas. The worker pool then removes their files in batches (removal.go),
 // resuming after a restart.
+//
+// Moves. The placer also gives each partition the replica that its placement has for this node, and
+// deletes or sets aside the previous one (retire.go). The leader of each unsettled Raft group changes
+// the members and reports them (reconcile.go). A corrupt replica asks for a new ID (rebuild.go).
 //
 // Leadership. Replicas report leader changes to the node (host.go), which keeps them in a
 // leaders.Table and sends its own to the peers (gossip.go). Clients are directed by that table.

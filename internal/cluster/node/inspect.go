@@ -173,13 +173,19 @@ func (n *Node) inspectTopics(view *metadata.View, result *Inspection) {
 	live := liveGroups(view)
 	for _, t := range view.All() {
 		for i, p := range t.Partitions {
-			if _, exists := n.state.Group(seglog.GroupID(p.Group)); !exists {
-				if slices.Contains(p.Replicas, n.NodeID()) {
-					result.Warnings = append(result.Warnings, fmt.Sprintf("%s/%d has not been created yet; the next start creates it", t.Name, i))
-				}
-				continue
+			recorded, _ := n.state.Group(seglog.GroupID(p.Group))
+			wanted, _ := p.Placement().On(n.NodeID())
+			warn := func(text string) { result.Warnings = append(result.Warnings, fmt.Sprintf("%s/%d %s", t.Name, i, text)) }
+			switch {
+			case recorded.Live && view.Tombstoned(metadata.PartitionID{Topic: t.ID, Partition: int32(i)}, recorded.Replica):
+				warn("has a replica here that has left the partition; the next start removes it")
+			case recorded.Live && slices.Contains(p.Placement().Lost, recorded.Replica):
+				warn("is being rebuilt; the next start sets its files aside")
+			case recorded.Live || wanted != 0 && wanted == recorded.Replica:
+				result.Groups = append(result.Groups, n.inspectPartition(t, int32(i)))
+			case wanted > recorded.Replica && metadata.IncarnationOf(wanted) >= n.admitted():
+				warn("has not been created yet; the next start creates it")
 			}
-			result.Groups = append(result.Groups, n.inspectPartition(t, int32(i)))
 		}
 	}
 	slices.SortStableFunc(result.Groups[1:], func(a, b GroupInspection) int {

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -219,6 +220,17 @@ func TestReturningNodeFollowsMissedMoves(t *testing.T) {
 func TestRebuildSetsReplicaAside(t *testing.T) {
 	t.Parallel()
 	withMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *movingPartition) {
+		m.stop(2)
+		var setAside atomic.Bool
+		creating := make(chan struct{})
+		m.fs[2] = errfs.Wrap(m.fs[2], onOp(func(op errfs.Op) {
+			if strings.Contains(op.Path, ".aside") {
+				setAside.Store(true)
+			} else if op.Kind == errfs.OpCreate && strings.Contains(op.Path, groupName(m.group)) && setAside.Load() {
+				<-creating
+			}
+		}))
+		m.restart(2)
 		m.awaitSettled(1, 2, 3)
 		n, old := m.nodes[2], m.nodes[2].placer.replicaID(m.id)
 		m.stop(1)
@@ -228,10 +240,111 @@ func TestRebuildSetsReplicaAside(t *testing.T) {
 			t.Fatal("the replica was given up while another one was down")
 		}
 		m.restart(1)
-		eventually(t, "a new replica", func() bool { return n.placer.replicaID(m.id) > old })
+		eventually(t, "the directory is set aside", func() bool { return len(m.dirs(2)) == 2 && n.Stats().ReplicasRebuilt == 1 })
+		if advance(10 * time.Second); len(m.dirs(2)) != 2 || m.placement().Settled() {
+			t.Errorf("directories %v while the new replica cannot vote, want the old one too", m.dirs(2))
+		}
+		close(creating)
 		m.awaitSettled(1, 2, 3)
 		if stats := n.Stats(); stats.ReplicasRebuilt != 1 || n.MissingRedundancy() != "" {
 			t.Errorf("rebuilt = %d, missing redundancy %q, want 1 and none", stats.ReplicasRebuilt, n.MissingRedundancy())
+		}
+	})
+}
+
+// A node that catches up from a metadata snapshot never sees the move, only that its replica is gone.
+func TestTombstoneArrivesInMetadataSnapshot(t *testing.T) {
+	t.Parallel()
+	withMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *movingPartition) {
+		m.configure = func(cfg *Config) { cfg.Settings.SegmentEntries = 16 }
+		m.stopAll()
+		m.startAll()
+		m.stop(2)
+		m.moveTo(1, 2)
+		m.awaitSettled(1, 2)
+		for topic, i := m.topic(), 0; i < 60; i++ {
+			if err := m.nodes[0].AlterTopic(t.Context(), topic, set(map[string]string{"retention.ms": fmt.Sprint(1<<30 + i)})); err != nil {
+				t.Fatal(err)
+			}
+		}
+		m.stopAll() // the leader would keep the log for node 3
+		m.mustRestart(0, 1)
+		var installed atomic.Bool
+		m.fs[2] = errfs.Wrap(m.fs[2], onOp(func(op errfs.Op) {
+			if strings.Contains(op.Path, ".arrived") {
+				installed.Store(true)
+			}
+		}))
+		m.restart(2)
+		if m.awaitSettled(1, 2); !installed.Load() {
+			t.Error("the node caught up without a snapshot")
+		}
+		m.stop(2)
+		if found, err := Inspect(env(t, m.fs[2], 0), config.Dir); err != nil || len(found.Groups) != 1 || len(found.Warnings) > 0 {
+			t.Errorf("inspection = %+v, %v, want only the metadata group", found, err)
+		}
+	})
+}
+
+// An emptied disk opens none of its node's earlier replicas, and reports the missing redundancy while
+// its new one cannot vote.
+func TestReplacedDiskGetsNewReplicas(t *testing.T) {
+	t.Parallel()
+	withMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *movingPartition) {
+		old, _ := m.placement().On(3)
+		m.stop(2)
+		advance(10 * time.Second)
+		creating := make(chan struct{})
+		m.fs[2] = errfs.Wrap(memfs.New(), onOp(func(op errfs.Op) {
+			if op.Kind == errfs.OpMkdirAll && strings.Contains(op.Path, groupName(m.group)) {
+				<-creating
+			}
+		}))
+		m.restart(2)
+		advance(3 * time.Second)
+		n := m.nodes[2]
+		if reason := n.MissingRedundancy(); !strings.HasSuffix(reason, "in 1 partition") {
+			t.Errorf("missing redundancy = %q, want 1 partition", reason)
+		}
+		m.write()
+		close(creating)
+		m.awaitSettled(1, 2, 3)
+		eventually(t, "redundancy", func() bool { return n.MissingRedundancy() == "" })
+		if id := n.placer.replicaID(m.id); id <= old || n.metadataReplica() <= old {
+			t.Errorf("replica IDs %x and %x, want more than %x", id, n.metadataReplica(), old)
+		}
+	})
+}
+
+// Partitions move to a node that is only a learner of the metadata group, and on from there. They
+// share their reports, and do not wait for a partition that has lost its majority.
+func TestManyPartitionsMoveAtOnce(t *testing.T) {
+	t.Parallel()
+	const count = 40
+	withMovingPartition(t, []int32{1, 3}, func(t *testing.T, m *movingPartition) {
+		m.mustStartAt(3, "node4:9192", m.founders[0])
+		topic := m.create(0, NewTopic{Name: "many", Assignment: slices.Repeat([][]int32{{1}}, count)})
+		defer m.net.hold(m.founders[2], m.founders[0])()
+		m.moveTo(1, 2)
+		for _, node := range []int32{4, 2} {
+			n, command := m.current(), &metadata.Reassign{}
+			topic, _ = n.Topics().ByID(topic.ID)
+			for i, p := range topic.Partitions {
+				id := metadata.PartitionID{Topic: topic.ID, Partition: int32(i)}
+				command.Moves = append(command.Moves, metadata.Move{PartitionID: id, Revision: p.Placement().Revision, Nodes: []int32{node}})
+			}
+			before := n.metadata.Applied()
+			if result, err := n.propose(t.Context(), command); err != nil || result.Rejected != nil {
+				t.Fatal(err, result.Rejected)
+			}
+			took := eventually(t, "all have moved", func() bool {
+				topic, _ = n.Topics().ByID(topic.ID)
+				return !slices.ContainsFunc(topic.Partitions, func(p metadata.Partition) bool { return !p.Settled() })
+			})
+			if entries := n.metadata.Applied() - before; took >= reconcileTimeout || entries >= count {
+				t.Errorf("the moves to node %d took %v and %d metadata entries", node, took, entries)
+			}
+			eventually(t, "the new node leads", func() bool { return leading(m.nodes[node-1], topic) == count })
 		}
 	})
 }

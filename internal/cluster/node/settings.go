@@ -59,7 +59,7 @@ func (n *Node) warnAboutSettings() {
 }
 
 func (n *Node) warnIfMinISRCapped(t *metadata.Topic, minInSync int) {
-	if replicas := len(t.Partitions[0].Replicas); minInSync > replicas {
+	if replicas := t.Partitions[0].ReplicationFactor(); minInSync > replicas {
 		n.events.Warn("min.insync.replicas exceeds the replication factor; acks=all waits for all replicas",
 			"topic", t.Name, "min_insync_replicas", minInSync, "replication_factor", replicas)
 	}
@@ -150,7 +150,7 @@ func (n *Node) planPartitions(topic *metadata.Topic, count int32, assignment [][
 	if !ok {
 		return nil, fmt.Errorf("%w: topic was deleted", metadata.ErrUnknownTopic)
 	}
-	have, replication := len(topic.Partitions), len(topic.Partitions[0].Replicas)
+	have, replication := len(topic.Partitions), topic.Partitions[0].ReplicationFactor()
 	more := int(count) - have
 	switch {
 	case more <= 0:
