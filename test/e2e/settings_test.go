@@ -146,6 +146,10 @@ var settingCases = map[string]settingCase{
 		value := s.describedOf(kmsg.ConfigResourceTypeTopic, s.offsetsTopic(0), "segment.bytes")
 		s.must(value == "65536", "segment.bytes is %s", value)
 	}},
+	"partition.max.per.node": {"3", nil, func(s *settingEnv) {
+		_, err := s.c.CreateTopic(freshName(), 4)
+		s.must(codeOf(err) == 37, "create a topic above the limit: %v, want INVALID_PARTITIONS", err)
+	}},
 	"producer.id.eviction.min.age.ms": {"1", []string{"producer.id.max.per.partition=1"}, func(s *settingEnv) {
 		s.first(newProducerID(s.t, s.c))
 		next := newProducerID(s.t, s.c)

@@ -8,8 +8,8 @@ import (
 )
 
 // The client describes 10,000 consumer groups, subscribes to 4,400 topics and fetches 16,000
-// partitions, each in one request. Only 100 of the topics and of the partitions exist, because
-// 16,000 partitions need an open file limit of 64,000.
+// partitions, each in one request. Only 100 of the topics and of the partitions exist, to keep the
+// test short.
 func TestLargeRequestsAreServed(t *testing.T) {
 	b := startBroker(t)
 	got := runJava(t, "LargeRequests.java", b.Addr(), "10000", "4400", "16000", "100")

@@ -9,13 +9,13 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
-// A node with a low open file limit gets no more replicas than it can open, whichever node is asked.
+// A node with a low partition limit gets no more replicas than that, whichever node is asked.
 func TestPartitionLimitOfAnotherNode(t *testing.T) {
 	c := newCluster(t)
 	c.Must(c.Start(0))
 	c.Must(c.Start(1))
 	c.Must(c.StartWith(2, func(cfg *brokerproc.Config) {
-		cfg.Wrapper = []string{"sh", "-c", `ulimit -n 200 && exec "$@"`, "sh"} // 50 partitions
+		cfg.Set = append(cfg.Set, "partition.max.per.node=50")
 	}))
 	for node := range nodeCount {
 		c.AwaitNodeReady(node)

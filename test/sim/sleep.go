@@ -9,31 +9,30 @@ const (
 var sleepBugs = []replicaBug{
 	{"sleep: followers sleep on when their leader's node is gone", schedulerFile, []edit{
 		{"return p == nil || !p.live || p.Process != r.rest.process", "return p == nil"},
-	}, 100},
+	}, 300},
 	{"sleep: a leader without a majority sleeps on", schedulerFile, []edit{
 		{"return live > len(r.voters)/2", "return true"},
-		{"w.silentFor == lostTicks", "w.silentFor < 0"},
-	}, 100},
+	}, 300},
 	{"sleep: a silent follower stays in the ISR", schedulerFile, []edit{
 		{"w.silentFor == lostTicks", "w.silentFor < 0"},
-	}, 100},
+	}, 300},
 	{"sleep: a node that returns hears nothing from the leaders", schedulerFile, []edit{
 		{"returned && r.rest.missing", "returned && false"},
 	}, 300},
 	{"sleep: a full disk wakes no replica", schedulerFile, []edit{
 		{"begun := conditions &^ s.conditions &^ Probation", "begun := Conditions(0)"},
-	}, 100},
+	}, 300},
 	{"sleep: a leader sends no heartbeats", schedulerFile, []edit{
 		{"if beats || r.rest.leader", "if beats && false || r.rest.leader"},
-	}, 200},
+	}, 400},
 	{"sleep: a follower sleeps on without heartbeats", schedulerFile, []edit{
 		{"s.ticks-r.since >= abandonedTicks", "false"},
-	}, 200},
+	}, 400},
 	{"sleep: a replica closes without waking the others", sleepFile, []edit{
 		{"if c.conditions()&NotReady == 0 {", "if false {"},
-	}, 100},
+	}, 300},
 	{"sleep: a leader sleeps while a follower lacks entries", sleepFile, []edit{
 		{"idle = idle && node.live && complete && (inSync || p.IsLearner)", "_ = complete"},
 		{"case v.id != on.self && !slices.Contains(s.accepted, v.id):", "case false:"},
-	}, 100},
+	}, 300},
 }

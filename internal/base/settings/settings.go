@@ -59,6 +59,7 @@ type Values struct {
 	OffsetsReplication     int16
 	OffsetsRetention       time.Duration // offsets.retention.minutes
 	OffsetsSegmentBytes    int64         // offsets.topic.segment.bytes
+	PartitionsPerNode      int           // partition.max.per.node
 	ProducerEvictionMinAge time.Duration // producer.id.eviction.min.age.ms
 	ProducerExpiration     time.Duration // producer.id.expiration.ms
 	ProducerExpiryInterval time.Duration // producer.id.expiration.check.interval.ms

@@ -188,6 +188,8 @@ var table = []Setting{
 		putNumber(func(v *Values) *int16 { return &v.OffsetsReplication })},
 	{"offsets.topic.segment.bytes", integer, "104857600", 1, math.MaxInt32, static, "", "Segment size of __consumer_offsets, applied when the topic is created. At least 64 KiB are used.",
 		clamped(64<<10, math.MaxInt32, putNumber(func(v *Values) *int64 { return &v.OffsetsSegmentBytes }))},
+	{"partition.max.per.node", integer, "200000", 1, 200_000, static, "", "Maximum number of partition replicas on a node. A topic that would exceed it is rejected; existing replicas are always opened.",
+		putNumber(func(v *Values) *int { return &v.PartitionsPerNode })},
 	{"producer.id.eviction.min.age.ms", long, "900000", 0, maxDurationMillis, dynamic, "", "Minimum idle time before a producer can be evicted at a producer limit.",
 		putDuration(func(v *Values) *time.Duration { return &v.ProducerEvictionMinAge }, time.Millisecond)},
 	{"producer.id.expiration.check.interval.ms", long, "600000", 1, maxDurationMillis, static, "", "Interval between checks for expired producers.",

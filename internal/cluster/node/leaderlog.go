@@ -27,6 +27,8 @@ const (
 type leaderLog struct {
 	self int32
 	up   func(node int32) bool // must not block
+	// starting, if not nil, reports that new replicas may not have looked for a leader yet.
+	starting func() bool
 
 	mu sync.Mutex
 	// unsettled counts the checks of each replica that has no leader, or that leads and has not
@@ -139,9 +141,13 @@ func (l *leaderLog) check() {
 
 // overdue counts a check, and returns the replicas that have reached settleChecks.
 func (l *leaderLog) overdue() (due []*replicaLog) {
+	starting := l.starting != nil && l.starting()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for r := range l.unsettled {
+		if starting && r.leader == 0 && r.group != metadataGroup {
+			continue
+		}
 		if l.unsettled[r]++; l.unsettled[r] >= settleChecks {
 			due = append(due, r)
 		}

@@ -102,7 +102,7 @@ type Config struct {
 	Rack string
 
 	// PartitionsMax is the number of local replicas beyond which this node creates no topics. 0
-	// means metadata.PartitionsMax. A limit below the existing replicas does not prevent a start.
+	// means partition.max.per.node. A limit below the existing replicas does not prevent a start.
 	PartitionsMax int
 	// OpenFiles limits the open files of the data directory, not counting those currently in use;
 	// see vfs.LimitOpenFiles. 0 means no limit.
@@ -191,7 +191,7 @@ func Open(ctx context.Context, env Env, cfg Config) (*Node, error) {
 	if cfg.OpenFiles > 0 {
 		env.FS = vfs.LimitOpenFiles(env.FS, cfg.OpenFiles)
 	}
-	cfg.PartitionsMax = cmp.Or(cfg.PartitionsMax, metadata.PartitionsMax)
+	cfg.PartitionsMax = cmp.Or(cfg.PartitionsMax, cfg.Settings.PartitionsPerNode)
 	n := &Node{
 		env: env, cfg: cfg, pending: pendingPartitions{assigned: map[partitionRange]*pendingRange{}},
 		retentionRequested: make(chan struct{}, 1), reads: readHealth{watch: reads},
@@ -282,6 +282,7 @@ func (n *Node) initPartitions() {
 	n.members.init()
 	n.leaders = leaders.New(n.state.Node().Node)
 	n.leaderLog.init(n.NodeID(), n.Up)
+	n.leaderLog.starting = n.members.scheduler.Starting
 	n.balancer.init()
 	n.faults.init()
 	n.moves.init(n.foundingPlacement())

@@ -2,10 +2,9 @@ package node
 
 import "sync"
 
-// partitionLimit counts how many more replicas this node can open. Running out of file descriptors
-// while opening a partition would end the process, and every later start too, so the node creates
-// no topic whose local replicas exceed the limit. Other nodes check the limit too (assign.go). Topics
-// that exceed it anyway, because several nodes created them at once, are opened regardless.
+// partitionLimit counts how many more replicas this node may have. The node creates no topic whose
+// local replicas exceed the limit, and other nodes check it too (assign.go). Topics that exceed it
+// anyway, because several nodes created them at once, are opened regardless.
 //
 // Invariant: remaining is the limit minus the existing replicas and the reservations.
 type partitionLimit struct {

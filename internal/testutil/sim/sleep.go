@@ -17,6 +17,9 @@ const (
 	// replica.lag.time.max.ms.
 	drillMax    = 12 * time.Second
 	backstopMax = 110 * time.Second
+	// stepDownMax is how long a sleeping leader may lead without a majority: a second without pings
+	// and two quorum checks.
+	stepDownMax = 4 * time.Second
 )
 
 // ping is the latest round trip from a process to another node.
@@ -77,7 +80,7 @@ func (w *world) drill() {
 	}
 	w.counts[drills]++
 	n := w.victim()
-	switch kind := w.rng.IntN(6); kind {
+	switch kind := w.rng.IntN(7); kind {
 	case 0:
 		w.drillCrash(n)
 	case 1:
@@ -90,6 +93,10 @@ func (w *world) drill() {
 		w.drillClose(n, kind == 4)
 	case 5:
 		w.drillQuickRestart(n)
+	case 6: // the node sleeps through it, and has no reason to speak up afterwards
+		n.process.frozen = true
+		w.await(drillMax, "a pause", func() error { return w.restsWithout(n) })
+		n.process.thaw()
 	}
 	w.await(drillMax, "the end of the fault", w.restful)
 }
@@ -115,14 +122,13 @@ func (w *world) drillIsolation(n *node) {
 		}
 	}
 	setCut(true)
-	w.await(drillMax, "a network partition", func() error {
-		for _, m := range n.process.ordered() {
-			if m.raft.Leadership().Ready {
-				return fmt.Errorf("node %d still leads group %d", n.id, m.spec.group)
-			}
+	w.runUntil(w.now+stepDownMax, func() bool { return false })
+	for _, spec := range w.partitions {
+		if m := w.replica(spec, n.id); m != nil && m.raft.Leadership().Ready {
+			w.fail("node %d still leads group %d, %v after a network partition", n.id, spec.group, stepDownMax)
 		}
-		return w.ledWithout(n, w.partitions)
-	})
+	}
+	w.await(drillMax, "a network partition", func() error { return w.ledWithout(n, w.partitions) })
 	setCut(false)
 }
 
