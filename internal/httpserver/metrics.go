@@ -124,6 +124,7 @@ var nodeMetrics = []metric{
 	catchUpReplicas, catchUpRead, catchUpStalls, catchUpCutoffs,
 	replicas, replicasOffline, replicasCorrupt, replicasDiverged, leading, underReplicated, leaderless, unlisted,
 	reassigning, replicasRetired,
+	patched, patchedEntries, scrubbedBytes, scrubFindings, scrubCompleted, writesHung,
 	brokers, partitions, currentOffset, oldestOffset, inSync, partitionUnderReplicated,
 }
 
@@ -156,6 +157,7 @@ func boolToInt(is bool) int64 {
 // Collect implements prometheus.Collector.
 func (c nodeCollector) Collect(to chan<- prometheus.Metric) {
 	s, v := sink(to), c.node.Stats()
+	s.putRepair(c.node.RepairStats())
 	s.put(producers, v.Producers)
 	s.put(producersMax, v.ProducersMax)
 	s.put(producersRemoved, v.Expired, "expired")

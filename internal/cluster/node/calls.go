@@ -41,6 +41,14 @@ const (
 	callFinalize    = 11
 	// callNodeReport asks for a node's nodeReport. The request is empty.
 	callNodeReport = 17
+	// callLendEntries and callLendSnapshot read a replica's files for another one's patch. The request
+	// is the Raft group and an index as u64, and the bytes to skip as u32. The responses are those of
+	// seglog.Log.Lend and raftlog.LendSnapshot.
+	callLendEntries  = 14
+	callLendSnapshot = 15
+	// callCompareProducers exchanges the last partition.Comparison of two replicas; see diverged.go.
+	// The request starts with the Raft group as u64.
+	callCompareProducers = 16
 )
 
 const (

@@ -14,6 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/diskspace"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -92,7 +93,7 @@ func createFilledTopics(t testing.TB, fs vfs.FS, cfg Config) (id batch.ProducerI
 	return id
 }
 
-// A corrupt partition is offline and reports the location, while the node and its other partition
+// A corrupt partition rejects writes and reports the location, while the node and its other partition
 // serve. After DiscardCorrupt it serves again and accepts an unknown producer at any sequence.
 func TestCorruptPartitionIsOfflineUntilDiscarded(t *testing.T) {
 	t.Parallel()
@@ -109,7 +110,7 @@ func TestCorruptPartitionIsOfflineUntilDiscarded(t *testing.T) {
 
 	var logs logBuffer
 	n := openWithLog(t, fs, config, &logs)
-	if got := logs.count("level=ERROR"); got != 1 || logs.count(where) != 1 || logs.count("topic=corrupt partition=0") != 1 {
+	if got := logs.count("level=ERROR"); got != 1 || logs.count(where) != 1 || logs.count("topic=corrupt partition=0 error=") != 1 {
 		t.Errorf("%d errors logged, want one with %q:\n%s", got, where, &logs)
 	}
 	offline := func(err error) {
@@ -123,8 +124,12 @@ func TestCorruptPartitionIsOfflineUntilDiscarded(t *testing.T) {
 	offline(produce(t, n, corrupt, id, 4).Err)
 	offline(produce(t, n, corrupt, id, 5).Err)
 	p, _ := n.Partition(corrupt.ID, 0)
-	_, err := p.Read(nil, 0, 1000, true)
-	offline(err)
+	if _, offsets := readAll(t, n, corrupt); len(offsets) != 4 {
+		t.Errorf("batches before the corruption = %v, want 0 to 3", offsets)
+	}
+	if _, err := p.Read(nil, 4, 1000, true); !errors.Is(err, partition.ErrCorrupt) || !strings.Contains(err.Error(), where) {
+		t.Errorf("read of the corrupt batch = %v, want ErrCorrupt with %q", err, where)
+	}
 	if st := p.Status(); st.Ready || st.Offline == nil || st.Term != 2 {
 		// the term in which it was filled
 		t.Errorf("status = %+v, want offline in term 2", st)

@@ -21,13 +21,12 @@ const (
 	// faultResendInterval is how often peers get unchanged faults. A peer drops them when it takes
 	// this node for down, which this node may not notice.
 	faultResendInterval = 10 * time.Second
-	// verifyInterval is how often corrupt segments are read again. It also limits how often a
-	// replica with intermittent read errors becomes fit to lead.
+	// verifyInterval is how often corrupt segments are read again, besides after each patch.
 	verifyInterval = time.Minute
 )
 
 // faultTracker tracks the local replicas that are corrupt or offline. Three tasks work on it, so that a
-// slow disk does not delay the report and a long verification does not delay the marker.
+// slow disk does not delay the report and a long repair does not delay the marker.
 type faultTracker struct {
 	mu sync.Mutex
 	// suspects are the replicas that have had a fault since the node started. Healthy replicas cost
@@ -36,7 +35,7 @@ type faultTracker struct {
 	// informed are the peers that have the current faults.
 	informed map[transport.NodeID]bool
 
-	report, save, verify chan struct{} // trigger the tasks; capacity 1
+	report, save, repair chan struct{} // trigger the tasks; capacity 1
 
 	// Written by reportFaults, with mu held.
 	current leaders.Faults
@@ -54,7 +53,7 @@ type suspect struct {
 
 func (f *faultTracker) init() {
 	f.suspects, f.informed, f.unsaved = map[seglog.GroupID]suspect{}, map[transport.NodeID]bool{}, map[seglog.GroupID]bool{}
-	f.report, f.save, f.verify = make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1)
+	f.report, f.save, f.repair = make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1)
 }
 
 // add starts or continues to track a replica whose state may have changed. It does not block.
@@ -66,6 +65,7 @@ func (f *faultTracker) add(s suspect) {
 	f.mu.Unlock()
 	signal(f.report)
 	signal(f.save)
+	signal(f.repair)
 }
 
 // watch tracks a newly opened log from its first corruption on.
@@ -73,7 +73,6 @@ func (f *faultTracker) watch(s suspect) {
 	s.log.OnCorruptionChange(func() { f.add(s) })
 	if f.has(s.id.Group) { // it has a marker, or replaces a log that was closed
 		f.add(s)
-		signal(f.verify) // the operator may have restored a file
 	}
 }
 
@@ -111,14 +110,13 @@ func (f *faultTracker) peerUp(peer transport.NodeID) {
 	signal(f.report)
 }
 
-// startFaultTasks runs the tasks of n.faults until the node is closed.
+// startFaultTasks runs the tasks of n.faults until the node is closed, except for the repair.
 func (n *Node) startFaultTasks() {
 	n.tasks.Go(func() { n.repeatWhileSuspect(n.faults.report, n.reportFaults) })
 	n.tasks.Go(func() {
 		n.repeatWhileSuspect(n.faults.save, n.saveCorruption)
 		n.saveCorruption()
 	})
-	n.tasks.Go(func() { n.repeat(verifyInterval, n.faults.verify, n.verifyCorruption) })
 }
 
 // repeatWhileSuspect runs a task whenever trigger is signaled, and every faultInterval while there
@@ -231,15 +229,6 @@ func (n *Node) saveCorruption() {
 		default:
 			n.faults.unsaved[s.id.Group] = true
 			s.logger.Warn("failed to save corruption marker; retrying", "error", err)
-		}
-	}
-}
-
-// verifyCorruption reads the corrupt segments again, one at a time.
-func (n *Node) verifyCorruption() {
-	for _, s := range n.faults.all() {
-		if s.log != nil && s.log.Corrupt() {
-			s.log.VerifyCorrupt(n.running)
 		}
 	}
 }

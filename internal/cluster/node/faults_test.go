@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
+	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
@@ -28,11 +30,19 @@ type corruptible struct {
 // runCorruptible runs test on a cluster in which node 1 is the preferred and actual leader.
 func runCorruptible(t *testing.T, test func(t *testing.T, c *corruptible)) {
 	t.Helper()
+	runCorruptibleWith(t, func(*Config) {}, test)
+}
+
+// runCorruptibleWith is runCorruptible with changes to the configuration.
+func runCorruptibleWith(t *testing.T, configure func(*Config), test func(t *testing.T, c *corruptible)) {
+	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		c := &corruptible{testCluster: startCluster(t, 3)}
+		c := &corruptible{testCluster: startClusterWith(t, 3, configure)}
 		c.stopAll()
+		c.logs = make([]logBuffer, 3)
 		c.configure = func(cfg *Config) {
 			cfg.Settings.SegmentEntries, cfg.Settings.LeaderBalanceInterval = 8, 2*time.Second
+			configure(cfg)
 		}
 		c.startAll()
 		defer c.stopAll()
@@ -79,13 +89,39 @@ func readAt(n *Node, topic *metadata.Topic, offset batch.Offset) error {
 	return err
 }
 
-// corruptLeader corrupts segment k of the leader and lets a read find it.
-func (c *corruptible) corruptLeader(k int) {
+// corruptLeader corrupts segment k on the leader's disk and lets a read find it.
+func (c *corruptible) corruptLeader(disks []vfs.FS, k int) {
 	c.t.Helper()
 	leader := c.leader(c.topic, 0)
-	if err := readAt(c.nodes[leader], c.topic, flipFirstRecord(c.t, c.fs[leader], k)); !errors.Is(err, partition.ErrCorrupt) {
+	if err := readAt(c.nodes[leader], c.topic, flipFirstRecord(c.t, disks[leader], k)); !errors.Is(err, partition.ErrCorrupt) {
 		c.t.Fatalf("read of the corrupt batch = %v, want ErrCorrupt", err)
 	}
+}
+
+// failPatches makes the writes to the sealed segments of node i fail, so that their corruption stays.
+// The node must be stopped.
+func (c *corruptible) failPatches(i int) {
+	logs := filesOf(c.t, c.fs[i], 1, ".log")
+	faults := new(errfs.Faults)
+	var sealed []errfs.Fault
+	for _, name := range logs[:len(logs)-1] {
+		sealed = append(sealed, errfs.Fault{Kinds: []errfs.Kind{errfs.OpWrite}, Path: name, Errno: syscall.EIO})
+	}
+	faults.Set(sealed...)
+	c.fs[i] = errfs.Wrap(c.fs[i], faults)
+}
+
+// restartUnpatchable restarts all nodes with failPatches, and waits until node 1 leads.
+func (c *corruptible) restartUnpatchable() (disks []vfs.FS) {
+	c.stopAll()
+	disks = slices.Clone(c.fs)
+	for i := range c.fs {
+		c.failPatches(i)
+	}
+	c.startAll()
+	c.awaitLeader(0)
+	c.awaitInSync(2)
+	return disks
 }
 
 // awaitFaults waits until every running node lists these node IDs, and counts its own corruption.
@@ -114,12 +150,13 @@ func (c *corruptible) wantStableFor(d time.Duration) {
 	}
 }
 
-// A corrupt leader transfers leadership and does not get it back, even after a restart, until its
-// file is restored. Meanwhile it follows and votes.
+// A corrupt leader that can be neither patched nor rebuilt transfers leadership and does not get it
+// back, even after a restart, until its file is restored. Meanwhile it follows and votes.
 func TestCorruptReplicaAvoidsLeadership(t *testing.T) {
 	t.Parallel()
-	runCorruptible(t, func(t *testing.T, c *corruptible) {
-		c.corruptLeader(0)
+	runCorruptibleWith(t, atVersion1, func(t *testing.T, c *corruptible) {
+		disks := c.restartUnpatchable()
+		c.corruptLeader(disks, 0)
 		c.awaitLeader(1, 2)
 		if _, offsets := readAll(t, c.nodes[c.leader(c.topic, 0)], c.topic); len(offsets) != 30 {
 			t.Fatalf("the new leader serves %v, want 30 batches", offsets)
@@ -133,19 +170,19 @@ func TestCorruptReplicaAvoidsLeadership(t *testing.T) {
 			// A leader of release 0.1.0 does not know of the fault, and asks.
 			_ = c.nodes[c.leader(c.topic, 0)].transfer(1, 1)
 			c.wantStableFor(5 * time.Second)
-			c.kill(0)
+			c.stop(0)
 			if err := c.start(0); err != nil {
 				t.Fatal(err)
 			}
 		}
 		c.awaitInSync(2)
 		down := c.leader(c.topic, 0)
-		c.kill(down)
+		c.stop(down)
 		c.awaitLeader(3 - down)
 		c.produce(1)
 
 		c.stop(0)
-		flipFirstRecord(t, c.fs[0], 0)
+		flipFirstRecord(t, disks[0], 0)
 		if err := c.start(0); err != nil {
 			t.Fatal(err)
 		}
@@ -154,27 +191,27 @@ func TestCorruptReplicaAvoidsLeadership(t *testing.T) {
 	})
 }
 
-// With all copies corrupt in different places, the last replica to find out keeps leading.
+// With all copies corrupt and beyond patching, the last replica to find out keeps leading.
 func TestLeadershipSettlesWhenAllReplicasAreCorrupt(t *testing.T) {
 	t.Parallel()
-	runCorruptible(t, func(t *testing.T, c *corruptible) {
+	runCorruptibleWith(t, atVersion1, func(t *testing.T, c *corruptible) {
+		disks := c.restartUnpatchable()
 		for k := range 2 {
 			leader := c.leader(c.topic, 0)
-			c.corruptLeader(k)
+			c.corruptLeader(disks, k)
 			c.awaitLeader((leader+1)%3, (leader+2)%3)
 		}
-		c.corruptLeader(2)
+		c.corruptLeader(disks, 2)
 		c.awaitFaults(nil, []int32{1, 2, 3})
 		c.wantStableFor(20 * time.Second)
 		c.produce(1)
-		c.kill(c.leader(c.topic, 0))
+		c.stop(c.leader(c.topic, 0))
 		c.produce(1)
 		c.wantStableFor(10 * time.Second)
 	})
 }
 
-// A leader that cannot read what a follower lacks stays online, and another replica takes over the
-// catch-up.
+// A leader that cannot read what a follower lacks stays online, and is patched.
 func TestCorruptionFoundByCatchUp(t *testing.T) {
 	t.Parallel()
 	runCorruptible(t, func(t *testing.T, c *corruptible) {
@@ -185,11 +222,9 @@ func TestCorruptionFoundByCatchUp(t *testing.T) {
 		if err := c.start(2); err != nil {
 			t.Fatal(err)
 		}
-		c.awaitLeader(1)
-		c.awaitFaults(nil, []int32{1})
+		c.awaitPatched(0)
 		c.awaitInSync(2)
 		c.stop(1)
-		c.awaitLeader(2)
 		c.produce(1)
 	})
 }
@@ -197,7 +232,7 @@ func TestCorruptionFoundByCatchUp(t *testing.T) {
 // Every node knows of a replica that startup found corrupt, also after its own restart.
 func TestOfflineReplicaIsKnownToAllNodes(t *testing.T) {
 	t.Parallel()
-	runCorruptible(t, func(t *testing.T, c *corruptible) {
+	runCorruptibleWith(t, atVersion1, func(t *testing.T, c *corruptible) {
 		c.stop(1)
 		logs := filesOf(t, c.fs[1], 1, ".log")
 		rewriteFile(t, c.fs[1], logs[len(logs)-1], func(b []byte) []byte { b[len(b)-1] ^= 1; return b })
@@ -210,6 +245,7 @@ func TestOfflineReplicaIsKnownToAllNodes(t *testing.T) {
 			}
 			c.awaitFaults([]int32{2}, []int32{2})
 		}
+		eventually(t, "the advice to finalize", func() bool { return c.logs[1].count("oncemq cluster finalize") > 0 })
 		deleteTopic(t, c.nodes[0], "payments")
 		c.awaitFaults(nil, nil)
 	})

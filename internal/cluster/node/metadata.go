@@ -25,7 +25,7 @@ func (n *Node) openMetadata(ctx context.Context) error {
 	logger := n.env.Logger.With("raft_group", "raft0")
 	var log *raftlog.Log
 	err := n.retryWithReserve(func() (err error) {
-		log, err = n.openGroup(cfg, logger)
+		log, err = n.openMetadataLog(ctx, cfg, logger)
 		return err
 	})
 	if err != nil {

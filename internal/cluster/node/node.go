@@ -128,6 +128,7 @@ type Node struct {
 	members               memberSet
 	leaders               *leaders.Table
 	faults                faultTracker
+	repair                repairer
 	balancer              balancer
 	refreshes             refreshes
 	lease                 lease
@@ -201,7 +202,7 @@ func Open(ctx context.Context, env Env, cfg Config) (*Node, error) {
 	n.initEventLog()
 	n.effective.Store(&cfg.Settings)
 	if err := n.expulsion.during(ctx, n.open); err != nil {
-		return nil, errors.Join(classify(err), n.Close())
+		return nil, errors.Join(n.withRepairAdvice(classify(err)), n.Close())
 	}
 	n.ready.Store(true)
 	n.announceStatus()
@@ -242,6 +243,7 @@ func (n *Node) open(ctx context.Context) error {
 		return err
 	}
 	n.startMoveTasks()
+	n.startRepairTasks()
 	n.tasks.Go(n.runMaintenance)
 	n.tasks.Go(n.watchReads)
 	if n.cluster.multiNode() {

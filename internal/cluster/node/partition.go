@@ -136,7 +136,7 @@ func (n *Node) fillSlot(s *slot, j job, logger *slog.Logger) (*partition.Replica
 		}
 		return p, nil
 	case isCorruption(err) || isUnreadable(err):
-		logger.Error("partition is corrupt and stays offline; run `oncemq check-data` to see what a repair would lose",
+		logger.Error("partition is corrupt and stays offline unless other replicas repair it; see `oncemq check-data`",
 			"error", err)
 		if isUnreadable(err) {
 			n.unreadable.Store(true)
@@ -216,6 +216,7 @@ func (n *Node) openGroup(cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log,
 	default:
 		log, err := n.createGroup(cfg)
 		if err == nil {
+			n.repair.logs.opened(cfg, logger, log, nil)
 			n.faults.watch(suspect{cfg.Identity, log.Segments(), logger})
 		}
 		return log, err
@@ -224,7 +225,7 @@ func (n *Node) openGroup(cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log,
 	if errors.Is(err, fs.ErrNotExist) {
 		err = fmt.Errorf("%w: replica is in the state file but its files are missing: %w", ErrCorrupt, err)
 	}
-	if err != nil {
+	if n.repair.logs.opened(cfg, logger, log, err); err != nil {
 		return nil, err
 	}
 	logRecovery(cfg, log, report, logger)

@@ -136,6 +136,7 @@ func (p peerHandler) SnapshotSent(group seglog.GroupID, to seglog.ReplicaID, ok 
 func (p peerHandler) Up(node transport.NodeID, process uint64) {
 	p.node.leaders.RequestFullSync(uint32(node))
 	p.node.faults.peerUp(node)
+	p.node.repair.connects.Add(1)
 	p.node.balancer.connected(node, process)
 	p.node.peers.wake(node)
 	signal(p.node.roster.changed) // it may have a new address or disk
@@ -180,6 +181,9 @@ func (p peerHandler) Notified(from transport.NodeID, kind uint8, body []byte) {
 
 // Call implements transport.Handler.
 func (p peerHandler) Call(ctx context.Context, from transport.NodeID, method uint8, body []byte) ([]byte, error) {
+	if method == callLendEntries || method == callLendSnapshot {
+		return p.node.serveLend(method, body)
+	}
 	if !p.node.metadataOpen.Load() {
 		return nil, errNoLeader // starting or shutting down
 	}
@@ -202,6 +206,8 @@ func (p peerHandler) Call(ctx context.Context, from transport.NodeID, method uin
 		return nil, nil
 	case callFinalize:
 		return nil, p.node.finalizeIdentity()
+	case callCompareProducers:
+		return p.node.serveCompareProducers(body)
 	case callTransfer:
 		return nil, p.node.serveTransfer(body)
 	}

@@ -269,7 +269,7 @@ func TestLeaderBalanceWaitsForStableConnection(t *testing.T) {
 func TestPartitionSurvivesCorruptReplica(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, 3)
+		c := startClusterWith(t, 3, atVersion1) // a corrupt tail needs a rebuild
 		topic := c.create(0, newTopic("payments", 1, 3))
 		id := producerID(t, c.nodes[0])
 		leader := c.leader(topic, 0)

@@ -1,0 +1,94 @@
+package node
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/transport"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// A checksum entry shows that a replica's producer state differs from the leader's, but not which of
+// them is wrong. So such a replica asks the voters for their results at the same entry. That makes
+// the leader ask too, and whichever replica a majority contradicts is rebuilt.
+
+const (
+	// comparisonInterval is how often the replicas are checked for a mismatch.
+	comparisonInterval = time.Minute
+	// comparisonBytes is the size of an encoded partition.Comparison.
+	comparisonBytes = 24
+)
+
+var errDiverged = errors.New("producer state differs from that of a majority of the replicas")
+
+// comparisonRequests has the Raft groups in which a peer has reported a mismatch.
+type comparisonRequests struct{ groups sync.Map }
+
+func appendComparison(b []byte, c partition.Comparison) []byte {
+	b = binary.BigEndian.AppendUint64(b, uint64(c.Offset))
+	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(b, c.Leader), c.Own)
+}
+
+func parseComparison(b []byte) partition.Comparison {
+	return partition.Comparison{
+		Offset: batch.Offset(binary.BigEndian.Uint64(b)), Leader: binary.BigEndian.Uint64(b[8:]), Own: binary.BigEndian.Uint64(b[16:]),
+	}
+}
+
+// compareProducers has a replica rebuilt if a majority of the voters agree on another producer state.
+func (n *Node) compareProducers(s *storedLog) {
+	id := s.cfg.Identity
+	_, requested := n.repair.comparison.groups.LoadAndDelete(id.Group)
+	p, ok := n.Partition(id.Topic, id.Partition)
+	if !ok {
+		return
+	}
+	local := p.Status().Comparison
+	if local.Own == local.Leader && !requested {
+		return
+	}
+	placement, _ := n.Topics().Placement(s.partition())
+	request, votes := appendComparison(binary.BigEndian.AppendUint64(nil, uint64(id.Group)), local), map[uint64]int{}
+	for _, node := range metadata.NodesOf(placement.Voters) {
+		if node == n.NodeID() {
+			continue
+		}
+		ctx, cancel := context.WithTimeout(n.running, callTimeout)
+		reply, err := n.cluster.transport.Call(ctx, transport.NodeID(node), callCompareProducers, request)
+		cancel()
+		if err != nil || len(reply) != comparisonBytes {
+			continue
+		}
+		if c := parseComparison(reply); c.Offset == local.Offset && c.Leader == local.Leader && c.Own != local.Own {
+			if votes[c.Own]++; votes[c.Own] > len(placement.Voters)/2 {
+				n.rebuildReplica(s.partition(), errDiverged)
+			}
+		}
+	}
+}
+
+// serveCompareProducers serves callCompareProducers.
+func (n *Node) serveCompareProducers(body []byte) ([]byte, error) {
+	if len(body) != 8+comparisonBytes {
+		return nil, errMalformedCall
+	}
+	group, theirs := seglog.GroupID(binary.BigEndian.Uint64(body)), parseComparison(body[8:])
+	s := n.repair.logs.get(group)
+	if s == nil {
+		return nil, nil
+	}
+	p, ok := n.Partition(s.cfg.Identity.Topic, s.cfg.Identity.Partition)
+	if !ok {
+		return nil, nil
+	}
+	if theirs.Own != theirs.Leader {
+		n.repair.comparison.groups.Store(group, true)
+	}
+	return appendComparison(nil, p.Status().Comparison), nil
+}

@@ -1,0 +1,40 @@
+package node
+
+import (
+	"github.com/oncemq/oncemq/internal/cluster/leaders"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// serveReadOnly lets consumers read the intact records of a partition whose only replica is too
+// corrupt to open. With other replicas, nothing here would tell which entries are committed. The
+// consumer offsets are excluded, because a coordinator must write.
+func (n *Node) serveReadOnly(s *storedLog) {
+	if s.log != nil || s.readOnly {
+		return
+	}
+	id, view := s.cfg.Identity, n.Topics()
+	topic, exists := view.ByID(id.Topic)
+	placement, _ := view.Placement(s.partition())
+	p, offline := n.offlineByCorruption(s)
+	if !exists || !offline || topic.Name == metadata.OffsetsTopic || len(placement.Live) != 1 || placement.Live[0] != id.Replica {
+		return
+	}
+	s.readOnly = true
+	log, err := raftlog.OpenReadOnly(s.cfg)
+	if err != nil {
+		s.logger.Warn("corrupt partition cannot be read either", "error", err)
+		return
+	}
+	_ = n.whileInSlot(s, p, func(j job) error {
+		status := p.Status()
+		term, report := max(status.Term, 1), n.newHost(id.Group, s.logger, nil).ReportCorruption
+		j.topic.slot(j.partition).replica.Store(partition.OpenReadOnly(id.Replica, term, status.Offline, log, report))
+		n.leaders.ApplyLocal(id.Group, leaders.Row{Leader: id.Replica, Term: term, Ready: true, InSync: []seglog.ReplicaID{id.Replica}})
+		s.logger.Warn("serving the intact records of the corrupt replica; writes are rejected",
+			"log_start", int64(log.LogStart), "end", int64(log.End))
+		return nil
+	})
+}

@@ -1,0 +1,386 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+const (
+	// patchBackoffMax limits the time between attempts to patch a replica, which starts at
+	// faultInterval and doubles. An attempt reads the corrupt segments.
+	patchBackoffMax = time.Hour
+	// patchAttempts is how often patching fails before a replica is rebuilt.
+	patchAttempts = 3
+	// A start with a corrupt metadata group fails after startupPatchAttempts without progress in
+	// which every peer has responded, or after startupPatchTimeout without progress.
+	startupPatchAttempts = 5
+	startupPatchTimeout  = 30 * time.Second
+)
+
+// repairer patches the corrupt local replicas from their peers, and has those rebuilt that it cannot
+// patch.
+type repairer struct {
+	logs storedLogs
+	// connects counts the connections to peers. A new one ends all backoffs.
+	connects atomic.Int64
+	// ranges, entries and snapshots count what was patched.
+	ranges, entries, snapshots atomic.Int64
+
+	scrub      scrubProgress
+	probe      diskProbe
+	comparison comparisonRequests
+
+	// Owned by repairReplicas.
+	cases    map[seglog.GroupID]*repairCase
+	verified time.Time // when the corrupt segments were last read again
+}
+
+// repairCase is the history of one corrupt replica. It outlasts a reopening of the log.
+type repairCase struct {
+	replica  seglog.ReplicaID
+	failures int
+	reason   error          // why the last attempt left corruption
+	silent   map[int32]bool // see borrowing
+	backoff  time.Duration
+	due      time.Time
+	// connects and findings are repairer.connects and the number of corrupt files as of the last
+	// attempt.
+	connects int64
+	findings int
+	// escalated is set while a rebuild is requested, or was advised for the metadata group.
+	escalated bool
+}
+
+// startRepairTasks runs until the node is closed. All logs must have been opened, and the metadata
+// must be current.
+func (n *Node) startRepairTasks() {
+	n.repair.cases, n.repair.verified = map[seglog.GroupID]*repairCase{}, monotonicNow()
+	for _, s := range n.faults.all() {
+		if stored := n.repair.logs.get(s.id.Group); stored != nil {
+			n.serveReadOnly(stored)
+		}
+	}
+	n.tasks.Go(func() { n.repeatWhileSuspect(n.faults.repair, n.repairReplicas) })
+	n.tasks.Go(func() {
+		n.repeat(comparisonInterval, nil, func() {
+			for _, g := range n.repair.logs.groups() {
+				if stored := n.repair.logs.get(g); stored != nil { // get also forgets deleted replicas
+					n.compareProducers(stored)
+				}
+			}
+		})
+	})
+	if n.cfg.Settings.ScrubRate > 0 {
+		n.tasks.Go(n.runScrubber)
+	}
+	if n.cluster.multiNode() {
+		n.startProbe()
+	}
+}
+
+// repairReplicas takes the next step for each corrupt replica, one at a time.
+func (n *Node) repairReplicas() {
+	r := &n.repair
+	verify := elapsed(r.verified) >= verifyInterval
+	if verify {
+		r.verified = monotonicNow()
+	}
+	maps.DeleteFunc(r.cases, func(g seglog.GroupID, c *repairCase) bool {
+		s := r.logs.get(g)
+		return s == nil || s.cfg.Identity.Replica != c.replica
+	})
+	for _, suspect := range n.faults.all() {
+		s := r.logs.get(suspect.id.Group)
+		if s == nil || s.reopening || n.running.Err() != nil {
+			continue
+		}
+		if verify && s.log != nil {
+			s.log.Segments().VerifyCorrupt(n.running)
+		}
+		n.serveReadOnly(s)
+		n.repairReplica(s)
+	}
+}
+
+// findings returns the number of a log's files that are known to be corrupt, and at least 1 if its
+// replica is offline because of corruption.
+func (n *Node) findings(s *storedLog) int {
+	if s.log == nil {
+		return 1
+	}
+	count := len(s.log.Segments().CorruptSegments()) + len(n.badSnapshots(s))
+	if _, offline := n.offlineByCorruption(s); offline {
+		return max(count, 1)
+	}
+	return count
+}
+
+// offlineByCorruption returns a partition's replica, and whether corruption keeps it offline.
+func (n *Node) offlineByCorruption(s *storedLog) (*partition.Replica, bool) {
+	p, ok := n.Partition(s.cfg.Identity.Topic, s.cfg.Identity.Partition)
+	if !ok {
+		return nil, false
+	}
+	err := p.Status().Offline
+	return p, isCorruption(err) || isUnreadable(err)
+}
+
+func (n *Node) repairReplica(s *storedLog) {
+	r, group := &n.repair, s.cfg.Identity.Group
+	c := r.cases[group]
+	if findings := n.findings(s); findings > 0 {
+		if c == nil {
+			c = &repairCase{replica: s.cfg.Identity.Replica}
+			r.cases[group] = c
+		}
+		if connects := r.connects.Load(); connects != c.connects || findings > c.findings {
+			c.connects, c.backoff, c.due = connects, 0, time.Time{}
+		}
+		if !monotonicNow().Before(c.due) {
+			n.attemptPatch(s, c)
+		}
+	}
+	if c == nil || s.reopening {
+		return
+	}
+	c.findings = n.findings(s)
+	n.escalate(s, c)
+	if c.findings == 0 {
+		delete(r.cases, group)
+	}
+}
+
+// attemptPatch patches what it can of a log, and reopens a replica that may then work again.
+func (n *Node) attemptPatch(s *storedLog, c *repairCase) {
+	b := n.borrowFrom(n.running, s.cfg.Identity.Group, n.replicaNodes(s))
+	p, offline := n.offlineByCorruption(s)
+	var patched raftlog.Patched
+	var err error
+	switch {
+	case s.log != nil:
+		patched, err = n.patchOpenLog(s, b.lenders)
+	case len(b.lenders) == 0 || !offline: // left untouched for accept-loss, or still being opened
+		return
+	default:
+		patched, err = n.patchClosedLog(n.running, s, b.lenders, func(change func() error) error {
+			return n.whileInSlot(s, p, func(job) error { return change() })
+		})
+	}
+	n.reportPatch(s, patched, err)
+	c.backoff = min(max(2*c.backoff, faultInterval), patchBackoffMax)
+	c.due, c.silent, c.reason = monotonicNow().Add(c.backoff), b.silent, cmp.Or(err, s.openErr, errNoIntactEntryFollows)
+	if !isDiskFull(err) {
+		c.failures++
+	}
+	switch {
+	case n.running.Err() != nil:
+	case offline && (s.log != nil || patched != raftlog.Patched{} || err == nil && isUnreadable(s.openErr)):
+		s.reopening = n.reopenOffline(s, p) == nil
+	case n.findings(s) > 0:
+		n.members.scheduler.Wake(s.cfg.Identity.Group) // a corrupt leader transfers leadership
+		if c.failures == 1 && len(b.lenders) > 0 {
+			s.logger.Warn("failed to patch corrupt replica from its peers; retrying", "error", c.reason)
+		}
+	}
+}
+
+var errNoIntactEntryFollows = errors.New("the end of the log is corrupt, or the disk does not keep what is written")
+
+// replicaNodes returns the nodes that may have a replica of a log's Raft group.
+func (n *Node) replicaNodes(s *storedLog) (nodes []int32) {
+	if s.cfg.Identity.Group != metadataGroup {
+		placement, _ := n.Topics().Placement(s.partition())
+		return metadata.NodesOf(placement.Live)
+	}
+	for _, peer := range n.peerList() {
+		nodes = append(nodes, int32(peer.ID))
+	}
+	return nodes
+}
+
+func (n *Node) patchOpenLog(s *storedLog, lenders []raftlog.Lender) (raftlog.Patched, error) {
+	patched, err := s.log.Patch(n.running, lenders)
+	for _, first := range n.badSnapshots(s) {
+		failed := s.log.PatchSnapshot(first, lenders)
+		if err = errors.Join(err, failed); failed == nil {
+			n.setBadSnapshot(s, first, false)
+			patched.Snapshots++
+		}
+	}
+	return patched, err
+}
+
+func (n *Node) patchClosedLog(ctx context.Context, s *storedLog, lenders []raftlog.Lender, guard func(func() error) error) (raftlog.Patched, error) {
+	patched, err := raftlog.Patch(ctx, s.cfg, s.openErr, lenders, guard)
+	if patched != (raftlog.Patched{}) {
+		s.salvage.Store(raftlog.NewSalvage(s.cfg))
+	}
+	return patched, err
+}
+
+// reportPatch logs and counts the result of a patch.
+func (n *Node) reportPatch(s *storedLog, patched raftlog.Patched, err error) {
+	if errors.Is(err, seglog.ErrSync) {
+		n.env.Fatal(err)
+	}
+	if patched == (raftlog.Patched{}) {
+		return
+	}
+	n.repair.ranges.Add(int64(patched.Ranges))
+	n.repair.entries.Add(int64(patched.Entries))
+	n.repair.snapshots.Add(int64(patched.Snapshots))
+	s.logger.Warn("patched corrupt data; check this disk", "ranges", patched.Ranges, "entries", patched.Entries, "snapshots", patched.Snapshots)
+}
+
+var errReplicaReplaced = errors.New("replica was closed or replaced")
+
+// whileInSlot runs f if p is still the replica of a log's partition, and keeps it from being replaced
+// meanwhile.
+func (n *Node) whileInSlot(s *storedLog, p *partition.Replica, f func(job) error) error {
+	id := s.partition()
+	set, ok := n.placer.find(id.Topic, id.Partition)
+	if !ok {
+		return errReplicaReplaced
+	}
+	slot := set.slot(id.Partition)
+	slot.busy.Lock()
+	defer slot.busy.Unlock()
+	if set.deleted.Load() || slot.replica.Load() != p || n.repair.logs.get(s.cfg.Identity.Group) != s {
+		return errReplicaReplaced
+	}
+	return f(job{topic: set, partition: id.Partition})
+}
+
+// reopenOffline closes the offline replica p and has the placer open it again.
+func (n *Node) reopenOffline(s *storedLog, p *partition.Replica) error {
+	return n.whileInSlot(s, p, func(j job) error {
+		status := p.Status()
+		n.members.remove(s.cfg.Identity.Group)
+		j.topic.slot(j.partition).replica.Store(partition.OpenOffline(status.Term, status.Offline))
+		if err := p.Close(); err != nil {
+			s.logger.Warn("failed to close replica", "error", err)
+		}
+		s.logger.Info("reopening offline replica")
+		n.placer.postpone(j)
+		n.placer.resume()
+		return nil
+	})
+}
+
+// escalate requests the rebuild of a replica that patching does not repair, for as long as another
+// replica leads that has responded to the last attempt and knows of no corruption of its own. Without
+// one, this replica may hold the only intact copy of some entries.
+func (n *Node) escalate(s *storedLog, c *repairCase) {
+	hopeless := c.findings > 0 && c.failures >= patchAttempts
+	if s.cfg.Identity.Group == metadataGroup {
+		if hopeless && !c.escalated && len(c.silent) > 0 && !slices.Contains(slices.Collect(maps.Values(c.silent)), true) {
+			c.escalated = true
+			s.logger.Error("metadata group cannot be patched; stop this node, and "+replaceDiskAdvice, "error", c.reason)
+		}
+		return
+	}
+	id := s.partition()
+	if topic, ok := n.Topics().ByID(id.Topic); ok && hopeless {
+		l := n.Leadership(topic, id.Partition)
+		if silent, asked := c.silent[l.Leader]; l.Ready && asked && !silent && !slices.Contains(l.Corrupt, l.Leader) {
+			c.escalated = true
+			n.rebuildReplica(id, c.reason)
+			return
+		}
+	}
+	if c.escalated {
+		c.escalated = false
+		n.cancelRebuild(id)
+	}
+}
+
+// replaceDiskAdvice says how to repair corruption that concerns a whole node.
+const replaceDiskAdvice = "if the other nodes of the cluster are intact, empty the data directory (keep a copy) and run the " +
+	"same command: the node is then rebuilt from them, which needs a finalized cluster (`oncemq cluster finalize`)"
+
+// withRepairAdvice adds replaceDiskAdvice to an error of Open, if it applies.
+func (n *Node) withRepairAdvice(err error) error {
+	if !errors.Is(err, ErrCorrupt) || n.cfg.PeerListener == nil {
+		return err
+	}
+	return fmt.Errorf("%w; %s", err, replaceDiskAdvice)
+}
+
+// openMetadataLog opens the log of the metadata group. If it is corrupt, it first patches the log
+// from the peers, and lends to them meanwhile.
+func (n *Node) openMetadataLog(ctx context.Context, cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log, error) {
+	log, err := n.openGroup(cfg, logger)
+	s := n.repair.logs.get(metadataGroup)
+	if err == nil || s == nil || len(n.replicaNodes(s)) == 0 {
+		return log, err
+	}
+	logger.Error("metadata group is corrupt; patching it from the other nodes", "error", err)
+	n.reportWaiting("patching the corrupt metadata from the other nodes")
+	defer n.reportWaiting("")
+	reason := err
+	for failures, since := 0, monotonicNow(); failures < startupPatchAttempts && elapsed(since) < startupPatchTimeout; {
+		select {
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		case <-time.After(faultInterval):
+		}
+		b := n.borrowFrom(ctx, metadataGroup, n.replicaNodes(s))
+		patched, failed := n.patchClosedLog(ctx, s, b.lenders, nil)
+		if n.reportPatch(s, patched, failed); errors.Is(failed, seglog.ErrSync) {
+			return nil, failed
+		}
+		if reason = cmp.Or(failed, errNoIntactEntryFollows); !slices.Contains(slices.Collect(maps.Values(b.silent)), true) {
+			failures++
+		}
+		if patched == (raftlog.Patched{}) {
+			continue
+		}
+		before := err
+		if log, err = n.openGroup(cfg, logger); !isCorruption(err) && !isUnreadable(err) {
+			return log, err
+		}
+		if s = n.repair.logs.get(metadataGroup); err.Error() != before.Error() {
+			failures, since = 0, monotonicNow()
+		}
+	}
+	if !isCorruption(err) {
+		err = fmt.Errorf("%w: %w", ErrCorrupt, err)
+	}
+	return nil, fmt.Errorf("%w; patching failed: %s", err, reason.Error())
+}
+
+// RepairStats is a snapshot of the metrics of patching and scrubbing. Counters start at 0 when the
+// node starts.
+type RepairStats struct {
+	// PatchedRanges counts the corrupt ranges of segments that were rewritten, PatchedEntries their
+	// entries, and PatchedSnapshots the corrupt snapshots that were replaced or removed.
+	PatchedRanges, PatchedEntries, PatchedSnapshots int64
+	// ScrubbedBytes counts what the scrubber has read, and ScrubFindings the corrupt files in it.
+	ScrubbedBytes, ScrubFindings int64
+	// ScrubCompleted is when the scrubber last finished a pass, in Unix milliseconds, or 0.
+	ScrubCompleted int64
+	// WritesHung reports that the write to the probe file hangs or fails.
+	WritesHung bool
+}
+
+// RepairStats returns the metrics of patching and scrubbing.
+func (n *Node) RepairStats() RepairStats {
+	r := &n.repair
+	return RepairStats{
+		PatchedRanges: r.ranges.Load(), PatchedEntries: r.entries.Load(), PatchedSnapshots: r.snapshots.Load(),
+		ScrubbedBytes: r.scrub.bytes.Load(), ScrubFindings: r.scrub.findings.Load(), ScrubCompleted: r.scrub.completed.Load(),
+		WritesHung: r.probe.failing.Load(),
+	}
+}

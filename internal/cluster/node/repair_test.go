@@ -1,0 +1,328 @@
+package node
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
+	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+)
+
+// awaitPatched waits until these nodes have patched something, and no node knows of a fault.
+func (c *corruptible) awaitPatched(nodes ...int) {
+	c.t.Helper()
+	eventually(c.t, fmt.Sprint("patches on nodes ", nodes), func() bool {
+		return !slices.ContainsFunc(nodes, func(i int) bool {
+			stats := c.nodes[i].RepairStats()
+			return stats.PatchedRanges+stats.PatchedSnapshots == 0
+		})
+	})
+	advance(faultInterval)
+	c.awaitFaults(nil, nil)
+}
+
+// replicaID returns the ID of node i's replica of the partition.
+func (c *corruptible) replicaID(i int) seglog.ReplicaID {
+	recorded, _ := c.nodes[i].state.Group(1)
+	return recorded.Replica
+}
+
+// awaitRebuilt waits until node i, and no other, has a new replica that votes.
+func (c *corruptible) awaitRebuilt(i int) {
+	c.t.Helper()
+	eventually(c.t, "the rebuild", func() bool {
+		topic, _ := c.nodes[i].Topics().ByID(c.topic.ID)
+		return c.replicaID(i) != replicaOn(int32(i+1)) && topic.Partitions[0].Settled()
+	})
+	c.awaitFaults(nil, nil)
+	for other := range c.nodes {
+		if other != i && c.replicaID(other) != replicaOn(int32(other+1)) {
+			c.t.Errorf("node %d was rebuilt too", other+1)
+		}
+	}
+}
+
+// contents returns the content of each of a Raft group's files with a suffix.
+func contents(t *testing.T, fs vfs.FS, group seglog.GroupID, suffix string) (all [][]byte) {
+	t.Helper()
+	for _, name := range filesOf(t, fs, group, suffix) {
+		all = append(all, bytes.Clone(content(t, fs, name)))
+	}
+	return all
+}
+
+// wantPrefixes checks that the files start with their earlier contents.
+func wantPrefixes(t *testing.T, before, now [][]byte) {
+	t.Helper()
+	for k := range before {
+		if k >= len(now) || !bytes.HasPrefix(now[k], before[k]) {
+			t.Errorf("file %d differs from what was written", k)
+		}
+	}
+}
+
+// flipRecord corrupts the nth batch of a segment.
+func flipRecord(t *testing.T, fs vfs.FS, name string, n int) {
+	t.Helper()
+	rewriteFile(t, fs, name, func(b []byte) []byte {
+		at := 0
+		for range n + 1 {
+			at += bytes.Index(b[at:], []byte("record")) + 1
+		}
+		b[at] ^= 1
+		return b
+	})
+}
+
+func scrubOften(cfg *Config) { cfg.Settings.ScrubInterval = 5 * time.Second }
+
+// The scrubber finds a corrupt segment and snapshot on each copy, and they are patched at cluster
+// version 1 too.
+func TestScrubberAndPatchHealAllCopies(t *testing.T) {
+	t.Parallel()
+	runCorruptibleWith(t, func(cfg *Config) { atVersion1(cfg); scrubOften(cfg) }, func(t *testing.T, c *corruptible) {
+		var logs, snapshots [3][][]byte
+		for i, fs := range c.fs {
+			logs[i], snapshots[i] = contents(t, fs, 1, ".log"), contents(t, fs, 1, ".base")
+			flipRecord(t, fs, filesOf(t, fs, 1, ".log")[1], i)
+			rewriteFile(t, fs, filesOf(t, fs, 1, ".base")[i], func(b []byte) []byte { b[60] ^= 1; return b })
+		}
+		advance(10 * time.Second)
+		c.awaitPatched(0, 1, 2)
+		for i, fs := range c.fs {
+			wantPrefixes(t, logs[i], contents(t, fs, 1, ".log"))
+			wantPrefixes(t, snapshots[i], contents(t, fs, 1, ".base"))
+			if got := c.nodes[i].RepairStats(); got.ScrubFindings != 2 || got.PatchedEntries != 1 || got.PatchedSnapshots != 1 {
+				t.Errorf("node %d: %+v, want 2 findings, 1 entry and 1 snapshot", i+1, got)
+			}
+		}
+		c.produce(1)
+	})
+}
+
+// Three replicas that startup rejects, and so have no leader, patch each other and are reopened. So
+// do those of the metadata group.
+func TestOfflineReplicasPatchEachOther(t *testing.T) {
+	t.Parallel()
+	oneSegment := func(cfg *Config) { cfg.Settings.SegmentEntries = 1000 }
+	runCorruptibleWith(t, oneSegment, func(t *testing.T, c *corruptible) {
+		c.stopAll()
+		var logs, metadata [3][][]byte
+		for i, fs := range c.fs {
+			logs[i], metadata[i] = contents(t, fs, 1, ".log"), contents(t, fs, metadataGroup, ".log")
+			flipRecord(t, fs, filesOf(t, fs, 1, ".log")[0], i)
+			rewriteFile(t, fs, filesOf(t, fs, metadataGroup, ".log")[0], func(b []byte) []byte { b[100+150*i] ^= 1; return b })
+		}
+		c.startAll()
+		c.awaitInSync(2)
+		c.awaitPatched(0, 1, 2)
+		for i, fs := range c.fs {
+			wantPrefixes(t, logs[i], contents(t, fs, 1, ".log"))
+			wantPrefixes(t, metadata[i], contents(t, fs, metadataGroup, ".log"))
+			if c.replicaID(i) != replicaOn(int32(i+1)) || c.logs[i].count("metadata group is corrupt") != 1 {
+				t.Errorf("node %d was rebuilt, or found no corrupt metadata:\n%s", i+1, &c.logs[i])
+			}
+		}
+		c.produce(1)
+	})
+}
+
+// A replica whose log no longer starts at the initial snapshot gets a lost snapshot from a peer.
+func TestReplicaWithoutSnapshotBorrowsOne(t *testing.T) {
+	t.Parallel()
+	runCorruptible(t, func(t *testing.T, c *corruptible) {
+		p, _ := c.nodes[0].Partition(c.topic.ID, 0)
+		if _, err := p.DeleteRecords(t.Context(), 20); err != nil {
+			t.Fatal(err)
+		}
+		advance(5 * time.Second)
+		c.stop(1)
+		for _, name := range filesOf(t, c.fs[1], 1, ".base") {
+			rewriteFile(t, c.fs[1], name, func(b []byte) []byte { b[60] ^= 1; return b })
+		}
+		if err := c.start(1); err != nil {
+			t.Fatal(err)
+		}
+		c.awaitPatched(1)
+		c.awaitInSync(2)
+		if p, _ = c.nodes[1].Partition(c.topic.ID, 0); p.Status().LogStart != 20 || c.replicaID(1) != replicaOn(2) {
+			t.Errorf("status = %+v, replica %x, want the same replica with log start 20", p.Status(), c.replicaID(1))
+		}
+	})
+}
+
+// A corrupt tail is not patched. The replica is rebuilt, but only once the others have a leader.
+func TestCorruptTailIsRebuilt(t *testing.T) {
+	t.Parallel()
+	runCorruptible(t, func(t *testing.T, c *corruptible) {
+		c.stopAll()
+		logs := filesOf(t, c.fs[1], 1, ".log")
+		rewriteFile(t, c.fs[1], logs[len(logs)-1], func(b []byte) []byte { b[len(b)-1] ^= 1; return b })
+		started := make(chan error)
+		go func() { started <- c.start(0) }()
+		if err := errors.Join(c.start(1), <-started); err != nil {
+			t.Fatal(err)
+		}
+		if advance(20 * time.Second); c.replicaID(1) != replicaOn(2) || c.nodes[1].RepairStats().PatchedRanges > 0 {
+			t.Fatalf("the replica was rebuilt or patched:\n%s", &c.logs[1])
+		}
+		if err := c.start(2); err != nil {
+			t.Fatal(err)
+		}
+		c.awaitRebuilt(1)
+		c.stop(0)
+		c.produce(1)
+	})
+}
+
+// The rebuild of a replica finds an entry corrupt on both others. They get it from the files that
+// were set aside.
+func TestRebuildBorrowsFromFilesSetAside(t *testing.T) {
+	t.Parallel()
+	runCorruptibleWith(t, func(cfg *Config) { cfg.Settings.ScrubRate = 0 }, func(t *testing.T, c *corruptible) {
+		c.stop(1)
+		logs := filesOf(t, c.fs[1], 1, ".log")
+		rewriteFile(t, c.fs[1], logs[len(logs)-1], func(b []byte) []byte { b[len(b)-1] ^= 1; return b })
+		flipFirstRecord(t, c.fs[0], 1)
+		flipFirstRecord(t, c.fs[2], 1)
+		if err := c.start(1); err != nil {
+			t.Fatal(err)
+		}
+		c.awaitRebuilt(1)
+		if _, offsets := readAll(t, c.nodes[c.leader(c.topic, 0)], c.topic); len(offsets) != 30 {
+			t.Errorf("the leader serves %v, want 30 batches", offsets)
+		}
+	})
+}
+
+// A replica whose producer state a majority contradicts is rebuilt, also if it leads.
+func TestDivergedReplicaIsRebuilt(t *testing.T) {
+	t.Parallel()
+	for name, victim := range map[string]int{"leader": 0, "follower": 2} {
+		t.Run(name, func(t *testing.T) {
+			runCorruptible(t, func(t *testing.T, c *corruptible) {
+				c.stop(victim)
+				names := filesOf(t, c.fs[victim], 1, ".base")
+				snap, err := raftlog.ReadSnapshot(c.fs[victim], names[len(names)-1])
+				if err != nil {
+					t.Fatal(err)
+				}
+				table, err := dedupe.Parse(snap.Body)
+				if err != nil {
+					t.Fatal(err)
+				}
+				table.RaiseAllWatermarks()
+				snap.Body = table.AppendTo(nil)
+				if err := errors.Join(raftlog.WriteSnapshot(c.fs[victim], filepath.Dir(names[0]), snap), c.start(victim)); err != nil {
+					t.Fatal(err)
+				}
+				c.awaitLeader(0)
+				advance(comparisonInterval)
+				c.produce(1) // after a checksum entry
+				advance(2 * comparisonInterval)
+				c.awaitRebuilt(victim)
+				c.produce(1)
+			})
+		})
+	}
+}
+
+// Corruption of a whole node that patching cannot repair fails the start with advice.
+func TestUnpatchableNodeSaysToEmptyTheDirectory(t *testing.T) {
+	t.Parallel()
+	runCorruptible(t, func(t *testing.T, c *corruptible) {
+		c.stop(2)
+		logs, intact := filesOf(t, c.fs[2], metadataGroup, ".log"), c.fs[2].(*memfs.FS)
+		for name, corrupt := range map[string]func([]byte) []byte{
+			logs[len(logs)-1]: func(b []byte) []byte { return b[:len(b)-1] },
+			filepath.Join(config.Dir, "state-0000000000000001"): func(b []byte) []byte { b[100] ^= 1; return b },
+		} {
+			c.fs[2] = intact.KillClone()
+			rewriteFile(t, c.fs[2], name, corrupt)
+			if err := c.start(2); !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), "empty the data directory") {
+				t.Errorf("start with corrupt %s = %v, want ErrCorrupt with advice", name, err)
+			}
+		}
+	})
+}
+
+// The only replica serves the records around what startup has found, keeps deleted ones deleted,
+// and rejects writes.
+func TestOnlyReplicaIsReadOnlyAfterCorruptStart(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		fs := memfs.New()
+		n := open(t, fs, 1)
+		id, topic := producerID(t, n), create(t, n, "payments", 1)
+		for i := range batch.Sequence(10) {
+			produce(t, n, topic, id, i)
+		}
+		p, _ := n.Partition(topic.ID, 0)
+		if _, err := p.DeleteRecords(t.Context(), 2); err != nil {
+			t.Fatal(err)
+		}
+		closeNode(t, n)
+		flipRecord(t, fs, filesOf(t, fs, 1, ".log")[0], 5)
+		before := contents(t, fs, 1, "")
+
+		n = open(t, fs, 1)
+		defer closeNode(t, n)
+		for offset := range batch.Offset(12) {
+			want := map[batch.Offset]error{0: partition.ErrOutOfRange, 1: partition.ErrOutOfRange, 5: partition.ErrCorrupt, 11: partition.ErrOutOfRange}[offset]
+			if err := readAt(n, topic, offset); !errors.Is(err, want) {
+				t.Errorf("read at %d = %v, want %v", offset, err, want)
+			}
+		}
+		if a := produce(t, n, topic, id, 10); !errors.Is(a.Err, raftgroup.ErrOffline) {
+			t.Errorf("produce = %+v, want ErrOffline", a)
+		}
+		advance(time.Minute)
+		if l := n.Leadership(topic, 0); !l.Ready || !slices.EqualFunc(before, contents(t, fs, 1, ""), bytes.Equal) {
+			t.Errorf("leadership = %+v, want a leader and unchanged files", l)
+		}
+	})
+}
+
+// The scrubber keeps to its rate, continues its pass after restarts, and then rests for a week.
+func TestScrubberContinuesAcrossRestarts(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		fs, cfg := memfs.New(), smallSegments()
+		cfg.Settings.ScrubRate = scrubSegmentCost / 20 // a segment takes 20 s
+		n := openWith(t, fs, cfg)
+		id, topic := producerID(t, n), create(t, n, "payments", 1)
+		for i := range batch.Sequence(60) {
+			produce(t, n, topic, id, i)
+			synctest.Wait()
+		}
+		flipFirstRecord(t, fs, 6)
+		var runs, findings int64
+		for ; n.RepairStats().ScrubCompleted == 0 && runs < 10; runs++ {
+			advance(scrubCheckInterval + 50*time.Second)
+			findings += n.RepairStats().ScrubFindings
+			closeNode(t, n)
+			n = openWith(t, fs, cfg)
+			synctest.Wait()
+		}
+		defer closeNode(t, n)
+		if runs < 4 || runs == 10 || findings != 1 || n.Stats().CorruptReplicas != 1 {
+			t.Fatalf("%d runs found %d corrupt files, want several runs of two segments and one file", runs, findings)
+		}
+		if advance(10 * time.Minute); n.RepairStats().ScrubbedBytes != 0 {
+			t.Error("a new pass has started before its time")
+		}
+	})
+}

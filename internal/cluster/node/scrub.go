@@ -1,0 +1,216 @@
+package node
+
+import (
+	"encoding/binary"
+	"errors"
+	"hash/crc32"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
+)
+
+const (
+	// scrubName is the file in the data directory that holds a scrubPosition.
+	scrubName = "scrub"
+	// scrubCheckInterval is how long after the start the scrubber begins, and how often it looks
+	// whether a pass is due, unless log.scrub.interval.ms is shorter.
+	scrubCheckInterval = time.Minute
+	// scrubSaveInterval is the minimum time between writes of the position during a pass.
+	scrubSaveInterval = 10 * time.Second
+	// scrubSegmentCost is the bytes that a segment counts for besides its size, so that the rate also
+	// limits how many small files are read.
+	scrubSegmentCost = 64 << 10
+	// scrubMinPause is the shortest sleep of the scrubber.
+	scrubMinPause = 20 * time.Millisecond
+)
+
+// scrubProgress holds the scrubber's values of RepairStats.
+type scrubProgress struct{ bytes, findings, completed atomic.Int64 }
+
+// scrubPosition is how far the scrubber is. Its file is neither synced nor replaced atomically: an
+// invalid one only starts a new pass.
+//
+//	at  size  field
+//	 0     4  magic "OMP1"
+//	 4     8  started
+//	12     8  completed
+//	20     8  group
+//	28     8  first
+//	36     4  CRC-32C of all earlier bytes
+type scrubPosition struct {
+	// started is when the latest pass began, and completed when one last ended, in Unix milliseconds.
+	started, completed int64
+	// The pass continues with the segments of this Raft group that start at first or later. first is 0
+	// between passes.
+	group seglog.GroupID
+	first seglog.Index
+}
+
+const (
+	scrubMagic         = "OMP1"
+	scrubPositionBytes = 40
+)
+
+func (p scrubPosition) encode() []byte {
+	b := []byte(scrubMagic)
+	for _, field := range []uint64{uint64(p.started), uint64(p.completed), uint64(p.group), uint64(p.first)} {
+		b = binary.BigEndian.AppendUint64(b, field)
+	}
+	return binary.BigEndian.AppendUint32(b, crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)))
+}
+
+// parseScrubPosition returns the zero position if b is invalid.
+func parseScrubPosition(b [scrubPositionBytes]byte) scrubPosition {
+	field := func(i int) uint64 { return binary.BigEndian.Uint64(b[len(scrubMagic)+8*i:]) }
+	p := scrubPosition{int64(field(0)), int64(field(1)), seglog.GroupID(field(2)), seglog.Index(field(3))}
+	if !slices.Equal(p.encode(), b[:]) {
+		return scrubPosition{}
+	}
+	return p
+}
+
+// scrubber reads all segments and snapshots in the background, so that corruption is patched while
+// the other copies are intact.
+type scrubber struct {
+	node  *Node
+	at    scrubPosition
+	saved time.Time
+	debt  time.Duration // the time that the reads since the last pause take at log.scrub.rate
+}
+
+// runScrubber runs until the node is closed.
+func (n *Node) runScrubber() {
+	s := &scrubber{node: n}
+	if file, err := n.env.FS.Open(filepath.Join(n.cfg.Dir, scrubName)); err == nil {
+		var b [scrubPositionBytes]byte
+		_, _ = file.ReadAt(b[:], 0) // the checksum tells
+		_ = file.Close()
+		s.at = parseScrubPosition(b)
+	}
+	n.repair.scrub.completed.Store(s.at.completed)
+	interval := n.cfg.Settings.ScrubInterval
+	n.repeat(min(scrubCheckInterval, interval), nil, func() {
+		// A start in the future is from a wrong clock, and must not put the next pass off.
+		now := n.env.Clock.Now().UnixMilli()
+		if since := now - s.at.started; s.at.first == 0 && (since >= interval.Milliseconds() || since < -interval.Milliseconds()) {
+			s.at = scrubPosition{started: now, completed: s.at.completed, first: 1}
+		}
+		if s.at.first > 0 {
+			s.continuePass()
+			s.save()
+		}
+	})
+}
+
+// continuePass scrubs from the position to the end of the pass, or until the node is closed.
+func (s *scrubber) continuePass() {
+	n := s.node
+	for _, g := range n.repair.logs.groups() {
+		stored := n.repair.logs.get(g)
+		if g < s.at.group || stored == nil || stored.log == nil {
+			continue
+		}
+		if g > s.at.group {
+			s.at.group, s.at.first = g, 1
+		}
+		for _, segment := range stored.log.Segments().Segments() {
+			if segment.First < s.at.first {
+				continue
+			}
+			if s.scrub(stored, segment.First); n.running.Err() != nil {
+				return
+			}
+			if s.at.first = segment.First + 1; elapsed(s.saved) >= scrubSaveInterval {
+				s.save()
+			}
+		}
+	}
+	s.at = scrubPosition{started: s.at.started, completed: n.env.Clock.Now().UnixMilli()}
+	n.repair.scrub.completed.Store(s.at.completed)
+}
+
+// scrub verifies a segment and its snapshot, and hands what is corrupt to the repairer.
+func (s *scrubber) scrub(stored *storedLog, first seglog.Index) {
+	n := s.node
+	s.debt += s.duration(scrubSegmentCost)
+	var segmentErr error
+	marked := func(c seglog.CorruptSegment) bool { return c.First == first }
+	if log := stored.log.Segments(); !slices.ContainsFunc(log.CorruptSegments(), marked) {
+		segmentErr = log.Scrub(first, s.pace)
+	}
+	snapshotErr := stored.log.ScrubSnapshot(first, s.pace)
+	if n.running.Err() != nil || n.repair.logs.get(stored.cfg.Identity.Group) != stored {
+		return // closed meanwhile
+	}
+	for _, err := range []error{segmentErr, snapshotErr} {
+		if isCorruption(err) {
+			n.repair.scrub.findings.Add(1)
+			stored.logger.Error("scrubber found corruption", "error", err)
+		} else if err != nil && !errors.Is(err, seglog.ErrOutOfRange) {
+			stored.logger.Warn("failed to scrub a file", "error", err)
+		}
+	}
+	if isCorruption(snapshotErr) {
+		n.setBadSnapshot(stored, first, true)
+		n.faults.add(suspect{stored.cfg.Identity, stored.log.Segments(), stored.logger})
+	}
+}
+
+// duration returns how long a read may take at log.scrub.rate.
+func (s *scrubber) duration(bytes int) time.Duration {
+	return time.Duration(bytes) * time.Second / time.Duration(s.node.cfg.Settings.ScrubRate)
+}
+
+// pace waits until a read is within the rate. It fails when the node is closed.
+func (s *scrubber) pace(bytes int) error {
+	n := s.node
+	if s.debt += s.duration(bytes); s.debt >= scrubMinPause {
+		select {
+		case <-n.running.Done():
+		case <-time.After(s.debt):
+		}
+		s.debt = 0
+	}
+	n.repair.scrub.bytes.Add(int64(bytes))
+	return n.running.Err()
+}
+
+func (s *scrubber) save() {
+	s.saved = monotonicNow()
+	file, err := openOrCreate(s.node.env.FS, filepath.Join(s.node.cfg.Dir, scrubName))
+	if err == nil {
+		_, err = file.WriteAt(s.at.encode(), 0)
+		err = errors.Join(err, file.Close())
+	}
+	if err != nil && !isDiskFull(err) {
+		s.node.events.Warn("failed to save the scrubber's position", "error", err)
+	}
+}
+
+func openOrCreate(fsys vfs.FS, name string) (vfs.File, error) {
+	file, err := fsys.Open(name)
+	if errors.Is(err, fs.ErrNotExist) {
+		return fsys.Create(name)
+	}
+	return file, err
+}
+
+// badSnapshots returns the first indexes of the segments whose snapshots are known to be corrupt.
+func (n *Node) badSnapshots(s *storedLog) []seglog.Index {
+	n.repair.logs.mu.Lock()
+	defer n.repair.logs.mu.Unlock()
+	return slices.Clone(s.badSnapshots)
+}
+
+func (n *Node) setBadSnapshot(s *storedLog, first seglog.Index, bad bool) {
+	n.repair.logs.mu.Lock()
+	defer n.repair.logs.mu.Unlock()
+	if s.badSnapshots = slices.DeleteFunc(s.badSnapshots, func(other seglog.Index) bool { return other == first }); bad {
+		s.badSnapshots = append(s.badSnapshots, first)
+	}
+}
