@@ -3,6 +3,7 @@
 package partialfailure
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"os"
@@ -96,50 +97,71 @@ func (c *cluster) fillSegments() (topic, *producer) {
 	return payments, p
 }
 
-// A consumer gets all records although the leader has a corrupt byte. That replica does not lead
-// again until its file is restored, and every node says so.
-func TestCorruptLeaderTransfersLeadership(t *testing.T) {
+// A consumer gets all records although the leader has a corrupt byte, which is patched.
+func TestCorruptLeaderIsPatched(t *testing.T) {
 	c := startCluster(t, "log.segment.entries=16")
 	payments, p := c.fillSegments()
 	sealed := c.segments(0, payments)[0]
+	written, err := os.ReadFile(sealed)
+	c.Must(err)
 	c.flipByte(sealed)
 	c.consumeAll(payments, 40)
-	for restarted := range 2 {
-		c.AwaitMetric(0, 1, "oncemq_replicas_corrupt")
-		c.AwaitInSync(payments)
-		c.awaitDescribed(payments, "partition 0: the replica on node 1 is corrupt; it leads only if no other replica can\n")
-		c.awaitDescribed(payments, `"offline_replicas":[],"corrupt_replicas":[1]`, "--json")
-		if err := c.Dial(1).ElectPreferredLeader(payments.Topic, 0); err == nil || c.Partitions(payments)[0].Leader == 0 {
-			t.Fatalf("election of the corrupt replica = %v, want an error", err)
-		}
-		c.Must(c.Node(0).Kill())
-		if restarted == 1 {
-			c.flipByte(sealed)
-		}
-		c.Must(c.Start(0))
-		c.AwaitNodeReady(0)
-	}
-	c.AwaitLeader(payments, 0, 0)
+	c.AwaitMetric(0, 1, "oncemq_patched_entries_total")
 	c.AwaitMetric(0, 0, "oncemq_replicas_corrupt")
-	c.awaitDescribed(payments, `"corrupt_replicas":[]`, "--json")
+	if now, err := os.ReadFile(sealed); err != nil || !bytes.Equal(now, written) {
+		t.Errorf("the segment differs from what was written (%v)", err)
+	}
 	p.Verify()
 }
 
-// A read error counts as corruption. A replica that then fails to open is listed as offline.
-func TestUnreadableLeaderTransfersLeadership(t *testing.T) {
+// Replicas that are corrupt in the same entry are neither patched nor rebuilt, and every node says
+// so. All heal once one file is restored.
+func TestSameCorruptionOnAllCopiesWaitsForOneRestoredFile(t *testing.T) {
+	c := startCluster(t, "log.segment.entries=16", "log.scrub.interval.ms=200")
+	payments, p := c.fillSegments()
+	c.AwaitInSync(payments)
+	for node := range nodeCount {
+		c.Stop(node)
+	}
+	for node := range nodeCount {
+		c.flipByte(c.segments(node, payments)[0])
+	}
+	c.StartAll()
+	c.awaitDescribed(payments, "partition 0: the replica on node 1 is corrupt; it leads only if no other replica can\n")
+	c.awaitDescribed(payments, `"offline_replicas":[],"corrupt_replicas":[1,2,3]`, "--json")
+	c.Stop(0)
+	c.flipByte(c.segments(0, payments)[0])
+	c.Must(c.Start(0))
+	c.awaitHealed(payments)
+	c.consumeAll(payments, 40)
+	p.Verify()
+}
+
+// awaitHealed waits until no node lists a corrupt replica.
+func (c *cluster) awaitHealed(t topic) {
+	c.t.Helper()
+	for node := range nodeCount {
+		c.AwaitNodeReady(node)
+	}
+	c.awaitDescribed(t, `"offline_replicas":[],"corrupt_replicas":[]`, "--json")
+}
+
+// A read error counts as corruption. No patch helps against one that stays, so the replica is
+// rebuilt, whether it runs or fails to open.
+func TestUnreadableReplicaIsRebuilt(t *testing.T) {
 	c := startCluster(t, "log.segment.entries=16")
 	payments, p := c.fillSegments()
 	c.Inject(0, faultdisk.Rule{Ops: []faultdisk.Op{faultdisk.Read}, Path: payments.Dirs[0] + `/.*\.log`, Err: syscall.EIO})
 	c.consumeAll(payments, 40)
-	c.AwaitMetric(0, 1, "oncemq_replicas_corrupt")
-	p.Produce(5)
-	c.AwaitInSync(payments)
-
-	c.Stop(0)
-	c.Must(c.Start(0))
-	c.AwaitNodeReady(0)
-	c.AwaitMetric(0, 1, "oncemq_replicas_corrupt")
-	c.awaitDescribed(payments, "partition 0: the replica on node 1 is corrupt and offline\n")
-	c.awaitDescribed(payments, `"offline_replicas":[1],"corrupt_replicas":[1]`, "--json")
+	for restart := range 2 {
+		c.AwaitMetric(0, 1, "oncemq_replicas_retired_total", `cause="rebuilt"`)
+		c.awaitHealed(payments)
+		p.Produce(5)
+		c.AwaitInSync(payments)
+		if restart == 0 {
+			c.Stop(0)
+			c.Must(c.Start(0))
+		}
+	}
 	p.Verify()
 }

@@ -29,11 +29,10 @@ func checkDataCommand() *cobra.Command {
 where it is corrupt (file and byte), and which records "oncemq accept-loss" would discard. The
 command changes nothing. Unlike broker startup, it reads every log in full.
 
-A corrupt partition does not stop the broker: it returns KAFKA_STORAGE_ERROR (56) while the other
-partitions work. A replicated partition stays available as long as its other replicas form a
-majority. Without another replica, discard the corrupt records with "oncemq accept-loss", or restore
-the whole directory from a backup. Never restore only one node of a cluster: it would lose its votes
-and records that it has acknowledged.
+A corrupt partition does not stop the broker. A running node repairs a replicated partition from its
+other replicas. Without another replica, the corrupt records return KAFKA_STORAGE_ERROR (56):
+discard them with "oncemq accept-loss", or restore the whole directory from a backup. Never restore
+only one node of a cluster: it would lose its votes and records that it has acknowledged.
 
 Exit codes
   0  no corruption
@@ -232,9 +231,9 @@ const restoreWarning = "never restore only one node of a cluster from a backup: 
 func advice(replicas int, multiNode bool) string {
 	switch {
 	case replicas > 2:
-		return "leave it unchanged and start the node: the other replicas keep serving while they form a majority; repair from them is not supported yet"
+		return "leave it unchanged and start the node: it repairs the replica from the others, which keep serving while they form a majority"
 	case replicas == 2:
-		return "the other replica has the records, but is not a majority on its own; repair from it is not supported yet"
+		return "leave it unchanged and start the node: it patches the replica from the other one, unless the end of the log is corrupt"
 	case multiNode:
 		return "the partition cannot recover without the corrupt data: delete the topic, or restore all nodes together"
 	}

@@ -14,8 +14,8 @@
 //     is allocated twice.
 //  5. A node is ready once it has applied its own registration and every local replica is open, or
 //     offline with the reason logged. A partition whose only replica is local then has a ready
-//     leader. A corrupt partition or a full disk never stops the node; a corrupt metadata group or
-//     state file fails the start.
+//     leader. A corrupt partition or a full disk never stops the node; a corrupt state file fails
+//     the start, as does a metadata group that the peers cannot patch.
 //  6. A Raft group's files are removed only on the replica's tombstone in the metadata, or after the
 //     topic's deletion is applied and the metadata commit index is recorded. A group or replica that
 //     the metadata does not know is logged and kept.
@@ -55,6 +55,10 @@
 // Raft messages. The transport passes them to peerHandler.Message (peering.go), which looks the
 // replica up in the memberSet (members.go). That set holds the replicas of multi-voter Raft groups,
 // and the raftgroup.Scheduler that ticks the partitions and lets the idle ones sleep.
+//
+// Corruption. faults.go tracks and reports corrupt replicas, and scrub.go looks for more. repair.go
+// patches them with what the peers lend (lend.go), and has them rebuilt if that fails or if their
+// producer state is wrong (diverged.go). readonly.go serves what is left of an only replica.
 //
 // Operator log. leaderlog.go logs leader, ISR and quorum changes, and metadatalog.go topic and
 // config changes. They, the replicas and the transport log through a loglimit.Summarizer

@@ -61,5 +61,6 @@
 //
 // OpenState reads the state file. For each group, OpenGroup completes a pending intent, finds the
 // newest valid snapshot, verifies the segments after it, and fills the ring with their entries.
-// Inspect reports corruption, and DiscardCorrupt removes it.
+// Inspect reports corruption, and DiscardCorrupt removes it. Patch repairs it from other replicas,
+// and OpenReadOnly reads around it.
 package raftlog
