@@ -60,27 +60,28 @@ func mustExit(t *testing.T, b *brokerproc.Broker, code int, text string) {
 	}
 }
 
-// A node with an emptied data directory has lost its votes and its log, so it must not rejoin under
-// its old identity. The other nodes keep serving, and the node rejoins once its data is restored.
-func TestNodeWithEmptiedDirectoryCannotRejoin(t *testing.T) {
+// Each node in turn is started with the same command on an empty directory, while the others serve.
+// The records outlive all original disks, and a retired disk is rejected when it returns.
+func TestEmptiedDirectoriesAreReplaced(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t)
 	topic := replicatedTopic(t, c, nil)
+	mustRun(t, c.Node(0), "kept\n", "produce", topic.Name)
 	for node := range c.Nodes() {
 		data := c.Config(node).Data
-		if err := c.Node(node).Kill(); err != nil {
-			t.Fatal(err)
-		}
-		if err := errors.Join(os.Rename(data, data+".aside"), c.Start(node)); err != nil {
-			t.Fatal(err)
-		}
-		const exitCorrupt = 5
-		mustExit(t, c.Node(node), exitCorrupt, "data directory was emptied")
-		mustServe(t, c, topic, node)
-		if err := errors.Join(os.RemoveAll(data), os.Rename(data+".aside", data), c.Start(node)); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, c.Node(node).Kill())
+		noError(t, os.Rename(data, data+".aside"))
+		noError(t, c.Start(node))
 		awaitFullISR(t, c, topic)
+	}
+	terminate(t, c.Node(0))
+	noError(t, c.StartWith(0, func(cfg *brokerproc.Config) { cfg.Data += ".aside" }))
+	const exitCorrupt = 5
+	mustExit(t, c.Node(0), exitCorrupt, "data directory was replaced")
+	noError(t, c.Start(0))
+	awaitFullISR(t, c, topic)
+	if got := mustRun(t, c.Node(0), "", "consume", topic.Name, "-e"); got != "kept\n" {
+		t.Errorf("records = %q, want the one that was written to the old disks", got)
 	}
 }
 

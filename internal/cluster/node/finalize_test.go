@@ -1,0 +1,132 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
+	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+)
+
+func finalize(t *testing.T, n *Node, without ...int32) error {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	return n.Finalize(ctx, without)
+}
+
+// wantVersion checks the confirmed cluster version, and that of the node's identity.
+func wantVersion(t *testing.T, n *Node, want metadata.Version, finalized bool) {
+	t.Helper()
+	nodesOf(t, n)
+	if got, identity := n.Topics().Version(), n.cluster.identity.Finalized(); got != want || identity != finalized {
+		t.Errorf("node %d: version = %d, finalized identity = %t, want %d and %t", n.NodeID(), got, identity, want, finalized)
+	}
+}
+
+// One founder that supports only version 1 keeps a new cluster at that version.
+func TestNewClusterVersion(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		for old, want := range map[string]metadata.Version{"": metadata.Version2, "node1:9192": metadata.Version1, "node3:9192": metadata.Version1} {
+			c := startClusterWith(t, 3, func(cfg *Config) { cfg.Version1 = cfg.PeerAddress == old })
+			for _, n := range c.nodes {
+				wantVersion(t, n, want, want == metadata.Version2)
+			}
+			c.stopAll()
+		}
+	})
+}
+
+// Finalize changes nothing unless every node responds or is skipped. A skipped node follows when it
+// returns, and only then can nodes join.
+func TestFinalizeWithoutDeadNode(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := startClusterWith(t, 3, atVersion1)
+		defer c.stopAll()
+		c.kill(2)
+		joiner := Config{PeerAddress: "node4:9192", Join: c.founders}
+		c.launch(memfs.New(), joiner).wantError(bootstrap.ErrJoin, "oncemq cluster finalize")
+		c.launch(memfs.New(), Config{PeerAddress: c.founders[2], Founders: c.founders}).wantError(bootstrap.ErrEmptied, "finalize --without 3")
+		for text, without := range map[string][]int32{"skip it with --without 3": nil, "node 3 does not": {2}, "names node 4": {3, 4}} {
+			if err := finalize(t, c.nodes[0], without...); !errors.Is(err, ErrCannotFinalize) || !strings.Contains(err.Error(), text) {
+				t.Errorf("Finalize without %v = %v, want %q", without, err, text)
+			}
+		}
+		for _, n := range c.nodes[:2] {
+			wantVersion(t, n, metadata.Version1, false)
+		}
+		if err := errors.Join(finalize(t, c.nodes[0], 3), finalize(t, c.nodes[1]), c.start(2)); err != nil {
+			t.Fatal(err)
+		}
+		eventually(t, "node 3 follows", c.nodes[2].cluster.identity.Finalized)
+		for _, n := range c.nodes {
+			wantVersion(t, n, metadata.Version2, true)
+			if node, _ := c.nodes[0].Topics().Node(n.NodeID()); node.Disk != n.cluster.identity.Disk() || node.Address != n.cfg.PeerAddress {
+				t.Errorf("node %d is recorded as %+v", n.NodeID(), node)
+			}
+		}
+		s := c.launch(memfs.New(), joiner)
+		defer s.stop()
+		s.wantNode(4)
+	})
+}
+
+// The version is not committed while a node has failed to write its identity, nor by a restart.
+// Running Finalize again completes it.
+func TestInterruptedFinalizeIsRepeated(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := startClusterWith(t, 3, atVersion1)
+		defer c.stopAll()
+		c.stop(2)
+		disk := c.fs[2]
+		c.fs[2] = errfs.Wrap(disk, errfs.PathSuffix("identity.tmp", errfs.EIO))
+		if err := c.start(2); err != nil {
+			t.Fatal(err)
+		}
+		eventually(t, "node 3 is connected", func() bool { return c.nodes[0].Up(3) })
+		if err := finalize(t, c.nodes[0]); err == nil || !strings.Contains(err.Error(), "node 3 was not finalized") {
+			t.Fatalf("Finalize = %v, want the failure of node 3", err)
+		}
+		c.stopAll()
+		c.fs[2] = disk
+		c.startAll()
+		wantVersion(t, c.nodes[0], metadata.Version1, true)
+		eventually(t, "all are connected", func() bool { return c.nodes[1].Up(1) && c.nodes[1].Up(3) })
+		if err := finalize(t, c.nodes[1]); err != nil {
+			t.Fatal(err)
+		}
+		for _, n := range c.nodes {
+			wantVersion(t, n, metadata.Version2, true)
+		}
+	})
+}
+
+// A single node at version 1 has no identity file, and gets a peer listener only once finalized.
+func TestFinalizeSingleNode(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := &testCluster{t: t, net: newTestNetwork()}
+		disk, cfg := memfs.New(), config
+		cfg.Version1 = true
+		closeNode(t, openWith(t, disk, cfg))
+		c.launch(disk, Config{PeerAddress: "a:9192"}).wantError(bootstrap.ErrJoin, "oncemq cluster finalize")
+		n := open(t, disk, 0)
+		wantVersion(t, n, metadata.Version1, false)
+		if err := finalize(t, n); err != nil {
+			t.Fatal(err)
+		}
+		crashed := disk.CrashClone(0, nil)
+		closeNode(t, n)
+		s := c.launch(crashed, Config{PeerAddress: "a:9192"})
+		defer s.stop()
+		wantVersion(t, s.wantNode(1), metadata.Version2, true)
+
+		if err := disk.Remove(config.Dir + "/identity"); err != nil {
+			t.Fatal(err)
+		}
+		c.launch(disk, Config{}).wantError(ErrCorrupt, "lost its identity file")
+	})
+}
