@@ -98,6 +98,12 @@ func contentsOf(t *testing.T, fsys vfs.FS, dir string) map[string]string {
 	return map[string]string{dir: string(content)}
 }
 
+func awaitFatal(t *testing.T, fatal <-chan error) error {
+	t.Helper()
+	eventually(t, "the node stops", func() bool { return len(fatal) > 0 })
+	return <-fatal
+}
+
 func wantRejected(t *testing.T, err, reason error, remedy string) {
 	t.Helper()
 	if !errors.Is(err, ErrRejected) || !errors.Is(err, reason) || !strings.Contains(err.Error(), remedy) {
@@ -188,7 +194,7 @@ func TestRestoredNodeStopsWhenAWitnessReturns(t *testing.T) {
 		fatal := c.mustStartAt(2, c.founders[2])
 		second.Wait()
 		c.mustRestart(0)
-		wantRejected(t, <-fatal, transport.ErrRestored, "empty this one")
+		wantRejected(t, awaitFatal(t, fatal), transport.ErrRestored, "empty this one")
 	})
 }
 
@@ -330,7 +336,7 @@ func TestRemovedNodeStops(t *testing.T) {
 				return err == nil && result.Rejected == nil
 			})
 		}
-		wantRejected(t, <-fatal, transport.ErrRemoved, "shut down for good")
+		wantRejected(t, awaitFatal(t, fatal), transport.ErrRemoved, "shut down for good")
 		if got := peerIDs(c.nodes[0]); !slices.Equal(got, []transport.NodeID{2, 3}) {
 			t.Errorf("peers of node 1 = %v, want 2, 3", got)
 		}
