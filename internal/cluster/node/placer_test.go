@@ -349,6 +349,27 @@ func TestManyPartitionsMoveAtOnce(t *testing.T) {
 	})
 }
 
+// Metadata that has lost changes may want a replica whose votes this disk no longer has.
+func TestOldReplicaIDsAreNeverOpened(t *testing.T) {
+	t.Parallel()
+	withMovingPartition(t, []int32{1}, func(t *testing.T, m *movingPartition) {
+		n, topic, old := m.nodes[0], m.topic(), m.placement().Wanted[0]
+		replaced := placer{node: 1, admitted: metadata.IncarnationOf(old) + 1}
+		if id := replaced.replicaFor(&topic.Partitions[0]); id != 0 {
+			t.Errorf("a disk that was admitted later is to run replica %x", id)
+		}
+		for _, node := range []int32{2, 1} {
+			m.moveTo(node)
+			m.awaitSettled(node)
+			cfg := n.partitionConfig(topic, 0)
+			cfg.Identity.Replica = old
+			if _, err := n.openGroup(cfg, n.env.Logger); !errors.Is(err, ErrCorrupt) {
+				t.Errorf("opening the first replica after a move to node %d: %v, want ErrCorrupt", node, err)
+			}
+		}
+	})
+}
+
 // crashDuring cuts the power of node 3 before each change that it makes to the partition's
 // directories, each time in a new cluster. After the restart the partition must settle on nodes.
 func crashDuring(t *testing.T, change func(*movingPartition), nodes ...int32) {

@@ -18,7 +18,7 @@ import (
 // rebuildInterval is how often a rebuild that was not granted is requested again.
 const rebuildInterval = time.Second
 
-var errRebuildNeedsLeader = errors.New("the other replicas have no leader with an in-sync majority")
+var errRebuildNeedsLeader = errors.New("a majority of the replicas must be in sync without this one, and one of them intact")
 
 // rebuildRequests are the local replicas that wait for the metadata to grant their rebuild.
 type rebuildRequests struct {
@@ -126,13 +126,15 @@ func (r *rebuildRequest) log(logger *slog.Logger, obstacle error) {
 }
 
 // ledWithoutThisNode reports whether a partition would keep its leader and a majority in sync if
-// the local replica stopped. A local leader counts, since any follower in the ISR can succeed it.
+// the local replica stopped. A local leader counts, since any follower in the ISR can succeed it. One
+// of the others must be intact, or the local replica may hold the only good copy of an entry.
 func (n *Node) ledWithoutThisNode(t *metadata.Topic, partition int32) bool {
 	l := n.Leadership(t, partition)
 	others := slices.DeleteFunc(slices.Clone(l.InSync), func(node int32) bool {
 		return node == n.NodeID() || !n.Up(node) || slices.Contains(l.Offline, node)
 	})
-	return l.Ready && len(others) > len(t.Partitions[partition].Placement().Voters)/2
+	intact := slices.ContainsFunc(others, func(node int32) bool { return !slices.Contains(l.Corrupt, node) })
+	return l.Ready && intact && len(others) > len(t.Partitions[partition].Placement().Voters)/2
 }
 
 // MissingRedundancy returns a line that says in how many Raft groups a voter on an earlier disk of

@@ -72,14 +72,14 @@ func (n *Node) retire(id metadata.PartitionID, cfg raftlog.Config) error {
 		}
 	case slices.Contains(p.Lost, replica):
 		dir := filepath.Join(n.groupsDir(), fmt.Sprintf(asideFormat, uint64(cfg.Identity.Group), metadata.IncarnationOf(replica)))
-		if err = raftlog.SetAside(cfg, dir); err == nil {
+		err = raftlog.SetAside(cfg, dir)
+		if n.moves.hasAside.Store(true); err == nil {
 			n.moves.rebuilt.Add(1)
 			logger.Info("set replica aside until it is rebuilt", "dir", dir)
 		}
 	default:
 		return fmt.Errorf("%w: %w in %s; not removing it", ErrCorrupt, errUnknownReplica, cfg.Dir)
 	}
-	n.moves.hasAside.Store(true) // also from an attempt of an earlier run
 	signal(n.moves.sweep)
 	return err
 }
