@@ -1,6 +1,7 @@
 package partition
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -403,6 +404,7 @@ func (p *Replica) setStatus(now Status, oldestUse time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	before := p.status
+	now.LastLeader = cmp.Or(now.Leader, before.LastLeader)
 	p.status, p.oldestUse = now, oldestUse
 	if before.HighWatermark == now.HighWatermark && before.LogStart == now.LogStart &&
 		before.Term == now.Term && before.Ready == now.Ready && before.Following == now.Following {

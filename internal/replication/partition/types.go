@@ -138,8 +138,8 @@ type Status struct {
 	Comparison Comparison
 	// Diverged means that the producer state differed from the leader's at the last comparison.
 	Diverged bool
-	// Leader is the known leader, or 0.
-	Leader seglog.ReplicaID
+	// Leader is the known leader, or 0. LastLeader keeps its value while there is none.
+	Leader, LastLeader seglog.ReplicaID
 	// InSync is the ISR in ascending order, including this replica. It is set only on a leader and
 	// must not be modified.
 	InSync []seglog.ReplicaID

@@ -30,8 +30,8 @@ func (h *Handler) Fetch(c *request.Call, req *kmsg.FetchRequest) error {
 	}
 	c.DecodedMem.Shrink(f.memory() - request.UnmeteredBytes) // req is not used once the wait starts
 	f.wait(c, time.Duration(max(req.MaxWaitMillis, 0))*time.Millisecond, int(req.MinBytes))
-	for _, p := range f.partitions {
-		p.endFollowerWait()
+	if f.rack.local {
+		f.finishLocal(c)
 	}
 	f.addLeaderHints()
 	err := f.reserveResponse(c)

@@ -70,16 +70,46 @@ func (p *fetchedPartition) loadFollower(replica request.Partition, status *parti
 	p.partition, p.highWatermark, p.logStart, p.logEnd = replica, status.HighWatermark, status.LogStart, status.LogEnd
 }
 
+// finishLocal completes the plan for a consumer in this node's rack.
+func (f *fetchCall) finishLocal(c *request.Call) {
+	stopping := false
+	select {
+	case <-c.Stopping:
+		stopping = true
+	default:
+	}
+	for _, p := range f.partitions {
+		p.endFollowerWait(stopping)
+		p.findWayBack(f.handler)
+	}
+}
+
 // endFollowerWait fails a partition whose follower has not committed the requested offset by the end
 // of the wait. If the follower lacks even the records, the offset may be wrong, and the consumer has
-// to ask the leader.
-func (p *fetchedPartition) endFollowerWait() {
+// to ask the leader. So it does if this node is stopping: franz-go would wait for its return.
+func (p *fetchedPartition) endFollowerWait(stopping bool) {
 	switch {
-	case !p.following || p.code != errcode.None || p.from <= p.highWatermark:
-	case p.from <= p.logEnd:
+	case !p.following || p.code != errcode.None || p.from <= p.highWatermark && !stopping:
+	case p.from <= p.logEnd && !stopping:
 		p.code = errcode.OffsetNotAvailable
 	default:
 		p.code = errcode.NotLeaderOrFollower
+	}
+}
+
+// findWayBack sets the leader that a failed partition names as its preferred read replica. After
+// the error alone, franz-go would stay at this node until the leader changes. A follower that is cut
+// off names the last leader that it knew.
+func (p *fetchedPartition) findWayBack(h *Handler) {
+	if p.topic.found == nil || !p.following && p.code != errcode.NotLeaderOrFollower && p.code != errcode.StorageError {
+		return
+	}
+	leader := p.lastLeader
+	if known := h.Node.Leadership(p.topic.found, p.index); known.Ready {
+		leader = known.Leader
+	}
+	if leader != h.Node.NodeID() {
+		p.wayBack = leader
 	}
 }
 

@@ -52,6 +52,21 @@ func fetchFrom(rack string, offset int64) *kmsg.FetchRequest {
 	return req
 }
 
+// wantFetched is kafkatest.WantFetched for one partition, whose preferred read replica may follow as
+// " to B" or " to C".
+func wantFetched(t *testing.T, resp *kmsg.FetchResponse, want string) {
+	t.Helper()
+	want, node, _ := strings.Cut(want, " to ")
+	if len(resp.Topics) > 0 {
+		p := &resp.Topics[0].Partitions[0]
+		if p.PreferredReadReplica != map[string]int32{"": -1, "B": nodeB, "C": nodeC}[node] {
+			t.Errorf("preferred read replica = %d, want %q", p.PreferredReadReplica, node)
+		}
+		p.PreferredReadReplica = -1
+	}
+	kafkatest.WantFetched(t, resp, want)
+}
+
 func TestLeaderNamesPreferredReadReplica(t *testing.T) {
 	for name, x := range map[string]struct {
 		rack   string
@@ -103,11 +118,11 @@ func TestFollowerServesOnlyWhatItCanVouchFor(t *testing.T) {
 		"committed":     {func(*fakenode.Node, *kmsg.FetchRequest, *kmsg.FetchRequestTopicPartition) {}, "0:0<9[6-8]"},
 		"at the end":    {func(_ *fakenode.Node, _ *kmsg.FetchRequest, p *kmsg.FetchRequestTopicPartition) { p.FetchOffset = 9 }, "0:0<9"},
 		"uncommitted":   {func(_ *fakenode.Node, _ *kmsg.FetchRequest, p *kmsg.FetchRequestTopicPartition) { p.FetchOffset = 12 }, "0:78"},
-		"above the log": {func(_ *fakenode.Node, _ *kmsg.FetchRequest, p *kmsg.FetchRequestTopicPartition) { p.FetchOffset = 13 }, "0:6"},
-		"below the log": {func(_ *fakenode.Node, _ *kmsg.FetchRequest, p *kmsg.FetchRequestTopicPartition) { p.FetchOffset = -1 }, "0:6"},
+		"above the log": {func(_ *fakenode.Node, _ *kmsg.FetchRequest, p *kmsg.FetchRequestTopicPartition) { p.FetchOffset = 13 }, "0:6 to B"},
+		"below the log": {func(_ *fakenode.Node, _ *kmsg.FetchRequest, p *kmsg.FetchRequestTopicPartition) { p.FetchOffset = -1 }, "0:6 to B"},
 		"diverged": {func(_ *fakenode.Node, _ *kmsg.FetchRequest, p *kmsg.FetchRequestTopicPartition) {
 			p.LastFetchedEpoch = 4
-		}, "0:6"},
+		}, "0:6 to B"},
 		"older epoch": {func(_ *fakenode.Node, _ *kmsg.FetchRequest, p *kmsg.FetchRequestTopicPartition) {
 			p.CurrentLeaderEpoch = 2
 		}, "0:74"},
@@ -118,13 +133,17 @@ func TestFollowerServesOnlyWhatItCanVouchFor(t *testing.T) {
 		"another rack": {func(_ *fakenode.Node, r *kmsg.FetchRequest, _ *kmsg.FetchRequestTopicPartition) { r.Rack = "c" }, "0:6"},
 		"not in the ISR": {func(n *fakenode.Node, _ *kmsg.FetchRequest, _ *kmsg.FetchRequestTopicPartition) {
 			n.SetLeader("t", 0, nodeB, 3, nodeB, nodeC)
-		}, "0:6"},
+		}, "0:6 to B"},
 		"missed an election": {func(n *fakenode.Node, _ *kmsg.FetchRequest, _ *kmsg.FetchRequestTopicPartition) {
 			n.SetLeader("t", 0, nodeC, 4, fakenode.ID, nodeB, nodeC)
-		}, "0:6"},
+		}, "0:6 to C"},
+		"corrupt": {func(n *fakenode.Node, _ *kmsg.FetchRequest, _ *kmsg.FetchRequestTopicPartition) {
+			n.At("t", 0).ReadErr = partition.ErrCorrupt
+		}, "0:56 to B"},
 		"cut off": {func(n *fakenode.Node, _ *kmsg.FetchRequest, _ *kmsg.FetchRequestTopicPartition) {
-			n.At("t", 0).SetStatus(func(s *partition.Status) { s.Following = false })
-		}, "0:6"},
+			n.SetLeader("t", 0, -1, 3)
+			n.At("t", 0).SetStatus(func(s *partition.Status) { s.Following, s.LastLeader = false, metadata.ReplicaID(nodeB, 1) })
+		}, "0:6 to B"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -134,7 +153,7 @@ func TestFollowerServesOnlyWhatItCanVouchFor(t *testing.T) {
 				defer h.Stop()
 				c := h.Client()
 				defer c.Close()
-				kafkatest.WantFetched(t, kafkatest.Ask[*kmsg.FetchResponse](c, req), x.want)
+				wantFetched(t, kafkatest.Ask[*kmsg.FetchResponse](c, req), x.want)
 			})
 		})
 	}
@@ -155,7 +174,7 @@ func TestFollowerLongPollAndSession(t *testing.T) {
 			req.MinBytes, req.MaxWaitMillis, req.SessionID, req.SessionEpoch = 1, 10_000, id, epoch
 			began := time.Now()
 			resp := kafkatest.Ask[*kmsg.FetchResponse](c, req)
-			kafkatest.WantFetched(t, resp, strings.TrimSpace(fmt.Sprintf("error 0 session %d %s", resp.SessionID, want)))
+			wantFetched(t, resp, strings.TrimSpace(fmt.Sprintf("error 0 session %d %s", resp.SessionID, want)))
 			if time.Since(began) != after {
 				t.Errorf("response %q came after %v, want %v", want, time.Since(began), after)
 			}
@@ -167,6 +186,20 @@ func TestFollowerLongPollAndSession(t *testing.T) {
 		unchanged := fetchFrom("a", 0)
 		unchanged.Topics = nil
 		time.AfterFunc(1500*time.Millisecond, func() { node.SetLeader("t", 0, nodeB, 3, nodeB, nodeC) })
-		poll(unchanged, "0:6", 2*time.Second)
+		poll(unchanged, "0:6 to B", 2*time.Second)
+	})
+}
+
+func TestStoppingFollowerSendsConsumerToLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := servertest.Start(t, request.Config{}, following())
+		c := h.Client()
+		defer c.Close()
+		req, stopped := fetchFrom("a", 9), make(chan struct{})
+		req.MinBytes, req.MaxWaitMillis = 1, 10_000
+		time.AfterFunc(time.Second, func() { h.Stop(); close(stopped) })
+		wantFetched(t, kafkatest.Ask[*kmsg.FetchResponse](c, req), "0:6 to B")
+		c.Close()
+		<-stopped
 	})
 }

@@ -79,6 +79,9 @@ type fetchPlan struct {
 	preferred int32        // the follower that the client should read from instead, or 0
 	following bool         // the replica serves as a follower
 	logEnd    batch.Offset // of a follower
+	// lastLeader is the last leader that the replica knew, and wayBack the one to name if this node
+	// cannot serve. Both are node IDs or 0.
+	lastLeader, wayBack int32
 }
 
 // update takes the fetch position and limits from the request.
@@ -135,6 +138,7 @@ func (p *fetchedPartition) load(h *Handler, rack consumerRack) {
 			p.watch(replica)
 		}
 		status, code = request.CheckLeader(replica, p.epoch)
+		p.lastLeader = metadata.NodeOf(status.LastLeader)
 		if p.following = rack.local && p.servesAsFollower(h, &status); p.following {
 			code = request.CheckEpoch(status.Term, p.epoch)
 		}
@@ -258,6 +262,8 @@ func (p *fetchedPartition) result(code errcode.Code) wire.FetchResult {
 		// The plan is newer than the loaded status and may extend past that high watermark.
 		result.HighWatermark = int64(max(p.highWatermark, p.partition.Status().HighWatermark))
 		result.LogStartOffset, result.PreferredReplica = int64(p.logStart), p.preferred
+	} else if code == errcode.NotLeaderOrFollower || code == errcode.StorageError {
+		result.PreferredReplica = p.wayBack
 	}
 	return result
 }

@@ -77,6 +77,7 @@ type Config struct {
 	// this node's entry in the list; "" means Peer.
 	Founders      []string
 	PeerAdvertise string
+	Rack          string   // broker.rack; may be empty
 	Join          []string // peer addresses of a cluster to join
 	// Wrapper is an optional command prefix for the binary and its arguments. It must exec the
 	// binary, as `strace -D` does, so that the broker keeps the process ID.
@@ -92,6 +93,9 @@ func (cfg Config) arguments() []string {
 	}
 	if len(cfg.Founders) > 0 {
 		args = append(args, "--founders", strings.Join(cfg.Founders, ","))
+	}
+	if cfg.Rack != "" {
+		args = append(args, "--rack", cfg.Rack)
 	}
 	if len(cfg.Join) > 0 {
 		args = append(args, "--join", strings.Join(cfg.Join, ","))

@@ -11,9 +11,12 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/history"
 )
 
-// read reads a random part of the partition from its leader.
+// read reads a random part of the partition from its leader or any other replica.
 func (w *world) read(spec *groupSpec) {
 	m := w.leader(spec)
+	if w.chance(500) {
+		m = w.replica(spec, spec.nodes[w.rng.IntN(len(spec.nodes))])
+	}
 	if m == nil || m.process.frozen {
 		return
 	}
