@@ -147,21 +147,18 @@ func (c *cluster) awaitHealed(t topic) {
 }
 
 // A read error counts as corruption. No patch helps against one that stays, so the replica is
-// rebuilt, whether it runs or fails to open.
+// rebuilt. The new one cannot open either, and is reopened once the disk works.
 func TestUnreadableReplicaIsRebuilt(t *testing.T) {
 	c := startCluster(t, "log.segment.entries=16")
 	payments, p := c.fillSegments()
-	c.Inject(0, faultdisk.Rule{Ops: []faultdisk.Op{faultdisk.Read}, Path: payments.Dirs[0] + `/.*\.log`, Err: syscall.EIO})
+	fault := c.Inject(0, faultdisk.Rule{Ops: []faultdisk.Op{faultdisk.Read}, Path: payments.Dirs[0] + `/.*\.log`, Err: syscall.EIO})
 	c.consumeAll(payments, 40)
-	for restart := range 2 {
-		c.AwaitMetric(0, 1, "oncemq_replicas_retired_total", `cause="rebuilt"`)
-		c.awaitHealed(payments)
-		p.Produce(5)
-		c.AwaitInSync(payments)
-		if restart == 0 {
-			c.Stop(0)
-			c.Must(c.Start(0))
-		}
-	}
+	c.AwaitLog(0, "set replica aside until it is rebuilt")
+	c.awaitDescribed(payments, "partition 0: the replica on node 1 is corrupt and offline\n")
+	c.awaitDescribed(payments, `"offline_replicas":[1],"corrupt_replicas":[1]`, "--json")
+	fault.End()
+	c.awaitHealed(payments)
+	p.Produce(5)
+	c.AwaitInSync(payments)
 	p.Verify()
 }

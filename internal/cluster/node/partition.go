@@ -215,8 +215,7 @@ func (n *Node) openGroup(cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log,
 		return nil, fmt.Errorf("%w: the state file records the replica in %s as removed", ErrCorrupt, cfg.Dir)
 	default:
 		log, err := n.createGroup(cfg)
-		if err == nil {
-			n.repair.logs.opened(cfg, logger, log, nil)
+		if n.repair.logs.opened(cfg, logger, log, err); err == nil {
 			n.faults.watch(suspect{cfg.Identity, log.Segments(), logger})
 		}
 		return log, err

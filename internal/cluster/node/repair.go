@@ -21,7 +21,8 @@ const (
 	// patchBackoffMax limits the time between attempts to patch a replica, which starts at
 	// faultInterval and doubles. An attempt reads the corrupt segments.
 	patchBackoffMax = time.Hour
-	// patchAttempts is how often patching fails before a replica is rebuilt.
+	// patchAttempts is how often patching fails before a replica is rebuilt. Each further rebuild of
+	// the same partition takes that many more, so that a failing disk does not copy it without pause.
 	patchAttempts = 3
 	// A start with a corrupt metadata group fails after startupPatchAttempts without progress in
 	// which every peer has responded, or after startupPatchTimeout without progress.
@@ -44,7 +45,8 @@ type repairer struct {
 
 	// Owned by repairReplicas.
 	cases    map[seglog.GroupID]*repairCase
-	verified time.Time // when the corrupt segments were last read again
+	rebuilds map[seglog.GroupID]int // requested by escalate, and granted
+	verified time.Time              // when the corrupt segments were last read again
 }
 
 // repairCase is the history of one corrupt replica. It outlasts a reopening of the log.
@@ -67,6 +69,7 @@ type repairCase struct {
 // must be current.
 func (n *Node) startRepairTasks() {
 	n.repair.cases, n.repair.verified = map[seglog.GroupID]*repairCase{}, monotonicNow()
+	n.repair.rebuilds = map[seglog.GroupID]int{}
 	for _, s := range n.faults.all() {
 		if stored := n.repair.logs.get(s.id.Group); stored != nil {
 			n.serveReadOnly(stored)
@@ -99,7 +102,11 @@ func (n *Node) repairReplicas() {
 	}
 	maps.DeleteFunc(r.cases, func(g seglog.GroupID, c *repairCase) bool {
 		s := r.logs.get(g)
-		return s == nil || s.cfg.Identity.Replica != c.replica
+		ended := s == nil || s.cfg.Identity.Replica != c.replica
+		if ended && c.escalated {
+			r.rebuilds[g]++
+		}
+		return ended
 	})
 	for _, suspect := range n.faults.all() {
 		s := r.logs.get(suspect.id.Group)
@@ -283,7 +290,7 @@ func (n *Node) reopenOffline(s *storedLog, p *partition.Replica) error {
 // replica leads that has responded to the last attempt and knows of no corruption of its own. Without
 // one, this replica may hold the only intact copy of some entries.
 func (n *Node) escalate(s *storedLog, c *repairCase) {
-	hopeless := c.findings > 0 && c.failures >= patchAttempts
+	hopeless := c.findings > 0 && c.failures >= patchAttempts*(1+n.repair.rebuilds[s.cfg.Identity.Group])
 	if s.cfg.Identity.Group == metadataGroup {
 		if hopeless && !c.escalated && len(c.silent) > 0 && !slices.Contains(slices.Collect(maps.Values(c.silent)), true) {
 			c.escalated = true
