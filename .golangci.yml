@@ -102,7 +102,7 @@ linters:
         core:
           files:
             - "**/internal/{base,kafka,storage,replication}/**"
-            - "**/internal/{cluster/controller,cluster/leaders,cluster/metadata,consumergroup/classic}/**"
+            - "**/internal/{cluster/controller,cluster/leaders,cluster/metadata,cluster/reconciler,consumergroup/classic}/**"
             - "**/internal/{server/fetch/session,cli/offsetspec,cli/recordfmt}/**"
             - "!$test"
             - "!**/vfs/{errfs,memfs}/**"
@@ -114,7 +114,7 @@ linters:
             - { pkg: net, desc: connections belong to server and transport }
         pure:
           files:
-            - "**/internal/{base/invariant,kafka/batch,replication/dedupe,cluster/metadata,consumergroup/classic}/*.go"
+            - "**/internal/{base/invariant,kafka/batch,replication/dedupe,cluster/metadata,cluster/reconciler,consumergroup/classic}/*.go"
             - "!$test"
           deny:
             - { pkg: time, desc: times come in as values }
