@@ -54,6 +54,7 @@ integration: tools
 	@$(call integration_tests,.)
 	go run ./test/conformance
 	go run ./test/conformance --tools
+	go run ./test/conformance --cluster-tools
 	go run ./test/conformance/groups
 
 chaos: tools
