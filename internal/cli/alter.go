@@ -50,7 +50,7 @@ func (o AlterTopicOptions) run(ctx context.Context, env Env, c *connection) erro
 	if err != nil {
 		return err
 	}
-	cluster := newClusterAdmin(c)
+	cluster := newClusterAdmin(c, c.reach.reporter)
 	plan, err := o.apply(ctx, env, c, cluster, len(detail.Partitions))
 	if err != nil {
 		return fmt.Errorf("alter topic %s: %w", o.Topic, err)
@@ -139,7 +139,7 @@ func (a alteredTopic) String() string {
 		changes = append(changes, formatPartitions(int(*a.Partitions)))
 	}
 	if a.Moves != nil {
-		changes = append(changes, fmt.Sprintf("replication factor %d (%s to move)", a.Replication, formatPartitions(*a.Moves)))
+		changes = append(changes, fmt.Sprintf("replication factor %d (%s)", a.Replication, FormatCount(int64(*a.Moves), "new move")))
 	}
 	for _, name := range slices.Sorted(maps.Keys(a.Set)) {
 		changes = append(changes, name+"="+a.Set[name])

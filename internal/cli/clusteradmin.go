@@ -48,11 +48,13 @@ type clusterAdmin struct {
 	// nodes are the bootstrap brokers and then the cluster's nodes. The first one gave the latest
 	// status.
 	nodes []*kgo.Broker
+	// reporter shows the progress of wait. Whatever else writes to stderr meanwhile must share it.
+	reporter *reporter
 }
 
 // newClusterAdmin needs a connection with adminOptions.
-func newClusterAdmin(c *connection) *clusterAdmin {
-	return &clusterAdmin{nodes: slices.Concat(c.client.SeedBrokers(), c.client.DiscoveredBrokers())}
+func newClusterAdmin(c *connection, n *reporter) *clusterAdmin {
+	return &clusterAdmin{nodes: slices.Concat(c.client.SeedBrokers(), c.client.DiscoveredBrokers()), reporter: n}
 }
 
 // administerCluster connects to a cluster and runs a node or cluster command.
@@ -63,7 +65,7 @@ func administerCluster(ctx context.Context, env Env, brokers []string, run func(
 		return err
 	}
 	defer c.close()
-	return run(ctx, env, newClusterAdmin(c))
+	return run(ctx, env, newClusterAdmin(c, env.reporter()))
 }
 
 // rejectedError is a node's error response to an operation.

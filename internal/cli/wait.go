@@ -92,7 +92,7 @@ func untilReplicated(factor int16) goal {
 // from before the operation.
 func (a *clusterAdmin) wait(ctx context.Context, env Env, arguments adminapi.StatusArguments, done goal) (latest adminapi.Status, err error) {
 	arguments.Listed = max(arguments.Listed, 1)
-	view := waitView{reporter: env.reporter(), now: env.Now, start: env.Now()}
+	view := waitView{reporter: a.reporter, now: env.Now, start: env.Now()}
 	defer view.reporter.clearStatus()
 	for {
 		s, err := a.status(ctx, arguments, true)
