@@ -176,10 +176,10 @@ var testedElsewhere = map[string]string{
 	"offsets.retention.check.interval.ms":     "internal/consumergroup/coordinator/coordinator_test.go:TestDeletedTopics",
 	"offsets.retention.minutes":               "internal/consumergroup/coordinator/coordinator_test.go:TestOffsetsExpire",
 	"queued.max.request.bytes":                "internal/server/slowdown_test.go:TestSlowPartitionsSlowProducersDown",
-	"follower.replication.throttled.rate":     "internal/replication/raftgroup/throttle_test.go:TestThrottleSharesRates",
-	"leader.replication.throttled.rate":       "internal/replication/raftgroup/throttle_test.go:TestThrottleSharesRates",
+	"follower.replication.throttled.rate":     "internal/cluster/node/throttle_test.go:TestThrottleSettingsLimitMoves",
+	"leader.replication.throttled.rate":       "internal/cluster/node/throttle_test.go:TestThrottleSettingsLimitMoves",
 	"replica.selector.class":                  "internal/server/fetch/follower_test.go:TestLeaderNamesPreferredReadReplica",
-	"replica.catchup.rate":                    "internal/replication/raftgroup/throttle_test.go:TestThrottleSharesRates",
+	"replica.catchup.rate":                    "internal/cluster/node/throttle_test.go:TestThrottleSettingsLimitMoves",
 	"replica.lag.time.max.ms":                 "internal/replication/partition/replication_test.go:TestShrunkISRRejectsNewBatches",
 }
 
