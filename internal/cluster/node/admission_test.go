@@ -120,7 +120,7 @@ func inBubble(t *testing.T, test func(*testing.T)) {
 	synctest.Test(t, test)
 }
 
-// Nodes that join at once get different IDs, and keep them over a restart without any list.
+// Nodes that join at once get different IDs. A node keeps its ID over a restart without any list.
 func TestJoinAddsNodes(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := startCluster(t, 3)
@@ -352,8 +352,23 @@ func TestSingleNodeGrowsToThree(t *testing.T) {
 	})
 }
 
-// An applicant fails at each of its disk operations in turn, up to the creation of its state file,
-// and then loses power. The cluster admits its directory once.
+// failFrom fails a disk operation and all later ones.
+type failFrom struct {
+	op   int64
+	seen atomic.Int64
+}
+
+func (f *failFrom) Inject(op errfs.Op) error {
+	if f.seen.Add(1) > f.op {
+		return errfs.EIO.Inject(op)
+	}
+	return nil
+}
+
+func (f *failFrom) String() string { return fmt.Sprint("from ", f.op) }
+
+// An applicant loses power at each of its disk operations in turn, until it has stored its
+// admission. The cluster admits its directory once.
 func TestAdmissionSurvivesCrashes(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := startCluster(t, 3)
@@ -362,11 +377,11 @@ func TestAdmissionSurvivesCrashes(t *testing.T) {
 		rng := rand.New(rand.NewPCG(1, 2))
 		for i, flags := range []Config{{PeerAddress: c.founders[2], Founders: c.founders}, {PeerAddress: "node4:9192", Join: c.founders}} {
 			disk := memfs.New()
-			for op := 0; ; op++ {
+			for op := int64(0); ; op++ {
 				if identity, err := bootstrap.ReadIdentity(disk, config.Dir); err == nil && identity.Bootstrapped() {
 					break
 				}
-				s := c.launch(errfs.Wrap(disk, errfs.OnIndex(op, errfs.EIO)), flags)
+				s := c.launch(errfs.Wrap(disk, &failFrom{op: op}), flags)
 				s.ended()
 				s.stop()
 				disk = disk.CrashClone(50, rng)
