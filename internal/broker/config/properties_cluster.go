@@ -27,6 +27,9 @@ func (c *Config) checkCluster() (note string, err error) {
 		return "", p.errorf("process.roles", "every OnceMQ node is a broker; there are no separate controller nodes")
 	}
 	if c.IsSet("join") || len(founders) == 0 && c.IsSet("peer-listen") {
+		if id, _, _ := p.nodeID(); len(founders) > 1 && id >= 1 && id <= len(founders) {
+			return c.applyNodeID(founders)
+		}
 		return "", c.applyJoiningNodeID() // this node creates no cluster of its own
 	}
 	if len(founders) < 2 {

@@ -53,6 +53,7 @@ func TestKafkaPropertiesAreMapped(t *testing.T) {
 		{"overridden by flags", "log.dirs=/a,/b default.replication.factor=3", "--data d --set default.replication.factor=1", "data=d default.replication.factor=1", ""},
 		{"cluster", threeVoters, threeFounders + "--peer-listen b:1", "founders=[a:1 b:1 c:1] peer-listen=b:1", "process.roles"},
 		{"node.id of a joining node", threeVoters, "--join a:1 --peer-listen d:1", "join=[a:1] node-id=2 peer-listen=d:1", "process.roles"},
+		{"founder with --join", threeVoters, threeFounders + "--join a:1 --peer-listen :1", "founders=[a:1 b:1 c:1] join=[a:1] peer-advertise=b:1 peer-listen=:1", "process.roles"},
 		{"node.id selects the founder", threeVoters + "founders=a:1,b:1,c:1 peer-listen=:1", "", "founders=[a:1 b:1 c:1] peer-advertise=b:1 peer-listen=:1", "process.roles"},
 	} {
 		got, warnings, err := loadProperties(t, c.file, c.command)
