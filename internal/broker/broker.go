@@ -108,7 +108,7 @@ func (b *Broker) open(ctx context.Context) error {
 			Dir: cfg.Dir, ClusterID: cfg.ClusterID, Host: host, Port: port, Rack: cfg.Rack,
 			Founders: cfg.Founders, Join: cfg.Join, NodeID: cfg.NodeID, Version1: cfg.Version1,
 			PeerAddress: cfg.PeerAdvertise, PeerListener: peers,
-			PartitionsMax: cfg.Files.Partitions, OpenFiles: cfg.Files.Data,
+			OpenFiles: cfg.Files.Data,
 			OnWaiting: func(reason string) { b.waiting.Store(&reason) },
 		},
 		Settings: cfg.Settings, Listen: MainAddress(cfg.Listen), ConnectionsMax: cfg.Files.Connections,

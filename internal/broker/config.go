@@ -88,8 +88,6 @@ type FileShares struct {
 	Connections int
 	// Data is the number of files in the data directory that are kept open.
 	Data int
-	// Partitions is the number of partitions on the node. Their open files count toward Data.
-	Partitions int
 }
 
 // CheckSettings returns an error if static is not a valid Config.Settings.

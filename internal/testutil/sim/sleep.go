@@ -93,10 +93,8 @@ func (w *world) drill() {
 		w.drillClose(n, kind == 4)
 	case 5:
 		w.drillQuickRestart(n)
-	case 6: // the node sleeps through it, and has no reason to speak up afterwards
-		n.process.frozen = true
-		w.await(drillMax, "a pause", func() error { return w.restsWithout(n) })
-		n.process.thaw()
+	case 6:
+		w.drillPause(n)
 	}
 	w.await(drillMax, "the end of the fault", w.restful)
 }
@@ -115,13 +113,24 @@ func (w *world) drillQuickRestart(n *node) {
 	n.restart()
 }
 
-func (w *world) drillIsolation(n *node) {
-	setCut := func(cut bool) {
-		for _, other := range w.nodes {
-			w.net.link(n.id, other.id).cut, w.net.link(other.id, n.id).cut = cut, cut
-		}
+// drillPause pauses a node and drops what is sent to it, as the transport does. Its replicas notice
+// nothing, and have no reason to speak up afterwards.
+func (w *world) drillPause(n *node) {
+	w.setCut(n, true)
+	n.process.frozen = true
+	w.await(drillMax, "a pause", func() error { return w.restsWithout(n) })
+	w.setCut(n, false)
+	n.process.thaw()
+}
+
+func (w *world) setCut(n *node, cut bool) {
+	for _, other := range w.nodes {
+		w.net.link(n.id, other.id).cut, w.net.link(other.id, n.id).cut = cut, cut
 	}
-	setCut(true)
+}
+
+func (w *world) drillIsolation(n *node) {
+	w.setCut(n, true)
 	w.runUntil(w.now+stepDownMax, func() bool { return false })
 	for _, spec := range w.partitions {
 		if m := w.replica(spec, n.id); m != nil && m.raft.Leadership().Ready {
@@ -129,7 +138,7 @@ func (w *world) drillIsolation(n *node) {
 		}
 	}
 	w.await(drillMax, "a network partition", func() error { return w.ledWithout(n, w.partitions) })
-	setCut(false)
+	w.setCut(n, false)
 }
 
 // drillClose closes one replica of a running process. With unheard, its last messages are lost.
