@@ -213,7 +213,7 @@ func TestCheckDataNeverAdvisesRestoringOneClusterNode(t *testing.T) {
 		t.Errorf("error = %v, output:\n%s", err, &out)
 	}
 	for _, text := range []string{out.String(), fmt.Sprint(acceptLoss(cli.Env{}, dir, "payments/0", "lose", false))} {
-		if !strings.Contains(text, "the other replicas keep serving") || strings.Contains(text, "restore a backup") || strings.Contains(text, "has not been created yet") {
+		if !strings.Contains(text, "it repairs the replica from the others") || strings.Contains(text, "restore a backup") || strings.Contains(text, "has not been created yet") {
 			t.Errorf("output:\n%s", text)
 		}
 	}
