@@ -141,6 +141,7 @@ func sampleRules2() *Table {
 	t := New(Rules1, 0)
 	t.Record(batch.Identity{ID: 7, Last: 2}, 0)
 	t.Record(batch.Identity{ID: 8}, 3)
+	t.SetLeaderStart(9) // ignored
 	modelEvent{upgrade: true}.apply(t)
 	t.SetLeaderStart(4)
 	t.RecordWithTime(batch.Identity{ID: 7, First: 3, Last: 4}, 4, 1000)

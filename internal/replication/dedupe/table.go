@@ -56,8 +56,13 @@ func (t *Table) SetRules(version uint16) error {
 }
 
 // SetLeaderStart applies a leader change entry: the batches below offset were stored by earlier
-// leaders. The table must use Rules2 or later. A lower offset than before is ignored.
-func (t *Table) SetLeaderStart(offset batch.Offset) { t.leaderStart = max(t.leaderStart, offset) }
+// leaders. A lower offset than before is ignored. So is any offset under Rules1, to which a table
+// falls back if its snapshots and its rules entry were discarded.
+func (t *Table) SetLeaderStart(offset batch.Offset) {
+	if t.rules >= Rules2 {
+		t.leaderStart = max(t.leaderStart, offset)
+	}
+}
 
 // Clock returns the log time of the last clock entry in milliseconds, or -1 before the first.
 func (t *Table) Clock() int64 { return t.clock }

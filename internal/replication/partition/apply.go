@@ -95,7 +95,7 @@ func (p *stateMachine) applyCommand(now time.Time, c raftlog.Command) error {
 		p.verifyChecksum(now, uint64(number))
 	case c.Kind == seglog.KindRaiseWatermarks && len(c.Payload) == 0:
 		p.table.RaiseAllWatermarks()
-	case c.Kind == seglog.KindLeaderChange && number >= 0 && p.table.Rules() >= dedupe.Rules2:
+	case c.Kind == seglog.KindLeaderChange && number >= 0:
 		if batch.Offset(number) > p.highWatermark {
 			return &MismatchError{Detail: fmt.Sprintf("leader change at %d above the high watermark %d", number, p.highWatermark)}
 		}
