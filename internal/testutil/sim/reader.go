@@ -29,7 +29,8 @@ func (w *world) read(spec *groupSpec) {
 func (w *world) consume(m *member, from batch.Offset, most int) batch.Offset {
 	data, err := m.partition.Read(nil, from, most, true)
 	if err != nil {
-		if !errors.Is(err, raftgroup.ErrNotLeader) && !errors.Is(err, partition.ErrOutOfRange) && !m.expectedCorruption(err) {
+		refused := errors.Is(err, raftgroup.ErrNotLeader) || errors.Is(err, raftgroup.ErrOffline) // watch checks why
+		if !refused && !errors.Is(err, partition.ErrOutOfRange) && !m.expectedCorruption(err) {
 			w.fail("node %d group %d: read from offset %d: %v", m.process.node.id, m.spec.group, from, err)
 		}
 		return from
