@@ -30,11 +30,10 @@ func produceMarked(t *testing.T, b *brokerproc.Broker, topic string, n int) {
 	}
 }
 
-// corruptMarked flips a bit of record i in place, once the data directory has it. It returns the
-// segment's name and its content before.
-func corruptMarked(t *testing.T, data string, i int) (name string, content []byte) {
+// awaitMarked waits until a data directory has record i, and returns its segment and position.
+func awaitMarked(t *testing.T, data string, i int) (name string, content []byte, at int) {
 	t.Helper()
-	at := -1
+	at = -1
 	eventually(t, func() (bool, string) {
 		logs, _ := filepath.Glob(filepath.Join(data, "groups", "*", "*.log"))
 		for _, name = range logs {
@@ -45,6 +44,14 @@ func corruptMarked(t *testing.T, data string, i int) (name string, content []byt
 		}
 		return at >= 0, fmt.Sprintf("%s has no record %d", data, i)
 	})
+	return name, content, at
+}
+
+// corruptMarked flips a bit of record i in place. It returns the segment's name and its content
+// before, up to the last record: a later entry may be uncommitted and get replaced.
+func corruptMarked(t *testing.T, data string, i int) (string, []byte) {
+	t.Helper()
+	name, content, at := awaitMarked(t, data, i)
 	file, err := os.OpenFile(name, os.O_WRONLY, 0)
 	if err == nil {
 		_, err = file.WriteAt([]byte{content[at] ^ 1}, int64(at))
@@ -53,7 +60,7 @@ func corruptMarked(t *testing.T, data string, i int) (name string, content []byt
 	if err != nil {
 		t.Fatal(err)
 	}
-	return name, content
+	return name, content[:bytes.LastIndex(content, []byte("<value "))+len(markedValue(i))]
 }
 
 // Each copy is corrupt in a sealed segment, which the scrubber or the consumer finds, and in the
@@ -61,16 +68,19 @@ func corruptMarked(t *testing.T, data string, i int) (name string, content []byt
 // end as they were written.
 func TestCorruptionOnEveryCopyIsPatched(t *testing.T) {
 	t.Parallel()
-	const records = 56 // the fourth segment then has at least eight
+	const records = 54 // the fourth segment then has the last six, besides a few frames
 	c := startClusterWith(t, brokerproc.ClusterConfig{Nodes: 3, Set: []string{"log.segment.entries=16", "log.scrub.interval.ms=500"}})
 	topic := replicatedTopic(t, c, nil)
 	produceMarked(t, c.Node(0), topic.Name, records)
+	for i := range c.Nodes() {
+		awaitMarked(t, c.Config(i).Data, records-1)
+	}
 	if err := c.Terminate(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	written := map[string][]byte{}
 	for i := range c.Nodes() {
-		for _, record := range []int{3 + i, records - 6 + i} {
+		for _, record := range []int{3 + i, records - 4 + i} {
 			name, content := corruptMarked(t, c.Config(i).Data, record)
 			written[name] = content
 		}

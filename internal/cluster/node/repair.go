@@ -57,9 +57,10 @@ type repairCase struct {
 	silent   map[int32]bool // see borrowing
 	backoff  time.Duration
 	due      time.Time
-	// connects and findings are repairer.connects and the number of corrupt files as of the last
-	// attempt.
+	// connects, leader and findings are repairer.connects, intactLeader and the number of corrupt
+	// files as of the last attempt. Another one is due at once if they have changed.
 	connects int64
+	leader   int32
 	findings int
 	// escalated is set while a rebuild is requested, or was advised for the metadata group.
 	escalated bool
@@ -155,7 +156,8 @@ func (n *Node) repairReplica(s *storedLog) {
 		if connects := r.connects.Load(); connects != c.connects || findings > c.findings {
 			c.connects, c.backoff, c.due = connects, 0, time.Time{}
 		}
-		if !monotonicNow().Before(c.due) {
+		if leader := n.intactLeader(s); leader != 0 && leader != c.leader || !monotonicNow().Before(c.due) {
+			c.leader = leader
 			n.attemptPatch(s, c)
 		}
 	}
@@ -286,9 +288,21 @@ func (n *Node) reopenOffline(s *storedLog, p *partition.Replica) error {
 	})
 }
 
-// escalate requests the rebuild of a replica that patching does not repair, for as long as another
-// replica leads that has responded to the last attempt and knows of no corruption of its own. Without
-// one, this replica may hold the only intact copy of some entries.
+// intactLeader returns the other node that leads a log's partition and knows of no corruption in its
+// own replica, or 0.
+func (n *Node) intactLeader(s *storedLog) int32 {
+	id := s.partition()
+	if topic, ok := n.Topics().ByID(id.Topic); ok {
+		if l := n.Leadership(topic, id.Partition); l.Ready && l.Leader != n.NodeID() && !slices.Contains(l.Corrupt, l.Leader) {
+			return l.Leader
+		}
+	}
+	return 0
+}
+
+// escalate requests the rebuild of a replica that patching does not repair, for as long as an
+// intactLeader exists that already led during the last attempt and responded to it. Without one,
+// this replica may hold the only intact copy of some entries.
 func (n *Node) escalate(s *storedLog, c *repairCase) {
 	hopeless := c.findings > 0 && c.failures >= patchAttempts*(1+n.repair.rebuilds[s.cfg.Identity.Group])
 	if s.cfg.Identity.Group == metadataGroup {
@@ -299,13 +313,10 @@ func (n *Node) escalate(s *storedLog, c *repairCase) {
 		return
 	}
 	id := s.partition()
-	if topic, ok := n.Topics().ByID(id.Topic); ok && hopeless {
-		l := n.Leadership(topic, id.Partition)
-		if silent, asked := c.silent[l.Leader]; l.Ready && asked && !silent && !slices.Contains(l.Corrupt, l.Leader) {
-			c.escalated = true
-			n.rebuildReplica(id, c.reason)
-			return
-		}
+	if silent, asked := c.silent[c.leader]; hopeless && asked && !silent && c.leader == n.intactLeader(s) {
+		c.escalated = true
+		n.rebuildReplica(id, c.reason)
+		return
 	}
 	if c.escalated {
 		c.escalated = false
