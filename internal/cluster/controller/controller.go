@@ -37,6 +37,7 @@ type Controller struct {
 type Proposal struct {
 	command []byte
 	digest  commandDigest
+	version metadata.Version // see metadata.MinVersion
 	after   seglog.Index // see ProposeOnce; 0: the command is always proposed
 	done    chan outcome // capacity 1
 }
@@ -168,7 +169,7 @@ func (m *Controller) ProposeAsync(c metadata.Command) (*Proposal, error) { retur
 
 func (m *Controller) proposeAsync(c metadata.Command, after seglog.Index) (*Proposal, error) {
 	command := raftlog.EncodeCommand(seglog.KindCommand, metadata.Encode(c))
-	p := &Proposal{command: command, digest: sha256.Sum256(command), after: after, done: make(chan outcome, 1)}
+	p := &Proposal{command: command, digest: sha256.Sum256(command), version: metadata.MinVersion(c), after: after, done: make(chan outcome, 1)}
 	if !m.loop.Submit(p, len(p.command)) {
 		return nil, raftgroup.ErrStopped
 	}
@@ -305,7 +306,9 @@ func (m *stateMachine) proposeAll(proposals []*Proposal) {
 	before := len(m.flight)
 	var entries []*pb.Entry
 	for _, p := range proposals {
-		if !m.deduplicate(p) {
+		if p.version > m.state.View().Version() {
+			m.complete(p, outcome{result: metadata.Result{Rejected: metadata.ErrNotFinalized}})
+		} else if !m.deduplicate(p) {
 			entries = append(entries, &pb.Entry{Data: p.command})
 			m.flight = append(m.flight, inFlight{index: m.LastIndex() + seglog.Index(len(entries)), term: m.Term(), proposals: []*Proposal{p}})
 		}

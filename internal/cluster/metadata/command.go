@@ -152,6 +152,15 @@ func (*Reassign) commandType() uint16      { return typeReassign }
 func (*Rebuild) commandType() uint16       { return typeRebuild }
 func (*ReportMembers) commandType() uint16 { return typeReportMembers }
 
+// MinVersion returns the cluster version below which a command must not enter the log, because some
+// node may be unable to read it. For Finalize its proposer must ensure that.
+func MinVersion(c Command) Version {
+	if c.commandType() > typeFinalize {
+		return Version2
+	}
+	return Version1
+}
+
 // Encode returns the encoding of a command, which Decode reads.
 func Encode(c Command) []byte {
 	text, err := json.Marshal(c)

@@ -9,6 +9,7 @@ import (
 
 // editCommand is a command that changes nodes or placements.
 type editCommand interface {
+	Command
 	// apply changes e, which is discarded after an error.
 	apply(e *edit) error
 }
@@ -26,7 +27,7 @@ type edit struct {
 func (s *State) newEdit() *edit { return &edit{View: *s.view, topics: map[ID]*Topic{}} }
 
 func (s *State) applyEdit(c editCommand) Result {
-	if _, finalizes := c.(*Finalize); !finalizes && s.view.Version() < Version2 {
+	if s.view.Version() < MinVersion(c) {
 		return Result{Rejected: ErrNotFinalized}
 	}
 	e := s.newEdit()

@@ -336,7 +336,7 @@ func (c *SetNodeState) apply(e *edit) error {
 	case NodeDecommissioning:
 		err = e.checkDecommission(n.ID)
 	case NodeRemoved:
-		err = e.checkRemoval(n)
+		err = e.CheckRemoval(n)
 		e.brokers = slices.DeleteFunc(slices.Clone(e.brokers), func(b Broker) bool { return b.ID == n.ID })
 		e.settings = maps.Clone(e.settings)
 		delete(e.settings, n.ID)
@@ -364,12 +364,13 @@ func (e *edit) checkDecommission(node int32) error {
 	return nil
 }
 
-func (e *edit) checkRemoval(n Node) error {
-	switch q := e.quorum; {
+// CheckRemoval returns the reason why a node cannot become NodeRemoved yet, or nil.
+func (v *View) CheckRemoval(n Node) error {
+	switch q := v.quorum; {
 	case n.State != NodeDecommissioning:
 		return fmt.Errorf("%w: node %d is not being decommissioned", ErrConflict, n.ID)
-	case e.loads[n.ID].Replicas > 0:
-		return fmt.Errorf("%w: node %d still has %d replicas", ErrConflict, n.ID, e.loads[n.ID].Replicas)
+	case v.loads[n.ID].Replicas > 0:
+		return fmt.Errorf("%w: node %d still has %d replicas", ErrConflict, n.ID, v.loads[n.ID].Replicas)
 	case q.Reported != q.Revision || slices.Contains(NodesOf(q.Voters), n.ID):
 		return fmt.Errorf("%w: node %d may still vote in the metadata group", ErrConflict, n.ID)
 	}

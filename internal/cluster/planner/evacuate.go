@@ -1,0 +1,47 @@
+package planner
+
+import (
+	"slices"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+)
+
+// Evacuate moves replicas from decommissioning and dead nodes to spare ones, pinned ones too, and
+// replaces dead voters of the metadata group. A replica stays if there is no spare node. It also
+// stays on a dead node if its partition has no majority: nothing can be copied until that returns.
+func Evacuate(c Cluster) []metadata.Move {
+	l := newLayout(c)
+	for _, p := range l.partitions {
+		up := 0
+		for _, replica := range p.placement.Voters {
+			if c.Nodes[metadata.NodeOf(replica)].Up {
+				up++
+			}
+		}
+		for _, from := range p.nodes {
+			if !from.staying || from.Dead && up > len(p.placement.Voters)/2 {
+				if to := l.spare(p, from); to != nil {
+					p.move(from, to)
+				}
+			}
+		}
+	}
+	return append(l.moves(), l.replaceVoters(c)...)
+}
+
+// replaceVoters returns the move, if any, that gives the votes of dead nodes to observers.
+func (l *layout) replaceVoters(c Cluster) []metadata.Move {
+	quorum, _ := c.View.Placement(metadata.MetadataGroup)
+	before := metadata.NodesOf(quorum.Wanted)
+	voters := slices.Clone(before)
+	for i, id := range before {
+		spare := slices.IndexFunc(l.targets, func(n *node) bool { return !slices.Contains(voters, n.id) })
+		if c.Nodes[id].Dead && spare >= 0 {
+			voters[i] = l.targets[spare].id
+		}
+	}
+	if slices.Equal(voters, before) {
+		return nil
+	}
+	return []metadata.Move{{PartitionID: metadata.MetadataGroup, Revision: quorum.Revision, Nodes: voters}}
+}

@@ -1,0 +1,149 @@
+package planner
+
+import (
+	"cmp"
+	"math"
+	"slices"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+)
+
+// Cluster is what a plan is made from.
+type Cluster struct {
+	View *metadata.View
+	// Nodes has what the metadata lacks, by node ID. A node without an entry is down.
+	Nodes map[int32]Node
+	// Bytes is the size of one replica by Raft group. A group without an entry is empty.
+	Bytes map[uint64]int64
+}
+
+// Node is the condition of a node.
+type Node struct {
+	Up bool
+	// Dead means that it has been silent for so long that its replicas should move.
+	Dead bool
+	// PartitionsMax limits its replicas; 0 means no limit.
+	PartitionsMax int
+}
+
+// layout is the wanted replicas of all partitions while a plan is made.
+type layout struct {
+	nodes      map[int32]*node
+	targets    []*node // the nodes that may be given replicas, by ID
+	partitions []*partition
+}
+
+type node struct {
+	Node
+	id      int32
+	rack    string
+	staying bool
+	// The totals of its wanted replicas.
+	replicas, leaders int
+	bytes             int64
+	byTopic           map[metadata.ID]int
+}
+
+type partition struct {
+	id        metadata.PartitionID
+	placement metadata.Placement
+	bytes     int64
+	nodes     []*node // preferred leader first
+}
+
+func newLayout(c Cluster) *layout {
+	l := &layout{nodes: map[int32]*node{}}
+	for _, b := range c.View.Brokers() {
+		member, _ := c.View.Node(b.ID)
+		n := &node{Node: c.Nodes[b.ID], id: b.ID, rack: b.Rack, staying: member.State.Staying(), byTopic: map[metadata.ID]int{}}
+		if l.nodes[b.ID] = n; n.Up && n.staying {
+			l.targets = append(l.targets, n)
+		}
+	}
+	for _, t := range c.View.All() {
+		for i, stored := range t.Partitions {
+			p := &partition{id: metadata.PartitionID{Topic: t.ID, Partition: int32(i)}, placement: stored.Placement(), bytes: c.Bytes[stored.Group]}
+			var nodes []*node
+			for _, id := range stored.Replicas[:stored.ReplicationFactor()] {
+				nodes = append(nodes, l.nodes[id])
+			}
+			p.set(nodes)
+			l.partitions = append(l.partitions, p)
+		}
+	}
+	return l
+}
+
+// set changes the partition's nodes and their totals.
+func (p *partition) set(nodes []*node) {
+	p.count(-1)
+	p.nodes = nodes
+	p.count(1)
+}
+
+func (p *partition) count(times int) {
+	for i, n := range p.nodes {
+		n.replicas += times
+		n.bytes += int64(times) * p.bytes
+		n.byTopic[p.id.Topic] += times
+		if i == 0 {
+			n.leaders += times
+		}
+	}
+}
+
+// move puts the replica on from on another node, in the same position.
+func (p *partition) move(from, to *node) {
+	nodes := slices.Clone(p.nodes)
+	nodes[slices.Index(nodes, from)] = to
+	p.set(nodes)
+}
+
+func (p *partition) isOn(n *node) bool { return slices.Contains(p.nodes, n) }
+
+// neighbors counts the replicas in the rack of n, other than on n and except. A node without a rack
+// counts as its own rack.
+func (p *partition) neighbors(n, except *node) int {
+	count := 0
+	for _, other := range p.nodes {
+		if other != n && other != except && n.rack != "" && other.rack == n.rack {
+			count++
+		}
+	}
+	return count
+}
+
+func (n *node) hasRoom() bool { return n.replicas < cmp.Or(n.PartitionsMax, math.MaxInt) }
+
+// spare returns the best node for a replica that is added, or that leaves from, or nil if there is
+// none.
+func (l *layout) spare(p *partition, from *node) *node {
+	var best *node
+	for _, n := range l.targets {
+		if p.isOn(n) || !n.hasRoom() {
+			continue
+		}
+		if best == nil || cmp.Or(
+			cmp.Compare(p.neighbors(n, from), p.neighbors(best, from)),
+			cmp.Compare(n.replicas, best.replicas), cmp.Compare(n.bytes, best.bytes),
+		) < 0 {
+			best = n
+		}
+	}
+	return best
+}
+
+// moves returns a move for each partition whose nodes differ from the metadata.
+func (l *layout) moves() []metadata.Move {
+	var moves []metadata.Move
+	for _, p := range l.partitions {
+		nodes := make([]int32, len(p.nodes))
+		for i, n := range p.nodes {
+			nodes[i] = n.id
+		}
+		if !slices.Equal(nodes, metadata.NodesOf(p.placement.Wanted)) {
+			moves = append(moves, metadata.Move{PartitionID: p.id, Revision: p.placement.Revision, Nodes: nodes, Pinned: p.placement.Pinned})
+		}
+	}
+	return moves
+}
