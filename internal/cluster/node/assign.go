@@ -77,10 +77,10 @@ func (n *Node) assignPending(t NewTopic, first int) ([][]int32, error) {
 	n.pending.assigning.Lock()
 	defer n.pending.assigning.Unlock()
 	view, key := n.Topics(), partitionRange{t.Name, first}
-	if err := n.checkReplicas(t, view.Brokers()); err != nil {
+	if err := n.checkReplicas(t, view.StayingBrokers()); err != nil {
 		return nil, err
 	}
-	loads, candidates := n.pending.loads(view, key), slices.Clone(view.Brokers())
+	loads, candidates := n.pending.loads(view, key), view.StayingBrokers()
 	for {
 		partitions, err := n.assign(t, candidates, loads)
 		if err != nil {
@@ -121,15 +121,10 @@ func (n *Node) assign(t NewTopic, candidates []metadata.Broker, loads metadata.L
 }
 
 // checkPartitionLimits returns the first node whose partition limit the added replicas would
-// exceed, and the error. A peer's limit is the one that it last reported, even if it is down; a
-// peer that has reported none passes.
+// exceed, and the error.
 func (n *Node) checkPartitionLimits(loads, added metadata.Loads) (node int32, err error) {
 	for _, node := range slices.Sorted(maps.Keys(added)) {
-		limit := n.cfg.PartitionsMax
-		if node != n.NodeID() {
-			status, _ := n.peers.recent(transport.NodeID(node))
-			limit = status.PartitionsMax
-		}
+		limit := n.partitionsMax(node)
 		if free := max(limit-loads[node].Replicas, 0); limit > 0 && added[node].Replicas > free {
 			return node, partitionLimitError(node, added[node].Replicas, free)
 		}
@@ -137,7 +132,17 @@ func (n *Node) checkPartitionLimits(loads, added metadata.Loads) (node int32, er
 	return 0, nil
 }
 
+// partitionsMax returns a node's partition limit. A peer's is the one that it last reported, even
+// if it is down, or 0 if it has reported none.
+func (n *Node) partitionsMax(node int32) int {
+	if node == n.NodeID() {
+		return n.cfg.PartitionsMax
+	}
+	status, _ := n.peers.recent(transport.NodeID(node))
+	return status.PartitionsMax
+}
+
 func partitionLimitError(node int32, partitions, free int) error {
-	return fmt.Errorf("%w: %d, but node %d can open only %d more: raise its open file limit (ulimit -n) and restart it",
+	return fmt.Errorf("%w: %d, but node %d can open only %d more: raise its partition.max.per.node and restart it",
 		metadata.ErrInvalidPartitions, partitions, node, free)
 }

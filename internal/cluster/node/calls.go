@@ -49,6 +49,9 @@ const (
 	// callCompareProducers exchanges the last partition.Comparison of two replicas; see diverged.go.
 	// The request starts with the Raft group as u64.
 	callCompareProducers = 16
+	// callReplicaSizes asks for the size of each replica on a node. The request is empty, and the
+	// response has a Raft group and its bytes, both as u64, for each.
+	callReplicaSizes = 30
 )
 
 const (

@@ -38,8 +38,9 @@ type readHealth struct {
 // conditions returns the reasons why none of this node's replicas should lead. Draining is one, so
 // that the transfers of Drain are urgent and a peer that is backing off accepts them.
 func (n *Node) conditions() raftgroup.Conditions {
-	return raftgroup.NotReady.If(!n.ready.Load()) | raftgroup.NotReady.If(n.draining.Load()) |
-		raftgroup.ReadsHung.If(n.reads.failing.Load()) | raftgroup.Probation.If(n.reads.probation.Load())
+	return raftgroup.NotReady.If(!n.ready.Load()) | raftgroup.NotReady.If(n.draining.Load() || n.drained.Load()) |
+		raftgroup.ReadsHung.If(n.reads.failing.Load()) | raftgroup.Probation.If(n.reads.probation.Load()) |
+		raftgroup.WritesHung.If(n.repair.probe.failing.Load())
 }
 
 // ReadsHung reports whether a read from the data directory has been in flight for more than 3 s.
@@ -71,7 +72,7 @@ func (n *Node) watchReads() {
 // announceStatus makes the peers read this node's status at once, and then return the leaderships
 // that it prefers.
 func (n *Node) announceStatus() {
-	for _, p := range n.cluster.peers {
+	for _, p := range n.peerList() {
 		n.cluster.transport.Notify(p.ID, notifyStatusChanged, nil)
 	}
 }

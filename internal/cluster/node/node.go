@@ -157,6 +157,7 @@ type Node struct {
 	// Drain.
 	metadataOpen, draining atomic.Bool
 	ids                    metadata.ProducerIDs
+	drained                atomic.Bool // by an operator; see followNodeState
 	renewing               atomic.Bool
 	partitionLimit         partitionLimit
 	pending                pendingPartitions
@@ -248,6 +249,8 @@ func (n *Node) open(ctx context.Context) error {
 	n.tasks.Go(n.watchReads)
 	if n.cluster.multiNode() {
 		n.tasks.Go(func() { n.repeat(leaderLogInterval, nil, n.leaderLog.check) })
+		n.tasks.Go(n.followNodeState)
+		n.tasks.Go(n.runMover)
 	}
 	n.tasks.Go(func() { n.repeat(n.cfg.Settings.RetentionInterval, n.retentionRequested, n.applyRetention) })
 	n.tasks.Go(func() { n.repeat(n.cfg.Settings.ProducerExpiryInterval, nil, n.expireProducers) })

@@ -208,6 +208,8 @@ func (p peerHandler) Call(ctx context.Context, from transport.NodeID, method uin
 		return nil, p.node.finalizeIdentity()
 	case callCompareProducers:
 		return p.node.serveCompareProducers(body)
+	case callReplicaSizes:
+		return p.node.serveReplicaSizes(), nil
 	case callTransfer:
 		return nil, p.node.serveTransfer(body)
 	}

@@ -10,7 +10,6 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/clienterr"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
@@ -123,7 +122,7 @@ func (n *Node) planTopic(t NewTopic) (command *metadata.CreateTopic, err error) 
 	if err := n.Topics().CheckNewTopic(t.Name); err != nil {
 		return nil, err
 	}
-	command = &metadata.CreateTopic{Name: t.Name, Rules: dedupe.RulesVersion, Settings: t.Settings, DeletedSince: n.deletedSince()}
+	command = &metadata.CreateTopic{Name: t.Name, Rules: n.rules(), Settings: t.Settings, DeletedSince: n.deletedSince()}
 	if _, err := io.ReadFull(n.env.Random, command.ID[:]); err != nil {
 		return nil, fmt.Errorf("generate topic ID: %w", err)
 	}
@@ -177,14 +176,17 @@ func (n *Node) replication(t NewTopic) int16 {
 
 // defaultReplication returns the replication factor that applies if none is configured.
 func (n *Node) defaultReplication() int16 {
-	return int16(min(replicationDefault, len(n.cluster.peers)+1))
+	return int16(min(replicationDefault, max(len(n.expectedBrokers()), 1)))
 }
 
-// expectedBrokers returns the registered brokers and the founders that have not registered yet.
+// expectedBrokers returns the brokers that may be given replicas, and the founders that have not
+// registered yet.
 func (n *Node) expectedBrokers() []metadata.Broker {
-	brokers := slices.Clone(n.Brokers())
+	view := n.Topics()
+	brokers := view.StayingBrokers()
 	for _, founder := range n.cluster.founders {
-		if !slices.ContainsFunc(brokers, func(b metadata.Broker) bool { return b.ID == founder }) {
+		member, known := view.Node(founder)
+		if _, registered := view.Broker(founder); !registered && (!known || member.State.Staying()) {
 			brokers = append(brokers, metadata.Broker{ID: founder})
 		}
 	}
@@ -197,12 +199,12 @@ func (n *Node) awaitFounders(ctx context.Context, t NewTopic) error {
 	for {
 		// read before the brokers, so that no registration is missed
 		applied := n.metadata.Applied()
-		brokers := n.Brokers()
-		if len(brokers) >= len(n.cluster.founders) || n.checkReplicas(t, brokers) == nil {
+		brokers, expected := n.Topics().StayingBrokers(), len(n.expectedBrokers())
+		if len(brokers) >= expected || n.checkReplicas(t, brokers) == nil {
 			return nil
 		}
 		if err := n.metadata.WaitApplied(ctx, applied+1); err != nil {
-			return fmt.Errorf("%w: %w", err, clienterr.New("only %d of %d nodes have started", len(brokers), len(n.cluster.founders)))
+			return fmt.Errorf("%w: %w", err, clienterr.New("only %d of %d nodes have started", len(brokers), expected))
 		}
 	}
 }

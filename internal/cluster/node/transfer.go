@@ -138,7 +138,8 @@ func (n *Node) transferees(l raftgroup.Leadership) []int32 {
 	var nodes []int32
 	for _, id := range l.InSync {
 		node := nodeOf(id)
-		if !n.isLocal(id) && n.cluster.transport.Connected(transport.NodeID(node)) && !n.leaders.Draining(node) {
+		if !n.isLocal(id) && n.cluster.transport.Connected(transport.NodeID(node)) && !n.leaders.Draining(node) &&
+			!n.avoidsLeadership(int32(node)) {
 			nodes = append(nodes, int32(node))
 		}
 	}
@@ -187,7 +188,7 @@ func (n *Node) Drain(ctx context.Context) {
 		return
 	}
 	n.draining.Store(true)
-	for _, p := range n.cluster.peers {
+	for _, p := range n.peerList() {
 		// a peer that misses this may, at worst, transfer leadership back
 		n.cluster.transport.Notify(p.ID, notifyDraining, nil)
 	}
@@ -221,8 +222,8 @@ func (n *Node) drainTransfers(round int) []plannedTransfer {
 		list = append(list, plannedTransfer{r, candidates[round%len(candidates)]})
 	}
 	for _, t := range n.placer.all() {
-		for _, i := range t.local {
-			p := t.topic.Partitions[i]
+		for _, i := range t.occupied() {
+			p := t.partition(i)
 			if r, ok := n.members.get(seglog.GroupID(p.Group)); ok {
 				add(seglog.GroupID(p.Group), r, p.Replicas)
 			}

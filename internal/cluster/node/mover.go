@@ -1,0 +1,152 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/base/loglimit"
+	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/planner"
+	"github.com/oncemq/oncemq/internal/cluster/transport"
+)
+
+const (
+	// moverInterval is the time of one round. The mover counts rounds instead of reading a clock, so
+	// that its own pause makes no node look dead.
+	moverInterval = time.Second
+	// joinQuiet is how long no node must have registered before balancing, so that nodes that are
+	// started together are balanced once.
+	joinQuiet = 10 * time.Second
+	// replicaBalanceInterval is the interval of replica.balance=always.
+	replicaBalanceInterval = 5 * time.Minute
+	// moverTimeout limits the metadata changes of one round.
+	moverTimeout = 10 * time.Second
+)
+
+// mover starts the moves that need no operator: it empties decommissioning and dead nodes, and
+// balances. Every node runs one, to know how long its peers have been silent, and that of the
+// metadata leader acts.
+type mover struct {
+	node    *Node
+	silence map[int32]time.Duration
+	brokers int           // in the previous round
+	quiet   time.Duration // since their number has changed
+	// unbalanced is the time since the last balancing.
+	unbalanced time.Duration
+	// planned is the cluster for which there was nothing to evacuate.
+	planned  planner.Cluster
+	failures loglimit.Limiter
+}
+
+// runMover runs the mover until the node is closed.
+func (n *Node) runMover() {
+	m := &mover{node: n, silence: map[int32]time.Duration{}, failures: loglimit.Limiter{Interval: time.Minute}}
+	n.repeat(moverInterval, nil, m.round)
+}
+
+func (m *mover) round() {
+	n := m.node
+	cluster := m.observe()
+	if cluster.View.Version() < metadata.Version2 || n.MetadataLeader() != transport.NodeID(n.NodeID()) || !n.MetadataCurrent() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(n.running, moverTimeout)
+	defer cancel()
+	err := cmp.Or(m.evacuate(ctx, cluster), m.removeEmptyNodes(ctx), m.balance(ctx))
+	if err == nil || n.running.Err() != nil {
+		return
+	}
+	if _, ok := m.failures.Allow(monotonicNow()); ok {
+		n.events.Warn("failed to move replicas; will retry", "error", err)
+	}
+}
+
+// observe advances the mover's times by one round, and returns the cluster with its dead nodes.
+func (m *mover) observe() planner.Cluster {
+	cluster, limit := m.node.plannerCluster(), m.node.cfg.Settings.NodeDead
+	for id, node := range cluster.Nodes {
+		if m.silence[id] += moverInterval; node.Up {
+			delete(m.silence, id)
+		}
+		node.Dead = limit >= 0 && m.silence[id] > limit
+		cluster.Nodes[id] = node
+	}
+	m.quiet += moverInterval
+	m.unbalanced += moverInterval
+	if len(cluster.Nodes) != m.brokers {
+		m.brokers, m.quiet = len(cluster.Nodes), 0
+	}
+	return cluster
+}
+
+func (m *mover) evacuate(ctx context.Context, c planner.Cluster) error {
+	var leaving []int32
+	for _, node := range c.View.Nodes() {
+		if node.State == metadata.NodeDecommissioning || c.Nodes[node.ID].Dead {
+			leaving = append(leaving, node.ID)
+		}
+	}
+	if len(leaving) == 0 || c.View == m.planned.View && maps.Equal(c.Nodes, m.planned.Nodes) {
+		return nil
+	}
+	moves := planner.Evacuate(c)
+	if len(moves) == 0 {
+		m.planned = c
+		return nil
+	}
+	m.node.events.Info("moving replicas from decommissioning or dead nodes", "nodes", leaving, "partitions", len(moves))
+	return m.node.Reassign(ctx, moves)
+}
+
+// removeEmptyNodes completes decommissions.
+func (m *mover) removeEmptyNodes(ctx context.Context) error {
+	view := m.node.Topics()
+	for _, node := range view.Nodes() {
+		if node.State != metadata.NodeDecommissioning || view.CheckRemoval(node) != nil {
+			continue
+		}
+		if err := m.node.SetNodeState(ctx, node.ID, metadata.NodeRemoved); err != nil {
+			return err
+		}
+		m.node.events.Info("node decommissioned", "node", node.ID)
+	}
+	return nil
+}
+
+// balance balances for the nodes that have joined, or when the interval has passed. A plan leaves
+// out partitions that are moving, so the nodes await balancing until a plan has seen none.
+func (m *mover) balance(ctx context.Context) error {
+	n, view, mode := m.node, m.node.Topics(), m.node.cfg.Settings.ReplicaBalance
+	var joined []int32
+	for _, node := range view.Nodes() {
+		if _, registered := view.Broker(node.ID); node.AwaitsBalancing && registered && n.Available(node.ID) {
+			joined = append(joined, node.ID)
+		}
+	}
+	switch due := mode == settings.BalanceAlways && m.unbalanced >= replicaBalanceInterval; {
+	case m.quiet < joinQuiet || len(joined) == 0 && !due:
+		return nil
+	case mode == settings.BalanceOff:
+		return n.execute(ctx, &metadata.Reassign{Balanced: joined})
+	}
+	m.quiet, m.unbalanced = 0, 0
+	moves, err := n.Rebalance(ctx, false)
+	if err != nil {
+		return err
+	}
+	if len(moves) > 0 {
+		n.events.Info("balancing replicas", "partitions", len(moves))
+	}
+	if len(joined) == 0 || slices.ContainsFunc(view.All(), isMoving) {
+		return nil
+	}
+	return n.execute(ctx, &metadata.Reassign{Balanced: joined})
+}
+
+func isMoving(t *metadata.Topic) bool {
+	return slices.ContainsFunc(t.Partitions, func(p metadata.Partition) bool { return !p.Settled() })
+}

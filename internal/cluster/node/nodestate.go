@@ -1,0 +1,29 @@
+package node
+
+import "github.com/oncemq/oncemq/internal/cluster/metadata"
+
+// avoidsLeadership reports whether an operator has drained a node or is decommissioning it.
+func (n *Node) avoidsLeadership(node int32) bool {
+	member, ok := n.Topics().Node(node)
+	return ok && member.State != metadata.NodeActive
+}
+
+// followNodeState keeps leadership away from this node while an operator wants that, until the node
+// is closed.
+func (n *Node) followNodeState() {
+	round := 0
+	n.repeat(moverInterval, nil, func() {
+		drained := n.avoidsLeadership(n.NodeID())
+		switch was := n.drained.Swap(drained); {
+		case drained && !was:
+			n.env.Logger.Info("node is drained or decommissioning; transferring leadership")
+		case was && !drained:
+			n.env.Logger.Info("node is active again; accepting leadership")
+			n.announceStatus()
+		}
+		if drained {
+			n.transferAll(n.running, n.drainTransfers(round), drainConcurrency)
+			round++
+		}
+	})
+}
