@@ -25,6 +25,12 @@ func (m *metadataLog) quorumMoved(before, now metadata.Placement) {
 
 func (m *metadataLog) logMove(subject string, before, now metadata.Placement, attrs ...any) {
 	attrs = append(attrs, "replicas", formatNodes(metadata.NodesOf(now.Wanted)))
+	if len(now.Observers) > 0 {
+		attrs = append(attrs, "observers", formatNodes(metadata.NodesOf(now.Observers)))
+	}
+	if len(now.Lost) > 0 {
+		attrs = append(attrs, "replacing", formatNodes(metadata.NodesOf(now.Lost)))
+	}
 	switch {
 	case now.Settled() && !before.Settled():
 		m.log.Info(subject+" reassignment completed", attrs...)

@@ -64,7 +64,7 @@ type partitionSet struct {
 	first  int32
 	// occupiedList is replaced, not modified, with the mutex of the placer held.
 	occupiedList atomic.Pointer[[]int32]
-	local        []int32       // occupied as of when the set was added
+	local        []int32       // all partitions of the set, since any may get a replica on this node
 	partitions   []slot        // indexed from first; empty unless local
 	remaining    atomic.Int32  // jobs of kind openFirst still to finish
 	done         chan struct{} // closed when remaining is 0
@@ -152,9 +152,9 @@ func (p *placer) add(t *metadata.Topic, settings *partition.Settings) {
 			local = append(local, int32(i))
 		}
 		delete(p.stored, group)
+		topic.local = append(topic.local, int32(i))
 	}
 	topic.occupiedList.Store(&local)
-	topic.local = local
 	topic.remaining.Store(int32(len(local)))
 	if len(local) == 0 {
 		close(topic.done)

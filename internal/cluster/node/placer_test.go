@@ -160,6 +160,21 @@ func TestPartitionFollowsItsPlacement(t *testing.T) {
 	})
 }
 
+// Leader balancing and a shutdown both cover a replica that has moved in.
+func TestMovedReplicaGetsAndGivesUpLeadership(t *testing.T) {
+	t.Parallel()
+	withMovingPartition(t, []int32{1}, func(t *testing.T, m *movingPartition) {
+		m.moveTo(2, 1, 3)
+		m.awaitSettled(2, 1, 3)
+		topic := m.topic()
+		eventually(t, "the preferred replica leads", func() bool { return m.leader(topic, 0) == 1 })
+		m.awaitSettled(2, 1, 3)
+		if m.nodes[1].Drain(t.Context()); leading(m.nodes[1], topic) > 0 {
+			t.Error("the drained node still leads")
+		}
+	})
+}
+
 // Files stay while their replica is unwanted but still a member.
 func TestReplicaIsKeptUntilItsTombstone(t *testing.T) {
 	t.Parallel()
