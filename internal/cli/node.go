@@ -199,7 +199,7 @@ func (c *changedNode) wait(ctx context.Context, env Env, a *clusterAdmin, done g
 	case err != nil || quiet:
 		return err
 	case c.State == adminapi.NodeRemoved:
-		return escape.Linef(env.Out, "node %d is removed: stop it and delete its data directory", c.Node)
+		return escape.Linef(env.Out, "node %d is removed: disable its service and delete its data directory", c.Node)
 	}
 	return escape.Linef(env.Out, "node %d is drained", c.Node)
 }
