@@ -13,7 +13,7 @@ type Inspection struct {
 	// State is the Raft group's entry in the state file.
 	State GroupState
 	// PendingIntent names the operation that a crash interrupted and the next startup completes:
-	// "truncate", "install", "delete", "set aside", "give up" (DiscardCorrupt), or "" for none.
+	// "truncate", "install", "delete", "force", "set aside", "give up" (DiscardCorrupt), or "".
 	PendingIntent string
 	// Snapshots lists the snapshots, oldest first.
 	Snapshots []SnapshotInspection
@@ -74,7 +74,7 @@ func (l Loss) Records() int64 { return l.Head.Len() + l.Tail.Len() }
 
 var intentNames = map[intent]string{
 	intentTruncate: "truncate", intentInstall: "install", intentDelete: "delete", intentDiscard: "give up",
-	intentSetAside: "set aside",
+	intentForce: "force", intentSetAside: "set aside",
 }
 
 // Inspect reports what OpenGroup would find in a Raft group that is not open. It changes nothing,

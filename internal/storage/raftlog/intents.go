@@ -5,6 +5,7 @@ import (
 	"io/fs"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -19,6 +20,8 @@ func (l *Log) resumeIntent() error {
 		return executeDiscard(l.cfg, active.index)
 	case active.intent == intentInstall:
 		return executeInstall(l.cfg, active.index)
+	case active.intent == intentForce:
+		return executeForce(l.cfg, batch.Term(active.term))
 	case active.intent.endsReplica():
 		return fmt.Errorf("group is being deleted: %w", fs.ErrNotExist)
 	}

@@ -51,7 +51,7 @@ const (
 	intentInstall  intent = 2 // replace the log with the snapshot at index and term
 	intentDelete   intent = 3 // remove all files; ended by the replica's tombstone
 	intentDiscard  intent = 4 // quarantine the corrupt entries from index on
-
+	intentForce    intent = 5 // make the replica the only member, in a new term
 	intentSetAside intent = 6 // move all files to another directory; ended by the replica's tombstone
 )
 

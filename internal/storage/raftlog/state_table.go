@@ -185,7 +185,7 @@ func (t *stateTable) applyIntent(r stateRecord, sequence uint64) error {
 		// By the time the intent is done, the log is one segment with only its header.
 		state.RecoveryPoint = seglog.RecoveryPoint{Index: r.index, Segment: r.index + 1, Position: seglog.HeaderBytes}
 		t.set(r.group, state)
-	case intentDelete, intentSetAside:
+	case intentDelete, intentForce, intentSetAside:
 	default:
 		return &newerError{fmt.Sprintf("group %d: unknown intent %d", r.group, r.intent)}
 	}

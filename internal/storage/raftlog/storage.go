@@ -104,6 +104,12 @@ func (l *Log) open() (Report, error) {
 	if err := l.resumeIntent(); err != nil {
 		return Report{}, err
 	}
+	return l.load()
+}
+
+// load opens the snapshot and the segments, once no intent stands in the way.
+func (l *Log) load() (Report, error) {
+	recorded, _ := l.cfg.State.Group(l.group)
 	found, err := findSnapshots(l.cfg)
 	report := Report{CorruptSnapshots: found.bad}
 	if err != nil {

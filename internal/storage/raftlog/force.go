@@ -1,0 +1,89 @@
+package raftlog
+
+import (
+	"errors"
+	"fmt"
+	"math"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// forcedTermJump puts a forced log's term above those that the lost replicas can have reached, so
+// that clients which remember their leader epochs accept the new leader and detect the truncation.
+const forcedTermJump = 1000
+
+// ForceSoleVoter makes the replica of a Raft group that is not open its only member, and commits its
+// whole log. Entries that only other replicas have are lost, even if they were committed. The caller
+// must ensure that the former members never elect a leader again.
+//
+// The new term is 1,000 above both the replica's own and seen, the highest that the caller knows of.
+// A partition's log ends with an entry of KindRaiseWatermarks, because an unknown producer may have
+// written the lost batches.
+//
+// It returns the errors of OpenGroup, and writes an intent that release 0.1.0 cannot read. After a
+// crash or an error the group is either unchanged, or OpenGroup finishes the work. Repeating the
+// call is harmless.
+func ForceSoleVoter(cfg Config, seen batch.Term) error {
+	l, _, err := OpenGroup(cfg)
+	if err != nil {
+		return err
+	}
+	if err = l.Close(); err == nil {
+		err = force(cfg, max(l.hard.GetTerm(), uint64(max(seen, 0)))+forcedTermJump)
+	}
+	if err != nil {
+		return fmt.Errorf("force group %d to one voter: %w", l.group, asFull(err))
+	}
+	return nil
+}
+
+func force(cfg Config, term uint64) error {
+	if term >= math.MaxInt32-1 {
+		return fmt.Errorf("term %d leaves no room for an election: terms have 31 bits", term)
+	}
+	err := cfg.State.record(stateRecord{recordType: recordIntent, group: cfg.Identity.Group, intent: intentForce, term: term})
+	if err != nil {
+		return err
+	}
+	return executeForce(cfg, batch.Term(term))
+}
+
+// executeForce executes the intent to force the log in a term. An interrupted attempt leaves a
+// prefix of the entries, after which the next one continues from the membership that it finds.
+func executeForce(cfg Config, term batch.Term) error {
+	group := cfg.Identity.Group
+	err := cfg.State.record(stateRecord{recordType: recordVote, group: group, term: uint64(term), vote: uint64(cfg.Identity.Replica)})
+	if err != nil {
+		return err
+	}
+	l := &Log{cfg: cfg, group: group}
+	if _, err = l.load(); err == nil {
+		err = l.appendForced(term)
+	}
+	if l.segments == nil {
+		return err
+	}
+	end := l.segments.End()
+	if err = errors.Join(err, l.segments.Close()); err != nil {
+		return err
+	}
+	return cfg.State.record(recoveryPointRecord(group, end), stateRecord{recordType: recordCommit, group: group, index: end.Index},
+		stateRecord{recordType: recordDone, group: group})
+}
+
+// appendForced durably appends the entries that begin the term and remove the other members.
+func (l *Log) appendForced(term batch.Term) error {
+	changes, err := soleVoterEntries(l.cfg, term)
+	if err != nil {
+		return err
+	}
+	entries := append([]seglog.Entry{{Kind: seglog.KindEmpty, Version: payloadVersion, Term: term}}, changes...)
+	if l.group != 0 {
+		entries = append(entries, seglog.Entry{Kind: seglog.KindRaiseWatermarks, Version: payloadVersion, Term: term})
+	}
+	if err := l.segments.Append(entries); err != nil {
+		return err
+	}
+	return l.segments.Sync()
+}
