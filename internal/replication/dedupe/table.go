@@ -14,8 +14,8 @@ const (
 	Rules1 uint16 = 1
 	// Rules2 adds rule 6 and log append times.
 	Rules2 uint16 = 2
-	// RulesVersion is the version with which new topics start.
-	RulesVersion = Rules1
+	// RulesVersion is the newest version.
+	RulesVersion = Rules2
 )
 
 // SupportsRules reports whether this build implements a rules version.

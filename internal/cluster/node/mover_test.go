@@ -1,0 +1,115 @@
+package node
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+)
+
+// awaitReplicas waits until nothing moves and the nodes, by ID from 1, have these replica counts.
+func awaitReplicas(t *testing.T, n *Node, counts ...int) {
+	t.Helper()
+	eventually(t, fmt.Sprint("the replica counts ", counts), func() bool {
+		view := n.Topics()
+		loads := view.Loads()
+		for i, count := range counts {
+			if loads[int32(i+1)].Replicas != count {
+				return false
+			}
+		}
+		return !slices.ContainsFunc(view.All(), isMoving)
+	})
+}
+
+func TestJoinBalancesAndDecommissionEmpties(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := startCluster(t, 3)
+		defer c.stopAll()
+		n := c.nodes[0]
+		c.create(0, newTopic("payments", 4, 3))
+		if err := n.SetNodeState(t.Context(), 3, metadata.NodeDecommissioning); !errors.Is(err, metadata.ErrInvalidReplication) {
+			t.Fatalf("decommission below the replication factor: %v", err)
+		}
+		fourth := c.launch(memfs.New(), Config{PeerAddress: "node4:9192", Join: c.founders})
+		defer fourth.stop()
+		fourth.wantNode(4)
+		awaitReplicas(t, n, 3, 3, 3, 3)
+
+		c.kill(2) // a dead node can be decommissioned
+		if err := n.SetNodeState(t.Context(), 3, metadata.NodeDecommissioning); err != nil {
+			t.Fatal(err)
+		}
+		awaitReplicas(t, n, 4, 4, 0, 4)
+		eventually(t, "node 3 is removed", func() bool { return len(n.Brokers()) == 3 })
+		if quorum, _ := n.Topics().Placement(metadata.MetadataGroup); !slices.Equal(metadata.NodesOf(quorum.Voters), []int32{1, 2, 4}) {
+			t.Errorf("metadata voters %x, want those on 1, 2 and 4", quorum.Voters)
+		}
+		if created := c.create(0, newTopic("later", 1, -1)); len(created.Partitions[0].Replicas) != 3 {
+			t.Errorf("a new topic has the replicas %v", created.Partitions[0].Replicas)
+		}
+	})
+}
+
+func TestReplicasLeaveOnlyDeadNodes(t *testing.T) {
+	const dead = 20 * time.Second
+	inBubble(t, func(t *testing.T) {
+		c := startClusterWith(t, 4, func(cfg *Config) { cfg.Settings.NodeDead = dead })
+		defer c.stopAll()
+		c.create(0, NewTopic{Name: "payments", Assignment: [][]int32{{1, 2, 3}}})
+		c.kill(2)
+		time.Sleep(dead - 2*moverInterval)
+		if topic, _ := c.nodes[0].Topics().ByName("payments"); isMoving(topic) || len(topic.Partitions[0].Replicas) != 3 {
+			t.Fatalf("replicas %v before node.dead.ms", topic.Partitions[0].Replicas)
+		}
+		awaitReplicas(t, c.nodes[0], 1, 1, 0, 1)
+	})
+}
+
+func TestDrainedNodeLeadsNothing(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := startCluster(t, 3)
+		defer c.stopAll()
+		topic := c.create(0, NewTopic{Name: "payments", Assignment: [][]int32{{2, 1, 3}}})
+		setState := func(state metadata.NodeState) {
+			if err := c.nodes[0].SetNodeState(t.Context(), 2, state); err != nil {
+				t.Fatal(err)
+			}
+		}
+		setState(metadata.NodeDrained)
+		eventually(t, "node 2 leads nothing", func() bool { return c.leader(topic, 0) != 1 && c.nodes[0].MetadataLeader() != 2 })
+		epoch := c.nodes[0].Leadership(topic, 0).Epoch
+		c.stop(1)
+		if err := c.start(1); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(3 * rebalanceDelay)
+		if now := c.nodes[0].Leadership(topic, 0); now.Leader == 2 || now.Epoch > epoch+1 {
+			t.Fatalf("leadership %+v after a restart of the drained node, was epoch %d", now, epoch)
+		}
+		setState(metadata.NodeActive)
+		eventually(t, "node 2 leads again", func() bool { return c.leader(topic, 0) == 1 })
+	})
+}
+
+// Release 0.1.0 stops at a command that it does not know, even one that would be rejected.
+func TestVersion2CommandStaysOutOfVersion1Log(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := startClusterWith(t, 3, atVersion1)
+		defer c.stopAll()
+		for _, n := range c.nodes {
+			if err := n.refresh(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			before := n.metadata.Applied()
+			err := n.execute(t.Context(), &metadata.SetNodeState{Node: 1, State: metadata.NodeDrained})
+			if !errors.Is(err, metadata.ErrNotFinalized) || n.metadata.Applied() != before {
+				t.Errorf("node %d: %v; the log grew from %d to %d", n.NodeID(), err, before, n.metadata.Applied())
+			}
+		}
+	})
+}
