@@ -23,8 +23,9 @@ const (
 	// scrubSaveInterval is the minimum time between writes of the position during a pass.
 	scrubSaveInterval = 10 * time.Second
 	// scrubSegmentCost is the bytes that a segment counts for besides its size, so that the rate also
-	// limits how many small files are read.
-	scrubSegmentCost = 64 << 10
+	// limits how many small files are read. Opening them takes CPU time, which an idle node with
+	// thousands of partitions would notice.
+	scrubSegmentCost = 1 << 20
 	// scrubMinPause is the shortest sleep of the scrubber.
 	scrubMinPause = 20 * time.Millisecond
 )
