@@ -14,7 +14,6 @@ import (
 // serverNode adapts a node to request.Node.
 type serverNode struct {
 	*node.Node
-	pending
 	dir string // the data directory, absolute
 }
 

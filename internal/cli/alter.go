@@ -50,7 +50,7 @@ func (o AlterTopicOptions) run(ctx context.Context, env Env, c *connection) erro
 	if err != nil {
 		return err
 	}
-	cluster := newClusterAdmin(c, c.reach.reporter)
+	cluster := newClusterAdmin(c, c.reporter(env))
 	plan, err := o.apply(ctx, env, c, cluster, len(detail.Partitions))
 	if err != nil {
 		return fmt.Errorf("alter topic %s: %w", o.Topic, err)
@@ -152,4 +152,12 @@ func (a alteredTopic) String() string {
 		begin = "topic %s can be altered: %s"
 	}
 	return fmt.Sprintf(begin, a.Topic, strings.Join(changes, ", "))
+}
+
+// reporter returns the reporter on which the connection reports its problems, or else a new one.
+func (c *connection) reporter(env Env) *reporter {
+	if c.reach == nil {
+		return env.reporter()
+	}
+	return c.reach.reporter
 }
