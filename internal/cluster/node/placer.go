@@ -64,7 +64,6 @@ type partitionSet struct {
 	first  int32
 	// occupiedList is replaced, not modified, with the mutex of the placer held.
 	occupiedList atomic.Pointer[[]int32]
-	local        []int32       // all partitions of the set, since any may get a replica on this node
 	partitions   []slot        // indexed from first; empty unless local
 	remaining    atomic.Int32  // jobs of kind openFirst still to finish
 	done         chan struct{} // closed when remaining is 0
@@ -152,7 +151,6 @@ func (p *placer) add(t *metadata.Topic, settings *partition.Settings) {
 			local = append(local, int32(i))
 		}
 		delete(p.stored, group)
-		topic.local = append(topic.local, int32(i))
 	}
 	topic.occupiedList.Store(&local)
 	topic.remaining.Store(int32(len(local)))

@@ -35,6 +35,7 @@ func effectiveSettings(static settings.Values, view *metadata.View, node int32) 
 func (n *Node) topicChanged(t *metadata.Topic) {
 	v := topicSettings(*n.settings(), t)
 	n.placer.add(t, partitionSettings(v))
+	n.leaders.WakeWatchers() // a leader counts only once the metadata lists its node
 	if n.metadataLog.live.Load() {
 		n.warnIfMinISRCapped(t, v.MinInSync)
 	}

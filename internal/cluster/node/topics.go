@@ -270,10 +270,14 @@ func (n *Node) reservationError(partitions int) error {
 func (n *Node) awaitLeadership(ctx context.Context, t *metadata.Topic, partition int32, accept func(Leadership) bool) error {
 	for {
 		changed := n.leaders.Changed()
+		set, there := n.placer.find(t.ID, partition)
+		if there {
+			t = set.latest.Load() // the leader may be on a node that a move has added
+		}
 		if accept(n.Leadership(t, partition)) {
 			return nil
 		}
-		if _, there := n.placer.find(t.ID, partition); !there {
+		if !there {
 			return fmt.Errorf("%w: %q was deleted", metadata.ErrUnknownTopic, t.Name)
 		}
 		select {
