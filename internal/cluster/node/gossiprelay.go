@@ -16,17 +16,14 @@ const gossipRelayInterval = time.Second
 
 // relayRows exchanges rows with the disconnected peers until the node is closed.
 func (n *Node) relayRows() {
-	relayed := map[transport.NodeID]bool{}
 	n.repeat(gossipRelayInterval, nil, func() {
 		for _, p := range n.peerList() {
-			via, ok := n.relayFor(p.ID)
-			if ok {
+			if via, ok := n.relayFor(p.ID); ok {
 				route := binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(nil, uint32(n.NodeID())), uint32(p.ID))
 				n.sendRows(via, notifyRelayedLeaders, route, n.leaders.LocalRows())
-			} else if relayed[p.ID] && !n.cluster.transport.Connected(p.ID) {
+			} else if _, relayed := n.relay.rowSenders.LoadAndDelete(p.ID); relayed && !n.cluster.transport.Connected(p.ID) {
 				n.leaders.NodeDown(uint32(p.ID)) // the third node has lost it too
 			}
-			relayed[p.ID] = ok
 		}
 	})
 }
@@ -45,5 +42,6 @@ func (n *Node) receiveRelayedRows(body []byte) {
 		n.cluster.transport.Notify(target, notifyRelayedLeaders, body)
 	} else if _, ok := n.relayFor(sender); ok {
 		n.receiveRows(uint32(sender), body[8:])
+		n.relay.rowSenders.Store(sender, true)
 	}
 }

@@ -30,6 +30,9 @@ const (
 
 // relay is the state of the large Raft messages that are relayed in chunks.
 type relay struct {
+	// rowSenders holds the transport.NodeID of each peer whose leaders are known through a third node.
+	rowSenders sync.Map
+
 	mu       sync.Mutex
 	sending  map[transport.NodeID]bool   // the targets with a message in flight: one each
 	received map[transport.NodeID][]byte // by sender, the chunks so far
