@@ -123,7 +123,7 @@ func (t *target) withFaults(do func() error) error {
 	return err
 }
 
-// duplicates returns the metrics line that counts duplicate batches.
+// duplicates returns the metrics line that counts duplicate batches within the window.
 func (t *target) duplicates() (string, error) {
 	resp, err := http.Get(t.metrics)
 	if err != nil {
@@ -132,7 +132,7 @@ func (t *target) duplicates() (string, error) {
 	defer resp.Body.Close()
 	lines := bufio.NewScanner(resp.Body)
 	for lines.Scan() {
-		if strings.HasPrefix(lines.Text(), "oncemq_batches_total") && strings.Contains(lines.Text(), `verdict="duplicate"`) {
+		if strings.HasPrefix(lines.Text(), "oncemq_batches_total") && strings.Contains(lines.Text(), `cause="in_window",verdict="duplicate"`) {
 			return lines.Text(), nil
 		}
 	}
