@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/reconciler"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/partition"
@@ -209,9 +210,9 @@ func (n *Node) openPartition(j job, id seglog.ReplicaID, settings *partition.Set
 // openGroup opens a Raft group's log, creating it if necessary. It never opens or creates a replica
 // that is older than the one in the state file.
 func (n *Node) openGroup(cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log, error) {
-	switch known, exists := n.state.Group(cfg.Identity.Group); {
+	switch known, _ := n.state.Group(cfg.Identity.Group); {
 	case known.Live && known.Replica == cfg.Identity.Replica:
-	case known.Live || exists && known.Replica >= cfg.Identity.Replica:
+	case !reconciler.MayCreate(cfg.Identity.Replica, known.Replica, known.Live):
 		return nil, fmt.Errorf("%w: the state file records the replica in %s as removed", ErrCorrupt, cfg.Dir)
 	default:
 		log, err := n.createGroup(cfg)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/iolock"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/reconciler"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
@@ -162,16 +163,12 @@ func (p *placer) add(t *metadata.Topic, settings *partition.Settings) {
 	p.queue(topic, openFirst)
 }
 
-// replicaFor returns the replica of a partition that this disk is to run, or 0. A replica from before
-// the disk's admission may have voted and acknowledged with state that this disk does not have.
+// replicaFor returns the replica of a partition that this disk is to run, or 0.
 func (p *placer) replicaFor(partition *metadata.Partition) seglog.ReplicaID {
 	if !slices.Contains(partition.Replicas, p.node) {
 		return 0
 	}
-	if id, ok := partition.Placement().On(p.node); ok && metadata.IncarnationOf(id) >= p.admitted {
-		return id
-	}
-	return 0
+	return reconciler.LocalReplica(partition.Placement(), p.node, p.admitted)
 }
 
 // followMoves queues the partitions of a set whose local replica differs in t. The caller must hold

@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"log/slog"
 	"path/filepath"
-	"slices"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/reconciler"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -62,15 +62,15 @@ func (n *Node) retire(id metadata.PartitionID, cfg raftlog.Config) error {
 		return errTopicDeleted
 	}
 	replica, logger := cfg.Identity.Replica, n.events.With("topic", topic.Name, "partition", id.Partition)
-	switch p, _ := view.Placement(id); {
-	case view.Tombstoned(id, replica):
+	switch reconciler.FateOf(view, id, replica) {
+	case reconciler.Delete:
 		if err = raftlog.DeleteGroups(n.running, []raftlog.Config{cfg})[0]; err == nil {
 			n.moves.removed.Add(1)
 			logger.Info("deleted replica that has left its partition")
 		} else if isDiskFull(err) {
 			_ = n.shedIndexes(cfg.Identity.Group) // the retry reports a bad directory
 		}
-	case slices.Contains(p.Lost, replica):
+	case reconciler.SetAside:
 		dir := filepath.Join(n.groupsDir(), fmt.Sprintf(asideFormat, uint64(cfg.Identity.Group), metadata.IncarnationOf(replica)))
 		err = raftlog.SetAside(cfg, dir)
 		if n.moves.hasAside.Store(true); err == nil {

@@ -17,4 +17,6 @@
 //
 // A round keeps no state. After a crash or a leader change, the next one follows from the Raft log
 // and the metadata.
+//
+// LocalReplica, MayCreate and FateOf decide what each node does to follow a placement.
 package reconciler
