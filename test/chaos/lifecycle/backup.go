@@ -1,0 +1,104 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"path/filepath"
+
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+)
+
+// backUp takes a backup twice and restores it beside the running cluster. The restored logs enter
+// the histories, so they must be prefixes of the original ones.
+func (c *lifecycle) backUp(ctx context.Context) (string, error) {
+	dir := filepath.Join(c.Data, "backup")
+	if err := c.admin(ctx, nil, "backup", dir); err != nil {
+		return "", err
+	}
+	// These offsets are reached after the first backup, so the second must add to it.
+	if err := c.awaitGroups(ctx); err != nil {
+		return "", err
+	}
+	commits := map[string]offsets{}
+	for _, g := range c.groups {
+		commits[g.name] = g.commits()
+	}
+	before, err := c.endOffsets(ctx, c.brokers())
+	if err != nil {
+		return "", err
+	}
+	if err := c.admin(ctx, nil, "backup", dir); err != nil {
+		return "", err
+	}
+	if err := c.restore(ctx, dir); err != nil {
+		return "", err
+	}
+	ends, err := c.endOffsets(ctx, c.nodes.Addr(restoredNode))
+	if err != nil {
+		return "", err
+	}
+	for partition, end := range ends {
+		if end < before[partition] {
+			return "", fmt.Errorf("partition %d is restored up to offset %d, but had %d before the backup", partition, end, before[partition])
+		}
+	}
+	for name, least := range commits {
+		if err := c.checkRestoredGroup(ctx, name, least, ends); err != nil {
+			return "", err
+		}
+	}
+	if err := c.readBack(ctx, restoredNode); err != nil {
+		return "", err
+	}
+	return fmt.Sprintf("restored %d records, of which %d preceded the backup, and the groups' commits", ends.sum(), before.sum()),
+		c.stop(ctx, restoredNode)
+}
+
+// restore starts restoredNode from a backup, and checks that it is another cluster.
+func (c *lifecycle) restore(ctx context.Context, dir string) error {
+	if err := c.oncemq(ctx, nil, "restore", dir, "--data", c.nodes.Config(restoredNode).Data); err != nil {
+		return err
+	}
+	if err := c.start(restoredNode, c.Binary); err != nil {
+		return err
+	}
+	if err := c.awaitReady(ctx, restoredNode); err != nil {
+		return err
+	}
+	original, err := c.settled(ctx)
+	if err != nil {
+		return err
+	}
+	var restored adminapi.Status
+	if err := c.oncemq(ctx, &restored, "cluster", "status", "--wait", "-b", c.nodes.Addr(restoredNode)); err != nil {
+		return err
+	}
+	if restored.ClusterID == original.ClusterID || restored.PartitionCount != original.PartitionCount {
+		return fmt.Errorf("want a new cluster ID and %d partitions, got %+v", original.PartitionCount, restored)
+	}
+	return nil
+}
+
+// checkRestoredGroup checks that a consumer group would resume between least and most.
+func (c *lifecycle) checkRestoredGroup(ctx context.Context, name string, least, most offsets) error {
+	var described struct {
+		Partitions []struct {
+			Partition int          `json:"partition"`
+			Committed batch.Offset `json:"committed_offset"`
+		} `json:"partitions"`
+	}
+	if err := c.oncemq(ctx, &described, "group", "describe", name, "-b", c.nodes.Addr(restoredNode)); err != nil {
+		return err
+	}
+	var restored offsets
+	for _, p := range described.Partitions {
+		restored[p.Partition] = p.Committed
+	}
+	for partition, offset := range restored {
+		if offset < least[partition] || offset > most[partition] {
+			return fmt.Errorf("group %s is restored at offset %d of partition %d, want %d to %d", name, offset, partition, least[partition], most[partition])
+		}
+	}
+	return nil
+}

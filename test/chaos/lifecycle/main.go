@@ -1,0 +1,100 @@
+// Command lifecycle takes a cluster through the operations of its life, under load and with the
+// command line, as docs/operations.md describes them.
+//
+//	go run ./test/chaos/lifecycle
+//
+// The steps run in this order, and each fails unless it had its effect:
+//
+//	upgrade       restart three nodes of release 0.1.0 with this build, one at a time
+//	finalize      raise the cluster version
+//	replace       SIGKILL each node in turn, empty its disk, start it and wait only for /readyz
+//	grow          join two nodes, and wait until they hold their share of the replicas
+//	decommission  remove nodes 1 and 2 at once, which are voters of the metadata group
+//	corrupt       flip a bit in each copy of a segment, in different batches, for the scrubber
+//	backup        take a backup, add to it, and restore it as a new cluster
+//
+// Idempotent franz-go and kcat (librdkafka) producers write to one topic throughout, and two
+// consumer groups read it. One member of each group is replaced after every step. No client may get
+// a fatal error, and no group may skip a record or resume below its last commit. At the end the
+// logs are read back and checked with internal/verify/history, and each data directory must pass
+// check-data.
+//
+// The report has franz-go's produce latency for each step, for a baseline without any operation,
+// and for the records that were sent while a node reported a moving partition. --preload and
+// --catchup-rate set how long the moves take. With --check-timing, their p99 must be at most twice
+// the baseline's.
+//
+// On a failure the command keeps the data directories and logs, and exits with status 1.
+package main
+
+import (
+	"errors"
+	"flag"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/oncemq/oncemq/test/internal/runner"
+)
+
+// config holds the flags.
+type config struct {
+	steps            []string
+	rate             int
+	preloadMiB       int
+	catchUpMiB       int
+	baseline         time.Duration
+	checkTiming      bool
+	kcat             bool
+	binary, released string
+}
+
+func (cfg config) has(step string) bool { return slices.Contains(cfg.steps, step) }
+
+func parseFlags(args []string) (config, error) {
+	var cfg config
+	var all []string
+	for _, s := range steps {
+		all = append(all, s.name)
+	}
+	flags := flag.NewFlagSet("lifecycle", flag.ContinueOnError)
+	list := flags.String("steps", strings.Join(all, ","), "comma-separated steps; without upgrade, this build creates the cluster")
+	flags.IntVar(&cfg.rate, "rate", 200, "records per second of each producer, 1 to 10000")
+	flags.IntVar(&cfg.preloadMiB, "preload", 32, "MiB that the topic holds before the first step, at least 16")
+	flags.IntVar(&cfg.catchUpMiB, "catchup-rate", 4, "replica.catchup.rate, in MiB per second")
+	flags.DurationVar(&cfg.baseline, "baseline", 15*time.Second, "time to measure the latency without any operation")
+	flags.BoolVar(&cfg.checkTiming, "check-timing", false, "fail if produce p99 more than doubles during moves (default: only report it)")
+	flags.BoolVar(&cfg.kcat, "kcat", true, "also produce with kcat, which must be installed")
+	flags.StringVar(&cfg.binary, "binary", "", "broker binary to run (default: build it)")
+	flags.StringVar(&cfg.released, "released", "", "binary of release 0.1.0 (default: build it from the git history)")
+	if err := runner.Parse(flags, args); err != nil {
+		return cfg, err
+	}
+	cfg.steps = strings.Split(*list, ",")
+	for _, name := range cfg.steps {
+		if !slices.Contains(all, name) {
+			return cfg, fmt.Errorf("--steps: %q is not one of %s", name, strings.Join(all, ", "))
+		}
+	}
+	moves := slices.ContainsFunc(steps, func(s step) bool { return s.moves && cfg.has(s.name) })
+	switch {
+	case cfg.has("finalize") && !cfg.has("upgrade"):
+		return cfg, errors.New("--steps: finalize needs upgrade")
+	case cfg.has("upgrade") && !cfg.has("finalize") && (moves || cfg.has("backup")):
+		return cfg, errors.New("--steps: after upgrade, all steps but corrupt need finalize")
+	case cfg.has("decommission") && !cfg.has("grow"):
+		return cfg, errors.New("--steps: decommission needs grow")
+	case cfg.checkTiming && !moves:
+		return cfg, errors.New("--check-timing needs a step that moves replicas: replace or grow")
+	case cfg.rate < 1 || cfg.rate > 10000:
+		return cfg, fmt.Errorf("--rate %d is outside 1 to 10000", cfg.rate)
+	case cfg.preloadMiB < 16:
+		return cfg, errors.New("--preload must be at least 16, so that each partition has a sealed segment")
+	case cfg.catchUpMiB < 1 || cfg.baseline <= 0:
+		return cfg, errors.New("--catchup-rate and --baseline must be positive")
+	}
+	return cfg, nil
+}
+
+func main() { runner.Main("lifecycle", parseFlags, run) }
