@@ -4,8 +4,6 @@ package e2e
 
 import (
 	"fmt"
-	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -14,18 +12,11 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// firstRelease is the commit of the first release. The test needs a clone that has it.
-const firstRelease = "c1ec665"
-
 func buildFirstRelease(t *testing.T) string {
 	t.Helper()
-	dir := t.TempDir()
-	build := exec.CommandContext(t.Context(), "bash", "-c",
-		`set -eo pipefail; git -C ../.. archive "$1" | tar -x -C "$2"; cd "$2"; go build -o oncemq ./cmd/oncemq`, "build", firstRelease, dir)
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build %s: %v\n%s", firstRelease, err, out)
-	}
-	return filepath.Join(dir, "oncemq")
+	binary, err := brokerproc.BuildFirstRelease(t.Context(), t.TempDir())
+	noError(t, err)
+	return binary
 }
 
 // The nodes are rolled back to the first release one by one, and upgraded again. In every mix, each
