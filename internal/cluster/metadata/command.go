@@ -31,8 +31,8 @@ func (id *ID) UnmarshalText(text []byte) error {
 	return err
 }
 
-// Command is a metadata change: a pointer to one of the structs below, in nodes.go or in moves.go.
-// It is encoded as its type, a big-endian u16, followed by JSON.
+// Command is a metadata change: a pointer to one of the structs below, or in nodes.go, moves.go or
+// recovery.go. It is encoded as its type, a big-endian u16, followed by JSON.
 type Command interface {
 	commandType() uint16
 }
@@ -55,6 +55,9 @@ const (
 	typeReassign      = 13
 	typeRebuild       = 14
 	typeReportMembers = 15
+	typeRetireDisks   = 16
+	typeForce         = 17
+	typeResetMetadata = 18
 )
 
 // CreateCluster is the first command of a cluster. Later ones are rejected with ErrClusterExists,
@@ -208,6 +211,12 @@ func Decode(b []byte) (Command, error) {
 		c = &Rebuild{}
 	case typeReportMembers:
 		c = &ReportMembers{}
+	case typeRetireDisks:
+		c = &RetireDisks{}
+	case typeForce:
+		c = &Force{}
+	case typeResetMetadata:
+		c = &ResetMetadata{}
 	default:
 		return nil, fmt.Errorf("%w: unknown command type %d", ErrNewerVersion, t)
 	}

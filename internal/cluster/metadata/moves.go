@@ -160,11 +160,13 @@ func (c *ReportMembers) apply(e *edit) error {
 			continue
 		}
 		p.Voters, p.Learners, p.Index, p.Reported = sorted(r.Voters), sorted(r.Learners), r.Index, r.Revision
-		p.Live = sorted(members, p.Wanted, p.Observers)
-		p.Lost = sorted(slices.DeleteFunc(slices.Clone(p.Lost), func(r seglog.ReplicaID) bool { return !slices.Contains(members, r) }))
 		if p.Settled() {
-			p.Previous = nil
+			p.Previous, p.Forced = nil, Forced{}
 		}
+		p.Lost = sorted(slices.DeleteFunc(slices.Clone(p.Lost), func(r seglog.ReplicaID) bool {
+			return !slices.Contains(members, r) && !e.isSpare(p, r)
+		}))
+		p.Live = sorted(members, p.Wanted, p.Observers, p.Lost)
 		e.place(r.PartitionID, p)
 	}
 	return nil

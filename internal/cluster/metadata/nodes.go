@@ -72,6 +72,8 @@ type Node struct {
 	State    NodeState `json:"state"`
 	// AwaitsBalancing is set from the node's join until replicas have been balanced with it.
 	AwaitsBalancing bool `json:"awaits_balancing,omitempty"`
+	// Loss is set from the loss of its disk until it has another. Disk is a placeholder meanwhile.
+	Loss DiskLoss `json:"loss,omitempty"`
 }
 
 // Founder is a founding node in a Finalize.
@@ -277,6 +279,8 @@ func (c *ReplaceDisk) apply(e *edit) error {
 		return fmt.Errorf("%w: disk %x; start the node on an empty directory", ErrDiskRetired, c.New)
 	case n.Disk != c.Old:
 		return fmt.Errorf("%w: node %d has disk %x, not %x", ErrConflict, n.ID, n.Disk, c.Old)
+	case n.Loss != "":
+		return e.occupy(n, c.New, c.Address)
 	}
 	gone := append(slices.Clip(c.Down), n.ID)
 	for id, p := range e.placementsOn(n.ID) {

@@ -70,6 +70,8 @@ type Placement struct {
 	Previous []int32 `json:"previous,omitempty"`
 	// Pinned means that an operator chose the nodes, so balancing leaves them alone.
 	Pinned bool `json:"pinned,omitempty"`
+	// Forced is set from the recovery of a lost majority until the group is settled again.
+	Forced Forced `json:"forced,omitzero"`
 }
 
 // initialPlacement returns the placement of a new Raft group.
@@ -101,7 +103,7 @@ func (p Placement) On(node int32) (seglog.ReplicaID, bool) {
 func (p Placement) nodes() []int32 { return NodesOf(slices.Concat(p.Wanted, p.Live)) }
 
 func (p Placement) equal(q Placement) bool {
-	return p.Revision == q.Revision && p.Reported == q.Reported && p.Index == q.Index && p.Pinned == q.Pinned &&
+	return p.Revision == q.Revision && p.Reported == q.Reported && p.Index == q.Index && p.Pinned == q.Pinned && p.Forced == q.Forced &&
 		slices.Equal(p.Wanted, q.Wanted) && slices.Equal(p.Observers, q.Observers) &&
 		slices.Equal(p.Voters, q.Voters) && slices.Equal(p.Learners, q.Learners) &&
 		slices.Equal(p.Live, q.Live) && slices.Equal(p.Lost, q.Lost) && slices.Equal(p.Previous, q.Previous)
@@ -216,5 +218,5 @@ func (v *View) Placement(id PartitionID) (_ Placement, ok bool) {
 // deleted topics see GroupDeleted.
 func (v *View) Tombstoned(id PartitionID, replica seglog.ReplicaID) bool {
 	p, ok := v.Placement(id)
-	return ok && IncarnationOf(replica) < v.nextIncarnation && !slices.Contains(p.Live, replica)
+	return ok && v.issued(IncarnationOf(replica)) && !slices.Contains(p.Live, replica)
 }

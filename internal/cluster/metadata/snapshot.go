@@ -229,7 +229,7 @@ func (s *State) addTopics(topics []*Topic) error {
 	return nil
 }
 
-// checkGroups checks that every allocated Raft group is either exactly one partition or deleted,
+// checkGroups checks that every allocated Raft group is exactly one partition, deleted or skipped,
 // and that adjacent deleted ranges are merged.
 func (s *State) checkGroups(topics []*Topic) error {
 	type part struct {
@@ -244,6 +244,9 @@ func (s *State) checkGroups(topics []*Topic) error {
 	}
 	for _, g := range s.view.deleted.groups.all() {
 		parts = append(parts, part{groupRange: g, deleted: true})
+	}
+	for _, skipped := range s.view.skips {
+		parts = append(parts, part{groupRange: groupRange{skipped.Group, skipped.Group + counterJump - 1}})
 	}
 	slices.SortFunc(parts, func(a, b part) int { return cmp.Compare(a.first, b.first) })
 	previous := part{}

@@ -124,6 +124,8 @@ func (s *State) Apply(command []byte) (Result, error) {
 			result = s.commit(e)
 		}
 		result.ProducerIDBlock, result.Rejected = block, err
+	case *ResetMetadata:
+		result = s.applyReset(c)
 	case editCommand:
 		result = s.applyEdit(c)
 	case *CreateTopic:

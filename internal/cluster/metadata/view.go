@@ -61,6 +61,7 @@ type View struct {
 	retired         []ID   // the last replaced disks, oldest first
 	quorum          Placement
 	nextIncarnation uint32
+	skips           []skip // oldest first
 }
 
 // Cluster returns the cluster ID. ok is false before CreateCluster.

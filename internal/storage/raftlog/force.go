@@ -5,13 +5,15 @@ import (
 	"fmt"
 	"math"
 
+	pb "go.etcd.io/raft/v3/raftpb"
+
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// forcedTermJump puts a forced log's term above those that the lost replicas can have reached, so
+// ForcedTermJump puts a forced log's term above those that the lost replicas can have reached, so
 // that clients which remember their leader epochs accept the new leader and detect the truncation.
-const forcedTermJump = 1000
+const ForcedTermJump = 1000
 
 // ForceSoleVoter makes the replica of a Raft group that is not open its only member, and commits its
 // whole log. Entries that only other replicas have are lost, even if they were committed. The caller
@@ -30,7 +32,7 @@ func ForceSoleVoter(cfg Config, seen batch.Term) error {
 		return err
 	}
 	if err = l.Close(); err == nil {
-		err = force(cfg, max(l.hard.GetTerm(), uint64(max(seen, 0)))+forcedTermJump)
+		err = force(cfg, max(l.hard.GetTerm(), uint64(max(seen, 0)))+ForcedTermJump)
 	}
 	if err != nil {
 		return fmt.Errorf("force group %d to one voter: %w", l.group, asFull(err))
@@ -86,4 +88,50 @@ func (l *Log) appendForced(term batch.Term) error {
 		return err
 	}
 	return l.segments.Sync()
+}
+
+// AppendCommand durably appends a metadata command to a Raft group that is not open, and whose only
+// member is this replica. It takes effect at the next start.
+func AppendCommand(cfg Config, command []byte) error {
+	l, _, err := OpenGroup(cfg)
+	if err != nil {
+		return err
+	}
+	term, err := l.segments.Term(l.segments.LastIndex())
+	if err == nil {
+		err = l.segments.Append([]seglog.Entry{{Kind: seglog.KindCommand, Version: payloadVersion, Term: term, Data: command}})
+	}
+	if err == nil {
+		err = l.segments.Sync()
+	}
+	if err = errors.Join(err, l.Close()); err != nil {
+		return fmt.Errorf("append to group %d: %w", l.group, asFull(err))
+	}
+	return nil
+}
+
+// End describes the last entry of a log, and the membership after it.
+type End struct {
+	Index   seglog.Index
+	Term    batch.Term
+	Members Members
+}
+
+// ReadEnd returns the end of the log of a Raft group that is not open. It changes nothing.
+func ReadEnd(cfg Config) (last End, _ error) {
+	var changes []*pb.ConfChangeV2
+	snap, err := ReadGroup(cfg, func(e seglog.Entry) error {
+		if last.Index, last.Term = last.Index+1, e.Term; e.Kind != seglog.KindConfChangeV2 {
+			return nil
+		}
+		change, err := DecodeChange(e.Data)
+		changes = append(changes, change)
+		return err
+	})
+	if err != nil {
+		return End{}, err
+	}
+	last.Index, last.Term = snap.Index+last.Index, max(snap.Term, last.Term)
+	last.Members, err = snap.Members.afterAll(changes)
+	return last, err
 }
