@@ -152,7 +152,7 @@ func (n *Node) peersOf(view *metadata.View, self int32) (peers []bootstrap.Peer)
 		} else if known, ok := n.cluster.transport.Peer(transport.NodeID(node.ID)); ok && known.Disk == node.Disk {
 			node.Address = known.Address
 		}
-		peers = append(peers, bootstrap.Peer{Node: uint32(node.ID), Address: node.Address, Disk: node.Disk, Admitted: node.Admitted})
+		peers = append(peers, bootstrap.Peer{Node: uint32(node.ID), Address: node.Address, Disk: node.Disk, Admitted: node.PeerAdmitted()})
 	}
 	return peers
 }

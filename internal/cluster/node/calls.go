@@ -49,6 +49,11 @@ const (
 	// callCompareProducers exchanges the last partition.Comparison of two replicas; see diverged.go.
 	// The request starts with the Raft group as u64.
 	callCompareProducers = 16
+	// callSurvey, callCommitsBeyond and callMetadataEnd ask what a node's replicas have stored, for a
+	// recovery. Requests and responses are JSON; see survey.go.
+	callSurvey        = 23
+	callCommitsBeyond = 24
+	callMetadataEnd   = 25
 	// callReplicaSizes asks for the size of each replica on a node. The request is empty, and the
 	// response has a Raft group and its bytes, both as u64, for each.
 	callReplicaSizes = 30

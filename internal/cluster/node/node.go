@@ -365,7 +365,7 @@ func (n *Node) openDirectory() error {
 		return fmt.Errorf("lock data directory %s: %w", n.cfg.Dir, err)
 	}
 	n.lock = lock
-	return nil
+	return n.checkResetFinished()
 }
 
 // openState opens the state file, or creates it at the first start. Raft group directories without

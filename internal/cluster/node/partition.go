@@ -110,6 +110,7 @@ func (n *Node) fillSlot(s *slot, j job, logger *slog.Logger) (*partition.Replica
 		return nil, nil
 	}
 	id := n.placer.wanted(j)
+	n.closeForForcing(j, id, logger)
 	if p := s.replica.Load(); p != nil && s.id.Load() == uint64(id) && (j.kind != openRetry || !s.waiting.Load()) {
 		return p, nil // another job was first
 	}
@@ -178,7 +179,7 @@ func (n *Node) openPartition(j job, id seglog.ReplicaID, settings *partition.Set
 	if n.cluster.multiNode() { // a standalone node has no votes to keep its reserve for
 		cfg.Gate = n.space
 	}
-	log, err := n.openGroup(cfg, logger)
+	log, err := n.openForced(j, cfg, logger)
 	if err != nil {
 		return nil, err
 	}

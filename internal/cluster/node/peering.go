@@ -208,6 +208,8 @@ func (p peerHandler) Call(ctx context.Context, from transport.NodeID, method uin
 		return nil, p.node.finalizeIdentity()
 	case callCompareProducers:
 		return p.node.serveCompareProducers(body)
+	case callSurvey, callCommitsBeyond, callMetadataEnd:
+		return p.node.serveSurvey(ctx, method, body)
 	case callReplicaSizes:
 		return p.node.serveReplicaSizes(), nil
 	case callTransfer:

@@ -76,7 +76,7 @@ func (n *Node) followNodes() {
 	var peers []transport.Peer
 	for _, node := range r.nodes {
 		peers = append(peers, transport.Peer{
-			ID: transport.NodeID(node.ID), Address: node.Address, Disk: node.Disk, Admitted: node.Admitted,
+			ID: transport.NodeID(node.ID), Address: node.Address, Disk: node.Disk, Admitted: node.PeerAdmitted(),
 			Removed: node.State == metadata.NodeRemoved,
 		})
 	}

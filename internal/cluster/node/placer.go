@@ -179,7 +179,7 @@ func (p *placer) followMoves(set *partitionSet, t *metadata.Topic) {
 	var jobs []job
 	for i := set.first; i < set.first+int32(len(set.partitions)); i++ {
 		before, now := &old.Partitions[i], &t.Partitions[i]
-		if before.Equal(*now) || p.replicaFor(before) == p.replicaFor(now) {
+		if before.Equal(*now) || p.replicaFor(before) == p.replicaFor(now) && !p.isNewlyForced(before, now) {
 			continue
 		}
 		if _, occupied := slices.BinarySearch(local, i); !occupied {

@@ -145,10 +145,14 @@ func (n *Node) MissingRedundancy() string {
 		return ""
 	}
 	retired := func(r seglog.ReplicaID) bool { return n.isLocal(r) && metadata.IncarnationOf(r) < n.admitted() }
+	missing := func(p metadata.Placement) bool { // a forced group has dropped the retired voter already
+		return slices.ContainsFunc(p.Voters, retired) ||
+			p.Forced.Replica != 0 && slices.ContainsFunc(p.Wanted, n.isLocal) && !slices.ContainsFunc(p.Voters, n.isLocal)
+	}
 	view, partitions := n.Topics(), 0
 	for _, t := range view.All() {
 		for _, p := range t.Partitions {
-			if !p.Settled() && slices.ContainsFunc(p.Placement().Voters, retired) {
+			if !p.Settled() && missing(p.Placement()) {
 				partitions++
 			}
 		}
@@ -159,7 +163,7 @@ func (n *Node) MissingRedundancy() string {
 		return line + "1 partition"
 	case partitions > 1:
 		return fmt.Sprintf("%s%d partitions", line, partitions)
-	case slices.ContainsFunc(quorum.Voters, retired):
+	case missing(quorum):
 		return line + "the metadata group"
 	}
 	return ""

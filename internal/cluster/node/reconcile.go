@@ -37,6 +37,8 @@ type moves struct {
 	rebuilds       rebuildRequests
 	// rebuilt and removed count local replicas for Stats.
 	rebuilt, removed atomic.Int64
+	// newerMetadata has the replicas that withoutNewerMetadata has logged.
+	newerMetadata sync.Map
 }
 
 func (m *moves) init(founding metadata.Placement) {
@@ -231,6 +233,9 @@ func (d *reconcileDriver) startRounds() {
 func (d *reconcileDriver) takeStep(g *unsettledGroup, member raftgroup.Member, step reconciler.Step) {
 	ctx, cancel := context.WithTimeout(d.node.running, reconcileTimeout)
 	defer cancel()
+	if g.id == metadata.MetadataGroup {
+		step.Target = d.node.withoutNewerMetadata(ctx, step.Target)
+	}
 	result, err := member.Reconcile(ctx, step.Term, step.Target, step.Prove)
 	report, due := step.Report(result)
 	if err != nil || !due {

@@ -133,6 +133,7 @@ var errorCodes = []struct {
 	{metadata.ErrConflict, ReassignmentInProgress},
 	{metadata.ErrNoReassignment, NoReassignmentInProgress},
 	{metadata.ErrMajorityAtRisk, PolicyViolation},
+	{metadata.ErrCannotRecover, PolicyViolation},
 	{ErrInvalidRequest, InvalidRequest},
 	{session.ErrNotFound, FetchSessionIDNotFound},
 	{session.ErrEpoch, InvalidFetchSessionEpoch},

@@ -24,4 +24,8 @@ type Membership interface {
 	Rebalance(ctx context.Context, dryRun bool) ([]metadata.Move, error)
 	// PlanReplicationFactor returns the moves that give each partition of a topic factor replicas.
 	PlanReplicationFactor(topic *metadata.Topic, factor int) ([]metadata.Move, error)
+	// PlanRecovery returns what Recover would do.
+	PlanRecovery(ctx context.Context, arguments adminapi.RecoverArguments) (adminapi.Recovery, error)
+	// Recover gives up the disks of lost nodes, and the records that only they had.
+	Recover(ctx context.Context, arguments adminapi.RecoverArguments) (adminapi.Recovery, error)
 }

@@ -1,0 +1,95 @@
+package node
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// This file carries out metadata.Placement.Forced. The term in the state file shows whether a replica
+// has been forced, so neither a crash nor a replay of old metadata forces it twice.
+
+// forcingDue returns the request to force a job's replica, if that has not happened yet.
+func (n *Node) forcingDue(j job, id seglog.ReplicaID) (_ metadata.Forced, due bool) {
+	p := j.topic.partition(j.partition)
+	if p.Settled() {
+		return metadata.Forced{}, false
+	}
+	forced := p.Placement().Forced
+	recorded, _ := n.state.Group(j.group())
+	return forced, id != 0 && forced.Replica == id && (recorded.Replica != id || !isForced(forced, batch.Term(recorded.Term)))
+}
+
+// closeForForcing closes the slot's replica if it is to be forced. The caller must hold the slot's
+// lock.
+func (n *Node) closeForForcing(j job, id seglog.ReplicaID, logger *slog.Logger) {
+	if _, due := n.forcingDue(j, id); !due {
+		return
+	}
+	if r := j.slot().replica.Swap(nil); r != nil {
+		n.members.remove(j.group())
+		if err := r.Close(); err != nil {
+			logger.Warn("failed to close replica", "error", err)
+		}
+	}
+}
+
+// openForced is openGroup, and forces the log if that is due.
+func (n *Node) openForced(j job, cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log, error) {
+	log, err := n.openGroup(cfg, logger)
+	if err != nil {
+		return nil, err
+	}
+	forced, due := n.forcingDue(j, cfg.Identity.Replica)
+	if !due {
+		return log, nil
+	}
+	next := log.Segments().NextOffset()
+	if err := log.Close(); err != nil {
+		return nil, err
+	}
+	if err := raftlog.ForceSoleVoter(cfg, forced.Term); err != nil {
+		return nil, err
+	}
+	logger.Warn("replica is now the only voter; acknowledged records may be lost", "from_offset", next)
+	return n.openGroup(cfg, logger)
+}
+
+// withoutNewerMetadata narrows the target of a forced metadata group to the replicas that are known
+// to have nothing newer than the forced log had. Raft would take the committed entries of a newer one
+// for its own, and that node's metadata would differ for good.
+func (n *Node) withoutNewerMetadata(ctx context.Context, target raftgroup.Target) raftgroup.Target {
+	forced, members := n.moves.quorum.Load().Forced, n.metadata.Membership()
+	if forced.Replica == 0 {
+		return target
+	}
+	unsafe := func(r seglog.ReplicaID) bool {
+		node := metadata.NodeOf(r)
+		if members.Contains(r) || !n.Up(node) {
+			return !members.Contains(r)
+		}
+		end, err := askNode[logEnd](ctx, n, node, callMetadataEnd, nil)
+		newer := err == nil && end.compare(logEnd{forced.Term, forced.Index}) > 0 && !isForced(forced, end.Term)
+		if _, reported := n.moves.newerMetadata.Load(r); newer && !reported {
+			n.moves.newerMetadata.Store(r, true)
+			n.env.Logger.Error("peer has newer metadata than the recovered node had, and cannot rejoin; stop it and give it as lost to "+
+				"`oncemq cluster recover`", "peer", node, "peer_term", end.Term, "peer_index", end.Index, "term", forced.Term, "index", forced.Index)
+		}
+		return err != nil || newer
+	}
+	target.Voters = slices.DeleteFunc(slices.Clone(target.Voters), unsafe)
+	target.Learners = slices.DeleteFunc(slices.Clone(target.Learners), unsafe)
+	return target
+}
+
+// isNewlyForced reports whether a change of a partition makes the local replica its only voter.
+func (p *placer) isNewlyForced(before, now *metadata.Partition) bool {
+	forced := now.Placement().Forced
+	return metadata.NodeOf(forced.Replica) == p.node && forced != before.Placement().Forced
+}

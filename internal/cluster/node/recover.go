@@ -1,0 +1,296 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+const (
+	// survivorsPerCommand keeps a metadata.Force at about 1 MiB.
+	survivorsPerCommand = 10_000
+	// surveyAttempts limits the surveys of a recovery while replicas are being opened.
+	surveyAttempts, surveyPause = 25, 200 * time.Millisecond
+)
+
+var errStillOpening = fmt.Errorf("%w yet", metadata.ErrCannotRecover)
+
+// recovery is the plan for the partitions without a majority.
+type recovery struct {
+	view *metadata.View
+	lost []int32
+	// replicas are the surviving ones of each partition.
+	replicas   map[metadata.PartitionID][]surveyedReplica
+	partitions []recoveredPartition
+}
+
+type recoveredPartition struct {
+	metadata.Survivor
+	outcome adminapi.RecoveryOutcome
+	next    batch.Offset
+}
+
+// PlanRecovery returns what Recover would do. It fails with metadata.ErrCannotRecover if a lost node
+// is connected or another one is not, and with the errors of View.CheckLost.
+func (n *Node) PlanRecovery(ctx context.Context, arguments adminapi.RecoverArguments) (adminapi.Recovery, error) {
+	r, err := n.planRecovery(ctx, arguments.Lost)
+	if err != nil {
+		return adminapi.Recovery{}, err
+	}
+	return n.describeRecovery(ctx, r), nil
+}
+
+// Recover retires the disks of lost nodes, and makes the newest surviving replica of each partition
+// without a majority its only voter. Records that only the lost disks had are gone, even if they were
+// acknowledged. It returns once the metadata has the decisions, which the nodes then carry out.
+//
+// It rejects what PlanRecovery rejects. After any error, the call can be repeated on any node.
+func (n *Node) Recover(ctx context.Context, arguments adminapi.RecoverArguments) (adminapi.Recovery, error) {
+	r, err := n.planRecovery(ctx, arguments.Lost)
+	if err == nil && len(r.lost) > 0 {
+		err = n.execute(ctx, &metadata.RetireDisks{Nodes: r.lost})
+	}
+	if err == nil {
+		r, err = n.planRecovery(ctx, r.lost) // final, now that the lost disks cannot take part any more
+	}
+	if err != nil {
+		return adminapi.Recovery{}, err
+	}
+	result := n.describeRecovery(ctx, r)
+	var survivors []metadata.Survivor
+	for _, p := range r.partitions {
+		if p.outcome != adminapi.RecoveryBlocked {
+			survivors = append(survivors, p.Survivor)
+		}
+	}
+	for some := range slices.Chunk(survivors, survivorsPerCommand) {
+		if err := n.execute(ctx, &metadata.Force{Survivors: some}); err != nil {
+			return adminapi.Recovery{}, err
+		}
+	}
+	if err := n.execute(ctx, &metadata.Force{Finished: r.lost}); err != nil {
+		return adminapi.Recovery{}, err
+	}
+	n.env.Logger.Warn("recovered from lost nodes; acknowledged records may be lost", "nodes", r.lost,
+		"partitions", len(survivors), "empty", result.Empty, "blocked", result.Blocked)
+	return result, nil
+}
+
+func (n *Node) planRecovery(ctx context.Context, lost []int32) (*recovery, error) {
+	for attempt := 1; ; attempt++ {
+		r, err := n.surveyCluster(ctx, lost)
+		if err == nil {
+			r.decide(func(p *metadata.Partition) batch.Term { return batch.Term(n.leaders.Leadership(p).Epoch) })
+		}
+		if !errors.Is(err, errStillOpening) || attempt == surveyAttempts {
+			return r, err
+		}
+		select {
+		case <-ctx.Done():
+			return nil, err
+		case <-time.After(surveyPause):
+		}
+	}
+}
+
+// surveyCluster checks the lost nodes, and collects the replicas of all others.
+func (n *Node) surveyCluster(ctx context.Context, lost []int32) (*recovery, error) {
+	if err := n.refresh(ctx); err != nil {
+		return nil, err
+	}
+	r := &recovery{view: n.Topics(), lost: append([]int32{}, lost...), replicas: map[metadata.PartitionID][]surveyedReplica{}}
+	applied := n.metadata.Applied()
+	if err := r.view.CheckLost(lost); err != nil {
+		return nil, err
+	}
+	running, err := n.runningNodes(ctx, r.view)
+	if err != nil {
+		return nil, fmt.Errorf("%w: a connected node does not respond; try again", metadata.ErrCannotRecover)
+	}
+	var others []int32
+	for _, node := range r.view.Nodes() {
+		switch listed := slices.Contains(lost, node.ID); {
+		case listed && running[node.ID]:
+			return nil, fmt.Errorf("%w: node %d is connected to the cluster, so it is not lost; stop it, or leave it out of --lost",
+				metadata.ErrCannotRecover, node.ID)
+		case node.Loss == metadata.DiskRecovering && !listed:
+			r.lost = append(r.lost, node.ID)
+		case !listed && node.Loss == "" && node.State != metadata.NodeRemoved:
+			others = append(others, node.ID)
+		}
+	}
+	slices.Sort(r.lost)
+	r.lost = slices.Compact(r.lost)
+	for _, node := range others {
+		if err := n.surveyNode(ctx, r, node, applied); err != nil {
+			return nil, err
+		}
+	}
+	return r, nil
+}
+
+// surveyNode adds the replicas of a node to r. It calls the node even if there are none, since every
+// node must have fenced the lost disks.
+func (n *Node) surveyNode(ctx context.Context, r *recovery, node int32, applied seglog.Index) error {
+	var ids []metadata.PartitionID
+	for _, t := range r.view.All() {
+		for i, p := range t.Partitions {
+			if _, ok := p.Placement().On(node); ok {
+				ids = append(ids, metadata.PartitionID{Topic: t.ID, Partition: int32(i)})
+			}
+		}
+	}
+	for more := true; more; more = len(ids) > 0 {
+		some := ids[:min(len(ids), surveyedMax)]
+		rows, err := askNode[[]surveyedReplica](ctx, n, node, callSurvey, surveyRequest{applied, some})
+		if err != nil || len(rows) != len(some) {
+			n.events.Warn("failed to survey the replicas of a node", "peer", node, "error", err)
+			return fmt.Errorf("%w: node %d does not respond or does not follow the metadata, and may have newer records; "+
+				"start it, or add it to --lost", metadata.ErrCannotRecover, node)
+		}
+		for i, row := range rows {
+			p, _ := r.view.Placement(some[i])
+			if wanted, _ := p.On(node); row.ID != wanted || !row.Offline && (row.End.Index == 0 || p.Forced.Replica == row.ID && !isForced(p.Forced, row.Term)) {
+				return fmt.Errorf("%w: node %d is still opening replicas; try again", errStillOpening, node)
+			}
+			r.replicas[some[i]] = append(r.replicas[some[i]], row)
+		}
+		ids = ids[len(some):]
+	}
+	return nil
+}
+
+// isForced reports whether a replica in a term has carried out f.
+func isForced(f metadata.Forced, term batch.Term) bool { return term >= f.Term+raftlog.ForcedTermJump }
+
+// decide chooses the outcome of each partition without a majority. epoch returns the highest leader
+// epoch that clients may have seen.
+func (r *recovery) decide(epoch func(*metadata.Partition) batch.Term) {
+	loads := r.view.Loads()
+	for _, t := range r.view.All() {
+		for i := range t.Partitions {
+			id, placement := metadata.PartitionID{Topic: t.ID, Partition: int32(i)}, t.Partitions[i].Placement()
+			replicas := r.replicas[id]
+			if hasMajority(placement, replicas) {
+				continue
+			}
+			p := recoveredPartition{Survivor: metadata.Survivor{PartitionID: id, Revision: placement.Revision, Term: epoch(&t.Partitions[i])}}
+			switch offline := slices.IndexFunc(replicas, func(s surveyedReplica) bool { return s.Offline }); {
+			case offline >= 0: // it may have the newest log
+				p.outcome, p.Node = adminapi.RecoveryBlocked, metadata.NodeOf(replicas[offline].ID)
+			case len(replicas) == 0:
+				p.outcome, p.Node = adminapi.RecoveryEmpty, r.leastLoaded(loads)
+				loads.Add([]int32{p.Node}, 1)
+			default:
+				best := newestReplica(replicas)
+				p.outcome, p.Node, p.next = adminapi.RecoveryForced, metadata.NodeOf(best.ID), best.Next
+			}
+			for _, s := range replicas {
+				p.Term = max(p.Term, s.Term)
+			}
+			r.partitions = append(r.partitions, p)
+		}
+	}
+}
+
+// hasMajority reports whether the surviving replicas can elect a leader, by the newest membership
+// that they know. The metadata's record of it may be outdated.
+func hasMajority(p metadata.Placement, replicas []surveyedReplica) bool {
+	newest := surveyedReplica{Voters: p.Voters}
+	for _, s := range replicas {
+		if s.MembersIndex > newest.MembersIndex {
+			newest = s
+		}
+	}
+	return isMajority(newest.Voters, replicas) && (len(newest.Outgoing) == 0 || isMajority(newest.Outgoing, replicas))
+}
+
+func isMajority(voters []seglog.ReplicaID, replicas []surveyedReplica) bool {
+	alive := 0
+	for _, s := range replicas {
+		if slices.Contains(voters, s.ID) {
+			alive++
+		}
+	}
+	return alive > len(voters)/2
+}
+
+func newestReplica(replicas []surveyedReplica) surveyedReplica {
+	return slices.MaxFunc(replicas, func(a, b surveyedReplica) int { return a.End.compare(b.End) })
+}
+
+// leastLoaded returns the surviving broker with the fewest replicas.
+func (r *recovery) leastLoaded(loads metadata.Loads) (best int32) {
+	for _, b := range r.view.Brokers() {
+		node, _ := r.view.Node(b.ID)
+		if node.Loss == "" && !slices.Contains(r.lost, b.ID) && (best == 0 || loads[b.ID].Replicas < loads[best].Replicas) {
+			best = b.ID
+		}
+	}
+	return best
+}
+
+func (n *Node) describeRecovery(ctx context.Context, r *recovery) adminapi.Recovery {
+	result := adminapi.Recovery{Lost: r.lost, Count: len(r.partitions)}
+	rows := map[adminapi.RecoveryOutcome][]adminapi.RecoveredPartition{}
+	var ends []partitionEnd
+	for _, p := range r.partitions {
+		t, _ := r.view.ByID(p.Topic)
+		row := adminapi.RecoveredPartition{Topic: t.Name, Partition: p.Partition, Outcome: p.outcome, Node: p.Node}
+		if p.outcome != adminapi.RecoveryBlocked {
+			row.LostFrom, ends = new(int64(p.next)), append(ends, partitionEnd{p.PartitionID, p.next})
+		}
+		rows[p.outcome] = append(rows[p.outcome], row)
+	}
+	empty, blocked := rows[adminapi.RecoveryEmpty], rows[adminapi.RecoveryBlocked]
+	result.Empty, result.Blocked = len(empty), len(blocked)
+	result.Partitions = firstListed(slices.Concat(blocked, empty, rows[adminapi.RecoveryForced]))
+	groups, complete := n.findCommitsBeyond(ctx, r, ends)
+	slices.SortFunc(groups, func(a, b adminapi.CommitBeyond) int {
+		return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
+	})
+	result.Groups, result.GroupsComplete = firstListed(groups), complete && len(groups) < adminapi.ListedMax
+	return result
+}
+
+// firstListed returns the first adminapi.ListedMax rows, and never nil.
+func firstListed[Row any](rows []Row) []Row {
+	return append([]Row{}, rows[:min(len(rows), adminapi.ListedMax)]...)
+}
+
+// findCommitsBeyond reads the newest surviving replica of each partition of __consumer_offsets.
+func (n *Node) findCommitsBeyond(ctx context.Context, r *recovery, ends []partitionEnd) (beyond []adminapi.CommitBeyond, complete bool) {
+	offsets, exists := r.view.ByName(metadata.OffsetsTopic)
+	if !exists || len(ends) == 0 {
+		return nil, true
+	}
+	byNode := map[int32][]int32{}
+	for i := range int32(len(offsets.Partitions)) {
+		if replicas := r.replicas[metadata.PartitionID{Topic: offsets.ID, Partition: i}]; len(replicas) > 0 {
+			node := metadata.NodeOf(newestReplica(replicas).ID)
+			byNode[node] = append(byNode[node], i)
+		}
+	}
+	complete = true
+	for _, node := range slices.Sorted(maps.Keys(byNode)) {
+		for some := range slices.Chunk(ends, adminapi.ListedMax) {
+			found, err := askNode[[]adminapi.CommitBeyond](ctx, n, node, callCommitsBeyond, commitsRequest{byNode[node], some})
+			if beyond = append(beyond, found...); err != nil {
+				n.events.Warn("failed to read the committed offsets on a node", "peer", node, "error", err)
+				complete = false
+				break
+			}
+		}
+	}
+	return beyond, complete
+}

@@ -1,0 +1,166 @@
+package node
+
+import (
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// resetMarkFormat names the empty file that keeps a node from starting between forcing its metadata
+// and resetting the counters. The name has the term and index at which the log ended before.
+const resetMarkFormat = "recovering-%d-%d"
+
+// MetadataRecovery describes what RecoverMetadata does.
+type MetadataRecovery struct {
+	Cluster string // formatted like Node.ClusterID
+	Node    int32
+	// Term and Index are the position of the last metadata entry. Later changes are lost.
+	Term  batch.Term
+	Index seglog.Index
+	// Voters are the nodes that voted on the metadata, and Others the nodes besides this one that are
+	// not lost. Both are ascending.
+	Voters, Others []int32
+	Topics         int
+}
+
+// RecoverMetadata makes a stopped node the only voter of a metadata group that has no majority
+// without the lost nodes, and retires their disks. It passes the plan to confirm, and executes it if
+// that returns nil. It uses only env.FS and env.Boot, and changes no partition: Node.Recover follows.
+//
+// It changes nothing if it fails with metadata.ErrCannotRecover or an error of View.CheckLost. After
+// another error or a crash, the node may refuse to start until the call is repeated.
+func RecoverMetadata(env Env, dir string, lost []int32, confirm func(MetadataRecovery) error) (MetadataRecovery, error) {
+	n := &Node{env: env, cfg: Config{Dir: dir}}
+	plan, err := n.planMetadataRecovery(lost)
+	if err == nil {
+		err = confirm(plan)
+	}
+	if err == nil {
+		err = n.resetMetadata(plan, lost)
+	}
+	if n.state != nil {
+		err = errors.Join(err, n.state.Close())
+	}
+	if n.lock != nil {
+		err = errors.Join(err, n.lock.Close())
+	}
+	if err != nil {
+		return plan, fmt.Errorf("recover the metadata in %s: %w", dir, classify(err))
+	}
+	return plan, nil
+}
+
+func (n *Node) planMetadataRecovery(lost []int32) (plan MetadataRecovery, _ error) {
+	view, err := n.lockAndReadMetadata()
+	if err != nil {
+		return plan, err
+	}
+	if err := view.CheckLost(lost); err != nil {
+		return plan, err
+	}
+	quorum, _ := view.Placement(metadata.MetadataGroup)
+	own, _ := quorum.On(n.NodeID())
+	if slices.Contains(lost, n.NodeID()) || own != n.metadataReplica() {
+		return plan, fmt.Errorf("%w: this is a directory of node %d, which is given as lost or has not joined the metadata group; use a surviving node",
+			metadata.ErrCannotRecover, n.NodeID())
+	}
+	last, err := raftlog.ReadEnd(n.metadataConfig())
+	if err != nil {
+		return plan, err
+	}
+	end, resuming, err := n.findResetMark()
+	if !resuming {
+		end = logEnd{last.Term, last.Index}
+	}
+	plan = MetadataRecovery{Cluster: n.ClusterID(), Node: n.NodeID(), Term: end.Term, Index: end.Index, Topics: len(view.All())}
+	var alive []surveyedReplica
+	for _, node := range view.Nodes() {
+		if node.State == metadata.NodeRemoved || node.Loss != "" || slices.Contains(lost, node.ID) {
+			continue
+		}
+		if alive = append(alive, surveyedReplica{ID: metadata.ReplicaID(node.ID, node.Admitted)}); node.ID != n.NodeID() {
+			plan.Others = append(plan.Others, node.ID)
+		}
+	}
+	voters, outgoing := asReplicaIDs(last.Members.Voters), asReplicaIDs(last.Members.Outgoing)
+	plan.Voters = slices.Sorted(slices.Values(metadata.NodesOf(slices.Concat(voters, outgoing))))
+	if err == nil && !resuming && isMajority(voters, alive) && (len(outgoing) == 0 || isMajority(outgoing, alive)) {
+		err = fmt.Errorf("%w: the metadata group keeps its majority (voters: %s); start the surviving nodes and run the command without --data",
+			metadata.ErrCannotRecover, nameNodes(plan.Voters))
+	}
+	return plan, err
+}
+
+func asReplicaIDs(ids []uint64) (replicas []seglog.ReplicaID) {
+	for _, id := range ids {
+		replicas = append(replicas, seglog.ReplicaID(id))
+	}
+	return replicas
+}
+
+func (n *Node) resetMetadata(plan MetadataRecovery, lost []int32) error {
+	fsys, mark := n.env.FS, filepath.Join(n.cfg.Dir, fmt.Sprintf(resetMarkFormat, plan.Term, plan.Index))
+	state, report, err := raftlog.OpenState(fsys, n.cfg.Dir, n.env.Boot)
+	if err != nil {
+		return err
+	}
+	n.setState(state, report.SameBoot)
+	if err := n.createResetMark(mark); err != nil {
+		return err
+	}
+	cfg := n.metadataConfig()
+	if err := raftlog.ForceSoleVoter(cfg, plan.Term); err != nil {
+		return err
+	}
+	reset := &metadata.ResetMetadata{Forced: metadata.Forced{Replica: cfg.Identity.Replica, Term: plan.Term, Index: plan.Index}, Lost: lost}
+	if err := raftlog.AppendCommand(cfg, metadata.Encode(reset)); err != nil {
+		return err
+	}
+	if err := fsys.Remove(mark); err != nil {
+		return err
+	}
+	return fsys.SyncDir(n.cfg.Dir)
+}
+
+func (n *Node) createResetMark(path string) error {
+	_, exists, err := n.findResetMark()
+	if err != nil {
+		return err
+	}
+	if !exists {
+		file, err := n.env.FS.Create(path)
+		if err != nil {
+			return err
+		}
+		if err := errors.Join(file.SyncData(), file.Close()); err != nil {
+			return err
+		}
+	}
+	return n.env.FS.SyncDir(n.cfg.Dir)
+}
+
+// findResetMark returns the position that an unfinished RecoverMetadata has recorded.
+func (n *Node) findResetMark() (end logEnd, found bool, _ error) {
+	names, err := n.env.FS.List(n.cfg.Dir)
+	for _, name := range names {
+		if _, err := fmt.Sscanf(name, resetMarkFormat, &end.Term, &end.Index); err == nil {
+			return end, true, nil
+		}
+	}
+	return logEnd{}, false, err
+}
+
+// checkResetFinished fails if RecoverMetadata was interrupted.
+func (n *Node) checkResetFinished() error {
+	_, found, err := n.findResetMark()
+	if found {
+		return fmt.Errorf("%w: `oncemq cluster recover --data %s` was interrupted; run it again", ErrCorrupt, n.cfg.Dir)
+	}
+	return err
+}

@@ -1,0 +1,198 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/transport"
+	"github.com/oncemq/oncemq/internal/consumergroup/classic" //nolint:depguard // a partition without a majority has no coordinator
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// A survey asks a node what its replicas have stored, which needs no leader.
+
+// surveyedMax limits the partitions in one call, to about 1 MiB of response.
+const surveyedMax = 4000
+
+// logEnd is the position of the last entry of a log.
+type logEnd struct {
+	Term  batch.Term   `json:"term"`
+	Index seglog.Index `json:"index"`
+}
+
+// compare orders logs as Raft's elections do.
+func (e logEnd) compare(other logEnd) int {
+	return cmp.Or(cmp.Compare(e.Term, other.Term), cmp.Compare(e.Index, other.Index))
+}
+
+func endOfLog(log *seglog.Log) (end logEnd, err error) {
+	end.Index = log.LastIndex()
+	end.Term, err = log.Term(end.Index)
+	return end, err
+}
+
+// surveyRequest is the request of callSurvey.
+type surveyRequest struct {
+	// Applied is the metadata index that the node must apply first.
+	Applied    seglog.Index           `json:"applied"`
+	Partitions []metadata.PartitionID `json:"partitions"`
+}
+
+// surveyedReplica is a row of the response to callSurvey. Only ID is set if the replica is not open
+// yet, and only ID and Offline if it is offline.
+type surveyedReplica struct {
+	ID      seglog.ReplicaID `json:"id"`
+	Offline bool             `json:"offline,omitempty"`
+	End     logEnd           `json:"end"`
+	Next    batch.Offset     `json:"next"`
+	Term    batch.Term       `json:"term"`
+	// Voters and Outgoing are the replica's membership, as of MembersIndex.
+	Voters       []seglog.ReplicaID `json:"voters"`
+	Outgoing     []seglog.ReplicaID `json:"outgoing,omitempty"`
+	MembersIndex seglog.Index       `json:"members_index"`
+}
+
+// commitsRequest is the request of callCommitsBeyond.
+type commitsRequest struct {
+	// Offsets are the partitions of __consumer_offsets to read.
+	Offsets []int32        `json:"offsets"`
+	Ends    []partitionEnd `json:"ends"`
+}
+
+type partitionEnd struct {
+	metadata.PartitionID
+	Next batch.Offset `json:"next"`
+}
+
+// askNode calls a method with JSON bodies on a node, which may be this one.
+func askNode[Response any](ctx context.Context, n *Node, node int32, method uint8, request any) (response Response, err error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	body, err := json.Marshal(request)
+	switch {
+	case err != nil:
+		return response, err
+	case node == n.NodeID():
+		body, err = n.serveSurvey(ctx, method, body)
+	default:
+		body, err = n.cluster.transport.Call(ctx, transport.NodeID(node), method, body)
+	}
+	if err == nil {
+		err = json.Unmarshal(body, &response)
+	}
+	return response, err
+}
+
+// serveSurvey serves callSurvey, callCommitsBeyond and callMetadataEnd.
+func (n *Node) serveSurvey(ctx context.Context, method uint8, body []byte) ([]byte, error) {
+	var survey surveyRequest
+	var commits commitsRequest
+	var response any
+	var err error
+	switch {
+	case method == callMetadataEnd:
+		response, err = endOfLog(n.metadata.Segments())
+	case method == callSurvey && json.Unmarshal(body, &survey) == nil && len(survey.Partitions) <= surveyedMax:
+		response, err = n.surveyReplicas(ctx, survey)
+	case method == callCommitsBeyond && json.Unmarshal(body, &commits) == nil:
+		response, err = n.commitsBeyond(ctx, commits)
+	default:
+		err = errMalformedCall
+	}
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(response)
+}
+
+// surveyReplicas returns a row for each partition of the request.
+func (n *Node) surveyReplicas(ctx context.Context, request surveyRequest) ([]surveyedReplica, error) {
+	if err := n.metadata.WaitApplied(ctx, request.Applied); err != nil {
+		return nil, err
+	}
+	rows := make([]surveyedReplica, len(request.Partitions))
+	for i, id := range request.Partitions {
+		rows[i].ID = n.placer.replicaID(id) // before the replica, which may be replaced meanwhile
+		r, open := n.Partition(id.Topic, id.Partition)
+		if !open {
+			continue
+		}
+		log := r.Segments()
+		if rows[i].Offline = log == nil; log == nil {
+			continue
+		}
+		end, err := endOfLog(log)
+		if err != nil {
+			return nil, err
+		}
+		m := r.Membership()
+		rows[i] = surveyedReplica{
+			ID: rows[i].ID, End: end, Next: log.NextOffset(), Term: r.Status().Term, Voters: m.Voters, Outgoing: m.Outgoing, MembersIndex: m.Index,
+		}
+	}
+	return rows, nil
+}
+
+// commitsBeyond returns up to adminapi.ListedMax committed offsets above the given ends.
+func (n *Node) commitsBeyond(ctx context.Context, request commitsRequest) (beyond []adminapi.CommitBeyond, _ error) {
+	view, commits := n.Topics(), classic.CommitsByPartition{}
+	ends := map[classic.Partition]int64{}
+	for _, end := range request.Ends {
+		if t, ok := view.ByID(end.Topic); ok {
+			p := classic.Partition{Topic: t.Name, Index: end.Partition}
+			commits[p], ends[p] = classic.NewCommits(p, t.ID), int64(end.Next)
+		}
+	}
+	offsets, exists := view.ByName(metadata.OffsetsTopic)
+	for _, index := range request.Offsets {
+		if !exists {
+			return nil, metadata.ErrUnknownTopic
+		}
+		if err := n.replayStoredCommits(ctx, offsets, index, commits); err != nil {
+			return nil, fmt.Errorf("read %s/%d: %w", offsets.Name, index, err)
+		}
+	}
+	for p, found := range commits {
+		for _, c := range found.Clamp(0, 0, ends[p]) {
+			beyond = append(beyond, adminapi.CommitBeyond{Group: c.Group, Topic: p.Topic, Partition: p.Index, Committed: c.From, LostFrom: c.To})
+		}
+	}
+	return beyond[:min(len(beyond), adminapi.ListedMax)], nil
+}
+
+// replayStoredCommits reads the whole local log of a partition of __consumer_offsets.
+func (n *Node) replayStoredCommits(ctx context.Context, offsets *metadata.Topic, index int32, commits classic.CommitsByPartition) error {
+	var log *seglog.Log
+	if r, open := n.Partition(offsets.ID, index); open {
+		log = r.Segments()
+	}
+	if log == nil {
+		return errors.New("replica is offline")
+	}
+	for from, to := log.FirstIndex(), log.LastIndex()+1; from < to; {
+		entries, err := log.Entries(from, to, offsetsMessageBytes)
+		if err = cmp.Or(err, context.Cause(ctx)); err != nil {
+			return err
+		}
+		from += seglog.Index(len(entries))
+		for _, e := range entries {
+			h, ok := batch.ParseHeader(e.Data)
+			if e.Kind != seglog.KindBatch || !ok || h.Codec() != 0 {
+				continue
+			}
+			for r, err := range record.All(e.Data[batch.HeaderSize:], h) {
+				if err == nil {
+					commits.Replay(classic.Record{Key: r.Key, Value: r.Value})
+				}
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,67 @@
+package adminapi
+
+// The operations that bring back the partitions that have lost their majority. They need a metadata
+// leader, and a response from every node that is not lost.
+const (
+	// PlanRecovery returns what Recover would do.
+	PlanRecovery Operation[RecoverArguments, Recovery] = "plan_recovery"
+	// Recover retires the disks of the lost nodes, and makes one replica of each partition without a
+	// majority its only voter. It may give up acknowledged records. Repeat it after an error.
+	Recover Operation[RecoverArguments, Recovery] = "recover"
+)
+
+// RecoverArguments are the arguments of PlanRecovery and Recover.
+type RecoverArguments struct {
+	Lost []int32 `json:"lost"`
+}
+
+// Recovery is the plan of a recovery.
+type Recovery struct {
+	// Lost are the given nodes and those of an unfinished recovery, ascending.
+	Lost []int32 `json:"lost"`
+	// Count is the number of partitions without a majority, of which Empty restart empty and Blocked
+	// stay as they are. Partitions lists the first ListedMax, starting with those two kinds.
+	Count      int                  `json:"count"`
+	Empty      int                  `json:"empty"`
+	Blocked    int                  `json:"blocked"`
+	Partitions []RecoveredPartition `json:"partitions"`
+	// Groups are the commits beyond the surviving records, at most ListedMax. GroupsComplete is false
+	// if there may be more.
+	Groups         []CommitBeyond `json:"groups"`
+	GroupsComplete bool           `json:"groups_complete"`
+}
+
+// RecoveryOutcome is what a recovery does with a partition.
+type RecoveryOutcome string
+
+// The outcomes of a partition without a majority.
+const (
+	// RecoveryForced means that the replica with the newest log goes on alone.
+	RecoveryForced RecoveryOutcome = "forced"
+	// RecoveryEmpty means that no replica has survived, so the partition restarts at offset 0.
+	RecoveryEmpty RecoveryOutcome = "empty"
+	// RecoveryBlocked means that nothing is done, because a surviving replica is offline.
+	RecoveryBlocked RecoveryOutcome = "blocked"
+)
+
+// RecoveredPartition is a partition without a majority.
+type RecoveredPartition struct {
+	Topic     string          `json:"topic"`
+	Partition int32           `json:"partition"`
+	Outcome   RecoveryOutcome `json:"outcome"`
+	// Node has the replica that goes on, or the offline one.
+	Node int32 `json:"node"`
+	// LostFrom is the offset from which acknowledged records may be lost, and which the next record
+	// gets. It is nil for RecoveryBlocked.
+	LostFrom *int64 `json:"lost_from"`
+}
+
+// CommitBeyond is a consumer group's committed offset above RecoveredPartition.LostFrom. The group
+// would skip the new records below it.
+type CommitBeyond struct {
+	Group     string `json:"group"`
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	Committed int64  `json:"committed"`
+	LostFrom  int64  `json:"lost_from"`
+}
