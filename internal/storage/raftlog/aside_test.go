@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"testing"
 
+	pb "go.etcd.io/raft/v3/raftpb"
+
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -102,4 +104,24 @@ func TestSetAsideAndDeleteCompleteEachOther(t *testing.T) {
 	if left, _ := disk.List("groups"); len(left) != 1 || first.Live || second.Live {
 		t.Errorf("directories %v, replicas %+v and %+v, want only group 0", left, first, second)
 	}
+}
+
+// A replica may be replaced before its last recovery point is due.
+func TestRecoveryPointDoesNotOutliveItsReplica(t *testing.T) {
+	disk := newStateFS(t)
+	state := createState(t, disk)
+	l := newLog(t, disk, state, 1)
+	snap, err := readGroupSnapshot(logConfig(disk, state, 1), 1)
+	must(t, err)
+	f := NewFlushers(0, state, fatalIn(t))
+	w := f.NewWriter(l, sink{func([]*pb.Message) {}, func(err error) { t.Error(err) }})
+	w.Submit(storageAppend(2, uint64(logReplica), 2, entry(2, 2, nil)))
+	w.Close()
+	must(t, l.Close())
+
+	cfg := replaceReplica(t, disk, state, snap)
+	f.WriteRecoveryPoints()
+	l, _, err = OpenGroup(cfg)
+	must(t, err)
+	must(t, l.Close())
 }

@@ -120,6 +120,15 @@ func (m *checkpointer) cancel(group seglog.GroupID) {
 	delete(m.pending, group)
 }
 
+// finish writes the group's scheduled recovery point now or never. Later it could be taken for that
+// of the group's next replica on this node, whose log would then seem to have lost entries.
+func (m *checkpointer) finish(group seglog.GroupID) {
+	if err := m.writeOne(group); err != nil && !errors.Is(err, ErrDiskFull) {
+		m.fatal(fmt.Errorf("write recovery point of group %d: %w", group, err))
+	}
+	m.cancel(group)
+}
+
 func (m *checkpointer) wake() {
 	select {
 	case m.nonEmpty <- struct{}{}:

@@ -432,7 +432,7 @@ func TestFailedRecoveryPointWriteIsFatal(t *testing.T) {
 		defer f.Close()
 		w := f.NewWriter(l, sink{func([]*pb.Message) {}, func(err error) { t.Error(err) }})
 		w.Submit(storageAppend(2, uint64(logReplica), 2, entry(2, 2, nil)))
-		w.Close()
+		w.drain()
 		failing.Store(true)
 		time.Sleep(2 * checkpointInterval) // virtual time
 		if fatal.Load() != 1 {

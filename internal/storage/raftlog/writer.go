@@ -110,8 +110,13 @@ func (w *Writer) BeginClose() {
 }
 
 // Close waits until no submitted message is in flight, so that the log can be closed. It does not
-// wait for disk space. Nothing may be submitted afterward.
+// wait for disk space. Nothing may be submitted afterward, and no recovery point is written.
 func (w *Writer) Close() {
+	w.drain()
+	w.flushers.checkpointer.finish(w.log.group)
+}
+
+func (w *Writer) drain() {
 	w.BeginClose()
 	w.flushers.mu.Lock()
 	defer w.flushers.mu.Unlock()
