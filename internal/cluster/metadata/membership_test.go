@@ -185,6 +185,25 @@ func TestDiskIsReplacedOnlyWithMajority(t *testing.T) {
 	c.rejected(c.replaceDisk(1), ErrMajorityAtRisk, "oncemq cluster recover")
 }
 
+// A group may have followed a revision that was superseded before its leader could report.
+func TestUnreportedMovesCountForTheMajority(t *testing.T) {
+	c := newTestCluster(t, 5)
+	id := c.create("t", 1, 2, 3)
+	c.ok(c.move(id, 1))
+	c.ok(c.move(id, 1, 2, 3))
+	c.rejected(c.replaceDisk(1), ErrMajorityAtRisk, `topic "t"`)
+	c.rejected(&Rebuild{id, ReplicaID(1, FirstIncarnation)}, ErrMajorityAtRisk, "needs its replica")
+	c.ok(c.wantedReport(id))
+
+	c.ok(c.move(MetadataGroup, 1, 2, 3))
+	c.ok(c.wantedReport(MetadataGroup))
+	c.ok(c.move(MetadataGroup, 3, 4, 5))
+	c.ok(c.move(MetadataGroup, 1, 2, 3))
+	c.rejected(c.replaceDisk(4, 5), ErrMajorityAtRisk, "the metadata group")
+	c.ok(c.wantedReport(MetadataGroup))
+	c.ok(c.replaceDisk(4, 5))
+}
+
 func TestClusterGrowsAndShrinks(t *testing.T) {
 	c := newTestCluster(t, 1)
 	offsets := c.create(OffsetsTopic, 1)

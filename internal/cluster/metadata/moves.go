@@ -166,6 +166,7 @@ func (c *ReportMembers) apply(e *edit) error {
 		p.Lost = sorted(slices.DeleteFunc(slices.Clone(p.Lost), func(r seglog.ReplicaID) bool {
 			return !slices.Contains(members, r) && !e.isSpare(p, r)
 		}))
+		p.Interim, p.Fewest = nil, 0
 		p.Live = sorted(members, p.Wanted, p.Observers, p.Lost)
 		e.place(r.PartitionID, p)
 	}

@@ -1,6 +1,7 @@
 package metadata
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -60,6 +61,11 @@ type Placement struct {
 	Learners []seglog.ReplicaID `json:"learners,omitempty"`
 	Index    seglog.Index       `json:"index,omitempty"`
 	Reported uint64             `json:"reported,omitempty"`
+	// The group may have followed the revisions between Reported and Revision in part. Interim are
+	// the voters that those wanted besides Voters, and Fewest is the least number of voters that one
+	// of them wanted, or 0 if none wanted fewer than Voters.
+	Interim []seglog.ReplicaID `json:"interim,omitempty"`
+	Fewest  int                `json:"fewest,omitempty"`
 
 	// Live are the replicas without a tombstone: all that are wanted or may be members. Lost are
 	// those among them that never run again, because their disk was replaced or they are rebuilt.
@@ -112,6 +118,10 @@ func (p Placement) equal(q Placement) bool {
 // want starts a new revision with these voters and observers.
 func (p *Placement) want(voters, observers []seglog.ReplicaID) {
 	settled := p.Settled()
+	p.Interim = sorted(p.Interim, slices.DeleteFunc(slices.Clone(p.Wanted), func(r seglog.ReplicaID) bool { return slices.Contains(p.Voters, r) }))
+	if len(p.Wanted) < p.fewestVoters() {
+		p.Fewest = len(p.Wanted)
+	}
 	p.Wanted, p.Observers, p.Live = voters, sorted(observers), sorted(p.Live, voters, observers)
 	p.Revision++
 	if reordered := *p; settled {
@@ -141,18 +151,19 @@ func (p *Placement) replace(node int32, incarnation uint32) {
 
 // keepsMajority reports whether every voter set that the group may have keeps a majority without
 // its lost replicas and those on the nodes gone. Between two reports that set is unknown, but it
-// has at most one voter on a node and is no smaller than both the reported and the wanted one.
+// has at most one voter on a node and is no smaller than the smallest reported or wanted since.
 func (p Placement) keepsMajority(gone []int32) bool {
-	candidates := slices.Concat(p.Voters, p.Wanted)
-	if p.Reported != p.Revision && len(p.Observers) == 0 {
-		candidates = slices.Clone(p.Live) // wanted by an earlier revision, and perhaps promoted
-	}
+	candidates := slices.Concat(p.Voters, p.Interim, p.Wanted)
 	missing := len(NodesOf(slices.DeleteFunc(candidates, func(r seglog.ReplicaID) bool {
 		return !slices.Contains(p.Lost, r) && !slices.Contains(gone, NodeOf(r))
 	})))
-	voters := min(len(p.Voters), len(p.Wanted))
+	voters := min(p.fewestVoters(), len(p.Wanted))
 	return voters-missing > voters/2
 }
+
+// fewestVoters returns the least number of voters that the group may have had since its report,
+// apart from the current revision.
+func (p Placement) fewestVoters() int { return cmp.Or(p.Fewest, len(p.Voters)) }
 
 // sorted returns the ascending union of lists, or nil if it is empty.
 func sorted(lists ...[]seglog.ReplicaID) []seglog.ReplicaID {
