@@ -144,6 +144,7 @@ func build(ctx context.Context, simulation, binary string, flags ...string) erro
 // seedPool runs consecutive seeds in parallel processes and stops at the first failure.
 type seedPool struct {
 	binary, dir string
+	flags       []string                  // further flags of the simulation
 	more        func(started uint64) bool // reports whether to start more seeds
 
 	mu      sync.Mutex
@@ -186,6 +187,7 @@ func (p *seedPool) runChunk(ctx context.Context, from uint64) {
 	countersFile := filepath.Join(p.dir, fmt.Sprint(from))
 	cmd := exec.CommandContext(ctx, p.binary, "-test.run", "^TestSeeds$", "-test.timeout", "20m",
 		"-sim.seeds", fmt.Sprint(chunkSize), "-sim.from", fmt.Sprint(from), "-sim.counters", countersFile)
+	cmd.Args = append(cmd.Args, p.flags...)
 	text, err := cmd.CombinedOutput()
 	counts := map[string]int{}
 	if err == nil {

@@ -29,6 +29,9 @@ func allBugs() (bugs []bug) {
 	for _, b := range slices.Concat(replicaBugs, sleepBugs) {
 		bugs = append(bugs, b)
 	}
+	for _, b := range moveBugs {
+		bugs = append(bugs, moveBug{b})
+	}
 	for _, b := range nodeBugs {
 		bugs = append(bugs, b)
 	}

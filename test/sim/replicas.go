@@ -80,11 +80,16 @@ func (b replicaBug) describe() (string, uint64) { return b.name, b.maxSeeds }
 func (b replicaBug) overlay() overlay           { return overlay{b.file: b.edits} }
 
 func (b replicaBug) find(ctx context.Context, cfg config, tmp string) (string, error) {
+	return b.search(ctx, cfg, tmp)
+}
+
+// search is find with flags for the simulation.
+func (b replicaBug) search(ctx context.Context, cfg config, tmp string, flags ...string) (string, error) {
 	binary, err := b.overlay().build(ctx, replicaSim, tmp)
 	if err != nil {
 		return "", err
 	}
-	p := &seedPool{binary: binary, dir: tmp, next: 1, counts: map[string]int{}}
+	p := &seedPool{binary: binary, dir: tmp, flags: flags, next: 1, counts: map[string]int{}}
 	p.more = func(started uint64) bool { return started < b.maxSeeds }
 	p.run(ctx, cfg.parallel)
 	return cmp.Or(failureLine.FindString(p.failure), p.failure), ctx.Err()

@@ -125,21 +125,15 @@ func (a *attempt) Done(ack partition.Ack) {
 }
 
 // checkStored checks an acknowledgment when it is made. The batch must be in the leader's log and,
-// with acks=all, in min.insync.replicas logs. A node that is down counts as having it.
+// with acks=all, in enough others.
 func (w *world) checkStored(a *attempt) {
-	p, spec := a.conn.process, a.producer.spec
-	have := 0
-	for _, id := range spec.nodes {
-		other := w.replica(spec, id)
-		if other == nil || other.log.Segments().NextOffset() > a.ack.Base {
-			have++
-		} else if other.process == p {
-			w.fail("node %d group %d: offset %d is acknowledged but not in the leader's log", id, spec.group, a.ack.Base)
-		}
+	spec := a.producer.spec
+	leader := a.conn.process.replicas[spec.group]
+	if leader.log.Segments().NextOffset() <= a.ack.Base {
+		w.fail("replica %x of group %d: offset %d is acknowledged but not in the leader's log", leader.id, spec.group, a.ack.Base)
 	}
-	want := max(w.swarm.MinInSync, len(spec.nodes)/2+1)
-	if a.producer.acks == -1 && have < want {
-		w.fail("node %d group %d: acknowledged offset %d is in %d logs, want %d", p.node.id, spec.group, a.ack.Base, have, want)
+	if a.producer.acks == -1 {
+		w.checkQuorum(leader, a.ack.Base)
 	}
 }
 

@@ -75,36 +75,58 @@ func (n *node) leads() bool {
 	return false
 }
 
-// rot corrupts one byte of a partition replica on a node that is down. At most one replica per Raft
-// group is corrupt. It is never repaired, and the others remain a majority.
-func (w *world) rot(n *node) {
-	spec := w.partitions[w.rng.IntN(len(w.partitions))]
-	if !spec.on(n.id) || n.process != nil || spec.corruptNode != 0 {
+// rot corrupts one byte of a partition's replica, with tail near the end of its log. At most one
+// replica per Raft group is corrupt, so the others remain a majority. Where replicas never move, the
+// node must be down, and the byte is never repaired.
+func (w *world) rot(n *node, spec *groupSpec, tail bool) {
+	if !spec.on(n.id) || n.process != nil && (!w.moving() || !w.chance(100)) || spec.corruptNode != 0 {
 		return
 	}
-	name, size := n.durable(spec)
-	if size == 0 {
+	id, name, size := n.durable(spec, tail)
+	if size == 0 || w.moving() && !w.mayRot(spec, id) {
 		return
 	}
 	at := w.rng.Int64N(size)
+	if tail {
+		at = size - 1 - at%400
+	}
 	if err := n.flip(name, at, 1<<w.rng.IntN(8)); err != nil {
 		w.fail("corrupt %s: %v", name, err)
 		return
 	}
 	w.trace.add(w.now, "node %d: corrupted byte %d of %s", n.id, at, name)
-	spec.corruptNode = n.id
+	if w.moving() {
+		spec.rot[id] = &flaw{file: name, at: at, durable: size}
+	} else {
+		spec.corruptNode = n.id
+	}
 }
 
-// durable picks a file of a replica and returns how many of its bytes are certainly durable.
-// Corruption past that point may be mistaken for a torn write and truncated.
-func (n *node) durable(spec *groupSpec) (name string, size int64) {
-	names, err := n.disk.List(spec.dir())
-	state, _, err2 := raftlog.OpenState(n.disk.KillClone(), dataDir, [16]byte{n.boot})
-	if errors.Join(err, err2) != nil {
-		return "", 0
+// rotTail stops a deposed leader and corrupts entries that the other replicas may never have had.
+func (w *world) rotTail(n *node, spec *groupSpec) {
+	if !w.healed {
+		n.stop()
+		w.rot(n, spec, true)
+	}
+}
+
+// durable picks a file of a replica, with tail its newest segment, and returns how many of its
+// bytes are certainly durable. Corruption past that point may be mistaken for a torn write.
+func (n *node) durable(spec *groupSpec, tail bool) (id seglog.ReplicaID, name string, size int64) {
+	state, _, err := raftlog.OpenState(n.disk.KillClone(), dataDir, [16]byte{n.boot})
+	if err != nil || !state.HasReplica(spec.group) {
+		return 0, "", 0
 	}
 	recorded, _ := state.Group(spec.group)
-	point := recorded.RecoveryPoint
+	name, size = n.durableFile(spec, recorded.RecoveryPoint, tail)
+	return recorded.Replica, name, size
+}
+
+func (n *node) durableFile(spec *groupSpec, point seglog.RecoveryPoint, tail bool) (name string, size int64) {
+	names, err := n.disk.List(spec.dir())
+	if err != nil {
+		return "", 0
+	}
 	var files []string
 	for _, name := range names {
 		if ext := filepath.Ext(name); ext == ".base" || ext == ".log" {
@@ -115,6 +137,9 @@ func (n *node) durable(spec *groupSpec) (name string, size int64) {
 		return "", 0
 	}
 	name = files[n.world.rng.IntN(len(files))] // the oldest files are not read at startup
+	if tail {
+		name = files[len(files)-1]
+	}
 	if first, isLog := strings.CutSuffix(name, ".log"); isLog {
 		var i seglog.Index
 		if _, err := fmt.Sscanf(first, "%d", &i); err != nil || i > point.Segment {
@@ -149,14 +174,11 @@ func (n *node) flip(name string, at int64, bits byte) error {
 	return errors.Join(err, err2, f.SyncData(), f.Close())
 }
 
-// reread reads the whole log of a partition's corrupt replica. Each entry must be the committed one
+// reread reads the whole log of a replica that is or was corrupt. Each entry must be the committed one
 // or be reported as corrupt. The log may end with a deposed leader's entries that are not truncated
 // yet.
-func (w *world) reread(spec *groupSpec) {
-	m := w.replica(spec, spec.corruptNode)
-	if m == nil {
-		return
-	}
+func (w *world) reread(m *member) {
+	spec := m.spec
 	log := m.log.Segments()
 	for i := log.FirstIndex(); i <= log.LastIndex() && spec.ledger.at(i) != nil; i++ {
 		e, err := log.Entry(i)
@@ -170,7 +192,7 @@ func (w *world) reread(spec *groupSpec) {
 		case m.expectedCorruption(err):
 			w.counts[corruptAtRuntime]++
 		case err != nil:
-			w.fail("node %d group %d (corrupt replica): entry %d: %v", spec.corruptNode, spec.group, i, err)
+			w.fail("node %d group %d (corrupt replica): entry %d: %v", m.process.node.id, spec.group, i, err)
 			return
 		}
 	}
@@ -178,7 +200,12 @@ func (w *world) reread(spec *groupSpec) {
 
 // expectedCorruption reports whether err is corruption on the replica that rot corrupted.
 func (m *member) expectedCorruption(err error) bool {
-	return m.spec.corruptNode == m.process.node.id && raftlog.IsCorruption(err)
+	return m.spec.corrupt(m.id) && raftlog.IsCorruption(err)
+}
+
+// corrupt reports whether rot has corrupted a replica.
+func (p *groupSpec) corrupt(id seglog.ReplicaID) bool {
+	return p.corruptNode == nodeOf(uint64(id)) || p.rot[id] != nil
 }
 
 // replica returns a Raft group's running replica on a node, or nil.

@@ -17,10 +17,15 @@
 // In the liveness phase all faults are healed; every outstanding request must complete, and every
 // partition must accept a new batch, within a time limit.
 //
+// With an even seed the replicas never move. With an odd one the simulated metadata group places
+// them (cluster.go): nodes join and leave, Raft groups move, disks are emptied and return, and
+// corruption is repaired. Faults are also aimed at each step of that (strike.go).
+//
 // Invariants, checked from outside the system:
 //
 //  1. Every acknowledged batch is stored at its offset, once and in order, and nothing else is
 //     (package history).
+
 //  2. Committed entries have the same index, term and bytes on all replicas and across restarts.
 //  3. Every committed batch passes deduplication, has the next offset and carries its entry's term.
 //     Every snapshot on every disk matches an independent replay of the log byte for byte.
@@ -32,4 +37,11 @@
 //  9. A replica goes offline, or a process exits, only because of an injected fault.
 //  10. Idle Raft groups sleep, also while a node is down. Without any client they elect a new
 //     leader, keep the ISR truthful and bring a returning replica up to date (sleep.go).
+//  11. A replica that has sent a message or led is never created again, so lost state never votes.
+//  12. No member of a Raft group has a tombstone, and no files are deleted without one.
+//  13. The replicas that the metadata has given up never cost a voter set its majority.
+//  14. A promoted learner has the log from its start. All replicas and snapshots have the same
+//     members at an index, and no node has two votes.
+//  15. A patch changes no intact byte.
+//  16. After healing, every move and repair completes, and each node has only its wanted replicas.
 package sim

@@ -37,7 +37,10 @@ func (w *world) plan() {
 	})
 	onOne(s.Full, (*node).fill)
 	onOne(s.Hang, (*node).stall)
-	w.every(s.Rot, func() { w.rot(w.nodes[w.rng.IntN(len(w.nodes))]) })
+	w.every(s.Rot, func() {
+		n := w.nodes[w.rng.IntN(len(w.nodes))]
+		w.rot(n, w.partitions[w.rng.IntN(len(w.partitions))], false)
+	})
 	w.every(s.Depose, func() { w.depose(w.groups[w.rng.IntN(len(w.groups))]) })
 	onOne(s.SyncFailure, func(n *node) {
 		w.trace.add(w.now, "node %d: the next fsync will fail", n.id)
@@ -207,6 +210,9 @@ func (w *world) depose(spec *groupSpec) {
 	for _, l := range cut {
 		l.cut = true
 	}
+	if w.moving() && w.swarm.Rot > 0 && spec.group > 0 && w.chance(500) {
+		w.after(w.between(0, 100*time.Millisecond), func() { w.rotTail(n, spec) })
+	}
 	if w.swarm.Expire > 0 {
 		w.after(w.between(0, 100*time.Millisecond), func() { w.scheduleMaintenance(raftgroup.TaskExpireProducers) })
 	}
@@ -245,7 +251,7 @@ func (w *world) leadAgain(spec *groupSpec, to uint32) {
 func (w *world) transferTo(spec *groupSpec, to uint32) {
 	if m := w.leader(spec); m != nil && !m.process.frozen {
 		w.trace.add(w.now, "g%d: leader %d transfers leadership to %d", spec.group, m.process.node.id, to)
-		m.raft.TransferLeadership(replicaOn(to))
+		m.raft.TransferLeadership(w.replicaOn(spec, to))
 		m.process.wake()
 	}
 }
@@ -300,14 +306,6 @@ func (w *world) heal() {
 		}
 		n.restart()
 	}
-}
-
-func (p *groupSpec) voters() []uint64 {
-	var ids []uint64
-	for _, n := range p.nodes {
-		ids = append(ids, uint64(replicaOn(n)))
-	}
-	return ids
 }
 
 // dir returns the Raft group's directory.

@@ -43,6 +43,9 @@ func (w *world) checkPartition(p *groupSpec) {
 			w.fail("group %d: node %d is at %+v, the leader at %+v", p.group, id, other, s)
 		}
 	}
+	if w.moving() && s.LogStart > p.ledger.logStart {
+		w.fail("group %d starts at offset %d, but only the records before %d were deleted", p.group, s.LogStart, p.ledger.logStart)
+	}
 	p.history.Trim(s.LogStart)
 	for next := s.LogStart; next < s.HighWatermark; {
 		after := w.consume(m, next, 1<<20)

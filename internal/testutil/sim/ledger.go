@@ -29,7 +29,10 @@ type ledger struct {
 	// first sent.
 	created map[batch.Offset]time.Duration
 
-	initial  []byte
+	// configurations are the committed memberships, oldest first.
+	configurations []configuration
+
+	initial  []byte // body of the initial snapshot
 	machine  machine
 	logStart batch.Offset
 	high     batch.Offset
@@ -71,9 +74,6 @@ func newLedger(m machine) *ledger {
 		expiries: map[seglog.Index]batch.Term{}, inherited: map[batch.Offset]bool{}, created: map[batch.Offset]time.Duration{},
 	}
 }
-
-// initialSnapshot returns the body of the Raft group's first snapshot.
-func (l *ledger) initialSnapshot() []byte { return l.initial }
 
 var polynomial = crc64.MakeTable(crc64.ECMA)
 
@@ -133,6 +133,8 @@ func (l *ledger) apply(i seglog.Index, e seglog.Entry) error {
 	case seglog.KindBatch:
 		err = l.applyBatch(e)
 	case seglog.KindEmpty:
+	case seglog.KindConfChangeV2:
+		err = l.applyChange(i, e)
 	case seglog.KindLogStart:
 		l.logStart = max(l.logStart, batch.Offset(number(e.Data)))
 	default:
@@ -218,6 +220,9 @@ func (l *ledger) checkSnapshot(b raftlog.Snapshot) (known bool, err error) {
 	r := l.at(b.Index)
 	if r == nil {
 		return false, nil
+	}
+	if want := l.membersAt(b.Index); !b.Members.Equal(want.Members) {
+		return true, fmt.Errorf("snapshot %d has the members %x, want %x", b.Index, configuration{Members: b.Members}.lists(), want.lists())
 	}
 	if sum := crc64.Checksum(b.Body, polynomial); sum != r.state || b.Term != r.term || b.NextOffset != r.high ||
 		b.LogStart < r.logStart || b.LogStart > r.high {

@@ -75,7 +75,7 @@ func (m *metadataModel) act() {
 	switch _, exists := to.metadata.View().Cluster(); {
 	case !exists:
 		m.propose(to, &metadata.CreateCluster{ID: clusterID, FirstProducerIDBlock: 7}, func(metadata.Result, error) {})
-	case len(to.metadata.View().Brokers()) < len(m.nodes) || w.chance(300):
+	case w.moving() || len(to.metadata.View().Brokers()) < len(m.nodes) || w.chance(300):
 		m.register(to)
 	case len(m.topics) > 0 && w.chance(300):
 		m.change(to, m.topics[w.rng.IntN(len(m.topics))])
@@ -106,8 +106,12 @@ func (m *metadataModel) propose(to *member, c metadata.Command, ended func(metad
 func (m *metadataModel) register(to *member) {
 	nonce := m.newID()
 	c := &metadata.RegisterNode{Node: int32(m.nodes[m.world.rng.IntN(len(m.nodes))]), Nonce: nonce, Host: "localhost", Port: 9092}
+	n := m.world.node(uint32(c.Node))
+	if m.world.moving() && n.process == nil {
+		return
+	}
 	m.propose(to, c, func(r metadata.Result, err error) {
-		if err != nil {
+		if err != nil || n.removed() {
 			return
 		}
 		if owner, given := m.blocks[r.ProducerIDBlock]; r.Rejected != nil || given && owner != nonce {

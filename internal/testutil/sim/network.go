@@ -57,6 +57,7 @@ func (n *network) send(from *process, group seglog.GroupID, m *pb.Message) {
 		return
 	}
 	w.checkSent(m)
+	w.groups[group].active[seglog.ReplicaID(m.GetFrom())] = true
 	l := n.link(from.node.id, to.id)
 	if l.cut || from.mute || to.process == nil || w.fault(w.swarm.Loss) {
 		n.lost(from, group, m)

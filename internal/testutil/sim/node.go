@@ -33,7 +33,10 @@ type node struct {
 	id    uint32
 	disk  *memfs.FS
 	boot  byte
-	clock clock
+	// volume is the disk in the machine, and one of volumes.
+	volume  *volume
+	volumes []*volume
+	clock   clock
 	// process is nil while the node is down.
 	process *process
 	full    bool // the process has noticed that the disk is full
@@ -51,9 +54,14 @@ type process struct {
 	state     *raftlog.StateFile
 	flushers  *raftlog.Flushers
 	replicas  map[seglog.GroupID]*member
-	ended     bool
-	frozen    bool // paused
-	backlogs  []*backlog
+	// unopened has the errors of the replicas that corruption keeps from opening.
+	unopened map[seglog.GroupID]error
+	sameBoot bool
+	replayTo seglog.Index // last committed entry of the metadata group at the start
+	broken   bool         // it is about to exit
+	ended    bool
+	frozen   bool // paused
+	backlogs []*backlog
 	// flushing and draining are set while such an event is scheduled.
 	flushing, draining bool
 	jobs               []job
@@ -76,16 +84,18 @@ type raftMember interface {
 
 // member is a Raft group's replica in a process.
 type member struct {
-	process   *process
-	spec      *groupSpec
-	log       *raftlog.Log
-	raft      raftMember
-	partition *partition.Replica     // nil in the metadata group
-	metadata  *controller.Controller // nil in a partition
-	step      func() bool
-	due       bool // a turn is scheduled
-	closed    bool // while its process runs
-	watched   watched
+	process     *process
+	spec        *groupSpec
+	id          seglog.ReplicaID
+	log         *raftlog.Log
+	raft        raftMember
+	partition   *partition.Replica     // nil in the metadata group
+	metadata    *controller.Controller // nil in a partition
+	step        func() bool
+	due         bool // a turn is scheduled
+	closed      bool // while its process runs
+	reconciling bool // a round is in progress
+	watched     watched
 }
 
 // ordered returns the replicas in group order.
@@ -104,6 +114,7 @@ func (n *node) start() {
 	w := n.world
 	w.processes++
 	p := &process{node: n, id: w.processes, replicas: map[seglog.GroupID]*member{}, pings: map[uint32]ping{}}
+	p.unopened, p.replayTo = map[seglog.GroupID]error{}, seglog.Index(len(w.metadataGroup.ledger.entries)+1)
 	err := p.open()
 	w.trace.add(w.now, "node %d starts: %v", n.id, err)
 	switch {
@@ -112,6 +123,10 @@ func (n *node) start() {
 		p.tick()
 		p.writeRecoveryPoints()
 		p.retries()
+		if w.moving() {
+			p.followMetadata()
+			p.repair()
+		}
 		p.wake()
 	case errors.Is(err, raftlog.ErrDiskFull), errors.Is(err, errSync):
 		n.disk = n.disk.KillClone() // the process exits
@@ -124,7 +139,7 @@ func (n *node) start() {
 // restart starts a process unless one is running.
 func (n *node) restart() {
 	switch {
-	case n.process != nil || n.held:
+	case n.process != nil || n.held || n.volume.admitted == 0 || n.removed():
 	case n.stalled:
 		n.world.after(100*time.Millisecond, n.restart)
 	default:
@@ -146,21 +161,13 @@ func (p *process) open() error {
 	if err != nil {
 		return err
 	}
-	p.state = state
+	p.state, p.sameBoot = state, report.SameBoot
 	for _, spec := range n.world.groups {
-		if !spec.on(n.id) {
-			continue
+		if id := p.replicaAtStart(spec); id != 0 {
+			if _, err := p.load(spec, id); err != nil {
+				return err
+			}
 		}
-		log, err := p.openLog(spec, report.SameBoot)
-		if raftlog.IsCorruption(err) && spec.corruptNode == n.id {
-			n.world.trace.add(n.world.now, "node %d group %d failed to open: %v", n.id, spec.group, err)
-			n.world.counts[corruptAtOpen]++
-			continue
-		}
-		if err != nil {
-			return fmt.Errorf("open group %d: %w", spec.group, err)
-		}
-		p.replicas[spec.group] = &member{process: p, spec: spec, log: log}
 	}
 	if err := state.FinishRecovery(); err != nil {
 		return err
@@ -174,20 +181,62 @@ func (p *process) open() error {
 	return nil
 }
 
-// openLog opens a Raft group's files, creating them if needed.
-func (p *process) openLog(spec *groupSpec, sameBoot bool) (*raftlog.Log, error) {
+// replicaAtStart returns the replica that a process opens before it has any metadata, or 0.
+func (p *process) replicaAtStart(spec *groupSpec) seglog.ReplicaID {
+	n := p.node
+	switch recorded, _ := p.state.Group(spec.group); {
+	case spec.group == 0 || !n.world.moving() && spec.on(n.id):
+		return metadata.ReplicaID(int32(n.id), n.volume.admitted)
+	case p.state.HasReplica(spec.group):
+		return recorded.Replica
+	}
+	return 0
+}
+
+// load opens the log of a replica, which is not started yet. It returns nil for injected corruption.
+func (p *process) load(spec *groupSpec, id seglog.ReplicaID) (*member, error) {
+	n := p.node
+	log, err := p.openLog(spec, id)
+	if raftlog.IsCorruption(err) && spec.corrupt(id) {
+		n.world.trace.add(n.world.now, "node %d group %d failed to open: %v", n.id, spec.group, err)
+		n.world.counts[corruptAtOpen]++
+		p.unopened[spec.group] = err
+		return nil, nil
+	}
+	if err != nil {
+		return nil, fmt.Errorf("open group %d: %w", spec.group, err)
+	}
+	p.replicas[spec.group] = &member{process: p, spec: spec, id: id, log: log}
+	return p.replicas[spec.group], nil
+}
+
+func (p *process) logConfig(spec *groupSpec, id seglog.ReplicaID) raftlog.Config {
 	n := p.node
 	cfg := raftlog.Config{
-		FS: n.disk, Dir: spec.dir(), State: p.state, SameBoot: sameBoot,
-		Identity:     spec.identity(n.id),
+		FS: n.disk, Dir: spec.dir(), State: p.state, SameBoot: p.sameBoot, Identity: spec.identity(id),
 		SegmentBytes: n.world.swarm.SegmentBytes, SegmentEntries: n.world.swarm.SegmentEntries,
 	}
-	if _, exists := p.state.Group(spec.group); !exists {
-		snapshot := raftlog.Snapshot{
-			Cluster: clusterID, Group: spec.group, Index: 1, Term: 1, Members: raftlog.Members{Voters: spec.voters()},
-			Body: spec.ledger.initialSnapshot(),
+	if n.world.moving() {
+		cfg.InitialSnapshot = new(spec.initialSnapshot())
+	}
+	return cfg
+}
+
+func (p *groupSpec) initialSnapshot() raftlog.Snapshot {
+	return raftlog.Snapshot{
+		Cluster: clusterID, Group: p.group, Index: 1, Term: 1, Members: p.ledger.configurations[0].Members,
+		Body: p.ledger.initial,
+	}
+}
+
+// openLog opens a replica's files, creating them if needed, and checks invariant 11.
+func (p *process) openLog(spec *groupSpec, id seglog.ReplicaID) (*raftlog.Log, error) {
+	cfg := p.logConfig(spec, id)
+	if recorded, _ := p.state.Group(spec.group); !recorded.Live {
+		if spec.active[id] {
+			return nil, fmt.Errorf("replica %x has lost its state and is created again", id)
 		}
-		if err := raftlog.CreateGroup(cfg, snapshot); err != nil {
+		if err := raftlog.CreateGroup(cfg, spec.initialSnapshot()); err != nil {
 			return nil, err
 		}
 		if spec.rules != 0 {
@@ -203,7 +252,7 @@ func (p *process) openLog(spec *groupSpec, sameBoot bool) (*raftlog.Log, error) 
 
 func (m *member) open() error {
 	n := m.process.node
-	m.watched = watched{snapshots: map[seglog.Index]bool{}}
+	m.watched = watched{snapshots: map[seglog.Index]bool{}, opened: m.log.Segments().LastIndex()}
 	cfg := raftgroup.Config{
 		Log: m.log, Flushers: m.process.flushers, Clock: &n.clock, Logger: n.world.logger.With("node", n.id, "group", m.spec.group),
 		Host: &host{m}, Peers: &peers{m.process},
@@ -213,10 +262,9 @@ func (m *member) open() error {
 }
 
 func (m *member) openWith(cfg raftgroup.Config) (err error) {
-	id := replicaOn(m.process.node.id)
 	if m.spec.group == 0 {
 		ignore := func(*metadata.Topic) {}
-		m.metadata, err = controller.Open(id, cfg, controller.Listener{Topic: ignore, Deleted: ignore, Nodes: func(*metadata.View) {}})
+		m.metadata, err = controller.Open(m.id, cfg, controller.Listener{Topic: ignore, Deleted: ignore, Nodes: func(*metadata.View) {}})
 		m.raft = m.metadata
 		return err
 	}
@@ -224,21 +272,21 @@ func (m *member) openWith(cfg raftgroup.Config) (err error) {
 	cfg.Scheduler = &m.process.scheduler
 	settings := swarm.Settings
 	settings.MinInSync = swarm.MinInSync
-	m.partition, err = partition.Open(id, cfg, &host{m}, &settings)
+	m.partition, err = partition.Open(m.id, cfg, &host{m}, &settings)
 	m.raft = m.partition
 	return err
 }
 
-// identity returns the identity of the Raft group's replica on a node.
-func (p *groupSpec) identity(node uint32) seglog.Identity {
-	id := seglog.Identity{Cluster: clusterID, Group: p.group, Replica: replicaOn(node), Partition: -1}
+// identity returns the identity of one of the Raft group's replicas.
+func (p *groupSpec) identity(replica seglog.ReplicaID) seglog.Identity {
+	id := seglog.Identity{Cluster: clusterID, Group: p.group, Replica: replica, Partition: -1}
 	if p.group > 0 {
 		id.Topic, id.Partition = [16]byte{2}, int32(p.group)
 	}
 	return id
 }
 
-func replicaOn(node uint32) seglog.ReplicaID { return seglog.ReplicaID(node)<<32 | 1 }
+func firstReplica(node uint32) seglog.ReplicaID { return seglog.ReplicaID(node)<<32 | 1 }
 
 // tick ticks the partitions that are awake, and the metadata group, which never sleeps. After a
 // pause, the missed ticks count as one.
@@ -355,6 +403,7 @@ func (p *process) fatal(err error) {
 	w := p.node.world
 	w.trace.add(w.now, "node %d: fatal: %v", p.node.id, err)
 	w.counts["failed fsyncs"]++
+	p.broken = true
 	if !errors.Is(err, errSync) {
 		w.fail("node %d: %v", p.node.id, err)
 	}

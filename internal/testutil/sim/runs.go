@@ -45,7 +45,7 @@ func (t *table) record(h batch.Header) {
 func (c *producer) mustRecognize(s *sentBatch) bool {
 	r := c.spec.ledger.machine.(*table).runs[c.id]
 	return s.done && r != nil && r.epoch == c.epoch && s.base >= r.first && s.base < r.recent &&
-		len(c.spec.nodes) > 1 && c.world.swarm.Expire == 0 && c.world.swarm.Settings.ProducersMax >= c.spec.ledger.producers
+		!c.spec.ledger.wasAlone() && c.world.swarm.Expire == 0 && c.world.swarm.Settings.ProducersMax >= c.spec.ledger.producers
 }
 
 // checkRetry checks the details of a success. Only a batch that has left the window may lack its

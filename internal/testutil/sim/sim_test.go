@@ -20,8 +20,9 @@ var (
 	from         = flag.Uint64("sim.from", 1, "first seed of TestSeeds")
 	length       = flag.Duration("sim.time", 0, "run seeds for this long instead of a fixed number")
 	countersFile = flag.String("sim.counters", "", "file to which TestSeeds writes its counters as JSON")
-	replays      = flag.Uint64("sim.replays", 1, "number of seeds that TestSeedReplays runs twice")
+	replays      = flag.Uint64("sim.replays", 2, "number of seeds that TestSeedReplays runs twice")
 	keep         = flag.String("sim.keep", "", "comma-separated kinds of faults to keep, as the swarm names them")
+	moving       = flag.Bool("sim.moving", false, "skip the seeds whose replicas never move")
 	hashes       = flag.Bool("sim.hashes", false, "print the hash of each seed's history")
 	verbose      = flag.Bool("sim.verbose", false, "print each event of a seed")
 )
@@ -63,8 +64,10 @@ func TestSeeds(t *testing.T) {
 	sum := Result{Counts: map[string]int{}}
 	ran := 0
 	for seed := *from; *length > 0 && time.Since(began) < *length || *length == 0 && ran < *seeds; seed++ {
+		if ran++; *moving && !movesReplicas(seed) {
+			continue
+		}
 		r := runSeed(t, seed, options())
-		ran++
 		if *hashes {
 			fmt.Printf("seed %d: %d events, hash %016x\n", seed, r.Steps, r.Hash)
 		}

@@ -72,7 +72,7 @@ func (p *process) countSleep(situation string) {
 // drill checks invariant 10. It lets the healed cluster fall asleep, injects one fault, and requires
 // that the Raft groups respond to the fault and to its end without any client to wake them.
 func (w *world) drill() {
-	if w.swarm.Sleepless != 0 || slices.ContainsFunc(w.partitions, func(p *groupSpec) bool { return p.corruptNode != 0 || p.newer() }) {
+	if w.swarm.Sleepless != 0 || slices.ContainsFunc(w.partitions, func(p *groupSpec) bool { return p.corruptNode != 0 || p.newer() || len(p.nodes) < 3 }) {
 		return
 	}
 	if !w.await(backstopMax, "the healed cluster", w.restful) {
@@ -80,6 +80,9 @@ func (w *world) drill() {
 	}
 	w.counts[drills]++
 	n := w.victim()
+	if n.removed() {
+		return
+	}
 	switch kind := w.rng.IntN(7); kind {
 	case 0:
 		w.drillCrash(n)
@@ -158,6 +161,7 @@ func (w *world) drillClose(n *node, unheard bool) {
 	}
 	n.process.mute = false
 	delete(n.process.replicas, m.spec.group)
+	n.process.unopened[m.spec.group] = raftgroup.ErrStopped // until the restart
 	w.await(limit, "a closed replica", func() error { return w.ledWithout(n, []*groupSpec{m.spec}) })
 	w.drillQuickRestart(n)
 }
@@ -186,7 +190,7 @@ func (w *world) restful() error { return w.restsWithout(nil) }
 // one, and that all their replicas sleep.
 func (w *world) restsWithout(down *node) error {
 	for _, n := range w.nodes {
-		if n == down {
+		if n == down || n.removed() {
 			continue
 		}
 		if n.process == nil {
@@ -210,7 +214,7 @@ func (w *world) ledWithout(faulty *node, groups []*groupSpec) error {
 		var want []seglog.ReplicaID
 		for _, id := range spec.nodes {
 			if w.node(id) != faulty {
-				want = append(want, replicaOn(id))
+				want = append(want, w.replicaOn(spec, id))
 			}
 		}
 		if l := m.raft.Leadership(); m.process.node == faulty || !slices.Equal(l.InSync, want) {

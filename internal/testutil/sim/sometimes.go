@@ -36,6 +36,30 @@ const (
 	drills               = "faults injected into a sleeping cluster after healing"
 )
 
+// Counters of the situations of moves and repairs that some seeds must reach.
+const (
+	promotions       = "learners promoted"
+	grownFromOne     = "partitions grown or moved from one voter"
+	shrunkToOne      = "partitions shrunk to one voter"
+	metadataGrown    = "metadata groups grown or moved from one voter"
+	metadataMoved    = "other changes of the metadata group's voters"
+	movesCanceled    = "moves canceled"
+	jointInherited   = "joint configurations left by a later leader"
+	roundsOutlived   = "rounds that reached their leader in a later term"
+	reportsOutdated  = "reports of an old revision"
+	staleMetadata    = "replicas kept or not created because of old metadata"
+	replicasDeleted  = "replicas deleted after their tombstone"
+	replicasSetAside = "replicas set aside for a rebuild"
+	nodesRemoved     = "nodes decommissioned"
+	disksReplaced    = "empty disks admitted"
+	disksRejected    = "empty disks rejected to keep a majority"
+	disksReturned    = "retired disks that returned"
+	disksExpelled    = "processes that learned of their disk's retirement"
+	entriesPatched   = "entries patched"
+	snapshotsPatched = "snapshots patched"
+	rebuildsAsked    = "rebuilds requested after failed patches"
+)
+
 // Sometimes names the Result.Counts that must not be 0 over 200 or more seeds. A situation that is
 // never reached is never checked.
 var Sometimes = []string{
@@ -43,6 +67,10 @@ var Sometimes = []string{
 	leaderAgain, leaderAgainTruncated, producersExpired, expiryWithBatches, expiryTruncated, snapshotLed, snapshotOvertaken, falseNodeDown, readsDropped,
 	inheritedAcked, windowsMoved, wrapped, leaderFull, leaderStalled, newerLogOffline, corruptAtOpen, corruptAtRuntime,
 	untimedExpired, exitAsleep, nodeDownAsleep, cutAsleep, drills,
+	promotions, grownFromOne, shrunkToOne, metadataGrown, metadataMoved, movesCanceled, jointInherited, roundsOutlived,
+	reportsOutdated, staleMetadata, replicasDeleted, replicasSetAside, nodesRemoved, disksReplaced, disksRejected, disksReturned,
+	disksExpelled, entriesPatched, snapshotsPatched, rebuildsAsked,
+	stepCreate, stepPropose, stepApplied, stepReport, stepRetire, stepPatch,
 }
 
 // watchRole records when a replica steps down and when it leads again.
@@ -87,7 +115,7 @@ func (n *network) overtaken(from *process, group seglog.GroupID, m *pb.Message) 
 		return
 	}
 	snapshot, err := raftlog.DecodeSnapshot("sent", m.GetSnapshot().GetData())
-	if r := from.replicas[group]; err == nil && r.partition != nil && r.partition.Status().LogStart > snapshot.NextOffset {
+	if r := from.replicas[group]; err == nil && r != nil && r.partition != nil && r.partition.Status().LogStart > snapshot.NextOffset {
 		n.world.counts[snapshotOvertaken]++
 	}
 }
@@ -98,7 +126,7 @@ func (m *member) countFalseNodeDown(node uint32) {
 	w := m.process.node.world
 	for _, id := range m.spec.nodes {
 		other := w.replica(m.spec, id)
-		if other == nil || other.raft.Leadership().Leader != replicaOn(node) || id == node && !other.raft.Leadership().Ready {
+		if other == nil || other.raft.Leadership().Leader != firstReplica(node) || id == node && !other.raft.Leadership().Ready {
 			return
 		}
 	}

@@ -17,6 +17,15 @@ type Swarm struct {
 	Nodes, Partitions, Replicas, MinInSync int
 	// Sleepless is a node whose release does not let Raft groups sleep, or 0.
 	Sleepless uint32
+	// Founders is the number of nodes that found a cluster whose replicas move; the others join. With
+	// 0 they never move. FewestReplicas is the lowest replication factor of a move.
+	Founders, FewestReplicas int
+	// Mean times between reassignments of partitions and of the metadata group, decommissions,
+	// rebuilds of intact replicas, emptied disks and returns of retired disks. 0 disables each.
+	Move, MoveMetadata, Decommission, Rebuild, Wipe, Return time.Duration
+	// Strike is how many of 1,000 steps of moves and repairs get a fault, and SlowRounds how many
+	// steps of the reconciler take seconds.
+	Strike, SlowRounds int
 	// Safety is the length of the phase with faults.
 	Safety time.Duration
 
@@ -59,8 +68,8 @@ type Swarm struct {
 	RequestTimeout, DeliveryTimeout time.Duration
 }
 
-// draw draws a Swarm.
-func draw(rng *rand.Rand) *Swarm {
+// draw draws a Swarm, with moving one whose replicas move.
+func draw(rng *rand.Rand, moving bool) *Swarm {
 	d := drawer{rng}
 	s := &Swarm{
 		Nodes: 3, Partitions: 1 + rng.IntN(3), Replicas: 3, MinInSync: 1 + rng.IntN(3),
@@ -80,6 +89,9 @@ func draw(rng *rand.Rand) *Swarm {
 	d.faults(s)
 	d.settings(s)
 	d.sleep(s)
+	if moving {
+		d.moves(s)
+	}
 	return s
 }
 
@@ -152,6 +164,30 @@ func (d drawer) sleep(s *Swarm) {
 	}
 }
 
+func (d drawer) moves(s *Swarm) {
+	s.Nodes, s.Replicas, s.Rules, s.Sleepless, s.MinInSync = 3+d.IntN(3), 1+d.IntN(3), 0, 0, 1+d.IntN(3)
+	s.Founders, s.FewestReplicas = []int{1, 3, 3}[d.IntN(3)], []int{1, 1, 3}[d.IntN(3)]
+	s.Think = max(s.Think, 15*time.Millisecond)
+	s.Move, s.MoveMetadata = d.span(300*time.Millisecond, 3*time.Second), d.maybe(time.Second, 6*time.Second)
+	s.Strike, s.SlowRounds = d.rate(120), d.rate(150)
+	if s.Nodes > 3 {
+		s.Decommission = d.maybe(2*time.Second, 10*time.Second)
+	}
+	// A move needs several majorities in a row, so most seeds have fewer faults at random times.
+	for _, mean := range []*time.Duration{&s.Crash, &s.Power, &s.Blackout, &s.Stop, &s.Pause, &s.Cut, &s.Hang, &s.Full, &s.SyncFailure} {
+		*mean *= time.Duration(1 + d.IntN(6))
+	}
+	// No repair is promised for corruption with fewer than three replicas, or while one is lost.
+	if s.Rot > 0 && d.IntN(3) > 0 {
+		s.Founders, s.Replicas, s.FewestReplicas = 3, 3, 3
+		return
+	}
+	s.Rot, s.Rebuild = 0, d.maybe(time.Second, 4*time.Second)
+	if d.IntN(4) > 0 {
+		s.Wipe, s.Return = d.span(time.Second, 6*time.Second), d.maybe(500*time.Millisecond, 3*time.Second)
+	}
+}
+
 func (d drawer) settings(s *Swarm) {
 	s.Retain, s.Expire, s.Delete = d.maybe(200*time.Millisecond, 2*time.Second), d.maybe(200*time.Millisecond, 2*time.Second),
 		d.maybe(500*time.Millisecond, 4*time.Second)
@@ -187,6 +223,9 @@ func (d drawer) settings(s *Swarm) {
 func (s *Swarm) String() string {
 	text := fmt.Sprintf("%d nodes, %d partitions of %d replicas, min.insync %d, %v of faults, latency %v, loss %d, duplicate %d, reorder %d",
 		s.Nodes, s.Partitions, s.Replicas, s.MinInSync, s.Safety, s.Latency, s.Loss, s.Duplicate, s.Reorder)
+	if s.Founders > 0 {
+		text += fmt.Sprintf(", %d founders, strike %d, slow rounds %d", s.Founders, s.Strike, s.SlowRounds)
+	}
 	for _, k := range s.kinds() {
 		if *k.mean > 0 {
 			text += fmt.Sprintf(", %s every %v", k.name, k.mean.Round(time.Millisecond))
@@ -208,6 +247,8 @@ func (s *Swarm) kinds() []kind {
 		{"reset", &s.Reset}, {"full", &s.Full}, {"sync", &s.SyncFailure}, {"clock", &s.ClockJump}, {"transfer", &s.Transfer},
 		{"leap", &s.Leap}, {"rest", &s.Rest}, {"lull", &s.Lull}, {"hang", &s.Hang}, {"rot", &s.Rot}, {"depose", &s.Depose},
 		{"retain", &s.Retain}, {"expire", &s.Expire}, {"delete", &s.Delete},
+		{"move", &s.Move}, {"quorum", &s.MoveMetadata}, {"decommission", &s.Decommission}, {"rebuild", &s.Rebuild},
+		{"wipe", &s.Wipe}, {"return", &s.Return},
 	}
 }
 

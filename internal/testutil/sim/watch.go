@@ -22,6 +22,8 @@ type watched struct {
 	last      seglog.Index // last index of the log
 	seen      seglog.Index // committed entries up to here have been compared
 	snapshots map[seglog.Index]bool
+	// members is the index of the membership, and opened the last index of the log at its start.
+	members, opened seglog.Index
 	// installed is set after a snapshot install. tail and tailTerm identify the last entry if the
 	// replica was deposed with uncommitted entries; otherwise tail is 0.
 	installed bool
@@ -40,12 +42,13 @@ func (m *member) onLeadershipChange(l raftgroup.Leadership) {
 	if ok && known != l.Leader {
 		w.fail("group %d: node %d reports leader %x for term %d, but another reported %x", m.spec.group, m.process.node.id, l.Leader, l.Term, known)
 	}
-	m.spec.ledger.leaders[l.Term] = l.Leader
+	m.spec.ledger.leaders[l.Term], m.spec.active[l.Leader] = l.Leader, true
 	m.spec.ledger.term = max(m.spec.ledger.term, l.Term)
 }
 
 // watch checks a replica after a turn.
 func (m *member) watch() {
+	m.watchMembership()
 	if m.metadata != nil {
 		m.watchMetadata()
 		return
@@ -124,6 +127,7 @@ func (m *member) committed(high batch.Offset) seglog.Index {
 // compare compares the committed entries up to an index with those of the other replicas.
 func (m *member) compare(last seglog.Index) {
 	w, log := m.process.node.world, m.log.Segments()
+	defer w.checkMembership(m.spec)
 	for i := max(m.watched.seen+1, log.FirstIndex()); i <= last && i <= log.LastIndex(); i++ {
 		e, err := log.Entry(i)
 		if err != nil {

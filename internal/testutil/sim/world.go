@@ -9,8 +9,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
-	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/verify/history"
 )
 
@@ -76,6 +76,7 @@ type world struct {
 	groups        []*groupSpec // the metadata group, then the partitions
 	clients       []*producer
 	calls         *calls
+	leaving       int32 // the node that may be decommissioned, or 0
 	faults        []string
 	counts        map[string]int
 }
@@ -83,11 +84,18 @@ type world struct {
 // groupSpec describes one Raft group.
 type groupSpec struct {
 	group       seglog.GroupID
-	nodes       []uint32 // nodes with a replica, ascending
+	nodes       []uint32           // nodes that may have a replica, ascending
+	initial     []seglog.ReplicaID // voters of the initial snapshot
 	history     *history.History
 	ledger      *ledger
-	corruptNode uint32 // node whose replica has a corrupt byte, or 0
+	corruptNode uint32 // node whose replica has a corrupt byte that is never repaired, or 0
 	rules       uint16 // rules version set by the log's first entry, or 0
+
+	rot    map[seglog.ReplicaID]*flaw // corruption that is to be repaired
+	stored map[seglog.ReplicaID]extent
+	// active are the replicas that have sent a message or led, and so must not be created again.
+	active  map[seglog.ReplicaID]bool
+	checked int // last of ledger.configurations that checkMembership has seen
 }
 
 func (p *groupSpec) on(node uint32) bool { return slices.Contains(p.nodes, node) }
@@ -120,12 +128,15 @@ func newWorld(seed uint64, o Options) *world {
 	w := &world{seed: seed, rng: rand.New(rand.NewPCG(seed, 6)), trace: newTrace(o.Trace), counts: map[string]int{}}
 	w.logger = newLogger(w)
 	w.calls = &calls{world: w}
-	w.swarm = draw(w.rng)
+	w.swarm = draw(w.rng, movesReplicas(seed))
 	if o.Change != nil {
 		o.Change(w.swarm)
 	}
 	for id := range uint32(w.swarm.Nodes) {
-		w.nodes = append(w.nodes, &node{world: w, id: id + 1, disk: memfs.New(), boot: 1, clock: clock{world: w}})
+		n := &node{world: w, id: id + 1, boot: 1, clock: clock{world: w}}
+		n.volume = n.addVolume()
+		n.disk, n.volume.admitted = n.volume.files, metadata.FirstIncarnation
+		w.nodes = append(w.nodes, n)
 	}
 	w.net = newNetwork(w)
 	w.metadataGroup = newMetadata(w)
@@ -142,7 +153,28 @@ func newWorld(seed uint64, o Options) *world {
 		w.partitions, w.groups = append(w.partitions, p), append(w.groups, p)
 		w.addClients(p)
 	}
+	if w.moving() {
+		w.found()
+	}
+	for _, spec := range w.groups {
+		spec.begin()
+	}
 	return w
+}
+
+// begin sets up the model of a Raft group. Unless it has initial voters, they are on all its nodes.
+func (p *groupSpec) begin() {
+	p.rot, p.stored, p.active = map[seglog.ReplicaID]*flaw{}, map[seglog.ReplicaID]extent{}, map[seglog.ReplicaID]bool{}
+	if p.initial == nil {
+		for _, node := range p.nodes {
+			p.initial = append(p.initial, firstReplica(node))
+		}
+	}
+	first := configuration{index: 1}
+	for _, id := range p.initial {
+		first.Voters = append(first.Voters, uint64(id))
+	}
+	p.ledger.configurations = []configuration{first}
 }
 
 func (w *world) node(id uint32) *node {
@@ -179,9 +211,12 @@ func (w *world) guard(run func()) {
 // run runs both phases.
 func (w *world) run() {
 	for _, n := range w.nodes {
-		n.start()
+		n.restart()
 	}
 	w.plan()
+	if w.moving() {
+		w.operate()
+	}
 	never := func() bool { return false }
 	for w.now < w.swarm.Safety+w.skipped && !w.failed() {
 		w.runUntil(w.swarm.Safety+w.skipped, never)
@@ -209,9 +244,14 @@ func (w *world) checkLiveness() {
 		return
 	}
 	for _, p := range w.partitions {
-		w.reread(p)
+		if m := w.replica(p, p.corruptNode); m != nil {
+			w.reread(m)
+		}
 	}
 	drillStart := w.now
+	if w.moving() && !w.awaitSettled() {
+		return
+	}
 	if w.drill(); w.failed() {
 		return
 	}
@@ -254,14 +294,15 @@ func (w *world) stuck(what string) {
 	if w.failed() {
 		return
 	}
-	for _, p := range w.partitions {
+	for _, p := range w.groups {
 		for _, id := range p.nodes {
 			if m := w.replica(p, id); m != nil {
-				w.trace.note(w.now, "node %d group %d: %+v, %d waiting", id, p.group, m.partition.Status(), m.process.waiting)
+				w.trace.note(w.now, "replica %x of group %d: %+v, members %x, log %+v, %d waiting",
+					m.id, p.group, m.watched.status, m.raft.Membership(), p.stored[m.id], m.process.waiting)
 			}
 		}
 	}
-	w.fail("%s within %v", what, livenessMax)
+	w.fail("%s in time", what)
 }
 
 // idle reports whether no client is waiting.

@@ -1,0 +1,194 @@
+package sim
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// configuration is a committed membership of a Raft group.
+type configuration struct {
+	raftlog.Members
+	index seglog.Index
+	high  batch.Offset // offset of the next batch
+}
+
+// lists returns the voters, the outgoing voters and the learners.
+func (c configuration) lists() [][]uint64 { return [][]uint64{c.Voters, c.Outgoing, c.Learners} }
+
+func (c configuration) contains(id seglog.ReplicaID) bool {
+	return slices.Contains(slices.Concat(c.lists()...), uint64(id))
+}
+
+// hasQuorum reports whether the replicas for which holds is true are a majority of each voter set.
+func (c configuration) hasQuorum(holds func(seglog.ReplicaID) bool) bool {
+	return count(c.Voters, holds) > len(c.Voters)/2 && (len(c.Outgoing) == 0 || count(c.Outgoing, holds) > len(c.Outgoing)/2)
+}
+
+func count(ids []uint64, holds func(seglog.ReplicaID) bool) (n int) {
+	for _, id := range ids {
+		if holds(seglog.ReplicaID(id)) {
+			n++
+		}
+	}
+	return n
+}
+
+// members returns the newest committed membership.
+func (l *ledger) members() configuration { return l.configurations[len(l.configurations)-1] }
+
+// membersAt returns the membership after an entry.
+func (l *ledger) membersAt(i seglog.Index) configuration {
+	at := len(l.configurations) - 1
+	for l.configurations[at].index > i {
+		at--
+	}
+	return l.configurations[at]
+}
+
+func (l *ledger) applyChange(i seglog.Index, e seglog.Entry) error {
+	change, err := raftlog.DecodeChange(e.Data)
+	if err != nil {
+		return err
+	}
+	members, err := l.members().After(change)
+	l.configurations = append(l.configurations, configuration{members, i, l.high})
+	return err
+}
+
+// wasAlone reports whether the Raft group has ever had a single voter.
+func (l *ledger) wasAlone() bool {
+	return slices.ContainsFunc(l.configurations, func(c configuration) bool { return len(c.Voters) == 1 })
+}
+
+// termStart returns the first committed entry with the term of entry i.
+func (l *ledger) termStart(i seglog.Index) seglog.Index {
+	for term := l.at(i).term; l.at(i-1) != nil && l.at(i-1).term == term; {
+		i--
+	}
+	return i
+}
+
+// checkMembership checks invariants 12 to 14 after a Raft group has committed more entries.
+func (w *world) checkMembership(spec *groupSpec) {
+	if !w.moving() {
+		return
+	}
+	for l := spec.ledger; spec.checked+1 < len(l.configurations); spec.checked++ {
+		w.checkChange(spec, l.configurations[spec.checked], l.configurations[spec.checked+1])
+		w.checkPlacement(spec)
+	}
+	if spec.group == 0 {
+		for _, spec := range w.groups {
+			w.checkPlacement(spec)
+		}
+	}
+}
+
+// checkPlacement compares a Raft group's members with the metadata.
+func (w *world) checkPlacement(spec *groupSpec) {
+	members, p := spec.ledger.members(), w.placement(spec)
+	for _, id := range slices.Concat(members.lists()...) {
+		if !slices.Contains(p.Live, seglog.ReplicaID(id)) {
+			w.fail("group %d: replica %x has a tombstone, but is among the members %x", spec.group, id, members.lists())
+		}
+	}
+	if !members.hasQuorum(func(id seglog.ReplicaID) bool { return !slices.Contains(p.Lost, id) }) {
+		w.fail("group %d: the metadata has given up %x, without which the members %x have no majority", spec.group, p.Lost, members.lists())
+	}
+}
+
+// checkChange checks and counts a committed membership entry.
+func (w *world) checkChange(spec *groupSpec, before, after configuration) {
+	w.trace.add(w.now, "g%d: members at %d: %s", spec.group, after.index, fmt.Sprintf("%x", after.lists()))
+	for i, id := range after.Voters {
+		if i > 0 && nodeOf(id) == nodeOf(after.Voters[i-1]) {
+			w.fail("group %d: node %d has two of the voters %x", spec.group, nodeOf(id), after.Voters)
+		}
+		if !slices.Contains(before.Voters, id) {
+			w.checkPromoted(spec, seglog.ReplicaID(id), after.index)
+		}
+	}
+	switch l := spec.ledger; {
+	case len(before.Outgoing) > 0 && l.at(before.index) != nil && l.at(before.index).term != l.at(after.index).term:
+		w.counts[jointInherited]++
+	case len(after.Outgoing) == 0:
+	case spec.group == 0 && len(before.Voters) == 1:
+		w.counts[metadataGrown]++
+	case spec.group == 0:
+		w.counts[metadataMoved]++
+	case len(before.Voters) == 1:
+		w.counts[grownFromOne]++
+	case len(after.Voters) == 1:
+		w.counts[shrunkToOne]++
+	}
+}
+
+// checkPromoted checks that a new voter has every retained record, and has caught up with the leader
+// that promotes it.
+func (w *world) checkPromoted(spec *groupSpec, id seglog.ReplicaID, index seglog.Index) {
+	w.counts[promotions]++
+	l, stored := spec.ledger, spec.stored[id]
+	if stored.last < l.termStart(index) || stored.start > l.logStart {
+		w.fail("group %d: replica %x is promoted at index %d with a log from offset %d to index %d; the committed log starts at offset %d",
+			spec.group, id, index, stored.start, stored.last, l.logStart)
+	}
+}
+
+// extent is what a replica's log held when it was last observed.
+type extent struct {
+	start batch.Offset
+	last  seglog.Index
+}
+
+// watchMembership records a replica's log, and aims faults at the changes of its membership.
+func (m *member) watchMembership() {
+	w, log := m.process.node.world, m.log.Segments()
+	m.spec.stored[m.id] = extent{log.FirstOffset(), log.LastIndex()}
+	if !w.moving() {
+		return
+	}
+	if applied := m.log.AppliedIndex(); applied > m.watched.seen {
+		m.compare(applied)
+	}
+	now := m.raft.Membership()
+	if now.Index == m.watched.members {
+		return
+	}
+	want := m.spec.ledger.membersAt(now.Index)
+	have := fmt.Sprintf("%x", [][]seglog.ReplicaID{now.Voters, now.Outgoing, now.Learners})
+	if m.spec.ledger.at(now.Index) != nil && have != fmt.Sprintf("%x", want.lists()) {
+		w.fail("group %d: replica %x has the members %s at index %d, want %x", m.spec.group, m.id, have, now.Index, want.lists())
+	}
+	if m.watched.members > 0 && now.Index > m.watched.opened {
+		w.strike(m.process, m.spec, stepApplied)
+	}
+	m.watched.members = now.Index
+}
+
+// checkQuorum checks that an acks=all batch is on a majority of the voters and on
+// min.insync.replicas of them, in a membership that can have committed or acknowledged it.
+func (w *world) checkQuorum(leader *member, base batch.Offset) {
+	spec := leader.spec
+	leader.compare(leader.log.AppliedIndex())
+	has := func(id seglog.ReplicaID) bool {
+		if m := w.replica(spec, nodeOf(uint64(id))); m != nil && m.id == id {
+			return m.log.Segments().NextOffset() > base
+		}
+		return true // it is down
+	}
+	all := spec.ledger.configurations
+	for at := len(all) - 1; at >= 0; at-- {
+		c := all[at]
+		if c.hasQuorum(has) && count(c.Voters, has) >= min(w.swarm.MinInSync, len(c.Voters)) {
+			return
+		}
+		if at+1 < len(all) && all[at+1].high <= base { // one commit can cover a change and the batch
+			break
+		}
+	}
+	w.fail("group %d: acknowledged offset %d is in too few logs of the members %x", spec.group, base, spec.ledger.members().lists())
+}

@@ -1,0 +1,137 @@
+package sim
+
+import (
+	"context"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/reconciler"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// roundTimeout limits each wait of a round.
+const roundTimeout = 2 * time.Second
+
+// round is one round of package reconciler. Any of its steps may be slow.
+type round struct {
+	reconciler.Round
+	world  *world
+	member *member
+}
+
+// beginRound starts a round if the replica leads a Raft group that is not settled.
+func (m *member) beginRound(view *metadata.View) {
+	w := m.process.node.world
+	placement, _ := view.Placement(m.spec.id())
+	begun, leads := reconciler.Begin(m.spec.id(), m.raft.Leadership())
+	if m.reconciling || !leads || placement.Settled() {
+		return
+	}
+	m.reconciling = true
+	r := &round{begun, w, m}
+	r.then(r.confirm)
+}
+
+func (r *round) end() { r.member.reconciling = false }
+
+// then runs the next step after a delay.
+func (r *round) then(step func()) {
+	w := r.world
+	delay := w.between(0, w.swarm.Latency)
+	if w.fault(w.swarm.SlowRounds) {
+		delay = w.between(0, 4*time.Second)
+	}
+	r.member.process.later(delay, func() {
+		if !r.member.closed {
+			step()
+		}
+	})
+}
+
+// metadataLeader returns the metadata replica that the process takes for the leader, or nil if it
+// cannot be reached.
+func (p *process) metadataLeader() *member {
+	w := p.node.world
+	m := w.replica(w.metadataGroup.groupSpec, nodeOf(uint64(p.replicas[0].raft.Leadership().Leader)))
+	if m == nil || !p.reaches(m.process) {
+		return nil
+	}
+	return m
+}
+
+// reaches reports whether a call to another process, which may be nil, gets a response.
+func (p *process) reaches(other *process) bool {
+	if other == nil || other == p {
+		return other == p
+	}
+	net, a, b := p.node.world.net, p.node.id, other.node.id
+	return !other.frozen && !net.link(a, b).cut && !net.link(b, a).cut
+}
+
+// confirm runs a ReadIndex round in the metadata group.
+func (r *round) confirm() {
+	leader := r.member.process.metadataLeader()
+	if leader == nil {
+		r.end()
+		return
+	}
+	var err error
+	r.world.calls.begin(leader.process, roundTimeout, func(ctx context.Context) { err = leader.raft.ReadIndex(ctx) }, func() {
+		if err != nil {
+			r.end()
+			return
+		}
+		confirmed, deadline := leader.metadata.Applied(), r.world.now+roundTimeout
+		r.then(func() { r.plan(confirmed, deadline) })
+	})
+}
+
+// plan waits for the local metadata to include the confirmed index, and takes the target from it.
+func (r *round) plan(confirmed seglog.Index, deadline time.Duration) {
+	m, local := r.member, r.member.process.replicas[0].metadata
+	placement, _ := local.View().Placement(m.spec.id())
+	step, due := r.Plan(placement, m.raft.Membership())
+	switch current := local.Applied() >= confirmed; {
+	case current && due:
+		r.then(func() { r.reconcile(step) })
+	case current || r.world.now > deadline:
+		r.end()
+	default:
+		m.process.later(20*time.Millisecond, func() { r.plan(confirmed, deadline) })
+	}
+}
+
+func (r *round) reconcile(step reconciler.Step) {
+	w, m := r.world, r.member
+	if l := m.raft.Leadership(); l.Ready && l.Term != step.Term {
+		w.counts[roundsOutlived]++
+	}
+	var result raftgroup.Reconciled
+	var err error
+	w.strike(m.process, m.spec, stepPropose)
+	w.calls.begin(m.process, roundTimeout, func(ctx context.Context) {
+		result, err = m.raft.Reconcile(ctx, step.Term, step.Target, step.Prove)
+	}, func() {
+		w.trace.add(w.now, "g%d: round of %x: stepped %t, proven %t, %v", m.spec.group, m.id, result.Stepped, result.Proven, err)
+		if report, due := step.Report(result); err == nil && due {
+			r.then(func() { r.report(report) })
+			return
+		}
+		r.end()
+	})
+}
+
+func (r *round) report(report metadata.Report) {
+	w, m := r.world, r.member
+	leader := m.process.metadataLeader()
+	if leader == nil {
+		r.end()
+		return
+	}
+	if report.Revision != w.placement(m.spec).Revision {
+		w.counts[reportsOutdated]++
+	}
+	w.strike(m.process, m.spec, stepReport)
+	w.metadataGroup.propose(leader, &metadata.ReportMembers{Reports: []metadata.Report{report}}, func(metadata.Result, error) { r.end() })
+}
