@@ -255,7 +255,8 @@ func checkSnapshotSizes(t *testing.T, data string, producers int) {
 		largest = max(largest, info.Size())
 		count++
 	}
-	if limit := int64(40*producers + 4096); largest > limit || largest < 4096 {
+	const producerBytes = 48 // with one batch, under rules 2
+	if limit := int64(producerBytes*producers + 4096); largest > limit || largest < 4096 {
 		t.Errorf("largest of %d snapshots = %d bytes, want 4096 to %d", count, largest, limit)
 	}
 }

@@ -179,6 +179,10 @@ var testedElsewhere = map[string]string{
 	"follower.replication.throttled.rate":     "internal/cluster/node/throttle_test.go:TestThrottleSettingsLimitMoves",
 	"leader.replication.throttled.rate":       "internal/cluster/node/throttle_test.go:TestThrottleSettingsLimitMoves",
 	"replica.selector.class":                  "internal/server/fetch/follower_test.go:TestLeaderNamesPreferredReadReplica",
+	"log.scrub.interval.ms":                   "internal/cluster/node/repair_test.go:TestScrubberAndPatchHealAllCopies",
+	"log.scrub.rate":                          "internal/cluster/node/repair_test.go:TestScrubberContinuesAcrossRestarts",
+	"node.dead.ms":                            "internal/cluster/node/mover_test.go:TestReplicasLeaveOnlyDeadNodes",
+	"replica.balance":                         "internal/cluster/node/mover_test.go:TestBalanceOffLeavesNewNodeEmpty",
 	"replica.catchup.rate":                    "internal/cluster/node/throttle_test.go:TestThrottleSettingsLimitMoves",
 	"replica.lag.time.max.ms":                 "internal/replication/partition/replication_test.go:TestShrunkISRRejectsNewBatches",
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
@@ -52,6 +53,37 @@ func TestJoinBalancesAndDecommissionEmpties(t *testing.T) {
 		if created := c.create(0, newTopic("later", 1, -1)); len(created.Partitions[0].Replicas) != 3 {
 			t.Errorf("a new topic has the replicas %v", created.Partitions[0].Replicas)
 		}
+	})
+}
+
+func TestBalanceOffLeavesNewNodeEmpty(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := startClusterWith(t, 1, func(cfg *Config) { cfg.Settings.ReplicaBalance = settings.BalanceOff })
+		defer c.stopAll()
+		n := c.nodes[0]
+		c.create(0, newTopic("payments", 2, 1))
+		second := c.launch(memfs.New(), Config{PeerAddress: "node2:9192", Join: c.founders})
+		defer second.stop()
+		second.wantNode(2)
+		eventually(t, "node 2 awaits no balancing", func() bool {
+			node, ok := n.Topics().Node(2)
+			return ok && !node.AwaitsBalancing
+		})
+		awaitReplicas(t, n, 2, 0)
+		if _, err := n.Rebalance(t.Context(), false); err != nil {
+			t.Fatal(err)
+		}
+		awaitReplicas(t, n, 1, 1)
+	})
+}
+
+func TestBalanceAlwaysNeedsNoJoin(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := startClusterWith(t, 2, func(cfg *Config) { cfg.Settings.ReplicaBalance = settings.BalanceAlways })
+		defer c.stopAll()
+		c.create(0, NewTopic{Name: "payments", Assignment: [][]int32{{1}, {1}}})
+		time.Sleep(replicaBalanceInterval)
+		awaitReplicas(t, c.nodes[0], 1, 1)
 	})
 }
 

@@ -184,7 +184,7 @@ func TestEveryFaultHasACode(t *testing.T) {
 
 func TestEveryDecisionHasACodeAndAMessage(t *testing.T) {
 	wantLastValue(t, dedupe.OutOfOrder+1)
-	wantLastValue(t, dedupe.UnknownProducerNotFromZero+1)
+	wantLastValue(t, dedupe.BeforeLeaderChange+1)
 	for v := dedupe.Outcome(0); v <= dedupe.OutOfOrder; v++ {
 		want := map[dedupe.Outcome]Code{dedupe.Fenced: 47, dedupe.OutOfOrder: 45}[v]
 		got, ok := ofDecision(v)
@@ -193,7 +193,7 @@ func TestEveryDecisionHasACodeAndAMessage(t *testing.T) {
 		}
 	}
 	seen := make(map[string]dedupe.Reason)
-	for r := dedupe.NoProducer; r <= dedupe.UnknownProducerNotFromZero; r++ {
+	for r := dedupe.NoProducer; r <= dedupe.BeforeLeaderChange; r++ {
 		text := decisionMessage(dedupe.Decision{Reason: r, Expected: 33, SeenEpoch: 55}, batch.Identity{ID: 11, Epoch: 22, First: 44, Last: 46})
 		if !strings.HasSuffix(text, "(producer 11, epoch 22)") || strings.Contains(text, "%!") {
 			t.Errorf("%s: %q", r, text)
@@ -206,7 +206,7 @@ func TestEveryDecisionHasACodeAndAMessage(t *testing.T) {
 		if r == dedupe.OldEpoch {
 			want = "expected epoch 55 or later, got 22"
 		}
-		if rejected := r >= dedupe.OldEpoch; rejected != strings.HasPrefix(text, want) {
+		if rejected := r >= dedupe.OldEpoch && r != dedupe.BeforeLeaderChange; rejected != strings.HasPrefix(text, want) {
 			t.Errorf("%s: message = %q, want prefix %q for rejections only", r, text, want)
 		}
 	}
@@ -221,6 +221,7 @@ func TestAckCodes(t *testing.T) {
 	}{
 		{partition.Ack{}, 0, true},
 		{partition.Ack{Decision: dedupe.Decision{Outcome: dedupe.Duplicate}}, 0, true},
+		{partition.Ack{Decision: dedupe.Decision{Outcome: dedupe.Duplicate, Reason: dedupe.BeforeLeaderChange}}, 46, true},
 		{partition.Ack{Err: raftgroup.ErrStopped}, -1, false},
 		{partition.Ack{Err: fmt.Errorf("%w: %w", raftgroup.ErrStopped, errDisk)}, -1, false},
 		{partition.Ack{Err: errDisk}, -1, false},

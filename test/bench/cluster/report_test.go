@@ -12,7 +12,7 @@ func TestFlags(t *testing.T) {
 		t.Errorf("%+v, %v", cfg, err)
 	}
 	for _, args := range [][]string{
-		{"--rounds", "0"}, {"--partitions", "1001"}, {"--producers", "0"}, {"--batch", "1023"}, {"--batch", "2000", "--record", "1001"},
+		{"--rounds", "0"}, {"--partitions", "10001"}, {"--producers", "0"}, {"--batch", "1023"}, {"--batch", "2000", "--record", "1001"},
 		{"--rate", "0"}, {"--duration", "99ms"}, {"--raw", "-1"}, {"surplus"},
 	} {
 		if _, err := parseFlags(args); err == nil {
