@@ -48,7 +48,7 @@ func (n *Node) nodesChanged(view *metadata.View) {
 		return
 	}
 	switch self, listed := view.Node(n.NodeID()); {
-	case !listed || self.Admitted < n.admitted(): // the metadata is older than this disk
+	case !listed || self.PeerAdmitted() < n.admitted(): // the metadata is older than this disk
 	case self.Disk != n.cluster.identity.Disk():
 		n.expel(fmt.Errorf("%w: node %d now has disk id %x", transport.ErrRetired, self.ID, self.Disk))
 	case self.State == metadata.NodeRemoved:
