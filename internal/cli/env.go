@@ -55,8 +55,17 @@ func (e Env) confirm(ctx context.Context, question string) error {
 	if !e.InTerminal {
 		return nil
 	}
-	if _, err := fmt.Fprintf(e.Prompt, "%s [y/N] ", escape.Message(question)); err != nil {
-		return err
+	response, err := e.ask(ctx, escape.Message(question)+" [y/N] ")
+	if response = strings.ToLower(response); err == nil && response != "y" && response != "yes" {
+		return errNotConfirmed
+	}
+	return err
+}
+
+// ask shows a prompt and returns the line that the user types, without surrounding space.
+func (e Env) ask(ctx context.Context, prompt string) (string, error) {
+	if _, err := io.WriteString(e.Prompt, prompt); err != nil {
+		return "", err
 	}
 	in := newBlockReader(e.In) // unlike a plain read, this can be interrupted by Ctrl-C
 	defer in.close()
@@ -72,13 +81,9 @@ func (e Env) confirm(ctx context.Context, question string) error {
 		_, _ = fmt.Fprintln(e.Prompt)
 	}
 	if errors.Is(err, context.Canceled) {
-		return ErrInterrupted
+		return "", ErrInterrupted
 	}
-	switch strings.ToLower(strings.TrimSpace(string(response))) {
-	case "y", "yes":
-		return nil
-	}
-	return errNotConfirmed
+	return strings.TrimSpace(string(response)), nil
 }
 
 // every calls do at each interval on a new goroutine. The returned function stops that goroutine

@@ -1,0 +1,150 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/oncemq/oncemq/internal/cli/escape"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+)
+
+// RecoverOptions configures Recover.
+type RecoverOptions struct {
+	Brokers []string
+	Lost    []int32
+	Execute bool // otherwise only print the plan
+	Yes     bool // skip the confirmation prompt
+	JSON    bool
+	// ResetCommand returns the shell command that moves a consumer group to CommitBeyond.LostFrom.
+	ResetCommand func(adminapi.CommitBeyond) string
+}
+
+// recovered is the output of Recover.
+type recovered struct {
+	adminapi.Recovery
+	Executed bool `json:"executed"`
+}
+
+// Recover prints the plan for the partitions that have lost their majority, and may execute it.
+func Recover(ctx context.Context, env Env, o RecoverOptions) error {
+	return administerCluster(ctx, env, o.Brokers, func(ctx context.Context, env Env, a *clusterAdmin) error {
+		r, err := o.recover(ctx, env, a)
+		switch {
+		case errors.Is(err, errNoMajority):
+			return errors.New("recover: the metadata group has no majority; start the nodes that are not lost, and if that is not enough, " +
+				"first run this command with --data on a stopped survivor (see --help)")
+		case err != nil:
+			return fmt.Errorf("recover: %w", err)
+		case o.JSON:
+			err = PrintJSON(env.Out, r)
+		default:
+			_, err = io.WriteString(env.Out, o.describe(r)+r.nextSteps())
+		}
+		if err == nil && r.Executed && r.Blocked > 0 {
+			err = fmt.Errorf("%s not recovered because of an offline replica", FormatCount(int64(r.Blocked), "partition"))
+		}
+		return err
+	})
+}
+
+func (o RecoverOptions) recover(ctx context.Context, env Env, a *clusterAdmin) (r recovered, err error) {
+	if _, err := a.currentStatus(ctx, adminapi.StatusArguments{}); err != nil {
+		return r, err
+	}
+	arguments := adminapi.RecoverArguments{Lost: o.Lost}
+	if !o.Execute || !o.Yes {
+		if r.Recovery, err = call(ctx, a.nodes[0], adminapi.PlanRecovery, arguments, operationTimeout); err != nil {
+			return r, simplifyError(err)
+		}
+		if !o.Execute {
+			return r, nil
+		}
+		if err := env.ConfirmLost(ctx, o.describe(r), r.Lost); err != nil {
+			return r, err
+		}
+	}
+	defer env.Watch(waiting("recovering"))()
+	r.Recovery, err = change(ctx, a, adminapi.Recover, arguments)
+	r.Executed = true
+	return r, err
+}
+
+// ConfirmLost shows a recovery plan, and has the operator type that the lost nodes are off. It fails
+// if there is no terminal to ask on.
+func (e Env) ConfirmLost(ctx context.Context, plan string, lost []int32) error {
+	if _, err := io.WriteString(e.Err, plan); err != nil {
+		return err
+	}
+	if !e.InTerminal {
+		return fmt.Errorf("%w; stdin is not a terminal, so pass --yes to confirm", errNotConfirmed)
+	}
+	phrase := "lose records"
+	if len(lost) > 0 {
+		phrase = "lose " + nameNodes(lost)
+	}
+	typed, err := e.ask(ctx, fmt.Sprintf("This cannot be undone. Make sure that no lost node runs on its old disk.\n"+
+		"To continue, type %q without the quotes\n> ", phrase))
+	if err == nil && typed != phrase {
+		return errNotConfirmed
+	}
+	return err
+}
+
+// describe formats what a recovery loses.
+func (o RecoverOptions) describe(r recovered) string {
+	var b strings.Builder
+	if r.Count == 0 {
+		b.WriteString("every partition has a majority of its replicas: no partition is changed\n")
+		return b.String()
+	}
+	t := newTable("TOPIC", "PARTITION", "OUTCOME", "NODE", "MAY LOSE")
+	for _, p := range r.Partitions {
+		loss := "-"
+		if p.Outcome == adminapi.RecoveryEmpty {
+			loss = "all records"
+		} else if p.LostFrom != nil {
+			loss = fmt.Sprintf("offset %d and later", *p.LostFrom)
+		}
+		t.add(p.Topic, p.Partition, p.Outcome, p.Node, loss)
+	}
+	_ = t.print(&b) // a Builder does not fail
+	if len(r.Partitions) < r.Count {
+		_ = escape.Linef(&b, "listing only %s", formatPartitions(len(r.Partitions)))
+	}
+	_ = escape.Linef(&b, "%s without a majority: %d forced to one replica, %d restarted empty, %d blocked",
+		formatPartitions(r.Count), r.Count-r.Empty-r.Blocked, r.Empty, r.Blocked)
+	if r.Blocked > 0 {
+		b.WriteString("a blocked partition has an offline replica on the node shown: repair it (see `oncemq check-data`), " +
+			"then run this command again without --lost\n")
+	}
+	if len(r.Groups) > 0 {
+		b.WriteString("these consumer groups have committed beyond the surviving records, and would skip new ones; " +
+			"stop their consumers, and after the recovery run:\n")
+	}
+	for _, g := range r.Groups {
+		_ = escape.Linef(&b, "  %s  # committed %d", o.ResetCommand(g), g.Committed)
+	}
+	if !r.GroupsComplete {
+		b.WriteString("not all committed offsets could be checked: look for negative lag with `oncemq group describe` after the recovery\n")
+	}
+	return b.String()
+}
+
+func (r recovered) nextSteps() string {
+	if !r.Executed {
+		return "nothing was changed; --execute carries out this plan" + r.withLost(" and retires the data directories of %s") + "\n"
+	}
+	return "recovered" + r.withLost("; start %s on empty data directories, or use `oncemq node decommission`") +
+		"\n`oncemq cluster status` shows the partitions that have not regained all of their replicas\n"
+}
+
+// withLost formats the names of the lost nodes, or returns "" if there are none.
+func (r recovered) withLost(format string) string {
+	if len(r.Lost) == 0 {
+		return ""
+	}
+	return fmt.Sprintf(format, nameNodes(r.Lost))
+}
