@@ -125,7 +125,7 @@ func (c *Core) updatePeers() {
 
 // reset discards the progress recorded in an earlier term.
 func (f *followers) reset() {
-	f.flushed, f.lastIndexAtTick, f.terms = 0, 0, storedTerms{}
+	f.flushed, f.lastIndexAtTick, f.terms, f.isr = 0, 0, storedTerms{}, nil
 	f.configure(f.minInSync, f.maxLag)
 	for i := range f.peers {
 		f.peers[i] = peerProgress{id: f.peers[i].id, role: f.peers[i].role}
