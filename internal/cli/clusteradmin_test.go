@@ -128,6 +128,16 @@ func TestDrainLeavesDecommissionAlone(t *testing.T) {
 	}
 }
 
+func TestDrainProgressNamesNodesThatTakeNoLeaders(t *testing.T) {
+	left, err := untilDrained(1)(adminapi.Status{Nodes: []adminapi.Node{
+		{ID: 1, State: adminapi.NodeDrained, Up: true, Leaders: 3}, {ID: 2, State: adminapi.NodeDrained, Up: true},
+		{ID: 3, State: adminapi.NodeActive}, {ID: 4, State: adminapi.NodeActive, Up: true}, {ID: 5, State: adminapi.NodeRemoved},
+	}})
+	if want := "3 leaders left (none can go to nodes 2,3:"; err != nil || !strings.HasPrefix(left.text, want) {
+		t.Errorf("progress = %q, %v, want %q", left.text, err, want)
+	}
+}
+
 // The first node exits during the wait, and the others first have outdated metadata.
 func TestWaitOutlastsItsNodeAndIgnoresOutdatedStatus(t *testing.T) {
 	t.Parallel()

@@ -54,7 +54,14 @@ func untilDrained(node int32) goal {
 			return workLeft{}, fmt.Errorf("another operator canceled the drain of node %d", node)
 		}
 		leaders := max(n.Leaders-n.SoleReplicas, 0)
-		return workLeft{steps: leaders, text: FormatCount(int64(leaders), "leader") + " left"}, nil
+		text := FormatCount(int64(leaders), "leader") + " left"
+		unable := nodeIDs(s, func(other adminapi.Node) bool {
+			return other.ID != node && (other.State != adminapi.NodeActive || !other.Up)
+		})
+		if len(unable) > 0 {
+			text += " (none can go to " + nameNodes(unable) + ": drained, decommissioning or down)"
+		}
+		return workLeft{steps: leaders, text: text}, nil
 	}
 }
 

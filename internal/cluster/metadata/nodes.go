@@ -337,6 +337,8 @@ func (c *SetNodeState) apply(e *edit) error {
 		return err
 	}
 	switch c.State {
+	case NodeDrained:
+		err = e.checkDrain(n.ID)
 	case NodeDecommissioning:
 		err = e.checkDecommission(n.ID)
 	case NodeRemoved:
@@ -350,6 +352,14 @@ func (c *SetNodeState) apply(e *edit) error {
 		e.chooseVoters()
 	}
 	return err
+}
+
+func (e *edit) checkDrain(node int32) error {
+	if slices.ContainsFunc(e.Nodes(), func(n Node) bool { return n.ID != node && n.State == NodeActive }) {
+		return nil
+	}
+	return fmt.Errorf("%w: no other node is active and could take the leaders of node %d; cancel another node's drain, or add a node",
+		ErrConflict, node)
 }
 
 func (e *edit) checkDecommission(node int32) error {

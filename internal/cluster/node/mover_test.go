@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -125,6 +126,46 @@ func TestDrainedNodeLeadsNothing(t *testing.T) {
 		}
 		setState(metadata.NodeActive)
 		eventually(t, "node 2 leads again", func() bool { return c.leader(topic, 0) == 1 })
+	})
+}
+
+func TestLastActiveNodeCannotBeDrained(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := startCluster(t, 3)
+		defer c.stopAll()
+		for i, want := range []error{nil, nil, metadata.ErrConflict} {
+			if err := c.nodes[2].SetNodeState(t.Context(), int32(i+1), metadata.NodeDrained); !errors.Is(err, want) {
+				t.Fatalf("drain of node %d = %v, want %v", i+1, err, want)
+			}
+		}
+		if c.nodes[2].avoidsLeadership(3) {
+			t.Error("node 3 is drained despite the rejection")
+		}
+	})
+}
+
+// A leader that is elected again must not start with the ISR of its earlier term, which may name
+// replicas that have left, and looks like a shrinking ISR once the real one fills.
+func TestReelectedLeaderForgetsItsOldISR(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := startCluster(t, 3)
+		defer c.stopAll()
+		c.stopAll()
+		c.logs = make([]logBuffer, 3)
+		c.startAll()
+		topic := c.create(0, NewTopic{Name: "payments", Assignment: [][]int32{{1, 2, 3}}})
+		for range 3 {
+			for _, state := range []metadata.NodeState{metadata.NodeDrained, metadata.NodeActive} {
+				advance(2 * loglimit.Interval)
+				if err := c.nodes[0].SetNodeState(t.Context(), 1, state); err != nil {
+					t.Fatal(err)
+				}
+				eventually(t, "leadership follows the state", func() bool { return (c.leader(topic, 0) == 0) == (state == metadata.NodeActive) })
+			}
+		}
+		for i := range c.logs {
+			wantCounts(t, c.logs[i].take(), map[string]int{"ISR shrank": 0, "unhealthy": 0})
+		}
 	})
 }
 

@@ -8,7 +8,7 @@ import "math/bits"
 type Conditions uint8
 
 const (
-	// NotReady means that the node does not serve clients yet, or is shutting down.
+	// NotReady means that the node does not serve clients yet, is shutting down, or is drained.
 	NotReady Conditions = 1 << iota
 	// MetadataStale means that the node's metadata is not confirmed.
 	MetadataStale

@@ -180,7 +180,11 @@ func (c *Core) transferAway(now time.Time, conditions Conditions) error {
 	to := candidates[h.transfers%uint(len(candidates))]
 	h.nextTransfer = now.Add(min(minTransferBackoff<<min(h.transfers, 10), maxTransferBackoff))
 	h.transfers++
-	c.logger.Warn("unhealthy leader is transferring leadership", "reason", conditions.String(), "to", nodeOf(to))
+	if conditions == NotReady { // no fault
+		c.logger.Info("transferring leadership from a node that is starting, stopping or drained", "to", nodeOf(to))
+	} else {
+		c.logger.Warn("unhealthy leader is transferring leadership", "reason", conditions.String(), "to", nodeOf(to))
+	}
 	return c.transferTo(now, seglog.ReplicaID(to))
 }
 
