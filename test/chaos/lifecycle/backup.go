@@ -7,6 +7,8 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
+	"github.com/oncemq/oncemq/test/internal/harness"
 )
 
 // backUp takes a backup twice and restores it beside the running cluster. The restored logs enter
@@ -49,6 +51,9 @@ func (c *lifecycle) backUp(ctx context.Context) (string, error) {
 		}
 	}
 	if err := c.readBack(ctx, restoredNode); err != nil {
+		return "", err
+	}
+	if err := c.writeToRestored(ctx, ends[0]); err != nil {
 		return "", err
 	}
 	return fmt.Sprintf("restored %d records, of which %d preceded the backup, and the groups' commits", ends.sum(), before.sum()),
@@ -101,4 +106,23 @@ func (c *lifecycle) checkRestoredGroup(ctx context.Context, name string, least, 
 		}
 	}
 	return nil
+}
+
+// writeToRestored checks that a new idempotent producer continues the first partition at its end.
+func (c *lifecycle) writeToRestored(ctx context.Context, end batch.Offset) error {
+	conn, closeConn, err := harness.DialTo(ctx, c.nodes.Addr(restoredNode), requestTimeout)
+	if err != nil {
+		return err
+	}
+	defer closeConn()
+	id, epoch, err := conn.InitProducerID()
+	if err != nil {
+		return err
+	}
+	record := rawclient.Idempotent(id, epoch, 0, []byte("after the restore"))
+	result, err := conn.Produce(rawclient.ProduceVersion, c.Partitions[0].Topic, 0, record.Bytes())
+	if err == nil && (result.Code != 0 || result.Base != end) {
+		err = fmt.Errorf("write to the restored cluster: %+v, want offset %d", result, end)
+	}
+	return err
 }
