@@ -38,8 +38,8 @@ type Proposal struct {
 	command []byte
 	digest  commandDigest
 	version metadata.Version // see metadata.MinVersion
-	after   seglog.Index // see ProposeOnce; 0: the command is always proposed
-	done    chan outcome // capacity 1
+	after   seglog.Index     // see ProposeOnce; 0: the command is always proposed
+	done    chan outcome     // capacity 1
 }
 
 type outcome struct {
