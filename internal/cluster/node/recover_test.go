@@ -12,7 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/storage/vfs"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
@@ -130,7 +130,7 @@ func withFiveNodes(t *testing.T, nodes []int32, test func(*movingPartition)) {
 		defer c.stopAll()
 		topic := c.create(0, NewTopic{Name: "payments", Assignment: [][]int32{nodes}})
 		m := &movingPartition{testCluster: c, id: metadata.PartitionID{Topic: topic.ID}, producer: producerID(t, c.nodes[0])}
-		m.group = 1
+		m.group = seglog.GroupID(topic.Partitions[0].Group)
 		m.write()
 		test(m)
 	})
@@ -145,13 +145,10 @@ func TestRecoverChoosesNewestSurvivor(t *testing.T) {
 		m.write()
 		m.stop(3)
 		m.stop(4)
-		m.net.isolate(m.founders[1])
-		m.stop(1)
+		m.stop(1) // or it would bring node 1 up to date
 		early := m.launch(m.fs[0], Config{PeerAddress: m.founders[0], Founders: m.founders})
 		m.restart(1)
 		m.set(0, early.wantNode(1))
-		m.stop(2)
-		m.restart(2)
 		_, err := m.nodes[0].Recover(m.t.Context(), lose(4))
 		wantErrorText(m.t, err, metadata.ErrCannotRecover, "node 5 does not respond")
 		r, err := m.nodes[0].Recover(m.t.Context(), lose(4, 5))
@@ -204,6 +201,34 @@ func TestRecoveredMetadataAdmitsOnlyOlderSurvivors(t *testing.T) {
 	}
 }
 
+// The only survivor is corrupt. The partition must not restart empty, and is recovered once the
+// replica is intact again, after the lost nodes have returned.
+func TestRecoverLeavesOfflineSurvivorAlone(t *testing.T) {
+	t.Parallel()
+	withMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *movingPartition) {
+		m.stopAll()
+		flip := func() {
+			rewriteFile(t, m.fs[0], filesOf(t, m.fs[0], m.group, ".log")[0], func(b []byte) []byte { b[30] ^= 1; return b })
+		}
+		flip()
+		if _, err := m.recoverMetadata(0, 2, 3); err != nil {
+			t.Fatal(err)
+		}
+		m.restart(0)
+		if r, err := m.nodes[0].Recover(t.Context(), lose(2, 3)); err != nil || r.Count != 1 || r.Blocked != 1 {
+			t.Fatalf("Recover = %+v, %v, want one blocked partition", r, err)
+		}
+		m.stop(0)
+		flip()
+		m.restart(0)
+		m.fs[1], m.fs[2] = memfs.New(), memfs.New()
+		m.restart(1)
+		m.restart(2)
+		m.recoverOn(0, "payments forced on 1 from 1")
+		m.awaitSettled(1, 2, 3)
+	})
+}
+
 // crashPoints records what a power cut before each change of a disk would leave.
 type crashPoints struct {
 	disk  *memfs.FS
@@ -234,8 +259,7 @@ func TestRecoverSurvivesEveryCrash(t *testing.T) {
 	withMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *movingPartition) {
 		m.stopAll()
 		points := &crashPoints{disk: m.fs[0].(*memfs.FS), rng: rand.New(rand.NewPCG(1, 2)), armed: make(chan struct{}, 1)}
-		var watched vfs.FS = errfs.Wrap(points.disk, points)
-		m.fs[0] = watched
+		m.fs[0] = errfs.Wrap(points.disk, points)
 		points.armed <- struct{}{}
 		if _, err := m.recoverMetadata(0, 2, 3); err != nil {
 			t.Fatal(err)

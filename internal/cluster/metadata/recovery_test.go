@@ -1,0 +1,49 @@
+package metadata
+
+import (
+	"testing"
+)
+
+// Replicas, Raft groups and producer ID blocks of lost entries are neither issued again nor deleted.
+func TestResetSkipsWhatLostEntriesMayHaveIssued(t *testing.T) {
+	c := newTestCluster(t, 3)
+	id := c.create("payments", 1, 2, 3)
+	lostReplica, lostGroup := ReplicaID(1, c.view.nextIncarnation), c.nextGroup
+	c.rejected(&ResetMetadata{Forced: Forced{Replica: ReplicaID(2, 1)}, Lost: []int32{2, 3}}, ErrCannotRecover, "surviving")
+	c.ok(&ResetMetadata{Forced: Forced{Replica: ReplicaID(1, 1), Term: 2, Index: 9}, Lost: []int32{2, 3}})
+	next := c.create("next", 1)
+	restored, err := Parse(c.AppendTo(nil))
+	if err != nil {
+		t.Fatal(err)
+	}
+	v := restored.View()
+	if v.Tombstoned(id, lostReplica) || v.GroupDeleted(lostGroup) {
+		t.Errorf("replica %x or Raft group %d of the lost entries may be deleted", lostReplica, lostGroup)
+	}
+	if topic, _ := v.ByID(next.Topic); topic.Partitions[0].Group != lostGroup+counterJump {
+		t.Errorf("next Raft group = %d, want %d", topic.Partitions[0].Group, lostGroup+counterJump)
+	}
+	c.wantNodes(c.placement(MetadataGroup).Voters, 1)
+	c.wantNodes(c.placement(MetadataGroup).Wanted, 1, 2, 3)
+}
+
+// Of two operators who choose different survivors, the second changes nothing.
+func TestForceNeedsCurrentRevision(t *testing.T) {
+	c := newTestCluster(t, 5)
+	id := c.create("payments", 1, 2, 3, 4)
+	c.ok(&RetireDisks{Nodes: []int32{3, 4}})
+	c.rejected(c.replaceDisk(3), ErrMajorityAtRisk, "has not finished")
+	force := func(node int32) *Force {
+		return &Force{Survivors: []Survivor{{PartitionID: id, Revision: c.placement(id).Revision, Node: node}}, Finished: []int32{3, 4}}
+	}
+	c.rejected(force(3), ErrConflict, "run the command again")
+	first, second := force(1), force(2)
+	c.ok(first)
+	c.rejected(second, ErrConflict, "run the command again")
+	c.wantNodes(c.placement(id).Voters, 1)
+	c.ok(c.replaceDisk(3, 4))
+	c.ok(c.wantedReport(id))
+	if p := c.placement(id); p.Forced != (Forced{}) || !c.view.Tombstoned(id, ReplicaID(2, 1)) {
+		t.Errorf("placement = %+v, want the recovery to have ended", p)
+	}
+}
