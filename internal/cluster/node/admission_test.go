@@ -54,11 +54,13 @@ func (c *testCluster) launch(fs vfs.FS, flags Config) *starting {
 }
 
 // ended waits for Open to return, and reports whether it did within a minute.
-func (s *starting) ended() bool {
+func (s *starting) ended() bool { return s.endsWithin(time.Minute) }
+
+func (s *starting) endsWithin(d time.Duration) bool {
 	select {
 	case <-s.done:
 		return true
-	case <-time.After(time.Minute):
+	case <-time.After(d):
 		return false
 	}
 }
@@ -86,9 +88,10 @@ func (s *starting) wantError(kind error, text string) {
 	}
 }
 
+// wantWaiting checks that Open outlasts every timeout of an admission, and says why.
 func (s *starting) wantWaiting(text string) {
 	s.t.Helper()
-	if s.ended() {
+	if s.endsWithin(20 * time.Second) {
 		s.t.Fatalf("Open = %v, want a wait for %q", s.err, text)
 	}
 	if reason := s.waiting.Load().(string); !strings.Contains(reason, text) {

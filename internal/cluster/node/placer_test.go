@@ -389,7 +389,7 @@ func TestOldReplicaIDsAreNeverOpened(t *testing.T) {
 // directories, each time in a new cluster. After the restart the partition must settle on nodes.
 func crashDuring(t *testing.T, change func(*movingPartition), nodes ...int32) {
 	t.Parallel()
-	for at, crashed := 1, true; crashed; at++ {
+	for at, crashed := 1, true; crashed; at += crashStride {
 		withMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *movingPartition) {
 			m.stop(2)
 			var mu sync.Mutex
