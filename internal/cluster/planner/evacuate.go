@@ -9,6 +9,9 @@ import (
 // Evacuate moves replicas from decommissioning and dead nodes to spare ones, pinned ones too, and
 // replaces dead voters of the metadata group. A replica stays if there is no spare node. It also
 // stays on a dead node if its partition has no majority: nothing can be copied until that returns.
+//
+// A partition moves only if it can leave all its decommissioning nodes. The metadata rejects a move
+// that names one, and with it all the other moves of the plan.
 func Evacuate(c Cluster) []metadata.Move {
 	l := newLayout(c)
 	for _, p := range l.partitions {
@@ -18,15 +21,29 @@ func Evacuate(c Cluster) []metadata.Move {
 				up++
 			}
 		}
-		for _, from := range p.nodes {
-			if !from.staying || from.Dead && up > len(p.placement.Voters)/2 {
-				if to := l.spare(p, from); to != nil {
-					p.move(from, to)
-				}
-			}
+		before := p.nodes
+		if !l.leave(p, func(n *node) bool { return !n.staying }) {
+			p.set(before)
+		} else if up > len(p.placement.Voters)/2 {
+			l.leave(p, func(n *node) bool { return n.Dead })
 		}
 	}
 	return append(l.moves(), l.replaceVoters(c)...)
+}
+
+// leave moves a partition's replicas from the selected nodes to spare ones, and reports whether
+// there were enough.
+func (l *layout) leave(p *partition, selected func(*node) bool) bool {
+	for _, from := range p.nodes {
+		if selected(from) {
+			to := l.spare(p, from)
+			if to == nil {
+				return false
+			}
+			p.move(from, to)
+		}
+	}
+	return true
 }
 
 // replaceVoters returns the move, if any, that gives the votes of dead nodes to observers.

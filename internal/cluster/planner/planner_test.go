@@ -156,6 +156,20 @@ func TestEvacuate(t *testing.T) {
 	c.wantLoads("three", 6, 6, 2, 3, 4)
 }
 
+func TestPartitionWithTooFewSparesHoldsUpNoOther(t *testing.T) {
+	c := newTestCluster(t, "", "", "", "", "")
+	c.create("both", 1, 1, 4, 5)
+	c.create("dead", 1, 3, 4, 1)
+	c.create("one", 1, 5)
+	c.nodes[3] = Node{Dead: true}
+	c.apply(&metadata.SetNodeState{Node: 4, State: metadata.NodeDecommissioning})
+	c.apply(&metadata.SetNodeState{Node: 5, State: metadata.NodeDecommissioning})
+	c.complete(Evacuate(c.cluster()))
+	c.wantLoads("both", 1, 1, 1, 4, 5)
+	c.wantLoads("dead", 1, 1, 1, 2, 3)
+	c.wantLoads("one", 1, 1, 2)
+}
+
 func TestChangeFactor(t *testing.T) {
 	c := newTestCluster(t, "", "", "", "")
 	topic := c.create("a", 8, 1)
