@@ -303,6 +303,32 @@ func TestTwoEmptiedDisksWait(t *testing.T) {
 	})
 }
 
+func TestEmptiedSoleFounderCreatesNoSecondCluster(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := &testCluster{t: t, net: newTestNetwork()}
+		flags := Config{PeerAddress: "a:9192", Founders: []string{"a:9192"}}
+		founder := c.launch(memfs.New(), flags)
+		defer founder.stop()
+		n := founder.wantNode(1)
+		for i, address := range []string{"b:9192", "c:9192"} {
+			joiner := c.launch(memfs.New(), Config{PeerAddress: address, Join: flags.Founders})
+			defer joiner.stop()
+			joiner.wantNode(int32(i) + 2)
+		}
+		eventually(t, "three voters", func() bool { return len(n.metadataVoters()) == 3 })
+		cluster, disk := n.ClusterID(), memfs.New()
+		founder.stop()
+		time.Sleep(time.Minute) // the others dial at their lowest rate
+		c.launch(disk, flags).wantError(bootstrap.ErrJoin, "add --join")
+		flags.Join = []string{"b:9192"}
+		replaced := c.launch(disk, flags)
+		defer replaced.stop()
+		if got := replaced.wantNode(1).ClusterID(); got != cluster {
+			t.Errorf("cluster ID = %s, want %s", got, cluster)
+		}
+	})
+}
+
 // One command line creates a cluster and adds a node. When all founders are emptied, they find that
 // node and create no second cluster, even after it has stopped.
 func TestEmptiedFoundersAskTheJoinAddresses(t *testing.T) {

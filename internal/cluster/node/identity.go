@@ -46,6 +46,9 @@ func (n *Node) sendBootstrapQuery(ctx context.Context, address string, request [
 // an existing one.
 func (n *Node) newIdentity(ctx context.Context) (raftlog.NodeIdentity, error) {
 	defer n.reportWaiting("")
+	if err := n.checkSoleFounder(ctx); err != nil {
+		return raftlog.NodeIdentity{}, err
+	}
 	identity := n.cluster.identity
 	err := identity.Bootstrap(ctx, n.sendBootstrapQuery)
 	result := raftlog.NodeIdentity{Cluster: identity.Cluster(), Node: identity.Node()}
@@ -55,6 +58,19 @@ func (n *Node) newIdentity(ctx context.Context) (raftlog.NodeIdentity, error) {
 		}
 	}
 	return result, err
+}
+
+// checkSoleFounder keeps the only founder of a cluster that has grown from creating a second one on
+// an emptied disk. Its flags name no node to ask, but the running nodes keep dialing it.
+func (n *Node) checkSoleFounder(ctx context.Context) error {
+	if len(n.cfg.Founders) != 1 || len(n.seeds()) > 0 || n.cluster.identity.Bootstrapped() {
+		return nil
+	}
+	if address, ok := n.cluster.listener.AwaitDialer(ctx); ok {
+		return fmt.Errorf("%w: %s is empty, but the node at %s has a peer with this address; add --join %[3]s to replace "+
+			"that peer's disk, or stop the nodes of that cluster to create a new one", bootstrap.ErrJoin, n.cfg.Dir, address)
+	}
+	return context.Cause(ctx)
 }
 
 // verifyIdentityOrClose calls adoptIdentity, and closes the state file if that fails.

@@ -36,6 +36,7 @@ type Listener struct {
 	done        chan struct{}
 	running     sync.WaitGroup
 	queries     chan struct{} // semaphore for queries in progress
+	early       chan hello    // the first hello of a finalized node before Start; capacity 1
 
 	mu         sync.Mutex
 	closing    bool
@@ -47,6 +48,7 @@ type Listener struct {
 // called.
 func Listen(l net.Listener, logger *slog.Logger, handleQuery func(query []byte) []byte) *Listener {
 	here := &Listener{listener: l, handleQuery: handleQuery, done: make(chan struct{}), queries: make(chan struct{}, queriesMax)}
+	here.early = make(chan hello, 1)
 	here.log = newLimitedLog(logger, &here.ticks)
 	here.running.Go(here.acceptAll)
 	here.running.Go(here.tickLoop)
@@ -75,6 +77,19 @@ func (l *Listener) Start(t *Transport) {
 	if closing {
 		t.Close()
 	}
+}
+
+// AwaitDialer returns the peer address of a node that has dialed this listener as one of its peers,
+// before Start. It waits for as long as a running node may pause between two attempts. ok is false
+// if there is none, or if ctx ends.
+func (l *Listener) AwaitDialer(ctx context.Context) (address string, ok bool) {
+	select {
+	case h := <-l.early:
+		return h.address, true
+	case <-time.After(3 * backoffMax): // it tries up to three addresses in turn
+	case <-ctx.Done():
+	}
+	return "", false
 }
 
 // Close stops listening, closes the Transport and waits for all goroutines. It is idempotent.
@@ -237,6 +252,12 @@ func (l *Listener) handshake(nc net.Conn) (*connection, error) {
 	}
 	t := l.joined.Load()
 	if t == nil {
+		if h.to != anyNode && h.requires >= Protocol2 {
+			select {
+			case l.early <- h:
+			default:
+			}
+		}
 		return nil, reject(nc, notBootstrapped)
 	}
 	if t.stopped() {
