@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/twmb/franz-go/pkg/kadm"
-
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
 
@@ -49,16 +47,4 @@ func (o AlterTopicOptions) changeReplication(ctx context.Context, a *clusterAdmi
 // changesMore reports whether anything but the replication factor is changed.
 func (o AlterTopicOptions) changesMore() bool {
 	return o.Partitions != BrokerDefault || len(o.Set)+len(o.Reset) > 0
-}
-
-// wantedReplication returns the replication factor of a topic's first partition. During a move,
-// Metadata also lists the replicas that are being removed.
-func (c *connection) wantedReplication(ctx context.Context, topic kadm.TopicDetail) int {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	moves, _ := c.admin.ListPartitionReassignments(ctx, kadm.TopicsSet{topic.Topic: {0: {}}}) // a broker may not support it
-	if m, ok := moves[topic.Topic][0]; ok {
-		return len(m.Replicas) - len(m.RemovingReplicas)
-	}
-	return len(topic.Partitions[0].Replicas)
 }

@@ -65,15 +65,16 @@ func DescribeTopics(ctx context.Context, env Env, o DescribeTopicsOptions) error
 
 func (o DescribeTopicsOptions) run(ctx context.Context, env Env, c *connection) error {
 	details, missing := c.topicsAfterLeaderWait(ctx, o.UnderReplicated || o.Unavailable, o.Names)
+	moves := c.movesOf(ctx, details...)
 	var selected []topicPartition
 	for _, detail := range details {
 		for _, p := range detail.Partitions.Sorted() {
-			if o.selects(p) {
-				selected = append(selected, topicPartition{detail.Topic, p.Partition})
+			if at := (topicPartition{detail.Topic, p.Partition}); o.selects(p, moves[at]) {
+				selected = append(selected, at)
 			}
 		}
 	}
-	list, warnings := c.describe(ctx, env, details, selected, missing)
+	list, warnings := c.describe(ctx, env, details, moves, selected, missing)
 	if ctx.Err() != nil {
 		return ErrInterrupted
 	}
@@ -85,8 +86,8 @@ func (o DescribeTopicsOptions) run(ctx context.Context, env Env, c *connection) 
 }
 
 // selects reports whether a partition is to be printed.
-func (o DescribeTopicsOptions) selects(p kadm.PartitionDetail) bool {
-	return !o.Unavailable && !o.UnderReplicated || o.Unavailable && p.Leader < 0 || o.UnderReplicated && len(inSync(p)) < len(p.Replicas)
+func (o DescribeTopicsOptions) selects(p kadm.PartitionDetail, m move) bool {
+	return !o.Unavailable && !o.UnderReplicated || o.Unavailable && p.Leader < 0 || o.UnderReplicated && len(inSync(p)) < m.copies(p)
 }
 
 // leaderWait is how long to wait before reporting a partition as leaderless. It covers an election
@@ -129,7 +130,7 @@ const optionalTimeout = 3 * time.Second
 // describe adds offsets, sizes and settings to the metadata of the selected partitions, which must
 // be grouped by topic. It returns warnings for what is unknown for lack of a leader, and adds all
 // else that is unknown to missing.
-func (c *connection) describe(ctx context.Context, env Env, details []kadm.TopicDetail, selected []topicPartition, missing *failures) (list []describedTopic, warnings []string) {
+func (c *connection) describe(ctx context.Context, env Env, details []kadm.TopicDetail, moves moves, selected []topicPartition, missing *failures) (list []describedTopic, warnings []string) {
 	var configs results[string, map[string]string]
 	var wg sync.WaitGroup
 	wg.Go(func() { configs = c.nonDefaultConfigs(ctx, byTopic(selected).Topics()) })
@@ -145,7 +146,7 @@ func (c *connection) describe(ctx context.Context, env Env, details []kadm.Topic
 		if i == 0 || selected[i-1].topic != at.topic {
 			list = append(list, describedTopic{
 				Topic: at.topic, ID: base64.RawURLEncoding.EncodeToString(topic.ID[:]), PartitionCount: len(topic.Partitions),
-				ReplicationFactor: len(topic.Partitions[0].Replicas), Configs: configs[at.topic].value,
+				ReplicationFactor: moves.replicationFactor(topic), Configs: configs[at.topic].value,
 			})
 		}
 		detail := topic.Partitions[at.partition]

@@ -131,7 +131,7 @@ func (c *connection) inherit(ctx context.Context, o *CreateTopicOptions) error {
 		o.Partitions = int32(len(source.Partitions))
 	}
 	if o.Replication == BrokerDefault {
-		o.Replication = int16(c.wantedReplication(ctx, source))
+		o.Replication = int16(c.movesOf(ctx, source).replicationFactor(source))
 	}
 	merged := make(map[string]string)
 	for name, config := range configs {
