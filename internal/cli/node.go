@@ -163,10 +163,10 @@ func (o NodeStateOptions) setState(ctx context.Context, env Env, a *clusterAdmin
 		return c, nil
 	case o.Cancel:
 		arguments.State = adminapi.NodeActive
-	case draining && n.SoleReplicas > 0:
+	case draining && n.SoleLeaders > 0:
 		defer func() {
 			if err == nil {
-				env.reporter().printf("warning: node %d keeps leading %s without another replica", o.Node, formatPartitions(n.SoleReplicas))
+				env.reporter().printf("warning: node %d keeps leading %s without a replica on an active node", o.Node, formatPartitions(n.SoleLeaders))
 			}
 		}()
 	case !draining && !o.Yes:

@@ -53,7 +53,7 @@ func untilDrained(node int32) goal {
 		if n.State == adminapi.NodeActive {
 			return workLeft{}, fmt.Errorf("another operator canceled the drain of node %d", node)
 		}
-		leaders := max(n.Leaders-n.SoleReplicas, 0)
+		leaders := max(n.Leaders-n.SoleLeaders, 0)
 		text := FormatCount(int64(leaders), "leader") + " left"
 		unable := nodeIDs(s, func(other adminapi.Node) bool {
 			return other.ID != node && (other.State != adminapi.NodeActive || !other.Up)

@@ -63,8 +63,8 @@ func nodeDrainCommand() *cobra.Command {
 		Use:   "drain NODE",
 		Short: "Move leaders away from a node",
 		Long: `Move the leaders away from a node, for example before maintenance. The node keeps its replicas, and
-keeps leading the partitions that have no other replica. It stays drained across restarts, until
---cancel makes it active again.
+keeps leading the partitions that have no replica on an active node. It stays drained across
+restarts, until --cancel makes it active again.
 
 ` + waitHelp + "\n\n" + clientHelp,
 		Example: `  oncemq node drain 2 --wait

@@ -117,16 +117,16 @@ func addPartitions(s *adminapi.Status, topics []*metadata.Topic, leadership func
 }
 
 func countReplicas(nodes map[int32]*adminapi.Node, p metadata.Partition, leader int32) {
+	successor := false
 	for _, id := range p.Replicas {
-		node, ok := nodes[id]
-		if !ok {
-			continue
+		if node, ok := nodes[id]; ok {
+			node.Replicas++
+			successor = successor || id != leader && node.State == adminapi.NodeActive
 		}
-		if node.Replicas++; len(p.Replicas) == 1 {
-			node.SoleReplicas++
-		}
-		if id == leader {
-			node.Leaders++
+	}
+	if node, ok := nodes[leader]; ok && slices.Contains(p.Replicas, leader) {
+		if node.Leaders++; !successor {
+			node.SoleLeaders++
 		}
 	}
 }

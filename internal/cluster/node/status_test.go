@@ -55,6 +55,31 @@ func TestStatusWithFrozenNodes(t *testing.T) {
 	})
 }
 
+// A drain waits for the leaders that are not sole leaders, so exactly those must be able to move.
+func TestSoleLeaders(t *testing.T) {
+	drained := &adminapi.Node{State: adminapi.NodeDrained}
+	nodes := map[int32]*adminapi.Node{
+		1: drained, 2: {State: adminapi.NodeDrained}, 3: {State: adminapi.NodeDecommissioning}, 4: {State: adminapi.NodeActive},
+	}
+	for _, x := range []struct {
+		replicas      []int32
+		leader        int32
+		leaders, sole int
+	}{
+		{[]int32{1}, 1, 1, 1},
+		{[]int32{1, 2, 3}, 1, 1, 1},
+		{[]int32{1, 2, 4}, 1, 1, 0},
+		{[]int32{1, 2}, 2, 0, 0},
+		{[]int32{1}, -1, 0, 0},
+	} {
+		drained.Leaders, drained.SoleLeaders = 0, 0
+		countReplicas(nodes, metadata.Partition{Replicas: x.replicas}, x.leader)
+		if drained.Leaders != x.leaders || drained.SoleLeaders != x.sole {
+			t.Errorf("%+v: %d leaders and %d sole leaders", x, drained.Leaders, drained.SoleLeaders)
+		}
+	}
+}
+
 func TestStatusOfMovingPartitions(t *testing.T) {
 	ids := func(nodes ...int32) (replicas []seglog.ReplicaID) {
 		for _, node := range nodes {

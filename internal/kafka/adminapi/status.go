@@ -43,12 +43,13 @@ type Node struct {
 	Up bool `json:"up"`
 	// VersionMax is the highest cluster version that the node's binary supports.
 	VersionMax *int16 `json:"max_cluster_version"`
-	// Replicas includes those that are being added or removed. SoleReplicas are those of partitions
-	// without another replica.
-	Replicas     int    `json:"replicas"`
-	SoleReplicas int    `json:"sole_replicas"`
-	Leaders      int    `json:"leaders"`
-	FreeBytes    *int64 `json:"free_bytes"`
+	// Replicas includes those that are being added or removed.
+	Replicas int `json:"replicas"`
+	// Leaders counts the partitions that the node leads. SoleLeaders are those that a drain cannot
+	// move, because no other active node has a replica.
+	Leaders     int    `json:"leaders"`
+	SoleLeaders int    `json:"sole_leaders"`
+	FreeBytes   *int64 `json:"free_bytes"`
 }
 
 // Quorum is the state of the metadata group.
