@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -156,7 +157,7 @@ func TestInvalidMovesChangeNothing(t *testing.T) {
 	first, second := c.move(id, 1, 3), c.move(id, 1, 4)
 	c.ok(first)
 	c.rejected(second, ErrConflict, "changed meanwhile")
-	c.rejected(&Reassign{Moves: append(c.move(other, 2).Moves, c.move(id, 9).Moves...)}, ErrInvalidAssignment, "node 9 is not registered")
+	c.rejected(&Reassign{Moves: append(c.move(other, 2).Moves, c.move(id, 9).Moves...)}, ErrInvalidAssignment, "node 9 is not registered; choose from")
 	c.rejected(c.move(id, 2, 2), ErrInvalidAssignment, "duplicate node 2")
 	c.rejected(c.move(PartitionID{id.Topic, 1}, 1), ErrUnknownTopic, "partition 1")
 	c.ok(&SetNodeState{4, NodeDecommissioning})
@@ -216,6 +217,7 @@ func TestClusterGrowsAndShrinks(t *testing.T) {
 
 	c.ok(&SetNodeState{1, NodeDecommissioning})
 	c.ok(&SetNodeState{2, NodeDecommissioning})
+	c.rejected(&SetNodeState{2, NodeDrained}, ErrConflict, "decommission 2 --cancel")
 	c.rejected(&SetNodeState{3, NodeDecommissioning}, ErrInvalidReplication, "only 2 nodes would stay")
 	c.rejected(&SetNodeState{1, NodeRemoved}, ErrConflict, "still has 1 replicas")
 	c.ok(c.move(offsets, 3, 4, 5))
@@ -227,6 +229,8 @@ func TestClusterGrowsAndShrinks(t *testing.T) {
 	c.wantNodes(c.placement(MetadataGroup).Observers, 2)
 	c.rejected(&JoinNode{Disk: c.newID(), Address: "other:1", Node: 1}, ErrInvalidNode, "cannot be used again")
 	c.rejected(&RegisterNode{Node: 1, Nonce: c.newID(), Host: "host", Port: 9092}, ErrUnknownNode, "decommissioned")
+	c.ok(&JoinNode{Disk: c.newID(), Address: "highest:1", Node: math.MaxInt32})
+	c.rejected(&JoinNode{Disk: c.newID(), Address: "next:1"}, ErrInvalidNode, "--node-id")
 }
 
 // Under random commands, a replica that was given up is never run again, a node's replica IDs only

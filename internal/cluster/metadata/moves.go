@@ -77,7 +77,7 @@ func (v *View) resolve(m Move) (Placement, []int32, error) {
 		nodes = p.Previous
 	}
 	if err := v.checkNewReplicas(nodes); err != nil {
-		return p, nil, fmt.Errorf("%w: %s: %w", ErrInvalidAssignment, v.describe(m.PartitionID), err)
+		return p, nil, fmt.Errorf("%w: %s: %w; choose from `oncemq node list`", ErrInvalidAssignment, v.describe(m.PartitionID), err)
 	}
 	return p, nodes, nil
 }

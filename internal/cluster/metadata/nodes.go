@@ -262,7 +262,11 @@ func (c *JoinNode) apply(e *edit) error {
 			return fmt.Errorf("%w: node %d has the peer address %s", ErrConflict, n.ID, n.Address)
 		}
 	}
-	id := cmp.Or(c.Node, e.nodes[len(e.nodes)-1].ID+1)
+	highest := e.nodes[len(e.nodes)-1].ID
+	if c.Node == 0 && highest == math.MaxInt32 {
+		return fmt.Errorf("%w: there is no ID after %d; choose an unused one with --node-id", ErrInvalidNode, highest)
+	}
+	id := cmp.Or(c.Node, highest+1)
 	err := e.setNode(Node{ID: id, Disk: c.Disk, Address: c.Address, Admitted: e.incarnation(), State: NodeActive, AwaitsBalancing: true})
 	if err == nil {
 		e.placeQuorum(NodesOf(e.quorum.Wanted))
@@ -338,7 +342,7 @@ func (c *SetNodeState) apply(e *edit) error {
 	}
 	switch c.State {
 	case NodeDrained:
-		err = e.checkDrain(n.ID)
+		err = e.checkDrain(n)
 	case NodeDecommissioning:
 		err = e.checkDecommission(n.ID)
 	case NodeRemoved:
@@ -354,12 +358,15 @@ func (c *SetNodeState) apply(e *edit) error {
 	return err
 }
 
-func (e *edit) checkDrain(node int32) error {
-	if slices.ContainsFunc(e.Nodes(), func(n Node) bool { return n.ID != node && n.State == NodeActive }) {
+func (e *edit) checkDrain(node Node) error {
+	if node.State == NodeDecommissioning { // another operator came first
+		return fmt.Errorf("%w: node %d is being decommissioned; `oncemq node decommission %[2]d --cancel` stops that", ErrConflict, node.ID)
+	}
+	if slices.ContainsFunc(e.Nodes(), func(n Node) bool { return n.ID != node.ID && n.State == NodeActive }) {
 		return nil
 	}
 	return fmt.Errorf("%w: no other node is active and could take the leaders of node %d; cancel another node's drain, or add a node",
-		ErrConflict, node)
+		ErrConflict, node.ID)
 }
 
 func (e *edit) checkDecommission(node int32) error {
