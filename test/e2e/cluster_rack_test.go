@@ -4,11 +4,13 @@ package e2e
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -22,49 +24,90 @@ func (s *lastSource) OnFetchBatchRead(broker kgo.BrokerMetadata, _ string, _ int
 	s.Store(broker.NodeID)
 }
 
-// A consumer reads from the follower in its rack, from the leader while that follower is cut off,
-// and from the follower again afterward. It sees each record once, and no error.
-func TestConsumerReadsFromFollowerInItsRack(t *testing.T) {
-	t.Parallel()
+// nearNode is the index of the node in rack "near".
+const nearNode = 2
+
+// rackConsumer is a franz-go consumer in rack "near", of a partition that nearNode follows.
+type rackConsumer struct {
+	*producer
+	client *kgo.Client
+	source lastSource
+}
+
+func startRackConsumer(t *testing.T) (*brokerproc.Cluster, *rackConsumer) {
+	t.Helper()
 	c := startClusterWith(t, brokerproc.ClusterConfig{Nodes: 3, Links: true, Set: []string{noLeaderRebalance}})
-	const follower = 2
-	terminate(t, c.Node(follower))
-	noError(t, c.StartWith(follower, func(cfg *brokerproc.Config) { cfg.Rack = "near" }))
+	terminate(t, c.Node(nearNode))
+	noError(t, c.StartWith(nearNode, func(cfg *brokerproc.Config) { cfg.Rack = "near" }))
 	awaitNodes(t, c)
-	p := newProducerOnCluster(t, c)
-	for preferred(t, c, p.topic) == follower {
-		p = newProducerOnCluster(t, c)
+	r := &rackConsumer{producer: newProducerOnCluster(t, c)}
+	for preferred(t, c, r.topic) == nearNode {
+		r.producer = newProducerOnCluster(t, c)
 	}
-	source := new(lastSource)
-	consumer := newFranz(t, c.Node(0), kgo.Rack("near"), kgo.ConsumeTopics(p.topic.Name), kgo.WithHooks(source),
+	r.client = newFranz(t, c.Node(0), kgo.Rack("near"), kgo.ConsumeTopics(r.topic.Name), kgo.WithHooks(&r.source),
 		kgo.ConsumeResetOffset(kgo.NoResetOffset().AtStart()), kgo.FetchMaxWait(200*time.Millisecond), kgo.MetadataMinAge(50*time.Millisecond))
-	ctx, cancel := context.WithTimeout(t.Context(), 2*waitTimeout)
+	return c, r
+}
+
+// readFrom writes and reads one record at a time until one comes from node. The consumer must see
+// each record once, and no error.
+func (r *rackConsumer) readFrom(node int) {
+	r.t.Helper()
+	ctx, cancel := context.WithTimeout(r.t.Context(), waitTimeout)
 	defer cancel()
-	readFrom := func(node int) {
-		t.Helper()
-		for source.Store(0); int(source.Load()) != node+1; {
-			offset := p.next()
-			p.store(0, batch.Sequence(offset), 1)
-			fetches := consumer.PollFetches(ctx)
-			if records := fetches.Records(); fetches.Err() != nil || len(records) != 1 || records[0].Offset != int64(offset) {
-				t.Fatalf("waiting for node %d: poll = %+v, %v; want offset %d", node+1, records, fetches.Err(), offset)
-			}
+	for r.source.Store(0); int(r.source.Load()) != node+1; {
+		offset := r.next()
+		r.store(0, batch.Sequence(offset), 1)
+		fetches := r.client.PollFetches(ctx)
+		if records := fetches.Records(); fetches.Err() != nil || len(records) != 1 || records[0].Offset != int64(offset) {
+			r.t.Fatalf("waiting for node %d: poll = %+v, %v; want offset %d", node+1, records, fetches.Err(), offset)
 		}
 	}
-	readFrom(follower)
-	c.Links.Isolate(follower)
-	readFrom(leaderOf(t, c, p.topic, follower))
-	c.Links.Heal(follower)
-	readFrom(follower)
+}
+
+// A consumer reads from the follower in its rack, from the leader while that follower is cut off,
+// and from the follower again afterward.
+func TestConsumerReadsFromFollowerInItsRack(t *testing.T) {
+	t.Parallel()
+	c, r := startRackConsumer(t)
+	r.readFrom(nearNode)
+	c.Links.Isolate(nearNode)
+	r.readFrom(leaderOf(t, c, r.topic, nearNode))
+	c.Links.Heal(nearNode)
+	r.readFrom(nearNode)
 
 	eventually(t, func() (bool, string) {
 		const served = "oncemq_fetched_records_total"
-		before := metric(t, c.Node(follower), served)
-		got := runKcat(t, nil, "-C", "-e", "-q", "-b", c.Addr(0), "-t", p.topic.Name, "-X", "client.rack=near", "-f", ".")
-		if len(got) != int(p.next()) {
-			t.Fatalf("kcat read %d records, want %d", len(got), p.next())
+		before := metric(t, c.Node(nearNode), served)
+		got := runKcat(t, nil, "-C", "-e", "-q", "-b", c.Addr(0), "-t", r.topic.Name, "-X", "client.rack=near", "-f", ".")
+		if len(got) != int(r.next()) {
+			t.Fatalf("kcat read %d records, want %d", len(got), r.next())
 		}
-		read := metric(t, c.Node(follower), served) - before
+		read := metric(t, c.Node(nearNode), served) - before
 		return read >= float64(len(got)), fmt.Sprintf("kcat read %v records from the follower", read)
 	})
+}
+
+// A consumer stays at a follower that sleeps, and leaves one that is drained or removed.
+func TestConsumerLeavesDrainedAndRemovedFollower(t *testing.T) {
+	t.Parallel()
+	c, r := startRackConsumer(t)
+	r.readFrom(nearNode)
+	eventually(t, func() (bool, string) {
+		awake := metric(t, c.Node(nearNode), "oncemq_replicas_awake")
+		return awake == 0, fmt.Sprintf("%v replicas are awake", awake)
+	})
+	r.readFrom(nearNode)
+
+	leader := leaderOf(t, c, r.topic)
+	mustRun(t, c.Node(leader), "", "node", "drain", fmt.Sprint(nearNode+1))
+	r.readFrom(leader)
+	mustRun(t, c.Node(leader), "", "node", "drain", fmt.Sprint(nearNode+1), "--cancel")
+	r.readFrom(nearNode)
+
+	var move kadm.AlterPartitionAssignmentsReq
+	move.Assign(r.topic.Name, 0, []int32{int32(leader + 1), int32(2 - leader)})
+	moved, err := kadm.NewClient(r.client).AlterPartitionAssignments(t.Context(), move)
+	noError(t, errors.Join(err, moved.Error()))
+	r.readFrom(leader)
 }

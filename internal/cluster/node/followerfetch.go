@@ -2,9 +2,20 @@ package node
 
 import "github.com/oncemq/oncemq/internal/cluster/transport"
 
-// ServesAsFollower reports whether a peer is available, is not shutting down, and serves fetches
-// from its followers. Release 0.1.0 would send every consumer back to the leader.
+// ServesAsFollower reports whether consumers should read from a node's followers: the node is
+// available, is neither drained nor shutting down, and its reads do not hang. Release 0.1.0 would
+// send every consumer back to the leader.
+//
+// A peer is avoided for its whole probation, so that no consumer is sent to a node that refuses it.
 func (n *Node) ServesAsFollower(node int32) bool {
-	return n.cluster.multiNode() && n.Available(node) && !n.leaders.Draining(uint32(node)) &&
-		n.cluster.transport.Protocol(transport.NodeID(node)) >= transport.Protocol2
+	switch {
+	case !n.cluster.multiNode() || n.avoidsLeadership(node):
+		return false
+	case node == n.NodeID():
+		return !n.draining.Load() && !n.reads.failing.Load()
+	}
+	peer := transport.NodeID(node)
+	status, recent := n.peers.recent(peer)
+	return n.Available(node) && !n.leaders.Draining(uint32(node)) && (!recent || !status.ReadsHung) &&
+		n.cluster.transport.Protocol(peer) >= transport.Protocol2
 }

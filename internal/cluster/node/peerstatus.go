@@ -38,6 +38,8 @@ type statusReport struct {
 	PartitionsMax int `json:"partitions_max"`
 	// SlowStart is set if the node has been starting for longer than slowStart.
 	SlowStart bool `json:"slow_start"`
+	// ReadsHung is set from a hung read until the end of the node's probation.
+	ReadsHung bool `json:"reads_hung,omitempty"`
 }
 
 // peerStatus is the latest response of a peer.
@@ -227,6 +229,7 @@ func (n *Node) serveStatus(ctx context.Context, body []byte) ([]byte, error) {
 	_ = n.metadata.WaitApplied(ctx, seglog.Index(binary.BigEndian.Uint64(body)))
 	report := statusReport{Applied: n.metadata.Applied(), Clock: n.env.Clock.Now().UnixMilli(), Settings: expirySettings(&n.cfg.Settings)}
 	report.PartitionsMax, report.SlowStart = n.cfg.PartitionsMax, !n.ready.Load() && elapsed(n.lease.epoch) > slowStart
+	report.ReadsHung = n.reads.failing.Load() || n.reads.probation.Load()
 	for _, p := range n.peerList() {
 		if n.cluster.transport.Connected(p.ID) {
 			report.Connected = append(report.Connected, p.ID)

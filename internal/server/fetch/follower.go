@@ -50,10 +50,10 @@ func (p *fetchedPartition) preferredReplica(h *Handler, rack consumerRack, statu
 	return 0
 }
 
-// servesAsFollower reports whether the local replica hears from a leader that counts it as in sync.
-// A learner or a removed replica is not in the ISR.
+// servesAsFollower reports whether the local replica hears from a leader that counts it as in sync,
+// on a node that is fit to serve. A learner or a removed replica is not in the ISR.
 func (p *fetchedPartition) servesAsFollower(h *Handler, status *partition.Status) bool {
-	if !status.Following {
+	if !status.Following || !h.Node.ServesAsFollower(h.Node.NodeID()) {
 		return false
 	}
 	known := h.Node.Leadership(p.topic.found, p.index)

@@ -134,6 +134,9 @@ func TestFollowerServesOnlyWhatItCanVouchFor(t *testing.T) {
 		"not in the ISR": {func(n *fakenode.Node, _ *kmsg.FetchRequest, _ *kmsg.FetchRequestTopicPartition) {
 			n.SetLeader("t", 0, nodeB, 3, nodeB, nodeC)
 		}, "0:6 to B"},
+		"unfit node": {func(n *fakenode.Node, _ *kmsg.FetchRequest, _ *kmsg.FetchRequestTopicPartition) {
+			n.Down = map[int32]bool{fakenode.ID: true}
+		}, "0:6 to B"},
 		"missed an election": {func(n *fakenode.Node, _ *kmsg.FetchRequest, _ *kmsg.FetchRequestTopicPartition) {
 			n.SetLeader("t", 0, nodeC, 4, fakenode.ID, nodeB, nodeC)
 		}, "0:6 to C"},
