@@ -1,0 +1,202 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
+)
+
+// roundsMax limits how often a run returns for partitions that were created meanwhile.
+const roundsMax = 3
+
+// Options configures Run. All fields but SkipUnavailable are required.
+type Options struct {
+	FS     vfs.FS
+	Dir    string
+	Source Source
+	// Timeout is how long a partition or the metadata may be unavailable.
+	Timeout time.Duration
+	// SkipUnavailable keeps the previous copy of such a partition instead of failing.
+	SkipUnavailable bool
+	Now             func() time.Time
+	After           func(time.Duration) <-chan time.Time
+	Progress        *Progress
+}
+
+// run is the state of one call of Run.
+type run struct {
+	Options
+	dir     directory
+	next    manifest
+	logs    map[seglog.GroupID]logCopy
+	timeout atomic.Int64 // a time.Duration
+}
+
+// Run creates a backup in o.Dir, or brings the one there up to date. After an error or a crash, the
+// directory holds the previous backup, or the new one if that was complete. The errors include
+// ErrInUse, ErrNewerFormat, ErrCorrupt, ErrDiverged, ErrUnavailable and those of the file system.
+func Run(ctx context.Context, o Options) (_ Summary, err error) {
+	d := directory{o.FS, o.Dir}
+	if err := d.checkOwn(); err != nil {
+		return Summary{}, err
+	}
+	if err := o.FS.MkdirAll(d.join(filesName)); err != nil {
+		return Summary{}, err
+	}
+	held, err := lock(o.FS, o.Dir)
+	if err != nil {
+		return Summary{}, err
+	}
+	defer func() { err = errors.Join(err, held.Close()) }()
+	previous, err := d.readManifest()
+	if err == nil { // a killed run may not have synced the manifest's name, on which sweep relies
+		err = vfs.SyncDirAndParents(o.FS, o.Dir)
+	}
+	if err == nil {
+		err = d.sweep(previous)
+	}
+	if err != nil {
+		return Summary{}, err
+	}
+	r := newRun(o, previous)
+	if err := r.copyCluster(ctx); err != nil {
+		return Summary{}, errors.Join(err, d.sweep(previous))
+	}
+	if err := d.commit(); err != nil {
+		return Summary{}, err
+	}
+	if err := d.sweep(&r.next); err != nil {
+		return Summary{}, fmt.Errorf("the backup is complete, but its obsolete files were not removed: %w", err)
+	}
+	return r.next.summary(), nil
+}
+
+func newRun(o Options, previous *manifest) *run {
+	r := &run{Options: o, dir: directory{o.FS, o.Dir}, logs: map[seglog.GroupID]logCopy{}}
+	r.next = manifest{Format: manifestFormat, Run: 1, Started: o.Now().UTC()}
+	r.timeout.Store(int64(o.Timeout))
+	if previous != nil {
+		r.next.Cluster, r.next.Run = previous.Cluster, previous.Run+1
+		for _, l := range previous.Logs {
+			r.logs[l.Group] = l
+		}
+	}
+	return r
+}
+
+// copyCluster copies the cluster in the order of invariant 2, and stages the manifest.
+func (r *run) copyCluster(ctx context.Context) error {
+	visited := map[seglog.GroupID]bool{}
+	for round := 0; ; round++ {
+		body, err := r.readMetadata(ctx)
+		if err != nil {
+			return fmt.Errorf("read the metadata: %w", err)
+		}
+		var offsets, others []logCopy
+		for _, l := range r.next.Logs {
+			if l.Topic == metadata.OffsetsTopic && !visited[l.Group] {
+				offsets = append(offsets, l)
+			}
+		}
+		for _, l := range r.next.Logs {
+			if l.Topic != metadata.OffsetsTopic && (!visited[l.Group] || len(offsets) > 0) {
+				others = append(others, l)
+			}
+		}
+		if len(offsets)+len(others) == 0 || round == roundsMax {
+			return r.dir.stage(&r.next, body)
+		}
+		r.Progress.TotalPartitions.Add(int64(len(offsets) + len(others)))
+		for _, logs := range [][]logCopy{offsets, others} {
+			if err := forEach(ctx, len(logs), func(ctx context.Context, i int) error { return r.update(ctx, &logs[i]) }); err != nil {
+				return err
+			}
+			for _, l := range logs {
+				r.logs[l.Group], visited[l.Group] = l, true
+			}
+		}
+	}
+}
+
+// readMetadata returns the cluster's metadata, and lists its partitions in the next manifest.
+func (r *run) readMetadata(ctx context.Context) ([]byte, error) {
+	var whole adminapi.Chunk
+	r.timeout.Store(int64(r.Timeout))
+	err := r.retry(ctx, func() (_ bool, err error) {
+		whole, err = readChunks(func(skip int) (adminapi.Chunk, error) {
+			return r.Source.ReadMetadata(ctx, adminapi.ReadMetadataArguments{Skip: skip})
+		})
+		return false, err
+	})
+	if err != nil {
+		return nil, err
+	}
+	state, err := metadata.Parse(whole.Data)
+	if errors.Is(err, metadata.ErrNewerVersion) {
+		return nil, fmt.Errorf("%w: %w", ErrNewerFormat, err)
+	} else if err != nil {
+		return nil, err
+	}
+	cluster, _ := state.View().Cluster()
+	if r.next.Cluster != (metadata.ID{}) && r.next.Cluster != cluster {
+		return nil, fmt.Errorf("the directory holds a backup of cluster %s, but the brokers belong to cluster %s: use another directory",
+			bootstrap.FormatClusterID(r.next.Cluster), bootstrap.FormatClusterID(cluster))
+	}
+	r.next.Cluster = cluster
+	return whole.Data, r.listLogs(state.View())
+}
+
+func (r *run) listLogs(view *metadata.View) error {
+	for _, l := range r.logs {
+		t, ok := view.ByID(l.TopicID)
+		kept := ok && int(l.Partition) < len(t.Partitions) && t.Partitions[l.Partition].Group == uint64(l.Group)
+		if !kept && (ok || !view.GroupDeleted(uint64(l.Group))) {
+			return fmt.Errorf("%w: %s was not deleted, but is missing", ErrDiverged, &l)
+		}
+	}
+	r.next.Logs = nil
+	for _, t := range view.All() {
+		for i, p := range t.Partitions {
+			l := r.logs[seglog.GroupID(p.Group)]
+			l.Group, l.Topic, l.TopicID, l.Partition = seglog.GroupID(p.Group), t.Name, t.ID, int32(i)
+			r.next.Logs = append(r.next.Logs, l)
+		}
+	}
+	return nil
+}
+
+// update brings the copy of a log up to date. It leaves l as it is if the topic was deleted or the
+// partition is skipped.
+func (r *run) update(ctx context.Context, l *logCopy) error {
+	defer r.Progress.Partitions.Add(1)
+	c := copier{run: r, log: *l, id: adminapi.LogID{Cluster: r.next.Cluster, Topic: l.TopicID, Partition: l.Partition}}
+	c.log.Segments = slices.Clone(l.Segments)
+	err := r.retry(ctx, func() (bool, error) {
+		before := c.log.End
+		err := c.catchUp(ctx)
+		return c.log.End != before && c.restarts <= restartsMax, err
+	})
+	if closeErr := c.closeSegment(); closeErr != nil {
+		err = closeErr
+	}
+	switch {
+	case errors.Is(err, errDeleted):
+	case errors.Is(err, ErrUnavailable) && r.SkipUnavailable:
+		r.timeout.Store(0) // the other partitions have had as long to recover
+	case err != nil:
+		return fmt.Errorf("copy %s: %w", l, err)
+	default:
+		*l = c.log
+		l.AsOf = r.next.Started
+	}
+	return nil
+}

@@ -1,0 +1,56 @@
+package backup
+
+import (
+	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// commitReader collects the committed offsets in a partition of __consumer_offsets, as its
+// coordinator would, while it passes the log on.
+type commitReader struct {
+	logVisitor
+	log     *logCopy
+	logs    map[classic.Partition]*logCopy
+	commits *classic.CommitSet
+}
+
+func newCommitReader(next logVisitor, log *logCopy, logs map[classic.Partition]*logCopy) *commitReader {
+	return &commitReader{next, log, logs, classic.NewCommitSet(func(p classic.Partition) (id [16]byte, exists bool) {
+		if l, exists := logs[p]; exists {
+			return l.TopicID, true
+		}
+		return id, false
+	})}
+}
+
+func (c *commitReader) entry(e seglog.Entry) error {
+	if h, ok := batch.ParseHeader(e.Data); e.Kind == seglog.KindBatch && ok && h.NextOffset() > c.log.LogStart && h.Codec() == 0 {
+		for r, err := range record.All(e.Data[batch.HeaderSize:], h) {
+			if err == nil {
+				c.commits.Replay(classic.Record{Key: r.Key, Value: r.Value})
+			}
+		}
+	}
+	return c.logVisitor.entry(e)
+}
+
+// lower appends a commit for each offset beyond the end of its log, at which the consumer group would
+// skip the records that reuse those offsets.
+func (c *commitReader) lower() (lowered []LoweredOffset, err error) {
+	end := c.log.End
+	for _, p := range c.commits.Partitions() {
+		for _, clamp := range c.commits.Of(p).Clamp(0, 0, int64(c.logs[p].End.Offset)) {
+			b := record.Append(make([]byte, batch.HeaderSize), 0, clamp.Record.Key, clamp.Record.Value)
+			batch.PutHeader(b, 1, clamp.Committed)
+			batch.SetOffsetAndTerm(b, end.Offset, end.Term)
+			end.Offset++
+			if err := c.logVisitor.entry(seglog.Entry{Kind: seglog.KindBatch, Term: end.Term, Data: b}); err != nil {
+				return nil, err
+			}
+			lowered = append(lowered, LoweredOffset{clamp.Group, p.Topic, p.Index, clamp.From, clamp.To})
+		}
+	}
+	return lowered, nil
+}

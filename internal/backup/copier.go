@@ -1,0 +1,198 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
+)
+
+// restartsMax is how often retention may overtake the copy of a log before the attempts no longer
+// count as progress.
+const restartsMax = 8
+
+var (
+	errDeleted    = errors.New("topic was deleted")
+	errNoSnapshot = unavailable(errors.New("the leader has no intact snapshot at the start of its log"))
+	errOvertaken  = unavailable(errors.New("the leader deletes records faster than they are copied"))
+)
+
+// copier extends the copy of one log.
+type copier struct {
+	*run
+	id       adminapi.LogID
+	log      logCopy
+	node     int32    // that serves the log
+	file     vfs.File // the last segment, if it is open
+	restarts int
+}
+
+// catchUp copies what is committed now. After an error it may be called again, and continues.
+func (c *copier) catchUp(ctx context.Context) error {
+	r, err := c.describe(ctx)
+	if err != nil {
+		return err
+	}
+	l, start := &c.log, seglog.Index(r.Start)
+	if len(l.Segments) == 0 && start == 0 {
+		return errNoSnapshot
+	}
+	if start > l.End.Index && !c.startsSegment(start) { // all that the copy has is deleted
+		if err := c.beginSegment(ctx, start); err != nil {
+			return err
+		}
+		c.restarts++
+	}
+	for l.End.Index < seglog.Index(r.End) {
+		if err := c.copyEntries(ctx, r.End); err != nil {
+			return err
+		}
+	}
+	if l.End.Offset != batch.Offset(r.HighWatermark) {
+		return fmt.Errorf("%w: entry %d ends at offset %d, but at %d in the cluster", ErrDiverged, r.End, l.End.Offset, r.HighWatermark)
+	}
+	// The log start offset decreases if the cluster has lost the entry that raised it.
+	l.LogStart = max(l.LogStart, batch.Offset(r.LogStart))
+	for len(l.Segments) > 1 && l.Segments[1].Start.Offset <= l.LogStart {
+		l.Segments = l.Segments[1:]
+	}
+	return nil
+}
+
+// describe finds the leader, and checks that its log continues the copy.
+func (c *copier) describe(ctx context.Context) (adminapi.LogRange, error) {
+	l := &c.log
+	arguments := adminapi.DescribeLogArguments{LogID: c.id}
+	if !c.startsSegment(l.End.Index + 1) {
+		arguments.Last = uint64(l.End.Index)
+	}
+	r, err := c.Source.DescribeLog(ctx, AnyNode, arguments)
+	if c.node = r.Redirect; err == nil && c.node != AnyNode {
+		r, err = c.Source.DescribeLog(ctx, c.node, arguments)
+	}
+	switch {
+	case err != nil:
+		return r, unavailable(err)
+	case r.Deleted:
+		return r, errDeleted
+	case r.Redirect != AnyNode:
+		return r, unavailable(errors.New("the nodes disagree about the leader"))
+	case seglog.Index(r.End) < l.End.Index || batch.Offset(r.HighWatermark) < l.End.Offset || r.LastChecksum != nil && *r.LastChecksum != l.LastChecksum:
+		return r, fmt.Errorf("%w: the log no longer has entry %d, which ends at offset %d", ErrDiverged, l.End.Index, l.End.Offset)
+	}
+	return r, nil
+}
+
+// startsSegment reports whether the last segment starts with an entry.
+func (c *copier) startsSegment(first seglog.Index) bool {
+	n := len(c.log.Segments)
+	return n > 0 && c.log.Segments[n-1].Start.Index == first-1
+}
+
+func (c *copier) read(ctx context.Context, a adminapi.ReadLogArguments) (adminapi.Chunk, error) {
+	return readChunks(func(skip int) (adminapi.Chunk, error) {
+		a.LogID, a.Skip = c.id, skip
+		return c.Source.ReadLog(ctx, c.node, a)
+	})
+}
+
+// copyEntries copies the next entries, up to last at most. Where the leader has a snapshot, the copy
+// starts a segment too, so that it can drop what retention deletes and a restored node need not
+// replay the whole log.
+func (c *copier) copyEntries(ctx context.Context, last uint64) error {
+	next := c.log.End.Index + 1
+	entries, err := c.read(ctx, adminapi.ReadLogArguments{From: uint64(next), To: last})
+	if err != nil {
+		return err
+	}
+	if entries.Gone {
+		return errOvertaken
+	}
+	if entries.HasSnapshot && !c.startsSegment(next) {
+		if err := c.beginSegment(ctx, next); err != nil && !errors.Is(err, errNoSnapshot) {
+			return err
+		}
+	}
+	end, lastAt := c.log.End, 0
+	for rest := bytes.NewReader(entries.Data); rest.Len() > 0; {
+		lastAt = len(entries.Data) - rest.Len()
+		e, err := raftlog.ReadExported(rest)
+		if err == nil {
+			err = end.advance(&e)
+		}
+		if err != nil {
+			return fmt.Errorf("the leader's log does not continue the backup, or has a newer format: %w", err)
+		}
+	}
+	if err := c.append(entries.Data); err != nil {
+		return err
+	}
+	c.log.End, c.log.LastChecksum = end, adminapi.Checksum(entries.Data[lastAt:])
+	return nil
+}
+
+// beginSegment starts a segment with the leader's snapshot before entry first. If that leaves a gap,
+// the earlier segments are dropped.
+func (c *copier) beginSegment(ctx context.Context, first seglog.Index) error {
+	encoded, err := c.read(ctx, adminapi.ReadLogArguments{From: uint64(first), Snapshot: true})
+	if err != nil {
+		return err
+	}
+	if encoded.Gone {
+		return errNoSnapshot
+	}
+	snap, err := raftlog.DecodeSnapshot("of the leader", encoded.Data)
+	if err != nil {
+		return err
+	}
+	l, s := &c.log, segment{Start: position{snap.Index, snap.Term, snap.NextOffset}}
+	if snap.Index != first-1 || snap.Index == l.End.Index && s.Start != l.End {
+		return fmt.Errorf("%w: the leader's snapshot is at %+v, but the backup ends at %+v", ErrDiverged, s.Start, l.End)
+	}
+	if err := c.closeSegment(); err != nil {
+		return err
+	}
+	file, err := c.dir.create(c.dir.file(segmentName(l.Group, s)))
+	if err != nil {
+		return err
+	}
+	if s.Start != l.End {
+		l.Segments = nil
+	}
+	c.file, l.Segments, l.End = file, append(l.Segments, s), s.Start
+	return c.append(append(binary.BigEndian.AppendUint32(nil, uint32(len(encoded.Data))), encoded.Data...))
+}
+
+// append writes to the end of the last segment.
+func (c *copier) append(b []byte) error {
+	s := &c.log.Segments[len(c.log.Segments)-1]
+	if c.file == nil {
+		file, err := c.FS.Open(c.dir.file(segmentName(c.log.Group, *s)))
+		if err != nil {
+			return err
+		}
+		c.file = file
+	}
+	if _, err := c.file.WriteAt(b, s.Bytes); err != nil {
+		return err
+	}
+	s.add(b)
+	c.Progress.Bytes.Add(int64(len(b)))
+	return nil
+}
+
+// closeSegment makes the open segment's content durable.
+func (c *copier) closeSegment() error {
+	file := c.file
+	if c.file = nil; file == nil {
+		return nil
+	}
+	return errors.Join(file.SyncData(), file.Close())
+}

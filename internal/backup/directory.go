@@ -1,0 +1,199 @@
+package backup
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"path/filepath"
+	"regexp"
+	"slices"
+
+	"github.com/oncemq/oncemq/internal/storage/vfs"
+)
+
+// Names in a backup directory. A data directory has the same lock file.
+const (
+	lockName          = "LOCK"
+	manifestName      = "manifest"
+	manifestTemporary = "manifest.tmp"
+	filesName         = "files"
+	// lostAndFound is in the root of an otherwise empty file system.
+	lostAndFound = "lost+found"
+)
+
+// wholeBytesMax limits what is read into memory at once: the manifest, the metadata or a snapshot.
+const wholeBytesMax = 1 << 30
+
+// ownFile matches the names in filesName that a run may remove.
+var ownFile = regexp.MustCompile(`^(\d{20}\.metadata|[0-9a-f]{16}-\d{20}\.segment)$`)
+
+// directory is a backup directory.
+type directory struct {
+	fs   vfs.FS
+	path string
+}
+
+func (d directory) join(name string) string { return filepath.Join(d.path, name) }
+
+func (d directory) file(name string) string { return filepath.Join(d.path, filesName, name) }
+
+// list is FS.List for a directory that may be missing.
+func list(fsys vfs.FS, dir string) ([]string, error) {
+	names, err := fsys.List(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	return names, err
+}
+
+func lock(fsys vfs.FS, dir string) (io.Closer, error) {
+	held, err := fsys.Lock(filepath.Join(dir, lockName))
+	if errors.Is(err, vfs.ErrLocked) {
+		return nil, fmt.Errorf("%w, which has locked %s", ErrInUse, filepath.Join(dir, lockName))
+	}
+	return held, err
+}
+
+// checkOwn rejects a directory with anything but a backup or the files of an interrupted first run.
+func (d directory) checkOwn() error {
+	names, err := list(d.fs, d.path)
+	if err != nil || slices.Contains(names, manifestName) && slices.Contains(names, filesName) {
+		return err
+	}
+	foreign := slices.DeleteFunc(names, func(name string) bool {
+		return name == lockName || name == manifestTemporary || name == filesName || name == lostAndFound
+	})
+	if len(foreign) == 0 {
+		if names, err = list(d.fs, d.join(filesName)); err != nil {
+			return err
+		}
+		foreign = slices.DeleteFunc(names, ownFile.MatchString)
+	}
+	if len(foreign) > 0 {
+		return fmt.Errorf("the directory is neither empty nor a backup (it has %q): use an empty directory", foreign[0])
+	}
+	return nil
+}
+
+// readManifest returns nil if there is none.
+func (d directory) readManifest() (*manifest, error) {
+	text, err := d.readWhole(d.join(manifestName))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	} else if err != nil {
+		return nil, err
+	}
+	return decodeManifest(text)
+}
+
+func (d directory) readWhole(path string) (_ []byte, err error) {
+	file, err := d.fs.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, file.Close()) }()
+	size, err := file.Size()
+	if err != nil {
+		return nil, err
+	}
+	if size > wholeBytesMax {
+		return nil, fmt.Errorf("%w: %s is too large: %d bytes", ErrCorrupt, path, size)
+	}
+	whole := make([]byte, size)
+	_, err = io.ReadFull(io.NewSectionReader(file, 0, size), whole)
+	return whole, err
+}
+
+// create creates a file in place of any that an earlier attempt has left.
+func (d directory) create(path string) (vfs.File, error) {
+	if err := d.fs.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	return d.fs.Create(path)
+}
+
+// write creates a file and syncs its content.
+func (d directory) write(path string, whole []byte) error {
+	file, err := d.create(path)
+	if err != nil {
+		return err
+	}
+	if _, err = file.WriteAt(whole, 0); err == nil {
+		err = file.SyncData()
+	}
+	return errors.Join(err, file.Close())
+}
+
+// stage makes everything durable that m lists, and m itself under a temporary name. The segments'
+// content must be durable already.
+func (d directory) stage(m *manifest, metadataBody []byte) error {
+	m.Metadata.add(metadataBody)
+	text, err := m.encode()
+	if err == nil {
+		err = d.write(d.file(metadataName(m.Run)), metadataBody)
+	}
+	if err == nil {
+		err = d.fs.SyncDir(d.join(filesName))
+	}
+	if err == nil {
+		err = d.write(d.join(manifestTemporary), text)
+	}
+	return err
+}
+
+// commit replaces the manifest with the staged one. After an error either may be in effect.
+func (d directory) commit() error {
+	if err := d.fs.Rename(d.join(manifestTemporary), d.join(manifestName)); err != nil {
+		return err
+	}
+	return d.fs.SyncDir(d.path)
+}
+
+// checkSizes calls longer for each listed file that has additional bytes. It returns ErrCorrupt if
+// one is missing or too short.
+func (d directory) checkSizes(m *manifest, longer func(file vfs.File, listed int64) error) error {
+	listed := m.files()
+	for _, name := range slices.Sorted(maps.Keys(listed)) {
+		file, err := d.fs.Open(d.file(name))
+		if errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("%w: %s is missing", ErrCorrupt, d.file(name))
+		} else if err != nil {
+			return err
+		}
+		size, err := file.Size()
+		if want := listed[name].Bytes; err == nil && size < want {
+			err = fmt.Errorf("%w: %s has %d bytes, expected %d", ErrCorrupt, d.file(name), size, want)
+		} else if err == nil && size > want {
+			err = longer(file, want)
+		}
+		if err = errors.Join(err, file.Close()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// sweep removes the files and bytes that the durable manifest m, which may be nil, does not list.
+func (d directory) sweep(m *manifest) error {
+	if err := d.checkSizes(m, vfs.File.Truncate); err != nil {
+		return err
+	}
+	names, err := d.fs.List(d.join(filesName))
+	if err != nil {
+		return err
+	}
+	listed := m.files()
+	for _, name := range names {
+		if _, keep := listed[name]; !keep && ownFile.MatchString(name) {
+			if err := d.fs.Remove(d.file(name)); err != nil {
+				return err
+			}
+		}
+	}
+	if err := d.fs.Remove(d.join(manifestTemporary)); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}

@@ -1,0 +1,207 @@
+package backup
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// manifestFormat is the version of the manifest and of the files that it lists.
+const manifestFormat = 1
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// manifest lists what a backup holds.
+type manifest struct {
+	Format  int         `json:"format"`
+	Cluster metadata.ID `json:"cluster"`
+	// Run counts the completed runs, and Started is when the last one began.
+	Run      uint64    `json:"run"`
+	Started  time.Time `json:"started"`
+	Metadata content   `json:"metadata"`
+	// Logs has every partition in the metadata, by topic name and index.
+	Logs []logCopy `json:"logs"`
+}
+
+// content describes the start of a file. Later bytes are from an interrupted run.
+type content struct {
+	Bytes    int64  `json:"bytes"`
+	Checksum uint32 `json:"crc32c"`
+}
+
+func (c *content) add(b []byte) {
+	c.Bytes, c.Checksum = c.Bytes+int64(len(b)), crc32.Update(c.Checksum, castagnoli, b)
+}
+
+// logCopy is the copy of one partition's Raft log.
+type logCopy struct {
+	Group     seglog.GroupID `json:"group"`
+	Topic     string         `json:"topic"`
+	TopicID   metadata.ID    `json:"topic_id"`
+	Partition int32          `json:"partition"`
+	// AsOf is the start of the last run that copied the partition. If none has, it is zero, and
+	// there are no segments.
+	AsOf     time.Time    `json:"as_of,omitzero"`
+	LogStart batch.Offset `json:"log_start"`
+	End      position     `json:"end"`
+	// LastChecksum is that of the last entry, if the last segment has one.
+	LastChecksum uint32    `json:"last_crc32c"`
+	Segments     []segment `json:"segments,omitempty"`
+}
+
+func (l *logCopy) String() string { return fmt.Sprintf("%s/%d", l.Topic, l.Partition) }
+
+// segment is a file with a snapshot and the entries that follow it.
+type segment struct {
+	Start position `json:"start"`
+	content
+}
+
+// position is the place between two entries.
+type position struct {
+	Index  seglog.Index `json:"index"` // of the entry before
+	Term   batch.Term   `json:"term"`  // of the entry before
+	Offset batch.Offset `json:"offset"`
+}
+
+// advance moves past an entry, or returns an error unless the entry is valid and continues the log.
+func (p *position) advance(e *seglog.Entry) error {
+	if err := e.Check(p.Term); err != nil {
+		return fmt.Errorf("entry %d: %w", p.Index+1, err)
+	}
+	if e.Kind == seglog.KindBatch {
+		h, err := batch.CheckStored(e.Data)
+		if err != nil {
+			return fmt.Errorf("entry %d: %w", p.Index+1, err)
+		}
+		if h.BaseOffset != p.Offset {
+			return fmt.Errorf("entry %d has offset %d, expected %d", p.Index+1, h.BaseOffset, p.Offset)
+		}
+		p.Offset = h.NextOffset()
+	} else if e.Version != 1 {
+		return fmt.Errorf("entry %d has unknown payload version %d", p.Index+1, e.Version)
+	}
+	p.Index, p.Term = p.Index+1, e.Term
+	return nil
+}
+
+func metadataName(run uint64) string { return fmt.Sprintf("%020d.metadata", run) }
+
+func segmentName(group seglog.GroupID, s segment) string {
+	return fmt.Sprintf("%016x-%020d.segment", uint64(group), uint64(s.Start.Index)+1)
+}
+
+// files returns the listed files by name. A nil manifest lists none.
+func (m *manifest) files() map[string]content {
+	files := map[string]content{}
+	if m == nil {
+		return files
+	}
+	files[metadataName(m.Run)] = m.Metadata
+	for _, l := range m.Logs {
+		for _, s := range l.Segments {
+			files[segmentName(l.Group, s)] = s.content
+		}
+	}
+	return files
+}
+
+// encode returns a line of JSON, and a line with its checksum.
+func (m *manifest) encode() ([]byte, error) {
+	line, err := json.Marshal(m)
+	line = append(line, '\n')
+	return append(line, checksumLine(line)...), err
+}
+
+func checksumLine(line []byte) []byte { return fmt.Appendf(nil, "%08x\n", crc32.Checksum(line, castagnoli)) }
+
+// decodeManifest decodes the result of encode. The errors wrap ErrCorrupt or ErrNewerFormat.
+func decodeManifest(text []byte) (*manifest, error) {
+	end := bytes.IndexByte(text, '\n') + 1
+	if end == 0 || !bytes.Equal(text[end:], checksumLine(text[:end])) {
+		return nil, fmt.Errorf("%w: the manifest does not match its checksum; it must not be edited or converted as text", ErrCorrupt)
+	}
+	var version struct{ Format int }
+	if json.Unmarshal(text[:end], &version) == nil && version.Format > manifestFormat {
+		return nil, fmt.Errorf("%w: the backup has format %d, this version reads %d", ErrNewerFormat, version.Format, manifestFormat)
+	}
+	m := &manifest{}
+	err := json.Unmarshal(text[:end], m)
+	if err == nil {
+		err = m.check()
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%w: invalid manifest: %w", ErrCorrupt, err)
+	}
+	return m, nil
+}
+
+func (m *manifest) check() error {
+	if m.Format != manifestFormat || m.Cluster == (metadata.ID{}) {
+		return errors.New("no format or cluster")
+	}
+	for _, l := range m.Logs {
+		if len(l.Segments) == 0 && (l.End != position{}) || len(l.Segments) > 0 && l.Segments[0].Start.Offset > l.LogStart ||
+			l.LogStart < 0 || l.LogStart > l.End.Offset {
+			return fmt.Errorf("the segments of %s do not cover offsets %d to %d", &l, l.LogStart, l.End.Offset)
+		}
+	}
+	return nil
+}
+
+// Summary describes a backup. `oncemq backup --json` prints it, so its field names are stable.
+type Summary struct {
+	ClusterID string `json:"cluster_id"`
+	// AsOf is the time before which all acknowledged records and committed offsets are included,
+	// except in the partitions that have an earlier one.
+	AsOf time.Time `json:"as_of"`
+	// Topics, PartitionCount and Records do not count __consumer_offsets. Bytes counts all files.
+	Topics         int         `json:"topics"`
+	PartitionCount int         `json:"partition_count"`
+	Records        int64       `json:"records"`
+	Bytes          int64       `json:"bytes"`
+	Partitions     []Partition `json:"partitions"`
+}
+
+// Partition describes the records of a partition in a backup.
+type Partition struct {
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	LogStart  int64  `json:"start_offset"`
+	End       int64  `json:"end_offset"`
+	// AsOf is nil if the partition was never copied, and so is restored empty.
+	AsOf *time.Time `json:"as_of"`
+	// Stale means that the last run did not copy the partition.
+	Stale bool `json:"stale"`
+}
+
+func (m *manifest) summary() Summary {
+	s := Summary{ClusterID: bootstrap.FormatClusterID(m.Cluster), AsOf: m.Started, Partitions: []Partition{}}
+	for _, c := range m.files() {
+		s.Bytes += c.Bytes
+	}
+	for _, l := range m.Logs {
+		p := Partition{Topic: l.Topic, Partition: l.Partition, LogStart: int64(l.LogStart), End: int64(l.End.Offset), Stale: !l.AsOf.Equal(m.Started)}
+		if !l.AsOf.IsZero() {
+			p.AsOf = &l.AsOf
+		}
+		s.Partitions = append(s.Partitions, p)
+		if l.Topic == metadata.OffsetsTopic {
+			continue
+		}
+		if l.Partition == 0 {
+			s.Topics++
+		}
+		s.PartitionCount++
+		s.Records += p.End - p.LogStart
+	}
+	return s
+}

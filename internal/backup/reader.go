@@ -1,0 +1,174 @@
+package backup
+
+import (
+	"bufio"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+const readBufferBytes = 256 << 10
+
+// logVisitor receives a copied log in order. Each item is valid and continues the log, but a
+// segment's checksum is verified only at its end.
+type logVisitor interface {
+	snapshot(raftlog.Snapshot) error
+	entry(seglog.Entry) error
+}
+
+// invalidError is content that cannot be decoded.
+type invalidError struct{ error }
+
+// readMetadata returns the metadata, after checking that the manifest lists its partitions.
+func (d directory) readMetadata(m *manifest) (*metadata.State, error) {
+	path := d.file(metadataName(m.Run))
+	body, err := d.readWhole(path)
+	if err != nil {
+		return nil, err
+	}
+	var found content
+	if found.add(body); found != m.Metadata {
+		return nil, fmt.Errorf("%w: %s does not match its checksum", ErrCorrupt, path)
+	}
+	state, err := metadata.Parse(body)
+	if errors.Is(err, metadata.ErrNewerVersion) {
+		return nil, fmt.Errorf("%w: %w", ErrNewerFormat, err)
+	} else if err != nil {
+		return nil, fmt.Errorf("%w: %s: %w", ErrCorrupt, path, err)
+	}
+	logs := m.Logs
+	for _, t := range state.View().All() {
+		if !dedupe.SupportsRules(t.Rules) {
+			return nil, fmt.Errorf("%w: topic %q has rules version %d", ErrNewerFormat, t.Name, t.Rules)
+		}
+		for i, p := range t.Partitions {
+			if len(logs) == 0 || uint64(logs[0].Group) != p.Group || logs[0].TopicID != t.ID || logs[0].Topic != t.Name || int(logs[0].Partition) != i {
+				return nil, fmt.Errorf("%w: the manifest does not list %s/%d", ErrCorrupt, t.Name, i)
+			}
+			logs = logs[1:]
+		}
+	}
+	if len(logs) > 0 {
+		return nil, fmt.Errorf("%w: the metadata does not have %s", ErrCorrupt, &logs[0])
+	}
+	return state, nil
+}
+
+// readLog passes a copied log to v and verifies it.
+func (d directory) readLog(ctx context.Context, l *logCopy, progress *Progress, v logVisitor) error {
+	for i, s := range l.Segments {
+		end := l.End
+		if i+1 < len(l.Segments) {
+			end = l.Segments[i+1].Start
+		}
+		path := d.file(segmentName(l.Group, s))
+		file, err := d.fs.Open(path)
+		if err != nil {
+			return err
+		}
+		in := &checkedReader{ctx: ctx, in: io.NewSectionReader(file, 0, s.Bytes), progress: progress}
+		err = decodeSegment(bufio.NewReaderSize(in, int(min(s.Bytes, readBufferBytes))), s, end, v)
+		if _, invalid := errors.AsType[invalidError](err); invalid || err == nil {
+			err = in.verdict(path, s.content, err)
+		}
+		if err = errors.Join(err, file.Close()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// decodeSegment returns an invalidError, or an error of v.
+func decodeSegment(in io.Reader, s segment, end position, v logVisitor) error {
+	snap, err := decodeSnapshot(in, s)
+	if err != nil {
+		return invalidError{err}
+	}
+	if err := v.snapshot(snap); err != nil {
+		return err
+	}
+	for at := s.Start; ; {
+		e, err := raftlog.ReadExported(in)
+		if errors.Is(err, io.EOF) && at == end {
+			return nil
+		}
+		if err == nil {
+			err = at.advance(&e)
+		}
+		if err != nil {
+			return invalidError{err}
+		}
+		if err := v.entry(e); err != nil {
+			return err
+		}
+	}
+}
+
+func decodeSnapshot(in io.Reader, s segment) (none raftlog.Snapshot, _ error) {
+	var size uint32
+	if err := binary.Read(in, binary.BigEndian, &size); err != nil {
+		return none, err
+	}
+	if int64(size) > min(s.Bytes, wholeBytesMax) {
+		return none, fmt.Errorf("snapshot of %d bytes is too large", size)
+	}
+	encoded := make([]byte, size)
+	if _, err := io.ReadFull(in, encoded); err != nil {
+		return none, err
+	}
+	snap, err := raftlog.DecodeSnapshot("at the start", encoded)
+	if err != nil {
+		return none, err
+	}
+	if at := (position{snap.Index, snap.Term, snap.NextOffset}); at != s.Start || snap.Term > termMax {
+		return none, fmt.Errorf("snapshot is at %+v, expected %+v", at, s.Start)
+	}
+	_, err = dedupe.Parse(snap.Body)
+	return snap, err
+}
+
+// checkedReader computes the checksum of what it reads, and stops when ctx ends.
+type checkedReader struct {
+	ctx      context.Context
+	in       io.Reader
+	progress *Progress
+	read     content
+	failed   error
+}
+
+func (r *checkedReader) Read(p []byte) (int, error) {
+	if r.failed == nil {
+		r.failed = context.Cause(r.ctx)
+	}
+	if r.failed != nil {
+		return 0, r.failed
+	}
+	n, err := r.in.Read(p)
+	r.read.add(p[:n])
+	r.progress.Bytes.Add(int64(n))
+	if !errors.Is(err, io.EOF) {
+		r.failed = err
+	}
+	return n, err
+}
+
+// verdict reads the rest of the file and returns what is wrong with it. Content that is invalid
+// although it matches its checksum is from a newer version.
+func (r *checkedReader) verdict(path string, want content, invalid error) error {
+	switch _, err := io.Copy(io.Discard, r); {
+	case err != nil:
+		return err
+	case r.read != want:
+		return fmt.Errorf("%w: %s does not match its checksum", ErrCorrupt, path)
+	case invalid != nil:
+		return fmt.Errorf("%w: %s: %w", ErrNewerFormat, path, invalid)
+	}
+	return nil
+}

@@ -1,0 +1,224 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"sync"
+
+	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
+)
+
+// A restored cluster skips skippedBlocksMin producer ID blocks, one for each start of a node of the
+// old cluster since the backup. It skips a random number more, below skippedBlocksSpread, so that two
+// restores of one backup are unlikely to meet.
+const (
+	skippedBlocksMin    = 100_000
+	skippedBlocksSpread = 1 << 19
+)
+
+// RestoreOptions configures Restore.
+type RestoreOptions struct {
+	// BackupFS holds the backup in Dir, which is only read.
+	BackupFS vfs.FS
+	Dir      string
+	// FS holds the new data directory Data. If Data is empty, the backup is only verified.
+	FS       vfs.FS
+	Data     string
+	Random   io.Reader // cryptographically secure
+	Boot     [16]byte  // the machine's boot ID
+	Progress *Progress
+}
+
+// Restored describes a restored cluster. `oncemq restore --json` prints it, so its field names are
+// stable.
+type Restored struct {
+	// ClusterID is nil if the backup was only verified.
+	ClusterID *string `json:"cluster_id"`
+	Backup    Summary `json:"backup"`
+	// Lowered are the committed offsets that were beyond the end of their log.
+	Lowered []LoweredOffset `json:"lowered_offsets"`
+	// DroppedSettings are the nodes whose own dynamic settings were not restored.
+	DroppedSettings []int32 `json:"nodes_with_dropped_configs"`
+}
+
+// LoweredOffset is a committed offset that was moved to the end of its log.
+type LoweredOffset struct {
+	Group     string `json:"group"`
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	From      int64  `json:"from"`
+	To        int64  `json:"to"`
+}
+
+// restorer is the state of one call of Restore.
+type restorer struct {
+	RestoreOptions
+	backup   directory
+	manifest *manifest
+	state    *metadata.State
+	logs     map[classic.Partition]*logCopy
+	target   *target // nil to verify only
+
+	mu      sync.Mutex
+	lowered []LoweredOffset
+}
+
+// Restore verifies a backup and writes it into an empty or missing data directory, as node 1 of a new
+// cluster. After an error it removes what it wrote, and after a crash no broker starts on an
+// incomplete directory. The errors include ErrInUse, ErrNewerFormat, ErrCorrupt and those of the file
+// systems.
+func Restore(ctx context.Context, o RestoreOptions) (result Restored, err error) {
+	r := &restorer{RestoreOptions: o, backup: directory{o.BackupFS, o.Dir}, lowered: []LoweredOffset{}}
+	if err := r.checkIsBackup(); err != nil {
+		return result, err
+	}
+	// The lock keeps a run from removing files. A backup on read-only media cannot have one.
+	if held, lockErr := lock(o.BackupFS, o.Dir); lockErr == nil {
+		defer func() { err = errors.Join(err, held.Close()) }()
+	} else if errors.Is(lockErr, ErrInUse) {
+		return result, lockErr
+	}
+	if err := r.open(); err != nil {
+		return result, err
+	}
+	result = Restored{Backup: r.manifest.summary(), DroppedSettings: []int32{}}
+	o.Progress.TotalPartitions.Store(int64(len(r.manifest.Logs)))
+	o.Progress.TotalBytes.Store(result.Backup.Bytes - r.manifest.Metadata.Bytes)
+	if o.Data == "" {
+		err = forEach(ctx, len(r.manifest.Logs), r.restoreLog)
+	} else if err = r.restore(ctx); err == nil {
+		result.ClusterID = new(bootstrap.FormatClusterID(r.target.cluster))
+	}
+	for _, b := range r.state.View().Brokers() {
+		if len(r.state.View().Settings(b.ID)) > 0 {
+			result.DroppedSettings = append(result.DroppedSettings, b.ID)
+		}
+	}
+	result.Lowered = r.lowered
+	slices.SortFunc(result.Lowered, func(a, b LoweredOffset) int {
+		return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
+	})
+	return result, err
+}
+
+func (r *restorer) checkIsBackup() error {
+	names, err := r.BackupFS.List(r.Dir)
+	switch {
+	case err != nil || slices.Contains(names, manifestName):
+		return err
+	case slices.Contains(names, filesName):
+		return fmt.Errorf("%w: there is no manifest, so no run of `oncemq backup` has completed", ErrCorrupt)
+	}
+	return errors.New("not a backup: expected a directory that `oncemq backup` wrote")
+}
+
+// open reads all of the backup but the segments.
+func (r *restorer) open() (err error) {
+	if r.manifest, err = r.backup.readManifest(); err != nil {
+		return err
+	}
+	if r.manifest == nil {
+		return fmt.Errorf("%w: the manifest is missing", ErrCorrupt)
+	}
+	if err := r.backup.checkSizes(r.manifest, func(vfs.File, int64) error { return nil }); err != nil {
+		return err
+	}
+	r.logs = map[classic.Partition]*logCopy{}
+	for i := range r.manifest.Logs {
+		l := &r.manifest.Logs[i]
+		r.logs[classic.Partition{Topic: l.Topic, Index: l.Partition}] = l
+	}
+	r.state, err = r.backup.readMetadata(r.manifest)
+	return err
+}
+
+func (r *restorer) restore(ctx context.Context) (err error) {
+	if r.target, err = openTarget(r.FS, r.Data); err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, r.target.close(err != nil)) }()
+	disk, err := r.target.begin(ctx, r.Random, r.Boot)
+	if err != nil {
+		return err
+	}
+	var random uint32
+	if err := binary.Read(r.Random, binary.BigEndian, &random); err != nil {
+		return fmt.Errorf("choose producer IDs: %w", err)
+	}
+	state, err := r.state.Restored(r.target.cluster, disk, skippedBlocksMin+random%skippedBlocksSpread)
+	if err != nil {
+		return err
+	}
+	// A node that joins starts with empty metadata at index 1. The log starts later, so that such a
+	// node gets this snapshot.
+	w := &groupWriter{target: r.target, id: seglog.Identity{Partition: -1}}
+	if err := w.finish(w.snapshot(raftlog.Snapshot{Index: 2, Term: 2, Body: state.AppendTo(nil)})); err != nil {
+		return err
+	}
+	if err := forEach(ctx, len(r.manifest.Logs), r.restoreLog); err != nil {
+		return err
+	}
+	return r.target.commit()
+}
+
+// restoreLog verifies and writes the manifest's log i.
+func (r *restorer) restoreLog(ctx context.Context, i int) error {
+	defer r.Progress.Partitions.Add(1)
+	l := &r.manifest.Logs[i]
+	if r.target == nil {
+		return r.replay(ctx, l, discard{})
+	}
+	w := &groupWriter{target: r.target, id: seglog.Identity{Group: l.Group, Topic: l.TopicID, Partition: l.Partition}, logStart: l.LogStart}
+	return w.finish(r.replay(ctx, l, w))
+}
+
+// replay passes v the log that a partition is to have.
+func (r *restorer) replay(ctx context.Context, l *logCopy, v logVisitor) error {
+	if len(l.Segments) == 0 {
+		t, _ := r.state.View().ByID(l.TopicID)
+		return v.snapshot(raftlog.Snapshot{Index: 1, Term: 1, Body: dedupe.New(t.Rules, t.ExpiryFloor).AppendTo(nil)})
+	}
+	var commits *commitReader
+	if l.Topic == metadata.OffsetsTopic {
+		commits = newCommitReader(v, l, r.logs)
+		v = commits
+	}
+	if err := r.backup.readLog(ctx, l, r.Progress, v); err != nil {
+		return err
+	}
+	if l.LogStart > 0 { // a leader with a full disk may have had it only in a snapshot
+		if err := v.entry(logStartEntry(l.LogStart, l.End.Term)); err != nil {
+			return err
+		}
+	}
+	if commits == nil {
+		return nil
+	}
+	lowered, err := commits.lower()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.lowered = append(r.lowered, lowered...)
+	return err
+}
+
+func logStartEntry(offset batch.Offset, term batch.Term) seglog.Entry {
+	return seglog.Entry{Kind: seglog.KindLogStart, Version: 1, Term: term, Data: binary.BigEndian.AppendUint64(nil, uint64(offset))}
+}
+
+// discard is the logVisitor of a verification.
+type discard struct{}
+
+func (discard) snapshot(raftlog.Snapshot) error { return nil }
+func (discard) entry(seglog.Entry) error        { return nil }

@@ -1,0 +1,172 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/backup"
+	"github.com/oncemq/oncemq/internal/cli/escape"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
+)
+
+// listedLinesMax limits each list in the text output of Backup and Restore.
+const listedLinesMax = 20
+
+// BackupOptions configures Backup.
+type BackupOptions struct {
+	Brokers []string
+	FS      vfs.FS
+	Dir     string
+	// Timeout and SkipUnavailable are those of backup.Options.
+	Timeout         time.Duration
+	SkipUnavailable bool
+	JSON            bool
+}
+
+// backedUp is the output of Backup.
+type backedUp struct {
+	Directory   string `json:"directory"`
+	CopiedBytes int64  `json:"copied_bytes"`
+	backup.Summary
+}
+
+// Backup creates or updates a backup, and prints what it covers.
+func Backup(ctx context.Context, env Env, o BackupOptions) error {
+	n := env.reporter()
+	c, err := connect(ctx, o.Brokers, n, adminOptions()...)
+	if err != nil {
+		return err
+	}
+	defer c.close()
+	var progress backup.Progress
+	end := showCopy(env, n, &progress)
+	s, err := backup.Run(ctx, backup.Options{
+		FS: o.FS, Dir: o.Dir, Source: newBackupSource(c), Timeout: o.Timeout, SkipUnavailable: o.SkipUnavailable,
+		Now: env.Now, After: time.After, Progress: &progress,
+	})
+	if end(); err != nil {
+		return fmt.Errorf("back up to %s: %w", o.Dir, explainBackupError(ctx, err))
+	}
+	if o.JSON {
+		return PrintJSON(env.Out, backedUp{o.Dir, progress.Bytes.Load(), s})
+	}
+	lines := []string{fmt.Sprintf("backed up cluster %s to %s: %s (%s copied now)", s.ClusterID, o.Dir, describeBackup(s), FormatBytes(float64(progress.Bytes.Load())))}
+	return printLines(env.Out, append(lines, describeCoverage(s)...))
+}
+
+func explainBackupError(ctx context.Context, err error) error {
+	const kept = "any previous backup in the directory is unchanged"
+	switch {
+	case ctx.Err() != nil:
+		return fmt.Errorf("%w; %s", ErrInterrupted, kept)
+	case errors.Is(err, backup.ErrDiverged):
+		return fmt.Errorf("%w\nkeep this backup, which is unchanged, and back up to a new directory", err)
+	case errors.Is(err, backup.ErrCorrupt):
+		return fmt.Errorf("%w\nback up to a new directory", err)
+	case errors.Is(err, backup.ErrUnavailable):
+		return fmt.Errorf("%w\n%s; see `oncemq cluster status`, or leave out such partitions with --skip-unavailable", err, kept)
+	case vfs.IsDiskFull(err):
+		return fmt.Errorf("%w\n%s; free some space and run the command again", err, kept)
+	}
+	return err
+}
+
+// Restore restores or verifies a backup, and prints what may be lost. It sets o.Progress.
+func Restore(ctx context.Context, env Env, o backup.RestoreOptions, asJSON bool) error {
+	o.Progress = &backup.Progress{}
+	end := showCopy(env, env.reporter(), o.Progress)
+	r, err := backup.Restore(ctx, o)
+	if end(); err != nil && ctx.Err() != nil {
+		err = ErrInterrupted
+	}
+	switch {
+	case err != nil:
+		return fmt.Errorf("restore %s: %w", o.Dir, err)
+	case asJSON:
+		return PrintJSON(env.Out, r)
+	}
+	lines := []string{fmt.Sprintf("the backup of cluster %s in %s is intact: %s", r.Backup.ClusterID, o.Dir, describeBackup(r.Backup))}
+	if r.ClusterID != nil {
+		lines[0] = fmt.Sprintf("restored cluster %s to %s, as node 1 of the new cluster %s: %s", r.Backup.ClusterID, o.Data, *r.ClusterID, describeBackup(r.Backup))
+	}
+	lines = append(lines, describeCoverage(r.Backup)...)
+	var lowered []string
+	for _, l := range r.Lowered {
+		lowered = append(lowered, fmt.Sprintf("  group %s, %s/%d: from %d to %d", l.Group, l.Topic, l.Partition, l.From, l.To))
+	}
+	lines = appendList(lines, "These committed offsets are beyond the end of their log, so a restore lowers them:", lowered)
+	if len(r.DroppedSettings) > 0 {
+		lines = append(lines, "The dynamic configs of "+nameNodes(r.DroppedSettings)+" are not restored; the cluster-wide ones are.")
+	}
+	if r.ClusterID != nil {
+		lines = append(lines,
+			"New records reuse the offsets of the missing ones, and consumer groups read again what they processed after that time.",
+			"Next:",
+			"  1. Stop the old cluster's nodes, and all producers and consumers.",
+			"  2. Run `oncemq serve --data "+o.Data+"` with the old static settings. They are not in the backup, and retention applies at once.",
+			"  3. Restart all producers and consumers. A record that a restarted producer sends again is not deduplicated.",
+			"  4. Every partition has one replica. Add nodes with --join, then run `oncemq topic alter --replication-factor`.")
+	}
+	return printLines(env.Out, lines)
+}
+
+func describeBackup(s backup.Summary) string {
+	return strings.Join([]string{
+		FormatCount(int64(s.Topics), "topic"), FormatCount(int64(s.PartitionCount), "partition"), FormatCount(s.Records, "record"), FormatBytes(float64(s.Bytes)),
+	}, ", ")
+}
+
+// describeCoverage says what a backup has and what may be missing.
+func describeCoverage(s backup.Summary) []string {
+	var stale []string
+	for _, p := range s.Partitions {
+		if p.AsOf == nil {
+			stale = append(stale, fmt.Sprintf("  %s/%d: all records are missing", p.Topic, p.Partition))
+		} else if p.Stale {
+			stale = append(stale, fmt.Sprintf("  %s/%d: records from offset %d on are missing (as of %s)", p.Topic, p.Partition, p.End, p.AsOf.Format(time.RFC3339)))
+		}
+	}
+	return appendList([]string{
+		"The backup has the topics, configs, committed offsets and retained records that were acknowledged before " + s.AsOf.Format(time.RFC3339) + ".",
+		"Anything later may be missing; --json lists the end offset of each partition.",
+	}, "Exceptions, which were unavailable or just being created:", stale)
+}
+
+// appendList appends a heading and the first items, unless there are none.
+func appendList(lines []string, heading string, items []string) []string {
+	if len(items) == 0 {
+		return lines
+	}
+	lines = append(append(lines, heading), items[:min(len(items), listedLinesMax)]...)
+	if more := len(items) - listedLinesMax; more > 0 {
+		lines = append(lines, fmt.Sprintf("  and %d more, which --json lists", more))
+	}
+	return lines
+}
+
+func printLines(w io.Writer, lines []string) error {
+	for _, line := range lines {
+		if err := escape.Linef(w, "%s", line); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// showCopy shows the progress of a backup or a restore until the returned function is called.
+func showCopy(env Env, n *reporter, p *backup.Progress) (end func()) {
+	view := waitView{reporter: n, now: env.Now, start: env.Now(), lineAt: env.Now()}
+	return every(waitInterval, func() {
+		done, total, bytes := p.Partitions.Load(), p.TotalPartitions.Load(), p.Bytes.Load()
+		part := float64(done) / float64(max(total, 1))
+		if all := p.TotalBytes.Load(); all > 0 {
+			part = float64(bytes) / float64(all)
+		}
+		view.part = min(max(view.part, part), 1)
+		view.show(fmt.Sprintf("%d of %s, %s", done, FormatCount(total, "partition"), FormatThroughput(bytes, env.Now().Sub(view.start))))
+	}, n.clearStatus)
+}

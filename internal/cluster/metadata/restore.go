@@ -1,0 +1,41 @@
+package metadata
+
+import (
+	"fmt"
+
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// RestoredNode is the only node of a restored cluster.
+const RestoredNode = 1
+
+// Restored returns the state of a new cluster at Version2 whose only node has the given disk and all
+// of s's partitions. It keeps the topics, the deletions and the cluster-wide settings, and skips
+// the next skipBlocks producer ID blocks, which the old cluster may have issued since.
+func (s *State) Restored(cluster, disk ID, skipBlocks uint32) (*State, error) {
+	if uint64(s.nextBlock)+uint64(skipBlocks) >= ProducerIDBlockMax {
+		return nil, ErrProducerIDBlocksExhausted
+	}
+	var b snapshot
+	if err := decodeStrictly(s.AppendTo(nil), &b); err != nil {
+		return nil, fmt.Errorf("copy cluster metadata: %w", err)
+	}
+	block := s.nextBlock + skipBlocks
+	b.Cluster, b.NextProducerIDBlock = cluster, block+1
+	// A replica needs a registered node. The node registers its own address before it serves clients.
+	b.Nodes = []snapshotNode{{ID: RestoredNode, Host: "localhost", Port: 9092, Nonce: disk, ProducerIDBlock: block}}
+	b.snapshotMembership = snapshotMembership{
+		Version: Version2, NextIncarnation: FirstIncarnation + 1,
+		Members: []Node{{ID: RestoredNode, Disk: disk, Admitted: FirstIncarnation, State: NodeActive}},
+		Quorum:  new(initialPlacement([]seglog.ReplicaID{ReplicaID(RestoredNode, FirstIncarnation)})),
+	}
+	if b.Settings = nil; len(s.view.Settings(AllNodes)) > 0 {
+		b.Settings = map[int32]Settings{AllNodes: s.view.Settings(AllNodes)}
+	}
+	for _, t := range b.Topics {
+		for i, p := range t.Partitions {
+			t.Partitions[i] = snapshotPartition{Group: p.Group, Replicas: []int32{RestoredNode}}
+		}
+	}
+	return b.state()
+}

@@ -1,0 +1,123 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+
+	"github.com/oncemq/oncemq/internal/base/clienterr"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// ReadMetadata serves adminapi.ReadMetadata.
+func (n *Node) ReadMetadata(ctx context.Context, a adminapi.ReadMetadataArguments) (adminapi.Chunk, error) {
+	if err := n.Refresh(ctx); err != nil {
+		return adminapi.Chunk{}, err
+	}
+	body, err := n.metadata.Export(ctx)
+	return adminapi.NewChunk(body, a.Skip), err
+}
+
+// DescribeLog serves adminapi.DescribeLog.
+func (n *Node) DescribeLog(ctx context.Context, a adminapi.DescribeLogArguments) (r adminapi.LogRange, err error) {
+	topic, err := n.findLog(ctx, a.LogID)
+	if errors.Is(err, metadata.ErrUnknownTopic) {
+		return adminapi.LogRange{Deleted: true}, nil
+	} else if err != nil {
+		return r, err
+	}
+	if leader := n.Leadership(topic, a.Partition).Leader; leader > 0 && leader != n.NodeID() {
+		return adminapi.LogRange{Redirect: leader}, nil
+	}
+	c, err := n.committed(ctx, a.LogID)
+	if err != nil {
+		return r, err
+	}
+	r = adminapi.LogRange{
+		Start: uint64(c.Log.ExportStart(c.LogStart, c.Last)), End: uint64(c.Last),
+		LogStart: int64(c.LogStart), HighWatermark: int64(c.HighWatermark),
+	}
+	if last := seglog.Index(a.Last); last > 0 && last <= c.Last {
+		entry, err := c.Log.Export(last, last)
+		if err == nil {
+			r.LastChecksum = new(adminapi.Checksum(entry))
+		} else if !errors.Is(err, seglog.ErrOutOfRange) {
+			return r, exportError(err)
+		}
+	}
+	return r, nil
+}
+
+// ReadLog serves adminapi.ReadLog.
+func (n *Node) ReadLog(ctx context.Context, a adminapi.ReadLogArguments) (none adminapi.Chunk, err error) {
+	if _, err := n.findLog(ctx, a.LogID); err != nil {
+		return none, err
+	}
+	c, err := n.committed(ctx, a.LogID)
+	if err != nil {
+		return none, err
+	}
+	var whole []byte
+	switch from, last := seglog.Index(a.From), min(seglog.Index(a.To), c.Last); {
+	case a.Snapshot && c.Log.HasSnapshot(from):
+		whole, err = c.Log.ExportSnapshot(from)
+	case a.Snapshot:
+		err = fs.ErrNotExist
+	case from > last:
+		return none, fmt.Errorf("%w: entries %d to %d, but the last committed one is %d", partition.ErrOutOfRange, from, a.To, c.Last)
+	default:
+		whole, err = c.Log.Export(from, last)
+	}
+	if errors.Is(err, seglog.ErrOutOfRange) || a.Snapshot && (errors.Is(err, fs.ErrNotExist) || isA[*raftlog.SnapshotCorruptionError](err)) {
+		return adminapi.Chunk{Gone: true}, nil
+	} else if err != nil {
+		return none, exportError(err)
+	}
+	chunk := adminapi.NewChunk(whole, a.Skip)
+	chunk.HasSnapshot = c.Log.HasSnapshot(seglog.Index(a.From))
+	return chunk, nil
+}
+
+// findLog returns the topic of a partition. It returns metadata.ErrUnknownTopic only after it has
+// confirmed the metadata.
+func (n *Node) findLog(ctx context.Context, id adminapi.LogID) (*metadata.Topic, error) {
+	if id.Cluster != n.state.Node().Cluster {
+		return nil, clienterr.New("node %d belongs to another cluster, %s", n.NodeID(), n.ClusterID())
+	}
+	for confirmed := false; ; confirmed = true {
+		if t, ok := n.Topics().ByID(id.Topic); ok && id.Partition >= 0 && int(id.Partition) < len(t.Partitions) {
+			return t, nil
+		}
+		if confirmed {
+			return nil, metadata.ErrUnknownTopic
+		}
+		if err := n.Refresh(ctx); err != nil {
+			return nil, err
+		}
+	}
+}
+
+func (n *Node) committed(ctx context.Context, id adminapi.LogID) (partition.Committed, error) {
+	p, ok := n.Partition(id.Topic, id.Partition)
+	if !ok {
+		return partition.Committed{}, raftgroup.ErrNotLeader
+	}
+	return p.Committed(ctx)
+}
+
+// exportError translates a failed read of a log for the client.
+func exportError(err error) error {
+	switch {
+	case isCorruption(err):
+		return fmt.Errorf("%w: %w", partition.ErrCorrupt, err)
+	case errors.Is(err, fs.ErrClosed): // the replica has moved or its topic was deleted
+		return raftgroup.ErrNotLeader
+	}
+	return err
+}

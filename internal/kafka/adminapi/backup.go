@@ -1,0 +1,124 @@
+package adminapi
+
+import (
+	"encoding/binary"
+	"errors"
+	"hash/crc32"
+)
+
+// The operations with which `oncemq backup` reads a cluster. They work at every cluster version,
+// and return only what is committed.
+const (
+	// ReadMetadata returns the body of a metadata snapshot that includes everything committed before
+	// the call. Any node serves it.
+	ReadMetadata Operation[ReadMetadataArguments, Chunk] = "read_metadata"
+	// DescribeLog returns the committed range of a partition's Raft log, or the node to ask for it.
+	DescribeLog Operation[DescribeLogArguments, LogRange] = "describe_log"
+	// ReadLog returns entries or a snapshot of a partition's Raft log. Only its leader serves it.
+	ReadLog Operation[ReadLogArguments, Chunk] = "read_log"
+)
+
+// ReadMetadataArguments are the arguments of ReadMetadata.
+type ReadMetadataArguments struct {
+	Skip int `json:"skip,omitempty"` // see NewChunk
+}
+
+// LogID names a partition. It includes the cluster, since a restored one has the same topic IDs.
+type LogID struct {
+	Cluster   [16]byte `json:"cluster"`
+	Topic     [16]byte `json:"topic"`
+	Partition int32    `json:"partition"`
+}
+
+// DescribeLogArguments are the arguments of DescribeLog.
+type DescribeLogArguments struct {
+	LogID
+	// Last is the index of the last entry that the caller has, or 0.
+	Last uint64 `json:"last,omitempty"`
+}
+
+// LogRange describes a partition's log as of a time after the call.
+type LogRange struct {
+	// Deleted means that the topic no longer exists, and Redirect, unless 0, is the other node that
+	// leads the partition. With either, nothing else is set.
+	Deleted  bool  `json:"deleted,omitempty"`
+	Redirect int32 `json:"redirect,omitempty"`
+	// Start is the last entry that has a snapshot just before it and no record at or above LogStart
+	// before it, or 0 if there is none. End is the last committed entry.
+	Start uint64 `json:"start"`
+	End   uint64 `json:"end"`
+	// LogStart and HighWatermark are the offsets as of End.
+	LogStart      int64 `json:"log_start"`
+	HighWatermark int64 `json:"high_watermark"`
+	// LastChecksum is the Checksum of entry Last as ReadLog encodes it, or nil if the log does not
+	// have that entry.
+	LastChecksum *uint32 `json:"last_checksum,omitempty"`
+}
+
+// ReadLogArguments are the arguments of ReadLog.
+type ReadLogArguments struct {
+	LogID
+	// From and To select entries, inclusive. The result has the first and about 1 MiB of the others,
+	// as raftlog.AppendExported encodes them.
+	From uint64 `json:"from"`
+	To   uint64 `json:"to,omitempty"`
+	// Snapshot selects the snapshot just before From instead.
+	Snapshot bool `json:"snapshot,omitempty"`
+	Skip     int  `json:"skip,omitempty"` // see NewChunk
+}
+
+// ChunkBytesMax limits the data of a Chunk.
+const ChunkBytesMax = 4 << 20
+
+// Chunk is a part of a result that may be too large for one response.
+type Chunk struct {
+	// Gone means that the log no longer has the entry or has no usable snapshot there.
+	Gone bool
+	// HasSnapshot means that there is a snapshot just before the first entry.
+	HasSnapshot bool
+	// Total and Checksum describe the whole result. They change if the result does.
+	Total, Checksum uint32
+	Data            []byte
+}
+
+// NewChunk returns the part of whole that follows the first skip bytes. It aliases whole.
+func NewChunk(whole []byte, skip int) Chunk {
+	rest := whole[min(max(skip, 0), len(whole)):]
+	return Chunk{Total: uint32(len(whole)), Checksum: Checksum(whole), Data: rest[:min(len(rest), ChunkBytesMax)]}
+}
+
+// Checksum returns the CRC-32C of b.
+func Checksum(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) }
+
+// A Chunk is encoded as flags u8, total u32, checksum u32 and the data.
+const (
+	chunkHeaderBytes = 9
+	chunkGone        = 1
+	chunkHasSnapshot = 2
+)
+
+// MarshalBinary implements encoding.BinaryMarshaler.
+func (c *Chunk) MarshalBinary() ([]byte, error) {
+	b := make([]byte, chunkHeaderBytes, chunkHeaderBytes+len(c.Data))
+	if c.Gone {
+		b[0] |= chunkGone
+	}
+	if c.HasSnapshot {
+		b[0] |= chunkHasSnapshot
+	}
+	binary.BigEndian.PutUint32(b[1:], c.Total)
+	binary.BigEndian.PutUint32(b[5:], c.Checksum)
+	return append(b, c.Data...), nil
+}
+
+// UnmarshalBinary implements encoding.BinaryUnmarshaler. Data aliases b.
+func (c *Chunk) UnmarshalBinary(b []byte) error {
+	if len(b) < chunkHeaderBytes {
+		return errors.New("truncated chunk")
+	}
+	*c = Chunk{
+		Gone: b[0]&chunkGone != 0, HasSnapshot: b[0]&chunkHasSnapshot != 0,
+		Total: binary.BigEndian.Uint32(b[1:]), Checksum: binary.BigEndian.Uint32(b[5:]), Data: b[chunkHeaderBytes:],
+	}
+	return nil
+}
