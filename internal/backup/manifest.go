@@ -121,7 +121,9 @@ func (m *manifest) encode() ([]byte, error) {
 	return append(line, checksumLine(line)...), err
 }
 
-func checksumLine(line []byte) []byte { return fmt.Appendf(nil, "%08x\n", crc32.Checksum(line, castagnoli)) }
+func checksumLine(line []byte) []byte {
+	return fmt.Appendf(nil, "%08x\n", crc32.Checksum(line, castagnoli))
+}
 
 // decodeManifest decodes the result of encode. The errors wrap ErrCorrupt or ErrNewerFormat.
 func decodeManifest(text []byte) (*manifest, error) {

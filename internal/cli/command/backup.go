@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/oncemq/oncemq/internal/backup"
+	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/cli"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
@@ -57,7 +58,7 @@ runs. A run that fails or is interrupted leaves the previous backup valid.
 }
 
 func restoreCommand() *cobra.Command {
-	o := backup.RestoreOptions{BackupFS: vfs.OSForReading(), Random: rand.Reader}
+	o := backup.RestoreOptions{BackupFS: vfs.OSForReading(), FS: vfs.OS(), Random: rand.Reader}
 	var dryRun, asJSON bool
 	cmd := &cobra.Command{
 		Use:   "restore DIR --data NEW",
@@ -66,6 +67,7 @@ func restoreCommand() *cobra.Command {
 a new ID. Topic IDs, configs, offsets and committed offsets stay the same, and every partition has
 one replica. To grow the cluster, start nodes with --join and run "oncemq topic alter
 --replication-factor". A restore that fails leaves nothing that a broker would start on.
+Run the command as the user that runs the broker.
 
 What may be lost
   Records, commits and topic changes from after the start of the last backup run. New records reuse
@@ -98,11 +100,9 @@ Clients
 				return err
 			}
 		}
-		env, err := offlineEnv()
-		if err != nil {
+		if o.Boot, err = broker.BootID(); err != nil {
 			return failed(err)
 		}
-		o.FS, o.Boot = env.FS, env.Boot
 		return failed(cli.Restore(cmd.Context(), environment(), o, asJSON))
 	}
 	return cmd

@@ -15,6 +15,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/oncemq/oncemq/internal/backup"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cli"
 	"github.com/oncemq/oncemq/internal/cli/escape"
@@ -100,7 +101,8 @@ fsyncs before it acknowledges, and replicates with Raft.
 	}
 	root.SetVersionTemplate("{{.Version}}\n")
 	root.AddCommand(serveCommand(), devCommand(), topicCommand(), produceCommand(), consumeCommand(), groupCommand(), producersCommand(),
-		nodeCommand(), clusterCommand(), verifyCommand(), checkDataCommand(), acceptLossCommand(), demoCommand(), versionCommand())
+		nodeCommand(), clusterCommand(), backupCommand(), restoreCommand(),
+		verifyCommand(), checkDataCommand(), acceptLossCommand(), demoCommand(), versionCommand())
 	useDecimalFlags(root)
 	trackRepeatedFlags(root)
 	root.PersistentPreRun = warnRepeatedFlags
@@ -142,12 +144,12 @@ func exitCode(err error) int {
 	switch {
 	case errors.Is(err, cli.ErrInterrupted):
 		return exitInterrupted
-	case errors.Is(err, node.ErrInUse):
+	case errors.Is(err, node.ErrInUse), errors.Is(err, backup.ErrInUse):
 		return exitInUse
-	case errors.Is(err, node.ErrNewerFormat):
+	case errors.Is(err, node.ErrNewerFormat), errors.Is(err, backup.ErrNewerFormat):
 		return exitNewer
 	case errors.Is(err, node.ErrCorrupt), errors.Is(err, bootstrap.ErrEmptied), errors.Is(err, node.ErrNoCluster),
-		errors.Is(err, node.ErrRejected):
+		errors.Is(err, node.ErrRejected), errors.Is(err, backup.ErrCorrupt):
 		return exitCorrupt
 	case errors.Is(err, bootstrap.ErrFounders), errors.Is(err, bootstrap.ErrJoin), errors.Is(err, node.ErrWrongCluster):
 		return exitUsage

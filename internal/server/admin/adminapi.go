@@ -12,8 +12,8 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// operationsMax limits the operations that read and, separately, those that change something. A
-// result exists before memory is reserved for its response, so this also limits that memory.
+// operationsMax limits the running operations of each access. A result exists before memory is
+// reserved for its response, so this also limits that memory.
 const operationsMax = 4
 
 const (
@@ -27,6 +27,7 @@ type access int
 const (
 	reads access = iota
 	changes
+	copies // reads in bulk, which must not delay the others
 	accesses
 )
 
@@ -44,6 +45,9 @@ func (h *Handler) operationTable() []operation {
 		serve(adminapi.SetNodeState, changes, h.setNodeState),
 		serve(adminapi.Rebalance, changes, h.rebalance),
 		serve(adminapi.SetReplicationFactor, changes, h.setReplicationFactor),
+		serve(adminapi.ReadMetadata, copies, h.Node.ReadMetadata),
+		serve(adminapi.DescribeLog, copies, h.Node.DescribeLog),
+		serve(adminapi.ReadLog, copies, h.Node.ReadLog),
 	}
 }
 

@@ -14,6 +14,7 @@ type Node interface {
 	Cluster
 	Topics
 	Membership
+	Backup
 	// NextProducerID returns a producer ID that is unique in the cluster for all time. It does not
 	// block. An error is retriable.
 	NextProducerID() (batch.ProducerID, error)

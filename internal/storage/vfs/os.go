@@ -53,6 +53,13 @@ func (osFS) Open(name string) (File, error) {
 	return openFile(name, os.O_RDWR)
 }
 
+// OSForReading is OS, except that Open needs no permission to write, and its files reject writes.
+func OSForReading() FS { return readingFS{} }
+
+type readingFS struct{ osFS }
+
+func (readingFS) Open(name string) (File, error) { return openFile(name, os.O_RDONLY) }
+
 func (osFS) Remove(name string) error { return os.Remove(name) }
 
 func (osFS) Rename(oldName, newName string) error { return os.Rename(oldName, newName) }
