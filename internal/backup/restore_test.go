@@ -1,0 +1,177 @@
+package backup
+
+import (
+	"bytes"
+	"errors"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/oncemq/oncemq/internal/broker"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/node"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
+	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
+	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+)
+
+func (n *testNode) committed() int64 {
+	n.t.Helper()
+	offsets, err := n.admin.FetchOffsets(n.t.Context(), "billing")
+	noError(n.t, err)
+	return offsets["orders"][0].At
+}
+
+func TestRestoreKeepsEverythingInANewCluster(t *testing.T) {
+	for _, version1 := range []bool{true, false} {
+		n, disk := startFilledNode(t, func(cfg *broker.Config) { cfg.Version1 = version1 }), memfs.New()
+		change := metadata.Change{Set: metadata.Settings{"log.retention.ms": "-1"}}
+		noError(t, errors.Join(n.Node().AlterNodes(t.Context(), metadata.AllNodes, change), n.Node().AlterNodes(t.Context(), 1, change)))
+		n.backUp(disk)
+		restored, r := startRestored(t, disk)
+		wantContents(t, restored, n.contents())
+		view := restored.Node().Topics()
+		if id := restored.Node().ClusterID(); id != *r.ClusterID || id == n.Node().ClusterID() || view.Version() != metadata.Version2 {
+			t.Fatalf("cluster %s at version %d, want the new cluster %s at version 2", id, view.Version(), *r.ClusterID)
+		}
+		if len(view.Settings(metadata.AllNodes)) != 1 || len(view.Settings(1)) != 0 || !slices.Equal(r.DroppedSettings, []int32{1}) {
+			t.Fatalf("settings = %v and %v, dropped for %v; want only the cluster's", view.Settings(metadata.AllNodes), view.Settings(1), r.DroppedSettings)
+		}
+		if got := restored.committed(); got != 7 {
+			t.Fatalf("committed offset = %d, want 7", got)
+		}
+		old, _ := n.Node().NextProducerID()
+		if id, _ := restored.Node().NextProducerID(); id>>32 <= old>>32+skippedBlocksMin {
+			t.Fatalf("producer ID %x is too close to the old cluster's %x", id, old)
+		}
+		restored.produce("orders", 10)
+		restored.create("next", 1)
+		again := memfs.New()
+		restored.backUp(again)
+		restored.wantRestores(again)
+	}
+}
+
+func TestRestoreLowersOffsetBeyondTheLog(t *testing.T) {
+	n, disk := startFilledNode(t), memfs.New()
+	n.commit("orders", 21)
+	n.backUp(disk)
+	restored, r := startRestored(t, disk)
+	if want := []LoweredOffset{{"billing", "orders", 0, 21, 20}}; !slices.Equal(r.Lowered, want) || restored.committed() != 20 {
+		t.Fatalf("lowered = %v, committed offset = %d; want %v", r.Lowered, restored.committed(), want)
+	}
+}
+
+func wantRejected(t *testing.T, disk vfs.FS, want error, what string) {
+	t.Helper()
+	data := memfs.New()
+	if _, err := restore(t, disk, data); !errors.Is(err, want) {
+		t.Fatalf("%s: error = %v, want %v", what, err, want)
+	}
+	if left := names(t, data, dataDir); len(left) > 0 && !slices.Equal(left, []string{lockName}) {
+		t.Fatalf("%s: the data directory has %v", what, left)
+	}
+}
+
+func TestRestoreRejectsCorruptBackup(t *testing.T) {
+	n, disk := startFilledNode(t), memfs.New()
+	n.backUp(disk)
+	paths := []string{backupDir + "/manifest"}
+	for _, name := range names(t, disk, backupDir+"/files") {
+		paths = append(paths, backupDir+"/files/"+name)
+	}
+	for _, path := range paths {
+		d := directory{disk.KillClone(), backupDir}
+		whole, err := d.readWhole(path)
+		noError(t, err)
+		for at := 1; at < len(whole); at += 41 {
+			flipped := bytes.Clone(whole)
+			flipped[at] ^= 0x10
+			noError(t, d.write(path, flipped))
+			wantRejected(t, d.fs, ErrCorrupt, path+" with a flipped bit")
+		}
+		noError(t, d.write(path, whole[:len(whole)-1]))
+		wantRejected(t, d.fs, ErrCorrupt, path+" truncated")
+		noError(t, d.fs.Remove(path))
+		wantRejected(t, d.fs, ErrCorrupt, path+" missing")
+	}
+}
+
+func TestRestoreRejectsNewerBackup(t *testing.T) {
+	n, disk := startFilledNode(t), memfs.New()
+	n.backUp(disk)
+	changes := map[string]func(d directory, m *manifest, body []byte) []byte{
+		"format": func(_ directory, m *manifest, body []byte) []byte {
+			m.Format++
+			return body
+		},
+		"metadata": func(_ directory, _ *manifest, body []byte) []byte { return append([]byte(`{"acls":[],`), body[1:]...) },
+		"entry": func(d directory, m *manifest, body []byte) []byte {
+			l := &m.Logs[0]
+			c := copier{run: newRun(n.options(d.fs), nil), log: *l}
+			noError(t, errors.Join(c.append(raftlog.AppendExported(nil, seglog.Entry{Kind: 99, Version: 1, Term: l.End.Term})), c.closeSegment()))
+			l.End.Index++
+			return body
+		},
+	}
+	for name, change := range changes {
+		d := directory{disk.KillClone(), backupDir}
+		m, err := d.readManifest()
+		noError(t, err)
+		body, err := d.readWhole(d.file(metadataName(m.Run)))
+		noError(t, err)
+		m.Metadata = content{}
+		noError(t, errors.Join(d.stage(m, change(d, m, body)), d.commit()))
+		wantRejected(t, d.fs, ErrNewerFormat, name)
+	}
+}
+
+func TestRestoreRejectsUsedDataDirectory(t *testing.T) {
+	n, disk := startFilledNode(t), memfs.New()
+	n.backUp(disk)
+	used := n.fs.KillClone()
+	if _, err := restore(t, disk, used); err == nil || !strings.Contains(err.Error(), "not empty") {
+		t.Fatalf("error = %v, want a rejection", err)
+	}
+	wantContents(t, startNode(t, used), n.contents())
+}
+
+// After a crash, the directory is empty, is rejected by a broker, or has everything.
+func TestRestoreSurvivesEveryCrash(t *testing.T) {
+	n, disk := startFilledNode(t), memfs.New()
+	n.backUp(disk)
+	recording, left := crashes(memfs.New())
+	_, err := restore(t, disk, recording)
+	noError(t, err)
+	for _, crashed := range *left {
+		if slices.ContainsFunc(names(t, crashed, dataDir), isState) {
+			wantContents(t, startNode(t, crashed), n.contents())
+		} else if len(names(t, crashed, dataDir+"/groups")) > 0 {
+			if _, err := broker.Start(t.Context(), nodeConfig(crashed)); !errors.Is(err, node.ErrCorrupt) {
+				t.Fatalf("start on an incomplete restore: error = %v, want ErrCorrupt", err)
+			}
+		}
+	}
+}
+
+func TestFailedRestoreCanBeRepeated(t *testing.T) {
+	n, disk := startFilledNode(t), memfs.New()
+	n.backUp(disk)
+	for i := 0; ; i++ {
+		data := memfs.New()
+		failing, failed := failAt(data, i, errfs.Fail(syscall.ENOSPC))
+		_, err := restore(t, disk, failing)
+		if !failed() {
+			noError(t, err)
+			return
+		}
+		if data = data.KillClone(); slices.ContainsFunc(names(t, data, dataDir), isState) {
+			wantContents(t, startNode(t, data), n.contents()) // the error was harmless, or came last
+		} else if _, err := restore(t, disk, data); err != nil {
+			t.Fatalf("after operation %d failed: %v", i, err)
+		}
+	}
+}
