@@ -93,7 +93,10 @@ func TestBackupDropsWhatTheClusterHasDeleted(t *testing.T) {
 
 func TestClusterChangesDuringARun(t *testing.T) {
 	changes := map[string]func(*testNode){
-		"retention overtakes the copy": func(n *testNode) { n.trim(19, 12) },
+		"retention overtakes the copy": func(n *testNode) {
+			n.produce("orders", 30)
+			n.trim(48, 35)
+		},
 		"topic is created": func(n *testNode) {
 			n.create("late", 1)
 			n.produce("late", 2)
@@ -179,12 +182,12 @@ func TestUnavailablePartition(t *testing.T) {
 }
 
 // prepareSecondRun returns a backup of 20 records, whose next run appends to, creates and removes
-// files and leaves 17.
+// files and leaves 15.
 func prepareSecondRun(t *testing.T) (*testNode, *memfs.FS) {
 	n, disk := startFilledNode(t), memfs.New()
 	n.backUp(disk)
 	n.produce("orders", 10)
-	n.trim(13, 2)
+	n.trim(15, 2)
 	return n, disk
 }
 
@@ -192,12 +195,12 @@ func prepareSecondRun(t *testing.T) (*testNode, *memfs.FS) {
 func wantValidAndResumable(t *testing.T, n *testNode, disk vfs.FS) (records int64) {
 	t.Helper()
 	r, err := restore(t, disk, nil)
-	if records = r.Backup.Records; err != nil || records != 20 && records != 17 {
-		t.Fatalf("the backup has %d records, %v; want 20 or 17", records, err)
+	if records = r.Backup.Records; err != nil || records != 20 && records != 15 {
+		t.Fatalf("the backup has %d records, %v; want 20 or 15", records, err)
 	}
 	n.backUp(disk)
-	if r, err = restore(t, disk, nil); err != nil || r.Backup.Records != 17 {
-		t.Fatalf("after another run the backup has %d records, %v; want 17", r.Backup.Records, err)
+	if r, err = restore(t, disk, nil); err != nil || r.Backup.Records != 15 {
+		t.Fatalf("after another run the backup has %d records, %v; want 15", r.Backup.Records, err)
 	}
 	return records
 }
@@ -209,7 +212,7 @@ func TestRunSurvivesEveryCrash(t *testing.T) {
 	for _, crashed := range *left {
 		wantValidAndResumable(t, n, crashed)
 	}
-	if records := wantValidAndResumable(t, n, disk.CrashClone(0, nil)); records != 17 {
+	if records := wantValidAndResumable(t, n, disk.CrashClone(0, nil)); records != 15 {
 		t.Fatal("a completed run is not durable")
 	}
 	recording, left = crashes(memfs.New())

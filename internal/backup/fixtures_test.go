@@ -44,7 +44,8 @@ type testNode struct {
 func nodeConfig(fsys vfs.FS) broker.Config {
 	return broker.Config{
 		Dir: dataDir, FS: fsys, Listen: "127.0.0.1:0", DiskReserveBytes: 4096, Logger: slog.New(slog.DiscardHandler),
-		Settings: map[string]string{"offsets.topic.num.partitions": "1", "log.segment.entries": "8", "message.max.bytes": "20000000"},
+		OnFatal:  func(err error) { panic(err) },
+		Settings: map[string]string{"offsets.topic.num.partitions": "1", "log.segment.entries": "16", "message.max.bytes": "20000000"},
 	}
 }
 

@@ -101,7 +101,7 @@ func TestBackupRestoresAndGrows(t *testing.T) {
 
 	var joined *brokerproc.Broker
 	for range 2 {
-		joined = ownBroker(t, brokerproc.Config{Set: set, Peer: freePeer(t), Join: []string{first.Peer}})
+		joined = ownBroker(t, brokerproc.Config{Data: filepath.Join(t.TempDir(), "data"), Set: set, Peer: freePeer(t), Join: []string{first.Peer}})
 	}
 	mustRun(t, restored, "", "cluster", "status", "--wait")
 	mustRun(t, restored, "", "topic", "alter", topic, "--replication-factor", "3", "--wait")
