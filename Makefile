@@ -18,7 +18,7 @@ integration_tests = go test -tags integration $(sort $(dir $(call integration_fi
 # The faults of the short cluster chaos test. soak-chaos has all.
 CI_FAULTS := kill,kill-most,kill-all,pause,isolate,one-way,restart,slow,transfer,large-packets,failed-fsync
 
-SOAK := soak-build soak-upgrade soak-race soak-timing soak-mutants soak-sim soak-nodesim \
+SOAK := soak-build soak-backup soak-upgrade soak-race soak-timing soak-mutants soak-sim soak-nodesim \
 	soak-producer soak-chaos
 
 .PHONY: build test lint race sim tools integration-core integration chaos soak $(SOAK)
@@ -73,6 +73,9 @@ soak-build:
 # Rolls a cluster back to release 0.1.0 and forward again. Needs the git history.
 soak-upgrade:
 	go test -tags soak -count 1 -run TestRollbackAndUpgrade ./test/e2e
+
+soak-backup:
+	go test -tags soak -count 1 -run TestBackupRestoresAndGrows ./test/e2e
 
 soak-race: tools
 	go test -race -tags integration -timeout 30m ./...
