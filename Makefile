@@ -19,7 +19,7 @@ integration_tests = go test -tags integration $(sort $(dir $(call integration_fi
 CI_FAULTS := kill,kill-most,kill-all,pause,isolate,one-way,restart,slow,transfer,large-packets,failed-fsync
 
 SOAK := soak-build soak-backup soak-upgrade soak-race soak-timing soak-mutants soak-sim soak-nodesim \
-	soak-producer soak-chaos
+	soak-producer soak-chaos soak-lifecycle
 
 .PHONY: build test lint race sim tools integration-core integration chaos soak $(SOAK)
 
@@ -106,3 +106,7 @@ soak-chaos: tools
 	go run ./test/chaos/groups
 	go run ./test/chaos/groups --nodes 3
 	go run ./test/chaos/cluster --duration 30m --check-timing
+
+# Needs the git history and an idle machine.
+soak-lifecycle: tools
+	go run ./test/chaos/lifecycle --check-timing
