@@ -29,8 +29,8 @@ type Cluster interface {
 	Brokers() []metadata.Broker
 	// Up reports whether this node sees node as up and serving clients.
 	Up(node int32) bool
-	// ServesAsFollower reports whether another node is up and runs a release whose followers serve
-	// fetches. It does not block.
+	// ServesAsFollower reports whether consumers should read from the followers on a node, which may
+	// be this one. It does not block.
 	ServesAsFollower(node int32) bool
 	// ReadsHung reports whether a read from this node's disk hangs. It does not block.
 	ReadsHung() bool
