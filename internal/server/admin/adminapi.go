@@ -45,6 +45,8 @@ func (h *Handler) operationTable() []operation {
 		serve(adminapi.SetNodeState, changes, h.setNodeState),
 		serve(adminapi.Rebalance, changes, h.rebalance),
 		serve(adminapi.SetReplicationFactor, changes, h.setReplicationFactor),
+		serve(adminapi.PlanRecovery, reads, h.Node.PlanRecovery),
+		serve(adminapi.Recover, changes, h.Node.Recover),
 		serve(adminapi.ReadMetadata, copies, h.Node.ReadMetadata),
 		serve(adminapi.DescribeLog, copies, h.Node.DescribeLog),
 		serve(adminapi.ReadLog, copies, h.Node.ReadLog),
