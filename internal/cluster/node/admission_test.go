@@ -318,7 +318,7 @@ func TestEmptiedSoleFounderCreatesNoSecondCluster(t *testing.T) {
 		eventually(t, "three voters", func() bool { return len(n.metadataVoters()) == 3 })
 		cluster, disk := n.ClusterID(), memfs.New()
 		founder.stop()
-		time.Sleep(time.Minute) // the others dial at their lowest rate
+		advance(time.Minute) // the others dial at their lowest rate
 		c.launch(disk, flags).wantError(bootstrap.ErrJoin, "add --join")
 		flags.Join = []string{"b:9192"}
 		replaced := c.launch(disk, flags)

@@ -83,7 +83,7 @@ func TestBalanceAlwaysNeedsNoJoin(t *testing.T) {
 		c := startClusterWith(t, 2, func(cfg *Config) { cfg.Settings.ReplicaBalance = settings.BalanceAlways })
 		defer c.stopAll()
 		c.create(0, NewTopic{Name: "payments", Assignment: [][]int32{{1}, {1}}})
-		time.Sleep(replicaBalanceInterval)
+		advance(replicaBalanceInterval)
 		awaitReplicas(t, c.nodes[0], 1, 1)
 	})
 }
@@ -95,7 +95,7 @@ func TestReplicasLeaveOnlyDeadNodes(t *testing.T) {
 		defer c.stopAll()
 		c.create(0, NewTopic{Name: "payments", Assignment: [][]int32{{1, 2, 3}}})
 		c.kill(2)
-		time.Sleep(dead - 2*moverInterval)
+		advance(dead - 2*moverInterval)
 		if topic, _ := c.nodes[0].Topics().ByName("payments"); isMoving(topic) || len(topic.Partitions[0].Replicas) != 3 {
 			t.Fatalf("replicas %v before node.dead.ms", topic.Partitions[0].Replicas)
 		}
@@ -120,7 +120,7 @@ func TestDrainedNodeLeadsNothing(t *testing.T) {
 		if err := c.start(1); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(3 * rebalanceDelay)
+		advance(3 * rebalanceDelay)
 		if now := c.nodes[0].Leadership(topic, 0); now.Leader == 2 || now.Epoch > epoch+1 {
 			t.Fatalf("leadership %+v after a restart of the drained node, was epoch %d", now, epoch)
 		}
