@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"maps"
 	"math"
-	"net"
 	"slices"
+	"strings"
 
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -188,8 +188,7 @@ func (n Node) check() error {
 	if n.Address == "" {
 		return nil
 	}
-	_, _, err := net.SplitHostPort(n.Address)
-	if err != nil || len(n.Address) > hostMax+len("[]:65535") || firstUnprintable(n.Address) >= 0 {
+	if strings.LastIndexByte(n.Address, ':') < 1 || len(n.Address) > hostMax+len("[]:65535") || firstUnprintable(n.Address) >= 0 {
 		return fmt.Errorf("%w: node %d has the peer address %.300q, must be host:port", ErrInvalidNode, n.ID, n.Address)
 	}
 	return nil
