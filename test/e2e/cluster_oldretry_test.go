@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -22,14 +23,20 @@ import (
 
 const codeDuplicate = 46
 
-// rollingRestart restarts each node in turn, from a snapshot that is newer than p's batches.
+// rollingRestart restarts each node in turn, from a snapshot that is newer than p's batches. p must
+// write to the cluster's first partition.
 func rollingRestart(p *producer, c *brokerproc.Cluster) {
 	filler := [][]byte{make([]byte, 65536)}
+	for range 2 {
+		mustStore(p.t, p.c, p.topic, rawclient.Plain(filler...).Bytes(), p.next())
+		p.records = append(p.records, filler...)
+	}
 	for node := range c.Nodes() {
-		for range 2 {
-			mustStore(p.t, p.c, p.topic, rawclient.Plain(filler...).Bytes(), p.next())
-			p.records = append(p.records, filler...)
-		}
+		// A follower may lag behind the acknowledgments, and snapshots are written in the background.
+		eventually(p.t, func() (bool, string) {
+			snapshots, err := filepath.Glob(filepath.Join(c.Config(node).Data, "groups", "0000000000000001", "*.base"))
+			return len(snapshots) > 1, fmt.Sprintf("node %d has the snapshots %v, %v", node+1, snapshots, err)
+		})
 		terminate(p.t, c.Node(node))
 		noError(p.t, c.Start(node))
 		awaitNodes(p.t, c)
