@@ -41,7 +41,7 @@ func startRackConsumer(t *testing.T) (*brokerproc.Cluster, *rackConsumer) {
 	noError(t, c.StartWith(nearNode, func(cfg *brokerproc.Config) { cfg.Rack = "near" }))
 	awaitNodes(t, c)
 	r := &rackConsumer{producer: newProducerOnCluster(t, c)}
-	for preferred(t, c, r.topic) == nearNode {
+	for r.connectToLeader(c) == nearNode {
 		r.producer = newProducerOnCluster(t, c)
 	}
 	r.client = newFranz(t, c.Node(0), kgo.Rack("near"), kgo.ConsumeTopics(r.topic.Name), kgo.WithHooks(&r.source),
