@@ -29,7 +29,6 @@ func TestRecoverFromTwoLostDisks(t *testing.T) {
 		if e.code != code || slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(out, text) }) {
 			t.Fatalf("%s: code %d, want %d and %q in:\n%s", line, e.code, code, texts, out)
 		}
-		t.Logf("%s\n%s", line, lastLines(out, 12))
 		return out
 	}
 	produce := func(topic string, count int) {
