@@ -58,6 +58,7 @@ const (
 	entriesPatched   = "entries patched"
 	snapshotsPatched = "snapshots patched"
 	rebuildsAsked    = "rebuilds requested after failed patches"
+	allCopiesCorrupt = "partitions with corruption in every replica"
 )
 
 // Sometimes names the Result.Counts that must not be 0 over 200 or more seeds. A situation that is
@@ -69,7 +70,7 @@ var Sometimes = []string{
 	untimedExpired, exitAsleep, nodeDownAsleep, cutAsleep, drills,
 	promotions, grownFromOne, shrunkToOne, metadataGrown, metadataMoved, movesCanceled, jointInherited, roundsOutlived,
 	reportsOutdated, staleMetadata, replicasDeleted, replicasSetAside, nodesRemoved, disksReplaced, disksRejected, disksReturned,
-	disksExpelled, entriesPatched, snapshotsPatched, rebuildsAsked,
+	disksExpelled, entriesPatched, snapshotsPatched, rebuildsAsked, allCopiesCorrupt,
 	stepCreate, stepPropose, stepApplied, stepReport, stepRetire, stepPatch,
 }
 

@@ -252,6 +252,9 @@ func (w *world) checkLiveness() {
 	if w.moving() && !w.awaitSettled() {
 		return
 	}
+	if w.moving() && w.swarm.Rot > 0 {
+		w.rotAllCopies(w.partitions[w.rng.IntN(len(w.partitions))])
+	}
 	if w.drill(); w.failed() {
 		return
 	}
