@@ -75,19 +75,28 @@ func (n *node) leads() bool {
 	return false
 }
 
-// rot corrupts one byte of a partition's replica, with tail near the end of its log. At most one
-// replica per Raft group is corrupt, so the others remain a majority. Where replicas never move, the
-// node must be down, and the byte is never repaired.
-func (w *world) rot(n *node, spec *groupSpec, tail bool) {
-	if !spec.on(n.id) || n.process != nil && (!w.moving() || !w.chance(100)) || spec.corruptNode != 0 {
+// rotTarget says which part of a replica to corrupt.
+type rotTarget int
+
+const (
+	anyFile rotTarget = iota
+	logTail
+	oldestSnapshot
+)
+
+// rot corrupts one byte of a partition's replica. At most one replica per Raft group is corrupt, so
+// the others remain a majority. Where replicas never move, the node must be down, and the byte is
+// never repaired.
+func (w *world) rot(n *node, spec *groupSpec, target rotTarget) {
+	if !spec.on(n.id) || n.process != nil && target == anyFile && (!w.moving() || !w.chance(100)) || spec.corruptNode != 0 {
 		return
 	}
-	id, name, size := n.durable(spec, tail)
+	id, name, size := n.durable(spec, target)
 	if size == 0 || w.moving() && !w.mayRot(spec, id) {
 		return
 	}
 	at := w.rng.Int64N(size)
-	if tail {
+	if target == logTail {
 		at = size - 1 - at%400
 	}
 	if err := n.flip(name, at, 1<<w.rng.IntN(8)); err != nil {
@@ -106,23 +115,23 @@ func (w *world) rot(n *node, spec *groupSpec, tail bool) {
 func (w *world) rotTail(n *node, spec *groupSpec) {
 	if !w.healed {
 		n.stop()
-		w.rot(n, spec, true)
+		w.rot(n, spec, logTail)
 	}
 }
 
-// durable picks a file of a replica, with tail its newest segment, and returns how many of its
-// bytes are certainly durable. Corruption past that point may be mistaken for a torn write.
-func (n *node) durable(spec *groupSpec, tail bool) (id seglog.ReplicaID, name string, size int64) {
+// durable picks a file of a replica and returns how many of its bytes are certainly durable.
+// Corruption past that point may be mistaken for a torn write and truncated.
+func (n *node) durable(spec *groupSpec, target rotTarget) (id seglog.ReplicaID, name string, size int64) {
 	state, _, err := raftlog.OpenState(n.disk.KillClone(), dataDir, [16]byte{n.boot})
 	if err != nil || !state.HasReplica(spec.group) {
 		return 0, "", 0
 	}
 	recorded, _ := state.Group(spec.group)
-	name, size = n.durableFile(spec, recorded.RecoveryPoint, tail)
+	name, size = n.durableFile(spec, recorded.RecoveryPoint, target)
 	return recorded.Replica, name, size
 }
 
-func (n *node) durableFile(spec *groupSpec, point seglog.RecoveryPoint, tail bool) (name string, size int64) {
+func (n *node) durableFile(spec *groupSpec, point seglog.RecoveryPoint, target rotTarget) (name string, size int64) {
 	names, err := n.disk.List(spec.dir())
 	if err != nil {
 		return "", 0
@@ -137,8 +146,12 @@ func (n *node) durableFile(spec *groupSpec, point seglog.RecoveryPoint, tail boo
 		return "", 0
 	}
 	name = files[n.world.rng.IntN(len(files))] // the oldest files are not read at startup
-	if tail {
+	switch target {
+	case logTail:
 		name = files[len(files)-1]
+	case oldestSnapshot:
+		name = files[0]
+	case anyFile:
 	}
 	if first, isLog := strings.CutSuffix(name, ".log"); isLog {
 		var i seglog.Index

@@ -44,4 +44,5 @@
 //     members at an index, and no node has two votes.
 //  15. A patch changes no intact byte.
 //  16. After healing, every move and repair completes, and each node has only its wanted replicas.
+//  17. A replica starts at most one membership behind its log, and forgets none in a clean stop.
 package sim

@@ -39,7 +39,7 @@ func (w *world) plan() {
 	onOne(s.Hang, (*node).stall)
 	w.every(s.Rot, func() {
 		n := w.nodes[w.rng.IntN(len(w.nodes))]
-		w.rot(n, w.partitions[w.rng.IntN(len(w.partitions))], false)
+		w.rot(n, w.partitions[w.rng.IntN(len(w.partitions))], anyFile)
 	})
 	w.every(s.Depose, func() { w.depose(w.groups[w.rng.IntN(len(w.groups))]) })
 	onOne(s.SyncFailure, func(n *node) {
@@ -118,6 +118,9 @@ func (n *node) stop() {
 	}
 	var errs []error
 	for _, m := range p.ordered() {
+		if p.flushers.Parked() == 0 && !p.broken && m.watched.status.Offline == nil {
+			m.spec.stopped[m.id] = m.spec.ledger.membersAt(m.raft.Membership().Index).index
+		}
 		errs = append(errs, m.raft.Close())
 	}
 	p.flushers.Close()

@@ -138,6 +138,21 @@ func (w *world) checkPromoted(spec *groupSpec, id seglog.ReplicaID, index seglog
 	}
 }
 
+// checkInitialCommit checks invariant 17 on a log that was just opened. A replica that is two
+// memberships behind can form a majority that no current one intersects.
+func (m *member) checkInitialCommit() {
+	w, l := m.process.node.world, m.spec.ledger
+	want := m.spec.stopped[m.id]
+	for k, c := range l.configurations[1:] {
+		if term, err := m.log.Segments().Term(c.index); err == nil && term == l.at(c.index).term {
+			want = max(want, l.configurations[k].index)
+		}
+	}
+	if state, _, err := m.log.InitialState(); err != nil || seglog.Index(state.GetCommit()) < want {
+		w.fail("group %d: replica %x starts with commit index %d, before the membership at %d: %v", m.spec.group, m.id, state.GetCommit(), want, err)
+	}
+}
+
 // extent is what a replica's log held when it was last observed.
 type extent struct {
 	start batch.Offset

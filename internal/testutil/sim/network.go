@@ -59,7 +59,7 @@ func (n *network) send(from *process, group seglog.GroupID, m *pb.Message) {
 	w.checkSent(m)
 	w.groups[group].active[seglog.ReplicaID(m.GetFrom())] = true
 	l := n.link(from.node.id, to.id)
-	if l.cut || from.mute || to.process == nil || w.fault(w.swarm.Loss) {
+	if deaf := w.groups[group].deaf; deaf == from.node.id || deaf == to.id || l.cut || from.mute || to.process == nil || w.fault(w.swarm.Loss) {
 		n.lost(from, group, m)
 		return
 	}
@@ -101,6 +101,7 @@ func (n *network) carry(l *link, from, to *process, group seglog.GroupID, m *pb.
 			n.overtaken(from, group, m)
 			w.trace.add(w.now, "%d>%d g%d %s t%d i%d n%d c%d", from.node.id, to.node.id, group, m.GetType(), m.GetTerm(), m.GetIndex(), len(m.GetEntries()), m.GetCommit())
 			if r := to.replicas[group]; r != nil {
+				to.strikeAppend(m)
 				r.raft.Receive(m)
 				r.wake()
 			}

@@ -14,6 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
@@ -55,13 +56,14 @@ type process struct {
 	flushers  *raftlog.Flushers
 	replicas  map[seglog.GroupID]*member
 	// unopened has the errors of the replicas that corruption keeps from opening.
-	unopened map[seglog.GroupID]error
-	sameBoot bool
-	replayTo seglog.Index // last committed entry of the metadata group at the start
-	broken   bool         // it is about to exit
-	ended    bool
-	frozen   bool // paused
-	backlogs []*backlog
+	unopened    map[seglog.GroupID]error
+	stateFaults stateFaults
+	sameBoot    bool
+	replayTo    seglog.Index // last committed entry of the metadata group at the start
+	broken      bool         // it is about to exit
+	ended       bool
+	frozen      bool // paused
+	backlogs    []*backlog
 	// flushing and draining are set while such an event is scheduled.
 	flushing, draining bool
 	jobs               []job
@@ -153,10 +155,11 @@ func (p *process) open() error {
 	if err := errors.Join(n.disk.MkdirAll(dataDir+"/groups"), n.disk.SyncDir(dataDir), n.disk.SyncDir(".")); err != nil {
 		return err
 	}
-	state, report, err := raftlog.OpenState(n.disk, dataDir, [16]byte{n.boot})
+	disk := errfs.Wrap(n.disk, &p.stateFaults)
+	state, report, err := raftlog.OpenState(disk, dataDir, [16]byte{n.boot})
 	if errors.Is(err, raftlog.ErrNoState) {
 		report.SameBoot = true
-		state, err = raftlog.CreateState(n.disk, dataDir, raftlog.NodeIdentity{Cluster: clusterID, Node: n.id}, [16]byte{n.boot})
+		state, err = raftlog.CreateState(disk, dataDir, raftlog.NodeIdentity{Cluster: clusterID, Node: n.id}, [16]byte{n.boot})
 	}
 	if err != nil {
 		return err
@@ -207,6 +210,7 @@ func (p *process) load(spec *groupSpec, id seglog.ReplicaID) (*member, error) {
 		return nil, fmt.Errorf("open group %d: %w", spec.group, err)
 	}
 	p.replicas[spec.group] = &member{process: p, spec: spec, id: id, log: log}
+	p.replicas[spec.group].checkInitialCommit()
 	return p.replicas[spec.group], nil
 }
 

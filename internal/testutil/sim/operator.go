@@ -39,28 +39,34 @@ func (w *world) command(c metadata.Command, ended func(rejected error)) {
 	})
 }
 
-// move reassigns a Raft group to random nodes or cancels its move, and sometimes thinks better of it
-// within a few steps.
+// move reassigns a Raft group to random nodes, and sometimes changes or cancels that move within a
+// few steps.
 func (w *world) move(spec *groupSpec) {
-	p := w.placement(spec)
-	move := metadata.Move{PartitionID: spec.id(), Revision: p.Revision}
-	if p.Previous == nil || w.chance(500) {
-		move.Nodes = w.pickNodes(len(w.nodes), w.swarm.FewestReplicas+w.rng.IntN(len(w.nodes)-w.swarm.FewestReplicas+1))
+	w.reassign(spec, w.pickNodes(len(w.nodes), w.swarm.FewestReplicas+w.rng.IntN(len(w.nodes)-w.swarm.FewestReplicas+1)))
+	if m := w.leader(spec); m != nil && spec.group > 0 && w.swarm.Rot > 0 && w.fault(300) {
+		w.rot(m.process.node, spec, oldestSnapshot) // which the learners need
 	}
-	w.trace.add(w.now, "g%d: move to %s", spec.group, fmt.Sprint(move.Nodes))
+	if w.chance(400) {
+		w.after(w.between(0, 600*time.Millisecond), func() {
+			if w.chance(500) {
+				w.reassign(spec, nil)
+			} else {
+				w.move(spec)
+			}
+		})
+	}
+}
+
+// reassign proposes a move, with nil nodes its cancellation, unless the cluster is healed.
+func (w *world) reassign(spec *groupSpec, nodes []int32) {
+	if w.healed {
+		return
+	}
+	w.trace.add(w.now, "g%d: move to %s", spec.group, fmt.Sprint(nodes))
+	move := metadata.Move{PartitionID: spec.id(), Revision: w.placement(spec).Revision, Nodes: nodes}
 	w.command(&metadata.Reassign{Moves: []metadata.Move{move}}, func(rejected error) {
-		if rejected != nil {
-			return
-		}
-		if move.Nodes == nil {
+		if rejected == nil && nodes == nil {
 			w.counts[movesCanceled]++
-		}
-		if w.chance(400) {
-			w.after(w.between(0, 600*time.Millisecond), func() {
-				if !w.healed {
-					w.move(spec)
-				}
-			})
 		}
 	})
 }

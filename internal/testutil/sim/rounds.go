@@ -30,7 +30,9 @@ func (m *member) beginRound(view *metadata.View) {
 	}
 	m.reconciling = true
 	r := &round{begun, w, m}
-	r.then(r.confirm)
+	if confirm := func() { r.then(r.confirm) }; !r.overtaken(confirm) {
+		confirm()
+	}
 }
 
 func (r *round) end() { r.member.reconciling = false }
@@ -42,11 +44,33 @@ func (r *round) then(step func()) {
 	if w.fault(w.swarm.SlowRounds) {
 		delay = w.between(0, 4*time.Second)
 	}
+	r.after(delay, step)
+}
+
+func (r *round) after(delay time.Duration, step func()) {
 	r.member.process.later(delay, func() {
 		if !r.member.closed {
 			step()
 		}
 	})
+}
+
+// overtaken sometimes has the leader of a partition overtaken, and then calls resume.
+func (r *round) overtaken(resume func()) bool {
+	w, spec := r.world, r.member.spec
+	if spec.group == 0 || spec.deaf != 0 || !w.fault(w.swarm.SlowRounds/2) {
+		return false
+	}
+	w.overtake(r.member, resume)
+	return true
+}
+
+// reconcileAsNextLeader holds a step until its replica has been made leader again.
+func (r *round) reconcileAsNextLeader(step reconciler.Step) {
+	w, m := r.world, r.member
+	w.move(m.spec)
+	w.after(2*time.Second, func() { w.leadAgain(m.spec, m.process.node.id) })
+	r.after(2500*time.Millisecond, func() { r.reconcile(step) })
 }
 
 // metadataLeader returns the metadata replica that the process takes for the leader, or nil if it
@@ -94,7 +118,9 @@ func (r *round) plan(confirmed seglog.Index, deadline time.Duration) {
 	step, due := r.Plan(placement, m.raft.Membership())
 	switch current := local.Applied() >= confirmed; {
 	case current && due:
-		r.then(func() { r.reconcile(step) })
+		if !r.overtaken(func() { r.reconcileAsNextLeader(step) }) {
+			r.then(func() { r.reconcile(step) })
+		}
 	case current || r.world.now > deadline:
 		r.end()
 	default:
@@ -115,7 +141,9 @@ func (r *round) reconcile(step reconciler.Step) {
 	}, func() {
 		w.trace.add(w.now, "g%d: round of %x: stepped %t, proven %t, %v", m.spec.group, m.id, result.Stepped, result.Proven, err)
 		if report, due := step.Report(result); err == nil && due {
-			r.then(func() { r.report(report) })
+			if send := func() { r.then(func() { r.report(report) }) }; !r.overtaken(send) {
+				send()
+			}
 			return
 		}
 		r.end()

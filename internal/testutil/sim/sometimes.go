@@ -46,6 +46,7 @@ const (
 	movesCanceled    = "moves canceled"
 	jointInherited   = "joint configurations left by a later leader"
 	roundsOutlived   = "rounds that reached their leader in a later term"
+	leadersOvertaken = "leaders overtaken in the middle of a round"
 	reportsOutdated  = "reports of an old revision"
 	staleMetadata    = "replicas kept or not created because of old metadata"
 	replicasDeleted  = "replicas deleted after their tombstone"
@@ -69,9 +70,9 @@ var Sometimes = []string{
 	inheritedAcked, windowsMoved, wrapped, leaderFull, leaderStalled, newerLogOffline, corruptAtOpen, corruptAtRuntime,
 	untimedExpired, exitAsleep, nodeDownAsleep, cutAsleep, drills,
 	promotions, grownFromOne, shrunkToOne, metadataGrown, metadataMoved, movesCanceled, jointInherited, roundsOutlived,
-	reportsOutdated, staleMetadata, replicasDeleted, replicasSetAside, nodesRemoved, disksReplaced, disksRejected, disksReturned,
+	leadersOvertaken, reportsOutdated, staleMetadata, replicasDeleted, replicasSetAside, nodesRemoved, disksReplaced, disksRejected, disksReturned,
 	disksExpelled, entriesPatched, snapshotsPatched, rebuildsAsked, allCopiesCorrupt,
-	stepCreate, stepPropose, stepApplied, stepReport, stepRetire, stepPatch,
+	stepCreate, stepPropose, stepApplied, stepRecord, stepReport, stepRetire, stepPatch,
 }
 
 // watchRole records when a replica steps down and when it leads again.

@@ -1,10 +1,20 @@
 package sim
 
+import (
+	"slices"
+	"time"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
+)
+
 // The steps of moves and repairs at which faults are aimed. Each is also a counter.
 const (
 	stepCreate  = "faults aimed at the creation of a replica"
 	stepPropose = "faults aimed at a membership proposal"
 	stepApplied = "faults aimed at an applied membership entry"
+	stepRecord  = "faults aimed at the record of a commit"
 	stepReport  = "faults aimed at a report of the members"
 	stepRetire  = "faults aimed at the removal of a replica"
 	stepPatch   = "faults aimed at a patch"
@@ -44,4 +54,57 @@ func (w *world) strike(p *process, spec *groupSpec, step string) {
 			fault()
 		}
 	})
+}
+
+// overtake makes a leader's knowledge obsolete. The other replicas elect a new leader while this one
+// hears nothing of its Raft group but still reaches the metadata. A move starts, and is canceled
+// after its first step. Then resume runs.
+func (w *world) overtake(leader *member, resume func()) {
+	spec, node := leader.spec, leader.process.node.id
+	w.trace.add(w.now, "g%d: leader %d is overtaken", spec.group, node)
+	w.counts[leadersOvertaken]++
+	spec.deaf = node
+	w.after(w.between(time.Second, 2*time.Second), func() { spec.deaf = 0 })
+	for _, n := range w.nodes {
+		if m := w.replica(spec, n.id); m != nil && m != leader && !m.process.frozen {
+			m.raft.ReportNodeDown(node)
+			m.wake()
+		}
+	}
+	w.move(spec)
+	before, deadline := spec.ledger.members().index, w.now+time.Second
+	var poll func()
+	poll = func() {
+		if spec.ledger.members().index == before && w.now < deadline {
+			w.after(2*time.Millisecond, poll)
+			return
+		}
+		w.reassign(spec, nil)
+		w.after(w.between(0, 8*(w.swarm.Latency+w.swarm.Flush)), resume)
+	}
+	poll()
+}
+
+// stateFaults is an errfs.Injector for the state file of a process.
+type stateFaults struct{ fail bool }
+
+// Inject implements errfs.Injector.
+func (f *stateFaults) Inject(op errfs.Op) error {
+	if f.fail && op.Kind == errfs.OpWrite {
+		return errSync
+	}
+	return nil
+}
+
+func (f *stateFaults) String() string { return "state file faults" }
+
+// strikeAppend sometimes ends a process that receives a membership entry between the sync of its
+// log and the record of its commit index.
+func (p *process) strikeAppend(m *pb.Message) {
+	w := p.node.world
+	if slices.ContainsFunc(m.GetEntries(), func(e *pb.Entry) bool { return e.GetType() != pb.EntryNormal }) && w.fault(w.swarm.Strike/2) {
+		w.counts[stepRecord]++
+		p.stateFaults.fail = true
+		w.after(time.Second, func() { p.stateFaults.fail = false })
+	}
 }

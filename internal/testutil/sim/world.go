@@ -91,8 +91,11 @@ type groupSpec struct {
 	corruptNode uint32 // node whose replica has a corrupt byte that is never repaired, or 0
 	rules       uint16 // rules version set by the log's first entry, or 0
 
-	rot    map[seglog.ReplicaID]*flaw // corruption that is to be repaired
-	stored map[seglog.ReplicaID]extent
+	deaf uint32 // node whose messages of this Raft group are lost in both directions, or 0
+	// stopped is the membership index of each replica at its last clean stop.
+	stopped map[seglog.ReplicaID]seglog.Index
+	rot     map[seglog.ReplicaID]*flaw // corruption that is to be repaired
+	stored  map[seglog.ReplicaID]extent
 	// active are the replicas that have sent a message or led, and so must not be created again.
 	active  map[seglog.ReplicaID]bool
 	checked int // last of ledger.configurations that checkMembership has seen
@@ -165,6 +168,7 @@ func newWorld(seed uint64, o Options) *world {
 // begin sets up the model of a Raft group. Unless it has initial voters, they are on all its nodes.
 func (p *groupSpec) begin() {
 	p.rot, p.stored, p.active = map[seglog.ReplicaID]*flaw{}, map[seglog.ReplicaID]extent{}, map[seglog.ReplicaID]bool{}
+	p.stopped = map[seglog.ReplicaID]seglog.Index{}
 	if p.initial == nil {
 		for _, node := range p.nodes {
 			p.initial = append(p.initial, firstReplica(node))
