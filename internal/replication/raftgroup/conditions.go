@@ -66,7 +66,7 @@ func (c *Core) AddConditions(source func() Conditions) {
 
 // conditions returns the conditions that hold now.
 func (c *Core) conditions() Conditions {
-	set := Diverged.If(c.health.diverged) | Corrupt.If(c.log.Segments().Corrupt() || c.catchUp.withheld)
+	set := Diverged.If(c.health.diverged) | Corrupt.If(c.log.Corrupt() || c.catchUp.withheld)
 	for _, source := range c.conditionSources {
 		set |= source()
 	}
