@@ -89,7 +89,7 @@ soak-mutants:
 	go run ./test/mutate
 
 soak-sim:
-	go run ./test/sim --time 8m
+	go run ./test/sim --seeds 5000
 	go test -tags soak -count 1 -run MovesSurviveFaults ./internal/replication/partition
 
 soak-nodesim:

@@ -112,6 +112,9 @@ func (w *world) checkChange(spec *groupSpec, before, after configuration) {
 			w.checkPromoted(spec, seglog.ReplicaID(id), after.index)
 		}
 	}
+	if len(after.Voters) < len(before.Voters) {
+		w.strikeShrink(spec, after.Voters)
+	}
 	switch l := spec.ledger; {
 	case len(before.Outgoing) > 0 && l.at(before.index) != nil && l.at(before.index).term != l.at(after.index).term:
 		w.counts[jointInherited]++

@@ -6,6 +6,8 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 )
 
@@ -107,4 +109,16 @@ func (p *process) strikeAppend(m *pb.Message) {
 		p.stateFaults.fail = true
 		w.after(time.Second, func() { p.stateFaults.fail = false })
 	}
+}
+
+// strikeShrink sometimes supersedes a move to fewer voters before its leader can report it, and then
+// asks for the rebuild of a remaining voter.
+func (w *world) strikeShrink(spec *groupSpec, voters []uint64) {
+	if spec.group == 0 || w.swarm.Rebuild == 0 || !w.fault(300) {
+		return
+	}
+	w.after(0, func() {
+		w.move(spec)
+		w.command(&metadata.Rebuild{PartitionID: spec.id(), Replica: seglog.ReplicaID(voters[w.rng.IntN(len(voters))])}, nil)
+	})
 }
