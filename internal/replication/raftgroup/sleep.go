@@ -22,7 +22,7 @@ import (
 // its next offer, so any other wake-up costs one round of heartbeats. The heartbeats that confirm a
 // read wake nobody: monitoring tools list the offsets of all partitions at once.
 //
-// To Raft, sleep is a clock that stands still. It can delay an election, but cannot affect safety.
+// To Raft, sleep is a stopped clock. It can delay an election, but cannot affect safety.
 
 const (
 	// idleTicks is how long after its last entry a leader offers sleep.

@@ -120,7 +120,7 @@ func TestDiscardLeavesMovedReplicaAlone(t *testing.T) {
 	must(t, errors.Join(g.log.Close(), g.cfg.State.Close()))
 	intact := g.disk
 	for lost := range seglog.Index(6) {
-		for what, damage := range map[string]func(path func(seglog.Index, string) string){
+		for what, corrupt := range map[string]func(path func(seglog.Index, string) string){
 			"end": func(path func(seglog.Index, string) string) {
 				corruptByte(t, g.disk, path(2+lost, ".log"), seglog.HeaderBytes+30)
 			},
@@ -132,7 +132,7 @@ func TestDiscardLeavesMovedReplicaAlone(t *testing.T) {
 			},
 		} {
 			g.disk = intact.CrashClone(0, nil)
-			damage(func(first seglog.Index, suffix string) string {
+			corrupt(func(first seglog.Index, suffix string) string {
 				return fmt.Sprintf("%s/%020d%s", g.cfg.Dir, first, suffix)
 			})
 			g.cfg.FS, g.cfg.Alone = g.disk, false
