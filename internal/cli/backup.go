@@ -68,7 +68,7 @@ func explainBackupError(ctx context.Context, err error) error {
 	case errors.Is(err, backup.ErrCorrupt):
 		return fmt.Errorf("%w\nback up to a new directory", err)
 	case errors.Is(err, backup.ErrUnavailable):
-		return fmt.Errorf("%w\n%s; see `oncemq cluster status`, or leave out such partitions with --skip-unavailable", err, kept)
+		return fmt.Errorf("%w\n%s; see `oncemq cluster status`, or leave out unavailable partitions with --skip-unavailable", err, kept)
 	case vfs.IsDiskFull(err):
 		return fmt.Errorf("%w\n%s; free some space and run the command again", err, kept)
 	}

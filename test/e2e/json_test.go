@@ -38,6 +38,9 @@ func TestJSONDocument(t *testing.T) {
 	} {
 		run(args)
 	}
+	backup := t.TempDir()
+	run("backup " + backup)
+	_, printed["restore"] = runToEnd(t, "restore", backup, "--data", t.TempDir(), "--json")
 	terminate(t, b)
 	_, printed["check-data"] = runToEnd(t, "check-data", b.Config().Data, "--json")
 	_, printed["version"] = runToEnd(t, "version", "--json")
@@ -65,6 +68,9 @@ func TestJSONDocument(t *testing.T) {
 			var object map[string]any
 			if err := json.Unmarshal([]byte(line), &object); err != nil {
 				t.Fatalf("%s printed %s: %v", command, line, err)
+			}
+			if _, nested := object["backup"]; nested {
+				object["backup"] = nil // its fields are those of the command
 			}
 			fields("", object, found)
 		}
