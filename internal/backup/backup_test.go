@@ -58,6 +58,9 @@ func TestLaterRunCopiesOnlyWhatIsNew(t *testing.T) {
 		if copied := o.Progress.Bytes.Load(); (copied == 0) != (records == 0) || copied > int64(500*records) {
 			t.Fatalf("copied %d bytes for %d new records", copied, records)
 		}
+		if part := o.Progress.Part(); part != 1 {
+			t.Fatalf("progress = %v, want 1", part)
+		}
 	}
 	n.wantRestores(disk)
 }

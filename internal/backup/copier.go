@@ -50,10 +50,8 @@ func (c *copier) catchUp(ctx context.Context) error {
 		}
 		c.restarts++
 	}
-	for l.End.Index < seglog.Index(r.End) {
-		if err := c.copyEntries(ctx, r.End); err != nil {
-			return err
-		}
+	if err := c.copyUpTo(ctx, seglog.Index(r.End)); err != nil {
+		return err
 	}
 	if l.End.Offset != batch.Offset(r.HighWatermark) {
 		return fmt.Errorf("%w: entry %d ends at offset %d, but at %d in the cluster", ErrDiverged, r.End, l.End.Offset, r.HighWatermark)
@@ -101,6 +99,21 @@ func (c *copier) read(ctx context.Context, a adminapi.ReadLogArguments) (adminap
 		a.LogID, a.Skip = c.id, skip
 		return c.Source.ReadLog(ctx, c.node, a)
 	})
+}
+
+// copyUpTo copies the entries up to last, and reports the progress.
+func (c *copier) copyUpTo(ctx context.Context, last seglog.Index) error {
+	from, reported := c.log.End.Index, int64(0)
+	defer func() { c.Progress.underway.Add(-reported) }()
+	for c.log.End.Index < last {
+		if err := c.copyEntries(ctx, uint64(last)); err != nil {
+			return err
+		}
+		done := int64(shares * (c.log.End.Index - from) / (last - from))
+		c.Progress.underway.Add(done - reported)
+		reported = done
+	}
+	return nil
 }
 
 // copyEntries copies the next entries, up to last at most. Where the leader has a snapshot, the copy

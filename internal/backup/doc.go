@@ -41,6 +41,19 @@ var (
 type Progress struct {
 	Partitions, TotalPartitions atomic.Int64
 	Bytes, TotalBytes           atomic.Int64
+	// underway is how much is done of the partitions that are being copied, in shares.
+	underway atomic.Int64
+}
+
+// shares is the number of steps in which the copy of one partition counts as progress.
+const shares = 1000
+
+// Part estimates how much of the work is done, from 0 to 1.
+func (p *Progress) Part() float64 {
+	if total := p.TotalBytes.Load(); total > 0 {
+		return min(float64(p.Bytes.Load())/float64(total), 1)
+	}
+	return min(float64(shares*p.Partitions.Load()+p.underway.Load())/float64(shares*max(p.TotalPartitions.Load(), 1)), 1)
 }
 
 // workers is the number of partitions that are copied at once. Each holds about 2 MiB, or twice its

@@ -162,11 +162,7 @@ func showCopy(env Env, n *reporter, p *backup.Progress) (end func()) {
 	view := waitView{reporter: n, now: env.Now, start: env.Now(), lineAt: env.Now()}
 	return every(waitInterval, func() {
 		done, total, bytes := p.Partitions.Load(), p.TotalPartitions.Load(), p.Bytes.Load()
-		part := float64(done) / float64(max(total, 1))
-		if all := p.TotalBytes.Load(); all > 0 {
-			part = float64(bytes) / float64(all)
-		}
-		view.part = min(max(view.part, part), 1)
+		view.part = max(view.part, p.Part())
 		view.show(fmt.Sprintf("%d of %s, %s", done, FormatCount(total, "partition"), FormatThroughput(bytes, env.Now().Sub(view.start))))
 	}, n.clearStatus)
 }
