@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"slices"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
@@ -125,18 +126,20 @@ func checksumLine(line []byte) []byte {
 	return fmt.Appendf(nil, "%08x\n", crc32.Checksum(line, castagnoli))
 }
 
-// decodeManifest decodes the result of encode. The errors wrap ErrCorrupt or ErrNewerFormat.
+// decodeManifest decodes the result of encode, whatever white space an editor has left around its
+// lines. The errors wrap ErrCorrupt or ErrNewerFormat.
 func decodeManifest(text []byte) (*manifest, error) {
-	end := bytes.IndexByte(text, '\n') + 1
-	if end == 0 || !bytes.Equal(text[end:], checksumLine(text[:end])) {
-		return nil, fmt.Errorf("%w: the manifest does not match its checksum; it must not be edited or converted as text", ErrCorrupt)
+	line, checksum, _ := bytes.Cut(text, []byte("\n"))
+	line = slices.Concat(bytes.TrimSpace(line), []byte("\n"))
+	if !bytes.Equal(bytes.TrimSpace(checksum), bytes.TrimSpace(checksumLine(line))) {
+		return nil, fmt.Errorf("%w: the manifest does not match its checksum", ErrCorrupt)
 	}
 	var version struct{ Format int }
-	if json.Unmarshal(text[:end], &version) == nil && version.Format > manifestFormat {
+	if json.Unmarshal(line, &version) == nil && version.Format > manifestFormat {
 		return nil, fmt.Errorf("%w: the backup has format %d, this version reads %d", ErrNewerFormat, version.Format, manifestFormat)
 	}
 	m := &manifest{}
-	err := json.Unmarshal(text[:end], m)
+	err := json.Unmarshal(line, m)
 	if err == nil {
 		err = m.check()
 	}

@@ -93,10 +93,20 @@ func TestRestoreRejectsCorruptBackup(t *testing.T) {
 			noError(t, d.write(path, flipped))
 			wantRejected(t, d.fs, ErrCorrupt, path+" with a flipped bit")
 		}
-		noError(t, d.write(path, whole[:len(whole)-1]))
+		noError(t, d.write(path, whole[:len(whole)-2]))
 		wantRejected(t, d.fs, ErrCorrupt, path+" truncated")
 		noError(t, d.fs.Remove(path))
 		wantRejected(t, d.fs, ErrCorrupt, path+" missing")
+	}
+}
+
+func TestManifestMayHaveOtherLineEnds(t *testing.T) {
+	text, err := (&manifest{Format: manifestFormat, Cluster: metadata.ID{1}, Run: 7}).encode()
+	noError(t, err)
+	for _, saved := range [][]byte{bytes.TrimSpace(text), bytes.ReplaceAll(text, []byte("\n"), []byte(" \r\n\n"))} {
+		if m, err := decodeManifest(saved); err != nil || m.Run != 7 {
+			t.Fatalf("decodeManifest(%q) = %+v, %v", saved, m, err)
+		}
 	}
 }
 
