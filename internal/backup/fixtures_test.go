@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/broker"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -118,12 +119,16 @@ func (n *testNode) trim(before int64, gone uint64) {
 	}
 }
 
-// contents describes all that a restore must keep.
+// contents describes the topics and their records, except those that the group coordinator writes
+// whenever it chooses.
 func (n *testNode) contents() string {
 	n.t.Helper()
 	var text strings.Builder
 	for _, topic := range n.Node().Topics().All() {
 		fmt.Fprintf(&text, "%s %x %v\n", topic.Name, topic.ID, topic.Settings)
+		if topic.Name == metadata.OffsetsTopic {
+			continue
+		}
 		for i := range topic.Partitions {
 			p, _ := n.Node().Partition(topic.ID, int32(i))
 			s := p.Status()
