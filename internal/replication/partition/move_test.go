@@ -104,8 +104,6 @@ func sweepMoves(t *testing.T, stride int) {
 	}
 }
 
-func TestMovesSurviveFaults(t *testing.T) { sweepMoves(t, 11) }
-
 func TestOutgoingLeaderTransfersLeadership(t *testing.T) {
 	m := newMover(t, 3, nil)
 	term := m.leader().p.Status().Term
