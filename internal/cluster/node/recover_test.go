@@ -207,8 +207,8 @@ func TestRecoverLeavesOfflineSurvivorAlone(t *testing.T) {
 	t.Parallel()
 	withMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *movingPartition) {
 		m.stopAll()
-		flip := func() {
-			rewriteFile(t, m.fs[0], filesOf(t, m.fs[0], m.group, ".log")[0], func(b []byte) []byte { b[30] ^= 1; return b })
+		flip := func() { // in the last entry, since a replica patches a segment header without peers
+			rewriteFile(t, m.fs[0], filesOf(t, m.fs[0], m.group, ".log")[0], func(b []byte) []byte { b[len(b)-1] ^= 1; return b })
 		}
 		flip()
 		if _, err := m.recoverMetadata(0, 2, 3); err != nil {
