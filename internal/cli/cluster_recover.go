@@ -72,8 +72,8 @@ func (o RecoverOptions) recover(ctx context.Context, env Env, a *clusterAdmin) (
 	return r, err
 }
 
-// ConfirmLost shows a recovery plan, and has the operator type that the lost nodes are off. It fails
-// if there is no terminal to ask on.
+// ConfirmLost shows a recovery plan, and has the operator type that the lost nodes are off. It
+// fails if there is no terminal to ask on.
 func (e Env) ConfirmLost(ctx context.Context, plan string, lost []int32) error {
 	if _, err := io.WriteString(e.Err, plan); err != nil {
 		return err

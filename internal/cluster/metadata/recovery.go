@@ -55,8 +55,8 @@ type RetireDisks struct {
 	Nodes []int32 `json:"nodes"`
 }
 
-// Survivor chooses the node whose replica of a partition goes on alone. If the node has none, it gets
-// an empty one.
+// Survivor chooses the node whose replica of a partition goes on alone. If the node has none, it
+// gets an empty one.
 type Survivor struct {
 	PartitionID
 	// Revision is the Placement.Revision on which the choice was made.
@@ -73,8 +73,8 @@ type Force struct {
 }
 
 // ResetMetadata follows the entries that made a replica the metadata group's only voter. It retires
-// disks like RetireDisks. The counters jump, because lost entries may have issued producer ID blocks,
-// Raft groups and incarnations. The skipped ones never count as deleted.
+// disks like RetireDisks. The counters jump, because lost entries may have issued producer ID
+// blocks, Raft groups and incarnations. The skipped ones never count as deleted.
 type ResetMetadata struct {
 	Forced Forced  `json:"forced"`
 	Lost   []int32 `json:"lost"`

@@ -4,7 +4,8 @@ import (
 	"testing"
 )
 
-// Replicas, Raft groups and producer ID blocks of lost entries are neither issued again nor deleted.
+// Replicas, Raft groups and producer ID blocks of lost entries are neither issued again nor
+// deleted.
 func TestResetSkipsWhatLostEntriesMayHaveIssued(t *testing.T) {
 	c := newTestCluster(t, 3)
 	id := c.create("payments", 1, 2, 3)

@@ -12,8 +12,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// This file carries out metadata.Placement.Forced. The term in the state file shows whether a replica
-// has been forced, so neither a crash nor a replay of old metadata forces it twice.
+// This file carries out metadata.Placement.Forced. The term in the state file shows whether a
+// replica has been forced, so neither a crash nor a replay of old metadata forces it twice.
 
 // forcingDue returns the request to force a job's replica, if that has not happened yet.
 func (n *Node) forcingDue(j job, id seglog.ReplicaID) (_ metadata.Forced, due bool) {
@@ -62,8 +62,8 @@ func (n *Node) openForced(j job, cfg raftlog.Config, logger *slog.Logger) (*raft
 }
 
 // withoutNewerMetadata narrows the target of a forced metadata group to the replicas that are known
-// to have nothing newer than the forced log had. Raft would take the committed entries of a newer one
-// for its own, and that node's metadata would differ for good.
+// to have nothing newer than the forced log had. Raft would take the committed entries of a newer
+// one for its own, and that node's metadata would differ for good.
 func (n *Node) withoutNewerMetadata(ctx context.Context, target raftgroup.Target) raftgroup.Target {
 	forced, members := n.moves.quorum.Load().Forced, n.metadata.Membership()
 	if forced.Replica == 0 {

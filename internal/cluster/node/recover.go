@@ -40,8 +40,8 @@ type recoveredPartition struct {
 	next    batch.Offset
 }
 
-// PlanRecovery returns what Recover would do. It fails with metadata.ErrCannotRecover if a lost node
-// is connected or another one is not, and with the errors of View.CheckLost.
+// PlanRecovery returns what Recover would do. It fails with metadata.ErrCannotRecover if a lost
+// node is connected or another one is not, and with the errors of View.CheckLost.
 func (n *Node) PlanRecovery(ctx context.Context, arguments adminapi.RecoverArguments) (adminapi.Recovery, error) {
 	r, err := n.planRecovery(ctx, arguments.Lost)
 	if err != nil {
@@ -51,8 +51,9 @@ func (n *Node) PlanRecovery(ctx context.Context, arguments adminapi.RecoverArgum
 }
 
 // Recover retires the disks of lost nodes, and makes the newest surviving replica of each partition
-// without a majority its only voter. Records that only the lost disks had are gone, even if they were
-// acknowledged. It returns once the metadata has the decisions, which the nodes then carry out.
+// without a majority its only voter. Records that only the lost disks had are gone, even if they
+// were acknowledged. It returns once the metadata has the decisions, which the nodes then carry
+// out.
 //
 // It rejects what PlanRecovery rejects. After any error, the call can be repeated on any node.
 func (n *Node) Recover(ctx context.Context, arguments adminapi.RecoverArguments) (adminapi.Recovery, error) {
@@ -139,8 +140,8 @@ func (n *Node) surveyCluster(ctx context.Context, lost []int32) (*recovery, erro
 	return r, nil
 }
 
-// surveyNode adds the replicas of a node to r. It calls the node even if there are none, since every
-// node must have fenced the lost disks.
+// surveyNode adds the replicas of a node to r. It calls the node even if there are none, since
+// every node must have fenced the lost disks.
 func (n *Node) surveyNode(ctx context.Context, r *recovery, node int32, applied seglog.Index) error {
 	var ids []metadata.PartitionID
 	for _, t := range r.view.All() {

@@ -30,11 +30,12 @@ type MetadataRecovery struct {
 }
 
 // RecoverMetadata makes a stopped node the only voter of a metadata group that has no majority
-// without the lost nodes, and retires their disks. It passes the plan to confirm, and executes it if
-// that returns nil. It uses only env.FS and env.Boot, and changes no partition: Node.Recover follows.
+// without the lost nodes, and retires their disks. It passes the plan to confirm, and executes it
+// if that returns nil. It uses only env.FS and env.Boot, and changes no partition: Node.Recover
+// follows.
 //
-// It changes nothing if it fails with metadata.ErrCannotRecover or an error of View.CheckLost. After
-// another error or a crash, the node may refuse to start until the call is repeated.
+// It changes nothing if it fails with metadata.ErrCannotRecover or an error of View.CheckLost.
+// After another error or a crash, the node may refuse to start until the call is repeated.
 func RecoverMetadata(env Env, dir string, lost []int32, confirm func(MetadataRecovery) error) (MetadataRecovery, error) {
 	n := &Node{env: env, cfg: Config{Dir: dir}}
 	plan, err := n.planMetadataRecovery(lost)

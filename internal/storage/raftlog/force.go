@@ -15,13 +15,13 @@ import (
 // that clients which remember their leader epochs accept the new leader and detect the truncation.
 const ForcedTermJump = 1000
 
-// ForceSoleVoter makes the replica of a Raft group that is not open its only member, and commits its
-// whole log. Entries that only other replicas have are lost, even if they were committed. The caller
-// must ensure that the former members never elect a leader again.
+// ForceSoleVoter makes the replica of a Raft group that is not open its only member, and commits
+// its whole log. Entries that only other replicas have are lost, even if they were committed. The
+// caller must ensure that the former members never elect a leader again.
 //
-// The new term is 1,000 above both the replica's own and seen, the highest that the caller knows of.
-// A partition's log ends with an entry of KindRaiseWatermarks, because an unknown producer may have
-// written the lost batches.
+// The new term is 1,000 above both the replica's own and seen, the highest that the caller knows
+// of. A partition's log ends with an entry of KindRaiseWatermarks, because an unknown producer may
+// have written the lost batches.
 //
 // It returns the errors of OpenGroup, and writes an intent that release 0.1.0 cannot read. After a
 // crash or an error the group is either unchanged, or OpenGroup finishes the work. Repeating the
