@@ -198,20 +198,20 @@ func (l *Log) PatchSnapshot(first seglog.Index, lenders []Lender) error {
 	case err == nil:
 		snap.LogStart = max(snap.LogStart, segments[0].FirstOffset) // (invariant 11)
 		if err = l.AddSnapshot(snap); err == nil {
-			l.lostSnapshot.CompareAndSwap(uint64(first), 0)
+			l.snapshots.lost.CompareAndSwap(uint64(first), 0)
 		}
 		return err
 	case first-1 > l.snapshots.oldest():
 		return l.removeSnapshot(first - 1)
 	}
-	l.lostSnapshot.Store(uint64(first))
+	l.snapshots.lost.Store(uint64(first))
 	return err
 }
 
 // Corrupt reports whether a segment is marked as corrupt, or has a snapshot that PatchSnapshot could
 // neither replace nor do without. It is safe for concurrent use.
 func (l *Log) Corrupt() bool {
-	lost := seglog.Index(l.lostSnapshot.Load())
+	lost := seglog.Index(l.snapshots.lost.Load())
 	return l.segments.Corrupt() || lost > 0 && lost >= l.segments.FirstIndex()
 }
 

@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
@@ -35,6 +36,9 @@ type snapshotSet struct {
 
 	mu      sync.Mutex // guards indexes; never held during I/O
 	indexes []seglog.Index
+
+	// lost is the first index of the segment whose snapshot could not be patched, or 0.
+	lost atomic.Uint64
 }
 
 func (s *snapshotSet) oldest() seglog.Index {

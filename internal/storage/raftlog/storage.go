@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"sync/atomic"
 
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
@@ -65,9 +64,6 @@ type Log struct {
 	logStart batch.Offset
 
 	gate gateState
-
-	// lostSnapshot is the first index of the segment whose snapshot could not be patched, or 0.
-	lostSnapshot atomic.Uint64
 }
 
 // Report describes what OpenGroup found and repaired.
