@@ -25,7 +25,6 @@
 //
 //  1. Every acknowledged batch is stored at its offset, once and in order, and nothing else is
 //     (package history).
-
 //  2. Committed entries have the same index, term and bytes on all replicas and across restarts.
 //  3. Every committed batch passes deduplication, has the next offset and carries its entry's term.
 //     Every snapshot on every disk matches an independent replay of the log byte for byte.
@@ -45,4 +44,6 @@
 //  15. A patch changes no intact byte.
 //  16. After healing, every move and repair completes, and each node has only its wanted replicas.
 //  17. A replica starts at most one membership behind its log, and forgets none in a clean stop.
+//  18. A round commits only in its own term, a proof is a new entry, and no report of an old
+//     revision is accepted.
 package sim

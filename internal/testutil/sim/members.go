@@ -40,6 +40,9 @@ func count(ids []uint64, holds func(seglog.ReplicaID) bool) (n int) {
 // members returns the newest committed membership.
 func (l *ledger) members() configuration { return l.configurations[len(l.configurations)-1] }
 
+// last returns the index of the last committed entry.
+func (l *ledger) last() seglog.Index { return seglog.Index(len(l.entries) + 1) }
+
 // membersAt returns the membership after an entry.
 func (l *ledger) membersAt(i seglog.Index) configuration {
 	at := len(l.configurations) - 1
@@ -91,6 +94,10 @@ func (w *world) checkMembership(spec *groupSpec) {
 // checkPlacement compares a Raft group's members with the metadata.
 func (w *world) checkPlacement(spec *groupSpec) {
 	members, p := spec.ledger.members(), w.placement(spec)
+	if p.Index != spec.placed.Index && p.Reported < spec.placed.Revision {
+		w.fail("group %d: a report of revision %d was accepted at revision %d", spec.group, p.Reported, spec.placed.Revision)
+	}
+	spec.placed = p
 	for _, id := range slices.Concat(members.lists()...) {
 		if !slices.Contains(p.Live, seglog.ReplicaID(id)) {
 			w.fail("group %d: replica %x has a tombstone, but is among the members %x", spec.group, id, members.lists())

@@ -116,7 +116,7 @@ func (n *node) start() {
 	w := n.world
 	w.processes++
 	p := &process{node: n, id: w.processes, replicas: map[seglog.GroupID]*member{}, pings: map[uint32]ping{}}
-	p.unopened, p.replayTo = map[seglog.GroupID]error{}, seglog.Index(len(w.metadataGroup.ledger.entries)+1)
+	p.unopened, p.replayTo = map[seglog.GroupID]error{}, w.metadataGroup.ledger.last()
 	err := p.open()
 	w.trace.add(w.now, "node %d starts: %v", n.id, err)
 	switch {

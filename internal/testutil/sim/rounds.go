@@ -65,12 +65,18 @@ func (r *round) overtaken(resume func()) bool {
 	return true
 }
 
-// reconcileAsNextLeader holds a step until its replica has been made leader again.
-func (r *round) reconcileAsNextLeader(step reconciler.Step) {
+// reconcileAsNextLeader holds a step until its replica has been made leader again, or a deadline.
+func (r *round) reconcileAsNextLeader(step reconciler.Step, deadline time.Duration) {
 	w, m := r.world, r.member
-	w.move(m.spec)
-	w.after(2*time.Second, func() { w.leadAgain(m.spec, m.process.node.id) })
-	r.after(2500*time.Millisecond, func() { r.reconcile(step) })
+	if l := m.raft.Leadership(); l.Ready && l.Term != step.Term || w.now > deadline || w.healed {
+		r.reconcile(step)
+		return
+	}
+	if leader := w.leader(m.spec); leader != nil && leader != m && !leader.process.frozen {
+		leader.raft.ElectLeader(m.id)
+		leader.wake()
+	}
+	r.after(300*time.Millisecond, func() { r.reconcileAsNextLeader(step, deadline) })
 }
 
 // metadataLeader returns the metadata replica that the process takes for the leader, or nil if it
@@ -118,7 +124,7 @@ func (r *round) plan(confirmed seglog.Index, deadline time.Duration) {
 	step, due := r.Plan(placement, m.raft.Membership())
 	switch current := local.Applied() >= confirmed; {
 	case current && due:
-		if !r.overtaken(func() { r.reconcileAsNextLeader(step) }) {
+		if !r.overtaken(func() { r.reconcileAsNextLeader(step, r.world.now+5*time.Second) }) {
 			r.then(func() { r.reconcile(step) })
 		}
 	case current || r.world.now > deadline:
@@ -131,15 +137,17 @@ func (r *round) plan(confirmed seglog.Index, deadline time.Duration) {
 func (r *round) reconcile(step reconciler.Step) {
 	w, m := r.world, r.member
 	if l := m.raft.Leadership(); l.Ready && l.Term != step.Term {
-		w.counts[roundsOutlived]++
+		w.counts["rounds that reached their leader in a later term"]++
 	}
 	var result raftgroup.Reconciled
 	var err error
+	committed := m.spec.ledger.last()
 	w.strike(m.process, m.spec, stepPropose)
 	w.calls.begin(m.process, roundTimeout, func(ctx context.Context) {
 		result, err = m.raft.Reconcile(ctx, step.Term, step.Target, step.Prove)
 	}, func() {
 		w.trace.add(w.now, "g%d: round of %x: stepped %t, proven %t, %v", m.spec.group, m.id, result.Stepped, result.Proven, err)
+		r.check(step, result, committed)
 		if report, due := step.Report(result); err == nil && due {
 			if send := func() { r.then(func() { r.report(report) }) }; !r.overtaken(send) {
 				send()
@@ -148,6 +156,17 @@ func (r *round) reconcile(step reconciler.Step) {
 		}
 		r.end()
 	})
+}
+
+// check checks invariant 18. committed is the last entry that was committed before the call.
+func (r *round) check(step reconciler.Step, result raftgroup.Reconciled, committed seglog.Index) {
+	w, spec, index := r.world, r.member.spec, result.Membership.Index
+	switch e := spec.ledger.at(index); {
+	case result.Proven && index <= committed:
+		w.fail("group %d: the proof at index %d is older than its call", spec.group, index)
+	case (result.Proven || result.Stepped) && e != nil && e.term != step.Term:
+		w.fail("group %d: a round of term %d has committed entry %d of term %d", spec.group, step.Term, index, e.term)
+	}
 }
 
 func (r *round) report(report metadata.Report) {

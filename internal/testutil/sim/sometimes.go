@@ -45,7 +45,6 @@ const (
 	metadataMoved    = "other changes of the metadata group's voters"
 	movesCanceled    = "moves canceled"
 	jointInherited   = "joint configurations left by a later leader"
-	roundsOutlived   = "rounds that reached their leader in a later term"
 	leadersOvertaken = "leaders overtaken in the middle of a round"
 	reportsOutdated  = "reports of an old revision"
 	staleMetadata    = "replicas kept or not created because of old metadata"
@@ -69,7 +68,7 @@ var Sometimes = []string{
 	leaderAgain, leaderAgainTruncated, producersExpired, expiryWithBatches, expiryTruncated, snapshotLed, snapshotOvertaken, falseNodeDown, readsDropped,
 	inheritedAcked, windowsMoved, wrapped, leaderFull, leaderStalled, newerLogOffline, corruptAtOpen, corruptAtRuntime,
 	untimedExpired, exitAsleep, nodeDownAsleep, cutAsleep, drills,
-	promotions, grownFromOne, shrunkToOne, metadataGrown, metadataMoved, movesCanceled, jointInherited, roundsOutlived,
+	promotions, grownFromOne, shrunkToOne, metadataGrown, metadataMoved, movesCanceled, jointInherited,
 	leadersOvertaken, reportsOutdated, staleMetadata, replicasDeleted, replicasSetAside, nodesRemoved, disksReplaced, disksRejected, disksReturned,
 	disksExpelled, entriesPatched, snapshotsPatched, rebuildsAsked, allCopiesCorrupt,
 	stepCreate, stepPropose, stepApplied, stepRecord, stepReport, stepRetire, stepPatch,

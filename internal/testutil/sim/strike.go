@@ -25,7 +25,11 @@ const (
 // strike sometimes injects a fault during or right after a step that a process takes for a Raft
 // group. Faults at random times would rarely hit so short a step.
 func (w *world) strike(p *process, spec *groupSpec, step string) {
-	if !w.fault(w.swarm.Strike) {
+	chance, changesFiles := w.swarm.Strike, step == stepCreate || step == stepRetire || step == stepPatch
+	if changesFiles { // those steps are rarer
+		chance *= 3
+	}
+	if !w.fault(chance) {
 		return
 	}
 	w.counts[step]++
@@ -47,7 +51,7 @@ func (w *world) strike(p *process, spec *groupSpec, step string) {
 	if w.chance(300) {
 		delay = 0
 	}
-	if (step == stepCreate || step == stepRetire || step == stepPatch) && w.chance(500) {
+	if changesFiles && w.chance(500) {
 		n.disk.FailSync(errSync) // the step stops halfway
 		fault, delay = n.powerOff, 0
 	}

@@ -184,7 +184,7 @@ func (d drawer) moves(s *Swarm) {
 	}
 	s.Rot, s.Rebuild = 0, d.maybe(time.Second, 4*time.Second)
 	if d.IntN(4) > 0 {
-		s.Wipe, s.Return = d.span(time.Second, 6*time.Second), d.maybe(500*time.Millisecond, 3*time.Second)
+		s.Wipe, s.Return = d.span(time.Second, 6*time.Second), d.maybe(100*time.Millisecond, time.Second)
 	}
 }
 

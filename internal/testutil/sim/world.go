@@ -98,7 +98,8 @@ type groupSpec struct {
 	stored  map[seglog.ReplicaID]extent
 	// active are the replicas that have sent a message or led, and so must not be created again.
 	active  map[seglog.ReplicaID]bool
-	checked int // last of ledger.configurations that checkMembership has seen
+	placed  metadata.Placement // as checkPlacement last saw it
+	checked int                // last of ledger.configurations that checkMembership has seen
 }
 
 func (p *groupSpec) on(node uint32) bool { return slices.Contains(p.nodes, node) }
