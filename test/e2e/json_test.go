@@ -34,7 +34,7 @@ func TestJSONDocument(t *testing.T) {
 		"topic trim a --before end", "topic trim a --before 9",
 		"topic alter a -p 2 --config retention.ms=3600000 --delete-config min.insync.replicas", "topic delete a missing", "topic create b", "produce -v b",
 		"verify --duration 1ms -p 1",
-		"topic alter b --replication-factor 1", "node list", "cluster status", "cluster finalize", "cluster rebalance", "node decommission 1 --cancel", "node drain 1 --cancel",
+		"topic alter b --replication-factor 1", "node list", "cluster status", "cluster finalize", "cluster rebalance", "cluster recover", "node decommission 1 --cancel", "node drain 1 --cancel",
 	} {
 		run(args)
 	}
