@@ -44,26 +44,29 @@ linters:
         below-consumergroup:
           files: ["**/internal/{base,kafka,storage,replication,cluster}/**", "!$test"]
           deny: [{ pkg: github.com/oncemq/oncemq/internal/consumergroup }]
-        below-server:
+        below-backup:
           files: ["**/internal/{base,kafka,storage,replication,cluster,consumergroup}/**", "!$test"]
+          deny: [{ pkg: github.com/oncemq/oncemq/internal/backup }]
+        below-server:
+          files: ["**/internal/{base,kafka,storage,replication,cluster,consumergroup,backup}/**", "!$test"]
           deny: [{ pkg: github.com/oncemq/oncemq/internal/server }]
         below-httpserver:
-          files: ["**/internal/{base,kafka,storage,replication,cluster,consumergroup,server}/**", "!$test"]
+          files: ["**/internal/{base,kafka,storage,replication,cluster,consumergroup,backup,server}/**", "!$test"]
           deny: [{ pkg: github.com/oncemq/oncemq/internal/httpserver }]
         below-broker:
-          files: ["**/internal/{base,kafka,storage,replication,cluster,consumergroup,server,httpserver}/**", "!$test"]
+          files: ["**/internal/{base,kafka,storage,replication,cluster,consumergroup,backup,server,httpserver}/**", "!$test"]
           deny: [{ pkg: github.com/oncemq/oncemq/internal/broker }]
         below-localcluster:
-          files: ["**/internal/{base,kafka,storage,replication,cluster,consumergroup,server,httpserver,broker}/**", "!$test"]
+          files: ["**/internal/{base,kafka,storage,replication,cluster,consumergroup,backup,server,httpserver,broker}/**", "!$test"]
           deny: [{ pkg: github.com/oncemq/oncemq/internal/localcluster }]
         below-verify:
-          files: ["**/internal/{base,kafka,storage,replication,cluster,consumergroup,server,httpserver,broker,localcluster}/**", "!$test"]
+          files: ["**/internal/{base,kafka,storage,replication,cluster,consumergroup,backup,server,httpserver,broker,localcluster}/**", "!$test"]
           deny: [{ pkg: github.com/oncemq/oncemq/internal/verify }]
         below-demo:
-          files: ["**/internal/{base,kafka,storage,replication,cluster,consumergroup,server,httpserver,broker,localcluster,verify}/**", "!$test"]
+          files: ["**/internal/{base,kafka,storage,replication,cluster,consumergroup,backup,server,httpserver,broker,localcluster,verify}/**", "!$test"]
           deny: [{ pkg: github.com/oncemq/oncemq/internal/demo }]
         below-cli:
-          files: ["**/internal/{base,kafka,storage,replication,cluster,consumergroup,server,httpserver,broker,localcluster,verify,demo}/**", "!$test"]
+          files: ["**/internal/{base,kafka,storage,replication,cluster,consumergroup,backup,server,httpserver,broker,localcluster,verify,demo}/**", "!$test"]
           deny: [{ pkg: github.com/oncemq/oncemq/internal/cli }]
         producer:
           files: ["**/producer/*.go", "!$test"]
@@ -91,7 +94,7 @@ linters:
         # Pure core, thin shell.
         randomness:
           files:
-            - "**/internal/{base,kafka,storage,replication,cluster,consumergroup,server,httpserver}/**"
+            - "**/internal/{base,kafka,storage,replication,cluster,consumergroup,backup,server,httpserver}/**"
             - "**/internal/cli/*.go"
             - "!$test"
             - "!**/vfs/{errfs,memfs}/**"
@@ -102,7 +105,7 @@ linters:
         core:
           files:
             - "**/internal/{base,kafka,storage,replication}/**"
-            - "**/internal/{cluster/controller,cluster/leaders,cluster/metadata,cluster/reconciler,consumergroup/classic}/**"
+            - "**/internal/{cluster/controller,cluster/leaders,cluster/metadata,cluster/planner,cluster/reconciler,consumergroup/classic}/**"
             - "**/internal/{server/fetch/session,cli/offsetspec,cli/recordfmt}/**"
             - "!$test"
             - "!**/vfs/{errfs,memfs}/**"
@@ -114,7 +117,7 @@ linters:
             - { pkg: net, desc: connections belong to server and transport }
         pure:
           files:
-            - "**/internal/{base/invariant,kafka/batch,replication/dedupe,cluster/metadata,cluster/reconciler,consumergroup/classic}/*.go"
+            - "**/internal/{base/invariant,kafka/batch,replication/dedupe,cluster/metadata,cluster/planner,cluster/reconciler,consumergroup/classic}/*.go"
             - "!$test"
           deny:
             - { pkg: time, desc: times come in as values }
