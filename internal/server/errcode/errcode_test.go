@@ -127,6 +127,7 @@ func TestEveryErrorHasACode(t *testing.T) {
 		"metadata.ErrConflict":           {metadata.ErrConflict, 60},
 		"metadata.ErrNoReassignment":     {metadata.ErrNoReassignment, 85},
 		"metadata.ErrMajorityAtRisk":     {metadata.ErrMajorityAtRisk, 44},
+		"metadata.ErrCannotRecover":      {metadata.ErrCannotRecover, 44},
 		"metadata.ErrDiskRetired":        {metadata.ErrDiskRetired, none}, // only between nodes
 		"errcode.ErrInvalidRequest":      {ErrInvalidRequest, 42},
 		// stops the process
