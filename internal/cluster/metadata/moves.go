@@ -27,7 +27,7 @@ type Reassign struct {
 	Balanced []int32 `json:"balanced,omitempty"`
 }
 
-// Rebuild gives up a partition's replica and, if it is wanted, wants a new one on the same node. It
+// Rebuild gives up a partition's replica. A new one on the same node takes its place in Wanted. It
 // does nothing if the replica is given up already. It is rejected with ErrMajorityAtRisk while
 // another replica of the partition is rebuilt, or if the others are no majority.
 type Rebuild struct {

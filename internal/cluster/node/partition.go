@@ -98,7 +98,7 @@ func (n *Node) openSlot(j job) error {
 }
 
 // fillSlot opens the wanted replica in place of any other, stores it in the slot and returns it. It
-// returns nil if none is wanted. If only this partition is affected by a failure, it stores an
+// returns nil if there is none. If only this partition is affected by a failure, it stores an
 // offline placeholder and returns nil.
 //
 // While old metadata is replayed, only existing replicas are opened. A missing one may have been
