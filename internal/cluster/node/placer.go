@@ -119,7 +119,7 @@ func (j job) id() metadata.PartitionID {
 
 func (p *placer) init(node int32, admitted uint32, limit *partitionLimit) {
 	p.node, p.admitted, p.limit = node, admitted, limit
-	p.wakeup.L = &p.mu
+	p.wakeup.L, p.creator.After = &p.mu, afterFunc
 	p.topics = make(map[[16]byte][]*partitionSet)
 	p.deleted = make(map[[16]byte][]*partitionSet)
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"sync"
+	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
@@ -18,16 +19,25 @@ const (
 	maxSingleCreations = 16
 	// minBulkCreations is the number of waiting Raft groups from which they share one sync.
 	minBulkCreations = 64
+	// bulkSyncTimeout limits the wait for a sync of the whole file system, which also writes the data
+	// of other programs. Some hundred Raft groups take about as long with their own syncs.
+	bulkSyncTimeout = 3 * time.Second
+	// bulkPause is the time without bulk creations after a sync that timed out has ended. Forced
+	// writes of other programs' data also delay the syncs of produce requests.
+	bulkPause = 10 * time.Second
 )
 
 // Creator creates and opens the Raft groups of one data directory. CreateGroup and OpenGroup take
 // eight syncs for a group. When many callers wait, a Creator writes all their files, syncs the
-// whole file system once, and records them with one more sync. The zero value is ready for
-// concurrent use.
+// whole file system once, and records them with one more sync. It is safe for concurrent use.
 type Creator struct {
+	// After is like time.AfterFunc. It must be set.
+	After func(time.Duration, func())
+
 	mu      sync.Mutex
 	single  int  // creations in progress with their own syncs
 	bulk    bool // a bulk creation is in progress
+	paused  bool // see bulkPause
 	waiting []*creation
 }
 
@@ -53,7 +63,7 @@ func (c *Creator) Create(cfg Config) (*Log, error) {
 		c.update(func() { c.waiting = append(c.waiting, own) })
 		switch batch, chosen := <-own.start; {
 		case batch != nil:
-			createInBulk(batch)
+			c.createInBulk(batch)
 			c.update(func() { c.bulk = false })
 			for _, other := range batch[1:] {
 				close(other.start)
@@ -76,7 +86,7 @@ func (c *Creator) update(change func()) {
 	if change(); c.bulk {
 		return
 	}
-	if len(c.waiting) >= minBulkCreations && !c.waiting[0].alone {
+	if len(c.waiting) >= minBulkCreations && !c.paused && !c.waiting[0].alone {
 		c.waiting[0].start <- c.waiting
 		c.waiting, c.bulk = nil, true
 	}
@@ -88,35 +98,53 @@ func (c *Creator) update(change func()) {
 
 // createInBulk writes the files of all groups, syncs them, and then records the replicas. A group
 // whose files fail gets no result and is created alone, which replaces them and finds the cause.
-func createInBulk(batch []*creation) {
+func (c *Creator) createInBulk(batch []*creation) {
 	first := batch[0].cfg
 	syncAll := vfs.BulkSync(first.FS, filepath.Dir(first.Dir))
 	var records []stateRecord
-	for _, c := range batch {
-		if !c.alone && syncAll != nil {
-			c.log, _ = createUnsynced(c.cfg)
+	for _, g := range batch {
+		if !g.alone && syncAll != nil {
+			g.log, _ = createUnsynced(g.cfg)
 		}
-		if c.alone = true; c.log != nil {
-			records = append(records, replicaRecords(c.log.group, c.cfg.Identity.Replica, uint64(c.log.snap.Term))...)
+		if g.alone = true; g.log != nil {
+			records = append(records, replicaRecords(g.log.group, g.cfg.Identity.Replica, uint64(g.log.snap.Term))...)
 		}
-	}
-	if len(records) == 0 {
-		return
 	}
 	var err error
-	if syncAll() == nil {
+	if syncAll != nil && c.syncInTime(syncAll) && len(records) > 0 {
 		if err = first.State.record(records...); err == nil {
 			return
 		}
 	}
-	for _, c := range batch {
-		if c.log == nil {
+	for _, g := range batch {
+		if g.log == nil {
 			continue
 		}
-		_ = c.log.Close() // nothing in it was used
-		if c.log = nil; err != nil {
-			c.err = fmt.Errorf("create group %d: %w", c.cfg.Identity.Group, asFull(err))
+		_ = g.log.Close() // nothing in it was used
+		if g.log = nil; err != nil {
+			g.err = fmt.Errorf("create group %d: %w", g.cfg.Identity.Group, asFull(err))
 		}
+	}
+}
+
+// syncInTime reports whether syncAll succeeds within bulkSyncTimeout. A slower sync cannot be
+// interrupted, so it runs on, and bulk creation pauses.
+func (c *Creator) syncInTime(syncAll func() error) bool {
+	result, timeout := make(chan error), make(chan struct{})
+	c.After(bulkSyncTimeout, func() { close(timeout) })
+	go func() {
+		select {
+		case result <- syncAll():
+		case <-timeout:
+			c.After(bulkPause, func() { c.update(func() { c.paused = false }) })
+		}
+	}()
+	select {
+	case err := <-result:
+		return err == nil
+	case <-timeout:
+		c.update(func() { c.paused = true })
+		return false
 	}
 }
 

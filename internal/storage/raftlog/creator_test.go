@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -21,6 +22,7 @@ type bulkDisk struct {
 	dirSyncs   atomic.Int64
 	held       chan struct{} // SyncDir waits until it is closed
 	beforeBulk func() error
+	creator    Creator
 }
 
 func (d *bulkDisk) SyncDir(dir string) error {
@@ -48,19 +50,22 @@ func bulkConfig(fsys vfs.FS, state *StateFile, g seglog.GroupID) Config {
 	}
 }
 
-// createMany creates bulkGroups groups at once: the first ones alone, and the others in bulk.
+// createMany empties the disk and creates bulkGroups groups at once: the first ones alone, and the
+// others in bulk.
 func createMany(t *testing.T, d *bulkDisk) (logs [bulkGroups]*Log) {
 	t.Helper()
+	d.FS, d.held = memfs.New(), make(chan struct{})
+	if d.creator.After == nil {
+		d.creator.After = func(delay time.Duration, f func()) { time.AfterFunc(delay, f) }
+	}
 	must(t, errors.Join(d.MkdirAll("data/groups"), d.FS.BulkSync("")()))
 	state, err := CreateState(d.FS, "data", NodeIdentity{Node: 1}, [16]byte{1})
 	must(t, err)
-	d.held = make(chan struct{})
-	var creator Creator
 	var all sync.WaitGroup
 	for g := range logs {
 		all.Go(func() {
 			var err error
-			if logs[g], err = creator.Create(bulkConfig(d, state, seglog.GroupID(g+1))); err != nil {
+			if logs[g], err = d.creator.Create(bulkConfig(d, state, seglog.GroupID(g+1))); err != nil {
 				t.Error(err)
 			}
 		})
@@ -95,7 +100,7 @@ func TestBulkCreationSurvivesPowerLoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rng := rand.New(rand.NewPCG(1, 1))
 		var beforeSync *memfs.FS
-		d := &bulkDisk{FS: memfs.New()}
+		d := &bulkDisk{}
 		d.beforeBulk = func() error {
 			beforeSync = d.CrashClone(50, rng)
 			return nil
@@ -122,10 +127,43 @@ func TestBulkCreationSurvivesPowerLoss(t *testing.T) {
 
 func TestFailedBulkSyncFallsBackToSingleSyncs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := &bulkDisk{FS: memfs.New(), beforeBulk: func() error { return errors.New("I/O error in another program's file") }}
+		d := &bulkDisk{beforeBulk: func() error { return errors.New("I/O error in another program's file") }}
 		createMany(t, d)
 		if recorded := reopenAll(t, d.CrashClone(0, rand.New(rand.NewPCG(1, 1)))); recorded != bulkGroups {
 			t.Errorf("%d of %d groups survived", recorded, bulkGroups)
+		}
+	})
+}
+
+// A sync of the file system can wait minutes for the data of another program.
+func TestSlowBulkSyncIsAbandonedAndPausesBulkCreation(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var syncs atomic.Int64
+		d := &bulkDisk{beforeBulk: func() error {
+			if syncs.Add(1) > 1 {
+				return nil
+			}
+			time.Sleep(time.Minute)
+			return errors.New("nobody waits for this result")
+		}}
+		start := time.Now()
+		for _, step := range []struct {
+			at, takes time.Duration
+			syncs     int64
+		}{
+			{0, bulkSyncTimeout, 1},
+			{time.Minute - time.Second, 0, 1},
+			{time.Minute + bulkPause - time.Second, 0, 1},
+			{time.Minute + bulkPause + time.Second, 0, 2},
+		} {
+			time.Sleep(step.at - time.Since(start))
+			createMany(t, d)
+			if took := time.Since(start) - step.at; took != step.takes || syncs.Load() != step.syncs {
+				t.Errorf("creation at %v took %v, with %d bulk syncs so far; want %+v", step.at, took, syncs.Load(), step)
+			}
+			if recorded := reopenAll(t, d.CrashClone(0, rand.New(rand.NewPCG(1, 1)))); recorded != bulkGroups {
+				t.Errorf("creation at %v: %d of %d groups survived", step.at, recorded, bulkGroups)
+			}
 		}
 	})
 }

@@ -2,6 +2,7 @@ package vfs
 
 import (
 	"errors"
+	"fmt"
 	"os"
 
 	"golang.org/x/sys/unix"
@@ -40,11 +41,29 @@ func (osFS) BulkSync(dir string) func() error {
 	if kind := uint32(stat.Type); kind != unix.EXT4_SUPER_MAGIC && kind != unix.XFS_SUPER_MAGIC && kind != unix.BTRFS_SUPER_MAGIC {
 		return nil
 	}
+	var system unix.Utsname
+	if unix.Uname(&system) != nil || !syncfsReportsErrors(unix.ByteSliceToString(system.Release[:])) {
+		return nil
+	}
+	return openSyncfs(dir)
+}
+
+// syncfsReportsErrors reports whether a kernel release is 5.8 or later. In earlier ones, syncfs
+// succeeds after a write has failed.
+func syncfsReportsErrors(release string) bool {
+	var major, minor int
+	_, err := fmt.Sscanf(release, "%d.%d", &major, &minor)
+	return err == nil && (major > 5 || major == 5 && minor >= 8)
+}
+
+// openSyncfs opens dir before the writes that are to be synced. A descriptor that is opened later
+// misses the errors that another program's syncfs has already reported.
+func openSyncfs(dir string) func() error {
+	d, err := os.Open(dir)
+	if err != nil {
+		return nil
+	}
 	return func() error {
-		d, err := os.Open(dir)
-		if err != nil {
-			return err
-		}
 		// ext4 without a journal writes metadata after the cache flush of syncfs. fsync adds one.
 		return errors.Join(control(d, "syncfs", unix.Syncfs), d.Sync(), d.Close())
 	}

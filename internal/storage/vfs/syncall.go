@@ -4,7 +4,8 @@ package vfs
 type BulkSyncer interface {
 	// BulkSync returns a function that does what File.SyncData and FS.SyncDir would do for every
 	// file and directory on the file system of dir, or nil if that file system cannot. The function
-	// also waits for the writes of other programs, so it pays only for many files at once.
+	// also waits for the writes of other programs, so it pays only for many files at once. It
+	// must be called exactly once, and reports the write errors since the call of BulkSync.
 	BulkSync(dir string) func() error
 }
 
