@@ -215,7 +215,8 @@ func (l *Log) Corrupt() bool {
 	return l.segments.Corrupt() || lost > 0 && lost >= l.segments.FirstIndex()
 }
 
-// removeSnapshot removes the snapshot at index, unless it has become the oldest.
+// removeSnapshot durably removes the snapshot at index, unless it has become the oldest. If it came
+// back after a crash, DropBefore could take it for intact and remove the older ones.
 func (l *Log) removeSnapshot(index seglog.Index) error {
 	if err := l.snapshots.lockFiles(); err != nil {
 		return err
@@ -228,5 +229,9 @@ func (l *Log) removeSnapshot(index seglog.Index) error {
 	if err := l.cfg.FS.Remove(snapshotPath(l.cfg.Dir, index)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("remove corrupt snapshot: %w", err)
 	}
-	return nil
+	err := syncDir(l.cfg)
+	if err != nil {
+		l.segments.Fail(err)
+	}
+	return err
 }

@@ -1,7 +1,10 @@
 package raftlog
 
 import (
+	"slices"
 	"testing"
+
+	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -20,5 +23,18 @@ func TestUnpatchedOldestSnapshotMakesLogCorrupt(t *testing.T) {
 	lender := Lender{Snapshot: func(_ seglog.Index, skip int) ([]byte, error) { return file[skip:], nil }}
 	if err := l.PatchSnapshot(2, []Lender{lender}); err != nil || l.Corrupt() {
 		t.Fatalf("with a lender: PatchSnapshot = %v, Corrupt = %t, want nil and false", err, l.Corrupt())
+	}
+}
+
+func TestRemovedSnapshotStaysRemovedAfterCrash(t *testing.T) {
+	disk := newStateFS(t)
+	c := builtGroup(t, disk, disk, 1)
+	must(t, c.w.flushNow([]*pb.Message{nil}))
+	second := c.firsts()[1]
+	must(t, c.log.AddSnapshot(c.snap(second-1)))
+	must(t, c.log.PatchSnapshot(second, nil))
+	left, err := ListSnapshots(disk.CrashClone(0, nil), c.log.cfg.Dir)
+	if err != nil || len(left) == 0 || slices.Contains(left, second-1) {
+		t.Fatalf("snapshots after a crash = %v, %v; want only those before index %d", left, err, second-1)
 	}
 }
