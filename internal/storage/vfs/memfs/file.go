@@ -299,5 +299,18 @@ func (f *file) Close() error {
 	return nil
 }
 
-// DropCache does nothing: reads always see the latest writes.
-func (f *file) DropCache(int64, int64) {}
+// DropCache drops the clean pages in the range, which undoes the overwrites that a failed sync has
+// lost. It keeps a file whose size is not durable.
+func (f *file) DropCache(off, n int64) {
+	f.fs.mu.Lock()
+	defer f.fs.mu.Unlock()
+	c := f.content
+	if c.size != c.durableSize {
+		return
+	}
+	for i := int(off / pageSize); i < min(pagesOf(off+n), len(c.pages), len(c.durablePages)); i++ {
+		if _, dirty := c.dirty[i]; !dirty && c.pages[i] != nil && c.durablePages[i] != nil {
+			c.pages[i] = c.durablePages[i]
+		}
+	}
+}

@@ -366,6 +366,26 @@ func TestFailedSyncNeedsRewrite(t *testing.T) {
 	}
 }
 
+func TestDropCacheRevealsFailedSync(t *testing.T) {
+	f := memfs.New()
+	file := create(t, f, "f")
+	write(t, file, 0, []byte("old"))
+	must(t, file.SyncData())
+	write(t, file, 0, []byte("new"))
+	file.DropCache(0, 3)
+	if got := read(t, f, "f"); string(got) != "new" {
+		t.Fatalf("content of a dirty page = %q, want \"new\"", got)
+	}
+	f.FailSync(syscall.EIO)
+	if err := file.SyncData(); !errors.Is(err, syscall.EIO) {
+		t.Fatalf("SyncData = %v, want EIO", err)
+	}
+	file.DropCache(0, 3)
+	if got := read(t, f, "f"); string(got) != "old" {
+		t.Fatalf("content after a failed sync = %q, want \"old\"", got)
+	}
+}
+
 func TestOpenFileSurvivesRemoveAndClone(t *testing.T) {
 	f := memfs.New()
 	file := create(t, f, "f")
