@@ -127,7 +127,6 @@ func (p *process) retire(spec *groupSpec, id seglog.ReplicaID, fate reconciler.F
 	if err := p.closeReplica(spec); err != nil || p.broken {
 		return err
 	}
-	delete(spec.rot, id)
 	w.trace.add(w.now, "node %d g%d: retires replica %x, fate %d", p.node.id, spec.group, id, fate)
 	w.strike(p, spec, stepRetire)
 	if fate == reconciler.SetAside {

@@ -75,6 +75,8 @@ func (w *world) drill() {
 	if w.swarm.Sleepless != 0 || slices.ContainsFunc(w.partitions, func(p *groupSpec) bool { return p.corruptNode != 0 || p.newer() || len(p.nodes) < 3 }) {
 		return
 	}
+	// The timers that end the faults of the safety phase would also end the drill's.
+	w.runUntil(w.swarm.Safety+w.skipped+max(w.swarm.MaxDowntime, 2*time.Second), func() bool { return false })
 	if !w.await(backstopMax, "the healed cluster", w.restful) {
 		return
 	}
