@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"path/filepath"
+	"slices"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/reconciler"
@@ -133,36 +134,37 @@ func (n *Node) sweepAside() error {
 	if err != nil {
 		return err
 	}
+	names = slices.DeleteFunc(names, func(name string) bool { _, _, ok := parseAside(name); return !ok })
+	if len(names) == 0 {
+		return nil
+	}
+	n.moves.hasAside.Store(true) // before the View is read, so that no tombstone is missed
+	view, err := n.announcedView()
+	if err != nil {
+		return err
+	}
+	partitions := partitionsByGroup(view)
 	var errs []error
 	for _, name := range names {
-		group, incarnation, ok := parseAside(name)
-		if !ok {
-			continue
-		}
-		n.moves.hasAside.Store(true) // before the View is read, so that no tombstone is missed
-		view, err := n.announcedView()
-		if err != nil {
-			return err
-		}
+		group, incarnation, _ := parseAside(name)
 		replica := metadata.ReplicaID(n.NodeID(), incarnation)
 		if recorded, _ := n.state.Group(group); recorded.Live && recorded.Replica == replica && !view.GroupDeleted(uint64(group)) {
 			continue // still being set aside
 		}
-		if id, live := partitionOf(view, group); live && view.Tombstoned(id, replica) || view.GroupDeleted(uint64(group)) {
+		if id, live := partitions[group]; live && view.Tombstoned(id, replica) || view.GroupDeleted(uint64(group)) {
 			errs = append(errs, raftlog.RemoveAside(n.env.FS, filepath.Join(n.groupsDir(), name)))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// partitionOf returns the partition that a Raft group stores. It scans all partitions.
-func partitionOf(view *metadata.View, group seglog.GroupID) (metadata.PartitionID, bool) {
+// partitionsByGroup returns the partition that each Raft group stores.
+func partitionsByGroup(view *metadata.View) map[seglog.GroupID]metadata.PartitionID {
+	partitions := map[seglog.GroupID]metadata.PartitionID{}
 	for _, t := range view.All() {
 		for i, p := range t.Partitions {
-			if p.Group == uint64(group) {
-				return metadata.PartitionID{Topic: t.ID, Partition: int32(i)}, true
-			}
+			partitions[seglog.GroupID(p.Group)] = metadata.PartitionID{Topic: t.ID, Partition: int32(i)}
 		}
 	}
-	return metadata.PartitionID{}, false
+	return partitions
 }
