@@ -285,11 +285,10 @@ func (c *ReplaceDisk) apply(e *edit) error {
 	case n.Loss != "":
 		return e.occupy(n, c.New, c.Address)
 	}
-	gone := append(slices.Clip(c.Down), n.ID)
+	if err := e.CheckReplacement(n.ID, c.Down, nil); err != nil {
+		return err
+	}
 	for id, p := range e.placementsOn(n.ID) {
-		if !p.keepsMajority(gone) {
-			return fmt.Errorf("%w: %s needs the old disk of node %d; %s", ErrMajorityAtRisk, e.describe(id), n.ID, remedy(p, c.Down))
-		}
 		p.replace(n.ID, e.incarnation())
 		e.place(id, p)
 	}
@@ -298,8 +297,24 @@ func (c *ReplaceDisk) apply(e *edit) error {
 	return e.setNode(n)
 }
 
+// CheckReplacement fails with ErrMajorityAtRisk if a Raft group needs the disk of a node. The nodes
+// in down do not count toward a majority, nor do those that faulty lists for the group's ID.
+func (v *View) CheckReplacement(node int32, down []int32, faulty map[uint64][]int32) error {
+	for id, p := range v.placementsOn(node) {
+		var group uint64
+		if t, ok := v.ByID(id.Topic); ok {
+			group = t.Partitions[id.Partition].Group
+		}
+		gone := slices.Concat(down, faulty[group], []int32{node})
+		if !p.keepsMajority(gone) {
+			return fmt.Errorf("%w: %s needs the old disk of node %d; %s", ErrMajorityAtRisk, v.describe(id), node, remedy(p, down, faulty[group]))
+		}
+	}
+	return nil
+}
+
 // remedy says what lets a Raft group do without a disk.
-func remedy(p Placement, down []int32) string {
+func remedy(p Placement, down, faulty []int32) string {
 	const recover = "put the disk back, or give up its records with `oncemq cluster recover`"
 	for _, node := range p.nodes() {
 		if slices.Contains(down, node) {
@@ -307,6 +322,8 @@ func remedy(p Placement, down []int32) string {
 		}
 	}
 	switch {
+	case len(faulty) > 0:
+		return fmt.Sprintf("wait until its replica on node %d is online and intact, %s", faulty[0], recover)
 	case p.Previous != nil:
 		return "cancel its reassignment, " + recover
 	case p.Repairing():

@@ -73,14 +73,11 @@ func (n *Node) admissionCommand(ctx context.Context, view *metadata.View, a boot
 	case admitted:
 		return nil, nil
 	}
-	claimed, exists := view.Node(wanted)
-	at := slices.IndexFunc(view.Nodes(), func(node metadata.Node) bool { return node.Address == a.Address && node.State != metadata.NodeRemoved })
-	if at >= 0 {
-		claimed, exists = view.Nodes()[at], true
+	id, err := claimedNode(view, a)
+	if err != nil {
+		return nil, err
 	}
-	switch {
-	case exists && wanted != 0 && wanted != claimed.ID:
-		return nil, fmt.Errorf("%w: node %d has the peer address %s, but --node-id is %d", bootstrap.ErrJoin, claimed.ID, a.Address, wanted)
+	switch claimed, exists := view.Node(id); {
 	case exists && claimed.State == metadata.NodeRemoved:
 		return nil, fmt.Errorf("%w: node %d was decommissioned, and its ID cannot be used again; leave out --node-id", bootstrap.ErrJoin, wanted)
 	case exists:
@@ -92,9 +89,30 @@ func (n *Node) admissionCommand(ctx context.Context, view *metadata.View, a boot
 	return &metadata.JoinNode{Disk: a.Disk, Address: a.Address, Node: wanted}, n.cluster.identity.MarkGrown()
 }
 
-// replacement returns the command that gives a silent node the applicant's disk.
+// claimedNode returns the ID that an applicant has asked for or that its peer address implies, or 0.
+// Several nodes have one address if a node has moved to that of a dead one.
+func claimedNode(view *metadata.View, a bootstrap.Application) (int32, error) {
+	var owners []int32
+	for _, node := range view.Nodes() {
+		if node.Address == a.Address && node.State != metadata.NodeRemoved {
+			owners = append(owners, node.ID)
+		}
+	}
+	switch wanted := int32(a.Node); {
+	case len(owners) == 0 || slices.Contains(owners, wanted):
+		return wanted, nil
+	case len(owners) > 1:
+		return 0, fmt.Errorf("%w: %s have the peer address %s; choose the one to replace with --node-id", bootstrap.ErrJoin, nameNodes(owners), a.Address)
+	case wanted != 0:
+		return 0, fmt.Errorf("%w: node %d has the peer address %s, but --node-id is %d", bootstrap.ErrJoin, owners[0], a.Address, wanted)
+	}
+	return owners[0], nil
+}
+
+// replacement returns the command that gives a silent node the applicant's disk. The empty disk may
+// be an unmounted volume, so only intact replicas count toward the majorities that must remain.
 func (n *Node) replacement(ctx context.Context, view *metadata.View, claimed metadata.Node, a bootstrap.Application) (metadata.Command, error) {
-	running, err := n.runningNodes(ctx, view)
+	running, err := n.runningNodes(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -103,24 +121,51 @@ func (n *Node) replacement(ctx context.Context, view *metadata.View, claimed met
 			bootstrap.ErrNodeRunning, claimed.ID, claimed.Address)
 	}
 	command := &metadata.ReplaceDisk{Node: claimed.ID, Old: claimed.Disk, New: a.Disk, Address: a.Address}
-	for _, node := range view.Nodes() {
-		if !running[node.ID] && node.ID != claimed.ID && node.State != metadata.NodeRemoved {
-			command.Down = append(command.Down, node.ID)
+	if claimed.Loss != "" {
+		return command, nil // an operator has given up the old disk
+	}
+	var faulty map[uint64][]int32
+	command.Down, faulty = n.findFaults(ctx, view, claimed.ID)
+	return command, view.CheckReplacement(claimed.ID, command.Down, faulty)
+}
+
+// findFaults asks all nodes but one for their faulty replicas. It returns the nodes that do not
+// respond, and for each Raft group the others whose replica is faulty.
+func (n *Node) findFaults(ctx context.Context, view *metadata.View, except int32) (down []int32, faulty map[uint64][]int32) {
+	nodes := slices.DeleteFunc(slices.Clone(view.Nodes()), func(node metadata.Node) bool { return node.ID == except || node.State == metadata.NodeRemoved })
+	groups, responded := make([][]uint64, len(nodes)), make([]bool, len(nodes))
+	var calls sync.WaitGroup
+	for i, node := range nodes {
+		if n.Up(node.ID) {
+			calls.Go(func() {
+				found, err := askNode[[]uint64](ctx, n, node.ID, callFaultyReplicas, n.metadata.Applied())
+				groups[i], responded[i] = found, err == nil
+			})
 		}
 	}
-	return command, nil
+	calls.Wait()
+	faulty = map[uint64][]int32{}
+	for i, node := range nodes {
+		if !responded[i] {
+			down = append(down, node.ID)
+		}
+		for _, group := range groups[i] {
+			faulty[group] = append(faulty[group], node.ID)
+		}
+	}
+	return down, faulty
 }
 
 // runningNodes returns this node, its connected peers and theirs. It asks each peer anew.
-func (n *Node) runningNodes(ctx context.Context, view *metadata.View) (map[int32]bool, error) {
-	nodes := view.Nodes()
+func (n *Node) runningNodes(ctx context.Context) (map[int32]bool, error) {
+	nodes := n.peerList()
 	statuses, errs := make([]peerStatus, len(nodes)), make([]error, len(nodes))
 	running := map[int32]bool{n.NodeID(): true}
 	var calls sync.WaitGroup
 	for i, node := range nodes {
-		if node.ID != n.NodeID() && n.Up(node.ID) {
-			running[node.ID] = true
-			calls.Go(func() { statuses[i], errs[i] = n.fetchStatus(ctx, transport.NodeID(node.ID), 0) })
+		if n.Up(int32(node.ID)) {
+			running[int32(node.ID)] = true
+			calls.Go(func() { statuses[i], errs[i] = n.fetchStatus(ctx, node.ID, 0) })
 		}
 	}
 	calls.Wait()

@@ -424,3 +424,60 @@ func TestAdmissionSurvivesCrashes(t *testing.T) {
 		}
 	})
 }
+
+// A replica whose node runs does not stand in for an unmounted volume while it is offline or corrupt.
+func TestDiskIsNotReplacedBesideFaultyReplica(t *testing.T) {
+	t.Parallel()
+	for _, offline := range []bool{true, false} {
+		runCorruptible(t, func(t *testing.T, c *corruptible) {
+			c.stopAll()
+			disk := c.fs[1]
+			if logs := filesOf(t, disk, 1, ".log"); offline {
+				rewriteFile(t, disk, logs[len(logs)-1], func(b []byte) []byte { b[len(b)-1] ^= 1; return b })
+			} else {
+				c.failPatches(1)
+			}
+			first := c.launch(c.fs[0], Config{PeerAddress: c.founders[0], Founders: c.founders})
+			defer first.cancel()
+			if err := c.start(1); err != nil {
+				t.Fatal(err)
+			}
+			c.set(0, first.wantNode(1))
+			if !offline {
+				c.awaitLeader(0)
+				_ = readAt(c.nodes[1], c.topic, flipFirstRecord(t, disk, 0))
+				c.awaitFaults(nil, []int32{2})
+			}
+			empty := c.launch(memfs.New(), Config{PeerAddress: c.founders[2], Founders: c.founders})
+			defer empty.stop()
+			empty.wantWaiting("its replica on node 2 is online and intact")
+			empty.stop()
+			if err := c.start(2); err != nil {
+				t.Fatalf("start on the old disk: %v", err)
+			}
+			if offline {
+				c.awaitRebuilt(1)
+			}
+			c.produce(1)
+		})
+	}
+}
+
+// A node has moved to the address of a dead one, so that address names neither.
+func TestSharedAddressNeedsNodeID(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := startCluster(t, 5)
+		defer c.stopAll()
+		c.kill(3)
+		c.stop(4)
+		flags := Config{PeerAddress: c.founders[3], Join: c.founders[:3]}
+		moved := c.launch(c.fs[4], flags)
+		moved.wantNode(5)
+		moved.stop()
+		c.launch(memfs.New(), flags).wantError(bootstrap.ErrJoin, "nodes 4,5 have the peer address")
+		flags.NodeID = 5
+		replaced := c.launch(memfs.New(), flags)
+		defer replaced.stop()
+		replaced.wantNode(5)
+	})
+}

@@ -54,6 +54,10 @@ const (
 	callSurvey        = 23
 	callCommitsBeyond = 24
 	callMetadataEnd   = 25
+	// callFaultyReplicas asks which replicas of a node cannot be relied on, for a disk replacement.
+	// The request is a metadata index that the node applies first, and the response a list of Raft
+	// groups, both as JSON.
+	callFaultyReplicas = 26
 	// callReplicaSizes asks for the size of each replica on a node. The request is empty, and the
 	// response has a Raft group and its bytes, both as u64, for each.
 	callReplicaSizes = 30

@@ -12,7 +12,7 @@ import (
 )
 
 // ErrCannotFinalize means that Finalize changed nothing, because a node is not ready for it.
-var ErrCannotFinalize = clienterr.New("cannot finalize the cluster")
+var ErrCannotFinalize = clienterr.New("nothing was changed")
 
 // Finalize raises the cluster to version 2, after which no node can return to release 0.1.0. It
 // does nothing at that version. All nodes must be connected and run this release, except for a
@@ -38,7 +38,26 @@ func (n *Node) Finalize(ctx context.Context, without []int32) error {
 			return fmt.Errorf("%w: %w", clienterr.New("node %d was not finalized; run `oncemq cluster finalize` again", node), err)
 		}
 	}
+	if node := n.connectedSkippedNode(ctx, peers); node != 0 {
+		return clienterr.New("node %d has connected meanwhile; run `oncemq cluster finalize` again", node)
+	}
 	return n.commitVersion(ctx)
+}
+
+// connectedSkippedNode returns a node that is not ready but may be connected to one that is, or 0.
+// Only a handshake tells a skipped node that its peer is finalized, so it must have no connection
+// from before that.
+func (n *Node) connectedSkippedNode(ctx context.Context, ready []transport.NodeID) int32 {
+	if len(ready) == len(n.cluster.identity.Peers()) {
+		return 0
+	}
+	running, err := n.runningNodes(ctx)
+	for _, p := range n.cluster.identity.Peers() {
+		if !slices.Contains(ready, transport.NodeID(p.Node)) && (err != nil || running[int32(p.Node)]) {
+			return int32(p.Node)
+		}
+	}
+	return 0
 }
 
 // checkFinalize asks all other nodes whether they can be finalized, and returns those that can.
@@ -67,6 +86,9 @@ func (n *Node) checkFinalize(ctx context.Context, without []int32) (ready []tran
 	}
 	if len(ready)+1 <= len(founders)/2 {
 		return nil, reject("only %d of %d nodes respond, and a majority must", len(ready)+1, len(founders))
+	}
+	if node := n.connectedSkippedNode(ctx, ready); node != 0 {
+		return nil, reject("node %d does not respond to node %d, but is still connected to the cluster; stop it, or repair its links", node, n.NodeID())
 	}
 	return ready, nil
 }
@@ -100,9 +122,16 @@ func (n *Node) requiredProtocol() uint16 {
 	return transport.Protocol1
 }
 
+// mustFinalizeFor reports whether a peer is finalized and this node is not. This node must then take
+// no entries from that peer: it can still be rolled back to a release that cannot read them. It does
+// not block.
+func (n *Node) mustFinalizeFor(node transport.NodeID) bool {
+	return n.cluster.transport.PeerRequiresMore(node)
+}
+
 // followFinalizedPeer finalizes a node that Finalize skipped, once it meets a finalized peer.
 func (n *Node) followFinalizedPeer(node transport.NodeID) {
-	if n.cluster.transport.PeerRequires(node) < transport.Protocol2 || n.cluster.identity.Finalized() {
+	if !n.mustFinalizeFor(node) {
 		return
 	}
 	if err := n.finalizeIdentity(); err != nil {

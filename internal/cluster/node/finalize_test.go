@@ -1,8 +1,10 @@
 package node
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -128,5 +130,42 @@ func TestFinalizeSingleNode(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.launch(disk, Config{}).wantError(ErrCorrupt, "lost its identity file")
+	})
+}
+
+// Release 0.1.0 can open the directory of a skipped node until its identity is written, so no entry
+// may arrive before that.
+func TestSkippedNodeTakesNoEntriesUntilFinalized(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := startClusterWith(t, 3, atVersion1)
+		defer c.stopAll()
+		c.stop(2)
+		if err := finalize(t, c.nodes[0], 3); err != nil {
+			t.Fatal(err)
+		}
+		disk, flags := c.fs[2], Config{PeerAddress: c.founders[2], Founders: c.founders}
+		before := contents(t, disk, metadataGroup, ".log")
+		failing := c.launch(errfs.Wrap(disk, errfs.PathSuffix("identity.tmp", errfs.EIO)), flags)
+		started := failing.endsWithin(10 * time.Second)
+		failing.stop()
+		if started || !slices.EqualFunc(before, contents(t, disk, metadataGroup, ".log"), bytes.Equal) {
+			t.Fatalf("the metadata log has changed under an identity of version 1; Open = %v", failing.err)
+		}
+		if err := c.start(2); err != nil {
+			t.Fatal(err)
+		}
+		wantVersion(t, c.nodes[2], metadata.Version2, true)
+	})
+}
+
+func TestFinalizeSkipsNoNodeThatIsConnectedToAPeer(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := startClusterWith(t, 3, atVersion1)
+		defer c.stopAll()
+		defer c.net.hold(c.founders[0], c.founders[2])()
+		defer c.net.hold(c.founders[2], c.founders[0])()
+		eventually(t, "node 1 loses node 3", func() bool { return !c.nodes[0].Up(3) })
+		wantErrorText(t, finalize(t, c.nodes[0], 3), ErrCannotFinalize, "still connected")
+		wantVersion(t, c.nodes[0], metadata.Version1, false)
 	})
 }

@@ -105,10 +105,11 @@ type peerHandler struct{ node *Node }
 
 var _ transport.Handler = peerHandler{}
 
-// Message implements transport.Handler. It drops a message if the replica is not open here or the
-// sender is not on the node that sent it. Raft resends whatever still matters.
+// Message implements transport.Handler. It drops a message if the replica is not open here, the
+// sender is not on the node that sent it, or this node must be finalized first. Raft resends
+// whatever still matters.
 func (p peerHandler) Message(from transport.NodeID, group seglog.GroupID, m *pb.Message) {
-	if nodeOf(seglog.ReplicaID(m.GetFrom())) != uint32(from) {
+	if nodeOf(seglog.ReplicaID(m.GetFrom())) != uint32(from) || p.node.mustFinalizeFor(from) {
 		return
 	}
 	if r, ok := p.node.members.addressee(group, seglog.ReplicaID(m.GetTo())); ok {
@@ -175,7 +176,9 @@ func (p peerHandler) Notified(from transport.NodeID, kind uint8, body []byte) {
 	case notifyFaults:
 		p.node.receiveFaults(uint32(from), body)
 	case notifyRaftMessage:
-		p.node.receiveRelayed(body)
+		if !p.node.mustFinalizeFor(from) {
+			p.node.receiveRelayed(body)
+		}
 	}
 }
 
@@ -195,6 +198,9 @@ func (p peerHandler) Call(ctx context.Context, from transport.NodeID, method uin
 	case callRelay:
 		return p.node.serveRelay(ctx, body)
 	case callRaftChunk:
+		if p.node.mustFinalizeFor(from) {
+			return nil, errors.New("node is not finalized yet")
+		}
 		return nil, p.node.serveRaftChunk(body)
 	case callStatus:
 		return p.node.serveStatus(ctx, body)
@@ -208,7 +214,7 @@ func (p peerHandler) Call(ctx context.Context, from transport.NodeID, method uin
 		return nil, p.node.finalizeIdentity()
 	case callCompareProducers:
 		return p.node.serveCompareProducers(body)
-	case callSurvey, callCommitsBeyond, callMetadataEnd:
+	case callSurvey, callCommitsBeyond, callMetadataEnd, callFaultyReplicas:
 		return p.node.serveSurvey(ctx, method, body)
 	case callReplicaSizes:
 		return p.node.serveReplicaSizes(), nil

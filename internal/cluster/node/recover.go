@@ -114,7 +114,7 @@ func (n *Node) surveyCluster(ctx context.Context, lost []int32) (*recovery, erro
 	if err := r.view.CheckLost(lost); err != nil {
 		return nil, err
 	}
-	running, err := n.runningNodes(ctx, r.view)
+	running, err := n.runningNodes(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("%w: a connected node does not respond; try again", metadata.ErrCannotRecover)
 	}

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
@@ -90,10 +91,11 @@ func askNode[Response any](ctx context.Context, n *Node, node int32, method uint
 	return response, err
 }
 
-// serveSurvey serves callSurvey, callCommitsBeyond and callMetadataEnd.
+// serveSurvey serves callSurvey, callCommitsBeyond, callMetadataEnd and callFaultyReplicas.
 func (n *Node) serveSurvey(ctx context.Context, method uint8, body []byte) ([]byte, error) {
 	var survey surveyRequest
 	var commits commitsRequest
+	var applied seglog.Index
 	var response any
 	var err error
 	switch {
@@ -103,6 +105,8 @@ func (n *Node) serveSurvey(ctx context.Context, method uint8, body []byte) ([]by
 		response, err = n.surveyReplicas(ctx, survey)
 	case method == callCommitsBeyond && json.Unmarshal(body, &commits) == nil:
 		response, err = n.commitsBeyond(ctx, commits)
+	case method == callFaultyReplicas && json.Unmarshal(body, &applied) == nil:
+		response, err = n.faultyReplicas(ctx, applied)
 	default:
 		err = errMalformedCall
 	}
@@ -138,6 +142,29 @@ func (n *Node) surveyReplicas(ctx context.Context, request surveyRequest) ([]sur
 		}
 	}
 	return rows, nil
+}
+
+// faultyReplicas returns the Raft groups whose local replica is corrupt, offline or not open yet.
+// Unlike the leader table, it covers a node that is starting and has not found its faults.
+func (n *Node) faultyReplicas(ctx context.Context, applied seglog.Index) (groups []uint64, _ error) {
+	if err := n.metadata.WaitApplied(ctx, applied); err != nil {
+		return nil, err
+	}
+	intact := func(log *seglog.Log) bool { return log != nil && !log.Corrupt() }
+	if !intact(n.metadata.Segments()) {
+		groups = append(groups, metadataGroup)
+	}
+	for _, t := range n.Topics().All() {
+		for i, p := range t.Partitions {
+			if !slices.Contains(p.Replicas, n.NodeID()) {
+				continue
+			}
+			if r, open := n.Partition(t.ID, int32(i)); !open || r.Status().Offline != nil || !intact(r.Segments()) {
+				groups = append(groups, p.Group)
+			}
+		}
+	}
+	return groups, nil
 }
 
 // commitsBeyond returns up to adminapi.ListedMax committed offsets above the given ends.

@@ -19,6 +19,12 @@ func (t *Transport) Protocol(node NodeID) uint16 { return t.attachedAs(node).ver
 // has no connection or uses Protocol1. It does not block.
 func (t *Transport) PeerRequires(node NodeID) uint16 { return t.attachedAs(node).requires }
 
+// PeerRequiresMore reports whether a node required a newer protocol version when it connected than
+// this node requires now. It does not block.
+func (t *Transport) PeerRequiresMore(node NodeID) bool {
+	return t.requires() < versionMax && t.PeerRequires(node) > t.requires()
+}
+
 func (t *Transport) attachedAs(node NodeID) remote {
 	if p := t.peer(node); p != nil {
 		if r := p.current.Load(); r != nil {
