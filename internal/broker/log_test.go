@@ -30,7 +30,8 @@ func TestHugeTopicNameMakesABoundedLogLine(t *testing.T) {
 	}
 	c := kafkatest.NewClient(t, conn)
 	defer c.Close()
-	c.Send(kafkatest.Produce(9, 0, map[string][][]byte{strings.Repeat("\x00", 4<<20): {kafkatest.Plain(1, "")}}))
+	req := kafkatest.Produce(9, 0, map[string][][]byte{kafkatest.Placeholder: {kafkatest.Plain(1, "")}})
+	c.Send(kafkatest.Stretch(req, strings.Repeat("\x00", 4<<20)))
 	if line := <-lines; len(line) > 2*loglimit.MaxValueBytes || !strings.Contains(line, "topic does not exist") {
 		t.Errorf("logged %d bytes, want at most %d with the cause: %.200s", len(line), 2*loglimit.MaxValueBytes, line)
 	}

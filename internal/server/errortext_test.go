@@ -101,7 +101,7 @@ func TestNoInternalErrorTextReachesAClient(t *testing.T) {
 }
 
 func TestErrorMessagesAreBounded(t *testing.T) {
-	long := strings.Repeat("\x01", 40<<10)
+	long := strings.Repeat("\x01", 32_000)
 	h := servertest.Start(t, server.Config{}, failingNode(raftgroup.ErrNotLeader))
 	defer h.Stop()
 	c := h.Client()

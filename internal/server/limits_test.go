@@ -170,15 +170,19 @@ func TestEveryAPIServesLargeRequests(t *testing.T) {
 	testEveryAPI(t, 200)
 }
 
-// A name of a mebibyte gets a response that costs a few copies of the request, and short texts.
+// The longest valid name and longer ones get a response that costs a few copies of the request, and
+// short texts.
 func TestEveryAPIBoundsLongNames(t *testing.T) {
-	name := []string{strings.Repeat("\x01", 1<<20)} // quoting multiplies its size
+	name := []string{kafkatest.Placeholder}
 	w := workload{topics: name, groups: name, partitions: distinct(0).partitions}
 	eachAPI(t, func(t *testing.T, _ wire.Key, api sizedAPI) {
-		req := api.build(w)
-		got, limit := serve(t, nil, req), uint64(16*len(req.AppendTo(nil))+256<<10)
-		if got.codes == nil || got.allocated > limit {
-			t.Errorf("codes %v, %d bytes allocated, log %.300q; want a response and at most %d bytes", got.codes, got.allocated, got.log, limit)
+		for _, size := range []int{wire.StringBytesMax, wire.StringBytesMax + 1, 1 << 20} {
+			req := kafkatest.Stretch(api.build(w), strings.Repeat("\x01", size)) // quoting multiplies its size
+			got, limit := serve(t, nil, req), uint64(16*len(req.AppendTo(nil))+256<<10)
+			if got.codes == nil || got.allocated > limit {
+				t.Errorf("name of %d bytes: codes %v, %d bytes allocated, log %.300q; want a response and at most %d bytes",
+					size, got.codes, got.allocated, got.log, limit)
+			}
 		}
 	})
 }
@@ -228,7 +232,7 @@ func TestEveryAPIRejectsRequestsAboveLimits(t *testing.T) {
 // Log lines about requests above the limits are rate-limited, and every request gets its error.
 func TestRejectionLogIsRateLimited(t *testing.T) {
 	servertest.Run(t, server.Config{}, fakenode.New(), func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
-		req := &kmsg.HeartbeatRequest{Version: 4, Group: strings.Repeat("g", 100_000)}
+		req := kafkatest.Stretch(&kmsg.HeartbeatRequest{Version: 4, Group: kafkatest.Placeholder}, strings.Repeat("g", 100_000))
 		for range 5 {
 			if code := kafkatest.Ask[*kmsg.HeartbeatResponse](c, req).ErrorCode; code != int16(errcode.InvalidRequest) {
 				t.Errorf("code = %d, want INVALID_REQUEST", code)

@@ -122,7 +122,8 @@ func TestHugeTopicNameIsShortenedInProduceLogs(t *testing.T) {
 		defer h.Stop()
 		for _, acks := range []int16{2, 0} { // a rejected batch, and a closed connection
 			c := h.Client()
-			c.Send(kafkatest.Produce(9, acks, map[string][][]byte{strings.Repeat("\x00", 1<<20): {kafkatest.Plain(1, "")}}))
+			req := kafkatest.Produce(9, acks, map[string][][]byte{kafkatest.Placeholder: {kafkatest.Plain(1, "")}})
+			c.Send(kafkatest.Stretch(req, strings.Repeat("\x00", 1<<20)))
 			_, _ = c.ReceiveFrame()
 			c.Close()
 			synctest.Wait()

@@ -103,7 +103,7 @@ func TestTinyBudgetsDoNotDeadlock(t *testing.T) {
 		for k := range connections {
 			c := h.Client()
 			defer c.Close()
-			metadata := kafkatest.Metadata(9, strings.Repeat("long", 12_000), "t")
+			metadata := kafkatest.Metadata(9, strings.Repeat("long", 8_000), "t")
 			for i := range rounds {
 				req := kafkatest.Produce(9, -1, map[string][][]byte{"t": make([][]byte, 2)})
 				for j := range req.Topics[0].Partitions {

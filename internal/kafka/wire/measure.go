@@ -3,6 +3,7 @@ package wire
 import (
 	"errors"
 	"fmt"
+	"math"
 )
 
 // Limits of a request other than Produce. They admit ten times a large deployment: 100,000
@@ -18,6 +19,9 @@ const (
 	// DecodedBytesMax limits Size.Bytes. Within the other limits, it takes a flood of tagged fields
 	// or all limits at once to reach it.
 	DecodedBytesMax = 64 << 20
+	// StringBytesMax limits each string, as in Kafka. A compact string could be longer, but kmsg
+	// cannot encode a response or a record that repeats it.
+	StringBytesMax = math.MaxInt16
 )
 
 // ErrTooLarge is wrapped by the errors for a request that exceeds a limit.
@@ -63,6 +67,8 @@ func (p Prefix) Measure(body []byte) (Size, error) {
 	switch {
 	case s.bad:
 		return Size{}, fmt.Errorf("decode %s v%d request of %d bytes: truncated or invalid length", p.Key, p.Version, len(body))
+	case s.longest > StringBytesMax:
+		return s.size, p.tooLarge(int64(s.longest), "bytes in one string", StringBytesMax)
 	case s.size.Entries > EntriesMax:
 		return s.size, p.tooLarge(int64(s.size.Entries), "topics, partitions, groups or other entries", EntriesMax)
 	case s.size.Details > DetailsMax:
@@ -83,6 +89,7 @@ type scanner struct {
 	version  int16
 	flexible bool
 	size     Size
+	longest  int // bytes of the longest string
 }
 
 func (p Prefix) scanner(body []byte) scanner {
@@ -102,7 +109,9 @@ func (s *scanner) field(f *field) {
 	case kindFixed:
 		s.span(f.size)
 	case kindString:
-		s.size.Bytes += pointerBytes + allocation(len(s.nullableString(s.flexible)))
+		n := len(s.nullableString(s.flexible))
+		s.size.Bytes += pointerBytes + allocation(n)
+		s.longest = max(s.longest, n)
 	case kindBytes:
 		s.nullableBytes(s.flexible)
 	case kindOptional:

@@ -221,3 +221,27 @@ func TestAppendRowsMatchesKmsg(t *testing.T) {
 		}
 	}
 }
+
+// withLongName encodes a flexible request with a string of size bytes in place of "name".
+func withLongName(req kmsg.Request, size int) []byte {
+	return bytes.Replace(req.AppendTo(nil), appendString(nil, "name", true), appendString(nil, strings.Repeat("n", size), true), 1)
+}
+
+func TestMeasureLimitsStrings(t *testing.T) {
+	req := &kmsg.DescribeGroupsRequest{Version: 5, Groups: []string{"name", "short"}}
+	for size, want := range map[int]error{StringBytesMax: nil, StringBytesMax + 1: ErrTooLarge} {
+		if _, err := (Prefix{Key: KeyDescribeGroups, Version: 5}).Measure(withLongName(req, size)); !errors.Is(err, want) {
+			t.Errorf("string of %d bytes: error = %v, want %v", size, err, want)
+		}
+	}
+}
+
+func TestAppendRowsReturnsNilForLongStrings(t *testing.T) {
+	long := new(strings.Repeat("n", StringBytesMax+1))
+	for _, c := range []struct{ cluster, topic *string }{{long, nil}, {nil, long}} {
+		resp := kmsg.MetadataResponse{Version: 12, ClusterID: c.cluster}
+		if got := AppendRows([]byte("x"), &resp, &resp.Topics, 1, func(int) { resp.Topics[0].Topic = c.topic }); got != nil {
+			t.Errorf("encoded %d bytes, want nil", len(got))
+		}
+	}
+}

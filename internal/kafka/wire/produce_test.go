@@ -168,13 +168,9 @@ func TestProduceLimitsNames(t *testing.T) {
 			ok           bool
 		}{
 			{1, math.MaxInt16, true},
-			{1, ProduceNameBytesMax + 1, false}, // one compact name
 			{ProduceNameBytesMax / 32_000, 32_000, true},
 			{ProduceNameBytesMax/32_000 + 1, 32_000, false},
 		} {
-			if c.name > math.MaxInt16 && v < 9 {
-				continue // not encodable in this version
-			}
 			req := kmsg.NewPtrProduceRequest()
 			req.Version = v
 			topic := kmsg.NewProduceRequestTopic()
@@ -183,6 +179,12 @@ func TestProduceLimitsNames(t *testing.T) {
 			if _, err := ParseProduce(v, req.AppendTo(nil)); (err == nil) != c.ok {
 				t.Errorf("v%d: %d names of %d bytes: %v", v, c.topics, c.name, err)
 			}
+		}
+	}
+	one := &kmsg.ProduceRequest{Version: 9, Topics: []kmsg.ProduceRequestTopic{{Topic: "name"}}}
+	for size, ok := range map[int]bool{ProduceNameBytesMax: true, ProduceNameBytesMax + 1: false} {
+		if _, err := ParseProduce(9, withLongName(one, size)); (err == nil) != ok {
+			t.Errorf("one name of %d bytes: %v", size, err)
 		}
 	}
 }

@@ -4,10 +4,14 @@ import "github.com/twmb/franz-go/pkg/kmsg"
 
 // AppendRows appends the body of response as if its array *rows had n elements, although only one
 // exists at a time. set(i) must store element i in (*rows)[0]. The array must be a field of the
-// response itself in the response's version.
+// response itself in the response's version. Like kmsg, AppendRows returns nil if a string is above
+// StringBytesMax.
 func AppendRows[Row any](dst []byte, response kmsg.Response, rows *[]Row, n int, set func(i int)) []byte {
 	*rows = []Row{}
 	empty := response.AppendTo(nil)
+	if empty == nil {
+		return nil
+	}
 	*rows = make([]Row, 1)
 	one := response.AppendTo(nil)
 	// The two encodings first differ in the last byte of the array's length.
@@ -21,7 +25,9 @@ func AppendRows[Row any](dst []byte, response kmsg.Response, rows *[]Row, n int,
 	dst = appendArrayLength(append(dst, head...), n, flexible)
 	for i := range n {
 		set(i)
-		one = response.AppendTo(one[:0])
+		if one = response.AppendTo(one[:0]); one == nil {
+			return nil
+		}
 		dst = append(dst, one[start:len(one)-len(tail)]...)
 	}
 	return append(dst, tail...)

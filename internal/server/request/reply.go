@@ -17,7 +17,8 @@ const responseHeaderSize = 16
 
 // Reply encodes the response frame into Out. size is an upper bound on the encoded body in bytes.
 // body is called only once memory is reserved, so a waiting request holds no response structs.
-// Reply fails with ErrAborted, or if size is above ResponseBytesMax.
+// Reply fails with ErrAborted, if size is above ResponseBytesMax, or if a string of the response is
+// above wire.StringBytesMax.
 //
 // A response that can exceed a sixth of ResponseBytesMax needs ReplyRows to stay within its budget.
 func (c *Call) Reply(size int, body func() kmsg.Response) error {
@@ -28,9 +29,7 @@ func (c *Call) Reply(size int, body func() kmsg.Response) error {
 	response := body()
 	c.Env.Metrics.countResponseErrors(c.Prefix.Key, response)
 	response.SetVersion(c.Version())
-	c.Out = response.AppendTo(c.Out)
-	c.endReply()
-	return nil
+	return c.endEncodedReply(response.AppendTo(c.Out))
 }
 
 // ReplyRows is like Call.Reply for a response that is mostly one array, such as one row per topic.
@@ -43,12 +42,10 @@ func ReplyRows[Row any](c *Call, size int, response kmsg.Response, rows *[]Row, 
 		return err
 	}
 	response.SetVersion(c.Version())
-	c.Out = wire.AppendRows(c.Out, response, rows, n, func(i int) {
+	return c.endEncodedReply(wire.AppendRows(c.Out, response, rows, n, func(i int) {
 		(*rows)[0] = row(i)
 		c.Env.Metrics.countResponseErrors(c.Prefix.Key, response)
-	})
-	c.endReply()
-	return nil
+	}))
 }
 
 // beginReply waits for the buffer of a response frame of at most size bytes, or for memory bytes if
@@ -73,6 +70,16 @@ func (c *Call) beginReply(size int, memory int64) error {
 		c.Out = c.OutFrame.Buf[:0]
 	}
 	c.Out = c.Prefix.BeginResponse(c.Out)
+	return nil
+}
+
+// endEncodedReply is endReply for a frame that kmsg has encoded, or has left nil.
+func (c *Call) endEncodedReply(frame []byte) error {
+	if frame == nil {
+		return fmt.Errorf("response too large: %s v%d has a string above the limit of %d bytes", c.Prefix.Key, c.Version(), wire.StringBytesMax)
+	}
+	c.Out = frame
+	c.endReply()
 	return nil
 }
 

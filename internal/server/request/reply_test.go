@@ -40,3 +40,12 @@ func TestResponseAboveLimitIsNotBuilt(t *testing.T) {
 		t.Errorf("Reply = %v, want response too large", err)
 	}
 }
+
+func TestResponseWithLongStringFails(t *testing.T) {
+	err := newCall(wire.KeyDeleteGroups).Reply(2*wire.StringBytesMax, func() kmsg.Response {
+		return &kmsg.DeleteGroupsResponse{Groups: []kmsg.DeleteGroupsResponseGroup{{Group: strings.Repeat("g", wire.StringBytesMax+1)}}}
+	})
+	if err == nil || !strings.HasPrefix(err.Error(), "response too large: DeleteGroups v0 has a string") {
+		t.Errorf("Reply = %v, want response too large", err)
+	}
+}

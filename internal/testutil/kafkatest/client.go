@@ -49,7 +49,11 @@ func (c *Client) Close() {
 
 // Frame encodes a request with its length and header.
 func Frame(req kmsg.Request, correlation int32) []byte {
-	return kmsg.NewRequestFormatter(kmsg.FormatterClientID("test")).AppendRequest(nil, req, correlation)
+	frame := kmsg.NewRequestFormatter(kmsg.FormatterClientID("test")).AppendRequest(nil, req, correlation)
+	if frame == nil {
+		panic("kafkatest: the request has a string above 32,767 bytes; use Stretch")
+	}
+	return frame
 }
 
 // Send sends requests without waiting for responses.
