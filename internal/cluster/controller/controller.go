@@ -88,7 +88,7 @@ func Open(id seglog.ReplicaID, cfg raftgroup.Config, listener Listener) (*Contro
 }
 
 // WaitOpen waits until a single voter has applied all committed commands, or a replica of a
-// multi-voter group runs. It returns why the replica went offline instead, or the context's error.
+// replicated group runs. It returns why the replica went offline instead, or the context's error.
 func (m *Controller) WaitOpen(ctx context.Context) error { return m.loop.WaitOpen(ctx) }
 
 // View returns the metadata as last applied.

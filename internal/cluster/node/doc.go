@@ -53,7 +53,7 @@
 // a shutdown (balancer.go, transfer.go).
 //
 // Raft messages. The transport passes them to peerHandler.Message (peering.go), which looks the
-// replica up in the memberSet (members.go). That set holds the replicas of multi-voter Raft groups,
+// replica up in the memberSet (members.go). That set holds the replicas of replicated Raft groups,
 // and the raftgroup.Scheduler that ticks the partitions and lets the idle ones sleep.
 //
 // Corruption. faults.go tracks and reports corrupt replicas, and scrub.go looks for more. repair.go

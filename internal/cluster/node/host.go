@@ -15,7 +15,7 @@ type host struct {
 	node      *Node
 	group     seglog.GroupID
 	logger    *slog.Logger // has the topic and partition as attributes
-	leaderLog *replicaLog  // nil in a single-voter group
+	leaderLog *replicaLog  // nil in an unreplicated group
 	replica   *suspect     // for Node.faults; nil in the metadata group
 
 	mu     sync.Mutex

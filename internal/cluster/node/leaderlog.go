@@ -22,7 +22,7 @@ const (
 	firstElectionTerm = 2
 )
 
-// leaderLog logs the leader, ISR and quorum changes of the local replicas of multi-voter Raft
+// leaderLog logs the leader, ISR and quorum changes of the local replicas of replicated Raft
 // groups. It is safe for concurrent use.
 type leaderLog struct {
 	self int32

@@ -12,7 +12,7 @@ import (
 // tickInterval is the duration of a Raft tick. The election timeout is 10 to 20 ticks.
 const tickInterval = 100 * time.Millisecond
 
-// memberSet holds the local replicas of multi-voter Raft groups, which exchange messages and are
+// memberSet holds the local replicas of replicated Raft groups, which exchange messages and are
 // ticked.
 type memberSet struct {
 	mu      sync.RWMutex

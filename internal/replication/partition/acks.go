@@ -171,7 +171,7 @@ func (p *stateMachine) StartServing() {
 	p.pending, p.next, p.proposedLogStart = dedupe.NewPendingState(p.table), p.highWatermark, p.logStart
 	p.clockApplied = p.Now()
 	p.firstRetained = p.Log().Segments().FirstOffset() // a full follower deletes ahead of its log
-	if p.MultiVoter() && p.TermStart() > firstLeaderIndex {
+	if p.IsReplicated() && p.TermStart() > firstLeaderIndex {
 		p.leaderStart = p.highWatermark
 		p.gaps.BeginFailover(p.Now())
 		p.priorWindows.BeginTerm(p.Term(), p.highWatermark, p.Now())

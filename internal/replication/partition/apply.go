@@ -47,7 +47,7 @@ func (p *stateMachine) applyBatch(now time.Time, e *pb.Entry) error {
 	if d := p.table.Decide(id); d.Outcome != dedupe.Append {
 		return &MismatchError{Header: h, Decision: d, Detail: fmt.Sprintf("%v, %v", d.Outcome, d.Reason)}
 	}
-	if p.MultiVoter() {
+	if p.IsReplicated() {
 		p.priorWindows.BeginTerm(batch.Term(e.GetTerm()), h.BaseOffset, now)
 		p.priorWindows.Save(p.table, id.ID)
 	}

@@ -20,7 +20,7 @@ type Comparison struct {
 
 // stageChecksum stages the checksum of the producer state at this log position (invariant 11).
 func (p *stateMachine) stageChecksum() {
-	if p.MultiVoter() {
+	if p.IsReplicated() {
 		p.stageCommand(binary.BigEndian.AppendUint64(nil, p.pending.Checksum()), command{kind: seglog.KindChecksum})
 	}
 }

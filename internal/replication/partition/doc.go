@@ -40,10 +40,10 @@
 //     earlier leader. A batch that an earlier leader stored is recognized even if it has left the
 //     window (package reorder, and rules.go).
 //  10. A fatal error is returned only after every entry that the decision depends on is applied and,
-//     in a multi-voter group, a majority has confirmed this leader after the decision
+//     in a replicated group, a majority has confirmed this leader after the decision
 //     (rejection.go). A partitioned leader, or one deposed before that, returns only retriable
 //     errors.
-//  11. In a multi-voter group, a checksum of the leader's table precedes each clock entry. A replica
+//  11. In a replicated group, a checksum of the leader's table precedes each clock entry. A replica
 //     whose table differs logs an error and keeps replicating and voting, but leads only if no
 //     other replica does, until a later checksum matches (checksum.go).
 //  12. While the node's metadata is stale (Host.MetadataStale), a leader rejects batches with a

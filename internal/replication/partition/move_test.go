@@ -218,8 +218,8 @@ func TestShrunkReplicaLeadsAtOnce(t *testing.T) {
 	n := m.node(2)
 	n.cutPower()
 	n.start()
-	if m.run(); !n.p.Status().Ready || n.p.sm.MultiVoter() {
-		t.Errorf("status = %+v, MultiVoter = %v; want a ready single voter", n.p.Status(), n.p.sm.MultiVoter())
+	if m.run(); !n.p.Status().Ready || n.p.sm.IsReplicated() {
+		t.Errorf("status = %+v, IsReplicated = %v; want a ready single voter", n.p.Status(), n.p.sm.IsReplicated())
 	}
 }
 

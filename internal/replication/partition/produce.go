@@ -114,7 +114,7 @@ func newStateMachine(id seglog.ReplicaID, cfg raftgroup.Config, host Host, setti
 		return raftgroup.DiskFull.If(host.DiskFull()) | raftgroup.MetadataStale.If(host.MetadataStale())
 	})
 	p.applyConfig(settings)
-	if p.MultiVoter() { // unapplied entries may be truncated
+	if p.IsReplicated() { // unapplied entries may be truncated
 		p.next = p.highWatermark
 	}
 	return p, nil
@@ -330,7 +330,7 @@ func (p *stateMachine) withdraw(reason error) {
 	p.cancelRejectionsAfter(p.LastIndex(), reason)
 	for _, f := range withdrawn {
 		switch {
-		case f.command == nil && p.MultiVoter():
+		case f.command == nil && p.IsReplicated():
 			// dropped during a leadership transfer, which may fail
 			p.expectRetry(f.id)
 		case f.command == nil:

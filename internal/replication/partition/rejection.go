@@ -8,7 +8,7 @@ import (
 // pendingRejection is a fatal error for a batch. A client does not retry after one, so it is held
 // until nothing can invalidate it.
 //
-// In a multi-voter group, a majority must confirm this leader after the decision; otherwise another
+// In a replicated group, a majority must confirm this leader after the decision; otherwise another
 // leader may have stored batches that this one does not know. In every group, the entries that the
 // decision depends on must be applied: if one were lost in a failover or a crash, the batch might
 // be valid after all.
@@ -62,7 +62,7 @@ func (p *stateMachine) cancelRejection(v *pendingRejection, reason error) {
 		return
 	}
 	p.respondError(&v.response, reason)
-	if p.MultiVoter() {
+	if p.IsReplicated() {
 		p.expectRetry(v.id)
 	}
 }

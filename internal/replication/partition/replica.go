@@ -65,7 +65,7 @@ func Open(id seglog.ReplicaID, cfg raftgroup.Config, host Host, settings *Settin
 	return p, nil
 }
 
-// WaitOpen waits until a single-voter replica is ready, or a multi-voter replica runs. It returns
+// WaitOpen waits until the replica is ready, or in a replicated group until it runs. It returns
 // why the replica went offline instead, or the context's error.
 func (p *Replica) WaitOpen(ctx context.Context) error {
 	if p.loop == nil {

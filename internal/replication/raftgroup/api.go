@@ -15,10 +15,10 @@ import (
 // Log returns the replica's log.
 func (c *Core) Log() *raftlog.Log { return c.log }
 
-// MultiVoter reports whether the replica exchanges messages and takes ticks. It is false as long as
-// the replica has been its Raft group's only member since it was opened, and is safe for concurrent
-// use.
-func (c *Core) MultiVoter() bool { return c.multi.Load() }
+// IsReplicated reports whether the Raft group has had another member, voter or learner, since this
+// replica was opened. Only then does the replica exchange messages and take ticks. IsReplicated is
+// safe for concurrent use.
+func (c *Core) IsReplicated() bool { return c.replicated.Load() }
 
 // Term returns the current Raft term.
 func (c *Core) Term() batch.Term { return c.term }
@@ -93,7 +93,7 @@ func (c *Core) MinISR() int { return min(c.followers.minInSync, c.followers.vote
 // MajoritySuffices reports whether every committed entry satisfies min.insync.replicas.
 func (c *Core) MajoritySuffices() bool { return c.followers.majoritySuffices() }
 
-// FlushedIndex returns the last entry that this leader has fsynced. It stays 0 in a single-voter
+// FlushedIndex returns the last entry that this leader has fsynced. It stays 0 in an unreplicated
 // group, where an entry commits as soon as it is fsynced.
 func (c *Core) FlushedIndex() seglog.Index { return c.followers.flushed }
 

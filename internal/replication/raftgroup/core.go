@@ -21,15 +21,15 @@ import (
 // Core drives one raft.RawNode and applies committed entries to a StateMachine. It has no clock,
 // lock or goroutine of its own, and belongs to the loop goroutine.
 type Core struct {
-	id      seglog.ReplicaID
-	members Membership
-	voters  []uint64    // of both sets, ascending
-	multi   atomic.Bool // see MultiVoter
-	logger  *slog.Logger
-	node    *raft.RawNode
-	storage *storage // the log as node reads it
-	log     *raftlog.Log
-	sm      StateMachine
+	id         seglog.ReplicaID
+	members    Membership
+	voters     []uint64    // of both sets, ascending
+	replicated atomic.Bool // see IsReplicated
+	logger     *slog.Logger
+	node       *raft.RawNode
+	storage    *storage // the log as node reads it
+	log        *raftlog.Log
+	sm         StateMachine
 
 	now       time.Time // time of the current turn
 	term      batch.Term
@@ -78,7 +78,7 @@ type Core struct {
 }
 
 const (
-	// A multi-voter group ticks every 100 ms; a single-voter group never does. The election timeout
+	// A replicated group ticks every 100 ms; an unreplicated group never does. The election timeout
 	// is 10 to 20 ticks.
 	electionTicks    = 10
 	heartbeatTicks   = 2
@@ -115,7 +115,7 @@ func NewCore(id seglog.ReplicaID, log *raftlog.Log, logger *slog.Logger, m State
 	}
 	c := storage.core
 	c.setMembers(snapshot.Members, snapshot.Index)
-	c.multi.Store(!c.members.alone(id) || log.LastMembershipEntry() > 0)
+	c.replicated.Store(!c.members.alone(id) || log.LastMembershipEntry() > 0)
 	return c, nil
 }
 
@@ -140,8 +140,8 @@ func raftConfig(id seglog.ReplicaID, log *storage, logger *slog.Logger) *raft.Co
 	}
 }
 
-// campaign starts an election. A single-voter group does not tick, so this is its only way to get a
-// leader.
+// campaign starts an election. An unreplicated group does not tick, so this is its only way to get
+// a leader.
 func (c *Core) campaign() error {
 	return c.storage.guard(c.node.Campaign)
 }
@@ -225,7 +225,7 @@ func (c *Core) advance(now time.Time) (store []*pb.Message, err error) {
 					return store, err
 				}
 			default:
-				invariant.Check(c.MultiVoter(), "%s to %x in a single-voter group", m.GetType(), m.GetTo())
+				invariant.Check(c.IsReplicated(), "%s to %x in an unreplicated group", m.GetType(), m.GetTo())
 				if !c.shouldDrop(m) && !c.isDuplicateAppend(now, m) {
 					c.attachReport(m)
 					c.attachCommitHint(m)
@@ -353,7 +353,7 @@ func (c *Core) snapshotAtBoundary() {
 	}
 	first := c.boundaries[0]
 	c.boundaries = c.boundaries[1:]
-	if c.MultiVoter() && !slices.ContainsFunc(c.log.Segments().Segments(), func(s seglog.SegmentInfo) bool { return s.First == first }) {
+	if c.IsReplicated() && !slices.ContainsFunc(c.log.Segments().Segments(), func(s seglog.SegmentInfo) bool { return s.First == first }) {
 		return
 	}
 	c.pendingSnapshots.add(c.applied, c.appliedTerm, c.sm.Snapshot())
@@ -361,7 +361,7 @@ func (c *Core) snapshotAtBoundary() {
 
 // takeOffline stops the Core permanently.
 func (c *Core) takeOffline(err error) {
-	if c.offline = err; c.termStart > 0 && c.MultiVoter() && err != ErrStopped {
+	if c.offline = err; c.termStart > 0 && c.IsReplicated() && err != ErrStopped {
 		c.sendTimeoutNow(0)
 	}
 	c.stopCatchUp()
@@ -371,7 +371,7 @@ func (c *Core) takeOffline(err error) {
 }
 
 // settled reports whether the loop may end: every accepted entry is applied or never will be here.
-// A multi-voter group depends on other replicas for that, so it does not wait.
+// A replicated group depends on other replicas for that, so it does not wait.
 func (c *Core) settled() bool {
-	return c.offline != nil || c.MultiVoter() || c.applied == c.lastIndex
+	return c.offline != nil || c.IsReplicated() || c.applied == c.lastIndex
 }

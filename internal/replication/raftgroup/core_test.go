@@ -15,7 +15,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// newLog creates the in-memory log of a single-voter group.
+// newLog creates the in-memory log of an unreplicated group.
 func newLog(t *testing.T) *raftlog.Log {
 	t.Helper()
 	must := func(err error) {

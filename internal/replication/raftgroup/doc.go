@@ -56,7 +56,7 @@
 //     reports one only after it has committed a further entry (reconcile.go).
 //
 // A group of one member never ticks. It campaigns once at startup, confirms its own leadership and
-// waits only for its own disk. A multi-voter group gets a tick from the node every 100 ms. Besides
+// waits only for its own disk. A replicated group gets a tick from the node every 100 ms. Besides
 // Raft's timeouts, its voters campaign one after another when the leader's process has exited or a
 // vote was split, and of two overlapping pre-votes only one goes on (election.go). An idle group
 // sleeps and gets no ticks (sleep.go), while the node's Scheduler watches its peers (scheduler.go).

@@ -150,7 +150,7 @@ func (c *Core) finishOpen() error {
 		return nil
 	}
 	if c.members.alone(c.id) && c.log.LastMembershipEntry() <= c.applied { // it has shrunk to one
-		c.multi.Store(false)
+		c.replicated.Store(false)
 	}
 	c.election.campaignAt = noTime
 	return c.campaign()
@@ -170,7 +170,7 @@ func (c *Core) campaignDelay(skip uint64) time.Duration {
 // nodeDown handles the exit of a node's process. A leader removes that node's replica from the ISR;
 // a follower of that replica schedules a campaign.
 func (c *Core) nodeDown(now time.Time, node uint32) {
-	if !c.MultiVoter() || c.offline != nil || node == nodeOf(uint64(c.id)) {
+	if !c.IsReplicated() || c.offline != nil || node == nodeOf(uint64(c.id)) {
 		return
 	}
 	if c.termStart > 0 {
@@ -256,7 +256,7 @@ func (c *Core) campaignInterval() time.Duration {
 // maybeTransfer transfers leadership if this replica is ready and the transferee has nearly caught
 // up and keeps up.
 func (c *Core) maybeTransfer(now time.Time, to seglog.ReplicaID) error {
-	if !c.MultiVoter() || !c.Ready() || to == c.id || !slices.Contains(c.members.Voters, to) || c.lagsBehind(uint64(to)) {
+	if !c.IsReplicated() || !c.Ready() || to == c.id || !slices.Contains(c.members.Voters, to) || c.lagsBehind(uint64(to)) {
 		return nil
 	}
 	near := false
@@ -288,7 +288,7 @@ func (c *Core) transferring(now time.Time) bool {
 
 // tick advances Raft's clock by one tick.
 func (c *Core) tick(now time.Time) error {
-	if !c.MultiVoter() {
+	if !c.IsReplicated() {
 		return nil
 	}
 	err := c.storage.guard(func() error {

@@ -242,7 +242,7 @@ func (c *Core) isDuplicateAppend(now time.Time, m *pb.Message) bool {
 
 // updateMatch reads from Raft how far each voter has fsynced its log.
 func (c *Core) updateMatch() {
-	if !c.MultiVoter() || c.termStart == 0 {
+	if !c.IsReplicated() || c.termStart == 0 {
 		return
 	}
 	f := &c.followers

@@ -31,7 +31,7 @@ const (
 	maxTransferBackoff = time.Minute
 )
 
-// health tracks whether a replica of a multi-voter group is fit to lead.
+// health tracks whether a replica of a replicated group is fit to lead.
 //
 // Heartbeats need neither a disk nor large packets, so Raft alone would keep a leader that cannot
 // commit. Such a leader resigns (resign.go). A leader under one of the Conditions only offers its

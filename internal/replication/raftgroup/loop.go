@@ -58,7 +58,7 @@ type Config struct {
 	// SpendSpace, if not nil, is told of each other batch that a follower takes, and reports whether
 	// DiskFull may hold after it. It must not block.
 	SpendSpace func(bytes int) (low bool)
-	// Preferred makes this replica of a multi-voter group campaign first when it is opened.
+	// Preferred makes this replica of a replicated group campaign first when it is opened.
 	Preferred bool
 	// After calls f once on any goroutine after d, like time.AfterFunc. If it is nil, scheduled
 	// campaigns start at the next Tick.
@@ -200,7 +200,7 @@ func (l *Loop[S]) run() {
 // offline. A sleeping replica gives up its goroutine, whose stack is a third of its memory.
 func (l *Loop[S]) runTurns() {
 	for {
-		if l.sleep.asleep && l.core.MultiVoter() {
+		if l.sleep.asleep && l.core.IsReplicated() {
 			if l.spare = (mail[S]{}); l.box.park(l.runTurns) {
 				return
 			}
@@ -261,7 +261,7 @@ func (l *Loop[S]) turn(in *mail[S]) {
 		l.core.segmentsRolled(in.rolled)
 		l.check(l.core.step(now, in.responses))
 	}
-	if l.core.offline == nil && l.core.MultiVoter() {
+	if l.core.offline == nil && l.core.IsReplicated() {
 		l.check(l.stepPeers(now, in))
 	}
 	for _, t := range in.tasks {
@@ -357,7 +357,7 @@ func (l *Loop[S]) startDeferred() {
 	}
 	l.snapshots.sweep = l.snapshots.sweep || l.core.sweepRequested
 	l.core.sweepRequested = false
-	if !l.core.MultiVoter() {
+	if !l.core.IsReplicated() {
 		l.snapshots.startNext(l.core.sm.LogStart(), MaxIndex)
 		return
 	}
@@ -379,7 +379,7 @@ func (l *Loop[S]) arm() {
 	l.after(at.Sub(l.clock.Now()), l.box.wake)
 }
 
-// WaitOpen waits until a single-voter replica is ready, or a multi-voter replica has run its first
+// WaitOpen waits until the replica is ready, or in a replicated group until it has run its first
 // turn. It returns why the replica went offline instead, or the context's error.
 func (l *Loop[S]) WaitOpen(ctx context.Context) error {
 	select {

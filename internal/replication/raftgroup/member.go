@@ -81,14 +81,14 @@ var _ Member = (*Loop[any])(nil)
 
 // Tick implements Member. It does nothing on a nil Loop.
 func (l *Loop[S]) Tick() {
-	if l != nil && l.core.MultiVoter() {
+	if l != nil && l.core.IsReplicated() {
 		l.box.tick()
 	}
 }
 
 // Receive implements Member. It does nothing on a nil Loop.
 func (l *Loop[S]) Receive(m *pb.Message) {
-	if l != nil && l.core.MultiVoter() {
+	if l != nil && l.core.IsReplicated() {
 		l.box.receive(m)
 	}
 }
@@ -154,10 +154,10 @@ func (l *Loop[S]) finishTransfers() {
 	l.transfers = nil
 }
 
-// postIfOnline runs f on the loop goroutine of a multi-voter group, unless the replica is offline
+// postIfOnline runs f on the loop goroutine of a replicated group, unless the replica is offline
 // by then.
 func (l *Loop[S]) postIfOnline(f func(now time.Time) error) {
-	if l == nil || !l.core.MultiVoter() {
+	if l == nil || !l.core.IsReplicated() {
 		return
 	}
 	l.box.post(func(now time.Time) {

@@ -31,7 +31,7 @@ func (c *Core) observe(ready raft.Ready) {
 	}
 	leads := soft.RaftState == raft.StateLeader
 	if c.termStart > 0 {
-		invariant.Check(c.MultiVoter() && !leads, "leader entered a new term without stepping down")
+		invariant.Check(c.IsReplicated() && !leads, "leader entered a new term without stepping down")
 		c.stepDown()
 		if c.leader == 0 && c.term == before {
 			// lost its quorum, but the followers may still get its heartbeats and would start

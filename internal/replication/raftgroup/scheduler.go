@@ -76,7 +76,7 @@ type scheduled struct {
 	queued            bool  // in Scheduler.due
 }
 
-// rest is what the sleep of a replica depends on. It is zero for a single-voter group.
+// rest is what the sleep of a replica depends on. It is zero for an unreplicated group.
 type rest struct {
 	// voters is set on a leader, which needs a majority of them. missing means that it sleeps
 	// without one of its followers.

@@ -102,7 +102,7 @@ func (l *Loop[S]) schedule() {
 	}
 	wakeUp := func(time.Time) { s.wakeUp = true }
 	s.entry = scheduled{group: l.core.pendingSnapshots.template.Group, member: l, wake: func() { l.box.post(wakeUp) }}
-	s.failover = l.core.MultiVoter()
+	s.failover = l.core.IsReplicated()
 	s.asleep = !s.scheduler.add(&s.entry, s.failover)
 	s.unstarted = s.asleep
 }
@@ -230,7 +230,7 @@ func (l *Loop[S]) updateSleep(now time.Time) {
 	switch {
 	case s.unstarted:
 		sleeps = !s.wakeUp && c.leader == 0
-	case !c.MultiVoter():
+	case !c.IsReplicated():
 		sleeps = s.asleep || s.scheduler.sleep(&s.entry, rest{}, s.scheduler.currentEpoch())
 	case c.termStart > 0:
 		sleeps = l.offerSleep(now)

@@ -35,7 +35,7 @@ func (s *storage) endReady() {
 // leads reports whether Raft is the leader of the term that the Core knows. The Core learns of a
 // change only from the next Ready.
 func (s *storage) leads() bool {
-	if s.core == nil || !s.core.MultiVoter() || s.core.termStart == 0 || s.inReady {
+	if s.core == nil || !s.core.IsReplicated() || s.core.termStart == 0 || s.inReady {
 		return false
 	}
 	status := s.core.node.BasicStatus()
