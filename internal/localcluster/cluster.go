@@ -25,12 +25,12 @@ var (
 type Cluster struct {
 	cfg       Config
 	dir       string
+	kafka     []port // by node ID - 1
+	peers     []port // the same; empty for a single node
 	drops     drops
 	closeOnce func() error
 
 	mu        sync.Mutex
-	kafka     []port     // by node ID - 1
-	peers     []port     // the same; empty for a single node
 	processes []*process // the latest of each node, which may have ended
 	failures  []error    // the latest of each node
 	closed    bool
@@ -80,19 +80,15 @@ func (c *Cluster) start(ctx context.Context) (err error) {
 
 func (c *Cluster) startNode(node int) *process {
 	cfg := broker.Config{
-		Dir: c.dataDir(node), Listen: c.kafka[node-1].address.String(),
+		Dir: filepath.Join(c.dir, fmt.Sprint("node", node)), Listen: c.kafka[node-1].address.String(),
 		Settings: c.cfg.Settings, Files: broker.FileShares{Data: openFiles(c.cfg.Nodes)},
 		Logger: c.cfg.Logger.With("broker", node), DropProduceResponse: c.drops.take,
 	}
-	var peers []string
 	for _, peer := range c.peers {
-		peers = append(peers, peer.address.String())
+		cfg.Founders = append(cfg.Founders, peer.address.String())
 	}
-	switch {
-	case node > c.cfg.Nodes:
-		cfg.PeerListen, cfg.Join, cfg.NodeID = peers[node-1], peers, int32(node)
-	case len(peers) > 0:
-		cfg.PeerListen, cfg.Founders = peers[node-1], peers[:c.cfg.Nodes]
+	if len(cfg.Founders) > 0 {
+		cfg.PeerListen = cfg.Founders[node-1]
 	}
 	return startProcess(cfg, newDisk(c.cfg.fs, c.cfg.NoSync), func(err error) {
 		err = fmt.Errorf("%w on node %d: %w", ErrNodeFailed, node, err)
@@ -102,8 +98,6 @@ func (c *Cluster) startNode(node int) *process {
 		c.cfg.OnFailure(err)
 	})
 }
-
-func (c *Cluster) dataDir(node int) string { return filepath.Join(c.dir, fmt.Sprint("node", node)) }
 
 // startError waits for a process that is no longer alive, and returns why it did not start.
 func startError(node int, p *process) error {
@@ -163,8 +157,6 @@ func (c *Cluster) await(ctx context.Context, operation string, check func([]*pro
 
 // Addrs returns the nodes' Kafka addresses as HOST:PORT, by node ID - 1. They never change.
 func (c *Cluster) Addrs() []string {
-	c.mu.Lock()
-	defer c.mu.Unlock()
 	addresses := make([]string, len(c.kafka))
 	for i, p := range c.kafka {
 		addresses[i] = p.address.String()

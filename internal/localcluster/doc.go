@@ -7,8 +7,8 @@
 //
 // Invariants:
 //
-//  1. A node keeps its addresses and its data directory until Close, unless EmptyDisk removes the
-//     directory. While it is down, connections to it are refused.
+//  1. A node keeps its addresses and its data directory until Close. While it is down, connections
+//     to it are refused.
 //  2. A node has at most one process. The next one starts when the previous one has ended.
 //  3. No method waits for a majority that cannot form, and Kill and Close wait for no other method.
 //  4. No goroutine, file descriptor or temporary directory outlives Close or a failed Start.
