@@ -55,12 +55,14 @@ func (o AlterTopicOptions) run(ctx context.Context, env Env, c *connection) erro
 	if err != nil {
 		return fmt.Errorf("alter topic %s: %w", o.Topic, err)
 	}
-	a, replicas := alteredTopic{Topic: o.Topic, Set: o.Set, Reset: o.Reset, DryRun: o.DryRun}, len(detail.Partitions[0].Replicas)
+	a, replicas := alteredTopic{Topic: o.Topic, Set: o.Set, Reset: o.Reset, DryRun: o.DryRun}, int(o.Replication)
 	if o.Partitions != BrokerDefault {
 		a.Partitions = &o.Partitions
 	}
 	if o.Replication > 0 {
-		a.Replication, a.Moves, replicas = o.Replication, &plan.Count, int(o.Replication)
+		a.Replication, a.Moves = o.Replication, &plan.Count
+	} else {
+		replicas = c.movesOf(ctx, detail).replicationFactor(detail)
 	}
 	minimum := o.Set[minInSync]
 	if minimum == "" && !o.DryRun {

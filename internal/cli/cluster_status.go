@@ -56,6 +56,11 @@ func printStatus(w io.Writer, s adminapi.Status) error {
 		escape.Linef(w, "Partitions:       %s", describePartitionCounts(s)),
 		escape.Linef(w, ""),
 		nodeTable(s, false).print(w))
+	for _, n := range s.Nodes {
+		if n.WaitsFor != "" {
+			err = errors.Join(err, escape.Linef(w, "The decommission of node %d waits for %s", n.ID, n.WaitsFor))
+		}
+	}
 	if err != nil || len(s.Partitions) == 0 {
 		return err
 	}

@@ -106,7 +106,7 @@ func TestDecommissionNeedsConfirmation(t *testing.T) {
 
 func TestRejectedDecommissionAsksNothing(t *testing.T) {
 	node := adminNode(t, adminapi.NodeActive)
-	if err := node.SetNodeState(t.Context(), 10, metadata.NodeDecommissioning); err != nil {
+	if err := node.ChangeNodeState(t.Context(), 10, "", metadata.NodeDecommissioning); err != nil {
 		t.Fatal(err)
 	}
 	address, _ := serveAdmin(t, node)
@@ -125,6 +125,27 @@ func TestDrainLeavesDecommissionAlone(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), "decommission 10 --cancel") {
 			t.Errorf("cancel = %v: error %v, want the command that cancels the decommission", cancel, err)
 		}
+	}
+}
+
+// Another operator decommissions the node after the command has seen it drained.
+func TestCancelOfDrainLosesRaceWithDecommission(t *testing.T) {
+	node := adminNode(t, adminapi.NodeDrained)
+	if err := node.ChangeNodeState(t.Context(), 10, "", metadata.NodeDecommissioning); err != nil {
+		t.Fatal(err)
+	}
+	address, _ := serveAdmin(t, node)
+	env, _, _ := adminEnv("")
+	err := DrainNode(t.Context(), env, NodeStateOptions{Brokers: []string{address}, Node: 10, Cancel: true})
+	if err == nil || !strings.Contains(err.Error(), "node 10 is decommissioning, not drained") {
+		t.Errorf("error = %v, want a conflict", err)
+	}
+}
+
+func TestDecommissionProgressNamesItsObstacle(t *testing.T) {
+	s := adminapi.Status{Nodes: []adminapi.Node{{ID: 1, State: adminapi.NodeDecommissioning, WaitsFor: "a spare node"}}}
+	if left, err := untilRemoved(1)(s); err != nil || left.steps == 0 || left.text != "waiting for a spare node" {
+		t.Errorf("progress = %+v, %v", left, err)
 	}
 }
 

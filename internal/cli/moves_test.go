@@ -2,6 +2,7 @@ package cli
 
 import (
 	"encoding/json"
+	"strings"
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -11,7 +12,7 @@ import (
 
 // A moving partition lists its old and its new replicas, but has neither a higher replication factor
 // nor too few replicas in sync.
-func TestDescribeDuringMove(t *testing.T) {
+func TestReplicationFactorDuringMove(t *testing.T) {
 	node := adminNode(t, adminapi.NodeActive)
 	node.Mu.Lock()
 	topic := node.PlaceTopic("moving", [][]int32{{fakenode.ID, 8, 9}}, nil)
@@ -35,5 +36,10 @@ func TestDescribeDuringMove(t *testing.T) {
 	o.UnderReplicated = true
 	if err := DescribeTopics(t.Context(), env, o); err != nil || stdout.Len() > 0 {
 		t.Errorf("under-replicated partitions: %s, %v; want none", stdout, err)
+	}
+	env, _, stderr := adminEnv("")
+	alter := AlterTopicOptions{Brokers: o.Brokers, Topic: "moving", Partitions: BrokerDefault, Set: map[string]string{minInSync: "4"}, DryRun: true}
+	if err := AlterTopic(t.Context(), env, alter); err != nil || !strings.Contains(stderr.text.String(), "exceeds the replication factor 3") {
+		t.Errorf("alter: %v, stderr %q; want a warning about min.insync.replicas", err, stderr.text.String())
 	}
 }

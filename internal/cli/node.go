@@ -162,7 +162,7 @@ func (o NodeStateOptions) setState(ctx context.Context, env Env, a *clusterAdmin
 	case n.State == adminapi.NodeRemoved, (n.State == state) != o.Cancel:
 		return c, nil
 	case o.Cancel:
-		arguments.State = adminapi.NodeActive
+		arguments.From, arguments.State = state, adminapi.NodeActive
 	case draining && n.SoleLeaders > 0:
 		defer func() {
 			if err == nil {

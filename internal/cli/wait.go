@@ -72,6 +72,8 @@ func untilRemoved(node int32) goal {
 			return workLeft{}, nil
 		case n.State != adminapi.NodeDecommissioning:
 			return workLeft{}, fmt.Errorf("another operator canceled the decommission of node %d", node)
+		case n.WaitsFor != "":
+			return workLeft{n.Replicas + 1, s.BytesLeft, "waiting for " + n.WaitsFor}, nil
 		case n.Replicas == 0:
 			return workLeft{steps: 1, text: "leaving the metadata quorum"}, nil
 		default:

@@ -160,9 +160,35 @@ func TestInvalidMovesChangeNothing(t *testing.T) {
 	c.rejected(&Reassign{Moves: append(c.move(other, 2).Moves, c.move(id, 9).Moves...)}, ErrInvalidAssignment, "node 9 is not registered; choose from")
 	c.rejected(c.move(id, 2, 2), ErrInvalidAssignment, "duplicate node 2")
 	c.rejected(c.move(PartitionID{id.Topic, 1}, 1), ErrUnknownTopic, "partition 1")
-	c.ok(&SetNodeState{4, NodeDecommissioning})
+	c.ok(&SetNodeState{Node: 4, State: NodeDecommissioning})
 	c.rejected(c.move(id, 4), ErrInvalidAssignment, "node 4 is decommissioning")
 	c.rejected(&CreateTopic{Name: "v", ID: c.newID(), Partitions: [][]int32{{4}}}, ErrInvalidAssignment, "node 4 is decommissioning")
+}
+
+func TestCancelReturnsToDecommissioningNode(t *testing.T) {
+	c := newTestCluster(t, 4)
+	id, shrunk := c.create("t", 1, 2, 3), c.create("u", 1, 2, 3, 4)
+	c.ok(c.move(id, 1, 2, 4))
+	c.ok(c.move(shrunk, 1, 2))
+	c.ok(&SetNodeState{Node: 3, State: NodeDecommissioning})
+	c.rejected(c.move(shrunk), ErrInvalidAssignment, "only 3 nodes stay")
+	c.ok(c.move(id))
+	c.wantNodes(c.placement(id).Wanted, 1, 2, 3)
+
+	c.ok(c.move(id, 1, 2, 4))
+	p := c.placement(id)
+	c.ok(&ReportMembers{[]Report{{id, p.Revision, p.Index + 1, p.Wanted[:2], p.Wanted[2:]}}})
+	c.rejected(c.move(id), ErrInvalidAssignment, "node 3 is decommissioning; reassign it instead")
+}
+
+func TestCancelOfDrainLeavesDecommissionAlone(t *testing.T) {
+	c := newTestCluster(t, 4)
+	cancel := &SetNodeState{Node: 4, From: NodeDrained, State: NodeActive}
+	c.ok(&SetNodeState{Node: 4, State: NodeDrained})
+	c.ok(cancel)
+	c.ok(cancel)
+	c.ok(&SetNodeState{Node: 4, State: NodeDecommissioning})
+	c.rejected(cancel, ErrConflict, "node 4 is decommissioning, not drained")
 }
 
 func TestDiskIsReplacedOnlyWithMajority(t *testing.T) {
@@ -215,16 +241,16 @@ func TestClusterGrowsAndShrinks(t *testing.T) {
 	c.wantNodes(c.placement(offsets).Wanted, 1, 2, 3)
 	c.rejected(&JoinNode{Disk: c.newID(), Address: peerAddress(2)}, ErrConflict, "node 2 has the peer address")
 
-	c.ok(&SetNodeState{1, NodeDecommissioning})
-	c.ok(&SetNodeState{2, NodeDecommissioning})
-	c.rejected(&SetNodeState{2, NodeDrained}, ErrConflict, "decommission 2 --cancel")
-	c.rejected(&SetNodeState{3, NodeDecommissioning}, ErrInvalidReplication, "only 2 nodes would stay")
-	c.rejected(&SetNodeState{1, NodeRemoved}, ErrConflict, "still has 1 replicas")
+	c.ok(&SetNodeState{Node: 1, State: NodeDecommissioning})
+	c.ok(&SetNodeState{Node: 2, State: NodeDecommissioning})
+	c.rejected(&SetNodeState{Node: 2, State: NodeDrained}, ErrConflict, "decommission 2 --cancel")
+	c.rejected(&SetNodeState{Node: 3, State: NodeDecommissioning}, ErrInvalidReplication, "only 2 nodes would stay")
+	c.rejected(&SetNodeState{Node: 1, State: NodeRemoved}, ErrConflict, "still has 1 replicas")
 	c.ok(c.move(offsets, 3, 4, 5))
 	c.ok(c.wantedReport(offsets))
-	c.rejected(&SetNodeState{1, NodeRemoved}, ErrConflict, "may still vote")
+	c.rejected(&SetNodeState{Node: 1, State: NodeRemoved}, ErrConflict, "may still vote")
 	c.ok(c.wantedReport(MetadataGroup))
-	c.ok(&SetNodeState{1, NodeRemoved})
+	c.ok(&SetNodeState{Node: 1, State: NodeRemoved})
 	c.wantNodes(c.placement(MetadataGroup).Wanted, 3, 4, 5)
 	c.wantNodes(c.placement(MetadataGroup).Observers, 2)
 	c.rejected(&JoinNode{Disk: c.newID(), Address: "other:1", Node: 1}, ErrInvalidNode, "cannot be used again")

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/clienterr"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -23,8 +24,9 @@ type Move struct {
 // Reassign starts all of its moves or none. A replica that is still live keeps its ID.
 type Reassign struct {
 	Moves []Move `json:"moves"`
-	// Balanced are nodes that no longer await balancing.
-	Balanced []int32 `json:"balanced,omitempty"`
+	// Unbalanced are nodes that now await balancing, and Balanced those that no longer do.
+	Unbalanced []int32 `json:"unbalanced,omitempty"`
+	Balanced   []int32 `json:"balanced,omitempty"`
 }
 
 // Rebuild gives up a partition's replica. A new one on the same node takes its place in Wanted. It
@@ -65,21 +67,39 @@ func (v *View) resolve(m Move) (Placement, []int32, error) {
 		return Placement{}, nil, ErrNotFinalized
 	}
 	p, ok := v.Placement(m.PartitionID)
-	nodes := m.Nodes
 	switch {
 	case !ok:
 		return p, nil, fmt.Errorf("%w: no %s", ErrUnknownTopic, v.describe(m.PartitionID))
 	case m.Revision != p.Revision:
 		return p, nil, fmt.Errorf("%w: the replicas of %s were changed meanwhile; check them and try again", ErrConflict, v.describe(m.PartitionID))
-	case nodes == nil && p.Previous == nil:
+	case m.Nodes == nil && p.Previous == nil:
 		return p, nil, fmt.Errorf("%w for %s", ErrNoReassignment, v.describe(m.PartitionID))
-	case nodes == nil:
-		nodes = p.Previous
+	case m.Nodes == nil:
+		if err := v.checkCancel(p); err != nil {
+			return p, nil, fmt.Errorf("%w: %s cannot return to nodes %v: %w; reassign it instead", ErrInvalidAssignment, v.describe(m.PartitionID), p.Previous, err)
+		}
+		return p, p.Previous, nil
 	}
-	if err := v.checkNewReplicas(nodes); err != nil {
+	if err := v.checkNewReplicas(m.Nodes); err != nil {
 		return p, nil, fmt.Errorf("%w: %s: %w; choose from `oncemq node list`", ErrInvalidAssignment, v.describe(m.PartitionID), err)
 	}
-	return p, nodes, nil
+	return p, m.Nodes, nil
+}
+
+// checkCancel allows a partition back to a decommissioning node that still has its replica, if the
+// node can be emptied again. That is how an operator frees a move whose new node has died.
+func (v *View) checkCancel(p Placement) error {
+	if staying := len(v.StayingBrokers()); len(p.Previous) > staying {
+		return clienterr.New("only %d nodes stay", staying)
+	}
+	for _, node := range p.Previous {
+		if _, kept := p.On(node); !kept {
+			if err := v.checkNewReplicas([]int32{node}); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 func (c *Reassign) apply(e *edit) error {
@@ -109,9 +129,9 @@ func (c *Reassign) apply(e *edit) error {
 		p.Pinned = m.Pinned
 		e.place(m.PartitionID, p)
 	}
-	for _, id := range c.Balanced {
+	for _, id := range slices.Concat(c.Unbalanced, c.Balanced) {
 		if n, ok := e.Node(id); ok {
-			n.AwaitsBalancing = false
+			n.AwaitsBalancing = !slices.Contains(c.Balanced, id)
 			if err := e.setNode(n); err != nil {
 				return err
 			}

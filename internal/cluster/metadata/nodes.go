@@ -70,7 +70,8 @@ type Node struct {
 	// Admitted is the first incarnation that Disk may open. A later disk has a higher one.
 	Admitted uint32    `json:"admitted"`
 	State    NodeState `json:"state"`
-	// AwaitsBalancing is set from the node's join until replicas have been balanced with it.
+	// AwaitsBalancing is set from the node's join, or from its evacuation as a dead node, until
+	// replicas have been balanced with it.
 	AwaitsBalancing bool `json:"awaits_balancing,omitempty"`
 	// Loss is set from the loss of its disk until it has another. Disk is a placeholder meanwhile.
 	Loss DiskLoss `json:"loss,omitempty"`
@@ -126,6 +127,8 @@ type SetAddress struct {
 type SetNodeState struct {
 	Node  int32     `json:"node"`
 	State NodeState `json:"state"`
+	// From, if set, rejects the change with ErrConflict unless the node is in From or State.
+	From NodeState `json:"from,omitempty"`
 }
 
 // Version returns the cluster version.
@@ -355,6 +358,9 @@ func (c *SetNodeState) apply(e *edit) error {
 	n, err := e.member(c.Node)
 	if err != nil {
 		return err
+	}
+	if c.From != "" && n.State != c.From && n.State != c.State {
+		return fmt.Errorf("%w: node %d is %s, not %s; see `oncemq node list`", ErrConflict, n.ID, n.State, c.From)
 	}
 	switch c.State {
 	case NodeDrained:

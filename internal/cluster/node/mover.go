@@ -18,8 +18,8 @@ const (
 	// moverInterval is the time of one round. The mover counts rounds instead of reading a clock, so
 	// that its own pause makes no node look dead.
 	moverInterval = time.Second
-	// joinQuiet is how long no node must have registered before balancing, so that nodes that are
-	// started together are balanced once.
+	// joinQuiet is how long no node must have joined or returned before balancing, so that nodes that
+	// are started together are balanced once.
 	joinQuiet = 10 * time.Second
 	// replicaBalanceInterval is the interval of replica.balance=always.
 	replicaBalanceInterval = 5 * time.Minute
@@ -34,11 +34,12 @@ type mover struct {
 	node    *Node
 	silence map[int32]time.Duration
 	brokers int           // in the previous round
-	quiet   time.Duration // since their number has changed
+	quiet   time.Duration // since their number has changed, or a node that awaits balancing has returned
 	// unbalanced is the time since the last balancing.
 	unbalanced time.Duration
 	// planned is the cluster for which there was nothing to evacuate.
 	planned  planner.Cluster
+	stranded map[int32]int // as last logged
 	failures loglimit.Limiter
 }
 
@@ -69,7 +70,11 @@ func (m *mover) round() {
 func (m *mover) observe() planner.Cluster {
 	cluster, limit := m.node.plannerCluster(), m.node.cfg.Settings.NodeDead
 	for id, node := range cluster.Nodes {
-		if m.silence[id] += moverInterval; node.Up {
+		m.silence[id] += moverInterval
+		if node.Up {
+			if member, _ := cluster.View.Node(id); member.AwaitsBalancing && m.silence[id] > moverInterval {
+				m.quiet = 0
+			}
 			delete(m.silence, id)
 		}
 		node.Dead = limit >= 0 && m.silence[id] > limit
@@ -84,10 +89,13 @@ func (m *mover) observe() planner.Cluster {
 }
 
 func (m *mover) evacuate(ctx context.Context, c planner.Cluster) error {
-	var leaving []int32
+	var leaving, unbalanced []int32
 	for _, node := range c.View.Nodes() {
 		if node.State == metadata.NodeDecommissioning || c.Nodes[node.ID].Dead {
 			leaving = append(leaving, node.ID)
+		}
+		if c.Nodes[node.ID].Dead && !node.AwaitsBalancing {
+			unbalanced = append(unbalanced, node.ID)
 		}
 	}
 	if len(leaving) == 0 || c.View == m.planned.View && maps.Equal(c.Nodes, m.planned.Nodes) {
@@ -96,10 +104,25 @@ func (m *mover) evacuate(ctx context.Context, c planner.Cluster) error {
 	moves := planner.Evacuate(c)
 	if len(moves) == 0 {
 		m.planned = c
+		m.logStranded(planner.Stranded(c))
 		return nil
+	}
+	if len(unbalanced) > 0 { // so that they are refilled if they return
+		if err := m.node.execute(ctx, &metadata.Reassign{Unbalanced: unbalanced}); err != nil {
+			return err
+		}
 	}
 	m.node.events.Info("moving replicas from decommissioning or dead nodes", "nodes", leaving, "partitions", len(moves))
 	return m.node.Reassign(ctx, moves)
+}
+
+func (m *mover) logStranded(stranded map[int32]int) {
+	for node, replicas := range stranded {
+		if m.stranded[node] == 0 {
+			m.node.events.Warn("decommission waits for a spare node that is up and below partition.max.per.node", "node", node, "replicas", replicas)
+		}
+	}
+	m.stranded = stranded
 }
 
 // removeEmptyNodes completes decommissions.
@@ -117,8 +140,9 @@ func (m *mover) removeEmptyNodes(ctx context.Context) error {
 	return nil
 }
 
-// balance balances for the nodes that have joined, or when the interval has passed. A plan leaves
-// out partitions that are moving, so the nodes await balancing until a plan has seen none.
+// balance balances for the nodes that have joined or returned after their evacuation, or when the
+// interval has passed. A plan leaves out partitions that are moving, so the nodes await balancing
+// until a plan has seen none.
 func (m *mover) balance(ctx context.Context) error {
 	n, view, mode := m.node, m.node.Topics(), m.node.cfg.Settings.ReplicaBalance
 	var joined []int32

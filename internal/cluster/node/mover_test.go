@@ -4,12 +4,14 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
@@ -100,6 +102,68 @@ func TestReplicasLeaveOnlyDeadNodes(t *testing.T) {
 			t.Fatalf("replicas %v before node.dead.ms", topic.Partitions[0].Replicas)
 		}
 		awaitReplicas(t, c.nodes[0], 1, 1, 0, 1)
+	})
+}
+
+func TestEvacuatedNodeIsRefilledWhenItReturns(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := startClusterWith(t, 4, func(cfg *Config) { cfg.Settings.NodeDead = 5 * time.Second })
+		defer c.stopAll()
+		c.create(0, newTopic("payments", 4, 3))
+		c.kill(2)
+		awaitReplicas(t, c.nodes[0], 4, 4, 0, 4)
+		if err := c.start(2); err != nil {
+			t.Fatal(err)
+		}
+		awaitReplicas(t, c.nodes[0], 3, 3, 3, 3)
+	})
+}
+
+// awaitObstacle waits until the status says that a node's decommission waits for something.
+func awaitObstacle(t *testing.T, n *Node, node int32, text string) {
+	t.Helper()
+	eventually(t, "a wait for "+text, func() bool {
+		s, err := n.Status(t.Context(), adminapi.StatusArguments{})
+		return err == nil && strings.Contains(s.Nodes[node-1].WaitsFor, text)
+	})
+}
+
+// The metadata chooses node 4 to succeed the voter on node 3, but node 4 is down.
+func TestDecommissionPassesOverSuccessorThatIsDown(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := startCluster(t, 3)
+		defer c.stopAll()
+		n := c.nodes[0]
+		fourth := c.launch(memfs.New(), Config{PeerAddress: "node4:9192", Join: c.founders})
+		fourth.wantNode(4)
+		fourth.stop()
+		if err := n.SetNodeState(t.Context(), 3, metadata.NodeDecommissioning); err != nil {
+			t.Fatal(err)
+		}
+		awaitObstacle(t, n, 3, "node 4 to come up")
+		fifth := c.launch(memfs.New(), Config{PeerAddress: "node5:9192", Join: c.founders})
+		defer fifth.stop()
+		fifth.wantNode(5)
+		eventually(t, "node 3 has left the quorum", func() bool { return slices.Equal(n.metadataVoters(), []int32{1, 2, 5}) })
+	})
+}
+
+func TestDecommissionWithoutRoomSaysWhy(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := startCluster(t, 3)
+		defer c.stopAll()
+		c.stopAll()
+		c.logs, c.configure = make([]logBuffer, 3), func(cfg *Config) { cfg.PartitionsMax = 1 }
+		c.startAll()
+		c.create(0, newTopic("payments", 3, 1))
+		advance(2 * statusInterval) // the nodes report their limits
+		if err := c.nodes[0].SetNodeState(t.Context(), 3, metadata.NodeDecommissioning); err != nil {
+			t.Fatal(err)
+		}
+		awaitObstacle(t, c.nodes[0], 3, "a spare node for 1 of its replicas")
+		eventually(t, "the warning", func() bool {
+			return c.logs[0].count("waits for a spare node")+c.logs[1].count("waits for a spare node") > 0
+		})
 	})
 }
 

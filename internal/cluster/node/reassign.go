@@ -32,13 +32,18 @@ func (n *Node) Reassign(ctx context.Context, moves []metadata.Move) error {
 	return nil
 }
 
-// SetNodeState drains or decommissions a node, or makes it active again. Errors are the rejections
-// of metadata.SetNodeState, and ctx's, after which the state may change anyway.
+// SetNodeState changes a node's state, whichever it has. Errors are the rejections of
+// metadata.SetNodeState, and ctx's, after which the state may change anyway.
 func (n *Node) SetNodeState(ctx context.Context, node int32, state metadata.NodeState) error {
+	return n.ChangeNodeState(ctx, node, "", state)
+}
+
+// ChangeNodeState is SetNodeState with the expected state, metadata.SetNodeState.From.
+func (n *Node) ChangeNodeState(ctx context.Context, node int32, from, to metadata.NodeState) error {
 	if err := n.requireVersion2(ctx); err != nil {
 		return err
 	}
-	return n.execute(ctx, &metadata.SetNodeState{Node: node, State: state})
+	return n.execute(ctx, &metadata.SetNodeState{Node: node, From: from, State: to})
 }
 
 // Rebalance returns the moves that even out the nodes, and starts them unless dryRun is set. Errors

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/planner"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
 
@@ -28,6 +29,7 @@ func (n *Node) Status(ctx context.Context, arguments adminapi.StatusArguments) (
 	s := adminapi.Status{ClusterID: n.ClusterID(), ReportedBy: n.NodeID(), Current: <-confirmed}
 	view := n.Topics()
 	s.Version, s.Nodes, s.Quorum = int16(view.Version()), n.describeNodes(view, reports), n.describeQuorum(view, reports)
+	n.explainDecommissions(s.Nodes, reports)
 	topics := view.All()
 	if arguments.Topic != "" {
 		t, ok := view.ByName(arguments.Topic)
@@ -61,6 +63,29 @@ func (n *Node) describeNodes(view *metadata.View, reports nodeReports) []adminap
 		}
 	}
 	return nodes
+}
+
+// explainDecommissions sets WaitsFor of the nodes whose decommission is held up.
+func (n *Node) explainDecommissions(nodes []adminapi.Node, reports nodeReports) {
+	if !slices.ContainsFunc(nodes, func(node adminapi.Node) bool { return node.State == adminapi.NodeDecommissioning }) {
+		return
+	}
+	c := n.plannerCluster()
+	stranded := planner.Stranded(c)
+	quorum, _ := c.View.Placement(metadata.MetadataGroup)
+	down := slices.DeleteFunc(metadata.NodesOf(quorum.Wanted), func(id int32) bool {
+		_, up := reports[id]
+		return up || slices.Contains(metadata.NodesOf(quorum.Voters), id)
+	})
+	for i, node := range nodes {
+		switch {
+		case node.State != adminapi.NodeDecommissioning:
+		case stranded[node.ID] > 0:
+			nodes[i].WaitsFor = fmt.Sprintf("a spare node for %d of its replicas: start or add a node, or raise partition.max.per.node", stranded[node.ID])
+		case len(down) > 0 && !quorum.Settled():
+			nodes[i].WaitsFor = nameNodes(down) + " to come up and vote on the metadata"
+		}
+	}
 }
 
 // describeQuorum returns the metadata group as its leader reports it, or else as this node knows it.

@@ -14,6 +14,24 @@ import (
 // that names one, and with it all the other moves of the plan.
 func Evacuate(c Cluster) []metadata.Move {
 	l := newLayout(c)
+	l.evacuate(c)
+	return append(l.moves(), l.replaceVoters(c)...)
+}
+
+// Stranded returns, for each decommissioning node that has any, the number of replicas for which
+// Evacuate finds no spare node.
+func Stranded(c Cluster) map[int32]int {
+	l, stranded := newLayout(c), map[int32]int{}
+	l.evacuate(c)
+	for id, n := range l.nodes {
+		if !n.staying && n.replicas > 0 {
+			stranded[id] = n.replicas
+		}
+	}
+	return stranded
+}
+
+func (l *layout) evacuate(c Cluster) {
 	for _, p := range l.partitions {
 		up := 0
 		for _, replica := range p.placement.Voters {
@@ -28,7 +46,6 @@ func Evacuate(c Cluster) []metadata.Move {
 			l.leave(p, func(n *node) bool { return n.Dead })
 		}
 	}
-	return append(l.moves(), l.replaceVoters(c)...)
 }
 
 // leave moves a partition's replicas from the selected nodes to spare ones, and reports whether
@@ -46,14 +63,18 @@ func (l *layout) leave(p *partition, selected func(*node) bool) bool {
 	return true
 }
 
-// replaceVoters returns the move, if any, that gives the votes of dead nodes to observers.
+// replaceVoters returns the move, if any, that gives the votes of dead nodes to observers. It also
+// replaces the successor of a decommissioning voter if that is down, which the metadata cannot know
+// when it chooses one.
 func (l *layout) replaceVoters(c Cluster) []metadata.Move {
 	quorum, _ := c.View.Placement(metadata.MetadataGroup)
 	before := metadata.NodesOf(quorum.Wanted)
 	voters := slices.Clone(before)
+	leaving := slices.ContainsFunc(metadata.NodesOf(quorum.Voters), func(id int32) bool { return l.nodes[id] != nil && !l.nodes[id].staying })
 	for i, id := range before {
+		awaited := leaving && !c.Nodes[id].Up && !slices.Contains(quorum.Voters, quorum.Wanted[i])
 		spare := slices.IndexFunc(l.targets, func(n *node) bool { return !slices.Contains(voters, n.id) })
-		if c.Nodes[id].Dead && spare >= 0 {
+		if (c.Nodes[id].Dead || awaited) && spare >= 0 {
 			voters[i] = l.targets[spare].id
 		}
 	}

@@ -168,6 +168,9 @@ func TestPartitionWithTooFewSparesHoldsUpNoOther(t *testing.T) {
 	c.wantLoads("both", 1, 1, 1, 4, 5)
 	c.wantLoads("dead", 1, 1, 1, 2, 3)
 	c.wantLoads("one", 1, 1, 2)
+	if got := Stranded(c.cluster()); len(got) != 2 || got[4] != 1 || got[5] != 1 {
+		t.Errorf("stranded replicas = %v, want one on each of nodes 4 and 5", got)
+	}
 }
 
 func TestChangeFactor(t *testing.T) {

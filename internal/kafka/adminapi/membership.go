@@ -36,7 +36,9 @@ const (
 type NodeStateArguments struct {
 	Node int32 `json:"node"`
 	// State must not be NodeRemoved, which a decommissioning node reaches by itself.
-	State  NodeState `json:"state"`
+	State NodeState `json:"state"`
+	// From is the state that is canceled, so that the change undoes no other. A dry run ignores it.
+	From   NodeState `json:"from,omitempty"`
 	DryRun bool      `json:"dry_run,omitempty"`
 }
 

@@ -50,6 +50,8 @@ type Node struct {
 	Leaders     int    `json:"leaders"`
 	SoleLeaders int    `json:"sole_leaders"`
 	FreeBytes   *int64 `json:"free_bytes"`
+	// WaitsFor says in words what holds up the node's decommission, if anything.
+	WaitsFor string `json:"waits_for,omitempty"`
 }
 
 // Quorum is the state of the metadata group.

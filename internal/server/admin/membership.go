@@ -21,8 +21,11 @@ func (h *Handler) setNodeState(ctx context.Context, a adminapi.NodeStateArgument
 	if !state.Staying() && state != metadata.NodeDecommissioning {
 		return none, fmt.Errorf("%w: node state %.100q: must be active, drained or decommissioning", errcode.ErrInvalidRequest, state)
 	}
+	if !slices.Contains([]adminapi.NodeState{"", adminapi.NodeDrained, adminapi.NodeDecommissioning}, a.From) {
+		return none, fmt.Errorf("%w: expected node state %.100q: must be drained or decommissioning", errcode.ErrInvalidRequest, a.From)
+	}
 	if !a.DryRun {
-		return none, h.Node.SetNodeState(ctx, a.Node, state)
+		return none, h.Node.ChangeNodeState(ctx, a.Node, metadata.NodeState(a.From), state)
 	}
 	if err := h.Node.Refresh(ctx); err != nil {
 		return none, err

@@ -14,7 +14,7 @@ func (h *Handler) UnregisterBroker(c *request.Call, req *kmsg.UnregisterBrokerRe
 	ctx, cancel := h.ChangeContext(c, 0)
 	defer cancel()
 	code, text := errcode.None, ""
-	if err := h.Node.SetNodeState(ctx, req.BrokerID, metadata.NodeDecommissioning); err != nil {
+	if err := h.Node.ChangeNodeState(ctx, req.BrokerID, "", metadata.NodeDecommissioning); err != nil {
 		code, text = h.changeFailure(err, "the decommission may still start: check with `oncemq node list`")
 	}
 	const response = 16

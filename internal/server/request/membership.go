@@ -16,9 +16,10 @@ type Membership interface {
 	// Finalize raises the cluster version to metadata.VersionMax, if all nodes but those in without
 	// support it.
 	Finalize(ctx context.Context, without []int32) error
-	// SetNodeState drains or decommissions a node, or makes it active again.
-	SetNodeState(ctx context.Context, node int32, state metadata.NodeState) error
-	// Reassign starts all of the moves or none.
+	// ChangeNodeState drains or decommissions a node, or makes it active again. If from is set, a node
+	// in a third state is a metadata.ErrConflict.
+	ChangeNodeState(ctx context.Context, node int32, from, to metadata.NodeState) error
+	// Reassign starts each 10,000 of the moves together or not at all.
 	Reassign(ctx context.Context, moves []metadata.Move) error
 	// Rebalance returns the moves that even out the replicas, and starts them unless dryRun is set.
 	Rebalance(ctx context.Context, dryRun bool) ([]metadata.Move, error)

@@ -24,9 +24,9 @@ func (n *Node) Finalize(context.Context, []int32) error {
 	return n.change(c)
 }
 
-// SetNodeState implements request.Node.
-func (n *Node) SetNodeState(_ context.Context, node int32, state metadata.NodeState) error {
-	return n.change(&metadata.SetNodeState{Node: node, State: state})
+// ChangeNodeState implements request.Node.
+func (n *Node) ChangeNodeState(_ context.Context, node int32, from, to metadata.NodeState) error {
+	return n.change(&metadata.SetNodeState{Node: node, From: from, State: to})
 }
 
 // Reassign implements request.Node. A move ends only when a test applies a metadata.ReportMembers.
