@@ -202,7 +202,7 @@ var table = []Setting{
 		putNumber(func(v *Values) *int { return &v.ProducersPerPartition })},
 	{"queued.max.request.bytes", long, "268435456", math.MinInt64, math.MaxInt64, static, "", "Maximum size of the produce requests in flight on all connections. At the limit, the broker stops reading. Accepted batches take up to half as much again until they commit. 0 or negative: no limit.",
 		func(v *Values, n int64) { v.QueuedRequestBytes = cmp.Or(min(n, 1<<60), -1) }},
-	{"replica.balance", text, "join", 0, 0, static, "", "When replicas move to even out the nodes. off: only on request; join: also after a node has joined; always: also every 5 minutes.",
+	{"replica.balance", text, "join", 0, 0, static, "", "When replicas move to even out the nodes. off: only on request; join: also after a node has joined, or has returned after node.dead.ms; always: also every 5 minutes.",
 		putNumber(func(v *Values) *int { return &v.ReplicaBalance })},
 	{"replica.catchup.rate", long, "104857600", 1, math.MaxInt64, dynamic, "", "Bytes per second that a node sends to new replicas, in addition to what is produced meanwhile.",
 		putNumber(func(v *Values) *int64 { return &v.CatchUpRate })},

@@ -50,8 +50,8 @@ type Node struct {
 	Leaders     int    `json:"leaders"`
 	SoleLeaders int    `json:"sole_leaders"`
 	FreeBytes   *int64 `json:"free_bytes"`
-	// WaitsFor says in words what holds up the node's decommission, if anything.
-	WaitsFor string `json:"waits_for,omitempty"`
+	// WaitsFor says in words what holds up the node's decommission, or is empty.
+	WaitsFor string `json:"waits_for"`
 }
 
 // Quorum is the state of the metadata group.
