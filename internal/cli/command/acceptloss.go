@@ -22,8 +22,11 @@ func acceptLossCommand() *cobra.Command {
 		Short: "Discard the corrupt part of a partition",
 		Long: `Bring a corrupt partition back online by discarding the corrupt records, together with the records
 before or after them. Those records were acknowledged and are lost permanently. Corruption below
-the log start offset loses no records, and deleted records stay deleted. The partition must have
-one replica, and no broker may be using the directory. On a single node, prefer restoring a backup.
+the log start offset loses no records, and deleted records stay deleted.
+
+This is the last resort, for a partition with one replica. A running node repairs a replicated
+partition from the other nodes without loss. Read out the intact records first, which the broker
+still serves, and on a single node prefer a recent backup. No broker may be using the directory.
 
 The command prints every offset range that would be lost and asks for a confirmation phrase that
 names the first offset; scripts pass it with --confirm. The discarded data stays next to the log in
@@ -137,7 +140,7 @@ func confirmLoss(env cli.Env, plan node.DiscardPlan, confirm string) (err error)
 // checkRepairable explains why accept-loss does not apply to a partition, or returns nil.
 func checkRepairable(c checkReport, topic string, partition int32) error {
 	if len(c.Corruption) > 0 {
-		return fmt.Errorf("%w: no broker can start on %s: %s", node.ErrCorrupt, c.Directory, c.Corruption[0])
+		return c.nodeWideError()
 	}
 	for _, p := range c.Partitions {
 		switch {
@@ -145,7 +148,7 @@ func checkRepairable(c checkReport, topic string, partition int32) error {
 		case p.Sound:
 			return fmt.Errorf("%s is not corrupt: nothing to discard", p.name())
 		case p.Lost == nil:
-			return fmt.Errorf("%s cannot be repaired (`oncemq check-data` shows the corruption): %s", p.name(), p.Advice)
+			return fmt.Errorf("accept-loss does not apply to %s (`oncemq check-data` shows the corruption): %s", p.name(), p.Advice)
 		default:
 			return nil
 		}

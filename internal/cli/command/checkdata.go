@@ -29,10 +29,12 @@ func checkDataCommand() *cobra.Command {
 where it is corrupt (file and byte), and which records "oncemq accept-loss" would discard. The
 command changes nothing. Unlike broker startup, it reads every log in full.
 
-A corrupt partition does not stop the broker. A running node repairs a replicated partition from its
-other replicas. Without another replica, the corrupt records return KAFKA_STORAGE_ERROR (56):
-discard them with "oncemq accept-loss", or restore the whole directory from a backup. Never restore
-only one node of a cluster: it would lose its votes and records that it has acknowledged.
+In a cluster, start the node: it repairs replicated partitions and the metadata from the other
+nodes, or else exits with 5 and says how to replace its data. Never restore only one node of a
+cluster: it would lose its votes and records that it has acknowledged.
+
+A corrupt partition does not stop the broker. Without another replica, the corrupt records return
+KAFKA_STORAGE_ERROR (56): discard them with "oncemq accept-loss", or restore a backup.
 
 Exit codes
   0  no corruption
@@ -104,6 +106,8 @@ type checkReport struct {
 	Corruption []string          `json:"damage"` // node-wide corruption, which prevents startup
 	Notes      []string          `json:"notes"`
 	Partitions []partitionReport `json:"partitions"`
+
+	multiNode bool
 }
 
 type partitionReport struct {
@@ -186,7 +190,7 @@ func describeOffsets(begin, end int64) string {
 func newCheckReport(dir string, found node.Inspection) checkReport {
 	c := checkReport{
 		Directory: dir, Cluster: found.Cluster, Corruption: append([]string{}, found.Problems...), Notes: append([]string{}, found.Warnings...),
-		Partitions: []partitionReport{},
+		Partitions: []partitionReport{}, multiNode: found.MultiNode,
 	}
 	for _, g := range found.Groups {
 		switch {
@@ -246,7 +250,7 @@ func (p partitionReport) name() string { return fmt.Sprintf("%s/%d", p.Topic, p.
 func (c checkReport) String() string {
 	var b strings.Builder
 	for _, d := range c.Corruption {
-		_ = escape.Linef(&b, "CORRUPT, no broker can start: %s", d)
+		_ = escape.Linef(&b, "CORRUPT, %s: %s", c.effectOnStart(), d)
 	}
 	for _, n := range c.Notes {
 		_ = escape.Linef(&b, "note: %s", n)
@@ -294,6 +298,23 @@ func (p partitionReport) String() string {
 	return b.String()
 }
 
+// effectOnStart says what node-wide corruption means for a broker.
+func (c checkReport) effectOnStart() string {
+	if c.multiNode {
+		return "no broker can start without a repair"
+	}
+	return "no broker can start"
+}
+
+// nodeWideError describes the node-wide corruption and its remedy.
+func (c checkReport) nodeWideError() error {
+	err := fmt.Errorf("%w: %s on %s: %s", node.ErrCorrupt, c.effectOnStart(), c.Directory, c.Corruption[0])
+	if c.multiNode {
+		return fmt.Errorf("%w; start the node: it patches corrupt metadata from the other nodes, or else says how to replace its data", err)
+	}
+	return err
+}
+
 // err returns an error if the report contains corruption.
 func (c checkReport) err() error {
 	corrupt := 0
@@ -304,7 +325,7 @@ func (c checkReport) err() error {
 	}
 	switch {
 	case len(c.Corruption) > 0:
-		return fmt.Errorf("%w: no broker can start on %s", node.ErrCorrupt, c.Directory)
+		return c.nodeWideError()
 	case corrupt > 0:
 		return fmt.Errorf("%w: %d of %d partitions", node.ErrCorrupt, corrupt, len(c.Partitions))
 	}

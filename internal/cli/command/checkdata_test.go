@@ -217,6 +217,12 @@ func TestCheckDataNeverAdvisesRestoringOneClusterNode(t *testing.T) {
 			t.Errorf("output:\n%s", text)
 		}
 	}
+	corruptRecord(t, filepath.Join(dir, "groups", "0000000000000000"), "payments")
+	for _, err := range []error{checkData(cli.Env{Out: &out}, dir, false), acceptLoss(cli.Env{}, dir, "payments/0", "lose", false)} {
+		if !errors.Is(err, node.ErrCorrupt) || !strings.Contains(err.Error(), "patches corrupt metadata from the other nodes") {
+			t.Errorf("with corrupt metadata: error = %v, want the advice to start the node", err)
+		}
+	}
 }
 
 func TestAcceptLossTruncatesOnlyAfterConfirmation(t *testing.T) {
