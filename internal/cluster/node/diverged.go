@@ -42,6 +42,7 @@ func parseComparison(b []byte) partition.Comparison {
 }
 
 // compareProducers has a replica rebuilt if a majority of the voters agree on another producer state.
+// It withdraws that request once the state was replaced, or a majority agrees with it.
 func (n *Node) compareProducers(s *storedLog) {
 	id := s.cfg.Identity
 	_, requested := n.repair.comparison.groups.LoadAndDelete(id.Group)
@@ -50,13 +51,19 @@ func (n *Node) compareProducers(s *storedLog) {
 		return
 	}
 	local := p.Status().Comparison
-	if local.Own == local.Leader && !requested {
+	pending := errors.Is(n.rebuildReason(s.partition()), errDiverged)
+	if pending && local == (partition.Comparison{}) { // by a snapshot or a reopening
+		n.cancelRebuild(s.partition())
+		return
+	}
+	if local.Own == local.Leader && !requested && !pending {
 		return
 	}
 	placement, _ := n.Topics().Placement(s.partition())
 	request, votes := appendComparison(binary.BigEndian.AppendUint64(nil, uint64(id.Group)), local), map[uint64]int{}
 	for _, node := range metadata.NodesOf(placement.Voters) {
 		if node == n.NodeID() {
+			votes[local.Own]++
 			continue
 		}
 		ctx, cancel := context.WithTimeout(n.running, callTimeout)
@@ -65,10 +72,17 @@ func (n *Node) compareProducers(s *storedLog) {
 		if err != nil || len(reply) != comparisonBytes {
 			continue
 		}
-		if c := parseComparison(reply); c.Offset == local.Offset && c.Leader == local.Leader && c.Own != local.Own {
-			if votes[c.Own]++; votes[c.Own] > len(placement.Voters)/2 {
-				n.rebuildReplica(s.partition(), errDiverged)
-			}
+		if c := parseComparison(reply); c.Offset == local.Offset && c.Leader == local.Leader {
+			votes[c.Own]++
+		}
+	}
+	for checksum, count := range votes {
+		switch {
+		case count <= len(placement.Voters)/2:
+		case checksum != local.Own:
+			n.rebuildReplica(s.partition(), errDiverged)
+		case pending:
+			n.cancelRebuild(s.partition())
 		}
 	}
 }

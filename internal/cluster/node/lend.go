@@ -153,10 +153,21 @@ type borrowing struct {
 
 var errLenderSilent = errors.New("node does not respond")
 
+// slowLoan is the response time from which a lender is asked only after the others.
+const slowLoan = callTimeout / 3
+
 // borrowFrom returns lenders of a Raft group on the given nodes, other than this one.
 func (n *Node) borrowFrom(ctx context.Context, group seglog.GroupID, nodes []int32) borrowing {
 	b := borrowing{silent: map[int32]bool{}}
+	var fast, slow []int32
 	for _, node := range nodes {
+		if was, _ := n.repair.slowLenders.Load(node); was == true {
+			slow = append(slow, node)
+		} else {
+			fast = append(fast, node)
+		}
+	}
+	for _, node := range slices.Concat(fast, slow) {
 		if node == n.NodeID() {
 			continue
 		}
@@ -168,7 +179,9 @@ func (n *Node) borrowFrom(ctx context.Context, group seglog.GroupID, nodes []int
 					request = binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(request, uint64(index)), uint32(skip))
 					ctx, cancel := context.WithTimeout(ctx, callTimeout)
 					defer cancel()
+					asked := monotonicNow()
 					reply, err = n.cluster.transport.Call(ctx, transport.NodeID(node), method, request)
+					n.repair.slowLenders.Store(node, elapsed(asked) >= slowLoan)
 				}
 				if err != nil {
 					b.silent[node] = !isA[*transport.RemoteError](err) // release 0.1.0 responds with one

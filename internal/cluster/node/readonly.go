@@ -35,6 +35,10 @@ func (n *Node) serveReadOnly(s *storedLog) {
 		n.leaders.ApplyLocal(id.Group, leaders.Row{Leader: id.Replica, Term: term, Ready: true, InSync: []seglog.ReplicaID{id.Replica}})
 		s.logger.Warn("serving the intact records of the corrupt replica; writes are rejected",
 			"log_start", int64(log.LogStart), "end", int64(log.End))
+		if log.LogStartLimit > log.LogStart {
+			s.logger.Warn("an entry that moved the log start is unreadable; deleted records may be served again",
+				"before_offset", int64(log.LogStartLimit))
+		}
 		return nil
 	})
 }

@@ -60,6 +60,17 @@ func (n *Node) cancelRebuild(id metadata.PartitionID) {
 	delete(r.pending, id)
 }
 
+// rebuildReason returns the reason of a pending request of rebuildReplica, or nil.
+func (n *Node) rebuildReason(id metadata.PartitionID) error {
+	r := &n.moves.rebuilds
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if request := r.pending[id]; request != nil {
+		return request.why
+	}
+	return nil
+}
+
 // runRebuilds proposes the requested rebuilds until the node is closed.
 func (n *Node) runRebuilds() {
 	r := &n.moves.rebuilds

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -24,6 +25,9 @@ const (
 	// patchAttempts is how often patching fails before a replica is rebuilt. Each further rebuild of
 	// the same partition takes that many more, so that a failing disk does not copy it without pause.
 	patchAttempts = 3
+	// maxRepairSteps is how many replicas are patched or verified at once, so that one with a slow
+	// lender or much corruption does not delay the others.
+	maxRepairSteps = 4
 	// A start with a corrupt metadata group fails after startupPatchAttempts without progress in
 	// which every peer has responded, or after startupPatchTimeout without progress.
 	startupPatchAttempts = 5
@@ -43,15 +47,25 @@ type repairer struct {
 	probe      diskProbe
 	comparison comparisonRequests
 
+	steps chan struct{} // a semaphore of maxRepairSteps
+	// slowLenders tells for each node ID whether its latest loan took slowLoan or longer.
+	slowLenders sync.Map
+
 	// Owned by repairReplicas.
 	cases    map[seglog.GroupID]*repairCase
 	rebuilds map[seglog.GroupID]int // requested by escalate, and granted
-	verified time.Time              // when the corrupt segments were last read again
 }
 
 // repairCase is the history of one corrupt replica. It outlasts a reopening of the log.
 type repairCase struct {
+	// busy is set while a step owns the other fields. repaired ends the case.
+	busy     atomic.Bool
+	repaired bool
+
 	replica  seglog.ReplicaID
+	rebuilds int       // of the partition's earlier replicas on this node
+	unopened bool      // the log had failed to open as of the last step
+	verified time.Time // when the corrupt segments were last read again
 	failures int
 	reason   error          // why the last attempt left corruption
 	silent   map[int32]bool // see borrowing
@@ -69,8 +83,8 @@ type repairCase struct {
 // startRepairTasks runs until the node is closed. All logs must have been opened, and the metadata
 // must be current.
 func (n *Node) startRepairTasks() {
-	n.repair.cases, n.repair.verified = map[seglog.GroupID]*repairCase{}, monotonicNow()
-	n.repair.rebuilds = map[seglog.GroupID]int{}
+	n.repair.cases, n.repair.rebuilds = map[seglog.GroupID]*repairCase{}, map[seglog.GroupID]int{}
+	n.repair.steps = make(chan struct{}, maxRepairSteps)
 	for _, s := range n.faults.all() {
 		if stored := n.repair.logs.get(s.id.Group); stored != nil {
 			n.serveReadOnly(stored)
@@ -94,31 +108,42 @@ func (n *Node) startRepairTasks() {
 	}
 }
 
-// repairReplicas takes the next step for each corrupt replica, one at a time.
+// repairReplicas starts the next step for each corrupt replica whose previous step has ended.
 func (n *Node) repairReplicas() {
 	r := &n.repair
-	verify := elapsed(r.verified) >= verifyInterval
-	if verify {
-		r.verified = monotonicNow()
-	}
 	maps.DeleteFunc(r.cases, func(g seglog.GroupID, c *repairCase) bool {
+		if c.busy.Load() {
+			return false
+		}
 		s := r.logs.get(g)
 		ended := s == nil || s.cfg.Identity.Replica != c.replica
 		if ended && c.escalated {
 			r.rebuilds[g]++
 		}
-		return ended
+		return ended || c.repaired
 	})
 	for _, suspect := range n.faults.all() {
-		s := r.logs.get(suspect.id.Group)
-		if s == nil || s.reopening || n.running.Err() != nil {
+		group := suspect.id.Group
+		s, c := r.logs.get(group), r.cases[group]
+		if s == nil || c == nil && n.findings(s) == 0 {
 			continue
 		}
-		if verify && s.log != nil {
-			s.log.Segments().VerifyCorrupt(n.running)
+		if c == nil {
+			c = &repairCase{replica: s.cfg.Identity.Replica, rebuilds: r.rebuilds[group], verified: monotonicNow()}
+			r.cases[group] = c
 		}
-		n.serveReadOnly(s)
-		n.repairReplica(s)
+		if c.busy.Load() || c.repaired || c.replica != s.cfg.Identity.Replica || s.reopening {
+			continue
+		}
+		c.busy.Store(true)
+		n.tasks.Go(func() {
+			r.steps <- struct{}{}
+			if n.running.Err() == nil {
+				n.repairReplica(s, c)
+			}
+			<-r.steps
+			c.busy.Store(false)
+		})
 	}
 }
 
@@ -145,15 +170,18 @@ func (n *Node) offlineByCorruption(s *storedLog) (*partition.Replica, bool) {
 	return p, isCorruption(err) || isUnreadable(err)
 }
 
-func (n *Node) repairReplica(s *storedLog) {
-	r, group := &n.repair, s.cfg.Identity.Group
-	c := r.cases[group]
+// repairReplica takes the next step of a case.
+func (n *Node) repairReplica(s *storedLog, c *repairCase) {
+	if c.unopened && s.log != nil { // the earlier attempts concerned only what kept it from opening
+		c.failures, c.backoff, c.due = 0, 0, time.Time{}
+	}
+	if c.unopened = s.log == nil; !c.unopened && elapsed(c.verified) >= verifyInterval {
+		c.verified = monotonicNow()
+		s.log.Segments().VerifyCorrupt(n.running)
+	}
+	n.serveReadOnly(s)
 	if findings := n.findings(s); findings > 0 {
-		if c == nil {
-			c = &repairCase{replica: s.cfg.Identity.Replica}
-			r.cases[group] = c
-		}
-		if connects := r.connects.Load(); connects != c.connects || findings > c.findings {
+		if connects := n.repair.connects.Load(); connects != c.connects || findings > c.findings {
 			c.connects, c.backoff, c.due = connects, 0, time.Time{}
 		}
 		if leader := n.intactLeader(s); leader != 0 && leader != c.leader || !monotonicNow().Before(c.due) {
@@ -161,14 +189,12 @@ func (n *Node) repairReplica(s *storedLog) {
 			n.attemptPatch(s, c)
 		}
 	}
-	if c == nil || s.reopening {
+	if s.reopening {
 		return
 	}
 	c.findings = n.findings(s)
 	n.escalate(s, c)
-	if c.findings == 0 {
-		delete(r.cases, group)
-	}
+	c.repaired = c.findings == 0
 }
 
 // attemptPatch patches what it can of a log, and reopens a replica that may then work again.
@@ -304,7 +330,7 @@ func (n *Node) intactLeader(s *storedLog) int32 {
 // intactLeader exists that already led during the last attempt and responded to it. Without one,
 // this replica may hold the only intact copy of some entries.
 func (n *Node) escalate(s *storedLog, c *repairCase) {
-	hopeless := c.findings > 0 && c.failures >= patchAttempts*(1+n.repair.rebuilds[s.cfg.Identity.Group])
+	hopeless := c.findings > 0 && c.failures >= patchAttempts*(1+c.rebuilds)
 	if s.cfg.Identity.Group == metadataGroup {
 		if hopeless && !c.escalated && len(c.silent) > 0 && !slices.Contains(slices.Collect(maps.Values(c.silent)), true) {
 			c.escalated = true

@@ -7,10 +7,12 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/partition"
@@ -18,6 +20,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
+	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
@@ -208,31 +211,38 @@ func TestRebuildBorrowsFromFilesSetAside(t *testing.T) {
 	})
 }
 
+// diverge restarts a node with a wrong producer state, and lets the replicas compare theirs.
+func (c *corruptible) diverge(victim int) {
+	t := c.t
+	t.Helper()
+	c.stop(victim)
+	names := filesOf(t, c.fs[victim], 1, ".base")
+	snap, err := raftlog.ReadSnapshot(c.fs[victim], names[len(names)-1])
+	if err != nil {
+		t.Fatal(err)
+	}
+	table, err := dedupe.Parse(snap.Body)
+	if err != nil {
+		t.Fatal(err)
+	}
+	table.RaiseAllWatermarks()
+	snap.Body = table.AppendTo(nil)
+	if err := errors.Join(raftlog.WriteSnapshot(c.fs[victim], filepath.Dir(names[0]), snap), c.start(victim)); err != nil {
+		t.Fatal(err)
+	}
+	c.awaitLeader(0)
+	advance(comparisonInterval)
+	c.produce(1) // after a checksum entry
+	advance(2 * comparisonInterval)
+}
+
 // A replica whose producer state a majority contradicts is rebuilt, also if it leads.
 func TestDivergedReplicaIsRebuilt(t *testing.T) {
 	t.Parallel()
 	for name, victim := range map[string]int{"leader": 0, "follower": 2} {
 		t.Run(name, func(t *testing.T) {
 			runCorruptible(t, func(t *testing.T, c *corruptible) {
-				c.stop(victim)
-				names := filesOf(t, c.fs[victim], 1, ".base")
-				snap, err := raftlog.ReadSnapshot(c.fs[victim], names[len(names)-1])
-				if err != nil {
-					t.Fatal(err)
-				}
-				table, err := dedupe.Parse(snap.Body)
-				if err != nil {
-					t.Fatal(err)
-				}
-				table.RaiseAllWatermarks()
-				snap.Body = table.AppendTo(nil)
-				if err := errors.Join(raftlog.WriteSnapshot(c.fs[victim], filepath.Dir(names[0]), snap), c.start(victim)); err != nil {
-					t.Fatal(err)
-				}
-				c.awaitLeader(0)
-				advance(comparisonInterval)
-				c.produce(1) // after a checksum entry
-				advance(2 * comparisonInterval)
+				c.diverge(victim)
 				c.awaitRebuilt(victim)
 				c.produce(1)
 			})
@@ -296,6 +306,37 @@ func TestOnlyReplicaIsReadOnlyAfterCorruptStart(t *testing.T) {
 	})
 }
 
+// One wrong byte in the entry that deleted records is corrected. With more, the broker warns.
+func TestReadOnlyReplicaWithCorruptLogStartEntry(t *testing.T) {
+	t.Parallel()
+	for wrongBytes, want := range map[int]error{1: partition.ErrOutOfRange, 2: nil} {
+		synctest.Test(t, func(t *testing.T) {
+			fs := memfs.New()
+			createFilledTopics(t, fs, config)
+			n := open(t, fs, 1)
+			topic := n.Topics().All()[0]
+			p, _ := n.Partition(topic.ID, 0)
+			if _, err := p.DeleteRecords(t.Context(), 2); err != nil {
+				t.Fatal(err)
+			}
+			closeNode(t, n)
+			rewriteFile(t, fs, filesOf(t, fs, 1, ".log")[0], func(b []byte) []byte {
+				for i := range wrongBytes {
+					b[len(b)-1-i] ^= 0x10
+				}
+				return b
+			})
+			var logs logBuffer
+			n = openWithLog(t, fs, config, &logs)
+			defer closeNode(t, n)
+			warnings := logs.count("deleted records may be served again")
+			if err := readAt(n, topic, 0); !errors.Is(err, want) || warnings != wrongBytes-1 {
+				t.Errorf("%d wrong bytes: read of a deleted record = %v with %d warnings, want %v", wrongBytes, err, warnings, want)
+			}
+		})
+	}
+}
+
 // The scrubber keeps to its rate, continues its pass after restarts, and then rests for a week.
 func TestScrubberContinuesAcrossRestarts(t *testing.T) {
 	t.Parallel()
@@ -324,5 +365,96 @@ func TestScrubberContinuesAcrossRestarts(t *testing.T) {
 		if advance(10 * time.Minute); n.RepairStats().ScrubbedBytes != 0 {
 			t.Error("a new pass has started before its time")
 		}
+	})
+}
+
+// Node 1 cannot open its log until node 3 lends it an entry. The attempts that failed meanwhile say
+// nothing about the corruption that the opened log then reports.
+func TestFailedPatchesBeforeReopeningCauseNoRebuild(t *testing.T) {
+	t.Parallel()
+	runCorruptible(t, func(t *testing.T, c *corruptible) {
+		c.produce(4)
+		advance(time.Second)
+		c.net.isolate(c.founders[0])
+		if err := readAt(c.nodes[0], c.topic, flipFirstRecord(t, c.fs[0], 0)); !errors.Is(err, partition.ErrCorrupt) {
+			t.Fatalf("read of the corrupt batch = %v, want ErrCorrupt", err)
+		}
+		c.stopAll()
+		for i := range 2 {
+			logs := filesOf(t, c.fs[i], 1, ".log")
+			flipRecord(t, c.fs[i], logs[len(logs)-1], 0)
+		}
+		c.mustRestart(0, 1)
+		advance(8 * time.Second)
+		c.net.isolate(c.founders[0])
+		c.mustRestart(2)
+		eventually(t, "a leader", func() bool { return c.nodes[1].Leadership(c.topic, 0).Ready })
+		c.net.reconnect(c.founders[0])
+		c.awaitPatched(0, 1)
+		if c.logs[0].count("rebuil") > 0 || c.replicaID(0) != replicaOn(1) {
+			t.Errorf("the replica was to be rebuilt:\n%s", &c.logs[0])
+		}
+	})
+}
+
+// A rebuild must wait for cluster version 2, and a snapshot can correct the state before that.
+func TestRebuildOfDivergedReplicaIsWithdrawnAfterSnapshot(t *testing.T) {
+	t.Parallel()
+	runCorruptibleWith(t, atVersion1, func(t *testing.T, c *corruptible) {
+		c.diverge(2)
+		n, id := c.nodes[2], metadata.PartitionID{Topic: c.topic.ID}
+		if reason := n.rebuildReason(id); !errors.Is(reason, errDiverged) {
+			t.Fatalf("reason of the pending rebuild = %v, want errDiverged", reason)
+		}
+		c.net.isolate(c.founders[2])
+		c.set(2, nil)
+		c.produce(20)
+		p, _ := c.nodes[0].Partition(c.topic.ID, 0)
+		if _, err := p.DeleteRecords(t.Context(), -1); err != nil {
+			t.Fatal(err)
+		}
+		advance(time.Second)
+		c.stop(0) // a leader keeps the segments that a follower needs
+		c.set(2, n)
+		c.net.reconnect(c.founders[2])
+		if advance(comparisonInterval + 5*time.Second); n.rebuildReason(id) != nil {
+			t.Errorf("the rebuild is still requested:\n%s", &c.logs[2])
+		}
+	})
+}
+
+// A replica whose loans are slow delays no other replica, and its lender is asked last afterward.
+func TestSlowLenderDelaysOnlyOnePatch(t *testing.T) {
+	t.Parallel()
+	runCorruptible(t, func(t *testing.T, c *corruptible) {
+		other := c.create(0, NewTopic{Name: "orders", Partitions: -1, Replication: -1, Assignment: [][]int32{{1, 2, 3}}})
+		eventually(t, "node 1 leads", func() bool { return c.leader(other, 0) == 0 })
+		for i := range int32(2) {
+			produceAt(t, c.nodes[0], other, 0, c.id, i)
+		}
+		var slow atomic.Bool
+		c.stop(1)
+		c.fs[1] = errfs.Wrap(c.fs[1], onOp(func(op errfs.Op) {
+			if slow.Load() && op.Kind == errfs.OpRead && strings.Contains(op.Path, groupName(1)) && strings.HasSuffix(op.Path, ".log") {
+				time.Sleep(slowLoan)
+			}
+		}))
+		c.mustRestart(1)
+		c.awaitInSync(3)
+		wantPatched := func(after time.Duration, ranges int64) {
+			t.Helper()
+			if advance(after); c.nodes[0].RepairStats().PatchedRanges != ranges {
+				t.Fatalf("after %v: %+v, want %d patched ranges", after, c.nodes[0].RepairStats(), ranges)
+			}
+		}
+		slow.Store(true)
+		_ = readAt(c.nodes[0], c.topic, flipFirstRecord(t, c.fs[0], 0))
+		wantPatched(slowLoan/4, 0)
+		flipRecord(t, c.fs[0], filesOf(t, c.fs[0], 2, ".log")[0], 0)
+		_ = readAt(c.nodes[0], other, 0)
+		wantPatched(slowLoan/4, 1)
+		wantPatched(2*callTimeout, 2)
+		_ = readAt(c.nodes[0], c.topic, flipFirstRecord(t, c.fs[0], 1))
+		wantPatched(slowLoan/4, 3)
 	})
 }

@@ -211,5 +211,6 @@ func (p *stateMachine) Restore(now time.Time, b raftlog.Snapshot, parsed any) {
 	// the entries that would clear them are never applied here
 	p.gaps, p.priorWindows = reorder.Gaps{}, reorder.PriorTermWindows{}
 	p.startMoved = true
+	p.comparison = Comparison{}
 	p.SetDiverged(false)
 }

@@ -11,8 +11,9 @@ import (
 type ReadOnlyLog struct {
 	*seglog.Salvage
 	// LogStart is the highest log start offset that is still readable. Records below it stay
-	// deleted.
-	LogStart batch.Offset
+	// deleted. If LogStartLimit is higher, an unreadable entry has deleted records up to that offset
+	// at most. Those are served, because hiding them could hide records that were not deleted.
+	LogStart, LogStartLimit batch.Offset
 	// End follows the last record. If CorruptEnd is set, it follows at least one record that
 	// cannot be read, and there may have been more.
 	End        batch.Offset
@@ -40,7 +41,7 @@ func OpenReadOnly(cfg Config) (*ReadOnlyLog, error) {
 		return nil, fmt.Errorf("open group %d for reading: no entry is intact", group)
 	}
 	last := log.Runs[len(log.Runs)-1]
-	l.LogStart, l.End = max(l.LogStart, log.LogStart), log.NextOffset
+	l.LogStart, l.LogStartLimit, l.End = max(l.LogStart, log.LogStart), log.LogStartLimit, log.NextOffset
 	if l.CorruptEnd = last.Next < log.Next || !log.EndsClean; l.CorruptEnd {
 		l.End = max(l.End, last.NextOffset+1)
 	}
