@@ -181,6 +181,15 @@ func TestCancelReturnsToDecommissioningNode(t *testing.T) {
 	c.rejected(c.move(id), ErrInvalidAssignment, "node 3 is decommissioning; reassign it instead")
 }
 
+func TestCanceledDecommissionKeepsTheVote(t *testing.T) {
+	c := newTestCluster(t, 3)
+	c.join()
+	c.ok(&SetNodeState{Node: 3, State: NodeDecommissioning})
+	c.wantNodes(c.placement(MetadataGroup).Wanted, 1, 2, 4)
+	c.ok(&SetNodeState{Node: 3, State: NodeActive})
+	c.wantNodes(c.placement(MetadataGroup).Wanted, 1, 2, 3)
+}
+
 func TestCancelOfDrainLeavesDecommissionAlone(t *testing.T) {
 	c := newTestCluster(t, 4)
 	cancel := &SetNodeState{Node: 4, From: NodeDrained, State: NodeActive}

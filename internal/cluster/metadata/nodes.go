@@ -373,11 +373,24 @@ func (c *SetNodeState) apply(e *edit) error {
 		e.settings = maps.Clone(e.settings)
 		delete(e.settings, n.ID)
 	}
+	if n.State == NodeDecommissioning && c.State.Staying() {
+		e.keepVote(n.ID)
+	}
 	n.State = c.State
 	if err = cmp.Or(err, e.setNode(n)); err == nil {
 		e.chooseVoters()
 	}
 	return err
+}
+
+// keepVote cancels the succession of a node that still votes, since its successor may be down.
+func (e *edit) keepVote(node int32) {
+	wanted, voting := NodesOf(e.quorum.Wanted), NodesOf(e.quorum.Voters)
+	successor := slices.IndexFunc(wanted, func(id int32) bool { return !slices.Contains(voting, id) })
+	if successor >= 0 && slices.Contains(voting, node) && !slices.Contains(wanted, node) {
+		wanted[successor] = node
+		e.placeQuorum(wanted)
+	}
 }
 
 func (e *edit) checkDrain(node Node) error {
