@@ -100,6 +100,7 @@ func TestUnknownFlagsGetSuggestions(t *testing.T) {
 		"group --group g --reset-offsets":               "use `oncemq group reset` without it",
 		"group list --describe":                         "use `oncemq group describe` without it",
 		"--list":                                        "use `oncemq topic list` or `oncemq group list` or `oncemq node list` without it",
+		"node decomission 2 --yes":                      "unknown command \"decomission\": did you mean decommission?",
 		"cluster --generate":                            "use `oncemq cluster rebalance --dry-run` without it",
 		"-b b -C -t t":                                  "unknown flag: -C: use `oncemq consume` without it",
 	} {

@@ -24,6 +24,9 @@ func flagError(cmd *cobra.Command, args []string, err error) error {
 		if action, commands := suggestCommands(cmd, typed, args); len(commands) > 0 {
 			return fmt.Errorf("unknown flag: %s: use `%s` without it", action, strings.Join(commands, "` or `"))
 		}
+		if cmd.HasSubCommands() && cmd.Flags().NArg() > 0 { // the flag may belong to the intended command
+			return rejectUnknownCommand(cmd, cmd.Flags().Args())
+		}
 		text += suggestFlag(cmd, typed)
 	}
 	return fmt.Errorf("%s (see `%s --help`)", text, cmd.CommandPath())
