@@ -105,8 +105,10 @@ var (
 	leaderless       = gauge("oncemq_partitions_without_leader", "Partitions in the cluster with no leader known to this node. They cannot be written or read.")
 	unlisted         = gauge("oncemq_partitions_unlisted", "Partitions that this node leads but that have no series of their own because of the series limit.")
 
-	reassigning     = gauge("oncemq_partitions_reassigning", "Partitions that this node leads and whose replicas are being moved or rebuilt.")
-	replicasRetired = counter("oncemq_replicas_retired_total", "Replicas on this node that were deleted after leaving their partition (removed) or replaced by a new copy (rebuilt).", "cause")
+	reassigning      = gauge("oncemq_partitions_reassigning", "Partitions that this node leads and whose replicas are being moved or rebuilt.")
+	reassigningBytes = gauge("oncemq_reassignment_remaining_bytes", "Bytes that the new replicas of the partitions that this node leads have yet to copy.")
+	replicasAdding   = gauge("oncemq_replicas_adding", "Replicas that are being moved to this node or rebuilt on it, and do not vote yet.")
+	replicasRetired  = counter("oncemq_replicas_retired_total", "Replicas on this node that were deleted after leaving their partition (removed) or replaced by a new copy (rebuilt).", "cause")
 
 	brokers                  = gauge("kafka_brokers", "Nodes in the cluster.")
 	partitions               = gauge("kafka_topic_partitions", "Partition count of a topic. Reported by the leader of partition 0.", "topic")
@@ -123,7 +125,7 @@ var nodeMetrics = []metric{
 	readsHung, metadataCurrent, clockSkew, settingsDiffer,
 	catchUpReplicas, catchUpRead, catchUpStalls, catchUpCutoffs,
 	replicas, replicasOffline, replicasCorrupt, replicasDiverged, leading, underReplicated, leaderless, unlisted,
-	reassigning, replicasRetired,
+	reassigning, reassigningBytes, replicasAdding, replicasRetired,
 	patched, patchedEntries, scrubbedBytes, scrubFindings, scrubCompleted, writesHung,
 	brokers, partitions, currentOffset, oldestOffset, inSync, partitionUnderReplicated,
 }
@@ -196,6 +198,8 @@ func (c nodeCollector) Collect(to chan<- prometheus.Metric) {
 	s.put(replicasCorrupt, int64(v.CorruptReplicas))
 	s.put(replicasDiverged, t.diverged)
 	s.put(reassigning, int64(v.Reassigning))
+	s.put(reassigningBytes, v.ReassigningBytes)
+	s.put(replicasAdding, int64(v.ReplicasAdding))
 	s.put(replicasRetired, v.ReplicasRemoved, "removed")
 	s.put(replicasRetired, v.ReplicasRebuilt, "rebuilt")
 	s.put(leading, t.led)

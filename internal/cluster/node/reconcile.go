@@ -74,18 +74,6 @@ func (n *Node) quorumChanged(view *metadata.View) {
 // metadataVoters returns the nodes that vote in the metadata group, as last reported.
 func (n *Node) metadataVoters() []int32 { return metadata.NodesOf(n.moves.quorum.Load().Voters) }
 
-// countReassigning returns the number of unsettled partitions that this node leads.
-func (n *Node) countReassigning() (count int) {
-	for _, t := range n.Topics().All() {
-		for i, p := range t.Partitions {
-			if !p.Settled() && n.Leadership(t, int32(i)).Leader == n.NodeID() {
-				count++
-			}
-		}
-	}
-	return count
-}
-
 // startMoveTasks runs the tasks of n.moves until the node is closed.
 func (n *Node) startMoveTasks() {
 	d := &reconcileDriver{node: n, groups: map[seglog.GroupID]*unsettledGroup{}, reported: make(chan struct{}, 1)}

@@ -1,6 +1,8 @@
 package node
 
 import (
+	"context"
+	"slices"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -43,7 +45,11 @@ type Stats struct {
 	// CorruptReplicas is the number of local replicas with corrupt or unreadable data.
 	CorruptReplicas int
 	// Reassigning is the number of partitions led here whose replicas are being changed.
-	Reassigning int
+	// ReassigningBytes is what their new replicas have yet to copy.
+	Reassigning      int
+	ReassigningBytes int64
+	// ReplicasAdding is the number of replicas that are wanted here and do not vote yet.
+	ReplicasAdding int
 	// ReplicasRebuilt and ReplicasRemoved count the local replicas that were set aside for a rebuild,
 	// and those that were deleted after they had left their partition.
 	ReplicasRebuilt, ReplicasRemoved int64
@@ -51,7 +57,8 @@ type Stats struct {
 	Drift []Drift
 }
 
-// Stats returns the node's metrics. It queries the file system.
+// Stats returns the node's metrics. It queries the file system, and waits up to 500 ms for the
+// leaders of moving partitions.
 func (n *Node) Stats() Stats {
 	v := Stats{
 		Producers: n.producers.Load(), ProducersMax: int64(n.cfg.Settings.ProducersPerNode),
@@ -66,10 +73,36 @@ func (n *Node) Stats() Stats {
 		v.AwakeReplicas, v.SleepingReplicas = n.members.scheduler.Counts()
 		v.StalledConnections = n.cluster.transport.StalledConnections()
 	}
-	v.Reassigning, v.ReplicasRebuilt, v.ReplicasRemoved = n.countReassigning(), n.moves.rebuilt.Load(), n.moves.removed.Load()
+	n.addMoveStats(&v)
+	v.ReplicasRebuilt, v.ReplicasRemoved = n.moves.rebuilt.Load(), n.moves.removed.Load()
 	v.CorruptReplicas = n.faults.corrupt()
 	if free, size, err := n.Space(); err == nil {
 		v.DiskFree, v.DiskSize = free, size
 	}
 	return v
+}
+
+func (n *Node) addMoveStats(v *Stats) {
+	for _, t := range n.Topics().All() {
+		for i, p := range t.Partitions {
+			if p.Settled() {
+				continue
+			}
+			if n.Leadership(t, int32(i)).Leader == n.NodeID() {
+				v.Reassigning++
+			}
+			placement := p.Placement()
+			if at := slices.IndexFunc(placement.Wanted, n.isLocal); at >= 0 && !slices.Contains(placement.Voters, placement.Wanted[at]) {
+				v.ReplicasAdding++
+			}
+		}
+	}
+	if v.Reassigning == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(n.running, nodeReportTimeout)
+	defer cancel()
+	for _, left := range n.bytesLeft(ctx) {
+		v.ReassigningBytes += left
+	}
 }

@@ -77,21 +77,27 @@ func (n *Node) serveNodeReport(ctx context.Context) ([]byte, error) {
 func (n *Node) localReport(ctx context.Context) nodeReport {
 	ctx, cancel := context.WithTimeout(ctx, nodeReportTimeout)
 	defer cancel()
-	report := nodeReport{VersionMax: metadata.VersionMax, Quorum: n.leaderQuorum(ctx), BytesLeft: make(map[seglog.GroupID]int64)}
+	report := nodeReport{VersionMax: metadata.VersionMax, Quorum: n.leaderQuorum(ctx), BytesLeft: n.bytesLeft(ctx)}
 	if free, _, err := n.Space(); err == nil {
 		report.FreeBytes = &free
 	}
+	return report
+}
+
+// bytesLeft returns nodeReport.BytesLeft, as far as it gets before ctx ends.
+func (n *Node) bytesLeft(ctx context.Context) map[seglog.GroupID]int64 {
+	byGroup := make(map[seglog.GroupID]int64)
 	for _, t := range n.Topics().All() {
 		for i, p := range t.Partitions {
-			if p.Settled() || len(report.BytesLeft) == adminapi.ListedMax || ctx.Err() != nil {
+			if p.Settled() || len(byGroup) == adminapi.ListedMax || ctx.Err() != nil {
 				continue
 			}
 			if left, ok := n.bytesToCopy(ctx, t, int32(i)); ok {
-				report.BytesLeft[seglog.GroupID(p.Group)] = left
+				byGroup[seglog.GroupID(p.Group)] = left
 			}
 		}
 	}
-	return report
+	return byGroup
 }
 
 // bytesToCopy returns what the wanted replicas that do not vote yet lack. ok is false unless this

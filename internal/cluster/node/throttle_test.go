@@ -52,7 +52,12 @@ func TestThrottleSettingsLimitMoves(t *testing.T) {
 				if result, err := n.propose(t.Context(), &metadata.Reassign{Moves: moves}); err != nil || result.Rejected != nil {
 					t.Fatal(err, result.Rejected)
 				}
-				took := eventually(t, "the moves", func() bool {
+				advance(want / 2)
+				if s, adding := cluster.nodes[1].Stats(), cluster.nodes[2].Stats().ReplicasAdding; s.Reassigning != 1 || s.ReplicasAdding != 0 || adding == 0 ||
+					s.ReassigningBytes < 50_000 || s.ReassigningBytes > 150_000 {
+					t.Errorf("halfway: node 2 has %d bytes left in %d partitions, and node 3 adds %d replicas", s.ReassigningBytes, s.Reassigning, adding)
+				}
+				took := want/2 + eventually(t, "the moves", func() bool {
 					moved, _ := n.Topics().ByID(topic.ID)
 					return moved.Partitions[0].Settled() && moved.Partitions[1].Settled()
 				})
