@@ -12,9 +12,11 @@ import (
 // RebalanceOptions configures Rebalance.
 type RebalanceOptions struct {
 	Brokers []string
-	DryRun  bool // only print the moves
-	Wait    bool // until no partition is moving
-	JSON    bool
+	// IncludePinned also moves the partitions that an operator has placed.
+	IncludePinned bool
+	DryRun        bool // only print the moves
+	Wait          bool // until no partition is moving
+	JSON          bool
 }
 
 // plannedMove is one line of the output of Rebalance.
@@ -32,10 +34,16 @@ func (o RebalanceOptions) run(ctx context.Context, env Env, a *clusterAdmin) err
 	var plan adminapi.Plan
 	s, err := a.currentStatus(ctx, adminapi.StatusArguments{})
 	if err == nil {
-		plan, err = change(ctx, a, adminapi.Rebalance, adminapi.RebalanceArguments{DryRun: o.DryRun})
+		plan, err = change(ctx, a, adminapi.Rebalance, adminapi.RebalanceArguments{IncludePinned: o.IncludePinned, DryRun: o.DryRun})
 	}
 	if err != nil {
 		return fmt.Errorf("rebalance: %w", err)
+	}
+	if down := nodeIDs(s, func(n adminapi.Node) bool { return !n.Up }); len(down) > 0 {
+		env.reporter().printf("warning: no response from %s: partitions with a replica there are left out", nameNodes(down))
+	}
+	if plan.Pinned > 0 {
+		env.reporter().printf("leaving out %s placed with kafka-reassign-partitions; --include-pinned overrides that", formatPartitions(plan.Pinned))
 	}
 	if err := o.print(env, plan, s.Moving); err != nil || !o.Wait {
 		return err

@@ -149,6 +149,23 @@ func TestDecommissionProgressNamesItsObstacle(t *testing.T) {
 	}
 }
 
+func TestRebalanceSaysWhatItLeavesOut(t *testing.T) {
+	node := adminNode(t, adminapi.NodeActive)
+	node.ClusterStatus.Nodes[0].Up, node.ClusterStatus.Nodes[1].Up = true, true
+	node.Mu.Lock()
+	topic := node.PlaceTopic("pinned", [][]int32{{7}}, nil)
+	node.Mu.Unlock()
+	node.Apply(&metadata.Reassign{Moves: []metadata.Move{{PartitionID: metadata.PartitionID{Topic: topic.ID}, Nodes: []int32{7}, Pinned: true}}})
+	address, _ := serveAdmin(t, node)
+	for _, include := range []bool{false, true} {
+		env, _, stderr := adminEnv("")
+		err := Rebalance(t.Context(), env, RebalanceOptions{Brokers: []string{address}, IncludePinned: include})
+		if got := stderr.text.String(); err != nil || !strings.Contains(got, "no response from node 10") || strings.Contains(got, "leaving out 1 partition") == include {
+			t.Errorf("IncludePinned = %t: error %v, stderr %q", include, err, got)
+		}
+	}
+}
+
 func TestDrainProgressNamesNodesThatTakeNoLeaders(t *testing.T) {
 	left, err := untilDrained(1)(adminapi.Status{Nodes: []adminapi.Node{
 		{ID: 1, State: adminapi.NodeDrained, Up: true, Leaders: 3}, {ID: 2, State: adminapi.NodeDrained, Up: true},

@@ -73,8 +73,9 @@ func clusterRebalanceCommand() *cobra.Command {
 		Use:   "rebalance",
 		Short: "Even out the replicas over the nodes",
 		Long: `Move replicas so that each partition spans as many racks as possible and the nodes have about the
-same load. Partitions that were placed with kafka-reassign-partitions stay where they are. Clients
-keep working meanwhile, and replica.catchup.rate limits the copying.
+same load. Partitions that are moving, have a replica on a node that is down, or were placed with
+kafka-reassign-partitions stay where they are. Clients keep working meanwhile, and
+replica.catchup.rate limits the copying.
 
 ` + waitHelp + "\n\n" + clientHelp,
 		Example: `  # only print the moves
@@ -84,6 +85,7 @@ keep working meanwhile, and replica.catchup.rate limits the copying.
 	}
 	brokers := brokersFlag(cmd)
 	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "print the moves without starting them")
+	cmd.Flags().BoolVar(&o.IncludePinned, "include-pinned", false, "also move partitions that were placed with kafka-reassign-partitions")
 	waitFlag(cmd, &o.Wait, "no partition is moving")
 	jsonFlag(cmd, &o.JSON, jsonUsage)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {

@@ -12,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/planner"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
 
 const (
@@ -158,7 +159,7 @@ func (m *mover) balance(ctx context.Context) error {
 		return n.execute(ctx, &metadata.Reassign{Balanced: joined})
 	}
 	m.quiet, m.unbalanced = 0, 0
-	moves, err := n.Rebalance(ctx, false)
+	moves, err := n.Rebalance(ctx, adminapi.RebalanceArguments{})
 	if err != nil {
 		return err
 	}

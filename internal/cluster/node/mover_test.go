@@ -73,10 +73,42 @@ func TestBalanceOffLeavesNewNodeEmpty(t *testing.T) {
 			return ok && !node.AwaitsBalancing
 		})
 		awaitReplicas(t, n, 2, 0)
-		if _, err := n.Rebalance(t.Context(), false); err != nil {
+		if _, err := n.Rebalance(t.Context(), adminapi.RebalanceArguments{}); err != nil {
 			t.Fatal(err)
 		}
 		awaitReplicas(t, n, 1, 1)
+	})
+}
+
+func TestRebalanceMovesPinnedPartitionsOnRequest(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := startCluster(t, 2)
+		defer c.stopAll()
+		n, topic := c.nodes[0], c.create(0, NewTopic{Name: "payments", Assignment: [][]int32{{1}, {1}}})
+		for i := range int32(2) {
+			pin := metadata.Move{PartitionID: metadata.PartitionID{Topic: topic.ID, Partition: i}, Nodes: []int32{1}, Pinned: true}
+			if err := n.Reassign(t.Context(), []metadata.Move{pin}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for want, include := range []bool{false, true} {
+			if moves, err := n.Rebalance(t.Context(), adminapi.RebalanceArguments{IncludePinned: include}); err != nil || len(moves) != want {
+				t.Errorf("IncludePinned = %t: moves %v, %v, want %d", include, moves, err, want)
+			}
+		}
+	})
+}
+
+// Node 1 would be kept otherwise, and the intact copies deleted.
+func TestLowerFactorRemovesCorruptReplica(t *testing.T) {
+	t.Parallel()
+	runCorruptible(t, func(t *testing.T, c *corruptible) {
+		c.corruptLeader(c.restartUnpatchable(), 0)
+		c.awaitFaults(nil, []int32{1})
+		moves, err := c.nodes[1].PlanReplicationFactor(c.awaitTopic(1, "payments"), 1)
+		if err != nil || len(moves) != 1 || !slices.Equal(moves[0].Nodes, []int32{2}) {
+			t.Errorf("moves = %+v, %v, want one to node 2", moves, err)
+		}
 	})
 }
 

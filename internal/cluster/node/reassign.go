@@ -11,6 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/planner"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
 
 // movesPerCommand keeps a Reassign below the size limit of a call. It is the most that one topic
@@ -46,16 +47,16 @@ func (n *Node) ChangeNodeState(ctx context.Context, node int32, from, to metadat
 	return n.execute(ctx, &metadata.SetNodeState{Node: node, From: from, State: to})
 }
 
-// Rebalance returns the moves that even out the nodes, and starts them unless dryRun is set. Errors
+// Rebalance returns the moves that even out the nodes, and starts them unless DryRun is set. Errors
 // are those of Reassign.
-func (n *Node) Rebalance(ctx context.Context, dryRun bool) ([]metadata.Move, error) {
+func (n *Node) Rebalance(ctx context.Context, arguments adminapi.RebalanceArguments) ([]metadata.Move, error) {
 	if err := n.requireVersion2(ctx); err != nil {
 		return nil, err
 	}
 	cluster := n.plannerCluster()
-	cluster.Bytes = n.replicaSizes(ctx, cluster)
+	cluster.Bytes, cluster.IncludePinned = n.replicaSizes(ctx, cluster), arguments.IncludePinned
 	moves := planner.Balance(cluster)
-	if dryRun {
+	if arguments.DryRun {
 		return moves, nil
 	}
 	return moves, n.Reassign(ctx, moves)
@@ -67,6 +68,11 @@ func (n *Node) PlanReplicationFactor(topic *metadata.Topic, factor int) ([]metad
 	cluster := n.plannerCluster()
 	if cluster.View.Version() < metadata.Version2 {
 		return nil, metadata.ErrNotFinalized
+	}
+	cluster.Faulty = map[uint64][]int32{}
+	for i, p := range topic.Partitions {
+		known := n.Leadership(topic, int32(i))
+		cluster.Faulty[p.Group] = slices.Concat(known.Corrupt, known.Offline)
 	}
 	return planner.ChangeFactor(cluster, topic, factor)
 }
@@ -104,7 +110,7 @@ func (n *Node) checkRoomFor(moves []metadata.Move) error {
 	return nil
 }
 
-// plannerCluster returns the cluster as this node sees it, without sizes and dead nodes.
+// plannerCluster returns the cluster as this node sees it, without sizes, faults and dead nodes.
 func (n *Node) plannerCluster() planner.Cluster {
 	c := planner.Cluster{View: n.Topics(), Nodes: map[int32]planner.Node{}}
 	for _, b := range c.View.Brokers() {

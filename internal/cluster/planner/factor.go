@@ -43,14 +43,17 @@ func ChangeFactor(c Cluster, topic *metadata.Topic, factor int) ([]metadata.Move
 	return l.moves(), nil
 }
 
-// surplus returns the replica to remove: on a node that leaves or is down, else in a shared rack,
-// else on the fullest node.
+// surplus returns the replica to remove: a faulty one, which could not replace the others, else one
+// on a node that leaves or is down, else in a shared rack, else on the fullest node.
 func (p *partition) surplus() *node {
 	unusable := func(n *node) int {
-		if n.Up && n.staying {
-			return 0
+		switch {
+		case slices.Contains(p.faulty, n.id):
+			return 2
+		case !n.Up || !n.staying:
+			return 1
 		}
-		return 1
+		return 0
 	}
 	return slices.MaxFunc(p.nodes, func(a, b *node) int {
 		return cmp.Or(cmp.Compare(unusable(a), unusable(b)), cmp.Compare(p.neighbors(a, nil), p.neighbors(b, nil)),

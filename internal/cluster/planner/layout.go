@@ -15,6 +15,10 @@ type Cluster struct {
 	Nodes map[int32]Node
 	// Bytes is the size of one replica by Raft group. A group without an entry is empty.
 	Bytes map[uint64]int64
+	// Faulty has the nodes whose replica is corrupt or offline, by Raft group.
+	Faulty map[uint64][]int32
+	// IncludePinned lets Balance move the partitions that an operator has placed.
+	IncludePinned bool
 }
 
 // Node is the condition of a node.
@@ -48,6 +52,7 @@ type partition struct {
 	id        metadata.PartitionID
 	placement metadata.Placement
 	bytes     int64
+	faulty    []int32
 	nodes     []*node // preferred leader first
 }
 
@@ -63,6 +68,7 @@ func newLayout(c Cluster) *layout {
 	for _, t := range c.View.All() {
 		for i, stored := range t.Partitions {
 			p := &partition{id: metadata.PartitionID{Topic: t.ID, Partition: int32(i)}, placement: stored.Placement(), bytes: c.Bytes[stored.Group]}
+			p.faulty = c.Faulty[stored.Group]
 			var nodes []*node
 			for _, id := range stored.Replicas[:stored.ReplicationFactor()] {
 				nodes = append(nodes, l.nodes[id])

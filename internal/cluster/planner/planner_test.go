@@ -45,7 +45,9 @@ func (c *testCluster) create(name string, partitions int, nodes ...int32) *metad
 	return c.apply(&metadata.CreateTopic{Name: name, ID: metadata.ID{name[0]}, Partitions: slices.Repeat([][]int32{nodes}, partitions)}).Topic
 }
 
-func (c *testCluster) cluster() Cluster { return Cluster{c.state.View(), c.nodes, c.bytes} }
+func (c *testCluster) cluster() Cluster {
+	return Cluster{View: c.state.View(), Nodes: c.nodes, Bytes: c.bytes}
+}
 
 func (c *testCluster) complete(moves []metadata.Move) {
 	c.t.Helper()

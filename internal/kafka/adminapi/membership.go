@@ -44,7 +44,9 @@ type NodeStateArguments struct {
 
 // RebalanceArguments are the arguments of Rebalance.
 type RebalanceArguments struct {
-	DryRun bool `json:"dry_run,omitempty"`
+	// IncludePinned also moves the partitions that were placed with AlterPartitionReassignments.
+	IncludePinned bool `json:"include_pinned,omitempty"`
+	DryRun        bool `json:"dry_run,omitempty"`
 }
 
 // ReplicationFactorArguments are the arguments of SetReplicationFactor.
@@ -61,6 +63,8 @@ const ListedMax = 10_000
 type Plan struct {
 	Count int    `json:"count"`
 	Moves []Move `json:"moves"` // the first ListedMax
+	// Pinned counts the partitions that Rebalance left alone because an operator has placed them.
+	Pinned int `json:"pinned,omitempty"`
 }
 
 // Move is a change of a partition's replicas. Both lists start with the preferred leader.

@@ -38,8 +38,16 @@ func (h *Handler) rebalance(ctx context.Context, a adminapi.RebalanceArguments) 
 		return adminapi.Plan{}, err
 	}
 	before := h.Node.Topics()
-	moves, err := h.Node.Rebalance(ctx, a.DryRun)
-	return describePlan(before, moves), err
+	moves, err := h.Node.Rebalance(ctx, a)
+	plan := describePlan(before, moves)
+	for _, t := range before.All() {
+		for _, p := range t.Partitions {
+			if !a.IncludePinned && p.Placement().Pinned {
+				plan.Pinned++
+			}
+		}
+	}
+	return plan, err
 }
 
 func (h *Handler) setReplicationFactor(ctx context.Context, a adminapi.ReplicationFactorArguments) (adminapi.Plan, error) {

@@ -21,8 +21,8 @@ type Membership interface {
 	ChangeNodeState(ctx context.Context, node int32, from, to metadata.NodeState) error
 	// Reassign starts each 10,000 of the moves together or not at all.
 	Reassign(ctx context.Context, moves []metadata.Move) error
-	// Rebalance returns the moves that even out the replicas, and starts them unless dryRun is set.
-	Rebalance(ctx context.Context, dryRun bool) ([]metadata.Move, error)
+	// Rebalance returns the moves that even out the replicas, and starts them unless DryRun is set.
+	Rebalance(ctx context.Context, arguments adminapi.RebalanceArguments) ([]metadata.Move, error)
 	// PlanReplicationFactor returns the moves that give each partition of a topic factor replicas.
 	PlanReplicationFactor(topic *metadata.Topic, factor int) ([]metadata.Move, error)
 	// PlanRecovery returns what Recover would do.

@@ -38,7 +38,9 @@ func (n *Node) Reassign(_ context.Context, moves []metadata.Move) error {
 }
 
 // Rebalance implements request.Node. The cluster is always balanced.
-func (n *Node) Rebalance(context.Context, bool) ([]metadata.Move, error) { return nil, nil }
+func (n *Node) Rebalance(context.Context, adminapi.RebalanceArguments) ([]metadata.Move, error) {
+	return nil, nil
+}
 
 // PlanReplicationFactor implements request.Node. It moves each partition that has another factor to
 // the first brokers.
