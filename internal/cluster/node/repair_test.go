@@ -436,7 +436,7 @@ func TestSlowLenderDelaysOnlyOnePatch(t *testing.T) {
 		c.stop(1)
 		c.fs[1] = errfs.Wrap(c.fs[1], onOp(func(op errfs.Op) {
 			if slow.Load() && op.Kind == errfs.OpRead && strings.Contains(op.Path, groupName(1)) && strings.HasSuffix(op.Path, ".log") {
-				time.Sleep(slowLoan)
+				<-time.After(slowLoan) // virtual time
 			}
 		}))
 		c.mustRestart(1)

@@ -1,12 +1,16 @@
 package node
 
 import (
+	"errors"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/replication/partition"
 )
 
 // awake returns the number of replicas that are awake on the running nodes.
@@ -152,5 +156,75 @@ func TestSleepingLeadersTransferLeadershipUnderCondition(t *testing.T) {
 		if took > 3*time.Second {
 			t.Errorf("leadership moved after %v, want at most 3s", took)
 		}
+	})
+}
+
+// A leader can take a follower for down that sleeps, and so does not speak up by itself.
+func TestSleepingLeaderFindsFollowerThatIsNotDown(t *testing.T) {
+	t.Parallel()
+	for name, mistake := range map[string]func(*testing.T, *testCluster, *metadata.Topic, *partition.Replica){
+		"node is back before the leader learns that it was down": func(_ *testing.T, c *testCluster, topic *metadata.Topic, p *partition.Replica) {
+			set, _ := c.nodes[0].placer.find(topic.ID, 0)
+			var calls atomic.Int32
+			p.ApplyConfig(func() *partition.Settings {
+				if calls.Add(1) == 2 { // on the loop goroutine
+					<-time.After(3 * tickInterval) // virtual time
+				}
+				return set.settings.Load()
+			})
+			synctest.Wait()
+			c.nodes[0].members.scheduler.NodeDown(3)
+		},
+		"produce is rejected": func(t *testing.T, c *testCluster, topic *metadata.Topic, p *partition.Replica) {
+			p.ReportNodeDown(3)
+			synctest.Wait()
+			if ack := produceAt(t, c.nodes[0], topic, 0, producerID(t, c.nodes[0]), 0); !errors.Is(ack.Err, partition.ErrNotEnoughReplicas) {
+				t.Fatalf("produce = %+v, want ErrNotEnoughReplicas", ack)
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := startCluster(t, 3)
+				defer c.stopAll()
+				topic := c.createOn("idle", map[string]string{"min.insync.replicas": "3"}, 0, 1, 2)
+				c.awaitSleep(topic, 1, 2, 3)
+				p, _ := c.nodes[0].Partition(topic.ID, 0)
+				mistake(t, c, topic, p)
+				if advance(2 * time.Second); len(p.Status().InSync) != 3 || c.awake() != 0 {
+					t.Errorf("status = %+v with %d replicas awake, want three in sync and asleep", p.Status(), c.awake())
+				}
+			})
+		})
+	}
+}
+
+// Maintenance wakes a partition only if it has an entry to write, and reaches the followers too.
+func TestSleepingPartitionExpiresDataAndIsDeleted(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3)
+		defer c.stopAll()
+		c.restartWith(3, func(v *settings.Values) { v.ProducerExpiration = 10 * time.Second })
+		topic := c.createOn("idle", map[string]string{"retention.ms": "20000", "segment.ms": "10000"}, 0, 1, 2)
+		if ack := produceAt(t, c.nodes[c.leader(topic, 0)], topic, 0, producerID(t, c.nodes[0]), 0); ack.Err != nil {
+			t.Fatal(ack.Err)
+		}
+		c.awaitSleep(topic, 1, 2, 3)
+		eventually(t, "all replicas sleep without the record and its producer", func() bool {
+			return c.awake() == 0 && !slices.ContainsFunc(c.nodes, func(n *Node) bool {
+				p, _ := n.Partition(topic.ID, 0)
+				return p.Status().Producers > 0 || n.repair.logs.get(1).log.Segments().FirstOffset() != 1
+			})
+		})
+		if err := c.nodes[0].DeleteTopic(t.Context(), topic); err != nil {
+			t.Fatal(err)
+		}
+		eventually(t, "the replicas are gone", func() bool {
+			return !slices.ContainsFunc(c.nodes, func(n *Node) bool {
+				awake, asleep := n.members.scheduler.Counts()
+				return awake+asleep > 0 || n.state.HasReplica(1)
+			})
+		})
 	})
 }

@@ -62,6 +62,8 @@ type peerWatch struct {
 	LivePeer  // when it was last live
 	live      bool
 	silentFor int64 // ticks
+	// returnedIn is the epoch that began when the node last came back without a restart.
+	returnedIn uint64
 }
 
 // scheduled is a replica in a Scheduler, whose mutex guards the fields after wake.
@@ -212,8 +214,10 @@ func (s *Scheduler) observePeers(live []LivePeer) {
 				s.wakeLeadersCountingOn(w.Node)
 			}
 		} else if p := live[at]; !w.live || p != w.LivePeer {
-			changed, returned = true, returned || p.Process == w.Process || !p.Sleeps
-			*w = peerWatch{LivePeer: p, live: true}
+			if changed = true; p.Process == w.Process || !p.Sleeps {
+				returned, w.returnedIn = true, s.epoch+1
+			}
+			w.LivePeer, w.live, w.silentFor = p, true, 0
 		}
 	}
 	if changed {
@@ -273,8 +277,11 @@ func (s *Scheduler) majorityLive(r rest) bool {
 func (s *Scheduler) startFailovers() {
 	for len(s.orphans) > 0 && len(s.electing) < maxFailovers {
 		r := s.orphans[0]
-		if s.orphans = s.orphans[1:]; s.leaderGone(r) && !slices.Contains(s.electing, r) {
-			r.since, s.electing = s.ticks, append(s.electing, r)
+		if s.orphans = s.orphans[1:]; s.leaderGone(r) {
+			if !slices.Contains(s.electing, r) { // it may have slept again since its last turn
+				s.electing = append(s.electing, r)
+			}
+			r.since = s.ticks
 			r.wake()
 		}
 	}

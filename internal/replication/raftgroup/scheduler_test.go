@@ -101,3 +101,16 @@ func TestReplicaDoesNotSleepOnOutdatedKnowledge(t *testing.T) {
 		t.Error("the replica sleeps although its leader's node is down")
 	}
 }
+
+// The follower wakes when the node is back already, so it sleeps again without an election.
+func TestSleeperFailsOverWhenLeaderDiesRightAfterAPause(t *testing.T) {
+	s := newSleepers(t, 1)
+	s.Tick(nil, 0)
+	s.Tick([]LivePeer{leaderNode}, 0)
+	if r := s.entries[0]; s.resume(r) != 0 || !s.sleep(r, rest{leader: leaderNode.Node}, s.currentEpoch()) {
+		t.Fatal("the follower does not sleep again")
+	}
+	if s.NodeDown(leaderNode.Node); len(s.woken) != 2 {
+		t.Errorf("woken = %v, want the group for the pause and for the exit", s.woken)
+	}
+}

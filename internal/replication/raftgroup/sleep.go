@@ -55,6 +55,7 @@ type sleep struct {
 	lastIndex seglog.Index
 	workedAt  time.Time
 	accepted  []uint64 // the followers that sleep
+	offeredIn uint64   // the Scheduler's epoch at the last offer
 }
 
 // sleepNote is the context of a heartbeat that offers sleep, and of a response that accepts it.
@@ -120,6 +121,9 @@ func (l *Loop[S]) screenMail(now time.Time, in *mail[S]) {
 	if s.asleep {
 		in.ticked = false
 		c.vouchFor(now, s.accepted)
+		// A submission that is rejected for a small ISR adds no entry, and the missing follower may
+		// only need a heartbeat.
+		s.wakeUp = s.wakeUp || c.termStart > 0 && len(in.submissions) > 0
 	} else if in.ticked {
 		s.idleFor++
 	}
@@ -275,12 +279,14 @@ func (l *Loop[S]) offerSleep(now time.Time) bool {
 			if now.Sub(s.workedAt) < clientMemory || s.watched != nil && s.watched() {
 				note.kind = offerWithClients
 			}
-			m.Context = note.encode()
+			m.Context, s.offeredIn = note.encode(), epoch
 		}
 	}
 	on, sleepers := rest{voters: c.voters, self: uint64(c.id)}, 0
 	for i := range c.followers.peers {
 		switch v := &c.followers.peers[i]; {
+		case v.down && s.scheduler.peerState(nodeOf(v.id)).returnedIn > s.offeredIn:
+			return false // it has had no heartbeat since its node returned
 		case v.down:
 			on.missing = true
 		case v.id != on.self && !slices.Contains(s.accepted, v.id):
