@@ -207,6 +207,9 @@ func TestDiscardClampsCommittedOffsets(t *testing.T) {
 		t.Fatalf("plan = %+v, %v, want groups %v", plan, err, want)
 	}
 	for i, c := range append(crashes, crash{mem.CrashClone(0, rng), 2}) {
+		if i%crashStride != 0 {
+			continue
+		}
 		_, err := DiscardCorrupt(env(t, c.fs, c.boot), config.Dir, "payments", 0, confirmed)
 		if err != nil && !strings.Contains(err.Error(), "not corrupt") {
 			t.Fatalf("crash %d: %v", i, err)

@@ -42,7 +42,7 @@ func (c loggedInjector) Inject(op errfs.Op) error {
 }
 
 // stride is the distance between the operations that are tested, starting at a random one.
-var stride = flag.Int("node.stride", 4, "in the longer tests, crash at or fail only every n-th operation; 1 tests all")
+var stride = flag.Int("node.stride", 4*crashStride, "in the longer tests, crash at or fail only every n-th operation; 1 tests all")
 
 // faults are the errors injected into each operation. Operations other than writes fail completely.
 var faults = []errfs.Injector{errfs.ShortWrite(1, syscall.EIO), errfs.ShortWrite(50, syscall.ENOSPC), errfs.ENOSPC}

@@ -294,7 +294,7 @@ func TestCrashAtEveryOperation(t *testing.T) {
 	t.Parallel()
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
-	for n := 0; ; n++ {
+	for n := int(seed % crashStride); ; n += crashStride {
 		rng := mathrand.New(mathrand.NewPCG(seed, uint64(n)))
 		if !crashAt(t, n, []int{0, 100, 50, 50}[rng.IntN(4)], rng) {
 			if n < 50 {

@@ -2,5 +2,5 @@
 
 package node
 
-// crashStride is the distance between the crash points that crashDuring tries.
+// crashStride is the distance between the crash points that a test tries.
 const crashStride = 1

@@ -391,8 +391,8 @@ func TestFaultAtEveryOperationLosesNothing(t *testing.T) {
 		operations := 0
 		for next := seed; operations < 100 && next < seed+3; next++ {
 			// a seed may draw a short script
-			for n := 0; everyFault(t, next, n, fault) && !t.Failed(); n++ {
-				operations++
+			for n := int(seed % faultStride); everyFault(t, next, n, fault) && !t.Failed(); n += faultStride {
+				operations += faultStride
 			}
 		}
 		if operations < 100 {

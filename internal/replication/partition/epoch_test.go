@@ -1,3 +1,7 @@
+//go:build !race
+
+// These tests step all replicas from one goroutine, so the race detector would find nothing.
+
 package partition
 
 import (

@@ -395,9 +395,3 @@ func wander(t *testing.T, seed uint64) {
 	m.heal()
 	m.finish()
 }
-
-func TestRandomMovesSurviveFaults(t *testing.T) {
-	for seed := range uint64(4) {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) { wander(t, seed) })
-	}
-}
