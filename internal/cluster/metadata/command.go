@@ -31,8 +31,8 @@ func (id *ID) UnmarshalText(text []byte) error {
 	return err
 }
 
-// Command is a metadata change: a pointer to one of the structs below, or in nodes.go, moves.go or
-// recovery.go. It is encoded as its type, a big-endian u16, followed by JSON.
+// Command is a metadata change: a pointer to one of the structs below, or in version.go, nodes.go,
+// moves.go or recovery.go. It is encoded as its type, a big-endian u16, followed by JSON.
 type Command interface {
 	commandType() uint16
 }

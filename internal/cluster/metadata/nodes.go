@@ -8,20 +8,6 @@ import (
 	"math"
 	"slices"
 	"strings"
-
-	"github.com/oncemq/oncemq/internal/storage/seglog"
-)
-
-// Version is the cluster version. It limits what nodes may write, so that all of them can read it.
-type Version uint16
-
-const (
-	// Version1 has only what release 0.1.0 can read.
-	Version1 Version = 1
-	// Version2 adds changes of nodes and replicas.
-	Version2 Version = 2
-	// VersionMax is the highest version that this release supports.
-	VersionMax = Version2
 )
 
 // retiredDisksMax is the number of replaced disks that are remembered. An older one is still
@@ -77,20 +63,6 @@ type Node struct {
 	Loss DiskLoss `json:"loss,omitempty"`
 }
 
-// Founder is a founding node in a Finalize.
-type Founder struct {
-	Node    int32  `json:"node"`
-	Disk    ID     `json:"disk"`
-	Address string `json:"address,omitempty"`
-}
-
-// Finalize raises the cluster version and records the founders, who are the metadata group's
-// voters. It does nothing if the cluster has that version.
-type Finalize struct {
-	Version  Version   `json:"version"`
-	Founders []Founder `json:"founders"`
-}
-
 // JoinNode adds a node, as an observer of the metadata group. It does nothing if a node has the
 // disk; View.NodeByDisk returns the node either way. The metadata group and __consumer_offsets grow
 // when the node registers, which shows that it works.
@@ -130,9 +102,6 @@ type SetNodeState struct {
 	// From, if set, rejects the change with ErrConflict unless the node is in From or State.
 	From NodeState `json:"from,omitempty"`
 }
-
-// Version returns the cluster version.
-func (v *View) Version() Version { return max(v.version, Version1) }
 
 // Nodes returns all nodes, including removed ones, sorted by ID. It is empty at Version1.
 func (v *View) Nodes() []Node { return v.nodes }
@@ -214,33 +183,6 @@ func (e *edit) setNode(n Node) error {
 	default:
 		e.nodes = slices.Insert(e.nodes, at, n)
 	}
-	return nil
-}
-
-func (c *Finalize) apply(e *edit) error {
-	switch {
-	case c.Version <= e.Version():
-		return nil
-	case len(c.Founders) == 0:
-		return fmt.Errorf("%w: no founders", ErrInvalidCluster)
-	}
-	var voters []seglog.ReplicaID
-	for _, f := range c.Founders {
-		if _, listed := e.Node(f.Node); listed {
-			return fmt.Errorf("%w: founder %d is listed twice", ErrInvalidCluster, f.Node)
-		}
-		err := e.setNode(Node{ID: f.Node, Disk: f.Disk, Address: f.Address, Admitted: FirstIncarnation, State: NodeActive})
-		if err != nil {
-			return err
-		}
-		voters = append(voters, ReplicaID(f.Node, FirstIncarnation))
-	}
-	for _, b := range e.brokers {
-		if _, listed := e.Node(b.ID); !listed {
-			return fmt.Errorf("%w: node %d is not among the founders", ErrInvalidCluster, b.ID)
-		}
-	}
-	e.version, e.nextIncarnation, e.quorum = c.Version, FirstIncarnation+1, initialPlacement(sorted(voters))
 	return nil
 }
 
@@ -383,16 +325,6 @@ func (c *SetNodeState) apply(e *edit) error {
 	return err
 }
 
-// keepVote cancels the succession of a node that still votes, since its successor may be down.
-func (e *edit) keepVote(node int32) {
-	wanted, voting := NodesOf(e.quorum.Wanted), NodesOf(e.quorum.Voters)
-	successor := slices.IndexFunc(wanted, func(id int32) bool { return !slices.Contains(voting, id) })
-	if successor >= 0 && slices.Contains(voting, node) && !slices.Contains(wanted, node) {
-		wanted[successor] = node
-		e.placeQuorum(wanted)
-	}
-}
-
 func (e *edit) checkDrain(node Node) error {
 	if node.State == NodeDecommissioning { // another operator came first
 		return fmt.Errorf("%w: node %d is being decommissioned; `oncemq node decommission %[2]d --cancel` stops that", ErrConflict, node.ID)
@@ -431,71 +363,4 @@ func (v *View) CheckRemoval(n Node) error {
 		return fmt.Errorf("%w: node %d may still vote in the metadata group", ErrConflict, n.ID)
 	}
 	return nil
-}
-
-// registered grows the metadata group and __consumer_offsets after a node's first registration.
-func (e *edit) registered(node Node) {
-	if node.Admitted == FirstIncarnation {
-		return // a founder
-	}
-	e.chooseVoters()
-	const offsetsReplication = 3
-	staying := e.StayingBrokers()
-	t, exists := e.ByName(OffsetsTopic)
-	if !exists || len(staying) != offsetsReplication {
-		return
-	}
-	for i, partition := range t.Partitions {
-		if partition.ReplicationFactor() < offsetsReplication {
-			p, nodes := partition.Placement(), make([]int32, offsetsReplication)
-			for j := range nodes {
-				nodes[j] = staying[(i+j)%offsetsReplication].ID
-			}
-			p.want(e.replicasOn(p, nodes), nil)
-			e.place(PartitionID{t.ID, int32(i)}, p)
-		}
-	}
-}
-
-// chooseVoters keeps the metadata group's staying voters, and adds more until it has 3 of at least
-// three staying brokers, or 5 of at least five. It prefers racks with few voters.
-func (e *edit) chooseVoters() {
-	voters := slices.DeleteFunc(NodesOf(e.quorum.Wanted), func(id int32) bool {
-		n, _ := e.Node(id)
-		return !n.State.Staying()
-	})
-	staying := e.StayingBrokers()
-	for len(voters) < min(len(staying)-1+len(staying)%2, 5) {
-		best, fewest := int32(0), math.MaxInt
-		for _, b := range staying {
-			neighbors := 0
-			for _, other := range staying {
-				if b.Rack != "" && other.Rack == b.Rack && slices.Contains(voters, other.ID) {
-					neighbors++
-				}
-			}
-			if !slices.Contains(voters, b.ID) && neighbors < fewest {
-				best, fewest = b.ID, neighbors
-			}
-		}
-		voters = append(voters, best)
-	}
-	e.placeQuorum(voters)
-}
-
-// placeQuorum wants the metadata group's voters on these nodes, and an observer on each other one.
-func (e *edit) placeQuorum(nodes []int32) {
-	var voters, observers []seglog.ReplicaID
-	for _, n := range e.nodes {
-		switch {
-		case slices.Contains(nodes, n.ID):
-			voters = append(voters, ReplicaID(n.ID, n.Admitted))
-		case n.State != NodeRemoved:
-			observers = append(observers, ReplicaID(n.ID, n.Admitted))
-		}
-	}
-	if q := e.quorum; !slices.Equal(voters, q.Wanted) || !slices.Equal(observers, q.Observers) {
-		q.want(voters, observers)
-		e.place(MetadataGroup, q)
-	}
 }

@@ -1,0 +1,63 @@
+package metadata
+
+import (
+	"fmt"
+
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// Version is the cluster version. It limits what nodes may write, so that all of them can read it.
+type Version uint16
+
+const (
+	// Version1 has only what release 0.1.0 can read.
+	Version1 Version = 1
+	// Version2 adds changes of nodes and replicas.
+	Version2 Version = 2
+	// VersionMax is the highest version that this release supports.
+	VersionMax = Version2
+)
+
+// Version returns the cluster version.
+func (v *View) Version() Version { return max(v.version, Version1) }
+
+// Founder is a founding node in a Finalize.
+type Founder struct {
+	Node    int32  `json:"node"`
+	Disk    ID     `json:"disk"`
+	Address string `json:"address,omitempty"`
+}
+
+// Finalize raises the cluster version and records the founders, who are the metadata group's
+// voters. It does nothing if the cluster has that version.
+type Finalize struct {
+	Version  Version   `json:"version"`
+	Founders []Founder `json:"founders"`
+}
+
+func (c *Finalize) apply(e *edit) error {
+	switch {
+	case c.Version <= e.Version():
+		return nil
+	case len(c.Founders) == 0:
+		return fmt.Errorf("%w: no founders", ErrInvalidCluster)
+	}
+	var voters []seglog.ReplicaID
+	for _, f := range c.Founders {
+		if _, listed := e.Node(f.Node); listed {
+			return fmt.Errorf("%w: founder %d is listed twice", ErrInvalidCluster, f.Node)
+		}
+		err := e.setNode(Node{ID: f.Node, Disk: f.Disk, Address: f.Address, Admitted: FirstIncarnation, State: NodeActive})
+		if err != nil {
+			return err
+		}
+		voters = append(voters, ReplicaID(f.Node, FirstIncarnation))
+	}
+	for _, b := range e.brokers {
+		if _, listed := e.Node(b.ID); !listed {
+			return fmt.Errorf("%w: node %d is not among the founders", ErrInvalidCluster, b.ID)
+		}
+	}
+	e.version, e.nextIncarnation, e.quorum = c.Version, FirstIncarnation+1, initialPlacement(sorted(voters))
+	return nil
+}
