@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	_ "embed"
-	"errors"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
@@ -19,10 +18,5 @@ func startCluster(ctx context.Context, binary, dir string) (*target, error) {
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
-	defer cancel()
-	if _, err := cluster.AwaitReady(ctx); err != nil {
-		return nil, errors.Join(err, cluster.Close())
-	}
-	return &target{name: "OnceMQ", bootstrap: cluster.Addr(0), stop: cluster.Close}, nil
+	return awaitCluster(ctx, "OnceMQ", cluster)
 }

@@ -61,12 +61,24 @@ func startKafka(ctx context.Context, dir, lib string) (*target, error) {
 	if err != nil {
 		return nil, err
 	}
+	return awaitCluster(ctx, "Apache Kafka", cluster)
+}
+
+// startedCluster is a cluster of OnceMQ or Apache Kafka processes.
+type startedCluster interface {
+	AwaitReady(context.Context) (time.Duration, error)
+	Addr(node int) string
+	Close() error
+}
+
+// awaitCluster returns a cluster as a target once it is ready, and otherwise closes it.
+func awaitCluster(ctx context.Context, name string, cluster startedCluster) (*target, error) {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	if _, err := cluster.AwaitReady(ctx); err != nil {
 		return nil, errors.Join(err, cluster.Close())
 	}
-	return &target{name: "Apache Kafka", bootstrap: cluster.Addr(0), stop: cluster.Close}, nil
+	return &target{name: name, bootstrap: cluster.Addr(0), stop: cluster.Close}, nil
 }
 
 func startOnceMQ(ctx context.Context, binary, dir string) (*target, error) {

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -83,4 +84,11 @@ func unsupportedText(method uint8) string {
 func isUnsupported(err error, method uint8) bool {
 	remote, ok := errors.AsType[*transport.RemoteError](err)
 	return ok && strings.HasSuffix(remote.Text, unsupportedText(method))
+}
+
+// callPeer makes one call, within callTimeout.
+func (n *Node) callPeer(ctx context.Context, peer transport.NodeID, method uint8, request []byte) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	return n.cluster.transport.Call(ctx, peer, method, request)
 }

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"context"
 	"encoding/binary"
 	"errors"
 	"sync"
@@ -66,9 +65,7 @@ func (n *Node) compareProducers(s *storedLog) {
 			votes[local.Own]++
 			continue
 		}
-		ctx, cancel := context.WithTimeout(n.running, callTimeout)
-		reply, err := n.cluster.transport.Call(ctx, transport.NodeID(node), callCompareProducers, request)
-		cancel()
+		reply, err := n.callPeer(n.running, transport.NodeID(node), callCompareProducers, request)
 		if err != nil || len(reply) != comparisonBytes {
 			continue
 		}

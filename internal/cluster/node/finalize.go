@@ -34,7 +34,7 @@ func (n *Node) Finalize(ctx context.Context, without []int32) error {
 		return err
 	}
 	for _, node := range peers {
-		if err := n.callForFinalize(ctx, node, callFinalize); err != nil {
+		if _, err := n.callPeer(ctx, node, callFinalize, nil); err != nil {
 			return fmt.Errorf("%w: %w", clienterr.New("node %d was not finalized; run `oncemq cluster finalize` again", node), err)
 		}
 	}
@@ -73,7 +73,7 @@ func (n *Node) checkFinalize(ctx context.Context, without []int32) (ready []tran
 	}
 	for _, p := range n.cluster.identity.Peers() {
 		node := transport.NodeID(p.Node)
-		switch err := n.callForFinalize(ctx, node, callCanFinalize); {
+		switch _, err := n.callPeer(ctx, node, callCanFinalize, nil); {
 		case err == nil:
 			ready = append(ready, node)
 		case isUnsupported(err, callCanFinalize):
@@ -91,13 +91,6 @@ func (n *Node) checkFinalize(ctx context.Context, without []int32) (ready []tran
 		return nil, reject("node %d does not respond to node %d, but is still connected to the cluster; stop it, or repair its links", node, n.NodeID())
 	}
 	return ready, nil
-}
-
-func (n *Node) callForFinalize(ctx context.Context, node transport.NodeID, method uint8) error {
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
-	defer cancel()
-	_, err := n.cluster.transport.Call(ctx, node, method, nil)
-	return err
 }
 
 // finalizeIdentity makes release 0.1.0 reject this data directory, and rejects it as a peer.

@@ -177,10 +177,8 @@ func (n *Node) borrowFrom(ctx context.Context, group seglog.GroupID, nodes []int
 				if err = errLenderSilent; !b.silent[node] {
 					request := binary.BigEndian.AppendUint64(nil, uint64(group))
 					request = binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(request, uint64(index)), uint32(skip))
-					ctx, cancel := context.WithTimeout(ctx, callTimeout)
-					defer cancel()
 					asked := monotonicNow()
-					reply, err = n.cluster.transport.Call(ctx, transport.NodeID(node), method, request)
+					reply, err = n.callPeer(ctx, transport.NodeID(node), method, request)
 					n.repair.slowLenders.Store(node, elapsed(asked) >= slowLoan)
 				}
 				if err != nil {

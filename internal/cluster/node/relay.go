@@ -115,9 +115,7 @@ func (n *Node) sendChunks(via, target transport.NodeID, encoded []byte) error {
 		for _, field := range []int{int(n.NodeID()), offset, len(encoded)} {
 			request = binary.BigEndian.AppendUint32(request, uint32(field))
 		}
-		ctx, cancel := context.WithTimeout(n.running, callTimeout)
-		_, err := n.cluster.transport.Call(ctx, via, callRelay, relayRequest(target, callRaftChunk, append(request, chunk...)))
-		cancel()
+		_, err := n.callPeer(n.running, via, callRelay, relayRequest(target, callRaftChunk, append(request, chunk...)))
 		if err != nil {
 			return err
 		}

@@ -97,9 +97,7 @@ func (n *Node) requestTransfer(ctx context.Context, t *metadata.Topic, partition
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
-	defer cancel()
-	if _, err := n.cluster.transport.Call(ctx, transport.NodeID(known.Leader), callTransfer, body); err != nil {
+	if _, err := n.callPeer(ctx, transport.NodeID(known.Leader), callTransfer, body); err != nil {
 		return fmt.Errorf("%w: %s/%d, leadership transfer from node %d failed: %w",
 			ErrNoLeader, t.Name, partition, known.Leader, err)
 	}
