@@ -6,7 +6,7 @@ import "github.com/oncemq/oncemq/internal/cluster/transport"
 // available, is neither drained nor shutting down, and its reads do not hang. Release 0.1.0 would
 // send every consumer back to the leader.
 //
-// A peer is avoided for its whole probation, so that no consumer is sent to a node that refuses it.
+// A peer is avoided for its whole probation, so that no consumer is sent to a node that rejects it.
 func (n *Node) ServesAsFollower(node int32) bool {
 	switch {
 	case !n.cluster.multiNode() || n.avoidsLeadership(node):

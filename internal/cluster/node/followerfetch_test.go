@@ -7,7 +7,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 )
 
-// A node whose reads hang refuses consumers, and its peers send it none until its probation ends.
+// A node whose reads hang rejects consumers, and its peers send it none until its probation ends.
 func TestNodeWithHungReadsDoesNotServeAsFollower(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -25,7 +25,7 @@ func TestNodeWithHungReadsDoesNotServeAsFollower(t *testing.T) {
 		}
 		await("node 2 serves", true, true)
 		faults.Set(errfs.Fault{Kinds: []errfs.Kind{errfs.OpSpace}, Hang: true})
-		await("node 2 refuses and is avoided", false, false)
+		await("node 2 rejects and is avoided", false, false)
 		faults.Set()
 		await("node 2 is avoided during its probation", true, false)
 		advance(readProbation)

@@ -18,10 +18,10 @@ const (
 	// currentWithin is how recently a replica must have had the whole log for a membership change to
 	// rely on it.
 	currentWithin = 3 * time.Second
-	// An outgoing leader offers its leadership every handOverInterval. After handOverTimeout it
+	// An outgoing leader offers its leadership every offerInterval. After outgoingTimeout it
 	// leaves the joint configuration itself and steps down, which costs an election.
-	handOverInterval = electionTicks * tickInterval
-	handOverTimeout  = 10 * time.Second
+	offerInterval   = electionTicks * tickInterval
+	outgoingTimeout = 10 * time.Second
 	// targetMemory is how long a membership change counts as in progress after a call of Reconcile
 	// with a target that is not reached.
 	targetMemory = 10 * time.Second
@@ -73,8 +73,8 @@ type reconciler struct {
 	pursuedUntil time.Time
 
 	// When an outgoing leader first and last tried to transfer its leadership, and how often.
-	outgoingSince, handedOverAt time.Time
-	handOvers                   int
+	outgoingSince, offeredAt time.Time
+	offers                   int
 }
 
 // reconcileCall is a call of Reconcile that waits for the entry at index.
@@ -210,16 +210,16 @@ func (c *Core) finishJoint(now time.Time) (acted bool, err error) {
 	if r.outgoingSince.IsZero() {
 		r.outgoingSince = now
 	}
-	if slices.Contains(c.members.Voters, c.id) || now.Sub(r.outgoingSince) >= handOverTimeout {
+	if slices.Contains(c.members.Voters, c.id) || now.Sub(r.outgoingSince) >= outgoingTimeout {
 		r.outgoingSince = noTime
 		return c.proposeChange(&pb.ConfChangeV2{}), nil
 	}
 	candidates := c.transferCandidates(now)
 	// A replica ignores the transfer until it has applied the joint configuration too.
-	if len(candidates) == 0 || now.Sub(r.outgoingSince) < tickInterval || now.Sub(r.handedOverAt) < handOverInterval {
+	if len(candidates) == 0 || now.Sub(r.outgoingSince) < tickInterval || now.Sub(r.offeredAt) < offerInterval {
 		return false, nil
 	}
-	err = c.transferTo(now, seglog.ReplicaID(candidates[r.handOvers%len(candidates)]))
-	r.handedOverAt, r.handOvers, c.election.requested = now, r.handOvers+1, true
+	err = c.transferTo(now, seglog.ReplicaID(candidates[r.offers%len(candidates)]))
+	r.offeredAt, r.offers, c.election.requested = now, r.offers+1, true
 	return true, err
 }

@@ -61,7 +61,7 @@ func (p *fetchedPartition) servesAsFollower(h *Handler, status *partition.Status
 }
 
 // loadFollower is the rest of load on a follower. A follower may be behind, so it leaves every
-// verdict that moves a consumer to the leader. An offset above its high watermark waits.
+// error that moves a consumer to the leader. An offset above its high watermark waits.
 func (p *fetchedPartition) loadFollower(replica request.Partition, status *partition.Status) {
 	if p.from < status.LogStart || p.from <= status.HighWatermark && p.diverges(replica) {
 		p.code = errcode.NotLeaderOrFollower

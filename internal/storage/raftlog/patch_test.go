@@ -10,7 +10,7 @@ import (
 )
 
 // A replica is rebuilt only under an intact leader, so a leader without its oldest snapshot must
-// count as corrupt and hand over.
+// count as corrupt and transfer its leadership.
 func TestUnpatchedOldestSnapshotMakesLogCorrupt(t *testing.T) {
 	disk := newStateFS(t)
 	l := newLog(t, disk, createState(t, disk), 1)
