@@ -33,8 +33,8 @@ var moveBugs = []replicaBug{
 	{"moves: a learner is promoted before it has caught up", raftgroupDir + "plan.go", []edit{
 		{"return p.fitness(id) >= current", "return true"},
 	}, 200},
-	{"moves: a learner gets a snapshot from after the log start", raftgroupDir + "corruption.go", []edit{
-		{"if !v.learner {", "if true {"},
+	{"moves: a replica gets a snapshot from after the log start", raftgroupDir + "corruption.go", []edit{
+		{"s.First == retained && s.FirstOffset > start", "s.First == retained && s.FirstOffset > start && false"},
 	}, 1000},
 	{"moves: a node holds two votes", raftgroupDir + "plan.go", []edit{
 		{"return sameNode(id, other) })", "return false })"},

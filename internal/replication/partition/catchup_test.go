@@ -1,6 +1,8 @@
 package partition
 
 import (
+	"errors"
+	"fmt"
 	"testing"
 	"time"
 
@@ -161,4 +163,32 @@ func TestFollowerThatDropsEntriesCostsFewReads(t *testing.T) {
 	}
 	c.lose = nil
 	c.until("the follower to catch up", func() bool { return full.hasAllOf(l) })
+}
+
+// A voter without the first records would count as a whole copy, and could later supply a rebuild.
+func TestVoterGetsNoSnapshotAfterLogStart(t *testing.T) {
+	setSegmentBytes(t, 4<<10)
+	c := newCluster(t, 203, nil)
+	l := c.leader()
+	_, back := c.others(l)
+	back.kill(true)
+	l.storeBatches(60, 300)
+	l.full.Store(true) // the leader keeps no segment for the follower
+	l.deleteBefore(30)
+	l.full.Store(false)
+	c.advance(2 * time.Second)
+	l = c.leader()
+	l.corruptOldestSnapshot()
+	back.start()
+	c.until("the follower to catch up", func() bool { return back.hasAllOf(l) })
+	if first := back.log.Segments().FirstOffset(); first > 30 {
+		t.Fatalf("follower has records from offset %d, but the log starts at 30", first)
+	}
+}
+
+func (n *clusterNode) corruptOldestSnapshot() {
+	file, err := n.fs.Open(fmt.Sprintf("data/groups/7/%020d.base", n.log.Segments().FirstIndex()))
+	must(n.c.t, err)
+	_, err = file.WriteAt([]byte("corrupt"), 60)
+	must(n.c.t, errors.Join(err, file.Close()))
 }

@@ -44,7 +44,7 @@ type catchUp struct {
 	// out holds the messages for the budget's BulkPeers.
 	out     []*pb.Message
 	lossLog loglimit.Limiter
-	// withheld is set if this leader has no snapshot for a learner; see withholdsSnapshot.
+	// withheld is set if this leader has no snapshot for a follower; see withholdsSnapshot.
 	withheld bool
 }
 

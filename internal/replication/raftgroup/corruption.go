@@ -29,20 +29,17 @@ func (c *Core) leaveToCatchUp(i seglog.Index) {
 	}
 }
 
-// withholdsSnapshot reports whether v is a learner and the oldest valid snapshot is after the log
-// start offset, because an older one is corrupt. The learner would then replace a voter without
-// having its first records. Meanwhile this leader counts as Corrupt, so that another one takes over.
+// withholdsSnapshot reports whether the oldest valid snapshot is after the log start offset, because
+// an older one is corrupt. With it, v would count as a whole copy without having the first records.
+// Meanwhile this leader counts as Corrupt, so that another one takes over.
 func (c *Core) withholdsSnapshot(now time.Time, v *peerProgress) bool {
-	if !v.learner {
-		return false
-	}
 	retained, start := c.log.RetainedFrom(), c.sm.LogStart()
 	if !slices.ContainsFunc(c.log.Segments().Segments(), func(s seglog.SegmentInfo) bool { return s.First == retained && s.FirstOffset > start }) {
 		return false
 	}
 	c.catchUp.withheld = true
 	if suppressed, ok := c.catchUp.lossLog.Allow(now); ok {
-		c.logger.Warn("no valid snapshot at the log start offset; learner has to wait", "learner", nodeOf(v.id), "suppressed", suppressed)
+		c.logger.Warn("no valid snapshot at the log start offset; follower has to wait", "follower", nodeOf(v.id), "suppressed", suppressed)
 	}
 	return true
 }

@@ -39,8 +39,8 @@
 //  11. A replica that has sent a message or led is never created again, so lost state never votes.
 //  12. No member of a Raft group has a tombstone, and no files are deleted without one.
 //  13. The replicas that the metadata has given up never cost a voter set its majority.
-//  14. A promoted learner has the log from its start. All replicas and snapshots have the same
-//     members at an index, and no node has two votes.
+//  14. A promoted learner, and a replica that installs a snapshot, has the log from its start. All
+//     replicas and snapshots have the same members at an index, and no node has two votes.
 //  15. A patch changes no intact byte.
 //  16. After healing, every move and repair completes, and each node has only its wanted replicas.
 //  17. A replica starts at most one membership behind its log, and forgets none in a clean stop.

@@ -56,6 +56,7 @@ func (m *member) watch() {
 	w, n := m.process.node.world, m.process.node.id
 	before, now := m.watched.status, m.partition.Status()
 	m.watched.status = now
+	logStart := max(m.spec.ledger.logStart, m.spec.ledger.published)
 	m.spec.ledger.published = max(m.spec.ledger.published, now.LogStart)
 	switch {
 	case now.Offline != nil:
@@ -76,6 +77,9 @@ func (m *member) watch() {
 		w.counts["truncations"]++
 	case m.log.Segments().FirstIndex() > m.watched.last+1 && m.watched.last > 0:
 		w.counts["installs"]++
+		if first := m.log.Segments().FirstOffset(); first > logStart {
+			w.fail("node %d group %d: installed a snapshot at offset %d; the committed log starts at %d", n, m.spec.group, first, logStart)
+		}
 		m.watched.installed = true
 		w.after(w.between(0, time.Second), func() { w.leadAgain(m.spec, n) })
 	}
