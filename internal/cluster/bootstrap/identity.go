@@ -10,6 +10,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/iolock"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // FoundersMax is the maximum number of founding voters. Each votes on every metadata change.
@@ -185,7 +186,7 @@ func (i *Identity) randomID() (id metadata.ID, err error) {
 // write replaces the identity atomically and durably. The caller holds mu.
 func (i *Identity) write(next identityRecord) error {
 	name := filepath.Join(i.cfg.Dir, identityName)
-	err := replaceFile(i.cfg.FS, name, encodeIdentity(&next))
+	err := vfs.ReplaceFile(i.cfg.FS, name, encodeIdentity(&next))
 	if err == nil {
 		err = i.cfg.FS.SyncDir(i.cfg.Dir)
 	}

@@ -88,7 +88,7 @@ func setIdentityFile(t testing.TB, fs vfs.FS, b []byte) {
 
 func setFile(t testing.TB, fs vfs.FS, name string, b []byte) {
 	t.Helper()
-	if err := replaceFile(fs, name, b); err != nil {
+	if err := vfs.ReplaceFile(fs, name, b); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -136,26 +136,6 @@ func checkAddress(address string) error {
 	return nil
 }
 
-// replaceFile replaces a file's content atomically. The caller must sync the directory.
-func replaceFile(fsys vfs.FS, name string, content []byte) error {
-	temporary := name + temporarySuffix
-	if err := fsys.Remove(temporary); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	file, err := fsys.Create(temporary)
-	if err != nil {
-		return err
-	}
-	_, err = file.WriteAt(content, 0)
-	if err == nil {
-		err = file.SyncData()
-	}
-	if err = errors.Join(err, file.Close()); err != nil {
-		return err
-	}
-	return fsys.Rename(temporary, name)
-}
-
 // encodeIdentity returns the file content: one line of JSON, then a line with its CRC-32C in hex.
 func encodeIdentity(r *identityRecord) []byte {
 	line := append(mustMarshal(r), '\n')

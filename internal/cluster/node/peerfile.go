@@ -162,19 +162,5 @@ func writePeers(fsys vfs.FS, name string, r peersRecord) error {
 	if err != nil {
 		return err
 	}
-	temporary := name + ".tmp"
-	if err := fsys.Remove(temporary); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	file, err := fsys.Create(temporary)
-	if err != nil {
-		return err
-	}
-	if _, err = file.WriteAt(content, 0); err == nil {
-		err = file.SyncData()
-	}
-	if err = errors.Join(err, file.Close()); err != nil {
-		return err
-	}
-	return fsys.Rename(temporary, name)
+	return vfs.ReplaceFile(fsys, name, content)
 }

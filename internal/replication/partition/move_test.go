@@ -173,11 +173,7 @@ func TestLearnerGetsNoSnapshotAfterLogStart(t *testing.T) {
 	m := newMover(t, 3, nil)
 	m.fill(20)
 	m.trim(5)
-	l := m.leader()
-	file, err := l.fs.Open(fmt.Sprintf("data/groups/7/%020d.base", l.log.Segments().FirstIndex()))
-	must(t, err)
-	_, err = file.WriteAt([]byte("corrupt"), 60)
-	must(t, errors.Join(err, file.Close()))
+	m.leader().corruptOldestSnapshot()
 	m.want(1, 2, 4)
 	m.turnsUntil("the target membership", m.reached)
 	if first := m.node(4).log.Segments().FirstOffset(); first > 5 {
