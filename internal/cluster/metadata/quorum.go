@@ -57,7 +57,8 @@ func (e *edit) chooseVoters() {
 	e.placeQuorum(voters)
 }
 
-// keepVote cancels the succession of a node that still votes, since its successor may be down.
+// keepVote lets a node whose decommission is canceled stay a metadata voter if it still votes,
+// since its successor may be down.
 func (e *edit) keepVote(node int32) {
 	wanted, voting := NodesOf(e.quorum.Wanted), NodesOf(e.quorum.Voters)
 	successor := slices.IndexFunc(wanted, func(id int32) bool { return !slices.Contains(voting, id) })

@@ -160,7 +160,7 @@ func (c *Core) step(now time.Time, responses []*pb.Message) error {
 		if m.GetSnapshot() != nil {
 			c.finishInstall(now, m.GetSnapshot())
 		}
-		// Raft rejects the own acknowledgment or vote of a replica that was removed meanwhile.
+		// Raft rejects a replica's own acknowledgment or vote if it was removed meanwhile.
 		err := c.storage.guard(func() error { return c.node.Step(m) })
 		if err != nil && !errors.Is(err, raft.ErrStepPeerNotFound) {
 			return fmt.Errorf("step %s: %w", m.GetType(), err)

@@ -3,7 +3,7 @@ package raftgroup
 import "time"
 
 // currentLagMax is the lag up to which a follower is current. The ISR allows far more, so that a
-// hiccup does not reject writes.
+// brief stall does not reject writes.
 const currentLagMax = time.Second
 
 // CurrentISR returns a set in which bit i is 1 if ISR()[i] is current: its process runs, and at the

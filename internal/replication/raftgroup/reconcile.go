@@ -122,7 +122,7 @@ func callLoop[S, R any](ctx context.Context, l *Loop[S], start func(now time.Tim
 	}
 }
 
-// reconcile proposes the next step towards target, or a proof if call asks for one. A step that is
+// reconcile proposes the next step toward target, or a proof if call asks for one. A step that is
 // already in flight counts as this call's.
 func (c *Core) reconcile(now time.Time, term batch.Term, target Target, call reconcileCall) {
 	if c.offline != nil {
