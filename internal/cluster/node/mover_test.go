@@ -211,6 +211,12 @@ func TestDrainedNodeLeadsNothing(t *testing.T) {
 		}
 		setState(metadata.NodeDrained)
 		eventually(t, "node 2 leads nothing", func() bool { return c.leader(topic, 0) != 1 && c.nodes[0].MetadataLeader() != 2 })
+		advance(time.Second)
+		for _, n := range c.nodes {
+			if err := n.ElectLeader(t.Context(), topic, 0); !errors.Is(err, ErrPreferredNotAvailable) {
+				t.Errorf("ElectLeader on node %d = %v, want ErrPreferredNotAvailable", n.NodeID(), err)
+			}
+		}
 		epoch := c.nodes[0].Leadership(topic, 0).Epoch
 		c.stop(1)
 		if err := c.start(1); err != nil {

@@ -23,9 +23,9 @@ var (
 	// ErrElectionNotNeeded means that the preferred replica already leads: ELECTION_NOT_NEEDED
 	// (84).
 	ErrElectionNotNeeded = errors.New("preferred replica is already the leader")
-	// ErrPreferredNotAvailable means that the preferred replica is not in the ISR or its node is
-	// down: PREFERRED_LEADER_NOT_AVAILABLE (80).
-	ErrPreferredNotAvailable = errors.New("preferred replica is not in sync")
+	// ErrPreferredNotAvailable means that the preferred replica is not in the ISR, or its node is
+	// down or drained: PREFERRED_LEADER_NOT_AVAILABLE (80).
+	ErrPreferredNotAvailable = errors.New("preferred replica is not in sync, or its node is drained")
 )
 
 const (
@@ -82,7 +82,7 @@ func (n *Node) requestTransfer(ctx context.Context, t *metadata.Topic, partition
 		return nil
 	case slices.Contains(known.Corrupt, to):
 		return fmt.Errorf("%w: %s/%d, the replica on node %d is corrupt", ErrPreferredNotAvailable, t.Name, partition, to)
-	case !slices.Contains(known.InSync, to):
+	case !slices.Contains(known.InSync, to) || n.avoidsLeadership(to) || n.leaders.Draining(uint32(to)):
 		return fmt.Errorf("%w: %s/%d, node %d", ErrPreferredNotAvailable, t.Name, partition, to)
 	}
 	group := seglog.GroupID(t.Partitions[partition].Group)

@@ -271,6 +271,7 @@ var (
 	ErrNoLeader = errors.New("partition has no leader")
 	// ErrElectionNotNeeded means that the preferred replica already leads (code 84).
 	ErrElectionNotNeeded = errors.New("preferred replica is already the leader")
-	// ErrPreferredNotAvailable means that the preferred replica is down or not in sync (code 80).
-	ErrPreferredNotAvailable = errors.New("preferred replica is not in sync")
+	// ErrPreferredNotAvailable means that the preferred replica is down, drained or not in sync
+	// (code 80).
+	ErrPreferredNotAvailable = errors.New("preferred replica is not in sync, or its node is drained")
 )
