@@ -77,7 +77,27 @@ func Run(ctx context.Context, o Options) (_ Summary, err error) {
 	if err := d.sweep(&r.next); err != nil {
 		return Summary{}, fmt.Errorf("the backup is complete, but its obsolete files were not removed: %w", err)
 	}
-	return r.next.summary(), nil
+	s := r.next.summary()
+	s.DroppedTopics = droppedTopics(previous, &r.next)
+	return s, nil
+}
+
+// droppedTopics returns the names of the topics that previous, which may be nil, has and next does
+// not. A topic that was deleted and created again counts.
+func droppedTopics(previous, next *manifest) []string {
+	dropped, kept := []string{}, map[metadata.ID]bool{}
+	if previous == nil {
+		return dropped
+	}
+	for _, l := range next.Logs {
+		kept[l.TopicID] = true
+	}
+	for _, l := range previous.Logs {
+		if l.Partition == 0 && !kept[l.TopicID] {
+			dropped = append(dropped, l.Topic)
+		}
+	}
+	return dropped
 }
 
 func newRun(o Options, previous *manifest) *run {
@@ -99,7 +119,7 @@ func (r *run) copyCluster(ctx context.Context) error {
 	for round := 0; ; round++ {
 		body, err := r.readMetadata(ctx)
 		if err != nil {
-			return fmt.Errorf("read the metadata: %w", err)
+			return err
 		}
 		var offsets, others []logCopy
 		for _, l := range r.next.Logs {
@@ -138,13 +158,13 @@ func (r *run) readMetadata(ctx context.Context) ([]byte, error) {
 		return false, err
 	})
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("read the metadata: %w", err)
 	}
 	state, err := metadata.Parse(whole.Data)
 	if errors.Is(err, metadata.ErrNewerVersion) {
 		return nil, fmt.Errorf("%w: %w", ErrNewerFormat, err)
 	} else if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("decode the metadata: %w", err)
 	}
 	cluster, _ := state.View().Cluster()
 	if r.next.Cluster != (metadata.ID{}) && r.next.Cluster != cluster {

@@ -80,8 +80,8 @@ func TestBackupDropsWhatTheClusterHasDeleted(t *testing.T) {
 	n.trim(15, 2)
 	_, err := n.admin.DeleteTopic(t.Context(), "old")
 	noError(t, err)
-	if s := n.backUp(disk); s.Records != 5 || s.Topics != 1 {
-		t.Fatalf("summary = %+v, want 5 records in 1 topic", s)
+	if s := n.backUp(disk); s.Records != 5 || s.Topics != 1 || !slices.Equal(s.DroppedTopics, []string{"old"}) {
+		t.Fatalf("summary = %+v, want 5 records in 1 topic, and old dropped", s)
 	}
 	if left := names(t, disk, backupDir+"/files"); len(left) > len(first)-2 {
 		t.Fatalf("files = %v, want no deleted topic or segment of %v", left, first)

@@ -183,7 +183,7 @@ func (n *testNode) backUp(fsys vfs.FS) Summary {
 
 // restore only verifies the backup if to is nil.
 func restore(t *testing.T, from, to vfs.FS) (Restored, error) {
-	o := RestoreOptions{BackupFS: from, Dir: backupDir, Random: rand.Reader, Progress: &Progress{}}
+	o := RestoreOptions{BackupFS: from, Dir: backupDir, DryRun: to == nil, Random: rand.Reader, Progress: &Progress{}}
 	if to != nil {
 		o.FS, o.Data = to, dataDir
 	}

@@ -174,6 +174,8 @@ type Summary struct {
 	Records        int64       `json:"records"`
 	Bytes          int64       `json:"bytes"`
 	Partitions     []Partition `json:"partitions"`
+	// DroppedTopics are the deleted topics that a run has removed from the backup. Only Run sets it.
+	DroppedTopics []string `json:"dropped_topics,omitzero"`
 }
 
 // Partition describes the records of a partition in a backup.

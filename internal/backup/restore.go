@@ -33,12 +33,16 @@ type RestoreOptions struct {
 	// BackupFS holds the backup in Dir, which is only read.
 	BackupFS vfs.FS
 	Dir      string
-	// FS holds the new data directory Data. If Data is empty, the backup is only verified.
-	FS       vfs.FS
-	Data     string
-	Random   io.Reader // cryptographically secure
-	Boot     [16]byte  // the machine's boot ID
-	Progress *Progress
+	// FS holds the new data directory Data. DryRun only verifies the backup, and checks that Data,
+	// if it is set, is empty.
+	FS     vfs.FS
+	Data   string
+	DryRun bool
+	// SkipCorrupt restores each partition's newest run of intact segments instead of failing.
+	SkipCorrupt bool
+	Random      io.Reader // cryptographically secure
+	Boot        [16]byte  // the machine's boot ID
+	Progress    *Progress
 }
 
 // Restored describes a restored cluster. `oncemq restore --json` prints it, so its field names are
@@ -49,6 +53,8 @@ type Restored struct {
 	Backup    Summary `json:"backup"`
 	// Lowered are the committed offsets that were beyond the end of their log.
 	Lowered []LoweredOffset `json:"lowered_offsets"`
+	// Skipped are the records that RestoreOptions.SkipCorrupt leaves out. Backup does not count them.
+	Skipped []SkippedRecords `json:"skipped_records"`
 	// DroppedSettings are the nodes whose own dynamic settings were not restored.
 	DroppedSettings []int32 `json:"nodes_with_dropped_configs"`
 }
@@ -84,6 +90,11 @@ func Restore(ctx context.Context, o RestoreOptions) (result Restored, err error)
 	if err := r.checkIsBackup(); err != nil {
 		return result, err
 	}
+	if o.Data != "" {
+		if err := (&target{fs: o.FS, dir: o.Data}).checkEmpty(); err != nil {
+			return result, err
+		}
+	}
 	// The lock keeps a run from removing files. A backup on read-only media cannot have one.
 	if held, lockErr := lock(o.BackupFS, o.Dir); lockErr == nil {
 		defer func() { err = errors.Join(err, held.Close()) }()
@@ -93,10 +104,18 @@ func Restore(ctx context.Context, o RestoreOptions) (result Restored, err error)
 	if err := r.open(); err != nil {
 		return result, err
 	}
-	result = Restored{Backup: r.manifest.summary(), DroppedSettings: []int32{}}
+	result = Restored{Skipped: []SkippedRecords{}, DroppedSettings: []int32{}}
 	o.Progress.TotalPartitions.Store(int64(len(r.manifest.Logs)))
-	o.Progress.TotalBytes.Store(result.Backup.Bytes - r.manifest.Metadata.Bytes)
-	if o.Data == "" {
+	segmentBytes := r.manifest.summary().Bytes - r.manifest.Metadata.Bytes
+	o.Progress.TotalBytes.Store(segmentBytes)
+	if o.SkipCorrupt {
+		o.Progress.TotalBytes.Add(segmentBytes) // they are read twice
+		if result.Skipped, err = r.salvage(ctx); err != nil {
+			return result, err
+		}
+	}
+	result.Backup = r.manifest.summary()
+	if o.DryRun {
 		err = forEach(ctx, len(r.manifest.Logs), r.restoreLog)
 	} else if err = r.restore(ctx); err == nil {
 		result.ClusterID = new(bootstrap.FormatClusterID(r.target.cluster))
@@ -132,7 +151,7 @@ func (r *restorer) open() (err error) {
 	if r.manifest == nil {
 		return fmt.Errorf("%w: the manifest is missing", ErrCorrupt)
 	}
-	if err := r.backup.checkSizes(r.manifest, func(vfs.File, int64) error { return nil }); err != nil {
+	if err := r.backup.checkSizes(r.manifest, func(vfs.File, int64) error { return nil }); err != nil && !r.SkipCorrupt {
 		return err
 	}
 	r.logs = map[classic.Partition]*logCopy{}

@@ -55,6 +55,11 @@ func Backup(ctx context.Context, env Env, o BackupOptions) error {
 		return PrintJSON(env.Out, backedUp{o.Dir, progress.Bytes.Load(), s})
 	}
 	lines := []string{fmt.Sprintf("backed up cluster %s to %s: %s (%s copied now)", s.ClusterID, o.Dir, describeBackup(s), FormatBytes(float64(progress.Bytes.Load())))}
+	var dropped []string
+	for _, topic := range s.DroppedTopics {
+		dropped = append(dropped, "  "+topic)
+	}
+	lines = appendList(lines, "The cluster has deleted these topics, so their records are no longer in the backup:", dropped)
 	return printLines(env.Out, append(lines, describeCoverage(s)...))
 }
 
@@ -84,17 +89,27 @@ func Restore(ctx context.Context, env Env, o backup.RestoreOptions, asJSON bool)
 		err = ErrInterrupted
 	}
 	switch {
+	case errors.Is(err, backup.ErrCorrupt) && !o.SkipCorrupt:
+		return fmt.Errorf("restore %s: %w\nuse another copy of the backup; if only segment files are affected, --skip-corrupt restores the rest", o.Dir, err)
 	case err != nil:
 		return fmt.Errorf("restore %s: %w", o.Dir, err)
 	case asJSON:
 		return PrintJSON(env.Out, r)
 	}
-	lines := []string{fmt.Sprintf("the backup of cluster %s in %s is intact: %s", r.Backup.ClusterID, o.Dir, describeBackup(r.Backup))}
+	verdict := "is intact"
+	if o.SkipCorrupt {
+		verdict = "can be restored with --skip-corrupt"
+	}
+	lines := []string{fmt.Sprintf("the backup of cluster %s in %s %s: %s", r.Backup.ClusterID, o.Dir, verdict, describeBackup(r.Backup))}
 	if r.ClusterID != nil {
 		lines[0] = fmt.Sprintf("restored cluster %s to %s, as node 1 of the new cluster %s: %s", r.Backup.ClusterID, o.Data, *r.ClusterID, describeBackup(r.Backup))
 	}
 	lines = append(lines, describeCoverage(r.Backup)...)
-	var lowered []string
+	var skipped, lowered []string
+	for _, s := range r.Skipped {
+		skipped = append(skipped, fmt.Sprintf("  %s/%d: offsets %d to %d", s.Topic, s.Partition, s.From, s.To-1))
+	}
+	lines = appendList(lines, "A restore also loses these records, because of corrupt or missing files:", skipped)
 	for _, l := range r.Lowered {
 		lowered = append(lowered, fmt.Sprintf("  group %s, %s/%d: from %d to %d", l.Group, l.Topic, l.Partition, l.From, l.To))
 	}
@@ -109,7 +124,8 @@ func Restore(ctx context.Context, env Env, o backup.RestoreOptions, asJSON bool)
 			"  1. Stop the old cluster's nodes, and all producers and consumers.",
 			"  2. Run `oncemq serve --data "+o.Data+"` with the old static settings. They are not in the backup, and retention applies at once.",
 			"  3. Restart all producers and consumers. A record that a restarted producer sends again is not deduplicated.",
-			"  4. Every partition has one replica. Add nodes with --join, then run `oncemq topic alter --replication-factor`.")
+			"  4. Every partition has one replica, and acknowledges with one copy whatever min.insync.replicas says. To grow, give this node",
+			"     --peer-listen, start others with --join, and run `oncemq topic alter TOPIC --replication-factor 3`.")
 	}
 	return printLines(env.Out, lines)
 }
@@ -131,7 +147,7 @@ func describeCoverage(s backup.Summary) []string {
 		}
 	}
 	return appendList([]string{
-		"The backup has the topics, configs, committed offsets and retained records that were acknowledged before " + s.AsOf.Format(time.RFC3339) + ".",
+		"The backup has the topics, configs, committed offsets and retained records that were acknowledged with acks=all before " + s.AsOf.Format(time.RFC3339) + ".",
 		"Anything later may be missing; --json lists the end offset of each partition.",
 	}, "Exceptions, which were unavailable or just being created:", stale)
 }

@@ -24,14 +24,15 @@ func backupCommand() *cobra.Command {
 		Use:   "backup DIR",
 		Short: "Copy a running cluster into a directory",
 		Long: `Copy the topics, configs, records and committed offsets of a running cluster into a directory on
-this machine. The backup has everything that was acknowledged before the command started, and
-anything later may be missing. Static settings, from flags and config files, are not included.
+this machine. The backup has everything that was acknowledged with acks=all before the command
+started, and anything later may be missing. Static settings, from flags and config files, are not
+included.
 
 DIR must be empty, missing or a backup of the same cluster. A later run copies only what is new, and
 drops the topics and records that the cluster has deleted; to keep an older state, copy DIR between
 runs. A run that fails or is interrupted leaves the previous backup valid.
 
-"oncemq restore DIR --dry-run" verifies a backup.
+A run does not read what earlier runs have copied. "oncemq restore DIR --dry-run" verifies all of it.
 
 ` + backupExitHelp,
 		Example: `  oncemq backup /mnt/backup/payments -b broker1:9092
@@ -59,7 +60,7 @@ runs. A run that fails or is interrupted leaves the previous backup valid.
 
 func restoreCommand() *cobra.Command {
 	o := backup.RestoreOptions{BackupFS: vfs.OSForReading(), FS: vfs.OS(), Random: rand.Reader}
-	var dryRun, asJSON bool
+	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "restore DIR --data NEW",
 		Short: "Create a new cluster of one node from a backup",
@@ -75,6 +76,8 @@ What may be lost
   committed offset beyond the end of its log is lowered to that end and listed.
   Static settings and the dynamic configs of single nodes. Start the node with the old static
   settings, because retention applies at once.
+  With --skip-corrupt, the listed records: a partition keeps only its newest run of intact segment
+  files, and restarts at offset 0 if it has none.
 
 Clients
   Restart all producers and consumers. A producer that keeps running gets
@@ -86,16 +89,17 @@ Clients
 		Args: exactlyOne("backup directory"),
 	}
 	data := cmd.Flags().String("data", "", "empty or missing data directory `NEW`")
-	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "only verify the backup and show what it holds")
+	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "only verify the backup and show what it holds")
+	cmd.Flags().BoolVar(&o.SkipCorrupt, "skip-corrupt", false, "leave out corrupt or missing segment files and list the lost records, instead of failing")
 	jsonFlag(cmd, &asJSON, jsonUsage)
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		if o.Dir, err = absolutePath(args[0]); err != nil {
 			return err
 		}
-		if !dryRun {
-			if *data == "" {
-				return errors.New("either --data or --dry-run is required")
-			}
+		if *data == "" && !o.DryRun {
+			return errors.New("either --data or --dry-run is required")
+		}
+		if *data != "" {
 			if o.Data, err = absolutePath(*data); err != nil {
 				return err
 			}

@@ -106,7 +106,8 @@ func OpenIdentity(cfg IdentityConfig) (*Identity, error) {
 	default:
 		i.record = *record
 		if err = i.checkMember(); err == nil && !used && record.Started {
-			err = fmt.Errorf("%w: %s has lost its state file, which holds this node's votes", ErrCorrupt, cfg.Dir)
+			err = fmt.Errorf("%w: %s has lost its state file, which holds this node's votes; "+
+				"if `oncemq restore` was interrupted, empty the directory and run it again", ErrCorrupt, cfg.Dir)
 		}
 	}
 	if err == nil && (record != nil || cfg.position() > 0) {

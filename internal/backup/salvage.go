@@ -1,0 +1,60 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+
+	"github.com/oncemq/oncemq/internal/storage/vfs"
+)
+
+// SkippedRecords are records of a backup that a restore leaves out because of a corrupt file.
+type SkippedRecords struct {
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	// From is the first offset that is left out, and To is the one after the last.
+	From int64 `json:"from"`
+	To   int64 `json:"to"`
+}
+
+// salvage narrows the manifest's logs to what is intact, and returns what that leaves out.
+func (r *restorer) salvage(ctx context.Context) ([]SkippedRecords, error) {
+	before := append([]logCopy{}, r.manifest.Logs...)
+	err := forEach(ctx, len(before), func(ctx context.Context, i int) (err error) {
+		r.manifest.Logs[i], err = r.newestIntact(ctx, before[i])
+		return err
+	})
+	skipped := []SkippedRecords{}
+	for i, was := range before {
+		kept := r.manifest.Logs[i]
+		if kept.LogStart > was.LogStart {
+			skipped = append(skipped, SkippedRecords{was.Topic, was.Partition, int64(was.LogStart), int64(kept.LogStart)})
+		}
+		if from := max(kept.End.Offset, was.LogStart); from < was.End.Offset {
+			skipped = append(skipped, SkippedRecords{was.Topic, was.Partition, int64(from), int64(was.End.Offset)})
+		}
+	}
+	return skipped, err
+}
+
+// newestIntact returns a log's newest run of intact segments, since a log cannot have a gap.
+func (r *restorer) newestIntact(ctx context.Context, l logCopy) (logCopy, error) {
+	kept, end := l, l.End
+	kept.Segments, kept.LogStart, kept.End = nil, 0, position{}
+	for i := len(l.Segments) - 1; i >= 0; end, i = l.Segments[i].Start, i-1 {
+		one := logCopy{Group: l.Group, Segments: l.Segments[i : i+1], End: end}
+		switch err := r.backup.readLog(ctx, &one, r.Progress, discard{}); {
+		case err == nil:
+			if kept.Segments == nil {
+				kept.End = end
+			}
+			kept.Segments = l.Segments[i : i+1+len(kept.Segments)]
+			kept.LogStart = min(max(l.LogStart, l.Segments[i].Start.Offset), kept.End.Offset)
+		case !errors.Is(err, ErrCorrupt) && !errors.Is(err, fs.ErrNotExist) && !vfs.IsUnreadable(err):
+			return kept, err
+		case kept.Segments != nil:
+			return kept, nil
+		}
+	}
+	return kept, nil
+}
