@@ -18,7 +18,7 @@ type RecoverOptions struct {
 	Execute bool // otherwise only print the plan
 	Yes     bool // skip the confirmation prompt
 	JSON    bool
-	// ResetCommand returns the shell command that moves a consumer group to CommitBeyond.LostFrom.
+	// ResetCommand returns the shell command that moves a consumer group to CommitBeyond.NextOffset.
 	ResetCommand func(adminapi.CommitBeyond) string
 }
 
@@ -55,19 +55,23 @@ func (o RecoverOptions) recover(ctx context.Context, env Env, a *clusterAdmin) (
 		return r, err
 	}
 	arguments := adminapi.RecoverArguments{Lost: o.Lost}
-	if !o.Execute || !o.Yes {
-		if r.Recovery, err = call(ctx, a.nodes[0], adminapi.PlanRecovery, arguments, operationTimeout); err != nil {
-			return r, simplifyError(err)
-		}
-		if !o.Execute {
-			return r, nil
-		}
-		if err := env.ConfirmLost(ctx, o.describe(r), r.Lost); err != nil {
+	if r.Recovery, err = call(ctx, a.nodes[0], adminapi.PlanRecovery, arguments, operationTimeout); err != nil {
+		return r, simplifyError(err)
+	}
+	if !o.Execute {
+		return r, nil
+	}
+	plan := o.describe(r)
+	if !o.Yes {
+		if err := env.ConfirmLost(ctx, plan, r.Lost); err != nil {
 			return r, err
 		}
 	}
-	defer env.Watch(waiting("recovering"))()
+	endWatch := env.Watch(waiting("recovering"))
 	r.Recovery, err = change(ctx, a, adminapi.Recover, arguments)
+	if endWatch(); err != nil && o.Yes {
+		_, _ = io.WriteString(env.Err, plan+"keep this plan: the next run does not list the partitions that were recovered already\n")
+	}
 	r.Executed = true
 	return r, err
 }
@@ -100,15 +104,18 @@ func (o RecoverOptions) describe(r recovered) string {
 		b.WriteString("every partition has a majority of its replicas: no partition is changed\n")
 		return b.String()
 	}
-	t := newTable("TOPIC", "PARTITION", "OUTCOME", "NODE", "MAY LOSE")
+	t := newTable("TOPIC", "PARTITION", "OUTCOME", "NODE", "NEXT OFFSET", "MAY LOSE")
+	unconfirmed := false
 	for _, p := range r.Partitions {
-		loss := "-"
+		next, loss := "-", "-"
+		if p.LostFrom != nil && p.NextOffset != nil {
+			next, loss = fmt.Sprint(*p.NextOffset), fmt.Sprintf("offset %d and later", *p.LostFrom)
+			unconfirmed = unconfirmed || *p.LostFrom < *p.NextOffset
+		}
 		if p.Outcome == adminapi.RecoveryEmpty {
 			loss = "all records"
-		} else if p.LostFrom != nil {
-			loss = fmt.Sprintf("offset %d and later", *p.LostFrom)
 		}
-		t.add(p.Topic, p.Partition, p.Outcome, p.Node, loss)
+		t.add(p.Topic, p.Partition, p.Outcome, p.Node, next, loss)
 	}
 	_ = t.print(&b) // a Builder does not fail
 	if len(r.Partitions) < r.Count {
@@ -116,6 +123,10 @@ func (o RecoverOptions) describe(r recovered) string {
 	}
 	_ = escape.Linef(&b, "%s without a majority: %d forced to one replica, %d restarted empty, %d blocked",
 		formatPartitions(r.Count), r.Count-r.Empty-r.Blocked, r.Empty, r.Blocked)
+	if unconfirmed {
+		b.WriteString("all records below NEXT OFFSET are kept, but those under MAY LOSE are not known to be committed: " +
+			"if the survivor was cut off, the lost nodes may have acknowledged others at those offsets\n")
+	}
 	if r.Blocked > 0 {
 		b.WriteString("a blocked partition has an offline replica on the node shown: repair it (see `oncemq check-data`), " +
 			"then run this command again without --lost\n")
@@ -138,7 +149,8 @@ func (r recovered) nextSteps() string {
 		return "nothing was changed; --execute carries out this plan" + r.withLost(" and retires the data directories of %s") + "\n"
 	}
 	return "recovered" + r.withLost("; start %s on empty data directories, or use `oncemq node decommission`") +
-		"\n`oncemq cluster status` shows the partitions that have not regained all of their replicas\n"
+		"\n`oncemq cluster status` shows the partitions that have not regained all of their replicas; " +
+		"they reject acks=all while they have fewer than min.insync.replicas\n"
 }
 
 // withLost formats the names of the lost nodes, or returns "" if there are none.

@@ -16,7 +16,7 @@ import (
 
 func clusterRecoverCommand() *cobra.Command {
 	o := cli.RecoverOptions{ResetCommand: func(c adminapi.CommitBeyond) string {
-		return acceptedLoss{Topic: c.Topic, Partition: c.Partition}.resetCommand(c.Group, c.LostFrom)
+		return acceptedLoss{Topic: c.Topic, Partition: c.Partition}.resetCommand(c.Group, c.NextOffset)
 	}}
 	var lost []string
 	var dir string
@@ -33,14 +33,19 @@ Without --execute the command only prints the plan. For each partition without a
   empty    No replica has survived. The partition restarts at offset 0.
   blocked  A surviving replica is offline, so the partition is left as it is.
 
-It also lists the consumer groups that have committed beyond the surviving records. All nodes that
-are not lost must be up, and the lost ones off. Their data directories are retired for good: start
-those nodes on empty directories afterward, or decommission them. Until then, a recovered partition
-may have only one copy. Restart the producers: a retry may be stored twice, or fail with
-OUT_OF_ORDER_SEQUENCE_NUMBER (45). After a failure, run the command again.
+MAY LOSE starts after the last record that the replica knows to be committed. The records from there
+to NEXT OFFSET are kept, but the lost nodes may have acknowledged others at those offsets. The plan
+also lists the consumer groups that have committed beyond the surviving records.
+
+All nodes that are not lost must be up, and the lost ones off. Their data directories are retired
+for good: start those nodes on empty directories afterward, or decommission them. Until then, a
+recovered partition may have only one copy, and rejects acks=all if min.insync.replicas asks for
+more. Restart the producers: a retry may be stored twice, or fail with OUT_OF_ORDER_SEQUENCE_NUMBER
+(45). After a failure, run the command again.
 
 If the metadata group has lost its majority too
   1. Stop the surviving nodes, and run the command with --data on each to see its metadata position.
+     It is rejected if a lost node responds at its peer address.
   2. Add --execute on the one with the highest term, then index, and on no other. Metadata changes
      after that position are lost, such as new topics and settings.
   3. Start the surviving nodes, and run the command without --data.
@@ -108,7 +113,7 @@ func recoverMetadata(ctx context.Context, env cli.Env, dir string, o cli.Recover
 		return err
 	}
 	var r recoveredMetadata
-	_, err = node.RecoverMetadata(nodeEnv, dir, o.Lost, func(p node.MetadataRecovery) error {
+	_, err = node.RecoverMetadata(ctx, nodeEnv, dir, o.Lost, func(p node.MetadataRecovery) error {
 		r = recoveredMetadata{p.Cluster, p.Node, int64(p.Term), int64(p.Index), p.Topics, p.Voters, o.Lost, append([]int32{}, p.Others...), o.Execute}
 		switch {
 		case !o.Execute:

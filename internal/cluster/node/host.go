@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/leaders"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -17,6 +18,8 @@ type host struct {
 	logger    *slog.Logger // has the topic and partition as attributes
 	leaderLog *replicaLog  // nil in an unreplicated group
 	replica   *suspect     // for Node.faults; nil in the metadata group
+	// placement returns the partition's newest placement. It is nil in the metadata group.
+	placement func() metadata.Placement
 
 	mu     sync.Mutex
 	logged map[string]bool // corruption errors already logged; at most maxCorruptionLogs
@@ -44,6 +47,14 @@ func (h *host) ClaimSpace(int) bool { return !h.node.space.Full() }
 func (h *host) MetadataStale() bool {
 	n := h.node
 	return n.cluster.multiNode() && (!n.MetadataCurrent() || n.Topics().GroupDeleted(uint64(h.group)))
+}
+
+// RecoveringReplicas implements partition.Host.
+func (h *host) RecoveringReplicas() int {
+	if p := h.placement(); p.Forced.Replica != 0 {
+		return len(p.Wanted)
+	}
+	return 0
 }
 
 // ProducerExpirationMin returns the producer expiration that a majority of the nodes last agreed

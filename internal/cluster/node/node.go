@@ -38,7 +38,7 @@ var (
 	// directory. It is passed to Env.Fatal.
 	ErrSuperseded = errors.New("another process runs as this node")
 	// ErrCorrupt means that the data directory is corrupt. Nothing was changed.
-	ErrCorrupt = errors.New("data directory is corrupt")
+	ErrCorrupt = bootstrap.ErrCorrupt
 )
 
 // flusherCount is the number of Raft groups that are written and fsynced concurrently. The file
@@ -430,7 +430,7 @@ func (n *Node) Close() error {
 	if n.stop != nil {
 		n.stop()
 		n.tasks.Wait()
-		errs = append(errs, n.placer.closeAll())
+		errs = append(errs, n.placer.closeAll(n.cluster.identity.Finalized()))
 	}
 	n.metadataOpen.Store(false)
 	if n.metadata != nil {
@@ -503,7 +503,7 @@ func isNewer(err error) bool {
 }
 
 func isCorruption(err error) bool {
-	return errors.Is(err, ErrCorrupt) || errors.Is(err, bootstrap.ErrCorrupt) ||
+	return errors.Is(err, ErrCorrupt) ||
 		isA[*raftlog.StateCorruptionError](err) || isA[*raftlog.SnapshotCorruptionError](err) ||
 		isA[*seglog.CorruptionError](err) || isA[*seglog.IdentityError](err)
 }

@@ -190,7 +190,7 @@ func (n *Node) openPartition(j job, id seglog.ReplicaID, settings *partition.Set
 		return ok && p.Status().Offline == nil
 	})
 	base := n.newHost(cfg.Identity.Group, logger, leaderLog)
-	base.replica = &suspect{cfg.Identity, log.Segments(), logger}
+	base.replica, base.placement = &suspect{cfg.Identity, log.Segments(), logger}, placement
 	var host partition.Host = base
 	if t.Name == metadata.OffsetsTopic {
 		host = offsetsHost{base}

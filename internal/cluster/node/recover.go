@@ -37,7 +37,8 @@ type recovery struct {
 type recoveredPartition struct {
 	metadata.Survivor
 	outcome adminapi.RecoveryOutcome
-	next    batch.Offset
+	// Between lostFrom and next, the replica may have other records than the lost ones acknowledged.
+	lostFrom, next batch.Offset
 }
 
 // PlanRecovery returns what Recover would do. It fails with metadata.ErrCannotRecover if a lost
@@ -194,7 +195,8 @@ func (r *recovery) decide(epoch func(*metadata.Partition) batch.Term) {
 				loads.Add([]int32{p.Node}, 1)
 			default:
 				best := newestReplica(replicas)
-				p.outcome, p.Node, p.next = adminapi.RecoveryForced, metadata.NodeOf(best.ID), best.Next
+				p.outcome, p.Node = adminapi.RecoveryForced, metadata.NodeOf(best.ID)
+				p.lostFrom, p.next = best.HighWatermark, best.Next
 			}
 			for _, s := range replicas {
 				p.Term = max(p.Term, s.Term)
@@ -249,7 +251,8 @@ func (n *Node) describeRecovery(ctx context.Context, r *recovery) adminapi.Recov
 		t, _ := r.view.ByID(p.Topic)
 		row := adminapi.RecoveredPartition{Topic: t.Name, Partition: p.Partition, Outcome: p.outcome, Node: p.Node}
 		if p.outcome != adminapi.RecoveryBlocked {
-			row.LostFrom, ends = new(int64(p.next)), append(ends, partitionEnd{p.PartitionID, p.next})
+			row.LostFrom, row.NextOffset = new(int64(p.lostFrom)), new(int64(p.next))
+			ends = append(ends, partitionEnd{p.PartitionID, p.next})
 		}
 		rows[p.outcome] = append(rows[p.outcome], row)
 	}

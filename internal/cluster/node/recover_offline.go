@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -31,16 +32,26 @@ type MetadataRecovery struct {
 
 // RecoverMetadata makes a stopped node the only voter of a metadata group that has no majority
 // without the lost nodes, and retires their disks. It passes the plan to confirm, and executes it
-// if that returns nil. It uses only env.FS and env.Boot, and changes no partition: Node.Recover
-// follows.
+// if that returns nil. It uses only env.FS, env.Boot and env.Dial, and changes no partition:
+// Node.Recover follows.
 //
 // It changes nothing if it fails with metadata.ErrCannotRecover or an error of View.CheckLost.
 // After another error or a crash, the node may refuse to start until the call is repeated.
-func RecoverMetadata(env Env, dir string, lost []int32, confirm func(MetadataRecovery) error) (MetadataRecovery, error) {
+func RecoverMetadata(ctx context.Context, env Env, dir string, lost []int32, confirm func(MetadataRecovery) error) (MetadataRecovery, error) {
 	n := &Node{env: env, cfg: Config{Dir: dir}}
-	plan, err := n.planMetadataRecovery(lost)
+	var plan MetadataRecovery
+	view, err := n.lockAndReadMetadata()
+	if err == nil {
+		plan, err = n.planMetadataRecovery(view, lost)
+	}
+	if err == nil {
+		err = n.checkNotRunning(ctx, view, lost)
+	}
 	if err == nil {
 		err = confirm(plan)
+	}
+	if err == nil { // a lost node may have returned during the confirmation
+		err = n.checkNotRunning(ctx, view, lost)
 	}
 	if err == nil {
 		err = n.resetMetadata(plan, lost)
@@ -57,11 +68,26 @@ func RecoverMetadata(env Env, dir string, lost []int32, confirm func(MetadataRec
 	return plan, nil
 }
 
-func (n *Node) planMetadataRecovery(lost []int32) (plan MetadataRecovery, _ error) {
-	view, err := n.lockAndReadMetadata()
-	if err != nil {
-		return plan, err
+// checkNotRunning fails if a lost node responds at its peer address. The recovered node would make
+// it exit, and so could take down a majority that still serves.
+func (n *Node) checkNotRunning(ctx context.Context, view *metadata.View, lost []int32) error {
+	identity := n.cluster.identity
+	for _, id := range lost {
+		node, _ := view.Node(id)
+		for _, peer := range identity.Peers() {
+			if peer.Node == uint32(id) { // a new address reaches the identity file without a majority
+				node.Address = peer.Address
+			}
+		}
+		if identity.MemberAt(ctx, n.sendBootstrapQuery, node.Address) == uint32(id) {
+			return fmt.Errorf("%w: node %d is running at %s, so it is not lost; stop it, or leave it out of --lost",
+				metadata.ErrCannotRecover, id, node.Address)
+		}
 	}
+	return context.Cause(ctx)
+}
+
+func (n *Node) planMetadataRecovery(view *metadata.View, lost []int32) (plan MetadataRecovery, _ error) {
 	if err := view.CheckLost(lost); err != nil {
 		return plan, err
 	}

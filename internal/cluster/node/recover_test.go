@@ -12,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -20,7 +21,9 @@ import (
 func lose(nodes ...int32) adminapi.RecoverArguments { return adminapi.RecoverArguments{Lost: nodes} }
 
 func (c *testCluster) recoverMetadata(i int, lost ...int32) (MetadataRecovery, error) {
-	return RecoverMetadata(env(c.t, c.fs[i], c.boots[i]), config.Dir, lost, func(MetadataRecovery) error { return nil })
+	e := env(c.t, c.fs[i], c.boots[i])
+	e.Dial = c.net.dialer(c.founders[i])
+	return RecoverMetadata(c.t.Context(), e, config.Dir, lost, func(MetadataRecovery) error { return nil })
 }
 
 // recoverOn plans and executes a recovery on node i, and checks both results.
@@ -34,7 +37,7 @@ func (c *testCluster) recoverOn(i int, want string, lost ...int32) {
 		r, err := run(c.t.Context(), lose(lost...))
 		var rows []string
 		for _, p := range r.Partitions {
-			rows = append(rows, fmt.Sprintf("%s %s on %d from %d", p.Topic, p.Outcome, p.Node, *p.LostFrom))
+			rows = append(rows, fmt.Sprintf("%s %s on %d from %d", p.Topic, p.Outcome, p.Node, *p.NextOffset))
 		}
 		if got := strings.Join(rows, "; "); err != nil || got != want {
 			c.t.Fatalf("recovery (execute: %t) = %q, %v, want %q", execute, got, err, want)
@@ -76,6 +79,8 @@ func TestRecoverFromTwoLostDisks(t *testing.T) {
 		})
 		m.stop(0)
 		m.write()
+		_, err := m.recoverMetadata(0, 2, 3)
+		wantErrorText(t, err, metadata.ErrCannotRecover, "node 2 is running")
 		forgotten := m.create(1, NewTopic{Name: "forgotten", Assignment: [][]int32{{2}}})
 		m.stop(1)
 		m.restart(1)
@@ -83,7 +88,7 @@ func TestRecoverFromTwoLostDisks(t *testing.T) {
 		m.stopAll()
 		oldDisk := m.fs[1]
 
-		_, err := m.recoverMetadata(0, 2)
+		_, err = m.recoverMetadata(0, 2)
 		wantErrorText(t, err, metadata.ErrCannotRecover, "keeps its majority")
 		_, err = m.recoverMetadata(0, 1, 2)
 		wantErrorText(t, err, metadata.ErrCannotRecover, "use a surviving node")
@@ -122,6 +127,81 @@ func TestRecoverFromTwoLostDisks(t *testing.T) {
 	})
 }
 
+// submitAll submits the producer's batch with acks=all to node i.
+func (m *movingPartition) submitAll(i int, sequence batch.Sequence) done {
+	m.t.Helper()
+	acks := make(done, 1)
+	s := submission(m.t, m.producer, sequence, acks)
+	s.Acks = -1
+	if p, ok := m.nodes[i].Partition(m.id.Topic, 0); !ok || p.Submit(s) != nil {
+		m.t.Fatalf("node %d does not take sequence %d", i+1, sequence)
+	}
+	return acks
+}
+
+// The survivor was cut off as the leader with a batch that never committed, and the others may have
+// acknowledged another at its offset. The plan says so, also after the restart that recovery needs.
+func TestRecoveryPlanCountsUncommittedRecordsAsLost(t *testing.T) {
+	t.Parallel()
+	withMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *movingPartition) {
+		survivor := m.leader(m.topic(), 0)
+		var lost []int32
+		p, _ := m.nodes[survivor].Partition(m.id.Topic, 0)
+		eventually(t, "the first batch is committed", func() bool { return p.Status().HighWatermark == 1 })
+		m.net.isolate(m.founders[survivor])
+		m.submitAll(survivor, 1)
+		eventually(t, "the leader steps down", func() bool { return p.Status().Leader == 0 })
+		for i := range m.nodes {
+			if m.stop(i); i != survivor {
+				lost = append(lost, int32(i+1))
+			}
+		}
+		if _, err := m.recoverMetadata(survivor, lost...); err != nil {
+			t.Fatal(err)
+		}
+		m.restart(survivor)
+		synctest.Wait()
+		r, err := m.nodes[survivor].PlanRecovery(t.Context(), lose(lost...))
+		if err != nil || r.Count != 1 {
+			t.Fatalf("PlanRecovery = %+v, %v, want one partition", r, err)
+		}
+		if row := r.Partitions[0]; *row.LostFrom != 1 || *row.NextOffset != 2 {
+			t.Errorf("lost from offset %d with next offset %d, want 1 and 2", *row.LostFrom, *row.NextOffset)
+		}
+	})
+}
+
+// A recovered partition keeps its replication factor, so acks=all needs min.insync.replicas copies
+// for a new batch and for a retry.
+func TestRecoveredPartitionKeepsMinISR(t *testing.T) {
+	t.Parallel()
+	withMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *movingPartition) {
+		m.awaitSettled(1, 2, 3) // with a second batch, which every node has
+		m.stopAll()
+		if _, err := m.recoverMetadata(0, 2, 3); err != nil {
+			t.Fatal(err)
+		}
+		m.configure = func(cfg *Config) { cfg.Settings.MinInSync = 2 }
+		m.restart(0)
+		m.recoverOn(0, "payments forced on 1 from 2", 2, 3)
+		m.leader(m.topic(), 0)
+		retry := m.submitAll(0, 0)
+		if ack := <-m.submitAll(0, 2); !errors.Is(ack.Err, partition.ErrNotEnoughReplicas) {
+			t.Fatalf("new batch with one copy: %+v, want ErrNotEnoughReplicas", ack)
+		}
+		if synctest.Wait(); len(retry) > 0 {
+			t.Fatalf("retry with one copy: %+v, want no response yet", <-retry)
+		}
+		m.fs[1] = memfs.New()
+		m.restart(1)
+		eventually(t, "a response to the retry", func() bool { return len(retry) > 0 })
+		if ack := <-retry; ack.Err != nil || ack.Base != 0 {
+			t.Fatalf("retry with two copies: %+v, want offset 0", ack)
+		}
+		eventually(t, "the new batch is stored", func() bool { return (<-m.submitAll(0, 2)).Err == nil })
+	})
+}
+
 // withFiveNodes is withMovingPartition in a cluster of five.
 func withFiveNodes(t *testing.T, nodes []int32, test func(*movingPartition)) {
 	t.Helper()
@@ -152,7 +232,7 @@ func TestRecoverChoosesNewestSurvivor(t *testing.T) {
 		_, err := m.nodes[0].Recover(m.t.Context(), lose(4))
 		wantErrorText(m.t, err, metadata.ErrCannotRecover, "node 5 does not respond")
 		r, err := m.nodes[0].Recover(m.t.Context(), lose(4, 5))
-		if err != nil || r.Count != 1 || r.Partitions[0].Node != 2 || *r.Partitions[0].LostFrom != 2 {
+		if err != nil || r.Count != 1 || r.Partitions[0].Node != 2 || *r.Partitions[0].NextOffset != 2 {
 			m.t.Fatalf("Recover = %+v, %v, want node 2 to go on from offset 2", r, err)
 		}
 		m.write()

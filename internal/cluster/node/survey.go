@@ -54,6 +54,8 @@ type surveyedReplica struct {
 	End     logEnd           `json:"end"`
 	Next    batch.Offset     `json:"next"`
 	Term    batch.Term       `json:"term"`
+	// HighWatermark is the offset below which the replica knows its records to be committed.
+	HighWatermark batch.Offset `json:"high_watermark"`
 	// Voters and Outgoing are the replica's membership, as of MembersIndex.
 	Voters       []seglog.ReplicaID `json:"voters"`
 	Outgoing     []seglog.ReplicaID `json:"outgoing,omitempty"`
@@ -132,13 +134,15 @@ func (n *Node) surveyReplicas(ctx context.Context, request surveyRequest) ([]sur
 		if rows[i].Offline = log == nil; log == nil {
 			continue
 		}
+		status := r.Status() // before the end of the log, which is then not below it
 		end, err := endOfLog(log)
 		if err != nil {
 			return nil, err
 		}
 		m := r.Membership()
 		rows[i] = surveyedReplica{
-			ID: rows[i].ID, End: end, Next: log.NextOffset(), Term: r.Status().Term, Voters: m.Voters, Outgoing: m.Outgoing, MembersIndex: m.Index,
+			ID: rows[i].ID, End: end, Next: log.NextOffset(), Term: status.Term, HighWatermark: status.HighWatermark,
+			Voters: m.Voters, Outgoing: m.Outgoing, MembersIndex: m.Index,
 		}
 	}
 	return rows, nil
@@ -188,7 +192,7 @@ func (n *Node) commitsBeyond(ctx context.Context, request commitsRequest) (beyon
 	}
 	for p, found := range commits {
 		for _, c := range found.Clamp(0, 0, ends[p]) {
-			beyond = append(beyond, adminapi.CommitBeyond{Group: c.Group, Topic: p.Topic, Partition: p.Index, Committed: c.From, LostFrom: c.To})
+			beyond = append(beyond, adminapi.CommitBeyond{Group: c.Group, Topic: p.Topic, Partition: p.Index, Committed: c.From, NextOffset: c.To})
 		}
 	}
 	return beyond[:min(len(beyond), adminapi.ListedMax)], nil

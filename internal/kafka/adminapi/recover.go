@@ -51,17 +51,19 @@ type RecoveredPartition struct {
 	Outcome   RecoveryOutcome `json:"outcome"`
 	// Node has the replica that goes on, or the offline one.
 	Node int32 `json:"node"`
-	// LostFrom is the offset from which acknowledged records may be lost, and which the next record
-	// gets. It is nil for RecoveryBlocked.
-	LostFrom *int64 `json:"lost_from"`
+	// LostFrom is the offset from which acknowledged records may be lost, and NextOffset is the one
+	// that the next record gets. The records between them are kept but not known to be committed, so
+	// a later leader may have acknowledged others there. Both are nil for RecoveryBlocked.
+	LostFrom   *int64 `json:"lost_from"`
+	NextOffset *int64 `json:"next_offset"`
 }
 
-// CommitBeyond is a consumer group's committed offset above RecoveredPartition.LostFrom. The group
+// CommitBeyond is a consumer group's committed offset above RecoveredPartition.NextOffset. The group
 // would skip the new records below it.
 type CommitBeyond struct {
-	Group     string `json:"group"`
-	Topic     string `json:"topic"`
-	Partition int32  `json:"partition"`
-	Committed int64  `json:"committed"`
-	LostFrom  int64  `json:"lost_from"`
+	Group      string `json:"group"`
+	Topic      string `json:"topic"`
+	Partition  int32  `json:"partition"`
+	Committed  int64  `json:"committed"`
+	NextOffset int64  `json:"next_offset"`
 }

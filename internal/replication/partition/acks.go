@@ -56,7 +56,7 @@ func (p *stateMachine) wait(base batch.Offset, w response) {
 		p.respond(&w)
 	default:
 		invariant.Check(base < p.highWatermark, "original of a retried batch is neither applied nor in flight")
-		if w.all && p.MinISRIndex() < p.Applied() {
+		if w.all && p.retryIndex() < p.Applied() {
 			p.waitingRetries = append(p.waitingRetries, waitingRetry{response: w, index: p.Applied()})
 			return
 		}
@@ -74,7 +74,7 @@ func (p *stateMachine) Replicated() {
 		})
 	}
 	p.releaseReplicated()
-	for len(p.waitingRetries) > 0 && p.MinISRIndex() >= p.waitingRetries[0].index {
+	for len(p.waitingRetries) > 0 && p.retryIndex() >= p.waitingRetries[0].index {
 		p.respond(&p.waitingRetries[0].response)
 		p.waitingRetries[0] = waitingRetry{}
 		p.waitingRetries = p.waitingRetries[1:]
@@ -150,7 +150,7 @@ func (p *stateMachine) abandon(entries []inFlight, reason error) {
 
 // checkMinISR returns ErrNotEnoughReplicas if the ISR is too small for an acks=all batch.
 func (p *stateMachine) checkMinISR(now time.Time, acks int16) error {
-	minInSync := p.MinISR()
+	minInSync := p.requiredISR()
 	if acks != -1 || len(p.ISR()) >= minInSync {
 		return nil
 	}

@@ -63,6 +63,8 @@ func (h *testHost) ClaimSpace(int) bool { return !h.full.Load() }
 
 func (h *testHost) MetadataStale() bool { return h.stale.Load() }
 
+func (h *testHost) RecoveringReplicas() int { return 0 }
+
 func (h *testHost) Rules() uint16 { return uint16(h.rules.Load()) }
 
 func (h *testHost) ProducerExpirationMin() time.Duration { return 0 }

@@ -219,6 +219,9 @@ type Host interface {
 	// ProducerExpirationMin is how long a producer must be idle before it expires, if that is
 	// longer than Settings.ProducerExpiration: the other nodes may be configured differently.
 	ProducerExpirationMin() time.Duration
+	// RecoveringReplicas returns the replication factor of a partition that has not grown back to it
+	// since the recovery of a lost majority, and otherwise 0.
+	RecoveringReplicas() int
 	// Rules returns the newest version of the deduplication rules that every node of the cluster
 	// supports. A partition with an older one switches at its next batch.
 	Rules() uint16

@@ -81,3 +81,10 @@ func (w *Writer) recordCommit() error {
 	}
 	return err
 }
+
+// SaveCommit writes the last applied index to the state file, without a sync, so that the next start
+// knows those entries to be committed. Nothing may apply entries meanwhile.
+func (l *Log) SaveCommit() error {
+	_, err := l.cfg.State.SetCommit(l.group, l.applied)
+	return err
+}

@@ -461,6 +461,9 @@ func (h *host) MetadataStale() bool { return false }
 // ProducerExpirationMin implements partition.Host.
 func (h *host) ProducerExpirationMin() time.Duration { return 0 }
 
+// RecoveringReplicas implements partition.Host. No simulated partition is recovered.
+func (h *host) RecoveringReplicas() int { return 0 }
+
 // Rules implements partition.Host. The nodes learn of an upgrade one after another.
 func (h *host) Rules() uint16 {
 	n := h.member.process.node
