@@ -14,16 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
 
-func clusterRecoverCommand() *cobra.Command {
-	o := cli.RecoverOptions{ResetCommand: func(c adminapi.CommitBeyond) string {
-		return acceptedLoss{Topic: c.Topic, Partition: c.Partition}.resetCommand(c.Group, c.NextOffset)
-	}}
-	var lost []string
-	var dir string
-	cmd := &cobra.Command{
-		Use:   "recover",
-		Short: "Give up lost disks and bring back partitions without a majority",
-		Long: `Bring back the partitions that have lost a majority of their replicas for good. Acknowledged records
+const recoverHelp = `Bring back the partitions that have lost a majority of their replicas for good. Acknowledged records
 that only the lost disks had are gone, and new records reuse their offsets. If a disk can be put back,
 do that instead. A single dead disk of three needs no recovery: start its node on an empty one.
 
@@ -52,7 +43,18 @@ If the metadata group has lost its majority too
 
 --execute asks for a confirmation phrase. Without a terminal, --yes is required.
 
-` + clientHelp,
+` + clientHelp
+
+func clusterRecoverCommand() *cobra.Command {
+	o := cli.RecoverOptions{ResetCommand: func(c adminapi.CommitBeyond) string {
+		return acceptedLoss{Topic: c.Topic, Partition: c.Partition}.resetCommand(c.Group, c.NextOffset)
+	}}
+	var lost []string
+	var dir string
+	cmd := &cobra.Command{
+		Use:   "recover",
+		Short: "Give up lost disks and bring back partitions without a majority",
+		Long:  recoverHelp,
 		Example: `  oncemq cluster recover --lost 2,3
   oncemq cluster recover --lost 2,3 --execute
   # before that, if nodes 2 and 3 were a majority of the metadata voters

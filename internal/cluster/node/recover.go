@@ -221,7 +221,7 @@ func hasMajority(p metadata.Placement, replicas []surveyedReplica) bool {
 func isMajority(voters []seglog.ReplicaID, replicas []surveyedReplica) bool {
 	alive := 0
 	for _, s := range replicas {
-		if slices.Contains(voters, s.ID) {
+		if !s.Offline && slices.Contains(voters, s.ID) {
 			alive++
 		}
 	}

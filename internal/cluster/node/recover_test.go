@@ -309,6 +309,22 @@ func TestRecoverLeavesOfflineSurvivorAlone(t *testing.T) {
 	})
 }
 
+// One disk of three is lost and another replica is corrupt, so the partition cannot elect a leader.
+func TestRecoveryPlanCountsNoOfflineReplicaTowardsMajority(t *testing.T) {
+	t.Parallel()
+	withMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *movingPartition) {
+		m.awaitSettled(1, 2, 3)
+		m.stopAll()
+		rewriteFile(t, m.fs[1], filesOf(t, m.fs[1], m.group, ".log")[0], func(b []byte) []byte { b[len(b)-1] ^= 1; return b })
+		early := m.launch(m.fs[0], Config{PeerAddress: m.founders[0], Founders: m.founders})
+		m.restart(1)
+		m.set(0, early.wantNode(1))
+		if r, err := m.nodes[0].PlanRecovery(t.Context(), lose(3)); err != nil || r.Blocked != 1 || r.Partitions[0].Node != 2 {
+			t.Fatalf("PlanRecovery = %+v, %v, want the partition blocked by node 2", r, err)
+		}
+	})
+}
+
 // crashPoints records what a power cut before each change of a disk would leave.
 type crashPoints struct {
 	disk  *memfs.FS
