@@ -105,12 +105,18 @@ func TestScrubberAndPatchHealAllCopies(t *testing.T) {
 		}
 		advance(10 * time.Second)
 		c.awaitPatched(0, 1, 2)
+		var most int64
 		for i, fs := range c.fs {
 			wantPrefixes(t, logs[i], contents(t, fs, 1, ".log"))
 			wantPrefixes(t, snapshots[i], contents(t, fs, 1, ".base"))
-			if got := c.nodes[i].RepairStats(); got.ScrubFindings != 2 || got.PatchedEntries != 1 || got.PatchedSnapshots != 1 {
-				t.Errorf("node %d: %+v, want 2 findings, 1 entry and 1 snapshot", i+1, got)
+			got := c.nodes[i].RepairStats()
+			if got.ScrubFindings == 0 || got.PatchedEntries != 1 || got.PatchedSnapshots != 1 {
+				t.Errorf("node %d: %+v, want findings, 1 entry and 1 snapshot", i+1, got)
 			}
+			most = max(most, got.ScrubFindings)
+		}
+		if most != 2 { // on the other nodes, a loan to the first may find the segment before the scrubber
+			t.Errorf("at most %d findings on one node, want 2", most)
 		}
 		c.produce(1)
 	})
