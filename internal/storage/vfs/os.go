@@ -126,7 +126,8 @@ func blocksToBytes(blocks, unit uint64) int64 {
 type osFile struct{ *os.File }
 
 func openFile(name string, flags int) (File, error) {
-	f, err := os.OpenFile(name, flags, filePermissions)
+	// O_NONBLOCK has no effect on a regular file, but saves package os four calls of fcntl.
+	f, err := os.OpenFile(name, flags|unix.O_NONBLOCK, filePermissions)
 	if err != nil {
 		return nil, err
 	}
