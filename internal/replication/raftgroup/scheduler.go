@@ -15,6 +15,9 @@ const (
 	heartbeatPeriod = 600
 	abandonedTicks  = 900
 	checkPeriod     = 100
+	// checkBatch is the number of ticks whose heartbeats and checks are done together. Waking the
+	// process and its peers costs as much as the heartbeats themselves.
+	checkBatch = 10
 	// lostTicks is how long a node may be silent before the sleeping leaders stop counting its
 	// replicas as in sync. The transport usually reports it as down earlier.
 	lostTicks = 40
@@ -101,11 +104,9 @@ func (s *Scheduler) Tick(peers []LivePeer, conditions Conditions) {
 	s.ticks++
 	s.observeConditions(conditions)
 	s.observePeers(peers)
-	for i := int(s.ticks % checkPeriod); i < len(s.all); i += checkPeriod {
-		r := s.all[i]
-		beats := r.rest.voters != nil && int64(i)%heartbeatPeriod == s.ticks%heartbeatPeriod
-		if beats || r.rest.leader != 0 && s.ticks-r.since >= abandonedTicks {
-			s.queue(r)
+	if s.ticks%checkBatch == 0 {
+		for tick := s.ticks - checkBatch + 1; tick <= s.ticks; tick++ {
+			s.checkSleepers(tick)
 		}
 	}
 	n := min(len(s.due), maxWakes)
@@ -119,6 +120,18 @@ func (s *Scheduler) Tick(peers []LivePeer, conditions Conditions) {
 	s.startFailovers()
 	for _, r := range s.awake {
 		r.member.Tick()
+	}
+}
+
+// checkSleepers queues the leaders whose heartbeat is due at a tick, and the followers among that
+// tick's share that have missed theirs.
+func (s *Scheduler) checkSleepers(tick int64) {
+	for i := int(tick % checkPeriod); i < len(s.all); i += checkPeriod {
+		r := s.all[i]
+		beats := r.rest.voters != nil && int64(i)%heartbeatPeriod == tick%heartbeatPeriod
+		if beats || r.rest.leader != 0 && s.ticks-r.since >= abandonedTicks {
+			s.queue(r)
+		}
 	}
 }
 
