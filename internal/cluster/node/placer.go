@@ -24,7 +24,7 @@ const placerWorkers = 16
 
 // placerCreations is the number of replicas that are created concurrently, and so can share their
 // syncs; see raftlog.Creator.
-const placerCreations = 512
+const placerCreations = 1024
 
 // placer tracks the local replicas and queues the jobs that open and close them.
 type placer struct {

@@ -91,6 +91,26 @@ func TestIdlePartitionsSleepUntilWritten(t *testing.T) {
 	})
 }
 
+// More replicas than may start at once. Only those whose first offer crosses another message wait for
+// the next heartbeat.
+func TestNewPartitionsSleepOnceElected(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3)
+		defer c.stopAll()
+		topic := c.create(0, newTopic("new", 300, 3))
+		if awake := c.awake(); awake > 600 {
+			t.Errorf("%d of 900 replicas are awake after the creation", awake)
+		}
+		c.awaitSleep(topic, 1, 2, 3)
+		for i, p := range topic.Partitions {
+			if leader := c.nodes[0].Leadership(topic, int32(i)).Leader; leader != p.Replicas[0] {
+				t.Errorf("partition %d has leader %d, want %d", i, leader, p.Replicas[0])
+			}
+		}
+	})
+}
+
 func TestSleepingPartitionsFailOverAndSleepWithoutNode(t *testing.T) {
 	t.Parallel()
 	for name, fault := range map[string]func(*testCluster) (end func()){

@@ -24,6 +24,9 @@ const (
 	// new.
 	preferredCampaignDelay = 100 * time.Millisecond
 	defaultCampaignDelay   = 300 * time.Millisecond
+	// lateCampaignDelay replaces defaultCampaignDelay for a replica that had to wait for its turn to
+	// start. Its preferred leader is likely to wait too.
+	lateCampaignDelay = 900 * time.Millisecond
 	// transferHold is how long submissions wait for a leadership transfer. maxTransferLag is how
 	// many entries the transferee may lag.
 	transferHold   = 500 * time.Millisecond
@@ -140,6 +143,15 @@ func (c *Core) open(now time.Time, preferred bool) {
 	c.election.campaignAt = now.Add(defaultCampaignDelay + c.campaignDelay(0))
 	if preferred {
 		c.election.campaignAt = now.Add(preferredCampaignDelay)
+	}
+}
+
+// openLate is open for a replica that has slept since it was opened. The other replicas have had time
+// to open, so the preferred leader campaigns at once.
+func (c *Core) openLate(now time.Time, preferred bool) {
+	c.election.opening, c.election.campaignAt = true, now
+	if !preferred {
+		c.election.campaignAt = now.Add(lateCampaignDelay + c.campaignDelay(0))
 	}
 }
 

@@ -124,6 +124,9 @@ func (m *mailbox[S]) release(size int) {
 
 // Flushed implements raftlog.Sink. It does not retain the slices.
 func (m *mailbox[S]) Flushed(responses []*pb.Message, rolled []seglog.Index) {
+	if len(responses)+len(rolled) == 0 {
+		return
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.waiting.responses = append(m.waiting.responses, responses...)

@@ -27,7 +27,7 @@ const (
 	failoverTicks = electionTicks
 	// maxStarts is the corresponding limit for replicas that were just opened and know no leader.
 	// The others sleep until it is their turn, or a message arrives.
-	maxStarts = 512
+	maxStarts = 256
 	// maxWakes limits the replicas that are woken in one tick for any other reason.
 	maxWakes = 128
 )

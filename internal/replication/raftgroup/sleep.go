@@ -20,7 +20,9 @@ import (
 // Any other message wakes its recipient, and a replica that wakes for another reason tells the
 // others with an ordinary heartbeat or heartbeat response. Only entries make a leader wait before
 // its next offer, so any other wake-up costs one round of heartbeats. The heartbeats that confirm a
-// read wake nobody: monitoring tools list the offsets of all partitions at once.
+// read wake nobody: monitoring tools list the offsets of all partitions at once. A new leader without
+// work makes its offer as soon as all have its first entry, and leaves the commit index to that
+// heartbeat, since thousands of Raft groups may elect at once.
 //
 // To Raft, sleep is a stopped clock. It can delay an election, but cannot affect safety.
 
@@ -56,6 +58,7 @@ type sleep struct {
 	workedAt  time.Time
 	accepted  []uint64 // the followers that sleep
 	offeredIn uint64   // the Scheduler's epoch at the last offer
+	elected   bool     // it has neither made an offer nor had an entry since its election
 }
 
 // sleepNote is the context of a heartbeat that offers sleep, and of a response that accepts it.
@@ -181,7 +184,7 @@ func (l *Loop[S]) wake(now time.Time, leaderAwake bool) {
 	switch gone := s.scheduler.resume(&s.entry); {
 	case s.unstarted:
 		if s.unstarted = false; c.leader == 0 { // a sole voter has elected itself
-			c.open(now, l.preferred)
+			c.openLate(now, l.preferred)
 		}
 	case leaderAwake:
 	case gone != 0:
@@ -210,13 +213,25 @@ func (c *Core) wakeLeader() {
 	}
 }
 
-// wakeFollowers sends each follower of a leader an ordinary heartbeat.
-func (c *Core) wakeFollowers() {
+// sendHeartbeats sends each follower of a leader an ordinary heartbeat, ahead of Raft's next.
+func (c *Core) sendHeartbeats() {
 	for i := range c.followers.peers {
-		if to := c.followers.peers[i].id; to != uint64(c.id) {
-			c.out = append(c.out, &pb.Message{Type: pb.MsgHeartbeat.Enum(), From: new(uint64(c.id)), To: new(to), Term: new(uint64(c.term))})
+		v := &c.followers.peers[i]
+		m := &pb.Message{
+			Type: pb.MsgHeartbeat.Enum(), From: new(uint64(c.id)), To: new(v.id), Term: new(uint64(c.term)),
+			Commit: new(uint64(min(v.match, c.applied))),
+		}
+		if !c.shouldDrop(m) {
+			c.out = append(c.out, m)
 		}
 	}
+}
+
+// onlyCommits reports whether m tells a follower that has the whole log nothing but the commit
+// index, as the next heartbeat will.
+func (c *Core) onlyCommits(m *pb.Message) bool {
+	v := c.followers.peer(m.GetTo())
+	return m.GetType() == pb.MsgApp && len(m.GetEntries()) == 0 && v != nil && v.match == c.lastIndex
 }
 
 // updateSleep runs when Raft has no output left, before the turn's messages are sent. It marks them
@@ -257,12 +272,16 @@ func (l *Loop[S]) offerSleep(now time.Time) bool {
 	c, s := l.core, &l.sleep
 	if s.lastIndex != c.lastIndex {
 		s.lastIndex, s.idleFor, s.accepted = c.lastIndex, idleTicks, s.accepted[:0]
-		if c.lastIndex > c.termStart { // not just an election
+		if s.elected = c.lastIndex == c.termStart; !s.elected {
 			s.idleFor, s.workedAt = 0, now
 		}
 	}
 	if s.idleFor < idleTicks {
 		return false
+	}
+	if s.elected {
+		c.UpdateISR(now)
+		c.out = slices.DeleteFunc(c.out, c.onlyCommits)
 	}
 	epoch := s.scheduler.currentEpoch()
 	if s.wakeUp && s.asleep || !c.leaderIdle(now) || !c.followersIdle(now, s.scheduler) {
@@ -272,6 +291,10 @@ func (l *Loop[S]) offerSleep(now time.Time) bool {
 	if len(c.reads.current)+len(c.reads.waiting) > 0 { // ticks repeat the round's heartbeats
 		s.workedAt = now
 		return false
+	}
+	if s.elected {
+		s.elected = false
+		c.sendHeartbeats()
 	}
 	for _, m := range c.out {
 		if m.GetType() == pb.MsgHeartbeat && !confirmsRead(m) {
@@ -383,7 +406,7 @@ func (l *Loop[S]) unschedule() {
 	s.scheduler.elected(&s.entry)
 	if c.conditions()&NotReady == 0 {
 		if c.termStart > 0 && s.idleFor >= idleTicks {
-			c.wakeFollowers()
+			c.sendHeartbeats()
 		} else if s.asleep {
 			c.wakeLeader()
 		}
