@@ -24,8 +24,8 @@ const (
 	// new.
 	preferredCampaignDelay = 100 * time.Millisecond
 	defaultCampaignDelay   = 300 * time.Millisecond
-	// lateCampaignDelay replaces defaultCampaignDelay for a replica that had to wait for its turn to
-	// start. Its preferred leader is likely to wait too.
+	// lateCampaignDelay replaces defaultCampaignDelay in a new Raft group whose replica had to wait
+	// for its turn to start. Its preferred leader is likely to wait too.
 	lateCampaignDelay = 900 * time.Millisecond
 	// transferHold is how long submissions wait for a leadership transfer. maxTransferLag is how
 	// many entries the transferee may lag.
@@ -147,10 +147,16 @@ func (c *Core) open(now time.Time, preferred bool) {
 }
 
 // openLate is open for a replica that has slept since it was opened. The other replicas have had time
-// to open, so the preferred leader campaigns at once.
+// to open, so the preferred leader campaigns at once. After a restart the others follow soon, because
+// a sleeping leader learns of their return from their pre-votes.
 func (c *Core) openLate(now time.Time, preferred bool) {
-	c.election.opening, c.election.campaignAt = true, now
-	if !preferred {
+	c.election.opening = true
+	switch {
+	case preferred:
+		c.election.campaignAt = now
+	case c.term > 1:
+		c.election.campaignAt = now.Add(preferredCampaignDelay + c.campaignDelay(0))
+	default:
 		c.election.campaignAt = now.Add(lateCampaignDelay + c.campaignDelay(0))
 	}
 }
