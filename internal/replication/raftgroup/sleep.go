@@ -228,10 +228,14 @@ func (c *Core) sendHeartbeats() {
 }
 
 // onlyCommits reports whether m tells a follower that has the whole log nothing but the commit
-// index, as the next heartbeat will.
-func (c *Core) onlyCommits(m *pb.Message) bool {
-	v := c.followers.peer(m.GetTo())
-	return m.GetType() == pb.MsgApp && len(m.GetEntries()) == 0 && v != nil && v.match == c.lastIndex
+// index, as the next heartbeat will. To a follower in StateProbe the same message is the probe.
+func (c *Core) onlyCommits(m *pb.Message) (only bool) {
+	if m.GetType() == pb.MsgApp && len(m.GetEntries()) == 0 {
+		c.node.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
+			only = only || id == m.GetTo() && p.State == tracker.StateReplicate && seglog.Index(p.Match) == c.lastIndex
+		})
+	}
+	return only
 }
 
 // updateSleep runs when Raft has no output left, before the turn's messages are sent. It marks them
