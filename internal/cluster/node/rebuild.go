@@ -18,7 +18,10 @@ import (
 // rebuildInterval is how often a rebuild that was not granted is requested again.
 const rebuildInterval = time.Second
 
-var errRebuildNeedsLeader = errors.New("a majority of the replicas must be in sync without this one, and one of them intact")
+var (
+	errRebuildNeedsLeader = errors.New("a majority of the replicas must be in sync without this one, and one of them intact")
+	errLostEntries        = errors.New("log lacks entries that this replica has acknowledged")
+)
 
 // rebuildRequests are the local replicas that wait for the metadata to grant their rebuild.
 type rebuildRequests struct {
@@ -69,6 +72,19 @@ func (n *Node) rebuildReason(id metadata.PartitionID) error {
 		return request.why
 	}
 	return nil
+}
+
+// checkLostEntries has a replica rebuilt that lacks entries which it has acknowledged. It withdraws
+// that request once a later leader has sent them again.
+func (n *Node) checkLostEntries(s *storedLog) {
+	p, ok := n.Partition(s.cfg.Identity.Topic, s.cfg.Identity.Partition)
+	switch {
+	case !ok:
+	case p.Status().LostEntries:
+		n.rebuildReplica(s.partition(), errLostEntries)
+	case errors.Is(n.rebuildReason(s.partition()), errLostEntries):
+		n.cancelRebuild(s.partition())
+	}
 }
 
 // runRebuilds proposes the requested rebuilds until the node is closed.

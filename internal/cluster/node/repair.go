@@ -96,6 +96,7 @@ func (n *Node) startRepairTasks() {
 			for _, g := range n.repair.logs.groups() {
 				if stored := n.repair.logs.get(g); stored != nil { // get also forgets deleted replicas
 					n.compareProducers(stored)
+					n.checkLostEntries(stored)
 				}
 			}
 		})

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -254,6 +255,28 @@ func TestDivergedReplicaIsRebuilt(t *testing.T) {
 			})
 		})
 	}
+}
+
+// After a power loss, a corrupt batch beyond the recovery point looks like a torn write. The leader
+// never sends it again.
+func TestReplicaThatLostEntriesIsRebuilt(t *testing.T) {
+	t.Parallel()
+	oneSegment := func(cfg *Config) { cfg.Settings.SegmentEntries = 1000 }
+	runCorruptibleWith(t, oneSegment, func(t *testing.T, c *corruptible) {
+		c.produce(1)
+		synctest.Wait()
+		c.powerOff(2, rand.New(rand.NewPCG(1, 1)))
+		flipRecord(t, c.fs[2], filesOf(t, c.fs[2], 1, ".log")[0], int(c.next)-1)
+		if err := c.start(2); err != nil {
+			t.Fatal(err)
+		}
+		advance(comparisonInterval)
+		c.awaitRebuilt(2)
+		if !strings.Contains(c.logs[2].String(), errLostEntries.Error()) {
+			t.Errorf("the rebuild had another reason:\n%s", c.logs[2].String())
+		}
+		c.produce(1)
+	})
 }
 
 // Corruption of a whole node that patching cannot repair fails the start with advice.

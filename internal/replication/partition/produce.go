@@ -359,7 +359,7 @@ func (p *stateMachine) status() Status {
 		LogStart: p.LogStart(), HighWatermark: p.highWatermark, NextOffset: p.next,
 		Producers: p.pending.Producers(),
 		Leader:    p.Leader(),
-		Diverged:  p.Diverged(), Comparison: p.comparison,
+		Diverged:  p.Diverged(), Comparison: p.comparison, LostEntries: p.LostEntries(),
 	}
 	if p.TermStart() > 0 {
 		s.InSync, s.Current = p.ISR(), p.CurrentISR()

@@ -138,6 +138,8 @@ type Status struct {
 	Comparison Comparison
 	// Diverged means that the producer state differed from the leader's at the last comparison.
 	Diverged bool
+	// LostEntries means that the log lacks entries that this follower has acknowledged.
+	LostEntries bool
 	// Leader is the known leader, or 0. LastLeader keeps its value while there is none.
 	Leader, LastLeader seglog.ReplicaID
 	// InSync is the ISR in ascending order, including this replica. It is set only on a leader and

@@ -39,7 +39,8 @@ type Core struct {
 	// lastIndex is the end of Raft's log, written or not. stagedLast excludes this turn's
 	// proposals.
 	lastIndex, stagedLast seglog.Index
-	appliedTerm           batch.Term // term of the last applied entry
+	appliedTerm           batch.Term   // term of the last applied entry
+	lostUpTo              seglog.Index // see LostEntries
 	// boundaries are the first indexes of the known segments above applied, in ascending order.
 	// There are never more than the log has segments.
 	boundaries       []seglog.Index

@@ -2,6 +2,7 @@ package raftgroup
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"math"
 	"time"
@@ -24,6 +25,9 @@ func (c *Core) receive(now time.Time, messages []*pb.Message) error {
 		}
 		if err := c.validate(m); err != nil {
 			c.warnDropped(now, m, err)
+			if errors.Is(err, errCommitPastEnd) {
+				c.lostUpTo = seglog.Index(m.GetCommit())
+			}
 			continue
 		}
 		if !c.filterForSpace(now, m) || c.election.ignores(m) {
@@ -47,6 +51,13 @@ func (c *Core) receive(now time.Time, messages []*pb.Message) error {
 	}
 	return nil
 }
+
+var errCommitPastEnd = errors.New("commit index is past the end of the log")
+
+// LostEntries reports whether the log lacks entries that this replica has acknowledged, as its leader's
+// heartbeats show. That leader never sends them again. It happens if corruption near the end of the
+// log was taken for a torn write after a power loss.
+func (c *Core) LostEntries() bool { return c.lostUpTo > c.lastIndex }
 
 // outdatedByMove reports whether m is addressed to another replica of this node, or is a response
 // from a replica that is not a member. Both are normal during a membership change.
@@ -86,7 +97,7 @@ func (c *Core) validate(m *pb.Message) error {
 		return nil
 	case pb.MsgHeartbeat:
 		if m.GetTerm() >= uint64(c.term) && m.GetCommit() > uint64(c.lastIndex) {
-			return fmt.Errorf("commit index %d is past the end of the log at %d", m.GetCommit(), c.lastIndex)
+			return fmt.Errorf("%w: %d, but the log ends at %d", errCommitPastEnd, m.GetCommit(), c.lastIndex)
 		}
 		return nil
 	case pb.MsgHeartbeatResp:

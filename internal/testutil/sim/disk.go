@@ -104,6 +104,7 @@ func (w *world) rot(n *node, spec *groupSpec, target rotTarget) {
 		return
 	}
 	w.trace.add(w.now, "node %d: corrupted byte %d of %s", n.id, at, name)
+	spec.rotted[id] = true
 	if w.moving() {
 		spec.rot[id] = &flaw{file: name, at: at, durable: size}
 	} else {

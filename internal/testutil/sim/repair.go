@@ -45,6 +45,9 @@ func (p *process) repair() {
 			if f := spec.rot[recorded.Replica]; f != nil && !p.node.stalled && !p.broken {
 				p.check(p.repairReplica(spec, recorded.Replica, f))
 			}
+			if m := p.replicas[spec.group]; m != nil && m.partition.Status().LostEntries && w.ledWithoutCorruption(spec, m.id) {
+				w.command(&metadata.Rebuild{PartitionID: spec.id(), Replica: m.id}, nil)
+			}
 		}
 	})
 }

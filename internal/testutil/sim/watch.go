@@ -64,6 +64,8 @@ func (m *member) watch() {
 		if !errors.Is(now.Offline, errSync) && !m.expectedCorruption(now.Offline) && !newer {
 			w.fail("node %d group %d is offline: %v", n, m.spec.group, now.Offline)
 		}
+	case now.LostEntries && !m.spec.rotted[m.id]:
+		w.fail("node %d group %d has lost entries that it acknowledged", n, m.spec.group)
 	case now.Diverged:
 		w.fail("node %d group %d: producer state differs from the leader's", n, m.spec.group)
 	case now.Term < before.Term || now.HighWatermark < before.HighWatermark || now.LogStart < before.LogStart:

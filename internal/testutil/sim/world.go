@@ -95,6 +95,7 @@ type groupSpec struct {
 	// stopped is the membership index of each replica at its last clean stop.
 	stopped map[seglog.ReplicaID]seglog.Index
 	rot     map[seglog.ReplicaID]*flaw // corruption that is to be repaired
+	rotted  map[seglog.ReplicaID]bool  // the replicas that were ever corrupt
 	stored  map[seglog.ReplicaID]extent
 	// active are the replicas that have sent a message or led, and so must not be created again.
 	active  map[seglog.ReplicaID]bool
@@ -168,6 +169,7 @@ func newWorld(seed uint64, o Options) *world {
 
 // begin sets up the model of a Raft group. Unless it has initial voters, they are on all its nodes.
 func (p *groupSpec) begin() {
+	p.rotted = map[seglog.ReplicaID]bool{}
 	p.rot, p.stored, p.active = map[seglog.ReplicaID]*flaw{}, map[seglog.ReplicaID]extent{}, map[seglog.ReplicaID]bool{}
 	p.stopped = map[seglog.ReplicaID]seglog.Index{}
 	if p.initial == nil {
