@@ -10,9 +10,18 @@ CONCURRENT := base/loglimit base/memlimit broker cli/... cluster/bootstrap clust
 	cluster/node cluster/transport consumergroup/coordinator demo/... httpserver localcluster \
 	replication/partition replication/raftgroup server/... verify
 
+# Slow enumerations that do one thing at a time, in which the race detector has little to find.
+# `make test` runs them, and soak-race runs them with the detector.
+SEQUENTIAL := EveryAPI LargestResponsesStayWithinAllocationLimit ProduceCostIsLinearInPartitions \
+	AcknowledgedBatchSurvivesPowerLoss CatchUpReadsEachEntryOnce CrashAfterEveryOperationLosesNothing \
+	FaultAtEveryOperationLosesNothing PendingStateMatchesLogReplay RandomFaultsLoseAndDuplicateNothing
+
+# `make lint` runs all of go vet, so the tests need not repeat a part of it for each set of flags.
+GO_TEST := go test -vet=off
+
 # integration_tests runs the tests under directory $(1) that have the build tag, and not the others again.
 integration_files = $(shell grep -rl --include='*_test.go' '^//go:build.*integration' $(1))
-integration_tests = go test -tags integration $(sort $(dir $(call integration_files,$(1)))) \
+integration_tests = $(GO_TEST) -tags integration $(sort $(dir $(call integration_files,$(1)))) \
 	-run "^($$(sed -n 's/^func \(Test[^(]*\).*/\1/p' $(call integration_files,$(1)) | paste -sd '|' -))$$"
 
 # The faults of the short cluster chaos test. soak-chaos has all.
@@ -27,20 +36,22 @@ build:
 	go build -o oncemq ./cmd/oncemq
 
 test:
-	go test ./...
+	$(GO_TEST) ./...
 
 lint:
 	@! gofmt -l . | sed 's/$$/: not formatted/' | grep .
 	set -e; for module in $(MODULES); do (cd $$module && \
 		go mod tidy -diff && go vet -tags integration,soak ./... && $(GOLANGCI_LINT) run ./...); done
-	go test ./test/lint
+	$(GO_TEST) ./test/lint
 
+# By default the race detector sleeps for a second at the exit of each test binary.
 race:
-	go test -race $(addprefix ./internal/,$(CONCURRENT)) ./oncemqtest ./producer
+	GORACE=atexit_sleep_ms=50 $(GO_TEST) -race -skip "^Test($$(echo $(SEQUENTIAL) | tr ' ' '|'))" \
+		$(addprefix ./internal/,$(CONCURRENT)) ./oncemqtest ./producer
 
 sim:
 	go run ./test/sim
-	go test ./test/nodesim -run Seeds -seeds 10 -partial-seeds 4 -episodes 3
+	$(GO_TEST) -timeout 30m ./test/nodesim -run Seeds -seeds 10 -partial-seeds 4 -episodes 3
 
 tools:
 	@test/install-tools
