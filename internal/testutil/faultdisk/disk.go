@@ -9,6 +9,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
@@ -29,6 +30,7 @@ type activeRule struct {
 	id     RuleID
 	path   *regexp.Regexp
 	hits   atomic.Int64
+	held   atomic.Int64 // nanoseconds
 	effect errfs.Faults // empty once the rule is removed
 }
 
@@ -82,9 +84,9 @@ func (d *disk) current() []*activeRule {
 
 func (d *disk) stats() Stats {
 	s := d.meter.stats()
-	s.Hits = make(map[RuleID]int64)
+	s.Hits, s.Held = make(map[RuleID]int64), make(map[RuleID]time.Duration)
 	for _, r := range d.current() {
-		s.Hits[r.id] = r.hits.Load()
+		s.Hits[r.id], s.Held[r.id] = r.hits.Load(), time.Duration(r.held.Load())
 	}
 	return s
 }
@@ -95,7 +97,9 @@ func (d *disk) Inject(op errfs.Op) error {
 		if !r.matches(op, d.dir) || !r.take() {
 			continue
 		}
+		started := time.Now()
 		err := r.effect.Inject(op)
+		r.held.Add(int64(time.Since(started)))
 		if err != nil && r.LoseWrites && op.Kind == Sync {
 			err = errors.Join(err, recordLoss(d.dir, d.meter.unsynced(op.Path)))
 		}

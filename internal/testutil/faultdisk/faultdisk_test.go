@@ -9,6 +9,7 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
@@ -105,6 +106,16 @@ func TestRuleFailsSelectedOperationsOfEachProcess(t *testing.T) {
 	}
 	if _, err := f.Stats(); !errors.Is(err, faultdisk.ErrNotRunning) {
 		t.Errorf("Stats without a process: %v, want ErrNotRunning", err)
+	}
+}
+
+func TestHeldAddsUpTheDelays(t *testing.T) {
+	f := newFixture(t)
+	f.start()
+	id := f.add(faultdisk.Rule{Ops: []faultdisk.Op{faultdisk.SyncDir}, Delay: time.Millisecond})
+	f.must(errors.Join(f.fs.SyncDir(f.dir), f.fs.SyncDir(f.dir)))
+	if held := f.stats().Held[id]; held < 2*time.Millisecond { // a timer never fires early
+		t.Errorf("held = %v, want at least 2ms", held)
 	}
 }
 

@@ -72,6 +72,8 @@ type faults struct {
 type Stats struct {
 	// Hits counts the operations that each current rule has matched.
 	Hits map[RuleID]int64
+	// Held is the total time for which each current rule held the operations that it has released.
+	Held map[RuleID]time.Duration
 	// ReadBytes includes sendfile.
 	ReadBytes, WrittenBytes int64
 	// UsedBytes is the space that the data directory takes, in whole 4 KiB pages.
