@@ -62,11 +62,14 @@ linters:
         below-verify:
           files: ["**/internal/{base,kafka,storage,replication,cluster,consumergroup,backup,server,httpserver,broker,localcluster}/**", "!$test"]
           deny: [{ pkg: github.com/oncemq/oncemq/internal/verify }]
-        below-demo:
+        below-bench:
           files: ["**/internal/{base,kafka,storage,replication,cluster,consumergroup,backup,server,httpserver,broker,localcluster,verify}/**", "!$test"]
+          deny: [{ pkg: github.com/oncemq/oncemq/internal/bench }]
+        below-demo:
+          files: ["**/internal/{base,kafka,storage,replication,cluster,consumergroup,backup,server,httpserver,broker,localcluster,verify,bench}/**", "!$test"]
           deny: [{ pkg: github.com/oncemq/oncemq/internal/demo }]
         below-cli:
-          files: ["**/internal/{base,kafka,storage,replication,cluster,consumergroup,backup,server,httpserver,broker,localcluster,verify,demo}/**", "!$test"]
+          files: ["**/internal/{base,kafka,storage,replication,cluster,consumergroup,backup,server,httpserver,broker,localcluster,verify,bench,demo}/**", "!$test"]
           deny: [{ pkg: github.com/oncemq/oncemq/internal/cli }]
         producer:
           files: ["**/producer/*.go", "!$test"]
@@ -161,9 +164,9 @@ linters:
       - { path: _test\.go, linters: [funlen], text: 'too long \((\d\d|100) >' }
       - { path: _test\.go, linters: [revive], text: 'file length is ([5-7]\d\d|800) lines' }
       # Real clocks and global loggers belong to the outermost shell and to tests.
-      - path: '_test\.go|^(test|cmd|oncemqtest|producer|internal/(testutil|verify|localcluster|broker|cli/command))/'
+      - path: '_test\.go|^(test|cmd|oncemqtest|producer|internal/(testutil|verify|bench|localcluster|broker|cli/command))/'
         linters: [forbidigo]
         text: comes in through the constructor
-      - path: '_test\.go|^(test|cmd|oncemqtest|producer|internal/(testutil|verify|localcluster|demo|broker|cli|server|httpserver|consumergroup/coordinator|cluster/(node|transport|bootstrap)))/'
+      - path: '_test\.go|^(test|cmd|oncemqtest|producer|internal/(testutil|verify|bench|localcluster|demo|broker|cli|server|httpserver|consumergroup/coordinator|cluster/(node|transport|bootstrap)))/'
         linters: [forbidigo]
         text: the core has no timers

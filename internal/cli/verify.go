@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/verify"
@@ -43,8 +42,7 @@ func Verify(ctx, abort context.Context, env Env, o VerifyOptions) error {
 		}
 	}
 	if leftover != nil {
-		err = errors.Join(err, fmt.Errorf("the topic may still exist: remove it with `oncemq topic delete %s -b %s`",
-			leftover.Topic, strings.Join(o.Brokers, ",")))
+		err = errors.Join(err, leftoverAdvice(leftover.Topic, o.Brokers))
 	}
 	if report == nil {
 		return err

@@ -92,7 +92,8 @@ fsyncs before it acknowledges, and replicates with Raft.
   oncemq cluster status          show the nodes and the partitions that need attention
   oncemq demo                    watch three brokers deduplicate a retried payment
   oncemq dev --nodes 3           start a temporary cluster
-  oncemq verify --chaos          check a cluster for lost and duplicated records`,
+  oncemq verify --chaos          check a cluster for lost and duplicated records
+  oncemq bench --rate 1000       measure throughput and latency`,
 		Version:       versionLine(),
 		SilenceErrors: true,
 		SilenceUsage:  true,
@@ -102,7 +103,7 @@ fsyncs before it acknowledges, and replicates with Raft.
 	root.SetVersionTemplate("{{.Version}}\n")
 	root.AddCommand(serveCommand(), devCommand(), topicCommand(), produceCommand(), consumeCommand(), groupCommand(), producersCommand(),
 		nodeCommand(), clusterCommand(), backupCommand(), restoreCommand(),
-		verifyCommand(), checkDataCommand(), acceptLossCommand(), demoCommand(), versionCommand())
+		verifyCommand(), benchCommand(), checkDataCommand(), acceptLossCommand(), demoCommand(), versionCommand())
 	useDecimalFlags(root)
 	trackRepeatedFlags(root)
 	root.PersistentPreRun = warnRepeatedFlags

@@ -1,6 +1,7 @@
 package command
 
 import (
+	"context"
 	"fmt"
 	"math/rand/v2"
 	"os/signal"
@@ -62,7 +63,7 @@ Exit codes: 0 passed; 1 a violation, an inconclusive run or another failure; 2 u
 		if o.Seed = uint64(*seed); !flags.Changed("seed") {
 			o.Seed = uint64(rand.Uint32()) // short, and exact in any JSON reader
 		}
-		return failed(runVerify(cmd, o))
+		return failed(runWithCleanup(cmd, func(ctx, abort context.Context) error { return cli.Verify(ctx, abort, environment(), o) }))
 	}
 	return cmd
 }
@@ -90,9 +91,9 @@ func checkVerifyFlags(cmd *cobra.Command, o cli.VerifyOptions, seed int64) error
 	return nil
 }
 
-// runVerify runs the command so that neither a closed pipe nor a closed terminal ends the process
-// before it has deleted its topic.
-func runVerify(cmd *cobra.Command, o cli.VerifyOptions) error {
+// runWithCleanup runs a command so that neither a closed pipe nor a closed terminal ends the process
+// before it has deleted its topic. The first signal ends ctx, and the second ends abort.
+func runWithCleanup(cmd *cobra.Command, run func(ctx, abort context.Context) error) error {
 	ctx := cmd.Context()
 	abort, release := secondSignal(ctx)
 	defer release()
@@ -102,5 +103,5 @@ func runVerify(cmd *cobra.Command, o cli.VerifyOptions) error {
 		ctx, restore = signal.NotifyContext(ctx, syscall.SIGHUP)
 		defer restore()
 	}
-	return cli.Verify(ctx, abort, environment(), o)
+	return run(ctx, abort)
 }

@@ -1,0 +1,57 @@
+package bench
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// timer sleeps with a precision of microseconds. On Linux the runtime waits for its timers in
+// epoll_wait, whose unit is a millisecond, which is more than a produce takes. A timerfd wakes the
+// same epoll_wait on time, and needs neither a thread of its own nor spinning.
+type timer struct {
+	file *os.File
+	conn syscall.RawConn
+	stop func() bool
+}
+
+// newTimer returns a timer for one goroutine. Its sleeps fail once ctx has ended.
+func newTimer(ctx context.Context) (*timer, error) {
+	fd, err := unix.TimerfdCreate(unix.CLOCK_MONOTONIC, unix.TFD_NONBLOCK|unix.TFD_CLOEXEC)
+	if err != nil {
+		return nil, fmt.Errorf("create timer: %w", err)
+	}
+	t := &timer{file: os.NewFile(uintptr(fd), "timer")}
+	if t.conn, err = t.file.SyscallConn(); err != nil {
+		_ = t.file.Close()
+		return nil, fmt.Errorf("create timer: %w", err)
+	}
+	t.stop = context.AfterFunc(ctx, func() { _ = t.file.SetReadDeadline(time.Now()) })
+	return t, nil
+}
+
+func (t *timer) sleepUntil(at time.Time) error {
+	var setErr error
+	// Setting the timer also clears its last expiry, so the file is never read.
+	err := t.conn.Read(func(fd uintptr) (done bool) {
+		left := time.Until(at)
+		if left <= 0 {
+			return true
+		}
+		setErr = unix.TimerfdSettime(int(fd), 0, &unix.ItimerSpec{Value: unix.NsecToTimespec(int64(left))}, nil)
+		return setErr != nil
+	})
+	if err != nil {
+		return err
+	}
+	return setErr
+}
+
+func (t *timer) close() {
+	t.stop()
+	_ = t.file.Close()
+}

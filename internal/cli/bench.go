@@ -1,0 +1,105 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/bench"
+)
+
+// BenchOptions configures Bench, which sets Stop itself.
+type BenchOptions struct {
+	bench.Config
+	JSON bool
+	// Plot, if set, is called at most once with a function that writes the SVG image.
+	Plot func(write func(io.Writer) error) error
+}
+
+// Bench measures a cluster and prints the result. The end of ctx ends the measurement early, and
+// the end of abort ends the wait for its last records and for the deletion of the topic.
+func Bench(ctx, abort context.Context, env Env, o BenchOptions) error {
+	n := env.reporter()
+	// This explains a wrong address at once, where the session would retry until its timeout.
+	c, err := connectToNodes(ctx, o.Brokers, n)
+	if err != nil {
+		return err
+	}
+	c.close()
+
+	endStatus := n.watch(env.Now, waiting("preparing the topic and the clients"))
+	session, err := bench.Open(ctx, o.Config)
+	endStatus()
+	if err != nil {
+		if _, leftover := errors.AsType[*bench.LeftoverError](err); ctx.Err() != nil && !leftover {
+			err = fmt.Errorf("%w: nothing was measured", ErrInterrupted)
+		}
+		return explainLeftover(err, o.Brokers)
+	}
+	if o.KeepTopic {
+		n.printf("topic %s will be kept", session.Topic())
+	}
+
+	o.Stop = ctx.Done()
+	endProgress := showBenchProgress(n, session, o.Load)
+	endNotice := context.AfterFunc(ctx, func() { n.printf("stopping; interrupt again to abort") })
+	result, err := session.Measure(abort, o.Load)
+	endNotice()
+	endProgress()
+	if errors.Is(err, context.Canceled) || err == nil && result.Interrupted {
+		err = ErrInterrupted
+	}
+	if result != nil {
+		err = errors.Join(err, reportBench(env.Out, result, o))
+	}
+	return explainLeftover(errors.Join(err, session.Close(abort)), o.Brokers)
+}
+
+func explainLeftover(err error, brokers []string) error {
+	if leftover, ok := errors.AsType[*bench.LeftoverError](err); ok {
+		return errors.Join(err, leftoverAdvice(leftover.Topic, brokers))
+	}
+	return err
+}
+
+// leftoverAdvice says how to remove a temporary topic that a command could not delete.
+func leftoverAdvice(topic string, brokers []string) error {
+	return fmt.Errorf("the topic may still exist: remove it with `oncemq topic delete %s -b %s`", topic, strings.Join(brokers, ","))
+}
+
+// showBenchProgress shows the session's progress until the returned function is called: each second
+// as a status line on a terminal, and otherwise as a line every 1 to 10 seconds.
+func showBenchProgress(n *reporter, session *bench.Session, load bench.Load) (end func()) {
+	var previous bench.Progress
+	show, interval := n.setStatus, time.Second
+	if !n.terminal {
+		show, interval = func(line string) { n.printf("%s", line) }, min(max(load.Duration/10, time.Second), 10*time.Second)
+	}
+	return every(interval, func() {
+		if p, running := session.Progress(); running {
+			show(benchProgressText(previous, p, load))
+			previous = p
+		}
+	}, n.clearStatus)
+}
+
+func benchProgressText(previous, p bench.Progress, load bench.Load) string {
+	rate := formatInt(int64(float64(p.Records-previous.Records) / (p.Elapsed - previous.Elapsed).Seconds()))
+	measured := (p.Elapsed - load.Warmup).Seconds()
+	var text string
+	switch {
+	case p.Draining:
+		text = fmt.Sprintf("finishing: %s in flight", formatRecords(p.InFlight))
+	case measured < 0.5: // too few latencies to show
+		text = fmt.Sprintf("warm-up %.0f s: %s records/s", p.Elapsed.Seconds(), rate)
+	default:
+		text = fmt.Sprintf("%.0f s: %s records/s, p50 %.3f ms, p99 %.3f ms", measured, rate, p.P50Ms, p.P99Ms)
+	}
+	if p.Errors > 0 {
+		text += ", " + FormatCount(p.Errors, "error")
+	}
+	return text
+}

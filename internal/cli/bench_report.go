@@ -1,0 +1,115 @@
+package cli
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+
+	"github.com/oncemq/oncemq/internal/bench"
+)
+
+// reportBench prints a result, and writes its plot if one is wanted.
+func reportBench(w io.Writer, r *bench.Result, o BenchOptions) (err error) {
+	if o.JSON {
+		err = PrintJSON(w, r)
+	} else {
+		err = printBench(w, r)
+	}
+	if o.Plot != nil {
+		err = errors.Join(err, o.Plot(bench.LatencyPlot(benchTitle(r), benchLatencies(r)...).WriteSVG))
+	}
+	return err
+}
+
+func benchTitle(r *bench.Result) string {
+	pace := "flat out"
+	if r.Rate > 0 {
+		pace = "at " + formatRecords(int64(r.Rate)) + "/s"
+	}
+	return fmt.Sprintf("%s %s for %.1f s: %s, replication factor %d",
+		r.Mode, pace, r.DurationMs/1000, FormatCount(int64(r.Partitions), "partition"), r.ReplicationFactor)
+}
+
+func benchLatencies(r *bench.Result) (series []bench.Series) {
+	switch r.Mode {
+	case bench.Produce:
+		series = []bench.Series{{Name: "produce", Latency: r.Produce.Latency}}
+	case bench.Consume:
+		series = []bench.Series{{Name: "fetch request", Latency: r.Consume.Latency}}
+	case bench.EndToEnd:
+		series = []bench.Series{{Name: "produce", Latency: r.Produce.Latency}, {Name: "end to end", Latency: r.Consume.Latency}}
+	}
+	if r.SendDelay != nil {
+		series = append(series, bench.Series{Name: "send delay", Latency: *r.SendDelay})
+	}
+	return series
+}
+
+func printBench(w io.Writer, r *bench.Result) error {
+	out := bufio.NewWriter(w) // keeps the first error for Flush
+	fmt.Fprintln(out, benchTitle(r))
+	if r.Produce != nil {
+		fmt.Fprintf(out, "%s, records of %s, acks=all, idempotence %s, compression %s\n", FormatCount(int64(r.Producers), "producer"),
+			FormatCount(int64(r.RecordBytes), "byte"), map[bool]string{true: "on", false: "off"}[r.Idempotence], r.Compression)
+	}
+	if r.Consume != nil {
+		fmt.Fprintln(out, FormatCount(int64(r.Consumers), "consumer"))
+	}
+	for _, t := range []*table{throughputTable(r), latencyTable(r), usageTable(r)} {
+		fmt.Fprintln(out)
+		_ = t.print(out)
+	}
+	return out.Flush()
+}
+
+func throughputTable(r *bench.Result) *table {
+	t := newTable("THROUGHPUT", "RECORDS", "RECORDS/S", "MIB/S", "MEAN BATCH")
+	add := func(name string, s *bench.Stream) {
+		if s != nil {
+			t.add(name, formatInt(s.Records), formatInt(int64(math.Round(s.RecordsPerSecond))), fmt.Sprintf("%.2f", s.MiBPerSecond),
+				fmt.Sprintf("%.1f KiB", s.MeanBatchBytes/(1<<10)))
+		}
+	}
+	add("produce", r.Produce)
+	add("consume", r.Consume)
+	return t
+}
+
+func latencyTable(r *bench.Result) *table {
+	t := newTable("LATENCY (MS)", "MEAN", "P50", "P90", "P99", "P99.9", "MAX")
+	for _, s := range benchLatencies(r) {
+		row, l := []any{s.Name}, s.Latency
+		for _, ms := range []float64{l.MeanMs, l.P50Ms, l.P90Ms, l.P99Ms, l.P999Ms, l.MaxMs} {
+			row = append(row, measuredOrDash("%.3f", ms, l.Count > 0))
+		}
+		t.add(row...)
+	}
+	return t
+}
+
+func usageTable(r *bench.Result) *table {
+	t := newTable("PROCESS", "CPU", "CPU/RECORD", "CPU/GIB", "PEAK MEMORY")
+	add := func(name string, u bench.Usage) {
+		t.add(name, measuredOrDash("%.1f %%", u.CPUPercent, r.DurationMs > 0),
+			measuredOrDash("%.1f µs", u.CPUMicrosPerRecord, u.CPUMicrosPerRecord > 0),
+			measuredOrDash("%.2f s", u.CPUSecondsPerGiB, u.CPUSecondsPerGiB > 0),
+			measuredOrDash("%.1f MiB", float64(u.PeakRSSBytes)/(1<<20), u.PeakRSSBytes > 0))
+	}
+	for _, u := range r.Processes {
+		add(fmt.Sprint("pid ", u.PID), u)
+	}
+	if len(r.Processes) > 1 {
+		add("all brokers", *r.Brokers)
+	}
+	add("oncemq bench", r.Generator)
+	return t
+}
+
+func measuredOrDash(format string, value float64, measured bool) string {
+	if !measured {
+		return "-"
+	}
+	return fmt.Sprintf(format, value)
+}

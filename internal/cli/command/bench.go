@@ -1,0 +1,201 @@
+package command
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
+
+	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/bench"
+	"github.com/oncemq/oncemq/internal/cli"
+)
+
+const benchHelp = `Measure the throughput and latency of a Kafka-compatible cluster. The command creates a topic of
+its own and deletes it afterwards, also after Ctrl-C. Producers use acks=all.
+
+  produce  Time until a record is acknowledged (the default mode).
+  consume  Fill the topic, then read it flat out, again and again.
+  e2e      Produce with consumers: also the time until a record is read.
+
+With --rate, latency counts from the time at which a record was due, so a stall shows in every
+record that it delays. "send delay" is the part of it before the record reached the client. Without
+--rate the producers run flat out, which can write gigabytes, and latency is mostly queueing.
+
+Sizes take a unit, as in 16KiB. Ctrl-C ends the run early and prints what was measured.
+
+Exit codes: 0 success; 1 failed records or another failure; 2 usage error; 130 interrupted.`
+
+func benchCommand() *cobra.Command {
+	o := cli.BenchOptions{Config: bench.Defaults()}
+	cmd := &cobra.Command{
+		Use:   "bench [produce|consume|e2e]",
+		Short: "Measure the throughput and latency of a Kafka-compatible cluster",
+		Long:  benchHelp,
+		Example: `  oncemq bench --rate 1000
+  oncemq bench --partitions 100 --batch-size 16KiB --pid "$(pidof -s oncemq)"
+  oncemq bench e2e -b kafka-1:9092 --rate 5000 --producers 50 --plot latency.svg
+  oncemq bench consume --fill 1GiB --json`,
+		ValidArgs: []string{string(bench.Produce), string(bench.Consume), string(bench.EndToEnd)},
+		Args: func(cmd *cobra.Command, args []string) error {
+			if len(args) > 1 || cobra.OnlyValidArgs(cmd, args) != nil {
+				return fmt.Errorf("unexpected argument %q: expected one mode: produce, consume or e2e", args[len(args)-1])
+			}
+			return nil
+		},
+	}
+	brokers := brokersFlag(cmd)
+	benchFlags(cmd, &o.Config)
+	configs := cmd.Flags().StringArray("topic-config", nil, "topic setting `NAME=VALUE`; repeatable")
+	plot := cmd.Flags().String("plot", "", "write latency by percentile to this SVG `FILE`")
+	jsonFlag(cmd, &o.JSON, "print the result as one JSON object")
+	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
+		if len(args) == 1 {
+			o.Mode = bench.Mode(args[0])
+		}
+		if cmd.Flags().Changed("records") && !cmd.Flags().Changed("duration") {
+			o.Duration = 0
+		}
+		if o.Brokers, err = parseFlag("--bootstrap", *brokers, cli.ParseBrokers); err != nil {
+			return err
+		}
+		if o.TopicConfigs, err = parseFlag("--topic-config", *configs, parseTopicConfigs); err != nil {
+			return err
+		}
+		if cmd.Flags().Changed("plot") {
+			if o.Plot, err = parseFlag("--plot", *plot, plotWriter); err != nil {
+				return err
+			}
+		}
+		if err := checkBenchFlags(cmd, o.Config); err != nil {
+			return err
+		}
+		return failed(runWithCleanup(cmd, func(ctx, abort context.Context) error { return cli.Bench(ctx, abort, environment(), o) }))
+	}
+	return cmd
+}
+
+func benchFlags(cmd *cobra.Command, c *bench.Config) {
+	flags := cmd.Flags()
+	flags.IntVar(&c.Rate, "rate", 0, "send `N` records per second in all (default: flat out)")
+	flags.DurationVar(&c.Duration, "duration", c.Duration, "measure for this `DURATION`")
+	flags.Int64Var(&c.Records, "records", 0, "measure `N` records, instead of a duration")
+	flags.DurationVar(&c.Warmup, "warmup", c.Warmup, "first run the load for this `DURATION` without measuring")
+	flags.IntVar(&c.Producers, "producers", c.Producers, "`N` producers, each with its own connections")
+	flags.IntVar(&c.Consumers, "consumers", c.Consumers, "`N` consumers, which divide the partitions")
+	flags.Var(sizeValue[int]{&c.RecordBytes}, "record-size", "`SIZE` of a record's value")
+	flags.Var(sizeValue[int]{&c.BatchBytes}, "batch-size", "maximum `SIZE` of a batch")
+	flags.DurationVar(&c.Linger, "linger", 0, "let a batch wait this `DURATION` for more records")
+	flags.IntVar(&c.Burst, "burst", 0, "send `N` records to a partition at a time (default: 1 with --rate, else a batch)")
+	flags.IntVar(&c.InFlight, "in-flight", 0, "at most `N` unacknowledged records per producer (default: up to 32 MiB)")
+	flags.BoolVar(&c.Idempotence, "idempotence", c.Idempotence, "use idempotent producers; --idempotence=false turns it off")
+	flags.StringVarP(&c.Compression, "compression", "z", c.Compression, "`CODEC`: none, gzip, snappy, lz4 or zstd")
+	flags.Var(sizeValue[int64]{&c.FillBytes}, "fill", "in consume mode, first write this `SIZE`")
+	flags.IntVarP(&c.Partitions, "partitions", "p", c.Partitions, "`N` partitions")
+	flags.IntVar(&c.ReplicationFactor, "replication-factor", 0, "`N` replicas (default: 3, or the number of brokers if lower)")
+	flags.BoolVar(&c.KeepTopic, "keep-topic", false, "do not delete the topic")
+	flags.StringVarP(&c.Topic, "topic", "t", "", "use this existing `TOPIC`; the records written stay in it")
+	flags.IntSliceVar(&c.PIDs, "pid", nil, "measure CPU and memory of the local broker process `PID`; repeatable")
+	flags.DurationVar(&c.Timeout, "timeout", c.Timeout, "give up after this `DURATION` without progress")
+}
+
+// checkBenchFlags rejects invalid values, and flags that would have no effect.
+func checkBenchFlags(cmd *cobra.Command, c bench.Config) error {
+	given := cmd.Flags().Changed
+	for _, flag := range map[bench.Mode][]string{
+		bench.Produce:  {"consumers", "fill"},
+		bench.Consume:  {"rate", "records", "burst", "in-flight"},
+		bench.EndToEnd: {"fill"},
+	}[c.Mode] {
+		if given(flag) {
+			return fmt.Errorf("--%s does not apply in %s mode", flag, c.Mode)
+		}
+	}
+	forNewTopic := []string{"partitions", "replication-factor", "topic-config", "keep-topic", "fill"}
+	if c.Mode == bench.Consume {
+		forNewTopic = append(forNewTopic, "producers", "record-size", "batch-size", "linger", "idempotence", "compression")
+	}
+	switch {
+	case given("topic") && c.Topic == "":
+		return errors.New("--topic: the name is empty")
+	case given("duration") && c.Duration <= 0:
+		return fmt.Errorf("--duration: invalid value %v: must be positive", c.Duration)
+	case given("records") && c.Records <= 0:
+		return fmt.Errorf("--records: invalid value %d: must be positive", c.Records)
+	}
+	if err := exclusiveFlags(cmd, "topic", forNewTopic...); err != nil {
+		return err
+	}
+	return c.Validate()
+}
+
+// parseTopicConfigs leaves the names and values to the broker, which may know other settings than
+// OnceMQ.
+func parseTopicConfigs(assignments []string) (map[string]string, error) {
+	configs := make(map[string]string)
+	for _, assignment := range assignments {
+		name, value, err := settings.Cut(assignment)
+		if err != nil {
+			return nil, err
+		}
+		if _, twice := configs[name]; twice {
+			return nil, fmt.Errorf("%s is set more than once", name)
+		}
+		configs[name] = value
+	}
+	return configs, nil
+}
+
+// plotWriter returns a cli.BenchOptions.Plot for path. It checks the path now, but leaves the file
+// alone until there is a result.
+func plotWriter(path string) (func(write func(io.Writer) error) error, error) {
+	target := path
+	if info, err := os.Stat(path); path == "" || err == nil && info.IsDir() {
+		return nil, fmt.Errorf("%q is not a file name", path)
+	} else if errors.Is(err, os.ErrNotExist) {
+		target = filepath.Dir(path)
+	}
+	if err := unix.Access(target, unix.W_OK); err != nil {
+		return nil, fmt.Errorf("cannot write %s: %w", path, err)
+	}
+	return func(write func(io.Writer) error) error {
+		f, err := os.Create(path)
+		if err == nil {
+			err = errors.Join(write(f), f.Close())
+		}
+		if err != nil {
+			return fmt.Errorf("write the plot: %w", err)
+		}
+		return nil
+	}, nil
+}
+
+// sizeValue is a flag for a number of bytes, with an optional unit.
+type sizeValue[N int | int64] struct{ bytes *N }
+
+// Set implements pflag.Value.
+func (v sizeValue[N]) Set(text string) error {
+	bytes, err := settings.ParseSize(text)
+	*v.bytes = N(bytes)
+	return err
+}
+
+// String implements pflag.Value.
+func (v sizeValue[N]) String() string {
+	n, unit := *v.bytes, ""
+	for _, larger := range []string{"KiB", "MiB", "GiB"} {
+		if n == 0 || n%1024 != 0 {
+			break
+		}
+		n, unit = n/1024, larger
+	}
+	return fmt.Sprint(n, unit)
+}
+
+// Type implements pflag.Value.
+func (sizeValue[N]) Type() string { return "size" }
