@@ -30,7 +30,7 @@ CI_FAULTS := kill,kill-most,kill-all,pause,isolate,one-way,restart,slow,transfer
 SOAK := soak-build soak-backup soak-upgrade soak-race soak-timing soak-mutants soak-sim soak-nodesim \
 	soak-producer soak-chaos soak-lifecycle
 
-.PHONY: build test lint race sim tools integration-core integration chaos soak $(SOAK)
+.PHONY: build test lint race sim tools integration-core integration chaos bench soak $(SOAK)
 
 build:
 	go build -o oncemq ./cmd/oncemq
@@ -74,6 +74,10 @@ chaos: tools
 	go run ./test/chaos/network --records 10000
 	go run ./test/chaos/groups --kills 10 --nodes 3 --groups 200
 	go run ./test/chaos/cluster --duration 45s --faults $(CI_FAULTS)
+
+# Rewrites the generated part of docs/benchmarks.md. Needs the git history and an idle machine.
+bench:
+	go run ./test/bench/compare $(BENCH_FLAGS)
 
 soak: integration $(SOAK)
 

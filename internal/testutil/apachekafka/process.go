@@ -46,6 +46,9 @@ func startProcess(log, name string, args ...string) (*Process, error) {
 	return p, nil
 }
 
+// PID returns the process ID.
+func (p *Process) PID() int { return p.cmd.Process.Pid }
+
 // Signal sends a signal. It fails if the process has exited.
 func (p *Process) Signal(s syscall.Signal) error {
 	if err := p.cmd.Process.Signal(s); err != nil {

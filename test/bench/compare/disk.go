@@ -1,0 +1,163 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"os"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/faultdisk"
+)
+
+// walFiles matches the files of the WAL in a faultdisk.Rule.
+const walFiles = `^wal/`
+
+// syncDelay is the time that the slow disk adds to each sync.
+const syncDelay = 2 * time.Millisecond
+
+// withScratchFile calls f with a new file in dir, and then removes the file.
+func withScratchFile(dir string, f func(*os.File) error) error {
+	file, err := os.CreateTemp(dir, "scratch-")
+	if err != nil {
+		return err
+	}
+	return errors.Join(f(file), file.Close(), os.Remove(file.Name()))
+}
+
+func writeDurably(file *os.File, block []byte, at int64) error {
+	if _, err := file.WriteAt(block, at); err != nil {
+		return err
+	}
+	return os.NewSyscallError("fdatasync", syscall.Fdatasync(int(file.Fd())))
+}
+
+// rawRate measures the disk's durable rate: concurrent appends to several files, with an fdatasync
+// for each MiB.
+func rawRate(ctx context.Context, dir string, files int, warmup, duration time.Duration) (sample, error) {
+	block := make([]byte, 1<<20)
+	rand.Read(block) // a virtual disk may skip zeros
+	from := time.Now().Add(warmup)
+	until := from.Add(duration)
+	var written atomic.Int64
+	var writers sync.WaitGroup
+	errs := make([]error, files)
+	for i := range files {
+		writers.Go(func() {
+			errs[i] = withScratchFile(dir, func(file *os.File) error {
+				for at := int64(0); ctx.Err() == nil; at += int64(len(block)) {
+					err := writeDurably(file, block, at)
+					now := time.Now()
+					if err != nil || now.After(until) {
+						return err
+					}
+					if now.After(from) {
+						written.Add(int64(len(block)))
+					}
+				}
+				return ctx.Err()
+			})
+		})
+	}
+	writers.Wait()
+	return sample{throughput: mebibytes(written.Load()) / duration.Seconds()}, errors.Join(errs...)
+}
+
+// rawSyncTime returns the median time to overwrite one block durably, in milliseconds.
+func rawSyncTime(dir string) (float64, error) {
+	var times []float64
+	err := withScratchFile(dir, func(file *os.File) error {
+		for range 51 {
+			started := time.Now()
+			if err := writeDurably(file, make([]byte, 4<<10), 0); err != nil {
+				return err
+			}
+			times = append(times, millis(time.Since(started)))
+		}
+		return nil
+	})
+	return median(times), err
+}
+
+// slowDisk measures produce latency on a disk that delays every sync. A timer is not exact, so the
+// sync time is the mean delay that the broker really had, plus the time of the real disk.
+func (s *session) slowDisk(ctx context.Context, v values) error {
+	l := load{rate: 5000, partitions: 1000, producers: 1, batchBytes: 16 << 10}
+	return s.withNodes(ctx, brokerproc.ClusterConfig{Nodes: 1, DiskFaults: true}, func(n *nodes) error {
+		topic, err := n.endpoint().createTopic(ctx, "bench", l.partitions, nil)
+		if err != nil {
+			return err
+		}
+		disk := n.Disks[0]
+		direct, err := walWritesAreSynchronous(disk, func() error {
+			_, err := l.produce(ctx, n.endpoint(), topic.Name, 0, s.cfg.duration)
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		rules := []faultdisk.Rule{{Ops: []faultdisk.Op{faultdisk.Sync, faultdisk.SyncDir}, Delay: syncDelay}}
+		if direct {
+			rules = append(rules, faultdisk.Rule{Ops: []faultdisk.Op{faultdisk.Write}, Path: walFiles, Delay: syncDelay})
+		}
+		return s.alternate(ctx, v, contender{oncemq, func() (got sample, err error) {
+			raw, err := rawSyncTime(s.dir)
+			if err != nil {
+				return nil, err
+			}
+			hits, held, err := withRules(disk, rules, func() error {
+				got, err = l.produce(ctx, n.endpoint(), topic.Name, s.cfg.duration/4, s.cfg.duration)
+				return err
+			})
+			if err != nil {
+				return nil, err
+			}
+			if got[p50] < millis(syncDelay) {
+				return nil, fmt.Errorf("p50 is %.2f ms, less than one sync: the delay misses a way to make data durable", got[p50])
+			}
+			var delayed int64
+			for _, count := range hits {
+				delayed += count
+			}
+			got[syncTime] = millis(held)/float64(delayed) + raw
+			return got, nil
+		}})
+	})
+}
+
+// walWritesAreSynchronous reports whether the WAL's writes during f were durable by themselves, as
+// with O_DSYNC. Where each is followed by a sync, delaying both would double the sync time.
+func walWritesAreSynchronous(disk *faultdisk.Remote, f func() error) (bool, error) {
+	hits, _, err := withRules(disk, []faultdisk.Rule{
+		{Ops: []faultdisk.Op{faultdisk.Write}, Path: walFiles},
+		{Ops: []faultdisk.Op{faultdisk.Sync}, Path: walFiles},
+	}, f)
+	return err == nil && hits[0] > 2*hits[1], err
+}
+
+// withRules applies rules while f runs. It returns the number of operations that each matched, and
+// for how long all of them were held in total.
+func withRules(disk *faultdisk.Remote, rules []faultdisk.Rule, f func() error) (hits []int64, held time.Duration, err error) {
+	var ids []faultdisk.RuleID
+	for _, rule := range rules {
+		id, err := disk.Add(rule)
+		if err != nil {
+			return nil, 0, err
+		}
+		ids = append(ids, id)
+	}
+	failure := f()
+	stats, err := disk.Stats()
+	for _, id := range ids {
+		hits, held = append(hits, stats.Hits[id]), held+stats.Held[id]
+		err = errors.Join(err, disk.Remove(id))
+	}
+	return hits, held, errors.Join(failure, err)
+}

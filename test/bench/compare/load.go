@@ -1,0 +1,57 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/bench"
+)
+
+// recordBytes is the size of a record's value, unless a row says otherwise.
+const recordBytes = 1 << 10
+
+// load is a produce load from the engine of `oncemq bench`, with acks=all and idempotence.
+type load struct {
+	rate                              int // records per second; 0: flat out
+	partitions, producers, batchBytes int
+	withRawDisk                       bool // also measure the disk's durable rate in each round
+}
+
+// produce sends the load to an existing topic.
+func (l load) produce(ctx context.Context, e endpoint, topic string, warmup, duration time.Duration) (sample, error) {
+	cfg := bench.Defaults()
+	cfg.Brokers, cfg.Topic, cfg.Timeout = e.addrs, topic, waitTimeout
+	cfg.Producers, cfg.RecordBytes, cfg.BatchBytes = l.producers, recordBytes, l.batchBytes
+	cfg.Load = bench.Load{Rate: l.rate, Warmup: warmup, Duration: duration, PIDs: e.pids}
+	r, err := bench.Run(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+	latency := r.Produce.Latency
+	if latency.Count == 0 {
+		return nil, errors.New("no record of the measured time was acknowledged; raise --duration")
+	}
+	got := sample{
+		recordRate: r.Produce.RecordsPerSecond, throughput: r.Produce.MiBPerSecond,
+		p50: latency.P50Ms, p90: latency.P90Ms, p99: latency.P99Ms, p999: latency.P999Ms, cpuShare: r.Brokers.CPUPercent,
+	}
+	if r.Produce.Records > 0 { // all acknowledgments can come after the measured time
+		got[cpuPerGiB], got[cpuPerRecord] = r.Brokers.CPUSecondsPerGiB, r.Brokers.CPUMicrosPerRecord
+	}
+	return got, nil
+}
+
+// cpuTime returns the CPU time that the processes have used.
+func cpuTime(pids []int) (total time.Duration, err error) {
+	for _, pid := range pids {
+		s, err := bench.SampleProcess(pid)
+		if err != nil {
+			return 0, err
+		}
+		total += s.CPU
+	}
+	return total, nil
+}

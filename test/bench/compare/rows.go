@@ -1,0 +1,209 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"strconv"
+	"strings"
+)
+
+// row is one benchmark and its targets.
+type row struct {
+	name, title string
+	section     section
+	// measure adds its runs to the values, also those before an error.
+	measure func(*session, context.Context, values) error
+	targets []target
+	points  []int // of a row of the section scaling
+}
+
+// isFlatOut reports whether the row's load has no fixed rate. Its latency then only shows how much
+// the client keeps in flight.
+func (r row) isFlatOut() bool { return strings.HasPrefix(r.title, "flat out") }
+
+// section is the part of the page that shows a row.
+type section int
+
+const (
+	againstKafka section = iota
+	threeNodes
+	resources
+	scaling
+)
+
+// The loads on which OnceMQ and Kafka are compared.
+var (
+	manyPartitions = load{rate: 10_000, partitions: 1000, producers: 1, batchBytes: 16 << 10}
+	lightLoad      = load{rate: 1000, partitions: 6, producers: 1, batchBytes: 16 << 10}
+	manyProducers  = load{rate: 5000, partitions: 6, producers: 50, batchBytes: 16 << 10}
+	smallBatches   = load{partitions: 100, producers: 1, batchBytes: 16 << 10}
+	largeBatches   = load{partitions: 6, producers: 1, batchBytes: 64 << 10, withRawDisk: true}
+)
+
+// rows returns all rows in the order in which they run. Those against Kafka are adjacent, because
+// they share its warm-up.
+func rows() []row {
+	const kafkas, baselines = "× Kafka", "× baseline"
+	return []row{
+		{name: "many-partitions", title: "10,000 records/s, 1,000 partitions", section: againstKafka,
+			measure: manyPartitions.onOneNode, targets: []target{
+				atMost("p50", ratio(p50, kafka), 1, kafkas),
+				atMost("p99", own(p99), 5, "ms").or(atMost("p99", ratio(p99, kafka), 1, kafkas)),
+				atMost("CPU", ratio(cpuPerGiB, kafka), 0.7, kafkas)}},
+		{name: "latency", title: "1,000 records/s, 6 partitions", section: againstKafka,
+			measure: lightLoad.onOneNode, targets: []target{
+				atMost("p99", ratio(p99, kafka), 1.1, kafkas),
+				atMost("CPU", ratio(cpuPerGiB, kafka), 1.1, kafkas)}},
+		{name: "many-producers", title: "5,000 records/s from 50 producers, 6 partitions", section: againstKafka,
+			measure: manyProducers.onOneNode, targets: []target{
+				atMost("p50", ratio(p50, kafka), 1.2, kafkas),
+				atMost("p99", ratio(p99, kafka), 1, kafkas),
+				atMost("CPU", ratio(cpuPerGiB, kafka), 0.9, kafkas)}},
+		{name: "small-batches", title: "flat out, 100 partitions, 16 KiB batches", section: againstKafka,
+			measure: smallBatches.onOneNode, targets: []target{
+				atLeast("throughput", ratio(throughput, kafka), 0.8, kafkas),
+				atMost("CPU per GiB", ratio(cpuPerGiB, kafka), 0.9, kafkas)}},
+		{name: "large-batches", title: "flat out, 6 partitions, 64 KiB batches", section: againstKafka,
+			measure: largeBatches.onOneNode, targets: []target{
+				atLeast("throughput", ratio(throughput, rawDisk), 0.9, "× raw disk"),
+				atMost("CPU per GiB", ratio(cpuPerGiB, kafka), 1.2, kafkas)}},
+		{name: "cluster-cpu", title: "three nodes, 1,000 records/s, 6 partitions", section: threeNodes,
+			measure: lightLoad.onThreeNodes, targets: []target{
+				atMost("CPU", ratio(cpuPerRecord, baseline), 0.5, baselines)}},
+		{name: "cluster-partitions", title: "three nodes, 5,000 records/s, 300 partitions", section: threeNodes,
+			measure: load{rate: 5000, partitions: 300, producers: 1, batchBytes: 16 << 10}.onThreeNodes, targets: []target{
+				atMost("p50", ratio(p50, baseline), 1.0/30, baselines)}},
+		{name: "slow-disk", title: "2 ms per sync, 5,000 records/s, 1,000 partitions", section: resources,
+			measure: (*session).slowDisk, targets: []target{
+				atMost("p99", inUnitsOf(p99, syncTime), 5, "syncs")}},
+		{name: "idempotence", title: "cost of idempotence", section: resources,
+			measure: (*session).idempotence, targets: []target{
+				atMost("CPU", func(v values) float64 { return 100 * (ratio(cpuPerRecord, notIdem)(v) - 1) }, 2, "% more")}},
+		{name: "fetch", title: "fetch of recent batches", section: resources,
+			measure: (*session).fetch, targets: []target{
+				atMost("CPU per GiB", ratio(cpuPerGiB, bareSendfile), 1.3, "× bare sendfile")}},
+		{name: "start", title: "empty node", section: resources,
+			measure: (*session).emptyStart, targets: []target{
+				atMost("start", own(readyTime), 30, "ms"),
+				atMost("idle memory", own(resident), 25, "MiB")}},
+		{name: "restart", title: "`kill -9` with a full WAL", section: resources,
+			measure: (*session).restart, targets: []target{
+				atMost("restart", own(readyTime), 2000, "ms")}},
+		{name: "overload", title: "overload", section: resources,
+			measure: (*session).overload, targets: []target{
+				atMost("peak memory", own(resident), overloadMiB, "MiB")}},
+		partitionsAxis.row("partitions", "1 to 10,000 partitions"),
+		producersAxis.row("producers", "1 to 1,000,000 producers"),
+		connectionsAxis.row("connections", "1 to 5,000 connections"),
+	}
+}
+
+// figure computes a number from a row's values. It returns NaN if they lack a measure.
+type figure func(values) float64
+
+// own is OnceMQ's median.
+func own(measure string) figure {
+	return func(v values) float64 { return v.median(oncemq, measure) }
+}
+
+// ratio is OnceMQ's median divided by that of another subject.
+func ratio(measure, other string) figure {
+	return func(v values) float64 { return v.median(oncemq, measure) / v.median(other, measure) }
+}
+
+// inUnitsOf is the ratio of two medians of OnceMQ.
+func inUnitsOf(measure, unit string) figure {
+	return func(v values) float64 { return v.median(oncemq, measure) / v.median(oncemq, unit) }
+}
+
+// target is a bound on a figure.
+type target struct {
+	name        string
+	figure      figure
+	limit       float64
+	unit        string
+	isMinimum   bool
+	alternative *target // if not nil, meeting it is enough
+}
+
+func atMost(name string, f figure, limit float64, unit string) target {
+	return target{name: name, figure: f, limit: limit, unit: unit}
+}
+
+func atLeast(name string, f figure, limit float64, unit string) target {
+	return target{name: name, figure: f, limit: limit, unit: unit, isMinimum: true}
+}
+
+func (t target) or(alternative target) target {
+	t.alternative = &alternative
+	return t
+}
+
+// bound describes the target, as in "≤ 5 ms".
+func (t target) bound() string {
+	sign := "≤"
+	if t.isMinimum {
+		sign = "≥"
+	}
+	text := fmt.Sprintf("%s %.4g %s", sign, t.limit, t.unit)
+	if t.alternative != nil {
+		text += " or " + t.alternative.bound()
+	}
+	return text
+}
+
+// The verdicts on a target.
+const (
+	holds       = "holds"
+	missed      = "**missed**"
+	notMeasured = "not measured"
+	runFailed   = "**run failed**"
+)
+
+// judge returns the measured figure with its unit, and the verdict.
+func (t target) judge(r result) (measured, verdict string) {
+	x := t.figure(r.Values)
+	measured = number(x)
+	if !math.IsNaN(x) {
+		measured += " " + t.unit
+	}
+	switch {
+	case r.Failed:
+		return measured, runFailed
+	case math.IsNaN(x):
+		return measured, notMeasured
+	case t.isMinimum && x >= t.limit, !t.isMinimum && x <= t.limit:
+		verdict = holds
+	default:
+		verdict = missed
+	}
+	if t.alternative != nil {
+		other, otherVerdict := t.alternative.judge(r)
+		if measured += ", " + other; otherVerdict == holds {
+			verdict = holds
+		}
+	}
+	return measured, verdict
+}
+
+// number formats x with at least three significant digits and thousands separators, or NaN as a
+// dash.
+func number(x float64) string {
+	switch {
+	case math.IsNaN(x) || math.IsInf(x, 0):
+		return "–"
+	case math.Abs(x) < 99.95:
+		return fmt.Sprintf("%#.3g", x)
+	}
+	return withSeparators(int(math.Round(x)))
+}
+
+func withSeparators(n int) string {
+	if n > -1000 && n < 1000 {
+		return strconv.Itoa(n)
+	}
+	return fmt.Sprintf("%s,%03d", withSeparators(n/1000), max(n%1000, -n%1000))
+}

@@ -1,0 +1,268 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"syscall"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
+	"github.com/oncemq/oncemq/test/internal/runner"
+)
+
+// waitTimeout limits a start, each response, and each wait for a condition.
+const waitTimeout = 2 * time.Minute
+
+// session holds what the rows of one invocation share.
+type session struct {
+	cfg        config
+	out        io.Writer
+	dir        string // absolute
+	conditions conditions
+	syncDisk   func()
+
+	faultBinary string // built on first use
+	pair        *pair  // started on first use
+}
+
+func newSession(ctx context.Context, cfg config, out io.Writer) (*session, error) {
+	parent, err := filepath.Abs(cfg.dir)
+	if err != nil {
+		return nil, err
+	}
+	if cfg.dir == "" {
+		parent = os.TempDir()
+	}
+	s := &session{cfg: cfg, out: out, syncDisk: syscall.Sync}
+	if s.dir, err = os.MkdirTemp(parent, "oncemq-bench-compare-"); err != nil {
+		return nil, fmt.Errorf("create working directory: %w", err)
+	}
+	s.conditions = currentConditions(ctx, cfg, s.dir)
+	if s.cfg.binary, err = runner.Binary(ctx, cfg.binary, s.dir); err != nil {
+		return nil, errors.Join(err, os.RemoveAll(s.dir))
+	}
+	return s, nil
+}
+
+// measure runs a row. Only the brokers that the row needs are running meanwhile.
+func (s *session) measure(ctx context.Context, r row, v values) error {
+	if r.section != againstKafka {
+		if err := s.stopPair(); err != nil {
+			return err
+		}
+	}
+	err := r.measure(s, ctx, v)
+	if err != nil { // the next row must not inherit a dead or overloaded broker
+		err = errors.Join(err, s.stopPair())
+	}
+	return err
+}
+
+// contender is a subject and one run of it.
+type contender struct {
+	subject string
+	run     func() (sample, error)
+}
+
+// alternate runs each contender once per round. Every round starts with the next one, so that none
+// always follows the same other. A contender that fails drops out, and the others continue.
+func (s *session) alternate(ctx context.Context, v values, contenders ...contender) error {
+	failures := make([]error, len(contenders))
+	for round := range s.cfg.rounds {
+		for turn := range contenders {
+			i := (round + turn) % len(contenders)
+			if failures[i] != nil || ctx.Err() != nil {
+				continue
+			}
+			s.syncDisk() // the previous run's dirty pages would take this run's disk time
+			got, err := contenders[i].run()
+			if err != nil {
+				failures[i] = fmt.Errorf("%s, round %d: %w", contenders[i].subject, round+1, err)
+				continue
+			}
+			s.record(v, contenders[i].subject, got)
+		}
+	}
+	return errors.Join(append(failures, ctx.Err())...)
+}
+
+// record adds a run to v, and prints it.
+func (s *session) record(v values, subject string, got sample) {
+	v.add(subject, got)
+	fmt.Fprintf(s.out, "  %-24s", subject)
+	for _, measure := range columns {
+		if x, ok := got[measure]; ok {
+			fmt.Fprintf(s.out, " [%s] %s", measure, number(x))
+		}
+	}
+	fmt.Fprintln(s.out)
+}
+
+// nodes is a OnceMQ cluster, possibly of one node, in a directory of its own.
+type nodes struct {
+	*brokerproc.Cluster
+	dir     string
+	startup time.Duration
+}
+
+// startNodes starts a cluster on empty directories, and waits until it is ready.
+func (s *session) startNodes(ctx context.Context, cfg brokerproc.ClusterConfig) (_ *nodes, err error) {
+	if cfg.DiskFaults {
+		if s.faultBinary == "" {
+			if s.faultBinary, err = brokerproc.BuildWithDiskFaults(ctx, s.dir); err != nil {
+				return nil, err
+			}
+		}
+		cfg.Binary = s.faultBinary
+	}
+	if cfg.Dir, err = os.MkdirTemp(s.dir, "nodes-"); err != nil {
+		return nil, err
+	}
+	n := &nodes{dir: cfg.Dir}
+	if n.Cluster, err = brokerproc.StartCluster(cfg); err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
+	defer cancel()
+	if n.startup, err = n.AwaitReady(ctx); err != nil {
+		return nil, errors.Join(err, n.remove())
+	}
+	return n, nil
+}
+
+// withNodes calls f with a new cluster, and then removes the cluster.
+func (s *session) withNodes(ctx context.Context, cfg brokerproc.ClusterConfig, f func(*nodes) error) error {
+	n, err := s.startNodes(ctx, cfg)
+	if err != nil {
+		return err
+	}
+	return errors.Join(f(n), n.remove())
+}
+
+// oneNode returns the configuration of a single broker with the given settings.
+func (s *session) oneNode(set ...string) brokerproc.ClusterConfig {
+	return brokerproc.ClusterConfig{Binary: s.cfg.binary, Nodes: 1, Set: set}
+}
+
+// remove kills the nodes and deletes their data.
+func (n *nodes) remove() error { return errors.Join(n.Close(), os.RemoveAll(n.dir)) }
+
+func (n *nodes) endpoint() endpoint {
+	e := endpoint{addrs: n.Addrs()}
+	for i := range n.Nodes() {
+		e.pids = append(e.pids, n.Node(i).PID())
+	}
+	return e
+}
+
+// endpoint is the addresses and processes of a cluster of either kind.
+type endpoint struct {
+	addrs []string
+	pids  []int
+}
+
+func (e endpoint) dial() (*rawclient.Client, error) {
+	return rawclient.Dial(e.addrs[0], rawclient.Options{Timeout: waitTimeout})
+}
+
+// createTopic creates a topic with a replica on every node, and waits until all partitions have a
+// leader.
+func (e endpoint) createTopic(ctx context.Context, name string, partitions int, configs map[string]string) (rawclient.Topic, error) {
+	c, err := e.dial()
+	if err != nil {
+		return rawclient.Topic{}, err
+	}
+	defer func() { _ = c.Close() }()
+	topic, err := c.CreateReplicatedTopic(name, int32(partitions), int16(len(e.addrs)), configs)
+	if err != nil {
+		return topic, err
+	}
+	return topic, await(ctx, "the leaders of "+name, func() (bool, error) {
+		resp, err := c.Metadata(name)
+		if err != nil || len(resp.Topics) != 1 {
+			return false, err
+		}
+		led := 0
+		for _, p := range resp.Topics[0].Partitions {
+			if p.ErrorCode == 0 && p.Leader >= 0 {
+				led++
+			}
+		}
+		return led == partitions, nil
+	})
+}
+
+func (e endpoint) deleteTopic(name string) error {
+	c, err := e.dial()
+	if err != nil {
+		return err
+	}
+	defer func() { _ = c.Close() }()
+	return c.DeleteTopic(name)
+}
+
+// settle waits until the brokers use at most a tenth of a core, so that their work on a created or
+// deleted topic is over. It gives up after 20 s, since the next run then shows that cost.
+func (e endpoint) settle(ctx context.Context) error {
+	const window = 250 * time.Millisecond
+	for range 20 * time.Second / window {
+		used, err := e.cpuDuring(func() error { return pause(ctx, window) })
+		if err != nil || used <= window/10 {
+			return err
+		}
+	}
+	return nil
+}
+
+// cpuDuring returns the CPU time that the brokers use while f runs.
+func (e endpoint) cpuDuring(f func() error) (time.Duration, error) {
+	before, err := cpuTime(e.pids)
+	if err != nil {
+		return 0, err
+	}
+	if err := f(); err != nil {
+		return 0, err
+	}
+	after, err := cpuTime(e.pids)
+	return after - before, err
+}
+
+// await polls until done returns true or an error.
+func await(ctx context.Context, what string, done func() (bool, error)) error {
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
+	defer cancel()
+	for {
+		ok, err := done()
+		if err == nil && !ok {
+			err = pause(ctx, 100*time.Millisecond)
+		}
+		if err != nil {
+			return fmt.Errorf("wait for %s: %w", what, err)
+		}
+		if ok {
+			return nil
+		}
+	}
+}
+
+func pause(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func millis(d time.Duration) float64 { return d.Seconds() * 1000 }
+
+func micros(d time.Duration) float64 { return d.Seconds() * 1e6 }
+
+func mebibytes(bytes int64) float64 { return float64(bytes) / (1 << 20) }
