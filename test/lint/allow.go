@@ -35,6 +35,7 @@ var exceptions = []exception{
 	{"concurrency", "internal/storage/raftlog/snapshot_set.go", "snapshots are written and removed in the background"},
 	{"concurrency", "internal/storage/raftlog/state.go", "all flushers share the state file's fsyncs"},
 	{"concurrency", "internal/storage/raftlog/state_open.go", "creates the condition variable of state.go"},
+	{"concurrency", "internal/storage/raftlog/wal_replay.go", "syncs the replayed segments in parallel"},
 	{"concurrency", "internal/storage/raftlog/writer.go", "the queue between a loop and its flusher"},
 	{"concurrency", "internal/storage/seglog/log.go", "readers run concurrently with the appender"},
 	{"concurrency", "internal/storage/vfs/filelimit.go", "closes idle files while others are in use"},

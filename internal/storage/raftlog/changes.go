@@ -41,6 +41,7 @@ func (w *Writer) gather() {
 		next = w.gatherEntries(m.GetEntries(), next)
 		w.responses = append(w.responses, m.GetResponses()...)
 	}
+	w.bytesSinceCheckpoint += w.size
 }
 
 // gatherEntries collects the entries of one message. next is the log's next index before them, and
@@ -86,26 +87,29 @@ func (w *Writer) write() error {
 		if err != nil || len(w.changes) == 0 {
 			return err
 		}
-		if err := w.execute(w.changes[0]); err != nil {
+		if err := w.apply(w.changes[0]); err != nil {
 			return err
 		}
 		w.changes = slices.Delete(w.changes, 0, 1)
 	}
 }
 
-// execute applies one change. After ErrDiskFull it resumes where it stopped.
-func (w *Writer) execute(c change) error {
-	var err error
-	switch {
-	case c.snap != nil:
-		// Cancel before the intent: a recovery point written after it would name removed data.
-		w.flushers.checkpointer.cancel(w.log.group)
-		err = w.log.install(*c.snap)
-	case c.truncateFrom > 0:
-		w.flushers.checkpointer.cancel(w.log.group)
-		err = w.log.truncateWithIntent(c.truncateFrom)
-	default:
+// apply executes one change. After ErrDiskFull it resumes where it stopped.
+func (w *Writer) apply(c change) error {
+	w.wal.bypass = true
+	if c.snap == nil && c.truncateFrom == 0 {
 		return w.log.segments.Roll()
+	}
+	err := w.fenceWAL()
+	if err != nil {
+		return err
+	}
+	// Cancel before the intent: a recovery point written after it would name removed data.
+	w.flushers.checkpointer.cancel(w.log.group)
+	if c.snap != nil {
+		err = w.log.install(*c.snap)
+	} else {
+		err = w.log.truncateWithIntent(c.truncateFrom)
 	}
 	if err != nil {
 		return fmt.Errorf("truncate log or install snapshot: %w", err)

@@ -64,11 +64,17 @@ func (r *commitRecorder) observe(m *pb.Message) {
 	}
 }
 
+// due returns how many of the unrecorded entries are committed.
+func (r *commitRecorder) due() int {
+	committed, _ := slices.BinarySearch(r.unrecorded, r.commit+1)
+	return committed
+}
+
 // recordCommit durably records the commit of the newest committed membership entry, unless that is
 // done already. The entries of the flush must be durable.
 func (w *Writer) recordCommit() error {
 	r := &w.commits
-	committed, _ := slices.BinarySearch(r.unrecorded, r.commit+1)
+	committed := r.due()
 	if committed == 0 {
 		return nil
 	}

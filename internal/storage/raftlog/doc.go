@@ -14,11 +14,12 @@
 // # Invariants
 //
 //  1. No response is delivered before the data it acknowledges is durable. A flush writes and syncs
-//     the vote, writes the entries, syncs the segment, and then delivers the responses.
+//     the vote, writes the entries, syncs the segment or a copy in the WAL, and then delivers the
+//     responses. The group's next flush starts after that.
 //  2. A group's storage messages are executed in the order in which Raft produced them, for any
 //     number of flushers.
 //  3. A group's recovery point is a lower bound on what is durable: it is written only after the
-//     sync. Before entries are removed, a scheduled recovery point is canceled and the intent
+//     segment's sync. Before entries are removed, a scheduled recovery point is canceled and the intent
 //     lowers the stored one.
 //  4. No payload is read between BeginReady and EndReady. Entries is served from a ring that holds
 //     each batch header and each other entry in full, for all indexes in (applied, last].
@@ -41,6 +42,12 @@
 //     snapshots before a segment is removed for it (reclaim.go).
 //  12. When the commit index passes a membership entry, that is recorded after the entries and before
 //     any response. At startup, all membership entries but the last count as committed (commit.go).
+//  13. Replay of the WAL is idempotent, and precedes every other use of a group (wal_replay.go).
+//  14. Replay never changes a byte that was written after the record. So before a log changes other
+//     than by an append, and when its Writer closes, its segment is synced and a fence in the state
+//     file voids its WAL records.
+//  15. The start of the WAL passes a record only after its segment is synced and the recovery point
+//     written. Nothing waits for space in the WAL: a flush then syncs its segment.
 //
 // # Data path
 //
@@ -48,6 +55,10 @@
 // ring, and Writer.Submit. A flusher writes and syncs, and passes the responses and newly started
 // segments to the writer's Sink, which forwards them to the loop's mailbox. The loop applies
 // committed entries from the ring and calls Log.Applied.
+//
+// A small flush does not sync its segment. Its bytes join the next frame of the node's write-ahead
+// log (WAL), which has one sync for all groups (wal.go). The segments are synced later, by a
+// checkpoint (wal_checkpoint.go).
 //
 // A follower's entries may conflict with its log: Staged then truncates the ring, and the writer
 // truncates the log first. A snapshot makes the writer reset the log, and the loop continues from
@@ -59,8 +70,9 @@
 //
 // # Startup
 //
-// OpenState reads the state file. For each group, OpenGroup completes a pending intent, finds the
-// newest valid snapshot, verifies the segments after it, and fills the ring with their entries.
+// OpenState reads the state file, and ReplayWAL writes the WAL back to the segments. For each group,
+// OpenGroup completes a pending intent, finds the newest valid snapshot, verifies the segments after
+// it, and fills the ring with their entries.
 // Inspect reports corruption, and DiscardCorrupt removes it. Patch repairs it from other replicas,
 // and OpenReadOnly reads around it.
 package raftlog

@@ -1,6 +1,7 @@
 package raftlog
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -64,8 +65,8 @@ type Flushers struct {
 
 	mu      sync.Mutex
 	work    sync.Cond // signaled when waiting or urgent grows, broadcast on close
-	waiting []*Writer // writers in writerQueued that no flusher has taken, each at most once
-	urgent  []*Writer // the same for writers that only vote, which are taken first
+	waiting []job     // writers in writerQueued that no flusher has taken, each at most once, and WAL jobs
+	urgent  []job     // the same for writers that only vote, which are taken first
 	parked  []*Writer // writers in writerParked, in the order in which they hit the full disk
 	voting  []*Writer // writers in writerQueued that wait for the next sync of votes
 	closed  bool
@@ -74,7 +75,11 @@ type Flushers struct {
 
 	checkpointer checkpointer
 	meter        diskMeter
+	wal          *writeAhead // nil without a WAL
 }
+
+// job is the work of one flusher at a time: a *Writer, a frameJob or a keeperJob.
+type job interface{ execute(*Flushers) }
 
 // NewFlushers starts n flushers over the node's state file. With n = 0 it starts no goroutines, and
 // the caller drives it with Step and WriteRecoveryPoints.
@@ -92,18 +97,17 @@ func NewFlushers(n int, state *StateFile, events Events) *Flushers {
 	return f
 }
 
-// Step flushes the writer that has waited longest, and reports whether there was one. It is only
-// for Flushers without goroutines, and for one caller at a time.
+// Step does the flush or the work on the WAL that has waited longest, and reports whether there was
+// any. It is only for Flushers without goroutines, and for one caller at a time.
 func (f *Flushers) Step() bool {
 	invariant.Check(f.stepped, "Step called on flushers with goroutines")
 	f.mu.Lock()
-	w := f.take()
+	j := f.take()
 	f.mu.Unlock()
-	if w == nil {
-		return false
+	if j != nil {
+		j.execute(f)
 	}
-	f.finishFlush(w, w.flush())
-	return true
+	return j != nil
 }
 
 // WriteRecoveryPoints writes the scheduled recovery points, which a timer does otherwise. It is
@@ -115,22 +119,24 @@ func (f *Flushers) WriteRecoveryPoints() {
 	}
 }
 
-// Close flushes everything submitted, writes the scheduled recovery points and stops the flushers.
-// Writes that still find the disk full fail through their Sink. No Writer may be used afterward.
+// Close flushes everything submitted, writes the scheduled recovery points, ends the WAL and stops
+// the flushers. Writes that still find the disk full fail through their Sink. No Writer may be used afterward.
 func (f *Flushers) Close() {
 	f.mu.Lock()
 	f.closed = true
 	f.unpark(func(*Writer) bool { return true })
+	f.requestAllSyncs()
 	f.work.Broadcast()
 	f.mu.Unlock()
 	if f.stepped {
 		for f.Step() {
 		}
 		f.WriteRecoveryPoints()
-		return
+	} else {
+		f.done.Wait()
+		f.checkpointer.stop()
 	}
-	f.done.Wait()
-	f.checkpointer.stop()
+	f.closeWAL()
 }
 
 // Retry resumes all parked Raft groups; those that find the disk still full are parked again. It
@@ -161,22 +167,13 @@ func (f *Flushers) unpark(which func(*Writer) bool) {
 }
 
 func (f *Flushers) run() {
-	for {
-		w := f.next()
-		if w == nil {
-			return
-		}
-		if _, _, changed := w.newVote(); changed {
-			f.shareVoteSync(w)
-		} else {
-			f.finishFlush(w, w.flush())
-		}
+	for j := f.next(); j != nil; j = f.next() {
+		j.execute(f)
 	}
 }
 
-// next waits for a queued writer. It returns nil once the flushers are closed and the queue is
-// empty.
-func (f *Flushers) next() *Writer {
+// next waits for a job. It returns nil once the flushers are closed and the queue is empty.
+func (f *Flushers) next() job {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for len(f.urgent)+len(f.waiting) == 0 {
@@ -188,8 +185,8 @@ func (f *Flushers) next() *Writer {
 	return f.take()
 }
 
-// take dequeues the first writer, or returns nil. The caller must hold f.mu.
-func (f *Flushers) take() *Writer {
+// take dequeues the first job, or returns nil. The caller must hold f.mu.
+func (f *Flushers) take() job {
 	queue := &f.urgent
 	if len(f.urgent) == 0 {
 		queue = &f.waiting
@@ -197,32 +194,44 @@ func (f *Flushers) take() *Writer {
 	if len(*queue) == 0 {
 		return nil
 	}
-	w := (*queue)[0]
+	j := (*queue)[0]
 	(*queue)[0] = nil
 	*queue = (*queue)[1:]
-	if len(w.flushing) == 0 { // otherwise it resumes a flush that was parked or has voted
-		w.flushing, w.pending = w.pending, w.flushing
+	if w, ok := j.(*Writer); ok {
+		if len(w.flushing) == 0 { // otherwise it resumes a flush that was parked, has voted or got no frame
+			w.flushing, w.pending = w.pending, w.flushing
+		}
+		w.flushingSince.CompareAndSwap(0, f.meter.now.Load())
+		w.wal.bypass = w.wal.bypass || w.wal.syncDue
 	}
-	w.flushingSince.CompareAndSwap(0, f.meter.now.Load())
-	return w
+	return j
+}
+
+// flushed sets the writer's next state after a successful flush. The caller must hold f.mu.
+func (f *Flushers) flushed(w *Writer) {
+	f.measureFlush(w, slices.ContainsFunc(w.flushing, changesLog))
+	clear(w.flushing)
+	w.flushing = w.flushing[:0]
+	if w.closing || f.closed {
+		f.requestSync(w)
+	}
+	if len(w.pending) > 0 || w.wal.syncDue {
+		f.enqueue(w)
+	} else {
+		w.setState(writerIdle)
+	}
 }
 
 // finishFlush sets the writer's next state after a flush and runs the callbacks.
 func (f *Flushers) finishFlush(w *Writer, err error) {
 	if err != nil {
-		err = fmt.Errorf("flush group %d: %w", w.log.group, err)
+		w.wal.bypass = true
+		err = fmt.Errorf("flush group %d: %w", w.log.group, cmp.Or(w.leaveWAL(), err))
 	}
 	f.mu.Lock()
 	switch full := errors.Is(err, ErrDiskFull); {
 	case err == nil:
-		f.measureFlush(w, slices.ContainsFunc(w.flushing, changesLog))
-		clear(w.flushing)
-		w.flushing = w.flushing[:0]
-		if len(w.pending) > 0 {
-			f.enqueue(w)
-		} else {
-			w.setState(writerIdle)
-		}
+		f.flushed(w)
 	case full && !w.closing && !f.closed:
 		f.parked = append(f.parked, w)
 		w.setState(writerParked)

@@ -39,7 +39,13 @@ func fatalIn(t testing.TB) Events {
 // flushNow flushes messages without a flusher.
 func (w *Writer) flushNow(messages []*pb.Message) error {
 	w.flushing = messages
-	return w.flush()
+	return w.resumeFlush()
+}
+
+// resumeFlush flushes w.flushing without a flusher. There must be no WAL.
+func (w *Writer) resumeFlush() error {
+	_, err := w.flush()
+	return err
 }
 
 // The recovery point never exceeds the durable log, in any interleaving of checkpointer and

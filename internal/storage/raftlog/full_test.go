@@ -353,7 +353,7 @@ func TestRollIsReportedAfterFullDisk(t *testing.T) {
 		w.flushing = []*pb.Message{
 			storageAppend(2, uint64(logReplica), 2, entry(2, 2, nil)), storageAppend(0, 0, 3, entry(3, 2, storedBatch(0, 2, "a"))), nil,
 		}
-		for err = w.flush(); errors.Is(err, ErrDiskFull); err = w.flush() {
+		for err = w.resumeFlush(); errors.Is(err, ErrDiskFull); err = w.resumeFlush() {
 			if len(s.acked)+len(s.rolled) > 0 {
 				t.Fatalf("write %d: responded before the flush completed: %v", n, s)
 			}

@@ -149,7 +149,7 @@ func (c *groupScript) step(boot [16]byte) error {
 		return c.write()
 	case 6:
 		c.w.flushing = []*pb.Message{nil}
-		return c.repeat(c.w.flush)
+		return c.repeat(c.w.resumeFlush)
 	case 7, 8:
 		return c.addSnapshot()
 	case 9:
@@ -187,7 +187,7 @@ func (c *groupScript) write() error {
 		}
 	}
 	c.w.flushing = messages
-	return c.repeat(c.w.flush)
+	return c.repeat(c.w.resumeFlush)
 }
 
 // put writes one entry. Without data it starts a term.

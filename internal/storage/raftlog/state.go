@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/base/iolock"
@@ -56,6 +57,8 @@ type StateFile struct {
 	boot [16]byte // current boot ID; recorded by FinishRecovery
 	// owner is table.identity, for readers that must not wait for mu, which is held across writes.
 	owner NodeIdentity
+	// unreplayed is set while the WAL of an earlier process awaits ReplayWAL.
+	unreplayed atomic.Bool
 
 	mu         iolock.Mutex
 	syncDone   *sync.Cond // broadcast when a sync ends
@@ -233,23 +236,11 @@ func (s *StateFile) append(records ...stateRecord) (StatePosition, error) {
 	if err := s.writeBuffered(); err != nil {
 		return 0, err
 	}
-	next := link{sequence: s.written, durable: s.durable, previous: s.sum}
 	for _, r := range records {
-		if s.table.isRedundant(r) {
-			continue
+		if !s.table.isRedundant(r) {
+			s.accept(r)
 		}
-		if r.recordType == recordDone {
-			// a rewrite of the file changes the sequence
-			r.intentSequence = s.table.intents[r.group].sequence
-		}
-		next.sequence++
-		// Apply before writing, so that an invalid record never reaches the file.
-		if err := s.table.apply(r, next.sequence); err != nil {
-			invariant.Bug("state file %s: %v", s.name, err)
-		}
-		s.buf, next.previous = appendRecord(s.buf, next, r)
 	}
-	s.nextLink = next
 	if err := s.writeBuffered(); err != nil {
 		s.markInterrupted(records)
 		return 0, err
@@ -260,11 +251,31 @@ func (s *StateFile) append(records ...stateRecord) (StatePosition, error) {
 	return StatePosition(s.written), s.err
 }
 
+// accept adds a record to the table and to buf. The caller must hold mu.
+func (s *StateFile) accept(r stateRecord) {
+	if len(s.buf) == 0 {
+		s.nextLink = link{sequence: s.written, previous: s.sum}
+	}
+	switch r.recordType {
+	case recordIntent:
+		s.checkReplayed()
+	case recordDone: // a rewrite of the file changes the sequence
+		r.intentSequence = s.table.intents[r.group].sequence
+	}
+	s.nextLink.sequence, s.nextLink.durable = s.nextLink.sequence+1, s.durable
+	// Apply before writing, so that an invalid record never reaches the file.
+	if err := s.table.apply(r, s.nextLink.sequence); err != nil {
+		invariant.Bug("state file %s: %v", s.name, err)
+	}
+	s.buf, s.nextLink.previous = appendRecord(s.buf, s.nextLink, r)
+}
+
 // markInterrupted records that the table is ahead of the disk for the groups of records. Lower
 // bounds do not count. The caller must hold mu.
 func (s *StateFile) markInterrupted(records []stateRecord) {
 	for _, r := range records {
-		if r.recordType == recordRecoveryPoint || r.recordType == recordCommit || r.recordType == recordBoot {
+		if r.recordType == recordRecoveryPoint || r.recordType == recordCommit || r.recordType == recordBoot ||
+			r.recordType == recordWAL {
 			continue
 		}
 		if s.interrupted == nil {
@@ -333,6 +344,9 @@ func (s *StateFile) Close() error {
 			continue
 		}
 		s.syncWritten()
+	}
+	if s.err == nil && s.table.wal.inFile && !s.table.wal.inUse() {
+		s.rewrite() // so that release 0.1.0 can read the file
 	}
 	if errors.Is(s.err, errStateClosed) {
 		return s.err

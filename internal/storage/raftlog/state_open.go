@@ -162,6 +162,7 @@ func (s *StateFile) read() (read stateContent, err error) {
 	}
 	s.table, s.owner, s.end, s.sum = read.table, read.table.identity, read.end, read.sum
 	s.written, s.durable = read.last.sequence, read.last.sequence
+	s.unreplayed.Store(s.table.wal.inUse())
 	read.report = StateReport{SameBoot: sameBoot(read.table), TruncatedBytes: read.tornBytes}
 	return read, nil
 }

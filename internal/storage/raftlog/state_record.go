@@ -6,6 +6,7 @@ import (
 	"hash/crc32"
 
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/wal"
 )
 
 // State file record layout, big-endian, padded with zeros to a multiple of 8 bytes:
@@ -41,6 +42,8 @@ const (
 	recordRecoveryPoint recordType = 6
 	recordIntent        recordType = 7
 	recordDone          recordType = 8
+	recordWAL           recordType = 10
+	recordFence         recordType = 11
 )
 
 // intent is the change that a recordIntent announces for a group's files.
@@ -80,6 +83,8 @@ type stateRecord struct {
 	position             uint32       // recovery point
 	intent               intent       // intent
 	intentSequence       uint64       // done
+	wal                  wal.Layout   // WAL
+	fence                wal.Sequence // fence
 }
 
 // link ties a record to its predecessors in the file.
@@ -144,6 +149,13 @@ func appendPayload(dst []byte, r stateRecord) []byte {
 		dst = be.AppendUint64(dst, r.term)
 	case recordDone:
 		dst = be.AppendUint64(dst, r.intentSequence)
+	case recordWAL:
+		dst = append(dst, r.wal.Salt[:]...)
+		dst = be.AppendUint64(dst, uint64(r.wal.Start))
+		dst = be.AppendUint32(dst, r.wal.Files)
+		dst = be.AppendUint32(dst, r.wal.FileBytes)
+	case recordFence:
+		dst = be.AppendUint64(dst, uint64(r.fence))
 	}
 	return dst
 }
@@ -221,6 +233,12 @@ func parsePayload(p []byte) (stateRecord, error) {
 		r.intent, r.index, r.term = intent(b[0]), seglog.Index(be.Uint64(b[1:])), be.Uint64(b[9:])
 	case recordDone:
 		r.intentSequence = be.Uint64(b)
+	case recordWAL:
+		r.wal = wal.Layout{
+			Salt: wal.Salt(b), Start: wal.Sequence(be.Uint64(b[16:])), Files: be.Uint32(b[24:]), FileBytes: be.Uint32(b[28:]),
+		}
+	case recordFence:
+		r.fence = wal.Sequence(be.Uint64(b))
 	}
 	return r, nil
 }
@@ -235,4 +253,6 @@ var bodySizes = map[recordType]int{
 	recordRecoveryPoint: 20,
 	recordIntent:        17,
 	recordDone:          8,
+	recordWAL:           32,
+	recordFence:         8,
 }

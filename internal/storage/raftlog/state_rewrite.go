@@ -14,7 +14,7 @@ import (
 // mustRewrite reports whether so little of the file is live that it should be rewritten. The caller
 // must hold mu.
 func (s *StateFile) mustRewrite() bool {
-	return s.end >= max(minStateRewriteBytes, 4*s.table.live, s.nextRewriteSize)
+	return s.end >= max(minStateRewriteBytes, 4*(s.table.live+s.table.wal.size()), s.nextRewriteSize)
 }
 
 // rewrite replaces the file with one that holds only the live records, which makes everything

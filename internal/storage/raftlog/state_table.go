@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/wal"
 )
 
 // GroupState is the state file's entry for one Raft group.
@@ -35,7 +36,7 @@ type GroupState struct {
 //  4. A group's replica IDs increase: a deleted replica is never live again.
 //  5. A group has at most one pending intent, and only while its replica is live. An intent that
 //     ends the replica replaces any other.
-//  6. live is the size in bytes of the table when rewritten.
+//  6. live is the size in bytes of the table when rewritten, without wal.
 type stateTable struct {
 	identity NodeIdentity
 	boot     [16]byte
@@ -44,6 +45,7 @@ type stateTable struct {
 	// released are the groups whose tombstones a rewrite drops; see StateFile.ReleaseTombstone.
 	released map[seglog.GroupID]bool
 	live     int64
+	wal      walState
 }
 
 // activeIntent is an intent that was started and is not done.
@@ -55,7 +57,7 @@ type activeIntent struct {
 func newStateTable() *stateTable {
 	return &stateTable{
 		groups: map[seglog.GroupID]GroupState{}, intents: map[seglog.GroupID]activeIntent{},
-		released: map[seglog.GroupID]bool{},
+		released: map[seglog.GroupID]bool{}, wal: walState{fences: map[seglog.GroupID]wal.Sequence{}},
 	}
 }
 
@@ -80,6 +82,8 @@ func (t *stateTable) isRedundant(r stateRecord) bool {
 	case recordDone:
 		_, pending := t.intents[r.group]
 		return !pending
+	case recordWAL:
+		return t.wal.layout == r.wal
 	}
 	return false
 }
@@ -92,6 +96,13 @@ func (t *stateTable) apply(r stateRecord, sequence uint64) error {
 	case recordBoot:
 		t.boot = r.boot
 		return nil
+	case recordWAL:
+		return t.wal.applyLayout(r.wal)
+	case recordFence:
+		if !t.groups[r.group].Live {
+			return fmt.Errorf("group %d: fence for a replica that is not live", r.group)
+		}
+		return t.wal.applyFence(r.group, r.fence)
 	case recordIntent:
 		return t.applyIntent(r, sequence)
 	case recordDone:
@@ -109,6 +120,7 @@ func (t *stateTable) apply(r stateRecord, sequence uint64) error {
 	t.set(r.group, state)
 	if !state.Live {
 		t.endIntent(r.group)
+		delete(t.wal.fences, r.group)
 	}
 	return nil
 }
@@ -296,5 +308,5 @@ func (t *stateTable) records() []stateRecord {
 			list = append(list, active.record)
 		}
 	}
-	return list
+	return append(list, t.wal.records()...)
 }

@@ -98,6 +98,7 @@ func OpenGroup(cfg Config) (*Log, Report, error) {
 func (l *Log) open() (Report, error) {
 	recorded, exists := l.cfg.State.Group(l.group)
 	invariant.Check(exists && recorded.Live, "group %d is opened but has no replica on this node", l.group)
+	l.cfg.State.checkReplayed()
 	if err := l.cfg.State.syncInterrupted(l.group); err != nil {
 		return Report{}, err
 	}

@@ -56,10 +56,12 @@ func (f *Flushers) shareVoteSync(w *Writer) {
 		f.mu.Lock()
 		if err == nil {
 			m.record(m.since(&m.votingSince))
-			for _, w := range writers {
+			voted := make([]job, len(writers))
+			for i, w := range writers {
 				w.flushingSince.Store(0)
+				voted[i] = w
 			}
-			f.waiting = slices.Concat(writers, f.waiting)
+			f.waiting = append(voted, f.waiting...)
 			f.work.Broadcast()
 		}
 	}

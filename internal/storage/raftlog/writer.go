@@ -31,7 +31,7 @@ type writerState uint8
 
 const (
 	writerIdle   writerState = iota
-	writerQueued             // in Flushers.waiting or Flushers.voting, or being flushed
+	writerQueued             // being flushed, or waiting for a flusher, a vote or a WAL frame
 	writerParked             // in Flushers.parked: its flush hit a full disk
 	// writerFailed is final: its flush failed, and later entries must not be written after a gap.
 	writerFailed
@@ -66,6 +66,8 @@ type Writer struct {
 	segment              seglog.Index // newest segment reported to sink
 	bytesSinceCheckpoint int64        // bytes that the recovery point does not cover
 	commits              commitRecorder
+
+	wal walUser
 }
 
 // NewWriter returns a Writer for a Raft group's log.
@@ -106,14 +108,16 @@ func (w *Writer) BeginClose() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	w.closing = true
+	f.requestSync(w)
 	f.unpark(func(parked *Writer) bool { return parked == w })
 }
 
-// Close waits until no submitted message is in flight, so that the log can be closed. It does not
-// wait for disk space. Nothing may be submitted afterward, and no recovery point is written.
+// Close waits until no submitted message is in flight and the segment is synced, so that the log can
+// be closed. It does not wait for disk space. Nothing may be submitted afterward, and no recovery point is written.
 func (w *Writer) Close() {
 	w.drain()
 	w.flushers.checkpointer.finish(w.log.group)
+	w.fenceRecords()
 }
 
 func (w *Writer) drain() {
@@ -159,36 +163,71 @@ func (w *Writer) queue(m *pb.Message) {
 	}
 }
 
+// execute implements job.
+func (w *Writer) execute(f *Flushers) {
+	if _, _, changed := w.newVote(); changed && !f.stepped {
+		f.shareVoteSync(w)
+	} else if joined, err := w.flush(); !joined {
+		f.finishFlush(w, err)
+	}
+}
+
 // flush executes w.flushing: the vote, then changes and entries in order, the sync, the commit of a
 // membership entry, and the responses (invariant 1). A message with none of these causes no sync,
-// since it is queued after the writes that it depends on. After ErrDiskFull, flush resumes where it
-// stopped.
-func (w *Writer) flush() error {
+// since it is queued after the writes that it depends on. If the entries have joined a WAL frame,
+// that takes the place of the sync and delivers the responses. After ErrDiskFull, flush resumes
+// where it stopped.
+func (w *Writer) flush() (joined bool, err error) {
 	if _, _, changed := w.newVote(); changed {
 		if err := recordVotes(w.flushers.state, w); err != nil {
-			return err
+			return false, err
 		}
 	}
 	w.gather()
+	before := w.log.segments.End()
 	if err := w.write(); err != nil {
-		return asFull(err)
+		return false, asFull(err)
 	}
-	if len(w.entries) > 0 {
-		if err := w.log.segments.Sync(); err != nil {
-			return asFull(err)
-		}
-		if err := w.advanceRecoveryPoint(); err != nil {
-			return err
-		}
+	switch {
+	case w.joinFrame(before):
+		return true, nil
+	case len(w.entries) > 0:
+		err = w.syncSegment()
+	case w.wal.bypass:
+		err = w.leaveWAL()
 	}
-	if err := w.recordCommit(); err != nil {
+	if err == nil {
+		err = w.recordCommit()
+	}
+	if err == nil {
+		w.respond()
+	}
+	return false, err
+}
+
+// syncSegment syncs the segment and advances the recovery point. That much is done even after
+// ErrDiskFull, which comes from the index.
+func (w *Writer) syncSegment() error {
+	err := asFull(w.log.segments.Sync())
+	if err != nil && !errors.Is(err, ErrDiskFull) {
 		return err
 	}
-	w.sink.Flushed(w.responses, w.rolled())
+	if err := w.advanceRecoveryPoint(); err != nil {
+		return err
+	}
+	w.releaseWAL()
+	return err
+}
+
+// respond delivers the responses of a flush that is durable. A flush for a checkpoint has no messages.
+func (w *Writer) respond() {
+	if len(w.flushing) > 0 {
+		w.sink.Flushed(w.responses, w.rolled())
+	}
 	clear(w.entries)
 	clear(w.responses)
-	w.gathered = false
-	return nil
+	clear(w.wal.record.Data)
+	w.gathered, w.wal.bypass = false, false
 }
 
 // recordVotes durably records the new terms and votes of writers with one sync. After an error none
@@ -233,7 +272,7 @@ func (w *Writer) rolled() []seglog.Index {
 // On a full disk the older one stays.
 func (w *Writer) advanceRecoveryPoint() error {
 	end := w.log.segments.End()
-	if w.bytesSinceCheckpoint += w.size; w.bytesSinceCheckpoint >= checkpointBytes {
+	if w.bytesSinceCheckpoint >= checkpointBytes {
 		_, err := w.flushers.state.SetRecoveryPoint(w.log.group, end)
 		if err == nil {
 			w.bytesSinceCheckpoint = 0

@@ -40,8 +40,8 @@ type Report struct {
 	QuarantineFile string
 	// RebuiltIndexes lists the index files that were missing or disagreed with their segment.
 	RebuiltIndexes []string
-	// CompletedIndex is the last segment's index file if it only lacked records after the recovery
-	// point, as it does when a process ends between a write and its sync.
+	// CompletedIndex is the last segment's index file if it only lacked its last records, as it does
+	// when a process ends between a write and the segment's sync.
 	CompletedIndex string
 	// RewrittenBytes is the number of bytes after the recovery point that were written again. It is
 	// 0 after a clean shutdown.
@@ -108,7 +108,7 @@ type recovery struct {
 	recoveryPointFound bool
 	// the last segment's tail at the recovery point, or its start if the point is not in it
 	durable tail
-	// the last segment's index file is valid, but ends between the recovery point and the tail
+	// the last segment's index file is valid, but ends before the tail
 	indexLags bool
 	// why the last segment has data after its last valid entry
 	bad error

@@ -347,7 +347,11 @@ func TestOpenRebuildsInvalidIndex(t *testing.T) {
 		for i, v := range variants {
 			changed := s.with(t, name, v)
 			report := changed.opens(t, len(s.entries), OpenOptions{RecoveryPoint: s.point})
-			if len(report.RebuiltIndexes) != 1 || report.RebuiltIndexes[0] != filepath.Join(testDir, name) {
+			repaired := Report{Entries: report.Entries, RebuiltIndexes: []string{filepath.Join(testDir, name)}}
+			if name == filepath.Base(segmentName("", s.point.Segment, indexSuffix)) && v != nil && len(v) < len(content) && bytes.HasPrefix(content, v) {
+				repaired.RebuiltIndexes, repaired.CompletedIndex = nil, repaired.RebuiltIndexes[0] // as after a replay of the WAL
+			}
+			if !reflect.DeepEqual(report, repaired) {
 				t.Fatalf("%s, variant %d: %+v", name, i, report)
 			}
 			if got := files(t, changed.disk, testDir); !mapsEqual(got, want) {

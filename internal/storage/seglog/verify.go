@@ -139,7 +139,7 @@ func (r *recovery) scanSegment(k int) (complete bool, err error) {
 	}
 	s.tail = c.tail
 	r.invalidIndex[s.first] = !check.complete()
-	if indexed := int(check.at / recordSize); last && check.endsEarly && indexed >= r.durable.entries {
+	if indexed := int(check.at / recordSize); last && check.endsEarly {
 		r.indexLags, s.unindexed = true, s.tail.entries-indexed
 	}
 	if c.bad != nil && (!last || r.incomplete != nil) {

@@ -62,6 +62,7 @@ type limitedFile struct {
 	recent   atomic.Bool // used since the clock hand last passed
 	used     atomic.Bool // used since the last CloseIdle
 	derived  atomic.Bool // see MarkDerived
+	direct   atomic.Bool // BypassCache was called
 }
 
 // lockNames locks clean file names. It takes all of them at once, so two renames cannot deadlock.
@@ -115,6 +116,9 @@ func (b *limitedFS) openHandle(f *limitedFile, open func(string) (File, error)) 
 	b.count++
 	b.mu.Unlock()
 	handle, err := open(f.name)
+	if err == nil && f.direct.Load() {
+		handle.BypassCache()
+	}
 	b.mu.Lock()
 	for isTooManyOpenFiles(err) && b.evictOne() {
 		b.mu.Unlock()

@@ -39,3 +39,6 @@ func blockSize(stat *unix.Statfs_t) uint64 { return uint64(stat.Bsize) }
 
 // dropCache does nothing: macOS cannot evict a range of a file.
 func dropCache(int, int64, int64) error { return nil }
+
+// setDirect does nothing: macOS has no O_DIRECT.
+func setDirect(int, bool) (changed bool, err error) { return false, nil }

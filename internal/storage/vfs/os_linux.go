@@ -68,3 +68,13 @@ func openSyncfs(dir string) func() error {
 		return errors.Join(control(d, "syncfs", unix.Syncfs), d.Sync(), d.Close())
 	}
 }
+
+// setDirect sets or clears O_DIRECT, and reports whether the flag has changed.
+func setDirect(fd int, on bool) (changed bool, err error) {
+	flags, err := unix.FcntlInt(uintptr(fd), unix.F_GETFL, 0)
+	if err != nil || on == (flags&unix.O_DIRECT != 0) {
+		return false, err
+	}
+	_, err = unix.FcntlInt(uintptr(fd), unix.F_SETFL, flags^unix.O_DIRECT)
+	return err == nil, err
+}

@@ -92,6 +92,10 @@ type File interface {
 	// DropCache asks that the next read of n bytes at off come from the disk, as far as they have
 	// been written to it. It is only a hint.
 	DropCache(off, n int64)
+	// BypassCache asks that reads and writes go straight to the disk. It is only a hint, which ends
+	// at the first ReadAt or WriteAt that DirectAlignment does not suit. Writes still need SyncData.
+	// WriteVAt and SendAt must not be used afterward.
+	BypassCache()
 	// Size returns the size in bytes.
 	Size() (int64, error)
 	// Close releases the file without syncing it. Later calls fail with fs.ErrClosed.

@@ -339,3 +339,5 @@ func (f *file) Close() error {
 }
 
 func (f *file) DropCache(off, n int64) { f.f.DropCache(off, n) }
+
+func (f *file) BypassCache() { f.f.BypassCache() }

@@ -314,3 +314,6 @@ func (f *file) DropCache(off, n int64) {
 		}
 	}
 }
+
+// BypassCache does nothing: a write may be lost until it is synced either way.
+func (f *file) BypassCache() {}

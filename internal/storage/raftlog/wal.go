@@ -1,0 +1,259 @@
+package raftlog
+
+import (
+	"container/list"
+	"encoding/binary"
+	"fmt"
+	"slices"
+
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
+	"github.com/oncemq/oncemq/internal/storage/wal"
+)
+
+const (
+	// defaultLargeFlushBytes is the size from which writing a flush twice costs more than its sync.
+	defaultLargeFlushBytes = 48 << 10
+	// maxUnsyncedBytes limits what a segment has only in the WAL, and so how long its sync takes.
+	maxUnsyncedBytes = 1 << 20
+)
+
+// WALConfig configures the write-ahead log (package wal).
+type WALConfig struct {
+	// Bytes limits the total size of the files. Below 16 KiB there is no WAL.
+	Bytes int64
+	// Salt must be random, and unknown to clients.
+	Salt wal.Salt
+	// LargeFlushBytes is the size of entries from which a flush syncs its segment. 0 means 48 KiB.
+	LargeFlushBytes int64
+	// MayGrow, if set, reports whether the disk has space for another file. It may do I/O.
+	MayGrow func(bytes int64) bool
+	// Warn, if set, gets the errors after which flushes sync their segments until CheckpointWAL.
+	Warn func(error)
+}
+
+// WALStats describes the write-ahead log. The counters start at 0 with the process.
+type WALStats struct {
+	Bytes       int64 // size of the files
+	Frames      int64 // writes, each with one sync
+	Records     int64 // flushes that the frames made durable
+	Bypassed    int64 // small flushes that synced their segments because the WAL had no space
+	Checkpoints int64 // times that the start of the WAL has advanced
+}
+
+// writeAhead schedules the work on a node's WAL. It is guarded by Flushers.mu, except that the
+// running frameJob owns writer, batch and records.
+type writeAhead struct {
+	cfg    WALConfig
+	ring   *wal.Ring
+	writer *wal.Writer
+	stats  WALStats
+
+	logging []*Writer // writers in writerQueued whose record waits for a frame
+	writing bool      // a frameJob is queued or running
+	batch   []*Writer
+	records []*wal.Record
+
+	// unsynced holds the writers whose segments lack a sync after a record, by their first such frame.
+	unsynced list.List
+	// The current checkpoint syncs the segments with a record below frame target.
+	target   wal.Sequence
+	syncing  int  // writers with syncDue
+	keeping  bool // a keeperJob is queued or running
+	demanded bool // a flush has asked for the WAL
+	paused   bool // no file is added and no layout recorded until CheckpointWAL
+	// resumeAt is above a frame that may be invalid. No frame is written until the start is there.
+	resumeAt wal.Sequence
+	failed   bool // the WAL stays as it is for the next start
+}
+
+// walUser is a Writer's part in the WAL. Its flusher owns record, bypass and bytes, and may read
+// element and last. Flushers.mu guards all other access.
+type walUser struct {
+	record wal.Record // the current flush, while it waits for a frame
+	bypass bool       // the current flush must sync its segment
+	bytes  int64      // of entries since the segment's last sync
+
+	element     *list.Element // in writeAhead.unsynced, or nil
+	first, last wal.Sequence  // the first frame since that sync, and the newest ever
+	syncDue     bool          // a checkpoint waits for the segment
+}
+
+// EnableWAL lets small flushes share their syncs through a write-ahead log, whose files are created
+// in the background once they are needed. Call it at most once, before NewWriter.
+func (f *Flushers) EnableWAL(cfg WALConfig) {
+	f.state.checkReplayed()
+	// The state file's position differs for each process that has had a WAL, even if Salt does not.
+	binary.BigEndian.PutUint64(cfg.Salt[:], binary.BigEndian.Uint64(cfg.Salt[:])^uint64(f.state.position()))
+	if cfg.LargeFlushBytes == 0 {
+		cfg.LargeFlushBytes = defaultLargeFlushBytes
+	}
+	if ring := wal.NewRing(cfg.Salt, cfg.Bytes); ring != nil {
+		f.wal = &writeAhead{cfg: cfg, ring: ring, writer: wal.NewWriter(f.state.fs, f.state.dir, cfg.Salt)}
+	}
+}
+
+// WALStats returns the current statistics, which are zero without a WAL.
+func (f *Flushers) WALStats() WALStats {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.wal == nil {
+		return WALStats{}
+	}
+	stats, layout := f.wal.stats, f.wal.ring.Layout()
+	stats.Bytes = int64(layout.Files) * int64(layout.FileBytes)
+	return stats
+}
+
+// joinFrame queues the written entries of the current flush for the next frame, and reports whether
+// it did. The frameJob then owns the writer. before is the end of the log without the entries.
+func (w *Writer) joinFrame(before seglog.RecoveryPoint) bool {
+	f, a, u, end := w.flushers, w.flushers.wal, &w.wal, w.log.segments.End()
+	// The metadata group must not depend on the WAL, and a commit record would delay other groups.
+	if a == nil || u.bypass || len(w.entries) == 0 || w.log.group == 0 || end.Segment != before.Segment ||
+		w.size >= a.cfg.LargeFlushBytes || u.bytes+w.size > maxUnsyncedBytes || w.commits.due() > 0 {
+		return false
+	}
+	u.record = wal.Record{
+		Group: w.log.group, Replica: w.log.cfg.Identity.Replica, End: end,
+		Data: w.log.segments.Stored(u.record.Data[:0], w.entries),
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if u.syncDue || w.closing || f.closed {
+		return false
+	}
+	if !a.demanded {
+		a.demanded = true
+		f.advanceWAL()
+	}
+	if a.room(w) == 0 {
+		a.stats.Bypassed++
+		return false
+	}
+	u.bytes += w.size
+	a.logging = append(a.logging, w)
+	f.queueFrame()
+	return true
+}
+
+// room returns the most bytes that a frame with w's record may have, or 0 if there can be none.
+func (a *writeAhead) room(w *Writer) int64 {
+	if a.failed || a.ring.Layout().Start < a.resumeAt {
+		return 0
+	}
+	return a.ring.Room(wal.FrameBytes(w.wal.record.Size()))
+}
+
+// queueFrame queues a frameJob unless there is one. It goes behind the waiting writers, which can
+// then join it. It wakes no flusher, since the caller is one. The caller must hold f.mu.
+func (f *Flushers) queueFrame() {
+	if a := f.wal; !a.writing && len(a.logging) > 0 {
+		a.writing = true
+		f.waiting = append(f.waiting, frameJob{})
+	}
+}
+
+// frameJob writes one frame with the waiting records and completes their flushes. There is no
+// timer: the records that arrive meanwhile share the next frame.
+type frameJob struct{}
+
+func (frameJob) execute(f *Flushers) {
+	a := f.wal
+	f.mu.Lock()
+	slot := f.assembleFrame()
+	f.mu.Unlock()
+	var err error
+	if len(a.batch) > 0 {
+		err = a.writer.Write(slot, a.records)
+	}
+	if err != nil {
+		f.abandonFrame(slot, err)
+	}
+	for _, w := range a.batch {
+		w.respond()
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, w := range a.batch {
+		f.flushed(w)
+	}
+	a.stats.Records += int64(len(a.batch))
+	clear(a.batch)
+	clear(a.records)
+	a.batch, a.records, a.writing = a.batch[:0], a.records[:0], false
+	f.queueFrame()
+	if slot.Position == 0 { // a file has filled
+		f.advanceWAL()
+	}
+}
+
+// assembleFrame moves as many waiting writers as fit to the batch, and returns its slot. Without
+// space they all sync their segments, so nothing waits for the WAL. The caller must hold f.mu.
+func (f *Flushers) assembleFrame() wal.Slot {
+	a := f.wal
+	room, size := a.room(a.logging[0]), int64(0)
+	if room == 0 {
+		a.stats.Bypassed += int64(len(a.logging))
+		f.bypassWAL(a.logging)
+		a.logging = nil
+		return wal.Slot{}
+	}
+	for _, w := range a.logging {
+		if wal.FrameBytes(size+w.wal.record.Size()) > room {
+			break
+		}
+		size += w.wal.record.Size()
+		a.batch, a.records = append(a.batch, w), append(a.records, &w.wal.record)
+	}
+	a.logging = slices.Delete(a.logging, 0, len(a.batch))
+	slot := a.ring.Take(wal.FrameBytes(size))
+	a.stats.Frames++
+	for _, w := range a.batch {
+		u := &w.wal
+		if u.last = slot.Sequence; u.element == nil {
+			u.element, u.first = a.unsynced.PushBack(w), slot.Sequence
+		}
+	}
+	return slot
+}
+
+// bypassWAL makes writers finish their flushes with a segment sync. The caller must hold f.mu.
+func (f *Flushers) bypassWAL(writers []*Writer) {
+	for _, w := range writers {
+		w.wal.bypass = true
+		f.waiting = append(f.waiting, w)
+	}
+	f.work.Broadcast()
+}
+
+// abandonFrame handles a failed write of the batch, and empties it. A copy-on-write file system can
+// run out of space in a prepared file: the WAL then pauses until a checkpoint has passed the frame.
+// Any other error is fatal.
+func (f *Flushers) abandonFrame(slot wal.Slot, err error) {
+	a, full := f.wal, vfs.IsDiskFull(err)
+	writers := slices.Clone(a.batch)
+	clear(a.batch)
+	a.batch = a.batch[:0]
+	f.mu.Lock()
+	if full {
+		a.resumeAt, a.paused = slot.Sequence+1, true
+		f.bypassWAL(writers)
+	} else {
+		a.failed = true
+	}
+	f.mu.Unlock()
+	if full {
+		a.warn(err)
+		return
+	}
+	for _, w := range writers {
+		f.finishFlush(w, fmt.Errorf("%w: %w", seglog.ErrSync, err))
+	}
+}
+
+func (a *writeAhead) warn(err error) {
+	if a.cfg.Warn != nil {
+		a.cfg.Warn(err)
+	}
+}

@@ -1,0 +1,221 @@
+package raftlog
+
+import (
+	"errors"
+
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/wal"
+)
+
+// A checkpoint has the segments with old WAL records synced, and then records a later start, which
+// frees the files before it. Each Writer syncs its own segment: another goroutine could race with a
+// truncation, or consume the error of a failed sync.
+
+const (
+	// A checkpoint costs one sync per Raft group. It starts when the full files have this many bytes
+	// per group, or half the limit. So a WAL for few groups stays small.
+	checkpointBytesPerGroup = 256 << 10
+	// Segments are synced one at a time, so that frames hardly wait for the disk. From three quarters
+	// of the limit it is this many.
+	hurriedSyncs = 8
+)
+
+// CheckpointWAL starts a checkpoint of all records so far, and retries what a full disk has paused.
+// Call it about once a minute, until Close. It does not block.
+func (f *Flushers) CheckpointWAL() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if a := f.wal; a != nil {
+		a.target, a.paused = a.ring.Next(), false
+		f.advanceWAL()
+	}
+}
+
+// oldest returns the first frame that is still needed, or the next frame if there is none.
+func (a *writeAhead) oldest() wal.Sequence {
+	if e := a.unsynced.Front(); e != nil {
+		return e.Value.(*Writer).wal.first
+	}
+	return a.ring.Next()
+}
+
+// advanceWAL starts the segment syncs and the keeperJob that are due. The caller must hold f.mu.
+func (f *Flushers) advanceWAL() {
+	a := f.wal
+	if a.failed || f.closed {
+		return
+	}
+	limit, used := a.ring.Limit(), a.ring.FullBytes(a.ring.Layout().Start)
+	if a.target <= a.ring.Layout().Start && used > 0 && used >= min(limit/2, int64(a.unsynced.Len())*checkpointBytesPerGroup) {
+		a.target = a.ring.Next()
+	}
+	syncs := 1
+	if used >= limit/4*3 {
+		syncs = hurriedSyncs
+	}
+	for e := a.unsynced.Front(); e != nil && a.syncing < syncs; e = e.Next() {
+		w := e.Value.(*Writer)
+		if w.wal.first >= a.target {
+			break
+		}
+		f.requestSync(w)
+	}
+	if !a.keeping && !a.paused && (a.nextStart() > a.ring.Layout().Start || a.demanded && a.ring.WantsFile()) {
+		a.keeping = true
+		f.waiting = append(f.waiting, keeperJob{})
+		f.work.Signal()
+	}
+}
+
+// nextStart returns the start to record: a later one when the checkpoint is complete, or when its
+// progress frees a file that is needed soon.
+func (a *writeAhead) nextStart() wal.Sequence {
+	start, oldest := a.ring.Layout().Start, a.oldest()
+	used := a.ring.FullBytes(start)
+	if a.target > start && (oldest >= a.target || a.ring.NearlyFull() && a.ring.FullBytes(oldest) < used) {
+		return oldest
+	}
+	return start
+}
+
+// requestSync makes w sync its segment soon if the WAL has records of it. The caller must hold f.mu.
+func (f *Flushers) requestSync(w *Writer) {
+	if u := &w.wal; u.element != nil && !u.syncDue {
+		u.syncDue = true
+		f.wal.syncing++
+		if w.state == writerIdle {
+			f.enqueue(w)
+		}
+	}
+}
+
+// requestAllSyncs calls requestSync for all writers. The caller must hold f.mu.
+func (f *Flushers) requestAllSyncs() {
+	if f.wal != nil {
+		for e := f.wal.unsynced.Front(); e != nil; e = e.Next() {
+			f.requestSync(e.Value.(*Writer))
+		}
+	}
+}
+
+// releaseWAL records that w's segment is synced and its recovery point scheduled.
+func (w *Writer) releaseWAL() {
+	f, u := w.flushers, &w.wal
+	if u.bytes = 0; u.element == nil {
+		return
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.wal.unsynced.Remove(u.element)
+	if u.element = nil; u.syncDue {
+		u.syncDue = false
+		f.wal.syncing--
+	}
+	f.advanceWAL()
+}
+
+// leaveWAL syncs the segment if the WAL has records of it, so that no checkpoint waits for a writer
+// that is about to park, fail or change its log. A full disk does not stop it.
+func (w *Writer) leaveWAL() error {
+	if w.wal.element == nil {
+		return nil
+	}
+	err := w.syncSegment()
+	if errors.Is(err, ErrDiskFull) {
+		return nil
+	}
+	if err != nil {
+		w.flushers.state.keepWAL(w.log.group, err)
+		w.flushers.failWAL()
+	}
+	return err
+}
+
+// fenceWAL voids the writer's WAL records, before its log is changed other than by an append
+// (invariant 14).
+func (w *Writer) fenceWAL() error {
+	err := w.leaveWAL()
+	w.fenceRecords()
+	return err
+}
+
+// fenceRecords is fenceWAL for a writer that has left the WAL.
+func (w *Writer) fenceRecords() {
+	if w.wal.last > 0 && w.wal.element == nil {
+		w.flushers.state.fenceWAL(w.log.group, w.wal.last)
+	}
+}
+
+func (f *Flushers) failWAL() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.wal.failed = true
+}
+
+// keeperJob adds a file to the WAL or advances its start, and records the new layout.
+type keeperJob struct{}
+
+func (keeperJob) execute(f *Flushers) {
+	a := f.wal
+	f.mu.Lock()
+	layout, start := a.ring.Layout(), a.nextStart()
+	f.mu.Unlock()
+	advances := start > layout.Start
+	var err error
+	if advances {
+		layout.Start = start
+		err = f.checkpointer.write() // (invariant 15)
+	} else {
+		err = f.prepareWALFile(layout)
+		layout.Files++
+	}
+	if err == nil {
+		err = f.state.record(stateRecord{recordType: recordWAL, wal: layout})
+	}
+	fatal := errors.Is(err, seglog.ErrSync)
+	f.mu.Lock()
+	switch a.keeping = false; {
+	case fatal:
+		a.failed = true
+		defer f.events.Fatal(err)
+	case err != nil:
+		a.paused = true
+		if !errors.Is(err, errNoWALSpace) {
+			defer a.warn(err)
+		}
+	default:
+		a.ring.Recorded(layout)
+		if advances {
+			a.stats.Checkpoints++
+		}
+	}
+	f.advanceWAL()
+	f.mu.Unlock()
+}
+
+var errNoWALSpace = errors.New("the disk has no space for another WAL file")
+
+func (f *Flushers) prepareWALFile(layout wal.Layout) error {
+	if mayGrow := f.wal.cfg.MayGrow; mayGrow != nil && !mayGrow(int64(layout.FileBytes)) {
+		return errNoWALSpace
+	}
+	return wal.Prepare(f.state.fs, f.state.dir, int(layout.Files), int64(layout.FileBytes))
+}
+
+// closeWAL ends the WAL once the flushers have stopped, unless the next start must replay it.
+func (f *Flushers) closeWAL() {
+	a := f.wal
+	if a == nil {
+		return
+	}
+	err := a.writer.Close()
+	if !a.failed && a.unsynced.Len() == 0 && a.demanded {
+		err = errors.Join(err, f.state.endWAL())
+	}
+	switch {
+	case errors.Is(err, seglog.ErrSync):
+		f.events.Fatal(err)
+	case err != nil:
+		a.warn(err)
+	}
+}

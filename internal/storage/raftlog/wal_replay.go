@@ -1,0 +1,145 @@
+package raftlog
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/wal"
+)
+
+const (
+	// replayBufferBytes is how much of the WAL is gathered in memory before it is written back.
+	replayBufferBytes = 64 << 20
+	// Up to maxRestorers goroutines write and sync segments, one per segmentsPerRestorer of them.
+	maxRestorers, segmentsPerRestorer = 16, 8
+)
+
+// ReplayReport describes what ReplayWAL wrote back to the segments.
+type ReplayReport struct {
+	Groups int
+	Bytes  int64
+}
+
+// ReplayWAL makes the appends that only the WAL has kept durable in their segments, raises the
+// recovery points over them, and removes the WAL. It must succeed after OpenState before a Raft
+// group is opened or changed. groupDir returns a group's directory.
+//
+// A *wal.CorruptionError changes nothing, and means that the node must not start. After any other
+// error or a crash the WAL stays, and the call may be repeated, except after seglog.ErrSync.
+func (s *StateFile) ReplayWAL(groupDir func(seglog.GroupID) string) (ReplayReport, error) {
+	r := s.newReplay(groupDir)
+	contents, err := r.scan()
+	if err == nil && contents.Corruption != nil {
+		err = contents.Corruption
+	}
+	if err == nil {
+		err = r.run(contents)
+	}
+	if err != nil {
+		return ReplayReport{}, fmt.Errorf("replay WAL: %w", asFull(err))
+	}
+	return ReplayReport{Groups: len(r.ends), Bytes: r.bytes}, nil
+}
+
+// replay is the state of one read of the WAL. Nothing else uses the state file meanwhile.
+type replay struct {
+	state    *StateFile
+	groupDir func(seglog.GroupID) string
+	runs     map[segmentID][]seglog.StoredRun        // yet to be written
+	ends     map[seglog.GroupID]seglog.RecoveryPoint // of each group's last record
+	// bytes counts the data of all records, and buffered that in runs.
+	bytes, buffered int64
+}
+
+// segmentID names a segment on a node.
+type segmentID struct {
+	group seglog.GroupID
+	first seglog.Index
+}
+
+func (s *StateFile) newReplay(groupDir func(seglog.GroupID) string) *replay {
+	return &replay{
+		state: s, groupDir: groupDir,
+		runs: map[segmentID][]seglog.StoredRun{}, ends: map[seglog.GroupID]seglog.RecoveryPoint{},
+	}
+}
+
+func (r *replay) scan() (*wal.Contents, error) {
+	return wal.Scan(r.state.fs, r.state.dir, r.state.table.wal.layout)
+}
+
+func (r *replay) run(contents *wal.Contents) error {
+	err := contents.Visit(func(frame wal.Sequence, record *wal.Record) error {
+		if r.gather(frame, record); r.buffered < replayBufferBytes {
+			return nil
+		}
+		return r.restore()
+	})
+	if err == nil {
+		err = r.restore()
+	}
+	if err != nil {
+		return err
+	}
+	return r.state.endWAL(r.recoveryPoints()...)
+}
+
+// gather adds a record to runs, unless it is void or known to be durable in its segment.
+func (r *replay) gather(frame wal.Sequence, record *wal.Record) {
+	table := r.state.table
+	group := table.groups[record.Group]
+	if !group.Live || group.Replica != record.Replica || table.wal.voids(record.Group, frame) ||
+		record.End.Index <= group.RecoveryPoint.Index {
+		return
+	}
+	id := segmentID{record.Group, record.End.Segment}
+	runs := r.runs[id]
+	if n := len(runs); n == 0 || runs[n-1].Position+int64(len(runs[n-1].Bytes)) != record.Position() {
+		runs = append(runs, seglog.StoredRun{Position: record.Position()})
+		r.runs[id] = runs
+	}
+	last := &runs[len(runs)-1]
+	last.Bytes = append(last.Bytes, record.Data[0]...)
+	r.ends[record.Group] = record.End
+	r.bytes += record.DataBytes()
+	r.buffered += record.DataBytes()
+}
+
+func (r *replay) path(id segmentID) string { return seglog.SegmentPath(r.groupDir(id.group), id.first) }
+
+// restore writes and syncs the gathered runs. Retention may have removed a segment. If one was lost
+// instead, the raised recovery point makes OpenGroup report that.
+func (r *replay) restore() error {
+	ids := slices.SortedFunc(maps.Keys(r.runs), func(a, b segmentID) int {
+		return cmp.Or(cmp.Compare(a.group, b.group), cmp.Compare(a.first, b.first))
+	})
+	errs := make([]error, min(maxRestorers, 1+len(ids)/segmentsPerRestorer))
+	var restorers sync.WaitGroup
+	for k := range errs {
+		restorers.Go(func() {
+			for i := k; i < len(ids) && errs[k] == nil; i += len(errs) {
+				if err := seglog.Restore(r.state.fs, r.path(ids[i]), r.runs[ids[i]]); !errors.Is(err, fs.ErrNotExist) {
+					errs[k] = err
+				}
+			}
+		})
+	}
+	restorers.Wait()
+	clear(r.runs)
+	r.buffered = 0
+	return errors.Join(errs...)
+}
+
+// recoveryPoints returns the records that raise each group's recovery point to its last WAL record.
+func (r *replay) recoveryPoints() (records []stateRecord) {
+	for _, g := range slices.Sorted(maps.Keys(r.ends)) {
+		records = append(records, recoveryPointRecord(g, r.ends[g]))
+	}
+	return records
+}

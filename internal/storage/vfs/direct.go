@@ -1,0 +1,58 @@
+//go:build linux || darwin
+
+package vfs
+
+import (
+	"errors"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+)
+
+// DirectAlignment is the multiple of bytes that File.BypassCache needs for offsets, lengths and
+// buffer addresses.
+const DirectAlignment = 4096
+
+// AlignedBuffer returns size zero bytes at an address that suits File.BypassCache.
+func AlignedBuffer(size int) []byte {
+	b := make([]byte, size+DirectAlignment)
+	skip := int(-uintptr(unsafe.Pointer(&b[0])) % DirectAlignment)
+	return b[skip : skip+size : skip+size]
+}
+
+func (f osFile) BypassCache() { f.setDirect(true) }
+
+// setDirect turns direct I/O on or off, and reports whether that changed anything.
+func (f osFile) setDirect(on bool) (changed bool) {
+	_ = control(f.File, "fcntl", func(fd int) (err error) {
+		changed, err = setDirect(fd, on)
+		return err
+	})
+	return changed
+}
+
+// ReadAt returns to the page cache if direct I/O rejects the alignment.
+func (f osFile) ReadAt(p []byte, off int64) (int, error) {
+	n, err := f.File.ReadAt(p, off)
+	if errors.Is(err, unix.EINVAL) && f.setDirect(false) {
+		return f.File.ReadAt(p, off)
+	}
+	return n, err
+}
+
+// WriteAt returns to the page cache if direct I/O rejects the alignment.
+func (f osFile) WriteAt(p []byte, off int64) (int, error) {
+	n, err := f.File.WriteAt(p, off)
+	if errors.Is(err, unix.EINVAL) && f.setDirect(false) {
+		return f.File.WriteAt(p, off)
+	}
+	return n, err
+}
+
+func (f *limitedFile) BypassCache() {
+	f.direct.Store(true)
+	_ = f.withHandle("fcntl", func(handle File) error {
+		handle.BypassCache()
+		return nil
+	})
+}

@@ -1,0 +1,120 @@
+package wal
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"slices"
+
+	"github.com/oncemq/oncemq/internal/storage/vfs"
+)
+
+// CorruptionError reports that the WAL lacks frames that were durable. They may have held the only
+// copy of acknowledged entries of any Raft group.
+type CorruptionError struct {
+	File   string
+	Detail string
+}
+
+func (e *CorruptionError) Error() string {
+	return fmt.Sprintf("write-ahead log is corrupt: %s: %s", e.File, e.Detail)
+}
+
+// Contents describes the frames of a WAL from its start on.
+type Contents struct {
+	// Corruption is the first sign of a lost frame, or nil. Visit then skips the lost frames.
+	Corruption *CorruptionError
+
+	fs      vfs.FS
+	dataDir string
+	layout  Layout
+	frames  []Slot // valid, by sequence
+	buf     []byte // one file
+}
+
+// Scan reads all files of the WAL in dataDir. It changes nothing. A file that is missing or
+// unreadable counts as corruption, not as an error.
+func Scan(fsys vfs.FS, dataDir string, layout Layout) (*Contents, error) {
+	c := &Contents{fs: fsys, dataDir: dataDir, layout: layout, buf: make([]byte, layout.FileBytes)}
+	for file := range int(layout.Files) {
+		if err := c.load(file); err != nil {
+			return nil, err
+		}
+		for at := int64(0); at < int64(len(c.buf)); {
+			sequence, records, ok := parseFrame(c.buf[at:], layout.Salt)
+			if ok && sequence >= layout.Start {
+				c.frames = append(c.frames, Slot{Sequence: sequence, File: file, Position: at})
+			}
+			at += FrameBytes(int64(len(records)))
+		}
+	}
+	slices.SortFunc(c.frames, func(a, b Slot) int { return cmp.Compare(a.Sequence, b.Sequence) })
+	for i, frame := range c.frames {
+		if want := layout.Start + Sequence(i); frame.Sequence != want { // (invariant 2)
+			c.corrupt(frame.File, "frame %d is invalid, but frame %d at byte %d shows that it was durable", want, frame.Sequence, frame.Position)
+			break
+		}
+	}
+	return c, nil
+}
+
+func (c *Contents) corrupt(file int, format string, args ...any) {
+	if c.Corruption == nil {
+		c.Corruption = &CorruptionError{File: fileName(c.dataDir, file), Detail: fmt.Sprintf(format, args...)}
+	}
+}
+
+// load reads a file into buf, with zeros in place of what is lost.
+func (c *Contents) load(number int) error {
+	n := 0
+	file, err := c.fs.Open(fileName(c.dataDir, number))
+	if err == nil {
+		n, err = file.ReadAt(c.buf, 0)
+		_ = file.Close() // it was only read
+	}
+	clear(c.buf[n:])
+	switch {
+	case n == len(c.buf):
+	case errors.Is(err, fs.ErrNotExist):
+		c.corrupt(number, "file is missing")
+	case err == io.EOF:
+		c.corrupt(number, "file has %d bytes, expected %d", n, len(c.buf))
+	case vfs.IsUnreadable(err):
+		c.corrupt(number, "unreadable from byte %d: %v", n, err)
+	default:
+		return fmt.Errorf("read WAL: %w", err)
+	}
+	return nil
+}
+
+// Frames returns the number of valid frames.
+func (c *Contents) Frames() int { return len(c.frames) }
+
+// Visit reads the valid frames again, and calls visit with their records in order. A record has one
+// Data slice, and is valid only during the call. An error from visit ends the read.
+func (c *Contents) Visit(visit func(Sequence, *Record) error) error {
+	var r Record
+	for i, frame := range c.frames {
+		if i == 0 || frame.File != c.frames[i-1].File {
+			if err := c.load(frame.File); err != nil {
+				return err
+			}
+		}
+		sequence, records, ok := parseFrame(c.buf[frame.Position:], c.layout.Salt)
+		if !ok || sequence != frame.Sequence {
+			// After a failed sync the frame may have been only in the page cache.
+			return fmt.Errorf("read WAL: frame %d changed during recovery; retry", frame.Sequence)
+		}
+		for len(records) > 0 {
+			if records, ok = parseRecord(records, &r); !ok {
+				return &CorruptionError{File: fileName(c.dataDir, frame.File), Detail: fmt.Sprintf("frame %d has an invalid record", sequence)}
+			}
+			if err := visit(sequence, &r); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
