@@ -14,6 +14,9 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/faultdisk"
 )
 
+// walBytes is the default of wal.bytes.
+const walBytes = 256 << 20
+
 // emptyStart measures the time from exec to readiness on an empty directory, and the memory of the
 // node once it has been idle for a while.
 func (s *session) emptyStart(ctx context.Context, v values) error {
@@ -45,7 +48,8 @@ func (s *session) emptyStart(ctx context.Context, v values) error {
 func (s *session) restart(ctx context.Context, v values) error {
 	return s.alternate(ctx, v, contender{oncemq, func() (got sample, err error) {
 		err = s.withNodes(ctx, brokerproc.ClusterConfig{Nodes: 1, DiskFaults: true}, func(n *nodes) error {
-			log := &sender{partitions: 100, producers: 100, value: make([]byte, 4*recordBytes)}
+			// Fewer partitions would each get so much that they sync their segments anyway.
+			log := &sender{partitions: 500, producers: 500, value: make([]byte, 4*recordBytes)}
 			defer log.close()
 			if err := log.open(ctx, n.endpoint(), "bench"); err != nil {
 				return err
@@ -56,6 +60,9 @@ func (s *session) restart(ctx context.Context, v values) error {
 			size, err := directorySize(filepath.Join(n.Config(0).Data, "wal"))
 			if err != nil {
 				return err
+			}
+			if size < walBytes*9/10 {
+				return fmt.Errorf("the WAL took no more writes at %d of %d bytes", size, walBytes)
 			}
 			cfg := n.Config(0)
 			cfg.Binary = s.cfg.binary // without the faults
@@ -79,7 +86,7 @@ func (s *session) restart(ctx context.Context, v values) error {
 // fillWAL sends batches until the WAL takes no more. Checkpoints would keep it almost empty, so
 // the first one is made to hang, in the sync of a partition that gets one record.
 func fillWAL(ctx context.Context, n *nodes, log *sender) error {
-	// A step is 20 MiB. The limit is several times the default of wal.bytes.
+	// A step is 20 MiB. The limit is several times walBytes.
 	const step, maxSteps = 5000, 50
 	pinned := &sender{partitions: 1, producers: 1, value: []byte("pinned")}
 	defer pinned.close()
