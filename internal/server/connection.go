@@ -15,6 +15,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/rawsock"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
@@ -67,6 +68,7 @@ type connection struct {
 	ctx      context.Context // passed to handlers
 	stopping <-chan struct{}
 	in       *bufio.Reader
+	socket   *rawsock.Writer // used by one goroutine at a time
 	length   [wire.LengthSize]byte
 	head     [wire.PrefixSize]byte
 	prefix   wire.Prefix
@@ -93,7 +95,8 @@ type connection struct {
 func newConnection(s *Server, g *connections, nc net.Conn, ctx context.Context, stopping <-chan struct{}) *connection {
 	return &connection{
 		server: s, nc: nc, ctx: ctx, stopping: stopping, ticks: &g.ticks,
-		in:             bufio.NewReaderSize(nc, readAhead),
+		in:             bufio.NewReaderSize(rawsock.NewReader(nc), readAhead),
+		socket:         rawsock.NewWriter(nc),
 		share:          new(memlimit.Client),
 		seenPartitions: make(map[partitionKey]int),
 		watch:          callWatch{aborted: make(chan struct{})},
@@ -334,7 +337,7 @@ func (c *connection) send(b []byte) error {
 	defer c.activity.writingSince.Store(0)
 	for len(b) > 0 {
 		c.activity.writingSince.Store(c.ticks.Load())
-		n, err := c.nc.Write(b[:min(len(b), writeProgressBytes)])
+		n, err := c.socket.Write(b[:min(len(b), writeProgressBytes)])
 		if err != nil {
 			return quiet(err)
 		}

@@ -8,6 +8,8 @@ import (
 	"net"
 	"sync"
 	"sync/atomic"
+
+	"github.com/oncemq/oncemq/internal/rawsock"
 )
 
 const (
@@ -27,6 +29,7 @@ const (
 type connection struct {
 	p       *peer
 	nc      net.Conn
+	socket  *rawsock.Writer // for direct writes
 	in      *frameReader
 	queue   *queue
 	channel channel
@@ -62,7 +65,7 @@ var (
 
 // newConnection wraps nc after a handshake that started at began.
 func newConnection(p *peer, nc net.Conn, in *frameReader, ch channel, dialed bool, r remote, began moment) *connection {
-	c := &connection{p: p, nc: nc, in: in, channel: ch, dialed: dialed, remote: r, done: make(chan struct{})}
+	c := &connection{p: p, nc: nc, socket: rawsock.NewWriter(nc), in: in, channel: ch, dialed: dialed, remote: r, done: make(chan struct{})}
 	size := controlQueueMax
 	switch {
 	case ch == data:

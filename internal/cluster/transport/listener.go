@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/rawsock"
 )
 
 const (
@@ -234,7 +235,7 @@ func (l *Listener) logRejection(nc net.Conn, err error) {
 // handshake runs the acceptor's side of the handshake. It returns a nil connection after a
 // bootstrap query, a hello to anyNode or an error.
 func (l *Listener) handshake(nc net.Conn) (*connection, error) {
-	in := newFrameReader(nc, readAhead)
+	in := newFrameReader(rawsock.NewReader(nc), readAhead)
 	if err := in.magic(); err != nil {
 		return nil, err
 	}

@@ -3,12 +3,21 @@ package transport
 import (
 	"encoding/binary"
 	"net"
+	"runtime"
+	"sync"
+	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
 )
 
 // outbox holds the buffers that a connection's writer reuses between writes.
 type outbox struct {
+	// mu is held during a write. Only the writer waits for it.
+	mu      sync.Mutex
+	wroteAt time.Time // end of the last write
+	// joined holds the pieces of a direct write, and unsent the end that the socket did not take.
+	joined, unsent []byte
+
 	batch      []item
 	turn       int         // round-robin counter over snapshots
 	small      []byte      // prefixes and heads of one write
@@ -29,6 +38,7 @@ func (c *connection) write() {
 			return
 		case <-c.queue.wake:
 		}
+		runtime.Gosched() // other Raft groups that are about to send share the write
 		for c.flush() {
 		}
 	}
@@ -38,26 +48,27 @@ func (c *connection) write() {
 // failed.
 func (c *connection) flush() bool {
 	o := &c.outbox
+	o.mu.Lock()
+	defer o.mu.Unlock()
 	batch, s, ping := c.queue.take(o.batch[:0], o.turn)
-	if len(batch) == 0 && s == nil && ping == 0 {
+	if len(batch) == 0 && s == nil && ping == 0 && len(o.unsent) == 0 {
 		return false
 	}
 	o.begin()
+	o.payload(o.unsent)
 	if ping != 0 {
 		o.frame(ping, c.echoHead(), nil)
 	}
 	for i := range batch {
 		o.item(&batch[i])
 	}
-	if len(o.heartbeats) > prefixBytes {
-		seal(o.heartbeats, kindHeartbeats, 0, 0)
-		o.payload(o.heartbeats)
-	}
+	o.endHeartbeats()
 	if s != nil {
 		o.chunk(s)
 		o.turn++
 	}
 	err := c.send()
+	o.wroteAt, o.unsent = time.Now(), nil
 	for i := range batch {
 		c.release(batch[i])
 	}
@@ -114,6 +125,14 @@ func (o *outbox) item(i *item) {
 		for _, e := range i.message.GetEntries() {
 			o.payload(e.GetData())
 		}
+	}
+}
+
+// endHeartbeats appends the frame of the heartbeats among the items, if there were any.
+func (o *outbox) endHeartbeats() {
+	if len(o.heartbeats) > prefixBytes {
+		seal(o.heartbeats, kindHeartbeats, 0, 0)
+		o.payload(o.heartbeats)
 	}
 }
 

@@ -95,11 +95,11 @@ func (t *Transport) send(group seglog.GroupID, m *pb.Message) {
 		ch = data
 	}
 	if c := p.out[ch].Load(); c != nil && t.fits(group, m) {
-		var v pushResult
+		v := queued
 		if snapshot {
 			v = c.queue.pushSnapshot(group, m)
-		} else {
-			v = c.queue.push(messageItem(group, m))
+		} else if i := messageItem(group, m); !c.writeDirectly(&i) {
+			v = c.queue.push(i)
 		}
 		if v == queued {
 			return

@@ -1,0 +1,47 @@
+package transport
+
+import "time"
+
+const (
+	// directBytes is the largest item that its sender writes itself.
+	directBytes = 32 * kib
+	// directPause is how long after a write the next message is left to the writer. Messages that
+	// follow each other more closely then share a write.
+	directPause = 100 * time.Microsecond
+)
+
+// writeDirectly writes a small message on the caller's goroutine if the connection is idle, which
+// saves waking the writer, and reports whether it took the message. It never waits: the writer
+// sends what the socket has no room for, ahead of the queue.
+func (c *connection) writeDirectly(i *item) bool {
+	if i.size > directBytes || !c.socket.CanTry() || !c.outbox.mu.TryLock() {
+		return false
+	}
+	o := &c.outbox
+	defer o.mu.Unlock()
+	if len(o.unsent) > 0 || time.Since(o.wroteAt) < directPause || !c.queue.idle() {
+		return false
+	}
+	o.begin()
+	o.item(i)
+	o.endHeartbeats()
+	o.cutPiece()
+	o.joined = o.joined[:0]
+	for _, piece := range o.pieces {
+		o.joined = append(o.joined, piece...)
+	}
+	clear(o.pieces)
+	n := c.socket.TryWrite(o.joined)
+	c.delivery.written.Add(int64(n))
+	if o.wroteAt, o.unsent = time.Now(), o.joined[n:]; len(o.unsent) > 0 {
+		c.queue.signal()
+	}
+	return true
+}
+
+// idle reports whether the queue is open and empty.
+func (q *queue) idle() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return !q.closed && len(q.items)+len(q.bulk)+len(q.snapshots) == 0
+}
