@@ -218,7 +218,7 @@ func (c *cluster) run() {
 				continue
 			}
 			some = n.step() || some
-			if !n.frozen {
+			if !n.frozen && !n.stopped { // a fault may have struck in the turn
 				some = n.flushers.Step() || some
 			}
 			jobs := n.jobs

@@ -9,12 +9,17 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
-// Followers learn of a commit without waiting for a heartbeat, and serve nothing uncommitted.
+// Followers with readers learn of a commit without waiting for a heartbeat, and serve nothing
+// uncommitted.
 func TestFollowerReadsCommittedRecordsAtOnce(t *testing.T) {
 	c := newCluster(t, 220, nil)
 	l := c.leader()
 	c.advance(time.Second)
 	a, b := c.others(l)
+	for _, f := range []*clusterNode{a, b} {
+		_, err := f.p.Read(nil, 0, 0, true)
+		must(t, err)
+	}
 	for n := range batch.Sequence(3) {
 		l.submit(next(7, n), -1)
 		c.run()

@@ -59,7 +59,7 @@ func Open(id seglog.ReplicaID, cfg raftgroup.Config, host Host, settings *Settin
 		watchers:    make(map[Watcher]struct{}),
 		resumedLog:  loglimit.Limiter{Interval: reportInterval},
 	}
-	cfg.Watched = p.watched
+	cfg.Watched, cfg.LateCommits = p.watched, true
 	p.loop = raftgroup.NewLoop(cfg, sm.Core, (*handler)(p))
 	p.loop.Start()
 	return p, nil
@@ -222,6 +222,9 @@ func (p *Replica) readable(from batch.Offset) (batch.Offset, error) {
 	p.mu.Lock()
 	s := p.status
 	p.mu.Unlock()
+	if s.Following {
+		p.loop.ReportRead()
+	}
 	switch {
 	case s.Offline != nil:
 		return 0, s.offlineError()
@@ -311,8 +314,12 @@ type Watcher interface{ Changed() }
 // role. To miss no change, call Watch again and then read Status.
 func (p *Replica) Watch(w Watcher) {
 	p.mu.Lock()
-	defer p.mu.Unlock()
 	p.watchers[w] = struct{}{}
+	following := p.status.Following
+	p.mu.Unlock()
+	if following {
+		p.loop.ReportRead()
+	}
 }
 
 func (p *Replica) watched() bool {
@@ -354,6 +361,9 @@ func (h *handler) Admit(now time.Time, submissions []*Submission) {
 		p.mu.Unlock()
 	}
 	canceled := slices.ContainsFunc(submissions, func(s *Submission) bool { return s.canceled.Load() })
+	if slices.ContainsFunc(submissions, func(s *Submission) bool { return s.Acks != -1 }) {
+		p.sm.AwaitFlush()
+	}
 	p.sm.produce(now, submissions)
 	if canceled {
 		p.sm.endCanceled()

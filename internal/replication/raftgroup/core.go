@@ -35,6 +35,7 @@ type Core struct {
 	term      batch.Term
 	leader    seglog.ReplicaID // 0 if unknown
 	termStart seglog.Index     // first entry of this leader's term; 0 if not the leader
+	commit    seglog.Index     // 0 until Raft first reports it
 	applied   seglog.Index
 	// lastIndex is the end of Raft's log, written or not. stagedLast excludes this turn's
 	// proposals.
@@ -56,6 +57,10 @@ type Core struct {
 	incoming  *incomingSnapshot // the snapshot being installed, or nil
 	// timeoutNow is a MsgTimeoutNow that waits for the committed entries to be applied in this turn.
 	timeoutNow *pb.Message
+
+	stored       storedState
+	late         lateCommits
+	flushAwaited bool // see AwaitFlush
 
 	reconciler       reconciler
 	resignation      resignation
@@ -112,6 +117,7 @@ func NewCore(id seglog.ReplicaID, log *raftlog.Log, logger *slog.Logger, m State
 		stagedLast:       log.Segments().LastIndex(),
 		boundaries:       log.MissingSnapshots(),
 		pendingSnapshots: newPendingSnapshots(snapshot),
+		stored:           storedState{membership: log.LastMembershipEntry()},
 		droppedLog:       loglimit.Limiter{Interval: warnInterval},
 	}
 	c := storage.core
@@ -206,6 +212,7 @@ func (c *Core) advance(now time.Time) (store []*pb.Message, err error) {
 			if acted {
 				continue
 			}
+			c.endProbes()
 			c.updateMatch()
 			return store, c.advanceCatchUp(now)
 		}
@@ -217,7 +224,9 @@ func (c *Core) advance(now time.Time) (store []*pb.Message, err error) {
 			case raft.LocalAppendThread:
 				c.awaitVote(m)
 				c.concedePreVote(m)
-				store = append(store, m)
+				if c.stored.needs(m) {
+					store = append(store, m)
+				}
 			case raft.LocalApplyThread:
 				if err := c.apply(now, m.GetEntries()); err != nil {
 					return store, err
@@ -227,7 +236,7 @@ func (c *Core) advance(now time.Time) (store []*pb.Message, err error) {
 				}
 			default:
 				invariant.Check(c.IsReplicated(), "%s to %x in an unreplicated group", m.GetType(), m.GetTo())
-				if !c.shouldDrop(m) && !c.isDuplicateAppend(now, m) {
+				if !c.shouldDrop(m) && !c.isDuplicateAppend(now, m) && !c.isLateCommit(m) {
 					c.attachReport(m)
 					c.attachCommitHint(m)
 					c.out = append(c.out, m)
@@ -267,6 +276,7 @@ func (c *Core) stage(ready raft.Ready) {
 	}
 	c.stagedLast = seglog.Index(ready.Entries[len(ready.Entries)-1].GetIndex())
 	c.lastIndex = c.stagedLast
+	c.late.stage(ready.Entries)
 	if c.incoming != nil {
 		c.incoming.following = append(c.incoming.following, ready.Entries)
 		return

@@ -63,6 +63,7 @@ type peerProgress struct {
 	sent sentAppend
 	// cutOffAt is where the log started when it was last cut although the voter needed it.
 	cutOffAt seglog.Index
+	commits  commitNews
 }
 
 // role is a member's place in the configuration.

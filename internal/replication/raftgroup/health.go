@@ -147,6 +147,7 @@ func (c *Core) checkHealth(now time.Time) error {
 	h, conditions := &c.health, c.conditions()
 	h.tick(conditions, c.leader == 0)
 	c.tickBackoff()
+	c.late.tick()
 	c.updateReport(conditions)
 	if c.termStart == 0 {
 		if h.disk.Blocked >= stallTicks {

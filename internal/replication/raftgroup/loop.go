@@ -68,6 +68,9 @@ type Config struct {
 	Scheduler *Scheduler
 	// Watched, if not nil, reports whether clients wait for new entries. It must not block.
 	Watched func() bool
+	// LateCommits lets this replica, as a follower, learn of a commit up to 200 ms late while nothing
+	// calls Loop.ReportRead. The state machine must call Core.AwaitFlush where that applies.
+	LateCommits bool
 	// Stepped is for simulations. If it is set, the Loop starts no goroutine and passes it a
 	// function that runs one turn and reports whether there was any work.
 	Stepped func(step func() bool)
@@ -111,6 +114,7 @@ type Loop[S any] struct {
 
 	leadership atomic.Pointer[Leadership] // published, for other goroutines
 	membership atomic.Pointer[Membership] // likewise
+	read       atomic.Bool                // ReportRead was called since the last tick
 
 	openDone bool          // opened is closed
 	opened   chan struct{} // closed when WaitOpen may return
@@ -131,6 +135,8 @@ func NewLoop[S any](cfg Config, c *Core, s Handler[S]) *Loop[S] {
 		c.AddConditions(cfg.Conditions)
 	}
 	c.space.claim, c.space.spend = cfg.ClaimSpace, cfg.SpendSpace
+	c.late.allowed = cfg.LateCommits && cfg.Peers != nil
+	l.box.peers, l.box.group = cfg.Peers, c.pendingSnapshots.template.Group
 	l.writer = cfg.Flushers.NewWriter(cfg.Log, l.box)
 	c.health.measure = l.writer.Delay
 	c.health.observer, _ = cfg.Host.(StallObserver)
@@ -235,6 +241,9 @@ func (l *Loop[S]) work(in *mail[S]) {
 	l.turn(in)
 	l.Publish()
 	l.startDeferred()
+	if !l.sleep.asleep {
+		l.box.allow(l.core.patience())
+	}
 }
 
 // finish takes the replica offline and fails the remaining submissions.
@@ -285,6 +294,7 @@ func (l *Loop[S]) stepPeers(now time.Time, in *mail[S]) error {
 		return err
 	}
 	if in.ticked {
+		l.read.Store(false)
 		l.core.tickSpace(now)
 		if err := l.core.tick(now); err != nil {
 			return err

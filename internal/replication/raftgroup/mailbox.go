@@ -28,6 +28,12 @@ type mailbox[S any] struct {
 	closed  bool
 	// resume is set while the loop has no goroutine; see park.
 	resume func()
+
+	// patience covers all waiting mail. Any other mail clears it.
+	patience patience
+	// peers and group are for the acknowledgments that bypass the loop.
+	peers Peers
+	group seglog.GroupID
 }
 
 // mail is the input of one turn.
@@ -127,12 +133,46 @@ func (m *mailbox[S]) Flushed(responses []*pb.Message, rolled []seglog.Index) {
 	if len(responses)+len(rolled) == 0 {
 		return
 	}
+	if acks := m.addFlushed(responses, rolled); len(acks) > 0 {
+		m.peers.Send(m.group, acks)
+	}
+}
+
+// addFlushed adds the results of a flush. It returns the acknowledgments that the caller must send
+// instead of the loop.
+func (m *mailbox[S]) addFlushed(responses []*pb.Message, rolled []seglog.Index) (acks []*pb.Message) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.waiting.responses = append(m.waiting.responses, responses...)
-	m.waiting.rolled = append(m.waiting.rolled, rolled...)
-	m.signal()
+	if len(rolled) > 0 || !m.patience.coversFlush(responses) {
+		m.waiting.responses = append(m.waiting.responses, responses...)
+		m.waiting.rolled = append(m.waiting.rolled, rolled...)
+		m.signal()
+		return nil
+	}
+	for _, r := range responses {
+		if acksLeader(r) {
+			acks = append(acks, r)
+		} else {
+			m.waiting.responses = append(m.waiting.responses, r)
+		}
+	}
+	return acks
 }
+
+// allow lets the mail that p covers wait for other mail. The loop calls it after a turn.
+func (m *mailbox[S]) allow(p patience) {
+	if p == (patience{}) {
+		return
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !m.closed && m.waiting.empty() {
+		m.patience = p
+	}
+}
+
+// quiet reports whether the loop has no reason to run a turn. The caller must hold mu.
+func (m *mailbox[S]) quiet() bool { return m.patience != (patience{}) || m.waiting.empty() }
 
 // Failed implements raftlog.Sink.
 func (m *mailbox[S]) Failed(err error) {
@@ -168,7 +208,9 @@ func (m *mailbox[S]) receive(message *pb.Message) {
 	}
 	m.waiting.received = append(m.waiting.received, message)
 	m.waiting.receivedBytes += size
-	m.signal()
+	if !m.patience.coversMessage(message) || len(m.waiting.received) > maxPatientMessages {
+		m.signal()
+	}
 }
 
 // Limits on the peer messages queued in one mailbox.
@@ -202,6 +244,7 @@ func (m *mailbox[S]) setFlag(flag *bool) {
 
 // signal tells the loop of new mail or of close. The caller must hold mu.
 func (m *mailbox[S]) signal() {
+	m.patience = patience{}
 	if resume := m.resume; resume != nil {
 		m.resume = nil
 		go resume()
@@ -228,7 +271,7 @@ func (m *mailbox[S]) take(used mail[S], settled bool) (_ mail[S], more bool) {
 	used.reset()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for m.waiting.empty() {
+	for m.quiet() {
 		if m.closed && settled {
 			return mail[S]{}, false
 		}
@@ -242,7 +285,7 @@ func (m *mailbox[S]) poll(used mail[S], settled bool) (_ mail[S], some, more boo
 	used.reset()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.waiting.empty() {
+	if m.quiet() {
 		return used, false, !m.closed || !settled
 	}
 	return m.swap(used), true, true

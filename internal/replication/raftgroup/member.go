@@ -10,7 +10,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// Peers carries Raft messages to the other replicas of a Raft group.
+// Peers carries Raft messages to the other replicas of a Raft group. The loop and the flushers call
+// it concurrently.
 type Peers interface {
 	// Send sends each message to the node of its To. It never blocks and takes ownership of the
 	// messages, but must not modify entry data. Messages that do not fit are dropped and reported

@@ -23,6 +23,8 @@ const (
 	reportUrgent
 	// reportRequested, in MsgTimeoutNow, means that an operator has asked for the transfer.
 	reportRequested
+	// reportUnread means that no client reads the replica, so it may learn of commits late.
+	reportUnread
 
 	reportDelayMask = reportPresent - 1
 )
@@ -47,6 +49,9 @@ func (c *Core) updateReport(conditions Conditions) {
 	}
 	if conditions&replicaConditions != 0 || h.yielding() {
 		r |= reportUnfit
+	}
+	if c.late.unread() {
+		r |= reportUnread
 	}
 	if h.report == nil || *h.report != uint64(r) {
 		h.report = new(uint64(r)) // queued messages still point to the old one
@@ -81,5 +86,6 @@ func (c *Core) recordReport(m *pb.Message) {
 	}
 	if f := c.resignation.follower(m.GetFrom()); f != nil {
 		f.report, f.reportValidFor = report(m.GetCommit()), electionTicks
+		c.recordHeartbeatResponse(f.id, f.report)
 	}
 }

@@ -15,6 +15,7 @@ import (
 func (c *Core) observe(ready raft.Ready) {
 	before := c.term
 	if !raft.IsEmptyHardState(ready.HardState) {
+		c.commit = seglog.Index(ready.HardState.GetCommit())
 		term := batch.Term(ready.HardState.GetTerm())
 		invariant.Check(term >= c.term, "term %d after term %d", term, c.term)
 		if c.term = term; term > before {
