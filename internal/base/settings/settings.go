@@ -80,6 +80,7 @@ type Values struct {
 	SegmentEntries         int           // log.segment.entries
 	TimestampAfterMax      int64         // log.message.timestamp.after.max.ms, in milliseconds
 	TimestampBeforeMax     int64         // log.message.timestamp.before.max.ms, in milliseconds
+	WALBytes               int64         // wal.bytes; 0: no write-ahead log
 }
 
 // Defaults returns the default values of all settings.

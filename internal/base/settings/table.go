@@ -213,6 +213,8 @@ var table = []Setting{
 	{"socket.request.max.bytes", integer, "104857600", 1, math.MaxInt32, static, "", "Maximum size of a produce request, and of the requests in flight on one connection, capped at 1 GiB. Other request types have lower limits.",
 		clamped(1, 1<<30, putNumber(func(v *Values) *int { return &v.RequestBytes }))},
 	{"unclean.leader.election.enable", boolean, "false", 0, 0, static, "", "A replica that lacks acknowledged records never becomes the leader.", nil},
+	{"wal.bytes", long, "268435456", 0, 1 << 36, static, "", "Maximum size of the write-ahead log, in which small writes of all partitions share one fsync. Capped at 5% of the disk. Below 16384, such as 0: each partition fsyncs its own writes.",
+		putNumber(func(v *Values) *int64 { return &v.WALBytes })},
 }
 
 // Supported returns the broker settings that OnceMQ implements, sorted by name.

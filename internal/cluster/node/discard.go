@@ -81,11 +81,9 @@ func (n *Node) discardCorrupt(name string, partition int32, confirm func(Discard
 	if err != nil {
 		return plan, err
 	}
-	state, report, err := raftlog.OpenState(n.env.FS, n.cfg.Dir, n.env.Boot)
-	if err != nil {
+	if err := n.openStateOffline(); err != nil {
 		return plan, err
 	}
-	n.setState(state, report.SameBoot)
 	// The offsets go first: once the log is repaired, a repeated call finds nothing left to do.
 	for _, w := range plan.clamps {
 		if err := raftlog.AppendBatches(n.offlineConfig(w.topic, w.partition), w.batches); err != nil {

@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// retryInterval is how often failed background work is retried.
+	// retryInterval is how often failed background work is retried, and the WAL checkpointed.
 	retryInterval = time.Minute
 	// idleFileInterval is how often the files are closed that were not used since the last time.
 	idleFileInterval = 10 * time.Second
@@ -34,6 +34,7 @@ func (n *Node) runMaintenance() {
 			return
 		case <-retry.C:
 			n.scheduleOnAll(raftgroup.TaskRetrySnapshots)
+			n.flushers.CheckpointWAL()
 			n.pruneLeaders()
 			n.deletions.prune()
 			n.resume()

@@ -26,6 +26,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
+	"github.com/oncemq/oncemq/internal/storage/wal"
 )
 
 // Errors for an unusable data directory. They are returned wrapped, with details.
@@ -218,7 +219,13 @@ func (n *Node) open(ctx context.Context) error {
 	if err := n.retryWithReserve(func() error { return n.openState(ctx) }); err != nil {
 		return err
 	}
+	if err := n.retryWithReserve(n.replayWAL); err != nil {
+		return err
+	}
 	n.flushers = raftlog.NewFlushers(flusherCount, n.state, raftlog.Events{Fatal: n.env.Fatal, Full: n.space.ReportFull})
+	if err := n.enableWAL(); err != nil {
+		return err
+	}
 	n.running, n.stop = context.WithCancel(context.WithoutCancel(ctx))
 	n.jobs.start()
 	n.initPartitions()
@@ -470,7 +477,7 @@ func (n *Node) groupConfig(group seglog.GroupID, topic [16]byte, partition int32
 	recorded, _ := n.state.Group(group)
 	return raftlog.Config{
 		FS:  n.env.FS,
-		Dir: filepath.Join(n.groupsDir(), groupName(group)),
+		Dir: n.groupDir(group),
 		Identity: seglog.Identity{
 			Cluster: n.state.Node().Cluster, Group: group, Replica: recorded.Replica,
 			Topic: topic, Partition: partition,
@@ -505,7 +512,7 @@ func isNewer(err error) bool {
 func isCorruption(err error) bool {
 	return errors.Is(err, ErrCorrupt) ||
 		isA[*raftlog.StateCorruptionError](err) || isA[*raftlog.SnapshotCorruptionError](err) ||
-		isA[*seglog.CorruptionError](err) || isA[*seglog.IdentityError](err)
+		isA[*seglog.CorruptionError](err) || isA[*seglog.IdentityError](err) || isA[*wal.CorruptionError](err)
 }
 
 func isDiskFull(err error) bool { return errors.Is(err, raftlog.ErrDiskFull) || vfs.IsDiskFull(err) }

@@ -243,7 +243,7 @@ func logRecovery(cfg raftlog.Config, log *raftlog.Log, r raftlog.Report, logger 
 		logger.Warn("rebuilding missing or invalid index", "file", name)
 	}
 	if r.CompletedIndex != "" {
-		logger.Info("indexed entries that were written but not synced", "file", r.CompletedIndex)
+		logger.Debug("completed index", "file", r.CompletedIndex)
 	}
 	file := func(first seglog.Index) string { return filepath.Join(cfg.Dir, fmt.Sprintf("%020d.base", first)) }
 	bad := map[string]bool{}

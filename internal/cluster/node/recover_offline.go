@@ -133,11 +133,9 @@ func asReplicaIDs(ids []uint64) (replicas []seglog.ReplicaID) {
 
 func (n *Node) resetMetadata(plan MetadataRecovery, lost []int32) error {
 	fsys, mark := n.env.FS, filepath.Join(n.cfg.Dir, fmt.Sprintf(resetMarkFormat, plan.Term, plan.Index))
-	state, report, err := raftlog.OpenState(fsys, n.cfg.Dir, n.env.Boot)
-	if err != nil {
+	if err := n.openStateOffline(); err != nil {
 		return err
 	}
-	n.setState(state, report.SameBoot)
 	if err := n.createResetMark(mark); err != nil {
 		return err
 	}

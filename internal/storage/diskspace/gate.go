@@ -33,3 +33,9 @@ func (m *Monitor) Spend(bytes int64) (full bool) {
 // renewSpending starts an interval with room bytes above the low-water mark. What was spent in the
 // last interval may not have been written when they were measured.
 func (m *Monitor) renewSpending(room int64) { m.spendable.Store(room - m.spent.Swap(0)) }
+
+// Spare reports whether bytes may be used for something that the node can do without, and counts
+// them if so. As much again must stay free above the low-water mark. It does no I/O.
+func (m *Monitor) Spare(bytes int64) bool {
+	return !m.Full() && m.spent.Load()+2*bytes <= m.spendable.Load() && !m.Spend(bytes)
+}

@@ -347,6 +347,7 @@ func (s *StateFile) Close() error {
 	}
 	if s.err == nil && s.table.wal.inFile && !s.table.wal.inUse() {
 		s.rewrite() // so that release 0.1.0 can read the file
+		writeSyncMark(s.fs, s.dir, s.durable)
 	}
 	if errors.Is(s.err, errStateClosed) {
 		return s.err

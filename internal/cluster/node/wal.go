@@ -1,0 +1,56 @@
+package node
+
+import (
+	"fmt"
+	"io"
+	"path/filepath"
+
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// walDiskDivisor limits the WAL to 5% of the disk.
+const walDiskDivisor = 20
+
+func (n *Node) groupDir(g seglog.GroupID) string { return filepath.Join(n.groupsDir(), groupName(g)) }
+
+// replayWAL writes back what a crash has left only in the WAL. It does so whatever wal.bytes is now.
+func (n *Node) replayWAL() error {
+	report, err := n.state.ReplayWAL(n.groupDir)
+	if report.Groups > 0 {
+		n.env.Logger.Info("replayed write-ahead log", "partitions", report.Groups, "bytes", report.Bytes)
+	}
+	return err
+}
+
+// openStateOffline opens the state file for a command that changes a stopped node.
+func (n *Node) openStateOffline() error {
+	state, report, err := raftlog.OpenState(n.env.FS, n.cfg.Dir, n.env.Boot)
+	if err != nil {
+		return err
+	}
+	n.setState(state, report.SameBoot)
+	_, err = state.ReplayWAL(n.groupDir)
+	return err
+}
+
+// enableWAL gives the flushers a WAL, unless wal.bytes is 0.
+func (n *Node) enableWAL() error {
+	cfg := raftlog.WALConfig{
+		Bytes: n.cfg.Settings.WALBytes, MayGrow: n.space.Spare,
+		Warn: func(err error) {
+			n.env.Logger.Warn("write-ahead log is degraded; partitions sync their own segments", "error", err)
+		},
+	}
+	if cfg.Bytes == 0 {
+		return nil
+	}
+	if _, size, err := n.Space(); err == nil {
+		cfg.Bytes = min(cfg.Bytes, size/walDiskDivisor)
+	}
+	if _, err := io.ReadFull(n.env.Random, cfg.Salt[:]); err != nil {
+		return fmt.Errorf("generate WAL salt: %w", err)
+	}
+	n.flushers.EnableWAL(cfg)
+	return nil
+}
