@@ -6,7 +6,7 @@ GOLANGCI_LINT := go run github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v
 MODULES := . test/conformance/go
 
 # The packages that start goroutines. soak-race covers all packages.
-CONCURRENT := base/loglimit base/memlimit broker cli/... cluster/bootstrap cluster/controller \
+CONCURRENT := base/loglimit base/memlimit bench broker cli/... cluster/bootstrap cluster/controller \
 	cluster/node cluster/transport consumergroup/coordinator demo/... httpserver localcluster \
 	replication/partition replication/raftgroup server/... verify
 

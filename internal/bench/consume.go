@@ -3,6 +3,7 @@ package bench
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"time"
 
@@ -22,17 +23,20 @@ func (s *Session) newConsumers(ctx context.Context, mode Mode) (consumers []*con
 	if mode == Produce {
 		return nil, nil
 	}
-	end, err := s.offsets(ctx, s.admin.ListEndOffsets)
-	start := end
-	if err == nil && mode == Consume {
-		start, err = s.offsets(ctx, s.admin.ListStartOffsets)
+	start, err := s.offsets(ctx, s.admin.ListStartOffsets)
+	if err != nil {
+		return nil, err
 	}
+	end, err := s.offsets(ctx, s.admin.ListEndOffsets)
 	if err != nil {
 		return nil, err
 	}
 	for i := range s.cfg.Consumers {
 		c, offsets := &consumer{start: make(map[int32]kgo.EpochOffset), end: end}, make(map[int32]kgo.Offset)
 		for p := i; p < len(end); p += s.cfg.Consumers {
+			if mode == EndToEnd { // the last record is for awaitRecord
+				start[p] = max(start[p], end[p]-1)
+			}
 			if mode == EndToEnd || start[p] < end[p] {
 				c.start[int32(p)], offsets[int32(p)] = kgo.EpochOffset{Epoch: -1, Offset: start[p]}, kgo.NewOffset().At(start[p])
 			}
@@ -49,11 +53,29 @@ func (s *Session) newConsumers(ctx context.Context, mode Mode) (consumers []*con
 			return consumers, err
 		}
 		consumers = append(consumers, c)
+		if mode == EndToEnd && start[i] < end[i] {
+			if err := c.awaitRecord(ctx, s.cfg.Timeout); err != nil {
+				return consumers, err
+			}
+		}
 	}
 	if len(consumers) == 0 {
 		return nil, fmt.Errorf("topic %s has no records to consume; omit --topic to use a temporary one", s.cfg.Topic)
 	}
 	return consumers, nil
+}
+
+// awaitRecord reads an old record, so that no latency includes the consumer's start.
+func (c *consumer) awaitRecord(ctx context.Context, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	err := c.client.PollFetches(ctx).Err()
+	if errors.Is(err, context.DeadlineExceeded) {
+		return fmt.Errorf("start a consumer: no record within %v", timeout)
+	} else if err != nil {
+		return fmt.Errorf("start a consumer: %w", err)
+	}
+	return nil
 }
 
 // poll returns the next records and counts errors. It returns false once ctx has ended.

@@ -66,6 +66,7 @@ func (s *Session) measure(ctx context.Context, cfg Config) (*Result, error) {
 	defer abort(nil)
 	window, endWindow := context.WithCancel(work)
 	defer endWindow()
+	m.sampleProcesses() // without a warm-up, the window begins now
 	var running sync.WaitGroup
 	for _, c := range consumers {
 		if cfg.Mode == Consume {
@@ -183,7 +184,8 @@ func (m *measurement) watchWindow(ctx context.Context) error {
 			return context.Cause(ctx)
 		case <-ticker.C:
 			m.sampleProcesses()
-			idle := m.cfg.Mode != Consume && m.inFlight.Load() == 0 && m.failed.Load() == 0
+			// A low rate leaves the cluster with nothing to do between two records.
+			idle := m.cfg.Mode != Consume && m.inFlight.Load() == 0 && m.unread() == 0 && m.failed.Load() == 0
 			if records := m.primary().records(); records > seen || idle {
 				seen, progressed = records, m.now()
 			} else if m.now()-progressed > m.cfg.Timeout {
@@ -276,7 +278,7 @@ func (m *measurement) err(r *Result) error {
 	}{
 		{r.Failures.Failed, "failed records"},
 		{r.Failures.Unacknowledged, "records without an acknowledgment"},
-		{r.Failures.Unsent, "records not sent because the cluster did not keep up with the rate"},
+		{r.Failures.Unsent, "records that were due but not sent"},
 		{r.Failures.Unread, "acknowledged records that were not read"},
 		{r.Failures.FetchErrors, "fetch errors"},
 	} {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -15,16 +16,24 @@ import (
 const (
 	// stampBytes is the start of a value in EndToEnd mode: the measurement's ID and the due time.
 	stampBytes = 16
-	// lettersSpan is the distance after which values repeat. It is larger than a usual batch, so a
-	// codec finds no repetition.
+	// lettersSpan is the distance after which values repeat. It is larger than a usual batch.
 	lettersSpan = 1 << 20
 )
 
-// randomLetters returns capital letters, as Kafka's own benchmark sends.
-func randomLetters(recordBytes int) []byte {
-	letters := make([]byte, lettersSpan+recordBytes)
+// randomLetters returns the text from which values are cut: random capital letters, as in Kafka's
+// own benchmark. With a codec it repeats a small vocabulary instead, because the client sends a
+// batch uncompressed if the codec does not make it smaller.
+func randomLetters(cfg Config) []byte {
+	letters := make([]byte, lettersSpan+cfg.RecordBytes)
 	for i := range letters {
 		letters[i] = 'A' + byte(rand.UintN(26))
+	}
+	if cfg.Compression != "none" {
+		const word, words = 16, 32
+		vocabulary := slices.Clone(letters[:word*words])
+		for i := 0; i < len(letters); i += word {
+			copy(letters[i:], vocabulary[rand.IntN(words)*word:][:word])
+		}
 	}
 	return letters
 }

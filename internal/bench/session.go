@@ -23,6 +23,7 @@ const (
 	requestsInFlight = 5
 	// connectingMax limits the clients that connect at once, to stay within a listen backlog.
 	connectingMax = 32
+	ballastBytes  = 32 << 20
 )
 
 // Session is a topic and the connected producers of a benchmark. Only Progress and Acknowledged may
@@ -34,6 +35,9 @@ type Session struct {
 	admin     *kadm.Client
 	producers []*kgo.Client
 	letters   []byte // values are slices of this
+	// ballast is never touched, so it takes no memory. It makes the garbage collector run less
+	// often, which would otherwise take CPU time from the brokers and add to the latencies.
+	ballast []byte
 
 	current      atomic.Pointer[measurement]
 	acknowledged atomic.Int64
@@ -56,7 +60,7 @@ func Open(ctx context.Context, cfg Config) (*Session, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	s := &Session{cfg: cfg, id: rand.Uint64(), letters: randomLetters(cfg.RecordBytes)}
+	s := &Session{cfg: cfg, id: rand.Uint64(), letters: randomLetters(cfg), ballast: make([]byte, ballastBytes)}
 	client, err := s.newClient()
 	if err != nil {
 		return nil, err

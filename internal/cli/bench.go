@@ -11,6 +11,9 @@ import (
 	"github.com/oncemq/oncemq/internal/bench"
 )
 
+// abortedCleanupMax is the time that an aborted benchmark still has to delete its topic.
+const abortedCleanupMax = 2 * time.Second
+
 // BenchOptions configures Bench, which sets Stop itself.
 type BenchOptions struct {
 	bench.Config
@@ -20,7 +23,7 @@ type BenchOptions struct {
 }
 
 // Bench measures a cluster and prints the result. The end of ctx ends the measurement early, and
-// the end of abort ends the wait for its last records and for the deletion of the topic.
+// the end of abort ends the wait for its last records.
 func Bench(ctx, abort context.Context, env Env, o BenchOptions) error {
 	n := env.reporter()
 	// This explains a wrong address at once, where the session would retry until its timeout.
@@ -30,6 +33,9 @@ func Bench(ctx, abort context.Context, env Env, o BenchOptions) error {
 	}
 	c.close()
 
+	if o.Mode == bench.Consume && o.Topic == "" {
+		n.printf("filling a topic with %s", FormatBytes(float64(o.FillBytes)))
+	}
 	endStatus := n.watch(env.Now, waiting("preparing the topic and the clients"))
 	session, err := bench.Open(ctx, o.Config)
 	endStatus()
@@ -39,9 +45,7 @@ func Bench(ctx, abort context.Context, env Env, o BenchOptions) error {
 		}
 		return explainLeftover(err, o.Brokers)
 	}
-	if o.KeepTopic {
-		n.printf("topic %s will be kept", session.Topic())
-	}
+	n.printf("using topic %s", session.Topic())
 
 	o.Stop = ctx.Done()
 	endProgress := showBenchProgress(n, session, o.Load)
@@ -54,8 +58,21 @@ func Bench(ctx, abort context.Context, env Env, o BenchOptions) error {
 	}
 	if result != nil {
 		err = errors.Join(err, reportBench(env.Out, result, o))
+		if missedRate(result) {
+			n.printf("warning: the cluster or this machine did not keep up with --rate, so latency grows with --duration")
+		}
 	}
-	return explainLeftover(errors.Join(err, session.Close(abort)), o.Brokers)
+	cleanup, cancel := context.WithCancel(context.WithoutCancel(abort))
+	defer cancel()
+	defer context.AfterFunc(abort, func() { time.AfterFunc(abortedCleanupMax, cancel) })()
+	return explainLeftover(errors.Join(err, session.Close(cleanup)), o.Brokers)
+}
+
+// missedRate reports whether less than 90 % of a fixed rate was acknowledged. A short window, or
+// one with few bursts, does not tell.
+func missedRate(r *bench.Result) bool {
+	due := float64(r.Rate) * r.DurationMs / 1000
+	return r.DurationMs >= 1000 && due >= 100*float64(r.Burst) && float64(r.Produce.Records) < 0.9*due
 }
 
 func explainLeftover(err error, brokers []string) error {

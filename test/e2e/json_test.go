@@ -33,7 +33,7 @@ func TestJSONDocument(t *testing.T) {
 		"consume a -e --group g", "group list", "group describe g", "group reset g --topic a --to beginning", "group delete g --topic a", "group delete g missing",
 		"topic trim a --before end", "topic trim a --before 9",
 		"topic alter a -p 2 --config retention.ms=3600000 --delete-config min.insync.replicas", "topic delete a missing", "topic create b", "produce -v b",
-		"verify --duration 1ms -p 1",
+		"verify --duration 1ms -p 1", "bench e2e --rate 1000 --records 2 -p 1",
 		"topic alter b --replication-factor 1", "node list", "cluster status", "cluster finalize", "cluster rebalance", "cluster recover", "node decommission 1 --cancel", "node drain 1 --cancel",
 	} {
 		run(args)
@@ -71,6 +71,9 @@ func TestJSONDocument(t *testing.T) {
 			}
 			if _, nested := object["backup"]; nested {
 				object["backup"] = nil // its fields are those of the command
+			}
+			if command == "bench" { // a test of package bench checks their fields
+				object["produce"], object["consume"], object["send_delay"], object["generator"] = nil, nil, nil, nil
 			}
 			fields("", object, found)
 		}

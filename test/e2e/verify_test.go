@@ -25,8 +25,8 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// verifyRun is a process of `oncemq verify`.
-type verifyRun struct {
+// toolRun is a process of `oncemq verify` or `oncemq bench`.
+type toolRun struct {
 	t      *testing.T
 	cmd    *exec.Cmd
 	lines  *bufio.Scanner // of stderr
@@ -34,12 +34,17 @@ type verifyRun struct {
 	stderr string // so far
 }
 
-func startVerify(t *testing.T, addr, flags string) *verifyRun {
+func startVerify(t *testing.T, addr, flags string) *toolRun {
+	t.Helper()
+	return startTool(t, "verify", addr, flags)
+}
+
+func startTool(t *testing.T, command, addr, flags string) *toolRun {
 	t.Helper()
 	binary := oncemq(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*waitTimeout)
 	t.Cleanup(cancel)
-	v := &verifyRun{t: t, cmd: exec.CommandContext(ctx, binary, append([]string{"verify", "-b", addr}, strings.Fields(flags)...)...)}
+	v := &toolRun{t: t, cmd: exec.CommandContext(ctx, binary, append([]string{command, "-b", addr}, strings.Fields(flags)...)...)}
 	v.cmd.Stdout = &v.stdout
 	stderr, err := v.cmd.StderrPipe()
 	if err == nil {
@@ -53,7 +58,7 @@ func startVerify(t *testing.T, addr, flags string) *verifyRun {
 }
 
 // await reads stderr up to a line that contains text.
-func (v *verifyRun) await(text string) {
+func (v *toolRun) await(text string) {
 	v.t.Helper()
 	for v.lines.Scan() {
 		if v.stderr += v.lines.Text() + "\n"; strings.Contains(v.lines.Text(), text) {
@@ -63,14 +68,14 @@ func (v *verifyRun) await(text string) {
 	v.t.Fatalf("stderr has no %q:\n%s", text, v.stderr)
 }
 
-func (v *verifyRun) signal(s os.Signal) {
+func (v *toolRun) signal(s os.Signal) {
 	v.t.Helper()
 	if err := v.cmd.Process.Signal(s); err != nil {
 		v.t.Fatal(err)
 	}
 }
 
-func (v *verifyRun) wait() {
+func (v *toolRun) wait() {
 	for v.lines.Scan() {
 		v.stderr += v.lines.Text() + "\n"
 	}
@@ -78,7 +83,7 @@ func (v *verifyRun) wait() {
 }
 
 // finish waits for the exit code, and requires each pattern in stdout or stderr.
-func (v *verifyRun) finish(code int, patterns ...string) {
+func (v *toolRun) finish(code int, patterns ...string) {
 	v.t.Helper()
 	v.wait()
 	output := v.stdout.String() + v.stderr
@@ -93,9 +98,9 @@ func (v *verifyRun) finish(code int, patterns ...string) {
 }
 
 // topicExists reports whether the shared broker has the topic that stderr names.
-func (v *verifyRun) topicExists() bool {
+func (v *toolRun) topicExists() bool {
 	v.t.Helper()
-	name := regexp.MustCompile(`oncemq-verify-[-0-9a-f]+`).FindString(v.stderr)
+	name := regexp.MustCompile(`oncemq-(verify|bench)-[-0-9a-f]+`).FindString(v.stderr)
 	if name == "" {
 		v.t.Fatalf("stderr names no topic:\n%s", v.stderr)
 	}

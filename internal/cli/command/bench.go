@@ -38,7 +38,7 @@ func benchCommand() *cobra.Command {
 		Short: "Measure the throughput and latency of a Kafka-compatible cluster",
 		Long:  benchHelp,
 		Example: `  oncemq bench --rate 1000
-  oncemq bench --partitions 100 --batch-size 16KiB --pid "$(pidof -s oncemq)"
+  oncemq bench --partitions 100 --batch-size 16KiB --pid 4242
   oncemq bench e2e -b kafka-1:9092 --rate 5000 --producers 50 --plot latency.svg
   oncemq bench consume --fill 1GiB --json`,
 		ValidArgs: []string{string(bench.Produce), string(bench.Consume), string(bench.EndToEnd)},
@@ -58,8 +58,12 @@ func benchCommand() *cobra.Command {
 		if len(args) == 1 {
 			o.Mode = bench.Mode(args[0])
 		}
-		if cmd.Flags().Changed("records") && !cmd.Flags().Changed("duration") {
+		given := cmd.Flags().Changed
+		if given("records") && !given("duration") {
 			o.Duration = 0
+		}
+		if given("records") && !given("warmup") {
+			o.Warmup = 0
 		}
 		if o.Brokers, err = parseFlag("--bootstrap", *brokers, cli.ParseBrokers); err != nil {
 			return err
@@ -67,7 +71,7 @@ func benchCommand() *cobra.Command {
 		if o.TopicConfigs, err = parseFlag("--topic-config", *configs, parseTopicConfigs); err != nil {
 			return err
 		}
-		if cmd.Flags().Changed("plot") {
+		if given("plot") {
 			if o.Plot, err = parseFlag("--plot", *plot, plotWriter); err != nil {
 				return err
 			}
@@ -84,7 +88,7 @@ func benchFlags(cmd *cobra.Command, c *bench.Config) {
 	flags := cmd.Flags()
 	flags.IntVar(&c.Rate, "rate", 0, "send `N` records per second in all (default: flat out)")
 	flags.DurationVar(&c.Duration, "duration", c.Duration, "measure for this `DURATION`")
-	flags.Int64Var(&c.Records, "records", 0, "measure `N` records, instead of a duration")
+	flags.Int64Var(&c.Records, "records", 0, "measure `N` records; --duration and --warmup then apply only if given")
 	flags.DurationVar(&c.Warmup, "warmup", c.Warmup, "first run the load for this `DURATION` without measuring")
 	flags.IntVar(&c.Producers, "producers", c.Producers, "`N` producers, each with its own connections")
 	flags.IntVar(&c.Consumers, "consumers", c.Consumers, "`N` consumers, which divide the partitions")
