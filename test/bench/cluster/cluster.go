@@ -11,6 +11,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/bench"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 	"github.com/oncemq/oncemq/test/internal/harness"
@@ -43,7 +44,7 @@ type benchmark struct {
 	out   io.Writer
 	nodes *brokerproc.Cluster
 	topic rawclient.Topic
-	load  *load
+	load  *bench.Session
 	dir   string
 	block []byte
 	found pairs
@@ -57,7 +58,7 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 	p := &benchmark{cfg: cfg, out: out, dir: dir, block: make([]byte, cfg.batch)}
 	defer func() {
 		if p.load != nil {
-			p.load.close()
+			err = errors.Join(err, p.load.Close(ctx))
 		}
 		if p.nodes != nil {
 			err = errors.Join(err, p.nodes.Close())
@@ -114,15 +115,14 @@ func (p *benchmark) startNodes(ctx context.Context) error {
 }
 
 // prepare creates the topic and the producers.
-func (p *benchmark) prepare(ctx context.Context) (err error) {
+func (p *benchmark) prepare(ctx context.Context) error {
 	_, _ = rand.Read(p.block) // never fails
 	fmt.Fprintf(p.out, "%d rounds; %d partitions of %d replicas, %d producers, batches of up to %d bytes, records of %d bytes; in %s\n",
 		p.cfg.rounds, p.cfg.partitions, nodes, p.cfg.producers, p.cfg.batch, p.cfg.record, p.dir)
 	if err := p.createTopic(ctx); err != nil {
 		return err
 	}
-	p.load, err = newLoad(p.cfg, p.nodes.Addrs(), p.block[:p.cfg.record])
-	return err
+	return p.connect(ctx)
 }
 
 // createTopic returns when every partition has a leader.
@@ -168,16 +168,13 @@ func (p *benchmark) measure(ctx context.Context, s state, down int) (m measured,
 	if err := p.settle(ctx, down); err != nil {
 		return m, err
 	}
-	warmUp := p.cfg.duration / 5
-	if err := p.load.measureThroughput(ctx, warmUp, p.cfg.duration, func() (usage, error) { return p.usage(down) }, &m); err != nil {
+	if m, err = p.measureThroughput(ctx, down); err != nil {
 		return m, err
 	}
 	if err := p.settle(ctx, down); err != nil { // let lagging followers catch up
 		return m, err
 	}
-	latencies, lateness, err := p.load.measureLatency(ctx, p.cfg.rate, warmUp, p.cfg.duration)
-	m.p50, m.p99, m.worst = percentile(latencies, 50), percentile(latencies, 99), percentile(latencies, 100)
-	m.late = percentile(lateness, 99)
+	err = p.measureLatency(ctx, &m)
 	fmt.Fprintf(p.out, "%s: %v\n", s, m)
 	return m, err
 }
@@ -205,7 +202,7 @@ func (p *benchmark) settle(ctx context.Context, down int) error {
 			}
 		}
 	}
-	return p.load.prime(ctx)
+	return p.load.Prime(ctx)
 }
 
 // unsettled returns why a node's metadata does not satisfy settle, or "".

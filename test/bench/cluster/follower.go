@@ -80,12 +80,12 @@ func (t *followerRun) baseline(ctx context.Context) error {
 	if err := errors.Join(t.restart(ctx), t.awaitInSync(ctx, true)); err != nil {
 		return err
 	}
-	var peak measured
-	if err := t.load.measureThroughput(ctx, t.cfg.duration/5, t.cfg.duration, func() (usage, error) { return usage{}, nil }, &peak); err != nil {
+	peak, err := t.measureThroughput(ctx, noNode)
+	if err != nil {
 		return err
 	}
 	t.rate = max(peak.rate/2, float64(t.cfg.batch))
-	t.healthy, err = t.load.steady(ctx, t.rate, func() error { return sleep(ctx, durationsPerInterval*t.cfg.duration) })
+	t.healthy, err = t.steady(ctx, t.rate, func() error { return sleep(ctx, durationsPerInterval*t.cfg.duration) })
 	fmt.Fprintf(t.out, "peak %s; the follower is node %d\nhealthy: %v\n", mib(peak.rate), t.follower+1, t.healthy)
 	return err
 }
@@ -107,7 +107,7 @@ func (t *followerRun) runScenario(ctx context.Context, scenario func(context.Con
 	return t.withConn(ctx, int(after.Leader)-1, func(conn *rawclient.Client) error {
 		_, end, err := conn.Offsets(t.topic, 0)
 		fmt.Fprintf(t.out, "  term %d, before %d; %d records\n", after.LeaderEpoch, before.LeaderEpoch, end)
-		t.require(err != nil || int64(end) == t.load.made.Load(), "%d records stored, want %d", end, t.load.made.Load())
+		t.require(err != nil || int64(end) == t.load.Acknowledged(), "%d records stored, want %d", end, t.load.Acknowledged())
 		return err
 	})
 }
@@ -164,7 +164,7 @@ func (t *followerRun) farBehind(ctx context.Context) error {
 		bytes := float64(t.cfg.follower.behind) * (1 << 20)
 		waitCtx, cancel := context.WithTimeout(ctx, settleTimeout+time.Duration(2*bytes/t.rate)*time.Second)
 		defer cancel()
-		for until := t.load.written.bytes.Load() + int64(bytes); err == nil && t.load.written.bytes.Load() < until; {
+		for until := t.load.Acknowledged() + int64(bytes)/int64(t.cfg.record); err == nil && t.load.Acknowledged() < until; {
 			err = sleep(waitCtx, pollInterval)
 		}
 		return err
@@ -193,7 +193,7 @@ func (t *followerRun) catchUp(ctx context.Context, name string, restore func() e
 
 // watch measures a steady load while during runs.
 func (t *followerRun) watch(ctx context.Context, name string, p99Max float64, during func() error) error {
-	s, err := t.load.steady(ctx, t.rate, during)
+	s, err := t.steady(ctx, t.rate, during)
 	t.checkLimits(name, s, p99Max)
 	if err != nil {
 		return fmt.Errorf("%s: %w", name, err)

@@ -5,13 +5,17 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/oncemq/oncemq/internal/bench"
 )
 
-// A bad second shows despite a good mean, and a partial last second is ignored.
+// A bad second shows despite a good mean.
 func TestSummarizeFindsWorstSecond(t *testing.T) {
 	const ms = time.Millisecond
-	got := summarize(2500*ms, 10, []time.Duration{100 * ms, 200 * ms, 300 * ms, 400 * ms, 1900 * ms}, []time.Duration{1, 9, 2, 3, 4})
-	if want := (interval{took: 2500 * ms, rate: 20, least: 10, p99: 9, gap: 1500 * ms}); got != want {
+	got := summarize(&bench.Result{DurationMs: 2500, RecordBytes: 1 << 10, Produce: &bench.Stream{
+		MiBPerSecond: 1, Timeline: []int64{2000, 10}, LongestGapMs: 900, Latency: bench.Latency{P99Ms: 9},
+	}})
+	if want := (interval{took: 2500 * ms, rate: 1 << 20, least: 10 << 10, p99: 9 * ms, gap: 900 * ms}); got != want {
 		t.Errorf("summarize = %#v, want %#v", got, want)
 	}
 }

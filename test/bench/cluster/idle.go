@@ -5,13 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"regexp"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/bench"
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 	"github.com/oncemq/oncemq/test/internal/harness"
 )
@@ -84,7 +83,7 @@ func (p *benchmark) runIdle(ctx context.Context) error {
 
 // timed runs a step and prints its duration, and the CPU time of the nodes other than down.
 func (p *benchmark) timed(name string, limit time.Duration, down int, step func() error) (time.Duration, error) {
-	before, err := p.usage(down)
+	before, err := p.cpuTime(down)
 	if err != nil {
 		return 0, err
 	}
@@ -93,8 +92,8 @@ func (p *benchmark) timed(name string, limit time.Duration, down int, step func(
 		return 0, fmt.Errorf("%s: %w", name, err)
 	}
 	took := time.Since(start)
-	after, err := p.usage(down)
-	fmt.Fprintf(p.out, "%s in %.1f s, with %.1f s of CPU time", name, took.Seconds(), (after.brokers - before.brokers).Seconds())
+	after, err := p.cpuTime(down)
+	fmt.Fprintf(p.out, "%s in %.1f s, with %.1f s of CPU time", name, took.Seconds(), (after - before).Seconds())
 	if limit > 0 {
 		fmt.Fprintf(p.out, " (limit: %v)", limit)
 	}
@@ -141,18 +140,13 @@ func (p *benchmark) countUnless(conn *rawclient.Client, done func(*kmsg.Metadata
 // measureIdle returns the highest CPU usage of a node, in cores, and the highest resident memory,
 // in MiB.
 func (p *benchmark) measureIdle(ctx context.Context, down int) (cpu float64, memory int, err error) {
-	var pids []int
-	for node := range nodes {
-		if node != down {
-			pids = append(pids, p.nodes.Node(node).PID())
-		}
-	}
+	pids := p.pids(down)
 	if err := sleep(ctx, quietTime); err != nil {
 		return 0, 0, err
 	}
-	before := make([]time.Duration, len(pids))
+	before := make([]bench.Sample, len(pids))
 	for i, pid := range pids {
-		if before[i], err = processTime(pid); err != nil {
+		if before[i], err = bench.SampleProcess(pid); err != nil {
 			return 0, 0, err
 		}
 	}
@@ -162,33 +156,16 @@ func (p *benchmark) measureIdle(ctx context.Context, down int) (cpu float64, mem
 	var cores []float64
 	var resident, files []int
 	for i, pid := range pids {
-		after, err1 := processTime(pid)
-		mib, err2 := residentMiB(pid)
-		open, err3 := os.ReadDir(fmt.Sprintf("/proc/%d/fd", pid))
-		if err := errors.Join(err1, err2, err3); err != nil {
+		after, err1 := bench.SampleProcess(pid)
+		open, err2 := os.ReadDir(fmt.Sprintf("/proc/%d/fd", pid))
+		if err := errors.Join(err1, err2); err != nil {
 			return 0, 0, err
 		}
-		cores = append(cores, (after-before[i]).Seconds()/p.cfg.duration.Seconds())
-		resident, files = append(resident, mib), append(files, len(open))
+		cores = append(cores, (after.CPU-before[i].CPU).Seconds()/p.cfg.duration.Seconds())
+		resident, files = append(resident, int(after.RSSBytes>>20)), append(files, len(open))
 	}
 	cpu, memory = slices.Max(cores), slices.Max(resident)
 	fmt.Fprintf(p.out, "idle, %d nodes, per node at most: %.1f %% of a core (limit: %.0f), %d MiB (limit: %d), %d open files\n",
 		len(pids), 100*cpu, 100*idleCPULimit, memory, memoryLimit, slices.Max(files))
 	return cpu, memory, nil
-}
-
-var residentLine = regexp.MustCompile(`VmRSS:\s*(\d+) kB`)
-
-// residentMiB returns the resident memory of a running process.
-func residentMiB(pid int) (int, error) {
-	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	if err != nil {
-		return 0, fmt.Errorf("get memory usage of a node: %w", err)
-	}
-	match := residentLine.FindSubmatch(status)
-	if match == nil {
-		return 0, fmt.Errorf("/proc/%d/status has no VmRSS", pid)
-	}
-	kib, err := strconv.Atoi(string(match[1]))
-	return kib >> 10, err
 }

@@ -6,12 +6,12 @@
 //	go run ./test/bench/cluster --follower
 //	go run ./test/bench/cluster --idle
 //
-// The nodes run on loopback ports. Several franz-go producers (acks=all, idempotent, uncompressed)
-// write batches of 16 KiB to partitions with three replicas. Each round measures the raw disk, the
-// healthy cluster and the degraded cluster twice: first with one node killed, then with it frozen
-// by SIGSTOP. The node changes with each round. Before each measurement all leaders are live and
-// known to the producers; for the healthy cluster, all replicas are also in sync and the preferred
-// ones lead. This is the steady state; test/chaos/cluster measures failover time.
+// The nodes run on loopback ports. Several producers of package bench (acks=all, idempotent,
+// uncompressed) write batches of 16 KiB to partitions with three replicas. Each round measures the
+// raw disk, the healthy cluster and the degraded cluster twice: first with one node killed, then
+// with it frozen by SIGSTOP. The node changes with each round. Before each measurement all leaders
+// are live and known to the producers; for the healthy cluster, all replicas are also in sync and
+// the preferred ones lead. This is the steady state; test/chaos/cluster measures failover time.
 //
 // The raw disk is measured with three files on the same file system. Each append has the size of a
 // batch and is followed by fdatasync. There are two modes:
@@ -25,9 +25,9 @@
 // of the comparison, and why the report shows the numbers of partitions and producers. The
 // producers share the CPUs with the nodes, and their CPU usage is reported too.
 //
-// Latency, from send to acknowledgment, is then measured in each state at a fixed rate that does
-// not depend on responses. "sent late" is the delay behind schedule. About 1 ms is timer overhead;
-// more means that the machine was too busy for the results to be meaningful.
+// Latency, from a record's due time to its acknowledgment, is then measured in each state at a
+// fixed rate. "sent late" is the part of it behind schedule. If that is a large part, the machine
+// was too busy for the results to be meaningful.
 //
 // Results are medians over the rounds, and each ratio is the median of the ratios of adjacent
 // measurements. The status is 0 only if the limits hold: total versus independent raw throughput

@@ -39,14 +39,6 @@ func mib(rate float64) string { return fmt.Sprintf("%.1f MiB/s", rate/(1<<20)) }
 
 func rounded(d time.Duration) time.Duration { return d.Round(10 * time.Microsecond) }
 
-// percentile returns the nearest-rank percentile, or 0 if there are no values.
-func percentile(ascending []time.Duration, percent int) time.Duration {
-	if len(ascending) == 0 {
-		return 0
-	}
-	return ascending[max((len(ascending)*percent+99)/100, 1)-1]
-}
-
 // median returns the middle value, or the mean of the two middle values.
 func median[T float64 | time.Duration](values []T) T {
 	if len(values) == 0 {

@@ -3,7 +3,6 @@ package main
 import (
 	"strings"
 	"testing"
-	"time"
 )
 
 func TestFlags(t *testing.T) {
@@ -21,19 +20,7 @@ func TestFlags(t *testing.T) {
 	}
 }
 
-func TestPercentileAndMedian(t *testing.T) {
-	values := make([]time.Duration, 200)
-	for i := range values {
-		values[i] = time.Duration(i + 1)
-	}
-	for percent, want := range map[int]time.Duration{1: 2, 50: 100, 99: 198, 100: 200} {
-		if got := percentile(values, percent); got != want {
-			t.Errorf("percentile(%d) = %d, want %d", percent, got, want)
-		}
-	}
-	if got := percentile(nil, 99); got != 0 {
-		t.Errorf("percentile of no values = %d, want 0", got)
-	}
+func TestMedian(t *testing.T) {
 	if median([]float64{9, 1, 2}) != 2 || median([]float64{4, 1, 2, 9}) != 3 || median[float64](nil) != 0 {
 		t.Error("wrong median")
 	}

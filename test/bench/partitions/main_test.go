@@ -5,8 +5,8 @@ import (
 )
 
 func TestFlags(t *testing.T) {
-	cfg, err := parseFlags([]string{"--partitions", "20", "--rate", "7"})
-	if err != nil || cfg.partitions != 20 || cfg.rate != 7 || cfg.connections != 16 {
+	cfg, err := parseFlags([]string{"--partitions", "40", "--rate", "7"})
+	if err != nil || cfg.partitions != 40 || cfg.rate != 7 || cfg.connections != 16 {
 		t.Errorf("%+v, %v", cfg, err)
 	}
 	for _, args := range [][]string{{"--partitions", "15"}, {"--batches", "0"}, {"--in-flight", "1001"}, {"--rate", "-1"}, {"surplus"}} {

@@ -5,11 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/bench"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
@@ -21,9 +21,8 @@ const (
 	// Small requests are sent requestsPerWrite at a time, with at most pipeline in flight per
 	// connection.
 	requestsPerWrite, pipeline = 100, 1000
-	// payloadBytes is the size of the single record in each log batch, and logPipeline limits those
-	// batches in flight.
-	payloadBytes, logPipeline = 1_000_000, 8
+	// payloadBytes is the size of the single record in each log batch.
+	payloadBytes = 1_000_000
 	// killAfter is the number of acknowledged batches per partition before the broker is killed
 	// under load.
 	killAfter = 8
@@ -55,14 +54,21 @@ func (n *node) stop(ctx context.Context) error {
 	return errors.Join(err, n.broker.Kill())
 }
 
-// load creates a topic and calls send for each partition, concurrently and on separate connections.
-func (n *node) load(ctx context.Context, name string, partitions int, send func(context.Context, *rawclient.Client, rawclient.Topic, int32) error) error {
+func (n *node) createTopic(name string, partitions int) error {
 	admin, err := n.dial()
 	if err != nil {
 		return err
 	}
 	defer func() { _ = admin.Close() }()
-	if n.topic, err = admin.CreateTopic(name, int32(partitions)); err != nil {
+	n.topic, err = admin.CreateTopic(name, int32(partitions))
+	return err
+}
+
+// fillProducers creates the producer state, with a connection for each partition. It sends raw
+// batches, because package bench would need a client for each of a million producers.
+func (n *node) fillProducers(ctx context.Context) error {
+	partitions := n.cfg.producerPartitions
+	if err := n.createTopic("producers", partitions); err != nil {
 		return err
 	}
 	failed := make([]error, partitions)
@@ -75,7 +81,7 @@ func (n *node) load(ctx context.Context, name string, partitions int, send func(
 				return
 			}
 			defer func() { _ = c.Close() }()
-			failed[i] = send(ctx, c, n.topic, int32(i))
+			failed[i] = n.cfg.sendProducers(ctx, c, n.topic, int32(i))
 		})
 	}
 	running.Wait()
@@ -115,66 +121,50 @@ func (cfg config) sendProducers(ctx context.Context, c *rawclient.Client, topic 
 	return flush(0)
 }
 
-// sendLog fills a partition with its share of the log.
-func (cfg config) sendLog(ctx context.Context, c *rawclient.Client, topic rawclient.Topic, partition int32) error {
-	share := int64(cfg.logMiB) << 20 / int64(cfg.logPartitions)
-	return sendRecords(ctx, c, topic, partition, int(share/payloadBytes), func() {})
+// openLog connects a producer, which writes a first record to each partition of the log.
+func (n *node) openLog(ctx context.Context) (*bench.Session, error) {
+	cfg := bench.Defaults()
+	cfg.Brokers, cfg.Topic, cfg.RecordBytes, cfg.Timeout = []string{n.broker.Addr()}, n.topic.Name, payloadBytes, waitTimeout
+	return bench.Open(ctx, cfg)
 }
 
-func sendRecords(ctx context.Context, c *rawclient.Client, topic rawclient.Topic, partition int32, batches int, acked func()) error {
-	req := rawclient.ProduceRequest(rawclient.ProduceVersion, topic, partition, rawclient.Plain(make([]byte, payloadBytes)).Bytes())
-	pending := 0
-	take := func(limit int) error {
-		for ; pending > limit; pending-- {
-			if err := c.ReceiveStored(); err != nil {
-				return err
-			}
-			acked()
-		}
-		return ctx.Err()
+// fillLog creates the log and writes its records.
+func (n *node) fillLog(ctx context.Context) error {
+	if err := n.createTopic("log", n.cfg.logPartitions); err != nil {
+		return err
 	}
-	for range batches {
-		if err := c.Send(req); err != nil {
-			return err
-		}
-		pending++
-		if err := take(logPipeline - 1); err != nil {
-			return err
-		}
+	session, err := n.openLog(ctx)
+	if err != nil {
+		return err
 	}
-	return take(0)
+	if left := int64(n.cfg.logMiB)<<20/payloadBytes - session.Acknowledged(); left > 0 {
+		_, err = session.Measure(ctx, bench.Load{Records: left})
+	}
+	return errors.Join(err, session.Close(ctx))
 }
 
 // killUnderLoad writes to all partitions and kills the broker after some batches are acknowledged.
 func (n *node) killUnderLoad(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
-	defer cancel()
-	var acks atomic.Int64
-	enough := make(chan struct{})
-	var running sync.WaitGroup
-	for i := range n.cfg.logPartitions {
-		c, err := n.dial()
-		if err != nil {
-			return err
+	session, err := n.openLog(ctx)
+	if err != nil {
+		return err
+	}
+	loadCtx, abort := context.WithCancel(ctx)
+	defer abort()
+	ended := make(chan error, 1)
+	go func() {
+		_, err := session.Measure(loadCtx, bench.Load{})
+		ended <- err
+	}()
+	for session.Acknowledged() < int64(killAfter*n.cfg.logPartitions) {
+		select {
+		case err := <-ended:
+			return errors.Join(fmt.Errorf("load before the kill: %w", err), n.broker.Kill(), session.Close(ctx))
+		case <-time.After(time.Millisecond):
 		}
-		defer func() { _ = c.Close() }()
-		running.Go(func() {
-			// The kill ends this with an error. An earlier failure shows up as missing
-			// acknowledgments.
-			_ = sendRecords(ctx, c, n.topic, int32(i), 1000*killAfter, func() {
-				if acks.Add(1) == int64(killAfter*n.cfg.logPartitions) {
-					close(enough)
-				}
-			})
-		})
 	}
-	var err error
-	select {
-	case <-enough:
-	case <-ctx.Done():
-		err = fmt.Errorf("load before the kill: %d acknowledgments: %w", acks.Load(), ctx.Err())
-	}
-	err = errors.Join(err, n.broker.Kill())
-	running.Wait()
-	return err
+	err = n.broker.Kill()
+	abort()
+	<-ended // reports the records that the kill left in flight
+	return errors.Join(err, session.Close(ctx))
 }

@@ -125,7 +125,7 @@ func (n *node) producers(ctx context.Context) error {
 	if err := n.start(ctx); err != nil {
 		return err
 	}
-	err := n.load(ctx, "producers", n.cfg.producerPartitions, n.cfg.sendProducers)
+	err := n.fillProducers(ctx)
 	if err = errors.Join(err, n.stop(ctx)); err != nil {
 		return err
 	}
@@ -140,7 +140,7 @@ func (n *node) log(ctx context.Context) error {
 	if err := n.start(ctx); err != nil {
 		return err
 	}
-	err := n.load(ctx, "log", n.cfg.logPartitions, n.cfg.sendLog)
+	err := n.fillLog(ctx)
 	if err = errors.Join(err, n.stop(ctx)); err != nil {
 		return err
 	}
