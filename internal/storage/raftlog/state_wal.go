@@ -72,14 +72,16 @@ func (w *walState) records() (list []stateRecord) {
 // fenceWAL voids a group's WAL records up to a frame (invariant 14). Their segments must be synced.
 // The record is accepted even on a full disk. It is written before the next one, and synced before
 // the group is opened again.
-func (s *StateFile) fenceWAL(g seglog.GroupID, frame wal.Sequence) {
+func (s *StateFile) fenceWAL(g seglog.GroupID, frame wal.Sequence) (recorded bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.err == nil && s.table.groups[g].Live && !s.table.wal.voids(g, frame) {
-		fence := stateRecord{recordType: recordFence, group: g, fence: frame}
-		s.accept(fence)
-		s.markInterrupted([]stateRecord{fence})
+	if s.err != nil || !s.table.groups[g].Live || s.table.wal.voids(g, frame) {
+		return false
 	}
+	fence := stateRecord{recordType: recordFence, group: g, fence: frame}
+	s.accept(fence)
+	s.markInterrupted([]stateRecord{fence})
+	return true
 }
 
 // keepWAL fails the state file, because a group's segment could not be synced and the WAL has its

@@ -39,6 +39,7 @@ type WALStats struct {
 	Records     int64 // flushes that the frames made durable
 	Bypassed    int64 // small flushes that synced their segments because the WAL had no space
 	Checkpoints int64 // times that the start of the WAL has advanced
+	Fences      int64 // times that a group's records were voided
 }
 
 // writeAhead schedules the work on a node's WAL. It is guarded by Flushers.mu, except that the
@@ -62,6 +63,9 @@ type writeAhead struct {
 	keeping  bool // a keeperJob is queued or running
 	demanded bool // a flush has asked for the WAL
 	paused   bool // no file is added and no layout recorded until CheckpointWAL
+	// unrecorded is a layout whose record hit a full disk, or zero. The state file may write it at any
+	// time, so no other layout may follow until it is durable. The running keeperJob owns it.
+	unrecorded wal.Layout
 	// resumeAt is above a frame that may be invalid. No frame is written until the start is there.
 	resumeAt wal.Sequence
 	failed   bool // the WAL stays as it is for the next start

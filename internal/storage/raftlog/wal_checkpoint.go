@@ -141,8 +141,10 @@ func (w *Writer) fenceWAL() error {
 
 // fenceRecords is fenceWAL for a writer that has left the WAL.
 func (w *Writer) fenceRecords() {
-	if w.wal.last > 0 && w.wal.element == nil {
-		w.flushers.state.fenceWAL(w.log.group, w.wal.last)
+	if f := w.flushers; w.wal.last > 0 && w.wal.element == nil && f.state.fenceWAL(w.log.group, w.wal.last) {
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		f.wal.stats.Fences++
 	}
 }
 
@@ -160,16 +162,19 @@ func (keeperJob) execute(f *Flushers) {
 	f.mu.Lock()
 	layout, start := a.ring.Layout(), a.nextStart()
 	f.mu.Unlock()
-	advances := start > layout.Start
 	var err error
-	if advances {
+	switch {
+	case a.unrecorded.Valid():
+		layout = a.unrecorded
+	case start > layout.Start:
 		layout.Start = start
 		err = f.checkpointer.write() // (invariant 15)
-	} else {
+	default:
 		err = f.prepareWALFile(layout)
 		layout.Files++
 	}
 	if err == nil {
+		a.unrecorded = layout
 		err = f.state.record(stateRecord{recordType: recordWAL, wal: layout})
 	}
 	fatal := errors.Is(err, seglog.ErrSync)
@@ -184,10 +189,11 @@ func (keeperJob) execute(f *Flushers) {
 			defer a.warn(err)
 		}
 	default:
-		a.ring.Recorded(layout)
-		if advances {
+		if layout.Start > a.ring.Layout().Start {
 			a.stats.Checkpoints++
 		}
+		a.ring.Recorded(layout)
+		a.unrecorded = wal.Layout{}
 	}
 	f.advanceWAL()
 	f.mu.Unlock()

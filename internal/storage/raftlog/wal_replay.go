@@ -16,8 +16,8 @@ import (
 const (
 	// replayBufferBytes is how much of the WAL is gathered in memory before it is written back.
 	replayBufferBytes = 64 << 20
-	// Up to maxRestorers goroutines write and sync segments, one per segmentsPerRestorer of them.
-	maxRestorers, segmentsPerRestorer = 16, 8
+	// Up to maxRestorers goroutines write and sync segments, one per groupsPerRestorer Raft groups.
+	maxRestorers, groupsPerRestorer = 16, 8
 )
 
 // ReplayReport describes what ReplayWAL wrote back to the segments.
@@ -119,7 +119,7 @@ func (r *replay) restore() error {
 	ids := slices.SortedFunc(maps.Keys(r.runs), func(a, b segmentID) int {
 		return cmp.Or(cmp.Compare(a.group, b.group), cmp.Compare(a.first, b.first))
 	})
-	errs := make([]error, min(maxRestorers, 1+len(ids)/segmentsPerRestorer))
+	errs := make([]error, min(maxRestorers, 1+len(r.ends)/groupsPerRestorer))
 	var restorers sync.WaitGroup
 	for k := range errs {
 		restorers.Go(func() {
