@@ -21,6 +21,9 @@
 // them (cluster.go): nodes join and leave, Raft groups move, disks are emptied and return, and
 // corruption is repaired. Faults are also aimed at each step of that (strike.go).
 //
+// Most seeds have a write-ahead log of small files, with faults aimed at its writes, checkpoints and
+// replays (wal.go).
+//
 // Invariants, checked from outside the system:
 //
 //  1. Every acknowledged batch is stored at its offset, once and in order, and nothing else is

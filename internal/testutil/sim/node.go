@@ -58,6 +58,7 @@ type process struct {
 	// unopened has the errors of the replicas that corruption keeps from opening.
 	unopened    map[seglog.GroupID]error
 	stateFaults stateFaults
+	wal         walWatch
 	sameBoot    bool
 	replayTo    seglog.Index // last committed entry of the metadata group at the start
 	broken      bool         // it is about to exit
@@ -124,6 +125,7 @@ func (n *node) start() {
 		n.process = p
 		p.tick()
 		p.writeRecoveryPoints()
+		p.checkpointWAL()
 		p.retries()
 		if w.moving() {
 			p.followMetadata()
@@ -155,6 +157,7 @@ func (p *process) open() error {
 	if err := errors.Join(n.disk.MkdirAll(dataDir+"/groups"), n.disk.SyncDir(dataDir), n.disk.SyncDir(".")); err != nil {
 		return err
 	}
+	p.stateFaults.process = p
 	disk := errfs.Wrap(n.disk, &p.stateFaults)
 	state, report, err := raftlog.OpenState(disk, dataDir, [16]byte{n.boot})
 	if errors.Is(err, raftlog.ErrNoState) {
@@ -165,6 +168,9 @@ func (p *process) open() error {
 		return err
 	}
 	p.state, p.sameBoot = state, report.SameBoot
+	if err := p.replayWAL(); err != nil {
+		return err
+	}
 	for _, spec := range n.world.groups {
 		if id := p.replicaAtStart(spec); id != 0 {
 			if _, err := p.load(spec, id); err != nil {
@@ -176,6 +182,7 @@ func (p *process) open() error {
 		return err
 	}
 	p.flushers = raftlog.NewFlushers(0, state, raftlog.Events{Fatal: p.fatal, Full: p.onDiskFull})
+	p.enableWAL()
 	for _, m := range p.ordered() {
 		if err := m.open(); err != nil {
 			return fmt.Errorf("start group %d: %w", m.spec.group, err)
@@ -360,7 +367,7 @@ func (m *member) wake() {
 	})
 }
 
-// flush schedules the flush of one Raft group.
+// flush schedules one job of the flushers.
 func (p *process) flush() {
 	if p.flushing || p.node.stalled {
 		return
@@ -371,7 +378,7 @@ func (p *process) flush() {
 		if p.flushing = false; p.node.stalled {
 			return
 		}
-		if p.flushers.Step() && !p.ended {
+		if p.stepFlushers() && !p.ended {
 			p.wake()
 		}
 	})

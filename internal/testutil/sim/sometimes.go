@@ -63,7 +63,7 @@ const (
 
 // Sometimes names the Result.Counts that must not be 0 over 200 or more seeds. A situation that is
 // never reached is never checked.
-var Sometimes = []string{
+var Sometimes = append([]string{
 	ackedWithoutOffset, retriesWithTime,
 	leaderAgain, leaderAgainTruncated, producersExpired, expiryWithBatches, expiryTruncated, snapshotLed, snapshotOvertaken, falseNodeDown, readsDropped,
 	inheritedAcked, windowsMoved, wrapped, leaderFull, leaderStalled, newerLogOffline, corruptAtOpen, corruptAtRuntime,
@@ -72,7 +72,7 @@ var Sometimes = []string{
 	leadersOvertaken, reportsOutdated, staleMetadata, replicasDeleted, replicasSetAside, nodesRemoved, disksReplaced, disksRejected, disksReturned,
 	disksExpelled, entriesPatched, snapshotsPatched, rebuildsAsked, allCopiesCorrupt,
 	stepCreate, stepPropose, stepApplied, stepRecord, stepReport, stepRetire, stepPatch,
-}
+}, walSituations...)
 
 // watchRole records when a replica steps down and when it leads again.
 func (m *member) watchRole(before, now partition.Status) {

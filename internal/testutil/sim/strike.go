@@ -91,15 +91,18 @@ func (w *world) overtake(leader *member, resume func()) {
 	poll()
 }
 
-// stateFaults is an errfs.Injector for the state file of a process.
-type stateFaults struct{ fail bool }
+// stateFaults is an errfs.Injector for the state file and the WAL of a process.
+type stateFaults struct {
+	process *process
+	fail    bool
+}
 
 // Inject implements errfs.Injector.
 func (f *stateFaults) Inject(op errfs.Op) error {
 	if f.fail && op.Kind == errfs.OpWrite {
 		return errSync
 	}
-	return nil
+	return f.process.injectWALFault(op)
 }
 
 func (f *stateFaults) String() string { return "state file faults" }

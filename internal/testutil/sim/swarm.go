@@ -53,6 +53,11 @@ type Swarm struct {
 	// Maximum scheduling delays of a loop turn, a flush and a background job.
 	Turn, Flush, Job time.Duration
 
+	// WALBytes bounds the size of the write-ahead log, which each start draws anew; 0 disables it.
+	// WALFaults scales the faults that are aimed at its writes, checkpoints and replays.
+	WALBytes  int64
+	WALFaults int
+
 	SegmentBytes   int64
 	SegmentEntries int
 	// mean intervals of retention, expiry and DeleteRecords
@@ -91,6 +96,9 @@ func draw(rng *rand.Rand, moving bool) *Swarm {
 	d.sleep(s)
 	if moving {
 		d.moves(s)
+	}
+	if rng.IntN(5) > 0 {
+		s.WALBytes, s.WALFaults = 16<<10<<rng.IntN(6), d.rate(60)
 	}
 	return s
 }
@@ -226,6 +234,9 @@ func (s *Swarm) String() string {
 	if s.Founders > 0 {
 		text += fmt.Sprintf(", %d founders, strike %d, slow rounds %d", s.Founders, s.Strike, s.SlowRounds)
 	}
+	if s.WALBytes > 0 {
+		text += fmt.Sprintf(", WAL of about %d bytes, WAL faults %d", s.WALBytes, s.WALFaults)
+	}
 	for _, k := range s.kinds() {
 		if *k.mean > 0 {
 			text += fmt.Sprintf(", %s every %v", k.name, k.mean.Round(time.Millisecond))
@@ -253,7 +264,7 @@ func (s *Swarm) kinds() []kind {
 }
 
 // Keep disables all but the named faults and maintenance tasks, and enables those if the seed had
-// not. Message faults are unchanged. Use it to minimize a failure or to target a scenario.
+// not. Message and WAL faults are unchanged. Use it to minimize a failure or to target a scenario.
 func (s *Swarm) Keep(names []string) {
 	for _, k := range s.kinds() {
 		switch {

@@ -1,0 +1,184 @@
+package sim
+
+import (
+	"errors"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
+	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/storage/wal"
+)
+
+// Counters of the situations of the write-ahead log (WAL) that some seeds must reach.
+const (
+	walFrames        = "WAL frames"
+	walShared        = "WAL frames with several Raft groups"
+	walReused        = "WAL files reused"
+	walBypassed      = "small flushes that bypassed the WAL"
+	walCheckpoints   = "WAL checkpoints"
+	walFenced        = "fences that voided WAL records"
+	walReplayed      = "starts that replayed WAL records"
+	walReplayedOff   = "starts that replayed WAL records and disabled the WAL"
+	walReplayCrashed = "crashes during a WAL replay"
+	walReplayFull    = "full disks during a WAL replay"
+	walWriteCut      = "power losses during a WAL write"
+	walCheckpointCut = "crashes aimed at a WAL checkpoint"
+	walWriteFailed   = "failed WAL writes and syncs"
+	walWriteFull     = "WAL writes and syncs that found the disk full"
+)
+
+var walSituations = []string{
+	walFrames, walShared, walReused, walBypassed, walCheckpoints, walFenced, walReplayed, walReplayedOff,
+	walReplayCrashed, walReplayFull, walWriteCut, walCheckpointCut, walWriteFailed, walWriteFull,
+}
+
+// walWatch is what has been observed of a process's WAL.
+type walWatch struct {
+	enabled bool
+	stats   raftlog.WALStats
+	begun   map[string]int // how often each file was written from its start, once to prepare it
+	// stepping is set while a flusher runs as an event of its own, after which the process may end.
+	stepping bool
+	// cut is the disk that a power loss during that step has left.
+	cut *memfs.FS
+	// replayFault fails the operations of the replay, after replayOps of them.
+	replayFault error
+	replayOps   int
+}
+
+// replayWAL replays the WAL of the previous process, and sometimes crashes or finds the disk full.
+func (p *process) replayWAL() error {
+	w := p.node.world
+	if names, _ := p.node.disk.List(dataDir + "/" + wal.DirName); len(names) > 0 && w.fault(10*w.swarm.WALFaults) {
+		p.wal.replayFault, p.wal.replayOps = []error{errSync, errSync, syscall.ENOSPC}[w.rng.IntN(3)], w.rng.IntN(8)
+	}
+	report, err := p.state.ReplayWAL(groupDir)
+	p.wal.replayFault = nil
+	switch {
+	case errors.Is(err, errSync):
+		w.counts[walReplayCrashed]++
+		if n := p.node; w.chance(500) {
+			n.disk = n.disk.CrashClone(w.swarm.Unsynced, w.rng)
+			n.boot++
+		}
+	case errors.Is(err, raftlog.ErrDiskFull):
+		w.counts[walReplayFull]++
+	}
+	// The WAL's settings change with each start.
+	p.wal.enabled = w.swarm.WALBytes > 0 && !w.chance(100)
+	if report.Groups > 0 {
+		w.trace.add(w.now, "node %d replays %d bytes of %d groups", p.node.id, report.Bytes, report.Groups)
+		if w.counts[walReplayed]++; !p.wal.enabled {
+			w.counts[walReplayedOff]++
+		}
+	}
+	return err
+}
+
+// enableWAL gives the flushers a WAL of small files. Its salt is always the same, which must not
+// matter.
+func (p *process) enableWAL() {
+	if !p.wal.enabled {
+		return
+	}
+	w := p.node.world
+	p.wal.begun = map[string]int{}
+	p.flushers.EnableWAL(raftlog.WALConfig{
+		Bytes:           4*wal.BlockBytes + w.rng.Int64N(w.swarm.WALBytes),
+		LargeFlushBytes: 64 << w.rng.IntN(8),
+		MayGrow:         func(int64) bool { return !p.node.full },
+		Warn: func(err error) {
+			w.trace.add(w.now, "node %d: WAL is degraded: %v", p.node.id, err)
+			if !errors.Is(err, errSync) && !errors.Is(err, syscall.ENOSPC) {
+				w.fail("node %d: %v", p.node.id, err)
+			}
+		},
+	})
+}
+
+// checkpointWAL starts checkpoints periodically, and sometimes ends the process during one.
+func (p *process) checkpointWAL() {
+	if !p.wal.enabled {
+		return
+	}
+	n, w := p.node, p.node.world
+	p.later(w.between(100*time.Millisecond, 3*time.Second), func() {
+		p.flushers.CheckpointWAL()
+		p.flush()
+		p.checkpointWAL()
+		if !w.fault(2 * w.swarm.WALFaults) {
+			return
+		}
+		p.later(w.between(0, 2*w.swarm.Flush), func() {
+			if w.healed {
+				return
+			}
+			if w.counts[walCheckpointCut]++; w.chance(300) {
+				n.crash(p)
+			} else {
+				n.powerOff()
+			}
+		})
+	})
+}
+
+// stepFlushers runs one job of the flushers, during which the machine may lose power.
+func (p *process) stepFlushers() bool {
+	p.wal.stepping = true
+	worked := p.flushers.Step()
+	p.wal.stepping = false
+	counts, before, now := p.node.world.counts, p.wal.stats, p.flushers.WALStats()
+	p.wal.stats = now
+	counts[walFrames] += int(now.Frames - before.Frames)
+	counts[walBypassed] += int(now.Bypassed - before.Bypassed)
+	counts[walCheckpoints] += int(now.Checkpoints - before.Checkpoints)
+	counts[walFenced] += int(now.Fences - before.Fences)
+	if now.Records-before.Records > now.Frames-before.Frames {
+		counts[walShared]++
+	}
+	if p.wal.cut != nil {
+		p.node.disk = p.wal.cut
+		p.node.powerOff()
+	}
+	return worked
+}
+
+// injectWALFault returns the error for an operation on the WAL, or for one of its replay.
+func (p *process) injectWALFault(op errfs.Op) error {
+	w, v := p.node.world, &p.wal
+	switch {
+	case op.Kind != errfs.OpWrite && op.Kind != errfs.OpSyncData:
+		return nil
+	case v.replayFault != nil:
+		if v.replayOps--; v.replayOps >= 0 || op.Kind == errfs.OpSyncData && v.replayFault != errSync {
+			return nil
+		}
+		return v.replayFault
+	case !strings.Contains(op.Path, "/"+wal.DirName+"/"):
+		return nil
+	case v.cut != nil:
+		return errSync
+	}
+	if op.Kind == errfs.OpWrite && op.Off == 0 {
+		if v.begun[op.Path]++; v.begun[op.Path] > 2 {
+			w.counts[walReused]++
+		}
+	}
+	if !v.stepping || !w.fault(w.swarm.WALFaults) || !w.chance(50) {
+		return nil
+	}
+	switch w.rng.IntN(3) {
+	case 0:
+		w.counts[walWriteCut]++
+		v.cut = p.node.disk.CrashClone(w.swarm.Unsynced, w.rng)
+		return errSync
+	case 1:
+		w.counts[walWriteFailed]++
+		return errSync
+	}
+	w.counts[walWriteFull]++ // as on a copy-on-write file system
+	return errfs.ShortWrite(w.rng.IntN(2*wal.BlockBytes), syscall.ENOSPC).Inject(op)
+}
