@@ -246,6 +246,7 @@ func TestFirstConsumerGroupWorksBelowLowWaterMark(t *testing.T) {
 				m := &groupMember{smallCluster: c}
 				m.consume(1)
 				c.stop()
+				c.setFree(belowLowWater) // the stop has removed the WAL
 				c.start()
 				m.wantCommitted(1)
 				m.consume(2)

@@ -48,6 +48,7 @@ var defaultSettings = map[string]string{
 	// A nearly full disk must not reject writes, and a start must not allocate 64 MiB.
 	"disk.low.water.bytes": "1048576",
 	"disk.reserve.bytes":   "4096",
+	"wal.bytes":            "2097152",
 	// The first consumer group would otherwise wait for 50 partitions, and each group for 3 s.
 	"offsets.topic.num.partitions":     "1",
 	"group.initial.rebalance.delay.ms": "0",

@@ -40,6 +40,7 @@ var commonSettings = map[string]string{
 	"offsets.retention.check.interval.ms":     "2000",
 	"offsets.topic.num.partitions":            "3",
 	"disk.reserve.bytes":                      "4096",
+	"wal.bytes":                               "262144",
 }
 
 // staticSettings are the retention settings with which a node starts.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -260,6 +261,17 @@ func TestUnreadablePartitionGoesOfflineAlone(t *testing.T) {
 	}
 }
 
+// stateFileOf returns the path of a stopped node's state file.
+func stateFileOf(t *testing.T, fs vfs.FS) string {
+	t.Helper()
+	names, err := fs.List(config.Dir)
+	at := slices.IndexFunc(names, func(name string) bool { return strings.HasPrefix(name, "state-") })
+	if at < 0 {
+		t.Fatalf("no state file in %v: %v", names, err)
+	}
+	return filepath.Join(config.Dir, names[at])
+}
+
 // A corrupt metadata group or state file fails the start and changes nothing. In particular,
 // partitions that the metadata has lost are not mistaken for deleted ones.
 func TestCorruptMetadataFailsStart(t *testing.T) {
@@ -288,7 +300,7 @@ func TestCorruptMetadataFailsStart(t *testing.T) {
 			rewriteFile(t, fs, filesOf(t, fs, metadataGroup, ".log")[0], func(b []byte) []byte { return b[:96] })
 		}},
 		{"flipped bit in the state file", func(t *testing.T, fs *memfs.FS) {
-			rewriteFile(t, fs, filepath.Join(config.Dir, "state-0000000000000001"), func(b []byte) []byte { b[100] ^= 1; return b })
+			rewriteFile(t, fs, stateFileOf(t, fs), func(b []byte) []byte { b[100] ^= 1; return b })
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -343,7 +355,9 @@ func TestCorruptDerivedFilesAreRebuilt(t *testing.T) {
 	var want []byte
 	synctest.Test(t, func(t *testing.T) {
 		mem := memfs.New()
-		n := openWith(t, mem, smallSegments())
+		cfg := smallSegments()
+		cfg.Settings.WALBytes = 0 // so that every entry is indexed
+		n := openWith(t, mem, cfg)
 		id, topic = producerID(t, n), create(t, n, "payments", 1)
 		for i := range batch.Sequence(30) {
 			if a := produce(t, n, topic, id, i); a.Err != nil {

@@ -79,19 +79,20 @@ func (n *Node) expel(reason error) {
 // directory from before it. It is called once a majority has accepted the node, since failed starts
 // must not let a restored directory catch up with the sequence that a peer remembers.
 func (n *Node) advanceSequence() error {
-	if err := n.state.Advance(); err != nil && !isDiskFull(err) {
-		return err
-	}
-	if err := n.reportSequence(); err != nil {
+	if err := n.reportSequence(true); err != nil {
 		return err
 	}
 	n.tasks.Go(func() {
 		var err error
+		var frames int64
 		n.repeat(sequenceInterval, nil, func() {
 			if err != nil {
 				return
 			}
-			if err = n.reportSequence(); err != nil {
+			// An append through the WAL writes no state record until its checkpoint.
+			before := frames
+			frames = n.flushers.WALStats().Frames
+			if err = n.reportSequence(frames > before); err != nil {
 				n.env.Fatal(err)
 			}
 		})
@@ -99,7 +100,13 @@ func (n *Node) advanceSequence() error {
 	return nil
 }
 
-func (n *Node) reportSequence() error {
+// reportSequence tells the peers how far the state file is durable, after advancing it if asked to.
+func (n *Node) reportSequence(advance bool) error {
+	if advance {
+		if err := n.state.Advance(); err != nil && !isDiskFull(err) {
+			return err
+		}
+	}
 	durable, err := n.state.SyncAll()
 	if err == nil {
 		n.cluster.transport.SetDurable(transport.Sequence(durable))

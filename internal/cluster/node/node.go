@@ -121,6 +121,7 @@ type Node struct {
 	lock      io.Closer
 	state     *raftlog.StateFile
 	sameBoot  bool
+	replayed  bool // the start has replayed the WAL
 	// recovered is set once the state file records that all logs were read back since the machine
 	// booted. unreadable is set if a log could not be read.
 	recovered, unreadable atomic.Bool
@@ -515,7 +516,11 @@ func isCorruption(err error) bool {
 		isA[*seglog.CorruptionError](err) || isA[*seglog.IdentityError](err) || isA[*wal.CorruptionError](err)
 }
 
-func isDiskFull(err error) bool { return errors.Is(err, raftlog.ErrDiskFull) || vfs.IsDiskFull(err) }
+// isDiskFull reports whether a retry may succeed once there is space. That is never so after a
+// failed sync, whatever its cause.
+func isDiskFull(err error) bool {
+	return (errors.Is(err, raftlog.ErrDiskFull) || vfs.IsDiskFull(err)) && !errors.Is(err, seglog.ErrSync)
+}
 
 func isA[E error](err error) bool {
 	_, ok := errors.AsType[E](err)

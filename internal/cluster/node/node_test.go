@@ -48,6 +48,7 @@ func testSettings() settings.Values {
 	v.ProducersPerNode, v.ProducersPerPartition = 1000, 100
 	v.Retention = -1
 	v.DiskLowWaterBytes, v.DiskReserveBytes = 1<<20, 64<<10
+	v.WALBytes = 256 << 10
 	return v
 }
 

@@ -229,6 +229,9 @@ func (n *Node) openGroup(cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log,
 	if n.repair.logs.opened(cfg, logger, log, err); err != nil {
 		return nil, err
 	}
+	if n.replayed {
+		report.CompletedIndex = "" // as for every replayed partition
+	}
 	logRecovery(cfg, log, report, logger)
 	n.faults.watch(suspect{cfg.Identity, log.Segments(), logger})
 	return log, nil
@@ -243,7 +246,7 @@ func logRecovery(cfg raftlog.Config, log *raftlog.Log, r raftlog.Report, logger 
 		logger.Warn("rebuilding missing or invalid index", "file", name)
 	}
 	if r.CompletedIndex != "" {
-		logger.Debug("completed index", "file", r.CompletedIndex)
+		logger.Info("added missing entries to index", "file", r.CompletedIndex)
 	}
 	file := func(first seglog.Index) string { return filepath.Join(cfg.Dir, fmt.Sprintf("%020d.base", first)) }
 	bad := map[string]bool{}

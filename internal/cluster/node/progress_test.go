@@ -215,7 +215,7 @@ func TestDrainOverridesBackoff(t *testing.T) {
 	t.Parallel()
 	runWorkload(t, 1, nil, func(t *testing.T, w *workload) {
 		w.produce(10, 100*time.Millisecond)
-		w.disks[0].Set(errfs.Fault{Kinds: syncs, Path: w.dir(0), Hang: true})
+		w.disks[0].Set(errfs.Fault{Path: w.dir(0), Hang: true})
 		advance(2 * time.Second)
 		w.heal()
 		advance(2 * time.Second)

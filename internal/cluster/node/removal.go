@@ -60,6 +60,8 @@ func (n *Node) removeNext() {
 	for i, err := range n.removeGroups(groups, committed) {
 		switch {
 		case err == nil, errors.Is(err, context.Canceled):
+		case errors.Is(err, seglog.ErrSync):
+			n.env.Fatal(err)
 		case isDiskFull(err):
 			n.space.ReportFull(err)
 			_ = n.shedIndexes(groups[i]) // the removal reports a bad directory

@@ -257,11 +257,11 @@ func TestDivergedReplicaIsRebuilt(t *testing.T) {
 	}
 }
 
-// After a power loss, a corrupt batch beyond the recovery point looks like a torn write. The leader
-// never sends it again.
+// After a power loss, a corrupt batch beyond the recovery point that is not in the WAL looks like a
+// torn write. The leader never sends it again.
 func TestReplicaThatLostEntriesIsRebuilt(t *testing.T) {
 	t.Parallel()
-	oneSegment := func(cfg *Config) { cfg.Settings.SegmentEntries = 1000 }
+	oneSegment := func(cfg *Config) { cfg.Settings.SegmentEntries, cfg.Settings.WALBytes = 1000, 0 }
 	runCorruptibleWith(t, oneSegment, func(t *testing.T, c *corruptible) {
 		c.produce(1)
 		synctest.Wait()
@@ -286,8 +286,8 @@ func TestUnpatchableNodeSaysToEmptyTheDirectory(t *testing.T) {
 		c.stop(2)
 		logs, intact := filesOf(t, c.fs[2], metadataGroup, ".log"), c.fs[2].(*memfs.FS)
 		for name, corrupt := range map[string]func([]byte) []byte{
-			logs[len(logs)-1]: func(b []byte) []byte { return b[:len(b)-1] },
-			filepath.Join(config.Dir, "state-0000000000000001"): func(b []byte) []byte { b[100] ^= 1; return b },
+			logs[len(logs)-1]:      func(b []byte) []byte { return b[:len(b)-1] },
+			stateFileOf(t, intact): func(b []byte) []byte { b[100] ^= 1; return b },
 		} {
 			c.fs[2] = intact.KillClone()
 			rewriteFile(t, c.fs[2], name, corrupt)
