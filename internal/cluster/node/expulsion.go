@@ -16,7 +16,7 @@ import (
 var ErrRejected = errors.New("cluster rejects this data directory")
 
 // sequenceInterval is how often the state file is synced and its sequence sent to the peers. An
-// append raises the sequence within a second, by its recovery point.
+// append raises the sequence within a second.
 const sequenceInterval = time.Second
 
 // expulsion delivers the first ErrRejected to Open, or to Env.Fatal once Open has ended.

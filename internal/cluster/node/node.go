@@ -220,13 +220,7 @@ func (n *Node) open(ctx context.Context) error {
 	if err := n.retryWithReserve(func() error { return n.openState(ctx) }); err != nil {
 		return err
 	}
-	if err := n.retryWithReserve(n.replayWAL); err != nil {
-		return err
-	}
 	n.flushers = raftlog.NewFlushers(flusherCount, n.state, raftlog.Events{Fatal: n.env.Fatal, Full: n.space.ReportFull})
-	if err := n.enableWAL(); err != nil {
-		return err
-	}
 	n.running, n.stop = context.WithCancel(context.WithoutCancel(ctx))
 	n.jobs.start()
 	n.initPartitions()
@@ -238,6 +232,13 @@ func (n *Node) open(ctx context.Context) error {
 		if err := n.joinPeers(ctx); err != nil {
 			return err
 		}
+	}
+	// after the peers' verdict, because the replay changes the directory and its state sequence
+	if err := n.retryWithReserve(n.replayWAL); err != nil {
+		return err
+	}
+	if err := n.enableWAL(); err != nil {
+		return err
 	}
 	if err := n.openMetadata(ctx); err != nil {
 		return err

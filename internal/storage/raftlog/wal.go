@@ -92,6 +92,8 @@ func (f *Flushers) EnableWAL(cfg WALConfig) {
 	if cfg.LargeFlushBytes == 0 {
 		cfg.LargeFlushBytes = defaultLargeFlushBytes
 	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	if ring := wal.NewRing(cfg.Salt, cfg.Bytes); ring != nil {
 		f.wal = &writeAhead{cfg: cfg, ring: ring, writer: wal.NewWriter(f.state.fs, f.state.dir, cfg.Salt)}
 	}
