@@ -54,7 +54,7 @@ func (s *Session) newConsumers(ctx context.Context, mode Mode) (consumers []*con
 		}
 		consumers = append(consumers, c)
 		if mode == EndToEnd && start[i] < end[i] {
-			if err := c.awaitRecord(ctx, s.cfg.Timeout); err != nil {
+			if err := c.awaitRecord(ctx, s); err != nil {
 				return consumers, err
 			}
 		}
@@ -66,13 +66,14 @@ func (s *Session) newConsumers(ctx context.Context, mode Mode) (consumers []*con
 }
 
 // awaitRecord reads an old record, so that no latency includes the consumer's start.
-func (c *consumer) awaitRecord(ctx context.Context, timeout time.Duration) error {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+func (c *consumer) awaitRecord(ctx context.Context, s *Session) error {
+	ctx, cancel := context.WithTimeout(ctx, s.cfg.Timeout)
 	defer cancel()
 	err := c.client.PollFetches(ctx).Err()
 	if errors.Is(err, context.DeadlineExceeded) {
-		return fmt.Errorf("start a consumer: no record within %v", timeout)
-	} else if err != nil {
+		err = s.timeoutError("no record")
+	}
+	if err != nil {
 		return fmt.Errorf("start a consumer: %w", err)
 	}
 	return nil

@@ -189,7 +189,7 @@ func (m *measurement) watchWindow(ctx context.Context) error {
 			if records := m.primary().records(); records > seen || idle {
 				seen, progressed = records, m.now()
 			} else if m.now()-progressed > m.cfg.Timeout {
-				return fmt.Errorf("no progress for %v", m.cfg.Timeout)
+				return m.session.timeoutError("no progress")
 			}
 		}
 	}

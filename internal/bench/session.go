@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"net"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -41,6 +42,7 @@ type Session struct {
 
 	current      atomic.Pointer[measurement]
 	acknowledged atomic.Int64
+	connectError atomic.Pointer[error] // the latest; the clients retry without reporting it
 }
 
 // Run opens a session, measures cfg.Load and closes the session, also if ctx has ended. As with
@@ -165,12 +167,22 @@ func (s *Session) prime(ctx context.Context, client *kgo.Client) error {
 			}
 			s.acknowledged.Add(1)
 		case <-time.After(s.cfg.Timeout):
-			return fmt.Errorf("no acknowledgment within %v", s.cfg.Timeout)
+			return s.timeoutError("no acknowledgment")
 		case <-ctx.Done():
 			return ctx.Err()
 		}
 	}
-	return nil
+	// This closes the bootstrap connection, which would count against the broker's limit.
+	return client.UpdateSeedBrokers(s.cfg.Brokers...)
+}
+
+// timeoutError reports that Config.Timeout has passed, with a likely cause if one is known.
+func (s *Session) timeoutError(what string) error {
+	err := fmt.Errorf("%s within %v", what, s.cfg.Timeout)
+	if cause := s.connectError.Load(); cause != nil {
+		return fmt.Errorf("%w; last connection error: %v (with many clients, check `ulimit -n` and the broker's max.connections)", err, *cause)
+	}
+	return err
 }
 
 // Topic returns the name of the session's topic.
@@ -193,8 +205,15 @@ func (s *Session) Close(ctx context.Context) error {
 	return s.deleteTopic(ctx)
 }
 
-// hooks passes the clients' batches and Fetch requests to the current measurement.
+// hooks passes the clients' events to the session and its current measurement.
 type hooks struct{ *Session }
+
+// OnBrokerConnect implements kgo.HookBrokerConnect.
+func (h hooks) OnBrokerConnect(_ kgo.BrokerMetadata, _ time.Duration, _ net.Conn, err error) {
+	if err != nil {
+		h.connectError.Store(&err)
+	}
+}
 
 // OnProduceBatchWritten implements kgo.HookProduceBatchWritten.
 func (h hooks) OnProduceBatchWritten(_ kgo.BrokerMetadata, _ string, _ int32, batch kgo.ProduceBatchMetrics) {

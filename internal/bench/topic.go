@@ -127,7 +127,7 @@ func (s *Session) retry(ctx context.Context, request func(context.Context) error
 	for {
 		err := request(ctx)
 		if errors.Is(err, context.DeadlineExceeded) {
-			return fmt.Errorf("no response within %v", s.cfg.Timeout)
+			return s.timeoutError("no response")
 		}
 		if !kerr.IsRetriable(err) {
 			return err

@@ -68,11 +68,12 @@ func Bench(ctx, abort context.Context, env Env, o BenchOptions) error {
 	return explainLeftover(errors.Join(err, session.Close(cleanup)), o.Brokers)
 }
 
-// missedRate reports whether less than 90 % of a fixed rate was acknowledged. A short window, or
-// one with few bursts, does not tell.
+// missedRate reports whether less than 90 % of a fixed rate was acknowledged. A short window, few
+// bursts or a run that failed for another reason do not tell.
 func missedRate(r *bench.Result) bool {
 	due := float64(r.Rate) * r.DurationMs / 1000
-	return r.DurationMs >= 1000 && due >= 100*float64(r.Burst) && float64(r.Produce.Records) < 0.9*due
+	broken := r.Failures.Unsent == 0 && r.Failures != bench.Failures{}
+	return !broken && r.DurationMs >= 1000 && due >= 100*float64(r.Burst) && float64(r.Produce.Records) < 0.9*due
 }
 
 func explainLeftover(err error, brokers []string) error {

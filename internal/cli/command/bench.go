@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
@@ -42,12 +43,7 @@ func benchCommand() *cobra.Command {
   oncemq bench e2e -b kafka-1:9092 --rate 5000 --producers 50 --plot latency.svg
   oncemq bench consume --fill 1GiB --json`,
 		ValidArgs: []string{string(bench.Produce), string(bench.Consume), string(bench.EndToEnd)},
-		Args: func(cmd *cobra.Command, args []string) error {
-			if len(args) > 1 || cobra.OnlyValidArgs(cmd, args) != nil {
-				return fmt.Errorf("unexpected argument %q: expected one mode: produce, consume or e2e", args[len(args)-1])
-			}
-			return nil
-		},
+		Args:      benchArguments,
 	}
 	brokers := brokersFlag(cmd)
 	benchFlags(cmd, &o.Config)
@@ -84,6 +80,19 @@ func benchCommand() *cobra.Command {
 	return cmd
 }
 
+// benchArguments accepts at most one mode.
+func benchArguments(cmd *cobra.Command, args []string) error {
+	for i, arg := range args {
+		switch {
+		case (arg == "true" || arg == "false") && cmd.Flags().Changed("idempotence"):
+			return fmt.Errorf("unexpected argument %q: write --idempotence=%[1]s", arg)
+		case i > 0 || !slices.Contains(cmd.ValidArgs, arg):
+			return fmt.Errorf("unexpected argument %q: expected one mode: produce, consume or e2e", arg)
+		}
+	}
+	return nil
+}
+
 func benchFlags(cmd *cobra.Command, c *bench.Config) {
 	flags := cmd.Flags()
 	flags.IntVar(&c.Rate, "rate", 0, "send `N` records per second in all (default: flat out)")
@@ -105,6 +114,7 @@ func benchFlags(cmd *cobra.Command, c *bench.Config) {
 	flags.BoolVar(&c.KeepTopic, "keep-topic", false, "do not delete the topic")
 	flags.StringVarP(&c.Topic, "topic", "t", "", "use this existing `TOPIC`; the records written stay in it")
 	flags.IntSliceVar(&c.PIDs, "pid", nil, "measure CPU and memory of the local broker process `PID`; repeatable")
+	cmd.Flag("pid").DefValue = "" // pflag would print []
 	flags.DurationVar(&c.Timeout, "timeout", c.Timeout, "give up after this `DURATION` without progress")
 }
 

@@ -113,6 +113,7 @@ var foreignFlags = map[string][]string{
 	"--message-send-max-retries":    {"--property retries=N"},
 	"--timeout":                     {"--property linger.ms=N"},
 	"-l":                            {"--file"},
+	"--throughput":                  {"--rate"},
 	"--override":                    {"--set"},
 	"--data-dir":                    {"--data"},
 	"--log-dirs":                    {"--data"},
