@@ -180,7 +180,7 @@ func (s *Session) prime(ctx context.Context, client *kgo.Client) error {
 func (s *Session) timeoutError(what string) error {
 	err := fmt.Errorf("%s within %v", what, s.cfg.Timeout)
 	if cause := s.connectError.Load(); cause != nil {
-		return fmt.Errorf("%w; last connection error: %v (with many clients, check `ulimit -n` and the broker's max.connections)", err, *cause)
+		return fmt.Errorf("%w; last connection error: %w (with many clients, check `ulimit -n` and the broker's max.connections)", err, *cause)
 	}
 	return err
 }

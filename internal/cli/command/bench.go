@@ -48,11 +48,16 @@ func benchCommand() *cobra.Command {
 	brokers := brokersFlag(cmd)
 	benchFlags(cmd, &o.Config)
 	configs := cmd.Flags().StringArray("topic-config", nil, "topic setting `NAME=VALUE`; repeatable")
+	pids := cmd.Flags().Int32Slice("pid", nil, "measure CPU and memory of the local broker process `PID`; repeatable")
+	cmd.Flag("pid").DefValue = "" // pflag would print []
 	plot := cmd.Flags().String("plot", "", "write latency by percentile to this SVG `FILE`")
 	jsonFlag(cmd, &o.JSON, "print the result as one JSON object")
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		if len(args) == 1 {
 			o.Mode = bench.Mode(args[0])
+		}
+		for _, pid := range *pids {
+			o.PIDs = append(o.PIDs, int(pid))
 		}
 		given := cmd.Flags().Changed
 		if given("records") && !given("duration") {
@@ -113,8 +118,6 @@ func benchFlags(cmd *cobra.Command, c *bench.Config) {
 	flags.IntVar(&c.ReplicationFactor, "replication-factor", 0, "`N` replicas (default: 3, or the number of brokers if lower)")
 	flags.BoolVar(&c.KeepTopic, "keep-topic", false, "do not delete the topic")
 	flags.StringVarP(&c.Topic, "topic", "t", "", "use this existing `TOPIC`; the records written stay in it")
-	flags.IntSliceVar(&c.PIDs, "pid", nil, "measure CPU and memory of the local broker process `PID`; repeatable")
-	cmd.Flag("pid").DefValue = "" // pflag would print []
 	flags.DurationVar(&c.Timeout, "timeout", c.Timeout, "give up after this `DURATION` without progress")
 }
 
