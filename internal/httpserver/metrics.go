@@ -82,6 +82,12 @@ var (
 	awakeReplicas    = gauge("oncemq_replicas_awake", "Local replicas of partitions that exchange heartbeats. 0 on a single node.")
 	diskReopened     = counter("oncemq_disk_full_reopens_total", "Replicas that were reopened to give up unacknowledged batches that did not fit on the disk.")
 
+	walBytes       = gauge("oncemq_wal_bytes", "Size of the write-ahead log's files, which grow on demand up to wal.bytes.")
+	walBypasses    = counter("oncemq_wal_bypasses_total", "Small flushes that synced their own segment because the write-ahead log had no space.")
+	walCheckpoints = counter("oncemq_wal_checkpoints_total", "Times that the start of the write-ahead log advanced after segments were synced.")
+	walFlushes     = counter("oncemq_wal_flushes_total", "Flushes of partitions that the write-ahead log made durable.")
+	walFrames      = counter("oncemq_wal_frames_total", "Writes to the write-ahead log, each with one fsync.")
+
 	resignations       = counter("oncemq_leader_resignations_total", "Times that a leader on this node gave up leadership because it made no progress while the other replicas could.", "cause")
 	flushDelay         = gauge("oncemq_disk_flush_delay_seconds", "How long the disk takes for one flush, without queueing, in steps of 0.1 s. It keeps rising while the disk hangs. 0 on a single node.")
 	stalledConnections = counter("oncemq_peer_connections_stalled_total", "Data connections to other nodes that were replaced because none of their bytes arrived for 5 s.")
@@ -120,6 +126,7 @@ var (
 
 var nodeMetrics = []metric{
 	producers, producersMax, producersRemoved, leaderships, diskFree, diskSize, diskFull, diskWaiting, diskReopened,
+	walBytes, walBypasses, walCheckpoints, walFlushes, walFrames,
 	sleepingReplicas, awakeReplicas,
 	resignations, flushDelay, stalledConnections,
 	readsHung, metadataCurrent, clockSkew, settingsDiffer,
@@ -174,6 +181,11 @@ func (c nodeCollector) Collect(to chan<- prometheus.Metric) {
 	s.put(diskFull, boolToInt(v.DiskFull))
 	s.put(diskWaiting, int64(v.Parked))
 	s.put(diskReopened, v.Reopened)
+	s.put(walBytes, v.WAL.Bytes)
+	s.put(walBypasses, v.WAL.Bypassed)
+	s.put(walCheckpoints, v.WAL.Checkpoints)
+	s.put(walFlushes, v.WAL.Records)
+	s.put(walFrames, v.WAL.Frames)
 	s.put(sleepingReplicas, int64(v.SleepingReplicas))
 	s.put(awakeReplicas, int64(v.AwakeReplicas))
 	s.put(readsHung, boolToInt(v.ReadsHung))

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
 )
 
 // Stats is a snapshot of a node's metrics. Counters start at 0 when the node starts.
@@ -36,6 +37,8 @@ type Stats struct {
 	Parked             int
 	// Reopened counts the replicas that gave up batches which did not fit on the disk.
 	Reopened int64
+	// WAL describes the write-ahead log.
+	WAL raftlog.WALStats
 	// ReadsHung is set from a hung read until the node accepts leadership again.
 	ReadsHung bool
 	// CatchUp describes the reads for lagging followers of the partitions that this node leads.
@@ -67,7 +70,7 @@ func (n *Node) Stats() Stats {
 		MetadataCurrent: n.MetadataCurrent(), Drift: n.drift(), ReadsHung: n.reads.failing.Load() || n.reads.probation.Load(),
 		CatchUp:          n.cluster.catchUp.Stats(),
 		DiskResignations: n.resignations[raftgroup.DiskStall].Load(), LinkResignations: n.resignations[raftgroup.LinkStall].Load(),
-		FlushDelay: time.Duration(n.flushers.ExpectedDelay()) * tickInterval,
+		FlushDelay: time.Duration(n.flushers.ExpectedDelay()) * tickInterval, WAL: n.flushers.WALStats(),
 	}
 	if n.cluster.multiNode() {
 		v.AwakeReplicas, v.SleepingReplicas = n.members.scheduler.Counts()
