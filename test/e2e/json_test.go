@@ -47,6 +47,7 @@ func TestJSONDocument(t *testing.T) {
 	_, printed["serve --check-config"] = runToEnd(t, "serve", "--check-config", "--json")
 	_, printed["demo"] = runToEnd(t, "demo", "--json")
 	printed["accept-loss"] = loseLastRecord(t, b.Config().Data)
+	printed["accept-loss --wal"] = loseWAL(t)
 
 	for _, section := range strings.Split(string(document), "\n## `oncemq ")[1:] {
 		command, rows, _ := strings.Cut(section, "`")

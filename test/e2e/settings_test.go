@@ -163,6 +163,13 @@ var settingCases = map[string]settingCase{
 		err := s.c.Send(rawclient.ProduceRequest(rawclient.ProduceVersion, s.topic, 0, rawclient.Plain(make([]byte, 3000)).Bytes()))
 		s.must(err == nil && s.c.AwaitClose() == nil, "connection was not closed: %v", err)
 	}},
+	"wal.bytes": {"65536", nil, func(s *settingEnv) { // eight files
+		awaitWAL(s.t, s.b, s.c)
+		s.send(40, 10, time.Now())
+		size, files := brokerMetric(s.t, s.b, "oncemq_wal_bytes"), walFiles(s.t, s.b)
+		first, err := os.Stat(files[0])
+		s.must(err == nil && first.Size() == 8192 && size > 0 && size <= 65536, "%v bytes in %v, %v", size, files, err)
+	}},
 }
 
 // testedElsewhere names the package tests for settings whose effect a single broker cannot show.

@@ -16,10 +16,10 @@ import (
 
 func acceptLossCommand() *cobra.Command {
 	var confirm string
-	var asJSON bool
+	var asJSON, wal bool
 	cmd := &cobra.Command{
-		Use:   "accept-loss DIR TOPIC/PARTITION",
-		Short: "Discard the corrupt part of a partition",
+		Use:   "accept-loss DIR {TOPIC/PARTITION | --wal}",
+		Short: "Discard the corrupt part of a partition or of the write-ahead log",
 		Long: `Bring a corrupt partition back online by discarding the corrupt records, together with the records
 before or after them. Those records were acknowledged and are lost permanently. Corruption below
 the log start offset loses no records, and deleted records stay deleted.
@@ -43,16 +43,28 @@ Producers
   A producer whose last batches are lost gets OUT_OF_ORDER_SEQUENCE_NUMBER (45) for its next batch.
   A producer whose state is lost entirely continues, but its retries are not deduplicated.
 
+Write-ahead log
+  A node whose write-ahead log is corrupt does not start. If it is the only node, --wal restores
+  the valid frames and discards the others. Every partition may then lose its newest records, and
+  is treated as described above. The command prints what each one keeps.
+
 Exit codes
   0  success
   1  not confirmed, or failed
   2  usage error
   3  a broker is using the directory
   4  the directory has a newer format
-  5  the state file or the metadata is corrupt, which this command cannot repair`,
+  5  corruption that this command does not repair, such as of the state file or the metadata`,
 		Example: `  oncemq accept-loss /var/lib/oncemq payments/0
-  oncemq accept-loss /var/lib/oncemq payments/0 --confirm 'lose payments/0 from 41237'`,
+  oncemq accept-loss /var/lib/oncemq payments/0 --confirm 'lose payments/0 from 41237'
+  oncemq accept-loss /var/lib/oncemq --wal`,
 		Args: func(cmd *cobra.Command, args []string) error {
+			if wal {
+				if len(args) != 1 || args[0] == "" {
+					return errors.New("--wal needs a data directory and no partition (see --help)")
+				}
+				return nil
+			}
 			if len(args) != 2 || args[0] == "" {
 				return fmt.Errorf("expected a data directory and a partition: %s (see --help)", cmd.UseLine())
 			}
@@ -61,12 +73,16 @@ Exit codes
 		},
 	}
 	cmd.Flags().StringVar(&confirm, "confirm", "", "confirmation `PHRASE`, instead of the prompt")
+	cmd.Flags().BoolVar(&wal, "wal", false, "discard the corrupt part of the write-ahead log")
 	jsonFlag(cmd, &asJSON, jsonUsage)
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		resetSignals()
 		dir, err := expandHome(args[0])
 		if err != nil {
 			return err
+		}
+		if wal {
+			return failed(acceptWALLoss(environment(), dir, confirm, asJSON))
 		}
 		return failed(acceptLoss(environment(), dir, args[1], confirm, asJSON))
 	}
@@ -120,12 +136,16 @@ func acceptLoss(env cli.Env, dir, name, confirm string, asJSON bool) error {
 }
 
 // confirmLoss shows a plan and returns an error unless the operator confirms it.
-func confirmLoss(env cli.Env, plan node.DiscardPlan, confirm string) (err error) {
+func confirmLoss(env cli.Env, plan node.DiscardPlan, confirm string) error {
 	p := newPartitionReport(plan.Partition, false)
-	if _, err := io.WriteString(env.Out, p.String()+newAcceptedLoss(plan).preview()); err != nil {
+	if _, err := io.WriteString(env.Out, p.text(true)+newAcceptedLoss(plan).preview()); err != nil {
 		return err
 	}
-	phrase := fmt.Sprintf("lose %s from %d", p.name(), p.Lost.From)
+	return requirePhrase(env, fmt.Sprintf("lose %s from %d", p.name(), p.Lost.From), confirm)
+}
+
+// requirePhrase returns an error unless confirm, or else the operator's answer, is the phrase.
+func requirePhrase(env cli.Env, phrase, confirm string) (err error) {
 	if confirm == "" {
 		if confirm, err = promptForPhrase(env, phrase); err != nil {
 			return err

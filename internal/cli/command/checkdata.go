@@ -27,7 +27,8 @@ func checkDataCommand() *cobra.Command {
 		Short: "Check a data directory for corruption",
 		Long: `Check a data directory that no broker is using. For each partition, print whether it would open,
 where it is corrupt (file and byte), and which records "oncemq accept-loss" would discard. The
-command changes nothing. Unlike broker startup, it reads every log in full.
+command changes nothing. Unlike broker startup, it reads every log in full. After a crash it
+replays the write-ahead log in memory, and reports the logs as a start would find them.
 
 In a cluster, start the node: it repairs replicated partitions and the metadata from the other
 nodes, or else exits with 5 and says how to replace its data. Never restore only one node of a
@@ -105,9 +106,18 @@ type checkReport struct {
 	Sound      bool              `json:"sound"`
 	Corruption []string          `json:"damage"` // node-wide corruption, which prevents startup
 	Notes      []string          `json:"notes"`
+	WAL        walReport         `json:"wal"`
 	Partitions []partitionReport `json:"partitions"`
 
 	multiNode bool
+}
+
+// walReport describes the write-ahead log.
+type walReport struct {
+	Sound      bool   `json:"sound"`
+	Partitions int    `json:"replay_partitions"`
+	Bytes      int64  `json:"replay_bytes"`
+	Advice     string `json:"advice,omitempty"` // set if it is corrupt
 }
 
 type partitionReport struct {
@@ -191,6 +201,7 @@ func newCheckReport(dir string, found node.Inspection) checkReport {
 	c := checkReport{
 		Directory: dir, Cluster: found.Cluster, Corruption: append([]string{}, found.Problems...), Notes: append([]string{}, found.Warnings...),
 		Partitions: []partitionReport{}, multiNode: found.MultiNode,
+		WAL: walReport{Sound: found.WALAdvice == "", Partitions: found.Replay.Groups, Bytes: found.Replay.Bytes, Advice: found.WALAdvice},
 	}
 	for _, g := range found.Groups {
 		switch {
@@ -255,14 +266,20 @@ func (c checkReport) String() string {
 	for _, n := range c.Notes {
 		_ = escape.Linef(&b, "note: %s", n)
 	}
+	if !c.WAL.Sound {
+		b.WriteString("note: the partitions are shown with the valid frames of the write-ahead log\n")
+	} else if c.WAL.Partitions > 0 {
+		_ = escape.Linef(&b, "write-ahead log: startup replays %s into %s",
+			cli.FormatCount(c.WAL.Bytes, "byte"), cli.FormatCount(int64(c.WAL.Partitions), "partition"))
+	}
 	for _, p := range c.Partitions {
-		b.WriteString(p.String())
+		b.WriteString(p.text(c.WAL.Sound))
 	}
 	return b.String()
 }
 
-// String formats the report as text.
-func (p partitionReport) String() string {
+// text formats the report. Without a sound write-ahead log, a torn tail may have been acknowledged.
+func (p partitionReport) text(soundWAL bool) string {
 	var b strings.Builder
 	state := "sound"
 	switch {
@@ -286,8 +303,10 @@ func (p partitionReport) String() string {
 	case !p.Sound:
 		_ = escape.Linef(&b, "    %s", p.Advice)
 	}
-	if p.TornBytes > 0 {
+	if p.TornBytes > 0 && soundWAL {
 		_ = escape.Linef(&b, "    startup truncates %d bytes that were never acknowledged", p.TornBytes)
+	} else if p.TornBytes > 0 {
+		_ = escape.Linef(&b, "    %d bytes follow a gap", p.TornBytes)
 	}
 	for _, u := range p.Unfinished {
 		_ = escape.Linef(&b, "    startup completes: %s", u)
@@ -309,6 +328,9 @@ func (c checkReport) effectOnStart() string {
 // nodeWideError describes the node-wide corruption and its remedy.
 func (c checkReport) nodeWideError() error {
 	err := fmt.Errorf("%w: %s on %s: %s", node.ErrCorrupt, c.effectOnStart(), c.Directory, c.Corruption[0])
+	if c.WAL.Advice != "" {
+		return fmt.Errorf("%w; %s", err, c.WAL.Advice)
+	}
 	if c.multiNode {
 		return fmt.Errorf("%w; start the node: it patches corrupt metadata from the other nodes, or else says how to replace its data", err)
 	}

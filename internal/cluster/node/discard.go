@@ -48,8 +48,9 @@ type offsetsWrite struct {
 // nil. The directory stays locked in between. It uses only env.FS and env.Boot.
 //
 // It changes nothing if the partition does not exist (metadata.ErrUnknownTopic), is not corrupt,
-// has several replicas or cannot be repaired, or if the metadata is corrupt (ErrCorrupt). After any
-// other error or a crash, repeat the call unless Inspect finds the partition intact.
+// has several replicas or cannot be repaired, or if the metadata or the write-ahead log is corrupt
+// (ErrCorrupt). After any other error or a crash, repeat the call unless Inspect finds the partition
+// intact.
 func DiscardCorrupt(env Env, dir, topic string, partition int32, confirm func(DiscardPlan) error) (DiscardPlan, error) {
 	n := &Node{env: env, cfg: Config{Dir: dir}}
 	plan, err := n.discardCorrupt(topic, partition, confirm)
@@ -85,18 +86,42 @@ func (n *Node) discardCorrupt(name string, partition int32, confirm func(Discard
 		return plan, err
 	}
 	// The offsets go first: once the log is repaired, a repeated call finds nothing left to do.
+	if err := n.clampOffsets(plan); err != nil {
+		return plan, err
+	}
+	return plan, n.discardEntries(topic, partition)
+}
+
+func (n *Node) clampOffsets(plan DiscardPlan) error {
 	for _, w := range plan.clamps {
 		if err := raftlog.AppendBatches(n.offlineConfig(w.topic, w.partition), w.batches); err != nil {
-			return plan, fmt.Errorf("clamp committed offsets in %s/%d: %w", w.topic.Name, w.partition, err)
+			return fmt.Errorf("clamp committed offsets in %s/%d: %w", w.topic.Name, w.partition, err)
 		}
 	}
+	return nil
+}
+
+func (n *Node) discardEntries(topic *metadata.Topic, partition int32) error {
 	empty := dedupe.New(topic.Rules, 0)
 	empty.RaiseAllWatermarks()
-	return plan, raftlog.DiscardCorrupt(n.offlineConfig(topic, partition), empty.AppendTo(nil))
+	return raftlog.DiscardCorrupt(n.offlineConfig(topic, partition), empty.AppendTo(nil))
 }
 
 // lockAndReadMetadata locks the directory and returns its metadata without changing anything else.
+// The logs then read as they would after the replay of the write-ahead log.
 func (n *Node) lockAndReadMetadata() (*metadata.View, error) {
+	view, err := n.lockAndReadTopics()
+	if err != nil {
+		return nil, err
+	}
+	if _, err = n.state.PreviewWAL(); isCorruption(err) {
+		err = fmt.Errorf("%w; %s", err, n.corruptWALAdvice())
+	}
+	return view, err
+}
+
+// lockAndReadTopics is lockAndReadMetadata without the write-ahead log, which holds no metadata.
+func (n *Node) lockAndReadTopics() (*metadata.View, error) {
 	err := n.lockExisting()
 	if err == nil && n.lock == nil {
 		n.lock, err = n.takeLock()
@@ -141,11 +166,12 @@ func (n *Node) planDiscard(view *metadata.View, topic *metadata.Topic, partition
 	}
 	plan.GroupsComplete = true
 	for index := range int32(len(offsets.Partitions)) {
-		if err := n.planClamps(&plan, offsets, index); err != nil {
+		complete, err := n.planClamps([]*DiscardPlan{&plan}, offsets, index)
+		if err != nil {
 			return plan, err
 		}
+		plan.GroupsComplete = plan.GroupsComplete && complete
 	}
-	slices.SortFunc(plan.Groups, func(a, b AffectedGroup) int { return cmp.Compare(a.Name, b.Name) })
 	return plan, nil
 }
 
@@ -167,28 +193,44 @@ func (n *Node) offlineConfig(t *metadata.Topic, partition int32) raftlog.Config 
 	return cfg
 }
 
-// planClamps adds the affected groups of one partition of __consumer_offsets to the plan.
-func (n *Node) planClamps(plan *DiscardPlan, offsets *metadata.Topic, index int32) error {
+var errOffsetsCorrupt = errors.New("is corrupt too, so committed offsets cannot be clamped: run accept-loss on it first")
+
+// planClamps adds the affected groups of one partition of __consumer_offsets to the plans. It reports
+// whether that partition could be read, and has no other replica.
+func (n *Node) planClamps(plans []*DiscardPlan, offsets *metadata.Topic, index int32) (complete bool, _ error) {
 	cfg, writable := n.offlineConfig(offsets, index), n.holdsOnlyReplica(offsets, index)
 	if _, exists := n.state.Group(cfg.Identity.Group); !exists { // on other nodes, or still empty
-		plan.GroupsComplete = plan.GroupsComplete && writable
-		return nil
+		return writable, nil
 	}
 	found := raftlog.Inspect(cfg)
 	if found.Salvageable {
-		return fmt.Errorf("%s/%d is corrupt too, so committed offsets cannot be clamped: run accept-loss on it first",
-			offsets.Name, index)
+		return false, fmt.Errorf("%s/%d %w", offsets.Name, index, errOffsetsCorrupt)
 	}
-	readable := found.Err == nil && len(found.Log.Findings) == 0 && (writable || found.PendingIntent == "")
-	if plan.GroupsComplete = plan.GroupsComplete && writable && readable; !readable {
-		return nil
+	if found.Err != nil || len(found.Log.Findings) > 0 || !writable && found.PendingIntent != "" {
+		return false, nil
 	}
-	p := plan.Partition
-	commits := classic.NewCommits(classic.Partition{Topic: p.Topic, Index: p.Partition}, p.TopicID)
+	byPartition := map[classic.Partition]*DiscardPlan{}
+	for _, plan := range plans {
+		byPartition[classic.Partition{Topic: plan.Partition.Topic, Index: plan.Partition.Partition}] = plan
+	}
+	commits := classic.NewCommitSet(func(p classic.Partition) (topicID [16]byte, planned bool) {
+		if byPartition[p] == nil {
+			return topicID, false
+		}
+		return byPartition[p].Partition.TopicID, true
+	})
 	if err := replayCommits(cfg, found.LogStart, commits); err != nil {
-		return fmt.Errorf("read %s/%d: %w", offsets.Name, index, err)
+		return false, fmt.Errorf("read %s/%d: %w", offsets.Name, index, err)
 	}
-	write, kept := offsetsWrite{topic: offsets, partition: index}, p.Loss.Kept()
+	for _, p := range commits.Partitions() {
+		byPartition[p].addClamps(commits.Of(p), offsetsWrite{topic: offsets, partition: index}, writable)
+	}
+	return writable, nil
+}
+
+// addClamps adds the groups whose commits are outside the kept records. write has no batches yet.
+func (plan *DiscardPlan) addClamps(commits *classic.Commits, write offsetsWrite, writable bool) {
+	p, kept := plan.Partition, plan.Partition.Loss.Kept()
 	// A group below the old log start was out of range before, and is left to auto.offset.reset.
 	for _, c := range commits.Clamp(int64(p.LogStart), int64(kept.First), int64(kept.Next)) {
 		plan.Groups = append(plan.Groups, AffectedGroup{c.Group, batch.Offset(c.From), batch.Offset(c.To), writable})
@@ -196,14 +238,14 @@ func (n *Node) planClamps(plan *DiscardPlan, offsets *metadata.Topic, index int3
 		batch.PutHeader(b, 1, c.Committed)
 		write.batches = append(write.batches, b)
 	}
+	slices.SortFunc(plan.Groups, func(a, b AffectedGroup) int { return cmp.Compare(a.Name, b.Name) })
 	if writable && len(write.batches) > 0 {
 		plan.clamps = append(plan.clamps, write)
 	}
-	return nil
 }
 
 // replayCommits reads a partition of __consumer_offsets as its coordinator would.
-func replayCommits(cfg raftlog.Config, logStart batch.Offset, commits *classic.Commits) error {
+func replayCommits(cfg raftlog.Config, logStart batch.Offset, commits *classic.CommitSet) error {
 	return raftlog.ReadBatches(cfg, func(b []byte, h batch.Header) error {
 		if h.NextOffset() <= logStart || h.Codec() != 0 {
 			return nil

@@ -6,7 +6,6 @@ import (
 	"flag"
 	"fmt"
 	"log/slog"
-	"math"
 	mathrand "math/rand/v2"
 	"os"
 	"path"
@@ -112,7 +111,7 @@ func content(t testing.TB, fsys vfs.FS, name string) []byte {
 		t.Fatal(err)
 	}
 	size, err := file.Size()
-	if err != nil || size > math.MaxInt16 {
+	if err != nil || size > 1<<20 {
 		t.Fatalf("%s: %d bytes, %v", name, size, err)
 	}
 	b := make([]byte, size)

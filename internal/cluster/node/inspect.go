@@ -22,8 +22,14 @@ type Inspection struct {
 	// MultiNode reports that the cluster has other nodes. It is valid even if the state file is
 	// corrupt.
 	MultiNode bool
-	// Problems prevent the node from starting: a corrupt state file or metadata group.
+	// Problems prevent the node from starting: a corrupt state file, write-ahead log or metadata
+	// group.
 	Problems []string
+	// WALAdvice says what to do if the first problem is a corrupt write-ahead log. Groups then
+	// describes the logs as DiscardWAL would leave them.
+	WALAdvice string
+	// Replay is what a start writes back from the write-ahead log. Groups includes it.
+	Replay raftlog.ReplayReport
 	// Warnings do not prevent a start.
 	Warnings []string
 	// Groups has the metadata group, then the partitions by topic and index. Topics may be missing
@@ -100,16 +106,19 @@ func (n *Node) inspect() (Inspection, error) {
 	} else if identityErr != nil {
 		return result, identityErr
 	}
+	if result.Replay, err = state.PreviewWAL(); isCorruption(err) {
+		result.Problems, result.WALAdvice = []string{err.Error()}, n.corruptWALAdvice()
+	} else if err != nil {
+		return result, err
+	}
 	view, err := n.readTopics()
 	if isNewer(err) {
 		return result, err
 	}
 	own := n.inspectGroup(n.metadataConfig())
 	result.Groups = []GroupInspection{own}
-	for _, problem := range []string{own.OpenError, errorText(err)} {
-		if problem != "" && len(result.Problems) == 0 {
-			result.Problems = []string{"metadata group: " + problem}
-		}
+	if problem := cmp.Or(own.OpenError, errorText(err)); problem != "" {
+		result.Problems = append(result.Problems, "metadata group: "+problem)
 	}
 	if err == nil {
 		n.inspectTopics(view, &result)

@@ -16,6 +16,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/wal"
 )
 
 const (
@@ -355,8 +356,11 @@ func (n *Node) escalate(s *storedLog, c *repairCase) {
 const replaceDiskAdvice = "if the other nodes of the cluster are intact, empty the data directory (keep a copy) and run the " +
 	"same command: the node is then rebuilt from them, which needs a finalized cluster (`oncemq cluster finalize`)"
 
-// withRepairAdvice adds replaceDiskAdvice to an error of Open, if it applies.
+// withRepairAdvice adds to an error of Open what an operator can do about it, if anything.
 func (n *Node) withRepairAdvice(err error) error {
+	if isA[*wal.CorruptionError](err) {
+		return fmt.Errorf("%w; %s", err, n.corruptWALAdvice())
+	}
 	if !errors.Is(err, ErrCorrupt) || n.cfg.PeerListener == nil {
 		return err
 	}

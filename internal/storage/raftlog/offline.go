@@ -35,17 +35,31 @@ func ReadBatches(cfg Config, visit func(b []byte, h batch.Header) error) error {
 // and sets their offsets and terms. It rejects a group with several members: only a single voter
 // commits everything in its log when it starts. A crash leaves a prefix of the batches.
 func AppendBatches(cfg Config, batches [][]byte) error {
+	entries := make([]seglog.Entry, len(batches))
+	for i, b := range batches {
+		entries[i] = seglog.Entry{Kind: seglog.KindBatch, Data: b}
+	}
+	return appendAlone(cfg, entries)
+}
+
+// RaiseWatermarks durably marks all producers of a partition that is not open as possibly expired,
+// because the end of its log may be lost. Like AppendBatches, it rejects a group with several members.
+func RaiseWatermarks(cfg Config) error {
+	return appendAlone(cfg, []seglog.Entry{{Kind: seglog.KindRaiseWatermarks, Version: payloadVersion}})
+}
+
+func appendAlone(cfg Config, entries []seglog.Entry) error {
 	l, _, err := OpenGroup(cfg)
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(l.appendBatches(batches), l.Close()); err != nil {
+	if err := errors.Join(l.appendAlone(entries), l.Close()); err != nil {
 		return fmt.Errorf("append to group %d: %w", l.group, asFull(err))
 	}
 	return nil
 }
 
-func (l *Log) appendBatches(batches [][]byte) error {
+func (l *Log) appendAlone(entries []seglog.Entry) error {
 	if !l.cfg.Alone && (!l.snap.Members.only(uint64(l.cfg.Identity.Replica)) || l.LastMembershipEntry() > 0) {
 		return errors.New("group has several replicas")
 	}
@@ -53,9 +67,11 @@ func (l *Log) appendBatches(batches [][]byte) error {
 	if err != nil {
 		return err
 	}
-	for _, b := range batches {
-		batch.SetOffsetAndTerm(b, l.segments.NextOffset(), term)
-		if err := l.segments.Append([]seglog.Entry{{Kind: seglog.KindBatch, Term: term, Data: b}}); err != nil {
+	for _, e := range entries {
+		if e.Term = term; e.Kind == seglog.KindBatch {
+			batch.SetOffsetAndTerm(e.Data, l.segments.NextOffset(), term)
+		}
+		if err := l.segments.Append([]seglog.Entry{e}); err != nil {
 			return err
 		}
 	}

@@ -59,6 +59,7 @@ type StateFile struct {
 	owner NodeIdentity
 	// unreplayed is set while the WAL of an earlier process awaits ReplayWAL.
 	unreplayed atomic.Bool
+	previewed  previewedRuns // set by PreviewWAL
 
 	mu         iolock.Mutex
 	syncDone   *sync.Cond // broadcast when a sync ends

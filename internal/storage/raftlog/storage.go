@@ -156,7 +156,7 @@ func (l *Log) load() (Report, error) {
 
 func (c Config) segments() seglog.Config {
 	return seglog.Config{
-		FS: c.FS, Dir: c.Dir, Identity: c.Identity, SegmentBytes: c.SegmentBytes, SegmentEntries: c.SegmentEntries,
+		FS: c.segmentFS(), Dir: c.Dir, Identity: c.Identity, SegmentBytes: c.SegmentBytes, SegmentEntries: c.SegmentEntries,
 	}
 }
 

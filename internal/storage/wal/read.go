@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"math"
+	"path/filepath"
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -21,6 +23,10 @@ type CorruptionError struct {
 func (e *CorruptionError) Error() string {
 	return fmt.Sprintf("write-ahead log is corrupt: %s: %s", e.File, e.Detail)
 }
+
+// Discarding is the Layout.Start of a corrupt WAL whose loss is being accepted. It makes every frame
+// obsolete, and the WAL stays corrupt whatever its files hold.
+const Discarding Sequence = math.MaxUint64
 
 // Contents describes the frames of a WAL from its start on.
 type Contents struct {
@@ -38,6 +44,10 @@ type Contents struct {
 // unreadable counts as corruption, not as an error.
 func Scan(fsys vfs.FS, dataDir string, layout Layout) (*Contents, error) {
 	c := &Contents{fs: fsys, dataDir: dataDir, layout: layout, buf: make([]byte, layout.FileBytes)}
+	if layout.Start == Discarding {
+		c.Corruption = &CorruptionError{File: filepath.Join(dataDir, DirName), Detail: "accept-loss was interrupted"}
+		return c, nil
+	}
 	for file := range int(layout.Files) {
 		if err := c.load(file); err != nil {
 			return nil, err

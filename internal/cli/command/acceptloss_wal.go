@@ -1,0 +1,119 @@
+package command
+
+import (
+	"fmt"
+	"io"
+	"strings"
+	"sync"
+
+	"github.com/oncemq/oncemq/internal/cli"
+	"github.com/oncemq/oncemq/internal/cli/escape"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/node"
+)
+
+const walLossPhrase = "lose write-ahead log"
+
+// acceptedWALLoss is the output of accept-loss --wal.
+type acceptedWALLoss struct {
+	Corruption     string             `json:"damage"`
+	ReplayedBytes  int64              `json:"replayed_bytes"`
+	Partitions     []walPartitionLoss `json:"partitions"`
+	Corrupt        []string           `json:"corrupt_partitions"`
+	GroupsComplete bool               `json:"groups_complete"`
+}
+
+type walPartitionLoss struct {
+	Topic     string          `json:"topic"`
+	Partition int32           `json:"partition"`
+	Begin     int64           `json:"new_begin_offset"`
+	End       int64           `json:"new_end_offset"`
+	CutBytes  int64           `json:"cut_bytes"`
+	Groups    []affectedGroup `json:"groups"`
+}
+
+func acceptWALLoss(env cli.Env, dir, confirm string, asJSON bool) error {
+	out := env.Out
+	if asJSON {
+		env.Out = env.Err // keep the plan out of the JSON output
+	}
+	nodeEnv, err := offlineEnv()
+	if err != nil {
+		return err
+	}
+	files := newProgressFS(nodeEnv.FS, dir)
+	nodeEnv.FS = files
+	stopProgress := sync.OnceFunc(env.Watch(files.progress))
+	defer stopProgress()
+	plan, err := node.DiscardWAL(nodeEnv, dir, func(plan node.WALDiscardPlan) error {
+		stopProgress()
+		if _, err := io.WriteString(env.Out, newAcceptedWALLoss(plan).preview()); err != nil {
+			return err
+		}
+		return requirePhrase(env, walLossPhrase, confirm)
+	})
+	if err != nil {
+		return err
+	}
+	result := newAcceptedWALLoss(plan)
+	if asJSON {
+		return cli.PrintJSON(out, result)
+	}
+	_, err = io.WriteString(out, result.String())
+	return err
+}
+
+func newAcceptedWALLoss(plan node.WALDiscardPlan) acceptedWALLoss {
+	a := acceptedWALLoss{
+		Corruption: plan.Corruption, ReplayedBytes: plan.Replay.Bytes, Partitions: []walPartitionLoss{}, Corrupt: []string{},
+		GroupsComplete: plan.GroupsComplete,
+	}
+	for _, p := range plan.Partitions {
+		loss := newAcceptedLoss(p)
+		a.Partitions = append(a.Partitions, walPartitionLoss{loss.Topic, loss.Partition, loss.Lost.Begin, loss.Lost.End, p.Partition.TornBytes, loss.Groups})
+	}
+	for _, p := range plan.Corrupt {
+		a.Corrupt = append(a.Corrupt, fmt.Sprintf("%s/%d", p.Topic, p.Partition))
+	}
+	return a
+}
+
+// preview describes the plan before the confirmation.
+func (a acceptedWALLoss) preview() string {
+	var b strings.Builder
+	_ = escape.Linef(&b, "%s", a.Corruption)
+	_ = escape.Linef(&b, "valid frames restore %s; every partition may lose acknowledged records after those it keeps", cli.FormatCount(a.ReplayedBytes, "byte"))
+	for _, p := range a.Partitions {
+		_ = escape.Linef(&b, "%s/%d would keep: %s", p.Topic, p.Partition, describeOffsets(p.Begin, p.End))
+		if p.CutBytes > 0 {
+			_ = escape.Linef(&b, "    %s after a gap would move to a quarantine file", cli.FormatCount(p.CutBytes, "byte"))
+		}
+		for _, g := range p.Groups {
+			_ = escape.Linef(&b, "    group %s has committed offset %d: it would be moved to %d", shellQuote(g.Group), g.Committed, g.NewOffset)
+		}
+	}
+	for _, name := range a.Corrupt {
+		_ = escape.Linef(&b, "%s has other corruption, which stays", name)
+	}
+	return b.String()
+}
+
+// String describes the result, and what the operator still has to do.
+func (a acceptedWALLoss) String() string {
+	var b strings.Builder
+	_ = escape.Linef(&b, "the write-ahead log is discarded; %s may have lost records at the end", cli.FormatCount(int64(len(a.Partitions)), "partition"))
+	for _, p := range a.Partitions {
+		for _, g := range p.Groups {
+			_ = escape.Linef(&b, "group %s: committed offset of %s/%d moved from %d to %d", shellQuote(g.Group), p.Topic, p.Partition, g.Committed, g.NewOffset)
+		}
+	}
+	if len(a.Corrupt) > 0 {
+		_ = escape.Linef(&b, "ACTION NEEDED: still corrupt (see `oncemq check-data`): %s", strings.Join(a.Corrupt, ", "))
+	}
+	if !a.GroupsComplete {
+		_ = escape.Linef(&b, "ACTION NEEDED: part of %s is corrupt, and consumers may skip records.", metadata.OffsetsTopic)
+		b.WriteString("Repair it and start the node. Before any producer or consumer starts again, find the offsets beyond\n" +
+			"a partition's end with `oncemq group describe`, and move them back with `oncemq group reset`.\n")
+	}
+	return b.String()
+}
