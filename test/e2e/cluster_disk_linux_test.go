@@ -31,15 +31,15 @@ func strace(t *testing.T) string {
 
 // Regression test for acknowledging before fsync (nats-io/nats-server issue 7564, where the fsync
 // followed up to two minutes later). In the system call trace, the leader may write a response only
-// after an fdatasync of the batch's segment has completed on two of three nodes, or on all three
-// with min.insync.replicas=3.
+// after an fdatasync of the batch's segment or WAL frame has completed on two of three nodes, or on
+// all three with min.insync.replicas=3.
 func TestAcknowledgmentFollowsQuorumFsync(t *testing.T) {
 	t.Parallel()
 	traces := t.TempDir()
 	path := func(node int) string { return filepath.Join(traces, fmt.Sprintf("node-%d", node+1)) }
 	tracer := strace(t)
 	c := startClusterWith(t, brokerproc.ClusterConfig{Nodes: 3, Wrapper: func(node int) []string {
-		return []string{tracer, "-D", "-f", "--seccomp-bpf", "-ttt", "-T", "-yy", "-s", "300", "-o", path(node),
+		return []string{tracer, "-D", "-f", "--seccomp-bpf", "-ttt", "-T", "-yy", "-s", "8192", "-o", path(node),
 			"-e", "trace=pwrite64,pwritev,pwritev2,fdatasync,fsync,write,writev,sendto,sendmsg", "-e", "signal=none"}
 	}})
 	type scenario struct {
@@ -62,6 +62,9 @@ func TestAcknowledgmentFollowsQuorumFsync(t *testing.T) {
 		for i := range batches {
 			text := fmt.Sprintf("[payment %d with %d]", i, minInSync)
 			s.payloads = append(s.payloads, text)
+			if i%5 == 4 { // too large for the WAL
+				text += strings.Repeat("x", 64<<10)
+			}
 			if a := produce(t, conn, topic, rawclient.Plain([]byte(text)).Bytes()); a.Code != 0 {
 				t.Fatalf("produce = %+v, want success", a)
 			}
@@ -167,21 +170,21 @@ func (t trace) writesTo(client string) (calls trace) {
 	return calls
 }
 
-// durable returns when the first fdatasync after the write of text completed on that file.
+// durable returns when an fdatasync first completed on a file to which text had been written.
 func (t trace) durable(text string) (at float64, ok bool) {
-	var file string
-	var written float64
+	written := map[string]float64{}
 	for _, call := range t {
 		name, isFile := fileOf(call)
+		ended, isWritten := written[name]
 		switch {
-		case !isFile:
-		case file == "" && strings.HasPrefix(call.name, "pwrite") && strings.Contains(call.arguments, text):
-			file, written = name, call.ended
-		case file == name && call.name == "fdatasync" && call.began >= written && call.ended != 0:
-			return call.ended, true
+		case !isFile || call.ended == 0:
+		case !isWritten && strings.HasPrefix(call.name, "pwrite") && strings.Contains(call.arguments, text):
+			written[name] = call.ended
+		case isWritten && call.name == "fdatasync" && call.began >= ended && (!ok || call.ended < at):
+			at, ok = call.ended, true
 		}
 	}
-	return 0, false
+	return at, ok
 }
 
 // fileOf returns the path that strace prints after a call's file descriptor.

@@ -121,7 +121,6 @@ type Node struct {
 	lock      io.Closer
 	state     *raftlog.StateFile
 	sameBoot  bool
-	replayed  bool // the start has replayed the WAL
 	// recovered is set once the state file records that all logs were read back since the machine
 	// booted. unreadable is set if a log could not be read.
 	recovered, unreadable atomic.Bool

@@ -229,8 +229,8 @@ func (n *Node) openGroup(cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log,
 	if n.repair.logs.opened(cfg, logger, log, err); err != nil {
 		return nil, err
 	}
-	if n.replayed {
-		report.CompletedIndex = "" // as for every replayed partition
+	if report.CompletedIndex != "" { // as for every partition after a crash, so it is summarized
+		n.events.Info("added missing entries to index", "file", report.CompletedIndex)
 	}
 	logRecovery(cfg, log, report, logger)
 	n.faults.watch(suspect{cfg.Identity, log.Segments(), logger})
@@ -244,9 +244,6 @@ func logRecovery(cfg raftlog.Config, log *raftlog.Log, r raftlog.Report, logger 
 	}
 	for _, name := range r.RebuiltIndexes {
 		logger.Warn("rebuilding missing or invalid index", "file", name)
-	}
-	if r.CompletedIndex != "" {
-		logger.Info("added missing entries to index", "file", r.CompletedIndex)
 	}
 	file := func(first seglog.Index) string { return filepath.Join(cfg.Dir, fmt.Sprintf("%020d.base", first)) }
 	bad := map[string]bool{}

@@ -17,7 +17,7 @@ func (n *Node) groupDir(g seglog.GroupID) string { return filepath.Join(n.groups
 // replayWAL writes back what a crash has left only in the WAL. It does so whatever wal.bytes is now.
 func (n *Node) replayWAL() error {
 	report, err := n.state.ReplayWAL(n.groupDir)
-	if n.replayed = report.Groups > 0; n.replayed {
+	if report.Groups > 0 {
 		n.env.Logger.Info("replayed write-ahead log", "partitions", report.Groups, "bytes", report.Bytes)
 	}
 	return err
