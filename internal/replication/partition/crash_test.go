@@ -162,6 +162,7 @@ func TestCrashAfterEveryOperationLosesNothing(t *testing.T) {
 func everyCrash(t *testing.T, seed uint64) {
 	fs := newHookFS()
 	c := newScript(t, fs, seed)
+	c.wal = true
 	rng := rand.New(rand.NewPCG(seed, 6))
 	var mu sync.Mutex
 	var crashes []crash
@@ -420,7 +421,7 @@ func everyFault(t *testing.T, seed uint64, n int, fault errfs.Injector) bool {
 	mem := memfs.New()
 	at := &atIndex{Index: errfs.OnIndex(n, fault)}
 	c := newScript(t, errfs.Wrap(mem, at), seed)
-	c.faults = true
+	c.faults, c.wal = true, n/faultStride%2 == 0
 	opened := c.open()
 	alive := opened == nil
 	for k := 0; alive && k < *faultTurns; k++ {

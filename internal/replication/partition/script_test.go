@@ -72,6 +72,8 @@ type script struct {
 	s     *stack
 	// faults is set if disk operations fail, so opening and closing may return errors.
 	faults bool
+	// wal is set if the next open enables a write-ahead log. Every other one does.
+	wal bool
 
 	ids  batch.ProducerID
 	keys int
@@ -114,6 +116,10 @@ func (c *script) open() error {
 			flushers.Retry()
 		},
 	})
+	if c.wal {
+		flushers.EnableWAL(raftlog.WALConfig{Bytes: 16<<10 + c.rng.Int64N(48<<10), LargeFlushBytes: 500 + c.rng.Int64N(2000)})
+	}
+	c.wal = !c.wal
 	c.s.flushers = flushers
 	close(made)
 	if c.s.partition, err = Open(testReplica, c.s.config(), c.s.host, c.s.settings); err != nil {
@@ -158,6 +164,7 @@ func (c *script) turn() bool {
 		c.produce()
 	case k < 66:
 		c.noteExpirable()
+		c.s.flushers.CheckpointWAL()
 		c.s.partition.ScheduleMaintenance(raftgroup.TaskExpireProducers)
 		c.s.do(func(time.Time) {}) // before the clock advances
 	case k < 72:

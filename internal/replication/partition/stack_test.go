@@ -213,6 +213,9 @@ func openLog(fs vfs.FS, boot byte, base raftlog.Snapshot) (_ *raftlog.StateFile,
 		return nil, nil, err
 	}
 	cfg := stackConfig(fs, state, report.SameBoot)
+	if _, err := state.ReplayWAL(func(seglog.GroupID) string { return cfg.Dir }); err != nil {
+		return nil, nil, errors.Join(err, state.Close())
+	}
 	if _, exists := state.Group(testGroup); !exists {
 		base.Cluster, base.Group, base.Index, base.Term = testIdentity.Cluster, testGroup, 1, 1
 		base.Members.Voters = []uint64{uint64(testReplica)}

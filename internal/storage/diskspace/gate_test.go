@@ -40,3 +40,23 @@ func TestSpendReachesMarkBetweenChecks(t *testing.T) {
 		}
 	})
 }
+
+// The low-water mark is 10 MiB. Optional files leave as much above it as they take.
+func TestSpareNeverReachesMark(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := startMonitor(t, plain)
+		f.fill(t, 16<<20)
+		advance(time.Second)
+		if f.Spare(3<<20+1) || !f.Spare(3<<20) {
+			t.Fatal("want exactly half of 6 MiB to be spare")
+		}
+		if f.Spare(2<<20) || f.Full() {
+			t.Error("want neither 2 MiB of the remaining 3 MiB to be spare, nor a full disk")
+		}
+		f.fill(t, 1<<20)
+		advance(time.Second)
+		if f.Spare(1) {
+			t.Error("a full disk has spare bytes")
+		}
+	})
+}

@@ -45,6 +45,7 @@ func TestFollowerSurvivesEveryCrash(t *testing.T) {
 					mem.WriteBack(c.crashRNG.IntN(101), c.crashRNG)
 				}
 			})))
+			c.wal = seed%2 == 0
 			must(t, c.open(boot1))
 			for range 60 {
 				must(t, c.step(boot1))
@@ -64,7 +65,7 @@ func TestFollowerSurvivesEveryError(t *testing.T) {
 	for i, failure := range []errfs.Injector{errfs.EIO, errfs.ShortWrite(90, syscall.EIO), errfs.ENOSPC, errfs.ShortWrite(90, syscall.ENOSPC)} {
 		for n := i % *groupStride; ; n += *groupStride {
 			injector := errfs.OnIndex(n, failure)
-			followUntilError(t, injector)
+			followUntilError(t, injector, withWAL(i, n))
 			if !injector.Reached() {
 				if n < 100 {
 					t.Fatalf("only %d operations", n)
@@ -75,10 +76,11 @@ func TestFollowerSurvivesEveryError(t *testing.T) {
 	}
 }
 
-func followUntilError(t *testing.T, injector *errfs.Index) {
+func followUntilError(t *testing.T, injector *errfs.Index, wal bool) {
 	t.Helper()
 	mem := newStateFS(t)
 	c := newFollowerScript(t, 4, mem, errfs.Wrap(mem, injector))
+	c.wal = wal
 	err := c.open(boot1)
 	for range 40 {
 		if err != nil {
@@ -110,6 +112,7 @@ func TestFollowerSurvivesCrashWhileResumingIntent(t *testing.T) {
 				seen[active]++
 			}
 		})))
+		c.wal = seed%2 == 0
 		must(t, c.open(boot1))
 		for range 40 {
 			must(t, c.step(boot1))
@@ -138,7 +141,7 @@ func resumeWithCrashes(t *testing.T, c *followerScript, disk *memfs.FS) (intent,
 		c.checkDisk(t, disk.KillClone(), boot1)
 		checking = false
 	}))
-	state, report, err := OpenState(cfg.FS, stateDir, boot1)
+	state, report, err := openReplayed(cfg.FS, boot1)
 	must(t, err)
 	active, pending := state.pendingIntent(1)
 	cfg.State, cfg.SameBoot = state, report.SameBoot

@@ -49,6 +49,7 @@ type followerScript struct {
 	log           *Log
 	flush         *Flushers
 	w             *Writer
+	wal           bool // each open enables a WAL
 
 	now         branch     // including everything submitted
 	possible    []possible // what a crash may leave now
@@ -96,7 +97,7 @@ func (c *followerScript) snap(b branch, index seglog.Index) Snapshot {
 }
 
 func (c *followerScript) open(boot [16]byte) error {
-	state, report, err := OpenState(c.fs, stateDir, boot)
+	state, report, err := openReplayed(c.fs, boot)
 	if err != nil {
 		return err
 	}
@@ -118,6 +119,9 @@ func (c *followerScript) open(boot [16]byte) error {
 			c.flush.Retry()
 		},
 	})
+	if c.wal {
+		c.flush.EnableWAL(tinyWAL(c.rng))
+	}
 	c.w = c.flush.NewWriter(log, c)
 	log.Applied(c.applied)
 	return nil
@@ -147,6 +151,7 @@ func (c *followerScript) step(boot [16]byte) error {
 		return c.drop()
 	case 8:
 		c.flush.WriteRecoveryPoints()
+		c.flush.CheckpointWAL() // the next write runs it
 		return c.failed
 	case 9:
 		if err := c.close(); err != nil {
@@ -336,7 +341,8 @@ func (c *followerScript) drop() error {
 // checkDisk opens a crashed disk and checks that the log is a possible one and is usable.
 func (c *followerScript) checkDisk(t testing.TB, disk *memfs.FS, boot [16]byte) {
 	t.Helper()
-	state, report := openState(t, disk, boot)
+	state, report, err := openReplayed(disk, boot)
+	must(t, err)
 	cfg := c.cfg
 	cfg.FS, cfg.State, cfg.SameBoot = disk, state, report.SameBoot
 	l, found, err := OpenGroup(cfg)

@@ -26,7 +26,7 @@ func TestGroupResumesAfterFullDiskAtEveryOperation(t *testing.T) {
 	for i, fits := range []int{0, 1, 39, 61, 97, 300} {
 		for n := i % *groupStride; ; n += *groupStride {
 			injector := errfs.OnIndex(n, errfs.ShortWrite(fits, syscall.ENOSPC))
-			met += groupOnFullDisk(t, injector)
+			met += groupOnFullDisk(t, injector, withWAL(i, n))
 			if !injector.Reached() {
 				if n < 60 {
 					t.Fatalf("only %d operations", n)
@@ -40,10 +40,11 @@ func TestGroupResumesAfterFullDiskAtEveryOperation(t *testing.T) {
 	}
 }
 
-func groupOnFullDisk(t *testing.T, injector *errfs.Index) int {
+func groupOnFullDisk(t *testing.T, injector *errfs.Index, wal bool) int {
 	t.Helper()
 	mem := newStateFS(t)
 	c := newGroupScript(t, 4, mem, errfs.Wrap(mem, needsSpace{injector}))
+	c.wal = wal
 	c.onFull = func() {
 		if c.log != nil {
 			c.checkDisk(t, mem.KillClone(), boot1)

@@ -16,6 +16,10 @@ var (
 	groupStride = flag.Int("group.stride", 13, "crash or fail at every nth operation of a script; 1 tries each")
 )
 
+// withWAL reports whether the run that fails operation n with the ith error has a WAL. Every other
+// run has, and so has each operation with every other error.
+func withWAL(i, n int) bool { return (i + n / *groupStride)%2 == 0 }
+
 // The machine or the process crashes before each file operation of a random script.
 func TestGroupSurvivesEveryCrash(t *testing.T) {
 	seen := map[string]bool{}
@@ -38,6 +42,7 @@ func TestGroupSurvivesEveryCrash(t *testing.T) {
 				}
 			}
 			c = newGroupScript(t, seed, mem, errfs.Wrap(mem, hook(crashCheck)))
+			c.wal = seed%2 == 0
 			must(t, c.open(boot1))
 			for range 40 {
 				must(t, c.step(boot1))
@@ -59,7 +64,7 @@ func TestGroupSurvivesEveryError(t *testing.T) {
 	for i, failure := range []errfs.Injector{errfs.EIO, errfs.ShortWrite(90, syscall.EIO), errfs.ENOSPC, errfs.ShortWrite(90, syscall.ENOSPC)} {
 		for n := i % *groupStride; ; n += *groupStride {
 			injector := errfs.OnIndex(n, failure)
-			groupUntilError(t, injector)
+			groupUntilError(t, injector, withWAL(i, n))
 			if !injector.Reached() {
 				if n < 100 {
 					t.Fatalf("only %d operations", n)
@@ -70,10 +75,11 @@ func TestGroupSurvivesEveryError(t *testing.T) {
 	}
 }
 
-func groupUntilError(t *testing.T, injector *errfs.Index) {
+func groupUntilError(t *testing.T, injector *errfs.Index, wal bool) {
 	t.Helper()
 	mem := newStateFS(t)
 	c := newGroupScript(t, 2, mem, errfs.Wrap(mem, injector))
+	c.wal = wal
 	err := c.open(boot1)
 	for range 25 {
 		if err != nil {

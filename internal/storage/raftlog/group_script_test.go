@@ -37,6 +37,7 @@ type groupScript struct {
 	log      *Log
 	flush    *Flushers
 	w        *Writer
+	wal      bool // each open enables a WAL
 
 	states      []modelState // [i] is the state after entry 1+i, acknowledged or not
 	term        uint64       // the newest term
@@ -98,7 +99,7 @@ func (s modelState) after(e *pb.Entry) modelState {
 
 // open opens the state file and the group.
 func (c *groupScript) open(boot [16]byte) error {
-	state, report, err := OpenState(c.fs, stateDir, boot)
+	state, report, err := openReplayed(c.fs, boot)
 	if err != nil {
 		return err
 	}
@@ -113,6 +114,14 @@ func (c *groupScript) open(boot [16]byte) error {
 	}
 	c.cfg, c.log, c.rolled = cfg, log, nil
 	c.flush = &Flushers{state: state, checkpointer: checkpointer{state: state, pending: map[seglog.GroupID]seglog.RecoveryPoint{}}}
+	if c.wal {
+		c.flush = NewFlushers(0, state, Events{Fatal: c.Failed, Full: func(error) {
+			c.full++
+			c.onFull()
+			c.flush.Retry()
+		}})
+		c.flush.EnableWAL(tinyWAL(c.rng))
+	}
 	c.w = c.flush.NewWriter(log, c)
 	return nil
 }
@@ -127,7 +136,25 @@ func (c *groupScript) Flushed(responses []*pb.Message, rolled []seglog.Index) {
 func (c *groupScript) Failed(err error) { c.failed = err }
 
 func (c *groupScript) close() error {
-	return errors.Join(c.flush.checkpointer.write(), c.log.Close(), c.cfg.State.Close())
+	if c.wal {
+		c.w.Close()
+		c.flush.Close()
+	}
+	return errors.Join(c.failed, c.flush.checkpointer.write(), c.log.Close(), c.cfg.State.Close())
+}
+
+// flushAll flushes messages, of which nil means a roll.
+func (c *groupScript) flushAll(messages ...*pb.Message) error {
+	if !c.wal {
+		c.w.flushing = messages
+		return c.repeat(c.w.resumeFlush)
+	}
+	for _, m := range messages {
+		c.w.queue(m)
+	}
+	for c.flush.Step() {
+	}
+	return c.failed
 }
 
 // repeat retries call while it fails with ErrDiskFull.
@@ -148,13 +175,13 @@ func (c *groupScript) step(boot [16]byte) error {
 	default:
 		return c.write()
 	case 6:
-		c.w.flushing = []*pb.Message{nil}
-		return c.repeat(c.w.resumeFlush)
+		return c.flushAll(nil)
 	case 7, 8:
 		return c.addSnapshot()
 	case 9:
 		return c.drop()
 	case 10:
+		c.flush.CheckpointWAL() // the next flush runs it
 		return c.flush.checkpointer.write()
 	case 11:
 		if err := c.close(); err != nil {
@@ -186,8 +213,7 @@ func (c *groupScript) write() error {
 			messages = append(messages, nil)
 		}
 	}
-	c.w.flushing = messages
-	return c.repeat(c.w.resumeFlush)
+	return c.flushAll(messages...)
 }
 
 // put writes one entry. Without data it starts a term.
@@ -282,7 +308,8 @@ func (c *groupScript) truncate(boot [16]byte) error {
 // ones, that the state can be rebuilt, and that the group is usable.
 func (c *groupScript) checkDisk(t testing.TB, disk *memfs.FS, boot [16]byte) {
 	t.Helper()
-	state, report := openState(t, disk, boot)
+	state, report, err := openReplayed(disk, boot)
+	must(t, err)
 	cfg := c.cfg
 	cfg.FS, cfg.State, cfg.SameBoot = disk, state, report.SameBoot
 	l, found, err := OpenGroup(cfg)

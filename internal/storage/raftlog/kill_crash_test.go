@@ -40,6 +40,7 @@ func killedSometimes(t *testing.T, seed uint64) []killed {
 		now.states, now.snapshotted = slices.Clone(c.states), slices.Clone(c.snapshotted)
 		all = append(all, killed{now, mem.KillClone(), op})
 	})))
+	c.wal = seed%2 == 1
 	must(t, c.open(boot1))
 	for range 40 {
 		must(t, c.step(boot1))

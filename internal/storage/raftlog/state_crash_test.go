@@ -498,6 +498,10 @@ func FuzzOpenState(f *testing.F) {
 	f.Add(b, true)
 	f.Add(b[:len(b)-20], false)
 	f.Add([]byte{}, false)
+	must(f, s.record(layoutRecord(1, 2)))
+	s.fenceWAL(1, 5)
+	must(f, s.record())
+	f.Add([]byte(filesOf(f, mem, stateDir)[stateName(1)]), true)
 	f.Fuzz(func(t *testing.T, b []byte, repair bool) {
 		if repair {
 			b = repairCRCs(b)
@@ -520,8 +524,8 @@ func FuzzOpenState(f *testing.F) {
 			s.rewrite()
 			s.mu.Unlock()
 			must(t, s.Close())
-			if s.table.live != int64(s.end) {
-				t.Fatalf("live size %d, rewritten size %d", s.table.live, s.end)
+			if live := s.table.live + s.table.wal.size(); live != s.end {
+				t.Fatalf("live size %d, rewritten size %d", live, s.end)
 			}
 			if !maps.Equal(groups, stateGroups(s)) {
 				t.Fatal("rewrite changed the state")

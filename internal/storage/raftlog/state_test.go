@@ -12,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/storage/wal"
 )
 
 const stateDir = "/data"
@@ -386,6 +387,9 @@ func TestInvalidRecordWithValidCRCIsCorruption(t *testing.T) {
 	point := func(index seglog.Index) stateRecord {
 		return stateRecord{recordType: recordRecoveryPoint, group: 1, index: index}
 	}
+	fence := func(frame wal.Sequence) stateRecord {
+		return stateRecord{recordType: recordFence, group: 1, fence: frame}
+	}
 	commit := func(index seglog.Index) stateRecord {
 		return stateRecord{recordType: recordCommit, group: 1, index: index}
 	}
@@ -409,6 +413,15 @@ func TestInvalidRecordWithValidCRCIsCorruption(t *testing.T) {
 		{"deleted replica returns", []stateRecord{node, replica, vote(1, 0), tombstone, replica}, false},
 		{"second replica", []stateRecord{node, replica, vote(1, 0), next}, false},
 		{"unknown replica state", []stateRecord{node, {recordType: recordReplica, group: 1, replica: 70, life: 3}}, false},
+		{"WAL grows and advances", []stateRecord{node, layoutRecord(1, 1), layoutRecord(1, 2), layoutRecord(9, 2)}, true},
+		{"next WAL", []stateRecord{node, layoutRecord(9, 2), {recordType: recordWAL}, layoutRecord(1, 1)}, true},
+		{"WAL without files", []stateRecord{node, layoutRecord(1, 0)}, false},
+		{"WAL loses a file", []stateRecord{node, layoutRecord(1, 2), layoutRecord(1, 1)}, false},
+		{"WAL start decreases", []stateRecord{node, layoutRecord(9, 1), layoutRecord(8, 1)}, false},
+		{"fences", []stateRecord{node, replica, vote(1, 0), layoutRecord(3, 1), fence(3), fence(4)}, true},
+		{"fence decreases", []stateRecord{node, replica, vote(1, 0), layoutRecord(3, 1), fence(4), fence(3)}, false},
+		{"fence without a WAL", []stateRecord{node, replica, vote(1, 0), fence(3)}, false},
+		{"fence without a replica", []stateRecord{node, layoutRecord(3, 1), fence(3)}, false},
 		{"done without an intent", []stateRecord{node, replica, vote(1, 0), {recordType: recordDone, group: 1, intentSequence: 2}}, false},
 	} {
 		t.Run(test.name, func(t *testing.T) {

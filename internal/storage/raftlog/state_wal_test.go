@@ -1,0 +1,52 @@
+package raftlog
+
+import (
+	"maps"
+	"testing"
+
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/wal"
+)
+
+func layoutRecord(start wal.Sequence, files uint32) stateRecord {
+	return stateRecord{recordType: recordWAL, wal: wal.Layout{Salt: wal.Salt{7, 15: 8}, Start: start, Files: files, FileBytes: 1 << 20}}
+}
+
+// A rewrite keeps the layout and the fences that still void a frame of a live replica.
+func TestWALRecordsSurviveRewrite(t *testing.T) {
+	mem := newStateFS(t)
+	s := createState(t, mem)
+	must(t, s.record(layoutRecord(1, 2)))
+	for g, frame := range []wal.Sequence{4, 5, 1 << 40, 9} {
+		must(t, s.CreateReplica(seglog.GroupID(g), 70, 1))
+		s.fenceWAL(seglog.GroupID(g), frame)
+	}
+	must(t, s.record(layoutRecord(5, 3), stateRecord{recordType: recordReplica, group: 3, replica: 70, life: replicaDeleted}))
+	check := func() {
+		t.Helper()
+		read, _ := openState(t, mem.CrashClone(0, nil), boot2)
+		got, want := read.table.wal, map[seglog.GroupID]wal.Sequence{1: 5, 2: 1 << 40}
+		if got.layout != layoutRecord(5, 3).wal || !maps.Equal(got.fences, want) {
+			t.Fatalf("WAL state = %+v, want the last layout and fences %v", got, want)
+		}
+	}
+	check()
+	s.mu.Lock()
+	s.rewrite()
+	s.mu.Unlock()
+	if live := s.table.live + s.table.wal.size(); live != s.end {
+		t.Errorf("live size %d, rewritten size %d", live, s.end)
+	}
+	check()
+	must(t, s.Close())
+	check()
+}
+
+func TestGroupsCannotBeUsedBeforeReplay(t *testing.T) {
+	n := startedWALNode(t, 1, 64<<10)
+	disk := n.mem.KillClone()
+	state, _ := openState(t, disk, boot1)
+	wantPanic(t, "OpenGroup", func() { _, _, _ = OpenGroup(n.groups[0].config(disk, state, true)) })
+	wantPanic(t, "EnableWAL", func() { NewFlushers(0, state, fatalIn(t)).EnableWAL(WALConfig{Bytes: 64 << 10}) })
+	wantPanic(t, "an intent", func() { _ = state.record(stateRecord{recordType: recordIntent, group: 1, intent: intentDelete}) })
+}
