@@ -21,7 +21,7 @@
 //	      have a torn tail.
 //	(L5)  Index record k describes entry first+k. It is written after that entry is synced and
 //	      truncated before it. So an indexed entry was durable, and a failed fsync needs no
-//	      record: what it may have lost is not indexed.
+//	      record: what it may have lost is not indexed. The last segment's index may lag.
 //	(L6)  Readers see only complete entries, which never change. A read of data removed by
 //	      DropBefore, TruncateSuffix or Reset gets ErrOutOfRange; other reads are unaffected.
 //	(L7)  Open never truncates valid data, and changes nothing until it has validated all that
@@ -51,6 +51,9 @@
 // Append checks the entries, writes them from the caller's buffers with one pwritev, and publishes
 // them to readers. Sync makes them durable and writes their index records. End then returns the
 // recovery point, which the caller stores elsewhere and passes to Open.
+//
+// A caller may instead make a copy of an append durable elsewhere (Stored), and sync later. After a
+// crash it writes the copies back before Open (Restore), or reads through them (Overlay).
 //
 // Locate finds the batches in an offset range, FindTime finds a batch by timestamp, and Read copies
 // and verifies batches. Sealed segments (all but the last) keep no index in memory.
