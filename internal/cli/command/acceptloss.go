@@ -58,19 +58,7 @@ Exit codes
 		Example: `  oncemq accept-loss /var/lib/oncemq payments/0
   oncemq accept-loss /var/lib/oncemq payments/0 --confirm 'lose payments/0 from 41237'
   oncemq accept-loss /var/lib/oncemq --wal`,
-		Args: func(cmd *cobra.Command, args []string) error {
-			if wal {
-				if len(args) != 1 || args[0] == "" {
-					return errors.New("--wal needs a data directory and no partition (see --help)")
-				}
-				return nil
-			}
-			if len(args) != 2 || args[0] == "" {
-				return fmt.Errorf("expected a data directory and a partition: %s (see --help)", cmd.UseLine())
-			}
-			_, _, err := parsePartition(args[1])
-			return err
-		},
+		Args: func(cmd *cobra.Command, args []string) error { return checkAcceptLossArgs(cmd, args, wal) },
 	}
 	cmd.Flags().StringVar(&confirm, "confirm", "", "confirmation `PHRASE`, instead of the prompt")
 	cmd.Flags().BoolVar(&wal, "wal", false, "discard the corrupt part of the write-ahead log")
@@ -87,6 +75,20 @@ Exit codes
 		return failed(acceptLoss(environment(), dir, args[1], confirm, asJSON))
 	}
 	return cmd
+}
+
+func checkAcceptLossArgs(cmd *cobra.Command, args []string, wal bool) error {
+	if wal {
+		if len(args) != 1 || args[0] == "" {
+			return errors.New("--wal needs a data directory and no partition (see --help)")
+		}
+		return nil
+	}
+	if len(args) != 2 || args[0] == "" {
+		return fmt.Errorf("expected a data directory and a partition: %s (see --help)", cmd.UseLine())
+	}
+	_, _, err := parsePartition(args[1])
+	return err
 }
 
 // parsePartition parses TOPIC/PARTITION.

@@ -26,11 +26,11 @@ func (s *StateFile) PreviewWAL() (ReplayReport, error) {
 		return ReplayReport{}, err
 	}
 	s.previewed = previewedRuns{}
-	for id, runs := range r.runs {
+	for _, id := range r.segments() {
 		if s.previewed[id.group] == nil {
 			s.previewed[id.group] = map[seglog.Index][]seglog.StoredRun{}
 		}
-		s.previewed[id.group][id.first] = runs
+		s.previewed[id.group][id.first] = r.runs[id]
 	}
 	report := ReplayReport{Groups: len(r.ends), Bytes: r.bytes}
 	if corruption != nil {

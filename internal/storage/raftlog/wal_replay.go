@@ -113,12 +113,17 @@ func (r *replay) gather(frame wal.Sequence, record *wal.Record) {
 
 func (r *replay) path(id segmentID) string { return seglog.SegmentPath(r.groupDir(id.group), id.first) }
 
+// segments returns the keys of runs in order.
+func (r *replay) segments() []segmentID {
+	return slices.SortedFunc(maps.Keys(r.runs), func(a, b segmentID) int {
+		return cmp.Or(cmp.Compare(a.group, b.group), cmp.Compare(a.first, b.first))
+	})
+}
+
 // restore writes and syncs the gathered runs. Retention may have removed a segment. If one was lost
 // instead, the raised recovery point makes OpenGroup report that.
 func (r *replay) restore() error {
-	ids := slices.SortedFunc(maps.Keys(r.runs), func(a, b segmentID) int {
-		return cmp.Or(cmp.Compare(a.group, b.group), cmp.Compare(a.first, b.first))
-	})
+	ids := r.segments()
 	errs := make([]error, min(maxRestorers, 1+len(r.ends)/groupsPerRestorer))
 	var restorers sync.WaitGroup
 	for k := range errs {
