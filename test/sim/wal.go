@@ -1,0 +1,97 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"os/exec"
+	"strings"
+)
+
+const (
+	raftlogDir     = "internal/storage/raftlog/"
+	raftlogPackage = "github.com/oncemq/oncemq/internal/storage/raftlog"
+	walDir         = "internal/storage/wal/"
+)
+
+var walBugs = []replicaBug{
+	{"wal: frames are not fsynced", walDir + "files.go", []edit{
+		{"return w.file.SyncData()", "return nil"},
+	}, 100},
+	{"wal: a file is reused before its checkpoint", walDir + "ring.go", []edit{
+		{"return newest < r.layout.Start", "return newest < r.layout.Start || newest+1 < r.next.Sequence"},
+	}, 100},
+	{"wal: replay does not sync the segments", "internal/storage/seglog/copies.go", []edit{
+		{"err = (&segment{file: file}).sync()", ""},
+	}, 100},
+	{"wal: frames follow one that found the disk full", raftlogDir + "wal.go", []edit{
+		{"a.resumeAt, a.paused = slot.Sequence+1, true", "a.paused = true"},
+	}, 200},
+}
+
+// storageBug is a planted bug that a test of package raftlog must detect. In the replica simulation
+// the other replicas can hide the loss, and few crashes hit the right moment.
+type storageBug struct {
+	name, file string
+	edits      []edit
+	test       string
+}
+
+var storageBugs = []storageBug{
+	{"wal: a truncation has no fence", raftlogDir + "changes.go", []edit{
+		{"err := w.fenceWAL()", "err := w.leaveWAL()"},
+	}, "TestWALSurvivesEveryCrash"},
+	{"wal: a fence precedes the segment's sync", raftlogDir + "wal_checkpoint.go", []edit{
+		{"err := w.leaveWAL()", "var err error\n\tw.releaseWAL()"},
+	}, "TestTruncationFencesWALRecords"},
+	{"wal: a closed writer leaves no fence", raftlogDir + "writer.go", []edit{
+		{"w.fenceRecords()", ""},
+	}, "TestClosedWriterFencesWALRecords"},
+	{"wal: a flush is acknowledged before its frame is durable", raftlogDir + "wal.go", []edit{
+		{"for _, w := range a.batch {\n\t\tw.respond()", "for _, w := range a.batch {\n\t\tw.gathered = false"},
+		{"err = a.writer.Write(", "for _, w := range a.batch { w.sink.Flushed(w.responses, w.rolled()) }\n\t\terr = a.writer.Write("},
+	}, "TestWALSurvivesEveryCrash"},
+	{"wal: a message without entries is acknowledged before an earlier frame", raftlogDir + "writer.go", []edit{
+		{"w.pending = coalesce(w.pending, m)", "if m != nil && !changesLog(m) && len(w.wal.record.Data) > 0 && w.state == writerQueued {\n" +
+			"w.sink.Flushed(m.GetResponses(), nil)\nreturn\n}\nw.pending = coalesce(w.pending, m)"},
+	}, "TestLaterFlushWaitsForFrame"},
+	{"wal: replay does not raise the recovery points", raftlogDir + "wal_replay.go", []edit{
+		{"r.state.endWAL(r.recoveryPoints()...)", "r.state.endWAL()"},
+	}, "TestReplayedAndCheckpointedEntriesAreNeverTruncated"},
+	{"wal: a checkpoint does not wait for the segments", raftlogDir + "wal_checkpoint.go", []edit{
+		{"a.ring.Layout().Start, a.oldest()", "a.ring.Layout().Start, a.ring.Next()"},
+	}, "TestWALSurvivesEveryCrash"},
+	{"wal: a checkpoint does not raise the recovery points", raftlogDir + "wal_checkpoint.go", []edit{
+		{"err = f.checkpointer.write()", ""},
+	}, "TestReplayedAndCheckpointedEntriesAreNeverTruncated"},
+	{"wal: replay ignores the replica ID", raftlogDir + "wal_replay.go", []edit{
+		{"group.Replica != record.Replica", "false"},
+	}, "TestNewReplicaIgnoresWALRecordsOfOld"},
+	{"wal: a failed segment sync releases the WAL", raftlogDir + "wal_checkpoint.go", []edit{
+		{"w.flushers.state.keepWAL(w.log.group, err)", "w.releaseWAL()"},
+		{"w.flushers.failWAL()", ""},
+	}, "TestFailedCheckpointSyncKeepsWAL"},
+	{"wal: a parked writer keeps its records", raftlogDir + "flusher.go", []edit{
+		{"cmp.Or(w.leaveWAL(), err)", "cmp.Or(err)"},
+	}, "TestParkedAndClosedWritersDoNotBlockCheckpoint"},
+	{"wal: a layout that hit a full disk is forgotten", raftlogDir + "wal_checkpoint.go", []edit{
+		{"a.unrecorded = layout", ""},
+	}, "TestLayoutIsRepeatedAfterFullDisk"},
+}
+
+func (b storageBug) describe() (string, uint64) { return b.name, 1 }
+func (b storageBug) overlay() overlay           { return overlay{b.file: b.edits} }
+
+func (b storageBug) find(ctx context.Context, _ config, tmp string) (string, error) {
+	binary, err := b.overlay().build(ctx, raftlogPackage, tmp)
+	if err != nil {
+		return "", err
+	}
+	text, err := exec.CommandContext(ctx, binary, "-test.run", "^"+b.test+"$", "-test.timeout", "5m").CombinedOutput()
+	switch {
+	case strings.Contains(string(text), "--- FAIL: "+b.test):
+		return b.test + " fails", nil
+	case err != nil:
+		return "", fmt.Errorf("%s did not run: %w\n%s", b.test, err, text)
+	}
+	return "", nil
+}
