@@ -20,7 +20,7 @@ func TestMajorityCommitsWithoutBadFollower(t *testing.T) {
 	payments := c.CreateTopic("payments", 1, leader)
 	p := c.NewProducer(payments, 0)
 	p.RecordBytes = 4 * packetBytesMax
-	syncs := faultdisk.Rule{Ops: []faultdisk.Op{faultdisk.Sync}, Path: payments.Dirs[0]}
+	syncs := faultdisk.Rule{Ops: []faultdisk.Op{faultdisk.Sync}, Path: payments.Dirs[0] + "|" + faultdisk.WALFiles}
 
 	hang := syncs
 	hang.Hang = true

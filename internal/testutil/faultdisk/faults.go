@@ -33,6 +33,8 @@ const (
 	MetadataFiles = `^groups/0{16}`
 	// StateFile matches the state file.
 	StateFile = `^state-`
+	// WALFiles matches the files of the write-ahead log.
+	WALFiles = `^wal/`
 )
 
 // Rule is a fault of the operations that it matches. An operation that matches several rules

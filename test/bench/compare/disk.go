@@ -17,9 +17,6 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/faultdisk"
 )
 
-// walFiles matches the files of the WAL in a faultdisk.Rule.
-const walFiles = `^wal/`
-
 // syncDelay is the time that the slow disk adds to each sync.
 const syncDelay = 2 * time.Millisecond
 
@@ -96,17 +93,10 @@ func (s *session) slowDisk(ctx context.Context, v values) error {
 			return err
 		}
 		disk := n.Disks[0]
-		direct, err := walWritesAreSynchronous(disk, func() error {
-			_, err := l.produce(ctx, n.endpoint(), topic.Name, 0, s.cfg.duration)
-			return err
-		})
-		if err != nil {
+		if _, err := l.produce(ctx, n.endpoint(), topic.Name, 0, s.cfg.duration); err != nil { // warm-up
 			return err
 		}
 		rules := []faultdisk.Rule{{Ops: []faultdisk.Op{faultdisk.Sync, faultdisk.SyncDir}, Delay: syncDelay}}
-		if direct {
-			rules = append(rules, faultdisk.Rule{Ops: []faultdisk.Op{faultdisk.Write}, Path: walFiles, Delay: syncDelay})
-		}
 		return s.alternate(ctx, v, contender{oncemq, func() (got sample, err error) {
 			raw, err := rawSyncTime(s.dir)
 			if err != nil {
@@ -130,16 +120,6 @@ func (s *session) slowDisk(ctx context.Context, v values) error {
 			return got, nil
 		}})
 	})
-}
-
-// walWritesAreSynchronous reports whether the WAL's writes during f were durable by themselves, as
-// with O_DSYNC. Where each is followed by a sync, delaying both would double the sync time.
-func walWritesAreSynchronous(disk *faultdisk.Remote, f func() error) (bool, error) {
-	hits, _, err := withRules(disk, []faultdisk.Rule{
-		{Ops: []faultdisk.Op{faultdisk.Write}, Path: walFiles},
-		{Ops: []faultdisk.Op{faultdisk.Sync}, Path: walFiles},
-	}, f)
-	return err == nil && hits[0] > 2*hits[1], err
 }
 
 // withRules applies rules while f runs. It returns the number of operations that each matched, and

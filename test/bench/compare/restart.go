@@ -100,7 +100,7 @@ func fillWAL(ctx context.Context, n *nodes, log *sender) error {
 	newest := groups[len(groups)-1].Name() // the IDs of Raft groups ascend
 	disk := n.Disks[0]
 	walWrites := func(sender *sender, count int) (int64, error) {
-		hits, _, err := withRules(disk, []faultdisk.Rule{{Ops: []faultdisk.Op{faultdisk.Write}, Path: walFiles}},
+		hits, _, err := withRules(disk, []faultdisk.Rule{{Ops: []faultdisk.Op{faultdisk.Write}, Path: faultdisk.WALFiles}},
 			func() error { return sender.send(ctx, count, sender.partitions) })
 		if err != nil {
 			return 0, err

@@ -49,11 +49,12 @@ func (t diskTarget) rule(effect faultdisk.Rule) faultdisk.Rule {
 var (
 	allSyncs     = diskTarget{faultdisk.Sync, "", "all files"}
 	segmentSyncs = diskTarget{faultdisk.Sync, faultdisk.PartitionSegments, "segments"}
+	walSyncs     = diskTarget{faultdisk.Sync, faultdisk.WALFiles, "the WAL"}
 
 	// The load causes the failedSyncTargets constantly, and the hungTargets every few seconds.
-	failedSyncTargets = []diskTarget{allSyncs, segmentSyncs}
+	failedSyncTargets = []diskTarget{allSyncs, segmentSyncs, walSyncs}
 	hungTargets       = []diskTarget{
-		allSyncs, segmentSyncs,
+		allSyncs, segmentSyncs, walSyncs,
 		{"", "", "all files"},
 		{"", faultdisk.StateFile, "the state file"},
 		{faultdisk.Read, faultdisk.PartitionSegments, "segments"},

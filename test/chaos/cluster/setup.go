@@ -75,7 +75,7 @@ func (c *chaosTest) startNodes(ctx context.Context, dir string) (err error) {
 	cluster, err := brokerproc.StartCluster(brokerproc.ClusterConfig{
 		Binary: c.Binary, Dir: c.Data, Nodes: c.cfg.nodes, Links: c.cfg.nodes > 1, DiskFaults: c.cfg.diskFaults(),
 		Set: []string{
-			"log.segment.bytes=1048576", "log.segment.entries=2000", "log.retention.ms=-1",
+			"log.segment.bytes=1048576", "log.segment.entries=2000", "log.retention.ms=-1", "wal.bytes=1048576",
 			fmt.Sprint("disk.low.water.bytes=", lowWaterBytes), fmt.Sprint("disk.reserve.bytes=", reserveBytes),
 		},
 	})
