@@ -332,3 +332,35 @@ func TestDiscardWALOnlyOnTheOnlyNode(t *testing.T) {
 		})
 	}
 }
+
+// Emptying the directory would lose everything, although the cluster once had other nodes.
+func TestDiscardWALAfterClusterHasShrunk(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := startClusterWith(t, 1, withSmallWAL)
+		defer c.stopAll()
+		n, topic := c.nodes[0], c.create(0, newTopic("payments", 1, 1))
+		second := c.launch(memfs.New(), Config{PeerAddress: "node2:9192", Join: c.founders})
+		second.wantNode(2)
+		second.stop()
+		if err := n.SetNodeState(t.Context(), 2, metadata.NodeDecommissioning); err != nil {
+			t.Fatal(err)
+		}
+		eventually(t, "node 2 is removed", func() bool { return len(n.Brokers()) == 1 })
+		c.leader(topic, 0)
+		fillAndTrim(t, n, topic, 5, 0)
+		if !n.cluster.identity.MultiNode() {
+			t.Fatal("the cluster has not grown")
+		}
+		synctest.Wait()
+		c.kill(0)
+		if err := wal.Remove(c.fs[0], config.Dir); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := DiscardWAL(env(t, c.fs[0], c.boots[0]), config.Dir, confirmedWAL); err != nil {
+			t.Fatal(err)
+		}
+		c.mustRestart(0)
+		c.leader(topic, 0)
+		eventually(t, "all records are served", func() bool { _, offsets := readAll(t, c.nodes[0], topic); return len(offsets) == 5 })
+	})
+}
