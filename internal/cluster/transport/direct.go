@@ -10,6 +10,9 @@ const (
 	directPause = 100 * time.Microsecond
 )
 
+// writeClock times directPause, for which ticks are too coarse.
+func writeClock() time.Time { return time.Now() } //nolint:forbidigo // it only decides which goroutine writes
+
 // writeDirectly writes a small message on the caller's goroutine if the connection is idle, which
 // saves waking the writer, and reports whether it took the message. It never waits: the writer
 // sends what the socket has no room for, ahead of the queue.
@@ -19,7 +22,7 @@ func (c *connection) writeDirectly(i *item) bool {
 	}
 	o := &c.outbox
 	defer o.mu.Unlock()
-	if len(o.unsent) > 0 || time.Since(o.wroteAt) < directPause || !c.queue.idle() {
+	if len(o.unsent) > 0 || writeClock().Sub(o.wroteAt) < directPause || !c.queue.idle() {
 		return false
 	}
 	o.begin()
@@ -33,7 +36,7 @@ func (c *connection) writeDirectly(i *item) bool {
 	clear(o.pieces)
 	n := c.socket.TryWrite(o.joined)
 	c.delivery.written.Add(int64(n))
-	if o.wroteAt, o.unsent = time.Now(), o.joined[n:]; len(o.unsent) > 0 {
+	if o.wroteAt, o.unsent = writeClock(), o.joined[n:]; len(o.unsent) > 0 {
 		c.queue.signal()
 	}
 	return true

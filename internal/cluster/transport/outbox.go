@@ -68,7 +68,7 @@ func (c *connection) flush() bool {
 		o.turn++
 	}
 	err := c.send()
-	o.wroteAt, o.unsent = time.Now(), nil
+	o.wroteAt, o.unsent = writeClock(), nil
 	for i := range batch {
 		c.release(batch[i])
 	}
