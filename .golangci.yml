@@ -112,7 +112,7 @@ linters:
             - "**/internal/{server/fetch/session,cli/offsetspec,cli/recordfmt}/**"
             - "!$test"
             - "!**/vfs/{errfs,memfs}/**"
-            - "!**/vfs/{os,os_linux,os_darwin,owner}.go"
+            - "!**/vfs/{direct,os,os_linux,os_darwin,owner}.go"
           deny:
             - { pkg: os, desc: files come in as a vfs.FS }
             - { pkg: syscall, desc: system calls go through vfs }

@@ -28,9 +28,10 @@ const (
 // runToEnd runs the binary until it exits and returns its exit code and combined output.
 func runToEnd(t *testing.T, args ...string) (code int, output string) {
 	t.Helper()
+	binary := oncemq(t) // its build does not count against the timeout
 	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, oncemq(t), args...)
+	cmd := exec.CommandContext(ctx, binary, args...)
 	out, err := cmd.CombinedOutput()
 	if ctx.Err() != nil {
 		t.Fatalf("oncemq %s did not exit within %v:\n%s", strings.Join(args, " "), waitTimeout, out)
