@@ -73,6 +73,16 @@ func TestAcknowledgmentAfterTheCommitNeedsNoTurn(t *testing.T) {
 	}
 }
 
+func TestSlowFollowerAppliesAKnownCommitWhenItsFlushEnds(t *testing.T) {
+	c, l, a, _ := steadyCluster(t, nil)
+	a.frozen = true
+	l.storedAtOnce(next(7, 1), -1)
+	l.storedAtOnce(next(7, 2), -1) // carries the commit of the first
+	a.frozen = false
+	c.run()
+	a.wantHighWatermark(2)
+}
+
 type noWatcher struct{}
 
 func (noWatcher) Changed() {}
