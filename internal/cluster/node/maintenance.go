@@ -34,7 +34,7 @@ func (n *Node) runMaintenance() {
 			return
 		case <-retry.C:
 			n.scheduleOnAll(raftgroup.TaskRetrySnapshots)
-			n.flushers.CheckpointWAL()
+			n.flushers.AgeWAL()
 			n.pruneLeaders()
 			n.deletions.prune()
 			n.resume()

@@ -28,7 +28,7 @@ type WALConfig struct {
 	LargeFlushBytes int64
 	// MayGrow, if set, reports whether the disk has space for another file. It may do I/O.
 	MayGrow func(bytes int64) bool
-	// Warn, if set, gets the errors after which flushes sync their segments until CheckpointWAL.
+	// Warn, if set, gets the errors after which flushes sync their segments until AgeWAL.
 	Warn func(error)
 }
 
@@ -57,12 +57,14 @@ type writeAhead struct {
 
 	// unsynced holds the writers whose segments lack a sync after a record, by their first such frame.
 	unsynced list.List
-	// The current checkpoint syncs the segments with a record below frame target.
-	target   wal.Sequence
-	syncing  int  // writers with syncDue
-	keeping  bool // a keeperJob is queued or running
-	demanded bool // a flush has asked for the WAL
-	paused   bool // no file is added and no layout recorded until CheckpointWAL
+	// Segments with a record below frame target are synced even without credit, one at a time. aged is
+	// the next target.
+	target, aged wal.Sequence
+	credit       int64 // bytes of frames that no sync has been started for; see bytesPerSync
+	syncing      int   // writers with syncDue
+	keeping      bool  // a keeperJob is queued or running
+	demanded     bool  // a flush has asked for the WAL
+	paused       bool  // no file is added and no layout recorded until AgeWAL
 	// unrecorded is a layout whose record hit a full disk, or zero. The state file may write it at any
 	// time, so no other layout may follow until it is durable. The running keeperJob owns it.
 	unrecorded wal.Layout
@@ -189,9 +191,7 @@ func (frameJob) execute(f *Flushers) {
 	clear(a.records)
 	a.batch, a.records, a.writing = a.batch[:0], a.records[:0], false
 	f.queueFrame()
-	if slot.Position == 0 { // a file has filled
-		f.advanceWAL()
-	}
+	f.advanceWAL()
 }
 
 // assembleFrame moves as many waiting writers as fit to the batch, and returns its slot. Without
@@ -215,6 +215,7 @@ func (f *Flushers) assembleFrame() wal.Slot {
 	a.logging = slices.Delete(a.logging, 0, len(a.batch))
 	slot := a.ring.Take(wal.FrameBytes(size))
 	a.stats.Frames++
+	a.credit += wal.FrameBytes(size)
 	for _, w := range a.batch {
 		u := &w.wal
 		if u.last = slot.Sequence; u.element == nil {

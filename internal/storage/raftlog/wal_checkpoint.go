@@ -12,23 +12,29 @@ import (
 // truncation, or consume the error of a failed sync.
 
 const (
-	// A checkpoint costs one sync per Raft group. It starts when the full files have this many bytes
-	// per group, or half the limit. So a WAL for few groups stays small.
-	checkpointBytesPerGroup = 256 << 10
-	// Segments are synced one at a time, so that frames hardly wait for the disk. From three quarters
-	// of the limit it is this many.
-	hurriedSyncs = 8
+	// While the WAL is written, checkpoints are continuous: the segment with the oldest record is synced
+	// for every so many bytes of frames, or more often if the WAL would otherwise exceed 5/8 of its
+	// limit. A burst of syncs would delay the frames, and a WAL for few groups stays small.
+	bytesPerSync = 256 << 10
+	// maxSyncs limits the concurrent syncs of checkpoints that have fallen behind.
+	maxSyncs = 8
 )
 
-// CheckpointWAL starts a checkpoint of all records so far, and retries what a full disk has paused.
-// Call it about once a minute, until Close. It does not block.
-func (f *Flushers) CheckpointWAL() {
+// AgeWAL starts a checkpoint of the records from before the previous call, and retries what a full
+// disk has paused. Call it about once a minute, until Close. It does not block.
+func (f *Flushers) AgeWAL() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if a := f.wal; a != nil {
-		a.target, a.paused = a.ring.Next(), false
+		a.target, a.aged, a.paused = max(a.aged, a.resumeAt), a.ring.Next(), false
 		f.advanceWAL()
 	}
+}
+
+// CheckpointWAL is AgeWAL for all records so far.
+func (f *Flushers) CheckpointWAL() {
+	f.AgeWAL()
+	f.AgeWAL()
 }
 
 // oldest returns the first frame that is still needed, or the next frame if there is none.
@@ -45,20 +51,13 @@ func (f *Flushers) advanceWAL() {
 	if a.failed || f.closed {
 		return
 	}
-	limit, used := a.ring.Limit(), a.ring.FullBytes(a.ring.Layout().Start)
-	if a.target <= a.ring.Layout().Start && used > 0 && used >= min(limit/2, int64(a.unsynced.Len())*checkpointBytesPerGroup) {
-		a.target = a.ring.Next()
-	}
-	syncs := 1
-	if used >= limit/4*3 {
-		syncs = hurriedSyncs
-	}
-	for e := a.unsynced.Front(); e != nil && a.syncing < syncs; e = e.Next() {
-		w := e.Value.(*Writer)
-		if w.wal.first >= a.target {
-			break
+	for e := a.unsynced.Front(); e != nil && a.syncing < maxSyncs; e = e.Next() {
+		if w := e.Value.(*Writer); !w.wal.syncDue {
+			if !a.claimSync(w.wal.first) {
+				break
+			}
+			f.requestSync(w)
 		}
-		f.requestSync(w)
 	}
 	if !a.keeping && !a.paused && (a.nextStart() > a.ring.Layout().Start || a.demanded && a.ring.WantsFile()) {
 		a.keeping = true
@@ -67,12 +66,27 @@ func (f *Flushers) advanceWAL() {
 	}
 }
 
-// nextStart returns the start to record: a later one when the checkpoint is complete, or when its
-// progress frees a file that is needed soon.
+// claimSync reports whether it is time to sync a segment whose oldest record is in the given frame.
+func (a *writeAhead) claimSync(first wal.Sequence) bool {
+	limit := a.ring.Limit()
+	cost := min(bytesPerSync, limit/8*5/int64(a.unsynced.Len()))
+	switch {
+	case first < a.target && a.syncing == 0:
+	case a.ring.FullBytes(first) == 0: // the sync would free no file
+		a.credit = min(a.credit, cost)
+		return false
+	case a.credit >= cost:
+		a.credit -= cost
+	default:
+		return a.ring.FullBytes(a.oldest()) >= min(limit/4*3, limit-2*int64(a.ring.Layout().FileBytes))
+	}
+	return true
+}
+
+// nextStart returns the start to record: a later one if that frees a file or reaches the target.
 func (a *writeAhead) nextStart() wal.Sequence {
 	start, oldest := a.ring.Layout().Start, a.oldest()
-	used := a.ring.FullBytes(start)
-	if a.target > start && (oldest >= a.target || a.ring.NearlyFull() && a.ring.FullBytes(oldest) < used) {
+	if start < a.target && a.target <= oldest || a.ring.FullBytes(oldest) < a.ring.FullBytes(start) {
 		return oldest
 	}
 	return start

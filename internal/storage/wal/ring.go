@@ -106,9 +106,6 @@ func (r *Ring) WantsFile() bool {
 	return len(r.newest) < r.maxFiles && r.FullBytes(r.layout.Start) >= int64(len(r.newest)-1)*r.fileBytes()
 }
 
-// NearlyFull reports whether at most one file can follow the one being written.
-func (r *Ring) NearlyFull() bool { return r.FullBytes(r.layout.Start) >= r.Limit()-2*r.fileBytes() }
-
 // freeFile returns a file that has only obsolete frames (invariant 3), or -1.
 func (r *Ring) freeFile() int {
 	return slices.IndexFunc(r.newest, func(newest Sequence) bool { return newest < r.layout.Start })

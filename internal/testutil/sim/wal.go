@@ -106,7 +106,7 @@ func (p *process) checkpointWAL() {
 	}
 	n, w := p.node, p.node.world
 	p.later(w.between(100*time.Millisecond, 3*time.Second), func() {
-		p.flushers.CheckpointWAL()
+		p.flushers.AgeWAL()
 		p.flush()
 		p.checkpointWAL()
 		if !w.fault(2 * w.swarm.WALFaults) {
