@@ -140,4 +140,8 @@ func (f file) Allocate(size int64) error {
 	return f.disk.change(func() error { return f.File.Allocate(size) })
 }
 
+func (f file) Reserve(off, n int64) error {
+	return f.disk.change(func() error { return f.File.Reserve(off, n) })
+}
+
 func (f file) SyncData() error { return f.disk.sync(f.File.SyncData) }

@@ -138,6 +138,7 @@ func NewLoop[S any](cfg Config, c *Core, s Handler[S]) *Loop[S] {
 	c.late.allowed = cfg.LateCommits && cfg.Peers != nil
 	l.box.peers, l.box.group = cfg.Peers, c.pendingSnapshots.template.Group
 	l.writer = cfg.Flushers.NewWriter(cfg.Log, l.box)
+	l.box.expect = l.writer.Expect
 	c.health.measure = l.writer.Delay
 	c.health.observer, _ = cfg.Host.(StallObserver)
 	c.health.link, _ = cfg.Peers.(LinkMonitor)
@@ -239,6 +240,7 @@ func (l *Loop[S]) steps() func() bool {
 
 func (l *Loop[S]) work(in *mail[S]) {
 	l.turn(in)
+	l.writer.Settle()
 	l.Publish()
 	l.startDeferred()
 	if !l.sleep.asleep {

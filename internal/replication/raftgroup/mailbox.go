@@ -34,6 +34,8 @@ type mailbox[S any] struct {
 	// peers and group are for the acknowledgments that bypass the loop.
 	peers Peers
 	group seglog.GroupID
+	// expect is called for mail that will probably be appended in the next turn.
+	expect func()
 }
 
 // mail is the input of one turn.
@@ -63,7 +65,7 @@ func (m *mail[S]) empty() bool {
 }
 
 func newMailbox[S any]() *mailbox[S] {
-	m := &mailbox[S]{}
+	m := &mailbox[S]{expect: func() {}}
 	m.filled.L = &m.mu
 	return m
 }
@@ -81,6 +83,7 @@ func (m *mailbox[S]) put(s S, size int) bool {
 	}
 	m.held += size
 	m.waiting.submissions = append(m.waiting.submissions, s)
+	m.expect()
 	m.signal()
 	m.wakeNext() // one release may free enough for several
 	return true
@@ -209,6 +212,9 @@ func (m *mailbox[S]) receive(message *pb.Message) {
 	m.waiting.received = append(m.waiting.received, message)
 	m.waiting.receivedBytes += size
 	if !m.patience.coversMessage(message) || len(m.waiting.received) > maxPatientMessages {
+		if len(message.GetEntries()) > 0 {
+			m.expect()
+		}
 		m.signal()
 	}
 }

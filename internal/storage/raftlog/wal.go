@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"slices"
+	"sync/atomic"
 
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -26,7 +27,10 @@ type WALConfig struct {
 	Salt wal.Salt
 	// LargeFlushBytes is the size of entries from which a flush syncs its segment. 0 means 48 KiB.
 	LargeFlushBytes int64
-	// MayGrow, if set, reports whether the disk has space for another file. It may do I/O.
+	// BufferAfter is the number of a Raft group's flushes through the WAL after which its appends are
+	// buffered in memory. 0 means 8.
+	BufferAfter int
+	// MayGrow, if set, reports whether the disk has space for another file or buffer. It may do I/O.
 	MayGrow func(bytes int64) bool
 	// Warn, if set, gets the errors after which flushes sync their segments until AgeWAL.
 	Warn func(error)
@@ -55,6 +59,10 @@ type writeAhead struct {
 	batch   []*Writer
 	records []*wal.Record
 
+	expected  atomic.Int64 // writers between Expect and Settle
+	gathering bool         // a timer will call endGathering
+	buffered  int64        // total of the writers' buffers
+
 	// unsynced holds the writers whose segments lack a sync after a record, by their first such frame.
 	unsynced list.List
 	// Segments with a record below frame target are synced even without credit, one at a time. aged is
@@ -73,13 +81,16 @@ type writeAhead struct {
 	failed   bool // the WAL stays as it is for the next start
 }
 
-// walUser is a Writer's part in the WAL. Its flusher owns record, bypass and bytes, and may read
-// element and last. Flushers.mu guards all other access.
+// walUser is a Writer's part in the WAL. Whoever flushes the writer owns the first four fields, and
+// may read the others but syncDue. Flushers.mu guards all other access.
 type walUser struct {
 	record wal.Record // the current flush, while it waits for a frame
 	bypass bool       // the current flush must sync its segment
 	bytes  int64      // of entries since the segment's last sync
+	joined int        // flushes through the WAL; see WALConfig.BufferAfter
 
+	expected    atomic.Bool   // see Expect
+	buffer      int64         // bytes of bufferBudgetBytes that its segment may hold
 	element     *list.Element // in writeAhead.unsynced, or nil
 	first, last wal.Sequence  // the first frame since that sync, and the newest ever
 	syncDue     bool          // a checkpoint waits for the segment
@@ -93,6 +104,9 @@ func (f *Flushers) EnableWAL(cfg WALConfig) {
 	binary.BigEndian.PutUint64(cfg.Salt[:], binary.BigEndian.Uint64(cfg.Salt[:])^uint64(f.state.position()))
 	if cfg.LargeFlushBytes == 0 {
 		cfg.LargeFlushBytes = defaultLargeFlushBytes
+	}
+	if cfg.BufferAfter == 0 {
+		cfg.BufferAfter = defaultBufferAfter
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -113,13 +127,19 @@ func (f *Flushers) WALStats() WALStats {
 	return stats
 }
 
-// joinFrame queues the written entries of the current flush for the next frame, and reports whether
+// suitsWAL reports whether the gathered flush may go through the WAL. The metadata group must not
+// depend on it, and a commit record would delay other groups.
+func (w *Writer) suitsWAL() bool {
+	a, u := w.flushers.wal, &w.wal
+	return a != nil && !u.bypass && len(w.entries) > 0 && w.log.group != 0 &&
+		w.size < a.cfg.LargeFlushBytes && u.bytes+w.size <= maxUnsyncedBytes && w.commits.due() == 0
+}
+
+// joinFrame queues the appended entries of the current flush for the next frame, and reports whether
 // it did. The frameJob then owns the writer. before is the end of the log without the entries.
-func (w *Writer) joinFrame(before seglog.RecoveryPoint) bool {
+func (w *Writer) joinFrame(before seglog.RecoveryPoint, byFlusher bool) bool {
 	f, a, u, end := w.flushers, w.flushers.wal, &w.wal, w.log.segments.End()
-	// The metadata group must not depend on the WAL, and a commit record would delay other groups.
-	if a == nil || u.bypass || len(w.entries) == 0 || w.log.group == 0 || end.Segment != before.Segment ||
-		w.size >= a.cfg.LargeFlushBytes || u.bytes+w.size > maxUnsyncedBytes || w.commits.due() > 0 {
+	if !w.suitsWAL() || end.Segment != before.Segment {
 		return false
 	}
 	u.record = wal.Record{
@@ -139,9 +159,11 @@ func (w *Writer) joinFrame(before seglog.RecoveryPoint) bool {
 		a.stats.Bypassed++
 		return false
 	}
-	u.bytes += w.size
+	u.bytes, u.joined = u.bytes+w.size, min(u.joined+1, a.cfg.BufferAfter)
 	a.logging = append(a.logging, w)
-	f.queueFrame()
+	if byFlusher || !u.expected.Load() { // otherwise Settle follows
+		f.queueFrame(byFlusher)
+	}
 	return true
 }
 
@@ -153,17 +175,8 @@ func (a *writeAhead) room(w *Writer) int64 {
 	return a.ring.Room(wal.FrameBytes(w.wal.record.Size()))
 }
 
-// queueFrame queues a frameJob unless there is one. It goes behind the waiting writers, which can
-// then join it. It wakes no flusher, since the caller is one. The caller must hold f.mu.
-func (f *Flushers) queueFrame() {
-	if a := f.wal; !a.writing && len(a.logging) > 0 {
-		a.writing = true
-		f.waiting = append(f.waiting, frameJob{})
-	}
-}
-
-// frameJob writes one frame with the waiting records and completes their flushes. There is no
-// timer: the records that arrive meanwhile share the next frame.
+// frameJob writes one frame with the waiting records and completes their flushes. The
+// records that arrive meanwhile share the next frame.
 type frameJob struct{}
 
 func (frameJob) execute(f *Flushers) {
@@ -190,7 +203,7 @@ func (frameJob) execute(f *Flushers) {
 	clear(a.batch)
 	clear(a.records)
 	a.batch, a.records, a.writing = a.batch[:0], a.records[:0], false
-	f.queueFrame()
+	f.queueFrame(true)
 	f.advanceWAL()
 }
 

@@ -15,7 +15,7 @@ const (
 	// While the WAL is written, checkpoints are continuous: the segment with the oldest record is synced
 	// for every so many bytes of frames, or more often if the WAL would otherwise exceed 5/8 of its
 	// limit. A burst of syncs would delay the frames, and a WAL for few groups stays small.
-	bytesPerSync = 256 << 10
+	bytesPerSync = 768 << 10
 	// maxSyncs limits the concurrent syncs of checkpoints that have fallen behind.
 	maxSyncs = 8
 )
@@ -106,6 +106,7 @@ func (f *Flushers) requestSync(w *Writer) {
 // requestAllSyncs calls requestSync for all writers. The caller must hold f.mu.
 func (f *Flushers) requestAllSyncs() {
 	if f.wal != nil {
+		f.queueFrame(false)
 		for e := f.wal.unsynced.Front(); e != nil; e = e.Next() {
 			f.requestSync(e.Value.(*Writer))
 		}
@@ -115,11 +116,14 @@ func (f *Flushers) requestAllSyncs() {
 // releaseWAL records that w's segment is synced and its recovery point scheduled.
 func (w *Writer) releaseWAL() {
 	f, u := w.flushers, &w.wal
-	if u.bytes = 0; u.element == nil {
+	if u.bytes = 0; u.element == nil && u.buffer == 0 {
 		return
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	if f.wal.buffered, u.buffer = f.wal.buffered-u.buffer, 0; u.element == nil {
+		return
+	}
 	f.wal.unsynced.Remove(u.element)
 	if u.element = nil; u.syncDue {
 		u.syncDue = false
@@ -131,7 +135,7 @@ func (w *Writer) releaseWAL() {
 // leaveWAL syncs the segment if the WAL has records of it, so that no checkpoint waits for a writer
 // that is about to park, fail or change its log. A full disk does not stop it.
 func (w *Writer) leaveWAL() error {
-	if w.wal.element == nil {
+	if w.wal.element == nil && w.wal.buffer == 0 {
 		return nil
 	}
 	err := w.syncSegment()

@@ -154,12 +154,25 @@ func (w *Writer) Submit(m *pb.Message) {
 func (w *Writer) Roll() { w.queue(nil) }
 
 func (w *Writer) queue(m *pb.Message) {
-	w.flushers.mu.Lock()
-	defer w.flushers.mu.Unlock()
-	invariant.Check(!w.flushers.closed, "storage message after close")
-	w.pending = coalesce(w.pending, m)
-	if w.state == writerIdle {
-		w.flushers.enqueue(w)
+	f := w.flushers
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	invariant.Check(!f.closed, "storage message after close")
+	if !w.mayFlushInMemory(m) {
+		if w.pending = coalesce(w.pending, m); w.state == writerIdle {
+			f.enqueue(w)
+		}
+		return
+	}
+	w.setState(writerQueued)
+	w.flushing = append(w.flushing, m)
+	w.waitingSince.Store(f.meter.now.Load())
+	w.flushingSince.Store(f.meter.now.Load())
+	f.mu.Unlock()
+	joined := w.flushInMemory()
+	if f.mu.Lock(); !joined {
+		w.flushingSince.Store(0)
+		f.enqueue(w)
 	}
 }
 
@@ -184,12 +197,15 @@ func (w *Writer) flush() (joined bool, err error) {
 		}
 	}
 	w.gather()
+	if err := w.renewBuffer(); err != nil {
+		return false, err
+	}
 	before := w.log.segments.End()
 	if err := w.write(); err != nil {
 		return false, asFull(err)
 	}
 	switch {
-	case w.joinFrame(before):
+	case w.joinFrame(before, true):
 		return true, nil
 	case len(w.entries) > 0:
 		err = w.syncSegment()

@@ -38,6 +38,9 @@
 //	      SaveCorrupt carries the marks across a restart. They never keep a read from being tried.
 //	(L12) Patch writes only bytes that the log once had in the same place, and only after an
 //	      intact entry or segment header has proved it (patch.go).
+//	(L13) Appends stay in memory only within disk space that is reserved for them, and are written
+//	      before anything else changes the file. A failure to write them counts as a failed fsync
+//	      (buffer.go).
 //
 // The appender assumes (L1) and (L2) for stored data and checks them for new entries. Open verifies
 // (L1) to (L4) for everything from OpenOptions.From on. Every read verifies what it returns,

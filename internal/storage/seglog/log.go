@@ -180,6 +180,8 @@ func stageEntry(e *Entry, at logPosition) (record, batch.Offset) {
 // use.
 func (l *Log) SetSegmentBytes(bytes int64) { l.segmentBytes.Store(bytes) }
 
+func (l *Log) maxSegmentBytes() int64 { return cmp.Or(l.segmentBytes.Load(), l.cfg.SegmentBytes) }
+
 // entriesThatFit returns how many of the entries fit into the active segment. Any one entry fits
 // into an empty segment. None fits after a failed roll, because the new segment is already named
 // after the next index, even if the caller retries with a smaller entry.
@@ -187,7 +189,7 @@ func (l *Log) entriesThatFit(staged []record) int {
 	if l.appender.next != nil {
 		return 0
 	}
-	t, maxBytes := l.active().tail, cmp.Or(l.segmentBytes.Load(), l.cfg.SegmentBytes)
+	t, maxBytes := l.active().tail, l.maxSegmentBytes()
 	for i, r := range staged {
 		t.position += int64(r.length)
 		if t.entries+i >= l.cfg.SegmentEntries || t.position > maxBytes && t.entries+i > 0 {
@@ -304,6 +306,7 @@ func (l *Log) Roll() error {
 // roll seals the active segment and activates a new one.
 func (l *Log) roll() error {
 	old, a := l.active(), &l.appender
+	a.dirtyTail = a.dirtyTail || old.buffered.reserved > old.tail.position // the truncation frees it
 	if err := l.truncateDirtyTail(old); err != nil {
 		return err
 	}

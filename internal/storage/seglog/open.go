@@ -219,7 +219,7 @@ func (r *recovery) openFiles(s *segment) error {
 	if err != nil {
 		return fmt.Errorf("open segment: %w", err)
 	}
-	s.file = file
+	s.setFile(file)
 	idx, err := r.cfg.FS.Open(segmentName(r.cfg.Dir, s.first, indexSuffix))
 	switch {
 	case err == nil:

@@ -27,9 +27,10 @@ const HeaderBytes = headerSize
 type segment struct {
 	first        Index
 	firstOffset  batch.Offset
-	previousTerm batch.Term // term of entry first-1
-	name         string     // path of the segment file
-	file, idx    vfs.File   // nil only before first use, if creation failed or the index is missing
+	previousTerm batch.Term    // term of entry first-1
+	name         string        // path of the segment file
+	file, idx    vfs.File      // nil only before first use, if creation failed or the index is missing
+	buffered     *bufferedFile // file, if the segment belongs to a Log
 
 	// Guarded by Log.mu while the segment is active, and immutable once it is sealed.
 	tail    tail
@@ -57,6 +58,11 @@ func newSegment(dir string, at logPosition) *segment {
 	s := &segment{name: segmentName(dir, at.index, logSuffix)}
 	s.begin(at)
 	return s
+}
+
+func (s *segment) setFile(file vfs.File) {
+	s.buffered = &bufferedFile{File: file}
+	s.file = s.buffered
 }
 
 // begin sets the segment's start position, as stored in its header.
@@ -111,7 +117,7 @@ func (s *segment) writeHeader(cfg Config) error {
 		if err != nil {
 			return fmt.Errorf("create segment: %w", err)
 		}
-		s.file = file
+		s.setFile(file)
 	}
 	header := appendHeader(nil, cfg.Identity, logPosition{index: s.first, offset: s.firstOffset, term: s.previousTerm})
 	if _, err := s.file.WriteAt(header, 0); err != nil {

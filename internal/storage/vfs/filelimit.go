@@ -316,6 +316,10 @@ func (f *limitedFile) Allocate(size int64) error {
 	return f.write("fallocate", func(handle File) error { return handle.Allocate(size) })
 }
 
+func (f *limitedFile) Reserve(off, n int64) error {
+	return f.withHandle("fallocate", func(handle File) error { return handle.Reserve(off, n) })
+}
+
 func (f *limitedFile) SyncData() error {
 	return f.withHandle("fdatasync", func(handle File) error {
 		f.unsynced.Store(false)

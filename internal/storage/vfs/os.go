@@ -230,6 +230,12 @@ func (f osFile) Allocate(size int64) error {
 	})
 }
 
+func (f osFile) Reserve(off, n int64) error {
+	return control(f.File, "fallocate", func(fd int) error {
+		return ignoringInterrupts(func() error { return reserve(fd, off, n) })
+	})
+}
+
 func (f osFile) SyncData() error {
 	return control(f.File, "fdatasync", func(fd int) error {
 		return ignoringInterrupts(func() error { return syncData(fd) })

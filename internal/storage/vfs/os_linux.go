@@ -17,6 +17,19 @@ func syncData(fd int) error { return unix.Fdatasync(fd) }
 // allocate reserves disk space for the first size bytes of fd.
 func allocate(fd int, size int64) error { return unix.Fallocate(fd, 0, 0, size) }
 
+// reserve implements File.Reserve on the file systems that write in place. A copy-on-write file
+// system may need new space for a write, whatever was allocated.
+func reserve(fd int, off, n int64) error {
+	var stat unix.Statfs_t
+	if err := unix.Fstatfs(fd, &stat); err != nil {
+		return err
+	}
+	if kind := uint32(stat.Type); kind != unix.EXT4_SUPER_MAGIC && kind != unix.XFS_SUPER_MAGIC && kind != unix.TMPFS_MAGIC {
+		return errors.ErrUnsupported
+	}
+	return unix.Fallocate(fd, unix.FALLOC_FL_KEEP_SIZE, off, n)
+}
+
 // blockSize returns the unit of the block counts in stat, in bytes.
 func blockSize(stat *unix.Statfs_t) uint64 {
 	if stat.Frsize > 0 {

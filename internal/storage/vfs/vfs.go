@@ -87,6 +87,10 @@ type File interface {
 	// After an error any part may have been reserved. It returns errors.ErrUnsupported if the file
 	// system cannot preallocate.
 	Allocate(size int64) error
+	// Reserve allocates disk space for n bytes at off without changing the size, so that writing them
+	// cannot fail on a full disk. Truncate may release it. After an error any part may have been
+	// allocated. It returns errors.ErrUnsupported if the file system cannot promise that.
+	Reserve(off, n int64) error
 	// SyncData makes the content and size durable (fdatasync).
 	SyncData() error
 	// DropCache asks that the next read of n bytes at off come from the disk, as far as they have

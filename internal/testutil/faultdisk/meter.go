@@ -234,6 +234,13 @@ func (f *meteredFile) Allocate(size int64) error {
 	return f.File.Allocate(size)
 }
 
+func (f *meteredFile) Reserve(off, n int64) error {
+	if _, err := f.grow("fallocate", off+n); err != nil {
+		return err
+	}
+	return f.File.Reserve(off, n)
+}
+
 func (f *meteredFile) Truncate(size int64) error {
 	if err := f.File.Truncate(size); err != nil {
 		return err

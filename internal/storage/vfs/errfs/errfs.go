@@ -319,6 +319,13 @@ func (f *file) Allocate(size int64) error {
 	return f.f.Allocate(size)
 }
 
+func (f *file) Reserve(off, n int64) error {
+	if err := f.w.check(OpAllocate, f.name, off); err != nil {
+		return err
+	}
+	return f.f.Reserve(off, n)
+}
+
 func (f *file) SyncData() error {
 	if err := f.w.check(OpSyncData, f.name, 0); err != nil {
 		return err

@@ -92,6 +92,9 @@ func (c *content) readAt(b []byte, off int64) int {
 }
 
 func (c *content) truncate(size int64) {
+	if size <= c.size {
+		c.allocated = min(c.allocated, pagesOf(size))
+	}
 	if size == c.size {
 		return
 	}
@@ -105,7 +108,6 @@ func (c *content) truncate(size int64) {
 			clear(c.writable(keep - 1)[at:])
 		}
 	}
-	c.allocated = min(c.allocated, pagesOf(size))
 	c.size, c.sizeDirty = size, true
 }
 
@@ -245,7 +247,12 @@ func (f *file) Truncate(size int64) error {
 	return nil
 }
 
-func (f *file) Allocate(size int64) error {
+func (f *file) Allocate(size int64) error { return f.allocate(size, true) }
+
+// Reserve also allocates any holes before off.
+func (f *file) Reserve(off, n int64) error { return f.allocate(off+n, false) }
+
+func (f *file) allocate(size int64, extend bool) error {
 	err := f.lockAndCheck("fallocate", 0)
 	defer f.fs.mu.Unlock()
 	if err != nil {
@@ -258,7 +265,9 @@ func (f *file) Allocate(size int64) error {
 	if err := f.fs.reservePages(f.content.missingPages(pages)); err != nil {
 		return &fs.PathError{Op: "fallocate", Path: f.name, Err: err}
 	}
-	f.content.truncate(max(size, f.content.size))
+	if extend && size > f.content.size {
+		f.content.truncate(size)
+	}
 	f.content.allocated = max(f.content.allocated, pages)
 	return nil
 }

@@ -1,0 +1,69 @@
+package raftlog
+
+import (
+	"math/bits"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+)
+
+// An append that the WAL makes durable need not reach its segment file at once. A busy Raft group
+// gathers such appends in memory (seglog.Log.Buffer), which saves a system call for each. And since
+// that does no I/O, its loop can do it without a flusher.
+
+const (
+	// defaultBufferAfter is the number of flushes through the WAL from which a group counts as busy.
+	defaultBufferAfter = 8
+	// bufferBudgetBytes limits the buffers of all groups. Each gets an equal share, within the bounds.
+	bufferBudgetBytes              = 32 << 20
+	minBufferBytes, maxBufferBytes = 16 << 10, 256 << 10
+)
+
+// renewBuffer gives a busy writer a new buffer if its flush suits the WAL and does not fit into the
+// present one. An error is seglog.ErrSync.
+func (w *Writer) renewBuffer() error {
+	f, a, u, segments := w.flushers, w.flushers.wal, &w.wal, w.log.segments
+	if !w.suitsWAL() || len(w.changes) > 0 || u.joined < a.cfg.BufferAfter || segments.Buffers(w.entries) {
+		return nil
+	}
+	f.mu.Lock()
+	// The disk space for the buffer may never be used, so it is at most a quarter of the segment.
+	size := min(bufferBudgetBytes/int64(a.unsynced.Len()+1), int64(segments.End().Position)/4, maxBufferBytes)
+	size = 1 << (bits.Len64(uint64(max(size, minBufferBytes))) - 1)
+	if size < 2*w.size || a.buffered-u.buffer+size > bufferBudgetBytes {
+		size = 0
+	}
+	a.buffered, u.buffer = a.buffered-u.buffer+size, size
+	f.mu.Unlock()
+	if size == 0 || a.cfg.MayGrow != nil && !a.cfg.MayGrow(size) {
+		return nil
+	}
+	ok, err := segments.Buffer(int(size))
+	if !ok {
+		u.joined = 0 // the file system may never support it
+	}
+	return err
+}
+
+// mayFlushInMemory reports whether flushInMemory is worth trying for m. The caller must hold
+// flushers.mu.
+func (w *Writer) mayFlushInMemory(m *pb.Message) bool {
+	return w.state == writerIdle && w.wal.buffer > 0 && len(m.GetEntries()) > 0 && m.GetSnapshot() == nil
+}
+
+// flushInMemory does as much of w.flushing as needs no I/O, and reports whether the flush has joined
+// a frame. Otherwise a flusher must resume it.
+func (w *Writer) flushInMemory() bool {
+	w.gather()
+	segments := w.log.segments
+	before := segments.End()
+	_, _, votes := w.newVote()
+	if votes || len(w.changes) > 0 || !w.suitsWAL() || !segments.Buffers(w.entries) || segments.Append(w.entries) != nil {
+		return false
+	}
+	w.appended = len(w.entries)
+	if w.joinFrame(before, false) {
+		return true
+	}
+	w.wal.bypass = true
+	return false
+}

@@ -1,0 +1,213 @@
+package seglog
+
+import (
+	"fmt"
+	"io"
+	"sync"
+
+	"github.com/oncemq/oncemq/internal/base/iolock"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
+)
+
+// Buffer makes appends of up to size bytes in total stay in memory, where readers find them, until
+// the next Sync or Buffer call or the first append that does not fit (L13). It writes what the
+// previous buffer holds. Only the appender may call it.
+//
+// It reserves the disk space first, so that a full disk cannot reject bytes that were acknowledged
+// meanwhile. If that fails, it returns false and appends go to the file. An error is ErrSync.
+func (l *Log) Buffer(size int) (bool, error) {
+	s := l.active()
+	if l.appender.dirtyTail || l.appender.next != nil {
+		return false, nil
+	}
+	ok, err := s.buffered.renew(s.tail.position, size)
+	if err != nil {
+		return false, fmt.Errorf("log %s: %w", l.cfg.Dir, l.failSync(err))
+	}
+	return ok, nil
+}
+
+// Buffers reports whether Append would keep entries in memory, and do no I/O. Only the appender may
+// call it.
+func (l *Log) Buffers(entries []Entry) bool {
+	s, size := l.active(), int64(0)
+	for i := range entries {
+		if size += int64(len(entries[i].Data)); entries[i].Kind != KindBatch {
+			size += frameHeaderSize
+		}
+	}
+	return !l.appender.dirtyTail && l.appender.next == nil && s.buffered.takes(s.tail.position, size) &&
+		s.tail.entries+len(entries) <= l.cfg.SegmentEntries && s.tail.position+size <= l.maxSegmentBytes()
+}
+
+// flush writes the buffered entries of the view, for a caller that opens the files by name.
+func (v view) flush() error {
+	if active := v.segments[len(v.segments)-1]; v.tail.entries > 0 { // otherwise it may have no file yet
+		return active.buffered.flush()
+	}
+	return nil
+}
+
+// bufferedFile is a segment file whose last bytes may be in memory. Any goroutine may call flush.
+type bufferedFile struct {
+	vfs.File
+
+	writing iolock.Mutex // taken before mu; held while buf is written
+	failed  error        // an ErrSync from flush; guarded by writing
+
+	mu    sync.Mutex
+	start int64  // position of buf in the file
+	buf   []byte // is never reallocated while it holds bytes
+
+	// Owned by the appender. The buffer takes appends from next up to limit, and the disk has space up
+	// to reserved.
+	next, limit, reserved int64
+}
+
+// renew empties the buffer, and gives it size bytes from the end of the file on.
+func (f *bufferedFile) renew(end int64, size int) (ok bool, err error) {
+	if err := f.flush(); err != nil {
+		return false, err
+	}
+	limit := end + int64(size)
+	if from := max(end, f.reserved); from < limit {
+		if f.Reserve(from, limit-from) != nil {
+			return false, f.release()
+		}
+		f.reserved = limit
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if cap(f.buf) != size {
+		f.buf = make([]byte, 0, size)
+	}
+	f.start, f.next, f.limit = end, end, limit
+	return true, nil
+}
+
+// release writes and frees the buffer.
+func (f *bufferedFile) release() error {
+	if f.limit == 0 {
+		return nil
+	}
+	err := f.flush()
+	if err == nil {
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		f.buf, f.limit = nil, 0
+	}
+	return err
+}
+
+// flush writes the buffer. Its bytes may have been acknowledged, so a failure is permanent, like that
+// of a sync.
+func (f *bufferedFile) flush() error {
+	f.writing.Lock()
+	defer f.writing.Unlock()
+	f.mu.Lock()
+	b, start := f.buf, f.start
+	f.mu.Unlock()
+	if f.failed != nil || len(b) == 0 {
+		return f.failed
+	}
+	if err := f.File.WriteVAt([][]byte{b}, start); err != nil {
+		f.failed = fmt.Errorf("write buffered entries: %w: %w", ErrSync, err)
+		return f.failed
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.start, f.buf = start+int64(len(b)), f.buf[:copy(f.buf, f.buf[len(b):])]
+	return nil
+}
+
+func (f *bufferedFile) takes(off, size int64) bool { return off == f.next && off+size <= f.limit }
+
+func (f *bufferedFile) WriteVAt(bufs [][]byte, off int64) error {
+	var size int64
+	for _, b := range bufs {
+		size += int64(len(b))
+	}
+	if !f.takes(off, size) {
+		if err := f.release(); err != nil {
+			return err
+		}
+		return f.File.WriteVAt(bufs, off)
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, b := range bufs {
+		f.buf = append(f.buf, b...)
+	}
+	f.next += size
+	return nil
+}
+
+func (f *bufferedFile) SyncData() error {
+	if err := f.release(); err != nil {
+		return err
+	}
+	return f.File.SyncData()
+}
+
+func (f *bufferedFile) Truncate(size int64) error {
+	if err := f.release(); err != nil {
+		return err
+	}
+	f.reserved = 0
+	return f.File.Truncate(size)
+}
+
+// bounds returns the positions of the buffered bytes, which are equal if there are none.
+func (f *bufferedFile) bounds() (start, end int64) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.start, f.start + int64(len(f.buf))
+}
+
+func (f *bufferedFile) Size() (int64, error) {
+	if start, end := f.bounds(); start < end {
+		return end, nil
+	}
+	return f.File.Size()
+}
+
+func (f *bufferedFile) ReadAt(p []byte, off int64) (int, error) {
+	f.mu.Lock()
+	if len(f.buf) == 0 || off+int64(len(p)) <= f.start {
+		f.mu.Unlock()
+		return f.File.ReadAt(p, off)
+	}
+	written := int(max(f.start-off, 0))
+	buffered := copy(p[written:], f.buf[min(max(off-f.start, 0), int64(len(f.buf))):])
+	f.mu.Unlock()
+	if written > 0 {
+		if n, err := f.File.ReadAt(p[:written], off); n < written {
+			return n, err
+		}
+	}
+	if n := written + buffered; n < len(p) {
+		return n, io.EOF
+	}
+	return len(p), nil
+}
+
+func (f *bufferedFile) SendAt(socket uintptr, off int64, n int) (int, error) {
+	switch start, end := f.bounds(); {
+	case start == end:
+	case off >= start:
+		return vfs.SendCopy(f, socket, off, n)
+	default:
+		n = int(min(int64(n), start-off))
+	}
+	return f.File.SendAt(socket, off, n)
+}
+
+// Close discards the buffer.
+func (f *bufferedFile) Close() error {
+	f.writing.Lock()
+	defer f.writing.Unlock()
+	f.mu.Lock()
+	f.buf = nil
+	f.mu.Unlock()
+	return f.File.Close()
+}
