@@ -31,7 +31,7 @@ func strace(t *testing.T) string {
 
 // Regression test for acknowledging before fsync (nats-io/nats-server issue 7564, where the fsync
 // followed up to two minutes later). In the system call trace, the leader may write a response only
-// after an fdatasync of the batch's segment or WAL frame has completed on two of three nodes, or on
+// after a sync of the batch's segment or WAL frame has completed on two of three nodes, or on
 // all three with min.insync.replicas=3.
 func TestAcknowledgmentFollowsQuorumFsync(t *testing.T) {
 	t.Parallel()
@@ -40,7 +40,7 @@ func TestAcknowledgmentFollowsQuorumFsync(t *testing.T) {
 	tracer := strace(t)
 	c := startClusterWith(t, brokerproc.ClusterConfig{Nodes: 3, Wrapper: func(node int) []string {
 		return []string{tracer, "-D", "-f", "--seccomp-bpf", "-ttt", "-T", "-yy", "-s", "8192", "-o", path(node),
-			"-e", "trace=pwrite64,pwritev,pwritev2,fdatasync,fsync,write,writev,sendto,sendmsg", "-e", "signal=none"}
+			"-e", "trace=pwrite64,pwritev,pwritev2,io_submit,io_getevents,fdatasync,fsync,write,writev,sendto,sendmsg", "-e", "signal=none"}
 	}})
 	type scenario struct {
 		minInSync, leader int
@@ -141,6 +141,7 @@ func readTrace(t *testing.T, path string, pid int) (calls trace) {
 		if m := traceResumed.FindStringSubmatch(line); m != nil {
 			if i, ok := open[m[1]]; ok && calls[i].name == m[3] {
 				calls[i].ended = seconds(m[2])
+				calls[i].arguments += line
 				delete(open, m[1])
 			}
 			continue
@@ -170,13 +171,20 @@ func (t trace) writesTo(client string) (calls trace) {
 	return calls
 }
 
-// durable returns when an fdatasync first completed on a file to which text had been written.
+// durable returns when an fdatasync first completed on a file to which text had been written, or
+// an asynchronous write of text with RWF_DSYNC. A broker has one such write in flight.
 func (t trace) durable(text string) (at float64, ok bool) {
-	written := map[string]float64{}
+	written, submitted := map[string]float64{}, false
 	for _, call := range t {
 		name, isFile := fileOf(call)
 		ended, isWritten := written[name]
 		switch {
+		case call.name == "io_submit":
+			submitted = strings.Contains(call.arguments, "aio_rw_flags=RWF_DSYNC") && strings.Contains(call.arguments, text)
+		case call.name == "io_getevents":
+			if submitted && strings.Contains(call.arguments, ") = 1 <") && (!ok || call.ended < at) {
+				at, ok = call.ended, true
+			}
 		case !isFile || call.ended == 0:
 		case !isWritten && strings.HasPrefix(call.name, "pwrite") && strings.Contains(call.arguments, text):
 			written[name] = call.ended
@@ -210,8 +218,8 @@ func TestSlowFollowerDiskDoesNotDelayProduce(t *testing.T) {
 		if node != slow {
 			return nil
 		}
-		return []string{tracer, "-D", "-f", "--seccomp-bpf", "-o", os.DevNull, "-e", "trace=fdatasync", "-e", "signal=none",
-			"-e", fmt.Sprintf("inject=fdatasync:delay_exit=%d", late.Microseconds())}
+		return []string{tracer, "-D", "-f", "--seccomp-bpf", "-o", os.DevNull, "-e", "trace=fdatasync,io_submit", "-e", "signal=none",
+			"-e", fmt.Sprintf("inject=fdatasync,io_submit:delay_exit=%d", late.Microseconds())}
 	}})
 	for _, minInSync := range []string{"1", "2"} {
 		var topic rawclient.Topic

@@ -116,10 +116,7 @@ func (w *Writer) write(slot Slot, records []*Record) error {
 	if size = FrameBytes(size); size > int64(len(w.buf)) {
 		w.buf = vfs.AlignedBuffer(int(min(2*size, MaxFrameBytes)))
 	}
-	if _, err := w.file.WriteAt(appendFrame(w.buf[:0], w.salt, slot.Sequence, records), slot.Position); err != nil {
-		return err
-	}
-	return w.file.SyncData()
+	return vfs.WriteSynced(w.file, appendFrame(w.buf[:0], w.salt, slot.Sequence, records), slot.Position)
 }
 
 // Close closes the open file. The Writer stays usable.
