@@ -225,6 +225,7 @@ func (f *Flushers) flushed(w *Writer) {
 // finishFlush sets the writer's next state after a flush and runs the callbacks.
 func (f *Flushers) finishFlush(w *Writer, err error) {
 	if err != nil {
+		w.withdraw()
 		w.wal.bypass = true
 		err = fmt.Errorf("flush group %d: %w", w.log.group, cmp.Or(w.leaveWAL(), err))
 	}
@@ -251,6 +252,7 @@ func (f *Flushers) finishFlush(w *Writer, err error) {
 func (f *Flushers) enqueue(w *Writer) {
 	w.setState(writerQueued)
 	w.waitingSince.CompareAndSwap(0, f.meter.now.Load())
+	f.expectFlush(w)
 	if w.onlyVotes() {
 		f.urgent = append(f.urgent, w)
 	} else {

@@ -59,7 +59,7 @@ type writeAhead struct {
 	batch   []*Writer
 	records []*wal.Record
 
-	expected  atomic.Int64 // writers between Expect and Settle
+	expected  atomic.Int64 // writers with expected or awaited, counted for each
 	gathering bool         // a timer will call endGathering
 	buffered  int64        // total of the writers' buffers
 
@@ -90,6 +90,7 @@ type walUser struct {
 	joined int        // flushes through the WAL; see WALConfig.BufferAfter
 
 	expected    atomic.Bool   // see Expect
+	awaited     bool          // see expectFlush
 	buffer      int64         // bytes of bufferBudgetBytes that its segment may hold
 	element     *list.Element // in writeAhead.unsynced, or nil
 	first, last wal.Sequence  // the first frame since that sync, and the newest ever
@@ -161,6 +162,7 @@ func (w *Writer) joinFrame(before seglog.RecoveryPoint, byFlusher bool) bool {
 	}
 	u.bytes, u.joined = u.bytes+w.size, min(u.joined+1, a.cfg.BufferAfter)
 	a.logging = append(a.logging, w)
+	w.arrive()
 	if byFlusher || !u.expected.Load() { // otherwise Settle follows
 		f.queueFrame(byFlusher)
 	}

@@ -1,13 +1,18 @@
 package raftlog
 
-import "time"
+import (
+	"time"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+)
 
 // A request's batches reach their Raft groups together, but join the WAL one by one. If the first
 // started a frame, the request would wait for two syncs. So a frame waits for the groups that are
 // known to be about to append, but never for requests that have yet to arrive.
 
 const (
-	// A frame starts anyway with this many records, or after this long: a loop may be slow or hung.
+	// A frame starts anyway with this many records, or after this long: a loop or a write may be
+	// slow or hung.
 	gatherRecords = 64
 	gatherTimeout = time.Millisecond
 )
@@ -26,6 +31,47 @@ func (w *Writer) Settle() {
 		f.wal.expected.Add(-1)
 		f.mu.Lock()
 		defer f.mu.Unlock()
+		f.queueFrame(false)
+	}
+}
+
+// expectFlush lets the next frame wait for w, which is being queued, if its flush is likely to join.
+// The caller must hold f.mu.
+func (f *Flushers) expectFlush(w *Writer) {
+	u := &w.wal
+	if f.wal == nil || f.stepped || u.awaited || u.bypass || u.syncDue || w.log.group == 0 {
+		return
+	}
+	size := entryBytes(w.flushing) + entryBytes(w.pending)
+	if u.awaited = size > 0 && size < f.wal.cfg.LargeFlushBytes; u.awaited {
+		f.wal.expected.Add(1)
+	}
+}
+
+func entryBytes(messages []*pb.Message) (size int64) {
+	for _, m := range messages {
+		for _, e := range m.GetEntries() {
+			size += int64(len(e.GetData()))
+		}
+	}
+	return size
+}
+
+// arrive ends the effect of expectFlush, if there is any. The caller must hold flushers.mu, and call
+// queueFrame.
+func (w *Writer) arrive() {
+	if w.wal.awaited {
+		w.wal.awaited = false
+		w.flushers.wal.expected.Add(-1)
+	}
+}
+
+// withdraw is arrive for a flush that will not join the next frame.
+func (w *Writer) withdraw() {
+	if f := w.flushers; w.wal.awaited {
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		w.arrive()
 		f.queueFrame(false)
 	}
 }

@@ -179,6 +179,7 @@ func (w *Writer) queue(m *pb.Message) {
 // execute implements job.
 func (w *Writer) execute(f *Flushers) {
 	if _, _, changed := w.newVote(); changed && !f.stepped {
+		w.withdraw()
 		f.shareVoteSync(w)
 	} else if joined, err := w.flush(); !joined {
 		f.finishFlush(w, err)
@@ -204,9 +205,10 @@ func (w *Writer) flush() (joined bool, err error) {
 	if err := w.write(); err != nil {
 		return false, asFull(err)
 	}
-	switch {
-	case w.joinFrame(before, true):
+	if w.joinFrame(before, true) {
 		return true, nil
+	}
+	switch w.withdraw(); {
 	case len(w.entries) > 0:
 		err = w.syncSegment()
 	case w.wal.bypass:
