@@ -40,10 +40,21 @@ func (l *Log) Buffers(entries []Entry) bool {
 		s.tail.entries+len(entries) <= l.cfg.SegmentEntries && s.tail.position+size <= l.maxSegmentBytes()
 }
 
-// flush writes the buffered entries of the view, for a caller that opens the files by name.
-func (v view) flush() error {
-	if active := v.segments[len(v.segments)-1]; v.tail.entries > 0 { // otherwise it may have no file yet
-		return active.buffered.flush()
+// Buffered returns the number of appended bytes that are not yet in the segment file.
+func (l *Log) Buffered() int64 {
+	v := l.view()
+	if v.tail.entries == 0 { // the segment may have no file yet
+		return 0
+	}
+	start, end := v.segments[len(v.segments)-1].buffered.bounds()
+	return end - start
+}
+
+// flushBuffer writes the buffered entries of v, for a caller that opens the files by name. An error
+// is ErrSync.
+func (l *Log) flushBuffer(v view) error {
+	if v.tail.entries > 0 {
+		return l.failSync(v.segments[len(v.segments)-1].buffered.flush())
 	}
 	return nil
 }
@@ -207,7 +218,7 @@ func (f *bufferedFile) Close() error {
 	f.writing.Lock()
 	defer f.writing.Unlock()
 	f.mu.Lock()
-	f.buf = nil
+	f.buf, f.limit = nil, 0
 	f.mu.Unlock()
 	return f.File.Close()
 }

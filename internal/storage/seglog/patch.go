@@ -84,7 +84,7 @@ func Patch(ctx context.Context, cfg Config, opt PatchOptions) (Patched, error) {
 // meanwhile. The marks stay until VerifyCorrupt. ErrSync is permanent, as after Sync.
 func (l *Log) Patch(ctx context.Context, lenders []Lender) (Patched, error) {
 	v, corrupt := l.view(), l.CorruptSegments()
-	if err := v.flush(); err != nil {
+	if err := l.flushBuffer(v); err != nil {
 		return Patched{}, fmt.Errorf("patch log %s: %w", l.cfg.Dir, err)
 	}
 	p := patcher{

@@ -34,7 +34,7 @@ func (l *Log) Scrub(first Index, pace func(bytes int) error) error {
 		return ErrOutOfRange
 	}
 	s, sealed := v.segments[k], k < len(v.segments)-1
-	if err := v.flush(); err != nil {
+	if err := l.flushBuffer(v); err != nil {
 		return err
 	}
 	validIndex, err := l.scrub(s, v.tailOf(k), sealed, pace)

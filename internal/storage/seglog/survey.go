@@ -96,10 +96,11 @@ func openSuspect(cfg Config, first Index) (*suspectSegment, error) {
 	s := &suspectSegment{segment: newSegment(cfg.Dir, logPosition{index: first}), r: recovery{cfg: cfg}}
 	err := s.r.openFiles(s.segment)
 	if errors.Is(err, fs.ErrNotExist) {
-		s.file, err = &tolerantFile{File: missingFile{}}, nil
+		s.setFile(&tolerantFile{File: missingFile{}})
+		err = nil
 	}
 	if err == nil {
-		s.pages = s.file.(*tolerantFile)
+		s.pages = s.buffered.File.(*tolerantFile)
 		err = s.r.window.open(s.file, windowBytes)
 	}
 	if err == nil {
