@@ -15,7 +15,8 @@ const (
 
 var walBugs = []replicaBug{
 	{"wal: frames are not fsynced", walDir + "files.go", []edit{
-		{"return w.file.SyncData()", "return nil"},
+		{"return vfs.WriteSynced(w.file, appendFrame(w.buf[:0], w.salt, slot.Sequence, records), slot.Position)",
+			"_, err := w.file.WriteAt(appendFrame(w.buf[:0], w.salt, slot.Sequence, records), slot.Position)\nreturn err"},
 	}, 100},
 	{"wal: a file is reused before its checkpoint", walDir + "ring.go", []edit{
 		{"return newest < r.layout.Start", "return newest < r.layout.Start || newest+1 < r.next.Sequence"},
@@ -51,8 +52,8 @@ var storageBugs = []storageBug{
 		{"err = a.writer.Write(", "for _, w := range a.batch { w.sink.Flushed(w.responses, w.rolled()) }\n\t\terr = a.writer.Write("},
 	}, "TestWALSurvivesEveryCrash"},
 	{"wal: a message without entries is acknowledged before an earlier frame", raftlogDir + "writer.go", []edit{
-		{"w.pending = coalesce(w.pending, m)", "if m != nil && !changesLog(m) && len(w.wal.record.Data) > 0 && w.state == writerQueued {\n" +
-			"w.sink.Flushed(m.GetResponses(), nil)\nreturn\n}\nw.pending = coalesce(w.pending, m)"},
+		{"if !w.mayFlushInMemory(m) {", "if m != nil && !changesLog(m) && len(w.wal.record.Data) > 0 && w.state == writerQueued {\n" +
+			"w.sink.Flushed(m.GetResponses(), nil)\nreturn\n}\nif !w.mayFlushInMemory(m) {"},
 	}, "TestLaterFlushWaitsForFrame"},
 	{"wal: replay does not raise the recovery points", raftlogDir + "wal_replay.go", []edit{
 		{"r.state.endWAL(r.recoveryPoints()...)", "r.state.endWAL()"},

@@ -117,7 +117,9 @@ func (c *script) open() error {
 		},
 	})
 	if c.wal {
-		flushers.EnableWAL(raftlog.WALConfig{Bytes: 16<<10 + c.rng.Int64N(48<<10), LargeFlushBytes: 500 + c.rng.Int64N(2000)})
+		flushers.EnableWAL(raftlog.WALConfig{
+			Bytes: 16<<10 + c.rng.Int64N(48<<10), LargeFlushBytes: 500 + c.rng.Int64N(2000), BufferAfter: max(c.rng.IntN(8)-4, 1),
+		})
 	}
 	c.wal = !c.wal
 	c.s.flushers = flushers

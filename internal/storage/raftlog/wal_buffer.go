@@ -57,11 +57,12 @@ func (w *Writer) flushInMemory() bool {
 	segments := w.log.segments
 	before := segments.End()
 	_, _, votes := w.newVote()
-	if votes || len(w.changes) > 0 || !w.suitsWAL() || !segments.Buffers(w.entries) || segments.Append(w.entries) != nil {
+	if votes || len(w.changes) > 0 || !w.suitsWAL() || !segments.Buffers(w.entries) {
 		return false
 	}
-	w.appended = len(w.entries)
-	if w.joinFrame(before, false) {
+	err := segments.Append(w.entries) // the flusher meets an error again, and reports it
+	w.appended = int(segments.LastIndex() - before.Index)
+	if err == nil && w.joinFrame(before, false) {
 		return true
 	}
 	w.wal.bypass = true

@@ -47,7 +47,7 @@ func TestWALSurvivesEveryCrash(t *testing.T) {
 		})
 	}
 	wantSeen(t, seen, seenReplayCrash, seenCheckpointCrash, seenFencedCrash, seenTornThenCrash, seenReuse,
-		seenRecreated, seenShared, seenCleanStop)
+		seenRecreated, seenShared, seenCleanStop, seenInMemory, seenBufferedCrash, seenBufferedCut, seenBufferedRoll)
 }
 
 // Each operation fails once. The next process finds all acknowledged entries, and continues.
@@ -83,7 +83,7 @@ func TestWALResumesAfterFullDisk(t *testing.T) {
 			c := newWALScript(t, seed+1000, seen)
 			left := 0
 			c.onOp = func(op errfs.Op) error {
-				if op.Kind != errfs.OpCreate && op.Kind != errfs.OpWrite && (op.Kind != errfs.OpSyncData || !inWAL(op)) {
+				if op.Kind != errfs.OpCreate && op.Kind != errfs.OpWrite && op.Kind != errfs.OpAllocate && (op.Kind != errfs.OpSyncData || !inWAL(op)) {
 					return nil
 				}
 				if left == 0 && c.crashRNG.IntN(30) == 0 {
@@ -105,7 +105,7 @@ func TestWALResumesAfterFullDisk(t *testing.T) {
 			c.finish()
 		})
 	}
-	wantSeen(t, seen, seenReplayFull, seenFrameWriteFull, seenFrameSyncFull, seenLayoutFull, seenParked)
+	wantSeen(t, seen, seenReplayFull, seenFrameWriteFull, seenFrameSyncFull, seenLayoutFull, seenParked, seenBufferedFull)
 }
 
 // Syncs fail at random and lose their pages, which stay readable until the machine crashes.

@@ -38,9 +38,11 @@ func openReplayed(fsys vfs.FS, boot [16]byte) (*StateFile, StateReport, error) {
 	return state, report, nil
 }
 
-// tinyWAL returns a WAL of two to eight files of two frames each, with a random threshold.
+// tinyWAL returns a WAL of two to eight files of two frames each, with random thresholds.
 func tinyWAL(rng *rand.Rand) WALConfig {
-	return WALConfig{Bytes: (4 + 2*rng.Int64N(7)) * wal.BlockBytes, LargeFlushBytes: 400 + rng.Int64N(2000)}
+	return WALConfig{
+		Bytes: (4 + 2*rng.Int64N(7)) * wal.BlockBytes, LargeFlushBytes: 400 + rng.Int64N(2000), BufferAfter: max(rng.IntN(10)-6, 1),
+	}
 }
 
 // logVersion is a group's log after one message.
@@ -101,6 +103,9 @@ func (g *walGroup) Failed(err error) { g.node.failed = err }
 
 // acked reports whether all messages have their responses.
 func (g *walGroup) acked() bool { return len(g.versions) == 1 }
+
+// buffers reports whether the group has entries that are not in its segment file.
+func (g *walGroup) buffers() bool { return g.log != nil && g.log.Segments().Buffered() > 0 }
 
 // submit submits a message that keeps a number of entries and appends batches of the given sizes.
 func (g *walGroup) submit(kept int, sizes ...int) {
@@ -231,6 +236,9 @@ func (n *walNode) retry(call func() error) error {
 func (n *walNode) start(flushers int, cfg WALConfig) error {
 	n.fs = errfs.Wrap(n.mem, injectEachIf(func(op errfs.Op) error { return n.inject(op) }))
 	n.flushers, n.failed, n.fatal = nil, nil, nil
+	for _, g := range n.groups {
+		g.log = nil
+	}
 	state, report, err := OpenState(n.fs, stateDir, n.boot)
 	if err != nil {
 		return err
@@ -328,6 +336,11 @@ const (
 	seenFrameSyncFull   = "frames resume after a full disk in a sync"
 	seenLayoutFull      = "full disk in the record of a layout"
 	seenParked          = "parked writer"
+	seenInMemory        = "append without a flusher"
+	seenBufferedCrash   = "crash with acknowledged entries in a buffer"
+	seenBufferedCut     = "truncation with a buffer"
+	seenBufferedRoll    = "roll with a buffer"
+	seenBufferedFull    = "full disk with a buffer"
 )
 
 // walScript drives a walNode at random. It continues on the disks that its crashes leave.
@@ -381,6 +394,15 @@ func (c *walScript) observe(op errfs.Op) error {
 	if err != nil {
 		c.faults++
 	}
+	for _, g := range c.groups {
+		if g.buffers() && strings.HasPrefix(op.Path, groupDir(g.id)+"/") {
+			c.count(seenBufferedFull, vfs.IsDiskFull(err))
+			if changes := g.w.changes; len(changes) > 0 {
+				c.count(seenBufferedCut, changes[0].truncateFrom > 0)
+				c.count(seenBufferedRoll, changes[0].truncateFrom == 0)
+			}
+		}
+	}
 	switch full := vfs.IsDiskFull(err); {
 	case full && c.replaying:
 		c.seen[seenReplayFull]++
@@ -415,6 +437,7 @@ func (c *walScript) countCrash() {
 	c.count(seenCheckpointCrash, c.flushers.wal.target > c.flushers.wal.ring.Layout().Start)
 	for _, g := range c.groups {
 		c.count(seenFencedCrash, c.largeSince[g.id] && g.acked() && c.state.table.wal.fences[g.id] > 0)
+		c.count(seenBufferedCrash, g.buffers() && g.acked())
 	}
 }
 
@@ -476,7 +499,9 @@ func (c *walScript) step() error {
 	g := c.groups[c.rng.IntN(len(c.groups))]
 	switch kind, length := c.rng.IntN(100), len(g.newest().entries); {
 	case kind < 38:
+		last := g.log.Segments().LastIndex()
 		g.add(c.rng.IntN(500))
+		c.count(seenInMemory, g.log.Segments().LastIndex() > last)
 	case kind < 41:
 		g.add()
 	case kind < 45:
@@ -486,7 +511,7 @@ func (c *walScript) step() error {
 		size := []int{c.rng.IntN(300), 2400}[c.rng.IntN(2)]
 		g.submit(max(length-1-c.rng.IntN(5), 0), size)
 		c.largeSince[g.id] = size == 2400
-	case kind < 51:
+	case kind < 51 || kind > 95 && g.buffers():
 		g.w.Roll()
 	case kind < 54:
 		c.flushers.CheckpointWAL()
@@ -552,6 +577,9 @@ func (c *walScript) finish() {
 	}
 	c.checkCrashes()
 	must(c.t, c.stop())
+	if a := c.flushers.wal; a != nil && a.buffered != 0 {
+		c.t.Fatalf("%d bytes of the buffer budget are in use after a stop", a.buffered)
+	}
 	c.checkNoWAL()
 	c.check(c.mem.CrashClone(0, nil), [16]byte{0xff})
 }

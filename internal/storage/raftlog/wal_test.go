@@ -348,7 +348,7 @@ func TestConcurrentGroupsShareWAL(t *testing.T) {
 				time.Sleep(rand.N(time.Millisecond)) // virtual time
 				return nil
 			})
-			must(t, n.start(flushers, WALConfig{Bytes: 16 * wal.BlockBytes, LargeFlushBytes: 1000}))
+			must(t, n.start(flushers, WALConfig{Bytes: 16 * wal.BlockBytes, LargeFlushBytes: 1000, BufferAfter: 1}))
 			var groups sync.WaitGroup
 			for _, g := range n.groups {
 				groups.Go(func() { driveGroup(t, g, rand.New(rand.NewPCG(uint64(g.id), 1))) })

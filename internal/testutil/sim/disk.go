@@ -25,6 +25,7 @@ func (n *node) fill() {
 	room := w.rng.Int64N(64 << 10)
 	w.trace.add(w.now, "disk of node %d has %d bytes free", n.id, room)
 	n.disk.SetCapacity(used + room)
+	n.countBuffered(walBufferFull)
 	if n.leads() {
 		w.counts[leaderFull]++
 	}

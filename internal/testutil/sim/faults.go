@@ -95,6 +95,7 @@ func (n *node) crash(p *process) {
 	w := n.world
 	w.trace.add(w.now, "node %d crashes", n.id)
 	w.counts["crashes"]++
+	n.countBuffered(walBufferKilled)
 	p.end()
 	n.disk = n.disk.KillClone()
 	n.onExit()
@@ -144,6 +145,7 @@ func (n *node) powerOff() {
 	w := n.world
 	w.trace.add(w.now, "node %d loses power", n.id)
 	w.counts["power failures"]++
+	n.countBuffered(walBufferCut)
 	n.process.end()
 	n.disk = n.disk.CrashClone(w.swarm.Unsynced, w.rng)
 	n.boot++

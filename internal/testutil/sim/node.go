@@ -357,7 +357,11 @@ func (m *member) wake() {
 		if m.due = false; m.closed {
 			return
 		}
+		buffered := m.log.Segments().Buffered()
 		worked := m.step()
+		if m.log.Segments().Buffered() > buffered {
+			w.counts[walInMemory]++
+		}
 		m.watch()
 		if worked {
 			m.wake()

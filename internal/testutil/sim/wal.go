@@ -2,11 +2,13 @@ package sim
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/storage/wal"
@@ -14,25 +16,32 @@ import (
 
 // Counters of the situations of the write-ahead log (WAL) that some seeds must reach.
 const (
-	walFrames        = "WAL frames"
-	walShared        = "WAL frames with several Raft groups"
-	walReused        = "WAL files reused"
-	walBypassed      = "small flushes that bypassed the WAL"
-	walCheckpoints   = "WAL checkpoints"
-	walFenced        = "fences that voided WAL records"
-	walReplayed      = "starts that replayed WAL records"
-	walReplayedOff   = "starts that replayed WAL records and disabled the WAL"
-	walReplayCrashed = "crashes during a WAL replay"
-	walReplayFull    = "full disks during a WAL replay"
-	walWriteCut      = "power losses during a WAL write"
-	walCheckpointCut = "crashes aimed at a WAL checkpoint"
-	walWriteFailed   = "failed WAL writes and syncs"
-	walWriteFull     = "WAL writes and syncs that found the disk full"
+	walFrames          = "WAL frames"
+	walShared          = "WAL frames with several Raft groups"
+	walReused          = "WAL files reused"
+	walBypassed        = "small flushes that bypassed the WAL"
+	walCheckpoints     = "WAL checkpoints"
+	walFenced          = "fences that voided WAL records"
+	walReplayed        = "starts that replayed WAL records"
+	walReplayedOff     = "starts that replayed WAL records and disabled the WAL"
+	walReplayCrashed   = "crashes during a WAL replay"
+	walReplayFull      = "full disks during a WAL replay"
+	walWriteCut        = "power losses during a WAL write"
+	walCheckpointCut   = "crashes aimed at a WAL checkpoint"
+	walWriteFailed     = "failed WAL writes and syncs"
+	walWriteFull       = "WAL writes and syncs that found the disk full"
+	walInMemory        = "turns that appended to a buffer"
+	walBufferKilled    = "crashes with buffered entries"
+	walBufferCut       = "power losses with buffered entries"
+	walBufferTruncated = "truncations with buffered entries"
+	walBufferRolled    = "rolls with buffered entries"
+	walBufferFull      = "disks that filled with buffered entries"
 )
 
 var walSituations = []string{
 	walFrames, walShared, walReused, walBypassed, walCheckpoints, walFenced, walReplayed, walReplayedOff,
 	walReplayCrashed, walReplayFull, walWriteCut, walCheckpointCut, walWriteFailed, walWriteFull,
+	walInMemory, walBufferKilled, walBufferCut, walBufferTruncated, walBufferRolled, walBufferFull,
 }
 
 // walWatch is what has been observed of a process's WAL.
@@ -89,6 +98,7 @@ func (p *process) enableWAL() {
 	p.flushers.EnableWAL(raftlog.WALConfig{
 		Bytes:           4*wal.BlockBytes + w.rng.Int64N(w.swarm.WALBytes),
 		LargeFlushBytes: 64 << w.rng.IntN(8),
+		BufferAfter:     max(w.rng.IntN(16)-8, 1),
 		MayGrow:         func(int64) bool { return !p.node.full },
 		Warn: func(err error) {
 			w.trace.add(w.now, "node %d: WAL is degraded: %v", p.node.id, err)
@@ -127,6 +137,12 @@ func (p *process) checkpointWAL() {
 
 // stepFlushers runs one job of the flushers, during which the machine may lose power.
 func (p *process) stepFlushers() bool {
+	buffering := map[*seglog.Log]seglog.Index{} // to the active segment
+	for _, m := range p.replicas {
+		if log := m.log.Segments(); log.Buffered() > 0 {
+			buffering[log] = log.End().Segment
+		}
+	}
 	p.wal.stepping = true
 	worked := p.flushers.Step()
 	p.wal.stepping = false
@@ -139,11 +155,27 @@ func (p *process) stepFlushers() bool {
 	if now.Records-before.Records > now.Frames-before.Frames {
 		counts[walShared]++
 	}
+	for log, segment := range buffering {
+		switch {
+		case log.Buffered() > 0:
+		case now.Fences > before.Fences:
+			counts[walBufferTruncated]++
+		case log.End().Segment > segment:
+			counts[walBufferRolled]++
+		}
+	}
 	if p.wal.cut != nil {
 		p.node.disk = p.wal.cut
 		p.node.powerOff()
 	}
 	return worked
+}
+
+// countBuffered counts a situation if the node has entries that are not in their segment file.
+func (n *node) countBuffered(situation string) {
+	if p := n.process; p != nil && slices.ContainsFunc(p.ordered(), func(m *member) bool { return m.log.Segments().Buffered() > 0 }) {
+		n.world.counts[situation]++
+	}
 }
 
 // injectWALFault returns the error for an operation on the WAL, or for one of its replay.

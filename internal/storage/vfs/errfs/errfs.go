@@ -201,7 +201,7 @@ func (w *wrapper) file(name string) func(vfs.File, error) (vfs.File, error) {
 		if err != nil {
 			return nil, err
 		}
-		return &file{w, name, f}, nil
+		return &file{w: w, name: name, f: f}, nil
 	}
 }
 
@@ -254,7 +254,12 @@ func (w *wrapper) Space(dir string) (free, total int64, err error) {
 	return w.fs.Space(dir)
 }
 
+// span is a range of bytes in a file.
+type span struct{ start, end int64 }
+
 type file struct {
+	reserved atomic.Pointer[span] // by the last consecutive calls of Reserve
+
 	w    *wrapper
 	name string
 	f    vfs.File
@@ -282,8 +287,9 @@ func (f *file) WriteAt(b []byte, off int64) (int, error) {
 	return f.f.WriteAt(b, off)
 }
 
+// WriteVAt ignores an injected full disk within the space that Reserve has promised to this handle.
 func (f *file) WriteVAt(bufs [][]byte, off int64) error {
-	if err := f.w.check(OpWrite, f.name, off); err != nil {
+	if err := f.w.check(OpWrite, f.name, off); err != nil && (!vfs.IsDiskFull(err) || !f.isReserved(bufs, off)) {
 		for left := shortWriteBytes(err); len(bufs) > 0 && left > 0; bufs = bufs[1:] {
 			part := bufs[0][:min(len(bufs[0]), left)]
 			if _, writeErr := f.f.WriteAt(part, off); writeErr != nil {
@@ -294,6 +300,15 @@ func (f *file) WriteVAt(bufs [][]byte, off int64) error {
 		return err
 	}
 	return f.f.WriteVAt(bufs, off)
+}
+
+func (f *file) isReserved(bufs [][]byte, off int64) bool {
+	end := off
+	for _, b := range bufs {
+		end += int64(len(b))
+	}
+	r := f.reserved.Load()
+	return r != nil && r.start <= off && end <= r.end
 }
 
 // shortWriteBytes returns how many bytes a write that fails with err still writes.
@@ -309,6 +324,7 @@ func (f *file) Truncate(size int64) error {
 	if err := f.w.check(OpTruncate, f.name, 0); err != nil {
 		return err
 	}
+	f.reserved.Store(nil)
 	return f.f.Truncate(size)
 }
 
@@ -323,7 +339,15 @@ func (f *file) Reserve(off, n int64) error {
 	if err := f.w.check(OpAllocate, f.name, off); err != nil {
 		return err
 	}
-	return f.f.Reserve(off, n)
+	if err := f.f.Reserve(off, n); err != nil {
+		return err
+	}
+	r := &span{off, off + n}
+	if old := f.reserved.Load(); old != nil && old.end == off {
+		r.start = old.start
+	}
+	f.reserved.Store(r)
+	return nil
 }
 
 func (f *file) SyncData() error {
