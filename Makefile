@@ -76,8 +76,9 @@ chaos: tools
 	go run ./test/chaos/cluster --duration 45s --faults $(CI_FAULTS)
 
 # Rewrites the generated part of docs/benchmarks.md. Needs the git history and an idle machine.
+# Without cgo, the broker is static like a release.
 bench:
-	go run ./test/bench/compare $(BENCH_FLAGS)
+	CGO_ENABLED=0 go run ./test/bench/compare $(BENCH_FLAGS)
 
 soak: integration $(SOAK)
 

@@ -94,13 +94,10 @@ fsyncs before it acknowledges, and replicates with Raft.
   oncemq dev --nodes 3           start a temporary cluster
   oncemq verify --chaos          check a cluster for lost and duplicated records
   oncemq bench --rate 1000       measure throughput and latency`,
-		Version:       versionLine(),
 		SilenceErrors: true,
 		SilenceUsage:  true,
-		Args:          rejectUnknownCommand,
-		RunE:          func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
-	root.SetVersionTemplate("{{.Version}}\n")
+	runRoot(root)
 	root.AddCommand(serveCommand(), devCommand(), topicCommand(), produceCommand(), consumeCommand(), groupCommand(), producersCommand(),
 		nodeCommand(), clusterCommand(), backupCommand(), restoreCommand(),
 		verifyCommand(), benchCommand(), checkDataCommand(), acceptLossCommand(), demoCommand(), versionCommand())
@@ -108,6 +105,25 @@ fsyncs before it acknowledges, and replicates with Raft.
 	trackRepeatedFlags(root)
 	root.PersistentPreRun = warnRepeatedFlags
 	return root
+}
+
+// runRoot makes the root command print its help, or its version for --version. Cobra's own flag
+// needs a template for this output, and text/template keeps the linker from removing unused methods.
+func runRoot(root *cobra.Command) {
+	version := root.Flags().BoolP("version", "v", false, "version for oncemq")
+	root.Args = func(cmd *cobra.Command, args []string) error {
+		if *version {
+			return nil
+		}
+		return rejectUnknownCommand(cmd, args)
+	}
+	root.RunE = func(cmd *cobra.Command, _ []string) error {
+		if !*version {
+			return cmd.Help()
+		}
+		_, err := fmt.Fprintln(cmd.OutOrStdout(), versionLine())
+		return err
+	}
 }
 
 // rejectUnknownCommand rejects any argument to a command that only groups subcommands.
