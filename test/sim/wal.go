@@ -10,6 +10,7 @@ import (
 const (
 	raftlogDir     = "internal/storage/raftlog/"
 	raftlogPackage = "github.com/oncemq/oncemq/internal/storage/raftlog"
+	bufferFile     = "internal/storage/seglog/buffer.go"
 	walDir         = "internal/storage/wal/"
 )
 
@@ -77,6 +78,15 @@ var storageBugs = []storageBug{
 	{"wal: a layout that hit a full disk is forgotten", raftlogDir + "wal_checkpoint.go", []edit{
 		{"a.unrecorded = layout", ""},
 	}, "TestLayoutIsRepeatedAfterFullDisk"},
+	{"wal: a segment's sync omits its buffer", bufferFile, []edit{
+		{"SyncData() error {\n\tif err := f.release(); err != nil {", "SyncData() error {\n\tif err := error(nil); err != nil {"},
+	}, "TestWALSurvivesEveryCrash"},
+	{"wal: a buffer has no reserved space", bufferFile, []edit{
+		{"f.Reserve(from, limit-from) != nil", "false"},
+	}, "TestWALResumesAfterFullDisk"},
+	{"wal: a buffered append overtakes its vote", raftlogDir + "wal_buffer.go", []edit{
+		{"if votes || ", "if votes && false || "},
+	}, "TestBufferedAppendNeedsOnlyItsFrame"},
 }
 
 func (b storageBug) describe() (string, uint64) { return b.name, 1 }

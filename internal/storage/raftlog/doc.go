@@ -48,6 +48,8 @@
 //     file voids its WAL records.
 //  15. The start of the WAL passes a record only after its segment is synced and the recovery point
 //     written. Nothing waits for space in the WAL: a flush then syncs its segment.
+//  16. An acknowledged entry that is not in its segment file is in the WAL and has reserved disk
+//     space. Every sync of the segment writes it first, and a failure keeps the WAL.
 //
 // # Data path
 //
@@ -58,7 +60,9 @@
 //
 // A small flush does not sync its segment. Its bytes join the next frame of the node's write-ahead
 // log (WAL), which has one sync for all groups (wal.go). The segments are synced later, by a
-// checkpoint (wal_checkpoint.go).
+// checkpoint (wal_checkpoint.go). A busy group appends to a buffer in memory, which Submit does
+// without a flusher (wal_buffer.go). A frame waits briefly for the groups that are about to append
+// (wal_gather.go).
 //
 // A follower's entries may conflict with its log: Staged then truncates the ring, and the writer
 // truncates the log first. A snapshot makes the writer reset the log, and the loop continues from
