@@ -66,11 +66,15 @@ func (l *Log) truncateWithIntent(from seglog.Index) error {
 
 // executeTruncate executes the intent to remove the entries from index from on.
 func (l *Log) executeTruncate(from seglog.Index) error {
+	var err error
 	if l.segments.LastIndex() >= from {
-		if err := l.segments.TruncateSuffix(from); err != nil {
-			return err
-		}
-	} // otherwise it is already done, or the entries never reached the disk; the rest is durable
+		err = l.segments.TruncateSuffix(from)
+	} else { // an earlier attempt may have ended before its sync succeeded
+		err = l.segments.SyncSize()
+	}
+	if err != nil {
+		return err
+	}
 	return l.cfg.State.finishIntent(l.group, l.segments.End())
 }
 

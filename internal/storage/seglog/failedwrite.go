@@ -14,3 +14,15 @@ func (l *Log) DiscardFailedWrite() error {
 	}
 	return nil
 }
+
+// SyncSize makes it durable that the log ends where it does, even after an earlier process has
+// shortened it and its sync has failed. Only the appender may call it. Errors are those of Append.
+func (l *Log) SyncSize() error {
+	s := l.active()
+	l.appender.dirtyTail = true
+	// The file system writes a size only if it has changed. A trailing zero is a clean end.
+	if err := s.file.Truncate(s.tail.position + 1); err != nil {
+		return fmt.Errorf("truncate log %s: %w", l.cfg.Dir, err)
+	}
+	return l.DiscardFailedWrite()
+}
