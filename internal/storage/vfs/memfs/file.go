@@ -69,10 +69,10 @@ func (c *content) writeAt(b []byte, off int64) {
 			c.markDirty(i, dirtyPage{tail: true})
 		}
 	}
-	c.size = max(c.size, off)
-	if off > c.durableSize {
+	if off > min(c.size, c.durableSize) {
 		c.sizeDirty = true // even if the size is unchanged: an earlier sync may have failed
 	}
+	c.size = max(c.size, off)
 }
 
 func (c *content) readAt(b []byte, off int64) int {
