@@ -130,6 +130,7 @@ func (c *smallCluster) free(node int) int64 {
 
 // setFree sets the free bytes of each disk and waits until the nodes have noticed.
 func (c *smallCluster) setFree(bytes ...int64) {
+	synctest.Wait() // for WAL files that are being prepared
 	for i, d := range c.disks {
 		free, capacity, err := d.FS.Space("/")
 		if err != nil {

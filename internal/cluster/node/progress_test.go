@@ -99,7 +99,7 @@ func TestBadDiskLosesLeadershipUntilHealed(t *testing.T) {
 	t.Parallel()
 	for name, fault := range map[string]errfs.Fault{
 		"hung":     {Kinds: syncs, Hang: true},
-		"crawling": {Kinds: syncs, Delay: 2 * time.Second},
+		"crawling": {Kinds: syncs, Delay: 2050 * time.Millisecond}, // 20 ticks or more, wherever it starts
 	} {
 		t.Run(name, func(t *testing.T) {
 			runWorkload(t, 6, nil, func(t *testing.T, w *workload) {
