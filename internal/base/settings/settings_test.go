@@ -27,6 +27,7 @@ func TestDefaults(t *testing.T) {
 		OffsetsRetention: 7 * 24 * time.Hour, OffsetsSegmentBytes: 100 << 20,
 		CatchUpRate: 100 << 20, FollowerThrottledRate: Unthrottled, LeaderThrottledRate: Unthrottled,
 		SegmentBytes: 1 << 30, SegmentEntries: 1 << 18, TimestampAfterMax: 3_600_000, TimestampBeforeMax: math.MaxInt64,
+		WALBytes: 256 << 20,
 	}
 	if got, err := Parse(nil); err != nil || got != want {
 		t.Errorf("Parse(nil) = %+v, %v,\nwant %+v", got, err, want)

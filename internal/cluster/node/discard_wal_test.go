@@ -152,13 +152,13 @@ func TestCorruptWALFailsStartAndChangesNothing(t *testing.T) {
 		if _, err := DiscardWAL(env(t, c.fs, 2), config.Dir, confirmedWAL); err == nil || !strings.Contains(err.Error(), "not corrupt") {
 			t.Errorf("DiscardWAL of an intact WAL = %v", err)
 		}
-		for name, damage := range map[string]func(fs *memfs.FS){
+		for name, corrupt := range map[string]func(fs *memfs.FS){
 			"flipped bit": func(fs *memfs.FS) { corruptFrame(t, fs, "gap 3") },
 			"short file":  func(fs *memfs.FS) { rewriteFile(t, fs, firstWALFile, func(b []byte) []byte { return b[:len(b)-1] }) },
 			"no files":    func(fs *memfs.FS) { _ = wal.Remove(fs, config.Dir) },
 		} {
 			fs := c.fs.KillClone()
-			damage(fs)
+			corrupt(fs)
 			before := dataListing(t, fs)
 			_, started := Open(t.Context(), env(t, fs, 2), config)
 			_, discarded := DiscardCorrupt(env(t, fs, 2), config.Dir, "gap", 0, confirmed)
