@@ -162,12 +162,20 @@ func (b *limitedFS) evict(f *limitedFile) {
 }
 
 // findIdle returns an evictable file with its use write-locked, or nil. It does not wait for files
-// in use.
+// in use. It prefers a file that needs no sync, since the caller would wait for that.
 func (b *limitedFS) findIdle() *limitedFile {
-	for range 2 * len(b.open) {
+	passed := 0
+	for step := range 3 * len(b.open) {
 		b.hand = (b.hand + 1) % len(b.open) // open may have shrunk
 		f := b.open[b.hand]
-		if f.recent.Swap(false) || !f.use.TryLock() {
+		if f.recent.Swap(false) {
+			continue
+		}
+		if f.needsSync() && passed < maxPassedUnsynced && step < 2*len(b.open) {
+			passed++
+			continue
+		}
+		if !f.use.TryLock() {
 			continue
 		}
 		if !f.pinned {
@@ -177,6 +185,12 @@ func (b *limitedFS) findIdle() *limitedFile {
 	}
 	return nil
 }
+
+// maxPassedUnsynced limits the search for a handle that can be closed without a sync. It takes far
+// less time than one sync.
+const maxPassedUnsynced = 256
+
+func (f *limitedFile) needsSync() bool { return f.unsynced.Load() && !f.derived.Load() }
 
 // removeOpen removes f from b.open. The caller must hold mu.
 func (b *limitedFS) removeOpen(f *limitedFile) {

@@ -116,6 +116,42 @@ func TestEvictionSyncsAndReportsErrorOnce(t *testing.T) {
 	mustDo(t, first.SyncData())
 }
 
+// Opening a file does not wait for the sync of another while a handle without unsynced writes is
+// idle.
+func TestEvictionPrefersHandlesThatNeedNoSync(t *testing.T) {
+	const limit = 8
+	for cheap := range limit {
+		mem := memfs.New()
+		inner := errfs.NewFileLimit(mem, 1<<30)
+		f := vfs.LimitOpenFiles(inner, limit)
+		for i := range limit {
+			file, err := f.Create(fmt.Sprint(i))
+			mustDo(t, err)
+			switch write(t, file, 0, "x"); {
+			case i != cheap:
+			case i%2 == 0:
+				vfs.MarkDerived(file)
+			default:
+				mustDo(t, file.SyncData())
+			}
+		}
+		mustDo(t, f.SyncDir("/"))
+		_, err := f.Create("new")
+		mustDo(t, err)
+		if open, _ := inner.Files(); open != limit {
+			t.Fatalf("open files = %d, want %d", open, limit)
+		}
+		crashed := mem.CrashClone(0, nil)
+		for i := range limit {
+			file, err := crashed.Open(fmt.Sprint(i))
+			mustDo(t, err)
+			if i != cheap && read(t, file, 1) != "" {
+				t.Errorf("file %d was synced, although file %d needed no sync", i, cheap)
+			}
+		}
+	}
+}
+
 // Open Files stay usable after their name is removed or replaced, a renamed file can be reopened,
 // and a failed rename changes nothing.
 func TestLimitedFilesSurviveRemoveAndRename(t *testing.T) {
