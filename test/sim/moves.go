@@ -36,6 +36,12 @@ var moveBugs = []replicaBug{
 	{"moves: a replica gets a snapshot from after the log start", raftgroupDir + "corruption.go", []edit{
 		{"s.First == retained && s.FirstOffset > start", "s.First == retained && s.FirstOffset > start && false"},
 	}, 1000},
+	{"moves: an only member commits before its flush", raftgroupDir + "solo.go", []edit{
+		{"c.stagedLast = seglog.Index(a.last)", "c.stagedLast, c.commit = seglog.Index(a.last), seglog.Index(a.last)"},
+	}, 200},
+	{"moves: Raft does not learn of an only member's entries in flight", raftgroupDir + "solo.go", []edit{
+		{"err == nil && len(c.solo.entries) > 0", "false"},
+	}, 1000},
 	{"moves: a node holds two votes", raftgroupDir + "plan.go", []edit{
 		{"return sameNode(id, other) })", "return false })"},
 	}, 1000},

@@ -58,6 +58,7 @@ type Core struct {
 	// timeoutNow is a MsgTimeoutNow that waits for the committed entries to be applied in this turn.
 	timeoutNow *pb.Message
 
+	solo         solo
 	stored       storedState
 	late         lateCommits
 	flushAwaited bool // see AwaitFlush
@@ -156,6 +157,10 @@ func (c *Core) campaign() error {
 // step delivers the responses to completed storage messages, to Raft or to other replicas.
 func (c *Core) step(now time.Time, responses []*pb.Message) error {
 	for _, m := range responses {
+		if c.solo.active {
+			c.commitSolo(m)
+			continue
+		}
 		c.election.recordStored(m)
 		if m.GetTo() != uint64(c.id) {
 			if !c.outdatedGrant(m) {
@@ -176,12 +181,12 @@ func (c *Core) step(now time.Time, responses []*pb.Message) error {
 	return nil
 }
 
-// Propose proposes all of entries or none, and returns the index of the first. Raft copies the
+// Propose proposes all of entries or none, and returns the index of the first. It copies the
 // data, so the caller may reuse its buffers. After an error no entry was accepted.
 func (c *Core) Propose(entries []*pb.Entry) (seglog.Index, error) {
-	proposal := &pb.Message{Type: pb.MsgProp.Enum(), From: new(uint64(c.id)), Entries: entries}
-	err := c.storage.guard(func() error { return c.node.Step(proposal) })
-	if err != nil {
+	if c.solo.active {
+		c.proposeSolo(entries)
+	} else if err := c.proposeToRaft(entries); err != nil {
 		return 0, err
 	}
 	for _, e := range entries {
@@ -192,10 +197,19 @@ func (c *Core) Propose(entries []*pb.Entry) (seglog.Index, error) {
 	return first, nil
 }
 
+func (c *Core) proposeToRaft(entries []*pb.Entry) error {
+	proposal := &pb.Message{Type: pb.MsgProp.Enum(), From: new(uint64(c.id)), Entries: entries}
+	return c.storage.guard(func() error { return c.node.Step(proposal) })
+}
+
 // advance processes all of Raft's output and applies committed entries. It returns the storage
-// messages for the log writer, in order.
+// messages for the log writer, in order, in a slice that is valid until the next proposal.
 func (c *Core) advance(now time.Time) (store []*pb.Message, err error) {
-	c.now = now
+	if c.now = now; c.solo.active {
+		err = c.applySolo(now)
+		return c.takeSoloStore(), err
+	}
+	store = slices.Clip(c.takeSoloStore())
 	for {
 		if err := c.startReadRound(); err != nil {
 			return store, err
@@ -212,6 +226,7 @@ func (c *Core) advance(now time.Time) (store []*pb.Message, err error) {
 			if acted {
 				continue
 			}
+			c.goSolo()
 			c.endProbes()
 			c.updateMatch()
 			return store, c.advanceCatchUp(now)

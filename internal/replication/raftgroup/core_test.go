@@ -18,6 +18,12 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // newLog creates the in-memory log of an unreplicated group.
 func newLog(t *testing.T) *raftlog.Log {
 	t.Helper()
+	log, _ := newLogAndState(t)
+	return log
+}
+
+func newLogAndState(t *testing.T) (*raftlog.Log, *raftlog.StateFile) {
+	t.Helper()
 	must := func(err error) {
 		t.Helper()
 		if err != nil {
@@ -38,7 +44,7 @@ func newLog(t *testing.T) *raftlog.Log {
 	log, _, err := raftlog.OpenGroup(cfg)
 	must(err)
 	t.Cleanup(func() { must(errors.Join(log.Close(), state.Close())) })
-	return log
+	return log, state
 }
 
 // These options must not change unnoticed: entries are applied as header stubs, which breaks the

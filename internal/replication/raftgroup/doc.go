@@ -55,12 +55,14 @@
 //  16. A leader changes the membership only in the term in which its target was confirmed, and
 //     reports one only after it has committed a further entry (reconcile.go).
 //
-// A group of one member never ticks. It campaigns once at startup, confirms its own leadership and
-// waits only for its own disk. A replicated group gets a tick from the node every 100 ms. Besides
-// Raft's timeouts, its voters campaign one after another when the leader's process has exited or a
-// vote was split, and of two overlapping pre-votes only one goes on (election.go). An idle group
-// sleeps and gets no ticks (sleep.go), while the node's Scheduler watches its peers (scheduler.go).
-// A busy group saves messages (latecommit.go) and turns (patience.go) that no response depends on.
+// A group of one member never ticks. It campaigns once at startup, and from then on commits without
+// Raft what its own disk has (solo.go).
+//
+// A replicated group gets a tick from the node every 100 ms. Besides Raft's timeouts, its voters
+// campaign one after another when the leader's process has exited or a vote was split, and of two
+// overlapping pre-votes only one goes on (election.go). An idle group sleeps and gets no ticks
+// (sleep.go), while the node's Scheduler watches its peers (scheduler.go). A busy group saves
+// messages (latecommit.go) and turns (patience.go) that no response depends on.
 //
 // The path of a segment: a flusher creates it, and the loop learns its first index before any of
 // its entries can be applied. When the applied index reaches the boundary, the loop takes a

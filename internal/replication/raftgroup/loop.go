@@ -410,6 +410,7 @@ func (l *Loop[S]) advance(now time.Time) error {
 	for _, m := range store {
 		l.writer.Submit(m)
 	}
+	clear(store)
 	return err
 }
 

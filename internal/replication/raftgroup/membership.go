@@ -75,7 +75,10 @@ func (c *Core) membershipIdle() bool {
 
 // becomeReplicated makes a replica that has been alone exchange messages and take ticks, until it is
 // reopened.
-func (c *Core) becomeReplicated() { c.replicated.Store(true) }
+func (c *Core) becomeReplicated() {
+	c.endSolo()
+	c.replicated.Store(true)
+}
 
 // applyMembership applies a membership entry.
 func (c *Core) applyMembership(now time.Time, e *pb.Entry) error {

@@ -28,8 +28,11 @@ type CoreHooks struct{ c *Core }
 // TestHooks returns the hooks of c.
 func (c *Core) TestHooks() CoreHooks { return CoreHooks{c} }
 
-// Raft returns the RawNode.
-func (h CoreHooks) Raft() *raft.RawNode { return h.c.node }
+// Raft returns the RawNode, and makes a replica that is alone use it for now.
+func (h CoreHooks) Raft() *raft.RawNode {
+	h.c.endSolo()
+	return h.c.node
+}
 
 // SetRaft replaces the RawNode. With a follower's node, Raft drops every proposal.
 func (h CoreHooks) SetRaft(node *raft.RawNode) { h.c.node = node }
@@ -94,7 +97,10 @@ func (h CoreHooks) Reconcile(now time.Time, term batch.Term, target Target, prov
 func (h CoreHooks) IgnoreDisk() { h.c.health.measure = func() raftlog.Delay { return raftlog.Delay{} } }
 
 // FailStorage simulates a failed read of the log by Raft.
-func (h CoreHooks) FailStorage(err error) { h.c.storage.failed = err }
+func (h CoreHooks) FailStorage(err error) {
+	h.c.endSolo()
+	h.c.storage.failed = err
+}
 
 // LoopHooks is the counterpart of CoreHooks for a Loop. Only HeldBytes, Closed and FailWrite may
 // run concurrently with a turn.

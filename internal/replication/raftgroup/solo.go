@@ -1,0 +1,153 @@
+package raftgroup
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"go.etcd.io/raft/v3"
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// Once the only member of a Raft group has elected itself, Raft has one rule left: an entry is
+// committed when it is durable. The Core then applies that rule itself, which saves most of a turn's
+// allocations. It writes the same entries, and gives the group back to Raft before it proposes
+// another member.
+
+// solo is the state of a leader that runs without Raft.
+type solo struct {
+	active  bool
+	entries []*pb.Entry   // proposed and not yet applied
+	store   []*pb.Message // for the log writer, from this turn
+}
+
+// goSolo stops using Raft if this replica is alone and all its entries are applied. Raft must have no
+// output left.
+func (c *Core) goSolo() {
+	c.solo.active = !c.IsReplicated() && c.Ready() && c.applied == c.lastIndex &&
+		c.stored.commit >= c.stored.membership && c.node.BasicStatus().RaftState == raft.StateLeader
+}
+
+// soloAppend is a storage message with all that it points to, which saves eight allocations.
+type soloAppend struct {
+	store, ack         pb.Message
+	storeType, ackType pb.MessageType
+	self, term, last   uint64
+	responses          [1]*pb.Message
+}
+
+// soloEntry is the same for an entry.
+type soloEntry struct {
+	pb.Entry
+	index uint64
+}
+
+// proposeSolo copies entries to the end of the log. Their storage message has the acknowledgment that
+// Raft would attach.
+func (c *Core) proposeSolo(entries []*pb.Entry) {
+	a := &soloAppend{
+		storeType: pb.MsgStorageAppend, ackType: pb.MsgAppResp, self: uint64(c.id), term: uint64(c.term), last: uint64(c.lastIndex),
+	}
+	a.store.Entries = make([]*pb.Entry, len(entries))
+	for i, proposed := range entries {
+		invariant.Check(proposed.GetType() == pb.EntryNormal, "membership entry proposed without Raft")
+		a.last++
+		e := &soloEntry{index: a.last}
+		e.Index, e.Term, e.Data = &e.index, &a.term, bytes.Clone(proposed.GetData())
+		a.store.Entries[i] = &e.Entry
+	}
+	a.ack.Type, a.ack.From, a.ack.To, a.ack.Term, a.ack.Index = &a.ackType, &a.self, &a.self, &a.term, &a.last
+	a.responses[0] = &a.ack
+	a.store.Type, a.store.Responses = &a.storeType, a.responses[:]
+	c.log.Staged(a.store.Entries)
+	c.stagedLast = seglog.Index(a.last)
+	c.solo.entries, c.solo.store = append(c.solo.entries, a.store.Entries...), append(c.solo.store, &a.store)
+}
+
+// commitSolo commits what a response of the log writer reports as durable.
+func (c *Core) commitSolo(m *pb.Message) {
+	if isAck(m) {
+		c.commit = max(c.commit, seglog.Index(m.GetIndex()))
+	}
+}
+
+// applySolo applies the committed entries.
+func (c *Core) applySolo(now time.Time) error {
+	n := int(c.commit - c.applied)
+	if n <= 0 {
+		return nil
+	}
+	err := c.apply(now, c.solo.entries[:n])
+	c.solo.entries = slices.Delete(c.solo.entries, 0, n)
+	return err
+}
+
+// takeSoloStore returns the storage messages of this turn that are not in Raft's output. The result is
+// valid until the next proposal.
+func (c *Core) takeSoloStore() []*pb.Message {
+	store := c.solo.store
+	c.solo.store = store[:0]
+	return store
+}
+
+// switchedStorage lets a Raft node change its storage.
+type switchedStorage struct{ raft.Storage }
+
+// endSolo replaces Raft's state, which has fallen behind, with the one that it would have had. The
+// term stays, so neither the state machine nor a client notices.
+func (c *Core) endSolo() {
+	if !c.solo.active {
+		return
+	}
+	// Until Raft knows the entries in flight, it must not see that some of them are written.
+	log := &switchedStorage{}
+	node, err := c.replayElection(log)
+	if err == nil && len(c.solo.entries) > 0 {
+		err = node.Step(&pb.Message{Type: pb.MsgProp.Enum(), From: new(uint64(c.id)), Entries: c.solo.entries})
+		for _, m := range node.Ready().Messages {
+			// The log writer has the entries already, and responds once they are durable.
+			c.solo.store = append(c.solo.store, &pb.Message{Type: m.Type, Responses: m.GetResponses()})
+		}
+	}
+	invariant.Check(err == nil, "restart Raft: %v", err)
+	log.Storage = c.storage
+	c.node, c.commit, c.solo.active, c.solo.entries = node, c.applied, false, nil
+}
+
+// replayElection returns a Raft node on log that leads in the current term and has applied what this
+// replica has. It holds the election again, in memory and from just before the last applied entry:
+// the new leader's first entry has that entry's index and term.
+func (c *Core) replayElection(log *switchedStorage) (*raft.RawNode, error) {
+	before, earlier := uint64(c.applied-1), uint64(c.term-1)
+	memory := raft.NewMemoryStorage()
+	err := errors.Join(memory.SetHardState(&pb.HardState{Term: &earlier, Commit: &before}), memory.ApplySnapshot(&pb.Snapshot{
+		Metadata: &pb.SnapshotMetadata{Index: &before, Term: &earlier, ConfState: &pb.ConfState{Voters: []uint64{uint64(c.id)}}},
+	}))
+	config := raftConfig(c.id, c.storage, c.logger)
+	log.Storage, config.Storage, config.Applied = memory, log, before
+	node, failed := raft.NewRawNode(config)
+	if err = cmp.Or(err, failed); err != nil {
+		return nil, err
+	}
+	for err = node.Campaign(); err == nil && node.HasReady(); {
+		for _, m := range node.Ready().Messages {
+			if m.GetType() == pb.MsgStorageAppend {
+				err = cmp.Or(err, memory.Append(m.GetEntries()))
+			}
+			for _, response := range m.GetResponses() {
+				err = cmp.Or(err, node.Step(response))
+			}
+		}
+	}
+	s := node.BasicStatus()
+	if err == nil && (s.RaftState != raft.StateLeader || s.GetTerm() != uint64(c.term) || s.Applied != uint64(c.applied)) {
+		err = fmt.Errorf("election ends as %s of term %d at index %d", s.RaftState, s.GetTerm(), s.Applied)
+	}
+	return node, err
+}
