@@ -37,7 +37,7 @@ var moveBugs = []replicaBug{
 		{"s.First == retained && s.FirstOffset > start", "s.First == retained && s.FirstOffset > start && false"},
 	}, 1000},
 	{"moves: an only member commits before its flush", raftgroupDir + "solo.go", []edit{
-		{"c.stagedLast = seglog.Index(a.last)", "c.stagedLast, c.commit = seglog.Index(a.last), seglog.Index(a.last)"},
+		{"durable := int(c.commit - c.applied)", "c.commit = c.lastIndex\ndurable := int(c.commit - c.applied)"},
 	}, 200},
 	{"moves: Raft does not learn of an only member's entries in flight", raftgroupDir + "solo.go", []edit{
 		{"err == nil && len(c.solo.entries) > 0", "false"},

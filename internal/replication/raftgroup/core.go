@@ -156,11 +156,10 @@ func (c *Core) campaign() error {
 
 // step delivers the responses to completed storage messages, to Raft or to other replicas.
 func (c *Core) step(now time.Time, responses []*pb.Message) error {
+	if c.solo.active {
+		return c.commitSolo(now, responses)
+	}
 	for _, m := range responses {
-		if c.solo.active {
-			c.commitSolo(m)
-			continue
-		}
 		c.election.recordStored(m)
 		if m.GetTo() != uint64(c.id) {
 			if !c.outdatedGrant(m) {
@@ -181,8 +180,8 @@ func (c *Core) step(now time.Time, responses []*pb.Message) error {
 	return nil
 }
 
-// Propose proposes all of entries or none, and returns the index of the first. It copies the
-// data, so the caller may reuse its buffers. After an error no entry was accepted.
+// Propose proposes all of entries or none, and returns the index of the first. The caller
+// may reuse its buffers. After an error no entry was accepted.
 func (c *Core) Propose(entries []*pb.Entry) (seglog.Index, error) {
 	if c.solo.active {
 		c.proposeSolo(entries)
@@ -206,8 +205,7 @@ func (c *Core) proposeToRaft(entries []*pb.Entry) error {
 // messages for the log writer, in order, in a slice that is valid until the next proposal.
 func (c *Core) advance(now time.Time) (store []*pb.Message, err error) {
 	if c.now = now; c.solo.active {
-		err = c.applySolo(now)
-		return c.takeSoloStore(), err
+		return c.takeSoloStore(), nil
 	}
 	store = slices.Clip(c.takeSoloStore())
 	for {

@@ -286,7 +286,9 @@ func (c *Core) UpdateISR(now time.Time) {
 		if own || p.RecentActive && !v.down && p.State == tracker.StateReplicate && seglog.Index(p.Match) >= max(f.lastIndexAtTick, c.termStart) {
 			v.caughtUpAt = now
 		}
-		v.match = seglog.Index(p.Match)
+		if v.match = seglog.Index(p.Match); c.solo.active { // Raft's progress is out of date
+			v.match = c.applied
+		}
 	})
 	var inSync []seglog.ReplicaID
 	for _, v := range f.peers {

@@ -16,9 +16,8 @@ import (
 )
 
 // Once the only member of a Raft group has elected itself, Raft has one rule left: an entry is
-// committed when it is durable. The Core then applies that rule itself, which saves most of a turn's
-// allocations. It writes the same entries, and gives the group back to Raft before it proposes
-// another member.
+// committed when it is durable. The Core then applies that rule itself, which saves most of a
+// turn's allocations. The log is the same, and Raft takes over again before another member joins.
 
 // solo is the state of a leader that runs without Raft.
 type solo struct {
@@ -27,11 +26,11 @@ type solo struct {
 	store   []*pb.Message // for the log writer, from this turn
 }
 
-// goSolo stops using Raft if this replica is alone and all its entries are applied. Raft must have no
-// output left.
+// goSolo stops using Raft if this replica is alone and all its entries are applied. Raft must have
+// no output left.
 func (c *Core) goSolo() {
 	c.solo.active = !c.IsReplicated() && c.Ready() && c.applied == c.lastIndex &&
-		c.stored.commit >= c.stored.membership && c.node.BasicStatus().RaftState == raft.StateLeader
+		c.node.BasicStatus().RaftState == raft.StateLeader
 }
 
 // soloAppend is a storage message with all that it points to, which saves eight allocations.
@@ -42,14 +41,14 @@ type soloAppend struct {
 	responses          [1]*pb.Message
 }
 
-// soloEntry is the same for an entry.
+// soloEntry is an entry with the index that it points to.
 type soloEntry struct {
 	pb.Entry
 	index uint64
 }
 
-// proposeSolo copies entries to the end of the log. Their storage message has the acknowledgment that
-// Raft would attach.
+// proposeSolo copies entries to the end of the log. Their storage message has the acknowledgment
+// that Raft would attach.
 func (c *Core) proposeSolo(entries []*pb.Entry) {
 	a := &soloAppend{
 		storeType: pb.MsgStorageAppend, ackType: pb.MsgAppResp, self: uint64(c.id), term: uint64(c.term), last: uint64(c.lastIndex),
@@ -70,26 +69,25 @@ func (c *Core) proposeSolo(entries []*pb.Entry) {
 	c.solo.entries, c.solo.store = append(c.solo.entries, a.store.Entries...), append(c.solo.store, &a.store)
 }
 
-// commitSolo commits what a response of the log writer reports as durable.
-func (c *Core) commitSolo(m *pb.Message) {
-	if isAck(m) {
-		c.commit = max(c.commit, seglog.Index(m.GetIndex()))
+// commitSolo applies the entries that the log writer's responses report as durable.
+func (c *Core) commitSolo(now time.Time, responses []*pb.Message) error {
+	for _, m := range responses {
+		if isAck(m) {
+			c.commit = max(c.commit, seglog.Index(m.GetIndex()))
+		}
 	}
-}
-
-// applySolo applies the committed entries.
-func (c *Core) applySolo(now time.Time) error {
-	n := int(c.commit - c.applied)
-	if n <= 0 {
+	durable := int(c.commit - c.applied)
+	if durable == 0 {
 		return nil
 	}
-	err := c.apply(now, c.solo.entries[:n])
-	c.solo.entries = slices.Delete(c.solo.entries, 0, n)
+	c.now = now
+	err := c.apply(now, c.solo.entries[:durable])
+	c.solo.entries = slices.Delete(c.solo.entries, 0, durable)
 	return err
 }
 
-// takeSoloStore returns the storage messages of this turn that are not in Raft's output. The result is
-// valid until the next proposal.
+// takeSoloStore returns the storage messages of this turn that are not in Raft's output. The
+// result is valid until the next proposal.
 func (c *Core) takeSoloStore() []*pb.Message {
 	store := c.solo.store
 	c.solo.store = store[:0]
@@ -99,8 +97,9 @@ func (c *Core) takeSoloStore() []*pb.Message {
 // switchedStorage lets a Raft node change its storage.
 type switchedStorage struct{ raft.Storage }
 
-// endSolo replaces Raft's state, which has fallen behind, with the one that it would have had. The
-// term stays, so neither the state machine nor a client notices.
+// endSolo replaces Raft's state, which has fallen behind, with an equivalent of the Core's. The
+// term stays, so clients notice nothing. The entries in flight are applied together, once the last
+// of them is durable.
 func (c *Core) endSolo() {
 	if !c.solo.active {
 		return
@@ -117,12 +116,12 @@ func (c *Core) endSolo() {
 	}
 	invariant.Check(err == nil, "restart Raft: %v", err)
 	log.Storage = c.storage
-	c.node, c.commit, c.solo.active, c.solo.entries = node, c.applied, false, nil
+	c.node, c.solo.active, c.solo.entries = node, false, nil
 }
 
-// replayElection returns a Raft node on log that leads in the current term and has applied what this
-// replica has. It holds the election again, in memory and from just before the last applied entry:
-// the new leader's first entry has that entry's index and term.
+// replayElection returns a Raft node on log that leads in the current term and has applied what
+// this replica has. The election is held again, in memory and from just before the last applied
+// entry: the new leader's first entry has that entry's index and term.
 func (c *Core) replayElection(log *switchedStorage) (*raft.RawNode, error) {
 	before, earlier := uint64(c.applied-1), uint64(c.term-1)
 	memory := raft.NewMemoryStorage()

@@ -17,7 +17,7 @@ import (
 
 const soloSelf, soloLearner seglog.ReplicaID = 1<<32 | 1, 2<<32 | 1
 
-// soloRig drives the Core of an only member by hand, and is its state machine and its writer's sink.
+// soloRig drives the Core of an only member by hand, as its state machine and its writer's sink.
 type soloRig struct {
 	StateMachine
 	t        *testing.T
@@ -110,6 +110,13 @@ func (r *soloRig) run(seed uint64) {
 				r.deliver()
 			}
 		}
+	}
+	steps()
+	r.deliver()
+	r.advance()
+	progress, err := r.core.progress(time.Time{})
+	if r.check(err); progress[0].Match != r.core.applied {
+		r.t.Errorf("match index = %d, want %d", progress[0].Match, r.core.applied)
 	}
 	steps()
 	change := pb.ConfChangeSingle{Type: pb.ConfChangeAddLearnerNode.Enum(), NodeId: new(uint64(soloLearner))}

@@ -162,7 +162,7 @@ func (b *limitedFS) evict(f *limitedFile) {
 }
 
 // findIdle returns an evictable file with its use write-locked, or nil. It does not wait for files
-// in use. It prefers a file that needs no sync, since the caller would wait for that.
+// in use. Files that need no sync go first, since the caller would wait for the sync.
 func (b *limitedFS) findIdle() *limitedFile {
 	passed := 0
 	for step := range 3 * len(b.open) {
