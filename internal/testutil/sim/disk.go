@@ -178,6 +178,9 @@ func (n *node) durableFile(spec *groupSpec, point seglog.RecoveryPoint, target r
 
 // flip flips bits of one byte in a file.
 func (n *node) flip(name string, at int64, bits byte) error {
+	// An injected fsync failure is meant for the node.
+	defer n.disk.FailSync(n.disk.PendingSyncError())
+	n.disk.FailSync(nil)
 	f, err := n.disk.Open(name)
 	if err != nil {
 		return err

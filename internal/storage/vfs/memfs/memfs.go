@@ -319,3 +319,10 @@ func (f *FS) FailSync(err error) {
 	defer f.mu.Unlock()
 	f.syncErr = err
 }
+
+// PendingSyncError returns the error of FailSync that no sync has returned yet, or nil.
+func (f *FS) PendingSyncError() error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.syncErr
+}
