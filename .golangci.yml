@@ -32,44 +32,47 @@ linters:
         below-kafka:
           files: ["**/internal/base/**", "!$test"]
           deny: [{ pkg: github.com/oncemq/oncemq/internal/kafka }]
-        below-storage:
+        below-security:
           files: ["**/internal/{base,kafka}/**", "!$test"]
+          deny: [{ pkg: github.com/oncemq/oncemq/internal/security }]
+        below-storage:
+          files: ["**/internal/{base,kafka,security}/**", "!$test"]
           deny: [{ pkg: github.com/oncemq/oncemq/internal/storage }]
         below-replication:
-          files: ["**/internal/{base,kafka,storage}/**", "!$test"]
+          files: ["**/internal/{base,kafka,security,storage}/**", "!$test"]
           deny: [{ pkg: github.com/oncemq/oncemq/internal/replication }]
         below-cluster:
-          files: ["**/internal/{base,kafka,storage,replication}/**", "!$test"]
+          files: ["**/internal/{base,kafka,security,storage,replication}/**", "!$test"]
           deny: [{ pkg: github.com/oncemq/oncemq/internal/cluster }]
         below-consumergroup:
-          files: ["**/internal/{base,kafka,storage,replication,cluster}/**", "!$test"]
+          files: ["**/internal/{base,kafka,security,storage,replication,cluster}/**", "!$test"]
           deny: [{ pkg: github.com/oncemq/oncemq/internal/consumergroup }]
         below-backup:
-          files: ["**/internal/{base,kafka,storage,replication,cluster,consumergroup}/**", "!$test"]
+          files: ["**/internal/{base,kafka,security,storage,replication,cluster,consumergroup}/**", "!$test"]
           deny: [{ pkg: github.com/oncemq/oncemq/internal/backup }]
         below-server:
-          files: ["**/internal/{base,kafka,storage,replication,cluster,consumergroup,backup}/**", "!$test"]
+          files: ["**/internal/{base,kafka,security,storage,replication,cluster,consumergroup,backup}/**", "!$test"]
           deny: [{ pkg: github.com/oncemq/oncemq/internal/server }]
         below-httpserver:
-          files: ["**/internal/{base,kafka,storage,replication,cluster,consumergroup,backup,server}/**", "!$test"]
+          files: ["**/internal/{base,kafka,security,storage,replication,cluster,consumergroup,backup,server}/**", "!$test"]
           deny: [{ pkg: github.com/oncemq/oncemq/internal/httpserver }]
         below-broker:
-          files: ["**/internal/{base,kafka,storage,replication,cluster,consumergroup,backup,server,httpserver}/**", "!$test"]
+          files: ["**/internal/{base,kafka,security,storage,replication,cluster,consumergroup,backup,server,httpserver}/**", "!$test"]
           deny: [{ pkg: github.com/oncemq/oncemq/internal/broker }]
         below-localcluster:
-          files: ["**/internal/{base,kafka,storage,replication,cluster,consumergroup,backup,server,httpserver,broker}/**", "!$test"]
+          files: ["**/internal/{base,kafka,security,storage,replication,cluster,consumergroup,backup,server,httpserver,broker}/**", "!$test"]
           deny: [{ pkg: github.com/oncemq/oncemq/internal/localcluster }]
         below-verify:
-          files: ["**/internal/{base,kafka,storage,replication,cluster,consumergroup,backup,server,httpserver,broker,localcluster}/**", "!$test"]
+          files: ["**/internal/{base,kafka,security,storage,replication,cluster,consumergroup,backup,server,httpserver,broker,localcluster}/**", "!$test"]
           deny: [{ pkg: github.com/oncemq/oncemq/internal/verify }]
         below-bench:
-          files: ["**/internal/{base,kafka,storage,replication,cluster,consumergroup,backup,server,httpserver,broker,localcluster,verify}/**", "!$test"]
+          files: ["**/internal/{base,kafka,security,storage,replication,cluster,consumergroup,backup,server,httpserver,broker,localcluster,verify}/**", "!$test"]
           deny: [{ pkg: github.com/oncemq/oncemq/internal/bench }]
         below-demo:
-          files: ["**/internal/{base,kafka,storage,replication,cluster,consumergroup,backup,server,httpserver,broker,localcluster,verify,bench}/**", "!$test"]
+          files: ["**/internal/{base,kafka,security,storage,replication,cluster,consumergroup,backup,server,httpserver,broker,localcluster,verify,bench}/**", "!$test"]
           deny: [{ pkg: github.com/oncemq/oncemq/internal/demo }]
         below-cli:
-          files: ["**/internal/{base,kafka,storage,replication,cluster,consumergroup,backup,server,httpserver,broker,localcluster,verify,bench,demo}/**", "!$test"]
+          files: ["**/internal/{base,kafka,security,storage,replication,cluster,consumergroup,backup,server,httpserver,broker,localcluster,verify,bench,demo}/**", "!$test"]
           deny: [{ pkg: github.com/oncemq/oncemq/internal/cli }]
         producer:
           files: ["**/producer/*.go", "!$test"]
@@ -97,7 +100,7 @@ linters:
         # Pure core, thin shell.
         randomness:
           files:
-            - "**/internal/{base,kafka,storage,replication,cluster,consumergroup,backup,server,httpserver}/**"
+            - "**/internal/{base,kafka,security,storage,replication,cluster,consumergroup,backup,server,httpserver}/**"
             - "**/internal/cli/*.go"
             - "!$test"
             - "!**/vfs/{errfs,memfs}/**"

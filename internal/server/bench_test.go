@@ -87,7 +87,7 @@ func benchmarkRequest(b *testing.B, req kmsg.Request, partition *instantPartitio
 		b.Fatal(err)
 	}
 	var nc net.Conn = &loopConn{frame: kafkatest.Frame(req, 1)}
-	c := newConnection(s, newConnections(), nc, b.Context(), make(chan struct{}))
+	c := newConnection(s, newConnections(), nc, plaintext, b.Context(), make(chan struct{}))
 	b.ReportAllocs()
 	for b.Loop() {
 		size, err := c.readHead()
@@ -156,7 +156,7 @@ func BenchmarkFetchOfMany(b *testing.B) {
 					b.Fatal(err)
 				}
 				nc := &loopConn{}
-				c := newConnection(s, newConnections(), nc, b.Context(), make(chan struct{}))
+				c := newConnection(s, newConnections(), nc, plaintext, b.Context(), make(chan struct{}))
 				fetch := func(req *kmsg.FetchRequest) {
 					nc.frame = kafkatest.Frame(req, 1)
 					size, err := c.readHead()

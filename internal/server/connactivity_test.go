@@ -52,7 +52,7 @@ func TestRequestAfterIdleCloseIsNotExecuted(t *testing.T) {
 		t.Fatal(err)
 	}
 	nc := &lateConn{streamConn: streamConn{Reader: bytes.NewReader(kafkatest.Frame(kafkatest.CreateTopics(7, nil), 1))}}
-	nc.c = newConnection(s, newConnections(), nc, t.Context(), make(chan struct{}))
+	nc.c = newConnection(s, newConnections(), nc, plaintext, t.Context(), make(chan struct{}))
 	nc.c.run()
 	if topics := s.Node.Topics().All(); len(topics) > 0 || nc.written > 0 || !errors.Is(nc.c.closeReason.err, errIdle) {
 		t.Errorf("%d topics created, %d bytes written, reason %v; want 0, 0 and errIdle", len(topics), nc.written, nc.c.closeReason.err)

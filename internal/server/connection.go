@@ -65,6 +65,7 @@ var (
 type connection struct {
 	server   *Server
 	nc       net.Conn
+	session  *request.Session
 	ctx      context.Context // passed to handlers
 	stopping <-chan struct{}
 	in       *bufio.Reader
@@ -92,9 +93,10 @@ type connection struct {
 	closeReason closeReason
 }
 
-func newConnection(s *Server, g *connections, nc net.Conn, ctx context.Context, stopping <-chan struct{}) *connection {
+func newConnection(s *Server, g *connections, nc net.Conn, l *request.Listener, ctx context.Context, stopping <-chan struct{}) *connection {
 	return &connection{
 		server: s, nc: nc, ctx: ctx, stopping: stopping, ticks: &g.ticks,
+		session:        request.NewSession(l, nc.RemoteAddr()),
 		in:             bufio.NewReaderSize(rawsock.NewReader(nc), readAhead),
 		socket:         rawsock.NewWriter(nc),
 		share:          new(memlimit.Client),
@@ -300,7 +302,7 @@ func (c *connection) rejectFrame(size int, supported bool, tooLarge error) error
 
 func (c *connection) newCall() request.Call {
 	return request.Call{
-		Env: c.server.Env, Ctx: c.ctx, Stopping: c.stopping, Closed: c.aborted, Holdings: &c.watch.holdings,
+		Env: c.server.Env, Session: c.session, Ctx: c.ctx, Stopping: c.stopping, Closed: c.aborted, Holdings: &c.watch.holdings,
 		Prefix: c.prefix, RemoteAddr: c.nc.RemoteAddr(), Out: c.out[:0], Plain: c.plain(),
 	}
 }

@@ -42,7 +42,7 @@ func FuzzConnection(f *testing.F) {
 				t.Fatal(err)
 			}
 			nc := &streamConn{Reader: bytes.NewReader(stream)}
-			c := newConnection(s, newConnections(), nc, t.Context(), make(chan struct{}))
+			c := newConnection(s, newConnections(), nc, plaintext, t.Context(), make(chan struct{}))
 			var before, after runtime.MemStats
 			runtime.ReadMemStats(&before)
 			c.run()
@@ -101,7 +101,8 @@ func FuzzResponses(f *testing.F) {
 			}
 			a, _ := s.api(a.key)
 			c := request.Call{
-				Env: s.Env, Ctx: t.Context(), Prefix: wire.Prefix{Key: a.key, Version: version, CorrelationID: 7},
+				Session: request.NewSession(plaintext, nil),
+				Env:     s.Env, Ctx: t.Context(), Prefix: wire.Prefix{Key: a.key, Version: version, CorrelationID: 7},
 				Body: body, Frame: s.Frames.Get(len(body)), RemoteAddr: &net.TCPAddr{},
 			}
 			if err := a.handle(&c); err == nil {
@@ -193,7 +194,7 @@ func TestLargestResponsesStayWithinAllocationLimit(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		c := newConnection(s, newConnections(), nc, t.Context(), make(chan struct{}))
+		c := newConnection(s, newConnections(), nc, plaintext, t.Context(), make(chan struct{}))
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
 		c.run()
@@ -233,7 +234,7 @@ func TestResponsesAllocateWithinReservation(t *testing.T) {
 		decode := func() {
 			_ = (wire.Prefix{Key: a.key, Version: req.GetVersion()}).Decode(kmsg.RequestForKey(req.Key()), body)
 		}
-		c := request.Call{Env: s.Env, Ctx: t.Context(), Prefix: wire.Prefix{Key: a.key, Version: req.GetVersion()}, Body: body, Frame: s.Frames.Get(0)}
+		c := request.Call{Env: s.Env, Session: request.NewSession(plaintext, nil), Ctx: t.Context(), Prefix: wire.Prefix{Key: a.key, Version: req.GetVersion()}, Body: body, Frame: s.Frames.Get(0)}
 		n := allocated(func() { err = a.handle(&c) }) - allocated(decode)
 		t.Logf("%s: allocated %d bytes for a response of %d in a buffer of %d", a.key, n, len(c.Out), cap(c.Out))
 		if err != nil || c.OutFrame == nil || n > request.ResponseAmplification*int64(len(c.OutFrame.Buf)) {

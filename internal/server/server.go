@@ -109,7 +109,7 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 	var watching sync.WaitGroup
 	watching.Go(func() { (&connReaper{server: s, connections: group}).run(ctx) })
 	err := s.accept(ctx, l, func(nc net.Conn) {
-		if group.start(newConnection(s, group, nc, handlerCtx, ctx.Done()), s.Config.MaxConnections) {
+		if group.start(newConnection(s, group, nc, configOf(l), handlerCtx, ctx.Done()), s.Config.MaxConnections) {
 			s.Metrics.ConnsAccepted.Inc()
 			return
 		}

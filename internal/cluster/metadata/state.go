@@ -126,6 +126,8 @@ func (s *State) Apply(command []byte) (Result, error) {
 		result.ProducerIDBlock, result.Rejected = block, err
 	case *ResetMetadata:
 		result = s.applyReset(c)
+	case SecurityCommand:
+		result.Rejected = s.applySecurity(c)
 	case editCommand:
 		result = s.applyEdit(c)
 	case *CreateTopic:

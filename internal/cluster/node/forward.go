@@ -129,11 +129,11 @@ type forwardedCommand struct {
 }
 
 // repeatable reports whether applying the command again is harmless. Package metadata recognizes a
-// repeat of every command but a change of settings or of a node's state, which would undo the
+// repeat of every command but a change of settings, security or a node's state, which would undo the
 // changes in between, and a reassignment, which would be rejected as a conflict.
 func (f *forwardedCommand) repeatable() bool {
 	switch f.command.(type) {
-	case *metadata.AlterTopic, *metadata.AlterNodes, *metadata.SetNodeState, *metadata.Reassign:
+	case *metadata.AlterTopic, *metadata.AlterNodes, *metadata.SetNodeState, *metadata.Reassign, metadata.SecurityCommand:
 		return false
 	}
 	return true

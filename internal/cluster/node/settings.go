@@ -108,6 +108,11 @@ func (n *Node) AlterNodes(ctx context.Context, node int32, change metadata.Chang
 	return n.alter(ctx, &metadata.AlterNodes{Node: node, Change: change})
 }
 
+// ChangeSecurity is like AlterTopic for a command that changes users, ACLs or quotas.
+func (n *Node) ChangeSecurity(ctx context.Context, command metadata.SecurityCommand) error {
+	return n.alter(ctx, command)
+}
+
 func (n *Node) alter(ctx context.Context, command metadata.Command) error {
 	if err := ctx.Err(); err != nil {
 		return err

@@ -15,6 +15,10 @@ type Node interface {
 	Topics
 	Membership
 	Backup
+	// ChangeSecurity commits a command that changes users, ACLs or quotas, and returns once Topics
+	// shows it. It fails with an error of package metadata, such as ErrNotFinalized, or with a
+	// context error, after which the change may still take effect.
+	ChangeSecurity(ctx context.Context, command metadata.SecurityCommand) error
 	// NextProducerID returns a producer ID that is unique in the cluster for all time. It does not
 	// block. An error is retriable.
 	NextProducerID() (batch.ProducerID, error)

@@ -12,7 +12,8 @@ import (
 
 // Call is a request in progress, other than Produce. The connection creates and releases it.
 type Call struct {
-	Env *Env
+	Env     *Env
+	Session *Session
 	// Ctx is canceled when a stopping server runs out of time.
 	Ctx context.Context
 	// Stopping is closed when the server starts to stop. Long polls must then respond.

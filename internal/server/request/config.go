@@ -3,6 +3,8 @@ package request
 import (
 	"fmt"
 	"time"
+
+	"github.com/oncemq/oncemq/internal/security/audit"
 )
 
 // Config holds the broker settings that the server uses. A zero field selects the default.
@@ -52,6 +54,8 @@ type Config struct {
 	AutoCreateTimeout time.Duration
 	// StopTimeout limits how long a stopping server waits for in-flight requests. Default 10 s.
 	StopTimeout time.Duration
+	// Audit, if set, receives the events of the audit log. It must not block.
+	Audit func(audit.Event)
 }
 
 // unlimitedBytes is more memory than any machine has.

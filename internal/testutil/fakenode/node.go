@@ -296,6 +296,11 @@ func (n *Node) AlterNodes(_ context.Context, node int32, change metadata.Change)
 	return n.change(&metadata.AlterNodes{Node: node, Change: change})
 }
 
+// ChangeSecurity implements request.Node.
+func (n *Node) ChangeSecurity(_ context.Context, command metadata.SecurityCommand) error {
+	return n.change(command)
+}
+
 // AddPartitions implements request.Node.
 func (n *Node) AddPartitions(_ context.Context, topic *metadata.Topic, count int32, assignment [][]int32, validateOnly bool) error {
 	if assignment == nil && int(count) > len(topic.Partitions) {

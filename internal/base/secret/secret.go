@@ -1,0 +1,76 @@
+// Package secret holds passwords, keys and tokens in a type that never prints them.
+package secret
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/oncemq/oncemq/internal/base/textfile"
+)
+
+// Hidden is printed in place of a secret.
+const Hidden = "[hidden]"
+
+// FileBytesMax limits a file that holds secrets.
+const FileBytesMax = 64 << 10
+
+// Value is a secret. Package fmt, logs and JSON show Hidden. The zero Value is empty.
+type Value struct {
+	// reveal is a function because fmt prints an unexported field without calling its methods.
+	reveal func() string
+}
+
+// New returns text as a secret.
+func New(text string) Value { return Value{func() string { return text }} }
+
+// Read reads a file that holds one secret, as editors and shells save it. The line ending is not
+// part of the secret, but spaces are. Its errors contain nothing of the file.
+func Read(r io.Reader) (Value, error) {
+	lines, err := ReadLines(r)
+	switch {
+	case err != nil:
+		return Value{}, err
+	case len(lines) > 1:
+		return Value{}, fmt.Errorf("file has %d lines, expected one", len(lines))
+	}
+	return lines[0], nil
+}
+
+// ReadLines is like Read for a file with at least one secret, each on a line of its own. It skips
+// empty lines.
+func ReadLines(r io.Reader) ([]Value, error) {
+	data, err := io.ReadAll(io.LimitReader(textfile.NewReader(r), FileBytesMax+1))
+	if err != nil {
+		return nil, err
+	}
+	if len(data) > FileBytesMax {
+		return nil, fmt.Errorf("file is above the limit of %d bytes", FileBytesMax)
+	}
+	var lines []Value
+	for line := range strings.FieldsFuncSeq(string(data), func(c rune) bool { return c == '\n' || c == '\r' }) {
+		lines = append(lines, New(line))
+	}
+	if len(lines) == 0 {
+		return nil, errors.New("file is empty")
+	}
+	return lines, nil
+}
+
+// Reveal returns the secret's text.
+func (v Value) Reveal() string {
+	if v.reveal == nil {
+		return ""
+	}
+	return v.reveal()
+}
+
+// IsEmpty reports whether the secret has no text.
+func (v Value) IsEmpty() bool { return v.Reveal() == "" }
+
+// Format implements fmt.Formatter for every verb.
+func (Value) Format(f fmt.State, _ rune) { _, _ = io.WriteString(f, Hidden) }
+
+// MarshalText implements encoding.TextMarshaler, which JSON and log/slog use.
+func (Value) MarshalText() ([]byte, error) { return []byte(Hidden), nil }
