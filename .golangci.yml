@@ -170,6 +170,6 @@ linters:
       - path: '_test\.go|^(test|cmd|oncemqtest|producer|internal/(testutil|verify|bench|localcluster|broker|cli/command))/'
         linters: [forbidigo]
         text: comes in through the constructor
-      - path: '_test\.go|^(test|cmd|oncemqtest|producer|internal/(testutil|verify|bench|localcluster|demo|broker|cli|server|httpserver|consumergroup/coordinator|cluster/(node|transport|bootstrap)))/'
+      - path: '_test\.go|^(test|cmd|oncemqtest|producer|internal/(testutil|verify|bench|localcluster|demo|broker|cli|server|httpserver|security/(audit|oauth)|consumergroup/coordinator|cluster/(node|transport|bootstrap)))/'
         linters: [forbidigo]
         text: the core has no timers

@@ -1,0 +1,166 @@
+package oauth
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+)
+
+const (
+	// refreshInterval is how long a key that the issuer has removed stays in use.
+	refreshInterval = 5 * time.Minute
+	// fetchPause is the least time between two fetches, so that clients cannot flood the issuer.
+	fetchPause = 10 * time.Second
+	// fetchTimeout limits a fetch, and fetchWait how long a login waits for one.
+	fetchTimeout = 30 * time.Second
+	fetchWait    = 5 * time.Second
+	// failuresPerLine limits the log to a line a minute during an outage.
+	failuresPerLine = 6
+)
+
+var errNoUsableKey = errors.New("key set has no key for signatures: ECDSA, Ed25519, or RSA of 2048 to 8192 bits")
+
+// keyCache holds the newest key set, and fetches the next.
+type keyCache struct {
+	source source
+	logger *slog.Logger
+	wanted chan struct{} // asks for a fetch; capacity 1
+	stop   context.CancelFunc
+	done   chan struct{}
+
+	mu   sync.Mutex
+	keys keySet // nil before the first successful fetch
+	// fetched is closed when the running or next fetch has ended. It is nil during fetchPause.
+	fetched chan struct{}
+}
+
+func newKeyCache(src source, logger *slog.Logger) *keyCache {
+	return &keyCache{
+		source: src, logger: logger.With("jwks", src.name),
+		wanted: make(chan struct{}, 1), done: make(chan struct{}), fetched: make(chan struct{}),
+	}
+}
+
+func (c *keyCache) start(ctx context.Context) {
+	ctx, c.stop = context.WithCancel(ctx)
+	go c.run(ctx, c.keys != nil)
+}
+
+func (c *keyCache) close() {
+	c.stop()
+	<-c.done
+}
+
+// find returns the keys with an ID, after a fetch if there are none and one is allowed.
+func (c *keyCache) find(ctx context.Context, id string) (keySet, error) {
+	keys, fetched := c.current()
+	if len(keys.find(id)) == 0 && fetched != nil {
+		select {
+		case c.wanted <- struct{}{}:
+		default:
+		}
+		ctx, cancel := context.WithTimeout(ctx, fetchWait)
+		defer cancel()
+		select {
+		case <-fetched:
+		case <-c.done:
+		case <-ctx.Done():
+		}
+		keys, _ = c.current()
+	}
+	if keys == nil {
+		return nil, ErrNoKeys
+	}
+	if keys = keys.find(id); len(keys) == 0 {
+		return nil, ErrUnknownKey
+	}
+	return keys, nil
+}
+
+func (c *keyCache) current() (keySet, chan struct{}) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.keys, c.fetched
+}
+
+// run fetches the key set when a token asks for it or the keys are old, and retries a failure.
+func (c *keyCache) run(ctx context.Context, fresh bool) {
+	defer close(c.done)
+	for failures := 0; ; {
+		if fresh && !sleep(ctx, refreshInterval-fetchPause, c.wanted) {
+			return
+		}
+		err := c.load(ctx)
+		if fresh = err == nil; fresh {
+			failures = 0
+		} else if ctx.Err() == nil {
+			if failures%failuresPerLine == 0 {
+				keys, _ := c.current()
+				c.logger.Warn("failed to fetch token signing keys; retrying", "keys_in_use", len(keys), "error", err)
+			}
+			failures++
+		}
+		if !c.pause(ctx) {
+			return
+		}
+	}
+}
+
+// pause wakes the logins that wait for a fetch, and lets none wait for fetchPause.
+func (c *keyCache) pause(ctx context.Context) bool {
+	c.mu.Lock()
+	close(c.fetched)
+	c.fetched = nil
+	c.mu.Unlock()
+	if !sleep(ctx, fetchPause, nil) {
+		return false
+	}
+	select {
+	case <-c.wanted: // the last fetch has answered it
+	default:
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.fetched = make(chan struct{})
+	return true
+}
+
+// sleep waits for d or for wake, and returns false if ctx ends first.
+func sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) bool {
+	select {
+	case <-time.After(d):
+	case <-wake:
+	case <-ctx.Done():
+	}
+	return ctx.Err() == nil
+}
+
+// load fetches the key set. A well-formed set without a usable key is an error, but still replaces
+// the keys: the issuer has withdrawn them.
+func (c *keyCache) load(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
+	defer cancel()
+	r, err := c.source.open(ctx)
+	if err != nil {
+		return err
+	}
+	defer r.Close()
+	keys, err := readKeySet(r)
+	if err != nil {
+		return err
+	}
+	c.mu.Lock()
+	changed := !slices.Equal(c.keys.ids(), keys.ids())
+	c.keys = keys
+	c.mu.Unlock()
+	if len(keys) == 0 {
+		return errNoUsableKey
+	}
+	if changed {
+		c.logger.Info("loaded token signing keys", "key_ids", keys.ids())
+	}
+	return nil
+}

@@ -1,0 +1,105 @@
+package oauth
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"os"
+	"strings"
+
+	"github.com/oncemq/oncemq/internal/base/textfile"
+)
+
+const (
+	redirectsMax   = 5
+	headerBytesMax = 64 << 10
+	caFileBytesMax = 4 << 20
+)
+
+// source is where a key set comes from.
+type source struct {
+	name  string // for messages; without a URL's credentials and query
+	local bool
+	open  func(context.Context) (io.ReadCloser, error)
+}
+
+func newSource(location, caFile string) (source, error) {
+	if !strings.Contains(location, "://") {
+		if caFile != "" {
+			return source{}, errors.New("a CA file for the JWKS needs an https URL, not a file")
+		}
+		return source{location, true, func(context.Context) (io.ReadCloser, error) { return os.Open(location) }}, nil
+	}
+	u, err := url.Parse(location)
+	if err != nil || u.Scheme != "https" || u.Hostname() == "" {
+		return source{}, errors.New("invalid JWKS location: must be an https:// URL or the path of a file")
+	}
+	roots, err := readRoots(caFile)
+	if err != nil {
+		return source{}, fmt.Errorf("read the CA file for the JWKS: %w", err)
+	}
+	client := &http.Client{
+		Transport: &http.Transport{
+			Proxy:                  http.ProxyFromEnvironment,
+			TLSClientConfig:        &tls.Config{RootCAs: roots},
+			DisableKeepAlives:      true,
+			MaxResponseHeaderBytes: headerBytesMax,
+		},
+		CheckRedirect: checkRedirect,
+	}
+	open := func(ctx context.Context) (io.ReadCloser, error) { return get(ctx, client, location) }
+	return source{name: "https://" + u.Host + u.EscapedPath(), open: open}, nil
+}
+
+// readRoots returns nil, which selects the system's roots, if there is no file.
+func readRoots(file string) (*x509.CertPool, error) {
+	if file == "" {
+		return nil, nil
+	}
+	f, err := os.Open(file)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	data, err := io.ReadAll(io.LimitReader(textfile.NewReader(f), caFileBytesMax))
+	if err != nil {
+		return nil, err
+	}
+	roots := x509.NewCertPool()
+	if !roots.AppendCertsFromPEM(data) {
+		return nil, fmt.Errorf("%s contains no PEM certificate", file)
+	}
+	return roots, nil
+}
+
+func checkRedirect(next *http.Request, via []*http.Request) error {
+	switch {
+	case next.URL.Scheme != "https":
+		return errors.New("redirect to a URL without https")
+	case len(via) > redirectsMax:
+		return fmt.Errorf("more than %d redirects", redirectsMax)
+	}
+	return nil
+}
+
+func get(ctx context.Context, client *http.Client, location string) (io.ReadCloser, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, location, nil)
+	if err != nil {
+		return nil, err
+	}
+	req.Header.Set("Accept", "application/jwk-set+json, application/json")
+	resp, err := client.Do(req)
+	if err != nil {
+		return nil, errors.Unwrap(err) // the outer error repeats the URL, which may hold a secret
+	}
+	if resp.StatusCode != http.StatusOK {
+		resp.Body.Close()
+		return nil, fmt.Errorf("HTTP status %d", resp.StatusCode)
+	}
+	return resp.Body, nil
+}
