@@ -6,6 +6,8 @@ import (
 	"os"
 	"strconv"
 	"strings"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 )
 
 // SplitList splits a comma-separated list of addresses. The result has at least one element.
@@ -35,6 +37,26 @@ func SplitAddress(address string) (host string, port int32, err error) {
 		return "", 0, fmt.Errorf("%q has an invalid port: must be from 0 to 65535", address)
 	}
 	return host, int32(n), nil
+}
+
+// CheckAddresses checks the syntax of HOST:PORT addresses.
+func CheckAddresses(addresses ...string) error {
+	for _, address := range addresses {
+		host, _, err := SplitAddress(address)
+		if err == nil && host != "" {
+			err = metadata.CheckHost(host)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// IsPublic reports whether other machines may reach a HOST:PORT.
+func IsPublic(address string) bool {
+	host, _, err := net.SplitHostPort(address)
+	return err != nil || host != "localhost" && !net.ParseIP(host).IsLoopback()
 }
 
 // isWildcard reports whether host stands for all addresses of the machine.

@@ -9,7 +9,6 @@ import (
 	"net"
 	"net/netip"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -24,34 +23,54 @@ const (
 
 var errNotBroker = errors.New("the response is not from a Kafka broker")
 
-// checkAdvertised logs a warning if the advertised address does not lead to this broker. That is no
+// checkAdvertised logs a warning if the advertised address does not lead to the listener. That is no
 // error, because the address may be valid only from outside, as behind a NAT.
-func (b *Broker) checkAdvertised(ctx context.Context) {
+func (b *Broker) checkAdvertised(ctx context.Context, l *kafkaListener) {
 	limited, cancel := context.WithTimeout(ctx, advertiseCheckTimeout)
 	defer cancel()
-	err := b.probeAdvertised(limited)
+	err := b.probeAdvertised(limited, l)
 	if err == nil || ctx.Err() != nil {
 		return
 	}
 	if limited.Err() != nil {
 		err = fmt.Errorf("no response within %v", advertiseCheckTimeout)
 	}
+	flag := "--advertise"
+	if l.config.Name != DefaultListener {
+		flag = "--listener " + l.config.Name + ".advertise"
+	}
 	b.cfg.Logger.Warn("advertised address does not lead to this broker from its own host",
-		"advertised", b.advertised, "listening", b.kafka.String(), "error", err,
-		"hint", "clients hang unless they reach this broker at that address; set --advertise to one at which they do")
+		"advertised", l.advertisedAddress(), "listening", l.sockets.String(), "error", err,
+		"hint", "clients hang unless they reach this broker at that address; set "+flag+" to one at which they do")
 }
 
-func (b *Broker) probeAdvertised(ctx context.Context) error {
+func (b *Broker) probeAdvertised(ctx context.Context, l *kafkaListener) error {
 	// A response does not name its sender, but a node that is reached there advertises it too.
 	for _, other := range b.core.Node.Brokers() {
-		if other.ID != b.core.Node.NodeID() && net.JoinHostPort(other.Host, strconv.Itoa(int(other.Port))) == b.advertised {
+		other, ok := other.At(l.config.Name)
+		if ok && other.ID != b.core.Node.NodeID() && joinAddress(other.Host, other.Port) == l.advertisedAddress() {
 			return fmt.Errorf("node %d advertises the same address", other.ID)
 		}
 	}
-	if own, err := b.advertisesOwnSocket(ctx); own || err != nil {
+	// The broker's own socket needs no probe, which would show in the metrics and take a slot.
+	ips, err := systemNetwork().resolve(ctx, l.advertised.Host)
+	if err != nil || l.listensOn(ips, l.advertised.Port) {
 		return err
 	}
-	resp, err := fetchMetadata(ctx, b.advertised)
+	for _, other := range b.kafka {
+		if other.listensOn(ips, l.advertised.Port) {
+			return fmt.Errorf("the address is that of listener %s", other.config.Name)
+		}
+	}
+	conn, err := new(net.Dialer).DialContext(ctx, "tcp", l.advertisedAddress())
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	if l.config.protocol() != "PLAINTEXT" {
+		return nil // the broker has no credentials for a request
+	}
+	resp, err := fetchMetadata(ctx, conn)
 	if err != nil {
 		return err
 	}
@@ -61,18 +80,12 @@ func (b *Broker) probeAdvertised(ctx context.Context) error {
 	return nil
 }
 
-// advertisesOwnSocket reports whether the advertised address resolves to one on which the broker
-// listens. No probe is needed then, which would show in the metrics and take a connection slot.
-func (b *Broker) advertisesOwnSocket(ctx context.Context) (bool, error) {
-	host, port, err := SplitAddress(b.advertised)
-	if err != nil {
-		return false, err
-	}
-	ips, err := systemNetwork().resolve(ctx, host)
+// listensOn reports whether the listener has a socket for the port on one of ips.
+func (l *kafkaListener) listensOn(ips []netip.Addr, port int32) bool {
 	return slices.ContainsFunc(ips, func(ip netip.Addr) bool {
-		socket, ok := b.kafka.covering(netip.AddrPortFrom(ip, uint16(port)))
+		socket, ok := l.sockets.covering(netip.AddrPortFrom(ip, uint16(port)))
 		return ok && (addressOf(socket).Addr() == ip || isLocal(ip))
-	}), err
+	})
 }
 
 // isLocal reports whether ip is known to be an address of this machine.
@@ -84,13 +97,8 @@ func isLocal(ip netip.Addr) bool {
 	})
 }
 
-// fetchMetadata asks the broker at address for its cluster ID.
-func fetchMetadata(ctx context.Context, address string) (*kmsg.MetadataResponse, error) {
-	conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
-	if err != nil {
-		return nil, err
-	}
-	defer conn.Close()
+// fetchMetadata asks a broker for its cluster ID.
+func fetchMetadata(ctx context.Context, conn net.Conn) (*kmsg.MetadataResponse, error) {
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
 
 	const version, correlationID = 4, 1 // every broker since Kafka 0.11 has this version

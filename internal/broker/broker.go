@@ -7,7 +7,6 @@ import (
 	"errors"
 	"net"
 	"net/http"
-	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -19,12 +18,14 @@ import (
 
 // Broker is a running broker. Its methods are safe for concurrent use.
 type Broker struct {
-	cfg        Config
-	kafka      *listenerSet
-	advertised string
-	http       *http.Server // nil if Config.HTTP is empty
-	httpAddr   string
-	core       *Core // set before started
+	cfg      Config
+	kafka    []*kafkaListener // the default one first
+	metrics  *httpserver.Metrics
+	http     *http.Server // nil if Config.HTTP is empty
+	httpAddr string
+	core     *Core // set before started
+
+	stopReloading []func() // see openTLS
 
 	waiting  atomic.Pointer[string] // see node.Config.OnWaiting
 	started  atomic.Bool            // Start has finished
@@ -56,9 +57,10 @@ func Start(ctx context.Context, cfg Config) (*Broker, error) {
 		return nil, err
 	}
 	n := b.core.Node
-	cfg.Logger.Info("ready", "kafka", b.Addr(), "advertised", b.advertised, "http", b.httpAddr,
+	b.logListeners()
+	cfg.Logger.Info("ready", "kafka", b.Addr(), "advertised", b.kafka[0].advertisedAddress(), "http", b.httpAddr,
 		"data", cfg.Dir, "node", n.NodeID(), "cluster", n.ClusterID(),
-		"after", time.Since(start).Round(time.Millisecond), "listening", b.kafka.String())
+		"after", time.Since(start).Round(time.Millisecond), "listening", b.kafka[0].sockets.String())
 	b.started.Store(true)
 	cfg.OnReady(true)
 
@@ -66,13 +68,15 @@ func Start(ctx context.Context, cfg Config) (*Broker, error) {
 	b.close = sync.OnceValue(b.shutdown)
 	go func() {
 		defer close(b.done)
-		b.serveErr = b.core.Serve(ctx, b.kafka, func() {
+		b.serveErr = b.core.Serve(ctx, func() {
 			b.stopping.Store(true)
 			cfg.OnReady(false)
 			cfg.Logger.Info("stopping")
-		})
+		}, b.endpoints()...)
 	}()
-	b.checking.Go(func() { b.checkAdvertised(ctx) })
+	for _, l := range b.kafka {
+		b.checking.Go(func() { b.checkAdvertised(ctx, l) })
+	}
 	return b, nil
 }
 
@@ -83,15 +87,14 @@ func (b *Broker) open(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if b.kafka, err = b.listen(ctx, KafkaListener, cfg.Listen); err != nil {
-		return err
-	}
-	host, port, err := advertisedAddress(cfg.Advertise, b.kafka.Addr())
-	if err != nil {
-		return err
-	}
-	b.advertised = net.JoinHostPort(host, strconv.Itoa(int(port)))
 	metrics := httpserver.NewMetrics(cfg.Version, cfg.Revision)
+	b.metrics = metrics
+	for _, l := range cfg.Listeners {
+		if err := b.listenForClients(ctx, l); err != nil {
+			return err
+		}
+	}
+	main := b.kafka[0].advertised
 	if err := b.serveHTTP(ctx, metrics); err != nil {
 		return err
 	}
@@ -105,13 +108,14 @@ func (b *Broker) open(ctx context.Context) error {
 	}
 	b.core, err = OpenCore(ctx, env, CoreConfig{
 		Node: node.Config{
-			Dir: cfg.Dir, ClusterID: cfg.ClusterID, Host: host, Port: port, Rack: cfg.Rack,
+			Dir: cfg.Dir, ClusterID: cfg.ClusterID, Host: main.Host, Port: main.Port, Rack: cfg.Rack,
+			Listeners: b.namedListeners(), NeedsVersion2: b.needsVersion2(),
 			Founders: cfg.Founders, Join: cfg.Join, NodeID: cfg.NodeID, Version1: cfg.Version1,
 			PeerAddress: cfg.PeerAdvertise, PeerListener: peers,
 			OpenFiles: cfg.Files.Data,
 			OnWaiting: func(reason string) { b.waiting.Store(&reason) },
 		},
-		Settings: cfg.Settings, Listen: MainAddress(cfg.Listen), ConnectionsMax: cfg.Files.Connections,
+		Settings: cfg.Settings, ListenerSettings: b.describeListeners(), ConnectionsMax: cfg.Files.Connections,
 	})
 	if err != nil {
 		return err
@@ -175,9 +179,9 @@ func (b *Broker) Ready() error {
 	return nil
 }
 
-// Addr returns the address that the Kafka listener is bound to. Of several, it is the one for the
-// last entry of Config.Listen, and IPv4 if possible.
-func (b *Broker) Addr() string { return b.kafka.Addr().String() }
+// Addr returns the address that the default Kafka listener, or else the first, is bound to. Of
+// several, it is the one for the last entry of the list, and IPv4 if possible.
+func (b *Broker) Addr() string { return b.kafka[0].sockets.Addr().String() }
 
 // Node returns the broker's node, which the broker closes.
 func (b *Broker) Node() *node.Node { return b.core.Node }
@@ -186,7 +190,7 @@ func (b *Broker) Node() *node.Node { return b.core.Node }
 func (b *Broker) HTTPAddr() string { return b.httpAddr }
 
 // Done returns a channel that is closed when the broker no longer serves clients: during Close, or
-// earlier if the Kafka listener fails. Close must still be called, and returns that failure.
+// earlier if a Kafka listener fails. Close must still be called, and returns that failure.
 func (b *Broker) Done() <-chan struct{} { return b.done }
 
 // Close shuts the broker down gracefully. It transfers the node's leaderships, waits for requests
@@ -210,8 +214,11 @@ func (b *Broker) closeListeners() {
 	if b.http != nil {
 		_ = b.http.Close()
 	}
-	if b.kafka != nil {
-		_ = b.kafka.Close() // already closed if Core.Serve ran
+	for _, l := range b.kafka {
+		_ = l.sockets.Close() // already closed if Core.Serve ran
+	}
+	for _, stop := range b.stopReloading {
+		stop()
 	}
 }
 

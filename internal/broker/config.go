@@ -15,7 +15,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
-// Config configures a broker. Dir, Listen and OnFatal are required. Addresses are HOST:PORT.
+// Config configures a broker. Dir, OnFatal and Listen or Listeners are required. Addresses are
+// HOST:PORT.
 //
 // Listen, HTTP and PeerListen are comma-separated lists of addresses, which are all bound. A name
 // stands for all its addresses that this machine has, and localhost for 127.0.0.1 and ::1.
@@ -29,11 +30,15 @@ type Config struct {
 	// Rack is the node's broker.rack. It may be empty.
 	Rack string
 
-	// Listen is the address of the Kafka listener. Port 0 picks a free port; see Broker.Addr.
+	// Listen is the address of the default Kafka listener. Port 0 picks a free port; see
+	// Broker.Addr.
 	Listen string
 	// Advertise is the address that clients are given. It defaults to MainAddress(Listen). An empty
 	// or wildcard host is replaced by the hostname, and port 0 by the listener's port.
 	Advertise string
+	// Listeners are further Kafka listeners. One named DefaultListener secures that listener, and
+	// defaults to Listen and Advertise. Other names, and SASL, need cluster version 2.
+	Listeners []ListenerConfig
 	// HTTP is the address of the HTTP server. If it is empty, no HTTP server runs.
 	HTTP string
 	// Pprof enables /debug/pprof/ on the HTTP server.
@@ -106,11 +111,15 @@ func CheckSettings(static map[string]string) error {
 
 // resolve validates c and returns a copy with the defaults filled in.
 func (c Config) resolve() (Config, error) {
+	c.Listeners = c.kafkaListeners()
 	switch {
-	case c.Dir == "" || c.Listen == "" || c.OnFatal == nil:
+	case c.Dir == "" || len(c.Listeners) == 0 || c.OnFatal == nil:
 		return c, errors.New("broker config: Dir, Listen and OnFatal are required")
 	case c.PeerListen == "" && len(c.Founders)+len(c.Join) > 0:
 		return c, errors.New("broker config: Founders and Join need PeerListen")
+	}
+	if err := CheckListeners(c.Listeners); err != nil {
+		return c, fmt.Errorf("broker config: %w", err)
 	}
 	static := make(map[string]string)
 	if c.DiskReserveBytes != 0 {
@@ -121,7 +130,6 @@ func (c Config) resolve() (Config, error) {
 		return c, fmt.Errorf("broker config: %w", err)
 	}
 	c.Settings = static
-	c.Advertise = cmp.Or(c.Advertise, MainAddress(c.Listen))
 	c.PeerAdvertise = cmp.Or(c.PeerAdvertise, MainAddress(c.PeerListen))
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	if c.FS == nil {

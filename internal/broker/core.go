@@ -29,8 +29,8 @@ type CoreConfig struct {
 	Node node.Config
 	// Settings are the static broker settings by name. The caller has validated them.
 	Settings map[string]string
-	// Listen is the HOST:PORT that DescribeConfigs reports as the listener.
-	Listen string
+	// ListenerSettings describe the Kafka listeners in DescribeConfigs, by setting name.
+	ListenerSettings map[string]string
 	// ConnectionsMax caps max.connections, for example by the file descriptor limit. 0: no cap.
 	ConnectionsMax int
 }
@@ -75,10 +75,10 @@ func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) 
 	return c, nil
 }
 
-// Serve serves Kafka clients on l, which it closes. When ctx ends it calls stopping, transfers
-// this node's leaderships while clients are still served and can learn the new leaders, and
-// returns once the requests in flight have their responses.
-func (c *Core) Serve(ctx context.Context, l net.Listener, stopping func()) error {
+// Serve serves Kafka clients on listeners, as server.Server does. When ctx ends it calls stopping,
+// transfers this node's leaderships while clients are still served and can learn the new leaders,
+// and returns once the requests in flight have their responses.
+func (c *Core) Serve(ctx context.Context, stopping func(), listeners ...net.Listener) error {
 	serving, end := context.WithCancel(context.WithoutCancel(ctx))
 	defer end()
 	drained := make(chan struct{})
@@ -94,7 +94,7 @@ func (c *Core) Serve(ctx context.Context, l net.Listener, stopping func()) error
 			c.Node.Drain(draining)
 		}
 	})
-	err := c.Server.Serve(serving, l)
+	err := c.Server.Serve(serving, listeners...)
 	if !cancelDrain() {
 		end()
 		<-drained // the node is closed next

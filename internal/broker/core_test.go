@@ -93,7 +93,7 @@ func runCores(t *testing.T) (kafka []*pipeListener, stop []func()) {
 				t.Errorf("OpenCore() = %v", err)
 				return
 			}
-			if err := core.Serve(ctx, l, func() {}); err != nil {
+			if err := core.Serve(ctx, func() {}, l); err != nil {
 				t.Errorf("Serve() = %v", err)
 			}
 			if err := core.Close(); err != nil {

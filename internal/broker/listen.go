@@ -25,6 +25,7 @@ const (
 // ListenError reports that Start could not bind a listener.
 type ListenError struct {
 	Listener Listener
+	Name     string // of a KafkaListener
 	Address  string // the address that failed, which for a name may be one of its IP addresses
 	Err      error
 }

@@ -96,7 +96,7 @@ func (c *smallCluster) start() {
 		running.Go(func() {
 			core, err := broker.OpenCore(ctx, env, cfg)
 			if err == nil {
-				err = errors.Join(core.Serve(ctx, l, func() {}), core.Close())
+				err = errors.Join(core.Serve(ctx, func() {}, l), core.Close())
 			}
 			if err != nil {
 				c.t.Error(err)

@@ -3,7 +3,6 @@ package broker
 import (
 	"cmp"
 	"maps"
-	"net"
 	"strconv"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
@@ -67,11 +66,8 @@ func (c *CoreConfig) replicationConfig(view *metadata.View) map[string]string {
 // are flags here.
 func (c *CoreConfig) staticConfig(nodeID int32) map[string]string {
 	id := strconv.Itoa(int(nodeID))
-	static := map[string]string{
-		"node.id": id, "broker.id": id, "log.dirs": c.Node.Dir,
-		"listeners":            "PLAINTEXT://" + c.Listen,
-		"advertised.listeners": "PLAINTEXT://" + net.JoinHostPort(c.Node.Host, strconv.Itoa(int(c.Node.Port))),
-	}
+	static := map[string]string{"node.id": id, "broker.id": id, "log.dirs": c.Node.Dir}
+	maps.Copy(static, c.ListenerSettings)
 	if c.Node.Rack != "" {
 		static["broker.rack"] = c.Node.Rack
 	}

@@ -64,12 +64,13 @@ var (
 // noted otherwise.
 type connection struct {
 	server   *Server
-	nc       net.Conn
+	nc       net.Conn // the socket, also with TLS
+	tls      *tlsConn // nil for plaintext
 	session  *request.Session
 	ctx      context.Context // passed to handlers
 	stopping <-chan struct{}
 	in       *bufio.Reader
-	socket   *rawsock.Writer // used by one goroutine at a time
+	socket   io.Writer // used by one goroutine at a time
 	length   [wire.LengthSize]byte
 	head     [wire.PrefixSize]byte
 	prefix   wire.Prefix
@@ -94,16 +95,21 @@ type connection struct {
 }
 
 func newConnection(s *Server, g *connections, nc net.Conn, l *request.Listener, ctx context.Context, stopping <-chan struct{}) *connection {
-	return &connection{
+	c := &connection{
 		server: s, nc: nc, ctx: ctx, stopping: stopping, ticks: &g.ticks,
 		session:        request.NewSession(l, nc.RemoteAddr()),
-		in:             bufio.NewReaderSize(rawsock.NewReader(nc), readAhead),
-		socket:         rawsock.NewWriter(nc),
 		share:          new(memlimit.Client),
 		seenPartitions: make(map[partitionKey]int),
 		watch:          callWatch{aborted: make(chan struct{})},
 		aborted:        make(chan struct{}),
 	}
+	if l.TLS != nil {
+		c.tls = newTLSConn(nc, l.TLS)
+		c.in, c.socket = bufio.NewReaderSize(c.tls, readAhead), c.tls
+	} else {
+		c.in, c.socket = bufio.NewReaderSize(rawsock.NewReader(nc), readAhead), rawsock.NewWriter(nc)
+	}
+	return c
 }
 
 // run serves the connection until it is closed.
@@ -137,6 +143,9 @@ func (c *connection) abort(e closeReason) {
 		c.closeReason = e
 		close(c.aborted)
 		c.watch.close()
+		if c.tls != nil {
+			c.tls.notifyClose()
+		}
 		c.nc.Close()
 	})
 }
@@ -149,6 +158,9 @@ func (c *connection) stopReading() {
 
 // read serves requests until the connection must close, and returns the reason.
 func (c *connection) read() closeReason {
+	if e := (closeReason{}); errors.As(c.handshakeTLS(), &e) {
+		return e
+	}
 	for {
 		size, err := c.readHead()
 		if err == nil {
@@ -187,6 +199,9 @@ func (c *connection) readHead() (int, error) {
 		return 0, err
 	}
 	length, err := wire.ParseLength(c.length, c.server.Config.RequestBytesMax)
+	if err != nil && c.tls == nil && isTLSHello(c.length) {
+		return 0, c.wrongTransport(errTLSOnPlaintext)
+	}
 	if err != nil {
 		return 0, err
 	}

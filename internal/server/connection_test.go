@@ -42,7 +42,6 @@ func TestMalformedFrameClosesItsConnection(t *testing.T) {
 		"zero length":                     {[]byte{0, 0, 0, 0}, false, "below"},
 		"length 9":                        {[]byte{0, 0, 0, 9}, false, "below"},
 		"an HTTP request":                 {[]byte("GET / HTTP/1.1\r\n\r\n"), false, "above the limit of 104857600"},
-		"a TLS handshake":                 {[]byte{0x16, 3, 1, 2, 0, 1, 0, 1}, false, "above"},
 		"produce above the limit":         {change(produce, 0, 0x06, 0x40, 0, 1), false, "above the limit of 104857600"},
 		"metadata above its limit":        {change(good, 0, 2, 0, 0, 1), false, "Metadata v9 has 33554433 bytes, above the limit of 33554432"},
 		"unknown API":                     {change(good, 4, 0, 24), false, "unknown API key 24"},

@@ -193,7 +193,7 @@ func (w *produceWriter) respond(call *produceCall) {
 	start := len(w.out)
 	e := wire.ProduceEncoder{Dst: call.prefix.BeginResponse(w.out), Version: call.prefix.Version}
 	e.Begin(len(call.topics))
-	leaders := request.LeaderHints{Env: w.c.server.Env}
+	leaders := request.LeaderHints{Env: w.c.server.Env, Listener: w.c.session.Listener}
 	partitions, acknowledged := call.partitions, false
 	for i := range call.topics {
 		topic := &call.topics[i]

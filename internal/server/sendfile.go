@@ -14,7 +14,7 @@ import (
 // plain reports whether the connection is unencrypted TCP, as sendfile requires.
 func (c *connection) plain() bool {
 	_, ok := c.nc.(*net.TCPConn)
-	return ok
+	return ok && c.tls == nil
 }
 
 // sendSpliced writes a response with its splices, which must be sorted by position.

@@ -44,6 +44,8 @@ type Server struct {
 	// Log rate limiters for connections rejected at max.connections, connections closed because
 	// of the client's behavior, and Accept errors.
 	connLimitLog, closeLog, acceptErrorLog loglimit.Limiter
+	// handshakeLog rate-limits log lines about failed TLS handshakes, by listener.
+	handshakeLog loglimit.Limiter
 	// rejectionLog rate-limits log lines about rejected batches, by rejectionCause.
 	rejectionLog loglimit.Limiter
 	// Log rate limiters for batches that got no share, and for requests that were ended early.
@@ -91,25 +93,26 @@ const (
 	acceptPauseMax = time.Second
 )
 
-// Serve accepts connections from l until ctx ends. It then closes l, lets in-flight requests
-// finish, and closes each connection once its responses are written, or after Config.StopTimeout.
+// Serve accepts connections from listeners until ctx ends. They share all limits, and one that is
+// not an Endpoint is the default listener in plaintext. Serve then closes them, lets in-flight
+// requests finish, and closes each connection once its responses are written, or after
+// Config.StopTimeout.
+//
 // Produce requests are in flight until their partitions respond, so stop the partitions only after
-// Serve returns. Serve returns an error only if the listener fails permanently; aborted connections
+// Serve returns. Serve returns an error only if a listener fails permanently; aborted connections
 // are logged.
-func (s *Server) Serve(ctx context.Context, l net.Listener) error {
+func (s *Server) Serve(ctx context.Context, listeners ...net.Listener) error {
 	ctx, end := context.WithCancel(ctx)
 	defer end()
 	// Handlers keep running after ctx ends, until StopTimeout.
 	handlerCtx, abortHandlers := context.WithCancel(context.WithoutCancel(ctx))
 	defer abortHandlers()
-	stop := context.AfterFunc(ctx, func() { s.BeginStop(); l.Close() })
-	defer stop()
 	group := newConnections()
 	s.serving.Store(group)
 	var watching sync.WaitGroup
 	watching.Go(func() { (&connReaper{server: s, connections: group}).run(ctx) })
-	err := s.accept(ctx, l, func(nc net.Conn) {
-		if group.start(newConnection(s, group, nc, configOf(l), handlerCtx, ctx.Done()), s.Config.MaxConnections) {
+	err := s.acceptAll(ctx, listeners, func(nc net.Conn, l *request.Listener) {
+		if group.start(newConnection(s, group, nc, l, handlerCtx, ctx.Done()), s.Config.MaxConnections) {
 			s.Metrics.ConnsAccepted.Inc()
 			return
 		}
@@ -120,7 +123,6 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 				"remote", nc.RemoteAddr().String(), "suppressed", suppressed)
 		}
 	})
-	s.BeginStop()
 	end()
 	watching.Wait()
 	if aborted, waiting := group.stop(s.Config.StopTimeout, s.aborted, abortHandlers); aborted > 0 {

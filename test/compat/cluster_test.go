@@ -64,7 +64,7 @@ func startCluster(ctx context.Context, t *testing.T, dir string, m *compat.Manif
 		kafka, env := listen(t), env
 		addrs[i] = kafka.Addr().String()
 		env.Logger = slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})).With("self", i+1)
-		cfg := broker.CoreConfig{Listen: addrs[i], Settings: clusterSettings, Node: node.Config{
+		cfg := broker.CoreConfig{Settings: clusterSettings, Node: node.Config{
 			Dir: filepath.Join(dir, compat.NodeDir(i)), Host: "127.0.0.1", Port: int32(kafka.Addr().(*net.TCPAddr).Port),
 		}}
 		if len(m.Founders) > 0 {

@@ -153,7 +153,7 @@ func (c *cluster) start(id nodeID, settings staticSettings) {
 		FS: errfs.Wrap(m.disk, &p.disk), Clock: &m.clock, Random: c.random, Dial: p.host.dial, Boot: [16]byte{1, m.boots},
 		Logger: c.logger(id), Fatal: fatal,
 	}
-	cfg := broker.CoreConfig{Settings: settings.byName(), Listen: id.kafkaAddress(), Node: node.Config{
+	cfg := broker.CoreConfig{Settings: settings.byName(), Node: node.Config{
 		Dir: "/data", Host: id.String(), Port: 9092,
 		PeerAddress: id.peerAddress(), PeerListener: p.host.listen(id.peerAddress()),
 	}}
@@ -174,7 +174,7 @@ func (c *cluster) start(id nodeID, settings staticSettings) {
 			return
 		}
 		p.broker.Store(b)
-		fatal(b.Serve(ctx, p.host.listen(id.kafkaAddress()), func() {}))
+		fatal(b.Serve(ctx, func() {}, p.host.listen(id.kafkaAddress())))
 		fatal(b.Close())
 	})
 }

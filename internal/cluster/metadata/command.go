@@ -81,6 +81,8 @@ type RegisterNode struct {
 	Port int32  `json:"port"`
 	// Rack is the node's broker.rack: at most 255 bytes of printable ASCII, or empty.
 	Rack string `json:"rack,omitempty"`
+	// Listeners is Broker.Listeners. Any needs Version2.
+	Listeners []Listener `json:"listeners,omitempty"`
 }
 
 // CreateTopic creates a topic. It is safe to retry: an existing topic with the same name and ID
@@ -158,7 +160,7 @@ func (*ReportMembers) commandType() uint16 { return typeReportMembers }
 // MinVersion returns the cluster version below which a command must not enter the log, because some
 // node may be unable to read it. For Finalize its proposer must ensure that.
 func MinVersion(c Command) Version {
-	if c.commandType() > typeFinalize {
+	if r, ok := c.(*RegisterNode); ok && len(r.Listeners) > 0 || c.commandType() > typeFinalize {
 		return Version2
 	}
 	return Version1

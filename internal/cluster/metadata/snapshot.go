@@ -27,12 +27,13 @@ type snapshot struct {
 }
 
 type snapshotNode struct {
-	ID              int32  `json:"id"`
-	Host            string `json:"host"`
-	Port            int32  `json:"port"`
-	Nonce           ID     `json:"nonce"`
-	ProducerIDBlock uint32 `json:"start_number"`
-	Rack            string `json:"rack,omitempty"`
+	ID              int32      `json:"id"`
+	Host            string     `json:"host"`
+	Port            int32      `json:"port"`
+	Nonce           ID         `json:"nonce"`
+	ProducerIDBlock uint32     `json:"start_number"`
+	Rack            string     `json:"rack,omitempty"`
+	Listeners       []Listener `json:"listeners,omitempty"`
 }
 
 type snapshotTopic struct {
@@ -64,7 +65,10 @@ func (s *State) AppendTo(dst []byte) []byte {
 	}
 	for i, n := range s.nodes {
 		broker := s.view.brokers[i]
-		b.Nodes[i] = snapshotNode{ID: n.id, Host: broker.Host, Port: broker.Port, Nonce: n.nonce, ProducerIDBlock: n.block, Rack: broker.Rack}
+		b.Nodes[i] = snapshotNode{
+			ID: n.id, Host: broker.Host, Port: broker.Port, Nonce: n.nonce, ProducerIDBlock: n.block, Rack: broker.Rack,
+			Listeners: broker.Listeners,
+		}
 	}
 	for _, t := range s.view.All() {
 		partitions := make([]snapshotPartition, len(t.Partitions))
@@ -109,7 +113,7 @@ func (b *snapshot) state() (*State, error) {
 			b.NextProducerIDBlock, b.NextGroup)
 	}
 	s.view.cluster, s.nextBlock, s.nextGroup = b.Cluster, b.NextProducerIDBlock, b.NextGroup
-	if err := s.addNodes(b.Nodes); err != nil {
+	if err := s.addNodes(b.Nodes, b.Version); err != nil {
 		return nil, err
 	}
 	if err := s.addMembership(&b.snapshotMembership); err != nil {
@@ -134,15 +138,15 @@ func (b *snapshot) state() (*State, error) {
 	return s, s.checkGroups(topics)
 }
 
-func (s *State) addNodes(nodes []snapshotNode) error {
+func (s *State) addNodes(nodes []snapshotNode, version Version) error {
 	if len(nodes) > NodesMax {
 		return fmt.Errorf("too many nodes: %d", len(nodes))
 	}
 	previous := int32(0)
 	blocks := make(map[uint32]int32, len(nodes))
 	for _, n := range nodes {
-		broker := Broker{ID: n.ID, Host: n.Host, Port: n.Port, Rack: n.Rack}
-		if err := broker.check(); err != nil {
+		broker := Broker{ID: n.ID, Host: n.Host, Port: n.Port, Rack: n.Rack, Listeners: n.Listeners}
+		if err := cmp.Or(broker.check(), broker.checkListeners(version)); err != nil {
 			return err
 		}
 		if n.ID <= previous {

@@ -168,8 +168,8 @@ func (s *State) applyRegisterNode(c *RegisterNode) (uint32, error) {
 	if known && s.nodes[at].nonce == c.Nonce {
 		return s.nodes[at].block, nil
 	}
-	broker := Broker{ID: c.Node, Host: c.Host, Port: c.Port, Rack: c.Rack}
-	if err := broker.check(); err != nil {
+	broker := Broker{ID: c.Node, Host: c.Host, Port: c.Port, Rack: c.Rack, Listeners: c.Listeners}
+	if err := cmp.Or(broker.check(), broker.checkListeners(s.view.Version())); err != nil {
 		return 0, err
 	}
 	if _, err := s.view.member(c.Node); err != nil && s.view.Version() >= Version2 {

@@ -14,6 +14,9 @@ type Broker struct {
 	Host string
 	Port int32
 	Rack string // empty if not set
+	// Listeners are all its listeners, of which Host and Port repeat the first. It is empty if the
+	// broker has only DefaultListener. See At.
+	Listeners []Listener
 }
 
 // Topic is an immutable version of a topic. A change produces a new Topic with the same ID.

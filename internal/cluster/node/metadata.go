@@ -87,6 +87,9 @@ func (n *Node) register(ctx context.Context) error {
 	for {
 		err := n.settleVersion(ctx)
 		if err == nil {
+			err = n.checkStartVersion(ctx)
+		}
+		if err == nil {
 			err = n.acquireProducerIDBlock(ctx)
 		}
 		if !errors.Is(err, metadata.ErrNoCluster) {
@@ -121,7 +124,7 @@ func (n *Node) randomFirstBlock() (uint32, error) {
 }
 
 func (n *Node) acquireProducerIDBlock(ctx context.Context) error {
-	start := metadata.RegisterNode{Node: n.NodeID(), Host: n.cfg.Host, Port: n.cfg.Port, Rack: n.cfg.Rack}
+	start := metadata.RegisterNode{Node: n.NodeID(), Host: n.cfg.Host, Port: n.cfg.Port, Rack: n.cfg.Rack, Listeners: n.cfg.Listeners}
 	if _, err := io.ReadFull(n.env.Random, start.Nonce[:]); err != nil {
 		return fmt.Errorf("generate nonce: %w", err)
 	}

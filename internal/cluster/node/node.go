@@ -82,6 +82,11 @@ type Config struct {
 	// Host and Port are the address advertised to clients.
 	Host string
 	Port int32
+	// Listeners is metadata.Broker.Listeners, and may be empty. With any, NeedsVersion2 must be set.
+	Listeners []metadata.Listener
+	// NeedsVersion2, if set, names a part of the broker's configuration that needs cluster version
+	// 2. Open then fails with metadata.ErrNotFinalized at version 1.
+	NeedsVersion2 string
 
 	// Founders are the peer addresses of the founding voters, the same on all of them. Join are
 	// peer addresses of an existing cluster. With neither, an empty Dir becomes a single-node

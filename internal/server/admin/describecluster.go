@@ -29,7 +29,7 @@ func (h *Handler) DescribeCluster(c *request.Call, req *kmsg.DescribeClusterRequ
 	}
 	var brokers []metadata.Broker
 	if code == errcode.None {
-		brokers = h.Node.Brokers()
+		brokers = c.Brokers()
 	}
 	return c.Reply(metadataSize(brokers, nil)+len(text), func() kmsg.Response {
 		resp := kmsg.NewPtrDescribeClusterResponse()

@@ -38,7 +38,7 @@ func (h *Handler) DescribeTopicPartitions(c *request.Call, req *kmsg.DescribeTop
 		resp := kmsg.NewPtrDescribeTopicPartitionsResponse()
 		resp.Topics = make([]kmsg.DescribeTopicPartitionsResponseTopic, len(parts))
 		for i, p := range parts {
-			resp.Topics[i] = h.describeRange(page[i], p)
+			resp.Topics[i] = h.describeRange(c, page[i], p)
 		}
 		if next != (cursor{}) {
 			resp.NextCursor = &kmsg.DescribeTopicPartitionsResponseNextCursor{Topic: next.topic, Partition: int32(next.partition)}
@@ -99,7 +99,7 @@ func (h *Handler) topicRows(c *request.Call, req *kmsg.DescribeTopicPartitionsRe
 
 // describeRange is describeTopic for a range of partitions. This API reports a missing leader by
 // the leader ID alone, without an error code.
-func (h *Handler) describeRange(r metadataRow, p partitionRange) kmsg.DescribeTopicPartitionsResponseTopic {
+func (h *Handler) describeRange(c *request.Call, r metadataRow, p partitionRange) kmsg.DescribeTopicPartitionsResponseTopic {
 	row := kmsg.NewDescribeTopicPartitionsResponseTopic()
 	row.Topic, row.ErrorCode = r.name, int16(r.code)
 	if r.code != errcode.InvalidRequest { // this API reports them without being asked
@@ -111,7 +111,7 @@ func (h *Handler) describeRange(r metadataRow, p partitionRange) kmsg.DescribeTo
 	row.TopicID, row.ErrorCode, row.IsInternal = r.topic.ID, int16(errcode.None), metadata.IsInternal(r.topic.Name)
 	row.Partitions = make([]kmsg.DescribeTopicPartitionsResponseTopicPartition, 0, p.to-p.from)
 	for i := p.from; i < p.to; i++ {
-		known := h.describePartition(r.topic, int32(i))
+		known := h.describePartition(c, r.topic, int32(i))
 		row.Partitions = append(row.Partitions, kmsg.DescribeTopicPartitionsResponseTopicPartition{
 			Partition: known.Partition, LeaderID: known.Leader, LeaderEpoch: known.LeaderEpoch,
 			Replicas: known.Replicas, ISR: known.ISR, OfflineReplicas: known.OfflineReplicas,

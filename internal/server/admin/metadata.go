@@ -18,7 +18,7 @@ import (
 // response.
 func (h *Handler) Metadata(c *request.Call, req *kmsg.MetadataRequest) error {
 	listRows := h.metadataRows(c, req)
-	brokers := h.Node.Brokers()
+	brokers := c.Brokers()
 	withCorrupt := wire.RequestsCorruptReplicas(req)
 	size := metadataSize(brokers, listRows())
 	if withCorrupt {
@@ -35,7 +35,7 @@ func (h *Handler) Metadata(c *request.Call, req *kmsg.MetadataRequest) error {
 		rows := listRows()
 		resp.Topics = make([]kmsg.MetadataResponseTopic, len(rows))
 		for i, row := range rows {
-			resp.Topics[i] = h.describeTopic(row)
+			resp.Topics[i] = h.describeTopic(c, row)
 			if withCorrupt {
 				h.addCorruptReplicas(row.topic, resp.Topics[i].Partitions)
 			}
@@ -209,7 +209,7 @@ func autoCreateCode(err error) errcode.Code {
 const initialLeaderEpoch = 1
 
 // describeTopic builds the response row for a topic.
-func (h *Handler) describeTopic(r metadataRow) kmsg.MetadataResponseTopic {
+func (h *Handler) describeTopic(c *request.Call, r metadataRow) kmsg.MetadataResponseTopic {
 	row := kmsg.NewMetadataResponseTopic()
 	topic := r.topic
 	if topic == nil {
@@ -219,28 +219,39 @@ func (h *Handler) describeTopic(r metadataRow) kmsg.MetadataResponseTopic {
 	row.Topic, row.TopicID, row.IsInternal = &topic.Name, topic.ID, metadata.IsInternal(topic.Name)
 	row.Partitions = make([]kmsg.MetadataResponseTopicPartition, len(topic.Partitions))
 	for i := range topic.Partitions {
-		row.Partitions[i] = h.describePartition(topic, int32(i))
+		row.Partitions[i] = h.describePartition(c, topic, int32(i))
 	}
 	return row
 }
 
 // describePartition returns a partition's leader and ISR as known to this node. A leaderless
 // partition has an error code, so that clients choose another partition if they can and wait
-// otherwise.
-func (h *Handler) describePartition(topic *metadata.Topic, index int32) kmsg.MetadataResponseTopicPartition {
+// otherwise. A node without the client's listener is offline to that client.
+func (h *Handler) describePartition(c *request.Call, topic *metadata.Topic, index int32) kmsg.MetadataResponseTopicPartition {
 	known := h.Node.Leadership(topic, index)
 	p := kmsg.NewMetadataResponseTopicPartition()
 	p.Partition, p.Replicas, p.ISR = index, topic.Partitions[index].Replicas, known.InSync
 	p.Leader, p.LeaderEpoch = known.Leader, max(known.Epoch, initialLeaderEpoch)
 	if !known.Ready {
 		p.ErrorCode, p.Leader = int16(errcode.LeaderNotAvailable), -1
+	} else if h.LacksListener(p.Leader, c.Session.Listener) {
+		p.ErrorCode, p.Leader = int16(missingListenerCode(c.Version())), -1
 	}
 	here, ok := h.Node.Partition(topic.ID, index)
 	for _, node := range p.Replicas {
-		if node != p.Leader && (!h.Node.Up(node) || slices.Contains(known.Offline, node)) ||
+		if node != p.Leader && (!h.Node.Up(node) || slices.Contains(known.Offline, node) || h.LacksListener(node, c.Session.Listener)) ||
 			ok && node == h.Node.NodeID() && here.Status().Offline != nil {
 			p.OfflineReplicas = append(p.OfflineReplicas, node)
 		}
 	}
 	return p
+}
+
+// missingListenerCode returns the code for a leader without the client's listener. Clients that
+// send Metadata below v6 do not know LISTENER_NOT_FOUND.
+func missingListenerCode(version int16) errcode.Code {
+	if version < 6 {
+		return errcode.LeaderNotAvailable
+	}
+	return errcode.ListenerNotFound
 }

@@ -81,6 +81,7 @@ const (
 	GroupIDNotFound            Code = 69
 	FetchSessionIDNotFound     Code = 70
 	InvalidFetchSessionEpoch   Code = 71
+	ListenerNotFound           Code = 72
 	FencedLeaderEpoch          Code = 74
 	UnknownLeaderEpoch         Code = 75
 	UnsupportedCompressionType Code = 76

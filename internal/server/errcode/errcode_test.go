@@ -42,6 +42,7 @@ func TestCodesMatchKafka(t *testing.T) {
 		TransactionalIDNotAllowed: "TRANSACTIONAL_ID_AUTHORIZATION_FAILED", StorageError: "KAFKA_STORAGE_ERROR",
 		FetchSessionIDNotFound: "FETCH_SESSION_ID_NOT_FOUND", InvalidFetchSessionEpoch: "INVALID_FETCH_SESSION_EPOCH",
 		FetchSessionTopicIDError: "FETCH_SESSION_TOPIC_ID_ERROR", FencedLeaderEpoch: "FENCED_LEADER_EPOCH",
+		ListenerNotFound:   "LISTENER_NOT_FOUND",
 		UnknownLeaderEpoch: "UNKNOWN_LEADER_EPOCH", UnsupportedCompressionType: "UNSUPPORTED_COMPRESSION_TYPE",
 		OffsetNotAvailable: "OFFSET_NOT_AVAILABLE", InvalidRecord: "INVALID_RECORD", UnknownTopicID: "UNKNOWN_TOPIC_ID",
 		MismatchedEndpointType: "MISMATCHED_ENDPOINT_TYPE", UnsupportedEndpointType: "UNSUPPORTED_ENDPOINT_TYPE",

@@ -21,9 +21,9 @@ const fetchWaitMax = 5 * time.Minute
 // commit, until there is enough data. It shrinks the plan if unread responses hold too much memory.
 // Finally it reads the records into the response, except for those sent with sendfile.
 func (h *Handler) Fetch(c *request.Call, req *kmsg.FetchRequest) error {
-	f := fetchCall{handler: h, ctx: c.Ctx, version: c.Version(), maxBytes: h.Config.FetchBytesMax, leaders: request.LeaderHints{Env: h.Env}}
+	f := fetchCall{handler: h, ctx: c.Ctx, version: c.Version(), maxBytes: h.Config.FetchBytesMax, leaders: request.LeaderHints{Env: h.Env, Listener: c.Session.Listener}}
 	f.maxBytes = min(f.maxBytes, int(max(req.MaxBytes, 0)))
-	f.rack = h.consumerRack(req.Rack)
+	f.rack = h.consumerRack(req.Rack, c.Session.Listener)
 	if code := f.begin(req); code != errcode.None {
 		f.reject(c, code)
 		return nil

@@ -19,10 +19,12 @@ const followerCheckInterval = time.Second
 type consumerRack struct {
 	name  string
 	local bool // this node is in the rack
+	// listener is the consumer's, which a node must have to be named as its read replica.
+	listener *request.Listener
 }
 
-func (h *Handler) consumerRack(name string) consumerRack {
-	return consumerRack{name, name != "" && h.rackOf(h.Node.NodeID()) == name}
+func (h *Handler) consumerRack(name string, listener *request.Listener) consumerRack {
+	return consumerRack{name, name != "" && h.rackOf(h.Node.NodeID()) == name, listener}
 }
 
 func (h *Handler) rackOf(node int32) string {
@@ -40,7 +42,8 @@ func (p *fetchedPartition) preferredReplica(h *Handler, rack consumerRack, statu
 	for i := range status.InSync {
 		at := (i + int(p.index)) % len(status.InSync)
 		node := metadata.NodeOf(status.InSync[at])
-		if status.Current>>at&1 == 0 || h.rackOf(node) != rack.name || !h.Node.ServesAsFollower(node) {
+		if status.Current>>at&1 == 0 || h.rackOf(node) != rack.name || !h.Node.ServesAsFollower(node) ||
+			h.LacksListener(node, rack.listener) {
 			continue
 		}
 		if known := h.Node.Leadership(p.topic.found, p.index); !slices.Contains(known.Offline, node) && !slices.Contains(known.Corrupt, node) {
@@ -80,7 +83,7 @@ func (f *fetchCall) finishLocal(c *request.Call) {
 	}
 	for _, p := range f.partitions {
 		p.endFollowerWait(stopping)
-		p.findWayBack(f.handler)
+		p.findWayBack(f.handler, f.rack.listener)
 	}
 }
 
@@ -100,7 +103,7 @@ func (p *fetchedPartition) endFollowerWait(stopping bool) {
 // findWayBack sets the leader that a failed partition names as its preferred read replica. After
 // the error alone, franz-go would stay at this node until the leader changes. A follower that is cut
 // off names the last leader that it knew.
-func (p *fetchedPartition) findWayBack(h *Handler) {
+func (p *fetchedPartition) findWayBack(h *Handler, listener *request.Listener) {
 	if p.topic.found == nil || !p.following && p.code != errcode.NotLeaderOrFollower && p.code != errcode.StorageError {
 		return
 	}
@@ -108,7 +111,7 @@ func (p *fetchedPartition) findWayBack(h *Handler) {
 	if known := h.Node.Leadership(p.topic.found, p.index); known.Ready {
 		leader = known.Leader
 	}
-	if leader != h.Node.NodeID() {
+	if leader != h.Node.NodeID() && !h.LacksListener(leader, listener) {
 		p.wayBack = leader
 	}
 }

@@ -26,7 +26,7 @@ func (h *Handler) FindCoordinator(c *request.Call, req *kmsg.FindCoordinatorRequ
 	case coordinatorGroup:
 		return h.findGroupCoordinators(c, req)
 	case coordinatorTransaction:
-		brokers := h.Node.Brokers()
+		brokers := c.Brokers()
 		here := slices.IndexFunc(brokers, func(b metadata.Broker) bool { return b.ID == h.Node.NodeID() })
 		if c.Version() == 3 && here >= 0 {
 			return replySelfAsCoordinator(c, brokers[here])
@@ -59,7 +59,7 @@ func (h *Handler) findGroupCoordinators(c *request.Call, req *kmsg.FindCoordinat
 		text, _ := errcode.Message(errcode.CoordinatorNotAvailable, err) // offsetsTopic logs the cause
 		return h.replyCoordinators(c, req, sameForAll(coordinatorResult{code: errcode.CoordinatorNotAvailable, text: text}))
 	}
-	brokers := h.Node.Brokers()
+	brokers := c.Brokers()
 	byPartition := make(map[int32]*coordinatorResult)
 	return h.replyCoordinators(c, req, func(group string) *coordinatorResult {
 		partition := coordinator.PartitionOf(group, len(topic.Partitions))
@@ -74,7 +74,10 @@ func (h *Handler) findGroupCoordinators(c *request.Call, req *kmsg.FindCoordinat
 func (h *Handler) coordinatorOf(topic *metadata.Topic, partition int32, brokers []metadata.Broker) *coordinatorResult {
 	leader := h.Node.Leadership(topic, partition)
 	at := slices.IndexFunc(brokers, func(b metadata.Broker) bool { return b.ID == leader.Leader })
-	if !leader.Ready || at < 0 {
+	if leader.Ready && at < 0 {
+		return &coordinatorResult{code: errcode.CoordinatorNotAvailable, text: fmt.Sprintf("the coordinator, node %d, does not have this listener", leader.Leader)}
+	}
+	if !leader.Ready {
 		return &coordinatorResult{code: errcode.CoordinatorNotAvailable, text: fmt.Sprintf("partition %d of %s has no leader", partition, topic.Name)}
 	}
 	return &coordinatorResult{broker: brokers[at]}

@@ -81,6 +81,7 @@ func (e *Env) ConfirmLeader(ctx context.Context, p Partition, topic *metadata.To
 // LeaderHints collects the current leaders that one response names, and their endpoints (KIP-951).
 type LeaderHints struct {
 	Env       *Env
+	Listener  *Listener // the client's
 	Endpoints []wire.Endpoint
 }
 
@@ -97,7 +98,7 @@ func (h *LeaderHints) For(topic *metadata.Topic, index int32, c errcode.Code) wi
 	return wire.CurrentLeader{ID: known.Leader, Epoch: known.Epoch}
 }
 
-// add includes a node's endpoint. It returns false if the node is unknown.
+// add includes a node's endpoint. It returns false if the node is unknown or lacks the listener.
 func (h *LeaderHints) add(node int32) bool {
 	for i := range h.Endpoints {
 		if h.Endpoints[i].ID == node {
@@ -105,7 +106,7 @@ func (h *LeaderHints) add(node int32) bool {
 		}
 	}
 	for _, b := range h.Env.Node.Brokers() {
-		if b.ID == node {
+		if b, ok := b.At(h.Listener.Name); ok && b.ID == node {
 			h.Endpoints = append(h.Endpoints, wire.Endpoint{ID: b.ID, Host: b.Host, Port: b.Port, Rack: b.Rack})
 			return true
 		}

@@ -19,7 +19,7 @@ type Metrics struct {
 	byReason                                                                [len(reasonLabels)]prometheus.Counter
 	storedRecords, storedBytes, fetchedRecords, fetchedBytes, SendfileBytes prometheus.Counter
 	ProducerIDs, ConnsAccepted, ConnsRejected, Preempted                    prometheus.Counter
-	errors                                                                  *prometheus.CounterVec
+	errors, HandshakeFailures                                               *prometheus.CounterVec
 	durations                                                               *prometheus.HistogramVec
 	apis                                                                    map[wire.Key]apiMetrics
 }
@@ -48,6 +48,8 @@ func NewMetrics(keys []wire.Key) *Metrics {
 		ConnsAccepted:  counter("oncemq_connections_accepted_total", "Kafka client connections accepted."),
 		ConnsRejected:  counter("oncemq_connections_refused_total", "Connections rejected because max.connections was reached."),
 		Preempted:      counter("oncemq_requests_preempted_total", "Stalled requests that were ended early because others waited for their memory."),
+		HandshakeFailures: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "oncemq_tls_handshake_failures_total",
+			Help: "Failed TLS handshakes, including those sent to a plaintext listener."}, []string{"listener"}),
 		errors: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "oncemq_request_errors_total",
 			Help: "Error codes in responses, counted per occurrence, by API and Kafka error name."}, []string{"api", "error"}),
 		durations: prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: "oncemq_request_duration_seconds",
@@ -69,7 +71,7 @@ func NewMetrics(keys []wire.Key) *Metrics {
 // Collectors returns all metrics, for the server to collect.
 func (m *Metrics) Collectors() []prometheus.Collector {
 	return []prometheus.Collector{m.batches, m.storedRecords, m.storedBytes, m.fetchedRecords, m.fetchedBytes, m.SendfileBytes, m.ProducerIDs, m.ConnsAccepted, m.ConnsRejected,
-		m.Preempted, m.errors, m.durations}
+		m.Preempted, m.HandshakeFailures, m.errors, m.durations}
 }
 
 // ObserveRequest records the duration of a completed request.

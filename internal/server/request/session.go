@@ -5,12 +5,13 @@ import (
 	"net"
 	"net/netip"
 
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/security/audit"
 )
 
 // DefaultListener is the name of the listener that --listen configures.
-const DefaultListener = "default"
+const DefaultListener = metadata.DefaultListener
 
 // Listener says how the clients of one Kafka listener connect. It is immutable.
 type Listener struct {

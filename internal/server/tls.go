@@ -1,0 +1,179 @@
+package server
+
+import (
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"sync"
+	"syscall"
+
+	"github.com/oncemq/oncemq/internal/rawsock"
+	"github.com/oncemq/oncemq/internal/security"
+	"github.com/oncemq/oncemq/internal/security/audit"
+)
+
+const (
+	// tlsWriteBytes is how much of a response is encrypted before a write: four records.
+	tlsWriteBytes = 64 << 10
+	// tlsRecordOverhead bounds what encryption adds to a record.
+	tlsRecordOverhead = 256
+)
+
+var (
+	errPlaintextOnTLS = errors.New("client sent plaintext to a TLS listener; it needs security.protocol SSL or SASL_SSL")
+	errTLSOnPlaintext = errors.New("client sent a TLS handshake to a plaintext listener; it needs security.protocol PLAINTEXT or SASL_PLAINTEXT")
+)
+
+// isTLSHello reports whether the length field of a frame is the start of a TLS handshake record.
+func isTLSHello(length [4]byte) bool { return length[0] == 22 && length[1] == 3 && length[2] <= 4 }
+
+// handshakeTLS runs the handshake on a TLS listener, and takes the principal from the client's
+// certificate unless the listener has SASL. It has no deadline: abort ends it.
+func (c *connection) handshakeTLS() error {
+	if c.tls == nil {
+		return nil
+	}
+	if err := c.tls.Handshake(); err != nil {
+		return c.handshakeFailure(err)
+	}
+	l, chain := c.session.Listener, c.tls.ConnectionState().PeerCertificates
+	if len(chain) == 0 || len(l.SASL) > 0 {
+		return nil
+	}
+	subject, err := security.Subject(chain[0])
+	if err != nil {
+		return c.handshakeFailure(err)
+	}
+	c.session.Principal = security.User(l.PrincipalPrefix + subject)
+	c.server.Audit(c.session, audit.Event{Kind: audit.Login, Action: "SSL", Result: audit.OK})
+	return nil
+}
+
+// handshakeFailure counts and logs a failed handshake, and returns the reason for closing.
+func (c *connection) handshakeFailure(err error) error {
+	switch {
+	case closed(c.aborted) || closed(c.stopping):
+		return quiet(err)
+	case !c.tls.socket.received && (errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET)):
+		return quiet(errClientClosed) // a health check
+	}
+	if header, ok := errors.AsType[tls.RecordHeaderError](err); ok && header.Conn != nil {
+		// No alert is sent: Java would read it as a length and run out of memory, while clients
+		// take a closed connection for a sign of the wrong protocol.
+		err = errPlaintextOnTLS
+	} else if _, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
+		c.server.Audit(c.session, audit.Event{Kind: audit.Login, Action: "SSL", Result: err.Error()})
+	}
+	return c.wrongTransport(err)
+}
+
+// wrongTransport counts a client that does not speak the listener's protocol, and logs it at a
+// limited rate. It returns the reason for closing.
+func (c *connection) wrongTransport(err error) error {
+	name := c.session.Listener.Name
+	c.server.Metrics.HandshakeFailures.WithLabelValues(name).Inc()
+	if suppressed, ok := c.server.handshakeLog.AllowKey(c.server.Now(), name); ok {
+		c.server.Log.Warn("TLS handshake failed", "listener", name, "remote", c.nc.RemoteAddr().String(),
+			"error", fmt.Sprintf("%.500s", err), "suppressed", suppressed)
+	}
+	return quiet(err)
+}
+
+// tlsConn is the TLS layer of a connection. Deadlines, hang-up probes and Close go to the socket
+// below it, because tls.Conn.Close can wait for a stalled client.
+type tlsConn struct {
+	*tls.Conn
+	socket tlsSocket
+}
+
+func newTLSConn(nc net.Conn, config *tls.Config) *tlsConn {
+	t := &tlsConn{socket: tlsSocket{Conn: nc, in: rawsock.NewReader(nc), out: rawsock.NewWriter(nc)}}
+	t.Conn = tls.Server(&t.socket, config)
+	return t
+}
+
+// recordBuffers holds buffers for the records of tlsWriteBytes.
+var recordBuffers = sync.Pool{New: func() any { return new([tlsWriteBytes + 5*tlsRecordOverhead]byte) }}
+
+// Write encrypts b and writes several records at a time, where tls.Conn makes a system call for
+// each. One goroutine at a time may call it.
+func (t *tlsConn) Write(b []byte) (n int, err error) {
+	if len(b) <= tlsWriteBytes/4 {
+		return t.Conn.Write(b)
+	}
+	buffer := recordBuffers.Get().(*[tlsWriteBytes + 5*tlsRecordOverhead]byte)
+	defer recordBuffers.Put(buffer)
+	for n < len(b) {
+		t.socket.gather(buffer[:0])
+		written, err := t.Conn.Write(b[n:min(len(b), n+tlsWriteBytes)])
+		if err = errors.Join(err, t.socket.flush()); err != nil {
+			return n, err
+		}
+		n += written
+	}
+	return n, nil
+}
+
+// notifyClose sends the close_notify alert if that needs no waiting. Without it, OpenSSL reports an
+// error when an idle connection is closed. Any goroutine may call it, before it closes the socket.
+func (t *tlsConn) notifyClose() {
+	if !t.socket.mu.TryLock() {
+		return // a write is waiting for the client
+	}
+	t.socket.closing = true
+	t.socket.mu.Unlock()
+	_ = t.CloseWrite() // fails during the handshake
+}
+
+// tlsSocket is the socket as package tls sees it.
+type tlsSocket struct {
+	net.Conn
+	in       *rawsock.Reader
+	received bool // the client has sent something
+
+	// mu orders the writes of responses and those of a read, which answers key updates.
+	mu       sync.Mutex
+	out      *rawsock.Writer
+	gathered []byte // not nil between gather and flush
+	closing  bool   // writes must not wait
+}
+
+func (s *tlsSocket) Read(b []byte) (int, error) {
+	n, err := s.in.Read(b)
+	s.received = s.received || n > 0
+	return n, err
+}
+
+func (s *tlsSocket) Write(b []byte) (int, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.gathered != nil {
+		s.gathered = append(s.gathered, b...)
+		return len(b), nil
+	}
+	return s.write(b)
+}
+
+// gather makes writes append to buffer until flush.
+func (s *tlsSocket) gather(buffer []byte) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.gathered = buffer
+}
+
+func (s *tlsSocket) flush() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	_, err := s.write(s.gathered)
+	s.gathered = nil
+	return err
+}
+
+func (s *tlsSocket) write(b []byte) (int, error) {
+	if s.closing {
+		return s.out.TryWrite(b), net.ErrClosed
+	}
+	return s.out.Write(b)
+}
