@@ -222,7 +222,7 @@ func (a *applicant) ask(ctx context.Context, address string, application Applica
 	defer cancel()
 	b, err := a.send(ctx, address, mustMarshal(request{identityRecord{Version: version2, Disk: application.Disk}, &application}))
 	if err != nil {
-		return nil, errNoResponse
+		return nil, stableCause(err)
 	}
 	granted, err := parseResponse(b)
 	if err == nil && (granted.Cluster != application.Cluster || granted.Disk != application.Disk || granted.Admitted == 0 || granted.Started) {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/transport"
 )
 
 const (
@@ -331,6 +332,15 @@ func (cfg *IdentityConfig) seeds() []peerResult {
 // errNoResponse hides the cause, because a varying one would be logged repeatedly.
 var errNoResponse = errors.New("no response")
 
+// stableCause returns errNoResponse for a failed request, unless an operator must correct the TLS
+// settings.
+func stableCause(err error) error {
+	if mismatch, ok := errors.AsType[*transport.TLSError](err); ok {
+		return mismatch
+	}
+	return errNoResponse
+}
+
 // queryPeers sends this node's identity to all seeds concurrently.
 func (i *Identity) queryPeers(ctx context.Context, send RequestFunc) []peerResult {
 	i.mu.Lock()
@@ -343,7 +353,7 @@ func (i *Identity) queryPeers(ctx context.Context, send RequestFunc) []peerResul
 		req := own
 		req.Version = version
 		if b, err := send(ctx, t.address, mustMarshal(req)); err != nil {
-			t.err = errNoResponse
+			t.err = stableCause(err)
 		} else {
 			t.resp, t.err = i.decodeResponse(b, t.node)
 		}

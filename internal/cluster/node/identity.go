@@ -34,12 +34,12 @@ func (n *Node) openIdentity(ctx context.Context) error {
 	if n.cfg.PeerListener == nil {
 		return nil
 	}
-	n.cluster.listener = transport.Listen(n.cfg.PeerListener, n.env.Logger, identity.HandleRequest)
+	n.cluster.listener = transport.Listen(n.cfg.PeerListener, n.cfg.PeerTLS, n.env.Logger, identity.HandleRequest)
 	return identity.CheckSeeds(ctx, n.sendBootstrapQuery)
 }
 
 func (n *Node) sendBootstrapQuery(ctx context.Context, address string, request []byte) ([]byte, error) {
-	return transport.BootstrapQuery(ctx, n.env.Dial, address, request)
+	return transport.BootstrapQuery(ctx, n.cfg.PeerTLS.Dialer(n.env.Dial), address, request)
 }
 
 // newIdentity creates the cluster, alone or with the other founders, or gets this node admitted to

@@ -26,7 +26,7 @@ func (n *Node) reportWaiting(reason string) {
 	}
 }
 
-// logWhileWaiting periodically logs and reports the disconnected voters until stop is called.
+// logWhileWaiting periodically logs and reports the disconnected voters, with any TLS mismatch until stop is called.
 func (n *Node) logWhileWaiting() (stop func()) {
 	ctx, cancel := context.WithCancel(n.running)
 	if !n.cluster.multiNode() {
@@ -93,7 +93,11 @@ func (n *Node) reachVoters() voterReach {
 	for _, node := range nodes {
 		if !n.Up(node) {
 			p, _ := n.cluster.transport.Peer(transport.NodeID(node))
-			q.missing = append(q.missing, cmp.Or(p.Address, "node "+strconv.Itoa(int(node))))
+			name := cmp.Or(p.Address, "node "+strconv.Itoa(int(node)))
+			if mismatch := n.cluster.transport.TLSMismatch(transport.NodeID(node)); mismatch != nil {
+				name += " (" + mismatch.Error() + ")"
+			}
+			q.missing = append(q.missing, name)
 		}
 	}
 	q.majority = n.reachesMajority(members.Voters) && (!members.Joint() || n.reachesMajority(members.Outgoing))

@@ -20,6 +20,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/controller"
 	"github.com/oncemq/oncemq/internal/cluster/leaders"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/diskspace"
@@ -101,6 +102,8 @@ type Config struct {
 	// PeerListener accepts connections from peers, and the node closes it. Only a single node runs
 	// without one.
 	PeerListener net.Listener
+	// PeerTLS secures the connections to and from peers. nil means plaintext.
+	PeerTLS *transport.TLS
 	// OnWaiting, if set, is called about once a second while Open waits for other nodes, with a
 	// line that names them, and with "" when the wait ends. It must not block.
 	OnWaiting func(reason string)

@@ -46,7 +46,7 @@ func (n *Node) joinPeers(ctx context.Context) error {
 		Cluster: identity.Cluster, Self: transport.NodeID(identity.Node), Disk: n.cluster.identity.Disk(),
 		Address: n.cfg.PeerAddress, Admitted: n.admitted(), Sequence: transport.Sequence(opened),
 		Peers: slices.Concat(saved.peers(), n.cluster.peers), Seeds: n.seeds(), RequireProtocol: n.requiredProtocol(),
-		Dial: n.env.Dial, Logger: n.events, GroupAttrs: n.groupAttrs, Handler: peerHandler{n}, Expelled: n.expel,
+		Dial: n.cfg.PeerTLS.Dialer(n.env.Dial), Logger: n.events, GroupAttrs: n.groupAttrs, Handler: peerHandler{n}, Expelled: n.expel,
 	}
 	n.peers.init()
 	n.roster.changed = make(chan struct{}, 1)

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -69,7 +70,8 @@ func RecoverMetadata(ctx context.Context, env Env, dir string, lost []int32, con
 }
 
 // checkNotRunning fails if a lost node responds at its peer address. The recovered node would make
-// it exit, and so could take down a majority that still serves.
+// it exit, and so could take down a majority that still serves. Without the cluster secret,
+// any node that requires TLS counts as the lost one.
 func (n *Node) checkNotRunning(ctx context.Context, view *metadata.View, lost []int32) error {
 	identity := n.cluster.identity
 	for _, id := range lost {
@@ -79,7 +81,12 @@ func (n *Node) checkNotRunning(ctx context.Context, view *metadata.View, lost []
 				node.Address = peer.Address
 			}
 		}
-		if identity.MemberAt(ctx, n.sendBootstrapQuery, node.Address) == uint32(id) {
+		member, err := identity.MemberAt(ctx, n.sendBootstrapQuery, node.Address)
+		if errors.Is(err, transport.ErrTLSRequired) {
+			return fmt.Errorf("%w: a node that requires TLS is running at %s, the address of node %d; stop it, or leave it out of --lost",
+				metadata.ErrCannotRecover, node.Address, id)
+		}
+		if member == uint32(id) {
 			return fmt.Errorf("%w: node %d is running at %s, so it is not lost; stop it, or leave it out of --lost",
 				metadata.ErrCannotRecover, id, node.Address)
 		}

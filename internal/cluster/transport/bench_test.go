@@ -21,6 +21,11 @@ func (c *counter) Call(context.Context, NodeID, uint8, []byte) ([]byte, error) {
 	return nil, nil
 }
 
+func BenchmarkMsgAppOverTLS(b *testing.B) {
+	b.Setenv(useTLS, "1")
+	BenchmarkMsgApp(b)
+}
+
 // BenchmarkMsgApp sends MsgApp over loopback with 16 in flight.
 func BenchmarkMsgApp(b *testing.B) {
 	for _, size := range []struct{ entries, bytes int }{{64, kib}, {16, 16 * kib}, {1, mib}} {

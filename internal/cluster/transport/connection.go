@@ -30,6 +30,7 @@ type connection struct {
 	p       *peer
 	nc      net.Conn
 	socket  *rawsock.Writer // for direct writes
+	tls     *tlsConn        // nc, or nil for plaintext
 	in      *frameReader
 	queue   *queue
 	channel channel
@@ -66,6 +67,9 @@ var (
 // newConnection wraps nc after a handshake that started at began.
 func newConnection(p *peer, nc net.Conn, in *frameReader, ch channel, dialed bool, r remote, began moment) *connection {
 	c := &connection{p: p, nc: nc, socket: rawsock.NewWriter(nc), in: in, channel: ch, dialed: dialed, remote: r, done: make(chan struct{})}
+	if c.tls, _ = nc.(*tlsConn); c.tls != nil {
+		c.socket = c.tls.socket
+	}
 	size := controlQueueMax
 	switch {
 	case ch == data:
@@ -91,7 +95,9 @@ func newConnection(p *peer, nc net.Conn, in *frameReader, ch channel, dialed boo
 // close closes the connection, keeping the first reason. It is safe for concurrent use.
 func (c *connection) close(reason error) {
 	c.once.Do(func() {
-		c.reason = reason
+		if c.reason = reason; c.tls != nil && c.tls.revoked.Load() {
+			c.reason = errSecretRemoved
+		}
 		close(c.done)
 		c.nc.Close()
 	})

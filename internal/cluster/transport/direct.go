@@ -22,7 +22,7 @@ func (c *connection) writeDirectly(i *item) bool {
 	}
 	o := &c.outbox
 	defer o.mu.Unlock()
-	if len(o.unsent) > 0 || writeClock().Sub(o.wroteAt) < directPause || !c.queue.idle() {
+	if c.hasUnsent() || writeClock().Sub(o.wroteAt) < directPause || !c.queue.idle() {
 		return false
 	}
 	o.begin()
@@ -34,12 +34,22 @@ func (c *connection) writeDirectly(i *item) bool {
 		o.joined = append(o.joined, piece...)
 	}
 	clear(o.pieces)
-	n := c.socket.TryWrite(o.joined)
+	var n int
+	if c.tls != nil {
+		n = c.tls.tryWrite(o.joined)
+	} else {
+		n = c.socket.TryWrite(o.joined)
+	}
 	c.delivery.written.Add(int64(n))
-	if o.wroteAt, o.unsent = writeClock(), o.joined[n:]; len(o.unsent) > 0 {
+	if o.wroteAt, o.unsent = writeClock(), o.joined[n:]; c.hasUnsent() {
 		c.queue.signal()
 	}
 	return true
+}
+
+// hasUnsent reports whether a direct write has left bytes for the writer. outbox.mu must be held.
+func (c *connection) hasUnsent() bool {
+	return len(c.outbox.unsent) > 0 || c.tls != nil && len(c.tls.unsent) > 0
 }
 
 // idle reports whether the queue is open and empty.

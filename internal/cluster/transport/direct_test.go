@@ -28,6 +28,9 @@ func TestDirectWritesNeverWaitAndKeepTheOrder(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer far.Close()
+	if secure := defaultTLS(); secure != nil {
+		local, far = handshakeTLS(t, secure, local, far)
+	}
 	c := newConnection(&peer{t: &Transport{ticks: new(atomic.Int64)}}, local, newFrameReader(local, kib), data, true, remote{}, moment{})
 	payload, sent := bytes.Repeat([]byte{7}, 30_000), uint64(0)
 	next := func() item {
@@ -48,7 +51,7 @@ func TestDirectWritesNeverWaitAndKeepTheOrder(t *testing.T) {
 	c.outbox.wroteAt = time.Time{}
 	declined("ahead of the queue")
 	c.flush()
-	for len(c.outbox.unsent) == 0 {
+	for !c.hasUnsent() {
 		c.outbox.wroteAt = time.Time{}
 		if i := next(); !c.writeDirectly(&i) {
 			t.Fatalf("message %d: an idle connection declined a direct write", sent)

@@ -18,6 +18,9 @@
 //	         notify, call, cancel
 //	data:    message, snapshot, chunk
 //
+// With a cluster secret, all of this runs inside mutual TLS 1.3 (tls.go). The acceptor tells TLS from
+// plaintext by the first byte, and confirms the dialer's certificate by sending the magic.
+//
 // The set of peers changes (peerset.go), and this node may hear of a change from the peer itself
 // before its metadata shows it. Moved peers are found through seeds (seeds.go).
 //
@@ -45,6 +48,8 @@
 //  7. A snapshot delays other Raft groups' messages by at most one 256 KiB chunk, and a partial
 //     snapshot is never delivered.
 //  8. Only Call and Close wait for the network, the Handler or another goroutine's write.
+//  9. If TLS is required, no hello or query of a plaintext connection is acted on. A connection
+//     ends within 3 s after its secret is removed.
 //
 // Message path: Send queues a message on the control or data connection of the node in its To field
 // (queue.go). The connection's writer takes up to 1 MiB, encodes the heads into one buffer,

@@ -126,12 +126,13 @@ type rejection struct {
 type rejectionCode uint8
 
 const (
-	rejectMismatch rejectionCode = iota // the nodes do not belong together; an operator must act
-	rejectRetry                         // the node is not ready yet
-	rejectFenced                        // the rejected process must exit; see fence.go
-	rejectRetired                       // the rejected process must exit: ErrRetired
-	rejectRemoved                       // likewise: ErrRemoved
-	rejectRestored                      // likewise: ErrRestored
+	rejectMismatch  rejectionCode = iota // the nodes do not belong together; an operator must act
+	rejectRetry                          // the node is not ready yet
+	rejectFenced                         // the rejected process must exit; see fence.go
+	rejectRetired                        // the rejected process must exit: ErrRetired
+	rejectRemoved                        // likewise: ErrRemoved
+	rejectRestored                       // likewise: ErrRestored
+	rejectPlaintext                      // the acceptor requires TLS
 )
 
 // rejectionTextMax limits the text of a rejection, in bytes.
@@ -147,6 +148,18 @@ func parseRejection(head []byte) *rejection {
 	f := fields{src: head}
 	code := rejectionCode(f.u8())
 	return &rejection{code, string(f.src[:min(len(f.src), rejectionTextMax)])}
+}
+
+// parseFirstRejection returns the error for a rejection of a hello or query.
+func parseFirstRejection(head []byte) error {
+	r := parseRejection(head)
+	if r.code == rejectPlaintext {
+		return ErrTLSRequired
+	}
+	if r.code != rejectRetry {
+		r.code = rejectMismatch // an unidentified acceptor may not stop this process
+	}
+	return r
 }
 
 func rejectf(format string, args ...any) *rejection {
@@ -217,11 +230,7 @@ func (t *Transport) greet(nc net.Conn, in *frameReader, ch channel, to NodeID) (
 		return accept{}, err
 	}
 	if f.kind == kindReject {
-		r := parseRejection(f.head)
-		if r.code != rejectRetry {
-			r.code = rejectMismatch // an unidentified acceptor may not stop this process
-		}
-		return accept{}, r
+		return accept{}, parseFirstRejection(f.head)
 	}
 	return parseAccept(f.head)
 }

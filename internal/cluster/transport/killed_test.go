@@ -24,9 +24,10 @@ func childNode(parent string) {
 		panic(err)
 	}
 	up := make(chan struct{}, 1)
-	here := Listen(l, slog.New(slog.DiscardHandler), func([]byte) []byte { return nil })
+	secure := defaultTLS()
+	here := Listen(l, secure, slog.New(slog.DiscardHandler), func([]byte) []byte { return nil })
 	transport := here.Join(Config{Cluster: testCluster, Self: 2, Disk: diskOf(2), Peers: []Peer{{ID: 1, Address: parent, Disk: diskOf(1)}},
-		Logger: slog.New(slog.DiscardHandler), Handler: &upOnly{up: up}})
+		Dial: secure.Dialer(nil), Logger: slog.New(slog.DiscardHandler), Handler: &upOnly{up: up}})
 	json.NewEncoder(os.Stdout).Encode(l.Addr().String())
 	<-up
 	for i := uint64(0); ; i++ {

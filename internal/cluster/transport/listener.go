@@ -7,7 +7,6 @@ import (
 	"io"
 	"log/slog"
 	"net"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -18,10 +17,6 @@ import (
 
 const (
 	tickInterval = 100 * time.Millisecond
-	// handshakesMax limits the connections that have not completed a handshake. The oldest is
-	// closed to admit a new one, so silent clients cannot lock out a peer, whose handshake takes
-	// milliseconds.
-	handshakesMax = 64
 	// queriesMax limits concurrent bootstrap queries, which may wait for the disk. Further ones are
 	// closed.
 	queriesMax = 16
@@ -30,6 +25,7 @@ const (
 // Listener accepts peer connections and cluster bootstrap queries. It is safe for concurrent use.
 type Listener struct {
 	listener    net.Listener
+	tls         *TLS
 	handleQuery func(query []byte) []byte
 	log         *limitedLog
 	ticks       atomic.Int64
@@ -41,14 +37,14 @@ type Listener struct {
 
 	mu         sync.Mutex
 	closing    bool
-	handshakes []net.Conn // connections in their handshake, oldest first
+	handshakes [stages][]net.Conn // connections in their handshake, oldest first
 }
 
 // Listen takes ownership of l and serves bootstrap queries on it by calling handleQuery,
 // concurrently. Responses must not exceed 64 KiB. Peers get a retriable rejection until Join is
-// called.
-func Listen(l net.Listener, logger *slog.Logger, handleQuery func(query []byte) []byte) *Listener {
-	here := &Listener{listener: l, handleQuery: handleQuery, done: make(chan struct{}), queries: make(chan struct{}, queriesMax)}
+// called. secure may be nil.
+func Listen(l net.Listener, secure *TLS, logger *slog.Logger, handleQuery func(query []byte) []byte) *Listener {
+	here := &Listener{listener: l, tls: secure, handleQuery: handleQuery, done: make(chan struct{}), queries: make(chan struct{}, queriesMax)}
 	here.early = make(chan hello, 1)
 	here.log = newLimitedLog(logger, &here.ticks)
 	here.running.Go(here.acceptAll)
@@ -133,7 +129,7 @@ func (l *Listener) acceptAll() {
 	for {
 		nc, err := l.listener.Accept()
 		switch {
-		case err == nil && l.admit(nc):
+		case err == nil && l.admit(nc, silent):
 			l.running.Go(func() { l.serve(nc) })
 			continue
 		case err == nil:
@@ -151,49 +147,17 @@ func (l *Listener) acceptAll() {
 	}
 }
 
-// admit registers a new connection, closing the oldest unfinished handshake if there are too many.
-// It returns false if the listener is closing.
-func (l *Listener) admit(nc net.Conn) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.closing {
-		return false
-	}
-	if len(l.handshakes) >= handshakesMax {
-		l.handshakes[0].Close()
-		l.handshakes = slices.Delete(l.handshakes, 0, 1)
-		l.log.warn("too many pending peer handshakes; closed the oldest connection", "max", handshakesMax)
-	}
-	l.handshakes = append(l.handshakes, nc)
-	return true
-}
-
-// endHandshake unregisters a connection. It returns false if the connection was already
-// unregistered or the listener is closing.
-func (l *Listener) endHandshake(nc net.Conn) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	at := slices.Index(l.handshakes, nc)
-	if at < 0 {
-		return false
-	}
-	l.handshakes = slices.Delete(l.handshakes, at, at+1)
-	return !l.closing
-}
-
-// closeHandshakes closes the connections that are in their handshake. l.mu must be held.
-func (l *Listener) closeHandshakes() {
-	for _, nc := range l.handshakes {
-		nc.Close()
-	}
-}
-
 // serve runs a connection's handshake and then the connection.
 func (l *Listener) serve(nc net.Conn) {
 	defer nc.Close()
 	timer := time.AfterFunc(handshakeTimeout, func() { nc.Close() })
 	defer timer.Stop()
-	c, err := l.handshake(nc)
+	var c *connection
+	conn, in, err := l.open(nc)
+	if err == nil {
+		defer conn.Close()
+		c, err = l.handshake(conn, in)
+	}
 	if err == nil && c != nil {
 		c.p.t.run(func() {
 			if err = c.p.admit(c); err == nil {
@@ -220,6 +184,7 @@ func (l *Listener) logRejection(nc net.Conn, err error) {
 	case err == io.EOF:
 		return
 	case !errors.As(err, &r):
+	case r.code == rejectPlaintext: // also before Start
 	case r.code == rejectRetry || l.joined.Load().stopped():
 		return
 	case r.code == rejectFenced:
@@ -232,10 +197,29 @@ func (l *Listener) logRejection(nc net.Conn, err error) {
 	say("rejected peer connection", "remote", host, "reason", cause(err))
 }
 
+// open waits for a connection's first byte, and runs the TLS handshake if the byte starts one. It
+// returns the connection to use, and its reader.
+func (l *Listener) open(nc net.Conn) (net.Conn, *frameReader, error) {
+	in := newFrameReader(rawsock.NewReader(nc), readAhead)
+	first, err := in.in.Peek(1)
+	switch {
+	case err != nil:
+		return nil, nil, err
+	case !l.admit(nc, talking):
+		return nil, nil, net.ErrClosed
+	case first[0] != tlsFirstByte:
+		return nc, in, nil
+	}
+	secure, err := l.tls.accept(nc, in.in)
+	if err != nil {
+		return nil, nil, err
+	}
+	return secure, newFrameReader(secure, recordBytes), nil
+}
+
 // handshake runs the acceptor's side of the handshake. It returns a nil connection after a
 // bootstrap query, a hello to anyNode or an error.
-func (l *Listener) handshake(nc net.Conn) (*connection, error) {
-	in := newFrameReader(rawsock.NewReader(nc), readAhead)
+func (l *Listener) handshake(nc net.Conn, in *frameReader) (*connection, error) {
 	if err := in.magic(); err != nil {
 		return nil, err
 	}
@@ -243,6 +227,9 @@ func (l *Listener) handshake(nc net.Conn) (*connection, error) {
 	f, err := in.next()
 	if err != nil {
 		return nil, err
+	}
+	if _, secure := nc.(*tlsConn); !secure && l.tls.required() {
+		return nil, reject(nc, plaintextRejected)
 	}
 	if f.kind == kindQuery {
 		return nil, l.reply(nc, f.payload)
@@ -319,8 +306,8 @@ func (t *Transport) acceptHello(nc net.Conn, in *frameReader, h hello) (*connect
 
 // BootstrapQuery sends a query to the node at address, which need not have joined a cluster, and
 // returns its response. Both are limited to 64 KiB. A nil dial means TCP. The context cancels the
-// attempt.
-func BootstrapQuery(ctx context.Context, dial func(ctx context.Context, address string) (net.Conn, error), address string, query []byte) ([]byte, error) {
+// attempt. The error is a *TLSError if the TLS settings of the two nodes do not match.
+func BootstrapQuery(ctx context.Context, dial DialFunc, address string, query []byte) ([]byte, error) {
 	if len(query) > queryMax {
 		return nil, ErrTooLarge
 	}
@@ -346,7 +333,10 @@ func sendQuery(nc net.Conn, query []byte) ([]byte, error) {
 		return nil, err
 	}
 	in := newFrameReader(nc, kib)
-	in.expect = kindSet(kindQueryResponse)
+	in.expect = kindSet(kindQueryResponse, kindReject)
 	f, err := in.next()
+	if err == nil && f.kind == kindReject {
+		return nil, parseFirstRejection(f.head)
+	}
 	return f.payload, err
 }

@@ -276,6 +276,7 @@ type testNode struct {
 	*recorder
 	id        NodeID
 	address   string
+	tls       *TLS
 	listener  *Listener
 	transport *Transport
 	config    Config
@@ -291,17 +292,26 @@ func replica(node NodeID) uint64 { return uint64(node)<<32 | 1 }
 // newNode starts a listening node that is closed when the test ends.
 func (w *testNetwork) newNode(t testing.TB, id NodeID, address string) *testNode {
 	t.Helper()
-	n := &testNode{recorder: newRecorder(), id: id, log: &lines{}}
+	return w.newTLSNode(t, id, address, defaultTLS())
+}
+
+func (w *testNetwork) newTLSNode(t testing.TB, id NodeID, address string, secure *TLS) *testNode {
+	t.Helper()
+	n := &testNode{recorder: newRecorder(), id: id, tls: secure, log: &lines{}}
 	l, at := w.listen(t, id, address)
 	n.address = at
 	logger := slog.New(slog.NewTextHandler(n.log, &slog.HandlerOptions{Level: slog.LevelDebug}))
-	n.listener = Listen(l, logger, func(q []byte) []byte { return append([]byte("response to "), q...) })
+	n.listener = Listen(l, secure, logger, func(q []byte) []byte { return append([]byte("response to "), q...) })
 	n.config = Config{Cluster: testCluster, Self: id, Disk: diskOf(id), Dial: w.dialer(id), Logger: logger, Handler: n}
 	t.Cleanup(func() { n.listener.Close() })
 	return n
 }
 
-func (n *testNode) join() { n.transport = n.listener.Join(n.config) }
+func (n *testNode) join() {
+	cfg := n.config
+	cfg.Dial = n.tls.Dialer(cfg.Dial)
+	n.transport = n.listener.Join(cfg)
+}
 
 // pair returns two connected nodes.
 func (w *testNetwork) pair(t testing.TB) (a, b *testNode) {

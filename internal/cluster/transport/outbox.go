@@ -51,7 +51,7 @@ func (c *connection) flush() bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	batch, s, ping := c.queue.take(o.batch[:0], o.turn)
-	if len(batch) == 0 && s == nil && ping == 0 && len(o.unsent) == 0 {
+	if len(batch) == 0 && s == nil && ping == 0 && !c.hasUnsent() {
 		return false
 	}
 	o.begin()
@@ -198,7 +198,7 @@ func (c *connection) send() error {
 		clear(o.pieces)
 		o.writev = scratch[:0]
 	}()
-	for len(rest) > 0 {
+	for first := true; first || len(rest) > 0; first = false { // TLS may have only unsent records
 		o.writev = scratch[:0]
 		bytes := 0
 		for len(rest) > 0 && bytes < maxWriteBytes {
@@ -212,7 +212,12 @@ func (c *connection) send() error {
 		scratch = o.writev
 		c.delivery.written.Add(int64(bytes))
 		c.writing.Store(max(1, c.p.t.ticks.Load()))
-		_, err := o.writev.WriteTo(c.nc)
+		var err error
+		if c.tls != nil {
+			err = c.tls.writePieces(o.writev)
+		} else {
+			_, err = o.writev.WriteTo(c.nc)
+		}
 		c.writing.Store(0)
 		if err != nil {
 			return err

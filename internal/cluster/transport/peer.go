@@ -49,6 +49,8 @@ type peer struct {
 	receivingUntil atomic.Int64 // tick at which Receiving stops being true
 	late           atomic.Bool  // its Raft messages are discarded (lag.go)
 
+	tlsMismatch atomic.Pointer[TLSError] // of the last dial
+
 	dropped atomic.Bool // messages were dropped since the last Unreachable
 	slots   chan struct{}
 	retries [channels]chan struct{} // signaled when the peer connects to us: redial now
@@ -277,6 +279,8 @@ func (p *peer) keepDialing(ch channel) {
 // connect dials a connection and serves it until it closes. It reports whether it was attached.
 func (p *peer) connect(ch channel, address string) bool {
 	c, err := p.dial(ch, address)
+	mismatch, _ := errors.AsType[*TLSError](err)
+	p.tlsMismatch.Store(mismatch)
 	if r, rejected := errors.AsType[*rejection](err); !rejected || r.code != rejectRetry {
 		p.markAsked()
 	}
@@ -297,7 +301,9 @@ func (p *peer) connect(ch channel, address string) bool {
 // logDialFailure logs a failed dial, unless it was a retriable rejection.
 func (p *peer) logDialFailure(address string, err error) {
 	var r *rejection
-	switch {
+	switch _, mismatch := errors.AsType[*TLSError](err); {
+	case mismatch:
+		p.t.log.warn("peer TLS settings do not match; retrying", "peer", p.id, "address", address, "reason", err)
 	case !errors.As(err, &r):
 		p.t.log.info("failed to connect to peer; retrying", "peer", p.id, "address", address, "error", cause(err))
 	case r.code == rejectFenced:
