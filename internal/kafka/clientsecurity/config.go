@@ -1,0 +1,174 @@
+package clientsecurity
+
+import (
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/sasl"
+)
+
+// Protocol is a value of security.protocol.
+type Protocol string
+
+// The values of Protocol.
+const (
+	Plaintext     Protocol = "PLAINTEXT"
+	SSL           Protocol = "SSL"
+	SASLPlaintext Protocol = "SASL_PLAINTEXT"
+	SASLSSL       Protocol = "SASL_SSL"
+)
+
+// ParseProtocol parses a protocol in any case. Its error states the valid input.
+func ParseProtocol(text string) (Protocol, error) {
+	p := Protocol(strings.ToUpper(text))
+	if !slices.Contains([]Protocol{Plaintext, SSL, SASLPlaintext, SASLSSL}, p) {
+		return "", errors.New("must be PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL")
+	}
+	return p, nil
+}
+
+// ProtocolWith returns the protocol that has the given layers.
+func ProtocolWith(useTLS, useSASL bool) Protocol {
+	switch {
+	case useTLS && useSASL:
+		return SASLSSL
+	case useTLS:
+		return SSL
+	case useSASL:
+		return SASLPlaintext
+	}
+	return Plaintext
+}
+
+// UsesTLS reports whether connections are encrypted.
+func (p Protocol) UsesTLS() bool { return p == SSL || p == SASLSSL }
+
+// UsesSASL reports whether connections log in.
+func (p Protocol) UsesSASL() bool { return p == SASLPlaintext || p == SASLSSL }
+
+// Config says how a client secures its connections. It is safe for concurrent use.
+type Config struct {
+	Layers
+	// Unused has the names of the properties for a layer that security.protocol does not have.
+	Unused []string
+	// Warnings describe the properties that turn a check off.
+	Warnings []PropertyError
+}
+
+// Layers are the parts of a secure connection.
+type Layers struct {
+	TLS  *tls.Config    // nil without TLS; an empty ServerName stands for each broker's host
+	SASL sasl.Mechanism // nil without a login
+	User string         // who logs in with a password; otherwise empty
+}
+
+func (c *Config) layers() Layers {
+	if c == nil {
+		return Layers{}
+	}
+	return c.Layers
+}
+
+// Protocol returns the value of security.protocol.
+func (c *Config) Protocol() Protocol {
+	return ProtocolWith(c.layers().TLS != nil, c.layers().SASL != nil)
+}
+
+// PropertyError is a property that cannot be used. It never contains a value that may be a secret.
+type PropertyError struct{ Key, Rule string }
+
+// Error names the property and the rule.
+func (e *PropertyError) Error() string { return e.Key + ": " + e.Rule }
+
+func invalid(key, format string, args ...any) error {
+	return &PropertyError{key, fmt.Sprintf(format, args...)}
+}
+
+// Parse returns the configuration for those of all for which Owns is true, and reads the files that
+// they name. Its error is a *PropertyError.
+func Parse(all map[string]string) (*Config, error) { return ParseWith(all, Layers{}) }
+
+// ParseWith is Parse for a program that has built some layers itself. It is an error if the
+// properties describe those layers too, or if security.protocol lacks them.
+func ParseWith(all map[string]string, built Layers) (*Config, error) {
+	p := make(properties)
+	for name, value := range all {
+		// An empty value is as good as none, except that it turns the host name check off.
+		if value = strings.TrimSpace(value); Owns(name) && (value != "" || name == hostCheckKey || name == protocolKey) {
+			p[name] = value
+		}
+	}
+	protocol, err := p.protocol(built)
+	if err != nil {
+		return nil, err
+	}
+	c := &Config{Layers: built}
+	for _, name := range slices.Sorted(maps.Keys(p)) {
+		if name == protocolKey {
+			continue
+		}
+		used, replaced := protocol.UsesSASL(), built.SASL != nil
+		if IsTLS(name) {
+			used, replaced = protocol.UsesTLS(), built.TLS != nil
+		}
+		switch {
+		case replaced:
+			return nil, invalid(name, "conflicts with the option that configures the same layer")
+		case used:
+			err = checkName(name, p[name])
+		case p[name] == "":
+		case p[protocolKey] == "":
+			err = invalid(name, "needs security.protocol: SSL for TLS, SASL_SSL for TLS and a login, or SASL_PLAINTEXT for a login without TLS")
+		default:
+			c.Unused = append(c.Unused, name)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	if protocol.UsesTLS() && c.TLS == nil {
+		if err := c.parseTLS(p); err != nil {
+			return nil, err
+		}
+	}
+	if protocol.UsesSASL() && c.SASL == nil {
+		if err := c.parseSASL(p); err != nil {
+			return nil, err
+		}
+	}
+	return c, nil
+}
+
+// properties are trimmed values by name.
+type properties map[string]string
+
+func (p properties) protocol(built Layers) (Protocol, error) {
+	text, given := p[protocolKey]
+	if !given {
+		return ProtocolWith(built.TLS != nil, built.SASL != nil), nil
+	}
+	protocol, err := ParseProtocol(text)
+	if err != nil {
+		return "", invalid(protocolKey, "%v", err)
+	}
+	if needed := ProtocolWith(protocol.UsesTLS() || built.TLS != nil, protocol.UsesSASL() || built.SASL != nil); needed != protocol {
+		return "", invalid(protocolKey, "must be %s for the given options", needed)
+	}
+	return protocol, nil
+}
+
+// first returns the first of names that is set, or "".
+func (p properties) first(names ...string) string {
+	for _, name := range names {
+		if p[name] != "" {
+			return name
+		}
+	}
+	return ""
+}
+
+func (c *Config) warn(key, text string) { c.Warnings = append(c.Warnings, PropertyError{key, text}) }
