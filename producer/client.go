@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
 )
 
@@ -47,12 +48,12 @@ func (p *Producer) clientOf(l lane) (*client, error) {
 		return nil, fmt.Errorf("create compressor: %w", err)
 	}
 	c := &client{lane: l, ledger: newLedger(p.sent.Load, p.config.Idempotence, &p.topicNames), promise: p.finish}
-	c.kafka, err = kgo.NewClient(slices.Concat(p.clientOptions(), []kgo.Opt{
+	c.kafka, err = kgo.NewClient(slices.Concat(p.config.Security.Options(), p.clientOptions(), []kgo.Opt{
 		kgo.BrokerMaxWriteBytes(int32(p.writeBytesMax(l))),
 		kgo.Dialer(p.dialer(c.ledger)),
 		kgo.ProducerBatchMaxBytesFn(func(name string) int32 { return int32(p.batchBytesMax(l, name)) }),
 		kgo.WithCompressor(countingCompressor{compressor, c.ledger}),
-		kgo.WithHooks(c.ledger),
+		kgo.WithHooks(c.ledger, newRefusals(p, c)),
 	}, p.options.Client)...)
 	if err != nil {
 		return nil, fmt.Errorf("create client: %w", err)
@@ -132,10 +133,11 @@ func (p *Producer) writeBytesMax(l lane) int {
 	return min(max(needed, p.config.RequestBytes), franzBytesMax)
 }
 
-func (p *Producer) dialer(l *ledger) func(context.Context, string, string) (net.Conn, error) {
-	dialer := &net.Dialer{Timeout: p.config.ConnectionSetup}
+// dialer puts conn above the TLS layer, where requests and responses are readable.
+func (p *Producer) dialer(l *ledger) clientsecurity.DialFunc {
+	dial := p.config.Security.Dialer(p.config.ConnectionSetup)
 	return func(ctx context.Context, network, address string) (net.Conn, error) {
-		c, err := dialer.DialContext(ctx, network, address)
+		c, err := dial(ctx, network, address)
 		if err != nil {
 			return nil, err
 		}

@@ -73,7 +73,7 @@ func TestConfigurationRules(t *testing.T) {
 		{name: "librdkafka's name", given: "queue.buffering.max.ms=1", want: "queue.buffering.max.ms=1", rule: "did you mean linger.ms?"},
 		{name: "first of several errors", given: "retries=x;linger.ms=x;batch.size=x;zzz=x", want: "batch.size=x", rule: "integer"},
 		{name: "no brokers", given: "bootstrap.servers=", want: "bootstrap.servers=", rule: "HOST:PORT"},
-		{name: "TLS", given: "security.protocol=SSL", want: "security.protocol=SSL", rule: "PLAINTEXT"},
+		{name: "TLS", given: "security.protocol=TLS", want: "security.protocol=", rule: "SASL_SSL"},
 		{name: "already true", given: "partitioner.ignore.keys=false;key.serializer=org.apache.kafka.common.serialization.ByteArraySerializer", want: defaults},
 		{name: "not true", given: "partitioner.ignore.keys=true", want: "partitioner.ignore.keys=true", rule: "as by the Java client"},
 	} {

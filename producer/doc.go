@@ -49,5 +49,21 @@
 // As in Kafka, acks=1, acks=0 and retries=0 turn idempotence off with a warning, and are errors
 // together with enable.idempotence=true. More than five requests in flight need
 // enable.idempotence=false. Any other property is a [*ConfigError] unless its value describes what
-// the producer does anyway. Transactions, TLS and SASL are not supported.
+// the producer does anyway. Transactions are not supported.
+//
+// # Security
+//
+// TLS and SASL take the properties of the Java client or of librdkafka:
+//
+//	security.protocol=SASL_SSL
+//	ssl.ca.location=ca.crt
+//	sasl.mechanism=SCRAM-SHA-512
+//	sasl.username=app
+//	sasl.password.file=app.pw
+//
+// sasl.password, sasl.jaas.config, client certificates in PEM and OAUTHBEARER work too. A program
+// that has the values at hand uses [WithTLS], [WithPassword] and [WithToken] instead.
+//
+// A send fails with [ErrAuthentication] without waiting for a timeout if every broker refuses the
+// connection, and with [ErrAuthorization] if the ACLs deny it.
 package producer

@@ -5,6 +5,8 @@ import (
 	"fmt"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 )
 
 // The outcomes of a failed send. Its error matches exactly one of them with [errors.Is].
@@ -22,6 +24,12 @@ var (
 	// ErrTimeout means that max.block.ms or delivery.timeout.ms has passed. If the caller's context
 	// ends first, the cause is the context's error instead.
 	ErrTimeout = errors.New("timed out")
+	// ErrAuthentication means that the TLS or SASL configuration does not fit the brokers', as with
+	// a wrong password, an unknown CA or a missing login.
+	ErrAuthentication = errors.New("authentication failed")
+	// ErrAuthorization means that the ACLs do not let the user write to the topic. The outcome is
+	// [ErrInDoubt] if an earlier attempt may have stored the record.
+	ErrAuthorization = errors.New("not authorized")
 )
 
 // ConfigError is the error of [New] for a property that is missing, invalid, unsupported or in
@@ -65,8 +73,11 @@ func (e *SendError) Error() string {
 	return fmt.Sprintf("send to topic %q: %v: %v", e.Topic, e.outcome(), e.Err)
 }
 
-// Is reports whether target is the outcome: [ErrInDoubt] or [ErrNotStored].
-func (e *SendError) Is(target error) bool { return target == e.outcome() }
+// Is matches the outcome, [ErrInDoubt] or [ErrNotStored], and the causes [ErrAuthentication] and
+// [ErrAuthorization].
+func (e *SendError) Is(target error) bool {
+	return target == e.outcome() || target == ErrAuthentication && isRefusal(e.Err) || target == ErrAuthorization && clientsecurity.Denied(e.Err)
+}
 
 // Unwrap returns the cause.
 func (e *SendError) Unwrap() error { return e.Err }
@@ -79,9 +90,10 @@ func (e *SendError) outcome() error {
 }
 
 // withProblem adds the last problem with the brokers, if any, to the error that ended a wait. The
-// problem's own timeouts are not the caller's, so only a Kafka error stays in the chain.
+// problem's own timeouts are not the caller's, so only a Kafka error or a refusal stays in the
+// chain.
 func withProblem(err, problem error) error {
-	if _, isKafka := errors.AsType[*kerr.Error](problem); isKafka {
+	if _, isKafka := errors.AsType[*kerr.Error](problem); isKafka || isRefusal(problem) {
 		return fmt.Errorf("%w; last error: %w", err, problem)
 	}
 	if problem != nil {

@@ -212,9 +212,30 @@ func (l *ledger) OnBrokerConnect(broker kgo.BrokerMetadata, _ time.Duration, _ n
 	if err == nil || errors.Is(err, context.Canceled) || errors.Is(err, kgo.ErrClientClosed) {
 		return
 	}
+	l.noteProblem(fmt.Errorf("broker %s is unreachable: %w", addressOf(broker), err))
+}
+
+func addressOf(broker kgo.BrokerMetadata) string {
+	return net.JoinHostPort(broker.Host, strconv.Itoa(int(broker.Port)))
+}
+
+// noteProblem records a failure that belongs to no partition.
+func (l *ledger) noteProblem(problem error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.problem = fmt.Errorf("broker %s is unreachable: %w", net.JoinHostPort(broker.Host, strconv.Itoa(int(broker.Port))), err)
+	l.problem = problem
+}
+
+// awaitsResponse reports whether a produce request is in flight.
+func (l *ledger) awaitsResponse() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, a := range l.byID {
+		if a.inFlight > 0 {
+			return true
+		}
+	}
+	return false
 }
 
 // lastProblem returns the last failure since a batch was stored, or nil.
@@ -228,7 +249,7 @@ func (l *ledger) lastProblem() error {
 func (l *ledger) partitionProblem(partition partitionName) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if _, response := errors.AsType[*kerr.Error](l.problem); l.problem != nil && !response {
+	if _, response := errors.AsType[*kerr.Error](l.problem); l.problem != nil && !response || isRefusal(l.problem) {
 		return l.problem
 	}
 	for _, a := range l.candidates(partition) {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
 )
 
@@ -60,9 +61,12 @@ func New(properties map[string]string, options ...Option) (*Producer, error) {
 	for _, option := range options {
 		producerconfig.Option(option).Apply(&p.options)
 	}
+	if p.options.Invalid != nil {
+		return nil, (*ConfigError)(p.options.Invalid)
+	}
 	if p.config = p.options.Config; p.config == nil {
 		var err error
-		if p.config, err = parse(properties, cmp.Or(p.options.Logger, slog.Default())); err != nil {
+		if p.config, err = parse(properties, p.options.Security, cmp.Or(p.options.Logger, slog.Default())); err != nil {
 			return nil, err
 		}
 	}
@@ -77,8 +81,8 @@ func New(properties map[string]string, options ...Option) (*Producer, error) {
 	return p, nil
 }
 
-func parse(properties map[string]string, logger *slog.Logger) (*producerconfig.Config, error) {
-	config, err := producerconfig.Parse(properties)
+func parse(properties map[string]string, built clientsecurity.Layers, logger *slog.Logger) (*producerconfig.Config, error) {
+	config, err := producerconfig.Parse(properties, built)
 	if invalid, ok := errors.AsType[*producerconfig.Error](err); ok {
 		return nil, (*ConfigError)(invalid)
 	}

@@ -120,6 +120,8 @@ func (p *Producer) explain(s *send, err error) error {
 		return err
 	case closed && s.client.closed == ErrClosed:
 		return withProblem(ErrClosed, s.client.ledger.partitionProblem(s.partitionName()))
+	case closed && isRefusal(s.client.closed):
+		return s.client.closed
 	case s.cohort.Err() != nil:
 		s.client.expiry = expiry{err, p.sent.Load()}
 		return p.deliveryTimeout(s)
@@ -128,7 +130,7 @@ func (p *Producer) explain(s *send, err error) error {
 	case errors.Is(err, kgo.ErrRecordRetries):
 		return withProblem(fmt.Errorf("no acknowledgment after retries=%d", p.config.Retries), s.client.ledger.partitionProblem(s.partitionName()))
 	}
-	return err
+	return p.explainSecurity(s.record.Topic, err)
 }
 
 // callbackChunk is how many callbacks run between two updates of the buffer.

@@ -94,8 +94,8 @@ func (p *Producer) awaitTopic(ctx context.Context, s *send) error {
 		if l.err == nil {
 			continue
 		}
-		if kafkaErr, ok := errors.AsType[*kerr.Error](l.err); ok && !kafkaErr.Retriable {
-			return l.err
+		if kafkaErr, ok := errors.AsType[*kerr.Error](l.err); ok && !kafkaErr.Retriable || isRefusal(l.err) {
+			return p.explainSecurity(s.record.Topic, l.err)
 		}
 		problem = l.err
 		pause, cancel := context.WithTimeout(ctx, max(p.backoff(failures), lookupPauseMin))
@@ -134,6 +134,9 @@ func (p *Producer) startLookup(name string) (*lookup, error) {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		delete(p.lookups, name)
+		if l.err != nil && isRefusal(c.closed) {
+			l.err = c.closed
+		}
 		if t != nil {
 			p.topics[name] = t
 		}

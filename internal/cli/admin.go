@@ -6,7 +6,7 @@ import "context"
 //
 // These commands request lists in pages (askInPages), from the leaders (askLeaders) or coordinators
 // (askCoordinators). They print what they get, and return what they do not as failures.
-func administer(ctx context.Context, env Env, brokers []string, run func(context.Context, Env, *connection) error) error {
+func administer(ctx context.Context, env Env, brokers Brokers, run func(context.Context, Env, *connection) error) error {
 	c, err := connectToNodes(ctx, brokers, env.reporter(), adminOptions()...)
 	if err != nil {
 		return err

@@ -16,7 +16,7 @@ import (
 
 // AlterTopicOptions configures AlterTopic.
 type AlterTopicOptions struct {
-	Brokers    []string
+	Brokers    Brokers
 	Topic      string
 	Partitions int32             // new partition count, or BrokerDefault to keep it
 	Set        map[string]string // topic settings to set

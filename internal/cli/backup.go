@@ -18,7 +18,7 @@ const listedLinesMax = 20
 
 // BackupOptions configures Backup.
 type BackupOptions struct {
-	Brokers []string
+	Brokers Brokers
 	FS      vfs.FS
 	Dir     string
 	// Timeout and SkipUnavailable are those of backup.Options.

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strings"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/bench"
@@ -17,7 +16,8 @@ const abortedCleanupMax = 2 * time.Second
 // BenchOptions configures Bench, which sets Stop itself.
 type BenchOptions struct {
 	bench.Config
-	JSON bool
+	Cluster Brokers // replaces Config.Brokers and Config.ClientOptions
+	JSON    bool
 	// Plot, if set, is called at most once with a function that writes the SVG image.
 	Plot func(write func(io.Writer) error) error
 }
@@ -27,11 +27,12 @@ type BenchOptions struct {
 func Bench(ctx, abort context.Context, env Env, o BenchOptions) error {
 	n := env.reporter()
 	// This explains a wrong address at once, where the session would retry until its timeout.
-	c, err := connectToNodes(ctx, o.Brokers, n)
+	c, err := connectToNodes(ctx, o.Cluster, n)
 	if err != nil {
 		return err
 	}
 	c.close()
+	o.Brokers, o.ClientOptions = o.Cluster.Addresses, o.Cluster.Security.Options()
 
 	if o.Mode == bench.Consume && o.Topic == "" {
 		n.printf("filling a topic with %s", FormatBytes(float64(o.FillBytes)))
@@ -43,7 +44,7 @@ func Bench(ctx, abort context.Context, env Env, o BenchOptions) error {
 		if _, leftover := errors.AsType[*bench.LeftoverError](err); ctx.Err() != nil && !leftover {
 			err = fmt.Errorf("%w: nothing was measured", ErrInterrupted)
 		}
-		return explainLeftover(err, o.Brokers)
+		return explainLeftover(err, o.Cluster)
 	}
 	n.printf("using topic %s", session.Topic())
 
@@ -65,7 +66,7 @@ func Bench(ctx, abort context.Context, env Env, o BenchOptions) error {
 	cleanup, cancel := context.WithCancel(context.WithoutCancel(abort))
 	defer cancel()
 	defer context.AfterFunc(abort, func() { time.AfterFunc(abortedCleanupMax, cancel) })()
-	return explainLeftover(errors.Join(err, session.Close(cleanup)), o.Brokers)
+	return explainLeftover(errors.Join(err, session.Close(cleanup)), o.Cluster)
 }
 
 // missedRate reports whether less than 90 % of a fixed rate was acknowledged. A short window, few
@@ -76,7 +77,7 @@ func missedRate(r *bench.Result) bool {
 	return !broken && r.DurationMs >= 1000 && due >= 100*float64(r.Burst) && float64(r.Produce.Records) < 0.9*due
 }
 
-func explainLeftover(err error, brokers []string) error {
+func explainLeftover(err error, brokers Brokers) error {
 	if leftover, ok := errors.AsType[*bench.LeftoverError](err); ok {
 		return errors.Join(err, leftoverAdvice(leftover.Topic, brokers))
 	}
@@ -84,8 +85,8 @@ func explainLeftover(err error, brokers []string) error {
 }
 
 // leftoverAdvice says how to remove a temporary topic that a command could not delete.
-func leftoverAdvice(topic string, brokers []string) error {
-	return fmt.Errorf("the topic may still exist: remove it with `oncemq topic delete %s -b %s`", topic, strings.Join(brokers, ","))
+func leftoverAdvice(topic string, brokers Brokers) error {
+	return fmt.Errorf("the topic may still exist: remove it with `oncemq topic delete %s %s`", topic, brokers.Flags)
 }
 
 // showBenchProgress shows the session's progress until the returned function is called: each second

@@ -11,7 +11,7 @@ import (
 
 // FinalizeOptions configures Finalize.
 type FinalizeOptions struct {
-	Brokers []string
+	Brokers Brokers
 	Without []int32 // nodes that are down
 	Yes     bool    // skip the confirmation prompt
 	JSON    bool

@@ -11,7 +11,7 @@ import (
 
 // RebalanceOptions configures Rebalance.
 type RebalanceOptions struct {
-	Brokers []string
+	Brokers Brokers
 	// IncludePinned also moves the partitions that an operator has placed.
 	IncludePinned bool
 	DryRun        bool // only print the moves

@@ -13,7 +13,7 @@ import (
 
 // RecoverOptions configures Recover.
 type RecoverOptions struct {
-	Brokers []string
+	Brokers Brokers
 	Lost    []int32
 	Execute bool // otherwise only print the plan
 	Yes     bool // skip the confirmation prompt

@@ -15,7 +15,7 @@ import (
 
 // ClusterStatusOptions configures ClusterStatus.
 type ClusterStatusOptions struct {
-	Brokers []string
+	Brokers Brokers
 	Limit   int  // of the listed partitions
 	Wait    bool // first wait until no partition is leaderless, under-replicated or moving
 	JSON    bool

@@ -58,7 +58,7 @@ func newClusterAdmin(c *connection, n *reporter) *clusterAdmin {
 }
 
 // administerCluster connects to a cluster and runs a node or cluster command.
-func administerCluster(ctx context.Context, env Env, brokers []string, run func(context.Context, Env, *clusterAdmin) error) error {
+func administerCluster(ctx context.Context, env Env, brokers Brokers, run func(context.Context, Env, *clusterAdmin) error) error {
 	// These commands report unreachable nodes in their own output.
 	c, err := connect(ctx, brokers, &reporter{w: io.Discard}, adminOptions()...)
 	if err != nil {

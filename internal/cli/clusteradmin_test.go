@@ -93,7 +93,7 @@ func TestDecommissionNeedsConfirmation(t *testing.T) {
 		node := adminNode(t, adminapi.NodeActive)
 		address, _ := serveAdmin(t, node)
 		env, _, stderr := adminEnv(x.answer)
-		err := DecommissionNode(t.Context(), env, NodeStateOptions{Brokers: []string{address}, Node: x.node, Yes: x.yes})
+		err := DecommissionNode(t.Context(), env, NodeStateOptions{Brokers: Brokers{Addresses: []string{address}}, Node: x.node, Yes: x.yes})
 		n, _ := node.Topics().Node(10)
 		if (err == nil) != (x.want == "") || err != nil && !strings.Contains(err.Error(), x.want) || (n.State == metadata.NodeDecommissioning) != (err == nil) {
 			t.Errorf("%s: error %v, state %s; want %q", x.name, err, n.State, x.want)
@@ -111,7 +111,7 @@ func TestRejectedDecommissionAsksNothing(t *testing.T) {
 	}
 	address, _ := serveAdmin(t, node)
 	env, _, stderr := adminEnv("y\n")
-	err := DecommissionNode(t.Context(), env, NodeStateOptions{Brokers: []string{address}, Node: 9})
+	err := DecommissionNode(t.Context(), env, NodeStateOptions{Brokers: Brokers{Addresses: []string{address}}, Node: 9})
 	if err == nil || !strings.Contains(err.Error(), "only 2 nodes would stay") || stderr.text.Len() > 0 {
 		t.Errorf("error %v, stderr %q; want the replication factor as the reason, and no question", err, stderr.text.String())
 	}
@@ -121,7 +121,7 @@ func TestDrainLeavesDecommissionAlone(t *testing.T) {
 	address, _ := serveAdmin(t, adminNode(t, adminapi.NodeDecommissioning))
 	for _, cancel := range []bool{false, true} {
 		env, _, _ := adminEnv("")
-		err := DrainNode(t.Context(), env, NodeStateOptions{Brokers: []string{address}, Node: 10, Cancel: cancel})
+		err := DrainNode(t.Context(), env, NodeStateOptions{Brokers: Brokers{Addresses: []string{address}}, Node: 10, Cancel: cancel})
 		if err == nil || !strings.Contains(err.Error(), "decommission 10 --cancel") {
 			t.Errorf("cancel = %v: error %v, want the command that cancels the decommission", cancel, err)
 		}
@@ -136,7 +136,7 @@ func TestCancelOfDrainLosesRaceWithDecommission(t *testing.T) {
 	}
 	address, _ := serveAdmin(t, node)
 	env, _, _ := adminEnv("")
-	err := DrainNode(t.Context(), env, NodeStateOptions{Brokers: []string{address}, Node: 10, Cancel: true})
+	err := DrainNode(t.Context(), env, NodeStateOptions{Brokers: Brokers{Addresses: []string{address}}, Node: 10, Cancel: true})
 	if err == nil || !strings.Contains(err.Error(), "node 10 is decommissioning, not drained") {
 		t.Errorf("error = %v, want a conflict", err)
 	}
@@ -159,7 +159,7 @@ func TestRebalanceSaysWhatItLeavesOut(t *testing.T) {
 	address, _ := serveAdmin(t, node)
 	for _, include := range []bool{false, true} {
 		env, _, stderr := adminEnv("")
-		err := Rebalance(t.Context(), env, RebalanceOptions{Brokers: []string{address}, IncludePinned: include})
+		err := Rebalance(t.Context(), env, RebalanceOptions{Brokers: Brokers{Addresses: []string{address}}, IncludePinned: include})
 		if got := stderr.text.String(); err != nil || !strings.Contains(got, "no response from node 10") || strings.Contains(got, "leaving out 1 partition") == include {
 			t.Errorf("IncludePinned = %t: error %v, stderr %q", include, err, got)
 		}
@@ -192,7 +192,7 @@ func TestWaitOutlastsItsNodeAndIgnoresOutdatedStatus(t *testing.T) {
 			nodes[1].ClusterStatus.Current, nodes[1].ClusterStatus.Nodes = true, []adminapi.Node{{ID: 10, State: adminapi.NodeRemoved}}
 		}
 	}
-	err := DecommissionNode(t.Context(), env, NodeStateOptions{Brokers: []string{first, second}, Node: 10, Wait: true})
+	err := DecommissionNode(t.Context(), env, NodeStateOptions{Brokers: Brokers{Addresses: []string{first, second}}, Node: 10, Wait: true})
 	if err != nil || !strings.Contains(stdout.String(), "node 10 is removed") || !strings.Contains(stderr.text.String(), "[--------------------] 0 %") {
 		t.Errorf("error %v, stdout %q, stderr %q; want a progress bar and then the removal", err, stdout, stderr.text.String())
 	}
@@ -213,7 +213,7 @@ func TestWaitEndsWithoutItsGoal(t *testing.T) {
 				node.ClusterStatus.Nodes = []adminapi.Node{{ID: 10, State: adminapi.NodeActive}}
 			}
 		}
-		err := DecommissionNode(ctx, env, NodeStateOptions{Brokers: []string{address}, Node: 10, Wait: true})
+		err := DecommissionNode(ctx, env, NodeStateOptions{Brokers: Brokers{Addresses: []string{address}}, Node: 10, Wait: true})
 		if cancel(); err == nil || errors.Is(err, ErrInterrupted) != interrupted || !strings.Contains(err.Error(), want) {
 			t.Errorf("error = %v, want %q", err, want)
 		}

@@ -17,7 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
+	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 )
 
 // requestTimeout limits the wait for a response that depends only on the broker.
@@ -33,47 +33,58 @@ const metadataMinAge = time.Second
 // DefaultBroker is the default listen address of `oncemq serve`.
 const DefaultBroker = "127.0.0.1:9092"
 
-// ParseBrokers parses [PLAINTEXT://]HOST[:PORT][,...]. Its errors are usage errors.
-func ParseBrokers(text string) ([]string, error) { return producerconfig.ParseBrokers(text) }
+// Brokers says where a command connects, and how.
+type Brokers struct {
+	Addresses []string               // HOST:PORT
+	Security  *clientsecurity.Config // nil for plaintext
+	// Flags select the same connection in a command that an error suggests.
+	Flags string
+}
+
+// startingAt returns b with its addresses rotated.
+func (b Brokers) startingAt(i int) Brokers {
+	b.Addresses = slices.Concat(b.Addresses[i:], b.Addresses[:i])
+	return b
+}
 
 // connection is a client of a cluster that has responded at least once.
 type connection struct {
 	client *kgo.Client
 	admin  *kadm.Client
 	// brokers and reach let a second client connect and report as the first does.
-	brokers []string
+	brokers Brokers
 	reach   *reachability
 }
 
 // connectToNodes is connect for a command that sends requests to particular nodes. It also checks
 // the advertised address of the broker that responds.
-func connectToNodes(ctx context.Context, brokers []string, n *reporter, options ...kgo.Opt) (*connection, error) {
-	first, node, err := firstResponder(ctx, probe, brokers)
+func connectToNodes(ctx context.Context, brokers Brokers, n *reporter, options ...kgo.Opt) (*connection, error) {
+	first, node, err := firstResponder(ctx, brokers.probe, brokers.Addresses)
 	if err != nil {
 		return nil, err
 	}
-	if err := checkAdvertised(ctx, probe, brokers[first], node); err != nil {
+	if err := checkAdvertised(ctx, brokers.probe, brokers.Addresses[first], node); err != nil {
 		return nil, err
 	}
-	return newConnection(ctx, slices.Concat(brokers[first:], brokers[:first]), n, options...)
+	return newConnection(ctx, brokers.startingAt(first), n, options...)
 }
 
 // connect creates a client and waits until a bootstrap broker responds, which is enough for
 // Metadata requests. The client then reconnects by itself and reports connection problems to n.
-func connect(ctx context.Context, brokers []string, n *reporter, options ...kgo.Opt) (*connection, error) {
-	first, _, err := firstResponder(ctx, probe, brokers)
+func connect(ctx context.Context, brokers Brokers, n *reporter, options ...kgo.Opt) (*connection, error) {
+	first, _, err := firstResponder(ctx, brokers.probe, brokers.Addresses)
 	if err != nil {
 		return nil, err
 	}
-	return newConnection(ctx, slices.Concat(brokers[first:], brokers[:first]), n, options...)
+	return newConnection(ctx, brokers.startingAt(first), n, options...)
 }
 
 // newConnection creates a client and gets the list of nodes, asking brokers in order.
-func newConnection(ctx context.Context, brokers []string, n *reporter, options ...kgo.Opt) (*connection, error) {
-	reach := &reachability{reporter: n, reachable: make(map[string]bool)}
+func newConnection(ctx context.Context, brokers Brokers, n *reporter, options ...kgo.Opt) (*connection, error) {
+	reach := &reachability{reporter: n, security: brokers.Security, reachable: make(map[string]bool)}
 	// A retried metadata request must not be served from the client's cache.
-	options = append([]kgo.Opt{kgo.SeedBrokers(brokers...), kgo.WithHooks(reach), kgo.MetadataMinAge(retryInterval)}, options...)
-	client, err := kgo.NewClient(options...)
+	options = append([]kgo.Opt{kgo.SeedBrokers(brokers.Addresses...), kgo.WithHooks(reach), kgo.MetadataMinAge(retryInterval)}, options...)
+	client, err := kgo.NewClient(append(brokers.Security.Options(), options...)...)
 	if err != nil {
 		return nil, fmt.Errorf("create client: %w", err)
 	}
@@ -81,7 +92,7 @@ func newConnection(ctx context.Context, brokers []string, n *reporter, options .
 	defer cancel()
 	if err := client.Ping(ctx); err != nil {
 		client.Close()
-		return nil, connectError([]string{strings.Join(brokers, ", ")}, []error{err})
+		return nil, connectError([]string{strings.Join(brokers.Addresses, ", ")}, []error{err})
 	}
 	reach.arm()
 	return &connection{client, kadm.NewClient(client), brokers, reach}, nil
@@ -97,7 +108,7 @@ func networkCause(err error) string {
 	case dns != nil:
 		return "cannot resolve " + dns.Name
 	case closed != nil:
-		return "connection closed immediately; the port may require TLS, which is not supported yet"
+		return "connection closed immediately; the port may require TLS or a login"
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return "connection refused"
 	case timedOut(err):
@@ -105,7 +116,7 @@ func networkCause(err error) string {
 	case strings.Contains(err.Error(), "HTTP response"): // franz-go has no error type for this
 		return "the port speaks HTTP, not the Kafka protocol"
 	case strings.Contains(err.Error(), "tls alert"):
-		return "the port requires TLS, which is not supported yet"
+		return "the port requires TLS"
 	default:
 		return err.Error()
 	}
@@ -114,6 +125,7 @@ func networkCause(err error) string {
 // reachability reports once when a broker becomes unreachable, and once when it is back.
 type reachability struct {
 	reporter *reporter
+	security *clientsecurity.Config
 
 	mu    sync.Mutex
 	armed bool
@@ -142,10 +154,14 @@ func (r *reachability) OnBrokerConnect(meta kgo.BrokerMetadata, _ time.Duration,
 	address := net.JoinHostPort(meta.Host, strconv.Itoa(int(meta.Port)))
 	wasReachable, tried := r.reachable[address]
 	r.reachable[address] = err == nil
-	switch {
+	switch refusal := r.security.Classify(err); {
 	case err == nil:
 		if tried && !wasReachable {
 			r.reporter.printf("broker %s is reachable again", address)
+		}
+	case refusal != nil:
+		if !tried || wasReachable {
+			r.reporter.printf("cannot connect to broker %s: %v", address, refusal)
 		}
 	case !tried && meta.NodeID >= 0 && !errors.Is(err, errSilent): // bootstrap brokers have negative IDs
 		r.reporter.printf("broker %s is unreachable (%s); retrying; if node %d is running, check its --advertise",

@@ -14,6 +14,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 )
 
 const (
@@ -24,6 +26,8 @@ const (
 	// apart, because a proxy or DNS record may come up later than the node behind it.
 	advertisedAttempts = 4
 	advertisedPause    = 500 * time.Millisecond
+	// refusalGrace is how long other bootstrap brokers may take after one has refused the client.
+	refusalGrace = 3 * time.Second
 )
 
 // errSilent describes a node that has bound its port, but does not serve clients.
@@ -41,16 +45,17 @@ type nodeIdentity struct {
 type probeFunc func(ctx context.Context, address string) (nodeIdentity, error)
 
 // probe implements probeFunc with a connection of its own.
-func probe(ctx context.Context, address string) (nodeIdentity, error) {
+func (b Brokers) probe(ctx context.Context, address string) (nodeIdentity, error) {
 	var accepted atomic.Bool
-	client, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.ClientID("oncemq"), kgo.DisableClientMetrics(),
+	client, err := kgo.NewClient(append(b.Security.Options(), kgo.SeedBrokers(address), kgo.ClientID("oncemq"), kgo.DisableClientMetrics(),
 		kgo.Dialer(func(ctx context.Context, network, address string) (net.Conn, error) {
 			conn, err := new(net.Dialer).DialContext(ctx, network, address)
-			if err == nil { // the client may dial again as the deadline passes
-				accepted.Store(true)
+			if err != nil {
+				return nil, err
 			}
-			return conn, err
-		}))
+			accepted.Store(true)
+			return b.Security.Secure(ctx, conn, address)
+		}))...)
 	if err != nil {
 		return nodeIdentity{}, err
 	}
@@ -63,6 +68,9 @@ func probe(ctx context.Context, address string) (nodeIdentity, error) {
 	case timedOut(err) && accepted.Load():
 		return nodeIdentity{}, errSilent
 	case err != nil:
+		if refusal := b.Security.Explain(ctx, address, err); refusal != nil {
+			err = refusal
+		}
 		return nodeIdentity{}, err
 	}
 	// A OnceMQ node reports itself as the controller. Kafka reports any broker.
@@ -70,9 +78,9 @@ func probe(ctx context.Context, address string) (nodeIdentity, error) {
 	if response.ClusterID != nil {
 		identity.cluster = *response.ClusterID
 	}
-	for _, b := range response.Brokers {
-		advertised := net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port)))
-		if b.NodeID == identity.id && (advertised == address || len(response.Brokers) == 1 || hasNodeID(ctx, node, b.NodeID)) {
+	for _, other := range response.Brokers {
+		advertised := net.JoinHostPort(other.Host, strconv.Itoa(int(other.Port)))
+		if other.NodeID == identity.id && (advertised == address || len(response.Brokers) == 1 || hasNodeID(ctx, node, other.NodeID)) {
 			identity.advertised = advertised
 		}
 	}
@@ -118,6 +126,10 @@ func firstResponder(ctx context.Context, probe probeFunc, brokers []string) (int
 		if o.err == nil {
 			return o.index, o.identity, nil
 		}
+		if _, refused := errors.AsType[*clientsecurity.Error](o.err); refused {
+			// The others will most likely refuse too, so a silent one is not awaited for long.
+			defer time.AfterFunc(refusalGrace, cancel).Stop()
+		}
 		failures[o.index] = o.err
 	}
 	return 0, nodeIdentity{}, connectError(brokers, failures)
@@ -127,10 +139,14 @@ func firstResponder(ctx context.Context, probe probeFunc, brokers []string) (int
 func connectError(brokers []string, failures []error) error {
 	causes := make([]string, len(brokers))
 	for i, err := range failures {
-		if errors.Is(err, context.Canceled) {
-			return ErrInterrupted
+		if refusal, ok := errors.AsType[*clientsecurity.Error](err); ok {
+			return fmt.Errorf("cannot connect to %s: %w\nconnection properties come from --command-config FILE or a profile; see `oncemq profile --help`",
+				brokers[i], refusal)
 		}
 		causes[i] = brokers[i] + ": " + networkCause(err)
+	}
+	if slices.ContainsFunc(failures, func(err error) bool { return errors.Is(err, context.Canceled) }) {
+		return ErrInterrupted
 	}
 	list := errors.New(strings.Join(causes, "; "))
 	if slices.Contains(failures, errSilent) {

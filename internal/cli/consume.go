@@ -24,7 +24,7 @@ const fetchStallTimeout = 60 * time.Second
 
 // ConsumeOptions configures Consume.
 type ConsumeOptions struct {
-	Brokers    []string
+	Brokers    Brokers
 	ClientID   string   // empty: "oncemq"
 	Topics     []string // distinct
 	Group      string   // consumer group to join; empty: none

@@ -35,7 +35,7 @@ func TestProduceAndConsumeManyPartitions(t *testing.T) {
 	for i := range partitions {
 		fmt.Fprintf(&in, `{"partition":%d,"payload":"%[1]d"}`+"\n", i)
 	}
-	brokers := []string{l.Addr().String()}
+	brokers := Brokers{Addresses: []string{l.Addr().String()}}
 	env := Env{In: strings.NewReader(in.String()), Out: &out, Err: io.Discard, Now: time.Now, Random: half}
 	properties, err := ParseProducerProperties(ClientConfig{}, nil)
 	if err == nil {

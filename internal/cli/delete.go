@@ -14,7 +14,7 @@ import (
 
 // DeleteTopicsOptions configures DeleteTopics.
 type DeleteTopicsOptions struct {
-	Brokers  []string
+	Brokers  Brokers
 	Names    []string // without duplicates
 	IfExists bool     // a missing topic is not an error
 	Yes      bool     // skip the confirmation prompt

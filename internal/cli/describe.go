@@ -23,7 +23,7 @@ import (
 
 // DescribeTopicsOptions configures DescribeTopics.
 type DescribeTopicsOptions struct {
-	Brokers []string
+	Brokers Brokers
 	Names   []string // empty: all topics
 	// UnderReplicated selects partitions with a replica outside the ISR, and Unavailable those
 	// without a leader. If both are set, either condition selects a partition.

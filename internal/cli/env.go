@@ -19,6 +19,8 @@ type Env struct {
 	Err io.Writer // warnings, progress and summaries
 	// Prompt shows questions on the terminal that In reads. It is used only if InTerminal is set.
 	Prompt io.Writer
+	// HideInput turns the echo of that terminal off, until restore is called.
+	HideInput func() (restore func(), err error)
 	// These report which streams are terminals, where a user can type or watch a status line.
 	InTerminal, OutTerminal, ErrTerminal bool
 	InBytes                              int64 // size of In if it is a regular file, else 0
@@ -64,6 +66,12 @@ func (e Env) confirm(ctx context.Context, question string) error {
 
 // ask shows a prompt and returns the line that the user types, without surrounding space.
 func (e Env) ask(ctx context.Context, prompt string) (string, error) {
+	line, err := e.askLine(ctx, prompt)
+	return strings.TrimSpace(line), err
+}
+
+// askLine is ask that removes only the line ending.
+func (e Env) askLine(ctx context.Context, prompt string) (string, error) {
 	if _, err := io.WriteString(e.Prompt, prompt); err != nil {
 		return "", err
 	}
@@ -83,7 +91,7 @@ func (e Env) ask(ctx context.Context, prompt string) (string, error) {
 	if errors.Is(err, context.Canceled) {
 		return "", ErrInterrupted
 	}
-	return strings.TrimSpace(string(response)), nil
+	return strings.TrimRight(string(response), "\r\n"), nil
 }
 
 // every calls do at each interval on a new goroutine. The returned function stops that goroutine

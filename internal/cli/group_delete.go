@@ -14,7 +14,7 @@ import (
 
 // DeleteGroupsOptions configures DeleteGroups.
 type DeleteGroupsOptions struct {
-	Brokers  []string
+	Brokers  Brokers
 	Names    []string // without duplicates
 	IfExists bool     // a missing group is not an error
 	Yes      bool     // skip the confirmation prompt
@@ -74,7 +74,7 @@ func groupError(err error, text string) error {
 
 // DeleteOffsetsOptions configures DeleteOffsets.
 type DeleteOffsetsOptions struct {
-	Brokers []string
+	Brokers Brokers
 	Group   string
 	Topics  []TopicPartitions
 	Yes     bool // skip the confirmation prompt

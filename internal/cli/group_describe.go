@@ -17,7 +17,7 @@ import (
 
 // DescribeGroupsOptions configures DescribeGroups.
 type DescribeGroupsOptions struct {
-	Brokers []string
+	Brokers Brokers
 	Names   []string // empty: all groups
 	JSON    bool
 }

@@ -18,7 +18,7 @@ import (
 
 // ListGroupsOptions configures ListGroups.
 type ListGroupsOptions struct {
-	Brokers []string
+	Brokers Brokers
 	States  []string // values from GroupStates; empty: all
 	JSON    bool
 }

@@ -52,7 +52,7 @@ func ParseTopicPartitions(texts []string) ([]TopicPartitions, error) {
 
 // ResetGroupOptions configures ResetGroup.
 type ResetGroupOptions struct {
-	Brokers []string
+	Brokers Brokers
 	Group   string
 	Topics  []TopicPartitions // empty: all topics with a committed offset
 	To      offsetspec.Range

@@ -23,7 +23,7 @@ func TestReplicationFactorDuringMove(t *testing.T) {
 		t.Fatal(err)
 	}
 	address, _ := serveAdmin(t, node)
-	o := DescribeTopicsOptions{Brokers: []string{address}, Names: []string{"moving"}, JSON: true}
+	o := DescribeTopicsOptions{Brokers: Brokers{Addresses: []string{address}}, Names: []string{"moving"}, JSON: true}
 	env, stdout, _ := adminEnv("")
 	if err := DescribeTopics(t.Context(), env, o); err != nil {
 		t.Fatal(err)

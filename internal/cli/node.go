@@ -13,7 +13,7 @@ import (
 
 // ListNodesOptions configures ListNodes.
 type ListNodesOptions struct {
-	Brokers []string
+	Brokers Brokers
 	All     bool // include removed nodes
 	JSON    bool
 }
@@ -76,7 +76,7 @@ func nodeTable(s adminapi.Status, all bool) *table {
 }
 
 // NodeIDs returns the node IDs for shell completion, or nil on any error.
-func NodeIDs(ctx context.Context, brokers []string) (ids []string) {
+func NodeIDs(ctx context.Context, brokers Brokers) (ids []string) {
 	ctx, cancel := context.WithTimeout(ctx, completionTimeout)
 	defer cancel()
 	_ = administerCluster(ctx, Env{Err: io.Discard}, brokers, func(ctx context.Context, _ Env, a *clusterAdmin) error {
@@ -95,7 +95,7 @@ func unknownNodeError(s adminapi.Status, id int32) error {
 
 // NodeStateOptions configures DrainNode and DecommissionNode.
 type NodeStateOptions struct {
-	Brokers []string
+	Brokers Brokers
 	Node    int32
 	Cancel  bool // make the node active again
 	Wait    bool // until the node's leaderships or replicas have moved

@@ -27,7 +27,7 @@ const AnyPartition = -1
 
 // ProduceOptions configures Produce.
 type ProduceOptions struct {
-	Brokers   []string
+	Brokers   Brokers
 	Topic     string
 	Partition int32 // or AnyPartition
 	Input     recordfmt.Input
@@ -79,7 +79,7 @@ func Produce(stop, abort context.Context, env Env, o ProduceOptions) error {
 func (p *produceRun) prepare(ctx context.Context, random func() float64) (option producer.Option, err error) {
 	config := *p.o.Properties
 	c, err := connectToNodes(ctx, p.o.Brokers, p.reporter,
-		kgo.ClientID(config.ClientID), kgo.DialTimeout(config.ConnectionSetup), kgo.DisableClientMetrics())
+		kgo.ClientID(config.ClientID), kgo.Dialer(p.o.Brokers.Security.Dialer(config.ConnectionSetup)), kgo.DisableClientMetrics())
 	if err != nil {
 		return option, err
 	}
@@ -88,7 +88,7 @@ func (p *produceRun) prepare(ctx context.Context, random func() float64) (option
 	if err != nil {
 		return option, err
 	}
-	config.Brokers = c.brokers
+	config.Brokers, config.Security = c.brokers.Addresses, c.brokers.Security
 	if !config.Given("batch.size") {
 		config.BatchBytes = topicBytes
 	}

@@ -22,7 +22,7 @@ import (
 
 // ProducersOptions configures Producers.
 type ProducersOptions struct {
-	Brokers   []string
+	Brokers   Brokers
 	Topic     string
 	Partition int32 // or AnyPartition for all
 	JSON      bool

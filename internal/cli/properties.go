@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
 )
 
@@ -31,7 +32,7 @@ var propertyHelp = map[string]string{
 	"retries":                               "Maximum number of retries per record.",
 	"retry.backoff.max.ms":                  "Maximum wait before a retry.",
 	"retry.backoff.ms":                      "Wait before the first retry. It doubles with each further retry.",
-	"security.protocol":                     "Must be PLAINTEXT: TLS and authentication are not supported yet.",
+	"security.protocol":                     "Comes from --command-config or the profile, like the ssl.* and sasl.* properties.",
 	"socket.connection.setup.timeout.ms":    "Time limit for establishing a connection.",
 }
 
@@ -61,7 +62,7 @@ type assignment struct {
 	written string // the name as the user wrote it
 	value   string
 	origin  string // begins an error about the assignment, as in "FILE: line N: "
-	inFile  bool
+	line    int    // in the file; 0 for a flag
 }
 
 func newAssignment(written, value, origin string) assignment {
@@ -85,6 +86,7 @@ func ParseProducerProperties(file ClientConfig, assignments []string) (*producer
 		return nil, err
 	}
 	c := commandDefaults()
+	c.Security = file.Security
 	for _, name := range ProducerPropertyNames("") {
 		a := cmp.Or(given[name], file.assignments[name])
 		if a.name == "" {
@@ -144,7 +146,7 @@ func setProperty(c *producerconfig.Config, a assignment) error {
 		return nil
 	}
 	_, tuning := producerconfig.TuningLimits[a.name]
-	if _, notNumber := strconv.ParseFloat(a.value, 64); notNumber != nil || !a.inFile || !tuning {
+	if _, notNumber := strconv.ParseFloat(a.value, 64); notNumber != nil || a.line == 0 || !tuning {
 		return a.invalid(err)
 	}
 	c.Warn(a.name, "warning: %v; using %s", a.invalid(err), defaultValue(a.name))
@@ -162,6 +164,9 @@ func defaultValue(name string) string {
 // unknownPropertyError explains why a property is unsupported, or suggests a similar name.
 func unknownPropertyError(name string) error {
 	reason := cmp.Or(alternatives[name], producerconfig.Unsupported(name))
+	if clientsecurity.Owns(name) {
+		reason = "other users can read a command line; put it in a file for --command-config, or see `oncemq profile`"
+	}
 	if strings.HasPrefix(name, "partitioner.") {
 		reason += "; -p selects one partition"
 	}

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -8,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/oncemq/oncemq/internal/base/textfile"
+	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
 )
 
@@ -16,7 +18,8 @@ import (
 // zero value is an empty file.
 type ClientConfig struct {
 	Brokers  []string // from bootstrap.servers; nil if that is not set
-	Warnings []string // about ignored properties
+	Security *clientsecurity.Config
+	Warnings []string // about ignored properties, and checks that are turned off
 
 	assignments map[string]assignment // by Kafka's name
 }
@@ -64,10 +67,6 @@ var harmlessProperties = strings.Fields(`
 	reconnect.backoff. schema.registry. security.providers send.buffer.bytes session.timeout.ms share. socket.
 	statistics.interval.ms sticky.partitioning.linger.ms transaction.timeout.ms value.deserializer value.serializer`)
 
-// securityProperties configure TLS and authentication. Their values may be secret, so no message
-// quotes them.
-var securityProperties = []string{"enable.sasl.", "enable.ssl.", "sasl.", "ssl."}
-
 // matchesAny reports whether name is one of patterns, or begins with one that ends in a dot.
 func matchesAny(name string, patterns []string) bool {
 	return slices.ContainsFunc(patterns, func(pattern string) bool {
@@ -76,8 +75,9 @@ func matchesAny(name string, patterns []string) bool {
 }
 
 // ParseClientConfig parses the content of a properties file and checks what applies to every
-// command. Its errors are usage errors that begin with path.
-func ParseClientConfig(path string, data []byte) (ClientConfig, error) {
+// command. It reads the files that the security properties name, at the paths that resolve returns.
+// Its errors are usage errors that begin with path.
+func ParseClientConfig(path string, data []byte, resolve func(path string) (string, error)) (ClientConfig, error) {
 	parsed, err := textfile.ParseProperties(data)
 	if err != nil {
 		return ClientConfig{}, fmt.Errorf("%s: %w", path, err)
@@ -85,51 +85,100 @@ func ParseClientConfig(path string, data []byte) (ClientConfig, error) {
 	c := ClientConfig{assignments: make(map[string]assignment)}
 	for _, p := range parsed { // the last assignment wins, as in Java and kcat
 		a := newAssignment(p.Name, strings.TrimSpace(p.Value), fmt.Sprintf("%s: line %d: ", path, p.Line))
-		a.inFile = true
+		if clientsecurity.NamesFile(a.name, a.value) {
+			if resolved, err := resolve(a.value); err == nil {
+				a.value = resolved
+			}
+		}
+		a.line = p.Line
 		c.assignments[a.name] = a
 	}
-	if a, ok := c.assignments["security.protocol"]; ok {
-		if err := producerconfig.CheckSecurityProtocol(a.value); err != nil {
-			return c, a.invalid(err)
-		}
-	}
-	if err := c.checkNames(path); err != nil {
+	ignored, err := c.checkNames()
+	if err != nil {
 		return c, err
 	}
+	if err := c.parseSecurity(path); err != nil {
+		return c, err
+	}
+	if ignored = append(ignored, c.Security.Unused...); len(ignored) > 0 {
+		c.Warnings = append(c.Warnings, fmt.Sprintf("%s: ignoring unknown or unused properties: %s", path, strings.Join(ignored, ", ")))
+	}
 	if a, ok := c.assignments["bootstrap.servers"]; ok {
-		if c.Brokers, err = producerconfig.ParseBrokerList(a.value); err != nil {
+		if c.Brokers, err = producerconfig.ParseBrokerList(a.value, c.Security.Protocol()); err != nil {
 			return c, fmt.Errorf("%s%s: %w", a.origin, a.written, err)
 		}
 	}
 	return c, c.require(rejectedProperties)
 }
 
-// checkNames rejects security properties and misspelled names. Other unknown names get a warning,
+func (c *ClientConfig) parseSecurity(path string) (err error) {
+	c.Security, err = clientsecurity.Parse(c.ConnectionProperties())
+	if invalid, ok := errors.AsType[*clientsecurity.PropertyError](err); ok {
+		return fmt.Errorf("%s%w", cmp.Or(c.assignments[invalid.Key].origin, path+": "), err)
+	}
+	for _, w := range c.Security.Warnings {
+		c.Warnings = append(c.Warnings, c.assignments[w.Key].origin+w.Error())
+	}
+	return nil
+}
+
+// ConnectionProperties returns bootstrap.servers and the security properties, which hold secrets.
+func (c ClientConfig) ConnectionProperties() map[string]string {
+	properties := make(map[string]string)
+	for name, a := range c.assignments {
+		if name == "bootstrap.servers" || clientsecurity.Owns(name) {
+			properties[name] = a.value
+		}
+	}
+	return properties
+}
+
+// Over returns the connection of base, with the other properties of both. Those of c take precedence.
+func (c ClientConfig) Over(base ClientConfig) ClientConfig {
+	base.assignments = maps.Clone(base.assignments)
+	maps.Copy(base.assignments, c.assignments)
+	base.Warnings = slices.Concat(base.Warnings, c.Warnings)
+	return base
+}
+
+// checkNames rejects misspelled names, and returns the other unknown ones. Those get only a warning,
 // as in Kafka, because applications keep their own properties in the same file.
-func (c *ClientConfig) checkNames(path string) error {
+func (c ClientConfig) checkNames() (ignored []string, err error) {
 	known := slices.Concat(ProducerPropertyNames(""), checkedProperties, slices.Sorted(maps.Keys(producerconfig.KafkaNames)))
 	for _, r := range slices.Concat(rejectedProperties, producerRequirements) {
 		known = append(known, r.name)
 	}
-	_, plaintext := c.assignments["security.protocol"]
-	var ignored []string
+	protocol, given := c.assignments["security.protocol"]
+	if !strings.EqualFold(protocol.value, string(clientsecurity.Plaintext)) {
+		known = append(known, clientsecurity.Names()...)
+	}
 	for _, name := range slices.Sorted(maps.Keys(c.assignments)) {
 		a := c.assignments[name]
-		switch secure := matchesAny(name, securityProperties); {
-		case slices.Contains(known, name), matchesAny(name, harmlessProperties), secure && a.value == "":
-		case secure && !plaintext:
-			return fmt.Errorf("%s%s cannot be set: TLS (SSL) and authentication (SASL) are not supported yet", a.origin, a.written)
+		if slices.Contains(known, name) || matchesAny(name, harmlessProperties) || clientsecurity.Owns(name) {
+			continue
+		}
+		switch i := slices.IndexFunc(known, func(other string) bool { return misspells(name, other) }); {
+		case i >= 0:
+			return nil, fmt.Errorf("%sunknown property %s: did you mean %s?", a.origin, a.written, known[i])
+		case !given && asksForSecurity(a):
+			return nil, fmt.Errorf("%s%s would be ignored, and the connection would be plaintext: write it as security.protocol=VALUE", a.origin, a.written)
+		case !strings.Contains(name, ".") && strings.Trim(a.value, "=") == "" || strings.Trim(name, nameCharacters) != "":
+			ignored = append(ignored, fmt.Sprintf("line %d", a.line)) // it may be a stray password
 		default:
-			if i := slices.IndexFunc(known, func(other string) bool { return misspells(name, other) }); i >= 0 {
-				return fmt.Errorf("%sunknown property %s: did you mean %s?", a.origin, a.written, known[i])
-			}
 			ignored = append(ignored, a.written)
 		}
 	}
-	if len(ignored) > 0 {
-		c.Warnings = append(c.Warnings, fmt.Sprintf("%s: ignoring unknown or unused properties: %s", path, strings.Join(ignored, ", ")))
-	}
-	return nil
+	return ignored, nil
+}
+
+const nameCharacters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-"
+
+// asksForSecurity reports whether a is security.protocol as another program writes it, as in
+// spring.kafka.security.protocol=SSL or export KAFKA_SECURITY_PROTOCOL="SSL".
+func asksForSecurity(a assignment) bool {
+	text := strings.NewReplacer("_", ".", "-", ".").Replace(strings.ToLower(a.name + "=" + a.value))
+	_, value, found := strings.Cut(text, "security.protocol")
+	return found && !strings.HasPrefix(value, ".") && (strings.Contains(value, "ssl") || strings.Contains(value, "sasl"))
 }
 
 // misspells reports whether name differs from known only in case, in its separators and in at most

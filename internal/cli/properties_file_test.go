@@ -2,6 +2,7 @@ package cli
 
 import (
 	"fmt"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -20,7 +21,7 @@ func TestClientConfigHonorsKafkaAndKcatNames(t *testing.T) {
 		"metadata.broker.list=a:1 b:2\nsecurity.protocol=plaintext\ntopic.request.required.acks=1\nqueue.buffering.max.ms=20\nretries=1\n" +
 			"message.send.max.retries=7\ncompression.codec=lz4\nmessage.timeout.ms=5000\nsocket.keepalive.enable=true\npartitioner=murmur2_random\n",
 	} {
-		file, err := ParseClientConfig("c", []byte(text))
+		file, err := ParseClientConfig("c", []byte(text), filepath.Abs)
 		if err != nil || fmt.Sprint(file.Brokers, file.Warnings) != "[a:1 b:2] []" {
 			t.Fatalf("%q: brokers %v, warnings %v, %v", text, file.Brokers, file.Warnings, err)
 		}
@@ -37,9 +38,16 @@ func TestClientConfigHonorsKafkaAndKcatNames(t *testing.T) {
 
 func TestClientConfigRejectsWhatMatters(t *testing.T) {
 	for text, want := range map[string]struct{ all, produce, consume, warning string }{
-		"security.protocol=SASL_SSL\nsasl.password=secret":  {all: `c: line 1: invalid value "SASL_SSL" for security.protocol`},
-		"\nsasl.jaas.config=secret":                         {all: "c: line 2: sasl.jaas.config cannot be set"},
-		"ssl.key.password=secret":                           {all: "TLS (SSL)"},
+		"security.protocol=SASL_SSL\nsasl.password=secret":   {all: "c: sasl.mechanism: must be"},
+		"\nsasl.jaas.config=secret":                          {all: "c: line 2: sasl.jaas.config: needs security.protocol"},
+		"ssl.key.password=secret":                            {all: "needs security.protocol"},
+		"spring.kafka.security.protocol=SASL_SSL":            {all: "would be plaintext"},
+		"export KAFKA_SECURITY_PROTOCOL=\"SSL\"":             {all: "would be plaintext"},
+		"SASL_PASSWORD=secret":                               {all: "did you mean sasl.password?"},
+		"sasl.password=\\usecret":                            {all: "invalid escape"},
+		"bootstrap.servers=me:secret@a:1":                    {all: "without a user name"},
+		"security.protocol=SSL\nbootstrap.servers=SSL://a:1": {},
+		"secret==":                                          {warning: "line 1"},
 		"bootstrap.servers=SSL://a:1":                       {all: "must be PLAINTEXT"},
 		"bootstrap.servers=":                                {all: "is not HOST:PORT"},
 		"interceptor.classes=Encrypt":                       {all: "Java classes"},
@@ -66,7 +74,7 @@ func TestClientConfigRejectsWhatMatters(t *testing.T) {
 				t.Errorf("%q: %s = %v, want %q", text, what, got, want)
 			}
 		}
-		file, err := ParseClientConfig("c", []byte(text))
+		file, err := ParseClientConfig("c", []byte(text), filepath.Abs)
 		if check("error", err, err != nil, want.all); err != nil {
 			continue
 		}
@@ -81,7 +89,7 @@ func TestClientConfigRejectsWhatMatters(t *testing.T) {
 }
 
 func TestConsumerFlagsOverrideClientConfig(t *testing.T) {
-	file, err := ParseClientConfig("c", []byte("group.id=file\nauto.offset.reset=latest\nclient.id=me\nisolation.level=read_committed"))
+	file, err := ParseClientConfig("c", []byte("group.id=file\nauto.offset.reset=latest\nclient.id=me\nisolation.level=read_committed"), filepath.Abs)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -11,6 +11,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
+	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
 )
 
 func TestParseBrokers(t *testing.T) {
@@ -18,12 +21,12 @@ func TestParseBrokers(t *testing.T) {
 		"127.0.0.1:9092": "127.0.0.1:9092", "broker": "broker:9092", "a:1,b:2": "a:1 b:2", " a:1 , b ": "a:1 b:9092",
 		"[::1]:9093": "[::1]:9093", "::1": "[::1]:9092", "[::1]": "[::1]:9092",
 	} {
-		if got, err := ParseBrokers(text); err != nil || strings.Join(got, " ") != want {
+		if got, err := producerconfig.ParseBrokers(text, clientsecurity.Plaintext); err != nil || strings.Join(got, " ") != want {
 			t.Errorf("ParseBrokers(%q) = %q, %v, want %q", text, got, err, want)
 		}
 	}
 	for _, text := range []string{"", ",", "a,", "a:", ":9092", "a:0", "a:65536", "a:b", "a:1:2", "http://a:1", "a b"} {
-		if got, err := ParseBrokers(text); err == nil {
+		if got, err := producerconfig.ParseBrokers(text, clientsecurity.Plaintext); err == nil {
 			t.Errorf("ParseBrokers(%q) = %q, want an error", text, got)
 		}
 	}

@@ -25,7 +25,7 @@ const BrokerDefault = -1
 
 // CreateTopicOptions configures CreateTopic.
 type CreateTopicOptions struct {
-	Brokers     []string
+	Brokers     Brokers
 	Name        string
 	Partitions  int32             // or BrokerDefault
 	Replication int16             // replication factor, or BrokerDefault
@@ -207,7 +207,7 @@ type listedTopic struct {
 }
 
 // ListTopics prints the topic names in sorted order.
-func ListTopics(ctx context.Context, env Env, brokers []string, asJSON bool) error {
+func ListTopics(ctx context.Context, env Env, brokers Brokers, asJSON bool) error {
 	c, err := connect(ctx, brokers, env.reporter(), kgo.ClientID("oncemq"))
 	if err != nil {
 		return err
@@ -278,7 +278,7 @@ const completionTimeout = time.Second
 
 // TopicNames returns the topic names for shell completion, or none if no broker responds within a
 // second. It omits names that are not printable.
-func TopicNames(ctx context.Context, brokers []string) []string {
+func TopicNames(ctx context.Context, brokers Brokers) []string {
 	return fetchCompletions(ctx, brokers, func(ctx context.Context, admin *kadm.Client) []string {
 		details, _ := admin.ListTopics(ctx)
 		return details.Names()
@@ -286,15 +286,15 @@ func TopicNames(ctx context.Context, brokers []string) []string {
 }
 
 // GroupNames is like TopicNames, for consumer groups.
-func GroupNames(ctx context.Context, brokers []string) []string {
+func GroupNames(ctx context.Context, brokers Brokers) []string {
 	return fetchCompletions(ctx, brokers, func(ctx context.Context, admin *kadm.Client) []string {
 		listed, _ := admin.ListGroups(ctx)
 		return listed.Groups()
 	})
 }
 
-func fetchCompletions(ctx context.Context, brokers []string, request func(context.Context, *kadm.Client) []string) []string {
-	client, err := kgo.NewClient(kgo.SeedBrokers(brokers...))
+func fetchCompletions(ctx context.Context, brokers Brokers, request func(context.Context, *kadm.Client) []string) []string {
+	client, err := kgo.NewClient(append(brokers.Security.Options(), kgo.SeedBrokers(brokers.Addresses...))...)
 	if err != nil {
 		return nil
 	}

@@ -18,7 +18,7 @@ const TrimEnd = -1
 
 // TrimTopicOptions configures TrimTopic.
 type TrimTopicOptions struct {
-	Brokers   []string
+	Brokers   Brokers
 	Topic     string
 	Partition int32 // or AnyPartition for all
 	Before    int64 // first offset to keep, or TrimEnd

@@ -12,7 +12,8 @@ import (
 // VerifyOptions configures Verify, which sets Topic.Name and Logf itself.
 type VerifyOptions struct {
 	verify.Options
-	JSON bool
+	Cluster Brokers // replaces Options.Brokers and Options.Security
+	JSON    bool
 }
 
 // Verify checks that a cluster stores each record exactly once, and prints a report. It returns nil
@@ -20,11 +21,12 @@ type VerifyOptions struct {
 func Verify(ctx, abort context.Context, env Env, o VerifyOptions) error {
 	n := env.reporter()
 	// This explains a wrong address at once, where the run would retry until its timeout.
-	c, err := connectToNodes(ctx, o.Brokers, n)
+	c, err := connectToNodes(ctx, o.Cluster, n)
 	if err != nil {
 		return err
 	}
 	c.close()
+	o.Brokers, o.Security = o.Cluster.Addresses, o.Cluster.Security
 
 	o.Topic.Name = fmt.Sprintf("oncemq-verify-%s-%012x", env.Now().UTC().Format("20060102-150405"), int64(env.Random()*(1<<48)))
 	o.Logf = n.printf
@@ -42,7 +44,7 @@ func Verify(ctx, abort context.Context, env Env, o VerifyOptions) error {
 		}
 	}
 	if leftover != nil {
-		err = errors.Join(err, leftoverAdvice(leftover.Topic, o.Brokers))
+		err = errors.Join(err, leftoverAdvice(leftover.Topic, o.Cluster))
 	}
 	if report == nil {
 		return err

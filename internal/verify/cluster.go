@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
@@ -35,9 +36,10 @@ type cluster struct {
 	timeout time.Duration
 }
 
-func newCluster(brokers []string, timeout time.Duration, options ...kgo.Opt) (*cluster, error) {
-	client, err := kgo.NewClient(append(options, kgo.SeedBrokers(brokers...), kgo.ClientID(clientID), kgo.DisableClientMetrics(),
-		kgo.RequestRetries(0), kgo.DialTimeout(responseTimeout), kgo.RequestTimeoutOverhead(responseTimeout),
+// newCluster returns a client whose connections come from dial, which must provide the TLS layer.
+func newCluster(o Options, dial clientsecurity.DialFunc, timeout time.Duration) (*cluster, error) {
+	client, err := kgo.NewClient(append(o.Security.Options(), kgo.Dialer(dial), kgo.SeedBrokers(o.Brokers...), kgo.ClientID(clientID), kgo.DisableClientMetrics(),
+		kgo.RequestRetries(0), kgo.RequestTimeoutOverhead(responseTimeout),
 		kgo.MaxDecompressBatchBytes(maxBatchBytes))...)
 	if err != nil {
 		return nil, fmt.Errorf("create client: %w", err)

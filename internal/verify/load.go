@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
-	"net"
 	"slices"
 	"sync"
 	"time"
@@ -50,7 +49,7 @@ func burstInterval(rate int, duration time.Duration) (time.Duration, float64) {
 // load runs the producers until the duration has passed or stop ends, and waits for the outcomes of
 // their records. It returns how long they sent, and whether the cluster still responded at the end.
 func (r *run) load(ctx, stop context.Context) (took time.Duration, writable bool, err error) {
-	options := faultproxy.Options{Seed: r.Seed, OnRequest: r.tap.Request, MustDrop: r.watchResponse}
+	options := faultproxy.Options{Security: r.Security, Seed: r.Seed, OnRequest: r.tap.Request, MustDrop: r.watchResponse}
 	interval, rate := burstInterval(r.Rate, r.Duration)
 	if r.Chaos {
 		options.Rates = chaosRates
@@ -116,7 +115,7 @@ func (r *run) watchResponse(conn uint64, frame []byte) (drop bool) {
 // clientOptions returns the options of a producer that connects directly.
 func (r *run) clientOptions() ClientOptions {
 	return ClientOptions{
-		Brokers: r.Brokers, ID: clientID, Dial: (&net.Dialer{Timeout: responseTimeout}).DialContext,
+		Brokers: r.Brokers, ID: clientID, Security: r.Security, Dial: r.Security.Dialer(responseTimeout),
 		BatchBytes: 16 << 10, Buffered: bufferedRecords,
 		RequestTimeout: time.Second, TimeoutOverhead: time.Second, Backoff: 25 * time.Millisecond, MaxBackoff: 500 * time.Millisecond,
 	}

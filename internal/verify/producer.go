@@ -5,21 +5,23 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"net"
 	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 	"github.com/oncemq/oncemq/internal/verify/history"
 )
 
-// ClientOptions configures an idempotent franz-go client. ID, Dial and MaxBackoff are optional.
+// ClientOptions configures an idempotent franz-go client. ID, Security, Dial and MaxBackoff are
+// optional.
 type ClientOptions struct {
 	Brokers    []string
 	ID         string
-	Dial       func(ctx context.Context, network, address string) (net.Conn, error)
+	Security   *clientsecurity.Config
+	Dial       clientsecurity.DialFunc // replaces the TLS layer of Security
 	BatchBytes int32
 	Buffered   int // records without an outcome, above which a send blocks
 	// RequestTimeout is the timeout in a produce request. The client waits TimeoutOverhead longer.
@@ -33,7 +35,6 @@ type ClientOptions struct {
 func NewClient(o ClientOptions) (*kgo.Client, error) {
 	options := []kgo.Opt{
 		kgo.SeedBrokers(o.Brokers...),
-		kgo.Dialer(o.Dial),
 		kgo.DisableClientMetrics(),
 		kgo.RecordPartitioner(kgo.ManualPartitioner()),
 		kgo.ProducerBatchCompression(kgo.NoCompression()),
@@ -54,6 +55,9 @@ func NewClient(o ClientOptions) (*kgo.Client, error) {
 			return max(o.Backoff, min(time.Duration(failures)*o.Backoff, o.MaxBackoff))
 		}),
 		kgo.MetadataMinAge(o.Backoff),
+	}
+	if options = append(options, o.Security.Options()...); o.Dial != nil {
+		options = append(options, kgo.Dialer(o.Dial))
 	}
 	if o.ID != "" {
 		options = append(options, kgo.ClientID(o.ID))

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 	"github.com/oncemq/oncemq/internal/verify/faultproxy"
 	"github.com/oncemq/oncemq/internal/verify/history"
 	"github.com/oncemq/oncemq/internal/verify/wiretap"
@@ -29,6 +30,7 @@ const (
 // Options configures Run. Duration, Rate, Timeout and Topic.Partitions must be positive.
 type Options struct {
 	Brokers   []string
+	Security  *clientsecurity.Config // nil for plaintext
 	Topic     Topic
 	KeepTopic bool
 	Duration  time.Duration // of the load
@@ -79,7 +81,7 @@ type partition struct {
 func Run(ctx, stop context.Context, o Options, progress *Progress) (report *Report, err error) {
 	o.markerWait = cmp.Or(o.markerWait, o.Timeout/2)
 	r := &run{Options: o, progress: progress, tap: wiretap.New(), ids: make(map[int32]batch.ProducerID)}
-	if r.cluster, err = newCluster(o.Brokers, max(o.Timeout, adminTimeout)); err != nil {
+	if r.cluster, err = newCluster(o, o.Security.Dialer(responseTimeout), max(o.Timeout, adminTimeout)); err != nil {
 		return nil, err
 	}
 	defer r.cluster.client.Close()

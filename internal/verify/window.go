@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
@@ -23,7 +22,7 @@ const windowBatches = producerconfig.InFlightMax
 // has lost all its responses. Random faults rarely hit more than a producer's last batch. The
 // requests pass through the proxy, so that the wiretap counts and compares the responses.
 func (r *run) retryWindows(ctx context.Context) error {
-	c, err := newCluster(r.Brokers, r.cluster.timeout, kgo.Dialer(r.proxy.Dial))
+	c, err := newCluster(r.Options, r.proxy.Dial, r.cluster.timeout)
 	if err != nil {
 		return err
 	}

@@ -132,7 +132,7 @@ func TestKafkaFlagsAndClientProperties(t *testing.T) {
 		{"consume --topic ONE,TWO -F GROUP -e -f %t=%s\\n", "TWO=a", 0},
 		{"consume ONE missing -F PLAIN -e", "missing", exitFailure},
 		{"produce ONE --topic TWO -F PLAIN", "expected one", exitUsage},
-		{"group list -F SSL", "security.protocol:", exitUsage},
+		{"group list -F SSL", "does not use TLS;", exitFailure},
 	} {
 		code, out := runToEnd(t, strings.Fields(replacer.Replace(step.args))...)
 		got, want := strings.Fields(out), strings.Fields(replacer.Replace(step.want))

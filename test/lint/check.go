@@ -15,6 +15,9 @@ var coreDirs = []string{
 	"internal/server/fetch/session", "internal/cli/offsetspec", "internal/cli/recordfmt",
 }
 
+// shellDirs lie below coreDirs, but open files and connections for clients.
+var shellDirs = []string{"internal/kafka/clientsecurity"}
+
 // testDirs hold test support code.
 var testDirs = []string{
 	"test", "internal/testutil", "internal/verify",
@@ -25,7 +28,7 @@ func (p *pkg) under(dirs []string) bool {
 	return slices.ContainsFunc(dirs, func(d string) bool { return strings.HasPrefix(p.dir+"/", d+"/") })
 }
 
-func (p *pkg) core() bool { return p.under(coreDirs) && !p.under(testDirs) }
+func (p *pkg) core() bool { return p.under(coreDirs) && !p.under(shellDirs) && !p.under(testDirs) }
 
 // Finding is one violation of a rule.
 type Finding struct {

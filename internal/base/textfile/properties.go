@@ -1,6 +1,7 @@
 package textfile
 
 import (
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -119,7 +120,8 @@ func unescape(text string) (string, error) {
 	}
 }
 
-// unicodeEscape parses the \uXXXX at the start of text, or two that form a surrogate pair.
+// unicodeEscape parses the \uXXXX at the start of text, or two that form a surrogate pair. Its
+// errors quote nothing, because text may be a password.
 func unicodeEscape(text string) (c rune, size int, err error) {
 	const length = len(`\uXXXX`)
 	unit := func(text string) (rune, bool) {
@@ -132,13 +134,13 @@ func unicodeEscape(text string) (c rune, size int, err error) {
 	c, ok := unit(text)
 	switch {
 	case !ok:
-		return 0, 0, fmt.Errorf(`invalid escape %q: \u needs four hexadecimal digits; write \\ for a backslash`, text[:min(len(text), length)])
+		return 0, 0, errors.New(`invalid escape: \u needs four hexadecimal digits; write \\ for a backslash`)
 	case !utf16.IsSurrogate(c):
 		return c, length, nil
 	}
 	second, _ := unit(text[length:])
 	if c = utf16.DecodeRune(c, second); c == unicode.ReplacementChar {
-		return 0, 0, fmt.Errorf("unpaired surrogate %s", text[:length])
+		return 0, 0, errors.New(`unpaired surrogate in a \u escape`)
 	}
 	return c, 2 * length, nil
 }

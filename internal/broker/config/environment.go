@@ -13,8 +13,12 @@ import (
 // envPrefix starts the name of every OnceMQ environment variable.
 const envPrefix = "ONCEMQ_"
 
-// BootstrapEnv sets the default of --bootstrap in the client commands. A broker ignores it.
-const BootstrapEnv = envPrefix + "BOOTSTRAP"
+// These variables set the defaults of --bootstrap and --profile in the client commands. A broker
+// ignores them.
+const (
+	BootstrapEnv = envPrefix + "BOOTSTRAP"
+	ProfileEnv   = envPrefix + "PROFILE"
+)
 
 // EnvName returns the environment variable for a key.
 func EnvName(key string) string {
@@ -46,7 +50,7 @@ func (c *Config) environment(all []string) (layer, error) {
 	l := layer{}
 	for _, v := range all {
 		name, value, _ := strings.Cut(v, "=")
-		if !strings.HasPrefix(name, envPrefix) || name == BootstrapEnv || serviceLink.MatchString(name) {
+		if !strings.HasPrefix(name, envPrefix) || name == BootstrapEnv || name == ProfileEnv || serviceLink.MatchString(name) {
 			continue
 		}
 		key, ok := byVariable[name]

@@ -47,7 +47,7 @@ A run does not read what earlier runs have copied. "oncemq restore DIR --dry-run
 		if o.Timeout <= 0 {
 			return fmt.Errorf("--timeout: invalid value %v: must be positive", o.Timeout)
 		}
-		if o.Brokers, err = parseFlag("--bootstrap", *brokers, cli.ParseBrokers); err != nil {
+		if o.Brokers, err = brokers(); err != nil {
 			return err
 		}
 		if o.Dir, err = absolutePath(args[0]); err != nil {

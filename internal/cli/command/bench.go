@@ -66,9 +66,10 @@ func benchCommand() *cobra.Command {
 		if given("records") && !given("warmup") {
 			o.Warmup = 0
 		}
-		if o.Brokers, err = parseFlag("--bootstrap", *brokers, cli.ParseBrokers); err != nil {
+		if o.Cluster, err = brokers(); err != nil {
 			return err
 		}
+		o.Brokers = o.Cluster.Addresses
 		if o.TopicConfigs, err = parseFlag("--topic-config", *configs, parseTopicConfigs); err != nil {
 			return err
 		}

@@ -24,7 +24,7 @@ func environment() cli.Env {
 	inBytes, _ := fileSize(os.Stdin)
 	_, outFile := fileSize(os.Stdout)
 	return cli.Env{
-		In: os.Stdin, Out: os.Stdout, Err: os.Stderr, Prompt: promptWriter{},
+		In: os.Stdin, Out: os.Stdout, Err: os.Stderr, Prompt: promptWriter{}, HideInput: hideInput,
 		InTerminal: isTerminal(os.Stdin), OutTerminal: isTerminal(os.Stdout), ErrTerminal: isTerminal(os.Stderr),
 		InBytes: inBytes, OutFile: outFile, OutPipe: watchPipe(os.Stdout), OutWritable: stdoutWritable,
 		Now: time.Now, Random: rand.Float64,
@@ -79,12 +79,12 @@ func delimiterFlag(cmd *cobra.Command, to *string, usage string) {
 
 // topicFlags adds -b and -p to a command whose argument is a topic. The returned function validates
 // and returns all three after the flags are parsed.
-func topicFlags(cmd *cobra.Command, partitionUsage string) (read func(args []string) (brokers []string, topic string, partition int32, err error)) {
+func topicFlags(cmd *cobra.Command, partitionUsage string) (read func(args []string) (brokers cli.Brokers, topic string, partition int32, err error)) {
 	given := brokersFlag(cmd)
 	number := cmd.Flags().Int32P("partition", "p", 0, partitionUsage)
-	return func(args []string) (brokers []string, topic string, partition int32, err error) {
+	return func(args []string) (brokers cli.Brokers, topic string, partition int32, err error) {
 		if partition, err = partitionFlag(cmd, "partition", *number, 0, cli.AnyPartition); err == nil {
-			brokers, err = parseFlag("--bootstrap", *given, cli.ParseBrokers)
+			brokers, err = given()
 		}
 		return brokers, args[0], partition, err
 	}

@@ -59,7 +59,7 @@ may be outdated. An unhealthy cluster is a result, so the exit code is 0.
 		if o.Limit < 0 || o.Limit > adminapi.ListedMax {
 			return fmt.Errorf("--limit: invalid value %d: must be from 0 to %d", o.Limit, adminapi.ListedMax)
 		}
-		if o.Brokers, err = parseFlag("--bootstrap", *brokers, cli.ParseBrokers); err != nil {
+		if o.Brokers, err = brokers(); err != nil {
 			return err
 		}
 		return failed(cli.ClusterStatus(cmd.Context(), environment(), o))
@@ -92,7 +92,7 @@ replica.catchup.rate limits the copying.
 		if err := exclusiveFlags(cmd, "wait", "dry-run"); err != nil {
 			return err
 		}
-		if o.Brokers, err = parseFlag("--bootstrap", *brokers, cli.ParseBrokers); err != nil {
+		if o.Brokers, err = brokers(); err != nil {
 			return err
 		}
 		return failed(cli.Rebalance(cmd.Context(), environment(), o))
@@ -128,7 +128,7 @@ If the command fails halfway, run it again.
 		if o.Without, err = parseFlag("--without", without, parseNodeIDs); err != nil {
 			return err
 		}
-		if o.Brokers, err = parseFlag("--bootstrap", *brokers, cli.ParseBrokers); err != nil {
+		if o.Brokers, err = brokers(); err != nil {
 			return err
 		}
 		return failed(cli.Finalize(cmd.Context(), environment(), o))

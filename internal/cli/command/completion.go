@@ -38,8 +38,8 @@ func completeGroups(cmd *cobra.Command, args []string, _ string) ([]string, cobr
 }
 
 // fetchNames gets names from the brokers and omits those already typed.
-func fetchNames(cmd *cobra.Command, typed []string, ask func(context.Context, []string) []string) []string {
-	brokers, err := cli.ParseBrokers(cmd.Flag("bootstrap").Value.String())
+func fetchNames(cmd *cobra.Command, typed []string, ask func(context.Context, cli.Brokers) []string) []string {
+	brokers, _, err := loadConnection(cmd)
 	if err != nil {
 		return nil
 	}

@@ -121,7 +121,7 @@ func consumeCommand() *cobra.Command {
 			return fmt.Errorf("expected one or more topics: %s (see --help)", cmd.UseLine())
 		}
 		o.Topics = slices.Compact(slices.Sorted(slices.Values(o.Topics)))
-		if o.Brokers, err = parseFlag("--bootstrap", *brokers, cli.ParseBrokers); err != nil {
+		if o.Brokers, err = brokers(); err != nil {
 			return err
 		}
 		if err := checkGroup(); err != nil {

@@ -54,7 +54,7 @@ func groupListCommand() *cobra.Command {
 		if o.States, err = parseFlag("--state", states, cli.ParseGroupStates); err != nil {
 			return err
 		}
-		if o.Brokers, err = parseFlag("--bootstrap", *brokers, cli.ParseBrokers); err != nil {
+		if o.Brokers, err = brokers(); err != nil {
 			return err
 		}
 		return failed(cli.ListGroups(cmd.Context(), environment(), o))
@@ -89,7 +89,7 @@ exit code 1 unless the partition does not exist.
 	jsonFlag(cmd, &o.JSON, jsonUsage)
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		o.Names = args
-		if o.Brokers, err = parseFlag("--bootstrap", *brokers, cli.ParseBrokers); err != nil {
+		if o.Brokers, err = brokers(); err != nil {
 			return err
 		}
 		return failed(cli.DescribeGroups(cmd.Context(), environment(), o))
@@ -159,7 +159,7 @@ nothing is changed.
 		case o.Shift == 0:
 			return errors.New("either --to or a non-zero --shift is required")
 		}
-		if o.Brokers, err = parseFlag("--bootstrap", *brokers, cli.ParseBrokers); err != nil {
+		if o.Brokers, err = brokers(); err != nil {
 			return err
 		}
 		return failed(cli.ResetGroup(cmd.Context(), environment(), o))
@@ -197,7 +197,7 @@ With --topic, only the group's offsets in those topics are deleted.
 	jsonFlag(cmd, &o.JSON, jsonUsage)
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		o.Names = args
-		if o.Brokers, err = parseFlag("--bootstrap", *brokers, cli.ParseBrokers); err != nil {
+		if o.Brokers, err = brokers(); err != nil {
 			return err
 		}
 		if len(topics) == 0 {

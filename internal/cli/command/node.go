@@ -49,7 +49,7 @@ func nodeListCommand() *cobra.Command {
 	cmd.Flags().BoolVar(&o.All, "all", false, "include removed nodes")
 	jsonFlag(cmd, &o.JSON, jsonUsage)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
-		if o.Brokers, err = parseFlag("--bootstrap", *brokers, cli.ParseBrokers); err != nil {
+		if o.Brokers, err = brokers(); err != nil {
 			return err
 		}
 		return failed(cli.ListNodes(cmd.Context(), environment(), o))
@@ -110,7 +110,7 @@ func withNodeState(cmd *cobra.Command, o *cli.NodeStateOptions, run func(context
 			return err
 		}
 		o.Node = ids[0]
-		if o.Brokers, err = parseFlag("--bootstrap", *brokers, cli.ParseBrokers); err != nil {
+		if o.Brokers, err = brokers(); err != nil {
 			return err
 		}
 		return failed(run(cmd.Context(), environment(), *o))

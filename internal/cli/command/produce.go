@@ -110,7 +110,7 @@ func produceCommand() *cobra.Command {
 		if o.Partition, err = partitionFlag(cmd, "partition", *partition, 0, cli.AnyPartition); err != nil {
 			return err
 		}
-		if o.Brokers, err = parseFlag("--bootstrap", *brokers, cli.ParseBrokers); err != nil {
+		if o.Brokers, err = brokers(); err != nil {
 			return err
 		}
 		if codec != "" {

@@ -77,7 +77,7 @@ func clusterRecoverCommand() *cobra.Command {
 			return errors.New("--yes requires --execute")
 		}
 		if !cmd.Flags().Changed("data") {
-			if o.Brokers, err = parseFlag("--bootstrap", *brokers, cli.ParseBrokers); err != nil {
+			if o.Brokers, err = brokers(); err != nil {
 				return err
 			}
 			return failed(cli.Recover(cmd.Context(), environment(), o))

@@ -84,7 +84,7 @@ topic, but no records. The other flags override them.
 		if o.Configs, err = parseFlag("--config", configs, topicConfigs); err != nil {
 			return err
 		}
-		if o.Brokers, err = parseFlag("--bootstrap", *brokers, cli.ParseBrokers); err != nil {
+		if o.Brokers, err = brokers(); err != nil {
 			return err
 		}
 		return failed(cli.CreateTopic(cmd.Context(), environment(), o))
@@ -136,7 +136,7 @@ func topicListCommand() *cobra.Command {
 	brokers := brokersFlag(cmd)
 	jsonFlag(cmd, &asJSON, jsonUsage)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		list, err := parseFlag("--bootstrap", *brokers, cli.ParseBrokers)
+		list, err := brokers()
 		if err != nil {
 			return err
 		}
@@ -180,7 +180,7 @@ command warns and exits with 0. If any other value is unavailable, the exit code
 	jsonFlag(cmd, &o.JSON, jsonUsage)
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		o.Names = args
-		if o.Brokers, err = parseFlag("--bootstrap", *brokers, cli.ParseBrokers); err != nil {
+		if o.Brokers, err = brokers(); err != nil {
 			return err
 		}
 		return failed(cli.DescribeTopics(cmd.Context(), environment(), o))
@@ -238,7 +238,7 @@ it deletes copies, so the command asks for confirmation; without a terminal, --y
 		if err := checkAlterFlags(cmd, o); err != nil {
 			return err
 		}
-		if o.Brokers, err = parseFlag("--bootstrap", *brokers, cli.ParseBrokers); err != nil {
+		if o.Brokers, err = brokers(); err != nil {
 			return err
 		}
 		return failed(cli.AlterTopic(cmd.Context(), environment(), o))
@@ -331,7 +331,7 @@ failure does not affect the other topics.
 	jsonFlag(cmd, &o.JSON, jsonUsage)
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		o.Names = args
-		if o.Brokers, err = parseFlag("--bootstrap", *brokers, cli.ParseBrokers); err != nil {
+		if o.Brokers, err = brokers(); err != nil {
 			return err
 		}
 		return failed(cli.DeleteTopics(cmd.Context(), environment(), o))

@@ -45,7 +45,7 @@ func TestTopicDelete(t *testing.T) {
 		}
 		deleted := func(o cli.DeleteTopicsOptions) result {
 			var out bytes.Buffer
-			o.Brokers = []string{addr}
+			o.Brokers = cli.Brokers{Addresses: []string{addr}}
 			return newResult(&out, cli.DeleteTopics(t.Context(), cli.Env{Out: &out, Err: &out}, o))
 		}
 		deleted(cli.DeleteTopicsOptions{Names: []string{"b", "a"}}).check(t, "two", result{out: "deleted topic b\ndeleted topic a\n"})
@@ -74,7 +74,7 @@ func TestTopicDeleteAtTerminalNeedsConfirmation(t *testing.T) {
 		asked := func(ctx context.Context, in io.Reader, yes bool) (result, string) {
 			var out, asked bytes.Buffer
 			env := cli.Env{In: in, InTerminal: true, Out: &out, Err: io.Discard, Prompt: &asked, Now: time.Now}
-			s := newResult(&out, cli.DeleteTopics(ctx, env, cli.DeleteTopicsOptions{Brokers: []string{addr}, Names: []string{"a"}, Yes: yes}))
+			s := newResult(&out, cli.DeleteTopics(ctx, env, cli.DeleteTopicsOptions{Brokers: cli.Brokers{Addresses: []string{addr}}, Names: []string{"a"}, Yes: yes}))
 			return s, asked.String()
 		}
 		for _, typed := range []string{"n\n", "\n", "yess\n", ""} {
@@ -107,7 +107,7 @@ func TestTopicCreate(t *testing.T) {
 	withBroker(t, filepath.Join(t.TempDir(), "data"), func(c *rawclient.Client, addr string) {
 		created := func(o cli.CreateTopicOptions) result {
 			var out bytes.Buffer
-			o.Brokers = []string{addr}
+			o.Brokers = cli.Brokers{Addresses: []string{addr}}
 			return newResult(&out, cli.CreateTopic(t.Context(), cli.Env{Out: &out, Err: &out}, o))
 		}
 		created(cli.CreateTopicOptions{Name: "a", Partitions: 2, Replication: 1}).check(t, "one replica", result{out: "created topic a with 2 partitions\n"})
@@ -134,7 +134,7 @@ func TestTopicTrim(t *testing.T) {
 		}
 		trimmed := func(o cli.TrimTopicOptions) result {
 			var out bytes.Buffer
-			o.Brokers, o.Topic = []string{addr}, "a"
+			o.Brokers, o.Topic = cli.Brokers{Addresses: []string{addr}}, "a"
 			return newResult(&out, cli.TrimTopic(t.Context(), cli.Env{Out: &out, Err: &out, Now: time.Now}, o))
 		}
 		trimmed(cli.TrimTopicOptions{Partition: cli.AnyPartition, Before: 2}).check(t, "one partition has records",
@@ -185,7 +185,7 @@ func TestInvalidTopicArgumentsAreUsageErrors(t *testing.T) {
 func TestUnreachableMinISRIsWarnedAbout(t *testing.T) {
 	withBroker(t, t.TempDir(), func(_ *rawclient.Client, addr string) {
 		var stderr bytes.Buffer
-		env, brokers := cli.Env{Out: io.Discard, Err: &stderr}, []string{addr}
+		env, brokers := cli.Env{Out: io.Discard, Err: &stderr}, cli.Brokers{Addresses: []string{addr}}
 		warned := func(want bool, err error) {
 			t.Helper()
 			if err != nil || strings.Contains(stderr.String(), "exceeds the replication factor 1") != want {

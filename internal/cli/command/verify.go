@@ -57,7 +57,7 @@ Exit codes: 0 passed; 1 a violation, an inconclusive run or another failure; 2 u
 		if err := checkVerifyFlags(cmd, o, *seed); err != nil {
 			return err
 		}
-		if o.Brokers, err = parseFlag("--bootstrap", *brokers, cli.ParseBrokers); err != nil {
+		if o.Cluster, err = brokers(); err != nil {
 			return err
 		}
 		if o.Seed = uint64(*seed); !flags.Changed("seed") {

@@ -24,7 +24,7 @@ type Error struct {
 // Error states the problem and the advice.
 func (e *Error) Error() string { return e.Problem + "; " + e.Advice }
 
-// Unwrap returns the broker's or the TLS layer's error, if any.
+// Unwrap returns the broker's Kafka error, if any.
 func (e *Error) Unwrap() error { return e.cause }
 
 // Explain returns why a request to the broker at address failed with err, or nil unless the cause is
@@ -33,8 +33,7 @@ func (e *Error) Unwrap() error { return e.cause }
 func (c *Config) Explain(ctx context.Context, address string, err error) *Error {
 	if NeedsExamination(err) {
 		if e := c.examine(ctx, address); e != nil {
-			e.cause = err
-			return e
+			return e.withCause(err)
 		}
 	}
 	return c.Classify(err)
@@ -58,8 +57,13 @@ func (c *Config) Classify(err error) *Error {
 	if e == nil && c.layers().SASL != nil {
 		e = c.classifyLogin(err)
 	}
-	if e != nil {
-		e.cause = err
+	return e.withCause(err)
+}
+
+// withCause keeps the Kafka error of err. A network error would make franz-go retry.
+func (e *Error) withCause(err error) *Error {
+	if kafkaErr, ok := errors.AsType[*kerr.Error](err); ok && e != nil {
+		e.cause = kafkaErr
 	}
 	return e
 }
@@ -107,7 +111,7 @@ func (c *Config) classifyTLS(err error) *Error {
 		return nil
 	case alert == "protocol version not supported":
 		return &Error{Problem: "the broker supports none of the client's TLS versions", Advice: "check ssl.enabled.protocols"}
-	case len(c.TLS.Certificates) == 0 && c.TLS.GetClientCertificate == nil:
+	case !c.hasCertificate():
 		return &Error{Problem: "the broker requires a client certificate (" + alert + ")", Advice: "set ssl.certificate.location and ssl.key.location"}
 	default:
 		return &Error{Problem: "the broker rejected the client certificate (" + alert + ")", Advice: "check that it is valid and signed by a CA that the broker trusts"}

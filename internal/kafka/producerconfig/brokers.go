@@ -6,19 +6,24 @@ import (
 	"net" //nolint:depguard // only to parse addresses
 	"strconv"
 	"strings"
+
+	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 )
 
 // kafkaPort is the default port of a broker address, as in kcat.
 const kafkaPort = "9092"
 
-// ParseBrokers parses [PLAINTEXT://]HOST[:PORT][,...].
-func ParseBrokers(text string) ([]string, error) {
+// ParseBrokers parses [PROTOCOL://]HOST[:PORT][,...]. PROTOCOL must be protocol.
+func ParseBrokers(text string, protocol clientsecurity.Protocol) ([]string, error) {
+	if strings.Contains(text, "@") {
+		return nil, errors.New("must be HOST:PORT[,...], without a user name or password")
+	}
 	var brokers []string
 	for address := range strings.SplitSeq(text, ",") {
 		address = strings.TrimSpace(address)
-		if protocol, rest, ok := strings.Cut(address, "://"); ok {
-			if err := CheckSecurityProtocol(protocol); err != nil {
-				return nil, fmt.Errorf("%q is not HOST:PORT: %w", address, err)
+		if prefix, rest, ok := strings.Cut(address, "://"); ok {
+			if !strings.EqualFold(prefix, string(protocol)) {
+				return nil, fmt.Errorf("%q is not HOST:PORT: the protocol must be %s, unless security.protocol changes it", address, protocol)
 			}
 			address = rest
 		}
@@ -38,14 +43,6 @@ func ParseBrokers(text string) ([]string, error) {
 
 // ParseBrokerList parses the value of bootstrap.servers. kcat also separates addresses with spaces,
 // and both kcat and the Java client skip empty ones.
-func ParseBrokerList(value string) ([]string, error) {
-	return ParseBrokers(strings.Join(strings.Fields(strings.ReplaceAll(value, ",", " ")), ","))
-}
-
-// CheckSecurityProtocol rejects every protocol other than PLAINTEXT.
-func CheckSecurityProtocol(value string) error {
-	if !strings.EqualFold(value, "PLAINTEXT") {
-		return errors.New("the protocol must be PLAINTEXT; TLS (SSL) and authentication (SASL) are not supported yet")
-	}
-	return nil
+func ParseBrokerList(value string, protocol clientsecurity.Protocol) ([]string, error) {
+	return ParseBrokers(strings.Join(strings.Fields(strings.ReplaceAll(value, ",", " ")), ","), protocol)
 }

@@ -6,15 +6,20 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 )
 
 // ErrStopped is the cause for records that are not sent because of Options.StopAtFailure.
 var ErrStopped = errors.New("an earlier record failed")
 
-// Options is what a producer.Option changes. Only the logger has a public option. `oncemq produce`
-// sets the other fields, which keeps its needs out of the public API.
+// Options is what a producer.Option changes. Only Logger and Security have public options.
+// `oncemq produce` sets the other fields, which keeps its needs out of the public API.
 type Options struct {
-	Logger *slog.Logger
+	Logger   *slog.Logger
+	Security clientsecurity.Layers
+	// Invalid, if not nil, is what is wrong with the arguments of an option.
+	Invalid *Error
 	// Random returns numbers in [0, 1) and is safe for concurrent use.
 	Random func() float64
 	// Config, if not nil, is used instead of the properties.

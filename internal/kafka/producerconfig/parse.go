@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 )
 
 // Error is a property that cannot be used. Value is empty if it may be a secret.
@@ -14,9 +16,13 @@ type Error struct{ Key, Value, Rule string }
 // Error returns the rule.
 func (e *Error) Error() string { return e.Rule }
 
-// Parse returns the configuration for properties under Kafka's names. Its error is an *Error.
-func Parse(properties map[string]string) (*Config, error) {
+// Parse returns the configuration for properties under Kafka's names, and for the layers that the
+// program has built. Its error is an *Error.
+func Parse(properties map[string]string, built clientsecurity.Layers) (*Config, error) {
 	c := Default()
+	if err := c.parseSecurity(properties, built); err != nil {
+		return nil, err
+	}
 	for _, name := range slices.Sorted(maps.Keys(properties)) {
 		if err := c.apply(name, strings.TrimSpace(properties[name])); err != nil {
 			return nil, err
@@ -31,7 +37,24 @@ func Parse(properties map[string]string) (*Config, error) {
 	return c, nil
 }
 
+func (c *Config) parseSecurity(properties map[string]string, built clientsecurity.Layers) (err error) {
+	c.Security, err = clientsecurity.ParseWith(properties, built)
+	if invalid, ok := errors.AsType[*clientsecurity.PropertyError](err); ok {
+		return &Error{Key: invalid.Key, Rule: invalid.Rule}
+	}
+	if unused := c.Security.Unused; len(unused) > 0 {
+		return &Error{Key: unused[0], Rule: "has no effect with security.protocol=" + string(c.Security.Protocol())}
+	}
+	for _, w := range c.Security.Warnings {
+		c.Warn(w.Key, "%s", w.Rule)
+	}
+	return nil
+}
+
 func (c *Config) apply(name, value string) error {
+	if clientsecurity.Owns(name) {
+		return nil
+	}
 	if name == "bootstrap.servers" && strings.Contains(value, "@") {
 		return &Error{Key: name, Rule: "must be HOST:PORT[,...], without a user name or password"}
 	}
@@ -63,7 +86,7 @@ func checkOther(name, value string) error {
 		return &Error{Key: name, Rule: errUnknown.Error() + Suggest(name)}
 	case slices.ContainsFunc(u.holds, func(held string) bool { return strings.EqualFold(held, value) }):
 		return nil
-	case strings.HasSuffix(u.name, "."): // sasl. and ssl. hold passwords, and any name may follow a prefix
+	case strings.HasSuffix(u.name, "."): // any name may follow a prefix
 		value = ""
 	}
 	return &Error{name, value, u.reason}

@@ -5,12 +5,14 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 )
 
 // Acks is the wire value of the acks property.
@@ -45,6 +47,7 @@ type Config struct {
 	Retries         int
 	RetryBackoff    time.Duration
 	RetryBackoffMax time.Duration
+	Security        *clientsecurity.Config // must be set before Set is called
 
 	// Warnings describe the values that differ from the given ones or from the defaults.
 	Warnings []Warning
@@ -84,7 +87,7 @@ var Properties = []Property{
 	{"retries", "2147483647", integer(func(c *Config) *int { return &c.Retries }, 0, math.MaxInt32)},
 	{"retry.backoff.max.ms", "1000", milliseconds(func(c *Config) *time.Duration { return &c.RetryBackoffMax }, 0, math.MaxInt32)},
 	{"retry.backoff.ms", "100", milliseconds(func(c *Config) *time.Duration { return &c.RetryBackoff }, 0, math.MaxInt32)},
-	{"security.protocol", "PLAINTEXT", func(_ *Config, value string) error { return CheckSecurityProtocol(value) }},
+	{"security.protocol", "PLAINTEXT", checkProtocol},
 	{"socket.connection.setup.timeout.ms", "10000", milliseconds(func(c *Config) *time.Duration { return &c.ConnectionSetup }, 1, math.MaxInt32)},
 }
 
@@ -161,8 +164,16 @@ func setAcks(c *Config, value string) error {
 }
 
 func setBrokers(c *Config, value string) (err error) {
-	c.Brokers, err = ParseBrokerList(value)
+	c.Brokers, err = ParseBrokerList(value, c.Security.Protocol())
 	return err
+}
+
+// checkProtocol accepts only the protocol of c.Security, which depends on other properties too.
+func checkProtocol(c *Config, value string) error {
+	if !strings.EqualFold(value, string(c.Security.Protocol())) {
+		return fmt.Errorf("must be %s, as in the connection's other properties", c.Security.Protocol())
+	}
+	return nil
 }
 
 func setClientID(c *Config, value string) error {

@@ -10,7 +10,7 @@ import (
 // Dial connects to the broker at address, and returns a connection that passes through the proxy.
 // It returns net.ErrClosed after Close.
 func (p *Proxy) Dial(ctx context.Context, network, address string) (net.Conn, error) {
-	broker, err := (&net.Dialer{Timeout: dialTimeout}).DialContext(ctx, network, address)
+	broker, err := p.opt.Security.Dialer(dialTimeout)(ctx, network, address)
 	if err != nil {
 		return nil, err
 	}

@@ -1,19 +1,25 @@
 package faultproxy
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 )
 
 // Options configure a Proxy. Start requires Broker. A zero rate disables the fault.
 type Options struct {
 	Broker string // HOST:PORT; the broker need not be up until the first client connects
-	Seed   uint64
-	Rates  Rates
+	// Security has the TLS layer to the broker, if any. Clients reach the proxy in plaintext, so that
+	// it sees whole frames, and log in through it.
+	Security *clientsecurity.Config
+	Seed     uint64
+	Rates    Rates
 	// MaxDelay limits a delay. Default 20 ms.
 	MaxDelay time.Duration
 	// MaxFragmentBytes limits the size of a fragment. Default 16.
@@ -149,7 +155,7 @@ func (p *Proxy) accept() {
 			return
 		}
 		p.running.Go(func() {
-			broker, err := net.DialTimeout("tcp", p.opt.Broker, dialTimeout)
+			broker, err := p.opt.Security.Dialer(dialTimeout)(context.Background(), "tcp", p.opt.Broker)
 			if err != nil {
 				p.fail(fmt.Errorf("connect to the broker: %w", err))
 				_ = client.Close()
