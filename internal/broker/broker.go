@@ -7,6 +7,7 @@ import (
 	"errors"
 	"net"
 	"net/http"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -116,6 +117,7 @@ func (b *Broker) open(ctx context.Context) error {
 			OnWaiting: func(reason string) { b.waiting.Store(&reason) },
 		},
 		Settings: cfg.Settings, ListenerSettings: b.describeListeners(), ConnectionsMax: cfg.Files.Connections,
+		FirstAdmin: cfg.FirstAdmin, Logins: slices.ContainsFunc(cfg.Listeners, ListenerConfig.hasLogin),
 	})
 	if err != nil {
 		return err

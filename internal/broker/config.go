@@ -39,6 +39,8 @@ type Config struct {
 	// Listeners are further Kafka listeners. One named DefaultListener secures that listener, and
 	// defaults to Listen and Advertise. Other names, and SASL, need cluster version 2.
 	Listeners []ListenerConfig
+	// FirstAdmin is optional, and needs cluster version 2.
+	FirstAdmin FirstAdmin
 	// HTTP is the address of the HTTP server. If it is empty, no HTTP server runs.
 	HTTP string
 	// Pprof enables /debug/pprof/ on the HTTP server.
@@ -118,7 +120,7 @@ func (c Config) resolve() (Config, error) {
 	case c.PeerListen == "" && len(c.Founders)+len(c.Join) > 0:
 		return c, errors.New("broker config: Founders and Join need PeerListen")
 	}
-	if err := CheckListeners(c.Listeners); err != nil {
+	if err := errors.Join(CheckListeners(c.Listeners), c.FirstAdmin.Check()); err != nil {
 		return c, fmt.Errorf("broker config: %w", err)
 	}
 	static := make(map[string]string)

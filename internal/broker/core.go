@@ -31,6 +31,10 @@ type CoreConfig struct {
 	Settings map[string]string
 	// ListenerSettings describe the Kafka listeners in DescribeConfigs, by setting name.
 	ListenerSettings map[string]string
+	// FirstAdmin, if set, is created before OpenCore returns.
+	FirstAdmin FirstAdmin
+	// Logins says that a listener has TLS or SASL, whose pending connections share ConnectionsMax.
+	Logins bool
 	// ConnectionsMax caps max.connections, for example by the file descriptor limit. 0: no cap.
 	ConnectionsMax int
 }
@@ -60,6 +64,9 @@ func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) 
 		err := fmt.Errorf("log.message.timestamp.type=LogAppendTime: %w; start without the setting until then", metadata.ErrNotFinalized)
 		return nil, errors.Join(err, n.Close())
 	}
+	if err := cfg.FirstAdmin.create(ctx, env, n); err != nil {
+		return nil, errors.Join(err, n.Close())
+	}
 	dir, err := filepath.Abs(cfg.Node.Dir)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("resolve the data directory: %w", err), n.Close())
@@ -68,7 +75,7 @@ func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) 
 	c.aborted, c.abort = context.WithCancel(context.Background())
 	c.Groups = coordinator.New(groupsConfig(cfg.Node.Settings), groupsNode{n}, env.Random, env.Logger, env.Clock.Now)
 	c.Groups.Start()
-	c.Server, err = server.New(cfg.serverConfig(n), serverNode{Node: n, dir: dir}, c.Groups, env.Logger, env.Clock.Now)
+	c.Server, err = server.New(cfg.serverConfig(n, env.Random), serverNode{Node: n, dir: dir}, c.Groups, env.Logger, env.Clock.Now)
 	if err != nil {
 		return nil, errors.Join(err, c.Close())
 	}

@@ -13,8 +13,10 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/security/certfile"
+	"github.com/oncemq/oncemq/internal/security/oauth"
 	"github.com/oncemq/oncemq/internal/server"
 	"github.com/oncemq/oncemq/internal/server/request"
+	"github.com/oncemq/oncemq/internal/server/sasl"
 )
 
 // DefaultListener is the name of the Kafka listener that Config.Listen binds.
@@ -33,6 +35,8 @@ type ListenerConfig struct {
 	TLS certfile.Files
 	// SASL lists the enabled mechanisms. With any, clients must log in.
 	SASL []string
+	// OAuth says which tokens OAUTHBEARER accepts. Its Logger is ignored.
+	OAuth oauth.Config
 	// PrincipalPrefix is put before the subjects of certificates and tokens.
 	PrincipalPrefix string
 }
@@ -87,7 +91,10 @@ func (l ListenerConfig) check() (key string, err error) {
 	if err := CheckAddresses(cmp.Or(l.Advertise, MainAddress(l.Listen))); err != nil {
 		return "advertise", err
 	}
-	if slices.Contains(l.SASL, "PLAIN") && l.TLS.Cert == "" && slices.ContainsFunc(SplitList(l.Listen), IsPublic) {
+	if key, err := l.checkSASL(); err != nil {
+		return key, err
+	}
+	if slices.Contains(l.SASL, sasl.Plain) && l.TLS.Cert == "" && slices.ContainsFunc(SplitList(l.Listen), IsPublic) {
 		return "sasl", errors.New("PLAIN would send passwords over the network unencrypted; " +
 			"set tls-cert and tls-key, listen on loopback, or use SCRAM-SHA-512")
 	}
@@ -172,6 +179,11 @@ func (b *Broker) listenForClients(ctx context.Context, config ListenerConfig) (e
 			return err
 		}
 	}
+	if slices.Contains(config.SASL, sasl.OAuthBearer) {
+		if l.served.Tokens, err = b.openTokens(ctx, config); err != nil {
+			return err
+		}
+	}
 	if l.sockets, err = b.listen(ctx, KafkaListener, config.Listen); err != nil {
 		if listenErr, ok := errors.AsType[*ListenError](err); ok {
 			listenErr.Name = config.Name
@@ -196,6 +208,9 @@ func (b *Broker) namedListeners() (all []metadata.Listener) {
 
 // needsVersion2 returns node.Config.NeedsVersion2.
 func (b *Broker) needsVersion2() string {
+	if b.cfg.FirstAdmin.Name != "" {
+		return "bootstrap-user"
+	}
 	for _, l := range b.kafka {
 		switch {
 		case l.config.Name != DefaultListener:

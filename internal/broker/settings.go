@@ -2,6 +2,7 @@ package broker
 
 import (
 	"cmp"
+	"io"
 	"maps"
 	"strconv"
 
@@ -11,15 +12,20 @@ import (
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
 	"github.com/oncemq/oncemq/internal/server"
+	"github.com/oncemq/oncemq/internal/server/request"
 )
 
 // serverConfig returns the configuration of the request handlers of a node.
-func (c *CoreConfig) serverConfig(n *node.Node) server.Config {
+func (c *CoreConfig) serverConfig(n *node.Node, random io.Reader) server.Config {
 	config := serverSettings(c.Node.Settings)
+	config.Random = random
 	config.StaticConfig = c.staticConfig(n.NodeID())
 	config.DerivedConfig = func() map[string]string { return c.replicationConfig(n.Topics()) }
 	if c.ConnectionsMax > 0 {
-		config.MaxConnections = min(config.MaxConnections, c.ConnectionsMax)
+		if c.Logins {
+			config.PendingLoginsMax = min(request.DefaultPendingLogins, max(c.ConnectionsMax/4, 1))
+		}
+		config.MaxConnections = min(config.MaxConnections, max(c.ConnectionsMax-config.PendingLoginsMax, 1))
 	}
 	if c.Node.PeerListener != nil {
 		config.StopTimeout = stopTimeout

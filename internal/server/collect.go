@@ -8,6 +8,7 @@ import (
 
 var (
 	connectionsDesc = prometheus.NewDesc("oncemq_connections", "Open Kafka client connections.", nil, nil)
+	pendingDesc     = prometheus.NewDesc("oncemq_connections_pending", "Open connections that have not completed their TLS handshake or SASL login.", nil, nil)
 	waitingDesc     = prometheus.NewDesc("oncemq_produce_requests_waiting", "Produce requests that have been read and await a response.", nil, nil)
 	memoryDesc      = prometheus.NewDesc("oncemq_request_memory_bytes",
 		"Memory reserved for requests and responses beyond each connection's own allowance, by budget.", []string{"budget"}, nil)
@@ -18,29 +19,35 @@ var (
 	evictedDesc           = prometheus.NewDesc("oncemq_fetch_session_evictions_total", "Fetch sessions evicted because the session cache was full.", nil, nil)
 )
 
+func (s *Server) collectors() []prometheus.Collector {
+	return append(s.Metrics.Collectors(), s.loginMetrics.results, s.loginMetrics.refusals)
+}
+
 // Describe implements prometheus.Collector.
 func (s *Server) Describe(to chan<- *prometheus.Desc) {
-	for _, c := range s.Metrics.Collectors() {
+	for _, c := range s.collectors() {
 		c.Describe(to)
 	}
-	for _, d := range []*prometheus.Desc{connectionsDesc, waitingDesc, memoryDesc, memoryMaxDesc, sessionsDesc, sessionPartitionsDesc, evictedDesc} {
+	for _, d := range []*prometheus.Desc{connectionsDesc, pendingDesc, waitingDesc, memoryDesc, memoryMaxDesc, sessionsDesc, sessionPartitionsDesc, evictedDesc} {
 		to <- d
 	}
 }
 
 // Collect implements prometheus.Collector.
 func (s *Server) Collect(to chan<- prometheus.Metric) {
-	for _, c := range s.Metrics.Collectors() {
+	for _, c := range s.collectors() {
 		c.Collect(to)
 	}
 	gauge := func(d *prometheus.Desc, value int64, labels ...string) {
 		to <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, float64(value), labels...)
 	}
-	var open, waiting int64
+	var open, pending, waiting int64
 	if g := s.serving.Load(); g != nil {
 		open = int64(g.each(func(c *connection) { waiting += c.activity.inFlight.Load() }))
+		pending = int64(g.pendingLogins())
 	}
 	gauge(connectionsDesc, open)
+	gauge(pendingDesc, pending)
 	gauge(waitingDesc, waiting)
 	sessions, size, evicted := s.Fetch.SessionStats()
 	gauge(sessionsDesc, int64(sessions))

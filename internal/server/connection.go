@@ -17,6 +17,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/rawsock"
 	"github.com/oncemq/oncemq/internal/server/request"
+	"github.com/oncemq/oncemq/internal/server/sasl"
 )
 
 const (
@@ -76,6 +77,10 @@ type connection struct {
 	prefix   wire.Prefix
 	out      []byte // reused for small responses
 	ticks    *atomic.Int64
+	group    *connections
+	pending  *pendingLogin // nil on a listener without TLS and SASL
+	sasl     saslSession
+	admitted bool // counts for max.connections; guarded by group.mu
 
 	// In-flight produce requests; see produce_writer.go. queue is nil until the first one.
 	queue          chan *produceCall
@@ -88,6 +93,7 @@ type connection struct {
 
 	// These fields are safe for use by any goroutine.
 	activity    connActivity
+	identity    atomic.Pointer[sasl.Identity] // nil before a SASL login
 	watch       callWatch
 	once        sync.Once
 	aborted     chan struct{} // closed by abort, after closeReason is set
@@ -96,7 +102,7 @@ type connection struct {
 
 func newConnection(s *Server, g *connections, nc net.Conn, l *request.Listener, ctx context.Context, stopping <-chan struct{}) *connection {
 	c := &connection{
-		server: s, nc: nc, ctx: ctx, stopping: stopping, ticks: &g.ticks,
+		server: s, nc: nc, ctx: ctx, stopping: stopping, ticks: &g.ticks, group: g,
 		session:        request.NewSession(l, nc.RemoteAddr()),
 		share:          new(memlimit.Client),
 		seenPartitions: make(map[partitionKey]int),
@@ -158,7 +164,7 @@ func (c *connection) stopReading() {
 
 // read serves requests until the connection must close, and returns the reason.
 func (c *connection) read() closeReason {
-	if e := (closeReason{}); errors.As(c.handshakeTLS(), &e) {
+	if e := (closeReason{}); errors.As(c.login(), &e) {
 		return e
 	}
 	for {
@@ -272,6 +278,11 @@ func (c *connection) reserveMemory(b *memlimit.Budget, bytes int) (memlimit.Rese
 // serveRequest serves the request whose head was just read. An error other than a closeReason or
 // request.ErrAborted closes the connection with a logged warning.
 func (c *connection) serveRequest(size int) error {
+	if c.sasl.mechanism != "" {
+		if served, err := c.checkSession(size); served || err != nil {
+			return err
+		}
+	}
 	frameErr := c.prefix.CheckFrame(wire.PrefixSize + size)
 	if frameErr != nil && !errors.Is(frameErr, wire.ErrTooLarge) {
 		return frameErr

@@ -13,35 +13,87 @@ const abortTimeout = time.Second
 
 // connections is the set of open connections of one Serve call.
 type connections struct {
-	mu      sync.Mutex
-	open    map[*connection]struct{}
-	running sync.WaitGroup
+	mu       sync.Mutex
+	open     map[*connection]struct{}
+	admitted int // the open connections that have a principal
+	pending  pendingLogins
+	running  sync.WaitGroup
+	// sasl is closed by watchUsers.
+	sasl     chan struct{}
+	saslOnce sync.Once
 	// ticks is the reaper's clock. It starts at 1.
 	ticks atomic.Int64
 }
 
 func newConnections() *connections {
-	g := &connections{open: make(map[*connection]struct{})}
+	g := &connections{open: make(map[*connection]struct{}), sasl: make(chan struct{})}
 	g.ticks.Store(1)
 	return g
 }
 
-// start runs c and reports true, unless limit connections are already open.
+// start runs c and reports true, unless limit connections are already admitted. If c needs a login,
+// it is pending until admit, and may evict another pending connection.
 func (g *connections) start(c *connection, limit int) bool {
 	g.mu.Lock()
-	defer g.mu.Unlock()
-	if len(g.open) >= limit {
+	if g.admitted >= limit {
+		g.mu.Unlock()
 		return false
+	}
+	var evicted *pendingLogin
+	if c.needsLogin() {
+		c.pending = &pendingLogin{conn: c}
+		c.pending.ctx, c.pending.cancel = context.WithCancelCause(c.ctx)
+		evicted = g.pending.add(c.pending, c.session.Address, c.server.Config.PendingLoginsMax)
+	} else {
+		c.admitted, g.admitted = true, g.admitted+1
 	}
 	g.open[c] = struct{}{}
 	g.running.Go(func() {
 		c.run()
-		g.mu.Lock()
-		defer g.mu.Unlock()
-		delete(g.open, c)
+		g.remove(c)
 	})
+	g.mu.Unlock()
+	if evicted != nil {
+		evicted.cancel(errEvicted)
+		evicted.conn.abort(quiet(errEvicted)) // frees its file descriptor before the next Accept
+	}
 	return true
 }
+
+// admit ends the pending login of c. It fails with errEvicted, or with errMaxConnections if limit
+// connections are already admitted.
+func (g *connections) admit(c *connection, limit int) error {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	switch {
+	case !g.pending.remove(c.pending):
+		return errEvicted
+	case g.admitted >= limit:
+		return errMaxConnections
+	}
+	c.admitted, g.admitted = true, g.admitted+1
+	return nil
+}
+
+func (g *connections) remove(c *connection) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if delete(g.open, c); c.admitted {
+		g.admitted--
+	} else {
+		g.pending.remove(c.pending)
+	}
+}
+
+// pendingLogins returns the number of pending connections.
+func (g *connections) pendingLogins() int {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return len(g.pending.all)
+}
+
+// watchUsers makes the reaper look for deleted users from now on.
+func (g *connections) watchUsers() { g.saslOnce.Do(func() { close(g.sasl) }) }
 
 // each calls f for every open connection and returns their number. f must not block.
 func (g *connections) each(f func(*connection)) int {

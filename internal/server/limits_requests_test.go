@@ -222,6 +222,18 @@ var sizedAPIs = map[wire.Key]sizedAPI{
 			return kmsg.OffsetDeleteRequestTopic{Topic: t[:min(len(t), 32_767)], Partitions: partitions}
 		})}
 	}, once, errcode.GroupIDNotFound},
+	wire.KeySaslHandshake:    {func(workload) kmsg.Request { return &kmsg.SASLHandshakeRequest{Version: 1} }, once, errcode.IllegalSaslState},
+	wire.KeySaslAuthenticate: {func(workload) kmsg.Request { return &kmsg.SASLAuthenticateRequest{Version: 2} }, once, errcode.IllegalSaslState},
+	wire.KeyDescribeUserScramCredentials: {func(w workload) kmsg.Request {
+		return &kmsg.DescribeUserSCRAMCredentialsRequest{Users: each(w.groups, func(name string) kmsg.DescribeUserSCRAMCredentialsRequestUser {
+			return kmsg.DescribeUserSCRAMCredentialsRequestUser{Name: name}
+		})}
+	}, perGroup, errcode.ResourceNotFound},
+	wire.KeyAlterUserScramCredentials: {func(w workload) kmsg.Request {
+		return &kmsg.AlterUserSCRAMCredentialsRequest{Upsertions: each(w.topics, func(name string) kmsg.AlterUserSCRAMCredentialsRequestUpsertion {
+			return kmsg.AlterUserSCRAMCredentialsRequestUpsertion{Name: name, Mechanism: 1, Iterations: 4096, Salt: []byte{1}, SaltedPassword: make([]byte, 32)}
+		})}
+	}, perTopic, errcode.UnsupportedVersion},
 	wire.KeyDescribeCluster: {func(workload) kmsg.Request {
 		return &kmsg.DescribeClusterRequest{Version: 2, EndpointType: 1}
 	}, once, errcode.None},

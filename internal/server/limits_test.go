@@ -215,12 +215,21 @@ func withTooManyEntries(req kmsg.Request) bool {
 	return false
 }
 
+// padded is a request with trailing bytes.
+type padded struct{ kmsg.Request }
+
+func (p padded) AppendTo(dst []byte) []byte {
+	return append(p.Request.AppendTo(dst), make([]byte, 1<<20)...)
+}
+
 // A large tagged field is the cheapest way to exceed a limit: that of the frame for an API without
 // arrays, and that of the decoded size for the others.
 func TestEveryAPIRejectsRequestsAboveLimits(t *testing.T) {
 	eachAPI(t, func(t *testing.T, key wire.Key, api sizedAPI) {
 		req := api.build(distinct(1))
-		if key == wire.KeyProduce || !req.IsFlexible() {
+		if key == wire.KeySaslHandshake { // it has neither arrays nor tagged fields
+			req = padded{req}
+		} else if key == wire.KeyProduce || !req.IsFlexible() {
 			withTooManyEntries(req)
 		} else {
 			reflect.ValueOf(req).Elem().FieldByName("UnknownTags").Addr().Interface().(*kmsg.Tags).Set(99, make([]byte, 1<<20))

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
@@ -64,7 +65,8 @@ func (a *connActivity) isIdle(now, ticks int64) bool {
 	return since > 0 && now-since > ticks && a.inFlight.Load() == 0 && a.idleSince.CompareAndSwap(since, idleClosed)
 }
 
-// connReaper closes idle and stalled connections, and notices clients that have hung up.
+// connReaper closes idle and stalled connections and those of deleted users, and notices clients
+// that have hung up.
 type connReaper struct {
 	server      *Server
 	connections *connections
@@ -75,8 +77,14 @@ type connReaper struct {
 func (j *connReaper) run(ctx context.Context) {
 	ticker := time.NewTicker(request.Tick)
 	defer ticker.Stop()
-	for {
+	var users *metadata.Users
+	var revocations <-chan time.Time
+	for firstLogin := j.connections.sasl; ; {
 		select {
+		case <-firstLogin:
+			firstLogin, revocations = nil, time.Tick(revocationInterval)
+		case <-revocations:
+			users = j.closeRevoked(users)
 		case <-ctx.Done():
 			return
 		case <-ticker.C:

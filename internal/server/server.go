@@ -18,6 +18,7 @@ import (
 	"github.com/oncemq/oncemq/internal/server/fetch"
 	"github.com/oncemq/oncemq/internal/server/groups"
 	"github.com/oncemq/oncemq/internal/server/request"
+	"github.com/oncemq/oncemq/internal/server/sasl"
 )
 
 // Server serves the Kafka protocol for one node. It is also the prometheus.Collector of its
@@ -29,6 +30,10 @@ type Server struct {
 	// acknowledges a batch. If it returns true, the connection is closed in place of the response.
 	// It is called concurrently and must not block.
 	DropProduceResponse func() bool
+
+	// Logins authenticates clients, also those of the HTTP port.
+	Logins       *sasl.Authenticator
+	loginMetrics loginMetrics
 
 	// Fetch is exported because the tests of package fetch inspect its sessions.
 	Fetch  *fetch.Handler
@@ -46,6 +51,8 @@ type Server struct {
 	connLimitLog, closeLog, acceptErrorLog loglimit.Limiter
 	// handshakeLog rate-limits log lines about failed TLS handshakes, by listener.
 	handshakeLog loglimit.Limiter
+	// loginLog rate-limits log lines about failed logins and refusals, by kind.
+	loginLog loglimit.Limiter
 	// rejectionLog rate-limits log lines about rejected batches, by rejectionCause.
 	rejectionLog loglimit.Limiter
 	// Log rate limiters for batches that got no share, and for requests that were ended early.
@@ -66,6 +73,7 @@ func New(config Config, node request.Node, coord *coordinator.Coordinator, log *
 	}
 	s := &Server{Env: env, Fetch: fetch.New(env), groups: groups.New(env, coord), admin: admin.New(env)}
 	s.aborted = make(chan struct{})
+	s.Logins, s.loginMetrics = sasl.New(node, env.Config.Random), newLoginMetrics()
 	s.closeLog.Lines, s.acceptErrorLog.Lines = 100, 10
 	s.apis = append(s.dispatchTable(), api{wire.KeyAdmin, 0, 0, owned(decoded(s.admin.Admin))})
 	keys := make([]wire.Key, len(s.apis))
@@ -117,11 +125,7 @@ func (s *Server) Serve(ctx context.Context, listeners ...net.Listener) error {
 			return
 		}
 		nc.Close()
-		s.Metrics.ConnsRejected.Inc()
-		if suppressed, ok := s.connLimitLog.Allow(s.Now()); ok {
-			s.Log.Warn("connections rejected: max.connections reached", "max_connections", s.Config.MaxConnections,
-				"remote", nc.RemoteAddr().String(), "suppressed", suppressed)
-		}
+		s.rejectConnection(nc)
 	})
 	end()
 	watching.Wait()
@@ -130,6 +134,15 @@ func (s *Server) Serve(ctx context.Context, listeners ...net.Listener) error {
 			"connections", aborted, "after", s.Config.StopTimeout, "waiting_for_partition", waiting)
 	}
 	return err
+}
+
+// rejectConnection counts and logs a connection that is closed at max.connections.
+func (s *Server) rejectConnection(nc net.Conn) {
+	s.Metrics.ConnsRejected.Inc()
+	if suppressed, ok := s.connLimitLog.Allow(s.Now()); ok {
+		s.Log.Warn("connections rejected: max.connections reached", "max_connections", s.Config.MaxConnections,
+			"remote", nc.RemoteAddr().String(), "suppressed", suppressed)
+	}
 }
 
 // Abort makes Serve, once its context has ended, close the connections without waiting for their

@@ -219,6 +219,10 @@ func Decode(b []byte) (Command, error) {
 		c = &Force{}
 	case typeResetMetadata:
 		c = &ResetMetadata{}
+	case typeAlterUser:
+		c = &AlterUser{}
+	case typeCreateFirstAdmin:
+		c = &CreateFirstAdmin{}
 	default:
 		return nil, fmt.Errorf("%w: unknown command type %d", ErrNewerVersion, t)
 	}

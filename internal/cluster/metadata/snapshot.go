@@ -24,6 +24,7 @@ type snapshot struct {
 	Settings map[int32]Settings `json:"settings,omitempty"`
 	snapshotDeletions
 	snapshotMembership
+	Users *snapshotUsers `json:"users,omitempty"`
 }
 
 type snapshotNode struct {
@@ -62,6 +63,7 @@ func (s *State) AppendTo(dst []byte) []byte {
 		Settings:            s.view.settings,
 		snapshotDeletions:   s.snapshotDeletions(),
 		snapshotMembership:  s.view.snapshotMembership(),
+		Users:               s.view.users.snapshot(),
 	}
 	for i, n := range s.nodes {
 		broker := s.view.brokers[i]
@@ -103,7 +105,7 @@ func Parse(src []byte) (*State, error) {
 func (b *snapshot) state() (*State, error) {
 	s := New()
 	if b.Cluster == (ID{}) {
-		if b.NextProducerIDBlock != 0 || b.NextGroup != 1 || len(b.Nodes) > 0 || len(b.Topics) > 0 || len(b.Settings) > 0 || !b.isEmpty() || b.isSet() {
+		if b.NextProducerIDBlock != 0 || b.NextGroup != 1 || len(b.Nodes) > 0 || len(b.Topics) > 0 || len(b.Settings) > 0 || b.Users != nil || !b.isEmpty() || b.isSet() {
 			return nil, errors.New("snapshot has nodes, topics, settings, deletions or counters, but no cluster ID")
 		}
 		return s, nil
@@ -117,6 +119,9 @@ func (b *snapshot) state() (*State, error) {
 		return nil, err
 	}
 	if err := s.addMembership(&b.snapshotMembership); err != nil {
+		return nil, err
+	}
+	if err := s.addUsers(b.Users); err != nil {
 		return nil, err
 	}
 	if err := s.addSettings(b.Settings); err != nil {

@@ -65,6 +65,7 @@ type View struct {
 	quorum          Placement
 	nextIncarnation uint32
 	skips           []skip // oldest first
+	users           *Users
 }
 
 // Cluster returns the cluster ID. ok is false before CreateCluster.

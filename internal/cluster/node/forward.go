@@ -59,6 +59,7 @@ var rejectionCodes = []error{
 	metadata.ErrProducerIDBlocksExhausted, metadata.ErrInvalidAssignment, metadata.ErrInvalidSetting,
 	metadata.ErrNotFinalized, metadata.ErrUnknownNode, metadata.ErrDiskRetired, metadata.ErrMajorityAtRisk, metadata.ErrConflict,
 	metadata.ErrNoReassignment,
+	metadata.ErrInvalidCredential, metadata.ErrUnknownCredential, metadata.ErrTooManyUsers,
 }
 
 // remoteRejection is a rejection decoded from a leaderResponse.

@@ -126,6 +126,11 @@ var apis = [...]*api{
 		request:   layout{details[string](text).from(4), details[string](text).from(5)},
 		rejection: layout{throttle.from(1), errorCode, emptyArray},
 	},
+	KeySaslHandshake: {
+		name: "SaslHandshake", flexible: 2, bytesMax: shortBytesMax, // no version is flexible
+		request:   layout{text},
+		rejection: layout{errorCode, emptyArray},
+	},
 	KeyApiVersions: {
 		name: "ApiVersions", flexible: 3, bytesMax: shortBytesMax,
 		request:   layout{text.from(3), text.from(3)},
@@ -197,6 +202,11 @@ var apis = [...]*api{
 		request:   layout{entries[kmsg.DescribeLogDirsRequestTopic](name, entries[int32](index))},
 		rejection: layout{throttle, errorCode.from(3), emptyArray},
 	},
+	KeySaslAuthenticate: {
+		name: "SaslAuthenticate", flexible: 2, bytesMax: shortBytesMax,
+		request:   layout{blob},
+		rejection: layout{errorCode, nullText, emptyArray, zeros(8).from(1)},
+	},
 	KeyCreatePartitions: {
 		name: "CreatePartitions", flexible: 2, bytesMax: FrameBytesMax,
 		request: layout{
@@ -242,6 +252,19 @@ var apis = [...]*api{
 		name: "OffsetDelete", flexible: 1, bytesMax: FrameBytesMax, // no served version is flexible
 		request:   layout{text, entries[kmsg.OffsetDeleteRequestTopic](name, entries[kmsg.OffsetDeleteRequestTopicPartition](index))},
 		rejection: layout{errorCode, throttle, emptyArray},
+	},
+	KeyDescribeUserScramCredentials: {
+		name: "DescribeUserScramCredentials", flexible: 0, bytesMax: FrameBytesMax,
+		request:   layout{entries[kmsg.DescribeUserSCRAMCredentialsRequestUser](name)},
+		rejection: layout{throttle, errorCode, nullText, emptyArray},
+	},
+	KeyAlterUserScramCredentials: {
+		name: "AlterUserScramCredentials", flexible: 0, bytesMax: FrameBytesMax,
+		request: layout{
+			entries[kmsg.AlterUserSCRAMCredentialsRequestDeletion](name, fixed(1)),
+			entries[kmsg.AlterUserSCRAMCredentialsRequestUpsertion](name, fixed(5), blob, blob),
+		},
+		rejection: layout{throttle, rows(name, errorCode, nullText)},
 	},
 	KeyDescribeQuorum: {
 		name: "DescribeQuorum", flexible: 0, bytesMax: shortBytesMax,

@@ -61,6 +61,8 @@ const (
 	RebalanceInProgress        Code = 27
 	InvalidCommitOffsetSize    Code = 28
 	InvalidTimestamp           Code = 32
+	UnsupportedSaslMechanism   Code = 33
+	IllegalSaslState           Code = 34
 	UnsupportedVersion         Code = 35
 	TopicAlreadyExists         Code = 36
 	InvalidPartitions          Code = 37
@@ -76,6 +78,7 @@ const (
 	TransactionalIDNotAllowed  Code = 53 // TRANSACTIONAL_ID_AUTHORIZATION_FAILED
 	SecurityDisabled           Code = 54
 	StorageError               Code = 56
+	SaslAuthenticationFailed   Code = 58
 	ReassignmentInProgress     Code = 60
 	NonEmptyGroup              Code = 68
 	GroupIDNotFound            Code = 69
@@ -94,6 +97,9 @@ const (
 	NoReassignmentInProgress   Code = 85
 	GroupSubscribedToTopic     Code = 86
 	InvalidRecord              Code = 87
+	ResourceNotFound           Code = 91
+	DuplicateResource          Code = 92
+	UnacceptableCredential     Code = 93
 	InvalidUpdateVersion       Code = 95
 	FeatureUpdateFailed        Code = 96
 	UnknownTopicID             Code = 100
@@ -135,6 +141,9 @@ var errorCodes = []struct {
 	{metadata.ErrNoReassignment, NoReassignmentInProgress},
 	{metadata.ErrMajorityAtRisk, PolicyViolation},
 	{metadata.ErrCannotRecover, PolicyViolation},
+	{metadata.ErrInvalidCredential, UnacceptableCredential},
+	{metadata.ErrUnknownCredential, ResourceNotFound},
+	{metadata.ErrTooManyUsers, PolicyViolation},
 	{ErrInvalidRequest, InvalidRequest},
 	{session.ErrNotFound, FetchSessionIDNotFound},
 	{session.ErrEpoch, InvalidFetchSessionEpoch},

@@ -45,6 +45,8 @@ func TestCodesMatchKafka(t *testing.T) {
 		ListenerNotFound:   "LISTENER_NOT_FOUND",
 		UnknownLeaderEpoch: "UNKNOWN_LEADER_EPOCH", UnsupportedCompressionType: "UNSUPPORTED_COMPRESSION_TYPE",
 		OffsetNotAvailable: "OFFSET_NOT_AVAILABLE", InvalidRecord: "INVALID_RECORD", UnknownTopicID: "UNKNOWN_TOPIC_ID",
+		UnsupportedSaslMechanism: "UNSUPPORTED_SASL_MECHANISM", IllegalSaslState: "ILLEGAL_SASL_STATE", SaslAuthenticationFailed: "SASL_AUTHENTICATION_FAILED",
+		ResourceNotFound: "RESOURCE_NOT_FOUND", DuplicateResource: "DUPLICATE_RESOURCE", UnacceptableCredential: "UNACCEPTABLE_CREDENTIAL",
 		MismatchedEndpointType: "MISMATCHED_ENDPOINT_TYPE", UnsupportedEndpointType: "UNSUPPORTED_ENDPOINT_TYPE",
 	} {
 		var e *kerr.Error
@@ -129,6 +131,9 @@ func TestEveryErrorHasACode(t *testing.T) {
 		"metadata.ErrNoReassignment":     {metadata.ErrNoReassignment, 85},
 		"metadata.ErrMajorityAtRisk":     {metadata.ErrMajorityAtRisk, 44},
 		"metadata.ErrCannotRecover":      {metadata.ErrCannotRecover, 44},
+		"metadata.ErrInvalidCredential":  {metadata.ErrInvalidCredential, 93},
+		"metadata.ErrUnknownCredential":  {metadata.ErrUnknownCredential, 91},
+		"metadata.ErrTooManyUsers":       {metadata.ErrTooManyUsers, 44},
 		"metadata.ErrDiskRetired":        {metadata.ErrDiskRetired, none}, // only between nodes
 		"errcode.ErrInvalidRequest":      {ErrInvalidRequest, 42},
 		// stops the process

@@ -1,7 +1,9 @@
 package request
 
 import (
+	"crypto/rand" //nolint:depguard // only the default of Config.Random
 	"fmt"
+	"io"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/security/audit"
@@ -14,6 +16,12 @@ type Config struct {
 	MaxConnections int
 	// NoConnections is max.connections=0, and overrides MaxConnections.
 	NoConnections bool
+	// PendingLoginsMax limits the connections to TLS and SASL listeners that have not authenticated.
+	// They do not count for MaxConnections. Default 1,024.
+	PendingLoginsMax int
+	// ReauthenticationMax is connections.max.reauth.ms, the lifetime of a SASL session. Default: no
+	// limit other than a token's expiry.
+	ReauthenticationMax time.Duration
 	// ConnectionIdleMax is connections.max.idle.ms. A connection with no traffic, no produce
 	// request in flight and no waiting fetch is closed silently after this time. Default 10 min;
 	// negative means never.
@@ -54,9 +62,15 @@ type Config struct {
 	AutoCreateTimeout time.Duration
 	// StopTimeout limits how long a stopping server waits for in-flight requests. Default 10 s.
 	StopTimeout time.Duration
+	// Random is the source of nonces and keys. It must be safe for concurrent use. Default: the
+	// system's.
+	Random io.Reader
 	// Audit, if set, receives the events of the audit log. It must not block.
 	Audit func(audit.Event)
 }
+
+// DefaultPendingLogins is the default of Config.PendingLoginsMax.
+const DefaultPendingLogins = 1024
 
 // unlimitedBytes is more memory than any machine has.
 const unlimitedBytes = 1 << 60
@@ -68,6 +82,7 @@ func (c Config) withDefaults() (Config, error) {
 		is    int
 	}{
 		{"max.connections", &c.MaxConnections, 10_000},
+		{"the limit of pending logins", &c.PendingLoginsMax, DefaultPendingLogins},
 		{"socket.request.max.bytes", &c.RequestBytesMax, 100 << 20},
 		{"fetch.max.bytes", &c.FetchBytesMax, 55 << 20},
 	} {
@@ -77,6 +92,9 @@ func (c Config) withDefaults() (Config, error) {
 		if *field.value < 0 || *field.value > 1<<30 {
 			return c, fmt.Errorf("invalid value for %s: %d is not between 1 and %d", field.name, *field.value, 1<<30)
 		}
+	}
+	if c.Random == nil {
+		c.Random = rand.Reader
 	}
 	if c.NoConnections {
 		c.MaxConnections = 0

@@ -8,6 +8,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/security/audit"
+	"github.com/oncemq/oncemq/internal/security/oauth"
 )
 
 // DefaultListener is the name of the listener that --listen configures.
@@ -20,6 +21,8 @@ type Listener struct {
 	TLS *tls.Config
 	// SASL lists the enabled mechanisms. With any, a client must authenticate.
 	SASL []string
+	// Tokens is set if SASL has OAUTHBEARER.
+	Tokens *oauth.Validator
 	// PrincipalPrefix is put before the subjects of tokens and certificates, so that they cannot
 	// pose as local users.
 	PrincipalPrefix string
