@@ -11,25 +11,23 @@ import (
 // epoch 0, even if the producer sends its previous ID and epoch: a new ID works as well and has no
 // stale state. A transactional producer is rejected here, before it sends any records.
 func (s *Server) initProducerID(c *request.Call, req *kmsg.InitProducerIDRequest) error {
-	const size = 32
-	return c.Reply(size, func() kmsg.Response {
-		resp := kmsg.NewPtrInitProducerIDResponse()
-		resp.ProducerID, resp.ProducerEpoch = -1, -1
-		switch id := req.TransactionalID; {
-		case id != nil && *id == "":
-			resp.ErrorCode = int16(errcode.InvalidRequest)
-		case id != nil:
-			resp.ErrorCode = int16(errcode.TransactionalIDNotAllowed)
-		case (req.ProducerID == -1) != (req.ProducerEpoch == -1): // both are -1 before v3
-			resp.ErrorCode = int16(errcode.InvalidRequest)
-		default:
-			if id, err := s.Node.NextProducerID(); err != nil {
-				resp.ErrorCode = int16(errcode.CoordinatorLoadInProgress)
-			} else {
-				resp.ProducerID, resp.ProducerEpoch = int64(id), 0
-				s.Metrics.ProducerIDs.Inc()
-			}
+	resp := kmsg.NewPtrInitProducerIDResponse()
+	resp.ProducerID, resp.ProducerEpoch = -1, -1
+	switch id := req.TransactionalID; {
+	case id != nil && *id == "":
+		resp.ErrorCode = int16(errcode.InvalidRequest)
+	case id != nil:
+		resp.ErrorCode = int16(errcode.TransactionalIDNotAllowed)
+	case (req.ProducerID == -1) != (req.ProducerEpoch == -1): // both are -1 before v3
+		resp.ErrorCode = int16(errcode.InvalidRequest)
+	default:
+		if id, err := s.Node.ProducerIDFor(c.Ctx, c.Session.Principal); err != nil {
+			resp.ErrorCode = int16(errcode.CoordinatorLoadInProgress)
+		} else {
+			resp.ProducerID, resp.ProducerEpoch = int64(id), 0
+			s.Metrics.ProducerIDs.Inc()
 		}
-		return resp
-	})
+	}
+	const size = 32
+	return c.Reply(size, func() kmsg.Response { return resp })
 }

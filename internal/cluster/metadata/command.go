@@ -223,6 +223,10 @@ func Decode(b []byte) (Command, error) {
 		c = &AlterUser{}
 	case typeCreateFirstAdmin:
 		c = &CreateFirstAdmin{}
+	case typeAllocateBlocks:
+		c = &AllocateBlocks{}
+	case typeAlterQuotas:
+		c = &AlterQuotas{}
 	default:
 		return nil, fmt.Errorf("%w: unknown command type %d", ErrNewerVersion, t)
 	}

@@ -10,8 +10,8 @@
 //  1. The same commands in the same order produce the same results and byte-identical states
 //     (AppendTo).
 //  2. A rejected command is rejected on all nodes, and changes nothing.
-//  3. Producer ID blocks increase, and each is allocated once, to one nonce of one node. With
-//     ProducerIDs, no producer ID is issued twice.
+//  3. Producer ID blocks increase, and each is allocated once, to one nonce of one node or to
+//     one owner (owners.go). With ProducerIDs, no producer ID is issued twice.
 //  4. Raft group IDs increase from 1, and each is allocated once. An allocated group is either a
 //     partition of one topic or permanently deleted, so a node removes files only by an explicit
 //     tombstone, never because a group is missing.

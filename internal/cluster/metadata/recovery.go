@@ -194,7 +194,7 @@ func (v *View) isSpare(p Placement, lost seglog.ReplicaID) bool {
 
 func (s *State) applyReset(c *ResetMetadata) Result {
 	e := s.newEdit()
-	if e.nextIncarnation > math.MaxUint32-2*counterJump || s.nextBlock > ProducerIDBlockMax-counterJump {
+	if e.nextIncarnation > math.MaxUint32-2*counterJump || e.nextBlock > ProducerIDBlockMax-counterJump {
 		return Result{Rejected: fmt.Errorf("%w: replica IDs or producer ID blocks are exhausted", ErrInvalidCluster)}
 	}
 	if !slices.Contains(e.quorum.Live, c.Forced.Replica) || slices.Contains(c.Lost, NodeOf(c.Forced.Replica)) {
@@ -207,7 +207,7 @@ func (s *State) applyReset(c *ResetMetadata) Result {
 	}
 	e.quorum.force(c.Forced)
 	e.membership = true
-	s.nextBlock += counterJump
+	e.nextBlock += counterJump
 	s.nextGroup += counterJump
 	return s.commit(e)
 }

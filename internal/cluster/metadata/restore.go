@@ -13,14 +13,14 @@ const RestoredNode = 1
 // of s's partitions. It keeps the topics, the deletions and the cluster-wide settings, and skips
 // the next skipBlocks producer ID blocks, which the old cluster may have issued since.
 func (s *State) Restored(cluster, disk ID, skipBlocks uint32) (*State, error) {
-	if uint64(s.nextBlock)+uint64(skipBlocks) >= ProducerIDBlockMax {
+	if uint64(s.view.nextBlock)+uint64(skipBlocks) >= ProducerIDBlockMax {
 		return nil, ErrProducerIDBlocksExhausted
 	}
 	var b snapshot
 	if err := decodeStrictly(s.AppendTo(nil), &b); err != nil {
 		return nil, fmt.Errorf("copy cluster metadata: %w", err)
 	}
-	block := s.nextBlock + skipBlocks
+	block := s.view.nextBlock + skipBlocks
 	b.Cluster, b.NextProducerIDBlock = cluster, block+1
 	// A replica needs a registered node. The node registers its own address before it serves clients.
 	b.Nodes = []snapshotNode{{ID: RestoredNode, Host: "localhost", Port: 9092, Nonce: disk, ProducerIDBlock: block}}

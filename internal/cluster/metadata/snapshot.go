@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/security/quota"
 )
 
 // snapshot is the JSON form of a State in the metadata group's snapshots. Lists keep the State's
@@ -24,7 +25,9 @@ type snapshot struct {
 	Settings map[int32]Settings `json:"settings,omitempty"`
 	snapshotDeletions
 	snapshotMembership
-	Users *snapshotUsers `json:"users,omitempty"`
+	Owners []ownedBlock   `json:"owners,omitempty"`
+	Quotas []quota.Change `json:"quotas,omitempty"`
+	Users  *snapshotUsers `json:"users,omitempty"`
 }
 
 type snapshotNode struct {
@@ -56,13 +59,15 @@ type snapshotPartition struct {
 func (s *State) AppendTo(dst []byte) []byte {
 	b := snapshot{
 		Cluster:             s.view.cluster,
-		NextProducerIDBlock: s.nextBlock,
+		NextProducerIDBlock: s.view.nextBlock,
 		NextGroup:           s.nextGroup,
 		Nodes:               make([]snapshotNode, len(s.nodes)),
 		Topics:              []snapshotTopic{}, // encodes as [], not null
 		Settings:            s.view.settings,
 		snapshotDeletions:   s.snapshotDeletions(),
 		snapshotMembership:  s.view.snapshotMembership(),
+		Owners:              s.view.owners,
+		Quotas:              s.view.quotas.Changes(),
 		Users:               s.view.users.snapshot(),
 	}
 	for i, n := range s.nodes {
@@ -108,13 +113,13 @@ func (b *snapshot) state() (*State, error) {
 		if b.NextProducerIDBlock != 0 || b.NextGroup != 1 || len(b.Nodes) > 0 || len(b.Topics) > 0 || len(b.Settings) > 0 || b.Users != nil || !b.isEmpty() || b.isSet() {
 			return nil, errors.New("snapshot has nodes, topics, settings, deletions or counters, but no cluster ID")
 		}
-		return s, nil
+		return s, cmp.Or(s.view.addOwners(b.Owners), s.view.addQuotas(b.Quotas))
 	}
 	if b.NextProducerIDBlock == 0 || b.NextProducerIDBlock > ProducerIDBlockMax+1 || b.NextGroup == 0 || b.NextGroup > 1<<62 {
 		return nil, fmt.Errorf("invalid counters: next producer ID block %d, next Raft group %d",
 			b.NextProducerIDBlock, b.NextGroup)
 	}
-	s.view.cluster, s.nextBlock, s.nextGroup = b.Cluster, b.NextProducerIDBlock, b.NextGroup
+	s.view.cluster, s.view.nextBlock, s.nextGroup = b.Cluster, b.NextProducerIDBlock, b.NextGroup
 	if err := s.addNodes(b.Nodes, b.Version); err != nil {
 		return nil, err
 	}
@@ -122,6 +127,9 @@ func (b *snapshot) state() (*State, error) {
 		return nil, err
 	}
 	if err := s.addUsers(b.Users); err != nil {
+		return nil, err
+	}
+	if err := cmp.Or(s.view.addOwners(b.Owners), s.view.addQuotas(b.Quotas)); err != nil {
 		return nil, err
 	}
 	if err := s.addSettings(b.Settings); err != nil {
@@ -157,9 +165,9 @@ func (s *State) addNodes(nodes []snapshotNode, version Version) error {
 		if n.ID <= previous {
 			return fmt.Errorf("nodes out of order: %d after %d", n.ID, previous)
 		}
-		if other, used := blocks[n.ProducerIDBlock]; used || n.ProducerIDBlock == 0 || n.ProducerIDBlock >= s.nextBlock || n.Nonce == (ID{}) {
+		if other, used := blocks[n.ProducerIDBlock]; used || n.ProducerIDBlock == 0 || n.ProducerIDBlock >= s.view.nextBlock || n.Nonce == (ID{}) {
 			return fmt.Errorf("invalid registration: node %d has producer ID block %d (used by node %d: %t), next is %d",
-				n.ID, n.ProducerIDBlock, other, used, s.nextBlock)
+				n.ID, n.ProducerIDBlock, other, used, s.view.nextBlock)
 		}
 		blocks[n.ProducerIDBlock], previous = n.ID, n.ID
 		s.nodes = append(s.nodes, node{id: n.ID, nonce: n.Nonce, block: n.ProducerIDBlock})

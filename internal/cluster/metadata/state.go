@@ -57,7 +57,7 @@ var (
 type Result struct {
 	// Rejected is the reason why the command changed nothing, or nil if it was executed.
 	Rejected error
-	// ProducerIDBlock is the block that a RegisterNode allocated.
+	// ProducerIDBlock is the block that a RegisterNode allocated, or the first of an AllocateBlocks.
 	ProducerIDBlock uint32
 	// Topic is the topic after a CreateTopic (even a retried one), AlterTopic or AddPartitions.
 	Topic *Topic
@@ -75,7 +75,6 @@ type Result struct {
 // State is the mutable metadata. One goroutine owns it, and others read its Views.
 type State struct {
 	view       *View
-	nextBlock  uint32 // 1 to ProducerIDBlockMax+1; 0 before CreateCluster
 	nextGroup  uint64
 	partitions int    // of all topics
 	nodes      []node // sorted by ID
@@ -110,7 +109,7 @@ func (s *State) Apply(command []byte) (Result, error) {
 	if c, ok := decoded.(*CreateCluster); ok {
 		return Result{Rejected: s.applyCreateCluster(c)}, nil
 	}
-	if s.nextBlock == 0 {
+	if s.view.nextBlock == 0 {
 		return Result{Rejected: ErrNoCluster}, nil
 	}
 	var result Result
@@ -124,6 +123,8 @@ func (s *State) Apply(command []byte) (Result, error) {
 			result = s.commit(e)
 		}
 		result.ProducerIDBlock, result.Rejected = block, err
+	case *AllocateBlocks:
+		result.ProducerIDBlock, result.Rejected = s.applyAllocateBlocks(c)
 	case *ResetMetadata:
 		result = s.applyReset(c)
 	case SecurityCommand:
@@ -147,7 +148,7 @@ func (s *State) Apply(command []byte) (Result, error) {
 }
 
 func (s *State) applyCreateCluster(c *CreateCluster) error {
-	if s.nextBlock != 0 {
+	if s.view.nextBlock != 0 {
 		return ErrClusterExists
 	}
 	if c.ID == (ID{}) {
@@ -158,8 +159,8 @@ func (s *State) applyCreateCluster(c *CreateCluster) error {
 			ErrInvalidCluster, c.FirstProducerIDBlock, FirstProducerIDBlockMax)
 	}
 	next := *s.view
-	next.cluster = c.ID
-	s.view, s.nextBlock = &next, c.FirstProducerIDBlock
+	next.cluster, next.nextBlock = c.ID, c.FirstProducerIDBlock
+	s.view = &next
 	return nil
 }
 
@@ -180,20 +181,20 @@ func (s *State) applyRegisterNode(c *RegisterNode) (uint32, error) {
 		return 0, fmt.Errorf("%w: node %d has nonce 0", ErrInvalidNode, c.Node)
 	case !known && len(s.nodes) == NodesMax:
 		return 0, fmt.Errorf("%w: node %d would be number %d, the limit is %d", ErrInvalidNode, c.Node, NodesMax+1, NodesMax)
-	case s.nextBlock > ProducerIDBlockMax:
+	case s.view.nextBlock > ProducerIDBlockMax:
 		return 0, ErrProducerIDBlocksExhausted
 	}
 	next := *s.view
 	next.brokers = slices.Clone(next.brokers)
-	registered := node{id: c.Node, nonce: c.Nonce, block: s.nextBlock}
+	registered := node{id: c.Node, nonce: c.Nonce, block: s.view.nextBlock}
 	if known {
 		s.nodes[at], next.brokers[at] = registered, broker
 	} else {
 		s.nodes = slices.Insert(s.nodes, at, registered)
 		next.brokers = slices.Insert(next.brokers, at, broker)
 	}
+	next.nextBlock++
 	s.view = &next
-	s.nextBlock++
 	return registered.block, nil
 }
 
@@ -272,7 +273,7 @@ func (s *State) applyCreateTopic(c *CreateTopic) (*Topic, error) {
 	}
 	deleted, ok := s.view.DeletedAt(c.Name)
 	if c.AfterDeletion || ok && c.DeletedSince != 0 && deleted >= c.DeletedSince {
-		topic.ExpiryFloor = max(topic.ExpiryFloor, s.nextBlock)
+		topic.ExpiryFloor = max(topic.ExpiryFloor, s.view.nextBlock)
 	}
 	s.view = s.view.with(topic)
 	return topic, nil

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+
+	"github.com/oncemq/oncemq/internal/security/quota"
 )
 
 // Broker is a node as Kafka clients see it.
@@ -57,6 +59,8 @@ type View struct {
 	deleted deletions
 	// settings are the dynamic broker settings; see Settings.
 	settings map[int32]Settings
+	// nextBlock is the next producer ID block: 1 to ProducerIDBlockMax+1, or 0 before CreateCluster.
+	nextBlock uint32
 
 	// The following are zero at Version1.
 	version         Version
@@ -64,7 +68,9 @@ type View struct {
 	retired         []ID   // the last replaced disks, oldest first
 	quorum          Placement
 	nextIncarnation uint32
-	skips           []skip // oldest first
+	skips           []skip       // oldest first
+	owners          []ownedBlock // sorted by block
+	quotas          *quota.Set
 	users           *Users
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/security/quota"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -60,6 +61,7 @@ var rejectionCodes = []error{
 	metadata.ErrNotFinalized, metadata.ErrUnknownNode, metadata.ErrDiskRetired, metadata.ErrMajorityAtRisk, metadata.ErrConflict,
 	metadata.ErrNoReassignment,
 	metadata.ErrInvalidCredential, metadata.ErrUnknownCredential, metadata.ErrTooManyUsers,
+	quota.ErrInvalid,
 }
 
 // remoteRejection is a rejection decoded from a leaderResponse.

@@ -140,10 +140,8 @@ func (n *Node) acquireProducerIDBlock(ctx context.Context) error {
 // block. It returns ErrNotReady if the block's 2^32 IDs are used up and a new block is being
 // acquired.
 func (n *Node) NextProducerID() (batch.ProducerID, error) {
-	if id, ok := n.ids.Next(); ok {
-		return id, nil
-	}
-	if n.renewing.CompareAndSwap(false, true) {
+	id, ok := n.ids.Next()
+	if (!ok || lags(uint32(id>>32), n.Topics())) && n.renewing.CompareAndSwap(false, true) {
 		n.tasks.Go(func() {
 			defer n.renewing.Store(false)
 			if err := n.acquireProducerIDBlock(n.running); err != nil {
@@ -151,7 +149,10 @@ func (n *Node) NextProducerID() (batch.ProducerID, error) {
 			}
 		})
 	}
-	return -1, ErrNotReady
+	if !ok {
+		return -1, ErrNotReady
+	}
+	return id, nil
 }
 
 // Brokers returns the nodes of the cluster.

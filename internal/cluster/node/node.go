@@ -166,6 +166,7 @@ type Node struct {
 	// Drain.
 	metadataOpen, draining atomic.Bool
 	ids                    metadata.ProducerIDs
+	owned                  ownedIDs
 	drained                atomic.Bool // by an operator; see followNodeState
 	renewing               atomic.Bool
 	partitionLimit         partitionLimit

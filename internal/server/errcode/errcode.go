@@ -20,6 +20,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/security/quota"
 	"github.com/oncemq/oncemq/internal/server/fetch/session"
 )
 
@@ -60,6 +61,7 @@ const (
 	InvalidSessionTimeout      Code = 26
 	RebalanceInProgress        Code = 27
 	InvalidCommitOffsetSize    Code = 28
+	ClusterAuthorizationFailed Code = 31
 	InvalidTimestamp           Code = 32
 	UnsupportedSaslMechanism   Code = 33
 	IllegalSaslState           Code = 34
@@ -100,6 +102,7 @@ const (
 	ResourceNotFound           Code = 91
 	DuplicateResource          Code = 92
 	UnacceptableCredential     Code = 93
+	ThrottlingQuotaExceeded    Code = 89
 	InvalidUpdateVersion       Code = 95
 	FeatureUpdateFailed        Code = 96
 	UnknownTopicID             Code = 100
@@ -145,6 +148,7 @@ var errorCodes = []struct {
 	{metadata.ErrUnknownCredential, ResourceNotFound},
 	{metadata.ErrTooManyUsers, PolicyViolation},
 	{ErrInvalidRequest, InvalidRequest},
+	{quota.ErrInvalid, InvalidRequest},
 	{session.ErrNotFound, FetchSessionIDNotFound},
 	{session.ErrEpoch, InvalidFetchSessionEpoch},
 	{session.ErrTopicID, FetchSessionTopicIDError},

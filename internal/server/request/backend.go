@@ -6,6 +6,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -19,9 +20,9 @@ type Node interface {
 	// shows it. It fails with an error of package metadata, such as ErrNotFinalized, or with a
 	// context error, after which the change may still take effect.
 	ChangeSecurity(ctx context.Context, command metadata.SecurityCommand) error
-	// NextProducerID returns a producer ID that is unique in the cluster for all time. It does not
-	// block. An error is retriable.
-	NextProducerID() (batch.ProducerID, error)
+	// ProducerIDFor returns a producer ID that is unique in the cluster for all time, and belongs to
+	// the principal unless that is anonymous. It waits at most 5 s. An error is retriable.
+	ProducerIDFor(ctx context.Context, p security.Principal) (batch.ProducerID, error)
 }
 
 // Cluster is the node's view of its cluster.

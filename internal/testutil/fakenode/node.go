@@ -16,6 +16,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/server/request"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 )
@@ -203,10 +204,14 @@ func (n *Node) Partition(topic [16]byte, index int32) (request.Partition, bool) 
 	return nil, false
 }
 
-// NextProducerID implements request.Node.
-func (n *Node) NextProducerID() (batch.ProducerID, error) {
+// ProducerIDFor implements request.Node. Each owned ID has its own block.
+func (n *Node) ProducerIDFor(_ context.Context, p security.Principal) (batch.ProducerID, error) {
 	n.Mu.Lock()
 	defer n.Mu.Unlock()
+	if view := n.state.View(); p != security.Anonymous && view.Version() >= metadata.Version2 {
+		n.Apply(&metadata.AllocateBlocks{Owners: []metadata.ID{metadata.OwnerID(p)}})
+		return batch.ProducerID(view.NextProducerIDBlock()) << 32, n.ProducerIDErr
+	}
 	n.nextID++
 	return n.nextID - 1, n.ProducerIDErr
 }
