@@ -1,0 +1,143 @@
+package acl
+
+import (
+	"net/netip"
+
+	"github.com/oncemq/oncemq/internal/security"
+)
+
+// Set is an immutable set of ACLs, safe for concurrent use. The nil Set is empty. A check or a
+// change costs in proportion to the length of the names, whatever the number of ACLs.
+type Set struct {
+	principals *trie[rights]
+	everyone   *rights // of Everyone, which every check needs
+	len, bytes int
+}
+
+// rights holds the ACLs of one principal.
+type rights struct {
+	principal security.Principal
+	names     [resourceTypes]*trie[patterns]
+}
+
+// patterns holds the ACLs of one principal and resource name.
+type patterns struct {
+	name              string
+	literal, prefixed hosts
+}
+
+// Len returns the number of ACLs.
+func (s *Set) Len() int {
+	if s == nil {
+		return 0
+	}
+	return s.len
+}
+
+// Bytes returns the sum of ACL.Bytes.
+func (s *Set) Bytes() int {
+	if s == nil {
+		return 0
+	}
+	return s.bytes
+}
+
+// With returns a set that contains a, which must pass ACL.Check. It returns s if s does.
+func (s *Set) With(a ACL) *Set { return s.set(a, true) }
+
+// Without returns a set without a, which must pass ACL.Check. It returns s if s lacks a.
+func (s *Set) Without(a ACL) *Set { return s.set(a, false) }
+
+func (s *Set) set(a ACL, present bool) *Set {
+	next := copyOr(s, Set{})
+	r := copyOr(next.principals.get(string(a.Principal)), rights{principal: a.Principal})
+	p := copyOr(r.names[a.Type].get(a.Name), patterns{name: a.Name})
+	h := &p.literal
+	if a.Pattern == Prefixed {
+		h = &p.prefixed
+	}
+	if !h.set(a, present) {
+		return s
+	}
+	if *p == (patterns{name: a.Name}) {
+		p = nil
+	}
+	if r.names[a.Type] = r.names[a.Type].with(a.Name, p); *r == (rights{principal: a.Principal}) {
+		r = nil
+	}
+	if next.principals = next.principals.with(string(a.Principal), r); a.Principal == Everyone {
+		next.everyone = r
+	}
+	sign := -1
+	if present {
+		sign = 1
+	}
+	if next.len, next.bytes = next.len+sign, next.bytes+sign*a.Bytes(); next.len == 0 {
+		return nil
+	}
+	return next
+}
+
+// copyOr returns a copy of *v, or of absent if v is nil.
+func copyOr[V any](v *V, absent V) *V {
+	if v != nil {
+		absent = *v
+	}
+	return &absent
+}
+
+// Allowed returns the operations that a client may perform on a resource. It does not allocate.
+func (s *Set) Allowed(c Client, r Resource) Operations {
+	if s == nil {
+		return 0
+	}
+	own := s.principals.get(string(c.Principal))
+	return own.on(r, Literal, c.Address).plus(s.everyone.on(r, Literal, c.Address)).allowed()
+}
+
+// on returns the ACLs that apply to a resource. For Prefixed it returns those that apply to every
+// resource whose name starts with that of res. r may be nil.
+func (r *rights) on(res Resource, pattern PatternType, from netip.Addr) (g grant) {
+	if r == nil {
+		return g
+	}
+	names := r.names[res.Type]
+	if p := names.get(Wildcard); p != nil {
+		g = p.literal.at(from)
+	}
+	for n, rest := names, res.Name; n != nil; n, rest = n.next(rest) {
+		if n.value == nil {
+			continue
+		}
+		if g = g.plus(n.value.prefixed.at(from)); rest == "" && pattern == Literal {
+			g = g.plus(n.value.literal.at(from))
+		}
+	}
+	return g
+}
+
+// AllowsAny reports whether some ACL allows op to the client on resources of the type, and no single
+// ACL denies it on all of those (KIP-679). Implied operations do not count. At worst it reads all
+// ACLs of the client and of Everyone.
+func (s *Set) AllowsAny(c Client, op Operation, t ResourceType) bool {
+	if s == nil {
+		return false
+	}
+	own, named := s.principals.get(string(c.Principal)), op.bit()|All.bit()
+	effective := func(h *hosts, pattern PatternType, name string) bool {
+		if h.at(c.Address).allow&named == 0 {
+			return false
+		}
+		if pattern == Literal && name == Wildcard {
+			pattern, name = Prefixed, ""
+		}
+		r := Resource{t, name}
+		return own.on(r, pattern, c.Address).plus(s.everyone.on(r, pattern, c.Address)).deny&named == 0
+	}
+	found := func(r *rights) bool {
+		return r != nil && !r.names[t].each(func(p *patterns) bool {
+			return !effective(&p.literal, Literal, p.name) && !effective(&p.prefixed, Prefixed, p.name)
+		})
+	}
+	return found(own) || found(s.everyone)
+}
