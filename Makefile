@@ -10,11 +10,14 @@ CONCURRENT := base/loglimit base/memlimit bench broker cli/... cluster/bootstrap
 	cluster/node cluster/transport consumergroup/coordinator demo/... httpserver localcluster \
 	replication/partition replication/raftgroup server/... verify
 
-# Slow enumerations that do one thing at a time, in which the race detector has little to find.
+# Slow enumerations and tests of bulk data, in which the race detector has little to find.
 # `make test` runs them, and soak-race runs them with the detector.
 SEQUENTIAL := EveryAPI LargestResponsesStayWithinAllocationLimit ProduceCostIsLinearInPartitions \
 	AcknowledgedBatchSurvivesPowerLoss CatchUpReadsEachEntryOnce CrashAfterEveryOperationLosesNothing \
-	FaultAtEveryOperationLosesNothing PendingStateMatchesLogReplay RandomFaultsLoseAndDuplicateNothing
+	FaultAtEveryOperationLosesNothing PendingStateMatchesLogReplay RandomFaultsLoseAndDuplicateNothing \
+	FloodsHoldLimitedMemory DecompressionBombIsRejected TimestampLookupInCorruptBatches \
+	TimestampLookupMatchesLinearScan FetchSessionMatchesFullFetches LargeMetadataIsRelayed \
+	LateRetryOnFollowerDoesNotBlockExpiredProducer RecoverSurvivesEveryCrash
 
 # `make lint` runs all of go vet, so the tests need not repeat a part of it for each set of flags.
 GO_TEST := go test -vet=off
