@@ -26,7 +26,7 @@ type Broker struct {
 	httpAddr string
 	core     *Core // set before started
 
-	stopReloading []func() // see openTLS
+	cleanups []func() // stop what follows or writes files, after the core is closed
 
 	waiting  atomic.Pointer[string] // see node.Config.OnWaiting
 	started  atomic.Bool            // Start has finished
@@ -96,7 +96,15 @@ func (b *Broker) open(ctx context.Context) error {
 		}
 	}
 	main := b.kafka[0].advertised
-	if err := b.serveHTTP(ctx, metrics); err != nil {
+	record, err := b.openAuditLog()
+	if err != nil {
+		return err
+	}
+	peerTLS, err := b.openPeerTLS()
+	if err != nil {
+		return err
+	}
+	if err := b.serveHTTP(ctx); err != nil {
 		return err
 	}
 	peers, err := b.listenForPeers(ctx)
@@ -112,12 +120,12 @@ func (b *Broker) open(ctx context.Context) error {
 			Dir: cfg.Dir, ClusterID: cfg.ClusterID, Host: main.Host, Port: main.Port, Rack: cfg.Rack,
 			Listeners: b.namedListeners(), NeedsVersion2: b.needsVersion2(),
 			Founders: cfg.Founders, Join: cfg.Join, NodeID: cfg.NodeID, Version1: cfg.Version1,
-			PeerAddress: cfg.PeerAdvertise, PeerListener: peers,
+			PeerAddress: cfg.PeerAdvertise, PeerListener: peers, PeerTLS: peerTLS,
 			OpenFiles: cfg.Files.Data,
 			OnWaiting: func(reason string) { b.waiting.Store(&reason) },
 		},
 		Settings: cfg.Settings, ListenerSettings: b.describeListeners(), ConnectionsMax: cfg.Files.Connections,
-		FirstAdmin: cfg.FirstAdmin, Logins: slices.ContainsFunc(cfg.Listeners, ListenerConfig.hasLogin),
+		Audit: record, FirstAdmin: cfg.FirstAdmin, Logins: slices.ContainsFunc(cfg.Listeners, ListenerConfig.hasLogin),
 	})
 	if err != nil {
 		return err
@@ -126,19 +134,6 @@ func (b *Broker) open(ctx context.Context) error {
 	metrics.AddNode(b.core.Node)
 	metrics.AddGroups(b.core.Groups, b.core.Node)
 	metrics.Add(b.core.Server)
-	return nil
-}
-
-func (b *Broker) serveHTTP(ctx context.Context, metrics *httpserver.Metrics) error {
-	if b.cfg.HTTP == "" {
-		return nil
-	}
-	l, err := b.listen(ctx, HTTPListener, b.cfg.HTTP)
-	if err != nil {
-		return err
-	}
-	b.httpAddr = l.Addr().String()
-	b.http = httpserver.Serve(l, httpserver.Handler(b.Ready, metrics, b.cfg.Pprof), b.cfg.Logger)
 	return nil
 }
 
@@ -219,7 +214,7 @@ func (b *Broker) closeListeners() {
 	for _, l := range b.kafka {
 		_ = l.sockets.Close() // already closed if Core.Serve ran
 	}
-	for _, stop := range b.stopReloading {
+	for _, stop := range b.cleanups {
 		stop()
 	}
 }

@@ -44,7 +44,7 @@ func (b *Broker) openTLS(listener string, files certfile.Files) (*tls.Config, er
 	ctx, stop := context.WithCancel(context.Background())
 	var reloading sync.WaitGroup
 	reloading.Go(func() { reloadCertificates(ctx, r) })
-	b.stopReloading = append(b.stopReloading, func() { stop(); reloading.Wait() })
+	b.cleanups = append(b.cleanups, func() { stop(); reloading.Wait() })
 	return r.Config(), nil
 }
 

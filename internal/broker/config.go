@@ -12,6 +12,7 @@ import (
 	"strconv"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/security/certfile"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -45,6 +46,10 @@ type Config struct {
 	HTTP string
 	// Pprof enables /debug/pprof/ on the HTTP server.
 	Pprof bool
+	// HTTPTLS turns on TLS for the HTTP server. It has no ClientCA, which would lock out probes.
+	HTTPTLS certfile.Files
+	// AuditLog, if set, is the file to which logins, denials and changes are appended.
+	AuditLog string
 
 	// Founders are the peer addresses of the founding voters, in the same order on every node.
 	// Join are peer addresses of a cluster to join. Both lists need PeerListen.
@@ -58,6 +63,9 @@ type Config struct {
 	// PeerAdvertise is the address that peers dial, and a founder's entry in Founders. It defaults
 	// to MainAddress(PeerListen).
 	PeerAdvertise string
+	// ClusterSecretFile holds the secrets for mutual TLS between nodes. It is reloaded.
+	ClusterSecretFile string
+	PeerTLS           PeerTLS
 
 	// Bind, if set, opens the listeners in place of net.Listen. They must have TCP addresses, and
 	// the broker closes them.
@@ -120,7 +128,7 @@ func (c Config) resolve() (Config, error) {
 	case c.PeerListen == "" && len(c.Founders)+len(c.Join) > 0:
 		return c, errors.New("broker config: Founders and Join need PeerListen")
 	}
-	if err := errors.Join(CheckListeners(c.Listeners), c.FirstAdmin.Check()); err != nil {
+	if err := errors.Join(CheckListeners(c.Listeners), c.FirstAdmin.Check(), c.PeerTLS.Check(c.ClusterSecretFile)); err != nil {
 		return c, fmt.Errorf("broker config: %w", err)
 	}
 	static := make(map[string]string)

@@ -13,6 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
+	"github.com/oncemq/oncemq/internal/security/audit"
 	"github.com/oncemq/oncemq/internal/server"
 )
 
@@ -35,6 +36,8 @@ type CoreConfig struct {
 	FirstAdmin FirstAdmin
 	// Logins says that a listener has TLS or SASL, whose pending connections share ConnectionsMax.
 	Logins bool
+	// Audit is request.Config.Audit.
+	Audit func(audit.Event)
 	// ConnectionsMax caps max.connections, for example by the file descriptor limit. 0: no cap.
 	ConnectionsMax int
 }

@@ -42,6 +42,6 @@ func (b *Broker) openTokens(ctx context.Context, l ListenerConfig) (*oauth.Valid
 	if err != nil {
 		return nil, &ListenerConfigError{l.Name, "oauth-jwks", err}
 	}
-	b.stopReloading = append(b.stopReloading, tokens.Close)
+	b.cleanups = append(b.cleanups, tokens.Close)
 	return tokens, nil
 }

@@ -18,7 +18,7 @@ import (
 // serverConfig returns the configuration of the request handlers of a node.
 func (c *CoreConfig) serverConfig(n *node.Node, random io.Reader) server.Config {
 	config := serverSettings(c.Node.Settings)
-	config.Random = random
+	config.Random, config.Audit = random, c.Audit
 	config.StaticConfig = c.staticConfig(n.NodeID())
 	config.DerivedConfig = func() map[string]string { return c.replicationConfig(n.Topics()) }
 	if c.ConnectionsMax > 0 {

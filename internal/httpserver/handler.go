@@ -5,7 +5,8 @@
 //  1. Node metrics are read from the node at scrape time. There is no global registry.
 //  2. The number of connections, the time per request and the memory per request are limited.
 //
-// A request passes through limitListener.Accept, net/http and Handler, which calls into the node.
+// A request passes through limitListener.Accept, TLS and Login.Protect if they are configured, and
+// Handler, which calls into the node.
 package httpserver
 
 import (

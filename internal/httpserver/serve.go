@@ -1,16 +1,22 @@
 package httpserver
 
 import (
+	"context"
+	"crypto/tls"
 	"errors"
 	"log/slog"
 	"net"
 	"net/http"
+	"slices"
+	"strings"
 	"sync"
 	"time"
+
+	"github.com/oncemq/oncemq/internal/base/loglimit"
 )
 
 const (
-	// connectionsMax limits open HTTP connections. Further connections are closed on accept.
+	// connectionsMax limits open HTTP connections; see limitListener.
 	connectionsMax = 64
 	// requestTimeout limits the time to send a request and, separately, to read the response.
 	requestTimeout = 10 * time.Second
@@ -21,51 +27,112 @@ const (
 )
 
 // Serve serves HTTP on l in the background, with limits on connections, time and header size, until
-// the returned server is closed. It takes ownership of l.
-func Serve(l net.Listener, handler http.Handler, log *slog.Logger) *http.Server {
+// the returned server is closed. It takes ownership of l. secure is nil for plaintext.
+func Serve(l net.Listener, secure *tls.Config, handler http.Handler, log *slog.Logger) *http.Server {
+	limited := &limitListener{Listener: l}
+	if l = limited; secure != nil {
+		l = tls.NewListener(l, secure)
+	}
 	web := &http.Server{
 		Handler: handler, ReadTimeout: requestTimeout, WriteTimeout: requestTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: headerBytesMax,
-		ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelWarn),
+		ErrorLog: slog.NewLogLogger(&errorLog{Handler: log.Handler()}, slog.LevelWarn), ConnState: limited.noteState,
 	}
 	go func() {
-		if err := web.Serve(&limitListener{Listener: l, slots: make(chan struct{}, connectionsMax)}); !errors.Is(err, http.ErrServerClosed) {
+		if err := web.Serve(l); !errors.Is(err, http.ErrServerClosed) {
 			log.Error("HTTP server failed", "error", err)
 		}
 	}()
 	return web
 }
 
-// limitListener limits the number of open connections. It closes excess connections instead of
-// leaving them in the accept queue, where they would delay health checks.
+// errorLog rate-limits the failed TLS handshakes that net/http logs.
+type errorLog struct {
+	slog.Handler
+	handshakes loglimit.Limiter
+}
+
+// Handle implements slog.Handler.
+func (e *errorLog) Handle(ctx context.Context, r slog.Record) error {
+	detail, handshake := strings.CutPrefix(r.Message, "http: TLS handshake error from ")
+	if !handshake {
+		return e.Handler.Handle(ctx, r)
+	}
+	remote, reason, _ := strings.Cut(detail, ": ")
+	if reason == "EOF" { // a TCP health check
+		return nil
+	}
+	suppressed, ok := e.handshakes.Allow(r.Time)
+	if !ok {
+		return nil
+	}
+	r.Message = "TLS handshake failed on the HTTP port"
+	r.Add("remote", remote, "reason", loglimit.Text(reason), "suppressed", suppressed)
+	return e.Handler.Handle(ctx, r)
+}
+
+// limitListener limits the number of open connections. At the limit it closes the oldest one that
+// has sent no request yet, so that silent clients cannot fail a health check. If there is none, it
+// closes the new connection instead of leaving it in the accept queue.
 type limitListener struct {
 	net.Listener
-	slots chan struct{} // one element per open connection
+
+	mu   sync.Mutex
+	open []*limitConn // oldest first
 }
 
 // Accept implements net.Listener.
-func (b *limitListener) Accept() (net.Conn, error) {
+func (l *limitListener) Accept() (net.Conn, error) {
 	for {
-		conn, err := b.Listener.Accept()
+		conn, err := l.Listener.Accept()
 		if err != nil {
 			return nil, err
 		}
-		select {
-		case b.slots <- struct{}{}:
-			return &limitConn{Conn: conn, release: sync.OnceFunc(func() { <-b.slots })}, nil
-		default:
-			_ = conn.Close()
+		if c := (&limitConn{Conn: conn, listener: l}); l.admit(c) {
+			return c, nil
 		}
+		_ = conn.Close()
 	}
 }
 
-// limitConn holds a limitListener slot until it is closed.
+func (l *limitListener) admit(c *limitConn) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.open) == connectionsMax {
+		at := slices.IndexFunc(l.open, func(c *limitConn) bool { return !c.used })
+		if at < 0 {
+			return false
+		}
+		_ = l.open[at].Conn.Close()
+		l.open = slices.Delete(l.open, at, at+1)
+	}
+	l.open = append(l.open, c)
+	return true
+}
+
+// noteState is http.Server.ConnState. A connection becomes active once its request is read.
+func (l *limitListener) noteState(conn net.Conn, state http.ConnState) {
+	if secure, ok := conn.(*tls.Conn); ok {
+		conn = secure.NetConn()
+	}
+	if state == http.StateActive {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		conn.(*limitConn).used = true
+	}
+}
+
+// limitConn counts against the limit of its listener until it is closed.
 type limitConn struct {
 	net.Conn
-	release func()
+	listener *limitListener
+	used     bool // it has sent a request; guarded by listener.mu
 }
 
 // Close implements net.Conn.
 func (c *limitConn) Close() error {
-	defer c.release()
+	l := c.listener
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.open = slices.DeleteFunc(l.open, func(other *limitConn) bool { return other == c })
 	return c.Conn.Close()
 }

@@ -43,7 +43,7 @@ func (p *pipeListener) dial() net.Conn {
 func withServer(t *testing.T, check func(p *pipeListener)) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &pipeListener{arrived: make(chan net.Conn), closed: make(chan struct{})}
-		server := Serve(p, Handler(func() error { return nil }, NewMetrics("1.2.3", "abc"), true), slog.New(slog.DiscardHandler))
+		server := Serve(p, nil, Handler(func() error { return nil }, NewMetrics("1.2.3", "abc"), true), slog.New(slog.DiscardHandler))
 		check(p)
 		if err := server.Close(); err != nil {
 			t.Error(err)
@@ -94,6 +94,23 @@ func TestConnectionsOverLimitAreClosed(t *testing.T) {
 		mustCloseWithin(t, p.dial(), 0)
 		for _, c := range append(open, c) {
 			_ = c.Close()
+		}
+	})
+}
+
+func TestSilentConnectionsDoNotBlockProbes(t *testing.T) {
+	withServer(t, func(p *pipeListener) {
+		scraper := p.dial()
+		getReadyz(t, scraper)
+		oldest := p.dial()
+		for range 3 * connectionsMax {
+			p.dial()
+		}
+		mustCloseWithin(t, oldest, 0)
+		for _, c := range []net.Conn{p.dial(), scraper} {
+			if status := getReadyz(t, c); status != http.StatusOK {
+				t.Errorf("status = %d, want 200", status)
+			}
 		}
 	})
 }
