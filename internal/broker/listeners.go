@@ -134,7 +134,8 @@ func (c Config) kafkaListeners() []ListenerConfig {
 	all := slices.Clone(c.Listeners)
 	first := ListenerConfig{Name: DefaultListener}
 	if at := slices.IndexFunc(all, func(l ListenerConfig) bool { return l.Name == DefaultListener }); at >= 0 {
-		first, all = all[at], slices.Delete(all, at, at+1)
+		first = all[at]
+		all = slices.Delete(all, at, at+1)
 	} else if c.Listen == "" {
 		return all
 	}

@@ -32,7 +32,7 @@ var fixedBrokerSettings = []fixedGroup{
 		{"log.dirs", list, ""},
 		{"node.id", integer, ""},
 	}},
-	{"TLS is not supported yet", []fixedSetting{
+	{"TLS is configured per listener: use --tls-cert, --tls-key and --tls-client-ca", []fixedSetting{
 		{"listener.security.protocol.map", text, "SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT"},
 		{"security.inter.broker.protocol", text, "PLAINTEXT"},
 		{"security.providers", text, ""},

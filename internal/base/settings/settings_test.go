@@ -141,7 +141,7 @@ func TestParseRejectsInvalidSettings(t *testing.T) {
 		"auto.create.topics.enable=yes":       `invalid value "yes" for auto.create.topics.enable: must be true or false`,
 		"unclean.leader.election.enable=true": `must be "false": A replica that lacks`,
 		"unclean.leader.election.enable=x":    `must be "false"`,
-		"ssl.protocol=SSLv3":                  `invalid value "SSLv3" for ssl.protocol: must be "TLSv1.3": TLS is not supported yet`,
+		"ssl.protocol=SSLv3":                  `invalid value "SSLv3" for ssl.protocol: must be "TLSv1.3": TLS is configured per listener: use --tls-cert, --tls-key and --tls-client-ca`,
 		"num.io.threads=0":                    "must be an integer from 1 to",
 		"request.timeout.ms=9":                `must be "30000"`,
 		"default.replication.factor=0":        "except 0",

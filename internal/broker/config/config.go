@@ -3,9 +3,9 @@
 //
 // Invariants:
 //
-//  1. All sources have the same keys: the flag names, and broker.NAME for the settings of package
-//     settings. A key's environment variable is ONCEMQ_ plus the key in upper case, with _ for each
-//     dot and hyphen.
+//  1. All sources have the same keys: the flag names, listener.NAME.FLAG for named listeners, and
+//     broker.NAME for the settings of package settings. A key's environment variable is ONCEMQ_
+//     plus the key in upper case, with _ for each dot and hyphen.
 //  2. An unknown key or a value of the wrong type is an error that names the source and the key,
 //     and suggests the closest known key. Of what is meant for Kafka, properties that affect
 //     neither data nor security and KAFKA_* variables are ignored with a warning.
@@ -34,7 +34,7 @@ const (
 	CheckFlag = "check-config"
 )
 
-var notKeys = []string{FileFlag, SetFlag, CheckFlag, "json", "help"}
+var notKeys = []string{FileFlag, SetFlag, ListenerFlag, CheckFlag, "json", "help"}
 
 // settingsPrefix starts the key of every broker setting.
 const settingsPrefix = "broker."
@@ -80,11 +80,11 @@ func Load(flags *pflag.FlagSet, environment []string, readFile func(name string)
 		c.overlay(l)
 	}
 	for _, key := range slices.Sorted(maps.Keys(c.entries)) {
-		if _, set := command[key]; set || strings.HasPrefix(key, settingsPrefix) {
+		if f := flags.Lookup(key); f == nil || f.Changed {
 			continue
 		}
-		if err := flags.Set(key, c.entries[key].value); err != nil {
-			return nil, fmt.Errorf("%s: %q is not a valid %s", c.entries[key].source, c.entries[key].value, flags.Lookup(key).Value.Type())
+		if err := setFlag(flags, key, c.entries[key]); err != nil {
+			return nil, err
 		}
 	}
 	if c.properties != nil {
@@ -94,6 +94,13 @@ func Load(flags *pflag.FlagSet, environment []string, readFile func(name string)
 	}
 	c.warnings = append(c.warnings, c.kafkaVariableWarnings(environment)...)
 	return c, nil
+}
+
+func setFlag(flags *pflag.FlagSet, name string, t entry) error {
+	if flags.Set(name, t.value) != nil {
+		return fmt.Errorf("%s: %q is not a valid %s", t.source, t.value, flags.Lookup(name).Value.Type())
+	}
+	return nil
 }
 
 // Warnings returns what the caller must log.
@@ -128,7 +135,7 @@ func (c *Config) Settings() (map[string]string, error) {
 func (c *Config) commandLine() (layer, error) {
 	l := layer{}
 	c.flags.Visit(func(f *pflag.Flag) {
-		if f.Name != SetFlag {
+		if f.Name != SetFlag && f.Name != ListenerFlag {
 			l[f.Name] = entry{f.Value.String(), "--" + f.Name}
 		}
 	})
@@ -143,7 +150,7 @@ func (c *Config) commandLine() (layer, error) {
 		name, value, _ := settings.Cut(a)
 		l[settingsPrefix+name] = entry{value, "--" + SetFlag}
 	}
-	return l, nil
+	return l, c.addListenerArguments(l)
 }
 
 // overlay merges in a layer that takes precedence over all earlier ones.
@@ -189,7 +196,7 @@ func (c *Config) isKey(key string) bool {
 		_, err := settings.Broker(name)
 		return err == nil && kafkaFlags[name] == ""
 	}
-	return c.flags.Lookup(key) != nil && !slices.Contains(notKeys, key)
+	return c.flagOf(key) != nil && !slices.Contains(notKeys, key)
 }
 
 // keys returns the flags that are configuration keys, and then the supported broker settings.

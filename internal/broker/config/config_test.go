@@ -16,7 +16,13 @@ import (
 // flagSet returns one flag of each type that the serve command uses.
 func flagSet() *pflag.FlagSet {
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
-	flags.String("listen", "here:1", "")
+	listener := pflag.NewFlagSet("", pflag.ContinueOnError)
+	listener.String("listen", "here:1", "")
+	listener.StringSlice("sasl", nil, "")
+	for _, flag := range []string{"advertise", "tls-cert", "tls-key", "tls-client-ca"} {
+		listener.String(flag, "", "")
+	}
+	AddListenerFlags(flags, listener)
 	flags.String("peer-listen", "", "")
 	flags.StringSlice("founders", nil, "")
 	flags.StringSlice("join", nil, "")

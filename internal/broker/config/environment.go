@@ -55,10 +55,20 @@ func (c *Config) environment(all []string) (layer, error) {
 		}
 		key, ok := byVariable[name]
 		if !ok {
+			key, ok = c.listenerVariable(name)
+		}
+		if !ok && strings.HasPrefix(name, EnvName(listenerPrefix)) {
+			return nil, fmt.Errorf("environment: unknown key %.100s: must be %sNAME_KEY, where KEY is one of %s, in upper case",
+				name, EnvName(listenerPrefix), strings.ReplaceAll(strings.Join(c.listenerFlags(), ", "), "-", "_"))
+		}
+		if !ok {
 			return nil, unknownKeyError("environment", name, known)
 		}
 		if value == "" {
 			continue // compose files often pass an unset variable as empty
+		}
+		if other, ok := l[key]; ok && other.source != name {
+			return nil, fmt.Errorf("%s and %s set the same value; remove one", other.source, name)
 		}
 		l[key] = entry{value, name}
 		if err := c.validate(key, l[key]); err != nil {

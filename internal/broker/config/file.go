@@ -30,12 +30,15 @@ func (c *Config) file(command, variables layer, read func(string) ([]byte, error
 	if content, err = textfile.Decode(content); err != nil {
 		return nil, fmt.Errorf("%s: %w", named.value, err)
 	}
-	return c.parseFile(named.value, content)
+	return c.parseFile(named.value, content, func(key string) bool {
+		return command[key] != entry{} || variables[key] != entry{}
+	})
 }
 
 // parseFile reads a valid TOML configuration as such, whatever its name. Otherwise the extension
-// decides the format, or failing that the content.
-func (c *Config) parseFile(name string, content []byte) (layer, error) {
+// decides the format, or failing that the content. overridden reports whether a higher source sets
+// a key.
+func (c *Config) parseFile(name string, content []byte, overridden func(key string) bool) (layer, error) {
 	l, tomlErr := c.parseTOML(name, content)
 	if tomlErr == nil {
 		return l, nil
@@ -50,7 +53,7 @@ func (c *Config) parseFile(name string, content []byte) (layer, error) {
 		return nil, fmt.Errorf("%w; if this file is in Kafka's format, give it the extension .properties", tomlErr)
 	}
 	c.properties = newProperties(name, assignments)
-	return c.mapProperties()
+	return c.mapProperties(overridden)
 }
 
 // looksLikeKafka reports whether a file names one of Kafka's broker settings, and has neither the

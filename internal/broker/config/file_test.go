@@ -14,7 +14,7 @@ import (
 func loadFile(t *testing.T, name, content, command, environment string) (values string, warnings []string, err error) {
 	t.Helper()
 	flags := flagSet()
-	for _, flag := range []string{"advertise", "data", "rack", "peer-advertise"} {
+	for _, flag := range []string{"data", "rack", "peer-advertise", "cluster-secret-file"} {
 		flags.String(flag, "", "")
 	}
 	if err := flags.Parse(append(strings.Fields(command), "--config", name)); err != nil {
@@ -83,7 +83,7 @@ func TestTOMLErrorsSayWhereKeysBelong(t *testing.T) {
 		"listen = “a:1”":                                    "needs straight quotes",
 		"listen\u00a0= 'a:1'":                               "non-breaking space",
 		"listeners=PLAINTEXT://:9092":                       "give it the extension .properties",
-		"[broker]\nssl.key.password = 'secret'":             "f.toml: broker.ssl.key.password: TLS is not supported yet",
+		"[broker]\nssl.key.password = 'secret'":             "f.toml: broker.ssl.key.password: TLS is configured per listener",
 	} {
 		if _, _, err := loadFile(t, "f.toml", content, "", ""); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: error = %v, want one containing %q", content, err, want)

@@ -40,7 +40,7 @@ var ignoredPrefixes = []string{
 	"heap.opts", "jmx.", "kafka.metrics.", "log4j.", "metric.reporters", "metrics.", "telemetry.",
 	// Settings that Kafka 4 ignores too.
 	"advertised.host.name", "advertised.port", "host.name", "log.message.downconversion.", "log.message.format.", "port",
-	// Settings that apply only with an authorizer or a secure listener, which are errors.
+	// Settings that apply only with an authorizer, on a SASL listener, or between Kafka's brokers.
 	"allow.everyone.if.no.acl.found", "sasl.enabled.mechanisms", "sasl.mechanism.", "ssl.endpoint.identification.",
 	"super.users",
 }
@@ -50,12 +50,18 @@ type properties struct {
 	file    string
 	values  map[string]string
 	ignored []string // names for the warning
-	// advertised are the different addresses that Kafka would give to clients.
-	advertised []string
+	// mapped holds the names that were read for a listener, and ignoredPrefixes adds to the
+	// variable of that name.
+	mapped          map[string]bool
+	ignoredPrefixes []string
+	// required holds the keys that a secure listener needs, each with the error for its absence.
+	required map[string]error
+	// securePeers is a listener between Kafka's nodes that is not plaintext, if there is one.
+	securePeers endpoint
 }
 
 func newProperties(file string, assignments []textfile.Property) *properties {
-	p := &properties{file: file, values: map[string]string{}}
+	p := &properties{file: file, values: map[string]string{}, mapped: map[string]bool{}, required: map[string]error{}}
 	for _, a := range assignments {
 		p.values[a.Name] = strings.TrimSpace(a.Value) // container images append their overrides
 	}
@@ -69,14 +75,7 @@ func (p *properties) errorf(name, format string, args ...any) error {
 }
 
 // list returns the elements of a comma-separated value.
-func (p *properties) list(name string) (elements []string) {
-	for element := range strings.SplitSeq(p.values[name], ",") {
-		if element = strings.TrimSpace(element); element != "" {
-			elements = append(elements, element)
-		}
-	}
-	return elements
-}
+func (p *properties) list(name string) []string { return splitList(p.values[name]) }
 
 func isQuoted(value string) bool {
 	return strings.HasPrefix(value, `"`) || strings.HasPrefix(value, "'")
@@ -84,7 +83,7 @@ func isQuoted(value string) bool {
 
 // mapProperties converts c.properties to configuration keys. The file may also have the flags'
 // names as keys, since Kafka has no equivalent of some.
-func (c *Config) mapProperties() (layer, error) {
+func (c *Config) mapProperties(overridden func(key string) bool) (layer, error) {
 	p, l := c.properties, layer{}
 	names := slices.Sorted(maps.Keys(p.values))
 	for _, name := range names {
@@ -92,7 +91,7 @@ func (c *Config) mapProperties() (layer, error) {
 			return nil, p.errorf(name, "remove the quotes, which a properties file counts as part of the value")
 		}
 	}
-	if err := p.mapListeners(l); err != nil {
+	if err := p.mapListeners(l, func(flag string) bool { return overridden(flag) || slices.Contains(names, flag) }); err != nil {
 		return nil, err
 	}
 	for _, name := range []string{"log.dir", "log.dirs"} { // the latter wins
@@ -107,12 +106,13 @@ func (c *Config) mapProperties() (layer, error) {
 	for _, name := range names {
 		t, setting := entry{p.values[name], p.source(name)}, settingsPrefix+name
 		switch {
-		case kafkaFlags[name] != "" || slices.Contains(topologyProperties, name):
-		case c.flags.Lookup(name) != nil && c.isKey(name):
-			if other, mapped := l[name]; mapped && name != "advertise" { // advertise picks one of several
+		case kafkaFlags[name] != "" || slices.Contains(topologyProperties, name) || p.mapped[name]:
+		case c.flagOf(name) != nil && c.isKey(name):
+			key := c.canonical(name)
+			if other, mapped := l[key]; mapped && key != "advertise" { // advertise picks one of several
 				return nil, fmt.Errorf("%s and %s set the same value; remove one", other.source, name)
 			}
-			l[name] = t
+			l[key] = t
 		case slices.Contains(keys, setting):
 			if err := c.validate(setting, t); err != nil {
 				return nil, err
@@ -131,11 +131,18 @@ func (c *Config) mapProperties() (layer, error) {
 // checkIgnorable returns an error unless ignoring an unsupported property is safe. An unknown name
 // is an error, since it may be a misspelled retention or security setting.
 func (c *Config) checkIgnorable(name string, t entry) error {
-	if slices.ContainsFunc(ignoredPrefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) }) {
+	p := c.properties
+	starts := func(prefix string) bool { return strings.HasPrefix(name, prefix) }
+	switch {
+	case slices.ContainsFunc(ignoredPrefixes, starts) || slices.ContainsFunc(p.ignoredPrefixes, starts),
+		name == "security.inter.broker.protocol" && p.securePeers.name != "": // see checkSecurity
 		return nil
-	}
-	if strings.HasPrefix(name, "listener.name.") {
-		return fmt.Errorf("%s: TLS, authentication and other settings per listener are not supported yet", t.source)
+	case starts("listener.name.") && strings.HasSuffix(name, ".plain.sasl.jaas.config"):
+		return fmt.Errorf("%s: users are not read from JAAS; remove it, and create them with `oncemq user create`", t.source)
+	case starts("listener.name."):
+		return fmt.Errorf("%s: not supported for this listener, and not safe to ignore", t.source)
+	case starts(listenerPrefix):
+		return c.listenerKeyError(p.file, strings.TrimPrefix(name, listenerPrefix))
 	}
 	s, err := settings.Broker(name)
 	if err != nil {
@@ -155,7 +162,7 @@ func (c *Config) finishProperties() error {
 			return p.errorf(name, "%d directories, but a node has one data directory", len(dirs))
 		}
 	}
-	if err := c.checkAdvertised(); err != nil {
+	if err := c.checkSecurity(); err != nil {
 		return err
 	}
 	note, err := c.checkCluster()

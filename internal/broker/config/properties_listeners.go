@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 )
 
 const plaintext = "PLAINTEXT"
@@ -11,56 +13,124 @@ const plaintext = "PLAINTEXT"
 // securityProtocols are the listener names that need no entry in listener.security.protocol.map.
 var securityProtocols = []string{plaintext, "SSL", "SASL_PLAINTEXT", "SASL_SSL"}
 
-// mapListeners sets listen and advertise in l.
-func (p *properties) mapListeners(l layer) error {
-	listen, err := p.clientAddresses("listeners")
+// listenersMax limits the client listeners in a properties file.
+const listenersMax = 100
+
+// endpoint is an element of listeners or advertised.listeners.
+type endpoint struct{ name, protocol, address string }
+
+func (e endpoint) secure() bool { return e.protocol != plaintext }
+
+// mapListeners sets the keys of the listeners in l. overridden reports whether a flag is set by its
+// own name, in any source.
+func (p *properties) mapListeners(l layer, overridden func(flag string) bool) error {
+	listen, err := p.clientEndpoints("listeners")
 	if err != nil {
 		return err
 	}
-	if p.advertised, err = p.clientAddresses("advertised.listeners"); err != nil {
+	advertised, err := p.clientEndpoints("advertised.listeners")
+	if err != nil {
 		return err
 	}
-	if len(p.advertised) > 0 {
-		l["advertise"] = entry{p.advertised[0], p.source("advertised.listeners")}
-	}
-	_, hasListen := p.values["listen"]
-	switch {
-	case len(listen) > 0:
-		l["listen"] = entry{strings.Join(listen, ","), p.source("listeners")}
-	case len(p.list("listeners")) > 0:
+	if len(listen) == 0 && len(p.list("listeners")) > 0 {
 		return p.errorf("listeners", "no listener for clients; OnceMQ has no separate controller nodes")
-	case len(p.advertised) > 0 && !hasListen:
+	}
+	oneAddress := overridden("advertise") || len(addressesOf(advertised)) == 1 ||
+		len(advertised) == 0 && (overridden("listen") || len(addressesOf(listen)) <= 1)
+	if oneAddress && !slices.ContainsFunc(slices.Concat(listen, advertised), endpoint.secure) {
+		p.mergeListeners(l, addressesOf(listen), addressesOf(advertised))
+		return nil
+	}
+	return p.nameListeners(l, listen, advertised)
+}
+
+// mergeListeners makes plaintext listeners with one advertised address the default listener, which
+// also works at cluster version 1.
+func (p *properties) mergeListeners(l layer, listen, advertised []string) {
+	if len(advertised) > 0 {
+		l["advertise"] = entry{advertised[0], p.source("advertised.listeners")}
+	}
+	if _, hasListen := p.values["listen"]; len(listen) > 0 {
+		l["listen"] = entry{strings.Join(listen, ","), p.source("listeners")}
+	} else if len(advertised) > 0 && !hasListen {
 		// Kafka's default. Without either setting, the file does not ask for an open port.
 		l["listen"] = entry{":9092", p.source("advertised.listeners")}
+	}
+}
+
+// nameListeners maps each of Kafka's listeners to one of its own. The only one, or else the one
+// between brokers, becomes the default listener. Every broker has that one, so it keeps its name
+// while a rolling restart adds a second.
+func (p *properties) nameListeners(l layer, listen, advertised []endpoint) error {
+	for _, a := range advertised {
+		if !slices.ContainsFunc(listen, func(e endpoint) bool { return e.name == a.name }) {
+			return p.errorf("advertised.listeners", "listener %.100s is not in listeners", a.name)
+		}
+	}
+	for _, e := range listen {
+		name := strings.ToLower(strings.ReplaceAll(e.name, "-", "_"))
+		if len(listen) == 1 || e.name == p.interBrokerListener() {
+			name = metadata.DefaultListener
+		}
+		if err := metadata.CheckListenerName(name); err != nil {
+			return p.errorf("listeners", "%w", err)
+		}
+		if _, duplicate := l[ListenerKey(name, "listen")]; duplicate {
+			return p.errorf("listeners", "listener %s is given more than once", name)
+		}
+		l[ListenerKey(name, "listen")] = entry{e.address, p.source("listeners")}
+		if at := slices.IndexFunc(advertised, func(a endpoint) bool { return a.name == e.name }); at >= 0 {
+			l[ListenerKey(name, "advertise")] = entry{advertised[at].address, p.source("advertised.listeners")}
+		}
+		if err := (securedListener{p, l, e, name}).mapSecurity(); err != nil {
+			return err
+		}
 	}
 	return nil
 }
 
-// clientAddresses returns the different HOST:PORT in a list of NAME://HOST:PORT, without those of
-// the controller. A listener that is not plain text is an error, also for the controller.
-func (p *properties) clientAddresses(property string) (addresses []string, err error) {
+func (p *properties) interBrokerListener() string {
+	return strings.ToUpper(cmp.Or(p.values["inter.broker.listener.name"], p.values["security.inter.broker.protocol"], plaintext))
+}
+
+// clientEndpoints parses a list of NAME://HOST:PORT, without the controller's listeners.
+func (p *properties) clientEndpoints(property string) (endpoints []endpoint, err error) {
 	protocols, controllers := p.protocols()
 	for _, listener := range p.list(property) {
 		name, address, ok := strings.Cut(listener, "://")
-		name = strings.ToUpper(name)
-		switch protocol := protocols[name]; {
+		e := endpoint{strings.ToUpper(name), protocols[strings.ToUpper(name)], address}
+		switch {
 		case !ok:
 			return nil, p.errorf(property, "%.300q is not NAME://HOST:PORT", listener)
-		case protocol == "":
-			return nil, p.errorf(property, "listener %.100q is not in listener.security.protocol.map", name)
-		case protocol != plaintext:
-			return nil, p.errorf(property, "listener %.100s uses %.100s, but TLS and authentication are not supported yet", name, protocol)
-		case len(addresses) == listenersMax:
+		case e.protocol == "":
+			return nil, p.errorf(property, "listener %.100q is not in listener.security.protocol.map", e.name)
+		case !slices.Contains(securityProtocols, e.protocol):
+			return nil, p.errorf("listener.security.protocol.map", "listener %.100s has the protocol %.100q: must be one of %s",
+				e.name, e.protocol, strings.Join(securityProtocols, ", "))
+		case len(endpoints) == listenersMax:
 			return nil, p.errorf(property, "more than %d listeners", listenersMax)
-		case !controllers[name] && !slices.Contains(addresses, address):
-			addresses = append(addresses, address)
+		}
+		if e.secure() && (controllers[e.name] || e.name == p.interBrokerListener()) {
+			p.securePeers = e
+		}
+		if controllers[e.name] {
+			p.ignoreListener(e.name, "")
+		} else {
+			endpoints = append(endpoints, e)
 		}
 	}
-	return addresses, nil
+	return endpoints, nil
 }
 
-// listenersMax limits the client listeners in a properties file.
-const listenersMax = 100
+// addressesOf returns the different addresses of endpoints.
+func addressesOf(endpoints []endpoint) (addresses []string) {
+	for _, e := range endpoints {
+		if !slices.Contains(addresses, e.address) {
+			addresses = append(addresses, e.address)
+		}
+	}
+	return addresses
+}
 
 // protocols returns the security protocol of each listener name, and the controller's names.
 func (p *properties) protocols() (byName map[string]string, controllers map[string]bool) {
@@ -77,21 +147,4 @@ func (p *properties) protocols() (byName map[string]string, controllers map[stri
 		byName[strings.TrimSpace(name)] = strings.TrimSpace(protocol)
 	}
 	return byName, controllers
-}
-
-// checkAdvertised rejects a file for which Kafka would give the clients of each listener their own
-// address, unless another key or source picks one. Any guess would make some clients hang.
-func (c *Config) checkAdvertised() error {
-	p := c.properties
-	name, addresses := "advertised.listeners", p.advertised
-	if !c.IsSet("advertise") && c.Source("listen") == p.source("listeners") {
-		name, addresses = "listeners", strings.Split(c.entries["listen"].value, ",")
-	} else if c.Source("advertise") != p.source(name) {
-		return nil
-	}
-	if len(addresses) > 1 {
-		return p.errorf(name, "OnceMQ advertises one address to the clients of all listeners; "+
-			"set --advertise to the one of %.1000s that they all reach", strings.Join(addresses, ", "))
-	}
-	return nil
 }

@@ -68,15 +68,9 @@ func TestKafkaPropertiesAreMapped(t *testing.T) {
 
 func TestUnsafeKafkaPropertiesAreErrors(t *testing.T) {
 	for _, c := range []struct{ file, command, want string }{
-		{kafka4 + "listeners=PLAINTEXT://:9092,SSL://:9094", "", "listeners: listener SSL uses SSL, but TLS"},
-		{kafka4 + "advertised.listeners=SASL_SSL://h:1", "--listen h:1", "advertised.listeners: listener SASL_SSL uses SASL_SSL"},
-		{kafka4 + "listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT", "", "listener PLAINTEXT uses SASL_PLAINTEXT"},
-		{kafka4 + "listener.security.protocol.map=CONTROLLER:SSL", "", "listener CONTROLLER uses SSL"},
 		{"listeners=EXTERNAL://:1", "", `listener "EXTERNAL" is not in listener.security.protocol.map`},
 		{"listeners=localhost:9092", "", "is not NAME://HOST:PORT"},
 		{"listeners=CONTROLLER://:9093", "", "no listener for clients"},
-		{twoListeners, "", "advertised.listeners: OnceMQ advertises one address to the clients of all listeners; set --advertise"},
-		{"listeners=PLAINTEXT://a:1,B://b:1 listener.security.protocol.map=B:PLAINTEXT", "", "listeners: OnceMQ advertises one address"},
 		{"listeners=PLAINTEXT://:1 listen=:2", "", "listeners and listen set the same value"},
 		{"log.dirs=/a,/b", "", "log.dirs: 2 directories"},
 
@@ -97,9 +91,9 @@ func TestUnsafeKafkaPropertiesAreErrors(t *testing.T) {
 		{"delete.topic.enable=false", "", "topic deletion is always enabled"},
 		{"remote.log.storage.system.enable=true", "", "remote storage is not supported"},
 		{"authorizer.class.name=secret", "", "authentication is not supported"},
-		{"security.inter.broker.protocol=SSL", "", "TLS is not supported"},
+		{"security.inter.broker.protocol=SSL", "", "TLS is configured per listener"},
 		{"ssl.keystore.password=secret", "", "ssl.keystore.password: this value cannot be applied"},
-		{"listener.name.a.plain.sasl.jaas.config=secret", "", "settings per listener are not supported"},
+		{"listener.name.a.plain.sasl.jaas.config=secret", "", "users are not read from JAAS"},
 		{"unclean.leader.election.enable=true", "", `must be "false"`},
 		{"log.retention.hour=-1", "", "unknown setting log.retention.hour: did you mean log.retention.hours?"},
 		{"num.partition=3", "", "did you mean num.partitions?"},

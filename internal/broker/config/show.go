@@ -22,17 +22,22 @@ type Value struct {
 // omitted.
 func (c *Config) Values() []Value {
 	var values []Value
+	defaultUnused := len(c.Listeners()) > 0 && !c.IsSet("listen")
 	for _, key := range c.keys() {
 		if f := c.flags.Lookup(key); f != nil {
 			t, ok := c.entries[key]
 			if !ok {
 				t.source = "default"
 			}
+			if _, ofListener := f.Annotations[ListenerFlag]; ofListener && defaultUnused {
+				continue
+			}
 			if ok || f.DefValue != "" && f.DefValue != "[]" && f.DefValue != "0" {
 				values = append(values, Value{key, flagValue(f), t.source})
 			}
 		}
 	}
+	values = append(values, c.listenerValues()...)
 	configured := map[string]bool{}
 	for key := range c.entries {
 		configured[trimTimeUnit(key)] = true
@@ -52,9 +57,16 @@ func (c *Config) Values() []Value {
 // String formats Values as an equivalent TOML file, with each value's source in a comment.
 func (c *Config) String() string {
 	var flags, broker strings.Builder
+	var table string
 	for _, v := range c.Values() {
 		if name, ok := strings.CutPrefix(v.Key, settingsPrefix); ok {
 			writeLine(&broker, name, v.Value, v.Source)
+		} else if listener, flag, ok := c.cutListenerKey(v.Key); ok {
+			if listener != table {
+				table = listener
+				fmt.Fprintf(&flags, "\n[%s%s]\n", listenerPrefix, listener)
+			}
+			writeLine(&flags, flag, v.Value, v.Source)
 		} else {
 			writeLine(&flags, v.Key, v.Value, v.Source)
 		}

@@ -12,7 +12,6 @@ import (
 	"strings"
 
 	"github.com/pelletier/go-toml/v2"
-	"github.com/spf13/pflag"
 )
 
 // parseTOML returns the values in a TOML file.
@@ -53,6 +52,9 @@ func (c *Config) addTable(l layer, file, path string, table map[string]any) erro
 	for _, name := range slices.Sorted(maps.Keys(table)) {
 		key := path + name
 		if inner, ok := table[name].(map[string]any); ok {
+			if len(inner) == 0 && path == listenerPrefix {
+				return fmt.Errorf("%s: [%.100s] is empty: listen is required", file, key)
+			}
 			if err := c.addTable(l, file, key+".", inner); err != nil {
 				return err
 			}
@@ -62,6 +64,7 @@ func (c *Config) addTable(l layer, file, path string, table map[string]any) erro
 			return c.misplacedKeyError(file, key)
 		}
 		source := file + ": " + key
+		key = c.canonical(key)
 		if _, duplicate := l[key]; duplicate {
 			return fmt.Errorf("%s is set more than once", source)
 		}
@@ -83,8 +86,12 @@ func (c *Config) misplacedKeyError(file, key string) error {
 	table, _, nested := strings.Cut(key, ".")
 	name, last := strings.TrimPrefix(key, settingsPrefix), key[strings.LastIndexByte(key, '.')+1:]
 	switch flag := cmp.Or(kafkaFlags[key], kafkaFlags[name]); {
-	case nested && c.isKey(last):
+	case nested && c.isKey(last) && (table != ListenerFlag || !slices.Contains(c.listenerFlags(), last)):
 		return fmt.Errorf("%s: %s belongs above [%.100s], before the first table of the file", file, last, table)
+	case key == ListenerFlag:
+		return fmt.Errorf("%s: a listener is a table with its name, such as [listener.public]", file)
+	case table == ListenerFlag:
+		return c.listenerKeyError(file, strings.TrimPrefix(key, listenerPrefix))
 	case flag != "":
 		return fmt.Errorf("%s: unknown key %s: use %s, above [broker]", file, key, flag)
 	case c.isKey(settingsPrefix + key):
@@ -96,10 +103,9 @@ func (c *Config) misplacedKeyError(file, key string) error {
 // flagText converts a TOML value to flag syntax. If the value has the wrong type, wantType
 // describes the right one.
 func (c *Config) flagText(key string, value any) (text, wantType string) {
-	kind, isList := "setting", false
-	if f := c.flags.Lookup(key); f != nil {
-		kind = f.Value.Type()
-		_, isList = f.Value.(pflag.SliceValue)
+	kind, takesList := "setting", false
+	if f := c.flagOf(key); f != nil {
+		kind, takesList = f.Value.Type(), isList(f)
 	}
 	switch v := value.(type) {
 	case string:
@@ -115,7 +121,7 @@ func (c *Config) flagText(key string, value any) (text, wantType string) {
 			return strconv.FormatBool(v), ""
 		}
 	case []any:
-		if list, ok := stringList(v); ok && isList {
+		if list, ok := stringList(v); ok && takesList {
 			return strings.Join(list, ","), ""
 		}
 	}

@@ -28,7 +28,7 @@ func TestConfigDocListsServeFlags(t *testing.T) {
 	document := readConfigDoc(t)
 	flags := serveCommand().Flags()
 	written := map[string]bool{}
-	for _, row := range regexp.MustCompile("(?m)^\\| `--([a-z-]+)(?: [A-Z:=]+)?` \\| (.*?) \\|").FindAllStringSubmatch(document, -1) {
+	for _, row := range regexp.MustCompile("(?m)^\\| `--([a-z-]+)(?: [A-Z:=.]+)?` \\| (.*?) \\|").FindAllStringSubmatch(document, -1) {
 		name, value := row[1], row[2]
 		written[name] = true
 		f := flags.Lookup(name)
@@ -37,6 +37,9 @@ func TestConfigDocListsServeFlags(t *testing.T) {
 			continue
 		}
 		want := "`" + f.DefValue + "`"
+		if f.DefValue == "" || f.DefValue == "[]" {
+			want = "none"
+		}
 		switch name {
 		case "advertise":
 			want = "same as `--listen`"
@@ -44,8 +47,6 @@ func TestConfigDocListsServeFlags(t *testing.T) {
 			want = "same as `--peer-listen`"
 		case "node-id":
 			want = "automatic"
-		case "set", "peer-listen", "founders", "join", "rack", "config", "cluster-id":
-			want = "none"
 		}
 		if value != want {
 			t.Errorf("docs/configuration.md gives %s as the default of --%s, want %s", value, name, want)

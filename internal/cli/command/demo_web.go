@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/cli"
 	"github.com/oncemq/oncemq/internal/cli/escape"
 	"github.com/oncemq/oncemq/internal/demo"
@@ -29,7 +30,7 @@ func webFlags(cmd *cobra.Command) *webOptions {
 		if cmd.Flags().Changed("web-listen") && !w.enabled {
 			return errors.New("--web-listen requires --web")
 		}
-		if err := validateAddresses(w.listen); err != nil {
+		if err := broker.CheckAddresses(w.listen); err != nil {
 			return fmt.Errorf("--web-listen: %w", err)
 		}
 		return nil

@@ -13,7 +13,6 @@ import (
 
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/broker/config"
-	"github.com/oncemq/oncemq/internal/cluster/metadata"
 )
 
 // listenFlag defines a flag that takes a comma-separated list of addresses and may be repeated.
@@ -39,17 +38,11 @@ func (a *addressList) GetSlice() []string { return broker.SplitList(*a.list) }
 // Set adds to earlier addresses only if they are loopback addresses. A script that overrides a
 // public address by appending a flag must not leave the port exposed.
 func (a *addressList) Set(text string) error {
-	if a.set && *a.list != text && slices.ContainsFunc(a.GetSlice(), isPublic) {
+	if a.set && *a.list != text && slices.ContainsFunc(a.GetSlice(), broker.IsPublic) {
 		a.replaced = append(a.replaced, *a.list)
 		return a.Replace([]string{text})
 	}
 	return a.Append(text)
-}
-
-// isPublic reports whether other machines may reach a HOST:PORT.
-func isPublic(address string) bool {
-	host, _, err := net.SplitHostPort(address)
-	return err != nil || host != "localhost" && !net.ParseIP(host).IsLoopback()
 }
 
 func (a *addressList) Append(text string) error {
@@ -64,20 +57,6 @@ func (a *addressList) Replace(addresses []string) error {
 	return nil
 }
 
-// validateAddresses checks the syntax of HOST:PORT addresses.
-func validateAddresses(addresses ...string) error {
-	for _, address := range addresses {
-		host, _, err := broker.SplitAddress(address)
-		if err == nil && host != "" {
-			err = metadata.CheckHost(host)
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 // useBothLoopbacks makes the default --listen and --http bind ::1 as well as 127.0.0.1, because
 // clients resolve localhost to either. The advertised address stays 127.0.0.1, which always exists.
 func (o *serveOptions) useBothLoopbacks(cfg *config.Config) {
@@ -85,7 +64,7 @@ func (o *serveOptions) useBothLoopbacks(cfg *config.Config) {
 		_, port, _ := net.SplitHostPort(address)
 		return net.JoinHostPort("localhost", port)
 	}
-	if !cfg.IsSet("listen") {
+	if !cfg.IsSet("listen") && o.listen != "" {
 		o.listen, o.advertise = onLocalhost(o.listen), cmp.Or(o.advertise, o.listen)
 	}
 	if !cfg.IsSet("http") {
@@ -101,10 +80,10 @@ func nameListenFlag(err error) error {
 		return err
 	}
 	flag := map[broker.Listener]string{
-		broker.KafkaListener: "listen", broker.PeerListener: "peer-listen", broker.HTTPListener: "http",
+		broker.KafkaListener: listenerArgument(listenErr.Name, "listen"), broker.PeerListener: "--peer-listen", broker.HTTPListener: "--http",
 	}[listenErr.Listener]
 	if errors.Is(err, syscall.EADDRINUSE) {
-		return fmt.Errorf("--%s: %s is already in use: stop the other process or choose another port", flag, listenErr.Address)
+		return fmt.Errorf("%s: %s is already in use: stop the other process or choose another port", flag, listenErr.Address)
 	}
-	return fmt.Errorf("--%s: %w", flag, listenErr.Err)
+	return fmt.Errorf("%s: %w", flag, listenErr.Err)
 }

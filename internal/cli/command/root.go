@@ -168,7 +168,8 @@ func exitCode(err error) int {
 	case errors.Is(err, node.ErrCorrupt), errors.Is(err, bootstrap.ErrEmptied), errors.Is(err, node.ErrNoCluster),
 		errors.Is(err, node.ErrRejected), errors.Is(err, backup.ErrCorrupt):
 		return exitCorrupt
-	case errors.Is(err, bootstrap.ErrFounders), errors.Is(err, bootstrap.ErrJoin), errors.Is(err, node.ErrWrongCluster):
+	case errors.Is(err, bootstrap.ErrFounders), errors.Is(err, bootstrap.ErrJoin), errors.Is(err, node.ErrWrongCluster),
+		errors.Is(err, node.ErrNeedsVersion2):
 		return exitUsage
 	default:
 		return exitFailure

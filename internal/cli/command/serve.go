@@ -22,6 +22,8 @@ import (
 
 type serveOptions struct {
 	data, listen, advertise, http, rack string
+	defaultListener                     broker.ListenerConfig   // as the flags set it
+	listeners                           []broker.ListenerConfig // see applyListeners
 	clusterID                           string
 	peers                               peerOptions
 	log                                 logOptions
@@ -35,6 +37,17 @@ flight and exits with code 0, with all data on disk.
 
 The first start creates a cluster and logs its ID. Pass that ID as --cluster-id from then on, so
 that an unmounted volume or a wrong --data is an error instead of a new, empty cluster.
+
+Listeners
+  --tls-cert and --tls-key turn on TLS for --listen, and --tls-client-ca or --sasl make its clients
+  authenticate. Named listeners serve other networks, each with its own address and security. A
+  client is given the addresses of the listener that it came by, so use the same names on all nodes:
+
+    oncemq serve --listen :9092 --advertise oncemq:9092 \
+      --listener host.listen=:29092 --listener host.advertise=localhost:29092
+
+  A listener's keys are the flags of --listen, which beside named listeners opens only if it is
+  given. In the file they go under [listener.NAME]. Named listeners and SASL need cluster version 2.
 
 Clusters
   Without --founders or --join the broker is a single-node cluster. Three nodes store each record
@@ -62,7 +75,7 @@ Clusters
 
 Exit codes
   1  failure
-  2  usage error, or the cluster flags do not match the data directory or the cluster
+  2  usage error, or the flags do not match the data directory, the cluster or its version
   3  another process is using the data directory or a copy of it
   4  the data directory has a newer format
   5  the data directory has node-wide corruption, or is retired or out of date; also if it is
@@ -129,8 +142,8 @@ func serveCommand() *cobra.Command {
 	flags := cmd.Flags()
 	flags.StringVar(&o.data, "data", "oncemq-data", "data directory; created if it does not exist")
 	flags.StringVar(&o.clusterID, "cluster-id", "", "`ID` of the cluster that --data must belong to; a foreign data directory is then an error, and without --join a missing or empty one")
-	listenFlag(flags, &o.listen, "listen", "127.0.0.1:9092", "address to listen on for Kafka clients, or a comma-separated list; if not given, also [::1]")
-	flags.StringVar(&o.advertise, "advertise", "", "address that clients are given to connect to (default: the last --listen, with the hostname in place of a wildcard)")
+	o.defaultListener = broker.ListenerConfig{Name: broker.DefaultListener, Listen: "127.0.0.1:9092"}
+	config.AddListenerFlags(flags, listenerFlags(&o.defaultListener))
 	listenFlag(flags, &o.http, "http", "127.0.0.1:9644", "address to listen on for /livez, /readyz and /metrics, or a comma-separated list; if not given, also [::1]")
 	flags.BoolVar(&o.pprof, "pprof", false, "serve pprof profiles on --http, under /debug/pprof/")
 	listenFlag(flags, &o.peers.listen, "peer-listen", "", "address to listen on for the other nodes of the cluster, or a comma-separated list")
@@ -170,6 +183,9 @@ func readConfigFile(name string) ([]byte, error) {
 // applyConfig validates the merged configuration before anything is touched, and stores its broker
 // settings in o.
 func (o *serveOptions) applyConfig(cfg *config.Config) (err error) {
+	if err := o.applyListeners(cfg); err != nil {
+		return err
+	}
 	if err := o.validate(cfg.Source); err != nil {
 		return err
 	}
@@ -189,19 +205,11 @@ func (o *serveOptions) applyConfig(cfg *config.Config) (err error) {
 	return err
 }
 
-// validate checks the addresses, rack, cluster ID and data directory. source names where a flag's
+// validate checks the HTTP address, rack, cluster ID and data directory. source names where a flag's
 // value was set.
 func (o *serveOptions) validate(source func(flag string) string) error {
-	if err := validateAddresses(broker.SplitList(o.listen)...); err != nil {
-		return fmt.Errorf("%s: %w", source("listen"), err)
-	}
-	if err := validateAddresses(broker.SplitList(o.http)...); err != nil {
+	if err := broker.CheckAddresses(broker.SplitList(o.http)...); err != nil {
 		return fmt.Errorf("%s: %w", source("http"), err)
-	}
-	if o.advertise != "" {
-		if err := validateAddresses(o.advertise); err != nil {
-			return fmt.Errorf("%s: %w", source("advertise"), err)
-		}
 	}
 	if err := metadata.CheckRack(o.rack); err != nil {
 		return fmt.Errorf("%s: %w", source("rack"), err)
@@ -228,7 +236,7 @@ func serve(ctx context.Context, o serveOptions) error {
 	warnIfConnectionsCapped(settings.Defaults().With(o.settings).Connections, files.Connections, logger)
 	b, err := broker.Start(ctx, broker.Config{
 		Dir: o.data, FS: fileSystem(ctx), ClusterID: o.clusterID, Rack: o.rack,
-		Listen: o.listen, Advertise: o.advertise, HTTP: o.http, Pprof: o.pprof,
+		Listen: o.listen, Advertise: o.advertise, Listeners: o.listeners, HTTP: o.http, Pprof: o.pprof,
 		Founders: o.peers.founders, Join: o.peers.join, NodeID: o.peers.nodeID,
 		PeerListen: o.peers.listen, PeerAdvertise: o.peers.advertise,
 		Settings: o.settings, Files: files, Version: buildVersion(), Revision: revision(),

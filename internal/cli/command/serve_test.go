@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/broker/config"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
@@ -41,8 +42,8 @@ func TestAdvertisedAddressIsValidated(t *testing.T) {
 		"broker1.example.com:9092": true, "[::1]:9092": true, ":9092": true, "0.0.0.0:0": true, "localhost:0": true,
 		"two words:9092": false, "münchen:9092": false, strings.Repeat("n", 256) + ":9092": false, "tab\t:1": false,
 	} {
-		o := serveOptions{data: "data", listen: "127.0.0.1:0", http: "127.0.0.1:0", advertise: address}
-		if err := o.validate((&config.Config{}).Source); (err == nil) != ok {
+		l := broker.ListenerConfig{Name: broker.DefaultListener, Listen: "127.0.0.1:0", Advertise: address}
+		if _, err := loadListeners(&config.Config{}, l); (err == nil) != ok {
 			t.Errorf("--advertise %q: %v", address, err)
 		}
 	}

@@ -7,7 +7,10 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 )
 
-// checkStartVersion fails with metadata.ErrNotFinalized if the node's configuration needs more than
+// ErrNeedsVersion2 is the error of Open for Config.NeedsVersion2 at cluster version 1.
+var ErrNeedsVersion2 = fmt.Errorf("%w; start without it until then", metadata.ErrNotFinalized)
+
+// checkStartVersion fails with ErrNeedsVersion2 if the node's configuration needs more than
 // the cluster's version. It runs before the node registers, because a leader of release 0.1.0 could
 // not read a registration with listeners.
 func (n *Node) checkStartVersion(ctx context.Context) error {
@@ -20,5 +23,5 @@ func (n *Node) checkStartVersion(ctx context.Context) error {
 	if n.Topics().Version() >= metadata.Version2 {
 		return nil
 	}
-	return fmt.Errorf("%s: %w; start without it until then", n.cfg.NeedsVersion2, metadata.ErrNotFinalized)
+	return fmt.Errorf("%s: %w", n.cfg.NeedsVersion2, ErrNeedsVersion2)
 }

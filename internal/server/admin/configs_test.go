@@ -214,7 +214,7 @@ func TestAlterConfigs(t *testing.T) {
 			{self, set, "log.retention.ms=1000|message.max.bytes=2000", "0", "map[log.retention.ms:1000 message.max.bytes:2000]"},
 			{self, set, "num.partitions=3", "42 num.partitions cannot be changed dynamically", ""},
 			{self, set, "log.retention.hours=3", "42 log.retention.hours cannot", ""},
-			{self, set, "ssl.protocol=SSLv3", `40 ssl.protocol=SSLv3: must be "TLSv1.3": TLS is not supported yet`, ""},
+			{self, set, "ssl.protocol=SSLv3", `40 ssl.protocol=SSLv3: must be "TLSv1.3": TLS is configured per listener: use --tls-cert, --tls-key and --tls-client-ca`, ""},
 			{self, set, "retention.ms=3", "40 unknown setting retention.ms: did you mean log.retention.ms?", ""},
 			{self, unset, "log.retention.ms", "0", "map[message.max.bytes:2000]"},
 			{all, set, "min.insync.replicas=2", "0", "map[min.insync.replicas:2]"},

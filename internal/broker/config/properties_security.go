@@ -1,0 +1,113 @@
+package config
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// storeProperties say where Kafka finds keys and certificates, and whether it asks for a client's.
+var storeProperties = []string{
+	"ssl.client.auth", "ssl.key.password", "ssl.keystore.certificate.chain", "ssl.keystore.key", "ssl.keystore.location",
+	"ssl.keystore.password", "ssl.keystore.type", "ssl.truststore.certificates", "ssl.truststore.location",
+	"ssl.truststore.password", "ssl.truststore.type",
+}
+
+// securedListener maps the TLS and SASL properties of one of Kafka's listeners.
+type securedListener struct {
+	p     *properties
+	layer layer
+	kafka endpoint
+	name  string // of the listener that it becomes
+}
+
+func listenerProperty(listener, name string) string {
+	return "listener.name." + strings.ToLower(listener) + "." + name
+}
+
+// get returns the listener's own value of a property or else the broker's, and the name it has.
+func (s securedListener) get(property string) (name, value string) {
+	own := listenerProperty(s.kafka.name, property)
+	s.p.mapped[own], s.p.mapped[property] = true, true
+	if value, ok := s.p.values[own]; ok {
+		return own, value
+	}
+	return property, s.p.values[property]
+}
+
+// require sets a key to the value of a property. If the property has a problem, another source must
+// set the key, so that a listener is never less protected than the file says.
+func (s securedListener) require(flag, property, problem string) {
+	key := ListenerKey(s.name, flag)
+	name, value := s.get(property)
+	if problem == "" && value == "" {
+		problem = "the value is missing"
+	}
+	if problem == "" {
+		s.layer[key] = entry{value, s.p.source(name)}
+		problem = "another source overrides it with an empty value"
+	}
+	s.p.required[key] = s.p.errorf(name, "listener %.100s uses %s and needs %s, but %s", s.kafka.name, s.kafka.protocol, key, problem)
+}
+
+func (s securedListener) mapSecurity() error {
+	if strings.HasPrefix(s.kafka.protocol, "SASL_") {
+		s.require("sasl", "sasl.enabled.mechanisms", "")
+		// For SCRAM, the JAAS entry holds only what a broker logs in with at other brokers.
+		s.p.ignoreListener(s.kafka.name, "scram-sha-256.sasl.jaas.config")
+		s.p.ignoreListener(s.kafka.name, "scram-sha-512.sasl.jaas.config")
+	}
+	if !strings.HasSuffix(s.kafka.protocol, "SSL") {
+		return nil
+	}
+	for _, property := range storeProperties {
+		s.get(property)
+	}
+	problem := s.storeProblem("ssl.keystore", "key")
+	s.require("tls-cert", "ssl.keystore.location", problem)
+	s.require("tls-key", "ssl.keystore.location", problem)
+	switch name, value := s.get("ssl.client.auth"); {
+	case s.kafka.protocol == "SASL_SSL" && name == "ssl.client.auth": // only the listener's own applies (KIP-684)
+	case strings.EqualFold(value, "required"):
+		s.require("tls-client-ca", "ssl.truststore.location", s.storeProblem("ssl.truststore", "certificates"))
+	case value != "" && !strings.EqualFold(value, "none"):
+		return s.p.errorf(name, "must be required or none; use two listeners for clients with and without a certificate")
+	}
+	return nil
+}
+
+// storeProblem says why a key store or trust store is not a PEM file, if it is not. inline is the
+// property that would hold its content.
+func (s securedListener) storeProblem(store, inline string) string {
+	_, kind := s.get(store + ".type")
+	if _, content := s.get(store + "." + inline); content != "" {
+		return fmt.Sprintf("%s.%s is not supported; move the PEM text to a file, and name that here", store, inline)
+	}
+	if _, location := s.get(store + ".location"); location == "" || strings.EqualFold(kind, "PEM") {
+		return ""
+	}
+	return fmt.Sprintf("a %.20s store is not supported; convert it with `keytool -importkeystore -deststoretype PKCS12` "+
+		"and `openssl pkcs12 -nodes`, and set %s.type=PEM", cmp.Or(kind, "JKS"), store)
+}
+
+// ignoreListener ignores the properties of one listener that start with prefix.
+func (p *properties) ignoreListener(listener, prefix string) {
+	p.ignoredPrefixes = append(p.ignoredPrefixes, listenerProperty(listener, prefix))
+}
+
+// checkSecurity returns an error if all sources together protect less than the file asks for.
+func (c *Config) checkSecurity() error {
+	p := c.properties
+	for _, key := range slices.Sorted(maps.Keys(p.required)) {
+		if value := c.entries[key].value; value == "" || value == "[]" {
+			return p.required[key]
+		}
+	}
+	if e := p.securePeers; e.name != "" && c.IsSet("peer-listen") && !c.IsSet("cluster-secret-file") && !c.IsSet("peer-tls") {
+		return p.errorf("listeners", "listener %.100s uses %s between nodes; set --cluster-secret-file for TLS between OnceMQ's nodes",
+			e.name, e.protocol)
+	}
+	return nil
+}

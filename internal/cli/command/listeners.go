@@ -1,0 +1,124 @@
+package command
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/oncemq/oncemq/internal/broker"
+	"github.com/oncemq/oncemq/internal/broker/config"
+	"github.com/oncemq/oncemq/internal/security/certfile"
+)
+
+// listenerFlags returns the flags that configure l. They are the flags of the default listener,
+// and the keys of a named one.
+func listenerFlags(l *broker.ListenerConfig) *pflag.FlagSet {
+	flags := pflag.NewFlagSet(l.Name, pflag.ContinueOnError)
+	listenFlag(flags, &l.Listen, "listen", l.Listen, "address to listen on for Kafka clients, or a comma-separated list; if not given, also [::1]")
+	flags.StringVar(&l.Advertise, "advertise", "", "address that clients are given to connect to (default: the last --listen, with the hostname in place of a wildcard)")
+	flags.StringVar(&l.TLS.Cert, "tls-cert", "", "PEM `FILE` with the certificate chain for --listen, which turns on TLS; reloaded when it changes")
+	flags.StringVar(&l.TLS.Key, "tls-key", "", "PEM `FILE` with the unencrypted key of --tls-cert")
+	flags.StringVar(&l.TLS.ClientCA, "tls-client-ca", "", "PEM `FILE` with CAs; clients of --listen then need a certificate from one of them")
+	flags.StringSliceVar(&l.SASL, "sasl", nil, "SASL `MECHANISMS` with which clients of --listen must log in: SCRAM-SHA-256, SCRAM-SHA-512, PLAIN, OAUTHBEARER")
+	flags.StringVar(&l.PrincipalPrefix, "principal-prefix", "", "`TEXT` that is put before the subjects of certificates and tokens, so that they cannot pose as local users")
+	return flags
+}
+
+// applyListeners stores the Kafka listeners in o, in the form of broker.Config.
+func (o *serveOptions) applyListeners(cfg *config.Config) (err error) {
+	if o.listeners, err = loadListeners(cfg, o.defaultListener); err != nil {
+		return err
+	}
+	if first := &o.listeners[0]; first.Name == broker.DefaultListener {
+		o.listen, o.advertise, first.Listen, first.Advertise = first.Listen, first.Advertise, "", ""
+	}
+	return nil
+}
+
+// loadListeners returns the validated Kafka listeners. Beside named ones, the default listener is
+// among them only if its address is given.
+func loadListeners(cfg *config.Config, defaultListener broker.ListenerConfig) (all []broker.ListenerConfig, err error) {
+	if len(cfg.Listeners()) == 0 || cfg.IsSet("listen") {
+		all = append(all, defaultListener)
+	} else if err := checkDefaultListenerUnused(cfg); err != nil {
+		return nil, err
+	}
+	for _, name := range cfg.Listeners() {
+		l := broker.ListenerConfig{Name: name}
+		if err := cfg.LoadListener(name, listenerFlags(&l)); err != nil {
+			return nil, err
+		}
+		all = append(all, l)
+	}
+	for i := range all {
+		if err := normalizeListener(cfg, &all[i]); err != nil {
+			return nil, err
+		}
+	}
+	if invalid, ok := errors.AsType[*broker.ListenerConfigError](broker.CheckListeners(all)); ok {
+		return nil, fmt.Errorf("%s: %w", listenerSource(cfg, invalid.Name, invalid.Key), invalid.Err)
+	}
+	for _, l := range all {
+		if l.TLS == (certfile.Files{}) {
+			continue
+		}
+		if err := l.TLS.Check(broker.OpenTLSFile); err != nil {
+			return nil, fmt.Errorf("listener %s: %w", l.Name, err)
+		}
+	}
+	return all, nil
+}
+
+// checkDefaultListenerUnused rejects the flags of a default listener that does not open. Their user
+// would believe that they protect the named listeners.
+func checkDefaultListenerUnused(cfg *config.Config) (err error) {
+	listenerFlags(new(broker.ListenerConfig)).VisitAll(func(f *pflag.Flag) {
+		if cfg.IsSet(f.Name) && err == nil {
+			err = fmt.Errorf("%s: applies only to --listen, which is not given; for a named listener, use --listener %s.%s=VALUE",
+				cfg.Source(f.Name), cfg.Listeners()[0], f.Name)
+		}
+	})
+	return err
+}
+
+// normalizeListener expands the paths of l and puts its mechanisms in upper case. An empty value of
+// a key that protects the listener is an error, since it often comes from an unset shell variable.
+func normalizeListener(cfg *config.Config, l *broker.ListenerConfig) (err error) {
+	for i, mechanism := range l.SASL {
+		l.SASL[i] = strings.ToUpper(strings.TrimSpace(mechanism))
+	}
+	if key := config.ListenerKey(l.Name, "sasl"); cfg.IsSet(key) && len(l.SASL) == 0 {
+		return fmt.Errorf("%s: at least one mechanism is required; remove the key for a listener without SASL", cfg.Source(key))
+	}
+	for _, file := range []struct {
+		flag string
+		path *string
+	}{{"tls-cert", &l.TLS.Cert}, {"tls-key", &l.TLS.Key}, {"tls-client-ca", &l.TLS.ClientCA}} {
+		key := config.ListenerKey(l.Name, file.flag)
+		if cfg.IsSet(key) && *file.path == "" {
+			return fmt.Errorf("%s: empty file name", cfg.Source(key))
+		}
+		if *file.path, err = expandHome(*file.path); err != nil {
+			return fmt.Errorf("%s: %w", cfg.Source(key), err)
+		}
+	}
+	return nil
+}
+
+// listenerSource names where a listener's key is set, or else how to set it.
+func listenerSource(cfg *config.Config, listener, flag string) string {
+	if key := config.ListenerKey(listener, flag); cfg.IsSet(key) {
+		return cfg.Source(key)
+	}
+	return listenerArgument(listener, flag)
+}
+
+// listenerArgument returns how the command line names a listener's key.
+func listenerArgument(listener, flag string) string {
+	if listener == broker.DefaultListener {
+		return "--" + flag
+	}
+	return "--" + config.ListenerFlag + " " + listener + "." + flag
+}
