@@ -223,6 +223,12 @@ func Decode(b []byte) (Command, error) {
 		c = &AlterUser{}
 	case typeCreateFirstAdmin:
 		c = &CreateFirstAdmin{}
+	case typeCreateACLs:
+		c = &CreateACLs{}
+	case typeDeleteACLs:
+		c = &DeleteACLs{}
+	case typeSetACLMode:
+		c = &SetACLMode{}
 	case typeAllocateBlocks:
 		c = &AllocateBlocks{}
 	case typeAlterQuotas:

@@ -25,6 +25,7 @@ type snapshot struct {
 	Settings map[int32]Settings `json:"settings,omitempty"`
 	snapshotDeletions
 	snapshotMembership
+	snapshotACLs
 	Owners []ownedBlock   `json:"owners,omitempty"`
 	Quotas []quota.Change `json:"quotas,omitempty"`
 	Users  *snapshotUsers `json:"users,omitempty"`
@@ -66,6 +67,7 @@ func (s *State) AppendTo(dst []byte) []byte {
 		Settings:            s.view.settings,
 		snapshotDeletions:   s.snapshotDeletions(),
 		snapshotMembership:  s.view.snapshotMembership(),
+		snapshotACLs:        s.view.snapshotACLs(),
 		Owners:              s.view.owners,
 		Quotas:              s.view.quotas.Changes(),
 		Users:               s.view.users.snapshot(),
@@ -113,7 +115,7 @@ func (b *snapshot) state() (*State, error) {
 		if b.NextProducerIDBlock != 0 || b.NextGroup != 1 || len(b.Nodes) > 0 || len(b.Topics) > 0 || len(b.Settings) > 0 || b.Users != nil || !b.isEmpty() || b.isSet() {
 			return nil, errors.New("snapshot has nodes, topics, settings, deletions or counters, but no cluster ID")
 		}
-		return s, cmp.Or(s.view.addOwners(b.Owners), s.view.addQuotas(b.Quotas))
+		return s, cmp.Or(s.view.addOwners(b.Owners), s.view.addQuotas(b.Quotas), s.view.readACLs(&b.snapshotACLs))
 	}
 	if b.NextProducerIDBlock == 0 || b.NextProducerIDBlock > ProducerIDBlockMax+1 || b.NextGroup == 0 || b.NextGroup > 1<<62 {
 		return nil, fmt.Errorf("invalid counters: next producer ID block %d, next Raft group %d",
@@ -129,7 +131,7 @@ func (b *snapshot) state() (*State, error) {
 	if err := s.addUsers(b.Users); err != nil {
 		return nil, err
 	}
-	if err := cmp.Or(s.view.addOwners(b.Owners), s.view.addQuotas(b.Quotas)); err != nil {
+	if err := cmp.Or(s.view.addOwners(b.Owners), s.view.addQuotas(b.Quotas), s.view.readACLs(&b.snapshotACLs)); err != nil {
 		return nil, err
 	}
 	if err := s.addSettings(b.Settings); err != nil {

@@ -185,7 +185,8 @@ func (c *AlterUser) applySecurity(v *View) error {
 }
 
 // CreateFirstAdmin creates a user that is a super user until it is deleted. It does nothing if the
-// cluster ever had a user, so all nodes can propose it at every start.
+// cluster ever had a user, so all nodes can propose it at every start. In a new cluster it also
+// sets the ACL mode to enforce.
 type CreateFirstAdmin struct {
 	User AlterUser `json:"user"`
 }
@@ -200,6 +201,7 @@ func (c *CreateFirstAdmin) applySecurity(v *View) error {
 		return err
 	}
 	v.users.firstAdmin = security.User(c.User.Name)
+	v.enforceIfNew()
 	return nil
 }
 

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/security/quota"
 )
 
@@ -72,6 +73,8 @@ type View struct {
 	owners          []ownedBlock // sorted by block
 	quotas          *quota.Set
 	users           *Users
+	acls            *acl.Set
+	aclMode         acl.Mode // empty if never set
 }
 
 // Cluster returns the cluster ID. ok is false before CreateCluster.

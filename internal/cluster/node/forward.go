@@ -14,6 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/security/quota"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -62,6 +63,7 @@ var rejectionCodes = []error{
 	metadata.ErrNoReassignment,
 	metadata.ErrInvalidCredential, metadata.ErrUnknownCredential, metadata.ErrTooManyUsers,
 	quota.ErrInvalid,
+	acl.ErrInvalid, metadata.ErrTooManyACLs, metadata.ErrLockOut,
 }
 
 // remoteRejection is a rejection decoded from a leaderResponse.

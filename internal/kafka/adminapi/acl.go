@@ -2,9 +2,9 @@ package adminapi
 
 // The operations on the cluster's ACL mode. The ACLs themselves have Kafka's APIs.
 const (
-	DescribeACLMode Operation[struct{}, ACLMode] = "describe-acl-mode"
+	DescribeACLMode Operation[struct{}, ACLMode] = "describe_acl_mode"
 	// SetACLMode rejects enforce with POLICY_VIOLATION if the caller could not change the mode again.
-	SetACLMode Operation[ACLModeArguments, ACLMode] = "set-acl-mode"
+	SetACLMode Operation[ACLModeArguments, ACLMode] = "set_acl_mode"
 )
 
 // ACLModeArguments are the arguments of SetACLMode.

@@ -29,6 +29,8 @@ type Event struct {
 	Operation string `json:"operation,omitempty"`
 	// Resource is TYPE:NAME, such as Topic:payments.
 	Resource string `json:"resource,omitempty"`
+	// Detail says what a change does, if Action and Resource do not.
+	Detail string `json:"detail,omitempty"`
 	// Result is OK, or else says why the action failed.
 	Result string `json:"result"`
 }

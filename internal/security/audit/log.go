@@ -77,7 +77,7 @@ func newLog(out sink, logger *slog.Logger, now func() time.Time) *Log {
 
 // Record queues an event with the current time, or drops it. It does not block.
 func (l *Log) Record(e Event) {
-	for _, text := range []*string{(*string)(&e.Principal), &e.Action, &e.Operation, &e.Resource, &e.Result} {
+	for _, text := range []*string{(*string)(&e.Principal), &e.Action, &e.Operation, &e.Resource, &e.Detail, &e.Result} {
 		*text = loglimit.Shorten(*text, textBytesMax)
 	}
 	line, limit := encode(struct {

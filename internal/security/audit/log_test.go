@@ -75,7 +75,7 @@ func withFile(t *testing.T, content string, test func(t *testing.T, l *Log, path
 
 func TestEventIsAppendedOnItsOwnLine(t *testing.T) {
 	withFile(t, `{"torn`, func(t *testing.T, l *Log, path string) {
-		l.Record(Event{Denial, "User:app", netip.MustParseAddr("127.0.0.1"), "public", "Produce", "WRITE", "Topic:pay", "denied"})
+		l.Record(Event{Denial, "User:app", netip.MustParseAddr("127.0.0.1"), "public", "Produce", "WRITE", "Topic:pay", "", "denied"})
 		l.Close()
 		want := `{"torn` + "\n" + `{"time":"2000-01-01T00:00:00.000Z","event":"denial","principal":"User:app","address":"127.0.0.1",` +
 			`"listener":"public","action":"Produce","operation":"WRITE","resource":"Topic:pay","result":"denied"}` + "\n"

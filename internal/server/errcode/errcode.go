@@ -20,6 +20,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/security/quota"
 	"github.com/oncemq/oncemq/internal/server/fetch/session"
 )
@@ -61,6 +62,8 @@ const (
 	InvalidSessionTimeout      Code = 26
 	RebalanceInProgress        Code = 27
 	InvalidCommitOffsetSize    Code = 28
+	TopicAuthorizationFailed   Code = 29
+	GroupAuthorizationFailed   Code = 30
 	ClusterAuthorizationFailed Code = 31
 	InvalidTimestamp           Code = 32
 	UnsupportedSaslMechanism   Code = 33
@@ -149,6 +152,10 @@ var errorCodes = []struct {
 	{metadata.ErrTooManyUsers, PolicyViolation},
 	{ErrInvalidRequest, InvalidRequest},
 	{quota.ErrInvalid, InvalidRequest},
+	{acl.ErrInvalid, InvalidRequest},
+	{metadata.ErrTooManyACLs, PolicyViolation},
+	{metadata.ErrLockOut, PolicyViolation},
+	{ErrGroupDenied, GroupAuthorizationFailed},
 	{session.ErrNotFound, FetchSessionIDNotFound},
 	{session.ErrEpoch, InvalidFetchSessionEpoch},
 	{session.ErrTopicID, FetchSessionTopicIDError},
@@ -278,6 +285,9 @@ func OfChange(err error) Code {
 
 // ErrInvalidRequest means that the arguments of an operation are malformed (code 42).
 var ErrInvalidRequest = errors.New("invalid request")
+
+// ErrGroupDenied means that the ACLs do not allow an operation on a consumer group (code 30).
+var ErrGroupDenied = errors.New("not authorized for the group")
 
 // Errors of a preferred leader election.
 var (

@@ -47,6 +47,7 @@ func TestCodesMatchKafka(t *testing.T) {
 		OffsetNotAvailable: "OFFSET_NOT_AVAILABLE", InvalidRecord: "INVALID_RECORD", UnknownTopicID: "UNKNOWN_TOPIC_ID",
 		UnsupportedSaslMechanism: "UNSUPPORTED_SASL_MECHANISM", IllegalSaslState: "ILLEGAL_SASL_STATE", SaslAuthenticationFailed: "SASL_AUTHENTICATION_FAILED",
 		ResourceNotFound: "RESOURCE_NOT_FOUND", DuplicateResource: "DUPLICATE_RESOURCE", UnacceptableCredential: "UNACCEPTABLE_CREDENTIAL",
+		TopicAuthorizationFailed: "TOPIC_AUTHORIZATION_FAILED", GroupAuthorizationFailed: "GROUP_AUTHORIZATION_FAILED",
 		MismatchedEndpointType: "MISMATCHED_ENDPOINT_TYPE", UnsupportedEndpointType: "UNSUPPORTED_ENDPOINT_TYPE",
 	} {
 		var e *kerr.Error
@@ -133,6 +134,9 @@ func TestEveryErrorHasACode(t *testing.T) {
 		"metadata.ErrCannotRecover":      {metadata.ErrCannotRecover, 44},
 		"metadata.ErrInvalidCredential":  {metadata.ErrInvalidCredential, 93},
 		"metadata.ErrUnknownCredential":  {metadata.ErrUnknownCredential, 91},
+		"metadata.ErrTooManyACLs":        {metadata.ErrTooManyACLs, 44},
+		"errcode.ErrGroupDenied":         {ErrGroupDenied, 30},
+		"metadata.ErrLockOut":            {metadata.ErrLockOut, 44},
 		"metadata.ErrTooManyUsers":       {metadata.ErrTooManyUsers, 44},
 		"metadata.ErrDiskRetired":        {metadata.ErrDiskRetired, none}, // only between nodes
 		"errcode.ErrInvalidRequest":      {ErrInvalidRequest, 42},
