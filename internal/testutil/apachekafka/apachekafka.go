@@ -271,9 +271,10 @@ func (c *Cluster) AwaitReady(ctx context.Context) (time.Duration, error) {
 	return longest, nil
 }
 
-// seesAllBrokers reports whether a node's metadata lists as many brokers as there are nodes.
+// seesAllBrokers reports whether a node's metadata lists as many brokers as there are nodes. It
+// asks on the listener for other brokers, because the one for clients may require a login.
 func (c *Cluster) seesAllBrokers(i int) bool {
-	conn, err := rawclient.Dial(c.Addr(i), rawclient.Options{Timeout: pollTimeout})
+	conn, err := rawclient.Dial(c.nodes[i].replication, rawclient.Options{Timeout: pollTimeout})
 	if err != nil {
 		return false
 	}
