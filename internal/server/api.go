@@ -63,6 +63,8 @@ func (s *Server) dispatchTable() []api {
 		{wire.KeyAlterPartitionReassignments, 0, 1, decoded(s.admin.AlterPartitionReassignments)},
 		{wire.KeyListPartitionReassignments, 0, 0, decoded(s.admin.ListPartitionReassignments)},
 		{wire.KeyOffsetDelete, 0, 0, decoded(s.groups.OffsetDelete)},
+		{wire.KeyDescribeClientQuotas, 0, 1, decoded(s.admin.DescribeClientQuotas)},
+		{wire.KeyAlterClientQuotas, 0, 1, decoded(s.admin.AlterClientQuotas)},
 		{wire.KeyDescribeUserScramCredentials, 0, 0, decoded(s.admin.DescribeUserScramCredentials)},
 		{wire.KeyAlterUserScramCredentials, 0, 0, owned(decoded(s.admin.AlterUserScramCredentials))},
 		{wire.KeyDescribeQuorum, 0, 2, decoded(s.admin.DescribeQuorum)},

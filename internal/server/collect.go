@@ -20,7 +20,7 @@ var (
 )
 
 func (s *Server) collectors() []prometheus.Collector {
-	return append(s.Metrics.Collectors(), s.loginMetrics.results, s.loginMetrics.refusals)
+	return append(s.Metrics.Collectors(), s.loginMetrics.results, s.loginMetrics.refusals, &s.throttling)
 }
 
 // Describe implements prometheus.Collector.

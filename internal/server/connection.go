@@ -14,8 +14,10 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/rawsock"
+	"github.com/oncemq/oncemq/internal/security/quota"
 	"github.com/oncemq/oncemq/internal/server/request"
 	"github.com/oncemq/oncemq/internal/server/sasl"
 )
@@ -80,7 +82,10 @@ type connection struct {
 	group    *connections
 	pending  *pendingLogin // nil on a listener without TLS and SASL
 	sasl     saslSession
-	admitted bool // counts for max.connections; guarded by group.mu
+	admitted bool         // counts for max.connections; guarded by group.mu
+	owner    metadata.ID  // see ownerID
+	meter    *quota.Meter // of the current request; nil until there are quotas
+	mutes    int          // how often a quota has delayed a request
 
 	// In-flight produce requests; see produce_writer.go. queue is nil until the first one.
 	queue          chan *produceCall
@@ -292,6 +297,9 @@ func (c *connection) serveRequest(size int) error {
 	if !supported && (c.prefix.Key != wire.KeyApiVersions || c.prefix.Version < 0) {
 		return fmt.Errorf("unsupported %s version %d: supported versions are %d to %d", c.prefix.Key, c.prefix.Version, a.min, a.max)
 	}
+	if err := c.awaitQuota(size); err != nil {
+		return err
+	}
 	if a.handle == nil {
 		return c.produce(size)
 	}
@@ -329,7 +337,7 @@ func (c *connection) rejectFrame(size int, supported bool, tooLarge error) error
 func (c *connection) newCall() request.Call {
 	return request.Call{
 		Env: c.server.Env, Session: c.session, Ctx: c.ctx, Stopping: c.stopping, Closed: c.aborted, Holdings: &c.watch.holdings,
-		Prefix: c.prefix, RemoteAddr: c.nc.RemoteAddr(), Out: c.out[:0], Plain: c.plain(),
+		Prefix: c.prefix, RemoteAddr: c.nc.RemoteAddr(), Out: c.out[:0], Plain: c.plain(), Meter: c.meter,
 	}
 }
 
@@ -351,6 +359,7 @@ func (c *connection) execute(a api, supported bool, f *request.Frame, size int) 
 	}
 	if err == nil {
 		call.DecodedMem.Release()
+		c.throttleResponse(&call)
 		c.activity.budget.Store(call.OutMem.Budget())
 		err = c.sendSpliced(call.Out, call.Splices)
 	}

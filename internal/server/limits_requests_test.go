@@ -222,6 +222,15 @@ var sizedAPIs = map[wire.Key]sizedAPI{
 			return kmsg.OffsetDeleteRequestTopic{Topic: t[:min(len(t), 32_767)], Partitions: partitions}
 		})}
 	}, once, errcode.GroupIDNotFound},
+	wire.KeyDescribeClientQuotas: {func(workload) kmsg.Request { return &kmsg.DescribeClientQuotasRequest{Version: 1} }, once, errcode.None},
+	wire.KeyAlterClientQuotas: {func(w workload) kmsg.Request {
+		return &kmsg.AlterClientQuotasRequest{Version: 1, Entries: each(w.groups, func(name string) kmsg.AlterClientQuotasRequestEntry {
+			return kmsg.AlterClientQuotasRequestEntry{
+				Entity: []kmsg.AlterClientQuotasRequestEntryEntity{{Type: "user", Name: &name}},
+				Ops:    []kmsg.AlterClientQuotasRequestEntryOp{{Key: "producer_byte_rate", Value: 1}},
+			}
+		})}
+	}, perGroup, errcode.UnsupportedVersion},
 	wire.KeySaslHandshake:    {func(workload) kmsg.Request { return &kmsg.SASLHandshakeRequest{Version: 1} }, once, errcode.IllegalSaslState},
 	wire.KeySaslAuthenticate: {func(workload) kmsg.Request { return &kmsg.SASLAuthenticateRequest{Version: 2} }, once, errcode.IllegalSaslState},
 	wire.KeyDescribeUserScramCredentials: {func(w workload) kmsg.Request {

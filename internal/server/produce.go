@@ -8,8 +8,10 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/security/quota"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -36,6 +38,9 @@ type produceCall struct {
 	size    int            // frame size in bytes
 	frame   *request.Frame // nil once all batches are submitted
 	metrics *request.Metrics
+	// meter and mutes are those of the connection when the request was read.
+	meter *quota.Meter
+	mutes int
 	// callMem covers the call itself and is released when users drops to 0. The two users are the
 	// partitions as a whole and the writer goroutine.
 	callMem memlimit.Reservation
@@ -72,6 +77,7 @@ type producedPartition struct {
 	index      int32
 	topic      string             // name, for the log
 	key        memlimit.Partition // of its share
+	id         batch.Identity     // set if the batch may be submitted
 	rejection  rejection          // if it has a code, the batch is not submitted
 	partition  request.Partition
 	submission partition.Submission
@@ -247,9 +253,12 @@ func (c *connection) newProduceCall(f *request.Frame, size int) (*produceCall, e
 		call.timeout = defaultProduceTimeout
 	}
 	call.start, call.frameBudget, call.callBudget = c.server.Now(), f.Mem.Budget(), producing.Budget()
+	call.meter, call.mutes = c.meter, c.mutes
+	c.meter.Charge(quota.ProducedBytes, wire.LengthSize+wire.PrefixSize+size)
 	call.open.Store(1)
 	call.users.Store(2)
 	check := produceCheck{server: c.server, topics: c.server.Resolver(c.ctx), call: call, req: req, seen: c.seenPartitions}
+	check.owners = ownerCheck{c: c, view: check.topics.View}
 	check.run()
 	if len(c.seenPartitions) > partitionsKept {
 		c.seenPartitions = make(map[partitionKey]int)

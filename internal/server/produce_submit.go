@@ -134,14 +134,9 @@ func (c *connection) submitBatch(p *producedPartition, claim memlimit.Claim) {
 // because only the partition knows whether it has stored another copy. A deposed leader redirects
 // the client instead: its share stays full until it hears from its successor.
 func (c *connection) skip(p *producedPartition) error {
-	s, id := c.server, p.submission.Header.Identity()
-	p.partition.ExpectRetry(id)
-	if id.ID >= 0 {
-		if c.skipped == nil || len(c.skipped) >= skippedMax {
-			c.skipped = make(map[producerKey]skippedBatch)
-		}
-		c.skipped[producerKey{p.key, id.ID}] = skippedBatch{id, s.Now().Add(skippedTTL), producerWindow}
-	}
+	s := c.server
+	p.partition.ExpectRetry(p.id)
+	c.noteSkipped(p)
 	reason := request.ErrShareFull
 	if !p.leads() {
 		reason = raftgroup.ErrNotLeader
@@ -176,6 +171,17 @@ type skippedBatch struct {
 	id     batch.Identity
 	until  time.Time
 	behind int
+}
+
+// noteSkipped records a batch that gets a retriable error without being submitted.
+func (c *connection) noteSkipped(p *producedPartition) {
+	if p.id.ID < 0 {
+		return
+	}
+	if c.skipped == nil || len(c.skipped) >= skippedMax {
+		c.skipped = make(map[producerKey]skippedBatch)
+	}
+	c.skipped[producerKey{p.key, p.id.ID}] = skippedBatch{p.id, c.server.Now().Add(skippedTTL), producerWindow}
 }
 
 // renewSkipped reminds the partition of a skipped batch that p may be behind. The partition excuses

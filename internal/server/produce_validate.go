@@ -26,6 +26,7 @@ const (
 type produceCheck struct {
 	server *Server
 	topics request.TopicResolver
+	owners ownerCheck
 	call   *produceCall
 	req    wire.ProduceRequest
 	// seen maps each partition so far to its index in the call. It stays empty for a
@@ -136,8 +137,10 @@ func (k *produceCheck) partition(i int, topic *metadata.Topic, records []byte) (
 	case header.Codec() == codecZstd && k.req.Version < zstdVersionMin:
 		p.rejection = reject(errcode.UnsupportedCompressionType, "zstd requires Produce version 7 or later: use a newer client or another codec")
 	default:
-		p.topic, p.key = topic.Name, memlimit.Partition{Topic: topic.ID, Index: p.index}
-		k.records(p, replica, records, header)
+		p.topic, p.key, p.id = topic.Name, memlimit.Partition{Topic: topic.ID, Index: p.index}, header.Identity()
+		if p.rejection = k.owners.check(p); p.rejection.code == errcode.None {
+			k.records(p, replica, records, header)
+		}
 	}
 	return rejection{}
 }

@@ -71,6 +71,7 @@ type produceWriter struct {
 	timer *time.Timer
 	// backlog holds the calls that were taken from the queue ahead of their turn.
 	backlog []*produceCall
+	gaps    mutedGaps
 	out     []byte
 	done    outstanding // completed calls not yet reported to the reader goroutine
 }
@@ -89,6 +90,7 @@ func (w *produceWriter) run() {
 		if !complete {
 			call.end(w.c.server.Now())
 		}
+		call.chargeProducers()
 		if !closed(w.c.aborted) {
 			w.respond(call)
 			w.c.server.Metrics.ObserveRequest(wire.KeyProduce, w.c.server.Now().Sub(call.start))
@@ -192,6 +194,7 @@ func (w *produceWriter) flush() {
 func (w *produceWriter) respond(call *produceCall) {
 	start := len(w.out)
 	e := wire.ProduceEncoder{Dst: call.prefix.BeginResponse(w.out), Version: call.prefix.Version}
+	e.ThrottleMillis = w.c.throttleMillis(call.meter)
 	e.Begin(len(call.topics))
 	leaders := request.LeaderHints{Env: w.c.server.Env, Listener: w.c.session.Listener}
 	partitions, acknowledged := call.partitions, false
@@ -200,6 +203,7 @@ func (w *produceWriter) respond(call *produceCall) {
 		e.Topic(topic.name, topic.id, topic.partitions)
 		for j := range partitions[:topic.partitions] {
 			result, err := partitions[j].result()
+			w.gaps.excuse(&partitions[j], &result)
 			stored := result.Code == int16(errcode.None) || result.Code == int16(errcode.DuplicateSequenceNumber)
 			if err == nil && call.acks == 0 && !stored && result.Code != int16(errcode.RequestTimedOut) {
 				err = fmt.Errorf("produce with acks=0 failed with error code %d: %s", result.Code, result.Message)

@@ -43,6 +43,8 @@ type connActivity struct {
 	writingSince atomic.Int64                    // start of the wait for the client to read
 	// start of the wait for in-flight produce requests after the client hung up
 	drainingSince atomic.Int64
+	// end of the throttle time in the latest response, before which the client is not idle
+	throttledUntil atomic.Int64
 }
 
 // idleClosed marks a connection that the reaper has closed as idle.
@@ -62,7 +64,8 @@ func (a *connActivity) responded(n int, now int64) {
 // the reader goroutine starts no further request.
 func (a *connActivity) isIdle(now, ticks int64) bool {
 	since := a.idleSince.Load()
-	return since > 0 && now-since > ticks && a.inFlight.Load() == 0 && a.idleSince.CompareAndSwap(since, idleClosed)
+	return since > 0 && now-since > ticks && a.inFlight.Load() == 0 && now-a.throttledUntil.Load() > ticks &&
+		a.idleSince.CompareAndSwap(since, idleClosed)
 }
 
 // connReaper closes idle and stalled connections and those of deleted users, and notices clients

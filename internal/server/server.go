@@ -14,6 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/security/quota"
 	"github.com/oncemq/oncemq/internal/server/admin"
 	"github.com/oncemq/oncemq/internal/server/fetch"
 	"github.com/oncemq/oncemq/internal/server/groups"
@@ -40,6 +41,8 @@ type Server struct {
 	groups *groups.Handler
 	admin  *admin.Handler
 	apis   []api
+
+	throttling throttling
 
 	produceCalls sync.Pool                   // of *produceCall
 	serving      atomic.Pointer[connections] // of the latest Serve; nil before the first
@@ -73,6 +76,7 @@ func New(config Config, node request.Node, coord *coordinator.Coordinator, log *
 	}
 	s := &Server{Env: env, Fetch: fetch.New(env), groups: groups.New(env, coord), admin: admin.New(env)}
 	s.aborted = make(chan struct{})
+	s.throttling.limiter = quota.NewLimiter(func() *quota.Set { return node.Topics().Quotas() }, now)
 	s.Logins, s.loginMetrics = sasl.New(node, env.Config.Random), newLoginMetrics()
 	s.closeLog.Lines, s.acceptErrorLog.Lines = 100, 10
 	s.apis = append(s.dispatchTable(), api{wire.KeyAdmin, 0, 0, owned(decoded(s.admin.Admin))})

@@ -253,6 +253,21 @@ var apis = [...]*api{
 		request:   layout{text, entries[kmsg.OffsetDeleteRequestTopic](name, entries[kmsg.OffsetDeleteRequestTopicPartition](index))},
 		rejection: layout{errorCode, throttle, emptyArray},
 	},
+	KeyDescribeClientQuotas: {
+		name: "DescribeClientQuotas", flexible: 1, bytesMax: shortBytesMax,
+		request:   layout{entries[kmsg.DescribeClientQuotasRequestComponent](text, fixed(1), text), fixed(1)},
+		rejection: layout{throttle, errorCode, nullText, emptyArray},
+	},
+	KeyAlterClientQuotas: {
+		name: "AlterClientQuotas", flexible: 1, bytesMax: FrameBytesMax,
+		request: layout{
+			entries[kmsg.AlterClientQuotasRequestEntry](
+				entries[kmsg.AlterClientQuotasRequestEntryEntity](entityType, name),
+				details[kmsg.AlterClientQuotasRequestEntryOp](text, fixed(9))),
+			fixed(1),
+		},
+		rejection: layout{throttle, rows(errorCode, nullText, rows(entityType, name))},
+	},
 	KeyDescribeUserScramCredentials: {
 		name: "DescribeUserScramCredentials", flexible: 0, bytesMax: FrameBytesMax,
 		request:   layout{entries[kmsg.DescribeUserSCRAMCredentialsRequestUser](name)},

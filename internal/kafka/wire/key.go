@@ -41,6 +41,8 @@ const (
 	KeyAlterPartitionReassignments  Key = 45
 	KeyListPartitionReassignments   Key = 46
 	KeyOffsetDelete                 Key = 47
+	KeyDescribeClientQuotas         Key = 48
+	KeyAlterClientQuotas            Key = 49
 	KeyDescribeUserScramCredentials Key = 50
 	KeyAlterUserScramCredentials    Key = 51
 	KeyDescribeQuorum               Key = 55

@@ -53,6 +53,7 @@ var (
 	topicID      = field{size: 16, role: roleTopicID}.from(0)
 	index        = field{size: 4, role: roleIndex}.from(0)
 	resourceType = field{size: 1, role: roleResourceType}.from(0)
+	entityType   = field{kind: kindString, role: roleResourceType}.from(0)
 )
 
 // Fields of requests.

@@ -27,6 +27,8 @@ type ProduceResult struct {
 type ProduceEncoder struct {
 	Dst     []byte
 	Version int16
+	// ThrottleMillis is the throttle time that End appends (v1+, KIP-219).
+	ThrottleMillis int32
 }
 
 // Begin appends the number of topics.
@@ -75,7 +77,7 @@ func (e *ProduceEncoder) EndTopic() {
 // End ends the response. endpoints lists each leader named in the response once (v10+, KIP-951).
 func (e *ProduceEncoder) End(endpoints []Endpoint) {
 	if e.Version >= 1 {
-		e.Dst = append(e.Dst, 0, 0, 0, 0) // throttle time
+		e.Dst = binary.BigEndian.AppendUint32(e.Dst, uint32(e.ThrottleMillis))
 	}
 	if e.Version >= produceLeaderVersionMin && len(endpoints) > 0 {
 		e.Dst = appendEndpointsTag(e.Dst, endpoints)

@@ -72,8 +72,8 @@ type Limiter struct {
 	throttled [Kinds]int64
 }
 
-// NewLimiter returns a limiter for the quotas that a function returns at each use. now must be a
-// monotonic clock.
+// NewLimiter returns a limiter for the quotas that a function returns at each use. A step of the clock
+// now can only shorten a delay.
 func NewLimiter(quotas func() *Set, now func() time.Time) *Limiter {
 	return &Limiter{quotas: quotas, now: now, sweepAt: sweepMin}
 }

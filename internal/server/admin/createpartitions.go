@@ -42,6 +42,11 @@ func (h *Handler) CreatePartitions(c *request.Call, req *kmsg.CreatePartitionsRe
 		}
 		increases = append(increases, g)
 	}
+	for i := range increases {
+		if g := &increases[i]; g.code == errcode.None && !req.ValidateOnly && !c.AdmitMutation(int(g.requested.Count)-len(g.topic.Partitions)) {
+			g.code, g.text = errcode.ThrottlingQuotaExceeded, request.MsgMutationQuota
+		}
+	}
 	request.Parallel(len(increases), func(i int) { increases[i].execute(ctx, h, req.ValidateOnly) })
 	const row = 16 // upper bound on the fixed part of a row and of the response
 	size := row

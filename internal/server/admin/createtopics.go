@@ -23,6 +23,9 @@ func (h *Handler) CreateTopics(c *request.Call, req *kmsg.CreateTopicsRequest) e
 	for i := range creations {
 		if t := &creations[i]; t.code == errcode.None {
 			t.code, t.text = check.check(t)
+			if t.code == errcode.None && !req.ValidateOnly && !c.AdmitMutation(int(t.spec.Partitions)) {
+				t.code, t.text = errcode.ThrottlingQuotaExceeded, request.MsgMutationQuota
+			}
 		}
 	}
 	request.Parallel(len(creations), func(i int) { creations[i].execute(ctx, h, req.ValidateOnly) })

@@ -18,6 +18,11 @@ func (h *Handler) DeleteTopics(c *request.Call, req *kmsg.DeleteTopicsRequest) e
 	ctx, cancel := h.ChangeContext(c, req.TimeoutMillis)
 	defer cancel()
 	deletions := h.findDeletions(ctx, c.Version(), req)
+	for i := range deletions {
+		if d := &deletions[i]; d.code == errcode.None && !c.AdmitMutation(len(d.topic.Partitions)) {
+			d.reject(errcode.ThrottlingQuotaExceeded, request.MsgMutationQuota)
+		}
+	}
 	request.Parallel(len(deletions), func(i int) { deletions[i].execute(ctx, h) })
 	h.awaitFence(ctx, deletions)
 	const response, row = 16, 32 // upper bounds on the fixed parts

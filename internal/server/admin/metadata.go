@@ -131,7 +131,7 @@ func (h *Handler) metadataRows(c *request.Call, req *kmsg.MetadataRequest) func(
 	}
 	// Before v4 a client could not opt out of auto-creation.
 	if !h.Config.NoAutoCreateTopics && (req.AllowAutoTopicCreation || c.Version() < 4) {
-		h.autoCreate(ctx, rows)
+		h.autoCreate(ctx, c, rows)
 	}
 	return func() []metadataRow { return rows }
 }
@@ -168,15 +168,15 @@ func metadataByName(find *request.TopicResolver, name *string) metadataRow {
 }
 
 // autoCreate creates the topics that were requested by name and are known not to exist. Those
-// beyond the request's quota are created when the client retries, and so are those that remain
-// after half the timeout: franz-go does not wait for all of it.
-func (h *Handler) autoCreate(ctx context.Context, rows []metadataRow) {
+// beyond the request's or the client's quota are created when the client retries, and so are those
+// that remain after half the timeout: franz-go does not wait for all of it.
+func (h *Handler) autoCreate(ctx context.Context, c *request.Call, rows []metadataRow) {
 	var quota creationQuota
 	var missing []*metadataRow
 	for i := range rows {
 		if row := &rows[i]; row.topic == nil && row.code == errcode.UnknownTopicOrPartition {
 			row.code = errcode.LeaderNotAvailable
-			if quota.takeTopic() && quota.takePartitions(int(h.Config.NumPartitions)) {
+			if quota.takeTopic() && quota.takePartitions(int(h.Config.NumPartitions)) && c.AdmitAutoCreation() {
 				missing = append(missing, row)
 			}
 		}

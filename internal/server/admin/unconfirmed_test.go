@@ -16,7 +16,7 @@ func TestUnconfirmedTopicErrorsAreRetriable(t *testing.T) {
 	h := New(&request.Env{Node: node})
 	find := h.Resolver(context.Background())
 	rows := []metadataRow{metadataByName(&find, new("none"))}
-	h.autoCreate(t.Context(), rows)
+	h.autoCreate(t.Context(), &request.Call{Env: h.Env}, rows)
 	if row := rows[0]; row.code != errcode.LeaderNotAvailable || len(node.Created) > 0 {
 		t.Errorf("Metadata: code = %d, created = %v; want LEADER_NOT_AVAILABLE and no topic", row.code, node.Created)
 	}

@@ -7,6 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/security/quota"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -22,7 +23,7 @@ const fetchWaitMax = 5 * time.Minute
 // Finally it reads the records into the response, except for those sent with sendfile.
 func (h *Handler) Fetch(c *request.Call, req *kmsg.FetchRequest) error {
 	f := fetchCall{handler: h, ctx: c.Ctx, version: c.Version(), maxBytes: h.Config.FetchBytesMax, leaders: request.LeaderHints{Env: h.Env, Listener: c.Session.Listener}}
-	f.maxBytes = min(f.maxBytes, int(max(req.MaxBytes, 0)))
+	f.maxBytes = min(f.maxBytes, int(max(req.MaxBytes, 0)), c.Meter.Burst(quota.FetchedBytes))
 	f.rack = h.consumerRack(req.Rack, c.Session.Listener)
 	if code := f.begin(req); code != errcode.None {
 		f.reject(c, code)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/security/quota"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -14,6 +15,7 @@ import (
 type Call struct {
 	Env     *Env
 	Session *Session
+	Meter   *quota.Meter // charges the client's quotas; nil if there are none
 	// Ctx is canceled when a stopping server runs out of time.
 	Ctx context.Context
 	// Stopping is closed when the server starts to stop. Long polls must then respond.

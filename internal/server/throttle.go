@@ -1,0 +1,152 @@
+package server
+
+import (
+	"errors"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/security"
+	"github.com/oncemq/oncemq/internal/security/quota"
+	"github.com/oncemq/oncemq/internal/server/request"
+)
+
+const (
+	// peekBytes is how much of a request is inspected before it is read. A longer client ID is cut
+	// off, but is still too long to match a quota's.
+	peekBytes = 2 * quota.NameBytesMax
+	// lingeringMax limits the muted connections whose clients have sent requests with acks=0 and hung
+	// up. Those beyond it are served at once, or they would use up max.connections.
+	lingeringMax = 256
+)
+
+var errHungUpMuted = errors.New("client hung up while over its quota")
+
+// throttling is the server's state of client quotas. It is safe for concurrent use.
+type throttling struct {
+	limiter          *quota.Limiter
+	muted, lingering atomic.Int64 // connections
+	mutedFor         atomic.Int64 // the total time.Duration of all connections
+}
+
+var (
+	throttledDesc = prometheus.NewDesc("oncemq_quota_exceeded_total", "Times that a client exceeded a quota, by key.", []string{"quota"}, nil)
+	mutedDesc     = prometheus.NewDesc("oncemq_quota_muted_connections", "Connections with a request that waits for a quota.", nil, nil)
+	mutedForDesc  = prometheus.NewDesc("oncemq_quota_muted_seconds_total", "Time that requests have waited for quotas.", nil, nil)
+	bucketsDesc   = prometheus.NewDesc("oncemq_quota_buckets", "Token buckets of the users and client IDs with a quota.", nil, nil)
+)
+
+// Describe implements prometheus.Collector.
+func (t *throttling) Describe(to chan<- *prometheus.Desc) { prometheus.DescribeByCollect(t, to) }
+
+// Collect implements prometheus.Collector.
+func (t *throttling) Collect(to chan<- prometheus.Metric) {
+	buckets, throttled := t.limiter.Stats()
+	for kind, n := range throttled {
+		to <- prometheus.MustNewConstMetric(throttledDesc, prometheus.CounterValue, float64(n), quota.Kind(kind).String())
+	}
+	to <- prometheus.MustNewConstMetric(mutedDesc, prometheus.GaugeValue, float64(t.muted.Load()))
+	to <- prometheus.MustNewConstMetric(mutedForDesc, prometheus.CounterValue, time.Duration(t.mutedFor.Load()).Seconds())
+	to <- prometheus.MustNewConstMetric(bucketsDesc, prometheus.GaugeValue, float64(buckets))
+}
+
+// awaitQuota mutes the connection until its earlier requests are within their quotas (KIP-219), and
+// sets c.meter for the request whose head was just read. The request stays in the socket meanwhile,
+// so it holds no memory, and the reaper sees neither an idle nor a stalled connection.
+func (c *connection) awaitQuota(size int) error {
+	if c.meter == nil && c.server.Node.Topics().Quotas() == nil {
+		return nil
+	}
+	c.startRead(nil)
+	start, err := c.in.Peek(min(size, peekBytes))
+	c.endRead()
+	if err != nil {
+		return c.readFailure(err, true)
+	}
+	clientID, awaited := c.prefix.Peek(start)
+	if c.meter == nil {
+		user := strings.TrimPrefix(string(c.session.Principal), security.UserPrefix)
+		c.meter = c.server.throttling.limiter.NewMeter(quota.Client{User: user})
+	}
+	c.meter = c.meter.WithID(clientID[:min(len(clientID), quota.NameBytesMax+1)])
+	if err := c.mute(awaited); err != nil {
+		return err
+	}
+	switch {
+	case c.prefix.Key == wire.KeyProduce:
+		c.meter.Join(quota.ProducedBytes)
+		c.meter.Join(quota.ProducerIDs)
+	case c.prefix.Key == wire.KeyFetch:
+		c.meter.Join(quota.FetchedBytes)
+	case request.DelaysMutations(c.prefix):
+		c.meter.Join(quota.Mutations)
+	default:
+		return nil
+	}
+	return c.mute(awaited)
+}
+
+// mute waits for the meter's delay, and follows a change of the quotas within a tick. If the client
+// hangs up, a request whose response it awaited is not executed: its retry would be charged again.
+func (c *connection) mute(awaited bool) error {
+	delay := c.meter.Delay()
+	if delay == 0 {
+		return nil
+	}
+	t, start, lingers := &c.server.throttling, c.server.Now(), false
+	c.mutes++
+	t.muted.Add(1)
+	defer func() {
+		t.muted.Add(-1)
+		t.mutedFor.Add(int64(c.server.Now().Sub(start)))
+	}()
+	timer := time.NewTimer(delay)
+	defer timer.Stop()
+	for ; delay > 0; delay = c.meter.Delay() {
+		if !lingers && hungUp(c.nc) {
+			if awaited {
+				return drain(errHungUpMuted)
+			}
+			lingers = true
+			defer t.lingering.Add(-1)
+			if t.lingering.Add(1) > lingeringMax {
+				return nil
+			}
+		}
+		timer.Reset(min(delay, request.Tick))
+		select {
+		case <-timer.C:
+		case <-c.stopping:
+			return drain(errServerStopping)
+		case <-c.aborted:
+			return request.ErrAborted
+		}
+	}
+	return nil
+}
+
+// throttleMillis returns throttle_time_ms for a response, and keeps a client that pauses for that
+// long from being closed as idle. Any goroutine may call it.
+func (c *connection) throttleMillis(meter *quota.Meter) int32 {
+	if meter == nil {
+		return 0
+	}
+	delay := meter.Delay()
+	c.activity.throttledUntil.Store(c.ticks.Load() + request.Ticks(delay))
+	return int32(delay.Milliseconds())
+}
+
+// throttleResponse charges a fetch response, and puts the throttle time into a response other than
+// Produce.
+func (c *connection) throttleResponse(call *request.Call) {
+	if call.Meter == nil || len(call.Out) == 0 {
+		return
+	}
+	if call.Prefix.Key == wire.KeyFetch {
+		call.Meter.Charge(quota.FetchedBytes, wire.FrameSize(call.Out))
+	}
+	call.Prefix.SetThrottleTime(call.Out, c.throttleMillis(call.Meter))
+}
