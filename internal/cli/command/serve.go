@@ -26,6 +26,7 @@ type serveOptions struct {
 	listeners                           []broker.ListenerConfig // see applyListeners
 	clusterID                           string
 	peers                               peerOptions
+	protection                          protectionOptions
 	log                                 logOptions
 	pprof                               bool
 	settings                            map[string]string // validated broker settings, by name
@@ -60,8 +61,9 @@ Clusters
 
   The first start waits for all of them and bootstraps the cluster, which happens only once. Until
   then the list can be corrected. --peer-listen identifies the node in --founders. If it listens
-  on another address than its peers dial, set --peer-advertise. Peer connections have no TLS or
-  authentication, so keep --peer-listen on a trusted network.
+  on another address than its peers dial, set --peer-advertise. With --cluster-secret-file the
+  nodes connect with mutual TLS; without it, keep --peer-listen on a trusted network. To add a secret
+  to a running cluster, restart each node with it and --peer-tls=optional, then each without that.
 
   To add a node, give it the peer addresses of some existing ones. A single node must first be
   restarted with --peer-listen. --join never creates a cluster; with --founders as well, the listed
@@ -151,6 +153,7 @@ func serveCommand() *cobra.Command {
 	flags.StringSliceVar(&o.peers.founders, "founders", nil, "peer addresses of the founding voters, including this node, `HOST:PORT[,...]`; the same on all nodes")
 	flags.StringSliceVar(&o.peers.join, "join", nil, "peer addresses of nodes of an existing cluster, `HOST:PORT[,...]`, which an empty --data joins")
 	flags.Int32Var(&o.peers.nodeID, "node-id", 0, "node `ID` that an empty --data takes or replaces (default: that of the node with this peer address, or the next free one)")
+	o.protection.addFlags(cmd)
 	flags.StringVar(&o.rack, "rack", "", "`NAME` of this node's rack or zone; a partition's replicas are spread across racks")
 	flags.StringVar(&o.log.format, "log-format", "text", "`FORMAT` of the log on stderr: text or json")
 	flags.StringVar(&o.log.level, "log-level", "info", "minimum log `LEVEL`: debug, info, warn or error")
@@ -198,6 +201,9 @@ func (o *serveOptions) applyConfig(cfg *config.Config) (err error) {
 	if o.peers, err = o.peers.validate(bootstrap.IsEmpty(vfs.OS(), o.data), cfg.Source); err != nil {
 		return err
 	}
+	if err := o.applyProtection(cfg); err != nil {
+		return err
+	}
 	if err := o.log.validate(cfg.Source); err != nil {
 		return err
 	}
@@ -239,6 +245,8 @@ func serve(ctx context.Context, o serveOptions) error {
 		Listen: o.listen, Advertise: o.advertise, Listeners: o.listeners, HTTP: o.http, Pprof: o.pprof,
 		Founders: o.peers.founders, Join: o.peers.join, NodeID: o.peers.nodeID,
 		PeerListen: o.peers.listen, PeerAdvertise: o.peers.advertise,
+		ClusterSecretFile: o.protection.clusterSecretFile, PeerTLS: o.protection.peerTLS,
+		HTTPTLS: o.protection.httpTLS, AuditLog: o.protection.auditLog,
 		Settings: o.settings, Files: files, Version: buildVersion(), Revision: revision(),
 		Logger: logger, OnReady: systemdNotifier(logger), OnFatal: exitOnFatal(logger),
 	})

@@ -1,0 +1,233 @@
+package broker_test
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/broker"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/node"
+	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+)
+
+// writeSecrets writes a cluster secret file with a secret for each hex digit.
+func writeSecrets(t *testing.T, path, digits string) string {
+	var content string
+	for _, digit := range digits {
+		content += strings.Repeat(string(digit), 64) + "\n"
+	}
+	if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+// pipeCluster is three brokers in virtual time, whose connections are pipes.
+type pipeCluster struct {
+	t         *testing.T
+	configs   [3]broker.Config
+	brokers   [3]*broker.Broker
+	logs      [3]logLines
+	listeners sync.Map // *pipeListener by address
+}
+
+type addressedListener struct {
+	*pipeListener
+	address netip.AddrPort
+}
+
+func (l addressedListener) Addr() net.Addr { return net.TCPAddrFromAddrPort(l.address) }
+
+// withPipeCluster runs a test on a cluster that is founded after configure has seen each node.
+func withPipeCluster(t *testing.T, configure func(*broker.Config), test func(*pipeCluster)) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &pipeCluster{t: t}
+		founders := []string{"127.0.0.1:9191", "127.0.0.1:9192", "127.0.0.1:9193"}
+		var starting sync.WaitGroup
+		for i := range c.configs {
+			c.configs[i] = broker.Config{
+				Dir: "/data", FS: memfs.New(), DiskReserveBytes: 4096, Listen: fmt.Sprint("127.0.0.1:", 9091+i),
+				Founders: founders, PeerListen: founders[i], Bind: c.bind, Dial: c.dial,
+				Settings: map[string]string{"wal.bytes": "0"},
+				Logger:   slog.New(slog.NewTextHandler(&c.logs[i], nil)), OnFatal: func(err error) { t.Error(err) },
+			}
+			configure(&c.configs[i])
+			starting.Go(func() { c.start(i) })
+		}
+		starting.Wait()
+		test(c)
+	})
+}
+
+func (c *pipeCluster) bind(address netip.AddrPort) (net.Listener, error) {
+	l := newPipeListener()
+	c.listeners.Store(address.String(), l)
+	return addressedListener{l, address}, nil
+}
+
+func (c *pipeCluster) dial(ctx context.Context, address string) (net.Conn, error) {
+	l, ok := c.listeners.Load(address)
+	if !ok {
+		return nil, errors.New("connection refused")
+	}
+	return l.(*pipeListener).dial(ctx)
+}
+
+func (c *pipeCluster) start(i int) {
+	ctx, cancel := context.WithTimeout(c.t.Context(), time.Minute)
+	defer cancel()
+	b, err := broker.Start(ctx, c.configs[i])
+	if err != nil {
+		c.t.Fatalf("node %d: %v\n%s", i+1, err, &c.logs[i])
+	}
+	c.brokers[i] = b
+	c.t.Cleanup(func() { b.Close() })
+}
+
+// roll restarts one node after another with a changed configuration.
+func (c *pipeCluster) roll(change func(*broker.Config)) {
+	for i, b := range c.brokers {
+		if err := b.Close(); err != nil {
+			c.t.Fatal(err)
+		}
+		change(&c.configs[i])
+		c.start(i)
+		pass(time.Second)
+		c.wantConnected()
+	}
+}
+
+func (c *pipeCluster) wantConnected() {
+	c.t.Helper()
+	for i, b := range c.brokers {
+		if n := b.Node(); b.Ready() != nil || !n.Up(1) || !n.Up(2) || !n.Up(3) {
+			c.t.Fatalf("node %d is not connected to all (%v):\n%s", i+1, b.Ready(), &c.logs[i])
+		}
+	}
+}
+
+// load produces numbered records until the returned function is called, which then checks that each
+// was acknowledged and is stored once, in order.
+func (c *pipeCluster) load() (check func()) {
+	client, err := kgo.NewClient(kgo.SeedBrokers(c.configs[0].Listen, c.configs[1].Listen), kgo.AllowAutoTopicCreation(),
+		kgo.Dialer(func(ctx context.Context, _, address string) (net.Conn, error) { return c.dial(ctx, address) }),
+		kgo.ConsumeTopics("t"), kgo.MetadataMinAge(50*time.Millisecond))
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	c.t.Cleanup(client.Close)
+	var stop atomic.Bool
+	var producing sync.WaitGroup
+	sent := 0
+	producing.Go(func() {
+		for ; !stop.Load() && c.t.Context().Err() == nil; sent++ {
+			client.Produce(c.t.Context(), &kgo.Record{Topic: "t", Value: []byte(strconv.Itoa(sent))}, func(_ *kgo.Record, err error) {
+				if err != nil {
+					c.t.Errorf("produce: %v", err)
+				}
+			})
+			pass(100 * time.Millisecond)
+		}
+	})
+	c.t.Cleanup(producing.Wait)
+	return func() {
+		stop.Store(true)
+		producing.Wait()
+		ctx, cancel := context.WithTimeout(c.t.Context(), time.Minute)
+		defer cancel()
+		if err := client.Flush(ctx); err != nil {
+			c.t.Fatal(err)
+		}
+		for read := 0; read < sent; {
+			for _, r := range client.PollFetches(ctx).Records() {
+				if string(r.Value) != strconv.Itoa(read) {
+					c.t.Fatalf("record %d is %s", read, r.Value)
+				}
+				read++
+			}
+			if ctx.Err() != nil {
+				c.t.Fatalf("read %d of %d records", read, sent)
+			}
+		}
+	}
+}
+
+func TestMigrationToPeerTLSAndRotationUnderLoad(t *testing.T) {
+	withPipeCluster(t, func(cfg *broker.Config) { cfg.Version1 = true }, func(c *pipeCluster) {
+		t := c.t
+		check := c.load()
+		c.roll(func(cfg *broker.Config) {
+			cfg.ClusterSecretFile, cfg.PeerTLS = writeSecrets(t, filepath.Join(t.TempDir(), "key"), "a"), broker.PeerTLSOptional
+		})
+		c.roll(func(cfg *broker.Config) { cfg.PeerTLS = "" })
+		downs := strings.Count(c.logs[0].String(), "peer is down")
+		for _, round := range []string{"ab", "", "ba", "b"} { // an empty file changes nothing
+			for _, cfg := range c.configs {
+				writeSecrets(t, cfg.ClusterSecretFile, round)
+			}
+			pass(10 * time.Second)
+			c.wantConnected()
+		}
+		check()
+		log := c.logs[0].String()
+		if strings.Count(log, "cluster secrets loaded") != 2+3 || strings.Count(log, "failed to reload") != 1 ||
+			!strings.Contains(log, "cluster secret was removed") || strings.Count(log, "peer is down") != downs || strings.Contains(log, "aaaaaaaa") {
+			t.Errorf("want two starts, three reloads, one failure and replaced connections; log:\n%s", log)
+		}
+	})
+}
+
+func TestRecoveryRejectsLostNodeThatRequiresTLS(t *testing.T) {
+	key := writeSecrets(t, filepath.Join(t.TempDir(), "key"), "a")
+	withPipeCluster(t, func(cfg *broker.Config) { cfg.ClusterSecretFile = key }, func(c *pipeCluster) {
+		pass(time.Second)
+		if err := c.brokers[0].Close(); err != nil {
+			c.t.Fatal(err)
+		}
+		env := node.Env{FS: c.configs[0].FS, Dial: c.dial, Clock: bubbleClock{}, Random: rand.Reader, Logger: c.configs[0].Logger}
+		_, err := node.RecoverMetadata(c.t.Context(), env, "/data", []int32{2, 3}, func(node.MetadataRecovery) error { return errors.New("planned") })
+		if !errors.Is(err, metadata.ErrCannotRecover) || !strings.Contains(err.Error(), "requires TLS is running at 127.0.0.1:9192") {
+			c.t.Errorf("RecoverMetadata = %v, want that node 2 is running", err)
+		}
+	})
+}
+
+// /readyz says why a peer is missing, at the cluster's bootstrap and at a later start.
+func TestReadinessNamesTLSMismatch(t *testing.T) {
+	t.Parallel()
+	configs, dir := twoFounders(t), t.TempDir()
+	right, wrong := writeSecrets(t, filepath.Join(dir, "right"), "a"), writeSecrets(t, filepath.Join(dir, "wrong"), "b")
+	awaitReason := func(node int, reason string) {
+		t.Helper()
+		awaitText(t, func() string { return httpText(configs[node].HTTP, "/readyz") }, reason)
+	}
+	second := func(secretFile, firstSays, secondSays string) {
+		t.Helper()
+		configs[1].ClusterSecretFile = secretFile
+		defer startInBackground(t, configs[1])()
+		awaitReason(0, firstSays)
+		awaitReason(1, secondSays)
+	}
+	configs[0].ClusterSecretFile = right
+	startInBackground(t, configs[0])
+	second(wrong, "): wrong cluster secret", "): wrong cluster secret")
+	second(right, "200 OK", "200 OK")
+	awaitText(t, func() string { return httpText(configs[0].HTTP, "/metrics") }, `signs="true"} 1`)
+	second("", "(the peer closed the connection without responding to TLS", "(the peer requires TLS")
+}

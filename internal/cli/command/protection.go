@@ -1,0 +1,79 @@
+package command
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/oncemq/oncemq/internal/broker"
+	"github.com/oncemq/oncemq/internal/broker/config"
+	"github.com/oncemq/oncemq/internal/security/certfile"
+)
+
+// protectionOptions holds the flags of serve that secure the peer and HTTP ports, and the audit log.
+type protectionOptions struct {
+	clusterSecretFile string
+	peerTLS           broker.PeerTLS
+	httpTLS           certfile.Files
+	auditLog          string
+}
+
+func (o *protectionOptions) addFlags(cmd *cobra.Command) {
+	flags := cmd.Flags()
+	flags.StringVar(&o.clusterSecretFile, "cluster-secret-file", "", "`FILE` from \"oncemq secret new\", the same on all nodes, which turns on mutual TLS between them; reloaded when it changes")
+	flags.StringVar((*string)(&o.peerTLS), "peer-tls", "", "`MODE` of TLS between nodes: required, off, or optional during a migration (default: required with --cluster-secret-file, else off)")
+	flags.StringVar(&o.httpTLS.Cert, "http-tls-cert", "", "PEM `FILE` with the certificate chain for --http, which turns on TLS; reloaded when it changes")
+	flags.StringVar(&o.httpTLS.Key, "http-tls-key", "", "PEM `FILE` with the unencrypted key of --http-tls-cert")
+	flags.StringVar(&o.auditLog, "audit-log", "", "`FILE` to which logins, denials and administrative changes are appended as JSON lines")
+	completeWord(cmd, "peer-tls", string(broker.PeerTLSRequired), string(broker.PeerTLSOptional), string(broker.PeerTLSOff))
+}
+
+// applyProtection validates o.protection against the listeners, and expands its paths.
+func (o *serveOptions) applyProtection(cfg *config.Config) (err error) {
+	p := &o.protection
+	for _, file := range []struct {
+		flag string
+		path *string
+	}{{"cluster-secret-file", &p.clusterSecretFile}, {"http-tls-cert", &p.httpTLS.Cert}, {"http-tls-key", &p.httpTLS.Key}, {"audit-log", &p.auditLog}} {
+		if cfg.IsSet(file.flag) && *file.path == "" { // often an unset shell variable
+			return fmt.Errorf("%s: empty file name", cfg.Source(file.flag))
+		}
+		if *file.path, err = expandHome(*file.path); err != nil {
+			return fmt.Errorf("%s: %w", cfg.Source(file.flag), err)
+		}
+	}
+	if err := o.checkPeerTLS(cfg); err != nil {
+		return err
+	}
+	if (p.httpTLS.Cert == "") != (p.httpTLS.Key == "") {
+		return errors.New("--http-tls-cert and --http-tls-key must be given together; they may be the same file")
+	}
+	if p.httpTLS.Cert != "" {
+		if err := p.httpTLS.Check(broker.OpenTLSFile); err != nil {
+			return fmt.Errorf("%s: %w", cfg.Source("http-tls-cert"), err)
+		}
+	}
+	return nil
+}
+
+// checkPeerTLS also rejects authenticated clients beside a peer port that is open by oversight,
+// through which anyone could bypass the login.
+func (o *serveOptions) checkPeerTLS(cfg *config.Config) error {
+	p := &o.protection
+	if err := p.peerTLS.Check(p.clusterSecretFile); err != nil {
+		return fmt.Errorf("%s: %w", cfg.Source("peer-tls"), err)
+	}
+	authenticates := slices.ContainsFunc(o.listeners, func(l broker.ListenerConfig) bool { return len(l.SASL) > 0 || l.TLS.ClientCA != "" })
+	switch {
+	case p.peerTLS == broker.PeerTLSOff:
+	case p.clusterSecretFile != "":
+		_, err := broker.ReadClusterSecret(p.clusterSecretFile)
+		return err
+	case authenticates && o.peers.listen != "":
+		return fmt.Errorf("%s: clients must authenticate, but anyone who reaches this port could join the cluster; "+
+			"set --cluster-secret-file (see `oncemq secret new`), or --peer-tls=off on a trusted network", cfg.Source("peer-listen"))
+	}
+	return nil
+}

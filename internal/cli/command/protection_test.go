@@ -1,0 +1,78 @@
+package command
+
+import (
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/oncemq/oncemq/internal/broker"
+	"github.com/oncemq/oncemq/internal/testutil/testcert"
+)
+
+// runCaptured runs a command line, and returns its exit code and all that it printed.
+func runCaptured(t *testing.T, args ...string) (code int, output string) {
+	var out strings.Builder
+	root := rootCommand()
+	root.SetOut(&out)
+	root.SetErr(&out)
+	return execute(t.Context(), root, args), out.String()
+}
+
+func TestSecretNew(t *testing.T) {
+	t.Chdir(t.TempDir())
+	code, output := runCaptured(t, "secret", "new")
+	first, _ := os.ReadFile("cluster.key")
+	if info, err := os.Stat("cluster.key"); code != 0 || err != nil || info.Mode().Perm() != 0o600 || strings.Contains(output, string(first[:8])) {
+		t.Fatalf("exit code %d, output %q, file %v, %v", code, output, info, err)
+	}
+	os.Symlink("elsewhere", "link")
+	for _, path := range []string{"cluster.key", "link"} {
+		if code, output := runCaptured(t, "secret", "new", path); code != exitFailure || !strings.Contains(output, "already exists") {
+			t.Errorf("%s: exit code %d, output %q", path, code, output)
+		}
+	}
+	if now, _ := os.ReadFile("cluster.key"); string(now) != string(first) {
+		t.Error("the file was overwritten")
+	}
+	_, second := runCaptured(t, "secret", "new", "-")
+	os.WriteFile("cluster.key", append(first, second...), 0o600)
+	if keys, err := broker.ReadClusterSecret("cluster.key"); err != nil || len(keys.IDs()) != 2 {
+		t.Errorf("the file with a printed secret appended has %v, %v; want two secrets", keys, err)
+	}
+}
+
+func TestProtectionFlags(t *testing.T) {
+	t.Chdir(t.TempDir())
+	runCaptured(t, "secret", "new", "key")
+	ca := testcert.NewCA()
+	cert, key := ca.Server("localhost").Write(".", "tls")
+	const peers = "--peer-listen 127.0.0.1:1 --founders 127.0.0.1:1 "
+	mutualTLS := "--tls-cert " + cert + " --tls-key " + key + " --tls-client-ca " + ca.Write(".", "ca")
+	httpTLS := "--http-tls-cert " + cert + " --http-tls-key " + key
+	for flags, want := range map[string]string{
+		peers:          "",
+		"--sasl PLAIN": "",
+		peers + "--sasl PLAIN --cluster-secret-file key":                  "",
+		peers + "--sasl PLAIN --peer-tls off":                             "",
+		peers + "--cluster-secret-file key --peer-tls optional":           "",
+		peers + "--sasl PLAIN":                                            "anyone who reaches this port could join",
+		peers + mutualTLS:                                                 "anyone who reaches this port could join",
+		peers + "--listener a.listen=localhost:0 --listener a.sasl=PLAIN": "anyone who reaches this port could join",
+		peers + "--peer-tls optional":                                     "--peer-tls: optional needs --cluster-secret-file",
+		peers + "--peer-tls required":                                     "--peer-tls: required needs --cluster-secret-file",
+		peers + "--peer-tls on":                                           "must be required, optional or off",
+		peers + "--cluster-secret-file=":                                  "--cluster-secret-file: empty file name",
+		peers + "--cluster-secret-file missing":                           "cluster secret file missing: no such file",
+		peers + "--cluster-secret-file .":                                 "not a regular file",
+		peers + "--cluster-secret-file " + key:                            "secret 1 is not 256 bits",
+		httpTLS:                                                           "",
+		"--http-tls-cert " + cert:                                         "must be given together",
+		"--http-tls-cert " + cert + " --http-tls-key key":                 "key file key: no PEM data",
+		"--audit-log=":                                                    "--audit-log: empty file name",
+	} {
+		code, output := runCaptured(t, strings.Fields("serve --check-config "+flags)...)
+		if want == "" && code != 0 || want != "" && (code != exitUsage || !strings.Contains(output, want)) {
+			t.Errorf("%s: exit code %d with %.300q, want %q", flags, code, output, want)
+		}
+	}
+}
