@@ -8,6 +8,7 @@ import (
 	"net"
 	"sync"
 	"syscall"
+	"time"
 
 	"github.com/oncemq/oncemq/internal/rawsock"
 	"github.com/oncemq/oncemq/internal/security"
@@ -19,6 +20,8 @@ const (
 	tlsWriteBytes = 64 << 10
 	// tlsRecordOverhead bounds what encryption adds to a record.
 	tlsRecordOverhead = 256
+	// lingerTimeout and lingerBytes limit the wait for a client to close after a failed handshake.
+	lingerTimeout, lingerBytes = time.Second, 64 << 10
 )
 
 var (
@@ -78,7 +81,17 @@ func (c *connection) wrongTransport(err error) error {
 		c.server.Log.Warn("TLS handshake failed", "listener", name, "remote", c.nc.RemoteAddr().String(),
 			"error", fmt.Sprintf("%.500s", err), "suppressed", suppressed)
 	}
+	c.linger()
 	return quiet(err)
+}
+
+// linger ends the sending side and discards what the client has sent. Closing with unread data
+// would reset the connection, and the client would report that in place of the alert.
+func (c *connection) linger() {
+	if tcp, ok := c.nc.(*net.TCPConn); ok && tcp.CloseWrite() == nil {
+		defer time.AfterFunc(lingerTimeout, func() { tcp.Close() }).Stop()
+		_, _ = io.CopyN(io.Discard, tcp, lingerBytes)
+	}
 }
 
 // tlsConn is the TLS layer of a connection. Deadlines, hang-up probes and Close go to the socket

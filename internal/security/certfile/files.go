@@ -139,6 +139,8 @@ func readBlocks(open Opener, path string) ([]*pem.Block, error) {
 // block, which is what a file looks like while it is written.
 func decodePEM(content []byte) (blocks []*pem.Block, err error) {
 	var text []byte
+	// Files without a final line break may have been concatenated.
+	content = bytes.ReplaceAll(content, []byte("----------BEGIN"), []byte("-----\n-----BEGIN"))
 	for line := range bytes.FieldsFuncSeq(content, func(c rune) bool { return c == '\n' || c == '\r' || c == '\ufeff' }) {
 		if line = bytes.TrimSpace(line); len(line) > 0 && line[0] != '#' {
 			text = append(append(text, line...), '\n')

@@ -79,6 +79,7 @@ type Config struct {
 	PeerAdvertise string
 	Rack          string   // broker.rack; may be empty
 	Join          []string // peer addresses of a cluster to join
+	Args          []string // further arguments of serve
 	// Wrapper is an optional command prefix for the binary and its arguments. It must exec the
 	// binary, as `strace -D` does, so that the broker keeps the process ID.
 	Wrapper []string
@@ -106,7 +107,7 @@ func (cfg Config) arguments() []string {
 	for _, assignment := range cfg.Set {
 		args = append(args, "--set", assignment)
 	}
-	return args
+	return append(args, cfg.Args...)
 }
 
 // Broker is one broker process.

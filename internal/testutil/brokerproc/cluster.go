@@ -25,6 +25,7 @@ type ClusterConfig struct {
 	// DiskFaults gives each node a disk in Cluster.Disks. Binary must be from BuildWithDiskFaults.
 	DiskFaults bool
 	Set        []string // broker settings for all nodes, NAME=VALUE
+	Args       []string // further arguments of serve, for all nodes
 	// Wrapper, if not nil, returns the Config.Wrapper of a node.
 	Wrapper func(node int) []string
 }
@@ -63,7 +64,7 @@ func NewCluster(cfg ClusterConfig) (*Cluster, error) {
 	c := &Cluster{nodes: make([]*Broker, cfg.Nodes)}
 	var peers []string
 	for i := range cfg.Nodes {
-		node := Config{Binary: cfg.Binary, Data: filepath.Join(cfg.Dir, fmt.Sprintf("node-%d", i+1)), Set: cfg.Set}
+		node := Config{Binary: cfg.Binary, Data: filepath.Join(cfg.Dir, fmt.Sprintf("node-%d", i+1)), Set: cfg.Set, Args: cfg.Args}
 		if cfg.Wrapper != nil {
 			node.Wrapper = cfg.Wrapper(i)
 		}

@@ -1,0 +1,126 @@
+package broker_test
+
+import (
+	"crypto/tls"
+	"crypto/x509/pkix"
+	"errors"
+	"log/slog"
+	"net"
+	"net/netip"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/broker"
+	"github.com/oncemq/oncemq/internal/cluster/node"
+	"github.com/oncemq/oncemq/internal/security/certfile"
+	"github.com/oncemq/oncemq/internal/testutil/testcert"
+)
+
+func serverFiles(t *testing.T, ca *testcert.CA) (files certfile.Files) {
+	files.Cert, files.Key = ca.Server().Write(t.TempDir(), "server")
+	return files
+}
+
+// A large record, which a plaintext listener serves with sendfile, crosses all listeners.
+func TestListenersServeOneLog(t *testing.T) {
+	ca := testcert.NewCA()
+	mutual := serverFiles(t, ca)
+	mutual.ClientCA = ca.Write(t.TempDir(), "ca")
+	cfg := testConfig(t)
+	cfg.Listeners = []broker.ListenerConfig{
+		{Name: "mutual", Listen: "127.0.0.1:0", TLS: mutual},
+		{Name: "default", TLS: serverFiles(t, ca)},
+		{Name: "plain", Listen: "127.0.0.1:0"},
+	}
+	b := start(t, cfg)
+	value := strings.Repeat("x", 200<<10)
+	for _, l := range []struct {
+		name string
+		tls  *tls.Config
+	}{{"mutual", ca.ClientConfig(ca.Client(pkix.Name{CommonName: "app"}))}, {"default", ca.ClientConfig()}, {"plain", nil}} {
+		client, err := kgo.NewClient(kgo.SeedBrokers(b.ListenerAddr(l.name)), kgo.DialTLSConfig(l.tls), kgo.ConsumeTopics("t"),
+			kgo.AllowAutoTopicCreation(), kgo.ProducerBatchCompression(kgo.NoCompression()))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer client.Close()
+		if err := client.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Value: []byte(value + l.name)}).FirstErr(); err != nil {
+			t.Fatal(err)
+		}
+		if records := client.PollRecords(t.Context(), 1).Records(); len(records) != 1 || string(records[0].Value) != value+"mutual" {
+			t.Fatalf("listener %s: %d records, want the first one", l.name, len(records))
+		}
+		configs, err := kadm.NewClient(client).DescribeBrokerConfigs(t.Context(), 1)
+		if err != nil {
+			t.Fatal(err)
+		}
+		described := map[string]string{}
+		for _, c := range configs[0].Configs {
+			described[c.Key] = c.MaybeValue()
+		}
+		if got := described["listener.security.protocol.map"]; got != "DEFAULT:SSL,MUTUAL:SSL,PLAIN:PLAINTEXT" ||
+			!strings.Contains(described["advertised.listeners"], strings.ToUpper(l.name)+"://"+b.ListenerAddr(l.name)) {
+			t.Errorf("protocols %s, advertised %s", got, described["advertised.listeners"])
+		}
+	}
+	const expiry = `oncemq_tls_certificate_expiry_timestamp_seconds{listener="mutual"} 4.0709088e+09`
+	if _, metrics := httpGet(t, b, "/metrics"); !strings.Contains(metrics, expiry) {
+		t.Errorf("/metrics lacks %s", expiry)
+	}
+}
+
+func TestOnlyTLSWorksAtVersion1(t *testing.T) {
+	cfg := testConfig(t)
+	cfg.Version1 = true
+	needs := []broker.ListenerConfig{{Name: "named", Listen: "127.0.0.1:0"}, {Name: "default", SASL: []string{"SCRAM-SHA-256"}}}
+	for _, l := range needs {
+		cfg.Listeners = []broker.ListenerConfig{l}
+		if _, err := broker.Start(t.Context(), cfg); !errors.Is(err, node.ErrNeedsVersion2) || !strings.Contains(err.Error(), "`oncemq cluster finalize`") {
+			t.Fatalf("Start with %+v = %v, want an error that names the remedy", l, err)
+		}
+	}
+	cfg.Listeners = []broker.ListenerConfig{{Name: "default", TLS: serverFiles(t, testcert.NewCA())}}
+	b := start(t, cfg)
+	if err := errors.Join(b.Node().Finalize(t.Context(), nil), b.Close()); err != nil {
+		t.Fatal(err)
+	}
+	cfg.Listeners = needs
+	start(t, cfg)
+}
+
+// wildcardSocket is a loopback socket that claims to listen on all addresses.
+type wildcardSocket struct{ net.Listener }
+
+func (s wildcardSocket) Addr() net.Addr {
+	return &net.TCPAddr{IP: net.IPv4zero, Port: s.Listener.Addr().(*net.TCPAddr).Port}
+}
+
+func TestOpenListenersAreLogged(t *testing.T) {
+	ca := testcert.NewCA()
+	mutual := serverFiles(t, ca)
+	mutual.ClientCA = ca.Write(t.TempDir(), "ca")
+	var log logLines
+	cfg := testConfig(t)
+	cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
+	cfg.Bind = func(address netip.AddrPort) (net.Listener, error) {
+		l, err := net.Listen("tcp", netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), address.Port()).String())
+		if err == nil && address.Addr().IsUnspecified() {
+			l = wildcardSocket{l}
+		}
+		return l, err
+	}
+	cfg.Listen = freeAddr(t)
+	cfg.Listeners = []broker.ListenerConfig{
+		{Name: "encrypted", Listen: ":0", Advertise: "127.0.0.1:0", TLS: serverFiles(t, ca)},
+		{Name: "mutual", Listen: ":0", Advertise: "127.0.0.1:0", TLS: mutual},
+		{Name: "sasl", Listen: ":0", Advertise: cfg.Listen, SASL: []string{"SCRAM-SHA-256"}},
+	}
+	start(t, cfg).AwaitAdvertiseCheck()
+	if text := log.String(); strings.Count(text, "without authentication") != 1 || !strings.Contains(text, `ANONYMOUS" listener=encrypted`) ||
+		strings.Count(text, "does not lead") != 1 || !strings.Contains(text, "the address is that of listener default") {
+		t.Errorf("log = %s\nwant one warning about authentication and one about an advertised address", text)
+	}
+}
