@@ -21,8 +21,9 @@ type DeleteTopicsOptions struct {
 	JSON     bool
 }
 
-// deletion is the result of deleting a topic, a consumer group or a committed offset.
+// deletion is the result of deleting a topic, a consumer group, a committed offset or a user.
 type deletion struct {
+	User      string `json:"user,omitempty"`
 	Group     string `json:"group,omitempty"`
 	Topic     string `json:"topic,omitempty"`
 	Partition *int32 `json:"partition,omitempty"`
@@ -36,6 +37,8 @@ func (d deletion) String() string {
 	switch {
 	case d.Partition != nil:
 		return fmt.Sprintf("offset of group %s in %s/%d", escape.Name(d.Group), d.Topic, *d.Partition)
+	case d.User != "":
+		return "user " + escape.Name(d.User)
 	case d.Group != "":
 		return "group " + escape.Name(d.Group)
 	default:

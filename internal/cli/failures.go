@@ -9,6 +9,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 )
 
 // failuresPerCause limits the items that are named for one cause. The others are counted.
@@ -115,5 +117,18 @@ func brokerError(err error, text string) error {
 	if errors.Is(err, kerr.RequestTimedOut) {
 		return fmt.Errorf("%w (%s)", errTimedOut, text)
 	}
+	if clientsecurity.Denied(err) {
+		return deniedError{text, err}
+	}
 	return errors.New(text)
 }
+
+// deniedError is a broker's message that keeps its error code, so that the command can name the
+// missing ACL.
+type deniedError struct {
+	text string
+	code error
+}
+
+func (e deniedError) Error() string { return e.text }
+func (e deniedError) Unwrap() error { return e.code }

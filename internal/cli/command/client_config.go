@@ -2,6 +2,7 @@ package command
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -42,6 +43,7 @@ func clientFlags(cmd *cobra.Command) (brokers func() (cli.Brokers, error), file 
 	return func() (brokers cli.Brokers, err error) {
 		if brokers, *file, err = loadConnection(cmd); err == nil {
 			printWarnings(cmd, file.Warnings)
+			cmd.SetContext(context.WithValue(cmd.Context(), securityKey{}, brokers.Security))
 		}
 		return brokers, err
 	}, file

@@ -231,7 +231,7 @@ func profileDeleteCommand() *cobra.Command {
 		Args:              exactlyOne("profile name"),
 		ValidArgsFunction: firstArgOnly(completeProfiles),
 	}
-	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask for confirmation")
+	yesFlag(cmd, &yes)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		return failed(cli.DeleteProfile(cmd.Context(), environment(), profileStore(), args[0], yes))
 	}

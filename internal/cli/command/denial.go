@@ -1,0 +1,104 @@
+package command
+
+import (
+	"errors"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
+)
+
+// securityKey is the context key of the *clientsecurity.Config with which a command connects.
+type securityKey struct{}
+
+// rights are what a command needs on each type of resource, as flags of `oncemq acl allow`.
+type rights struct{ topic, group, cluster string }
+
+// rightsOf returns what the command with the given path, without "oncemq", needs.
+func rightsOf(path string) rights {
+	switch path {
+	case "produce":
+		return rights{topic: "--produce"}
+	case "consume":
+		return rights{topic: "--consume", group: "--consume"}
+	case "producers":
+		return rights{topic: "--operation read"}
+	case "topic create":
+		return rights{topic: "--operation create,describe,describe_configs"}
+	case "topic describe":
+		return rights{topic: "--operation describe,describe_configs"}
+	case "topic alter":
+		return rights{topic: "--operation alter,alter_configs", cluster: "--operation alter"}
+	case "topic trim", "topic delete":
+		return rights{topic: "--operation delete"}
+	case "group list", "group describe":
+		return rights{topic: "--operation describe", group: "--operation describe"}
+	case "group reset":
+		return rights{topic: "--consume", group: "--consume"}
+	case "group delete":
+		return rights{topic: "--operation read", group: "--operation delete"}
+	case "verify", "bench":
+		return rights{topic: "--operation all"}
+	case "node list", "cluster status", "user list", "acl list":
+		return rights{cluster: "--operation describe"}
+	case "backup": // needs a super user
+		return rights{}
+	}
+	if strings.HasPrefix(path, "quota ") {
+		return rights{cluster: "--operation alter_configs"}
+	}
+	return rights{cluster: "--operation alter"}
+}
+
+// adviseOnDenial returns the line that says how to get the access for lack of which cmd has failed,
+// or "".
+func adviseOnDenial(cmd *cobra.Command, err error) string {
+	security, connected := cmd.Context().Value(securityKey{}).(*clientsecurity.Config)
+	if !connected || !clientsecurity.Denied(err) || strings.Contains(err.Error(), "oncemq acl allow") {
+		return ""
+	}
+	path := strings.TrimPrefix(cmd.CommandPath(), "oncemq ")
+	needs, ofGroups := rightsOf(path), strings.HasPrefix(path, "group ")
+	var operations string
+	var resource []string
+	switch {
+	case errors.Is(err, kerr.GroupAuthorizationFailed):
+		operations, resource = needs.group, namedResources(cmd, "group", ofGroups)
+	case errors.Is(err, kerr.ClusterAuthorizationFailed) && needs.cluster != "":
+		operations, resource = needs.cluster, []string{"--cluster"}
+	case path == "verify" || path == "bench" && !cmd.Flags().Changed("topic"):
+		operations, resource = needs.topic, []string{"--topic-prefix", "oncemq-" + path}
+	default: // a producer ID needs access to any topic
+		operations, resource = needs.topic, namedResources(cmd, "topic", !ofGroups)
+	}
+	if operations == "" {
+		return ""
+	}
+	return security.GrantAdvice(append(strings.Fields(operations), resource...)...)
+}
+
+// namedResources returns --topic or --group for each such resource on the command line, or for a
+// placeholder if there is none.
+func namedResources(cmd *cobra.Command, kind string, inArguments bool) (flags []string) {
+	var names []string
+	if inArguments {
+		names = append(names, cmd.Flags().Args()...)
+	}
+	if flag := cmd.Flag(kind); flag != nil && flag.Changed {
+		if list, ok := flag.Value.(pflag.SliceValue); ok {
+			names = append(names, list.GetSlice()...)
+		} else {
+			names = append(names, flag.Value.String())
+		}
+	}
+	if len(names) == 0 {
+		names = []string{strings.ToUpper(kind)}
+	}
+	for _, name := range names {
+		flags = append(flags, "--"+kind, name)
+	}
+	return flags
+}
