@@ -1,6 +1,7 @@
 package producer
 
 import (
+	"crypto/tls"
 	"encoding/binary"
 	"io"
 	"net"
@@ -21,6 +22,9 @@ type scriptedBroker struct {
 	// While frozen is set, requests other than Produce get no response and are sent to ignored.
 	frozen  atomic.Bool
 	ignored chan kmsg.Request
+	// logins counts the logins, each of which expires at once. They fail while refusing is set.
+	logins   atomic.Int32
+	refusing atomic.Bool
 }
 
 // attempt is a batch that waits for the test's response.
@@ -30,11 +34,16 @@ type attempt struct {
 	respond func(*kerr.Error) // nil stores the batch at its first sequence
 }
 
-func startScripted(t *testing.T) *scriptedBroker {
+func startScripted(t *testing.T) *scriptedBroker { return startScriptedTLS(t, nil) }
+
+func startScriptedTLS(t *testing.T, config *tls.Config) *scriptedBroker {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
+	}
+	if config != nil {
+		listener = tls.NewListener(listener, config)
 	}
 	b := &scriptedBroker{listener: listener, attempts: make(chan attempt, 100), ignored: make(chan kmsg.Request, 100)}
 	var running sync.WaitGroup
@@ -110,8 +119,15 @@ func (b *scriptedBroker) queue(conn net.Conn, topic kmsg.ProduceRequestTopic, re
 func (b *scriptedBroker) fill(request kmsg.Request, response kmsg.Response, producerID int64) {
 	switch response := response.(type) {
 	case *kmsg.ApiVersionsResponse:
-		for key, version := range map[kmsg.Key]int16{kmsg.Produce: 11, kmsg.Metadata: 9, kmsg.InitProducerID: 4, kmsg.DescribeConfigs: 4, kmsg.ApiVersions: 3} {
+		for key, version := range map[kmsg.Key]int16{
+			kmsg.Produce: 11, kmsg.Metadata: 9, kmsg.InitProducerID: 4, kmsg.DescribeConfigs: 4, kmsg.ApiVersions: 3, kmsg.SASLHandshake: 1, kmsg.SASLAuthenticate: 2,
+		} {
 			response.ApiKeys = append(response.ApiKeys, kmsg.ApiVersionsResponseApiKey{ApiKey: key.Int16(), MaxVersion: version})
+		}
+	case *kmsg.SASLAuthenticateResponse:
+		b.logins.Add(1)
+		if response.SessionLifetimeMillis = 1; b.refusing.Load() {
+			response.ErrorCode = kerr.SaslAuthenticationFailed.Code
 		}
 	case *kmsg.InitProducerIDResponse:
 		response.ProducerID, response.ProducerEpoch = producerID, 0

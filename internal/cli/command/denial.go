@@ -2,6 +2,7 @@ package command
 
 import (
 	"errors"
+	"fmt"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -53,12 +54,14 @@ func rightsOf(path string) rights {
 	return rights{cluster: "--operation alter"}
 }
 
-// adviseOnDenial returns the line that says how to get the access for lack of which cmd has failed,
-// or "".
-func adviseOnDenial(cmd *cobra.Command, err error) string {
+// withDenialAdvice adds a line to the error of cmd that says how to get a missing ACL.
+func withDenialAdvice(cmd *cobra.Command, err error) error {
+	if !clientsecurity.Denied(err) { // also of a command that has not started, and has no context
+		return err
+	}
 	security, connected := cmd.Context().Value(securityKey{}).(*clientsecurity.Config)
-	if !connected || !clientsecurity.Denied(err) || strings.Contains(err.Error(), "oncemq acl allow") {
-		return ""
+	if !connected || strings.Contains(err.Error(), "oncemq acl allow") {
+		return err
 	}
 	path := strings.TrimPrefix(cmd.CommandPath(), "oncemq ")
 	needs, ofGroups := rightsOf(path), strings.HasPrefix(path, "group ")
@@ -75,9 +78,9 @@ func adviseOnDenial(cmd *cobra.Command, err error) string {
 		operations, resource = needs.topic, namedResources(cmd, "topic", !ofGroups)
 	}
 	if operations == "" {
-		return ""
+		return err
 	}
-	return security.GrantAdvice(append(strings.Fields(operations), resource...)...)
+	return fmt.Errorf("%w\n%s", err, security.GrantAdvice(append(strings.Fields(operations), resource...)...))
 }
 
 // namedResources returns --topic or --group for each such resource on the command line, or for a
