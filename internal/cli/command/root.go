@@ -71,9 +71,9 @@ func run(ctx context.Context, args []string) int {
 func execute(ctx context.Context, root *cobra.Command, args []string) int {
 	root.SetArgs(args)
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error { return flagError(cmd, args, err) })
-	err := root.ExecuteContext(ctx)
+	cmd, err := root.ExecuteContextC(ctx)
 	if err != nil {
-		root.PrintErrln("oncemq: " + escape.Error(err))
+		root.PrintErrln("oncemq: " + escape.Error(withDenialAdvice(cmd, err)))
 	}
 	return exitCode(err)
 }
@@ -99,7 +99,7 @@ fsyncs before it acknowledges, and replicates with Raft.
 	}
 	runRoot(root)
 	root.AddCommand(serveCommand(), devCommand(), topicCommand(), produceCommand(), consumeCommand(), groupCommand(), producersCommand(),
-		nodeCommand(), clusterCommand(), secretCommand(), profileCommand(), backupCommand(), restoreCommand(),
+		nodeCommand(), clusterCommand(), secretCommand(), userCommand(), aclCommand(), profileCommand(), backupCommand(), restoreCommand(),
 		verifyCommand(), benchCommand(), checkDataCommand(), acceptLossCommand(), demoCommand(), versionCommand())
 	useDecimalFlags(root)
 	trackRepeatedFlags(root)
