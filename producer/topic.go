@@ -71,8 +71,9 @@ func (t *topic) fits(s *send, c *client) bool {
 
 // lookup is one attempt to get a topic's metadata, shared by all records that wait for it.
 type lookup struct {
-	done chan struct{}
-	err  error // valid once done is closed
+	client *client
+	done   chan struct{}
+	err    error // valid once done is closed
 }
 
 // awaitTopic sets s.topic, and first waits until the topic exists. A record that waited in franz-go
@@ -104,6 +105,9 @@ func (p *Producer) awaitTopic(ctx context.Context, s *send) error {
 		if !ok {
 			return p.blockError(ctx, obstacle, problem)
 		}
+		if isRefusal(l.client.closed) {
+			return l.client.closed
+		}
 	}
 }
 
@@ -123,7 +127,7 @@ func (p *Producer) startLookup(name string) (*lookup, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := &lookup{done: make(chan struct{})}
+	l := &lookup{client: c, done: make(chan struct{})}
 	p.lookups[name] = l
 	p.background.Go(func() {
 		defer close(l.done)
@@ -134,9 +138,6 @@ func (p *Producer) startLookup(name string) (*lookup, error) {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		delete(p.lookups, name)
-		if l.err != nil && isRefusal(c.closed) {
-			l.err = c.closed
-		}
 		if t != nil {
 			p.topics[name] = t
 		}
