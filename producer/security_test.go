@@ -10,9 +10,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/oncemq/oncemq/internal/base/secret"
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/security/certfile"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -43,8 +44,7 @@ func TestSecureConnectionsAndTheirMistakes(t *testing.T) {
 	const loopback = "127.0.0.1:0"
 	b, err := broker.Start(t.Context(), broker.Config{
 		Dir: "/data", FS: memfs.New(), Listen: loopback, OnFatal: func(err error) { t.Error(err) },
-		FirstAdmin: broker.FirstAdmin{Name: "admin", Password: secret.New("hunter2")},
-		Settings:   map[string]string{"auto.create.topics.enable": "true"},
+		Settings: map[string]string{"auto.create.topics.enable": "true"},
 		Listeners: []broker.ListenerConfig{
 			{Name: "login", Listen: loopback, TLS: files, SASL: []string{"SCRAM-SHA-512", "PLAIN"}},
 			{Name: "mutual", Listen: loopback, TLS: mutual},
@@ -54,6 +54,15 @@ func TestSecureConnectionsAndTheirMistakes(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = b.Close() })
+	plaintext, err := kadm.NewOptClient(kgo.SeedBrokers(b.Addr()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer plaintext.Close()
+	user := kadm.UpsertSCRAM{User: "admin", Mechanism: kadm.ScramSha512, Iterations: 4096, Password: "hunter2"}
+	if created, err := plaintext.AlterUserSCRAMs(t.Context(), nil, []kadm.UpsertSCRAM{user}); err != nil || !created.Ok() {
+		t.Fatalf("create a user: %v, %v", err, created.Error())
+	}
 	const admin = "sasl.mechanism=SCRAM-SHA-512;sasl.username=admin;sasl.password=hunter2"
 	trust, withTLS := "ssl.ca.location="+mutual.ClientCA+";", WithTLS(ca.ClientConfig())
 	for _, x := range []struct {
