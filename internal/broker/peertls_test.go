@@ -21,6 +21,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/broker"
+	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -204,6 +205,29 @@ func TestRecoveryRejectsLostNodeThatRequiresTLS(t *testing.T) {
 		_, err := node.RecoverMetadata(c.t.Context(), env, "/data", []int32{2, 3}, func(node.MetadataRecovery) error { return errors.New("planned") })
 		if !errors.Is(err, metadata.ErrCannotRecover) || !strings.Contains(err.Error(), "requires TLS is running at 127.0.0.1:9192") {
 			c.t.Errorf("RecoverMetadata = %v, want that node 2 is running", err)
+		}
+	})
+}
+
+// The only founder of a cluster that has grown does not create a second one after it has lost its
+// disk and the secret.
+func TestEmptySoleFounderNoticesPeersWithOtherSecret(t *testing.T) {
+	dir := t.TempDir()
+	key := writeSecrets(t, filepath.Join(dir, "key"), "a")
+	withPipeCluster(t, func(cfg *broker.Config) { cfg.ClusterSecretFile = key }, func(c *pipeCluster) {
+		if err := c.brokers[0].Close(); err != nil {
+			c.t.Fatal(err)
+		}
+		for _, file := range []string{"", writeSecrets(t, filepath.Join(dir, "new"), "b")} {
+			cfg := c.configs[0]
+			cfg.FS, cfg.Founders, cfg.ClusterSecretFile = memfs.New(), cfg.Founders[:1], file
+			b, err := broker.Start(c.t.Context(), cfg)
+			if err == nil {
+				b.Close()
+			}
+			if !errors.Is(err, bootstrap.ErrJoin) || !strings.Contains(err.Error(), "other TLS settings") {
+				c.t.Errorf("secret file %q: Start = %v, want that another node dials", file, err)
+			}
 		}
 	})
 }

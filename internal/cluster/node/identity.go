@@ -66,9 +66,13 @@ func (n *Node) checkSoleFounder(ctx context.Context) error {
 	if len(n.cfg.Founders) != 1 || len(n.seeds()) > 0 || n.cluster.identity.Bootstrapped() {
 		return nil
 	}
-	if address, ok := n.cluster.listener.AwaitDialer(ctx); ok {
+	switch dialer, ok := n.cluster.listener.AwaitDialer(ctx); {
+	case dialer.Mismatch != nil: // the secret may have been lost with the disk
+		return fmt.Errorf("%w: %s is empty, but a node at %s dials this address with other TLS settings (%w); correct them, "+
+			"or stop that node to create a new cluster", bootstrap.ErrJoin, n.cfg.Dir, dialer.Address, dialer.Mismatch)
+	case ok:
 		return fmt.Errorf("%w: %s is empty, but the node at %s has a peer with this address; add --join %[3]s to replace "+
-			"that peer's disk, or stop the nodes of that cluster to create a new one", bootstrap.ErrJoin, n.cfg.Dir, address)
+			"that peer's disk, or stop the nodes of that cluster to create a new one", bootstrap.ErrJoin, n.cfg.Dir, dialer.Address)
 	}
 	return context.Cause(ctx)
 }

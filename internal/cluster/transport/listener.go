@@ -33,7 +33,7 @@ type Listener struct {
 	done        chan struct{}
 	running     sync.WaitGroup
 	queries     chan struct{} // semaphore for queries in progress
-	early       chan hello    // the first hello of a finalized node before Start; capacity 1
+	early       chan Dialer   // the first before Start; capacity 1
 
 	mu         sync.Mutex
 	closing    bool
@@ -45,7 +45,7 @@ type Listener struct {
 // called. secure may be nil.
 func Listen(l net.Listener, secure *TLS, logger *slog.Logger, handleQuery func(query []byte) []byte) *Listener {
 	here := &Listener{listener: l, tls: secure, handleQuery: handleQuery, done: make(chan struct{}), queries: make(chan struct{}, queriesMax)}
-	here.early = make(chan hello, 1)
+	here.early = make(chan Dialer, 1)
 	here.log = newLimitedLog(logger, &here.ticks)
 	here.running.Go(here.acceptAll)
 	here.running.Go(here.tickLoop)
@@ -76,17 +76,32 @@ func (l *Listener) Start(t *Transport) {
 	}
 }
 
-// AwaitDialer returns the peer address of a node that has dialed this listener as one of its peers,
-// before Start. It waits for as long as a running node may pause between two attempts. ok is false
-// if there is none, or if ctx ends.
-func (l *Listener) AwaitDialer(ctx context.Context) (address string, ok bool) {
+// Dialer is a node that has dialed a listener before Start.
+type Dialer struct {
+	// Address is the peer address of a finalized node that has this one as a peer. With Mismatch it
+	// is only the host of a node that could not say what it wants.
+	Address string
+	// Mismatch says how the node's TLS settings differ, or is nil.
+	Mismatch error
+}
+
+func (l *Listener) noteDialer(d Dialer) {
 	select {
-	case h := <-l.early:
-		return h.address, true
+	case l.early <- d:
+	default:
+	}
+}
+
+// AwaitDialer waits for a Dialer for as long as a running node may pause between two attempts. ok is
+// false if there is none, or if ctx ends.
+func (l *Listener) AwaitDialer(ctx context.Context) (_ Dialer, ok bool) {
+	select {
+	case d := <-l.early:
+		return d, true
 	case <-time.After(3 * backoffMax): // it tries up to three addresses in turn
 	case <-ctx.Done():
 	}
-	return "", false
+	return Dialer{}, false
 }
 
 // Close stops listening, closes the Transport and waits for all goroutines. It is idempotent.
@@ -170,6 +185,9 @@ func (l *Listener) serve(nc net.Conn) {
 	if err != nil && !timer.Stop() {
 		err = errHandshakeTimeout
 	}
+	if _, mismatch := errors.AsType[*TLSError](err); mismatch || errors.Is(err, plaintextRejected) {
+		l.noteDialer(Dialer{remoteHost(nc), err})
+	}
 	if l.endHandshake(nc) && err != nil {
 		l.logRejection(nc, err)
 	}
@@ -190,11 +208,15 @@ func (l *Listener) logRejection(nc net.Conn, err error) {
 	case r.code == rejectFenced:
 		say = l.log.fail
 	}
-	host, _, splitErr := net.SplitHostPort(nc.RemoteAddr().String())
-	if splitErr != nil {
-		host = nc.RemoteAddr().String()
+	say("rejected peer connection", "remote", remoteHost(nc), "reason", cause(err))
+}
+
+func remoteHost(nc net.Conn) string {
+	host, _, err := net.SplitHostPort(nc.RemoteAddr().String())
+	if err != nil {
+		return nc.RemoteAddr().String()
 	}
-	say("rejected peer connection", "remote", host, "reason", cause(err))
+	return host
 }
 
 // open waits for a connection's first byte, and runs the TLS handshake if the byte starts one. It
@@ -241,10 +263,7 @@ func (l *Listener) handshake(nc net.Conn, in *frameReader) (*connection, error) 
 	t := l.joined.Load()
 	if t == nil {
 		if h.to != anyNode && h.requires >= Protocol2 {
-			select {
-			case l.early <- h:
-			default:
-			}
+			l.noteDialer(Dialer{Address: h.address})
 		}
 		return nil, reject(nc, notBootstrapped)
 	}
