@@ -5,12 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 
 	"github.com/oncemq/oncemq/internal/base/secret"
 	"github.com/oncemq/oncemq/internal/cluster/controller"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/security"
+	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/security/scram"
 )
 
@@ -49,13 +51,22 @@ func (a FirstAdmin) create(ctx context.Context, env node.Env, n *node.Node) erro
 			return fmt.Errorf("create the bootstrap user: %w", err)
 		}
 		if user := n.Topics().Users().ByName(a.Name); user != nil && user.ID == command.User.NewID {
-			env.Logger.Info("created the first admin", "user", a.Name)
+			logFirstAdmin(env.Logger, a.Name, n.Topics().ACLMode())
 		}
 	}
 	if n.Topics().FirstAdmin() != security.User(a.Name) {
 		env.Logger.Warn("bootstrap-user is ignored because the cluster has had other users", "user", a.Name)
 	}
 	return nil
+}
+
+func logFirstAdmin(logger *slog.Logger, name string, mode acl.Mode) {
+	if mode == acl.Enforce {
+		logger.Info("created the first admin; ACLs are enforced", "user", name)
+		return
+	}
+	logger.Warn("created the first admin; ACLs are not enforced because the cluster is not new", "user", name,
+		"hint", "add ACLs for the existing clients, then run `oncemq acl mode enforce`")
 }
 
 func (a FirstAdmin) command(random io.Reader) (*metadata.CreateFirstAdmin, error) {

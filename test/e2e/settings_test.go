@@ -46,6 +46,10 @@ var settingCases = map[string]settingCase{
 		s.must(err == nil && a.Topics[0].ErrorCode == 3, "%+v, %v", a, err)
 	}},
 	"connections.max.idle.ms": {"100", nil, func(s *settingEnv) { s.must(s.c.AwaitClose() == nil, "idle connection was not closed") }},
+	"connections.max.reauth.ms": {"60000", nil, func(s *settingEnv) {
+		lifetime := logInAsAdmin(s.t, brokerWithSASL(s.t, s.b.Config().Set...)).SessionLifetimeMillis
+		s.must(lifetime == 60_000, "session of %d ms", lifetime)
+	}},
 	"default.replication.factor": {"2", nil, func(s *settingEnv) {
 		_, err := s.c.CreateReplicatedTopic(freshName(), 1, -1, nil)
 		s.must(codeOf(err) == 38, "%v", err)

@@ -60,10 +60,9 @@ var fixedBrokerSettings = []fixedGroup{
 		{"ssl.truststore.password", password, ""},
 		{"ssl.truststore.type", text, "JKS"},
 	}},
-	{"authentication is not supported yet", []fixedSetting{
+	{"authentication is configured per listener: use --sasl and the --oauth flags", []fixedSetting{
 		{"authorizer.class.name", text, ""},
 		{"connection.failed.authentication.delay.ms", integer, "100"},
-		{"connections.max.reauth.ms", long, "0"},
 		{"delegation.token.expiry.check.interval.ms", long, "3600000"},
 		{"delegation.token.expiry.time.ms", long, "86400000"},
 		{"delegation.token.max.lifetime.ms", long, "604800000"},

@@ -81,6 +81,8 @@ type Values struct {
 	TimestampAfterMax      int64         // log.message.timestamp.after.max.ms, in milliseconds
 	TimestampBeforeMax     int64         // log.message.timestamp.before.max.ms, in milliseconds
 	WALBytes               int64         // wal.bytes; 0: no write-ahead log
+
+	ReauthenticationMax time.Duration // connections.max.reauth.ms; 0: no limit
 }
 
 // Defaults returns the default values of all settings.

@@ -112,6 +112,8 @@ var table = []Setting{
 		putNumber(func(v *Values) *int { return &v.ZstdLevel })},
 	{"connections.max.idle.ms", long, "600000", math.MinInt64, math.MaxInt64, static, "", "Time after which an idle connection is closed. Negative: never.",
 		putDuration(func(v *Values) *time.Duration { return &v.ConnectionIdleMax }, time.Millisecond)},
+	{"connections.max.reauth.ms", long, "0", 0, math.MaxInt64, static, "", "Time within which a SASL client must re-authenticate. 0: only when its token expires.",
+		putDuration(func(v *Values) *time.Duration { return &v.ReauthenticationMax }, time.Millisecond)},
 	{"default.replication.factor", integer, "-1", -1, math.MaxInt16, static, "", "Replication factor of a topic created without one. -1: 3, or the number of nodes if lower.",
 		putNumber(func(v *Values) *int16 { return &v.Replication })},
 	{"disk.low.water.bytes", long, "0", 0, 1 << 50, static, "", "Free disk space below which new batches are rejected with KAFKA_STORAGE_ERROR (56). 0: 256 MiB, at most 5% of the disk.",

@@ -22,6 +22,9 @@ func flagSet() *pflag.FlagSet {
 	for _, flag := range []string{"advertise", "tls-cert", "tls-key", "tls-client-ca"} {
 		listener.String(flag, "", "")
 	}
+	for _, name := range []string{"oauth-jwks", "oauth-issuer", "oauth-audience", "oauth-subject-claim"} {
+		listener.String(name, "", "")
+	}
 	AddListenerFlags(flags, listener)
 	flags.String("peer-listen", "", "")
 	flags.StringSlice("founders", nil, "")

@@ -58,6 +58,11 @@ func (s securedListener) mapSecurity() error {
 		// For SCRAM, the JAAS entry holds only what a broker logs in with at other brokers.
 		s.p.ignoreListener(s.kafka.name, "scram-sha-256.sasl.jaas.config")
 		s.p.ignoreListener(s.kafka.name, "scram-sha-512.sasl.jaas.config")
+		if _, mechanisms := s.get("sasl.enabled.mechanisms"); strings.Contains(strings.ToUpper(mechanisms), "OAUTHBEARER") {
+			if err := s.mapOAuth(); err != nil {
+				return err
+			}
+		}
 	}
 	if !strings.HasSuffix(s.kafka.protocol, "SSL") {
 		return nil

@@ -90,7 +90,7 @@ func TestUnsafeKafkaPropertiesAreErrors(t *testing.T) {
 		{"replica.selector.class=com.example.Selector", "", "must be one of org.apache.kafka.common.replica.RackAwareReplicaSelector"},
 		{"delete.topic.enable=false", "", "topic deletion is always enabled"},
 		{"remote.log.storage.system.enable=true", "", "remote storage is not supported"},
-		{"authorizer.class.name=secret", "", "authentication is not supported"},
+		{"authorizer.class.name=secret", "", "not safe to ignore"},
 		{"security.inter.broker.protocol=SSL", "", "TLS is configured per listener"},
 		{"ssl.keystore.password=secret", "", "ssl.keystore.password: this value cannot be applied"},
 		{"listener.name.a.plain.sasl.jaas.config=secret", "", "users are not read from JAAS"},

@@ -22,6 +22,11 @@ func listenerFlags(l *broker.ListenerConfig) *pflag.FlagSet {
 	flags.StringVar(&l.TLS.Key, "tls-key", "", "PEM `FILE` with the unencrypted key of --tls-cert")
 	flags.StringVar(&l.TLS.ClientCA, "tls-client-ca", "", "PEM `FILE` with CAs; clients of --listen then need a certificate from one of them")
 	flags.StringSliceVar(&l.SASL, "sasl", nil, "SASL `MECHANISMS` with which clients of --listen must log in: SCRAM-SHA-256, SCRAM-SHA-512, PLAIN, OAUTHBEARER")
+	flags.StringVar(&l.OAuth.JWKS, "oauth-jwks", "", "https `URL` or file of the key set that signs the tokens of OAUTHBEARER")
+	flags.StringVar(&l.OAuth.CAFile, "oauth-ca", "", "PEM `FILE` with the CAs that verify --oauth-jwks (default: the system's)")
+	flags.StringVar(&l.OAuth.Issuer, "oauth-issuer", "", "`ISSUER` that a token must have")
+	flags.StringVar(&l.OAuth.Audience, "oauth-audience", "", "`AUDIENCE` that a token must include")
+	flags.StringVar(&l.OAuth.SubjectClaim, "oauth-subject-claim", "", "`NAME` of the token's claim that identifies the client (default: sub)")
 	flags.StringVar(&l.PrincipalPrefix, "principal-prefix", "", "`TEXT` that is put before the subjects of certificates and tokens, so that they cannot pose as local users")
 	return flags
 }
@@ -61,6 +66,11 @@ func loadListeners(cfg *config.Config, defaultListener broker.ListenerConfig) (a
 		return nil, fmt.Errorf("%s: %w", listenerSource(cfg, invalid.Name, invalid.Key), invalid.Err)
 	}
 	for _, l := range all {
+		if l.OAuth.JWKS != "" {
+			if err := l.OAuth.Check(); err != nil {
+				return nil, fmt.Errorf("%s: %w", listenerSource(cfg, l.Name, "oauth-jwks"), err)
+			}
+		}
 		if l.TLS == (certfile.Files{}) {
 			continue
 		}
@@ -95,7 +105,7 @@ func normalizeListener(cfg *config.Config, l *broker.ListenerConfig) (err error)
 	for _, file := range []struct {
 		flag string
 		path *string
-	}{{"tls-cert", &l.TLS.Cert}, {"tls-key", &l.TLS.Key}, {"tls-client-ca", &l.TLS.ClientCA}} {
+	}{{"tls-cert", &l.TLS.Cert}, {"tls-key", &l.TLS.Key}, {"tls-client-ca", &l.TLS.ClientCA}, {"oauth-jwks", &l.OAuth.JWKS}, {"oauth-ca", &l.OAuth.CAFile}} {
 		key := config.ListenerKey(l.Name, file.flag)
 		if cfg.IsSet(key) && *file.path == "" {
 			return fmt.Errorf("%s: empty file name", cfg.Source(key))

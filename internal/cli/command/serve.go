@@ -24,6 +24,7 @@ type serveOptions struct {
 	data, listen, advertise, http, rack string
 	defaultListener                     broker.ListenerConfig   // as the flags set it
 	listeners                           []broker.ListenerConfig // see applyListeners
+	firstAdmin                          firstAdminOptions
 	clusterID                           string
 	peers                               peerOptions
 	protection                          protectionOptions
@@ -49,6 +50,9 @@ Listeners
 
   A listener's keys are the flags of --listen, which beside named listeners opens only if it is
   given. In the file they go under [listener.NAME]. Named listeners and SASL need cluster version 2.
+
+  Give the founders of a cluster with SASL --bootstrap-user and --bootstrap-password-file. That user
+  may do everything, and creates the others with "oncemq user create".
 
 Clusters
   Without --founders or --join the broker is a single-node cluster. Three nodes store each record
@@ -146,6 +150,7 @@ func serveCommand() *cobra.Command {
 	flags.StringVar(&o.clusterID, "cluster-id", "", "`ID` of the cluster that --data must belong to; a foreign data directory is then an error, and without --join a missing or empty one")
 	o.defaultListener = broker.ListenerConfig{Name: broker.DefaultListener, Listen: "127.0.0.1:9092"}
 	config.AddListenerFlags(flags, listenerFlags(&o.defaultListener))
+	o.firstAdmin.addFlags(flags)
 	listenFlag(flags, &o.http, "http", "127.0.0.1:9644", "address to listen on for /livez, /readyz and /metrics, or a comma-separated list; if not given, also [::1]")
 	flags.BoolVar(&o.pprof, "pprof", false, "serve pprof profiles on --http, under /debug/pprof/")
 	listenFlag(flags, &o.peers.listen, "peer-listen", "", "address to listen on for the other nodes of the cluster, or a comma-separated list")
@@ -187,6 +192,9 @@ func readConfigFile(name string) ([]byte, error) {
 // settings in o.
 func (o *serveOptions) applyConfig(cfg *config.Config) (err error) {
 	if err := o.applyListeners(cfg); err != nil {
+		return err
+	}
+	if err := o.firstAdmin.load(cfg); err != nil {
 		return err
 	}
 	if err := o.validate(cfg.Source); err != nil {
@@ -241,7 +249,7 @@ func serve(ctx context.Context, o serveOptions) error {
 	}
 	warnIfConnectionsCapped(settings.Defaults().With(o.settings).Connections, files.Connections, logger)
 	b, err := broker.Start(ctx, broker.Config{
-		Dir: o.data, FS: fileSystem(ctx), ClusterID: o.clusterID, Rack: o.rack,
+		Dir: o.data, FS: fileSystem(ctx), ClusterID: o.clusterID, Rack: o.rack, FirstAdmin: o.firstAdmin.FirstAdmin,
 		Listen: o.listen, Advertise: o.advertise, Listeners: o.listeners, HTTP: o.http, Pprof: o.pprof,
 		Founders: o.peers.founders, Join: o.peers.join, NodeID: o.peers.nodeID,
 		PeerListen: o.peers.listen, PeerAdvertise: o.peers.advertise,

@@ -184,8 +184,8 @@ func (c *AlterUser) applySecurity(v *View) error {
 	return nil
 }
 
-// CreateFirstAdmin creates a user that is a super user until it is deleted. It does nothing if the
-// cluster ever had a user, so all nodes can propose it at every start. In a new cluster it also
+// CreateFirstAdmin creates a user that is a super user until it is deleted, and enforces ACLs if the
+// cluster is new. It does nothing if the cluster ever had a user, so all nodes can propose it. In a new cluster it also
 // sets the ACL mode to enforce.
 type CreateFirstAdmin struct {
 	User AlterUser `json:"user"`

@@ -12,6 +12,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/oncemq/oncemq/internal/security"
+	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/security/scram"
 )
 
@@ -146,6 +147,21 @@ func TestUsersNeedVersion2(t *testing.T) {
 	}
 	if after := s.AppendTo(nil); !bytes.Equal(before, after) || bytes.Contains(after, []byte("users")) {
 		t.Errorf("snapshot = %s, want it unchanged and without users", after)
+	}
+}
+
+func TestFirstAdminEnforcesACLsOnlyInANewCluster(t *testing.T) {
+	topic := &CreateTopic{Name: "t", ID: number(1), Partitions: [][]int32{{1}}}
+	for i, before := range [][]Command{nil, {topic}, {topic, &DeleteTopic{Name: "t", ID: topic.ID}}, {&SetACLMode{Mode: acl.Off}}, {setPassword("b", 2)}} {
+		s := stateForUsers(t, Version2)
+		for _, c := range append(before, &CreateFirstAdmin{User: *setPassword("a", 1)}) {
+			if result, err := s.Apply(Encode(c)); err != nil || result.Rejected != nil {
+				t.Fatal(err, result.Rejected)
+			}
+		}
+		if mode := s.View().ACLMode(); (mode == acl.Enforce) != (before == nil) {
+			t.Errorf("history %d: mode = %s", i, mode)
+		}
 	}
 }
 

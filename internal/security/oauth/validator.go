@@ -83,6 +83,21 @@ type Validator struct {
 // an invalid Config or an unusable file. It does not wait for a URL, so that the issuer's outage
 // does not keep a broker from starting.
 func New(ctx context.Context, cfg Config) (*Validator, error) {
+	v, err := unstarted(ctx, cfg)
+	if err == nil {
+		v.keys.start(ctx)
+	}
+	return v, err
+}
+
+// Check returns the error of New. It reads the files, and contacts no server.
+func (cfg Config) Check() error {
+	_, err := unstarted(context.Background(), cfg)
+	return err
+}
+
+// unstarted is New without the refreshes.
+func unstarted(ctx context.Context, cfg Config) (*Validator, error) {
 	switch {
 	case cfg.JWKS == "":
 		return nil, errors.New("the JWKS URL or file is required")
@@ -110,7 +125,6 @@ func New(ctx context.Context, cfg Config) (*Validator, error) {
 			return nil, fmt.Errorf("read JWKS file %s: %w", src.name, err)
 		}
 	}
-	keys.start(ctx)
 	return &Validator{config: cfg, keys: keys}, nil
 }
 
