@@ -115,6 +115,7 @@ linters:
             - "**/internal/{server/fetch/session,cli/offsetspec,cli/recordfmt}/**"
             - "!$test"
             - "!**/vfs/{errfs,memfs}/**"
+            - "!**/internal/kafka/clientsecurity/**"
             - "!**/vfs/{direct,os,os_linux,os_darwin,owner}.go"
           deny:
             - { pkg: os, desc: files come in as a vfs.FS }
@@ -167,9 +168,9 @@ linters:
       - { path: _test\.go, linters: [funlen], text: 'too long \((\d\d|100) >' }
       - { path: _test\.go, linters: [revive], text: 'file length is ([5-7]\d\d|800) lines' }
       # Real clocks and global loggers belong to the outermost shell and to tests.
-      - path: '_test\.go|^(test|cmd|oncemqtest|producer|internal/(testutil|verify|bench|localcluster|broker|cli/command))/'
+      - path: '_test\.go|^(test|cmd|oncemqtest|producer|internal/(kafka/clientsecurity|testutil|verify|bench|localcluster|broker|cli/command))/'
         linters: [forbidigo]
         text: comes in through the constructor
-      - path: '_test\.go|^(test|cmd|oncemqtest|producer|internal/(testutil|verify|bench|localcluster|demo|broker|cli|server|httpserver|security/(audit|oauth)|consumergroup/coordinator|cluster/(node|transport|bootstrap)))/'
+      - path: '_test\.go|^(test|cmd|oncemqtest|producer|internal/(kafka/clientsecurity|testutil|verify|bench|localcluster|demo|broker|cli|server|httpserver|security/(audit|oauth)|consumergroup/coordinator|cluster/(node|transport|bootstrap)))/'
         linters: [forbidigo]
         text: the core has no timers
