@@ -45,7 +45,20 @@ func runTests(m *testing.M) (code int) {
 			code = 1
 		}
 	}()
+	if err := hideProfiles(); err != nil {
+		fmt.Fprintln(os.Stderr, "e2e:", err)
+		return 1
+	}
 	return m.Run()
+}
+
+// hideProfiles keeps the commands away from the developer's profiles. The go command has its
+// settings in the same directory, and still needs them.
+func hideProfiles() error {
+	if dir, err := os.UserConfigDir(); err == nil && os.Getenv("GOENV") == "" {
+		_ = os.Setenv("GOENV", filepath.Join(dir, "go", "env"))
+	}
+	return errors.Join(os.Setenv("XDG_CONFIG_HOME", workDir), os.Unsetenv("ONCEMQ_PROFILE"))
 }
 
 // buildOnce builds the binary for the first test that needs it.
