@@ -14,6 +14,8 @@ var (
 		"Memory reserved for requests and responses beyond each connection's own allowance, by budget.", []string{"budget"}, nil)
 	memoryMaxDesc = prometheus.NewDesc("oncemq_request_memory_max_bytes", "Limit of oncemq_request_memory_bytes; connections wait at the limit.",
 		[]string{"budget"}, nil)
+	aclsDesc              = prometheus.NewDesc("oncemq_acls", "ACLs in the cluster metadata.", nil, nil)
+	aclModeDesc           = prometheus.NewDesc("oncemq_acl_mode", "1 for the cluster's ACL mode: off, audit or enforce.", []string{"mode"}, nil)
 	sessionsDesc          = prometheus.NewDesc("oncemq_fetch_sessions", "Open fetch sessions.", nil, nil)
 	sessionPartitionsDesc = prometheus.NewDesc("oncemq_fetch_session_partitions", "Partitions in all fetch sessions.", nil, nil)
 	evictedDesc           = prometheus.NewDesc("oncemq_fetch_session_evictions_total", "Fetch sessions evicted because the session cache was full.", nil, nil)
@@ -28,7 +30,7 @@ func (s *Server) Describe(to chan<- *prometheus.Desc) {
 	for _, c := range s.collectors() {
 		c.Describe(to)
 	}
-	for _, d := range []*prometheus.Desc{connectionsDesc, pendingDesc, waitingDesc, memoryDesc, memoryMaxDesc, sessionsDesc, sessionPartitionsDesc, evictedDesc} {
+	for _, d := range []*prometheus.Desc{connectionsDesc, pendingDesc, waitingDesc, memoryDesc, memoryMaxDesc, aclsDesc, aclModeDesc, sessionsDesc, sessionPartitionsDesc, evictedDesc} {
 		to <- d
 	}
 }
@@ -49,6 +51,9 @@ func (s *Server) Collect(to chan<- prometheus.Metric) {
 	gauge(connectionsDesc, open)
 	gauge(pendingDesc, pending)
 	gauge(waitingDesc, waiting)
+	view := s.Node.Topics()
+	gauge(aclsDesc, int64(view.ACLs().Len()))
+	gauge(aclModeDesc, 1, string(view.ACLMode()))
 	sessions, size, evicted := s.Fetch.SessionStats()
 	gauge(sessionsDesc, int64(sessions))
 	gauge(sessionPartitionsDesc, int64(size.Partitions))

@@ -344,7 +344,7 @@ func (c *connection) newCall() request.Call {
 // execute runs a request other than Produce and writes the response. It takes ownership of f.
 func (c *connection) execute(a api, supported bool, f *request.Frame, size int) error {
 	call := c.newCall()
-	call.Frame = f
+	call.Frame, call.Rule = f, a.rule
 	defer call.Release()
 	var err error
 	if !supported {

@@ -13,7 +13,10 @@ import (
 func (s *Server) initProducerID(c *request.Call, req *kmsg.InitProducerIDRequest) error {
 	resp := kmsg.NewPtrInitProducerIDResponse()
 	resp.ProducerID, resp.ProducerEpoch = -1, -1
+	guard := c.Guard(c.Ctx)
 	switch id := req.TransactionalID; {
+	case id == nil && !guard.AuthorizeProducerID():
+		resp.ErrorCode = int16(guard.DenialCode(errcode.ClusterAuthorizationFailed, errcode.CoordinatorLoadInProgress))
 	case id != nil && *id == "":
 		resp.ErrorCode = int16(errcode.InvalidRequest)
 	case id != nil:

@@ -257,7 +257,8 @@ func (c *connection) newProduceCall(f *request.Frame, size int) (*produceCall, e
 	c.meter.Charge(quota.ProducedBytes, wire.LengthSize+wire.PrefixSize+size)
 	call.open.Store(1)
 	call.users.Store(2)
-	check := produceCheck{server: c.server, topics: c.server.Resolver(c.ctx), call: call, req: req, seen: c.seenPartitions}
+	access := request.Access{Session: c.session, Action: wire.KeyProduce.String(), Rule: produceRule}
+	check := produceCheck{server: c.server, topics: c.server.Resolver(c.ctx, access), call: call, req: req, seen: c.seenPartitions}
 	check.owners = ownerCheck{c: c, view: check.topics.View}
 	check.run()
 	if len(c.seenPartitions) > partitionsKept {

@@ -24,6 +24,9 @@ func (c *connection) logRejection(topic string, p *producedPartition, result wir
 	case errcode.NotLeaderOrFollower, errcode.UnknownTopicOrPartition, errcode.UnknownTopicID:
 		// routine: the client refreshes its metadata
 		return
+	case errcode.TopicAuthorizationFailed:
+		// logged as a denial
+		return
 	}
 	s := c.server
 	if suppressed, ok := s.rejectionLog.AllowKey(s.Now(), rejectionCause{code, p.ack.Decision.Reason}); ok {

@@ -37,7 +37,7 @@ func (k *ownerCheck) check(p *producedPartition) rejection {
 		return k.deny(p.id.ID, "belongs to another principal")
 	case unissued && !k.confirmed:
 		// The partition learns of the gap only from a later batch that passes this check.
-		k.c.noteSkipped(p)
+		k.c.noteFirstSkipped(p.key, p.id)
 		return reject(errcode.NotLeaderOrFollower, "this node cannot confirm who owns the producer ID: retry later")
 	}
 	return rejection{}

@@ -60,6 +60,9 @@ func (k *produceCheck) run() {
 			if whole.code == errcode.None {
 				whole = k.partition(i, found, entry.Records)
 			}
+			if found == nil && k.topics.Unconfirmed {
+				k.expectRetry(requested, entry)
+			}
 			topic.partitions++
 			i++
 		}
@@ -169,6 +172,8 @@ func (k *produceCheck) records(p *producedPartition, replica request.Partition, 
 // notFound returns the code and message for a partition without a local replica.
 func (k *produceCheck) notFound(c errcode.Code, topic *metadata.Topic) (errcode.Code, string) {
 	switch {
+	case topic == nil && k.topics.Denied:
+		return errcode.TopicAuthorizationFailed, request.MsgTopicDenied
 	case c == errcode.NotLeaderOrFollower:
 		return c, raftgroup.ErrNotLeader.Error()
 	case topic == nil && k.topics.Unconfirmed:
@@ -179,6 +184,28 @@ func (k *produceCheck) notFound(c errcode.Code, topic *metadata.Topic) (errcode.
 		return errcode.UnknownTopicID, "topic ID does not exist"
 	default:
 		return c, "topic does not exist"
+	}
+}
+
+// expectRetry handles a batch that gets a retriable error because its denial is unconfirmed. If a
+// later batch of its producer is allowed, the partition must not take the gap for a loss. Only the
+// connection learns of it until then, so that a client without access cannot hold up other producers.
+func (k *produceCheck) expectRetry(requested wire.ProduceTopic, entry wire.ProducePartition) {
+	topic, exists := k.topics.View.ByID(requested.ID)
+	if k.req.Version < request.TopicIDVersionMin {
+		topic, exists = k.topics.View.ByName(string(requested.Name))
+	}
+	if header, ok := batch.ParseHeader(entry.Records); ok && exists {
+		k.owners.c.noteFirstSkipped(memlimit.Partition{Topic: topic.ID, Index: entry.Index}, header.Identity())
+	}
+}
+
+// noteFirstSkipped is noteSkipped for a batch that its partition does not hear of. It keeps an earlier
+// such batch, where the gap starts.
+func (c *connection) noteFirstSkipped(key memlimit.Partition, id batch.Identity) {
+	earlier, ok := c.skipped[producerKey{key, id.ID}]
+	if !ok || earlier.id.Epoch != id.Epoch || !c.server.Now().Before(earlier.until) {
+		c.noteSkipped(&producedPartition{key: key, id: id})
 	}
 }
 

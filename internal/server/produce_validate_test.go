@@ -13,7 +13,7 @@ import (
 func TestProduceToUnconfirmedTopicIsRetriable(t *testing.T) {
 	node := fakenode.New()
 	node.RefreshFunc = func() error { return errors.New("no majority") }
-	find := (&request.Env{Node: node}).Resolver(context.Background())
+	find := (&request.Env{Node: node}).Resolver(context.Background(), request.Access{})
 	find.ByName("none")
 	k := produceCheck{topics: find}
 	if c, _ := k.notFound(errcode.UnknownTopicOrPartition, nil); c != errcode.NotLeaderOrFollower {

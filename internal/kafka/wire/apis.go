@@ -223,7 +223,7 @@ var apis = [...]*api{
 	KeyElectLeaders: {
 		name: "ElectLeaders", flexible: 2, bytesMax: FrameBytesMax,
 		request:   layout{fixed(1).from(1), entries[kmsg.ElectLeadersRequestTopic](name, entries[int32](index)), fixed(4)},
-		rejection: layout{throttle, errorCode.from(1), emptyArray.from(1), rows(name, rows(index, errorCode, nullText)).upTo(0)},
+		rejection: layout{throttle, errorCode.from(1), rows(name, rows(index, errorCode, nullText))},
 	},
 	KeyIncrementalAlterConfigs: {
 		name: "IncrementalAlterConfigs", flexible: 1, bytesMax: FrameBytesMax,
@@ -241,7 +241,7 @@ var apis = [...]*api{
 			entries[kmsg.AlterPartitionAssignmentsRequestTopic](name,
 				entries[kmsg.AlterPartitionAssignmentsRequestTopicPartition](index, details[int32](fixed(4)))),
 		},
-		rejection: layout{throttle, zeros(1).from(1), errorCode, nullText, emptyArray},
+		rejection: layout{throttle, zeros(1).from(1), errorCode, nullText, rows(name, rows(index, errorCode, nullText))},
 	},
 	KeyListPartitionReassignments: {
 		name: "ListPartitionReassignments", flexible: 0, bytesMax: FrameBytesMax,

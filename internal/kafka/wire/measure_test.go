@@ -197,6 +197,8 @@ func TestRejectionsMatchKmsg(t *testing.T) {
 		want := []int{2, 2 * 3}
 		if _, whole := p.RejectionSize(nil); whole && p.Key == KeyMetadata {
 			want = []int{1 + 2} // the Java client ignores the code of the response itself
+		} else if whole && (p.Key == KeyElectLeaders || p.Key == KeyAlterPartitionReassignments) {
+			want = []int{1 + 2*3} // as in Kafka
 		} else if whole {
 			want = []int{1}
 		}

@@ -91,6 +91,8 @@ func (a ACL) Check() error {
 		return invalid("permission type %s: must be ALLOW or DENY", a.Permission)
 	case a.Name == "":
 		return invalid("resource name is empty")
+	case a.Host == "":
+		return invalid("host is empty: use * for all")
 	case a.Type == ClusterType && a.Resource != Cluster:
 		return invalid("resource name of the cluster must be %s", Cluster.Name)
 	case !strings.Contains(string(a.Principal), ":"):

@@ -8,6 +8,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -35,27 +36,32 @@ const (
 type operation struct {
 	name   string
 	access access
+	needs  acl.Operation // on the cluster
 	run    func(ctx context.Context, arguments []byte) (result []byte, err error)
 }
 
-func (h *Handler) operationTable() []operation {
+// operationTable returns the operations for a call. A backup has all records and credentials, so no
+// ACL allows it.
+func (h *Handler) operationTable(c *request.Call) []operation {
 	return []operation{
-		serve(adminapi.DescribeStatus, reads, h.Node.Status),
-		serve(adminapi.Finalize, changes, h.finalize),
-		serve(adminapi.SetNodeState, changes, h.setNodeState),
-		serve(adminapi.Rebalance, changes, h.rebalance),
-		serve(adminapi.SetReplicationFactor, changes, h.setReplicationFactor),
-		serve(adminapi.PlanRecovery, reads, h.Node.PlanRecovery),
-		serve(adminapi.Recover, changes, h.Node.Recover),
-		serve(adminapi.ReadMetadata, copies, h.Node.ReadMetadata),
-		serve(adminapi.DescribeLog, copies, h.Node.DescribeLog),
-		serve(adminapi.ReadLog, copies, h.Node.ReadLog),
+		serve(adminapi.DescribeStatus, reads, acl.Describe, h.Node.Status),
+		serve(adminapi.Finalize, changes, acl.Alter, h.finalize),
+		serve(adminapi.SetNodeState, changes, acl.Alter, h.setNodeState),
+		serve(adminapi.Rebalance, changes, acl.Alter, h.rebalance),
+		serve(adminapi.SetReplicationFactor, changes, acl.Alter, h.setReplicationFactor),
+		serve(adminapi.PlanRecovery, reads, acl.Alter, h.Node.PlanRecovery),
+		serve(adminapi.Recover, changes, acl.Alter, h.Node.Recover),
+		serve(adminapi.ReadMetadata, copies, request.SuperUsersOnly, h.Node.ReadMetadata),
+		serve(adminapi.DescribeLog, copies, request.SuperUsersOnly, h.Node.DescribeLog),
+		serve(adminapi.ReadLog, copies, request.SuperUsersOnly, h.Node.ReadLog),
+		serve(adminapi.DescribeACLMode, reads, acl.Describe, aclModes{c}.describe),
+		serve(adminapi.SetACLMode, changes, acl.Alter, aclModes{c}.set),
 	}
 }
 
 // serve adapts a typed handler. Clients see its errors as package errcode describes.
-func serve[Arguments, Result any](o adminapi.Operation[Arguments, Result], a access, handle func(context.Context, Arguments) (Result, error)) operation {
-	return operation{string(o), a, func(ctx context.Context, encoded []byte) ([]byte, error) {
+func serve[Arguments, Result any](o adminapi.Operation[Arguments, Result], a access, needs acl.Operation, handle func(context.Context, Arguments) (Result, error)) operation {
+	return operation{string(o), a, needs, func(ctx context.Context, encoded []byte) ([]byte, error) {
 		arguments, err := o.DecodeArguments(encoded)
 		if err != nil {
 			return nil, fmt.Errorf("%w: %s", errcode.ErrInvalidRequest, err.Error())
@@ -72,9 +78,13 @@ func serve[Arguments, Result any](o adminapi.Operation[Arguments, Result], a acc
 func (h *Handler) Admin(c *request.Call, req *wire.AdminRequest) error {
 	ctx, cancel := h.ChangeContext(c, req.TimeoutMillis)
 	defer cancel()
-	for _, o := range h.operationTable() {
+	for _, o := range h.operationTable(c) {
 		if o.name != req.Operation {
 			continue
+		}
+		guard := h.Guard(ctx, request.Access{Session: c.Session, Action: wire.KeyAdmin.String() + " " + o.name})
+		if code := guard.ClusterCode(o.needs); code != errcode.None {
+			return h.replyAdmin(c, code, clusterDenial(code, o.needs), nil)
 		}
 		release, ok := h.admit(ctx, o.access)
 		if !ok {
@@ -82,11 +92,15 @@ func (h *Handler) Admin(c *request.Call, req *wire.AdminRequest) error {
 		}
 		defer release()
 		result, err := o.run(ctx, req.Arguments)
+		code, text := errcode.None, ""
 		if err != nil {
-			code := errcode.OfChange(err)
-			return h.replyAdmin(c, code, h.ErrorMessage(code, err), nil)
+			code = errcode.OfChange(err)
+			text = h.ErrorMessage(code, err)
 		}
-		return h.replyAdmin(c, errcode.None, "", result)
+		if o.access == changes {
+			c.AuditChange(acl.Cluster.String(), errcode.Bound(o.name+" "+string(req.Arguments)), code)
+		}
+		return h.replyAdmin(c, code, text, result)
 	}
 	text := fmt.Sprintf("node %d does not have the operation %q: upgrade the node", h.Node.NodeID(), req.Operation)
 	return h.replyAdmin(c, errcode.UnsupportedVersion, errcode.Bound(text), nil)

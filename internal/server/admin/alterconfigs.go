@@ -4,12 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -51,14 +54,14 @@ func (l *alterations) add(h *Handler, find *request.TopicResolver, r resource) *
 	l.list = append(l.list, alteration{resource: r})
 	a := &l.list[len(l.list)-1]
 	var err error
-	if a.target, a.code, err = h.resolveResource(find, r); err != nil {
+	if a.target, a.code, err = h.resolveResource(find, r, acl.AlterConfigs); err != nil {
 		a.text = err.Error()
 	}
 	return a
 }
 
-// execute applies the changes that were not rejected.
-func (l *alterations) execute(ctx context.Context, h *Handler, validateOnly bool) {
+// execute applies the changes that were not rejected, and audits all.
+func (l *alterations) execute(ctx context.Context, h *Handler, c *request.Call, validateOnly bool) {
 	for i := range l.list {
 		l.list[i].protectOffsetsTopic()
 	}
@@ -80,6 +83,19 @@ func (l *alterations) execute(ctx context.Context, h *Handler, validateOnly bool
 			a.code, a.text = h.changeFailure(err, "the change may still take effect")
 		}
 	})
+	for i := 0; h.Config.Audit != nil && i < len(l.list); i++ {
+		l.list[i].audit(c)
+	}
+}
+
+// audit records the result with the names of the configs. Their values may be secret.
+func (a *alteration) audit(c *request.Call) {
+	resource := "Broker:" + a.name
+	if a.kind == kmsg.ConfigResourceTypeTopic {
+		resource = acl.Topic(a.name).String()
+	}
+	names := append(slices.Sorted(maps.Keys(a.change.Set)), a.change.Unset...)
+	c.AuditChange(resource, strings.Join(names, ", "), a.code)
 }
 
 // protectOffsetsTopic rejects time or size retention on __consumer_offsets, which would delete live
@@ -127,7 +143,7 @@ func (h *Handler) alterContext(c *request.Call, n int) (context.Context, context
 func (h *Handler) AlterConfigs(c *request.Call, req *kmsg.AlterConfigsRequest) error {
 	ctx, cancel := h.alterContext(c, len(req.Resources))
 	defer cancel()
-	find, all := h.ConfirmedResolver(ctx), newAlterations(len(req.Resources))
+	find, all := c.ConfirmedResolver(ctx), newAlterations(len(req.Resources))
 	for i := range req.Resources {
 		requested := &req.Resources[i]
 		a := all.add(h, &find, resource{requested.ResourceType, requested.ResourceName})
@@ -140,7 +156,7 @@ func (h *Handler) AlterConfigs(c *request.Call, req *kmsg.AlterConfigsRequest) e
 			edit.apply(kmsg.IncrementalAlterConfigOpSet, requested.Configs[i].Name, requested.Configs[i].Value)
 		}
 	}
-	all.execute(ctx, h, req.ValidateOnly)
+	all.execute(ctx, h, c, req.ValidateOnly)
 	resp := kmsg.NewPtrAlterConfigsResponse()
 	return request.ReplyRows(c, all.size(), resp, &resp.Resources, len(all.list), func(i int) kmsg.AlterConfigsResponseResource {
 		a, row := &all.list[i], kmsg.NewAlterConfigsResponseResource()
@@ -154,7 +170,7 @@ func (h *Handler) AlterConfigs(c *request.Call, req *kmsg.AlterConfigsRequest) e
 func (h *Handler) IncrementalAlterConfigs(c *request.Call, req *kmsg.IncrementalAlterConfigsRequest) error {
 	ctx, cancel := h.alterContext(c, len(req.Resources))
 	defer cancel()
-	find, all := h.ConfirmedResolver(ctx), newAlterations(len(req.Resources))
+	find, all := c.ConfirmedResolver(ctx), newAlterations(len(req.Resources))
 	for i := range req.Resources {
 		requested := &req.Resources[i]
 		a := all.add(h, &find, resource{requested.ResourceType, requested.ResourceName})
@@ -166,7 +182,7 @@ func (h *Handler) IncrementalAlterConfigs(c *request.Call, req *kmsg.Incremental
 			edit.apply(requested.Configs[i].Op, requested.Configs[i].Name, requested.Configs[i].Value)
 		}
 	}
-	all.execute(ctx, h, req.ValidateOnly)
+	all.execute(ctx, h, c, req.ValidateOnly)
 	resp := kmsg.NewPtrIncrementalAlterConfigsResponse()
 	return request.ReplyRows(c, all.size(), resp, &resp.Resources, len(all.list), func(i int) kmsg.IncrementalAlterConfigsResponseResource {
 		a, row := &all.list[i], kmsg.NewIncrementalAlterConfigsResponseResource()

@@ -23,7 +23,7 @@ const movesPerChange = 1000
 func (h *Handler) AlterPartitionReassignments(c *request.Call, req *kmsg.AlterPartitionAssignmentsRequest) error {
 	ctx, cancel := h.ChangeContext(c, req.TimeoutMillis)
 	defer cancel()
-	find := h.ConfirmedResolver(ctx)
+	find := c.ConfirmedResolver(ctx)
 	var all []*reassignment
 	seen := make(map[metadata.PartitionID]bool)
 	for _, t := range req.Topics {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/security"
+	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/security/scram"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
@@ -31,6 +32,13 @@ func (h *Handler) AlterUserScramCredentials(c *request.Call, req *kmsg.AlterUser
 	changes := userChanges(req)
 	ctx, cancel := h.ChangeContext(c, 0)
 	defer cancel()
+	// The dispatch table cannot reject this request, whose response has rows for two of its arrays.
+	guard := c.Guard(ctx)
+	if code := guard.ClusterCode(acl.Alter); code != errcode.None {
+		for _, u := range changes {
+			u.code, u.text = code, clusterDenial(code, acl.Alter)
+		}
+	}
 	request.Parallel(len(changes), func(i int) {
 		if u := changes[i]; u.code == errcode.None {
 			if err := h.alterUser(ctx, u); err != nil {

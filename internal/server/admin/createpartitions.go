@@ -15,7 +15,7 @@ import (
 func (h *Handler) CreatePartitions(c *request.Call, req *kmsg.CreatePartitionsRequest) error {
 	ctx, cancel := h.ChangeContext(c, req.TimeoutMillis)
 	defer cancel()
-	find := h.ConfirmedResolver(ctx)
+	find := c.ConfirmedResolver(ctx)
 	place := make(map[string]int, len(req.Topics))
 	increases := make([]partitionIncrease, 0, len(req.Topics))
 	var quota creationQuota
@@ -33,6 +33,9 @@ func (h *Handler) CreatePartitions(c *request.Call, req *kmsg.CreatePartitionsRe
 		if g.topic != nil && metadata.IsInternal(g.topic.Name) {
 			// consumer groups would map to other partitions
 			g.code, g.text = errcode.InvalidTopic, errcode.MsgInternalTopic
+		}
+		if find.Denied {
+			g.code, g.text = errcode.TopicAuthorizationFailed, request.MsgTopicDenied
 		}
 		if g.topic == nil && find.Unconfirmed {
 			g.code, g.text = errcode.RequestTimedOut, errcode.MsgTopicUnconfirmed

@@ -9,6 +9,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -19,7 +20,7 @@ func (h *Handler) CreateTopics(c *request.Call, req *kmsg.CreateTopicsRequest) e
 	ctx, cancel := h.ChangeContext(c, req.TimeoutMillis)
 	defer cancel()
 	creations := listCreations(req)
-	check := creationCheck{h: h, find: h.ConfirmedResolver(ctx), names: make(map[string]string)}
+	check := creationCheck{h: h, find: c.ConfirmedResolver(ctx), names: make(map[string]string)}
 	for i := range creations {
 		if t := &creations[i]; t.code == errcode.None {
 			t.code, t.text = check.check(t)
@@ -40,7 +41,7 @@ func (h *Handler) CreateTopics(c *request.Call, req *kmsg.CreateTopicsRequest) e
 	}
 	resp := kmsg.NewPtrCreateTopicsResponse()
 	return request.ReplyRows(c, size, resp, &resp.Topics, len(creations), func(i int) kmsg.CreateTopicsResponseTopic {
-		return creations[i].row(configs)
+		return creations[i].row(configs, check.find.Allows(acl.DescribeConfigs, acl.Topic(creations[i].requested.Topic)))
 	})
 }
 
@@ -82,6 +83,9 @@ type creationCheck struct {
 // wrong, as in Kafka: applications create their topics at each start and ignore only that error.
 func (k *creationCheck) check(t *topicCreation) (errcode.Code, string) {
 	name := t.requested.Topic
+	if !k.find.AuthorizeTopic(name) {
+		return topicDenial(&k.find.Guard)
+	}
 	if k.find.ByName(name) != nil {
 		return errcode.TopicAlreadyExists, fmt.Sprintf("topic already exists: %q", name)
 	}
@@ -142,14 +146,20 @@ func (t *topicCreation) execute(ctx context.Context, h *Handler, validateOnly bo
 	}
 }
 
-func (t *topicCreation) row(configs *createdConfigs) kmsg.CreateTopicsResponseTopic {
+// row returns the topic's part of the response. describable says whether the client may see its
+// configs (KIP-525).
+func (t *topicCreation) row(configs *createdConfigs, describable bool) kmsg.CreateTopicsResponseTopic {
 	row := kmsg.NewCreateTopicsResponseTopic()
 	row.Topic, row.ErrorCode = t.requested.Topic, int16(t.code)
 	if t.code != errcode.None {
 		row.ErrorMessage, row.NumPartitions, row.ReplicationFactor = &t.text, -1, -1
 		return row
 	}
-	row.TopicID, row.NumPartitions, row.ReplicationFactor = t.id, t.spec.Partitions, t.spec.Replication
+	if row.TopicID = t.id; !describable {
+		row.ConfigErrorCode, row.NumPartitions, row.ReplicationFactor = int16(errcode.TopicAuthorizationFailed), -1, -1
+		return row
+	}
+	row.NumPartitions, row.ReplicationFactor = t.spec.Partitions, t.spec.Replication
 	row.Configs = configs.of(t.spec.Settings)
 	return row
 }

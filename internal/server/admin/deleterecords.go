@@ -18,7 +18,7 @@ import (
 func (h *Handler) DeleteRecords(c *request.Call, req *kmsg.DeleteRecordsRequest) error {
 	ctx, cancel := h.ChangeContext(c, req.TimeoutMillis)
 	defer cancel()
-	find := h.ConfirmedResolver(ctx)
+	find := c.ConfirmedResolver(ctx)
 	const response, topic, partition = 16, 16, 16 // upper bounds on the fixed parts
 	size, partitions := response, 0
 	for i := range req.Topics {
@@ -29,7 +29,7 @@ func (h *Handler) DeleteRecords(c *request.Call, req *kmsg.DeleteRecordsRequest)
 	for i := range req.Topics {
 		found := find.ByName(req.Topics[i].Topic)
 		for _, p := range req.Topics[i].Partitions {
-			deletions = append(deletions, recordDeletion{topic: found, unconfirmed: found == nil && find.Unconfirmed, index: p.Partition, before: batch.Offset(p.Offset)})
+			deletions = append(deletions, recordDeletion{topic: found, code: find.Failure(found, errcode.RequestTimedOut), index: p.Partition, before: batch.Offset(p.Offset)})
 		}
 	}
 	request.Parallel(len(deletions), func(i int) { deletions[i].execute(ctx, h) })
@@ -51,17 +51,15 @@ func (h *Handler) DeleteRecords(c *request.Call, req *kmsg.DeleteRecordsRequest)
 
 // recordDeletion is the request to advance one partition's log start offset.
 type recordDeletion struct {
-	topic       *metadata.Topic // nil if not found
-	unconfirmed bool            // the topic was not found but may exist
-	index       int32
-	before      batch.Offset
-	code        errcode.Code
-	logStart    batch.Offset
+	topic    *metadata.Topic // nil if not found
+	index    int32
+	before   batch.Offset
+	code     errcode.Code
+	logStart batch.Offset
 }
 
 func (t *recordDeletion) execute(ctx context.Context, h *Handler) {
-	if t.unconfirmed {
-		t.code = errcode.RequestTimedOut
+	if t.code != errcode.None {
 		return
 	}
 	replica, _, code := h.LeaderPartition(t.topic, t.index, -1)

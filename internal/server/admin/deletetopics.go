@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -17,7 +18,7 @@ import (
 func (h *Handler) DeleteTopics(c *request.Call, req *kmsg.DeleteTopicsRequest) error {
 	ctx, cancel := h.ChangeContext(c, req.TimeoutMillis)
 	defer cancel()
-	deletions := h.findDeletions(ctx, c.Version(), req)
+	deletions := h.findDeletions(ctx, c, req)
 	for i := range deletions {
 		if d := &deletions[i]; d.code == errcode.None && !c.AdmitMutation(len(d.topic.Partitions)) {
 			d.reject(errcode.ThrottlingQuotaExceeded, request.MsgMutationQuota)
@@ -50,9 +51,9 @@ type topicDeletion struct {
 }
 
 // findDeletions resolves the topics of a request. Duplicates are rejected in one row.
-func (h *Handler) findDeletions(ctx context.Context, version int16, req *kmsg.DeleteTopicsRequest) []topicDeletion {
+func (h *Handler) findDeletions(ctx context.Context, c *request.Call, req *kmsg.DeleteTopicsRequest) []topicDeletion {
 	requested := make([]topicDeletion, 0, len(req.TopicNames)+len(req.Topics))
-	if version < 6 {
+	if c.Version() < 6 {
 		for i := range req.TopicNames {
 			requested = append(requested, topicDeletion{name: &req.TopicNames[i]})
 		}
@@ -60,7 +61,7 @@ func (h *Handler) findDeletions(ctx context.Context, version int16, req *kmsg.De
 	for _, topic := range req.Topics {
 		requested = append(requested, topicDeletion{name: topic.Topic, id: topic.TopicID})
 	}
-	find := h.ConfirmedResolver(ctx)
+	find := c.ConfirmedResolver(ctx)
 	for i := range requested {
 		requested[i].find(&find)
 	}
@@ -78,11 +79,26 @@ func (d *topicDeletion) find(topics *request.TopicResolver) {
 	case d.name != nil && byID:
 		d.reject(errcode.InvalidRequest, "topic name and topic ID must not both be set")
 	case byID:
-		if d.topic = topics.ByID(d.id); d.topic == nil {
+		if d.topic = topics.ByID(d.id); topics.Denied {
+			d.reject(topicDenial(&topics.Guard))
+			if t, ok := topics.View.ByID(d.id); ok && topics.Allows(acl.Describe, acl.Topic(t.Name)) {
+				d.name = &t.Name
+			}
+		} else if d.topic == nil {
 			d.reject(errcode.UnknownTopicID, "topic ID does not exist")
 		}
+	case !topics.AuthorizeEither(acl.Describe, acl.Topic(*d.name), acl.Delete):
+		d.reject(topicDenial(&topics.Guard))
 	default:
-		if d.topic = topics.ByName(*d.name); d.topic == nil {
+		// As in Kafka, a client that may describe the topic learns that it does not exist.
+		if _, exists := topics.View.ByName(*d.name); exists {
+			d.topic = topics.ByName(*d.name)
+			if topics.Denied {
+				d.reject(topicDenial(&topics.Guard))
+				return
+			}
+		}
+		if d.topic == nil {
 			d.reject(errcode.UnknownTopicOrPartition, "topic does not exist")
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -40,7 +41,8 @@ func (h *Handler) DescribeCluster(c *request.Call, req *kmsg.DescribeClusterRequ
 		}
 		resp.ControllerID = h.Node.NodeID() // as in Metadata
 		if req.IncludeClusterAuthorizedOperations {
-			resp.ClusterAuthorizedOperations = request.ClusterOperations
+			guard := c.Guard(c.Ctx)
+			resp.ClusterAuthorizedOperations = guard.Operations(acl.Cluster)
 		}
 		for i := range brokers {
 			b := &brokers[i]

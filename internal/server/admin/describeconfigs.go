@@ -12,6 +12,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -25,7 +26,7 @@ var errDescribedTooLarge = errors.New("response too large: request fewer resourc
 func (h *Handler) DescribeConfigs(c *request.Call, req *kmsg.DescribeConfigsRequest) error {
 	ctx, cancel := h.ChangeContext(c, 0)
 	defer cancel()
-	find := h.ConfirmedResolver(ctx)
+	find := c.ConfirmedResolver(ctx)
 	all := make([]configQuery, 0, len(req.Resources))
 	seen := make(map[resource]bool, len(req.Resources))
 	for i := range req.Resources {
@@ -34,7 +35,7 @@ func (h *Handler) DescribeConfigs(c *request.Call, req *kmsg.DescribeConfigsRequ
 			seen[r] = true
 			d := configQuery{resource: r, names: requested.ConfigNames}
 			slices.Sort(d.names)
-			d.target, d.code, d.err = h.resolveResource(&find, r)
+			d.target, d.code, d.err = h.resolveResource(&find, r, acl.DescribeConfigs)
 			all = append(all, d)
 		}
 	}
@@ -65,10 +66,14 @@ type configTarget struct {
 }
 
 // resolveResource resolves a resource. Other brokers are rejected: clients must ask each broker for
-// its own configs.
-func (h *Handler) resolveResource(find *request.TopicResolver, r resource) (configTarget, errcode.Code, error) {
+// its own configs. op is what the configs of a broker need on the cluster.
+func (h *Handler) resolveResource(find *request.TopicResolver, r resource, op acl.Operation) (configTarget, errcode.Code, error) {
 	switch r.kind {
 	case kmsg.ConfigResourceTypeTopic:
+		if !find.AuthorizeTopic(r.name) {
+			code, text := topicDenial(&find.Guard)
+			return configTarget{}, code, errors.New(text)
+		}
 		if err := metadata.CheckTopicName(r.name); err != nil {
 			return configTarget{}, errcode.InvalidTopic, errors.New(errcode.Bound(err.Error()))
 		}
@@ -81,6 +86,9 @@ func (h *Handler) resolveResource(find *request.TopicResolver, r resource) (conf
 		}
 		return configTarget{}, errcode.UnknownTopicOrPartition, fmt.Errorf("topic %s does not exist", r.name)
 	case kmsg.ConfigResourceTypeBroker:
+		if code := find.ClusterCode(op); code != errcode.None {
+			return configTarget{}, code, errors.New(clusterDenial(code, op))
+		}
 		if r.name == "" && find.Unconfirmed {
 			return configTarget{}, errcode.RequestTimedOut, errors.New("broker cannot confirm its metadata at the moment")
 		}

@@ -35,7 +35,7 @@ func (h *Handler) DescribeProducers(c *request.Call, req *kmsg.DescribeProducers
 	}
 	ctx, cancel := context.WithTimeout(c.Ctx, request.ConfirmTimeout+time.Duration(partitions)*confirmTimePerPartition)
 	defer cancel()
-	find := h.Resolver(ctx)
+	find := c.Resolver(ctx)
 	// upper bounds on the fixed parts; a partition's includes the message of an error in row
 	const response, topic, partition, producer = 16, 16, 128, 40
 	size, bytes := response, producer
@@ -47,7 +47,7 @@ func (h *Handler) DescribeProducers(c *request.Call, req *kmsg.DescribeProducers
 		found := find.ByName(req.Topics[i].Topic)
 		size += topic + len(req.Topics[i].Topic)
 		for _, index := range req.Topics[i].Partitions {
-			requested = append(requested, producerQuery{topic: found, unconfirmed: found == nil && find.Unconfirmed, index: index})
+			requested = append(requested, producerQuery{topic: found, code: find.Failure(found, errcode.NotLeaderOrFollower), index: index})
 		}
 	}
 	request.Parallel(len(requested), func(i int) { requested[i].find(ctx, h) })
@@ -77,13 +77,12 @@ func (h *Handler) DescribeProducers(c *request.Call, req *kmsg.DescribeProducers
 
 // producerQuery is the request to describe one partition's producers.
 type producerQuery struct {
-	topic       *metadata.Topic // nil if not found
-	unconfirmed bool            // the topic was not found but may exist
-	index       int32
-	leader      request.Partition
-	producers   int // approximate count
-	code        errcode.Code
-	text        string
+	topic     *metadata.Topic // nil if not found
+	index     int32
+	leader    request.Partition
+	producers int // approximate count
+	code      errcode.Code
+	text      string
 }
 
 func (a *producerQuery) reject(c errcode.Code, text string) { a.code, a.text, a.producers = c, text, 0 }
@@ -91,8 +90,10 @@ func (a *producerQuery) reject(c errcode.Code, text string) { a.code, a.text, a.
 // find resolves the partition and confirms its leadership, since a deposed leader has stale
 // producer state.
 func (a *producerQuery) find(ctx context.Context, h *Handler) {
-	if a.unconfirmed {
-		a.reject(errcode.NotLeaderOrFollower, errcode.MsgTopicUnconfirmed)
+	if a.code != errcode.None { // the topic was not found but may exist
+		if a.text = errcode.MsgTopicUnconfirmed; a.code == errcode.TopicAuthorizationFailed {
+			a.text = request.MsgTopicDenied
+		}
 		return
 	}
 	leader, _, code := h.LeaderPartition(a.topic, a.index, -1)

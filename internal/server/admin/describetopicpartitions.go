@@ -7,6 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -22,7 +23,8 @@ func (h *Handler) DescribeTopicPartitions(c *request.Call, req *kmsg.DescribeTop
 	if req.Cursor != nil {
 		from = cursor{req.Cursor.Topic, int(req.Cursor.Partition)}
 	}
-	rows := h.topicRows(c, req)
+	find := c.Resolver(c.Ctx)
+	rows := topicRows(&find, req)
 	if from.partition < 0 { // the response has only per-topic error codes
 		for i := range rows {
 			rows[i] = metadataRow{name: rows[i].name, code: errcode.InvalidRequest}
@@ -38,7 +40,7 @@ func (h *Handler) DescribeTopicPartitions(c *request.Call, req *kmsg.DescribeTop
 		resp := kmsg.NewPtrDescribeTopicPartitionsResponse()
 		resp.Topics = make([]kmsg.DescribeTopicPartitionsResponseTopic, len(parts))
 		for i, p := range parts {
-			resp.Topics[i] = h.describeRange(c, page[i], p)
+			resp.Topics[i] = h.describeRange(c, &find.Guard, page[i], p)
 		}
 		if next != (cursor{}) {
 			resp.NextCursor = &kmsg.DescribeTopicPartitionsResponseNextCursor{Topic: next.topic, Partition: int32(next.partition)}
@@ -81,17 +83,16 @@ func paginate(rows []metadataRow, from cursor, limit int) (parts []partitionRang
 }
 
 // topicRows resolves the requested topics without duplicates, or all if none is named.
-func (h *Handler) topicRows(c *request.Call, req *kmsg.DescribeTopicPartitionsRequest) (rows []metadataRow) {
+func topicRows(find *request.TopicResolver, req *kmsg.DescribeTopicPartitionsRequest) (rows []metadataRow) {
 	if len(req.Topics) == 0 {
-		return allRows(h.Node.Topics())
+		return allRows(&find.Guard)
 	}
-	find := h.Resolver(c.Ctx)
 	names := make(map[string]struct{})
 	for i := range req.Topics {
 		name := &req.Topics[i].Topic
 		if _, again := names[*name]; !again {
 			names[*name] = struct{}{}
-			rows = append(rows, metadataByName(&find, name))
+			rows = append(rows, metadataByName(find, name))
 		}
 	}
 	return rows
@@ -99,11 +100,11 @@ func (h *Handler) topicRows(c *request.Call, req *kmsg.DescribeTopicPartitionsRe
 
 // describeRange is describeTopic for a range of partitions. This API reports a missing leader by
 // the leader ID alone, without an error code.
-func (h *Handler) describeRange(c *request.Call, r metadataRow, p partitionRange) kmsg.DescribeTopicPartitionsResponseTopic {
+func (h *Handler) describeRange(c *request.Call, guard *request.Guard, r metadataRow, p partitionRange) kmsg.DescribeTopicPartitionsResponseTopic {
 	row := kmsg.NewDescribeTopicPartitionsResponseTopic()
 	row.Topic, row.ErrorCode = r.name, int16(r.code)
-	if r.code != errcode.InvalidRequest { // this API reports them without being asked
-		row.AuthorizedOperations = request.TopicOperations
+	if r.code != errcode.InvalidRequest && r.code != errcode.TopicAuthorizationFailed { // this API reports them without being asked
+		row.AuthorizedOperations = guard.Operations(acl.Topic(*r.name))
 	}
 	if r.topic == nil {
 		return row

@@ -20,7 +20,7 @@ const electPreferred = 0
 func (h *Handler) ElectLeaders(c *request.Call, req *kmsg.ElectLeadersRequest) error {
 	ctx, cancel := h.ChangeContext(c, req.TimeoutMillis)
 	defer cancel()
-	elections, names := h.elections(ctx, req)
+	elections, names := h.elections(ctx, c, req)
 	whole := errcode.None
 	if req.ElectionType != electPreferred {
 		whole = errcode.InvalidRequest
@@ -68,11 +68,11 @@ type election struct {
 }
 
 // elections returns the requested elections and the topic names of the response.
-func (h *Handler) elections(ctx context.Context, req *kmsg.ElectLeadersRequest) (elections []election, names []string) {
+func (h *Handler) elections(ctx context.Context, c *request.Call, req *kmsg.ElectLeadersRequest) (elections []election, names []string) {
 	if req.Topics == nil && req.ElectionType == electPreferred {
 		return h.allElections(h.Node.Topics())
 	}
-	find := h.Resolver(ctx)
+	find := c.Resolver(ctx)
 	for i := range req.Topics {
 		requested := &req.Topics[i]
 		topic := find.ByName(requested.Topic)

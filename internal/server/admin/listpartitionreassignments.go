@@ -16,7 +16,7 @@ import (
 func (h *Handler) ListPartitionReassignments(c *request.Call, req *kmsg.ListPartitionReassignmentsRequest) error {
 	ctx, cancel := h.ChangeContext(c, req.TimeoutMillis)
 	defer cancel()
-	find := h.ConfirmedResolver(ctx)
+	find := c.ConfirmedResolver(ctx)
 	resp := kmsg.NewPtrListPartitionReassignmentsResponse()
 	const response, topic, partition, replica = 16, 16, 16, 8 // upper bounds on the fixed parts
 	if find.Unconfirmed && find.View.Version() > metadata.Version1 {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -17,7 +18,7 @@ import (
 // returned with ready leaders. Duplicates get one row, so that a request cannot inflate the
 // response.
 func (h *Handler) Metadata(c *request.Call, req *kmsg.MetadataRequest) error {
-	listRows := h.metadataRows(c, req)
+	listRows, guard := h.metadataRows(c, req), c.Guard(c.Ctx)
 	brokers := c.Brokers()
 	withCorrupt := wire.RequestsCorruptReplicas(req)
 	size := metadataSize(brokers, listRows())
@@ -30,7 +31,7 @@ func (h *Handler) Metadata(c *request.Call, req *kmsg.MetadataRequest) error {
 		// any node accepts controller requests
 		resp.ClusterID, resp.ControllerID = &clusterID, h.Node.NodeID()
 		if req.IncludeClusterAuthorizedOperations {
-			resp.AuthorizedOperations = request.ClusterOperations
+			resp.AuthorizedOperations = guard.Operations(acl.Cluster)
 		}
 		rows := listRows()
 		resp.Topics = make([]kmsg.MetadataResponseTopic, len(rows))
@@ -39,9 +40,9 @@ func (h *Handler) Metadata(c *request.Call, req *kmsg.MetadataRequest) error {
 			if withCorrupt {
 				h.addCorruptReplicas(row.topic, resp.Topics[i].Partitions)
 			}
-			// As in Kafka, a missing topic has them too, unless it was requested by ID.
-			if req.IncludeTopicAuthorizedOperations && (row.topic != nil || row.id == [16]byte{} && row.name != nil) {
-				resp.Topics[i].AuthorizedOperations = request.TopicOperations
+			// As in Kafka, a missing topic has them too, unless it is denied or was requested by ID.
+			if req.IncludeTopicAuthorizedOperations && (row.topic != nil || row.id == [16]byte{} && row.name != nil && row.code != errcode.TopicAuthorizationFailed) {
+				resp.Topics[i].AuthorizedOperations = guard.Operations(acl.Topic(*resp.Topics[i].Topic))
 			}
 		}
 		for _, b := range h.listedBrokers(brokers, resp.Topics) {
@@ -109,12 +110,12 @@ func (h *Handler) addCorruptReplicas(topic *metadata.Topic, partitions []kmsg.Me
 // so that a request for all topics holds no rows while it waits for memory.
 func (h *Handler) metadataRows(c *request.Call, req *kmsg.MetadataRequest) func() []metadataRow {
 	if all := req.Topics == nil || c.Version() == 0 && len(req.Topics) == 0; all {
-		view := h.Node.Topics()
-		return func() []metadataRow { return allRows(view) }
+		guard := c.Guard(c.Ctx)
+		return func() []metadataRow { return allRows(&guard) }
 	}
 	ctx, cancel := h.ChangeContext(c, 0)
 	defer cancel()
-	find := h.Resolver(ctx)
+	find := c.Resolver(ctx)
 	rows := make([]metadataRow, 0, len(req.Topics))
 	names, ids := make(map[string]struct{}), make(map[[16]byte]struct{})
 	for i := range req.Topics {
@@ -131,13 +132,14 @@ func (h *Handler) metadataRows(c *request.Call, req *kmsg.MetadataRequest) func(
 	}
 	// Before v4 a client could not opt out of auto-creation.
 	if !h.Config.NoAutoCreateTopics && (req.AllowAutoTopicCreation || c.Version() < 4) {
-		h.autoCreate(ctx, c, rows)
+		h.autoCreate(ctx, c, &find.Guard, rows)
 	}
 	return func() []metadataRow { return rows }
 }
 
-func allRows(view *metadata.View) []metadataRow {
-	topics := view.All()
+// allRows returns the topics that the client may describe.
+func allRows(guard *request.Guard) []metadataRow {
+	topics := slices.DeleteFunc(guard.View.All(), func(t *metadata.Topic) bool { return !guard.ListsTopic(t.Name) })
 	rows := make([]metadataRow, len(topics))
 	for i, topic := range topics {
 		rows[i] = metadataRow{topic: topic, name: &topic.Name}
@@ -159,7 +161,7 @@ func metadataByID(find *request.TopicResolver, version int16, requested *kmsg.Me
 }
 
 func metadataByName(find *request.TopicResolver, name *string) metadataRow {
-	if metadata.CheckTopicName(*name) != nil {
+	if metadata.CheckTopicName(*name) != nil && find.ListsTopic(*name) {
 		return metadataRow{name: name, code: errcode.InvalidTopic}
 	}
 	row := metadataRow{topic: find.ByName(*name), name: name}
@@ -170,11 +172,15 @@ func metadataByName(find *request.TopicResolver, name *string) metadataRow {
 // autoCreate creates the topics that were requested by name and are known not to exist. Those
 // beyond the request's or the client's quota are created when the client retries, and so are those
 // that remain after half the timeout: franz-go does not wait for all of it.
-func (h *Handler) autoCreate(ctx context.Context, c *request.Call, rows []metadataRow) {
+func (h *Handler) autoCreate(ctx context.Context, c *request.Call, guard *request.Guard, rows []metadataRow) {
 	var quota creationQuota
 	var missing []*metadataRow
 	for i := range rows {
 		if row := &rows[i]; row.topic == nil && row.code == errcode.UnknownTopicOrPartition {
+			if !guard.AuthorizeEither(acl.Create, acl.Topic(*row.name), acl.Create) {
+				row.code = guard.DenialCode(errcode.TopicAuthorizationFailed, errcode.LeaderNotAvailable)
+				continue
+			}
 			row.code = errcode.LeaderNotAvailable
 			if quota.takeTopic() && quota.takePartitions(int(h.Config.NumPartitions)) && c.AdmitAutoCreation() {
 				missing = append(missing, row)
@@ -192,6 +198,11 @@ func (h *Handler) autoCreate(ctx context.Context, c *request.Call, rows []metada
 		row.topic, _ = h.Node.Topics().ByName(*row.name) // created by this request or a concurrent one
 		row.code = autoCreateCode(err)
 	})
+	for _, row := range missing {
+		if row.topic != nil {
+			c.AuditChange(acl.Topic(*row.name).String(), "auto-creation", errcode.None)
+		}
+	}
 }
 
 // autoCreateCode returns the code for a topic that could not be auto-created.

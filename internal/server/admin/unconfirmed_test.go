@@ -14,9 +14,9 @@ func TestUnconfirmedTopicErrorsAreRetriable(t *testing.T) {
 	node := fakenode.New()
 	node.RefreshFunc = func() error { return errors.New("no majority") }
 	h := New(&request.Env{Node: node})
-	find := h.Resolver(context.Background())
+	find := h.Resolver(context.Background(), request.Access{})
 	rows := []metadataRow{metadataByName(&find, new("none"))}
-	h.autoCreate(t.Context(), &request.Call{Env: h.Env}, rows)
+	h.autoCreate(t.Context(), &request.Call{Env: h.Env}, &find.Guard, rows)
 	if row := rows[0]; row.code != errcode.LeaderNotAvailable || len(node.Created) > 0 {
 		t.Errorf("Metadata: code = %d, created = %v; want LEADER_NOT_AVAILABLE and no topic", row.code, node.Created)
 	}

@@ -1,6 +1,8 @@
 package admin
 
 import (
+	"fmt"
+
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -17,6 +19,7 @@ func (h *Handler) UnregisterBroker(c *request.Call, req *kmsg.UnregisterBrokerRe
 	if err := h.Node.ChangeNodeState(ctx, req.BrokerID, "", metadata.NodeDecommissioning); err != nil {
 		code, text = h.changeFailure(err, "the decommission may still start: check with `oncemq node list`")
 	}
+	c.AuditChange(fmt.Sprintf("Broker:%d", req.BrokerID), "", code)
 	const response = 16
 	return c.Reply(response+len(text), func() kmsg.Response {
 		return &kmsg.UnregisterBrokerResponse{ErrorCode: int16(code), ErrorMessage: errorMessage(code, text)}

@@ -7,6 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/security/quota"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
@@ -22,7 +23,7 @@ const fetchWaitMax = 5 * time.Minute
 // commit, until there is enough data. It shrinks the plan if unread responses hold too much memory.
 // Finally it reads the records into the response, except for those sent with sendfile.
 func (h *Handler) Fetch(c *request.Call, req *kmsg.FetchRequest) error {
-	f := fetchCall{handler: h, ctx: c.Ctx, version: c.Version(), maxBytes: h.Config.FetchBytesMax, leaders: request.LeaderHints{Env: h.Env, Listener: c.Session.Listener}}
+	f := fetchCall{handler: h, ctx: c.Ctx, access: c.Access(), version: c.Version(), maxBytes: h.Config.FetchBytesMax, leaders: request.LeaderHints{Env: h.Env, Listener: c.Session.Listener}}
 	f.maxBytes = min(f.maxBytes, int(max(req.MaxBytes, 0)), c.Meter.Burst(quota.FetchedBytes))
 	f.rack = h.consumerRack(req.Rack, c.Session.Listener)
 	if code := f.begin(req); code != errcode.None {
@@ -31,6 +32,9 @@ func (h *Handler) Fetch(c *request.Call, req *kmsg.FetchRequest) error {
 	}
 	c.DecodedMem.Shrink(f.memory() - request.UnmeteredBytes) // req is not used once the wait starts
 	f.wait(c, time.Duration(max(req.MaxWaitMillis, 0))*time.Millisecond, int(req.MinBytes))
+	if f.reauthorize() {
+		f.plan(0)
+	}
 	if f.rack.local {
 		f.finishLocal(c)
 	}
@@ -47,6 +51,8 @@ func (h *Handler) Fetch(c *request.Call, req *kmsg.FetchRequest) error {
 type fetchCall struct {
 	handler  *Handler
 	ctx      context.Context
+	access   request.Access
+	policy   request.Policy // under which the partitions were admitted
 	version  int16
 	follower bool // the client claims to be a follower
 	rack     consumerRack
@@ -86,7 +92,8 @@ func (f *fetchCall) resolve(req *kmsg.FetchRequest) {
 	for i := range req.Topics {
 		total += len(req.Topics[i].Partitions)
 	}
-	partitions, find := make([]fetchedPartition, total), f.handler.Resolver(f.ctx)
+	partitions, find := make([]fetchedPartition, total), f.resolver()
+	f.policy = find.Policy()
 	f.partitions = make([]*fetchedPartition, 0, total)
 	for i := range req.Topics {
 		requested := &req.Topics[i]
@@ -106,7 +113,9 @@ func (f *fetchCall) admit(find *request.TopicResolver, p *fetchedPartition) {
 	p.fetchPlan = fetchPlan{}
 	if f.follower {
 		// brokers replicate through Raft; consumers send replica ID -1
-		p.code = errcode.InvalidRequest
+		if p.code = errcode.InvalidRequest; !find.Allows(acl.ClusterAction, acl.Cluster) {
+			p.code = errcode.TopicAuthorizationFailed // as in Kafka
+		}
 		return
 	}
 	p.code = p.topic.resolve(find, f.version)
@@ -129,8 +138,8 @@ func (f *fetchCall) wait(c *request.Call, timeout time.Duration, minBytes int) {
 		contended = c.DecodedMem.Budget().Contended()
 	}
 	var recheck <-chan time.Time
-	if f.rack.local {
-		ticker := time.NewTicker(followerCheckInterval)
+	if interval := f.checkInterval(timeout); interval > 0 {
+		ticker := time.NewTicker(interval)
 		defer ticker.Stop()
 		recheck = ticker.C
 	}
@@ -149,6 +158,7 @@ func (f *fetchCall) wait(c *request.Call, timeout time.Duration, minBytes int) {
 		case <-c.Aborted:
 			return
 		}
+		f.reauthorize()
 	}
 }
 
@@ -168,7 +178,7 @@ func (f *fetchCall) watch() (end func()) {
 
 // takeChanged marks the changed partitions for reloading.
 func (f *fetchCall) takeChanged() {
-	find := f.handler.Resolver(f.ctx)
+	find := f.resolver()
 	for _, p := range f.changes.take() {
 		if p.loaded = false; f.session != nil && !p.queued && !p.forgotten {
 			p.queued = true

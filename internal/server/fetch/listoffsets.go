@@ -56,12 +56,12 @@ func (h *Handler) ListOffsets(c *request.Call, req *kmsg.ListOffsetsRequest) err
 		size += topic + len(req.Topics[i].Topic) + len(req.Topics[i].Partitions)*partition
 		partitions += len(req.Topics[i].Partitions)
 	}
-	find := h.Resolver(ctx)
+	find := c.Resolver(ctx)
 	lookups := make([]lookup, 0, partitions)
 	for i := range req.Topics {
 		found := find.ByName(req.Topics[i].Topic)
 		for j := range req.Topics[i].Partitions {
-			lookups = append(lookups, lookup{topic: found, unconfirmed: found == nil && find.Unconfirmed, requested: &req.Topics[i].Partitions[j]})
+			lookups = append(lookups, lookup{topic: found, hidden: find.Failure(found, errcode.NotLeaderOrFollower), requested: &req.Topics[i].Partitions[j]})
 		}
 	}
 	h.runLookups(ctx, c, lookups)
@@ -83,12 +83,12 @@ func (h *Handler) ListOffsets(c *request.Call, req *kmsg.ListOffsetsRequest) err
 
 // lookup is the ListOffsets request for one partition.
 type lookup struct {
-	topic       *metadata.Topic // nil if not found
-	unconfirmed bool            // the topic was not found but may exist
-	requested   *kmsg.ListOffsetsRequestTopicPartition
-	leader      request.Partition
-	code        errcode.Code
-	found       offsetResult
+	topic     *metadata.Topic // nil if not found
+	hidden    errcode.Code    // set if the topic was not found but may exist
+	requested *kmsg.ListOffsetsRequestTopicPartition
+	leader    request.Partition
+	code      errcode.Code
+	found     offsetResult
 	// From the confirmed status.
 	logStart, highWatermark batch.Offset
 	term                    batch.Term
@@ -111,8 +111,7 @@ func (h *Handler) runLookups(ctx context.Context, c *request.Call, lookups []loo
 	for i := range lookups {
 		l := &lookups[i]
 		l.found = noOffset
-		if l.unconfirmed {
-			l.code = errcode.NotLeaderOrFollower
+		if l.code = l.hidden; l.code != errcode.None {
 			continue
 		}
 		if l.leader, _, l.code = h.LeaderPartition(l.topic, l.requested.Partition, l.requested.CurrentLeaderEpoch); l.code != errcode.None {
@@ -133,7 +132,7 @@ func (h *Handler) runLookups(ctx context.Context, c *request.Call, lookups []loo
 	request.Parallel(len(waiting), func(i int) { lookups[waiting[i]].confirm(ctx, h, c.Version()) })
 	request.Parallel(len(waiting), func(i int) { lookups[waiting[i]].execute(h, c) })
 	for i := range lookups {
-		if l := &lookups[i]; l.code == errcode.NotLeaderOrFollower && !l.unconfirmed {
+		if l := &lookups[i]; l.code == errcode.NotLeaderOrFollower && l.hidden == errcode.None {
 			l.code = h.notLeaderCode(c.Version(), l.topic, l.requested.Partition)
 		}
 	}

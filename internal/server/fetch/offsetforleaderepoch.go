@@ -17,7 +17,7 @@ import (
 func (h *Handler) OffsetForLeaderEpoch(c *request.Call, req *kmsg.OffsetForLeaderEpochRequest) error {
 	ctx, cancel := context.WithTimeout(c.Ctx, request.ConfirmTimeout)
 	defer cancel()
-	find := h.Resolver(ctx)
+	find := c.Resolver(ctx)
 	const response, topic, partition = 16, 16, 24 // upper bounds on the fixed parts
 	size := response
 	var ends []epochEnd
@@ -25,7 +25,7 @@ func (h *Handler) OffsetForLeaderEpoch(c *request.Call, req *kmsg.OffsetForLeade
 		found := find.ByName(req.Topics[i].Topic)
 		size += topic + len(req.Topics[i].Topic) + len(req.Topics[i].Partitions)*partition
 		for j := range req.Topics[i].Partitions {
-			ends = append(ends, epochEnd{topic: found, unconfirmed: found == nil && find.Unconfirmed, requested: &req.Topics[i].Partitions[j]})
+			ends = append(ends, epochEnd{topic: found, code: find.Failure(found, errcode.NotLeaderOrFollower), requested: &req.Topics[i].Partitions[j]})
 		}
 	}
 	request.Parallel(len(ends), func(i int) { ends[i].find(ctx, h) })
@@ -47,17 +47,15 @@ func (h *Handler) OffsetForLeaderEpoch(c *request.Call, req *kmsg.OffsetForLeade
 
 // epochEnd is the OffsetForLeaderEpoch request and result for one partition.
 type epochEnd struct {
-	topic       *metadata.Topic // nil if not found
-	unconfirmed bool            // the topic was not found but may exist
-	requested   *kmsg.OffsetForLeaderEpochRequestTopicPartition
-	code        errcode.Code
-	epoch       int32
-	offset      batch.Offset
+	topic     *metadata.Topic // nil if not found
+	requested *kmsg.OffsetForLeaderEpochRequestTopicPartition
+	code      errcode.Code
+	epoch     int32
+	offset    batch.Offset
 }
 
 func (e *epochEnd) find(ctx context.Context, h *Handler) {
-	if e.unconfirmed {
-		e.code = errcode.NotLeaderOrFollower
+	if e.code != errcode.None {
 		return
 	}
 	leader, _, code := h.LeaderPartition(e.topic, e.requested.Partition, e.requested.CurrentLeaderEpoch)

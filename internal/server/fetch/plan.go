@@ -23,14 +23,16 @@ type fetchedName struct {
 type fetchedTopic struct {
 	fetchedName
 	found      *metadata.Topic // nil if not found
+	code       errcode.Code    // why it is not
 	view       *metadata.View  // the view that found came from
 	partitions int             // number of partitions in the session
 }
 
-// resolve looks the topic up in the current view. It returns an error code if it is not found.
+// resolve looks the topic up in the current view. It returns an error code if it is denied or not
+// found.
 func (t *fetchedTopic) resolve(find *request.TopicResolver, version int16) errcode.Code {
-	if t.found != nil && t.view == find.View {
-		return errcode.None
+	if t.view == find.View {
+		return t.code
 	}
 	absent := errcode.UnknownTopicOrPartition
 	if version >= request.TopicIDVersionMin {
@@ -39,10 +41,10 @@ func (t *fetchedTopic) resolve(find *request.TopicResolver, version int16) errco
 	} else {
 		t.found = find.ByName(t.name)
 	}
-	if t.view = find.View; t.found != nil {
-		return errcode.None
+	if t.view, t.code = find.View, errcode.None; t.found == nil {
+		t.code = find.NotFoundCode(absent, errcode.NotLeaderOrFollower)
 	}
-	return find.NotFoundCode(absent, errcode.NotLeaderOrFollower)
+	return t.code
 }
 
 // fetchedPartition is a partition of a request or session, with its plan.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/fetch/session"
 	"github.com/oncemq/oncemq/internal/server/request"
@@ -23,6 +24,9 @@ type fetchSession = session.Session[*sessionPartitions]
 // sessionPartitions holds the partitions of a session. It belongs to the request that has acquired
 // the session.
 type sessionPartitions struct {
+	// owner is immutable. To any other client the session does not exist.
+	owner      acl.Client
+	policy     request.Policy // under which the idle partitions were admitted
 	topics     map[fetchedName]*fetchedTopic
 	partitions map[sessionKey]*fetchedPartition
 	nameBytes  int
@@ -56,8 +60,8 @@ const (
 // sessionsBytesMax limits the memory of all sessions. It suffices for 400,000 partitions.
 const sessionsBytesMax = 128 << 20
 
-func newSessionPartitions() *sessionPartitions {
-	return &sessionPartitions{topics: make(map[fetchedName]*fetchedTopic), partitions: make(map[sessionKey]*fetchedPartition), changes: newChangeSet()}
+func newSessionPartitions(owner acl.Client) *sessionPartitions {
+	return &sessionPartitions{owner: owner, topics: make(map[fetchedName]*fetchedTopic), partitions: make(map[sessionKey]*fetchedPartition), changes: newChangeSet()}
 }
 
 func (s *sessionPartitions) size() session.Size {
@@ -190,15 +194,21 @@ func (f *fetchCall) begin(req *kmsg.FetchRequest) errcode.Code {
 	f.follower = req.ReplicaID >= 0 || req.ReplicaState.ID >= 0
 	var err error
 	now, byID := f.handler.Now(), f.version >= request.TopicIDVersionMin
+	guard, id := f.handler.Guard(f.ctx, f.access), req.SessionID
+	// A client that can read nothing must not evict the sessions of others.
+	open := req.SessionEpoch == 0 && !f.follower && guard.AllowsAnyTopic(acl.Read)
 	f.handler.sessions.withCache(func(c *session.Cache[*sessionPartitions]) (ended []*sessionPartitions) {
+		if s, ok := c.State(id); ok && s.owner != guard.Client() {
+			id = 0 // no session has this ID
+		}
 		if f.full = req.SessionEpoch == 0 || req.SessionEpoch == -1; !f.full {
-			f.session, err = c.Acquire(req.SessionID, req.SessionEpoch, byID)
+			f.session, err = c.Acquire(id, req.SessionEpoch, byID)
 			return nil
 		}
-		ended = c.End(req.SessionID)
-		if req.SessionEpoch == 0 && !f.follower {
+		ended = c.End(id)
+		if open {
 			var evicted []*sessionPartitions
-			f.session, evicted = c.Open(now, byID, sessionSizeOf(req), newSessionPartitions())
+			f.session, evicted = c.Open(now, byID, sessionSizeOf(req), newSessionPartitions(guard.Client()))
 			ended = append(ended, evicted...)
 		}
 		return ended
@@ -239,7 +249,10 @@ func (f *fetchCall) continueSession(req *kmsg.FetchRequest) (code errcode.Code) 
 	for _, p := range s.changes.take() {
 		s.enqueue(p)
 	}
-	find := f.handler.Resolver(f.ctx)
+	find := f.resolver()
+	if f.policy = find.Policy(); f.policy != s.policy {
+		s.enqueueAll(f.policy)
+	}
 	f.partitions = slices.DeleteFunc(s.queue, func(p *fetchedPartition) bool { return p.forgotten })
 	for _, p := range f.partitions {
 		f.admit(&find, p)

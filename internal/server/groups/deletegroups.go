@@ -5,6 +5,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -13,7 +14,10 @@ import (
 // its offsets. A duplicate gets one row.
 func (h *Handler) DeleteGroups(c *request.Call, req *kmsg.DeleteGroupsRequest) error {
 	ids := distinct(req.Groups)
-	results := h.coordinator.Delete(callerOf(c), ids)
+	guard := c.Guard(c.Ctx)
+	results := forAuthorized(&guard, ids, itself, func(ids []string) []coordinator.Result[struct{}] {
+		return h.coordinator.Delete(callerOf(c), ids)
+	})
 	const response, row = 16, 16 // upper bounds on the fixed parts
 	size := response
 	for i, id := range ids {

@@ -8,6 +8,8 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
+	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -19,7 +21,10 @@ func (h *Handler) DescribeGroups(c *request.Call, req *kmsg.DescribeGroupsReques
 	ids := slices.Compact(req.Groups)
 	caller, done := h.readingCallerOf(c)
 	defer done()
-	results := h.coordinator.Describe(caller, ids)
+	guard := c.Guard(c.Ctx)
+	results := forAuthorized(&guard, ids, itself, func(ids []string) []coordinator.Result[*classic.Description] {
+		return h.coordinator.Describe(caller, ids)
+	})
 	const response, row, message = 16, 64, 128 // upper bounds on the fixed parts
 	size := responseSize(response)
 	for _, id := range ids {
@@ -39,7 +44,7 @@ func (h *Handler) DescribeGroups(c *request.Call, req *kmsg.DescribeGroupsReques
 	return request.ReplyRows(c, int(size), resp, &resp.Groups, len(ids), func(i int) kmsg.DescribeGroupsResponseGroup {
 		row := h.describedGroup(ids[i], results[i].Value, results[i].Err)
 		if req.IncludeAuthorizedOperations && results[i].Err == nil {
-			row.AuthorizedOperations = request.GroupOperations
+			row.AuthorizedOperations = guard.Operations(acl.Group(ids[i]))
 		}
 		return row
 	})

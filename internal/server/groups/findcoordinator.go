@@ -9,6 +9,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
+	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -26,6 +27,9 @@ func (h *Handler) FindCoordinator(c *request.Call, req *kmsg.FindCoordinatorRequ
 	case coordinatorGroup:
 		return h.findGroupCoordinators(c, req)
 	case coordinatorTransaction:
+		if guard := c.Guard(c.Ctx); !allowsTransactionalIDs(&guard, req) {
+			return h.replyCoordinators(c, req, sameForAll(coordinatorResult{code: errcode.TransactionalIDNotAllowed, text: errcode.MsgNoTransactions}))
+		}
 		brokers := c.Brokers()
 		here := slices.IndexFunc(brokers, func(b metadata.Broker) bool { return b.ID == h.Node.NodeID() })
 		if c.Version() == 3 && here >= 0 {
@@ -36,6 +40,18 @@ func (h *Handler) FindCoordinator(c *request.Call, req *kmsg.FindCoordinatorRequ
 		text := fmt.Sprintf("coordinator type %d is not supported", req.CoordinatorType)
 		return h.replyCoordinators(c, req, sameForAll(coordinatorResult{code: errcode.InvalidRequest, text: text}))
 	}
+}
+
+// allowsTransactionalIDs reports whether the client may describe all IDs of a request. That only
+// selects the error that Kafka would return: the request fails either way.
+func allowsTransactionalIDs(guard *request.Guard, req *kmsg.FindCoordinatorRequest) bool {
+	denied := func(id string) bool {
+		return !guard.Allows(acl.Describe, acl.Resource{Type: acl.TransactionalIDType, Name: id})
+	}
+	if req.Version < 4 {
+		return !denied(req.CoordinatorKey)
+	}
+	return !slices.ContainsFunc(req.CoordinatorKeys, denied)
 }
 
 // coordinatorResult is a coordinator's broker, or an error.
@@ -50,24 +66,52 @@ func sameForAll(f coordinatorResult) func(string) *coordinatorResult {
 }
 
 // findGroupCoordinators returns for each consumer group the leader of its __consumer_offsets
-// partition. The first request creates that topic.
+// partition. The first authorized request creates that topic.
 func (h *Handler) findGroupCoordinators(c *request.Call, req *kmsg.FindCoordinatorRequest) error {
 	ctx, cancel := h.ChangeContext(c, 0)
 	defer cancel()
+	guard := c.Guard(ctx)
+	var denied *coordinatorResult
+	var locate func(group string) *coordinatorResult
+	return h.replyCoordinators(c, req, func(group string) *coordinatorResult {
+		if !guard.AuthorizeGroup(group) {
+			if denied == nil {
+				denied = groupDenial(&guard)
+			}
+			return denied
+		}
+		if locate == nil {
+			locate = h.coordinatorLocator(ctx, c)
+		}
+		return locate(group)
+	})
+}
+
+// groupDenial returns the result for a consumer group that guard has not authorized.
+func groupDenial(guard *request.Guard) *coordinatorResult {
+	if guard.Unconfirmed {
+		return &coordinatorResult{code: errcode.CoordinatorNotAvailable, text: request.ErrUnconfirmed.Error()}
+	}
+	return &coordinatorResult{code: errcode.GroupAuthorizationFailed, text: errcode.ErrGroupDenied.Error()}
+}
+
+// coordinatorLocator returns a function that finds the coordinator of a consumer group. It creates
+// __consumer_offsets if necessary.
+func (h *Handler) coordinatorLocator(ctx context.Context, c *request.Call) func(group string) *coordinatorResult {
 	topic, err := h.offsetsTopic(ctx)
 	if err != nil {
 		text, _ := errcode.Message(errcode.CoordinatorNotAvailable, err) // offsetsTopic logs the cause
-		return h.replyCoordinators(c, req, sameForAll(coordinatorResult{code: errcode.CoordinatorNotAvailable, text: text}))
+		return sameForAll(coordinatorResult{code: errcode.CoordinatorNotAvailable, text: text})
 	}
 	brokers := c.Brokers()
 	byPartition := make(map[int32]*coordinatorResult)
-	return h.replyCoordinators(c, req, func(group string) *coordinatorResult {
+	return func(group string) *coordinatorResult {
 		partition := coordinator.PartitionOf(group, len(topic.Partitions))
 		if byPartition[partition] == nil {
 			byPartition[partition] = h.coordinatorOf(topic, partition, brokers)
 		}
 		return byPartition[partition]
-	})
+	}
 }
 
 // coordinatorOf returns the leader of a partition of __consumer_offsets.

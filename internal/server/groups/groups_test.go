@@ -14,6 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/groups"
 	"github.com/oncemq/oncemq/internal/server/request"
@@ -470,11 +471,12 @@ func TestDescribeGroupsAuthorizedOperations(t *testing.T) {
 	const omitted = -1 << 31
 	servertest.RunWithGroups(t, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
 		kafkatest.Commit(c, 8, "g", 5, 0)
+		all := int32(acl.GroupType.Operations())
 		for _, x := range []struct {
 			version        int16
 			include        bool
 			known, unknown int32
-		}{{3, true, request.GroupOperations, request.GroupOperations}, {6, true, request.GroupOperations, omitted}, {5, false, omitted, omitted}} {
+		}{{3, true, all, all}, {6, true, all, omitted}, {5, false, omitted, omitted}} {
 			req := &kmsg.DescribeGroupsRequest{Version: x.version, Groups: []string{"g", "none"}, IncludeAuthorizedOperations: x.include}
 			if rows := kafkatest.Ask[*kmsg.DescribeGroupsResponse](c, req).Groups; rows[0].AuthorizedOperations != x.known || rows[1].AuthorizedOperations != x.unknown {
 				t.Errorf("%+v: got %d and %d", x, rows[0].AuthorizedOperations, rows[1].AuthorizedOperations)

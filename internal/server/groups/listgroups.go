@@ -16,8 +16,8 @@ import (
 // classicGroup is the only supported consumer group type (KIP-848).
 const classicGroup = "classic"
 
-// ListGroups handles ListGroups v0-5. It lists the consumer groups that this node coordinates;
-// clients ask every node.
+// ListGroups handles ListGroups v0-5. It lists the consumer groups that this node coordinates and
+// the client may describe; clients ask every node.
 func (h *Handler) ListGroups(c *request.Call, req *kmsg.ListGroupsRequest) error {
 	caller, done := h.readingCallerOf(c)
 	defer done()
@@ -29,7 +29,8 @@ func (h *Handler) ListGroups(c *request.Call, req *kmsg.ListGroupsRequest) error
 	for _, state := range []string{classic.Empty, classic.PreparingRebalance, classic.CompletingRebalance, classic.Stable} {
 		wanted[state] = matchesFilter(req.StatesFilter, state) && matchesFilter(req.TypesFilter, classicGroup)
 	}
-	listed = slices.DeleteFunc(listed, func(g classic.Listed) bool { return !wanted[g.State] })
+	guard := c.Guard(c.Ctx)
+	listed = slices.DeleteFunc(listed, func(g classic.Listed) bool { return !wanted[g.State] || !guard.ListsGroup(g.Group) })
 	const response, row = 16, 40 // upper bounds on the fixed parts
 	size := response
 	for i := range listed {

@@ -12,7 +12,7 @@ import (
 // OffsetCommit handles OffsetCommit v1-10. Unknown partitions fail individually, and the others are
 // committed together.
 func (h *Handler) OffsetCommit(c *request.Call, req *kmsg.OffsetCommitRequest) error {
-	find := h.ConfirmedResolver(c.Ctx)
+	find := c.ConfirmedResolver(c.Ctx)
 	const response, topic, partition = 16, 32, 16 // upper bounds on the fixed parts
 	size := response
 	resp := kmsg.NewPtrOffsetCommitResponse()

@@ -12,7 +12,7 @@ import (
 // OffsetDelete handles OffsetDelete v0 (KIP-496). Unknown partitions fail individually. Offsets of
 // topics that the consumer group subscribes to are not deleted.
 func (h *Handler) OffsetDelete(c *request.Call, req *kmsg.OffsetDeleteRequest) error {
-	find := h.ConfirmedResolver(c.Ctx)
+	find := c.ConfirmedResolver(c.Ctx)
 	const response, topic, partition = 16, 16, 8 // upper bounds on the fixed parts
 	size := response
 	resp := kmsg.NewPtrOffsetDeleteResponse()
@@ -26,7 +26,7 @@ func (h *Handler) OffsetDelete(c *request.Call, req *kmsg.OffsetDeleteRequest) e
 		for j, p := range requested.Partitions {
 			row := &out.Partitions[j]
 			if row.Partition = p.Partition; known == nil || p.Partition < 0 || int(p.Partition) >= len(known.Partitions) {
-				row.ErrorCode = int16(errcode.UnknownTopicOrPartition)
+				row.ErrorCode = int16(find.NotFoundCode(errcode.UnknownTopicOrPartition, errcode.NotCoordinator))
 				continue
 			}
 			rows, partitions = append(rows, row), append(partitions, classic.Partition{Topic: known.Name, Index: p.Partition})

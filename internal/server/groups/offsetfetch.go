@@ -19,7 +19,7 @@ func (h *Handler) OffsetFetch(c *request.Call, req *kmsg.OffsetFetchRequest) err
 	if single {
 		req.Groups = []kmsg.OffsetFetchRequestGroup{singleGroup(req)}
 	}
-	find := h.ConfirmedResolver(c.Ctx)
+	find := c.ConfirmedResolver(c.Ctx)
 	fetches := make([]groupFetch, len(req.Groups))
 	queries := make([]coordinator.OffsetQuery, 0, len(req.Groups))
 	seen := make(map[string]bool, len(req.Groups))
@@ -110,6 +110,8 @@ func (f *groupFetch) plan(version int16, find *request.TopicResolver, requested 
 			if code = missing; known != nil {
 				row.Topic = known.Name
 			}
+		} else if !find.AuthorizeTopic(t.Topic) { // an unknown name is no error
+			code = errcode.TopicAuthorizationFailed
 		}
 		for _, p := range t.Partitions {
 			if at := groupPartition(row.Topic, p); code != errcode.None || !seen[at] {
@@ -191,26 +193,35 @@ func fillOffset(row *kmsg.OffsetFetchResponseGroupTopicPartition, o *classic.Off
 	}
 }
 
-// currentOffsets returns the committed offsets for each query, omitting those of deleted topics
-// even if the name was reused. find must come from ConfirmedResolver.
+// currentOffsets returns the committed offsets for each query, omitting those of topics that the
+// client may not describe, and of deleted topics even if the name was reused. find must come from
+// ConfirmedResolver.
 func (h *Handler) currentOffsets(c *request.Call, caller coordinator.Caller, find *request.TopicResolver, queries []coordinator.OffsetQuery) []coordinator.Result[[]classic.Committed] {
 	type result = coordinator.Result[[]classic.Committed]
 	unconfirmed := func() []result { return slices.Repeat([]result{{Err: coordinator.ErrNotCoordinator}}, len(queries)) }
 	if find.Unconfirmed {
 		return unconfirmed()
 	}
-	results := h.coordinator.Committed(caller, queries)
+	results := forAuthorized(&find.Guard, queries, func(q coordinator.OffsetQuery) string { return q.Group },
+		func(queries []coordinator.OffsetQuery) []result { return h.coordinator.Committed(caller, queries) })
+	for _, r := range results {
+		for i := range r.Value {
+			if o := &r.Value[i]; o.Offset != nil && !find.ListsTopic(o.Topic) {
+				o.Offset = nil
+			}
+		}
+	}
 	outdated := func(o classic.Committed) bool {
 		if o.Offset == nil {
 			return false
 		}
-		topic := find.ByName(o.Topic)
-		return topic == nil || topic.ID != o.Offset.TopicID
+		topic, ok := find.View.ByName(o.Topic)
+		return !ok || topic.ID != o.Offset.TopicID
 	}
 	if !slices.ContainsFunc(results, func(r result) bool { return slices.ContainsFunc(r.Value, outdated) }) {
 		return results
 	}
-	if *find = h.ConfirmedResolver(c.Ctx); find.Unconfirmed { // the topic may be newer than the view
+	if *find = c.ConfirmedResolver(c.Ctx); find.Unconfirmed { // the topic may be newer than the view
 		return unconfirmed()
 	}
 	for _, r := range results {

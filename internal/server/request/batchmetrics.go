@@ -58,6 +58,7 @@ var rejectionLabels = map[errcode.Code]batchLabels{
 	errcode.MessageTooLarge:           {"refused", "too_large"},
 	errcode.TransactionalIDNotAllowed: {"refused", "transactional"},
 	errcode.UnknownTopicOrPartition:   {"refused", "unknown_partition"},
+	errcode.TopicAuthorizationFailed:  {"refused", "denied"},
 	errcode.UnknownTopicID:            {"refused", "unknown_partition"},
 	errcode.NotLeaderOrFollower:       {"postponed", "not_leader"},
 }

@@ -15,6 +15,7 @@ import (
 type Call struct {
 	Env     *Env
 	Session *Session
+	Rule    Rule         // of the API
 	Meter   *quota.Meter // charges the client's quotas; nil if there are none
 	// Ctx is canceled when a stopping server runs out of time.
 	Ctx context.Context
@@ -43,6 +44,8 @@ type Call struct {
 	// set, meaning that the connection is unencrypted TCP.
 	Splices []Splice
 	Plain   bool
+
+	change changeAudit
 }
 
 // ErrAborted ends a request whose connection was closed while it waited for memory.
@@ -81,6 +84,7 @@ func (c *Call) ReleaseDecoded() {
 
 // Release frees the call's memory. The call must not be used afterward.
 func (c *Call) Release() {
+	c.endAudit()
 	c.DecodedMem.Release()
 	c.OutMem.Release()
 	if c.OutFrame != nil {

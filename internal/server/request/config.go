@@ -6,6 +6,7 @@ import (
 	"io"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/security/audit"
 )
 
@@ -65,6 +66,8 @@ type Config struct {
 	// Random is the source of nonces and keys. It must be safe for concurrent use. Default: the
 	// system's.
 	Random io.Reader
+	// SuperUsers is super.users: the principals that need no ACLs on this node.
+	SuperUsers []security.Principal
 	// Audit, if set, receives the events of the audit log. It must not block.
 	Audit func(audit.Event)
 }

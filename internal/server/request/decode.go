@@ -22,7 +22,7 @@ const (
 // fields of req may be used only if KeepsBytes is set.
 //
 // Decode reports whether the request may be executed. If not, either the error must close the
-// connection, or it is nil and Out rejects the request as too large.
+// connection, or it is nil and Out rejects the request as too large or by its Rule.
 func (c *Call) Decode(req kmsg.Request) (bool, error) {
 	defer func() {
 		c.Frame.Release()
@@ -36,6 +36,10 @@ func (c *Call) Decode(req kmsg.Request) (bool, error) {
 	}
 	if err != nil {
 		return false, err
+	}
+	if code := c.authorize(); code != errcode.None {
+		size, _ := c.Prefix.RejectionSize(c.Body)
+		return false, c.reject(size, code)
 	}
 	memory := size.Bytes + entryBytes*int64(size.Entries) + detailBytes*int64(size.Details) - UnmeteredBytes
 	copied := c.KeepsBytes || size.Tags > 0
@@ -51,8 +55,11 @@ func (c *Call) Decode(req kmsg.Request) (bool, error) {
 	if copied {
 		c.ClientID, c.Body = bytes.Clone(c.ClientID), bytes.Clone(c.Body)
 	}
-	err = c.Prefix.Decode(req, c.Body)
-	return err == nil, err
+	if err := c.Prefix.Decode(req, c.Body); err != nil {
+		return false, err
+	}
+	c.beginAudit(req)
+	return true, nil
 }
 
 // RejectTooLarge responds with INVALID_REQUEST, and logs tooLarge, which names the exceeded limit.
@@ -60,17 +67,11 @@ func (c *Call) Decode(req kmsg.Request) (bool, error) {
 // tooLarge, which must close the connection.
 func (c *Call) RejectTooLarge(tooLarge error) error {
 	size, ok := c.Prefix.RejectionSize(c.Body)
-	if size += responseHeaderSize; !ok || size > ResponseBytesMax {
+	if !ok || size+responseHeaderSize > ResponseBytesMax {
 		return tooLarge
 	}
 	if suppressed, ok := c.Env.tooLargeLog.Allow(c.Env.Now()); ok {
 		c.Env.Log.Warn("request rejected", "remote", c.RemoteAddr.String(), "reason", tooLarge, "suppressed", suppressed)
 	}
-	if err := c.beginReply(size, 0); err != nil {
-		return err
-	}
-	c.Env.Metrics.CountError(c.Prefix.Key, int16(errcode.InvalidRequest))
-	c.Out = c.Prefix.AppendRejection(c.Out, c.Body, int16(errcode.InvalidRequest))
-	c.endReply()
-	return nil
+	return c.reject(size, errcode.InvalidRequest)
 }

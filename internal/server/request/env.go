@@ -31,6 +31,7 @@ type Env struct {
 	StorageErrorLog loglimit.Limiter
 	// tooLargeLog rate-limits log lines about requests above the size limits.
 	tooLargeLog loglimit.Limiter
+	denials     denials
 
 	// changeCtx is canceled by BeginStop, and with it every ChangeContext.
 	changeCtx     context.Context
@@ -45,6 +46,7 @@ func NewEnv(config Config, node Node, log *slog.Logger, now func() time.Time) (*
 	}
 	e := &Env{Config: config, Node: node, Log: log, Now: now, Decompressors: newDecompressors()}
 	e.changeCtx, e.cancelChanges = context.WithCancel(context.Background())
+	e.denials.log.Lines = denialLogLines
 	e.Budgets.setLimits(config.QueuedRequestBytesMax)
 	return e, nil
 }

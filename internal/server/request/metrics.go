@@ -20,6 +20,7 @@ type Metrics struct {
 	storedRecords, storedBytes, fetchedRecords, fetchedBytes, SendfileBytes prometheus.Counter
 	ProducerIDs, ConnsAccepted, ConnsRejected, Preempted                    prometheus.Counter
 	errors, HandshakeFailures                                               *prometheus.CounterVec
+	denials                                                                 *prometheus.CounterVec
 	durations                                                               *prometheus.HistogramVec
 	apis                                                                    map[wire.Key]apiMetrics
 }
@@ -55,6 +56,8 @@ func NewMetrics(keys []wire.Key) *Metrics {
 		durations: prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: "oncemq_request_duration_seconds",
 			Help:    "Time from reading a request to responding, by API. For Fetch it includes the long poll.",
 			Buckets: []float64{.0001, .00025, .0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 10}}, []string{"api"}),
+		denials: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "oncemq_acl_denials_total",
+			Help: "Operations that the ACLs do not allow, by API and ACL mode. In audit mode they are performed."}, []string{"api", "mode"}),
 		apis: make(map[wire.Key]apiMetrics),
 	}
 	m.initBatches()
@@ -71,7 +74,7 @@ func NewMetrics(keys []wire.Key) *Metrics {
 // Collectors returns all metrics, for the server to collect.
 func (m *Metrics) Collectors() []prometheus.Collector {
 	return []prometheus.Collector{m.batches, m.storedRecords, m.storedBytes, m.fetchedRecords, m.fetchedBytes, m.SendfileBytes, m.ProducerIDs, m.ConnsAccepted, m.ConnsRejected,
-		m.Preempted, m.HandshakeFailures, m.errors, m.durations}
+		m.Preempted, m.HandshakeFailures, m.errors, m.denials, m.durations}
 }
 
 // ObserveRequest records the duration of a completed request.

@@ -27,6 +27,7 @@ func (c *Call) Reply(size int, body func() kmsg.Response) error {
 		return err
 	}
 	response := body()
+	c.auditResponse(response)
 	c.Env.Metrics.countResponseErrors(c.Prefix.Key, response)
 	response.SetVersion(c.Version())
 	return c.endEncodedReply(response.AppendTo(c.Out))
@@ -42,8 +43,10 @@ func ReplyRows[Row any](c *Call, size int, response kmsg.Response, rows *[]Row, 
 		return err
 	}
 	response.SetVersion(c.Version())
+	c.change.responded = true
 	return c.endEncodedReply(wire.AppendRows(c.Out, response, rows, n, func(i int) {
 		(*rows)[0] = row(i)
+		c.auditResponse(response)
 		c.Env.Metrics.countResponseErrors(c.Prefix.Key, response)
 	}))
 }

@@ -7,78 +7,95 @@ import (
 	"github.com/oncemq/oncemq/internal/server/errcode"
 )
 
-// TopicResolver looks up the topics of one request. Clients treat "unknown topic" as final, so
-// before reporting it the resolver confirms, once per request, that the metadata is current.
+// TopicResolver looks up the topics of one request, and finds only those that its Rule allows.
+// Clients treat "unknown topic" as final, so before reporting it the resolver confirms, once per
+// request, that the metadata is current.
 type TopicResolver struct {
-	env  *Env
-	Ctx  context.Context
-	View *metadata.View
-	// refreshed means that a confirmation was attempted. Unconfirmed means that it failed, so a
-	// topic that is not found may still exist.
-	refreshed, Unconfirmed bool
+	Guard
+	// Denied means that the latest lookup was denied on confirmed ACLs. For a name it says nothing
+	// about whether the topic exists.
+	Denied bool
 	// hideTopics means that View may be stale and the request must not use its topics.
 	hideTopics bool
 }
 
 // Resolver returns a resolver on the current metadata, for one request. It confirms the metadata
-// only if a topic is not found.
-func (e *Env) Resolver(ctx context.Context) TopicResolver {
-	return TopicResolver{env: e, Ctx: ctx, View: e.Node.Topics()}
+// only if a topic is denied or not found.
+func (e *Env) Resolver(ctx context.Context, a Access) TopicResolver {
+	return TopicResolver{Guard: e.Guard(ctx, a)}
 }
+
+// Resolver is Env.Resolver for the call.
+func (c *Call) Resolver(ctx context.Context) TopicResolver { return c.Env.Resolver(ctx, c.Access()) }
 
 // ConfirmedResolver returns a resolver for a request that must not act on a topic that was deleted
 // and recreated. It confirms the metadata first. If that fails, Unconfirmed is set and every lookup
 // returns nil.
-func (e *Env) ConfirmedResolver(ctx context.Context) TopicResolver {
-	f := e.Resolver(ctx)
+func (c *Call) ConfirmedResolver(ctx context.Context) TopicResolver {
+	f := c.Resolver(ctx)
 	f.refresh()
 	f.hideTopics = f.Unconfirmed
 	return f
 }
 
-// ByName returns the topic, or nil if it is not found. Check Unconfirmed after a nil result.
+// ByName returns the topic, or nil if it is denied or not found. NotFoundCode tells which.
 func (f *TopicResolver) ByName(name string) *metadata.Topic {
-	if f.hideTopics {
+	if f.Denied = false; f.hideTopics {
+		return nil
+	}
+	if !f.admits(name) {
 		return nil
 	}
 	topic, ok := f.View.ByName(name)
-	if !ok && f.refresh() {
+	if !ok && f.refresh() && f.admits(name) {
 		topic, _ = f.View.ByName(name)
 	}
 	return topic
 }
 
-// ByID is like ByName for a topic ID.
+// ByID is like ByName for a topic ID. As in Kafka, an unknown ID is not denied: IDs are random, so
+// that tells a client nothing about names.
 func (f *TopicResolver) ByID(id [16]byte) *metadata.Topic {
-	if f.hideTopics {
+	if f.Denied = false; f.hideTopics {
 		return nil
 	}
 	topic, ok := f.View.ByID(id)
 	if !ok && f.refresh() {
-		topic, _ = f.View.ByID(id)
+		topic, ok = f.View.ByID(id)
+	}
+	if !ok || !f.admits(topic.Name) {
+		return nil
 	}
 	return topic
 }
 
-// refresh updates the view, at most once, and reports whether this call did so.
-func (f *TopicResolver) refresh() bool {
-	if f.refreshed {
-		return false
-	}
-	f.refreshed = true
-	f.Unconfirmed = f.env.Node.Refresh(f.Ctx) != nil
-	f.View = f.env.Node.Topics()
-	return true
+// admits applies the rule to a topic name, and sets Denied.
+func (f *TopicResolver) admits(name string) bool {
+	ok := f.AuthorizeTopic(name)
+	f.Denied = !ok && !f.Unconfirmed
+	return ok
 }
 
-// NotFoundCode returns the code for a topic that was not found: unconfirmed if it may still exist,
-// else absent.
+// NotFoundCode returns the code for the latest lookup, which returned nil: TOPIC_AUTHORIZATION_FAILED
+// if it was denied, unconfirmed if a retry may succeed, else absent.
 func (f *TopicResolver) NotFoundCode(absent, unconfirmed errcode.Code) errcode.Code {
-	if f.Unconfirmed {
-		return unconfirmed
+	if f.Denied {
+		return errcode.TopicAuthorizationFailed
 	}
-	return absent
+	return f.DenialCode(absent, unconfirmed)
 }
+
+// Failure is like NotFoundCode for the result of any lookup, and returns errcode.None for a topic
+// that was found or is known to be absent.
+func (f *TopicResolver) Failure(found *metadata.Topic, unconfirmed errcode.Code) errcode.Code {
+	if found != nil {
+		return errcode.None
+	}
+	return f.NotFoundCode(errcode.None, unconfirmed)
+}
+
+// MsgTopicDenied is the message of TOPIC_AUTHORIZATION_FAILED.
+const MsgTopicDenied = "the ACLs do not allow this operation on the topic"
 
 // TopicIDVersionMin is the first version of Produce and Fetch that names topics by ID (KIP-516).
 const TopicIDVersionMin int16 = 13

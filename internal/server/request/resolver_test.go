@@ -18,7 +18,7 @@ func TestResolverRefreshesOncePerRequest(t *testing.T) {
 	node := fakenode.New()
 	node.AddTopic("known", 1)
 	node.RefreshFunc = func() error { node.AddTopic("late", 1); return nil }
-	find := (&request.Env{Node: node}).Resolver(context.Background())
+	find := (&request.Env{Node: node}).Resolver(context.Background(), request.Access{})
 	if find.ByName("known") == nil || node.Refreshes != 0 {
 		t.Fatalf("known topic caused %d refreshes, want it found with 0", node.Refreshes)
 	}

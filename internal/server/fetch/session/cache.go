@@ -101,6 +101,14 @@ func (c *Cache[S]) Open(now time.Time, byID bool, size Size, state S) (s *Sessio
 	return s, free
 }
 
+// State returns the state of an open session, which another request may be using.
+func (c *Cache[S]) State(id int32) (state S, ok bool) {
+	if s := c.open[id]; s != nil {
+		return s.State, true
+	}
+	return state, false
+}
+
 // Acquire gives a session to the request that continues it at epoch.
 func (c *Cache[S]) Acquire(id, epoch int32, byID bool) (*Session[S], error) {
 	s := c.open[id]

@@ -1,0 +1,45 @@
+package groups
+
+import (
+	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
+	"github.com/oncemq/oncemq/internal/server/errcode"
+	"github.com/oncemq/oncemq/internal/server/request"
+)
+
+// forAuthorized returns a result for each item. Only those whose consumer group the request's rule
+// allows are passed to ask, which returns their results in order.
+//
+// Requests that name a single group need no such step: see request.Rule.Group.
+func forAuthorized[Item, V any](g *request.Guard, items []Item, groupOf func(Item) string, ask func([]Item) []coordinator.Result[V]) []coordinator.Result[V] {
+	var results []coordinator.Result[V] // nil until the first denial
+	allowed := items
+	for i, item := range items {
+		switch {
+		case !g.AuthorizeGroup(groupOf(item)):
+			if results == nil {
+				results, allowed = make([]coordinator.Result[V], len(items)), items[:i:i]
+			}
+			if results[i].Err = errcode.ErrGroupDenied; g.Unconfirmed {
+				results[i].Err = coordinator.ErrNotCoordinator
+			}
+		case results != nil:
+			allowed = append(allowed, item)
+		}
+	}
+	if results == nil {
+		return ask(items)
+	}
+	var answers []coordinator.Result[V]
+	if len(allowed) > 0 {
+		answers = ask(allowed)
+	}
+	for i := range results {
+		if results[i].Err == nil {
+			results[i], answers = answers[0], answers[1:]
+		}
+	}
+	return results
+}
+
+// itself is the groupOf of a list of group IDs.
+func itself(id string) string { return id }

@@ -1,0 +1,221 @@
+package request
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/security"
+	"github.com/oncemq/oncemq/internal/security/acl"
+	"github.com/oncemq/oncemq/internal/server/errcode"
+)
+
+// Guard applies the ACLs to one request. It is not safe for concurrent use.
+//
+// Clients treat a denial as final, and the ACL that prevents it may just have been created through
+// another node. So before its first denial a Guard confirms that the metadata is current.
+type Guard struct {
+	env    *Env
+	access Access
+	Ctx    context.Context
+	View   *metadata.View
+	// refreshed means that a confirmation was attempted. Unconfirmed means that it failed, so a
+	// topic that is not found may exist, and an operation that is denied may be allowed.
+	refreshed, Unconfirmed bool
+	recorded               int // audit events of denials
+}
+
+// Guard returns a guard on the current metadata. ctx limits its wait for a confirmation.
+func (e *Env) Guard(ctx context.Context, a Access) Guard {
+	return Guard{env: e, access: a, Ctx: ctx, View: e.Node.Topics()}
+}
+
+// Guard is Env.Guard for the call.
+func (c *Call) Guard(ctx context.Context) Guard { return c.Env.Guard(ctx, c.Access()) }
+
+// refresh updates the view, at most once, and reports whether this call did so.
+func (g *Guard) refresh() bool {
+	if g.refreshed {
+		return false
+	}
+	g.refreshed = true
+	g.Unconfirmed = g.env.Node.Refresh(g.Ctx) != nil
+	g.View = g.env.Node.Topics()
+	return true
+}
+
+func (g *Guard) mode() acl.Mode { return g.View.ACLMode() }
+
+// Client returns who sends the request.
+func (g *Guard) Client() acl.Client {
+	return acl.Client{Principal: g.access.Session.Principal, Address: g.access.Session.Address}
+}
+
+// SuperUser reports whether the client is the first admin, or in this node's super.users.
+func (g *Guard) SuperUser() bool {
+	p := g.access.Session.Principal
+	return p != "" && (p == g.View.FirstAdmin() || slices.Contains(g.env.Config.SuperUsers, p))
+}
+
+// Policy is all in the metadata that a Guard's decisions depend on. Equal policies decide alike.
+type Policy struct {
+	enforced bool
+	acls     *acl.Set
+	admin    security.Principal
+}
+
+// Policy returns the policy of the guard's view, which is zero unless ACLs are enforced.
+func (g *Guard) Policy() Policy {
+	if g.mode() != acl.Enforce {
+		return Policy{}
+	}
+	return Policy{true, g.View.ACLs(), g.View.FirstAdmin()}
+}
+
+// need is an operation on a resource.
+type need struct {
+	op       acl.Operation // zero: only a super user will do
+	resource acl.Resource
+	// orCluster on the cluster will do as well, unless it is zero.
+	orCluster acl.Operation
+	// orAnyTopic on any topic will do as well, unless it is zero.
+	orAnyTopic acl.Operation
+}
+
+// met reports whether the client has what it needs, in whatever mode.
+func (g *Guard) met(n *need) bool {
+	if g.SuperUser() {
+		return true
+	}
+	acls, who := g.View.ACLs(), g.Client()
+	return who.Principal != "" && (acls.Allowed(who, n.resource).Has(n.op) ||
+		n.orCluster != 0 && acls.Allowed(who, acl.Cluster).Has(n.orCluster) ||
+		n.orAnyTopic != 0 && acls.AllowsAny(who, n.orAnyTopic, acl.TopicType))
+}
+
+// passes reports, without waiting or recording, whether the view lets the client proceed.
+func (g *Guard) passes(n need) bool { return g.mode() != acl.Enforce || g.met(&n) }
+
+// decide reports whether the client may proceed, and records a denial.
+func (g *Guard) decide(n need) bool {
+	if g.mode() == acl.Off || g.met(&n) {
+		return true
+	}
+	if g.mode() == acl.Enforce && !g.refreshed {
+		g.env.denials.pace(g.Ctx, g.env.Now())
+		g.refresh()
+		return g.decide(n)
+	}
+	if !g.Unconfirmed {
+		g.recordDenial(&n)
+	}
+	return g.mode() != acl.Enforce
+}
+
+// Authorize reports whether the client may perform an operation that it has asked for. Before it
+// returns false it may wait for the metadata, and the caller must then respond with DenialCode.
+func (g *Guard) Authorize(op acl.Operation, r acl.Resource) bool {
+	return g.decide(need{op: op, resource: r})
+}
+
+// AuthorizeTopic is Authorize for the rule's operation on a topic.
+func (g *Guard) AuthorizeTopic(name string) bool {
+	r := &g.access.Rule
+	return r.Topics == 0 && r.Cluster != 0 || g.decide(need{op: r.Topics, resource: acl.Topic(name), orCluster: r.OrCluster})
+}
+
+// AuthorizeGroup is Authorize for the rule's operation on a consumer group.
+func (g *Guard) AuthorizeGroup(id string) bool {
+	return g.decide(need{op: g.access.Rule.Groups, resource: acl.Group(id), orCluster: g.access.Rule.OrCluster})
+}
+
+// AuthorizeEither is like Authorize, but also accepts the operation orCluster on the cluster.
+func (g *Guard) AuthorizeEither(op acl.Operation, r acl.Resource, orCluster acl.Operation) bool {
+	return g.decide(need{op: op, resource: r, orCluster: orCluster})
+}
+
+// AuthorizeProducerID is Authorize for IDEMPOTENT_WRITE on the cluster or WRITE on any topic
+// (KIP-679).
+func (g *Guard) AuthorizeProducerID() bool {
+	return g.decide(need{op: acl.IdempotentWrite, resource: acl.Cluster, orAnyTopic: acl.Write})
+}
+
+// SuperUsersOnly is the operation on the cluster that no ACL allows.
+const SuperUsersOnly acl.Operation = 0
+
+// ClusterCode authorizes an operation on the cluster, and returns the code of the response.
+func (g *Guard) ClusterCode(op acl.Operation) errcode.Code {
+	if g.Authorize(op, acl.Cluster) {
+		return errcode.None
+	}
+	return g.DenialCode(errcode.ClusterAuthorizationFailed, errcode.RequestTimedOut)
+}
+
+// DenialCode returns the code for an operation that was not authorized: denied if that is certain,
+// else retriable.
+func (g *Guard) DenialCode(denied, retriable errcode.Code) errcode.Code {
+	if g.Unconfirmed {
+		return retriable
+	}
+	return denied
+}
+
+// Allows is like Authorize for something that the client has not asked for by name, such as a row
+// of a listing. It neither waits nor records.
+func (g *Guard) Allows(op acl.Operation, r acl.Resource) bool {
+	return g.passes(need{op: op, resource: r})
+}
+
+// AllowsAnyTopic is like Allows for an operation on at least one topic.
+func (g *Guard) AllowsAnyTopic(op acl.Operation) bool {
+	return g.passes(need{resource: acl.Cluster, orAnyTopic: op})
+}
+
+// ListsTopic is Allows for the rule's operation on a topic.
+func (g *Guard) ListsTopic(name string) bool {
+	return g.passes(need{op: g.access.Rule.Topics, resource: acl.Topic(name), orCluster: g.access.Rule.OrCluster})
+}
+
+// ListsGroup is Allows for the rule's operation on a consumer group.
+func (g *Guard) ListsGroup(id string) bool {
+	return g.passes(need{op: g.access.Rule.Groups, resource: acl.Group(id), orCluster: g.access.Rule.OrCluster})
+}
+
+// Operations returns the authorized operations on a resource (KIP-430), one bit each. As in Kafka,
+// a client that may not describe the cluster learns none of the cluster's.
+func (g *Guard) Operations(r acl.Resource) int32 {
+	ops := r.Type.Operations()
+	if g.mode() == acl.Enforce && !g.SuperUser() {
+		ops &= g.View.ACLs().Allowed(g.Client(), r)
+	}
+	if r == acl.Cluster && !ops.Has(acl.Describe) {
+		return 0
+	}
+	return int32(ops)
+}
+
+// Errors of AuthorizeCluster and AuthorizeSuperUser.
+var (
+	ErrDenied = errors.New("not authorized")
+	// ErrUnconfirmed means that the node's ACLs deny the operation but may be stale.
+	ErrUnconfirmed = errors.New("the node cannot confirm its ACLs at the moment")
+)
+
+// AuthorizeCluster authorizes an operation on the cluster that does not come from a Kafka request.
+// action is as in Access. It waits for at most about 2 s, and fails with ErrDenied or ErrUnconfirmed.
+func (e *Env) AuthorizeCluster(ctx context.Context, s *Session, action string, op acl.Operation) error {
+	switch g := e.Guard(ctx, Access{Session: s, Action: action}); {
+	case g.Authorize(op, acl.Cluster):
+		return nil
+	case g.Unconfirmed:
+		return ErrUnconfirmed
+	default:
+		return ErrDenied
+	}
+}
+
+// AuthorizeSuperUser is like AuthorizeCluster for what only super users may do.
+func (e *Env) AuthorizeSuperUser(ctx context.Context, s *Session, action string) error {
+	return e.AuthorizeCluster(ctx, s, action, SuperUsersOnly)
+}
