@@ -39,7 +39,7 @@ func Read(r io.Reader) (Value, error) {
 }
 
 // ReadLines is like Read for a file with at least one secret, each on a line of its own. It skips
-// empty lines.
+// blank lines.
 func ReadLines(r io.Reader) ([]Value, error) {
 	data, err := io.ReadAll(io.LimitReader(textfile.NewReader(r), FileBytesMax+1))
 	if err != nil {
@@ -50,7 +50,9 @@ func ReadLines(r io.Reader) ([]Value, error) {
 	}
 	var lines []Value
 	for line := range strings.FieldsFuncSeq(string(data), func(c rune) bool { return c == '\n' || c == '\r' }) {
-		lines = append(lines, New(line))
+		if strings.TrimSpace(line) != "" {
+			lines = append(lines, New(line))
+		}
 	}
 	if len(lines) == 0 {
 		return nil, errors.New("file is empty")

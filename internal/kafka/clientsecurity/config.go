@@ -57,6 +57,9 @@ type Config struct {
 	Unused []string
 	// Warnings describe the properties that turn a check off.
 	Warnings []PropertyError
+
+	// quotedPassword is valid, but the likely cause if the login fails.
+	quotedPassword bool
 }
 
 // Layers are the parts of a secure connection.
@@ -118,6 +121,8 @@ func ParseWith(all map[string]string, built Layers) (*Config, error) {
 		switch {
 		case replaced:
 			return nil, invalid(name, "conflicts with the option that configures the same layer")
+		case used && quoted(p[name]) && name != "sasl.password":
+			err = invalid(name, quotedRule)
 		case used:
 			err = checkName(name, p[name])
 		case p[name] == "":
@@ -151,6 +156,9 @@ func (p properties) protocol(built Layers) (Protocol, error) {
 	if !given {
 		return ProtocolWith(built.TLS != nil, built.SASL != nil), nil
 	}
+	if quoted(text) {
+		return "", invalid(protocolKey, quotedRule)
+	}
 	protocol, err := ParseProtocol(text)
 	if err != nil {
 		return "", invalid(protocolKey, "%v", err)
@@ -159,6 +167,12 @@ func (p properties) protocol(built Layers) (Protocol, error) {
 		return "", invalid(protocolKey, "must be %s for the given options", needed)
 	}
 	return protocol, nil
+}
+
+const quotedRule = "must not be in quotes: in properties they are part of the value"
+
+func quoted(value string) bool {
+	return len(value) > 1 && (value[0] == '"' || value[0] == '\'') && value[len(value)-1] == value[0]
 }
 
 // first returns the first of names that is set, or "".

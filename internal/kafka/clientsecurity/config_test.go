@@ -74,6 +74,8 @@ func TestInvalidPropertiesAreExplainedWithoutSecrets(t *testing.T) {
 	const ssl, oauth = "security.protocol=SSL|", "security.protocol=SASL_SSL|sasl.mechanism=OAUTHBEARER|"
 	for text, want := range map[string]string{
 		"security.protocol=hunter2":                                      "security.protocol: must be PLAINTEXT, SSL",
+		`security.protocol="SSL"`:                                        "must not be in quotes",
+		plainLogin + "sasl.username='a'":                                 "must not be in quotes",
 		"security.protocol=":                                             "security.protocol: must be",
 		"ssl.ca.location=" + cert:                                        "ssl.ca.location: needs security.protocol",
 		"sasl.password=hunter2":                                          "sasl.password: needs security.protocol",

@@ -80,10 +80,11 @@ func (c *Config) classifyLogin(err error) *Error {
 	case mechanism == OAuthBearer:
 		return &Error{Problem: "the broker rejected the OAuth token", Advice: "check the token's expiry, issuer and audience; the broker's log has the reason"}
 	}
-	return &Error{
-		Problem: fmt.Sprintf("login as %q with %s failed", c.User, mechanism),
-		Advice:  "check the user name and the password, and that the user has a credential for this mechanism",
+	advice := "check the user name and the password, and that the user has a credential for this mechanism"
+	if c.quotedPassword {
+		advice = "sasl.password is in quotes, which are sent as part of the password"
 	}
+	return &Error{Problem: fmt.Sprintf("login as %q with %s failed", c.User, mechanism), Advice: advice}
 }
 
 func (c *Config) unexpectedLogin() *Error {

@@ -71,6 +71,7 @@ func (c *Config) parseSASL(p properties) (err error) {
 	case password.IsEmpty():
 		return invalid("sasl.password", "is required for %s, unless %s is set", mechanism, passwordFileKey)
 	}
+	c.quotedPassword = quoted(p["sasl.password"])
 	c.SASL, err = PasswordLogin(mechanism, c.User, password)
 	return err
 }
