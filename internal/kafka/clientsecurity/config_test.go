@@ -52,7 +52,7 @@ func TestPasswordsArriveUnchanged(t *testing.T) {
 		plainModule + `username="app" password="a b;c=d // e";`:              "a b;c=d // e",
 		plainModule + `username='app' password='say "hi"';`:                  `say "hi"`,
 		plainModule + `username="app" password="q\"b\\t\t\101\400é";`:        "q\"b\\t\tA 0é",
-		plainModule + "/* c */ username = app // c\n password=word":          "word",
+		plainModule + "/* c */ username = app // c\n password=bare":          "bare",
 		plainModule + `username="app";|sasl.password.file=` + file:           "p w",
 		plainModule + `username="app" password=";";|sasl.password=;`:         ";",
 	} {
