@@ -19,12 +19,13 @@ import (
 
 // Broker is a running broker. Its methods are safe for concurrent use.
 type Broker struct {
-	cfg      Config
-	kafka    []*kafkaListener // the default one first
-	metrics  *httpserver.Metrics
-	http     *http.Server // nil if Config.HTTP is empty
-	httpAddr string
-	core     *Core // set before started
+	cfg       Config
+	kafka     []*kafkaListener // the default one first
+	metrics   *httpserver.Metrics
+	http      *http.Server // nil if Config.HTTP is empty
+	httpAddr  string
+	httpLogin *httpserver.Login // nil without Config.HTTPAuth
+	core      *Core             // set before started
 
 	cleanups []func() // stop what follows or writes files, after the core is closed
 
@@ -130,6 +131,7 @@ func (b *Broker) open(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	b.openHTTPLogin()
 	b.core.Server.DropProduceResponse = cfg.DropProduceResponse
 	metrics.AddNode(b.core.Node)
 	metrics.AddGroups(b.core.Groups, b.core.Node)

@@ -48,6 +48,9 @@ type Config struct {
 	Pprof bool
 	// HTTPTLS turns on TLS for the HTTP server. It has no ClientCA, which would lock out probes.
 	HTTPTLS certfile.Files
+	// HTTPAuth requires a login on the HTTP server for all but the probes. It needs HTTPTLS or
+	// loopback, and cluster version 2.
+	HTTPAuth bool
 	// AuditLog, if set, is the file to which logins, denials and changes are appended.
 	AuditLog string
 
@@ -128,7 +131,7 @@ func (c Config) resolve() (Config, error) {
 	case c.PeerListen == "" && len(c.Founders)+len(c.Join) > 0:
 		return c, errors.New("broker config: Founders and Join need PeerListen")
 	}
-	if err := errors.Join(CheckListeners(c.Listeners), c.FirstAdmin.Check(), c.PeerTLS.Check(c.ClusterSecretFile)); err != nil {
+	if err := errors.Join(CheckListeners(c.Listeners), c.FirstAdmin.Check(), c.PeerTLS.Check(c.ClusterSecretFile), c.CheckHTTPAuth()); err != nil {
 		return c, fmt.Errorf("broker config: %w", err)
 	}
 	static := make(map[string]string)

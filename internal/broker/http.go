@@ -3,9 +3,24 @@ package broker
 import (
 	"context"
 	"crypto/tls"
+	"errors"
+	"slices"
+	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/httpserver"
+	"github.com/oncemq/oncemq/internal/server/request"
+	"github.com/oncemq/oncemq/internal/server/sasl"
 )
+
+// CheckHTTPAuth returns an error if HTTPAuth would expose passwords.
+func (c Config) CheckHTTPAuth() error {
+	if c.HTTPAuth && c.HTTP != "" && c.HTTPTLS.Cert == "" && slices.ContainsFunc(SplitList(c.HTTP), IsPublic) {
+		return errors.New("HTTP logins would send passwords over the network unencrypted; " +
+			"set --http-tls-cert and --http-tls-key, or keep --http on loopback")
+	}
+	return nil
+}
 
 // serveHTTP starts the HTTP server, if there is one.
 func (b *Broker) serveHTTP(ctx context.Context) (err error) {
@@ -24,7 +39,26 @@ func (b *Broker) serveHTTP(ctx context.Context) (err error) {
 		return err
 	}
 	handler := httpserver.Handler(b.Ready, b.metrics, cfg.Pprof)
+	if cfg.HTTPAuth {
+		b.httpLogin = httpserver.NewLogin(string(HTTPListener), cfg.Logger, time.Now)
+		handler = b.httpLogin.Protect(handler)
+	}
 	b.httpAddr = l.Addr().String()
 	b.http = httpserver.Serve(l, secure, handler, cfg.Logger)
 	return nil
 }
+
+// openHTTPLogin lets users log in once the core is open.
+func (b *Broker) openHTTPLogin() {
+	if b.httpLogin != nil {
+		b.httpLogin.Open(httpAccounts{b.core.Server.Env, b.core.Server.Logins})
+	}
+}
+
+// httpAccounts adapts a server to httpserver.Accounts.
+type httpAccounts struct {
+	*request.Env
+	*sasl.Authenticator
+}
+
+func (a httpAccounts) User(name string) *metadata.User { return a.Node.Topics().Users().ByName(name) }

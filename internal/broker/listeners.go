@@ -212,6 +212,9 @@ func (b *Broker) needsVersion2() string {
 	if b.cfg.FirstAdmin.Name != "" {
 		return "bootstrap-user"
 	}
+	if b.cfg.HTTPAuth {
+		return "http-auth"
+	}
 	for _, l := range b.kafka {
 		switch {
 		case l.config.Name != DefaultListener:

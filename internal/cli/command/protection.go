@@ -17,6 +17,7 @@ type protectionOptions struct {
 	clusterSecretFile string
 	peerTLS           broker.PeerTLS
 	httpTLS           certfile.Files
+	httpAuth          bool
 	auditLog          string
 }
 
@@ -26,6 +27,7 @@ func (o *protectionOptions) addFlags(cmd *cobra.Command) {
 	flags.StringVar((*string)(&o.peerTLS), "peer-tls", "", "`MODE` of TLS between nodes: required, off, or optional during a migration (default: required with --cluster-secret-file, else off)")
 	flags.StringVar(&o.httpTLS.Cert, "http-tls-cert", "", "PEM `FILE` with the certificate chain for --http, which turns on TLS; reloaded when it changes")
 	flags.StringVar(&o.httpTLS.Key, "http-tls-key", "", "PEM `FILE` with the unencrypted key of --http-tls-cert")
+	flags.BoolVar(&o.httpAuth, "http-auth", false, "require a user's password on --http, except for /livez and /readyz; needs TLS or loopback")
 	flags.StringVar(&o.auditLog, "audit-log", "", "`FILE` to which logins, denials and administrative changes are appended as JSON lines")
 	completeWord(cmd, "peer-tls", string(broker.PeerTLSRequired), string(broker.PeerTLSOptional), string(broker.PeerTLSOff))
 }
@@ -50,6 +52,9 @@ func (o *serveOptions) applyProtection(cfg *config.Config) (err error) {
 	if (p.httpTLS.Cert == "") != (p.httpTLS.Key == "") {
 		return errors.New("--http-tls-cert and --http-tls-key must be given together; they may be the same file")
 	}
+	if err := (broker.Config{HTTP: o.http, HTTPTLS: p.httpTLS, HTTPAuth: p.httpAuth}).CheckHTTPAuth(); err != nil {
+		return fmt.Errorf("%s: %w", cfg.Source("http-auth"), err)
+	}
 	if p.httpTLS.Cert != "" {
 		if err := p.httpTLS.Check(broker.OpenTLSFile); err != nil {
 			return fmt.Errorf("%s: %w", cfg.Source("http-tls-cert"), err)
@@ -65,7 +70,8 @@ func (o *serveOptions) checkPeerTLS(cfg *config.Config) error {
 	if err := p.peerTLS.Check(p.clusterSecretFile); err != nil {
 		return fmt.Errorf("%s: %w", cfg.Source("peer-tls"), err)
 	}
-	authenticates := slices.ContainsFunc(o.listeners, func(l broker.ListenerConfig) bool { return len(l.SASL) > 0 || l.TLS.ClientCA != "" })
+	authenticates := p.httpAuth ||
+		slices.ContainsFunc(o.listeners, func(l broker.ListenerConfig) bool { return len(l.SASL) > 0 || l.TLS.ClientCA != "" })
 	switch {
 	case p.peerTLS == broker.PeerTLSOff:
 	case p.clusterSecretFile != "":

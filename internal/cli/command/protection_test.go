@@ -68,6 +68,10 @@ func TestProtectionFlags(t *testing.T) {
 		httpTLS:                                                           "",
 		"--http-tls-cert " + cert:                                         "must be given together",
 		"--http-tls-cert " + cert + " --http-tls-key key":                 "key file key: no PEM data",
+		"--http-auth":                                                     "",
+		"--http-auth --http :0 " + httpTLS:                                "",
+		"--http-auth --http localhost:0,:0":                               "--http-auth: HTTP logins would send passwords",
+		peers + "--http-auth":                                             "anyone who reaches this port could join",
 		"--audit-log=":                                                    "--audit-log: empty file name",
 	} {
 		code, output := runCaptured(t, strings.Fields("serve --check-config "+flags)...)

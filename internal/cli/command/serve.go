@@ -254,7 +254,7 @@ func serve(ctx context.Context, o serveOptions) error {
 		Founders: o.peers.founders, Join: o.peers.join, NodeID: o.peers.nodeID,
 		PeerListen: o.peers.listen, PeerAdvertise: o.peers.advertise,
 		ClusterSecretFile: o.protection.clusterSecretFile, PeerTLS: o.protection.peerTLS,
-		HTTPTLS: o.protection.httpTLS, AuditLog: o.protection.auditLog,
+		HTTPTLS: o.protection.httpTLS, HTTPAuth: o.protection.httpAuth, AuditLog: o.protection.auditLog,
 		Settings: o.settings, Files: files, Version: buildVersion(), Revision: revision(),
 		Logger: logger, OnReady: systemdNotifier(logger), OnFatal: exitOnFatal(logger),
 	})

@@ -1,0 +1,106 @@
+package broker_test
+
+import (
+	"crypto/tls"
+	"errors"
+	"log/slog"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/sasl/plain"
+
+	"github.com/oncemq/oncemq/internal/base/secret"
+	"github.com/oncemq/oncemq/internal/broker"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/security/scram"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
+	"github.com/oncemq/oncemq/internal/testutil/testcert"
+)
+
+func TestHTTPPortWithTLSLoginAndAuditLog(t *testing.T) {
+	t.Parallel()
+	cfg, ca, dir := testConfig(t), testcert.NewCA(), t.TempDir()
+	var log logLines
+	cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
+	cfg.HTTPTLS.Cert, cfg.HTTPTLS.Key = ca.Server("127.0.0.1").Write(dir, "http")
+	cfg.HTTPAuth, cfg.Pprof, cfg.AuditLog = true, true, filepath.Join(dir, "audit.log")
+	cfg.Listeners = []broker.ListenerConfig{{Name: broker.DefaultListener, SASL: []string{"PLAIN"}}}
+	cfg.FirstAdmin = broker.FirstAdmin{Name: "admin", Password: secret.New("hunter1")}
+	b := start(t, cfg)
+	web := &http.Client{Transport: &http.Transport{TLSClientConfig: ca.ClientConfig(), DisableKeepAlives: true}}
+	get := func(credentials, path string, want int) {
+		t.Helper()
+		response, err := web.Get("https://" + credentials + b.HTTPAddr() + path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if response.Body.Close(); response.StatusCode != want {
+			t.Errorf("GET %s as %q = %s, want %d", path, credentials, response.Status, want)
+		}
+	}
+	conn, err := net.Dial("tcp", b.Addr())
+	if err != nil {
+		t.Fatal(err)
+	}
+	admin := kafkatest.NewClient(t, conn)
+	defer admin.Close()
+	admin.LogIn(plain.Auth{User: "admin", Pass: "hunter1"}.AsMechanism())
+	admin.AlterUsers(kafkatest.SetPassword("scraper", "hunter2", scram.SHA256))
+
+	get("", "/livez", 200)
+	get("", "/readyz", 200)
+	get("", "/metrics", 401)
+	get("scraper:hunter3@", "/metrics", 401)
+	get("scraper:hunter2@", "/metrics", 403)
+	kafkatest.Ask[*kmsg.CreateACLsResponse](admin, &kmsg.CreateACLsRequest{Version: 2, Creations: []kmsg.CreateACLsRequestCreation{{
+		ResourceType: kmsg.ACLResourceTypeCluster, ResourceName: "kafka-cluster", ResourcePatternType: kmsg.ACLResourcePatternTypeLiteral,
+		Principal: "User:scraper", Host: "127.0.0.1", Operation: kmsg.ACLOperationDescribe, PermissionType: kmsg.ACLPermissionTypeAllow,
+	}}})
+	get("scraper:hunter2@", "/metrics", 200)
+	get("scraper:hunter2@", "/debug/pprof/", 403)
+	get("admin:hunter1@", "/debug/pprof/", 200)
+	admin.AlterUsers(kafkatest.DeletePassword("scraper", scram.SHA256))
+	get("scraper:hunter2@", "/metrics", 401)
+
+	if _, err := tls.Dial("tcp", b.HTTPAddr(), testcert.NewCA().ClientConfig()); err == nil {
+		t.Error("a client with another CA has connected")
+	}
+	awaitText(t, log.String, "TLS handshake failed on the HTTP port")
+
+	admin.Close()
+	if err := b.Close(); err != nil {
+		t.Fatal(err)
+	}
+	var audited string
+	awaitText(t, func() string { // Close does not wait long for a slow disk
+		content, _ := os.ReadFile(cfg.AuditLog)
+		audited = string(content)
+		return audited
+	}, `"result":"unknown user"`)
+	const scraper = `"principal":"User:scraper","address":"127.0.0.1","listener":"http","action":`
+	for want, count := range map[string]int{
+		`"event":"login","principal":"User:admin","address":"127.0.0.1","listener":"default"`: 1,
+		`"event":"change","principal":"User:admin"`:                                           3,
+		`"event":"login",` + scraper + `"HTTP Basic","result":"ok"`:                           1,
+		`"event":"login",` + scraper:                                                          3,
+		`"event":"denial",` + scraper:                                                         2,
+		"hunter":                                                                              0,
+	} {
+		if got := strings.Count(audited, want); got != count {
+			t.Errorf("audit log has %s %d times, want %d:\n%s", want, got, count, audited)
+		}
+	}
+}
+
+func TestHTTPLoginNeedsVersion2(t *testing.T) {
+	cfg := testConfig(t)
+	cfg.HTTPAuth, cfg.Version1 = true, true
+	if _, err := broker.Start(t.Context(), cfg); !errors.Is(err, metadata.ErrNotFinalized) {
+		t.Errorf("Start = %v, want %v", err, metadata.ErrNotFinalized)
+	}
+}

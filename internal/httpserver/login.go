@@ -1,0 +1,160 @@
+package httpserver
+
+import (
+	"context"
+	"crypto/sha256"
+	"crypto/subtle"
+	"errors"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/netip"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/base/loglimit"
+	"github.com/oncemq/oncemq/internal/base/secret"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/security"
+	"github.com/oncemq/oncemq/internal/security/acl"
+	"github.com/oncemq/oncemq/internal/security/audit"
+	"github.com/oncemq/oncemq/internal/server/request"
+	"github.com/oncemq/oncemq/internal/server/sasl"
+)
+
+const (
+	// loginTimeout limits the wait for the metadata leader and for a hashing slot.
+	loginTimeout = 5 * time.Second
+	// verifiedMax limits the users whose passwords are remembered.
+	verifiedMax = 1024
+)
+
+// Accounts are the users of a cluster and their rights.
+type Accounts interface {
+	// CheckPassword is sasl.Authenticator.CheckPassword.
+	CheckPassword(ctx context.Context, user string, password secret.Value) error
+	// User returns nil for an unknown name, and another pointer after each change of the user.
+	User(name string) *metadata.User
+	// AuthorizeCluster, AuthorizeSuperUser and Audit are those of request.Env.
+	AuthorizeCluster(ctx context.Context, s *request.Session, action string, op acl.Operation) error
+	AuthorizeSuperUser(ctx context.Context, s *request.Session, action string) error
+	Audit(s *request.Session, event audit.Event)
+}
+
+// Login requires HTTP Basic authentication for all paths but the probes. It is safe for concurrent
+// use.
+type Login struct {
+	listener *request.Listener
+	log      *slog.Logger
+	now      func() time.Time
+	accounts atomic.Pointer[Accounts]
+	failures loglimit.Limiter
+
+	mu sync.Mutex
+	// verified spares frequent scrapes the password hashing. An entry counts only while its user is
+	// unchanged in the metadata, so it needs no expiry.
+	verified map[string]verifiedPassword
+}
+
+type verifiedPassword struct {
+	user   *metadata.User
+	digest [sha256.Size]byte
+}
+
+// NewLogin returns a Login that responds with 503 until Open is called. listener names the HTTP
+// port in audit events.
+func NewLogin(listener string, log *slog.Logger, now func() time.Time) *Login {
+	return &Login{listener: &request.Listener{Name: listener}, log: log, now: now, verified: make(map[string]verifiedPassword)}
+}
+
+// Open admits the users of accounts.
+func (l *Login) Open(accounts Accounts) { l.accounts.Store(&accounts) }
+
+// Protect returns next behind the login. /livez and /readyz stay open. While ACLs are enforced,
+// /metrics needs DESCRIBE on the cluster, and every other path a super user, so that a new route is
+// closed by default.
+func (l *Login) Protect(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/livez" || r.URL.Path == "/readyz" {
+			next.ServeHTTP(w, r)
+			return
+		}
+		switch err := l.admit(r); {
+		case err == nil:
+			next.ServeHTTP(w, r)
+		case errors.Is(err, sasl.ErrFailed):
+			w.Header().Set("WWW-Authenticate", `Basic realm="oncemq", charset="UTF-8"`)
+			http.Error(w, "a valid user name and password are required", http.StatusUnauthorized)
+		case errors.Is(err, request.ErrDenied):
+			http.Error(w, "not authorized: /metrics needs DESCRIBE on the cluster, and other paths a super user", http.StatusForbidden)
+		default:
+			w.Header().Set("Retry-After", "1")
+			http.Error(w, "this node cannot check the login now; see /readyz", http.StatusServiceUnavailable)
+		}
+	})
+}
+
+// admit returns nil if the request's user has logged in and may use its path.
+func (l *Login) admit(r *http.Request) error {
+	name, password, given := r.BasicAuth()
+	accounts := l.accounts.Load()
+	switch {
+	case !given: // browsers send credentials only when asked, so this is no failed login
+		return sasl.ErrFailed
+	case accounts == nil:
+		return sasl.ErrUnconfirmed
+	}
+	remote, _ := netip.ParseAddrPort(r.RemoteAddr)
+	session := request.NewSession(l.listener, net.TCPAddrFromAddrPort(remote))
+	if session.Principal = ""; security.CheckUserName(name) == nil {
+		session.Principal = security.User(name)
+	}
+	// A client that hangs up on a slow response must not escape the delay and the audit log.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), loginTimeout)
+	defer cancel()
+	if err := l.authenticate(ctx, *accounts, session, name, secret.New(password)); err != nil {
+		return err
+	}
+	if r.URL.Path == "/metrics" {
+		return (*accounts).AuthorizeCluster(ctx, session, "HTTP /metrics", acl.Describe)
+	}
+	return (*accounts).AuthorizeSuperUser(ctx, session, "HTTP /debug/pprof")
+}
+
+// authenticate checks a password, and audits the result unless it was remembered.
+func (l *Login) authenticate(ctx context.Context, accounts Accounts, s *request.Session, name string, password secret.Value) error {
+	// The user is read before the check, so that a change in between voids the entry.
+	entry := verifiedPassword{accounts.User(name), sha256.Sum256([]byte(password.Reveal()))}
+	if l.remembers(name, entry) {
+		return nil
+	}
+	event := audit.Event{Kind: audit.Login, Action: "HTTP Basic", Result: audit.OK}
+	err := accounts.CheckPassword(ctx, name, password)
+	if err == nil {
+		l.remember(name, entry)
+	} else {
+		event.Result = err.Error()
+		if suppressed, ok := l.failures.Allow(l.now()); ok {
+			l.log.Warn("HTTP login failed", "principal", s.Principal, "address", s.Address, "reason", err, "suppressed", suppressed)
+		}
+	}
+	accounts.Audit(s, event)
+	return err
+}
+
+func (l *Login) remembers(name string, entry verifiedPassword) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	known := l.verified[name]
+	return subtle.ConstantTimeCompare(known.digest[:], entry.digest[:]) == 1 && known.user == entry.user && entry.user != nil
+}
+
+func (l *Login) remember(name string, entry verifiedPassword) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.verified) >= verifiedMax {
+		clear(l.verified)
+	}
+	l.verified[name] = entry
+}

@@ -1,0 +1,132 @@
+package httpserver
+
+import (
+	"context"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/base/secret"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/security/acl"
+	"github.com/oncemq/oncemq/internal/security/audit"
+	"github.com/oncemq/oncemq/internal/server/request"
+	"github.com/oncemq/oncemq/internal/server/sasl"
+)
+
+// oneUser is Accounts whose only user may describe the cluster.
+type oneUser struct {
+	user        *metadata.User
+	password    string
+	duringCheck func(context.Context) error
+	checks      int
+	events      []audit.Event
+}
+
+func (a *oneUser) CheckPassword(ctx context.Context, user string, password secret.Value) (err error) {
+	if a.checks++; a.User(user) == nil || password.Reveal() != a.password {
+		return sasl.ErrFailed
+	}
+	if a.duringCheck != nil {
+		err, a.duringCheck = a.duringCheck(ctx), nil
+	}
+	return err
+}
+
+func (a *oneUser) User(name string) *metadata.User {
+	if name != "app" {
+		return nil
+	}
+	return a.user
+}
+
+func (*oneUser) AuthorizeCluster(context.Context, *request.Session, string, acl.Operation) error {
+	return nil
+}
+
+func (*oneUser) AuthorizeSuperUser(context.Context, *request.Session, string) error {
+	return request.ErrDenied
+}
+
+func (a *oneUser) Audit(_ *request.Session, event audit.Event) { a.events = append(a.events, event) }
+
+type loginTest struct {
+	*oneUser
+	t     *testing.T
+	ctx   context.Context
+	login *Login
+	log   strings.Builder
+}
+
+func newLoginTest(t *testing.T) *loginTest {
+	l := &loginTest{oneUser: &oneUser{user: new(metadata.User), password: "hunter2"}, t: t, ctx: t.Context()}
+	l.login = NewLogin("http", slog.New(slog.NewTextHandler(&l.log, nil)), func() time.Time { return time.Time{} })
+	return l
+}
+
+// get checks the status of a request with credentials of the form USER:PASSWORD, or none.
+func (l *loginTest) get(path, credentials string, want int) {
+	l.t.Helper()
+	r, w := httptest.NewRequestWithContext(l.ctx, "GET", path, nil), httptest.NewRecorder()
+	if user, password, ok := strings.Cut(credentials, ":"); ok {
+		r.SetBasicAuth(user, password)
+	}
+	l.login.Protect(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})).ServeHTTP(w, r)
+	if w.Code != want || (w.Header().Get("WWW-Authenticate") != "") != (want == http.StatusUnauthorized) {
+		l.t.Errorf("GET %s as %q = %d %v, want %d", path, credentials, w.Code, w.Header(), want)
+	}
+}
+
+func TestLoginProtectsAllButProbes(t *testing.T) {
+	l := newLoginTest(t)
+	l.get("/livez", "", 200)
+	l.get("/readyz", "app:wrong", 200)
+	l.get("/metrics", "app:hunter2", 503)
+	l.login.Open(l.oneUser)
+	l.get("/metrics", "app:hunter2", 200)
+	for _, path := range []string{"/debug/pprof/heap", "/metrics/../debug/pprof/", "/livez/../metrics", "/livez/", "/new"} {
+		l.get(path, "", 401)
+		l.get(path, "app:hunter2", 403)
+	}
+}
+
+func TestPasswordIsHashedOnceWhileItsUserIsUnchanged(t *testing.T) {
+	l := newLoginTest(t)
+	l.login.Open(l.oneUser)
+	for range 3 {
+		l.get("/metrics", "app:hunter2", 200)
+		l.get("/metrics", "app:hunter3", 401)
+	}
+	l.get("/metrics", "other:hunter2", 401)
+	if l.checks != 1+4 || len(l.events) != 1+4 || strings.Count(l.log.String(), "\n") != 1 || strings.Contains(l.log.String(), "hunter") {
+		t.Errorf("%d checks, events %v, log %s; want one success, four failures and one line", l.checks, l.events, &l.log)
+	}
+
+	l.user, l.password = new(metadata.User), "second"
+	l.get("/metrics", "app:hunter2", 401)
+	l.duringCheck = func(context.Context) error {
+		l.user, l.password = new(metadata.User), "third"
+		return nil
+	}
+	l.get("/metrics", "app:second", 200)
+	l.get("/metrics", "app:second", 401)
+	l.get("/metrics", "app:third", 200)
+	l.user = nil
+	l.get("/metrics", "app:third", 401)
+}
+
+func TestUndecidedLoginIsRetriable(t *testing.T) {
+	l := newLoginTest(t)
+	l.login.Open(l.oneUser)
+	l.duringCheck = func(context.Context) error { return sasl.ErrUnconfirmed }
+	l.get("/metrics", "app:hunter2", 503)
+
+	ctx, hangUp := context.WithCancel(l.ctx)
+	l.ctx, l.duringCheck = ctx, func(ctx context.Context) error { hangUp(); return ctx.Err() }
+	if l.get("/metrics", "app:hunter2", 200); l.checks != 2 {
+		t.Errorf("%d checks, want 2", l.checks)
+	}
+}
