@@ -3,6 +3,10 @@
 // Most other APIs are served by its subpackages fetch, groups and admin, which share packages
 // request and errcode. To add an API, see dispatchTable in api.go.
 //
+// On a listener with TLS or SASL, a connection is pending until it has its principal (login.go). A
+// pending connection reaches no handler but ApiVersions, and has its own limits: it takes nothing
+// from max.connections or the memory budgets. Package sasl has the mechanisms.
+//
 // Each connection has a reader goroutine that executes requests in arrival order. Only produce
 // requests are pipelined: their batches enter the partitions' mailboxes in that order, and a writer
 // goroutine sends the responses in the same order.
@@ -39,7 +43,8 @@
 //  6. A connection is closed as idle only between requests, with none in flight.
 //  7. A closed connection logs exactly one line with the reason. Exceptions: the client or network
 //     closed it between requests or during a response, the server is stopping, or connReaper closed
-//     it, which logs one summary line. These lines are rate-limited (Server.closeLog).
+//     it, which logs one summary line. These lines are rate-limited (Server.closeLog, and
+//     loginLog for a connection without a valid login).
 //  8. A client that hangs up holds its connection for a bounded time (callWatch). Every request that
 //     it sent completely is still executed, as long as the responses can be written.
 //  9. Only accepted batches hold shared memory for as long as a Raft group takes, and their

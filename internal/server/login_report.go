@@ -87,5 +87,9 @@ func (c *connection) reportLogin(mechanism string, id sasl.Identity, err error) 
 		}
 	}
 	c.server.loginMetrics.results.WithLabelValues(label).Inc()
-	c.server.Audit(c.session, audit.Event{Kind: audit.Login, Principal: id.Principal, Action: mechanism, Result: result})
+	event := audit.Event{Kind: audit.Login, Principal: id.Principal, Action: mechanism, Result: result}
+	if c.sasl.renewing {
+		event.Detail = "re-authentication"
+	}
+	c.server.Audit(c.session, event)
 }

@@ -16,12 +16,13 @@ const revocationInterval = 250 * time.Millisecond
 type saslSession struct {
 	mechanism string
 	expiry    time.Time // zero: never
+	renewing  bool      // the first login is over, and a later one has begun
 }
 
 // beginSession starts or renews the session of an authenticated client, and returns its lifetime,
 // or 0 if it never expires.
 func (c *connection) beginSession(mechanism string, id sasl.Identity) (time.Duration, error) {
-	if c.sasl.mechanism == "" {
+	if !c.sasl.renewing {
 		if err := c.admit(); err != nil {
 			return 0, err
 		}
@@ -36,7 +37,7 @@ func (c *connection) beginSession(mechanism string, id sasl.Identity) (time.Dura
 	if left := max(id.Expiry.Sub(now), time.Millisecond); !id.Expiry.IsZero() && (lifetime == 0 || left < lifetime) {
 		lifetime = left
 	}
-	if c.sasl = (saslSession{mechanism: mechanism}); lifetime > 0 {
+	if c.sasl.mechanism, c.sasl.expiry = mechanism, (time.Time{}); lifetime > 0 {
 		c.sasl.expiry = now.Add(lifetime)
 	}
 	return lifetime, nil
@@ -44,7 +45,7 @@ func (c *connection) beginSession(mechanism string, id sasl.Identity) (time.Dura
 
 // checkSameClient returns a *sasl.Failure if a re-authentication changes the principal or mechanism.
 func (c *connection) checkSameClient(mechanism string, id sasl.Identity) error {
-	if c.sasl.mechanism == "" || mechanism == c.sasl.mechanism && id.Principal == c.session.Principal {
+	if !c.sasl.renewing || mechanism == c.sasl.mechanism && id.Principal == c.session.Principal {
 		return nil
 	}
 	const text = "re-authentication must not change the principal or the mechanism"
@@ -62,6 +63,7 @@ func (c *connection) checkSession(size int) (served bool, err error) {
 		return false, nil
 	case c.prefix.Key == wire.KeySaslHandshake && c.prefix.Version > 0:
 		c.awaitProduces()
+		c.sasl.renewing = true
 		return true, c.refuse(c.authenticate(c.ctx, size))
 	case c.server.Now().After(c.sasl.expiry):
 		return false, c.refuse(errSessionExpired)

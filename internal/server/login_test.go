@@ -2,9 +2,11 @@ package server_test
 
 import (
 	"bytes"
+	"crypto/tls"
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"slices"
 	"strings"
@@ -29,6 +31,7 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/fakenode"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
+	"github.com/oncemq/oncemq/internal/testutil/testcert"
 )
 
 // credentials are those of the password "right".
@@ -65,7 +68,7 @@ func runSASL(t *testing.T, config server.Config, f func(*testing.T, *saslServer)
 		config.Audit = func(e audit.Event) {
 			s.mu.Lock()
 			defer s.mu.Unlock()
-			s.events = append(s.events, fmt.Sprint(e.Kind, " ", e.Principal, " ", e.Action, " ", e.Result))
+			s.events = append(s.events, strings.TrimSpace(fmt.Sprintln(e.Kind, e.Principal, e.Action, e.Result, e.Detail)))
 		}
 		node, pipes := fakenode.New(), kafkatest.NewPipeListener()
 		node.AddTopic("t", 1)
@@ -376,6 +379,50 @@ func TestBusiestNetworkIsEvictedFirst(t *testing.T) {
 	})
 }
 
+func TestTLSHandshakeIsAPendingLogin(t *testing.T) {
+	runSASL(t, server.Config{PendingLoginsMax: 1, MaxConnections: 1}, func(t *testing.T, s *saslServer) {
+		ca := testcert.NewCA()
+		s.listener.SASL, s.listener.TLS = nil, &tls.Config{Certificates: []tls.Certificate{ca.Server("broker").Certificate()}, SessionTicketsDisabled: true}
+		evicted, silent, start := s.connect(), s.connect(), time.Now()
+		evicted.WantClosed()
+		s.wantLog("too many connections have not authenticated")
+		if silent.WantClosed(); time.Since(start) != 10*time.Second {
+			t.Errorf("closed after %v, want 10s", time.Since(start))
+		}
+		s.wantLog("did not authenticate")
+
+		conn := s.dialFrom("192.0.2.1")
+		c := kafkatest.NewClient(t, tls.Client(conn, &tls.Config{InsecureSkipVerify: true}))
+		defer c.Close()
+		defer conn.Close()
+		c.WantOpen()
+		<-time.After(time.Minute)
+		c.WantOpen()
+	})
+}
+
+// No stream of bytes gets a client in without the password, or keeps its connection open.
+func FuzzLogin(f *testing.F) {
+	for _, mechanism := range []string{sasl.Plain, sasl.ScramSHA256} {
+		for version := range int16(2) {
+			f.Add(slices.Concat(kafkatest.Frame(&kmsg.ApiVersionsRequest{Version: 3}, 1),
+				kafkatest.Frame(&kmsg.SASLHandshakeRequest{Version: version, Mechanism: mechanism}, 2),
+				kafkatest.Frame(&kmsg.SASLAuthenticateRequest{Version: 2, SASLAuthBytes: []byte("n,,n=alice,r=x")}, 3),
+				kafkatest.Frame(kafkatest.CreateTopics(7, nil), 4)))
+		}
+	}
+	f.Fuzz(func(t *testing.T, stream []byte) {
+		runSASL(t, server.Config{}, func(t *testing.T, s *saslServer) {
+			c, start := s.connect(), time.Now()
+			c.Raw <- stream
+			_, _ = io.Copy(io.Discard, c.Conn)
+			if !bytes.Contains(stream, []byte("right")) && (time.Since(start) > 10*time.Second || len(s.Node.Topics().All()) > 1) {
+				t.Errorf("connection was open for %v, and there are %d topics", time.Since(start), len(s.Node.Topics().All()))
+			}
+		})
+	})
+}
+
 func TestMaxConnectionsCountsAuthenticatedClients(t *testing.T) {
 	runSASL(t, server.Config{MaxConnections: 1}, func(_ *testing.T, s *saslServer) {
 		late := s.connect()
@@ -462,6 +509,7 @@ func TestReauthentication(t *testing.T) {
 			c.WantOpen()
 		}
 		s.WantNoLog()
+		s.wantEvents("login User:alice PLAIN ok", "login User:alice PLAIN ok re-authentication", "login User:alice PLAIN ok re-authentication")
 		for _, m := range []franz.Mechanism{as("bob"), passwordMechanisms("alice", "right")[0], passwordMechanisms("alice", "wrong")[2]} {
 			c := s.logIn(as("alice"))
 			if code := c.LogIn(m).ErrorCode; code != 58 {

@@ -17,6 +17,7 @@ const MessageBytesMax = 2 << 10
 var (
 	ErrMalformed      = errors.New("malformed SCRAM message")
 	ErrChannelBinding = errors.New("SCRAM channel binding is not supported")
+	ErrDelegation     = errors.New("delegation tokens are not supported")
 	ErrAuthorization  = errors.New("authorization ID differs from the user name")
 	ErrReplayed       = errors.New("SCRAM message belongs to another exchange")
 	ErrWrongProof     = errors.New("wrong password")
@@ -35,7 +36,7 @@ type Exchange struct {
 	credential  Credential
 }
 
-// Begin parses a client-first-message. Optional extensions are ignored.
+// Begin parses a client-first-message. Unknown optional extensions are ignored.
 func Begin(message []byte) (*Exchange, error) {
 	if len(message) > MessageBytesMax {
 		return nil, ErrMalformed
@@ -53,6 +54,9 @@ func Begin(message []byte) (*Exchange, error) {
 	user, ok := UnescapeName(values[0])
 	if !ok {
 		return nil, ErrMalformed
+	}
+	if strings.Contains(bare, ",tokenauth=true") { // KIP-48
+		return nil, ErrDelegation
 	}
 	if authorization != "" && authorization != "a="+values[0] {
 		return nil, ErrAuthorization

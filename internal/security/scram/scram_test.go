@@ -118,7 +118,8 @@ func TestReplayedExchangeFails(t *testing.T) {
 func TestBegin(t *testing.T) {
 	for message, want := range map[string]error{
 		"y,,n=u,r=x":                nil,
-		"n,a=u,n=u,r=x,tokenauth=1": nil,
+		"n,,n=u,r=x,tokenauth=true": ErrDelegation,
+		"n,a=u,n=u,r=x,other=1":     nil,
 		"n,a=admin,n=u,r=x":         ErrAuthorization,
 		"p=tls-unique,,n=u,r=x":     ErrChannelBinding,
 		"":                          ErrMalformed,
