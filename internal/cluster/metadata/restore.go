@@ -29,6 +29,9 @@ func (s *State) Restored(cluster, disk ID, skipBlocks uint32) (*State, error) {
 		Members: []Node{{ID: RestoredNode, Disk: disk, Admitted: FirstIncarnation, State: NodeActive}},
 		Quorum:  new(initialPlacement([]seglog.ReplicaID{ReplicaID(RestoredNode, FirstIncarnation)})),
 	}
+	if len(s.view.skips) > 0 { // the Raft groups that a forced recovery skipped are not deleted ones
+		b.Skips, b.NextIncarnation = s.view.skips, s.view.nextIncarnation
+	}
 	if b.Settings = nil; len(s.view.Settings(AllNodes)) > 0 {
 		b.Settings = map[int32]Settings{AllNodes: s.view.Settings(AllNodes)}
 	}
