@@ -20,7 +20,7 @@ func TestHelpExamples(t *testing.T) {
 	t.Parallel()
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: quickGroups})
 	for _, command := range []string{"topic create", "produce", "consume", "topic list", "topic describe", "producers", "topic alter",
-		"group list", "group describe", "group reset", "group delete", "topic trim", "topic delete"} {
+		"group list", "group describe", "group reset", "group delete", "topic trim", "topic delete", "quota set", "quota list", "quota delete"} {
 		code, help := runToEnd(t, append([]string{"help"}, strings.Fields(command)...)...)
 		_, examples, ok := strings.Cut(help, "\nExamples:\n")
 		examples, _, _ = strings.Cut(examples, "\n\n")

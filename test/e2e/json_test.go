@@ -25,7 +25,7 @@ func TestJSONDocument(t *testing.T) {
 	printed := make(map[string]string)
 	run := func(args string) {
 		e := runCLI(t, b, strings.NewReader(`{"payload":"a record","headers":["a","b"]}`), append(strings.Fields(args), "--json")...)
-		command := regexp.MustCompile(`^((topic|group|node|cluster) \w+|produce -v|\w+)`).FindString(args)
+		command := regexp.MustCompile(`^((topic|group|quota|node|cluster) \w+|produce -v|\w+)`).FindString(args)
 		printed[command] += e.stdout
 	}
 	for _, args := range []string{
@@ -33,6 +33,7 @@ func TestJSONDocument(t *testing.T) {
 		"consume a -e --group g", "group list", "group describe g", "group reset g --topic a --to beginning", "group delete g --topic a", "group delete g missing",
 		"topic trim a --before end", "topic trim a --before 9",
 		"topic alter a -p 2 --config retention.ms=3600000 --delete-config min.insync.replicas", "topic delete a missing", "topic create b", "produce -v b",
+		"quota set --user a --default-client-id producer_byte_rate=1", "quota list", "quota delete --user a --default-client-id",
 		"verify --duration 1ms -p 1", "bench e2e --rate 1000 --records 2 -p 1",
 		"topic alter b --replication-factor 1", "node list", "cluster status", "cluster finalize", "cluster rebalance", "cluster recover", "node decommission 1 --cancel", "node drain 1 --cancel",
 	} {

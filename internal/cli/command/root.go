@@ -99,7 +99,7 @@ fsyncs before it acknowledges, and replicates with Raft.
 	}
 	runRoot(root)
 	root.AddCommand(serveCommand(), devCommand(), topicCommand(), produceCommand(), consumeCommand(), groupCommand(), producersCommand(),
-		nodeCommand(), clusterCommand(), secretCommand(), userCommand(), aclCommand(), profileCommand(), backupCommand(), restoreCommand(),
+		nodeCommand(), clusterCommand(), secretCommand(), userCommand(), aclCommand(), quotaCommand(), profileCommand(), backupCommand(), restoreCommand(),
 		verifyCommand(), benchCommand(), checkDataCommand(), acceptLossCommand(), demoCommand(), versionCommand())
 	useDecimalFlags(root)
 	trackRepeatedFlags(root)
