@@ -174,7 +174,7 @@ func (c *cluster) start(id nodeID, settings staticSettings) {
 			return
 		}
 		p.broker.Store(b)
-		fatal(b.Serve(ctx, func() {}, p.host.listen(id.kafkaAddress())))
+		fatal(b.Serve(ctx, func() {}, p.host.listen(id.kafkaAddress()), p.host.listenSASL()))
 		fatal(b.Close())
 	})
 }

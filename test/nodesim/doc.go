@@ -23,6 +23,7 @@
 //	topics, register, checker       the checker; planted_test.go tests it with planted histories
 //	workload, faults, seeds         the random test
 //	scenarios                       scripted failures with the expected results
+//	security                        users, ACL changes, quotas and foreign producer IDs
 //	probes, partialfaults, partial  the clients, faults and tests of trials
 //	liveness                        the checker's rules for trials
 //	watchdog                        explains a stop of virtual time

@@ -18,32 +18,19 @@ const quotaChangesMax = 250
 
 // quotaAlteration is the request to change the quotas of one entity.
 type quotaAlteration struct {
-	change quota.Change
-	code   errcode.Code
-	text   string
+	requested *kmsg.AlterClientQuotasRequestEntry
+	change    quota.Change
+	code      errcode.Code
+	text      string
 }
 
 // AlterClientQuotas handles AlterClientQuotas v0-1 (KIP-546). Each entity is validated on its own,
-// and its keys change together or not at all.
+// and its keys change together or not at all. A duplicate entity gets one row.
 func (h *Handler) AlterClientQuotas(c *request.Call, req *kmsg.AlterClientQuotasRequest) error {
 	ctx, cancel := h.ChangeContext(c, 0)
 	defer cancel()
-	alterations := make([]quotaAlteration, len(req.Entries))
-	seen := make(map[quota.Entity]*quotaAlteration)
-	var valid []*quotaAlteration
-	for i := range alterations {
-		a := &alterations[i]
-		var err error
-		if a.change, err = parseQuotaChange(&req.Entries[i]); err != nil {
-			a.code, a.text = errcode.InvalidRequest, errcode.Bound(err.Error())
-		} else if first := seen[a.change.Entity]; first != nil {
-			first.code, first.text = errcode.InvalidRequest, "duplicate entity in request"
-			a.code, a.text = first.code, first.text
-		} else {
-			seen[a.change.Entity], valid = a, append(valid, a)
-		}
-	}
-	valid = slices.DeleteFunc(valid, func(a *quotaAlteration) bool { return a.code != errcode.None })
+	alterations := listQuotaAlterations(req)
+	valid := slices.DeleteFunc(slices.Clone(alterations), func(a *quotaAlteration) bool { return a.code != errcode.None })
 	for chunk := range slices.Chunk(valid, quotaChangesMax) {
 		h.alterQuotas(ctx, chunk, req.ValidateOnly)
 	}
@@ -51,7 +38,7 @@ func (h *Handler) AlterClientQuotas(c *request.Call, req *kmsg.AlterClientQuotas
 	size := response
 	for i := range alterations {
 		size += row + len(alterations[i].text)
-		for _, e := range req.Entries[i].Entity {
+		for _, e := range alterations[i].requested.Entity {
 			if size += part + len(e.Type); e.Name != nil {
 				size += len(*e.Name)
 			}
@@ -63,11 +50,33 @@ func (h *Handler) AlterClientQuotas(c *request.Call, req *kmsg.AlterClientQuotas
 		if row.ErrorCode != 0 {
 			row.ErrorMessage = &alterations[i].text
 		}
-		for _, e := range req.Entries[i].Entity {
+		for _, e := range alterations[i].requested.Entity {
 			row.Entity = append(row.Entity, kmsg.AlterClientQuotasResponseEntryEntity{Type: e.Type, Name: e.Name})
 		}
 		return row
 	})
+}
+
+// listQuotaAlterations validates the entries of a request, and rejects entities that are listed
+// repeatedly.
+func listQuotaAlterations(req *kmsg.AlterClientQuotasRequest) (alterations []*quotaAlteration) {
+	seen := make(map[quota.Entity]*quotaAlteration)
+	for i := range req.Entries {
+		a := &quotaAlteration{requested: &req.Entries[i]}
+		err := a.parseEntity()
+		if err == nil {
+			if first := seen[a.change.Entity]; first != nil {
+				first.code, first.text = errcode.InvalidRequest, "duplicate entity in request"
+				continue
+			}
+			seen[a.change.Entity], err = a, a.parseRates()
+		}
+		if err != nil {
+			a.code, a.text = errcode.InvalidRequest, errcode.Bound(err.Error())
+		}
+		alterations = append(alterations, a)
+	}
+	return alterations
 }
 
 // alterQuotas applies valid alterations with one command, or only checks that it would succeed.
@@ -93,33 +102,32 @@ func (h *Handler) alterQuotas(ctx context.Context, alterations []*quotaAlteratio
 	}
 }
 
-// parseQuotaChange validates and converts one entry of a request.
-func parseQuotaChange(entry *kmsg.AlterClientQuotasRequestEntry) (quota.Change, error) {
-	var change quota.Change
-	for _, e := range entry.Entity {
-		if err := change.SetPart(e.Type, e.Name); err != nil {
-			return change, err
+func (a *quotaAlteration) parseEntity() error {
+	for _, e := range a.requested.Entity {
+		if err := a.change.SetPart(e.Type, e.Name); err != nil {
+			return err
 		}
 	}
-	if err := change.Check(); err != nil {
-		return change, err
-	}
-	change.Rates = make(map[string]float64)
-	for _, op := range entry.Ops {
+	return a.change.Check()
+}
+
+func (a *quotaAlteration) parseRates() error {
+	a.change.Rates = make(map[string]float64)
+	for _, op := range a.requested.Ops {
 		kind, err := quota.ParseKind(op.Key)
 		if err != nil {
-			return change, err
+			return err
 		}
-		if _, again := change.Rates[op.Key]; again {
-			return change, fmt.Errorf("%w: duplicate key %s", quota.ErrInvalid, op.Key)
+		if _, again := a.change.Rates[op.Key]; again {
+			return fmt.Errorf("%w: duplicate key %s", quota.ErrInvalid, op.Key)
 		}
-		if change.Rates[op.Key] = 0; op.Remove {
+		if a.change.Rates[op.Key] = 0; op.Remove {
 			continue
 		}
 		if err := kind.Check(op.Value); err != nil {
-			return change, err
+			return err
 		}
-		change.Rates[op.Key] = op.Value
+		a.change.Rates[op.Key] = op.Value
 	}
-	return change, nil
+	return nil
 }

@@ -1,0 +1,51 @@
+package e2e
+
+import (
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	franzscram "github.com/twmb/franz-go/pkg/sasl/scram"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/security/scram"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
+)
+
+// A batch with a producer's ID and next sequence makes that producer's own batch a duplicate, which is
+// acknowledged and not stored. Only a producer that has logged in is protected.
+func TestForeignBatchCannotReplaceAUsersRecord(t *testing.T) {
+	t.Parallel()
+	address, err := brokerproc.FreeAddr()
+	noError(t, err)
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Args: []string{
+		"--listener", "secure.listen=" + address, "--listener", "secure.sasl=SCRAM-SHA-256",
+	}})
+	other := dial(t, b)
+	_, err = rawclient.Roundtrip[kmsg.Response](other, kafkatest.SetPassword("app", "correct horse", scram.SHA256))
+	noError(t, err)
+	for _, x := range []struct {
+		opts   []kgo.Opt
+		code   int16
+		second string
+	}{
+		{[]kgo.Opt{kgo.SeedBrokers(b.Addr())}, 0, "foreign"},
+		{[]kgo.Opt{kgo.SeedBrokers(address), kgo.SASL(franzscram.Auth{User: "app", Pass: "correct horse"}.AsSha256Mechanism())}, kerr.ClusterAuthorizationFailed.Code, "second"},
+	} {
+		topic := newTopic(t, other, 1)
+		producer, err := kgo.NewClient(append(x.opts, kgo.DefaultProduceTopic(topic.Name), kgo.ProducerBatchCompression(kgo.NoCompression()))...)
+		noError(t, err)
+		defer producer.Close()
+		first, err := producer.ProduceSync(t.Context(), kgo.StringRecord("first")).First()
+		noError(t, err)
+		foreign := rawclient.Idempotent(batch.ProducerID(first.ProducerID), 0, 1, []byte("foreign"))
+		if got := produce(t, other, topic, foreign.Bytes()); got.Code != x.code {
+			t.Errorf("foreign batch: code %d, want %d", got.Code, x.code)
+		}
+		noError(t, producer.ProduceSync(t.Context(), kgo.StringRecord("second")).FirstErr())
+		mustHold(t, other, topic, [][]byte{[]byte("first"), []byte(x.second)})
+	}
+}
