@@ -6,6 +6,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/security/audit"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 )
@@ -39,6 +40,8 @@ func (k *ownerCheck) check(p *producedPartition) rejection {
 		// The partition learns of the gap only from a later batch that passes this check.
 		k.c.noteFirstSkipped(p.key, p.id)
 		return reject(errcode.NotLeaderOrFollower, "this node cannot confirm who owns the producer ID: retry later")
+	case unissued && k.view.ACLMode() == acl.Enforce: // it could be another principal's next ID
+		return k.deny(p.id.ID, "was not issued by this cluster")
 	}
 	return rejection{}
 }

@@ -101,7 +101,7 @@ func (c *connection) mute(awaited bool) error {
 	t.muted.Add(1)
 	defer func() {
 		t.muted.Add(-1)
-		t.mutedFor.Add(int64(c.server.Now().Sub(start)))
+		t.mutedFor.Add(int64(max(c.server.Now().Sub(start), 0)))
 	}()
 	timer := time.NewTimer(delay)
 	defer timer.Stop()

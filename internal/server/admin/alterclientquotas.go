@@ -1,9 +1,13 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
+	"strconv"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -33,6 +37,11 @@ func (h *Handler) AlterClientQuotas(c *request.Call, req *kmsg.AlterClientQuotas
 	valid := slices.DeleteFunc(slices.Clone(alterations), func(a *quotaAlteration) bool { return a.code != errcode.None })
 	for chunk := range slices.Chunk(valid, quotaChangesMax) {
 		h.alterQuotas(ctx, chunk, req.ValidateOnly)
+	}
+	for _, a := range alterations {
+		if !req.ValidateOnly && h.Config.Audit != nil {
+			a.audit(c)
+		}
 	}
 	const response, row, part = 16, 16, 8 // upper bounds on the fixed parts
 	size := response
@@ -130,4 +139,16 @@ func (a *quotaAlteration) parseRates() error {
 		a.change.Rates[op.Key] = op.Value
 	}
 	return nil
+}
+
+// audit records the alteration with its entity and rates, where 0 is a removal.
+func (a *quotaAlteration) audit(c *request.Call) {
+	var parts, rates []string
+	for entityType, name := range a.change.Parts() {
+		parts = append(parts, entityType+"="+*cmp.Or(name, new("<default>")))
+	}
+	for _, key := range slices.Sorted(maps.Keys(a.change.Rates)) {
+		rates = append(rates, key+"="+strconv.FormatFloat(a.change.Rates[key], 'f', -1, 64))
+	}
+	c.AuditChange("ClientQuota:"+errcode.Bound(strings.Join(parts, ",")), strings.Join(rates, ","), a.code)
 }

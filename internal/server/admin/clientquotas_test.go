@@ -8,6 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/security/audit"
 	"github.com/oncemq/oncemq/internal/server"
 	"github.com/oncemq/oncemq/internal/testutil/fakenode"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
@@ -76,7 +77,8 @@ func describeQuotas(c *kafkatest.Client, filter string, strict bool) string {
 
 func TestClientQuotas(t *testing.T) {
 	node := fakenode.New()
-	servertest.Run(t, server.Config{}, node, func(t *testing.T, _ *servertest.Harness, c *kafkatest.Client) {
+	var audited audit.Event // the latest
+	servertest.Run(t, server.Config{Audit: func(e audit.Event) { audited = e }}, node, func(t *testing.T, _ *servertest.Harness, c *kafkatest.Client) {
 		want := func(got, want string) {
 			t.Helper()
 			if got != want {
@@ -122,6 +124,7 @@ func TestClientQuotas(t *testing.T) {
 		remove := quotaOp{Key: oneByteRate.Key, Remove: true}
 		want(alterQuotas(c, false, quotaEntry("user=a", quotaOp{Key: "controller_mutation_rate", Value: 0.5}),
 			quotaEntry("user", remove), quotaEntry("user=missing", remove)), "[0 0 0]")
+		want(audited.Resource+" "+audited.Detail+" "+audited.Result, "ClientQuota:user=missing producer_byte_rate=0 ok")
 		want(describeQuotas(c, "user=*", true), "user=a controller_mutation_rate:0.5")
 	})
 }
