@@ -337,7 +337,7 @@ func (c *connection) rejectFrame(size int, supported bool, tooLarge error) error
 func (c *connection) newCall() request.Call {
 	return request.Call{
 		Env: c.server.Env, Session: c.session, Ctx: c.ctx, Stopping: c.stopping, Closed: c.aborted, Holdings: &c.watch.holdings,
-		Prefix: c.prefix, RemoteAddr: c.nc.RemoteAddr(), Out: c.out[:0], Plain: c.plain(), Meter: c.meter,
+		Prefix: c.prefix, RemoteAddr: c.nc.RemoteAddr(), Out: c.out[:0], CanSplice: c.canSplice(), Meter: c.meter,
 	}
 }
 

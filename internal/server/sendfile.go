@@ -7,14 +7,15 @@ import (
 	"net"
 	"syscall"
 
+	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/server/request"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// plain reports whether the connection is unencrypted TCP, as sendfile requires.
-func (c *connection) plain() bool {
+// canSplice reports whether the connection is TCP, as sendfile requires.
+func (c *connection) canSplice() bool {
 	_, ok := c.nc.(*net.TCPConn)
-	return ok && c.tls == nil
+	return ok
 }
 
 // sendSpliced writes a response with its splices, which must be sorted by position.
@@ -24,7 +25,7 @@ func (c *connection) sendSpliced(b []byte, splices []request.Splice) error {
 		if err := c.send(b[sent:s.At]); err != nil {
 			return err
 		}
-		if err := c.sendFile(s.Batches); err != nil {
+		if err := c.sendRange(s.Batches, b[len(b):cap(b)]); err != nil {
 			return err
 		}
 		sent = s.At
@@ -32,7 +33,34 @@ func (c *connection) sendSpliced(b []byte, splices []request.Splice) error {
 	return c.send(b[sent:])
 }
 
-// sendFile sends batches from a segment file on a plain connection. It does not hold the file while
+// sendRange sends batches from a segment file. TLS has to read them, into spare. Doing that a chunk
+// at a time lets the client decrypt meanwhile.
+func (c *connection) sendRange(batches seglog.Range, spare []byte) error {
+	if c.tls == nil {
+		c.server.Metrics.SendfileBytes.Add(float64(batches.Length))
+		return c.sendFile(batches)
+	}
+	if len(spare) == 0 {
+		invariant.Bug("response has no room for its splices")
+	}
+	defer c.activity.writingSince.Store(0)
+	for sent := 0; sent < batches.Length; {
+		chunk := spare[:min(len(spare), batches.Length-sent, writeProgressBytes)]
+		c.activity.writingSince.Store(c.ticks.Load()) // as for sendfile, a hung read counts as a stall
+		if err := batches.ReadAt(chunk, sent); errors.Is(err, fs.ErrClosed) {
+			return quiet(err) // the segment was deleted meanwhile
+		} else if err != nil {
+			return err
+		}
+		if err := c.send(chunk); err != nil {
+			return err
+		}
+		sent += len(chunk)
+	}
+	return nil
+}
+
+// sendFile sends batches from a segment file on a plaintext connection. It does not hold the file while
 // it waits for the client, so a slow client never blocks closing or deleting a segment.
 func (c *connection) sendFile(batches seglog.Range) error {
 	raw, err := c.nc.(*net.TCPConn).SyscallConn()

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"bytes"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -19,6 +20,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/testcert"
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
@@ -98,6 +100,35 @@ func TestSendfileResponseMatchesReadResponse(t *testing.T) {
 	terminate(t, b)
 	if read := responses(ownBroker(t, b.Config()), 0); !slices.EqualFunc(sent, read, bytes.Equal) {
 		t.Error("sendfile and read responses differ")
+	}
+}
+
+// TLS reads fresh batches in chunks while it sends them, and its client gets the same bytes.
+func TestTLSResponseMatchesSendfileResponse(t *testing.T) {
+	t.Parallel()
+	address, err := brokerproc.FreeAddr()
+	noError(t, err)
+	ca := testcert.NewCA()
+	cert, key := ca.Server().Write(t.TempDir(), "server")
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir(), Set: []string{"log.segment.bytes=1048576"}, Args: []string{
+		"--listener=tls.listen=" + address, "--listener=tls.tls-cert=" + cert, "--listener=tls.tls-key=" + key,
+	}})
+	c := dial(t, b)
+	topic := newTopic(t, c, 3)
+	large := storeNoise(t, c, topic, 0, 15, 100_000) + storeNoise(t, c, topic, 2, 1, 70_000)
+	storeNoise(t, c, topic, 1, 3, 100)
+	conn, err := tls.Dial("tcp", address, ca.ClientConfig())
+	noError(t, err)
+	defer conn.Close()
+	frame, _ := c.Frame(fetchOfAll(12, topic, 3))
+	var responses [2][]byte
+	for i, client := range []*rawclient.Client{c, rawclient.New(conn, rawclient.Options{Timeout: time.Minute})} {
+		noError(t, client.SendRaw(frame))
+		responses[i], err = client.ReceiveFrame()
+		noError(t, err)
+	}
+	if sent := int(metric(t, b, sendfileBytes)); !bytes.Equal(responses[0], responses[1]) || sent != large {
+		t.Errorf("responses of %d and %d bytes, %d with sendfile; want equal ones, and %d", len(responses[0]), len(responses[1]), sent, large)
 	}
 }
 

@@ -233,10 +233,10 @@ func (p *fetchedPartition) read(h *Handler, dst []byte) ([]byte, wire.FetchResul
 	return read, p.result(errcode.None)
 }
 
-// splice encodes the partition and leaves its records to sendfile. If the records must be read
+// splice encodes the partition and leaves its records in the file. If the records must be read
 // instead, it does nothing and returns false.
 func (p *fetchedPartition) splice(c *request.Call, e *wire.FetchEncoder) (wire.FetchResult, bool) {
-	if !c.Plain || p.code != errcode.None || p.size < spliceBytesMin {
+	if !c.CanSplice || p.code != errcode.None || p.size < spliceBytesMin {
 		return wire.FetchResult{}, false
 	}
 	ranges, size := p.partition.Fresh(p.from, p.size), 0
@@ -248,7 +248,6 @@ func (p *fetchedPartition) splice(c *request.Call, e *wire.FetchEncoder) (wire.F
 		c.Env.Metrics.CountFetched(r.Length, int(next-first))
 		size += r.Length
 	}
-	c.Env.Metrics.SendfileBytes.Add(float64(size))
 	result := p.result(errcode.None)
 	at := e.SplicedPartition(result, size)
 	for _, r := range ranges {

@@ -40,10 +40,10 @@ type Call struct {
 	Out      []byte
 	OutFrame *Frame
 	OutMem   memlimit.Reservation
-	// Splices are the parts of the response that are not in Out. They are allowed only if Plain is
-	// set, meaning that the connection is unencrypted TCP.
-	Splices []Splice
-	Plain   bool
+	// Splices are the parts of the response that are not in Out. They are allowed only if CanSplice
+	// is set, and Out must have the spare capacity to hold them.
+	Splices   []Splice
+	CanSplice bool
 
 	change changeAudit
 }
@@ -95,7 +95,8 @@ func (c *Call) Release() {
 // KeptBufferBytes is the largest response buffer that a connection keeps for reuse.
 const KeptBufferBytes = 16 << 10
 
-// Splice is a part of a response that is sent from a segment file with sendfile.
+// Splice is a part of a response that is sent from a segment file: with sendfile, or for TLS in
+// chunks that stay in the CPU cache.
 type Splice struct {
 	At      int // position in Call.Out before which it is inserted
 	Batches seglog.Range

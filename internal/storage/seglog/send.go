@@ -62,3 +62,11 @@ func (r Range) Send(socket uintptr, from int) (int, error) {
 	}
 	return n, nil
 }
+
+// ReadAt fills b from the range, starting at byte from. Like Send it verifies nothing.
+func (r Range) ReadAt(b []byte, from int) error {
+	if err := readFull(r.segment.file, b, r.Position+int64(from)); err != nil {
+		return fmt.Errorf("read offset %d from %s: %w", r.first, r.segment.name, err)
+	}
+	return nil
+}
