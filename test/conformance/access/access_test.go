@@ -1,0 +1,92 @@
+package main
+
+import (
+	"context"
+	_ "embed"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/base/secret"
+	"github.com/oncemq/oncemq/internal/broker"
+	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/testissuer"
+)
+
+//go:embed differences.txt
+var differences string
+
+func mustParse(t *testing.T, text string) table {
+	t.Helper()
+	parsed, err := parseTable(text)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return parsed
+}
+
+func startOnceMQ(t *testing.T) (addr string) {
+	static := make(map[string]string)
+	for _, setting := range settings {
+		name, value, _ := strings.Cut(setting, "=")
+		static[name] = value
+	}
+	b, err := broker.Start(context.Background(), broker.Config{
+		Dir: "/data", FS: memfs.New(), Listen: "127.0.0.1:0", Settings: static, DiskReserveBytes: 1 << 20,
+		FirstAdmin: broker.FirstAdmin{Name: adminUser, Password: secret.New(password)},
+		Listeners: []broker.ListenerConfig{{Name: broker.DefaultListener, OAuth: testissuer.New(t).FileConfig(),
+			SASL: []string{"SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN", "OAUTHBEARER"}}},
+		OnFatal: func(err error) { t.Error(err) },
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := b.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+	return b.Addr()
+}
+
+func TestEveryAPIIsAuthorizedAsInKafka(t *testing.T) {
+	got, apis, err := probe(t.Context(), startOnceMQ(t))
+	if err != nil {
+		t.Error(err)
+	}
+	if err := compare(got, mustParse(t, recorded), mustParse(t, differences)); err != nil {
+		t.Error(err)
+	}
+	for key, span := range apis {
+		for version := span.min; version <= span.max; version++ {
+			if !slices.ContainsFunc(cases, func(c testCase) bool { return c.key == key && got[row{c.name(), noRights.name, version}] != "" }) {
+				t.Errorf("%s v%d is advertised, but cases.go has no request for it", kmsg.NameForKey(int16(key)), version)
+			}
+		}
+	}
+	t.Logf("%d outcomes of %d APIs", len(got), len(apis))
+}
+
+func TestCompareAcceptsOnlyListedDifferences(t *testing.T) {
+	kafka := mustParse(t, "A\n\tuser | v2-3 | ok\nLogin\n\tplain | closed\n")
+	if again := mustParse(t, kafka.String()); len(kafka) != 3 || !maps.Equal(again, kafka) {
+		t.Fatalf("table %v is read back as %v", kafka, again)
+	}
+	for _, tt := range []struct{ name, got, differences, want string }{
+		{"equal", "user | v2-3 | ok", "", ""},
+		{"removed from Kafka", "user | v0-3 | ok", "", ""},
+		{"listed", "user | v2-2 | closed", "user | v2-2 | closed", ""},
+		{"unlisted", "user | v2-3 | closed", "user | v2-2 | closed", "1 of 2 outcomes are wrong"},
+		{"not recorded", "user | v4-4 | ok", "", "want a row in kafka.txt"},
+		{"listed, but as in Kafka", "user | v2-2 | ok", "user | v2-2 | ok", "no difference"},
+		{"listed, but not sent", "user | v2-2 | ok", "user | v3-3 | closed", "no difference"},
+	} {
+		err := compare(mustParse(t, "A\n\t"+tt.got), kafka, mustParse(t, strings.TrimSpace("A\n\t"+tt.differences)))
+		if (err == nil) != (tt.want == "") || err != nil && !strings.Contains(err.Error(), tt.want) {
+			t.Errorf("%s: compare = %v, want %q", tt.name, err, tt.want)
+		}
+	}
+}
