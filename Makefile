@@ -69,7 +69,9 @@ integration: tools
 	go run ./test/conformance
 	go run ./test/conformance --tools
 	go run ./test/conformance --cluster-tools
+	go run ./test/conformance --security
 	go run ./test/conformance/groups
+	go run ./test/conformance/access
 
 chaos: tools
 	go run ./test/chaos/crash --kills 20

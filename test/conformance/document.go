@@ -13,18 +13,18 @@ const (
 	documentEnd   = "<!-- end -->\n"
 )
 
-// writeTables replaces the generated part of a document with the results.
-func writeTables(path string, results []result) error {
+// writeBetween replaces the part of a document between the marker begin and documentEnd.
+func writeBetween(path, begin, generated string) error {
 	content, err := os.ReadFile(path)
 	if err != nil {
 		return fmt.Errorf("read the document: %w", err)
 	}
-	before, rest, begins := strings.Cut(string(content), documentBegin)
+	before, rest, begins := strings.Cut(string(content), begin)
 	_, after, ends := strings.Cut(rest, documentEnd)
 	if !begins || !ends {
-		return fmt.Errorf("%s lacks the markers %q and %q", path, documentBegin, documentEnd)
+		return fmt.Errorf("%s lacks the markers %q and %q", path, begin, documentEnd)
 	}
-	text := before + documentBegin + tables(results) + documentEnd + after
+	text := before + begin + generated + documentEnd + after
 	if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
 		return fmt.Errorf("write the document: %w", err)
 	}

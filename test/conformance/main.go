@@ -4,6 +4,7 @@
 //	go run ./test/conformance --all                  # all clients, plus --tools and --kgo
 //	go run ./test/conformance --tools                # Apache Kafka 4.4's command-line tools
 //	go run ./test/conformance --cluster-tools        # its tools for reassignment, on four nodes
+//	go run ./test/conformance --security             # each login mechanism, under enforced ACLs
 //	go run ./test/conformance --kgo                  # franz-go's tests, except those in kgo.go
 //	go run ./test/conformance --clients java,kcat
 //	go run ./test/conformance --bootstrap HOST:PORT  # against another broker
@@ -20,14 +21,19 @@
 // Against OnceMQ the clients run concurrently, except with --write or --check-timing. The latter
 // also requires the transaction to be rejected within 1 s.
 //
-// A client program gets the broker's HOST:PORT as its argument. It reads one command per line, with
-// words separated by single spaces. It responds with any result lines, followed by `ok`, `error
-// TEXT`, or `unsupported` if the client lacks the feature:
+// With --security, five clients run the steps in security.go with each mechanism, and the tools run
+// securitytools.txt. Adding --clients or --tools selects only those.
+//
+// A client program gets the broker's HOST:PORT as its argument, and with --security the path of a
+// properties file in CLIENT_PROPERTIES. It reads one command per line, with words separated by
+// single spaces. It responds with any result lines, followed by `ok`, `error TEXT`, or
+// `unsupported` if the client lacks the feature:
 //
 //	version                             the client's version
 //	repeats                             why the client may store duplicates; otherwise unsupported
 //	create TOPIC PARTITIONS
 //	produce TOPIC PARTITION CODEC FILE  produce each line idempotently, flushing every 100
+//	        [PAUSE]                     and then waiting PAUSE ms (only with --security)
 //	read TOPIC PARTITION OFFSET COUNT   OFFSET TIMESTAMP VALUE of each record
 //	offset TOPIC PARTITION AT           the offset at `earliest`, `latest` or a time in ms
 //	join GROUP TOPIC                    join a consumer group that starts at the earliest offset
@@ -56,6 +62,7 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
+	"slices"
 	"strings"
 	"syscall"
 )
@@ -66,6 +73,7 @@ type config struct {
 	tools        bool
 	clusterTools bool
 	kgo          bool
+	security     bool
 	bootstrap    string
 	kafka        bool
 	binary       string
@@ -80,6 +88,7 @@ func parseFlags(args []string) (cfg config, err error) {
 	flags.BoolVar(&cfg.kgo, "kgo", false, "run franz-go's own tests")
 	flags.BoolVar(&cfg.tools, "tools", false, "run Apache Kafka's command-line tools")
 	flags.BoolVar(&cfg.clusterTools, "cluster-tools", false, "run only Apache Kafka's tools for reassignment and the quorum, on four nodes")
+	flags.BoolVar(&cfg.security, "security", false, "run only the tests of logins and ACLs, with the tools and "+strings.Join(secureClients, ", "))
 	flags.StringVar(&cfg.bootstrap, "bootstrap", "", "HOST:PORT of another broker (default: start OnceMQ)")
 	flags.BoolVar(&cfg.kafka, "kafka", false, "start Apache Kafka 4.4 instead of OnceMQ")
 	flags.StringVar(&cfg.binary, "binary", "", "broker binary to run (default: build ./cmd/oncemq)")
@@ -92,6 +101,10 @@ func parseFlags(args []string) (cfg config, err error) {
 		return cfg, fmt.Errorf("unexpected argument %q", flags.Arg(0))
 	}
 	switch {
+	case cfg.security && (*all || cfg.clusterTools || cfg.kgo || !cfg.startsOnceMQ()):
+		return cfg, errors.New("--security can be combined only with --clients, --tools, --binary and --write")
+	case cfg.security && *names == "" && !cfg.tools:
+		cfg.clients, cfg.tools = secureClients, true
 	case cfg.clusterTools:
 		if *names != "" || *all || cfg.tools || cfg.kgo || !cfg.startsOnceMQ() {
 			return cfg, errors.New("--cluster-tools can be combined only with --binary")
@@ -105,6 +118,9 @@ func parseFlags(args []string) (cfg config, err error) {
 	for _, name := range cfg.clients {
 		if find(name) == nil {
 			return cfg, fmt.Errorf("--clients: unknown client %q, must be one of %s", name, strings.Join(clientNames(true), ", "))
+		}
+		if cfg.security && !slices.Contains(secureClients, name) {
+			return cfg, fmt.Errorf("--clients: with --security, %q must be one of %s", name, strings.Join(secureClients, ", "))
 		}
 	}
 	return cfg, nil

@@ -48,12 +48,15 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 			return err
 		}
 	}
+	module := strings.TrimSpace(string(root))
+	if cfg.security {
+		return runSecurity(ctx, cfg, module, dir, lib, out)
+	}
 	t, err := startTarget(ctx, cfg, dir, lib)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, t.stop()) }()
-	module := strings.TrimSpace(string(root))
 	if len(cfg.clients) > 0 {
 		err = runClients(ctx, cfg, t, module, dir, out)
 	}
@@ -109,7 +112,7 @@ func runClients(ctx context.Context, cfg config, t *target, root, dir string, ou
 		return errors.Join(err, mixedErr)
 	}
 	if cfg.write != "" {
-		if err := writeTables(cfg.write, results); err != nil {
+		if err := writeBetween(cfg.write, documentBegin, tables(results)); err != nil {
 			return errors.Join(err, mixedErr)
 		}
 	}

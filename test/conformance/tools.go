@@ -19,6 +19,7 @@ var toolsScript string
 
 // toolClasses maps Kafka's shell scripts to their classes in org.apache.kafka.tools.
 var toolClasses = map[string]string{
+	"kafka-acls":                "AclCommand",
 	"kafka-broker-api-versions": "BrokerApiVersionsCommand",
 	"kafka-cluster":             "ClusterTool",
 	"kafka-configs":             "ConfigCommand",

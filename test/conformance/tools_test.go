@@ -7,7 +7,7 @@ import (
 )
 
 func TestToolsScript(t *testing.T) {
-	calls := parseTools(toolsScript + clusterToolsScript)
+	calls := parseTools(toolsScript + clusterToolsScript + securityToolsScript)
 	if len(calls) < 30 {
 		t.Errorf("parsed %d commands, want at least 30", len(calls))
 	}

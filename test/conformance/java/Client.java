@@ -1,3 +1,4 @@
+import java.io.StringReader;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -21,6 +22,7 @@ import org.apache.kafka.common.serialization.StringSerializer;
 /** Drives Apache Kafka's Java client for test/conformance, which defines the commands. */
 class Client {
   static final int FLUSH_EVERY = 100;
+  static final Properties SECURITY = new Properties();
 
   final String broker;
   final Admin admin;
@@ -33,7 +35,12 @@ class Client {
     this.consumer = new KafkaConsumer<>(properties(), new StringDeserializer(), new StringDeserializer());
   }
 
-  public static void main(String[] args) {
+  public static void main(String[] args) throws Exception {
+    String file = System.getenv("CLIENT_PROPERTIES");
+    if (file != null) {
+      SECURITY.load(new StringReader(Files.readString(Path.of(file))));
+      System.setProperty("org.apache.kafka.sasl.oauthbearer.allowed.urls", SECURITY.getProperty("sasl.oauthbearer.token.endpoint.url", ""));
+    }
     Client client = new Client(args[0]);
     Scanner lines = new Scanner(System.in);
     while (lines.hasNextLine()) {
@@ -60,7 +67,8 @@ class Client {
       }
       case "create" ->
           admin.createTopics(List.of(new NewTopic(topic, Integer.parseInt(line[2]), (short) -1))).all().get();
-      case "produce" -> produce(topic, Integer.parseInt(line[2]), line[3], Files.readAllLines(Path.of(line[4])));
+      case "produce" -> produce(topic, Integer.parseInt(line[2]), line[3], Files.readAllLines(Path.of(line[4])),
+          line.length > 5 ? Long.parseLong(line[5]) : 0);
       case "read" -> {
         return read(new TopicPartition(topic, Integer.parseInt(line[2])), Long.parseLong(line[3]), Integer.parseInt(line[4]));
       }
@@ -114,6 +122,7 @@ class Client {
   /** All other settings are defaults. The producer is idempotent by default. */
   Properties properties(String... more) {
     Properties p = new Properties();
+    p.putAll(SECURITY);
     p.put("bootstrap.servers", broker);
     for (int i = 0; i < more.length; i += 2) {
       p.put(more[i], more[i + 1]);
@@ -125,7 +134,7 @@ class Client {
     return new KafkaProducer<>(properties(more), new StringSerializer(), new StringSerializer());
   }
 
-  void produce(String topic, int partition, String codec, List<String> values) throws Exception {
+  void produce(String topic, int partition, String codec, List<String> values, long pauseMillis) throws Exception {
     try (KafkaProducer<String, String> producer = producer("compression.type", codec)) {
       for (int from = 0; from < values.size(); from += FLUSH_EVERY) {
         List<Future<RecordMetadata>> acks = new ArrayList<>();
@@ -135,6 +144,7 @@ class Client {
         for (Future<RecordMetadata> ack : acks) {
           ack.get();
         }
+        Thread.sleep(pauseMillis);
       }
     }
   }

@@ -1,6 +1,8 @@
 """Drives confluent-kafka (librdkafka) for test/conformance."""
 
+import os
 import sys
+import time
 
 import confluent_kafka
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, Producer, TopicCollection, TopicPartition
@@ -9,6 +11,9 @@ from confluent_kafka.admin import (AdminClient, AlterConfigOpType, ConfigEntry, 
 from dialogue import serve, values
 
 broker = {"bootstrap.servers": sys.argv[1]}
+if "CLIENT_PROPERTIES" in os.environ:
+    with open(os.environ["CLIENT_PROPERTIES"]) as file:
+        broker.update(line.rstrip("\n").split("=", 1) for line in file)
 admin = AdminClient(broker)
 consumer = Consumer({**broker, "group.id": "unused"})
 member = None  # of a consumer group
@@ -18,7 +23,7 @@ def create(topic, partitions):
     admin.create_topics([NewTopic(topic, int(partitions))])[topic].result()
 
 
-def produce(topic, partition, codec, path):
+def produce(topic, partition, codec, path, pause=0):
     # By default librdkafka waits up to 10 s before it reconnects.
     producer = Producer({**broker, "enable.idempotence": True, "compression.type": codec, "reconnect.backoff.max.ms": 500})
     errors = []
@@ -28,6 +33,7 @@ def produce(topic, partition, codec, path):
         producer.flush()
         if errors:
             raise RuntimeError(errors[0])
+        time.sleep(int(pause) / 1000)
 
 
 def read(topic, partition, start, count):

@@ -75,6 +75,13 @@ func Values(path string) ([]string, error) {
 	return strings.Split(strings.TrimSuffix(string(content), "\n"), "\n"), nil
 }
 
+// Pause waits for the optional PAUSE argument of the produce command with these arguments.
+func Pause(args []string) {
+	if len(args) > 4 {
+		<-time.After(time.Duration(Number(args[4])) * time.Millisecond)
+	}
+}
+
 const (
 	// FlushEvery is the number of records after which a producer waits for acknowledgments.
 	FlushEvery = 100

@@ -22,7 +22,11 @@ var codecs = map[string]kgo.CompressionCodec{
 // client uses the library's defaults except for AlwaysRetryEOF. Without it, franz-go takes a close
 // before the first response to mean that TLS is required, and fails.
 func client(opts ...kgo.Opt) (*kgo.Client, error) {
-	return kgo.NewClient(append(opts, kgo.SeedBrokers(os.Args[1]), kgo.AlwaysRetryEOF())...)
+	secure, err := securityOptions()
+	if err != nil {
+		return nil, err
+	}
+	return kgo.NewClient(append(slices.Concat(opts, secure), kgo.SeedBrokers(os.Args[1]), kgo.AlwaysRetryEOF())...)
 }
 
 func main() {
@@ -42,7 +46,7 @@ func main() {
 			return nil, err
 		},
 		"produce": func(args []string) ([]string, error) {
-			return nil, produce(ctx, args[0], int32(dialogue.Number(args[1])), codecs[args[2]], args[3])
+			return nil, produce(ctx, args[0], int32(dialogue.Number(args[1])), codecs[args[2]], args[3], func() { dialogue.Pause(args) })
 		},
 		"read": func(args []string) ([]string, error) {
 			return read(ctx, args[0], int32(dialogue.Number(args[1])), dialogue.Number(args[2]), int(dialogue.Number(args[3])))
@@ -95,7 +99,7 @@ func main() {
 	})
 }
 
-func produce(ctx context.Context, topic string, partition int32, codec kgo.CompressionCodec, path string) error {
+func produce(ctx context.Context, topic string, partition int32, codec kgo.CompressionCodec, path string, pause func()) error {
 	values, err := dialogue.Values(path)
 	if err != nil {
 		return err
@@ -113,6 +117,7 @@ func produce(ctx context.Context, topic string, partition int32, codec kgo.Compr
 		if err := cl.ProduceSync(ctx, records...).FirstErr(); err != nil {
 			return err
 		}
+		pause()
 	}
 	return nil
 }

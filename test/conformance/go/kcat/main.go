@@ -6,8 +6,10 @@ import (
 	"bufio"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -19,12 +21,7 @@ func main() {
 	var m *member
 	dialogue.Serve(map[string]dialogue.Command{
 		"version": func([]string) ([]string, error) { return version() },
-		// kcat reads all records at once and cannot flush, so the batch size stands in for that. By
-		// default librdkafka waits up to 10 s before it reconnects.
-		"produce": func(args []string) ([]string, error) {
-			return kcat("-P", "-E", "-t", args[0], "-p", args[1], "-z", args[2], "-X", "enable.idempotence=true",
-				"-X", "batch.num.messages="+strconv.Itoa(dialogue.FlushEvery), "-X", "reconnect.backoff.max.ms=500", "-l", args[3])
-		},
+		"produce": produce,
 		"read": func(args []string) ([]string, error) {
 			return kcat("-C", "-t", args[0], "-p", args[1], "-o", args[2], "-c", args[3], "-f", `%o %T %s\n`)
 		},
@@ -42,12 +39,42 @@ func main() {
 	})
 }
 
-// kcat runs kcat and returns its output lines. If it fails, the error includes its message from
-// stderr.
-func kcat(args ...string) ([]string, error) {
-	cmd := exec.Command("kcat", append([]string{"-q", "-b", os.Args[1]}, args...)...)
+// produce limits the batch size, because kcat cannot flush. By default librdkafka waits up to 10 s
+// before it reconnects.
+func produce(args []string) ([]string, error) {
+	values, err := dialogue.Values(args[3])
+	if err != nil {
+		return nil, err
+	}
+	cmd := command("-P", "-E", "-t", args[0], "-p", args[1], "-z", args[2], "-X", "enable.idempotence=true",
+		"-X", "batch.num.messages="+strconv.Itoa(dialogue.FlushEvery), "-X", "reconnect.backoff.max.ms=500")
+	in, err := cmd.StdinPipe()
+	if err != nil {
+		return nil, err
+	}
+	go func() {
+		defer in.Close()
+		for some := range slices.Chunk(values, dialogue.FlushEvery) {
+			fmt.Fprintln(in, strings.Join(some, "\n")) // if kcat has exited, run reports why
+			dialogue.Pause(args)
+		}
+	}()
+	return run(cmd)
+}
+
+func command(args ...string) *exec.Cmd {
+	if dialogue.PropertiesFile != "" {
+		args = append([]string{"-F", dialogue.PropertiesFile}, args...)
+	}
+	return exec.Command("kcat", append([]string{"-q", "-b", os.Args[1]}, args...)...)
+}
+
+func kcat(args ...string) ([]string, error) { return run(command(args...)) }
+
+// run returns kcat's output lines. If it fails, the error includes its message from stderr.
+func run(cmd *exec.Cmd) ([]string, error) {
 	var stderr strings.Builder
-	cmd.Stderr = &stderr
+	cmd.Stderr = io.MultiWriter(&stderr, os.Stderr)
 	out, err := cmd.Output()
 	if err != nil {
 		_, text, _ := strings.Cut(stderr.String(), "% ERROR: ") // skip librdkafka's log lines
@@ -99,7 +126,8 @@ type member struct {
 
 func join(group, topic string) (*member, error) {
 	m := &member{lines: make(chan string)}
-	m.cmd = exec.Command("kcat", "-q", "-u", "-b", os.Args[1], "-X", "auto.offset.reset=earliest",
+	// Without -E, kcat exits when the broker closes its connections at the end of a SASL session.
+	m.cmd = command("-u", "-E", "-X", "auto.offset.reset=earliest",
 		"-X", fmt.Sprint("session.timeout.ms=", dialogue.SessionTimeout.Milliseconds()),
 		"-X", fmt.Sprint("heartbeat.interval.ms=", dialogue.HeartbeatInterval.Milliseconds()),
 		"-f", `%p %o %s\n`, "-G", group, topic)

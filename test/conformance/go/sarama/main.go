@@ -21,8 +21,7 @@ var codecs = map[string]sarama.CompressionCodec{
 // idempotent returns the library's defaults plus the settings that idempotence requires, and more
 // retries than the default of three.
 func idempotent() *sarama.Config {
-	cfg := sarama.NewConfig()
-	cfg.Version = sarama.MaxVersion
+	cfg := newConfig()
 	cfg.Net.MaxOpenRequests = 1
 	cfg.Producer.Idempotent = true
 	cfg.Producer.RequiredAcks = sarama.WaitForAll
@@ -33,19 +32,21 @@ func idempotent() *sarama.Config {
 	return cfg
 }
 
+func exitOn(err error) {
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "sarama:", err)
+		os.Exit(1)
+	}
+}
+
 func main() {
-	cfg := sarama.NewConfig()
-	cfg.Version = sarama.MaxVersion
-	cl, err := sarama.NewClient(os.Args[1:2], cfg)
-	if err != nil {
-		fmt.Fprintln(os.Stderr, "sarama:", err)
-		os.Exit(1)
-	}
+	var err error
+	security, err = dialogue.LoadSecurity()
+	exitOn(err)
+	cl, err := sarama.NewClient(os.Args[1:2], newConfig())
+	exitOn(err)
 	admin, err := sarama.NewClusterAdminFromClient(cl)
-	if err != nil {
-		fmt.Fprintln(os.Stderr, "sarama:", err)
-		os.Exit(1)
-	}
+	exitOn(err)
 	var m *member
 	dialogue.Serve(map[string]dialogue.Command{
 		"version": dialogue.Version("github.com/IBM/sarama"),
@@ -54,7 +55,7 @@ func main() {
 			return nil, admin.CreateTopic(args[0], detail, false)
 		},
 		"produce": func(args []string) ([]string, error) {
-			return nil, produce(args[0], int32(dialogue.Number(args[1])), codecs[args[2]], args[3])
+			return nil, produce(args[0], int32(dialogue.Number(args[1])), codecs[args[2]], args[3], func() { dialogue.Pause(args) })
 		},
 		"read": func(args []string) ([]string, error) {
 			return read(cl, args[0], int32(dialogue.Number(args[1])), dialogue.Number(args[2]), int(dialogue.Number(args[3])))
@@ -107,7 +108,7 @@ func main() {
 // once, regardless of its retry settings, and the response may be lost.
 const maxCreateAttempts = 20
 
-func produce(topic string, partition int32, codec sarama.CompressionCodec, path string) error {
+func produce(topic string, partition int32, codec sarama.CompressionCodec, path string, pause func()) error {
 	values, err := dialogue.Values(path)
 	if err != nil {
 		return err
@@ -133,6 +134,7 @@ func produce(topic string, partition int32, codec sarama.CompressionCodec, path 
 			}
 			return err
 		}
+		pause()
 	}
 	return nil
 }
@@ -168,8 +170,7 @@ type delivery struct {
 }
 
 func join(group, topic string) (*member, error) {
-	cfg := sarama.NewConfig()
-	cfg.Version = sarama.MaxVersion
+	cfg := newConfig()
 	cfg.Consumer.Offsets.Initial = sarama.OffsetOldest
 	cfg.Consumer.Offsets.AutoCommit.Enable = false
 	cfg.Consumer.Group.Session.Timeout, cfg.Consumer.Group.Heartbeat.Interval = dialogue.SessionTimeout, dialogue.HeartbeatInterval
