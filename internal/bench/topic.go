@@ -9,6 +9,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 )
 
 // LeftoverError reports that the session's topic could not be deleted.
@@ -48,7 +50,7 @@ func (s *Session) createTopic(ctx context.Context) error {
 	}
 	// Without a clear rejection, the topic may exist.
 	s.owned = resp.Err == nil || kerr.IsRetriable(resp.Err) || errors.Is(resp.Err, kerr.UnknownServerError)
-	if resp.ErrMessage != "" {
+	if resp.ErrMessage != "" && !clientsecurity.Denied(err) {
 		return fmt.Errorf("create topic: %s", resp.ErrMessage)
 	}
 	return fmt.Errorf("create topic: %w", err)

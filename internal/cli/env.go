@@ -75,23 +75,28 @@ func (e Env) askLine(ctx context.Context, prompt string) (string, error) {
 	if _, err := io.WriteString(e.Prompt, prompt); err != nil {
 		return "", err
 	}
-	in := newBlockReader(e.In) // unlike a plain read, this can be interrupted by Ctrl-C
-	defer in.close()
-	var response []byte
-	err := in.each(ctx, func(block []byte) error {
-		response = append(response, block...)
-		if bytes.IndexByte(response, '\n') >= 0 || len(response) > blockBytes {
-			return io.EOF
+	typed := make(chan []byte, 1)
+	go func() { // Ctrl-C does not interrupt a read
+		// Reading ahead would take the response to the next prompt.
+		var line []byte
+		for b := make([]byte, 1); len(line) < blockBytes && !bytes.HasSuffix(line, []byte("\n")); line = append(line, b[0]) {
+			if _, err := io.ReadFull(e.In, b); err != nil {
+				break
+			}
 		}
-		return nil
-	})
-	if !bytes.HasSuffix(response, []byte("\n")) {
+		typed <- line
+	}()
+	var line []byte
+	var err error
+	select {
+	case line = <-typed:
+	case <-ctx.Done():
+		err = ErrInterrupted
+	}
+	if !bytes.HasSuffix(line, []byte("\n")) {
 		_, _ = fmt.Fprintln(e.Prompt)
 	}
-	if errors.Is(err, context.Canceled) {
-		return "", ErrInterrupted
-	}
-	return strings.TrimRight(string(response), "\r\n"), nil
+	return strings.TrimRight(string(line), "\r\n"), err
 }
 
 // every calls do at each interval on a new goroutine. The returned function stops that goroutine

@@ -162,7 +162,7 @@ func (c ClientConfig) checkNames() (ignored []string, err error) {
 			return nil, fmt.Errorf("%sunknown property %s: did you mean %s?", a.origin, a.written, known[i])
 		case !given && asksForSecurity(a):
 			return nil, fmt.Errorf("%s%s would be ignored, and the connection would be plaintext: write it as security.protocol=VALUE", a.origin, a.written)
-		case !strings.Contains(name, ".") && strings.Trim(a.value, "=") == "" || strings.Trim(name, nameCharacters) != "":
+		case !strings.Contains(name, ".") || strings.Trim(a.value, "=") == "" || strings.Trim(name, nameCharacters) != "":
 			ignored = append(ignored, fmt.Sprintf("line %d", a.line)) // it may be a stray password
 		default:
 			ignored = append(ignored, a.written)

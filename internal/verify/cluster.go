@@ -58,7 +58,7 @@ func codeError(code int16, message *string) error {
 	if err == nil {
 		return nil
 	}
-	if message != nil && *message != "" {
+	if message != nil && *message != "" && !clientsecurity.Denied(err) {
 		err = fmt.Errorf("%s: %s", kerr.TypedErrorForCode(code).Message, *message)
 	}
 	if !kerr.TypedErrorForCode(code).Retriable {

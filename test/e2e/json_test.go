@@ -25,7 +25,7 @@ func TestJSONDocument(t *testing.T) {
 	printed := make(map[string]string)
 	run := func(args string) {
 		e := runCLI(t, b, strings.NewReader(`{"payload":"a record","headers":["a","b"]}`), append(strings.Fields(args), "--json")...)
-		command := regexp.MustCompile(`^((topic|group|quota|node|cluster) \w+|produce -v|\w+)`).FindString(args)
+		command := regexp.MustCompile(`^((topic|group|quota|user|acl|profile|node|cluster) \w+|produce -v|\w+)`).FindString(args)
 		printed[command] += e.stdout
 	}
 	for _, args := range []string{
@@ -34,6 +34,8 @@ func TestJSONDocument(t *testing.T) {
 		"topic trim a --before end", "topic trim a --before 9",
 		"topic alter a -p 2 --config retention.ms=3600000 --delete-config min.insync.replicas", "topic delete a missing", "topic create b", "produce -v b",
 		"quota set --user a --default-client-id producer_byte_rate=1", "quota list", "quota delete --user a --default-client-id",
+		"user create u", "user password u", "user list", "user delete u missing",
+		"acl mode audit", "acl allow u --produce -t a", "acl deny u --produce -t b", "acl list", "acl delete u --yes",
 		"verify --duration 1ms -p 1", "bench e2e --rate 1000 --records 2 -p 1",
 		"topic alter b --replication-factor 1", "node list", "cluster status", "cluster finalize", "cluster rebalance", "cluster recover", "node decommission 1 --cancel", "node drain 1 --cancel",
 	} {
@@ -44,6 +46,8 @@ func TestJSONDocument(t *testing.T) {
 	_, printed["restore"] = runToEnd(t, "restore", backup, "--data", t.TempDir(), "--json")
 	terminate(t, b)
 	_, printed["check-data"] = runToEnd(t, "check-data", b.Config().Data, "--json")
+	runToEnd(t, "profile", "create", "json", "-b", b.Addr())
+	_, printed["profile list"] = runToEnd(t, "profile", "list", "--json")
 	_, printed["version"] = runToEnd(t, "version", "--json")
 	_, printed["serve --check-config"] = runToEnd(t, "serve", "--check-config", "--json")
 	_, printed["demo"] = runToEnd(t, "demo", "--json")

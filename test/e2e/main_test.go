@@ -58,7 +58,7 @@ func hideProfiles() error {
 	if dir, err := os.UserConfigDir(); err == nil && os.Getenv("GOENV") == "" {
 		_ = os.Setenv("GOENV", filepath.Join(dir, "go", "env"))
 	}
-	return errors.Join(os.Setenv("XDG_CONFIG_HOME", workDir), os.Unsetenv("ONCEMQ_PROFILE"))
+	return errors.Join(os.Setenv("XDG_CONFIG_HOME", filepath.Join(workDir, "config")), os.Unsetenv("ONCEMQ_PROFILE"))
 }
 
 // buildOnce builds the binary for the first test that needs it.

@@ -17,6 +17,7 @@ func TestAdviceOnDenialsGrantsAccess(t *testing.T) {
 		"group reset g --topic t --to 0 --execute", "group describe g", "group delete g", "topic delete t",
 		"verify --duration 1ms -p 1", "bench e2e --rate 1000 --records 2 -p 1",
 		"cluster status", "node list", "node drain 1 --cancel", "user list", "user create u < app.pw", "acl list", "acl mode", "acl allow u --operation describe --cluster",
+		"quota set --user u producer_byte_rate=1", "quota list", "quota delete --user u",
 	} {
 		w.followAdvice("oncemq " + line)
 		w.expect(0, "oncemq acl delete app --yes --if-exists")

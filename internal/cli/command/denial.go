@@ -30,7 +30,7 @@ func rightsOf(path string) rights {
 	case "topic create":
 		return rights{topic: "--operation create,describe,describe_configs"}
 	case "topic describe":
-		return rights{topic: "--operation describe,describe_configs"}
+		return rights{topic: "--operation describe,describe_configs", cluster: "--operation describe"}
 	case "topic alter":
 		return rights{topic: "--operation alter,alter_configs", cluster: "--operation alter"}
 	case "topic trim", "topic delete":
@@ -45,11 +45,12 @@ func rightsOf(path string) rights {
 		return rights{topic: "--operation all"}
 	case "node list", "cluster status", "user list", "acl list":
 		return rights{cluster: "--operation describe"}
+	case "quota list":
+		return rights{cluster: "--operation describe_configs"}
+	case "quota set", "quota delete":
+		return rights{cluster: "--operation alter_configs,describe_configs"}
 	case "backup": // needs a super user
 		return rights{}
-	}
-	if strings.HasPrefix(path, "quota ") {
-		return rights{cluster: "--operation alter_configs"}
 	}
 	return rights{cluster: "--operation alter"}
 }
