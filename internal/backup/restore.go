@@ -20,9 +20,9 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
-// A restored cluster skips skippedBlocksMin producer ID blocks, one for each start of a node of the
-// old cluster since the backup. It skips a random number more, below skippedBlocksSpread, so that two
-// restores of one backup are unlikely to meet.
+// A restored cluster skips skippedBlocksMin producer ID blocks, for those that the nodes and
+// principals of the old cluster got since the backup. It skips a random number more, below
+// skippedBlocksSpread, so that two restores of one backup are unlikely to meet.
 const (
 	skippedBlocksMin    = 100_000
 	skippedBlocksSpread = 1 << 19

@@ -20,6 +20,8 @@
 //
 //	socket → frame → wire.Measure → kmsg → handler → kmsg or wire.FetchEncoder → socket
 //
+// A connection above its quota is not read until it is within it again (throttle.go).
+//
 // A request above the size limits of package wire reaches no handler. It gets INVALID_REQUEST if
 // its response can carry that, and closes the connection otherwise.
 //
@@ -46,7 +48,8 @@
 //     it, which logs one summary line. These lines are rate-limited (Server.closeLog, and
 //     loginLog for a connection without a valid login).
 //  8. A client that hangs up holds its connection for a bounded time (callWatch). Every request that
-//     it sent completely is still executed, as long as the responses can be written.
+//     it sent completely is still executed, as long as the responses can be written. If a quota
+//     delays them, only those with acks=0 are, and few connections wait for that (lingeringMax).
 //  9. Only accepted batches hold shared memory for as long as a Raft group takes, and their
 //     partition, topic and connection each hold only a share (request.Budgets.Partitions). A request
 //     that waits for a Raft group or for a share ends at its deadline or with its connection, and
