@@ -110,12 +110,13 @@ func wantRate(t *testing.T, rate float64, count func() int) {
 // reconnect, each step gets a new connection.
 func (s quotaServer) repeat(connections int, reconnect bool, step func(*kafkatest.Client)) (stop func()) {
 	var clients sync.WaitGroup
-	var stopped atomic.Bool
+	var steps atomic.Int64
+	const stepsMax = 2000 // without a limit, a client that is never delayed would stop virtual time
 	for range connections {
 		clients.Go(func() {
-			for !stopped.Load() {
+			for steps.Add(1) < stepsMax {
 				c := s.Client()
-				for step(c); !reconnect && !stopped.Load(); {
+				for step(c); !reconnect && steps.Add(1) < stepsMax; {
 					step(c)
 				}
 				c.Close()
@@ -123,7 +124,7 @@ func (s quotaServer) repeat(connections int, reconnect bool, step func(*kafkates
 		})
 	}
 	return func() {
-		stopped.Store(true)
+		steps.Store(stepsMax)
 		clients.Wait()
 	}
 }
