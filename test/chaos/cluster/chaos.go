@@ -48,7 +48,8 @@ type chaosTest struct {
 	*harness.Harness
 	cfg           config
 	nodes         system
-	links         links // nil with one node
+	links         links     // nil with one node
+	security      *security // nil without --secure
 	routes        *routes
 	faults        *schedule
 	rng           *rand.Rand
@@ -138,7 +139,7 @@ func (c *chaosTest) topicNames() []string {
 
 // dial opens a connection to a node.
 func (c *chaosTest) dial(ctx context.Context, node int) (conn *rawclient.Client, closeConn func(), err error) {
-	return harness.DialTo(ctx, c.nodes.Addr(node), responseTimeout)
+	return c.dialAs(ctx, node, appUser, responseTimeout)
 }
 
 // sleep waits for d, or until ctx is done.
@@ -158,6 +159,12 @@ func (c *chaosTest) load(ctx context.Context) error {
 	stop := make(chan struct{}) // closed to stop new batches
 	var senders, others sync.WaitGroup
 	others.Go(func() { c.routes.run(ctx) })
+	if c.security != nil {
+		others.Go(func() { c.rotate(ctx) })
+		for node := range c.nodes.Nodes() {
+			others.Go(func() { c.runOutsider(ctx, node) })
+		}
+	}
 	reader := harness.NewConsumer(c.Harness, harness.CodeNotLeader)
 	reader.StorageFault = c.badDisk.Load
 	for i := range c.Partitions {

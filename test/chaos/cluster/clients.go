@@ -60,10 +60,10 @@ func newFranz(c *chaosTest, name int32) (f *franz, err error) {
 }
 
 func (f *franz) newProducer() (*verify.Producer, error) {
-	return verify.NewProducer(f.name, verify.ClientOptions{
+	return verify.NewProducer(f.name, f.c.security.secure(verify.ClientOptions{
 		Brokers: f.c.nodes.Addrs(), BatchBytes: franzBatch, Buffered: franzBuffered,
 		RequestTimeout: clientTimeout, TimeoutOverhead: time.Second, Backoff: retryBackoff,
-	}, func(t verify.Target, err error) {
+	}), func(t verify.Target, err error) {
 		if err != nil {
 			f.c.Violate("franz-go failed a record for %v: %v", t, err)
 			return
@@ -144,6 +144,7 @@ func (k *librdkafka) run(ctx context.Context, stop <-chan struct{}) error {
 	cmd := exec.CommandContext(ctx, k.c.kcat, kcat.Args(kcat.Options{
 		Brokers: strings.Join(k.c.nodes.Addrs(), ","), Topic: k.c.Partitions[0].Topic.Name, ClientID: "kcat",
 		RequestTimeout: clientTimeout, Backoff: retryBackoff, MetadataInterval: metadataInterval, BatchRecords: 20, BatchBytes: 4096, Debug: "eos",
+		Properties: k.c.security.librdkafka(appUser),
 	})...)
 	in, err := cmd.StdinPipe()
 	if err != nil {

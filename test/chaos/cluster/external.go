@@ -75,6 +75,7 @@ func (f *externalClient) runOnce(ctx context.Context, stop <-chan struct{}) erro
 	args := f.command(extproducer.Options{
 		Brokers: strings.Join(f.c.nodes.Addrs(), ","), Topic: f.c.Partitions[f.c.cfg.partitions].Topic.Name, ClientID: f.title,
 		RequestTimeout: clientTimeout, MetadataInterval: metadataInterval, BatchRecords: programBatchRecords, BatchBytes: programBatchBytes,
+		Login: f.c.security.login(),
 	})
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
 	stderr := &headBuffer{}

@@ -55,6 +55,11 @@
 // violation, or if a selected fault never took effect, the command prints the seed, keeps the data
 // directories and exits with status 1.
 //
+// With --secure the clients connect with TLS and log in, ACLs are enforced, sessions expire after
+// 10 s, and the nodes use mutual TLS. Their certificate is replaced every 11 s and the cluster secret
+// every 33 s, whatever fault is in effect. A user without ACLs keeps trying to produce at every node.
+// A failed login of a valid user is a violation. The run needs at least 30 s to show all of that.
+//
 // With --kafka it runs against Apache Kafka 4.4.0, downloaded with Maven, for comparison:
 //
 //	go run ./test/chaos/cluster --kafka --duration 10m --seed 7
@@ -96,6 +101,7 @@ type config struct {
 	data        string
 	binary      string
 	kafka       bool
+	secure      bool
 	clients     []string
 }
 
@@ -121,6 +127,7 @@ func parseFlags(args []string) (config, error) {
 	flags.Uint64Var(&cfg.seed, "seed", 0, "random seed (default: generated and printed)")
 	flags.StringVar(&cfg.data, "data", "", "parent of the data directories, which must not exist (default: temporary, removed on success)")
 	flags.BoolVar(&cfg.kafka, "kafka", false, "measure Apache Kafka 4.4.0 instead, without failing on violations; needs java and mvn")
+	flags.BoolVar(&cfg.secure, "secure", false, "use TLS, SASL, ACLs and peer TLS, and rotate the certificate and the cluster secret")
 	names := flags.String("clients", strings.Join(clients, ","), "comma-separated clients to run besides the raw producers and franz-go, or none")
 	flags.StringVar(&cfg.binary, "binary", "", "broker binary to run; for disk faults, a build of faultbroker (default: build it)")
 	if err := runner.Parse(flags, args); err != nil {
@@ -144,6 +151,9 @@ func parseFlags(args []string) (config, error) {
 	}
 	if cfg.kafka && cfg.binary != "" {
 		return cfg, errors.New("--kafka and --binary are mutually exclusive")
+	}
+	if cfg.kafka && cfg.secure {
+		return cfg, errors.New("--kafka and --secure are mutually exclusive")
 	}
 	if cfg.rate < 0 || cfg.duration < 0 || cfg.p99 < 0 || cfg.worst < 0 {
 		return cfg, fmt.Errorf("--rate, --duration, --p99 and --worst must be at least 0")

@@ -119,7 +119,7 @@ func (p *probe) attempt(node int, raw []byte, id history.SendID) bool {
 	conn := p.conns[node]
 	if conn == nil {
 		var err error
-		if conn, err = rawclient.Dial(p.c.nodes.Addr(node), rawclient.Options{Timeout: probeTimeout}); err != nil {
+		if conn, err = p.c.connect(context.Background(), node, appUser, probeTimeout); err != nil {
 			return false
 		}
 		p.conns[node] = conn

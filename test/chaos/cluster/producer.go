@@ -71,7 +71,7 @@ func (c *chaosTest) retriable(code int16) bool {
 
 // requestID requests a producer ID from a node and checks it.
 func (c *chaosTest) requestID(ctx context.Context, node int) (batch.ProducerID, batch.Epoch, error) {
-	conn, closeConn, err := harness.DialTo(ctx, c.nodes.Addr(node), idTimeout)
+	conn, closeConn, err := c.dialAs(ctx, node, appUser, idTimeout)
 	if err != nil {
 		return -1, -1, err
 	}

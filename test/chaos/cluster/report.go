@@ -88,6 +88,9 @@ func (c *chaosTest) verify(ctx context.Context) error {
 		replicas = fmt.Sprintf("%d batches on each replica, all equal", batches)
 	}
 	c.report(replicas)
+	if c.security != nil {
+		c.reportSecurity()
+	}
 	sum := c.Check()
 	fmt.Fprintln(c.Out, sum)
 	if !sum.OK() {

@@ -12,7 +12,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
-	"github.com/oncemq/oncemq/test/internal/harness"
 	"github.com/oncemq/oncemq/test/internal/rawproducer"
 )
 
@@ -75,7 +74,7 @@ func (r *routes) run(ctx context.Context) {
 
 // follow polls one node until the connection fails.
 func (r *routes) follow(ctx context.Context, node int) {
-	conn, closeConn, err := harness.DialTo(ctx, r.c.nodes.Addr(node), pollTimeout)
+	conn, closeConn, err := r.c.dialAs(ctx, node, appUser, pollTimeout)
 	if err != nil {
 		return
 	}

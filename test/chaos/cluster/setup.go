@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
-	"github.com/oncemq/oncemq/test/internal/harness"
 	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
@@ -37,6 +36,11 @@ func (c *chaosTest) prepare(ctx context.Context, dir string) (err error) {
 	if c.cfg.diskFaults() {
 		if _, err := c.cluster().Disks[0].Stats(); err != nil {
 			return fmt.Errorf("disk faults need the faultbroker binary: %w", err)
+		}
+	}
+	if c.security != nil {
+		if err := c.createUsers(waitCtx); err != nil {
+			return err
 		}
 	}
 	return c.createTopics(waitCtx)
@@ -72,8 +76,14 @@ func (c *chaosTest) startNodes(ctx context.Context, dir string) (err error) {
 	if err != nil {
 		return err
 	}
+	var args []string
+	if c.cfg.secure {
+		if args, err = c.prepareSecurity(ctx, dir); err != nil {
+			return err
+		}
+	}
 	cluster, err := brokerproc.StartCluster(brokerproc.ClusterConfig{
-		Binary: c.Binary, Dir: c.Data, Nodes: c.cfg.nodes, Links: c.cfg.nodes > 1, DiskFaults: c.cfg.diskFaults(),
+		Binary: c.Binary, Dir: c.Data, Nodes: c.cfg.nodes, Links: c.cfg.nodes > 1, DiskFaults: c.cfg.diskFaults(), Args: args,
 		Set: []string{
 			"log.segment.bytes=1048576", "log.segment.entries=2000", "log.retention.ms=-1", "wal.bytes=1048576",
 			fmt.Sprint("disk.low.water.bytes=", lowWaterBytes), fmt.Sprint("disk.reserve.bytes=", reserveBytes),
@@ -118,7 +128,7 @@ func (c *chaosTest) createTopics(ctx context.Context) error {
 
 // createTopic creates a topic through a node and adds its partitions.
 func (c *chaosTest) createTopic(ctx context.Context, node int, name string, partitions int, settings map[string]string) error {
-	conn, closeConn, err := harness.DialTo(ctx, c.nodes.Addr(node), c.settleTimeout)
+	conn, closeConn, err := c.dialAs(ctx, node, appUser, c.settleTimeout)
 	if err != nil {
 		return err
 	}

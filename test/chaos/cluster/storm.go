@@ -104,7 +104,7 @@ func (s *storm) store(ctx context.Context, name int32, id batch.ProducerID, requ
 
 // attempt sends a request to the leader on a new connection.
 func (s *storm) attempt(ctx context.Context, req *kmsg.ProduceRequest) (rawclient.ProduceResult, error) {
-	conn, closeConn, err := harness.DialTo(ctx, s.c.nodes.Addr(s.c.routes.leader(s.partition)), stormTimeout)
+	conn, closeConn, err := s.c.dialAs(ctx, s.c.routes.leader(s.partition), appUser, stormTimeout)
 	if err != nil {
 		return rawclient.ProduceResult{}, err
 	}

@@ -34,7 +34,12 @@ type Options struct {
 	MetadataInterval time.Duration
 	// BatchRecords limits sarama's batches, and BatchBytes the Java client's.
 	BatchRecords, BatchBytes int
+	// Login, if set, turns on TLS and SASL.
+	Login *Login
 }
+
+// Login holds the credentials for SASL_SSL. sarama uses PLAIN, and Java SCRAM-SHA-512.
+type Login struct{ CAFile, User, Password string }
 
 // Command returns the command line for the options.
 type Command func(Options) []string
@@ -52,8 +57,12 @@ func Sarama(ctx context.Context, dir string) (Command, error) {
 		return nil, fmt.Errorf("build test/conformance/go/saramaproducer: %w\n%s", err, out)
 	}
 	return func(o Options) []string {
-		return []string{path, "--broker", o.Brokers, "--topic", o.Topic, "--client-id", o.ClientID,
+		args := []string{path, "--broker", o.Brokers, "--topic", o.Topic, "--client-id", o.ClientID,
 			"--timeout", o.RequestTimeout.String(), "--batch", strconv.Itoa(o.BatchRecords)}
+		if l := o.Login; l != nil {
+			args = append(args, "--ca", l.CAFile, "--user", l.User, "--password", l.Password)
+		}
+		return args
 	}, nil
 }
 
@@ -74,6 +83,11 @@ func Java(ctx context.Context, dir string) (Command, error) {
 			"retry.backoff.max.ms=100", "reconnect.backoff.ms=10", "reconnect.backoff.max.ms=100", "batch.size=" + strconv.Itoa(o.BatchBytes)}
 		if o.MetadataInterval > 0 {
 			args = append(args, fmt.Sprint("metadata.max.age.ms=", o.MetadataInterval.Milliseconds()))
+		}
+		if l := o.Login; l != nil {
+			args = append(args, "security.protocol=SASL_SSL", "ssl.truststore.type=PEM", "ssl.truststore.location="+l.CAFile,
+				"sasl.mechanism=SCRAM-SHA-512", fmt.Sprintf("sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule "+
+					"required username=%q password=%q;", l.User, l.Password))
 		}
 		return args
 	}, nil

@@ -207,11 +207,16 @@ func DialTo(ctx context.Context, addr string, timeout time.Duration) (conn *rawc
 	if err != nil {
 		return nil, nil, err
 	}
+	return conn, CloseWith(ctx, conn), nil
+}
+
+// CloseWith closes conn when ctx is done or closeConn is called.
+func CloseWith(ctx context.Context, conn *rawclient.Client) (closeConn func()) {
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
-	return conn, func() {
+	return func() {
 		stop()
 		_ = conn.Close()
-	}, nil
+	}
 }
 
 // CreateTopic creates a topic and adds its partitions.

@@ -22,6 +22,8 @@ type Options struct {
 	Debug string
 	// MetadataInterval is the metadata refresh interval. 0 keeps librdkafka's default.
 	MetadataInterval time.Duration
+	// Properties are further librdkafka properties, as NAME=VALUE.
+	Properties []string
 }
 
 // Args returns the arguments of an idempotent producer that reads KEY<TAB>VALUE lines. kcat reports
@@ -48,6 +50,9 @@ func Args(o Options) []string {
 	}
 	if o.MetadataInterval > 0 { // by default, metadata would expire after three intervals
 		args = append(args, "-X", "topic.metadata.refresh.interval.ms="+ms(o.MetadataInterval), "-X", "metadata.max.age.ms=900000")
+	}
+	for _, property := range o.Properties {
+		args = append(args, "-X", property)
 	}
 	if o.Debug != "" {
 		args = append(args, "-X", "debug="+o.Debug)

@@ -10,6 +10,8 @@ package main
 
 import (
 	"bufio"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"flag"
 	"fmt"
@@ -32,12 +34,19 @@ func main() {
 	clientID := flag.String("client-id", "sarama", "client ID")
 	timeout := flag.Duration("timeout", time.Second, "response timeout")
 	batch := flag.Int("batch", 100, "maximum records per request")
+	ca := flag.String("ca", "", "PEM file with the brokers' CA, which turns on TLS and SASL PLAIN")
+	user, password := flag.String("user", "", "user name"), flag.String("password", "", "password")
 	verbose := flag.Bool("v", false, "print sarama's own log to stderr")
 	flag.Parse()
 	if *verbose {
 		sarama.Logger = log.New(os.Stderr, "", log.Lmicroseconds)
 	}
-	if err := run(*broker, *topic, config(*clientID, *timeout, *batch), os.Stdin, os.Stdout); err != nil {
+	cfg := config(*clientID, *timeout, *batch)
+	err := secure(cfg, *ca, *user, *password)
+	if err == nil {
+		err = run(*broker, *topic, cfg, os.Stdin, os.Stdout)
+	}
+	if err != nil {
 		fmt.Fprintln(os.Stderr, "sarama:", err)
 		os.Exit(1)
 	}
@@ -60,6 +69,23 @@ func config(clientID string, timeout time.Duration, batch int) *sarama.Config {
 	cfg.Producer.Partitioner = sarama.NewManualPartitioner
 	cfg.Producer.Return.Successes, cfg.Producer.Return.Errors = true, true
 	return cfg
+}
+
+// secure turns on SASL_SSL with the mechanism PLAIN, unless caFile is empty.
+func secure(cfg *sarama.Config, caFile, user, password string) error {
+	if caFile == "" {
+		return nil
+	}
+	ca, err := os.ReadFile(caFile)
+	if err != nil {
+		return err
+	}
+	cfg.Net.TLS.Enable, cfg.Net.TLS.Config = true, &tls.Config{RootCAs: x509.NewCertPool()}
+	if !cfg.Net.TLS.Config.RootCAs.AppendCertsFromPEM(ca) {
+		return fmt.Errorf("%s has no certificate", caFile)
+	}
+	cfg.Net.SASL.Enable, cfg.Net.SASL.User, cfg.Net.SASL.Password = true, user, password
+	return nil
 }
 
 func run(broker, topic string, cfg *sarama.Config, in io.Reader, out io.Writer) error {
