@@ -129,6 +129,7 @@ soak-chaos: tools
 	go run ./test/chaos/groups
 	go run ./test/chaos/groups --nodes 3
 	go run ./test/chaos/cluster --duration 30m --check-timing
+	go run ./test/chaos/cluster --duration 10m --secure
 
 # Needs the git history and an idle machine.
 soak-lifecycle: tools

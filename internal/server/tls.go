@@ -18,15 +18,16 @@ import (
 const (
 	// tlsWriteBytes is how much of a response is encrypted before a write: four records.
 	tlsWriteBytes = 64 << 10
-	// tlsRecordOverhead bounds what encryption adds to a record.
-	tlsRecordOverhead = 256
+	// tlsRecordsBytes bounds the size of those records.
+	tlsRecordsBytes = tlsWriteBytes + 1<<10
 	// lingerTimeout and lingerBytes limit the wait for a client to close after a failed handshake.
 	lingerTimeout, lingerBytes = time.Second, 64 << 10
 )
 
 var (
-	errPlaintextOnTLS = errors.New("client sent plaintext to a TLS listener; it needs security.protocol SSL or SASL_SSL")
-	errTLSOnPlaintext = errors.New("client sent a TLS handshake to a plaintext listener; it needs security.protocol PLAINTEXT or SASL_PLAINTEXT")
+	errPlaintextOnTLS     = errors.New("client sent plaintext to a TLS listener; it needs security.protocol SSL or SASL_SSL")
+	errHandshakeAbandoned = errors.New("client closed the connection; it timed out or does not trust the certificate")
+	errTLSOnPlaintext     = errors.New("client sent a TLS handshake to a plaintext listener; it needs security.protocol PLAINTEXT or SASL_PLAINTEXT")
 )
 
 // isTLSHello reports whether the length field of a frame is the start of a TLS handshake record.
@@ -66,6 +67,8 @@ func (c *connection) handshakeFailure(err error) error {
 		// No alert is sent: Java would read it as a length and run out of memory, while clients
 		// take a closed connection for a sign of the wrong protocol.
 		err = errPlaintextOnTLS
+	} else if errors.Is(err, io.EOF) {
+		err = errHandshakeAbandoned
 	} else if _, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
 		c.server.Audit(c.session, audit.Event{Kind: audit.Login, Action: "SSL", Result: err.Error()})
 	}
@@ -108,7 +111,7 @@ func newTLSConn(nc net.Conn, config *tls.Config) *tlsConn {
 }
 
 // recordBuffers holds buffers for the records of tlsWriteBytes.
-var recordBuffers = sync.Pool{New: func() any { return new([tlsWriteBytes + 5*tlsRecordOverhead]byte) }}
+var recordBuffers = sync.Pool{New: func() any { return new([tlsRecordsBytes]byte) }}
 
 // Write encrypts b and writes several records at a time, where tls.Conn makes a system call for
 // each. One goroutine at a time may call it.
@@ -116,7 +119,7 @@ func (t *tlsConn) Write(b []byte) (n int, err error) {
 	if len(b) <= tlsWriteBytes/4 {
 		return t.Conn.Write(b)
 	}
-	buffer := recordBuffers.Get().(*[tlsWriteBytes + 5*tlsRecordOverhead]byte)
+	buffer := recordBuffers.Get().(*[tlsRecordsBytes]byte)
 	defer recordBuffers.Put(buffer)
 	for n < len(b) {
 		t.socket.gather(buffer[:0])
