@@ -3,9 +3,9 @@
 //
 //	go run ./test/bench/tls --check
 //
-// One franz-go client produces, and then consumes, records of 1 KiB flat out. Each round measures
-// both listeners, in alternating order, and the result is the median of the rounds' ratios. The
-// client runs on the same machine and encrypts too, so the report also has each side's CPU time.
+// franz-go produces records of 1 KiB flat out, consumes them, and then does both at once. Each round
+// measures both listeners, in alternating order, and the result is the median of the rounds' ratios.
+// The client runs on the same machine and encrypts too, so the report also has each side's CPU time.
 // Consumers read recent records, which the plaintext listener serves with sendfile. Run it on an
 // idle Linux machine.
 package main
@@ -43,7 +43,7 @@ type config struct {
 func parseFlags(args []string) (config, error) {
 	var cfg config
 	flags := flag.NewFlagSet("bench/tls", flag.ContinueOnError)
-	flags.IntVar(&cfg.rounds, "rounds", 3, "measurements of each listener in each direction, at least 1")
+	flags.IntVar(&cfg.rounds, "rounds", 3, "measurements of each listener in each mode, at least 1")
 	flags.DurationVar(&cfg.duration, "duration", 2*time.Second, "length of a measurement")
 	flags.BoolVar(&cfg.check, "check", false, fmt.Sprintf("fail if a ratio is below %v", target))
 	flags.StringVar(&cfg.dir, "dir", "", "parent of the working directory (default: the temporary directory)")
@@ -85,7 +85,7 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 		return err
 	}
 	var missed error
-	for _, mode := range []bench.Mode{bench.Produce, bench.Consume} {
+	for _, mode := range []bench.Mode{bench.Produce, bench.Consume, bench.EndToEnd} {
 		plain := bench.Defaults()
 		plain.Brokers, plain.Mode = []string{b.Addr()}, mode
 		plain.Load = bench.Load{Warmup: cfg.duration / 4, Duration: cfg.duration, PIDs: []int{b.PID()}}
@@ -114,7 +114,7 @@ func compare(ctx context.Context, out io.Writer, rounds int, plain, secure bench
 				return 0, err
 			}
 			stream := result.Produce
-			if result.Mode == bench.Consume {
+			if result.Mode != bench.Produce {
 				stream = result.Consume
 			}
 			speeds[i] = stream.MiBPerSecond
