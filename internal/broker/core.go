@@ -59,6 +59,9 @@ type Core struct {
 func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) {
 	env.Logger = loglimit.Bound(env.Logger)
 	cfg.Node.Settings = settings.Defaults().With(cfg.Settings)
+	if cfg.Node.Settings.Authorizer && cfg.Node.NeedsVersion2 == "" {
+		cfg.Node.NeedsVersion2 = "authorizer.class.name"
+	}
 	n, err := node.Open(ctx, env, cfg.Node)
 	if err != nil {
 		return nil, err
@@ -68,6 +71,9 @@ func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) 
 		return nil, errors.Join(err, n.Close())
 	}
 	if err := cfg.FirstAdmin.create(ctx, env, n); err != nil {
+		return nil, errors.Join(err, n.Close())
+	}
+	if err := applyAuthorizer(ctx, cfg.Node.Settings, n, env.Logger); err != nil {
 		return nil, errors.Join(err, n.Close())
 	}
 	dir, err := filepath.Abs(cfg.Node.Dir)

@@ -39,7 +39,7 @@ func serverSettings(v settings.Values) server.Config {
 		MaxConnections: v.Connections, NoConnections: v.Connections == 0, ConnectionIdleMax: v.ConnectionIdleMax,
 		RequestBytesMax: v.RequestBytes, QueuedRequestBytesMax: v.QueuedRequestBytes, FetchBytesMax: v.FetchBytes, FetchSessionsMax: v.FetchSessions,
 		NumPartitions: v.NumPartitions, NoAutoCreateTopics: !v.AutoCreateTopics, NoCompressedCheck: !v.CompressedCheck,
-		NoFollowerFetching: !v.FollowerFetching, ReauthenticationMax: v.ReauthenticationMax,
+		NoFollowerFetching: !v.FollowerFetching, ReauthenticationMax: v.ReauthenticationMax, SuperUsers: superUsers(v),
 	}
 }
 

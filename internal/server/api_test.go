@@ -46,3 +46,11 @@ func TestDispatchTable(t *testing.T) {
 		}
 	}
 }
+
+func TestRowWithoutARuleIsAnError(t *testing.T) {
+	for _, r := range []rule{{}, {Changes: true}, {Open: true, Custom: true}} {
+		if checkRules([]api{{key: wire.KeyMetadata, rule: r}}) == nil {
+			t.Errorf("rule %+v is accepted", r)
+		}
+	}
+}

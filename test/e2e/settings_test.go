@@ -180,6 +180,8 @@ var settingCases = map[string]settingCase{
 var testedElsewhere = map[string]string{
 	"auto.leader.rebalance.enable":            "internal/cluster/node/transfer_test.go:TestLeaderBalanceFollowsSettings",
 	"compression.gzip.level":                  "internal/cluster/node/topicsettings_test.go:TestCompressionSettingsReachPartitionStatus",
+	"authorizer.class.name":                   "internal/broker/authorizer_test.go:TestAuthorizerSettingSetsFirstMode",
+	"super.users":                             "internal/broker/authorizer_test.go:TestAuthorizerSettingSetsFirstMode",
 	"compression.lz4.level":                   "internal/cluster/node/topicsettings_test.go:TestCompressionSettingsReachPartitionStatus",
 	"compression.type":                        "internal/cluster/node/topicsettings_test.go:TestCompressionSettingsReachPartitionStatus",
 	"compression.zstd.level":                  "internal/cluster/node/topicsettings_test.go:TestCompressionSettingsReachPartitionStatus",

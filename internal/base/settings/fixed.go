@@ -61,7 +61,6 @@ var fixedBrokerSettings = []fixedGroup{
 		{"ssl.truststore.type", text, "JKS"},
 	}},
 	{"authentication is configured per listener: use --sasl and the --oauth flags", []fixedSetting{
-		{"authorizer.class.name", text, ""},
 		{"connection.failed.authentication.delay.ms", integer, "100"},
 		{"delegation.token.expiry.check.interval.ms", long, "3600000"},
 		{"delegation.token.expiry.time.ms", long, "86400000"},

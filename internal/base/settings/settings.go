@@ -82,6 +82,8 @@ type Values struct {
 	TimestampBeforeMax     int64         // log.message.timestamp.before.max.ms, in milliseconds
 	WALBytes               int64         // wal.bytes; 0: no write-ahead log
 
+	Authorizer          bool          // authorizer.class.name is set
+	SuperUsers          string        // super.users; see SplitSuperUsers
 	ReauthenticationMax time.Duration // connections.max.reauth.ms; 0: no limit
 }
 

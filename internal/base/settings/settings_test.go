@@ -43,7 +43,9 @@ func TestEachSettingChangesOnlyItsField(t *testing.T) {
 		if s.Type == boolean {
 			value = "false"
 		}
-		if s.Type == text {
+		if s.Name == superUsers {
+			value = "User:a"
+		} else if s.Type == text {
 			value = choices[s.Name][len(choices[s.Name])-1]
 		}
 		got, err := Parse([]string{s.Name + "=" + value})
@@ -222,7 +224,7 @@ func TestResolvedValueMatchesEffectiveValue(t *testing.T) {
 		set(topics, own, "topic")
 		v := Defaults().With(layers[FromStatic]).With(layers[FromCluster]).With(layers[FromNode])
 		for _, s := range table {
-			if values := layers.Resolve(s); s.put != nil && timeUnit(s.Name) <= time.Millisecond {
+			if values := layers.Resolve(s); s.put != nil && timeUnit(s.Name) <= time.Millisecond && (len(values) > 0 || s.Type != text) {
 				if reported := v.With(map[string]string{s.Name: values[0].TextFor(s)}); reported != v {
 					t.Fatalf("%s: reported %+v, effective %+v", s.Name, values, v)
 				}

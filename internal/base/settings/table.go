@@ -98,6 +98,9 @@ func putNumber[N int | int16 | int32 | int64](field func(*Values) *N) func(*Valu
 // table holds the broker settings that have an effect, sorted by name. If several settings fill one
 // field, the last one that is set wins.
 var table = []Setting{
+	{"allow.everyone.if.no.acl.found", boolean, "false", 0, 0, static, "", "Enforced ACLs deny what no ACL allows. Allow User:* instead, or use `oncemq acl mode audit`.", nil},
+	{"authorizer.class.name", text, "", 0, 0, static, "", "If set, a cluster whose ACL mode was never set enforces ACLs. Needs a super user and cluster version 2.",
+		func(v *Values, n int64) { v.Authorizer = n > 0 }},
 	{"auto.create.topics.enable", boolean, "true", 0, 0, static, "", "Create a missing topic when a client that allows auto-creation requests it.",
 		func(v *Values, n int64) { v.AutoCreateTopics = n == 1 }},
 	{"auto.leader.rebalance.enable", boolean, "true", 0, 0, static, "", "Move leadership to each partition's preferred (first) replica whenever it can lead.",
@@ -214,6 +217,7 @@ var table = []Setting{
 		func(v *Values, n int64) { v.FollowerFetching = n == 0 }},
 	{"socket.request.max.bytes", integer, "104857600", 1, math.MaxInt32, static, "", "Maximum size of a produce request, and of the requests in flight on one connection, capped at 1 GiB. Other request types have lower limits.",
 		clamped(1, 1<<30, putNumber(func(v *Values) *int { return &v.RequestBytes }))},
+	{superUsers, text, "", 0, 0, static, "", "Principals that need no ACLs on this node, separated by semicolons.", func(*Values, int64) {}}, // see Setting.set
 	{"unclean.leader.election.enable", boolean, "false", 0, 0, static, "", "A replica that lacks acknowledged records never becomes the leader.", nil},
 	{"wal.bytes", long, "268435456", 0, 1 << 36, static, "", "Maximum size of the write-ahead log, in which small writes of all partitions share one fsync. Capped at 5% of the disk. Below 16384, such as 0: each partition fsyncs its own writes.",
 		putNumber(func(v *Values) *int64 { return &v.WALBytes })},

@@ -18,6 +18,7 @@ var compressionTypes = []string{"producer", "uncompressed", "gzip", "snappy", "l
 
 // choices holds the values of each text setting that has an effect. put gets a value's position.
 var choices = map[string][]string{
+	"authorizer.class.name":      {"", "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "kafka.security.authorizer.AclAuthorizer"},
 	"compression.type":           compressionTypes,
 	"log.message.timestamp.type": timestampTypes,
 	"message.timestamp.type":     timestampTypes,
@@ -57,8 +58,10 @@ func (s Setting) Allowed() string {
 		return s.Default
 	case s.Type == boolean:
 		return "true, false"
+	case s.Name == superUsers:
+		return "principals such as User:alice"
 	case s.Type == text:
-		return strings.Join(choices[s.Name], ", ")
+		return strings.TrimPrefix(strings.Join(choices[s.Name], ", "), ", ")
 	case slices.Contains(nonzero, s.Name):
 		return fmt.Sprintf("%d to %d, except 0", s.Min, s.Max)
 	default:
@@ -81,11 +84,15 @@ func (s Setting) Canonical(value string) (string, error) {
 
 // set applies a value to v. An invalid value leaves v unchanged.
 func (s Setting) set(v *Values, value string) error {
-	_, n, err := s.parse(value)
-	if err == nil && s.put != nil {
+	switch canonical, n, err := s.parse(value); {
+	case err != nil:
+		return err
+	case s.Name == superUsers:
+		v.SuperUsers = canonical
+	case s.put != nil:
 		s.put(v, n)
 	}
-	return err
+	return nil
 }
 
 // parse returns a value's canonical text, and the number that put takes.
@@ -94,6 +101,8 @@ func (s Setting) parse(value string) (canonical string, n int64, err error) {
 	case s.Type == list && s.Effective():
 		canonical, err = parseReplicaList(value)
 		return canonical, 0, err
+	case s.Name == superUsers:
+		return value, 0, checkSuperUsers(value)
 	case len(value) > valueBytesMax:
 		return "", 0, fmt.Errorf("must be at most %d bytes long", valueBytesMax)
 	case !s.Effective() && !s.Harmless():

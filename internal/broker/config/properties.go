@@ -40,9 +40,8 @@ var ignoredPrefixes = []string{
 	"heap.opts", "jmx.", "kafka.metrics.", "log4j.", "metric.reporters", "metrics.", "telemetry.",
 	// Settings that Kafka 4 ignores too.
 	"advertised.host.name", "advertised.port", "host.name", "log.message.downconversion.", "log.message.format.", "port",
-	// Settings that apply only with an authorizer, on a SASL listener, or between Kafka's brokers.
-	"allow.everyone.if.no.acl.found", "sasl.enabled.mechanisms", "sasl.mechanism.", "ssl.endpoint.identification.",
-	"super.users",
+	// Settings that apply only on a SASL listener, or between Kafka's brokers.
+	"sasl.enabled.mechanisms", "sasl.mechanism.", "ssl.endpoint.identification.",
 }
 
 // properties is a file in the format of Kafka's server.properties.

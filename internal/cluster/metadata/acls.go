@@ -59,8 +59,8 @@ func (v *View) ACLs() *acl.Set { return v.acls }
 // ACLMode returns what the cluster does with its ACLs.
 func (v *View) ACLMode() acl.Mode { return cmp.Or(v.aclMode, acl.Off) }
 
-// UsesACLs reports whether the cluster has an ACL, or has ever had its mode set.
-func (v *View) UsesACLs() bool { return v.aclMode != "" || v.acls != nil }
+// HasACLMode reports whether the mode was ever set.
+func (v *View) HasACLMode() bool { return v.aclMode != "" }
 
 func (c *CreateACLs) applySecurity(v *View) error {
 	if len(c.ACLs) > ACLsPerCommandMax {

@@ -45,7 +45,7 @@ func (h *Handler) currentACLs(ctx context.Context) (*acl.Set, aclResult) {
 		return nil, aclResult{errcode.SecurityDisabled, "ACLs are off: run `oncemq cluster finalize`, then `oncemq acl mode audit`"}
 	case err != nil:
 		return nil, aclResult{errcode.RequestTimedOut, msgUnconfirmed}
-	case !view.UsesACLs() && view.FirstAdmin() == "" && len(h.Config.SuperUsers) == 0:
+	case !view.HasACLMode() && view.ACLs().Len() == 0 && view.FirstAdmin() == "" && len(h.Config.SuperUsers) == 0:
 		return nil, aclResult{errcode.SecurityDisabled, "ACLs are off: run `oncemq acl mode audit` first"}
 	default:
 		return view.ACLs(), aclResult{}

@@ -95,6 +95,7 @@ func (a *alteration) audit(c *request.Call) {
 		resource = acl.Topic(a.name).String()
 	}
 	names := append(slices.Sorted(maps.Keys(a.change.Set)), a.change.Unset...)
+	names = slices.DeleteFunc(names, func(name string) bool { return strings.Contains(name, ":") }) // only the stored form has those
 	c.AuditChange(resource, strings.Join(names, ", "), a.code)
 }
 

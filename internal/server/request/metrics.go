@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 )
 
@@ -61,6 +62,9 @@ func NewMetrics(keys []wire.Key) *Metrics {
 		apis: make(map[wire.Key]apiMetrics),
 	}
 	m.initBatches()
+	for _, mode := range []acl.Mode{acl.Audit, acl.Enforce} { // so that an alert finds the metric
+		m.denials.WithLabelValues(wire.KeyProduce.String(), string(mode))
+	}
 	for _, key := range keys {
 		row := apiMetrics{duration: m.durations.WithLabelValues(key.String())}
 		if response := kmsg.ResponseForKey(int16(key)); response != nil {
