@@ -27,9 +27,9 @@ var secureClients = []string{"franz-go", "sarama", "kcat", "java", "confluent-ka
 
 // What a client must report, in its error or its log.
 var (
-	loginFailed  = regexp.MustCompile(`(?i)authentication.(failed|error)|invalid_token|certificate.required|unknown.(ca|certificate authority)`)
+	loginFailed  = regexp.MustCompile(`(?i)authentication.?(failed|error|exception)|invalid_token|certificate.required|unknown.(ca|certificate authority)`)
 	topicDenied  = regexp.MustCompile(`(?i)topic.?authorization|not authorized to access this topic`)
-	groupDenied  = regexp.MustCompile(`(?i)group.?authorization|not authorized to access this group`)
+	groupDenied  = regexp.MustCompile(`(?i)group.?authorization|not authorized (to access this|for the) group`)
 	errReconnect = errors.New("reconnects")
 )
 
@@ -45,7 +45,7 @@ type secureRun struct {
 	err       error // nil, errUnsupported, errReconnect or a failure
 }
 
-// runSecurity runs each client with each mechanism, and then Kafka's tools.
+// runSecurity runs each client with each mechanism, and Kafka's tools.
 func runSecurity(ctx context.Context, cfg config, root, dir, lib string, out io.Writer) (err error) {
 	commands := make(map[string][]string)
 	for _, name := range cfg.clients {
@@ -58,14 +58,16 @@ func runSecurity(ctx context.Context, cfg config, root, dir, lib string, out io.
 		return err
 	}
 	defer func() { err = errors.Join(err, b.stop()) }()
+	var running sync.WaitGroup
 	if cfg.tools {
 		admin := b.login("SCRAM-SHA-512", adminUser, true).write(dir, "java")
 		alice := b.login("SCRAM-SHA-256", "alice", true).write(dir, "java")
 		script := strings.NewReplacer("AS_ADMIN", "--command-config "+admin, "AS_ALICE", "--command-config "+alice).Replace(securityToolsScript)
-		err = runTools(ctx, &target{name: "OnceMQ", bootstrap: b.saslAddr}, script, root, dir, lib, out)
+		running.Go(func() {
+			err = runTools(ctx, &target{name: "OnceMQ", bootstrap: b.saslAddr}, script, root, dir, lib, out)
+		})
 	}
 	var runs []*secureRun
-	var running sync.WaitGroup
 	slots := make(chan struct{}, maxParallel)
 	for _, mechanism := range mechanisms {
 		for _, name := range cfg.clients {
@@ -76,14 +78,18 @@ func runSecurity(ctx context.Context, cfg config, root, dir, lib string, out io.
 			running.Go(func() {
 				defer func() { <-slots }()
 				r.err = r.run()
-				fmt.Fprintf(out, "%s with %s: %s\n", name, mechanism, r.cell())
+				if r.cell() == "no" {
+					fmt.Fprintf(out, "%s with %s: FAILED: %v\n", name, mechanism, r.err)
+				} else {
+					fmt.Fprintf(out, "%s with %s: %s\n", name, mechanism, r.cell())
+				}
 			})
 		}
 	}
 	running.Wait()
 	for _, r := range runs {
 		if r.cell() == "no" {
-			err = errors.Join(err, fmt.Errorf("%s with %s: %w", r.client, r.mechanism, r.err))
+			err = errors.Join(err, fmt.Errorf("%s failed with %s", r.client, r.mechanism))
 		}
 	}
 	if cfg.write != "" {
@@ -129,7 +135,13 @@ func (r *secureRun) run() error {
 		return err
 	}
 	file := testcert.WriteFile(r.broker.dir, r.topic+".txt", []byte(strings.Join(r.values, "\n")+"\n"))
-	err := r.with(false, func() error { return r.expectReport(loginFailed, "produce", r.topic, 0, "none", file) })
+	one := testcert.WriteFile(r.broker.dir, r.topic+"-rejected.txt", []byte("rejected\n"))
+	err := r.with(false, func() error {
+		if r.client == "franz-go" { // its producer retries a failed login without limit by default
+			return r.expectReport(loginFailed, "describe", r.topic)
+		}
+		return r.expectReport(loginFailed, "produce", r.topic, 0, "none", one)
+	})
 	if err != nil {
 		return fmt.Errorf("invalid credentials: %w", err)
 	}
@@ -142,7 +154,7 @@ func (r *secureRun) run() error {
 			func() (err error) { byProducer, err = r.broker.reauthentications(r.principal); return err },
 			r.consume,
 			func() (err error) { inAll, err = r.broker.reauthentications(r.principal); return err },
-			func() error { return r.expectReport(topicDenied, "produce", forbidden(r.topic), 0, "none", file) },
+			func() error { return r.expectReport(topicDenied, "produce", forbidden(r.topic), 0, "none", one) },
 			r.joinForbidden,
 		} {
 			if err == nil {
@@ -187,7 +199,7 @@ func (r *secureRun) expectReport(reason *regexp.Regexp, words ...any) error {
 
 func (r *secureRun) checkReport(reason *regexp.Regexp, err error) error {
 	if !reason.MatchString(fmt.Sprintln(err, r.stderr.String())) {
-		return fmt.Errorf("neither the error (%w) nor the log matches %s", err, reason)
+		return errors.Join(fmt.Errorf("neither the error nor the log matches %s", reason), err)
 	}
 	return nil
 }

@@ -63,10 +63,11 @@ func produce(args []string) ([]string, error) {
 }
 
 func command(args ...string) *exec.Cmd {
+	options := []string{"-q"}
 	if dialogue.PropertiesFile != "" {
-		args = append([]string{"-F", dialogue.PropertiesFile}, args...)
+		options = []string{"-F", dialogue.PropertiesFile} // -q would hide why a login fails
 	}
-	return exec.Command("kcat", append([]string{"-q", "-b", os.Args[1]}, args...)...)
+	return exec.Command("kcat", slices.Concat(options, []string{"-b", os.Args[1]}, args)...)
 }
 
 func kcat(args ...string) ([]string, error) { return run(command(args...)) }
