@@ -18,6 +18,7 @@ import (
 	"github.com/oncemq/oncemq/internal/security/certfile"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/testcert"
+	"github.com/oncemq/oncemq/internal/testutil/testissuer"
 )
 
 // noTimeouts makes a test hang unless the producer fails a record without waiting for a timeout.
@@ -41,12 +42,14 @@ func TestSecureConnectionsAndTheirMistakes(t *testing.T) {
 	files.Cert, files.Key = ca.Server().Write(dir, "server")
 	mutual := files
 	mutual.ClientCA = ca.Write(dir, "ca")
+	issuer := testissuer.New(t)
 	const loopback = "127.0.0.1:0"
 	b, err := broker.Start(t.Context(), broker.Config{
 		Dir: "/data", FS: memfs.New(), Listen: loopback, OnFatal: func(err error) { t.Error(err) },
 		Settings: map[string]string{"auto.create.topics.enable": "true"},
 		Listeners: []broker.ListenerConfig{
 			{Name: "login", Listen: loopback, TLS: files, SASL: []string{"SCRAM-SHA-512", "PLAIN"}},
+			{Name: "token", Listen: loopback, TLS: files, SASL: []string{"OAUTHBEARER"}, OAuth: issuer.FileConfig()},
 			{Name: "mutual", Listen: loopback, TLS: mutual},
 		},
 	})
@@ -65,6 +68,10 @@ func TestSecureConnectionsAndTheirMistakes(t *testing.T) {
 	}
 	const admin = "sasl.mechanism=SCRAM-SHA-512;sasl.username=admin;sasl.password=hunter2"
 	trust, withTLS := "ssl.ca.location="+mutual.ClientCA+";", WithTLS(ca.ClientConfig())
+	token := func(life time.Duration) string {
+		path := testcert.WriteFile(dir, life.String(), []byte(issuer.Token("app", time.Now().Add(life))))
+		return "security.protocol=SASL_SSL;sasl.mechanism=OAUTHBEARER;" + trust + "sasl.oauthbearer.token.endpoint.url=file://" + path
+	}
 	for _, x := range []struct {
 		listener, properties string
 		options              []Option
@@ -77,6 +84,8 @@ func TestSecureConnectionsAndTheirMistakes(t *testing.T) {
 		{"login", "", []Option{withTLS, WithPassword(SCRAMSHA256, "admin", "hunter2")}, "does not offer the mechanism SCRAM-SHA-256"},
 		{"login", "", []Option{withTLS}, "requires a login with"},
 		{"login", "", nil, "requires TLS"},
+		{"token", token(time.Hour), nil, ""},
+		{"token", token(-time.Hour), nil, "rejected the OAuth token"},
 		{"login", "", []Option{WithTLS(testcert.NewCA().ClientConfig())}, "unknown CA"},
 		{"mutual", "", []Option{withTLS}, "requires a client certificate"},
 		{"mutual", "", []Option{WithTLS(ca.ClientConfig(client)), WithPassword(Plain, "admin", "hunter2")}, "takes no login"},

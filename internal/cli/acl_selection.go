@@ -161,8 +161,8 @@ func (s *ACLSelection) addResources(resource kmsg.ACLResourceType, names, prefix
 }
 
 // operationsFor returns the selected operations on a type of resource. To allow, --produce and
-// --consume stand for the same as in kafka-acls. To deny, they leave out DESCRIBE, which the other
-// one needs too.
+// --consume stand for the same as in kafka-acls, plus the DESCRIBE_CONFIGS with which OnceMQ's
+// producers size their batches. To deny, they leave out DESCRIBE, which the other one needs too.
 func (s ACLSelection) operationsFor(resource kmsg.ACLResourceType, permission kmsg.ACLPermissionType) []kmsg.ACLOperation {
 	operations := slices.Clone(s.operations)
 	add := func(selected bool, more ...kmsg.ACLOperation) {
@@ -172,7 +172,7 @@ func (s ACLSelection) operationsFor(resource kmsg.ACLResourceType, permission km
 	}
 	topic, allow := resource == kmsg.ACLResourceTypeTopic, permission == kmsg.ACLPermissionTypeAllow
 	add(s.produce && topic, kmsg.ACLOperationWrite)
-	add(s.produce && topic && allow, kmsg.ACLOperationCreate)
+	add(s.produce && topic && allow, kmsg.ACLOperationCreate, kmsg.ACLOperationDescribeConfigs)
 	add((s.produce || s.consume) && topic && allow, kmsg.ACLOperationDescribe)
 	add(s.consume && (topic || resource == kmsg.ACLResourceTypeGroup), kmsg.ACLOperationRead)
 	return operations

@@ -13,7 +13,8 @@ func TestACLFlagsBecomeBindings(t *testing.T) {
 		want  string
 	}{
 		{ACLFlags{Produce: true, TopicPrefixes: one("p")},
-			"[allow User:a WRITE on topics with prefix p allow User:a CREATE on topics with prefix p allow User:a DESCRIBE on topics with prefix p]"},
+			"[allow User:a WRITE on topics with prefix p allow User:a CREATE on topics with prefix p " +
+				"allow User:a DESCRIBE on topics with prefix p allow User:a DESCRIBE_CONFIGS on topics with prefix p]"},
 		{ACLFlags{Consume: true, Operations: one("read"), Topics: one("t"), Groups: one("*")},
 			"[allow User:a READ on topic t allow User:a DESCRIBE on topic t allow User:a READ on all groups]"},
 		{ACLFlags{Permission: "deny", Produce: true, Topics: one("t"), Hosts: one("10.0.0.0/8")}, "[deny User:a WRITE on topic t from 10.0.0.0/8]"},

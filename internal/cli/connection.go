@@ -131,6 +131,23 @@ type reachability struct {
 	armed bool
 	// reachable has the result of the last attempt for each address that a broker has had.
 	reachable map[string]bool
+	// refusals counts the attempts in a row that an address has refused for TLS or SASL.
+	refusals map[string]int
+	// gaveUp, if not nil, is called when that number reaches refusalsMax.
+	gaveUp func(error)
+}
+
+// refusalsMax outlasts a node that has not learned of a new password yet.
+const refusalsMax = 5
+
+// untilRefused returns a context that ends when a broker keeps refusing the client, with that as its
+// cause. The client itself would retry forever.
+func (r *reachability) untilRefused(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.refusals, r.gaveUp = make(map[string]int), cancel
+	return ctx, func() { cancel(nil) }
 }
 
 var _ kgo.HookBrokerConnect = (*reachability)(nil)
@@ -154,7 +171,15 @@ func (r *reachability) OnBrokerConnect(meta kgo.BrokerMetadata, _ time.Duration,
 	address := net.JoinHostPort(meta.Host, strconv.Itoa(int(meta.Port)))
 	wasReachable, tried := r.reachable[address]
 	r.reachable[address] = err == nil
-	switch refusal := r.security.Classify(err); {
+	refusal := r.security.Classify(err)
+	if refusal == nil {
+		delete(r.refusals, address)
+	} else if r.gaveUp != nil {
+		if r.refusals[address]++; r.refusals[address] == refusalsMax {
+			r.gaveUp(fmt.Errorf("cannot connect to broker %s: %w", address, refusal))
+		}
+	}
+	switch {
 	case err == nil:
 		if tried && !wasReachable {
 			r.reporter.printf("broker %s is reachable again", address)

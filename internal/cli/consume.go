@@ -137,6 +137,8 @@ type partitionState struct {
 // run polls and prints records until the requested end.
 func (c *consumer) run(stop context.Context) error {
 	c.lastFetch = c.now()
+	connected, cancel := c.cluster.reach.untilRefused(stop)
+	defer cancel()
 	for !c.done() {
 		if stop.Err() != nil {
 			if err := c.out.flush(); err != nil {
@@ -147,7 +149,10 @@ func (c *consumer) run(stop context.Context) error {
 		if c.readerClosed() {
 			return errReaderClosed
 		}
-		fetches, err := c.poll(stop)
+		fetches, err := c.poll(connected)
+		if connected.Err() != nil && stop.Err() == nil {
+			err = context.Cause(connected)
+		}
 		if err != nil {
 			return errors.Join(err, c.out.flush())
 		}

@@ -102,7 +102,7 @@ func TestUserAndACLCommands(t *testing.T) {
 	w.followAdvice("oncemq consume pay -e --group g")
 	w.expect(0, "oncemq acl allow app --produce --topic-prefix pay && oncemq acl deny app --produce --topic payroll")
 	w.expect(exitFailure, "echo a | oncemq produce payroll --profile app", "not authorized", "--produce --topic payroll")
-	w.expect(0, "oncemq acl list app --topic payroll | grep -c -e PREFIXED -e DENY | grep -x 4")
+	w.expect(0, "oncemq acl list app --topic payroll | grep -c -e PREFIXED -e DENY | grep -x 5")
 	w.expect(exitFailure, "oncemq acl delete app --permission deny", "to delete: deny User:app WRITE on topic payroll", "--yes")
 	w.expect(0, "oncemq acl delete app --permission deny --yes && echo a | oncemq produce payroll --profile app")
 	w.expect(exitFailure, "oncemq acl delete --topic payroll --yes", "no ACL matches")
@@ -114,8 +114,9 @@ func TestUserAndACLCommands(t *testing.T) {
 	w.expect(exitFailure, "oncemq topic list --profile app", `login as "app" with SCRAM-SHA-512 failed`)
 	w.expect(0, "oncemq profile create app --replace -b $BROKER --tls-ca ca.crt --user app --mechanism plain --check < admin.pw")
 	w.expect(exitFailure, "oncemq user delete admin", "nobody can manage")
-	w.expect(exitFailure, "oncemq user delete app missing", "deleted user app", "inherit the ACLs", "missing was not deleted")
-	w.expect(exitFailure, "oncemq topic list --profile app", `login as "app" with PLAIN failed`)
+	// A consumer that follows a topic ends when its user is deleted.
+	w.expect(0, `{ oncemq consume pay --profile app; echo "exit code $?"; } | { read record; oncemq user delete app missing; cat; }`,
+		"deleted user app", "inherit the ACLs", "missing was not deleted", `login as "app" with PLAIN failed`, "exit code 1")
 	if strings.Contains(w.broker.Output(), plantedPassword) {
 		t.Errorf("the broker's log has a password:\n%s", w.broker.Output())
 	}

@@ -32,7 +32,7 @@ func aclAllowCommand() *cobra.Command {
 		Short: "Grant access",
 		Long: `Grant access to topics, consumer groups or the cluster. It applies to open connections too.
 
-  --produce  WRITE, DESCRIBE and CREATE on the topics, which covers idempotence
+  --produce  WRITE, CREATE, DESCRIBE and DESCRIBE_CONFIGS on the topics; covers idempotence
   --consume  READ and DESCRIBE on the topics, and READ on the groups
 
 ` + clientHelp,
