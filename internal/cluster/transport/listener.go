@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -222,14 +223,15 @@ func remoteHost(nc net.Conn) string {
 // open waits for a connection's first byte, and runs the TLS handshake if the byte starts one. It
 // returns the connection to use, and its reader.
 func (l *Listener) open(nc net.Conn) (net.Conn, *frameReader, error) {
-	in := newFrameReader(rawsock.NewReader(nc), readAhead)
-	first, err := in.in.Peek(1)
-	switch {
-	case err != nil:
+	first := make([]byte, 1) // a silent connection gets no buffer
+	if _, err := io.ReadFull(nc, first); err != nil {
 		return nil, nil, err
-	case !l.admit(nc, talking):
+	}
+	if !l.admit(nc, talking) {
 		return nil, nil, net.ErrClosed
-	case first[0] != tlsFirstByte:
+	}
+	in := newFrameReader(io.MultiReader(bytes.NewReader(first), rawsock.NewReader(nc)), readAhead)
+	if first[0] != tlsFirstByte {
 		return nc, in, nil
 	}
 	secure, err := l.tls.accept(nc, in.in)
