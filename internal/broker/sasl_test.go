@@ -42,7 +42,7 @@ func TestSecretsAppearInNoLogMetricOrResponse(t *testing.T) {
 	var logs, responses bytes.Buffer
 	cfg, ca, issuer := testConfig(t), testcert.NewCA(), testissuer.New(t)
 	listener := broker.ListenerConfig{
-		Name: broker.DefaultListener, SASL: []string{sasl.ScramSHA512, sasl.Plain, sasl.OAuthBearer}, OAuth: issuer.Config(), PrincipalPrefix: "sso-",
+		Name: broker.DefaultListener, SASL: []string{sasl.ScramSHA512, sasl.Plain, sasl.OAuthBearer}, OAuth: issuer.FileConfig(), PrincipalPrefix: "sso-",
 	}
 	listener.TLS.Cert, listener.TLS.Key = ca.Server("127.0.0.1").Write(t.TempDir(), "broker")
 	cfg.Listeners, cfg.FirstAdmin = []broker.ListenerConfig{listener}, broker.FirstAdmin{Name: "admin", Password: secret.New(password)}

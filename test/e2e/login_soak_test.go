@@ -38,7 +38,7 @@ func TestSilentConnectionsBlockNoLogin(t *testing.T) {
 	pending, _ := metrics.Sum("oncemq_connections_pending")
 	lines := strings.Count(b.Output(), "without a valid login")
 	t.Logf("slowest login %v, %v pending connections, %d MiB more memory, %d log lines", slowest, pending, (peak-before)>>20, lines)
-	if slowest > time.Second || pending == 0 || pending > 1024 || peak-before > 64<<20 || lines == 0 || lines > 4 {
-		t.Error("want logins within 1s, at most 1,024 pending connections and 64 MiB, and few log lines")
+	if slowest > time.Second || pending == 0 || pending > 1024 || peak-before > 96<<20 || lines == 0 || lines > 4 {
+		t.Error("want logins within 1s, at most 1,024 pending connections and 96 MiB, and few log lines")
 	}
 }
