@@ -17,7 +17,8 @@ SEQUENTIAL := EveryAPI LargestResponsesStayWithinAllocationLimit ProduceCostIsLi
 	FaultAtEveryOperationLosesNothing PendingStateMatchesLogReplay RandomFaultsLoseAndDuplicateNothing \
 	FloodsHoldLimitedMemory DecompressionBombIsRejected TimestampLookupInCorruptBatches \
 	TimestampLookupMatchesLinearScan FetchSessionMatchesFullFetches LargeMetadataIsRelayed \
-	LateRetryOnFollowerDoesNotBlockExpiredProducer RecoverSurvivesEveryCrash
+	LateRetryOnFollowerDoesNotBlockExpiredProducer RecoverSurvivesEveryCrash \
+	SilentConnectionsBlockNoLogin
 
 # `make lint` runs all of go vet, so the tests need not repeat a part of it for each set of flags.
 GO_TEST := go test -vet=off
