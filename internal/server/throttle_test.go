@@ -29,6 +29,9 @@ import (
 // kilobyte makes a batch, and a request or response with it, a little over 1,000 bytes.
 var kilobyte = strings.Repeat("x", 1000)
 
+// elapse advances the virtual time of the caller's synctest bubble.
+func elapse(d time.Duration) { time.Sleep(d) }
+
 // quotaServer is a server with the topic t, whose anonymous clients share one quota.
 type quotaServer struct {
 	*servertest.Harness
@@ -98,9 +101,9 @@ func (s quotaServer) wantMetrics(want string) {
 func wantRate(t *testing.T, rate float64, count func() int) {
 	t.Helper()
 	const period = 30 * time.Second
-	time.Sleep(15 * time.Second)
+	elapse(15 * time.Second)
 	before := count()
-	time.Sleep(period)
+	elapse(period)
 	if got := float64(count()-before) / period.Seconds(); got < 0.9*rate || got > 1.1*rate {
 		t.Errorf("rate = %.1f, want %.1f within 10 %%", got, rate)
 	}
@@ -142,7 +145,7 @@ func TestProducerByteRateHoldsForEveryKindOfClient(t *testing.T) {
 		step        func(*kafkatest.Client)
 	}{
 		"pauses": {1, false, func(c *kafkatest.Client) {
-			time.Sleep(time.Duration(kafkatest.Ask[*kmsg.ProduceResponse](c, current).ThrottleMillis) * time.Millisecond)
+			elapse(time.Duration(kafkatest.Ask[*kmsg.ProduceResponse](c, current).ThrottleMillis) * time.Millisecond)
 		}},
 		"ignores the throttle time": {1, false, ignore},
 		"shares the quota":          {7, false, ignore},
@@ -242,12 +245,12 @@ func overQuota(t *testing.T, c *kafkatest.Client) time.Duration {
 
 func TestMutedConnectionHoldsNothingAndStaysOpen(t *testing.T) {
 	runWithQuota(t, server.Config{ConnectionIdleMax: 5 * time.Second}, quota.ProducedBytes, 10, func(t *testing.T, s quotaServer, c *kafkatest.Client) {
-		time.Sleep(overQuota(t, c)) // a client that pauses is not idle
+		elapse(overQuota(t, c)) // a client that pauses is not idle
 		c.WantOpen()
-		time.Sleep(time.Second)
+		elapse(time.Second)
 		start, delay := time.Now(), overQuota(t, c)
 		c.Send(kafkatest.ProduceOne(12, -1, kafkatest.Plain(1, strings.Repeat("x", 200_000))))
-		time.Sleep(time.Minute)
+		elapse(time.Minute)
 		if held := s.Server.Budgets.Produce.Reserved(); held != 0 || s.stored() != 2 {
 			t.Errorf("%d bytes reserved and %d batches stored while muted, want 0 and 2", held, s.stored())
 		}
@@ -285,7 +288,7 @@ func TestMuteEnds(t *testing.T) {
 				c.Send(small(-1))
 				synctest.Wait()
 				x.event(s)
-				if time.Sleep(2 * time.Second); s.stored() != x.stored {
+				if elapse(2 * time.Second); s.stored() != x.stored {
 					t.Errorf("%d batches stored, want %d", s.stored(), x.stored)
 				}
 			})
@@ -310,9 +313,9 @@ func TestMuteEnds(t *testing.T) {
 				delay := overQuota(t, c)
 				writeOnly(c, small(acks))
 				c.Close()
-				time.Sleep(delay - time.Millisecond)
+				elapse(delay - time.Millisecond)
 				early := s.stored()
-				if time.Sleep(time.Millisecond); early != 1 || s.stored() != want {
+				if elapse(time.Millisecond); early != 1 || s.stored() != want {
 					t.Errorf("%d batches stored before the throttle time and %d after it, want 1 and %d", early, s.stored(), want)
 				}
 			})
@@ -329,7 +332,7 @@ func TestFewHungUpConnectionsLinger(t *testing.T) {
 			writeOnly(c, kafkatest.ProduceOne(12, 0, kafkatest.Plain(1, "")))
 			c.Close()
 		}
-		if time.Sleep(2 * time.Second); s.stored() != 1+260-256 {
+		if elapse(2 * time.Second); s.stored() != 1+260-256 {
 			t.Errorf("%d batches stored, want the first and those beyond 256 connections", s.stored())
 		}
 	})
@@ -412,7 +415,7 @@ func TestMutationRateCoversAutoCreationButNotValidation(t *testing.T) {
 		if kafkatest.RoundTrip(c, create); len(s.Node.Topics().All()) != 3 {
 			t.Errorf("%d topics, want t and two within the burst", len(s.Node.Topics().All()))
 		}
-		time.Sleep(10 * time.Second)
+		elapse(10 * time.Second)
 		if kafkatest.RoundTrip(c, create); len(s.Node.Topics().All()) != 4 {
 			t.Errorf("%d topics after the debt is paid, want 4", len(s.Node.Topics().All()))
 		}

@@ -67,6 +67,7 @@ var exceptions = []exception{
 	{"sleep", "internal/server/groups/retention_test.go:pass", inBubble},
 	{"sleep", "internal/server/reaper_test.go:TestNegativeIdleTimeoutKeepsConnections", inBubble},
 	{"sleep", "internal/server/reaper_test.go:TestSlowSenderStaysConnected", inBubble},
+	{"sleep", "internal/server/throttle_test.go:elapse", inBubble},
 	{"sleep", "internal/storage/diskspace/monitor_test.go:advance", inBubble},
 	{"sleep", "test/nodesim/clock_test.go:pause", inBubble},
 }
