@@ -238,7 +238,7 @@ var fixedBrokerSettings = []fixedGroup{
 		{"remote.log.storage.manager.impl.prefix", text, "rsm.config."},
 		{"remote.log.storage.system.enable", boolean, "false"},
 	}},
-	{"quotas are not supported yet", []fixedSetting{
+	{"quota windows are fixed, and there are no connection quotas or callbacks", []fixedSetting{
 		{"alter.log.dirs.replication.quota.window.num", integer, "11"},
 		{"alter.log.dirs.replication.quota.window.size.seconds", integer, "1"},
 		{"client.quota.callback.class", class, ""},
