@@ -1,6 +1,7 @@
 package acl
 
 import (
+	"math/bits"
 	"slices"
 	"strings"
 )
@@ -10,10 +11,11 @@ import (
 //
 // The root's label is empty. Every other node has a value or at least two children.
 type trie[V any] struct {
-	label    string // what the node adds to its parent's key
-	value    *V
-	firsts   string // the first byte of each child's label, ascending
-	children []*trie[V]
+	label  string // what the node adds to its parent's key
+	value  *V
+	firsts byteSet // the first byte of each child's label
+	// children are sorted by label. They are not pointers, because cache misses dominate a lookup.
+	children []trie[V]
 }
 
 // next returns the child whose label starts rest, or nil, and what follows that label. Repeating it
@@ -22,11 +24,11 @@ func (t *trie[V]) next(rest string) (*trie[V], string) {
 	if rest == "" {
 		return nil, ""
 	}
-	i := strings.IndexByte(t.firsts, rest[0])
-	if i < 0 {
+	i, found := t.firsts.rank(rest[0])
+	if !found {
 		return nil, ""
 	}
-	child := t.children[i]
+	child := &t.children[i]
 	if n := len(child.label); n == 1 || strings.HasPrefix(rest, child.label) {
 		return child, rest[n:]
 	}
@@ -62,23 +64,23 @@ func (t *trie[V]) with(key string, value *V) *trie[V] {
 
 // setBelow is with for a key that is not empty, on a node that is not shared yet.
 func (t *trie[V]) setBelow(key string, value *V) {
-	i, found := slices.BinarySearch([]byte(t.firsts), key[0])
+	i, found := t.firsts.rank(key[0])
 	child, after := &trie[V]{label: key}, i
 	if found {
 		child, after = t.children[i].splitFor(key), i+1
 	}
-	child = child.with(key[len(child.label):], value)
-	if child == nil {
-		t.firsts, t.children = t.firsts[:i]+t.firsts[after:], slices.Concat(t.children[:i], t.children[after:])
-		return
+	var replacement []trie[V]
+	if child = child.with(key[len(child.label):], value); child != nil {
+		replacement = []trie[V]{*child}
+		if child.value == nil && len(child.children) == 1 {
+			replacement[0] = child.children[0]
+			replacement[0].label = child.label + child.children[0].label
+		}
 	}
-	if child.value == nil && len(child.children) == 1 {
-		merged := *child.children[0]
-		merged.label = child.label + merged.label
-		child = &merged
+	if found != (child != nil) {
+		t.firsts.flip(key[0])
 	}
-	t.firsts = t.firsts[:i] + key[:1] + t.firsts[after:]
-	t.children = slices.Concat(t.children[:i], []*trie[V]{child}, t.children[after:])
+	t.children = slices.Concat(t.children[:i], replacement, t.children[after:])
 }
 
 // splitFor returns an equivalent node whose label is a prefix of key.
@@ -90,9 +92,10 @@ func (t *trie[V]) splitFor(key string) *trie[V] {
 	if shared == len(t.label) {
 		return t
 	}
-	tail := *t
-	tail.label = t.label[shared:]
-	return &trie[V]{label: t.label[:shared], firsts: tail.label[:1], children: []*trie[V]{&tail}}
+	head := &trie[V]{label: t.label[:shared], children: []trie[V]{*t}}
+	head.children[0].label = t.label[shared:]
+	head.firsts.flip(t.label[shared])
+	return head
 }
 
 // each calls f for the values in key order until it returns false, and reports whether it never did.
@@ -103,10 +106,24 @@ func (t *trie[V]) each(f func(*V) bool) bool {
 	if t.value != nil && !f(t.value) {
 		return false
 	}
-	for _, child := range t.children {
-		if !child.each(f) {
+	for i := range t.children {
+		if !t.children[i].each(f) {
 			return false
 		}
 	}
 	return true
+}
+
+// byteSet is a set of bytes.
+type byteSet [4]uint64
+
+func (s *byteSet) flip(b byte) { s[b/64] ^= 1 << (b % 64) }
+
+// rank returns the number of members below b, and whether b is a member.
+func (s *byteSet) rank(b byte) (below int, member bool) {
+	for _, word := range s[:b/64] {
+		below += bits.OnesCount64(word)
+	}
+	word, bit := s[b/64], uint64(1)<<(b%64)
+	return below + bits.OnesCount64(word&(bit-1)), word&bit != 0
 }
