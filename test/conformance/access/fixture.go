@@ -194,7 +194,7 @@ func (f *fixture) spareACL() acl {
 // secrets returns what a response to a caller without rights may hold only if the request did.
 func (f *fixture) secrets() []string {
 	return []string{f.own.Name, f.other.Name, string(f.own.ID[:]), string(f.other.ID[:]),
-		activeGroup, idleGroup, otherGroup, f.member, "planted-"}
+		activeGroup, idleGroup, otherGroup, f.member, plantedUser, plantedACL.ResourceName, plantedRecord, plantedAssignment}
 }
 
 // catchUp returns once the broker has applied every change that it has acknowledged.
