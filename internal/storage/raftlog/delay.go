@@ -86,6 +86,16 @@ func (w *Writer) Delay() Delay {
 	return Delay{Waited: waited, Blocked: blocked, Expected: max(blocked, w.flushers.ExpectedDelay())}
 }
 
+// restartMeasurement measures the rest of a flush as a new one. A roll has up to five syncs, whose
+// sum would make the disk look stalled next to an equally slow one that only appends.
+func (w *Writer) restartMeasurement() {
+	f := w.flushers
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.meter.stalled.Store(0)
+	w.flushingSince.Store(f.meter.now.Load())
+}
+
 // measureFlush records that w's flush has succeeded. The caller must hold f.mu.
 func (f *Flushers) measureFlush(w *Writer, synced bool) {
 	m := &f.meter

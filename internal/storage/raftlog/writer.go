@@ -78,6 +78,7 @@ func (f *Flushers) NewWriter(log *Log, sink Sink) *Writer {
 		segment: log.segments.End().Segment, commits: newCommitRecorder(log),
 	}
 	w.stateChanged.L = &f.mu
+	log.segments.OnRollStep(w.restartMeasurement)
 	if w.term > 1 {
 		// An earlier process may have cut off a torn write without a successful sync. The first append
 		// syncs the segment's size, or that tail could reappear behind entries from the WAL.

@@ -40,8 +40,9 @@ type Log struct {
 
 // appender is the state that only the appender uses.
 type appender struct {
-	next      *segment // the segment that a failed roll was creating
-	dirtyTail bool     // a failed write may have left bytes after the tail
+	next       *segment // the segment that a failed roll was creating
+	dirtyTail  bool     // a failed write may have left bytes after the tail
+	onRollStep func()   // see OnRollStep; may be nil
 
 	// State of an unfinished Reset.
 	fresh   *segment // the log's only segment; its files may not exist yet
@@ -313,9 +314,11 @@ func (l *Log) roll() error {
 	if err := l.syncAndIndex(old); err != nil { // (L4)
 		return err
 	}
+	a.finishRollStep()
 	if err := old.syncIndex(); err != nil { // Open may use it without a scan
 		return err
 	}
+	a.finishRollStep()
 	if a.next == nil {
 		a.next = newSegment(l.cfg.Dir, old.next())
 	}
@@ -327,6 +330,16 @@ func (l *Log) roll() error {
 	l.segments = append(l.segments, a.next)
 	old.records, a.next = nil, nil
 	return nil
+}
+
+// OnRollStep makes each roll, also one by Append, call done when the old segment is durable, and
+// again when its index is. It must not be called concurrently with a change of the log.
+func (l *Log) OnRollStep(done func()) { l.appender.onRollStep = done }
+
+func (a *appender) finishRollStep() {
+	if a.onRollStep != nil {
+		a.onRollStep()
+	}
 }
 
 // Sync makes all appended entries durable and adds them to the index file. ErrSync is permanent.
