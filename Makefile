@@ -8,7 +8,7 @@ MODULES := . test/conformance/go
 # The packages that start goroutines. soak-race covers all packages.
 CONCURRENT := base/loglimit base/memlimit bench broker cli/... cluster/bootstrap cluster/controller \
 	cluster/node cluster/transport consumergroup/coordinator demo/... httpserver localcluster \
-	replication/partition replication/raftgroup server/... verify
+	replication/partition replication/raftgroup security/audit security/oauth server/... verify
 
 # Slow enumerations and tests of bulk data, in which the race detector has little to find.
 # `make test` runs them, and soak-race runs them with the detector.

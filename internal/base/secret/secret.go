@@ -1,4 +1,8 @@
 // Package secret holds passwords, keys and tokens in a type that never prints them.
+//
+// Invariants:
+//
+//  1. Only Reveal returns a secret's text. No formatting, encoding or error contains any of it.
 package secret
 
 import (
