@@ -13,7 +13,8 @@ import (
 const AnyNode = 0
 
 // Source sends the operations of package adminapi to a cluster, once per call and with a timeout.
-// It must be safe for concurrent use. A call is repeated after any error but errors.ErrUnsupported.
+// It must be safe for concurrent use. A call is repeated after any error but errors.ErrUnsupported
+// and ErrDenied.
 type Source interface {
 	ReadMetadata(ctx context.Context, a adminapi.ReadMetadataArguments) (adminapi.Chunk, error)
 	DescribeLog(ctx context.Context, node int32, a adminapi.DescribeLogArguments) (adminapi.LogRange, error)
@@ -23,9 +24,12 @@ type Source interface {
 // ErrUnavailable means that the cluster did not supply something within Options.Timeout.
 var ErrUnavailable = errors.New("unavailable")
 
+// ErrDenied means that the caller may not read the cluster's logs.
+var ErrDenied = errors.New("access denied")
+
 // unavailable marks an error as one that may pass.
 func unavailable(err error) error {
-	if errors.Is(err, errors.ErrUnsupported) {
+	if errors.Is(err, errors.ErrUnsupported) || errors.Is(err, ErrDenied) {
 		return err
 	}
 	return fmt.Errorf("%w: %w", ErrUnavailable, err)

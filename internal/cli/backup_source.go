@@ -9,6 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 	"github.com/oncemq/oncemq/internal/backup"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
@@ -55,6 +56,8 @@ func callSource[Arguments, Result any](ctx context.Context, s *backupSource, nod
 		return result, fmt.Errorf("%w: a broker runs OnceMQ 0.1.0; upgrade all nodes first", errors.ErrUnsupported)
 	case errors.Is(err, errNotOnceMQ):
 		return result, fmt.Errorf("%w: the broker is not OnceMQ", errors.ErrUnsupported)
+	case node == backup.AnyNode && clientsecurity.Denied(err):
+		return result, fmt.Errorf("%w: %w", backup.ErrDenied, err)
 	case node == backup.AnyNode:
 		s.failures.CompareAndSwap(failures, failures+1)
 		return result, simplifyError(err)

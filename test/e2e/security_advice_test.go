@@ -22,7 +22,6 @@ func TestAdviceOnDenialsGrantsAccess(t *testing.T) {
 		w.followAdvice("oncemq " + line)
 		w.expect(0, "oncemq acl delete app --yes --if-exists")
 	}
-	w.expect(exitFailure, "oncemq backup saved --profile app", "super user")
 }
 
 func TestSecurityHelpExamples(t *testing.T) {

@@ -97,6 +97,7 @@ func TestUserAndACLCommands(t *testing.T) {
 	w.expect(exitUsage, "echo ' a' | oncemq user create other", "white space")
 	w.expect(0, "oncemq user list | grep -c SCRAM-SHA-256,SCRAM-SHA-512 | grep -x 2")
 
+	w.expect(exitFailure, "oncemq backup saved --profile app --timeout 1h", "super user")
 	w.expect(0, "oncemq topic create pay && oncemq topic create payroll")
 	w.followAdvice("echo a | oncemq produce pay")
 	w.followAdvice("oncemq consume pay -e --group g")
