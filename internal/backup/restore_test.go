@@ -118,7 +118,9 @@ func TestRestoreRejectsNewerBackup(t *testing.T) {
 			m.Format++
 			return body
 		},
-		"metadata": func(_ directory, _ *manifest, body []byte) []byte { return append([]byte(`{"future":[],`), body[1:]...) },
+		"metadata": func(_ directory, _ *manifest, body []byte) []byte {
+			return append([]byte(`{"future":[],`), body[1:]...)
+		},
 		"entry": func(d directory, m *manifest, body []byte) []byte {
 			l := &m.Logs[0]
 			c := copier{run: newRun(n.options(d.fs), nil), log: *l}
