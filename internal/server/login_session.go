@@ -29,6 +29,7 @@ func (c *connection) beginSession(mechanism string, id sasl.Identity) (time.Dura
 		c.session.Principal = id.Principal
 		c.group.watchUsers()
 	}
+	c.session.Revoked = id.Revoked
 	// A deletion after the check is one that closeRevoked has yet to see.
 	if c.identity.Store(&id); id.Revoked(c.server.Node.Topics().Users()) {
 		return 0, errUserDeleted

@@ -82,7 +82,7 @@ func (h *Handler) Admin(c *request.Call, req *wire.AdminRequest) error {
 		if o.name != req.Operation {
 			continue
 		}
-		guard := h.Guard(ctx, request.Access{Session: c.Session, Action: wire.KeyAdmin.String() + " " + o.name})
+		guard := h.Guard(ctx, request.Access{Session: c.Session, Action: wire.KeyAdmin.String() + " " + o.name, Rule: request.Rule{Changes: o.access == changes}})
 		if code := guard.ClusterCode(o.needs); code != errcode.None {
 			return h.replyAdmin(c, code, clusterDenial(code, o.needs), nil)
 		}

@@ -14,7 +14,8 @@ import (
 // Guard applies the ACLs to one request. It is not safe for concurrent use.
 //
 // Clients treat a denial as final, and the ACL that prevents it may just have been created through
-// another node. So before its first denial a Guard confirms that the metadata is current.
+// another node. So before its first denial a Guard confirms that the metadata is current. It also
+// does so before it allows a change.
 type Guard struct {
 	env    *Env
 	access Access
@@ -99,6 +100,9 @@ func (g *Guard) passes(n need) bool { return g.mode() != acl.Enforce || g.met(&n
 
 // decide reports whether the client may proceed, and records a denial.
 func (g *Guard) decide(n need) bool {
+	if g.access.Rule.Changes && g.passes(n) && !g.confirmChange() {
+		return false
+	}
 	if g.mode() == acl.Off || g.met(&n) {
 		return true
 	}
@@ -111,6 +115,18 @@ func (g *Guard) decide(n need) bool {
 		g.recordDenial(&n)
 	}
 	return g.mode() != acl.Enforce
+}
+
+// confirmChange confirms the metadata, unless nothing in it restricts the client. It reports whether
+// that succeeded and the client's user still exists. A change waits for the metadata leader, so one
+// that a stale node allowed would let a client take back the rights that it has lost.
+func (g *Guard) confirmChange() bool {
+	revoked := g.access.Session.Revoked
+	if revoked == nil && !g.View.HasACLMode() {
+		return true
+	}
+	g.refresh()
+	return !g.Unconfirmed && (revoked == nil || !revoked(g.View.Users()))
 }
 
 // Authorize reports whether the client may perform an operation that it has asked for. Before it

@@ -22,7 +22,8 @@ type Rule struct {
 	// Custom means that the handler asks a Guard itself, because the fields above cannot express
 	// what it needs.
 	Custom bool
-	// Changes means that the API is administrative, so that its results go to the audit log.
+	// Changes means that the API is administrative. It is allowed only on confirmed metadata, and its
+	// results go to the audit log.
 	Changes bool
 }
 

@@ -28,8 +28,8 @@ type Listener struct {
 	PrincipalPrefix string
 }
 
-// Session is the identity of one connection. Its fields do not change once a request other than
-// those of the login is served.
+// Session is the identity of one connection. Its fields, except Revoked, do not change once a
+// request other than those of the login is served.
 type Session struct {
 	Listener *Listener
 	// Principal is empty until a client of a SASL listener has authenticated.
@@ -37,6 +37,9 @@ type Session struct {
 	// Address is the client's IP address, without an IPv4 mapping. It is invalid if the connection
 	// is not TCP.
 	Address netip.Addr
+	// Revoked reports whether the user of the latest SASL login is deleted. It is nil without a login,
+	// and only handlers may read it.
+	Revoked func(*metadata.Users) bool
 }
 
 // NewSession returns the session of a new connection from remote.
