@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// queueBytesMax limits the lines that wait for the file, about 20,000. Changes may use
-	// changeBytes more, so that a flood of failed logins or denials does not hide them.
+	// queueBytesMax limits the lines that wait for the file, about 20,000. Successful changes may
+	// use changeBytes more, so that a flood of failures or denials does not hide them.
 	queueBytesMax = 4 << 20
 	changeBytes   = 1 << 20
 	// textBytesMax limits each text of an event.
@@ -84,7 +84,7 @@ func (l *Log) Record(e Event) {
 		Time string `json:"time"`
 		Event
 	}{l.timestamp(), e}), queueBytesMax
-	if e.Kind == Change {
+	if e.Kind == Change && e.Result == OK {
 		limit += changeBytes
 	}
 	l.recorded.Add(1)

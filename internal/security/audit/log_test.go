@@ -159,13 +159,13 @@ func TestStalledDiskDropsAndCounts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := &disk{stalled: make(chan struct{}), space: math.MaxInt}
 		l := newLog(d, discard, time.Now)
-		const denials = 2200
+		const denials = 3200
 		l.Record(Event{Kind: Login})
 		synctest.Wait()
-		for range denials {
-			l.Record(Event{Kind: Denial, Resource: strings.Repeat("x", textBytesMax)})
+		for i := range denials { // a failed change has no more room than a denial
+			l.Record(Event{Kind: []Kind{Denial, Change}[i%2], Resource: strings.Repeat("x", textBytesMax)})
 		}
-		l.Record(Event{Kind: Change})
+		l.Record(Event{Kind: Change, Result: OK})
 		start := time.Now()
 		if l.Close(); time.Since(start) != closeTimeout {
 			t.Errorf("Close took %s, want %s", time.Since(start), closeTimeout)

@@ -11,12 +11,17 @@ import (
 	"github.com/oncemq/oncemq/internal/server/errcode"
 )
 
+// failuresPerRequestMax limits the audit events of a request's failed changes. A row can fail before
+// it is authorized, so any client could fill the audit log with them.
+const failuresPerRequestMax = 100
+
 // changeAudit derives the audit events of a request with Rule.Changes from its response, so that an
 // API gets them without code of its own.
 type changeAudit struct {
 	// wanted is set from when the handler starts until it records an event itself.
 	wanted    bool
 	responded bool
+	failures  int
 	subject   acl.Resource // the group of Rule.Group
 }
 
@@ -42,12 +47,18 @@ func (c *Call) auditChange(resource, detail string, code errcode.Code) {
 		return
 	case errcode.None:
 		result = audit.OK
+	default:
+		if c.change.failures++; c.change.failures > failuresPerRequestMax+1 {
+			return
+		} else if c.change.failures > failuresPerRequestMax {
+			detail = "further failures of this request are omitted"
+		}
 	}
 	c.Env.Audit(c.Session, audit.Event{Kind: audit.Change, Action: c.Prefix.Key.String(), Resource: resource, Detail: detail, Result: result})
 }
 
-// auditResponse records one event for each row of a response, with the row's first error. A response
-// without rows, or for one group, gets one event.
+// auditResponse records one event for each row of a response, with the row's first error. A request
+// that was authorized as a whole gets one event if it has no rows or is for one group.
 func (c *Call) auditResponse(response kmsg.Response) {
 	if !c.change.wanted {
 		return
@@ -58,11 +69,13 @@ func (c *Call) auditResponse(response kmsg.Response) {
 	for i := 0; c.Rule.Group == 0 && i < len(codes.lists); i++ {
 		l := codes.lists[i]
 		for _, row := range v.Field(l.field).Seq2() {
-			c.auditChange(resourceOf(row), "", l.within.first(row))
-			rows++
+			if l.within.hasResult(row) {
+				c.auditChange(resourceOf(row), "", l.within.first(row))
+				rows++
+			}
 		}
 	}
-	if rows == 0 {
+	if rows == 0 && c.Rule.Cluster|c.Rule.Group != 0 {
 		c.auditChange(cmp.Or(c.change.subject, acl.Cluster).String(), "", codes.first(v))
 	}
 }
@@ -72,6 +85,15 @@ func (c *Call) endAudit() {
 	if c.change.wanted && !c.change.responded {
 		c.Env.Audit(c.Session, audit.Event{Kind: audit.Change, Action: c.Prefix.Key.String(), Result: "unknown: no response was sent"})
 	}
+}
+
+// hasResult reports whether a row has an error code field. A topic without partitions has none.
+func (c *codeFields) hasResult(row reflect.Value) bool {
+	has := c.own >= 0
+	for _, l := range c.lists {
+		has = has || row.Field(l.field).Len() > 0
+	}
+	return has
 }
 
 // first returns the first error code in v, if any.
