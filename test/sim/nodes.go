@@ -36,8 +36,8 @@ var nodeBugs = []nodeBug{
 	// Removing only the wait does not cause this violation.
 	{"nodes: offset requests use unconfirmed metadata", overlay{
 		"internal/cluster/node/fence.go":         noDeletionWait,
-		"internal/server/groups/offsetcommit.go": {{"find := h.ConfirmedResolver(c.Ctx)", "find := h.Resolver(c.Ctx)"}},
-		"internal/server/groups/offsetfetch.go":  {{"find := h.ConfirmedResolver(c.Ctx)", "find := h.Resolver(c.Ctx)"}},
+		"internal/server/groups/offsetcommit.go": {{"find := c.ConfirmedResolver(c.Ctx)", "find := c.Resolver(c.Ctx)"}},
+		"internal/server/groups/offsetfetch.go":  {{"find := c.ConfirmedResolver(c.Ctx)", "find := c.Resolver(c.Ctx)"}},
 	}, "OffsetFetch returned an offset of a deleted topic", 30},
 	{"nodes: a retried config change is applied again", overlay{
 		"internal/cluster/controller/controller.go": {{"if p.after == 0 {", "if true {"}},
