@@ -12,7 +12,7 @@ import (
 
 // The settings of the request handlers and of the group coordinator reach them unchanged.
 func TestSettingsReachTheirOwners(t *testing.T) {
-	server := strings.Fields("AutoCreateTopics CompressedCheck ConnectionIdleMax Connections FetchBytes FetchSessions FollowerFetching NumPartitions QueuedRequestBytes RequestBytes")
+	server := strings.Fields("AutoCreateTopics CompressedCheck ConnectionIdleMax Connections FetchBytes FetchSessions FollowerFetching NumPartitions QueuedRequestBytes ReauthenticationMax RequestBytes")
 	groups := strings.Fields("GroupInitialDelay GroupSessionMax GroupSessionMin GroupSize OffsetMetadataBytes OffsetsInterval OffsetsRetention")
 	fields := reflect.TypeFor[settings.Values]()
 	for i := range fields.NumField() {
