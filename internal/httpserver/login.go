@@ -26,9 +26,13 @@ import (
 const (
 	// loginTimeout limits the wait for the metadata leader and for a hashing slot.
 	loginTimeout = 5 * time.Second
+	// checksMax limits concurrent password checks, which outlive a closed connection.
+	checksMax = connectionsMax
 	// verifiedMax limits the users whose passwords are remembered.
 	verifiedMax = 1024
 )
+
+var errTooManyChecks = errors.New("too many password checks in progress")
 
 // Accounts are the users of a cluster and their rights.
 type Accounts interface {
@@ -50,6 +54,7 @@ type Login struct {
 	now      func() time.Time
 	accounts atomic.Pointer[Accounts]
 	failures loglimit.Limiter
+	checks   atomic.Int32 // password checks in progress
 
 	mu sync.Mutex
 	// verified spares frequent scrapes the password hashing. An entry counts only while its user is
@@ -128,6 +133,10 @@ func (l *Login) authenticate(ctx context.Context, accounts Accounts, s *request.
 	entry := verifiedPassword{accounts.User(name), sha256.Sum256([]byte(password.Reveal()))}
 	if l.remembers(name, entry) {
 		return nil
+	}
+	defer l.checks.Add(-1)
+	if l.checks.Add(1) > checksMax {
+		return errTooManyChecks
 	}
 	event := audit.Event{Kind: audit.Login, Action: "HTTP Basic", Result: audit.OK}
 	err := accounts.CheckPassword(ctx, name, password)

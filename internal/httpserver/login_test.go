@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/secret"
@@ -130,3 +131,35 @@ func TestUndecidedLoginIsRetriable(t *testing.T) {
 		t.Errorf("%d checks, want 2", l.checks)
 	}
 }
+
+func TestPasswordChecksAreLimited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLoginTest(t)
+		l.login.Open(l.oneUser)
+		l.get("/metrics", "app:hunter2", 200)
+		release := make(chan struct{})
+		l.login.Open(stalledChecks{l.oneUser, release})
+		for range checksMax {
+			go l.get("/metrics", "app:wrong", 401)
+		}
+		synctest.Wait()
+		l.get("/metrics", "app:wrong", 503)
+		l.get("/metrics", "app:hunter2", 200)
+		close(release)
+		synctest.Wait()
+		l.get("/metrics", "app:wrong", 401)
+	})
+}
+
+// stalledChecks fails each password check once release is closed.
+type stalledChecks struct {
+	*oneUser
+	release chan struct{}
+}
+
+func (s stalledChecks) CheckPassword(context.Context, string, secret.Value) error {
+	<-s.release
+	return sasl.ErrFailed
+}
+
+func (stalledChecks) Audit(*request.Session, audit.Event) {}

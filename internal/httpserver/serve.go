@@ -70,9 +70,8 @@ func (e *errorLog) Handle(ctx context.Context, r slog.Record) error {
 	return e.Handler.Handle(ctx, r)
 }
 
-// limitListener limits the number of open connections. At the limit it closes the oldest one that
-// has sent no request yet, so that silent clients cannot fail a health check. If there is none, it
-// closes the new connection instead of leaving it in the accept queue.
+// limitListener limits the number of open connections. At the limit it closes an old one for each
+// new one, so that clients that are silent, idle or slow cannot fail a health check.
 type limitListener struct {
 	net.Listener
 
@@ -82,50 +81,48 @@ type limitListener struct {
 
 // Accept implements net.Listener.
 func (l *limitListener) Accept() (net.Conn, error) {
-	for {
-		conn, err := l.Listener.Accept()
-		if err != nil {
-			return nil, err
-		}
-		if c := (&limitConn{Conn: conn, listener: l}); l.admit(c) {
-			return c, nil
-		}
-		_ = conn.Close()
+	conn, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
 	}
-}
-
-func (l *limitListener) admit(c *limitConn) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if len(l.open) == connectionsMax {
-		at := slices.IndexFunc(l.open, func(c *limitConn) bool { return !c.used })
-		if at < 0 {
-			return false
-		}
+		at := l.victim()
 		_ = l.open[at].Conn.Close()
 		l.open = slices.Delete(l.open, at, at+1)
 	}
+	c := &limitConn{Conn: conn, listener: l, state: http.StateNew}
 	l.open = append(l.open, c)
-	return true
+	return c, nil
 }
 
-// noteState is http.Server.ConnState. A connection becomes active once its request is read.
+// victim returns the index of the oldest connection in the most common state, so that a flood of
+// one kind spares the others. l.mu must be held.
+func (l *limitListener) victim() int {
+	var counts [http.StateClosed + 1]int
+	for _, c := range l.open {
+		counts[c.state]++
+	}
+	most := slices.Max(counts[:])
+	return slices.IndexFunc(l.open, func(c *limitConn) bool { return counts[c.state] == most })
+}
+
+// noteState is http.Server.ConnState.
 func (l *limitListener) noteState(conn net.Conn, state http.ConnState) {
 	if secure, ok := conn.(*tls.Conn); ok {
 		conn = secure.NetConn()
 	}
-	if state == http.StateActive {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		conn.(*limitConn).used = true
-	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	conn.(*limitConn).state = state
 }
 
 // limitConn counts against the limit of its listener until it is closed.
 type limitConn struct {
 	net.Conn
 	listener *limitListener
-	used     bool // it has sent a request; guarded by listener.mu
+	state    http.ConnState // guarded by listener.mu
 }
 
 // Close implements net.Conn.

@@ -74,45 +74,51 @@ func mustCloseWithin(t *testing.T, c net.Conn, within time.Duration) {
 	}
 }
 
-func TestConnectionsOverLimitAreClosed(t *testing.T) {
-	withServer(t, func(p *pipeListener) {
-		var open []net.Conn
-		for range connectionsMax {
-			c := p.dial()
-			if status := getReadyz(t, c); status != http.StatusOK {
-				t.Fatalf("status = %d, want 200", status)
+// A flood of connections in any state closes only its own oldest ones.
+func TestFloodsDoNotBlockProbes(t *testing.T) {
+	const request = "GET /readyz HTTP/1.1\r\nHost: h\r\n"
+	send := func(text string) func(net.Conn) {
+		return func(c net.Conn) { _, _ = io.WriteString(c, text) }
+	}
+	for name, flood := range map[string]struct {
+		begin        func(net.Conn)
+		sparesOthers bool
+	}{
+		"silent":            {func(net.Conn) {}, true},
+		"incomplete header": {send(request), true},
+		"missing body":      {send(request + "Content-Length: 1\r\n\r\n"), true},
+		"unread response":   {send(request + "\r\n"), true},
+		"idle":              {func(c net.Conn) { getReadyz(t, c) }, false},
+	} {
+		t.Log(name)
+		withServer(t, func(p *pipeListener) {
+			scraper := p.dial()
+			getReadyz(t, scraper)
+			var conns []net.Conn
+			grow := func(count int) {
+				for range count {
+					synctest.Wait()
+					conns = append(conns, p.dial())
+					flood.begin(conns[len(conns)-1])
+				}
+				synctest.Wait()
 			}
-			open = append(open, c)
-		}
-		mustCloseWithin(t, p.dial(), 0)
-		_ = open[0].Close()
-		synctest.Wait()
-		c := p.dial()
-		if status := getReadyz(t, c); status != http.StatusOK {
-			t.Errorf("after closing a connection: status = %d, want 200", status)
-		}
-		mustCloseWithin(t, p.dial(), 0)
-		for _, c := range append(open, c) {
-			_ = c.Close()
-		}
-	})
-}
-
-func TestSilentConnectionsDoNotBlockProbes(t *testing.T) {
-	withServer(t, func(p *pipeListener) {
-		scraper := p.dial()
-		getReadyz(t, scraper)
-		oldest := p.dial()
-		for range 3 * connectionsMax {
-			p.dial()
-		}
-		mustCloseWithin(t, oldest, 0)
-		for _, c := range []net.Conn{p.dial(), scraper} {
-			if status := getReadyz(t, c); status != http.StatusOK {
-				t.Errorf("status = %d, want 200", status)
+			grow(2 * connectionsMax)
+			probes := []net.Conn{p.dial()}
+			grow(connectionsMax / 4) // before the probe has sent its request
+			if flood.sparesOthers {
+				probes = append(probes, scraper)
 			}
-		}
-	})
+			for _, c := range probes {
+				if status := getReadyz(t, c); status != http.StatusOK {
+					t.Errorf("status = %d, want 200", status)
+				}
+			}
+			for _, c := range conns[:len(conns)-connectionsMax+len(probes)] {
+				mustCloseWithin(t, c, 0)
+			}
+		})
+	}
 }
 
 func TestIdleAndSlowConnectionsTimeOut(t *testing.T) {
