@@ -46,6 +46,8 @@ type Config struct {
 	// properties is the file if it is in Kafka's format, and nil otherwise.
 	properties *properties
 	warnings   []Warning
+	// emptyVariables names the environment variables without a value, by key.
+	emptyVariables map[string]string
 }
 
 // Warning is a log line about input that has no effect.
@@ -63,7 +65,7 @@ type entry struct{ value, source string }
 // Load sets the flags that are absent from the command line from environment (NAME=VALUE entries)
 // and the configuration file. An error is a usage error or comes from readFile.
 func Load(flags *pflag.FlagSet, environment []string, readFile func(name string) ([]byte, error)) (*Config, error) {
-	c := &Config{flags: flags, entries: layer{}}
+	c := &Config{flags: flags, entries: layer{}, emptyVariables: map[string]string{}}
 	command, err := c.commandLine()
 	if err != nil {
 		return nil, err
@@ -78,6 +80,9 @@ func Load(flags *pflag.FlagSet, environment []string, readFile func(name string)
 	}
 	for _, l := range []layer{file, variables, command} {
 		c.overlay(l)
+	}
+	if err := c.checkEmptyVariables(); err != nil {
+		return nil, err
 	}
 	for _, key := range slices.Sorted(maps.Keys(c.entries)) {
 		if f := flags.Lookup(key); f == nil || f.Changed {

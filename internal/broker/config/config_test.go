@@ -27,6 +27,7 @@ func flagSet() *pflag.FlagSet {
 	}
 	AddListenerFlags(flags, listener)
 	flags.String("peer-listen", "", "")
+	flags.String("peer-tls", "", "")
 	flags.StringSlice("founders", nil, "")
 	flags.StringSlice("join", nil, "")
 	flags.Int32("node-id", 0, "")

@@ -3,6 +3,7 @@ package config
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -65,6 +66,7 @@ func (c *Config) environment(all []string) (layer, error) {
 			return nil, unknownKeyError("environment", name, known)
 		}
 		if value == "" {
+			c.emptyVariables[key] = name
 			continue // compose files often pass an unset variable as empty
 		}
 		if other, ok := l[key]; ok && other.source != name {
@@ -76,6 +78,22 @@ func (c *Config) environment(all []string) (layer, error) {
 		}
 	}
 	return l, nil
+}
+
+// protectingFlags are the flags without which a broker starts, but is less protected.
+var protectingFlags = []string{
+	"audit-log", "cluster-secret-file", "http-auth", "http-tls-cert", "oauth-ca", "sasl", "tls-cert", "tls-client-ca",
+}
+
+// checkEmptyVariables rejects an empty variable for one of protectingFlags, unless another source
+// sets the key. Its value has probably been lost on the way.
+func (c *Config) checkEmptyVariables() error {
+	for _, key := range slices.Sorted(maps.Keys(c.emptyVariables)) {
+		if f := c.flagOf(key); f != nil && slices.Contains(protectingFlags, f.Name) && !c.IsSet(key) {
+			return fmt.Errorf("%s: empty value; set it, or remove the variable to run without %s", c.emptyVariables[key], f.Name)
+		}
+	}
+	return nil
 }
 
 // kafkaVariableWarnings reports the variables that configure Kafka's container images: KAFKA_, or

@@ -105,9 +105,23 @@ func TestKafkaListenersAreNeverLessProtected(t *testing.T) {
 		{"listeners=PLAINTEXT://:1 advertised.listeners=SASL_SSL://h:1", "", "listener SASL_SSL is not in listeners"},
 		{"listeners=SSL://:1,SSL://:2 " + pemKeystore, "", "more than once"},
 		{"listeners=PLAINTEXT://:1,CONTROLLER://:2 listener.security.protocol.map=CONTROLLER:SSL", "--peer-listen a:1", "set --cluster-secret-file"},
+		{"listeners=PLAINTEXT://:1,CONTROLLER://:2 listener.security.protocol.map=CONTROLLER:SSL", "--peer-listen a:1 --peer-tls=", "set --cluster-secret-file"},
 	} {
 		if _, _, err := loadProperties(t, c.file, c.command); err == nil || !strings.Contains(err.Error(), c.want) || strings.Contains(err.Error(), "=secret") {
 			t.Errorf("%s %s: error = %v, want one containing %q", c.file, c.command, err, c.want)
+		}
+	}
+}
+
+func TestUnappliedClientAuthIsReported(t *testing.T) {
+	const file = "listeners=SASL_SSL://:1 sasl.enabled.mechanisms=PLAIN " + pemKeystore + pemClientCA
+	for _, c := range []struct {
+		more, command string
+		warns         bool
+	}{{"", "", true}, {"ssl.client.auth=none", "", false}, {"listener.name.sasl_ssl.ssl.client.auth=required", "", false}, {"", "--tls-client-ca ca", false}} {
+		_, warnings, err := loadProperties(t, file+c.more, c.command)
+		if err != nil || strings.Contains(strings.Join(warnings, ""), "to require one") != c.warns {
+			t.Errorf("%+v: warnings = %q, %v", c, warnings, err)
 		}
 	}
 }

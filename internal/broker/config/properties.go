@@ -57,6 +57,8 @@ type properties struct {
 	required map[string]error
 	// securePeers is a listener between Kafka's nodes that is not plaintext, if there is one.
 	securePeers endpoint
+	// withoutClientAuth holds the SASL_SSL listeners to which the file's ssl.client.auth does not apply.
+	withoutClientAuth []securedListener
 }
 
 func newProperties(file string, assignments []textfile.Property) *properties {

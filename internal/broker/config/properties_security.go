@@ -75,6 +75,9 @@ func (s securedListener) mapSecurity() error {
 	s.require("tls-key", "ssl.keystore.location", problem)
 	switch name, value := s.get("ssl.client.auth"); {
 	case s.kafka.protocol == "SASL_SSL" && name == "ssl.client.auth": // only the listener's own applies (KIP-684)
+		if value != "" && !strings.EqualFold(value, "none") {
+			s.p.withoutClientAuth = append(s.p.withoutClientAuth, s)
+		}
 	case strings.EqualFold(value, "required"):
 		s.require("tls-client-ca", "ssl.truststore.location", s.storeProblem("ssl.truststore", "certificates"))
 	case value != "" && !strings.EqualFold(value, "none"):
@@ -102,7 +105,8 @@ func (p *properties) ignoreListener(listener, prefix string) {
 	p.ignoredPrefixes = append(p.ignoredPrefixes, listenerProperty(listener, prefix))
 }
 
-// checkSecurity returns an error if all sources together protect less than the file asks for.
+// checkSecurity returns an error if all sources together protect less than the file asks for. It warns
+// where Kafka, too, protects less than the file seems to ask for.
 func (c *Config) checkSecurity() error {
 	p := c.properties
 	for _, key := range slices.Sorted(maps.Keys(p.required)) {
@@ -110,9 +114,15 @@ func (c *Config) checkSecurity() error {
 			return p.required[key]
 		}
 	}
-	if e := p.securePeers; e.name != "" && c.IsSet("peer-listen") && !c.IsSet("cluster-secret-file") && !c.IsSet("peer-tls") {
+	if e := p.securePeers; e.name != "" && c.IsSet("peer-listen") && !c.IsSet("cluster-secret-file") && c.entries["peer-tls"].value == "" {
 		return p.errorf("listeners", "listener %.100s uses %s between nodes; set --cluster-secret-file for TLS between OnceMQ's nodes",
 			e.name, e.protocol)
+	}
+	for _, s := range p.withoutClientAuth {
+		if !c.IsSet(ListenerKey(s.name, "tls-client-ca")) {
+			c.warnings = append(c.warnings, Warning{"ssl.client.auth does not apply to a SASL_SSL listener, so its clients need no certificate",
+				[]any{"listener", s.kafka.name, "hint", "to require one, set " + listenerProperty(s.kafka.name, "ssl.client.auth")}})
+		}
 	}
 	return nil
 }

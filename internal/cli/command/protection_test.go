@@ -80,3 +80,21 @@ func TestProtectionFlags(t *testing.T) {
 		}
 	}
 }
+
+// A variable that has lost its value must not start a broker without the protection.
+func TestEmptyVariableDoesNotTurnProtectionOff(t *testing.T) {
+	for _, key := range strings.Fields("SASL TLS_CERT TLS_CLIENT_CA OAUTH_CA LISTENER_A_SASL LISTENER_A_TLS_CLIENT_CA " +
+		"CLUSTER_SECRET_FILE HTTP_TLS_CERT HTTP_AUTH AUDIT_LOG") {
+		t.Run(key, func(t *testing.T) {
+			t.Setenv("ONCEMQ_"+key, "")
+			if code, output := runCaptured(t, "serve", "--check-config"); code != exitUsage || !strings.Contains(output, "ONCEMQ_"+key+": empty value") {
+				t.Errorf("exit code %d with %.300q, want a usage error that names the variable", code, output)
+			}
+		})
+	}
+	t.Setenv("ONCEMQ_SASL", "")
+	t.Setenv("ONCEMQ_RACK", "")
+	if code, output := runCaptured(t, "serve", "--check-config", "--sasl", "PLAIN"); code != 0 {
+		t.Errorf("with --sasl: exit code %d with %.300q, want 0", code, output)
+	}
+}
