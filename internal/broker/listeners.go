@@ -254,7 +254,8 @@ func (b *Broker) endpoints() (all []net.Listener) {
 	return all
 }
 
-// logListeners logs what the line "ready" does not say, and warns of listeners that are open to all.
+// logListeners logs what the line "ready" does not say, and warns of listeners that are open to all
+// or to nobody.
 func (b *Broker) logListeners() {
 	for _, l := range b.kafka {
 		if l.config.Name != DefaultListener || l.config.protocol() != "PLAINTEXT" {
@@ -266,7 +267,9 @@ func (b *Broker) logListeners() {
 			b.cfg.Logger.Warn("listening beyond loopback without authentication; every client that reaches the port is User:ANONYMOUS",
 				"listener", l.config.Name, "listening", l.sockets.String(), "hint", "set sasl or tls-client-ca: see docs/security.md")
 		}
+		b.warnOfUnusableListener(l)
 	}
+	b.warnOfUnusableAdmin()
 }
 
 // ListenerAddr is Addr for the Kafka listener with this name. It returns "" if there is none.

@@ -135,13 +135,25 @@ func firstResponder(ctx context.Context, probe probeFunc, brokers []string) (int
 	return 0, nodeIdentity{}, connectError(brokers, failures)
 }
 
+// refusedError reports a broker whose port does not fit the client's security properties.
+type refusedError struct {
+	address string
+	refusal *clientsecurity.Error
+	hint    string // where to set the properties
+}
+
+func (e *refusedError) Error() string {
+	return fmt.Sprintf("cannot connect to %s: %v\n%s", e.address, e.refusal, e.hint)
+}
+
+func (e *refusedError) Unwrap() error { return e.refusal }
+
 // connectError explains why none of brokers responded. failures has the error of each.
 func connectError(brokers []string, failures []error) error {
 	causes := make([]string, len(brokers))
 	for i, err := range failures {
 		if refusal, ok := errors.AsType[*clientsecurity.Error](err); ok {
-			return fmt.Errorf("cannot connect to %s: %w\nconnection properties come from --command-config FILE or a profile; see `oncemq profile --help`",
-				brokers[i], refusal)
+			return &refusedError{brokers[i], refusal, "connection properties come from --command-config FILE or a profile; see `oncemq profile --help`"}
 		}
 		causes[i] = brokers[i] + ": " + networkCause(err)
 	}

@@ -68,6 +68,9 @@ type CreateProfileOptions struct {
 func CreateProfile(ctx context.Context, env Env, store profile.Store, o CreateProfileOptions) error {
 	if o.Check != nil {
 		if err := awaitLogin(ctx, env, *o.Check); err != nil {
+			if refused, ok := errors.AsType[*refusedError](err); ok {
+				refused.hint = "this command sets TLS with --tls, --tls-ca, --tls-cert and --tls-key, and the login with --user, --password-file and --mechanism"
+			}
 			return fmt.Errorf("%w\nprofile %s was not saved", err, o.Name)
 		}
 	}

@@ -111,6 +111,7 @@ func TestUserAndACLCommands(t *testing.T) {
 	w.expect(exitFailure, "oncemq acl mode off", "--yes")
 	w.expect(0, "oncemq acl mode audit --yes && oncemq acl list && oncemq acl mode enforce", "from enforce to audit", "no request is denied")
 
+	w.expect(exitFailure, "oncemq profile create plaintext -b $BROKER --check", "requires TLS", "--tls-ca", "was not saved")
 	w.expect(0, "oncemq user password app < admin.pw")
 	w.expect(exitFailure, "oncemq topic list --profile app", `login as "app" with SCRAM-SHA-512 failed`)
 	w.expect(0, "oncemq profile create app --replace -b $BROKER --tls-ca ca.crt --user app --mechanism plain --check < admin.pw")

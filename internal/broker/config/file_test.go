@@ -78,6 +78,7 @@ func TestTOMLErrorsSayWhereKeysBelong(t *testing.T) {
 		"num.io.threads = 8\n[broker]":                      "A broker setting belongs below [broker]",
 		"[broker]\nlog.dirs = 'd'":                          "unknown key broker.log.dirs: use data, above [broker]",
 		"[broker]\nbroker.rack = 'r'":                       "rack belongs above [broker]",
+		"[listeners.public]\nlisten = 'a:1'":                "did you mean [listener.public]?",
 		"listeners = 'a:1'":                                 "unknown key listeners: use listen",
 		"[broker]\nlog.retention.ms = 7d":                   "needs straight quotes",
 		"listen = “a:1”":                                    "needs straight quotes",

@@ -86,6 +86,8 @@ func (c *Config) misplacedKeyError(file, key string) error {
 	table, _, nested := strings.Cut(key, ".")
 	name, last := strings.TrimPrefix(key, settingsPrefix), key[strings.LastIndexByte(key, '.')+1:]
 	switch flag := cmp.Or(kafkaFlags[key], kafkaFlags[name]); {
+	case table == ListenerFlag+"s" && strings.Count(key, ".") == 2:
+		return fmt.Errorf("%s: unknown table [%s]: did you mean [%s%.100s]?", file, table, listenerPrefix, strings.Split(key, ".")[1])
 	case nested && c.isKey(last) && (table != ListenerFlag || !slices.Contains(c.listenerFlags(), last)):
 		return fmt.Errorf("%s: %s belongs above [%.100s], before the first table of the file", file, last, table)
 	case key == ListenerFlag:

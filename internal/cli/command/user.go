@@ -51,7 +51,8 @@ func userCreateCommand() *cobra.Command {
 --generate. The cluster gets only a salted hash of it.
 
 --save-profile saves a profile in which the new user connects to the same brokers. Its file is a
-client properties file for kcat, librdkafka and OnceMQ's Go producer.
+client properties file for kcat, librdkafka and OnceMQ's Go producer. It does not get your client
+certificate: if the listener requires one, add ssl.certificate.location and ssl.key.location.
 
 ` + clientHelp,
 		Example: `  oncemq user create app --password-file app.pw

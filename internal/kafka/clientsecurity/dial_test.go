@@ -30,12 +30,16 @@ func TestBrokerCertificateIsVerified(t *testing.T) {
 	ca := testcert.NewCA()
 	old := testcert.ServerTemplate("127.0.0.1")
 	old.NotAfter = time.Date(2001, 1, 1, 0, 0, 0, 0, time.UTC)
+	nameless := testcert.ServerTemplate("node")
+	nameless.DNSNames = nil
 	good, expired := serveTLS(t, ca.Server()), serveTLS(t, ca.Issue(old))
 	otherHost, otherCA := serveTLS(t, ca.Server("other.example")), serveTLS(t, testcert.NewCA().Server())
 	for _, x := range []struct{ address, properties, want string }{
 		{good, "", ""},
 		{expired, "", "expired"},
 		{otherHost, hostCheckKey + "=HTTPS", "with 127.0.0.1 in its subjectAltName"},
+		{otherHost, "", "certificate is valid for other.example, not 127.0.0.1"},
+		{serveTLS(t, ca.Issue(nameless)), "", "if this is the peer port"},
 		{otherHost, hostCheckKey + "=", ""},
 		{otherHost, hostCheckKey + "=none", ""},
 		{otherCA, "", "unknown CA; set ssl.ca.location"},

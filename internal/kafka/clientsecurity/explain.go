@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"strings"
 	"syscall"
 
@@ -93,10 +94,7 @@ func (c *Config) unexpectedLogin() *Error {
 
 func (c *Config) classifyTLS(err error) *Error {
 	if wrongHost, ok := errors.AsType[x509.HostnameError](err); ok {
-		return &Error{
-			Problem: "the broker's " + strings.TrimPrefix(wrongHost.Error(), "x509: "),
-			Advice:  fmt.Sprintf("connect by a name in the certificate, or issue one with %s in its subjectAltName", wrongHost.Host),
-		}
+		return explainWrongHost(wrongHost)
 	}
 	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
 		return &Error{Problem: "the broker's certificate is signed by an unknown CA", Advice: "set ssl.ca.location to the certificate of the cluster's CA"}
@@ -116,6 +114,21 @@ func (c *Config) classifyTLS(err error) *Error {
 		return &Error{Problem: "the broker requires a client certificate (" + alert + ")", Advice: "set ssl.certificate.location and ssl.key.location"}
 	default:
 		return &Error{Problem: "the broker rejected the client certificate (" + alert + ")", Advice: "check that it is valid and signed by a CA that the broker trusts"}
+	}
+}
+
+func explainWrongHost(err x509.HostnameError) *Error {
+	names := slices.Clone(err.Certificate.DNSNames)
+	for _, ip := range err.Certificate.IPAddresses {
+		names = append(names, ip.String())
+	}
+	reissue := fmt.Sprintf("issue a certificate with %s in its subjectAltName", err.Host)
+	if len(names) == 0 { // as in the certificates that nodes derive from the cluster secret
+		return &Error{Problem: "the port's certificate names no host", Advice: "use the Kafka port if this is the peer port, or else " + reissue}
+	}
+	return &Error{
+		Problem: fmt.Sprintf("the broker's certificate is valid for %.200s, not %s", strings.Join(names, ", "), err.Host),
+		Advice:  "connect by one of its names, or " + reissue,
 	}
 }
 

@@ -1,0 +1,37 @@
+package broker
+
+import (
+	"slices"
+
+	"github.com/oncemq/oncemq/internal/server/sasl"
+)
+
+// takesPasswords reports whether the cluster's users can log in at the listener.
+func (l ListenerConfig) takesPasswords() bool {
+	return slices.ContainsFunc(l.SASL, func(mechanism string) bool { return mechanism != sasl.OAuthBearer })
+}
+
+// warnOfUnusableListener logs what will keep clients out of l. Neither case is an error: clients may
+// check another host name, and users may be created through another listener.
+func (b *Broker) warnOfUnusableListener(l *kafkaListener) {
+	if l.served.TLS != nil {
+		current, err := l.served.TLS.GetConfigForClient(nil)
+		if err == nil && current.Certificates[0].Leaf.VerifyHostname(l.advertised.Host) != nil {
+			b.cfg.Logger.Warn("TLS certificate does not name the advertised host; clients will reject it",
+				"listener", l.config.Name, "host", l.advertised.Host, "file", l.config.TLS.Cert,
+				"hint", "add the host to the certificate's subjectAltName, or change advertise")
+		}
+	}
+	if l.config.takesPasswords() && b.core.Node.Topics().Users() == nil {
+		b.cfg.Logger.Warn("the cluster has no users, so no login with a password can succeed",
+			"listener", l.config.Name, "hint", "restart with --bootstrap-user and --bootstrap-password-file")
+	}
+}
+
+// warnOfUnusableAdmin logs if the node was given a first admin, but no listener for its login.
+func (b *Broker) warnOfUnusableAdmin() {
+	if b.cfg.FirstAdmin.Name != "" && !slices.ContainsFunc(b.kafka, func(l *kafkaListener) bool { return l.config.takesPasswords() }) {
+		b.cfg.Logger.Warn("bootstrap-user cannot log in because no Kafka listener takes a password",
+			"user", b.cfg.FirstAdmin.Name, "hint", "restart with --sasl SCRAM-SHA-512")
+	}
+}
