@@ -343,6 +343,8 @@ func TestChangesAreAudited(t *testing.T) {
 			}}},
 			kafkatest.DeleteTopics(5, "u"),
 			&wire.AdminRequest{Operation: "status", Arguments: []byte("{}")},
+			&wire.AdminRequest{Operation: string(adminapi.ReadMetadata), Arguments: []byte("{}")},
+			&wire.AdminRequest{Operation: string(adminapi.ReadLog), Arguments: []byte("{}")},
 			&wire.AdminRequest{Operation: string(adminapi.SetACLMode), Arguments: []byte(`{"mode":"audit"}`)},
 		} {
 			kafkatest.RoundTrip(g.c, req)
@@ -351,7 +353,8 @@ func TestChangesAreAudited(t *testing.T) {
 			"change CreateTopics Topic:new ok", "change CreateTopics Topic:t TOPIC_ALREADY_EXISTS", "change Metadata Topic:auto auto-creation ok",
 			"change DeleteRecords Topic:t OFFSET_OUT_OF_RANGE", "change IncrementalAlterConfigs Topic:t retention.ms ok",
 			"change AlterUserScramCredentials User:app ok", "change CreateAcls Topic:pay ALLOW WRITE to User:app from * on PREFIXED Topic:pay ok",
-			"change DeleteTopics Topic:u ok", `change OnceMQAdmin Cluster:kafka-cluster set_acl_mode {"mode":"audit"} ok`)
+			"change DeleteTopics Topic:u ok", "change OnceMQAdmin Cluster:kafka-cluster read_metadata {} UNKNOWN_SERVER_ERROR", // the fake has no logs
+			`change OnceMQAdmin Cluster:kafka-cluster set_acl_mode {"mode":"audit"} ok`)
 	})
 }
 

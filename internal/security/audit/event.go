@@ -14,7 +14,7 @@ type Kind string
 const (
 	Login  Kind = "login"  // an attempt to authenticate
 	Denial Kind = "denial" // an operation that the ACLs do not allow
-	Change Kind = "change" // a request that changes topics, configs, groups, nodes or security
+	Change Kind = "change" // a request that changes topics, configs, groups, nodes or security, or a backup
 )
 
 // Event is one line of the audit log. It must contain no secret.

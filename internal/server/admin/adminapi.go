@@ -97,7 +97,8 @@ func (h *Handler) Admin(c *request.Call, req *wire.AdminRequest) error {
 			code = errcode.OfChange(err)
 			text = h.ErrorMessage(code, err)
 		}
-		if o.access == changes {
+		// Every backup reads the metadata. Its many reads of logs would flood the audit log.
+		if o.access == changes || o.name == string(adminapi.ReadMetadata) {
 			c.AuditChange(acl.Cluster.String(), errcode.Bound(o.name+" "+string(req.Arguments)), code)
 		}
 		return h.replyAdmin(c, code, text, result)
