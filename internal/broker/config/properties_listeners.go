@@ -35,6 +35,9 @@ func (p *properties) mapListeners(l layer, overridden func(flag string) bool) er
 	if len(listen) == 0 && len(p.list("listeners")) > 0 {
 		return p.errorf("listeners", "no listener for clients; OnceMQ has no separate controller nodes")
 	}
+	if protocols, _ := p.protocols(); len(listen)+len(advertised) == 0 && protocols[plaintext] != plaintext {
+		return p.errorf("listener.security.protocol.map", "listener PLAINTEXT has the protocol %.100q, but listeners is not set; set it", protocols[plaintext])
+	}
 	oneAddress := overridden("advertise") || len(addressesOf(advertised)) == 1 ||
 		len(advertised) == 0 && (overridden("listen") || len(addressesOf(listen)) <= 1)
 	if oneAddress && !slices.ContainsFunc(slices.Concat(listen, advertised), endpoint.secure) {

@@ -70,6 +70,7 @@ func TestKafkaPropertiesAreMapped(t *testing.T) {
 
 func TestUnsafeKafkaPropertiesAreErrors(t *testing.T) {
 	for _, c := range []struct{ file, command, want string }{
+		{"listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT", "", "listeners is not set"},
 		{"listeners=EXTERNAL://:1", "", `listener "EXTERNAL" is not in listener.security.protocol.map`},
 		{"listeners=localhost:9092", "", "is not NAME://HOST:PORT"},
 		{"listeners=CONTROLLER://:9093", "", "no listener for clients"},

@@ -39,6 +39,9 @@ func newSource(location, caFile string) (source, error) {
 	if err != nil || u.Scheme != "https" || u.Hostname() == "" {
 		return source{}, errors.New("invalid JWKS location: must be an https:// URL or the path of a file")
 	}
+	if u.User != nil {
+		return source{}, errors.New("invalid JWKS location: must not contain a user or password")
+	}
 	roots, err := readRoots(caFile)
 	if err != nil {
 		return source{}, fmt.Errorf("read the CA file for the JWKS: %w", err)

@@ -157,6 +157,7 @@ func TestNewRejectsInvalidConfig(t *testing.T) {
 		"URL or file is required": func(c *oauth.Config) { c.JWKS = "" },
 		"issuer is required":      func(c *oauth.Config) { c.Issuer = "" },
 		"audience is required":    func(c *oauth.Config) { c.Audience = "" },
+		"must not contain a user": func(c *oauth.Config) { c.JWKS = strings.Replace(online.JWKS, "//", "//u:p@", 1) },
 		"must be an https:// URL": func(c *oauth.Config) { c.JWKS = strings.Replace(online.JWKS, "https", "http", 1) },
 		"no such file":            func(c *oauth.Config) { c.JWKS += ".missing" },
 		"needs an https URL":      func(c *oauth.Config) { c.CAFile = online.CAFile },
