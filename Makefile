@@ -5,10 +5,17 @@ GOLANGCI_LINT := go run github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v
 # The conformance clients are a separate module, so that they are not dependencies of the broker.
 MODULES := . test/conformance/go
 
-# The packages that start goroutines. soak-race covers all packages.
-CONCURRENT := base/loglimit base/memlimit bench broker cli/... cluster/bootstrap cluster/controller \
-	cluster/node cluster/transport consumergroup/coordinator demo/... httpserver localcluster \
-	replication/partition replication/raftgroup security/audit security/oauth server/... verify
+# The packages whose goroutines share state. soak-race covers all packages.
+CONCURRENT := base/loglimit base/memlimit broker cluster/bootstrap cluster/controller \
+	cluster/transport consumergroup/coordinator httpserver localcluster replication/partition \
+	replication/raftgroup security/audit security/oauth server server/fetch server/groups \
+	server/request server/sasl
+
+# The tests of cluster/node that `make race` runs: whole clusters, which reach most of its
+# goroutines. All of them would take as long as the other packages together.
+NODE_RACE := RollingFaultsLoseNothing NodesConvergeAfterTopicChurn DivergedReplicaIsRebuilt \
+	BadDiskLosesLeadershipUntilHealed IdlePartitionsSleepUntilWritten ReturningNodeFollowsMissedMoves \
+	RetentionNeedsAMajority MetadataIsRelayed RebuildSetsReplicaAside FullDiskTriggersRetention
 
 # Slow enumerations and tests of bulk data, in which the race detector has little to find.
 # `make test` runs them, and soak-race runs them with the detector.
@@ -16,8 +23,8 @@ SEQUENTIAL := EveryAPI LargestResponsesStayWithinAllocationLimit ProduceCostIsLi
 	AcknowledgedBatchSurvivesPowerLoss CatchUpReadsEachEntryOnce CrashAfterEveryOperationLosesNothing \
 	FaultAtEveryOperationLosesNothing PendingStateMatchesLogReplay RandomFaultsLoseAndDuplicateNothing \
 	FloodsHoldLimitedMemory DecompressionBombIsRejected TimestampLookupInCorruptBatches \
-	TimestampLookupMatchesLinearScan FetchSessionMatchesFullFetches LargeMetadataIsRelayed \
-	LateRetryOnFollowerDoesNotBlockExpiredProducer RecoverSurvivesEveryCrash \
+	TimestampLookupMatchesLinearScan FetchSessionMatchesFullFetches \
+	LateRetryOnFollowerDoesNotBlockExpiredProducer \
 	SilentConnectionsBlockNoLogin
 
 # `make lint` runs all of go vet, so the tests need not repeat a part of it for each set of flags.
@@ -51,7 +58,8 @@ lint:
 # By default the race detector sleeps for a second at the exit of each test binary.
 race:
 	GORACE=atexit_sleep_ms=50 $(GO_TEST) -race -skip "^Test($$(echo $(SEQUENTIAL) | tr ' ' '|'))" \
-		$(addprefix ./internal/,$(CONCURRENT)) ./oncemqtest ./producer
+		$(addprefix ./internal/,$(CONCURRENT)) ./producer
+	GORACE=atexit_sleep_ms=50 $(GO_TEST) -race -run "^Test($$(echo $(NODE_RACE) | tr ' ' '|'))$$" ./internal/cluster/node
 
 sim:
 	go run ./test/sim
