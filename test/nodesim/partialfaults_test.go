@@ -185,9 +185,11 @@ func diskFaults() (family []partialFault) {
 		add(kind, " of the state file", func(*trial) string { return "/state-" })
 		add(kind, " of the metadata log", func(*trial) string { return groupDir(0) })
 	}
-	for _, kind := range []errfs.Kind{errfs.OpWrite, errfs.OpSyncData, errfs.OpRead} {
+	for _, kind := range []errfs.Kind{errfs.OpWrite, errfs.OpSyncData} {
 		add(kind, " of one partition", func(s *trial) string { return s.victimDir(stableTopic) })
 	}
+	// The records of a partition that does not roll may all be read from its write buffer.
+	add(errfs.OpRead, " of one partition", func(s *trial) string { return s.victimDir(rollingTopic) })
 	return family
 }
 
