@@ -164,7 +164,7 @@ func TestOutcomesStayTrueUnderTLSAndReauthentication(t *testing.T) {
 		t.Errorf("new record without a valid password: error = %v, want it not stored", err)
 	}
 	b.refusing.Store(false)
-	// A refusal from before the change may still be on its way.
+	// A rejection from before the change may still be in flight.
 	go func() { store(<-b.attempts) }()
 	for err = sendOne(t, p); errors.Is(err, ErrAuthentication); err = sendOne(t, p) {
 	}

@@ -135,7 +135,7 @@ func readBlocks(open Opener, path string) ([]*pem.Block, error) {
 	return decodePEM(content)
 }
 
-// decodePEM accepts indentation and any line ending. Unlike pem.Decode it does not skip a damaged
+// decodePEM accepts indentation and any line ending. Unlike pem.Decode it does not skip a corrupt
 // block, which is what a file looks like while it is written.
 func decodePEM(content []byte) (blocks []*pem.Block, err error) {
 	var text []byte
@@ -153,7 +153,7 @@ func decodePEM(content []byte) (blocks []*pem.Block, err error) {
 	case begun == 0:
 		return nil, errors.New("no PEM data: expected a line that starts with -----BEGIN")
 	case begun != len(blocks):
-		return nil, errors.New("a PEM block is incomplete or damaged")
+		return nil, errors.New("a PEM block is incomplete or corrupt")
 	}
 	return blocks, nil
 }
