@@ -79,6 +79,7 @@ integration: tools
 	go run ./test/conformance --tools
 	go run ./test/conformance --cluster-tools
 	go run ./test/conformance --security
+	go run ./test/conformance --compacted
 	go run ./test/conformance/groups
 	go run ./test/conformance/access
 

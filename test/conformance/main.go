@@ -5,6 +5,7 @@
 //	go run ./test/conformance --tools                # Apache Kafka 4.4's command-line tools
 //	go run ./test/conformance --cluster-tools        # its tools for reassignment, on four nodes
 //	go run ./test/conformance --security             # each login mechanism, under enforced ACLs
+//	go run ./test/conformance --compacted            # all clients read a compacted topic
 //	go run ./test/conformance --kgo                  # franz-go's tests, except those in kgo.go
 //	go run ./test/conformance --clients java,kcat
 //	go run ./test/conformance --bootstrap HOST:PORT  # against another broker
@@ -74,6 +75,7 @@ type config struct {
 	clusterTools bool
 	kgo          bool
 	security     bool
+	compacted    bool
 	bootstrap    string
 	kafka        bool
 	binary       string
@@ -89,6 +91,7 @@ func parseFlags(args []string) (cfg config, err error) {
 	flags.BoolVar(&cfg.tools, "tools", false, "run Apache Kafka's command-line tools")
 	flags.BoolVar(&cfg.clusterTools, "cluster-tools", false, "run only Apache Kafka's tools for reassignment and the quorum, on four nodes")
 	flags.BoolVar(&cfg.security, "security", false, "run only the tests of logins and ACLs, with the tools and "+strings.Join(secureClients, ", "))
+	flags.BoolVar(&cfg.compacted, "compacted", false, "run only the reads of a compacted topic, by default with all clients")
 	flags.StringVar(&cfg.bootstrap, "bootstrap", "", "HOST:PORT of another broker (default: start OnceMQ)")
 	flags.BoolVar(&cfg.kafka, "kafka", false, "start Apache Kafka 4.4 instead of OnceMQ")
 	flags.StringVar(&cfg.binary, "binary", "", "broker binary to run (default: build ./cmd/oncemq)")
@@ -101,6 +104,10 @@ func parseFlags(args []string) (cfg config, err error) {
 		return cfg, fmt.Errorf("unexpected argument %q", flags.Arg(0))
 	}
 	switch {
+	case cfg.compacted && (*all || cfg.tools || cfg.clusterTools || cfg.kgo || cfg.security || cfg.write != "" || !cfg.startsOnceMQ()):
+		return cfg, errors.New("--compacted can be combined only with --clients and --binary")
+	case cfg.compacted && *names == "":
+		cfg.clients = clientNames(true)
 	case cfg.security && (*all || cfg.clusterTools || cfg.kgo || !cfg.startsOnceMQ()):
 		return cfg, errors.New("--security can be combined only with --clients, --tools, --binary and --write")
 	case cfg.security && *names == "" && !cfg.tools:

@@ -52,6 +52,9 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 	if cfg.security {
 		return runSecurity(ctx, cfg, module, dir, lib, out)
 	}
+	if cfg.compacted {
+		return runCompacted(ctx, cfg, module, dir, out)
+	}
 	t, err := startTarget(ctx, cfg, dir, lib)
 	if err != nil {
 		return err
