@@ -38,7 +38,7 @@ type pendingSnapshot struct {
 }
 
 func newPendingSnapshots(template raftlog.Snapshot) *pendingSnapshots {
-	template.Body = nil
+	template.Body, template.Manifest = nil, nil
 	return &pendingSnapshots{template: template}
 }
 
@@ -83,7 +83,7 @@ func (s *pendingSnapshots) requeue(u pendingSnapshot) {
 // encode fills the template b with the snapshot. It is slow, so it runs outside the loop.
 func (u pendingSnapshot) encode(b raftlog.Snapshot) raftlog.Snapshot {
 	b.Index, b.Term, b.Members = u.index, u.term, u.members
-	b.LogStart, b.NextOffset = u.state.LogStart, u.state.NextOffset
+	b.LogStart, b.NextOffset, b.Compaction = u.state.LogStart, u.state.NextOffset, u.state.Compaction
 	b.Body = u.state.Body.AppendTo(make([]byte, 0, u.state.Size))
 	return b
 }

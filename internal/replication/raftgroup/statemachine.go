@@ -43,6 +43,7 @@ type StateMachine interface {
 // Snapshot is a point-in-time copy of a StateMachine.
 type Snapshot struct {
 	LogStart, NextOffset batch.Offset
+	Compaction           raftlog.Compaction
 	// Body appends the canonical encoding. It is called on a background goroutine, so it must share
 	// no mutable state with the StateMachine.
 	Body interface{ AppendTo(dst []byte) []byte }

@@ -1,6 +1,7 @@
 package raftlog
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -30,10 +31,11 @@ import (
 //	44+8   index
 //	52+4   term
 //	56     voters, learners, outgoing, learners_next: each a u16 count and ascending u64 replica IDs
-//	then   log start i64, next offset i64, body
+//	then   log start i64, next offset i64, in format 2 sections (snapshot_sections.go), body
 const (
 	snapshotMagic      = "OMQBASE1"
 	snapshotFormat     = 1
+	sectionsFormat     = 2
 	snapshotHeaderSize = 56
 	snapshotSuffix     = ".base"
 	// maxSnapshotBytes is the largest snapshot size, far above the state of a partition's 100,000
@@ -77,6 +79,11 @@ type Snapshot struct {
 	// LogStart is the log start offset, and NextOffset the offset of the first record after Index.
 	// Both are 0 for the metadata group.
 	LogStart, NextOffset batch.Offset
+	// Compaction needs cluster version 2 unless it is the zero value.
+	Compaction Compaction
+	// Manifest is the encoded manifest of the sender's compacted prefix, if it has one. It is set
+	// only in a MsgSnap: on disk the manifest is a file of its own.
+	Manifest []byte
 	// Body is the canonical encoding of the state machine: a partition's producer state, or the
 	// cluster metadata.
 	Body []byte
@@ -96,6 +103,9 @@ func (e *SnapshotCorruptionError) Error() string {
 func (b Snapshot) validate() error {
 	if b.Index == 0 || b.Index+1 == 0 || b.LogStart < 0 || b.NextOffset < b.LogStart {
 		return fmt.Errorf("invalid index %d, log start %d or next offset %d", b.Index, b.LogStart, b.NextOffset)
+	}
+	if c := b.Compaction; min(c.Floor, c.Mark, c.Target) < 0 {
+		return fmt.Errorf("invalid floor %d, mark %d or target %d", c.Floor, c.Mark, c.Target)
 	}
 	if len(b.Members.Voters) == 0 {
 		return errors.New("no voters")
@@ -131,7 +141,11 @@ func (b Snapshot) AppendTo(dst []byte) []byte {
 	start := len(dst)
 	dst = append(dst, snapshotMagic...)
 	dst = be.AppendUint64(dst, 0) // length and CRC, set below
-	dst = be.AppendUint16(dst, snapshotFormat)
+	sections, format := b.sections(), uint16(snapshotFormat)
+	if len(sections) > 0 {
+		format = sectionsFormat
+	}
+	dst = be.AppendUint16(dst, format)
 	dst = append(dst, b.kind(), 0)
 	if b.Members.AutoLeave {
 		dst[len(dst)-1] = 1
@@ -148,6 +162,9 @@ func (b Snapshot) AppendTo(dst []byte) []byte {
 	}
 	dst = be.AppendUint64(dst, uint64(b.LogStart))
 	dst = be.AppendUint64(dst, uint64(b.NextOffset))
+	if format == sectionsFormat {
+		dst = appendSections(dst, sections)
+	}
 	dst = append(dst, b.Body...)
 	made := dst[start:]
 	invariant.Check(len(made) <= maxSnapshotBytes, "snapshot of group %d is too large: %d bytes", b.Group, len(made))
@@ -160,8 +177,8 @@ func snapshotCRC(b []byte) uint32 {
 	return crc32.Update(crc32.Update(0, castagnoli, b[:12]), castagnoli, b[16:])
 }
 
-// DecodeSnapshot decodes the output of AppendTo. The body aliases b. path is used only in the
-// errors, which are *SnapshotCorruptionError and *NewerFormatError.
+// DecodeSnapshot decodes the output of AppendTo. The body and manifest alias b. path is used only
+// in the errors, which are *SnapshotCorruptionError and *NewerFormatError.
 func DecodeSnapshot(path string, b []byte) (Snapshot, error) {
 	be := binary.BigEndian
 	corruptf := func(format string, args ...any) (Snapshot, error) {
@@ -176,8 +193,9 @@ func DecodeSnapshot(path string, b []byte) (Snapshot, error) {
 	if have, want := snapshotCRC(b), be.Uint32(b[12:]); have != want {
 		return corruptf("CRC is %08x, expected %08x", have, want)
 	}
-	if format := be.Uint16(b[16:]); format != snapshotFormat {
-		detail := fmt.Sprintf("snapshot has format %d, this version reads %d", format, snapshotFormat)
+	format := be.Uint16(b[16:])
+	if format != snapshotFormat && format != sectionsFormat {
+		detail := fmt.Sprintf("snapshot has format %d, this version reads up to %d", format, sectionsFormat)
 		return Snapshot{}, &NewerFormatError{File: path, Position: 16, Detail: detail}
 	}
 	snap := Snapshot{
@@ -203,8 +221,14 @@ func DecodeSnapshot(path string, b []byte) (Snapshot, error) {
 		return corruptf("truncated offsets")
 	}
 	snap.LogStart, snap.NextOffset = batch.Offset(be.Uint64(rest)), batch.Offset(be.Uint64(rest[8:]))
-	snap.Body = rest[16:]
-	if err := snap.validate(); err != nil {
+	var err error
+	if snap.Body = rest[16:]; format == sectionsFormat {
+		snap.Body, err = snap.readSections(snap.Body)
+	}
+	if newer, ok := errors.AsType[*newerError](err); ok {
+		return Snapshot{}, &NewerFormatError{File: path, Position: int64(len(b) - len(rest) + 16), Detail: newer.detail}
+	}
+	if err = cmp.Or(err, snap.validate()); err != nil {
 		return corruptf("%v", err)
 	}
 	return snap, nil

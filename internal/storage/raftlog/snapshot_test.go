@@ -33,6 +33,7 @@ func testSnapshots() []Snapshot {
 			Body: []byte{},
 		},
 		{Index: 1, Term: 1, Members: Members{Voters: []uint64{7}}, Body: []byte("{}")},
+		compactedSnapshot(),
 	}
 }
 
@@ -164,10 +165,10 @@ func TestInvalidSnapshotWithValidCRCIsRejected(t *testing.T) {
 		}
 	}
 	b := good.AppendTo(nil)
-	b[17] = 2
+	b[17] = 3
 	_, err := DecodeSnapshot("x", sealSnapshot(b))
 	if _, ok := errors.AsType[*NewerFormatError](err); !ok {
-		t.Errorf("format 2: err = %v, want a *NewerFormatError", err)
+		t.Errorf("format 3: err = %v, want a *NewerFormatError", err)
 	}
 }
 

@@ -150,6 +150,13 @@ func recoveryPointRecord(g seglog.GroupID, point seglog.RecoveryPoint) stateReco
 	}
 }
 
+// RecordManifest durably records the generation of a replica's manifest, which must be durable. It
+// ignores a generation that is not above the recorded one, and a replica that is not live. Release
+// 0.1.0 cannot read the record.
+func (s *StateFile) RecordManifest(g seglog.GroupID, replica seglog.ReplicaID, generation uint64) error {
+	return s.record(stateRecord{recordType: recordManifest, group: g, replica: replica, generation: generation})
+}
+
 // pendingIntent returns the group's intent that was started and is not done.
 func (s *StateFile) pendingIntent(g seglog.GroupID) (stateRecord, bool) {
 	s.mu.Lock()

@@ -42,6 +42,7 @@ const (
 	recordRecoveryPoint recordType = 6
 	recordIntent        recordType = 7
 	recordDone          recordType = 8
+	recordManifest      recordType = 9
 	recordWAL           recordType = 10
 	recordFence         recordType = 11
 )
@@ -72,19 +73,20 @@ type stateRecord struct {
 	recordType recordType
 	group      seglog.GroupID
 
-	format, oldestReader uint16       // node
-	identity             NodeIdentity // node
-	boot                 [16]byte     // boot
-	replica              seglog.ReplicaID
-	life                 uint8        // replica: replicaLive or replicaDeleted
-	term, vote           uint64       // vote; intent uses term
-	index                seglog.Index // commit, recovery point, intent
-	segment              seglog.Index // recovery point
-	position             uint32       // recovery point
-	intent               intent       // intent
-	intentSequence       uint64       // done
-	wal                  wal.Layout   // WAL
-	fence                wal.Sequence // fence
+	format, oldestReader uint16           // node
+	identity             NodeIdentity     // node
+	boot                 [16]byte         // boot
+	replica              seglog.ReplicaID // replica, manifest
+	generation           uint64           // manifest
+	life                 uint8            // replica: replicaLive or replicaDeleted
+	term, vote           uint64           // vote; intent uses term
+	index                seglog.Index     // commit, recovery point, intent
+	segment              seglog.Index     // recovery point
+	position             uint32           // recovery point
+	intent               intent           // intent
+	intentSequence       uint64           // done
+	wal                  wal.Layout       // WAL
+	fence                wal.Sequence     // fence
 }
 
 // link ties a record to its predecessors in the file.
@@ -149,6 +151,9 @@ func appendPayload(dst []byte, r stateRecord) []byte {
 		dst = be.AppendUint64(dst, r.term)
 	case recordDone:
 		dst = be.AppendUint64(dst, r.intentSequence)
+	case recordManifest:
+		dst = be.AppendUint64(dst, uint64(r.replica))
+		dst = be.AppendUint64(dst, r.generation)
 	case recordWAL:
 		dst = append(dst, r.wal.Salt[:]...)
 		dst = be.AppendUint64(dst, uint64(r.wal.Start))
@@ -233,6 +238,8 @@ func parsePayload(p []byte) (stateRecord, error) {
 		r.intent, r.index, r.term = intent(b[0]), seglog.Index(be.Uint64(b[1:])), be.Uint64(b[9:])
 	case recordDone:
 		r.intentSequence = be.Uint64(b)
+	case recordManifest:
+		r.replica, r.generation = seglog.ReplicaID(be.Uint64(b)), be.Uint64(b[8:])
 	case recordWAL:
 		r.wal = wal.Layout{
 			Salt: wal.Salt(b), Start: wal.Sequence(be.Uint64(b[16:])), Files: be.Uint32(b[24:]), FileBytes: be.Uint32(b[28:]),
@@ -253,6 +260,7 @@ var bodySizes = map[recordType]int{
 	recordRecoveryPoint: 20,
 	recordIntent:        17,
 	recordDone:          8,
+	recordManifest:      16,
 	recordWAL:           32,
 	recordFence:         8,
 }

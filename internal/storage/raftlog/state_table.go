@@ -22,6 +22,9 @@ type GroupState struct {
 	Commit seglog.Index
 	// RecoveryPoint is a lower bound on what is durable. The zero value means unknown.
 	RecoveryPoint seglog.RecoveryPoint
+	// Manifest is a lower bound on the generation of the compacted prefix's manifest, or 0. It
+	// tells a lost or outdated manifest from a replica that has no prefix.
+	Manifest uint64
 }
 
 // stateTable is the state that the records of a state file add up to. Writing and recovery both use
@@ -36,7 +39,8 @@ type GroupState struct {
 //  4. A group's replica IDs increase: a deleted replica is never live again.
 //  5. A group has at most one pending intent, and only while its replica is live. An intent that
 //     ends the replica replaces any other.
-//  6. live is the size in bytes of the table when rewritten, without wal.
+//  6. A replica's manifest generation never decreases.
+//  7. live is the size in bytes of the table when rewritten, without wal.
 type stateTable struct {
 	identity NodeIdentity
 	boot     [16]byte
@@ -61,9 +65,9 @@ func newStateTable() *stateTable {
 	}
 }
 
-// isRedundant reports whether a record would change nothing. Recovery points and commit indexes are
-// lower bounds, so a lower one is redundant. So is a recovery point for a deleted replica, even if
-// its tombstone was dropped.
+// isRedundant reports whether a record would change nothing. Recovery points, commit indexes and
+// manifest generations are lower bounds, so a lower one is redundant. So is a recovery point or
+// generation for a deleted replica, even if its tombstone was dropped.
 func (t *stateTable) isRedundant(r stateRecord) bool {
 	s, known := t.groups[r.group]
 	switch r.recordType {
@@ -77,6 +81,8 @@ func (t *stateTable) isRedundant(r stateRecord) bool {
 		return s.Live && r.index <= s.Commit
 	case recordRecoveryPoint:
 		return !s.Live || r.index <= s.RecoveryPoint.Index
+	case recordManifest:
+		return !s.Live || s.Replica != r.replica || r.generation <= s.Manifest
 	case recordIntent:
 		return t.intents[r.group].record == r
 	case recordDone:
@@ -234,6 +240,11 @@ func (s GroupState) after(r stateRecord, known bool) (GroupState, error) {
 			return s, fmt.Errorf("recovery point decreases from %d to %d", s.RecoveryPoint.Index, r.index)
 		}
 		s.RecoveryPoint = seglog.RecoveryPoint{Index: r.index, Segment: r.segment, Position: r.position}
+	case recordManifest:
+		if r.replica != s.Replica || r.generation <= s.Manifest {
+			return s, fmt.Errorf("manifest generation %d of replica %d follows %d of replica %d", r.generation, r.replica, s.Manifest, s.Replica)
+		}
+		s.Manifest = r.generation
 	}
 	return s, nil
 }
@@ -265,6 +276,9 @@ func (s GroupState) size() int64 {
 	}
 	if s.RecoveryPoint.Index != 0 {
 		size += recordSize(recordRecoveryPoint)
+	}
+	if s.Manifest != 0 {
+		size += recordSize(recordManifest)
 	}
 	return size
 }
@@ -303,6 +317,9 @@ func (t *stateTable) records() []stateRecord {
 		}
 		if m := s.RecoveryPoint; m.Index != 0 {
 			list = append(list, recoveryPointRecord(g, m))
+		}
+		if s.Manifest != 0 {
+			list = append(list, stateRecord{recordType: recordManifest, group: g, replica: s.Replica, generation: s.Manifest})
 		}
 		if active, ok := t.intents[g]; ok {
 			list = append(list, active.record)

@@ -1,0 +1,105 @@
+package raftlog
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+)
+
+// A snapshot of format 2 has tagged sections between its offsets and its body: a u16 count of at
+// least 1, and for each section a u16 tag, a u32 length and the data. Tags ascend, and a section
+// with a zero value is omitted. A snapshot without sections has format 1, which release 0.1.0 reads.
+const (
+	sectionCompaction = 1 // floor, mark, target, mark time: four i64
+	sectionManifest   = 2 // only in a MsgSnap
+
+	sectionHeaderBytes     = 6
+	compactionSectionBytes = 32
+)
+
+// Compaction is a partition's applied compaction state: the content of its last compact entry. The
+// zero value is that of a partition that was never compacted.
+type Compaction struct {
+	// Replicas clean up to Target, and drop the tombstones below Floor. Mark is the next floor.
+	Floor, Mark, Target batch.Offset
+	// MarkTime is the log time at which Mark was set, in Unix milliseconds.
+	MarkTime int64
+}
+
+type section struct {
+	tag  uint16
+	data []byte
+}
+
+// sections returns the snapshot's sections, ascending by tag.
+func (b Snapshot) sections() (list []section) {
+	if c := b.Compaction; c != (Compaction{}) {
+		var data []byte
+		for _, n := range []int64{int64(c.Floor), int64(c.Mark), int64(c.Target), c.MarkTime} {
+			data = binary.BigEndian.AppendUint64(data, uint64(n))
+		}
+		list = append(list, section{sectionCompaction, data})
+	}
+	if len(b.Manifest) > 0 {
+		list = append(list, section{sectionManifest, b.Manifest})
+	}
+	return list
+}
+
+func appendSections(dst []byte, list []section) []byte {
+	dst = binary.BigEndian.AppendUint16(dst, uint16(len(list)))
+	for _, s := range list {
+		dst = binary.BigEndian.AppendUint16(dst, s.tag)
+		dst = binary.BigEndian.AppendUint32(dst, uint32(len(s.data)))
+		dst = append(dst, s.data...)
+	}
+	return dst
+}
+
+// readSections decodes the sections at the start of data into b, and returns what follows them. An
+// unknown tag is a *newerError: every section changes what the snapshot means.
+func (b *Snapshot) readSections(data []byte) (rest []byte, _ error) {
+	be := binary.BigEndian
+	if len(data) < 2 || be.Uint16(data) == 0 {
+		return nil, errors.New("format 2 without sections")
+	}
+	count, rest, previous := int(be.Uint16(data)), data[2:], uint16(0)
+	for range count {
+		if len(rest) < sectionHeaderBytes || int64(be.Uint32(rest[2:])) > int64(len(rest)-sectionHeaderBytes) {
+			return nil, errors.New("truncated section")
+		}
+		end := sectionHeaderBytes + int(be.Uint32(rest[2:]))
+		s := section{be.Uint16(rest), rest[sectionHeaderBytes:end]}
+		if s.tag <= previous {
+			return nil, fmt.Errorf("section %d follows section %d", s.tag, previous)
+		}
+		if err := b.readSection(s); err != nil {
+			return nil, err
+		}
+		rest, previous = rest[end:], s.tag
+	}
+	if len(b.sections()) != count {
+		return nil, errors.New("empty section")
+	}
+	return rest, nil
+}
+
+func (b *Snapshot) readSection(s section) error {
+	switch s.tag {
+	case sectionCompaction:
+		if len(s.data) != compactionSectionBytes {
+			return fmt.Errorf("compaction section has %d bytes, expected %d", len(s.data), compactionSectionBytes)
+		}
+		number := func(i int) int64 { return int64(binary.BigEndian.Uint64(s.data[8*i:])) }
+		b.Compaction = Compaction{
+			Floor: batch.Offset(number(0)), Mark: batch.Offset(number(1)), Target: batch.Offset(number(2)), MarkTime: number(3),
+		}
+	case sectionManifest:
+		b.Manifest = s.data
+	default:
+		return &newerError{fmt.Sprintf("snapshot has the unknown section %d", s.tag)}
+	}
+	return nil
+}
