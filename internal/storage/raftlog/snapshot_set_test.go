@@ -135,7 +135,7 @@ func TestUnreadableOrForeignSnapshotIsSkipped(t *testing.T) {
 	}
 	disk := mem.KillClone()
 	newer := c.snap(newest - 1).AppendTo(nil)
-	newer[17]++
+	newer[17] = sectionsFormat + 1
 	must(t, disk.Remove(path))
 	writeFile(t, disk, path, sealSnapshot(newer))
 	state, _ := openState(t, disk, boot1)
