@@ -306,6 +306,19 @@ var apis = [...]*api{
 		request:   layout{fixed(4)},
 		rejection: layout{throttle, errorCode, nullText},
 	},
+	KeyConsumerGroupHeartbeat: {
+		name: "ConsumerGroupHeartbeat", flexible: 0, bytesMax: FrameBytesMax,
+		request: layout{
+			text, text, fixed(4), text, text, fixed(4), details[string](text), text.from(1), text,
+			entries[kmsg.ConsumerGroupHeartbeatRequestTopic](topicID, entries[int32](index)),
+		},
+		rejection: layout{throttle, errorCode, nullText, nullText, zeros(8), unknown(1)},
+	},
+	KeyConsumerGroupDescribe: {
+		name: "ConsumerGroupDescribe", flexible: 0, bytesMax: FrameBytesMax,
+		request:   layout{entries[string](name), fixed(1)},
+		rejection: layout{throttle, rows(errorCode, nullText, name, emptyText, zeros(8), emptyText, emptyArray, noOperations)},
+	},
 	KeyDescribeTopicPartitions: {
 		name: "DescribeTopicPartitions", flexible: 0, bytesMax: FrameBytesMax,
 		request:   layout{entries[kmsg.DescribeTopicPartitionsRequestTopic](name), fixed(4), optional(text, fixed(4))},

@@ -50,6 +50,8 @@ const (
 	KeyDescribeCluster              Key = 60
 	KeyDescribeProducers            Key = 61
 	KeyUnregisterBroker             Key = 64
+	KeyConsumerGroupHeartbeat       Key = 68
+	KeyConsumerGroupDescribe        Key = 69
 	KeyDescribeTopicPartitions      Key = 75
 
 	// KeyAdmin is OnceMQ's own API, far from the keys of Kafka and of other brokers.

@@ -19,6 +19,7 @@ var served = []struct {
 }{
 	{KeyProduce, 0, 13}, {KeyFetch, 4, 17}, {KeyListOffsets, 0, 11}, {KeyMetadata, 0, 13}, {KeyFindCoordinator, 0, 6},
 	{KeyApiVersions, 0, 4}, {KeyCreateTopics, 0, 7}, {KeyDeleteTopics, 0, 6}, {KeyDeleteRecords, 0, 2}, {KeyInitProducerID, 0, 5},
+	{KeyConsumerGroupHeartbeat, 0, 1}, {KeyConsumerGroupDescribe, 0, 1},
 	{KeyOffsetForLeaderEpoch, 2, 4}, {KeyDescribeConfigs, 0, 4}, {KeyAlterConfigs, 0, 2}, {KeyDescribeLogDirs, 1, 4},
 	{KeyCreatePartitions, 0, 3}, {KeyElectLeaders, 0, 2}, {KeyIncrementalAlterConfigs, 0, 1}, {KeyListPartitionReassignments, 0, 0},
 	{KeyDescribeCluster, 0, 2}, {KeyDescribeProducers, 0, 0}, {KeyDescribeTopicPartitions, 0, 0},
