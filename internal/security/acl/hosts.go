@@ -90,8 +90,8 @@ func (h *hosts) at(a netip.Addr) grant {
 func (h *hosts) othersAt(a netip.Addr) (g grant) {
 	var key [17]byte
 	a = a.WithZone("")
-	for n, rest := h.others, string(appendAddress(key[:0], a)); n != nil; n, rest = n.next(rest) {
-		for i := 0; n.value != nil && i < len(*n.value); i++ {
+	for n, rest := h.others.nextValue(string(appendAddress(key[:0], a))); n != nil; n, rest = n.nextValue(rest) {
+		for i := range *n.value {
 			if one := &(*n.value)[i]; one.addresses.Contains(a) {
 				g = g.plus(one.grant)
 			}

@@ -16,8 +16,10 @@ type Set struct {
 
 // rights holds the ACLs of one principal.
 type rights struct {
+	names [resourceTypes]*trie[patterns]
+	// wildcards has bit t set if names[t] has Wildcard, which saves most checks a lookup.
+	wildcards uint16
 	principal security.Principal
-	names     [resourceTypes]*trie[patterns]
 }
 
 // patterns holds the ACLs of one principal and resource name.
@@ -62,6 +64,11 @@ func (s *Set) set(a ACL, present bool) *Set {
 	if *p == (patterns{name: a.Name}) {
 		p = nil
 	}
+	if a.Name == Wildcard {
+		if r.wildcards &^= 1 << a.Type; p != nil {
+			r.wildcards |= 1 << a.Type
+		}
+	}
 	if r.names[a.Type] = r.names[a.Type].with(a.Name, p); *r == (rights{principal: a.Principal}) {
 		r = nil
 	}
@@ -102,13 +109,10 @@ func (r *rights) on(res Resource, pattern PatternType, from netip.Addr) (g grant
 		return g
 	}
 	names := r.names[res.Type]
-	if p := names.get(Wildcard); p != nil {
-		g = p.literal.at(from)
+	if r.wildcards&(1<<res.Type) != 0 {
+		g = names.get(Wildcard).literal.at(from)
 	}
-	for n, rest := names, res.Name; n != nil; n, rest = n.next(rest) {
-		if n.value == nil {
-			continue
-		}
+	for n, rest := names.nextValue(res.Name); n != nil; n, rest = n.nextValue(rest) {
 		if g = g.plus(n.value.prefixed.at(from)); rest == "" && pattern == Literal {
 			g = g.plus(n.value.literal.at(from))
 		}

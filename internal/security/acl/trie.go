@@ -3,7 +3,6 @@ package acl
 import (
 	"math/bits"
 	"slices"
-	"strings"
 )
 
 // trie is an immutable radix tree that maps strings to pointers. A change copies only the path to
@@ -18,31 +17,39 @@ type trie[V any] struct {
 	children []trie[V]
 }
 
-// next returns the child whose label starts rest, or nil, and what follows that label. Repeating it
-// from the root visits every prefix of a key, shortest first.
-func (t *trie[V]) next(rest string) (*trie[V], string) {
-	if rest == "" {
-		return nil, ""
-	}
-	i, found := t.firsts.rank(rest[0])
-	if !found {
-		return nil, ""
-	}
-	child := &t.children[i]
-	if n := len(child.label); n == 1 || strings.HasPrefix(rest, child.label) {
-		return child, rest[n:]
+// nextValue descends along rest to the next node with a value, and returns it and what is left of
+// rest, or nil. Repeating it from the root visits every prefix of a key but the empty one, shortest
+// first.
+func (t *trie[V]) nextValue(rest string) (*trie[V], string) {
+	for t != nil && rest != "" {
+		i, found := t.firsts.rank(rest[0])
+		if !found {
+			break
+		}
+		t = &t.children[i]
+		if n := len(t.label); n == 1 {
+			rest = rest[1:]
+		} else if n <= len(rest) && rest[:n] == t.label {
+			rest = rest[n:]
+		} else {
+			break
+		}
+		if t.value != nil {
+			return t, rest
+		}
 	}
 	return nil, ""
 }
 
 // get returns the value of key, or nil.
 func (t *trie[V]) get(key string) *V {
-	for ; t != nil; t, key = t.next(key) {
-		if key == "" {
-			return t.value
-		}
+	for t != nil && key != "" {
+		t, key = t.nextValue(key)
 	}
-	return nil
+	if t == nil {
+		return nil
+	}
+	return t.value
 }
 
 // with returns a trie in which key has the value, or is absent if value is nil.
@@ -115,15 +122,20 @@ func (t *trie[V]) each(f func(*V) bool) bool {
 }
 
 // byteSet is a set of bytes.
-type byteSet [4]uint64
+type byteSet struct {
+	before [4]uint8 // the number of members in the earlier words
+	words  [4]uint64
+}
 
-func (s *byteSet) flip(b byte) { s[b/64] ^= 1 << (b % 64) }
+func (s *byteSet) flip(b byte) {
+	s.words[b/64] ^= 1 << (b % 64)
+	for i := range 3 {
+		s.before[i+1] = s.before[i] + uint8(bits.OnesCount64(s.words[i]))
+	}
+}
 
 // rank returns the number of members below b, and whether b is a member.
 func (s *byteSet) rank(b byte) (below int, member bool) {
-	for _, word := range s[:b/64] {
-		below += bits.OnesCount64(word)
-	}
-	word, bit := s[b/64], uint64(1)<<(b%64)
-	return below + bits.OnesCount64(word&(bit-1)), word&bit != 0
+	word, bit := s.words[b/64], uint64(1)<<(b%64)
+	return int(s.before[b/64]) + bits.OnesCount64(word&(bit-1)), word&bit != 0
 }
