@@ -32,6 +32,8 @@
 //	(B3) producer ID, epoch and base sequence are all >= 0, or ID and epoch are -1
 //	(B4) 0 <= h.BaseOffset <= MaxBaseOffset, so h.NextOffset() does not overflow
 //
+// CheckCompacted relaxes (B2) to 1 <= h.Count <= h.LastOffsetDelta + 1.
+//
 // Data flow: the server calls CheckProduce on a produce request, and package record validates the
 // records. The partition deduplicates by Header.Identity and calls SetOffsetAndTerm. The log writes
 // the bytes unchanged and calls CheckStored when it reads them back.

@@ -8,15 +8,15 @@
 //	length            of the rest of the record
 //	attributes        1 byte, unused
 //	timestamp delta   from the batch's base timestamp
-//	offset delta      0, 1, 2, ...
+//	offset delta      0, 1, 2, ...; compaction leaves gaps
 //	key, value        each a length (-1 for null) and that many bytes
 //	headers           a count, then a key and a value each; the key is never null
 //
 // Invariants:
 //
-//  1. Check and All accept the same input: well-formed varints, consecutive offset deltas from 0,
-//     timestamps that do not overflow, correct record lengths, the header's record count, and no
-//     trailing bytes.
+//  1. Check and All accept the same input: well-formed varints, ascending offset deltas between 0
+//     and the header's last, timestamps that do not overflow, correct record lengths, the header's
+//     record count, and no trailing bytes.
 //  2. Neither allocates for a valid batch, and both make a single pass over any input.
 //  3. A Decompressor never produces more than its limit, so a decompression bomb is rejected.
 //  4. The Java client and librdkafka both decode whatever passes CheckFormat and

@@ -19,9 +19,12 @@ type Times struct{ Oldest, Newest int64 }
 // counted from 0, and the problem.
 func Check(plain []byte, h batch.Header) (Times, error) {
 	times := Times{Oldest: math.MaxInt64, Newest: math.MinInt64}
-	at := 0
+	at, delta, gaps := 0, int32(-1), h.HasGaps()
 	for i := range h.Count {
-		end, timestamp, err := next(plain, at, i, h.BaseTimestamp)
+		if delta++; gaps {
+			delta = skipGap(plain, at, delta, h.LastOffsetDelta-(h.Count-1-i))
+		}
+		end, timestamp, err := next(plain, at, delta, h.BaseTimestamp)
 		if err != nil {
 			return times, recordError(i, h, err)
 		}
@@ -45,21 +48,26 @@ type Record struct {
 	Timestamp int64
 	// Key and Value are nil if null.
 	Key, Value []byte
-	headers    []byte // encoded, starting with the count
+	// Encoded is the whole record, including its length.
+	Encoded []byte
+	headers []byte // encoded, starting with the count
 }
 
 // All yields the records in plain. At the first invalid one it yields the error that Check would
 // return, and stops.
 func All(plain []byte, h batch.Header) iter.Seq2[Record, error] {
 	return func(yield func(Record, error) bool) {
-		at := 0
+		at, delta, gaps := 0, int32(-1), h.HasGaps()
 		for i := range h.Count {
-			end, timestamp, err := next(plain, at, i, h.BaseTimestamp)
+			if delta++; gaps {
+				delta = skipGap(plain, at, delta, h.LastOffsetDelta-(h.Count-1-i))
+			}
+			end, timestamp, err := next(plain, at, delta, h.BaseTimestamp)
 			if err != nil {
 				yield(Record{}, recordError(i, h, err))
 				return
 			}
-			r := Record{Offset: h.BaseOffset + batch.Offset(i), Timestamp: cmp.Or(h.AppendTime(), timestamp)}
+			r := Record{Offset: h.BaseOffset + batch.Offset(delta), Timestamp: cmp.Or(h.AppendTime(), timestamp), Encoded: plain[at:end]}
 			r.parseFields(plain[at:end])
 			if !yield(r, nil) {
 				return
@@ -70,6 +78,19 @@ func All(plain []byte, h batch.Header) iter.Seq2[Record, error] {
 			yield(Record{}, trailingError(plain, at, h))
 		}
 	}
+}
+
+// skipGap returns the offset delta of the record at b[at] if it lies between lowest and highest.
+// Otherwise it returns lowest, and next rejects the record.
+func skipGap(b []byte, at int, lowest, highest int32) int32 {
+	if _, at = varint(b, at); at < 0 {
+		return lowest
+	}
+	_, at = varlong(b, at+1)
+	if delta, _ := varint(b, at); delta > int64(lowest) && delta <= int64(highest) {
+		return int32(delta)
+	}
+	return lowest
 }
 
 // parseFields sets the key, value and headers from a validated record.
@@ -114,9 +135,9 @@ var (
 	errHeaders = errors.New("headers are malformed or exceed the record")
 )
 
-// next validates record i, which starts at b[at], and returns its end position and timestamp. It
-// runs for every produced record, so it reads only what it must and inlines the common one- and
-// two-byte varints, which cuts the time to a third.
+// next validates the record at b[at], whose offset delta must be i, and returns its end position
+// and timestamp. It runs for every produced record, so it reads only what it must and inlines the
+// common one- and two-byte varints, which cuts the time to a third.
 func next(b []byte, at int, i int32, base int64) (end int, timestamp int64, err error) {
 	size, p := short(b, at)
 	if p < 0 {

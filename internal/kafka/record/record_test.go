@@ -213,7 +213,7 @@ func compare(t *testing.T, plain []byte, h batch.Header) {
 		}
 		for range r.Headers() {
 		}
-		if r.headers = nil; err == nil && !reflect.DeepEqual(r, want[n]) {
+		if r.headers, r.Encoded = nil, nil; err == nil && !reflect.DeepEqual(r, want[n]) {
 			t.Fatalf("record %d is %+v, want %+v", n, r, want[n])
 		}
 		if err == nil && (r.Timestamp > times.Newest || r.Timestamp < times.Oldest && r.Timestamp != -1) {

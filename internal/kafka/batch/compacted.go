@@ -1,0 +1,38 @@
+package batch
+
+import (
+	"encoding/binary"
+
+	"github.com/oncemq/oncemq/internal/base/invariant"
+)
+
+// HasGaps reports whether the batch has records, but fewer than offsets. Only compaction causes it.
+func (h Header) HasGaps() bool { return h.Count >= 1 && h.Count <= h.LastOffsetDelta }
+
+// CheckCompacted is like CheckStored, and also accepts a batch with gaps.
+func CheckCompacted(b []byte) (Header, error) { return checkStored(b, true) }
+
+// Survivors describes the records that compaction has left in a batch.
+type Survivors struct {
+	Count int32
+	Last  Offset // of the last record
+	// MaxTimestamp is the largest timestamp in Unix milliseconds.
+	MaxTimestamp int64
+}
+
+// SetSurvivors updates the length, count, last offset delta, max timestamp and CRC in b, and
+// returns the new header. b must be the header of a stored batch, followed by exactly its remaining
+// records in its codec. A log append time is kept.
+func SetSurvivors(b []byte, s Survivors) Header {
+	h := parseHeader((*[HeaderSize]byte)(b))
+	if s.Count < 1 || s.Last < h.BaseOffset+Offset(s.Count-1) || s.Last > h.LastOffset() {
+		invariant.Bug("leave %d records up to offset %d in the batch of offsets %d to %d", s.Count, s.Last, h.BaseOffset, h.LastOffset())
+	}
+	binary.BigEndian.PutUint32(b[atBatchLength:], uint32(len(b)-lengthOrigin))
+	binary.BigEndian.PutUint32(b[atLastOffsetDelta:], uint32(s.Last-h.BaseOffset))
+	binary.BigEndian.PutUint32(b[atCount:], uint32(s.Count))
+	if h.Attributes&timestampTypeBit != 0 {
+		s.MaxTimestamp = h.MaxTimestamp
+	}
+	return SetMaxTimestamp(b, s.MaxTimestamp)
+}
