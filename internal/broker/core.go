@@ -62,6 +62,9 @@ func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) 
 	if cfg.Node.Settings.Authorizer && cfg.Node.NeedsVersion2 == "" {
 		cfg.Node.NeedsVersion2 = "authorizer.class.name"
 	}
+	if policy := cfg.Node.Settings.CleanupPolicy; policy != settings.PolicyDelete && cfg.Node.NeedsVersion2 == "" {
+		cfg.Node.NeedsVersion2 = "log.cleanup.policy=" + string(policy)
+	}
 	n, err := node.Open(ctx, env, cfg.Node)
 	if err != nil {
 		return nil, err

@@ -314,7 +314,7 @@ func TestInvalidTopicsAreRejected(t *testing.T) {
 	}
 	code, text := create(func(topic *kmsg.CreateTopicsRequestTopic) {
 		config := kmsg.NewCreateTopicsRequestTopicConfig()
-		config.Name, config.Value = "cleanup.policy", kmsg.StringPtr("compact")
+		config.Name, config.Value = "cleanup.policy", kmsg.StringPtr("compress")
 		topic.Configs = append(topic.Configs, config)
 	})
 	if code != codeInvalidConfig || text == "" {

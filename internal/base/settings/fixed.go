@@ -204,9 +204,6 @@ var fixedBrokerSettings = []fixedGroup{
 		{"offsets.load.buffer.size", integer, "5242880"},
 		{"offsets.topic.compression.codec", integer, "0"},
 	}},
-	{"log compaction is not supported yet", []fixedSetting{
-		{"log.cleanup.policy", list, "delete"},
-	}},
 	{"the decompression limit is built in", []fixedSetting{
 		{"max.decompressed.message.bytes", integer, "2147483639"},
 	}},

@@ -42,18 +42,9 @@ var harmlessBrokerSettings = []harmlessGroup{
 		{"log.roll.jitter.ms", long, "0", 0, math.MaxInt64, dynamic},
 		{"log.segment.delete.delay.ms", long, "60000", 0, math.MaxInt64, dynamic},
 	}},
-	{"applies only to compacted topics, which are not supported yet", []harmlessSetting{
-		{"log.cleaner.backoff.ms", long, "15000", 0, math.MaxInt64, dynamic},
-		{"log.cleaner.dedupe.buffer.size", long, "134217728", math.MinInt64, math.MaxInt64, dynamic},
-		{"log.cleaner.delete.retention.ms", long, "86400000", 0, math.MaxInt64, dynamic},
-		{"log.cleaner.enable", boolean, "true", 0, 1, static},
+	{"the log cleaner sizes its own buffers", []harmlessSetting{
 		{"log.cleaner.io.buffer.load.factor", double, "0.9", 0, math.MaxInt64, dynamic},
 		{"log.cleaner.io.buffer.size", integer, "524288", 0, math.MaxInt32, dynamic},
-		{"log.cleaner.io.max.bytes.per.second", double, "1.7976931348623157E308", 0, math.MaxInt64, dynamic},
-		{"log.cleaner.max.compaction.lag.ms", long, "9223372036854775807", 1, math.MaxInt64, dynamic},
-		{"log.cleaner.min.cleanable.ratio", double, "0.5", 0, 1, dynamic},
-		{"log.cleaner.min.compaction.lag.ms", long, "0", 0, math.MaxInt64, dynamic},
-		{"log.cleaner.threads", integer, "1", 0, math.MaxInt32, dynamic},
 	}},
 	{"applies only with remote storage, which is not supported", []harmlessSetting{
 		{"log.local.retention.bytes", long, "-2", -2, math.MaxInt64, dynamic},

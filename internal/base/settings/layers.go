@@ -116,6 +116,11 @@ const (
 // Layers holds the broker settings of each source, by name.
 type Layers map[Source]map[string]string
 
+// Values returns the effective broker settings.
+func (l Layers) Values() Values {
+	return Defaults().With(l[FromStatic]).With(l[FromCluster]).With(l[FromNode])
+}
+
 // Value is one candidate value of a setting: a synonym, in the terms of DescribeConfigs.
 type Value struct {
 	// Name is the setting that supplies the value. A topic setting falls back to a broker setting,

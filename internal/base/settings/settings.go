@@ -82,6 +82,17 @@ type Values struct {
 	TimestampBeforeMax     int64         // log.message.timestamp.before.max.ms, in milliseconds
 	WALBytes               int64         // wal.bytes; 0: no write-ahead log
 
+	CleanupPolicy    List          // log.cleanup.policy: PolicyCompact, PolicyDelete, both or neither
+	CleanerBackoff   time.Duration // log.cleaner.backoff.ms; may be 0
+	CleanerEnabled   bool          // log.cleaner.enable
+	CleanerMapBytes  int64         // log.cleaner.dedupe.buffer.size, for all threads together
+	CleanerRate      int64         // log.cleaner.io.max.bytes.per.second, at least 1, or Unthrottled
+	CleanerThreads   int           // log.cleaner.threads; may be 0
+	CompactionMaxLag time.Duration // log.cleaner.max.compaction.lag.ms
+	CompactionMinLag time.Duration // log.cleaner.min.compaction.lag.ms
+	DeleteRetention  time.Duration // log.cleaner.delete.retention.ms
+	MinDirtyRatio    float64       // log.cleaner.min.cleanable.ratio
+
 	Authorizer          bool          // authorizer.class.name is set
 	SuperUsers          string        // super.users; see SplitSuperUsers
 	ReauthenticationMax time.Duration // connections.max.reauth.ms; 0: no limit
@@ -136,7 +147,7 @@ func ParseMap(assignments []string) (map[string]string, error) {
 			return nil, fmt.Errorf("invalid value %q for %s: %w", value, name, err)
 		}
 	}
-	return given, nil
+	return given, Defaults().With(given).CheckCompactionLags()
 }
 
 // With returns v with the given broker settings applied. It ignores unknown names and invalid

@@ -27,7 +27,9 @@ func TestDefaults(t *testing.T) {
 		OffsetsRetention: 7 * 24 * time.Hour, OffsetsSegmentBytes: 100 << 20,
 		CatchUpRate: 100 << 20, FollowerThrottledRate: Unthrottled, LeaderThrottledRate: Unthrottled,
 		SegmentBytes: 1 << 30, SegmentEntries: 1 << 18, TimestampAfterMax: 3_600_000, TimestampBeforeMax: math.MaxInt64,
-		WALBytes: 256 << 20,
+		WALBytes:      256 << 20,
+		CleanupPolicy: "delete", CleanerBackoff: 15 * time.Second, CleanerEnabled: true, CleanerMapBytes: 128 << 20, CleanerRate: Unthrottled,
+		CleanerThreads: 1, CompactionMaxLag: 100 * 365 * day, DeleteRetention: day, MinDirtyRatio: 0.5,
 	}
 	if got, err := Parse(nil); err != nil || got != want {
 		t.Errorf("Parse(nil) = %+v, %v,\nwant %+v", got, err, want)
@@ -45,6 +47,8 @@ func TestEachSettingChangesOnlyItsField(t *testing.T) {
 		}
 		if s.Name == superUsers {
 			value = "User:a"
+		} else if s.Type == list {
+			value = lists[s.Name].items[0]
 		} else if s.Type == text {
 			value = choices[s.Name][len(choices[s.Name])-1]
 		}
@@ -91,7 +95,7 @@ func TestTablesAreSortedAndConsistent(t *testing.T) {
 		}
 	}
 	for _, s := range table {
-		if s.Type != boolean && s.Type != text && (s.Max <= s.Min || s.Type == integer && s.Max > math.MaxInt32) {
+		if s.Type != boolean && s.Type != text && s.Type != list && (s.Max <= s.Min || s.Type == integer && s.Max > math.MaxInt32) {
 			t.Errorf("%s: invalid limits %d to %d", s.Name, s.Min, s.Max)
 		}
 		unwrapped := strings.ReplaceAll(Help(), "\n      ", " ")
@@ -139,7 +143,7 @@ func TestParseRejectsInvalidSettings(t *testing.T) {
 		"compression.gzip.level=0":            "from -1 to 9, except 0",
 		"compression.type=GZIP":               "must be one of producer, uncompressed, gzip, snappy, lz4, zstd",
 		"log.cleaner.min.cleanable.ratio=NaN": "must be a number from 0 to 1",
-		"log.cleanup.policy=":                 `must be "delete"`,
+		"log.cleanup.policy=compact,":         "must be a list of any of compact, delete",
 		"auto.create.topics.enable=yes":       `invalid value "yes" for auto.create.topics.enable: must be true or false`,
 		"unclean.leader.election.enable=true": `must be "false": A replica that lacks`,
 		"unclean.leader.election.enable=x":    `must be "false"`,
@@ -170,7 +174,7 @@ func TestParseEnforcesLimits(t *testing.T) {
 		s := rapid.SampledFrom(table).Draw(t, "setting")
 		n := rapid.OneOf(rapid.Int64(), rapid.Int64Range(-3, 3), rapid.Int64Range(s.Max-2, s.Max), rapid.Just(s.Min)).Draw(t, "value")
 		v, err := Parse([]string{fmt.Sprintf("%s=%d", s.Name, n)})
-		within := s.Type != boolean && s.Type != text && n >= s.Min && n <= s.Max && (n != 0 || !slices.Contains(nonzero, s.Name))
+		within := s.Type != boolean && s.Type != text && s.Type != list && n >= s.Min && n <= s.Max && (n != 0 || !slices.Contains(nonzero, s.Name))
 		if (err == nil) != within {
 			t.Fatalf("%s=%d, allowed %s: %v", s.Name, n, s.Allowed(), err)
 		}

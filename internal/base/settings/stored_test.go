@@ -7,6 +7,7 @@ import (
 	"math"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -30,18 +31,19 @@ var releasedRanges = map[string][2]int64{
 }
 
 // ignoredSafely are the settings that release 0.1.0 ignores without harm: it stores batches as
-// received, and moves no replicas. LogAppendTime is rejected while that release may run.
+// received, and moves no replicas. LogAppendTime and any cleanup policy but delete are rejected
+// while that release may run.
 var ignoredSafely = []string{
 	"compression.gzip.level", "compression.lz4.level", "compression.type", "compression.zstd.level",
 	"follower.replication.throttled.rate", "leader.replication.throttled.rate", "replica.catchup.rate",
-	FollowerThrottledReplicas, LeaderThrottledReplicas, "log.message.timestamp.type",
+	FollowerThrottledReplicas, LeaderThrottledReplicas, "log.message.timestamp.type", "log.cleanup.policy",
 }
 
 // Release 0.1.0 applies the stored form of every valid value, and retains no less than was asked
 // for. This build reads the exact value back.
 func TestStoredValuesAreSafeForFirstRelease(t *testing.T) {
 	check := func(s Setting, brokerName string) {
-		if !s.Effective() || !s.Dynamic || slices.Contains(ignoredSafely, brokerName) {
+		if !s.Effective() || !s.Dynamic || slices.Contains(ignoredSafely, brokerName) || strings.HasPrefix(brokerName, "log.cleaner.") {
 			return
 		}
 		limits, known := releasedRanges[brokerName]

@@ -51,8 +51,8 @@ type Setting struct {
 	// Help is a one-line description, or the reason why the setting has no effect.
 	Help string
 
-	// put stores a validated number, or 0 and 1 for false and true. It is nil if the setting has
-	// no effect.
+	// put stores a validated number, or 0 and 1 for false and true, or the bits of a double. It is
+	// nil if the setting has no effect.
 	put func(*Values, int64)
 }
 
@@ -139,6 +139,26 @@ var table = []Setting{
 		putDuration(func(v *Values) *time.Duration { return &v.LeaderBalanceInterval }, time.Second)},
 	{"leader.replication.throttled.rate", long, "9223372036854775807", 0, math.MaxInt64, dynamic, "", "Bytes per second that a node sends to the new replicas of the leaders in the topic setting leader.replication.throttled.replicas. Replaces replica.catchup.rate for them.",
 		putNumber(func(v *Values) *int64 { return &v.LeaderThrottledRate })},
+	{"log.cleaner.backoff.ms", long, "15000", 0, math.MaxInt64, dynamic, "", "Interval between checks for partitions to compact.",
+		putDuration(func(v *Values) *time.Duration { return &v.CleanerBackoff }, time.Millisecond)},
+	{"log.cleaner.dedupe.buffer.size", long, "134217728", math.MinInt64, math.MaxInt64, dynamic, "", "Memory for the key maps of all cleaner threads, allocated on demand. A partition with more keys takes several passes. At least 1 KiB is used.",
+		clamped(1<<10, 1<<40, putNumber(func(v *Values) *int64 { return &v.CleanerMapBytes }))},
+	{"log.cleaner.delete.retention.ms", long, "86400000", 0, math.MaxInt64, dynamic, "", "Minimum time for which a compacted topic keeps a tombstone. A consumer that reads from the start must reach the end within it.",
+		putDuration(func(v *Values) *time.Duration { return &v.DeleteRetention }, time.Millisecond)},
+	{"log.cleaner.enable", boolean, "true", 0, 0, static, "", "Run the log cleaner. false: this node's replicas of compacted topics keep growing.",
+		func(v *Values, n int64) { v.CleanerEnabled = n == 1 }},
+	{"log.cleaner.io.max.bytes.per.second", double, "1.7976931348623157E308", 0, math.MaxInt64, dynamic, "", "Bytes per second that all cleaner threads together read and write.",
+		putCleanerRate},
+	{"log.cleaner.max.compaction.lag.ms", long, "9223372036854775807", 1, math.MaxInt64, dynamic, "", "Age at which a record is compacted whatever the dirty ratio. Must be at least the minimum lag.",
+		putDuration(func(v *Values) *time.Duration { return &v.CompactionMaxLag }, time.Millisecond)},
+	{"log.cleaner.min.cleanable.ratio", double, "0.5", 0, 1, dynamic, "", "Share of a partition's bytes that must be uncompacted before it is compacted again.",
+		putMinDirtyRatio},
+	{"log.cleaner.min.compaction.lag.ms", long, "0", 0, math.MaxInt64, dynamic, "", "Minimum time for which a record stays uncompacted.",
+		putDuration(func(v *Values) *time.Duration { return &v.CompactionMinLag }, time.Millisecond)},
+	{"log.cleaner.threads", integer, "1", 0, math.MaxInt32, dynamic, "", "Number of partitions that a node compacts at once, capped at 64. 0 pauses the log cleaner.",
+		clamped(0, 64, putNumber(func(v *Values) *int { return &v.CleanerThreads }))},
+	{"log.cleanup.policy", list, "delete", 0, 0, dynamic, "", "How old records are removed. delete: by retention time and size. compact: all but the newest record of each key. Empty: never. Any value but delete needs cluster version 2.",
+		putList},
 	{"log.message.compressed.check.enable", boolean, "true", 0, 0, static, "", "Decompress produced batches to validate their records. false: trust the producer.",
 		func(v *Values, n int64) { v.CompressedCheck = n == 1 }},
 	{"log.message.timestamp.after.max.ms", long, "3600000", 0, math.MaxInt64, dynamic, "", "Maximum time by which a record's timestamp may be ahead of the broker's clock.",

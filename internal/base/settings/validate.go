@@ -60,6 +60,10 @@ func (s Setting) Allowed() string {
 		return "true, false"
 	case s.Name == superUsers:
 		return "principals such as User:alice"
+	case lists[s.Name].field != nil:
+		return lists[s.Name].allowed()
+	case s.Type == double && s.Max == math.MaxInt64:
+		return fmt.Sprintf("at least %d", s.Min)
 	case s.Type == text:
 		return strings.TrimPrefix(strings.Join(choices[s.Name], ", "), ", ")
 	case slices.Contains(nonzero, s.Name):
@@ -89,6 +93,8 @@ func (s Setting) set(v *Values, value string) error {
 		return err
 	case s.Name == superUsers:
 		v.SuperUsers = canonical
+	case lists[s.Name].field != nil:
+		*lists[s.Name].field(v) = List(canonical)
 	case s.put != nil:
 		s.put(v, n)
 	}
@@ -98,6 +104,9 @@ func (s Setting) set(v *Values, value string) error {
 // parse returns a value's canonical text, and the number that put takes.
 func (s Setting) parse(value string) (canonical string, n int64, err error) {
 	switch value = strings.TrimSpace(value); {
+	case lists[s.Name].field != nil:
+		canonical, err = lists[s.Name].parse(value)
+		return canonical, 0, err
 	case s.Type == list && s.Effective():
 		canonical, err = parseReplicaList(value)
 		return canonical, 0, err
@@ -124,7 +133,7 @@ func (s Setting) parse(value string) (canonical string, n int64, err error) {
 		}
 		return value, n, nil
 	case s.Type == double:
-		return value, 0, s.checkDouble(value)
+		return s.parseDouble(value)
 	}
 	n, err = ParseInt(value, s.Min, s.Max)
 	if err != nil || n == 0 && slices.Contains(nonzero, s.Name) {
@@ -133,17 +142,33 @@ func (s Setting) parse(value string) (canonical string, n int64, err error) {
 	return strconv.FormatInt(n, 10), n, nil
 }
 
-// checkDouble validates a floating-point value. A Max of math.MaxInt64 means no upper limit.
-func (s Setting) checkDouble(value string) error {
+// parseDouble is parse for a floating-point value. A Max of math.MaxInt64 means no upper limit.
+func (s Setting) parseDouble(value string) (canonical string, bits int64, err error) {
 	x, err := strconv.ParseFloat(value, 64)
 	switch valid := err == nil && x >= float64(s.Min) && !math.IsInf(x, 0); {
 	case valid && (x <= float64(s.Max) || s.Max == math.MaxInt64):
-		return nil
+		return formatDouble(x), int64(math.Float64bits(x)), nil
 	case s.Max == math.MaxInt64:
-		return fmt.Errorf("must be a number of at least %d", s.Min)
+		return "", 0, fmt.Errorf("must be a number of %s", s.Allowed())
 	default:
-		return fmt.Errorf("must be a number from %s", s.Allowed())
+		return "", 0, fmt.Errorf("must be a number from %s", s.Allowed())
 	}
+}
+
+// formatDouble formats a number that is not negative as Java does, such as 1.0 or 1.0E-4.
+func formatDouble(x float64) string {
+	withFraction := func(digits string) string {
+		if strings.Contains(digits, ".") {
+			return digits
+		}
+		return digits + ".0"
+	}
+	if x == 0 || x >= 1e-3 && x < 1e7 {
+		return withFraction(strconv.FormatFloat(x, 'f', -1, 64))
+	}
+	digits, power, _ := strings.Cut(strconv.FormatFloat(x, 'E', -1, 64), "E")
+	exponent, _ := strconv.Atoi(power) // FormatFloat wrote it
+	return withFraction(digits) + "E" + strconv.Itoa(exponent)
 }
 
 // isDefault reports whether value is equivalent to the default.

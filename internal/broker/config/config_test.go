@@ -116,7 +116,7 @@ func TestKeysSharingAFieldDifferOnlyInUnit(t *testing.T) {
 		if s.Max == 0 {
 			continue
 		}
-		value := fmt.Sprint(max(s.Min, 1) + 1)
+		value := fmt.Sprint(min(max(s.Min, 1)+1, s.Max))
 		if s.Name == "compression.type" {
 			value = "gzip"
 		}

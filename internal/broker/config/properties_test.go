@@ -49,7 +49,7 @@ func TestKafkaPropertiesAreMapped(t *testing.T) {
 		{"IPv6", "listeners=PLAINTEXT://[::1]:1, broker.rack=r1", "", "listen=[::1]:1 rack=r1", ""},
 		{"last one wins", "num.partitions=2 log.dir=/a log.dirs=/b num.partitions=3", "", "data=/b num.partitions=3", ""},
 		{"supported with an ignored prefix", "replica.lag.time.max.ms=5 replica.fetch.max.bytes=9", "", "replica.lag.time.max.ms=5", "replica.fetch.max.bytes"},
-		{"already true", "delete.topic.enable=true log.cleanup.policy=delete", "", "", "delete.topic.enable"},
+		{"already true", "delete.topic.enable=true", "", "", "delete.topic.enable"},
 		{"ACLs", "super.users=User:a;User:CN=b,O=c authorizer.class.name= allow.everyone.if.no.acl.found=false", "",
 			"allow.everyone.if.no.acl.found=false authorizer.class.name= super.users=User:a;User:CN=b,O=c", ""},
 		{"overridden by flags", "log.dirs=/a,/b default.replication.factor=3", "--data d --set default.replication.factor=1", "data=d default.replication.factor=1", ""},
@@ -89,7 +89,7 @@ func TestUnsafeKafkaPropertiesAreErrors(t *testing.T) {
 		{`log.dirs="/d"`, "", "log.dirs: remove the quotes"},
 		{"node.id=one", "", "must be an integer"},
 
-		{"log.cleanup.policy=compact", "", "log.cleanup.policy: this value cannot be applied"},
+		{"delete.topic.enable=false", "", "delete.topic.enable: this value cannot be applied"},
 		{"replica.selector.class=com.example.Selector", "", "must be one of org.apache.kafka.common.replica.RackAwareReplicaSelector"},
 		{"delete.topic.enable=false", "", "topic deletion is always enabled"},
 		{"remote.log.storage.system.enable=true", "", "remote storage is not supported"},

@@ -37,6 +37,11 @@ func expirySettings(v *settings.Values) map[string]string {
 		"log.retention.bytes":       format(v.RetentionBytes),
 		"offsets.retention.minutes": format(int64(v.OffsetsRetention / time.Minute)),
 		"producer.id.expiration.ms": format(v.ProducerExpiration.Milliseconds()),
+
+		"log.cleanup.policy":                string(v.CleanupPolicy),
+		"log.cleaner.delete.retention.ms":   format(v.DeleteRetention.Milliseconds()),
+		"log.cleaner.min.compaction.lag.ms": format(v.CompactionMinLag.Milliseconds()),
+
 		// Eviction protects the leader's memory and needs no majority; a difference is only
 		// reported.
 		"producer.id.eviction.min.age.ms": format(v.ProducerEvictionMinAge.Milliseconds()),

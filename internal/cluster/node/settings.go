@@ -43,11 +43,13 @@ func (n *Node) topicChanged(t *metadata.Topic) {
 
 // topicSettings applies a topic's overrides to the broker settings. Limits that are meant for
 // clients' batches do not apply to __consumer_offsets, where they would stop the coordinators.
+// Neither does compaction: the coordinators remove outdated records themselves.
 func topicSettings(broker settings.Values, t *metadata.Topic) settings.Values {
 	v := broker.ForTopic(t.Settings)
 	if metadata.IsInternal(t.Name) {
 		v.MessageBytes = max(v.MessageBytes, offsetsMessageBytes)
 		v.TimestampBeforeMax, v.TimestampAfterMax = math.MaxInt64, math.MaxInt64
+		v.CleanupPolicy = settings.PolicyDelete
 	}
 	return v
 }
@@ -68,6 +70,10 @@ func (n *Node) warnIfMinISRCapped(t *metadata.Topic, minInSync int) {
 
 // partitionSettings converts a topic's effective settings to those of its replicas.
 func partitionSettings(v settings.Values) *partition.Settings {
+	compaction := compaction(v)
+	if compaction.NoDelete {
+		v.Retention, v.RetentionBytes = -1, -1
+	}
 	return &partition.Settings{
 		MaxMessageBytes:        v.MessageBytes,
 		Compression:            compression(v),
@@ -83,6 +89,19 @@ func partitionSettings(v settings.Values) *partition.Settings {
 		SegmentAge:             v.SegmentAge,
 		SegmentBytes:           v.SegmentBytes,
 		MinInSync:              v.MinInSync,
+		Compaction:             compaction,
+	}
+}
+
+func compaction(v settings.Values) partition.Compaction {
+	return partition.Compaction{
+		Compact:         v.CleanupPolicy.Contains(settings.PolicyCompact),
+		NoDelete:        !v.CleanupPolicy.Contains(settings.PolicyDelete),
+		DeleteRetention: v.DeleteRetention,
+		MinLag:          v.CompactionMinLag,
+		// The lags can conflict if they come from different sources. Keeping records is safer.
+		MaxLag:        max(v.CompactionMaxLag, v.CompactionMinLag),
+		MinDirtyRatio: v.MinDirtyRatio,
 	}
 }
 

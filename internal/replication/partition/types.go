@@ -201,6 +201,28 @@ type Settings struct {
 	// MinInSync is how many replicas must fsync a batch before acks=all succeeds
 	// (min.insync.replicas). A majority is always required, and all replicas always suffice.
 	MinInSync int
+	// Compaction is the cleanup policy and the settings of log compaction.
+	Compaction Compaction
+}
+
+// Compaction holds a partition's cleanup policy (log.cleanup.policy) and the settings of log
+// compaction. The zero value is the policy delete.
+type Compaction struct {
+	// Compact is set if the policy includes compact. The durations and the ratio apply only then.
+	Compact bool
+	// NoDelete is set if the policy lacks delete. Settings.Retention and Settings.RetentionBytes
+	// must then be negative.
+	NoDelete bool
+	// DeleteRetention is the minimum time for which a tombstone is kept
+	// (log.cleaner.delete.retention.ms).
+	DeleteRetention time.Duration
+	// MinLag is the age below which a record is not compacted, and MaxLag the age at which it is
+	// compacted whatever the dirty ratio (log.cleaner.min.compaction.lag.ms and .max.). MaxLag is
+	// at least MinLag and at most 100 years.
+	MinLag, MaxLag time.Duration
+	// MinDirtyRatio is the share of uncompacted bytes, from 0 to 1, above which the partition is
+	// compacted (log.cleaner.min.cleanable.ratio).
+	MinDirtyRatio float64
 }
 
 // Host is the node that runs a partition. No method may block.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/errcode"
@@ -39,8 +40,8 @@ type alterations struct {
 	configs configParser
 }
 
-func newAlterations(n int) *alterations {
-	return &alterations{list: make([]alteration, 0, n), index: make(map[resource]int, n)}
+func (h *Handler) newAlterations(n int) *alterations {
+	return &alterations{list: make([]alteration, 0, n), index: make(map[resource]int, n), configs: configParser{layers: h.layers}}
 }
 
 // add registers a resource of the request. If the resource is a duplicate, add rejects its first
@@ -99,11 +100,14 @@ func (a *alteration) audit(c *request.Call) {
 	c.AuditChange(resource, strings.Join(names, ", "), a.code)
 }
 
-// protectOffsetsTopic rejects time or size retention on __consumer_offsets, which would delete live
-// consumer groups; the coordinators remove outdated records themselves.
+// protectOffsetsTopic rejects retention and compaction on __consumer_offsets, which would delete
+// live consumer groups; the coordinators remove outdated records themselves.
 func (a *alteration) protectOffsetsTopic() {
 	if a.target.topic == nil || !metadata.IsInternal(a.target.topic.Name) {
 		return
+	}
+	if policy, set := a.change.Set["cleanup.policy"]; set && policy != settings.PolicyDelete {
+		a.reject(errcode.InvalidConfig, fmt.Errorf("cleanup.policy of %s must be delete: its coordinators remove outdated records", a.target.topic.Name))
 	}
 	for _, name := range []string{"retention.ms", "retention.bytes"} {
 		value, set := a.change.Set[name]
@@ -144,7 +148,7 @@ func (h *Handler) alterContext(c *request.Call, n int) (context.Context, context
 func (h *Handler) AlterConfigs(c *request.Call, req *kmsg.AlterConfigsRequest) error {
 	ctx, cancel := h.alterContext(c, len(req.Resources))
 	defer cancel()
-	find, all := c.ConfirmedResolver(ctx), newAlterations(len(req.Resources))
+	find, all := c.ConfirmedResolver(ctx), h.newAlterations(len(req.Resources))
 	for i := range req.Resources {
 		requested := &req.Resources[i]
 		a := all.add(h, &find, resource{requested.ResourceType, requested.ResourceName})
@@ -156,6 +160,7 @@ func (h *Handler) AlterConfigs(c *request.Call, req *kmsg.AlterConfigsRequest) e
 		for i := 0; i < len(requested.Configs) && a.code == errcode.None; i++ {
 			edit.apply(kmsg.IncrementalAlterConfigOpSet, requested.Configs[i].Name, requested.Configs[i].Value)
 		}
+		edit.finish()
 	}
 	all.execute(ctx, h, c, req.ValidateOnly)
 	resp := kmsg.NewPtrAlterConfigsResponse()
@@ -171,7 +176,7 @@ func (h *Handler) AlterConfigs(c *request.Call, req *kmsg.AlterConfigsRequest) e
 func (h *Handler) IncrementalAlterConfigs(c *request.Call, req *kmsg.IncrementalAlterConfigsRequest) error {
 	ctx, cancel := h.alterContext(c, len(req.Resources))
 	defer cancel()
-	find, all := c.ConfirmedResolver(ctx), newAlterations(len(req.Resources))
+	find, all := c.ConfirmedResolver(ctx), h.newAlterations(len(req.Resources))
 	for i := range req.Resources {
 		requested := &req.Resources[i]
 		a := all.add(h, &find, resource{requested.ResourceType, requested.ResourceName})
@@ -182,6 +187,7 @@ func (h *Handler) IncrementalAlterConfigs(c *request.Call, req *kmsg.Incremental
 		for i := 0; i < len(requested.Configs) && a.code == errcode.None; i++ {
 			edit.apply(requested.Configs[i].Op, requested.Configs[i].Name, requested.Configs[i].Value)
 		}
+		edit.finish()
 	}
 	all.execute(ctx, h, c, req.ValidateOnly)
 	resp := kmsg.NewPtrIncrementalAlterConfigsResponse()

@@ -17,9 +17,11 @@ import (
 // parsing a thousand configs.
 const suggestionsMax = 10
 
-// configParser validates the configs of one request. The zero value is ready for use. It is not
-// safe for concurrent use.
-type configParser struct{ suggestions int }
+// configParser validates the configs of one request. It is not safe for concurrent use.
+type configParser struct {
+	layers      func(*metadata.View) settings.Layers // Handler.layers
+	suggestions int
+}
 
 // explain returns the error for the client after a failed lookup of a name.
 func (p *configParser) explain(err error) error {
@@ -32,7 +34,7 @@ func (p *configParser) explain(err error) error {
 
 // topicSettings validates the config overrides of a new topic, and returns them as the metadata
 // stores them.
-func (p *configParser) topicSettings(configs []kmsg.CreateTopicsRequestTopicConfig, version metadata.Version) (map[string]string, error) {
+func (p *configParser) topicSettings(configs []kmsg.CreateTopicsRequestTopicConfig, view *metadata.View) (map[string]string, error) {
 	if len(configs) == 0 {
 		return nil, nil
 	}
@@ -45,11 +47,14 @@ func (p *configParser) topicSettings(configs []kmsg.CreateTopicsRequestTopicConf
 		if config.Value == nil {
 			return nil, fmt.Errorf("config %s has no value", config.Name)
 		}
-		value, err := canonicalValue(known, *config.Value, version)
+		value, err := canonicalValue(known, *config.Value, view.Version())
 		if err != nil {
 			return nil, err
 		}
 		settings.Store(own, known.Name, value)
+	}
+	if namesCompactionLag(own) {
+		return own, p.layers(view).Values().ForTopic(own).CheckCompactionLags()
 	}
 	return own, nil
 }
@@ -58,7 +63,7 @@ func (p *configParser) topicSettings(configs []kmsg.CreateTopicsRequestTopicConf
 // value that the cluster version does not allow.
 func canonicalValue(s settings.Setting, value string, version metadata.Version) (string, error) {
 	canonical, err := s.Canonical(value)
-	if canonical == settings.LogAppendTime && version < metadata.Version2 {
+	if err == nil && s.NeedsVersion2(canonical) && version < metadata.Version2 {
 		err = metadata.ErrNotFinalized
 	}
 	if err != nil {
@@ -70,15 +75,15 @@ func canonicalValue(s settings.Setting, value string, version metadata.Version) 
 // configEdit adds the operations of one resource to its alteration.
 type configEdit struct {
 	*alteration
-	parser  *configParser
-	find    func(name string) (settings.Setting, error)
-	before  map[string]string // the resource's overrides before the change
-	named   map[string]bool   // config names so far
-	version metadata.Version
+	parser *configParser
+	find   func(name string) (settings.Setting, error)
+	before map[string]string // the resource's overrides before the change
+	named  map[string]bool   // config names so far
+	view   *metadata.View
 }
 
 func (p *configParser) edit(a *alteration, view *metadata.View) configEdit {
-	e := configEdit{a, p, settings.Broker, settings.Load(view.Settings(a.target.node)), map[string]bool{}, view.Version()}
+	e := configEdit{a, p, settings.Broker, settings.Load(view.Settings(a.target.node)), map[string]bool{}, view}
 	if a.target.topic != nil {
 		e.find, e.before = settings.Topic, settings.Load(a.target.topic.Settings)
 	}
@@ -108,14 +113,64 @@ func (e *configEdit) apply(op kmsg.IncrementalAlterConfigOp, name string, value 
 	case op == kmsg.IncrementalAlterConfigOpSet:
 		e.set(s, *value)
 	case s.Effective():
-		e.set(s, editedList(e.before[name], *value, op))
+		e.set(s, editedList(e.current(s), *value, op))
 	default:
 		e.editList(s, *value, op)
 	}
 }
 
+// current returns the value of a list that the resource has or inherits. Kafka starts from the
+// built-in default instead, so appending compact to an inherited compact would also add delete.
+func (e *configEdit) current(s settings.Setting) string {
+	layers := e.layers()
+	values := layers.Resolve(s)
+	if e.target.topic != nil {
+		values = layers.ResolveTopic(s, e.target.topic.Settings)
+	}
+	return values[0].Text
+}
+
+// layers returns the broker configs that apply to the resource.
+func (e *configEdit) layers() settings.Layers {
+	layers := e.parser.layers(e.view)
+	if e.target.topic == nil && e.target.node == metadata.AllNodes {
+		delete(layers, settings.FromNode)
+	}
+	return layers
+}
+
+// finish rejects a change whose values are valid one by one, but conflict.
+func (e *configEdit) finish() {
+	if e.code != errcode.None || !namesCompactionLag(e.named) {
+		return
+	}
+	layers, source := e.layers(), settings.FromNode
+	if e.target.node == metadata.AllNodes {
+		source = settings.FromCluster
+	}
+	// AlterTopic and AlterNodes report a change that cannot be applied.
+	var own metadata.Settings
+	if e.target.topic != nil {
+		own, _ = e.change.Apply(e.target.topic.Settings)
+	} else {
+		layers[source], _ = e.change.Apply(layers[source])
+	}
+	if err := layers.Values().ForTopic(own).CheckCompactionLags(); err != nil {
+		e.reject(errcode.InvalidConfig, err)
+	}
+}
+
+func namesCompactionLag[V any](configs map[string]V) bool {
+	for name := range configs {
+		if strings.HasSuffix(name, ".compaction.lag.ms") {
+			return true
+		}
+	}
+	return false
+}
+
 func (e *configEdit) set(s settings.Setting, value string) {
-	value, err := canonicalValue(s, value, e.version)
+	value, err := canonicalValue(s, value, e.view.Version())
 	switch {
 	case err != nil:
 		e.reject(errcode.InvalidConfig, err)
@@ -134,9 +189,10 @@ func (e *configEdit) set(s settings.Setting, value string) {
 	}
 }
 
-// editedList returns a stored list with items appended or subtracted. It may have empty items.
+// editedList returns a stored list with items appended or subtracted. As in Kafka, empty items are
+// ignored.
 func editedList(stored, items string, op kmsg.IncrementalAlterConfigOp) string {
-	list := strings.Split(stored, ",")
+	list := settings.List(stored).Items()
 	keep := make(map[string]bool)
 	for _, item := range list {
 		keep[item] = true
@@ -144,7 +200,7 @@ func editedList(stored, items string, op kmsg.IncrementalAlterConfigOp) string {
 	for item := range strings.SplitSeq(items, ",") {
 		if item = strings.TrimSpace(item); op == kmsg.IncrementalAlterConfigOpSubtract {
 			delete(keep, item)
-		} else if !keep[item] {
+		} else if item != "" && !keep[item] {
 			list, keep[item] = append(list, item), true
 		}
 	}
@@ -165,7 +221,7 @@ func (e *configEdit) editList(s settings.Setting, items string, op kmsg.Incremen
 		default:
 			continue
 		}
-		if _, err := canonicalValue(s, strings.Join(list, ","), e.version); err != nil {
+		if _, err := canonicalValue(s, strings.Join(list, ","), e.view.Version()); err != nil {
 			e.reject(errcode.InvalidConfig, err)
 			return
 		}

@@ -95,7 +95,7 @@ func TestLargeConfigsAreRejectedBriefly(t *testing.T) {
 		orders := configResource{ofTopic, "orders"}
 		for want, got := range map[string]string{
 			"40 unknown setting unknown.0":            alter(c, orders, nil, true, names...),
-			"40 cleanup.policy=delete,0: must be":     alter(c, orders, &add, true, "cleanup.policy="+strings.Join(items, ",")),
+			"40 cleanup.policy=delete,0,1,2,3,":       alter(c, orders, &add, true, "cleanup.policy="+strings.Join(items, ",")),
 			"40 unknown setting 555":                  alter(c, orders, &set, true, long+"=1"),
 			"40 min.cleanable.dirty.ratio=0.55555555": alter(c, orders, &set, true, "min.cleanable.dirty.ratio=0."+long),
 		} {

@@ -20,7 +20,7 @@ func (h *Handler) CreateTopics(c *request.Call, req *kmsg.CreateTopicsRequest) e
 	ctx, cancel := h.ChangeContext(c, req.TimeoutMillis)
 	defer cancel()
 	creations := listCreations(req)
-	check := creationCheck{h: h, find: c.ConfirmedResolver(ctx), names: make(map[string]string)}
+	check := creationCheck{h: h, find: c.ConfirmedResolver(ctx), names: make(map[string]string), configs: configParser{layers: h.layers}}
 	for i := range creations {
 		if t := &creations[i]; t.code == errcode.None {
 			t.code, t.text = check.check(t)
@@ -120,7 +120,7 @@ func (k *creationCheck) validate(t *topicCreation) (errcode.Code, error) {
 	if other, ok := k.names[strings.ReplaceAll(name, ".", "_")]; ok {
 		return errcode.InvalidTopic, fmt.Errorf("%w: %q differs from %q in this request only in '.' and '_'", metadata.ErrInvalidName, name, other)
 	}
-	own, err := k.configs.topicSettings(t.requested.Configs, k.find.View.Version())
+	own, err := k.configs.topicSettings(t.requested.Configs, k.find.View)
 	if err != nil {
 		return errcode.InvalidConfig, err
 	}

@@ -169,7 +169,7 @@ func TestCreateTopicsValidation(t *testing.T) {
 			{4, config("retention.ms", "604800000"), 0, "", 2},
 			{4, config("retention.ms", " 604800000 "), 0, "", 2},
 			{4, config("retention.ms", "1"), 0, "", 2},
-			{4, config("cleanup.policy", "compact"), 40, "compact", 0},
+			{4, config("cleanup.policy", "compress"), 40, "compress", 0},
 			{4, config("cleanup.policy", "delete"), 0, "", 2},
 			{4, config("min.cleanable.dirty.ratio", "0.50"), 0, "", 2},
 			{4, config("preallocate", "FALSE"), 0, "", 2},
@@ -247,7 +247,7 @@ var invalidCreations = map[string]func(*kmsg.CreateTopicsRequestTopic){
 	"partitions":  func(r *kmsg.CreateTopicsRequestTopic) { r.NumPartitions = 0 },
 	"replication": func(r *kmsg.CreateTopicsRequestTopic) { r.ReplicationFactor = 0 },
 	"config": func(r *kmsg.CreateTopicsRequestTopic) {
-		r.Configs = []kmsg.CreateTopicsRequestTopicConfig{{Name: "cleanup.policy", Value: new("compact")}}
+		r.Configs = []kmsg.CreateTopicsRequestTopicConfig{{Name: "cleanup.policy", Value: new("compress")}}
 	},
 	"assignment": func(r *kmsg.CreateTopicsRequestTopic) {
 		r.ReplicaAssignment = []kmsg.CreateTopicsRequestTopicReplicaAssignment{{Partition: 5}}
