@@ -1,0 +1,116 @@
+package prefix
+
+import (
+	"fmt"
+	"io/fs"
+	"slices"
+)
+
+// hold keeps files on disk until they are released (invariant 5). Each must be held already, or the
+// caller must have created it under changeMu.
+func (s *Store) hold(files []File) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.holdLocked(files)
+}
+
+func (s *Store) holdLocked(files []File) {
+	for _, f := range files {
+		if s.holds == nil {
+			s.holds = map[File]int{}
+		}
+		s.holds[f]++
+	}
+}
+
+// holdUnrecorded holds files until the next manifest becomes current. The caller holds changeMu.
+func (s *Store) holdUnrecorded(files []File) {
+	known := make(map[File]bool, len(s.unrecorded))
+	for _, f := range s.unrecorded {
+		known[f] = true
+	}
+	added := slices.DeleteFunc(slices.Clone(files), func(f File) bool { return known[f] })
+	s.hold(added)
+	s.unrecorded = append(s.unrecorded, added...)
+}
+
+// release ends one hold on each file, and removes the files that have no other. The caller holds
+// changeMu.
+func (s *Store) release(files []File) {
+	var unused []File
+	s.mu.Lock()
+	for _, f := range files {
+		if s.holds[f]--; s.holds[f] == 0 {
+			delete(s.holds, f)
+			unused = append(unused, f)
+		}
+	}
+	s.mu.Unlock()
+	for _, f := range unused {
+		s.remove(s.cfg.path(f.Name()))
+	}
+}
+
+// remove removes a file that nothing needs. The caller holds changeMu. If the removal fails or is
+// lost in a crash, Recover repeats it.
+func (s *Store) remove(path string) {
+	if !s.closed.Load() {
+		_ = s.cfg.FS.Remove(path)
+	}
+}
+
+// lockAndRelease releases *files and clears the list.
+func (s *Store) lockAndRelease(files *[]File) {
+	s.changeMu.Lock()
+	defer s.changeMu.Unlock()
+	s.release(*files)
+	*files = nil
+}
+
+// Pin keeps the files of one manifest on disk, for a transfer or a backup. It is safe for concurrent
+// use.
+type Pin struct {
+	store    *Store
+	manifest Manifest
+	held     []File // guarded by store.changeMu
+}
+
+// Pin pins the current manifest. It does not wait for the disk. The caller must call Release.
+func (s *Store) Pin() *Pin {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	m := s.Manifest()
+	s.holdLocked(m.Files)
+	return &Pin{store: s, manifest: m, held: m.Files}
+}
+
+// Manifest returns the pinned manifest.
+func (p *Pin) Manifest() Manifest { return p.manifest }
+
+// ReadAt fills b with the raw bytes of a pinned file from a position on. It does not verify them: the
+// recipient checks the SHA-256, and after a mismatch the sender should call Store.VerifyFile.
+func (p *Pin) ReadAt(f File, b []byte, position int64) error {
+	s := p.store
+	if !p.manifest.lists(f) || position < 0 || int64(len(b)) > f.Bytes-position {
+		return fmt.Errorf("read %d bytes at %d of %s: not within a pinned file", len(b), position, f.Name())
+	}
+	r, err := openReader(s.cfg.FS, s.cfg.path(f.Name()))
+	if err == nil {
+		err = r.readAt(b, position)
+		r.close()
+	}
+	if s.closed.Load() {
+		return fs.ErrClosed
+	}
+	s.noteCorruption(err)
+	return err
+}
+
+// Release ends the pin, and removes the files that only it has kept. It may wait for the disk, and may
+// be called again.
+func (p *Pin) Release() { p.store.lockAndRelease(&p.held) }
+
+func (m Manifest) lists(f File) bool {
+	rest := m.filesFrom(f.First)
+	return len(rest) > 0 && rest[0] == f
+}

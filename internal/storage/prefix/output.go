@@ -1,0 +1,133 @@
+package prefix
+
+import (
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"hash"
+	"io/fs"
+
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
+)
+
+// syncInterval is the number of bytes after which a file is synced while it is written. One sync of
+// a whole file would delay the syncs of produce requests on the same disk.
+const syncInterval = 4 << 20
+
+// output is a file that is being written under a temporary name.
+type output struct {
+	store  *Store
+	path   string
+	file   vfs.File // nil once closed
+	size   int64
+	synced int64
+	hash   hash.Hash
+}
+
+// createTemporary creates an empty output. The caller holds changeMu.
+func (s *Store) createTemporary() (*output, error) {
+	for {
+		s.temporaries++
+		path := s.cfg.path(fmt.Sprintf("%d%s%s", s.temporaries, fileSuffix, temporarySuffix))
+		file, err := s.cfg.FS.Create(path)
+		if err == nil {
+			return &output{store: s, path: path, file: file, hash: sha256.New()}, nil
+		}
+		if !errors.Is(err, fs.ErrExist) {
+			return nil, err
+		}
+	}
+}
+
+func (s *Store) lockAndCreate() (out *output, err error) {
+	err = s.change(func() error {
+		out, err = s.createTemporary()
+		return err
+	})
+	return out, err
+}
+
+// write appends the concatenation of parts. After an error the output must be discarded.
+func (o *output) write(parts ...[]byte) error {
+	if o.file == nil {
+		return fs.ErrClosed
+	}
+	if err := o.file.WriteVAt(parts, o.size); err != nil {
+		return err
+	}
+	for _, p := range parts {
+		o.hash.Write(p)
+		o.size += int64(len(p))
+	}
+	if o.size-o.synced < syncInterval {
+		return nil
+	}
+	return o.sync()
+}
+
+// sync makes the content durable. A full disk is no failed fsync, because a retry writes a new file.
+func (o *output) sync() error {
+	err := o.file.SyncData()
+	if err != nil && !vfs.IsDiskFull(err) {
+		return fmt.Errorf("%w: %w", seglog.ErrSync, err)
+	}
+	o.synced = o.size
+	return err
+}
+
+func (o *output) syncAndClose() error {
+	if o.file == nil {
+		return fs.ErrClosed
+	}
+	err := errors.Join(o.sync(), o.file.Close())
+	o.file = nil
+	return err
+}
+
+func (o *output) sum() [sha256.Size]byte { return [sha256.Size]byte(o.hash.Sum(nil)) }
+
+// keep makes the output durable as file f and holds it. It then calls held with changeMu held.
+// Renaming over an equal file changes no byte.
+func (o *output) keep(f File, held func()) error {
+	s := o.store
+	if err := o.syncAndClose(); err != nil {
+		return err
+	}
+	return s.change(func() error {
+		if err := s.cfg.FS.Rename(o.path, s.cfg.path(f.Name())); err != nil {
+			return err
+		}
+		o.path = ""
+		if err := s.syncDir(); err != nil {
+			return err
+		}
+		s.hold([]File{f})
+		held()
+		return nil
+	})
+}
+
+// discard closes and removes the output, unless it was kept. The caller holds changeMu.
+func (o *output) discard() {
+	if o.file != nil {
+		_ = o.file.Close() // the content is not needed
+		o.file = nil
+	}
+	if o.path != "" {
+		o.store.remove(o.path)
+		o.path = ""
+	}
+}
+
+// abort is discard for a caller that does not hold changeMu. cause is the error that ended the
+// output, or nil.
+func (o *output) abort(cause error) {
+	s := o.store
+	s.changeMu.Lock()
+	defer s.changeMu.Unlock()
+	if s.failed == nil && errors.Is(cause, seglog.ErrSync) {
+		s.failed = cause
+	}
+	o.discard()
+}

@@ -1,0 +1,194 @@
+package prefix
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+)
+
+// Pass is a series of changes by the cleaner. It is not safe for concurrent use, and a store should
+// have one at a time.
+type Pass struct {
+	store   *Store
+	epoch   int
+	held    []File // finished, but not published
+	writers map[*Writer]bool
+}
+
+// BeginPass starts a pass, which the caller must close. Call it before reading the manifest or the
+// batches that the pass depends on. It does not touch the disk.
+func (s *Store) BeginPass() *Pass {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return &Pass{store: s, epoch: s.epoch, writers: map[*Writer]bool{}}
+}
+
+// NewWriter starts a file. It does not touch the disk.
+func (p *Pass) NewWriter() *Writer {
+	w := &Writer{pass: p, file: File{MaxTimestamp: -1, OldestTombstone: -1}}
+	p.writers[w] = true
+	return w
+}
+
+// Change is one atomic step of a pass.
+type Change struct {
+	// Remove lists files of the manifest. Those that Trim has removed meanwhile are ignored.
+	Remove []File
+	// Add lists files that this pass has finished. Those that end at or below the start are dropped.
+	// The others must end at or below the new clean point, and overlap no file that stays.
+	Add []File
+	// Start, CleanPoint and Floor raise the manifest's fields; lower values are ignored. The first
+	// change of a prefix must set Start to the log start offset.
+	Start, CleanPoint, Floor batch.Offset
+}
+
+// Publish durably applies a change, shows it to readers, and removes the replaced files. It fails
+// with ErrSuperseded if an install or a cut has begun since BeginPass. After a full disk the same
+// change may be published again.
+func (p *Pass) Publish(c Change) error {
+	s := p.store
+	err := s.change(func() error {
+		if p.Superseded() || s.staged != nil {
+			return ErrSuperseded
+		}
+		m, err := p.apply(c)
+		if err != nil {
+			return err
+		}
+		return p.commit(m, c.Add)
+	})
+	if err != nil {
+		return fmt.Errorf("publish compacted prefix: %w", err)
+	}
+	return nil
+}
+
+// commit makes m current, and ends the pass's holds on the added files. The caller holds changeMu.
+func (p *Pass) commit(m Manifest, added []File) error {
+	if err := m.validate(); err != nil {
+		return err
+	}
+	if err := p.store.commit(m); err != nil {
+		return err
+	}
+	for _, f := range added {
+		if i := slices.Index(p.held, f); i >= 0 {
+			p.held = slices.Delete(p.held, i, i+1)
+			p.store.release([]File{f})
+		}
+	}
+	return nil
+}
+
+// apply returns the current manifest with a change applied.
+func (p *Pass) apply(c Change) (Manifest, error) {
+	m := p.store.Manifest()
+	removed := map[File]bool{}
+	for _, f := range c.Remove {
+		if removed[f] = true; f.Next > m.Start && !m.lists(f) {
+			return m, fmt.Errorf("file %s to remove is not in the manifest", f.Name())
+		}
+	}
+	for _, f := range c.Add {
+		if !slices.Contains(p.held, f) {
+			return m, fmt.Errorf("file %s to add was not written by this pass", f.Name())
+		}
+	}
+	m.Files = append(slices.DeleteFunc(slices.Clone(m.Files), func(f File) bool { return removed[f] }), c.Add...)
+	slices.SortFunc(m.Files, func(a, b File) int { return cmp.Compare(a.Next, b.Next) })
+	m.CleanPoint, m.Floor = max(m.CleanPoint, c.CleanPoint), max(m.Floor, c.Floor)
+	return m.trimmed(max(c.Start, p.store.pendingTrim)), nil
+}
+
+// Superseded reports whether Publish would fail because an install or a cut has begun since
+// BeginPass. It does not wait for the disk.
+func (p *Pass) Superseded() bool {
+	p.store.mu.Lock()
+	defer p.store.mu.Unlock()
+	return p.epoch != p.store.epoch
+}
+
+// Close aborts the pass's writers and removes the files that it has not published.
+func (p *Pass) Close() {
+	for w := range p.writers {
+		w.Abort()
+	}
+	p.store.lockAndRelease(&p.held)
+}
+
+// supersede prevents all current passes from publishing (invariant 7).
+func (s *Store) supersede() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.epoch++
+}
+
+// Cut durably removes the batches whose last offset is at least end, and lowers the start, the clean
+// point and the floor to at most end. It rewrites the file that holds end, and does nothing if no
+// field is above end. Repeat it after an error or a crash.
+func (s *Store) Cut(end batch.Offset) error {
+	if err := s.cut(end); err != nil {
+		return fmt.Errorf("cut compacted prefix at offset %d: %w", end, err)
+	}
+	return nil
+}
+
+func (s *Store) cut(end batch.Offset) error {
+	var p *Pass
+	err := s.change(func() error {
+		s.supersede()
+		s.pendingTrim = min(s.pendingTrim, end)
+		p = s.BeginPass()
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	defer p.Close()
+	m := s.Manifest()
+	if m.CleanPoint <= end && m.Floor <= end {
+		return nil
+	}
+	var added []File
+	if rest := m.filesFrom(end); len(rest) > 0 {
+		if added, err = p.copyBelow(rest[0], end); err != nil {
+			return err
+		}
+	}
+	return s.change(func() error {
+		if p.Superseded() || s.staged != nil {
+			return ErrSuperseded
+		}
+		m := s.Manifest()
+		m.Files = slices.Concat(m.Files[:len(m.Files)-len(m.filesFrom(end))], added)
+		m.Files = m.filesFrom(m.Start)
+		m.Start, m.CleanPoint, m.Floor = min(m.Start, end), min(m.CleanPoint, end), min(m.Floor, end)
+		s.supersede() // a pass that began during the cut has read the old files
+		return p.commit(m, added)
+	})
+}
+
+// copyBelow copies the batches of f that end below offset end into a new file, if there are any.
+func (p *Pass) copyBelow(f File, end batch.Offset) ([]File, error) {
+	w := p.NewWriter()
+	if err := p.store.EachBatch(f.First, end, func(_ batch.Header, data []byte) error { return w.Append(data) }); err != nil {
+		return nil, err
+	}
+	return w.finishCopy(f.OldestTombstone)
+}
+
+// finishCopy finishes a file with some batches of another, whose oldest tombstone is given. It
+// returns no file if there is no batch. The result may claim a tombstone that it lacks, which costs
+// the cleaner one needless pass.
+func (w *Writer) finishCopy(oldestTombstone batch.Offset) ([]File, error) {
+	if w.BatchBytes() == 0 {
+		return nil, nil
+	}
+	if 0 <= oldestTombstone && oldestTombstone < w.file.Next {
+		w.NoteTombstone(max(oldestTombstone, w.file.First))
+	}
+	f, err := w.Finish()
+	return []File{f}, err
+}

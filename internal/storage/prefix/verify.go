@@ -1,0 +1,133 @@
+package prefix
+
+import (
+	"crypto/sha256"
+	"errors"
+	"slices"
+
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// verifyChunk is the number of bytes that Verify reads at a time.
+const verifyChunk = 256 << 10
+
+// Verify calls VerifyFile for each file of the current manifest, and returns the first error.
+func (s *Store) Verify(pace func(bytes int) error) error {
+	for _, f := range s.Manifest().Files {
+		if err := s.VerifyFile(f, pace); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// VerifyFile reads a whole file from the disk and checks its size and SHA-256. It returns nil for a
+// file that has left the manifest. If pace is not nil, it is called before each read of at most
+// 256 KiB and may wait; its error ends the call and is returned unchanged.
+func (s *Store) VerifyFile(f File, pace func(bytes int) error) error {
+	var stopped error
+	err := s.withManifest(func(m *Manifest) error {
+		if !m.lists(f) {
+			return nil
+		}
+		r, err := openReader(s.cfg.FS, s.cfg.path(f.Name()))
+		if err != nil {
+			return err
+		}
+		defer r.close()
+		sum, err := r.hash(f.Bytes, func(bytes int) bool {
+			if pace != nil {
+				stopped = pace(bytes)
+			}
+			return stopped == nil
+		})
+		if err != nil || stopped != nil {
+			return err
+		}
+		if sum != f.SHA256 {
+			return r.locateCorruption(f)
+		}
+		s.forgetCorruption(f)
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return stopped
+}
+
+// hash returns the SHA-256 of the file, which must have the given size. It stops early if proceed
+// returns false.
+func (r *reader) hash(size int64, proceed func(bytes int) bool) (sum [sha256.Size]byte, err error) {
+	actual, err := r.file.Size()
+	if err != nil {
+		return sum, readFailure(r.path, 0, err)
+	}
+	if actual != size {
+		return sum, corruptf(r.path, min(actual, size), "file has %d bytes, expected %d", actual, size)
+	}
+	r.file.DropCache(0, size)
+	hash := sha256.New()
+	for position := int64(0); position < size; position += verifyChunk {
+		b := r.buffer(int(min(verifyChunk, size-position)))
+		if !proceed(len(b)) {
+			return sum, nil
+		}
+		if err := r.readAt(b, position); err != nil {
+			return sum, err
+		}
+		hash.Write(b)
+	}
+	return [sha256.Size]byte(hash.Sum(nil)), nil
+}
+
+// locateCorruption returns the error for a file with a wrong SHA-256, with a position if possible.
+func (r *reader) locateCorruption(f File) error {
+	if err := r.loadIndex(f); err != nil {
+		return err
+	}
+	for _, b := range r.blocks {
+		if _, err := r.readBlock(b); err != nil {
+			return err
+		}
+	}
+	return corruptf(r.path, 0, "SHA-256 mismatch outside the batches")
+}
+
+// Corruption returns the latest corruption that any read has found in a file of the current manifest,
+// or nil. It ends when that file leaves the manifest, is received again or passes VerifyFile. It does
+// not wait for the disk.
+func (s *Store) Corruption() *seglog.CorruptionError {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.corruption != nil && !slices.ContainsFunc(s.Manifest().Files, s.isCorruptLocked) {
+		s.corruption = nil
+	}
+	return s.corruption
+}
+
+func (s *Store) isCorruptLocked(f File) bool {
+	return s.corruption != nil && s.corruption.File == s.cfg.path(f.Name())
+}
+
+// noteCorruption remembers err if it is corruption, unless that would hide corruption of a listed
+// file behind that of one that is only pinned.
+func (s *Store) noteCorruption(err error) {
+	corruption, ok := errors.AsType[*seglog.CorruptionError](err)
+	if !ok {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if slices.ContainsFunc(s.Manifest().Files, func(f File) bool { return s.cfg.path(f.Name()) == corruption.File }) {
+		s.corruption = corruption
+	}
+}
+
+func (s *Store) forgetCorruption(f File) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.isCorruptLocked(f) {
+		s.corruption = nil
+	}
+}
