@@ -111,7 +111,8 @@ linters:
         core:
           files:
             - "**/internal/{base,kafka,storage,replication}/**"
-            - "**/internal/{cluster/controller,cluster/leaders,cluster/metadata,cluster/planner,cluster/reconciler,consumergroup/classic}/**"
+            - "**/internal/{cluster/controller,cluster/leaders,cluster/metadata,cluster/planner,cluster/reconciler}/**"
+            - "**/internal/consumergroup/{assignor,classic,consumer,store}/**"
             - "**/internal/{server/fetch/session,cli/offsetspec,cli/recordfmt}/**"
             - "!$test"
             - "!**/vfs/{errfs,memfs}/**"
@@ -124,7 +125,8 @@ linters:
             - { pkg: net, desc: connections belong to server and transport }
         pure:
           files:
-            - "**/internal/{base/invariant,kafka/batch,replication/dedupe,cluster/metadata,cluster/planner,cluster/reconciler,consumergroup/classic}/*.go"
+            - "**/internal/{base/invariant,kafka/batch,replication/dedupe,cluster/metadata,cluster/planner,cluster/reconciler}/*.go"
+            - "**/internal/consumergroup/{assignor,classic,consumer,store}/*.go"
             - "!$test"
           deny:
             - { pkg: time, desc: times come in as values }

@@ -1,7 +1,7 @@
 package backup
 
 import (
-	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -12,12 +12,12 @@ import (
 type commitReader struct {
 	logVisitor
 	log     *logCopy
-	logs    map[classic.Partition]*logCopy
-	commits *classic.CommitSet
+	logs    map[store.Partition]*logCopy
+	commits *store.CommitSet
 }
 
-func newCommitReader(next logVisitor, log *logCopy, logs map[classic.Partition]*logCopy) *commitReader {
-	return &commitReader{next, log, logs, classic.NewCommitSet(func(p classic.Partition) (id [16]byte, exists bool) {
+func newCommitReader(next logVisitor, log *logCopy, logs map[store.Partition]*logCopy) *commitReader {
+	return &commitReader{next, log, logs, store.NewCommitSet(func(p store.Partition) (id [16]byte, exists bool) {
 		if l, exists := logs[p]; exists {
 			return l.TopicID, true
 		}
@@ -29,7 +29,7 @@ func (c *commitReader) entry(e seglog.Entry) error {
 	if h, ok := batch.ParseHeader(e.Data); e.Kind == seglog.KindBatch && ok && h.NextOffset() > c.log.LogStart && h.Codec() == 0 {
 		for r, err := range record.All(e.Data[batch.HeaderSize:], h) {
 			if err == nil {
-				c.commits.Replay(classic.Record{Key: r.Key, Value: r.Value})
+				c.commits.Replay(store.Record{Key: r.Key, Value: r.Value})
 			}
 		}
 	}

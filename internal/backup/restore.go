@@ -12,7 +12,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
@@ -74,7 +74,7 @@ type restorer struct {
 	backup   directory
 	manifest *manifest
 	state    *metadata.State
-	logs     map[classic.Partition]*logCopy
+	logs     map[store.Partition]*logCopy
 	target   *target // nil to verify only
 
 	mu      sync.Mutex
@@ -154,10 +154,10 @@ func (r *restorer) open() (err error) {
 	if err := r.backup.checkSizes(r.manifest, func(vfs.File, int64) error { return nil }); err != nil && !r.SkipCorrupt {
 		return err
 	}
-	r.logs = map[classic.Partition]*logCopy{}
+	r.logs = map[store.Partition]*logCopy{}
 	for i := range r.manifest.Logs {
 		l := &r.manifest.Logs[i]
-		r.logs[classic.Partition{Topic: l.Topic, Index: l.Partition}] = l
+		r.logs[store.Partition{Topic: l.Topic, Index: l.Partition}] = l
 	}
 	r.state, err = r.backup.readMetadata(r.manifest)
 	return err

@@ -11,6 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
 	"github.com/oncemq/oncemq/internal/server"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -46,11 +47,13 @@ func serverSettings(v settings.Values) server.Config {
 // groupsConfig picks the settings that the group coordinator applies.
 func groupsConfig(v settings.Values) coordinator.Config {
 	return coordinator.Config{
-		Groups: classic.Settings{
-			SessionTimeoutMin: classic.Millis(v.GroupSessionMin.Milliseconds()), SessionTimeoutMax: classic.Millis(v.GroupSessionMax.Milliseconds()),
-			InitialRebalanceDelay: classic.Millis(v.GroupInitialDelay.Milliseconds()), MaxSize: v.GroupSize,
-			OffsetMetadataMax: v.OffsetMetadataBytes, OffsetsRetention: classic.Millis(v.OffsetsRetention.Milliseconds()),
-			OffsetsInterval: classic.Millis(v.OffsetsInterval.Milliseconds()),
+		Classic: classic.Settings{
+			SessionTimeoutMin: store.Millis(v.GroupSessionMin.Milliseconds()), SessionTimeoutMax: store.Millis(v.GroupSessionMax.Milliseconds()),
+			InitialRebalanceDelay: store.Millis(v.GroupInitialDelay.Milliseconds()), MaxSize: v.GroupSize,
+		},
+		Offsets: store.Settings{
+			OffsetMetadataMax: v.OffsetMetadataBytes, OffsetsRetention: store.Millis(v.OffsetsRetention.Milliseconds()),
+			OffsetsInterval: store.Millis(v.OffsetsInterval.Milliseconds()),
 		},
 		SweepInterval: v.OffsetsInterval,
 	}

@@ -44,8 +44,8 @@ var exceptions = []exception{
 	{"concurrency", "internal/storage/vfs/readwatch.go", "any goroutine reads"},
 
 	{"maporder", "internal/base/memlimit/shares.go:Sweep", "builds a set"},
-	{"maporder", "internal/consumergroup/classic/offsets.go:Topics", "builds a set"},
-	{"maporder", "internal/consumergroup/classic/offsets.go:partitionsWhere", "sorts only the few matching offsets"},
+	{"maporder", "internal/consumergroup/store/offsets.go:Topics", "builds a set"},
+	{"maporder", "internal/consumergroup/store/offsets.go:partitionsWhere", "sorts only the few matching offsets"},
 	{"maporder", "internal/replication/partition/replica.go:setStatus", "wakes each watcher independently"},
 	{"maporder", "internal/replication/reorder/gaps.go:BeginFailover", "resets each entry independently"},
 	{"maporder", "internal/server/fetch/session/cache.go:victim", "the minimum is the same in any order"},

@@ -11,7 +11,8 @@ import (
 // coreDirs hold the deterministic core, which the simulator replays by seed. Subdirectories count.
 var coreDirs = []string{
 	"internal/base", "internal/kafka", "internal/storage", "internal/replication",
-	"internal/cluster/controller", "internal/cluster/metadata", "internal/cluster/reconciler", "internal/consumergroup/classic",
+	"internal/cluster/controller", "internal/cluster/metadata", "internal/cluster/reconciler",
+	"internal/consumergroup/assignor", "internal/consumergroup/classic", "internal/consumergroup/consumer", "internal/consumergroup/store",
 	"internal/server/fetch/session", "internal/cli/offsetspec", "internal/cli/recordfmt",
 }
 

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/consumergroup/classic" //nolint:depguard // a stopped node has no coordinator to edit commits
+	"github.com/oncemq/oncemq/internal/consumergroup/store" //nolint:depguard // a stopped node has no coordinator to edit commits
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
@@ -209,11 +209,11 @@ func (n *Node) planClamps(plans []*DiscardPlan, offsets *metadata.Topic, index i
 	if found.Err != nil || len(found.Log.Findings) > 0 || !writable && found.PendingIntent != "" {
 		return false, nil
 	}
-	byPartition := map[classic.Partition]*DiscardPlan{}
+	byPartition := map[store.Partition]*DiscardPlan{}
 	for _, plan := range plans {
-		byPartition[classic.Partition{Topic: plan.Partition.Topic, Index: plan.Partition.Partition}] = plan
+		byPartition[store.Partition{Topic: plan.Partition.Topic, Index: plan.Partition.Partition}] = plan
 	}
-	commits := classic.NewCommitSet(func(p classic.Partition) (topicID [16]byte, planned bool) {
+	commits := store.NewCommitSet(func(p store.Partition) (topicID [16]byte, planned bool) {
 		if byPartition[p] == nil {
 			return topicID, false
 		}
@@ -229,7 +229,7 @@ func (n *Node) planClamps(plans []*DiscardPlan, offsets *metadata.Topic, index i
 }
 
 // addClamps adds the groups whose commits are outside the kept records. write has no batches yet.
-func (plan *DiscardPlan) addClamps(commits *classic.Commits, write offsetsWrite, writable bool) {
+func (plan *DiscardPlan) addClamps(commits *store.Commits, write offsetsWrite, writable bool) {
 	p, kept := plan.Partition, plan.Partition.Loss.Kept()
 	// A group below the old log start was out of range before, and is left to auto.offset.reset.
 	for _, c := range commits.Clamp(int64(p.LogStart), int64(kept.First), int64(kept.Next)) {
@@ -245,14 +245,14 @@ func (plan *DiscardPlan) addClamps(commits *classic.Commits, write offsetsWrite,
 }
 
 // replayCommits reads a partition of __consumer_offsets as its coordinator would.
-func replayCommits(cfg raftlog.Config, logStart batch.Offset, commits *classic.CommitSet) error {
+func replayCommits(cfg raftlog.Config, logStart batch.Offset, commits *store.CommitSet) error {
 	return raftlog.ReadBatches(cfg, func(b []byte, h batch.Header) error {
 		if h.NextOffset() <= logStart || h.Codec() != 0 {
 			return nil
 		}
 		for r, err := range record.All(b[batch.HeaderSize:], h) {
 			if err == nil {
-				commits.Replay(classic.Record{Key: r.Key, Value: r.Value})
+				commits.Replay(store.Record{Key: r.Key, Value: r.Value})
 			}
 		}
 		return nil

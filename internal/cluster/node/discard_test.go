@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
@@ -142,18 +142,18 @@ func committedOffsets(t *testing.T, n *Node, topic string, names ...string) (off
 	t.Helper()
 	log, _ := n.Topics().ByName(metadata.OffsetsTopic)
 	all, _ := readAll(t, n, log)
-	groups := classic.New(classic.Settings{}, nil, func() classic.Timestamp { return 0 })
+	groups := store.New(store.Settings{}, func() store.Timestamp { return 0 })
 	for len(all) > 0 {
 		h, _ := batch.ParseHeader(all)
 		for r, err := range record.All(all[batch.HeaderSize:h.Size], h) {
-			if err = errors.Join(err, groups.Replay(classic.Record{Key: r.Key, Value: r.Value})); err != nil {
+			if err = errors.Join(err, groups.Replay(store.Record{Key: r.Key, Value: r.Value})); err != nil {
 				t.Fatal(err)
 			}
 		}
 		all = all[h.Size:]
 	}
 	for _, name := range names {
-		groups.Committed(name, []classic.Partition{{Topic: topic}}, func(c []classic.Committed) {
+		groups.Committed(name, []store.Partition{{Topic: topic}}, func(c []store.Committed) {
 			if offsets = append(offsets, -1); c[0].Offset != nil {
 				offsets[len(offsets)-1] = c[0].Offset.Offset
 			}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
-	"github.com/oncemq/oncemq/internal/consumergroup/classic" //nolint:depguard // a partition without a majority has no coordinator
+	"github.com/oncemq/oncemq/internal/consumergroup/store" //nolint:depguard // a partition without a majority has no coordinator
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
@@ -173,12 +173,12 @@ func (n *Node) faultyReplicas(ctx context.Context, applied seglog.Index) (groups
 
 // commitsBeyond returns up to adminapi.ListedMax committed offsets above the given ends.
 func (n *Node) commitsBeyond(ctx context.Context, request commitsRequest) (beyond []adminapi.CommitBeyond, _ error) {
-	view, commits := n.Topics(), classic.CommitsByPartition{}
-	ends := map[classic.Partition]int64{}
+	view, commits := n.Topics(), store.CommitsByPartition{}
+	ends := map[store.Partition]int64{}
 	for _, end := range request.Ends {
 		if t, ok := view.ByID(end.Topic); ok {
-			p := classic.Partition{Topic: t.Name, Index: end.Partition}
-			commits[p], ends[p] = classic.NewCommits(p, t.ID), int64(end.Next)
+			p := store.Partition{Topic: t.Name, Index: end.Partition}
+			commits[p], ends[p] = store.NewCommits(p, t.ID), int64(end.Next)
 		}
 	}
 	offsets, exists := view.ByName(metadata.OffsetsTopic)
@@ -199,7 +199,7 @@ func (n *Node) commitsBeyond(ctx context.Context, request commitsRequest) (beyon
 }
 
 // replayStoredCommits reads the whole local log of a partition of __consumer_offsets.
-func (n *Node) replayStoredCommits(ctx context.Context, offsets *metadata.Topic, index int32, commits classic.CommitsByPartition) error {
+func (n *Node) replayStoredCommits(ctx context.Context, offsets *metadata.Topic, index int32, commits store.CommitsByPartition) error {
 	var log *seglog.Log
 	if r, open := n.Partition(offsets.ID, index); open {
 		log = r.Segments()
@@ -220,7 +220,7 @@ func (n *Node) replayStoredCommits(ctx context.Context, offsets *metadata.Topic,
 			}
 			for r, err := range record.All(e.Data[batch.HeaderSize:], h) {
 				if err == nil {
-					commits.Replay(classic.Record{Key: r.Key, Value: r.Value})
+					commits.Replay(store.Record{Key: r.Key, Value: r.Value})
 				}
 			}
 		}

@@ -3,18 +3,20 @@ package classic
 import (
 	"fmt"
 	"testing"
+
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
 )
 
 // manyMembers creates a Stable group of n members, each with a small assignment.
-func manyMembers(tb testing.TB, g *Groups, name string, n int) []Membership {
-	members := make([]Membership, 0, n)
+func manyMembers(tb testing.TB, g *Groups, name string, n int) []store.Membership {
+	members := make([]store.Membership, 0, n)
 	for i := range n {
 		g.Join(1, &Join{
-			Group: name, ClientID: fmt.Sprintf("client-%d", i), SessionTimeout: 45_000, RebalanceTimeout: 300_000, ProtocolType: consumer,
+			Group: name, ClientID: fmt.Sprintf("client-%d", i), SessionTimeout: 45_000, RebalanceTimeout: 300_000, ProtocolType: store.ConsumerProtocolType,
 			Protocols: []Protocol{{"range", subscribing("orders")}, {"cooperative-sticky", subscribing("orders")}},
 		}, func(a Joined) {
 			if a.Err == nil {
-				members = append(members, Membership{Group: name, Member: a.Member, Generation: a.Generation})
+				members = append(members, store.Membership{Group: name, Member: a.Member, Generation: a.Generation})
 			}
 		})
 	}
@@ -54,7 +56,7 @@ func BenchmarkRebalance(b *testing.B) {
 				g := busyGroups()
 				manyMembers(b, g, "g", n)
 				g.Advance(1_000_000)
-				if g.groups["g"].state != Empty {
+				if g.groups["g"].state != store.Empty {
 					b.Fatal("group is not Empty")
 				}
 			}
@@ -67,9 +69,9 @@ func BenchmarkHeartbeat(b *testing.B) {
 	g := busyGroups()
 	members := manyMembers(b, g, "g", 10_000)
 	b.ReportAllocs()
-	i, now := 0, Time(5000)
+	i, now := 0, store.Time(5000)
 	for b.Loop() {
-		i, now = (i+1)%len(members), now+Time(i&1)
+		i, now = (i+1)%len(members), now+store.Time(i&1)
 		g.Advance(now)
 		g.Heartbeat(now, members[i], func(err error) {
 			if err != nil {
@@ -86,7 +88,7 @@ func BenchmarkCommit(b *testing.B) {
 	i := 0
 	for b.Loop() {
 		i++
-		offsets := []Commit{{Partition{"orders", int32(i % 1000)}, Offset{Offset: int64(i), LeaderEpoch: 1}}}
+		offsets := []store.Commit{{Partition: store.Partition{Topic: "orders", Index: int32(i % 1000)}, Offset: store.Offset{Offset: int64(i), LeaderEpoch: 1}}}
 		g.Commit(5000, members[i%1000], offsets, func(errs []error) {
 			if errs[0] != nil {
 				b.Fatal(errs[0])

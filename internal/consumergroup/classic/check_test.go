@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
 )
 
 // check recomputes the derived state of Groups. It returns the first inconsistency, or "".
@@ -14,7 +16,7 @@ func check(g *Groups) string {
 	for m := range g.pending.all() {
 		pending[m.group]++
 		memberBytes += int64(m.size)
-		if g.groups[m.group.name] != m.group || m.session.heapIndex == 0 {
+		if g.groups[m.group.name] != m.group || !m.session.IsSet() {
 			return fmt.Sprintf("pending member %s has no group or no timer", m.id)
 		}
 	}
@@ -25,11 +27,8 @@ func check(g *Groups) string {
 		if what := gr.check(); what != "" || gr.pending != pending[gr] || name != gr.name {
 			return fmt.Sprintf("group %s (%s): %s; %d ids, counted %d", name, gr.state, what, gr.pending, pending[gr])
 		}
-		if !slices.Contains(g.names, name) {
+		if !g.Has(name) {
 			return "a group is not listed"
-		}
-		if gr.offsetCount != len(gr.partitions()) {
-			return fmt.Sprintf("group %s counts %d offsets", name, gr.offsetCount)
 		}
 		for m := range gr.members.all() {
 			spareBytes += int64(m.spare)
@@ -38,23 +37,21 @@ func check(g *Groups) string {
 		if gr.record != nil {
 			bytes += int64(len(name) + len(gr.record))
 		}
-		for _, p := range gr.partitions() {
-			bytes += offsetBytes(name, p, gr.offsets[p.Topic][p.Index])
+	}
+	g.List(func(all []store.Listed) {
+		for _, one := range all {
+			g.Committed(one.Group, nil, func(offsets []store.Committed) {
+				for _, o := range offsets {
+					bytes += int64((&store.Commit{Partition: o.Partition, Offset: *o.Offset}).RecordBytes(one.Group))
+				}
+			})
 		}
-	}
-	if len(g.names) > 2*len(g.groups)+1001 {
-		return fmt.Sprintf("%d names of %d groups", len(g.names), len(g.groups))
-	}
-	if bytes != g.bytes || memberBytes != g.memberBytes {
-		return fmt.Sprintf("%d and %d bytes, counted %d and %d", g.bytes, g.memberBytes, bytes, memberBytes)
+	})
+	if total := bytes + memberBytes + int64(g.Len())<<10; bytes != g.Bytes() || total != g.StateBytes() {
+		return fmt.Sprintf("%d and %d bytes, counted %d and %d", g.Bytes(), g.StateBytes(), bytes, total)
 	}
 	if spareBytes != g.spareBytes {
 		return fmt.Sprintf("%d spare bytes, counted %d", g.spareBytes, spareBytes)
-	}
-	for i, x := range g.timers {
-		if x.heapIndex != i+1 || x.due < x.at || x.at < g.timers[max(i-1, 0)/2].at {
-			return "the timer heap is inconsistent"
-		}
 	}
 	return ""
 }
@@ -78,7 +75,7 @@ func (gr *group) check() string {
 			return "a member is in the wrong group or index"
 		case m.rebalanceTimeout <= 0:
 			return m.id + " has no rebalance timeout"
-		case m.session.heapIndex == 0 && (!waits || m.isNew):
+		case !m.session.IsSet() && (!waits || m.isNew):
 			return m.id + " has no session timer"
 		case m.joining != nil && gr.state != PreparingRebalance || m.syncing != nil && gr.state != CompletingRebalance:
 			return m.id + " is waiting in the wrong state"
@@ -104,9 +101,9 @@ func (gr *group) check() string {
 		return "no protocol in common"
 	case gr.leader == nil != (gr.members.len() == 0) || gr.leader != nil && gr.members.byID[gr.leader.id] != gr.leader:
 		return "the leader is not a member"
-	case gr.members.len() == 0 && gr.state != Empty && gr.state != PreparingRebalance, gr.members.len() > 0 && gr.state == Empty:
+	case gr.members.len() == 0 && gr.state != store.Empty && gr.state != PreparingRebalance, gr.members.len() > 0 && gr.state == store.Empty:
 		return "the state is wrong"
-	case rebalances && gr.phase.heapIndex == 0:
+	case rebalances && !gr.phase.IsSet():
 		return "the rebalance has no timeout"
 	case gr.initialEnd != 0 && gr.state != PreparingRebalance:
 		return "initialEnd is set outside the join phase"
@@ -115,18 +112,18 @@ func (gr *group) check() string {
 }
 
 // live returns all of LiveRecords.
-func live(g *Groups) []Record {
-	var all []Record
+func live(g *Groups) []store.Record {
+	var all []store.Record
 	for next := ""; ; {
-		next = g.LiveRecords(next, func(r Record) bool { all = append(all, r); return len(all)%3 != 0 })
+		next = g.LiveRecords(next, func(r store.Record) bool { all = append(all, r); return len(all)%3 != 0 })
 		if next == "" {
 			return all
 		}
 	}
 }
 
-func equalRecords(a, b []Record) bool {
-	return slices.EqualFunc(a, b, func(a, b Record) bool {
+func equalRecords(a, b []store.Record) bool {
+	return slices.EqualFunc(a, b, func(a, b store.Record) bool {
 		return bytes.Equal(a.Key, b.Key) && bytes.Equal(a.Value, b.Value) && (a.Value == nil) == (b.Value == nil)
 	})
 }

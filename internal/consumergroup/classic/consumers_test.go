@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
 )
 
 var seeds = flag.Int("group.seeds", 60, "number of random runs of TestConsumers")
@@ -37,8 +39,8 @@ func TestConsumers(t *testing.T) {
 	}
 	for _, what := range []string{
 		"failover", "records lost", "log trimmed", "abandoned a request", "left", "crashed", "assigned", "committed", "kept the assignment",
-		show(ErrFencedInstance), show(ErrUnknownMember), show(ErrRebalanceInProgress), show(ErrMemberIDRequired), show(ErrIllegalGeneration),
-		show(ErrGroupFull),
+		show(store.ErrFencedInstance), show(store.ErrUnknownMember), show(ErrRebalanceInProgress), show(ErrMemberIDRequired), show(store.ErrIllegalGeneration),
+		show(store.ErrGroupFull),
 	} {
 		if seen[what] == 0 {
 			t.Errorf("not covered in %d runs: %s", *seeds, what)
@@ -58,11 +60,11 @@ type world struct {
 	seed uint64
 	rng  *rand.Rand
 	seen map[string]int
-	now  Time
+	now  store.Time
 
 	groups   *Groups
 	ids      int
-	log      []Record // committed
+	log      []store.Record // committed
 	inFlight []pendingWrite
 	held     []func()
 	waiting  map[*request]bool
@@ -81,14 +83,14 @@ type world struct {
 
 // pendingWrite is an uncommitted write and the responses that wait for it.
 type pendingWrite struct {
-	records   []Record
+	records   []store.Record
 	responses []func()
 	chunk     bool
 }
 
 type request struct {
 	by        *consumerProcess
-	asked     Time
+	asked     store.Time
 	responded bool
 	abandoned bool
 }
@@ -104,7 +106,7 @@ type consumerProcess struct {
 	instance    *string
 	running     bool
 	waits       *request
-	at          Time // time of its next action
+	at          store.Time // time of its next action
 
 	id         string
 	generation int32
@@ -140,11 +142,10 @@ func (w *world) start() {
 	w.groups.FinishReplay(w.now)
 }
 
-func (w *world) replay(log []Record) *Groups {
-	g := New(Settings{
-		SessionTimeoutMin: 1000, SessionTimeoutMax: 60_000, InitialRebalanceDelay: worldDelay, MaxSize: 3, OffsetMetadataMax: 10,
-		OffsetsRetention: 24 * 3600_000,
-	}, func() string { w.ids++; return strconv.Itoa(w.ids) }, func() Timestamp { return Timestamp(w.now) })
+func (w *world) replay(log []store.Record) *Groups {
+	st := store.New(store.Settings{OffsetMetadataMax: 10, OffsetsRetention: 24 * 3600_000}, func() store.Timestamp { return store.Timestamp(w.now) })
+	g := New(st, Settings{SessionTimeoutMin: 1000, SessionTimeoutMax: 60_000, InitialRebalanceDelay: worldDelay, MaxSize: 3},
+		func() string { w.ids++; return strconv.Itoa(w.ids) })
 	for _, r := range log {
 		if err := g.Replay(r); err != nil {
 			w.fatalf("%v", err)
@@ -176,7 +177,7 @@ func (w *world) step() {
 func (w *world) randomEvent() {
 	switch n := w.rng.IntN(600); {
 	case n < 200:
-		w.now += Time(w.rng.IntN(500))
+		w.now += store.Time(w.rng.IntN(500))
 	case n < 300:
 		w.commit(w.rng.IntN(len(w.inFlight)+1), true)
 	case n < 302:
@@ -224,7 +225,7 @@ func (w *world) commit(n int, notify bool) {
 			w.chunks--
 		}
 		for _, r := range s.records {
-			if versionOf(r.Key) == groupKeyVersion && r.Value == nil {
+			if r.KeyVersion() == groupKeyVersion && r.Value == nil {
 				name := string(r.Key[4:])
 				delete(w.history, name)
 				delete(w.highest, name)
@@ -251,8 +252,8 @@ func (w *world) rewrite() {
 	if w.from < 0 {
 		w.from, w.after = len(w.log), ""
 	}
-	var chunk []Record
-	w.after = w.groups.LiveRecords(w.after, func(r Record) bool { chunk = append(chunk, r); return false })
+	var chunk []store.Record
+	w.after = w.groups.LiveRecords(w.after, func(r store.Record) bool { chunk = append(chunk, r); return false })
 	w.inFlight = append(w.inFlight, pendingWrite{records: chunk, chunk: true})
 	w.chunks++
 	w.complete = w.after == ""
@@ -274,7 +275,7 @@ func (w *world) failover() {
 	}
 	w.start()
 	for _, group := range []string{"g", "h"} {
-		w.groups.Committed(group, []Partition{{"t", 0}}, func(all []Committed) {
+		w.groups.Committed(group, []store.Partition{{Topic: "t", Index: 0}}, func(all []store.Committed) {
 			if o := all[0].Offset; w.offsets[group] > 0 && (o == nil || o.Offset < w.offsets[group]) {
 				w.fatalf("offset = %v, want at least %d", o, w.offsets[group])
 			}
@@ -282,7 +283,7 @@ func (w *world) failover() {
 	}
 }
 
-func (w *world) all() []Record {
+func (w *world) all() []store.Record {
 	all := slices.Clone(w.log)
 	for _, s := range w.inFlight {
 		all = append(all, s.records...)
@@ -290,7 +291,7 @@ func (w *world) all() []Record {
 	return all
 }
 
-func text(records []Record) string {
+func text(records []store.Record) string {
 	var lines []string
 	for _, r := range records {
 		lines = append(lines, showRecord(r))
@@ -323,7 +324,7 @@ func (w *world) act(c *consumerProcess) {
 	if !c.running || c.waits != nil || w.now < c.at {
 		return
 	}
-	me := Membership{Group: c.group, Member: c.id, Instance: c.instance, Generation: c.generation}
+	me := store.Membership{Group: c.group, Member: c.id, Instance: c.instance, Generation: c.generation}
 	switch c.do {
 	case "join":
 		w.join(c)
@@ -346,7 +347,7 @@ func (w *world) act(c *consumerProcess) {
 		}
 		w.next++
 		next := w.next
-		w.groups.Commit(w.now, me, []Commit{{Partition{"t", 0}, Offset{Offset: next}}}, func(errs []error) {
+		w.groups.Commit(w.now, me, []store.Commit{{Partition: store.Partition{Topic: "t", Index: 0}, Offset: store.Offset{Offset: next}}}, func(errs []error) {
 			respond(func() {
 				if errs[0] == nil {
 					w.seen["committed"]++
@@ -363,7 +364,7 @@ func (w *world) disturb(c *consumerProcess) {
 	switch w.rng.IntN(5) {
 	case 0:
 		w.seen["paused"]++
-		c.at = w.now + Time(w.rng.IntN(60_000))
+		c.at = w.now + store.Time(w.rng.IntN(60_000))
 	case 1:
 		if c.waits != nil {
 			w.seen["abandoned a request"]++
@@ -396,14 +397,14 @@ func (c *consumerProcess) stop() {
 
 func (w *world) join(c *consumerProcess) {
 	protocols := []Protocol{{"range", subscribing("t")}, {"sticky", subscribing("t", "u")}}
-	session := Millis(10_000)
+	session := store.Millis(10_000)
 	if c.instance != nil {
 		session = 50_000 // longer than a rebalance
 	}
 	respond := w.ask(c)
 	w.groups.Join(w.now, &Join{
 		Group: c.group, Member: c.id, Instance: c.instance, ClientID: c.name, SessionTimeout: session, RebalanceTimeout: worldRebalance,
-		ProtocolType: consumer, Protocols: protocols[:1+w.rng.IntN(2)], NeedID: w.rng.IntN(2) == 0, CanSkip: w.rng.IntN(2) == 0,
+		ProtocolType: store.ConsumerProtocolType, Protocols: protocols[:1+w.rng.IntN(2)], NeedID: w.rng.IntN(2) == 0, CanSkip: w.rng.IntN(2) == 0,
 	}, func(a Joined) {
 		respond(func() {
 			if a.Err != nil {
@@ -472,13 +473,13 @@ func (w *world) handleError(c *consumerProcess, err error) {
 	w.seen[show(err)]++
 	c.do, c.owned = "join", nil
 	switch err {
-	case ErrUnknownMember:
+	case store.ErrUnknownMember:
 		c.id = ""
-	case ErrFencedInstance:
+	case store.ErrFencedInstance:
 		c.stop()
-	case ErrGroupFull:
+	case store.ErrGroupFull:
 		c.id, c.at = "", w.now+5000
-	case ErrRebalanceInProgress, ErrIllegalGeneration, ErrMemberIDRequired:
+	case ErrRebalanceInProgress, store.ErrIllegalGeneration, ErrMemberIDRequired:
 	default:
 		w.fatalf("%s: %v", c.name, err)
 	}

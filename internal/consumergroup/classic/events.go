@@ -1,73 +1,28 @@
 package classic
 
-// EventKind is the type of an Event.
-type EventKind int
+import "github.com/oncemq/oncemq/internal/consumergroup/store"
 
-// The kinds of events.
+// The values of store.Cause.Reason that only this protocol has.
 const (
-	// RebalanceStarted means that a group entered PreparingRebalance.
-	RebalanceStarted EventKind = iota
-	// RebalanceCompleted means that a group became Stable.
-	RebalanceCompleted
-	// GroupEmptied means that a rebalance ended without members.
-	GroupEmptied
-	// MemberTimedOut means that a member was removed without having asked to leave.
-	MemberTimedOut
+	reasonRejoined        = "member rejoined"
+	reasonMetadataChanged = "member metadata changed"
+	reasonGroupFull       = "group is full"
 )
 
-// Event is a change of a group that an operator may want to know about. All its text, except
-// Cause.Reason, comes from clients.
-type Event struct {
-	Kind       EventKind
-	Group      string
-	Generation int32
-	Members    int
-	Protocol   string
-	// Cause is set for RebalanceStarted and MemberTimedOut.
-	Cause Cause
-}
-
-// Cause says why a rebalance started or a member was removed, and names that member.
-type Cause struct {
-	Reason                       string // one of a few constants
-	Member, ClientID, ClientHost string
-	ClientReason                 string // from JoinGroup or LeaveGroup (KIP-800); may be empty
-}
-
-// The values of Cause.Reason.
-const (
-	reasonJoined           = "member joined"
-	reasonRejoined         = "member rejoined"
-	reasonMetadataChanged  = "member metadata changed"
-	reasonReplaced         = "static member replaced"
-	reasonLeft             = "member left"
-	reasonGroupFull        = "group is full"
-	reasonSessionTimeout   = "session timeout"
-	reasonRebalanceTimeout = "rebalance timeout"
-)
-
-// TakeEvents returns and clears the events since the last call, oldest first. Like a response, an
-// event is final only when the records produced up to then are committed. Replay produces none.
-func (g *Groups) TakeEvents() []Event {
-	events := g.events
-	g.events = nil
-	return events
-}
-
-func (g *Groups) emit(kind EventKind, gr *group, cause Cause) {
-	g.events = append(g.events, Event{
+func (g *Groups) emit(kind store.EventKind, gr *group, cause store.Cause) {
+	g.Emit(store.Event{
 		Kind: kind, Group: gr.name, Generation: gr.generation, Members: gr.members.len(), Protocol: gr.protocol, Cause: cause,
 	})
 }
 
-func (m *member) cause(reason, clientReason string) Cause {
-	return Cause{Reason: reason, Member: m.id, ClientID: m.clientID, ClientHost: m.clientHost, ClientReason: clientReason}
+func (m *member) cause(reason, clientReason string) store.Cause {
+	return store.Cause{Reason: reason, Member: m.id, ClientID: m.clientID, ClientHost: m.clientHost, ClientReason: clientReason}
 }
 
 // removeTimedOut removes a member that has missed a deadline.
-func (g *Groups) removeTimedOut(m *member, reason string) Cause {
+func (g *Groups) removeTimedOut(m *member, reason string) store.Cause {
 	cause := m.cause(reason, "")
-	g.remove(m, ErrUnknownMember)
-	g.emit(MemberTimedOut, m.group, cause)
+	g.remove(m, store.ErrUnknownMember)
+	g.emit(store.MemberTimedOut, m.group, cause)
 	return cause
 }

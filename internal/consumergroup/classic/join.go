@@ -1,6 +1,10 @@
 package classic
 
-import "bytes"
+import (
+	"bytes"
+
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
+)
 
 // Protocol is a protocol that a member supports, with opaque metadata.
 type Protocol struct {
@@ -13,8 +17,8 @@ type Join struct {
 	Group, Member        string
 	Instance             *string // group.instance.id of a static member (KIP-345)
 	ClientID, ClientHost string
-	SessionTimeout       Millis
-	RebalanceTimeout     Millis // <= 0 means SessionTimeout (JoinGroup v0 has none)
+	SessionTimeout       store.Millis
+	RebalanceTimeout     store.Millis // <= 0 means SessionTimeout (JoinGroup v0 has none)
 	ProtocolType         string
 	Protocols            []Protocol // in order of preference
 	Reason               string
@@ -48,7 +52,7 @@ func joinError(err error, member string) Joined {
 }
 
 // Join handles JoinGroup.
-func (g *Groups) Join(now Time, j *Join, respond func(Joined)) {
+func (g *Groups) Join(now store.Time, j *Join, respond func(Joined)) {
 	if err := g.validateJoin(j); err != nil {
 		respond(joinError(err, j.Member))
 		return
@@ -56,7 +60,7 @@ func (g *Groups) Join(now Time, j *Join, respond func(Joined)) {
 	gr := g.groups[j.Group]
 	switch {
 	case gr == nil && j.Member != "":
-		respond(joinError(ErrUnknownMember, j.Member))
+		respond(joinError(store.ErrUnknownMember, j.Member))
 		return
 	case gr == nil:
 		gr = g.group(j.Group)
@@ -72,16 +76,16 @@ func (g *Groups) Join(now Time, j *Join, respond func(Joined)) {
 	switch {
 	case !g.canAdmit(gr, known, j):
 		if known != nil {
-			g.remove(known, ErrGroupFull)
+			g.remove(known, store.ErrGroupFull)
 			g.rebalance(now, gr, known.cause(reasonGroupFull, j.Reason))
 		} else if candidate != nil {
 			g.removePending(now, candidate)
 		}
 		g.dropUnused(gr)
-		respond(joinError(ErrGroupFull, ""))
+		respond(joinError(store.ErrGroupFull, ""))
 	case !g.hasSpareBytes(known, j):
 		g.dropUnused(gr)
-		respond(joinError(ErrStateLimit, j.Member))
+		respond(joinError(store.ErrStateLimit, j.Member))
 	case !gr.supports(j):
 		respond(joinError(ErrInconsistentProtocol, j.Member))
 	case candidate != nil && j.Instance == nil:
@@ -106,18 +110,18 @@ func (g *Groups) Join(now Time, j *Join, respond func(Joined)) {
 // validateJoin performs the checks that do not depend on the group's members.
 func (g *Groups) validateJoin(j *Join) error {
 	switch {
-	case j.Group == "" || max(len(j.Group), len(j.ClientID), len(j.ClientHost)) > nameMax || j.Instance != nil && len(*j.Instance) > nameMax:
-		return ErrInvalidGroupID
+	case j.Group == "" || max(len(j.Group), len(j.ClientID), len(j.ClientHost)) > store.NameMax || j.Instance != nil && len(*j.Instance) > store.NameMax:
+		return store.ErrInvalidGroupID
 	case j.SessionTimeout < max(g.settings.SessionTimeoutMin, 1) || j.SessionTimeout > g.settings.SessionTimeoutMax:
 		return ErrInvalidSessionTimeout
-	case j.ProtocolType == "" || len(j.ProtocolType) > nameMax || len(j.Protocols) == 0 || len(j.Protocols) > protocolsMax:
+	case j.ProtocolType == "" || len(j.ProtocolType) > store.NameMax || len(j.Protocols) == 0 || len(j.Protocols) > protocolsMax:
 		return ErrInconsistentProtocol
-	case g.stateBytes() > stateBytesMax || g.stateBytes() > softLimitBytes && g.groups[j.Group] == nil:
-		return ErrStateLimit
+	case !g.MayGrow(j.Group):
+		return store.ErrStateLimit
 	}
 	names := make(map[string]bool, len(j.Protocols))
 	for _, p := range j.Protocols {
-		if len(p.Name) > nameMax || names[p.Name] {
+		if len(p.Name) > store.NameMax || names[p.Name] {
 			return ErrInconsistentProtocol
 		}
 		names[p.Name] = true
@@ -176,11 +180,11 @@ func (g *Groups) memberID(j *Join) string {
 }
 
 // issueMemberID creates a pending member, which the group awaits for one session timeout.
-func (g *Groups) issueMemberID(now Time, gr *group, j *Join) string {
+func (g *Groups) issueMemberID(now store.Time, gr *group, j *Join) string {
 	m := &member{group: gr, id: g.memberID(j), footprint: footprint{size: len(j.Group) + len(j.ClientID)}}
-	g.memberBytes += int64(m.size)
-	m.session.expired = func(now Time) { g.removePending(now, m) }
-	g.timers.set(&m.session, now+Time(j.SessionTimeout))
+	g.Account(0, m.size)
+	m.session.Expired = func(now store.Time) { g.removePending(now, m) }
+	g.SetTimer(&m.session, now+store.Time(j.SessionTimeout))
 	g.pending.add(m)
 	gr.pending++
 	if g.pending.len() > pendingMax {
@@ -190,17 +194,17 @@ func (g *Groups) issueMemberID(now Time, gr *group, j *Join) string {
 }
 
 // removePending removes a member created by issueMemberID.
-func (g *Groups) removePending(now Time, m *member) {
-	g.timers.stop(&m.session)
+func (g *Groups) removePending(now store.Time, m *member) {
+	g.StopTimer(&m.session)
 	g.pending.remove(m)
-	g.memberBytes -= int64(m.size)
+	g.Account(0, -m.size)
 	m.group.pending--
 	g.completeIfJoined(now, m.group)
 	g.dropUnused(m.group)
 }
 
 // add adds a new member and starts a rebalance.
-func (g *Groups) add(now Time, gr *group, j *Join, id string, respond func(Joined)) {
+func (g *Groups) add(now store.Time, gr *group, j *Join, id string, respond func(Joined)) {
 	m := &member{group: gr, id: id, isNew: true}
 	if j.Instance != nil {
 		instance := *j.Instance
@@ -212,9 +216,9 @@ func (g *Groups) add(now Time, gr *group, j *Join, id string, respond func(Joine
 	gr.memberAdded = true
 	m.setMetadata(j)
 	g.admit(m)
-	g.timers.set(&m.session, now+Time(newMemberTimeout))
+	g.SetTimer(&m.session, now+store.Time(newMemberTimeout))
 	m.awaitJoin(respond)
-	g.rebalance(now, gr, m.cause(reasonJoined, j.Reason))
+	g.rebalance(now, gr, m.cause(store.ReasonJoined, j.Reason))
 }
 
 // update applies a rejoining member's request and adjusts the group's totals.
@@ -249,9 +253,9 @@ func (m *member) awaitJoin(respond func(Joined)) {
 // rejoin handles the Join of an existing member. If its protocols are unchanged it gets the current
 // generation, unless it leads a Stable group: a leader rejoins when it wants to change the
 // assignment.
-func (g *Groups) rejoin(now Time, m *member, j *Join, respond func(Joined)) {
+func (g *Groups) rejoin(now store.Time, m *member, j *Join, respond func(Joined)) {
 	gr := m.group
-	if (gr.state == CompletingRebalance || gr.state == Stable && m != gr.leader) && m.matches(j.Protocols) {
+	if (gr.state == CompletingRebalance || gr.state == store.Stable && m != gr.leader) && m.matches(j.Protocols) {
 		g.renewSession(now, m)
 		respond(gr.joined(m))
 		return
@@ -268,18 +272,18 @@ func (g *Groups) rejoin(now Time, m *member, j *Join, respond func(Joined)) {
 // replace handles a static member that joins without an ID after a restart. In a Stable group it
 // inherits the assignment without a rebalance, unless its subscription has changed. (Kafka ignores
 // the subscription here, so new topics are not consumed until another member joins.)
-func (g *Groups) replace(now Time, m *member, j *Join, respond func(Joined)) {
+func (g *Groups) replace(now store.Time, m *member, j *Join, respond func(Joined)) {
 	gr, before := m.group, m.id
-	m.respondJoin(joinError(ErrFencedInstance, before))
-	m.respondSync(Synced{Err: ErrFencedInstance})
+	m.respondJoin(joinError(store.ErrFencedInstance, before))
+	m.respondSync(Synced{Err: store.ErrFencedInstance})
 	gr.members.rename(m, g.memberID(j))
 	m.isNew = false
 	old := m.metadata(gr.protocol)
 	g.update(m, j)
-	if gr.state != Stable || gr.selectProtocol() != gr.protocol || !sameSubscription(gr.protocolType, old, m.metadata(gr.protocol)) ||
+	if gr.state != store.Stable || gr.selectProtocol() != gr.protocol || !sameSubscription(gr.protocolType, old, m.metadata(gr.protocol)) ||
 		!g.fitsRecord(gr, func(m *member) []byte { return m.assignment }) {
 		m.awaitJoin(respond)
-		g.rebalance(now, gr, m.cause(reasonReplaced, j.Reason))
+		g.rebalance(now, gr, m.cause(store.ReasonReplaced, j.Reason))
 		return
 	}
 	g.renewSession(now, m)

@@ -6,14 +6,16 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
 )
 
-func join(g *Groups, now Time, j Join) (responded Joined) {
+func join(g *Groups, now store.Time, j Join) (responded Joined) {
 	if j.SessionTimeout == 0 {
 		j.SessionTimeout = 10_000
 	}
 	if j.ProtocolType == "" {
-		j.ProtocolType, j.Protocols = consumer, []Protocol{{"range", subscribing("t")}}
+		j.ProtocolType, j.Protocols = store.ConsumerProtocolType, []Protocol{{"range", subscribing("t")}}
 	}
 	g.Join(now, &j, func(a Joined) { responded = a })
 	return responded
@@ -28,21 +30,21 @@ func TestPendingMemberLimit(t *testing.T) {
 	if what := check(g); what != "" {
 		t.Fatal(what)
 	}
-	if len(g.groups) != pendingMax || g.groups["first"] != nil {
-		t.Fatalf("%d groups", len(g.groups))
+	if g.Len() != pendingMax || g.groups["first"] != nil {
+		t.Fatalf("%d groups", g.Len())
 	}
-	if a := join(g, 1, Join{Group: "first", Member: first}); a.Err != ErrUnknownMember {
+	if a := join(g, 1, Join{Group: "first", Member: first}); a.Err != store.ErrUnknownMember {
 		t.Fatalf("%+v", a)
 	}
 	g.Advance(10_001)
-	if len(g.groups) > 0 || g.pending.len() > 0 || len(g.TakeRecords()) > 0 {
-		t.Fatalf("%d groups, %d ids", len(g.groups), g.pending.len())
+	if g.Len() > 0 || g.pending.len() > 0 || len(g.TakeRecords()) > 0 {
+		t.Fatalf("%d groups, %d ids", g.Len(), g.pending.len())
 	}
 }
 
 func TestNameLimits(t *testing.T) {
 	g := newGroups()
-	long := strings.Repeat("x", nameMax+1)
+	long := strings.Repeat("x", store.NameMax+1)
 	protocols := func(names ...string) (all []Protocol) {
 		for _, name := range names {
 			all = append(all, Protocol{Name: name})
@@ -59,12 +61,12 @@ func TestNameLimits(t *testing.T) {
 		"no protocol":    {Group: "g", ProtocolType: "x"},
 		"protocol twice": {Group: "g", ProtocolType: "x", Protocols: protocols("a", "b", "a")},
 	} {
-		if a := join(g, 1, j); a.Err != ErrInvalidGroupID && a.Err != ErrInconsistentProtocol || len(g.groups) > 0 {
+		if a := join(g, 1, j); a.Err != store.ErrInvalidGroupID && a.Err != ErrInconsistentProtocol || g.Len() > 0 {
 			t.Errorf("%s: %+v", name, a)
 		}
 	}
-	g.Commit(1, Membership{Group: long, Generation: -1}, make([]Commit, 2), func(errs []error) {
-		if errs[0] != ErrInvalidGroupID || errs[1] != ErrInvalidGroupID || len(g.groups) > 0 {
+	g.Commit(1, store.Membership{Group: long, Generation: -1}, make([]store.Commit, 2), func(errs []error) {
+		if errs[0] != store.ErrInvalidGroupID || errs[1] != store.ErrInvalidGroupID || g.Len() > 0 {
 			t.Errorf("%v", errs)
 		}
 	})
@@ -72,8 +74,8 @@ func TestNameLimits(t *testing.T) {
 	if a := join(g, 1, Join{Group: exact, ClientID: exact, Instance: &exact, ProtocolType: exact, Protocols: protocols(exact)}); a.Err != nil {
 		t.Fatal(a.Err)
 	}
-	g.Commit(1, Membership{Group: exact, Generation: -1}, make([]Commit, 1), func(errs []error) {
-		if errs[0] != ErrUnknownMember {
+	g.Commit(1, store.Membership{Group: exact, Generation: -1}, make([]store.Commit, 1), func(errs []error) {
+		if errs[0] != store.ErrUnknownMember {
 			t.Error(errs)
 		}
 	})
@@ -83,7 +85,7 @@ func TestNameLimits(t *testing.T) {
 }
 
 func TestSessionTimeoutLimits(t *testing.T) {
-	for session, want := range map[Millis]error{5999: ErrInvalidSessionTimeout, 6000: nil, 30 * 60_000: nil, 30*60_000 + 1: ErrInvalidSessionTimeout} {
+	for session, want := range map[store.Millis]error{5999: ErrInvalidSessionTimeout, 6000: nil, 30 * 60_000: nil, 30*60_000 + 1: ErrInvalidSessionTimeout} {
 		g := newGroups()
 		if a := join(g, 1, Join{Group: "g", SessionTimeout: session}); a.Err != want || check(g) != "" {
 			t.Errorf("a session of %d ms: %v %s", session, a.Err, check(g))
@@ -98,7 +100,7 @@ func TestMemberBytesLimit(t *testing.T) {
 	g.SetBatchLimit(limit)
 	much := make([]byte, limit)
 	large := Join{Group: "g", Instance: new("i"), ProtocolType: "x", Protocols: []Protocol{{"p", much}, {"q", much[:limit/2]}}}
-	if a := join(g, 1, large); a.Err != ErrGroupFull || len(g.groups) > 0 {
+	if a := join(g, 1, large); a.Err != store.ErrGroupFull || g.Len() > 0 {
 		t.Fatalf("%v", a.Err)
 	}
 	large.Protocols[0].Metadata = much[footprintOf(&large).size-g.membersLimit(&large):]
@@ -106,11 +108,11 @@ func TestMemberBytesLimit(t *testing.T) {
 	if a.Err != nil {
 		t.Fatal(a.Err)
 	}
-	if a := join(g, 1, Join{Group: "g", ProtocolType: "x", Protocols: []Protocol{{"p", nil}}}); a.Err != ErrGroupFull || g.groups["g"].state != CompletingRebalance {
+	if a := join(g, 1, Join{Group: "g", ProtocolType: "x", Protocols: []Protocol{{"p", nil}}}); a.Err != store.ErrGroupFull || g.groups["g"].state != CompletingRebalance {
 		t.Fatalf("%v", a.Err)
 	}
-	me := Membership{Group: "g", Member: a.Member, Generation: 1}
-	for i, want := range []error{ErrGroupFull, nil} {
+	me := store.Membership{Group: "g", Member: a.Member, Generation: 1}
+	for i, want := range []error{store.ErrGroupFull, nil} {
 		g.Sync(1, &Sync{Membership: me, Assignments: map[string][]byte{a.Member: much[:limit/4+1-i]}}, func(s Synced) {
 			if s.Err != want {
 				t.Errorf("%d bytes: %v", limit/4+1-i, s.Err)
@@ -135,8 +137,8 @@ func TestReplacedMemberCannotOutgrowTheRecord(t *testing.T) {
 	const limit = 1 << 20
 	g := newGroups()
 	g.SetBatchLimit(limit)
-	j := Join{Group: "g", Instance: new("i"), ProtocolType: consumer, Protocols: []Protocol{{"p", subscribing("t")}}}
-	me := Membership{Group: "g", Member: join(g, 1, j).Member, Generation: 1}
+	j := Join{Group: "g", Instance: new("i"), ProtocolType: store.ConsumerProtocolType, Protocols: []Protocol{{"p", subscribing("t")}}}
+	me := store.Membership{Group: "g", Member: join(g, 1, j).Member, Generation: 1}
 	g.Sync(1, &Sync{Membership: me, Assignments: map[string][]byte{me.Member: make([]byte, limit/2)}}, func(Synced) {})
 	j.Protocols[0].Metadata = append(subscribing("t"), make([]byte, limit/2)...)
 	if a := join(g, 1, j); a.Err != nil || a.Generation != 2 {
@@ -151,7 +153,7 @@ func TestMemberIDsCountTowardTheRecord(t *testing.T) {
 	g := newGroups()
 	g.SetBatchLimit(limit)
 	for range 20 {
-		id := join(g, 1, Join{Group: "g", ClientID: strings.Repeat("c", nameMax), NeedID: true}).Member
+		id := join(g, 1, Join{Group: "g", ClientID: strings.Repeat("c", store.NameMax), NeedID: true}).Member
 		join(g, 1, Join{Group: "g", Member: id})
 	}
 	g.Advance(10_001)
@@ -161,20 +163,20 @@ func TestMemberIDsCountTowardTheRecord(t *testing.T) {
 func TestSoftLimitRejectsOnlyNewState(t *testing.T) {
 	g := newGroups()
 	commit := func(group string, index int32) (err error) {
-		g.Commit(1, Membership{Group: group, Generation: -1}, []Commit{{Partition{"t", index}, Offset{}}}, func(errs []error) { err = errs[0] })
+		g.Commit(1, store.Membership{Group: group, Generation: -1}, []store.Commit{{Partition: store.Partition{Topic: "t", Index: index}, Offset: store.Offset{}}}, func(errs []error) { err = errs[0] })
 		return err
 	}
 	if err := commit("g", 0); err != nil {
 		t.Fatal(err)
 	}
-	g.bytes += softLimitBytes - g.stateBytes()
+	g.Account(store.StateBytesMax/2-int(g.StateBytes()), 0)
 	for index := range int32(2) { // the second commit exceeds the soft limit
 		if err := commit("g", 2+index); err != nil != (index == 1) {
 			t.Errorf("partition %d: %v", 2+index, err)
 		}
 	}
 	for _, err := range []error{commit("g", 1), commit("h", 0), join(g, 1, Join{Group: "h"}).Err} {
-		if err != ErrStateLimit {
+		if err != store.ErrStateLimit {
 			t.Errorf("%v", err)
 		}
 	}
@@ -186,15 +188,15 @@ func TestSoftLimitRejectsOnlyNewState(t *testing.T) {
 }
 
 func TestCommitSizeLimit(t *testing.T) {
-	name := strings.Repeat("x", nameMax)
-	const fit = 4 << 20 / (nameMax - 256)
-	for n, want := range map[int]error{fit: nil, fit + 1: ErrCommitTooLarge} {
+	name := strings.Repeat("x", store.NameMax)
+	const fit = 4 << 20 / (store.NameMax - 256)
+	for n, want := range map[int]error{fit: nil, fit + 1: store.ErrCommitTooLarge} {
 		g := newGroups()
-		g.Commit(1, Membership{Group: name, Generation: -1}, make([]Commit, n), func(errs []error) {
-			if errs[0] != want || errs[n-1] != want || (len(g.records) > 0) != (want == nil) {
-				t.Errorf("%d offsets: %v, %d records", n, errs[0], len(g.records))
-			}
-		})
+		var errs []error
+		g.Commit(1, store.Membership{Group: name, Generation: -1}, make([]store.Commit, n), func(e []error) { errs = e })
+		if records := g.TakeRecords(); errs[0] != want || errs[n-1] != want || (len(records) > 0) != (want == nil) {
+			t.Errorf("%d offsets: %v, %d records", n, errs[0], len(records))
+		}
 	}
 }
 
@@ -202,8 +204,8 @@ func TestCommitSizeLimit(t *testing.T) {
 // existing group can still commit.
 func TestAllGrowthStopsAtStateLimit(t *testing.T) {
 	commit := func(g *Groups, group string, index, metadata int) (err error) {
-		c := Commit{Partition{"t", int32(index)}, Offset{Metadata: strings.Repeat("m", metadata)}}
-		g.Commit(1, Membership{Group: group, Generation: -1}, []Commit{c}, func(errs []error) { err = errs[0] })
+		c := store.Commit{Partition: store.Partition{Topic: "t", Index: int32(index)}, Offset: store.Offset{Metadata: strings.Repeat("m", metadata)}}
+		g.Commit(1, store.Membership{Group: group, Generation: -1}, []store.Commit{c}, func(errs []error) { err = errs[0] })
 		return err
 	}
 	heap := func() int64 {
@@ -218,29 +220,28 @@ func TestAllGrowthStopsAtStateLimit(t *testing.T) {
 		"groups":   func(g *Groups, i int) error { return commit(g, fmt.Sprint("new", i), 0, 0) },
 		"metadata": func(g *Groups, i int) error { return commit(g, fmt.Sprint(i%known), i/known, 4096) },
 		"member ids": func(g *Groups, i int) error {
-			return join(g, 1, Join{Group: fmt.Sprintf("%*d", nameMax, i), ClientID: string(much[:nameMax]), NeedID: true}).Err
+			return join(g, 1, Join{Group: fmt.Sprintf("%*d", store.NameMax, i), ClientID: string(much[:store.NameMax]), NeedID: true}).Err
 		},
 		"protocols that are not chosen": func(g *Groups, i int) error {
 			return join(g, 1, Join{Group: fmt.Sprint(i), ProtocolType: "x", Protocols: []Protocol{{"a", nil}, {"b", much}, {"c", much}, {"d", much}}}).Err
 		},
 		"assignments": func(g *Groups, i int) (err error) {
 			a := join(g, 1, Join{Group: fmt.Sprint(i)})
-			me := Membership{Group: fmt.Sprint(i), Member: a.Member, Generation: a.Generation}
+			me := store.Membership{Group: fmt.Sprint(i), Member: a.Member, Generation: a.Generation}
 			g.Sync(1, &Sync{Membership: me, Assignments: map[string][]byte{a.Member: much}}, func(s Synced) { err = cmp.Or(a.Err, s.Err) })
 			return err
 		},
 	} {
 		before, g := heap(), newGroups()
-		g.settings.OffsetMetadataMax = 4096
 		for i := range 100 * known {
 			_ = commit(g, fmt.Sprint(i%known), i/known, 0)
 		}
-		for i := 0; grow(g, i) != ErrStateLimit; i++ {
+		for i := 0; grow(g, i) != store.ErrStateLimit; i++ {
 			if g.TakeRecords(); i > 100_000 {
 				t.Fatalf("%s: never reached ErrStateLimit", name)
 			}
 		}
-		if taken := heap() - before; taken > stateBytesMax*9/4 {
+		if taken := heap() - before; taken > store.StateBytesMax*9/4 {
 			t.Errorf("%s: %d MiB", name, taken>>20)
 		}
 		if err := commit(g, fmt.Sprint(known-1), 0, 0); err != nil {

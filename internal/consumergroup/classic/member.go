@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"iter"
 	"slices"
+
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
 )
 
 // member is a group member, or a pending member ID (see Groups.pending).
@@ -12,14 +14,14 @@ type member struct {
 	id                   string
 	instance             *string
 	clientID, clientHost string
-	sessionTimeout       Millis
-	rebalanceTimeout     Millis
+	sessionTimeout       store.Millis
+	rebalanceTimeout     store.Millis
 	protocols            []Protocol
 	assignment           []byte
 	footprint
 
 	index   int // in its memberSet
-	session timer
+	session store.Timer
 	joining func(Joined) // responds to the waiting Join, if any
 	syncing func(Synced) // responds to the waiting Sync, if any
 	isNew   bool         // has not had a Join response yet
@@ -119,23 +121,23 @@ func (m *member) respondSync(a Synced) {
 }
 
 // renewSession restarts the member's session timeout.
-func (g *Groups) renewSession(now Time, m *member) {
-	g.timers.set(&m.session, now+Time(m.sessionTimeout))
+func (g *Groups) renewSession(now store.Time, m *member) {
+	g.SetTimer(&m.session, now+store.Time(m.sessionTimeout))
 }
 
 // sessionExpired removes a member whose session timed out. A member waiting for a response cannot
 // heartbeat, so it stays and its session restarts with the response. A new member is removed
 // anyway, because its client may be gone.
-func (g *Groups) sessionExpired(now Time, m *member) {
+func (g *Groups) sessionExpired(now store.Time, m *member) {
 	if !m.isNew && (m.joining != nil || m.syncing != nil) {
 		return
 	}
-	g.rebalance(now, m.group, g.removeTimedOut(m, reasonSessionTimeout))
+	g.rebalance(now, m.group, g.removeTimedOut(m, store.ReasonSessionTimeout))
 }
 
 // admit adds a member to its group. The first member becomes the leader.
 func (g *Groups) admit(m *member) {
-	m.session.expired = func(now Time) { g.sessionExpired(now, m) }
+	m.session.Expired = func(now store.Time) { g.sessionExpired(now, m) }
 	m.group.members.add(m)
 	g.count(m, 1)
 	if m.instance != nil {
@@ -151,7 +153,7 @@ func (g *Groups) remove(m *member, err error) {
 	gr := m.group
 	m.respondJoin(joinError(err, ""))
 	m.respondSync(Synced{Err: err})
-	g.timers.stop(&m.session)
+	g.StopTimer(&m.session)
 	gr.members.remove(m)
 	g.count(m, -1)
 	if m.instance != nil {
@@ -165,7 +167,7 @@ func (g *Groups) remove(m *member, err error) {
 // count adds (by = 1) or subtracts (by = -1) a member's size and protocols in the totals.
 func (g *Groups) count(m *member, by int) {
 	gr := m.group
-	g.memberBytes += int64(by * m.size)
+	g.Account(0, by*m.size)
 	g.spareBytes += int64(by * m.spare)
 	gr.size += by * m.size
 	for _, p := range m.protocols {
@@ -177,8 +179,8 @@ func (g *Groups) count(m *member, by int) {
 }
 
 // rebalanceTimeout returns the members' longest rebalance timeout.
-func (gr *group) rebalanceTimeout() Millis {
-	longest := Millis(0)
+func (gr *group) rebalanceTimeout() store.Millis {
+	longest := store.Millis(0)
 	for m := range gr.members.all() {
 		longest = max(longest, m.rebalanceTimeout)
 	}
@@ -191,13 +193,13 @@ func (gr *group) member(id string, instance *string) (*member, error) {
 	if instance != nil {
 		switch m := gr.instances[*instance]; {
 		case m == nil:
-			return nil, ErrUnknownMember
+			return nil, store.ErrUnknownMember
 		case m.id != id:
-			return nil, ErrFencedInstance
+			return nil, store.ErrFencedInstance
 		}
 	}
 	if m := gr.members.byID[id]; m != nil {
 		return m, nil
 	}
-	return nil, ErrUnknownMember
+	return nil, store.ErrUnknownMember
 }

@@ -4,20 +4,18 @@ import (
 	"math"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
 )
 
-// Consumer group states, named as in Kafka.
+// The states of a classic group between store.Empty and store.Stable, named as in Kafka.
 const (
-	Empty               = "Empty"
 	PreparingRebalance  = "PreparingRebalance"
 	CompletingRebalance = "CompletingRebalance"
-	Stable              = "Stable"
-	Dead                = "Dead" // reported for a group that does not exist
 )
 
 // rebalance starts a join phase after a membership change, or completes the current one if all
 // members have joined.
-func (g *Groups) rebalance(now Time, gr *group, cause Cause) {
+func (g *Groups) rebalance(now store.Time, gr *group, cause store.Cause) {
 	if gr.state == PreparingRebalance {
 		g.completeIfJoined(now, gr)
 		return
@@ -28,23 +26,23 @@ func (g *Groups) rebalance(now Time, gr *group, cause Cause) {
 			m.respondSync(Synced{Err: ErrRebalanceInProgress})
 		}
 	}
-	wasEmpty := gr.state == Empty
+	wasEmpty := gr.state == store.Empty
 	g.enter(now, gr, PreparingRebalance)
-	g.emit(RebalanceStarted, gr, cause)
+	g.emit(store.RebalanceStarted, gr, cause)
 	timeout := gr.rebalanceTimeout()
 	if delay := g.settings.InitialRebalanceDelay; wasEmpty && delay > 0 {
 		// More members are likely to start now; wait so that one rebalance covers them all.
-		gr.initialEnd, gr.memberAdded = now+Time(max(timeout, delay)), false
-		g.timers.set(&gr.phase, now+Time(delay))
+		gr.initialEnd, gr.memberAdded = now+store.Time(max(timeout, delay)), false
+		g.SetTimer(&gr.phase, now+store.Time(delay))
 		return
 	}
-	g.timers.set(&gr.phase, now+Time(timeout))
+	g.SetTimer(&gr.phase, now+store.Time(timeout))
 	g.completeIfJoined(now, gr)
 }
 
 // completeIfJoined completes the join phase if all members have joined and no initial rebalance
 // delay is running.
-func (g *Groups) completeIfJoined(now Time, gr *group) {
+func (g *Groups) completeIfJoined(now store.Time, gr *group) {
 	missing := gr.pending > 0 || gr.joining < gr.members.len() || gr.initialEnd != 0 && gr.members.len() > 0
 	if gr.state == PreparingRebalance && !missing {
 		g.completeJoin(now, gr)
@@ -52,21 +50,21 @@ func (g *Groups) completeIfJoined(now Time, gr *group) {
 }
 
 // phaseExpired handles a join or sync timeout by continuing without the late members.
-func (g *Groups) phaseExpired(now Time, gr *group) {
+func (g *Groups) phaseExpired(now store.Time, gr *group) {
 	if gr.state == PreparingRebalance {
 		if gr.memberAdded && now < gr.initialEnd {
 			gr.memberAdded = false
-			g.timers.set(&gr.phase, min(now+Time(g.settings.InitialRebalanceDelay), gr.initialEnd))
+			g.SetTimer(&gr.phase, min(now+store.Time(g.settings.InitialRebalanceDelay), gr.initialEnd))
 			return
 		}
 		g.completeJoin(now, gr)
 		return
 	}
 	before := gr.members.len()
-	var cause Cause
+	var cause store.Cause
 	for m := range gr.members.all() {
 		if !m.synced {
-			cause = g.removeTimedOut(m, reasonRebalanceTimeout)
+			cause = g.removeTimedOut(m, store.ReasonRebalanceTimeout)
 		}
 	}
 	if gr.members.len() < before {
@@ -77,23 +75,23 @@ func (g *Groups) phaseExpired(now Time, gr *group) {
 // completeJoin ends the join phase and starts the next generation with the members that have
 // joined. Static members that have not joined stay in it and need not sync; only their session
 // timeout removes them.
-func (g *Groups) completeJoin(now Time, gr *group) {
+func (g *Groups) completeJoin(now store.Time, gr *group) {
 	for m := range gr.members.all() {
 		if m.joining == nil && m.instance == nil {
-			g.removeTimedOut(m, reasonRebalanceTimeout)
+			g.removeTimedOut(m, store.ReasonRebalanceTimeout)
 		}
 	}
 	if gr.members.len() > 0 && gr.joining == 0 {
-		g.timers.set(&gr.phase, now+Time(max(gr.rebalanceTimeout(), 1000)))
+		g.SetTimer(&gr.phase, now+store.Time(max(gr.rebalanceTimeout(), 1000)))
 		return
 	}
 	gr.initialEnd = 0
 	gr.generation = (gr.generation + 1) & math.MaxInt32
 	if gr.members.len() == 0 {
-		g.timers.stop(&gr.phase)
+		g.StopTimer(&gr.phase)
 		gr.protocol = ""
-		g.enter(now, gr, Empty)
-		g.emit(GroupEmptied, gr, Cause{})
+		g.enter(now, gr, store.Empty)
+		g.emit(store.GroupEmptied, gr, store.Cause{})
 		g.write(gr)
 		return
 	}
@@ -106,7 +104,7 @@ func (g *Groups) completeJoin(now Time, gr *group) {
 	gr.protocol = gr.selectProtocol()
 	g.enter(now, gr, CompletingRebalance)
 	g.write(gr)
-	g.timers.set(&gr.phase, now+Time(gr.rebalanceTimeout()))
+	g.SetTimer(&gr.phase, now+store.Time(gr.rebalanceTimeout()))
 	for m := range gr.members.all() {
 		if m.joining != nil {
 			m.isNew = false

@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
 )
 
 // Records encoded by Apache Kafka 4.4.0's own classes: group g with two members, one of them
@@ -55,26 +57,26 @@ func unhex(t testing.TB, text string) []byte {
 
 func newGroups() *Groups {
 	ids := 0
-	return New(Settings{
-		SessionTimeoutMin: 6000, SessionTimeoutMax: 30 * 60_000, MaxSize: math.MaxInt32, OffsetMetadataMax: 4096, OffsetsRetention: 7 * 24 * 3600_000,
-	}, func() string { ids++; return strconv.Itoa(ids) }, func() Timestamp { return 0 })
+	st := store.New(store.Settings{OffsetMetadataMax: 4096, OffsetsRetention: 7 * 24 * 3600_000}, func() store.Timestamp { return 0 })
+	return New(st, Settings{SessionTimeoutMin: 6000, SessionTimeoutMax: 30 * 60_000, MaxSize: math.MaxInt32},
+		func() string { ids++; return strconv.Itoa(ids) })
 }
 
 // Every version of Kafka's records is read, and written records match Kafka's bytes.
 func TestKafkaOffsets(t *testing.T) {
 	for version, value := range kafkaOffsets {
 		g := newGroups()
-		if err := g.Replay(Record{unhex(t, kafkaOffsetKey), unhex(t, value)}); err != nil {
+		if err := g.Replay(store.Record{Key: unhex(t, kafkaOffsetKey), Value: unhex(t, value)}); err != nil {
 			t.Fatalf("version %d: %v", version, err)
 		}
-		want := Offset{Offset: 42, LeaderEpoch: 7, Metadata: "note"}
+		want := store.Offset{Offset: 42, LeaderEpoch: 7, Metadata: "note"}
 		if version < 3 {
 			want.LeaderEpoch = -1
 		}
 		if version == 4 {
 			want.TopicID = [16]byte{1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16}
 		}
-		g.Committed("g", []Partition{{"orders", 3}, {"orders", 4}}, func(all []Committed) {
+		g.Committed("g", []store.Partition{{Topic: "orders", Index: 3}, {Topic: "orders", Index: 4}}, func(all []store.Committed) {
 			if all[0].Offset == nil || *all[0].Offset != want || all[1].Offset != nil {
 				t.Errorf("version %d: %+v", version, all)
 			}
@@ -83,8 +85,8 @@ func TestKafkaOffsets(t *testing.T) {
 		if version == 4 && hex.EncodeToString(records[0].Key)+hex.EncodeToString(records[0].Value) != kafkaOffsetKey+value {
 			t.Errorf("wrote %x %x, want Kafka's bytes", records[0].Key, records[0].Value)
 		}
-		if err := g.Replay(Record{Key: unhex(t, kafkaOffsetKey)}); err != nil || len(g.groups) != 0 {
-			t.Errorf("version %d: %v, %d groups are left", version, err, len(g.groups))
+		if err := g.Replay(store.Record{Key: unhex(t, kafkaOffsetKey)}); err != nil || g.Len() != 0 {
+			t.Errorf("version %d: %v, %d groups are left", version, err, g.Len())
 		}
 	}
 }
@@ -93,7 +95,7 @@ func TestKafkaGroups(t *testing.T) {
 	for version, value := range kafkaGroups {
 		g := newGroups()
 		for _, v := range []string{kafkaEmpty, value} {
-			if err := g.Replay(Record{unhex(t, kafkaGroupKey), unhex(t, v)}); err != nil {
+			if err := g.Replay(store.Record{Key: unhex(t, kafkaGroupKey), Value: unhex(t, v)}); err != nil {
 				t.Fatalf("version %d: %v", version, err)
 			}
 		}
@@ -103,7 +105,7 @@ func TestKafkaGroups(t *testing.T) {
 		}
 		gr := g.groups["g"]
 		a, b := gr.members.byID["a-1"], gr.members.byID["i-2"]
-		if gr.state != Stable || gr.generation != 12 || gr.protocol != "range" || gr.leader != b || (b.instance != nil) != (version >= 3) {
+		if gr.state != store.Stable || gr.generation != 12 || gr.protocol != "range" || gr.leader != b || (b.instance != nil) != (version >= 3) {
 			t.Errorf("version %d: %+v", version, gr)
 		}
 		if a.sessionTimeout != 45000 || version > 0 && a.rebalanceTimeout != 300_000 || !bytes.Equal(a.assignment, []byte{5}) {
@@ -120,20 +122,20 @@ func TestKafkaGroups(t *testing.T) {
 func TestReplayRejectsUnreadableRecords(t *testing.T) {
 	g := newGroups()
 	for _, r := range [][2]string{{kafkaGroupKey, kafkaGroups[3]}, {kafkaOffsetKey, kafkaOffsets[4]}} {
-		if err := g.Replay(Record{unhex(t, r[0]), unhex(t, r[1])}); err != nil {
+		if err := g.Replay(store.Record{Key: unhex(t, r[0]), Value: unhex(t, r[1])}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	before := live(g)
-	group := func(change func(v *kmsg.GroupMetadataValue)) Record {
+	group := func(change func(v *kmsg.GroupMetadataValue)) store.Record {
 		var v kmsg.GroupMetadataValue
 		if err := v.ReadFrom(unhex(t, kafkaGroups[3])); err != nil {
 			t.Fatal(err)
 		}
 		change(&v)
-		return Record{unhex(t, kafkaGroupKey), v.AppendTo(nil)}
+		return store.Record{Key: unhex(t, kafkaGroupKey), Value: v.AppendTo(nil)}
 	}
-	for name, r := range map[string]Record{
+	for name, r := range map[string]store.Record{
 		"no key":               {nil, unhex(t, kafkaEmpty)},
 		"half a version":       {[]byte{0}, unhex(t, kafkaEmpty)},
 		"unknown record type":  {unhex(t, "0003000167"), unhex(t, kafkaEmpty)},
@@ -167,7 +169,7 @@ func TestReplayAcceptsOldVersions(t *testing.T) {
 		{MemberID: "m", SessionTimeoutMillis: 1},
 	}}
 	g := newGroups()
-	for _, r := range []Record{
+	for _, r := range []store.Record{
 		{unhex(t, "0000"+kafkaOffsetKey[4:]), unhex(t, kafkaOffsets[0])},
 		{unhex(t, kafkaGroupKey), value.AppendTo(nil)},
 	} {
@@ -186,12 +188,12 @@ func TestReplayAcceptsOldVersions(t *testing.T) {
 func TestLiveRecordsResumes(t *testing.T) {
 	g := newGroups()
 	for _, name := range []string{"c", "a", "", "b"} {
-		g.Commit(1, Membership{Group: name, Generation: -1}, make([]Commit, 1), func([]error) {})
-		g.Commit(1, Membership{Group: name, Generation: -1}, []Commit{{Partition: Partition{"t", 1}}}, func([]error) {})
+		g.Commit(1, store.Membership{Group: name, Generation: -1}, make([]store.Commit, 1), func([]error) {})
+		g.Commit(1, store.Membership{Group: name, Generation: -1}, []store.Commit{{Partition: store.Partition{Topic: "t", Index: 1}}}, func([]error) {})
 	}
 	var written []string
 	chunk := func(from string, more bool) string {
-		return g.LiveRecords(from, func(r Record) bool { written = append(written, showRecord(r)); return more })
+		return g.LiveRecords(from, func(r store.Record) bool { written = append(written, showRecord(r)); return more })
 	}
 	if next := chunk("", false); next != "a" || len(written) != 2 {
 		t.Fatalf("next = %s, records = %q", next, written)
@@ -207,7 +209,7 @@ func TestLiveRecordsResumes(t *testing.T) {
 		t.Fatalf("next = %s, records = %q", next, written)
 	}
 	g.Delete(1, "", func(err error) {
-		if err != nil || g.groups[""] != nil {
+		if err != nil || g.Has("") {
 			t.Errorf("deleting the group with an empty name: %v", err)
 		}
 	})
@@ -219,7 +221,7 @@ func TestSubscription(t *testing.T) {
 		"": false, "\x00\x00\x00\x00\x00": false, "\xff\xff\x00\x00\x00\x00": false, "\x00\x00\x00\x00\x00\x01\x00": false,
 		"\x00\x01\x00\x00\x00\x01\x00\x02t": false, "\x00\x01\xff\xff\xff\xff\x00\x01t": false,
 	} {
-		if got := (subscription{}).read([]byte(text)) != nil; got != want {
+		if got := readTopics(store.Subscription{}, []byte(text)) != nil; got != want {
 			t.Errorf("%q: %t", text, got)
 		}
 	}
@@ -234,11 +236,11 @@ func FuzzReplay(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, key, value []byte) {
 		g := newGroups()
-		if err := g.Replay(Record{unhex(t, kafkaGroupKey), unhex(t, kafkaGroups[3])}); err != nil {
+		if err := g.Replay(store.Record{Key: unhex(t, kafkaGroupKey), Value: unhex(t, kafkaGroups[3])}); err != nil {
 			t.Fatal(err)
 		}
 		before := live(g)
-		if err := g.Replay(Record{key, value}); err != nil {
+		if err := g.Replay(store.Record{Key: key, Value: value}); err != nil {
 			if !equalRecords(before, live(g)) {
 				t.Fatal("a rejected record changed the state")
 			}
@@ -253,12 +255,12 @@ func FuzzReplay(f *testing.F) {
 		if !equalRecords(live(g), live(again)) {
 			t.Fatal("replaying the live records gave a different state")
 		}
-		for now := Time(1); now < 1<<45; now *= 2 {
+		for now := store.Time(1); now < 1<<45; now *= 2 {
 			if now == 1 {
 				g.FinishReplay(now)
 			}
 			g.Advance(now)
-			g.Expire(now, Horizon{Timestamp(now), Timestamp(now)})
+			g.Expire(now, store.Horizon{Now: store.Timestamp(now), Cutoff: store.Timestamp(now)})
 			if what := check(g); what != "" {
 				t.Fatal(what)
 			}
@@ -266,14 +268,14 @@ func FuzzReplay(f *testing.F) {
 	})
 }
 
-// FuzzSubscription compares subscription.read with kmsg's full decoder.
+// FuzzSubscription compares readTopics with kmsg's full decoder.
 func FuzzSubscription(f *testing.F) {
 	f.Add(subscribing("a", "b"))
 	f.Add(subscribing())
 	f.Add([]byte{0, 3, 0xff, 0xff, 0xff, 0xff})
 	f.Fuzz(func(t *testing.T, metadata []byte) {
-		topics := subscription{}
-		ok := topics.read(metadata) != nil
+		topics := store.Subscription{}
+		ok := readTopics(topics, metadata) != nil
 		var whole kmsg.ConsumerMemberMetadata
 		if err := whole.ReadFrom(metadata); err != nil || whole.Version < 0 || metadata[2] > 127 {
 			return // kmsg reads an array length of -1 as empty, unlike Kafka
@@ -281,7 +283,7 @@ func FuzzSubscription(f *testing.F) {
 		if !ok {
 			t.Fatalf("read(%x) = false, want true", metadata)
 		}
-		want := subscription{}
+		want := store.Subscription{}
 		for _, topic := range whole.Topics {
 			want[topic] = struct{}{}
 		}
@@ -289,26 +291,4 @@ func FuzzSubscription(f *testing.F) {
 			t.Fatalf("topics = %v, want %v", topics, want)
 		}
 	})
-}
-
-// Release 0.1.0 decodes an offset with kmsg and needs value version 4 for the topic ID. A Lifetime
-// changes none of the fields that it reads, and survives Commits.Clamp.
-func TestLifetimeIsStoredInTaggedFields(t *testing.T) {
-	p := Partition{"t", 1}
-	for _, lifetime := range []Lifetime{RetainFor(30 * 86_400_000), CommittedAt(5)} {
-		r := offsetRecord("g", p, offset{Offset{TopicID: [16]byte{8}, Offset: 7, Lifetime: lifetime}, instant{wall: 1000}})
-		var v kmsg.OffsetCommitValue
-		if err := v.ReadFrom(r.Value); err != nil || v.Version != 4 || v.TopicID != [16]byte{8} || v.Offset != 7 || v.CommitTimestamp != 1000 {
-			t.Errorf("value = %+v, %v", v, err)
-		}
-		commits, g := NewCommits(p, [16]byte{8}), newGroups()
-		commits.Replay(r)
-		clear(r.Value)
-		if err := g.Replay(commits.Clamp(0, 0, 3)[0].Record); err != nil {
-			t.Fatal(err)
-		}
-		if got, _ := g.Stored("g", p); got.Offset != 3 || got.Lifetime != lifetime {
-			t.Errorf("clamped offset = %+v, want 3 with %+v", got, lifetime)
-		}
-	}
 }

@@ -12,6 +12,8 @@ import (
 
 	"github.com/cockroachdb/datadriven"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
 )
 
 // TestScenarios runs the files in testdata/scenarios. Each named client uses the member ID,
@@ -55,14 +57,15 @@ type scenario struct {
 	t *testing.T
 	d *datadriven.TestData
 
-	groups   *Groups
-	settings Settings
-	ids      int
-	now      Time
-	expiry   Time // of the next call of Expire
-	log      []Record
-	clients  map[string]*client
-	out      strings.Builder
+	groups    *Groups
+	settings  Settings
+	retention store.Millis
+	ids       int
+	now       store.Time
+	expiry    store.Time // of the next call of Expire
+	log       []store.Record
+	clients   map[string]*client
+	out       strings.Builder
 }
 
 // client is a client's view of its membership.
@@ -77,8 +80,9 @@ func (s *scenario) run() {
 	case "new":
 		s.settings = Settings{
 			SessionTimeoutMin: 6000, SessionTimeoutMax: 30 * 60_000, InitialRebalanceDelay: s.millis("delay", 0),
-			MaxSize: int(s.number("size", 1000)), OffsetMetadataMax: 20, OffsetsRetention: s.millis("retention", 7*24*3600_000),
+			MaxSize: int(s.number("size", 1000)),
 		}
+		s.retention = s.millis("retention", 7*24*3600_000)
 		s.ids = 0
 		s.clients, s.now, s.log = map[string]*client{"nobody": {generation: -1}}, 1, nil
 		s.restart()
@@ -86,7 +90,7 @@ func (s *scenario) run() {
 		s.log = s.log[:len(s.log)-int(s.number("lose", 0))]
 		s.restart()
 	case "pass":
-		s.pass(s.now + Time(s.parse(s.d.CmdArgs[0].Key)))
+		s.pass(s.now + store.Time(s.parse(s.d.CmdArgs[0].Key)))
 	case "join":
 		s.join()
 	case "sync":
@@ -107,7 +111,7 @@ func (s *scenario) run() {
 // expiryInterval is how often a scenario calls Expire.
 const expiryInterval = 10 * 60_000
 
-func (s *scenario) pass(until Time) {
+func (s *scenario) pass(until store.Time) {
 	for {
 		due := min(cmp.Or(s.groups.Deadline(), s.expiry), s.expiry)
 		if due > until {
@@ -116,7 +120,7 @@ func (s *scenario) pass(until Time) {
 		}
 		s.now = max(s.now, due)
 		if s.now == s.expiry {
-			s.groups.Expire(s.now, Horizon{Timestamp(s.now), Timestamp(s.now) - Timestamp(s.settings.OffsetsRetention)})
+			s.groups.Expire(s.now, store.Horizon{Now: store.Timestamp(s.now), Cutoff: store.Timestamp(s.now) - store.Timestamp(s.retention)})
 			s.expiry += expiryInterval
 		}
 		s.groups.Advance(s.now)
@@ -126,7 +130,8 @@ func (s *scenario) pass(until Time) {
 
 func (s *scenario) restart() {
 	s.expiry = s.now + expiryInterval
-	s.groups = New(s.settings, func() string { s.ids++; return strconv.Itoa(s.ids) }, func() Timestamp { return Timestamp(s.now) })
+	st := store.New(store.Settings{OffsetMetadataMax: 20, OffsetsRetention: s.retention}, func() store.Timestamp { return store.Timestamp(s.now) })
+	s.groups = New(st, s.settings, func() string { s.ids++; return strconv.Itoa(s.ids) })
 	for _, r := range s.log {
 		if err := s.groups.Replay(r); err != nil {
 			s.d.Fatalf(s.t, "%v", err)
@@ -232,7 +237,7 @@ func (s *scenario) offsets() {
 	}
 	switch s.d.Cmd {
 	case "commit":
-		var offsets []Commit
+		var offsets []store.Commit
 		for _, arg := range s.d.CmdArgs[1:] {
 			if !strings.Contains(arg.Key, "/") {
 				continue
@@ -241,26 +246,26 @@ func (s *scenario) offsets() {
 			if err != nil {
 				s.d.Fatalf(s.t, "%v", err)
 			}
-			offsets = append(offsets, Commit{partition(arg.Key), Offset{
+			offsets = append(offsets, store.Commit{Partition: partition(arg.Key), Offset: store.Offset{
 				TopicID: [16]byte{byte(s.number("id", 0))}, Offset: int64(n), LeaderEpoch: -1, Metadata: s.text("metadata", ""),
-				Lifetime: RetainFor(s.millis("retention", -1)),
+				Lifetime: store.RetainFor(s.millis("retention", -1)),
 			}})
 		}
 		s.groups.Commit(s.now, s.membership(), offsets, func(partitions []error) { each(partitions, nil) })
 	case "committed":
-		s.groups.Committed(group, nil, func(all []Committed) {
+		s.groups.Committed(group, nil, func(all []store.Committed) {
 			for _, c := range all {
 				s.say("%s/%d: %d", c.Topic, c.Index, c.Offset.Offset)
 			}
 		})
 	case "delete-offsets":
-		s.groups.DeleteOffsets(s.now, group, []Partition{partition(s.d.CmdArgs[0].Key)}, each)
+		s.groups.DeleteOffsets(s.now, group, []store.Partition{partition(s.d.CmdArgs[0].Key)}, each)
 	case "delete-topic":
-		s.groups.DeleteTopicOffsets(map[Topic]bool{{s.d.CmdArgs[0].Key, [16]byte{byte(s.number("id", 0))}}: true})
+		s.groups.DeleteTopicOffsets(map[store.Topic]bool{{s.d.CmdArgs[0].Key, [16]byte{byte(s.number("id", 0))}}: true})
 	case "delete":
 		s.groups.Delete(s.now, group, func(err error) { s.say("%s", show(err)) })
 	case "list":
-		s.groups.List(func(all []Listed) {
+		s.groups.List(func(all []store.Listed) {
 			for _, l := range all {
 				s.say("%s: %s %s", l.Group, l.ProtocolType, l.State)
 			}
@@ -310,9 +315,9 @@ func (s *scenario) named(name string) *client {
 	return s.clients[name]
 }
 
-func (s *scenario) membership() Membership {
+func (s *scenario) membership() store.Membership {
 	_, c := s.client()
-	return Membership{
+	return store.Membership{
 		Group: s.text("group", "g"), Member: s.text("member", c.member), Instance: c.instance,
 		Generation: int32(s.number("generation", int64(c.generation))),
 	}
@@ -339,19 +344,19 @@ func (s *scenario) number(key string, otherwise int64) int64 {
 	return n
 }
 
-func (s *scenario) millis(key string, otherwise Millis) Millis {
+func (s *scenario) millis(key string, otherwise store.Millis) store.Millis {
 	if text := s.text(key, ""); text != "" {
 		return s.parse(text)
 	}
 	return otherwise
 }
 
-func (s *scenario) parse(text string) Millis {
+func (s *scenario) parse(text string) store.Millis {
 	d, err := time.ParseDuration(text)
 	if err != nil {
 		s.d.Fatalf(s.t, "%v", err)
 	}
-	return Millis(d.Milliseconds())
+	return store.Millis(d.Milliseconds())
 }
 
 func show(err error) string {
@@ -361,10 +366,10 @@ func show(err error) string {
 	return err.Error()
 }
 
-func partition(text string) Partition {
+func partition(text string) store.Partition {
 	topic, index, _ := strings.Cut(text, "/")
 	n, _ := strconv.Atoi(index)
-	return Partition{topic, int32(n)}
+	return store.Partition{Topic: topic, Index: int32(n)}
 }
 
 // subscribing returns a consumer's metadata for the given topics.
@@ -376,8 +381,8 @@ func subscribing(topics ...string) []byte {
 	return append(b, 0xff, 0xff, 0xff, 0xff, 0, 0, 0, 0) // no user data, no owned partitions
 }
 
-func showRecord(r Record) string {
-	if versionOf(r.Key) <= offsetKeyVersion {
+func showRecord(r store.Record) string {
+	if r.KeyVersion() < groupKeyVersion {
 		key, value := kmsg.NewOffsetCommitKey(), kmsg.NewOffsetCommitValue()
 		if key.ReadFrom(r.Key) != nil || r.Value != nil && value.ReadFrom(r.Value) != nil {
 			return "corrupt"

@@ -1,9 +1,6 @@
 package classic
 
 const (
-	// RecordBytesMax limits the batch with a group's record, which holds each member's metadata for
-	// the selected protocol and its assignment.
-	RecordBytesMax = 32 << 20
 	// spareBytesMax limits the metadata of all groups that no record needs: each member's for all
 	// protocols but its largest.
 	spareBytesMax = 64 << 20
@@ -12,10 +9,6 @@ const (
 	// idSuffixMax is an upper bound on what a member ID adds to a client ID or instance ID.
 	idSuffixMax = 64
 )
-
-// SetBatchLimit lowers the limit on a group's record to the size of the largest batch that the log
-// accepts, in bytes. It applies to later calls of Join and Sync.
-func (g *Groups) SetBatchLimit(bytes int) { g.batchLimit = min(bytes, RecordBytesMax) }
 
 // footprint is the memory of a member without its assignment, in bytes.
 type footprint struct {
@@ -38,16 +31,17 @@ func footprintOf(j *Join) footprint {
 	return footprint{size + largest, total - largest}
 }
 
-// recordLimit returns the bytes that a group's members and assignments may take together.
+// recordLimit returns the bytes that a group's members and assignments may take together. The
+// record holds each member's metadata for the selected protocol and its assignment.
 func (g *Groups) recordLimit(group, protocolType string) int {
 	const headers = 256 // of the batch, the record and the group
-	return g.batchLimit - headers - len(group) - len(protocolType)
+	return g.BatchLimit() - headers - len(group) - len(protocolType)
 }
 
 // membersLimit returns the bytes that a group's members may take. A quarter of the record is left
 // for the assignments, so that a group that has formed can also sync.
 func (g *Groups) membersLimit(j *Join) int {
-	return g.recordLimit(j.Group, j.ProtocolType) - g.batchLimit/4
+	return g.recordLimit(j.Group, j.ProtocolType) - g.BatchLimit()/4
 }
 
 // fitsRecord reports whether a group's record can hold the given assignment of each member.
@@ -57,30 +51,4 @@ func (g *Groups) fitsRecord(gr *group, assignment func(*member) []byte) bool {
 		size += len(assignment(m))
 	}
 	return size <= g.recordLimit(gr.name, gr.protocolType)
-}
-
-// CheckCommit validates the size of a whole OffsetCommit request with n offsets. Each of its
-// records repeats the group ID, so with a very long one they would dwarf the request.
-func CheckCommit(group string, n int) error {
-	const ordinaryName, excessMax = 256, 4 << 20
-	switch {
-	case len(group) > nameMax:
-		return ErrInvalidGroupID
-	case int64(len(group)-ordinaryName)*int64(n) > excessMax:
-		return ErrCommitTooLarge
-	}
-	return nil
-}
-
-// RecordBytes returns the approximate size of the record that commits c for a group.
-func (c *Commit) RecordBytes(group string) int {
-	return int(offsetBytes(group, c.Partition, offset{Offset: c.Offset}))
-}
-
-// Count returns the number of a group's members and committed offsets, in constant time.
-func (g *Groups) Count(group string) (members, offsets int) {
-	if gr := g.groups[group]; gr != nil {
-		return gr.members.len(), gr.offsetCount
-	}
-	return 0, 0
 }

@@ -1,19 +1,15 @@
 package classic
 
-import "bytes"
+import (
+	"bytes"
 
-// Membership identifies a member and its generation. Generation -1 with an empty Member is a
-// non-member, such as a consumer with manual assignment.
-type Membership struct {
-	Group, Member string
-	Instance      *string
-	Generation    int32
-}
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
+)
 
 // Sync is a SyncGroup request. The leader's carries all members' assignments. Groups copies what it
 // keeps.
 type Sync struct {
-	Membership
+	store.Membership
 	ProtocolType, Protocol *string // nil if not given (before SyncGroup v5)
 	Assignments            map[string][]byte
 }
@@ -26,7 +22,7 @@ type Synced struct {
 }
 
 // Sync handles SyncGroup.
-func (g *Groups) Sync(now Time, s *Sync, respond func(Synced)) {
+func (g *Groups) Sync(now store.Time, s *Sync, respond func(Synced)) {
 	m, err := g.memberAt(s.Membership)
 	if err != nil {
 		respond(Synced{Err: err})
@@ -38,14 +34,14 @@ func (g *Groups) Sync(now Time, s *Sync, respond func(Synced)) {
 		respond(Synced{Err: ErrInconsistentProtocol})
 	case gr.state == PreparingRebalance:
 		respond(Synced{Err: ErrRebalanceInProgress})
-	case gr.state == Stable:
+	case gr.state == store.Stable:
 		m.synced = true
 		g.renewSession(now, m)
 		respond(gr.synced(m))
-	case m == gr.leader && g.stateBytes() > stateBytesMax:
-		respond(Synced{Err: ErrStateLimit})
+	case m == gr.leader && g.StateBytes() > store.StateBytesMax:
+		respond(Synced{Err: store.ErrStateLimit})
 	case m == gr.leader && !g.assign(gr, s.Assignments):
-		respond(Synced{Err: ErrGroupFull})
+		respond(Synced{Err: store.ErrGroupFull})
 	default:
 		m.synced = true
 		m.respondSync(Synced{Err: ErrRebalanceInProgress}) // an earlier Sync was abandoned
@@ -53,8 +49,8 @@ func (g *Groups) Sync(now Time, s *Sync, respond func(Synced)) {
 		if m != gr.leader {
 			return
 		}
-		g.enter(now, gr, Stable)
-		g.emit(RebalanceCompleted, gr, Cause{})
+		g.enter(now, gr, store.Stable)
+		g.emit(store.RebalanceCompleted, gr, store.Cause{})
 		g.write(gr)
 		for m := range gr.members.all() {
 			if m.syncing != nil {
@@ -82,23 +78,23 @@ func (g *Groups) assign(gr *group, assignments map[string][]byte) bool {
 }
 
 // memberAt looks up the member that a request names and checks its generation.
-func (g *Groups) memberAt(m Membership) (*member, error) {
+func (g *Groups) memberAt(m store.Membership) (*member, error) {
 	if m.Group == "" {
-		return nil, ErrInvalidGroupID
+		return nil, store.ErrInvalidGroupID
 	}
 	gr := g.groups[m.Group]
 	if gr == nil {
-		return nil, ErrUnknownMember
+		return nil, store.ErrUnknownMember
 	}
 	found, err := gr.member(m.Member, m.Instance)
 	if err == nil && m.Generation != gr.generation {
-		return nil, ErrIllegalGeneration
+		return nil, store.ErrIllegalGeneration
 	}
 	return found, err
 }
 
 // Heartbeat handles Heartbeat.
-func (g *Groups) Heartbeat(now Time, m Membership, respond func(error)) {
+func (g *Groups) Heartbeat(now store.Time, m store.Membership, respond func(error)) {
 	found, err := g.memberAt(m)
 	if err == nil {
 		g.keepAlive(now, found)
@@ -110,7 +106,7 @@ func (g *Groups) Heartbeat(now Time, m Membership, respond func(error)) {
 }
 
 // keepAlive renews a member's session, except for a new member, which cannot know its ID yet.
-func (g *Groups) keepAlive(now Time, m *member) {
+func (g *Groups) keepAlive(now store.Time, m *member) {
 	if !m.isNew {
 		g.renewSession(now, m)
 	}
@@ -124,16 +120,16 @@ type Leaving struct {
 }
 
 // Leave handles LeaveGroup. The response has one error, or nil, per member.
-func (g *Groups) Leave(now Time, group string, leaving []Leaving, respond func(members []error, err error)) {
+func (g *Groups) Leave(now store.Time, group string, leaving []Leaving, respond func(members []error, err error)) {
 	if group == "" {
-		respond(nil, ErrInvalidGroupID)
+		respond(nil, store.ErrInvalidGroupID)
 		return
 	}
 	errs := make([]error, len(leaving))
 	gr, left := g.groups[group], false
-	var cause Cause
+	var cause store.Cause
 	for i, l := range leaving {
-		errs[i] = ErrUnknownMember
+		errs[i] = store.ErrUnknownMember
 		if gr == nil {
 			continue
 		}
@@ -147,8 +143,8 @@ func (g *Groups) Leave(now Time, group string, leaving []Leaving, respond func(m
 		}
 		m, err := gr.member(l.Member, l.Instance)
 		if errs[i] = err; err == nil {
-			g.remove(m, ErrUnknownMember)
-			left, cause = true, m.cause(reasonLeft, l.Reason)
+			g.remove(m, store.ErrUnknownMember)
+			left, cause = true, m.cause(store.ReasonLeft, l.Reason)
 		}
 	}
 	if left {

@@ -1,6 +1,9 @@
 package coordinator
 
-import "github.com/oncemq/oncemq/internal/consumergroup/classic"
+import (
+	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
+)
 
 // Caller describes the sender of a request. Closing either channel cancels the wait, but not the
 // request.
@@ -16,7 +19,7 @@ type Caller struct {
 }
 
 // handler executes a request on the shard's goroutine, and calls respond once, then or later.
-type handler[A any] func(g *classic.Groups, now classic.Time, respond func(A))
+type handler[A any] func(g *classic.Groups, now store.Time, respond func(A))
 
 // pending is a request that was queued for a shard.
 type pending[A any] struct {
@@ -51,7 +54,7 @@ func executeOn[A any](s *shard, caller Caller, needsReadIndex func(A) bool, hand
 // round. That applies to reads, and to rejections, which can make a client discard its state.
 func start[A any](s *shard, caller Caller, needsReadIndex func(A) bool, handle handler[A]) (pending[A], error) {
 	p := pending[A]{s, make(chan struct{}), make(chan A, 1)}
-	q := func(s *shard, now classic.Time) {
+	q := func(s *shard, now store.Time) {
 		handle(s.groups, now, func(a A) { s.hold(response{send: func() { p.reply <- a }, needsReadIndex: needsReadIndex(a)}) })
 		close(p.taken)
 	}

@@ -4,16 +4,17 @@ import (
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
 )
 
 // Commit handles OffsetCommit. Unless err is set, it returns one error, or nil, per offset. The
 // topic IDs must come from this node's Topics. A commit that exceeds one batch is not atomic.
-func (c *Coordinator) Commit(caller Caller, m classic.Membership, offsets []classic.Commit) (partitions []error, err error) {
+func (c *Coordinator) Commit(caller Caller, m store.Membership, offsets []store.Commit) (partitions []error, err error) {
 	s, err := c.shardForWrite(m.Group)
 	if err != nil {
 		return nil, err
 	}
-	if err := classic.CheckCommit(m.Group, len(offsets)); err != nil {
+	if err := store.CheckCommit(m.Group, len(offsets)); err != nil {
 		return nil, err
 	}
 	next := func(first int) int {
@@ -23,8 +24,8 @@ func (c *Coordinator) Commit(caller Caller, m classic.Membership, offsets []clas
 		}
 		return end
 	}
-	return executeRows(s, caller, len(offsets), next, rowResults.failed, func(g *classic.Groups, now classic.Time, first, end int) (a rowResults) {
-		var ordered []classic.Commit
+	return executeRows(s, caller, len(offsets), next, rowResults.failed, func(g *classic.Groups, now store.Time, first, end int) (a rowResults) {
+		var ordered []store.Commit
 		if ordered, a.err = s.orderByTopicID(m.Group, offsets[first:end]); a.err == nil {
 			g.Commit(now, m, ordered, func(rows []error) { a.rows = rows })
 		}
@@ -38,7 +39,7 @@ func (c *Coordinator) Commit(caller Caller, m classic.Membership, offsets []clas
 //
 // It returns ErrLoading if the stored offset may belong to a topic that this node does not know
 // yet.
-func (s *shard) orderByTopicID(groupID string, offsets []classic.Commit) ([]classic.Commit, error) {
+func (s *shard) orderByTopicID(groupID string, offsets []store.Commit) ([]store.Commit, error) {
 	ordered := slices.Clone(offsets)
 	for i, c := range offsets {
 		stored, ok := s.groups.Stored(groupID, c.Partition)

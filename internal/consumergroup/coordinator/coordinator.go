@@ -15,11 +15,13 @@ import (
 	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
 )
 
 // Config holds the broker's consumer group settings.
 type Config struct {
-	Groups classic.Settings
+	Classic classic.Settings
+	Offsets store.Settings
 	// SweepInterval is the time between scans for offsets of deleted topics
 	// (offsets.retention.check.interval.ms).
 	SweepInterval time.Duration
@@ -247,8 +249,8 @@ func PartitionOf(groupID string, partitions int) int32 {
 }
 
 // time returns the monotonic time for sessions and other timeouts. It starts at 1.
-func (c *Coordinator) time() classic.Time {
-	return classic.Time(1 + monotonicNow().Sub(c.began).Milliseconds())
+func (c *Coordinator) time() store.Time {
+	return store.Time(1 + monotonicNow().Sub(c.began).Milliseconds())
 }
 
 // monotonicNow reads the clock of the package's timers. Only differences of its readings are used.
@@ -257,8 +259,8 @@ func (c *Coordinator) time() classic.Time {
 func monotonicNow() time.Time { return time.Now() }
 
 // timestamp returns the wall clock time that is stored with commits and groups.
-func (c *Coordinator) timestamp() classic.Timestamp {
-	return classic.Timestamp(c.node.ClusterTime().UnixMilli())
+func (c *Coordinator) timestamp() store.Timestamp {
+	return store.Timestamp(c.node.ClusterTime().UnixMilli())
 }
 
 // newID generates the random part of a member ID.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 )
@@ -115,7 +116,7 @@ func TestLeadershipLostAndWon(t *testing.T) {
 			t.Fatal(err)
 		}
 		read := new(call).run(func() error { _, err := a.committed("g"); return err })
-		rejection := new(call).run(func() error { return a.groups.Heartbeat(Caller{}, classic.Membership{Group: "g", Member: "of b"}) })
+		rejection := new(call).run(func() error { return a.groups.Heartbeat(Caller{}, store.Membership{Group: "g", Member: "of b"}) })
 		if lost.done || read.done || rejection.done {
 			t.Fatalf("a deposed leader responded: %+v %+v %+v", lost, read, rejection)
 		}
@@ -152,9 +153,9 @@ func TestDeposedLeaderDoesNotRespond(t *testing.T) {
 		synctest.Wait()
 		for name, f := range map[string]func() error{
 			"fetch offset":   func() error { _, err := a.committed("g"); return err },
-			"unknown member": func() error { return a.groups.Heartbeat(Caller{}, classic.Membership{Group: "g", Member: "of b"}) },
+			"unknown member": func() error { return a.groups.Heartbeat(Caller{}, store.Membership{Group: "g", Member: "of b"}) },
 			"delete missing offset": func() error {
-				_, err := a.groups.DeleteOffsets(Caller{}, "g", []classic.Partition{{Topic: "t", Index: 1}})
+				_, err := a.groups.DeleteOffsets(Caller{}, "g", []store.Partition{{Topic: "t", Index: 1}})
 				return err
 			},
 			"delete group without records": func() error { return a.groups.Delete(Caller{}, []string{"h"})[0].Err },
@@ -261,7 +262,7 @@ func TestCorruptRecordsAreSkipped(t *testing.T) {
 		if err := n.commitOffset("g", 7); err != nil {
 			t.Fatal(err)
 		}
-		b, h, _ := encode([]classic.Record{{Key: []byte("nonsense")}, {Key: []byte{0, 99}, Value: []byte{1}}}, 1)
+		b, h, _ := encode([]store.Record{{Key: []byte("nonsense")}, {Key: []byte{0, 99}, Value: []byte{1}}}, 1)
 		c.append(&partition.Submission{Batch: b, Header: h})
 		compressed := append([]byte(nil), b...)
 		compressed[22] = 1

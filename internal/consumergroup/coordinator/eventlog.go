@@ -3,7 +3,7 @@ package coordinator
 import (
 	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
 )
 
 // eventBreakdown is what the summary of a burst of events reports.
@@ -23,22 +23,22 @@ func (s *shard) holdEvents() {
 	}})
 }
 
-func (c *Coordinator) logEvent(e classic.Event) {
+func (c *Coordinator) logEvent(e store.Event) {
 	group := loglimit.Text(e.Group)
 	switch e.Kind {
-	case classic.RebalanceStarted:
+	case store.RebalanceStarted:
 		c.events.Info("consumer group rebalance started", causeAttrs(group, e.Cause)...)
-	case classic.RebalanceCompleted:
+	case store.RebalanceCompleted:
 		c.events.Info("consumer group rebalance completed", "group", group, "generation", e.Generation,
 			"members", e.Members, "protocol", loglimit.Text(e.Protocol))
-	case classic.GroupEmptied:
+	case store.GroupEmptied:
 		c.events.Info("consumer group is empty", "group", group, "generation", e.Generation)
-	case classic.MemberTimedOut:
+	case store.MemberTimedOut:
 		c.events.Warn("consumer group member removed", causeAttrs(group, e.Cause)...)
 	}
 }
 
-func causeAttrs(group string, c classic.Cause) []any {
+func causeAttrs(group string, c store.Cause) []any {
 	attrs := []any{
 		"group", group, "reason", c.Reason, "member_id", loglimit.Text(c.Member),
 		"client_id", loglimit.Text(c.ClientID), "client_host", loglimit.Text(c.ClientHost),

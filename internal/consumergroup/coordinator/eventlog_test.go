@@ -10,6 +10,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
 )
 
 // wantOnly checks that the lines since the last call contain one text each, in order.
@@ -34,7 +35,7 @@ func joinRequest(group, member string) *classic.Join {
 // joinAndSync makes a member the leader of a Stable group, and returns its ID.
 func (n *fakeNode) joinAndSync(j *classic.Join) string {
 	joined := n.groups.Join(Caller{}, j)
-	member := classic.Membership{Group: j.Group, Member: joined.Member, Generation: joined.Generation}
+	member := store.Membership{Group: j.Group, Member: joined.Member, Generation: joined.Generation}
 	sync := &classic.Sync{Membership: member, Assignments: map[string][]byte{joined.Member: {1}}}
 	if synced := n.groups.Sync(Caller{}, sync); joined.Err != nil || synced.Err != nil {
 		n.t.Errorf("join: %v, sync: %v", joined.Err, synced.Err)

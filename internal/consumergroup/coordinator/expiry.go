@@ -4,13 +4,13 @@ import (
 	"math"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
 )
 
 // expiring schedules offset expiry. Each round asks the node for a new cutoff, outside the shard's
 // goroutine. One round runs at a time.
 type expiring struct {
-	due   classic.Time
+	due   store.Time
 	found chan cutoffResult
 }
 
@@ -21,7 +21,7 @@ type cutoffResult struct {
 
 // scheduleExpiry sets the time of the next round.
 func (s *shard) scheduleExpiry() {
-	s.expiring.due = s.c.time() + classic.Time(s.c.config.Groups.ExpiryInterval())
+	s.expiring.due = s.c.time() + store.Time(s.c.config.Offsets.ExpiryInterval())
 }
 
 // askCutoff starts a round, unless there is nothing that could expire or no space for tombstones.
@@ -44,7 +44,7 @@ func (s *shard) expire(result cutoffResult) {
 		s.c.log.Debug("offset expiry postponed", "partition", s.id.index, "error", result.err)
 		return
 	}
-	s.groups.Expire(s.c.time(), classic.Horizon{
-		Now: classic.Timestamp(result.now.UnixMilli()), Cutoff: classic.Timestamp(result.cutoff.UnixMilli()),
+	s.groups.Expire(s.c.time(), store.Horizon{
+		Now: store.Timestamp(result.now.UnixMilli()), Cutoff: store.Timestamp(result.cutoff.UnixMilli()),
 	})
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
 )
 
 // step is a wall clock error that is much larger than the retention.
@@ -29,12 +30,12 @@ func wantOffset(t *testing.T, n *fakeNode, want int64) {
 }
 
 // joinAlone makes a stable group "g" with one member and a session timeout of 10 s.
-func joinAlone(t *testing.T, n *fakeNode) classic.Membership {
+func joinAlone(t *testing.T, n *fakeNode) store.Membership {
 	t.Helper()
 	joined := n.groups.Join(Caller{}, &classic.Join{
 		Group: "g", SessionTimeout: 10_000, RebalanceTimeout: 10_000, ProtocolType: "connect", Protocols: []classic.Protocol{{Name: "p"}},
 	})
-	m := classic.Membership{Group: "g", Member: joined.Member, Generation: joined.Generation}
+	m := store.Membership{Group: "g", Member: joined.Member, Generation: joined.Generation}
 	if err := errors.Join(joined.Err, n.groups.Sync(Caller{}, &classic.Sync{Membership: m}).Err); err != nil {
 		t.Fatal(err)
 	}
@@ -146,7 +147,7 @@ func TestSessionsIgnoreClockSteps(t *testing.T) {
 				t.Fatalf("step %v: heartbeat within the session timeout: %v", skew, err)
 			}
 			pass(11 * time.Second)
-			if err := n.groups.Heartbeat(Caller{}, m); !errors.Is(err, classic.ErrUnknownMember) {
+			if err := n.groups.Heartbeat(Caller{}, m); !errors.Is(err, store.ErrUnknownMember) {
 				t.Fatalf("step %v: heartbeat after the session timeout: %v", skew, err)
 			}
 		})
@@ -158,7 +159,7 @@ func TestSessionsIgnoreClockSteps(t *testing.T) {
 func TestExpiryNeedsTheMajorityCutoff(t *testing.T) {
 	within(t, 3, Config{}, func(t *testing.T, c *cluster) {
 		n := c.nodes[0]
-		n.groups.config.Groups.OffsetsRetention = 60_000
+		n.groups.config.Offsets.OffsetsRetention = 60_000
 		n.restart()
 		mustCommit(t, n, 7)
 		pass(retention - time.Minute)
@@ -180,9 +181,9 @@ func TestOwnRetentionSurvivesRewriteAndFailover(t *testing.T) {
 			within(t, nodes, Config{RewriteBytesMin: 1000}, func(t *testing.T, c *cluster) {
 				n := c.nodes[0]
 				n.restart()
-				if _, err := n.groups.Commit(Caller{}, classic.Membership{Group: "g", Generation: -1}, []classic.Commit{{
-					Partition: classic.Partition{Topic: "t"},
-					Offset:    classic.Offset{TopicID: [16]byte{8}, Offset: 7, Lifetime: classic.RetainFor(classic.Millis(own.Milliseconds()))},
+				if _, err := n.groups.Commit(Caller{}, store.Membership{Group: "g", Generation: -1}, []store.Commit{{
+					Partition: store.Partition{Topic: "t"},
+					Offset:    store.Offset{TopicID: [16]byte{8}, Offset: 7, Lifetime: store.RetainFor(store.Millis(own.Milliseconds()))},
 				}}); err != nil {
 					t.Fatal(err)
 				}

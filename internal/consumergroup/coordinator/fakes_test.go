@@ -16,6 +16,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -72,10 +73,10 @@ const batchLimit = 16 << 20
 // retention is offsets.retention.minutes of the majority.
 const retention = 3 * time.Hour
 
-var groupSettings = classic.Settings{
-	SessionTimeoutMin: 6_000, SessionTimeoutMax: 1_800_000, InitialRebalanceDelay: 3_000, MaxSize: 100, OffsetMetadataMax: 4096,
-	OffsetsRetention: classic.Millis(retention.Milliseconds()), OffsetsInterval: 600_000,
-}
+var (
+	classicSettings = classic.Settings{SessionTimeoutMin: 6_000, SessionTimeoutMax: 1_800_000, InitialRebalanceDelay: 3_000, MaxSize: 100}
+	offsetSettings  = store.Settings{OffsetMetadataMax: 4096, OffsetsRetention: store.Millis(retention.Milliseconds()), OffsetsInterval: 600_000}
+)
 
 // within runs a test on n nodes in a synctest bubble.
 func within(t *testing.T, n int, config Config, test func(t *testing.T, c *cluster)) {
@@ -85,7 +86,7 @@ func within(t *testing.T, n int, config Config, test func(t *testing.T, c *clust
 		c.apply(&metadata.RegisterNode{Node: 1, Nonce: metadata.ID{1}, Host: "h", Port: 1})
 		c.apply(&metadata.CreateTopic{Name: metadata.OffsetsTopic, ID: metadata.ID{9}, Partitions: [][]int32{{1}}})
 		c.apply(&metadata.CreateTopic{Name: "t", ID: metadata.ID{8}, Partitions: [][]int32{{1}, {1}}})
-		config.Groups = groupSettings
+		config.Classic, config.Offsets = classicSettings, offsetSettings
 		if config.SweepInterval == 0 {
 			config.SweepInterval = time.Hour
 		}
@@ -404,8 +405,8 @@ func (n *fakeNode) commitOffset(groupID string, offset int64) error {
 
 // commitToTopic is commitOffset for the topic "t" with a given id.
 func (n *fakeNode) commitToTopic(groupID string, id metadata.ID, offset int64) error {
-	rows, err := n.groups.Commit(Caller{}, classic.Membership{Group: groupID, Generation: -1}, []classic.Commit{{
-		Partition: classic.Partition{Topic: "t"}, Offset: classic.Offset{TopicID: id, Offset: offset, LeaderEpoch: -1},
+	rows, err := n.groups.Commit(Caller{}, store.Membership{Group: groupID, Generation: -1}, []store.Commit{{
+		Partition: store.Partition{Topic: "t"}, Offset: store.Offset{TopicID: id, Offset: offset, LeaderEpoch: -1},
 	}})
 	if err == nil {
 		err = rows[0]
@@ -415,7 +416,7 @@ func (n *fakeNode) commitToTopic(groupID string, id metadata.ID, offset int64) e
 
 // committed returns a group's committed offset, or -1.
 func (n *fakeNode) committed(groupID string) (int64, error) {
-	r := n.groups.Committed(Caller{}, []OffsetQuery{{groupID, []classic.Partition{{Topic: "t"}}}})[0]
+	r := n.groups.Committed(Caller{}, []OffsetQuery{{groupID, []store.Partition{{Topic: "t"}}}})[0]
 	rows, err := r.Value, r.Err
 	if err != nil || rows[0].Offset == nil {
 		return -1, err

@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 )
@@ -82,7 +82,7 @@ func (s *shard) replay(b []byte, h batch.Header, unread *unreadable) {
 	for r, err := range record.All(append([]byte(nil), b[batch.HeaderSize:]...), h) {
 		if err == nil {
 			at = r.Offset
-			err = s.groups.Replay(classic.Record{Key: r.Key, Value: r.Value})
+			err = s.groups.Replay(store.Record{Key: r.Key, Value: r.Value})
 		}
 		if err != nil {
 			unread.note(at, err)
@@ -91,7 +91,7 @@ func (s *shard) replay(b []byte, h batch.Header, unread *unreadable) {
 }
 
 // encode builds a batch of about batchBytes from the first n records.
-func encode(records []classic.Record, milliseconds int64) (b []byte, h batch.Header, n int) {
+func encode(records []store.Record, milliseconds int64) (b []byte, h batch.Header, n int) {
 	b = make([]byte, batch.HeaderSize, batch.HeaderSize+1024)
 	for n < len(records) && (n == 0 || len(b)+len(records[n].Key)+len(records[n].Value) <= batchBytes) {
 		b = record.Append(b, int32(n), records[n].Key, records[n].Value)

@@ -7,11 +7,12 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
 )
 
 // Join handles JoinGroup. It blocks until the join phase ends.
 func (c *Coordinator) Join(caller Caller, j *classic.Join) classic.Joined {
-	a, err := execute(c.shardForJoin, caller, j.Group, func(a classic.Joined) bool { return a.Err != nil }, func(g *classic.Groups, now classic.Time, respond func(classic.Joined)) {
+	a, err := execute(c.shardForJoin, caller, j.Group, func(a classic.Joined) bool { return a.Err != nil }, func(g *classic.Groups, now store.Time, respond func(classic.Joined)) {
 		g.SetBatchLimit(c.groupBatchLimit())
 		g.Join(now, j, respond)
 	})
@@ -21,7 +22,7 @@ func (c *Coordinator) Join(caller Caller, j *classic.Join) classic.Joined {
 
 // Sync handles SyncGroup. It blocks until the group leader has sent the assignment.
 func (c *Coordinator) Sync(caller Caller, s *classic.Sync) classic.Synced {
-	a, err := execute(c.shardForWrite, caller, s.Group, func(a classic.Synced) bool { return a.Err != nil }, func(g *classic.Groups, now classic.Time, respond func(classic.Synced)) {
+	a, err := execute(c.shardForWrite, caller, s.Group, func(a classic.Synced) bool { return a.Err != nil }, func(g *classic.Groups, now store.Time, respond func(classic.Synced)) {
 		g.SetBatchLimit(c.groupBatchLimit())
 		g.Sync(now, s, respond)
 	})
@@ -39,8 +40,8 @@ func (c *Coordinator) groupBatchLimit() int {
 }
 
 // Heartbeat handles Heartbeat.
-func (c *Coordinator) Heartbeat(caller Caller, m classic.Membership) error {
-	a, err := execute(c.shardForGroup, caller, m.Group, isError, func(g *classic.Groups, now classic.Time, respond func(error)) { g.Heartbeat(now, m, respond) })
+func (c *Coordinator) Heartbeat(caller Caller, m store.Membership) error {
+	a, err := execute(c.shardForGroup, caller, m.Group, isError, func(g *classic.Groups, now store.Time, respond func(error)) { g.Heartbeat(now, m, respond) })
 	return cmp.Or(err, a)
 }
 
@@ -60,7 +61,7 @@ func always[A any](A) bool { return true }
 
 // Leave handles LeaveGroup. Unless err is set, it returns one error, or nil, per member.
 func (c *Coordinator) Leave(caller Caller, groupID string, leaving []classic.Leaving) (members []error, err error) {
-	a, err := execute(c.shardForWrite, caller, groupID, rowResults.failed, func(g *classic.Groups, now classic.Time, respond func(rowResults)) {
+	a, err := execute(c.shardForWrite, caller, groupID, rowResults.failed, func(g *classic.Groups, now store.Time, respond func(rowResults)) {
 		g.Leave(now, groupID, leaving, func(members []error, err error) { respond(rowResults{members, err}) })
 	})
 	return a.rows, cmp.Or(err, a.err)
@@ -69,12 +70,12 @@ func (c *Coordinator) Leave(caller Caller, groupID string, leaving []classic.Lea
 // OffsetQuery asks for the offsets of one consumer group: of all partitions if Partitions is nil.
 type OffsetQuery struct {
 	Group      string
-	Partitions []classic.Partition
+	Partitions []store.Partition
 }
 
 // Committed handles OffsetFetch. A query's result has one row per partition, with a nil Offset if
 // none is committed.
-func (c *Coordinator) Committed(caller Caller, queries []OffsetQuery) []Result[[]classic.Committed] {
+func (c *Coordinator) Committed(caller Caller, queries []OffsetQuery) []Result[[]store.Committed] {
 	steps := make([]OffsetQuery, 0, len(queries))
 	for _, q := range queries {
 		for len(q.Partitions) > stepItems {
@@ -82,7 +83,7 @@ func (c *Coordinator) Committed(caller Caller, queries []OffsetQuery) []Result[[
 		}
 		steps = append(steps, q)
 	}
-	parts := (&bulk[OffsetQuery, []classic.Committed]{
+	parts := (&bulk[OffsetQuery, []store.Committed]{
 		items: steps, group: func(q OffsetQuery) string { return q.Group },
 		cost: func(g *classic.Groups, q OffsetQuery) (handled, gathered int) {
 			if q.Partitions != nil {
@@ -91,8 +92,8 @@ func (c *Coordinator) Committed(caller Caller, queries []OffsetQuery) []Result[[
 			_, offsets := g.Count(q.Group)
 			return offsets, offsets
 		},
-		run: func(g *classic.Groups, _ classic.Time, q OffsetQuery) (r Result[[]classic.Committed]) {
-			g.Committed(q.Group, q.Partitions, func(rows []classic.Committed) { r.Value = rows })
+		run: func(g *classic.Groups, _ store.Time, q OffsetQuery) (r Result[[]store.Committed]) {
+			g.Committed(q.Group, q.Partitions, func(rows []store.Committed) { r.Value = rows })
 			return r
 		},
 	}).execute(c, caller)
@@ -117,7 +118,7 @@ func (c *Coordinator) Describe(caller Caller, groupIDs []string) []Result[*class
 			members, _ := g.Count(id)
 			return members, members
 		},
-		run: func(g *classic.Groups, _ classic.Time, id string) (r Result[*classic.Description]) {
+		run: func(g *classic.Groups, _ store.Time, id string) (r Result[*classic.Description]) {
 			g.Describe(id, func(d *classic.Description) { r.Value = d })
 			return r
 		},
@@ -133,7 +134,7 @@ func (c *Coordinator) Delete(caller Caller, groupIDs []string) []Result[struct{}
 			_, offsets := g.Count(id)
 			return offsets, 0
 		},
-		run: func(g *classic.Groups, now classic.Time, id string) (r Result[struct{}]) {
+		run: func(g *classic.Groups, now store.Time, id string) (r Result[struct{}]) {
 			g.Delete(now, id, func(err error) { r.Err = err })
 			return r
 		},
@@ -142,15 +143,15 @@ func (c *Coordinator) Delete(caller Caller, groupIDs []string) []Result[struct{}
 
 // DeleteOffsets handles OffsetDelete. Unless err is set, it returns one error, or nil, per
 // partition.
-func (c *Coordinator) DeleteOffsets(caller Caller, groupID string, partitions []classic.Partition) (rows []error, err error) {
+func (c *Coordinator) DeleteOffsets(caller Caller, groupID string, partitions []store.Partition) (rows []error, err error) {
 	s, err := c.shardForWrite(groupID)
 	if err != nil {
 		return nil, err
 	}
 	next := func(first int) int { return min(first+stepItems, len(partitions)) }
-	return executeRows(s, caller, len(partitions), next, always, func(g *classic.Groups, now classic.Time, first, end int) (a rowResults) {
+	return executeRows(s, caller, len(partitions), next, always, func(g *classic.Groups, now store.Time, first, end int) (a rowResults) {
 		g.DeleteOffsets(now, groupID, partitions[first:end], func(rows []error, err error) { a = rowResults{rows, err} })
-		if first > 0 && errors.Is(a.err, classic.ErrGroupNotFound) { // it ended with its last offset
+		if first > 0 && errors.Is(a.err, store.ErrGroupNotFound) { // it ended with its last offset
 			return rowResults{rows: make([]error, end-first)}
 		}
 		return a
@@ -159,8 +160,8 @@ func (c *Coordinator) DeleteOffsets(caller Caller, groupID string, partitions []
 
 // List handles ListGroups. It returns all groups that this node coordinates, or ErrLoading while
 // any of its partitions is loading.
-func (c *Coordinator) List(caller Caller) ([]classic.Listed, error) {
-	var all []classic.Listed
+func (c *Coordinator) List(caller Caller) ([]store.Listed, error) {
+	var all []store.Listed
 	var total gathering
 	topic, ok := c.node.Topics().ByName(metadata.OffsetsTopic)
 	for i := 0; ok && i < len(topic.Partitions); i++ {
@@ -174,7 +175,7 @@ func (c *Coordinator) List(caller Caller) ([]classic.Listed, error) {
 		if err != nil {
 			return nil, err
 		}
-		listed, err := executeOn(s, caller, always, func(g *classic.Groups, _ classic.Time, respond func([]classic.Listed)) { g.List(respond) })
+		listed, err := executeOn(s, caller, always, func(g *classic.Groups, _ store.Time, respond func([]store.Listed)) { g.List(respond) })
 		if err != nil { // leadership moved; the new leader will list these groups
 			return nil, ErrLoading
 		}

@@ -3,7 +3,7 @@ package coordinator
 import (
 	"time"
 
-	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
@@ -41,7 +41,7 @@ func (r *rewriting) grow(bytes int) {
 
 // rewrite returns the next chunk of live state, if one is due. Only one chunk is in flight at a
 // time, and a rewrite starts only if the disk has space for it.
-func (s *shard) rewrite() []classic.Record {
+func (s *shard) rewrite() []store.Record {
 	r := &s.rewriting
 	due := r.logBytes >= s.c.config.RewriteBytesMin && r.logBytes > rewriteFactor*s.groups.Bytes()
 	if r.stage == notRewriting && due && s.c.node.OffsetsHeadroom() > s.groups.Bytes() {
@@ -50,9 +50,9 @@ func (s *shard) rewrite() []classic.Record {
 	if r.stage != writing || r.chunks > 0 || s.c.diskFull() {
 		return nil
 	}
-	var chunk []classic.Record
+	var chunk []store.Record
 	size := 0
-	r.next = s.groups.LiveRecords(r.next, func(one classic.Record) bool {
+	r.next = s.groups.LiveRecords(r.next, func(one store.Record) bool {
 		chunk = append(chunk, one)
 		size += len(one.Key) + len(one.Value)
 		return size < batchBytes

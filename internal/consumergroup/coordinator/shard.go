@@ -9,6 +9,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 )
@@ -61,11 +62,11 @@ type shard struct {
 	rewriting               rewriting
 	sweeping                sweeping
 	expiring                expiring
-	clockCheck              classic.Time // when the next check for a wall clock step is due
+	clockCheck              store.Time // when the next check for a wall clock step is due
 }
 
 // request is a request queued for a shard.
-type request func(s *shard, now classic.Time)
+type request func(s *shard, now store.Time)
 
 // response is a deferred response. One that has no record of its own needs a ReadIndex round,
 // because a newer coordinator could have made it stale.
@@ -93,7 +94,7 @@ func (c *Coordinator) newShard(at partitionID, p Partition, term batch.Term) *sh
 	return &shard{
 		c: c, id: at, partition: p, term: term,
 		queue: make(chan request, queueMax), ended: make(chan struct{}),
-		groups:        classic.New(c.config.Groups, c.newID, c.timestamp),
+		groups:        classic.New(store.New(c.config.Offsets, c.timestamp), c.config.Classic, c.newID),
 		appendResults: make(chan appendResult, maxInFlight), readIndexDone: make(chan error, 1),
 		rewriting: rewriting{trimmed: make(chan struct{}, 1)}, sweeping: sweeping{found: make(chan sweepResult, 1)},
 		expiring: expiring{found: make(chan cutoffResult, 1)},
@@ -242,7 +243,7 @@ func (s *shard) flush() error {
 
 // enqueue makes batches of records. Batch timestamps come from this node's own clock, because the
 // partition validates them against it; expiry does not use them.
-func (s *shard) enqueue(records []classic.Record, rewrite bool) {
+func (s *shard) enqueue(records []store.Record, rewrite bool) {
 	for len(records) > 0 {
 		b, header, n := encode(records, s.c.now().UnixMilli())
 		s.batches++

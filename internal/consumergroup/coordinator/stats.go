@@ -4,6 +4,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
 )
 
 // Stats are a coordinator's metrics.
@@ -17,13 +18,13 @@ type Stats struct {
 	Committed []GroupOffset
 	Unlisted  int64
 	// Listed holds the groups whose names are valid UTF-8, up to the requested limit.
-	Listed []classic.Listed
+	Listed []store.Listed
 }
 
 // GroupOffset is a consumer group's committed offset for one partition.
 type GroupOffset struct {
 	Group string
-	classic.Partition
+	store.Partition
 	Offset int64
 }
 
@@ -31,7 +32,7 @@ type GroupOffset struct {
 // partitions that are loading or losing leadership.
 func (c *Coordinator) Stats(caller Caller, offsetsMax int) Stats {
 	v := Stats{
-		Groups: map[string]int64{classic.Empty: 0, classic.PreparingRebalance: 0, classic.CompletingRebalance: 0, classic.Stable: 0},
+		Groups: map[string]int64{store.Empty: 0, classic.PreparingRebalance: 0, classic.CompletingRebalance: 0, store.Stable: 0},
 		Loads:  c.loads.Load(), Skipped: c.skipped.Load(),
 	}
 	for _, s := range c.allShards() {
@@ -39,7 +40,7 @@ func (c *Coordinator) Stats(caller Caller, offsetsMax int) Stats {
 			continue
 		}
 		remaining := offsetsMax - len(v.Committed)
-		here, err := executeOn(s, caller, func(Stats) bool { return false }, func(g *classic.Groups, _ classic.Time, respond func(Stats)) { respond(shardStats(g, remaining)) })
+		here, err := executeOn(s, caller, func(Stats) bool { return false }, func(g *classic.Groups, _ store.Time, respond func(Stats)) { respond(shardStats(g, remaining)) })
 		if err != nil {
 			continue
 		}
@@ -55,8 +56,8 @@ func (c *Coordinator) Stats(caller Caller, offsetsMax int) Stats {
 
 // shardStats returns the metrics of one partition's groups.
 func shardStats(g *classic.Groups, offsetsMax int) Stats {
-	var groups []classic.Listed
-	g.List(func(all []classic.Listed) { groups = all })
+	var groups []store.Listed
+	g.List(func(all []store.Listed) { groups = all })
 	v := Stats{Groups: make(map[string]int64)}
 	for _, one := range groups {
 		v.Groups[one.State]++
@@ -68,7 +69,7 @@ func shardStats(g *classic.Groups, offsetsMax int) Stats {
 		if v.Listed = append(v.Listed, one); len(v.Committed) == offsetsMax {
 			continue
 		}
-		g.Committed(one.Group, nil, func(offsets []classic.Committed) {
+		g.Committed(one.Group, nil, func(offsets []store.Committed) {
 			for _, o := range offsets[:min(count, offsetsMax-len(v.Committed))] {
 				v.Committed = append(v.Committed, GroupOffset{one.Group, o.Partition, o.Offset.Offset})
 				v.Unlisted--

@@ -7,13 +7,14 @@ import (
 	"testing/synctest"
 
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
 )
 
 // manyOffsets returns commits for n partitions of "t".
-func manyOffsets(n int) []classic.Commit {
-	offsets := make([]classic.Commit, n)
+func manyOffsets(n int) []store.Commit {
+	offsets := make([]store.Commit, n)
 	for i := range offsets {
-		offsets[i] = classic.Commit{Partition: classic.Partition{Topic: "t", Index: int32(i)}, Offset: classic.Offset{TopicID: [16]byte{8}}}
+		offsets[i] = store.Commit{Partition: store.Partition{Topic: "t", Index: int32(i)}, Offset: store.Offset{TopicID: [16]byte{8}}}
 	}
 	return offsets
 }
@@ -25,7 +26,7 @@ func TestLargeCommitLetsOtherGroupsThrough(t *testing.T) {
 		n.restart()
 		c.set(func() { c.held = true })
 		large := new(call).run(func() error {
-			rows, err := n.groups.Commit(Caller{}, classic.Membership{Group: "large", Generation: -1}, manyOffsets(3*stepItems))
+			rows, err := n.groups.Commit(Caller{}, store.Membership{Group: "large", Generation: -1}, manyOffsets(3*stepItems))
 			return errors.Join(append(rows, err)...)
 		})
 		small := new(call).run(func() error { return n.commitOffset("small", 1) })
@@ -57,7 +58,7 @@ func TestDeposedCoordinatorFailsAllSteps(t *testing.T) {
 			return nil
 		})
 		commit := new(call).run(func() error {
-			_, err := n.groups.Commit(Caller{}, classic.Membership{Group: "g", Generation: 1}, manyOffsets(2*stepItems))
+			_, err := n.groups.Commit(Caller{}, store.Membership{Group: "g", Generation: 1}, manyOffsets(2*stepItems))
 			return err
 		})
 		if describe.done || commit.done {
@@ -82,7 +83,7 @@ func TestBulkReadLimits(t *testing.T) {
 		b := bulk[string, bool]{
 			items: make([]string, gatheredMax/perGroup+2), group: itself,
 			cost: func(*classic.Groups, string) (int, int) { return perGroup, perGroup },
-			run:  func(*classic.Groups, classic.Time, string) Result[bool] { ran++; return Result[bool]{Value: true} },
+			run:  func(*classic.Groups, store.Time, string) Result[bool] { ran++; return Result[bool]{Value: true} },
 		}
 		if got := len(b.step(nil, 1, []int{0, 1, 2, 3, 4, 5}, &gathering{large: true})); got != 3 {
 			t.Errorf("a step ran %d items, want 3", got)
@@ -108,10 +109,10 @@ func TestLargestGroupFitsOneBatch(t *testing.T) {
 		n := c.nodes[0]
 		n.restart()
 		j := &classic.Join{Group: "g", SessionTimeout: 10_000, ProtocolType: "x", Protocols: []classic.Protocol{{Name: "p", Metadata: make([]byte, batchLimit)}}}
-		if err := n.groups.Join(Caller{}, j).Err; !errors.Is(err, classic.ErrGroupFull) {
+		if err := n.groups.Join(Caller{}, j).Err; !errors.Is(err, store.ErrGroupFull) {
 			t.Fatalf("join above max.message.bytes = %v, want ErrGroupFull", err)
 		}
-		records := []classic.Record{{Value: make([]byte, batchBytes/2)}, {Value: make([]byte, batchLimit-100)}}
+		records := []store.Record{{Value: make([]byte, batchBytes/2)}, {Value: make([]byte, batchLimit-100)}}
 		if _, _, n := encode(records, 1); n != 1 {
 			t.Errorf("the batch holds %d records, want 1", n)
 		}
@@ -126,11 +127,11 @@ func TestLargestGroupLeavesRoomInItsBatch(t *testing.T) {
 		joined := n.groups.Join(Caller{}, &classic.Join{Group: "g", SessionTimeout: 10_000, ProtocolType: "x", Protocols: []classic.Protocol{{Name: "p"}}})
 		assign := func(bytes int) error {
 			return n.groups.Sync(Caller{}, &classic.Sync{
-				Membership:  classic.Membership{Group: "g", Member: joined.Member, Generation: joined.Generation},
+				Membership:  store.Membership{Group: "g", Member: joined.Member, Generation: joined.Generation},
 				Assignments: map[string][]byte{joined.Member: make([]byte, bytes)},
 			}).Err
 		}
-		if err := assign(batchLimit - batchBytes); !errors.Is(err, classic.ErrGroupFull) {
+		if err := assign(batchLimit - batchBytes); !errors.Is(err, store.ErrGroupFull) {
 			t.Errorf("assignment that leaves no room = %v, want ErrGroupFull", err)
 		}
 		if err := assign(batchLimit - batchBytes - 1000); err != nil {

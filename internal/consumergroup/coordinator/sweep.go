@@ -4,13 +4,13 @@ import (
 	"maps"
 	"math"
 
-	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
 )
 
 // sweeping finds and deletes the offsets of deleted topics. Until then they are not served, because
 // readers compare topic IDs. One sweep runs at a time.
 type sweeping struct {
-	due   classic.Time
+	due   store.Time
 	found chan sweepResult
 	// refreshed is set once the metadata was refreshed after the load. From then on Node.Topics
 	// includes the creation of every topic that a stored offset names.
@@ -18,7 +18,7 @@ type sweeping struct {
 }
 
 type sweepResult struct {
-	deleted map[classic.Topic]bool
+	deleted map[store.Topic]bool
 	err     error // of the metadata refresh
 }
 
@@ -36,7 +36,7 @@ func (s *shard) sweep() {
 			return
 		}
 		view := s.c.node.Topics()
-		maps.DeleteFunc(topics, func(t classic.Topic, _ bool) bool {
+		maps.DeleteFunc(topics, func(t store.Topic, _ bool) bool {
 			known, ok := view.ByName(t.Name)
 			return ok && known.ID == t.ID
 		})
@@ -50,7 +50,7 @@ func (s *shard) finishSweep(result sweepResult) {
 	if len(result.deleted) > 0 && !s.c.diskFull() { // else the next sweep finds them again
 		s.groups.DeleteTopicOffsets(result.deleted)
 	}
-	s.sweeping.due = now + classic.Time(s.c.config.SweepInterval.Milliseconds())
+	s.sweeping.due = now + store.Time(s.c.config.SweepInterval.Milliseconds())
 	if s.sweeping.refreshed = s.sweeping.refreshed || result.err == nil; !s.sweeping.refreshed {
 		s.sweeping.due = min(s.sweeping.due, now+refreshRetry)
 	}

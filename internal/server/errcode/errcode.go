@@ -16,6 +16,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/partition"
@@ -166,21 +167,21 @@ var errorCodes = []struct {
 	{coordinator.ErrNotCoordinator, NotCoordinator},
 	{coordinator.ErrDiskFull, CoordinatorNotAvailable},
 	{controller.ErrOutcomeUnknown, RequestTimedOut},
-	{classic.ErrMetadataTooLarge, OffsetMetadataTooLarge},
-	{classic.ErrCommitTooLarge, InvalidCommitOffsetSize},
-	{classic.ErrIllegalGeneration, IllegalGeneration},
+	{store.ErrMetadataTooLarge, OffsetMetadataTooLarge},
+	{store.ErrCommitTooLarge, InvalidCommitOffsetSize},
+	{store.ErrIllegalGeneration, IllegalGeneration},
 	{classic.ErrInconsistentProtocol, InconsistentGroupProtocol},
-	{classic.ErrInvalidGroupID, InvalidGroupID},
-	{classic.ErrUnknownMember, UnknownMemberID},
+	{store.ErrInvalidGroupID, InvalidGroupID},
+	{store.ErrUnknownMember, UnknownMemberID},
 	{classic.ErrInvalidSessionTimeout, InvalidSessionTimeout},
 	{classic.ErrRebalanceInProgress, RebalanceInProgress},
-	{classic.ErrNonEmptyGroup, NonEmptyGroup},
-	{classic.ErrGroupNotFound, GroupIDNotFound},
+	{store.ErrNonEmptyGroup, NonEmptyGroup},
+	{store.ErrGroupNotFound, GroupIDNotFound},
 	{classic.ErrMemberIDRequired, MemberIDRequired},
-	{classic.ErrGroupFull, GroupMaxSizeReached},
-	{classic.ErrFencedInstance, FencedInstanceID},
-	{classic.ErrGroupSubscribed, GroupSubscribedToTopic},
-	{classic.ErrStateLimit, CoordinatorNotAvailable},
+	{store.ErrGroupFull, GroupMaxSizeReached},
+	{store.ErrFencedInstance, FencedInstanceID},
+	{store.ErrGroupSubscribed, GroupSubscribedToTopic},
+	{store.ErrStateLimit, CoordinatorNotAvailable},
 	{context.DeadlineExceeded, RequestTimedOut},
 	{context.Canceled, RequestTimedOut},
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
 	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
@@ -37,7 +38,7 @@ func (h *Handler) DescribeGroups(c *request.Call, req *kmsg.DescribeGroupsReques
 		case r.Value != nil:
 			r.Err = size.grow(descriptionBytes(r.Value))
 		case r.Err == nil && c.Version() >= 6:
-			r.Err = classic.ErrGroupNotFound
+			r.Err = store.ErrGroupNotFound
 		}
 	}
 	resp := kmsg.NewPtrDescribeGroupsResponse()
@@ -66,9 +67,9 @@ func (h *Handler) describedGroup(id string, found *classic.Description, err erro
 	switch {
 	case err != nil:
 		text := fmt.Sprintf("group %s: %s", loglimit.Text(id), h.groupMessage(err))
-		row.ErrorMessage, row.State = &text, classic.Dead
+		row.ErrorMessage, row.State = &text, store.Dead
 	case found == nil:
-		row.State = classic.Dead
+		row.State = store.Dead
 	default:
 		row.State, row.ProtocolType, row.Protocol = found.State, found.ProtocolType, found.Protocol
 		row.Members = make([]kmsg.DescribeGroupsResponseGroupMember, len(found.Members))

@@ -10,8 +10,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/consumergroup/classic"
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/security/acl"
@@ -259,8 +259,8 @@ func TestOffsetFetchSeesTopicCreatedDuringRequest(t *testing.T) {
 			return nil
 		}
 		h.Node.Mu.Unlock()
-		if _, err := h.Coordinator.Commit(coordinator.Caller{}, classic.Membership{Group: "b", Generation: -1}, []classic.Commit{{
-			Partition: classic.Partition{Topic: "t"}, Offset: classic.Offset{TopicID: metadata.ID{77}, Offset: 9},
+		if _, err := h.Coordinator.Commit(coordinator.Caller{}, store.Membership{Group: "b", Generation: -1}, []store.Commit{{
+			Partition: store.Partition{Topic: "t"}, Offset: store.Offset{TopicID: metadata.ID{77}, Offset: 9},
 		}}); err != nil {
 			t.Fatal(err)
 		}

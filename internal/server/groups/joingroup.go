@@ -6,6 +6,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -16,7 +17,7 @@ func (h *Handler) JoinGroup(c *request.Call, req *kmsg.JoinGroupRequest) error {
 	j := classic.Join{
 		Group: req.Group, Member: req.MemberID, Instance: req.InstanceID,
 		ClientID: string(c.ClientID), ClientHost: hostText(c.RemoteAddr),
-		SessionTimeout: classic.Millis(req.SessionTimeoutMillis), RebalanceTimeout: classic.Millis(req.RebalanceTimeoutMillis),
+		SessionTimeout: store.Millis(req.SessionTimeoutMillis), RebalanceTimeout: store.Millis(req.RebalanceTimeoutMillis),
 		ProtocolType: req.ProtocolType, Protocols: make([]classic.Protocol, len(req.Protocols)),
 		NeedID:  c.Version() >= 4 && req.InstanceID == nil,
 		CanSkip: c.Version() >= 9,

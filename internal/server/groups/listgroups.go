@@ -9,6 +9,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -21,16 +22,16 @@ const classicGroup = "classic"
 func (h *Handler) ListGroups(c *request.Call, req *kmsg.ListGroupsRequest) error {
 	caller, done := h.readingCallerOf(c)
 	defer done()
-	listed, err := []classic.Listed(nil), coordinator.ErrLoading
+	listed, err := []store.Listed(nil), coordinator.ErrLoading
 	if !h.hasLeaderlessOffsetsPartition() {
 		listed, err = h.coordinator.List(caller)
 	}
 	wanted := make(map[string]bool)
-	for _, state := range []string{classic.Empty, classic.PreparingRebalance, classic.CompletingRebalance, classic.Stable} {
+	for _, state := range []string{store.Empty, classic.PreparingRebalance, classic.CompletingRebalance, store.Stable} {
 		wanted[state] = matchesFilter(req.StatesFilter, state) && matchesFilter(req.TypesFilter, classicGroup)
 	}
 	guard := c.Guard(c.Ctx)
-	listed = slices.DeleteFunc(listed, func(g classic.Listed) bool { return !wanted[g.State] || !guard.ListsGroup(g.Group) })
+	listed = slices.DeleteFunc(listed, func(g store.Listed) bool { return !wanted[g.State] || !guard.ListsGroup(g.Group) })
 	const response, row = 16, 40 // upper bounds on the fixed parts
 	size := response
 	for i := range listed {

@@ -4,7 +4,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -17,7 +17,7 @@ func (h *Handler) OffsetCommit(c *request.Call, req *kmsg.OffsetCommitRequest) e
 	size := response
 	resp := kmsg.NewPtrOffsetCommitResponse()
 	resp.Topics = make([]kmsg.OffsetCommitResponseTopic, len(req.Topics))
-	var offsets []classic.Commit
+	var offsets []store.Commit
 	var rows []*kmsg.OffsetCommitResponseTopicPartition // parallel to offsets
 	for i := range req.Topics {
 		requested, out := &req.Topics[i], &resp.Topics[i]
@@ -35,9 +35,9 @@ func (h *Handler) OffsetCommit(c *request.Call, req *kmsg.OffsetCommitRequest) e
 				row.ErrorCode = int16(errcode.UnknownTopicOrPartition)
 			default:
 				rows = append(rows, row)
-				offsets = append(offsets, classic.Commit{
-					Partition: classic.Partition{Topic: known.Name, Index: p.Partition},
-					Offset: classic.Offset{
+				offsets = append(offsets, store.Commit{
+					Partition: store.Partition{Topic: known.Name, Index: p.Partition},
+					Offset: store.Offset{
 						TopicID: known.ID, Offset: p.Offset, LeaderEpoch: p.LeaderEpoch, Metadata: orEmpty(p.Metadata),
 						Lifetime: requestedLifetime(c.Version(), req.RetentionTimeMillis, p.Timestamp),
 					},
@@ -46,7 +46,7 @@ func (h *Handler) OffsetCommit(c *request.Call, req *kmsg.OffsetCommitRequest) e
 		}
 	}
 	if len(offsets) > 0 {
-		errs, err := h.coordinator.Commit(callerOf(c), classic.Membership{
+		errs, err := h.coordinator.Commit(callerOf(c), store.Membership{
 			Group: req.Group, Member: req.MemberID, Instance: req.InstanceID, Generation: req.Generation,
 		}, offsets)
 		for i, row := range rows {
@@ -60,14 +60,14 @@ func (h *Handler) OffsetCommit(c *request.Call, req *kmsg.OffsetCommitRequest) e
 
 // requestedLifetime returns what a commit asks for its expiry: v1 has a timestamp per partition,
 // v2-4 a retention time, and later versions neither.
-func requestedLifetime(version int16, retentionMillis, timestamp int64) classic.Lifetime {
+func requestedLifetime(version int16, retentionMillis, timestamp int64) store.Lifetime {
 	switch version {
 	case 1:
-		return classic.CommittedAt(classic.Timestamp(timestamp))
+		return store.CommittedAt(store.Timestamp(timestamp))
 	case 2, 3, 4:
-		return classic.RetainFor(classic.Millis(retentionMillis))
+		return store.RetainFor(store.Millis(retentionMillis))
 	default:
-		return classic.Lifetime{}
+		return store.Lifetime{}
 	}
 }
 

@@ -3,8 +3,8 @@ package groups
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/consumergroup/classic"
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -17,7 +17,7 @@ func (h *Handler) OffsetDelete(c *request.Call, req *kmsg.OffsetDeleteRequest) e
 	size := response
 	resp := kmsg.NewPtrOffsetDeleteResponse()
 	resp.Topics = make([]kmsg.OffsetDeleteResponseTopic, len(req.Topics))
-	var partitions []classic.Partition
+	var partitions []store.Partition
 	var rows []*kmsg.OffsetDeleteResponseTopicPartition // parallel to partitions
 	for i, requested := range req.Topics {
 		known, out := find.ByName(requested.Topic), &resp.Topics[i]
@@ -29,7 +29,7 @@ func (h *Handler) OffsetDelete(c *request.Call, req *kmsg.OffsetDeleteRequest) e
 				row.ErrorCode = int16(find.NotFoundCode(errcode.UnknownTopicOrPartition, errcode.NotCoordinator))
 				continue
 			}
-			rows, partitions = append(rows, row), append(partitions, classic.Partition{Topic: known.Name, Index: p.Partition})
+			rows, partitions = append(rows, row), append(partitions, store.Partition{Topic: known.Name, Index: p.Partition})
 		}
 	}
 	errs, err := []error(nil), coordinator.ErrNotCoordinator

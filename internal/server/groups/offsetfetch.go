@@ -5,8 +5,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/consumergroup/classic"
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -62,7 +62,7 @@ type groupFetch struct {
 	// topics has a row without an offset for each requested partition. It is nil if all committed
 	// offsets are requested.
 	topics []kmsg.OffsetFetchResponseGroupTopic
-	coordinator.Result[[]classic.Committed]
+	coordinator.Result[[]store.Committed]
 }
 
 // singleGroup converts a request before v8 to the batched form.
@@ -101,8 +101,8 @@ func (f *groupFetch) plan(version int16, find *request.TopicResolver, requested 
 	if requested.Topics == nil {
 		return query
 	}
-	query.Partitions, f.topics = []classic.Partition{}, make([]kmsg.OffsetFetchResponseGroupTopic, len(requested.Topics))
-	seen := make(map[classic.Partition]bool)
+	query.Partitions, f.topics = []store.Partition{}, make([]kmsg.OffsetFetchResponseGroupTopic, len(requested.Topics))
+	seen := make(map[store.Partition]bool)
 	for i, t := range requested.Topics {
 		row, code := &f.topics[i], errcode.None
 		if row.Topic, row.TopicID = t.Topic, t.TopicID; version >= topicIDOffsetsMin {
@@ -178,16 +178,16 @@ func (f *groupFetch) row(version int16, group string) kmsg.OffsetFetchResponseGr
 // groupPartition returns the coordinator's key for a partition. The coordinator looks the name up
 // for each partition while other consumer groups wait, so an overlong name is shortened to one that
 // is still invalid.
-func groupPartition(topic string, index int32) classic.Partition {
+func groupPartition(topic string, index int32) store.Partition {
 	const tooLong = 256
-	return classic.Partition{Topic: topic[:min(len(topic), tooLong)], Index: index}
+	return store.Partition{Topic: topic[:min(len(topic), tooLong)], Index: index}
 }
 
 func uncommitted(partition int32, code errcode.Code) kmsg.OffsetFetchResponseGroupTopicPartition {
 	return kmsg.OffsetFetchResponseGroupTopicPartition{Partition: partition, Offset: -1, LeaderEpoch: -1, Metadata: new(string), ErrorCode: int16(code)}
 }
 
-func fillOffset(row *kmsg.OffsetFetchResponseGroupTopicPartition, o *classic.Offset) {
+func fillOffset(row *kmsg.OffsetFetchResponseGroupTopicPartition, o *store.Offset) {
 	if o != nil && row.ErrorCode == int16(errcode.None) {
 		row.Offset, row.LeaderEpoch, row.Metadata = o.Offset, o.LeaderEpoch, &o.Metadata
 	}
@@ -196,8 +196,8 @@ func fillOffset(row *kmsg.OffsetFetchResponseGroupTopicPartition, o *classic.Off
 // currentOffsets returns the committed offsets for each query, omitting those of topics that the
 // client may not describe, and of deleted topics even if the name was reused. find must come from
 // ConfirmedResolver.
-func (h *Handler) currentOffsets(c *request.Call, caller coordinator.Caller, find *request.TopicResolver, queries []coordinator.OffsetQuery) []coordinator.Result[[]classic.Committed] {
-	type result = coordinator.Result[[]classic.Committed]
+func (h *Handler) currentOffsets(c *request.Call, caller coordinator.Caller, find *request.TopicResolver, queries []coordinator.OffsetQuery) []coordinator.Result[[]store.Committed] {
+	type result = coordinator.Result[[]store.Committed]
 	unconfirmed := func() []result { return slices.Repeat([]result{{Err: coordinator.ErrNotCoordinator}}, len(queries)) }
 	if find.Unconfirmed {
 		return unconfirmed()
@@ -211,7 +211,7 @@ func (h *Handler) currentOffsets(c *request.Call, caller coordinator.Caller, fin
 			}
 		}
 	}
-	outdated := func(o classic.Committed) bool {
+	outdated := func(o store.Committed) bool {
 		if o.Offset == nil {
 			return false
 		}
@@ -235,7 +235,7 @@ func (h *Handler) currentOffsets(c *request.Call, caller coordinator.Caller, fin
 }
 
 // offsetsByTopic builds response rows for current offsets that are sorted by topic.
-func offsetsByTopic(committed []classic.Committed) (topics []kmsg.OffsetFetchResponseGroupTopic) {
+func offsetsByTopic(committed []store.Committed) (topics []kmsg.OffsetFetchResponseGroupTopic) {
 	for _, o := range committed {
 		if o.Offset == nil {
 			continue

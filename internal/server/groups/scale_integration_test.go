@@ -11,6 +11,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
@@ -25,22 +26,22 @@ func TestThirtyLargeSubscriptions(t *testing.T)  { testLargeSubscriptions(t, 30)
 func TestResponseLimit(t *testing.T) {
 	const fit, partitions = 4, 5000
 	servertest.RunWithGroups(t, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
-		offsets, text := make([]classic.Commit, partitions), strings.Repeat("m", 4000)
+		offsets, text := make([]store.Commit, partitions), strings.Repeat("m", 4000)
 		for i := range offsets {
-			offsets[i] = classic.Commit{Partition: classic.Partition{Topic: "t", Index: int32(i)}, Offset: classic.Offset{TopicID: kafkatest.TopicID("t"), Metadata: text}}
+			offsets[i] = store.Commit{Partition: store.Partition{Topic: "t", Index: int32(i)}, Offset: store.Offset{TopicID: kafkatest.TopicID("t"), Metadata: text}}
 		}
 		var ids []string
 		var queries []kmsg.OffsetFetchRequestGroup
 		for i := range fit + 1 { // each on its own partition of __consumer_offsets
 			id := fmt.Sprint(i)
 			ids, queries = append(ids, id), append(queries, kmsg.OffsetFetchRequestGroup{Group: id})
-			if _, err := h.Coordinator.Commit(coordinator.Caller{}, classic.Membership{Group: id, Generation: -1}, offsets); err != nil {
+			if _, err := h.Coordinator.Commit(coordinator.Caller{}, store.Membership{Group: id, Generation: -1}, offsets); err != nil {
 				t.Fatal(err)
 			}
 			joined := h.Coordinator.Join(coordinator.Caller{}, &classic.Join{
 				Group: id, SessionTimeout: 60_000, ProtocolType: "x", Protocols: []classic.Protocol{{Name: "p", Metadata: make([]byte, 20<<20)}},
 			})
-			me := classic.Membership{Group: id, Member: joined.Member, Generation: joined.Generation}
+			me := store.Membership{Group: id, Member: joined.Member, Generation: joined.Generation}
 			if err := h.Coordinator.Sync(coordinator.Caller{}, &classic.Sync{Membership: me}).Err; err != nil {
 				t.Fatal(err)
 			}

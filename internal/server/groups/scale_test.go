@@ -12,8 +12,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/consumergroup/classic"
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
 	"github.com/oncemq/oncemq/internal/testutil/fakenode"
@@ -69,9 +69,9 @@ func testManyGroups(t *testing.T, n int) {
 		for i := range ids {
 			ids[i] = fmt.Sprintf("%08d-0000-4000-8000-000000000000", i)
 			fetch.Groups = append(fetch.Groups, kmsg.OffsetFetchRequestGroup{Group: ids[i]})
-			if _, err := h.Coordinator.Commit(coordinator.Caller{}, classic.Membership{Group: ids[i], Generation: -1}, []classic.Commit{
-				{Partition: classic.Partition{Topic: "t"}, Offset: classic.Offset{TopicID: kafkatest.TopicID("t"), Offset: int64(i)}},
-				{Partition: classic.Partition{Topic: "deleted"}, Offset: classic.Offset{TopicID: metadata.ID{77}}},
+			if _, err := h.Coordinator.Commit(coordinator.Caller{}, store.Membership{Group: ids[i], Generation: -1}, []store.Commit{
+				{Partition: store.Partition{Topic: "t"}, Offset: store.Offset{TopicID: kafkatest.TopicID("t"), Offset: int64(i)}},
+				{Partition: store.Partition{Topic: "deleted"}, Offset: store.Offset{TopicID: metadata.ID{77}}},
 			}); err != nil {
 				t.Fatal(err)
 			}

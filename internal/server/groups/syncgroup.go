@@ -7,6 +7,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -19,7 +20,7 @@ func (h *Handler) SyncGroup(c *request.Call, req *kmsg.SyncGroupRequest) error {
 		assignments[a.MemberID] = a.MemberAssignment
 	}
 	synced := h.coordinator.Sync(longWaitCallerOf(c), &classic.Sync{
-		Membership:   classic.Membership{Group: req.Group, Member: req.MemberID, Instance: req.InstanceID, Generation: req.Generation},
+		Membership:   store.Membership{Group: req.Group, Member: req.MemberID, Instance: req.InstanceID, Generation: req.Generation},
 		ProtocolType: req.ProtocolType, Protocol: req.Protocol, Assignments: assignments,
 	})
 	if errors.Is(synced.Err, coordinator.ErrLoading) {

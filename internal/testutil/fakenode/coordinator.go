@@ -8,6 +8,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
@@ -19,7 +20,7 @@ type coordinatorNode struct {
 
 func (coordinatorNode) OffsetsHeadroom() int64 { return 1 << 40 }
 
-func (coordinatorNode) OffsetsBatchLimit() int { return classic.RecordBytesMax }
+func (coordinatorNode) OffsetsBatchLimit() int { return store.RecordBytesMax }
 
 func (coordinatorNode) ClusterTime() time.Time { return time.Now() }
 
@@ -35,9 +36,9 @@ func (n coordinatorNode) Partition(topic [16]byte, index int32) (coordinator.Par
 
 // NewCoordinator returns a group coordinator on node. It is not started.
 func NewCoordinator(node *Node, log *slog.Logger) *coordinator.Coordinator {
-	settings := classic.Settings{
-		SessionTimeoutMin: 6_000, SessionTimeoutMax: 1_800_000, InitialRebalanceDelay: 3_000, MaxSize: 10_000, OffsetMetadataMax: 4096,
-		OffsetsRetention: 3600_000,
+	config := coordinator.Config{
+		Classic: classic.Settings{SessionTimeoutMin: 6_000, SessionTimeoutMax: 1_800_000, InitialRebalanceDelay: 3_000, MaxSize: 10_000},
+		Offsets: store.Settings{OffsetMetadataMax: 4096, OffsetsRetention: 3600_000}, SweepInterval: time.Minute,
 	}
-	return coordinator.New(coordinator.Config{Groups: settings, SweepInterval: time.Minute}, coordinatorNode{node, node.Changed}, rand.Reader, log, time.Now)
+	return coordinator.New(config, coordinatorNode{node, node.Changed}, rand.Reader, log, time.Now)
 }

@@ -1,4 +1,4 @@
-package classic
+package store
 
 import "cmp"
 
@@ -15,19 +15,20 @@ type Horizon struct{ Now, Cutoff Timestamp }
 // only if its timestamp (see clock.capped) is past its retention by h, and it is also that old on
 // the monotonic clock. The second condition protects a single node, whose Horizon steps with its
 // own wall clock.
-func (g *Groups) Expire(now Time, h Horizon) {
-	reading, retention := g.clock.read(now), g.settings.OffsetsRetention
-	expired := func(s instant) bool {
-		return g.clock.capped(s, reading) <= h.Cutoff && g.clock.age(now, s) >= retention
+func (s *Store) Expire(now Time, h Horizon) {
+	reading, retention := s.clock.read(now), s.settings.OffsetsRetention
+	expired := func(t Instant) bool {
+		return s.clock.capped(t, reading) <= h.Cutoff && s.clock.age(now, t) >= retention
 	}
-	for _, gr := range g.sorted() {
-		idle := gr.state == Stable || expired(gr.since)
-		if gr.state == Stable || gr.state == Empty {
-			g.expireOffsetsOf(gr, func(o offset) bool {
-				switch age := g.clock.age(now, o.committed); o.Lifetime.tag {
+	for _, gr := range s.sorted() {
+		status := gr.members.Status()
+		idle := status.State == Stable || expired(status.Since)
+		if status.State == Stable || status.State == Empty {
+			s.expireOffsetsOf(gr, func(o offset) bool {
+				switch age := s.clock.age(now, o.committed); o.Lifetime.tag {
 				case retentionTag:
 					own := Millis(o.Lifetime.value)
-					return Millis(h.Now-g.clock.capped(o.committed, reading)) >= own && age >= own
+					return Millis(h.Now-s.clock.capped(o.committed, reading)) >= own && age >= own
 				case timestampTag:
 					stamp := Timestamp(o.Lifetime.value)
 					return idle && stamp <= h.Cutoff && age+Millis(o.committed.wall-stamp) >= retention
@@ -36,25 +37,23 @@ func (g *Groups) Expire(now Time, h Horizon) {
 				}
 			})
 		}
-		if gr.state == Empty && gr.pending == 0 && len(gr.offsets) == 0 {
-			g.dropGroup(gr)
+		if status.State == Empty && !status.Awaited && len(gr.offsets) == 0 {
+			gr.members.Drop()
+			s.dropUnused(gr)
 		}
 	}
 }
 
 // expireOffsetsOf removes a group's expired offsets of topics to which no member subscribes.
-func (g *Groups) expireOffsetsOf(gr *group, expired func(offset) bool) {
+func (s *Store) expireOffsetsOf(gr *group, expired func(offset) bool) {
 	candidates := gr.partitionsWhere(func(_ string, o offset) bool { return expired(o) })
 	if len(candidates) == 0 {
 		return
 	}
-	subscribed := gr.subscription()
+	subscribed := gr.members.Subscription()
 	for _, p := range candidates {
 		if !subscribed.has(p.Topic) {
-			g.deleteOffset(gr, p)
+			s.deleteOffset(gr, p)
 		}
 	}
 }
-
-// Len returns the number of groups.
-func (g *Groups) Len() int { return len(g.groups) }

@@ -1,4 +1,4 @@
-package classic
+package store
 
 import (
 	"bytes"
@@ -21,7 +21,7 @@ func NewCommits(partition Partition, topicID [16]byte) *Commits {
 	return &Commits{partition: partition, topicID: topicID, byGroup: map[string]kmsg.OffsetCommitValue{}}
 }
 
-// Replay applies the next record of the log. Like Groups.Replay, it skips an unreadable record.
+// Replay applies the next record of the log. Like Store.Replay, it skips an unreadable record.
 // It does not retain r.
 func (c *Commits) Replay(r Record) {
 	var key kmsg.OffsetCommitKey

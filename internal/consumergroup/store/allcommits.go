@@ -1,4 +1,4 @@
-package classic
+package store
 
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"

@@ -1,10 +1,10 @@
-package classic
+package store
 
 import "container/heap"
 
-// timer calls expired once when it is due.
-type timer struct {
-	expired func(now Time)
+// Timer calls Expired once when it is due. It must not be copied while it is set.
+type Timer struct {
+	Expired func(now Time)
 	due     Time
 	// at is the timer's heap key. Most timers are postponed repeatedly, which updates only due; the
 	// heap is fixed when at is reached.
@@ -12,10 +12,30 @@ type timer struct {
 	heapIndex int // 1-based position in the heap; 0 if not set
 }
 
-// timers is a min-heap ordered by timer.at.
-type timers []*timer
+// IsSet reports whether the timer is running.
+func (x *Timer) IsSet() bool { return x.heapIndex != 0 }
 
-func (t *timers) set(x *timer, due Time) {
+// SetTimer starts a timer, or changes when it is due.
+func (s *Store) SetTimer(x *Timer, due Time) { s.timers.set(x, due) }
+
+// StopTimer stops a timer if it is running.
+func (s *Store) StopTimer(x *Timer) { s.timers.stop(x) }
+
+// Deadline returns the latest time at which Advance must be called, or 0 if no timer is set.
+func (s *Store) Deadline() Time {
+	if len(s.timers) == 0 {
+		return 0
+	}
+	return s.timers[0].at
+}
+
+// Advance fires the session and rebalance timeouts that are due.
+func (s *Store) Advance(now Time) { s.timers.advance(now) }
+
+// timers is a min-heap ordered by Timer.at.
+type timers []*Timer
+
+func (t *timers) set(x *Timer, due Time) {
 	x.due = due
 	switch {
 	case x.heapIndex == 0:
@@ -27,7 +47,7 @@ func (t *timers) set(x *timer, due Time) {
 	}
 }
 
-func (t *timers) stop(x *timer) {
+func (t *timers) stop(x *Timer) {
 	if x.heapIndex != 0 {
 		heap.Remove(t, x.heapIndex-1)
 	}
@@ -43,7 +63,7 @@ func (t *timers) advance(now Time) {
 			continue
 		}
 		heap.Pop(t)
-		x.expired(now)
+		x.Expired(now)
 	}
 }
 
@@ -57,8 +77,8 @@ func (t timers) Swap(i, j int) {
 }
 
 func (t *timers) Push(x any) {
-	*t = append(*t, x.(*timer))
-	x.(*timer).heapIndex = len(*t)
+	*t = append(*t, x.(*Timer))
+	x.(*Timer).heapIndex = len(*t)
 }
 
 func (t *timers) Pop() any {

@@ -1,4 +1,4 @@
-package classic
+package store
 
 import (
 	"cmp"
@@ -24,7 +24,7 @@ type Offset struct {
 // offset is an Offset with the time of its commit.
 type offset struct {
 	Offset
-	committed instant
+	committed Instant
 }
 
 // Commit is one offset in an OffsetCommit request.
@@ -41,26 +41,26 @@ type Committed struct {
 
 // Commit handles OffsetCommit. The response has one error, or nil, per offset. The caller must have
 // checked that the topics exist.
-func (g *Groups) Commit(now Time, m Membership, offsets []Commit, respond func(partitions []error)) {
+func (s *Store) Commit(now Time, m Membership, offsets []Commit, respond func(partitions []error)) {
 	errs := make([]error, len(offsets))
-	if err := cmp.Or(CheckCommit(m.Group, len(offsets)), g.mayCommit(now, m)); err != nil {
+	if err := cmp.Or(CheckCommit(m.Group, len(offsets)), s.mayCommit(now, m, offsets)); err != nil {
 		for i := range errs {
 			errs[i] = err
 		}
 		respond(errs)
 		return
 	}
-	committed := g.clock.read(now)
+	committed := s.clock.read(now)
 	for i, c := range offsets {
 		switch {
-		case len(c.Metadata) > g.settings.OffsetMetadataMax:
+		case len(c.Metadata) > s.settings.OffsetMetadataMax:
 			errs[i] = ErrMetadataTooLarge
-		case !g.canStore(m.Group, c):
+		case !s.canStore(m.Group, c):
 			errs[i] = ErrStateLimit
 		default:
 			o := offset{c.Offset, committed}
-			g.putOffset(g.group(m.Group), c.Partition, o)
-			g.records = append(g.records, offsetRecord(m.Group, c.Partition, o))
+			s.putOffset(s.group(m.Group), c.Partition, o)
+			s.records = append(s.records, offsetRecord(m.Group, c.Partition, o))
 		}
 	}
 	respond(errs)
@@ -68,42 +68,32 @@ func (g *Groups) Commit(now Time, m Membership, offsets []Commit, respond func(p
 
 // canStore reports whether an offset fits the state limits. Replacing an offset with one that is no
 // larger always fits.
-func (g *Groups) canStore(group string, c Commit) bool {
-	if gr := g.groups[group]; gr != nil {
+func (s *Store) canStore(group string, c Commit) bool {
+	if gr := s.groups[group]; gr != nil {
 		if old, ok := gr.offsets[c.Topic][c.Index]; ok {
-			return len(c.Metadata) <= len(old.Metadata) || g.stateBytes() <= stateBytesMax
+			return len(c.Metadata) <= len(old.Metadata) || s.StateBytes() <= StateBytesMax
 		}
 	}
-	return g.stateBytes() <= softLimitBytes
+	return s.StateBytes() <= softLimitBytes
 }
 
 // mayCommit validates the committer's membership. An empty group also accepts commits from
 // non-members.
-func (g *Groups) mayCommit(now Time, m Membership) error {
-	gr := g.groups[m.Group]
+func (s *Store) mayCommit(now Time, m Membership, offsets []Commit) error {
+	gr := s.groups[m.Group]
 	switch {
 	case gr == nil && m.Generation >= 0:
 		// Kafka returns GROUP_ID_NOT_FOUND from OffsetCommit v9, which consumers do not expect
 		// here.
 		return ErrIllegalGeneration
-	case m.Generation < 0 && (gr == nil || gr.state == Empty):
+	case m.Generation < 0 && (gr == nil || gr.members.Status().State == Empty):
 		return nil
 	}
-	found, err := gr.member(m.Member, m.Instance)
-	switch {
-	case err != nil:
-		return err
-	case m.Generation != gr.generation:
-		return ErrIllegalGeneration
-	case gr.state == CompletingRebalance:
-		return ErrRebalanceInProgress
-	}
-	g.keepAlive(now, found)
-	return nil
+	return gr.members.MayCommit(now, m, offsets)
 }
 
 // putOffset sets an offset in memory.
-func (g *Groups) putOffset(gr *group, p Partition, o offset) {
+func (s *Store) putOffset(gr *group, p Partition, o offset) {
 	topic := gr.offsets[p.Topic]
 	if topic == nil {
 		if gr.offsets == nil {
@@ -113,22 +103,22 @@ func (g *Groups) putOffset(gr *group, p Partition, o offset) {
 		gr.offsets[p.Topic] = topic
 	}
 	if old, ok := topic[p.Index]; ok {
-		g.bytes -= offsetBytes(gr.name, p, old)
+		s.bytes -= offsetBytes(gr.name, p, old)
 	} else {
 		gr.offsetCount++
 	}
-	g.bytes += offsetBytes(gr.name, p, o)
+	s.bytes += offsetBytes(gr.name, p, o)
 	topic[p.Index] = o
 }
 
 // removeOffset removes an offset from memory and reports whether it existed.
-func (g *Groups) removeOffset(gr *group, p Partition) bool {
+func (s *Store) removeOffset(gr *group, p Partition) bool {
 	topic := gr.offsets[p.Topic]
 	old, ok := topic[p.Index]
 	if !ok {
 		return false
 	}
-	g.bytes -= offsetBytes(gr.name, p, old)
+	s.bytes -= offsetBytes(gr.name, p, old)
 	gr.offsetCount--
 	if delete(topic, p.Index); len(topic) == 0 {
 		delete(gr.offsets, p.Topic)
@@ -137,16 +127,24 @@ func (g *Groups) removeOffset(gr *group, p Partition) bool {
 }
 
 // deleteOffset removes an offset and writes its tombstone.
-func (g *Groups) deleteOffset(gr *group, p Partition) {
-	if g.removeOffset(gr, p) {
-		g.records = append(g.records, Record{Key: offsetKey(gr.name, p)})
+func (s *Store) deleteOffset(gr *group, p Partition) {
+	if s.removeOffset(gr, p) {
+		s.records = append(s.records, Record{Key: offsetKey(gr.name, p)})
 	}
 }
 
+// MayFetch validates the sender of an OffsetFetch.
+func (s *Store) MayFetch(m Membership) error {
+	if gr := s.groups[m.Group]; gr != nil && m.Member != "" {
+		return gr.members.MayFetch(m)
+	}
+	return nil
+}
+
 // Committed handles OffsetFetch for one group. It responds with one entry per partition, or with
-// all offsets in order if partitions is nil. As for any classic group, membership is not checked.
-func (g *Groups) Committed(group string, partitions []Partition, respond func([]Committed)) {
-	gr := g.groups[group]
+// all offsets in order if partitions is nil.
+func (s *Store) Committed(group string, partitions []Partition, respond func([]Committed)) {
+	gr := s.groups[group]
 	if partitions == nil && gr != nil {
 		partitions = gr.partitions()
 	}
@@ -164,8 +162,8 @@ func (g *Groups) Committed(group string, partitions []Partition, respond func([]
 }
 
 // Stored returns the offset that a group has committed for a partition, if any.
-func (g *Groups) Stored(group string, p Partition) (Offset, bool) {
-	gr := g.groups[group]
+func (s *Store) Stored(group string, p Partition) (Offset, bool) {
+	gr := s.groups[group]
 	if gr == nil {
 		return Offset{}, false
 	}
@@ -192,8 +190,8 @@ func (gr *group) partitionsOf(topic string) []Partition {
 }
 
 // DeleteOffsets handles OffsetDelete. The response has one error, or nil, per partition.
-func (g *Groups) DeleteOffsets(_ Time, group string, partitions []Partition, respond func(partitions []error, err error)) {
-	gr := g.groups[group]
+func (s *Store) DeleteOffsets(_ Time, group string, partitions []Partition, respond func(partitions []error, err error)) {
+	gr := s.groups[group]
 	switch {
 	case group == "":
 		respond(nil, ErrInvalidGroupID)
@@ -201,20 +199,21 @@ func (g *Groups) DeleteOffsets(_ Time, group string, partitions []Partition, res
 	case gr == nil:
 		respond(nil, ErrGroupNotFound)
 		return
-	case gr.state != Empty && gr.protocolType != consumer:
+	}
+	if status := gr.members.Status(); status.State != Empty && status.ProtocolType != ConsumerProtocolType {
 		respond(nil, ErrNonEmptyGroup)
 		return
 	}
-	subscribed := gr.subscription()
+	subscribed := gr.members.Subscription()
 	errs := make([]error, len(partitions))
 	for i, p := range partitions {
 		if subscribed.has(p.Topic) {
 			errs[i] = ErrGroupSubscribed
 			continue
 		}
-		g.deleteOffset(gr, p)
+		s.deleteOffset(gr, p)
 	}
-	g.dropUnused(gr)
+	s.dropUnused(gr)
 	respond(errs, nil)
 }
 
@@ -225,9 +224,9 @@ type Topic struct {
 }
 
 // Topics returns the topics that have committed offsets.
-func (g *Groups) Topics() map[Topic]bool {
+func (s *Store) Topics() map[Topic]bool {
 	topics := make(map[Topic]bool)
-	for _, gr := range g.groups {
+	for _, gr := range s.groups {
 		for name, partitions := range gr.offsets {
 			for _, o := range partitions {
 				topics[Topic{name, o.TopicID}] = true
@@ -239,12 +238,12 @@ func (g *Groups) Topics() map[Topic]bool {
 
 // DeleteTopicOffsets deletes, in all groups, the offsets committed for deleted topics with exactly
 // these topic IDs.
-func (g *Groups) DeleteTopicOffsets(deleted map[Topic]bool) {
-	for _, gr := range g.sorted() {
+func (s *Store) DeleteTopicOffsets(deleted map[Topic]bool) {
+	for _, gr := range s.sorted() {
 		for _, p := range gr.partitionsWhere(func(topic string, o offset) bool { return deleted[Topic{topic, o.TopicID}] }) {
-			g.deleteOffset(gr, p)
+			s.deleteOffset(gr, p)
 		}
-		g.dropUnused(gr)
+		s.dropUnused(gr)
 	}
 }
 

@@ -1,4 +1,4 @@
-package classic
+package store
 
 import (
 	"encoding/binary"

@@ -1,4 +1,4 @@
-package classic
+package store
 
 import "cmp"
 
@@ -8,31 +8,40 @@ type Timestamp int64
 // stepMin is the smallest forward step of the wall clock that CorrectTimestamps acts on.
 const stepMin Millis = 60_000
 
-// instant is the time of a commit or a state change, on both clocks.
-type instant struct {
+// Instant is the time of a commit or a state change, on both clocks.
+type Instant struct {
 	wall Timestamp
 	at   Time // 0 if read from the log
 }
 
-// unknownInstant is older than any cutoff.
-var unknownInstant = instant{wall: -1}
+// UnknownInstant returns an Instant that is older than any cutoff.
+func UnknownInstant() Instant { return Stamped(-1) }
+
+// Stamped returns the Instant for a timestamp from the log.
+func Stamped(t Timestamp) Instant { return Instant{wall: t} }
+
+// Timestamp returns the time to store for s.
+func (s Instant) Timestamp() Timestamp { return s.wall }
+
+// Instant returns the current time on both clocks.
+func (s *Store) Instant(now Time) Instant { return s.clock.read(now) }
 
 // clock relates the wall clock to the monotonic clock.
 type clock struct {
 	wall  func() Timestamp
-	began instant // the end of the replay
+	began Instant // the end of the replay
 	// slowest is the reading at which the wall clock was furthest behind since the last correction.
-	slowest instant
+	slowest Instant
 }
 
 func (c *clock) begin(now Time) {
-	c.began = instant{c.wall(), now}
+	c.began = Instant{c.wall(), now}
 	c.slowest = c.began
 }
 
 // read returns the current time on both clocks.
-func (c *clock) read(now Time) instant {
-	s := instant{c.wall(), now}
+func (c *clock) read(now Time) Instant {
+	s := Instant{c.wall(), now}
 	if s.stepSince(c.slowest) < 0 {
 		c.slowest = s
 	}
@@ -40,52 +49,52 @@ func (c *clock) read(now Time) instant {
 }
 
 // stepSince returns how far the wall clock has stepped forward between two readings.
-func (s instant) stepSince(earlier instant) Millis {
+func (s Instant) stepSince(earlier Instant) Millis {
 	return Millis(s.wall-earlier.wall) - Millis(s.at-earlier.at)
 }
 
 // corrected returns s on the wall clock of the reading now. ok is false if s needs no correction.
-func (s instant) corrected(now instant) (_ instant, ok bool) {
+func (s Instant) corrected(now Instant) (_ Instant, ok bool) {
 	step := now.stepSince(s)
-	return instant{s.wall + Timestamp(step), s.at}, s.at != 0 && step >= stepMin
+	return Instant{s.wall + Timestamp(step), s.at}, s.at != 0 && step >= stepMin
 }
 
 // age returns the time since s. Wall clock steps after the replay do not change it.
-func (c *clock) age(now Time, s instant) Millis {
+func (c *clock) age(now Time, s Instant) Millis {
 	if s.at != 0 {
 		return Millis(now - s.at)
 	}
 	return max(Millis(c.began.wall-s.wall), 0) + Millis(now-c.began.at)
 }
 
-// capped returns the timestamp of s, but no later than the time at which these Groups made or read
+// capped returns the timestamp of s, but no later than the time at which this Store made or read
 // s, on the wall clock of the reading now. Otherwise a clock that was years ahead for a moment
 // would keep an offset for years.
-func (c *clock) capped(s, now instant) Timestamp {
+func (c *clock) capped(s, now Instant) Timestamp {
 	return min(s.wall, now.wall-Timestamp(now.at-cmp.Or(s.at, c.began.at)))
 }
 
-// CorrectTimestamps rewrites the records that these Groups stamped before the wall clock stepped
+// CorrectTimestamps rewrites the records that this Store stamped before the wall clock stepped
 // forward; the next coordinator would otherwise expire them early. Timestamps are never lowered,
 // because the clock may be wrong after a step as well as before it. The call is cheap if there was
 // no step, and should be made every few seconds.
-func (g *Groups) CorrectTimestamps(now Time) {
-	reading := g.clock.read(now)
-	if reading.stepSince(g.clock.slowest) < stepMin {
+func (s *Store) CorrectTimestamps(now Time) {
+	reading := s.clock.read(now)
+	if reading.stepSince(s.clock.slowest) < stepMin {
 		return
 	}
-	g.clock.slowest = reading
-	for _, gr := range g.sorted() {
-		if since, ok := gr.since.corrected(reading); ok && gr.state == Empty {
-			gr.since = since
-			g.write(gr)
+	s.clock.slowest = reading
+	for _, gr := range s.sorted() {
+		status := gr.members.Status()
+		if since, ok := status.Since.corrected(reading); ok && status.State == Empty {
+			gr.members.Restamp(since)
 		}
 		for _, p := range gr.partitions() {
 			o := gr.offsets[p.Topic][p.Index]
 			if committed, ok := o.committed.corrected(reading); ok {
 				o.committed = committed
-				g.putOffset(gr, p, o)
-				g.records = append(g.records, offsetRecord(gr.name, p, o))
+				s.putOffset(gr, p, o)
+				s.records = append(s.records, offsetRecord(gr.name, p, o))
 			}
 		}
 	}

@@ -1,0 +1,29 @@
+package store
+
+import (
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// Release 0.1.0 decodes an offset with kmsg and needs value version 4 for the topic ID. A Lifetime
+// changes none of the fields that it reads, and survives Commits.Clamp.
+func TestLifetimeIsStoredInTaggedFields(t *testing.T) {
+	p := Partition{"t", 1}
+	for _, lifetime := range []Lifetime{RetainFor(30 * 86_400_000), CommittedAt(5)} {
+		r := offsetRecord("g", p, offset{Offset{TopicID: [16]byte{8}, Offset: 7, Lifetime: lifetime}, Instant{wall: 1000}})
+		var v kmsg.OffsetCommitValue
+		if err := v.ReadFrom(r.Value); err != nil || v.Version != 4 || v.TopicID != [16]byte{8} || v.Offset != 7 || v.CommitTimestamp != 1000 {
+			t.Errorf("value = %+v, %v", v, err)
+		}
+		commits, g := NewCommits(p, [16]byte{8}), New(Settings{}, nil)
+		commits.Replay(r)
+		clear(r.Value)
+		if err := g.Replay(commits.Clamp(0, 0, 3)[0].Record); err != nil {
+			t.Fatal(err)
+		}
+		if got, _ := g.Stored("g", p); got.Offset != 3 || got.Lifetime != lifetime {
+			t.Errorf("clamped offset = %+v, want 3 with %+v", got, lifetime)
+		}
+	}
+}

@@ -1,0 +1,127 @@
+package store
+
+import "github.com/oncemq/oncemq/internal/base/invariant"
+
+// The types of groups, named as in Kafka.
+const (
+	TypeClassic  = "classic"
+	TypeConsumer = "consumer" // KIP-848
+)
+
+// The states that both types of groups have, named as in Kafka.
+const (
+	Empty  = "Empty"
+	Stable = "Stable"
+	Dead   = "Dead" // reported for a group that does not exist
+)
+
+// ConsumerProtocolType is the protocol type of Kafka consumers, the only one whose metadata is
+// parsed.
+const ConsumerProtocolType = "consumer"
+
+// Members is the part of a group that its protocol manages.
+type Members interface {
+	// Status takes constant time.
+	Status() Status
+	// Subscription returns the topics whose offsets must not be deleted.
+	Subscription() Subscription
+	// MayCommit validates the sender of an OffsetCommit.
+	MayCommit(now Time, m Membership, offsets []Commit) error
+	// MayFetch validates the sender of an OffsetFetch.
+	MayFetch(m Membership) error
+	// Restamp replaces Status.Since of an Empty group and writes it.
+	Restamp(since Instant)
+	// Drop writes the tombstones of an Empty group and, unless it is Awaited, calls Detach.
+	Drop()
+	// LiveRecords passes the group's records, as they are in the log, to record.
+	LiveRecords(record func(Record))
+}
+
+// Status summarizes a group's Members.
+type Status struct {
+	Type, ProtocolType, State string
+	Members                   int
+	Since                     Instant // when the group entered State; used only if that is Empty
+	Awaited                   bool    // a member is about to join
+}
+
+// Membership identifies a member and its generation or member epoch. Generation -1 with an empty
+// Member is a non-member, such as a consumer with manual assignment.
+type Membership struct {
+	Group, Member string
+	Instance      *string
+	Generation    int32
+	// BeforeV9 marks an OffsetCommit of a version that cannot carry a member epoch.
+	BeforeV9 bool
+}
+
+// Subscription is the set of topics to which a group subscribes. nil means unknown, and matches
+// every topic.
+type Subscription map[string]struct{}
+
+func (s Subscription) has(topic string) bool {
+	_, ok := s[topic]
+	return ok || s == nil
+}
+
+// noMembers stands for the Members of a group that has only offsets.
+type noMembers struct{}
+
+func (noMembers) Status() Status {
+	return Status{Type: TypeClassic, State: Empty, Since: UnknownInstant()}
+}
+func (noMembers) Subscription() Subscription                 { return Subscription{} }
+func (noMembers) MayCommit(Time, Membership, []Commit) error { return ErrUnknownMember }
+func (noMembers) MayFetch(Membership) error                  { return nil }
+func (noMembers) Restamp(Instant)                            {}
+func (noMembers) Drop()                                      {}
+func (noMembers) LiveRecords(func(Record))                   {}
+
+// Attach gives Members to a group that has none, and creates the group if needed.
+func (s *Store) Attach(name string, members Members) {
+	gr := s.group(name)
+	invariant.Check(gr.members == noMembers{}, "group belongs to two protocols")
+	gr.members = members
+}
+
+// Detach undoes Attach. The group remains if it has offsets.
+func (s *Store) Detach(name string) {
+	gr := s.groups[name]
+	gr.members = noMembers{}
+	s.dropUnused(gr)
+}
+
+// Listed is a consumer group in a ListGroups response.
+type Listed struct {
+	Group, Type, ProtocolType, State string
+	Members                          int
+}
+
+// List handles ListGroups. It returns all groups, sorted by name.
+func (s *Store) List(respond func([]Listed)) {
+	all := s.sorted()
+	listed := make([]Listed, len(all))
+	for i, gr := range all {
+		status := gr.members.Status()
+		listed[i] = Listed{gr.name, status.Type, status.ProtocolType, status.State, status.Members}
+	}
+	respond(listed)
+}
+
+// Delete handles DeleteGroups for one group, including its offsets.
+func (s *Store) Delete(_ Time, group string, respond func(error)) {
+	gr := s.groups[group]
+	switch {
+	case gr == nil:
+		respond(ErrGroupNotFound)
+	case gr.members.Status().State != Empty:
+		respond(ErrNonEmptyGroup)
+	default:
+		for _, p := range gr.partitions() {
+			s.deleteOffset(gr, p)
+		}
+		gr.members.Drop()
+		s.dropUnused(gr)
+		respond(nil)
+	}
+}

@@ -1,0 +1,141 @@
+// Package store holds what all consumer groups of one partition of __consumer_offsets share,
+// whichever protocol their members use: names, committed offsets and their expiry, timers, memory
+// limits, and the queues of new records and events. It is pure: it has no clock, goroutine, file or
+// randomness of its own.
+//
+//	Attach, Detach         a protocol (package classic or consumer) gives a group its Members
+//	Replay, FinishReplay   load the offsets from the log
+//	Commit, Committed, ... handle the requests that are the same for both protocols
+//	Deadline, Advance      fire the protocols' timers
+//	Expire                 remove offsets and empty groups that are past their retention
+//	TakeRecords            records that must be committed before earlier responses are sent
+//	TakeEvents             rebalances and timeouts, for the operator log
+//	LiveRecords            the current state as records, in chunks, for rewriting the log
+//
+// Invariants:
+//
+//  1. A group exists while it has Members or offsets, and has the Members of at most one protocol.
+//  2. The log alone defines the state, and the last record of each key wins.
+//  3. Memory is limited: NameMax for a name, and StateBytesMax for all groups together.
+package store
+
+import (
+	"errors"
+	"slices"
+)
+
+// Time is a positive reading of a monotonic clock in milliseconds. It drives timeouts and is never
+// stored; see Timestamp.
+type Time int64
+
+// Millis is a duration in milliseconds.
+type Millis int64
+
+// Request errors of both protocols, each with the Kafka error code to which the server maps it.
+var (
+	ErrInvalidGroupID    = errors.New("invalid group id")                           // 24
+	ErrUnknownMember     = errors.New("unknown member id")                          // 25
+	ErrIllegalGeneration = errors.New("illegal generation")                         // 22
+	ErrMetadataTooLarge  = errors.New("offset metadata too large")                  // 12
+	ErrCommitTooLarge    = errors.New("offset commit too large")                    // 28
+	ErrGroupFull         = errors.New("group has reached its maximum size")         // 81
+	ErrFencedInstance    = errors.New("group.instance.id fenced by another member") // 82
+	ErrNonEmptyGroup     = errors.New("group is not empty")                         // 68
+	ErrGroupNotFound     = errors.New("group not found")                            // 69
+	ErrGroupSubscribed   = errors.New("group is subscribed to the topic")           // 86
+	// 15 (retriable)
+	ErrStateLimit = errors.New("coordinator state is at its size limit")
+)
+
+// Settings are the broker's settings for committed offsets. Names and defaults are Kafka's.
+type Settings struct {
+	OffsetMetadataMax int    // offset.metadata.max.bytes
+	OffsetsRetention  Millis // offsets.retention.minutes
+	// offsets.retention.check.interval.ms; 0: OffsetsRetention
+	OffsetsInterval Millis
+}
+
+// Store holds the consumer groups of one partition of __consumer_offsets. It is not safe for
+// concurrent use.
+//
+// Each request takes a respond callback that is called exactly once, during that call or a later
+// call of any method. The callback must not call the Store. The state runs ahead of the log, so the
+// caller may send a response only after all records that TakeRecords has returned up to then are
+// committed.
+type Store struct {
+	settings   Settings
+	clock      clock
+	batchLimit int // see SetBatchLimit
+
+	groups  map[string]*group
+	names   []string // of all groups, possibly including deleted ones; sorted if inOrder
+	inOrder bool
+
+	timers      timers
+	records     []Record // for TakeRecords
+	events      []Event  // for TakeEvents
+	bytes       int64    // size of LiveRecords
+	memberBytes int64    // memory of all Members, beyond their records
+}
+
+// group is one consumer group.
+type group struct {
+	name        string
+	members     Members // noMembers if no protocol has the group
+	offsets     map[string]map[int32]offset
+	offsetCount int
+}
+
+// New returns an empty Store. wallClock supplies record timestamps and may step in either
+// direction.
+func New(settings Settings, wallClock func() Timestamp) *Store {
+	return &Store{settings: settings, clock: clock{wall: wallClock}, batchLimit: RecordBytesMax, groups: map[string]*group{}}
+}
+
+// Len returns the number of groups.
+func (s *Store) Len() int { return len(s.groups) }
+
+// Has reports whether a group exists.
+func (s *Store) Has(name string) bool { return s.groups[name] != nil }
+
+// group returns the named group, creating it if needed.
+func (s *Store) group(name string) *group {
+	gr := s.groups[name]
+	if gr == nil {
+		gr = &group{name: name, members: noMembers{}}
+		s.groups[name] = gr
+		if len(s.names) > 2*len(s.groups)+1000 {
+			s.sortNames() // prunes deleted names
+		}
+		s.names, s.inOrder = append(s.names, name), false
+	}
+	return gr
+}
+
+// dropUnused removes a group that has neither Members nor offsets.
+func (s *Store) dropUnused(gr *group) {
+	if gr.members == (noMembers{}) && len(gr.offsets) == 0 {
+		delete(s.groups, gr.name)
+	}
+}
+
+// sorted returns all groups, sorted by name.
+func (s *Store) sorted() []*group {
+	s.sortNames()
+	all := make([]*group, 0, len(s.groups))
+	for _, name := range s.names {
+		if gr := s.groups[name]; gr != nil {
+			all = append(all, gr)
+		}
+	}
+	return all
+}
+
+func (s *Store) sortNames() {
+	if s.inOrder {
+		return
+	}
+	slices.Sort(s.names)
+	s.names = slices.DeleteFunc(slices.Compact(s.names), func(name string) bool { return s.groups[name] == nil })
+	s.inOrder = true
+}
