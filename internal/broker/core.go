@@ -59,6 +59,9 @@ type Core struct {
 func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) {
 	env.Logger = loglimit.Bound(env.Logger)
 	cfg.Node.Settings = settings.Defaults().With(cfg.Settings)
+	if err := cfg.Node.Settings.Check(); err != nil {
+		return nil, err
+	}
 	if cfg.Node.Settings.Authorizer && cfg.Node.NeedsVersion2 == "" {
 		cfg.Node.NeedsVersion2 = "authorizer.class.name"
 	}

@@ -111,6 +111,9 @@ const (
 	FromCluster                   // dynamic default for all brokers
 	FromStatic                    // static config, given at startup
 	FromDefault
+
+	// FromGroup is the config of a consumer group. It takes precedence over all other sources.
+	FromGroup Source = 8
 )
 
 // Layers holds the broker settings of each source, by name.
@@ -163,6 +166,15 @@ func (l Layers) ResolveTopic(s Setting, own map[string]string) []Value {
 		return append(values, l.Resolve(followed)...)
 	}
 	return append(values, Value{s.Name, s.Default, FromDefault})
+}
+
+// ResolveGroup is Resolve for a setting of a consumer group. own holds the group's overrides.
+func (l Layers) ResolveGroup(s Setting, own map[string]string) []Value {
+	values := l.ResolveTopic(s, own)
+	if values[0].Source == FromTopic {
+		values[0].Source = FromGroup
+	}
+	return values
 }
 
 // TextFor returns the value converted to the time unit of s. A negative time is unlimited in any

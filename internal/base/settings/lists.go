@@ -38,8 +38,12 @@ var cleanupPolicyList = listSetting{[]string{PolicyCompact, PolicyDelete}, true,
 
 // lists holds those settings by name.
 var lists = map[string]listSetting{
-	"cleanup.policy":     cleanupPolicyList,
-	"log.cleanup.policy": cleanupPolicyList,
+	"cleanup.policy":           cleanupPolicyList,
+	"log.cleanup.policy":       cleanupPolicyList,
+	"group.consumer.assignors": {[]string{"uniform", "range"}, false, func(v *Values) *List { return &v.ConsumerAssignors }},
+	"group.coordinator.rebalance.protocols": {
+		[]string{ProtocolClassic, ProtocolConsumer, "share", "streams"}, false, func(v *Values) *List { return &v.RebalanceProtocols },
+	},
 }
 
 // putList marks a setting in lists as effective. Setting.set stores its value.

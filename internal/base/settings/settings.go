@@ -1,4 +1,4 @@
-// Package settings defines the broker and topic settings: names, types, defaults, limits,
+// Package settings defines the broker, topic and group settings: names, types, defaults, limits,
 // descriptions and precedence. Names and defaults are Kafka's where Kafka has the setting. Every
 // setting of Kafka 4.4 is known; one without an effect in OnceMQ accepts only its default, unless
 // every value is harmless.
@@ -17,6 +17,8 @@
 package settings
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -93,6 +95,17 @@ type Values struct {
 	DeleteRetention  time.Duration // log.cleaner.delete.retention.ms
 	MinDirtyRatio    float64       // log.cleaner.min.cleanable.ratio
 
+	ConsumerAssignors    List          // group.consumer.assignors; never empty
+	ConsumerGroupSize    int           // group.consumer.max.size
+	ConsumerHeartbeat    time.Duration // group.consumer.heartbeat.interval.ms; see GroupTimeouts
+	ConsumerHeartbeatMax time.Duration // group.consumer.max.heartbeat.interval.ms
+	ConsumerHeartbeatMin time.Duration // group.consumer.min.heartbeat.interval.ms
+	ConsumerMigration    int           // group.consumer.migration.policy
+	ConsumerSession      time.Duration // group.consumer.session.timeout.ms; see GroupTimeouts
+	ConsumerSessionMax   time.Duration // group.consumer.max.session.timeout.ms
+	ConsumerSessionMin   time.Duration // group.consumer.min.session.timeout.ms
+	RebalanceProtocols   List          // group.coordinator.rebalance.protocols
+
 	Authorizer          bool          // authorizer.class.name is set
 	SuperUsers          string        // super.users; see SplitSuperUsers
 	ReauthenticationMax time.Duration // connections.max.reauth.ms; 0: no limit
@@ -147,7 +160,15 @@ func ParseMap(assignments []string) (map[string]string, error) {
 			return nil, fmt.Errorf("invalid value %q for %s: %w", value, name, err)
 		}
 	}
-	return given, Defaults().With(given).CheckCompactionLags()
+	return given, nil
+}
+
+// Check returns an error if settings conflict. Only the settings of all sources together must pass.
+func (v Values) Check() error {
+	if !v.RebalanceProtocols.Contains(ProtocolClassic) {
+		return errors.New("group.coordinator.rebalance.protocols must include classic")
+	}
+	return cmp.Or(v.CheckCompactionLags(), v.checkTimeouts("group."))
 }
 
 // With returns v with the given broker settings applied. It ignores unknown names and invalid

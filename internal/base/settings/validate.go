@@ -22,6 +22,7 @@ var choices = map[string][]string{
 	"compression.type":           compressionTypes,
 	"log.message.timestamp.type": timestampTypes,
 	"message.timestamp.type":     timestampTypes,
+	migrationPolicy:              {MigrateBoth: "bidirectional", MigrateUp: "upgrade", MigrateDown: "downgrade", MigrateNever: "disabled"},
 	"replica.selector.class":     {rackAwareSelector, "org.apache.kafka.common.replica.LeaderSelector"},
 	"replica.balance":            {BalanceOff: "off", BalanceOnJoin: "join", BalanceAlways: "always"},
 }
@@ -128,6 +129,9 @@ func (s Setting) parse(value string) (canonical string, n int64, err error) {
 	case s.Default == rackAwareSelector && value == "":
 		return s.Default, 0, nil
 	case s.Type == text:
+		if s.Name == migrationPolicy { // the only one whose case Kafka ignores
+			value = strings.ToLower(value)
+		}
 		if n = int64(slices.Index(choices[s.Name], value)); n < 0 {
 			return "", 0, fmt.Errorf("must be one of %s", s.Allowed())
 		}

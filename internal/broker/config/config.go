@@ -133,7 +133,11 @@ func (c *Config) Settings() (map[string]string, error) {
 			assignments = append(assignments, name+"="+t.value)
 		}
 	}
-	return settings.ParseMap(assignments)
+	given, err := settings.ParseMap(assignments)
+	if err != nil {
+		return nil, err
+	}
+	return given, settings.Defaults().With(given).Check()
 }
 
 // commandLine returns the values set on the command line.

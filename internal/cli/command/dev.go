@@ -47,7 +47,10 @@ func devCommand() *cobra.Command {
 			if err := localcluster.CheckPort(cfg.Port, cfg.Nodes); err != nil {
 				return fmt.Errorf("--port: %w", err)
 			}
-			if cfg.Settings, err = settings.ParseMap(assignments); err != nil {
+			if cfg.Settings, err = settings.ParseMap(assignments); err == nil {
+				err = settings.Defaults().With(cfg.Settings).Check()
+			}
+			if err != nil {
 				return fmt.Errorf("--%s: %w", config.SetFlag, err)
 			}
 			if err := log.validate(func(flag string) string { return "--" + flag }); err != nil {

@@ -233,6 +233,8 @@ func Decode(b []byte) (Command, error) {
 		c = &AllocateBlocks{}
 	case typeAlterQuotas:
 		c = &AlterQuotas{}
+	case typeAlterGroup:
+		c = &AlterGroup{}
 	default:
 		return nil, fmt.Errorf("%w: unknown command type %d", ErrNewerVersion, t)
 	}

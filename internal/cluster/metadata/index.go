@@ -72,3 +72,12 @@ func (x index[T]) replaced(chunk int, others ...[]T) index[T] {
 
 // all returns a new slice of all elements.
 func (x index[T]) all() []T { return slices.Concat(x.chunks...) }
+
+// len returns the number of elements.
+func (x index[T]) len() int {
+	n := 0
+	for _, chunk := range x.chunks {
+		n += len(chunk)
+	}
+	return n
+}

@@ -26,9 +26,10 @@ type snapshot struct {
 	snapshotDeletions
 	snapshotMembership
 	snapshotACLs
-	Owners []ownedBlock   `json:"owners,omitempty"`
-	Quotas []quota.Change `json:"quotas,omitempty"`
-	Users  *snapshotUsers `json:"users,omitempty"`
+	Owners         []ownedBlock      `json:"owners,omitempty"`
+	Quotas         []quota.Change    `json:"quotas,omitempty"`
+	Users          *snapshotUsers    `json:"users,omitempty"`
+	ConsumerGroups []configuredGroup `json:"consumer_groups,omitempty"`
 }
 
 type snapshotNode struct {
@@ -71,6 +72,7 @@ func (s *State) AppendTo(dst []byte) []byte {
 		Owners:              s.view.owners,
 		Quotas:              s.view.quotas.Changes(),
 		Users:               s.view.users.snapshot(),
+		ConsumerGroups:      s.view.groups.all(),
 	}
 	for i, n := range s.nodes {
 		broker := s.view.brokers[i]
@@ -115,7 +117,7 @@ func (b *snapshot) state() (*State, error) {
 		if b.NextProducerIDBlock != 0 || b.NextGroup != 1 || len(b.Nodes) > 0 || len(b.Topics) > 0 || len(b.Settings) > 0 || b.Users != nil || !b.isEmpty() || b.isSet() {
 			return nil, errors.New("snapshot has nodes, topics, settings, deletions or counters, but no cluster ID")
 		}
-		return s, cmp.Or(s.view.addOwners(b.Owners), s.view.addQuotas(b.Quotas), s.view.readACLs(&b.snapshotACLs))
+		return s, cmp.Or(s.view.addOwners(b.Owners), s.view.addQuotas(b.Quotas), s.view.readACLs(&b.snapshotACLs), s.view.addGroups(b.ConsumerGroups))
 	}
 	if b.NextProducerIDBlock == 0 || b.NextProducerIDBlock > ProducerIDBlockMax+1 || b.NextGroup == 0 || b.NextGroup > 1<<62 {
 		return nil, fmt.Errorf("invalid counters: next producer ID block %d, next Raft group %d",
@@ -131,7 +133,7 @@ func (b *snapshot) state() (*State, error) {
 	if err := s.addUsers(b.Users); err != nil {
 		return nil, err
 	}
-	if err := cmp.Or(s.view.addOwners(b.Owners), s.view.addQuotas(b.Quotas), s.view.readACLs(&b.snapshotACLs)); err != nil {
+	if err := cmp.Or(s.view.addOwners(b.Owners), s.view.addQuotas(b.Quotas), s.view.readACLs(&b.snapshotACLs), s.view.addGroups(b.ConsumerGroups)); err != nil {
 		return nil, err
 	}
 	if err := s.addSettings(b.Settings); err != nil {

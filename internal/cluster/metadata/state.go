@@ -141,6 +141,8 @@ func (s *State) Apply(command []byte) (Result, error) {
 		if result.Rejected = s.applyAlterNodes(c); result.Rejected == nil {
 			result.Nodes = s.view
 		}
+	case *AlterGroup:
+		result.Rejected = s.applyAlterGroup(c)
 	case *AddPartitions:
 		result.Topic, result.Rejected = s.applyAddPartitions(c)
 	}

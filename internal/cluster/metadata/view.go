@@ -69,8 +69,9 @@ type View struct {
 	retired         []ID   // the last replaced disks, oldest first
 	quorum          Placement
 	nextIncarnation uint32
-	skips           []skip       // oldest first
-	owners          []ownedBlock // sorted by block
+	skips           []skip                 // oldest first
+	owners          []ownedBlock           // sorted by block
+	groups          index[configuredGroup] // by ID
 	quotas          *quota.Set
 	users           *Users
 	acls            *acl.Set

@@ -138,7 +138,7 @@ type forwardedCommand struct {
 // changes in between, and a reassignment, which would be rejected as a conflict.
 func (f *forwardedCommand) repeatable() bool {
 	switch f.command.(type) {
-	case *metadata.AlterTopic, *metadata.AlterNodes, *metadata.SetNodeState, *metadata.Reassign, metadata.SecurityCommand:
+	case *metadata.AlterTopic, *metadata.AlterNodes, *metadata.AlterGroup, *metadata.SetNodeState, *metadata.Reassign, metadata.SecurityCommand:
 		return false
 	}
 	return true

@@ -127,6 +127,11 @@ func (n *Node) AlterNodes(ctx context.Context, node int32, change metadata.Chang
 	return n.alter(ctx, &metadata.AlterNodes{Node: node, Change: change})
 }
 
+// AlterGroup is like AlterTopic for the settings of a consumer group.
+func (n *Node) AlterGroup(ctx context.Context, id string, change metadata.Change) error {
+	return n.alter(ctx, &metadata.AlterGroup{Group: id, Change: change})
+}
+
 // ChangeSecurity is like AlterTopic for a command that changes users, ACLs or quotas.
 func (n *Node) ChangeSecurity(ctx context.Context, command metadata.SecurityCommand) error {
 	return n.alter(ctx, command)

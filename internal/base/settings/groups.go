@@ -1,0 +1,101 @@
+package settings
+
+import (
+	"fmt"
+	"strings"
+	"time"
+)
+
+// The items of Values.RebalanceProtocols that have an effect.
+const (
+	ProtocolClassic  = "classic"
+	ProtocolConsumer = "consumer"
+)
+
+// The values of Values.ConsumerMigration: the directions in which a consumer group with members may
+// change its protocol.
+const (
+	MigrateBoth = iota
+	MigrateUp   // from classic to consumer
+	MigrateDown
+	MigrateNever
+)
+
+const migrationPolicy = "group.consumer.migration.policy"
+
+// groups holds the settings of a consumer group, sorted by name. Each overrides the broker setting
+// with the prefix "group.".
+var groups = []Setting{groupOverride("consumer.heartbeat.interval.ms"), groupOverride("consumer.session.timeout.ms")}
+
+func groupOverride(name string) Setting {
+	s, _ := find(table, "group."+name)
+	s.Name, s.Fallback, s.Dynamic = name, s.Name, dynamic
+	return s
+}
+
+// unsupportedGroupSettings are the prefixes of Kafka's other group settings, with the reasons.
+var unsupportedGroupSettings = []struct{ prefix, reason string }{
+	{"share.", "share groups are not supported"},
+	{"errors.deadletterqueue.", "share groups are not supported"},
+	{"streams.", "the Kafka Streams group protocol is not supported"},
+	{"consumer.assignment.interval.ms", assignsAtOnce},
+	{"consumer.assignor.offload.enable", assignsAtOnce},
+}
+
+const assignsAtOnce = "the group coordinator itself computes an assignment when it is needed"
+
+// Groups returns the settings of a consumer group, sorted by name.
+func Groups() []Setting { return append([]Setting(nil), groups...) }
+
+// Group looks up a setting of a consumer group. The error is an *UnknownError, or says why a setting
+// of Kafka is not supported.
+func Group(name string) (Setting, error) {
+	for _, u := range unsupportedGroupSettings {
+		if strings.HasPrefix(name, u.prefix) {
+			return Setting{}, fmt.Errorf("%.100s cannot be set: %s", name, u.reason)
+		}
+	}
+	return lookup(groups, name)
+}
+
+// GroupTimeouts returns the session timeout and heartbeat interval of a consumer group with the
+// given overrides, which may be nil. The broker's limits may have changed since the overrides were
+// set: they are clamped, and ignored if heartbeats would then be too rare for the session.
+func (v *Values) GroupTimeouts(own map[string]string) (session, heartbeat time.Duration) {
+	if len(own) > 0 {
+		g := v.with(groups, own)
+		session = min(max(g.ConsumerSession, v.ConsumerSessionMin), v.ConsumerSessionMax)
+		heartbeat = min(max(g.ConsumerHeartbeat, v.ConsumerHeartbeatMin), v.ConsumerHeartbeatMax)
+		if heartbeat < session {
+			return session, heartbeat
+		}
+	}
+	return v.ConsumerSession, v.ConsumerHeartbeat
+}
+
+// CheckGroup returns an error unless a consumer group's timeouts are within the broker's limits,
+// and its heartbeat interval is below its session timeout.
+func (v Values) CheckGroup(own map[string]string) error {
+	return v.with(groups, own).checkTimeouts("")
+}
+
+// checkTimeouts is CheckGroup for the settings whose names have the given prefix.
+func (v Values) checkTimeouts(prefix string) error {
+	for _, t := range []struct {
+		name             string
+		value, low, high time.Duration
+	}{
+		{"session.timeout.ms", v.ConsumerSession, v.ConsumerSessionMin, v.ConsumerSessionMax},
+		{"heartbeat.interval.ms", v.ConsumerHeartbeat, v.ConsumerHeartbeatMin, v.ConsumerHeartbeatMax},
+	} {
+		if t.value < t.low || t.value > t.high {
+			return fmt.Errorf("%sconsumer.%s (%d) must be from group.consumer.min.%[2]s (%[4]d) to group.consumer.max.%[2]s (%[5]d)",
+				prefix, t.name, t.value.Milliseconds(), t.low.Milliseconds(), t.high.Milliseconds())
+		}
+	}
+	if v.ConsumerHeartbeat >= v.ConsumerSession {
+		return fmt.Errorf("%sconsumer.heartbeat.interval.ms (%d) must be less than %[1]sconsumer.session.timeout.ms (%[3]d)",
+			prefix, v.ConsumerHeartbeat.Milliseconds(), v.ConsumerSession.Milliseconds())
+	}
+	return nil
+}
