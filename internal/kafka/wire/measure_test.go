@@ -122,7 +122,14 @@ func TestDecodingStaysWithinMeasuredSize(t *testing.T) {
 			body := f.request(p.Key, p.Version).AppendTo(nil)
 			size, err := p.Measure(body)
 			const fixed = 2 << 10
-			if n := allocated(func() { decode(t, p, body) }); err != nil || int64(n) > size.Bytes+fixed {
+			// The counter includes the runtime's own allocations, such as those for a new thread.
+			n := allocated(func() { decode(t, p, body) })
+			for range 2 {
+				if int64(n) > size.Bytes+fixed {
+					n = allocated(func() { decode(t, p, body) })
+				}
+			}
+			if err != nil || int64(n) > size.Bytes+fixed {
 				t.Errorf("%s v%d: allocated %d bytes, Measure = %+v, %v", p.Key, p.Version, n, size, err)
 			}
 		}
