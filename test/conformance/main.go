@@ -6,6 +6,7 @@
 //	go run ./test/conformance --cluster-tools        # its tools for reassignment, on four nodes
 //	go run ./test/conformance --security             # each login mechanism, under enforced ACLs
 //	go run ./test/conformance --compacted            # all clients read a compacted topic
+//	go run ./test/conformance --consumers            # group.protocol=consumer, on three nodes
 //	go run ./test/conformance --kgo                  # franz-go's tests, except those in kgo.go
 //	go run ./test/conformance --clients java,kcat
 //	go run ./test/conformance --bootstrap HOST:PORT  # against another broker
@@ -38,6 +39,10 @@
 //	read TOPIC PARTITION OFFSET COUNT   OFFSET TIMESTAMP VALUE of each record
 //	offset TOPIC PARTITION AT           the offset at `earliest`, `latest` or a time in ms
 //	join GROUP TOPIC                    join a consumer group that starts at the earliest offset
+//	subscribe GROUP TOPICS              like join, only for --consumers; TOPICS is a comma-separated
+//	          [PROPERTY=VALUE…]         list, or a regex for the broker if it starts with ^
+//	changes                             after subscribe, `assigned`, `revoked` or `lost` and TOPIC
+//	                                    PARTITION MICROSECONDS (Unix time) of each new callback
 //	poll                                PARTITION OFFSET VALUE of the records received within 1 s
 //	commit                              commit the polled records; an error if that may have
 //	                                    failed, `unsupported` if the client does not report it
@@ -76,6 +81,7 @@ type config struct {
 	kgo          bool
 	security     bool
 	compacted    bool
+	consumers    bool
 	bootstrap    string
 	kafka        bool
 	binary       string
@@ -92,6 +98,7 @@ func parseFlags(args []string) (cfg config, err error) {
 	flags.BoolVar(&cfg.clusterTools, "cluster-tools", false, "run only Apache Kafka's tools for reassignment and the quorum, on four nodes")
 	flags.BoolVar(&cfg.security, "security", false, "run only the tests of logins and ACLs, with the tools and "+strings.Join(secureClients, ", "))
 	flags.BoolVar(&cfg.compacted, "compacted", false, "run only the reads of a compacted topic, by default with all clients")
+	flags.BoolVar(&cfg.consumers, "consumers", false, "run only the tests of the consumer protocol, with "+strings.Join(protocolClients, ", "))
 	flags.StringVar(&cfg.bootstrap, "bootstrap", "", "HOST:PORT of another broker (default: start OnceMQ)")
 	flags.BoolVar(&cfg.kafka, "kafka", false, "start Apache Kafka 4.4 instead of OnceMQ")
 	flags.StringVar(&cfg.binary, "binary", "", "broker binary to run (default: build ./cmd/oncemq)")
@@ -104,6 +111,10 @@ func parseFlags(args []string) (cfg config, err error) {
 		return cfg, fmt.Errorf("unexpected argument %q", flags.Arg(0))
 	}
 	switch {
+	case cfg.consumers && (*all || cfg.tools || cfg.clusterTools || cfg.kgo || cfg.security || cfg.compacted || cfg.write != "" || !cfg.startsOnceMQ()):
+		return cfg, errors.New("--consumers can be combined only with --clients and --binary")
+	case cfg.consumers && *names == "":
+		cfg.clients = protocolClients
 	case cfg.compacted && (*all || cfg.tools || cfg.clusterTools || cfg.kgo || cfg.security || cfg.write != "" || !cfg.startsOnceMQ()):
 		return cfg, errors.New("--compacted can be combined only with --clients and --binary")
 	case cfg.compacted && *names == "":
@@ -125,6 +136,9 @@ func parseFlags(args []string) (cfg config, err error) {
 	for _, name := range cfg.clients {
 		if find(name) == nil {
 			return cfg, fmt.Errorf("--clients: unknown client %q, must be one of %s", name, strings.Join(clientNames(true), ", "))
+		}
+		if cfg.consumers && !slices.Contains(protocolClients, name) {
+			return cfg, fmt.Errorf("--clients: with --consumers, %q must be one of %s", name, strings.Join(protocolClients, ", "))
 		}
 		if cfg.security && !slices.Contains(secureClients, name) {
 			return cfg, fmt.Errorf("--clients: with --security, %q must be one of %s", name, strings.Join(secureClients, ", "))

@@ -2,7 +2,10 @@ import java.io.StringReader;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.time.Instant;
+import java.time.temporal.ChronoUnit;
 import java.util.ArrayList;
+import java.util.Collection;
 import java.util.List;
 import java.util.Map;
 import java.util.Properties;
@@ -10,7 +13,7 @@ import java.util.Scanner;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Future;
 import org.apache.kafka.clients.admin.*;
-import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.consumer.*;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.clients.producer.RecordMetadata;
@@ -28,6 +31,7 @@ class Client {
   final Admin admin;
   final KafkaConsumer<String, String> consumer;
   KafkaConsumer<String, String> member; // of a consumer group
+  final List<String> changes = new ArrayList<>(); // of its assignment
 
   Client(String broker) {
     this.broker = broker;
@@ -80,6 +84,12 @@ class Client {
             "session.timeout.ms", "6000", "heartbeat.interval.ms", "1000"), new StringDeserializer(), new StringDeserializer());
         member.subscribe(List.of(line[2]));
       }
+      case "subscribe" -> subscribe(line);
+      case "changes" -> {
+        List<String> result = List.copyOf(changes);
+        changes.clear();
+        return result;
+      }
       case "poll" -> {
         List<String> result = new ArrayList<>();
         member.poll(Duration.ofSeconds(1)).forEach(r -> result.add(r.partition() + " " + r.offset() + " " + r.value()));
@@ -128,6 +138,32 @@ class Client {
       p.put(more[i], more[i + 1]);
     }
     return p;
+  }
+
+  void subscribe(String[] line) throws Exception {
+    Properties p = properties("group.id", line[1], "auto.offset.reset", "earliest", "enable.auto.commit", "false");
+    for (int i = 3; i < line.length; i++) {
+      p.load(new StringReader(line[i]));
+    }
+    member = new KafkaConsumer<>(p, new StringDeserializer(), new StringDeserializer());
+    ConsumerRebalanceListener listener = new ConsumerRebalanceListener() {
+      public void onPartitionsAssigned(Collection<TopicPartition> partitions) { changed("assigned", partitions); }
+      public void onPartitionsRevoked(Collection<TopicPartition> partitions) { changed("revoked", partitions); }
+      public void onPartitionsLost(Collection<TopicPartition> partitions) { changed("lost", partitions); }
+    };
+    if (!line[2].startsWith("^")) {
+      member.subscribe(List.of(line[2].split(",")), listener);
+      return;
+    }
+    // This file must also compile with kafka-clients 3.9, which lacks the class.
+    Class<?> pattern = Class.forName("org.apache.kafka.clients.consumer.SubscriptionPattern");
+    KafkaConsumer.class.getMethod("subscribe", pattern, ConsumerRebalanceListener.class)
+        .invoke(member, pattern.getConstructor(String.class).newInstance(line[2]), listener);
+  }
+
+  void changed(String how, Collection<TopicPartition> partitions) {
+    long now = ChronoUnit.MICROS.between(Instant.EPOCH, Instant.now());
+    partitions.forEach(p -> changes.add(how + " " + p.topic() + " " + p.partition() + " " + now));
   }
 
   KafkaProducer<String, String> producer(String... more) {

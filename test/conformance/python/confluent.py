@@ -17,6 +17,7 @@ if "CLIENT_PROPERTIES" in os.environ:
 admin = AdminClient(broker)
 consumer = Consumer({**broker, "group.id": "unused"})
 member = None  # of a consumer group
+changes = []  # of its assignment
 
 
 def create(topic, partitions):
@@ -65,6 +66,22 @@ def join(group, topic):
                        "session.timeout.ms": 6000, "heartbeat.interval.ms": 1000})
     # With on_revoke, rebalances happen only inside poll, not between a poll and its commit.
     member.subscribe([topic], on_revoke=lambda *_: None)
+
+
+def subscribe(group, topics, *properties):
+    global member
+    member = Consumer({**broker, "group.id": group, "auto.offset.reset": "earliest", "enable.auto.commit": False,
+                       **dict(p.split("=", 1) for p in properties)})
+
+    def callback(how):
+        return lambda _, partitions: changes.extend(f"{how} {p.topic} {p.partition} {time.time_ns() // 1000}" for p in partitions)
+
+    member.subscribe(topics.split(","), on_assign=callback("assigned"), on_revoke=callback("revoked"), on_lost=callback("lost"))
+
+
+def take_changes():
+    result, changes[:] = changes[:], []
+    return result
 
 
 def poll():
@@ -118,6 +135,8 @@ serve({
     "read": read,
     "offset": offset,
     "join": join,
+    "subscribe": subscribe,
+    "changes": take_changes,
     "poll": poll,
     "commit": commit,
     "leave": lambda: member.close(),

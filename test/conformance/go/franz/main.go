@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -26,7 +27,7 @@ func client(opts ...kgo.Opt) (*kgo.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	return kgo.NewClient(append(slices.Concat(opts, secure), kgo.SeedBrokers(os.Args[1]), kgo.AlwaysRetryEOF())...)
+	return kgo.NewClient(append(slices.Concat(opts, secure), kgo.SeedBrokers(strings.Split(os.Args[1], ",")...), kgo.AlwaysRetryEOF())...)
 }
 
 func main() {
@@ -39,6 +40,7 @@ func main() {
 	defer cl.Close()
 	admin := kadm.NewClient(cl)
 	var member *kgo.Client // of a consumer group
+	var changes changeLog  // of its assignment
 	dialogue.Serve(map[string]dialogue.Command{
 		"version": dialogue.Version("github.com/twmb/franz-go"),
 		"create": func(args []string) ([]string, error) {
@@ -58,7 +60,12 @@ func main() {
 			member, err = join(args[0], args[1])
 			return nil, err
 		},
-		"poll": func([]string) ([]string, error) { return poll(ctx, member) },
+		"subscribe": func(args []string) (_ []string, err error) {
+			member, err = subscribe(args[0], args[1], args[2:], &changes)
+			return nil, err
+		},
+		"changes": changes.take,
+		"poll":    func([]string) ([]string, error) { return poll(ctx, member) },
 		"commit": func([]string) ([]string, error) {
 			defer member.AllowRebalance()
 			return nil, member.CommitUncommittedOffsets(ctx)
