@@ -243,6 +243,7 @@ var sizedAPIs = map[wire.Key]sizedAPI{
 			return kmsg.AlterUserSCRAMCredentialsRequestUpsertion{Name: name, Mechanism: 1, Iterations: 4096, Salt: []byte{1}, SaltedPassword: make([]byte, 32)}
 		})}
 	}, perTopic, errcode.UnsupportedVersion},
+	wire.KeyListConfigResources: {func(workload) kmsg.Request { return &kmsg.ListConfigResourcesRequest{Version: 0} }, once, errcode.None},
 	wire.KeyDescribeCluster: {func(workload) kmsg.Request {
 		return &kmsg.DescribeClusterRequest{Version: 2, EndpointType: 1}
 	}, once, errcode.None},

@@ -319,6 +319,11 @@ var apis = [...]*api{
 		request:   layout{entries[string](name), fixed(1)},
 		rejection: layout{throttle, rows(errorCode, nullText, name, emptyText, zeros(8), emptyText, emptyArray, noOperations)},
 	},
+	KeyListConfigResources: {
+		name: "ListConfigResources", flexible: 0, bytesMax: shortBytesMax,
+		request:   layout{details[int8](fixed(1)).from(1)},
+		rejection: layout{throttle, errorCode, emptyArray},
+	},
 	KeyDescribeTopicPartitions: {
 		name: "DescribeTopicPartitions", flexible: 0, bytesMax: FrameBytesMax,
 		request:   layout{entries[kmsg.DescribeTopicPartitionsRequestTopic](name), fixed(4), optional(text, fixed(4))},

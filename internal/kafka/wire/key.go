@@ -52,6 +52,7 @@ const (
 	KeyUnregisterBroker             Key = 64
 	KeyConsumerGroupHeartbeat       Key = 68
 	KeyConsumerGroupDescribe        Key = 69
+	KeyListConfigResources          Key = 74
 	KeyDescribeTopicPartitions      Key = 75
 
 	// KeyAdmin is OnceMQ's own API, far from the keys of Kafka and of other brokers.

@@ -27,7 +27,7 @@ var served = []struct {
 	{KeyDescribeGroups, 0, 6}, {KeyListGroups, 0, 5}, {KeyDeleteGroups, 0, 3}, {KeyOffsetDelete, 0, 0},
 	{KeyDescribeACLs, 0, 3}, {KeyCreateACLs, 0, 3}, {KeyDeleteACLs, 0, 3},
 	{KeyAlterPartitionReassignments, 0, 1}, {KeyDescribeQuorum, 0, 2}, {KeyUpdateFeatures, 0, 2}, {KeyUnregisterBroker, 0, 0},
-	{KeyDescribeClientQuotas, 0, 1}, {KeyAlterClientQuotas, 0, 1},
+	{KeyDescribeClientQuotas, 0, 1}, {KeyAlterClientQuotas, 0, 1}, {KeyListConfigResources, 0, 1},
 	{KeySaslHandshake, 0, 1}, {KeySaslAuthenticate, 0, 2}, {KeyDescribeUserScramCredentials, 0, 0}, {KeyAlterUserScramCredentials, 0, 0},
 }
 

@@ -75,9 +75,12 @@ func (l *alterations) execute(ctx context.Context, h *Handler, c *request.Call, 
 			return
 		}
 		var err error
-		if a.target.topic != nil {
+		switch {
+		case a.target.topic != nil:
 			err = h.Node.AlterTopic(ctx, a.target.topic, a.change)
-		} else {
+		case a.target.group != "":
+			err = h.Node.AlterGroup(ctx, a.target.group, a.change)
+		default:
 			err = h.Node.AlterNodes(ctx, a.target.node, a.change)
 		}
 		if err != nil {
@@ -92,8 +95,12 @@ func (l *alterations) execute(ctx context.Context, h *Handler, c *request.Call, 
 // audit records the result with the names of the configs. Their values may be secret.
 func (a *alteration) audit(c *request.Call) {
 	resource := "Broker:" + a.name
-	if a.kind == kmsg.ConfigResourceTypeTopic {
+	switch a.kind {
+	case kmsg.ConfigResourceTypeTopic:
 		resource = acl.Topic(a.name).String()
+	case kmsg.ConfigResourceTypeGroupConfig:
+		resource = acl.Group(a.name).String()
+	default:
 	}
 	names := append(slices.Sorted(maps.Keys(a.change.Set)), a.change.Unset...)
 	names = slices.DeleteFunc(names, func(name string) bool { return strings.Contains(name, ":") }) // only the stored form has those

@@ -84,8 +84,16 @@ type configEdit struct {
 
 func (p *configParser) edit(a *alteration, view *metadata.View) configEdit {
 	e := configEdit{a, p, settings.Broker, settings.Load(view.Settings(a.target.node)), map[string]bool{}, view}
-	if a.target.topic != nil {
+	switch {
+	case a.target.topic != nil:
 		e.find, e.before = settings.Topic, settings.Load(a.target.topic.Settings)
+	case a.target.group != "":
+		e.find, e.before = settings.Group, view.GroupSettings(a.target.group)
+		if view.Version() < metadata.Version2 {
+			a.reject(errcode.InvalidConfig, fmt.Errorf("group configs: %w", metadata.ErrNotFinalized))
+		} else if err := metadata.CheckConfiguredGroup(a.target.group); err != nil {
+			a.reject(errcode.InvalidRequest, err)
+		}
 	}
 	return e
 }
@@ -133,7 +141,7 @@ func (e *configEdit) current(s settings.Setting) string {
 // layers returns the broker configs that apply to the resource.
 func (e *configEdit) layers() settings.Layers {
 	layers := e.parser.layers(e.view)
-	if e.target.topic == nil && e.target.node == metadata.AllNodes {
+	if e.target.isBroker() && e.target.node == metadata.AllNodes {
 		delete(layers, settings.FromNode)
 	}
 	return layers
@@ -141,21 +149,24 @@ func (e *configEdit) layers() settings.Layers {
 
 // finish rejects a change whose values are valid one by one, but conflict.
 func (e *configEdit) finish() {
-	if e.code != errcode.None || !namesCompactionLag(e.named) {
+	if e.code != errcode.None || e.target.group == "" && !namesCompactionLag(e.named) {
 		return
 	}
-	layers, source := e.layers(), settings.FromNode
-	if e.target.node == metadata.AllNodes {
-		source = settings.FromCluster
+	after, err := e.change.Apply(e.before)
+	switch layers := e.layers(); {
+	case err != nil:
+	case e.target.group != "":
+		err = layers.Values().CheckGroup(after)
+	case e.target.topic != nil:
+		err = layers.Values().ForTopic(after).CheckCompactionLags()
+	case e.target.node == metadata.AllNodes:
+		layers[settings.FromCluster] = after
+		err = layers.Values().CheckCompactionLags()
+	default:
+		layers[settings.FromNode] = after
+		err = layers.Values().CheckCompactionLags()
 	}
-	// AlterTopic and AlterNodes report a change that cannot be applied.
-	var own metadata.Settings
-	if e.target.topic != nil {
-		own, _ = e.change.Apply(e.target.topic.Settings)
-	} else {
-		layers[source], _ = e.change.Apply(layers[source])
-	}
-	if err := layers.Values().ForTopic(own).CheckCompactionLags(); err != nil {
+	if err != nil {
 		e.reject(errcode.InvalidConfig, err)
 	}
 }
@@ -175,7 +186,7 @@ func (e *configEdit) set(s settings.Setting, value string) {
 	case err != nil:
 		e.reject(errcode.InvalidConfig, err)
 		return
-	case e.target.topic == nil && !s.Dynamic:
+	case e.target.isBroker() && !s.Dynamic:
 		e.reject(errcode.InvalidRequest, fmt.Errorf("%s cannot be changed dynamically: set it at broker startup", s.Name))
 		return
 	case e.change.Set == nil:

@@ -115,7 +115,7 @@ func TestDescribeConfigs(t *testing.T) {
 			t.Errorf("empty name list: %d configs, want all", len(resp.Resources[0].Configs))
 		}
 		for r, want := range map[configResource]int16{
-			{ofTopic, "nope"}: 3, {ofTopic, ""}: 17, {ofTopic, "a b"}: 17, {ofBroker, "8"}: 42, {ofBroker, "x"}: 42, {8, "7"}: 42, {32, "g"}: 42,
+			{ofTopic, "nope"}: 3, {ofTopic, ""}: 17, {ofTopic, "a b"}: 17, {ofBroker, "8"}: 42, {ofBroker, "x"}: 42, {8, "7"}: 42, {32, ""}: 42,
 		} {
 			if row := kafkatest.Ask[*kmsg.DescribeConfigsResponse](c, describeRequest(4, r)).Resources[0]; row.ErrorCode != want || row.ErrorMessage == nil || row.Configs != nil {
 				t.Errorf("%+v: %+v", r, row)

@@ -40,6 +40,7 @@ func (h *Handler) DescribeConfigs(c *request.Call, req *kmsg.DescribeConfigsRequ
 		}
 	}
 	d := newDescriber(h.layers(find.View), req.IncludeSynonyms, req.IncludeDocumentation)
+	d.view = find.View
 	resp := kmsg.NewPtrDescribeConfigsResponse()
 	return request.ReplyRows(c, d.fit(all), resp, &resp.Resources, len(all), func(i int) kmsg.DescribeConfigsResponseResource {
 		q, row := &all[i], kmsg.NewDescribeConfigsResponseResource()
@@ -59,14 +60,18 @@ type resource struct {
 	name string
 }
 
-// configTarget is a resolved resource: a topic, this node, or all nodes.
+// configTarget is a resolved resource: a topic, a consumer group, this node, or all nodes.
 type configTarget struct {
-	topic *metadata.Topic // nil for nodes
+	topic *metadata.Topic // nil for others
+	group string          // empty for others
 	node  int32           // metadata.AllNodes or this node's ID
 }
 
+// isBroker reports whether the resource is this node or all nodes.
+func (t configTarget) isBroker() bool { return t.topic == nil && t.group == "" }
+
 // resolveResource resolves a resource. Other brokers are rejected: clients must ask each broker for
-// its own configs. op is what the configs of a broker need on the cluster.
+// its own configs. op is needed on a consumer group, and for a broker on the cluster.
 func (h *Handler) resolveResource(find *request.TopicResolver, r resource, op acl.Operation) (configTarget, errcode.Code, error) {
 	switch r.kind {
 	case kmsg.ConfigResourceTypeTopic:
@@ -85,6 +90,8 @@ func (h *Handler) resolveResource(find *request.TopicResolver, r resource, op ac
 			return configTarget{}, errcode.RequestTimedOut, errors.New(errcode.MsgTopicUnconfirmed)
 		}
 		return configTarget{}, errcode.UnknownTopicOrPartition, fmt.Errorf("topic %s does not exist", r.name)
+	case kmsg.ConfigResourceTypeGroupConfig:
+		return resolveGroup(&find.Guard, r.name, op)
 	case kmsg.ConfigResourceTypeBroker:
 		if code := find.ClusterCode(op); code != errcode.None {
 			return configTarget{}, code, errors.New(clusterDenial(code, op))
@@ -100,7 +107,20 @@ func (h *Handler) resolveResource(find *request.TopicResolver, r resource, op ac
 		}
 		return configTarget{node: h.Node.NodeID()}, errcode.None, nil
 	}
-	return configTarget{}, errcode.InvalidRequest, fmt.Errorf("unsupported resource type %d: only topics and brokers have configs", r.kind)
+	return configTarget{}, errcode.InvalidRequest, fmt.Errorf("unsupported resource type %d: only topics, brokers and groups have configs", r.kind)
+}
+
+// resolveGroup is resolveResource for a consumer group, which need not exist.
+func resolveGroup(guard *request.Guard, id string, op acl.Operation) (configTarget, errcode.Code, error) {
+	switch allowed := guard.Authorize(op, acl.Group(id)); {
+	case guard.Unconfirmed:
+		return configTarget{}, errcode.RequestTimedOut, errors.New(msgUnconfirmed)
+	case !allowed:
+		return configTarget{}, errcode.GroupAuthorizationFailed, fmt.Errorf("not authorized: the operation needs %s on the group", op)
+	case id == "":
+		return configTarget{}, errcode.InvalidRequest, errors.New("group ID is empty")
+	}
+	return configTarget{group: id}, errcode.None, nil
 }
 
 // layers returns this broker's configs by source.
@@ -128,6 +148,7 @@ type configRow = kmsg.DescribeConfigsResponseResourceConfig
 type describer struct {
 	layers                  settings.Layers
 	synonyms, documentation bool
+	view                    *metadata.View // needed only for consumer groups
 
 	topics []settings.Setting
 	common []configRow // for topics without overrides, the usual case
@@ -149,6 +170,14 @@ func (d *describer) rows(on configTarget, names []string) []configRow {
 		return d.ofTopic(on.topic.Settings, names)
 	}
 	var rows []configRow
+	if on.group != "" {
+		for _, s := range settings.Groups() {
+			if selects(names, s.Name) {
+				rows = append(rows, d.row(s, d.layers.ResolveGroup(s, d.view.GroupSettings(on.group)), false))
+			}
+		}
+		return rows
+	}
 	for _, s := range settings.Brokers() {
 		switch _, set := d.layers[settings.FromCluster][s.Name]; {
 		case !selects(names, s.Name):

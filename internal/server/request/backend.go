@@ -113,6 +113,8 @@ type Topics interface {
 	AlterTopic(ctx context.Context, topic *metadata.Topic, change metadata.Change) error
 	// AlterNodes is like AlterTopic for one node or for metadata.AllNodes.
 	AlterNodes(ctx context.Context, node int32, change metadata.Change) error
+	// AlterGroup is like AlterTopic for a consumer group.
+	AlterGroup(ctx context.Context, id string, change metadata.Change) error
 	// AddPartitions grows a topic to count partitions and returns once the new ones have ready
 	// leaders. assignment lists their replicas as in NewTopic. With validateOnly it changes
 	// nothing. It fails like CreateTopic, or with metadata.ErrUnknownTopic.

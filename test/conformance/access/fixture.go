@@ -214,7 +214,7 @@ func (f *fixture) state() (lines []string) {
 	f.catchUp()
 	for _, req := range []kmsg.Request{
 		metadata(), listOffsetsAt(-1, f.topics()...), listOffsetsAt(-2, f.topics()...),
-		describeTopicConfigs(f), describeBrokerConfigs(f),
+		describeTopicConfigs(f), describeBrokerConfigs(f), describeConfigsOf(groupConfigs()),
 		new(kmsg.ListGroupsRequest), &kmsg.DescribeGroupsRequest{Groups: []string{activeGroup}}, offsetFetch(nil, groups...),
 		describeACLs(anyACL), describeUsers(), describeQuotas(false),
 	} {

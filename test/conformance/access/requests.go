@@ -134,19 +134,29 @@ func deleteTopicsByID(f *fixture) kmsg.Request {
 	})}
 }
 
-// config is one config of a topic or broker.
+// config is one config of a topic, broker or consumer group.
 type config struct {
 	kind           kmsg.ConfigResourceType
 	resource, name string
 }
 
-const configValue = "500000"
+const configValue = "50000"
 
 // brokerConfigs has a config of node 1 and a cluster-wide default.
 var brokerConfigs = []config{{kmsg.ConfigResourceTypeBroker, "1", "message.max.bytes"}, {kmsg.ConfigResourceTypeBroker, "", "message.max.bytes"}}
 
 func topicConfigs(f *fixture) []config {
 	return each(f.topics(), func(t topic) config { return config{kmsg.ConfigResourceTypeTopic, t.Name, "max.message.bytes"} })
+}
+
+func groupConfigs() []config {
+	return each(groups, func(id string) config {
+		return config{kmsg.ConfigResourceTypeGroupConfig, id, "consumer.session.timeout.ms"}
+	})
+}
+
+func listBrokerResources(*fixture) kmsg.Request {
+	return &kmsg.ListConfigResourcesRequest{ResourceTypes: []int8{int8(kmsg.ConfigResourceTypeBroker)}}
 }
 
 func describeConfigsOf(configs []config) kmsg.Request {

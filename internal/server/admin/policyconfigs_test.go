@@ -1,0 +1,160 @@
+package admin_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/server/request"
+	"github.com/oncemq/oncemq/internal/testutil/fakenode"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
+	"github.com/oncemq/oncemq/internal/testutil/servertest"
+)
+
+const ofGroup = kmsg.ConfigResourceTypeGroupConfig
+
+var (
+	opSet, opDelete      = new(kmsg.IncrementalAlterConfigOpSet), new(kmsg.IncrementalAlterConfigOpDelete)
+	opAppend, opSubtract = new(kmsg.IncrementalAlterConfigOpAppend), new(kmsg.IncrementalAlterConfigOpSubtract)
+)
+
+// configStep is a change, the start of its response, and the start of what formatConfig then
+// returns for its first config.
+type configStep struct {
+	on                configResource
+	op                *kmsg.IncrementalAlterConfigOp // nil for AlterConfigs
+	change            string
+	response, becomes string
+}
+
+func runConfigSteps(t *testing.T, c *kafkatest.Client, steps []configStep) {
+	t.Helper()
+	for _, s := range steps {
+		if got := alter(c, s.on, s.op, false, strings.Split(s.change, "|")...); !strings.HasPrefix(got, s.response) {
+			t.Errorf("%v %q: response %q, want %q", s.on, s.change, got, s.response)
+		}
+		name, _, _ := strings.Cut(s.change, "=")
+		row := &kafkatest.Ask[*kmsg.DescribeConfigsResponse](c, describeRequest(4, s.on)).Resources[0]
+		if got := formatConfig(row, name); !strings.HasPrefix(got, s.becomes) {
+			t.Errorf("%v %q: described as %q, want %q", s.on, s.change, got, s.becomes)
+		}
+	}
+}
+
+func finalize(t *testing.T, h *servertest.Harness) {
+	t.Helper()
+	if err := h.Node.Finalize(t.Context(), nil); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestCompactionConfigs(t *testing.T) {
+	orders, other := configResource{ofTopic, "orders"}, configResource{ofTopic, "other"}
+	self, all := configResource{ofBroker, "7"}, configResource{ofBroker, ""}
+	node := fakenode.New()
+	node.AddTopic("orders", 1)
+	node.AddTopic("other", 1)
+	node.AddTopic("__consumer_offsets", 1)
+	servertest.Run(t, request.Config{}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
+		const needsFinalize = ": this needs cluster version 2: upgrade all nodes, then run `oncemq cluster finalize`"
+		runConfigSteps(t, c, []configStep{
+			{orders, opSet, "cleanup.policy=compact", "40 cleanup.policy=compact" + needsFinalize, "delete 5:"},
+			{orders, nil, "cleanup.policy=", "40 cleanup.policy=" + needsFinalize, "delete 5:"},
+			{all, opAppend, "log.cleanup.policy=compact", "40 log.cleanup.policy=delete,compact" + needsFinalize, "missing"},
+			{self, opSet, "log.cleanup.policy=compact", "40 log.cleanup.policy=compact" + needsFinalize, "delete 5:"},
+			{orders, opSet, "delete.retention.ms=5", "0", "5 1:delete.retention.ms=5 5:log.cleaner.delete.retention.ms=86400000"},
+		})
+		finalize(t, h)
+		const conflict = "40 max.compaction.lag.ms (%d) must be at least min.compaction.lag.ms (%d)"
+		runConfigSteps(t, c, []configStep{
+			{orders, opSet, "cleanup.policy= compact , delete,compact", "0", "compact,delete 1:cleanup.policy=compact,delete 5:log.cleanup.policy=delete"},
+			{orders, opSubtract, "cleanup.policy=compact", "0", "delete 1:"},
+			{orders, opAppend, "cleanup.policy=compact", "0", "delete,compact 1:"},
+			{orders, opSubtract, "cleanup.policy=delete, compact", "0", " 1:cleanup.policy= 5:"},
+			{orders, opAppend, "cleanup.policy=compact", "0", "compact 1:"},
+			{orders, opAppend, "cleanup.policy=Delete", "40 cleanup.policy=compact,Delete: must be a list", "compact 1:"},
+			{orders, opSet, "cleanup.policy=delete,", "40", "compact 1:"},
+			{orders, opSet, "min.cleanable.dirty.ratio=.010", "0", "0.01 1:"},
+			{orders, opSet, "min.cleanable.dirty.ratio=1", "0", "1.0 1:"},
+			{orders, opSet, "min.cleanable.dirty.ratio=0.0001", "0", "1.0E-4 1:"},
+			{orders, opSet, "min.cleanable.dirty.ratio=1.1", "40", "1.0E-4 1:"},
+
+			{all, opSet, "log.cleanup.policy=compact", "0", "compact 3:"},
+			{other, opAppend, "cleanup.policy=compact", "0", "compact 1:cleanup.policy=compact 3:log.cleanup.policy=compact 5:"},
+			{configResource{ofTopic, "__consumer_offsets"}, opSet, "cleanup.policy=compact", "40 cleanup.policy of __consumer_offsets must be delete", ""},
+
+			{orders, opSet, "min.compaction.lag.ms=10|max.compaction.lag.ms=9", fmt.Sprintf(conflict, 9, 10), "0 5:"},
+			{orders, opSet, "min.compaction.lag.ms=10|max.compaction.lag.ms=10", "0", "10 1:"},
+			{orders, opSet, "min.compaction.lag.ms=11", fmt.Sprintf(conflict, 10, 11), "10 1:"},
+			{all, opSet, "log.cleaner.min.compaction.lag.ms=20", "0", "20 3:"},
+			{orders, opDelete, "min.compaction.lag.ms=", fmt.Sprintf(conflict, 10, 20), "10 1:"},
+			{self, opSet, "log.cleaner.max.compaction.lag.ms=19", fmt.Sprintf(conflict, 19, 20), "9223372036854775807 5:"},
+			{all, opSet, "log.cleaner.max.compaction.lag.ms=19", fmt.Sprintf(conflict, 19, 20), "missing"},
+		})
+		create := kmsg.NewPtrCreateTopicsRequest()
+		create.Version, create.Topics = 7, []kmsg.CreateTopicsRequestTopic{{
+			Topic: "new", NumPartitions: 1, ReplicationFactor: 1,
+			Configs: []kmsg.CreateTopicsRequestTopicConfig{{Name: "max.compaction.lag.ms", Value: new("19")}},
+		}}
+		if row := kafkatest.Ask[*kmsg.CreateTopicsResponse](c, create).Topics[0]; row.ErrorCode != 40 {
+			t.Errorf("new topic whose maximum lag is below the broker's minimum: code %d, want 40", row.ErrorCode)
+		}
+	})
+}
+
+func TestGroupConfigs(t *testing.T) {
+	g := configResource{ofGroup, "billing"}
+	node := fakenode.New()
+	node.AddTopic("orders", 1)
+	config := request.Config{StaticConfig: map[string]string{"group.consumer.min.session.timeout.ms": "6000", "group.consumer.heartbeat.interval.ms": "7000"}}
+	servertest.Run(t, config, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
+		list := func(version int16, kinds ...int8) string {
+			resp := kafkatest.Ask[*kmsg.ListConfigResourcesResponse](c, &kmsg.ListConfigResourcesRequest{Version: version, ResourceTypes: kinds})
+			text := fmt.Sprint(resp.ErrorCode)
+			for _, r := range resp.ConfigResources {
+				text += fmt.Sprintf(" %d:%s", r.Type, r.Name)
+			}
+			return text
+		}
+		const session, heartbeat = "consumer.session.timeout.ms", "consumer.heartbeat.interval.ms"
+		runConfigSteps(t, c, []configStep{
+			{g, opSet, session + "=50000", "40 group configs: this needs cluster version 2", "45000 5:group." + session + "=45000"},
+		})
+		finalize(t, h)
+		runConfigSteps(t, c, []configStep{
+			{g, opSet, session + "=50000", "0", "50000 8:" + session + "=50000 5:group." + session + "=45000"},
+			{g, opSet, session + "=60001", "40 " + session + " (60001) must be from group.consumer.min.session.timeout.ms (6000) to", "50000 8:"},
+			{g, opSet, session + "=7000", "40 " + heartbeat + " (7000) must be less than", "50000 8:"},
+			{g, opSet, session + "=7000|" + heartbeat + "=5000", "0", "7000 8:"},
+			{g, opDelete, heartbeat + "=", "40 " + heartbeat + " (7000) must be less than", "5000 8:" + heartbeat + "=5000 4:group." + heartbeat + "=7000 5:"},
+			{g, opAppend, session + "=1", "40 " + session + " is not a list", "7000 8:"},
+			{g, opSet, session + "=soon", "40 " + session + "=soon: must be an integer", "7000 8:"},
+			{g, opSet, "share.auto.offset.reset=latest", "40 share.auto.offset.reset cannot be set: share groups are not supported", "missing"},
+			{g, opSet, "streams.num.standby.replicas=1", "40 streams.num.standby.replicas cannot be set: the Kafka Streams", "missing"},
+			{g, opSet, "session.timeout.ms=1", "40 unknown setting session.timeout.ms: did you mean " + session, "missing"},
+			{configResource{ofGroup, "other"}, opDelete, session + "=", "0", "45000 5:"},
+			{configResource{ofGroup, ""}, opSet, session + "=50000", "42 group ID is empty", "missing"},
+			{configResource{ofGroup, "\xff"}, opSet, session + "=50000", "42", "45000 5:"},
+			{configResource{ofGroup, strings.Repeat("g", 1025)}, opSet, session + "=50000", "42", "45000 5:"},
+		})
+		for want, got := range map[string]string{
+			"0 32:billing 4:7 2:orders": list(1),
+			"0 32:billing":              list(1, 32, 16, 32),
+			"0":                         list(0),
+			"35":                        list(1, 2, 3),
+		} {
+			if got != want {
+				t.Errorf("ListConfigResources = %q, want %q", got, want)
+			}
+		}
+		runConfigSteps(t, c, []configStep{
+			{g, nil, heartbeat + "=8000", "0", "8000 8:"},
+			{g, opDelete, heartbeat + "=", "0", "7000 4:"},
+		})
+		if got := list(1, 32); got != "0" {
+			t.Errorf("after its last config was deleted, ListConfigResources = %q, want no group", got)
+		}
+	})
+}
