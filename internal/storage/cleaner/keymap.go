@@ -41,7 +41,7 @@ type keyMap struct {
 
 // newKeyMap returns a map that takes at most limit bytes, but has room for at least one key.
 func newKeyMap(limit int64, salt [16]byte) *keyMap {
-	slots := min(limit, math.MaxInt) / slotBytes / (growthFactor + 1) * growthFactor
+	slots := min(limit, math.MaxInt) / slotBytes * growthFactor / (growthFactor + 1)
 	return &keyMap{slotsMax: int(max(slots, 2)), salt: salt, sha: sha256.New()}
 }
 

@@ -1,0 +1,150 @@
+package cleaner
+
+import (
+	"bytes"
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"github.com/klauspost/compress/zstd"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/testutil/codectest"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
+)
+
+// checkFilter removes the records whose position has a bit in mask, and reports whether the batch
+// has changed. Whatever is rewritten must be readable by all clients.
+func checkFilter(t *testing.T, f *filter, b []byte, mask uint64) bool {
+	t.Helper()
+	h, err := batch.CheckCompacted(b)
+	must(t, err)
+	decode := func(b []byte) (records []record.Record) {
+		h, _ := batch.ParseHeader(b)
+		if plain, ok := f.parse(b, h); ok {
+			for r := range record.All(slices.Clone(plain), h) {
+				records = append(records, r)
+			}
+		}
+		return records
+	}
+	keep := func(r *record.Record) bool { return mask>>((r.Offset-h.BaseOffset)%64)&1 == 0 }
+	original, all := slices.Clone(b), decode(b)
+	want := slices.DeleteFunc(slices.Clone(all), func(r record.Record) bool { return !keep(&r) })
+	changes := f.removesAny(b, h, keep)
+	out := f.apply(b, h, keep)
+	switch {
+	case !bytes.Equal(b, original) || changes != (len(want) < len(all)):
+		t.Fatalf("the input has changed, or removesAny = %t for %d of %d records", changes, len(want), len(all))
+	case !changes && bytes.Equal(out, b) || changes && len(want) == 0 && out == nil:
+		return changes
+	}
+	got, err := batch.CheckCompacted(out)
+	must(t, err)
+	must(t, record.CheckFormat(got, out[batch.HeaderSize:]))
+	if !slices.EqualFunc(decode(out), want, func(a, b record.Record) bool {
+		return a.Offset == b.Offset && a.Timestamp == b.Timestamp && bytes.Equal(a.Encoded, b.Encoded)
+	}) {
+		t.Fatalf("records = %+v, want %+v", decode(out), want)
+	}
+	h.Size, h.CRC, h.Count, h.LastOffsetDelta = len(out), got.CRC, int32(len(want)), int32(want[len(want)-1].Offset-h.BaseOffset)
+	if logAppendTime := h.Attributes&8 != 0; !logAppendTime {
+		h.MaxTimestamp = want[0].Timestamp
+		for _, r := range want {
+			h.MaxTimestamp = max(h.MaxTimestamp, r.Timestamp)
+		}
+	}
+	if got != h {
+		t.Fatalf("header = %+v, want %+v", got, h)
+	}
+	return true
+}
+
+func mixedBatch() []byte {
+	return encode(100,
+		kmsg.Record{Key: []byte("a"), Value: []byte("1"), TimestampDelta64: 5},
+		kmsg.Record{Key: []byte{}, TimestampDelta64: 900, Headers: []kmsg.Header{{Key: "h", Value: []byte("v")}, {Key: "null"}}},
+		kmsg.Record{Value: bytes.Repeat([]byte("long"), 50), TimestampDelta64: -7},
+		kmsg.Record{Key: []byte("b"), Value: []byte{}})
+}
+
+func TestFilterInEveryCodec(t *testing.T) {
+	f, stamped := newFilter(), mixedBatch()
+	batch.SetAppendTime(stamped, 42)
+	for _, plain := range [][]byte{mixedBatch(), stamped} {
+		batches := [][]byte{plain}
+		for _, codec := range rawclient.Codecs {
+			batches = append(batches, codec.Compress(plain))
+		}
+		for _, b := range batches {
+			for mask := range uint64(16) {
+				if changed := checkFilter(t, f, b, mask); changed != (mask != 0) {
+					t.Fatalf("attributes %d, mask %b: changed = %t", b[22], mask, changed)
+				}
+			}
+			h, _ := batch.ParseHeader(b)
+			withGaps := slices.Clone(f.apply(b, h, func(r *record.Record) bool { return r.Offset%2 == 1 }))
+			if !checkFilter(t, f, withGaps, 0b1000) {
+				t.Fatalf("attributes %d: a batch with gaps is not filtered again", b[22])
+			}
+		}
+	}
+}
+
+// Release 0.1.0 stored batches in all these formats, some of which do not parse.
+func TestFilterOfUnusualCompression(t *testing.T) {
+	f := newFilter()
+	for _, v := range codectest.Variants() {
+		if !checkFilter(t, f, v.Batch(), 1) && v.Verdict == codectest.Readable {
+			t.Errorf("%s: not filtered", v.Name)
+		}
+	}
+}
+
+func TestBatchesThatDoNotParseAreKept(t *testing.T) {
+	f := newFilter()
+	f.decompressor = record.NewDecompressor(200)
+	garbage := mixedBatch()
+	batch.SetCodec(garbage, 4)
+	for name, b := range map[string][]byte{
+		"trailing byte": malformed(mixedBatch()), "wrong codec": garbage, "too large": snappy.Compress(mixedBatch()),
+	} {
+		if checkFilter(t, f, b, 0b1111) {
+			t.Errorf("%s: filtered", name)
+		}
+	}
+}
+
+// The client's window finds a repetition that the broker's does not.
+func TestSurvivorsMayCompressWorse(t *testing.T) {
+	value := make([]byte, 1100<<10)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(value)
+	encoder, err := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(2<<20), zstd.WithEncoderLevel(zstd.SpeedBetterCompression))
+	must(t, err)
+	codec := rawclient.Codec{Attributes: 4, Pack: func(plain []byte) []byte { return encoder.EncodeAll(plain, nil) }}
+	f, b := newFilter(), codec.Compress(encode(0, keyed(0, 4, value)...))
+	if !checkFilter(t, f, b, 1) || cap(f.out) <= 2*len(b) {
+		t.Errorf("a batch of %d bytes was filtered into a buffer of %d", len(b), cap(f.out))
+	}
+}
+
+func FuzzFilter(f *testing.F) {
+	f.Add(mixedBatch(), uint64(0b0101))
+	for _, codec := range rawclient.Codecs {
+		f.Add(codec.Compress(mixedBatch()), uint64(0b1001))
+	}
+	filter := newFilter()
+	filter.decompressor = record.NewDecompressor(1 << 20)
+	f.Fuzz(func(t *testing.T, b []byte, mask uint64) {
+		if len(b) < batch.HeaderSize {
+			return
+		}
+		b = slices.Clone(b)
+		batch.SetCodec(b, int8(b[22]&7%5)) // repairs the length and the CRC
+		if _, err := batch.CheckCompacted(b); err == nil {
+			checkFilter(t, filter, b, mask)
+		}
+	})
+}
