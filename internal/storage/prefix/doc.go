@@ -36,4 +36,5 @@
 // At startup the owner finishes a pending install with PromoteReceived, and calls Open and
 // Store.Recover. The cleaner changes files through a Pass, and retention calls Store.Trim. A
 // snapshot's sender reads files through a Pin, and its recipient writes them through a Receiver.
+// A Salvage inspects, reads and repairs a prefix that is not open.
 package prefix

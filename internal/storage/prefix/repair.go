@@ -1,0 +1,134 @@
+package prefix
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"math"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+)
+
+const (
+	// quarantineSuffix is appended to the name of a corrupt file's copy, which nothing reads.
+	quarantineSuffix = ".bad"
+	// quarantineChunk is the unit in which a corrupt file is copied, and in which unreadable bytes
+	// become zeros.
+	quarantineChunk = 4 << 10
+)
+
+// Repair durably replaces the manifest with one that lists only intact batches, so that the gaps of
+// Inspect look like those of compaction. It raises the start and the clean point to at least the
+// given offsets. Each corrupt file is first copied to a quarantine file. The Salvage must not be used
+// afterward. After an error or a crash the prefix is either repaired or as it was.
+func (s *Salvage) Repair(start, cleanPoint batch.Offset) error {
+	if err := s.repair(start, cleanPoint); err != nil {
+		return fmt.Errorf("repair compacted prefix: %w", err)
+	}
+	return nil
+}
+
+func (s *Salvage) repair(start, cleanPoint batch.Offset) error {
+	store := New(s.cfg)
+	store.written = s.manifest.Generation
+	// The pass is never closed: it may write a file that equals one which is here already, and must
+	// not remove it. Store.Recover removes what the manifest does not list.
+	pass := store.BeginPass()
+	m := s.manifest
+	m.Files, m.CleanPoint = nil, max(m.CleanPoint, cleanPoint)
+	for i := range s.files {
+		v, err := s.surveyed(i)
+		if err != nil {
+			return err
+		}
+		kept, err := s.repairFile(pass, v)
+		if err != nil {
+			return err
+		}
+		m.Files = append(m.Files, kept...)
+	}
+	for _, v := range s.rejected {
+		if err := store.quarantine(v.name); err != nil {
+			return err
+		}
+	}
+	if s.lost != nil {
+		if err := store.quarantine(ManifestName); err != nil {
+			return err
+		}
+	}
+	return store.change(func() error {
+		if err := store.syncDir(); err != nil { // quarantine files, and names found without a manifest
+			return err
+		}
+		return pass.commit(m.trimmed(start), nil)
+	})
+}
+
+// repairFile returns the file itself if it is intact, and otherwise a copy of its intact batches, if
+// there are any.
+func (s *Salvage) repairFile(pass *Pass, v survey) ([]File, error) {
+	if len(v.findings) == 0 && v.from <= v.file.First {
+		return []File{v.file}, nil
+	}
+	if len(v.findings) > 0 {
+		if err := pass.store.quarantine(v.name); err != nil {
+			return nil, err
+		}
+	}
+	w := pass.NewWriter()
+	defer w.Abort()
+	err := s.eachBlock(v, v.from, math.MaxInt64, func(r *reader, b block) error {
+		data, err := r.readBlock(b)
+		if err == nil {
+			eachIn(data, v.from, math.MaxInt64, func(h batch.Header, data []byte) bool {
+				if h.BaseOffset >= v.from {
+					err = w.Append(data)
+				}
+				return err == nil
+			})
+		}
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return w.finishCopy(v.file.OldestTombstone)
+}
+
+// quarantine copies what is readable of a file, if it exists, without syncing the directory.
+func (s *Store) quarantine(name string) (err error) {
+	file, err := s.cfg.FS.Open(s.cfg.path(name))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, file.Close()) }()
+	size, err := file.Size()
+	if err != nil {
+		return err
+	}
+	out, err := s.lockAndCreate()
+	if err != nil {
+		return err
+	}
+	defer out.abort(nil)
+	r := reader{file: file, path: s.cfg.path(name)}
+	for position := int64(0); position < size; position += quarantineChunk {
+		b := r.buffer(int(min(quarantineChunk, size-position)))
+		if err := r.readAt(b, position); isCorruption(err) {
+			clear(b)
+		} else if err != nil {
+			return err
+		}
+		if err := out.write(b); err != nil {
+			return err
+		}
+	}
+	if err := out.syncAndClose(); err != nil {
+		return err
+	}
+	return s.cfg.FS.Rename(out.path, r.path+quarantineSuffix)
+}

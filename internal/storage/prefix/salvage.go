@@ -1,0 +1,251 @@
+package prefix
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/oncemq/oncemq/internal/base/iolock"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// Salvage reads the intact batches of a prefix that is not open and may be corrupt. Only Repair
+// writes. It keeps no file open, and remembers each file's index from its first read, which scans
+// all of it. It is safe for concurrent use.
+type Salvage struct {
+	cfg      Config
+	manifest Manifest
+	// lost is why the manifest is unusable, or nil. rejected are the files that could not stand in.
+	lost     *seglog.CorruptionError
+	rejected []survey
+
+	mu    iolock.Mutex
+	files []survey
+}
+
+// OpenSalvage reads the manifest. If that is corrupt, missing or stale, it reads all prefix files and
+// derives one from them. Corruption is no error here; see Inspect.
+func OpenSalvage(cfg Config) (*Salvage, error) {
+	s := &Salvage{cfg: cfg}
+	names, err := cfg.FS.List(cfg.Dir)
+	if err == nil {
+		s.manifest, err = cfg.currentManifest(names)
+	}
+	if s.lost, _ = errors.AsType[*seglog.CorruptionError](err); s.lost != nil {
+		s.manifest = Manifest{Generation: max(cfg.Recorded, 1)}
+		err = s.discover(names)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read compacted prefix: %w", err)
+	}
+	for _, f := range s.manifest.Files {
+		s.files = append(s.files, survey{name: f.Name(), file: f})
+	}
+	return s, nil
+}
+
+// discover surveys the files in the directory and sets the clean point to their end. Files overlap if
+// a change was interrupted. Each then has all survivors of its range, so any one of them will do.
+func (s *Salvage) discover(names []string) error {
+	var found []survey
+	for _, name := range names {
+		if !strings.HasSuffix(name, fileSuffix) {
+			continue
+		}
+		v, err := s.cfg.surveyUnlisted(name)
+		if err != nil {
+			return err
+		}
+		found = append(found, v)
+	}
+	slices.SortStableFunc(found, func(a, b survey) int {
+		return cmp.Or(cmp.Compare(a.file.First, b.file.First), cmp.Compare(len(a.findings), len(b.findings)))
+	})
+	end := &s.manifest.CleanPoint
+	for _, v := range found {
+		if len(v.blocks) == 0 || v.blocks[len(v.blocks)-1].next <= *end {
+			if len(v.findings) > 0 {
+				s.rejected = append(s.rejected, v)
+			}
+			continue
+		}
+		v.from, v.file.Next = *end, v.blocks[len(v.blocks)-1].next
+		s.files, *end = append(s.files, v), v.file.Next
+	}
+	s.boundGaps()
+	return nil
+}
+
+// boundGaps limits the gaps of discovered files to the offsets that no file covers. The end of a
+// corrupt file is unknown, so its last gap reaches the next file.
+func (s *Salvage) boundGaps() {
+	for i := range s.files {
+		v := &s.files[i]
+		limit := v.file.Next
+		if i+1 < len(s.files) {
+			limit = max(limit, s.files[i+1].file.First)
+		}
+		v.gaps = clipGaps(v.gaps, v.from, limit)
+		if k := slices.IndexFunc(s.rejected, func(r survey) bool {
+			return len(r.gaps) > 0 && v.from <= r.file.First && r.file.First < v.file.First
+		}); k >= 0 {
+			v.gaps = slices.Insert(v.gaps, 0, Gap{s.rejected[k].file.First, v.file.First})
+		}
+	}
+}
+
+// clipGaps returns the parts of gaps in the offset range [from, limit).
+func clipGaps(gaps []Gap, from, limit batch.Offset) (clipped []Gap) {
+	for _, g := range gaps {
+		if g = (Gap{max(g.First, from), min(g.Next, limit)}); g.First < g.Next {
+			clipped = append(clipped, g)
+		}
+	}
+	return clipped
+}
+
+// Bounds returns the manifest's start and clean point. If the manifest is lost, they are 0 and the
+// end of the last intact batch.
+func (s *Salvage) Bounds() (start, cleanPoint batch.Offset) {
+	return s.manifest.Start, s.manifest.CleanPoint
+}
+
+// surveyed returns the survey of file i.
+func (s *Salvage) surveyed(i int) (survey, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.files[i].done {
+		v, err := s.cfg.surveyListed(s.files[i].file)
+		if err != nil {
+			return v, err
+		}
+		s.files[i] = v
+	}
+	return s.files[i], nil
+}
+
+// Inspection is the result of Salvage.Inspect. The zero value is that of a partition that was never
+// compacted.
+type Inspection struct {
+	// Generation is that of the manifest, and not 0 if the manifest is lost.
+	Generation               Generation
+	Start, CleanPoint, Floor batch.Offset
+	// Files, Bytes and Records count what the manifest lists. Without it they count the intact files.
+	Files          int
+	Bytes, Records int64
+	// ManifestLost reports that the files were found without a manifest, so nothing shows whether one
+	// is missing.
+	ManifestLost bool
+	// OpenErr is the corruption for which Open fails, or nil.
+	OpenErr error
+	// Findings lists all corruption, and Gaps the offsets from Start on that it affects, in order.
+	Findings []*seglog.CorruptionError
+	Gaps     []Gap
+}
+
+// Inspect reads all files and verifies their SHA-256. Its errors are those of the file system.
+func (s *Salvage) Inspect() (Inspection, error) {
+	m := s.manifest
+	found := Inspection{Generation: m.Generation, Start: m.Start, CleanPoint: m.CleanPoint, Floor: m.Floor, ManifestLost: s.lost != nil}
+	if s.lost != nil {
+		found.Findings = append(found.Findings, s.lost)
+	}
+	for i := range s.files {
+		v, err := s.surveyed(i)
+		if err != nil {
+			return found, fmt.Errorf("read compacted prefix: %w", err)
+		}
+		if v.file.Bytes > 0 {
+			found.Files, found.Bytes, found.Records = found.Files+1, found.Bytes+v.file.Bytes, found.Records+v.file.Records
+		}
+		found.Findings = append(found.Findings, v.findings...)
+		for _, g := range clipGaps(v.gaps, m.Start, m.CleanPoint) {
+			if n := len(found.Gaps) - 1; n >= 0 && found.Gaps[n].Next >= g.First {
+				found.Gaps[n].Next = max(found.Gaps[n].Next, g.Next)
+			} else {
+				found.Gaps = append(found.Gaps, g)
+			}
+		}
+	}
+	for _, v := range s.rejected {
+		found.Findings = append(found.Findings, v.findings...)
+	}
+	if _, found.OpenErr = Open(s.cfg, nil); found.OpenErr != nil && !isCorruption(found.OpenErr) {
+		return found, found.OpenErr
+	}
+	return found, nil
+}
+
+// Read is Store.Read up to the clean point, and stops before a Gap. If from is in one, or no batch
+// lies between from and one, it returns a *seglog.CorruptionError that says where the gap ends.
+func (s *Salvage) Read(dst []byte, from batch.Offset, maxBytes int, minOne bool) ([]byte, Extent, error) {
+	c := collector{limit: math.MaxInt64, maxBytes: maxBytes, minOne: minOne, copies: true, dst: dst, Extent: Extent{Next: from}}
+	var err error
+	for i := s.firstFile(from); i < len(s.files) && err == nil; i++ {
+		var v survey
+		if v, err = s.surveyed(i); err == nil {
+			c.from = max(from, v.from)
+			err = s.readFile(v, &c)
+		}
+	}
+	switch {
+	case err == nil:
+		c.Next = max(from, s.manifest.CleanPoint)
+	case err != errStop && c.Bytes == 0:
+		return dst, Extent{}, fmt.Errorf("read compacted batches from offset %d: %w", from, err)
+	}
+	c.More = err != nil
+	return c.dst, c.Extent, nil
+}
+
+// firstFile returns the first file that may have a batch or a gap at or above an offset.
+func (s *Salvage) firstFile(from batch.Offset) int {
+	if s.lost != nil { // all are surveyed
+		return 0
+	}
+	return len(s.files) - len(s.manifest.filesFrom(from))
+}
+
+// readFile adds the batches of a file to c, up to the first gap that ends above c.from.
+func (s *Salvage) readFile(v survey, c *collector) error {
+	gap := Gap{math.MaxInt64, math.MaxInt64}
+	if gaps := clipGaps(v.gaps, c.from, math.MaxInt64); len(gaps) > 0 {
+		gap = gaps[0]
+	}
+	err := s.eachBlock(v, c.from, gap.First, func(r *reader, b block) error {
+		before := *c
+		err := c.addBlock(r, b)
+		if err != nil && err != errStop {
+			*c = before
+		}
+		return err
+	})
+	if err == nil && gap.First < gap.Next {
+		return corruptf(s.cfg.path(v.name), 0, "offsets %d to %d are unreadable; continue at offset %d", gap.First, gap.Next-1, gap.Next)
+	}
+	return err
+}
+
+// eachBlock calls visit with the intact blocks of a file that end above from and start below limit.
+func (s *Salvage) eachBlock(v survey, from, limit batch.Offset, visit func(*reader, block) error) (err error) {
+	var r *reader
+	for _, b := range v.blocks {
+		if b.next <= from || b.first >= limit {
+			continue
+		}
+		if r == nil {
+			if r, err = openReader(s.cfg.FS, s.cfg.path(v.name)); err != nil {
+				return err
+			}
+			defer r.close()
+		}
+		if err := visit(r, b); err != nil {
+			return err
+		}
+	}
+	return nil
+}
