@@ -9,6 +9,7 @@ import (
 	"go.etcd.io/raft/v3/tracker"
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -46,6 +47,10 @@ type catchUp struct {
 	lossLog loglimit.Limiter
 	// withheld is set if this leader has no snapshot for a follower; see withholdsSnapshot.
 	withheld bool
+	// rounds counts the rounds of file transfers.
+	rounds uint64
+	// writeFailed is told of a failed write of a background job.
+	writeFailed func(error)
 }
 
 // stream is a leader's record of what it has sent to one follower in this term.
@@ -73,6 +78,9 @@ type stream struct {
 	losses uint
 	lostAt time.Time
 	acked  seglog.Index // the last entry that the follower has acknowledged
+
+	transfer      *transfer // nil unless the follower needs or has just got a prefix
+	snapshotAfter time.Time // see transferPause
 }
 
 // round is the result of one read. Its messages lack the fields that depend on Raft's state.
@@ -82,6 +90,12 @@ type round struct {
 	final    bool
 	err      error
 	failedAt seglog.Index // the entry that err is about
+
+	// Of a snapshot: the offset from which it has all records, and the files of its prefix, if any.
+	logStart batch.Offset
+	pinned   *raftlog.PinnedFiles
+	// transfer is set if the messages hold parts of its files.
+	transfer *transfer
 }
 
 func (l *Loop[S]) newCatchUp(budget *CatchUpBudget, spawn func(func())) catchUp {
@@ -93,7 +107,8 @@ func (l *Loop[S]) newCatchUp(budget *CatchUpBudget, spawn func(func())) catchUp 
 	}
 	return catchUp{
 		budget: budget, clock: l.clock, wake: l.box.wake, lossLog: loglimit.Limiter{Interval: warnInterval},
-		background: func(job func() task) { spawn(func() { l.box.post(job()) }) },
+		writeFailed: l.snapshots.reportFailure,
+		background:  func(job func() task) { spawn(func() { l.box.post(job()) }) },
 	}
 }
 
@@ -148,6 +163,9 @@ func (c *Core) recordAppendResponse(now time.Time, v *peerProgress, m *pb.Messag
 
 // loseRound records that nothing which was sent to a follower is still in flight.
 func (c *Core) loseRound(now time.Time, v *peerProgress) {
+	if v.transfer.sendsFiles() {
+		c.endTransfer(v)
+	}
 	if v.last = 0; !v.inRound {
 		return
 	}
@@ -185,11 +203,20 @@ func (c *Core) releaseClaim(now time.Time, v *peerProgress) {
 func (c *Core) stopCatchUp() {
 	for i := range c.followers.peers {
 		v := &c.followers.peers[i]
-		c.releaseClaim(c.now, v)
-		c.releaseSlot(c.now, v)
-		v.stream = stream{}
+		c.endStream(v)
 	}
 	c.catchUp.active, c.catchUp.withheld = false, false
+}
+
+// endStream releases all that is kept for a follower.
+func (c *Core) endStream(v *peerProgress) {
+	c.releaseClaim(c.now, v)
+	c.releaseSlot(c.now, v)
+	c.endTransfer(v)
+	if v.read != nil {
+		c.unpin(v.read.pinned)
+	}
+	v.stream = stream{}
 }
 
 // advanceCatchUp takes the next step for each follower that is behind. Raft must have no output
@@ -219,19 +246,23 @@ func (c *Core) advanceStream(now time.Time, v *peerProgress, p *tracker.Progress
 			return err
 		}
 	}
-	switch v.behind = v.behind || compacted; {
+	v.behind = v.behind || compacted
+	switch c.checkTransfer(now, v, seglog.Index(p.Match)); {
 	case !v.behind || v.reading:
 	case v.read != nil:
 		return c.sendRound(now, v)
+	case v.transfer.sendsFiles():
+		c.advanceTransfer(now, v)
 	case v.last > seglog.Index(p.Match) && (v.inRound || next <= stored):
 		c.confirm(now, v)
 	case p.State == tracker.StateReplicate && next > stored && c.followers.flushed > 0:
 		c.releaseClaim(now, v) // Raft has the rest in memory
 		v.behind, v.liveAt = false, now
-	case compacted && v.responsive(now) && c.withholdsSnapshot(now, v):
+	case compacted && v.responsive(now) && (now.Before(v.snapshotAfter) || c.withholdsSnapshot(now, v)):
 		c.releaseClaim(now, v)
 	case v.responsive(now) && (compacted || p.State == tracker.StateReplicate && next <= stored && !c.refuses(v.id, next)):
-		c.beginRound(now, v, next, stored)
+		log := c.log
+		c.beginRound(now, v, func(limit int) *round { return readRound(log, next, stored, limit) })
 	default:
 		c.releaseClaim(now, v)
 	}
@@ -248,12 +279,16 @@ func (c *Core) confirm(now time.Time, v *peerProgress) {
 		return
 	}
 	v.confirmAt = now.Add(confirmInterval)
-	c.sendCatchUp(v, &pb.Message{Type: pb.MsgApp.Enum(), Index: new(uint64(v.last)), LogTerm: new(v.lastTerm)})
+	m := &pb.Message{Type: pb.MsgApp.Enum(), Index: new(uint64(v.last)), LogTerm: new(v.lastTerm)}
+	if t := v.transfer; t.sendsFiles() {
+		m.Index, m.LogTerm, m.Context = new(uint64(t.index)), new(t.term), transferNote{round: t.round}.encode()
+	}
+	c.sendCatchUp(v, m)
 }
 
-// beginRound starts to read the entries from next to at most stored, once the budget allows it.
-// After a loss it reads a single entry, since the follower may be dropping them all.
-func (c *Core) beginRound(now time.Time, v *peerProgress, next, stored seglog.Index) {
+// beginRound starts read in the background, once the budget allows it. After a loss the limit is a
+// single entry, since the follower may be dropping them all.
+func (c *Core) beginRound(now time.Time, v *peerProgress, read func(limit int) *round) {
 	k, urgent := &c.catchUp, c.writesDependOn(now, v)
 	limit, backoff := roundBytes, maxLossBackoff
 	if urgent {
@@ -277,14 +312,16 @@ func (c *Core) beginRound(now time.Time, v *peerProgress, next, stored seglog.In
 		return
 	}
 	v.reading, limit = true, min(limit, v.throttled.grant.bytes)
-	log, budget, clock, claim, id := c.log, k.budget, k.clock, v.claim, v.id
+	budget, clock, claim, id := k.budget, k.clock, v.claim, v.id
 	k.background(func() task {
-		r := readRound(log, next, stored, limit)
+		r := read(limit)
 		budget.endRead(clock.Now(), claim, r.bytes)
 		return func(time.Time) {
-			if v := c.followers.peer(id); v != nil && v.claim == claim { // else the term has ended
+			if v := c.followers.peer(id); v != nil && v.claim == claim {
 				v.reading, v.read = false, r
 				c.settleRound(v, r.bytes)
+			} else { // the term has ended
+				c.unpin(r.pinned)
 			}
 		}
 	})
@@ -314,9 +351,9 @@ func (c *Core) writesDependOn(now time.Time, v *peerProgress) bool {
 func readRound(log *raftlog.Log, next, last seglog.Index, limit int) *round {
 	r := &round{}
 	if next < log.RetainedFrom() {
-		snapshot, err := log.Snapshot()
-		r.messages, r.err = []*pb.Message{{Type: pb.MsgSnap.Enum(), Snapshot: snapshot}}, err
-		r.bytes = len(snapshot.GetData())
+		out, err := log.PinSnapshot()
+		r.messages, r.err = []*pb.Message{{Type: pb.MsgSnap.Enum(), Snapshot: out.Snapshot}}, err
+		r.bytes, r.logStart, r.pinned = len(out.Snapshot.GetData()), out.LogStart, out.Files
 		return r
 	}
 	term, err := log.Term(uint64(next - 1))
@@ -345,15 +382,24 @@ func readRound(log *raftlog.Log, next, last seglog.Index, limit int) *round {
 // sendRound sends the round that was read for a follower.
 func (c *Core) sendRound(now time.Time, v *peerProgress) error {
 	r := v.read
+	if r.transfer != nil {
+		v.read = nil
+		c.sendParts(now, v, r)
+		return nil
+	}
 	if c.othersHave(r.failedAt, r.err) { // send what precedes the entry, and back off
 		r.err, v.losses, v.lostAt = nil, v.losses+1, now
 	}
-	if len(r.messages) > 0 && r.messages[0].GetType() == pb.MsgSnap && c.withholdsSnapshot(now, v) {
+	if len(r.messages) > 0 && r.messages[0].GetType() == pb.MsgSnap && (c.withholdsSnapshot(now, v) || r.logStart > c.sm.LogStart()) {
 		r.messages = nil // the read has skipped a corrupt snapshot
 	}
 	if v.read = nil; r.err != nil || len(r.messages) == 0 {
 		c.releaseClaim(now, v)
+		c.unpin(r.pinned)
 		return r.err
+	}
+	if r.pinned != nil {
+		c.beginTransfer(now, v, r)
 	}
 	for _, m := range r.messages {
 		v.recordSent(m)

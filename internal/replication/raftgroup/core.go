@@ -55,6 +55,7 @@ type Core struct {
 	space     space
 	reads     readRounds
 	incoming  *incomingSnapshot // the snapshot being installed, or nil
+	download  *download         // nil unless prefix files are being received
 	// timeoutNow is a MsgTimeoutNow that waits for the committed entries to be applied in this turn.
 	timeoutNow *pb.Message
 
@@ -269,6 +270,11 @@ func (c *Core) actWhenIdle(now time.Time) (acted bool, err error) {
 	if m := c.timeoutNow; m != nil {
 		c.timeoutNow = nil
 		return true, c.storage.guard(func() error { return c.node.Step(m) })
+	}
+	if c.download != nil {
+		if acted, err := c.advanceDownload(now); acted {
+			return true, err
+		}
 	}
 	return c.finishJoint(now)
 }

@@ -18,9 +18,9 @@
 //     entry of earlier leaders.
 //  3. A snapshot is exactly the state after the last entry of a segment. It is copied on the loop
 //     goroutine when the applied index is at that entry, and written in the background.
-//  4. A segment is deleted only when all of it is below the applied log start offset and the next
-//     segment has a durable snapshot. A leader also keeps it while a follower needs it, for at
-//     most 10 minutes and not while its disk is low (hold.go).
+//  4. A segment is deleted only when all of it is below the applied log start offset or the clean
+//     point, and the next segment has a durable snapshot. A leader also keeps it while a follower
+//     needs it, for at most 10 minutes and not while its disk is low (hold.go).
 //  5. A peer message that no correct replica sends is dropped before Raft can panic on it
 //     (validate.go). A replica that has lost the end of its log stays behind, and the process
 //     lives.
@@ -46,14 +46,17 @@
 //  13. A leader that cannot read a committed entry for a follower stays online, under the condition
 //     Corrupt (corruption.go).
 //  14. A replica joins and leaves as a learner, and voters change only through an explicit joint
-//     configuration (plan.go). A learner is promoted only when it has the log from the log start
-//     offset, and no voter set has two replicas of one node. Only the voters that stay count for
+//     configuration (plan.go). A learner is promoted only when it has all records from the log
+//     start offset, and no voter set has two replicas of one node. Only the voters that stay count for
 //     min.insync.replicas.
 //  15. A snapshot holds the membership at its index, even if that omits the replica that stores it
 //     (membership.go). A replica answers requests from replicas that it does not know, and
 //     learns a commit from pre-votes if there is no leader to tell it (commithint.go).
 //  16. A leader changes the membership only in the term in which its target was confirmed, and
 //     reports one only after it has committed a further entry (reconcile.go).
+//  17. Raft sees a snapshot with a compacted prefix only after all its files are verified and durable
+//     here. The leader keeps those files, and the log after the snapshot, until the follower has
+//     caught up or 10 minutes pass without progress (transfer_message.go).
 //
 // A group of one member never ticks. It campaigns once at startup, and from then on commits without
 // Raft what its own disk has (solo.go).

@@ -116,8 +116,7 @@ func (c *Core) updatePeers() {
 	}
 	for i := range f.peers {
 		if v := &f.peers[i]; !m.Contains(seglog.ReplicaID(v.id)) {
-			c.releaseClaim(c.now, v)
-			c.releaseSlot(c.now, v)
+			c.endStream(v)
 		}
 	}
 	f.peers, f.voters, f.outgoing = peers, len(m.Voters), len(m.Outgoing)
@@ -307,7 +306,7 @@ func (c *Core) UpdateISR(now time.Time) {
 func (c *Core) eachFollowerNeed(retained seglog.Index, visit func(v *peerProgress, next seglog.Index)) {
 	c.node.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
 		v := c.followers.peer(id)
-		if v != nil && id != uint64(c.id) && c.fullPeer(id) == nil && (seglog.Index(p.Next) >= retained || v.inRound && v.last+1 >= retained) {
+		if v != nil && id != uint64(c.id) && c.fullPeer(id) == nil && (seglog.Index(p.Next) >= retained || (v.inRound || v.transfer != nil) && v.last+1 >= retained) {
 			visit(v, max(seglog.Index(p.Match)+1, retained))
 		}
 	})

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -18,7 +19,7 @@ const (
 //
 // The time limit belongs to the segment, so neither a follower's progress nor its snapshot renews
 // it. Nor does a leader change: followers delete at once, and a leader that is elected again
-// remembers its holds.
+// remembers its holds. The exception is a follower with a transfer, which has a limit of its own.
 type holds struct {
 	diskLow   func() bool // may be nil
 	list      []hold      // ascending; at most one per segment
@@ -31,6 +32,15 @@ type hold struct {
 	since  time.Time
 }
 
+// low reports whether the disk is too low to keep anything for followers.
+func (h *holds) low() bool { return h.diskLow != nil && h.diskLow() }
+
+// obsoleteBefore returns the offset below which this replica needs no segment: its records are
+// deleted, or in the compacted prefix.
+func (c *Core) obsoleteBefore() batch.Offset {
+	return max(c.sm.LogStart(), c.log.Prefix().Manifest().CleanPoint)
+}
+
 // holdCheckDue reports whether segments are held and it is time to try deleting them again.
 func (c *Core) holdCheckDue(now time.Time) bool {
 	return len(c.holds.list) > 0 && now.Sub(c.holds.checkedAt) >= holdCheckInterval
@@ -40,7 +50,7 @@ func (c *Core) holdCheckDue(now time.Time) bool {
 func (c *Core) firstNeededIndex(now time.Time) seglog.Index {
 	h := &c.holds
 	h.checkedAt = now
-	obsolete, some := dropBoundary(c.log, c.sm.LogStart(), MaxIndex)
+	obsolete, some := dropBoundary(c.log, c.obsoleteBefore(), MaxIndex)
 	if !some || c.termStart == 0 {
 		h.list = nil
 		return MaxIndex
@@ -56,12 +66,13 @@ func (c *Core) firstNeededIndex(now time.Time) seglog.Index {
 			overdue = o.before
 		}
 	}
-	if h.diskLow != nil && h.diskLow() {
+	low := h.low()
+	if low {
 		overdue, reason = obsolete, "disk low"
 	}
 	needed := MaxIndex
 	c.eachFollowerNeed(retained, func(v *peerProgress, next seglog.Index) {
-		if next >= overdue {
+		if next >= overdue || v.transfer != nil && !low {
 			needed = min(needed, next)
 		} else if v.cutOffAt != retained {
 			v.cutOffAt = retained

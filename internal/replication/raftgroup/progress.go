@@ -14,7 +14,8 @@ type ReplicaProgress struct {
 	Leader, Learner bool
 	// Match is the last entry that the replica is known to have fsynced, or 0.
 	Match seglog.Index
-	// BytesBehind estimates the size of the leader's stored entries after Match.
+	// BytesBehind estimates the size of the leader's stored entries after Match, and of the prefix
+	// files that the replica is yet to get.
 	BytesBehind int64
 	// LastContact is the time of the replica's last message, and LastCaughtUp the last time at which
 	// it had the whole log. They are zero if that has not happened in this term.
@@ -38,7 +39,7 @@ func (c *Core) progress(now time.Time) (all []ReplicaProgress, _ error) {
 	for _, v := range c.followers.peers {
 		p := ReplicaProgress{
 			ID: seglog.ReplicaID(v.id), Leader: v.id == uint64(c.id), Learner: v.learner, Match: v.match,
-			BytesBehind: bytesAfter(segments, v.match), LastContact: v.heardAt, LastCaughtUp: v.caughtUpAt,
+			BytesBehind: bytesAfter(segments, v.match) + c.prefixBytesBehind(&v), LastContact: v.heardAt, LastCaughtUp: v.caughtUpAt,
 		}
 		if p.Leader {
 			p.BytesBehind, p.LastContact = 0, now

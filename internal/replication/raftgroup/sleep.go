@@ -334,7 +334,7 @@ func (c *Core) leaderIdle(now time.Time) bool {
 	unfit := c.conditions()&^(Probation|Diverged) != 0
 	declined := h.transfers >= uint(len(c.voters)) && now.Before(h.nextTransfer)
 	return c.Ready() && c.applied == c.lastIndex && c.membershipIdle() && (!unfit || declined) &&
-		len(c.holds.list) == 0 && len(c.space.peers) == 0 &&
+		len(c.holds.list) == 0 && len(c.space.peers) == 0 && !c.hasTransfers() &&
 		c.resignation.started.IsZero() && !c.transferring(now) && c.node.BasicStatus().LeadTransferee == raft.None
 }
 
@@ -373,7 +373,7 @@ func (c *Core) followersIdle(now time.Time, nodes *Scheduler) bool {
 func (l *Loop[S]) acceptSleep() bool {
 	c, s := l.core, &l.sleep
 	idle := func() bool {
-		return c.leader != 0 && c.applied == c.lastIndex && c.incoming == nil && c.election.campaignAt.IsZero() &&
+		return c.leader != 0 && c.applied == c.lastIndex && c.incoming == nil && c.download == nil && c.election.campaignAt.IsZero() &&
 			c.space.follower.reportedAt.IsZero() && !c.diskFull()
 	}
 	if !slices.ContainsFunc(c.out, func(m *pb.Message) bool { return !confirmsRead(m) }) {

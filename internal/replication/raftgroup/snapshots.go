@@ -113,6 +113,8 @@ type snapshotWriter struct {
 	// which files could not be deleted; the log no longer tracks those files.
 	sweep           bool
 	undeletedBefore seglog.Index
+	// untrimmed is the start to which the prefix could not be trimmed, until retry.
+	untrimmed batch.Offset
 	// The arguments of reclaim. shedBefore is 0 once its job has started.
 	leaderStart batch.Offset
 	shedBefore  seglog.Index
@@ -124,8 +126,8 @@ func newSnapshotWriter(cfg Config, s *pendingSnapshots, post func(task) bool, fl
 	}
 }
 
-// startNext starts the next job unless one is running. A segment is obsolete if it is below both
-// the offset start and the index needed.
+// startNext starts the next job unless one is running. A segment is obsolete if it is below the
+// index needed, and below the log start offset start or the clean point.
 func (k *snapshotWriter) startNext(start batch.Offset, needed seglog.Index) {
 	if k.busy {
 		return
@@ -142,7 +144,12 @@ func (k *snapshotWriter) startNext(start batch.Offset, needed seglog.Index) {
 		return
 	}
 	k.sweep = false
-	first, ok := dropBoundary(k.log, start, needed)
+	m := k.log.Prefix().Manifest()
+	if to := max(start, min(k.leaderStart, m.CleanPoint)); len(m.Files) > 0 && to > m.Start && to > k.untrimmed {
+		k.trim(to)
+		return
+	}
+	first, ok := dropBoundary(k.log, max(start, m.CleanPoint), needed)
 	if !ok {
 		first = k.undeletedBefore
 	}
@@ -176,7 +183,7 @@ func (k *snapshotWriter) shed() {
 
 // retry enables another attempt at failed writes and deletions.
 func (k *snapshotWriter) retry() {
-	k.failed, k.sweep = 0, true
+	k.failed, k.untrimmed, k.sweep = 0, 0, true
 	k.troubled.Store(false)
 }
 
@@ -194,6 +201,30 @@ func (k *snapshotWriter) write(u pendingSnapshot) {
 		}
 		k.sweep = true
 	})
+}
+
+// trim removes the prefix files below start. The sweep goes on after a failure too, because deleting
+// segments may free the space that the new manifest needs.
+func (k *snapshotWriter) trim(start batch.Offset) {
+	k.run(func() error { return k.log.TrimPrefix(start) }, func(err error) {
+		if k.sweep = true; k.log.Prefix().Manifest().Start < start {
+			k.untrimmed = start
+			k.troubled.Store(true)
+		}
+		if err != nil {
+			k.logger.Warn("failed to delete prefix files below the log start offset; will retry", "error", err)
+		}
+	})
+}
+
+// reportFailure passes on the error of a write that is no job of this writer, as run does.
+func (k *snapshotWriter) reportFailure(err error) {
+	if errors.Is(err, raftlog.ErrDiskFull) {
+		k.flushers.ReportFull(err)
+	}
+	if errors.Is(err, seglog.ErrSync) {
+		k.flush()
+	}
 }
 
 func (k *snapshotWriter) drop(first seglog.Index, drop func(seglog.Index) error) {

@@ -145,7 +145,8 @@ func (l *Loop[S]) startReclaim() {
 	// shedBefore ends the obsolete segments whose index files Raft does not read: those that are
 	// applied, and the active one.
 	var shedBefore seglog.Index
-	obsolete, applied := false, true
+	m := c.log.Prefix().Manifest()
+	obsolete, applied := len(m.Files) > 0 && m.Files[0].Next <= f.note.logStart, true
 	for i, s := range segments {
 		if s.NextOffset > f.note.logStart {
 			break

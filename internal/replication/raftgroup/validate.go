@@ -30,7 +30,7 @@ func (c *Core) receive(now time.Time, messages []*pb.Message) error {
 			}
 			continue
 		}
-		if !c.filterForSpace(now, m) || c.election.ignores(m) {
+		if !c.filterForTransfer(now, m) || !c.filterForSpace(now, m) || c.election.ignores(m) {
 			continue
 		}
 		if m.GetType() == pb.MsgTimeoutNow && c.node.BasicStatus().GetCommit() > uint64(c.applied) {
@@ -111,6 +111,9 @@ func (c *Core) validate(m *pb.Message) error {
 		}
 		return nil
 	case pb.MsgApp:
+		if IsFilePart(m) {
+			return nil
+		}
 		return validateEntries(m)
 	case pb.MsgSnap:
 		return c.validateSnapshot(m.GetSnapshot())
@@ -156,7 +159,7 @@ func (c *Core) validateSnapshot(s *pb.Snapshot) error {
 	if !b.Members.Equal(raftlog.MembersOf(s.GetMetadata().GetConfState())) {
 		return fmt.Errorf("membership of the snapshot at index %d does not match its metadata", b.Index)
 	}
-	if err := b.Members.Check(); err != nil {
+	if err := cmp.Or(b.Members.Check(), b.CheckManifest()); err != nil {
 		return err
 	}
 	_, err = c.sm.ParseSnapshot(b.Body)

@@ -70,7 +70,7 @@ func (w *Writer) decodeSnapshot(s *pb.Snapshot) Snapshot {
 		uint64(snap.Index) == meta.GetIndex() && uint64(snap.Term) == meta.GetTerm(),
 		"group %d received a snapshot of group %d, index %d, term %d labeled as index %d, term %d",
 		identity.Group, snap.Group, snap.Index, snap.Term, meta.GetIndex(), meta.GetTerm())
-	return snap.asLogStart()
+	return snap.asReceived()
 }
 
 // write appends the remaining entries and executes each change at its position.

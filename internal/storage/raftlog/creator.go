@@ -9,6 +9,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
@@ -173,7 +174,8 @@ func createUnsynced(cfg Config) (*Log, error) {
 		return nil, err
 	}
 	l := &Log{
-		cfg: cfg, group: cfg.Identity.Group, segments: segments, snap: snap,
+		prefix: prefix.New(cfg.prefix()),
+		cfg:    cfg, group: cfg.Identity.Group, segments: segments, snap: snap,
 		applied: snap.Index, ringBase: snap.Index, logStart: snap.LogStart,
 		hard: &pb.HardState{Term: new(uint64(snap.Term)), Vote: new(uint64(0)), Commit: new(uint64(snap.Index))},
 	}

@@ -37,9 +37,9 @@
 //     overwritten.
 //  10. A received snapshot is durable under a name that startup ignores before its install intent
 //     is written, and the old log is untouched until then.
-//  11. The first segment never starts above the log start offset that any snapshot and the entries
-//     after it record. A log start offset that has no entry here is therefore written into the
-//     snapshots before a segment is removed for it (reclaim.go).
+//  11. The first segment never starts above both the clean point and the log start offset that any
+//     snapshot and the entries after it record. A log start offset that has no entry here is
+//     therefore written into the snapshots before a segment is removed for it (reclaim.go).
 //  12. When the commit index passes a membership entry, that is recorded after the entries and before
 //     any response. At startup, all membership entries but the last count as committed (commit.go).
 //  13. Replay of the WAL is idempotent, and precedes every other use of a group (wal_replay.go).
@@ -50,6 +50,9 @@
 //     written. Nothing waits for space in the WAL: a flush then syncs its segment.
 //  16. An acknowledged entry that is not in its segment file is in the WAL and has reserved disk
 //     space. Every sync of the segment writes it first, and a failure keeps the WAL.
+//  17. The compacted prefix (package prefix) belongs to the snapshots. One that is sent carries the
+//     manifest if the prefix reaches it, and an install replaces snapshot, prefix and log under one
+//     intent, after all files have arrived (prefix_download.go). The prefix may end above the log.
 //
 // # Data path
 //

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -18,19 +19,24 @@ func receivedPath(dir string, index seglog.Index) string {
 	return snapshotPath(dir, index) + receivedSuffix
 }
 
-// install durably replaces the log with an empty one after snapshot b. The caller owns the log's
-// writes and has canceled any scheduled recovery point.
+// install durably replaces the log with an empty one after snapshot b, and the prefix with that of
+// b, whose files must be here. The caller owns the log's writes and has canceled any scheduled
+// recovery point.
 //
-// It first writes b under a name that startup ignores, leaving the old log intact. Once the intent
-// is durable b is authoritative, and OpenGroup finishes the work after a crash. After ErrDiskFull,
-// repeat the call before any other write: it reuses the stored b, or writes it again if it is
-// missing or corrupt.
+// It first writes b and its manifest under names that startup ignores, leaving the old log intact.
+// Once the intent is durable b is authoritative, and OpenGroup finishes the work after a crash.
+// After ErrDiskFull, repeat the call before any other write: it reuses the stored b, or writes it
+// again if it is missing or corrupt.
 func (l *Log) install(b Snapshot) error {
 	if err := l.snapshots.lockFiles(); err != nil {
 		// AddSnapshot and DropBefore wait, and then find nothing to change
 		return err
 	}
 	defer l.snapshots.filesMu.Unlock()
+	if err := l.stagePrefix(b); err != nil {
+		return err
+	}
+	b.Manifest = nil
 	intentRecord := stateRecord{
 		recordType: recordIntent, group: l.group, intent: intentInstall, index: b.Index, term: uint64(b.Term),
 	}
@@ -59,7 +65,15 @@ func (l *Log) install(b Snapshot) error {
 	if err := l.segments.Reset(b.Index+1, b.Term, b.NextOffset); err != nil {
 		return err
 	}
-	return l.cfg.State.finishIntent(l.group, seglog.RecoveryPoint{})
+	// Last, so that no pass that has read the old log can publish.
+	if err := l.installing.Promote(); err != nil {
+		return err
+	}
+	if err := l.cfg.State.finishIntent(l.group, seglog.RecoveryPoint{}); err != nil {
+		return err
+	}
+	l.installing = nil
+	return nil
 }
 
 // executeInstall executes the install intent for the snapshot at index. It is idempotent, and
@@ -70,6 +84,9 @@ func executeInstall(cfg Config, index seglog.Index) error {
 		return err
 	}
 	if err := promoteReceived(cfg, index); err != nil {
+		return err
+	}
+	if err := prefix.PromoteReceived(cfg.prefix()); err != nil {
 		return err
 	}
 	if err := seglog.Erase(cfg.segments()); err != nil {

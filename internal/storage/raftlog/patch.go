@@ -10,6 +10,8 @@ import (
 	"io/fs"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -85,15 +87,24 @@ func borrowNewestSnapshot(cfg Config, lenders []Lender, guard func(func() error)
 	if _, pending := cfg.State.pendingIntent(cfg.Identity.Group); pending {
 		return errors.New("no valid snapshot, and an interrupted operation is pending")
 	}
+	store, err := prefix.Open(cfg.prefix(), nil)
+	if err != nil {
+		return err
+	}
 	starts, err := NewSalvage(cfg).Starts()
 	for _, s := range slices.Backward(starts) {
 		var snap Snapshot
 		if snap, err = borrowSnapshot(cfg, s, lenders); err == nil {
-			snap.LogStart = max(snap.LogStart, starts[0].FirstOffset) // (invariant 11)
+			snap.raiseLogStart(coveredFrom(store.Manifest(), starts[0].FirstOffset))
 			return guard(func() error { return WriteSnapshot(cfg.FS, cfg.Dir, snap) })
 		}
 	}
 	return cmp.Or(err, errors.New("no valid snapshot and no valid segment header"))
+}
+
+// raiseLogStart adapts a borrowed snapshot to a replica whose records start at first (invariant 11).
+func (b *Snapshot) raiseLogStart(first batch.Offset) {
+	b.LogStart = max(b.LogStart, min(first, b.NextOffset))
 }
 
 // borrowSnapshot returns a lender's snapshot for the start of a segment. Two logs that have an
@@ -196,7 +207,7 @@ func (l *Log) PatchSnapshot(first seglog.Index, lenders []Lender) error {
 	}
 	switch {
 	case err == nil:
-		snap.LogStart = max(snap.LogStart, segments[0].FirstOffset) // (invariant 11)
+		snap.raiseLogStart(l.FirstOffset())
 		if err = l.AddSnapshot(snap); err == nil {
 			l.snapshots.lost.CompareAndSwap(uint64(first), 0)
 		}
@@ -208,11 +219,11 @@ func (l *Log) PatchSnapshot(first seglog.Index, lenders []Lender) error {
 	return err
 }
 
-// Corrupt reports whether a segment is marked as corrupt, or has a snapshot that PatchSnapshot could
-// neither replace nor do without. It is safe for concurrent use.
+// Corrupt reports whether a segment or prefix file is marked as corrupt, or a segment has a snapshot
+// that PatchSnapshot could neither replace nor do without. It is safe for concurrent use.
 func (l *Log) Corrupt() bool {
 	lost := seglog.Index(l.snapshots.lost.Load())
-	return l.segments.Corrupt() || lost > 0 && lost >= l.segments.FirstIndex()
+	return l.segments.Corrupt() || l.prefix.Corruption() != nil || lost > 0 && lost >= l.segments.FirstIndex()
 }
 
 // removeSnapshot durably removes the snapshot at index, unless it has become the oldest. If it came

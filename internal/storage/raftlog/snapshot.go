@@ -311,13 +311,16 @@ func ListSnapshots(fsys vfs.FS, dir string) ([]seglog.Index, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list snapshots: %w", err)
 	}
-	var indexes []seglog.Index
+	return snapshotIndexes(names), nil
+}
+
+func snapshotIndexes(names []string) (indexes []seglog.Index) {
 	for _, name := range names { // names have equal length, so they are sorted by index
 		if index, ok := parseSnapshotName(name); ok {
 			indexes = append(indexes, index)
 		}
 	}
-	return indexes, nil
+	return indexes
 }
 
 func parseSnapshotName(name string) (seglog.Index, bool) {

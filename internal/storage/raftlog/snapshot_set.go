@@ -207,29 +207,40 @@ func removeMatching(cfg Config, which func(name string) bool) error {
 	return nil
 }
 
-// Snapshot implements raft.Storage. It returns the oldest snapshot, read from its file and fully
-// encoded so that the receiver can verify it with DecodeSnapshot. The receiver's log then starts
-// where this one does. A corrupt snapshot is skipped from then on.
+// Snapshot implements raft.Storage. It returns the snapshot of PinSnapshot, without keeping its
+// files.
 func (l *Log) Snapshot() (*pb.Snapshot, error) {
+	out, err := l.PinSnapshot()
+	if out.Files != nil {
+		out.Files.Release()
+	}
+	return out.Snapshot, err
+}
+
+// oldestSnapshot reads the oldest valid snapshot. A corrupt one is skipped from then on.
+func (l *Log) oldestSnapshot() (Snapshot, error) {
 	for {
 		oldest := l.snapshots.oldest()
 		snap, err := readGroupSnapshot(l.cfg, oldest)
 		if err == nil {
-			return snap.asLogStart().toRaft(), nil
+			return snap, nil
 		}
 		if l.snapshots.oldest() != oldest {
 			continue // DropBefore removed it meanwhile
 		}
 		if _, corrupt := errors.AsType[*SnapshotCorruptionError](err); !corrupt ||
 			!l.snapshots.remove(func(index seglog.Index) bool { return index == oldest }) {
-			return nil, fmt.Errorf("read oldest snapshot of group %d: %w", l.group, err)
+			return Snapshot{}, fmt.Errorf("read oldest snapshot of group %d: %w", l.group, err)
 		}
 	}
 }
 
-// asLogStart returns the snapshot for a log that starts with it, so nothing earlier is readable.
-func (b Snapshot) asLogStart() Snapshot {
-	b.LogStart = b.NextOffset
+// asReceived returns the snapshot for a log that starts with it. Without a prefix, nothing earlier
+// is readable.
+func (b Snapshot) asReceived() Snapshot {
+	if len(b.Manifest) == 0 {
+		b.LogStart = b.NextOffset
+	}
 	return b
 }
 
@@ -269,16 +280,18 @@ type foundSnapshots struct {
 	indexes     []seglog.Index             // ascending, up to newest
 	bad         []*SnapshotCorruptionError // errors of the newer ones, newest first
 	fromInitial bool                       // newest is Config.InitialSnapshot and is not on disk
+	names       []string                   // of all files in the directory
 }
 
 // findSnapshots finds the newest valid snapshot. If there is none, it uses Config.InitialSnapshot,
 // provided that the log still starts there.
 func findSnapshots(cfg Config) (foundSnapshots, error) {
 	var found foundSnapshots
-	indexes, err := ListSnapshots(cfg.FS, cfg.Dir)
-	if err != nil {
-		return found, err
+	var err error
+	if found.names, err = cfg.FS.List(cfg.Dir); err != nil {
+		return found, fmt.Errorf("list snapshots: %w", err)
 	}
+	indexes := snapshotIndexes(found.names)
 	for n := len(indexes); n > 0; n-- {
 		found.newest, err = readGroupSnapshot(cfg, indexes[n-1])
 		if err == nil {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
@@ -49,6 +50,8 @@ type Log struct {
 	group     seglog.GroupID
 	snap      Snapshot // see LoadedSnapshot
 	snapshots snapshotSet
+	prefix    *prefix.Store
+	downloads downloads
 	hard      *pb.HardState // as recorded when the log was opened
 	// membershipEntries are the indexes of those that followed snap when the log was opened.
 	membershipEntries []seglog.Index
@@ -64,6 +67,8 @@ type Log struct {
 	logStart batch.Offset
 
 	gate gateState
+	// installing is the prefix of an unfinished install, or nil. The Writer owns it.
+	installing *prefix.Receiver
 }
 
 // Report describes what OpenGroup found and repaired.
@@ -116,6 +121,9 @@ func (l *Log) load() (Report, error) {
 	if err != nil {
 		return report, err
 	}
+	if l.prefix, err = prefix.Open(l.cfg.prefix(), found.names); err != nil {
+		return report, err
+	}
 	l.snap, l.snapshots.indexes = found.newest, found.indexes
 	l.applied, l.ringBase, l.logStart = l.snap.Index, l.snap.Index, l.snap.LogStart
 	l.segments, report.Report, err = seglog.Open(l.cfg.segments(), seglog.OpenOptions{
@@ -143,7 +151,7 @@ func (l *Log) load() (Report, error) {
 	}
 	first := l.segments.FirstIndex()
 	l.snapshots.remove(func(index seglog.Index) bool { return index < first-1 })
-	if err := errors.Join(removeOldSnapshots(l.cfg, first), removeReceived(l.cfg)); err != nil {
+	if err := errors.Join(removeOldSnapshots(l.cfg, first), removeReceived(l.cfg), l.prefix.Recover()); err != nil {
 		return report, err
 	}
 	l.hard = &pb.HardState{
@@ -193,6 +201,7 @@ func (l *Log) checkOpened(recorded GroupState) error {
 	}
 	return validateGroup(l.cfg.Dir, l.snap, recorded, logSummary{
 		segments: l.segments.Segments(), last: last, term: term, logStart: l.logStart,
+		cleanPoint: l.prefix.Manifest().CleanPoint,
 	})
 }
 
@@ -202,6 +211,8 @@ type logSummary struct {
 	last     seglog.Index // last index of the log
 	term     batch.Term   // term of the last entry
 	logStart batch.Offset
+	// cleanPoint is where the compacted prefix ends, or 0.
+	cleanPoint batch.Offset
 }
 
 // validateGroup checks that an intact snapshot, intact segments and the recorded state are
@@ -214,7 +225,10 @@ func validateGroup(dir string, snap Snapshot, recorded GroupState, f logSummary)
 	case !slices.ContainsFunc(f.segments, snap.matchesSegment):
 		return &SnapshotCorruptionError{Path: snapshotPath(dir, snap.Index), Detail: fmt.Sprintf(
 			"no segment starts after entry %d of term %d at offset %d", snap.Index, snap.Term, snap.NextOffset)}
-	case f.segments[0].FirstOffset > f.logStart:
+	case f.cleanPoint > f.logStart && f.segments[0].FirstOffset > f.cleanPoint:
+		return corruptf("first segment starts at offset %d, but the compacted prefix ends at %d: segments are missing",
+			f.segments[0].FirstOffset, f.cleanPoint)
+	case f.segments[0].FirstOffset > max(f.logStart, f.cleanPoint):
 		return corruptf("first segment starts at offset %d, but the log start offset is %d: segments are missing",
 			f.segments[0].FirstOffset, f.logStart)
 	case recorded.Commit > f.last:
@@ -237,8 +251,8 @@ func (b Snapshot) matchesSegment(s seglog.SegmentInfo) bool {
 // ReleaseSnapshotBody.
 func (l *Log) LoadedSnapshot() Snapshot { return l.snap }
 
-// ReleaseSnapshotBody frees the Body of LoadedSnapshot, which is nil from then on.
-func (l *Log) ReleaseSnapshotBody() { l.snap.Body = nil }
+// ReleaseSnapshotBody frees the Body and Manifest of LoadedSnapshot, which are nil from then on.
+func (l *Log) ReleaseSnapshotBody() { l.snap.Body, l.snap.Manifest = nil, nil }
 
 // Segments returns the segment log for reading, which is safe concurrently with the appender.
 func (l *Log) Segments() *seglog.Log { return l.segments }
@@ -391,9 +405,11 @@ func (l *Log) Applied(index seglog.Index) {
 	l.ringBase = index
 }
 
-// Close waits for a running AddSnapshot or DropBefore, rejects later ones, and closes the segments.
-// Close the group's Writer first.
+// Close waits for running changes to the files, rejects later ones, and closes the prefix and the
+// segments. Close the group's Writer first.
 func (l *Log) Close() error {
 	l.snapshots.close()
+	l.downloads.end(true)
+	l.prefix.Close()
 	return l.segments.Close()
 }

@@ -1,0 +1,214 @@
+package raftgroup
+
+import (
+	"errors"
+	"math"
+	"slices"
+	"time"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+const (
+	// transferTimeout is how long a leader keeps files and segments for a follower that makes no
+	// progress.
+	transferTimeout = 10 * time.Minute
+	// transferPause follows a transfer that was given up, so that the sweep can delete what it has
+	// kept before the next one starts.
+	transferPause = 10 * time.Second
+	// minPartBytes is the least that a round reads of a file, whatever the throttle grants.
+	minPartBytes = 4 << 10
+)
+
+// transfer is a leader's state of a snapshot with a prefix, from its MsgSnap until the follower has
+// caught up. All that time the leader keeps the entries that the follower lacks. Otherwise a long
+// transfer would end behind the log, and start again with files that cleaning has since replaced.
+type transfer struct {
+	files *raftlog.PinnedFiles // nil once the follower has installed the snapshot
+	index seglog.Index         // of the snapshot
+	term  uint64
+
+	round uint64       // the latest one sent
+	want  transferNote // the follower's response to an earlier one
+
+	// least is the lowest distance so far, and progressAt its time. The distance is in bytes of files
+	// before the install, and in entries after it.
+	least      int64
+	progressAt time.Time
+}
+
+// sendsFiles reports whether the follower has yet to install the snapshot. t may be nil.
+func (t *transfer) sendsFiles() bool { return t != nil && t.files != nil }
+
+func (t *transfer) recordDistance(now time.Time, distance int64) {
+	if distance < t.least {
+		t.least, t.progressAt = distance, now
+	}
+}
+
+// beginTransfer takes over the files of a snapshot round that is about to be sent.
+func (c *Core) beginTransfer(now time.Time, v *peerProgress, r *round) {
+	c.endTransfer(v)
+	meta := r.messages[0].GetSnapshot().GetMetadata()
+	v.transfer = &transfer{
+		files: r.pinned, index: seglog.Index(meta.GetIndex()), term: meta.GetTerm(),
+		want: transferNote{remaining: r.pinned.Bytes()}, least: math.MaxInt64, progressAt: now,
+	}
+	r.messages[0].Context = c.nextRound(v.transfer)
+	c.logger.Info("sending snapshot with compacted prefix", "follower", nodeOf(v.id), "bytes", v.transfer.want.remaining)
+}
+
+// endTransfer stops keeping files and segments for a follower.
+func (c *Core) endTransfer(v *peerProgress) {
+	if v.transfer != nil {
+		c.unpin(v.transfer.files)
+		v.transfer = nil
+		c.RequestSweep()
+	}
+}
+
+// unpin releases files in the background, since that may remove them. files may be nil.
+func (c *Core) unpin(files *raftlog.PinnedFiles) {
+	if files != nil {
+		c.catchUp.background(func() task {
+			files.Release()
+			return func(time.Time) {}
+		})
+	}
+}
+
+// checkTransfer follows a transfer's progress, and ends one that is complete or cannot go on.
+func (c *Core) checkTransfer(now time.Time, v *peerProgress, match seglog.Index) {
+	t := v.transfer
+	if t == nil {
+		return
+	}
+	if t.sendsFiles() && match >= t.index {
+		c.unpin(t.files)
+		t.files, t.least = nil, math.MaxInt64
+	}
+	if !t.sendsFiles() {
+		t.recordDistance(now, int64(c.lastIndex-match))
+	}
+	reason := ""
+	switch {
+	case !v.behind && !t.sendsFiles():
+		c.endTransfer(v)
+		return
+	case now.Sub(t.progressAt) >= transferTimeout:
+		reason = "no progress"
+	case max(t.index, match)+1 < c.log.RetainedFrom():
+		reason = "log deleted"
+	case t.sendsFiles() && c.log.Prefix().Corruption() != nil:
+		reason = "prefix corrupt"
+	case t.sendsFiles() && c.holds.low() && t.files.Outdated():
+		reason = "disk low"
+	default:
+		return
+	}
+	c.logger.Warn("giving up snapshot transfer; it will start again", "follower", nodeOf(v.id), "reason", reason)
+	if v.snapshotAfter = now.Add(transferPause); t.sendsFiles() {
+		c.loseRound(now, v)
+	}
+	c.endTransfer(v)
+}
+
+// hasTransfers reports whether anything is kept for a transfer, whose time limit needs ticks.
+func (c *Core) hasTransfers() bool {
+	return slices.ContainsFunc(c.followers.peers, func(v peerProgress) bool { return v.transfer != nil })
+}
+
+// advanceTransfer asks what a follower wants next, or starts to read it.
+func (c *Core) advanceTransfer(now time.Time, v *peerProgress) {
+	switch {
+	case v.inRound:
+		c.confirm(now, v)
+	case v.responsive(now):
+		c.beginRound(now, v, v.transfer.readParts())
+	default:
+		c.releaseClaim(now, v)
+	}
+}
+
+// readParts returns the read of about limit bytes of what the follower wants. It ends with the
+// message that asks for the next want.
+func (t *transfer) readParts() func(limit int) *round {
+	files, want := t.files, t.want
+	return func(limit int) *round {
+		r := &round{transfer: t}
+		if want.mismatch { // either this copy is corrupt, or the fault was not here
+			r.err = files.Verify(want.part.File)
+		}
+		part := want.part
+		for limit = max(limit, minPartBytes); r.err == nil && r.bytes < limit; {
+			var data []byte
+			if data, r.err = files.Read(part, min(limit-r.bytes, maxMessageBytes)); len(data) == 0 {
+				break
+			}
+			r.messages = append(r.messages, &pb.Message{
+				Type: pb.MsgApp.Enum(), Context: transferNote{part: part}.encode(), Entries: []*pb.Entry{{Data: data}},
+			})
+			r.bytes, part.Position = r.bytes+len(data), part.Position+int64(len(data))
+		}
+		r.messages = append(r.messages, &pb.Message{Type: pb.MsgApp.Enum()})
+		return r
+	}
+}
+
+// sendParts sends a round of readParts. A failed read ends only the transfer: if it has found
+// corruption, the leader is under the condition Corrupt and its successor sends the files.
+func (c *Core) sendParts(now time.Time, v *peerProgress, r *round) {
+	t := v.transfer
+	if t != r.transfer || !t.sendsFiles() {
+		c.releaseClaim(now, v)
+		return
+	}
+	if v.inRound = true; r.err != nil {
+		if !errors.Is(r.err, raftlog.ErrNotPinned) { // else the follower holds an earlier snapshot
+			c.logger.Warn("failed to read prefix file for a follower", "follower", nodeOf(v.id), "error", r.err)
+		}
+		c.loseRound(now, v)
+		return
+	}
+	last := r.messages[len(r.messages)-1]
+	last.Context, v.confirmAt = c.nextRound(t), now.Add(confirmInterval)
+	for _, m := range r.messages {
+		m.Index, m.LogTerm = new(uint64(t.index)), new(t.term)
+		c.sendCatchUp(v, m)
+	}
+}
+
+// nextRound returns the context of the message that ends a new round.
+func (c *Core) nextRound(t *transfer) []byte {
+	c.catchUp.rounds++
+	t.round = c.catchUp.rounds
+	return transferNote{round: t.round}.encode()
+}
+
+// receiveWant ends a round with the follower's response to it.
+func (c *Core) receiveWant(now time.Time, m *pb.Message, want transferNote) {
+	v := c.followers.peer(m.GetFrom())
+	if t := v.transfer; t.sendsFiles() && v.inRound && want.round == t.round && m.GetTerm() == uint64(c.term) {
+		if v.losses++; want.part != t.want.part && !want.mismatch {
+			v.losses = 0
+		}
+		t.want, v.snapshot, v.heardAt, v.lostAt = want, false, now, now
+		t.recordDistance(now, want.remaining)
+		c.releaseClaim(now, v)
+	}
+}
+
+// prefixBytesBehind returns the bytes of prefix files that a follower is yet to get.
+func (c *Core) prefixBytesBehind(v *peerProgress) int64 {
+	switch {
+	case v.transfer.sendsFiles():
+		return max(v.transfer.want.remaining, 0)
+	case v.behind && v.match+1 < c.log.RetainedFrom():
+		return c.log.Prefix().Manifest().Bytes()
+	default:
+		return 0
+	}
+}

@@ -1,0 +1,92 @@
+package raftgroup
+
+import (
+	"encoding/binary"
+	"time"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+)
+
+// A snapshot with a compacted prefix is installed only after a file transfer (invariant 17). Its
+// messages are Raft's types with a transferNote as their context, so they share the catch-up queue,
+// budget and throttle with entries. They are sent only at cluster version 2, as prefixes need it.
+//
+//	leader (transfer_leader.go)             follower (transfer_follower.go)
+//	MsgSnap with the manifest               holds it back from Raft
+//	                                        rejecting MsgAppResp: the file and position it wants
+//	a round of MsgApps with file parts      writes them
+//	an empty MsgApp, until it is answered   rejecting MsgAppResp: what it wants next
+//	                                        with all files, steps the MsgSnap; Raft acknowledges it
+//
+// The index and log term of each MsgApp are those of the snapshot. So a follower that holds no such
+// snapshot, after a restart or after its install, leaves the response to Raft.
+
+// transferNote is the context of a message of a file transfer.
+type transferNote struct {
+	// round numbers the leader's rounds. The follower repeats it, which shows that nothing is in
+	// flight.
+	round uint64
+	// mismatch is from the follower: the file that it wants has arrived once with a wrong SHA-256.
+	mismatch bool
+	// part is the place of the bytes in a leader's message, or what the follower wants.
+	part raftlog.FilePart
+	// remaining is from the follower: the bytes that it lacks in all files.
+	remaining int64
+}
+
+// An encoded note is transferMagic, round, mismatch as a byte, the SHA-256, position and remaining.
+// Further bytes are ignored.
+const (
+	transferMagic     = "file"
+	transferNoteBytes = len(transferMagic) + 8 + 1 + len(raftlog.FilePart{}.File) + 8 + 8
+)
+
+func (n transferNote) encode() []byte {
+	b := append(make([]byte, 0, transferNoteBytes), transferMagic...)
+	b = append(binary.BigEndian.AppendUint64(b, n.round), 0)
+	if n.mismatch {
+		b[len(b)-1] = 1
+	}
+	b = binary.BigEndian.AppendUint64(append(b, n.part.File[:]...), uint64(n.part.Position))
+	return binary.BigEndian.AppendUint64(b, uint64(n.remaining))
+}
+
+// parseTransferNote returns the note in m, if it has one.
+func parseTransferNote(m *pb.Message) (n transferNote, ok bool) {
+	b, kind := m.GetContext(), m.GetType()
+	if len(b) < transferNoteBytes || string(b[:len(transferMagic)]) != transferMagic ||
+		kind != pb.MsgSnap && kind != pb.MsgApp && (kind != pb.MsgAppResp || !m.GetReject()) {
+		return n, false
+	}
+	b = b[len(transferMagic):]
+	n.round, n.mismatch = binary.BigEndian.Uint64(b), b[8] == 1
+	b = b[9+copy(n.part.File[:], b[9:]):]
+	n.part.Position, n.remaining = int64(binary.BigEndian.Uint64(b)), int64(binary.BigEndian.Uint64(b[8:]))
+	return n, true
+}
+
+// IsFilePart reports whether m is a MsgApp whose only entry is not one of the log, but holds bytes
+// of a prefix file.
+func IsFilePart(m *pb.Message) bool {
+	_, noted := parseTransferNote(m)
+	return noted && m.GetType() == pb.MsgApp && len(m.GetEntries()) == 1
+}
+
+// filterForTransfer handles a valid message as far as file transfers are concerned, and reports
+// whether Raft is to see it.
+func (c *Core) filterForTransfer(now time.Time, m *pb.Message) bool {
+	note, noted := parseTransferNote(m)
+	switch {
+	case m.GetType() == pb.MsgSnap:
+		return !c.holdSnapshot(now, m, note)
+	case !noted:
+		return true
+	case m.GetType() == pb.MsgAppResp:
+		c.receiveWant(now, m, note)
+		return false
+	default:
+		return !c.receivePart(now, m, note)
+	}
+}

@@ -1,0 +1,75 @@
+package raftlog
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/prefix"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// prefix returns the configuration of the Raft group's compacted prefix, whose generation is in the
+// state file.
+func (c Config) prefix() prefix.Config {
+	state, group, replica := c.State, c.Identity.Group, c.Identity.Replica
+	recorded, _ := state.Group(group)
+	return prefix.Config{
+		FS: c.FS, Dir: c.Dir, Identity: c.Identity, Recorded: prefix.Generation(recorded.Manifest),
+		Record: func(g prefix.Generation) error { return state.RecordManifest(group, replica, uint64(g)) },
+	}
+}
+
+// Prefix returns the compacted prefix, which is empty unless the partition was compacted. The Log
+// closes it. It is safe for concurrent use.
+func (l *Log) Prefix() *prefix.Store { return l.prefix }
+
+// FirstOffset returns the offset from which the prefix and the segments together have all records.
+// It is safe for concurrent use.
+func (l *Log) FirstOffset() batch.Offset {
+	first := l.segments.FirstOffset() // before the manifest, which moves first
+	return coveredFrom(l.prefix.Manifest(), first)
+}
+
+// coveredFrom returns the offset from which a prefix and a log that starts at first have no gap.
+func coveredFrom(m prefix.Manifest, first batch.Offset) batch.Offset {
+	if m.Generation > 0 && m.CleanPoint >= first {
+		return m.Start
+	}
+	return first
+}
+
+// TrimPrefix removes the prefix files below a committed log start offset. It does nothing during an
+// install, which replaces them. It fails like AddSnapshot, and is safe for concurrent use.
+func (l *Log) TrimPrefix(start batch.Offset) error {
+	if err := l.prefix.Trim(start); !errors.Is(err, prefix.ErrSuperseded) {
+		return l.prefixError(err)
+	}
+	return nil
+}
+
+// prefixError converts the error of a change to the prefix. A failed fsync also fails the Writer.
+func (l *Log) prefixError(err error) error {
+	if errors.Is(err, seglog.ErrSync) {
+		l.segments.Fail(err)
+	}
+	return asFull(err)
+}
+
+// decodeManifest returns the snapshot's manifest, or the zero Manifest if it has none.
+func (b Snapshot) decodeManifest() (prefix.Manifest, error) {
+	if len(b.Manifest) == 0 {
+		return prefix.Manifest{}, nil
+	}
+	return prefix.DecodeManifest("received manifest", b.Manifest)
+}
+
+// CheckManifest returns an error if a received snapshot has an invalid manifest, or one that would
+// leave a gap between the log start offset and the log (invariant 17).
+func (b Snapshot) CheckManifest() error {
+	m, err := b.decodeManifest()
+	if err == nil && len(b.Manifest) > 0 && (m.CleanPoint < b.NextOffset || min(m.Start, b.NextOffset) > b.LogStart) {
+		err = fmt.Errorf("prefix from offset %d to %d does not cover %d to %d", m.Start, m.CleanPoint, b.LogStart, b.NextOffset)
+	}
+	return err
+}

@@ -1,0 +1,100 @@
+package raftlog
+
+import (
+	"crypto/sha256"
+	"errors"
+	"slices"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/prefix"
+)
+
+// ErrNotPinned means that a FilePart is not within the files of a snapshot.
+var ErrNotPinned = errors.New("no such part in the snapshot's prefix")
+
+// FilePart is a position in a prefix file.
+type FilePart struct {
+	File     [sha256.Size]byte
+	Position int64
+}
+
+// OutgoingSnapshot is what a replica needs that is behind the start of the log.
+type OutgoingSnapshot struct {
+	// Snapshot is fully encoded, so that the receiver can verify it with DecodeSnapshot.
+	Snapshot *pb.Snapshot
+	// LogStart is the offset from which the receiver will have all records. It is above the log start
+	// offset if an older snapshot is corrupt.
+	LogStart batch.Offset
+	// Files is nil unless the snapshot has a manifest. The caller must release it.
+	Files *PinnedFiles
+}
+
+// PinSnapshot returns the oldest valid snapshot, with the prefix if that reaches it. The receiver's
+// log then starts where this one does. It is safe for concurrent use.
+func (l *Log) PinSnapshot() (OutgoingSnapshot, error) {
+	b, err := l.oldestSnapshot()
+	if err != nil {
+		return OutgoingSnapshot{}, err
+	}
+	var files *PinnedFiles
+	// The clean point rises before segments are dropped, so the manifest is read second.
+	if m := l.prefix.Manifest(); m.Generation > 0 && m.CleanPoint >= b.NextOffset {
+		files = &PinnedFiles{store: l.prefix, pin: l.prefix.Pin()}
+		m = files.pin.Manifest()
+		b.Manifest, b.LogStart = m.AppendTo(nil), min(max(b.LogStart, m.Start), b.NextOffset)
+	}
+	b = b.asReceived()
+	return OutgoingSnapshot{Snapshot: b.toRaft(), LogStart: b.LogStart, Files: files}, nil
+}
+
+// PinnedFiles keeps the prefix files of an OutgoingSnapshot on disk while cleaning replaces them. It
+// is safe for concurrent use.
+type PinnedFiles struct {
+	store *prefix.Store
+	pin   *prefix.Pin
+}
+
+// Bytes returns the total size of the files.
+func (p *PinnedFiles) Bytes() int64 { return p.pin.Manifest().Bytes() }
+
+// Outdated reports whether the prefix has changed, so that the files may take extra space.
+func (p *PinnedFiles) Outdated() bool {
+	return p.store.Manifest().Generation != p.pin.Manifest().Generation
+}
+
+// Read returns at most maxBytes from part on, unverified, and nothing at the end of the file.
+func (p *PinnedFiles) Read(part FilePart, maxBytes int) ([]byte, error) {
+	f, err := p.find(part)
+	if err != nil || part.Position == f.Bytes {
+		return nil, err
+	}
+	b := make([]byte, min(int64(maxBytes), f.Bytes-part.Position))
+	if err := p.pin.ReadAt(f, b, part.Position); err != nil {
+		return nil, err
+	}
+	return b, nil
+}
+
+// Verify checks a file that has not arrived intact. Corruption also makes Log.Corrupt true. It
+// returns ErrNotPinned if the prefix no longer has the file, since a newer snapshot does without it.
+func (p *PinnedFiles) Verify(file [sha256.Size]byte) error {
+	f, err := p.find(FilePart{File: file})
+	if err != nil || !slices.Contains(p.store.Manifest().Files, f) {
+		return ErrNotPinned
+	}
+	return p.store.VerifyFile(f, nil)
+}
+
+func (p *PinnedFiles) find(part FilePart) (prefix.File, error) {
+	for _, f := range p.pin.Manifest().Files {
+		if f.SHA256 == part.File && 0 <= part.Position && part.Position <= f.Bytes {
+			return f, nil
+		}
+	}
+	return prefix.File{}, ErrNotPinned
+}
+
+// Release removes the files that the prefix no longer has. It may wait for the disk.
+func (p *PinnedFiles) Release() { p.pin.Release() }
