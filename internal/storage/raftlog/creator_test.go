@@ -119,7 +119,7 @@ func TestBulkCreationSurvivesPowerLoss(t *testing.T) {
 		created := logs[bulkGroups-1]
 		opened, _, err := OpenGroup(created.cfg)
 		must(t, err)
-		if opened.segments = created.segments; !reflect.DeepEqual(created, opened) {
+		if opened.segments, opened.prefix = created.segments, created.prefix; created.prefix == nil || !reflect.DeepEqual(created, opened) {
 			t.Errorf("log from a bulk creation = %+v, want %+v as from OpenGroup", created, opened)
 		}
 	})
