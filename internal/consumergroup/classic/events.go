@@ -6,6 +6,7 @@ import "github.com/oncemq/oncemq/internal/consumergroup/store"
 const (
 	reasonRejoined        = "member rejoined"
 	reasonMetadataChanged = "member metadata changed"
+	reasonDowngraded      = "group downgraded"
 	reasonGroupFull       = "group is full"
 )
 

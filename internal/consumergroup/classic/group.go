@@ -101,6 +101,9 @@ type group struct {
 	memberAdded bool
 
 	record []byte // the group's value in the log, or nil
+	// imported means that the assignments are not a leader's, so a rebalance must follow. The record
+	// says so by naming no leader.
+	imported bool
 }
 
 // New returns the classic groups of an empty store. newID generates the random part of a member ID.
@@ -118,6 +121,9 @@ func (g *Groups) FinishReplay(now store.Time) {
 		}
 		if gr.state == CompletingRebalance {
 			g.SetTimer(&gr.phase, now+store.Time(gr.rebalanceTimeout()))
+		}
+		if gr.imported {
+			g.rebalanceImported(now, gr)
 		}
 	}
 }

@@ -53,7 +53,7 @@ func joinError(err error, member string) Joined {
 
 // Join handles JoinGroup.
 func (g *Groups) Join(now store.Time, j *Join, respond func(Joined)) {
-	if err := g.validateJoin(j); err != nil {
+	if err := g.CheckJoin(j); err != nil {
 		respond(joinError(err, j.Member))
 		return
 	}
@@ -103,12 +103,12 @@ func (g *Groups) Join(now store.Time, j *Join, respond func(Joined)) {
 	case j.Instance == nil && j.NeedID:
 		respond(joinError(ErrMemberIDRequired, g.issueMemberID(now, gr, j)))
 	default:
-		g.add(now, gr, j, g.memberID(j), respond)
+		g.add(now, gr, j, g.NewMemberID(j), respond)
 	}
 }
 
-// validateJoin performs the checks that do not depend on the group's members.
-func (g *Groups) validateJoin(j *Join) error {
+// CheckJoin performs the checks that do not depend on the group's members.
+func (g *Groups) CheckJoin(j *Join) error {
 	switch {
 	case j.Group == "" || max(len(j.Group), len(j.ClientID), len(j.ClientHost)) > store.NameMax || j.Instance != nil && len(*j.Instance) > store.NameMax:
 		return store.ErrInvalidGroupID
@@ -171,8 +171,8 @@ func (gr *group) supports(j *Join) bool {
 	return false
 }
 
-// memberID generates a member ID, prefixed with the instance ID or client ID.
-func (g *Groups) memberID(j *Join) string {
+// NewMemberID generates a member ID, prefixed with the instance ID or client ID.
+func (g *Groups) NewMemberID(j *Join) string {
 	if j.Instance != nil {
 		return *j.Instance + "-" + g.newID()
 	}
@@ -181,7 +181,7 @@ func (g *Groups) memberID(j *Join) string {
 
 // issueMemberID creates a pending member, which the group awaits for one session timeout.
 func (g *Groups) issueMemberID(now store.Time, gr *group, j *Join) string {
-	m := &member{group: gr, id: g.memberID(j), footprint: footprint{size: len(j.Group) + len(j.ClientID)}}
+	m := &member{group: gr, id: g.NewMemberID(j), footprint: footprint{size: len(j.Group) + len(j.ClientID)}}
 	g.Account(0, m.size)
 	m.session.Expired = func(now store.Time) { g.removePending(now, m) }
 	g.SetTimer(&m.session, now+store.Time(j.SessionTimeout))
@@ -276,7 +276,7 @@ func (g *Groups) replace(now store.Time, m *member, j *Join, respond func(Joined
 	gr, before := m.group, m.id
 	m.respondJoin(joinError(store.ErrFencedInstance, before))
 	m.respondSync(Synced{Err: store.ErrFencedInstance})
-	gr.members.rename(m, g.memberID(j))
+	gr.members.rename(m, g.NewMemberID(j))
 	m.isNew = false
 	old := m.metadata(gr.protocol)
 	g.update(m, j)

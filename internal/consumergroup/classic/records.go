@@ -53,7 +53,7 @@ func (g *Groups) replayGroup(r store.Record) error {
 	if len(value.Members) == 0 {
 		return nil
 	}
-	gr.state, gr.protocol = CompletingRebalance, *value.Protocol
+	gr.state, gr.protocol, gr.imported = CompletingRebalance, *value.Protocol, value.Leader == nil
 	for _, v := range value.Members {
 		m := &member{
 			group: gr, id: v.MemberID, instance: v.InstanceID, clientID: v.ClientID, clientHost: v.ClientHost,
@@ -105,7 +105,7 @@ func (g *Groups) reset(gr *group) {
 	g.setRecord(gr, nil)
 	gr.state, gr.since, gr.generation, gr.protocolType, gr.protocol = store.Empty, store.UnknownInstant(), 0, "", ""
 	g.Account(0, -gr.size)
-	gr.members, gr.leader, gr.size = memberSet{}, nil, 0
+	gr.members, gr.leader, gr.size, gr.imported = memberSet{}, nil, 0, false
 	clear(gr.instances)
 	clear(gr.supported)
 }
@@ -127,7 +127,10 @@ func (g *Groups) write(gr *group) {
 		Members: make([]kmsg.GroupMetadataValueMember, 0, gr.members.len()),
 	}
 	if gr.leader != nil {
-		value.Protocol, value.Leader = &gr.protocol, &gr.leader.id
+		value.Protocol = &gr.protocol
+	}
+	if gr.leader != nil && !gr.imported {
+		value.Leader = &gr.leader.id
 	}
 	for m := range gr.members.all() {
 		value.Members = append(value.Members, kmsg.GroupMetadataValueMember{

@@ -136,16 +136,16 @@ func TestReplayRejectsUnreadableRecords(t *testing.T) {
 		return store.Record{Key: unhex(t, kafkaGroupKey), Value: v.AppendTo(nil)}
 	}
 	for name, r := range map[string]store.Record{
-		"no key": {Key: nil, Value: unhex(t, kafkaEmpty)},
-		"half a version": {Key: []byte{0}, Value: unhex(t, kafkaEmpty)},
-		"unknown record type": {Key: unhex(t, "0003000167"), Value: unhex(t, kafkaEmpty)},
-		"a newer value": {Key: unhex(t, kafkaGroupKey), Value: unhex(t, "0005"+kafkaEmpty[4:])},
-		"a newer group": {Key: unhex(t, kafkaGroupKey), Value: unhex(t, "0005"+kafkaGroups[4][4:])},
-		"an empty value": {Key: unhex(t, kafkaGroupKey), Value: []byte{}},
-		"truncated group": {Key: unhex(t, kafkaGroupKey), Value: unhex(t, kafkaGroups[3][:100])},
-		"truncated offset": {Key: unhex(t, kafkaOffsetKey), Value: unhex(t, kafkaOffsets[4][:20])},
+		"no key":               {Key: nil, Value: unhex(t, kafkaEmpty)},
+		"half a version":       {Key: []byte{0}, Value: unhex(t, kafkaEmpty)},
+		"unknown record type":  {Key: unhex(t, "0003000167"), Value: unhex(t, kafkaEmpty)},
+		"a newer value":        {Key: unhex(t, kafkaGroupKey), Value: unhex(t, "0005"+kafkaEmpty[4:])},
+		"a newer group":        {Key: unhex(t, kafkaGroupKey), Value: unhex(t, "0005"+kafkaGroups[4][4:])},
+		"an empty value":       {Key: unhex(t, kafkaGroupKey), Value: []byte{}},
+		"truncated group":      {Key: unhex(t, kafkaGroupKey), Value: unhex(t, kafkaGroups[3][:100])},
+		"truncated offset":     {Key: unhex(t, kafkaOffsetKey), Value: unhex(t, kafkaOffsets[4][:20])},
 		"truncated offset key": {Key: unhex(t, kafkaOffsetKey[:20]), Value: unhex(t, kafkaOffsets[4])},
-		"truncated group key": {Key: unhex(t, kafkaGroupKey[:8]), Value: unhex(t, kafkaEmpty)},
+		"truncated group key":  {Key: unhex(t, kafkaGroupKey[:8]), Value: unhex(t, kafkaEmpty)},
 		"a generation of -1":   group(func(v *kmsg.GroupMetadataValue) { v.Generation = -1 }),
 		"no protocol":          group(func(v *kmsg.GroupMetadataValue) { v.Protocol = nil }),
 		"no protocol type":     group(func(v *kmsg.GroupMetadataValue) { v.ProtocolType = "" }),
@@ -170,7 +170,7 @@ func TestReplayAcceptsOldVersions(t *testing.T) {
 	}}
 	g := newGroups()
 	for _, r := range []store.Record{
-		{unhex(t, "0000"+kafkaOffsetKey[4:]), unhex(t, kafkaOffsets[0])},
+		{Key: unhex(t, "0000"+kafkaOffsetKey[4:]), Value: unhex(t, kafkaOffsets[0])},
 		{Key: unhex(t, kafkaGroupKey), Value: value.AppendTo(nil)},
 	} {
 		if err := g.Replay(r); err != nil {

@@ -261,7 +261,7 @@ func (s *scenario) offsets() {
 	case "delete-offsets":
 		s.groups.DeleteOffsets(s.now, group, []store.Partition{partition(s.d.CmdArgs[0].Key)}, each)
 	case "delete-topic":
-		s.groups.DeleteTopicOffsets(map[store.Topic]bool{{s.d.CmdArgs[0].Key, [16]byte{byte(s.number("id", 0))}}: true})
+		s.groups.DeleteTopicOffsets(map[store.Topic]bool{{Name: s.d.CmdArgs[0].Key, ID: [16]byte{byte(s.number("id", 0))}}: true})
 	case "delete":
 		s.groups.Delete(s.now, group, func(err error) { s.say("%s", show(err)) })
 	case "list":

@@ -1,7 +1,7 @@
 package coordinator
 
 import (
-	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/consumergroup/consumer"
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
 )
 
@@ -19,7 +19,7 @@ type Caller struct {
 }
 
 // handler executes a request on the shard's goroutine, and calls respond once, then or later.
-type handler[A any] func(g *classic.Groups, now store.Time, respond func(A))
+type handler[A any] func(g *consumer.Groups, now store.Time, respond func(A))
 
 // pending is a request that was queued for a shard.
 type pending[A any] struct {

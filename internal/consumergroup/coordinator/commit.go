@@ -3,7 +3,7 @@ package coordinator
 import (
 	"slices"
 
-	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/consumergroup/consumer"
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
 )
 
@@ -24,7 +24,7 @@ func (c *Coordinator) Commit(caller Caller, m store.Membership, offsets []store.
 		}
 		return end
 	}
-	return executeRows(s, caller, len(offsets), next, rowResults.failed, func(g *classic.Groups, now store.Time, first, end int) (a rowResults) {
+	return executeRows(s, caller, len(offsets), next, rowResults.failed, func(g *consumer.Groups, now store.Time, first, end int) (a rowResults) {
 		var ordered []store.Commit
 		if ordered, a.err = s.orderByTopicID(m.Group, offsets[first:end]); a.err == nil {
 			g.Commit(now, m, ordered, func(rows []error) { a.rows = rows })

@@ -15,6 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/consumergroup/consumer"
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
 )
 
@@ -22,6 +23,11 @@ import (
 type Config struct {
 	Classic classic.Settings
 	Offsets store.Settings
+	// Consumer is for the consumer protocol; without assignors, Kafka's defaults apply.
+	Consumer consumer.Settings
+	// Timing returns a group's settings, given its group config in view; nil means Kafka's defaults.
+	// It must be cheap and safe for concurrent use.
+	Timing func(view *metadata.View, group string) consumer.Timing
 	// SweepInterval is the time between scans for offsets of deleted topics
 	// (offsets.retention.check.interval.ms).
 	SweepInterval time.Duration
@@ -49,6 +55,7 @@ type Coordinator struct {
 	running context.Context
 	stop    context.CancelFunc
 	tasks   sync.WaitGroup
+	workers chan struct{} // has an element for each step of a consumer.Task that is running
 
 	mu     sync.Mutex
 	shards map[partitionID]*shard // for partitions that this node leads or has just stopped leading
@@ -71,7 +78,13 @@ func New(config Config, node Node, random io.Reader, log *slog.Logger, now func(
 	if config.RewriteBytesMin == 0 {
 		config.RewriteBytesMin = 1 << 20
 	}
-	c := &Coordinator{rescan: make(chan struct{}, 1), config: config, node: node, random: random, log: log, now: now, began: monotonicNow(), shards: make(map[partitionID]*shard)}
+	if len(config.Consumer.Assignors) == 0 {
+		config.Consumer = consumer.DefaultSettings()
+	}
+	if config.Timing == nil {
+		config.Timing = func(*metadata.View, string) consumer.Timing { return consumer.DefaultTiming() }
+	}
+	c := &Coordinator{rescan: make(chan struct{}, 1), workers: make(chan struct{}, workersMax), config: config, node: node, random: random, log: log, now: now, began: monotonicNow(), shards: make(map[partitionID]*shard)}
 	c.summarizer = loglimit.NewSummarizer(log, monotonicNow, eventBreakdown)
 	c.events = c.summarizer.Logger()
 	c.running, c.stop = context.WithCancel(context.Background())
@@ -182,6 +195,13 @@ func (c *Coordinator) lead(s *shard) {
 		}
 		s = next
 	}
+}
+
+// newGroups returns the empty state of a shard.
+func (c *Coordinator) newGroups() *consumer.Groups {
+	groups := classic.New(store.New(c.config.Offsets, c.timestamp), c.config.Classic, c.newID)
+	timing := func(group string) consumer.Timing { return c.config.Timing(c.node.Topics(), group) }
+	return consumer.New(groups, c.config.Consumer, timing, c.newID)
 }
 
 // shardForGroup returns the shard of a consumer group.

@@ -1,9 +1,10 @@
 // Package coordinator runs the consumer group coordinator. The leader of each partition of
 // __consumer_offsets coordinates that partition's groups and stores them in its log.
 //
-// Package classic implements the protocol as a pure state machine. Here one goroutine per
-// partition, the shard, owns that state. It replays the log, executes each request at once, appends
-// the resulting records, and holds back responses until the records are committed.
+// Packages classic and consumer implement the two protocols as pure state machines on a shared
+// store. Here one goroutine per partition, the shard, owns that state. It replays the log, executes
+// each request at once, appends the resulting records, and holds back responses until the records
+// are committed.
 //
 // Invariants:
 //
@@ -19,13 +20,15 @@
 //     crash before then leaves both copies, which replay to the same state.
 //  5. Queues are bounded. A full request queue blocks the connection, and no request is dequeued
 //     while maxInFlight batches are in flight. A large request runs in steps, between which the
-//     shard serves others (steps.go).
+//     shard serves others (steps.go). Large assignments and regexes run beside it (tasks.go).
 //  6. Timeouts use monotonic time and stored times use Node.ClusterTime. Offsets expire only by a
 //     cutoff that a majority of the nodes has just confirmed (expiry.go).
 //  7. A commit for a deleted topic never replaces an offset of a newer topic with the same name
 //     (commit.go).
+//  8. A shard assigns partitions only once it has confirmed its metadata after the load, so it never
+//     uses older topics than its predecessor did (topics.go).
 //
-// Request path: connection goroutine (requests.go) → shard queue → classic.Groups → records,
+// Request path: connection goroutine (requests.go) → shard queue → consumer.Groups → records,
 // batched with those of concurrent requests → Partition.Submit → commit → response.
 //
 // Failover path: partition becomes ready → Coordinator.startShards → shard.load replays up to the

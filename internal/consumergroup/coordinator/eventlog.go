@@ -35,13 +35,19 @@ func (c *Coordinator) logEvent(e store.Event) {
 		c.events.Info("consumer group is empty", "group", group, "generation", e.Generation)
 	case store.MemberTimedOut:
 		c.events.Warn("consumer group member removed", causeAttrs(group, e.Cause)...)
+	case store.GroupUpgraded:
+		c.events.Info("consumer group upgraded to the consumer protocol", "group", group, "members", e.Members)
+	case store.GroupDowngraded:
+		c.events.Info("consumer group downgraded to the classic protocol", "group", group, "members", e.Members)
+	case store.AssignmentTooLarge:
+		c.events.Warn("consumer group subscribes to too many partitions; keeping its assignment", "group", group, "members", e.Members)
 	}
 }
 
 func causeAttrs(group string, c store.Cause) []any {
-	attrs := []any{
-		"group", group, "reason", c.Reason, "member_id", loglimit.Text(c.Member),
-		"client_id", loglimit.Text(c.ClientID), "client_host", loglimit.Text(c.ClientHost),
+	attrs := []any{"group", group, "reason", c.Reason}
+	if c.Member != "" {
+		attrs = append(attrs, "member_id", loglimit.Text(c.Member), "client_id", loglimit.Text(c.ClientID), "client_host", loglimit.Text(c.ClientHost))
 	}
 	if c.ClientReason != "" {
 		attrs = append(attrs, "client_reason", loglimit.Text(c.ClientReason))

@@ -416,7 +416,7 @@ func (n *fakeNode) commitToTopic(groupID string, id metadata.ID, offset int64) e
 
 // committed returns a group's committed offset, or -1.
 func (n *fakeNode) committed(groupID string) (int64, error) {
-	r := n.groups.Committed(Caller{}, []OffsetQuery{{groupID, []store.Partition{{Topic: "t"}}}})[0]
+	r := n.groups.Committed(Caller{}, []OffsetQuery{{Group: groupID, Partitions: []store.Partition{{Topic: "t"}}}})[0]
 	rows, err := r.Value, r.Err
 	if err != nil || rows[0].Offset == nil {
 		return -1, err

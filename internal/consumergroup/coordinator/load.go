@@ -53,6 +53,7 @@ func (s *shard) load() error {
 	}
 	s.c.loads.Add(1)
 	now := s.c.time()
+	s.groups.SetBatchLimit(s.c.groupBatchLimit())
 	s.groups.FinishReplay(now)
 	s.sweeping.due = now
 	s.scheduleExpiry()

@@ -7,13 +7,13 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/consumergroup/consumer"
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
 )
 
 // Join handles JoinGroup. It blocks until the join phase ends.
 func (c *Coordinator) Join(caller Caller, j *classic.Join) classic.Joined {
-	a, err := execute(c.shardForJoin, caller, j.Group, func(a classic.Joined) bool { return a.Err != nil }, func(g *classic.Groups, now store.Time, respond func(classic.Joined)) {
-		g.SetBatchLimit(c.groupBatchLimit())
+	a, err := execute(c.shardForJoin, caller, j.Group, func(a classic.Joined) bool { return a.Err != nil }, func(g *consumer.Groups, now store.Time, respond func(classic.Joined)) {
 		g.Join(now, j, respond)
 	})
 	a.Err = cmp.Or(err, a.Err)
@@ -22,8 +22,9 @@ func (c *Coordinator) Join(caller Caller, j *classic.Join) classic.Joined {
 
 // Sync handles SyncGroup. It blocks until the group leader has sent the assignment.
 func (c *Coordinator) Sync(caller Caller, s *classic.Sync) classic.Synced {
-	a, err := execute(c.shardForWrite, caller, s.Group, func(a classic.Synced) bool { return a.Err != nil }, func(g *classic.Groups, now store.Time, respond func(classic.Synced)) {
-		g.SetBatchLimit(c.groupBatchLimit())
+	mutable := false // the assignment can change within a generation; see ConsumerHeartbeat
+	a, err := execute(c.shardForWrite, caller, s.Group, func(a classic.Synced) bool { return a.Err != nil || mutable }, func(g *consumer.Groups, now store.Time, respond func(classic.Synced)) {
+		mutable = g.IsConsumerGroup(s.Group)
 		g.Sync(now, s, respond)
 	})
 	a.Err = cmp.Or(err, a.Err)
@@ -41,7 +42,7 @@ func (c *Coordinator) groupBatchLimit() int {
 
 // Heartbeat handles Heartbeat.
 func (c *Coordinator) Heartbeat(caller Caller, m store.Membership) error {
-	a, err := execute(c.shardForGroup, caller, m.Group, isError, func(g *classic.Groups, now store.Time, respond func(error)) { g.Heartbeat(now, m, respond) })
+	a, err := execute(c.shardForGroup, caller, m.Group, isError, func(g *consumer.Groups, now store.Time, respond func(error)) { g.Heartbeat(now, m, respond) })
 	return cmp.Or(err, a)
 }
 
@@ -61,7 +62,7 @@ func always[A any](A) bool { return true }
 
 // Leave handles LeaveGroup. Unless err is set, it returns one error, or nil, per member.
 func (c *Coordinator) Leave(caller Caller, groupID string, leaving []classic.Leaving) (members []error, err error) {
-	a, err := execute(c.shardForWrite, caller, groupID, rowResults.failed, func(g *classic.Groups, now store.Time, respond func(rowResults)) {
+	a, err := execute(c.shardForWrite, caller, groupID, rowResults.failed, func(g *consumer.Groups, now store.Time, respond func(rowResults)) {
 		g.Leave(now, groupID, leaving, func(members []error, err error) { respond(rowResults{members, err}) })
 	})
 	return a.rows, cmp.Or(err, a.err)
@@ -71,6 +72,9 @@ func (c *Coordinator) Leave(caller Caller, groupID string, leaving []classic.Lea
 type OffsetQuery struct {
 	Group      string
 	Partitions []store.Partition
+	// Member and Epoch identify the sender (OffsetFetch v9+). An empty Member is not checked.
+	Member string
+	Epoch  int32
 }
 
 // Committed handles OffsetFetch. A query's result has one row per partition, with a nil Offset if
@@ -79,29 +83,36 @@ func (c *Coordinator) Committed(caller Caller, queries []OffsetQuery) []Result[[
 	steps := make([]OffsetQuery, 0, len(queries))
 	for _, q := range queries {
 		for len(q.Partitions) > stepItems {
-			steps, q.Partitions = append(steps, OffsetQuery{q.Group, q.Partitions[:stepItems]}), q.Partitions[stepItems:]
+			step := q
+			step.Partitions, q.Partitions = q.Partitions[:stepItems], q.Partitions[stepItems:]
+			steps = append(steps, step)
 		}
 		steps = append(steps, q)
 	}
 	parts := (&bulk[OffsetQuery, []store.Committed]{
 		items: steps, group: func(q OffsetQuery) string { return q.Group },
-		cost: func(g *classic.Groups, q OffsetQuery) (handled, gathered int) {
+		cost: func(g *consumer.Groups, q OffsetQuery) (handled, gathered int) {
 			if q.Partitions != nil {
 				return len(q.Partitions), 0
 			}
 			_, offsets := g.Count(q.Group)
 			return offsets, offsets
 		},
-		run: func(g *classic.Groups, _ store.Time, q OffsetQuery) (r Result[[]store.Committed]) {
-			g.Committed(q.Group, q.Partitions, func(rows []store.Committed) { r.Value = rows })
+		run: func(g *consumer.Groups, _ store.Time, q OffsetQuery) (r Result[[]store.Committed]) {
+			if r.Err = g.MayFetch(store.Membership{Group: q.Group, Member: q.Member, Generation: q.Epoch}); r.Err == nil {
+				g.Committed(q.Group, q.Partitions, func(rows []store.Committed) { r.Value = rows })
+			}
 			return r
 		},
 	}).execute(c, caller)
 	results := parts[:0]
 	for _, q := range queries {
 		r, n := parts[0], max((len(q.Partitions)+stepItems-1)/stepItems, 1)
-		for _, part := range parts[1:n] { // they share a shard, and so an error
-			r.Value = append(r.Value, part.Value...)
+		for _, part := range parts[1:n] {
+			r.Value, r.Err = append(r.Value, part.Value...), cmp.Or(r.Err, part.Err)
+		}
+		if r.Err != nil {
+			r.Value = nil
 		}
 		results, parts = append(results, r), parts[n:]
 	}
@@ -110,15 +121,15 @@ func (c *Coordinator) Committed(caller Caller, queries []OffsetQuery) []Result[[
 
 func itself(groupID string) string { return groupID }
 
-// Describe handles DescribeGroups. The value is nil for a group that does not exist.
+// Describe handles DescribeGroups. The value is nil unless the group exists and is a classic group.
 func (c *Coordinator) Describe(caller Caller, groupIDs []string) []Result[*classic.Description] {
 	return (&bulk[string, *classic.Description]{
 		items: groupIDs, group: itself,
-		cost: func(g *classic.Groups, id string) (handled, gathered int) {
+		cost: func(g *consumer.Groups, id string) (handled, gathered int) {
 			members, _ := g.Count(id)
 			return members, members
 		},
-		run: func(g *classic.Groups, _ store.Time, id string) (r Result[*classic.Description]) {
+		run: func(g *consumer.Groups, _ store.Time, id string) (r Result[*classic.Description]) {
 			g.Describe(id, func(d *classic.Description) { r.Value = d })
 			return r
 		},
@@ -130,11 +141,11 @@ func (c *Coordinator) Describe(caller Caller, groupIDs []string) []Result[*class
 func (c *Coordinator) Delete(caller Caller, groupIDs []string) []Result[struct{}] {
 	return (&bulk[string, struct{}]{
 		items: groupIDs, group: itself, writes: true,
-		cost: func(g *classic.Groups, id string) (handled, gathered int) {
+		cost: func(g *consumer.Groups, id string) (handled, gathered int) {
 			_, offsets := g.Count(id)
 			return offsets, 0
 		},
-		run: func(g *classic.Groups, now store.Time, id string) (r Result[struct{}]) {
+		run: func(g *consumer.Groups, now store.Time, id string) (r Result[struct{}]) {
 			g.Delete(now, id, func(err error) { r.Err = err })
 			return r
 		},
@@ -149,7 +160,7 @@ func (c *Coordinator) DeleteOffsets(caller Caller, groupID string, partitions []
 		return nil, err
 	}
 	next := func(first int) int { return min(first+stepItems, len(partitions)) }
-	return executeRows(s, caller, len(partitions), next, always, func(g *classic.Groups, now store.Time, first, end int) (a rowResults) {
+	return executeRows(s, caller, len(partitions), next, always, func(g *consumer.Groups, now store.Time, first, end int) (a rowResults) {
 		g.DeleteOffsets(now, groupID, partitions[first:end], func(rows []error, err error) { a = rowResults{rows, err} })
 		if first > 0 && errors.Is(a.err, store.ErrGroupNotFound) { // it ended with its last offset
 			return rowResults{rows: make([]error, end-first)}
@@ -175,7 +186,7 @@ func (c *Coordinator) List(caller Caller) ([]store.Listed, error) {
 		if err != nil {
 			return nil, err
 		}
-		listed, err := executeOn(s, caller, always, func(g *classic.Groups, _ store.Time, respond func([]store.Listed)) { g.List(respond) })
+		listed, err := executeOn(s, caller, always, func(g *consumer.Groups, _ store.Time, respond func([]store.Listed)) { g.List(respond) })
 		if err != nil { // leadership moved; the new leader will list these groups
 			return nil, ErrLoading
 		}

@@ -8,7 +8,8 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
-	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/consumergroup/consumer"
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/partition"
@@ -40,13 +41,15 @@ type shard struct {
 	term      batch.Term
 
 	// Safe for any goroutine. serving is set once the log is loaded; ended is closed when the shard
-	// is discarded.
-	queue   chan request
-	serving atomic.Bool
-	ended   chan struct{}
+	// is discarded, and confirmed when sweeping.refreshed is set.
+	queue     chan request
+	serving   atomic.Bool
+	ended     chan struct{}
+	confirmed chan struct{}
 
 	ctx    context.Context
-	groups *classic.Groups
+	groups *consumer.Groups
+	view   *metadata.View // of the last refreshInputs
 	// held are the responses produced since the last TakeRecords. inFlight are the uncommitted
 	// batches in log order, each with the responses that wait for it. The first submitted of them
 	// have been passed to the partition.
@@ -59,6 +62,7 @@ type shard struct {
 	// wait for the one in progress.
 	nextRound, currentRound []response
 	readIndexDone           chan error
+	finished                chan consumer.Task // tasks that are done
 	rewriting               rewriting
 	sweeping                sweeping
 	expiring                expiring
@@ -94,7 +98,7 @@ func (c *Coordinator) newShard(at partitionID, p Partition, term batch.Term) *sh
 	return &shard{
 		c: c, id: at, partition: p, term: term,
 		queue: make(chan request, queueMax), ended: make(chan struct{}),
-		groups:        classic.New(store.New(c.config.Offsets, c.timestamp), c.config.Classic, c.newID),
+		groups: c.newGroups(), confirmed: make(chan struct{}), finished: make(chan consumer.Task),
 		appendResults: make(chan appendResult, maxInFlight), readIndexDone: make(chan error, 1),
 		rewriting: rewriting{trimmed: make(chan struct{}, 1)}, sweeping: sweeping{found: make(chan sweepResult, 1)},
 		expiring: expiring{found: make(chan cutoffResult, 1)},
@@ -144,7 +148,7 @@ func (s *shard) serve() error {
 		var err error
 		select {
 		case q := <-queue:
-			q(s, s.c.time())
+			s.execute(q)
 			s.drainQueue()
 		case <-timer.C:
 			s.drainQueue() // handle queued heartbeats before expiring sessions
@@ -159,6 +163,8 @@ func (s *shard) serve() error {
 			s.finishSweep(result)
 		case result := <-s.expiring.found:
 			s.expire(result)
+		case task := <-s.finished:
+			s.groups.Finish(s.c.time(), task)
 		case <-wake: // leadership may have been lost
 			s.partition.Watch(wake)
 		case <-s.ctx.Done():
@@ -185,10 +191,16 @@ func (b wakeup) Changed() {
 	}
 }
 
+// execute runs a request, with metadata at least as new as its sender has seen.
+func (s *shard) execute(q request) {
+	s.refreshInputs()
+	q(s, s.c.time())
+}
+
 // drainQueue executes the queued requests, so that their records share a batch.
 func (s *shard) drainQueue() {
 	for range len(s.queue) {
-		(<-s.queue)(s, s.c.time())
+		s.execute(<-s.queue)
 	}
 }
 
@@ -237,6 +249,7 @@ func (s *shard) flush() error {
 		s.held = nil
 	}
 	s.trim()
+	s.startTasks()
 	s.startReadIndex()
 	return s.submit()
 }

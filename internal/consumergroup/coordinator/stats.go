@@ -4,6 +4,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/consumergroup/consumer"
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
 )
 
@@ -32,15 +33,18 @@ type GroupOffset struct {
 // partitions that are loading or losing leadership.
 func (c *Coordinator) Stats(caller Caller, offsetsMax int) Stats {
 	v := Stats{
-		Groups: map[string]int64{store.Empty: 0, classic.PreparingRebalance: 0, classic.CompletingRebalance: 0, store.Stable: 0},
-		Loads:  c.loads.Load(), Skipped: c.skipped.Load(),
+		Groups: map[string]int64{
+			store.Empty: 0, classic.PreparingRebalance: 0, classic.CompletingRebalance: 0, store.Stable: 0,
+			consumer.Assigning: 0, consumer.Reconciling: 0,
+		},
+		Loads: c.loads.Load(), Skipped: c.skipped.Load(),
 	}
 	for _, s := range c.allShards() {
 		if s.ready() != nil {
 			continue
 		}
 		remaining := offsetsMax - len(v.Committed)
-		here, err := executeOn(s, caller, func(Stats) bool { return false }, func(g *classic.Groups, _ store.Time, respond func(Stats)) { respond(shardStats(g, remaining)) })
+		here, err := executeOn(s, caller, func(Stats) bool { return false }, func(g *consumer.Groups, _ store.Time, respond func(Stats)) { respond(shardStats(g, remaining)) })
 		if err != nil {
 			continue
 		}
@@ -55,7 +59,7 @@ func (c *Coordinator) Stats(caller Caller, offsetsMax int) Stats {
 }
 
 // shardStats returns the metrics of one partition's groups.
-func shardStats(g *classic.Groups, offsetsMax int) Stats {
+func shardStats(g *consumer.Groups, offsetsMax int) Stats {
 	var groups []store.Listed
 	g.List(func(all []store.Listed) { groups = all })
 	v := Stats{Groups: make(map[string]int64)}

@@ -4,7 +4,7 @@ import (
 	"cmp"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/consumergroup/consumer"
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
 )
 
@@ -20,7 +20,7 @@ const (
 // rows from first to next(first), and is committed before the next starts. The last one waits for a
 // ReadIndex round if any step needs one.
 func executeRows(s *shard, caller Caller, n int, next func(first int) int, needsReadIndex func(rowResults) bool,
-	handle func(g *classic.Groups, now store.Time, first, end int) rowResults,
+	handle func(g *consumer.Groups, now store.Time, first, end int) rowResults,
 ) ([]error, error) {
 	rows := make([]error, 0, n)
 	for needed := false; ; {
@@ -28,7 +28,7 @@ func executeRows(s *shard, caller Caller, n int, next func(first int) int, needs
 		end := next(first)
 		a, err := executeOn(s, caller,
 			func(a rowResults) bool { return a.err != nil || end == n && (earlier || needsReadIndex(a)) },
-			func(g *classic.Groups, now store.Time, respond func(rowResults)) {
+			func(g *consumer.Groups, now store.Time, respond func(rowResults)) {
 				respond(handle(g, now, first, end))
 			})
 		if err = cmp.Or(err, a.err); err != nil {
@@ -54,8 +54,8 @@ type bulk[I, V any] struct {
 	group  func(I) string
 	// cost returns the members and offsets that run will handle, and how many of them it will
 	// return although the request does not name them.
-	cost func(*classic.Groups, I) (handled, gathered int)
-	run  func(*classic.Groups, store.Time, I) Result[V]
+	cost func(*consumer.Groups, I) (handled, gathered int)
+	run  func(*consumer.Groups, store.Time, I) Result[V]
 }
 
 // gathering counts what a request has read. large is set once Caller.Large has admitted it.
@@ -123,7 +123,7 @@ func (b *bulk[I, V]) executeOn(s *shard, caller Caller, indexes []int, total *ga
 		// The step has its own variables, because it may still run after a canceled wait.
 		rest, after := indexes, *total
 		var done []Result[V]
-		last, err = start(s, caller, func(isLast bool) bool { return isLast }, func(g *classic.Groups, now store.Time, respond func(bool)) {
+		last, err = start(s, caller, func(isLast bool) bool { return isLast }, func(g *consumer.Groups, now store.Time, respond func(bool)) {
 			done = b.step(g, now, rest, &after)
 			respond(len(done) == len(rest))
 		})
@@ -152,7 +152,7 @@ func (b *bulk[I, V]) executeOn(s *shard, caller Caller, indexes []int, total *ga
 
 // step runs the first items and returns their results. It returns none if the first item needs
 // Caller.Large.
-func (b *bulk[I, V]) step(g *classic.Groups, now store.Time, indexes []int, total *gathering) (done []Result[V]) {
+func (b *bulk[I, V]) step(g *consumer.Groups, now store.Time, indexes []int, total *gathering) (done []Result[V]) {
 	work := 0
 	for _, i := range indexes {
 		handled, gathered := b.cost(g, b.items[i])

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/consumergroup/consumer"
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
 )
 
@@ -82,8 +83,8 @@ func TestBulkReadLimits(t *testing.T) {
 		ran := 0
 		b := bulk[string, bool]{
 			items: make([]string, gatheredMax/perGroup+2), group: itself,
-			cost: func(*classic.Groups, string) (int, int) { return perGroup, perGroup },
-			run:  func(*classic.Groups, store.Time, string) Result[bool] { ran++; return Result[bool]{Value: true} },
+			cost: func(*consumer.Groups, string) (int, int) { return perGroup, perGroup },
+			run:  func(*consumer.Groups, store.Time, string) Result[bool] { ran++; return Result[bool]{Value: true} },
 		}
 		if got := len(b.step(nil, 1, []int{0, 1, 2, 3, 4, 5}, &gathering{large: true})); got != 3 {
 			t.Errorf("a step ran %d items, want 3", got)

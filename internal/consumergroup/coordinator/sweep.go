@@ -13,7 +13,7 @@ type sweeping struct {
 	due   store.Time
 	found chan sweepResult
 	// refreshed is set once the metadata was refreshed after the load. From then on Node.Topics
-	// includes the creation of every topic that a stored offset names.
+	// includes the creation of every topic that a stored offset or assignment names.
 	refreshed bool
 }
 
@@ -51,7 +51,12 @@ func (s *shard) finishSweep(result sweepResult) {
 		s.groups.DeleteTopicOffsets(result.deleted)
 	}
 	s.sweeping.due = now + store.Time(s.c.config.SweepInterval.Milliseconds())
-	if s.sweeping.refreshed = s.sweeping.refreshed || result.err == nil; !s.sweeping.refreshed {
+	switch {
+	case s.sweeping.refreshed:
+	case result.err == nil:
+		s.sweeping.refreshed = true
+		close(s.confirmed)
+	default:
 		s.sweeping.due = min(s.sweeping.due, now+refreshRetry)
 	}
 }

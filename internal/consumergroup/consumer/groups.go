@@ -1,0 +1,127 @@
+// Package consumer implements the consumer group protocol of KIP-848 as a pure state machine. Its
+// inputs are requests, time, topics and log records; its outputs are responses, new log records and
+// tasks. It has no clock, goroutine, file or randomness of its own. Package store has the offsets,
+// the timers and the queue of records.
+//
+//	Replay, FinishReplay  load groups from a partition of __consumer_offsets, restart sessions
+//	SetTopics             say which topics exist
+//	ConsumerHeartbeat     join, leave, change a subscription, and reconcile
+//	Join, Sync, ...       serve a classic member, here or in package classic
+//	TakeTasks, Finish     slow work, which the caller runs on another goroutine
+//
+// A group converges in three steps, each with its own epoch:
+//
+//   - The group epoch rises when a member, a subscription or a subscribed topic changes. The group
+//     is then Assigning.
+//   - An assignor computes every member's target, and the assignment epoch becomes the group epoch
+//     (target.go). The group is then Reconciling.
+//   - Each member revokes what is not in its target, moves its member epoch to the assignment
+//     epoch, and gets the rest as others release it (reconcile.go). The group is then Stable.
+//
+// The rules are Apache Kafka's unless a comment says otherwise.
+//
+// Invariants:
+//
+//  1. At most one member holds a partition. A member holds it from the record that assigns it until
+//     the member reports that it has revoked it, or is removed. Partitions are compared by topic
+//     name, because classic members cannot tell a recreated topic from the deleted one.
+//  2. Every prefix of the records is a safe state from which the group converges (records.go).
+//  3. The log holds every epoch, target and assignment, so a replay causes no rebalance.
+//  4. Targets are computed only from topics at least as new as those of any earlier coordinator.
+//  5. At most one member has a given group.instance.id.
+//  6. A request costs time and log bytes in proportion to its member, unless it assigns or converts
+//     the group. A group is assigned at most once per assignment interval.
+//  7. Memory is limited (size.go), and every record fits in one batch of the log.
+package consumer
+
+import (
+	"math"
+
+	"github.com/oncemq/oncemq/internal/consumergroup/assignor"
+	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
+)
+
+// MigrationPolicy is group.consumer.migration.policy: in which directions a group with members may
+// change its protocol.
+type MigrationPolicy struct{ Upgrade, Downgrade bool }
+
+// Settings are the broker's settings for the consumer protocol.
+type Settings struct {
+	// Assignors is group.consumer.assignors: at least one name from package assignor, the default
+	// first.
+	Assignors []string
+	MaxSize   int // group.consumer.max.size
+	Migration MigrationPolicy
+}
+
+// DefaultSettings returns Kafka's defaults.
+func DefaultSettings() Settings {
+	return Settings{Assignors: assignor.Names(), MaxSize: math.MaxInt32, Migration: MigrationPolicy{Upgrade: true, Downgrade: true}}
+}
+
+// Timing holds the settings that a group config can override.
+type Timing struct {
+	SessionTimeout     store.Millis // consumer.session.timeout.ms
+	HeartbeatInterval  store.Millis // consumer.heartbeat.interval.ms
+	AssignmentInterval store.Millis // consumer.assignment.interval.ms
+}
+
+// DefaultTiming returns Kafka's defaults.
+func DefaultTiming() Timing {
+	return Timing{SessionTimeout: 45_000, HeartbeatInterval: 5_000, AssignmentInterval: 1_000}
+}
+
+// Topics is an immutable version of the cluster's topics, safe for concurrent use. Values must be
+// comparable, and unequal if the topics or the rights to describe them may differ.
+type Topics interface {
+	// ByName returns a topic's ID and number of partitions, which is 0 if it does not exist.
+	ByName(name string) (id [16]byte, partitions int32)
+	// Names returns all names in any order. The caller owns the slice.
+	Names() []string
+}
+
+// Groups holds the groups of both types of one partition of __consumer_offsets. It passes requests
+// for classic groups on to package classic. The rules of store.Store for concurrency and responses
+// apply.
+type Groups struct {
+	*store.Store
+	classic  *classic.Groups
+	settings Settings
+	timing   func(group string) Timing
+	newID    func() string
+
+	groups  map[string]*group
+	loading map[string]loadedGroup // until FinishReplay
+
+	topics        Topics // the last that were set
+	topicsVersion int64  // counts the changes of topics
+	paused        bool   // see SetTopics
+
+	tasks   []Task // for TakeTasks
+	running int    // tasks that are not finished
+}
+
+// New returns the groups that share the empty store of c. timing returns the current settings of a
+// group, and newID generates a member ID.
+func New(c *classic.Groups, settings Settings, timing func(group string) Timing, newID func() string) *Groups {
+	return &Groups{
+		Store: c.Store, classic: c, settings: settings, timing: timing, newID: newID,
+		groups: map[string]*group{}, loading: map[string]loadedGroup{}, paused: true,
+	}
+}
+
+// SetTopics sets the topics for later requests. They must be at least as new as any that this or an
+// earlier coordinator has used; older ones would take partitions away from the members.
+//
+// Before the first call, and after a call with nil, no target is computed, no regex is resolved and
+// no classic group is upgraded. Members still join, leave and reconcile.
+func (g *Groups) SetTopics(topics Topics) {
+	if g.paused = topics == nil; !g.paused && topics != g.topics {
+		g.topics = topics
+		g.topicsVersion++
+	}
+}
+
+// IsConsumerGroup reports whether a group exists and has the type store.TypeConsumer.
+func (g *Groups) IsConsumerGroup(name string) bool { return g.groups[name] != nil }

@@ -1,0 +1,171 @@
+package consumer
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
+)
+
+// ConsumerHeartbeat handles ConsumerGroupHeartbeat. A rejected request changes nothing.
+func (g *Groups) ConsumerHeartbeat(now store.Time, r *Request, respond func(Heartbeated)) {
+	var a Heartbeated
+	var err error
+	switch h, gr := &r.heartbeat, g.groups[r.heartbeat.Group]; {
+	case h.Epoch == JoinEpoch:
+		a, err = g.join(now, r)
+	case gr == nil:
+		err = g.notFound(h.Group)
+	case h.Epoch < JoinEpoch:
+		a, err = gr.leave(now, h)
+	default:
+		a, err = gr.heartbeat(now, r)
+	}
+	a.Err = err
+	respond(a)
+}
+
+// notFound returns the error for a name that is not a consumer group's.
+func (g *Groups) notFound(name string) error {
+	if g.Has(name) {
+		return fmt.Errorf("%w: %.100q is a classic group", store.ErrGroupNotFound, name)
+	}
+	return fmt.Errorf("%w: %.100q", store.ErrGroupNotFound, name)
+}
+
+// join handles member epoch 0: a new member, a fenced one, or a new instance of a static one.
+func (g *Groups) join(now store.Time, r *Request) (Heartbeated, error) {
+	h := &r.heartbeat
+	p := profile{id: h.Member, instance: text(h.Instance), topics: newTopicList(nil)}
+	if p.id == "" {
+		p.id = g.newID()
+	}
+	r.update(&p)
+	gr := g.groups[h.Group]
+	if gr == nil {
+		var err error
+		if gr, err = g.create(now, h.Group, &p); err != nil {
+			return Heartbeated{}, err
+		}
+	}
+	m, err := gr.predecessor(&p)
+	if err == nil {
+		err = gr.checkProfile(m, &p)
+	}
+	if err != nil {
+		return Heartbeated{}, err
+	}
+	return gr.serve(now, m, p, r, r.owns, true), nil
+}
+
+var errMemberIDInUse = fmt.Errorf("%w: the member ID is in use with a different instance ID", ErrInvalidRequest)
+
+// predecessor returns the member whose place a joining member takes, or nil.
+func (gr *group) predecessor(p *profile) (*member, error) {
+	byID, byInstance := gr.members[p.id], gr.instances[p.instance]
+	switch {
+	case byID != nil && byID.instance != p.instance:
+		return nil, errMemberIDInUse
+	case byID != nil:
+		return byID, nil
+	case byInstance != nil && byInstance.epoch != StaticLeaveEpoch && !byInstance.isClassic() && !p.isClassic():
+		return nil, fmt.Errorf("%w: %.100q", ErrUnreleasedInstance, p.instance)
+	}
+	return byInstance, nil
+}
+
+// heartbeat handles a positive member epoch.
+func (gr *group) heartbeat(now store.Time, r *Request) (Heartbeated, error) {
+	h := &r.heartbeat
+	m, err := gr.member(h.Member, text(h.Instance))
+	if err != nil {
+		return Heartbeated{}, err
+	}
+	owns, missed := r.owns, h.Epoch != m.epoch
+	if m.isClassic() || missed && (h.Epoch != m.previous || !m.explains(r)) {
+		return Heartbeated{}, fmt.Errorf("%w: got %d, want %d; give up all partitions and rejoin", ErrFencedEpoch, h.Epoch, m.epoch)
+	}
+	if missed {
+		// Unlike in Kafka, such a request releases nothing: it may be an old one that was delayed,
+		// and the member may have taken more partitions since.
+		owns = func(partition) bool { return true }
+	}
+	p := m.profile
+	r.update(&p)
+	if err := gr.checkProfile(m, &p); err != nil {
+		return Heartbeated{}, err
+	}
+	return gr.serve(now, m, p, r, owns, missed || r.isFull()), nil
+}
+
+// explains reports whether a lost response explains r: it lists its partitions, and all of them are
+// assigned to the member.
+func (m *member) explains(r *Request) bool {
+	owned, _ := m.assigned.split(r.owns)
+	return r.owned != nil && len(owned) == len(r.owned)
+}
+
+// update applies the fields that the request has.
+func (r *Request) update(p *profile) {
+	h := &r.heartbeat
+	p.clientID, p.clientHost = h.ClientID, h.ClientHost
+	if h.Rack != nil {
+		p.rack = *h.Rack
+	}
+	if h.RebalanceTimeout != -1 {
+		p.rebalanceTimeout = h.RebalanceTimeout
+	}
+	if r.topics != nil {
+		p.topics = r.topics
+	}
+	if h.Regex != nil {
+		p.regex = *h.Regex
+	}
+	if h.Assignor != nil {
+		p.assignor = *h.Assignor
+	}
+}
+
+// serve executes an accepted heartbeat. m is nil for a new member. resend asks for the assignment
+// even if it is unchanged.
+func (gr *group) serve(now store.Time, m *member, p profile, r *Request, owns func(partition) bool, resend bool) Heartbeated {
+	g := gr.owner
+	m, bumped := gr.setProfile(now, m, p, "")
+	m.maybeResolve(now, r.heartbeat.MayDescribe)
+	gr.maybeAssign(now)
+	changed := (bumped || !m.isSettled()) && m.reconcile(owns)
+	switch {
+	case len(m.revoking) == 0:
+		g.StopTimer(&m.rebalance)
+	case changed:
+		m.startRebalanceTimeout(now)
+	}
+	m.renewSession(now)
+	a := Heartbeated{Member: m.id, Epoch: m.epoch, HeartbeatInterval: g.timing(gr.name).HeartbeatInterval}
+	if changed || resend {
+		a.Assignment = m.assigned.topics()
+	}
+	return a
+}
+
+// leave handles the member epochs -1 and -2.
+func (gr *group) leave(now store.Time, h *Heartbeat) (Heartbeated, error) {
+	m, err := gr.member(h.Member, text(h.Instance))
+	switch {
+	case err != nil:
+		return Heartbeated{}, err
+	case h.Epoch == LeaveEpoch:
+		m.remove(now, m.cause(store.ReasonLeft, ""))
+		gr.afterRemoval(now)
+	case m.epoch != StaticLeaveEpoch:
+		// The session keeps running, and limits the wait for the next instance.
+		gr.owner.StopTimer(&m.rebalance)
+		assigned := slices.Clone(m.assigned)
+		for i := range assigned {
+			assigned[i].since = 0
+		}
+		m.setProgress(progress{epoch: StaticLeaveEpoch, assigned: assigned})
+		m.writeProgress()
+	}
+	return Heartbeated{Member: h.Member, Epoch: h.Epoch}, nil
+}
