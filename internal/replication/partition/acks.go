@@ -170,7 +170,10 @@ func (p *stateMachine) StartServing() {
 	invariant.Check(p.flight.empty(), "entries of an earlier term in flight when the leader starts serving")
 	p.pending, p.next, p.proposedLogStart = dedupe.NewPendingState(p.table), p.highWatermark, p.logStart
 	p.clockApplied = p.Now()
-	p.firstRetained = p.Log().Segments().FirstOffset() // a full follower deletes ahead of its log
+	p.firstRetained = p.Log().FirstOffset() // a full follower deletes ahead of its log
+	if p.compactionChanged = true; p.withholding() {
+		p.Defer(p.proposeLowerMark)
+	}
 	if p.IsReplicated() && p.TermStart() > firstLeaderIndex {
 		p.leaderStart = p.highWatermark
 		p.gaps.BeginFailover(p.Now())
@@ -205,11 +208,13 @@ func (p *stateMachine) ParseSnapshot(body []byte) (any, error) { return dedupe.P
 // Restore implements raftgroup.StateMachine.
 func (p *stateMachine) Restore(now time.Time, b raftlog.Snapshot, parsed any) {
 	p.table = parsed.(*dedupe.Table)
-	p.highWatermark, p.logStart, p.firstRetained = b.NextOffset, b.LogStart, p.Log().Segments().FirstOffset()
+	p.highWatermark, p.logStart, p.firstRetained = b.NextOffset, b.LogStart, p.Log().FirstOffset()
 	p.pending, p.next, p.proposedLogStart = dedupe.NewPendingState(p.table), p.highWatermark, p.logStart
 	p.clockApplied, p.inheritedClock, p.segmentClock = now, p.table.Clock(), -1
 	// the entries that would clear them are never applied here
 	p.gaps, p.priorWindows = reorder.Gaps{}, reorder.PriorTermWindows{}
+	p.compaction, p.compactionChanged = b.Compaction, true
+	p.installs.Add(1)
 	p.startMoved = true
 	p.comparison = Comparison{}
 	p.SetDiverged(false)

@@ -29,11 +29,21 @@ func (times appendTimes) fill(now time.Time, segments []seglog.SegmentInfo) {
 	}
 }
 
+// youngestAge returns the lowest age that retention or compaction compares a segment with, or a
+// negative one if neither does.
+func (s *Settings) youngestAge() time.Duration {
+	if lag := s.Compaction.MinLag; s.Compaction.Compact && lag > 0 && (lag < s.Retention || s.Retention < 0) {
+		return lag
+	}
+	return s.Retention
+}
+
 // findAppendTimes updates p.appendTimes for the oldest segments, up to the first one that is within
-// the retention time. It also keeps the log time advancing on an idle partition, so that a restart
-// or failover does not reset the age of segments without timestamps.
+// youngestAge. It also keeps the log time advancing on an idle partition, so that a restart or
+// failover does not reset the age of segments without timestamps.
 func (p *stateMachine) findAppendTimes(now time.Time, segments []seglog.SegmentInfo) {
-	if p.settings.Retention < 0 || !slices.ContainsFunc(segments, untimed) {
+	youngest := p.settings.youngestAge()
+	if youngest < 0 || !slices.ContainsFunc(segments, untimed) {
 		p.appendTimes = nil
 		return
 	}
@@ -51,7 +61,7 @@ func (p *stateMachine) findAppendTimes(now time.Time, segments []seglog.SegmentI
 				interval = 0 // the batch needs a clock entry after it
 			}
 		}
-		if age <= p.settings.Retention {
+		if age <= youngest {
 			break
 		}
 	}

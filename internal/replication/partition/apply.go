@@ -100,6 +100,12 @@ func (p *stateMachine) applyCommand(now time.Time, c raftlog.Command) error {
 			return &MismatchError{Detail: fmt.Sprintf("leader change at %d above the high watermark %d", number, p.highWatermark)}
 		}
 		p.table.SetLeaderStart(batch.Offset(number))
+	case c.Kind == seglog.KindCompact:
+		compaction, err := raftlog.ParseCompaction(c.Payload)
+		if err != nil {
+			return newer()
+		}
+		return p.applyCompact(compaction)
 	case c.Kind == seglog.KindRules && len(c.Payload) == 2:
 		if err := p.table.SetRules(binary.BigEndian.Uint16(c.Payload)); err != nil {
 			return fmt.Errorf("%w: %w", raftgroup.ErrNewerLog, err)
@@ -139,7 +145,7 @@ func (p *stateMachine) stillLeads(f *inFlight) bool { return p.TermStart() > 0 &
 func (p *stateMachine) Snapshot() raftgroup.Snapshot {
 	p.segmentClock = -1
 	return raftgroup.Snapshot{
-		LogStart: p.logStart, NextOffset: p.highWatermark,
+		LogStart: p.logStart, NextOffset: p.highWatermark, Compaction: p.compaction,
 		Body: p.table.Clone(), Size: tableBytes + p.table.Producers()*producerBytes + p.table.TimedProducers()*appendTimesBytes,
 	}
 }

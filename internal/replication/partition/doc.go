@@ -2,10 +2,10 @@
 // deduplicates produce requests, holds their responses until the batches are durable, and serves
 // reads.
 //
-// Replica (replica.go, maintenance.go, producerscan.go) is the concurrent API. Behind it,
-// stateMachine runs on the Raft group's loop goroutine and has no clock or goroutine of its own.
-// produce.go decides on batches and proposes them, apply.go applies committed entries, and acks.go
-// handles acknowledgments and leader changes.
+// Replica (replica.go, read.go, maintenance.go, clean.go, producerscan.go) is the concurrent API.
+// Behind it, stateMachine runs on the Raft group's loop goroutine and has no clock or goroutine of
+// its own. produce.go decides on batches and proposes them, apply.go applies committed entries,
+// acks.go handles acknowledgments and leader changes, and compaction.go the compact entry.
 //
 // Invariants:
 //
@@ -52,11 +52,26 @@
 //     batch until that is applied, truncated or found to need no entry, and its overhead while a
 //     response or an entry is left. Cancel ends the response, never the entry, so Raft's copies stay
 //     bounded while nothing commits (waiters.go).
+//  14. Only the leader decides what is compacted, and only through compact entries, in which floor <=
+//     mark <= target <= high watermark. Floor and target never decrease. Every replica cleans its
+//     own prefix up to the applied target and drops the tombstones below the applied floor,
+//     whatever its settings and clock (compactionrules.go, clean.go).
+//  15. A replica that has not cleaned up to the mark serves no record below it, and the floor rises
+//     to a mark only after delete.retention.ms of log time, plus the time for which a replica may
+//     serve without knowing the mark. A consumer that reaches the log end within
+//     delete.retention.ms of its start therefore gets the tombstone of every deleted key whose value
+//     it got. A new leader lowers the mark to its clean point, but never below the floor.
+//  16. Producer state never depends on the records: snapshots keep it when compaction removes a
+//     producer's batches.
 //
 // The path of a batch: Submit queues it in call order. The loop decides on it against the pending
 // state, assigns its base offset and term, and proposes all waiting batches together. Raft
 // replicates them while a flusher writes and fsyncs them. On commit the loop applies them to the
 // table, advances the high watermark and responds.
+//
+// The path of a tombstone: the leader raises the target past it, and each replica's next pass moves
+// it into the compacted prefix and drops the key's older values. The leader sets the mark to its
+// clean point, and later raises the floor to the mark. The next pass drops the tombstone.
 //
 // Producer idle times use log time. A clock entry precedes a batch whenever the latest one is an
 // interval old, and a producer's time is that of the clock entry before its last batch. Between

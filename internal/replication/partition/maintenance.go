@@ -7,11 +7,13 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// taskEvictProducers is the task that EvictIdle schedules.
-const taskEvictProducers raftgroup.MaintenanceTask = 1 << 7
+// The tasks that EvictIdle and ApplyCompaction schedule.
+const (
+	taskEvictProducers raftgroup.MaintenanceTask = 1 << 7
+	taskCompact        raftgroup.MaintenanceTask = 1 << 6
+)
 
 // taskArgs holds the arguments of scheduled maintenance tasks.
 type taskArgs struct {
@@ -19,8 +21,10 @@ type taskArgs struct {
 	// idle and most are the arguments of the latest EvictIdle.
 	idle time.Duration
 	most int
-	// retentionLimit is the argument of the latest ApplyRetention, until it is used.
-	retentionLimit batch.Offset
+	// retention and compaction are from the latest ApplyRetention and ApplyCompaction, until they
+	// are used.
+	retention  retentionCheck
+	compaction *compactionCheck
 }
 
 // ScheduleMaintenance runs tasks soon on the loop goroutine. It does not block.
@@ -38,7 +42,7 @@ func (p *Replica) ScheduleMaintenance(tasks raftgroup.MaintenanceTask) {
 // the loop goroutine, so the latest settings win whatever the order of calls. It does not block.
 func (p *Replica) ApplyConfig(newest func() *Settings) {
 	p.mu.Lock()
-	p.compression = newest().Compression
+	p.settings = newest()
 	p.mu.Unlock()
 	if p.loop != nil {
 		p.loop.Post(func(time.Time) { p.sm.applyConfig(newest()) })
@@ -56,39 +60,20 @@ func (p *Replica) EvictIdle(idle time.Duration, most int) {
 }
 
 // ApplyRetention schedules raftgroup.TaskRetention, and also advances the log start offset past the
-// segments that are expired by the partition's own settings and clock, but never above limit. The
-// caller derives limit from a LogExtent. It does not block.
+// records that are expired by the partition's own settings and clock, but never above limit. The
+// caller derives limit from a LogExtent. It may read the compacted prefix, and does not wait for the
+// result.
 func (p *Replica) ApplyRetention(limit batch.Offset) {
+	check := retentionCheck{limit: limit}
+	if e, leads := p.Extent(); leads && e.files > 0 {
+		settings := p.latestSettings()
+		byTime := Settings{Retention: settings.Retention, RetentionBytes: -1, Compaction: settings.Compaction}
+		check.retention, check.expired = settings.Retention, e.ExpiredBefore(&byTime, p.clock.Now())
+	}
 	p.args.mu.Lock()
-	p.args.retentionLimit = limit
+	p.args.retention = check
 	p.args.mu.Unlock()
 	p.ScheduleMaintenance(raftgroup.TaskRetention)
-}
-
-// LogExtent describes the segments of a partition at one moment.
-type LogExtent struct {
-	segments []seglog.SegmentInfo
-	high     batch.Offset
-}
-
-// Extent returns the partition's segments; ok is false unless this replica leads.
-func (p *Replica) Extent() (e LogExtent, ok bool) {
-	status := p.Status()
-	if !status.Ready {
-		return LogExtent{}, false
-	}
-	p.mu.Lock()
-	times := p.appendTimes
-	p.mu.Unlock()
-	segments := p.log.Segments()
-	times.fill(p.clock.Now(), segments)
-	return LogExtent{segments: segments, high: status.HighWatermark}, true
-}
-
-// ExpiredBefore returns the offset below which a replica with these settings and this wall clock
-// considers the committed records expired.
-func (e LogExtent) ExpiredBefore(s *Settings, now time.Time) batch.Offset {
-	return min(s.expiredBefore(now.UnixMilli(), e.segments), e.high)
 }
 
 // runMaintenance runs the scheduled tasks on the loop goroutine.
@@ -105,14 +90,23 @@ func (p *Replica) runMaintenance(now time.Time) {
 	}
 	if tasks&raftgroup.TaskRetention != 0 {
 		p.args.mu.Lock()
-		limit := p.args.retentionLimit
-		p.args.retentionLimit = 0
+		check := p.args.retention
+		p.args.retention = retentionCheck{}
 		p.args.mu.Unlock()
-		p.sm.applyRetention(now, limit)
+		p.sm.applyRetention(now, check)
 		p.sm.RequestSweep()
 		p.mu.Lock()
 		p.appendTimes = p.sm.appendTimes
 		p.mu.Unlock()
+	}
+	if tasks&taskCompact != 0 {
+		p.args.mu.Lock()
+		check := p.args.compaction
+		p.args.compaction = nil
+		p.args.mu.Unlock()
+		if check != nil {
+			p.sm.applyCompaction(now, *check)
+		}
 	}
 	if tasks&raftgroup.TaskRetrySnapshots != 0 {
 		p.loop.RetrySnapshots()

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"log/slog"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
@@ -43,9 +44,13 @@ type stateMachine struct {
 	// proposed one.
 	highWatermark, next batch.Offset
 	// logStart comes from the latest applied log start entry and proposedLogStart from the latest
-	// proposed one; they differ while one is in flight. firstRetained is the log's first offset
-	// when it was opened.
+	// proposed one; they differ while one is in flight. firstRetained is the first offset of the
+	// prefix and the segments when the log was opened.
 	logStart, proposedLogStart, firstRetained batch.Offset
+	// compaction comes from the latest applied compact entry.
+	compaction raftlog.Compaction
+	// installs counts the installed snapshots. A running pass reads it.
+	installs atomic.Uint32
 	// leaderStart is the high watermark at which this replica last took over from another leader.
 	leaderStart batch.Offset
 	// clockApplied is when the table got its clock from an entry or a snapshot, or when this
@@ -81,6 +86,8 @@ type stateMachine struct {
 	freed      int // mailbox bytes to release
 	afterTurn  []func()
 	startMoved bool
+	// compactionChanged means that a pass may have become due or urgent.
+	compactionChanged bool
 	// advance describes the log start entry in flight, for the log. It is nil if there is none.
 	advance *logStartAdvance
 	// resumed counts possibly expired producers that started at a nonzero sequence, for the log.
@@ -95,17 +102,19 @@ func newStateMachine(id seglog.ReplicaID, cfg raftgroup.Config, host Host, setti
 	}
 	segments := cfg.Log.Segments()
 	p := &stateMachine{
-		host:             host,
-		logger:           cfg.Logger,
-		table:            table,
-		pending:          dedupe.NewPendingState(table),
-		highWatermark:    snapshot.NextOffset,
-		next:             segments.NextOffset(),
-		logStart:         snapshot.LogStart,
-		proposedLogStart: snapshot.LogStart,
-		firstRetained:    segments.FirstOffset(),
-		clockApplied:     cfg.Clock.Now(),
-		segmentClock:     -1,
+		host:              host,
+		logger:            cfg.Logger,
+		table:             table,
+		pending:           dedupe.NewPendingState(table),
+		highWatermark:     snapshot.NextOffset,
+		next:              segments.NextOffset(),
+		logStart:          snapshot.LogStart,
+		proposedLogStart:  snapshot.LogStart,
+		firstRetained:     cfg.Log.FirstOffset(),
+		compaction:        snapshot.Compaction,
+		compactionChanged: true,
+		clockApplied:      cfg.Clock.Now(),
+		segmentClock:      -1,
 	}
 	if p.Core, err = raftgroup.NewCore(id, cfg.Log, cfg.Logger, p); err != nil {
 		return nil, err
@@ -360,6 +369,7 @@ func (p *stateMachine) status() Status {
 		Producers: p.pending.Producers(),
 		Leader:    p.Leader(),
 		Diverged:  p.Diverged(), Comparison: p.comparison, LostEntries: p.LostEntries(),
+		Compaction: p.compaction, Withholding: p.withholding(),
 	}
 	if p.TermStart() > 0 {
 		s.InSync, s.Current = p.ISR(), p.CurrentISR()

@@ -3,7 +3,6 @@ package partition
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -13,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -22,6 +22,7 @@ type Replica struct {
 	sm      *stateMachine // owned by the loop goroutine
 	loop    *raftgroup.Loop[*Submission]
 	log     *seglog.Log
+	prefix  *prefix.Store
 	host    Host
 	clock   raftgroup.Clock
 	logger  *slog.Logger
@@ -29,12 +30,13 @@ type Replica struct {
 	waiters raftgroup.TaskQueue // for Cancel and ExpectRetry
 	args    taskArgs
 	scanner producerScanner
+	passes  passes
 	// readOnly is set by OpenReadOnly.
 	readOnly *readOnlyLog
 
 	mu          sync.Mutex
-	status      Status // without OldestIdle and Compression
-	compression Compression
+	status      Status           // without OldestIdle and Compression
+	settings    *Settings        // the latest, which the loop may not have yet
 	oldestUse   time.Time        // zero if no producer can be evicted
 	fresh       seglog.Freshness // written only by the loop goroutine
 	watchers    map[Watcher]struct{}
@@ -53,11 +55,11 @@ func Open(id seglog.ReplicaID, cfg raftgroup.Config, host Host, settings *Settin
 		return nil, err
 	}
 	p := &Replica{
-		sm: sm, log: cfg.Log.Segments(), host: host, clock: cfg.Clock, logger: cfg.Logger,
-		status:      sm.status(),
-		compression: settings.Compression,
-		watchers:    make(map[Watcher]struct{}),
-		resumedLog:  loglimit.Limiter{Interval: reportInterval},
+		sm: sm, log: cfg.Log.Segments(), prefix: cfg.Log.Prefix(), host: host, clock: cfg.Clock, logger: cfg.Logger,
+		status:     sm.status(),
+		settings:   settings,
+		watchers:   make(map[Watcher]struct{}),
+		resumedLog: loglimit.Limiter{Interval: reportInterval},
 	}
 	cfg.Watched, cfg.LateCommits = p.watched, true
 	p.loop = raftgroup.NewLoop(cfg, sm.Core, (*handler)(p))
@@ -122,7 +124,9 @@ func (s *Status) offlineError() error {
 func (p *Replica) Status() Status {
 	p.mu.Lock()
 	s, used := p.status, p.oldestUse
-	s.Compression = p.compression
+	if p.settings != nil {
+		s.Compression = p.settings.Compression
+	}
 	p.mu.Unlock()
 	if !used.IsZero() {
 		s.OldestIdle = max(p.clock.Now().Sub(used), 0)
@@ -130,7 +134,14 @@ func (p *Replica) Status() Status {
 	return s
 }
 
-// Size returns the log's size on disk in bytes, without indexes, or 0 if the log failed to open.
+func (p *Replica) latestSettings() *Settings {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.settings
+}
+
+// Size returns the size of the segments and prefix files in bytes, without the segments' indexes, or
+// 0 if the log failed to open.
 func (p *Replica) Size() (bytes int64) {
 	if p.log == nil {
 		return 0
@@ -138,180 +149,15 @@ func (p *Replica) Size() (bytes int64) {
 	for _, s := range p.log.Segments() {
 		bytes += s.Bytes
 	}
-	return bytes
-}
-
-// Read appends to dst whole batches below the high watermark, starting with the one that contains
-// from, up to maxBytes in total. With minOne the first batch is returned even if it is larger. A
-// read at the high watermark returns nothing.
-//
-// It returns dst unchanged with raftgroup.ErrNotLeader if the replica is neither ready nor a
-// follower that has committed up to from, raftgroup.ErrOffline if it is offline, ErrOutOfRange if
-// from is outside the log, and ErrCorrupt if the stored data is corrupt.
-func (p *Replica) Read(dst []byte, from batch.Offset, maxBytes int, minOne bool) ([]byte, error) {
-	if p.readOnly != nil {
-		return p.readOnly.read(dst, from, maxBytes, minOne)
-	}
-	ranges, err := p.locate(from, maxBytes, minOne)
-	if err != nil {
-		return dst, err
-	}
-	read, err := p.log.Read(dst, ranges)
-	if err != nil {
-		return dst, p.readError(from, err)
-	}
-	return read, nil
-}
-
-// Availability describes what a read would return.
-type Availability struct {
-	// Bytes is the size of the whole batches that fit, or of the first batch if that is larger.
-	Bytes int
-	// More means that further batches below the high watermark did not fit.
-	More bool
-	// Sealed means that the read starts before the active segment.
-	Sealed bool
-}
-
-// Available describes what Read with minOne would append. It fails like Read.
-func (p *Replica) Available(from batch.Offset, maxBytes int) (a Availability, err error) {
-	if p.readOnly != nil {
-		return p.readOnly.available(from, maxBytes)
-	}
-	high := p.Status().HighWatermark // not above the one that locate uses
-	ranges, err := p.locate(from, maxBytes, true)
-	for _, r := range ranges {
-		_, next := r.Offsets()
-		a.Bytes, a.More = a.Bytes+r.Length, next < high
-	}
-	a.Sealed = len(ranges) > 0 && from < p.log.ActiveOffset()
-	return a, err
-}
-
-// Fresh returns the file ranges that Read without minOne would copy, for use with sendfile. It
-// returns nil unless this process wrote all of them within the last minute, and on any error. The
-// caller then falls back to Read.
-func (p *Replica) Fresh(from batch.Offset, maxBytes int) []seglog.Range {
-	p.mu.Lock()
-	fresh := p.fresh
-	p.mu.Unlock()
-	if p.loop == nil || !fresh.Covers(p.clock.Now(), from) {
-		return nil
-	}
-	ranges, err := p.locate(from, maxBytes, false)
-	if err != nil || slices.ContainsFunc(ranges, func(r seglog.Range) bool { return !r.HeaderMatches() }) {
-		return nil
-	}
-	return ranges
-}
-
-func (p *Replica) locate(from batch.Offset, maxBytes int, minOne bool) ([]seglog.Range, error) {
-	high, err := p.readable(from)
-	if err != nil || from >= high {
-		return nil, err
-	}
-	ranges, err := p.log.Locate(from, high, maxBytes, minOne, nil)
-	if err != nil {
-		return nil, p.readError(from, err)
-	}
-	return ranges, nil
-}
-
-// readable returns the high watermark, or why a read at from must fail.
-func (p *Replica) readable(from batch.Offset) (batch.Offset, error) {
-	p.mu.Lock()
-	s := p.status
-	p.mu.Unlock()
-	if s.Following {
-		p.loop.ReportRead()
-	}
-	switch {
-	case s.Offline != nil:
-		return 0, s.offlineError()
-	case !s.Ready && !s.Following:
-		return 0, raftgroup.ErrNotLeader
-	case s.Following && from > s.HighWatermark: // only the leader knows where the log ends
-		return 0, raftgroup.ErrNotLeader
-	case from < s.LogStart || from > s.NextOffset:
-		return 0, ErrOutOfRange
-	}
-	return s.HighWatermark, nil
-}
-
-// FindTime returns the offset of the first batch whose header has a maximum timestamp of at least
-// timestamp, in Unix milliseconds, or limit if there is none. It searches from the batch that
-// contains from up to limit, which must not exceed the high watermark. It fails like Read.
-func (p *Replica) FindTime(from, limit batch.Offset, timestamp int64) (batch.Offset, error) {
-	if _, err := p.readable(from); err != nil {
-		return 0, err
-	}
-	found, err := p.log.FindTime(from, limit, timestamp)
-	if err != nil {
-		return 0, p.readError(from, err)
-	}
-	return found, nil
-}
-
-// NewestTime returns the largest header timestamp of the batches that FindTime searches, or -1.
-func (p *Replica) NewestTime(from, limit batch.Offset) (int64, error) {
-	if _, err := p.readable(from); err != nil {
-		return 0, err
-	}
-	newest, err := p.log.NewestTime(from, limit)
-	if err != nil {
-		return 0, p.readError(from, err)
-	}
-	return newest, nil
-}
-
-// EpochEnd returns the offset at which the records of epoch and all earlier leader epochs end, and
-// the epoch of the last such record. If none is left, it returns epoch and the log start offset, as
-// Kafka does. Both results are -1 for a future epoch. It fails like Read.
-func (p *Replica) EpochEnd(epoch int32) (last int32, end batch.Offset, err error) {
-	s := p.Status()
-	switch {
-	case s.ReadOnly: // no leader has ever replaced entries of the only replica
-		return epoch, s.NextOffset, nil
-	case s.Offline != nil:
-		return -1, -1, s.offlineError()
-	case !s.Ready && !s.Following:
-		return -1, -1, raftgroup.ErrNotLeader
-	case epoch < 0 || int64(epoch) > int64(s.Term):
-		return -1, -1, nil
-	case int64(epoch) == int64(s.Term):
-		return epoch, s.HighWatermark, nil
-	}
-	end, term, err := p.log.EndOfTerm(batch.Term(epoch))
-	switch {
-	case err != nil:
-		return -1, -1, p.readError(s.LogStart, err)
-	case end <= s.LogStart:
-		return epoch, s.LogStart, nil
-	}
-	return int32(term), end, nil
-}
-
-// readError translates a failed read. A segment may have been deleted since the status was checked.
-func (p *Replica) readError(from batch.Offset, err error) error {
-	if errors.Is(err, seglog.ErrOutOfRange) {
-		if from < p.Status().LogStart {
-			return ErrOutOfRange
-		}
-		return raftgroup.ErrNotLeader // a snapshot replaced the log, so another replica leads
-	}
-	if _, corrupt := errors.AsType[*seglog.CorruptionError](err); !corrupt {
-		return err
-	}
-	p.host.ReportCorruption(err)
-	return fmt.Errorf("%w: %w", ErrCorrupt, err)
+	return bytes + p.prefix.Manifest().Bytes()
 }
 
 // Watcher is notified of a status change. Changed runs on the loop goroutine and must neither block
 // nor call the Replica.
 type Watcher interface{ Changed() }
 
-// Watch notifies w once, at the next change of the high watermark, log start offset, term or
-// role. To miss no change, call Watch again and then read Status.
+// Watch notifies w once, at the next change of the high watermark, log start offset, term, role
+// or withheld offsets. To miss no change, call Watch again and then read Status.
 func (p *Replica) Watch(w Watcher) {
 	p.mu.Lock()
 	p.watchers[w] = struct{}{}
@@ -336,13 +182,14 @@ func (p *Replica) Unwatch(w Watcher) {
 }
 
 // Close stops accepting work, waits until every accepted batch is stored and has a response, and
-// closes the log. It waits neither for disk space nor for other replicas: batches that cannot
-// complete fail with raftgroup.ErrStopped. The flushers must still be running or, for a stepped
-// replica, have finished their work.
+// closes the log. It interrupts Clean. It waits neither for disk space nor for other replicas:
+// batches that cannot complete fail with raftgroup.ErrStopped. The flushers must still be running
+// or, for a stepped replica, have finished their work.
 func (p *Replica) Close() error {
 	if p.loop == nil {
 		return nil
 	}
+	p.passes.close()
 	p.loop.Close()
 	p.sm.clearProducerCount()
 	return p.sm.Log().Close()
@@ -379,6 +226,7 @@ func (h *handler) Publish() {
 	p.sm.onLogStartMoved()
 	p.sm.releaseRejections()
 	p.setStatus(p.sm.status(), p.sm.oldestUse())
+	p.reportCleaningDue()
 	for i := range p.sm.responses {
 		a := &p.sm.responses[i]
 		a.done.Done(a.ack)
@@ -417,7 +265,8 @@ func (p *Replica) setStatus(now Status, oldestUse time.Time) {
 	now.LastLeader = cmp.Or(now.Leader, before.LastLeader)
 	p.status, p.oldestUse = now, oldestUse
 	if before.HighWatermark == now.HighWatermark && before.LogStart == now.LogStart &&
-		before.Term == now.Term && before.Ready == now.Ready && before.Following == now.Following {
+		before.Term == now.Term && before.Ready == now.Ready && before.Following == now.Following &&
+		before.withheldBelow() == now.withheldBelow() {
 		return
 	}
 	for w := range p.watchers {

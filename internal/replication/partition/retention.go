@@ -12,23 +12,38 @@ import (
 
 // LogStart implements raftgroup.StateMachine. It returns the effective log start offset. After a
 // restart the log may begin above the latest applied log start entry, until the newer one is
-// replayed.
-func (p *stateMachine) LogStart() batch.Offset { return max(p.logStart, p.firstRetained) }
+// replayed. A compacted prefix may even begin above the high watermark.
+func (p *stateMachine) LogStart() batch.Offset {
+	return max(p.logStart, min(p.firstRetained, p.highWatermark))
+}
+
+// retentionCheck is the argument of a scheduled raftgroup.TaskRetention.
+type retentionCheck struct {
+	limit batch.Offset
+	// expired ends the batches of the prefix that are older than retention. Finding it takes a read,
+	// which the loop must not wait for.
+	expired   batch.Offset
+	retention time.Duration
+}
 
 // applyRetention rolls the active segment if it is due. On a leader it also advances the log start
-// offset past the segments that exceed the retention time or size, at most to limit.
-func (p *stateMachine) applyRetention(now time.Time, limit batch.Offset) {
+// offset past the records that exceed the retention time or size, at most to check.limit.
+func (p *stateMachine) applyRetention(now time.Time, check retentionCheck) {
 	if p.Offline() != nil {
 		return
 	}
-	segments := p.Log().Segments().Segments()
+	segments, _ := storedRuns(p.Log())
 	if p.Ready() {
 		p.findAppendTimes(now, segments)
 		p.appendTimes.fill(now, segments)
 	}
 	if p.Ready() && !p.host.MetadataStale() {
-		to := min(p.settings.expiredBefore(now.UnixMilli(), segments), p.highWatermark, limit)
-		p.proposeLogStart(to, p.settings.expiryReason(now.UnixMilli(), segments, to))
+		to := min(p.settings.expiredBefore(now.UnixMilli(), segments), p.highWatermark, check.limit)
+		reason := p.settings.expiryReason(now.UnixMilli(), segments, to)
+		if expired := min(check.expired, check.limit); expired > to && check.retention == p.settings.Retention {
+			to, reason = expired, reasonTime
+		}
+		p.proposeLogStart(to, reason)
 	}
 	if active := segments[len(segments)-1]; active.First <= p.Applied() && p.rollDue(now, active) {
 		p.RequestRoll()
@@ -37,16 +52,19 @@ func (p *stateMachine) applyRetention(now time.Time, limit batch.Offset) {
 
 // rollDue reports whether the active segment is older than segment.ms. On a follower it is also due
 // if the log start offset lies within it: the leader has deleted a segment that ends there, and the
-// follower can do the same only after a roll.
+// follower can do the same only after a roll. The same goes for the compaction target.
 func (p *stateMachine) rollDue(now time.Time, active seglog.SegmentInfo) bool {
 	aged := p.segmentClock >= 0 && p.logTime(now)-p.segmentClock >= p.settings.SegmentAge.Milliseconds()
-	return aged || p.TermStart() == 0 && p.LogStart() > active.FirstOffset
+	return aged || p.compaction.Target > active.FirstOffset || p.TermStart() == 0 && p.LogStart() > active.FirstOffset
 }
 
 // expiredBefore returns the offset after the oldest segments that exceed the retention time, at
 // wall in Unix milliseconds, or the retention size. A segment whose timestamp is unknown does not
 // expire by time.
 func (s *Settings) expiredBefore(wall int64, segments []seglog.SegmentInfo) batch.Offset {
+	if s.Compaction.NoDelete {
+		return 0
+	}
 	var bytes int64
 	for _, segment := range segments {
 		bytes += segment.Bytes

@@ -18,7 +18,7 @@ type logStartAdvance struct {
 	to     batch.Offset
 	term   batch.Term
 	reason string
-	// segments and bytes count the segments whose last records it deletes.
+	// segments and bytes count the segments and prefix files whose last records it deletes.
 	segments int
 	bytes    int64
 }
@@ -35,7 +35,8 @@ func (s *Settings) expiryReason(wall int64, segments []seglog.SegmentInfo, to ba
 
 func (p *stateMachine) describeAdvance(to batch.Offset, reason string) *logStartAdvance {
 	a := &logStartAdvance{to: to, term: p.Term(), reason: reason}
-	for _, s := range p.Log().Segments().Segments() {
+	runs, _ := storedRuns(p.Log())
+	for _, s := range runs {
 		if s.NextOffset > s.FirstOffset && s.NextOffset > p.LogStart() && s.NextOffset <= to {
 			a.segments++
 			a.bytes += s.Bytes

@@ -9,6 +9,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -147,6 +148,11 @@ type Status struct {
 	InSync []seglog.ReplicaID
 	// Current has bit i set if InSync[i] lags by at most a second.
 	Current uint64
+	// Compaction is the content of the last applied compact entry.
+	Compaction raftlog.Compaction
+	// Withholding means that this replica serves no records below Compaction.Mark until it has cleaned
+	// up to there.
+	Withholding bool
 	// Compression is from the latest Settings. The submitter of a batch applies it.
 	Compression Compression
 }

@@ -34,9 +34,10 @@ func (h *Handler) rackOf(node int32) string {
 
 // preferredReplica returns the follower to which the leader sends a consumer in rack, or 0 if the
 // leader serves it. The leader is stricter than servesAsFollower, so that no consumer goes back and
-// forth. Partitions take turns if the rack has several replicas.
+// forth: below the compaction mark, a follower that has not cleaned yet would send it back.
+// Partitions take turns if the rack has several replicas.
 func (p *fetchedPartition) preferredReplica(h *Handler, rack consumerRack, status *partition.Status) int32 {
-	if rack.name == "" || rack.local || h.Config.NoFollowerFetching {
+	if rack.name == "" || rack.local || h.Config.NoFollowerFetching || p.from < status.Compaction.Mark {
 		return 0
 	}
 	for i := range status.InSync {

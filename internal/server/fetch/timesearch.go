@@ -88,7 +88,10 @@ func (s *timeSearch) scanBatch(at batch.Offset, see func(r record.Record, epoch 
 	if err != nil {
 		return batch.Header{}, err
 	}
-	h, _ := batch.ParseHeader(b)
+	h, ok := batch.ParseHeader(b)
+	if !ok { // the leader has begun to withhold the offset, or compaction has removed the last batch
+		return h, raftgroup.ErrNotLeader
+	}
 	err = s.handler.Decompressors.Decompress(b, h, func(plain []byte) error {
 		for r, err := range record.All(plain, h) {
 			if err != nil {

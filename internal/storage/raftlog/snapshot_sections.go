@@ -15,8 +15,8 @@ const (
 	sectionCompaction = 1 // floor, mark, target, mark time: four i64
 	sectionManifest   = 2 // only in a MsgSnap
 
-	sectionHeaderBytes     = 6
-	compactionSectionBytes = 32
+	sectionHeaderBytes = 6
+	compactionBytes    = 32
 )
 
 // Compaction is a partition's applied compaction state: the content of its last compact entry. The
@@ -24,8 +24,27 @@ const (
 type Compaction struct {
 	// Replicas clean up to Target, and drop the tombstones below Floor. Mark is the next floor.
 	Floor, Mark, Target batch.Offset
-	// MarkTime is the log time at which Mark was set, in Unix milliseconds.
+	// MarkTime is the log time at which Mark was set, in milliseconds, or 0 if Mark equals Floor.
 	MarkTime int64
+}
+
+// AppendTo appends the payload of a compact entry, which is also the snapshot's section.
+func (c Compaction) AppendTo(dst []byte) []byte {
+	for _, n := range []int64{int64(c.Floor), int64(c.Mark), int64(c.Target), c.MarkTime} {
+		dst = binary.BigEndian.AppendUint64(dst, uint64(n))
+	}
+	return dst
+}
+
+// ParseCompaction decodes the output of AppendTo. It checks only the length.
+func ParseCompaction(data []byte) (Compaction, error) {
+	if len(data) != compactionBytes {
+		return Compaction{}, fmt.Errorf("compaction state has %d bytes, expected %d", len(data), compactionBytes)
+	}
+	number := func(i int) int64 { return int64(binary.BigEndian.Uint64(data[8*i:])) }
+	return Compaction{
+		Floor: batch.Offset(number(0)), Mark: batch.Offset(number(1)), Target: batch.Offset(number(2)), MarkTime: number(3),
+	}, nil
 }
 
 type section struct {
@@ -36,11 +55,7 @@ type section struct {
 // sections returns the snapshot's sections, ascending by tag.
 func (b Snapshot) sections() (list []section) {
 	if c := b.Compaction; c != (Compaction{}) {
-		var data []byte
-		for _, n := range []int64{int64(c.Floor), int64(c.Mark), int64(c.Target), c.MarkTime} {
-			data = binary.BigEndian.AppendUint64(data, uint64(n))
-		}
-		list = append(list, section{sectionCompaction, data})
+		list = append(list, section{sectionCompaction, c.AppendTo(nil)})
 	}
 	if len(b.Manifest) > 0 {
 		list = append(list, section{sectionManifest, b.Manifest})
@@ -86,20 +101,14 @@ func (b *Snapshot) readSections(data []byte) (rest []byte, _ error) {
 	return rest, nil
 }
 
-func (b *Snapshot) readSection(s section) error {
+func (b *Snapshot) readSection(s section) (err error) {
 	switch s.tag {
 	case sectionCompaction:
-		if len(s.data) != compactionSectionBytes {
-			return fmt.Errorf("compaction section has %d bytes, expected %d", len(s.data), compactionSectionBytes)
-		}
-		number := func(i int) int64 { return int64(binary.BigEndian.Uint64(s.data[8*i:])) }
-		b.Compaction = Compaction{
-			Floor: batch.Offset(number(0)), Mark: batch.Offset(number(1)), Target: batch.Offset(number(2)), MarkTime: number(3),
-		}
+		b.Compaction, err = ParseCompaction(s.data)
 	case sectionManifest:
 		b.Manifest = s.data
 	default:
 		return &newerError{fmt.Sprintf("snapshot has the unknown section %d", s.tag)}
 	}
-	return nil
+	return err
 }

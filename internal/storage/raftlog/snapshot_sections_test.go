@@ -27,7 +27,7 @@ func TestSnapshotSectionsGoldenBytes(t *testing.T) {
 }
 
 func TestInvalidSectionsAreRejected(t *testing.T) {
-	const second = sectionsAt + 2 + sectionHeaderBytes + compactionSectionBytes
+	const second = sectionsAt + 2 + sectionHeaderBytes + compactionBytes
 	decode := func(change func([]byte)) error {
 		b := compactedSnapshot().AppendTo(nil)
 		change(b)

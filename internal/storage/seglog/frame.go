@@ -132,7 +132,7 @@ func parseFrame(b []byte) (frame, error) {
 func (k Kind) isEntry() bool {
 	switch k {
 	case KindEmpty, KindConfChange, KindConfChangeV2, KindRules, KindClock, KindExpire, KindEvict, KindLogStart,
-		KindRaiseWatermarks, KindChecksum, KindLeaderChange, KindCommand:
+		KindRaiseWatermarks, KindChecksum, KindLeaderChange, KindCompact, KindCommand:
 		return true
 	}
 	return false

@@ -36,6 +36,7 @@ const (
 	KindRaiseWatermarks Kind = 21
 	KindChecksum        Kind = 22
 	KindLeaderChange    Kind = 23
+	KindCompact         Kind = 24
 	KindCommand         Kind = 32 // metadata group only
 	kindHeader          Kind = 127
 )

@@ -1,0 +1,148 @@
+package partition
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/base/iolock"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/cleaner"
+	"github.com/oncemq/oncemq/internal/storage/prefix"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// ErrInterrupted means that a pass ended early because the replica was closed, went offline,
+// installed a snapshot, or deleted the records being cleaned. It is not a failure.
+var ErrInterrupted = errors.New("cleaner pass interrupted")
+
+// CleaningObserver is an optional interface of a Host.
+type CleaningObserver interface {
+	// CleaningDue is called on the loop goroutine when Cleaning.Due or Cleaning.ReadersWait may
+	// have become true. It must not block.
+	CleaningDue()
+}
+
+// Cleaning describes what a replica has left to clean.
+type Cleaning struct {
+	// Due means that Clean has work to do.
+	Due bool
+	// ReadersWait means that this replica leads and withholds records until it has cleaned.
+	ReadersWait bool
+	// Target is the offset up to which the leader has ordered cleaning, and CleanPoint the offset up
+	// to which this replica is done.
+	Target, CleanPoint batch.Offset
+	// PendingBytes estimates the size of the log from the clean point to the target, and DirtyBytes
+	// from the clean point to its end. PrefixBytes is the size of the compacted prefix.
+	PendingBytes, DirtyBytes, PrefixBytes int64
+}
+
+// passes lets Close end a running pass.
+type passes struct {
+	running iolock.Mutex
+	closed  atomic.Bool
+}
+
+// close returns when no pass runs, and none can start.
+func (s *passes) close() {
+	s.closed.Store(true)
+	s.running.Lock()
+	defer s.running.Unlock()
+}
+
+// Cleaning returns the replica's progress in cleaning, or the zero value if it is offline. It does
+// no I/O.
+func (p *Replica) Cleaning() Cleaning {
+	status := p.Status()
+	if status.Offline != nil {
+		return Cleaning{}
+	}
+	segments, manifest := p.log.Segments(), p.prefix.Manifest()
+	target, cleaned := status.Compaction.Target, max(manifest.CleanPoint, status.LogStart)
+	return Cleaning{
+		Due: passDue(&status, manifest), ReadersWait: status.Ready && status.Withholding,
+		Target: target, CleanPoint: cleaned, PrefixBytes: manifest.Bytes(),
+		PendingBytes: bytesBetween(segments, cleaned, target),
+		DirtyBytes:   bytesBetween(segments, cleaned, segments[len(segments)-1].NextOffset),
+	}
+}
+
+// reportCleaningDue tells the host of a new goal or role, once that is published.
+func (p *Replica) reportCleaningDue() {
+	if !p.sm.compactionChanged {
+		return
+	}
+	p.sm.compactionChanged = false
+	if observer, ok := p.host.(CleaningObserver); ok && p.sm.compaction.Target > 0 {
+		observer.CleaningDue()
+	}
+}
+
+func goalOf(status *Status) cleaner.Goal {
+	return cleaner.Goal{Start: status.LogStart, Target: status.Compaction.Target, Floor: status.Compaction.Floor}
+}
+
+// passDue reports whether a pass has work. After a restart or an install the prefix can be ahead of
+// the applied entries, whose goal is then out of date.
+func passDue(status *Status, manifest prefix.Manifest) bool {
+	return status.Offline == nil && status.Compaction.Target > status.LogStart &&
+		manifest.CleanPoint <= status.HighWatermark && cleaner.Due(manifest, goalOf(status))
+}
+
+// Clean runs one pass toward the applied target and floor on the caller's goroutine, if one is due.
+// A pass may end below the target; call Clean again while Cleaning.Due is set. Concurrent calls run
+// one after another, and Close waits for the current call of options.Pace.
+//
+// It returns ErrInterrupted, the error of the context or of options.Pace, ErrCorrupt after it has
+// reported the corruption to the host, or the error of the disk. What the pass has published stays.
+func (p *Replica) Clean(ctx context.Context, options cleaner.Options) (cleaner.Stats, error) {
+	if p.loop == nil {
+		return cleaner.Stats{}, nil
+	}
+	p.passes.running.Lock()
+	defer p.passes.running.Unlock()
+	installs, status, manifest := p.sm.installs.Load(), p.Status(), p.prefix.Manifest()
+	if p.passes.closed.Load() {
+		return cleaner.Stats{}, ErrInterrupted
+	}
+	if !passDue(&status, manifest) {
+		return cleaner.Stats{}, nil
+	}
+	// announce has the loop delete segments and wake readers as soon as the clean point has risen.
+	announce := func() {
+		if now := p.prefix.Manifest(); now.CleanPoint != manifest.CleanPoint {
+			manifest = now
+			p.loop.Post(func(time.Time) { p.sm.RequestSweep() })
+		}
+	}
+	pace := options.Pace
+	options.Pace = func(read, written int) error {
+		announce()
+		if pace != nil {
+			if err := pace(read, written); err != nil {
+				return err
+			}
+		}
+		if p.passes.closed.Load() || p.sm.installs.Load() != installs || p.offline() != nil {
+			return ErrInterrupted
+		}
+		return context.Cause(ctx)
+	}
+	stats, err := cleaner.Run(p.prefix, p.log, goalOf(&status), options)
+	announce()
+	return stats, p.passError(err)
+}
+
+// passError translates the result of a pass.
+func (p *Replica) passError(err error) error {
+	switch {
+	case errors.Is(err, prefix.ErrSuperseded), errors.Is(err, seglog.ErrOutOfRange):
+		return fmt.Errorf("%w: %w", ErrInterrupted, err)
+	case errors.Is(err, seglog.ErrSync):
+		p.loop.Post(func(time.Time) { p.loop.FailSync(err) })
+		return err
+	}
+	return p.corruptionError(err)
+}

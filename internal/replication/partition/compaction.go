@@ -1,0 +1,165 @@
+package partition
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/prefix"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// This file proposes and applies the compact entry. compactionrules.go decides what it holds.
+
+const (
+	// defaultLagMax is what a Settings.LagMax of 0 means.
+	defaultLagMax = 30 * time.Second
+	// maxRoleDelay bounds how long a replica serves reads after it has left the ISR or was deposed.
+	// The election timeout and the node's metadata lease are both shorter.
+	maxRoleDelay = 10 * time.Second
+)
+
+// compactionCheck is the argument of a scheduled taskCompact.
+type compactionCheck struct {
+	limit                     batch.Offset
+	deleteRetention           time.Duration
+	oldestDirty, oldestActive int64 // as in compactionInput
+}
+
+// ApplyCompaction has a leader apply the rules of log compaction: it rolls the active segment by
+// age, raises the target to at most limit, sets the mark, and raises the floor once the mark is as
+// old as both deleteRetention and its own delete.retention.ms. The caller derives limit from a
+// LogExtent. A call that finds nothing to do writes nothing and wakes no other replica.
+//
+// With a finite max.compaction.lag.ms it reads two batch headers. It does not wait for the result.
+func (p *Replica) ApplyCompaction(limit batch.Offset, deleteRetention time.Duration) {
+	status := p.Status()
+	if !status.Ready {
+		return
+	}
+	check := &compactionCheck{limit: limit, deleteRetention: deleteRetention, oldestDirty: math.MaxInt64, oldestActive: math.MaxInt64}
+	if c := p.latestSettings().Compaction; c.Compact && c.MaxLag.Milliseconds() <= p.clock.Now().UnixMilli() {
+		dirty := max(status.Compaction.Target, status.LogStart)
+		check.oldestDirty = p.timestampAt(dirty, status.HighWatermark)
+		check.oldestActive = p.timestampAt(max(dirty, p.log.ActiveOffset()), status.HighWatermark)
+	}
+	p.args.mu.Lock()
+	p.args.compaction = check
+	p.args.mu.Unlock()
+	p.ScheduleMaintenance(taskCompact)
+}
+
+// timestampAt returns the largest timestamp of the log's batch at offset, or math.MaxInt64 if that
+// is not below high or cannot be read.
+func (p *Replica) timestampAt(offset, high batch.Offset) int64 {
+	if offset >= high {
+		return math.MaxInt64
+	}
+	timestamp, err := p.log.NewestTime(offset, offset+1)
+	if err != nil {
+		_ = p.readError(offset, err) // reports corruption; the next check reads again
+		return math.MaxInt64
+	}
+	return timestamp
+}
+
+// applyCompaction acts on decideCompaction. One compact entry is in flight at a time, so every
+// decision starts from the applied state.
+func (p *stateMachine) applyCompaction(now time.Time, check compactionCheck) {
+	if !p.Ready() || p.compactionInFlight() {
+		return
+	}
+	runs, manifest := storedRuns(p.Log())
+	p.appendTimes.fill(now, runs)
+	in := compactionInput{
+		settings: p.settings.Compaction, applied: p.compaction, wall: now.UnixMilli(), logTime: p.logTime(now),
+		segments: runs[len(manifest.Files):], logStart: p.LogStart(), highWatermark: p.highWatermark,
+		limit: check.limit, oldestDirty: check.oldestDirty, oldestActive: check.oldestActive,
+		cleanPoint: manifest.CleanPoint, prefixBytes: manifest.Bytes(),
+		tombstones: manifest.Floor >= p.compaction.Floor &&
+			slices.ContainsFunc(manifest.Files, func(f prefix.File) bool { return f.OldestTombstone >= 0 }),
+	}
+	in.settings.Compact = in.settings.Compact && !p.host.MetadataStale()
+	in.settings.DeleteRetention = max(in.settings.DeleteRetention, check.deleteRetention)
+	if p.IsReplicated() {
+		in.staleness = cmp.Or(p.settings.LagMax, defaultLagMax) + maxRoleDelay
+	}
+	d := decideCompaction(in)
+	if active := runs[len(runs)-1]; active.First <= p.Applied() && (d.roll || p.rollDue(now, active)) {
+		p.RequestRoll()
+	}
+	switch {
+	case d.newMark:
+		p.stageClock(now, 0)
+		d.next.MarkTime = p.pending.Clock()
+	case d.clockInterval > 0 && p.pending.Clock() == p.table.Clock(): // on a full disk, at most one entry waits
+		p.stageClock(now, d.clockInterval)
+	}
+	p.proposeCompaction(d.next)
+}
+
+// proposeLowerMark lets a new leader serve the offsets that it withholds but whose tombstones still
+// exist.
+func (p *stateMachine) proposeLowerMark(time.Time) {
+	if p.Ready() && !p.compactionInFlight() {
+		p.proposeCompaction(lowerMark(p.compaction, p.cleaned()))
+	}
+}
+
+// proposeCompaction proposes next, unless it is the applied state, after any staged entries.
+func (p *stateMachine) proposeCompaction(next raftlog.Compaction) {
+	if next != p.compaction {
+		p.stageCommand(next.AppendTo(nil), command{kind: seglog.KindCompact})
+	}
+	p.proposeStaged()
+}
+
+func (p *stateMachine) compactionInFlight() (found bool) {
+	p.flight.eachUnapplied(func(f *inFlight) { found = found || f.command != nil && f.command.kind == seglog.KindCompact })
+	return found
+}
+
+// applyCompact applies a compact entry. A segment can be deleted only when the clean point has passed
+// its end, so the active one is rolled if it holds records below the target.
+func (p *stateMachine) applyCompact(c raftlog.Compaction) error {
+	if old := p.compaction; c.Floor < old.Floor || c.Mark < c.Floor || c.Target < max(c.Mark, old.Target) || c.Target > p.highWatermark {
+		return &MismatchError{Detail: fmt.Sprintf("compaction %+v after %+v at the high watermark %d", c, old, p.highWatermark)}
+	}
+	p.compaction, p.compactionChanged = c, true
+	if p.Log().Segments().ActiveOffset() < c.Target {
+		p.RequestRoll()
+	}
+	return nil
+}
+
+// cleaned returns the offset below which this replica serves no record that a pass would remove.
+func (p *stateMachine) cleaned() batch.Offset {
+	return max(p.Log().Prefix().Manifest().CleanPoint, p.LogStart())
+}
+
+// withholding reports whether reads below the mark must return nothing (invariant 15).
+func (p *stateMachine) withholding() bool {
+	return p.compaction.Mark > 0 && p.cleaned() < p.compaction.Mark
+}
+
+// storedRuns describes a log's prefix files as segments, followed by the segments that have records
+// above the clean point, and always the active one.
+func storedRuns(log *raftlog.Log) ([]seglog.SegmentInfo, prefix.Manifest) {
+	segments := log.Segments().Segments() // first, since they go only after the manifest has changed
+	manifest := log.Prefix().Manifest()
+	if manifest.CleanPoint == 0 {
+		return segments, manifest
+	}
+	for len(segments) > 1 && segments[0].NextOffset <= manifest.CleanPoint {
+		segments = segments[1:]
+	}
+	runs := make([]seglog.SegmentInfo, 0, len(manifest.Files)+len(segments))
+	for _, f := range manifest.Files {
+		runs = append(runs, seglog.SegmentInfo{FirstOffset: f.First, NextOffset: f.Next, Bytes: f.Bytes, MaxTimestamp: f.MaxTimestamp})
+	}
+	return append(runs, segments...), manifest
+}

@@ -1,0 +1,69 @@
+package partition
+
+import (
+	"slices"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// LogExtent describes the prefix files and segments of a partition at one moment.
+type LogExtent struct {
+	replica *Replica
+	// runs is the result of storedRuns, and starts with this many prefix files.
+	runs                []seglog.SegmentInfo
+	files               int
+	start, target, high batch.Offset
+}
+
+// Extent returns what the partition stores; ok is false unless this replica leads.
+func (p *Replica) Extent() (e LogExtent, ok bool) {
+	status := p.Status()
+	if !status.Ready {
+		return LogExtent{}, false
+	}
+	p.mu.Lock()
+	times := p.appendTimes
+	p.mu.Unlock()
+	runs, manifest := storedRuns(p.sm.Log())
+	times.fill(p.clock.Now(), runs)
+	return LogExtent{
+		replica: p, runs: runs, files: len(manifest.Files),
+		start: status.LogStart, target: status.Compaction.Target, high: status.HighWatermark,
+	}, true
+}
+
+// ExpiredBefore returns the offset below which a replica with these settings and this wall clock
+// considers the committed records expired. It may read the compacted prefix.
+func (e LogExtent) ExpiredBefore(s *Settings, now time.Time) batch.Offset {
+	end := s.expiredBefore(now.UnixMilli(), e.runs)
+	return min(max(end, e.expiredInFile(s, now.UnixMilli(), max(end, e.start))), e.high)
+}
+
+// expiredInFile returns the offset after the batches that exceed the retention time at wall, in Unix
+// milliseconds, from offset from on in the first prefix file that has such offsets. It returns 0 if
+// there are none or the file cannot be read. Passes merge new records into old files, so a whole
+// file may never expire.
+func (e LogExtent) expiredInFile(s *Settings, wall int64, from batch.Offset) batch.Offset {
+	at := slices.IndexFunc(e.runs[:e.files], func(f seglog.SegmentInfo) bool { return f.NextOffset > from })
+	if at < 0 || s.Retention < 0 || s.Compaction.NoDelete {
+		return 0
+	}
+	store, newest := e.replica.prefix, int64(-1)
+	end, err := store.FindTime(from, e.runs[at].NextOffset, wall-s.Retention.Milliseconds())
+	if err == nil {
+		newest, err = store.NewestTime(from, end)
+	}
+	// As in a segment, batches without a timestamp expire only together with one that has.
+	if e.replica.corruptionError(err) != nil || newest < 0 {
+		return 0
+	}
+	return end
+}
+
+// CleanableBefore returns the highest target that a replica with these settings and this wall clock
+// allows. It is 0 if there is nothing new to compact, or the cleanup policy lacks compact.
+func (e LogExtent) CleanableBefore(s *Settings, now time.Time) batch.Offset {
+	return s.Compaction.cleanableBefore(now.UnixMilli(), e.runs[e.files:], max(e.start, e.target), e.high)
+}
