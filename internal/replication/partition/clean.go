@@ -52,11 +52,11 @@ func (s *passes) close() {
 	defer s.running.Unlock()
 }
 
-// Cleaning returns the replica's progress in cleaning, or the zero value if it is offline. It does
-// no I/O.
+// Cleaning returns the replica's progress in cleaning, or the zero value if it is offline or closed.
+// It does no I/O.
 func (p *Replica) Cleaning() Cleaning {
 	status := p.Status()
-	if status.Offline != nil {
+	if status.Offline != nil || p.passes.closed.Load() {
 		return Cleaning{}
 	}
 	segments, manifest := p.log.Segments(), p.prefix.Manifest()

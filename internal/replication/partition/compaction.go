@@ -78,7 +78,7 @@ func (p *stateMachine) applyCompaction(now time.Time, check compactionCheck) {
 	in := compactionInput{
 		settings: p.settings.Compaction, applied: p.compaction, wall: now.UnixMilli(), logTime: p.logTime(now),
 		segments: runs[len(manifest.Files):], logStart: p.LogStart(), highWatermark: p.highWatermark,
-		limit: check.limit, oldestDirty: check.oldestDirty, oldestActive: check.oldestActive,
+		limit: check.limit, needed: p.NeededCleanPoint(), oldestDirty: check.oldestDirty, oldestActive: check.oldestActive,
 		cleanPoint: manifest.CleanPoint, prefixBytes: manifest.Bytes(),
 		tombstones: manifest.Floor >= p.compaction.Floor &&
 			slices.ContainsFunc(manifest.Files, func(f prefix.File) bool { return f.OldestTombstone >= 0 }),

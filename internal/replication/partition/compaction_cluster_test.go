@@ -69,8 +69,10 @@ func (n *clusterNode) expireTombstones() {
 
 func (n *clusterNode) handOverTo(next *clusterNode) {
 	n.c.t.Helper()
-	n.p.TransferLeadership(next.id())
-	n.c.until("the transfer", func() bool { return next.p.Status().Ready })
+	n.c.until("the transfer", func() bool {
+		n.p.TransferLeadership(next.id()) // a replica that has just returned may be passed over
+		return next.p.Status().Ready
+	})
 	n.c.advance(500 * time.Millisecond)
 }
 

@@ -405,8 +405,11 @@ func TestReadsRaceSafelyWithPasses(t *testing.T) {
 		for !stop.Load() {
 			high := s.partition.Status().HighWatermark
 			got, next, err := consume(s.partition, 0)
+			for err == nil && next < high { // a pass has overtaken the last read's high watermark
+				_, next, err = consume(s.partition, next)
+			}
 			_, timeErr := s.partition.FindTime(0, high, math.MaxInt64)
-			if err != nil || timeErr != nil || next < high || !strings.HasPrefix(got, "0:first=1") {
+			if err != nil || timeErr != nil || !strings.HasPrefix(got, "0:first=1") {
 				t.Errorf("read %q up to offset %d of %d: %v, %v", got, next, high, err, timeErr)
 				return
 			}

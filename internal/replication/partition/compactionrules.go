@@ -30,6 +30,8 @@ type compactionInput struct {
 	logStart, highWatermark batch.Offset
 	// limit is the highest target that a majority allows.
 	limit batch.Offset
+	// needed is the clean point without which a follower cannot get a snapshot, or 0.
+	needed batch.Offset
 	// oldestDirty is the timestamp of the first batch from the target on, and oldestActive that of
 	// the active segment's first batch.
 	oldestDirty, oldestActive int64
@@ -91,8 +93,8 @@ func lowerMark(c raftlog.Compaction, cleaned batch.Offset) raftlog.Compaction {
 // dirtyStart returns the first offset that no replica has been told to clean.
 func (in compactionInput) dirtyStart() batch.Offset { return max(in.applied.Target, in.logStart) }
 
-// target returns the end of the cleanable segments if they exceed the dirty ratio or hold a record
-// beyond max.compaction.lag.ms, and otherwise the applied target.
+// target returns the end of the cleanable segments if they exceed the dirty ratio, hold a record
+// beyond max.compaction.lag.ms or hold up a snapshot, and otherwise the applied target.
 func (in compactionInput) target() batch.Offset {
 	from := in.dirtyStart()
 	end := in.settings.cleanableBefore(in.wall, in.segments, from, min(in.highWatermark, in.limit))
@@ -101,7 +103,7 @@ func (in compactionInput) target() batch.Offset {
 	}
 	dirty := bytesBetween(in.segments, from, end)
 	clean := in.prefixBytes + bytesBetween(in.segments, max(in.cleanPoint, in.logStart), from)
-	due := float64(dirty) > in.settings.MinDirtyRatio*float64(clean+dirty) || in.overdue(in.oldestDirty)
+	due := float64(dirty) > in.settings.MinDirtyRatio*float64(clean+dirty) || in.overdue(in.oldestDirty) || in.needed > from
 	for _, s := range in.segments { // the first batch may be newer than later ones
 		due = due || s.NextOffset > max(s.FirstOffset, from) && s.NextOffset <= end && in.overdue(s.MaxTimestamp)
 	}

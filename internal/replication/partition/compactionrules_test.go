@@ -56,6 +56,8 @@ func TestCompactionRules(t *testing.T) {
 		{"uncommitted segments stay", func(in *compactionInput) { in.highWatermark, in.prefixBytes = 299, 0 }, decision{next: state{Target: 200}}},
 		{"the majority's limit", func(in *compactionInput) { in.limit, in.prefixBytes = 200, 0 }, decision{next: state{Target: 200}}},
 		{"no majority", func(in *compactionInput) { in.limit, in.prefixBytes = 0, 0 }, unchanged},
+		{"a follower waits for a snapshot", func(in *compactionInput) { in.needed = 200 }, decision{next: state{Target: 300}}},
+		{"a snapshot does not override min lag", func(in *compactionInput) { in.needed, in.settings.MinLag = 200, time.Hour }, unchanged},
 		{"policy delete", func(in *compactionInput) {
 			in.settings.Compact, in.prefixBytes, in.tombstones, in.settings.MaxLag = false, 0, true, 1
 		}, unchanged},

@@ -17,7 +17,8 @@ var errWithheld = fmt.Errorf("%w: this replica has yet to compact these offsets"
 // Read appends to dst whole batches below the high watermark, up to maxBytes in total. It starts with
 // the first batch that ends at or above from, and stops at the end of the compacted prefix. With
 // minOne the first batch is returned even if it is larger. A read at the high watermark returns
-// nothing, and so does a read of a leader's withheld records (Status.Withholding).
+// nothing. So does a read of a leader's withheld records (Status.Withholding), and one during which
+// the high watermark rises and a pass removes all that was below it.
 //
 // It returns dst unchanged with raftgroup.ErrNotLeader if the replica is neither ready nor a
 // follower that has committed up to from and does not withhold it, raftgroup.ErrOffline if it is
