@@ -11,6 +11,8 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/leaders"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
+	"github.com/oncemq/oncemq/internal/storage/prefix"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -46,9 +48,20 @@ type faultTracker struct {
 
 // suspect is a replica that has or had a fault.
 type suspect struct {
-	id     seglog.Identity
-	log    *seglog.Log // nil if it failed to open
+	id seglog.Identity
+	// log and prefix are nil if it failed to open.
+	log    *seglog.Log
+	prefix *prefix.Store
 	logger *slog.Logger
+}
+
+func newSuspect(id seglog.Identity, log *raftlog.Log, logger *slog.Logger) suspect {
+	return suspect{id, log.Segments(), log.Prefix(), logger}
+}
+
+// corrupt reports whether an open replica has a segment or prefix file that is marked as corrupt.
+func (s suspect) corrupt() bool {
+	return s.log != nil && (s.log.Corrupt() || s.prefix.Corruption() != nil)
 }
 
 func (f *faultTracker) init() {
@@ -173,7 +186,7 @@ func (n *Node) reportFaults() {
 
 // faultOf returns what is wrong with a replica now.
 func (n *Node) faultOf(s suspect) (fault leaders.Fault) {
-	if s.log != nil && s.log.Corrupt() {
+	if s.corrupt() {
 		fault = leaders.Corrupt
 	}
 	if p, ok := n.Partition(s.id.Topic, s.id.Partition); ok {
@@ -199,6 +212,9 @@ func (s suspect) logChange(before, now leaders.Fault) {
 	if corrupt := s.log.CorruptSegments(); len(corrupt) > 0 {
 		s.logger.Warn("replica has a corrupt segment and leads only if no other can",
 			"file", corrupt[0].File, "position", corrupt[0].Position, "segments", len(corrupt))
+	}
+	if corrupt := s.prefix.Corruption(); corrupt != nil {
+		s.logger.Warn("replica has a corrupt prefix file and leads only if no other can", "file", corrupt.File, "position", corrupt.Position)
 	}
 }
 

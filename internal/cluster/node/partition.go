@@ -190,7 +190,7 @@ func (n *Node) openPartition(j job, id seglog.ReplicaID, settings *partition.Set
 		return ok && p.Status().Offline == nil
 	})
 	base := n.newHost(cfg.Identity.Group, logger, leaderLog)
-	base.replica, base.placement = &suspect{cfg.Identity, log.Segments(), logger}, placement
+	base.replica, base.placement = new(newSuspect(cfg.Identity, log, logger)), placement
 	var host partition.Host = base
 	if t.Name == metadata.OffsetsTopic {
 		host = offsetsHost{base}
@@ -218,7 +218,7 @@ func (n *Node) openGroup(cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log,
 	default:
 		log, err := n.createGroup(cfg)
 		if n.repair.logs.opened(cfg, logger, log, err); err == nil {
-			n.faults.watch(suspect{cfg.Identity, log.Segments(), logger})
+			n.faults.watch(newSuspect(cfg.Identity, log, logger))
 		}
 		return log, err
 	}
@@ -233,7 +233,7 @@ func (n *Node) openGroup(cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log,
 		n.events.Info("added missing entries to index", "file", report.CompletedIndex)
 	}
 	logRecovery(cfg, log, report, logger)
-	n.faults.watch(suspect{cfg.Identity, log.Segments(), logger})
+	n.faults.watch(newSuspect(cfg.Identity, log, logger))
 	return log, nil
 }
 

@@ -156,6 +156,9 @@ func (n *Node) findings(s *storedLog) int {
 		return 1
 	}
 	count := len(s.log.Segments().CorruptSegments()) + len(n.badSnapshots(s))
+	if s.log.Prefix().Corruption() != nil {
+		count++
+	}
 	if _, offline := n.offlineByCorruption(s); offline {
 		return max(count, 1)
 	}
@@ -249,6 +252,7 @@ func (n *Node) replicaNodes(s *storedLog) (nodes []int32) {
 
 func (n *Node) patchOpenLog(s *storedLog, lenders []raftlog.Lender) (raftlog.Patched, error) {
 	patched, err := s.log.Patch(n.running, lenders)
+	err = errors.Join(err, recheckPrefix(n.running, s.log.Prefix()))
 	for _, first := range n.badSnapshots(s) {
 		failed := s.log.PatchSnapshot(first, lenders)
 		if err = errors.Join(err, failed); failed == nil {

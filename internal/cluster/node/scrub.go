@@ -47,7 +47,7 @@ type scrubPosition struct {
 	// started is when the latest pass began, and completed when one last ended, in Unix milliseconds.
 	started, completed int64
 	// The pass continues with the segments of this Raft group that start at first or later. first is 0
-	// between passes.
+	// between passes; see also scrubPrefixBase.
 	group seglog.GroupID
 	first seglog.Index
 }
@@ -75,8 +75,8 @@ func parseScrubPosition(b [scrubPositionBytes]byte) scrubPosition {
 	return p
 }
 
-// scrubber reads all segments and snapshots in the background, so that corruption is patched while
-// the other copies are intact.
+// scrubber reads all segments, snapshots and prefix files in the background, so that corruption is
+// repaired while the other copies are intact.
 type scrubber struct {
 	node  *Node
 	at    scrubPosition
@@ -126,13 +126,21 @@ func (s *scrubber) continuePass() {
 			if s.scrub(stored, segment.First); n.running.Err() != nil {
 				return
 			}
-			if s.at.first = segment.First + 1; elapsed(s.saved) >= scrubSaveInterval {
-				s.save()
-			}
+			s.advanceTo(segment.First + 1)
+		}
+		if s.scrubPrefix(stored); n.running.Err() != nil {
+			return
 		}
 	}
 	s.at = scrubPosition{started: s.at.started, completed: n.env.Clock.Now().UnixMilli()}
 	n.repair.scrub.completed.Store(s.at.completed)
+}
+
+// advanceTo moves the position within its Raft group.
+func (s *scrubber) advanceTo(first seglog.Index) {
+	if s.at.first = first; elapsed(s.saved) >= scrubSaveInterval {
+		s.save()
+	}
 }
 
 // scrub verifies a segment and its snapshot, and hands what is corrupt to the repairer.
@@ -148,17 +156,22 @@ func (s *scrubber) scrub(stored *storedLog, first seglog.Index) {
 	if n.running.Err() != nil || n.repair.logs.get(stored.cfg.Identity.Group) != stored {
 		return // closed meanwhile
 	}
-	for _, err := range []error{segmentErr, snapshotErr} {
-		if isCorruption(err) {
-			n.repair.scrub.findings.Add(1)
-			stored.logger.Error("scrubber found corruption", "error", err)
-		} else if err != nil && !errors.Is(err, seglog.ErrOutOfRange) {
-			stored.logger.Warn("failed to scrub a file", "error", err)
-		}
-	}
+	s.report(stored, segmentErr, snapshotErr)
 	if isCorruption(snapshotErr) {
 		n.setBadSnapshot(stored, first, true)
-		n.faults.add(suspect{stored.cfg.Identity, stored.log.Segments(), stored.logger})
+		n.faults.add(newSuspect(stored.cfg.Identity, stored.log, stored.logger))
+	}
+}
+
+// report logs and counts the results of scrubbing a log's files.
+func (s *scrubber) report(stored *storedLog, results ...error) {
+	for _, err := range results {
+		if isCorruption(err) {
+			s.node.repair.scrub.findings.Add(1)
+			stored.logger.Error("scrubber found corruption", "error", err)
+		} else if err != nil && !errors.Is(err, seglog.ErrOutOfRange) && !errors.Is(err, fs.ErrClosed) {
+			stored.logger.Warn("failed to scrub a file", "error", err)
+		}
 	}
 }
 

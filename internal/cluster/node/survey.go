@@ -163,7 +163,8 @@ func (n *Node) faultyReplicas(ctx context.Context, applied seglog.Index) (groups
 			if !slices.Contains(p.Replicas, n.NodeID()) {
 				continue
 			}
-			if r, open := n.Partition(t.ID, int32(i)); !open || r.Status().Offline != nil || !intact(r.Segments()) {
+			r, open := n.Partition(t.ID, int32(i))
+			if !open || r.Status().Offline != nil || !intact(r.Segments()) || n.prefixCorrupt(seglog.GroupID(p.Group)) {
 				groups = append(groups, p.Group)
 			}
 		}

@@ -49,8 +49,8 @@ type catchUp struct {
 	withheld bool
 	// rounds counts the rounds of file transfers.
 	rounds uint64
-	// writeFailed is told of a failed write of a background job.
-	writeFailed func(error)
+	// jobFailed is told of a failed read or write of a prefix file.
+	jobFailed func(error)
 }
 
 // stream is a leader's record of what it has sent to one follower in this term.
@@ -107,7 +107,7 @@ func (l *Loop[S]) newCatchUp(budget *CatchUpBudget, spawn func(func())) catchUp 
 	}
 	return catchUp{
 		budget: budget, clock: l.clock, wake: l.box.wake, lossLog: loglimit.Limiter{Interval: warnInterval},
-		writeFailed: l.snapshots.reportFailure,
+		jobFailed: l.snapshots.reportFailure,
 		background:  func(job func() task) { spawn(func() { l.box.post(job()) }) },
 	}
 }

@@ -217,8 +217,11 @@ func (k *snapshotWriter) trim(start batch.Offset) {
 	})
 }
 
-// reportFailure passes on the error of a write that is no job of this writer, as run does.
+// reportFailure passes on the error of a background job that is not one of this writer.
 func (k *snapshotWriter) reportFailure(err error) {
+	if raftlog.IsCorruption(err) {
+		k.host.ReportCorruption(err)
+	}
 	if errors.Is(err, raftlog.ErrDiskFull) {
 		k.flushers.ReportFull(err)
 	}

@@ -163,7 +163,7 @@ func (c *Core) writeParts() {
 func (c *Core) downloadFailed(now time.Time, err error) {
 	d := c.download
 	d.retryAt, d.mismatch = now.Add(downloadRetry), errors.Is(err, raftlog.ErrFileMismatch)
-	c.catchUp.writeFailed(err)
+	c.catchUp.jobFailed(err)
 	if suppressed, ok := c.catchUp.lossLog.Allow(now); ok {
 		c.logger.Warn("failed to store a prefix file from the leader; will retry", "error", err, "suppressed", suppressed)
 	}

@@ -1,0 +1,66 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+
+	"github.com/oncemq/oncemq/internal/storage/prefix"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// scrubPrefixBase plus an offset is the scrubPosition.first of a pass that has finished a Raft group's
+// segments, and continues with the prefix files that end above that offset.
+const scrubPrefixBase = seglog.Index(1 << 63)
+
+// scrubPrefix verifies a log's manifest and prefix files, and hands a corrupt replica to the repairer.
+func (s *scrubber) scrubPrefix(stored *storedLog) {
+	n, store := s.node, stored.log.Prefix()
+	found, err := store.ScrubManifest()
+	if errors.Is(err, seglog.ErrSync) {
+		n.env.Fatal(err)
+	}
+	s.report(stored, found, err)
+	if found != nil && err == nil {
+		stored.logger.Warn("rewrote corrupt manifest of the compacted prefix; check this disk")
+	}
+	for _, f := range store.Manifest().Files {
+		done := scrubPrefixBase + seglog.Index(f.Next)
+		if done <= s.at.first {
+			continue
+		}
+		s.debt += s.duration(scrubSegmentCost)
+		err := store.VerifyFile(f, s.pace)
+		if n.running.Err() != nil || errors.Is(err, fs.ErrClosed) {
+			return
+		}
+		if s.report(stored, err); isCorruption(err) {
+			n.faults.add(newSuspect(stored.cfg.Identity, stored.log, stored.logger))
+			n.members.scheduler.Wake(stored.cfg.Identity.Group) // a corrupt leader transfers leadership
+		}
+		s.advanceTo(done)
+	}
+}
+
+// prefixCorrupt reports whether the open log of a Raft group has a corrupt prefix file.
+func (n *Node) prefixCorrupt(g seglog.GroupID) bool {
+	s := n.repair.logs.get(g)
+	return s != nil && s.log != nil && s.log.Prefix().Corruption() != nil
+}
+
+// recheckPrefix reads the prefix file again in which corruption was found, since the error may have
+// been transient. That is all that a patch can do, because the files differ between replicas.
+func recheckPrefix(ctx context.Context, store *prefix.Store) error {
+	corruption := store.Corruption()
+	for _, f := range store.Manifest().Files {
+		if corruption == nil || filepath.Base(corruption.File) != f.Name() {
+			continue
+		}
+		if err := store.VerifyFile(f, func(int) error { return ctx.Err() }); err != nil {
+			return fmt.Errorf("a compacted prefix is repaired only by a rebuild: %w", err)
+		}
+	}
+	return nil
+}
