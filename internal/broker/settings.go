@@ -10,6 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/consumergroup/consumer"
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
 	"github.com/oncemq/oncemq/internal/server"
@@ -55,8 +56,26 @@ func groupsConfig(v settings.Values) coordinator.Config {
 			OffsetMetadataMax: v.OffsetMetadataBytes, OffsetsRetention: store.Millis(v.OffsetsRetention.Milliseconds()),
 			OffsetsInterval: store.Millis(v.OffsetsInterval.Milliseconds()),
 		},
+		Consumer: consumer.Settings{
+			Disabled: !v.RebalanceProtocols.Contains(settings.ProtocolConsumer), Assignors: v.ConsumerAssignors.Items(), MaxSize: v.ConsumerGroupSize,
+			Migration: consumer.MigrationPolicy{
+				Upgrade:   v.ConsumerMigration == settings.MigrateBoth || v.ConsumerMigration == settings.MigrateUp,
+				Downgrade: v.ConsumerMigration == settings.MigrateBoth || v.ConsumerMigration == settings.MigrateDown,
+			},
+		},
+		Timing: func(view *metadata.View, group string) consumer.Timing {
+			return groupTiming(&v, view.GroupSettings(group))
+		},
 		SweepInterval: v.OffsetsInterval,
 	}
+}
+
+// groupTiming returns the timeouts of a consumer group with the given group config.
+func groupTiming(v *settings.Values, own map[string]string) consumer.Timing {
+	session, heartbeat := v.GroupTimeouts(own)
+	timing := consumer.DefaultTiming()
+	timing.SessionTimeout, timing.HeartbeatInterval = store.Millis(session.Milliseconds()), store.Millis(heartbeat.Milliseconds())
+	return timing
 }
 
 // replicationConfig returns the default replication factor, which clients use for their own topics.

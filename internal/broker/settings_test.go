@@ -8,12 +8,15 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/consumergroup/consumer"
+	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
 )
 
 // The settings of the request handlers and of the group coordinator reach them unchanged.
 func TestSettingsReachTheirOwners(t *testing.T) {
 	server := strings.Fields("AutoCreateTopics CompressedCheck ConnectionIdleMax Connections FetchBytes FetchSessions FollowerFetching NumPartitions QueuedRequestBytes ReauthenticationMax RequestBytes")
-	groups := strings.Fields("GroupInitialDelay GroupSessionMax GroupSessionMin GroupSize OffsetMetadataBytes OffsetsInterval OffsetsRetention")
+	groups := strings.Fields("ConsumerGroupSize GroupInitialDelay GroupSessionMax GroupSessionMin GroupSize OffsetMetadataBytes OffsetsInterval OffsetsRetention")
 	fields := reflect.TypeFor[settings.Values]()
 	for i := range fields.NumField() {
 		var v settings.Values
@@ -41,6 +44,36 @@ func TestSettingsReachTheirOwners(t *testing.T) {
 		if reaches := leaves(groupsConfig(v))[int64(odd)] > 0; reaches != slices.Contains(groups, name) {
 			t.Errorf("settings.Values.%s reaches the coordinator: %v", name, reaches)
 		}
+	}
+}
+
+func TestConsumerProtocolSettingsReachTheCoordinator(t *testing.T) {
+	parse := func(assignments string) coordinator.Config {
+		v, err := settings.Parse(strings.Fields(assignments))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return groupsConfig(v)
+	}
+	for assignment, change := range map[string]func(*consumer.Settings){
+		"": func(*consumer.Settings) {},
+		"group.coordinator.rebalance.protocols=classic": func(s *consumer.Settings) { s.Disabled = true },
+		"group.consumer.assignors=range":                func(s *consumer.Settings) { s.Assignors = []string{"range"} },
+		"group.consumer.migration.policy=upgrade":       func(s *consumer.Settings) { s.Migration.Downgrade = false },
+		"group.consumer.migration.policy=downgrade":     func(s *consumer.Settings) { s.Migration.Upgrade = false },
+		"group.consumer.migration.policy=disabled":      func(s *consumer.Settings) { s.Migration = consumer.MigrationPolicy{} },
+	} {
+		want := consumer.DefaultSettings()
+		change(&want)
+		if got := parse(assignment).Consumer; !reflect.DeepEqual(got, want) {
+			t.Errorf("%q gives %+v, want %+v", assignment, got, want)
+		}
+	}
+	want := consumer.DefaultTiming()
+	want.SessionTimeout, want.HeartbeatInterval = 50_000, 6_000
+	config := parse("group.consumer.session.timeout.ms=50000 group.consumer.heartbeat.interval.ms=6000")
+	if got := config.Timing(metadata.New().View(), "g"); got != want {
+		t.Errorf("timing = %+v, want %+v", got, want)
 	}
 }
 

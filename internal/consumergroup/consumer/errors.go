@@ -12,6 +12,8 @@ var (
 	ErrStaleEpoch          = errors.New("member epoch is stale")                                // 113
 	ErrInvalidRegex        = errors.New("invalid regular expression")                           // 128
 	ErrCommitVersion       = errors.New("the consumer protocol needs OffsetCommit v9 or later") // 35
+	// 35
+	ErrDisabled = errors.New("the consumer protocol is disabled by group.coordinator.rebalance.protocols; use group.protocol=classic")
 	// 14 (retriable); see Groups.SetTopics
 	ErrNoTopics = errors.New("coordinator has not confirmed its topic metadata")
 )

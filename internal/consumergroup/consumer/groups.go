@@ -48,6 +48,7 @@ type MigrationPolicy struct{ Upgrade, Downgrade bool }
 
 // Settings are the broker's settings for the consumer protocol.
 type Settings struct {
+	Disabled bool // group.coordinator.rebalance.protocols lacks "consumer"
 	// Assignors is group.consumer.assignors: at least one name from package assignor, the default
 	// first.
 	Assignors []string

@@ -69,9 +69,12 @@ type partitionID struct {
 }
 
 // Check validates a heartbeat, and does the work that grows with its size. It needs no Groups, so
-// any goroutine may call it. Errors wrap ErrInvalidRequest, ErrUnsupportedAssignor or
+// any goroutine may call it. Errors wrap ErrDisabled, ErrInvalidRequest, ErrUnsupportedAssignor or
 // ErrInvalidRegex.
 func (s Settings) Check(h *Heartbeat) (*Request, error) {
+	if s.Disabled {
+		return nil, ErrDisabled
+	}
 	if problem := cmp.Or(h.checkFields(), h.checkSize()); problem != "" {
 		return nil, fmt.Errorf("%w: %s", ErrInvalidRequest, problem)
 	}
