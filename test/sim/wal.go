@@ -4,14 +4,14 @@ import (
 	"context"
 	"fmt"
 	"os/exec"
+	"path"
 	"strings"
 )
 
 const (
-	raftlogDir     = "internal/storage/raftlog/"
-	raftlogPackage = "github.com/oncemq/oncemq/internal/storage/raftlog"
-	bufferFile     = "internal/storage/seglog/buffer.go"
-	walDir         = "internal/storage/wal/"
+	raftlogDir = "internal/storage/raftlog/"
+	bufferFile = "internal/storage/seglog/buffer.go"
+	walDir     = "internal/storage/wal/"
 )
 
 var walBugs = []replicaBug{
@@ -30,7 +30,7 @@ var walBugs = []replicaBug{
 	}, 200},
 }
 
-// storageBug is a planted bug that a test of package raftlog must detect. In the replica simulation
+// storageBug is a planted bug that a test of its own package must detect. In the replica simulation
 // the other replicas can hide the loss, and few crashes hit the right moment.
 type storageBug struct {
 	name, file string
@@ -93,7 +93,7 @@ func (b storageBug) describe() (string, uint64) { return b.name, 1 }
 func (b storageBug) overlay() overlay           { return overlay{b.file: b.edits} }
 
 func (b storageBug) find(ctx context.Context, _ config, tmp string) (string, error) {
-	binary, err := b.overlay().build(ctx, raftlogPackage, tmp)
+	binary, err := b.overlay().build(ctx, "./"+path.Dir(b.file), tmp)
 	if err != nil {
 		return "", err
 	}

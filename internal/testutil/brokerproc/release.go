@@ -13,10 +13,15 @@ const firstRelease = "c1ec665"
 // BuildFirstRelease compiles release 0.1.0 in dir, an absolute path, and returns the binary's path.
 // The working directory must be inside a clone that has the release's commit.
 func BuildFirstRelease(ctx context.Context, dir string) (string, error) {
+	return BuildCommit(ctx, firstRelease, dir)
+}
+
+// BuildCommit is BuildFirstRelease for any commit.
+func BuildCommit(ctx context.Context, commit, dir string) (string, error) {
 	const script = `set -eo pipefail; mkdir -p "$2"; git -C "$(git rev-parse --show-toplevel)" archive "$1" | tar -x -C "$2"
 		cd "$2"; go build -o oncemq ./cmd/oncemq`
-	if out, err := exec.CommandContext(ctx, "bash", "-c", script, "build", firstRelease, dir).CombinedOutput(); err != nil {
-		return "", fmt.Errorf("build %s: %w\n%s", firstRelease, err, out)
+	if out, err := exec.CommandContext(ctx, "bash", "-c", script, "build", commit, dir).CombinedOutput(); err != nil {
+		return "", fmt.Errorf("build %s: %w\n%s", commit, err, out)
 	}
 	return filepath.Join(dir, "oncemq"), nil
 }
