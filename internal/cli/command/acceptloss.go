@@ -43,6 +43,10 @@ Producers
   A producer whose last batches are lost gets OUT_OF_ORDER_SEQUENCE_NUMBER (45) for its next batch.
   A producer whose state is lost entirely continues, but its retries are not deduplicated.
 
+Compacted partitions
+  A corrupt block or a missing file of the compacted part becomes a gap, and the log start offset
+  stays. A key whose newest record or tombstone is lost is then missing, or has an older value.
+
 Write-ahead log
   A node whose write-ahead log is corrupt does not start. If it is the only node, --wal restores
   the valid frames and discards the others. Every partition may then lose its newest records, and

@@ -17,6 +17,8 @@ type acceptedLoss struct {
 	Lost           lossReport      `json:"lost"`
 	Groups         []affectedGroup `json:"groups"`
 	GroupsComplete bool            `json:"groups_complete"`
+
+	compacted bool
 }
 
 type affectedGroup struct {
@@ -30,6 +32,7 @@ type affectedGroup struct {
 func newAcceptedLoss(plan node.DiscardPlan) acceptedLoss {
 	p := plan.Partition
 	a := acceptedLoss{Topic: p.Topic, Partition: p.Partition, Lost: newLossReport(p.Loss), Groups: []affectedGroup{}, GroupsComplete: plan.GroupsComplete}
+	a.compacted = p.Prefix.Generation > 0 && len(a.Lost.Gaps)+len(a.Lost.Ranges) > 0
 	for _, g := range plan.Groups {
 		affected := affectedGroup{Group: g.Name, Committed: int64(g.Committed), NewOffset: int64(g.Resume), Clamped: g.Clamped}
 		if !g.Clamped {
@@ -54,6 +57,9 @@ func (a acceptedLoss) preview() string {
 			action = "you would have to reset it to"
 		}
 		_ = escape.Linef(&b, "    group %s has committed offset %d: %s %d", shellQuote(g.Group), g.Committed, action, g.NewOffset)
+	}
+	if a.compacted {
+		b.WriteString("    the partition is compacted: keys whose newest record is lost would be missing, or have an older value\n")
 	}
 	if a.Topic == metadata.OffsetsTopic && len(a.Lost.Ranges) > 0 {
 		b.WriteString("    the lost records are offset commits: groups would resume at an earlier commit, or by auto.offset.reset\n")

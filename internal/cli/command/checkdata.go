@@ -2,6 +2,7 @@ package command
 
 import (
 	"cmp"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
@@ -27,8 +28,9 @@ func checkDataCommand() *cobra.Command {
 		Short: "Check a data directory for corruption",
 		Long: `Check a data directory that no broker is using. For each partition, print whether it would open,
 where it is corrupt (file and byte), and which records "oncemq accept-loss" would discard. The
-command changes nothing. Unlike broker startup, it reads every log in full. After a crash it
-replays the write-ahead log in memory, and reports the logs as a start would find them.
+command changes nothing. Unlike broker startup, it reads every log in full, compacted files too.
+After a crash it replays the write-ahead log in memory, and reports the logs as a start would find
+them.
 
 In a cluster, start the node: it repairs replicated partitions and the metadata from the other
 nodes, or else exits with 5 and says how to replace its data. Never restore only one node of a
@@ -121,23 +123,34 @@ type walReport struct {
 }
 
 type partitionReport struct {
-	Topic      string       `json:"topic"`
-	Partition  int32        `json:"partition"`
-	Directory  string       `json:"directory"`
-	Sound      bool         `json:"sound"`
-	Opens      bool         `json:"opens"`
-	WhyNot     string       `json:"why_not,omitempty"`
-	Begin      int64        `json:"begin_offset"`
-	End        int64        `json:"end_offset"`
-	Segments   int          `json:"segments"`
-	Bytes      int64        `json:"bytes"`
-	Corruption []corruption `json:"damage"`
-	Lost       *lossReport  `json:"would_be_lost"`
+	Topic      string        `json:"topic"`
+	Partition  int32         `json:"partition"`
+	Directory  string        `json:"directory"`
+	Sound      bool          `json:"sound"`
+	Opens      bool          `json:"opens"`
+	WhyNot     string        `json:"why_not,omitempty"`
+	Begin      int64         `json:"begin_offset"`
+	End        int64         `json:"end_offset"`
+	Segments   int           `json:"segments"`
+	Bytes      int64         `json:"bytes"`
+	Compacted  *prefixReport `json:"compacted,omitempty"`
+	Corruption []corruption  `json:"damage"`
+	Lost       *lossReport   `json:"would_be_lost"`
 	// set if it is corrupt and accept-loss does not apply
 	Advice     string   `json:"advice,omitempty"`
 	TornBytes  int64    `json:"torn_bytes"`
 	Unfinished []string `json:"unfinished"`
 	Notes      []string `json:"notes"`
+}
+
+// prefixReport describes the compacted prefix of a partition.
+type prefixReport struct {
+	CleanPoint int64  `json:"clean_offset"`
+	Floor      int64  `json:"tombstone_floor"`
+	Files      int    `json:"files"`
+	Bytes      int64  `json:"bytes"`
+	Records    int64  `json:"records"`
+	Digest     string `json:"digest,omitempty"` // of the records; absent if any is corrupt
 }
 
 type corruption struct {
@@ -151,6 +164,7 @@ type lossReport struct {
 	From    int64       `json:"first_offset"` // the log start offset if no record is lost
 	Records int64       `json:"records_at_least"`
 	Ranges  []lostRange `json:"ranges"`
+	Gaps    []lostGap   `json:"gaps,omitempty"`
 	Begin   int64       `json:"new_begin_offset"`
 	End     int64       `json:"new_end_offset"`
 }
@@ -161,11 +175,20 @@ type lostRange struct {
 	ToEnd   bool  `json:"to_end"` // unreadable entries at the end may hold more than Records
 }
 
+// lostGap is a range of a compacted partition, in which not every offset had a record.
+type lostGap struct {
+	From int64 `json:"first_offset"`
+	To   int64 `json:"last_offset"`
+}
+
 func newLossReport(loss raftlog.Loss) lossReport {
 	kept := loss.Kept()
 	l := lossReport{From: int64(loss.First()), Records: loss.Records(), Ranges: []lostRange{}, Begin: int64(kept.First), End: int64(kept.Next)}
 	if loss.Head.Len() > 0 {
 		l.Ranges = append(l.Ranges, lostRange{From: int64(loss.Head.First), Records: loss.Head.Len()})
+	}
+	for _, g := range loss.Gaps {
+		l.Gaps = append(l.Gaps, lostGap{From: int64(g.First), To: int64(g.Next) - 1})
 	}
 	if loss.Truncates {
 		l.Ranges = append(l.Ranges, lostRange{From: int64(loss.Tail.First), Records: loss.Tail.Len(), ToEnd: true})
@@ -176,6 +199,9 @@ func newLossReport(loss raftlog.Loss) lossReport {
 // String lists the lost ranges.
 func (l lossReport) String() string {
 	var ranges []string
+	for _, g := range l.Gaps {
+		ranges = append(ranges, fmt.Sprintf("the records at offsets %d to %d", g.From, g.To))
+	}
 	for _, r := range l.Ranges {
 		if records := cli.FormatCount(r.Records, "record"); r.ToEnd {
 			ranges = append(ranges, fmt.Sprintf("offset %d to the end of the log (at least %s)", r.From, records))
@@ -186,6 +212,14 @@ func (l lossReport) String() string {
 		}
 	}
 	return cmp.Or(strings.Join(ranges, " and "), "no records")
+}
+
+// kept describes the offsets that are left.
+func (l lossReport) kept() string {
+	if len(l.Gaps) > 0 {
+		return "the rest of " + describeOffsets(l.Begin, l.End)
+	}
+	return describeOffsets(l.Begin, l.End)
 }
 
 // describeOffsets describes the records from begin up to, but not including, end.
@@ -228,6 +262,12 @@ func newPartitionReport(g node.GroupInspection, multiNode bool) partitionReport 
 		Topic: g.Topic, Partition: g.Partition, Directory: g.Dir, Opens: g.Opens, Sound: g.Opens && len(g.Findings) == 0, WhyNot: g.OpenError,
 		Begin: int64(g.LogStart), End: int64(g.Next), Segments: g.Segments, Bytes: g.Bytes, Corruption: []corruption{}, TornBytes: g.TornBytes,
 		Unfinished: append([]string{}, g.Unfinished...), Notes: append([]string{}, g.Warnings...),
+	}
+	if c := g.Prefix; c.Generation > 0 {
+		p.Compacted = &prefixReport{
+			CleanPoint: int64(c.CleanPoint), Floor: int64(c.Floor), Files: c.Files, Bytes: c.Bytes, Records: c.Records,
+			Digest: hex.EncodeToString(g.PrefixDigest),
+		}
 	}
 	for _, f := range g.Findings {
 		p.Corruption = append(p.Corruption, corruption{f.File, f.Position, f.Detail})
@@ -293,13 +333,17 @@ func (p partitionReport) text(soundWAL bool) string {
 	_ = escape.Linef(&b, "%s: %s", p.name(), state)
 	offsets := describeOffsets(p.Begin, p.End)
 	_ = escape.Linef(&b, "    %s; %s in %s, %s", offsets, cli.FormatCount(p.Bytes, "byte"), cli.FormatCount(int64(p.Segments), "segment"), p.Directory)
+	if c := p.Compacted; c != nil {
+		_ = escape.Linef(&b, "    compacted below offset %d: %s, %s in %s", c.CleanPoint,
+			cli.FormatCount(c.Records, "record"), cli.FormatCount(c.Bytes, "byte"), cli.FormatCount(int64(c.Files), "file"))
+	}
 	for _, d := range p.Corruption {
 		_ = escape.Linef(&b, "    corruption: %s, byte %d: %s", d.File, d.Byte, d.Detail)
 	}
 	switch {
 	case p.Lost != nil:
 		_ = escape.Linef(&b, "    accept-loss would lose: %v", p.Lost)
-		_ = escape.Linef(&b, "    accept-loss would keep: %s", describeOffsets(p.Lost.Begin, p.Lost.End))
+		_ = escape.Linef(&b, "    accept-loss would keep: %s", p.Lost.kept())
 	case !p.Sound:
 		_ = escape.Linef(&b, "    %s", p.Advice)
 	}

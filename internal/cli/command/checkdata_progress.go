@@ -21,8 +21,8 @@ type progressFS struct {
 	read   int64            // sum of readTo
 }
 
-// isLog reports whether name is a segment file, the only kind that can be large.
-func isLog(name string) bool { return filepath.Ext(name) == ".log" }
+// isLog reports whether name is a segment or a compacted file, the only kinds that can be large.
+func isLog(name string) bool { return filepath.Ext(name) == ".log" || filepath.Ext(name) == ".prefix" }
 
 func newProgressFS(inner vfs.FS, dir string) *progressFS {
 	l := &progressFS{FS: inner, readTo: make(map[string]int64)}

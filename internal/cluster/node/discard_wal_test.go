@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"path/filepath"
+	"reflect"
 	"regexp"
 	"slices"
 	"strings"
@@ -139,7 +140,7 @@ func TestInspectRaisesRecoveryPointsOverWAL(t *testing.T) {
 		}
 		closeNode(t, open(t, c.fs, 2))
 		started, err := Inspect(env(t, c.fs, 2), config.Dir)
-		if err != nil || found.Groups[2].Opens || found.Groups[2].OpenError != started.Groups[2].OpenError || found.Groups[2].Loss != started.Groups[2].Loss {
+		if err != nil || found.Groups[2].Opens || found.Groups[2].OpenError != started.Groups[2].OpenError || !reflect.DeepEqual(found.Groups[2].Loss, started.Groups[2].Loss) {
 			t.Errorf("before a start: %+v\nafter it: %+v, %v", found.Groups[2], started.Groups[2], err)
 		}
 	})

@@ -11,6 +11,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -60,6 +61,10 @@ type GroupInspection struct {
 	Segments, Snapshots int
 	Bytes               int64 // total size of the segments
 	TornBytes           int64 // size of a torn tail that a start would truncate
+	// Prefix describes the compacted prefix, whose corruption is in Findings too. PrefixDigest is the
+	// digest of its records, or nil if there is no prefix or it is corrupt.
+	Prefix       prefix.Inspection
+	PrefixDigest []byte
 	// Unfinished lists the operations that a crash interrupted and the next start completes:
 	// "delete", "truncate" or "give up".
 	Unfinished []string
@@ -230,6 +235,7 @@ func (n *Node) inspectGroup(cfg raftlog.Config) GroupInspection {
 	result.Salvageable, result.Loss, result.LogStart = found.Salvageable, found.Loss, found.LogStart
 	result.Segments, result.Snapshots = len(found.Log.Segments), len(found.Snapshots)
 	result.Next = max(found.LogStart, found.Log.NextOffset)
+	result.addPrefix(cfg, found.Prefix)
 	for _, s := range found.Log.Segments {
 		result.Bytes += s.Bytes
 	}
@@ -249,4 +255,26 @@ func (n *Node) inspectGroup(cfg raftlog.Config) GroupInspection {
 		result.Warnings = append(result.Warnings, name+" is missing or does not match its segment; it will be rebuilt")
 	}
 	return result
+}
+
+// addPrefix adds the compacted prefix, whose findings precede those of the segments.
+func (g *GroupInspection) addPrefix(cfg raftlog.Config, found prefix.Inspection) {
+	g.Prefix = found
+	var findings []seglog.Finding
+	for _, f := range found.Findings {
+		findings = append(findings, seglog.Finding{File: f.File, Position: f.Position, Detail: f.Detail})
+	}
+	g.Findings = append(findings, g.Findings...)
+	if found.ManifestLost {
+		g.Warnings = append(g.Warnings, "the manifest of the compacted prefix is lost: "+
+			"its files are proved by their SHA-256, but a missing one cannot be told from compacted offsets")
+	}
+	if found.Generation == 0 || len(findings) > 0 {
+		return
+	}
+	if digest, err := raftlog.DigestPrefix(cfg); err == nil {
+		g.PrefixDigest = digest[:]
+	} else {
+		g.Warnings = append(g.Warnings, err.Error())
+	}
 }

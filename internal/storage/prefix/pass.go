@@ -135,6 +135,15 @@ func (s *Store) Cut(end batch.Offset) error {
 	return nil
 }
 
+// CheckCut reads what Cut would copy, so that a caller can find corruption before it commits to a cut.
+func (s *Store) CheckCut(end batch.Offset) error {
+	rest := s.Manifest().filesFrom(end)
+	if len(rest) == 0 {
+		return nil
+	}
+	return s.EachBatch(rest[0].First, end, func(batch.Header, []byte) error { return nil })
+}
+
 func (s *Store) cut(end batch.Offset) error {
 	var p *Pass
 	err := s.change(func() error {

@@ -174,6 +174,9 @@ func (s *Salvage) Inspect() (Inspection, error) {
 	for _, v := range s.rejected {
 		found.Findings = append(found.Findings, v.findings...)
 	}
+	if m.Generation == 0 {
+		return found, nil
+	}
 	if _, found.OpenErr = Open(s.cfg, nil); found.OpenErr != nil && !isCorruption(found.OpenErr) {
 		return found, found.OpenErr
 	}

@@ -15,7 +15,8 @@ const badSuffix = ".bad"
 
 // DiscardCorrupt removes the corruption from the log of a partition with one replica, at the cost
 // of Inspection.Loss. The Raft group must not be open. Removed entries are kept in .cut files and
-// unusable snapshots in .bad files. The log start offset is preserved or raised.
+// unusable snapshots and corrupt prefix files in .bad files. The log start offset is preserved or
+// raised. Every intact batch of a compacted prefix stays.
 //
 // If the end of the log is removed, an entry of KindRaiseWatermarks follows what is left, because
 // an unknown producer may have written the lost batches. empty is the body of a snapshot without
@@ -48,6 +49,9 @@ func discardCorrupt(cfg Config, empty []byte) error {
 // file that records it is quarantined.
 func (i *Inspection) execute(cfg Config, empty []byte) error {
 	s := i.plan
+	if err := i.repairPrefix(); err != nil || s.onlyPrefix {
+		return err
+	}
 	if err := quarantineSnapshots(cfg, i.unusableSnapshot); err != nil {
 		return err
 	}
@@ -111,17 +115,18 @@ func quarantineSnapshots(cfg Config, which func(seglog.Index) bool) error {
 }
 
 // raiseLogStart rewrites the snapshots of the kept run whose log start is below that run. Otherwise
-// OpenGroup would report missing segments.
+// OpenGroup would report missing segments. After a prefix they get the log start as it is, since the
+// entry that set it may be removed.
 func (i *Inspection) raiseLogStart(cfg Config) error {
-	s := i.plan
+	s, start := i.plan, i.startBefore(i.plan.run.FirstOffset)
 	for _, b := range i.Snapshots {
 		stays := b.Err == nil && s.run.First <= b.Index+1 && b.Index < s.run.Next && !i.unusableSnapshot(b.Index)
-		if !stays || b.snap.LogStart >= s.run.FirstOffset || b.snap.NextOffset < s.run.FirstOffset {
+		if !stays || b.snap.LogStart >= start || b.snap.NextOffset < s.run.FirstOffset {
 			continue
 		}
 		snap, err := readGroupSnapshot(cfg, b.Index)
 		if err == nil {
-			snap.LogStart = s.run.FirstOffset
+			snap.LogStart = start
 			err = WriteSnapshot(cfg.FS, cfg.Dir, snap)
 		}
 		if err != nil {

@@ -20,6 +20,22 @@ type discardPlan struct {
 	trimsHead bool
 	// from is the first entry to remove, or 0 if the end of the log stays as it is.
 	from seglog.Index
+	// onlyPrefix reports that the segments and snapshots stay as they are. No other field is set.
+	onlyPrefix bool
+}
+
+// planPrefixRepair is makePlan for a group whose only corruption is in its compacted prefix.
+func (i *Inspection) planPrefixRepair(cfg Config) {
+	if i.PendingIntent != "" || i.Log.NextOffset < i.Prefix.CleanPoint { // the log must change too
+		i.makePlan(cfg)
+		return
+	}
+	if !i.mayDiscard(cfg) {
+		return
+	}
+	end := i.Log.NextOffset
+	i.Loss = Loss{Head: OffsetRange{i.LogStart, i.LogStart}, Tail: OffsetRange{end, end}, Gaps: i.gapsBefore(0)}
+	i.Salvageable, i.plan.onlyPrefix = true, true
 }
 
 // makePlan decides whether DiscardCorrupt can repair the group, and what is lost.
@@ -38,7 +54,7 @@ func (i *Inspection) makePlan(cfg Config) {
 	s := &i.plan
 	i.chooseRun(cfg, runs)
 	segments := i.Log.Segments
-	s.trimsHead = !s.run.AtHeader || segments[0].First < s.run.First || s.run.FirstOffset > i.LogStart
+	s.trimsHead = !s.run.AtHeader || segments[0].First < s.run.First || s.run.FirstOffset > i.neededFrom()
 	i.Loss = i.loss()
 	if resuming {
 		s.from = min(s.run.Next, active.index)
@@ -94,7 +110,8 @@ func emptyRunAfter(b Snapshot) seglog.Run {
 }
 
 // chooseRun selects the run to keep and its snapshot. It prefers the run of the newest usable
-// snapshot, whose producer state is exact, but skips runs that hold only deleted records.
+// snapshot, whose producer state is exact, but skips runs that hold only deleted or compacted
+// records.
 func (i *Inspection) chooseRun(cfg Config, runs []seglog.Run) {
 	s := &i.plan
 	k := len(runs) - 1
@@ -103,19 +120,21 @@ func (i *Inspection) chooseRun(cfg Config, runs []seglog.Run) {
 			break
 		}
 	}
-	for k < len(runs)-1 && runs[k].NextOffset <= max(i.LogStart, runs[k].FirstOffset) {
+	for k < len(runs)-1 && runs[k].NextOffset <= max(i.neededFrom(), runs[k].FirstOffset) {
 		k++
 	}
 	s.run = runs[k]
-	if s.run.NextOffset < i.LogStart { // nothing valid reaches the log start: restart there
-		s.run = emptyRunAfter(Snapshot{Index: i.knownNext(), Term: s.run.LastTerm, NextOffset: i.LogStart})
+	// If nothing valid reaches the log start or the clean point, the log restarts there. Cutting the
+	// prefix instead would lose every key whose newest record is in the part that is cut.
+	if s.run.NextOffset < i.neededFrom() {
+		s.run = emptyRunAfter(Snapshot{Index: i.knownNext(), Term: s.run.LastTerm, NextOffset: i.neededFrom()})
 	}
 	snap, ok := i.snapshotIn(cfg, s.run)
 	if !ok {
 		snap = Snapshot{
 			Cluster: cfg.Identity.Cluster, Group: cfg.Identity.Group, Index: s.run.First - 1, Term: s.run.PreviousTerm,
 			Members:  Members{Voters: []uint64{uint64(cfg.Identity.Replica)}},
-			LogStart: s.run.FirstOffset, NextOffset: s.run.FirstOffset,
+			LogStart: i.startBefore(s.run.FirstOffset), NextOffset: s.run.FirstOffset,
 		}
 	}
 	s.snap, s.fresh = snap, !ok
@@ -175,7 +194,8 @@ func (i *Inspection) loss() Loss {
 	s := i.plan
 	newest, _ := i.validSnapshot(i.newestValid())
 	loss := Loss{
-		Head: OffsetRange{i.LogStart, max(i.LogStart, s.run.FirstOffset)},
+		Head: OffsetRange{i.LogStart, max(i.LogStart, i.startBefore(s.run.FirstOffset))},
+		Gaps: i.gapsBefore(s.run.FirstOffset),
 		Tail: OffsetRange{s.run.NextOffset, max(s.run.NextOffset, i.Log.NextOffset, newest.NextOffset)},
 	}
 	// A snapshot or a recovery point can name a later segment that is missing and may have had

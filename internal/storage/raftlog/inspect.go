@@ -1,10 +1,12 @@
 package raftlog
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -20,7 +22,9 @@ type Inspection struct {
 	// Log is the result of scanning the whole log. A finding before the newest valid snapshot may
 	// not keep the group from opening; a read of that position then fails.
 	Log seglog.Inspection
-	// LogStart is the highest log start in any valid snapshot or entry.
+	// Prefix is the result of reading the whole compacted prefix.
+	Prefix prefix.Inspection
+	// LogStart is the highest log start in any valid snapshot or entry, or in the prefix's manifest.
 	LogStart batch.Offset
 	// Err is the error that OpenGroup would return, or nil.
 	Err error
@@ -29,7 +33,8 @@ type Inspection struct {
 	Salvageable bool
 	Loss        Loss
 
-	plan discardPlan // set if Salvageable
+	plan    discardPlan // set if Salvageable
+	salvage *prefix.Salvage
 }
 
 // SnapshotInspection describes one snapshot file.
@@ -50,6 +55,9 @@ type Loss struct {
 	// Truncates reports that the end of the log is removed, even if Tail counts no record: new
 	// records get offsets from Tail.First on.
 	Truncates bool
+	// Gaps are lost from a compacted partition, in order and in place of Head: its log start stays.
+	// Compaction had already removed an unknown number of their records.
+	Gaps []OffsetRange
 }
 
 // OffsetRange is the offsets from First up to, but not including, Next.
@@ -63,6 +71,9 @@ func (l Loss) Kept() OffsetRange { return OffsetRange{l.Head.Next, l.Tail.First}
 
 // First returns the first lost offset, or the log start if no record is lost.
 func (l Loss) First() batch.Offset {
+	if len(l.Gaps) > 0 {
+		return l.Gaps[0].First
+	}
 	if l.Head.Len() == 0 && l.Truncates {
 		return l.Tail.First
 	}
@@ -106,13 +117,15 @@ func Inspect(cfg Config) Inspection {
 	if err == nil {
 		err = i.checkOpenable(cfg, found.newest)
 	}
-	if i.Err = err; err != nil || len(i.Log.Findings) > 0 {
+	if i.Err = cmp.Or(i.Prefix.OpenErr, err); err != nil || len(i.Log.Findings) > 0 {
 		i.makePlan(cfg)
+	} else if len(i.Prefix.Findings) > 0 {
+		i.planPrefixRepair(cfg)
 	}
 	return i
 }
 
-// readAll reads the snapshots and the log.
+// readAll reads the snapshots, the prefix and the log.
 func (i *Inspection) readAll(cfg Config) error {
 	indexes, err := ListSnapshots(cfg.FS, cfg.Dir)
 	if err != nil {
@@ -125,15 +138,18 @@ func (i *Inspection) readAll(cfg Config) error {
 		}
 		i.Snapshots = append(i.Snapshots, SnapshotInspection{Index: index, Path: snapshotPath(cfg.Dir, index), Err: err, snap: snap})
 	}
+	if err := i.readPrefix(cfg); err != nil {
+		return err
+	}
 	i.Log, err = seglog.Inspect(cfg.segments(), seglog.OpenOptions{RecoveryPoint: i.State.RecoveryPoint, SameBoot: cfg.SameBoot})
 	i.LogStart = max(i.LogStart, i.Log.LogStart)
 	return err
 }
 
-// checkOpenable returns the error that OpenGroup would return if snap were the newest valid
-// snapshot.
+// checkOpenable returns the error that OpenGroup would return for the segments if snap were the
+// newest valid snapshot.
 func (i *Inspection) checkOpenable(cfg Config, snap Snapshot) error {
-	found := logSummary{term: snap.Term, logStart: snap.LogStart}
+	found := logSummary{term: snap.Term, logStart: snap.LogStart, cleanPoint: i.Prefix.CleanPoint}
 	log, err := inspectFrom(cfg, snap, func(e seglog.Entry) error {
 		found.term, found.logStart = e.Term, max(found.logStart, logStartOf(e))
 		return nil

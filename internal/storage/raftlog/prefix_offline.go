@@ -1,0 +1,81 @@
+package raftlog
+
+import (
+	"crypto/sha256"
+	"math"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/prefix"
+)
+
+// This file holds what the operations on a Raft group that is not open do with its compacted prefix.
+
+// DigestPrefix returns the digest of the records in the compacted prefix of a Raft group that is not
+// open; see prefix.Store.Digest. It changes nothing.
+func DigestPrefix(cfg Config) ([sha256.Size]byte, error) {
+	store, err := prefix.Open(cfg.prefix(), nil)
+	if err != nil {
+		return [sha256.Size]byte{}, err
+	}
+	return store.Digest(0, math.MaxInt64)
+}
+
+// readPrefix verifies all of the prefix.
+func (i *Inspection) readPrefix(cfg Config) (err error) {
+	if i.salvage, err = prefix.OpenSalvage(cfg.prefix()); err == nil {
+		i.Prefix, err = i.salvage.Inspect()
+	}
+	i.LogStart = max(i.LogStart, i.Prefix.Start)
+	return err
+}
+
+// hasPrefix reports whether the prefix serves offsets. A log that loses its beginning then leaves a
+// gap after the prefix, and the log start stays.
+func (i *Inspection) hasPrefix() bool { return i.Prefix.CleanPoint > i.LogStart }
+
+// neededFrom returns the offset from which only the segments have the records.
+func (i *Inspection) neededFrom() batch.Offset { return max(i.LogStart, i.Prefix.CleanPoint) }
+
+// startBefore returns the lowest log start offset for segments that start at offset first.
+func (i *Inspection) startBefore(first batch.Offset) batch.Offset {
+	if i.hasPrefix() {
+		return min(i.LogStart, first)
+	}
+	return first
+}
+
+// gapsBefore returns the offsets that the prefix loses, and those between it and segments that start
+// at offset first.
+func (i *Inspection) gapsBefore(first batch.Offset) (gaps []OffsetRange) {
+	if !i.hasPrefix() {
+		return nil
+	}
+	add := func(g OffsetRange) {
+		if n := len(gaps) - 1; n >= 0 && gaps[n].Next == g.First {
+			gaps[n].Next = max(g.First, g.Next)
+		} else if g.First = max(g.First, i.LogStart); g.Len() > 0 {
+			gaps = append(gaps, g)
+		}
+	}
+	for _, g := range i.Prefix.Gaps {
+		add(OffsetRange(g))
+	}
+	add(OffsetRange{i.Prefix.CleanPoint, first})
+	return gaps
+}
+
+// repairPrefix removes the corruption from the prefix, and extends it up to the kept run.
+func (i *Inspection) repairPrefix() error {
+	cleanPoint := i.Prefix.CleanPoint
+	if i.hasPrefix() {
+		cleanPoint = max(cleanPoint, i.plan.run.FirstOffset)
+	}
+	if len(i.Prefix.Findings) == 0 && cleanPoint == i.Prefix.CleanPoint {
+		return nil
+	}
+	return i.salvage.Repair(i.LogStart, cleanPoint)
+}
+
+// cutPrefix durably cuts the prefix at the end of the log, whose next records take the offsets beyond
+// it. A prefix is ahead of its log after an install, until the entries have followed.
+func (l *Log) cutPrefix() error { return l.prefix.Cut(l.segments.NextOffset()) }
