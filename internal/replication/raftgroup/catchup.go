@@ -317,6 +317,9 @@ func (c *Core) beginRound(now time.Time, v *peerProgress, read func(limit int) *
 		r := read(limit)
 		budget.endRead(clock.Now(), claim, r.bytes)
 		return func(time.Time) {
+			if r.transfer != nil && r.err != nil {
+				k.jobFailed(r.err)
+			}
 			if v := c.followers.peer(id); v != nil && v.claim == claim {
 				v.reading, v.read = false, r
 				c.settleRound(v, r.bytes)

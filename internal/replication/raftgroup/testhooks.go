@@ -93,6 +93,9 @@ func (h CoreHooks) Reconcile(now time.Time, term batch.Term, target Target, prov
 	h.c.reconcile(now, term, target, reconcileCall{proof: prove, canceled: func() bool { return false }, done: done})
 }
 
+// Progress is Member.Progress within a turn.
+func (h CoreHooks) Progress(now time.Time) ([]ReplicaProgress, error) { return h.c.progress(now) }
+
 // IgnoreDisk makes the replica consider its disk fast, whatever it does.
 func (h CoreHooks) IgnoreDisk() { h.c.health.measure = func() raftlog.Delay { return raftlog.Delay{} } }
 

@@ -53,13 +53,13 @@ func (c *Core) holdSnapshot(now time.Time, m *pb.Message, note transferNote) boo
 		return false
 	}
 	if c.download == nil {
-		c.download = &download{}
+		c.download = &download{progressAt: now}
 	}
 	// During an install the message is dropped. Raft rejects the leader's question, which brings it
 	// back.
 	if d := c.download; !d.stepped {
 		d.held, d.index, d.begin, d.round = m, b.Index, b.Manifest, note.round
-		d.progressAt, d.ended, d.mismatch = now, false, false
+		d.ended, d.mismatch = false, false
 	}
 	return true
 }
@@ -105,7 +105,7 @@ func (c *Core) advanceDownload(now time.Time) (acted bool, err error) {
 	case d.ended:
 		c.download = nil
 	case d.stepped || c.applied >= d.index || now.Sub(d.progressAt) >= transferTimeout:
-		c.endDownload()
+		c.endDownload(now)
 	case d.held == nil:
 		d.parts, d.partBytes = nil, 0
 	case now.Before(d.retryAt):
@@ -170,9 +170,9 @@ func (c *Core) downloadFailed(now time.Time, err error) {
 }
 
 // endDownload starts a job that removes the received files, unless they were installed.
-func (c *Core) endDownload() {
+func (c *Core) endDownload(now time.Time) {
 	d, log := c.download, c.log
-	*d = download{busy: true, ended: true}
+	*d = download{busy: true, ended: true, progressAt: now}
 	c.catchUp.background(func() task {
 		log.EndDownload()
 		return func(time.Time) { d.busy = false }

@@ -167,7 +167,7 @@ func (c *Core) sendParts(now time.Time, v *peerProgress, r *round) {
 		return
 	}
 	if v.inRound = true; r.err != nil {
-		if c.catchUp.jobFailed(r.err); !errors.Is(r.err, raftlog.ErrNotPinned) { // else the follower holds an earlier snapshot
+		if !errors.Is(r.err, raftlog.ErrNotPinned) { // else the follower holds an earlier snapshot
 			c.logger.Warn("failed to read prefix file for a follower", "follower", nodeOf(v.id), "error", r.err)
 		}
 		c.loseRound(now, v)
