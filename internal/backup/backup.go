@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -39,6 +39,8 @@ type run struct {
 	next    manifest
 	logs    map[seglog.GroupID]logCopy
 	timeout atomic.Int64 // a time.Duration
+	// prefixFiles has the names of the complete prefix files in the directory.
+	prefixFiles sync.Map
 }
 
 // Run creates a backup in o.Dir, or brings the one there up to date. After an error or a crash, the
@@ -102,12 +104,15 @@ func droppedTopics(previous, next *manifest) []string {
 
 func newRun(o Options, previous *manifest) *run {
 	r := &run{Options: o, dir: directory{o.FS, o.Dir}, logs: map[seglog.GroupID]logCopy{}}
-	r.next = manifest{Format: manifestFormat, Run: 1, Started: o.Now().UTC()}
+	r.next = manifest{Run: 1, Started: o.Now().UTC()}
 	r.timeout.Store(int64(o.Timeout))
 	if previous != nil {
 		r.next.Cluster, r.next.Run = previous.Cluster, previous.Run+1
 		for _, l := range previous.Logs {
 			r.logs[l.Group] = l
+			for _, f := range l.Prefix.Files {
+				r.prefixFiles.Store(prefixFileName(l.Group, f), true)
+			}
 		}
 	}
 	return r
@@ -183,12 +188,14 @@ func (r *run) listLogs(view *metadata.View) error {
 			return fmt.Errorf("%w: %s was not deleted, but is missing", ErrDiverged, &l)
 		}
 	}
-	r.next.Logs = nil
+	r.next.Format, r.next.Logs = plainFormat, nil
 	for _, t := range view.All() {
 		for i, p := range t.Partitions {
 			l := r.logs[seglog.GroupID(p.Group)]
 			l.Group, l.Topic, l.TopicID, l.Partition = seglog.GroupID(p.Group), t.Name, t.ID, int32(i)
-			r.next.Logs = append(r.next.Logs, l)
+			if r.next.Logs = append(r.next.Logs, l); !l.Prefix.IsZero() {
+				r.next.Format = prefixFormat
+			}
 		}
 	}
 	return nil
@@ -198,12 +205,12 @@ func (r *run) listLogs(view *metadata.View) error {
 // partition is skipped.
 func (r *run) update(ctx context.Context, l *logCopy) error {
 	defer r.Progress.Partitions.Add(1)
-	c := copier{run: r, log: *l, id: adminapi.LogID{Cluster: r.next.Cluster, Topic: l.TopicID, Partition: l.Partition}}
-	c.log.Segments = slices.Clone(l.Segments)
+	c := copier{run: r, previous: *l, id: adminapi.LogID{Cluster: r.next.Cluster, Topic: l.TopicID, Partition: l.Partition}}
+	c.startOver()
 	err := r.retry(ctx, func() (bool, error) {
-		before := c.log.End
+		end, files := c.log.End, c.copiedFiles
 		err := c.catchUp(ctx)
-		return c.log.End != before && c.restarts <= restartsMax, err
+		return (c.log.End != end || c.copiedFiles > files) && c.restarts <= restartsMax, err
 	})
 	if closeErr := c.closeSegment(); closeErr != nil {
 		err = closeErr

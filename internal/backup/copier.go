@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -14,24 +15,33 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
-// restartsMax is how often retention may overtake the copy of a log before the attempts no longer
-// count as progress.
+// restartsMax is how often retention or compaction may overtake the copy of a log before the
+// attempts no longer count as progress.
 const restartsMax = 8
 
 var (
-	errDeleted    = errors.New("topic was deleted")
-	errNoSnapshot = unavailable(errors.New("the leader has no intact snapshot at the start of its log"))
-	errOvertaken  = unavailable(errors.New("the leader deletes records faster than they are copied"))
+	errDeleted      = errors.New("topic was deleted")
+	errNoSnapshot   = unavailable(errors.New("the leader has no intact snapshot at the start of its log"))
+	errOvertaken    = unavailable(errors.New("the leader deletes records faster than they are copied"))
+	errLeaderBehind = unavailable(errors.New("the new leader has compacted less than the previous one"))
 )
 
 // copier extends the copy of one log.
 type copier struct {
 	*run
-	id       adminapi.LogID
-	log      logCopy
-	node     int32    // that serves the log
-	file     vfs.File // the last segment, if it is open
-	restarts int
+	id          adminapi.LogID
+	previous    logCopy // before this copier; its listed bytes are never changed
+	log         logCopy
+	node        int32    // that serves the log
+	file        vfs.File // the last segment, if it is open
+	restarts    int
+	copiedFiles int // of the prefix
+}
+
+// startOver discards what was copied, except the prefix files. No segment may be open.
+func (c *copier) startOver() {
+	c.log = c.previous
+	c.log.Segments = slices.Clone(c.previous.Segments)
 }
 
 // catchUp copies what is committed now. After an error it may be called again, and continues.
@@ -44,7 +54,7 @@ func (c *copier) catchUp(ctx context.Context) error {
 	if len(l.Segments) == 0 && start == 0 {
 		return errNoSnapshot
 	}
-	if start > l.End.Index && !c.startsSegment(start) { // all that the copy has is deleted
+	if start > l.End.Index && !c.startsSegment(start) { // all that the copy has is deleted or compacted
 		if err := c.beginSegment(ctx, start); err != nil {
 			return err
 		}
@@ -58,7 +68,22 @@ func (c *copier) catchUp(ctx context.Context) error {
 	}
 	// The log start offset decreases if the cluster has lost the entry that raised it.
 	l.LogStart = max(l.LogStart, batch.Offset(r.LogStart))
-	for len(l.Segments) > 1 && l.Segments[1].Start.Offset <= l.LogStart {
+	// The prefix comes last, because the leader keeps its files for this copy, but not its segments.
+	if r.Prefix != nil {
+		if err := c.copyPrefix(ctx, r.Prefix); err != nil {
+			return err
+		}
+	}
+	if l.Prefix = l.Prefix.from(l.LogStart); !l.isComplete() {
+		// An earlier attempt has skipped entries that only the previous leader's prefix replaced.
+		if err := c.closeSegment(); err != nil {
+			return err
+		}
+		c.startOver()
+		c.restarts++
+		return errLeaderBehind
+	}
+	for len(l.Segments) > 1 && l.Segments[1].Start.Offset <= l.logNeededFrom() {
 		l.Segments = l.Segments[1:]
 	}
 	return nil
@@ -67,7 +92,7 @@ func (c *copier) catchUp(ctx context.Context) error {
 // describe finds the leader, and checks that its log continues the copy.
 func (c *copier) describe(ctx context.Context) (adminapi.LogRange, error) {
 	l := &c.log
-	arguments := adminapi.DescribeLogArguments{LogID: c.id}
+	arguments := adminapi.DescribeLogArguments{LogID: c.id, CleanPoint: int64(l.Prefix.CleanPoint), Floor: int64(l.Prefix.Floor)}
 	if !c.startsSegment(l.End.Index + 1) {
 		arguments.Last = uint64(l.End.Index)
 	}
@@ -117,8 +142,8 @@ func (c *copier) copyUpTo(ctx context.Context, last seglog.Index) error {
 }
 
 // copyEntries copies the next entries, up to last at most. Where the leader has a snapshot, the copy
-// starts a segment too, so that it can drop what retention deletes and a restored node need not
-// replay the whole log.
+// starts a segment too, so that it can drop what retention and compaction delete, and a restored
+// node need not replay the whole log.
 func (c *copier) copyEntries(ctx context.Context, last uint64) error {
 	next := c.log.End.Index + 1
 	entries, err := c.read(ctx, adminapi.ReadLogArguments{From: uint64(next), To: last})

@@ -2,8 +2,9 @@
 // cluster of one node.
 //
 // A backup has the metadata and, for each partition, the committed entries of its Raft log with the
-// snapshots at which its segments start. The manifest lists the files with their sizes and
-// checksums. docs/formats.md describes them.
+// snapshots at which its segments start. Of a compacted partition it has the files of one replica's
+// prefix, and the log from there on. The manifest lists the files with their sizes and checksums.
+// docs/formats.md describes them.
 //
 // Invariants:
 //
@@ -11,10 +12,13 @@
 //     them durable, and then replaces the manifest atomically. Only then does it remove files.
 //  2. __consumer_offsets is copied before the other partitions, so that a consumer group's offset is
 //     not ahead of the records. The metadata is copied last, so that it covers every producer ID.
-//  3. A run drops records from the backup only if the cluster has deleted their topic or moved the
-//     log start offset past them. It fails if the cluster has lost them in any other way.
+//  3. A run drops records from the backup only if the cluster has deleted their topic, moved the
+//     log start offset past them or compacted them away. It fails if the cluster has lost them in any
+//     other way.
 //  4. A restored directory gets its state file last, atomically, after all data was verified and is
 //     durable. No broker starts on Raft groups without a state file.
+//  5. A prefix is replaced as a whole, and the copied log continues it without a gap up to the last
+//     entry that its cleaner had applied. So no tombstone is missed for a value that stays.
 package backup
 
 import (

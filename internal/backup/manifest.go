@@ -15,8 +15,12 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// manifestFormat is the version of the manifest and of the files that it lists.
-const manifestFormat = 1
+// The versions of the manifest and of the files that it lists. Only a backup with a compacted prefix
+// has the second.
+const (
+	plainFormat  = 1
+	prefixFormat = 2
+)
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
@@ -56,6 +60,29 @@ type logCopy struct {
 	// LastChecksum is that of the last entry, if the last segment has one.
 	LastChecksum uint32    `json:"last_crc32c"`
 	Segments     []segment `json:"segments,omitempty"`
+	// Prefix starts at LogStart, unless it is zero.
+	Prefix prefixCopy `json:"prefix,omitzero"`
+}
+
+// logNeededFrom returns the offset from which only the segments have the records.
+func (l *logCopy) logNeededFrom() batch.Offset { return max(l.LogStart, l.Prefix.CleanPoint) }
+
+// isComplete reports whether the prefix and the segments cover all offsets from the log start.
+func (l *logCopy) isComplete() bool {
+	if len(l.Segments) == 0 {
+		return l.End == position{} && l.LogStart == 0 && l.Prefix.IsZero()
+	}
+	return l.Segments[0].Start.Offset <= l.logNeededFrom() && l.logNeededFrom() <= l.End.Offset &&
+		l.LogStart >= 0 && l.Prefix.Start <= l.LogStart
+}
+
+// records returns the number of records. Those below LogStart in the prefix's first file count too.
+func (l *logCopy) records() int64 {
+	count := int64(l.End.Offset - l.logNeededFrom())
+	for _, f := range l.Prefix.Files {
+		count += f.Records
+	}
+	return count
 }
 
 func (l *logCopy) String() string { return fmt.Sprintf("%s/%d", l.Topic, l.Partition) }
@@ -111,6 +138,9 @@ func (m *manifest) files() map[string]content {
 		for _, s := range l.Segments {
 			files[segmentName(l.Group, s)] = s.content
 		}
+		for _, f := range l.Prefix.Files {
+			files[prefixFileName(l.Group, f)] = content{Bytes: f.Bytes} // its name is its checksum
+		}
 	}
 	return files
 }
@@ -135,8 +165,8 @@ func decodeManifest(text []byte) (*manifest, error) {
 		return nil, fmt.Errorf("%w: the manifest does not match its checksum", ErrCorrupt)
 	}
 	var version struct{ Format int }
-	if json.Unmarshal(line, &version) == nil && version.Format > manifestFormat {
-		return nil, fmt.Errorf("%w: the backup has format %d, this version reads %d", ErrNewerFormat, version.Format, manifestFormat)
+	if json.Unmarshal(line, &version) == nil && version.Format > prefixFormat {
+		return nil, fmt.Errorf("%w: the backup has format %d, this version reads up to %d", ErrNewerFormat, version.Format, prefixFormat)
 	}
 	m := &manifest{}
 	err := json.Unmarshal(line, m)
@@ -150,12 +180,11 @@ func decodeManifest(text []byte) (*manifest, error) {
 }
 
 func (m *manifest) check() error {
-	if m.Format != manifestFormat || m.Cluster == (metadata.ID{}) {
+	if m.Format < plainFormat || m.Cluster == (metadata.ID{}) {
 		return errors.New("no format or cluster")
 	}
 	for _, l := range m.Logs {
-		if len(l.Segments) == 0 && (l.End != position{}) || len(l.Segments) > 0 && l.Segments[0].Start.Offset > l.LogStart ||
-			l.LogStart < 0 || l.LogStart > l.End.Offset {
+		if !l.isComplete() {
 			return fmt.Errorf("the segments of %s do not cover offsets %d to %d", &l, l.LogStart, l.End.Offset)
 		}
 	}
@@ -208,7 +237,7 @@ func (m *manifest) summary() Summary {
 			s.Topics++
 		}
 		s.PartitionCount++
-		s.Records += p.End - p.LogStart
+		s.Records += l.records()
 	}
 	return s
 }

@@ -38,7 +38,7 @@ type RestoreOptions struct {
 	FS     vfs.FS
 	Data   string
 	DryRun bool
-	// SkipCorrupt restores each partition's newest run of intact segments instead of failing.
+	// SkipCorrupt restores each partition's newest run of intact files instead of failing.
 	SkipCorrupt bool
 	Random      io.Reader // cryptographically secure
 	Boot        [16]byte  // the machine's boot ID
@@ -106,10 +106,10 @@ func Restore(ctx context.Context, o RestoreOptions) (result Restored, err error)
 	}
 	result = Restored{Skipped: []SkippedRecords{}, DroppedSettings: []int32{}}
 	o.Progress.TotalPartitions.Store(int64(len(r.manifest.Logs)))
-	segmentBytes := r.manifest.summary().Bytes - r.manifest.Metadata.Bytes
-	o.Progress.TotalBytes.Store(segmentBytes)
+	logBytes := r.manifest.summary().Bytes - r.manifest.Metadata.Bytes
+	o.Progress.TotalBytes.Store(logBytes)
 	if o.SkipCorrupt {
-		o.Progress.TotalBytes.Add(segmentBytes) // they are read twice
+		o.Progress.TotalBytes.Add(logBytes) // they are read twice
 		if result.Skipped, err = r.salvage(ctx); err != nil {
 			return result, err
 		}
@@ -143,7 +143,7 @@ func (r *restorer) checkIsBackup() error {
 	return errors.New("not a backup: expected a directory that `oncemq backup` wrote")
 }
 
-// open reads all of the backup but the segments.
+// open reads all of the backup but the segments and prefix files.
 func (r *restorer) open() (err error) {
 	if r.manifest, err = r.backup.readManifest(); err != nil {
 		return err
@@ -197,17 +197,24 @@ func (r *restorer) restoreLog(ctx context.Context, i int) error {
 	defer r.Progress.Partitions.Add(1)
 	l := &r.manifest.Logs[i]
 	if r.target == nil {
-		return r.replay(ctx, l, discard{})
+		return cmp.Or(r.replay(ctx, l, discard{}), r.verifyPrefix(ctx, l))
 	}
 	w := &groupWriter{target: r.target, id: seglog.Identity{Group: l.Group, Topic: l.TopicID, Partition: l.Partition}, logStart: l.LogStart}
-	return w.finish(r.replay(ctx, l, w))
+	if err := w.finish(r.replay(ctx, l, w)); err != nil {
+		return err
+	}
+	return r.restorePrefix(ctx, l, w)
 }
 
 // replay passes v the log that a partition is to have.
 func (r *restorer) replay(ctx context.Context, l *logCopy, v logVisitor) error {
 	if len(l.Segments) == 0 {
 		t, _ := r.state.View().ByID(l.TopicID)
-		return v.snapshot(raftlog.Snapshot{Index: 1, Term: 1, Body: dedupe.New(t.Rules, t.ExpiryFloor).AppendTo(nil)})
+		floor := l.Prefix.Floor // salvage may leave only a prefix
+		return v.snapshot(raftlog.Snapshot{
+			Index: max(l.End.Index, 1), Term: max(l.End.Term, 1), NextOffset: l.End.Offset, Body: dedupe.New(t.Rules, t.ExpiryFloor).AppendTo(nil),
+			Compaction: raftlog.Compaction{Floor: floor, Mark: floor, Target: l.Prefix.CleanPoint},
+		})
 	}
 	var commits *commitReader
 	if l.Topic == metadata.OffsetsTopic {

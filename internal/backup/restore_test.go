@@ -101,7 +101,7 @@ func TestRestoreRejectsCorruptBackup(t *testing.T) {
 }
 
 func TestManifestMayHaveOtherLineEnds(t *testing.T) {
-	text, err := (&manifest{Format: manifestFormat, Cluster: metadata.ID{1}, Run: 7}).encode()
+	text, err := (&manifest{Format: plainFormat, Cluster: metadata.ID{1}, Run: 7}).encode()
 	noError(t, err)
 	for _, saved := range [][]byte{bytes.TrimSpace(text), bytes.ReplaceAll(text, []byte("\n"), []byte(" \r\n\n"))} {
 		if m, err := decodeManifest(saved); err != nil || m.Run != 7 {
@@ -115,7 +115,7 @@ func TestRestoreRejectsNewerBackup(t *testing.T) {
 	n.backUp(disk)
 	changes := map[string]func(d directory, m *manifest, body []byte) []byte{
 		"format": func(_ directory, m *manifest, body []byte) []byte {
-			m.Format++
+			m.Format = prefixFormat + 1
 			return body
 		},
 		"metadata": func(_ directory, _ *manifest, body []byte) []byte {

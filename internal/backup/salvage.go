@@ -3,7 +3,9 @@ package backup
 import (
 	"context"
 	"errors"
+	"io"
 	"io/fs"
+	"slices"
 
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
@@ -37,8 +39,37 @@ func (r *restorer) salvage(ctx context.Context) ([]SkippedRecords, error) {
 	return skipped, err
 }
 
-// newestIntact returns a log's newest run of intact segments, since a log cannot have a gap.
+// newestIntact returns a log's newest run of intact files. A log cannot have a gap, and one in a
+// compacted log could hide the tombstone of an older value.
 func (r *restorer) newestIntact(ctx context.Context, l logCopy) (logCopy, error) {
+	kept, err := r.newestSegments(ctx, l)
+	cleanPoint := l.Prefix.CleanPoint
+	if kept.Prefix = (prefixCopy{}); err != nil || l.Prefix.IsZero() || kept.LogStart > cleanPoint {
+		return kept, err
+	}
+	start := l.LogStart
+	for _, f := range slices.Backward(l.Prefix.Files) {
+		if err := r.backup.readPrefixFile(ctx, l.Group, f, r.Progress, io.Discard); isDamage(err) {
+			start = f.Next
+			break
+		} else if err != nil {
+			return kept, err
+		}
+	}
+	if kept.End.Offset < cleanPoint { // the prefix is newer than all intact segments
+		kept.Segments, kept.End = nil, position{l.End.Index, l.End.Term, cleanPoint}
+	}
+	kept.LogStart, kept.Prefix = start, l.Prefix.from(start)
+	return kept, nil
+}
+
+// isDamage reports whether a read failed because a file of the backup is corrupt or missing.
+func isDamage(err error) bool {
+	return errors.Is(err, ErrCorrupt) || errors.Is(err, fs.ErrNotExist) || vfs.IsUnreadable(err)
+}
+
+// newestSegments returns a log's newest run of intact segments.
+func (r *restorer) newestSegments(ctx context.Context, l logCopy) (logCopy, error) {
 	kept, end := l, l.End
 	kept.Segments, kept.LogStart, kept.End = nil, 0, position{}
 	for i := len(l.Segments) - 1; i >= 0; end, i = l.Segments[i].Start, i-1 {
@@ -50,7 +81,7 @@ func (r *restorer) newestIntact(ctx context.Context, l logCopy) (logCopy, error)
 			}
 			kept.Segments = l.Segments[i : i+1+len(kept.Segments)]
 			kept.LogStart = min(max(l.LogStart, l.Segments[i].Start.Offset), kept.End.Offset)
-		case !errors.Is(err, ErrCorrupt) && !errors.Is(err, fs.ErrNotExist) && !vfs.IsUnreadable(err):
+		case !isDamage(err):
 			return kept, err
 		case kept.Segments != nil:
 			return kept, nil

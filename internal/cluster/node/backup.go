@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -39,10 +40,19 @@ func (n *Node) DescribeLog(ctx context.Context, a adminapi.DescribeLogArguments)
 	if err != nil {
 		return r, err
 	}
-	r = adminapi.LogRange{
-		Start: uint64(c.Log.ExportStart(c.LogStart, c.Last)), End: uint64(c.Last),
-		LogStart: int64(c.LogStart), HighWatermark: int64(c.HighWatermark),
+	m := c.Log.Prefix().Manifest()
+	if m.CleanPoint > c.LogStart && cmp.Or(cmp.Compare(int64(m.CleanPoint), a.CleanPoint), cmp.Compare(int64(m.Floor), a.Floor)) > 0 {
+		pin := c.Log.Prefix().Pin()
+		n.backupPins.keep(a.LogID, c.Log.Prefix(), pin)
+		m = pin.Manifest()
+		r.Prefix = m.AppendTo(nil)
+		// A pass may have removed records for newer ones that were applied after c was read.
+		if c, err = n.committed(ctx, a.LogID); err != nil {
+			return adminapi.LogRange{}, err
+		}
 	}
+	r.Start, r.End = uint64(c.Log.ExportStart(max(c.LogStart, m.CleanPoint), c.Last)), uint64(c.Last)
+	r.LogStart, r.HighWatermark = int64(c.LogStart), int64(c.HighWatermark)
 	if last := seglog.Index(a.Last); last > 0 && last <= c.Last {
 		entry, err := c.Log.Export(last, last)
 		if err == nil {
@@ -58,6 +68,9 @@ func (n *Node) DescribeLog(ctx context.Context, a adminapi.DescribeLogArguments)
 func (n *Node) ReadLog(ctx context.Context, a adminapi.ReadLogArguments) (none adminapi.Chunk, err error) {
 	if _, err := n.findLog(ctx, a.LogID); err != nil {
 		return none, err
+	}
+	if pin := n.backupPins.renew(a.LogID); a.File != nil {
+		return pin.read(*a.File)
 	}
 	c, err := n.committed(ctx, a.LogID)
 	if err != nil {

@@ -139,6 +139,7 @@ type Node struct {
 	faults                faultTracker
 	repair                repairer
 	balancer              balancer
+	backupPins            backupPins
 	refreshes             refreshes
 	lease                 lease
 	deletions             recentDeletions

@@ -1,6 +1,7 @@
 package adminapi
 
 import (
+	"crypto/sha256"
 	"encoding/binary"
 	"errors"
 	"hash/crc32"
@@ -14,7 +15,8 @@ const (
 	ReadMetadata Operation[ReadMetadataArguments, Chunk] = "read_metadata"
 	// DescribeLog returns the committed range of a partition's Raft log, or the node to ask for it.
 	DescribeLog Operation[DescribeLogArguments, LogRange] = "describe_log"
-	// ReadLog returns entries or a snapshot of a partition's Raft log. Only its leader serves it.
+	// ReadLog returns entries or a snapshot of a partition's Raft log, or a part of its compacted
+	// prefix. Only the node that has described the log serves it.
 	ReadLog Operation[ReadLogArguments, Chunk] = "read_log"
 )
 
@@ -35,6 +37,9 @@ type DescribeLogArguments struct {
 	LogID
 	// Last is the index of the last entry that the caller has, or 0.
 	Last uint64 `json:"last,omitempty"`
+	// CleanPoint and Floor are those of the compacted prefix that the caller has, or 0.
+	CleanPoint int64 `json:"clean_point,omitempty"`
+	Floor      int64 `json:"floor,omitempty"`
 }
 
 // LogRange describes a partition's log as of a time after the call.
@@ -43,8 +48,9 @@ type LogRange struct {
 	// leads the partition. With either, nothing else is set.
 	Deleted  bool  `json:"deleted,omitempty"`
 	Redirect int32 `json:"redirect,omitempty"`
-	// Start is the last entry that has a snapshot just before it and no record at or above LogStart
-	// before it, or 0 if there is none. End is the last committed entry.
+	// Start is the last entry that has a snapshot just before it and no record before it that is at
+	// or above both LogStart and the leader's clean point, or 0 if there is none. End is the last
+	// committed entry.
 	Start uint64 `json:"start"`
 	End   uint64 `json:"end"`
 	// LogStart and HighWatermark are the offsets as of End.
@@ -53,6 +59,10 @@ type LogRange struct {
 	// LastChecksum is the Checksum of entry Last as ReadLog encodes it, or nil if the log does not
 	// have that entry.
 	LastChecksum *uint32 `json:"last_checksum,omitempty"`
+	// Prefix is the encoded manifest of the leader's compacted prefix, if that is cleaned further than
+	// the caller's. It depends on no entry after End. The node keeps its files while the caller reads
+	// the log, until it returns another manifest.
+	Prefix []byte `json:"prefix,omitempty"`
 }
 
 // ReadLogArguments are the arguments of ReadLog.
@@ -64,7 +74,17 @@ type ReadLogArguments struct {
 	To   uint64 `json:"to,omitempty"`
 	// Snapshot selects the snapshot just before From instead.
 	Snapshot bool `json:"snapshot,omitempty"`
-	Skip     int  `json:"skip,omitempty"` // see NewChunk
+	// File selects about 1 MiB of a file of LogRange.Prefix instead.
+	File *FilePart `json:"file,omitempty"`
+	Skip int       `json:"skip,omitempty"` // see NewChunk
+}
+
+// FilePart is a position in a file of a compacted prefix.
+type FilePart struct {
+	SHA256   [sha256.Size]byte `json:"sha256"`
+	Position int64             `json:"position"`
+	// Verify makes the node check the whole file first. Otherwise the bytes are not verified.
+	Verify bool `json:"verify,omitempty"`
 }
 
 // ChunkBytesMax limits the data of a Chunk.
@@ -72,7 +92,7 @@ const ChunkBytesMax = 4 << 20
 
 // Chunk is a part of a result that may be too large for one response.
 type Chunk struct {
-	// Gone means that the log no longer has the entry or has no usable snapshot there.
+	// Gone means that the log no longer has the entry or file, or has no usable snapshot there.
 	Gone bool
 	// HasSnapshot means that there is a snapshot just before the first entry.
 	HasSnapshot bool

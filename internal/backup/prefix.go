@@ -1,0 +1,173 @@
+package backup
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/prefix"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+var errFileReplaced = unavailable(errors.New("the leader compacts records faster than they are copied"))
+
+// prefixCopy is the copy of a compacted prefix. The zero value means none. In JSON it is the
+// prefix's own manifest in base64.
+type prefixCopy struct{ prefix.Manifest }
+
+// IsZero reports whether there is no prefix.
+func (p prefixCopy) IsZero() bool { return p.CleanPoint == 0 }
+
+// MarshalText implements encoding.TextMarshaler.
+func (p prefixCopy) MarshalText() ([]byte, error) {
+	return base64.StdEncoding.AppendEncode(nil, p.AppendTo(nil)), nil
+}
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (p *prefixCopy) UnmarshalText(text []byte) error {
+	encoded, err := base64.StdEncoding.AppendDecode(nil, text)
+	if err == nil {
+		p.Manifest, err = prefix.DecodeManifest("prefix", encoded)
+	}
+	return err
+}
+
+// from returns the prefix without the records below start.
+func (p prefixCopy) from(start batch.Offset) prefixCopy {
+	if start >= p.CleanPoint {
+		return prefixCopy{}
+	}
+	p.Start = max(p.Start, start)
+	p.Files = slices.DeleteFunc(slices.Clone(p.Files), func(f prefix.File) bool { return f.Next <= start })
+	return p
+}
+
+func prefixFileName(group seglog.GroupID, f prefix.File) string {
+	return fmt.Sprintf("%016x-%x.prefix", uint64(group), f.SHA256)
+}
+
+// copyPrefix replaces the copy's prefix with the leader's encoded one. It copies only the files that
+// the directory lacks: a pass keeps those that it does not change.
+func (c *copier) copyPrefix(ctx context.Context, encoded []byte) error {
+	m, err := prefix.DecodeManifest("prefix of the leader", encoded)
+	if err != nil {
+		return fmt.Errorf("%w: %w", ErrNewerFormat, err)
+	}
+	c.log.LogStart = max(c.log.LogStart, m.Start)
+	next := prefixCopy{m}.from(c.log.LogStart)
+	for _, f := range next.Files {
+		name := prefixFileName(c.log.Group, f)
+		if _, stored := c.prefixFiles.Load(name); stored {
+			continue
+		}
+		if err := c.copyPrefixFile(ctx, f, name); err != nil {
+			return err
+		}
+		c.prefixFiles.Store(name, true)
+		c.copiedFiles++
+	}
+	c.log.Prefix = next
+	return nil
+}
+
+// copyPrefixFile copies and verifies a file, and makes its content durable.
+func (c *copier) copyPrefixFile(ctx context.Context, f prefix.File, name string) (err error) {
+	file, err := c.dir.create(c.dir.file(name))
+	if err != nil {
+		return err
+	}
+	defer func() {
+		if closeErr := file.Close(); closeErr != nil {
+			err = closeErr
+		}
+	}()
+	sum := sha256.New()
+	for at := int64(0); at < f.Bytes; {
+		part, err := c.read(ctx, adminapi.ReadLogArguments{File: &adminapi.FilePart{SHA256: f.SHA256, Position: at}})
+		if err != nil {
+			return err
+		}
+		if part.Gone {
+			c.restarts++
+			return errFileReplaced
+		}
+		if _, err := file.WriteAt(part.Data, at); err != nil {
+			return err
+		}
+		sum.Write(part.Data)
+		at += int64(len(part.Data))
+		c.Progress.Bytes.Add(int64(len(part.Data)))
+	}
+	if [sha256.Size]byte(sum.Sum(nil)) != f.SHA256 {
+		// A leader that finds its file corrupt hands the partition to another replica.
+		_, err := c.read(ctx, adminapi.ReadLogArguments{File: &adminapi.FilePart{SHA256: f.SHA256, Verify: true}})
+		return unavailable(errors.Join(fmt.Errorf("the leader's file %s does not match its SHA-256", f.Name()), err))
+	}
+	return file.SyncData()
+}
+
+// readPrefixFile writes a copied file to w, and then returns ErrCorrupt unless it was intact.
+func (d directory) readPrefixFile(ctx context.Context, group seglog.GroupID, f prefix.File, progress *Progress, w io.Writer) error {
+	path := d.file(prefixFileName(group, f))
+	file, err := d.fs.Open(path)
+	if err != nil {
+		return err
+	}
+	sum := sha256.New()
+	in := &checkedReader{ctx: ctx, in: io.NewSectionReader(file, 0, f.Bytes), progress: progress}
+	_, err = io.CopyBuffer(io.MultiWriter(sum, w), in, make([]byte, min(f.Bytes, readBufferBytes)))
+	if err == nil && [sha256.Size]byte(sum.Sum(nil)) != f.SHA256 {
+		err = fmt.Errorf("%w: %s does not match its checksum", ErrCorrupt, path)
+	}
+	return errors.Join(err, file.Close())
+}
+
+// verifyPrefix reads all files of a log's prefix.
+func (r *restorer) verifyPrefix(ctx context.Context, l *logCopy) error {
+	for _, f := range l.Prefix.Files {
+		if err := r.backup.readPrefixFile(ctx, l.Group, f, r.Progress, io.Discard); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// restorePrefix verifies a log's prefix and installs it in the replica that w has finished.
+func (r *restorer) restorePrefix(ctx context.Context, l *logCopy, w *groupWriter) error {
+	if l.Prefix.IsZero() {
+		return nil
+	}
+	store := prefix.New(prefix.Config{
+		FS: w.fs, Dir: w.groupDir(l.Group), Identity: w.id,
+		Record: func(g prefix.Generation) error { return w.state.RecordManifest(l.Group, restoredReplica, uint64(g)) },
+	})
+	defer store.Close()
+	receiver, err := store.Receive(l.Prefix.Manifest)
+	if err != nil {
+		return err
+	}
+	defer receiver.Close()
+	for _, f := range receiver.Missing() {
+		out, err := receiver.Create(f)
+		if err != nil {
+			return err
+		}
+		if err := r.backup.readPrefixFile(ctx, l.Group, f, r.Progress, out); err != nil {
+			out.Abort()
+			return err
+		}
+		if err := out.Finish(); err != nil {
+			return err
+		}
+	}
+	if err := receiver.Stage(); err != nil {
+		return err
+	}
+	return receiver.Promote()
+}
