@@ -83,6 +83,8 @@ type producedPartition struct {
 	submission partition.Submission
 	// invalid is the result if the submission is invalid and not a retry of a stored batch.
 	invalid rejection
+	// keyless has the indexes of the first records without a key, if the topic is compacted.
+	keyless []int32
 
 	// compression is the topic's, and plainBytes the uncompressed size of the records. frame holds
 	// the submitted batch. If that is a recompressed one, mem covers it.

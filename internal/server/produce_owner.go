@@ -27,9 +27,8 @@ func (k *ownerCheck) check(p *producedPartition) rejection {
 		return rejection{}
 	}
 	block := uint32(p.id.ID >> 32)
-	if block >= k.view.NextProducerIDBlock() && !k.refreshed { // another node may just have issued it
-		k.refreshed, k.confirmed = true, k.c.server.Node.Refresh(k.c.ctx) == nil
-		k.view = k.c.server.Node.Topics()
+	if block >= k.view.NextProducerIDBlock() { // another node may just have issued it
+		k.confirm()
 	}
 	owner, owned := k.view.BlockOwner(block)
 	unissued := block >= k.view.NextProducerIDBlock()
@@ -44,6 +43,15 @@ func (k *ownerCheck) check(p *producedPartition) rejection {
 		return k.deny(p.id.ID, "was not issued by this cluster")
 	}
 	return rejection{}
+}
+
+// confirm confirms the metadata, once per request, and reports whether that succeeded.
+func (k *ownerCheck) confirm() bool {
+	if !k.refreshed {
+		k.refreshed, k.confirmed = true, k.c.server.Node.Refresh(k.c.ctx) == nil
+		k.view = k.c.server.Node.Topics()
+	}
+	return k.confirmed
 }
 
 func (k *ownerCheck) deny(id batch.ProducerID, reason string) rejection {

@@ -32,6 +32,8 @@ type produceCheck struct {
 	// seen maps each partition so far to its index in the call. It stays empty for a
 	// single-partition request.
 	seen map[partitionKey]int
+	// recordErrors counts the records that the response may name.
+	recordErrors int
 }
 
 // partitionKey identifies a partition within a request.
@@ -156,12 +158,15 @@ func (k *produceCheck) partition(i int, topic *metadata.Topic, records []byte) (
 // invalid.
 func (k *produceCheck) records(p *producedPartition, replica request.Partition, records []byte, header batch.Header) {
 	status := replica.Status()
-	v, err := k.server.ValidateRecords(records, header, status.Compression)
+	v, err := k.server.ValidateRecords(records, header, &status)
 	p.partition = replica
-	p.submission = partition.Submission{Batch: records, Header: v.Header, MinTimestamp: v.MinTimestamp, Acks: k.req.Acks, Done: p}
+	p.submission = partition.Submission{Batch: records, Header: v.Header, MinTimestamp: v.MinTimestamp, Keyless: v.Keyless, Acks: k.req.Acks, Done: p}
 	switch {
 	case err == nil:
 		p.compression, p.plainBytes = status.Compression, v.PlainBytes
+		if v.Keyless && status.NeedsKeys {
+			k.keyless(p)
+		}
 	case header.Codec() == 0:
 		p.rejection = rejection{errcode.InvalidRecord, err.Error(), status.LogStart}
 	default:

@@ -26,7 +26,7 @@ func TestAppend(t *testing.T) {
 	if fault != batch.FaultNone || h != made || h.MaxTimestamp != 1700 || h.ProducerID != -1 {
 		t.Fatalf("%v: %+v", fault, h)
 	}
-	if times, err := Check(b[batch.HeaderSize:], h); err != nil || times != (Times{1700, 1700}) {
+	if times, err := Check(b[batch.HeaderSize:], h); err != nil || times != (Summary{1700, 1700, true}) {
 		t.Fatalf("%+v, %v", times, err)
 	}
 }

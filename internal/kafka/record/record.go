@@ -10,34 +10,40 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// Times holds the smallest and largest record timestamp of a batch, in Unix milliseconds. Oldest
-// ignores records without a timestamp (-1), and is math.MaxInt64 if no record has one.
-type Times struct{ Oldest, Newest int64 }
+// Summary describes the records of a batch.
+type Summary struct {
+	// Oldest and Newest are the smallest and largest timestamp, in Unix milliseconds. Oldest ignores
+	// records without a timestamp (-1), and is math.MaxInt64 if no record has one.
+	Oldest, Newest int64
+	// Keyless means that a record's key is null.
+	Keyless bool
+}
 
 // Check validates all records of a batch. plain is the uncompressed data after the header, and is
 // neither modified nor retained. The error is sent to the client; it names the invalid record,
 // counted from 0, and the problem.
-func Check(plain []byte, h batch.Header) (Times, error) {
-	times := Times{Oldest: math.MaxInt64, Newest: math.MinInt64}
+func Check(plain []byte, h batch.Header) (Summary, error) {
+	oldest, newest, keyLengths := int64(math.MaxInt64), int64(math.MinInt64), int64(0)
 	at, delta, gaps := 0, int32(-1), h.HasGaps()
 	for i := range h.Count {
 		if delta++; gaps {
 			delta = skipGap(plain, at, delta, h.LastOffsetDelta-(h.Count-1-i))
 		}
-		end, timestamp, err := next(plain, at, delta, h.BaseTimestamp)
+		end, timestamp, keyLength, err := next(plain, at, delta, h.BaseTimestamp)
 		if err != nil {
-			return times, recordError(i, h, err)
+			return Summary{}, recordError(i, h, err)
 		}
 		at = end
-		times.Newest = max(times.Newest, timestamp)
+		keyLengths |= keyLength // negative once a key is null
+		newest = max(newest, timestamp)
 		if timestamp != -1 {
-			times.Oldest = min(times.Oldest, timestamp)
+			oldest = min(oldest, timestamp)
 		}
 	}
 	if at != len(plain) {
-		return times, trailingError(plain, at, h)
+		return Summary{}, trailingError(plain, at, h)
 	}
-	return times, nil
+	return Summary{oldest, newest, keyLengths < 0}, nil
 }
 
 // Record is one record of a batch. Its slices alias the input.
@@ -62,7 +68,7 @@ func All(plain []byte, h batch.Header) iter.Seq2[Record, error] {
 			if delta++; gaps {
 				delta = skipGap(plain, at, delta, h.LastOffsetDelta-(h.Count-1-i))
 			}
-			end, timestamp, err := next(plain, at, delta, h.BaseTimestamp)
+			end, timestamp, _, err := next(plain, at, delta, h.BaseTimestamp)
 			if err != nil {
 				yield(Record{}, recordError(i, h, err))
 				return
@@ -135,16 +141,16 @@ var (
 	errHeaders = errors.New("headers are malformed or exceed the record")
 )
 
-// next validates the record at b[at], whose offset delta must be i, and returns its end position
-// and timestamp. It runs for every produced record, so it reads only what it must and inlines the
-// common one- and two-byte varints, which cuts the time to a third.
-func next(b []byte, at int, i int32, base int64) (end int, timestamp int64, err error) {
+// next validates the record at b[at], whose offset delta must be i, and returns its end position,
+// timestamp and key length. It runs for every produced record, so it reads only what it must and
+// inlines the common one- and two-byte varints, which cuts the time to a third.
+func next(b []byte, at int, i int32, base int64) (end int, timestamp, keyLength int64, err error) {
 	size, p := short(b, at)
 	if p < 0 {
 		size, p = varint(b, at)
 	}
 	if p < 0 || size < 0 || size > int64(len(b)-p) {
-		return 0, 0, errLength
+		return 0, 0, 0, errLength
 	}
 	end = p + int(size)
 	b = b[:end]
@@ -152,39 +158,40 @@ func next(b []byte, at int, i int32, base int64) (end int, timestamp int64, err 
 	timestampDelta, p := short(b, at)
 	if p < 0 {
 		if timestampDelta, p = varlong(b, at); p < 0 {
-			return 0, 0, errTime
+			return 0, 0, 0, errTime
 		}
 	}
 	at = p
 	delta, p := short(b, at)
 	if p < 0 {
 		if delta, p = varint(b, at); p < 0 {
-			return 0, 0, errOffset
+			return 0, 0, 0, errOffset
 		}
 	}
 	n, at := short(b, p)
 	if at < 0 {
 		n, at = varint(b, p)
 	}
+	keyLength = n
 	if p = skipBytes(b, n, at); p < 0 {
-		return 0, 0, errKey
+		return 0, 0, 0, errKey
 	}
 	if n, at = short(b, p); at < 0 {
 		n, at = varint(b, p)
 	}
 	if at = skipBytes(b, n, at); at < 0 {
-		return 0, 0, errValue
+		return 0, 0, 0, errValue
 	}
 	timestamp = base + timestampDelta
 	switch {
 	case delta != int64(i):
-		return 0, 0, fmt.Errorf("expected offset delta %d, got %d", i, delta)
+		return 0, 0, 0, fmt.Errorf("expected offset delta %d, got %d", i, delta)
 	case (timestamp < base) != (timestampDelta < 0):
-		return 0, 0, fmt.Errorf("timestamp is out of range: delta %d ms from base timestamp %d", timestampDelta, base)
+		return 0, 0, 0, fmt.Errorf("timestamp is out of range: delta %d ms from base timestamp %d", timestampDelta, base)
 	case at+1 == end && b[at] == 0: // no headers
-		return end, timestamp, nil
+		return end, timestamp, keyLength, nil
 	default:
-		return end, timestamp, checkHeaders(b, at)
+		return end, timestamp, keyLength, checkHeaders(b, at)
 	}
 }
 

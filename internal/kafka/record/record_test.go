@@ -45,7 +45,7 @@ func sampleRecords() []kmsg.Record {
 func TestAll(t *testing.T) {
 	plain, h := encode(sampleRecords()...), headerFor(3, 100)
 	times, err := Check(plain, h)
-	if want := (Times{97, 5100}); err != nil || times != want {
+	if want := (Summary{97, 5100, true}); err != nil || times != want {
 		t.Fatalf("times %+v, %v, want %+v", times, err, want)
 	}
 	var got []string
@@ -78,13 +78,13 @@ func TestRecordsWithoutTime(t *testing.T) {
 	for _, c := range []struct {
 		base   int64
 		deltas []int64
-		want   Times
+		want   Summary
 	}{
-		{-1, []int64{0, 0}, Times{math.MaxInt64, -1}},
-		{-1, []int64{0, 11, 6}, Times{5, 10}},
-		{7, []int64{0, -8}, Times{7, 7}},
-		{math.MaxInt64, []int64{0, math.MinInt64}, Times{math.MaxInt64, math.MaxInt64}},
-		{math.MinInt64, []int64{0, math.MaxInt64}, Times{math.MinInt64, -1}},
+		{-1, []int64{0, 0}, Summary{math.MaxInt64, -1, true}},
+		{-1, []int64{0, 11, 6}, Summary{5, 10, true}},
+		{7, []int64{0, -8}, Summary{7, 7, true}},
+		{math.MaxInt64, []int64{0, math.MinInt64}, Summary{math.MaxInt64, math.MaxInt64, true}},
+		{math.MinInt64, []int64{0, math.MaxInt64}, Summary{math.MinInt64, -1, true}},
 	} {
 		var records []kmsg.Record
 		for i, d := range c.deltas {

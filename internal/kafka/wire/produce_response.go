@@ -19,6 +19,14 @@ type ProduceResult struct {
 	Message string
 	// Leader is the current leader, set if the client's is out of date (v10+, KIP-951).
 	Leader CurrentLeader
+	// RecordErrors names the records for which the whole batch was rejected (v8+, KIP-467).
+	RecordErrors RecordErrors
+}
+
+// RecordErrors are the invalid records of a batch, counted from 0, which all get one message.
+type RecordErrors struct {
+	Indexes []int32
+	Message string
 }
 
 // ProduceEncoder appends the body of a Produce response, v0 to v13, to Dst. Call Begin; then Topic,
@@ -58,8 +66,11 @@ func (e *ProduceEncoder) Partition(r ProduceResult) {
 		dst = binary.BigEndian.AppendUint64(dst, uint64(r.LogStartOffset))
 	}
 	if e.Version >= 8 {
-		// no per-record errors: a batch is accepted or rejected whole
-		dst = appendArrayLength(dst, 0, e.flexible())
+		dst = appendArrayLength(dst, len(r.RecordErrors.Indexes), e.flexible())
+		for _, index := range r.RecordErrors.Indexes {
+			dst = binary.BigEndian.AppendUint32(dst, uint32(index))
+			dst = appendNoTags(appendMessage(dst, r.RecordErrors.Message, e.flexible()), e.flexible())
+		}
 		dst = appendMessage(dst, r.Message, e.flexible())
 	}
 	if e.Version >= produceLeaderVersionMin && r.Leader != (CurrentLeader{}) {

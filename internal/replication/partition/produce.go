@@ -213,9 +213,9 @@ func (p *stateMachine) admit(now time.Time, s *Submission) {
 	p.stageBatch(now, s, id, d)
 }
 
-// validate checks a new batch against the size and timestamp limits. A retry fails the same way
-// until the settings change or, for a timestamp, time passes. As in Kafka, timestamps that
-// logAppendTime replaces have no limits.
+// validate checks a new batch against the cleanup policy and the size and timestamp limits. A retry
+// fails the same way until the settings change or, for a timestamp, time passes. As in Kafka,
+// timestamps that logAppendTime replaces have no limits.
 func (settings *Settings) validate(s *Submission, now time.Time, logAppendTime bool) error {
 	wall, newest := now.UnixMilli(), s.Header.MaxTimestamp
 	switch {
@@ -223,6 +223,8 @@ func (settings *Settings) validate(s *Submission, now time.Time, logAppendTime b
 		return ErrInvalid
 	case s.Header.Size > settings.MaxMessageBytes:
 		return fmt.Errorf("%w: expected at most %d bytes", ErrTooLarge, settings.MaxMessageBytes)
+	case s.Keyless && settings.Compaction.Compact:
+		return ErrKeyless
 	case logAppendTime:
 		return nil
 	case newest > wall && newest-wall > settings.TimestampAfterMax:

@@ -35,7 +35,7 @@ type Replica struct {
 	readOnly *readOnlyLog
 
 	mu          sync.Mutex
-	status      Status           // without OldestIdle and Compression
+	status      Status           // without OldestIdle, Compression and NeedsKeys
 	settings    *Settings        // the latest, which the loop may not have yet
 	oldestUse   time.Time        // zero if no producer can be evicted
 	fresh       seglog.Freshness // written only by the loop goroutine
@@ -125,7 +125,7 @@ func (p *Replica) Status() Status {
 	p.mu.Lock()
 	s, used := p.status, p.oldestUse
 	if p.settings != nil {
-		s.Compression = p.settings.Compression
+		s.Compression, s.NeedsKeys = p.settings.Compression, p.settings.Compaction.Compact
 	}
 	p.mu.Unlock()
 	if !used.IsZero() {

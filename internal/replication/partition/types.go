@@ -25,6 +25,9 @@ var (
 	// message.timestamp.after.max.ms, and the batch is not a retry of a stored batch (Kafka error
 	// code 32).
 	ErrTimestamp = errors.New("timestamp out of bounds")
+	// ErrKeyless means that the topic is compacted, Submission.Keyless is set, and the batch is not a
+	// retry of a stored batch (Kafka error code 87).
+	ErrKeyless = errors.New("a compacted topic accepts no record without a key")
 	// ErrInvalid means that Submission.Invalid is set and the batch is not a retry of a stored
 	// batch. The submitter has the reason and the Kafka error code.
 	ErrInvalid = errors.New("invalid batch")
@@ -73,6 +76,8 @@ type Submission struct {
 	// raftgroup.ErrNotLeader. It fences a writer whose view of the log predates another leader's
 	// writes.
 	Term batch.Term
+	// Keyless means that a record has no key, which a compacted topic does not allow.
+	Keyless bool
 	// Invalid means that the batch must not be stored. A retry of a stored batch is still
 	// acknowledged; any other fails with ErrInvalid.
 	Invalid bool
@@ -155,6 +160,8 @@ type Status struct {
 	Withholding bool
 	// Compression is from the latest Settings. The submitter of a batch applies it.
 	Compression Compression
+	// NeedsKeys is Compaction.Compact of the latest Settings.
+	NeedsKeys bool
 }
 
 // Compression is a topic's compression.type with the level of that codec. The zero value is

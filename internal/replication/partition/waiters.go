@@ -53,7 +53,8 @@ func (p *Replica) Cancel(s *Submission) {
 func (s *Submission) Detach() *Submission {
 	c := &Submission{
 		Batch: bytes.Clone(s.Batch), Header: s.Header, MinTimestamp: s.MinTimestamp, Acks: s.Acks, Term: s.Term, Invalid: s.Invalid,
-		Claim: s.Claim, StoredLate: s.StoredLate, Done: detached{},
+		Keyless: s.Keyless,
+		Claim:   s.Claim, StoredLate: s.StoredLate, Done: detached{},
 	}
 	c.canceled.Store(true)
 	return c

@@ -6,6 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/partition"
@@ -26,10 +27,14 @@ func (h *Handler) DeleteRecords(c *request.Call, req *kmsg.DeleteRecordsRequest)
 		partitions += len(req.Topics[i].Partitions)
 	}
 	deletions := make([]recordDeletion, 0, partitions)
+	broker := h.layers(find.View).Values()
 	for i := range req.Topics {
 		found := find.ByName(req.Topics[i].Topic)
+		forbidden := found != nil && broker.ForTopic(found.Settings).CleanupPolicy == settings.PolicyCompact
 		for _, p := range req.Topics[i].Partitions {
-			deletions = append(deletions, recordDeletion{topic: found, code: find.Failure(found, errcode.RequestTimedOut), index: p.Partition, before: batch.Offset(p.Offset)})
+			deletions = append(deletions, recordDeletion{
+				topic: found, code: find.Failure(found, errcode.RequestTimedOut), index: p.Partition, before: batch.Offset(p.Offset), forbidden: forbidden,
+			})
 		}
 	}
 	request.Parallel(len(deletions), func(i int) { deletions[i].execute(ctx, h) })
@@ -51,11 +56,13 @@ func (h *Handler) DeleteRecords(c *request.Call, req *kmsg.DeleteRecordsRequest)
 
 // recordDeletion is the request to advance one partition's log start offset.
 type recordDeletion struct {
-	topic    *metadata.Topic // nil if not found
-	index    int32
-	before   batch.Offset
-	code     errcode.Code
-	logStart batch.Offset
+	topic  *metadata.Topic // nil if not found
+	index  int32
+	before batch.Offset
+	// forbidden means that the topic is only compacted. As in Kafka, an empty policy allows deletion.
+	forbidden bool
+	code      errcode.Code
+	logStart  batch.Offset
 }
 
 func (t *recordDeletion) execute(ctx context.Context, h *Handler) {
@@ -68,6 +75,10 @@ func (t *recordDeletion) execute(ctx context.Context, h *Handler) {
 	}
 	if metadata.IsInternal(t.topic.Name) {
 		t.code = errcode.InvalidTopic
+		return
+	}
+	if t.forbidden {
+		t.code = errcode.PolicyViolation
 		return
 	}
 	if ctx.Err() != nil { // the partitions that remain must not all start at once

@@ -126,6 +126,7 @@ var errorCodes = []struct {
 	{raftgroup.ErrNotLeader, NotLeaderOrFollower},
 	{partition.ErrTooLarge, MessageTooLarge},
 	{partition.ErrTimestamp, InvalidTimestamp},
+	{partition.ErrKeyless, InvalidRecord},
 	{partition.ErrInvalid, InvalidRecord},
 	{raftgroup.ErrOffline, StorageError},
 	{partition.ErrCorrupt, StorageError},

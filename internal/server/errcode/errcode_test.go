@@ -100,6 +100,8 @@ func TestEveryErrorHasACode(t *testing.T) {
 	}{
 		"raftgroup.ErrNotLeader":           {raftgroup.ErrNotLeader, 6},
 		"partition.ErrTooLarge":            {partition.ErrTooLarge, 10},
+		"partition.ErrInterrupted":         {partition.ErrInterrupted, none},
+		"partition.ErrKeyless":             {partition.ErrKeyless, 87},
 		"partition.ErrTimestamp":           {partition.ErrTimestamp, 32},
 		"partition.ErrInvalid":             {partition.ErrInvalid, 87},
 		"raftgroup.ErrOffline":             {raftgroup.ErrOffline, 56},

@@ -39,6 +39,7 @@ var errorLabels = []struct {
 }{
 	{partition.ErrTooLarge, batchLabels{"refused", "too_large"}},
 	{partition.ErrTimestamp, batchLabels{"refused", "invalid_timestamp"}},
+	{partition.ErrKeyless, batchLabels{"refused", "invalid_record"}},
 	{raftgroup.ErrLeadershipLost, batchLabels{"uncertain", "leadership_lost"}},
 	{raftgroup.ErrStopped, batchLabels{"uncertain", "stopped"}},
 	{partition.ErrCanceled, batchLabels{"uncertain", "timed_out"}},

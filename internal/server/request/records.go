@@ -75,38 +75,40 @@ func (f *Decompressors) run(decode decodeFunc, b []byte, h batch.Header, use fun
 // Validated describes a batch that has passed ValidateRecords.
 type Validated struct {
 	Header batch.Header
-	// MinTimestamp is the smallest timestamp, as defined by record.Times.
+	// MinTimestamp is the smallest timestamp, as defined by record.Summary.
 	MinTimestamp int64
 	// PlainBytes is the uncompressed size of the records, or 0 if they were not decompressed.
 	PlainBytes int
+	// Keyless means that a record without a key was found.
+	Keyless bool
 }
 
-// ValidateRecords checks the records of a produced batch for a topic with the given compression. An
+// ValidateRecords checks the records of a produced batch for a partition with the given status. An
 // error is meant for the client and is not retriable. Config.NoCompressedCheck leaves only
-// record.CheckFormat of a compressed batch, unless the batch must be recompressed.
+// record.CheckFormat of a compressed batch, unless the batch must be recompressed or needs keys.
 //
 // Like Kafka, it corrects a wrong max timestamp in b instead of rejecting it, since some clients
 // always send -1. Retention and timestamp lookups rely on that field: a wrong value would keep data
 // forever or hide it.
-func (e *Env) ValidateRecords(b []byte, h batch.Header, topic partition.Compression) (Validated, error) {
+func (e *Env) ValidateRecords(b []byte, h batch.Header, status *partition.Status) (Validated, error) {
 	v := Validated{Header: h, MinTimestamp: h.BaseTimestamp}
 	if err := record.CheckFormat(h, b[batch.HeaderSize:]); err != nil {
 		return v, err
 	}
-	if h.Codec() != 0 && e.Config.NoCompressedCheck && !MustRecompress(h, topic) {
+	if h.Codec() != 0 && e.Config.NoCompressedCheck && !status.NeedsKeys && !MustRecompress(h, status.Compression) {
 		if v.MinTimestamp == -1 { // the first record has no timestamp
 			v.MinTimestamp = math.MaxInt64
 		}
 		return v, nil
 	}
-	var times record.Times
+	var summary record.Summary
 	err := e.Decompressors.run((*record.Decompressor).DecompressProduced, b, h, func(plain []byte) (err error) {
 		v.PlainBytes = len(plain)
-		times, err = record.Check(plain, h)
+		summary, err = record.Check(plain, h)
 		return err
 	})
-	if v.MinTimestamp = times.Oldest; err == nil && times.Newest != h.MaxTimestamp {
-		v.Header = batch.SetMaxTimestamp(b, times.Newest)
+	if v.MinTimestamp, v.Keyless = summary.Oldest, summary.Keyless; err == nil && summary.Newest != h.MaxTimestamp {
+		v.Header = batch.SetMaxTimestamp(b, summary.Newest)
 	}
 	return v, err
 }

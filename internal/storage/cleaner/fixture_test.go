@@ -77,7 +77,7 @@ func rowsOf(t testing.TB, b []byte) (rows []row) {
 	h, err := batch.CheckCompacted(b)
 	must(t, err)
 	plain, err := testDecompressor.Decompress(h, b[batch.HeaderSize:])
-	var times record.Times
+	var times record.Summary
 	if err == nil {
 		times, err = record.Check(plain, h)
 	}

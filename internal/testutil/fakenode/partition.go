@@ -198,6 +198,8 @@ func (p *Partition) Finish(n int) {
 		ack := partition.Ack{Base: p.State.NextOffset, LogStart: p.State.LogStart}
 		if s.Invalid {
 			ack.Base, ack.Err = -1, partition.ErrInvalid
+		} else if s.Keyless && p.State.NeedsKeys {
+			ack.Base, ack.Err = -1, partition.ErrKeyless
 		} else if p.AckFunc != nil {
 			ack = p.AckFunc(s.Header)
 		}

@@ -39,15 +39,16 @@ const (
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // Batch is a record batch to encode, or a decoded one. Records holds only the values: encoded
-// records have a null key and no headers.
+// records have no headers, and a null key unless Keys has one.
 type Batch struct {
 	BaseOffset batch.Offset     // 0 in a batch that a client sends
 	Term       int32            // partitionLeaderEpoch: -1 in a batch that a client sends
 	ProducerID batch.ProducerID // with Epoch and Sequence; all -1 for a batch without idempotence
 	Epoch      batch.Epoch
 	Sequence   batch.Sequence
-	Timestamp  int64   // ms, of every record
-	Times      []int64 // ms, per record, overrides Timestamp; not decoded
+	Timestamp  int64    // ms, of every record
+	Times      []int64  // ms, per record, overrides Timestamp; not decoded
+	Keys       [][]byte // of the first records; not decoded
 	Records    [][]byte
 	Raw        []byte // the bytes as read; ignored by Bytes
 }
@@ -87,7 +88,11 @@ func (b Batch) Bytes() []byte {
 		record = append(record[:0], 0)                          // attributes
 		record = binary.AppendVarint(record, times[i]-times[0]) // timestamp delta
 		record = binary.AppendVarint(record, int64(i))          // offset delta
-		record = binary.AppendVarint(record, -1)                // no key
+		if i < len(b.Keys) && b.Keys[i] != nil {
+			record = append(binary.AppendVarint(record, int64(len(b.Keys[i]))), b.Keys[i]...)
+		} else {
+			record = binary.AppendVarint(record, -1)
+		}
 		record = binary.AppendVarint(record, int64(len(value)))
 		record = append(record, value...)
 		record = binary.AppendVarint(record, 0) // no headers
