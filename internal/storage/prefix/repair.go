@@ -19,8 +19,9 @@ const (
 
 // Repair durably replaces the manifest with one that lists only intact batches, so that the gaps of
 // Inspect look like those of compaction. It raises the start and the clean point to at least the
-// given offsets. Each corrupt file is first copied to a quarantine file. The Salvage must not be used
-// afterward. After an error or a crash the prefix is either repaired or as it was.
+// given offsets, and extends the last batch as Store.Cut does. Each corrupt file is first copied to a
+// quarantine file. The Salvage must not be used afterward. After an error or a crash the prefix is
+// either repaired or as it was.
 func (s *Salvage) Repair(start, cleanPoint batch.Offset) error {
 	if err := s.repair(start, cleanPoint); err != nil {
 		return fmt.Errorf("repair compacted prefix: %w", err)
@@ -57,11 +58,15 @@ func (s *Salvage) repair(start, cleanPoint batch.Offset) error {
 			return err
 		}
 	}
+	m, err := pass.extend(m.trimmed(start))
+	if err != nil {
+		return err
+	}
 	return store.change(func() error {
 		if err := store.syncDir(); err != nil { // quarantine files, and names found without a manifest
 			return err
 		}
-		return pass.commit(m.trimmed(start), nil)
+		return pass.commit(m, nil)
 	})
 }
 

@@ -137,6 +137,8 @@ type Inspection struct {
 	// Files, Bytes and Records count what the manifest lists. Without it they count the intact files.
 	Files          int
 	Bytes, Records int64
+	// IntactEnd is the offset after the last intact batch, or 0.
+	IntactEnd batch.Offset
 	// ManifestLost reports that the files were found without a manifest, so nothing shows whether one
 	// is missing.
 	ManifestLost bool
@@ -161,6 +163,9 @@ func (s *Salvage) Inspect() (Inspection, error) {
 		}
 		if v.file.Bytes > 0 {
 			found.Files, found.Bytes, found.Records = found.Files+1, found.Bytes+v.file.Bytes, found.Records+v.file.Records
+		}
+		if len(v.blocks) > 0 {
+			found.IntactEnd = v.blocks[len(v.blocks)-1].next
 		}
 		found.Findings = append(found.Findings, v.findings...)
 		for _, g := range clipGaps(v.gaps, m.Start, m.CleanPoint) {

@@ -159,8 +159,8 @@ func TestUnreadableBlockIsAGap(t *testing.T) {
 	check(t, s.Repair(15, 250))
 	repaired := openOn(t, disk)
 	wantBases(t, repaired, 20, 30, 40, 50, 100, 110, 120)
-	if m := repaired.Manifest(); m.Start != 15 || m.CleanPoint != 250 {
-		t.Fatalf("manifest = %+v, want start 15 and clean point 250", m)
+	if m := repaired.Manifest(); m.Start != 15 || m.CleanPoint != 250 || m.Files[1].Next != 250 {
+		t.Fatalf("manifest = %+v, want start 15 and batches up to the clean point 250", m)
 	}
 }
 

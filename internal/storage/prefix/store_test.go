@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
@@ -136,14 +137,35 @@ func TestCutLowersEverythingToTheEnd(t *testing.T) {
 	check(t, errors.Join(err, p.Publish(Change{Add: []File{f}, Start: 5, CleanPoint: 50, Floor: 40}), s.Cut(31)))
 	wantError(t, p.Publish(Change{CleanPoint: 60}), ErrSuperseded)
 	wantBases(t, s, 10, 20)
-	if m := s.Manifest(); m.Start != 5 || m.CleanPoint != 31 || m.Floor != 31 || m.Files[0].OldestTombstone != 21 || m.Files[0].MaxTimestamp != 20 {
+	if m := s.Manifest(); m.Start != 5 || m.CleanPoint != 31 || m.Floor != 31 || m.Files[0].OldestTombstone != 21 || m.Files[0].Next != 31 {
 		t.Fatalf("manifest = %+v", m)
+	}
+	check(t, s.Cut(8))
+	if m := s.Manifest(); m.Start != 8 || m.CleanPoint != 8 {
+		t.Fatalf("manifest = %+v, want the start at the clean point", m)
 	}
 	check(t, s.Cut(2))
 	if m := openOn(t, disk).Manifest(); m.Start != 2 || m.CleanPoint != 2 || len(m.Files) > 0 {
 		t.Fatalf("manifest = %+v, want an empty one at offset 2", m)
 	}
 	wantOnlyListed(t, disk, s)
+}
+
+func TestCutBetweenFilesExtendsTheLastBatch(t *testing.T) {
+	disk := threeFiles(t)
+	s := openOn(t, disk)
+	before, err := s.Digest(0, 80)
+	check(t, errors.Join(err, s.CheckCut(80)))
+	wantOnlyListed(t, disk, s)
+	check(t, s.Cut(80))
+	wantOnlyListed(t, disk, s)
+	data, _, err := s.Read(nil, 79, noLimit, 1000, true)
+	check(t, err)
+	h, err := batch.CheckCompacted(data)
+	check(t, err)
+	if after, err := s.Digest(0, 80); h.BaseOffset != 50 || h.NextOffset() != 80 || after != before || err != nil {
+		t.Fatalf("last batch = %+v, digest equal: %t, %v", h, after == before, err)
+	}
 }
 
 func TestTransferResumesAndSupersedesPasses(t *testing.T) {

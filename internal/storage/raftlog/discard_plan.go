@@ -34,7 +34,7 @@ func (i *Inspection) planPrefixRepair(cfg Config) {
 		return
 	}
 	end := i.Log.NextOffset
-	i.Loss = Loss{Head: OffsetRange{i.LogStart, i.LogStart}, Tail: OffsetRange{end, end}, Gaps: i.gapsBefore(0)}
+	i.Loss = Loss{Head: i.headBefore(0), Tail: OffsetRange{end, end}, Gaps: i.gapsBefore(0)}
 	i.Salvageable, i.plan.onlyPrefix = true, true
 }
 
@@ -194,7 +194,7 @@ func (i *Inspection) loss() Loss {
 	s := i.plan
 	newest, _ := i.validSnapshot(i.newestValid())
 	loss := Loss{
-		Head: OffsetRange{i.LogStart, max(i.LogStart, i.startBefore(s.run.FirstOffset))},
+		Head: i.headBefore(s.run.FirstOffset),
 		Gaps: i.gapsBefore(s.run.FirstOffset),
 		Tail: OffsetRange{s.run.NextOffset, max(s.run.NextOffset, i.Log.NextOffset, newest.NextOffset)},
 	}

@@ -21,7 +21,7 @@ const ForcedTermJump = 1000
 //
 // The new term is 1,000 above both the replica's own and seen, the highest that the caller knows
 // of. A partition's log ends with an entry of KindRaiseWatermarks, because an unknown producer may
-// have written the lost batches. Its compacted prefix is cut at the end of the log.
+// have written the lost batches. A compacted prefix that is ahead of the log is cut.
 //
 // It returns the errors of OpenGroup, and writes an intent that release 0.1.0 cannot read. After a
 // crash or an error the group is either unchanged, or OpenGroup finishes the work. Repeating the
@@ -31,7 +31,7 @@ func ForceSoleVoter(cfg Config, seen batch.Term) error {
 	if err != nil {
 		return err
 	}
-	if err = errors.Join(l.prefix.CheckCut(l.segments.NextOffset()), l.Close()); err == nil {
+	if err = errors.Join(l.prefix.CheckCut(l.prefixCut()), l.Close()); err == nil {
 		err = force(cfg, max(l.hard.GetTerm(), uint64(max(seen, 0)))+ForcedTermJump)
 	}
 	if err != nil {
@@ -61,7 +61,7 @@ func executeForce(cfg Config, term batch.Term) error {
 	}
 	l := &Log{cfg: cfg, group: group}
 	if _, err = l.load(); err == nil {
-		err = l.cutPrefix()
+		err = l.prefix.Cut(l.prefixCut())
 	}
 	if err == nil {
 		err = l.appendForced(term)

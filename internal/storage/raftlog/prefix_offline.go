@@ -29,9 +29,9 @@ func (i *Inspection) readPrefix(cfg Config) (err error) {
 	return err
 }
 
-// hasPrefix reports whether the prefix serves offsets. A log that loses its beginning then leaves a
-// gap after the prefix, and the log start stays.
-func (i *Inspection) hasPrefix() bool { return i.Prefix.CleanPoint > i.LogStart }
+// hasPrefix reports whether the prefix has an intact batch to serve. Other losses then become gaps,
+// and the log start stays.
+func (i *Inspection) hasPrefix() bool { return i.Prefix.IntactEnd > i.LogStart }
 
 // neededFrom returns the offset from which only the segments have the records.
 func (i *Inspection) neededFrom() batch.Offset { return max(i.LogStart, i.Prefix.CleanPoint) }
@@ -42,6 +42,14 @@ func (i *Inspection) startBefore(first batch.Offset) batch.Offset {
 		return min(i.LogStart, first)
 	}
 	return first
+}
+
+// headBefore returns the offsets that the log start passes if the segments start at offset first.
+func (i *Inspection) headBefore(first batch.Offset) OffsetRange {
+	if i.hasPrefix() {
+		return OffsetRange{i.LogStart, i.LogStart}
+	}
+	return OffsetRange{i.LogStart, max(i.neededFrom(), first)}
 }
 
 // gapsBefore returns the offsets that the prefix loses, and those between it and segments that start
@@ -76,6 +84,14 @@ func (i *Inspection) repairPrefix() error {
 	return i.salvage.Repair(i.LogStart, cleanPoint)
 }
 
-// cutPrefix durably cuts the prefix at the end of the log, whose next records take the offsets beyond
-// it. A prefix is ahead of its log after an install, until the entries have followed.
-func (l *Log) cutPrefix() error { return l.prefix.Cut(l.segments.NextOffset()) }
+// prefixCut returns the offset at which to cut the prefix, so that the log's next records can take the
+// offsets after its end. A prefix is ahead of its log after an install, until the entries have
+// followed. It then gives way to all of the segments, which still have the records that were removed
+// for the newer ones beyond the end.
+func (l *Log) prefixCut() batch.Offset {
+	m, end := l.prefix.Manifest(), l.segments.NextOffset()
+	if m.CleanPoint <= end {
+		return end
+	}
+	return min(max(l.segments.FirstOffset(), m.Start), end)
+}

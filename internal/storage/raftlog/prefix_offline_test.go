@@ -73,7 +73,8 @@ func servedOffsets(t *testing.T, cfg Config, what string) (start batch.Offset, o
 		offsets = append(offsets, h.BaseOffset)
 		return nil
 	}))
-	if m.CleanPoint > l.segments.NextOffset() || l.FirstOffset() > start {
+	endsShort := start < m.CleanPoint && (len(m.Files) == 0 || m.Files[len(m.Files)-1].Next < m.CleanPoint)
+	if endsShort || m.CleanPoint > l.segments.NextOffset() || l.FirstOffset() > start {
 		t.Fatalf("%s: prefix %+v does not fit segments %+v and log start %d", what, m, l.segments.Segments(), start)
 	}
 	for offset := max(start, m.CleanPoint); offset < l.segments.NextOffset(); offset++ {
@@ -127,6 +128,7 @@ func (p *closedGroup) compactedCases(t *testing.T) []compactedCase {
 		{"corrupt entry below the clean point", flip(segment(4), seglog.HeaderBytes+65), nil, all},
 		{"corrupt entry above the clean point", flip(segment(4), -3), []OffsetRange{{14, 15}}, all},
 		{"missing segments and file", remove(segment(4), segment(5), p.prefixFile(12)), []OffsetRange{{12, 18}}, all},
+		{"all files missing", remove(p.prefixFile(1), p.prefixFile(7), p.prefixFile(12)), nil, OffsetRange{14, 21}},
 		{"corrupt tail", flip(segment(6), seglog.HeaderBytes+65), nil, OffsetRange{2, 18}},
 		{"no log after the clean point", p.withoutLogAfter(t, 4), nil, OffsetRange{2, 14}},
 	}
@@ -158,7 +160,7 @@ func TestDiscardInCompactedGroupSurvivesEveryCrash(t *testing.T) {
 	p := newCompactedGroup(t)
 	for _, c := range p.compactedCases(t) {
 		i := p.inspect(t, c.disk, boot1)
-		if !i.Salvageable || !slices.Equal(i.Loss.Gaps, c.gaps) || i.Loss.Kept() != c.kept || i.Loss.Head.Len() > 0 {
+		if !i.Salvageable || !slices.Equal(i.Loss.Gaps, c.gaps) || i.Loss.Kept() != c.kept {
 			t.Fatalf("%s: salvageable %t with loss %+v, want gaps %v in %v", c.name, i.Salvageable, i.Loss, c.gaps, c.kept)
 		}
 		check := func(disk *memfs.FS, boot [16]byte, op errfs.Op) {
@@ -235,7 +237,7 @@ func TestReadOnlyLogServesThePrefix(t *testing.T) {
 			read, err := l.Read(nil, offset, 1, true)
 			h, _ := batch.ParseHeader(read)
 			_, corrupt := errors.AsType[*seglog.CorruptionError](err)
-			lost := offset >= c.kept.Next || slices.ContainsFunc(c.gaps, func(g OffsetRange) bool { return g.First <= offset && offset < g.Next })
+			lost := offset < c.kept.First || offset >= c.kept.Next || slices.ContainsFunc(c.gaps, func(g OffsetRange) bool { return g.First <= offset && offset < g.Next })
 			if served := err == nil && h.BaseOffset == offset; !served && (!lost || !corrupt) {
 				t.Errorf("%s: read at %d = offset %d, %v", c.name, offset, h.BaseOffset, err)
 			}
@@ -264,7 +266,7 @@ func TestForceCutsThePrefixInsideItsIntent(t *testing.T) {
 		defer l.Close()
 		m, want := l.Prefix().Manifest(), []batch.Offset{30, 30}
 		if l.hard.GetTerm() > ForcedTermJump {
-			want = []batch.Offset{21, 21}
+			want = []batch.Offset{12, 12}
 		}
 		if got := []batch.Offset{m.CleanPoint, m.Files[len(m.Files)-1].Next}; !slices.Equal(got, want) || l.Prefix().Verify(nil) != nil {
 			t.Fatalf("before %v: in term %d the clean point and the end of the files are %v, want %v", op, l.hard.GetTerm(), got, want)
@@ -272,7 +274,7 @@ func TestForceCutsThePrefixInsideItsIntent(t *testing.T) {
 	}
 	must(t, ForceSoleVoter(p.on(t, errfs.Wrap(p.disk, p.atEachCrash(p.disk, check)), boot1), 0))
 	_, got := servedOffsets(t, p.on(t, p.disk.CrashClone(0, nil), boot2), "forced")
-	if want := []batch.Offset{2, 4, 5, 7, 10, 12, 13, 16, 20}; !slices.Equal(got, want) {
+	if want := compactedOffsets; !slices.Equal(got, want) {
 		t.Fatalf("offsets = %v, want %v", got, want)
 	}
 }
@@ -280,7 +282,7 @@ func TestForceCutsThePrefixInsideItsIntent(t *testing.T) {
 // An intent that cannot be completed would keep the replica from ever opening.
 func TestForceRejectsACorruptPrefixBeforeItsIntent(t *testing.T) {
 	p := withPrefixAhead(t)
-	cfg := p.on(t, p.change(t, p.prefixFile(16), func(b []byte) []byte { b[100] ^= 1; return b }), boot1)
+	cfg := p.on(t, p.change(t, p.prefixFile(7), func(b []byte) []byte { b[100] ^= 1; return b }), boot1)
 	_, corrupt := errors.AsType[*seglog.CorruptionError](ForceSoleVoter(cfg, 0))
 	if pending := Inspect(cfg).PendingIntent; !corrupt || pending != "" {
 		t.Fatalf("corruption reported: %t; pending intent: %q", corrupt, pending)
