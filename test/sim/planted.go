@@ -35,6 +35,9 @@ func allBugs() (bugs []bug) {
 	for _, b := range moveBugs {
 		bugs = append(bugs, moveBug{b})
 	}
+	for _, b := range compactionBugs {
+		bugs = append(bugs, compactionBug{b})
+	}
 	for _, b := range nodeBugs {
 		bugs = append(bugs, b)
 	}

@@ -81,6 +81,7 @@ func (w *world) addClients(spec *groupSpec) {
 	}
 	w.every(5*w.swarm.Think, func() { w.read(spec) })
 	w.every(5*w.swarm.Think, func() { w.readIndex(spec) })
+	w.every(w.swarm.Restore, func() { w.restore(spec) })
 	w.every(w.swarm.Delete, func() { w.deleteRecords(spec) })
 }
 
@@ -141,11 +142,15 @@ func (c *producer) produce() {
 	c.transmit(s)
 }
 
-// encode builds a batch. Partitions do not decode records, so the payload is just the first
-// record's value.
+// encode builds a batch. Only compaction decodes records, so without it the payload is just the
+// first record's value.
 func (c *producer) encode(first history.Value, count int32) []byte {
 	b := make([]byte, batch.HeaderSize, batch.HeaderSize+400)
-	b = history.AppendPayload(b, first, history.MinPayloadSize+c.world.rng.IntN(200))
+	if c.world.compacting() {
+		b = c.world.appendKeyed(b, first, count)
+	} else {
+		b = history.AppendPayload(b, first, history.MinPayloadSize+c.world.rng.IntN(200))
+	}
 	now := c.world.nodes[0].clock.Now().UnixMilli()
 	base, newest := now, now
 	if c.world.swarm.Untimed { // the ledger reads the virtual time from the base timestamp

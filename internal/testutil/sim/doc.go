@@ -24,6 +24,10 @@
 // Most seeds have a write-ahead log of small files, with faults aimed at its writes, checkpoints and
 // replays (wal.go).
 //
+// With every fifth seed the partitions are compacted. Records have keys, and some are tombstones
+// (compaction.go). Passes run step by step between the other events, with faults aimed at them, and
+// cleaners pause while their nodes lead (cleaner.go).
+//
 // Invariants, checked from outside the system:
 //
 //  1. Every acknowledged batch is stored at its offset, once and in order, and nothing else is
@@ -49,4 +53,11 @@
 //  17. A replica starts at most one membership behind its log, and forgets none in a clean stop.
 //  18. A round commits only in its own term, a proof is a new entry, and no report of an old
 //     revision is accepted.
+//  19. A replica's prefix and segments cover all offsets from the committed log start offset.
+//  20. A record is missing only for a newer one of its key below the committed target, or as a
+//     tombstone below the committed floor. No value outlives its tombstone.
+//  21. A fully cleaned prefix holds exactly the surviving records. After healing every tombstone
+//     expires, and all replicas have the same digest.
+//  22. A consumer that reaches the log end within delete.retention.ms gets the tombstone of every
+//     deleted key whose value it got, whichever replicas it reads from (restorer.go).
 package sim

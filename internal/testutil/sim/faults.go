@@ -55,6 +55,8 @@ func (w *world) plan() {
 	w.every(s.Leap, func() { w.leap(w.victim()) })
 	w.every(s.Rest, w.rest)
 	w.every(s.Lull, w.lull)
+	w.every(s.Compact, w.checkCompaction)
+	w.every(s.SlowCleaner, w.slowCleaner)
 	w.every(s.Retain, func() { w.scheduleMaintenance(raftgroup.TaskRetention) })
 	w.every(s.Expire, func() { w.scheduleMaintenance(raftgroup.TaskExpireProducers) })
 }
@@ -122,7 +124,7 @@ func (n *node) stop() {
 		if p.flushers.Parked() == 0 && !p.broken && m.watched.status.Offline == nil {
 			m.spec.stopped[m.id] = m.spec.ledger.membersAt(m.raft.Membership().Index).index
 		}
-		errs = append(errs, m.raft.Close())
+		errs = append(errs, m.close())
 	}
 	p.flushers.Close()
 	errs = append(errs, p.state.Close())

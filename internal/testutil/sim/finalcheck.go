@@ -55,6 +55,9 @@ func (w *world) checkPartition(p *groupSpec) {
 		}
 		next = after
 	}
+	if w.compacting() { // consume has compared what is left with the ledger
+		p.history.Read(p.ledger.keyed.asRead(s.LogStart, s.HighWatermark))
+	}
 	if v := p.history.CheckRealTime(); !v.OK() {
 		w.fail("group %d: %v", p.group, v)
 	}
@@ -80,6 +83,9 @@ func (w *world) checkProducerStates() {
 			}
 			m := w.replica(p, id)
 			m.checkSnapshots()
+			if files := m.log.Prefix().Manifest().Files; len(files) > 0 {
+				w.fail("group %d: node %d keeps %d prefix files after all records were deleted", p.group, id, len(files))
+			}
 			compared := false
 			for i, known := range m.watched.snapshots {
 				compared = compared || known && p.ledger.at(i) != nil && p.ledger.at(i).high == ends[p.group]

@@ -32,10 +32,12 @@ type ledger struct {
 	// configurations are the committed memberships, oldest first.
 	configurations []configuration
 
-	initial  []byte // body of the initial snapshot
-	machine  machine
-	logStart batch.Offset
-	high     batch.Offset
+	initial   []byte // body of the initial snapshot
+	machine   machine
+	logStart  batch.Offset
+	high      batch.Offset
+	keyed     *keyedLog // has records only if compacted is set
+	compacted bool
 
 	producers int          // producer numbers assigned so far
 	acked     batch.Offset // offset after the last acknowledged batch
@@ -48,6 +50,7 @@ type record struct {
 	sum            uint64 // checksum of kind, version, term and data
 	state          uint64 // checksum of the encoded state
 	logStart, high batch.Offset
+	compaction     raftlog.Compaction
 }
 
 // arrival is an entry that was observed before its predecessors.
@@ -72,6 +75,7 @@ func newLedger(m machine) *ledger {
 	return &ledger{
 		early: map[seglog.Index]arrival{}, leaders: map[batch.Term]seglog.ReplicaID{}, machine: m, initial: m.AppendTo(nil),
 		expiries: map[seglog.Index]batch.Term{}, inherited: map[batch.Offset]bool{}, created: map[batch.Offset]time.Duration{},
+		keyed: newKeyedLog(),
 	}
 }
 
@@ -137,6 +141,10 @@ func (l *ledger) apply(i seglog.Index, e seglog.Entry) error {
 		err = l.applyChange(i, e)
 	case seglog.KindLogStart:
 		l.logStart = max(l.logStart, batch.Offset(number(e.Data)))
+	case seglog.KindCompact:
+		var c raftlog.Compaction
+		c, err = raftlog.ParseCompaction(e.Data)
+		l.keyed.states = append(l.keyed.states, compactionState{Compaction: c})
 	default:
 		err = l.machine.command(e)
 	}
@@ -148,6 +156,7 @@ func (l *ledger) apply(i seglog.Index, e seglog.Entry) error {
 	}
 	l.entries = append(l.entries, record{
 		term: e.Term, sum: sumOf(e), state: crc64.Checksum(l.machine.AppendTo(nil), polynomial), logStart: l.logStart, high: l.high,
+		compaction: l.keyed.state(),
 	})
 	return nil
 }
@@ -170,6 +179,9 @@ func (l *ledger) applyBatch(e seglog.Entry) error {
 	l.high = h.NextOffset()
 	if h.MaxTimestamp < 0 {
 		l.created[l.high] = time.Duration(h.BaseTimestamp) * time.Millisecond
+	}
+	if l.compacted {
+		return l.keyed.add(h, e.Data)
 	}
 	return nil
 }
@@ -223,6 +235,9 @@ func (l *ledger) checkSnapshot(b raftlog.Snapshot) (known bool, err error) {
 	}
 	if want := l.membersAt(b.Index); !b.Members.Equal(want.Members) {
 		return true, fmt.Errorf("snapshot %d has the members %x, want %x", b.Index, configuration{Members: b.Members}.lists(), want.lists())
+	}
+	if b.Compaction != r.compaction {
+		return true, fmt.Errorf("snapshot %d has the compaction state %+v, want %+v", b.Index, b.Compaction, r.compaction)
 	}
 	if sum := crc64.Checksum(b.Body, polynomial); sum != r.state || b.Term != r.term || b.NextOffset != r.high ||
 		b.LogStart < r.logStart || b.LogStart > r.high {

@@ -172,7 +172,7 @@ type extent struct {
 // watchMembership records a replica's log, and aims faults at the changes of its membership.
 func (m *member) watchMembership() {
 	w, log := m.process.node.world, m.log.Segments()
-	m.spec.stored[m.id] = extent{log.FirstOffset(), log.LastIndex()}
+	m.spec.stored[m.id] = extent{m.log.FirstOffset(), log.LastIndex()}
 	if !w.moving() {
 		return
 	}

@@ -43,6 +43,8 @@ type node struct {
 	full    bool // the process has noticed that the disk is full
 	stalled bool // the disk is stalled
 	held    bool // the node stays down
+	// cleanerResumes is the end of a pause of the cleaner.
+	cleanerResumes time.Duration
 }
 
 // process is one run of the broker on a node.
@@ -65,11 +67,12 @@ type process struct {
 	ended       bool
 	frozen      bool // paused
 	backlogs    []*backlog
-	// flushing and draining are set while such an event is scheduled.
-	flushing, draining bool
-	jobs               []job
-	conns              []*conn
-	waiting            int // submitted batches without a response
+	// flushing, draining and cleaning are set while such an event is scheduled.
+	flushing, draining, cleaning bool
+	pass                         *pass // the running one, or nil
+	jobs                         []job
+	conns                        []*conn
+	waiting                      int // submitted batches without a response
 }
 
 // job is a background job of a replica.
@@ -98,6 +101,7 @@ type member struct {
 	due         bool // a turn is scheduled
 	closed      bool // while its process runs
 	reconciling bool // a round is in progress
+	cleaningDue bool // the replica has called CleaningDue
 	watched     watched
 }
 

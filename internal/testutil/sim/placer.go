@@ -111,7 +111,7 @@ func (p *process) closeReplica(spec *groupSpec) error {
 		worked = m.step() || worked
 	}
 	m.closed = true
-	err := m.raft.Close()
+	err := m.close()
 	delete(p.replicas, spec.group)
 	p.wake()
 	return err

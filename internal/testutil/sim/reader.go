@@ -25,16 +25,24 @@ func (w *world) read(spec *groupSpec) {
 	w.consume(m, from, 4096)
 }
 
-// consume reads batches from an offset, records them in the history, and returns the next offset.
-func (w *world) consume(m *member, from batch.Offset, most int) batch.Offset {
+// fetch reads batches from an offset. It returns none after an expected error.
+func (w *world) fetch(m *member, from batch.Offset, most int) []byte {
 	data, err := m.partition.Read(nil, from, most, true)
 	if err != nil {
 		refused := errors.Is(err, raftgroup.ErrNotLeader) || errors.Is(err, raftgroup.ErrOffline) // watch checks why
 		if !refused && !errors.Is(err, partition.ErrOutOfRange) && !m.expectedCorruption(err) {
 			w.fail("node %d group %d: read from offset %d: %v", m.process.node.id, m.spec.group, from, err)
 		}
-		return from
 	}
+	return data
+}
+
+// consume reads batches from an offset, records them in the history, and returns the next offset.
+func (w *world) consume(m *member, from batch.Offset, most int) batch.Offset {
+	if w.compacting() {
+		return w.consumeKeyed(m, from, most, func(batch.Offset) {})
+	}
+	data := w.fetch(m, from, most)
 	read := history.Read{Start: from, End: from}
 	for len(data) > 0 {
 		h, err := batch.CheckStored(data)

@@ -39,7 +39,7 @@ func (w *world) retainedBatches(spec *groupSpec) (batches [][]byte) {
 		first, last = max(first, log.FirstIndex()), min(last, log.LastIndex())
 	}
 	for i := first; i < last && spec.ledger.at(i+1) != nil; i++ {
-		if e, err := log.Entry(i); err == nil && e.Kind == seglog.KindBatch && spec.ledger.at(i).high > spec.ledger.logStart &&
+		if e, err := log.Entry(i); err == nil && e.Kind == seglog.KindBatch && spec.ledger.at(i).high > max(spec.ledger.logStart, spec.ledger.keyed.state().Target) &&
 			spec.ledger.committed(i, e) == nil {
 			batches = append(batches, e.Data)
 		}

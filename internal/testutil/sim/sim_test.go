@@ -23,6 +23,7 @@ var (
 	replays      = flag.Uint64("sim.replays", 2, "number of seeds that TestSeedReplays runs twice")
 	keep         = flag.String("sim.keep", "", "comma-separated kinds of faults to keep, as the swarm names them")
 	moving       = flag.Bool("sim.moving", false, "skip the seeds whose replicas never move")
+	compacted    = flag.Bool("sim.compacted", false, "skip the seeds without log compaction")
 	hashes       = flag.Bool("sim.hashes", false, "print the hash of each seed's history")
 	verbose      = flag.Bool("sim.verbose", false, "print each event of a seed")
 )
@@ -64,7 +65,7 @@ func TestSeeds(t *testing.T) {
 	sum := Result{Counts: map[string]int{}}
 	ran := 0
 	for seed := *from; *length > 0 && time.Since(began) < *length || *length == 0 && ran < *seeds; seed++ {
-		if ran++; *moving && !movesReplicas(seed) {
+		if ran++; *moving && !movesReplicas(seed) || *compacted && !compacts(seed) {
 			continue
 		}
 		r := runSeed(t, seed, options())
@@ -103,6 +104,33 @@ func TestRegressionSeeds(t *testing.T) {
 	} {
 		if !report(t, runSeed(t, row.seed, Options{})) {
 			t.Log("this seed previously found: " + row.what)
+		}
+	}
+}
+
+// Each scenario runs compacted seeds with only its faults, until one has reached its situations.
+func TestCompactionScenarios(t *testing.T) {
+	for _, scenario := range []struct {
+		faults     []string
+		situations []string
+	}{
+		{[]string{"crash"}, []string{ledAfterEntries, ledAfterPrefix}},
+		{[]string{"slowcleaner"}, []string{marksLowered, readsWithheld, restoresAcross}},
+	} {
+		missing := scenario.situations
+		for seed := uint64(10); len(missing) > 0; seed += 10 {
+			if seed > 300 {
+				t.Fatalf("with the faults %v, no seed reached %q", scenario.faults, missing)
+			}
+			r := runSeed(t, seed, Options{Change: func(s *Swarm) {
+				s.Keep(scenario.faults)
+				s.Partitions, s.Rules, s.Safety, s.MaxDowntime, s.Think = 1, 0, 6*time.Second, 2*time.Second, 60*time.Millisecond
+				s.Settings.Compaction.DeleteRetention = 200 * time.Millisecond
+			}})
+			if !report(t, r) {
+				return
+			}
+			missing = slices.DeleteFunc(missing, func(situation string) bool { return r.Counts[situation] > 0 })
 		}
 	}
 }

@@ -158,7 +158,7 @@ func (w *world) drillClose(n *node, unheard bool) {
 		limit = backstopMax
 	}
 	m.closed = true
-	if err := m.raft.Close(); err != nil {
+	if err := m.close(); err != nil {
 		w.fail("node %d: close group %d: %v", n.id, m.spec.group, err)
 	}
 	n.process.mute = false

@@ -61,6 +61,19 @@ const (
 	allCopiesCorrupt = "partitions with corruption in every replica"
 )
 
+// Counters of the situations of compaction that some seeds must reach.
+const (
+	passesDone        = "cleaner passes completed"
+	passesInterrupted = "cleaner passes interrupted by a snapshot or a deletion"
+	passesFailed      = "cleaner passes failed by the disk"
+	passesCrashed     = "crashes during a cleaner pass"
+	marksLowered      = "marks lowered by a leader that had not cleaned"
+	readsWithheld     = "reads withheld by a leader that had not cleaned"
+	restoresAcross    = "compacted partitions read to the end from several replicas"
+	ledAfterEntries   = "replicas that missed a tombstone's lifetime, got the entries and led"
+	ledAfterPrefix    = "replicas that missed a tombstone's lifetime, got a snapshot and led"
+)
+
 // Sometimes names the Result.Counts that must not be 0 over 200 or more seeds. A situation that is
 // never reached is never checked.
 var Sometimes = append([]string{
@@ -71,6 +84,7 @@ var Sometimes = append([]string{
 	promotions, grownFromOne, shrunkToOne, metadataGrown, metadataMoved, movesCanceled, jointInherited,
 	leadersOvertaken, reportsOutdated, staleMetadata, replicasDeleted, replicasSetAside, nodesRemoved, disksReplaced, disksRejected, disksReturned,
 	disksExpelled, entriesPatched, snapshotsPatched, rebuildsAsked, allCopiesCorrupt,
+	passesDone, passesInterrupted, passesFailed, passesCrashed, marksLowered, readsWithheld, restoresAcross, ledAfterEntries, ledAfterPrefix,
 	stepCreate, stepPropose, stepApplied, stepRecord, stepReport, stepRetire, stepPatch,
 }, walSituations...)
 

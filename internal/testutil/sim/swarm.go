@@ -71,10 +71,18 @@ type Swarm struct {
 	Untimed                         bool          // batches have no timestamps, and only the retention time deletes them
 	Think                           time.Duration // mean time between two actions of a client
 	RequestTimeout, DeliveryTimeout time.Duration
+
+	// With Settings.Compaction: the mean intervals of the leaders' checks, of consumers that read a
+	// whole partition, and of pauses of a cleaner.
+	Compact, Restore, SlowCleaner time.Duration
+	PassStep                      time.Duration // maximum delay of a step of a pass
+	PassFaults                    int           // how many of 1,000 steps of passes get a fault
+	Keys                          int64         // in use at a time
 }
 
-// draw draws a Swarm, with moving one whose replicas move.
-func draw(rng *rand.Rand, moving bool) *Swarm {
+// draw draws a Swarm, with moving one whose replicas move, and with compacted one whose partitions
+// are compacted.
+func draw(rng *rand.Rand, moving, compacted bool) *Swarm {
 	d := drawer{rng}
 	s := &Swarm{
 		Nodes: 3, Partitions: 1 + rng.IntN(3), Replicas: 3, MinInSync: 1 + rng.IntN(3),
@@ -99,6 +107,9 @@ func draw(rng *rand.Rand, moving bool) *Swarm {
 	}
 	if rng.IntN(5) > 0 {
 		s.WALBytes, s.WALFaults = 16<<10<<rng.IntN(6), d.rate(60)
+	}
+	if compacted {
+		d.compaction(s)
 	}
 	return s
 }
@@ -227,6 +238,20 @@ func (d drawer) settings(s *Swarm) {
 	s.Settings.LogAppendTime = !s.Untimed && d.IntN(3) == 0
 }
 
+func (d drawer) compaction(s *Swarm) {
+	s.Compact, s.Restore = d.span(30*time.Millisecond, 200*time.Millisecond), 150*time.Millisecond
+	s.SlowCleaner = d.maybe(time.Second, 4*time.Second)
+	s.PassStep, s.PassFaults, s.Keys = d.span(200*time.Microsecond, 5*time.Millisecond), d.rate(4), 3+d.Int64N(30)
+	s.Think, s.Untimed, s.Sleepless = max(s.Think, 15*time.Millisecond), false, 0
+	c := &s.Settings.Compaction
+	c.Compact, c.DeleteRetention, c.MinDirtyRatio = true, d.span(100*time.Millisecond, time.Second), d.Float64()/3
+	c.MinLag = d.maybe(time.Millisecond, 300*time.Millisecond)
+	c.MaxLag = c.MinLag + d.span(100*time.Millisecond, 2*time.Second)
+	if c.NoDelete = d.IntN(3) > 0; c.NoDelete { // deletion leaves little to compact
+		s.Retain, s.Delete, s.Settings.Retention, s.Settings.RetentionBytes = 0, 0, -1, -1
+	}
+}
+
 // String describes the swarm, omitting disabled faults.
 func (s *Swarm) String() string {
 	text := fmt.Sprintf("%d nodes, %d partitions of %d replicas, min.insync %d, %v of faults, latency %v, loss %d, duplicate %d, reorder %d",
@@ -236,6 +261,9 @@ func (s *Swarm) String() string {
 	}
 	if s.WALBytes > 0 {
 		text += fmt.Sprintf(", WAL of about %d bytes, WAL faults %d", s.WALBytes, s.WALFaults)
+	}
+	if s.Settings.Compaction.Compact {
+		text += fmt.Sprintf(", compaction %+v every %v, pass faults %d", s.Settings.Compaction, s.Compact, s.PassFaults)
 	}
 	for _, k := range s.kinds() {
 		if *k.mean > 0 {
@@ -259,7 +287,7 @@ func (s *Swarm) kinds() []kind {
 		{"leap", &s.Leap}, {"rest", &s.Rest}, {"lull", &s.Lull}, {"hang", &s.Hang}, {"rot", &s.Rot}, {"depose", &s.Depose},
 		{"retain", &s.Retain}, {"expire", &s.Expire}, {"delete", &s.Delete},
 		{"move", &s.Move}, {"quorum", &s.MoveMetadata}, {"decommission", &s.Decommission}, {"rebuild", &s.Rebuild},
-		{"wipe", &s.Wipe}, {"return", &s.Return},
+		{"wipe", &s.Wipe}, {"return", &s.Return}, {"slowcleaner", &s.SlowCleaner},
 	}
 }
 

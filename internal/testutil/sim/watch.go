@@ -29,6 +29,8 @@ type watched struct {
 	installed bool
 	tail      seglog.Index
 	tailTerm  batch.Term
+	// missed is the situation to count if the replica leads, once the floor has passed its log end.
+	missed string
 }
 
 // onLeadershipChange records a replica's view of the leader and checks invariant 4.
@@ -79,13 +81,19 @@ func (m *member) watch() {
 		w.counts["truncations"]++
 	case m.log.Segments().FirstIndex() > m.watched.last+1 && m.watched.last > 0:
 		w.counts["installs"]++
-		if first := m.log.Segments().FirstOffset(); first > logStart {
+		if first := m.log.FirstOffset(); first > logStart {
 			w.fail("node %d group %d: installed a snapshot at offset %d; the committed log starts at %d", n, m.spec.group, first, logStart)
 		}
 		m.watched.installed = true
+		if w.compacting() {
+			m.checkInstalled()
+		}
 		w.after(w.between(0, time.Second), func() { w.leadAgain(m.spec, n) })
 	}
 	m.watched.last = last
+	if w.compacting() {
+		m.watchCompaction(before, now)
+	}
 	m.watchRole(before, now)
 	if now.HighWatermark > before.HighWatermark || m.watched.seen == 0 {
 		m.compare(m.committed(now.HighWatermark))
@@ -210,7 +218,7 @@ func snapshotFile(dir string, i seglog.Index) string {
 
 // checkSent checks that an outgoing append carries whole batches.
 func (w *world) checkSent(m *pb.Message) {
-	if m.GetType() != pb.MsgApp {
+	if m.GetType() != pb.MsgApp || raftgroup.IsFilePart(m) {
 		return
 	}
 	batches, expires := false, false

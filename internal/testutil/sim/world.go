@@ -76,7 +76,8 @@ type world struct {
 	groups        []*groupSpec // the metadata group, then the partitions
 	clients       []*producer
 	calls         *calls
-	leaving       int32 // the node that may be decommissioned, or 0
+	passes        []*pass // all that have begun
+	leaving       int32   // the node that may be decommissioned, or 0
 	faults        []string
 	counts        map[string]int
 }
@@ -125,6 +126,9 @@ func Run(seed uint64, o Options) *Result {
 			n.process.end()
 		}
 	}
+	for _, p := range w.passes {
+		p.stop()
+	}
 	w.calls.settle()
 	return r
 }
@@ -133,7 +137,7 @@ func newWorld(seed uint64, o Options) *world {
 	w := &world{seed: seed, rng: rand.New(rand.NewPCG(seed, 6)), trace: newTrace(o.Trace), counts: map[string]int{}}
 	w.logger = newLogger(w)
 	w.calls = &calls{world: w}
-	w.swarm = draw(w.rng, movesReplicas(seed))
+	w.swarm = draw(w.rng, movesReplicas(seed), compacts(seed))
 	if o.Change != nil {
 		o.Change(w.swarm)
 	}
@@ -148,6 +152,7 @@ func newWorld(seed uint64, o Options) *world {
 	w.groups = []*groupSpec{w.metadataGroup.groupSpec}
 	for g := range w.swarm.Partitions {
 		p := &groupSpec{group: seglog.GroupID(g + 1), history: history.New(), ledger: newLedger(newTable(w.swarm))}
+		p.ledger.compacted = w.compacting()
 		for _, at := range w.rng.Perm(len(w.nodes))[:w.swarm.Replicas] {
 			p.nodes = append(p.nodes, uint32(at+1))
 		}
@@ -269,6 +274,9 @@ func (w *world) checkLiveness() {
 	if !w.moveLeadersOffCorrupt(end) {
 		w.stuck("leadership did not move off a corrupt replica")
 		return
+	}
+	if w.compacting() {
+		w.settleCompaction()
 	}
 	w.runUntil(w.now+quietTime, func() bool { return false })
 	w.checkFinalState()

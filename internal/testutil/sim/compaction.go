@@ -1,0 +1,262 @@
+package sim
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	kafkarecord "github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/verify/history"
+)
+
+// This file holds the reference model of a compacted partition, and checks invariants 19 to 21.
+
+// keyInterval is how often a new key comes into use and the oldest is left alone, deleted or not.
+const keyInterval = 50 * time.Millisecond
+
+// compacts reports whether a seed has Swarm.Compact: every fifth one does.
+func compacts(seed uint64) bool { return seed%5 == 0 }
+
+func (w *world) compacting() bool { return w.swarm.Settings.Compaction.Compact }
+
+// keyedLog is every record that a compacted partition has committed.
+type keyedLog struct {
+	records []keyedRecord           // by offset
+	newest  map[string]batch.Offset // by key
+	// states are the committed compact entries, after the zero state.
+	states []compactionState
+}
+
+type keyedRecord struct {
+	key   string
+	value []byte // nil for a tombstone
+	id    history.Value
+	next  batch.Offset // of the key's next record, or 0
+}
+
+type compactionState struct {
+	raftlog.Compaction
+	seen time.Duration // when a replica first applied it
+}
+
+func newKeyedLog() *keyedLog {
+	return &keyedLog{newest: map[string]batch.Offset{}, states: []compactionState{{}}}
+}
+
+func (k *keyedLog) state() raftlog.Compaction { return k.states[len(k.states)-1].Compaction }
+
+// appendKeyed appends count records with recent keys. The first is never a tombstone, since its value
+// identifies them all.
+func (w *world) appendKeyed(b []byte, first history.Value, count int32) []byte {
+	for i := range count {
+		var value []byte
+		if i == 0 || w.chance(400) {
+			value = history.AppendPayload(nil, first, history.MinPayloadSize+w.rng.IntN(60))
+		}
+		key := int64(w.now/keyInterval) - w.rng.Int64N(w.swarm.Keys)
+		b = kafkarecord.Append(b, i, strconv.AppendInt(nil, key, 10), value)
+	}
+	return b
+}
+
+// add records a committed batch.
+func (k *keyedLog) add(h batch.Header, data []byte) error {
+	var id history.Value
+	for r, err := range kafkarecord.All(data[batch.HeaderSize:], h) {
+		if id.Number++; err == nil && r.Offset == h.BaseOffset {
+			id, err = history.ParsePayload(r.Value)
+		}
+		if err != nil {
+			return err
+		}
+		if older, ok := k.newest[string(r.Key)]; ok {
+			k.records[older].next = r.Offset
+		}
+		k.newest[string(r.Key)] = r.Offset
+		k.records = append(k.records, keyedRecord{key: string(r.Key), value: bytes.Clone(r.Value), id: id})
+	}
+	return nil
+}
+
+// asRead returns the records in [from, to) as a consumer would read them without compaction.
+func (k *keyedLog) asRead(from, to batch.Offset) history.Read {
+	read := history.Read{Start: from, End: to}
+	for at := from; at < to; at++ {
+		read.Records = append(read.Records, history.Record{Offset: at, Value: k.records[at].id})
+	}
+	return read
+}
+
+// survives reports whether a record is left after cleaning up to a target with a floor.
+func (k *keyedLog) survives(at batch.Offset, c raftlog.Compaction) bool {
+	r := k.records[at]
+	return at >= c.Target-1 || (r.next == 0 || r.next >= c.Target) && (r.value != nil || at >= c.Floor)
+}
+
+// checkBatches checks the batches of a read from an offset: each record is the committed one, and
+// each offset that it skips may have been removed. It passes the offsets to see, and returns the next.
+func (k *keyedLog) checkBatches(data []byte, from batch.Offset, see func(batch.Offset)) (batch.Offset, error) {
+	for len(data) > 0 {
+		h, err := batch.CheckCompacted(data)
+		if err != nil || h.NextOffset() <= from || int(h.NextOffset()) > len(k.records) {
+			return from, errors.Join(fmt.Errorf("unexpected batch %+v at offset %d of %d", h, from, len(k.records)), err)
+		}
+		for r, err := range kafkarecord.All(data[batch.HeaderSize:h.Size], h) {
+			if err != nil {
+				return from, err
+			}
+			if r.Offset < from {
+				continue
+			}
+			if err := k.checkRemoved(from, r.Offset); err != nil {
+				return from, err
+			}
+			if want := k.records[r.Offset]; string(r.Key) != want.key || !bytes.Equal(r.Value, want.value) || (r.Value == nil) != (want.value == nil) {
+				return from, fmt.Errorf("record at offset %d differs from the committed one", r.Offset)
+			}
+			see(r.Offset)
+			from = r.Offset + 1
+		}
+		data = data[h.Size:]
+	}
+	return from, nil
+}
+
+// checkRemoved checks that the committed compact entries allow the removal of the offsets [from, to).
+func (k *keyedLog) checkRemoved(from, to batch.Offset) error {
+	for at := from; at < to; at++ {
+		if k.survives(at, k.state()) {
+			return fmt.Errorf("offset %d with key %s is missing at %+v", at, k.records[at].key, k.state())
+		}
+	}
+	return nil
+}
+
+// watchCompaction checks a replica of a compacted partition after a turn, and counts its situations.
+func (m *member) watchCompaction(before, now partition.Status) {
+	w, spec, k := m.process.node.world, m.spec, m.spec.ledger.keyed
+	m.compare(m.log.AppliedIndex())
+	for i := len(k.states) - 1; i > 0 && k.states[i].seen == 0; i-- {
+		k.states[i].seen = w.now
+	}
+	if first := m.log.FirstOffset(); first > spec.ledger.logStart && m.watched.seen >= m.log.AppliedIndex() {
+		w.fail("node %d group %d: prefix and log start at offset %d, the committed log at %d", m.process.node.id, spec.group, first, spec.ledger.logStart)
+	}
+	if now.Ready && now.Compaction.Mark < before.Compaction.Mark {
+		w.counts[marksLowered]++
+	}
+	switch missed := &m.watched.missed; {
+	case *missed == "":
+		if m.log.Segments().NextOffset() < k.state().Floor {
+			*missed = ledAfterEntries
+		}
+	case now.Ready:
+		w.counts[*missed]++
+		*missed = ""
+	case before.Compaction.Floor < now.Compaction.Floor:
+		w.after(w.between(0, 200*time.Millisecond), func() { w.leadAgain(spec, m.process.node.id) })
+	}
+}
+
+// checkInstalled checks the prefix of a snapshot that the replica has installed.
+func (m *member) checkInstalled() {
+	m.checkPrefix()
+	if m.watched.missed != "" && len(m.log.Prefix().Manifest().Files) > 0 {
+		m.watched.missed = ledAfterPrefix
+	}
+}
+
+// checkPrefix checks a replica's prefix after it has changed. No record is missing without a reason,
+// no value has outlived its tombstone, and a fully cleaned prefix holds nothing else.
+func (m *member) checkPrefix() {
+	store, k := m.log.Prefix(), m.spec.ledger.keyed
+	manifest, goal := store.Manifest(), k.state()
+	if int(manifest.CleanPoint) > len(k.records) {
+		return // only a corrupt replica has had these entries
+	}
+	finished := m.partition.Status().Compaction == goal && manifest.CleanPoint == goal.Target && !m.partition.Cleaning().Due
+	stored, next := make([]bool, manifest.CleanPoint), manifest.Start
+	err := store.EachBatch(next, manifest.CleanPoint, func(_ batch.Header, data []byte) (err error) {
+		next, err = k.checkBatches(data, next, func(at batch.Offset) { stored[at] = true })
+		return err
+	})
+	if err == nil {
+		err = k.checkRemoved(next, manifest.CleanPoint)
+	}
+	for at := manifest.Start; at < manifest.CleanPoint && err == nil; at++ {
+		newest := k.newest[k.records[at].key]
+		switch {
+		case !stored[at]:
+		case newest < manifest.CleanPoint && !stored[newest]:
+			err = fmt.Errorf("offset %d has outlived its key's tombstone at %d", at, newest)
+		case finished && !k.survives(at, goal):
+			err = fmt.Errorf("offset %d is left after cleaning to %+v", at, goal)
+		}
+	}
+	if err != nil && !m.expectedCorruption(err) {
+		m.process.node.world.fail("node %d group %d: prefix: %v", m.process.node.id, m.spec.group, err)
+	}
+}
+
+// settleCompaction runs the leaders' checks until the tombstones are gone and all replicas have
+// cleaned, and then compares their prefixes.
+func (w *world) settleCompaction() {
+	settled := w.await(drillMax, "the last compaction check", func() error {
+		w.checkCompaction()
+		w.runUntil(w.now+tickTime, func() bool { return false })
+		return w.eachCompacted((*member).checkCleaned)
+	})
+	digests := map[seglog.GroupID][sha256.Size]byte{}
+	err := w.eachCompacted(func(m *member) error {
+		m.checkPrefix()
+		from, limit := m.spec.ledger.logStart, m.spec.ledger.keyed.state().Target
+		digest, err := m.log.Prefix().Digest(from, limit)
+		if other, known := digests[m.spec.group]; known && digest != other && err == nil {
+			err = errors.New("digest differs from that of another replica")
+		}
+		digests[m.spec.group] = digest
+		return err
+	})
+	if settled && err != nil {
+		w.fail("%v", err)
+	}
+}
+
+// eachCompacted checks the intact replicas of all served partitions, up to the first error.
+func (w *world) eachCompacted(check func(*member) error) error {
+	for _, spec := range w.partitions {
+		for _, id := range spec.nodes {
+			if m := w.replica(spec, id); m != nil && !spec.newer() && id != spec.corruptNode {
+				if err := check(m); err != nil {
+					return fmt.Errorf("node %d group %d: %w", id, spec.group, err)
+				}
+			}
+		}
+	}
+	return nil
+}
+
+// checkCleaned returns an error while the replica has work left, or a tombstone that can expire.
+func (m *member) checkCleaned() error {
+	k, status, manifest := m.spec.ledger.keyed, m.partition.Status(), m.log.Prefix().Manifest()
+	goal := k.state()
+	if status.Compaction != goal || status.Withholding || m.partition.Cleaning().Due {
+		return fmt.Errorf("status is %+v with %+v, want %+v and no pass due", status, m.partition.Cleaning(), goal)
+	}
+	from := min(max(goal.Floor, status.LogStart), goal.Target)
+	if slices.ContainsFunc(k.records[from:goal.Target], func(r keyedRecord) bool { return r.value == nil && r.next == 0 }) {
+		return fmt.Errorf("tombstones above the floor remain at %+v", goal)
+	}
+	if segments := m.log.Segments().Segments(); len(segments) > 1 && segments[0].NextOffset <= manifest.CleanPoint && manifest.CleanPoint > 0 && m.spec.corruptNode == 0 {
+		return fmt.Errorf("segment %+v remains below the clean point %d", segments[0], manifest.CleanPoint)
+	}
+	return nil
+}
