@@ -5,6 +5,7 @@ import (
 	"io"
 	"maps"
 	"strconv"
+	"time"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -72,10 +73,9 @@ func groupsConfig(v settings.Values) coordinator.Config {
 
 // groupTiming returns the timeouts of a consumer group with the given group config.
 func groupTiming(v *settings.Values, own map[string]string) consumer.Timing {
-	session, heartbeat := v.GroupTimeouts(own)
-	timing := consumer.DefaultTiming()
-	timing.SessionTimeout, timing.HeartbeatInterval = store.Millis(session.Milliseconds()), store.Millis(heartbeat.Milliseconds())
-	return timing
+	t := v.GroupTiming(own)
+	millis := func(d time.Duration) store.Millis { return store.Millis(d.Milliseconds()) }
+	return consumer.Timing{SessionTimeout: millis(t.SessionTimeout), HeartbeatInterval: millis(t.HeartbeatInterval), AssignmentInterval: millis(t.AssignmentInterval)}
 }
 
 // replicationConfig returns the default replication factor, which clients use for their own topics.

@@ -25,7 +25,9 @@ const migrationPolicy = "group.consumer.migration.policy"
 
 // groups holds the settings of a consumer group, sorted by name. Each overrides the broker setting
 // with the prefix "group.".
-var groups = []Setting{groupOverride("consumer.heartbeat.interval.ms"), groupOverride("consumer.session.timeout.ms")}
+var groups = []Setting{
+	groupOverride("consumer.assignment.interval.ms"), groupOverride("consumer.heartbeat.interval.ms"), groupOverride("consumer.session.timeout.ms"),
+}
 
 func groupOverride(name string) Setting {
 	s, _ := find(table, "group."+name)
@@ -38,11 +40,8 @@ var unsupportedGroupSettings = []struct{ prefix, reason string }{
 	{"share.", "share groups are not supported"},
 	{"errors.deadletterqueue.", "share groups are not supported"},
 	{"streams.", "the Kafka Streams group protocol is not supported"},
-	{"consumer.assignment.interval.ms", assignsAtOnce},
-	{"consumer.assignor.offload.enable", assignsAtOnce},
+	{"consumer.assignor.offload.enable", "the group coordinator decides by a group's size where to compute its assignment"},
 }
-
-const assignsAtOnce = "the group coordinator itself computes an assignment when it is needed"
 
 // Groups returns the settings of a consumer group, sorted by name.
 func Groups() []Setting { return append([]Setting(nil), groups...) }
@@ -58,22 +57,27 @@ func Group(name string) (Setting, error) {
 	return lookup(groups, name)
 }
 
-// GroupTimeouts returns the session timeout and heartbeat interval of a consumer group with the
-// given overrides, which may be nil. The broker's limits may have changed since the overrides were
-// set: they are clamped, and ignored if heartbeats would then be too rare for the session.
-func (v *Values) GroupTimeouts(own map[string]string) (session, heartbeat time.Duration) {
-	if len(own) > 0 {
-		g := v.with(groups, own)
-		session = min(max(g.ConsumerSession, v.ConsumerSessionMin), v.ConsumerSessionMax)
-		heartbeat = min(max(g.ConsumerHeartbeat, v.ConsumerHeartbeatMin), v.ConsumerHeartbeatMax)
-		if heartbeat < session {
-			return session, heartbeat
-		}
+// GroupTiming holds the effective settings of one consumer group.
+type GroupTiming struct{ SessionTimeout, HeartbeatInterval, AssignmentInterval time.Duration }
+
+// GroupTiming returns the settings of a consumer group with the given overrides, which may be nil.
+// The broker's limits may have changed since the overrides were set, so they are clamped. If
+// heartbeats would then be too rare for the session, the broker's values apply to both.
+func (v *Values) GroupTiming(own map[string]string) GroupTiming {
+	t := GroupTiming{v.ConsumerSession, v.ConsumerHeartbeat, v.AssignmentInterval}
+	if len(own) == 0 {
+		return t
 	}
-	return v.ConsumerSession, v.ConsumerHeartbeat
+	g := v.with(groups, own)
+	t.AssignmentInterval = min(max(g.AssignmentInterval, v.AssignmentIntervalMin), v.AssignmentIntervalMax)
+	session := min(max(g.ConsumerSession, v.ConsumerSessionMin), v.ConsumerSessionMax)
+	if heartbeat := min(max(g.ConsumerHeartbeat, v.ConsumerHeartbeatMin), v.ConsumerHeartbeatMax); heartbeat < session {
+		t.SessionTimeout, t.HeartbeatInterval = session, heartbeat
+	}
+	return t
 }
 
-// CheckGroup returns an error unless a consumer group's timeouts are within the broker's limits,
+// CheckGroup returns an error unless a consumer group's settings are within the broker's limits,
 // and its heartbeat interval is below its session timeout.
 func (v Values) CheckGroup(own map[string]string) error {
 	return v.with(groups, own).checkTimeouts("")
@@ -87,6 +91,7 @@ func (v Values) checkTimeouts(prefix string) error {
 	}{
 		{"session.timeout.ms", v.ConsumerSession, v.ConsumerSessionMin, v.ConsumerSessionMax},
 		{"heartbeat.interval.ms", v.ConsumerHeartbeat, v.ConsumerHeartbeatMin, v.ConsumerHeartbeatMax},
+		{"assignment.interval.ms", v.AssignmentInterval, v.AssignmentIntervalMin, v.AssignmentIntervalMax},
 	} {
 		if t.value < t.low || t.value > t.high {
 			return fmt.Errorf("%sconsumer.%s (%d) must be from group.consumer.min.%[2]s (%[4]d) to group.consumer.max.%[2]s (%[5]d)",

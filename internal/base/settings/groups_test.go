@@ -15,7 +15,7 @@ func parseFields(t *testing.T, assignments string) Values {
 	return v
 }
 
-func TestGroupTimeouts(t *testing.T) {
+func TestGroupTiming(t *testing.T) {
 	v := parseFields(t, "group.consumer.min.session.timeout.ms=10s group.consumer.min.heartbeat.interval.ms=2s")
 	for _, c := range []struct {
 		session, heartbeat         string
@@ -37,11 +37,17 @@ func TestGroupTimeouts(t *testing.T) {
 				own[name] = value
 			}
 		}
-		if session, heartbeat := v.GroupTimeouts(own); session != c.wantSession*time.Second || heartbeat != c.wantHeartbeat*time.Second {
-			t.Errorf("GroupTimeouts(%v) = %v, %v, want %d s and %d s", own, session, heartbeat, c.wantSession, c.wantHeartbeat)
+		if got, want := v.GroupTiming(own), (GroupTiming{c.wantSession * time.Second, c.wantHeartbeat * time.Second, time.Second}); got != want {
+			t.Errorf("GroupTiming(%v) = %v, want %v", own, got, want)
 		}
 		if err := v.CheckGroup(own); (err == nil) != (c.rejection == "") || err != nil && !strings.HasPrefix(err.Error(), c.rejection) {
 			t.Errorf("CheckGroup(%v) = %v, want %q", own, err, c.rejection)
+		}
+	}
+	for value, want := range map[string]time.Duration{"0": 0, "15000": 15 * time.Second, "15001": 15 * time.Second} {
+		own := map[string]string{"consumer.assignment.interval.ms": value}
+		if got, err := v.GroupTiming(own).AssignmentInterval, v.CheckGroup(own); got != want || (err != nil) != (value == "15001") {
+			t.Errorf("%v: assignment interval %v, %v; want %v", own, got, err, want)
 		}
 	}
 }

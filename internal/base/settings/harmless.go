@@ -52,11 +52,6 @@ var harmlessBrokerSettings = []harmlessGroup{
 		{"log.remote.copy.lag.bytes", long, "-1", -1, math.MaxInt64, dynamic},
 		{"log.remote.copy.lag.ms", long, "0", -1, math.MaxInt64, dynamic},
 	}},
-	{assignsAtOnce, []harmlessSetting{
-		{"group.consumer.assignment.interval.ms", integer, "1000", 0, math.MaxInt32, static},
-		{"group.consumer.max.assignment.interval.ms", integer, "15000", 0, math.MaxInt32, static},
-		{"group.consumer.min.assignment.interval.ms", integer, "0", 0, math.MaxInt32, static},
-	}},
 	{"applies only to the internal topics of transactions and share groups, which do not exist", []harmlessSetting{
 		{"transaction.state.log.load.buffer.size", integer, "5242880", 1, math.MaxInt32, static},
 		{"transaction.state.log.min.isr", integer, "2", 1, math.MaxInt32, static},

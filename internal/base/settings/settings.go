@@ -95,16 +95,19 @@ type Values struct {
 	DeleteRetention  time.Duration // log.cleaner.delete.retention.ms
 	MinDirtyRatio    float64       // log.cleaner.min.cleanable.ratio
 
-	ConsumerAssignors    List          // group.consumer.assignors; never empty
-	ConsumerGroupSize    int           // group.consumer.max.size
-	ConsumerHeartbeat    time.Duration // group.consumer.heartbeat.interval.ms; see GroupTimeouts
-	ConsumerHeartbeatMax time.Duration // group.consumer.max.heartbeat.interval.ms
-	ConsumerHeartbeatMin time.Duration // group.consumer.min.heartbeat.interval.ms
-	ConsumerMigration    int           // group.consumer.migration.policy
-	ConsumerSession      time.Duration // group.consumer.session.timeout.ms; see GroupTimeouts
-	ConsumerSessionMax   time.Duration // group.consumer.max.session.timeout.ms
-	ConsumerSessionMin   time.Duration // group.consumer.min.session.timeout.ms
-	RebalanceProtocols   List          // group.coordinator.rebalance.protocols
+	AssignmentInterval    time.Duration // group.consumer.assignment.interval.ms; see GroupTiming
+	AssignmentIntervalMax time.Duration // group.consumer.max.assignment.interval.ms
+	AssignmentIntervalMin time.Duration // group.consumer.min.assignment.interval.ms
+	ConsumerAssignors     List          // group.consumer.assignors; never empty
+	ConsumerGroupSize     int           // group.consumer.max.size
+	ConsumerHeartbeat     time.Duration // group.consumer.heartbeat.interval.ms; see GroupTiming
+	ConsumerHeartbeatMax  time.Duration // group.consumer.max.heartbeat.interval.ms
+	ConsumerHeartbeatMin  time.Duration // group.consumer.min.heartbeat.interval.ms
+	ConsumerMigration     int           // group.consumer.migration.policy
+	ConsumerSession       time.Duration // group.consumer.session.timeout.ms; see GroupTiming
+	ConsumerSessionMax    time.Duration // group.consumer.max.session.timeout.ms
+	ConsumerSessionMin    time.Duration // group.consumer.min.session.timeout.ms
+	RebalanceProtocols    List          // group.coordinator.rebalance.protocols
 
 	Authorizer          bool          // authorizer.class.name is set
 	SuperUsers          string        // super.users; see SplitSuperUsers

@@ -30,6 +30,7 @@ func TestDefaults(t *testing.T) {
 		WALBytes:      256 << 20,
 		CleanupPolicy: "delete", CleanerBackoff: 15 * time.Second, CleanerEnabled: true, CleanerMapBytes: 128 << 20, CleanerRate: Unthrottled,
 		CleanerThreads: 1, CompactionMaxLag: 100 * 365 * day, DeleteRetention: day, MinDirtyRatio: 0.5,
+		AssignmentInterval: time.Second, AssignmentIntervalMax: 15 * time.Second,
 		ConsumerAssignors: "uniform,range", ConsumerGroupSize: math.MaxInt32, RebalanceProtocols: "classic,consumer,streams",
 		ConsumerHeartbeat: 5 * time.Second, ConsumerHeartbeatMin: 5 * time.Second, ConsumerHeartbeatMax: 15 * time.Second,
 		ConsumerSession: 45 * time.Second, ConsumerSessionMin: 45 * time.Second, ConsumerSessionMax: time.Minute,
