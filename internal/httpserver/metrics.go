@@ -88,6 +88,14 @@ var (
 	walFlushes     = counter("oncemq_wal_flushes_total", "Flushes of partitions that the write-ahead log made durable.")
 	walFrames      = counter("oncemq_wal_frames_total", "Writes to the write-ahead log, each with one fsync.")
 
+	cleanerDirty    = gauge("oncemq_cleaner_dirty_bytes", "Bytes of the local replicas of compacted topics that are not compacted yet, including their active segments.")
+	cleanerBacklog  = gauge("oncemq_cleaner_backlog_offsets", "Offsets that the local replicas have been told to compact by their leaders, and have not yet.")
+	cleanerRunning  = gauge("oncemq_cleaner_passes_running", "Compaction passes in progress.")
+	cleanerPasses   = counter("oncemq_cleaner_passes_total", "Completed compaction passes.")
+	cleanerFailures = counter("oncemq_cleaner_failed_passes_total", "Compaction passes that failed, for example on a full disk. They are retried.")
+	cleanerRead     = counter("oncemq_cleaner_read_bytes_total", "Bytes that compaction passes have read.")
+	cleanerWritten  = counter("oncemq_cleaner_written_bytes_total", "Bytes that compaction passes have written.")
+
 	resignations       = counter("oncemq_leader_resignations_total", "Times that a leader on this node gave up leadership because it made no progress while the other replicas could.", "cause")
 	flushDelay         = gauge("oncemq_disk_flush_delay_seconds", "How long the disk takes for one flush, without queueing, in steps of 0.1 s. It keeps rising while the disk hangs. 0 on a single node.")
 	stalledConnections = counter("oncemq_peer_connections_stalled_total", "Data connections to other nodes that were replaced because none of their bytes arrived for 5 s.")
@@ -127,6 +135,7 @@ var (
 var nodeMetrics = []metric{
 	producers, producersMax, producersRemoved, leaderships, diskFree, diskSize, diskFull, diskWaiting, diskReopened,
 	walBytes, walBypasses, walCheckpoints, walFlushes, walFrames,
+	cleanerDirty, cleanerBacklog, cleanerRunning, cleanerPasses, cleanerFailures, cleanerRead, cleanerWritten,
 	sleepingReplicas, awakeReplicas,
 	resignations, flushDelay, stalledConnections,
 	readsHung, metadataCurrent, clockSkew, settingsDiffer,
@@ -186,6 +195,13 @@ func (c nodeCollector) Collect(to chan<- prometheus.Metric) {
 	s.put(walCheckpoints, v.WAL.Checkpoints)
 	s.put(walFlushes, v.WAL.Records)
 	s.put(walFrames, v.WAL.Frames)
+	s.put(cleanerDirty, v.Cleaner.DirtyBytes)
+	s.put(cleanerBacklog, v.Cleaner.Backlog)
+	s.put(cleanerRunning, v.Cleaner.Running)
+	s.put(cleanerPasses, v.Cleaner.Passes)
+	s.put(cleanerFailures, v.Cleaner.Failures)
+	s.put(cleanerRead, v.Cleaner.ReadBytes)
+	s.put(cleanerWritten, v.Cleaner.WrittenBytes)
 	s.put(sleepingReplicas, int64(v.SleepingReplicas))
 	s.put(awakeReplicas, int64(v.AwakeReplicas))
 	s.put(readsHung, boolToInt(v.ReadsHung))

@@ -3,10 +3,12 @@ package node
 import (
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/leaders"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -20,6 +22,9 @@ type host struct {
 	replica   *suspect     // for Node.faults; nil in the metadata group
 	// placement returns the partition's newest placement. It is nil in the metadata group.
 	placement func() metadata.Placement
+	// partition is set once the replica is open. events is logger behind the summarizer.
+	partition atomic.Pointer[partition.Replica]
+	events    *slog.Logger
 
 	mu     sync.Mutex
 	logged map[string]bool // corruption errors already logged; at most maxCorruptionLogs

@@ -177,6 +177,7 @@ type Node struct {
 	moves                  moves
 	space                  *diskspace.Monitor
 	jobs                   workerPool
+	cleaning               cleaning
 	// producers is the number of producers in the state of all local partitions; see host.
 	producers atomic.Int64
 	// expired and evicted count removed producers for Stats.
@@ -213,6 +214,7 @@ func Open(ctx context.Context, env Env, cfg Config) (*Node, error) {
 	n.lease.epoch = monotonicNow()
 	n.initEventLog()
 	n.effective.Store(&cfg.Settings)
+	n.cleaning.init(n.settings)
 	if err := n.expulsion.during(ctx, n.open); err != nil {
 		return nil, errors.Join(n.withRepairAdvice(classify(err)), n.Close())
 	}
@@ -447,6 +449,7 @@ func (n *Node) Close() error {
 	var errs []error
 	if n.stop != nil {
 		n.stop()
+		n.cleaning.pool.close()
 		n.tasks.Wait()
 		errs = append(errs, n.placer.closeAll(n.cluster.identity.Finalized()))
 	}

@@ -191,6 +191,7 @@ func (n *Node) openPartition(j job, id seglog.ReplicaID, settings *partition.Set
 	})
 	base := n.newHost(cfg.Identity.Group, logger, leaderLog)
 	base.replica, base.placement = new(newSuspect(cfg.Identity, log, logger)), placement
+	base.events = events
 	var host partition.Host = base
 	if t.Name == metadata.OffsetsTopic {
 		host = offsetsHost{base}
@@ -202,6 +203,7 @@ func (n *Node) openPartition(j job, id seglog.ReplicaID, settings *partition.Set
 	if err != nil {
 		return nil, errors.Join(err, log.Close())
 	}
+	base.setPartition(p)
 	if n.cluster.multiNode() {
 		n.members.add(cfg.Identity.Group, cfg.Identity.Replica, p)
 	}

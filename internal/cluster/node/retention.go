@@ -39,21 +39,26 @@ func (n *Node) applyRetention() {
 	}
 	for _, l := range led {
 		topic, exists := p.view.ByID(l.topic)
-		if !exists {
+		if !exists || p.vetoes(topic, func(c partition.Compaction) bool { return c.NoDelete }) {
 			continue
 		}
-		// not Replicas, which has the nodes that a move is still waiting for
-		voters := metadata.NodesOf(topic.Partitions[l.index].Placement().Voters)
-		if len(voters) == 1 { // its node must not decide alone either
-			voters = n.electorate(p)
-		}
-		limit, ok := agree(p, voters, func(v voter) batch.Offset {
+		limit, ok := agree(p, n.deciders(p, topic, l.index), func(v voter) batch.Offset {
 			return l.extent.ExpiredBefore(partitionSettings(v.settings.ForTopic(topic.Settings)), v.now)
 		})
 		if ok && limit > l.replica.Status().LogStart {
 			l.replica.ApplyRetention(limit)
 		}
 	}
+}
+
+// deciders returns the nodes of which a majority must agree to delete records of a partition.
+func (n *Node) deciders(p *poll, topic *metadata.Topic, index int32) []int32 {
+	// not Replicas, which has the nodes that a move is still waiting for
+	voters := metadata.NodesOf(topic.Partitions[index].Placement().Voters)
+	if len(voters) == 1 { // its node must not decide alone either
+		return n.electorate(p)
+	}
+	return voters
 }
 
 func (n *Node) ledPartitions() []ledPartition {

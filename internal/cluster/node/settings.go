@@ -21,6 +21,7 @@ func (n *Node) applyBrokerSettings(view *metadata.View) {
 	if now == *n.effective.Swap(&now) {
 		return
 	}
+	n.cleaning.settingsChanged()
 	for _, t := range view.All() {
 		n.topicChanged(t)
 	}
@@ -34,7 +35,10 @@ func effectiveSettings(static settings.Values, view *metadata.View, node int32) 
 // topicChanged handles a created or changed topic. The metadata group's loop calls it.
 func (n *Node) topicChanged(t *metadata.Topic) {
 	v := topicSettings(*n.settings(), t)
-	n.placer.add(t, partitionSettings(v))
+	s := partitionSettings(v)
+	if n.placer.add(t, s); s.Compaction.Compact {
+		n.startCompactionChecks()
+	}
 	n.leaders.WakeWatchers() // a leader counts only once the metadata lists its node
 	if n.metadataLog.live.Load() {
 		n.warnIfMinISRCapped(t, v.MinInSync)

@@ -39,6 +39,8 @@ type Stats struct {
 	Reopened int64
 	// WAL describes the write-ahead log.
 	WAL raftlog.WALStats
+	// Cleaner describes log compaction.
+	Cleaner CleanerStats
 	// ReadsHung is set from a hung read until the node accepts leadership again.
 	ReadsHung bool
 	// CatchUp describes the reads for lagging followers of the partitions that this node leads.
@@ -68,7 +70,7 @@ func (n *Node) Stats() Stats {
 		Expired: n.expired.Load(), Evicted: n.evicted.Load(), ElectionsWon: n.leaders.ElectionsWon(),
 		DiskFull: n.space.Full(), Parked: n.flushers.Parked(), Reopened: n.reopened.Load(),
 		MetadataCurrent: n.MetadataCurrent(), Drift: n.drift(), ReadsHung: n.reads.failing.Load() || n.reads.probation.Load(),
-		CatchUp:          n.cluster.catchUp.Stats(),
+		CatchUp: n.cluster.catchUp.Stats(), Cleaner: n.cleanerStats(),
 		DiskResignations: n.resignations[raftgroup.DiskStall].Load(), LinkResignations: n.resignations[raftgroup.LinkStall].Load(),
 		FlushDelay: time.Duration(n.flushers.ExpectedDelay()) * tickInterval, WAL: n.flushers.WALStats(),
 	}

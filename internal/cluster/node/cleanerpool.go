@@ -1,0 +1,246 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+)
+
+const (
+	// overtakeAfter is how long all cleaner threads must have been busy with their passes before
+	// an extra one serves the small partitions, and those whose readers wait.
+	overtakeAfter = 5 * time.Second
+	// A partition is small if its pass reads at most smallPassBytes, or 1/smallPassDivisor of what
+	// each running pass reads.
+	smallPassBytes, smallPassDivisor = 256 << 20, 8
+	// extraMapDivisor divides log.cleaner.dedupe.buffer.size to give the extra thread's share.
+	extraMapDivisor = 8
+	// The delay after a failed pass starts at log.cleaner.backoff.ms and doubles, within these limits.
+	passRetryMin, passRetryMax = 100 * time.Millisecond, 10 * time.Minute
+)
+
+// cleanable is a replica as the cleanerPool sees it.
+type cleanable interface {
+	// state does not block. Due is false once the replica is closed.
+	state() partition.Cleaning
+	// clean runs one pass with a key map of at most mapBytes.
+	clean(ctx context.Context, mapBytes int64) error
+	logger() *slog.Logger
+}
+
+// cleanJob is a replica that may have something to clean.
+type cleanJob struct {
+	replica cleanable
+	state   partition.Cleaning
+	stale   bool   // state must be read again
+	round   uint64 // see cleanerPool.round
+	serial  uint64 // breaks ties
+
+	started   time.Time // of the running pass; zero without one
+	notBefore time.Time
+	delay     time.Duration // after the last pass, if that failed
+}
+
+func (j *cleanJob) passBytes() int64 { return j.state.PendingBytes + j.state.PrefixBytes }
+
+func (j *cleanJob) dirtyRatio() float64 {
+	return float64(j.state.PendingBytes) / float64(max(j.passBytes(), 1))
+}
+
+// precedes reports whether j is cleaned before other.
+func (j *cleanJob) precedes(other *cleanJob) bool {
+	if j.state.ReadersWait != other.state.ReadersWait {
+		return j.state.ReadersWait
+	}
+	return cmp.Or(cmp.Compare(j.round, other.round), cmp.Compare(other.dirtyRatio(), j.dirtyRatio()), cmp.Compare(j.serial, other.serial)) < 0
+}
+
+// cleanerPool runs the passes of a node's replicas, log.cleaner.threads at a time. It has no
+// goroutine while there is nothing to clean.
+type cleanerPool struct {
+	settings func() *settings.Values // signal wake after a change
+
+	ctx  context.Context
+	stop context.CancelFunc
+	wake chan struct{} // capacity 1
+	done sync.WaitGroup
+
+	mu sync.Mutex
+	// jobs is nil unless dispatch runs.
+	jobs map[cleanable]*cleanJob
+	// round is that of the latest pass. New work joins the next round, so that dirtier partitions
+	// cannot put a pass off forever.
+	round, serial uint64
+	regular       map[*cleanJob]struct{} // the passes of the regular threads
+	extra         bool                   // the extra thread is busy
+}
+
+func (p *cleanerPool) init(current func() *settings.Values) {
+	p.settings = current
+	p.ctx, p.stop = context.WithCancel(context.Background())
+	p.wake = make(chan struct{}, 1)
+}
+
+// close cancels the running passes and waits for them.
+func (p *cleanerPool) close() {
+	p.mu.Lock()
+	p.stop()
+	p.mu.Unlock()
+	p.done.Wait()
+}
+
+// spawn runs a task for which close waits, unless the pool is closed.
+func (p *cleanerPool) spawn(task func()) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.ctx.Err() == nil {
+		p.done.Go(task)
+	}
+}
+
+// add has a replica cleaned until nothing is due. It does not block.
+func (p *cleanerPool) add(replica cleanable) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.ctx.Err() != nil {
+		return
+	}
+	if p.jobs == nil {
+		p.jobs, p.regular = map[cleanable]*cleanJob{}, map[*cleanJob]struct{}{}
+		p.done.Go(p.dispatch)
+	}
+	if p.jobs[replica] == nil {
+		p.serial++
+		p.jobs[replica] = &cleanJob{replica: replica, round: p.round + 1, serial: p.serial}
+	}
+	p.jobs[replica].stale = true
+	signal(p.wake)
+}
+
+// dispatch starts passes until no job is left or the pool is closed.
+func (p *cleanerPool) dispatch() {
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	for {
+		select {
+		case <-p.ctx.Done():
+			return
+		case <-p.wake:
+		case <-timer.C:
+		}
+		wait, idle := p.startPasses(monotonicNow())
+		if idle {
+			return
+		}
+		timer.Reset(wait)
+	}
+}
+
+// startPasses fills the free threads and returns how long nothing else can start without an event.
+func (p *cleanerPool) startPasses(now time.Time) (wait time.Duration, idle bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	wait = passRetryMax
+	for replica, j := range p.jobs {
+		if j.stale && j.started.IsZero() {
+			j.state, j.stale = replica.state(), false
+		}
+		if !j.state.Due {
+			delete(p.jobs, replica)
+		} else if j.notBefore.After(now) {
+			wait = min(wait, j.notBefore.Sub(now))
+		}
+	}
+	if len(p.jobs) == 0 {
+		p.jobs, p.regular = nil, nil
+		return 0, true
+	}
+	v := p.settings()
+	threads, extraBytes := cleanerThreads(v), v.CleanerMapBytes/extraMapDivisor
+	for len(p.regular) < threads {
+		j := p.next(now, func(*cleanJob) bool { return true })
+		if j == nil {
+			return wait, false
+		}
+		p.regular[j] = struct{}{}
+		p.start(j, now, (v.CleanerMapBytes-extraBytes)/int64(threads))
+	}
+	var early time.Duration
+	small := int64(1 << 62)
+	for j := range p.regular {
+		early, small = max(early, overtakeAfter-now.Sub(j.started)), min(small, j.passBytes()/smallPassDivisor)
+	}
+	if early > 0 {
+		return min(wait, early), false
+	}
+	j := p.next(now, func(j *cleanJob) bool {
+		// Even a node without cleaner threads must not keep readers waiting.
+		return j.state.ReadersWait || threads > 0 && j.passBytes() <= max(small, smallPassBytes)
+	})
+	if j != nil && !p.extra {
+		p.extra = true
+		p.start(j, now, extraBytes)
+	}
+	return wait, false
+}
+
+// next returns the first of the waiting jobs that are eligible, or nil.
+func (p *cleanerPool) next(now time.Time, eligible func(*cleanJob) bool) (first *cleanJob) {
+	for _, j := range p.jobs {
+		if j.started.IsZero() && !j.notBefore.After(now) && eligible(j) && (first == nil || j.precedes(first)) {
+			first = j
+		}
+	}
+	return first
+}
+
+func (p *cleanerPool) start(j *cleanJob, now time.Time, mapBytes int64) {
+	j.started, p.round = now, max(p.round, j.round)
+	p.done.Go(func() {
+		err := j.replica.clean(p.ctx, mapBytes)
+		if delay := p.finish(j, err); isPassFailure(err) {
+			j.replica.logger().Warn("failed to compact partition; retrying", "error", err, "retry_in", delay)
+		}
+	})
+}
+
+// finish frees the thread of a pass, and returns the delay until the replica's next one.
+func (p *cleanerPool) finish(j *cleanJob, err error) time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if _, regular := p.regular[j]; regular {
+		delete(p.regular, j)
+	} else {
+		p.extra = false
+	}
+	switch {
+	case err == nil:
+		j.delay = 0
+	case !isPassFailure(err):
+		j.delay = passRetryMin
+	case isDiskFull(err): // compaction may be the only way to free space
+		j.delay = max(p.settings().CleanerBackoff, passRetryMin)
+	default:
+		j.delay = min(max(2*j.delay, p.settings().CleanerBackoff, passRetryMin), passRetryMax)
+	}
+	j.started, j.notBefore, j.stale, j.round = time.Time{}, monotonicNow().Add(j.delay), true, p.round+1
+	signal(p.wake)
+	return j.delay
+}
+
+func cleanerThreads(v *settings.Values) int {
+	if !v.CleanerEnabled {
+		return 0
+	}
+	return v.CleanerThreads
+}
+
+func isPassFailure(err error) bool {
+	return err != nil && !errors.Is(err, partition.ErrInterrupted) && !errors.Is(err, context.Canceled)
+}

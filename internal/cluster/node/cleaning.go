@@ -1,0 +1,179 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"log/slog"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/storage/cleaner"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+)
+
+const (
+	// The size of new prefix files. It is below the maximum only on a disk without room for two.
+	prefixFileBytesMin, prefixFileBytesMax = 64 << 10, 64 << 20
+	// A pass yields the CPU after each step of at most cleanStepBytes. Under a rate limit a step
+	// also takes at most 1/cleanStepsPerSecond, so that a closing replica never waits long.
+	cleanStepBytes, cleanStepsPerSecond = 128 << 10, 20
+	// headroomKeptDivisor gives the share of the disk's headroom that a pass leaves to offset commits.
+	headroomKeptDivisor = 8
+)
+
+// CleanerStats describes log compaction on a node.
+type CleanerStats struct {
+	// DirtyBytes is the size of the logs above their clean points, in the replicas of compacted
+	// topics. Backlog is the sum of their targets minus their clean points, in offsets.
+	DirtyBytes, Backlog int64
+	// Passes counts the completed passes and Failures the failed ones. An interrupted pass is neither.
+	Passes, Failures int64
+	// ReadBytes and WrittenBytes count the I/O of all passes.
+	ReadBytes, WrittenBytes int64
+	// Running is the number of passes in progress.
+	Running int64
+}
+
+// cleaning is the state of log compaction on a node.
+type cleaning struct {
+	pool cleanerPool
+	// backoffChanged wakes runCompactionChecks. Its capacity is 1.
+	backoffChanged chan struct{}
+
+	passes, failures, read, written, running atomic.Int64
+
+	mu sync.Mutex
+	// deciding is set while runCompactionChecks runs, and wanted if a topic has become compacted
+	// since its last check began.
+	deciding, wanted bool
+	// paidUntil is when log.cleaner.io.max.bytes.per.second allows the I/O so far.
+	paidUntil time.Time
+}
+
+func (c *cleaning) init(current func() *settings.Values) {
+	c.pool.init(current)
+	c.backoffChanged = make(chan struct{}, 1)
+}
+
+// settingsChanged applies new broker settings.
+func (c *cleaning) settingsChanged() {
+	signal(c.pool.wake)
+	signal(c.backoffChanged)
+}
+
+// replicaCleaner runs the passes of one replica.
+type replicaCleaner struct {
+	node    *Node
+	replica *partition.Replica
+	events  *slog.Logger
+}
+
+// CleaningDue implements partition.CleaningObserver.
+func (h *host) CleaningDue() {
+	if r := h.partition.Load(); r != nil { // or else setPartition follows
+		h.node.cleaning.pool.add(replicaCleaner{h.node, r, h.events})
+	}
+}
+
+// setPartition gives the host its opened replica, which may have called CleaningDue already.
+func (h *host) setPartition(r *partition.Replica) {
+	if h.partition.Store(r); r.Cleaning().Due {
+		h.CleaningDue()
+	}
+}
+
+func (c replicaCleaner) logger() *slog.Logger { return c.events }
+
+func (c replicaCleaner) state() partition.Cleaning { return c.replica.Cleaning() }
+
+func (c replicaCleaner) clean(ctx context.Context, mapBytes int64) error {
+	n, began := c.node, monotonicNow()
+	n.cleaning.running.Add(1)
+	defer n.cleaning.running.Add(-1)
+	headroom := max(n.space.Headroom(), 0)
+	o := cleaner.Options{
+		MapBytes: mapBytes, FileBytes: min(max(headroom/2, prefixFileBytesMin), prefixFileBytesMax),
+		StepBytes: func() int { return int(min(n.settings().CleanerRate/cleanStepsPerSecond+1, cleanStepBytes)) },
+		Pace: func(read, written int) error {
+			if err := n.claimForPass(int64(written), headroom/headroomKeptDivisor); err != nil {
+				return err
+			}
+			return n.pacePass(ctx, read, written)
+		},
+	}
+	_, err := io.ReadFull(n.env.Random, o.Salt[:])
+	var stats cleaner.Stats
+	if err == nil {
+		stats, err = c.replica.Clean(ctx, o)
+	}
+	if isPassFailure(err) {
+		n.cleaning.failures.Add(1)
+	} else if err == nil {
+		n.cleaning.passes.Add(1)
+		c.events.Debug("compacted partition", "clean_point", stats.CleanPoint, "keys", stats.Keys,
+			"read_bytes", stats.ReadBytes, "written_bytes", stats.WrittenBytes, "duration", elapsed(began))
+	}
+	return err
+}
+
+// claimForPass admits a write of a pass if it leaves kept bytes above the disk's floor. A pass may
+// go below the low-water mark, because it frees space, but never touches a released reserve.
+func (n *Node) claimForPass(bytes, kept int64) error {
+	if bytes == 0 {
+		return nil
+	}
+	if n.space.Headroom()-bytes < kept || !n.space.Claim(bytes) {
+		return fmt.Errorf("no room for a compacted file: %w", raftlog.ErrDiskFull)
+	}
+	return nil
+}
+
+// pacePass counts a step of a pass, and waits until all passes together are within their rate.
+func (n *Node) pacePass(ctx context.Context, read, written int) error {
+	c := &n.cleaning
+	c.read.Add(int64(read))
+	c.written.Add(int64(written))
+	runtime.Gosched() // requests must not wait until the scheduler preempts a pass
+	rate := n.settings().CleanerRate
+	if rate == settings.Unthrottled {
+		return ctx.Err()
+	}
+	now := monotonicNow()
+	c.mu.Lock()
+	if earliest := now.Add(-time.Second / cleanStepsPerSecond); c.paidUntil.Before(earliest) {
+		c.paidUntil = earliest // idle time gives credit for at most one step
+	}
+	c.paidUntil = c.paidUntil.Add(time.Duration(read+written) * time.Second / time.Duration(rate))
+	wait := c.paidUntil.Sub(now)
+	c.mu.Unlock()
+	if wait > 0 {
+		select {
+		case <-ctx.Done():
+		case <-time.After(wait):
+		}
+	}
+	return ctx.Err()
+}
+
+func (n *Node) cleanerStats() CleanerStats {
+	c := &n.cleaning
+	v := CleanerStats{
+		Passes: c.passes.Load(), Failures: c.failures.Load(), ReadBytes: c.read.Load(), WrittenBytes: c.written.Load(),
+		Running: c.running.Load(),
+	}
+	for _, set := range n.compactedTopics() {
+		for _, i := range set.occupied() {
+			if r := set.slot(i).replica.Load(); r != nil {
+				s := r.Cleaning()
+				v.DirtyBytes += s.DirtyBytes
+				v.Backlog += int64(max(s.Target-s.CleanPoint, 0))
+			}
+		}
+	}
+	return v
+}

@@ -1,0 +1,305 @@
+package node
+
+import (
+	"fmt"
+	"runtime"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/storage/diskspace"
+	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+)
+
+// compactedSoon are topic settings under which every record is compacted after a second.
+func compactedSoon() map[string]string {
+	return map[string]string{"cleanup.policy": "compact", "max.compaction.lag.ms": "1000"}
+}
+
+func openCleaning(t *testing.T, mem *memfs.FS, cfg Config, broker map[string]string) (*Node, *metadata.Topic) {
+	cfg.Settings.CleanerBackoff = time.Second
+	cfg.Settings = cfg.Settings.With(broker)
+	n := openWithReserve(t, mem, cfg)
+	topic, err := n.CreateTopic(t.Context(), NewTopic{Name: "state", Partitions: 1, Replication: -1, Settings: compactedSoon()}, false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return n, topic
+}
+
+// putKeys writes one batch with the keys from first to end. A nil value deletes them.
+func putKeys(t *testing.T, n *Node, topic *metadata.Topic, first, end int, value []byte) {
+	t.Helper()
+	b := make([]byte, batch.HeaderSize)
+	for key := first; key < end; key++ {
+		b = record.Append(b, int32(key-first), fmt.Append(nil, key), value)
+	}
+	d := make(done, 1)
+	submit(t, n, topic, &partition.Submission{Batch: b, Header: batch.PutHeader(b, int32(end-first), time.Now().UnixMilli()), Done: d, Acks: -1})
+	if a := <-d; a.Err != nil {
+		t.Fatal(a.Err)
+	}
+}
+
+// storedOffsets returns the offsets of all records of partition 0 on a node.
+func storedOffsets(t *testing.T, n *Node, topic *metadata.Topic) (offsets []batch.Offset) {
+	t.Helper()
+	p, _ := n.Partition(topic.ID, 0)
+	for from := p.Status().LogStart; from < p.Status().HighWatermark; {
+		b, err := p.Read(nil, from, 1, true)
+		h, ok := batch.ParseHeader(b)
+		if err != nil || !ok {
+			t.Fatalf("read offset %d: %d bytes, %v", from, len(b), err)
+		}
+		for r := range record.All(b[batch.HeaderSize:h.Size], h) {
+			offsets = append(offsets, r.Offset)
+		}
+		from = h.NextOffset()
+	}
+	return offsets
+}
+
+func checkStored(t *testing.T, n *Node, topic *metadata.Topic, want ...batch.Offset) {
+	t.Helper()
+	if got := storedOffsets(t, n, topic); !slices.Equal(got, want) {
+		t.Fatalf("node %d has offsets %v, want %v", n.NodeID(), got, want)
+	}
+}
+
+func alterBrokers(t *testing.T, n *Node, name, value string) {
+	t.Helper()
+	if err := n.AlterNodes(t.Context(), metadata.AllNodes, metadata.Change{Set: metadata.Settings{name: value}}); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func setPolicy(t *testing.T, n *Node, topic *metadata.Topic, policy string) {
+	t.Helper()
+	if err := n.AlterTopic(t.Context(), topic, metadata.Change{Set: metadata.Settings{"cleanup.policy": policy}}); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func cleanerGoroutines() int {
+	buf := make([]byte, 4<<20)
+	stacks := string(buf[:runtime.Stack(buf, true)])
+	return strings.Count(stacks, "node.(*cleanerPool).dispatch(") + strings.Count(stacks, "node.(*Node).runCompactionChecks(")
+}
+
+// The test is not parallel, because it counts goroutines.
+func TestCleanerRunsOnlyWhileATopicIsCompacted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, topic := openCleaning(t, memfs.New(), config, map[string]string{"log.cleaner.backoff.ms": "3600000"})
+		defer closeNode(t, n)
+		for round := range batch.Offset(2) {
+			putKeys(t, n, topic, 0, 2, []byte("old"))
+			putKeys(t, n, topic, 0, 2, []byte("new"))
+			advance(time.Minute)
+			if s := n.Stats().Cleaner; s.Passes != int64(round) || s.DirtyBytes == 0 || cleanerGoroutines() != 1 {
+				t.Fatalf("before the check: %+v, %d goroutines", s, cleanerGoroutines())
+			}
+			alterBrokers(t, n, "log.cleaner.backoff.ms", "1000")
+			advance(5 * time.Second)
+			checkStored(t, n, topic, 4*round+2, 4*round+3)
+			if s := n.Stats().Cleaner; s.DirtyBytes != 0 || s.Backlog != 0 || s.Failures != 0 || s.ReadBytes == 0 || s.WrittenBytes == 0 {
+				t.Fatalf("after the pass: %+v", s)
+			}
+			setPolicy(t, n, topic, "delete")
+			if advance(5 * time.Second); cleanerGoroutines() != 0 {
+				t.Fatalf("%d goroutines without a compacted topic", cleanerGoroutines())
+			}
+			alterBrokers(t, n, "log.cleaner.backoff.ms", "3600000")
+			setPolicy(t, n, topic, "compact")
+		}
+	})
+}
+
+func TestSmallKeyMapTakesSeveralPasses(t *testing.T) {
+	t.Parallel()
+	for size, several := range map[string]bool{"1024": true, "1048576": false} {
+		synctest.Test(t, func(t *testing.T) {
+			n, topic := openCleaning(t, memfs.New(), config, map[string]string{"log.cleaner.dedupe.buffer.size": size})
+			defer closeNode(t, n)
+			for i := range 20 {
+				putKeys(t, n, topic, i%10*20, i%10*20+20, []byte("value"))
+			}
+			advance(5 * time.Second)
+			if offsets, s := storedOffsets(t, n, topic), n.Stats().Cleaner; len(offsets) != 200 || offsets[0] != 200 || (s.Passes > 1) != several {
+				t.Errorf("map of %s bytes: %d records from offset %d after %+v", size, len(offsets), offsets[0], s)
+			}
+		})
+	}
+}
+
+// A pass keeps to its rate, yet ends at once when the node or its replica is closed. It resumes
+// after a restart, even if the topic is no longer compacted.
+func TestThrottledPassIsInterruptedAndResumed(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		mem := memfs.New()
+		n, topic := openCleaning(t, mem, config, map[string]string{"log.cleaner.io.max.bytes.per.second": "1000"})
+		start := func() {
+			for range 4 {
+				putKeys(t, n, topic, 0, 1, make([]byte, 100_000))
+			}
+			eventually(t, "a pass", func() bool { return n.Stats().Cleaner.Running == 1 })
+		}
+		start()
+		advance(20 * time.Second)
+		if s := n.Stats().Cleaner; s.ReadBytes < 19_000 || s.ReadBytes > 21_000 || s.Backlog != 4 {
+			t.Errorf("after 20 s at 1,000 bytes per second: %+v", s)
+		}
+		setPolicy(t, n, topic, "delete")
+		began := time.Now()
+		if closeNode(t, n); time.Since(began) > time.Second {
+			t.Errorf("Close took %v", time.Since(began))
+		}
+
+		n = open(t, mem, 1)
+		defer closeNode(t, n)
+		advance(time.Second)
+		checkStored(t, n, topic, 3)
+
+		alterBrokers(t, n, "log.cleaner.io.max.bytes.per.second", "1000")
+		setPolicy(t, n, topic, "compact")
+		start()
+		if err := n.DeleteTopic(t.Context(), topic); err != nil {
+			t.Fatal(err)
+		}
+		advance(time.Second)
+		n.cleaning.pool.mu.Lock()
+		defer n.cleaning.pool.mu.Unlock()
+		if s := n.Stats().Cleaner; s.Running != 0 || s.Failures != 0 || n.cleaning.pool.jobs != nil {
+			t.Errorf("after the topic's deletion: %+v, jobs %v", s, n.cleaning.pool.jobs)
+		}
+	})
+}
+
+// A pass that does not fit leaves the reserve and the floor alone. It succeeds as soon as its
+// result fits, although the disk is still below the low-water mark, and so frees it.
+func TestPassOnAFullDisk(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		mem := smallDisk()
+		n, topic := openCleaning(t, mem, smallDiskConfig(), nil)
+		defer closeNode(t, n)
+		for range 10 {
+			putKeys(t, n, topic, 0, 2, make([]byte, 50_000))
+		}
+		filler := diskFiller{mem: mem}
+		filler.fill(t, 100<<10)
+		advance(10 * time.Second)
+		names, err := mem.List(config.Dir)
+		if s := n.Stats().Cleaner; s.Failures < 3 || s.Passes != 0 || n.space.Headroom() <= 0 || !slices.Contains(names, diskspace.ReserveFile) {
+			t.Fatalf("on the full disk: %+v, headroom %d, files %v, %v", s, n.space.Headroom(), names, err)
+		}
+		filler.clear(t)
+		filler.fill(t, 240<<10)
+		advance(10 * time.Second)
+		if checkStored(t, n, topic, 18, 19); n.Stats().DiskFull {
+			t.Error("the disk is still full")
+		}
+	})
+}
+
+// One node's broker settings or clock remove nothing, even if it leads.
+func TestCompactionNeedsAMajority(t *testing.T) {
+	t.Parallel()
+	const long = "86400000"
+	for name, test := range map[string]struct {
+		lenient, strict map[string]string
+		ahead           time.Duration
+		want            [3][]batch.Offset // with the strict settings on one, two and three nodes
+	}{
+		"minimum lag": {
+			lenient: map[string]string{"log.cleaner.min.compaction.lag.ms": long},
+			want:    [3][]batch.Offset{{0, 1, 2}, {1, 2}},
+		},
+		"clock": {
+			lenient: map[string]string{"log.cleaner.min.compaction.lag.ms": long}, strict: map[string]string{"log.cleaner.min.compaction.lag.ms": long},
+			ahead: 2 * day, want: [3][]batch.Offset{{0, 1, 2}, {1, 2}},
+		},
+		"delete retention": {
+			strict: map[string]string{"log.cleaner.delete.retention.ms": "0"},
+			want:   [3][]batch.Offset{{1, 2}, {2}},
+		},
+		"policy compact": {
+			lenient: map[string]string{"log.cleanup.policy": "delete"},
+			want:    [3][]batch.Offset{1: {0, 1, 2}, 2: {1, 2}},
+		},
+		"policy delete": {
+			lenient: map[string]string{"log.retention.ms": "1"}, strict: map[string]string{"log.cleanup.policy": "delete", "log.retention.ms": "1"},
+			want: [3][]batch.Offset{1: {0, 1, 2}, 2: {}},
+		},
+	} {
+		for i, want := range test.want {
+			if want == nil {
+				continue
+			}
+			t.Run(fmt.Sprint(name, " on ", i+1), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					c := startClusterWith(t, 3, func(cfg *Config) {
+						v := &cfg.Settings
+						v.CleanupPolicy, v.CleanerBackoff, v.RetentionInterval, v.CompactionMaxLag = settings.PolicyCompact, time.Second, time.Second, 1
+						if slices.Index(cfg.Founders, cfg.PeerAddress) <= i {
+							*v = v.With(test.strict)
+						} else {
+							*v = v.With(test.lenient)
+						}
+					})
+					defer c.stopAll()
+					topic := c.createOn("state", nil, 0, 1, 2)
+					putKeys(t, c.nodes[0], topic, 0, 1, []byte("value"))
+					putKeys(t, c.nodes[0], topic, 0, 1, nil)
+					putKeys(t, c.nodes[0], topic, 1, 2, []byte("value"))
+					for node := range i + 1 {
+						c.clocks[node].ahead.Store(int64(test.ahead))
+					}
+					advance(10 * time.Second)
+					for _, n := range c.nodes {
+						checkStored(t, n, topic, want...)
+					}
+				})
+			})
+		}
+	}
+}
+
+// A leader that has not heard of a new policy removes nothing by the old one.
+func TestPolicyChangeNeedsConfirmedMetadata(t *testing.T) {
+	t.Parallel()
+	for from, test := range map[string]struct{ to, retention string }{"compact": {"delete", "-1"}, "delete": {"compact", "500"}} {
+		t.Run(from, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := startClusterWith(t, 3, func(cfg *Config) {
+					cfg.Settings.CleanerBackoff, cfg.Settings.RetentionInterval = time.Second, time.Second
+				})
+				defer c.stopAll()
+				leader, follower, _ := c.roles()
+				own := compactedSoon()
+				own["cleanup.policy"], own["retention.ms"] = from, test.retention
+				n, topic := c.nodes[follower], c.createOn("state", own, follower)
+				c.net.isolate(c.founders[follower])
+				setPolicy(t, c.nodes[leader], topic, test.to)
+				putKeys(t, n, topic, 0, 1, []byte("old"))
+				putKeys(t, n, topic, 0, 1, []byte("new"))
+				advance(20 * time.Second)
+				checkStored(t, n, topic, 0, 1)
+				c.net.reconnect(c.founders[follower])
+				advance(20 * time.Second)
+				if test.to == "compact" {
+					checkStored(t, n, topic, 1)
+				} else {
+					checkStored(t, n, topic, 0, 1)
+				}
+			})
+		})
+	}
+}

@@ -1,0 +1,106 @@
+package node
+
+import (
+	"slices"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+)
+
+// compactionCheckIntervalMin keeps a tiny log.cleaner.backoff.ms from flooding the peers with polls.
+const compactionCheckIntervalMin = 50 * time.Millisecond
+
+// startCompactionChecks starts runCompactionChecks unless it runs. Call it after the placer has got
+// the settings of a compacted topic.
+func (n *Node) startCompactionChecks() {
+	c := &n.cleaning
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.wanted = true; !c.deciding {
+		c.deciding = true
+		c.pool.spawn(n.runCompactionChecks)
+	}
+}
+
+// runCompactionChecks calls applyCompaction every log.cleaner.backoff.ms, until no topic is
+// compacted or the node is closed.
+func (n *Node) runCompactionChecks() {
+	c := &n.cleaning
+	for deciding := true; deciding; {
+		select {
+		case <-n.running.Done():
+			return
+		case <-c.backoffChanged:
+		case <-time.After(max(n.settings().CleanerBackoff, compactionCheckIntervalMin)):
+		}
+		topics := n.compactedTopics()
+		if n.ready.Load() && cleanerThreads(n.settings()) > 0 {
+			n.applyCompaction(topics)
+		}
+		c.mu.Lock()
+		deciding = len(topics) > 0 || c.wanted
+		c.deciding, c.wanted = deciding, false
+		c.mu.Unlock()
+	}
+}
+
+func (n *Node) compactedTopics() []*partitionSet {
+	return slices.DeleteFunc(n.placer.all(), func(set *partitionSet) bool {
+		return set.deleted.Load() || !set.settings.Load().Compaction.Compact
+	})
+}
+
+// applyCompaction lets the local leaders raise their targets and floors, as far as they and a
+// majority of the replicas allow. As in applyRetention, the logs are read before the metadata is
+// confirmed.
+func (n *Node) applyCompaction(topics []*partitionSet) {
+	var led []ledPartition
+	for _, set := range topics {
+		for _, index := range set.occupied() {
+			if r := set.slot(index).replica.Load(); r != nil {
+				if extent, leads := r.Extent(); leads {
+					led = append(led, ledPartition{set.topic.ID, index, r, extent})
+				}
+			}
+		}
+	}
+	if len(led) == 0 {
+		return
+	}
+	p, err := n.takePoll(n.running)
+	if err != nil {
+		n.env.Logger.Debug("compaction check skipped", "error", err)
+		return
+	}
+	for _, l := range led {
+		topic, exists := p.view.ByID(l.topic)
+		if !exists || p.vetoes(topic, func(c partition.Compaction) bool { return !c.Compact }) {
+			continue
+		}
+		voters := n.deciders(p, topic, l.index)
+		limit, ok := agree(p, voters, func(v voter) batch.Offset { return l.extent.CleanableBefore(v.forTopic(topic), v.now) })
+		// Negated, since a shorter time removes more.
+		retention, _ := agree(p, voters, func(v voter) time.Duration { return -v.forTopic(topic).Compaction.DeleteRetention })
+		if ok {
+			l.replica.ApplyCompaction(limit, -retention)
+		}
+	}
+}
+
+// forTopic returns a topic's settings on the voter's node.
+func (v voter) forTopic(topic *metadata.Topic) *partition.Settings {
+	return partitionSettings(topicSettings(v.settings, topic))
+}
+
+// vetoes reports whether the cleanup policy of a topic on any node forbids a kind of deletion. The
+// policies differ only through log.cleanup.policy, and no majority can tell which one was meant.
+func (p *poll) vetoes(topic *metadata.Topic, forbids func(partition.Compaction) bool) bool {
+	for _, v := range p.voters {
+		if forbids(compaction(topicSettings(v.settings, topic))) {
+			return true
+		}
+	}
+	return false
+}
