@@ -44,7 +44,8 @@ func (r report) delay() raftlog.Ticks {
 func (c *Core) updateReport(conditions Conditions) {
 	h := &c.health
 	r := reportPresent | min(report(h.disk.Expected), reportDelayMask)
-	if c.termStart == 0 && h.disk.Waited < busyTicks && (h.link == nil || !h.link.Receiving(nodeOf(uint64(c.leader)))) {
+	writes := h.disk.Waited >= busyTicks || c.download != nil && c.download.busy
+	if c.termStart == 0 && !writes && (h.link == nil || !h.link.Receiving(nodeOf(uint64(c.leader)))) {
 		r |= reportIdle
 	}
 	if conditions&replicaConditions != 0 || h.yielding() {
