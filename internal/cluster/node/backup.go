@@ -66,11 +66,16 @@ func (n *Node) DescribeLog(ctx context.Context, a adminapi.DescribeLogArguments)
 
 // ReadLog serves adminapi.ReadLog.
 func (n *Node) ReadLog(ctx context.Context, a adminapi.ReadLogArguments) (none adminapi.Chunk, err error) {
-	if _, err := n.findLog(ctx, a.LogID); err != nil {
+	topic, err := n.findLog(ctx, a.LogID)
+	if err != nil {
 		return none, err
 	}
 	if pin := n.backupPins.renew(a.LogID); a.File != nil {
-		return pin.read(*a.File)
+		chunk, err := pin.read(*a.File)
+		if errors.Is(err, partition.ErrCorrupt) {
+			n.reportCorruptPrefix(seglog.GroupID(topic.Partitions[a.Partition].Group))
+		}
+		return chunk, err
 	}
 	c, err := n.committed(ctx, a.LogID)
 	if err != nil {

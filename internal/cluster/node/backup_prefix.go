@@ -10,6 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 const (
@@ -109,4 +110,12 @@ func (p *backupPin) file(sum [sha256.Size]byte) (prefix.File, bool) {
 		}
 	}
 	return prefix.File{}, false
+}
+
+// reportCorruptPrefix hands a replica whose prefix a backup has found corrupt to the repairer.
+func (n *Node) reportCorruptPrefix(g seglog.GroupID) {
+	if s := n.repair.logs.get(g); s != nil && s.log != nil {
+		n.faults.add(newSuspect(s.cfg.Identity, s.log, s.logger))
+		n.members.scheduler.Wake(g) // a corrupt leader transfers leadership
+	}
 }
