@@ -229,7 +229,7 @@ func (c *Core) advanceCatchUp(now time.Time) (err error) {
 	c.node.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
 		if v := c.followers.peer(id); v != nil && id != uint64(c.id) && err == nil {
 			err = c.advanceStream(now, v, &p)
-			c.catchUp.active = c.catchUp.active || v.behind
+			c.catchUp.active = c.catchUp.active || v.behind || v.transfer != nil
 			if !v.behind || !v.learner || !v.responsive(now) {
 				c.releaseSlot(now, v)
 			}
