@@ -34,7 +34,7 @@ var moveBugs = []replicaBug{
 		{"return p.fitness(id) >= current", "return true"},
 	}, 200},
 	{"moves: a replica gets a snapshot from after the log start", raftgroupDir + "corruption.go", []edit{
-		{"s.First == retained && s.FirstOffset > start", "s.First == retained && s.FirstOffset > start && false"},
+		{"if c.retainedOffset() <= c.obsoleteBefore() && c.log", "if c.log"},
 	}, 1000},
 	{"moves: an only member commits before its flush", raftgroupDir + "solo.go", []edit{
 		{"durable := int(c.commit - c.applied)", "c.commit = c.lastIndex\ndurable := int(c.commit - c.applied)"},
