@@ -65,8 +65,11 @@ func readRecords(replica *partition.Replica, index int32) ([]Record, error) {
 		if err != nil {
 			return nil, err
 		}
+		if len(batches) == 0 { // the leader has yet to compact these offsets, or has just done so
+			return nil, errNotServing
+		}
 		for len(batches) > 0 {
-			h, err := batch.CheckStored(batches)
+			h, err := batch.CheckCompacted(batches)
 			if err != nil {
 				return nil, err
 			}

@@ -84,6 +84,12 @@ func TestLeaderNamesPreferredReadReplica(t *testing.T) {
 		"follower lags": {rack: "b", want: -1, change: func(n *fakenode.Node) {
 			n.At("t", 0).SetStatus(func(s *partition.Status) { s.Current = 0b101 })
 		}},
+		"at the compaction mark": {rack: "b", want: nodeB, change: func(n *fakenode.Node) {
+			n.At("t", 0).SetStatus(func(s *partition.Status) { s.Compaction.Mark = 6 })
+		}},
+		"below the compaction mark": {rack: "b", want: -1, change: func(n *fakenode.Node) {
+			n.At("t", 0).SetStatus(func(s *partition.Status) { s.Compaction.Mark = 9 })
+		}},
 		"follower is out of sync": {rack: "c", want: -1, change: func(n *fakenode.Node) {
 			n.At("t", 0).SetStatus(func(s *partition.Status) { s.InSync = s.InSync[:2] })
 		}},

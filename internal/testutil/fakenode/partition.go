@@ -340,7 +340,7 @@ func (p *Partition) NewestTime(from, limit batch.Offset) (int64, error) {
 var ErrDisk = errors.New("disk on fire")
 
 func (p *Partition) find(from batch.Offset, maxBytes int, minOne bool) ([]byte, error) {
-	if p.ReadErr != nil {
+	if p.ReadErr != nil || p.State.Withholding && from < p.State.Compaction.Mark {
 		return nil, p.ReadErr
 	}
 	start, end := -1, -1
