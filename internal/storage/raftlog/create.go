@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
@@ -81,8 +82,12 @@ func removeUnused(cfg Config) error {
 	return nil
 }
 
-// checkUnused rejects a segment that holds more than its header.
+// checkUnused rejects a segment that holds more than its header, and the files of a compacted prefix,
+// which may hold all of a partition's records.
 func checkUnused(fsys vfs.FS, path string) error {
+	if prefix.OwnsFile(filepath.Base(path)) {
+		return &seglog.CorruptionError{File: path, Detail: "partition was compacted, but the state file has no record of its replica"}
+	}
 	if !strings.HasSuffix(path, segmentSuffix) {
 		return nil
 	}

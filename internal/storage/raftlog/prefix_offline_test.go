@@ -321,3 +321,15 @@ func TestPrefixLeavesWithItsReplica(t *testing.T) {
 		}
 	}
 }
+
+// All records of a compacted partition may be in its prefix, and its segment empty.
+func TestCreateKeepsAPrefixWithoutReplicaRecord(t *testing.T) {
+	p, disk := newCompactedGroup(t), newStateFS(t)
+	must(t, disk.MkdirAll(p.cfg.Dir))
+	name := p.prefixFile(1)
+	writeFile(t, disk, filepath.Join(p.cfg.Dir, name), []byte(filesOf(t, p.disk, p.cfg.Dir)[name]))
+	err := CreateGroup(logConfig(disk, createState(t, disk), 1), p.snap(1))
+	if _, kept := filesOf(t, disk, p.cfg.Dir)[name]; !kept || !IsCorruption(err) {
+		t.Fatalf("CreateGroup = %v, file kept: %t; want corruption", err, kept)
+	}
+}
