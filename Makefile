@@ -39,7 +39,7 @@ integration_tests = $(GO_TEST) -tags integration $(sort $(dir $(call integration
 CI_FAULTS := kill,kill-most,kill-all,pause,isolate,one-way,restart,slow,transfer,large-packets,failed-fsync
 
 SOAK := soak-build soak-backup soak-upgrade soak-race soak-timing soak-mutants soak-sim soak-nodesim \
-	soak-producer soak-chaos soak-lifecycle
+	soak-producer soak-cleaner soak-chaos soak-lifecycle
 
 .PHONY: build test lint race sim tools integration-core integration chaos bench soak $(SOAK)
 
@@ -128,6 +128,12 @@ soak-sim:
 soak-nodesim:
 	go test -count 1 -timeout 60m ./test/nodesim -run 'Seeds|PartialFailure' -seeds 200 -partial-seeds 100 -episodes 3 -all-faults
 	go run ./test/sim --planted --only nodes:
+
+# Needs the git history and an idle machine.
+soak-cleaner:
+	go test -tags soak -count 1 ./internal/storage/cleaner -seeds 1000
+	go run ./test/sim --planted --only cleaner:
+	go run ./test/bench/compaction --check
 
 soak-producer:
 	go test -count 1 -timeout 30m ./producer -run Truthful -seeds 500 -faults 8 -parallel 8
