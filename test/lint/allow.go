@@ -26,6 +26,8 @@ var exceptions = []exception{
 	{"concurrency", "internal/replication/raftgroup/throttle.go", "all leaders of a node share the learners' slots and rates"},
 	{"concurrency", "internal/storage/diskspace/floor.go", "all partitions of a node claim from one allowance"},
 	{"concurrency", "internal/storage/diskspace/monitor.go", "all partitions of a node share the disk's state"},
+	{"concurrency", "internal/storage/prefix/file.go", "concurrent readers share a pool of buffers"},
+	{"concurrency", "internal/storage/prefix/store.go", "readers run concurrently with the cleaner, retention and transfers"},
 	{"concurrency", "internal/storage/raftlog/checkpointer.go", "one goroutine writes all recovery points"},
 	{"concurrency", "internal/storage/raftlog/creator.go", "concurrent creations share their syncs"},
 	{"concurrency", "internal/storage/raftlog/delay.go", "every loop reads the flushers' delays in every tick"},

@@ -3,6 +3,7 @@ package prefix
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -13,8 +14,9 @@ import (
 type Pass struct {
 	store   *Store
 	epoch   int
-	held    []File // finished, but not published
-	writers map[*Writer]bool
+	held    []File          // finished, but not published
+	writers map[*Writer]int // the unfinished ones, with their numbers
+	started int
 }
 
 // BeginPass starts a pass, which the caller must close. Call it before reading the manifest or the
@@ -22,13 +24,14 @@ type Pass struct {
 func (s *Store) BeginPass() *Pass {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return &Pass{store: s, epoch: s.epoch, writers: map[*Writer]bool{}}
+	return &Pass{store: s, epoch: s.epoch, writers: map[*Writer]int{}}
 }
 
 // NewWriter starts a file. It does not touch the disk.
 func (p *Pass) NewWriter() *Writer {
 	w := &Writer{pass: p, file: File{MaxTimestamp: -1, OldestTombstone: -1}}
-	p.writers[w] = true
+	p.started++
+	p.writers[w] = p.started
 	return w
 }
 
@@ -112,7 +115,7 @@ func (p *Pass) Superseded() bool {
 
 // Close aborts the pass's writers and removes the files that it has not published.
 func (p *Pass) Close() {
-	for w := range p.writers {
+	for _, w := range slices.SortedFunc(maps.Keys(p.writers), func(a, b *Writer) int { return p.writers[a] - p.writers[b] }) {
 		w.Abort()
 	}
 	p.store.lockAndRelease(&p.held)
