@@ -114,6 +114,7 @@ type produceRun struct {
 	partitions int                      // the topic's partition count
 	sizeLimit  producerconfig.SizeLimit // the tightest limit of a record
 	times      timeLimits
+	compacted  bool  // the topic accepts only records with a key
 	expired    int64 // records that were older than the topic's retention when they were sent
 
 	warnedOfSeconds bool

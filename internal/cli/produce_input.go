@@ -117,6 +117,9 @@ func (p *produceRun) parse(line []byte) (*kgo.Record, error) {
 	if int(record.Partition) >= p.partitions {
 		return nil, fmt.Errorf("topic %s has no partition %d", p.o.Topic, record.Partition)
 	}
+	if p.compacted && record.Key == nil {
+		return nil, fmt.Errorf("topic %s is compacted, so every record needs a key: see -K, -k and --json", p.o.Topic)
+	}
 	if err := p.checkTimestamp(record.Timestamp); err != nil {
 		return nil, err
 	}

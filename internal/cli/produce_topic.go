@@ -56,6 +56,7 @@ func (p *produceRun) loadTopic(ctx context.Context, c *connection) (batchBytes i
 		}
 		return -1
 	}
+	p.compacted = strings.Contains(value("cleanup.policy"), "compact")
 	createTime := value("message.timestamp.type") == "CreateTime"
 	p.times = timeLimits{
 		retention: number("retention.ms", strings.Contains(value("cleanup.policy"), "delete") && value("message.timestamp.type") != "LogAppendTime"),

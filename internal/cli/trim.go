@@ -77,6 +77,9 @@ func (o TrimTopicOptions) run(ctx context.Context, env Env, c *connection) error
 		if errors.Is(err, kerr.OffsetOutOfRange) {
 			err = fmt.Errorf("offset %d is past the log end", o.Before)
 		}
+		if errors.Is(err, kerr.PolicyViolation) {
+			err = errors.New("the topic is only compacted: send tombstones, or add delete to its cleanup.policy")
+		}
 		if err != nil {
 			list[i].Error = err.Error()
 			failed.addChange(err, p, "trimmed")

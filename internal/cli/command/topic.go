@@ -52,6 +52,8 @@ topic, but no records. The other flags override them.
   oncemq topic create payments --if-not-exists
   # the same partition count and settings, but unlimited retention time
   oncemq topic create archive --like payments --config retention.ms=-1
+  # keep the newest record of each key
+  oncemq topic create accounts --config cleanup.policy=compact
   # validate only
   oncemq topic create orders --replication-factor 1 --config min.insync.replicas=1 --dry-run`,
 		Args:              exactlyOne("topic"),
@@ -157,7 +159,8 @@ func topicDescribeCommand() *cobra.Command {
   IN SYNC    Replicas that are up and have all acknowledged records (the ISR). Unknown without a
              leader.
   BEGIN      Log start offset: the oldest record that is still stored.
-  END        Offset of the next record. END minus BEGIN is the number of records.
+  END        Offset of the next record. END minus BEGIN is the number of records, unless
+             compaction has removed some.
   SIZE       Size of the leader's log on disk.
 
 Unavailable values are "?", or null in JSON. For a partition without a leader that is a result: the
@@ -167,7 +170,7 @@ command warns and exits with 0. If any other value is unavailable, the exit code
 		Example: `  oncemq topic describe payments
   # prints nothing if all partitions are healthy
   oncemq topic describe --under-replicated --unavailable
-  # count the records
+  # count the records of a topic that is not compacted
   oncemq topic describe payments --json | jq '[.partitions[] | .end_offset - .begin_offset] | add'`,
 		Args: func(_ *cobra.Command, args []string) error { return rejectDuplicates("topic", args) },
 
