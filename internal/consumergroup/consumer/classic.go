@@ -71,7 +71,11 @@ func (gr *group) joinClassic(now store.Time, j *classic.Join) (classic.Joined, e
 	}
 	m, _ = gr.setProfile(now, m, p, j.Reason)
 	gr.maybeAssign(now)
-	m.reconcile(func(p partition) bool { return owned[p.byName()] })
+	owns := make(map[store.Partition]bool, len(owned))
+	for _, one := range owned {
+		owns[one] = true
+	}
+	m.reconcile(func(p partition) bool { return owns[p.byName()] })
 	m.renewSession(now)
 	m.startRebalanceTimeout(now)
 	a.Generation, a.ProtocolType, a.Protocol = int32(m.epoch), store.ConsumerProtocolType, m.protocols[0].Name
@@ -84,7 +88,7 @@ const idSuffixMax = 64
 
 // classicProfile returns the profile of a classic member and the partitions that it says it owns.
 // ok is false if the metadata of its first protocol is not a consumer's, or is too large.
-func classicProfile(j *classic.Join) (p profile, owned map[store.Partition]bool, ok bool) {
+func classicProfile(j *classic.Join) (p profile, owned []store.Partition, ok bool) {
 	var metadata kmsg.ConsumerMemberMetadata
 	if b := j.Protocols[0].Metadata; len(b) > topicListBytesMax || metadata.ReadFrom(b) != nil || metadata.Version < 0 ||
 		namesBytes(metadata.Topics) > topicListBytesMax || len(text(metadata.Rack)) > store.NameMax {
@@ -100,10 +104,12 @@ func classicProfile(j *classic.Join) (p profile, owned map[store.Partition]bool,
 	for _, protocol := range j.Protocols {
 		p.protocols = append(p.protocols, classic.Protocol{Name: protocol.Name, Metadata: bytes.Clone(protocol.Metadata)})
 	}
-	owned = map[store.Partition]bool{}
 	for _, t := range metadata.OwnedPartitions {
+		if len(owned)+len(t.Partitions) > partitionsMax {
+			return profile{}, nil, false
+		}
 		for _, index := range t.Partitions {
-			owned[store.Partition{Topic: t.Topic, Index: index}] = true
+			owned = append(owned, store.Partition{Topic: t.Topic, Index: index})
 		}
 	}
 	return p, owned, true

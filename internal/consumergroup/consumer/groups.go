@@ -99,8 +99,9 @@ type Groups struct {
 	topicsVersion int64  // counts the changes of topics
 	paused        bool   // see SetTopics
 
-	tasks   []Task // for TakeTasks
-	running int    // tasks that are not finished
+	tasks      []Task // for TakeTasks
+	running    int    // tasks that are not finished
+	inlineWork int    // inlineWorkMax, except in tests
 }
 
 // New returns the groups that share the empty store of c. timing returns the current settings of a
@@ -108,7 +109,7 @@ type Groups struct {
 func New(c *classic.Groups, settings Settings, timing func(group string) Timing, newID func() string) *Groups {
 	return &Groups{
 		Store: c.Store, classic: c, settings: settings, timing: timing, newID: newID,
-		groups: map[string]*group{}, loading: map[string]loadedGroup{}, paused: true,
+		groups: map[string]*group{}, loading: map[string]loadedGroup{}, paused: true, inlineWork: inlineWorkMax,
 	}
 }
 

@@ -74,15 +74,24 @@ func (gr *group) predecessor(p *profile) (*member, error) {
 	return byInstance, nil
 }
 
+// sender looks up the member that has sent h.
+func (gr *group) sender(h *Heartbeat) (*member, error) {
+	m, err := gr.member(h.Member, text(h.Instance))
+	if err == nil && m.isClassic() {
+		return nil, store.ErrUnknownMember
+	}
+	return m, err
+}
+
 // heartbeat handles a positive member epoch.
 func (gr *group) heartbeat(now store.Time, r *Request) (Heartbeated, error) {
 	h := &r.heartbeat
-	m, err := gr.member(h.Member, text(h.Instance))
+	m, err := gr.sender(h)
 	if err != nil {
 		return Heartbeated{}, err
 	}
 	owns, missed := r.owns, h.Epoch != m.epoch
-	if m.isClassic() || missed && (h.Epoch != m.previous || !m.explains(r)) {
+	if missed && (h.Epoch != m.previous || !m.explains(r)) {
 		return Heartbeated{}, fmt.Errorf("%w: got %d, want %d; give up all partitions and rejoin", ErrFencedEpoch, h.Epoch, m.epoch)
 	}
 	if missed {
@@ -150,7 +159,7 @@ func (gr *group) serve(now store.Time, m *member, p profile, r *Request, owns fu
 
 // leave handles the member epochs -1 and -2.
 func (gr *group) leave(now store.Time, h *Heartbeat) (Heartbeated, error) {
-	m, err := gr.member(h.Member, text(h.Instance))
+	m, err := gr.sender(h)
 	switch {
 	case err != nil:
 		return Heartbeated{}, err

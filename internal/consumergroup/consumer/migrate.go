@@ -1,8 +1,8 @@
 package consumer
 
 import (
+	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"unique"
 
@@ -16,7 +16,7 @@ import (
 // classic group of that name, with its members. After an error nothing has changed.
 func (g *Groups) create(now store.Time, name string, p *profile) (*group, error) {
 	gr, old := g.newGroup(name), g.classic.Export(name)
-	converts, err := gr.convert(old, p)
+	converts, err := gr.checkUpgrade(old, p)
 	if err != nil {
 		return nil, err
 	}
@@ -49,80 +49,95 @@ type convert struct {
 	held, target assignment
 }
 
-// convert checks that the group can have the members of old and a member with profile p.
-func (gr *group) convert(old classic.Handover, p *profile) ([]convert, error) {
+// checkUpgrade returns the members of old if the group can have them and a member with profile p.
+func (gr *group) checkUpgrade(old classic.Handover, p *profile) (converts []convert, err error) {
 	g := gr.owner
-	reject := func(why string) ([]convert, error) {
-		return nil, fmt.Errorf("%w: cannot upgrade the classic group %.100q: %s", store.ErrGroupNotFound, gr.name, why)
-	}
 	switch {
 	case old.Empty:
 		return nil, gr.checkProfile(nil, p)
 	case !g.settings.Migration.Upgrade:
-		return reject("group.consumer.migration.policy does not allow it")
+		err = errors.New("group.consumer.migration.policy does not allow it")
 	case old.ProtocolType != store.ConsumerProtocolType:
-		return reject("its members are not consumers")
+		err = errors.New("its members are not consumers")
 	case len(old.Members) > g.settings.MaxSize:
-		return reject("it has more members than group.consumer.max.size")
+		err = errors.New("it has more members than group.consumer.max.size")
 	case g.paused:
 		return nil, ErrNoTopics
+	default:
+		converts, err = g.convert(old.Members)
 	}
-	converts, owned := make([]convert, len(old.Members)), make([]map[store.Partition]bool, len(old.Members))
-	claimed, size, record := map[store.Partition]bool{}, 0, 0
-	replaces, lists := false, map[string]bool{}
-	for i, m := range old.Members {
-		var a kmsg.ConsumerMemberAssignment
-		var ok bool
-		c := &converts[i]
-		if c.profile, owned[i], ok = classicProfile(&m.Join); !ok || len(m.Assignment) > 0 && a.ReadFrom(m.Assignment) != nil {
-			return reject("a member's subscription or assignment is malformed")
-		}
-		if len(a.UserData) > 0 {
-			return reject("its assignor sends user data; switch to a built-in assignor first")
-		}
-		if c.id == p.id && c.instance != p.instance {
+	if err != nil {
+		return nil, fmt.Errorf("%w: cannot upgrade the classic group %.100q: %w", store.ErrGroupNotFound, gr.name, err)
+	}
+	size, largest, replaces, lists := 0, 0, false, map[string]bool{}
+	for i, c := range append(converts, convert{profile: *p}) {
+		if i < len(converts) && c.id == p.id && c.instance != p.instance {
 			return nil, errMemberIDInUse
 		}
-		replaces = replaces || c.id == p.id || c.instance != "" && c.instance == p.instance
-		for _, t := range a.Topics {
-			for _, index := range t.Partitions {
-				c.target = g.claim(c.target, claimed, store.Partition{Topic: t.Topic, Index: index})
-			}
-		}
-		c.target = sorted(c.target)
-	}
-	// A cooperative member owns partitions beyond its assignment while it revokes them, and during
-	// a rebalance there may be no assignment.
-	for i := range converts {
-		c := &converts[i]
-		held := slices.Clone(c.target)
-		for _, one := range slices.Collect(maps.Keys(owned[i])) {
-			held = g.claim(held, claimed, one)
-		}
-		if c.held = sorted(held); len(c.target) == 0 {
-			c.target = c.held
-		}
+		replaces = replaces || i < len(converts) && (c.id == p.id || c.instance != "" && c.instance == p.instance)
 		values := len(c.profile.value()) + 2*len(c.held.value())
-		size += values + 3*len(gr.name) + c.memory() + (targetBytes+heldBytes)*len(held)
-		if record = max(record, values); !lists[c.topics.key] {
+		size += values + 4*len(gr.name) + headerBytes + c.memory() + (targetBytes+heldBytes)*len(c.held)
+		if largest = max(largest, values); !lists[c.topics.key] {
 			size, lists[c.topics.key] = size+c.topics.memory(), true
 		}
 	}
 	if !replaces && len(converts) >= g.settings.MaxSize {
 		return nil, g.errMaxSize()
 	}
-	joining := len(p.value())
-	return converts, gr.checkGrowth(size+joining+headerBytes*len(converts)+4*len(gr.name)+p.memory()+p.topics.memory(), max(record, joining))
+	return converts, gr.checkGrowth(size, largest)
 }
 
-// claim appends a partition to a if it exists and is not claimed yet.
-func (g *Groups) claim(a assignment, claimed map[store.Partition]bool, p store.Partition) assignment {
-	id, partitions := g.topics.ByName(p.Topic)
-	if p.Index < 0 || p.Index >= partitions || claimed[p] {
-		return a
+// convert returns classic members with the partitions that they may own. Those are more than their
+// assignments: a cooperative member still owns what it is revoking, and during a rebalance there
+// may be no assignment at all.
+func (g *Groups) convert(members []classic.HandedMember) ([]convert, error) {
+	converts, owned := make([]convert, len(members)), make([][]store.Partition, len(members))
+	claimed, count := map[store.Partition]bool{}, 0
+	// claim gives a partition to the first member that has it. A topic that no longer exists has no
+	// ID, so it is in no target and the member must revoke it.
+	claim := func(a assignment, p store.Partition) assignment {
+		if claimed[p] || len(p.Topic) > store.NameMax {
+			return a
+		}
+		claimed[p] = true
+		id, _ := g.topics.ByName(p.Topic)
+		return append(a, partition{topic: unique.Make(store.Topic{Name: p.Topic, ID: id}), index: p.Index})
 	}
-	claimed[p] = true
-	return append(a, partition{topic: unique.Make(store.Topic{Name: p.Topic, ID: id}), index: p.Index})
+	for i, m := range members {
+		var a kmsg.ConsumerMemberAssignment
+		var ok bool
+		c := &converts[i]
+		if c.profile, owned[i], ok = classicProfile(&m.Join); !ok || len(m.Assignment) > 0 && a.ReadFrom(m.Assignment) != nil {
+			return nil, errors.New("a member's subscription or assignment is malformed")
+		}
+		if len(a.UserData) > 0 {
+			return nil, errors.New("its assignor sends user data; switch to a built-in assignor first")
+		}
+		count += len(owned[i])
+		for _, t := range a.Topics {
+			count += len(t.Partitions)
+		}
+		if count > 2*partitionsMax {
+			return nil, errors.New("its members have too many partitions")
+		}
+		for _, t := range a.Topics {
+			for _, index := range t.Partitions {
+				c.target = claim(c.target, store.Partition{Topic: t.Topic, Index: index})
+			}
+		}
+		c.target = sorted(c.target)
+	}
+	for i := range converts {
+		c := &converts[i]
+		held := slices.Clone(c.target)
+		for _, p := range owned[i] {
+			held = claim(held, p)
+		}
+		if c.held = sorted(held); len(c.target) == 0 {
+			c.target = c.held
+		}
+	}
+	return converts, nil
 }
 
 // maybeDowngrade makes the group a classic group if it has only classic members, and the policy and

@@ -19,6 +19,9 @@ const (
 	// regexPauseMax limits the pause between two resolutions of a regex, which is 1 ms per topic in
 	// the cluster.
 	regexPauseMax store.Millis = 10_000
+	// regexRefresh is the time after which a regex is resolved even if the topics are the same, since
+	// the rights that came with the last request may have been older than they.
+	regexRefresh store.Millis = 10 * 60_000
 )
 
 // regex is a regular expression that members of a group subscribe with.
@@ -72,7 +75,10 @@ func regexCost(tree *syntax.Regexp) int {
 // rights of whichever member sends a heartbeat; here only a subscriber of the regex counts.
 func (m *member) maybeResolve(now store.Time, mayDescribe func(string) bool) {
 	g, r := m.group.owner, m.group.regexes[m.regex]
-	if r == nil || g.paused || r.resolving || r.topicsVersion == g.topicsVersion || now < r.resolveAfter || g.running >= tasksMax/2 {
+	if r == nil || g.paused || r.resolving || now < r.resolveAfter || g.running >= tasksMax/2 {
+		return
+	}
+	if r.topicsVersion == g.topicsVersion && now < r.resolveAfter+store.Time(regexRefresh) {
 		return
 	}
 	r.resolving, r.topicsVersion = true, g.topicsVersion

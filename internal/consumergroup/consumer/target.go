@@ -64,7 +64,7 @@ func (gr *group) maybeAssign(now store.Time) {
 	if !t.fits(now) {
 		return
 	}
-	if work := t.addMembers(); work > inlineWorkMax {
+	if work := t.addMembers(); work > g.inlineWork {
 		gr.assigning = true
 		g.start(t)
 		return

@@ -65,6 +65,7 @@ type fakeNode struct {
 	changed  chan struct{}
 	learned  chan struct{} // closed when the replica learns that it was deposed
 	unlisted atomic.Bool   // Partition does not find the replica
+	full     atomic.Bool   // its disk
 }
 
 // batchLimit is max.message.bytes of __consumer_offsets.
@@ -275,7 +276,12 @@ func (n *fakeNode) OffsetExpiryCutoff(ctx context.Context) (now, cutoff time.Tim
 	return now, now.Add(-retention), n.Refresh(ctx)
 }
 
-func (n *fakeNode) OffsetsHeadroom() int64 { return 1 << 40 }
+func (n *fakeNode) OffsetsHeadroom() int64 {
+	if n.full.Load() {
+		return 0
+	}
+	return 1 << 40
+}
 
 func (n *fakeNode) OffsetsBatchLimit() int { return batchLimit }
 

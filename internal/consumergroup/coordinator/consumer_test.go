@@ -1,0 +1,190 @@
+package coordinator
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/consumergroup/consumer"
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
+)
+
+// finalize raises the cluster version to 2.
+func (c *cluster) finalize() {
+	c.set(func() {
+		c.apply(&metadata.Finalize{Version: metadata.Version2, Founders: []metadata.Founder{{Node: 1, Disk: metadata.ID{1}}}})
+	})
+}
+
+// withinFinalized is within at cluster version 2, with the first node as the coordinator.
+func withinFinalized(t *testing.T, n int, config Config, test func(t *testing.T, c *cluster)) {
+	within(t, n, config, func(t *testing.T, c *cluster) {
+		c.finalize()
+		c.elect(c.nodes[0], 0)
+		synctest.Wait()
+		test(t, c)
+	})
+}
+
+// member is a client of the consumer protocol that sends full requests.
+type member struct{ consumer.Heartbeat }
+
+func newMember(group, id string, topics ...string) *member {
+	return &member{consumer.Heartbeat{Group: group, Member: id, RebalanceTimeout: 30_000, Topics: topics, Owned: []consumer.TopicPartitions{}}}
+}
+
+// beat sends a heartbeat to n and adopts the response.
+func (m *member) beat(n *fakeNode) error {
+	a := n.groups.ConsumerHeartbeat(Caller{}, &m.Heartbeat)
+	if a.Err == nil {
+		m.Epoch, m.Owned = a.Epoch, a.Assignment
+	}
+	return a.Err
+}
+
+// want sends a heartbeat to n and checks the epoch and the partitions, as in "2 t[0 1]".
+func (m *member) want(n *fakeNode, want string) {
+	n.t.Helper()
+	err := m.beat(n)
+	got := fmt.Sprint(m.Epoch)
+	for _, t := range m.Owned {
+		got += fmt.Sprintf(" %s%v", t.Name, t.Partitions)
+	}
+	if err != nil || got != want {
+		n.t.Fatalf("member %s: %q, %v; want %q", m.Member, got, err, want)
+	}
+}
+
+func TestConsumerProtocolNeedsClusterVersion2(t *testing.T) {
+	within(t, 1, Config{}, func(t *testing.T, c *cluster) {
+		n, a := c.nodes[0], newMember("g", "a", "t")
+		c.elect(n, 0)
+		synctest.Wait()
+		if err := a.beat(n); !errors.Is(err, metadata.ErrNotFinalized) || c.size() > 0 {
+			t.Fatalf("at version 1: %v and %d log bytes, want %v and none", err, c.size(), metadata.ErrNotFinalized)
+		}
+		c.set(func() { n.stale = c.state.View() })
+		c.finalize()
+		if err := a.beat(n); !errors.Is(err, ErrLoading) {
+			t.Fatalf("with stale metadata: %v, want the retriable %v", err, ErrLoading)
+		}
+		c.set(func() { n.stale = nil })
+		a.want(n, "2 t[0 1]")
+	})
+}
+
+// The new coordinator does not know the topic yet, and the log has been rewritten.
+func TestConsumerGroupSurvivesFailoverToStaleNode(t *testing.T) {
+	withinFinalized(t, 2, Config{RewriteBytesMin: 1}, func(t *testing.T, c *cluster) {
+		old, next, a := c.nodes[0], c.nodes[1], newMember("g", "a", "u")
+		c.set(func() {
+			next.stale = c.state.View()
+			c.apply(&metadata.CreateTopic{Name: "u", ID: metadata.ID{7}, Partitions: [][]int32{{1}}})
+		})
+		a.want(old, "2 u[0]")
+		for i := range 50 {
+			if err := old.commitOffset("other", int64(i)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		synctest.Wait()
+		if old.Status().LogStart == 0 {
+			t.Fatal("the log was not rewritten")
+		}
+		c.elect(next, 0)
+		old.learn()
+		for range 3 {
+			pass(20 * time.Second)
+			a.want(next, "2 u[0]")
+		}
+		b := newMember("g", "b", "t")
+		b.want(next, "2")
+		c.set(func() { next.stale = nil })
+		pass(2 * time.Second)
+		b.want(next, "3 t[0 1]")
+		a.want(next, "3 u[0]")
+	})
+}
+
+// A revocation keeps the member epoch, so the old coordinator would accept the request.
+func TestDeposedCoordinatorRepeatsNoAssignment(t *testing.T) {
+	withinFinalized(t, 2, Config{}, func(t *testing.T, c *cluster) {
+		old, next, a := c.nodes[0], c.nodes[1], newMember("g", "a", "t")
+		a.want(old, "2 t[0 1]")
+		c.elect(next, 0)
+		synctest.Wait()
+		newMember("g", "b", "t").want(next, "3")
+		a.want(next, "2 t[0]")
+		late := new(call).run(func() error { return a.beat(old) })
+		old.learn()
+		synctest.Wait()
+		if !late.done || !errors.Is(late.err, ErrNotCoordinator) {
+			t.Fatalf("heartbeat to the old coordinator = %+v, owning %v; want %v", late, a.Owned, ErrNotCoordinator)
+		}
+	})
+}
+
+func TestSlowRegexDelaysNoOtherGroup(t *testing.T) {
+	withinFinalized(t, 1, Config{}, func(t *testing.T, c *cluster) {
+		n, slow, quick, release := c.nodes[0], newMember("slow", "a"), newMember("quick", "a"), make(chan struct{})
+		slow.Regex, quick.Regex = new("t"), new("t")
+		slow.MayDescribe = func(string) bool { <-release; return true }
+		slow.want(n, "2")
+		quick.want(n, "2")
+		pass(time.Second)
+		quick.want(n, "3 t[0 1]")
+		slow.want(n, "2")
+		close(release)
+		synctest.Wait()
+		slow.want(n, "3 t[0 1]")
+	})
+}
+
+func TestFullDiskStopsJoinsAndAssignmentsButNotHeartbeats(t *testing.T) {
+	withinFinalized(t, 1, Config{}, func(t *testing.T, c *cluster) {
+		n, a := c.nodes[0], newMember("g", "a", "t", "u")
+		a.want(n, "2 t[0 1]")
+		n.full.Store(true)
+		c.set(func() { c.apply(&metadata.CreateTopic{Name: "u", ID: metadata.ID{7}, Partitions: [][]int32{{1}}}) })
+		pass(time.Second)
+		if err := newMember("g", "b", "t").beat(n); !errors.Is(err, ErrDiskFull) {
+			t.Fatalf("join: %v, want %v", err, ErrDiskFull)
+		}
+		a.want(n, "2 t[0 1]")
+		n.full.Store(false)
+		a.want(n, "3 t[0 1] u[0]")
+	})
+}
+
+func TestConsumerGroupInReadsMetricsAndLog(t *testing.T) {
+	timing := func(_ *metadata.View, group string) consumer.Timing {
+		return consumer.Timing{SessionTimeout: map[string]store.Millis{"g": 10_000}[group]}
+	}
+	withinFinalized(t, 1, Config{Timing: timing}, func(t *testing.T, c *cluster) {
+		n := c.nodes[0]
+		newMember("g", "a", "t").want(n, "2 t[0 1]")
+		c.lines.wantOnly(t, "rebalance started group=g reason=member joined member_id=a", "rebalance completed group=g generation=2 members=1 protocol=uniform")
+		newMember("g", "b", "t").want(n, "3")
+		described := n.groups.DescribeConsumer(Caller{}, []string{"g", "unknown"})
+		if d := described[0].Value; d == nil || len(d.Members) != 2 || !errors.Is(described[1].Err, store.ErrGroupNotFound) {
+			t.Errorf("DescribeConsumer = %+v", described)
+		}
+		many := make([]store.Partition, stepItems+1)
+		fetched := n.groups.Committed(Caller{}, []OffsetQuery{{"g", many, "a", 2}, {"g", many, "a", 1}})
+		if len(fetched[0].Value) != len(many) || fetched[1].Value != nil || !errors.Is(fetched[1].Err, consumer.ErrStaleEpoch) {
+			t.Errorf("OffsetFetch: %v with the right epoch, %v with an old one", fetched[0].Err, fetched[1].Err)
+		}
+		want := store.Listed{Group: "g", Type: store.TypeConsumer, ProtocolType: "consumer", State: consumer.Reconciling, Members: 2}
+		if stats := n.groups.Stats(Caller{}, 10); stats.Groups[consumer.Reconciling] != 1 || stats.Listed[0] != want {
+			t.Errorf("Stats = %+v, want %+v", stats, want)
+		}
+		pass(10 * time.Second)
+		synctest.Wait()
+		if removed, empty := c.lines.with("member removed group=g reason=session timeout"), c.lines.with("group is empty"); removed != 2 || empty != 1 {
+			t.Errorf("after the group's own session timeout: %d members removed, %d times empty; want 2 and 1", removed, empty)
+		}
+	})
+}
