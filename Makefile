@@ -121,6 +121,7 @@ soak-mutants:
 
 soak-sim:
 	go run ./test/sim --seeds 5000
+	go test -count 1 ./internal/consumergroup/consumer -run TestModel -model.seeds 3000
 	go run ./test/sim --planted --only wal:
 	go test -count 1 ./internal/storage/raftlog -run 'TestWAL|KillThenCrash' -wal.seeds 80 -nested.seeds 4
 	go test -tags soak -count 1 -run MovesSurviveFaults ./internal/replication/partition
