@@ -37,7 +37,8 @@ func (s *Session) createTopic(ctx context.Context) error {
 			return fmt.Errorf("list the brokers: %w", err)
 		}
 	}
-	configs := make(map[string]*string)
+	// The records have no keys, which a broker's default of compact would reject.
+	configs := map[string]*string{"cleanup.policy": new("delete")}
 	for name, value := range s.cfg.TopicConfigs {
 		configs[name] = &value
 	}
