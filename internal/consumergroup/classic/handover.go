@@ -75,7 +75,7 @@ func (g *Groups) CanImport(h Handover) bool {
 			supported[p.Name]++
 		}
 	}
-	return len(h.Members) <= g.settings.MaxSize && slices.Contains(slices.Collect(maps.Values(supported)), len(h.Members)) &&
+	return len(h.Members) <= g.settings.MaxSize && slices.Contains(slices.Sorted(maps.Values(supported)), len(h.Members)) &&
 		size <= g.membersLimit(&Join{Group: h.Group, ProtocolType: h.ProtocolType}) &&
 		size+assignments <= g.recordLimit(h.Group, h.ProtocolType) && g.spareBytes+int64(spare) <= spareBytesMax
 }
