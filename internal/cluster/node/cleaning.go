@@ -22,6 +22,9 @@ const (
 	// A pass yields the CPU after each step of at most cleanStepBytes. Under a rate limit a step
 	// also takes at most 1/cleanStepsPerSecond, so that a closing replica never waits long.
 	cleanStepBytes, cleanStepsPerSecond = 128 << 10, 20
+	// After at least workBeforeRest a pass rests as long as it has worked, up to restMax. A pass that
+	// saturated the disk or a CPU would make produce requests queue for it.
+	workBeforeRest, restMax = 2 * time.Millisecond, 100 * time.Millisecond
 	// headroomKeptDivisor gives the share of the disk's headroom that a pass leaves to offset commits.
 	headroomKeptDivisor = 8
 )
@@ -95,7 +98,7 @@ func (c replicaCleaner) clean(ctx context.Context, mapBytes int64) error {
 	n, began := c.node, monotonicNow()
 	n.cleaning.running.Add(1)
 	defer n.cleaning.running.Add(-1)
-	headroom := max(n.space.Headroom(), 0)
+	headroom, rested := max(n.space.Headroom(), 0), began
 	o := cleaner.Options{
 		MapBytes: mapBytes, FileBytes: min(max(headroom/2, prefixFileBytesMin), prefixFileBytesMax),
 		StepBytes: func() int { return int(min(n.settings().CleanerRate/cleanStepsPerSecond+1, cleanStepBytes)) },
@@ -103,7 +106,14 @@ func (c replicaCleaner) clean(ctx context.Context, mapBytes int64) error {
 			if err := n.claimForPass(int64(written), headroom/headroomKeptDivisor); err != nil {
 				return err
 			}
-			return n.pacePass(ctx, read, written)
+			if worked := elapsed(rested); worked >= workBeforeRest {
+				pausePass(ctx, min(worked, restMax))
+				rested = monotonicNow()
+			}
+			paused := monotonicNow()
+			err := n.pacePass(ctx, read, written)
+			rested = rested.Add(elapsed(paused))
+			return err
 		},
 	}
 	_, err := io.ReadFull(n.env.Random, o.Salt[:])
@@ -152,12 +162,16 @@ func (n *Node) pacePass(ctx context.Context, read, written int) error {
 	wait := c.paidUntil.Sub(now)
 	c.mu.Unlock()
 	if wait > 0 {
-		select {
-		case <-ctx.Done():
-		case <-time.After(wait):
-		}
+		pausePass(ctx, wait)
 	}
 	return ctx.Err()
+}
+
+func pausePass(ctx context.Context, d time.Duration) {
+	select {
+	case <-ctx.Done():
+	case <-time.After(d):
+	}
 }
 
 func (n *Node) cleanerStats() CleanerStats {

@@ -42,7 +42,8 @@ func (n *Node) applyRetention() {
 		if !exists || p.vetoes(topic, func(c partition.Compaction) bool { return c.NoDelete }) {
 			continue
 		}
-		limit, ok := agree(p, n.deciders(p, topic, l.index), func(v voter) batch.Offset {
+		voters := n.deciders(p, topic, l.index)
+		limit, ok := agree(p, voters, func(v voter) batch.Offset {
 			return l.extent.ExpiredBefore(partitionSettings(v.settings.ForTopic(topic.Settings)), v.now)
 		})
 		if ok && limit > l.replica.Status().LogStart {

@@ -11,9 +11,10 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
-// syncInterval is the number of bytes after which a file is synced while it is written. One sync of
-// a whole file would delay the syncs of produce requests on the same disk.
-const syncInterval = 4 << 20
+// A file is synced after every syncInterval bytes while it is written, because the syncs of produce
+// requests on the same disk wait behind each sync. Passes recur and nothing waits for most of them,
+// so a Writer takes smaller steps.
+const syncInterval, writerSyncInterval = 4 << 20, 1 << 20
 
 // output is a file that is being written under a temporary name.
 type output struct {
@@ -22,6 +23,7 @@ type output struct {
 	file   vfs.File // nil once closed
 	size   int64
 	synced int64
+	step   int64 // bytes between syncs
 	hash   hash.Hash
 }
 
@@ -32,7 +34,7 @@ func (s *Store) createTemporary() (*output, error) {
 		path := s.cfg.path(fmt.Sprintf("%d%s%s", s.temporaries, fileSuffix, temporarySuffix))
 		file, err := s.cfg.FS.Create(path)
 		if err == nil {
-			return &output{store: s, path: path, file: file, hash: sha256.New()}, nil
+			return &output{store: s, path: path, file: file, step: syncInterval, hash: sha256.New()}, nil
 		}
 		if !errors.Is(err, fs.ErrExist) {
 			return nil, err
@@ -60,7 +62,7 @@ func (o *output) write(parts ...[]byte) error {
 		o.hash.Write(p)
 		o.size += int64(len(p))
 	}
-	if o.size-o.synced < syncInterval {
+	if o.size-o.synced < o.step {
 		return nil
 	}
 	return o.sync()

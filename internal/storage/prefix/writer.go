@@ -80,7 +80,7 @@ func (w *Writer) flush(data []byte) (err error) {
 		if w.out, err = s.lockAndCreate(); err != nil {
 			return err
 		}
-		header = encodeFileHeader(s.cfg.Identity)
+		w.out.step, header = writerSyncInterval, encodeFileHeader(s.cfg.Identity)
 	}
 	w.block.crc = checksum(data)
 	header = be.AppendUint32(be.AppendUint32(header, uint32(len(data))), w.block.crc)

@@ -60,15 +60,15 @@ func (c *cluster) writePaused(ctx context.Context, count int, key func(int) int)
 }
 
 // awaitClean waits until no record is dirty, and returns the last metrics.
-func (c *cluster) awaitClean(ctx context.Context) (s cleanerState, err error) {
-	err = await(ctx, "the pass to end", scrapeInterval, func() (_ bool, err error) {
+func (c *cluster) awaitClean(ctx context.Context, interval time.Duration) (s cleanerState, err error) {
+	err = await(ctx, "the pass to end", interval, func() (_ bool, err error) {
 		s, err = c.cleaner(ctx)
 		return s.dirty+s.running == 0, err
 	})
 	return s, err
 }
 
-// measureRate charges the pass with all CPU time of the broker, including that of the scrapes.
+// measureRate charges the pass with all CPU time of the broker, so it scrapes only once a second.
 func (b *benchmark) measureRate(ctx context.Context, c *cluster) error {
 	dirty, err := c.cleaner(ctx)
 	before, sampleErr := bench.SampleProcess(c.Node(0).PID())
@@ -76,7 +76,7 @@ func (b *benchmark) measureRate(ctx context.Context, c *cluster) error {
 	if err = errors.Join(err, sampleErr, c.setCleanerThreads(ctx, "1")); err != nil {
 		return err
 	}
-	_, err = c.awaitClean(ctx)
+	_, err = c.awaitClean(ctx, time.Second)
 	after, sampleErr := bench.SampleProcess(c.Node(0).PID())
 	if err = errors.Join(err, sampleErr); err != nil {
 		return err
@@ -108,7 +108,7 @@ func (b *benchmark) measureLatency(ctx context.Context, c *cluster, load *bench.
 		}
 		busy, err := b.latencyUntilClean(ctx, c, load, 0)
 		if err == nil {
-			_, err = c.awaitClean(ctx)
+			_, err = c.awaitClean(ctx, scrapeInterval)
 		}
 		if err != nil {
 			return err
@@ -132,7 +132,7 @@ func (b *benchmark) latencyUntilClean(ctx context.Context, c *cluster, load *ben
 	clean := make(chan struct{})
 	go func() {
 		defer close(clean)
-		_, _ = c.awaitClean(scraping) // the caller's next scrape fails too
+		_, _ = c.awaitClean(scraping, scrapeInterval) // the caller's next scrape fails too
 	}()
 	result, err := load.Measure(ctx, bench.Load{Rate: latencyRate, Warmup: warmup, Duration: b.duration, Stop: clean})
 	stop()
