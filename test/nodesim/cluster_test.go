@@ -36,6 +36,7 @@ func (id nodeID) others() []nodeID     { return []nodeID{id.next(), id.next().ne
 var commonSettings = map[string]string{
 	"auto.create.topics.enable":               "false",
 	"leader.imbalance.check.interval.seconds": "5",
+	"log.cleaner.backoff.ms":                  "1000",
 	"log.retention.check.interval.ms":         "500",
 	"offsets.retention.check.interval.ms":     "2000",
 	"offsets.topic.num.partitions":            "3",

@@ -22,6 +22,7 @@
 //	client, history                 Kafka requests and their record
 //	topics, register, checker       the checker; planted_test.go tests it with planted histories
 //	workload, faults, seeds         the random test
+//	compaction                      its compacted topic, with a model of its own
 //	scenarios                       scripted failures with the expected results
 //	security                        users, ACL changes, quotas and foreign producer IDs
 //	probes, partialfaults, partial  the clients, faults and tests of trials

@@ -29,6 +29,7 @@ var expectedCounts = []string{
 	cutBothWays, cutOneWay, cutToLeader, isolation, shortDelay, longDelay, connectionReset,
 	cleanRestart, powerLoss, otherSettings, clockAhead, clockBehind,
 	recordsVerified, recordsExpired, recordsTrimmed, retriesVerified, commitsVerified,
+	scansVerified, tombstonesExpired, prefixesSent,
 	succeeded(createTopic), succeeded(deleteTopic), succeeded(addPartitions), succeeded(alterConfig),
 	succeeded(describeConfig), succeeded(deleteRecords),
 }
@@ -76,10 +77,12 @@ func runSeed(t *testing.T, seed uint64) map[string]int {
 		d := d.fork()
 		c.eventually(name+" is created", func() bool { return w.create(d, d.node(), name).ok() })
 	}
+	k := w.startCompaction(newRNG(^seed))
 	w.start(d)
 	n.start(d)
 	w.clients.Wait()
 	c.checkRecovery(topicNames, slices.Concat(busyGroups, idleGroups))
+	maps.Copy(n.counts, k.checkReplicas())
 	counts := c.finish(t, fmt.Sprint("seed ", seed))
 	maps.Copy(counts, n.counts)
 	return counts
