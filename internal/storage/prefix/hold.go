@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io/fs"
 	"slices"
+	"sync/atomic"
 )
 
 // hold keeps files on disk until they are released (invariant 5). Each must be held already, or the
@@ -73,6 +74,7 @@ type Pin struct {
 	store    *Store
 	manifest Manifest
 	held     []File // guarded by store.changeMu
+	released atomic.Bool
 }
 
 // Pin pins the current manifest. It does not wait for the disk. The caller must call Release.
@@ -88,7 +90,8 @@ func (s *Store) Pin() *Pin {
 func (p *Pin) Manifest() Manifest { return p.manifest }
 
 // ReadAt fills b with the raw bytes of a pinned file from a position on. It does not verify them: the
-// recipient checks the SHA-256, and after a mismatch the sender should call Store.VerifyFile.
+// recipient checks the SHA-256, and after a mismatch the sender should call Store.VerifyFile. It
+// fails with fs.ErrClosed once Release has begun, which may have removed the file.
 func (p *Pin) ReadAt(f File, b []byte, position int64) error {
 	s := p.store
 	if !p.manifest.lists(f) || position < 0 || int64(len(b)) > f.Bytes-position {
@@ -99,7 +102,7 @@ func (p *Pin) ReadAt(f File, b []byte, position int64) error {
 		err = r.readAt(b, position)
 		r.close()
 	}
-	if s.closed.Load() {
+	if s.closed.Load() || p.released.Load() {
 		return fs.ErrClosed
 	}
 	s.noteCorruption(err)
@@ -108,7 +111,10 @@ func (p *Pin) ReadAt(f File, b []byte, position int64) error {
 
 // Release ends the pin, and removes the files that only it has kept. It may wait for the disk, and may
 // be called again.
-func (p *Pin) Release() { p.store.lockAndRelease(&p.held) }
+func (p *Pin) Release() {
+	p.released.Store(true)
+	p.store.lockAndRelease(&p.held)
+}
 
 func (m Manifest) lists(f File) bool {
 	rest := m.filesFrom(f.First)

@@ -101,6 +101,7 @@ func TestRegressionSeeds(t *testing.T) {
 		what string
 	}{
 		{44, "a segment that became active again after a truncation was never rolled"},
+		{565, "a read of a pinned prefix file after its release was reported as corruption"},
 	} {
 		if !report(t, runSeed(t, row.seed, Options{})) {
 			t.Log("this seed previously found: " + row.what)
