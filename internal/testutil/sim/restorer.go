@@ -94,6 +94,10 @@ func (w *world) consumeKeyed(m *member, from batch.Offset, most int, see func(ba
 	if status.Ready && status.Withholding && from < status.Compaction.Mark {
 		w.counts[readsWithheld]++
 	}
+	// A missed tombstone needs several rare events in a row, so its first one is checked too.
+	if mark := status.Compaction.Mark; len(data) > 0 && from < mark && m.log.Prefix().Manifest().CleanPoint < mark {
+		w.fail("node %d group %d: served offset %d before cleaning up to the mark at %d", m.process.node.id, m.spec.group, from, mark)
+	}
 	if int(status.HighWatermark) > len(k.records) {
 		return from // only a corrupt replica has had these entries
 	}
