@@ -10,6 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/cli/escape"
 )
@@ -31,14 +32,20 @@ func ParseGroupStates(names []string) ([]string, error) {
 	return states, nil
 }
 
-// group is a coordinator's description of a consumer group, for the classic or the KIP-848
-// protocol.
+// The types of consumer groups and of their members, named after the protocol that they use.
+const (
+	classicType  = "classic"
+	consumerType = "consumer" // KIP-848
+)
+
+// group is a coordinator's description of a consumer group of either type.
 type group struct {
 	state        string
 	protocolType string // such as "consumer" or "connect"; empty if the group never had members
 	protocol     string // partition assignor
 	coordinator  int32
 	members      []member
+	epoch        *int32 // nil for a classic group
 }
 
 // member is a member of a consumer group.
@@ -47,7 +54,16 @@ type member struct {
 	Instance *string        `json:"instance_id"` // null unless the member is static
 	Client   string         `json:"client_id"`
 	Host     string         `json:"host"`
+	Type     string         `json:"type"`         // empty if the broker does not report it
+	Epoch    *int32         `json:"member_epoch"` // null in a classic group
 	assigned kadm.TopicsSet // nil if the member is not a consumer
+}
+
+func (g *group) groupType() string {
+	if g.epoch != nil {
+		return consumerType
+	}
+	return classicType
 }
 
 // errNoGroup means that a consumer group does not exist.
@@ -82,13 +98,7 @@ func (c *connection) groups(ctx context.Context, set groupSet) results[string, g
 			got[name] = result[group]{classicGroup(g), g.Err}
 		}
 		if len(others) > 0 {
-			// Ignore the error: a broker without KIP-848 support has no such groups.
-			newer, _ := c.admin.DescribeConsumerGroups(ctx, others...)
-			for name, g := range newer {
-				if g.Err == nil {
-					got[name] = result[group]{value: consumerProtocolGroup(g)}
-				}
-			}
+			c.describeConsumerType(ctx, others, got)
 		}
 		return got, err
 	})
@@ -118,20 +128,47 @@ func (c *connection) committed(ctx context.Context, name string) (kadm.OffsetRes
 func classicGroup(g kadm.DescribedGroup) group {
 	members := make([]member, len(g.Members))
 	for i, m := range g.Members {
-		members[i] = member{ID: m.MemberID, Instance: m.InstanceID, Client: m.ClientID, Host: m.ClientHost}
+		members[i] = member{ID: m.MemberID, Instance: m.InstanceID, Client: m.ClientID, Host: m.ClientHost, Type: classicType}
 		if assignment, ok := m.Assigned.AsConsumer(); ok {
 			for _, t := range assignment.Topics {
 				members[i].assigned.Add(t.Topic, t.Partitions...)
 			}
 		}
 	}
-	return group{g.State, g.ProtocolType, g.Protocol, g.Coordinator.NodeID, members}
+	return group{g.State, g.ProtocolType, g.Protocol, g.Coordinator.NodeID, members, nil}
 }
 
-func consumerProtocolGroup(g kadm.DescribedConsumerGroup) group {
+// describeConsumerType updates got for groups that are not classic ones. It does not use kadm, which
+// fails the whole request if the ACLs deny one group.
+func (c *connection) describeConsumerType(ctx context.Context, names []string, got results[string, group]) {
+	for _, shard := range c.client.RequestSharded(ctx, &kmsg.ConsumerGroupDescribeRequest{Groups: names}) {
+		if shard.Err != nil {
+			// A broker without the API has no such groups. franz-go does not export that error.
+			if req, ok := shard.Req.(*kmsg.ConsumerGroupDescribeRequest); ok && !strings.Contains(shard.Err.Error(), "broker is too old") {
+				for _, name := range req.Groups {
+					got[name] = result[group]{err: shard.Err}
+				}
+			}
+			continue
+		}
+		for _, g := range shard.Resp.(*kmsg.ConsumerGroupDescribeResponse).Groups {
+			if g.ErrorCode != kerr.GroupIDNotFound.Code && g.ErrorCode != kerr.UnsupportedVersion.Code {
+				got[g.Group] = result[group]{consumerTypeGroup(g, shard.Meta.NodeID), kerr.ErrorForCode(g.ErrorCode)}
+			}
+		}
+	}
+}
+
+func consumerTypeGroup(g kmsg.ConsumerGroupDescribeResponseGroup, coordinator int32) group {
+	types := map[int8]string{0: classicType, 1: consumerType}
 	members := make([]member, len(g.Members))
 	for i, m := range g.Members {
-		members[i] = member{m.MemberID, m.InstanceID, m.ClientID, m.ClientHost, m.Assignment}
+		members[i] = member{ID: m.MemberID, Instance: m.InstanceID, Client: m.ClientID, Host: m.ClientHost,
+			Type: types[m.MemberType], Epoch: new(m.MemberEpoch)}
+		for _, t := range m.Assignment.TopicPartitions {
+			members[i].assigned.Add(t.Topic, t.Partitions...)
+		}
 	}
-	return group{g.State, "consumer", g.AssignorName, g.Coordinator.NodeID, members}
+	slices.SortFunc(members, func(a, b member) int { return cmp.Compare(a.ID, b.ID) })
+	return group{g.State, "consumer", g.AssignorName, coordinator, members, new(g.Epoch)}
 }

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -25,6 +26,8 @@ type DescribeGroupsOptions struct {
 // describedGroup is the output for one consumer group. Unknown values are null.
 type describedGroup struct {
 	Group        string          `json:"group"`
+	Type         string          `json:"type"`
+	Epoch        *int32          `json:"group_epoch"` // null for a classic group
 	State        string          `json:"state"`
 	ProtocolType string          `json:"protocol_type"`
 	Protocol     string          `json:"protocol"`
@@ -124,7 +127,7 @@ func (c *connection) endOffsets(ctx context.Context, env Env, groups []described
 // partitions that have a committed offset or an assigned member.
 func describeGroup(name string, g group, committed kadm.OffsetResponses) describedGroup {
 	d := describedGroup{Group: name, State: g.state, ProtocolType: g.protocolType, Protocol: g.protocol, Coordinator: g.coordinator,
-		Members: g.members, Partitions: []consumedRange{}}
+		Type: g.groupType(), Epoch: g.epoch, Members: g.members, Partitions: []consumedRange{}}
 	set, readers := committed.Partitions(), make(map[topicPartition]*member)
 	for i := range g.members {
 		g.members[i].assigned.Each(func(topic string, partition int32) {
@@ -182,6 +185,9 @@ func printDescribedGroups(env Env, list []describedGroup, asJSON bool) error {
 		about := []string{g.State, FormatCount(int64(len(g.Members)), "member")}
 		if g.ProtocolType != "" {
 			about = append(about, "protocol "+escape.Name(strings.TrimSuffix(g.ProtocolType+"/"+g.Protocol, "/")))
+		}
+		if g.Epoch != nil {
+			about = append(about, fmt.Sprintf("type %s, epoch %d", g.Type, *g.Epoch))
 		}
 		lagText := "nothing committed"
 		if g.committed() {

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -29,6 +30,7 @@ type listedGroup struct {
 	State        string `json:"state"`
 	ProtocolType string `json:"protocol_type"`
 	Members      *int   `json:"member_count"` // null if unknown
+	Type         string `json:"type"`
 }
 
 // ListGroups prints the consumer groups sorted by name. If a coordinator fails, it prints what is
@@ -47,6 +49,7 @@ func (o ListGroupsOptions) run(ctx context.Context, env Env, c *connection) erro
 	list := make([]listedGroup, 0, len(listed))
 	for _, g := range listed.Sorted() {
 		l := listedGroup{Group: g.Group, State: g.State, ProtocolType: g.ProtocolType}
+		l.Type = cmp.Or(strings.ToLower(g.GroupType), classicType) // old brokers have no other
 		switch d := described[g.Group]; {
 		case d.err == nil:
 			l.Members = new(len(d.value.members))
@@ -114,7 +117,7 @@ func (c *connection) listGroups(ctx context.Context, env Env, states []string, m
 		}
 		merged[r.value] = true
 		for _, g := range r.value.Groups {
-			listed[g.Group] = kadm.ListedGroup{Coordinator: l.of(p), Group: g.Group, ProtocolType: g.ProtocolType, State: g.GroupState}
+			listed[g.Group] = kadm.ListedGroup{Coordinator: l.of(p), Group: g.Group, GroupType: g.GroupType, ProtocolType: g.ProtocolType, State: g.GroupState}
 		}
 	}
 	return listed
@@ -124,9 +127,9 @@ func printGroups(env Env, list []listedGroup, asJSON bool) error {
 	if asJSON || len(list) == 0 {
 		return PrintJSON(env.Out, list...)
 	}
-	t := newTable("GROUP", "STATE", "PROTOCOL", "MEMBERS")
+	t := newTable("GROUP", "STATE", "PROTOCOL", "MEMBERS", "TYPE")
 	for _, g := range list {
-		t.add(g.Group, g.State, cmp.Or(g.ProtocolType, "-"), numberOr(g.Members, "?"))
+		t.add(g.Group, g.State, cmp.Or(g.ProtocolType, "-"), numberOr(g.Members, "?"), g.Type)
 	}
 	return t.print(env.Out)
 }

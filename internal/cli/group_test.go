@@ -90,7 +90,7 @@ func TestDescribeGroupListsPartitionsAndIdleMembers(t *testing.T) {
 	}
 	reader := member{ID: "m1", Client: "c", Host: "/h"}
 	reader.assigned.Add("a", 0, 2)
-	g := group{"Stable", "consumer", "range", 3, []member{reader, {ID: "m2", Client: "\x1b[2J", Host: "/h"}}}
+	g := group{"Stable", "consumer", "range", 3, []member{reader, {ID: "m2", Client: "\x1b[2J", Host: "/h"}}, nil}
 	commit("a", 0, 5)
 	commit("a", 1, 12)
 	commit("b", 0, -1)

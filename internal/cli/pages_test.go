@@ -43,7 +43,7 @@ func checkLargeCluster(t *testing.T, size clusterSize) (traffic map[string]int) 
 		"topic delete":         {DeleteTopicsOptions{Names: topics}.run, "deleted topic", size.topics},
 		"topic trim":           {TrimTopicOptions{Topic: "wide", Partition: AnyPartition, Before: 3}.run, "begins at offset 3\n", size.widePartitions},
 		"producers":            {ProducersOptions{Topic: "wide", Partition: AnyPartition}.run, " 77 ", size.widePartitions},
-		"group list":           {ListGroupsOptions{}.run, "  0\n", size.groups + 1},
+		"group list":           {ListGroupsOptions{}.run, "  0        classic\n", size.groups + 1},
 		"group describe":       {DescribeGroupsOptions{JSON: true}.run, `"end_offset":10,"lag":6`, size.groups + partitions},
 		"group delete":         {DeleteGroupsOptions{Names: groups}.run, "deleted group", size.groups},
 		"group delete --topic": {DeleteOffsetsOptions{Group: "all", Topics: selection}.run, "deleted offset", partitions},

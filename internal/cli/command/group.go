@@ -35,10 +35,11 @@ func groupListCommand() *cobra.Command {
 		Short: "List consumer groups",
 		Long: `List consumer groups in alphabetical order.
 
-  STATE      Stable (members are consuming), Empty (no members), or PreparingRebalance and
-             CompletingRebalance (partitions are being reassigned).
+  STATE      Stable (members are consuming), Empty (no members), or PreparingRebalance,
+             CompletingRebalance, Assigning and Reconciling (partitions are being reassigned).
   PROTOCOL   Protocol type: consumer, or another use of groups such as connect.
   MEMBERS    Number of members.
+  TYPE       The members' group.protocol: classic, or consumer if the broker assigns partitions.
 
 ` + clientHelp,
 		Example: `  oncemq group list
