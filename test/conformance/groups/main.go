@@ -12,7 +12,7 @@
 //
 //	new                                    start over with new consumer groups and members
 //	join MEMBER [vN] [instance=I] [protocols=a,b] [topics=t,u] [type=T] [session=6s] [rebalance=60s]
-//	sync MEMBER [OTHER=ASSIGNMENT…]        the leader passes the assignments
+//	sync MEMBER [OTHER=ASSIGNMENT…]        the leader passes the assignments: any text, or t/0,1
 //	heartbeat MEMBER
 //	restart MEMBER                         discard the member ID
 //	leave MEMBER…
@@ -21,6 +21,18 @@
 //	committed, describe, delete
 //	delete-offsets TOPIC/PARTITION
 //	pass 5s                                wait
+//
+// The consumer protocol (KIP-848) adds the commands below. A member's generation is its epoch, which
+// epoch= overrides with a number, `previous` or `next`. Epochs and the choice of partitions are up
+// to the broker, so responses show only whether the epoch has changed, and how many partitions.
+//
+//	beat MEMBER [vN] [id=I] [topics=t,u] [regex=R] [assignor=A] [instance=I] [rack=R] [rebalance=60s]
+//	     [owns=none|null]                  one heartbeat, which acknowledges the last assignment; it
+//	                                       joins if the member has no epoch; "null" omits a field
+//	settle MEMBER… [as for beat]           heartbeats until the assignments are complete
+//	fetch MEMBER                           OffsetFetch as a member
+//	describe-consumers                     ConsumerGroupDescribe
+//	list [types=a,b] [states=a,b]          the scenario's group in ListGroups
 package main
 
 import (
@@ -45,6 +57,10 @@ var scenarios string
 
 // settings are the broker's settings: a new consumer group does not wait for more members.
 var settings = []string{"group.initial.rebalance.delay.ms=0"}
+
+// kafkaSettings make Kafka compute an assignment in the heartbeat that needs it, as OnceMQ does for
+// a small group.
+var kafkaSettings = []string{"group.consumer.assignment.interval.ms=0", "group.consumer.assignor.offload.enable=false"}
 
 const readyTimeout = time.Minute
 
@@ -99,7 +115,7 @@ func start(ctx context.Context, kafka bool, binary, dir string) (addr string, st
 		if err != nil {
 			return "", nil, err
 		}
-		cluster, err := apachekafka.Start(ctx, apachekafka.Config{Lib: lib, Dir: dir, Nodes: 1, Set: settings})
+		cluster, err := apachekafka.Start(ctx, apachekafka.Config{Lib: lib, Dir: dir, Nodes: 1, Set: append(kafkaSettings, settings...)})
 		if err != nil {
 			return "", nil, err
 		}

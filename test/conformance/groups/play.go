@@ -37,6 +37,9 @@ type member struct {
 	name, id   string
 	instance   *string
 	generation int32
+	// for the consumer protocol
+	previous int32 // the epoch before generation
+	owned    []kmsg.ConsumerGroupHeartbeatRequestTopic
 }
 
 type response struct {
@@ -131,12 +134,18 @@ func (p *player) roundTrip(r kmsg.Request) (kmsg.Response, error) {
 	return c.Receive()
 }
 
-// send sends a request without waiting. collect calls read to format the response.
+// send sends a request, and waits for the response unless that may depend on other members. collect
+// calls read to format the response.
 func (p *player) send(to string, r kmsg.Request, read func(kmsg.Response) string) {
-	go func() {
+	exchange := func() {
 		a, err := p.roundTrip(r)
 		p.responses <- response{to: to, read: func() string { return read(a) }, err: err}
-	}()
+	}
+	if key := kmsg.Key(r.Key()); key == kmsg.JoinGroup || key == kmsg.SyncGroup {
+		go exchange()
+	} else {
+		exchange()
+	}
 }
 
 // collect gathers responses until quietPeriod passes without one, and sorts them by member name.
@@ -184,6 +193,14 @@ func (c command) text(key, fallback string) string {
 	return fallback
 }
 
+// version returns the API version that follows the member's name.
+func (c command) version(fallback int16) int16 {
+	if len(c.words) > 1 && strings.HasPrefix(c.words[1], "v") {
+		return int16(number(c.words[1][1:]))
+	}
+	return fallback
+}
+
 func (c command) millis(key string, fallback time.Duration) int32 {
 	if d, err := time.ParseDuration(c.set[key]); err == nil {
 		fallback = d
@@ -201,7 +218,18 @@ func (p *player) member(name string) *member {
 // command runs one command as a member or an operator.
 func (p *player) command(ctx context.Context, c command) error {
 	group := fmt.Sprintf("%s-%d-%s", p.run, p.scenario, c.text("group", "g"))
+	if c.set["group"] == "none" {
+		group = ""
+	}
 	switch c.name {
+	case "describe-consumers":
+		p.describeConsumers(group)
+		return nil
+	case "list":
+		p.list(c, group)
+		return nil
+	case "settle":
+		return p.settle(ctx, c, group)
 	case "new":
 		p.scenario++
 		p.members = map[string]*member{}
@@ -223,10 +251,21 @@ func (p *player) command(ctx context.Context, c command) error {
 		return errors.New("missing member name")
 	}
 	m := *p.member(c.words[0])
-	if generation, err := strconv.Atoi(c.text("generation", "")); err == nil {
-		m.generation = int32(generation)
+	switch epoch := c.text("generation", c.set["epoch"]); epoch {
+	case "":
+	case "previous":
+		m.generation = m.previous
+	case "next":
+		m.generation++
+	default:
+		m.generation = int32(number(epoch))
 	}
 	switch c.name {
+	case "beat":
+		r, read := p.beat(c, group, m)
+		p.send(m.name, r, read)
+	case "fetch":
+		p.fetch(group, m)
 	case "join":
 		p.join(c, group)
 	case "restart":

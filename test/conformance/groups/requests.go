@@ -14,11 +14,7 @@ import (
 func (p *player) join(c command, group string) {
 	m := p.member(c.words[0])
 	r := kmsg.NewPtrJoinGroupRequest()
-	r.Version = 9
-	if len(c.words) > 1 {
-		version, _ := strconv.Atoi(strings.TrimPrefix(c.words[1], "v"))
-		r.Version = int16(version)
-	}
+	r.Version = c.version(9)
 	if instance, ok := c.set["instance"]; ok {
 		m.instance = &instance
 	}
@@ -62,19 +58,19 @@ func (p *player) sync(c command, group string, m member) {
 			r.Version, r.ProtocolType = 5, &value
 		default:
 			assignment := kmsg.NewSyncGroupRequestGroupAssignment()
-			assignment.MemberID, assignment.MemberAssignment = p.member(key).id, []byte(value)
+			assignment.MemberID, assignment.MemberAssignment = p.member(key).id, encodeAssignment(value)
 			r.GroupAssignment = append(r.GroupAssignment, assignment)
 		}
 	}
 	p.send(m.name, r, func(a kmsg.Response) string {
 		s := a.(*kmsg.SyncGroupResponse)
-		return fmt.Sprintf("%s %q", code(s.ErrorCode), s.MemberAssignment)
+		return code(s.ErrorCode) + " " + formatAssignment(s.MemberAssignment)
 	})
 }
 
 func (p *player) commit(c command, group string, m member) {
 	r := kmsg.NewPtrOffsetCommitRequest()
-	r.Version, r.Group, r.Generation, r.MemberID, r.InstanceID = 9, group, m.generation, m.id, m.instance
+	r.Version, r.Group, r.Generation, r.MemberID, r.InstanceID = c.version(9), group, m.generation, m.id, m.instance
 	for _, key := range slices.Sorted(maps.Keys(c.set)) {
 		if name, index, ok := strings.Cut(key, "/"); ok {
 			topic, partition := kmsg.NewOffsetCommitRequestTopic(), kmsg.NewOffsetCommitRequestTopicPartition()
@@ -147,7 +143,7 @@ func (p *player) administer(c command, group string) {
 			g := a.(*kmsg.DescribeGroupsResponse).Groups[0]
 			var members []string
 			for _, m := range g.Members {
-				members = append(members, fmt.Sprintf(", %d bytes and %q", len(m.ProtocolMetadata), m.MemberAssignment))
+				members = append(members, fmt.Sprintf(", %d bytes and %s", len(m.ProtocolMetadata), formatAssignment(m.MemberAssignment)))
 			}
 			slices.Sort(members)
 			return fmt.Sprintf("%s %s %q %q", code(g.ErrorCode), g.State, g.ProtocolType, g.Protocol) + strings.Join(members, "")
