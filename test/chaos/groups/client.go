@@ -155,10 +155,15 @@ func (c *client) read(g *group) error {
 // commit commits a partition's next offset as its assigned member, with the generation from before
 // all kills.
 func (c *client) commit(g *group, p int) error {
+	return c.commitAs(g, p, g.members[p].id, g.generation)
+}
+
+// commitAs commits a partition's next offset with a member's generation or epoch.
+func (c *client) commitAs(g *group, p int, member string, generation int32) error {
 	next := g.offsets[p].next()
 	row := kmsg.OffsetCommitRequestTopicPartition{Partition: int32(p), Offset: next, LeaderEpoch: -1, Metadata: new(commitMetadata(next))}
 	_, err := callCoordinator(c, g, &kmsg.OffsetCommitRequest{
-		Version: 8, Group: g.name, Generation: g.generation, MemberID: g.members[p].id,
+		Version: 9, Group: g.name, Generation: generation, MemberID: member,
 		Topics: []kmsg.OffsetCommitRequestTopic{{Topic: topic, Partitions: []kmsg.OffsetCommitRequestTopicPartition{row}}},
 	}, func(a *kmsg.OffsetCommitResponse) int16 { return a.Topics[0].Partitions[0].ErrorCode })
 	if err != nil {

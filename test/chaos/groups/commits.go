@@ -21,7 +21,7 @@ const (
 // counters counts the workers' results.
 type counters struct {
 	reads, commits atomic.Int64
-	// commits that found no coordinator or lost it, with an unknown outcome
+	// commits or heartbeats that found no coordinator or lost it, with an unknown outcome
 	unknown atomic.Int64
 }
 
@@ -38,7 +38,7 @@ func (c *chaosTest) commitThroughKills(parent context.Context) error {
 	}
 	admin := c.newClient(0)
 	defer admin.close()
-	failover, err := c.killRepeatedly(ctx, admin)
+	failover, err := c.killRepeatedly(ctx, admin, &c.counters.commits)
 	end(nil)
 	running.Wait()
 	if err := errors.Join(append(failed, err)...); err != nil {
@@ -94,13 +94,14 @@ func (c *chaosTest) readAndCommit(worker *client, g *group, p int) error {
 }
 
 // killRepeatedly returns the failover time of the first consumer group's coordinator for each kill.
-func (c *chaosTest) killRepeatedly(ctx context.Context, admin *client) (failover []time.Duration, err error) {
+// progress counts the requests that must succeed between two kills.
+func (c *chaosTest) killRepeatedly(ctx context.Context, admin *client, progress *atomic.Int64) (failover []time.Duration, err error) {
 	random := c.random(-1)
 	for range c.kills {
-		due := c.counters.commits.Load() + 1 + random.Int64N(maxCommitsPerKill)
+		due := progress.Load() + 1 + random.Int64N(maxCommitsPerKill)
 		err := retry(ctx, func() error {
-			if c.counters.commits.Load() < due {
-				return fmt.Errorf("%w: too few commits", errRetriable)
+			if progress.Load() < due {
+				return fmt.Errorf("%w: too few requests have succeeded", errRetriable)
 			}
 			return admin.read(c.all[0])
 		})
