@@ -92,6 +92,8 @@ func (s *Server) dispatchTable() []api {
 		{wire.KeyDescribeCluster, 0, 2, decoded(s.admin.DescribeCluster), rule{Open: true}},
 		{wire.KeyDescribeProducers, 0, 0, decoded(s.admin.DescribeProducers), rule{Topics: acl.Read}},
 		{wire.KeyUnregisterBroker, 0, 0, decoded(s.admin.UnregisterBroker), rule{Cluster: acl.Alter, Changes: true}},
+		{wire.KeyConsumerGroupHeartbeat, 0, 1, owned(decoded(s.groups.ConsumerGroupHeartbeat)), rule{Group: acl.Read, Topics: acl.Describe}},
+		{wire.KeyConsumerGroupDescribe, 0, 1, decoded(s.groups.ConsumerGroupDescribe), rule{Groups: acl.Describe, Topics: acl.Describe}},
 		{wire.KeyListConfigResources, 0, 1, decoded(s.admin.ListConfigResources), rule{Cluster: acl.DescribeConfigs}},
 		{wire.KeyDescribeTopicPartitions, 0, 0, decoded(s.admin.DescribeTopicPartitions), rule{Topics: acl.Describe}},
 	}

@@ -26,13 +26,14 @@ func (s *Server) apiVersions(c *request.Call, req *kmsg.ApiVersionsRequest) erro
 			resp.ErrorCode = int16(errcode.InvalidRequest)
 			return resp
 		}
+		clusterVersion := s.Node.Topics().Version()
 		for _, a := range s.apis {
-			if a.key != wire.KeyAdmin || req.ClientSoftwareName == adminapi.SoftwareName {
+			if advertised(a.key, req.ClientSoftwareName, clusterVersion) {
 				resp.ApiKeys = append(resp.ApiKeys, apiVersionsRow(a))
 			}
 		}
 		// The version only rises, so it also serves as the epoch.
-		version := int16(s.Node.Topics().Version())
+		version := int16(clusterVersion)
 		resp.SupportedFeatures = []kmsg.ApiVersionsResponseSupportedFeature{
 			{Name: admin.VersionFeature, MinVersion: int16(metadata.Version1), MaxVersion: int16(metadata.VersionMax)},
 		}
@@ -40,6 +41,19 @@ func (s *Server) apiVersions(c *request.Call, req *kmsg.ApiVersionsRequest) erro
 		resp.FinalizedFeatures = []kmsg.ApiVersionsResponseFinalizedFeature{{Name: admin.VersionFeature, MinVersionLevel: version, MaxVersionLevel: version}}
 		return resp
 	})
+}
+
+// advertised reports whether ApiVersions lists an API of the dispatch table.
+func advertised(key wire.Key, software string, version metadata.Version) bool {
+	switch key {
+	case wire.KeyAdmin:
+		return software == adminapi.SoftwareName
+	case wire.KeyConsumerGroupHeartbeat:
+		// franz-go chooses the consumer protocol if any broker lists this API, and does not fall back
+		// to the classic one if its coordinator then turns out to run release 0.1.0.
+		return version >= metadata.Version2
+	}
+	return true
 }
 
 // unsupportedApiVersions responds to an ApiVersions request of an unsupported version without

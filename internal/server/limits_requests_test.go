@@ -111,6 +111,15 @@ var sizedAPIs = map[wire.Key]sizedAPI{
 	wire.KeyDescribeGroups: {func(w workload) kmsg.Request {
 		return &kmsg.DescribeGroupsRequest{Version: 6, Groups: w.groups}
 	}, perGroup, errcode.GroupIDNotFound},
+	wire.KeyConsumerGroupHeartbeat: {func(w workload) kmsg.Request {
+		return &kmsg.ConsumerGroupHeartbeatRequest{Version: 1, Group: w.groups[0], MemberID: "m", MemberEpoch: 1, SubscribedTopicNames: w.topics,
+			Topics: each(w.topics, func(string) kmsg.ConsumerGroupHeartbeatRequestTopic {
+				return kmsg.ConsumerGroupHeartbeatRequestTopic{Partitions: w.partitions}
+			})}
+	}, once, errcode.GroupIDNotFound},
+	wire.KeyConsumerGroupDescribe: {func(w workload) kmsg.Request {
+		return &kmsg.ConsumerGroupDescribeRequest{Version: 1, Groups: w.groups}
+	}, perGroup, errcode.GroupIDNotFound},
 	wire.KeyListGroups: {func(w workload) kmsg.Request {
 		return &kmsg.ListGroupsRequest{Version: 5, StatesFilter: w.groups[:1]}
 	}, once, errcode.None},

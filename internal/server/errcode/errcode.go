@@ -15,6 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/controller"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/consumergroup/consumer"
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -112,8 +113,13 @@ const (
 	UnknownTopicID             Code = 100
 	BrokerIDNotRegistered      Code = 102
 	FetchSessionTopicIDError   Code = 106
+	FencedMemberEpoch          Code = 110
+	UnreleasedInstanceID       Code = 111
+	UnsupportedAssignor        Code = 112
+	StaleMemberEpoch           Code = 113
 	MismatchedEndpointType     Code = 114
 	UnsupportedEndpointType    Code = 115
+	InvalidRegularExpression   Code = 128
 )
 
 // errorCodes maps every documented error of the node and its partitions, with two exceptions. The
@@ -158,6 +164,7 @@ var errorCodes = []struct {
 	{metadata.ErrTooManyACLs, PolicyViolation},
 	{metadata.ErrLockOut, PolicyViolation},
 	{ErrGroupDenied, GroupAuthorizationFailed},
+	{ErrTopicDenied, TopicAuthorizationFailed},
 	{session.ErrNotFound, FetchSessionIDNotFound},
 	{session.ErrEpoch, InvalidFetchSessionEpoch},
 	{session.ErrTopicID, FetchSessionTopicIDError},
@@ -183,6 +190,15 @@ var errorCodes = []struct {
 	{store.ErrFencedInstance, FencedInstanceID},
 	{store.ErrGroupSubscribed, GroupSubscribedToTopic},
 	{store.ErrStateLimit, CoordinatorNotAvailable},
+	{consumer.ErrInvalidRequest, InvalidRequest},
+	{consumer.ErrFencedEpoch, FencedMemberEpoch},
+	{consumer.ErrUnreleasedInstance, UnreleasedInstanceID},
+	{consumer.ErrUnsupportedAssignor, UnsupportedAssignor},
+	{consumer.ErrStaleEpoch, StaleMemberEpoch},
+	{consumer.ErrInvalidRegex, InvalidRegularExpression},
+	{consumer.ErrCommitVersion, UnsupportedVersion},
+	{consumer.ErrDisabled, UnsupportedVersion},
+	{consumer.ErrNoTopics, CoordinatorLoadInProgress},
 	{context.DeadlineExceeded, RequestTimedOut},
 	{context.Canceled, RequestTimedOut},
 }
@@ -287,6 +303,9 @@ func OfChange(err error) Code {
 
 // ErrInvalidRequest means that the arguments of an operation are malformed (code 42).
 var ErrInvalidRequest = errors.New("invalid request")
+
+// ErrTopicDenied means that the ACLs do not allow an operation on a topic (code 29).
+var ErrTopicDenied = errors.New("not authorized for a topic")
 
 // ErrGroupDenied means that the ACLs do not allow an operation on a consumer group (code 30).
 var ErrGroupDenied = errors.New("not authorized for the group")

@@ -18,6 +18,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/controller"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/consumergroup/consumer"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/partition"
@@ -119,29 +120,39 @@ func TestEveryErrorHasACode(t *testing.T) {
 		// depends on the dedupe decision
 		"partition.ErrRejected": {partition.ErrRejected, none},
 		// closes the connection
-		"raftgroup.ErrStopped":           {raftgroup.ErrStopped, none},
-		"raftgroup.ErrNewerLog":          {raftgroup.ErrNewerLog, none}, // stops the process
-		"metadata.ErrInvalidName":        {metadata.ErrInvalidName, 17},
-		"metadata.ErrTopicExists":        {metadata.ErrTopicExists, 36},
-		"metadata.ErrUnknownTopic":       {metadata.ErrUnknownTopic, 3},
-		"metadata.ErrInvalidPartitions":  {metadata.ErrInvalidPartitions, 37},
-		"metadata.ErrInvalidReplication": {metadata.ErrInvalidReplication, 38},
-		"metadata.ErrInvalidAssignment":  {metadata.ErrInvalidAssignment, 39},
-		"metadata.ErrInvalidSetting":     {metadata.ErrInvalidSetting, 40},
-		"metadata.ErrNotFinalized":       {metadata.ErrNotFinalized, 35},
-		"metadata.ErrUnknownNode":        {metadata.ErrUnknownNode, 102},
-		"metadata.ErrConflict":           {metadata.ErrConflict, 60},
-		"metadata.ErrNoReassignment":     {metadata.ErrNoReassignment, 85},
-		"metadata.ErrMajorityAtRisk":     {metadata.ErrMajorityAtRisk, 44},
-		"metadata.ErrCannotRecover":      {metadata.ErrCannotRecover, 44},
-		"metadata.ErrInvalidCredential":  {metadata.ErrInvalidCredential, 93},
-		"metadata.ErrUnknownCredential":  {metadata.ErrUnknownCredential, 91},
-		"metadata.ErrTooManyACLs":        {metadata.ErrTooManyACLs, 44},
-		"errcode.ErrGroupDenied":         {ErrGroupDenied, 30},
-		"metadata.ErrLockOut":            {metadata.ErrLockOut, 44},
-		"metadata.ErrTooManyUsers":       {metadata.ErrTooManyUsers, 44},
-		"metadata.ErrDiskRetired":        {metadata.ErrDiskRetired, none}, // only between nodes
-		"errcode.ErrInvalidRequest":      {ErrInvalidRequest, 42},
+		"raftgroup.ErrStopped":            {raftgroup.ErrStopped, none},
+		"raftgroup.ErrNewerLog":           {raftgroup.ErrNewerLog, none}, // stops the process
+		"metadata.ErrInvalidName":         {metadata.ErrInvalidName, 17},
+		"metadata.ErrTopicExists":         {metadata.ErrTopicExists, 36},
+		"metadata.ErrUnknownTopic":        {metadata.ErrUnknownTopic, 3},
+		"metadata.ErrInvalidPartitions":   {metadata.ErrInvalidPartitions, 37},
+		"metadata.ErrInvalidReplication":  {metadata.ErrInvalidReplication, 38},
+		"metadata.ErrInvalidAssignment":   {metadata.ErrInvalidAssignment, 39},
+		"metadata.ErrInvalidSetting":      {metadata.ErrInvalidSetting, 40},
+		"metadata.ErrNotFinalized":        {metadata.ErrNotFinalized, 35},
+		"metadata.ErrUnknownNode":         {metadata.ErrUnknownNode, 102},
+		"metadata.ErrConflict":            {metadata.ErrConflict, 60},
+		"metadata.ErrNoReassignment":      {metadata.ErrNoReassignment, 85},
+		"metadata.ErrMajorityAtRisk":      {metadata.ErrMajorityAtRisk, 44},
+		"metadata.ErrCannotRecover":       {metadata.ErrCannotRecover, 44},
+		"metadata.ErrInvalidCredential":   {metadata.ErrInvalidCredential, 93},
+		"metadata.ErrUnknownCredential":   {metadata.ErrUnknownCredential, 91},
+		"metadata.ErrTooManyACLs":         {metadata.ErrTooManyACLs, 44},
+		"errcode.ErrGroupDenied":          {ErrGroupDenied, 30},
+		"errcode.ErrTopicDenied":          {ErrTopicDenied, 29},
+		"consumer.ErrInvalidRequest":      {consumer.ErrInvalidRequest, 42},
+		"consumer.ErrFencedEpoch":         {consumer.ErrFencedEpoch, 110},
+		"consumer.ErrUnreleasedInstance":  {consumer.ErrUnreleasedInstance, 111},
+		"consumer.ErrUnsupportedAssignor": {consumer.ErrUnsupportedAssignor, 112},
+		"consumer.ErrStaleEpoch":          {consumer.ErrStaleEpoch, 113},
+		"consumer.ErrInvalidRegex":        {consumer.ErrInvalidRegex, 128},
+		"consumer.ErrCommitVersion":       {consumer.ErrCommitVersion, 35},
+		"consumer.ErrDisabled":            {consumer.ErrDisabled, 35},
+		"consumer.ErrNoTopics":            {consumer.ErrNoTopics, 14},
+		"metadata.ErrLockOut":             {metadata.ErrLockOut, 44},
+		"metadata.ErrTooManyUsers":        {metadata.ErrTooManyUsers, 44},
+		"metadata.ErrDiskRetired":         {metadata.ErrDiskRetired, none}, // only between nodes
+		"errcode.ErrInvalidRequest":       {ErrInvalidRequest, 42},
 		// stops the process
 		"metadata.ErrNewerVersion":              {metadata.ErrNewerVersion, none},
 		"metadata.ErrInvalidTopicID":            {metadata.ErrInvalidTopicID, none},
@@ -153,7 +164,8 @@ func TestEveryErrorHasACode(t *testing.T) {
 	}
 	declared := slices.Concat(
 		declaredErrors(t, "replication/raftgroup"), declaredErrors(t, "replication/partition"),
-		declaredErrors(t, "cluster/controller"), declaredErrors(t, "cluster/metadata"), declaredErrors(t, "server/errcode"))
+		declaredErrors(t, "cluster/controller"), declaredErrors(t, "cluster/metadata"), declaredErrors(t, "server/errcode"),
+		declaredErrors(t, "consumergroup/consumer"))
 	slices.Sort(declared)
 	if listed := slices.Sorted(maps.Keys(table)); !slices.Equal(declared, listed) {
 		t.Errorf("declared errors = %v\nwant this test's table %v", declared, listed)

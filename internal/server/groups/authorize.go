@@ -1,6 +1,9 @@
 package groups
 
 import (
+	"fmt"
+	"iter"
+
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
@@ -39,6 +42,21 @@ func forAuthorized[Item, V any](g *request.Guard, items []Item, groupOf func(Ite
 		}
 	}
 	return results
+}
+
+// authorizeTopics returns an error unless the request's rule allows all topics. The error names none
+// of them, since they need not come from the client.
+func authorizeTopics(g *request.Guard, topics iter.Seq[string]) error {
+	for name := range topics {
+		switch {
+		case g.AuthorizeTopic(name):
+		case g.Unconfirmed:
+			return coordinator.ErrNotCoordinator
+		default:
+			return fmt.Errorf("%w: DESCRIBE is needed on each subscribed or assigned topic", errcode.ErrTopicDenied)
+		}
+	}
+	return nil
 }
 
 // itself is the groupOf of a list of group IDs.

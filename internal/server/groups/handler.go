@@ -2,7 +2,7 @@
 //
 // A handler translates its request into a call to the coordinator, waits for the result on the
 // connection's goroutine, and translates it back. Group state lives in package coordinator and the
-// protocol's rules in package classic. Each API has its own file.
+// protocols' rules in packages classic and consumer. Each API has its own file.
 package groups
 
 import (

@@ -7,15 +7,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/consumergroup/classic"
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
-
-// classicGroup is the only supported consumer group type (KIP-848).
-const classicGroup = "classic"
 
 // ListGroups handles ListGroups v0-5. It lists the consumer groups that this node coordinates and
 // the client may describe; clients ask every node.
@@ -26,13 +22,12 @@ func (h *Handler) ListGroups(c *request.Call, req *kmsg.ListGroupsRequest) error
 	if !h.hasLeaderlessOffsetsPartition() {
 		listed, err = h.coordinator.List(caller)
 	}
-	wanted := make(map[string]bool)
-	for _, state := range []string{store.Empty, classic.PreparingRebalance, classic.CompletingRebalance, store.Stable} {
-		wanted[state] = matchesFilter(req.StatesFilter, state) && matchesFilter(req.TypesFilter, classicGroup)
-	}
+	wantsState, wantsType := filterOf(req.StatesFilter), filterOf(req.TypesFilter)
 	guard := c.Guard(c.Ctx)
-	listed = slices.DeleteFunc(listed, func(g store.Listed) bool { return !wanted[g.State] || !guard.ListsGroup(g.Group) })
-	const response, row = 16, 40 // upper bounds on the fixed parts
+	listed = slices.DeleteFunc(listed, func(g store.Listed) bool {
+		return !wantsState(g.State) || !wantsType(g.Type) || !guard.ListsGroup(g.Group)
+	})
+	const response, row = 16, 48 // upper bounds on the fixed parts
 	size := response
 	for i := range listed {
 		size += row + len(listed[i].Group) + len(listed[i].ProtocolType)
@@ -46,7 +41,7 @@ func (h *Handler) ListGroups(c *request.Call, req *kmsg.ListGroupsRequest) error
 	}
 	return request.ReplyRows(c, size, resp, &resp.Groups, len(listed), func(i int) kmsg.ListGroupsResponseGroup {
 		row, g := kmsg.NewListGroupsResponseGroup(), listed[i]
-		row.Group, row.ProtocolType, row.GroupState, row.GroupType = g.Group, g.ProtocolType, g.State, classicGroup
+		row.Group, row.ProtocolType, row.GroupState, row.GroupType = g.Group, g.ProtocolType, g.State, g.Type
 		return row
 	})
 }
@@ -64,7 +59,16 @@ func (h *Handler) hasLeaderlessOffsetsPartition() bool {
 	return false
 }
 
-// matchesFilter reports whether filter is empty or contains value, ignoring case.
-func matchesFilter(filter []string, value string) bool {
-	return len(filter) == 0 || slices.ContainsFunc(filter, func(f string) bool { return strings.EqualFold(f, value) })
+// filterOf returns a function that reports whether filter is empty or contains a value, ignoring
+// case. It searches a long filter only once for each of the few states and types.
+func filterOf(filter []string) func(value string) bool {
+	known := make(map[string]bool)
+	return func(value string) bool {
+		wanted, ok := known[value]
+		if !ok {
+			wanted = len(filter) == 0 || slices.ContainsFunc(filter, func(f string) bool { return strings.EqualFold(f, value) })
+			known[value] = wanted
+		}
+		return wanted
+	}
 }

@@ -48,6 +48,7 @@ func (h *Handler) OffsetCommit(c *request.Call, req *kmsg.OffsetCommitRequest) e
 	if len(offsets) > 0 {
 		errs, err := h.coordinator.Commit(callerOf(c), store.Membership{
 			Group: req.Group, Member: req.MemberID, Instance: req.InstanceID, Generation: req.Generation,
+			BeforeV9: c.Version() < 9,
 		}, offsets)
 		for i, row := range rows {
 			if row.ErrorCode = errcode.OfGroup(err); err == nil {

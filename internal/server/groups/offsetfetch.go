@@ -13,7 +13,7 @@ import (
 
 // OffsetFetch handles OffsetFetch v1-10; from v8 a request can name several consumer groups. A
 // partition without a commit has offset -1 and no error, even in an unknown group. Without
-// transactions, every offset is stable.
+// transactions, every offset is stable. From v9 a member of the consumer protocol sends its epoch.
 func (h *Handler) OffsetFetch(c *request.Call, req *kmsg.OffsetFetchRequest) error {
 	single := c.Version() < 8
 	if single {
@@ -97,7 +97,7 @@ func flatten(resp *kmsg.OffsetFetchResponse, group *kmsg.OffsetFetchResponseGrou
 // plan sets f.topics and returns the query for their partitions. A duplicate partition is returned
 // once, because four request bytes would otherwise repeat all its metadata.
 func (f *groupFetch) plan(version int16, find *request.TopicResolver, requested *kmsg.OffsetFetchRequestGroup) coordinator.OffsetQuery {
-	query := coordinator.OffsetQuery{Group: requested.Group}
+	query := coordinator.OffsetQuery{Group: requested.Group, Member: orEmpty(requested.MemberID), Epoch: requested.MemberEpoch}
 	if requested.Topics == nil {
 		return query
 	}

@@ -193,6 +193,16 @@ func (g *Guard) ListsTopic(name string) bool {
 	return g.passes(need{op: g.access.Rule.Topics, resource: acl.Topic(name), orCluster: g.access.Rule.OrCluster})
 }
 
+// TopicFilter returns ListsTopic as a function that any goroutine may call, also after the request
+// has ended. It keeps deciding by the guard's current view, and is nil if that allows all topics.
+func (g *Guard) TopicFilter() func(name string) bool {
+	if g.mode() != acl.Enforce || g.SuperUser() {
+		return nil
+	}
+	detached := Guard{env: g.env, access: g.access, View: g.View}
+	return detached.ListsTopic
+}
+
 // ListsGroup is Allows for the rule's operation on a consumer group.
 func (g *Guard) ListsGroup(id string) bool {
 	return g.passes(need{op: g.access.Rule.Groups, resource: acl.Group(id), orCluster: g.access.Rule.OrCluster})

@@ -64,7 +64,7 @@ var readingCases = []testCase{
 	{kmsg.DescribeTopicPartitions, "by name", 0, needs(onTopic(describe)), func(f *fixture) kmsg.Request { return describeTopicPartitions(f.topics()...) }},
 	{kmsg.DescribeConfigs, "topics", 0, needs(onTopic(describeConfigs)), describeTopicConfigs},
 	{kmsg.DescribeConfigs, "groups", 0, needs(onGroup(describeConfigs)), func(*fixture) kmsg.Request { return describeConfigsOf(groupConfigs()) }},
-	{kmsg.ListConfigResources, "", 1, needs(onCluster(describeConfigs)), listBrokerResources},
+	{kmsg.ListConfigResources, "", 0, needs(onCluster(describeConfigs)), listBrokerResources},
 	{kmsg.DescribeConfigs, "brokers", 0, needs(onCluster(describeConfigs)), describeBrokerConfigs},
 	{kmsg.DescribeLogDirs, "", 0, needs(onCluster(describe)), describeLogDirs},
 	{kmsg.ListPartitionReassignments, "", 0, needs(onCluster(describe)), func(*fixture) kmsg.Request { return kmsg.NewPtrListPartitionReassignmentsRequest() }},
@@ -80,6 +80,9 @@ var readingCases = []testCase{
 	{kmsg.OffsetFetch, "all topics", 2, needs(onGroup(describe), onTopic(describe)), func(*fixture) kmsg.Request { return offsetFetch(nil, groups...) }},
 	{kmsg.DescribeGroups, "", 0, needs(onGroup(describe)), func(*fixture) kmsg.Request {
 		return &kmsg.DescribeGroupsRequest{Groups: append([]string{activeGroup}, groups...), IncludeAuthorizedOperations: true}
+	}},
+	{kmsg.ConsumerGroupDescribe, "", 0, needs(onGroup(describe), onTopic(describe)), func(*fixture) kmsg.Request {
+		return &kmsg.ConsumerGroupDescribeRequest{Groups: append([]string{ownReaders, otherReaders}, groups...), IncludeAuthorizedOperations: true}
 	}},
 	{kmsg.ListGroups, "", 0, needs(onGroup(describe)), func(*fixture) kmsg.Request { return new(kmsg.ListGroupsRequest) }},
 	{kmsg.ListGroups, "by the cluster's right", 0, needs(onCluster(describe)), func(*fixture) kmsg.Request { return new(kmsg.ListGroupsRequest) }},
@@ -131,6 +134,17 @@ var changingCases = []testCase{
 	{kmsg.OffsetDelete, "", 0, needs(onGroup(remove), onTopic(read)), func(f *fixture) kmsg.Request { return offsetDelete(f, f.spareGroup()) }},
 	{kmsg.OffsetDelete, "missing group", 0, needs(onGroup(remove), onTopic(read)), func(f *fixture) kmsg.Request { return offsetDelete(f, missingGroup) }},
 	{kmsg.JoinGroup, "", 0, needs(onGroup(read)), func(f *fixture) kmsg.Request { return joinGroup(f.unusedName()) }},
+	{kmsg.ConsumerGroupHeartbeat, "", 0, needs(onGroup(read), onTopic(describe)), func(f *fixture) kmsg.Request {
+		return joinAsConsumer(f.unusedName(), f.own, missingTopic)
+	}},
+	{kmsg.ConsumerGroupHeartbeat, "with a denied topic", 0, needs(onGroup(read), onTopic(describe)), func(f *fixture) kmsg.Request {
+		return joinAsConsumer(f.unusedName(), f.topics()...)
+	}},
+	{kmsg.ConsumerGroupHeartbeat, "regex", 1, needs(onGroup(read)), func(f *fixture) kmsg.Request {
+		req := joinAsConsumer(f.unusedName())
+		req.SubscribedTopicRegex = new("other-.*")
+		return req
+	}},
 	{kmsg.LeaveGroup, "", 0, needs(onGroup(read)), leaveGroup},
 	{kmsg.DeleteGroups, "", 0, needs(onGroup(remove)), func(f *fixture) kmsg.Request {
 		return &kmsg.DeleteGroupsRequest{Groups: []string{f.spareGroup(), missingGroup, otherGroup}}

@@ -18,6 +18,8 @@ const (
 	idleGroup    = "own-idle"   // has committed offsets
 	missingGroup = "own-absent"
 	otherGroup   = "other-group" // has committed offsets
+	// These use the consumer protocol, and have one member that reads own-topic or other-topic.
+	ownReaders, otherReaders = "own-readers", "own-readers-of-other"
 
 	plantedUser       = "planted-user"
 	plantedRecord     = "planted-record"
@@ -123,6 +125,8 @@ func newFixture(ctx context.Context, admin conn, callers []caller) (*fixture, er
 	f.do(offsetCommit(idleGroup, 1, f.own, f.other))
 	f.do(offsetCommit(otherGroup, 1, f.own, f.other))
 	f.member = f.join(activeGroup)
+	f.subscribe(ownReaders, f.own)
+	f.subscribe(otherReaders, f.other)
 	return f, f.err
 }
 
@@ -143,6 +147,14 @@ func (f *fixture) join(group string) string {
 	member := f.do(joinGroup(group), lastWithoutMemberIDRequired).(*kmsg.JoinGroupResponse).MemberID
 	f.do(syncGroup(group, member, []byte(plantedAssignment)))
 	return member
+}
+
+// subscribe returns once the only member of a new group of the consumer protocol has its partition.
+func (f *fixture) subscribe(group string, t topic) {
+	f.await("an assignment", func() bool {
+		a := f.ask(joinAsConsumer(group, t)).(*kmsg.ConsumerGroupHeartbeatResponse).Assignment
+		return a != nil && len(a.Topics) > 0
+	})
 }
 
 // topics returns an existing and a missing topic on which callers get rights, and one on which they
@@ -194,7 +206,7 @@ func (f *fixture) spareACL() acl {
 // secrets returns what a response to a caller without rights may hold only if the request did.
 func (f *fixture) secrets() []string {
 	return []string{f.own.Name, f.other.Name, string(f.own.ID[:]), string(f.other.ID[:]),
-		activeGroup, idleGroup, otherGroup, f.member, plantedUser, plantedACL.ResourceName, plantedRecord, plantedAssignment}
+		activeGroup, idleGroup, otherGroup, ownReaders, f.member, plantedUser, plantedACL.ResourceName, plantedRecord, plantedAssignment}
 }
 
 // catchUp returns once the broker has applied every change that it has acknowledged.

@@ -41,7 +41,9 @@ const recordHeader = `# What Apache Kafka 4.4 responds with SASL and its Standar
 const runTimeout = 5 * time.Minute
 
 // settings are those of both brokers.
-var settings = []string{"group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=1", "connections.max.reauth.ms=3600000"}
+var settings = []string{"group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=1", "connections.max.reauth.ms=3600000",
+	// No member expires during a run.
+	"group.consumer.session.timeout.ms=1800000", "group.consumer.max.session.timeout.ms=1800000"}
 
 // kafkaSettings require SASL on Kafka's client listener. Its other listeners act as ANONYMOUS.
 var kafkaSettings = []string{

@@ -252,6 +252,12 @@ func joinGroup(group string) kmsg.Request {
 		ProtocolType: protocol, Protocols: []kmsg.JoinGroupRequestProtocol{{Name: protocol}}}
 }
 
+// joinAsConsumer joins with the consumer protocol.
+func joinAsConsumer(group string, topics ...topic) *kmsg.ConsumerGroupHeartbeatRequest {
+	return &kmsg.ConsumerGroupHeartbeatRequest{Group: group, MemberID: "member", RebalanceTimeoutMillis: timeoutMillis,
+		SubscribedTopicNames: each(topics, func(t topic) string { return t.Name }), Topics: []kmsg.ConsumerGroupHeartbeatRequestTopic{}}
+}
+
 func syncGroup(group, member string, assignment []byte) kmsg.Request {
 	return &kmsg.SyncGroupRequest{Group: group, Generation: 1, MemberID: member, ProtocolType: new(protocol), Protocol: new(protocol),
 		GroupAssignment: []kmsg.SyncGroupRequestGroupAssignment{{MemberID: member, MemberAssignment: assignment}}}
