@@ -58,7 +58,8 @@ type chaosTest struct {
 	pool          *rawproducer.Pool
 	franz         []*franz
 	externals     []*externalClient
-	probes        []*probe // one for each partition, except that of stuckTopic
+	probes        []*probe   // one for each partition, except that of stuckTopic
+	compacted     *compacted // nil with --kafka
 	outages       *outages
 	injected      map[kind]int
 	shutdownTimes []time.Duration // from SIGTERM to exit
@@ -175,6 +176,9 @@ func (c *chaosTest) load(ctx context.Context) error {
 	}
 	for _, p := range c.producers {
 		senders.Go(func() { p.Run(ctx, stop, func() int { return c.routes.leader(p.partition) }) })
+	}
+	if c.compacted != nil {
+		senders.Go(func() { c.compacted.run(ctx, stop) })
 	}
 	for _, f := range c.externals {
 		senders.Go(func() { f.run(ctx, stop) })

@@ -55,6 +55,9 @@
 // violation, or if a selected fault never took effect, the command prints the seed, keeps the data
 // directories and exits with status 1.
 //
+// One more topic is compacted all the time. Each of its replicas must end with the newest record of
+// every key, and without the values of deleted keys.
+//
 // With --secure the clients connect with TLS and log in, ACLs are enforced, sessions expire after
 // 10 s, and the nodes use mutual TLS. Their certificate is replaced every 11 s and the cluster secret
 // every 33 s, whatever fault is in effect. A user without ACLs keeps trying to produce at every node.

@@ -56,7 +56,15 @@ func (c *chaosTest) compareReplicas(ctx context.Context) (batches int, equal boo
 			}
 			name := fmt.Sprintf("%s/%d", p.Topic, p.Partition)
 			replicas[name] = append(replicas[name], held{node, log})
+			if p.Topic == compactedTopic {
+				if err := c.compacted.checkReplica(filepath.Join(dir, p.Directory)); err != nil {
+					c.Violate("%s on node %d: %v", name, node+1, err)
+				}
+			}
 		}
+	}
+	if got, want := len(replicas[compactedTopic+"/0"]), min(3, c.cfg.nodes); got != want {
+		c.Violate("%s has %d replicas on disk, want %d", compactedTopic, got, want)
 	}
 	equal = true
 	for _, p := range c.Partitions {
@@ -115,50 +123,54 @@ const (
 	entryHead   = 61 // size of a batch header
 )
 
-// readReplica reads the batches in all segments of a Raft group's directory, independently of the
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// readReplica describes the batches in all segments of a Raft group's directory.
+func readReplica(dir string) (log []storedBatch, _ error) {
+	err := eachBatch(dir, func(base batch.Offset, data []byte) {
+		log = append(log, storedBatch{base: base, size: len(data), sum: crc32.Checksum(data, castagnoli)})
+	})
+	return log, err
+}
+
+// eachBatch visits the batches in all segments of a Raft group's directory, independently of the
 // broker's code.
-func readReplica(dir string) ([]storedBatch, error) {
+func eachBatch(dir string, visit func(base batch.Offset, data []byte)) error {
 	names, err := fs.Glob(os.DirFS(dir), "*.log")
 	if err != nil {
-		return nil, fmt.Errorf("list %s: %w", dir, err)
+		return fmt.Errorf("list %s: %w", dir, err)
 	}
 	slices.Sort(names) // by their first Raft index
-	var log []storedBatch
 	for _, name := range names {
 		segment, err := os.ReadFile(filepath.Join(dir, name))
 		if err != nil {
-			return nil, fmt.Errorf("read segment: %w", err)
+			return fmt.Errorf("read segment: %w", err)
 		}
-		batches, err := readSegment(segment)
-		if err != nil {
-			return nil, fmt.Errorf("read %s: %w", filepath.Join(dir, name), err)
+		if err := readSegment(segment, visit); err != nil {
+			return fmt.Errorf("read %s: %w", filepath.Join(dir, name), err)
 		}
-		log = append(log, batches...)
 	}
-	return log, nil
+	return nil
 }
 
-var castagnoli = crc32.MakeTable(crc32.Castagnoli)
-
-func readSegment(segment []byte) ([]storedBatch, error) {
-	var log []storedBatch
+func readSegment(segment []byte, visit func(base batch.Offset, data []byte)) error {
 	for at := 0; at+entryBody <= len(segment); {
 		rest := segment[at:]
 		size := entryBody + int(binary.BigEndian.Uint32(rest[entryLength:]))
 		if size == entryBody && len(bytes.Trim(rest, "\x00")) == 0 {
-			return log, nil
+			return nil
 		}
 		if size > len(rest) || size < 40 {
-			return nil, fmt.Errorf("byte %d: entry of %d bytes with %d remaining", at, size, len(rest))
+			return fmt.Errorf("byte %d: entry of %d bytes with %d remaining", at, size, len(rest))
 		}
 		if base := int64(binary.BigEndian.Uint64(rest)); base >= 0 {
 			// a frame starts with a negative number
 			if size < entryHead {
-				return nil, fmt.Errorf("byte %d: batch of only %d bytes", at, size)
+				return fmt.Errorf("byte %d: batch of only %d bytes", at, size)
 			}
-			log = append(log, storedBatch{base: batch.Offset(base), size: size, sum: crc32.Checksum(rest[:size], castagnoli)})
+			visit(batch.Offset(base), rest[:size])
 		}
 		at += size
 	}
-	return log, nil
+	return nil
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // prepare builds and starts the nodes and creates two topics: one with the default
-// min.insync.replicas and one with 2. retry-storm adds stuckTopic.
+// min.insync.replicas and one with 2. retry-storm adds stuckTopic, and compactedTopic comes last.
 func (c *chaosTest) prepare(ctx context.Context, dir string) (err error) {
 	fmt.Fprintf(c.Out, "cluster test: seed %d, %d nodes, 2 topics of %d partitions, %d producers, faults %v for %v, data in %s\n",
 		c.cfg.seed, c.cfg.nodes, c.cfg.partitions, c.cfg.producers, c.cfg.faults, c.cfg.duration, c.Data)
@@ -86,6 +86,7 @@ func (c *chaosTest) startNodes(ctx context.Context, dir string) (err error) {
 		Binary: c.Binary, Dir: c.Data, Nodes: c.cfg.nodes, Links: c.cfg.nodes > 1, DiskFaults: c.cfg.diskFaults(), Args: args,
 		Set: []string{
 			"log.segment.bytes=1048576", "log.segment.entries=2000", "log.retention.ms=-1", "wal.bytes=1048576",
+			"log.cleaner.backoff.ms=500",
 			fmt.Sprint("disk.low.water.bytes=", lowWaterBytes), fmt.Sprint("disk.reserve.bytes=", reserveBytes),
 		},
 	})
@@ -122,8 +123,10 @@ func (c *chaosTest) createTopics(ctx context.Context) error {
 			return err
 		}
 	}
-	c.routes = newRoutes(c)
-	return nil
+	if c.routes = newRoutes(c); c.cfg.kafka {
+		return nil
+	}
+	return c.createCompacted(ctx)
 }
 
 // createTopic creates a topic through a node and adds its partitions.
