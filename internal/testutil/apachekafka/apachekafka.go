@@ -234,7 +234,7 @@ func (c *Cluster) arguments(i int) []string {
 
 // Start starts a stopped node. It does not wait until the node is ready.
 func (c *Cluster) Start(i int) error {
-	p, err := startProcess(filepath.Join(c.nodes[i].dir, "output"), "java", c.arguments(i)...)
+	p, err := StartProcess(filepath.Join(c.nodes[i].dir, "output"), "java", c.arguments(i)...)
 	if err != nil {
 		return fmt.Errorf("node %d: %w", i+1, err)
 	}

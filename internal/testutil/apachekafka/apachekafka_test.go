@@ -101,7 +101,7 @@ func TestPropertiesWithLinks(t *testing.T) {
 func TestProcess(t *testing.T) {
 	t.Setenv("PATH", "/usr/bin:/bin") // for sh and sleep
 	start := func(script string) *Process {
-		p, err := startProcess(filepath.Join(t.TempDir(), "output"), "sh", "-c", script)
+		p, err := StartProcess(filepath.Join(t.TempDir(), "output"), "sh", "-c", script)
 		if err != nil {
 			t.Fatal(err)
 		}

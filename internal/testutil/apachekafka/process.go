@@ -18,7 +18,7 @@ const TerminatedStatus = 128 + int(syscall.SIGTERM)
 // maxOutput limits the result of Output, in bytes.
 const maxOutput = 4 << 10
 
-// Process is one run of a node.
+// Process is one run of a node, or of another program that a test runs beside Kafka.
 type Process struct {
 	cmd     *exec.Cmd
 	log     string // path of the output file
@@ -26,8 +26,8 @@ type Process struct {
 	done    chan struct{} // closed on exit
 }
 
-// startProcess starts a program whose output is appended to a file.
-func startProcess(log, name string, args ...string) (*Process, error) {
+// StartProcess starts a program whose output is appended to a file.
+func StartProcess(log, name string, args ...string) (*Process, error) {
 	out, err := os.OpenFile(log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
 		return nil, fmt.Errorf("open log: %w", err)
@@ -48,6 +48,9 @@ func startProcess(log, name string, args ...string) (*Process, error) {
 
 // PID returns the process ID.
 func (p *Process) PID() int { return p.cmd.Process.Pid }
+
+// Done is closed when the process has exited.
+func (p *Process) Done() <-chan struct{} { return p.done }
 
 // Signal sends a signal. It fails if the process has exited.
 func (p *Process) Signal(s syscall.Signal) error {
