@@ -1,0 +1,159 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+)
+
+// pollInterval is the time between two checks of a condition.
+const pollInterval = 100 * time.Millisecond
+
+// nodeSettings shorten the nodes' waits. They do not make any topic compacted.
+var nodeSettings = []string{
+	"group.initial.rebalance.delay.ms=0",
+	"log.cleaner.backoff.ms=100",
+	"log.retention.check.interval.ms=200",
+	"offsets.topic.num.partitions=3",
+}
+
+// A fixture is the cluster and the programs of one application's check.
+type fixture struct {
+	root      string // of the module
+	binary    string // of the broker
+	downloads string // directory that all checks share
+	dir       string // for this check's data and logs
+	abort     context.CancelCauseFunc
+
+	nodes    *brokerproc.Cluster
+	oncemq   *cluster
+	cleanups []func() error
+}
+
+func (f *fixture) startCluster(ctx context.Context) (err error) {
+	f.nodes, err = brokerproc.StartCluster(brokerproc.ClusterConfig{Binary: f.binary, Dir: f.dir, Nodes: 3, Set: nodeSettings})
+	if err != nil {
+		return err
+	}
+	f.cleanups = append(f.cleanups, f.nodes.Close)
+	if _, err := f.nodes.AwaitReady(ctx); err != nil {
+		return err
+	}
+	f.oncemq, err = f.connect(f.nodes.Addrs())
+	return err
+}
+
+// close stops everything that the check has started.
+func (f *fixture) close() error {
+	var errs []error
+	for _, cleanup := range slices.Backward(f.cleanups) {
+		errs = append(errs, cleanup())
+	}
+	return errors.Join(errs...)
+}
+
+// path returns the path of a file in the check's directory.
+func (f *fixture) path(name string) string { return filepath.Join(f.dir, name) }
+
+// source returns the path of a file in this package's directory.
+func (f *fixture) source(name string) string {
+	return filepath.Join(f.root, "test", "conformance", "apps", name)
+}
+
+// writeLines replaces a file in the check's directory.
+func (f *fixture) writeLines(name string, lines ...string) error {
+	return os.WriteFile(f.path(name), []byte(strings.Join(lines, "\n")+"\n"), 0o644)
+}
+
+// appendLines appends to a file in the check's directory, which it creates if necessary.
+func (f *fixture) appendLines(name string, lines ...string) error {
+	file, err := os.OpenFile(f.path(name), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
+	if err != nil {
+		return err
+	}
+	_, err = file.WriteString(strings.Join(lines, "\n") + "\n")
+	return errors.Join(err, file.Close())
+}
+
+// killEachNode kills and restarts the nodes in turn, so that every leader and coordinator fails
+// over. A node dies right after send has given the application work, and stays down until verify
+// has seen the results.
+func (f *fixture) killEachNode(ctx context.Context, send, verify func(context.Context) error) error {
+	for i := range f.nodes.Nodes() {
+		kill := func(context.Context) error { return f.nodes.Node(i).Kill() }
+		if err := sequence(send, kill, send, verify)(ctx); err != nil {
+			return fmt.Errorf("node %d: %w", i+1, err)
+		}
+		if err := f.nodes.Start(i); err != nil {
+			return err
+		}
+		if _, err := f.nodes.AwaitReady(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// sequence returns a function that calls the actions in order until one fails.
+func sequence(actions ...func(context.Context) error) func(context.Context) error {
+	return func(ctx context.Context) error {
+		for _, action := range actions {
+			if err := action(ctx); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+}
+
+// errWrongResult marks a result that no further wait can correct.
+var errWrongResult = errors.New("wrong result")
+
+// await calls check until it returns nil or errWrongResult. If ctx ends first, the error includes
+// the last complete check's.
+func await(ctx context.Context, check func() error) error {
+	var last error
+	for {
+		err := check()
+		if err == nil || errors.Is(err, errWrongResult) {
+			return err
+		}
+		if last == nil || ctx.Err() == nil {
+			last = err
+		}
+		select {
+		case <-ctx.Done():
+			return fmt.Errorf("%w: %w", last, context.Cause(ctx))
+		case <-time.After(pollInterval):
+		}
+	}
+}
+
+// compare returns nil if got equals want, and errWrongResult unless got is a prefix of want.
+func compare(what string, got, want []string) error {
+	for i, entry := range got {
+		if i == len(want) {
+			return fmt.Errorf("%w: %s: unexpected %q after all %d entries", errWrongResult, what, entry, i)
+		}
+		if entry != want[i] {
+			return fmt.Errorf("%w: %s: entry %d is %q, want %q", errWrongResult, what, i, entry, want[i])
+		}
+	}
+	if len(got) < len(want) {
+		return fmt.Errorf("%s has %d of %d entries", what, len(got), len(want))
+	}
+	return nil
+}
+
+// eagerCompaction returns the topic settings with which a topic is compacted within a second, as
+// properties with an application's prefix for topic settings.
+func eagerCompaction(prefix string) []string {
+	return []string{prefix + "segment.ms=200", prefix + "max.compaction.lag.ms=200", prefix + "min.cleanable.dirty.ratio=0.01"}
+}

@@ -1,0 +1,88 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+)
+
+// This file starts the word counts that wordCount checks.
+
+func streamsSteps(f *fixture) []step {
+	const repartition = "wordcount-words-repartition"
+	w := &wordCount{
+		f: f, inputs: []string{textTopic, repartition}, changelog: "wordcount-totals-changelog",
+		command: func(ctx context.Context) ([]string, error) { return f.streams(ctx) },
+	}
+	return append(w.steps(), step{"the repartition topic is purged", func(ctx context.Context) error {
+		return await(ctx, func() error {
+			starts, err := f.oncemq.admin.ListStartOffsets(ctx, repartition)
+			if err == nil && starts[repartition][0].Offset <= 0 {
+				err = fmt.Errorf("%s/0 still has its first record", repartition)
+			}
+			return err
+		})
+	}})
+}
+
+// streams writes the properties of the Kafka Streams program, followed by extra ones, and returns
+// its command.
+func (f *fixture) streams(ctx context.Context, extra ...string) ([]string, error) {
+	properties := slices.Concat([]string{
+		"bootstrap.servers=" + f.oncemq.bootstrap(),
+		"application.id=" + countGroup,
+		"state.dir=" + f.path(stateDir),
+		"statestore.cache.max.bytes=0", // emit every count
+		"commit.interval.ms=200",
+		"repartition.purge.interval.ms=200",
+	}, longSession("consumer."), eagerCompaction("topic."), extra)
+	if err := f.writeLines("streams.properties", properties...); err != nil {
+		return nil, err
+	}
+	return f.java(ctx, "streams", f.source("streams/WordCount.java"), f.path("streams.properties"))
+}
+
+func springSteps(f *fixture) []step {
+	w := &wordCount{f: f, inputs: []string{textTopic}, changelog: "totals", tuneChangelog: true}
+	w.command = func(ctx context.Context) ([]string, error) {
+		return f.java(ctx, "spring", append([]string{f.source("spring/WordCount.java"),
+			"--spring.kafka.bootstrap-servers=" + f.oncemq.bootstrap(), "--spring.kafka.consumer.auto-offset-reset=earliest",
+		}, longSession("--spring.kafka.consumer.properties.")...)...)
+	}
+	return w.steps()
+}
+
+func quixSteps(f *fixture) []step {
+	w := &wordCount{
+		f: f, inputs: []string{textTopic, "repartition__wordcount--text--words"}, tuneChangelog: true,
+		changelog: "changelog__wordcount--repartition.text.words--default", command: f.python("quix_wordcount.py"),
+	}
+	return w.steps()
+}
+
+func faustSteps(f *fixture) []step {
+	w := &wordCount{
+		f: f, inputs: []string{textTopic, "words"}, tuneChangelog: true, notIdempotent: true,
+		changelog: "wordcount-totals-changelog", command: f.python("faust_wordcount.py"),
+	}
+	return w.steps()
+}
+
+// python returns the command of a script in python/, whose requirements it installs on first use.
+func (f *fixture) python(script string) func(context.Context) ([]string, error) {
+	return func(ctx context.Context) ([]string, error) {
+		environment := filepath.Join(f.downloads, "venv")
+		python := filepath.Join(environment, "bin", "python")
+		if _, err := os.Stat(environment); err != nil {
+			if _, err := output(ctx, "python3", "-m", "venv", environment); err != nil {
+				return nil, err
+			}
+			if _, err := output(ctx, python, "-m", "pip", "install", "-q", "--no-deps", "--no-compile", "-r", f.source("python/requirements.txt")); err != nil {
+				return nil, err
+			}
+		}
+		return []string{python, f.source(filepath.Join("python", script)), f.oncemq.bootstrap(), f.path(stateDir)}, nil
+	}
+}
