@@ -125,7 +125,7 @@ func TestCompactionScenarios(t *testing.T) {
 			}
 			r := runSeed(t, seed, Options{Change: func(s *Swarm) {
 				s.Keep(scenario.faults)
-				s.Partitions, s.Rules, s.Safety, s.MaxDowntime, s.Think = 1, 0, 6*time.Second, 2*time.Second, 60*time.Millisecond
+				s.Partitions, s.Rules, s.Safety, s.MaxDowntime = 1, 0, 10*time.Second, 3*time.Second
 				s.Settings.Compaction.DeleteRetention = 200 * time.Millisecond
 			}})
 			if !report(t, r) {
