@@ -72,6 +72,7 @@ integration-core: tools
 	@$(call integration_tests,./test/e2e)
 	go run ./test/conformance
 	go run ./test/conformance --tools
+	go run ./test/conformance/apps --only connect
 
 integration: tools
 	@$(call integration_tests,.)
@@ -82,6 +83,8 @@ integration: tools
 	go run ./test/conformance --compacted
 	go run ./test/conformance/groups
 	go run ./test/conformance/access
+	test/install-tools mariadb
+	go run ./test/conformance/apps
 
 chaos: tools
 	go run ./test/chaos/crash --kills 20

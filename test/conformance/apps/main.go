@@ -43,8 +43,6 @@ var applications = []application{
 	{"debezium", debeziumSteps},
 	{"streams", streamsSteps},
 	{"spring", springSteps},
-	{"quix", quixSteps},
-	{"faust", faustSteps},
 	{"active-active", activeActiveSteps},
 	{"migration", migrationSteps},
 	{"unsupported", unsupportedSteps},

@@ -252,6 +252,11 @@ func (m *migration) cutOver(ctx context.Context) error {
 	if err := m.commitEnd(ctx, laggingGroup); err != nil {
 		return err
 	}
+	// A new group restarts the task that translates offsets. It then knows only the newest offset
+	// of each partition, from a compacted topic, so the group must fall behind after that.
+	if err := m.new.awaitCommitted(ctx, laggingGroup, paymentsTopic); err != nil {
+		return err
+	}
 	if err := sequence(m.send, m.verify)(ctx); err != nil {
 		return err
 	}

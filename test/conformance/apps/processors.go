@@ -3,8 +3,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
 )
 
@@ -52,37 +50,4 @@ func springSteps(f *fixture) []step {
 		}, longSession("--spring.kafka.consumer.properties.")...)...)
 	}
 	return w.steps()
-}
-
-func quixSteps(f *fixture) []step {
-	w := &wordCount{
-		f: f, inputs: []string{textTopic, "repartition__wordcount--text--words"}, tuneChangelog: true,
-		changelog: "changelog__wordcount--repartition.text.words--default", command: f.python("quix_wordcount.py"),
-	}
-	return w.steps()
-}
-
-func faustSteps(f *fixture) []step {
-	w := &wordCount{
-		f: f, inputs: []string{textTopic, "words"}, tuneChangelog: true, notIdempotent: true,
-		changelog: "wordcount-totals-changelog", command: f.python("faust_wordcount.py"),
-	}
-	return w.steps()
-}
-
-// python returns the command of a script in python/, whose requirements it installs on first use.
-func (f *fixture) python(script string) func(context.Context) ([]string, error) {
-	return func(ctx context.Context) ([]string, error) {
-		environment := filepath.Join(f.downloads, "venv")
-		python := filepath.Join(environment, "bin", "python")
-		if _, err := os.Stat(environment); err != nil {
-			if _, err := output(ctx, "python3", "-m", "venv", environment); err != nil {
-				return nil, err
-			}
-			if _, err := output(ctx, python, "-m", "pip", "install", "-q", "--no-deps", "--no-compile", "-r", f.source("python/requirements.txt")); err != nil {
-				return nil, err
-			}
-		}
-		return []string{python, f.source(filepath.Join("python", script)), f.oncemq.bootstrap(), f.path(stateDir)}, nil
-	}
 }

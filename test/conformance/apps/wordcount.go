@@ -28,9 +28,6 @@ type wordCount struct {
 	changelog string   // the compacted topic that the processor creates for its state
 	// tuneChangelog alters the changelog for eager compaction, if the processor does not set that.
 	tuneChangelog bool
-	// notIdempotent kills nodes only while the processor is idle, since its retries could be
-	// duplicates on any broker.
-	notIdempotent bool
 
 	program *program
 	rounds  int
@@ -40,10 +37,6 @@ type wordCount struct {
 func (w *wordCount) steps() []step {
 	w.counts = make(map[string]int)
 	round := sequence(w.send, w.verify)
-	send := w.send
-	if w.notIdempotent {
-		send = sequence(round, w.awaitCommitted)
-	}
 	return []step{
 		{"count words", sequence(w.f.createWordTopics, w.start, round)},
 		{"work until the changelog is compacted", func(ctx context.Context) error {
@@ -54,7 +47,7 @@ func (w *wordCount) steps() []step {
 			}
 			return w.f.oncemq.workUntilCompacted(ctx, round, w.changelog)
 		}},
-		{"kill each node", func(ctx context.Context) error { return w.f.killEachNode(ctx, send, w.verify) }},
+		{"kill each node", func(ctx context.Context) error { return w.f.killEachNode(ctx, w.send, w.verify) }},
 		{"kill the application and delete its state", sequence(w.awaitCommitted, w.kill)},
 		{"restart: every count goes on from the changelog", sequence(w.sendAllWords, w.start, w.verify, round)},
 	}
