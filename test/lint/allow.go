@@ -70,6 +70,7 @@ var exceptions = []exception{
 	{"sleep", "internal/cluster/transport/peerset_test.go:settle", inBubble},
 	{"sleep", "internal/consumergroup/coordinator/fakes_test.go:pass", inBubble},
 	{"sleep", "internal/server/acl_test.go:TestAuditModeAllowsAndRecords", inBubble},
+	{"sleep", "internal/server/consumerprotocol_test.go:TestSubscriptionsFollowTheACLs", inBubble},
 	{"sleep", "internal/server/fetch/listoffsets_test.go:TestSlowSearchesDoNotFailLaterPartitions", inBubble},
 	{"sleep", "internal/server/groups/retention_test.go:pass", inBubble},
 	{"sleep", "internal/server/reaper_test.go:TestNegativeIdleTimeoutKeepsConnections", inBubble},
