@@ -81,7 +81,9 @@ integration: tools
 	go run ./test/conformance --cluster-tools
 	go run ./test/conformance --security
 	go run ./test/conformance --compacted
+	go run ./test/conformance --consumers
 	go run ./test/conformance/groups
+	go run ./test/chaos/groups --protocol consumer --kills 10 --nodes 3 --groups 20
 	go run ./test/conformance/access
 	test/install-tools mariadb
 	go run ./test/conformance/apps
@@ -148,6 +150,8 @@ soak-chaos: tools
 	go run ./test/chaos/network
 	go run ./test/chaos/groups
 	go run ./test/chaos/groups --nodes 3
+	go run ./test/chaos/groups --protocol consumer --nodes 3 --groups 20
+	go run ./test/chaos/groups --protocol consumer --groups 1 --members 10000 --kills 3
 	go run ./test/chaos/cluster --duration 30m --check-timing
 	go run ./test/chaos/cluster --duration 10m --secure
 

@@ -47,6 +47,9 @@ func runConsumers(ctx context.Context, cfg config, root, dir string, out io.Writ
 	defer func() { err = errors.Join(err, t.stop()) }()
 	scenarios := 0
 	play := func(client, title string, scenario func(*protocolGroup) error) {
+		if err != nil { // a failed scenario may have left a node down
+			return
+		}
 		scenarios++
 		begin := time.Now()
 		g := &protocolGroup{name: fmt.Sprint("group", scenarios), cluster: cluster, commands: commands, client: client}

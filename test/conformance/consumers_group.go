@@ -173,16 +173,22 @@ func (g *protocolGroup) checkCommitted() error {
 func (g *protocolGroup) checkDescription(groupType, assignor string) error {
 	want := fmt.Sprint("Stable ", assignor, " ", len(g.members))
 	return g.await(func() error {
+		// franz-go would keep sending these requests to a cached coordinator that is down.
+		admin, err := kadm.NewOptClient(kgo.SeedBrokers(g.cluster.Addrs()...))
+		if err != nil {
+			return fmt.Errorf("create an admin client: %w", err)
+		}
+		defer admin.Close()
 		var got string
 		if groupType == "classic" {
-			groups, err := g.admin.DescribeGroups(g.ctx, g.name)
+			groups, err := admin.DescribeGroups(g.ctx, g.name)
 			d := groups[g.name]
 			if got = fmt.Sprint(d.State, " ", d.Protocol, " ", len(d.Members)); got != want {
 				return errors.Join(fmt.Errorf("classic group is %q, want %q", got, want), err, d.Err)
 			}
 			return nil
 		}
-		groups, err := g.admin.DescribeConsumerGroups(g.ctx, g.name)
+		groups, err := admin.DescribeConsumerGroups(g.ctx, g.name)
 		d := groups[g.name]
 		if got = fmt.Sprint(d.State, " ", d.AssignorName, " ", len(d.Members)); got != want {
 			return errors.Join(fmt.Errorf("consumer group is %q, want %q", got, want), err, d.Err)

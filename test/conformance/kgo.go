@@ -22,7 +22,6 @@ const kgoTests = "github.com/twmb/franz-go/pkg/kgo"
 var skippedTests = []struct{ names, why string }{
 	{"TestTxnEtl", "transactions are not supported"},
 	{"TestShareGroup.*|TestConsumeRegexShareSkipsInternal", "share groups (KIP-932) are not supported"},
-	{"Test848.*|.*/848(/.*)?", "the KIP-848 consumer group protocol is not supported"},
 	{"TestSCRAMAuth.*|TestOAuthAuth", "they need further listeners, and unsigned tokens; --security covers logins"},
 	{"TestIssueProduceBrokerTooOldFailsRecords", "it needs a broker that does not advertise Produce v2"},
 }

@@ -30,6 +30,7 @@ var toolClasses = map[string]string{
 	"kafka-delete-records":      "DeleteRecordsCommand",
 	"kafka-features":            "FeatureCommand",
 	"kafka-get-offsets":         "GetOffsetShell",
+	"kafka-groups":              "GroupsCommand",
 	"kafka-leader-election":     "LeaderElectionCommand",
 	"kafka-log-dirs":            "LogDirsCommand",
 	"kafka-metadata-quorum":     "MetadataQuorumCommand",

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -67,9 +68,13 @@ func (p *player) beat(c command, group string, sender member) (kmsg.Request, fun
 		if b.Assignment == nil {
 			return text
 		}
+		before := m.partitions()
 		m.owned = nil
 		for _, t := range b.Assignment.Topics {
 			m.owned = append(m.owned, kmsg.ConsumerGroupHeartbeatRequestTopic{TopicID: t.TopicID, Partitions: t.Partitions})
+		}
+		if r.MemberEpoch != 0 && m.partitions() == before { // a broker may repeat an assignment
+			return text
 		}
 		return fmt.Sprintf("%s, %d partitions", text, m.partitions())
 	}
@@ -112,7 +117,7 @@ func (p *player) settle(ctx context.Context, c command, group string) error {
 func (p *player) fetch(group string, m member) {
 	r, asked := kmsg.NewPtrOffsetFetchRequest(), kmsg.NewOffsetFetchRequestGroup()
 	if asked.Group, asked.MemberEpoch = group, m.generation; m.name != "nobody" {
-		asked.MemberID = &m.id
+		asked.MemberID = new(cmp.Or(m.id, "member-"+m.name))
 	}
 	r.Version, r.Groups = 9, append(r.Groups, asked)
 	p.send(m.name, r, func(a kmsg.Response) string {

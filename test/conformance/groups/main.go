@@ -25,6 +25,7 @@
 // The consumer protocol (KIP-848) adds the commands below. A member's generation is its epoch, which
 // epoch= overrides with a number, `previous` or `next`. Epochs and the choice of partitions are up
 // to the broker, so responses show only whether the epoch has changed, and how many partitions.
+// For the same reason, a join in a converted group has hide=generation.
 //
 //	beat MEMBER [vN] [id=I] [topics=t,u] [regex=R] [assignor=A] [instance=I] [rack=R] [rebalance=60s]
 //	     [owns=none|null]                  one heartbeat, which acknowledges the last assignment; it
@@ -55,12 +56,13 @@ import (
 //go:embed scenarios.txt
 var scenarios string
 
-// settings are the broker's settings: a new consumer group does not wait for more members.
-var settings = []string{"group.initial.rebalance.delay.ms=0"}
+// settings are the broker's settings: a new consumer group does not wait for more members, and
+// no group for its next assignment.
+var settings = []string{"group.initial.rebalance.delay.ms=0", "group.consumer.assignment.interval.ms=0"}
 
 // kafkaSettings make Kafka compute an assignment in the heartbeat that needs it, as OnceMQ does for
 // a small group.
-var kafkaSettings = []string{"group.consumer.assignment.interval.ms=0", "group.consumer.assignor.offload.enable=false"}
+var kafkaSettings = []string{"group.consumer.assignor.offload.enable=false"}
 
 const readyTimeout = time.Minute
 

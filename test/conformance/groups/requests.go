@@ -35,6 +35,9 @@ func (p *player) join(c command, group string) {
 		}
 		m.generation = j.Generation
 		text := fmt.Sprintf("generation %d, %s", j.Generation, *j.Protocol)
+		if c.set["hide"] == "generation" {
+			text = *j.Protocol
+		}
 		if j.LeaderID == j.MemberID {
 			text += fmt.Sprintf(", leader of %d", len(j.Members))
 		}
