@@ -54,12 +54,15 @@ func (g *protocolGroup) run(ctx context.Context, scenario func(*protocolGroup) e
 		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.MetadataMinAge(produceInterval)); err != nil {
 		return fmt.Errorf("create the producer: %w", err)
 	}
-	defer g.kafka.Close()
+	closeClient := sync.OnceFunc(g.kafka.Close)
+	defer closeClient()
 	g.ctx, g.fail = context.WithCancelCause(ctx)
 	defer g.fail(nil)
 	g.admin, g.ledger, g.members, g.stopLoad = kadm.NewClient(g.kafka), newLedger(), map[string]*protocolMember{}, make(chan struct{})
 
-	err = scenario(g)
+	if err = scenario(g); err != nil {
+		closeClient() // an idempotent batch in flight ignores its context, and may never be answered
+	}
 	close(g.stopLoad)
 	if g.producing.Wait(); err == nil {
 		err = g.await(g.checkCommitted)
