@@ -6,6 +6,8 @@ import (
 	"regexp"
 	"regexp/syntax"
 	"slices"
+	"strings"
+	"unicode"
 
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
 )
@@ -14,6 +16,9 @@ const (
 	// regexBytesMax limits the text of a regex, and regexCostMax its compiled form (regexCost).
 	regexBytesMax = 8 << 10
 	regexCostMax  = 10_000
+	// regexUnicodeMax limits unicodeParts. Without regard to case, one range of Unicode characters
+	// takes milliseconds to parse, yet compiles to one instruction.
+	regexUnicodeMax = 16
 	// regexStepCost is the cost of the regex times the topics that one Task.Step matches.
 	regexStepCost = 50_000
 	// regexPauseMax limits the pause between two resolutions of a regex, which is 1 ms per topic in
@@ -41,6 +46,9 @@ func checkRegex(pattern string) (cost int, err error) {
 	if len(pattern) > regexBytesMax {
 		return 0, fmt.Errorf("%w: longer than %d bytes", ErrInvalidRegex, regexBytesMax)
 	}
+	if unicodeParts(pattern) > regexUnicodeMax {
+		return 0, fmt.Errorf("%w %.100q: more than %d Unicode characters or classes; topic names are ASCII", ErrInvalidRegex, pattern, regexUnicodeMax)
+	}
 	tree, err := syntax.Parse(pattern, syntax.Perl)
 	if invalid, ok := errors.AsType[*syntax.Error](err); ok {
 		return 0, fmt.Errorf("%w %.100q: %s: %.100q", ErrInvalidRegex, pattern, invalid.Code, invalid.Expr)
@@ -51,6 +59,18 @@ func checkRegex(pattern string) (cost int, err error) {
 		return 0, fmt.Errorf("%w %.100q: too complex; use fewer or smaller counted repetitions", ErrInvalidRegex, pattern)
 	}
 	return cost, nil
+}
+
+// unicodeParts returns an upper bound on the Unicode classes and the characters beyond \777 in a
+// pattern, without parsing it.
+func unicodeParts(pattern string) int {
+	n := strings.Count(pattern, `\x{`) + strings.Count(pattern, `\p`) + strings.Count(pattern, `\P`)
+	for _, r := range pattern {
+		if r > unicode.MaxASCII {
+			n++
+		}
+	}
+	return n
 }
 
 // regexCost returns the approximate number of instructions that a regex compiles to, up to just

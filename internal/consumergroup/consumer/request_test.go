@@ -50,6 +50,9 @@ func TestCheck(t *testing.T) {
 		"a counted repetition":   {regex(`[\w.-]{1,249}`), nil},
 		"many repetitions":       {regex(strings.Repeat(".{1000}", 10)), ErrInvalidRegex},
 		"many Unicode classes":   {regex(strings.Repeat(`\pL`, 200)), ErrInvalidRegex},
+		"a few Unicode classes":  {regex(`\pL\PN[é\x{100}]`), nil},
+		"many folded ranges":     {regex("(?i)" + strings.Repeat("[B-\U0001E942]", 1000)), ErrInvalidRegex},
+		"many escaped ranges":    {regex("(?i)" + strings.Repeat(`[B-\x{1E942}]`, 100)), ErrInvalidRegex},
 	} {
 		h := joining("a", "t")
 		c.change(&h)
