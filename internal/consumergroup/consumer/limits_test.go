@@ -161,6 +161,35 @@ func TestTooLargeAssignmentIsPostponed(t *testing.T) {
 	}
 }
 
+// The matches of a regex are stored once, but an assignment lists them for each distinct
+// subscription.
+func TestRegexWithManyDifferentTopicListsIsNotAssigned(t *testing.T) {
+	const n = 1500
+	s, topics := newSetup(), &testTopics{byName: map[string]testTopic{}}
+	for i := range n {
+		topics.byName[fmt.Sprint("t", i)] = testTopic{[16]byte{byte(i), byte(i >> 8)}, 1}
+	}
+	g := s.newGroups()
+	g.SetTopics(topics)
+	join := func(i int) {
+		h := joining(strconv.Itoa(i), fmt.Sprint("own", i))
+		h.Regex = new("t.*")
+		if a := s.heartbeat(g, h); a.Err != nil {
+			t.Fatal(a.Err)
+		}
+	}
+	for i := range n {
+		join(i)
+	}
+	finish(g, s.now, g.TakeTasks()[0])
+	s.now += 1000
+	join(0)
+	reported := slices.ContainsFunc(g.TakeEvents(), func(e store.Event) bool { return e.Kind == store.AssignmentTooLarge })
+	if tasks := len(g.TakeTasks()); tasks > 0 || !reported {
+		t.Errorf("%d tasks and event %t, want no task and the event", tasks, reported)
+	}
+}
+
 func TestRegexIsResolvedInStepsAndWithinLimits(t *testing.T) {
 	topics := &testTopics{byName: map[string]testTopic{}}
 	for i := range 100 {

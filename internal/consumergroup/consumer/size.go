@@ -10,6 +10,9 @@ const (
 	partitionsMax = 250_000
 	// topicListBytesMax limits namesBytes of one subscription and of the matches of one regex.
 	topicListBytesMax = 4 << 20
+	// subscribedNamesMax limits the topic names in all distinct subscriptions of a group, in each of
+	// which the matches of its regex count again.
+	subscribedNamesMax = 2_000_000
 	// regexesMax limits the distinct regexes of a group.
 	regexesMax = 1000
 

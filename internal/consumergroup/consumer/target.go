@@ -61,10 +61,11 @@ func (gr *group) maybeAssign(now store.Time) {
 	}
 	gr.topicsVersion = g.topicsVersion
 	t := &assignTask{group: gr, epoch: gr.epoch, assign: assignor.ByName(gr.assignor()), subscribed: gr.subscribed()}
+	work := t.addMembers()
 	if !t.fits(now) {
 		return
 	}
-	if work := t.addMembers(); work > g.inlineWork {
+	if work > g.inlineWork {
 		gr.assigning = true
 		g.start(t)
 		return
@@ -82,6 +83,7 @@ type assignTask struct {
 	subscribed
 
 	subscriptions [][2][]string // the distinct ones: topic names, and matches of the regex
+	listed        int           // names in subscriptions
 	inputs        []assignInput // parallel to members
 	targets       []assignment  // the result, parallel to members
 }
@@ -107,12 +109,12 @@ func (t *assignTask) addMembers() (work int) {
 		if !ok {
 			index, indexes[key] = len(t.subscriptions), len(t.subscriptions)
 			t.subscriptions = append(t.subscriptions, [2][]string{m.topics.names, m.matches()})
-			work += len(m.topics.names) + len(m.matches())
+			t.listed += len(m.topics.names) + len(m.matches())
 		}
 		t.inputs = append(t.inputs, assignInput{m.id, m.instance, index, m.target})
 		work += 1 + len(m.target)
 	}
-	return work + t.partitions
+	return work + t.listed + t.partitions
 }
 
 // fits reports whether the limits allow the targets. Otherwise the group keeps its old ones.
@@ -121,7 +123,7 @@ func (t *assignTask) fits(now store.Time) bool {
 	// A member's record may have all partitions, and each topic as assigned and as revoking.
 	record := 2*namesBytes(t.names) + 8*t.partitions
 	more := (targetBytes + heldBytes + 12) * (t.partitions - gr.targeted)
-	if t.partitions <= partitionsMax && gr.checkGrowth(more, record) == nil {
+	if t.partitions <= partitionsMax && t.listed <= subscribedNamesMax && gr.checkGrowth(more, record) == nil {
 		return true
 	}
 	gr.assignAfter = now + store.Time(tooLargePause)
