@@ -25,8 +25,13 @@ const (
 	// After at least workBeforeRest a pass rests as long as it has worked, up to restMax. A pass that
 	// saturated the disk or a CPU would make produce requests queue for it.
 	workBeforeRest, restMax = 2 * time.Millisecond, 100 * time.Millisecond
-	// headroomKeptDivisor gives the share of the disk's headroom that a pass leaves to offset commits.
-	headroomKeptDivisor = 8
+	// A pass leaves a share of the disk's headroom to offset commits, and at least a share of the
+	// floor. The files that a failed pass has published stay, so a share of the headroom alone would
+	// shrink with every retry.
+	headroomKeptDivisor, floorKeptDivisor = 8, 4
+	// stepCostMax limits the time that a step is charged under the rate limit. Only a step that was
+	// sized before the rate was lowered can cost more.
+	stepCostMax = time.Second
 )
 
 // CleanerStats describes log compaction on a node.
@@ -99,11 +104,12 @@ func (c replicaCleaner) clean(ctx context.Context, mapBytes int64) error {
 	n.cleaning.running.Add(1)
 	defer n.cleaning.running.Add(-1)
 	headroom, rested := max(n.space.Headroom(), 0), began
+	kept := max(headroom/headroomKeptDivisor, n.space.Floor()/floorKeptDivisor)
 	o := cleaner.Options{
-		MapBytes: mapBytes, FileBytes: min(max(headroom/2, prefixFileBytesMin), prefixFileBytesMax),
+		MapBytes: mapBytes, FileBytes: min(max((headroom-kept)/2, prefixFileBytesMin), prefixFileBytesMax),
 		StepBytes: func() int { return int(min(n.settings().CleanerRate/cleanStepsPerSecond+1, cleanStepBytes)) },
 		Pace: func(read, written int) error {
-			if err := n.claimForPass(int64(written), headroom/headroomKeptDivisor); err != nil {
+			if err := n.claimForPass(int64(written), kept); err != nil {
 				return err
 			}
 			if worked := elapsed(rested); worked >= workBeforeRest {
@@ -158,7 +164,7 @@ func (n *Node) pacePass(ctx context.Context, read, written int) error {
 	if earliest := now.Add(-time.Second / cleanStepsPerSecond); c.paidUntil.Before(earliest) {
 		c.paidUntil = earliest // idle time gives credit for at most one step
 	}
-	c.paidUntil = c.paidUntil.Add(time.Duration(read+written) * time.Second / time.Duration(rate))
+	c.paidUntil = c.paidUntil.Add(min(time.Duration(read+written)*time.Second/time.Duration(rate), stepCostMax))
 	wait := c.paidUntil.Sub(now)
 	c.mu.Unlock()
 	if wait > 0 {

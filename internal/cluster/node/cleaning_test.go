@@ -303,3 +303,44 @@ func TestPolicyChangeNeedsConfirmedMetadata(t *testing.T) {
 		})
 	}
 }
+
+// The files that a pass has published stay, even if it runs out of space before it frees a segment.
+func TestRetriedPassesLeaveRoomForOffsetCommits(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const floor = 768 << 10
+		mem, cfg := memfs.New(), smallDiskConfig()
+		mem.SetCapacity(64 << 20)
+		cfg.Settings.DiskLowWaterBytes, cfg.Settings.SegmentEntries = 4*floor, 1000
+		n, topic := openCleaning(t, mem, cfg, nil)
+		defer closeNode(t, n)
+		for key := range 100 {
+			putKeys(t, n, topic, key, key+1, make([]byte, 10_000))
+		}
+		filler := diskFiller{mem: mem}
+		filler.fill(t, floor+800<<10)
+		advance(time.Minute)
+		free, _, err := mem.Space("/")
+		if s := n.Stats().Cleaner; err != nil || s.Failures < 10 || s.Passes != 0 || free < floor+floor/5 {
+			t.Errorf("%d bytes are free above the floor, %v, after %+v", free-floor, err, s)
+		}
+		filler.clear(t)
+		if advance(5 * time.Second); n.Stats().Cleaner.Backlog != 0 {
+			t.Errorf("with free space: %+v", n.Stats().Cleaner)
+		}
+	})
+}
+
+// A step that was sized for a higher rate must not stop all passes, and the closing of its replica,
+// for as long as it would take at the new rate.
+func TestLoweredCleanerRateLeavesNoDebt(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		n, _ := openCleaning(t, memfs.New(), config, map[string]string{"log.cleaner.io.max.bytes.per.second": "1000"})
+		defer closeNode(t, n)
+		began := time.Now()
+		if err := n.pacePass(t.Context(), cleanStepBytes, 0); err != nil || time.Since(began) > time.Second {
+			t.Errorf("the step took %v, %v", time.Since(began), err)
+		}
+	})
+}

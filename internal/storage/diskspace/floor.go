@@ -47,6 +47,13 @@ func (m *Monitor) Headroom() int64 {
 	return m.allowance.headroom
 }
 
+// Floor returns the free bytes at which Headroom is 0. It does no I/O.
+func (m *Monitor) Floor() int64 {
+	m.allowance.mu.Lock()
+	defer m.allowance.mu.Unlock()
+	return m.allowance.floor
+}
+
 // Claim reports whether bytes may be written although the disk may be Full, and counts them as
 // used. It grants up to half the floor, so that work that has started can finish. It does no I/O.
 func (m *Monitor) Claim(bytes int64) bool {
