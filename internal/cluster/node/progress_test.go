@@ -11,7 +11,7 @@ import (
 
 var (
 	syncs     = []errfs.Kind{errfs.OpSyncData, errfs.OpSyncDir}
-	blackHole = badPath{mtu: 400}
+	blackHole = badPath{mtu: 600} // a status report fits, as it does in any real MTU
 )
 
 const largeBatch = 2000 // above blackHole.mtu

@@ -190,7 +190,7 @@ func (w *workload) changeMetadata(i int, limit time.Duration) {
 	w.t.Helper()
 	ctx, cancel := context.WithTimeout(w.t.Context(), limit)
 	defer cancel()
-	topic := NewTopic{Name: strings.Repeat("n", 240), Assignment: slices.Repeat([][]int32{{int32(i) + 1}}, 30)}
+	topic := NewTopic{Name: strings.Repeat("n", 240), Assignment: slices.Repeat([][]int32{{int32(i) + 1}}, 70)}
 	if _, err := w.nodes[i].CreateTopic(ctx, topic, false); err != nil {
 		w.t.Fatalf("create a topic on node %d: %v", i+1, err)
 	}
