@@ -109,13 +109,13 @@ func removeFirst(t *testing.T, fs vfs.FS, suffix string) {
 
 func TestReplicaWithCorruptPrefixIsRebuilt(t *testing.T) {
 	t.Parallel()
-	whileDown := func(c *corruptible, damage func()) {
+	whileDown := func(c *corruptible, corrupt func()) {
 		c.stop(0)
-		if damage(); c.start(0) != nil {
+		if corrupt(); c.start(0) != nil {
 			c.t.Fatal("node 1 does not start")
 		}
 	}
-	for name, damage := range map[string]func(c *corruptible, k *keyedTopic){
+	for name, corrupt := range map[string]func(c *corruptible, k *keyedTopic){
 		"bad block, found by a read": func(c *corruptible, k *keyedTopic) {
 			if flipPrefix(c.t, c.fs[0]); !errors.Is(readAt(c.nodes[0], c.topic, 0), partition.ErrCorrupt) {
 				c.t.Fatal("the read has not failed")
@@ -150,7 +150,7 @@ func TestReplicaWithCorruptPrefixIsRebuilt(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			runCompacted(t, func(c *corruptible, k *keyedTopic) {
-				damage(c, k)
+				corrupt(c, k)
 				c.awaitRebuilt(0)
 				k.awaitCompacted(c.nodes...)
 				c.awaitLeader(0)

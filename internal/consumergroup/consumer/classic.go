@@ -31,7 +31,7 @@ func (g *Groups) Join(now store.Time, j *classic.Join, respond func(classic.Join
 	case j.Member != "":
 		err = store.ErrUnknownMember
 	default:
-		gr.downgrade(now, gr.handover())
+		gr.downgrade(now, gr.conversion())
 		g.classic.Join(now, j, respond)
 		return
 	}

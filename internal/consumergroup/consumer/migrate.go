@@ -50,7 +50,7 @@ type convert struct {
 }
 
 // checkUpgrade returns the members of old if the group can have them and a member with profile p.
-func (gr *group) checkUpgrade(old classic.Handover, p *profile) (converts []convert, err error) {
+func (gr *group) checkUpgrade(old classic.Conversion, p *profile) (converts []convert, err error) {
 	g := gr.owner
 	switch {
 	case old.Empty:
@@ -90,7 +90,7 @@ func (gr *group) checkUpgrade(old classic.Handover, p *profile) (converts []conv
 // convert returns classic members with the partitions that they may own. Those are more than their
 // assignments: a cooperative member still owns what it is revoking, and during a rebalance there
 // may be no assignment at all.
-func (g *Groups) convert(members []classic.HandedMember) ([]convert, error) {
+func (g *Groups) convert(members []classic.ConvertedMember) ([]convert, error) {
 	converts, owned := make([]convert, len(members)), make([][]store.Partition, len(members))
 	claimed, count := map[store.Partition]bool{}, 0
 	// claim gives a partition to the first member that has it. A topic that no longer exists has no
@@ -147,7 +147,7 @@ func (gr *group) maybeDowngrade(now store.Time) {
 	if len(gr.members) == 0 || gr.classicMembers < len(gr.members) || !g.settings.Migration.Downgrade || now < gr.downgradeAfter {
 		return
 	}
-	h := gr.handover()
+	h := gr.conversion()
 	if !g.classic.CanImport(h) {
 		gr.downgradeAfter = now + store.Time(tooLargePause)
 		return
@@ -156,12 +156,12 @@ func (gr *group) maybeDowngrade(now store.Time) {
 	gr.downgrade(now, h)
 }
 
-// handover returns a group without members of the consumer protocol as a classic group. Its
+// conversion returns a group without members of the consumer protocol as a classic group. Its
 // generation is the assignment epoch, which most members have.
-func (gr *group) handover() classic.Handover {
-	h := classic.Handover{Group: gr.name, ProtocolType: store.ConsumerProtocolType, Generation: int32(gr.assignmentEpoch)}
+func (gr *group) conversion() classic.Conversion {
+	h := classic.Conversion{Group: gr.name, ProtocolType: store.ConsumerProtocolType, Generation: int32(gr.assignmentEpoch)}
 	for _, m := range gr.sortedMembers() {
-		h.Members = append(h.Members, classic.HandedMember{
+		h.Members = append(h.Members, classic.ConvertedMember{
 			Join: classic.Join{
 				Member: m.id, Instance: nullable(m.instance), ClientID: m.clientID, ClientHost: m.clientHost,
 				SessionTimeout: m.sessionTimeout, RebalanceTimeout: m.rebalanceTimeout, Protocols: m.protocols,
@@ -173,7 +173,7 @@ func (gr *group) handover() classic.Handover {
 }
 
 // downgrade replaces the group by a classic group. The tombstone of the header makes that final.
-func (gr *group) downgrade(now store.Time, h classic.Handover) {
+func (gr *group) downgrade(now store.Time, h classic.Conversion) {
 	gr.detach()
 	gr.owner.classic.Import(now, h)
 	gr.write(key{kind: headerKind}, nil, &gr.headerSize)

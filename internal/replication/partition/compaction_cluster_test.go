@@ -67,7 +67,7 @@ func (n *clusterNode) expireTombstones() {
 	}
 }
 
-func (n *clusterNode) handOverTo(next *clusterNode) {
+func (n *clusterNode) transferTo(next *clusterNode) {
 	n.c.t.Helper()
 	n.c.until("the transfer", func() bool {
 		n.p.TransferLeadership(next.id()) // a replica that has just returned may be passed over
@@ -112,7 +112,7 @@ func TestSlowCleanerWithholdsBelowFloor(t *testing.T) {
 		t.Fatalf("read from the slow follower: %v, %+v", err, slow.p.Cleaning())
 	}
 
-	l.handOverTo(slow)
+	l.transferTo(slow)
 	if got := slow.p.Status().Compaction; got.Mark != 4 || !slow.p.Cleaning().ReadersWait {
 		t.Fatalf("new leader has %+v and %+v, want the mark at the floor and waiting readers", got, slow.p.Cleaning())
 	}
@@ -141,7 +141,7 @@ func TestSlowCleanerLowersMarkAndServes(t *testing.T) {
 	slow, _ := c.others(l)
 	l.order([]string{"a=1", "a", "b=1"}, l)
 	l.decide()
-	l.handOverTo(slow)
+	l.transferTo(slow)
 	c.advance(3 * testDeleteRetention)
 	if got := slow.decide(); got != (raftlog.Compaction{Target: 3}) {
 		t.Errorf("compaction = %+v, want neither mark nor floor", got)
@@ -172,7 +172,7 @@ func TestAbsentReplicaMissesNoTombstone(t *testing.T) {
 		if installed := absent.p.sm.installs.Load() > 0; installed != bySnapshot || errors.Is(err, ErrInterrupted) != bySnapshot {
 			t.Fatalf("snapshot installed: %t, want %t; pass ended with %v", installed, bySnapshot, err)
 		}
-		c.leader().handOverTo(absent)
+		c.leader().transferTo(absent)
 		c.clean(absent)
 		wantRecords(t, absent.p, "1:b=1 4:c=2")
 	}

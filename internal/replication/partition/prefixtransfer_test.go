@@ -119,7 +119,7 @@ func (p *prefixMove) complete() {
 	}
 	p.learner.cutPower()
 	p.learner.start()
-	l.handOverTo(p.learner)
+	l.transferTo(p.learner)
 	cleanFully(p.t, p.learner.p)
 	if got, _, err := consume(p.learner.p, 0); got != want {
 		p.t.Errorf("new replica has %d bytes of records, %v, want the leader's %d", len(got), err, len(want))

@@ -107,8 +107,8 @@ func (l *Loop[S]) newCatchUp(budget *CatchUpBudget, spawn func(func())) catchUp 
 	}
 	return catchUp{
 		budget: budget, clock: l.clock, wake: l.box.wake, lossLog: loglimit.Limiter{Interval: warnInterval},
-		jobFailed: l.snapshots.reportFailure,
-		background:  func(job func() task) { spawn(func() { l.box.post(job()) }) },
+		jobFailed:  l.snapshots.reportFailure,
+		background: func(job func() task) { spawn(func() { l.box.post(job()) }) },
 	}
 }
 

@@ -7,33 +7,33 @@ import (
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
 )
 
-// Handover is a group on its way to or from the consumer protocol.
-type Handover struct {
+// Conversion is a group on its way to or from the consumer protocol.
+type Conversion struct {
 	Group, ProtocolType string
 	Generation          int32
-	Members             []HandedMember
+	Members             []ConvertedMember
 	// Empty is set by Export if the group has no members, not even new ones.
 	Empty bool
 }
 
-// HandedMember is a member in a Handover. Join has only the fields that describe the member. The
+// ConvertedMember is a member in a Conversion. Join has only the fields that describe the member. The
 // slices must not be modified.
-type HandedMember struct {
+type ConvertedMember struct {
 	Join
 	Assignment []byte // the last that the member may have received
 }
 
 // Export returns a group, without changing it. It omits members that still wait for their first
 // Join response: they own nothing and may not know their IDs.
-func (g *Groups) Export(name string) Handover {
+func (g *Groups) Export(name string) Conversion {
 	gr := g.groups[name]
 	if gr == nil || gr.members.len() == 0 {
-		return Handover{Group: name, Empty: true}
+		return Conversion{Group: name, Empty: true}
 	}
-	h := Handover{Group: name, ProtocolType: gr.protocolType, Generation: gr.generation}
+	h := Conversion{Group: name, ProtocolType: gr.protocolType, Generation: gr.generation}
 	for m := range gr.members.all() {
 		if !m.isNew {
-			h.Members = append(h.Members, HandedMember{Assignment: m.assignment, Join: Join{
+			h.Members = append(h.Members, ConvertedMember{Assignment: m.assignment, Join: Join{
 				Member: m.id, Instance: m.instance, ClientID: m.clientID, ClientHost: m.clientHost,
 				SessionTimeout: m.sessionTimeout, RebalanceTimeout: m.rebalanceTimeout, Protocols: m.protocols,
 			}})
@@ -65,7 +65,7 @@ func (g *Groups) Release(now store.Time, name string) {
 }
 
 // CanImport reports whether the members of h share a protocol and fit the limits of a group.
-func (g *Groups) CanImport(h Handover) bool {
+func (g *Groups) CanImport(h Conversion) bool {
 	size, assignments, spare, supported := 0, 0, 0, map[string]int{}
 	for i := range h.Members {
 		m := &h.Members[i]
@@ -82,7 +82,7 @@ func (g *Groups) CanImport(h Handover) bool {
 
 // Import creates a group and writes its record. If it has members, CanImport must hold, and a
 // rebalance starts.
-func (g *Groups) Import(now store.Time, h Handover) {
+func (g *Groups) Import(now store.Time, h Conversion) {
 	gr := g.group(h.Group)
 	gr.protocolType, gr.generation = h.ProtocolType, h.Generation
 	if len(h.Members) == 0 {
