@@ -101,6 +101,9 @@ func (gr *group) heartbeat(now store.Time, r *Request) (Heartbeated, error) {
 	}
 	p := m.profile
 	r.update(&p)
+	if r.ChangeErr != nil && !m.equal(&p) {
+		return Heartbeated{}, r.ChangeErr
+	}
 	if err := gr.checkProfile(m, &p); err != nil {
 		return Heartbeated{}, err
 	}

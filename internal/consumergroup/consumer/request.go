@@ -60,6 +60,10 @@ type Request struct {
 	heartbeat Heartbeat  // without Topics and Owned
 	topics    *topicList // nil: unchanged
 	owned     map[partitionID]struct{}
+
+	// ChangeErr, if not nil, rejects a heartbeat that would change a member's subscription or other
+	// details, whose record may take megabytes. It does not apply to a join.
+	ChangeErr error
 }
 
 // partitionID is a partition as the consumer protocol names it.

@@ -20,6 +20,9 @@ func (c *Coordinator) ConsumerHeartbeat(caller Caller, h *consumer.Heartbeat) co
 	if err != nil {
 		return consumer.Heartbeated{Err: err}
 	}
+	if c.diskFull() {
+		r.ChangeErr = ErrDiskFull
+	}
 	find := c.shardForGroup
 	if h.Epoch == consumer.JoinEpoch {
 		find = c.shardForConsumerJoin

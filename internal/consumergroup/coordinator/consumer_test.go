@@ -153,6 +153,11 @@ func TestFullDiskStopsJoinsAndAssignmentsButNotHeartbeats(t *testing.T) {
 		if err := newMember("g", "b", "t").beat(n); !errors.Is(err, ErrDiskFull) {
 			t.Fatalf("join: %v, want %v", err, ErrDiskFull)
 		}
+		changed, size := *a, c.size()
+		changed.Topics = []string{"t", "u", "v"}
+		if err := changed.beat(n); !errors.Is(err, ErrDiskFull) || c.size() != size {
+			t.Fatalf("new subscription: %v and %d more log bytes, want %v and none", err, c.size()-size, ErrDiskFull)
+		}
 		a.want(n, "2 t[0 1]")
 		n.full.Store(false)
 		a.want(n, "3 t[0 1] u[0]")
