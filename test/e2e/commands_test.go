@@ -348,8 +348,8 @@ func TestCompletion(t *testing.T) {
 		"serve --log-level w": "warn\n", "produce t -z z": "zstd\n",
 	} {
 		code, out := runToEnd(t, append([]string{"__complete"}, strings.Fields(args)...)...)
-		if code != 0 || !strings.Contains(out, want) || strings.Contains(out, "cleanup.policy") {
-			// accepts only its default
+		// A setting that accepts only its default is not offered.
+		if code != 0 || !strings.Contains(out, want) || strings.Contains(out, "remote.storage.enable") {
 			t.Errorf("completion of %s: code %d\n%s", args, code, out)
 		}
 	}
