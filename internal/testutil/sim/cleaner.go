@@ -96,6 +96,7 @@ func (p *process) stepPass() {
 	p.wake()
 	if more {
 		p.clean(0)
+		w.overtakePass(m)
 		w.strikePass(p)
 		return
 	}
@@ -115,6 +116,17 @@ func (p *process) stepPass() {
 		w.fail("node %d group %d: pass: %v", n.id, m.spec.group, err)
 	}
 	p.clean(cleanerBackoff)
+}
+
+// overtakePass sometimes suspends a pass, and deletes the records that it is cleaning.
+func (w *world) overtakePass(m *member) {
+	if w.swarm.Delete == 0 || w.closing || w.lulled() || !w.fault(10) {
+		return
+	}
+	if leader := w.leader(m.spec); leader != nil && !leader.process.frozen {
+		m.process.node.cleanerResumes = w.now + time.Second
+		w.trim(leader, -1)
+	}
 }
 
 // strikePass aims a fault at a pass between two steps.
