@@ -38,18 +38,22 @@ func (s *Store) holdUnrecorded(files []File) {
 // release ends one hold on each file, and removes the files that have no other. The caller holds
 // changeMu.
 func (s *Store) release(files []File) {
-	var unused []File
+	for _, f := range s.unhold(files) {
+		s.remove(s.cfg.path(f.Name()))
+	}
+}
+
+// unhold ends one hold on each file, and returns those that have no other.
+func (s *Store) unhold(files []File) (unused []File) {
 	s.mu.Lock()
+	defer s.mu.Unlock()
 	for _, f := range files {
 		if s.holds[f]--; s.holds[f] == 0 {
 			delete(s.holds, f)
 			unused = append(unused, f)
 		}
 	}
-	s.mu.Unlock()
-	for _, f := range unused {
-		s.remove(s.cfg.path(f.Name()))
-	}
+	return unused
 }
 
 // remove removes a file that nothing needs. The caller holds changeMu. If the removal fails or is

@@ -27,11 +27,16 @@ type output struct {
 	hash   hash.Hash
 }
 
+// nextTemporary returns a path that this Store has not used yet. The caller holds changeMu.
+func (s *Store) nextTemporary() string {
+	s.temporaries++
+	return s.cfg.path(fmt.Sprintf("%d%s%s", s.temporaries, fileSuffix, temporarySuffix))
+}
+
 // createTemporary creates an empty output. The caller holds changeMu.
 func (s *Store) createTemporary() (*output, error) {
 	for {
-		s.temporaries++
-		path := s.cfg.path(fmt.Sprintf("%d%s%s", s.temporaries, fileSuffix, temporarySuffix))
+		path := s.nextTemporary()
 		file, err := s.cfg.FS.Create(path)
 		if err == nil {
 			return &output{store: s, path: path, file: file, step: syncInterval, hash: sha256.New()}, nil
