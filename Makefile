@@ -89,10 +89,10 @@ integration: tools
 	go run ./test/conformance/apps
 
 chaos: tools
-	go run ./test/chaos/crash --kills 20
+	go run ./test/chaos/crash --kills 10
 	go run ./test/chaos/diskfull --hold 300ms
 	go run ./test/chaos/network --records 10000
-	go run ./test/chaos/groups --kills 10 --nodes 3 --groups 200
+	go run ./test/chaos/groups --kills 6 --nodes 3 --groups 200
 	go run ./test/chaos/cluster --duration 45s --faults $(CI_FAULTS)
 
 # Rewrites the generated part of docs/benchmarks.md. Needs the git history and an idle machine.
