@@ -93,10 +93,7 @@ func main() {
 			return nil, errors.Join(err, rows.Error())
 		},
 		"trim": func(args []string) ([]string, error) {
-			var before kadm.Offsets
-			before.Add(kadm.Offset{Topic: args[0], Partition: int32(dialogue.Number(args[1])), At: dialogue.Number(args[2])})
-			rows, err := admin.DeleteRecords(ctx, before)
-			return nil, errors.Join(err, rows.Error())
+			return nil, trim(ctx, admin, args[0], int32(dialogue.Number(args[1])), dialogue.Number(args[2]))
 		},
 		"delete": func(args []string) ([]string, error) {
 			rows, err := admin.DeleteTopics(ctx, args[0])
@@ -236,4 +233,11 @@ func transact(ctx context.Context, topic, id string) error {
 		return fmt.Errorf("produce: %w", err)
 	}
 	return cl.EndTransaction(ctx, kgo.TryCommit)
+}
+
+func trim(ctx context.Context, admin *kadm.Client, topic string, partition int32, offset int64) error {
+	var before kadm.Offsets
+	before.Add(kadm.Offset{Topic: topic, Partition: partition, At: offset})
+	rows, err := admin.DeleteRecords(ctx, before)
+	return errors.Join(err, rows.Error())
 }
