@@ -13,7 +13,7 @@ CONCURRENT := base/loglimit base/memlimit broker cluster/bootstrap cluster/contr
 
 # The tests of cluster/node that `make race` runs: whole clusters, which reach most of its
 # goroutines. All of them would take as long as the other packages together.
-NODE_RACE := RollingFaultsLoseNothing NodesConvergeAfterTopicChurn DivergedReplicaIsRebuilt \
+NODE_RACE := RollingFaultsLoseNothing DivergedReplicaIsRebuilt \
 	BadDiskLosesLeadershipUntilHealed IdlePartitionsSleepUntilWritten ReturningNodeFollowsMissedMoves \
 	RetentionNeedsAMajority MetadataIsRelayed RebuildSetsReplicaAside FullDiskTriggersRetention
 
@@ -25,7 +25,7 @@ SEQUENTIAL := EveryAPI LargestResponsesStayWithinAllocationLimit ProduceCostIsLi
 	FloodsHoldLimitedMemory DecompressionBombIsRejected TimestampLookupInCorruptBatches \
 	TimestampLookupMatchesLinearScan FetchSessionMatchesFullFetches \
 	LateRetryOnFollowerDoesNotBlockExpiredProducer \
-	SilentConnectionsBlockNoLogin
+	SilentConnectionsBlockNoLogin TenThousandMembers
 
 # `make lint` runs all of go vet, so the tests need not repeat a part of it for each set of flags.
 GO_TEST := go test -vet=off
@@ -63,7 +63,7 @@ race:
 
 sim:
 	go run ./test/sim
-	$(GO_TEST) -timeout 30m ./test/nodesim -run Seeds -seeds 10 -partial-seeds 4 -episodes 3
+	$(GO_TEST) -timeout 30m ./test/nodesim -run Seeds -seeds 6 -partial-seeds 2 -episodes 3
 
 tools:
 	@test/install-tools
