@@ -80,7 +80,7 @@ integration: tools
 	go run ./test/conformance --tools
 	go run ./test/conformance --cluster-tools
 	go run ./test/conformance --security
-	go run ./test/conformance --compacted
+	go run ./test/conformance --compacted --clients franz-go,sarama,kafka-go,kcat,java
 	go run ./test/conformance --consumers
 	go run ./test/conformance/groups
 	go run ./test/chaos/groups --protocol consumer --kills 10 --nodes 3 --groups 20

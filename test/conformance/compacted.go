@@ -99,9 +99,11 @@ func (r *compactedReader) consume(p *program, from int) error {
 			return err
 		}
 		lines = append(lines, more...)
-	}
-	if _, err := p.call(commandTimeout, "commit"); isFailure(err) {
-		return err
+		if len(more) > 0 { // some programs deliver nothing further before a commit
+			if _, err := p.call(commandTimeout, "commit"); isFailure(err) {
+				return err
+			}
+		}
 	}
 	more, err := p.call(commandTimeout, "leave")
 	if err != nil {
