@@ -15,8 +15,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-// damage is a corruption of threeFiles, whose first file has the blocks 0-11, 20-31 and 40-51.
-type damage struct {
+// corruptionCase is a corruption of threeFiles, whose first file has the blocks 0-11, 20-31 and 40-51.
+type corruptionCase struct {
 	name        string
 	apply       func(disk vfs.FS, files []File)
 	gaps        []Gap
@@ -24,7 +24,7 @@ type damage struct {
 	quarantined int
 }
 
-func damages(t *testing.T) []damage {
+func corruptionCases(t *testing.T) []corruptionCase {
 	secondBlock := int64(fileHeaderSize + blockHeaderSize + len(slices.Concat(batchesAt(0, 10)...)))
 	badBlock := func(disk vfs.FS, files []File) { edit(t, disk, files[0].Name(), flip(secondBlock+blockHeaderSize+7)) }
 	badIndex := func(disk vfs.FS, files []File) { edit(t, disk, files[0].Name(), flip(files[0].Bytes-30)) }
@@ -32,7 +32,7 @@ func damages(t *testing.T) []damage {
 	both := func(a, b func(vfs.FS, []File)) func(vfs.FS, []File) {
 		return func(disk vfs.FS, files []File) { a(disk, files); b(disk, files) }
 	}
-	return []damage{
+	return []corruptionCase{
 		{"base offset", badBlock, []Gap{{20, 32}}, true, 1},
 		{"file header", func(disk vfs.FS, files []File) { edit(t, disk, files[0].Name(), flip(3)) }, nil, true, 1},
 		{"index", badIndex, nil, true, 1},
@@ -59,14 +59,14 @@ func damages(t *testing.T) []damage {
 	}
 }
 
-func (d damage) disk(t *testing.T) *memfs.FS {
+func (d corruptionCase) disk(t *testing.T) *memfs.FS {
 	disk := threeFiles(t)
 	d.apply(disk, openOn(t, disk).Manifest().Files)
 	check(t, disk.SyncDir(testDir))
 	return disk
 }
 
-func (d damage) kept() []batch.Offset {
+func (d corruptionCase) kept() []batch.Offset {
 	return slices.DeleteFunc(slices.Clone(threeFilesBases), func(base batch.Offset) bool { return len(clipGaps(d.gaps, base, base+1)) > 0 })
 }
 
@@ -80,7 +80,7 @@ func inspect(t testing.TB, cfg Config) (*Salvage, Inspection) {
 }
 
 func TestSalvageReportsGapsAndReadsAroundThem(t *testing.T) {
-	for _, d := range damages(t) {
+	for _, d := range corruptionCases(t) {
 		disk := d.disk(t)
 		s, found := inspect(t, configOn(t, disk, disk))
 		if !slices.Equal(found.Gaps, d.gaps) || len(found.Findings) == 0 || (found.OpenErr == nil) != d.opens || found.CleanPoint != 200 {
@@ -107,7 +107,7 @@ func TestSalvageReportsGapsAndReadsAroundThem(t *testing.T) {
 }
 
 // finishRepair repairs a prefix unless it is intact, and checks the result.
-func finishRepair(t *testing.T, d damage, disk *memfs.FS) {
+func finishRepair(t *testing.T, d corruptionCase, disk *memfs.FS) {
 	t.Helper()
 	if s, found := inspect(t, configOn(t, disk, disk)); len(found.Findings) > 0 {
 		check(t, s.Repair(0, 0))
@@ -123,7 +123,7 @@ func finishRepair(t *testing.T, d damage, disk *memfs.FS) {
 
 func TestRepairSurvivesACrashOrAnErrorAtEachOperation(t *testing.T) {
 	rng := rand.New(rand.NewPCG(5, 6))
-	for _, d := range damages(t) {
+	for _, d := range corruptionCases(t) {
 		original := d.disk(t)
 		for n, reached := 0, true; reached; n++ {
 			disk, injector := original.KillClone(), errfs.OnIndex(n, errfs.ENOSPC)
