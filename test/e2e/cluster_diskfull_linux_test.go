@@ -47,9 +47,12 @@ func TestClusterSurvivesOneFullDisk(t *testing.T) {
 	<-l.client(0, "bulk", func(k *loadClient) { k.produce(30, 50<<10, 0) })
 	awaitISRSize(t, c, topic, leaderOf(t, c, topic, full), 2)
 	l.awaitProgress("one disk full")
+	// Either a failed write or the periodic check of the free space finds the full disk first. Both
+	// lead to this line.
+	const logged = "disk space low; rejecting new batches"
 	eventually(t, func() (bool, string) {
 		stderr := c.Node(full).Output()
-		return metadataOf(c, full, topic.Name) != nil && strings.Contains(stderr, "disk full; "), "want the full node to respond and log the full disk:\n" + stderr
+		return metadataOf(c, full, topic.Name) != nil && strings.Contains(stderr, logged), "want the full node to respond and log the full disk:\n" + stderr
 	})
 
 	if err := os.Remove(filler); err != nil {
