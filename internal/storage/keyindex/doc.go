@@ -1,0 +1,2 @@
+// Package keyindex stores the idempotency keys of a partition.
+package keyindex
