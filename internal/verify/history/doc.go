@@ -25,4 +25,13 @@
 //  7. All responses to a batch and its retries agree (Contradicted).
 //  8. CheckRealTime only: a batch acknowledged before another send began precedes it in the log
 //     (Stale).
+//
+// A partition with idempotency keys has a KeyHistory instead, in which a value is a key that is sent
+// many times. Rules 2, 3 and 5 stay, and these replace the others:
+//
+//  1. Every acknowledged key is present (Lost).
+//  2. An acknowledgment names the key's record, a gap of its own behind that record, or no offset.
+//     The send that stored the record names no other offset (WrongOffset).
+//  3. All reads agree (Divergent) and ascend, and each missing offset is a duplicate's (Gap, which
+//     here counts stretches of offsets).
 package history
