@@ -17,6 +17,10 @@ func (s Setting) NeedsVersion2(value string) bool {
 	switch s.Name {
 	case "cleanup.policy", "log.cleanup.policy":
 		return value != PolicyDelete
+	case KeyBySetting:
+		return value != s.Default
+	case keyHeaderSetting: // any text
+		return false
 	default:
 		return value == LogAppendTime
 	}

@@ -44,7 +44,7 @@ var topicOverrides = []struct{ name, broker string }{
 // brokers and topics hold all known settings, sorted by name.
 var (
 	brokers = sortByName(slices.Concat(table, flatten(fixedBrokerSettings), flattenHarmless(harmlessBrokerSettings)))
-	topics  = sortByName(slices.Concat(inheritFrom(brokers), throttledReplicaSettings, flatten(fixedTopicSettings), flattenHarmless(harmlessTopicSettings)))
+	topics  = sortByName(slices.Concat(inheritFrom(brokers), keySettings, throttledReplicaSettings, flatten(fixedTopicSettings), flattenHarmless(harmlessTopicSettings)))
 )
 
 func sortByName(list []Setting) []Setting {

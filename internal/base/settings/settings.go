@@ -46,6 +46,7 @@ type Values struct {
 	GroupSessionMax       time.Duration // group.max.session.timeout.ms
 	GroupSessionMin       time.Duration // group.min.session.timeout.ms
 	GroupSize             int           // group.max.size
+	KeyMemoryBytes        int64         // dedup.memory.bytes
 	LeaderBalance         bool          // auto.leader.rebalance.enable
 	LeaderBalanceInterval time.Duration // leader.imbalance.check.interval.seconds
 	LeaderThrottledRate   int64         // leader.replication.throttled.rate, or Unthrottled
@@ -112,11 +113,13 @@ type Values struct {
 	Authorizer          bool          // authorizer.class.name is set
 	SuperUsers          string        // super.users; see SplitSuperUsers
 	ReauthenticationMax time.Duration // connections.max.reauth.ms; 0: no limit
+
+	Keys Keys // dedup.*, which only ForTopic changes
 }
 
 // Defaults returns the default values of all settings.
 func Defaults() Values {
-	var v Values
+	v := Values{Keys: defaultKeys}
 	for _, s := range table {
 		if s.Default != "" {
 			mustSet(s, &v)

@@ -31,8 +31,8 @@ var releasedRanges = map[string][2]int64{
 }
 
 // ignoredSafely are the settings that release 0.1.0 ignores without harm: it stores batches as
-// received, and moves no replicas. LogAppendTime and any cleanup policy but delete are rejected
-// while that release may run.
+// received, and moves no replicas. LogAppendTime, idempotency keys and any cleanup policy but delete
+// are rejected while that release may run.
 var ignoredSafely = []string{
 	"compression.gzip.level", "compression.lz4.level", "compression.type", "compression.zstd.level",
 	"follower.replication.throttled.rate", "leader.replication.throttled.rate", "replica.catchup.rate",
@@ -43,7 +43,7 @@ var ignoredSafely = []string{
 // for. This build reads the exact value back.
 func TestStoredValuesAreSafeForFirstRelease(t *testing.T) {
 	check := func(s Setting, brokerName string) {
-		if !s.Effective() || !s.Dynamic || slices.Contains(ignoredSafely, brokerName) || strings.HasPrefix(brokerName, "log.cleaner.") {
+		if !s.Effective() || !s.Dynamic || slices.Contains(ignoredSafely, brokerName) || strings.HasPrefix(brokerName, "log.cleaner.") || IsKeySetting(s.Name) {
 			return
 		}
 		limits, known := releasedRanges[brokerName]

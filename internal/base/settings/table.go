@@ -117,6 +117,8 @@ var table = []Setting{
 		putDuration(func(v *Values) *time.Duration { return &v.ConnectionIdleMax }, time.Millisecond)},
 	{"connections.max.reauth.ms", long, "0", 0, math.MaxInt64, static, "", "Time within which a SASL client must re-authenticate. 0: only when its token expires.",
 		putDuration(func(v *Values) *time.Duration { return &v.ReauthenticationMax }, time.Millisecond)},
+	{"dedup.memory.bytes", long, "536870912", 1 << 20, 1 << 40, static, "", "Memory for the idempotency keys of all partitions on a node. Beyond it, new keys are written to disk early and more lookups read the disk.",
+		putNumber(func(v *Values) *int64 { return &v.KeyMemoryBytes })},
 	{"default.replication.factor", integer, "-1", -1, math.MaxInt16, static, "", "Replication factor of a topic created without one. -1: 3, or the number of nodes if lower.",
 		putNumber(func(v *Values) *int16 { return &v.Replication })},
 	{"disk.low.water.bytes", long, "0", 0, 1 << 50, static, "", "Free disk space below which new batches are rejected with KAFKA_STORAGE_ERROR (56). 0: 256 MiB, at most 5% of the disk.",

@@ -20,6 +20,9 @@ var compressionTypes = []string{"producer", "uncompressed", "gzip", "snappy", "l
 var choices = map[string][]string{
 	"authorizer.class.name":      {"", "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "kafka.security.authorizer.AclAuthorizer"},
 	"compression.type":           compressionTypes,
+	KeyBySetting:                 keySources,
+	"dedup.conflict":             {"drop", "reject"},
+	"dedup.missing":              {"store", "reject"},
 	"log.message.timestamp.type": timestampTypes,
 	"message.timestamp.type":     timestampTypes,
 	migrationPolicy:              {MigrateBoth: "bidirectional", MigrateUp: "upgrade", MigrateDown: "downgrade", MigrateNever: "disabled"},
@@ -61,6 +64,8 @@ func (s Setting) Allowed() string {
 		return "true, false"
 	case s.Name == superUsers:
 		return "principals such as User:alice"
+	case s.Name == keyHeaderSetting:
+		return keyHeaderAllowed
 	case lists[s.Name].field != nil:
 		return lists[s.Name].allowed()
 	case s.Type == double && s.Max == math.MaxInt64:
@@ -94,6 +99,8 @@ func (s Setting) set(v *Values, value string) error {
 		return err
 	case s.Name == superUsers:
 		v.SuperUsers = canonical
+	case s.Name == keyHeaderSetting:
+		v.Keys.Header = canonical
 	case lists[s.Name].field != nil:
 		*lists[s.Name].field(v) = List(canonical)
 	case s.put != nil:
@@ -113,6 +120,8 @@ func (s Setting) parse(value string) (canonical string, n int64, err error) {
 		return canonical, 0, err
 	case s.Name == superUsers:
 		return value, 0, checkSuperUsers(value)
+	case s.Name == keyHeaderSetting:
+		return value, 0, checkKeyHeader(value)
 	case len(value) > valueBytesMax:
 		return "", 0, fmt.Errorf("must be at most %d bytes long", valueBytesMax)
 	case !s.Effective() && !s.Harmless():

@@ -78,7 +78,12 @@ func TestConfigDocMatchesSettingsTable(t *testing.T) {
 		}
 		fmt.Fprintf(&effective, "| `%s` | %s | %s | %s | %s |\n", s.Name, value, s.Allowed(), later, s.Help)
 	}
-	var harmless strings.Builder
+	var harmless, keys strings.Builder
+	for _, s := range settings.Topics() {
+		if settings.IsKeySetting(s.Name) {
+			fmt.Fprintf(&keys, "| `%s` | `%s` | %s | %s |\n", s.Name, s.Default, s.Allowed(), s.Help)
+		}
+	}
 	names, harmlessNames := map[string][]string{}, map[string][]string{}
 	for _, s := range slices.Concat(settings.Brokers(), settings.Topics()) {
 		byReason := names
@@ -99,6 +104,7 @@ func TestConfigDocMatchesSettingsTable(t *testing.T) {
 		"| Setting | Default | Valid values | Dynamic | Description |\n|---|---|---|---|---|\n": effective.String(),
 		"| Reason | Settings |\n|---|---|\n":                                                    fixed.String(),
 		"| Why it is harmless | Settings |\n|---|---|\n":                                        harmless.String(),
+		"| Topic setting | Default | Valid values | Description |\n|---|---|---|---|\n":         keys.String(),
 	} {
 		_, table, _ := strings.Cut(readConfigDoc(t), head)
 		table, _, _ = strings.Cut(table, "\n\n")

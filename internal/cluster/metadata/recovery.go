@@ -209,5 +209,8 @@ func (s *State) applyReset(c *ResetMetadata) Result {
 	e.membership = true
 	e.nextBlock += counterJump
 	s.nextGroup += counterJump
-	return s.commit(e)
+	result := s.commit(e)
+	result.Moved = s.skipSettingsRevisions()
+	result.Membership = s.view
+	return result
 }

@@ -40,5 +40,9 @@ func (s *State) Restored(cluster, disk ID, skipBlocks uint32) (*State, error) {
 			t.Partitions[i] = snapshotPartition{Group: p.Group, Replicas: []int32{RestoredNode}}
 		}
 	}
-	return b.state()
+	restored, err := b.state()
+	if err == nil {
+		restored.skipSettingsRevisions() // the backup read the logs after the metadata
+	}
+	return restored, err
 }

@@ -26,10 +26,18 @@ type Change struct {
 	Set     Settings `json:"set,omitempty"`
 	// Unset lists the settings to remove. None of them is in Set.
 	Unset []string `json:"unset,omitempty"`
+	// If holds the values of other settings against which the change was validated, "" for one that
+	// was not set. The change fails if they differ. It needs Version2.
+	If Settings `json:"if,omitempty"`
 }
 
 // Apply returns the settings that result from the change. The error wraps ErrInvalidSetting.
 func (c Change) Apply(old Settings) (Settings, error) {
+	for _, name := range slices.Sorted(maps.Keys(c.If)) {
+		if old[name] != c.If[name] {
+			return nil, fmt.Errorf("%w: %.150s was changed meanwhile: check it and try again", ErrInvalidSetting, name)
+		}
+	}
 	changed := Settings{}
 	if !c.Replace {
 		maps.Copy(changed, old)
@@ -74,8 +82,26 @@ func (s *State) applyAlterTopic(c *AlterTopic) (*Topic, error) {
 	if changed.Settings, err = c.Change.Apply(topic.Settings); err != nil {
 		return nil, fmt.Errorf("topic %q: %w", c.Name, err)
 	}
+	if s.view.Version() >= Version2 {
+		changed.SettingsRevision++
+	}
 	s.view = s.view.without(topic).with(&changed)
 	return &changed, nil
+}
+
+// revisionJump exceeds the changes of a topic's settings that a recovery or a backup can miss.
+const revisionJump = 1 << 32
+
+// skipSettingsRevisions makes the settings of all topics newer than any in their partitions' logs.
+// It returns the topics.
+func (s *State) skipSettingsRevisions() []*Topic {
+	topics := s.view.All()
+	for i, t := range topics {
+		changed := *t
+		changed.SettingsRevision += revisionJump
+		s.view, topics[i] = s.view.without(t).with(&changed), &changed
+	}
+	return topics
 }
 
 func (s *State) applyAlterNodes(c *AlterNodes) error {

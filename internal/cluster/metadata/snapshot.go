@@ -49,6 +49,8 @@ type snapshotTopic struct {
 	ExpiryFloor uint32              `json:"floor"`
 	Settings    Settings            `json:"settings,omitempty"`
 	Partitions  []snapshotPartition `json:"partitions"`
+
+	SettingsRevision uint64 `json:"settings_revision,omitempty"`
 }
 
 type snapshotPartition struct {
@@ -88,6 +90,7 @@ func (s *State) AppendTo(dst []byte) []byte {
 		}
 		b.Topics = append(b.Topics, snapshotTopic{
 			Name: t.Name, ID: t.ID, Rules: t.Rules, ExpiryFloor: t.ExpiryFloor, Settings: t.Settings, Partitions: partitions,
+			SettingsRevision: t.SettingsRevision,
 		})
 	}
 	text, err := json.Marshal(b)
@@ -211,6 +214,7 @@ func (s *State) readTopic(b *snapshotTopic) (*Topic, error) {
 	}
 	s.partitions += n
 	t := &Topic{Name: b.Name, ID: b.ID, Rules: b.Rules, ExpiryFloor: b.ExpiryFloor, Settings: b.Settings, Partitions: make([]Partition, n)}
+	t.SettingsRevision = b.SettingsRevision
 	for i, p := range b.Partitions {
 		if err := s.view.checkPartition(p); err != nil {
 			return nil, fmt.Errorf("partition %d: %w", i, err)

@@ -65,7 +65,7 @@ type Result struct {
 	Deleted *Topic
 	// Nodes is the View after an executed AlterNodes, and otherwise nil.
 	Nodes *View
-	// Moved are the topics in which a placement has changed.
+	// Moved are the topics in which a placement has changed, or all after a ResetMetadata.
 	Moved []*Topic
 	// Membership is the View after a change of the version, the nodes or the metadata group's
 	// placement, and otherwise nil.

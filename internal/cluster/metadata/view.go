@@ -33,11 +33,16 @@ type Topic struct {
 	ExpiryFloor uint32
 	// Settings are the topic's overrides of the broker settings.
 	Settings Settings
+	// SettingsRevision rises with each change of Settings from Version2 on, and jumps when changes
+	// may have been lost. A partition's log records it, so that a leader with older metadata cannot
+	// undo a change.
+	SettingsRevision uint64
 }
 
 // Equal reports whether two versions of the same topic have the same partitions and settings.
 func (t *Topic) Equal(other *Topic) bool {
-	return slices.EqualFunc(t.Partitions, other.Partitions, Partition.Equal) && maps.Equal(t.Settings, other.Settings)
+	return slices.EqualFunc(t.Partitions, other.Partitions, Partition.Equal) && maps.Equal(t.Settings, other.Settings) &&
+		t.SettingsRevision == other.SettingsRevision
 }
 
 // Partition is one partition of a topic.

@@ -76,7 +76,13 @@ func (n *Node) awaitDeletion(ctx context.Context, name string) error {
 	if _, deleted := n.Topics().DeletedAt(name); !deleted && name != anyTopic || !n.cluster.multiNode() {
 		return nil
 	}
-	remaining := -elapsed(n.deletions.fencedAt(name))
+	return n.awaitFence(ctx, n.deletions.fencedAt(name), errNotFenced)
+}
+
+// awaitFence waits until each peer has applied the metadata that this node has, or until fencedAt.
+// reason explains why ctx has ended first.
+func (n *Node) awaitFence(ctx context.Context, fencedAt time.Time, reason error) error {
+	remaining := -elapsed(fencedAt)
 	if remaining <= 0 {
 		return nil
 	}
@@ -95,7 +101,7 @@ func (n *Node) awaitDeletion(ctx context.Context, name string) error {
 		case <-n.running.Done():
 			return raftgroup.ErrStopped
 		case <-ctx.Done():
-			return fmt.Errorf("%w: %w", context.Cause(ctx), errNotFenced)
+			return fmt.Errorf("%w: %w", context.Cause(ctx), reason)
 		}
 	}
 }

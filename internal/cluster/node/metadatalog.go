@@ -46,6 +46,9 @@ func (m *metadataLog) topicChanged(t *metadata.Topic) {
 	m.partitionsMoved(old, t)
 	if len(t.Partitions) != len(old.Partitions) {
 		m.log.Info("partitions added", "topic", t.Name, "partitions", len(t.Partitions), "previous_partitions", len(old.Partitions))
+		if settings.TopicKeys(t.Settings).By != settings.KeyByNone {
+			m.log.Warn("partitions added to a topic with idempotency keys; a resend that now goes to another partition is stored again", "topic", t.Name)
+		}
 	}
 	before, after := settings.Load(old.Settings), settings.Load(t.Settings)
 	for _, name := range changedConfigs(before, after) {

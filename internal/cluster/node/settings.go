@@ -42,18 +42,25 @@ func (n *Node) topicChanged(t *metadata.Topic) {
 	n.leaders.WakeWatchers() // a leader counts only once the metadata lists its node
 	if n.metadataLog.live.Load() {
 		n.warnIfMinISRCapped(t, v.MinInSync)
+		n.warnIfKeysPreventCompaction(t)
 	}
 }
 
 // topicSettings applies a topic's overrides to the broker settings. Limits that are meant for
 // clients' batches do not apply to __consumer_offsets, where they would stop the coordinators.
 // Neither does compaction: the coordinators remove outdated records themselves.
+//
+// A node's config file can give a topic a cleanup policy that its idempotency keys forbid. The keys
+// win, since they are the same on all nodes, and the topic then only keeps more records.
 func topicSettings(broker settings.Values, t *metadata.Topic) settings.Values {
 	v := broker.ForTopic(t.Settings)
 	if metadata.IsInternal(t.Name) {
 		v.MessageBytes = max(v.MessageBytes, offsetsMessageBytes)
 		v.TimestampBeforeMax, v.TimestampAfterMax = math.MaxInt64, math.MaxInt64
-		v.CleanupPolicy = settings.PolicyDelete
+		v.CleanupPolicy, v.Keys.By = settings.PolicyDelete, settings.KeyByNone
+	}
+	if v.Keys.ForbidsCompaction() {
+		v.CleanupPolicy = withoutCompaction(v.CleanupPolicy)
 	}
 	return v
 }
@@ -62,6 +69,7 @@ func topicSettings(broker settings.Values, t *metadata.Topic) settings.Values {
 func (n *Node) warnAboutSettings() {
 	for _, t := range n.Topics().All() {
 		n.warnIfMinISRCapped(t, topicSettings(*n.settings(), t).MinInSync)
+		n.warnIfKeysPreventCompaction(t)
 	}
 }
 
@@ -122,8 +130,15 @@ func compression(v settings.Values) partition.Compression {
 // change. Local replicas have the new settings when it returns, and other nodes follow soon. Errors
 // are the rejections of package metadata, those of Controller.Propose, and ctx's, after which the
 // change may still take effect.
+//
+// After a change of idempotency keys, it also waits until no node accepts writes under the old
+// settings. That takes up to 5.5 s while a node is unreachable.
 func (n *Node) AlterTopic(ctx context.Context, topic *metadata.Topic, change metadata.Change) error {
-	return n.alter(ctx, &metadata.AlterTopic{Name: topic.Name, ID: topic.ID, Change: change})
+	err := n.alter(ctx, &metadata.AlterTopic{Name: topic.Name, ID: topic.ID, Change: change})
+	if err != nil || !n.cluster.multiNode() || !touchesKeys(topic, change) {
+		return err
+	}
+	return n.awaitFence(ctx, monotonicNow().Add(fenceDelay), errKeySettingsNotFenced)
 }
 
 // AlterNodes is like AlterTopic for the broker settings of one node or of metadata.AllNodes.

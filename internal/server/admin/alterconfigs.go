@@ -107,14 +107,17 @@ func (a *alteration) audit(c *request.Call) {
 	c.AuditChange(resource, strings.Join(names, ", "), a.code)
 }
 
-// protectOffsetsTopic rejects retention and compaction on __consumer_offsets, which would delete
-// live consumer groups; the coordinators remove outdated records themselves.
+// protectOffsetsTopic rejects retention, compaction and idempotency keys on __consumer_offsets,
+// which would delete live consumer groups; the coordinators remove outdated records themselves.
 func (a *alteration) protectOffsetsTopic() {
 	if a.target.topic == nil || !metadata.IsInternal(a.target.topic.Name) {
 		return
 	}
 	if policy, set := a.change.Set["cleanup.policy"]; set && policy != settings.PolicyDelete {
 		a.reject(errcode.InvalidConfig, fmt.Errorf("cleanup.policy of %s must be delete: its coordinators remove outdated records", a.target.topic.Name))
+	}
+	if settings.TopicKeys(a.change.Set).By != settings.KeyByNone {
+		a.reject(errcode.InvalidConfig, fmt.Errorf("%s of %s must be none", settings.KeyBySetting, a.target.topic.Name))
 	}
 	for _, name := range []string{"retention.ms", "retention.bytes"} {
 		value, set := a.change.Set[name]

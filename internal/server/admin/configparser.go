@@ -53,6 +53,9 @@ func (p *configParser) topicSettings(configs []kmsg.CreateTopicsRequestTopicConf
 		}
 		settings.Store(own, known.Name, value)
 	}
+	if err := p.checkKeys(own, view); err != nil {
+		return nil, err
+	}
 	if namesCompactionLag(own) {
 		return own, p.layers(view).Values().ForTopic(own).CheckCompactionLags()
 	}
@@ -149,6 +152,9 @@ func (e *configEdit) layers() settings.Layers {
 
 // finish rejects a change whose values are valid one by one, but conflict.
 func (e *configEdit) finish() {
+	if e.code == errcode.None && e.target.group == "" {
+		e.finishKeys()
+	}
 	if e.code != errcode.None || e.target.group == "" && !namesCompactionLag(e.named) {
 		return
 	}

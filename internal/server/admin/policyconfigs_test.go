@@ -158,3 +158,62 @@ func TestGroupConfigs(t *testing.T) {
 		}
 	})
 }
+
+func TestIdempotencyKeyConfigs(t *testing.T) {
+	orders, other := configResource{ofTopic, "orders"}, configResource{ofTopic, "other"}
+	self, all := configResource{ofBroker, "7"}, configResource{ofBroker, ""}
+	node := fakenode.New()
+	node.AddTopic("orders", 1)
+	node.AddTopic("other", 1)
+	node.AddTopic("__consumer_offsets", 1)
+	servertest.Run(t, request.Config{}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
+		runConfigSteps(t, c, []configStep{
+			{orders, opSet, "dedup.by=header", "40 dedup.by=header: this needs cluster version 2: upgrade all nodes, then run `oncemq cluster finalize`", "none 5:"},
+			{orders, opSet, "dedup.by=none", "0", "none 1:"},
+			{orders, opSet, "dedup.header=LogAppendTime", "0", "LogAppendTime 1:"},
+		})
+		finalize(t, h)
+		const (
+			own       = "dedup.by=%s would drop updates under cleanup.policy=%s: a compacted topic allows only dedup.by=header"
+			inherited = "dedup.by=key would drop updates under the broker default log.cleanup.policy=compact"
+			windows   = "40 dedup.window.min.ms (120000) must be at most dedup.window.ms (60000)"
+		)
+		runConfigSteps(t, c, []configStep{
+			{orders, opSet, "dedup.by=Header", "40 dedup.by=Header: must be one of none, header, key, content", "none 1:"},
+			{orders, opSet, "dedup.header=", "40 dedup.header=: must be 1 to 255 printable", "LogAppendTime 1:"},
+			{orders, opSet, "dedup.header=a\x1b[2J", "40", "LogAppendTime 1:"},
+			{orders, opSet, "dedup.header=" + strings.Repeat("h", 256), "40", "LogAppendTime 1:"},
+			{orders, opSet, "dedup.keys.max=0", "40", "100000000 5:"},
+			{orders, opSet, "dedup.window.ms=59999", "40", "86400000 5:"},
+			{orders, opSet, "dedup.window.ms=2592000001", "40", "86400000 5:"},
+			{orders, opSet, "dedup.memory.bytes=2000000", "40 unknown setting", "missing"},
+			{all, opSet, "dedup.by=key", "40 unknown setting", "missing"},
+			{configResource{ofTopic, "__consumer_offsets"}, opSet, "dedup.by=header", "40 dedup.by of __consumer_offsets must be none", "none 5:"},
+
+			{orders, opSet, "dedup.window.ms=60000", "0", "60000 1:"}, // caps the default minimum
+			{orders, opSet, "dedup.window.min.ms=120000", windows, "900000 5:"},
+			{orders, opSet, "dedup.window.min.ms=120000|dedup.window.ms=120000", "0", "120000 1:"},
+			{orders, opSet, "dedup.window.ms=60000", windows, "120000 1:"},
+
+			{orders, opSet, "dedup.by=key", "0", "key 1:"},
+			{orders, opAppend, "cleanup.policy=compact", "40 " + fmt.Sprintf(own, "key", "delete,compact"), "delete 5:"},
+			{all, opSet, "log.cleanup.policy=compact", `40 topic "orders": ` + inherited, "missing"},
+			{self, nil, "log.cleanup.policy=compact", `40 topic "orders": ` + inherited, "delete 5:"},
+			{orders, opSet, "cleanup.policy=delete", "0", "delete 1:"},
+			{all, opSet, "log.cleanup.policy=compact", "0", "compact 3:"},
+			{orders, opDelete, "cleanup.policy=", "40 " + inherited, "delete 1:"},
+			{orders, nil, "dedup.by=key", "40 " + inherited, "key 1:"},
+			{other, opSet, "dedup.by=key", "40 " + inherited, "none 5:"},
+			{other, opSet, "dedup.by=header|cleanup.policy=compact", "0", "header 1:"},
+			{other, opSet, "dedup.by=content", "40 " + fmt.Sprintf(own, "content", "compact"), "header 1:"},
+		})
+		create := kmsg.NewPtrCreateTopicsRequest()
+		create.Version, create.Topics = 7, []kmsg.CreateTopicsRequestTopic{{
+			Topic: "new", NumPartitions: 1, ReplicationFactor: 1,
+			Configs: []kmsg.CreateTopicsRequestTopicConfig{{Name: "dedup.by", Value: new("key")}},
+		}}
+		if row := kafkatest.Ask[*kmsg.CreateTopicsResponse](c, create).Topics[0]; row.ErrorCode != 40 {
+			t.Errorf("new topic with dedup.by=key that inherits compaction: code %d, want 40", row.ErrorCode)
+		}
+	})
+}

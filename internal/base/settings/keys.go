@@ -1,0 +1,118 @@
+package settings
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+)
+
+// KeyPrefix starts the names of the settings of idempotency keys.
+const KeyPrefix = "dedup."
+
+// The topic settings of idempotency keys that other packages refer to.
+const (
+	KeyBySetting        = "dedup.by"
+	KeyWindowSetting    = "dedup.window.ms"
+	KeyWindowMinSetting = "dedup.window.min.ms"
+	keyHeaderSetting    = "dedup.header"
+)
+
+// The values of Keys.By.
+const (
+	KeyByNone = iota
+	KeyByHeader
+	KeyByKey
+	KeyByContent
+)
+
+var keySources = []string{KeyByNone: "none", KeyByHeader: "header", KeyByKey: "key", KeyByContent: "content"}
+
+const (
+	keyHeaderBytesMax  = 255
+	keyWindowMaxMillis = 30 * 24 * 3600 * 1000
+)
+
+// Keys holds a topic's settings of idempotency keys. No broker setting supplies their defaults:
+// nodes may have different config files, and a leader change must not change what is a duplicate.
+type Keys struct {
+	By             int           // dedup.by
+	Header         string        // dedup.header
+	RejectMissing  bool          // dedup.missing
+	RejectConflict bool          // dedup.conflict
+	Window         time.Duration // dedup.window.ms
+	WindowMin      time.Duration // dedup.window.min.ms; above Window it counts as Window
+	Max            int64         // dedup.keys.max
+}
+
+// keySettings are the topic settings behind Keys, sorted by name.
+var keySettings = []Setting{
+	{KeyBySetting, text, "none", 0, 0, dynamic, "", "Idempotency key of a record. header: the header named by dedup.header. key: the record key. content: record key and value. A compacted topic allows only header. Needs cluster version 2.",
+		putNumber(func(v *Values) *int { return &v.Keys.By })},
+	{"dedup.conflict", text, "drop", 0, 0, dynamic, "", "What happens to a record with a known idempotency key and another payload. drop: it is a duplicate. reject: its batch fails with INVALID_RECORD (87).",
+		func(v *Values, n int64) { v.Keys.RejectConflict = n == 1 }},
+	{keyHeaderSetting, text, "idempotency-key", 0, 0, dynamic, "", "Name of the header with the idempotency key. The last header of this name counts.",
+		func(*Values, int64) {}}, // see Setting.set
+	{"dedup.keys.max", long, "100000000", 1, 10_000_000_000, dynamic, "", "Maximum number of idempotency keys per partition. The oldest keys are evicted first.",
+		putNumber(func(v *Values) *int64 { return &v.Keys.Max })},
+	{"dedup.missing", text, "store", 0, 0, dynamic, "", "What happens to a record whose idempotency key is absent or empty. store: it is stored unchecked. reject: its batch fails with INVALID_RECORD (87).",
+		func(v *Values, n int64) { v.Keys.RejectMissing = n == 1 }},
+	{KeyWindowMinSetting, long, "900000", 0, keyWindowMaxMillis, dynamic, "", "Minimum age of a key that dedup.keys.max may evict. While all keys are younger, new ones get NOT_ENOUGH_REPLICAS (19). At most dedup.window.ms, which also caps the default.",
+		putDuration(func(v *Values) *time.Duration { return &v.Keys.WindowMin }, time.Millisecond)},
+	{KeyWindowSetting, long, "86400000", 60_000, keyWindowMaxMillis, dynamic, "", "Time for which a partition holds an idempotency key, not counting downtime.",
+		putDuration(func(v *Values) *time.Duration { return &v.Keys.Window }, time.Millisecond)},
+}
+
+var defaultKeys = func() Keys {
+	var v Values
+	for _, s := range keySettings {
+		mustSet(s, &v)
+	}
+	return v.Keys
+}()
+
+// TopicKeys returns the settings of idempotency keys of a topic with the given overrides.
+func TopicKeys(own map[string]string) Keys {
+	if len(own) == 0 {
+		return defaultKeys
+	}
+	return Values{Keys: defaultKeys}.with(keySettings, own).Keys
+}
+
+// ForbidsCompaction reports whether an update of a record could be taken for a duplicate: by key
+// always, and by content when a key returns to an earlier value.
+func (k Keys) ForbidsCompaction() bool { return k.By == KeyByKey || k.By == KeyByContent }
+
+// CheckKeys returns an error if a topic's settings of idempotency keys conflict with each other or
+// with its cleanup policy. v holds the broker settings, and own the topic's overrides.
+func (v Values) CheckKeys(own map[string]string) error {
+	k := TopicKeys(own)
+	if _, set := own[KeyWindowMinSetting]; set && k.WindowMin > k.Window {
+		return fmt.Errorf("%s (%d) must be at most %s (%d)",
+			KeyWindowMinSetting, k.WindowMin.Milliseconds(), KeyWindowSetting, k.Window.Milliseconds())
+	}
+	if !k.ForbidsCompaction() {
+		return nil
+	}
+	if policy := v.ForTopic(own).CleanupPolicy; policy.Contains(PolicyCompact) {
+		source := "cleanup.policy"
+		if _, set := own[source]; !set {
+			source = "the broker default log.cleanup.policy"
+		}
+		return fmt.Errorf("%s=%s would drop updates under %s=%s: a compacted topic allows only %[1]s=header",
+			KeyBySetting, keySources[k.By], source, policy)
+	}
+	return nil
+}
+
+// IsKeySetting reports whether a name belongs to the settings of idempotency keys.
+func IsKeySetting(name string) bool { return strings.HasPrefix(name, KeyPrefix) }
+
+const keyHeaderAllowed = "1 to 255 printable ASCII characters"
+
+func checkKeyHeader(name string) error {
+	if name == "" || len(name) > keyHeaderBytesMax || strings.ContainsFunc(name, func(r rune) bool { return r < ' ' || r > '~' }) {
+		return errors.New("must be " + keyHeaderAllowed)
+	}
+	return nil
+}
