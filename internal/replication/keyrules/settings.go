@@ -1,0 +1,125 @@
+package keyrules
+
+import (
+	"fmt"
+	"slices"
+	"time"
+)
+
+// Limits of the Settings.
+const (
+	ShortestWindow = time.Minute
+	LongestWindow  = 30 * 24 * time.Hour
+	HeaderBytesMax = 255
+)
+
+// By is dedup.by: where a record's idempotency key comes from. The numbers are stored in the log.
+type By uint8
+
+// The sources of idempotency keys.
+const (
+	// ByNone: the topic has no idempotency keys.
+	ByNone By = iota
+	// ByHeader: the value of the last header with the name Settings.Header.
+	ByHeader
+	// ByKey: the record key.
+	ByKey
+	// ByContent: the record key and value together.
+	ByContent
+)
+
+// Missing is dedup.missing: what happens to a record whose idempotency key is absent or empty.
+type Missing uint8
+
+// The values of Missing.
+const (
+	// MissingStore stores the record unchecked.
+	MissingStore Missing = iota
+	// MissingReject rejects the record's batch.
+	MissingReject
+)
+
+// Conflict is dedup.conflict: what happens to a duplicate whose record key or value differs from
+// its original's.
+type Conflict uint8
+
+// The values of Conflict.
+const (
+	// ConflictDrop drops the record like any duplicate.
+	ConflictDrop Conflict = iota
+	// ConflictReject rejects the record's batch.
+	ConflictReject
+)
+
+var (
+	byNames       = []string{"none", "header", "key", "content"}
+	missingNames  = []string{"store", "reject"}
+	conflictNames = []string{"drop", "reject"}
+)
+
+// String returns the value as in dedup.by.
+func (v By) String() string { return name(byNames, v) }
+
+// String returns the value as in dedup.missing.
+func (v Missing) String() string { return name(missingNames, v) }
+
+// String returns the value as in dedup.conflict.
+func (v Conflict) String() string { return name(conflictNames, v) }
+
+// ParseBy is the inverse of By.String. It returns ByNone and false for any other text.
+func ParseBy(text string) (By, bool) { return parseName[By](byNames, text) }
+
+// ParseMissing is the inverse of Missing.String.
+func ParseMissing(text string) (Missing, bool) { return parseName[Missing](missingNames, text) }
+
+// ParseConflict is the inverse of Conflict.String.
+func ParseConflict(text string) (Conflict, bool) { return parseName[Conflict](conflictNames, text) }
+
+func name[T ~uint8](names []string, v T) string {
+	if int(v) >= len(names) {
+		return fmt.Sprintf("unknown(%d)", uint8(v))
+	}
+	return names[v]
+}
+
+func parseName[T ~uint8](names []string, text string) (T, bool) {
+	i := slices.Index(names, text)
+	return T(max(i, 0)), i >= 0
+}
+
+// Settings are a topic's dedup.* settings. The zero value means no idempotency keys.
+type Settings struct {
+	By By
+	// Header matters only with ByHeader.
+	Header   string
+	Missing  Missing
+	Conflict Conflict
+	// Window is the log time for which a key counts, in whole milliseconds. Keys that are younger
+	// than both Window and WindowMin are never evicted.
+	Window, WindowMin time.Duration
+	// KeysMax limits the keys that one partition holds.
+	KeysMax int64
+}
+
+// Enabled reports whether the topic has idempotency keys.
+func (s Settings) Enabled() bool { return s.By != ByNone }
+
+// Check returns an error for the first setting that is out of range. It ignores settings that do
+// not matter.
+func (s Settings) Check() error {
+	switch {
+	case !s.Enabled():
+		return nil
+	case s.By > ByContent || s.Missing > MissingReject || s.Conflict > ConflictReject:
+		return fmt.Errorf("invalid dedup.by=%v, dedup.missing=%v or dedup.conflict=%v", s.By, s.Missing, s.Conflict)
+	case s.By == ByHeader && (s.Header == "" || len(s.Header) > HeaderBytesMax):
+		return fmt.Errorf("dedup.header has %d bytes: must have 1 to %d", len(s.Header), HeaderBytesMax)
+	case s.Window < ShortestWindow || s.Window > LongestWindow:
+		return fmt.Errorf("dedup.window.ms is %d: must be %d to %d", s.Window.Milliseconds(), ShortestWindow.Milliseconds(), LongestWindow.Milliseconds())
+	case s.WindowMin < 0 || s.WindowMin > LongestWindow:
+		return fmt.Errorf("dedup.window.min.ms is %d: must be 0 to %d", s.WindowMin.Milliseconds(), LongestWindow.Milliseconds())
+	case s.KeysMax < 1:
+		return fmt.Errorf("dedup.keys.max is %d: must be at least 1", s.KeysMax)
+	}
+	return nil
+}
