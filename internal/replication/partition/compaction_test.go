@@ -166,7 +166,8 @@ func TestCompactedPartitionIsReadFromEveryOffset(t *testing.T) {
 			}
 			data, err := s.partition.Read(nil, from, 1<<20, false)
 			a, aErr := s.partition.Available(from, 1<<20)
-			if want := (Availability{Bytes: len(data), More: from < 8, Sealed: from < 8}); a != want || err != nil || aErr != nil {
+			first, ok := batch.ParseHeader(data)
+			if want := (Availability{Bytes: len(data), More: from < 8, Sealed: from < 8, Inside: ok && first.BaseOffset < from}); a != want || err != nil || aErr != nil {
 				t.Errorf("from offset %d: available %+v, %v, want %+v, %v", from, a, aErr, want, err)
 			}
 			if from < 8 && s.partition.Fresh(from, 1<<20) != nil {

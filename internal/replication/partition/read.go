@@ -57,6 +57,8 @@ type Availability struct {
 	More bool
 	// Sealed means that the read starts before the active segment.
 	Sealed bool
+	// Inside means that the first batch starts before the requested offset.
+	Inside bool
 }
 
 // Available describes what Read with minOne would append. It fails like Read.
@@ -71,14 +73,14 @@ func (p *Replica) Available(from batch.Offset, maxBytes int) (a Availability, er
 	err = p.search(from, high, func(limit batch.Offset) (done bool, err error) {
 		found, err := p.prefix.Available(from, limit, maxBytes, true)
 		if done = found.Bytes > 0; done {
-			a = Availability{Bytes: found.Bytes, More: found.More || limit < high, Sealed: true}
+			a = Availability{Bytes: found.Bytes, More: found.More || limit < high, Sealed: true, Inside: found.Inside}
 		}
 		return done, err
 	}, func(from batch.Offset) error {
 		ranges, err := p.log.Locate(from, high, maxBytes, true, nil)
 		for _, r := range ranges {
-			_, next := r.Offsets()
-			a.Bytes, a.More = a.Bytes+r.Length, next < high
+			first, next := r.Offsets()
+			a.Bytes, a.More, a.Inside = a.Bytes+r.Length, next < high, a.Inside || first < from
 		}
 		a.Sealed = len(ranges) > 0 && from < p.log.ActiveOffset()
 		return err

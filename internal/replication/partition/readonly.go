@@ -51,7 +51,7 @@ func (l *readOnlyLog) available(from batch.Offset, maxBytes int) (a Availability
 	read, err := l.read(nil, from, maxBytes, true)
 	for a.Bytes < len(read) {
 		h, _ := batch.ParseHeader(read[a.Bytes:])
-		a.Bytes, a.More = a.Bytes+h.Size, h.NextOffset() < l.End
+		a.Bytes, a.More, a.Inside = a.Bytes+h.Size, h.NextOffset() < l.End, a.Inside || h.BaseOffset < from
 	}
 	return a, err
 }

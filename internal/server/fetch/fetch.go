@@ -23,7 +23,7 @@ const fetchWaitMax = 5 * time.Minute
 // commit, until there is enough data. It shrinks the plan if unread responses hold too much memory.
 // Finally it reads the records into the response, except for those sent with sendfile.
 func (h *Handler) Fetch(c *request.Call, req *kmsg.FetchRequest) error {
-	f := fetchCall{handler: h, ctx: c.Ctx, access: c.Access(), version: c.Version(), maxBytes: h.Config.FetchBytesMax, leaders: request.LeaderHints{Env: h.Env, Listener: c.Session.Listener}}
+	f := fetchCall{handler: h, call: c, ctx: c.Ctx, access: c.Access(), version: c.Version(), maxBytes: h.Config.FetchBytesMax, leaders: request.LeaderHints{Env: h.Env, Listener: c.Session.Listener}}
 	f.maxBytes = min(f.maxBytes, int(max(req.MaxBytes, 0)), c.Meter.Burst(quota.FetchedBytes))
 	f.rack = h.consumerRack(req.Rack, c.Session.Listener)
 	if code := f.begin(req); code != errcode.None {
@@ -50,6 +50,7 @@ func (h *Handler) Fetch(c *request.Call, req *kmsg.FetchRequest) error {
 // fetchCall is one Fetch request.
 type fetchCall struct {
 	handler  *Handler
+	call     *request.Call // nil once response memory is reserved, so that no plan waits for more
 	ctx      context.Context
 	access   request.Access
 	policy   request.Policy // under which the partitions were admitted
@@ -196,7 +197,7 @@ func (f *fetchCall) plan(minBytes int) bool {
 	available, urgent, outOfRange := 0, false, []*fetchedPartition(nil)
 	for _, p := range f.partitions {
 		if p.code == errcode.None {
-			p.planWithin(f.handler, f.rack, f.maxBytes-f.planned, f.planned == 0)
+			f.planPartition(p)
 		}
 		if p.code != errcode.None || p.preferred != 0 {
 			urgent = true
@@ -215,6 +216,15 @@ func (f *fetchCall) plan(minBytes int) bool {
 		return true
 	}
 	return urgent || available >= minBytes
+}
+
+// planPartition plans the next partition of the response.
+func (f *fetchCall) planPartition(p *fetchedPartition) {
+	p.planWithin(f.handler, f.rack, f.maxBytes-f.planned, f.planned == 0)
+	if p.inside && !p.searched && p.size > 0 && f.call != nil && p.findGap(f.handler, f.call) {
+		p.sized = false
+		p.planWithin(f.handler, f.rack, f.maxBytes-f.planned, f.planned == 0)
+	}
 }
 
 // confirmOutOfRange rechecks offsets that appear out of range. Clients reset their position on that
@@ -241,6 +251,7 @@ func (f *fetchCall) addLeaderHints() {
 // It waits only for the minimum: one batch and the response's fixed parts.
 func (f *fetchCall) reserveResponse(c *request.Call) error {
 	size := f.responseSize()
+	f.call = nil
 	c.OutMem = f.handler.Budgets.Responses.ReserveUpTo(meteredBytes(size))
 	if meteredBytes(size) > c.OutMem.Bytes() {
 		f.maxBytes = max(request.BufferWithin(int(c.OutMem.Bytes())+request.UnmeteredBytes)-(size-f.planned), 0)

@@ -71,7 +71,11 @@ type fetchPlan struct {
 	// full means that the limit left records out, and lagging that they start in a sealed segment.
 	full, lagging bool
 	leader        wire.CurrentLeader // set for some error codes
-	partition     request.Partition
+	// inside means that the first planned batch starts before from, and searched that findGap has
+	// read it. If from is behind its last record, gapEnd is where the batch ends, and otherwise 0.
+	inside, searched bool
+	gapEnd           batch.Offset
+	partition        request.Partition
 	// From the replica's status.
 	highWatermark, logStart batch.Offset
 	term                    batch.Term        // at the first load; 0 before it
@@ -109,7 +113,7 @@ func (p *fetchedPartition) planWithin(h *Handler, rack consumerRack, remaining i
 	if p.from >= p.highWatermark || limit == 0 && !first {
 		return
 	}
-	a, err := p.partition.Available(p.from, limit)
+	a, err := p.partition.Available(p.start(), limit)
 	if err != nil {
 		p.code = h.readErrorCode(p, err)
 		return
@@ -118,13 +122,16 @@ func (p *fetchedPartition) planWithin(h *Handler, rack consumerRack, remaining i
 		p.size = a.Bytes
 	}
 	p.full = a.More || p.size < a.Bytes
-	p.lagging = p.full && a.Sealed
+	p.lagging, p.inside = p.full && a.Sealed, a.Inside
 }
 
 // available returns the bytes that count toward the request's minimum. Whole batches rarely add up
 // to the limit, so a full partition counts as its limit.
 func (p *fetchedPartition) available() int {
-	if p.full {
+	switch {
+	case p.gapEnd > 0 && p.gapEnd >= p.highWatermark: // no record is left
+		return 0
+	case p.full:
 		return max(p.size, p.limit)
 	}
 	return p.size
@@ -225,7 +232,7 @@ func (p *fetchedPartition) read(h *Handler, dst []byte) ([]byte, wire.FetchResul
 	if p.code != errcode.None || p.size == 0 {
 		return dst, p.result(p.code)
 	}
-	read, err := p.partition.Read(dst, p.from, p.size, false)
+	read, err := p.partition.Read(dst, p.start(), p.size, false)
 	if err != nil {
 		return dst, p.result(h.readErrorCode(p, err))
 	}
@@ -239,7 +246,7 @@ func (p *fetchedPartition) splice(c *request.Call, e *wire.FetchEncoder) (wire.F
 	if !c.CanSplice || p.code != errcode.None || p.size < spliceBytesMin {
 		return wire.FetchResult{}, false
 	}
-	ranges, size := p.partition.Fresh(p.from, p.size), 0
+	ranges, size := p.partition.Fresh(p.start(), p.size), 0
 	if len(ranges) == 0 {
 		return wire.FetchResult{}, false
 	}

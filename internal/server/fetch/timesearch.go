@@ -2,11 +2,9 @@ package fetch
 
 import (
 	"errors"
-	"fmt"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
-	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -22,9 +20,6 @@ type timeSearch struct {
 	// match.
 	from, end batch.Offset
 }
-
-// errUnreadable means that the records of a batch stored without validation cannot be decoded.
-var errUnreadable = errors.New("cannot decode the records of a stored batch")
 
 // searchCode returns the code for a failed search.
 func searchCode(err error) errcode.Code {
@@ -71,40 +66,7 @@ func (s *timeSearch) run(timestamp int64) (offsetResult, error) {
 // the batch header.
 func (s *timeSearch) scanBatch(at batch.Offset, see func(r record.Record, epoch int32) (enough bool)) (batch.Header, error) {
 	at = max(at, s.from) // the log start offset may be inside the batch
-	available, err := s.log.Available(at, 0)
-	if err != nil {
-		return batch.Header{}, err
-	}
-	size := available.Bytes
-	// The read is charged to the response budget, like a fetch.
-	mem, ok := s.handler.Budgets.Responses.Reserve(int64(request.BufferSize(size)), s.call.Aborted, nil)
-	if !ok {
-		return batch.Header{}, raftgroup.ErrStopped
-	}
-	defer mem.Release()
-	f := s.handler.Frames.Get(size)
-	defer f.Release()
-	b, err := s.log.Read(f.Buf[:0], at, 0, true)
-	if err != nil {
-		return batch.Header{}, err
-	}
-	h, ok := batch.ParseHeader(b)
-	if !ok { // the leader has begun to withhold the offset, or compaction has removed the last batch
-		return h, raftgroup.ErrNotLeader
-	}
-	err = s.handler.Decompressors.Decompress(b, h, func(plain []byte) error {
-		for r, err := range record.All(plain, h) {
-			if err != nil {
-				return err
-			}
-			if r.Offset >= s.from && see(r, int32(h.Term)) {
-				return nil
-			}
-		}
-		return nil
+	return s.handler.withBatch(s.call, s.log, at, func(b []byte, h batch.Header) error {
+		return s.handler.eachRecord(b, h, func(r record.Record) bool { return r.Offset >= s.from && see(r, int32(h.Term)) })
 	})
-	if err != nil {
-		err = fmt.Errorf("%w: %w", errUnreadable, err)
-	}
-	return h, err
 }

@@ -22,6 +22,8 @@ type Extent struct {
 	Bytes int
 	// More means that a further batch in the range did not fit.
 	More bool
+	// Inside means that the first batch starts before from.
+	Inside bool
 	// Next is the offset at which to continue. With More it follows the last batch, or is from if
 	// there is none. Otherwise it is the lower of limit and the clean point, and at least from.
 	Next batch.Offset
@@ -92,7 +94,7 @@ func (c *collector) addBlock(r *reader, b block) error {
 		if !c.admit(b.size, b.next) {
 			return errStop
 		}
-		if !c.copies {
+		if c.Inside = c.Inside || b.first < c.from; !c.copies {
 			return nil
 		}
 		start := len(c.dst)
@@ -110,7 +112,7 @@ func (c *collector) addBatch(h batch.Header, data []byte) bool {
 	if !c.admit(h.Size, h.NextOffset()) {
 		return false
 	}
-	if c.copies {
+	if c.Inside = c.Inside || h.BaseOffset < c.from; c.copies {
 		c.dst = append(c.dst, data...)
 	}
 	return true

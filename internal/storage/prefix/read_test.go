@@ -60,6 +60,7 @@ func checkRead(t *testing.T, s *Store, in [][]byte, from, limit batch.Offset, ma
 			break
 		}
 		want, extent.Bytes, extent.Next = append(want, b...), extent.Bytes+len(b), header(b).NextOffset()
+		extent.Inside = header(in[0]).BaseOffset < from
 	}
 	if !extent.More {
 		extent.Next = max(from, min(limit, s.Manifest().CleanPoint))

@@ -227,7 +227,7 @@ func (p *Partition) Finish(n int) {
 func (p *Partition) place(b []byte) {
 	b = slices.Clone(b)
 	batch.SetOffsetAndTerm(b, p.State.NextOffset, p.State.Term)
-	h, err := batch.CheckStored(b)
+	h, err := batch.CheckCompacted(b)
 	if err != nil {
 		panic(err)
 	}
@@ -294,7 +294,8 @@ func (p *Partition) Available(from batch.Offset, maxBytes int) (partition.Availa
 	defer p.Mu.Unlock()
 	b, err := p.find(from, maxBytes, true)
 	all, _ := p.find(from, len(p.Data), true)
-	return partition.Availability{Bytes: len(b), More: len(all) > len(b), Sealed: from < p.ActiveOffset}, err
+	h, ok := batch.ParseHeader(b)
+	return partition.Availability{Bytes: len(b), More: len(all) > len(b), Sealed: from < p.ActiveOffset, Inside: ok && h.BaseOffset < from}, err
 }
 
 // Read implements request.Partition.

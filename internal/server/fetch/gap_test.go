@@ -1,0 +1,63 @@
+package fetch_test
+
+import (
+	"encoding/binary"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/server/request"
+	"github.com/oncemq/oncemq/internal/testutil/fakenode"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
+	"github.com/oncemq/oncemq/internal/testutil/servertest"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
+)
+
+// gappedBatch returns a batch of five offsets with records at deltas 0 and 2.
+func gappedBatch(codec rawclient.Codec) []byte {
+	b := rawclient.Plain([]byte("a"), []byte("b"), []byte("c")).Bytes()
+	size := (len(b) - batch.HeaderSize) / 3
+	b = slices.Delete(b, batch.HeaderSize+size, batch.HeaderSize+2*size)
+	binary.BigEndian.PutUint32(b[rawclient.FieldBatchLength:], uint32(len(b)-rawclient.FieldLeaderEpoch))
+	binary.BigEndian.PutUint32(b[rawclient.FieldLastOffsetDelta:], 4)
+	binary.BigEndian.PutUint32(b[rawclient.FieldCount:], 2)
+	return codec.Compress(kafkatest.Seal(b))
+}
+
+// A batch without records at or after the fetch offset is skipped. At the log end it is returned
+// only after the wait, which a new batch ends.
+func TestFetchFromTrailingGap(t *testing.T) {
+	const maxWait = 5 * time.Second
+	for _, codec := range rawclient.Codecs {
+		node := fakenode.New()
+		node.AddTopic("t", 1)
+		p := node.At("t", 0)
+		p.Append(gappedBatch(codec))
+		p.Append(gappedBatch(codec))
+		servertest.Run(t, request.Config{}, node, func(t *testing.T, _ *servertest.Harness, c *kafkatest.Client) {
+			var id, epoch int32
+			expect := func(from, wantBase batch.Offset, wantWait time.Duration) {
+				req := kafkatest.SessionFetch(13, id, epoch, fmt.Sprint("t/0@", from))
+				req.MaxWaitMillis, req.Topics[0].Partitions[0].PartitionMaxBytes = int32(maxWait.Milliseconds()), 1
+				began := time.Now()
+				resp := kafkatest.Ask[*kmsg.FetchResponse](c, req)
+				id, epoch = resp.SessionID, epoch+1
+				h, ok := batch.ParseHeader(resp.Topics[0].Partitions[0].RecordBatches)
+				if took := time.Since(began); !ok || h.BaseOffset != wantBase || took != wantWait {
+					t.Errorf("%s, from offset %d: batch %+v after %v, want base offset %d after %v", codec.Name, from, h, took, wantBase, wantWait)
+				}
+			}
+			for from, base := range []batch.Offset{0, 0, 0, 5, 5, 5, 5, 5} {
+				expect(batch.Offset(from), base, 0)
+			}
+			expect(8, 5, maxWait)
+			expect(9, 5, maxWait)
+			time.AfterFunc(time.Second, func() { p.Append(kafkatest.Plain(1, "d")) })
+			expect(8, 10, time.Second)
+		})
+	}
+}
