@@ -9,10 +9,22 @@ import { broker, PollAdapter, serve, values } from './dialogue.js'
 // kafkajs includes only gzip. The other codecs come from other packages.
 const { CompressionCodecs, CompressionTypes, ConfigResourceTypes } = kafkajs
 const codec = (compress, decompress) => () => ({ compress: async ({ buffer }) => compress(buffer), decompress: async (buffer) => decompress(buffer) })
-CompressionCodecs[CompressionTypes.Snappy] = codec(snappyCompress, snappyDecompress)
+CompressionCodecs[CompressionTypes.Snappy] = codec(snappyCompress, unsnappy)
 CompressionCodecs[CompressionTypes.LZ4] = codec(lz4Compress, lz4Decompress)
 CompressionCodecs[CompressionTypes.ZSTD] = codec(promisify(zlib.zstdCompress), promisify(zlib.zstdDecompress))
 const codecs = { none: CompressionTypes.None, gzip: CompressionTypes.GZIP, snappy: CompressionTypes.Snappy, lz4: CompressionTypes.LZ4, zstd: CompressionTypes.ZSTD }
+
+// unsnappy also reads snappy-java's framing, which the Java client writes, and so does a broker that
+// recompresses a batch: a 16-byte header, then blocks that each follow their length.
+function unsnappy(buffer) {
+  if (buffer.toString('latin1', 0, 8) !== '\x82SNAPPY\0') return snappyDecompress(buffer)
+  const blocks = []
+  for (let at = 16, end; at < buffer.length; at = end) {
+    end = at + 4 + buffer.readUInt32BE(at)
+    blocks.push(Buffer.from(snappyDecompress(buffer.subarray(at + 4, end))))
+  }
+  return Buffer.concat(blocks)
+}
 
 const kafka = new kafkajs.Kafka({ brokers: [broker], logLevel: kafkajs.logLevel.WARN })
 const admin = kafka.admin()
