@@ -5,11 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
-	"strconv"
-	"strings"
 	"sync"
-	"time"
 )
 
 // runCompacted has each client read a compacted topic from every offset, and resume from a commit
@@ -88,55 +84,21 @@ func runReaders(readers []*compactedReader, step func(*compactedReader, *program
 
 // consume requires the client's consumer group to deliver the records from an offset on, and commits.
 func (r *compactedReader) consume(p *program, from int) error {
-	if _, err := p.call(commandTimeout, "join", r.client, compactedName); err != nil {
-		return err
-	}
-	want := r.topic.from(from)
-	var lines []string
-	for begin := time.Now(); len(lines) < len(want)*len(codecs) && time.Since(begin) < rebalanceTimeout; {
-		more, err := p.call(commandTimeout, "poll")
-		if err != nil {
-			return err
-		}
-		lines = append(lines, more...)
-		if len(more) > 0 { // some programs deliver nothing further before a commit
-			if _, err := p.call(commandTimeout, "commit"); isFailure(err) {
-				return err
-			}
-		}
-	}
-	more, err := p.call(commandTimeout, "leave")
+	m, err := joinGroup(p, r.client, compactedName)
 	if err != nil {
 		return err
 	}
-	got := make(map[string][]string)
-	for _, line := range append(lines, more...) {
-		partition, record, _ := strings.Cut(line, " ")
-		got[partition] = append(got[partition], record)
+	if err := m.await(r.topic.from(from)); err != nil {
+		return err
 	}
-	for partition, codec := range codecs {
-		if got := got[strconv.Itoa(partition)]; !slices.Equal(got, want) {
-			return fmt.Errorf("%s: consumer group at offset %d got %q, want %q", codec, from, got, want)
-		}
-	}
-	return nil
+	return m.leave(r.topic.from(from))
 }
 
 func (r *compactedReader) readFromEveryOffset(p *program) error {
-	for partition, codec := range codecs {
+	for partition := range codecs {
 		for from := range r.topic.records {
-			want := r.topic.from(from)
-			got, err := p.call(commandTimeout, "read", compactedName, partition, from, len(want))
-			if err != nil {
-				return fmt.Errorf("%s: from offset %d: %w", codec, from, err)
-			}
-			for i, line := range got {
-				if words := strings.Fields(line); len(words) == 3 {
-					got[i] = words[0] + " " + words[2] // without the timestamp
-				}
-			}
-			if !slices.Equal(got, want) {
-				return fmt.Errorf("%s: from offset %d got %q, want %q", codec, from, got, want)
+			if err := expectRead(p, compactedName, partition, from, r.topic.from(from)); err != nil {
+				return err
 			}
 		}
 	}

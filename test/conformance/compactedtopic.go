@@ -154,11 +154,4 @@ func (t *compactedTopic) count(ctx context.Context) (n int, err error) {
 }
 
 // from returns OFFSET VALUE of the records at and after an offset.
-func (t *compactedTopic) from(first int) (lines []string) {
-	for offset := first; offset < len(t.records); offset++ {
-		if t.records[offset] != "" {
-			lines = append(lines, fmt.Sprint(offset, " ", t.records[offset]))
-		}
-	}
-	return lines
-}
+func (t *compactedTopic) from(first int) []string { return linesFrom(t.records, first) }

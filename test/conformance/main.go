@@ -6,6 +6,7 @@
 //	go run ./test/conformance --cluster-tools        # its tools for reassignment, on four nodes
 //	go run ./test/conformance --security             # each login mechanism, under enforced ACLs
 //	go run ./test/conformance --compacted            # all clients read a compacted topic
+//	go run ./test/conformance --keys                 # all clients on a topic with idempotency keys
 //	go run ./test/conformance --consumers            # group.protocol=consumer, on three nodes
 //	go run ./test/conformance --kgo                  # franz-go's tests, except those in kgo.go
 //	go run ./test/conformance --clients java,kcat
@@ -36,6 +37,8 @@
 //	create TOPIC PARTITIONS
 //	produce TOPIC PARTITION CODEC FILE  produce each line idempotently, flushing every 100
 //	        [PAUSE]                     and then waiting PAUSE ms (only with --security)
+//	send TOPIC PARTITION CODEC FILE     produce each KEY:VALUE line in batches of exactly 4, with KEY
+//	     idempotent|plain               also as header idempotency-key; each reported offset
 //	read TOPIC PARTITION OFFSET COUNT   OFFSET TIMESTAMP VALUE of each record
 //	offset TOPIC PARTITION AT           the offset at `earliest`, `latest` or a time in ms
 //	join GROUP TOPIC                    join a consumer group that starts at the earliest offset
@@ -81,6 +84,7 @@ type config struct {
 	kgo          bool
 	security     bool
 	compacted    bool
+	keys         bool
 	consumers    bool
 	bootstrap    string
 	kafka        bool
@@ -98,6 +102,7 @@ func parseFlags(args []string) (cfg config, err error) {
 	flags.BoolVar(&cfg.clusterTools, "cluster-tools", false, "run only Apache Kafka's tools for reassignment and the quorum, on four nodes")
 	flags.BoolVar(&cfg.security, "security", false, "run only the tests of logins and ACLs, with the tools and "+strings.Join(secureClients, ", "))
 	flags.BoolVar(&cfg.compacted, "compacted", false, "run only the reads of a compacted topic, by default with all clients")
+	flags.BoolVar(&cfg.keys, "keys", false, "run only the tests of idempotency keys, by default with all clients")
 	flags.BoolVar(&cfg.consumers, "consumers", false, "run only the tests of the consumer protocol, with "+strings.Join(protocolClients, ", "))
 	flags.StringVar(&cfg.bootstrap, "bootstrap", "", "HOST:PORT of another broker (default: start OnceMQ)")
 	flags.BoolVar(&cfg.kafka, "kafka", false, "start Apache Kafka 4.4 instead of OnceMQ")
@@ -111,13 +116,15 @@ func parseFlags(args []string) (cfg config, err error) {
 		return cfg, fmt.Errorf("unexpected argument %q", flags.Arg(0))
 	}
 	switch {
+	case cfg.keys && (*all || cfg.tools || cfg.clusterTools || cfg.kgo || cfg.security || cfg.compacted || cfg.consumers || cfg.write != "" || !cfg.startsOnceMQ()):
+		return cfg, errors.New("--keys can be combined only with --clients and --binary")
 	case cfg.consumers && (*all || cfg.tools || cfg.clusterTools || cfg.kgo || cfg.security || cfg.compacted || cfg.write != "" || !cfg.startsOnceMQ()):
 		return cfg, errors.New("--consumers can be combined only with --clients and --binary")
 	case cfg.consumers && *names == "":
 		cfg.clients = protocolClients
 	case cfg.compacted && (*all || cfg.tools || cfg.clusterTools || cfg.kgo || cfg.security || cfg.write != "" || !cfg.startsOnceMQ()):
 		return cfg, errors.New("--compacted can be combined only with --clients and --binary")
-	case cfg.compacted && *names == "":
+	case (cfg.compacted || cfg.keys) && *names == "":
 		cfg.clients = clientNames(true)
 	case cfg.security && (*all || cfg.clusterTools || cfg.kgo || !cfg.startsOnceMQ()):
 		return cfg, errors.New("--security can be combined only with --clients, --tools, --binary and --write")

@@ -58,6 +58,9 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 	if cfg.compacted {
 		return runCompacted(ctx, cfg, module, dir, out)
 	}
+	if cfg.keys {
+		return runKeys(ctx, cfg, module, dir, out)
+	}
 	t, err := startTarget(ctx, cfg, dir, lib)
 	if err != nil {
 		return err

@@ -25,6 +25,7 @@ import org.apache.kafka.common.serialization.StringSerializer;
 /** Drives Apache Kafka's Java client for test/conformance, which defines the commands. */
 class Client {
   static final int FLUSH_EVERY = 100;
+  static final int SEND_BATCH = 4;
   static final Properties SECURITY = new Properties();
 
   final String broker;
@@ -73,6 +74,9 @@ class Client {
           admin.createTopics(List.of(new NewTopic(topic, Integer.parseInt(line[2]), (short) -1))).all().get();
       case "produce" -> produce(topic, Integer.parseInt(line[2]), line[3], Files.readAllLines(Path.of(line[4])),
           line.length > 5 ? Long.parseLong(line[5]) : 0);
+      case "send" -> {
+        return send(topic, Integer.parseInt(line[2]), line[3], Files.readAllLines(Path.of(line[4])), line[5].equals("idempotent"));
+      }
       case "read" -> {
         return read(new TopicPartition(topic, Integer.parseInt(line[2])), Long.parseLong(line[3]), Integer.parseInt(line[4]));
       }
@@ -183,6 +187,27 @@ class Client {
         Thread.sleep(pauseMillis);
       }
     }
+  }
+
+  List<String> send(String topic, int partition, String codec, List<String> lines, boolean idempotent) throws Exception {
+    List<Future<RecordMetadata>> acks = new ArrayList<>();
+    try (KafkaProducer<String, String> producer =
+        producer("compression.type", codec, "enable.idempotence", "" + idempotent, "linger.ms", "60000")) {
+      for (String line : lines) {
+        String[] pair = line.split(":");
+        ProducerRecord<String, String> record = new ProducerRecord<>(topic, partition, pair[0], pair[1]);
+        record.headers().add("idempotency-key", pair[0].getBytes());
+        acks.add(producer.send(record));
+        if (acks.size() % SEND_BATCH == 0) {
+          producer.flush();
+        }
+      }
+    }
+    List<String> offsets = new ArrayList<>();
+    for (Future<RecordMetadata> ack : acks) {
+      offsets.add("" + ack.get().offset());
+    }
+    return offsets;
   }
 
   List<String> read(TopicPartition partition, long from, int count) {

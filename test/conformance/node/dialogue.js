@@ -4,6 +4,7 @@ import { createInterface } from 'node:readline'
 
 export const broker = process.argv[2]
 const flushEvery = 100
+const sendBatch = 4
 
 // serve handles commands from stdin until EOF. The first word of a line selects the command.
 export async function serve(commands) {
@@ -25,9 +26,14 @@ export async function serve(commands) {
 }
 
 // values reads a file with one record per line, in chunks to send between flushes.
-export function values(path) {
+export function values(path, size = flushEvery) {
   const lines = readFileSync(path, 'utf8').trimEnd().split('\n')
-  return Array.from({ length: Math.ceil(lines.length / flushEvery) }, (_, i) => lines.slice(i * flushEvery, (i + 1) * flushEvery))
+  return Array.from({ length: Math.ceil(lines.length / size) }, (_, i) => lines.slice(i * size, (i + 1) * size))
+}
+
+// batches reads a file of KEY:VALUE lines, as the send command's batches of [key, value].
+export function batches(path) {
+  return values(path, sendBatch).map((lines) => lines.map((line) => line.split(':')))
 }
 
 // PollAdapter adapts a client that pushes records to polling. Each delivery blocks until its commit.

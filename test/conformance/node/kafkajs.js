@@ -4,7 +4,7 @@ import zlib from 'node:zlib'
 import { promisify } from 'node:util'
 import { lz4Compress, lz4Decompress, snappyCompress, snappyDecompress } from '@platformatic/wasm-utils'
 import kafkajs from 'kafkajs'
-import { broker, PollAdapter, serve, values } from './dialogue.js'
+import { batches, broker, PollAdapter, serve, values } from './dialogue.js'
 
 // kafkajs includes only gzip. The other codecs come from other packages.
 const { CompressionCodecs, CompressionTypes, ConfigResourceTypes } = kafkajs
@@ -52,6 +52,20 @@ async function produce(topic, partition, codec, path) {
     await producer.send({ topic, compression: codecs[codec], messages })
   }
   await producer.disconnect()
+}
+
+// send adds each record's index, because kafkajs reports only a batch's base offset.
+async function send(topic, partition, codec, path, mode) {
+  const producer = kafka.producer({ idempotent: mode === 'idempotent', createPartitioner: kafkajs.Partitioners.DefaultPartitioner })
+  await producer.connect()
+  const offsets = []
+  for (const batch of batches(path)) {
+    const messages = batch.map(([key, value]) => ({ key, value, headers: { 'idempotency-key': key }, partition: Number(partition) }))
+    const [{ baseOffset }] = await producer.send({ topic, compression: codecs[codec], messages })
+    offsets.push(...batch.map((_, i) => Number(baseOffset) + i))
+  }
+  await producer.disconnect()
+  return offsets
 }
 
 // read uses a consumer group, because kafkajs has no standalone consumer.
@@ -121,6 +135,7 @@ serve({
   version: () => [createRequire(import.meta.url)('kafkajs/package.json').version],
   create: async (topic, partitions) => void (await admin.createTopics({ topics: [{ topic, numPartitions: Number(partitions) }] })),
   produce,
+  send,
   read,
   offset,
   join,

@@ -1,8 +1,8 @@
 // Drives @platformatic/kafka for test/conformance.
 import { readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { Admin, ConfigResourceTypes, Consumer, IncrementalAlterConfigOperationTypes, Producer } from '@platformatic/kafka'
-import { broker, serve, values } from './dialogue.js'
+import { Admin, ConfigResourceTypes, Consumer, IncrementalAlterConfigOperationTypes, Producer, stringSerializers } from '@platformatic/kafka'
+import { batches, broker, serve, values } from './dialogue.js'
 
 const base = { clientId: 'conformance', bootstrapBrokers: [broker] }
 const admin = new Admin(base)
@@ -18,6 +18,19 @@ async function produce(topic, partition, compression, path) {
     await producer.send({ messages, compression })
   }
   await producer.close()
+}
+
+// send adds each record's index, because the library reports only a batch's base offset.
+async function send(topic, partition, compression, path, mode) {
+  const producer = new Producer({ ...base, idempotent: mode === 'idempotent', serializers: stringSerializers })
+  const offsets = []
+  for (const batch of batches(path)) {
+    const messages = batch.map(([key, value]) => ({ topic, partition: Number(partition), key, value, headers: { 'idempotency-key': key } }))
+    const { offsets: [{ offset }] } = await producer.send({ messages, compression })
+    offsets.push(...batch.map((_, i) => Number(offset) + i))
+  }
+  await producer.close()
+  return offsets
 }
 
 // read needs a consumer group, although it commits nothing.
@@ -95,6 +108,7 @@ serve({
   version: () => [JSON.parse(readFileSync(new URL('node_modules/@platformatic/kafka/package.json', import.meta.url))).version],
   create: async (topic, partitions) => void (await admin.createTopics({ topics: [topic], partitions: Number(partitions) })),
   produce,
+  send,
   read,
   offset,
   join,

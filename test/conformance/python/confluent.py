@@ -8,7 +8,7 @@ import confluent_kafka
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, Producer, TopicCollection, TopicPartition
 from confluent_kafka.admin import (AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewPartitions, NewTopic,
                                    OffsetSpec)
-from dialogue import serve, values
+from dialogue import SEND_BATCH, batches, serve, values
 
 broker = {"bootstrap.servers": sys.argv[1]}
 if "CLIENT_PROPERTIES" in os.environ:
@@ -35,6 +35,20 @@ def produce(topic, partition, codec, path, pause=0):
         if errors:
             raise RuntimeError(errors[0])
         time.sleep(int(pause) / 1000)
+
+
+def send(topic, partition, codec, path, mode):
+    producer = Producer({**broker, "enable.idempotence": mode == "idempotent", "compression.type": codec,
+                         "linger.ms": 60000, "batch.num.messages": SEND_BATCH})
+    reports = []
+    for key, value in sum(batches(path), []):
+        producer.produce(topic, value, key, int(partition), headers={"idempotency-key": key},
+                         on_delivery=lambda error, record: reports.append((error, record.offset())))
+    producer.flush()
+    for error, _ in reports:
+        if error:
+            raise RuntimeError(error)
+    return [offset for _, offset in reports]
 
 
 def read(topic, partition, start, count):
@@ -132,6 +146,7 @@ serve({
     "version": lambda: [f"{confluent_kafka.__version__} with librdkafka {confluent_kafka.libversion()[0]}"],
     "create": create,
     "produce": produce,
+    "send": send,
     "read": read,
     "offset": offset,
     "join": join,

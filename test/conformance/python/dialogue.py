@@ -3,6 +3,7 @@
 import sys
 
 FLUSH_EVERY = 100
+SEND_BATCH = 4
 
 
 def serve(commands):
@@ -25,3 +26,10 @@ def values(path):
     with open(path) as file:
         lines = file.read().splitlines()
     return [lines[i : i + FLUSH_EVERY] for i in range(0, len(lines), FLUSH_EVERY)]
+
+
+def batches(path):
+    """Reads a file of KEY:VALUE lines, as the send command's batches of (key, value)."""
+    with open(path, "rb") as file:
+        pairs = [line.split(b":") for line in file.read().splitlines()]
+    return [pairs[i : i + SEND_BATCH] for i in range(0, len(pairs), SEND_BATCH)]

@@ -3,7 +3,7 @@
 import sys
 
 import kafka
-from dialogue import serve, values
+from dialogue import batches, serve, values
 from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.admin import ConfigResource
 
@@ -22,6 +22,16 @@ def produce(topic, partition, codec, path):
         for some in values(path):
             for future in [producer.send(topic, value.encode(), partition=int(partition)) for value in some]:
                 future.get()
+
+
+def send(topic, partition, codec, path, mode):
+    futures = []
+    with KafkaProducer(bootstrap_servers=broker, compression_type=None if codec == "none" else codec,
+                       enable_idempotence=mode == "idempotent", linger_ms=60000) as producer:
+        for batch in batches(path):
+            futures += [producer.send(topic, value, key, [("idempotency-key", key)], int(partition)) for key, value in batch]
+            producer.flush()
+    return [future.get().offset for future in futures]
 
 
 def read(topic, partition, start, count):
@@ -81,6 +91,7 @@ serve({
     "version": lambda: [kafka.__version__],
     "create": create,
     "produce": produce,
+    "send": send,
     "read": read,
     "offset": offset,
     "join": join,

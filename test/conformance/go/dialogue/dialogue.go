@@ -75,6 +75,19 @@ func Values(path string) ([]string, error) {
 	return strings.Split(strings.TrimSuffix(string(content), "\n"), "\n"), nil
 }
 
+// Pair is a record of the send command.
+type Pair struct{ Key, Value []byte }
+
+// Pairs reads a file of KEY:VALUE lines.
+func Pairs(path string) (pairs []Pair, err error) {
+	lines, err := Values(path)
+	for _, line := range lines {
+		key, value, _ := strings.Cut(line, ":")
+		pairs = append(pairs, Pair{[]byte(key), []byte(value)})
+	}
+	return pairs, err
+}
+
 // Pause waits for the optional PAUSE argument of the produce command with these arguments.
 func Pause(args []string) {
 	if len(args) > 4 {
@@ -85,6 +98,10 @@ func Pause(args []string) {
 const (
 	// FlushEvery is the number of records after which a producer waits for acknowledgments.
 	FlushEvery = 100
+	// SendBatch is the number of records in each batch of the send command.
+	SendBatch = 4
+	// KeyHeader is the header in which the send command repeats a record's key.
+	KeyHeader = "idempotency-key"
 	// PollTimeout is how long a poll waits for records.
 	PollTimeout = time.Second
 	// MaxPollRecords limits the records that Poll returns.

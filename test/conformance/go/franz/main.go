@@ -50,6 +50,9 @@ func main() {
 		"produce": func(args []string) ([]string, error) {
 			return nil, produce(ctx, args[0], int32(dialogue.Number(args[1])), codecs[args[2]], args[3], func() { dialogue.Pause(args) })
 		},
+		"send": func(args []string) ([]string, error) {
+			return send(ctx, args[0], int32(dialogue.Number(args[1])), codecs[args[2]], args[3], args[4] == "idempotent")
+		},
 		"read": func(args []string) ([]string, error) {
 			return read(ctx, args[0], int32(dialogue.Number(args[1])), dialogue.Number(args[2]), int(dialogue.Number(args[3])))
 		},
@@ -124,6 +127,38 @@ func produce(ctx context.Context, topic string, partition int32, codec kgo.Compr
 		pause()
 	}
 	return nil
+}
+
+func send(ctx context.Context, topic string, partition int32, codec kgo.CompressionCodec, path string, idempotent bool) (offsets []string, err error) {
+	pairs, err := dialogue.Pairs(path)
+	if err != nil {
+		return nil, err
+	}
+	opts := []kgo.Opt{kgo.ManualFlushing(), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerBatchCompression(codec)}
+	if !idempotent {
+		opts = append(opts, kgo.DisableIdempotentWrite())
+	}
+	cl, err := client(opts...)
+	if err != nil {
+		return nil, err
+	}
+	defer cl.Close()
+	for batch := range slices.Chunk(pairs, dialogue.SendBatch) {
+		var records []*kgo.Record
+		done := kgo.AbortingFirstErrPromise(cl)
+		for i, p := range batch {
+			records = append(records, &kgo.Record{Topic: topic, Partition: partition, Key: p.Key, Value: p.Value,
+				Headers: []kgo.RecordHeader{{Key: dialogue.KeyHeader, Value: p.Key}}})
+			cl.Produce(ctx, records[i], done.Promise())
+		}
+		if err := errors.Join(cl.Flush(ctx), done.Err()); err != nil {
+			return nil, err
+		}
+		for _, r := range records {
+			offsets = append(offsets, fmt.Sprint(r.Offset))
+		}
+	}
+	return offsets, nil
 }
 
 func read(ctx context.Context, topic string, partition int32, from int64, count int) (result []string, err error) {

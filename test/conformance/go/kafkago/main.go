@@ -44,6 +44,9 @@ func main() {
 		"produce": func(args []string) ([]string, error) {
 			return nil, produce(ctx, args[0], int(dialogue.Number(args[1])), codecs[args[2]], args[3])
 		},
+		"send": func(args []string) ([]string, error) {
+			return send(ctx, args[0], int(dialogue.Number(args[1])), codecs[args[2]], args[3])
+		},
 		"read": func(args []string) ([]string, error) {
 			return read(ctx, args[0], int(dialogue.Number(args[1])), dialogue.Number(args[2]), int(dialogue.Number(args[3])))
 		},
@@ -124,6 +127,27 @@ func produce(ctx context.Context, topic string, partition int, codec kafka.Compr
 		}
 	}
 	return w.Close()
+}
+
+// send is never idempotent.
+func send(ctx context.Context, topic string, partition int, codec kafka.Compression, path string) (offsets []string, err error) {
+	pairs, err := dialogue.Pairs(path)
+	if err != nil {
+		return nil, err
+	}
+	w := &kafka.Writer{Addr: kafka.TCP(os.Args[1]), Topic: topic, Compression: codec, RequiredAcks: kafka.RequireAll,
+		BatchSize: dialogue.SendBatch, Balancer: kafka.BalancerFunc(func(kafka.Message, ...int) int { return partition })}
+	w.Completion = func(messages []kafka.Message, _ error) { // WriteMessages waits for this, and returns the error
+		for _, m := range messages {
+			offsets = append(offsets, fmt.Sprint(m.Offset))
+		}
+	}
+	var messages []kafka.Message
+	for _, p := range pairs {
+		messages = append(messages, kafka.Message{Key: p.Key, Value: p.Value, Headers: []kafka.Header{{Key: dialogue.KeyHeader, Value: p.Key}}})
+	}
+	err = errors.Join(w.WriteMessages(ctx, messages...), w.Close())
+	return offsets, err
 }
 
 func read(ctx context.Context, topic string, partition int, from int64, count int) (result []string, err error) {

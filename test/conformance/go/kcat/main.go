@@ -9,6 +9,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -22,6 +23,7 @@ func main() {
 	dialogue.Serve(map[string]dialogue.Command{
 		"version": func([]string) ([]string, error) { return version() },
 		"produce": produce,
+		"send":    send,
 		"read": func(args []string) ([]string, error) {
 			return kcat("-C", "-t", args[0], "-p", args[1], "-o", args[2], "-c", args[3], "-f", `%o %T %s\n`)
 		},
@@ -60,6 +62,23 @@ func produce(args []string) ([]string, error) {
 		}
 	}()
 	return run(cmd)
+}
+
+// delivered matches a delivery report of kcat -vv.
+var delivered = regexp.MustCompile(`Message delivered to partition \d+ \(offset (-?\d+)\)`)
+
+// send sets no header, because kcat gives all records the same ones.
+func send(args []string) (offsets []string, err error) {
+	out, err := command("-P", "-vvv", "-t", args[0], "-p", args[1], "-z", args[2], "-K", ":",
+		"-X", fmt.Sprint("enable.idempotence=", args[4] == "idempotent"), "-X", "linger.ms=60000",
+		"-X", fmt.Sprint("batch.num.messages=", dialogue.SendBatch), "-l", args[3]).CombinedOutput()
+	if err != nil {
+		return nil, fmt.Errorf("%w: %s", err, out)
+	}
+	for _, match := range delivered.FindAllSubmatch(out, -1) {
+		offsets = append(offsets, string(match[1]))
+	}
+	return offsets, nil
 }
 
 func command(args ...string) *exec.Cmd {

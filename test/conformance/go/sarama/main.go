@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"time"
 
 	"github.com/IBM/sarama"
 
@@ -56,6 +57,9 @@ func main() {
 		},
 		"produce": func(args []string) ([]string, error) {
 			return nil, produce(args[0], int32(dialogue.Number(args[1])), codecs[args[2]], args[3], func() { dialogue.Pause(args) })
+		},
+		"send": func(args []string) ([]string, error) {
+			return send(args[0], int32(dialogue.Number(args[1])), codecs[args[2]], args[3], args[4] == "idempotent")
 		},
 		"read": func(args []string) ([]string, error) {
 			return read(cl, args[0], int32(dialogue.Number(args[1])), dialogue.Number(args[2]), int(dialogue.Number(args[3])))
@@ -137,6 +141,36 @@ func produce(topic string, partition int32, codec sarama.CompressionCodec, path 
 		pause()
 	}
 	return nil
+}
+
+func send(topic string, partition int32, codec sarama.CompressionCodec, path string, isIdempotent bool) (offsets []string, err error) {
+	pairs, err := dialogue.Pairs(path)
+	if err != nil {
+		return nil, err
+	}
+	cfg := idempotent()
+	cfg.Producer.Idempotent, cfg.Producer.Compression = isIdempotent, codec
+	cfg.Producer.Flush.Messages, cfg.Producer.Flush.Frequency = dialogue.SendBatch, time.Minute
+	producer, err := sarama.NewSyncProducer(os.Args[1:2], cfg)
+	if err != nil {
+		return nil, fmt.Errorf("create producer: %w", err)
+	}
+	defer producer.Close()
+	for batch := range slices.Chunk(pairs, dialogue.SendBatch) {
+		var messages []*sarama.ProducerMessage
+		for _, p := range batch {
+			messages = append(messages, &sarama.ProducerMessage{Topic: topic, Partition: partition,
+				Key: sarama.ByteEncoder(p.Key), Value: sarama.ByteEncoder(p.Value),
+				Headers: []sarama.RecordHeader{{Key: []byte(dialogue.KeyHeader), Value: p.Key}}})
+		}
+		if err := producer.SendMessages(messages); err != nil {
+			return nil, err
+		}
+		for _, m := range messages {
+			offsets = append(offsets, fmt.Sprint(m.Offset))
+		}
+	}
+	return offsets, nil
 }
 
 func read(cl sarama.Client, topic string, partition int32, from int64, count int) (result []string, err error) {

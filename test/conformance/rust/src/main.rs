@@ -11,13 +11,14 @@ use rdkafka::admin::{AdminClient, AdminOptions, AlterConfig, NewPartitions, NewT
 use rdkafka::client::{ClientContext, DefaultClientContext};
 use rdkafka::config::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
-use rdkafka::message::{DeliveryResult, Message};
+use rdkafka::message::{DeliveryResult, Header, Message, OwnedHeaders};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer, ProducerContext};
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 
 type Response = Result<Vec<String>, Box<dyn Error>>;
 
 const FLUSH_EVERY: usize = 100;
+const SEND_BATCH: &str = "4";
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Client {
@@ -60,18 +61,24 @@ fn config(broker: &str, more: &[(&str, &str)]) -> ClientConfig {
     config
 }
 
-/// Deliveries keeps the first error of a producer.
+/// Deliveries keeps the offset or error of each record of a producer.
 #[derive(Default)]
-struct Deliveries(Mutex<Option<String>>);
+struct Deliveries(Mutex<Vec<Result<String, String>>>);
+
+impl Deliveries {
+    /// offsets returns all offsets, or the first error.
+    fn offsets(&self) -> Response {
+        Ok(self.0.lock().unwrap().drain(..).collect::<Result<_, _>>()?)
+    }
+}
 
 impl ClientContext for Deliveries {}
 
 impl ProducerContext for Deliveries {
     type DeliveryOpaque = ();
     fn delivery(&self, result: &DeliveryResult<'_>, _: ()) {
-        if let Err((error, _)) = result {
-            self.0.lock().unwrap().get_or_insert(error.to_string());
-        }
+        let report = result.as_ref().map(|record| record.offset().to_string()).map_err(|(error, _)| error.to_string());
+        self.0.lock().unwrap().push(report);
     }
 }
 
@@ -93,6 +100,7 @@ impl Client {
             ["version"] => version(),
             ["create", topic, partitions] => self.create(topic, partitions),
             ["produce", topic, partition, codec, path] => self.produce(topic, partition, codec, path),
+            ["send", topic, partition, codec, path, mode] => self.send(topic, partition, codec, path, mode),
             ["read", topic, partition, offset, count] => self.read(topic, partition, offset, count),
             ["offset", topic, partition, at] => self.offset(topic, partition, at),
             ["join", group, topic] => self.join(group, topic),
@@ -133,7 +141,22 @@ impl Client {
             }
             producer.flush(TIMEOUT)?;
         }
-        producer.context().0.lock().unwrap().take().map_or(Ok(vec![]), |error| Err(error.into()))
+        producer.context().offsets().map(|_| vec![])
+    }
+
+    fn send(&self, topic: &str, partition: &str, codec: &str, path: &str, mode: &str) -> Response {
+        let idempotent = (mode == "idempotent").to_string();
+        let settings = [("enable.idempotence", &*idempotent), ("compression.type", codec), ("linger.ms", "60000"),
+            ("batch.num.messages", SEND_BATCH)];
+        let producer: BaseProducer<Deliveries> = config(&self.broker, &settings).create_with_context(Deliveries::default())?;
+        for line in fs::read_to_string(path)?.lines() {
+            let (key, value) = line.split_once(':').ok_or("a line has no key")?;
+            let headers = OwnedHeaders::new().insert(Header { key: "idempotency-key", value: Some(key) });
+            let record = BaseRecord::to(topic).partition(partition.parse()?).key(key).payload(value).headers(headers);
+            producer.send(record).map_err(|(error, _)| error)?;
+        }
+        producer.flush(TIMEOUT)?;
+        producer.context().offsets()
     }
 
     fn read(&self, topic: &str, at: &str, from: &str, count: &str) -> Response {
