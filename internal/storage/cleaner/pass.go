@@ -59,7 +59,7 @@ func Due(m prefix.Manifest, goal Goal) bool {
 		slices.ContainsFunc(m.Files, func(f prefix.File) bool { return isExpired(f.OldestTombstone, goal.Floor, newest) })
 }
 
-// newestOffset returns the offset of the record that invariant 3 protects. The prefix may be ahead
+// newestOffset returns the position of the record that invariant 3 protects. The prefix may be ahead
 // of the target, after a restart or a snapshot.
 func newestOffset(m prefix.Manifest, goal Goal) batch.Offset {
 	if m.CleanPoint < goal.Target || len(m.Files) == 0 {
@@ -68,7 +68,7 @@ func newestOffset(m prefix.Manifest, goal Goal) batch.Offset {
 	return m.Files[len(m.Files)-1].Next - 1
 }
 
-// isExpired reports whether the tombstone at an offset is removed. -1 is no tombstone.
+// isExpired reports whether the tombstone at a position is removed. -1 is no tombstone.
 func isExpired(tombstone, floor, newest batch.Offset) bool {
 	return tombstone >= 0 && tombstone < floor && tombstone != newest
 }
@@ -188,15 +188,28 @@ func (p *pass) finishRound() error {
 	return err
 }
 
-// survives reports whether a record stays.
-func (p *pass) survives(r *record.Record) bool {
+// positions returns a function that must be called with each record of a batch, in order. A record's
+// position is its offset, but the last record stands for the end of its batch: a repair, a cut or a
+// dropped duplicate can leave a gap behind it.
+func positions(h batch.Header) func(*record.Record) batch.Offset {
+	left := h.Count
+	return func(r *record.Record) batch.Offset {
+		if left--; left == 0 {
+			return h.LastOffset()
+		}
+		return r.Offset
+	}
+}
+
+// survives reports whether the record at a position stays.
+func (p *pass) survives(r *record.Record, position batch.Offset) bool {
 	if r.Key == nil {
 		return true
 	}
 	if i := uint64(r.Offset - p.supersededBase); i/64 < uint64(len(p.superseded)) && p.superseded[i/64]&(1<<(i%64)) != 0 {
 		return false
 	}
-	if r.Value == nil && isExpired(r.Offset, p.Floor, p.newest) {
+	if r.Value == nil && isExpired(position, p.Floor, p.newest) {
 		return false
 	}
 	return !p.keys.supersedes(r.Key, r.Offset)

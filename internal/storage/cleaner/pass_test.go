@@ -140,6 +140,38 @@ func TestCutEndsAPass(t *testing.T) {
 	r.checkNoLeftovers()
 }
 
+// A cut, like a repair, extends the last batch beyond its last record. Whatever a pass then removes,
+// a batch must still end at the clean point.
+func TestExtendedLastBatchKeepsItsEnd(t *testing.T) {
+	value := []byte("v")
+	for name, last := range map[string][]kmsg.Record{
+		"only a tombstone":          keyed(1, 1, nil),
+		"tombstone after a value":   slices.Concat(keyed(1, 1, value), keyed(2, 1, nil)),
+		"tombstone before a value":  slices.Concat(keyed(1, 1, nil), keyed(2, 1, value)),
+		"tombstone after another's": keyed(1, 2, nil),
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newReplica(newHistory(t, memfs.New(), "/log"))
+			r.append(encode(0, keyed(0, 1, value)...))
+			r.append(encode(1, last...))
+			r.append(encode(r.end(), keyed(9, 1, value)...))
+			cut := r.end()
+			r.append(encode(cut, keyed(9, 1, value)...))
+			r.clean(Goal{Target: r.end()}, roomy)
+			must(t, r.store.Cut(cut))
+			r.clean(Goal{Target: cut, Floor: cut}, roomy)
+			if files := r.store.Manifest().Files; files[len(files)-1].Next != cut {
+				t.Fatalf("the last batch ends at offset %d, want %d", files[len(files)-1].Next, cut)
+			}
+
+			r.clean(Goal{Target: r.end(), Floor: r.end()}, roomy)
+			if f := r.store.Manifest().Files[0]; f.OldestTombstone != -1 {
+				t.Errorf("a tombstone remains behind a newer record: %+v", f)
+			}
+		})
+	}
+}
+
 // Raising the clean point to such a target would hide records that were never copied.
 func TestTargetMustBeTheEndOfABatch(t *testing.T) {
 	r := newReplica(newHistory(t, memfs.New(), "/log"))

@@ -53,7 +53,9 @@ func (p *pass) changesFile(f prefix.File) (changes bool, err error) {
 	first := true
 	err = p.eachFileBatch(f, func(h batch.Header, b []byte) error {
 		trimmed := first && h.BaseOffset > f.First
-		if first = false; trimmed || p.filter.removesAny(b, h, p.survives) {
+		position := positions(h)
+		survives := func(r *record.Record) bool { return p.survives(r, position(r)) }
+		if first = false; trimmed || p.filter.removesAny(b, h, survives) {
 			changes = true
 			return errStop
 		}
@@ -94,15 +96,23 @@ func (p *pass) filterLog() error {
 
 // write appends the survivors of a batch to the output.
 func (p *pass) write(h batch.Header, b []byte) error {
+	position := positions(h)
+	var last batch.Offset // the position of the last survivor
 	b = p.filter.apply(b, h, func(r *record.Record) bool {
-		survives := p.survives(r)
-		if survives && r.Key != nil && r.Value == nil {
-			p.out.NoteTombstone(r.Offset)
+		at := position(r)
+		if !p.survives(r, at) {
+			return false
 		}
-		return survives
+		if last = at; r.Key != nil && r.Value == nil {
+			p.out.NoteTombstone(at)
+		}
+		return true
 	})
 	if b == nil {
 		return nil
+	}
+	if kept, _ := batch.ParseHeader(b); kept.LastOffset() < last {
+		batch.SetLastOffset(b, last)
 	}
 	if err := p.pace(0, len(b)); err != nil {
 		return err

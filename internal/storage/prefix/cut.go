@@ -8,12 +8,6 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// Positions of the batch header's fields that extendBatch changes.
-const (
-	batchCRCAt             = 17
-	batchLastOffsetDeltaAt = 23
-)
-
 // Cut durably removes the batches whose last offset is at least end, and lowers the start, the clean
 // point and the floor to at most end. The last batch that is left is extended to the new clean point,
 // and without one the start moves there; see Pass.extend. Cut does nothing if no field is above end.
@@ -98,18 +92,12 @@ func (p *Pass) extend(m Manifest) (Manifest, error) {
 		if h.NextOffset() < last.Next {
 			return data
 		}
-		return extendBatch(data, min(int64(m.CleanPoint-1-h.BaseOffset), math.MaxInt32))
+		data = slices.Clone(data)
+		batch.SetLastOffset(data, min(m.CleanPoint-1, h.BaseOffset+math.MaxInt32))
+		return data
 	})
 	m.Files = slices.Concat(m.Files[:n], extended)
 	return m, err
-}
-
-// extendBatch returns a copy of a batch with another last offset delta.
-func extendBatch(data []byte, lastOffsetDelta int64) []byte {
-	data = slices.Clone(data)
-	be.PutUint32(data[batchLastOffsetDeltaAt:], uint32(lastOffsetDelta))
-	be.PutUint32(data[batchCRCAt:], checksum(data[batchCRCStart:]))
-	return data
 }
 
 // copyFile writes the results of edit for the batches of f that end below limit into a new file, if
