@@ -132,7 +132,10 @@ func (p *Replica) Clean(ctx context.Context, options cleaner.Options) (cleaner.S
 	}
 	stats, err := cleaner.Run(p.prefix, p.log, goalOf(&status), options)
 	announce()
-	return stats, p.passError(err)
+	if err = p.passError(err); !errors.Is(err, ErrInterrupted) && ctx.Err() == nil {
+		p.loop.Post(func(time.Time) { p.sm.passFailed = err != nil })
+	}
+	return stats, err
 }
 
 // passError translates the result of a pass.

@@ -146,6 +146,12 @@ func (p *stateMachine) withholding() bool {
 	return p.compaction.Mark > 0 && p.cleaned() < p.compaction.Mark
 }
 
+// stuckBelowFloor reports whether this replica cannot expect to serve its withheld offsets soon. A
+// leader can lower the mark, but not below the floor, so it then leaves leadership to another replica.
+func (p *stateMachine) stuckBelowFloor() bool {
+	return p.passFailed && p.cleaned() < p.compaction.Floor
+}
+
 // storedRuns describes a log's prefix files as segments, followed by the segments that have records
 // above the clean point, and always the active one.
 func storedRuns(log *raftlog.Log) ([]seglog.SegmentInfo, prefix.Manifest) {

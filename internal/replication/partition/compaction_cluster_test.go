@@ -136,6 +136,41 @@ func TestSlowCleanerWithholdsBelowFloor(t *testing.T) {
 	wantRecords(t, slow.p, "1:b=1 4:c 5:d=1")
 }
 
+// A leader whose passes fail would withhold the offsets below the floor for good.
+func TestLeaderThatCannotCleanUpToFloorTransfersLeadership(t *testing.T) {
+	for _, failure := range []error{raftlog.ErrDiskFull, errors.New("too many open files")} {
+		c, l := compactedCluster(t)
+		slow, other := c.others(l)
+		failPass := func() {
+			if _, err := slow.p.Clean(t.Context(), passOptions(func() error { return failure })); !errors.Is(err, failure) {
+				t.Fatalf("Clean = %v, want %v", err, failure)
+			}
+			c.advance(5 * time.Second)
+		}
+		l.order([]string{"a=1 b=1", "a", "c=1"}, l, other)
+		l.transferTo(slow)
+		if failPass(); c.leader() != slow {
+			t.Fatal("a leader that serves every offset has transferred leadership")
+		}
+		slow.transferTo(l)
+		l.expireTombstones()
+		l.p.TransferLeadership(slow.id())
+		if c.advance(5 * time.Second); c.leader() == slow {
+			t.Fatal("a replica that cannot clean up to the floor has accepted leadership")
+		}
+
+		slow.p.loop.Post(func(time.Time) { slow.p.sm.passFailed = false }) // as after a restart
+		c.leader().transferTo(slow)
+		if failPass(); c.leader() == slow {
+			t.Fatalf("after %v the leader keeps leading with %+v", failure, slow.p.Cleaning())
+		}
+		c.leader().stored(keyed(-1, 0, c.clock.Now(), "d=1"))
+		c.clean(slow)
+		c.leader().transferTo(slow)
+		wantRecords(t, slow.p, "1:b=1 3:c=1 4:d=1")
+	}
+}
+
 func TestSlowCleanerLowersMarkAndServes(t *testing.T) {
 	c, l := compactedCluster(t)
 	slow, _ := c.others(l)

@@ -88,6 +88,7 @@ type stateMachine struct {
 	startMoved bool
 	// compactionChanged means that a pass may have become due or urgent.
 	compactionChanged bool
+	passFailed        bool // the last cleaner pass
 	// advance describes the log start entry in flight, for the log. It is nil if there is none.
 	advance *logStartAdvance
 	// resumed counts possibly expired producers that started at a nonzero sequence, for the log.
@@ -120,7 +121,8 @@ func newStateMachine(id seglog.ReplicaID, cfg raftgroup.Config, host Host, setti
 		return nil, err
 	}
 	p.AddConditions(func() raftgroup.Conditions {
-		return raftgroup.DiskFull.If(host.DiskFull()) | raftgroup.MetadataStale.If(host.MetadataStale())
+		return raftgroup.DiskFull.If(host.DiskFull()) | raftgroup.MetadataStale.If(host.MetadataStale()) |
+			raftgroup.Withholding.If(p.stuckBelowFloor())
 	})
 	p.applyConfig(settings)
 	if p.IsReplicated() { // unapplied entries may be truncated

@@ -5,7 +5,7 @@ import "math/bits"
 // Conditions is a set of reasons why a replica should leave leadership to another one. Under any of
 // them it declines leadership transfers. It still follows and votes, and it leads if no other
 // replica can.
-type Conditions uint8
+type Conditions uint16
 
 const (
 	// NotReady means that the node does not serve clients yet, is shutting down, or is drained.
@@ -22,6 +22,9 @@ const (
 	Corrupt
 	// Diverged means that the state machine differed from the leader's at the last comparison.
 	Diverged
+	// Withholding means that the replica cannot serve a part of its log until it has compacted it, and
+	// that its last attempt has failed.
+	Withholding
 	// Probation means that the node has had ReadsHung recently. It is weaker than the others: the
 	// replica declines only the transfers that are not urgent, and does not give up leadership.
 	Probation
@@ -34,16 +37,17 @@ const (
 	// replicaConditions make a replica leave campaigning to the others for a while, and make a
 	// leader transfer leadership at once, except for Diverged: the fault may have been its
 	// predecessor's.
-	replicaConditions = DiskFull | ReadsHung | WritesHung | Corrupt | Diverged
+	replicaConditions = DiskFull | ReadsHung | WritesHung | Corrupt | Diverged | Withholding
 )
 
 var conditionNames = [...]string{
-	"node not ready", "metadata stale", "disk full", "disk read hung", "disk write hung", "log corrupt", "state diverged", "probation", "none",
+	"node not ready", "metadata stale", "disk full", "disk read hung", "disk write hung", "log corrupt", "state diverged",
+	"compaction failed", "probation", "none",
 }
 
 // String names the first condition in the set.
 func (c Conditions) String() string {
-	return conditionNames[min(bits.TrailingZeros8(uint8(c)), len(conditionNames)-1)]
+	return conditionNames[min(bits.TrailingZeros16(uint16(c)), len(conditionNames)-1)]
 }
 
 // urgent reports whether a leader under c cannot go on. Reads that hang again during a probation do
