@@ -25,10 +25,9 @@ const (
 	// After at least workBeforeRest a pass rests as long as it has worked, up to restMax. A pass that
 	// saturated the disk or a CPU would make produce requests queue for it.
 	workBeforeRest, restMax = 2 * time.Millisecond, 100 * time.Millisecond
-	// A pass leaves a share of the disk's headroom to offset commits, and at least a share of the
-	// floor. The files that a failed pass has published stay, so a share of the headroom alone would
-	// shrink with every retry.
-	headroomKeptDivisor, floorKeptDivisor = 8, 4
+	// A pass leaves a share of its room to other writes, and at least a share of the floor. The files
+	// that a failed pass has published stay, so a share of the room alone would shrink with every retry.
+	roomKeptDivisor, floorKeptDivisor = 8, 4
 	// stepCostMax limits the time that a step is charged under the rate limit. Only a step that was
 	// sized before the rate was lowered can cost more.
 	stepCostMax = time.Second
@@ -103,10 +102,10 @@ func (c replicaCleaner) clean(ctx context.Context, mapBytes int64) error {
 	n, began := c.node, monotonicNow()
 	n.cleaning.running.Add(1)
 	defer n.cleaning.running.Add(-1)
-	headroom, rested := max(n.space.Headroom(), 0), began
-	kept := max(headroom/headroomKeptDivisor, n.space.Floor()/floorKeptDivisor)
+	room, rested := max(n.roomForPass(), 0), began
+	kept := max(room/roomKeptDivisor, n.space.Floor()/floorKeptDivisor)
 	o := cleaner.Options{
-		MapBytes: mapBytes, FileBytes: min(max((headroom-kept)/2, prefixFileBytesMin), prefixFileBytesMax),
+		MapBytes: mapBytes, FileBytes: min(max((room-kept)/2, prefixFileBytesMin), prefixFileBytesMax),
 		StepBytes: func() int { return int(min(n.settings().CleanerRate/cleanStepsPerSecond+1, cleanStepBytes)) },
 		Pace: func(read, written int) error {
 			if err := n.claimForPass(int64(written), kept); err != nil {
@@ -137,15 +136,25 @@ func (c replicaCleaner) clean(ctx context.Context, mapBytes int64) error {
 	return err
 }
 
-// claimForPass admits a write of a pass if it leaves kept bytes above the disk's floor. A pass may
-// go below the low-water mark, because it frees space, but never touches a released reserve.
+// roomForPass returns the bytes that passes may write. They never take the disk below the low-water
+// mark, which would stop all producers. Once it is there they may go on to the floor, because they may
+// be the only way to free space, but they never touch a released reserve.
+func (n *Node) roomForPass() int64 {
+	if n.space.Full() {
+		return n.space.Headroom()
+	}
+	return min(n.space.Room(), n.space.Headroom())
+}
+
+// claimForPass admits a write of a pass if it leaves kept bytes of roomForPass.
 func (n *Node) claimForPass(bytes, kept int64) error {
 	if bytes == 0 {
 		return nil
 	}
-	if n.space.Headroom()-bytes < kept || !n.space.Claim(bytes) {
+	if n.roomForPass()-bytes < kept || !n.space.Claim(bytes) {
 		return fmt.Errorf("no room for a compacted file: %w", raftlog.ErrDiskFull)
 	}
+	n.space.Spend(bytes)
 	return nil
 }
 

@@ -209,6 +209,38 @@ func TestPassOnAFullDisk(t *testing.T) {
 	})
 }
 
+// A pass that does not fit above the low-water mark waits, so that it never stops the producers.
+func TestPassStaysAboveLowWaterMark(t *testing.T) {
+	t.Parallel()
+	const mark = 3 << 20
+	for _, room := range []int64{100 << 10, 400 << 10, 800 << 10} {
+		synctest.Test(t, func(t *testing.T) {
+			mem, cfg := memfs.New(), smallDiskConfig()
+			mem.SetCapacity(64 << 20)
+			cfg.Settings.DiskLowWaterBytes, cfg.Settings.SegmentEntries = mark, 1000
+			n, topic := openCleaning(t, mem, cfg, map[string]string{"log.cleaner.io.max.bytes.per.second": "1000000"})
+			defer closeNode(t, n)
+			for key := range 100 {
+				putKeys(t, n, topic, key, key+1, make([]byte, 10_000))
+			}
+			filler := diskFiller{mem: mem}
+			filler.fill(t, mark+room)
+			for range 200 {
+				if advance(100 * time.Millisecond); n.space.Full() {
+					t.Fatalf("with %d bytes above the mark, a pass has filled the disk: %+v", room, n.Stats().Cleaner)
+				}
+			}
+			if s := n.Stats().Cleaner; s.Failures == 0 {
+				t.Fatalf("no pass has run out of room: %+v", s)
+			}
+			filler.clear(t)
+			if advance(10 * time.Second); n.Stats().Cleaner.Backlog != 0 {
+				t.Errorf("with free space: %+v", n.Stats().Cleaner)
+			}
+		})
+	}
+}
+
 // One node's broker settings or clock remove nothing, even if it leads.
 func TestCompactionNeedsAMajority(t *testing.T) {
 	t.Parallel()

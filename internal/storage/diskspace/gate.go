@@ -34,6 +34,9 @@ func (m *Monitor) Spend(bytes int64) (full bool) {
 // last interval may not have been written when they were measured.
 func (m *Monitor) renewSpending(room int64) { m.spendable.Store(room - m.spent.Swap(0)) }
 
+// Room returns the bytes that Spend can count before the disk is Full. It does no I/O.
+func (m *Monitor) Room() int64 { return m.spendable.Load() - m.spent.Load() }
+
 // Spare reports whether bytes may be used for something that the node can do without, and counts
 // them if so. As much again must stay free above the low-water mark. It does no I/O.
 func (m *Monitor) Spare(bytes int64) bool {
