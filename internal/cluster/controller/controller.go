@@ -402,7 +402,7 @@ func (m *stateMachine) drop(at int, reason error) {
 }
 
 // ParseSnapshot implements raftgroup.StateMachine.
-func (m *stateMachine) ParseSnapshot(body []byte) (any, error) { return metadata.Parse(body) }
+func (m *stateMachine) ParseSnapshot(b raftlog.Snapshot) (any, error) { return metadata.Parse(b.Body) }
 
 // Restore implements raftgroup.StateMachine. The Listener gets the difference between the two
 // states in place of the skipped entries.

@@ -203,7 +203,7 @@ func (p *stateMachine) Truncate(from seglog.Index) {
 }
 
 // ParseSnapshot implements raftgroup.StateMachine.
-func (p *stateMachine) ParseSnapshot(body []byte) (any, error) { return dedupe.Parse(body) }
+func (p *stateMachine) ParseSnapshot(b raftlog.Snapshot) (any, error) { return dedupe.Parse(b.Body) }
 
 // Restore implements raftgroup.StateMachine.
 func (p *stateMachine) Restore(now time.Time, b raftlog.Snapshot, parsed any) {

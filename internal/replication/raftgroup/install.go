@@ -23,7 +23,7 @@ type incomingSnapshot struct {
 func (c *Core) beginInstall(s *pb.Snapshot) {
 	b, err := c.decodeSnapshot(s)
 	invariant.Check(err == nil, "validated snapshot is invalid: %v", err)
-	parsed, err := c.sm.ParseSnapshot(b.Body)
+	parsed, err := c.sm.ParseSnapshot(b)
 	invariant.Check(err == nil, "validated snapshot is invalid: %v", err)
 	invariant.Check(b.Index > c.applied, "snapshot at index %d is not after applied index %d", b.Index, c.applied)
 	c.sm.Truncate(0)

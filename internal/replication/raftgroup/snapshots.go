@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -38,7 +39,7 @@ type pendingSnapshot struct {
 }
 
 func newPendingSnapshots(template raftlog.Snapshot) *pendingSnapshots {
-	template.Body, template.Manifest = nil, nil
+	template.Body, template.Keys, template.Manifest = nil, nil, nil
 	return &pendingSnapshots{template: template}
 }
 
@@ -84,6 +85,7 @@ func (s *pendingSnapshots) requeue(u pendingSnapshot) {
 func (u pendingSnapshot) encode(b raftlog.Snapshot) raftlog.Snapshot {
 	b.Index, b.Term, b.Members = u.index, u.term, u.members
 	b.LogStart, b.NextOffset, b.Compaction = u.state.LogStart, u.state.NextOffset, u.state.Compaction
+	b.Keys, b.KeysNeeded = u.state.Keys, u.state.KeysNeeded
 	b.Body = u.state.Body.AppendTo(make([]byte, 0, u.state.Size))
 	return b
 }
@@ -192,8 +194,19 @@ func (l *Loop[S]) SnapshotsFailed() bool { return l.snapshots.troubled.Load() }
 
 func (k *snapshotWriter) write(u pendingSnapshot) {
 	template := k.pending.template // a snapshot install may change it while the job runs
-	k.run(func() error { return k.log.AddSnapshot(u.encode(template)) }, func(err error) {
-		if err != nil {
+	k.run(func() error {
+		if u.state.Prepare != nil {
+			if err := u.state.Prepare(); err != nil {
+				return k.log.PrefixError(err)
+			}
+		}
+		return k.log.AddSnapshot(u.encode(template))
+	}, func(err error) {
+		if raftlog.IsCorruption(err) {
+			k.host.ReportCorruption(err)
+		}
+		// A snapshot of a replaced log may never succeed, and would block the newer ones.
+		if err != nil && !errors.Is(err, prefix.ErrSuperseded) && u.index >= k.pending.template.Index {
 			k.logger.Warn("failed to write snapshot; will retry", "index", u.index, "error", err)
 			k.pending.requeue(u)
 			k.failed = k.pending.newest()

@@ -20,8 +20,8 @@ type StateMachine interface {
 	// Snapshot returns the state after the last applied entry. It is called at segment boundaries
 	// and must be fast.
 	Snapshot() Snapshot
-	// ParseSnapshot decodes a snapshot body without side effects.
-	ParseSnapshot(body []byte) (any, error)
+	// ParseSnapshot decodes a snapshot's Body and Keys without side effects.
+	ParseSnapshot(b raftlog.Snapshot) (any, error)
 	// Restore replaces the state with the result of ParseSnapshot for b.
 	Restore(now time.Time, b raftlog.Snapshot, parsed any)
 	// LogStart returns the offset below which the log is no longer needed.
@@ -44,6 +44,13 @@ type StateMachine interface {
 type Snapshot struct {
 	LogStart, NextOffset batch.Offset
 	Compaction           raftlog.Compaction
+	// Keys and KeysNeeded are those of raftlog.Snapshot. Keys must not be modified afterward.
+	Keys       []byte
+	KeysNeeded batch.Offset
+	// Prepare, if set, is called on a background goroutine before the snapshot is written, to make the
+	// keys below KeysNeeded durable. It may block. After an error the snapshot is tried again later,
+	// unless an install has replaced its log. It may be called several times, or never.
+	Prepare func() error
 	// Body appends the canonical encoding. It is called on a background goroutine, so it must share
 	// no mutable state with the StateMachine.
 	Body interface{ AppendTo(dst []byte) []byte }

@@ -207,7 +207,8 @@ func (c *Core) prefixBytesBehind(v *peerProgress) int64 {
 	case v.transfer.sendsFiles():
 		return max(v.transfer.want.remaining, 0)
 	case v.behind && v.match+1 < c.log.RetainedFrom():
-		return c.log.Prefix().Manifest().Bytes()
+		m := c.log.Prefix().Manifest()
+		return m.Bytes() + m.KeyBytes()
 	default:
 		return 0
 	}

@@ -162,7 +162,7 @@ func (c *Core) validateSnapshot(s *pb.Snapshot) error {
 	if err := cmp.Or(b.Members.Check(), b.CheckManifest()); err != nil {
 		return err
 	}
-	_, err = c.sm.ParseSnapshot(b.Body)
+	_, err = c.sm.ParseSnapshot(b)
 	return err
 }
 

@@ -56,6 +56,17 @@ func (s *Store) unhold(files []File) (unused []File) {
 	return unused
 }
 
+// unholdShared ends one hold on a file unless it is the last, and reports whether it did.
+func (s *Store) unholdShared(f File) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.holds[f] <= 1 {
+		return false
+	}
+	s.holds[f]--
+	return true
+}
+
 // remove removes a file that nothing needs. The caller holds changeMu. If the removal fails or is
 // lost in a crash, Recover repeats it.
 func (s *Store) remove(path string) {
@@ -82,12 +93,26 @@ type Pin struct {
 }
 
 // Pin pins the current manifest. It does not wait for the disk. The caller must call Release.
-func (s *Store) Pin() *Pin {
+func (s *Store) Pin() *Pin { return s.PinPart(func(m Manifest) Manifest { return m }) }
+
+// PinPart is Pin for the part of the current manifest that part returns. part must not add files or
+// call the store.
+func (s *Store) PinPart(part func(Manifest) Manifest) *Pin {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	m := s.Manifest()
-	s.holdLocked(m.Files)
-	return &Pin{store: s, manifest: m, held: m.Files}
+	m := part(s.Manifest())
+	files := m.AllFiles()
+	s.holdLocked(files)
+	return &Pin{store: s, manifest: m, held: files}
+}
+
+// Outdated reports whether a pinned file has left the store's manifest, and so takes extra space. It
+// does not wait for the disk.
+func (p *Pin) Outdated() bool {
+	current := p.store.Manifest()
+	unlisted := func(f File) bool { return !current.lists(f) }
+	return current.Generation != p.manifest.Generation &&
+		(slices.ContainsFunc(p.manifest.Files, unlisted) || slices.ContainsFunc(p.manifest.Runs, unlisted))
 }
 
 // Manifest returns the pinned manifest.
@@ -121,6 +146,10 @@ func (p *Pin) Release() {
 }
 
 func (m Manifest) lists(f File) bool {
-	rest := m.filesFrom(f.First)
+	rest := m.Files
+	if f.keyRun {
+		rest = m.Runs
+	}
+	rest = endingAbove(rest, f.First)
 	return len(rest) > 0 && rest[0] == f
 }

@@ -2,6 +2,7 @@ package prefix
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
@@ -18,11 +19,12 @@ const (
 	manifestMagic      = "OMQPFXMF"
 	manifestVersion    = 1
 	manifestHeaderSize = 8 + 2 + 16 + 8 // magic, version, cluster, Raft group
-	manifestFixedSize  = 4*8 + 4
+	manifestFixedSize  = 5*8 + 4
 	manifestFileSize   = 1 + 6*8 + 2*4 + sha256.Size
 	fileTypeBatches    = 1
+	fileTypeKeyRun     = 2
 
-	// MaxFiles is the most files that a manifest lists.
+	// MaxFiles is the most files that a manifest lists, including key runs.
 	MaxFiles = 1 << 16
 	// MaxManifestBytes is the largest result of Manifest.AppendTo.
 	MaxManifestBytes = manifestFixedSize + MaxFiles*manifestFileSize
@@ -38,7 +40,8 @@ func checksum(b []byte) uint32 { return crc32.Checksum(b, castagnoli) }
 // Generation numbers the manifests of one replica in the order of their writing. 0 means none.
 type Generation uint64
 
-// Manifest describes a prefix. The zero value is that of a partition that was never compacted.
+// Manifest describes a prefix and the key runs. The zero value is that of a partition that was never
+// compacted and never had idempotency keys.
 type Manifest struct {
 	Generation Generation
 	// Start is the log start offset. The first file may hold batches below it, which are hidden.
@@ -50,10 +53,17 @@ type Manifest struct {
 	Floor batch.Offset
 	// Files is in offset order. It is shared and must not be modified.
 	Files []File
+
+	// KeysEnd is the offset below which Runs hold all idempotency keys that still count.
+	KeysEnd batch.Offset
+	// Runs are the key runs, in offset order. They are shared and must not be modified.
+	Runs []File
 }
 
-// File describes a prefix file, which holds at least one batch. Files with the same SHA256 are
-// equal.
+// File describes a prefix file, which holds at least one batch, or a key run. Files with the same
+// SHA256 have the same content.
+//
+// The rows of a key run have offsets from First up to Next, and Records counts them.
 type File struct {
 	First batch.Offset // base offset of the first batch
 	Next  batch.Offset // offset after the last batch
@@ -68,10 +78,19 @@ type File struct {
 
 	blocks   uint32
 	indexCRC uint32 // of the index and the trailer
+	keyRun   bool
 }
 
+// IsKeyRun reports whether the file is a key run, and so holds no batches.
+func (f File) IsKeyRun() bool { return f.keyRun }
+
 // Name returns the file's name in the partition's directory.
-func (f File) Name() string { return fmt.Sprintf("%020d-%x%s", f.First, f.SHA256[:16], fileSuffix) }
+func (f File) Name() string {
+	if f.keyRun { // its content need not determine Next, and different files must not share a name
+		return fmt.Sprintf("%020d-%020d-%x%s", f.First, f.Next, f.SHA256[:16], runSuffix)
+	}
+	return fmt.Sprintf("%020d-%x%s", f.First, f.SHA256[:16], fileSuffix)
+}
 
 // BatchBytes returns the total size of the file's batches.
 func (f File) BatchBytes() int64 {
@@ -79,22 +98,50 @@ func (f File) BatchBytes() int64 {
 }
 
 func (f File) valid() bool {
+	if f.keyRun {
+		return 0 <= f.First && f.First < f.Next && f.Records > 0 && f.Bytes > 0 &&
+			f == KeyRunFile(f.First, f.Next, f.Records, f.Bytes, f.SHA256)
+	}
 	return 0 <= f.First && f.First < f.Next && 0 < f.Records && f.Records <= int64(f.Next-f.First) &&
 		0 < f.blocks && f.blocks <= maxBlocks && f.Bytes > 0 && f.BatchBytes() >= int64(f.blocks)*batch.HeaderSize &&
 		f.MaxTimestamp >= -1 && (f.OldestTombstone == -1 || f.First <= f.OldestTombstone && f.OldestTombstone < f.Next)
 }
 
-// Bytes returns the total size of the files.
-func (m Manifest) Bytes() (total int64) {
-	for _, f := range m.Files {
+// Compacted reports whether the manifest describes a prefix. One that has only key runs says nothing
+// about the offsets at which records start.
+func (m Manifest) Compacted() bool { return m.CleanPoint > 0 }
+
+// Bytes returns the total size of the prefix files, without the key runs.
+func (m Manifest) Bytes() int64 { return totalBytes(m.Files) }
+
+// KeyBytes returns the total size of the key runs.
+func (m Manifest) KeyBytes() int64 { return totalBytes(m.Runs) }
+
+func totalBytes(files []File) (total int64) {
+	for _, f := range files {
 		total += f.Bytes
 	}
 	return total
 }
 
-// filesFrom returns the files that end above offset from.
-func (m Manifest) filesFrom(from batch.Offset) []File {
-	return m.Files[sort.Search(len(m.Files), func(i int) bool { return m.Files[i].Next > from }):]
+// AllFiles returns the prefix files and then the key runs, in a new slice.
+func (m Manifest) AllFiles() []File { return slices.Concat(m.Files, m.Runs) }
+
+// KeysBelow returns m with only the key runs that start below offset needed, which must not exceed
+// KeysEnd. The last of them may reach further.
+func (m Manifest) KeysBelow(needed batch.Offset) Manifest {
+	n := sort.Search(len(m.Runs), func(i int) bool { return m.Runs[i].First >= needed })
+	if m.Runs, m.KeysEnd = m.Runs[:n:n], needed; n > 0 {
+		m.KeysEnd = max(needed, m.Runs[n-1].Next)
+	}
+	return m
+}
+
+// filesFrom returns the prefix files that end above offset from.
+func (m Manifest) filesFrom(from batch.Offset) []File { return endingAbove(m.Files, from) }
+
+func endingAbove(files []File, from batch.Offset) []File {
+	return files[sort.Search(len(files), func(i int) bool { return files[i].Next > from }):]
 }
 
 // trimmed returns m with a start of at least start.
@@ -107,21 +154,26 @@ func (m Manifest) trimmed(start batch.Offset) Manifest {
 
 // validate checks invariant 1.
 func (m Manifest) validate() error {
-	if m.Start < 0 || m.CleanPoint < m.Start || m.Floor < 0 {
-		return fmt.Errorf("invalid start %d, clean point %d or floor %d", m.Start, m.CleanPoint, m.Floor)
+	if m.Start < 0 || m.CleanPoint < m.Start || m.Floor < 0 || m.KeysEnd < 0 {
+		return fmt.Errorf("invalid start %d, clean point %d, floor %d or end of keys %d", m.Start, m.CleanPoint, m.Floor, m.KeysEnd)
 	}
-	if len(m.Files) > MaxFiles {
-		return fmt.Errorf("%d files exceed the limit of %d", len(m.Files), MaxFiles)
+	if n := len(m.Files) + len(m.Runs); n > MaxFiles {
+		return fmt.Errorf("%d files exceed the limit of %d", n, MaxFiles)
 	}
+	return cmp.Or(validateFiles(m.Files, false, m.Start, m.CleanPoint), validateFiles(m.Runs, true, 0, m.KeysEnd))
+}
+
+// validateFiles checks files of one type, which must end above start and at or below end.
+func validateFiles(files []File, keyRuns bool, start, end batch.Offset) error {
 	var next batch.Offset
-	for _, f := range m.Files {
+	for _, f := range files {
 		switch {
-		case !f.valid():
+		case !f.valid() || f.keyRun != keyRuns:
 			return fmt.Errorf("invalid description of file %s", f.Name())
 		case f.First < next:
 			return fmt.Errorf("file %s overlaps the previous one, which ends at offset %d", f.Name(), next)
-		case f.Next <= m.Start || f.Next > m.CleanPoint:
-			return fmt.Errorf("file %s ends at offset %d, outside start %d and clean point %d", f.Name(), f.Next, m.Start, m.CleanPoint)
+		case f.Next <= start || f.Next > end:
+			return fmt.Errorf("file %s ends at offset %d, outside the manifest's range from %d to %d", f.Name(), f.Next, start, end)
 		}
 		next = f.Next
 	}
@@ -130,12 +182,16 @@ func (m Manifest) validate() error {
 
 // AppendTo appends the encoding of m to dst. The encoding has no checksum, and names no partition.
 func (m Manifest) AppendTo(dst []byte) []byte {
-	dst = slices.Grow(dst, manifestFixedSize+len(m.Files)*manifestFileSize)
-	dst = appendInts(dst, int64(m.Generation), int64(m.Start), int64(m.CleanPoint), int64(m.Floor))
-	dst = be.AppendUint32(dst, uint32(len(m.Files)))
-	for _, f := range m.Files {
-		dst = append(dst, fileTypeBatches)
-		dst = appendInts(dst, int64(f.First), int64(f.Next), f.Bytes, f.Records, f.MaxTimestamp, int64(f.OldestTombstone))
+	files := m.AllFiles()
+	dst = slices.Grow(dst, manifestFixedSize+len(files)*manifestFileSize)
+	dst = appendInts(dst, int64(m.Generation), int64(m.Start), int64(m.CleanPoint), int64(m.Floor), int64(m.KeysEnd))
+	dst = be.AppendUint32(dst, uint32(len(files)))
+	for _, f := range files {
+		fileType := byte(fileTypeBatches)
+		if f.keyRun {
+			fileType = fileTypeKeyRun
+		}
+		dst = appendInts(append(dst, fileType), int64(f.First), int64(f.Next), f.Bytes, f.Records, f.MaxTimestamp, int64(f.OldestTombstone))
 		dst = be.AppendUint32(be.AppendUint32(dst, f.blocks), f.indexCRC)
 		dst = append(dst, f.SHA256[:]...)
 	}
@@ -155,19 +211,28 @@ func offsetAt(b []byte, at int) batch.Offset { return batch.Offset(intAt(b, at))
 // DecodeManifest decodes and validates the result of Manifest.AppendTo, and does not retain b. Its
 // error is a *seglog.CorruptionError or a *seglog.FormatError for the file or sender named source.
 func DecodeManifest(source string, b []byte) (Manifest, error) {
-	if len(b) < manifestFixedSize || int64(len(b)) != manifestFixedSize+int64(be.Uint32(b[32:]))*manifestFileSize {
+	if len(b) < manifestFixedSize || int64(len(b)) != manifestFixedSize+int64(be.Uint32(b[40:]))*manifestFileSize {
 		return Manifest{}, corruptf(source, 0, "manifest of %d bytes does not match its number of files", len(b))
 	}
-	m := Manifest{Generation: Generation(be.Uint64(b)), Start: offsetAt(b, 8), CleanPoint: offsetAt(b, 16), Floor: offsetAt(b, 24)}
+	m := Manifest{
+		Generation: Generation(be.Uint64(b)), Start: offsetAt(b, 8), CleanPoint: offsetAt(b, 16), Floor: offsetAt(b, 24),
+		KeysEnd: offsetAt(b, 32),
+	}
 	for e := range slices.Chunk(b[manifestFixedSize:], manifestFileSize) {
-		if e[0] != fileTypeBatches {
+		if e[0] != fileTypeBatches && e[0] != fileTypeKeyRun {
 			return Manifest{}, &seglog.FormatError{File: source, Detail: fmt.Sprintf("prefix file type %d", e[0])}
 		}
-		m.Files = append(m.Files, File{
+		f := File{
 			First: offsetAt(e, 1), Next: offsetAt(e, 9), Bytes: intAt(e, 17), Records: intAt(e, 25),
 			MaxTimestamp: intAt(e, 33), OldestTombstone: offsetAt(e, 41),
 			blocks: be.Uint32(e[49:]), indexCRC: be.Uint32(e[53:]), SHA256: [sha256.Size]byte(e[57:]),
-		})
+			keyRun: e[0] == fileTypeKeyRun,
+		}
+		if f.keyRun || len(m.Runs) > 0 { // validate rejects a prefix file after a key run
+			m.Runs = append(m.Runs, f)
+		} else {
+			m.Files = append(m.Files, f)
+		}
 	}
 	if err := m.validate(); err != nil {
 		return Manifest{}, corruptf(source, 0, "%v", err)

@@ -22,9 +22,7 @@ type Pass struct {
 // BeginPass starts a pass, which the caller must close. Call it before reading the manifest or the
 // batches that the pass depends on. It does not touch the disk.
 func (s *Store) BeginPass() *Pass {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return &Pass{store: s, epoch: s.epoch, writers: map[*Writer]int{}}
+	return &Pass{store: s, epoch: s.currentEpoch(), writers: map[*Writer]int{}}
 }
 
 // NewWriter starts a file. It does not touch the disk.
@@ -121,11 +119,7 @@ func (p *Pass) apply(c Change) (Manifest, error) {
 
 // Superseded reports whether Publish would fail because an install or a cut has begun since
 // BeginPass. It does not wait for the disk.
-func (p *Pass) Superseded() bool {
-	p.store.mu.Lock()
-	defer p.store.mu.Unlock()
-	return p.epoch != p.store.epoch
-}
+func (p *Pass) Superseded() bool { return p.epoch != p.store.currentEpoch() }
 
 // Close aborts the pass's writers and removes the files that it has not published.
 func (p *Pass) Close() {
@@ -135,7 +129,13 @@ func (p *Pass) Close() {
 	p.store.lockAndRelease(&p.held)
 }
 
-// supersede prevents all current passes from publishing (invariant 7).
+func (s *Store) currentEpoch() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.epoch
+}
+
+// supersede prevents each current Pass and Keys from publishing (invariant 7).
 func (s *Store) supersede() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

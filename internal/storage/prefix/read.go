@@ -225,16 +225,16 @@ func (s *Store) read(from batch.Offset, do func(*Manifest) error) error {
 	return nil
 }
 
-// withManifest calls do with the current manifest. If do fails and the manifest has changed, a file
-// may have been removed during the call, which is then repeated.
+// withManifest calls do with the current manifest. If do fails and the prefix has changed, a file
+// may have been removed during the call, which is then repeated. A change of the key runs is none.
 func (s *Store) withManifest(do func(*Manifest) error) error {
 	for !s.closed.Load() {
-		m := s.current.Load()
+		epoch, m := s.currentEpoch(), s.current.Load()
 		err := do(m)
 		if err == nil {
 			return nil
 		}
-		if s.current.Load() == m && !s.closed.Load() {
+		if slices.Equal(s.Manifest().Files, m.Files) && s.currentEpoch() == epoch && !s.closed.Load() {
 			s.noteCorruption(err)
 			return err
 		}

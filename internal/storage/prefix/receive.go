@@ -37,12 +37,12 @@ func (s *Store) Receive(m Manifest) (*Receiver, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r := &Receiver{store: s, manifest: m}
-	r.held = slices.DeleteFunc(slices.Clone(m.Files), func(f File) bool { return s.holds[f] == 0 || s.isCorruptLocked(f) })
+	r.held = slices.DeleteFunc(m.AllFiles(), func(f File) bool { return s.holds[f] == 0 || s.isCorruptLocked(f) })
 	s.holdLocked(r.held)
 	return r, nil
 }
 
-// Missing returns the files that are still to be written, in offset order.
+// Missing returns the files that are still to be written, in the order of Manifest.AllFiles.
 func (r *Receiver) Missing() []File {
 	r.store.changeMu.Lock()
 	defer r.store.changeMu.Unlock()
@@ -54,7 +54,7 @@ func (r *Receiver) missing() []File {
 	for _, f := range r.held {
 		held[f] = true
 	}
-	return slices.DeleteFunc(slices.Clone(r.manifest.Files), func(f File) bool { return held[f] })
+	return slices.DeleteFunc(r.manifest.AllFiles(), func(f File) bool { return held[f] })
 }
 
 // Incoming is a file that is being received. After an error it has removed the file, and all calls
@@ -75,6 +75,16 @@ func (r *Receiver) Create(f File) (*Incoming, error) {
 		return nil, fmt.Errorf("receive %s: %w", f.Name(), err)
 	}
 	return &Incoming{receiver: r, file: f, out: out}, nil
+}
+
+// Adopt takes over an unfinished file of another receiver of the store, if it is one of this
+// receiver's manifest, and reports whether it did.
+func (r *Receiver) Adopt(in *Incoming) bool {
+	if !r.manifest.lists(in.file) {
+		return false
+	}
+	in.receiver = r
+	return true
 }
 
 // Write implements io.Writer for the file's raw bytes. It fails with ErrMismatch beyond File.Bytes.
@@ -121,7 +131,7 @@ func (in *Incoming) fail(err error) error {
 }
 
 // Stage durably writes the manifest under a name that Open ignores. No file may be missing. It writes
-// nothing if neither side has a prefix, and may be repeated.
+// nothing if neither side has a manifest, and may be repeated.
 //
 // From then on Trim, Cut and Publish fail with ErrSuperseded until a receiver is promoted, and the
 // files stay even after Close, because the caller's intent may be durable.
@@ -144,7 +154,7 @@ func (r *Receiver) stage() error {
 		return fmt.Errorf("file %s has not been received", missing[0].Name())
 	}
 	s.supersede()
-	if s.written > 0 || m.Generation > 0 || m.CleanPoint > 0 {
+	if s.written > 0 || m.Generation > 0 || m.Compacted() || m.KeysEnd > 0 {
 		m.Generation = s.written + 1
 		if err := s.writeManifest(receivedName, m); err != nil {
 			return err

@@ -22,6 +22,7 @@ const (
 
 	receivedName    = ManifestName + ".arrived"
 	fileSuffix      = ".prefix"
+	runSuffix       = ".keys"
 	temporarySuffix = ".tmp"
 )
 
@@ -32,7 +33,7 @@ var ErrSuperseded = errors.New("compacted prefix was replaced by a snapshot or c
 // OwnsFile reports whether a name in a partition's directory belongs to this package.
 func OwnsFile(name string) bool {
 	name = strings.TrimSuffix(name, temporarySuffix)
-	return strings.HasSuffix(name, fileSuffix) || name == ManifestName || name == receivedName
+	return strings.HasSuffix(name, fileSuffix) || strings.HasSuffix(name, runSuffix) || name == ManifestName || name == receivedName
 }
 
 // Config holds the identity and location of a prefix.
@@ -47,6 +48,8 @@ type Config struct {
 	Record func(Generation) error
 	// BlockBytes limits a block of several batches. 0 selects 64 KiB, which is also the maximum.
 	BlockBytes int
+	// Gate, if set, admits the writes of Keys.NewMergeWriter.
+	Gate Gate
 }
 
 func (c *Config) path(name string) string { return filepath.Join(c.Dir, name) }
@@ -111,7 +114,8 @@ func (s *Store) load(names []string) (err error) {
 	for _, name := range names {
 		unlisted[name] = OwnsFile(name) && name != ManifestName
 	}
-	for _, f := range m.Files {
+	files := m.AllFiles()
+	for _, f := range files {
 		if !unlisted[f.Name()] {
 			return readFailure(s.cfg.path(f.Name()), 0, fs.ErrNotExist)
 		}
@@ -119,7 +123,7 @@ func (s *Store) load(names []string) (err error) {
 	}
 	s.leftovers = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !unlisted[name] })
 	s.written = m.Generation
-	s.hold(m.Files)
+	s.hold(files)
 	s.current.Store(&m)
 	return nil
 }
@@ -196,7 +200,7 @@ func (s *Store) Close() {
 }
 
 // Trim durably raises the start, and the clean point if that is lower. It removes the files that
-// end at or below start. Without a manifest it writes nothing, and applies to the first one. It
+// end at or below start. Without a prefix it writes nothing, and applies to the first one. It
 // fails with ErrSuperseded during an install.
 func (s *Store) Trim(start batch.Offset) error {
 	err := s.change(func() error {
@@ -204,7 +208,7 @@ func (s *Store) Trim(start batch.Offset) error {
 		switch {
 		case s.staged != nil:
 			return ErrSuperseded
-		case s.written == 0:
+		case !m.Compacted():
 			s.pendingTrim = max(s.pendingTrim, start)
 			return nil
 		case start <= m.Start:
@@ -261,7 +265,7 @@ func (s *Store) writeManifest(name string, m Manifest) error {
 	}
 	if err == nil {
 		s.written = m.Generation
-		s.holdUnrecorded(m.Files)
+		s.holdUnrecorded(m.AllFiles())
 		err = s.cfg.FS.Rename(out.path, s.cfg.path(name))
 	}
 	if err != nil {
@@ -280,11 +284,11 @@ func (s *Store) record(generation Generation) error {
 
 // makeCurrent shows readers a recorded manifest, and releases the files of all earlier ones.
 func (s *Store) makeCurrent(m Manifest) {
-	s.hold(m.Files)
+	s.hold(m.AllFiles())
 	s.mu.Lock() // Pin must not hold the files of a manifest after they are released
 	old := s.current.Swap(&m)
 	s.mu.Unlock()
-	s.release(slices.Concat(old.Files, s.unrecorded))
+	s.release(slices.Concat(old.Files, old.Runs, s.unrecorded))
 	s.unrecorded = nil
 }
 

@@ -3,6 +3,7 @@ package prefix
 import (
 	"crypto/sha256"
 	"errors"
+	"io/fs"
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -13,7 +14,7 @@ const verifyChunk = 256 << 10
 
 // Verify calls VerifyFile for each file of the current manifest, and returns the first error.
 func (s *Store) Verify(pace func(bytes int) error) error {
-	for _, f := range s.Manifest().Files {
+	for _, f := range s.Manifest().AllFiles() {
 		if err := s.VerifyFile(f, pace); err != nil {
 			return err
 		}
@@ -25,35 +26,46 @@ func (s *Store) Verify(pace func(bytes int) error) error {
 // file that has left the manifest. If pace is not nil, it is called before each read of at most
 // 256 KiB and may wait; its error ends the call and is returned unchanged.
 func (s *Store) VerifyFile(f File, pace func(bytes int) error) error {
-	var stopped error
-	err := s.withManifest(func(m *Manifest) error {
-		if !m.lists(f) {
+	// Unlike withManifest, this does not start again whenever the manifest changes: key runs change it
+	// more often than a large file can be read.
+	for !s.closed.Load() {
+		epoch := s.currentEpoch()
+		if !s.Manifest().lists(f) {
 			return nil
 		}
-		r, err := openReader(s.cfg.FS, s.cfg.path(f.Name()))
-		if err != nil {
+		stopped, err := s.verifyFile(f, pace)
+		if err == nil {
+			return stopped
+		}
+		if s.Manifest().lists(f) && s.currentEpoch() == epoch && !s.closed.Load() {
+			s.noteCorruption(err)
 			return err
 		}
-		defer r.close()
-		sum, err := r.hash(f.Bytes, func(bytes int) bool {
-			if pace != nil {
-				stopped = pace(bytes)
-			}
-			return stopped == nil
-		})
-		if err != nil || stopped != nil {
-			return err
-		}
-		if sum != f.SHA256 {
-			return r.locateCorruption(f)
-		}
-		s.forgetCorruption(f)
-		return nil
-	})
-	if err != nil {
-		return err
 	}
-	return stopped
+	return fs.ErrClosed
+}
+
+// verifyFile returns the error of pace as stopped.
+func (s *Store) verifyFile(f File, pace func(bytes int) error) (stopped, err error) {
+	r, err := openReader(s.cfg.FS, s.cfg.path(f.Name()))
+	if err != nil {
+		return nil, err
+	}
+	defer r.close()
+	sum, err := r.hash(f.Bytes, func(bytes int) bool {
+		if pace != nil {
+			stopped = pace(bytes)
+		}
+		return stopped == nil
+	})
+	if err != nil || stopped != nil {
+		return stopped, err
+	}
+	if sum != f.SHA256 {
+		return nil, r.locateCorruption(f)
+	}
+	s.forgetCorruption(f)
+	return nil, nil
 }
 
 // hash returns the SHA-256 of the file, which must have the given size. It stops early if proceed
@@ -83,6 +95,9 @@ func (r *reader) hash(size int64, proceed func(bytes int) bool) (sum [sha256.Siz
 
 // locateCorruption returns the error for a file with a wrong SHA-256, with a position if possible.
 func (r *reader) locateCorruption(f File) error {
+	if f.keyRun {
+		return corruptf(r.path, 0, "SHA-256 mismatch")
+	}
 	if err := r.loadIndex(f); err != nil {
 		return err
 	}
@@ -100,7 +115,7 @@ func (r *reader) locateCorruption(f File) error {
 func (s *Store) Corruption() *seglog.CorruptionError {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.corruption != nil && !slices.ContainsFunc(s.Manifest().Files, s.isCorruptLocked) {
+	if s.corruption != nil && !slices.ContainsFunc(s.Manifest().AllFiles(), s.isCorruptLocked) {
 		s.corruption = nil
 	}
 	return s.corruption
@@ -119,7 +134,7 @@ func (s *Store) noteCorruption(err error) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if slices.ContainsFunc(s.Manifest().Files, func(f File) bool { return s.cfg.path(f.Name()) == corruption.File }) {
+	if slices.ContainsFunc(s.Manifest().AllFiles(), func(f File) bool { return s.cfg.path(f.Name()) == corruption.File }) {
 		s.corruption = corruption
 	}
 }

@@ -6,16 +6,13 @@ import (
 	"fmt"
 	"sync/atomic"
 
+	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // Gate keeps record batches from taking the last free space, which votes, other entries and
-// deletion need. Its methods are called concurrently, and may do I/O.
-type Gate interface {
-	// BeginWrite reports whether bytes may be written. After true, EndWrite must follow.
-	BeginWrite(bytes int64) bool
-	EndWrite(bytes int64)
-}
+// deletion need.
+type Gate = prefix.Gate
 
 // gateState is what a Log knows about its gated writes.
 type gateState struct {
@@ -24,12 +21,12 @@ type gateState struct {
 
 var errGateClosed = fmt.Errorf("%w: the remaining space is kept for votes, metadata and deletion", ErrDiskFull)
 
-// appendGated appends entries like seglog.Log.Append, unless they include batches that Config.Gate
-// refuses.
+// appendGated appends entries like seglog.Log.Append, unless they include batches or keys that
+// Config.Gate refuses.
 func (l *Log) appendGated(entries []seglog.Entry) error {
 	var bytes int64
 	for i := range entries {
-		if entries[i].Kind == seglog.KindBatch {
+		if kind := entries[i].Kind; kind == seglog.KindBatch || kind == seglog.KindKeys {
 			bytes += int64(len(entries[i].Data))
 		}
 	}

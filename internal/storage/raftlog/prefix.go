@@ -15,13 +15,13 @@ func (c Config) prefix() prefix.Config {
 	state, group, replica := c.State, c.Identity.Group, c.Identity.Replica
 	recorded, _ := state.Group(group)
 	return prefix.Config{
-		FS: c.FS, Dir: c.Dir, Identity: c.Identity, Recorded: prefix.Generation(recorded.Manifest),
+		FS: c.FS, Dir: c.Dir, Identity: c.Identity, Gate: c.Gate, Recorded: prefix.Generation(recorded.Manifest),
 		Record: func(g prefix.Generation) error { return state.RecordManifest(group, replica, uint64(g)) },
 	}
 }
 
-// Prefix returns the compacted prefix, which is empty unless the partition was compacted. The Log
-// closes it. It is safe for concurrent use.
+// Prefix returns the compacted prefix and the key runs, which most partitions lack. The Log closes
+// it. It is safe for concurrent use.
 func (l *Log) Prefix() *prefix.Store { return l.prefix }
 
 // FirstOffset returns the offset from which the prefix and the segments together have all records.
@@ -33,7 +33,7 @@ func (l *Log) FirstOffset() batch.Offset {
 
 // coveredFrom returns the offset from which a prefix and a log that starts at first have no gap.
 func coveredFrom(m prefix.Manifest, first batch.Offset) batch.Offset {
-	if m.Generation > 0 && m.CleanPoint >= first {
+	if m.Compacted() && m.CleanPoint >= first {
 		return m.Start
 	}
 	return first
@@ -43,13 +43,14 @@ func coveredFrom(m prefix.Manifest, first batch.Offset) batch.Offset {
 // install, which replaces them. It fails like AddSnapshot, and is safe for concurrent use.
 func (l *Log) TrimPrefix(start batch.Offset) error {
 	if err := l.prefix.Trim(start); !errors.Is(err, prefix.ErrSuperseded) {
-		return l.prefixError(err)
+		return l.PrefixError(err)
 	}
 	return nil
 }
 
-// prefixError converts the error of a change to the prefix. A failed fsync also fails the Writer.
-func (l *Log) prefixError(err error) error {
+// PrefixError converts the error of a change to the prefix or the key runs: a full disk becomes
+// ErrDiskFull, and a failed fsync also fails the Writer. It is safe for concurrent use.
+func (l *Log) PrefixError(err error) error {
 	if errors.Is(err, seglog.ErrSync) {
 		l.segments.Fail(err)
 	}
@@ -64,12 +65,25 @@ func (b Snapshot) decodeManifest() (prefix.Manifest, error) {
 	return prefix.DecodeManifest("received manifest", b.Manifest)
 }
 
-// CheckManifest returns an error if a received snapshot has an invalid manifest, or one that would
-// leave a gap between the log start offset and the log (invariant 17).
+// CheckManifest returns an error if a received snapshot has an invalid manifest, one that would leave
+// a gap between the log start offset and the log (invariant 17), or lacks keys (invariant 18).
 func (b Snapshot) CheckManifest() error {
 	m, err := b.decodeManifest()
-	if err == nil && len(b.Manifest) > 0 && (m.CleanPoint < b.NextOffset || min(m.Start, b.NextOffset) > b.LogStart) {
-		err = fmt.Errorf("prefix from offset %d to %d does not cover %d to %d", m.Start, m.CleanPoint, b.LogStart, b.NextOffset)
+	if err != nil {
+		return err
 	}
-	return err
+	covered := min(coveredFrom(m, b.NextOffset), b.NextOffset) <= b.LogStart
+	if len(b.Manifest) > 0 && (!covered || m.Compacted() && m.CleanPoint < b.NextOffset) {
+		return fmt.Errorf("prefix from offset %d to %d does not cover %d to %d", m.Start, m.CleanPoint, b.LogStart, b.NextOffset)
+	}
+	return b.checkKeys(m.KeysEnd)
+}
+
+// checkKeys returns an error if key runs that end at offset keysEnd do not suffice for the snapshot.
+func (b Snapshot) checkKeys(keysEnd batch.Offset) error {
+	if keysEnd < b.KeysNeeded {
+		return fmt.Errorf("snapshot at index %d needs the idempotency keys below offset %d, but the key runs end at %d",
+			b.Index, b.KeysNeeded, keysEnd)
+	}
+	return nil
 }

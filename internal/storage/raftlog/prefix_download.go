@@ -3,13 +3,14 @@ package raftlog
 import (
 	"bytes"
 	"io/fs"
+	"slices"
 
 	"github.com/oncemq/oncemq/internal/base/iolock"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 )
 
-// This file stores the prefix files of a received snapshot, which must all be here before the
-// snapshot goes to the Writer. The methods may be called on any goroutine, but not between
+// This file stores the prefix files and key runs of a received snapshot, which must all be here
+// before the snapshot goes to the Writer. The methods may be called on any goroutine, but not between
 // Writer.Submit of that snapshot and its response.
 
 // ErrFileMismatch means that a received prefix file differs from its SHA-256. It was removed.
@@ -36,7 +37,8 @@ type download struct {
 }
 
 // BeginDownload starts to receive the files of a snapshot's manifest, in place of any other download.
-// It keeps the files that are already here. It does nothing if that download has begun.
+// It keeps the files that are already here, and the part of one. It does nothing if that download has
+// begun.
 func (l *Log) BeginDownload(manifest []byte) error {
 	l.downloads.mu.Lock()
 	defer l.downloads.mu.Unlock()
@@ -51,9 +53,23 @@ func (l *Log) BeginDownload(manifest []byte) error {
 	if err != nil {
 		return err
 	}
+	d := &download{manifest: manifest, receiver: r, missing: r.Missing()}
+	d.adoptPartial(old)
 	old.close()
-	l.downloads.current = &download{manifest: manifest, receiver: r, missing: r.Missing()}
+	l.downloads.current = d
 	return nil
+}
+
+// adoptPartial takes over the unfinished file of old, which may be nil, if d lacks that file. Each
+// lost round brings a new manifest while keys are flushed, so a large run might otherwise never arrive.
+func (d *download) adoptPartial(old *download) {
+	if old == nil || old.partial == nil {
+		return
+	}
+	if i := slices.Index(d.missing, old.missing[0]); i >= 0 && d.receiver.Adopt(old.partial) {
+		d.missing[0], d.missing[i] = d.missing[i], d.missing[0]
+		d.partial, old.partial = old.partial, nil
+	}
 }
 
 func (l *Log) receive(b Snapshot) (*prefix.Receiver, error) {
@@ -104,7 +120,7 @@ func (l *Log) WriteDownload(part FilePart, data []byte) error {
 	if err != nil {
 		d.partial = nil // it has removed its file
 	}
-	return l.prefixError(err)
+	return l.PrefixError(err)
 }
 
 func (d *download) write(data []byte) (err error) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // ErrNotPinned means that a FilePart is not within the files of a snapshot.
@@ -31,38 +32,52 @@ type OutgoingSnapshot struct {
 	Files *PinnedFiles
 }
 
-// PinSnapshot returns the oldest valid snapshot, with the prefix if that reaches it. The receiver's
-// log then starts where this one does. It is safe for concurrent use.
+// PinSnapshot returns the oldest valid snapshot, with the prefix if that reaches it and with the key
+// runs that it needs. The receiver's log then starts where this one does, and gives it all later
+// keys. It is safe for concurrent use.
 func (l *Log) PinSnapshot() (OutgoingSnapshot, error) {
 	b, err := l.oldestSnapshot()
 	if err != nil {
 		return OutgoingSnapshot{}, err
 	}
-	var files *PinnedFiles
-	// The clean point rises before segments are dropped, so the manifest is read second.
-	if m := l.prefix.Manifest(); m.Generation > 0 && m.CleanPoint >= b.NextOffset {
-		files = &PinnedFiles{store: l.prefix, pin: l.prefix.Pin()}
-		m = files.pin.Manifest()
-		b.Manifest, b.LogStart = m.AppendTo(nil), min(max(b.LogStart, m.Start), b.NextOffset)
+	// The clean point rises before segments are dropped, and the keys are durable before their
+	// snapshot, so the manifest is read second.
+	if !b.reachedBy(l.prefix.Manifest()) && b.KeysNeeded == 0 {
+		b = b.asReceived()
+		return OutgoingSnapshot{Snapshot: b.toRaft(), LogStart: b.LogStart}, nil
 	}
-	b = b.asReceived()
-	return OutgoingSnapshot{Snapshot: b.toRaft(), LogStart: b.LogStart, Files: files}, nil
+	pin := l.prefix.PinPart(func(m prefix.Manifest) prefix.Manifest {
+		if !b.reachedBy(m) {
+			m = prefix.Manifest{Generation: m.Generation, KeysEnd: m.KeysEnd, Runs: m.Runs}
+		}
+		return m.KeysBelow(min(b.KeysNeeded, m.KeysEnd))
+	})
+	m := pin.Manifest()
+	if err := b.checkKeys(m.KeysEnd); err != nil {
+		pin.Release()
+		return OutgoingSnapshot{}, &seglog.CorruptionError{File: l.cfg.Dir, Detail: err.Error()}
+	}
+	b.Manifest, b.LogStart = m.AppendTo(nil), min(max(b.LogStart, coveredFrom(m, b.NextOffset)), b.NextOffset)
+	return OutgoingSnapshot{Snapshot: b.toRaft(), LogStart: b.LogStart, Files: &PinnedFiles{store: l.prefix, pin: pin}}, nil
 }
 
-// PinnedFiles keeps the prefix files of an OutgoingSnapshot on disk while cleaning replaces them. It
-// is safe for concurrent use.
+// reachedBy reports whether m has a prefix that ends at or above the snapshot.
+func (b Snapshot) reachedBy(m prefix.Manifest) bool {
+	return m.Compacted() && m.CleanPoint >= b.NextOffset
+}
+
+// PinnedFiles keeps the prefix files and key runs of an OutgoingSnapshot on disk while cleaning and
+// merges replace them. It is safe for concurrent use.
 type PinnedFiles struct {
 	store *prefix.Store
 	pin   *prefix.Pin
 }
 
 // Bytes returns the total size of the files.
-func (p *PinnedFiles) Bytes() int64 { return p.pin.Manifest().Bytes() }
+func (p *PinnedFiles) Bytes() int64 { return p.pin.Manifest().Bytes() + p.pin.Manifest().KeyBytes() }
 
-// Outdated reports whether the prefix has changed, so that the files may take extra space.
-func (p *PinnedFiles) Outdated() bool {
-	return p.store.Manifest().Generation != p.pin.Manifest().Generation
-}
+// Outdated reports whether a file has been replaced, and so takes extra space.
+func (p *PinnedFiles) Outdated() bool { return p.pin.Outdated() }
 
 // Read returns at most maxBytes from part on, unverified, and nothing at the end of the file.
 func (p *PinnedFiles) Read(part FilePart, maxBytes int) ([]byte, error) {
@@ -81,14 +96,14 @@ func (p *PinnedFiles) Read(part FilePart, maxBytes int) ([]byte, error) {
 // returns ErrNotPinned if the prefix no longer has the file, since a newer snapshot does without it.
 func (p *PinnedFiles) Verify(file [sha256.Size]byte) error {
 	f, err := p.find(FilePart{File: file})
-	if err != nil || !slices.Contains(p.store.Manifest().Files, f) {
+	if err != nil || !slices.Contains(p.store.Manifest().AllFiles(), f) {
 		return ErrNotPinned
 	}
 	return p.store.VerifyFile(f, nil)
 }
 
 func (p *PinnedFiles) find(part FilePart) (prefix.File, error) {
-	for _, f := range p.pin.Manifest().Files {
+	for _, f := range p.pin.Manifest().AllFiles() {
 		if f.SHA256 == part.File && 0 <= part.Position && part.Position <= f.Bytes {
 			return f, nil
 		}

@@ -81,8 +81,14 @@ type Snapshot struct {
 	LogStart, NextOffset batch.Offset
 	// Compaction needs cluster version 2 unless it is the zero value.
 	Compaction Compaction
-	// Manifest is the encoded manifest of the sender's compacted prefix, if it has one. It is set
-	// only in a MsgSnap: on disk the manifest is a file of its own.
+	// Keys is a partition's encoded state for idempotency keys, if it has any. It needs cluster
+	// version 2.
+	Keys []byte
+	// KeysNeeded is the offset below which the manifest's key runs must hold all keys (invariant 18).
+	// It is at most NextOffset, and 0 if no key counts or Keys is empty.
+	KeysNeeded batch.Offset
+	// Manifest is the encoded manifest of the sender's compacted prefix and key runs, if the snapshot
+	// needs them. It is set only in a MsgSnap: on disk the manifest is a file of its own.
 	Manifest []byte
 	// Body is the canonical encoding of the state machine: a partition's producer state, or the
 	// cluster metadata.
@@ -106,6 +112,9 @@ func (b Snapshot) validate() error {
 	}
 	if c := b.Compaction; min(c.Floor, c.Mark, c.Target) < 0 {
 		return fmt.Errorf("invalid floor %d, mark %d or target %d", c.Floor, c.Mark, c.Target)
+	}
+	if b.KeysNeeded < 0 || b.KeysNeeded > b.NextOffset || b.KeysNeeded > 0 && len(b.Keys) == 0 {
+		return fmt.Errorf("invalid need for keys below offset %d, with %d bytes of key state", b.KeysNeeded, len(b.Keys))
 	}
 	if len(b.Members.Voters) == 0 {
 		return errors.New("no voters")
@@ -177,7 +186,7 @@ func snapshotCRC(b []byte) uint32 {
 	return crc32.Update(crc32.Update(0, castagnoli, b[:12]), castagnoli, b[16:])
 }
 
-// DecodeSnapshot decodes the output of AppendTo. The body and manifest alias b. path is used only
+// DecodeSnapshot decodes the output of AppendTo. The byte slices alias b. path is used only
 // in the errors, which are *SnapshotCorruptionError and *NewerFormatError.
 func DecodeSnapshot(path string, b []byte) (Snapshot, error) {
 	be := binary.BigEndian

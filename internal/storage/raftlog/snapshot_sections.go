@@ -14,6 +14,7 @@ import (
 const (
 	sectionCompaction = 1 // floor, mark, target, mark time: four i64
 	sectionManifest   = 2 // only in a MsgSnap
+	sectionKeys       = 3 // keys needed i64, then at least one byte of key state
 
 	sectionHeaderBytes = 6
 	compactionBytes    = 32
@@ -59,6 +60,9 @@ func (b Snapshot) sections() (list []section) {
 	}
 	if len(b.Manifest) > 0 {
 		list = append(list, section{sectionManifest, b.Manifest})
+	}
+	if len(b.Keys) > 0 {
+		list = append(list, section{sectionKeys, append(binary.BigEndian.AppendUint64(nil, uint64(b.KeysNeeded)), b.Keys...)})
 	}
 	return list
 }
@@ -107,6 +111,11 @@ func (b *Snapshot) readSection(s section) (err error) {
 		b.Compaction, err = ParseCompaction(s.data)
 	case sectionManifest:
 		b.Manifest = s.data
+	case sectionKeys:
+		if len(s.data) < 8 {
+			return fmt.Errorf("key section has only %d bytes", len(s.data))
+		}
+		b.KeysNeeded, b.Keys = batch.Offset(binary.BigEndian.Uint64(s.data)), s.data[8:]
 	default:
 		return &newerError{fmt.Sprintf("snapshot has the unknown section %d", s.tag)}
 	}

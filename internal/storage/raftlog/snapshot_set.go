@@ -135,6 +135,9 @@ func (l *Log) AddSnapshot(b Snapshot) error {
 	}
 	invariant.Check(b.matchesSegment(segments[at]), "snapshot of group %d at index %d, term %d, next offset %d does not match segment %+v",
 		l.group, b.Index, b.Term, b.NextOffset, segments[at])
+	if err := b.checkKeys(l.prefix.Manifest().KeysEnd); err != nil {
+		return fmt.Errorf("add snapshot of group %d: %w", l.group, err)
+	}
 	b.LogStart = max(b.LogStart, min(l.snapshots.minLogStart, b.NextOffset))
 	if err := l.writeSnapshot(b); err != nil {
 		return err

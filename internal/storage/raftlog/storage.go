@@ -38,7 +38,7 @@ type Config struct {
 	// SegmentBytes and SegmentEntries limit a segment; 0 selects the seglog default.
 	SegmentBytes   int64
 	SegmentEntries int
-	// Gate, if set, admits the writes of batches.
+	// Gate, if set, admits the writes of batches, their keys, received files and merged key runs.
 	Gate Gate
 }
 
@@ -201,7 +201,7 @@ func (l *Log) checkOpened(recorded GroupState) error {
 	}
 	return validateGroup(l.cfg.Dir, l.snap, recorded, logSummary{
 		segments: l.segments.Segments(), last: last, term: term, logStart: l.logStart,
-		cleanPoint: l.prefix.Manifest().CleanPoint,
+		cleanPoint: l.prefix.Manifest().CleanPoint, keysEnd: l.prefix.Manifest().KeysEnd,
 	})
 }
 
@@ -213,6 +213,8 @@ type logSummary struct {
 	logStart batch.Offset
 	// cleanPoint is where the compacted prefix ends, or 0.
 	cleanPoint batch.Offset
+	// keysEnd is the offset below which the key runs hold all keys.
+	keysEnd batch.Offset
 }
 
 // validateGroup checks that an intact snapshot, intact segments and the recorded state are
@@ -221,7 +223,7 @@ func validateGroup(dir string, snap Snapshot, recorded GroupState, f logSummary)
 	corruptf := func(format string, args ...any) error {
 		return &seglog.CorruptionError{File: dir, Detail: fmt.Sprintf(format, args...)}
 	}
-	switch {
+	switch missingKeys := snap.checkKeys(f.keysEnd); {
 	case !slices.ContainsFunc(f.segments, snap.matchesSegment):
 		return &SnapshotCorruptionError{Path: snapshotPath(dir, snap.Index), Detail: fmt.Sprintf(
 			"no segment starts after entry %d of term %d at offset %d", snap.Index, snap.Term, snap.NextOffset)}
@@ -231,6 +233,8 @@ func validateGroup(dir string, snap Snapshot, recorded GroupState, f logSummary)
 	case f.segments[0].FirstOffset > max(f.logStart, f.cleanPoint):
 		return corruptf("first segment starts at offset %d, but the log start offset is %d: segments are missing",
 			f.segments[0].FirstOffset, f.logStart)
+	case missingKeys != nil:
+		return corruptf("%v", missingKeys)
 	case recorded.Commit > f.last:
 		return corruptf("log ends at index %d, but %d is recorded as committed", f.last, recorded.Commit)
 	case recorded.Term >= math.MaxInt32:
@@ -251,8 +255,8 @@ func (b Snapshot) matchesSegment(s seglog.SegmentInfo) bool {
 // ReleaseSnapshotBody.
 func (l *Log) LoadedSnapshot() Snapshot { return l.snap }
 
-// ReleaseSnapshotBody frees the Body and Manifest of LoadedSnapshot, which are nil from then on.
-func (l *Log) ReleaseSnapshotBody() { l.snap.Body, l.snap.Manifest = nil, nil }
+// ReleaseSnapshotBody frees the Body, Keys and Manifest of LoadedSnapshot, which are nil from then on.
+func (l *Log) ReleaseSnapshotBody() { l.snap.Body, l.snap.Keys, l.snap.Manifest = nil, nil, nil }
 
 // Segments returns the segment log for reading, which is safe concurrently with the appender.
 func (l *Log) Segments() *seglog.Log { return l.segments }

@@ -132,7 +132,8 @@ func parseFrame(b []byte) (frame, error) {
 func (k Kind) isEntry() bool {
 	switch k {
 	case KindEmpty, KindConfChange, KindConfChangeV2, KindRules, KindClock, KindExpire, KindEvict, KindLogStart,
-		KindRaiseWatermarks, KindChecksum, KindLeaderChange, KindCompact, KindCommand:
+		KindRaiseWatermarks, KindChecksum, KindLeaderChange, KindCompact, KindKeySettings, KindKeys, KindDuplicates,
+		KindCommand:
 		return true
 	}
 	return false
@@ -153,7 +154,7 @@ func parseEntry(b []byte, at logPosition) (Entry, batch.Header, error) {
 		e, err := parseFrameEntry(b, at)
 		return e, batch.Header{}, err
 	}
-	h, err := batch.CheckStored(b)
+	h, err := batch.CheckCompacted(b) // (L14)
 	switch {
 	case err != nil:
 		return Entry{}, h, invalidEntryError(err.Error())

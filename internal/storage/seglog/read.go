@@ -446,7 +446,7 @@ func (r Range) readInto(b []byte) (complete int, err error) {
 func (r Range) check(b []byte) (complete int, err error) {
 	offset := r.first
 	for at := 0; at < len(b); {
-		h, err := batch.CheckStored(b[at:])
+		h, err := batch.CheckCompacted(b[at:])
 		if err == nil && (h.BaseOffset != offset || h.Term != r.term) {
 			err = invalidEntryError(fmt.Sprintf("batch has offset %d, term %d", h.BaseOffset, h.Term))
 		}

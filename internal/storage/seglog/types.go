@@ -37,6 +37,9 @@ const (
 	KindChecksum        Kind = 22
 	KindLeaderChange    Kind = 23
 	KindCompact         Kind = 24
+	KindKeySettings     Kind = 25
+	KindKeys            Kind = 26 // the idempotency keys of the batch that follows; see (L14)
+	KindDuplicates      Kind = 27
 	KindCommand         Kind = 32 // metadata group only
 	kindHeader          Kind = 127
 )
