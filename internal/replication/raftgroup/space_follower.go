@@ -86,7 +86,8 @@ func (c *Core) mayTake(now time.Time, index seglog.Index, bytes int) bool {
 
 // admitAppend cuts a MsgApp before the first new batch that this follower has no space for. To
 // Raft that is a shorter message, so the follower acknowledges what it has and learns the commit
-// index.
+// index. Keys and duplicates frames count as batches. A keys frame is cut together with its batch: as
+// the last entry it would put off the roll that lets this follower delete its active segment.
 //
 // Until the leader has sent a note, the messages that continue after a refused entry are dropped
 // without a response. A rejection would make release 0.1.0 send the entry again and again; without
@@ -99,13 +100,16 @@ func (c *Core) admitAppend(now time.Time, m *pb.Message) bool {
 		return f.answered || f.needs(now, f.refused)
 	}
 	for i, e := range m.GetEntries() {
-		index, data := seglog.Index(e.GetIndex()), e.GetData()
-		if _, command := raftlog.DecodeCommand(data); command || len(data) == 0 || e.GetType() != pb.EntryNormal || index <= c.lastIndex {
+		index, data, kind := seglog.Index(e.GetIndex()), e.GetData(), raftlog.KindOf(e)
+		if kind != seglog.KindBatch && kind != seglog.KindKeys && kind != seglog.KindDuplicates || index <= c.lastIndex {
 			continue
 		}
 		if !full {
 			full = c.space.spend != nil && c.space.spend(len(data)) && c.diskFull()
 		} else if !c.mayTake(now, index, len(data)) {
+			if i > 0 && index-1 > c.lastIndex && raftlog.KindOf(m.GetEntries()[i-1]) == seglog.KindKeys {
+				i, index = i-1, index-1
+			}
 			f.refused, m.Entries = index, m.GetEntries()[:i]
 			return true
 		}

@@ -125,6 +125,7 @@ func (c *Core) validate(m *pb.Message) error {
 // validateEntries checks that the entries of a MsgApp are consecutive and can be written to a log.
 func validateEntries(m *pb.Message) error {
 	index, term, next := m.GetIndex(), m.GetLogTerm(), batch.Offset(-1)
+	mayHaveGaps := true // the entry before the message is unknown here; the state machine checks it
 	for _, e := range m.GetEntries() {
 		if e == nil || e.GetIndex() != index+1 || e.GetTerm() < term || e.GetTerm() > m.GetTerm() {
 			return fmt.Errorf("entry %d of term %d follows entry %d of term %d", e.GetIndex(), e.GetTerm(), index, term)
@@ -133,14 +134,16 @@ func validateEntries(m *pb.Message) error {
 			return err
 		}
 		index, term = e.GetIndex(), e.GetTerm()
-		data := e.GetData()
-		if _, isCommand := raftlog.DecodeCommand(data); isCommand || len(data) == 0 || e.GetType() != pb.EntryNormal {
+		data, kind, behindKeys := e.GetData(), raftlog.KindOf(e), mayHaveGaps
+		if mayHaveGaps = kind == seglog.KindKeys; kind != seglog.KindBatch {
 			continue
 		}
 		h, ok := batch.ParseHeader(data)
 		switch {
 		case !ok || h.Size != len(data) || h.BaseOffset < 0 || h.LastOffsetDelta < 0 || uint64(h.Term) != term:
 			return fmt.Errorf("entry %d is neither a command nor a batch of its term", index)
+		case h.Count < 1 || h.Count-1 > h.LastOffsetDelta || h.HasGaps() && !behindKeys:
+			return fmt.Errorf("entry %d has %d records for the offsets %d to %d", index, h.Count, h.BaseOffset, h.LastOffset())
 		case next >= 0 && h.BaseOffset != next:
 			return fmt.Errorf("entry %d has offset %d, but the previous batch ends at %d", index, h.BaseOffset, next)
 		}

@@ -51,7 +51,7 @@ func TestNewerFormatIsNotCorruption(t *testing.T) {
 	for _, at := range []int{9, manifestHeaderSize + manifestFixedSize} { // version, file type
 		disk := threeFiles(t)
 		edit(t, disk, ManifestName, func(b []byte) []byte {
-			b[at]++
+			b[at] += 2
 			return be.AppendUint32(b[:len(b)-4], checksum(b[:len(b)-4]))
 		})
 		_, openErr := Open(configOn(t, disk, disk), nil)

@@ -77,6 +77,9 @@ func toLog(e *pb.Entry) seglog.Entry {
 	return entry
 }
 
+// KindOf returns the kind of an entry that has passed CheckEntry.
+func KindOf(e *pb.Entry) seglog.Kind { return toLog(e).Kind }
+
 // CheckEntry returns an error if the Writer would panic on storing e, received from another
 // replica, after an entry of term previous. The caller must check the index, and a batch's offset
 // and checksum.

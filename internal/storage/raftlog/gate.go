@@ -32,7 +32,11 @@ func (l *Log) appendGated(entries []seglog.Entry) error {
 	}
 	gate := l.cfg.Gate
 	if gate == nil || bytes == 0 {
-		return l.segments.Append(entries)
+		err := l.segments.Append(entries)
+		if err == nil && gate != nil {
+			l.gate.parked.Store(false) // a roll behind the batches may have hit the full disk
+		}
+		return err
 	}
 	if !gate.BeginWrite(bytes) {
 		l.gate.parked.Store(true)

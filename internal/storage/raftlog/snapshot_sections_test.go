@@ -47,7 +47,7 @@ func TestInvalidSectionsAreRejected(t *testing.T) {
 			t.Errorf("%s: err = %v, want a *SnapshotCorruptionError", name, decode(change))
 		}
 	}
-	err := decode(func(b []byte) { b[second+1] = 3 })
+	err := decode(func(b []byte) { b[second+1] = 4 })
 	if _, ok := errors.AsType[*NewerFormatError](err); !ok {
 		t.Errorf("unknown tag: err = %v, want a *NewerFormatError", err)
 	}

@@ -157,6 +157,7 @@ func (w *Writer) Submit(m *pb.Message) {
 }
 
 // Roll starts a new segment after everything submitted so far, unless one already starts there.
+// Behind a keys frame, the segment starts one entry later.
 func (w *Writer) Roll() { w.queue(nil) }
 
 func (w *Writer) queue(m *pb.Message) {

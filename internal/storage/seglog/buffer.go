@@ -36,7 +36,7 @@ func (l *Log) Buffers(entries []Entry) bool {
 			size += frameHeaderSize
 		}
 	}
-	return !l.appender.dirtyTail && l.appender.next == nil && s.buffered.takes(s.tail.position, size) &&
+	return !l.appender.dirtyTail && l.appender.next == nil && !l.appender.rollPutOff && s.buffered.takes(s.tail.position, size) &&
 		s.tail.entries+len(entries) <= l.cfg.SegmentEntries && s.tail.position+size <= l.maxSegmentBytes()
 }
 

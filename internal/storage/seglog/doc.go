@@ -41,6 +41,10 @@
 //	(L13) Appends stay in memory only within disk space that is reserved for them, and are written
 //	      before anything else changes the file. A failure to write them counts as a failed fsync
 //	      (buffer.go).
+//	(L14) No roll begins a segment directly behind a keys frame, so no snapshot separates the frame
+//	      from its batch. The segment may exceed its limits by that batch. Such a batch may have
+//	      gaps: fewer records than offsets. Reads accept gaps anywhere, since they may start behind
+//	      the frame, and the checksum covers the record count.
 //
 // The appender assumes (L1) and (L2) for stored data and checks them for new entries. Open verifies
 // (L1) to (L4) for everything from OpenOptions.From on. Every read verifies what it returns,

@@ -42,6 +42,7 @@ type Log struct {
 type appender struct {
 	next       *segment // the segment that a failed roll was creating
 	dirtyTail  bool     // a failed write may have left bytes after the tail
+	rollPutOff bool     // Roll was called directly behind a keys frame (L14)
 	onRollStep func()   // see OnRollStep; may be nil
 
 	// State of an unfinished Reset.
@@ -96,7 +97,7 @@ func (l *Log) Append(entries []Entry) error {
 	}
 	staged := l.stage(entries)
 	defer func() { clear(a.bufs[:cap(a.bufs)]) }() // the batches belong to the caller
-	for len(entries) > 0 {
+	for len(entries) > 0 || a.rollPutOff && l.active().mayEnd() {
 		n := l.entriesThatFit(staged[:len(entries)])
 		err := error(nil)
 		if n == 0 {
@@ -184,20 +185,31 @@ func (l *Log) SetSegmentBytes(bytes int64) { l.segmentBytes.Store(bytes) }
 func (l *Log) maxSegmentBytes() int64 { return cmp.Or(l.segmentBytes.Load(), l.cfg.SegmentBytes) }
 
 // entriesThatFit returns how many of the entries fit into the active segment. Any one entry fits
-// into an empty segment. None fits after a failed roll, because the new segment is already named
-// after the next index, even if the caller retries with a smaller entry.
+// into an empty segment or behind a keys frame, and a keys frame goes to the segment of the entry
+// after it if that is known (L14). None fits after a failed roll, because the new segment is already
+// named after the next index, even if the caller retries with a smaller entry.
 func (l *Log) entriesThatFit(staged []record) int {
 	if l.appender.next != nil {
 		return 0
 	}
-	t, maxBytes := l.active().tail, l.maxSegmentBytes()
+	s, maxBytes := l.active(), l.maxSegmentBytes()
+	t, mayEnd, end := s.tail, s.mayEnd(), -1
 	for i, r := range staged {
-		t.position += int64(r.length)
-		if t.entries+i >= l.cfg.SegmentEntries || t.position > maxBytes && t.entries+i > 0 {
-			return i
+		if mayEnd {
+			end = i
 		}
+		t.position += int64(r.length)
+		if end >= 0 && (t.entries+i >= l.cfg.SegmentEntries || t.position > maxBytes || l.appender.rollPutOff) {
+			return end
+		}
+		mayEnd = r.kind != KindKeys
 	}
 	return len(staged)
+}
+
+// mayEnd reports whether the next entry may begin a new segment after the active segment s.
+func (s *segment) mayEnd() bool {
+	return s.tail.entries > 0 && s.records[s.tail.entries-1].kind != KindKeys
 }
 
 // write writes entries that fit into the active segment and publishes them to readers. next is the
@@ -293,10 +305,17 @@ func (l *Log) syncAndIndex(s *segment) (err error) {
 // Roll seals the active segment, which makes all entries durable, and starts a new one; End then
 // returns its first index. Roll does nothing if the active segment is empty. After an error other
 // than ErrSync it may be retried; the log stays usable, and the next Append rolls first.
+//
+// If the last entry is a keys frame, Roll makes nothing durable, and Append rolls once it has written
+// the next entry (L14).
 func (l *Log) Roll() error {
 	err := l.failure()
-	if err == nil && l.active().tail.entries > 0 {
+	switch s := l.active(); {
+	case err != nil:
+	case s.mayEnd():
 		err = l.failSync(l.roll())
+	case s.tail.entries > 0:
+		l.appender.rollPutOff = true
 	}
 	if err != nil {
 		return fmt.Errorf("roll log %s: %w", l.cfg.Dir, err)
@@ -328,7 +347,7 @@ func (l *Log) roll() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.segments = append(l.segments, a.next)
-	old.records, a.next = nil, nil
+	old.records, a.next, a.rollPutOff = nil, nil, false
 	return nil
 }
 

@@ -223,12 +223,13 @@ func (s *segment) headerAt(r record, i Index) (batch.Header, error) {
 	return h, s.withPosition(int64(r.position), r.checkHeader(b, i))
 }
 
-// Range is a run of adjacent batches in one segment. It is valid until the log is closed or the
+// Range is a run of consecutive batches in one segment. It is valid until the log is closed or the
 // segment is removed.
 type Range struct {
 	segment  *segment
 	Position int64 // in bytes
-	Length   int   // in bytes
+	Length   int   // of the batches, in bytes
+	skipped  int   // bytes of the frames between the batches (read_frames.go)
 	first    batch.Offset
 	next     batch.Offset // offset after the last batch
 	term     batch.Term   // shared by all batches, since the term increases only at a frame
@@ -244,9 +245,9 @@ type request struct {
 
 // Locate appends to dst the ranges of consecutive batches, starting with the batch that holds
 // offset from. It stops before a batch that reaches limit or would exceed maxBytes in total; with
-// minOne, the first batch may exceed maxBytes. A frame or segment boundary starts a new range.
-// Locate finds nothing at or after limit or the end of the log, and returns ErrOutOfRange if from
-// is below FirstOffset.
+// minOne, the first batch may exceed maxBytes. A segment boundary starts a new range, and so does
+// a frame, except between small batches with idempotency keys. Locate finds nothing at or after limit
+// or the end of the log, and returns ErrOutOfRange if from is below FirstOffset.
 func (l *Log) Locate(from, limit batch.Offset, maxBytes int, minOne bool, dst []Range) ([]Range, error) {
 	ranges := dst
 	err := l.retryRead(func() (err error) {
@@ -324,6 +325,7 @@ type collector struct {
 	ranges []Range
 	bytes  int // total size of ranges
 	full   bool
+	keyed  bool // a frame of idempotency keys has followed the last batch
 }
 
 // addSegment adds the batches of segment k, starting at record n. Each record is added once the
@@ -366,6 +368,7 @@ func (c *collector) add(s *segment, r record, next batch.Offset) error {
 			r.kind, r.offset, next, c.from))
 	}
 	if !isBatch {
+		c.keyed = c.keyed || r.kind == KindKeys || r.kind == KindDuplicates
 		return nil
 	}
 	if next > c.limit || c.bytes+int(r.length) > c.maxBytes && (!isFirst || !c.minOne) {
@@ -373,19 +376,27 @@ func (c *collector) add(s *segment, r record, next batch.Offset) error {
 		return nil
 	}
 	c.bytes += int(r.length)
-	if !isFirst {
-		p := &c.ranges[len(c.ranges)-1]
-		if p.segment == s && p.Position+int64(p.Length) == int64(r.position) {
-			p.Length += int(r.length)
-			p.next = next
-			return nil
-		}
+	keyed := c.keyed
+	if c.keyed = false; !isFirst && c.ranges[len(c.ranges)-1].extend(s, r, next, keyed) {
+		return nil
 	}
 	c.ranges = append(c.ranges, Range{
 		segment: s, Position: int64(r.position), Length: int(r.length), first: r.offset, next: next, term: r.term,
 		request: c.request,
 	})
 	return nil
+}
+
+// extend adds the batch of record b in segment s to the range if it can, and reports whether it did.
+// keyed means that a frame of idempotency keys precedes the batch.
+func (r *Range) extend(s *segment, b record, next batch.Offset, keyed bool) bool {
+	gap := int64(b.position) - r.Position - int64(r.Length+r.skipped)
+	plain := gap == 0 && r.skipped == 0
+	if r.segment != s || !plain && !r.maySkipTo(b, gap, keyed) {
+		return false
+	}
+	r.Length, r.skipped, r.next = r.Length+int(b.length), r.skipped+int(gap), next
+	return true
 }
 
 // Read appends to dst the batches in ranges, which must come from one Locate. Each batch is
@@ -436,6 +447,9 @@ func (l *Log) read(dst []byte, ranges []Range) ([]byte, error) {
 // readInto reads the range into b, which has its length, and returns the length of the valid
 // prefix.
 func (r Range) readInto(b []byte) (complete int, err error) {
+	if r.skipped > 0 {
+		return r.readAroundFrames(b)
+	}
 	n, err := r.segment.readPrefix(b, r.Position)
 	complete, bad := r.check(b[:n])
 	return complete, cmp.Or(err, bad)
@@ -446,20 +460,32 @@ func (r Range) readInto(b []byte) (complete int, err error) {
 func (r Range) check(b []byte) (complete int, err error) {
 	offset := r.first
 	for at := 0; at < len(b); {
-		h, err := batch.CheckCompacted(b[at:])
-		if err == nil && (h.BaseOffset != offset || h.Term != r.term) {
-			err = invalidEntryError(fmt.Sprintf("batch has offset %d, term %d", h.BaseOffset, h.Term))
-		}
+		h, err := r.checkBatch(b, at, offset)
 		if err != nil {
-			return at, r.segment.corruptionAt(r.Position+int64(at), fmt.Sprintf(
-				"expected the indexed batch at offset %d, term %d: %v", offset, r.term, err))
+			return at, err
 		}
 		at += h.Size
 		offset = h.NextOffset()
 	}
 	if offset != r.next {
-		return 0, r.segment.corruptionAt(r.Position, fmt.Sprintf(
-			"batches end at offset %d, index has %d", offset, r.next))
+		return 0, r.wrongEnd(offset)
 	}
 	return len(b), nil
+}
+
+// checkBatch verifies the batch at byte at of the range's stored bytes, which must have an offset.
+func (r Range) checkBatch(stored []byte, at int, offset batch.Offset) (batch.Header, error) {
+	h, err := batch.CheckCompacted(stored[at:]) // (L14)
+	if err == nil && (h.BaseOffset != offset || h.Term != r.term) {
+		err = invalidEntryError(fmt.Sprintf("batch has offset %d, term %d", h.BaseOffset, h.Term))
+	}
+	if err != nil {
+		return h, r.segment.corruptionAt(r.Position+int64(at), fmt.Sprintf(
+			"expected the indexed batch at offset %d, term %d: %v", offset, r.term, err))
+	}
+	return h, nil
+}
+
+func (r Range) wrongEnd(offset batch.Offset) error {
+	return r.segment.corruptionAt(r.Position, fmt.Sprintf("batches end at offset %d, index has %d", offset, r.next))
 }

@@ -80,7 +80,7 @@ func (l *Log) detachAll(fresh *segment) error {
 		err = errors.Join(err, s.close())
 		a.removed = append(a.removed, s.first)
 	}
-	l.dropped, a.next, a.dirtyTail, a.fresh = nil, nil, false, fresh
+	l.dropped, a.next, a.dirtyTail, a.rollPutOff, a.fresh = nil, nil, false, false, fresh
 	return err
 }
 

@@ -244,8 +244,8 @@ type Config struct {
 	FS       vfs.FS
 	Dir      string // must exist
 	Identity Identity
-	// SegmentBytes is the maximum segment size, exceeded only by a single larger entry. 0 means 1
-	// GiB. Positions are 32-bit, so the limit is 4 GiB - 1.
+	// SegmentBytes is the maximum segment size, exceeded only by a single larger entry or by the one
+	// behind a keys frame (L14). 0 means 1 GiB. Positions are 32-bit, so the limit is 4 GiB - 1.
 	SegmentBytes int64
 	// SegmentEntries is the maximum number of entries per segment. It limits the active segment's
 	// in-memory index (32 bytes per entry) and the scan at startup. 0 means 262,144.

@@ -42,11 +42,11 @@ func (f *Freshness) Covers(now time.Time, from batch.Offset) bool {
 // Offsets returns the offset of the range's first record and the offset after its last.
 func (r Range) Offsets() (first, next batch.Offset) { return r.first, r.next }
 
-// HeaderMatches reports whether the batch header at the start of the range agrees with the index.
-// If not, Read returns the details.
+// HeaderMatches reports whether the range may be used with Send and ReadAt: it includes no frames,
+// and the batch header at its start agrees with the index. If not, use Read.
 func (r Range) HeaderMatches() bool {
 	var header [batch.HeaderSize]byte
-	if readFull(r.segment.file, header[:], r.Position) != nil {
+	if r.skipped > 0 || readFull(r.segment.file, header[:], r.Position) != nil {
 		return false
 	}
 	h, ok := batch.ParseHeader(header[:])
