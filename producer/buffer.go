@@ -31,8 +31,9 @@ func (b *buffer) wake() {
 	}
 }
 
-// admit waits until s may be passed to franz-go, and assigns it a client and a deadline.
-func (p *Producer) admit(ctx context.Context, s *send) error {
+// admit waits until s may be passed to franz-go, and assigns it a client and a deadline. A zero
+// blockUntil stands for max.block.ms from now.
+func (p *Producer) admit(ctx context.Context, s *send, blockUntil time.Time) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -43,7 +44,10 @@ func (p *Producer) admit(ctx context.Context, s *send) error {
 			return err
 		}
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, p.config.MaxBlock, errMaxBlock)
+	if blockUntil.IsZero() {
+		blockUntil = time.Now().Add(p.config.MaxBlock)
+	}
+	ctx, cancel := context.WithDeadlineCause(ctx, blockUntil, errMaxBlock)
 	defer cancel()
 	if err := p.awaitTopic(ctx, s); err != nil {
 		return err

@@ -12,9 +12,19 @@
 //
 //   - [ErrNotStored]: the record is not in the log and never will be. Sending it again is safe.
 //   - [ErrInDoubt]: the record may be in the log, now or later. Sending it again can create a
-//     duplicate, because the broker deduplicates only the producer's own retries.
+//     duplicate, unless it has an idempotency key.
 //
 // A producer remains usable after any failure.
+//
+// # Idempotency keys
+//
+// On a OnceMQ topic with dedup.by=header, a record with an IdempotencyKey is stored once, however
+// often and by whichever producer it is sent within the topic's dedup.window.ms. Each partition has
+// its own keys, so every send must have the same Key and Partition, and the partition count must
+// stay the same. [Metadata] tells a duplicate where the protocol allows it.
+//
+// The send fails with [ErrKeyIgnored] on any other topic or broker. The producer reads the topic's
+// settings again every 5 seconds while it sends, and relies on none that are older than 15.
 //
 // # Order
 //

@@ -7,6 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
+	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
 )
 
 // The outcomes of a failed send. Its error matches exactly one of them with [errors.Is].
@@ -30,6 +31,10 @@ var (
 	// ErrAuthorization means that the ACLs do not let the user write to the topic. The outcome is
 	// [ErrInDoubt] if an earlier attempt may have stored the record.
 	ErrAuthorization = errors.New("not authorized")
+	// ErrKeyIgnored means that the record has an idempotency key, and that its topic does not exist,
+	// lacks dedup.by=header, or has settings that the user may not read. The outcome is
+	// [ErrNotStored].
+	ErrKeyIgnored = producerconfig.ErrKeyIgnored
 )
 
 // ConfigError is the error of [New] for a property that is missing, invalid, unsupported or in

@@ -131,6 +131,15 @@ func (l *ledger) notStored(partition partitionName, number uint64, err error) bo
 	return fenced || rejected
 }
 
+// storedIn reports whether a partition has acknowledged a batch since the record with the given
+// number entered the buffer.
+func (l *ledger) storedIn(partition partitionID, number uint64) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	a := l.byID[partition]
+	return a != nil && a.stored >= number
+}
+
 // beginRequest notes that a request with that many batches is about to be written.
 func (l *ledger) beginRequest(partitions []partitionID, batches int) {
 	l.mu.Lock()

@@ -414,7 +414,7 @@ func TestInvalidRecordsAreNotStored(t *testing.T) {
 	} {
 		stored, err := p.Send(t.Context(), r)
 		wantOutcome(t, err, ErrNotStored)
-		if !strings.Contains(err.Error(), want) || stored != (Metadata{r.Topic, -1, -1}) {
+		if !strings.Contains(err.Error(), want) || stored != (Metadata{Topic: r.Topic, Partition: -1, Offset: -1}) {
 			t.Errorf("Send() = %+v, %v, want %q", stored, err, want)
 		}
 	}

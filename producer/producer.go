@@ -36,16 +36,20 @@ type Producer struct {
 	clients []*client          // all that are open, including retired ones
 	topics  map[string]*topic
 	lookups map[string]*lookup
-	buffer  buffer
-	results results
-	hurry   hurry
+	// keyViews and keyLookups have only topics to which records with idempotency keys were sent.
+	keyViews   map[string]*keyView
+	keyLookups map[string]*keyLookup
+	buffer     buffer
+	results    results
+	hurry      hurry
 }
 
 // Option changes how [New] creates a producer.
 type Option producerconfig.Option
 
 // WithLogger sets the logger for warnings about the properties, such as idempotence being turned
-// off. The default is [slog.Default].
+// off, and about a changed partition count that moves idempotency keys. The default is
+// [slog.Default].
 func WithLogger(logger *slog.Logger) Option {
 	return Option(producerconfig.NewOption(func(o *producerconfig.Options) { o.Logger = logger }))
 }
@@ -56,7 +60,10 @@ var producers atomic.Int64
 // New returns a producer for Kafka's producer properties, which the package comment lists. It does
 // not connect to a broker until the first send. Invalid properties give a [*ConfigError].
 func New(properties map[string]string, options ...Option) (*Producer, error) {
-	p := &Producer{topics: make(map[string]*topic), lookups: make(map[string]*lookup)}
+	p := &Producer{
+		topics: make(map[string]*topic), lookups: make(map[string]*lookup),
+		keyViews: make(map[string]*keyView), keyLookups: make(map[string]*keyLookup),
+	}
 	p.options.Random = rand.Float64
 	for _, option := range options {
 		producerconfig.Option(option).Apply(&p.options)
@@ -64,9 +71,10 @@ func New(properties map[string]string, options ...Option) (*Producer, error) {
 	if p.options.Invalid != nil {
 		return nil, (*ConfigError)(p.options.Invalid)
 	}
+	p.options.Logger = cmp.Or(p.options.Logger, slog.Default())
 	if p.config = p.options.Config; p.config == nil {
 		var err error
-		if p.config, err = parse(properties, p.options.Security, cmp.Or(p.options.Logger, slog.Default())); err != nil {
+		if p.config, err = parse(properties, p.options.Security, p.options.Logger); err != nil {
 			return nil, err
 		}
 	}
@@ -157,12 +165,14 @@ type send struct {
 
 	number uint64 // see Producer.sent
 	topic  *topic
+	keys   *keyView // nil without an idempotency key, which is otherwise the last header
 	client *client
 	cohort *cohort
 
-	done     func(Metadata, error) // for SendAsync
-	finished chan struct{}         // for Send
-	failure  *SendError
+	done      func(Metadata, error) // for SendAsync
+	finished  chan struct{}         // for Send
+	failure   *SendError
+	duplicate bool
 }
 
 // sends holds zeroed sends, whose allocation would dominate the cost of a small record. The context
@@ -190,10 +200,22 @@ func (s *send) release() {
 
 // start passes a record to franz-go. After an error the record is not stored.
 func (p *Producer) start(ctx context.Context, r Record, done func(Metadata, error), finished chan struct{}) (*send, *SendError) {
-	s, err := newSend(p.config, r)
+	var (
+		s        *send
+		keys     *keyView
+		deadline time.Time // of max.block.ms, if a wait may have used some of it
+	)
+	err := r.check()
+	if err == nil && r.IdempotencyKey != "" {
+		deadline = time.Now().Add(p.config.MaxBlock)
+		keys, err = p.awaitKeys(ctx, r.Topic, deadline)
+	}
+	if err == nil {
+		s, err = newSend(p.config, r, keys)
+	}
 	if err == nil {
 		s.done, s.finished = done, finished
-		err = p.admit(ctx, s)
+		err = p.admit(ctx, s, deadline)
 	}
 	if err != nil {
 		return nil, newSendError(r.Topic, false, err)
@@ -209,9 +231,11 @@ func (p *Producer) result(s *send) (Metadata, error) {
 	case s.failure != nil:
 		return noMetadata(s.record.Topic), s.failure
 	case p.config.Acks == producerconfig.AcksNone:
-		return Metadata{s.record.Topic, s.record.Partition, unknown}, nil
+		return Metadata{Topic: s.record.Topic, Partition: s.record.Partition, Offset: unknown}, nil
 	}
-	return Metadata{s.record.Topic, s.record.Partition, s.record.Offset}, nil
+	return Metadata{Topic: s.record.Topic, Partition: s.record.Partition, Offset: max(s.record.Offset, unknown), Duplicate: s.duplicate}, nil
 }
 
-func noMetadata(topic string) Metadata { return Metadata{topic, unknown, unknown} }
+func noMetadata(topic string) Metadata {
+	return Metadata{Topic: topic, Partition: unknown, Offset: unknown}
+}

@@ -14,7 +14,8 @@ import (
 // Record is a record to send. The producer copies it, so the caller may reuse its slices as soon as
 // [Producer.Send] or [Producer.SendAsync] returns.
 type Record struct {
-	// Topic is required. The broker is asked to create it if it does not exist.
+	// Topic is required. The broker is asked to create it if it does not exist, unless the record
+	// has an IdempotencyKey.
 	Topic string
 	// Key selects the partition as in the Java client, also if it is empty. Records with a nil key
 	// fill batches for one partition at a time.
@@ -26,6 +27,11 @@ type Record struct {
 	Timestamp time.Time
 	// Partition, if not nil, overrides the choice by key, as in Partition: new(int32(3)).
 	Partition *int32
+	// IdempotencyKey, if not empty, names the operation that the record stands for. A partition
+	// stores only the first record with that key within the topic's dedup.window.ms. The key is sent
+	// as the last header, under the topic's dedup.header, and selects the partition if Key and
+	// Partition are nil. The send fails with [ErrKeyIgnored] unless the topic has dedup.by=header.
+	IdempotencyKey string
 }
 
 // Header is a record header. Keys may repeat, and the order is kept.
@@ -40,7 +46,13 @@ type Metadata struct {
 	Partition int32
 	// Offset is -1 after a success with acks=0, or if the broker has recognized a retry as stored but
 	// no longer knows where (DUPLICATE_SEQUENCE_NUMBER). Such a record must not be sent again.
+	//
+	// For a record that the broker has dropped as a duplicate, Offset is the original's, -1, or one
+	// that holds no record.
 	Offset int64
+	// Duplicate means that the record was not stored because its idempotency key already is. False
+	// proves nothing: the protocol does not tell duplicates in a batch that also has new records.
+	Duplicate bool
 }
 
 // unknown is a partition or offset that is not known.
@@ -54,18 +66,23 @@ var (
 	timestampMax = time.UnixMilli(producerconfig.TimestampMax)
 )
 
-// newSend validates r and copies it.
-func newSend(config *producerconfig.Config, r Record) (*send, error) {
+// check validates all but the size of r.
+func (r *Record) check() error {
 	switch {
 	case r.Topic == "":
-		return nil, errors.New("the record has no topic")
+		return errors.New("the record has no topic")
 	case len(r.Topic) > topicNameBytesMax:
-		return nil, fmt.Errorf("the topic name is longer than %d bytes: %w", topicNameBytesMax, kerr.InvalidTopicException)
+		return fmt.Errorf("the topic name is longer than %d bytes: %w", topicNameBytesMax, kerr.InvalidTopicException)
 	case r.Partition != nil && *r.Partition < 0:
-		return nil, fmt.Errorf("invalid partition %d: must be at least 0", *r.Partition)
+		return fmt.Errorf("invalid partition %d: must be at least 0", *r.Partition)
 	case !r.Timestamp.IsZero() && (r.Timestamp.Before(timestampMin) || r.Timestamp.After(timestampMax)):
-		return nil, fmt.Errorf("invalid timestamp %v: must be between the years 1678 and 2262", r.Timestamp)
+		return fmt.Errorf("invalid timestamp %v: must be between the years 1678 and 2262", r.Timestamp)
 	}
+	return nil
+}
+
+// newSend copies r and validates its size. keys is nil unless r has an idempotency key.
+func newSend(config *producerconfig.Config, r Record, keys *keyView) (*send, error) {
 	s := sends.Get().(*send)
 	s.partition, s.bytes = unknown, len(r.Key)+len(r.Value)
 	s.record = kgo.Record{Topic: r.Topic, Key: r.Key, Value: r.Value, Timestamp: r.Timestamp, Partition: unknown, Context: s.record.Context}
@@ -78,6 +95,10 @@ func newSend(config *producerconfig.Config, r Record) (*send, error) {
 			s.record.Headers[i] = kgo.RecordHeader(h)
 			s.bytes += len(h.Key) + len(h.Value)
 		}
+	}
+	if s.keys = keys; keys != nil {
+		s.record.Headers = append(s.record.Headers, kgo.RecordHeader{Key: keys.header, Value: []byte(r.IdempotencyKey)})
+		s.bytes += len(keys.header) + len(r.IdempotencyKey)
 	}
 	s.batchBytes = producerconfig.BatchBytes(&s.record)
 	if limit := config.RecordLimit(r.Topic); s.batchBytes > limit.BatchBytesMax() {

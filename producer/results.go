@@ -68,6 +68,8 @@ func (p *Producer) finish(r *kgo.Record, err error) {
 	defer p.mu.Unlock()
 	if err != nil {
 		p.fail(s, err)
+	} else {
+		s.duplicate = p.isDuplicate(s)
 	}
 	s.leaveCohort()
 	s.topic.batchBytes -= s.batchBytes
@@ -107,6 +109,7 @@ func (p *Producer) fail(s *send, err error) {
 	p.buffer.stopped = p.options.StopAtFailure
 	if isOneOf(err, clientEndingErrors) {
 		p.retire(s.client)
+		clear(p.keyViews) // the next client may find topics that were created again, without keys
 	}
 }
 

@@ -25,13 +25,17 @@ type scriptedBroker struct {
 	// logins counts the logins, each of which expires at once. They fail while refusing is set.
 	logins   atomic.Int32
 	refusing atomic.Bool
+	// keyed, if set, describes the topics further, and makes produce requests use topic IDs.
+	keyed atomic.Pointer[keyedTopic]
 }
 
 // attempt is a batch that waits for the test's response.
 type attempt struct {
 	kmsg.RecordBatch
-	conn    net.Conn
-	respond func(*kerr.Error) // nil stores the batch at its first sequence
+	conn      net.Conn
+	partition int32
+	respond   func(*kerr.Error) // nil stores the batch at its first sequence
+	storeAt   func(base int64)
 }
 
 func startScripted(t *testing.T) *scriptedBroker { return startScriptedTLS(t, nil) }
@@ -97,21 +101,29 @@ func (b *scriptedBroker) serve(conn net.Conn, producerID int64) {
 			continue
 		}
 		b.fill(request, response, producerID)
+		if topic := b.keyed.Load(); topic != nil {
+			topic.fill(request, response)
+		}
 		write()
 	}
 }
 
 func (b *scriptedBroker) queue(conn net.Conn, topic kmsg.ProduceRequestTopic, response *kmsg.ProduceResponse, write func()) {
-	a := attempt{conn: conn}
+	a := attempt{conn: conn, partition: topic.Partitions[0].Partition}
 	_ = a.ReadFrom(topic.Partitions[0].Records)
-	a.respond = func(err *kerr.Error) {
+	answer := func(code int16, base int64) {
 		partition := kmsg.NewProduceResponseTopicPartition()
-		partition.BaseOffset = int64(a.FirstSequence)
-		if err != nil {
-			partition.ErrorCode, partition.BaseOffset = err.Code, -1
-		}
-		response.Topics = []kmsg.ProduceResponseTopic{{Topic: topic.Topic, Partitions: []kmsg.ProduceResponseTopicPartition{partition}}}
+		partition.Partition, partition.ErrorCode, partition.BaseOffset = a.partition, code, base
+		response.Topics = []kmsg.ProduceResponseTopic{{Topic: topic.Topic, TopicID: topic.TopicID, Partitions: []kmsg.ProduceResponseTopicPartition{partition}}}
 		write()
+	}
+	a.storeAt = func(base int64) { answer(0, base) }
+	a.respond = func(err *kerr.Error) {
+		if err != nil {
+			answer(err.Code, -1)
+			return
+		}
+		answer(0, int64(a.FirstSequence))
 	}
 	b.attempts <- a
 }

@@ -79,24 +79,33 @@ type lookup struct {
 // awaitTopic sets s.topic, and first waits until the topic exists. A record that waited in franz-go
 // instead could not be withdrawn. p.mu must be held.
 func (p *Producer) awaitTopic(ctx context.Context, s *send) error {
-	const obstacle = "the topic's metadata"
+	name := s.record.Topic
+	if p.topics[name] == nil {
+		if err := p.retryLookup(ctx, name, "the topic's metadata", func() (*lookup, error) { return p.startLookup(name) }); err != nil {
+			return err
+		}
+	}
+	s.topic = p.topics[name]
+	return nil
+}
+
+// retryLookup waits for the lookups that start returns, until one succeeds or fails for good.
+// obstacle names their subject. p.mu must be held.
+func (p *Producer) retryLookup(ctx context.Context, name, obstacle string, start func() (*lookup, error)) error {
 	var problem error
 	for failures := 1; ; failures++ {
-		if s.topic = p.topics[s.record.Topic]; s.topic != nil {
-			return nil
-		}
-		l, err := p.startLookup(s.record.Topic)
+		l, err := start()
 		if err != nil {
 			return err
 		}
 		if !p.block(ctx, l.done) {
 			return p.blockError(ctx, obstacle, problem)
 		}
-		if l.err == nil {
-			continue
+		if l.err == nil || errors.Is(l.err, ErrKeyIgnored) {
+			return l.err
 		}
 		if kafkaErr, ok := errors.AsType[*kerr.Error](l.err); ok && !kafkaErr.Retriable || isRefusal(l.err) {
-			return p.explainSecurity(s.record.Topic, l.err)
+			return p.explainSecurity(name, l.err)
 		}
 		problem = l.err
 		pause, cancel := context.WithTimeout(ctx, max(p.backoff(failures), lookupPauseMin))
@@ -132,62 +141,77 @@ func (p *Producer) startLookup(name string) (*lookup, error) {
 	p.background.Go(func() {
 		defer close(l.done)
 		var t *topic
-		if l.err = p.checkTopic(c.kafka, name); l.err == nil {
+		if _, l.err = p.topicMetadata(c.kafka, name, true); l.err == nil {
 			t = newTopic(p.config, topicBytesMax(p.closing, c.kafka, name, max(producerconfig.DefaultTopicBytes, p.config.BatchBytes)))
 		}
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		delete(p.lookups, name)
-		if t != nil {
+		if t != nil && p.topics[name] == nil { // records may already count in an earlier lookup's topic
 			p.topics[name] = t
 		}
 	})
 	return l, nil
 }
 
-// checkTopic asks for a topic's metadata, and for its creation if it does not exist.
-func (p *Producer) checkTopic(client *kgo.Client, name string) error {
+// topicMetadata asks for a topic's metadata, and with create for its creation if it does not exist.
+func (p *Producer) topicMetadata(client *kgo.Client, name string, create bool) (*kmsg.MetadataResponseTopic, error) {
 	request := kmsg.NewPtrMetadataRequest()
-	request.AllowAutoTopicCreation = true
+	request.AllowAutoTopicCreation = create
 	request.Topics = []kmsg.MetadataRequestTopic{{Topic: &name}}
 	response, err := request.RequestWith(p.closing, client)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if len(response.Topics) != 1 {
-		return fmt.Errorf("the broker returned metadata for %d topics instead of 1", len(response.Topics))
+		return nil, fmt.Errorf("the broker returned metadata for %d topics instead of 1", len(response.Topics))
 	}
-	if err := kerr.ErrorForCode(response.Topics[0].ErrorCode); err != nil {
-		return err
+	topic := &response.Topics[0]
+	if err := kerr.ErrorForCode(topic.ErrorCode); err != nil {
+		return nil, err
 	}
-	if id := response.Topics[0].TopicID; id != [16]byte{} {
-		p.topicNames.Store(id, name)
+	if topic.TopicID != [16]byte{} {
+		p.topicNames.Store(topic.TopicID, name)
 	}
-	return nil
+	return topic, nil
 }
 
-// describeTimeout limits the wait for a topic's settings, which the producer can do without.
+// describeTimeout limits the wait for max.message.bytes, which the producer can do without.
 const describeTimeout = 10 * time.Second
 
 // topicBytesMax returns a topic's max.message.bytes, or fallback if the broker does not tell it.
 func topicBytesMax(ctx context.Context, client *kgo.Client, name string, fallback int) int {
 	const setting = "max.message.bytes"
-	ctx, cancel := context.WithTimeout(ctx, describeTimeout)
+	settings, _ := describeTopic(ctx, client, name, describeTimeout, setting) // empty after an error
+	if n, err := strconv.Atoi(settings[setting]); err == nil && n >= 0 {
+		return n
+	}
+	return fallback
+}
+
+// describeTopic returns those of the named settings that a topic has.
+func describeTopic(ctx context.Context, client *kgo.Client, name string, timeout time.Duration, names ...string) (map[string]string, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	request := kmsg.NewPtrDescribeConfigsRequest()
 	request.Resources = []kmsg.DescribeConfigsRequestResource{
-		{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: name, ConfigNames: []string{setting}},
+		{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: name, ConfigNames: names},
 	}
 	response, err := request.RequestWith(ctx, client)
-	if err != nil || len(response.Resources) != 1 {
-		return fallback
+	if err != nil {
+		return nil, err
 	}
+	if len(response.Resources) != 1 {
+		return nil, fmt.Errorf("the broker returned the settings of %d topics instead of 1", len(response.Resources))
+	}
+	if err := kerr.ErrorForCode(response.Resources[0].ErrorCode); err != nil {
+		return nil, err
+	}
+	settings := make(map[string]string)
 	for _, config := range response.Resources[0].Configs {
-		if config.Name == setting && config.Value != nil {
-			if n, err := strconv.Atoi(*config.Value); err == nil && n >= 0 {
-				return n
-			}
+		if config.Value != nil {
+			settings[config.Name] = *config.Value
 		}
 	}
-	return fallback
+	return settings, nil
 }

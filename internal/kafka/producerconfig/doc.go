@@ -1,5 +1,6 @@
 // Package producerconfig holds what package producer and `oncemq produce` share: Kafka's producer
-// properties, the rules across them and the size of a record in a request.
+// properties, the rules across them, the size of a record in a request, and which topics take
+// idempotency keys.
 //
 // Invariants:
 //

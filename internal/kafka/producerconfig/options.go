@@ -34,6 +34,9 @@ type Options struct {
 	// OnResponse, if not nil, gets the broker's error for each batch, or nil if it was stored. Calls
 	// for different brokers are concurrent.
 	OnResponse func(*kerr.Error)
+	// OnResize, if not nil, replaces the warning that a topic with idempotency keys has a new
+	// partition count.
+	OnResize func(partitions int)
 }
 
 // Option is the type behind producer.Option, to which it converts. The zero value changes nothing.

@@ -1,0 +1,53 @@
+package producerconfig
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
+)
+
+// The topic settings that say whether, and under which name, a topic reads idempotency keys.
+const (
+	DedupBy     = "dedup.by"
+	DedupHeader = "dedup.header"
+)
+
+// ErrKeyIgnored is the cause of a send whose topic would ignore its idempotency key, or may.
+var ErrKeyIgnored = errors.New("cannot use idempotency keys")
+
+// KeyHeader returns the name of the header that holds a topic's idempotency keys. by and header are
+// the topic's DedupBy and DedupHeader, or empty if it has none. The error wraps ErrKeyIgnored.
+func KeyHeader(topic, by, header string) (string, error) {
+	switch {
+	case by == "header" && header != "":
+		return header, nil
+	case by == "" || by == "header":
+		return "", fmt.Errorf("%w: the broker does not support them; Apache Kafka and OnceMQ 0.1 would store duplicates", ErrKeyIgnored)
+	case by == "none":
+		return "", fmt.Errorf("%w: the topic has dedup.by=none and would store duplicates; "+
+			"run `oncemq topic alter %s --config dedup.by=header`", ErrKeyIgnored, topic)
+	}
+	return "", fmt.Errorf("%w: the topic has dedup.by=%s and would ignore them; they need dedup.by=header", ErrKeyIgnored, by)
+}
+
+// KeysDenied returns the error for a principal whose request for a topic's settings was denied. It
+// wraps ErrKeyIgnored and denial.
+func KeysDenied(topic string, security *clientsecurity.Config, denial error) error {
+	return &keysDenied{topic, security, denial}
+}
+
+type keysDenied struct {
+	topic    string
+	security *clientsecurity.Config
+	denial   error
+}
+
+// Error implements error.
+func (e *keysDenied) Error() string {
+	return fmt.Sprintf("%v: not authorized to read the topic's dedup.by (DESCRIBE_CONFIGS); %s", ErrKeyIgnored,
+		e.security.GrantAdvice("--produce", "--topic", e.topic))
+}
+
+// Unwrap returns ErrKeyIgnored and the denial.
+func (e *keysDenied) Unwrap() []error { return []error{ErrKeyIgnored, e.denial} }

@@ -1,0 +1,210 @@
+package producer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
+	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
+)
+
+const (
+	// A send refreshes a keyView in the background once it is keysRefreshAge old, or
+	// metadata.max.age.ms if that is less. At keysStaleFactor times that age, sends wait for it.
+	keysRefreshAge  = 5 * time.Second
+	keysStaleFactor = 3
+	// keysTimeout limits the request for the settings, so that another broker is asked in time.
+	keysTimeout = 4 * time.Second
+	// endsTimeout limits the wait for the high watermarks, which the producer can do without.
+	endsTimeout = time.Second
+	// endsTrustAge is how long offsets are trusted not to fall, which they do when an operator gives
+	// up acknowledged records.
+	endsTrustAge = time.Minute
+)
+
+// keyView is what the producer knew at one time of a topic with dedup.by=header. A record keeps the
+// view that was current when it was sent. Producer.mu guards ends, and the rest never changes.
+type keyView struct {
+	header  string
+	topicID [16]byte
+	taken   time.Time
+	// ends has, for each partition, an offset below which the log is committed. No record that has
+	// this view and is not finished yet can be stored below it.
+	ends []int64
+}
+
+// keyLookup is the lookup of a keyView.
+type keyLookup struct {
+	lookup
+	view *keyView // valid once done is closed without an error
+}
+
+// awaitKeys returns a recent view of a topic, or an error if the topic would ignore idempotency
+// keys. It blocks until deadline at most.
+func (p *Producer) awaitKeys(ctx context.Context, name string, deadline time.Time) (*keyView, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if view := p.keyViews[name]; view != nil {
+		age, refreshAge := time.Since(view.taken), min(keysRefreshAge, p.config.MetadataAge)
+		if age >= refreshAge {
+			_, _ = p.startKeyLookup(name) // admit meets the same errors
+		}
+		if age < keysStaleFactor*refreshAge {
+			return view, nil
+		}
+	}
+	ctx, cancel := context.WithDeadlineCause(ctx, deadline, errMaxBlock)
+	defer cancel()
+	var l *keyLookup
+	err := p.retryLookup(ctx, name, "the topic's dedup.by", func() (_ *lookup, err error) {
+		if l, err = p.startKeyLookup(name); err != nil {
+			return nil, err
+		}
+		return &l.lookup, nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return l.view, nil
+}
+
+// startKeyLookup is startLookup for a keyView. p.mu must be held.
+func (p *Producer) startKeyLookup(name string) (*keyLookup, error) {
+	if p.closing.Err() != nil {
+		return nil, ErrClosed
+	}
+	if l := p.keyLookups[name]; l != nil {
+		return l, nil
+	}
+	c, err := p.clientOf(regularLane)
+	if err != nil {
+		return nil, err
+	}
+	l := &keyLookup{lookup: lookup{client: c, done: make(chan struct{})}}
+	p.keyLookups[name] = l
+	refresh := p.keyViews[name] != nil
+	p.background.Go(func() {
+		defer close(l.done)
+		l.view, l.err = p.loadKeyView(c.kafka, name)
+		if p.adoptKeyView(name, l) {
+			c.kafka.ForceMetadataRefresh()
+			p.warnOfResize(name, len(l.view.ends))
+		}
+		if refresh && l.err != nil && !errors.Is(l.err, ErrKeyIgnored) {
+			p.pauseRefresh()
+		}
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		delete(p.keyLookups, name)
+	})
+	return l, nil
+}
+
+func (p *Producer) warnOfResize(name string, partitions int) {
+	if p.options.OnResize != nil {
+		p.options.OnResize(partitions)
+		return
+	}
+	p.options.Logger.Warn("partition count changed; a record that is sent again can be stored twice",
+		"client_id", p.config.ClientID, "topic", name, "partitions", partitions)
+}
+
+// pauseRefresh delays the end of a failed refresh, because the next send starts another.
+func (p *Producer) pauseRefresh() {
+	pause, cancel := context.WithTimeout(p.closing, max(p.backoff(1), lookupPauseMin))
+	defer cancel()
+	<-pause.Done()
+}
+
+// adoptKeyView applies the result of a lookup, and reports whether the partition count has changed.
+func (p *Producer) adoptKeyView(name string, l *keyLookup) (resized bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	switch old := p.keyViews[name]; {
+	case l.err == nil:
+		p.keyViews[name] = l.view
+		return old != nil && len(old.ends) != len(l.view.ends)
+	case errors.Is(l.err, ErrKeyIgnored):
+		delete(p.keyViews, name)
+	}
+	return false
+}
+
+// loadKeyView asks the brokers about a topic, without creating it.
+func (p *Producer) loadKeyView(client *kgo.Client, name string) (*keyView, error) {
+	settings, err := describeTopic(p.closing, client, name, keysTimeout, producerconfig.DedupBy, producerconfig.DedupHeader)
+	switch {
+	case errors.Is(err, kerr.UnknownTopicOrPartition):
+		return nil, fmt.Errorf("%w: the topic does not exist; run `oncemq topic create %s --config dedup.by=header`: %w", ErrKeyIgnored, name, err)
+	case clientsecurity.Denied(err):
+		return nil, producerconfig.KeysDenied(name, p.config.Security, err)
+	case err != nil:
+		return nil, err
+	}
+	view := new(keyView)
+	if view.header, err = producerconfig.KeyHeader(name, settings[producerconfig.DedupBy], settings[producerconfig.DedupHeader]); err != nil {
+		return nil, err
+	}
+	topic, err := p.topicMetadata(client, name, false)
+	if err != nil {
+		return nil, err
+	}
+	view.topicID, view.ends = topic.TopicID, highWatermarks(p.closing, client, name, len(topic.Partitions))
+	view.taken = time.Now()
+	return view, nil
+}
+
+// highWatermarks returns the high watermark of each partition, or 0 if it is not known in time.
+func highWatermarks(ctx context.Context, client *kgo.Client, name string, partitions int) []int64 {
+	const latest = -1
+	ctx, cancel := context.WithTimeout(ctx, endsTimeout)
+	defer cancel()
+	request := kmsg.NewPtrListOffsetsRequest()
+	request.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: name}}
+	for i := range partitions {
+		partition := kmsg.NewListOffsetsRequestTopicPartition()
+		partition.Partition, partition.Timestamp = int32(i), latest
+		request.Topics[0].Partitions = append(request.Topics[0].Partitions, partition)
+	}
+	ends := make([]int64, partitions)
+	for _, shard := range client.RequestSharded(ctx, request) {
+		response, ok := shard.Resp.(*kmsg.ListOffsetsResponse)
+		if shard.Err != nil || !ok || len(response.Topics) != 1 {
+			continue
+		}
+		for _, partition := range response.Topics[0].Partitions {
+			if partition.ErrorCode == 0 && partition.Partition >= 0 && int(partition.Partition) < partitions {
+				ends[partition.Partition] = partition.Offset
+			}
+		}
+	}
+	return ends
+}
+
+// isDuplicate reports whether the offset of an acknowledged record proves that it was not stored
+// again. It must be called in the order of each partition. p.mu must be held.
+func (p *Producer) isDuplicate(s *send) bool {
+	r, view := &s.record, s.keys
+	switch {
+	case p.config.Acks == producerconfig.AcksNone, r.Offset == unknown:
+		return false
+	case r.Offset < 0: // a batch of only duplicates has the base offset -2^31
+		return true
+	case view == nil, int(r.Partition) >= len(view.ends), time.Since(view.taken) > endsTrustAge:
+		return false
+	case !s.client.ledger.storedIn(partitionID{topicID: view.topicID, index: r.Partition}, s.number):
+		return false // the topic may have been created again
+	}
+	end := &view.ends[r.Partition]
+	duplicate := r.Offset < *end
+	if p.config.Idempotence { // which implies acks=all, and keeps later records behind this one
+		*end = max(*end, r.Offset+1)
+	}
+	return duplicate
+}

@@ -1,0 +1,221 @@
+package producer
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
+)
+
+// keyedTopic is what a scriptedBroker says of every topic.
+type keyedTopic struct {
+	by, header string // empty as in Apache Kafka
+	describe   int16  // the error code of DescribeConfigs
+	partitions int
+	id         byte
+	end        int64 // the high watermark
+}
+
+func byHeader() keyedTopic { return keyedTopic{by: "header", header: "op", partitions: 1, id: 1} }
+
+func (k *keyedTopic) fill(request kmsg.Request, response kmsg.Response) {
+	switch response := response.(type) {
+	case *kmsg.ApiVersionsResponse:
+		for i, api := range response.ApiKeys {
+			if api.ApiKey == kmsg.Produce.Int16() || api.ApiKey == kmsg.Metadata.Int16() {
+				response.ApiKeys[i].MaxVersion = 13
+			}
+		}
+		response.ApiKeys = append(response.ApiKeys, kmsg.ApiVersionsResponseApiKey{ApiKey: kmsg.ListOffsets.Int16(), MaxVersion: 7})
+	case *kmsg.MetadataResponse:
+		for i := range response.Topics {
+			topic := &response.Topics[i]
+			topic.Topic, topic.TopicID, topic.Partitions = new("t"), [16]byte{k.id}, nil
+			for p := range int32(k.partitions) {
+				topic.Partitions = append(topic.Partitions, kmsg.MetadataResponseTopicPartition{Partition: p})
+			}
+		}
+	case *kmsg.DescribeConfigsResponse:
+		response.Resources = []kmsg.DescribeConfigsResponseResource{{ErrorCode: k.describe}}
+		if k.by != "" {
+			response.Resources[0].Configs = []kmsg.DescribeConfigsResponseResourceConfig{{Name: "dedup.by", Value: &k.by}, {Name: "dedup.header", Value: &k.header}}
+		}
+	case *kmsg.ListOffsetsResponse:
+		response.Topics = []kmsg.ListOffsetsResponseTopic{{Topic: "t"}}
+		for _, p := range request.(*kmsg.ListOffsetsRequest).Topics[0].Partitions {
+			response.Topics[0].Partitions = append(response.Topics[0].Partitions, kmsg.ListOffsetsResponseTopicPartition{Partition: p.Partition, Offset: k.end})
+		}
+	}
+}
+
+func startKeyed(t *testing.T, topic keyedTopic, properties string, options ...Option) (*scriptedBroker, *Producer) {
+	b := startScripted(t)
+	b.keyed.Store(&topic)
+	return b, open(t, b.addr(), eager+properties, options...)
+}
+
+// exchange sends r to topic t and acknowledges its batch, if there is one, with base.
+func exchange(t *testing.T, b *scriptedBroker, p *Producer, r Record, base int64) (a attempt, stored Metadata, err error) {
+	done := make(chan struct{})
+	r.Topic = "t"
+	p.SendAsync(t.Context(), r, func(m Metadata, sendErr error) {
+		stored, err = m, sendErr
+		close(done)
+	})
+	select {
+	case a = <-b.attempts:
+		a.storeAt(base)
+		<-done
+	case <-done:
+	}
+	return a, stored, err
+}
+
+func TestDuplicateIsClaimedOnlyWithProof(t *testing.T) {
+	t.Parallel()
+	const noOffset = -1 << 31
+	type step struct {
+		key       string
+		base      int64
+		duplicate bool
+	}
+	for properties, steps := range map[string][]step{
+		"": {
+			{"below the high watermark at the start", 9, true}, {"at it", 10, false}, {"behind a gap", 15, false},
+			{"this producer's own", 15, true}, {"negative", noOffset, true}, {"next", 16, false}, {"late retry", -1, false},
+			{"", noOffset, true}, {"", 3, false},
+		},
+		// A failover can lose such records, and reuse their offsets.
+		"acks=1": {{"a", 20, false}, {"b", 10, false}, {"c", 9, true}},
+	} {
+		topic := byHeader()
+		topic.end = 10
+		b, p := startKeyed(t, topic, properties)
+		for i, s := range steps {
+			a, stored, err := exchange(t, b, p, Record{IdempotencyKey: s.key}, s.base)
+			if want := (Metadata{Topic: "t", Offset: max(s.base, -1), Duplicate: s.duplicate}); err != nil || stored != want {
+				t.Errorf("%q, %+v: got %+v, %v", properties, s, stored, err)
+			}
+			if properties == "" && (int(a.FirstSequence) != i || a.ProducerEpoch != 0) {
+				t.Errorf("%+v: sequence %d in epoch %d, want %d in 0", s, a.FirstSequence, a.ProducerEpoch, i)
+			}
+		}
+		// The ledger has taken all those responses for successes.
+		result := sendLater(t, p, "rejected")
+		(<-b.attempts).respond(kerr.InvalidRecord)
+		if err := <-result; properties == "" {
+			wantOutcome(t, err, ErrNotStored, kerr.InvalidRecord)
+		}
+	}
+}
+
+// A client that starts after the topic was created again has not seen the old one fail.
+func TestOffsetsOfRecreatedTopicProveNothing(t *testing.T) {
+	t.Parallel()
+	b, p := startKeyed(t, byHeader(), "batch.size=512")
+	if _, _, err := exchange(t, b, p, Record{IdempotencyKey: "a"}, 100); err != nil {
+		t.Fatal(err)
+	}
+	again := byHeader()
+	again.id++
+	b.keyed.Store(&again)
+	if _, stored, err := exchange(t, b, p, Record{IdempotencyKey: "b", Value: make([]byte, 1000)}, 0); err != nil || stored.Duplicate {
+		t.Errorf("got %+v, %v, want a new record", stored, err)
+	}
+}
+
+func TestIdempotencyKeySelectsThePartitionLast(t *testing.T) {
+	t.Parallel()
+	topic := byHeader()
+	topic.partitions = 7
+	b, p := startKeyed(t, topic, "")
+	java := func(key string) int32 {
+		return int32(kgo.StickyKeyPartitioner(nil).ForTopic("t").Partition(&kgo.Record{Key: []byte(key)}, topic.partitions))
+	}
+	for i := range 10 {
+		key := fmt.Sprint("order-", i)
+		for want, r := range map[int32]Record{
+			java(key): {Headers: []Header{{"op", []byte("earlier")}}}, java("user"): {Key: []byte("user")}, 6: {Key: []byte("user"), Partition: new(int32(6))},
+		} {
+			r.IdempotencyKey = key
+			a, stored, err := exchange(t, b, p, r, int64(i))
+			if err != nil || stored.Partition != want || !bytes.HasSuffix(a.Records, fmt.Appendf(nil, "op%c%s", 2*len(key), key)) {
+				t.Errorf("%+v: got %+v, %v and records %q, want partition %d and the key as the last header", r, stored, err, a.Records, want)
+			}
+		}
+	}
+}
+
+func TestSendFailsIfTheKeyWouldBeIgnored(t *testing.T) {
+	t.Parallel()
+	b, p := startKeyed(t, byHeader(), "")
+	for want, topic := range map[string]keyedTopic{
+		"Apache Kafka":              {},
+		"--config dedup.by=header`": {by: "none", header: "op"},
+		"has dedup.by=content":      {by: "content", header: "op"},
+		"does not exist":            {describe: kerr.UnknownTopicOrPartition.Code},
+		"DESCRIBE_CONFIGS":          {describe: kerr.TopicAuthorizationFailed.Code},
+	} {
+		b.keyed.Store(&topic)
+		_, _, err := exchange(t, b, p, Record{IdempotencyKey: "a"}, 0)
+		if wantOutcome(t, err, ErrNotStored, ErrKeyIgnored); !strings.Contains(err.Error(), want) || errors.Is(err, ErrAuthorization) != (want == "DESCRIBE_CONFIGS") {
+			t.Errorf("error = %v, want %q", err, want)
+		}
+	}
+	b.keyed.Store(new(byHeader()))
+	if _, _, err := exchange(t, b, p, Record{IdempotencyKey: "a"}, 0); err != nil {
+		t.Errorf("after the topic was corrected: %v", err)
+	}
+}
+
+func TestProducerFollowsChangesOfTheTopic(t *testing.T) {
+	t.Parallel()
+	resized := make(chan int, 1)
+	b, p := startKeyed(t, byHeader(), "metadata.max.age.ms=10",
+		Option(producerconfig.NewOption(func(o *producerconfig.Options) { o.OnResize = func(n int) { resized <- n } })))
+	sendUntil := func(topic keyedTopic, done func(attempt, error) bool) {
+		b.keyed.Store(&topic)
+		for {
+			a, _, err := exchange(t, b, p, Record{IdempotencyKey: "a"}, 0)
+			if done(a, err) {
+				return
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	topic := byHeader()
+	sendUntil(topic, func(_ attempt, err error) bool { return err == nil })
+	topic.header = "renamed"
+	sendUntil(topic, func(a attempt, _ error) bool { return bytes.Contains(a.Records, []byte("renamed")) })
+	topic.partitions = 2
+	sendUntil(topic, func(attempt, error) bool { return len(resized) > 0 })
+	topic.by = "none"
+	sendUntil(topic, func(_ attempt, err error) bool { return errors.Is(err, ErrKeyIgnored) })
+}
+
+// Settings that cannot be confirmed are not relied on for ever.
+func TestSendWaitsForStaleSettings(t *testing.T) {
+	t.Parallel()
+	b, p := startKeyed(t, byHeader(), "metadata.max.age.ms=10;max.block.ms=100")
+	topic := byHeader()
+	for stored := false; ; {
+		_, _, err := exchange(t, b, p, Record{IdempotencyKey: "a"}, 0)
+		if err != nil && stored {
+			wantOutcome(t, err, ErrNotStored, ErrTimeout)
+			return
+		}
+		if err == nil && !stored {
+			stored, topic.describe = true, kerr.RequestTimedOut.Code
+			b.keyed.Store(&topic)
+		}
+	}
+}
