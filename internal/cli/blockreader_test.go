@@ -88,7 +88,7 @@ func TestProducerShowsAndClearsProgress(t *testing.T) {
 		end := p.reporter.watch(time.Now, p.progress)
 		p.tally.send(5)
 		<-time.After(progressInterval + 1)
-		p.tally.ack(1, 5)
+		p.tally.ack(1, 5, false)
 		p.read.Store(5)
 		<-time.After(progressInterval)
 		end()

@@ -34,9 +34,12 @@ type ProduceOptions struct {
 	Delimiter []byte // separates records in the input
 	// Text reads the input as a text file: it is decoded by package textfile, CRLF ends a line, and
 	// blank lines are skipped where Input says so. Otherwise every byte is kept.
-	Text       bool
-	SkipLines  int64              // lines at the start of the input that are not sent
-	Headers    []kgo.RecordHeader // appended to every record's own headers
+	Text      bool
+	SkipLines int64              // lines at the start of the input that are not sent
+	Headers   []kgo.RecordHeader // appended to every record's own headers
+	// KeyRun, if not empty, gives each line the idempotency key KeyRun:LINE. It excludes
+	// Input.KeyField.
+	KeyRun     string
 	Properties *producerconfig.Config
 	Verbose    bool // print each record's partition and offset, as JSON if the input is JSON
 }
@@ -96,6 +99,9 @@ func (p *produceRun) prepare(ctx context.Context, random func() float64) (option
 		o.Config, o.Topics, o.Random = &config, map[string]int{p.o.Topic: topicBytes}, random
 		o.Client = []kgo.Opt{kgo.WithHooks(c.reach), kgo.MetadataMinAge(min(config.MetadataAge, metadataMinAge))}
 		o.StopAtFailure, o.OnResponse = true, p.rejections.note
+		o.OnResize = func(partitions int) {
+			p.reporter.printf("warning: topic %s now has %d partitions, so a line that was stored before can be stored again", p.o.Topic, partitions)
+		}
 	})), nil
 }
 
@@ -117,11 +123,15 @@ type produceRun struct {
 	compacted  bool  // the topic accepts only records with a key
 	expired    int64 // records that were older than the topic's retention when they were sent
 
+	keys        keySettings // empty unless the lines get idempotency keys
+	keysIgnored atomic.Bool // the topic stopped using them during the run
+
 	warnedOfSeconds bool
 
 	inBytes int64 // total input size; 0 if unknown
 
 	record kgo.Record // of the current line, whose bytes it may alias
+	key    string     // that record's idempotency key, or empty
 	tally  tally
 	read   atomic.Int64   // input bytes read
 	line   int64          // number of the last line sent or skipped, starting at 1
@@ -164,7 +174,7 @@ func (p *produceRun) send(r *kgo.Record) error {
 	line, size := p.line+1, len(r.Key)+len(r.Value)
 	p.checkSeconds(line, r)
 	p.checkExpiry(line, r)
-	record := producer.Record{Topic: r.Topic, Key: r.Key, Value: r.Value, Timestamp: r.Timestamp}
+	record := producer.Record{Topic: r.Topic, Key: r.Key, Value: r.Value, Timestamp: r.Timestamp, IdempotencyKey: p.key}
 	for _, h := range r.Headers {
 		record.Headers = append(record.Headers, producer.Header(h))
 	}
@@ -183,7 +193,7 @@ func (p *produceRun) send(r *kgo.Record) error {
 func (p *produceRun) done(line int64, size int, stored producer.Metadata, err error) {
 	switch {
 	case err == nil:
-		last := p.tally.ack(line, size)
+		last := p.tally.ack(line, size, stored.Duplicate)
 		if p.out == nil || p.out.print(stored, last) == nil {
 			return
 		}
@@ -191,6 +201,9 @@ func (p *produceRun) done(line int64, size int, stored producer.Metadata, err er
 		p.tally.withdraw(size)
 		p.withdrawn = true
 	default:
+		if errors.Is(err, producer.ErrKeyIgnored) {
+			p.keysIgnored.Store(true)
+		}
 		p.tally.fail(line, err, errors.Is(err, producer.ErrInDoubt))
 	}
 	p.failed.Store(true)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -103,8 +104,8 @@ func (p *produceRun) scanError(err error, unskipped int64) error {
 	return fmt.Errorf("line %d: %w", p.line-unskipped+1, err)
 }
 
-// parse returns the record of a line, or nil for a line that is skipped. The record is valid only
-// as long as line is, and until the next call.
+// parse returns the record of a line, or nil for a line that is skipped, and sets p.key. The record
+// is valid only as long as line is, and until the next call.
 func (p *produceRun) parse(line []byte) (*kgo.Record, error) {
 	if p.o.Text && p.o.Input.Blank(line) {
 		return nil, nil
@@ -124,7 +125,15 @@ func (p *produceRun) parse(line []byte) (*kgo.Record, error) {
 		return nil, err
 	}
 	record.Headers = append(record.Headers, p.o.Headers...)
-	if size, limit := producerconfig.BatchBytes(record), p.sizeLimit; size > limit.BatchBytesMax() {
+	sent := *record
+	if p.o.wantsKeys() {
+		var err error
+		if p.key, err = p.idempotencyKey(record.Value); err != nil {
+			return nil, err
+		}
+		sent.Headers = append(slices.Clip(sent.Headers), kgo.RecordHeader{Key: p.keys.header, Value: []byte(p.key)})
+	}
+	if size, limit := producerconfig.BatchBytes(&sent), p.sizeLimit; size > limit.BatchBytesMax() {
 		return nil, fmt.Errorf("record too large: %d bytes take %d with their framing, and the limit is %d (%s)",
 			len(line), size+limit.Overhead, limit.Bytes, limit.Name)
 	}

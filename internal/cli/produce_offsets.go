@@ -13,18 +13,19 @@ import (
 // offsetPrinter prints the partition and offset of each acknowledged record. It needs a lock
 // because the producer's goroutine may still be blocked in print when an aborted run calls flush.
 type offsetPrinter struct {
-	format  string // takes topic, partition and offset
-	unknown string // printed instead of an offset that is not known
+	format    string // takes topic, partition, offset, and duplicate or nothing
+	duplicate string // marks a record that is known to be one
+	unknown   string // printed instead of an offset that is not known
 
 	mu sync.Mutex
 	w  *bufio.Writer // keeps the first error
 }
 
 func newOffsetPrinter(w io.Writer, asJSON bool) *offsetPrinter {
-	p := &offsetPrinter{format: "%s/%d @ %v\n", unknown: "?", w: bufio.NewWriter(w)}
+	p := &offsetPrinter{format: "%s/%d @ %v%s\n", duplicate: " duplicate", unknown: "?", w: bufio.NewWriter(w)}
 	if asJSON {
-		p.format = `{"topic":%q,"partition":%d,"offset":%v}` + "\n"
-		p.unknown = "null"
+		p.format = `{"topic":%q,"partition":%d,"offset":%v%s}` + "\n"
+		p.unknown, p.duplicate = "null", `,"duplicate":true`
 	}
 	return p
 }
@@ -37,7 +38,11 @@ func (p *offsetPrinter) print(r producer.Metadata, last bool) error {
 	if r.Offset < 0 {
 		offset = p.unknown
 	}
-	_, err := fmt.Fprintf(p.w, p.format, r.Topic, r.Partition, offset)
+	mark := ""
+	if r.Duplicate {
+		mark = p.duplicate
+	}
+	_, err := fmt.Fprintf(p.w, p.format, r.Topic, r.Partition, offset, mark)
 	if err == nil && last {
 		err = p.w.Flush()
 	}

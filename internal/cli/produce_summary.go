@@ -32,6 +32,7 @@ func (p *produceRun) summary(readErr error) error {
 		outcome = "sent without acknowledgment (acks=0)"
 	}
 	p.reporter.printf("%s: %s %s, %s", p.o.Topic, formatRecords(t.acked.records), outcome, t.acked.summary(took))
+	p.reportDuplicates()
 	if p.expired > 0 {
 		p.reporter.printf("warning: %s had already expired under retention.ms=%d", formatRecords(p.expired), p.times.retention)
 	}
@@ -57,7 +58,7 @@ func (p *produceRun) deliveryError(missing int64) error {
 		err = fmt.Errorf("%w; first failure at line %d: %w", err, t.first, p.explain(t.firstErr))
 	}
 	err = p.rejections.addTo(err)
-	if t.unknown > 0 || t.waitingLocked() > 0 {
+	if (t.unknown > 0 || t.waitingLocked() > 0) && !p.mayRerun() {
 		err = fmt.Errorf("%w\nthese records may have been stored: another run has a new producer ID, so resending them can create duplicates", err)
 	}
 	return err
@@ -68,6 +69,9 @@ func (p *produceRun) deliveryError(missing int64) error {
 func (p *produceRun) continueAt(next int64) error {
 	if p.tally.acked.records == 0 {
 		return errors.New("this run stored nothing")
+	}
+	if p.mayRerun() {
+		return p.rerunAdvice()
 	}
 	return fmt.Errorf("%s, and no later line: to continue without duplicates, add --from-line %d", p.storedBefore(next), next)
 }
@@ -91,6 +95,9 @@ const rangesPerLine = 50
 // not reported all of them. The tally must be locked.
 func (p *produceRun) afterFailures() error {
 	t := &p.tally
+	if p.mayRerun() && (t.unknown > 0 || t.waitingLocked() > 0 || t.acked.records > 0) {
+		return p.rerunAdvice()
+	}
 	if t.waitingLocked() > 0 {
 		return nil
 	}

@@ -31,7 +31,7 @@ func TestSummarySaysWhichLinesAreStored(t *testing.T) {
 			p.tally.send(1)
 			switch outcome {
 			case 'a':
-				p.tally.ack(p.line, 1)
+				p.tally.ack(p.line, 1, false)
 			case 'r':
 				p.tally.fail(p.line, kerr.InvalidRecord, false)
 			case 't':

@@ -41,14 +41,19 @@ func (p *produceRun) loadTopic(ctx context.Context, c *connection) (batchBytes i
 	if errors.Is(err, ErrInterrupted) {
 		return 0, err
 	}
-	if err != nil && p.o.Input.JSON { // a broker may let a client write to a topic but not read its settings
-		p.reporter.printf("warning: cannot check for expired records: %v", err)
-	}
 	value := func(name string) string {
 		if config, ok := configs[name]; ok {
 			return config.MaybeValue()
 		}
 		return ""
+	}
+	if p.o.wantsKeys() {
+		if err := p.loadKeys(value, err); err != nil {
+			return 0, err
+		}
+	}
+	if err != nil && p.o.Input.JSON { // a broker may let a client write to a topic but not read its settings
+		p.reporter.printf("warning: cannot check for expired records: %v", err)
 	}
 	number := func(name string, applies bool) int64 {
 		if n, err := strconv.ParseInt(value(name), 10, 64); err == nil && applies {

@@ -10,10 +10,11 @@ import (
 
 // tally counts produce results. It is safe for concurrent use.
 type tally struct {
-	mu        sync.Mutex
-	sent      counts
-	acked     counts
-	lastAcked int64 // highest line number that was acknowledged
+	mu         sync.Mutex
+	sent       counts
+	acked      counts
+	duplicates int64 // acknowledged records that are known to be dropped by idempotency key
+	lastAcked  int64 // highest line number that was acknowledged
 	// failed has the line numbers of the failed records. The first one stops the input, so the
 	// producer's buffer limits their number.
 	failed   []int64
@@ -44,10 +45,13 @@ func (t *tally) withdraw(bytes int) {
 }
 
 // ack counts an acknowledgment and reports whether no records remain in flight.
-func (t *tally) ack(line int64, bytes int) (last bool) {
+func (t *tally) ack(line int64, bytes int, duplicate bool) (last bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.acked.add(bytes)
+	if duplicate {
+		t.duplicates++
+	}
 	t.lastAcked = max(t.lastAcked, line)
 	return t.waitingLocked() == 0
 }

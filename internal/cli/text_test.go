@@ -57,7 +57,7 @@ func TestNumberAndTallyFormatting(t *testing.T) {
 	}
 	tally.fail(9, errNoLeader, true)
 	tally.fail(7, errDelivery, false)
-	if last := tally.ack(8, 10); !last || tally.first != 7 || tally.firstErr != errDelivery || tally.unknown != 1 || tally.waiting() != 0 {
+	if last := tally.ack(8, 10, false); !last || tally.first != 7 || tally.firstErr != errDelivery || tally.unknown != 1 || tally.waiting() != 0 {
 		t.Errorf("after two failures and an acknowledgment: tally = %+v", &tally)
 	}
 	if got, want := tally.progress(2*time.Second), "1 record, 10 bytes, 5 bytes/s, 0 waiting"; got != want {

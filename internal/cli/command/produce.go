@@ -34,8 +34,21 @@ Idempotence
   breaks or the broker is killed and restarted, the client resends the records with the same
   sequence numbers, and the broker stores them once and in order.
 
-  That covers one run only. Each run has a new producer ID, and the broker does not compare
-  contents. After a failed run, send only the lines that were not stored.
+  That covers one run only, because each run has a new producer ID. After a failed run without
+  idempotency keys, send only the lines that were not stored.
+
+Idempotency keys
+  On a topic with dedup.by=header, either flag makes it safe to run the command again within the
+  topic's dedup.window.ms. On any other topic it is an error.
+
+  --idempotency-field NAME  The key is that field of the value, which must be a JSON object: a
+                            string or an integer, with a.b for a nested one. Lines with the same
+                            key are stored once. Blank lines are skipped.
+  --idempotency-run NAME    The key is NAME:LINE, so identical lines are all stored. Use a new name
+                            for each input, and add or remove no lines before a second run.
+
+  A record without a record key or partition goes to the partition of its idempotency key. The
+  summary and -v mark the duplicates that the responses reveal, which may not be all.
 
 Keys and partitions
   -K   Split each line into key and value at the first separator. A line without one is an error.
@@ -86,6 +99,8 @@ func produceCommand() *cobra.Command {
   printf 'invoice-1:40.00\ninvoice-2:12.50\n' | oncemq produce payments -K : -v
   # a tombstone
   echo 'invoice-1:' | oncemq produce payments -K : -Z
+  # safe to run again after an interruption
+  oncemq produce payments -f payments.jsonl --idempotency-field id
   seq 100000 | oncemq produce payments -z zstd -X linger.ms=50`,
 		ValidArgsFunction: completeTopic,
 	}
@@ -137,6 +152,8 @@ func inputFlags(cmd *cobra.Command, o *cli.ProduceOptions) (read func() error) {
 	jsonFlag(cmd, &o.Input.JSON, "read JSON objects in the format of consume --json")
 	flags.BoolVar(&o.Input.KeepPartition, "keep-partitions", false, "with --json: send each record to the partition in its object")
 	fromLine := flags.Int64("from-line", 1, "start at line `N`, to continue a failed run or to skip a header")
+	flags.StringVar(&o.Input.KeyField, "idempotency-field", "", "take each idempotency key from the JSON field `NAME` of the value")
+	flags.StringVar(&o.KeyRun, "idempotency-run", "", "make each idempotency key from `NAME` and the line number")
 	return func() (err error) {
 		if err := checkInputFlags(cmd, o.Input); err != nil {
 			return err
@@ -170,7 +187,13 @@ func checkInputFlags(cmd *cobra.Command, input recordfmt.Input) error {
 	if input.KeepPartition && !input.JSON {
 		return errors.New("--keep-partitions requires --json")
 	}
-	return cmp.Or(exclusiveFlags(cmd, "json", "key-separator", "key", "null", "delimiter"),
+	for _, name := range []string{"idempotency-field", "idempotency-run"} {
+		// An unset shell variable must not turn the keys off.
+		if f := cmd.Flag(name); f.Changed && f.Value.String() == "" {
+			return fmt.Errorf("--%s: the name is empty", name)
+		}
+	}
+	return cmp.Or(exclusiveFlags(cmd, "idempotency-field", "idempotency-run"), exclusiveFlags(cmd, "json", "key-separator", "key", "null", "delimiter"),
 		exclusiveFlags(cmd, "key", "key-separator"), exclusiveFlags(cmd, "keep-partitions", "partition"))
 }
 

@@ -18,24 +18,31 @@ type Input struct {
 	Key           []byte // key of all records if Separator is nil
 	// EmptyIsNull turns an empty key or value into null. A key with a null value is a tombstone.
 	EmptyIsNull bool
+	// KeyField, if not empty, means that values are JSON objects; see IdempotencyKey.
+	KeyField string
 }
 
 // Blank reports whether line is only white space in a format in which a record has more than that.
 // Without a separator or JSON, such a line is a value.
 func (in *Input) Blank(line []byte) bool {
-	if in.JSON {
+	if in.linesAreJSON() {
 		line = trimBOM(line)
 	}
-	return (in.JSON || in.Separator != nil) && len(bytes.TrimSpace(line)) == 0
+	return (in.linesAreJSON() || in.Separator != nil) && len(bytes.TrimSpace(line)) == 0
 }
+
+func (in *Input) linesAreJSON() bool { return in.JSON || in.KeyField != "" && in.Separator == nil }
 
 // trimBOM removes the byte order mark that begins each part of concatenated files.
 func trimBOM(line []byte) []byte { return bytes.TrimPrefix(line, []byte(textfile.BOM)) }
 
 // Parse sets the key and value of r, and for JSON its headers and timestamp. r may alias line.
 func (in *Input) Parse(line []byte, r *kgo.Record) error {
+	if in.linesAreJSON() {
+		line = trimBOM(line)
+	}
 	if in.JSON {
-		return parseJSON(trimBOM(line), r, in.KeepPartition)
+		return parseJSON(line, r, in.KeepPartition)
 	}
 	r.Key, r.Value = in.Key, line
 	if in.Separator != nil {
