@@ -30,9 +30,9 @@ type ClientOptions struct {
 	Backoff, MaxBackoff time.Duration
 }
 
-// NewClient returns a client that retries forever and takes the partition from each record. The
-// caller must close it.
-func NewClient(o ClientOptions) (*kgo.Client, error) {
+// NewClient returns a client that retries forever and takes the partition from each record. more
+// overrides its options. The caller must close it.
+func NewClient(o ClientOptions, more ...kgo.Opt) (*kgo.Client, error) {
 	options := []kgo.Opt{
 		kgo.SeedBrokers(o.Brokers...),
 		kgo.DisableClientMetrics(),
@@ -62,7 +62,7 @@ func NewClient(o ClientOptions) (*kgo.Client, error) {
 	if o.ID != "" {
 		options = append(options, kgo.ClientID(o.ID))
 	}
-	client, err := kgo.NewClient(options...)
+	client, err := kgo.NewClient(append(options, more...)...)
 	if err != nil {
 		return nil, fmt.Errorf("create franz-go client: %w", err)
 	}
