@@ -64,11 +64,7 @@ func (o AlterTopicOptions) run(ctx context.Context, env Env, c *connection) erro
 	} else {
 		replicas = c.movesOf(ctx, detail).replicationFactor(detail)
 	}
-	minimum := o.Set[minInSync]
-	if minimum == "" && !o.DryRun {
-		minimum = c.nonDefaultConfigs(ctx, []string{o.Topic})[o.Topic].value[minInSync] // only for a warning
-	}
-	warnAboutReplication(env.reporter(), replicas, minimum)
+	o.warn(ctx, env, c, replicas)
 	if o.JSON {
 		err = PrintJSON(env.Out, a)
 	} else {
@@ -81,6 +77,22 @@ func (o AlterTopicOptions) run(ctx context.Context, env Env, c *connection) erro
 		return err
 	}
 	return escape.Linef(env.Out, "each partition of %s has %s", o.Topic, FormatCount(int64(o.Replication), "replica"))
+}
+
+// warn prints the warnings about the altered topic. Settings that cannot be read cause none.
+func (o AlterTopicOptions) warn(ctx context.Context, env Env, c *connection, replicas int) {
+	configs, grows := make(map[string]string), o.Partitions != BrokerDefault
+	if grows || o.Set[minInSync] == "" && !o.DryRun {
+		maps.Copy(configs, c.nonDefaultConfigs(ctx, []string{o.Topic})[o.Topic].value)
+	}
+	if o.DryRun {
+		maps.DeleteFunc(configs, func(name, _ string) bool { return slices.Contains(o.Reset, name) })
+	}
+	maps.Copy(configs, o.Set)
+	warnAboutReplication(env.reporter(), replicas, configs[minInSync])
+	if grows {
+		warnIfKeysMove(env.reporter(), o.Topic, configs)
+	}
 }
 
 // apply validates all changes and then, unless DryRun is set, makes them. It returns the moves.

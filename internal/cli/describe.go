@@ -54,6 +54,8 @@ type describedPartition struct {
 	// replicas whose node is down or that are out of service; replicas with corrupt data
 	Offline []int32 `json:"offline_replicas"`
 	Corrupt []int32 `json:"corrupt_replicas"`
+	// absent if the topic has no idempotency keys, or the offsets are unknown
+	Keys *describedKeys `json:"dedup,omitempty"`
 }
 
 // DescribeTopics prints the current state of topics and their partitions. A partition without a
@@ -138,7 +140,9 @@ func (c *connection) describe(ctx context.Context, env Env, details []kadm.Topic
 	wg.Go(func() { corrupt = c.corruptReplicas(ctx, byTopic(selected).Topics()) })
 	l := c.leaders(env, details...)
 	l.skipLeaderless = true
-	begins, ends, sizes := l.offsets(ctx, selected, logStart), l.offsets(ctx, selected, logEnd), l.sizes(ctx, selected)
+	begins := l.offsets(ctx, selected, logStart)
+	ends, keys := l.logEnds(ctx, selected)
+	sizes := l.sizes(ctx, selected)
 	wg.Wait()
 	var leaderless, withoutSettings int64
 	for i, at := range selected {
@@ -152,7 +156,7 @@ func (c *connection) describe(ctx context.Context, env Env, details []kadm.Topic
 		detail := topic.Partitions[at.partition]
 		p := describedPartition{
 			Partition: at.partition, Replicas: detail.Replicas, InSync: inSync(detail),
-			Begin: begins.known(at), End: ends.known(at), Bytes: sizes.known(at),
+			Begin: begins.known(at), End: ends.known(at), Bytes: sizes.known(at), Keys: keys[at],
 			Offline: append([]int32{}, detail.OfflineReplicas...), Corrupt: corrupt[at.topic].value[at.partition],
 		}
 		if leader := l.of(at); leader < 0 {
@@ -267,6 +271,7 @@ func printDescribedTopics(w io.Writer, list []describedTopic, asJSON bool) error
 			rows.add(p.Partition, numberOr(p.Leader, "none"), formatNodes(p.Replicas), cmp.Or(formatNodes(p.InSync), "?"), numberOr(p.Begin, "?"), numberOr(p.End, "?"), size)
 		}
 		_ = rows.print(out)
+		printKeys(out, t.Partitions)
 		for _, p := range t.Partitions {
 			printCorruptReplicas(out, p)
 		}

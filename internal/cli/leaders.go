@@ -184,8 +184,18 @@ func (l *leaders) offsets(ctx context.Context, partitions []topicPartition, time
 
 // epochOffsets is offsets with the leader epoch of each offset.
 func (l *leaders) epochOffsets(ctx context.Context, partitions []topicPartition, timestamp int64) results[topicPartition, kgo.EpochOffset] {
-	return askLeaders(ctx, l, partitionPages, partitions, func(ctx context.Context, leader *kgo.Broker, page []topicPartition) (results[topicPartition, kgo.EpochOffset], error) {
+	return listOffsets(ctx, l, partitions, timestamp, func(*kmsg.ListOffsetsRequest) {}, func(p *kmsg.ListOffsetsResponseTopicPartition) kgo.EpochOffset {
+		return kgo.EpochOffset{Epoch: p.LeaderEpoch, Offset: p.Offset}
+	})
+}
+
+// listOffsets sends ListOffsets requests, which extend may add to, and reads each partition's result.
+func listOffsets[V any](ctx context.Context, l *leaders, partitions []topicPartition, timestamp int64,
+	extend func(*kmsg.ListOffsetsRequest), read func(*kmsg.ListOffsetsResponseTopicPartition) V,
+) results[topicPartition, V] {
+	return askLeaders(ctx, l, partitionPages, partitions, func(ctx context.Context, leader *kgo.Broker, page []topicPartition) (results[topicPartition, V], error) {
 		req := kmsg.NewPtrListOffsetsRequest()
+		extend(req)
 		for _, t := range byTopic(page) {
 			topic := kmsg.ListOffsetsRequestTopic{Topic: t.Topic}
 			for _, partition := range t.Partitions {
@@ -199,10 +209,10 @@ func (l *leaders) epochOffsets(ctx context.Context, partitions []topicPartition,
 		if err != nil {
 			return nil, err
 		}
-		got := make(results[topicPartition, kgo.EpochOffset], len(page))
+		got := make(results[topicPartition, V], len(page))
 		for _, t := range resp.Topics {
 			for _, p := range t.Partitions {
-				got[topicPartition{t.Topic, p.Partition}] = result[kgo.EpochOffset]{kgo.EpochOffset{Epoch: p.LeaderEpoch, Offset: p.Offset}, kerr.ErrorForCode(p.ErrorCode)}
+				got[topicPartition{t.Topic, p.Partition}] = result[V]{read(&p), kerr.ErrorForCode(p.ErrorCode)}
 			}
 		}
 		return got, nil

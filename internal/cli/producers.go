@@ -43,7 +43,7 @@ type describedProducer struct {
 type describedBatch struct {
 	First  int32 `json:"first_sequence"`
 	Last   int32 `json:"last_sequence"`
-	Offset int64 `json:"offset"` // base offset
+	Offset int64 `json:"offset"` // base offset; -1 if all its records were duplicates
 }
 
 // Producers prints the producer state that each partition's leader holds. A failure does not stop
@@ -150,7 +150,11 @@ func printProducers(out io.Writer, list []describedProducer, asJSON bool) error 
 	for _, p := range list {
 		var batches []string
 		for _, b := range p.Batches {
-			batches = append(batches, fmt.Sprintf("%d-%d @ %d", b.First, b.Last, b.Offset))
+			if b.Offset < 0 {
+				batches = append(batches, fmt.Sprintf("%d-%d duplicates", b.First, b.Last))
+			} else {
+				batches = append(batches, fmt.Sprintf("%d-%d @ %d", b.First, b.Last, b.Offset))
+			}
 		}
 		idle := (time.Duration(p.Idle) * time.Millisecond).Truncate(time.Second)
 		if err := escape.Linef(out, producerRow, p.Partition, p.ID, p.Epoch, p.Next, idle, strings.Join(batches, ", ")); err != nil {

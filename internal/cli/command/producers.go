@@ -19,7 +19,8 @@ func producersCommand() *cobra.Command {
   IDLE                Time since the last batch. The state expires after
                       producer.id.expiration.ms.
   BATCHES             Sequences and offsets of the last five batches, used to
-                      deduplicate retries. OnceMQ brokers only.
+                      deduplicate retries. "duplicates" is a batch without offsets,
+                      whose idempotency keys were all known. OnceMQ brokers only.
 
 ` + clientHelp,
 		Example: `  oncemq producers payments

@@ -160,8 +160,16 @@ func topicDescribeCommand() *cobra.Command {
              leader.
   BEGIN      Log start offset: the oldest record that is still stored.
   END        Offset of the next record. END minus BEGIN is the number of records, unless
-             compaction has removed some.
-  SIZE       Size of the leader's log on disk.
+             compaction or idempotency keys have left gaps.
+  SIZE       Size of the leader's log on disk, including its idempotency keys.
+
+A topic with dedup.by has a second table:
+
+  KEYS HELD         Idempotency keys that the partition knows.
+  EFFECTIVE WINDOW  dedup.window.ms, or less if dedup.keys.max has evicted keys early.
+  DUPLICATES        Records that were acknowledged and not stored.
+  CONFLICTS         Records with a known key and another payload. Both count what the leader's
+                    node has found since it started.
 
 Unavailable values are "?", or null in JSON. For a partition without a leader that is a result: the
 command warns and exits with 0. If any other value is unavailable, the exit code is 1.

@@ -37,7 +37,7 @@ type ProducerWindow struct {
 // WindowBatch is one batch of a ProducerWindow.
 type WindowBatch struct {
 	First, Last batch.Sequence // sequences of the first and last record
-	Base        batch.Offset   // offset of the first record
+	Base        batch.Offset   // offset of the first record; -1 if all records were duplicates
 }
 
 // RequestProducerWindows makes req ask for producer windows, which only OnceMQ returns. The request
