@@ -1,0 +1,63 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+)
+
+// A node's default cleanup policy changes nothing about the keys of a topic.
+func TestKeysOverrideAnInheritedCompaction(t *testing.T) {
+	for policy, deletes := range map[string]bool{"compact": false, "compact,delete": true} {
+		broker := settings.Defaults().With(map[string]string{"log.cleanup.policy": policy})
+		for by, compacts := range map[string]bool{"header": true, "key": false, "content": false} {
+			v := topicSettings(broker, &metadata.Topic{Name: "t", Settings: metadata.Settings{"dedup.by": by}})
+			if c := compaction(v); v.Keys.By == settings.KeyByNone || c.Compact != compacts || c.NoDelete == deletes {
+				t.Errorf("dedup.by=%s under log.cleanup.policy=%s: %+v and %+v", by, policy, v.Keys, c)
+			}
+		}
+	}
+	if v := topicSettings(settings.Defaults(), &metadata.Topic{Name: metadata.OffsetsTopic, Settings: metadata.Settings{"dedup.by": "key"}}); v.Keys.By != settings.KeyByNone {
+		t.Errorf("%s has idempotency keys: %+v", metadata.OffsetsTopic, v.Keys)
+	}
+}
+
+// Once a change of dedup.by has succeeded, no node writes under the old settings. That takes no
+// time while all nodes respond.
+func TestChangeOfKeysFencesAnIsolatedNode(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3)
+		defer c.stopAll()
+		leader, follower, _ := c.roles()
+		n, topic := c.nodes[follower], c.createOn("payments", nil, follower)
+		id, began := producerID(t, n), time.Now()
+		set := func(ctx context.Context, by string) error {
+			return c.nodes[leader].AlterTopic(ctx, topic, metadata.Change{Set: metadata.Settings{"dedup.by": by}})
+		}
+		err := set(t.Context(), "content")
+		if seen, _ := n.Topics().ByID(topic.ID); err != nil || seen.Settings["dedup.by"] != "content" || time.Since(began) >= statusInterval {
+			t.Fatalf("with all nodes up: %v after %v, and the leader has %v", err, time.Since(began), seen.Settings)
+		}
+
+		c.net.isolate(c.founders[follower])
+		short, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if err := set(short, "none"); !errors.Is(err, errKeySettingsNotFenced) {
+			t.Fatalf("within the isolated node's lease: %v, want a timeout", err)
+		}
+		if err := set(t.Context(), "none"); err != nil {
+			t.Fatal(err)
+		}
+		if a := produceAt(t, n, topic, 0, id, 0); !errors.Is(a.Err, raftgroup.ErrNotLeader) {
+			t.Errorf("write under the old settings: %+v", a)
+		}
+		c.net.reconnect(c.founders[follower])
+	})
+}
