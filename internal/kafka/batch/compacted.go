@@ -6,22 +6,23 @@ import (
 	"github.com/oncemq/oncemq/internal/base/invariant"
 )
 
-// HasGaps reports whether the batch has records, but fewer than offsets. Only compaction causes it.
+// HasGaps reports whether the batch has records, but fewer than offsets, because compaction or
+// idempotency keys have removed some.
 func (h Header) HasGaps() bool { return h.Count >= 1 && h.Count <= h.LastOffsetDelta }
 
 // CheckCompacted is like CheckStored, and also accepts a batch with gaps.
 func CheckCompacted(b []byte) (Header, error) { return checkStored(b, true) }
 
-// Survivors describes the records that compaction has left in a batch.
+// Survivors describes the records that are left in a batch.
 type Survivors struct {
 	Count int32
-	Last  Offset // of the last record
+	Last  Offset // the batch's new last offset, at least that of its last record
 	// MaxTimestamp is the largest timestamp in Unix milliseconds.
 	MaxTimestamp int64
 }
 
 // SetSurvivors updates the length, count, last offset delta, max timestamp and CRC in b, and
-// returns the new header. b must be the header of a stored batch, followed by exactly its remaining
+// returns the new header. b must be the header of a valid batch, followed by exactly its remaining
 // records in its codec. A log append time is kept.
 func SetSurvivors(b []byte, s Survivors) Header {
 	h := parseHeader((*[HeaderSize]byte)(b))

@@ -3,10 +3,10 @@
 //
 // A batch keeps the client's bytes from the socket to the disk to the consumer. The broker sets two
 // header fields, baseOffset and partitionLeaderEpoch. The CRC covers neither, so nothing is
-// recomputed or copied. There are three exceptions, which also update the CRC: a maxTimestamp that
-// disagrees with the records is corrected, a topic's compression.type may change the codec, and
-// LogAppendTime sets the timestamp type and maxTimestamp. The layout is Kafka's (KIP-98),
-// big-endian:
+// recomputed or copied. There are four exceptions, which also update the CRC: a maxTimestamp that
+// disagrees with the records is corrected, a topic's compression.type may change the codec,
+// LogAppendTime sets the timestamp type and maxTimestamp, and records with a known idempotency key
+// are removed. The layout is Kafka's (KIP-98), big-endian:
 //
 //	at  size  field
 //	 0     8  baseOffset            0 from a client; assigned by the broker

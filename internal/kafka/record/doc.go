@@ -2,13 +2,13 @@
 //
 // Records are validated before they are stored, so that a malformed one cannot block consumers, and
 // are read again to look one up. A client's records are never modified, though a Compressor may
-// change their codec; Append is for the broker's own records. The layout is Kafka's (KIP-98), with
-// zigzag varints:
+// change their codec and a Filter may remove some; Append is for the broker's own records. The
+// layout is Kafka's (KIP-98), with zigzag varints:
 //
 //	length            of the rest of the record
 //	attributes        1 byte, unused
 //	timestamp delta   from the batch's base timestamp
-//	offset delta      0, 1, 2, ...; compaction leaves gaps
+//	offset delta      0, 1, 2, ...; a Filter leaves gaps
 //	key, value        each a length (-1 for null) and that many bytes
 //	headers           a count, then a key and a value each; the key is never null
 //

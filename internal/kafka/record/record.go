@@ -124,6 +124,16 @@ func (r Record) Headers() iter.Seq2[[]byte, []byte] {
 	}
 }
 
+// LastHeader returns the value of the record's last header with the given key, or nil.
+func (r *Record) LastHeader(key string) (value []byte) {
+	for k, v := range r.Headers() {
+		if string(k) == key {
+			value = v
+		}
+	}
+	return value
+}
+
 func recordError(i int32, h batch.Header, err error) error {
 	return fmt.Errorf("record %d of %d: %w", i, h.Count, err)
 }
