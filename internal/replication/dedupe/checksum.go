@@ -18,18 +18,18 @@ func (ps *PendingState) Checksum() uint64 {
 	rules := ps.Rules()
 	b := appendHeader(nil, rules, ps.Clock(), ps.LeaderStart(), ps.watermarks)
 	sum := uint64(crc32.Checksum(b, castagnoli))
-	add := func(id batch.ProducerID, p *producer, times appendTimes) {
-		b = p.appendTo(b[:0], id, rules, times)
+	add := func(id batch.ProducerID, p *producer, x extras) {
+		b = p.appendTo(b[:0], id, rules, x)
 		sum += uint64(crc32.Checksum(b, castagnoli))
 	}
 	for id, p := range ps.table.producers.all {
 		if ps.overlay.get(id) == nil {
-			add(id, p, ps.table.timesOf(id))
+			add(id, p, ps.table.extrasOf(id))
 		}
 	}
 	for id, p := range ps.overlay.all {
 		if p.n != 0 {
-			add(id, &p.producer, p.times)
+			add(id, &p.producer, p.extras)
 		}
 	}
 	return sum

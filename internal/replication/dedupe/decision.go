@@ -84,10 +84,18 @@ var reasonNames = [...]string{
 // String returns the reason's name.
 func (r Reason) String() string { return reasonNames[r] }
 
+// NoOffset is the response to a dropped batch whose records' originals are not consecutive. Clients
+// add each record's index to it, and every sum must be negative, so it is not -1.
+const NoOffset batch.Offset = -1 << 31
+
 // Decision is the result of checking a batch against the producer state.
 type Decision struct {
 	Outcome Outcome
 	Reason  Reason
+	// Dropped means that the reason is InWindow, and that the original batch took no offsets because
+	// all its records had known idempotency keys. Base is then the original's response, which may be
+	// NoOffset, and Last is the last offset before the original's entry.
+	Dropped bool
 	// Base and Last are the offsets of the original batch's first and last record. Both are -1
 	// unless the reason is InWindow.
 	Base, Last batch.Offset

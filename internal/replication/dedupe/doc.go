@@ -22,6 +22,12 @@
 // within a batch. Rule 1 compares both ends because a batch that shares only its first sequence
 // with a stored one may contain new records; acknowledging it as a duplicate would lose them.
 //
+// # Dropped batches
+//
+// If all records of a new batch have known idempotency keys (package keyrules), the batch is
+// dropped. It enters the window like a stored one, with a response in place of offsets. A batch
+// that loses only some records keeps its offsets and sequences, and is an ordinary batch here.
+//
 // # Runs
 //
 // A client limits its batches in flight per connection. While five wait for a deposed leader, it
@@ -48,7 +54,8 @@
 //
 //	(D1) 1 <= n <= 5, id >= 0, epoch >= 0
 //	(D2) batch i+1 starts at the sequence after batch i; no batch spans all 2^31 sequences
-//	(D3) 0 <= base offset <= batch.MaxBaseOffset; batch i+1 starts after batch i's last offset
+//	(D3) 0 <= base offset <= batch.MaxBaseOffset; batch i+1 starts after batch i's last offset,
+//	     or at that offset if it is dropped
 //	(D4) if n < 5 and no watermark covers the ID, the window starts at sequence 0
 //	(D5) -1 <= producer's clock <= table's clock
 //	(D6) at most maxWatermarks watermarks, with blocks ascending and >= floor
@@ -67,11 +74,12 @@
 // producers to expire with [PendingState.Idle] and proposes them in a log entry, which takes effect
 // on the PendingState at once ([PendingState.Expire]).
 //
-// Every replica applies committed entries to its Table: batches with [Table.Record], clock entries
-// with [Table.SetClock], rules entries with [Table.SetRules], leader change entries with
-// [Table.SetLeaderStart], expire and evict entries with [Table.Expire]. The leader then calls
-// [PendingState.Applied] or [PendingState.ExpireApplied]. A Table depends only on these entries, so
-// equal logs give equal tables, and [Table.AppendTo] encodes equal tables as equal bytes.
+// Every replica applies committed entries to its Table: batches with [Table.Record] or
+// [Table.RecordDuplicates], clock entries with [Table.SetClock], rules entries with
+// [Table.SetRules], leader change entries with [Table.SetLeaderStart], expire and evict entries
+// with [Table.Expire]. The leader then calls [PendingState.Applied] or
+// [PendingState.ExpireApplied]. A Table depends only on these entries, so equal logs give equal
+// tables, and [Table.AppendTo] encodes equal tables as equal bytes.
 //
 // A snapshot is encoded from a [Table.Clone] on another goroutine. DescribeProducers copies the
 // table incrementally with [Table.AppendProducerStates], so that produce requests run in between.

@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
@@ -20,8 +19,8 @@ const (
 	batchBytes     = 4 + 4 + 8
 	// Rules2 adds these.
 	leaderStartBytes = 8
-	runBytes         = 4 + 4 + 1 // with the flag for append times
-	appendTimeBytes  = 8
+	runBytes         = 4 + 4 + 1 // with the flags
+	extraBytes       = 8
 )
 
 // AppendTo appends the table's canonical encoding to dst and returns the result. Equal tables give
@@ -31,15 +30,17 @@ const (
 //	u32 count, watermarks ascending {producer ID block u32, highest counter u32}
 //	u32 count, producers ascending {id i64, epoch i16, next sequence i32, clock i64, u8 count,
 //	    batches oldest first {base sequence i32, last sequence i32, base offset i64},
-//	    [run length u32, records under the newest leader u32, timed u8,
-//	    if timed is 1: an append time i64 (0: none) per batch, oldest first]}
+//	    [run length u32, records under the newest leader u32, flags u8,
+//	    if flag 0 is set: an append time i64 (0: none) per batch, oldest first]}
 //
-// Rules1 lacks the fields in brackets. Timed is 1 if any batch has an append time.
+// Rules1 lacks the fields in brackets. Flag 1 + i means that batch i is dropped: its base offset is
+// the last offset before it, and its response replaces the append time. Flag 0 is set if any append
+// time or response is not 0.
 func (t *Table) AppendTo(dst []byte) []byte {
 	dst = appendHeader(dst, t.rules, t.clock, t.leaderStart, &t.watermarks)
 	dst = binary.BigEndian.AppendUint32(dst, uint32(t.producers.n))
 	for _, e := range t.producers.ascending() {
-		dst = e.value.appendTo(dst, e.id, t.rules, t.timesOf(e.id))
+		dst = e.value.appendTo(dst, e.id, t.rules, t.extrasOf(e.id))
 	}
 	return dst
 }
@@ -61,7 +62,7 @@ func appendHeader(dst []byte, rules uint16, clock int64, leaderStart batch.Offse
 	return dst
 }
 
-func (p *producer) appendTo(dst []byte, id batch.ProducerID, rules uint16, times appendTimes) []byte {
+func (p *producer) appendTo(dst []byte, id batch.ProducerID, rules uint16, x extras) []byte {
 	order := binary.BigEndian
 	dst = order.AppendUint64(dst, uint64(id))
 	dst = order.AppendUint16(dst, uint16(p.epoch))
@@ -78,12 +79,12 @@ func (p *producer) appendTo(dst []byte, id batch.ProducerID, rules uint16, times
 	}
 	dst = order.AppendUint32(dst, p.run.length)
 	dst = order.AppendUint32(dst, p.run.recent)
-	if times == (appendTimes{}) {
-		return append(dst, 0)
+	if x == (extras{}) {
+		return append(dst, p.dropped<<1)
 	}
-	dst = append(dst, 1)
+	dst = append(dst, p.dropped<<1|1)
 	for k := range int(p.n) {
-		dst = order.AppendUint64(dst, uint64(times.of(p, k)))
+		dst = order.AppendUint64(dst, uint64(x.of(p, k)))
 	}
 	return dst
 }
@@ -158,7 +159,7 @@ func (t *Table) parseProducers(r *reader) error {
 		previous = id
 		p, err := r.producer(id)
 		if err == nil && t.rules >= Rules2 {
-			err = t.parseRunAndTimes(r, id, &p)
+			err = t.parseRunAndExtras(r, id, &p)
 		}
 		if err != nil {
 			return err
@@ -171,26 +172,30 @@ func (t *Table) parseProducers(r *reader) error {
 	return nil
 }
 
-// parseRunAndTimes decodes the fields that Rules2 adds to a producer.
-func (t *Table) parseRunAndTimes(r *reader, id batch.ProducerID, p *producer) error {
+// parseRunAndExtras decodes the fields that Rules2 adds to a producer.
+func (t *Table) parseRunAndExtras(r *reader, id batch.ProducerID, p *producer) error {
 	if !r.has(runBytes) {
 		return r.fail("producer %d: truncated run", id)
 	}
 	p.run = run{length: r.u32(), recent: r.u32()}
-	timed := r.src[r.at]
-	if r.at++; timed == 0 {
+	flags := r.src[r.at]
+	r.at++
+	if p.dropped = flags >> 1; p.dropped>>p.n != 0 {
+		return r.fail("producer %d: invalid flags %#x", id, flags)
+	}
+	if flags&1 == 0 {
 		return nil
 	}
-	var times appendTimes
-	if timed == 1 && r.has(int(p.n)*appendTimeBytes) {
+	var x extras
+	if r.has(int(p.n) * extraBytes) {
 		for i := range int(p.n) {
-			times[int(p.n)-1-i] = int64(r.u64())
+			x[int(p.n)-1-i] = int64(r.u64())
 		}
 	}
-	if times == (appendTimes{}) || slices.Min(times[:]) < 0 {
-		return r.fail("producer %d: invalid append times", id)
+	if x == (extras{}) || !x.valid(p) {
+		return r.fail("producer %d: invalid append times or responses", id)
 	}
-	t.setTimes(id, times)
+	t.setExtras(id, x)
 	return nil
 }
 

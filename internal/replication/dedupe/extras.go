@@ -2,46 +2,64 @@ package dedupe
 
 import "github.com/oncemq/oncemq/internal/kafka/batch"
 
-// appendTimes holds the log append times of a producer's window in Unix milliseconds, newest batch
-// first, with 0 for a batch that has none. A Table keeps them apart from its producers, so that
-// only topics with LogAppendTime spend the memory.
-type appendTimes [windowMax]int64
+// extras holds one more value for the response to each batch of a producer's window, newest batch
+// first. It is the base offset to report for a dropped batch, and else the log append time in Unix
+// milliseconds or 0. A Table keeps extras apart from its producers, so that only topics with
+// LogAppendTime or idempotency keys spend the memory.
+type extras [windowMax]int64
 
-// add records the time of the batch that p has just recorded.
-func (times *appendTimes) add(p *producer, ms int64) {
-	copy(times[1:], times[:])
-	times[0] = ms
-	clear(times[p.n:])
+// add records the value of the batch that p has just recorded.
+func (x *extras) add(p *producer, value int64) {
+	copy(x[1:], x[:])
+	x[0] = value
+	clear(x[p.n:])
 }
 
-// of returns the time of batch i of p's window; 0 is the oldest.
-func (times *appendTimes) of(p *producer, i int) int64 { return times[int(p.n)-1-i] }
+// of returns the value of batch i of p's window; 0 is the oldest.
+func (x *extras) of(p *producer, i int) int64 { return x[int(p.n)-1-i] }
 
-// at returns the time of the batch of p's window that is stored at base.
-func (times *appendTimes) at(p *producer, base batch.Offset) int64 {
+// complete adds the value to d, which has found the batch s in p's window.
+func (x *extras) complete(p *producer, s batch.Identity, d *Decision) {
+	i := 0
+	for p.last[i] != s.Last || p.firstOf(i) != s.First {
+		i++
+	}
+	if d.Dropped {
+		d.Base = batch.Offset(x.of(p, i))
+	} else {
+		d.AppendTime = x.of(p, i)
+	}
+}
+
+// valid reports whether all times and responses are in range.
+func (x *extras) valid(p *producer) bool {
 	for i := range int(p.n) {
-		if p.base[i] == base {
-			return times.of(p, i)
+		v := x.of(p, i)
+		if p.isDropped(i) && v == int64(NoOffset) {
+			continue
+		}
+		if v < 0 || p.isDropped(i) && v > int64(p.base[i]) {
+			return false
 		}
 	}
-	return 0
+	return true
 }
 
-func (t *Table) timesOf(id batch.ProducerID) appendTimes {
-	if times := t.times.get(id); times != nil {
-		return *times
+func (t *Table) extrasOf(id batch.ProducerID) extras {
+	if x := t.extras.get(id); x != nil {
+		return *x
 	}
-	return appendTimes{}
+	return extras{}
 }
 
-func (t *Table) setTimes(id batch.ProducerID, times appendTimes) {
-	switch kept, none := t.times.get(id), times == (appendTimes{}); {
+func (t *Table) setExtras(id batch.ProducerID, x extras) {
+	switch kept, none := t.extras.get(id), x == (extras{}); {
 	case kept == nil && none:
 	case kept == nil:
-		*t.times.add(id) = times
+		*t.extras.add(id) = x
 	case none:
-		t.times.remove(id)
+		t.extras.remove(id)
 	default:
-		*kept = times
+		*kept = x
 	}
 }

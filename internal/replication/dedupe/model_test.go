@@ -126,49 +126,49 @@ func (s *modelState) covered(id batch.ProducerID) bool {
 
 func (s *modelState) decide(b batch.Identity) Decision {
 	if b.ID < 0 {
-		return Decision{Append, NoProducer, -1, -1, -1, -1, 0}
+		return Decision{Append, NoProducer, false, -1, -1, -1, -1, 0}
 	}
 	known := s.known[b.ID]
 	if len(known) == 0 {
 		switch {
 		case b.First == 0:
-			return Decision{Append, UnknownProducer, -1, -1, 0, -1, 0}
+			return Decision{Append, UnknownProducer, false, -1, -1, 0, -1, 0}
 		case s.covered(b.ID):
-			return Decision{Append, UnknownProducerMaybeExpired, -1, -1, 0, -1, 0}
+			return Decision{Append, UnknownProducerMaybeExpired, false, -1, -1, 0, -1, 0}
 		default:
-			return Decision{OutOfOrder, UnknownProducerNotFromZero, -1, -1, 0, -1, 0}
+			return Decision{OutOfOrder, UnknownProducerNotFromZero, false, -1, -1, 0, -1, 0}
 		}
 	}
 	seen, next := known[0].identity.Epoch, modelNext(known)
 	for _, k := range known[max(0, len(known)-5):] {
 		if k.identity == b {
-			return Decision{Duplicate, InWindow, k.base, k.lastOffset(), next, seen, k.appendTime}
+			return Decision{Duplicate, InWindow, false, k.base, k.lastOffset(), next, seen, k.appendTime}
 		}
 	}
 	if b.Epoch < seen {
-		return Decision{Fenced, OldEpoch, -1, -1, -1, seen, 0}
+		return Decision{Fenced, OldEpoch, false, -1, -1, -1, seen, 0}
 	}
 	if b.Epoch > seen {
 		if b.First == 0 {
-			return Decision{Append, NewEpoch, -1, -1, 0, seen, 0}
+			return Decision{Append, NewEpoch, false, -1, -1, 0, seen, 0}
 		}
-		return Decision{OutOfOrder, EpochNotFromZero, -1, -1, 0, seen, 0}
+		return Decision{OutOfOrder, EpochNotFromZero, false, -1, -1, 0, seen, 0}
 	}
 	if b.First == next {
-		return Decision{Append, NextInSequence, -1, -1, next, seen, 0}
+		return Decision{Append, NextInSequence, false, -1, -1, next, seen, 0}
 	}
 	ahead := (int64(b.First) - int64(next) + sequences) % sequences
 	if ahead < sequences/2 {
-		return Decision{OutOfOrder, Gap, -1, -1, next, seen, 0}
+		return Decision{OutOfOrder, Gap, false, -1, -1, next, seen, 0}
 	}
 	// Number the records so that the next one is 0.
 	first := ahead - sequences
 	last := first + modelRecords([]modelBatch{{modelEvent: modelEvent{identity: b}}}) - 1
 	run, recent := modelRun(known)
 	if first >= -run && last < -recent && last < -modelRecords(known[max(0, len(known)-5):]) {
-		return Decision{Duplicate, BeforeLeaderChange, -1, -1, next, seen, 0}
+		return Decision{Duplicate, BeforeLeaderChange, false, -1, -1, next, seen, 0}
 	}
-	return Decision{OutOfOrder, Stale, -1, -1, next, seen, 0}
+	return Decision{OutOfOrder, Stale, false, -1, -1, next, seen, 0}
 }
 
 func modelRecords(batches []modelBatch) (records int64) {

@@ -46,7 +46,7 @@ type PendingState struct {
 // pendingProducer is a producer with pending proposals. Its window is empty if it is expired.
 type pendingProducer struct {
 	producer
-	times      appendTimes
+	extras     extras
 	pending    uint32 // number of pending proposals, >= 1
 	notInTable bool   // the table lacks the producer until its oldest pending batch is applied
 }
@@ -84,11 +84,11 @@ func (ps *PendingState) Producers() int { return ps.table.Producers() + ps.produ
 func (ps *PendingState) Decide(s batch.Identity) (d Decision) {
 	p := ps.find(s)
 	if decide(p, ps.watermarks, s, &d); d.Reason == InWindow {
-		times := ps.table.timesOf(s.ID)
+		x := ps.table.extrasOf(s.ID)
 		if pending := ps.overlay.get(s.ID); pending != nil {
-			times = pending.times
+			x = pending.extras
 		}
-		d.AppendTime = times.at(p, d.Base)
+		x.complete(p, s, &d)
 	}
 	return d
 }
@@ -112,16 +112,26 @@ func (ps *PendingState) Record(s batch.Identity, base batch.Offset) { ps.RecordW
 
 // RecordWithTime is Record with a log append time; see Table.RecordWithTime.
 func (ps *PendingState) RecordWithTime(s batch.Identity, base batch.Offset, appendTime int64) {
+	ps.record(s, placement{base: base, extra: appendTime})
+}
+
+// RecordDuplicates is Record for a dropped batch; see Table.RecordDuplicates.
+func (ps *PendingState) RecordDuplicates(s batch.Identity, next, response batch.Offset) {
+	ps.SetRules(Rules2)
+	ps.record(s, droppedBefore(next, response))
+}
+
+func (ps *PendingState) record(s batch.Identity, at placement) {
 	if s.ID < 0 {
 		return
 	}
 	known := ps.find(s)
-	mustAppend(known, ps.watermarks, s, base)
+	mustAppend(known, ps.watermarks, s, at)
 	p := ps.overlay.get(s.ID)
 	if p == nil {
 		p = ps.overlay.add(s.ID)
 		if known != nil {
-			p.producer, p.times = *known, ps.table.timesOf(s.ID)
+			p.producer, p.extras = *known, ps.table.extrasOf(s.ID)
 		}
 	}
 	if known == nil {
@@ -132,8 +142,8 @@ func (ps *PendingState) RecordWithTime(s batch.Identity, base batch.Offset, appe
 	if rules2 {
 		p.extendRun(s, ps.LeaderStart(), ps.watermarks)
 	}
-	if p.record(s, base, ps.Clock()); rules2 {
-		p.times.add(&p.producer, appendTime)
+	if p.record(s, at, ps.Clock()); rules2 {
+		p.extras.add(&p.producer, at.extra)
 	}
 	p.pending++
 }

@@ -19,11 +19,13 @@ const windowMax = 5
 type producer struct {
 	epoch batch.Epoch
 	n     uint8
-	first batch.Sequence            // first sequence of the oldest batch
-	last  [windowMax]batch.Sequence // last sequence of each batch
-	run   run
-	base  [windowMax]batch.Offset // base offset of each batch
-	clock int64                   // log time of the last batch
+	// dropped has bit i set if batch i took no offsets. Its base is then the last offset before it.
+	dropped uint8
+	first   batch.Sequence            // first sequence of the oldest batch
+	last    [windowMax]batch.Sequence // last sequence of each batch
+	run     run
+	base    [windowMax]batch.Offset // base offset of each batch
+	clock   int64                   // log time of the last batch
 }
 
 // next returns the next expected sequence. The window must not be empty.
@@ -37,9 +39,20 @@ func (p *producer) firstOf(i int) batch.Sequence {
 	return batch.AddSequence(p.last[i-1], 1)
 }
 
-// lastOffset returns the offset of the last record of batch i.
+// isDropped reports whether batch i took no offsets.
+func (p *producer) isDropped(i int) bool { return p.dropped>>i&1 != 0 }
+
+// lastOffset returns the last offset of the log up to and including batch i.
 func (p *producer) lastOffset(i int) batch.Offset {
+	if p.isDropped(i) {
+		return p.base[i]
+	}
 	return p.base[i] + batch.Offset(distance(p.firstOf(i), p.last[i]))
+}
+
+// mayFollow reports whether a batch with the given base can come after batch i.
+func (p *producer) mayFollow(i int, base batch.Offset, dropped bool) bool {
+	return base > p.lastOffset(i) || dropped && base == p.lastOffset(i)
 }
 
 // distance returns to - from modulo 2^31.
@@ -63,7 +76,7 @@ func (p *producer) decide(s batch.Identity, d *Decision) {
 	}
 	for i, last := range p.last[:min(p.n, windowMax)] {
 		if last == s.Last && p.firstOf(i) == s.First {
-			d.Outcome, d.Reason, d.Base, d.Last = Duplicate, InWindow, p.base[i], p.lastOffset(i)
+			d.Outcome, d.Reason, d.Base, d.Last, d.Dropped = Duplicate, InWindow, p.base[i], p.lastOffset(i), p.isDropped(i)
 			return
 		}
 	}
@@ -79,21 +92,42 @@ func (p *producer) decide(s batch.Identity, d *Decision) {
 	}
 }
 
-// record adds a batch with outcome Append, stored at offset base at log time clock.
-func (p *producer) record(s batch.Identity, base batch.Offset, clock int64) {
+// placement says where the log has a batch, and what else its retry is told.
+type placement struct {
+	base    batch.Offset // for a dropped batch, the last offset before it
+	dropped bool
+	extra   int64 // see extras
+}
+
+// droppedBefore returns the placement of a dropped batch whose entry precedes the offset next.
+//
+// The entry and a leader change may lie at the same offset, in either order. With the offset before
+// it, the batch counts as older, which at worst lets rule 6 recognize more stored batches.
+func droppedBefore(next, response batch.Offset) placement {
+	if response >= next || response < 0 && response != NoOffset {
+		invariant.Bug("record a dropped batch before offset %d with the response %d", next, response)
+	}
+	return placement{base: next - 1, dropped: true, extra: int64(response)}
+}
+
+// record adds a batch with outcome Append at log time clock.
+func (p *producer) record(s batch.Identity, at placement, clock int64) {
 	if s.Epoch != p.epoch {
-		p.n = 0
+		p.n, p.dropped = 0, 0
 	}
 	if p.n == windowMax {
 		p.first = p.firstOf(1)
 		copy(p.base[:], p.base[1:])
 		copy(p.last[:], p.last[1:])
+		p.dropped >>= 1
 		p.n--
 	}
 	if p.n == 0 {
 		p.first = s.First
 	}
-	p.base[p.n], p.last[p.n] = base, s.Last
+	if p.base[p.n], p.last[p.n] = at.base, s.Last; at.dropped {
+		p.dropped |= 1 << p.n
+	}
 	p.n++
 	p.epoch, p.clock = s.Epoch, clock
 }
@@ -107,7 +141,7 @@ func (p *producer) check(id batch.ProducerID) error {
 		switch {
 		case p.last[i] < 0 || distance(p.firstOf(i), p.last[i]) == math.MaxInt32:
 			return fmt.Errorf("check producer %d: invalid sequences %d to %d", id, p.firstOf(i), p.last[i])
-		case p.base[i] < 0 || p.base[i] > batch.MaxBaseOffset || i > 0 && p.base[i] <= p.lastOffset(i-1):
+		case p.base[i] < 0 || p.base[i] > batch.MaxBaseOffset || i > 0 && !p.mayFollow(i-1, p.base[i], p.isDropped(i)):
 			return fmt.Errorf("check producer %d: batch %d at offset %d is out of range or overlaps the previous one", id, i, p.base[i])
 		}
 	}

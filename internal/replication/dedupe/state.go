@@ -12,7 +12,7 @@ import (
 type ProducerState struct {
 	ID       batch.ProducerID
 	producer producer
-	times    appendTimes
+	extras   extras
 }
 
 // Epoch returns the epoch of the producer's last batch.
@@ -27,22 +27,27 @@ func (r *ProducerState) LastSequence() batch.Sequence { return r.producer.last[r
 // Batches returns the number of batches in the window, 1 to 5.
 func (r *ProducerState) Batches() int { return int(r.producer.n) }
 
-// Batch returns the first and last sequence and the base offset of batch i; 0 is the oldest.
+// Batch returns the first and last sequence and the base offset of batch i; 0 is the oldest. The
+// offset is -1 for a dropped batch.
 func (r *ProducerState) Batch(i int) (first, last batch.Sequence, base batch.Offset) {
-	return r.producer.firstOf(i), r.producer.last[i], r.producer.base[i]
+	if base = r.producer.base[i]; r.producer.isDropped(i) {
+		base = -1
+	}
+	return r.producer.firstOf(i), r.producer.last[i], base
 }
 
 // Decide checks a batch of this producer as the table would have when the copy was made.
 func (r *ProducerState) Decide(s batch.Identity) (d Decision) {
-	r.producer.decide(s, &d)
-	d.AppendTime = r.times.at(&r.producer, d.Base)
+	if r.producer.decide(s, &d); d.Reason == InWindow {
+		r.extras.complete(&r.producer, s, &d)
+	}
 	return d
 }
 
 // ProducerStateBelow returns the state of a known producer whose last batch starts below offset.
 func (t *Table) ProducerStateBelow(id batch.ProducerID, offset batch.Offset) (ProducerState, bool) {
 	if p := t.producers.get(id); p != nil && p.base[p.n-1] < offset {
-		return ProducerState{id, *p, t.timesOf(id)}, true
+		return ProducerState{id, *p, t.extrasOf(id)}, true
 	}
 	return ProducerState{}, false
 }
@@ -63,7 +68,7 @@ func (t *Table) AppendProducerStates(list []ProducerState, from uint64) (_ []Pro
 		to = math.MaxUint64
 	}
 	t.producers.between(from, to, func(id batch.ProducerID, p *producer) {
-		list = append(list, ProducerState{id, *p, t.timesOf(id)})
+		list = append(list, ProducerState{id, *p, t.extrasOf(id)})
 	})
 	return list, to + 1
 }

@@ -12,7 +12,7 @@ import (
 const (
 	// Rules1 is the version of release 0.1.0 and of cluster version 1.
 	Rules1 uint16 = 1
-	// Rules2 adds rule 6 and log append times.
+	// Rules2 adds rule 6, log append times and dropped batches.
 	Rules2 uint16 = 2
 	// RulesVersion is the newest version.
 	RulesVersion = Rules2
@@ -29,8 +29,8 @@ type Table struct {
 	watermarks expiryWatermarks
 	producers  byID[producer]
 	// Both are zero under Rules1.
-	leaderStart batch.Offset      // of the latest leader change entry
-	times       byID[appendTimes] // of the producers that have any
+	leaderStart batch.Offset // of the latest leader change entry
+	extras      byID[extras] // of the producers that have any
 }
 
 // New returns the table of a new partition. It panics unless SupportsRules(rules). Producer IDs in
@@ -73,8 +73,9 @@ func (t *Table) SetClock(ms int64) { t.clock = max(t.clock, ms) }
 // Producers returns the number of producers in the table.
 func (t *Table) Producers() int { return t.producers.n }
 
-// TimedProducers returns the number of producers that have a log append time in their window.
-func (t *Table) TimedProducers() int { return t.times.n }
+// TimedProducers returns the number of producers that have a log append time or a dropped batch in
+// their window.
+func (t *Table) TimedProducers() int { return t.extras.n }
 
 // Clone returns a deep copy. It only copies memory, so the table's goroutine can continue while
 // another one encodes the copy.
@@ -82,7 +83,7 @@ func (t *Table) Clone() *Table {
 	c := *t
 	c.watermarks = t.watermarks.clone()
 	c.producers = t.producers.clone()
-	c.times = t.times.clone()
+	c.extras = t.extras.clone()
 	return &c
 }
 
@@ -91,8 +92,8 @@ func (t *Table) Clone() *Table {
 func (t *Table) Decide(s batch.Identity) (d Decision) {
 	p := t.find(s)
 	if decide(p, &t.watermarks, s, &d); d.Reason == InWindow {
-		times := t.timesOf(s.ID)
-		d.AppendTime = times.at(p, d.Base)
+		x := t.extrasOf(s.ID)
+		x.complete(p, s, &d)
 	}
 	return d
 }
@@ -138,37 +139,51 @@ func (t *Table) Record(s batch.Identity, base batch.Offset) { t.RecordWithTime(s
 // RecordWithTime is Record for a batch with a log append time in Unix milliseconds, or 0 for none.
 // Rules1 does not keep the time.
 func (t *Table) RecordWithTime(s batch.Identity, base batch.Offset, appendTime int64) {
+	t.record(s, placement{base: base, extra: appendTime})
+}
+
+// RecordDuplicates is Record for a dropped batch: all its records have known idempotency keys, so
+// it advances the sequence and takes no offsets. next is the offset of the next batch. A retry gets
+// response, which must be NoOffset or below next.
+//
+// Only Rules2 has such batches, so a table that has lost its rules entry switches to it.
+func (t *Table) RecordDuplicates(s batch.Identity, next, response batch.Offset) {
+	t.rules = max(t.rules, Rules2)
+	t.record(s, droppedBefore(next, response))
+}
+
+func (t *Table) record(s batch.Identity, at placement) {
 	if s.ID < 0 {
 		return
 	}
 	p := t.find(s)
-	mustAppend(p, &t.watermarks, s, base)
+	mustAppend(p, &t.watermarks, s, at)
 	if p == nil {
 		p = t.producers.add(s.ID)
 	}
 	if t.rules >= Rules2 {
 		p.extendRun(s, t.leaderStart, &t.watermarks)
 	}
-	p.record(s, base, t.clock)
-	if t.rules >= Rules2 && (appendTime != 0 || t.times.n > 0) {
-		times := t.timesOf(s.ID)
-		times.add(p, appendTime)
-		t.setTimes(s.ID, times)
+	p.record(s, at, t.clock)
+	if t.rules >= Rules2 && (at.extra != 0 || t.extras.n > 0) {
+		x := t.extrasOf(s.ID)
+		x.add(p, at.extra)
+		t.setExtras(s.ID, x)
 	}
 }
 
-// mustAppend panics, before any state changes, unless the batch may be stored at base. Callers
+// mustAppend panics, before any state changes, unless the batch may be placed there. Callers
 // decide before they record, so a failure is a bug.
-func mustAppend(p *producer, m *expiryWatermarks, s batch.Identity, base batch.Offset) {
+func mustAppend(p *producer, m *expiryWatermarks, s batch.Identity, at placement) {
 	var d Decision
 	decide(p, m, s, &d)
 	if d.Outcome != Append {
 		invariant.Bug("record producer %d epoch %d sequences %d to %d: %v, %v",
 			s.ID, s.Epoch, s.First, s.Last, d.Outcome, d.Reason)
 	}
-	if base < 0 || base > batch.MaxBaseOffset || p != nil && base <= p.lastOffset(int(p.n)-1) {
+	if at.base < 0 || at.base > batch.MaxBaseOffset || p != nil && !p.mayFollow(int(p.n)-1, at.base, at.dropped) {
 		invariant.Bug("record producer %d epoch %d sequences %d to %d at invalid or used offset %d",
-			s.ID, s.Epoch, s.First, s.Last, base)
+			s.ID, s.Epoch, s.First, s.Last, at.base)
 	}
 }
 
@@ -182,7 +197,7 @@ func (t *Table) Expire(list []ExpiredProducer) {
 			continue
 		}
 		t.producers.remove(f.ID)
-		t.setTimes(f.ID, appendTimes{})
+		t.setExtras(f.ID, extras{})
 		t.watermarks.add(f.ID)
 	}
 }

@@ -26,6 +26,9 @@ type PriorTermWindows struct {
 	until    time.Time
 	windows  []dedupe.ProducerState // oldest first
 	caughtUp map[batch.ProducerID]struct{}
+	// savedDropped holds the producers for which this term has saved a window that ends with a
+	// dropped batch. Until the term has an offset, such batches look like those of an earlier term.
+	savedDropped map[batch.ProducerID]struct{}
 }
 
 // BeginTerm records that the batches from offset from on belong to term. Only the first call for a
@@ -50,12 +53,23 @@ func (h *PriorTermWindows) Save(table *dedupe.Table, id batch.ProducerID) {
 	if h.from == 0 {
 		return
 	}
-	if w, ok := table.ProducerStateBelow(id, h.from); ok {
-		if len(h.windows) == maxWindows {
-			h.windows = h.windows[1:]
-		}
-		h.windows = append(h.windows, w)
+	w, ok := table.ProducerStateBelow(id, h.from)
+	if !ok {
+		return
 	}
+	if _, _, base := w.Batch(w.Batches() - 1); base < 0 {
+		if _, again := h.savedDropped[id]; again || len(h.savedDropped) == maxWindows {
+			return
+		}
+		if h.savedDropped == nil {
+			h.savedDropped = make(map[batch.ProducerID]struct{})
+		}
+		h.savedDropped[id] = struct{}{}
+	}
+	if len(h.windows) == maxWindows {
+		h.windows = h.windows[1:]
+	}
+	h.windows = append(h.windows, w)
 }
 
 // ProducersRemoved drops the windows of expired or evicted producers, whose sequences may be
@@ -84,8 +98,9 @@ func (h *PriorTermWindows) Check(d *dedupe.Decision, s batch.Identity, table *de
 	switch _, caughtUp := h.caughtUp[s.ID]; {
 	case d.Reason == dedupe.BeforeLeaderChange, d.Reason == dedupe.Stale && !caughtUp:
 		// After 2^31 records the sequence may have wrapped and name another batch.
-		if old, ok := h.find(s, table); ok && next-old.Base <= math.MaxInt32 {
-			d.Outcome, d.Reason, d.Base, d.Last, d.AppendTime = old.Outcome, old.Reason, old.Base, old.Last, old.AppendTime
+		if old, ok := h.find(s, table); ok && next-position(old) <= math.MaxInt32 {
+			d.Outcome, d.Reason, d.Dropped = old.Outcome, old.Reason, old.Dropped
+			d.Base, d.Last, d.AppendTime = old.Base, old.Last, old.AppendTime
 		}
 	case d.Reason == dedupe.InWindow && d.Expected == batch.AddSequence(s.Last, 1) && len(h.caughtUp) < maxWindows:
 		if h.caughtUp == nil {
@@ -95,10 +110,18 @@ func (h *PriorTermWindows) Check(d *dedupe.Decision, s batch.Identity, table *de
 	}
 }
 
+// position returns the offset at which the log has the original of a duplicate.
+func position(d dedupe.Decision) batch.Offset {
+	if d.Dropped {
+		return d.Last
+	}
+	return d.Base
+}
+
 // find searches for the original of s, newest window first. The newest is still in table while the
 // batches that advanced the pending window are unapplied.
 func (h *PriorTermWindows) find(s batch.Identity, table *dedupe.Table) (dedupe.Decision, bool) {
-	if d := table.Decide(s); d.Reason == dedupe.InWindow && d.Base < h.from {
+	if d := table.Decide(s); d.Reason == dedupe.InWindow && position(d) < h.from {
 		return d, true
 	}
 	for i := range slices.Backward(h.windows) {
