@@ -123,3 +123,22 @@ func (s Settings) Check() error {
 	}
 	return nil
 }
+
+// canonical returns the settings as the log stores them. Settings with the same effect are then
+// equal, so a change without an effect neither writes an entry nor drops keys.
+func (s Settings) canonical() Settings {
+	if !s.Enabled() {
+		return Settings{}
+	}
+	if s.By != ByHeader {
+		s.Header = ""
+	}
+	s.Window = s.Window.Truncate(time.Millisecond)
+	s.WindowMin = min(s.WindowMin.Truncate(time.Millisecond), s.Window)
+	return s
+}
+
+// sameSource reports whether two canonical settings give each record the same idempotency key.
+func (s Settings) sameSource(other Settings) bool {
+	return s.By == other.By && s.Header == other.Header
+}

@@ -1,0 +1,149 @@
+package keyrules
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/storage/keyindex"
+)
+
+// NoOffset is the response to a batch of duplicates whose originals are not consecutive.
+const NoOffset = dedupe.NoOffset
+
+// The reasons to reject a batch. The errors that wrap them are meant for the client.
+var (
+	// ErrMissingKey comes from dedup.missing=reject (INVALID_RECORD, 87).
+	ErrMissingKey = errors.New("record has no idempotency key")
+	// ErrConflict comes from dedup.conflict=reject (INVALID_RECORD, 87).
+	ErrConflict = errors.New("idempotency key was used with another record key or value")
+	// ErrTooManyKeys means that a batch can only succeed in parts (MESSAGE_TOO_LARGE, 10).
+	ErrTooManyKeys = errors.New("batch has too many idempotency keys")
+	// ErrFull is retriable: keys must age before they make room (NOT_ENOUGH_REPLICAS, 19).
+	ErrFull = errors.New("partition is at dedup.keys.max")
+)
+
+// Outcome says what is stored for a batch. The zero value is invalid.
+type Outcome uint8
+
+// The outcomes.
+const (
+	// AllNew: the batch is stored unchanged.
+	AllNew Outcome = iota + 1
+	// Mixed: the batch is stored without its duplicates, which leave gaps.
+	Mixed
+	// DuplicatesOnly: a Duplicates frame is stored, which takes no offset.
+	DuplicatesOnly
+)
+
+// Verdict is the result of checking the keys of a batch.
+type Verdict struct {
+	Outcome Outcome
+	// Added holds the keys of the records to store. It may alias Keys.List.
+	Added []Key
+	// Dropped holds the offset deltas of the duplicates, ascending.
+	Dropped []int32
+	// Conflicts counts the duplicates that differ from their originals. FirstConflict is the offset
+	// delta of the first, and ConflictWith the offset of its original, or -1 if that is in the
+	// same batch.
+	Conflicts, FirstConflict int32
+	ConflictWith             batch.Offset
+	// Response is the base offset to report for DuplicatesOnly: that of the first original if the
+	// originals are consecutive and in order, and else NoOffset.
+	Response batch.Offset
+}
+
+// NeedsFrame reports whether the batch needs a keys frame or a Duplicates frame.
+func (v *Verdict) NeedsFrame() bool { return v.Outcome != AllNew || len(v.Added) > 0 }
+
+// Decide finds the duplicates of a batch. k must come from the state's scheme. lookup returns the
+// newest stored or proposed row with the fingerprint of k.List[i]; it is called at most once for
+// each distinct fingerprint. Decide changes no state.
+//
+// The error wraps ErrMissingKey, ErrTooManyKeys or ErrConflict. With the last, the verdict is
+// complete.
+func (s *State) Decide(k *Keys, lookup func(i int, fp keyindex.Fingerprint) (keyindex.Row, bool)) (Verdict, error) {
+	invariant.Check(k.From(s.Scheme()), "decide on keys from another scheme")
+	settings := &s.last.Settings
+	switch {
+	case k.TooMany:
+		return Verdict{}, fmt.Errorf("%w: expected at most %d: send smaller batches", ErrTooManyKeys, MaxKeysPerBatch)
+	case k.Missing > 0 && settings.Missing == MissingReject:
+		return Verdict{}, fmt.Errorf("%w: record %d of %d has %s, and dedup.missing=reject", ErrMissingKey, k.firstMissing, k.Records, settings.lack())
+	}
+	v := s.findDuplicates(k, lookup)
+	if v.Conflicts == 0 || settings.Conflict == ConflictDrop {
+		return v, nil
+	}
+	original := "an earlier record of the batch"
+	if v.ConflictWith >= 0 {
+		original = fmt.Sprintf("the record at offset %d", v.ConflictWith)
+	}
+	return v, fmt.Errorf("%w: record %d of %d differs from %s, and dedup.conflict=reject", ErrConflict, v.FirstConflict, k.Records, original)
+}
+
+// lack describes a record without an idempotency key.
+func (s *Settings) lack() string {
+	switch s.By {
+	case ByHeader:
+		return fmt.Sprintf("no value in a header %q", s.Header)
+	case ByKey:
+		return "no record key"
+	default:
+		return "neither a record key nor a value"
+	}
+}
+
+func (s *State) findDuplicates(k *Keys, lookup func(int, keyindex.Fingerprint) (keyindex.Row, bool)) Verdict {
+	v := Verdict{Outcome: AllNew, Added: k.List}
+	// originals holds the row that the repeats of each first key are compared with. Its offset is
+	// -1 if the first key is new, because the batch has no offset yet.
+	var originals []keyindex.Row
+	if k.firsts != nil {
+		originals = make([]keyindex.Row, len(k.List))
+	}
+	for i := range k.List {
+		key := &k.List[i]
+		var original keyindex.Row
+		duplicate := true
+		if k.firsts != nil && int(k.firsts[i]) != i {
+			original = originals[k.firsts[i]]
+		} else if original, duplicate = lookup(i, key.Fingerprint); !duplicate || original.Offset < s.last.Floor {
+			original, duplicate = keyindex.Row{Offset: -1, CRC: key.CRC}, false
+		}
+		if originals != nil {
+			originals[i] = original
+		}
+		switch {
+		case duplicate:
+			v.drop(k, i, original)
+		case v.Outcome == Mixed:
+			v.Added = append(v.Added, *key)
+		}
+	}
+	if len(v.Dropped) == int(k.Records) {
+		v.Outcome = DuplicatesOnly
+	} else {
+		v.Response = 0
+	}
+	return v
+}
+
+// drop adds k.List[i] to the duplicates.
+func (v *Verdict) drop(k *Keys, i int, original keyindex.Row) {
+	key := &k.List[i]
+	if v.Outcome == AllNew {
+		v.Outcome, v.Added, v.Response = Mixed, slices.Clip(k.List[:i]), original.Offset
+	} else if original.Offset != v.Response+batch.Offset(key.Delta) {
+		v.Response = NoOffset
+	}
+	v.Dropped = append(v.Dropped, key.Delta)
+	if key.CRC != original.CRC {
+		if v.Conflicts++; v.Conflicts == 1 {
+			v.FirstConflict, v.ConflictWith = key.Delta, original.Offset
+		}
+	}
+}

@@ -1,0 +1,200 @@
+package keyrules
+
+import (
+	"encoding/binary"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/keyindex"
+)
+
+// All encodings of the package are big-endian.
+var order = binary.BigEndian
+
+// Encoded sizes in bytes.
+const (
+	changeBytes     = 8 + 8 + 32 + 3 + 3*8 + 1 // without the header name
+	keysHeaderBytes = 1 + 8 + 4
+	duplicatesBytes = 8 + 2 + 4 + 4 + 8
+	// KeysPayloadMax is the size of the largest payload of a keys frame.
+	KeysPayloadMax = keysHeaderBytes + MaxKeysPerBatch*keyBytes
+)
+
+// AppendTo appends the payload of a settings entry to dst and returns the result:
+//
+//	metadata index u64, floor i64, secret [32], by u8, missing u8, conflict u8,
+//	window i64 (ms), minimum window i64 (ms), keys max i64, u8 length, header name
+func (c Change) AppendTo(dst []byte) []byte {
+	s := c.Settings.canonical()
+	dst = order.AppendUint64(dst, c.MetadataIndex)
+	dst = order.AppendUint64(dst, uint64(c.Floor))
+	dst = append(dst, c.Secret[:]...)
+	dst = append(dst, byte(s.By), byte(s.Missing), byte(s.Conflict))
+	dst = order.AppendUint64(dst, uint64(s.Window.Milliseconds()))
+	dst = order.AppendUint64(dst, uint64(s.WindowMin.Milliseconds()))
+	dst = order.AppendUint64(dst, uint64(s.KeysMax))
+	return append(append(dst, byte(len(s.Header))), s.Header...)
+}
+
+// ParseChange decodes all of b and rejects any input that Change.AppendTo could not have produced
+// from valid settings. It does not retain b.
+func ParseChange(b []byte) (Change, error) {
+	c, rest, err := cutChange(b)
+	if err == nil && len(rest) > 0 {
+		return Change{}, fmt.Errorf("parse key settings: %d trailing bytes", len(rest))
+	}
+	return c, err
+}
+
+// cutChange decodes the Change at the start of b.
+func cutChange(b []byte) (c Change, rest []byte, err error) {
+	if len(b) < changeBytes || len(b) < changeBytes+int(b[changeBytes-1]) {
+		return Change{}, nil, fmt.Errorf("parse key settings: truncated at %d bytes", len(b))
+	}
+	end := changeBytes + int(b[changeBytes-1])
+	milliseconds := func(b []byte) time.Duration { // too large a value stays too large
+		return time.Duration(min(order.Uint64(b), math.MaxUint32)) * time.Millisecond
+	}
+	c = Change{
+		MetadataIndex: order.Uint64(b), Floor: batch.Offset(order.Uint64(b[8:])), Secret: Secret(b[16:]),
+		Settings: Settings{
+			By: By(b[48]), Missing: Missing(b[49]), Conflict: Conflict(b[50]),
+			Window: milliseconds(b[51:]), WindowMin: milliseconds(b[59:]), KeysMax: int64(order.Uint64(b[67:])),
+			Header: string(b[changeBytes:end]),
+		},
+	}
+	if err := c.Settings.Check(); err != nil {
+		return Change{}, nil, fmt.Errorf("parse key settings: %w", err)
+	}
+	if c.Floor < 0 || c.Settings != c.Settings.canonical() {
+		return Change{}, nil, fmt.Errorf("parse key settings: floor %d is negative, or the settings are not canonical", c.Floor)
+	}
+	return c, b[end:], nil
+}
+
+// flagGaps, in a keys frame, means that duplicates were removed from the batch.
+const flagGaps = 1
+
+// AppendKeys appends the payload of the keys frame for the batch with header h to dst, and returns
+// the result. The batch must be as it will be stored, with its offset and timestamps. added is
+// Verdict.Added.
+//
+//	flags u8, the batch's base offset i64 and CRC u32,
+//	keys by offset {fingerprint [16], CRC u32, offset delta i32}
+func AppendKeys(dst []byte, h batch.Header, added []Key) []byte {
+	if len(added) > min(MaxKeysPerBatch, int(h.Count)) {
+		invariant.Bug("keys frame with %d keys for %d records", len(added), h.Count)
+	}
+	var flags byte
+	if h.HasGaps() {
+		flags = flagGaps
+	}
+	dst = append(slices.Grow(dst, keysHeaderBytes+len(added)*keyBytes), flags)
+	dst = order.AppendUint64(dst, uint64(h.BaseOffset))
+	dst = order.AppendUint32(dst, h.CRC)
+	for i := range added {
+		dst = append(dst, added[i].Fingerprint[:]...)
+		dst = order.AppendUint32(dst, added[i].CRC)
+		dst = order.AppendUint32(dst, uint32(added[i].Delta))
+	}
+	return dst
+}
+
+// KeysFrame is a validated keys frame. Its keys count only if the next entry is its batch.
+type KeysFrame struct {
+	gaps      bool
+	base      batch.Offset
+	crc       uint32
+	lastDelta int32  // -1 without keys
+	keys      []byte // encoded
+}
+
+// ParseKeys validates all of b as written by AppendKeys. The result aliases b.
+func ParseKeys(b []byte) (KeysFrame, error) {
+	if len(b) < keysHeaderBytes || len(b) > KeysPayloadMax || (len(b)-keysHeaderBytes)%keyBytes != 0 {
+		return KeysFrame{}, fmt.Errorf("parse keys frame: invalid length %d", len(b))
+	}
+	f := KeysFrame{gaps: b[0] == flagGaps, base: batch.Offset(order.Uint64(b[1:])), crc: order.Uint32(b[9:]), lastDelta: -1, keys: b[keysHeaderBytes:]}
+	if b[0]&^flagGaps != 0 || f.base < 0 || f.base > batch.MaxBaseOffset {
+		return KeysFrame{}, fmt.Errorf("parse keys frame: invalid flags %#x or base offset %d", b[0], f.base)
+	}
+	for key := range slices.Chunk(f.keys, keyBytes) {
+		delta := int32(order.Uint32(key[20:]))
+		if delta <= f.lastDelta {
+			return KeysFrame{}, fmt.Errorf("parse keys frame: offset delta %d after %d", delta, f.lastDelta)
+		}
+		f.lastDelta = delta
+	}
+	return f, nil
+}
+
+// Len returns the number of keys.
+func (f KeysFrame) Len() int { return len(f.keys) / keyBytes }
+
+// Belongs reports whether the frame was written for the batch with header h.
+func (f KeysFrame) Belongs(h batch.Header) bool {
+	return f.base == h.BaseOffset && f.crc == h.CRC && f.gaps == h.HasGaps() && f.lastDelta <= h.LastOffsetDelta && f.Len() <= int(h.Count)
+}
+
+// AppendRows appends the frame's keys to dst, by ascending offset, and returns the result.
+func (f KeysFrame) AppendRows(dst []keyindex.Row) []keyindex.Row {
+	dst = slices.Grow(dst, f.Len())
+	for key := range slices.Chunk(f.keys, keyBytes) {
+		dst = append(dst, keyindex.Row{
+			Fingerprint: keyindex.Fingerprint(key), CRC: order.Uint32(key[16:]), Offset: f.base + batch.Offset(order.Uint32(key[20:])),
+		})
+	}
+	return dst
+}
+
+// Duplicates is the payload of the frame that stands for a batch of duplicates only. It advances
+// the producer's sequence and takes no offset. A batch without a producer ID gets one too, so that
+// its response waits for an entry behind the originals.
+type Duplicates struct {
+	Identity batch.Identity
+	// Response is Verdict.Response.
+	Response batch.Offset
+}
+
+// AppendTo appends the payload to dst and returns the result:
+//
+//	producer ID i64, epoch i16, first and last sequence i32 (all -1: none), response i64
+func (d Duplicates) AppendTo(dst []byte) []byte {
+	dst = order.AppendUint64(dst, uint64(d.Identity.ID))
+	dst = order.AppendUint16(dst, uint16(d.Identity.Epoch))
+	dst = order.AppendUint32(dst, uint32(d.Identity.First))
+	dst = order.AppendUint32(dst, uint32(d.Identity.Last))
+	return order.AppendUint64(dst, uint64(d.Response))
+}
+
+// ParseDuplicates decodes all of b as written by Duplicates.AppendTo.
+func ParseDuplicates(b []byte) (Duplicates, error) {
+	if len(b) != duplicatesBytes {
+		return Duplicates{}, fmt.Errorf("parse duplicates frame: invalid length %d", len(b))
+	}
+	id := batch.Identity{
+		ID: batch.ProducerID(order.Uint64(b)), Epoch: batch.Epoch(order.Uint16(b[8:])),
+		First: batch.Sequence(order.Uint32(b[10:])), Last: batch.Sequence(order.Uint32(b[14:])),
+	}
+	d := Duplicates{id, batch.Offset(order.Uint64(b[18:]))}
+	none := id == batch.Identity{ID: -1, Epoch: -1, First: -1, Last: -1}
+	if !none && (id.ID < 0 || id.Epoch < 0 || id.First < 0 || id.Last < 0 || d.lastDelta() >= MaxKeysPerBatch) {
+		return Duplicates{}, fmt.Errorf("parse duplicates frame: invalid producer %d epoch %d sequences %d to %d", id.ID, id.Epoch, id.First, id.Last)
+	}
+	if d.Response < 0 && d.Response != NoOffset {
+		return Duplicates{}, fmt.Errorf("parse duplicates frame: invalid response %d", d.Response)
+	}
+	return d, nil
+}
+
+// lastDelta returns the number of records minus 1, or 0 without a producer ID.
+func (d Duplicates) lastDelta() batch.Offset {
+	return batch.Offset((uint32(d.Identity.Last) - uint32(d.Identity.First)) & math.MaxInt32)
+}
+
+// Fits reports whether the frame can stand before the offset next: the originals must lie below.
+func (d Duplicates) Fits(next batch.Offset) bool { return next > 0 && d.Response < next-d.lastDelta() }

@@ -1,0 +1,47 @@
+package keyrules
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/record"
+)
+
+// filters reuses codecs, which take up to tens of MiB. The garbage collector frees idle ones.
+var filters = sync.Pool{New: func() any { return record.NewFilter(record.WindowMax) }}
+
+// Rewrite returns a copy of the mixed batch b without the records of Verdict.Dropped. The codec,
+// the offset deltas, the last offset delta and the sequences stay. The max timestamp becomes that
+// of the remaining records, so a dropped record neither delays retention nor misleads a lookup by
+// time.
+//
+// The copy is larger than b if the client compressed much better. Above limit bytes, the error
+// wraps record.ErrNoRoom. Any other error means malformed records.
+func Rewrite(b []byte, h batch.Header, dropped []int32, limit int) ([]byte, batch.Header, error) {
+	if len(dropped) == 0 || len(dropped) >= int(h.Count) {
+		invariant.Bug("rewrite a batch of %d records without %d", h.Count, len(dropped))
+	}
+	f := filters.Get().(*record.Filter)
+	defer filters.Put(f)
+	rest := dropped
+	out, err := f.Drop(b, h, func(r *record.Record) bool {
+		if len(rest) > 0 && r.Offset == h.BaseOffset+batch.Offset(rest[0]) {
+			rest = rest[1:]
+			return false
+		}
+		return true
+	})
+	if err != nil {
+		return nil, batch.Header{}, err
+	}
+	invariant.Check(len(rest) == 0, "rewrite a batch without records that it does not have")
+	if len(out) > limit {
+		return nil, batch.Header{}, fmt.Errorf("%w: expected at most %d bytes without the duplicates, got %d: send smaller batches",
+			record.ErrNoRoom, limit, len(out))
+	}
+	rewritten, _ := batch.ParseHeader(out)
+	return slices.Clone(out), rewritten, nil
+}

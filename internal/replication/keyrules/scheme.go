@@ -1,0 +1,167 @@
+package keyrules
+
+import (
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
+	"hash"
+	"hash/crc32"
+	"io"
+	"math"
+	"sync"
+
+	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/base/secret"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/storage/keyindex"
+)
+
+// Secret is a partition's random HMAC key. Without it nobody can craft two idempotency keys with
+// one fingerprint.
+type Secret [32]byte
+
+// Format implements fmt.Formatter for every verb, and hides the secret.
+func (Secret) Format(f fmt.State, _ rune) { _, _ = io.WriteString(f, secret.Hidden) }
+
+// MarshalText implements encoding.TextMarshaler, which JSON and log/slog use, and hides the secret.
+func (Secret) MarshalText() ([]byte, error) { return []byte(secret.Hidden), nil }
+
+// Scheme computes the fingerprints of one partition. It is immutable and safe for concurrent use.
+// A nil Scheme belongs to a partition without idempotency keys.
+type Scheme struct {
+	by      By
+	header  string
+	secret  Secret
+	hashers sync.Pool // of *hasher, whose padded keys are already hashed
+}
+
+// NewScheme returns a Scheme, or nil for ByNone. header matters only with ByHeader.
+func NewScheme(by By, header string, secret Secret) *Scheme {
+	if by == ByNone {
+		return nil
+	}
+	if by != ByHeader {
+		header = ""
+	}
+	return &Scheme{by: by, header: header, secret: secret}
+}
+
+// String describes the scheme without its secret.
+func (s *Scheme) String() string { return fmt.Sprintf("dedup.by=%v dedup.header=%q", s.by, s.header) }
+
+func (s *Scheme) equal(other *Scheme) bool {
+	return s == other || s != nil && other != nil && s.by == other.by && s.header == other.header && s.secret == other.secret
+}
+
+// Extract returns the idempotency keys of a batch that has passed batch.CheckProduce. plain is the
+// uncompressed data after the header, and is not retained. Extract fails only as record.Check does.
+func (s *Scheme) Extract(plain []byte, h batch.Header) (Keys, error) {
+	invariant.Check(!h.HasGaps(), "extract the keys of a batch with gaps")
+	hasher, _ := s.hashers.Get().(*hasher)
+	if hasher == nil {
+		hasher = newHasher(s.secret)
+	}
+	defer s.hashers.Put(hasher)
+	k := Keys{Records: h.Count, scheme: s}
+	for r, err := range record.All(plain, h) {
+		if err != nil {
+			return Keys{}, err
+		}
+		delta := int32(r.Offset - h.BaseOffset)
+		key := Key{Delta: delta}
+		if !s.fingerprint(hasher, &r, &key) {
+			if k.Missing++; k.Missing == 1 {
+				k.firstMissing = delta
+			}
+			continue
+		}
+		if r.Key == nil {
+			k.Keyless++
+		}
+		if len(k.List) == MaxKeysPerBatch {
+			return Keys{Records: h.Count, TooMany: true, scheme: s}, nil
+		}
+		if k.List == nil { // the count is not verified yet, and a record has at least 7 bytes
+			k.List = make([]Key, 0, min(int(h.Count-delta), len(plain)/7, MaxKeysPerBatch))
+		}
+		k.List = append(k.List, key)
+	}
+	k.firsts = findRepeats(k.List)
+	return k, nil
+}
+
+// ExtractBatch is Extract for the whole batch b, in any codec. It also fails if the records cannot
+// be decompressed to at most record.WindowMax bytes.
+func (s *Scheme) ExtractBatch(b []byte, h batch.Header) (Keys, error) {
+	f := filters.Get().(*record.Filter)
+	defer filters.Put(f)
+	plain, err := f.Parse(b, h)
+	if err != nil {
+		return Keys{}, err
+	}
+	return s.Extract(plain, h)
+}
+
+// fingerprint sets the fingerprint and CRC of k, or returns false if r has no idempotency key.
+func (s *Scheme) fingerprint(h *hasher, r *record.Record, k *Key) bool {
+	if s.by == ByContent { // a conflict is impossible, so the CRC stays 0
+		if len(r.Key)+len(r.Value) == 0 {
+			return false
+		}
+		k.Fingerprint = h.sum(s.by, r.Key, r.Value)
+		return true
+	}
+	key := r.Key
+	if s.by == ByHeader {
+		key = r.LastHeader(s.header)
+	}
+	if len(key) == 0 {
+		return false
+	}
+	k.Fingerprint, k.CRC = h.sum(s.by, key), payloadCRC(r.Key, r.Value)
+	return true
+}
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// payloadCRC returns the CRC-32C of a record's key and value. Its initial value marks where the key
+// ends and whether the value is null.
+func payloadCRC(key, value []byte) uint32 {
+	initial := uint32(len(key)) << 1
+	if value == nil {
+		initial |= 1
+	}
+	return crc32.Update(crc32.Update(initial, castagnoli, key), castagnoli, value)
+}
+
+// hasher computes fingerprints without allocating.
+type hasher struct {
+	mac hash.Hash
+	buf [2 * sha256.BlockSize]byte
+}
+
+func newHasher(secret Secret) *hasher { return &hasher{mac: hmac.New(sha256.New, secret[:])} }
+
+// sum returns the first half of the HMAC-SHA-256 of: by u8, and for each field its big-endian
+// length i32 (-1: null) and its bytes. Short fields are gathered, because each write has a cost.
+func (h *hasher) sum(by By, fields ...[]byte) keyindex.Fingerprint {
+	h.mac.Reset()
+	b := append(h.buf[:0], byte(by))
+	for _, field := range fields {
+		length := uint32(len(field))
+		if field == nil {
+			length = math.MaxUint32
+		}
+		if b = binary.BigEndian.AppendUint32(b, length); len(b)+len(field)+4 <= len(h.buf) {
+			b = append(b, field...)
+			continue
+		}
+		h.mac.Write(b)
+		h.mac.Write(field)
+		b = b[:0]
+	}
+	h.mac.Write(b)
+	return keyindex.Fingerprint(h.mac.Sum(h.buf[:0]))
+}

@@ -1,0 +1,152 @@
+package keyrules
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+)
+
+// Log times, in milliseconds.
+const (
+	// minute is the length of a span, and the age that the clock entry before a batch never reaches.
+	minute = 60_000
+	// idleClockInterval limits the log time that a restart or failover of an idle partition loses.
+	idleClockInterval = 10 * minute
+)
+
+const (
+	// evictionDivisor sets the fraction of dedup.keys.max at which a span ends early. An eviction
+	// removes whole spans, and would otherwise empty a partition that fills within a minute.
+	evictionDivisor = 64
+	// spansMax limits the list, at 24 bytes a span. It covers the minutes of LongestWindow and the
+	// spans that end early. Beyond it the last span grows, which only makes keys last longer.
+	spansMax = int(LongestWindow/time.Minute) + 4096
+)
+
+// span counts the keys of consecutive batches, which expire or are evicted together.
+type span struct {
+	clock int64        // log time of the clock entry before the last batch
+	end   batch.Offset // after the last batch
+	keys  int64
+}
+
+// minAge returns the age that every key of the span has certainly reached.
+func (sp span) minAge(logTime int64) time.Duration {
+	return time.Duration(min(max(logTime-sp.clock-minute, 0), LongestWindow.Milliseconds())) * time.Millisecond
+}
+
+// spans returns the number of spans.
+func (s *State) spans() int {
+	if s.Held() == 0 {
+		return 0
+	}
+	return len(s.closed) + 1
+}
+
+// span returns span i; 0 is the oldest.
+func (s *State) span(i int) span {
+	if i == len(s.closed) {
+		return s.open
+	}
+	return s.closed[i]
+}
+
+// AddKeys applies a batch that adds count keys and ends before the offset next. clock is the log
+// time of the latest clock entry.
+func (s *State) AddKeys(clock int64, count int, next batch.Offset) {
+	if count == 0 || !s.Enabled() || next <= s.last.Floor {
+		return
+	}
+	clock = max(clock, s.open.clock, s.removed)
+	ends := clock/minute != s.open.clock/minute || s.open.keys >= s.last.Settings.KeysMax/evictionDivisor
+	if s.held > 0 && ends && s.spans() < spansMax {
+		s.closed = append(s.closed, s.open)
+		s.open.keys = 0
+	}
+	s.open = span{clock: clock, end: next, keys: s.open.keys + int64(count)}
+	s.held += int64(count)
+}
+
+// Expire applies a clock entry, and returns the number of keys that it removes.
+func (s *State) Expire(clock int64) (removed int64) {
+	return s.removeWhile(func(oldest span) bool { return oldest.minAge(clock) >= s.last.Settings.Window })
+}
+
+// removeWhile removes the oldest span and raises the floor over it, as long as goes accepts it.
+func (s *State) removeWhile(goes func(oldest span) bool) (removed int64) {
+	for s.Held() > 0 && goes(s.span(0)) {
+		oldest := s.span(0)
+		switch len(s.closed) {
+		case 0:
+			s.open = span{}
+		case 1:
+			s.closed = nil
+		default:
+			s.closed = s.closed[1:]
+		}
+		s.last.Floor, s.removed = oldest.end, oldest.clock
+		s.held -= oldest.keys
+		removed += oldest.keys
+	}
+	return removed
+}
+
+// ClockDue reports whether a clock entry of logTime must precede the next decision, because the
+// latest one, of clock, is too old for new keys or leaves expired ones.
+func (s *State) ClockDue(clock, logTime int64) bool {
+	return s.Enabled() && (clock < 0 || logTime-clock >= minute || s.expires(logTime))
+}
+
+// IdleClockDue is ClockDue for a partition that has no batch to decide.
+func (s *State) IdleClockDue(clock, logTime int64) bool {
+	return s.Held() > 0 && (logTime-clock >= idleClockInterval || logTime-clock >= minute && s.expires(logTime))
+}
+
+func (s *State) expires(logTime int64) bool {
+	return s.held > 0 && s.span(0).minAge(logTime) >= s.last.Settings.Window
+}
+
+// Admit checks whether added more keys fit dedup.keys.max. If they do only without the oldest keys,
+// it returns the entry that evicts those, and must is true. The error wraps ErrFull or
+// ErrTooManyKeys; nothing is evicted then.
+//
+// With added = 0 it never fails, and evicts as much of the excess as is old enough. Only a lowered
+// dedup.keys.max leaves an excess.
+func (s *State) Admit(logTime int64, added int) (evict Change, must bool, err error) {
+	if !s.Enabled() {
+		return Change{}, false, nil
+	}
+	settings := &s.last.Settings
+	excess := s.held + int64(added) - settings.KeysMax
+	switch {
+	case excess <= 0:
+		return Change{}, false, nil
+	case int64(added) > settings.KeysMax:
+		return Change{}, false, fmt.Errorf("%w: %d are new, and dedup.keys.max=%d: send smaller batches", ErrTooManyKeys, added, settings.KeysMax)
+	}
+	evict = s.last
+	for i := 0; excess > 0; i++ { // the spans hold at least the excess
+		oldest := s.span(i)
+		if oldest.minAge(logTime) >= settings.WindowMin {
+			evict.Floor, excess, must = oldest.end, excess-oldest.keys, true
+			continue
+		}
+		if added == 0 {
+			break
+		}
+		wait := settings.WindowMin + time.Duration(oldest.clock+minute-logTime)*time.Millisecond
+		return Change{}, false, fmt.Errorf("%w (%d): keys younger than dedup.window.min.ms=%d are not evicted; there is room in %v at the earliest",
+			ErrFull, settings.KeysMax, settings.WindowMin.Milliseconds(), wait)
+	}
+	return evict, must, nil
+}
+
+// EffectiveWindow returns the age below which no key has been removed: the window, or less after an
+// eviction or a change of the settings. It is 0 without idempotency keys.
+func (s *State) EffectiveWindow(logTime int64) time.Duration {
+	if !s.Enabled() || s.removed < 0 {
+		return s.Settings().Window
+	}
+	return min(s.last.Settings.Window, span{clock: s.removed}.minAge(logTime))
+}

@@ -1,0 +1,132 @@
+package keyrules
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+)
+
+// Change is the payload of a settings entry. It replaces the settings, or evicts keys, or both.
+type Change struct {
+	Settings Settings
+	// MetadataIndex is an index of the metadata group at which the topic had these settings.
+	MetadataIndex uint64
+	Secret        Secret
+	// Floor is the offset below which keys no longer count.
+	Floor batch.Offset
+}
+
+// Evicts reports whether applying c to s removes keys to stay within dedup.keys.max.
+func (c Change) Evicts(s *State) bool {
+	return c.Floor > s.Floor() && c.Settings.Enabled() && c.Settings.sameSource(s.Settings())
+}
+
+// State is what a partition knows about its idempotency keys, apart from the fingerprints. It is
+// not safe for concurrent use. A nil State belongs to a partition that never had keys, and supports
+// every method but Apply and Decide.
+//
+// A State outlives dedup.by=none, so that a leader with older metadata cannot turn keys on again.
+type State struct {
+	last   Change // the latest one, with the current floor
+	scheme *Scheme
+	// The spans of the keys at or above the floor, oldest first, are closed and then open. Clones
+	// share closed, whose elements never change. open has no keys only if there is no span.
+	closed []span
+	open   span
+	held   int64
+	// removed is the time of the newest span that is gone, or -1.
+	removed int64
+}
+
+// NewState returns the state to which a partition's first settings entry is applied.
+func NewState() *State { return &State{removed: -1} }
+
+// Clone returns an independent copy in constant time. The copy may go to another goroutine.
+func (s *State) Clone() *State {
+	if s == nil {
+		return nil
+	}
+	c := *s
+	c.closed = slices.Clip(s.closed)
+	return &c
+}
+
+// String describes the state without its secret.
+func (s *State) String() string {
+	return fmt.Sprintf("%d keys from offset %d, settings %+v", s.Held(), s.Floor(), s.Settings())
+}
+
+func (s *State) orEmpty() *State {
+	if s == nil {
+		return &empty
+	}
+	return s
+}
+
+var empty State
+
+// Enabled reports whether the settings in force have idempotency keys.
+func (s *State) Enabled() bool { return s != nil && s.scheme != nil }
+
+// Settings returns the settings in force.
+func (s *State) Settings() Settings { return s.orEmpty().last.Settings }
+
+// MetadataIndex returns that of the settings in force.
+func (s *State) MetadataIndex() uint64 { return s.orEmpty().last.MetadataIndex }
+
+// Scheme returns the scheme in force, or nil. The pointer changes only with the scheme.
+func (s *State) Scheme() *Scheme { return s.orEmpty().scheme }
+
+// Floor returns the key floor.
+func (s *State) Floor() batch.Offset { return s.orEmpty().last.Floor }
+
+// Held returns the number of keys at or above the floor.
+func (s *State) Held() int64 { return s.orEmpty().held }
+
+// Reconfigure returns the entry that puts want in force, where next is the offset of the next
+// batch. It returns false if want is in force already, or comes from older metadata than the
+// settings in force. At the same index the leader's settings win, because a node's defaults can
+// change without the metadata. newSecret is called for a partition's first entry.
+//
+// want must pass Check. Another dedup.by or dedup.header raises the floor above all keys.
+func (s *State) Reconfigure(want Settings, metadataIndex uint64, next batch.Offset, newSecret func() Secret) (Change, bool) {
+	c := s.orEmpty().last
+	if want = want.canonical(); want == c.Settings || metadataIndex < c.MetadataIndex {
+		return Change{}, false
+	}
+	if err := want.Check(); err != nil {
+		invariant.Bug("reconfigure idempotency keys: %v", err)
+	}
+	if !want.sameSource(c.Settings) {
+		c.Floor = max(c.Floor, next)
+	}
+	if c.Secret == (Secret{}) {
+		c.Secret = newSecret()
+	}
+	c.Settings, c.MetadataIndex = want, metadataIndex
+	return c, true
+}
+
+// Apply applies a settings entry, and returns the number of keys that it removes. A shorter window
+// takes effect at the next clock entry.
+func (s *State) Apply(c Change) (removed int64) {
+	floor := max(s.last.Floor, c.Floor)
+	sameScheme := c.Settings.sameSource(s.last.Settings) && c.Secret == s.last.Secret
+	removed = s.removeWhile(func(oldest span) bool { return oldest.end <= floor || !sameScheme })
+	if !sameScheme {
+		s.scheme = NewScheme(c.Settings.By, c.Settings.Header, c.Secret)
+	}
+	c.Floor = max(floor, s.last.Floor)
+	s.last = c
+	return removed
+}
+
+// ForgetMetadataIndex lets the next leader replace the settings, whatever its metadata index. It is
+// for logs that were restored or recovered, after which the metadata group's indexes may be lower.
+func (s *State) ForgetMetadataIndex() {
+	if s != nil {
+		s.last.MetadataIndex = 0
+	}
+}
