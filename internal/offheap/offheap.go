@@ -1,0 +1,52 @@
+// Package offheap allocates large byte arrays that the garbage collector does not count.
+//
+// The collector lets the heap grow to twice its live size, so a long-lived array on the heap costs
+// twice its size. An array outside the heap costs its size, and Free returns it at once.
+package offheap
+
+import (
+	"fmt"
+
+	"golang.org/x/sys/unix"
+)
+
+// mappedBytesMin is the size from which an array gets its own mapping. Smaller ones would waste parts
+// of pages, and a process may only have about 65,000 mappings.
+const mappedBytesMin = 128 << 10
+
+// Array is zeroed memory, which its owner must free.
+type Array struct {
+	// Bytes must not be used after Free, not even through a copy of the slice.
+	Bytes   []byte
+	mapping []byte // nil for an array on the heap
+}
+
+// New allocates n bytes. It fails if the system has no memory for them.
+func New(n int) (Array, error) {
+	if n < mappedBytesMin {
+		return Array{Bytes: make([]byte, n)}, nil
+	}
+	b, err := unix.Mmap(-1, 0, n, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_ANON|unix.MAP_PRIVATE)
+	if err != nil {
+		return Array{}, fmt.Errorf("map %d bytes of memory: %w", n, err)
+	}
+	adviseHugePages(b)
+	return Array{Bytes: b, mapping: b}, nil
+}
+
+// Shrink keeps the first n bytes in place. It releases the pages behind them, if the array is mapped.
+func (a *Array) Shrink(n int) {
+	a.Bytes = a.Bytes[:n]
+	page := unix.Getpagesize()
+	if end := (n + page - 1) / page * page; end < len(a.mapping) {
+		_ = unix.Madvise(a.mapping[end:], unix.MADV_DONTNEED) // after a failure, Free releases them
+	}
+}
+
+// Free releases the memory. It may be called again.
+func (a *Array) Free() {
+	if a.mapping != nil {
+		_ = unix.Munmap(a.mapping) // a failure only leaks the memory
+	}
+	*a = Array{}
+}

@@ -1,0 +1,182 @@
+package keyindex
+
+import (
+	"fmt"
+	"io/fs"
+	"math/bits"
+	"slices"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+)
+
+// MergeDue reports whether Merge has work.
+func (x *Index) MergeDue() bool {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	return !x.closed.Load() && (x.mergeDue || slices.ContainsFunc(x.retired, unread))
+}
+
+// Merge does one merge or drops the expired runs, and then removes the replaced files in steps. It calls
+// pause, which may be nil, about every 2 MiB. pause may sleep, and its error ends the merge.
+func (x *Index) Merge(pause func() error) error {
+	x.mergeMu.Lock()
+	defer x.mergeMu.Unlock()
+	step := func() error {
+		switch {
+		case x.closed.Load():
+			return fs.ErrClosed
+		case pause != nil:
+			return pause()
+		}
+		return nil
+	}
+	// Replaced files go first, because the merge may need their space.
+	err := x.removeRetired(step)
+	if err == nil {
+		x.mu.Lock()
+		group, floor := x.plan(x.runs, x.floor), x.floor
+		x.mu.Unlock()
+		err = x.merge(group, floor, step)
+	}
+	if err != nil {
+		return fmt.Errorf("merge key runs: %w", err)
+	}
+	return nil
+}
+
+func (x *Index) removeRetired(pause func() error) error {
+	for r := x.takeRetired(); r != nil; r = x.takeRetired() {
+		if err := r.ReleaseGradually(pause); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (x *Index) merge(group []*run, floor batch.Offset, pause func() error) (err error) {
+	switch {
+	case len(group) == 0:
+		return nil
+	case group[len(group)-1].Next <= floor:
+		err = x.publish(group, nil, 0)
+	default:
+		err = x.rewrite(group, floor, pause)
+	}
+	if err != nil {
+		if x.closed.Load() {
+			return fs.ErrClosed // the files may have been removed
+		}
+		return err
+	}
+	return x.removeRetired(pause)
+}
+
+// rewrite replaces a group of runs by one with their rows at or above floor.
+func (x *Index) rewrite(group []*run, floor batch.Offset, pause func() error) error {
+	if !x.startReading(group) {
+		return fs.ErrClosed
+	}
+	defer x.stopReading(group)
+	var files []*runFile
+	for _, r := range group {
+		f, err := r.open()
+		if err != nil {
+			return err
+		}
+		defer f.close()
+		files = append(files, f)
+	}
+	w, err := newWriter(x.keys, x.budget, max(floor, group[0].First), group[len(group)-1].Next, int(countRows(group)), x.tagMask)
+	if err != nil {
+		return err
+	}
+	defer w.close()
+	err = copyRows(w, files, x.memtableRows, func() error {
+		if err := pause(); err != nil {
+			return err
+		}
+		return x.mergeNewer(group, pause)
+	})
+	if err != nil {
+		return err
+	}
+	return x.publish(group, w, 0)
+}
+
+// mergeNewer interrupts the merge of a group for a much smaller one behind it. A large merge takes
+// seconds, in which new runs would otherwise pile up and slow down every lookup.
+func (x *Index) mergeNewer(group []*run, pause func() error) error {
+	x.mu.Lock()
+	newer, floor := x.runs[slices.Index(x.runs, group[len(group)-1])+1:], x.floor
+	x.mu.Unlock()
+	if small := cheapestGroup(newer, x.runRows); countRows(small) <= countRows(group)/3 {
+		return x.merge(small, floor, pause)
+	}
+	return nil
+}
+
+// copyRows adds the rows of files, which are in offset order, that lie in the offset range of w. Of
+// equal fingerprints it keeps the newest. It calls pause after every pauseRows rows.
+func copyRows(w *writer, files []*runFile, pauseRows int, pause func() error) error {
+	var cursors []*cursor // newest first
+	var heads []uint64    // the high half of each cursor's fingerprint
+	for _, f := range slices.Backward(files) {
+		c, err := newCursor(f)
+		if err != nil {
+			return err
+		}
+		cursors, heads = append(cursors, c), append(heads, c.row().fingerprint().high())
+	}
+	var previous Fingerprint
+	for untilPause := pauseRows; len(cursors) > 0; untilPause-- {
+		if untilPause == 0 {
+			if err := pause(); err != nil {
+				return err
+			}
+			untilPause = pauseRows
+		}
+		i := lowest(cursors, heads)
+		c := cursors[i]
+		row := c.row()
+		if offset := row.offset(); offset >= w.layout.first && offset < w.layout.next && (*row.fingerprint() != previous || w.rows == 0) {
+			previous = *row.fingerprint()
+			if err := w.add(row); err != nil {
+				return err
+			}
+		}
+		if err := c.advance(); err != nil {
+			return err
+		}
+		if c.done() {
+			cursors, heads = slices.Delete(cursors, i, i+1), slices.Delete(heads, i, i+1)
+		} else {
+			heads[i] = c.row().fingerprint().high()
+		}
+	}
+	return nil
+}
+
+// lowest returns the first cursor with the lowest fingerprint.
+func lowest(cursors []*cursor, heads []uint64) int {
+	// The winner is random, so this loop is written to compile without unpredictable branches.
+	best, low := 0, heads[0]
+	for i := 1; i < len(heads); i++ {
+		head := heads[i]
+		if head == low {
+			return lowestExactly(cursors)
+		}
+		_, less := bits.Sub64(head, low, 0)
+		best += (i - best) & -int(less)
+		low = min(low, head)
+	}
+	return best
+}
+
+func lowestExactly(cursors []*cursor) (best int) {
+	for i, c := range cursors {
+		if c.row().fingerprint().compare(cursors[best].row().fingerprint()) < 0 {
+			best = i
+		}
+	}
+	return best
+}

@@ -1,0 +1,160 @@
+package keyindex
+
+import (
+	"bytes"
+	"runtime"
+	"sync/atomic"
+
+	"github.com/oncemq/oncemq/internal/offheap"
+)
+
+// tags holds a run's directory and tags in memory. Each user has a reference and must release it.
+//
+// The two bytes of a tag are in separate arrays: a bucket's high bytes are found with one vector
+// comparison, and few lookups need a low byte.
+type tags struct {
+	memory               offheap.Array
+	directory, high, low []byte
+	bytes                int64
+	references           atomic.Int32
+	budget               *Budget // nil offline
+}
+
+func newTags(l *layout, budget *Budget) (*tags, error) {
+	memory, err := offheap.New(l.tagBytes())
+	if err != nil {
+		return nil, err
+	}
+	b, high := memory.Bytes, 4*(l.buckets+1)
+	t := &tags{memory: memory, directory: b[:high], high: b[high:][:l.rows], low: b[high+l.rows:], bytes: int64(len(b)), budget: budget}
+	t.references.Store(1)
+	if budget != nil {
+		budget.tagBytes.Add(t.bytes)
+	}
+	return t, nil
+}
+
+// shrink keeps the tags of the first rows. Only their writer may call it.
+func (t *tags) shrink(rows int) {
+	spare := 2 * (len(t.high) - rows)
+	if spare == 0 {
+		return
+	}
+	low := t.memory.Bytes[len(t.directory)+rows:][:rows]
+	copy(low, t.low)
+	t.high, t.low = t.high[:rows], low
+	t.bytes -= int64(spare)
+	t.memory.Shrink(int(t.bytes))
+	if t.budget != nil {
+		t.budget.tagBytes.Add(-int64(spare))
+	}
+}
+
+// release ends one reference. t may be nil.
+func (t *tags) release() {
+	if t == nil || t.references.Add(-1) > 0 {
+		return
+	}
+	t.directory, t.high, t.low = nil, nil, nil
+	t.memory.Free()
+	if t.budget != nil {
+		t.budget.tagBytes.Add(-t.bytes)
+	}
+}
+
+func releaseTags(all []*tags) {
+	for _, t := range all {
+		t.release()
+	}
+}
+
+// loadTags reads and verifies the tags of a run.
+func loadTags(f *runFile, budget *Budget) (*tags, error) {
+	t, err := newTags(f.layout, budget)
+	if err != nil {
+		return nil, err
+	}
+	if err := t.read(f); err != nil {
+		t.release()
+		return nil, err
+	}
+	return t, nil
+}
+
+func (t *tags) read(f *runFile) error {
+	w := window{file: f}
+	for at, rest := f.directoryAt(), t.memory.Bytes; len(rest) > 0; {
+		b, err := w.read(at, min(len(rest), streamBytes-int(at%blockSize)))
+		if err != nil {
+			return err
+		}
+		at, rest = at+int64(len(b)), rest[copy(rest, b):]
+	}
+	previous := uint32(0)
+	for at := 0; at < len(t.directory); at += 4 {
+		start := be.Uint32(t.directory[at:])
+		if start < previous || start > uint32(f.rows) {
+			return f.corruptf(f.directoryAt()+int64(at), "invalid directory entry")
+		}
+		previous = start
+	}
+	return nil
+}
+
+// candidate is a row whose tag matches a fingerprint of a lookup.
+type candidate struct{ key, row int32 }
+
+// match appends the candidates for fps.
+func (t *tags) match(dst []candidate, l *layout, fps []Fingerprint) []candidate {
+	// Each key costs two cache misses. In separate passes without branches, those of many keys overlap.
+	var entries [32]uint64
+	for base := 0; base < len(fps); base += len(entries) {
+		chunk := fps[base:min(base+len(entries), len(fps))]
+		for i := range chunk {
+			entries[i] = be.Uint64(t.directory[4*chunk[i].bucket(l.buckets):])
+		}
+		var touched byte
+		for _, entry := range entries[:len(chunk)] {
+			touched += t.high[min(int(entry>>32), len(t.high)-1)]
+		}
+		runtime.KeepAlive(touched)
+		for i := range chunk {
+			high, low := l.tag(&chunk[i])
+			for row, end := int(entries[i]>>32), int(uint32(entries[i])); ; row++ {
+				skip := bytes.IndexByte(t.high[row:end], high)
+				if skip < 0 {
+					break
+				}
+				if row += skip; t.low[row] == low {
+					dst = append(dst, candidate{int32(base + i), int32(row)})
+				}
+			}
+		}
+	}
+	return dst
+}
+
+// matchOnDisk is like tags.match for the fingerprints that order names. In ascending order, neighbors
+// share the blocks that they read.
+func matchOnDisk(dst []candidate, f *runFile, fps []Fingerprint, order []int32) ([]candidate, error) {
+	directory, highs, lows := window{file: f}, window{file: f}, window{file: f}
+	for _, key := range order {
+		start, end, err := directory.bucket(fps[key].bucket(f.buckets))
+		if err != nil {
+			return nil, err
+		}
+		high, low := f.tag(&fps[key])
+		for row := start; row < end; row++ {
+			b, err := highs.read(f.highAt()+int64(row), 1)
+			if err == nil && b[0] == high {
+				if b, err = lows.read(f.lowAt()+int64(row), 1); err == nil && b[0] == low {
+					dst = append(dst, candidate{key, int32(row)})
+				}
+			}
+			if err != nil {
+				return nil, err
+			}
+		}
+	}
+	return dst, nil
+}

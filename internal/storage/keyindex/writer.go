@@ -1,0 +1,129 @@
+package keyindex
+
+import (
+	"fmt"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/prefix"
+)
+
+// writer writes a run. It builds the tags in memory, since they follow the rows in the file.
+type writer struct {
+	layout layout // with the limit of rows, until finish
+	out    *prefix.RunWriter
+	tags   *tags
+	rows   int
+	bucket int // the first whose directory entry is not set
+
+	buf    []byte
+	block  int   // where the current block starts in buf
+	blocks int64 // the number of finished blocks
+}
+
+// newWriter starts a run of at most rows rows. The caller must call close.
+func newWriter(keys *prefix.Keys, budget *Budget, first, next batch.Offset, rows int, tagMask uint16) (*writer, error) {
+	if rows > rowsMax {
+		return nil, fmt.Errorf("%d rows exceed the limit of %d for a key run", rows, rowsMax)
+	}
+	w := &writer{layout: newLayout(first, next, rows, tagMask)}
+	var err error
+	if w.tags, err = newTags(&w.layout, budget); err != nil {
+		return nil, err
+	}
+	w.out = keys.NewWriter()
+	w.buf = append(make([]byte, 0, min(w.layout.fileBytes(), streamBytes+2*storedBlockSize)), w.layout.header()...)
+	w.block = headerSize
+	return w, nil
+}
+
+// add appends a row, whose fingerprint must be above all earlier ones.
+func (w *writer) add(row *encodedRow) error {
+	fp := row.fingerprint()
+	w.startBuckets(fp.bucket(w.layout.buckets))
+	w.tags.high[w.rows], w.tags.low[w.rows] = w.layout.tag(fp)
+	w.rows++
+	w.buf = w.buf[:len(w.buf)+rowSize]
+	*(*encodedRow)(w.buf[len(w.buf)-rowSize:]) = *row
+	if len(w.buf)-w.block < blockSize {
+		return nil
+	}
+	return w.endBlock()
+}
+
+// startBuckets lets the buckets up to and including last start at the next row.
+func (w *writer) startBuckets(last int) {
+	for ; w.bucket <= last; w.bucket++ {
+		be.PutUint32(w.tags.directory[4*w.bucket:], uint32(w.rows))
+	}
+}
+
+func (w *writer) endBlock() (err error) {
+	w.buf = be.AppendUint32(w.buf, w.layout.blockCRC(w.blocks, w.buf[w.block:]))
+	w.blocks++
+	if len(w.buf) >= streamBytes {
+		err = w.flush()
+	}
+	w.block = len(w.buf)
+	return err
+}
+
+func (w *writer) flush() error {
+	_, err := w.out.Write(w.buf)
+	w.buf = w.buf[:0]
+	return err
+}
+
+func (w *writer) append(b []byte) error {
+	for len(b) > 0 {
+		room := blockSize - (len(w.buf) - w.block)
+		if len(b) < room {
+			w.buf = append(w.buf, b...)
+			break
+		}
+		w.buf, b = append(w.buf, b[:room]...), b[room:]
+		if err := w.endBlock(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// finish makes the run durable. It returns nil if the run has no rows.
+func (w *writer) finish() (*prefix.Run, error) {
+	if w.rows == 0 {
+		return nil, nil
+	}
+	w.startBuckets(w.layout.buckets)
+	w.layout.rows = w.rows
+	w.tags.shrink(w.rows)
+	if err := w.append(w.tags.memory.Bytes); err != nil {
+		return nil, err
+	}
+	if len(w.buf) > w.block {
+		if err := w.endBlock(); err != nil {
+			return nil, err
+		}
+	}
+	if len(w.buf) > 0 {
+		if err := w.flush(); err != nil {
+			return nil, err
+		}
+	}
+	return w.out.Finish(w.layout.first, w.layout.next, int64(w.rows))
+}
+
+// close discards an unfinished run, and releases the tags.
+func (w *writer) close() {
+	w.out.Abort()
+	w.tags.release()
+}
+
+func (w *writer) addAll(sorted []Row) error {
+	for i := range sorted {
+		row := sorted[i].encode()
+		if err := w.add(&row); err != nil {
+			return err
+		}
+	}
+	return nil
+}
