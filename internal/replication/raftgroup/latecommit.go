@@ -16,7 +16,7 @@ import (
 // Any other says so in its report, and its leader drops those appends: the next append or heartbeat
 // brings the commit index within 200 ms. To Raft that is a lost message.
 //
-// Only the commits of record batches are late, and none for learners, the metadata group or
+// Only the commits of produced entries are late, and none for learners, the metadata group or
 // followers of release 0.1.0.
 
 // readTicks is how many ticks after its last read a follower still counts as read.
@@ -26,7 +26,7 @@ const readTicks = 100
 type lateCommits struct {
 	allowed bool // Config.LateCommits
 	readFor int  // ticks for which the replica still counts as read
-	// urgent is the last entry staged that is no record batch.
+	// urgent is the last entry staged that no produce request has caused.
 	urgent seglog.Index
 }
 
@@ -61,7 +61,7 @@ func (l *lateCommits) tick() { l.readFor = max(l.readFor-1, 0) }
 // stage notes the entries whose commit must not be late.
 func (l *lateCommits) stage(entries []*pb.Entry) {
 	for _, e := range entries {
-		if _, command := raftlog.DecodeCommand(e.GetData()); command || len(e.GetData()) == 0 || e.GetType() != pb.EntryNormal {
+		if !raftlog.KindOf(e).IsProduced() {
 			l.urgent = seglog.Index(e.GetIndex())
 		}
 	}

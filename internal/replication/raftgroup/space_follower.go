@@ -100,8 +100,8 @@ func (c *Core) admitAppend(now time.Time, m *pb.Message) bool {
 		return f.answered || f.needs(now, f.refused)
 	}
 	for i, e := range m.GetEntries() {
-		index, data, kind := seglog.Index(e.GetIndex()), e.GetData(), raftlog.KindOf(e)
-		if kind != seglog.KindBatch && kind != seglog.KindKeys && kind != seglog.KindDuplicates || index <= c.lastIndex {
+		index, data := seglog.Index(e.GetIndex()), e.GetData()
+		if !raftlog.KindOf(e).IsProduced() || index <= c.lastIndex {
 			continue
 		}
 		if !full {

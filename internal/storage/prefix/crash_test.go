@@ -20,14 +20,25 @@ const intentPath = "/intent"
 // change is one atomic change of a prefix, which may be repeated after an error.
 type change struct {
 	name  string
-	empty bool // it starts without a prefix, and not from threeFiles
+	empty bool // it starts without a prefix, and not from threeFiles with key runs
 	run   func(*Store) error
 }
 
 func changes(t *testing.T) []change {
 	sender := openOn(t, newDisk(t))
 	check(t, replace(sender, nil, 400, batchesAt(100, 110, 120), batchesAt(300, 310, 320)))
+	check(t, flush(sender, 50, 80))
+	check(t, flush(sender, 80, 500))
+	onlyKeys := openOn(t, withRuns(t, newDisk(t)))
 	return []change{
+		{"first flush", true, func(s *Store) error { return flush(s, 0, 10) }},
+		{"flush", false, func(s *Store) error { return flush(s, 80, 90) }},
+		{"merge", false, func(s *Store) error { return replaceRuns(s.Keys(), KeyChange{Remove: s.Manifest().Runs}, 5, 80) }},
+		{"expiry", false, func(s *Store) error { return s.Keys().Publish(KeyChange{Remove: s.Manifest().Runs[:1], End: 85}) }},
+		{"cut of keys", false, func(s *Store) error { // the new run has the bytes of the old one
+			return replaceRuns(s.Keys(), KeyChange{Remove: s.Manifest().Runs[1:], Cut: true}, 50, 60)
+		}},
+		{"first install of keys", true, func(s *Store) error { return install(s, onlyKeys.Pin()) }},
 		{"first pass", true, func(s *Store) error { return replace(s, nil, 50, batchesAt(0, 10, 20)) }},
 		{"pass", false, func(s *Store) error { return replace(s, s.Manifest().Files[1:], 300, batchesAt(110, 198, 250)) }},
 		{"trim", false, func(s *Store) error { return s.Trim(115) }},
@@ -63,7 +74,7 @@ func (c change) disk(t *testing.T) *memfs.FS {
 	if c.empty {
 		return newDisk(t)
 	}
-	return threeFiles(t)
+	return withRuns(t, threeFiles(t))
 }
 
 // states returns the state before and after the change.
@@ -80,7 +91,7 @@ func (c change) states(t *testing.T) (before, after string) {
 func stateOf(t *testing.T, s *Store) string {
 	t.Helper()
 	m := s.Manifest()
-	return fmt.Sprint(m.Start, m.CleanPoint, m.Floor, readAll(t, s))
+	return fmt.Sprint(m.Start, m.CleanPoint, m.Floor, readAll(t, s), keysOf(m))
 }
 
 // restart opens a disk as a node does after a crash. It returns the state and whether an install was

@@ -186,12 +186,13 @@ func wantBases(t testing.TB, s *Store, want ...batch.Offset) {
 func wantOnlyListed(t testing.TB, disk vfs.FS, s *Store) {
 	t.Helper()
 	var want []string
-	for _, f := range s.Manifest().Files {
+	for _, f := range s.Manifest().AllFiles() {
 		want = append(want, f.Name())
 	}
 	if s.Manifest().Generation > 0 {
 		want = append(want, ManifestName)
 	}
+	slices.Sort(want)
 	got, err := disk.List(testDir)
 	check(t, err)
 	if !slices.Equal(got, want) {

@@ -21,12 +21,12 @@ type gateState struct {
 
 var errGateClosed = fmt.Errorf("%w: the remaining space is kept for votes, metadata and deletion", ErrDiskFull)
 
-// appendGated appends entries like seglog.Log.Append, unless they include batches or keys that
+// appendGated appends entries like seglog.Log.Append, unless they include produced ones that
 // Config.Gate refuses.
 func (l *Log) appendGated(entries []seglog.Entry) error {
 	var bytes int64
 	for i := range entries {
-		if kind := entries[i].Kind; kind == seglog.KindBatch || kind == seglog.KindKeys {
+		if entries[i].Kind.IsProduced() {
 			bytes += int64(len(entries[i].Data))
 		}
 	}

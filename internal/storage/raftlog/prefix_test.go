@@ -49,7 +49,7 @@ func publish(t testing.TB, l *Log, change prefix.Change, kept ...batch.Offset) {
 	must(t, pass.Publish(change))
 }
 
-// describeLog returns a log's snapshot index, first offset, and the offsets in its verified prefix.
+// describeLog returns a log's snapshot index, first offset, and its verified prefix and key runs.
 func describeLog(t testing.TB, l *Log) string {
 	t.Helper()
 	must(t, l.prefix.Verify(nil))
@@ -57,7 +57,7 @@ func describeLog(t testing.TB, l *Log) string {
 	for _, f := range l.prefix.Manifest().Files {
 		kept = append(kept, f.First)
 	}
-	return fmt.Sprintf("index %d from %d with %v", l.snapshots.oldest(), l.FirstOffset(), kept)
+	return fmt.Sprintf("index %d from %d with %v", l.snapshots.oldest(), l.FirstOffset(), kept) + describeKeys(l.prefix.Manifest())
 }
 
 func prefixFiles(t testing.TB, l *Log) []string {
@@ -102,8 +102,9 @@ func receiveSnapshot(t testing.TB, l *Log, out OutgoingSnapshot) (copied int, er
 }
 
 const (
-	logBefore = "index 5 from 0 with [1 3]"
-	logAfter  = "index 10 from 0 with [1 6 8]"
+	logBefore  = "index 5 from 0 with [1 3]"
+	logAfter   = "index 10 from 0 with [1 6 8]"
+	keyedAfter = "index 10 from 9 with [] run 0-5 run 5-11 keys to 11"
 )
 
 // installCases returns snapshots for the log logBefore, by the log that each leaves.
@@ -114,7 +115,8 @@ func installCases(t *testing.T) map[string]OutgoingSnapshot {
 	b, err := DecodeSnapshot("sent", with.Snapshot.GetData())
 	must(t, err)
 	b.Manifest = nil
-	return map[string]OutgoingSnapshot{logAfter: with, "index 10 from 9 with []": {Snapshot: b.asReceived().toRaft()}}
+	keyed, _ := sent(t, keyedLog(t, newStateFS(t)))
+	return map[string]OutgoingSnapshot{logAfter: with, keyedAfter: keyed, "index 10 from 9 with []": {Snapshot: b.asReceived().toRaft()}}
 }
 
 // wantAfterCrash checks that a crash now leaves one of the wanted logs, without stray files.
@@ -125,7 +127,7 @@ func wantAfterCrash(t *testing.T, mem *memfs.FS, rng *rand.Rand, when any, want 
 		if err != nil {
 			t.Fatalf("crash at %v: %v", when, err)
 		}
-		if got := describeLog(t, l); !slices.Contains(want, got) || len(prefixFiles(t, l)) != len(l.prefix.Manifest().Files) {
+		if got := describeLog(t, l); !slices.Contains(want, got) || len(prefixFiles(t, l)) != len(l.prefix.Manifest().AllFiles()) {
 			t.Fatalf("crash at %v leaves %q in %v, want one of %q", when, got, prefixFiles(t, l), want)
 		}
 	}
@@ -144,7 +146,7 @@ func TestTransferAndInstallSurviveEveryCrash(t *testing.T) {
 		must(t, err)
 		armed = false
 		wantAfterCrash(t, mem, rng, "the end", after)
-		if got := describeLog(t, l); got != after || len(prefixFiles(t, l)) != len(l.prefix.Manifest().Files) {
+		if got := describeLog(t, l); got != after || len(prefixFiles(t, l)) != len(l.prefix.Manifest().AllFiles()) {
 			t.Errorf("installed %q in %v, want %q", got, prefixFiles(t, l), after)
 		}
 	}

@@ -178,7 +178,9 @@ func (l *Log) visitRecovered(index seglog.Index, entry seglog.Entry, _ batch.Hea
 	if entry.Kind == seglog.KindConfChangeV2 {
 		l.membershipEntries = append(l.membershipEntries, index)
 	}
-	entry.Data = bytes.Clone(entry.Data)
+	if entry.Kind <= seglog.KindConfChangeV2 { // fromLog copies the others
+		entry.Data = bytes.Clone(entry.Data)
+	}
 	l.ring = append(l.ring, fromLog(index, entry))
 	return nil
 }

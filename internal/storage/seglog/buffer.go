@@ -30,14 +30,18 @@ func (l *Log) Buffer(size int) (bool, error) {
 // Buffers reports whether Append would keep entries in memory, and do no I/O. Only the appender may
 // call it.
 func (l *Log) Buffers(entries []Entry) bool {
-	s, size := l.active(), int64(0)
+	s, size, keyBytes := l.active(), int64(0), int64(0)
 	for i := range entries {
 		if size += int64(len(entries[i].Data)); entries[i].Kind != KindBatch {
 			size += frameHeaderSize
 		}
+		if entries[i].Kind == KindKeys {
+			keyBytes += int64(frameHeaderSize + len(entries[i].Data))
+		}
 	}
 	return !l.appender.dirtyTail && l.appender.next == nil && !l.appender.rollPutOff && s.buffered.takes(s.tail.position, size) &&
-		s.tail.entries+len(entries) <= l.cfg.SegmentEntries && s.tail.position+size <= l.maxSegmentBytes()
+		s.tail.entries+len(entries) <= l.cfg.SegmentEntries && s.tail.position+size <= l.maxSegmentBytes() &&
+		(keyBytes == 0 || l.keysFit(keyBytes))
 }
 
 // Buffered returns the number of appended bytes that are not yet in the segment file.

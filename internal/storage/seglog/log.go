@@ -1,7 +1,6 @@
 package seglog
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -44,6 +43,7 @@ type appender struct {
 	dirtyTail  bool     // a failed write may have left bytes after the tail
 	rollPutOff bool     // Roll was called directly behind a keys frame (L14)
 	onRollStep func()   // see OnRollStep; may be nil
+	keys       keyCounter
 
 	// State of an unfinished Reset.
 	fresh   *segment // the log's only segment; its files may not exist yet
@@ -176,40 +176,6 @@ func stageEntry(e *Entry, at logPosition) (record, batch.Offset) {
 	}
 	r.length = uint32(frameHeaderSize + len(e.Data))
 	return r, at.offset
-}
-
-// SetSegmentBytes overrides Config.SegmentBytes from the next Append on. It is safe for concurrent
-// use.
-func (l *Log) SetSegmentBytes(bytes int64) { l.segmentBytes.Store(bytes) }
-
-func (l *Log) maxSegmentBytes() int64 { return cmp.Or(l.segmentBytes.Load(), l.cfg.SegmentBytes) }
-
-// entriesThatFit returns how many of the entries fit into the active segment. Any one entry fits
-// into an empty segment or behind a keys frame, and a keys frame goes to the segment of the entry
-// after it if that is known (L14). None fits after a failed roll, because the new segment is already
-// named after the next index, even if the caller retries with a smaller entry.
-func (l *Log) entriesThatFit(staged []record) int {
-	if l.appender.next != nil {
-		return 0
-	}
-	s, maxBytes := l.active(), l.maxSegmentBytes()
-	t, mayEnd, end := s.tail, s.mayEnd(), -1
-	for i, r := range staged {
-		if mayEnd {
-			end = i
-		}
-		t.position += int64(r.length)
-		if end >= 0 && (t.entries+i >= l.cfg.SegmentEntries || t.position > maxBytes || l.appender.rollPutOff) {
-			return end
-		}
-		mayEnd = r.kind != KindKeys
-	}
-	return len(staged)
-}
-
-// mayEnd reports whether the next entry may begin a new segment after the active segment s.
-func (s *segment) mayEnd() bool {
-	return s.tail.entries > 0 && s.records[s.tail.entries-1].kind != KindKeys
 }
 
 // write writes entries that fit into the active segment and publishes them to readers. next is the

@@ -348,8 +348,9 @@ func checkLocate(t testing.TB, l *Log, entries []Entry, from, limit batch.Offset
 		t.Fatalf("offset %d, limit %d, %d bytes, min one %v: got %d bytes in %d ranges, want %d in %d or more",
 			from, limit, maxBytes, minOne, len(got)-6, len(ranges)-1, len(want), runs)
 	}
-	// A range ends at a frame or at the end of a segment.
-	if len(ranges)-1 < runs || len(ranges)-1 > runs+len(l.segments) {
+	// A range ends at a frame or at the end of a segment, but may include frames if there are keys.
+	keyed := slices.ContainsFunc(entries, func(e Entry) bool { return e.Kind == KindKeys })
+	if len(ranges)-1 < runs && !keyed || len(ranges)-1 > runs+len(l.segments) {
 		t.Fatalf("offset %d: %d ranges for %d runs of batches", from, len(ranges)-1, runs)
 	}
 }

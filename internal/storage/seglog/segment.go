@@ -250,6 +250,9 @@ type Config struct {
 	// SegmentEntries is the maximum number of entries per segment. It limits the active segment's
 	// in-memory index (32 bytes per entry) and the scan at startup. 0 means 262,144.
 	SegmentEntries int
+	// SegmentKeyBytes is the maximum size of a segment's keys frames, exceeded only by a single larger
+	// one. It limits the memory of a restart, which holds them until they are applied. 0 means 32 MiB.
+	SegmentKeyBytes int64
 }
 
 // syncDir makes the names of the log's files durable.

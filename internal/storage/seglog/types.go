@@ -44,6 +44,10 @@ const (
 	kindHeader          Kind = 127
 )
 
+// IsProduced reports whether produce requests cause entries of this kind, so that they come at the
+// clients' rate and are of interest only to clients.
+func (k Kind) IsProduced() bool { return k == KindBatch || k == KindKeys || k == KindDuplicates }
+
 // Entry is a Raft entry in the form in which the log stores it.
 type Entry struct {
 	Kind    Kind
