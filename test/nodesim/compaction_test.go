@@ -151,7 +151,7 @@ func (k *compaction) checkReplicas() map[string]int {
 	}
 	k.logs.mu.Lock()
 	defer k.logs.mu.Unlock()
-	counts[prefixesSent] = strings.Count(k.logs.text.String(), "sending snapshot with compacted prefix")
+	counts[prefixesSent] = strings.Count(k.logs.text.String(), "sending snapshot with files")
 	return counts
 }
 

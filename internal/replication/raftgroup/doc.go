@@ -17,7 +17,8 @@
 //  2. A leader is ready only after it has applied the first entry of its term, and therefore every
 //     entry of earlier leaders.
 //  3. A snapshot is exactly the state after the last entry of a segment. It is copied on the loop
-//     goroutine when the applied index is at that entry, and written in the background.
+//     goroutine when the applied index is at that entry, and written in the background, after its
+//     Prepare has made the idempotency keys durable. No segment ends with a keys frame.
 //  4. A segment is deleted only when all of it is below the applied log start offset or the clean
 //     point, and the next segment has a durable snapshot. A leader also keeps it while a follower
 //     needs it, for at most 10 minutes and not while its disk is low (hold.go).
@@ -54,9 +55,9 @@
 //     learns a commit from pre-votes if there is no leader to tell it (commithint.go).
 //  16. A leader changes the membership only in the term in which its target was confirmed, and
 //     reports one only after it has committed a further entry (reconcile.go).
-//  17. Raft sees a snapshot with a compacted prefix only after all its files are verified and durable
-//     here. The leader keeps those files, and the log after the snapshot, until the follower has
-//     caught up or 10 minutes pass without progress (transfer_message.go).
+//  17. Raft sees a snapshot with a compacted prefix or key runs only after all its files are verified
+//     and durable here. The leader keeps those files, and the log after the snapshot, until the
+//     follower has caught up or 10 minutes pass without progress (transfer_message.go).
 //
 // A group of one member never ticks. It campaigns once at startup, and from then on commits without
 // Raft what its own disk has (solo.go).

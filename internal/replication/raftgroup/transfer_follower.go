@@ -165,7 +165,7 @@ func (c *Core) downloadFailed(now time.Time, err error) {
 	d.retryAt, d.mismatch = now.Add(downloadRetry), errors.Is(err, raftlog.ErrFileMismatch)
 	c.catchUp.jobFailed(err)
 	if suppressed, ok := c.catchUp.lossLog.Allow(now); ok {
-		c.logger.Warn("failed to store a prefix file from the leader; will retry", "error", err, "suppressed", suppressed)
+		c.logger.Warn("failed to store a snapshot file from the leader; will retry", "error", err, "suppressed", suppressed)
 	}
 }
 

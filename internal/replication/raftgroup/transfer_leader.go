@@ -58,7 +58,7 @@ func (c *Core) beginTransfer(now time.Time, v *peerProgress, r *round) {
 		want: transferNote{remaining: r.pinned.Bytes()}, least: math.MaxInt64, progressAt: now,
 	}
 	r.messages[0].Context = c.nextRound(v.transfer)
-	c.logger.Info("sending snapshot with compacted prefix", "follower", nodeOf(v.id), "bytes", v.transfer.want.remaining)
+	c.logger.Info("sending snapshot with files", "follower", nodeOf(v.id), "bytes", v.transfer.want.remaining)
 }
 
 // endTransfer stops keeping files and segments for a follower.
@@ -168,7 +168,7 @@ func (c *Core) sendParts(now time.Time, v *peerProgress, r *round) {
 	}
 	if v.inRound = true; r.err != nil {
 		if !errors.Is(r.err, raftlog.ErrNotPinned) { // else the follower holds an earlier snapshot
-			c.logger.Warn("failed to read prefix file for a follower", "follower", nodeOf(v.id), "error", r.err)
+			c.logger.Warn("failed to read a snapshot file for a follower", "follower", nodeOf(v.id), "error", r.err)
 		}
 		c.loseRound(now, v)
 		return

@@ -9,9 +9,9 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 )
 
-// A snapshot with a compacted prefix is installed only after a file transfer (invariant 17). Its
-// messages are Raft's types with a transferNote as their context, so they share the catch-up queue,
-// budget and throttle with entries. They are sent only at cluster version 2, as prefixes need it.
+// A snapshot with a compacted prefix or key runs is installed only after a file transfer (invariant
+// 17). Its messages are Raft's types with a transferNote as their context, so they share the catch-up
+// queue, budget and throttle with entries. They are sent only at cluster version 2, as the files need it.
 //
 //	leader (transfer_leader.go)             follower (transfer_follower.go)
 //	MsgSnap with the manifest               holds it back from Raft

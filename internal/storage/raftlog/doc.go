@@ -53,6 +53,9 @@
 //  17. The compacted prefix (package prefix) belongs to the snapshots. One that is sent carries the
 //     manifest if the prefix reaches it, and an install replaces snapshot, prefix and log under one
 //     intent, after all files have arrived (prefix_download.go). The prefix may end above the log.
+//  18. The key runs belong to the snapshots too. A snapshot is written, loaded, sent and installed only
+//     with a manifest whose runs hold all keys below its KeysNeeded. The runs may end above the
+//     snapshot and, after an install, above the log.
 //
 // # Data path
 //

@@ -130,6 +130,19 @@ func TestKeysFramesOfASegmentAreLimited(t *testing.T) {
 	}
 }
 
+// A Raft loop appends to a buffer itself, and must not do the I/O of a roll.
+func TestPutOffRollBypassesTheBuffer(t *testing.T) {
+	entries := newEntryGen(4).keyed(24, 10)
+	l := create(t, testConfig(newDisk(t)))
+	must(t, l.Append(entries[:1]))
+	if _, err := l.Buffer(1 << 10); err != nil || !l.Buffers(entries[1:]) {
+		t.Fatalf("Buffer = %v; want a buffer that takes the batch", err)
+	}
+	if must(t, l.Roll()); l.Buffers(entries[1:]) {
+		t.Error("the buffer takes a batch that a roll follows")
+	}
+}
+
 func TestPutOffRollSurvivesAFullDisk(t *testing.T) {
 	m := newEntryGen(4)
 	entries := slices.Concat(m.keyed(24, 10), m.keyed(24, 10))
@@ -143,10 +156,6 @@ func TestPutOffRollSurvivesAFullDisk(t *testing.T) {
 		}))))
 		must(t, l.Append(entries[:1]))
 		must(t, l.Roll())
-		if _, err := l.Buffer(1 << 10); err != nil || l.Buffers(entries[1:2]) {
-			t.Fatalf("Buffer = %v; want no append in memory before a roll", err)
-		}
-		must(t, l.Sync()) // ends the buffer
 		armed = true
 		err := l.Append(entries[1:2])
 		if reached, armed = full.Reached(), false; reached != vfs.IsDiskFull(err) {
