@@ -33,10 +33,12 @@ type verifyResult struct {
 	DurationMs   int64  `json:"duration_ms"`
 	Chaos        bool   `json:"chaos"`
 	Seed         uint64 `json:"seed"`
+	Keys         bool   `json:"idempotency_keys"`
 
 	Sent          int64 `json:"sent"`
 	Acknowledged  int64 `json:"acknowledged"`
 	Read          int64 `json:"read"`
+	Repeats       int64 `json:"repeated_keys"`
 	Faults        int64 `json:"faults"`
 	Retries       int   `json:"retries"`
 	StoredRetries int   `json:"retries_of_stored"`
@@ -96,8 +98,8 @@ func newVerifyResult(r *verify.Report, o VerifyOptions) *verifyResult {
 	v := &verifyResult{
 		Result: verdictPassed, Inconclusive: append([]string{}, r.Inconclusive...), Interrupted: r.Stopped,
 		Topic: r.Topic.Name, Partitions: r.Topic.Partitions, Replication: r.Topic.Replication, MinInSync: r.Topic.MinInSync,
-		TopicDeleted: r.TopicDeleted, DurationMs: r.Duration.Milliseconds(), Chaos: o.Chaos, Seed: o.Seed,
-		Sent: r.Sent, Acknowledged: r.Acknowledged, Read: r.Read,
+		TopicDeleted: r.TopicDeleted, DurationMs: r.Duration.Milliseconds(), Chaos: o.Chaos, Seed: o.Seed, Keys: o.Keys,
+		Sent: r.Sent, Acknowledged: r.Acknowledged, Read: r.Read, Repeats: r.Repeats,
 		Retries: r.Traffic.Resent, StoredRetries: r.Traffic.ResentStored, Deduplicated: r.Traffic.Deduplicated,
 		Evidence: []verifyEvidence{},
 	}
@@ -147,6 +149,9 @@ func (v *verifyResult) text() string {
 		fmt.Fprintf(&b, "%-14s%s\n", label, escape.Text(fmt.Sprintf(format, args...)))
 	}
 	row("records", "%s sent, %s acknowledged, %s read back", formatInt(v.Sent), formatInt(v.Acknowledged), formatInt(v.Read))
+	if v.Keys {
+		row("keys", "%s of the acknowledged records repeated a key", formatInt(v.Repeats))
+	}
 	if v.Chaos {
 		row("faults", "%s injected with --seed %d", formatInt(v.Faults), v.Seed)
 	}
@@ -167,6 +172,8 @@ func (v *verifyResult) text() string {
 	switch {
 	case v.Result != verdictPassed:
 		row("result", "%s", strings.ToUpper(v.Result))
+	case v.Keys:
+		row("result", "PASSED: every acknowledged idempotency key is stored once")
 	case v.Deduplicated == 0:
 		row("result", "PASSED, but no stored batch was retried: add --chaos to test deduplication")
 	default:

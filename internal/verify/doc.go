@@ -11,6 +11,9 @@
 //  5. A run sends about MaxRecords at most, which limits its memory and the size of the topic.
 //  6. Every wait for the cluster has a time limit, which only progress renews.
 //
+// With Options.Keys the producers race through the same idempotency keys, repeat them and are
+// restarted (keys.go), and each key must be stored once.
+//
 // Data flow: Producer -> faultproxy, watched by wiretap -> brokers -> logReader -> history ->
 // Report.
 package verify

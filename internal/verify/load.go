@@ -74,7 +74,7 @@ func (r *run) load(ctx, stop context.Context) (took time.Duration, writable bool
 	results := make([]error, producers)
 	for i := range results {
 		rng := rand.New(rand.NewPCG(r.Seed, uint64(i)))
-		running.Go(func() { results[i] = r.keepProducing(ctx, stop, rng, interval) })
+		running.Go(func() { results[i] = r.keepProducing(ctx, stop, workload{rng, interval, r.newKeyCursor(i, rng)}) })
 	}
 	running.Wait()
 	cancel()
@@ -127,12 +127,19 @@ func (r *run) closeProducer(p *Producer) {
 	r.setID(p.name, p.ID())
 }
 
+// workload is what a producer and its successors send.
+type workload struct {
+	rng      *rand.Rand
+	interval time.Duration // between bursts
+	keys     *keyCursor    // nil in a run without keys
+}
+
 // keepProducing runs one producer at a time until stop ends, and replaces one that fails, as an
 // application would. It returns errUnacknowledged, or the last failure if it gives up.
-func (r *run) keepProducing(ctx, stop context.Context, rng *rand.Rand, interval time.Duration) error {
+func (r *run) keepProducing(ctx, stop context.Context, w workload) error {
 	options := r.clientOptions()
 	options.Dial = r.proxy.Dial
-	for replacements, fruitless := 0, 0; ; replacements++ {
+	for replacements, fruitless, restarted := 0, 0, false; ; {
 		p, err := NewProducer(r.names.Add(1), options, func(t Target, err error) {
 			if err == nil {
 				r.partitions[t.Partition].acknowledged.Add(1)
@@ -142,11 +149,17 @@ func (r *run) keepProducing(ctx, stop context.Context, rng *rand.Rand, interval 
 		if err != nil {
 			return err
 		}
-		err = r.produce(ctx, stop, p, rng, interval)
+		err = r.produce(ctx, stop, p, w)
 		r.closeProducer(p)
 		if p.Err() == nil {
+			// However short a run with keys is, each producer has a successor.
+			if errors.Is(err, errRestart) || err == nil && w.keys != nil && !restarted {
+				restarted = true
+				continue
+			}
 			return err
 		}
+		r.failed.Store(true)
 		r.Logf("warning: a producer failed, and its outstanding records may or may not be stored: %v", p.Err())
 		if slices.ContainsFunc(idempotenceErrors, func(target error) bool { return errors.Is(p.Err(), target) }) {
 			r.doubt("a producer lost its idempotence, so an application could write duplicates: %v", p.Err())
@@ -157,18 +170,24 @@ func (r *run) keepProducing(ctx, stop context.Context, rng *rand.Rand, interval 
 		if fruitless == maxFruitless || replacements == maxReplacements {
 			return p.Err()
 		}
+		replacements++
 		if sleep(stop, replaceInterval); stop.Err() != nil {
 			return nil
 		}
 	}
 }
 
-// produce sends records until stop ends or p fails. It starts with one record for each partition,
-// however short the run is.
-func (r *run) produce(ctx, stop context.Context, p *Producer, rng *rand.Rand, interval time.Duration) error {
+// produce sends records until stop ends, p fails or it returns errRestart. It starts with one record
+// for each partition, however short the run is.
+func (r *run) produce(ctx, stop context.Context, p *Producer, w workload) error {
+	sendOne := func(to *partition) bool { return p.Send(ctx, to.Target, recordBytes) }
+	if w.keys != nil {
+		w.keys.rewind()
+		sendOne = func(to *partition) bool { return w.keys.send(ctx, p, to) }
+	}
 	send := func(to *partition) {
 		// A full buffer skips the record, because Send would block beyond stop.
-		if p.client.BufferedProduceRecords() < bufferedRecords && p.Send(ctx, to.Target, recordBytes) {
+		if p.client.BufferedProduceRecords() < bufferedRecords && sendOne(to) {
 			to.sent.Add(1)
 			r.progress.Sent.Add(1)
 		}
@@ -176,14 +195,18 @@ func (r *run) produce(ctx, stop context.Context, p *Producer, rng *rand.Rand, in
 	for _, to := range r.partitions {
 		send(to)
 	}
-	ticker := time.NewTicker(interval)
+	ticker := time.NewTicker(w.interval)
 	defer ticker.Stop()
 	for p.Err() == nil {
 		select {
 		case <-ticker.C:
-			to := r.partitions[rng.IntN(len(r.partitions))]
+			to := r.partitions[w.rng.IntN(len(r.partitions))]
 			for range burstRecords {
 				send(to)
+			}
+			// A producer that has no acknowledgment yet stays, so that a run on a stalled cluster ends.
+			if w.keys != nil && p.ID() >= 0 && w.rng.IntN(restartOdds) == 0 {
+				return errRestart
 			}
 		case <-stop.Done():
 			return r.flush(ctx, p)

@@ -15,6 +15,7 @@ import (
 
 // logReader decodes and collects what one partition serves.
 type logReader struct {
+	sparse        bool // batches may lack records
 	records       []history.Record
 	skipped       []skippedRange
 	next          batch.Offset
@@ -58,7 +59,7 @@ func (l *logReader) addBatch(raw []byte, from batch.Offset, decompressor kgo.Dec
 		l.skipped = append(l.skipped, skippedRange{max(start, from), end, len(l.records), nil})
 		return
 	}
-	decoded, err := decodeBatch(raw, decompressor)
+	decoded, err := l.decodeBatch(raw, decompressor)
 	if err != nil {
 		l.skipped = append(l.skipped, skippedRange{max(start, from), end, len(l.records), err})
 		return
@@ -81,7 +82,7 @@ func (l *logReader) addBatch(raw []byte, from batch.Offset, decompressor kgo.Dec
 }
 
 // decodeBatch decodes one batch, which the broker may have compressed.
-func decodeBatch(raw []byte, decompressor kgo.Decompressor) ([]rawclient.Batch, error) {
+func (l *logReader) decodeBatch(raw []byte, decompressor kgo.Decompressor) ([]rawclient.Batch, error) {
 	const codecBits = 7
 	if codec := raw[rawclient.FieldAttributes+1] & codecBits; codec != 0 {
 		sealed := slices.Clone(raw)
@@ -97,7 +98,11 @@ func decodeBatch(raw []byte, decompressor kgo.Decompressor) ([]rawclient.Batch, 
 		binary.BigEndian.PutUint32(raw[rawclient.FieldBatchLength:], uint32(len(raw)-rawclient.FieldLeaderEpoch))
 		rawclient.Seal(raw)
 	}
-	batches, err := rawclient.ReadBatches(raw)
+	read := rawclient.ReadBatches
+	if l.sparse {
+		read = rawclient.ReadSparseBatches
+	}
+	batches, err := read(raw)
 	if err != nil {
 		return nil, errors.Unwrap(err) // without the position in raw
 	}
@@ -106,7 +111,7 @@ func decodeBatch(raw []byte, decompressor kgo.Decompressor) ([]rawclient.Batch, 
 
 // enter adds the records to h, as one read for each stretch between skipped ranges, so that those
 // do not count as gaps.
-func (l *logReader) enter(h *history.History) {
+func (l *logReader) enter(h interface{ Read(history.Read) }) {
 	start, first := batch.Offset(0), 0
 	for _, s := range l.skipped {
 		h.Read(history.Read{Start: start, End: s.start, Records: l.records[first:s.after]})

@@ -88,7 +88,7 @@ var (
 // records of each partition from 0, so a record's number is also its sequence number.
 //
 // A Producer stops at its first failure, after which the client numbers new batches under a new
-// epoch. Only one goroutine at a time may call Send.
+// epoch. Only one goroutine at a time may call Send or SendKey.
 type Producer struct {
 	name   int32
 	client *kgo.Client
@@ -96,7 +96,7 @@ type Producer struct {
 
 	mu          sync.Mutex
 	numbers     map[Target]int64 // of the next record
-	outstanding map[outstanding]struct{}
+	outstanding map[*outstanding]struct{}
 	id          batch.ProducerID // -1 until the first acknowledgment
 	epoch       batch.Epoch
 	err         error
@@ -105,8 +105,10 @@ type Producer struct {
 
 // outstanding is a record without an outcome.
 type outstanding struct {
-	target Target
-	id     history.SendID
+	target      Target
+	keyed       bool
+	id          history.SendID // unless keyed
+	acknowledge func(batch.Offset)
 }
 
 // NewProducer returns a producer whose name must be unique in its histories. done is called for
@@ -118,24 +120,48 @@ func NewProducer(name int32, o ClientOptions, done func(Target, error)) (*Produc
 	}
 	return &Producer{
 		name: name, client: client, done: done, id: -1,
-		numbers: make(map[Target]int64), outstanding: make(map[outstanding]struct{}),
+		numbers: make(map[Target]int64), outstanding: make(map[*outstanding]struct{}),
 	}, nil
 }
 
 // Send sends a record of size bytes, and reports false if the producer has stopped. It blocks while
 // the buffer is full. The end of ctx abandons the record, which is not a failure.
 func (p *Producer) Send(ctx context.Context, t Target, size int) bool {
+	return p.send(ctx, size, func() (history.Value, *outstanding) {
+		value := history.Value{Producer: p.name, Number: p.numbers[t]}
+		p.numbers[t]++
+		id := t.History.Invoke(p.name, value.Number, 1)
+		return value, &outstanding{target: t, id: id, acknowledge: func(offset batch.Offset) { acknowledge(t.History, id, offset) }}
+	})
+}
+
+// SendKey is Send for a record with an idempotency key, which it enters in h instead of t.History.
+// acknowledged may be nil. Its calls do not overlap, and must not call the Producer.
+func (p *Producer) SendKey(ctx context.Context, t Target, h *history.KeyHistory, key history.Value, size int, acknowledged func()) bool {
+	return p.send(ctx, size, func() (history.Value, *outstanding) {
+		h.Invoke(key)
+		return key, &outstanding{target: t, keyed: true, acknowledge: func(offset batch.Offset) {
+			if h.Acknowledged(key, offset); acknowledged != nil {
+				acknowledged()
+			}
+		}}
+	})
+}
+
+// send sends the record that invoke, which runs with p.mu held, has entered in a history.
+func (p *Producer) send(ctx context.Context, size int, invoke func() (history.Value, *outstanding)) bool {
 	p.mu.Lock()
 	if p.err != nil || p.closed {
 		p.mu.Unlock()
 		return false
 	}
-	value := history.Value{Producer: p.name, Number: p.numbers[t]}
-	p.numbers[t]++
-	o := outstanding{t, t.History.Invoke(p.name, value.Number, 1)}
+	value, o := invoke()
 	p.outstanding[o] = struct{}{}
 	p.mu.Unlock()
-	record := &kgo.Record{Topic: t.Topic, Partition: t.Partition, Value: history.AppendPayload(nil, value, size)}
+	record := &kgo.Record{Topic: o.target.Topic, Partition: o.target.Partition, Value: history.AppendPayload(nil, value, size)}
+	if o.keyed {
+		record.Headers = []kgo.RecordHeader{{Key: KeyHeader, Value: value.IdempotencyKey()}}
+	}
 	p.client.Produce(ctx, record, func(r *kgo.Record, err error) {
 		if err == nil || ctx.Err() == nil && !errors.Is(err, kgo.ErrClientClosed) {
 			p.finish(o, r, err)
@@ -145,7 +171,7 @@ func (p *Producer) Send(ctx context.Context, t Target, size int) bool {
 }
 
 // finish enters a record's outcome.
-func (p *Producer) finish(o outstanding, r *kgo.Record, err error) {
+func (p *Producer) finish(o *outstanding, r *kgo.Record, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.closed {
@@ -157,13 +183,15 @@ func (p *Producer) finish(o outstanding, r *kgo.Record, err error) {
 		if err != nil && p.err == nil {
 			// No broker can recognize a batch that the client resent under another identity.
 			for o := range p.outstanding {
-				o.target.History.MayRepeat(o.id)
+				if !o.keyed {
+					o.target.History.MayRepeat(o.id)
+				}
 			}
 		}
 	}
 	switch {
 	case err == nil:
-		acknowledge(o.target.History, o.id, batch.Offset(r.Offset))
+		o.acknowledge(batch.Offset(r.Offset))
 	case p.err == nil:
 		p.err = err
 	default:

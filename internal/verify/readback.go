@@ -79,7 +79,8 @@ func (r *run) writeMarkers(ctx context.Context, name int32, partitions []*partit
 	}
 	defer r.closeProducer(producer)
 	for _, p := range partitions {
-		if producer.Send(ctx, p.Target, recordBytes) {
+		if p.keys == nil && producer.Send(ctx, p.Target, recordBytes) ||
+			p.keys != nil && producer.SendKey(ctx, p.Target, p.keys, history.Value{Producer: name}, recordBytes, nil) {
 			r.progress.Sent.Add(1)
 		}
 	}

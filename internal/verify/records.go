@@ -13,7 +13,7 @@ func AppendRecords(dst []history.Record, batches []rawclient.Batch, from batch.O
 ) []history.Record {
 	for _, b := range batches {
 		for i, payload := range b.Records {
-			offset := b.BaseOffset + batch.Offset(i)
+			offset := b.Offset(i)
 			if offset < from {
 				continue
 			}

@@ -29,6 +29,7 @@ type Report struct {
 	Stopped      bool          // the load was ended early
 
 	Sent, Acknowledged, Read int64 // records, including the markers
+	Repeats                  int64 // with keys: acknowledged records whose key was acknowledged before
 	Traffic                  wiretap.Traffic
 	Faults                   faultproxy.Counts
 
@@ -114,6 +115,9 @@ func (r *run) report() *Report {
 	if r.Chaos && report.Traffic.Deduplicated+report.Traffic.Contradicted == 0 {
 		r.doubt("no retry of a stored batch was acknowledged")
 	}
+	if r.Keys && report.Repeats == 0 {
+		r.doubt("no key was acknowledged twice")
+	}
 	if n := report.Traffic.WithoutOffset; n > 0 {
 		r.doubt("acknowledgments without an offset: %d", n)
 	}
@@ -123,8 +127,8 @@ func (r *run) report() *Report {
 
 // checkPartition adds a partition's violations to the report.
 func (r *run) checkPartition(p *partition, report *Report) {
-	p.log.enter(p.History)
-	result := p.History.CheckRealTime()
+	result := r.checkHistory(p)
+	report.Repeats += int64(result.Repeats)
 	if p.log.err != nil { // a missing record may be in the part that was not read
 		result.Lost = 0
 		result.Examples = slices.DeleteFunc(result.Examples, func(e history.Example) bool { return e.Kind == history.Lost })
@@ -139,7 +143,11 @@ func (r *run) checkPartition(p *partition, report *Report) {
 	}
 	for _, example := range result.Examples {
 		e := Evidence{example.Kind, p.Partition, -1, -1, example.Detail, example.Offsets}
-		if example.Value != nil {
+		switch {
+		case example.Value == nil:
+		case r.Keys:
+			e.Detail = fmt.Sprintf("key %s %s", example.Value.IdempotencyKey(), e.Detail)
+		default:
 			e.Sequence = batch.Sequence(example.Value.Number)
 			if id, known := r.ids[example.Value.Producer]; known {
 				e.ProducerID = id
@@ -154,6 +162,18 @@ func (r *run) checkPartition(p *partition, report *Report) {
 				fmt.Sprintf("offset %d is unreadable: %v", s.start, s.corrupt), []batch.Offset{s.start}})
 		}
 	}
+}
+
+// checkHistory compares a partition's log with what was sent to it.
+func (r *run) checkHistory(p *partition) history.Result {
+	if p.keys == nil {
+		p.log.enter(p.History)
+		return p.History.CheckRealTime()
+	}
+	if p.log.enter(p.keys); r.failed.Load() {
+		return p.keys.Check()
+	}
+	return p.keys.CheckOrdered()
 }
 
 // doubtPartitions records each reason once, with the partitions that have it. "" is no reason.

@@ -37,6 +37,7 @@ type Options struct {
 	Rate      int           // records per second, at most
 	Timeout   time.Duration // of each wait for acknowledgments or records
 	Chaos     bool          // inject network faults into the producers' connections
+	Keys      bool          // give the topic and the records idempotency keys, and send the keys repeatedly
 	Seed      uint64        // of the faults and the choice of partitions
 	// Logf gets the steps of the run and warnings, from any goroutine.
 	Logf func(format string, args ...any)
@@ -57,7 +58,8 @@ type run struct {
 	tap        *wiretap.Tap
 	partitions []*partition
 
-	names atomic.Int32 // producers so far
+	names  atomic.Int32 // producers so far
+	failed atomic.Bool  // a producer has failed, so a record may have overtaken one that was not stored
 
 	mu           sync.Mutex
 	ids          map[int32]batch.ProducerID // of the producers, by name
@@ -67,9 +69,10 @@ type run struct {
 // partition is a partition of the run's topic.
 type partition struct {
 	Target
-	sent, acknowledged atomic.Int64 // records of the load
-	forcedRetry        atomic.Bool  // an acknowledgment was dropped on purpose
-	windowErr          error        // the outcome of retryWindow
+	keys               *history.KeyHistory // replaces Target.History in a run with keys
+	sent, acknowledged atomic.Int64        // records of the load
+	forcedRetry        atomic.Bool         // an acknowledgment was dropped on purpose
+	windowErr          error               // the outcome of retryWindow
 	log                logReader
 }
 
@@ -93,7 +96,7 @@ func Run(ctx, stop context.Context, o Options, progress *Progress) (report *Repo
 		return nil, err
 	}
 	// The creation outlasts stop, since the deletion could otherwise overtake it.
-	ours, err := r.cluster.createTopic(ctx, r.Topic)
+	ours, err := r.cluster.createTopic(ctx, r.Topic, r.Keys)
 	created := err == nil
 	if created {
 		report, err = r.useTopic(ctx, stop)
@@ -129,6 +132,9 @@ func (r *run) useTopic(ctx, stop context.Context) (*Report, error) {
 		r.Topic.Name, r.Topic.Partitions, r.Topic.Replication, r.Topic.MinInSync)
 	for i := range r.Topic.Partitions {
 		p := &partition{Target: Target{r.Topic.Name, i, history.New()}}
+		if r.Keys {
+			p.keys, p.log.sparse = history.NewKeyHistory(), true
+		}
 		if err := r.cluster.awaitLeader(stop, p.Target); err != nil {
 			return nil, err
 		}

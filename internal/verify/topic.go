@@ -34,9 +34,9 @@ func (t Topic) withDefaults(brokers int) (Topic, error) {
 
 var errNoResult = errors.New("the response has no result for the request")
 
-// createTopic creates a topic whose records never expire. ours reports whether the topic exists
-// because of this call, or may.
-func (c *cluster) createTopic(ctx context.Context, t Topic) (ours bool, err error) {
+// createTopic creates a topic whose records never expire, with or without idempotency keys. ours
+// reports whether the topic exists because of this call, or may.
+func (c *cluster) createTopic(ctx context.Context, t Topic, keys bool) (ours bool, err error) {
 	req := kmsg.NewPtrCreateTopicsRequest()
 	req.TimeoutMillis = int32(c.timeout.Milliseconds())
 	req.Topics = []kmsg.CreateTopicsRequestTopic{{
@@ -48,6 +48,11 @@ func (c *cluster) createTopic(ctx context.Context, t Topic) (ours bool, err erro
 			{Name: "retention.bytes", Value: new("-1")},
 		},
 	}}
+	what := t.Name
+	if keys {
+		req.Topics[0].Configs = append(req.Topics[0].Configs, keyConfigs...)
+		what += " with idempotency keys"
+	}
 	err = retry(ctx, c.timeout, func(ctx context.Context) error {
 		controller, err := c.controller(ctx)
 		if err != nil {
@@ -71,7 +76,7 @@ func (c *cluster) createTopic(ctx context.Context, t Topic) (ours bool, err erro
 		return codeError(resp.Topics[0].ErrorCode, resp.Topics[0].ErrorMessage)
 	})
 	if err != nil {
-		return ours, fmt.Errorf("create topic %s: %w", t.Name, err)
+		return ours, fmt.Errorf("create topic %s: %w", what, err)
 	}
 	return true, nil
 }

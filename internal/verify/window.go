@@ -47,16 +47,16 @@ func (r *run) retryWindows(ctx context.Context) error {
 func (r *run) retryWindow(ctx context.Context, c *cluster, p *partition, name int32, b rawclient.Batch) error {
 	var window [][]byte
 	for number := range int64(windowBatches) {
-		value := history.AppendPayload(nil, history.Value{Producer: name, Number: number}, recordBytes)
-		b.Sequence, b.Records = batch.Sequence(number), [][]byte{value}
+		value := history.Value{Producer: name, Number: number}
+		b.Sequence, b.Records = batch.Sequence(number), [][]byte{history.AppendPayload(nil, value, recordBytes)}
 		window = append(window, b.Bytes())
-		id := p.History.Invoke(name, number, 1)
+		acknowledged := p.invoke(value)
 		r.progress.Sent.Add(1)
 		offset, err := c.produce(ctx, p.Target, window[number])
 		if err != nil {
 			return fmt.Errorf("a batch was not acknowledged: %w", err)
 		}
-		acknowledge(p.History, id, offset)
+		acknowledged(offset)
 		r.progress.Acknowledged.Add(1)
 	}
 	for _, raw := range window {
@@ -65,6 +65,17 @@ func (r *run) retryWindow(ctx context.Context, c *cluster, p *partition, name in
 		}
 	}
 	return nil
+}
+
+// invoke enters the only send of a value in the partition's history, and returns the function that
+// enters its acknowledgment.
+func (p *partition) invoke(v history.Value) func(batch.Offset) {
+	if p.keys != nil {
+		p.keys.Invoke(v)
+		return func(offset batch.Offset) { p.keys.Acknowledged(v, offset) }
+	}
+	id := p.History.Invoke(v.Producer, v.Number, 1)
+	return func(offset batch.Offset) { acknowledge(p.History, id, offset) }
 }
 
 // produce sends an encoded batch with acks=all until it is acknowledged, and returns its offset, or

@@ -32,12 +32,16 @@ back and deletes it. It prints lost, duplicated and reordered records with evide
 With --chaos it drops responses and breaks its own connections, so that the cluster gets retries of
 batches that it has already stored. Other clients are not affected.
 
+With --idempotency-keys the topic has dedup.by=header. The producers send the same keys, send them
+twice and are restarted, and each key must be stored once. A cluster without that feature fails.
+
 A run writes about 500,000 records of 100 bytes at most; a long one lowers its rate. Ctrl-C ends
 the writing early and checks what was written. A second Ctrl-C skips the check.
 
 Exit codes: 0 passed; 1 a violation, an inconclusive run or another failure; 2 usage error;
 130 interrupted.`,
 		Example: `  oncemq verify --duration 10s --chaos
+  oncemq verify --idempotency-keys --chaos
   oncemq verify -b kafka-1:9092,kafka-2:9092 --duration 1h --chaos --json`,
 		Args: noArguments,
 	}
@@ -45,6 +49,7 @@ Exit codes: 0 passed; 1 a violation, an inconclusive run or another failure; 2 u
 	flags := cmd.Flags()
 	flags.DurationVar(&o.Duration, "duration", 10*time.Second, "write for this `DURATION`")
 	flags.BoolVar(&o.Chaos, "chaos", false, "inject network faults, and require retries of stored batches")
+	flags.BoolVar(&o.Keys, "idempotency-keys", false, "send each idempotency key several times, and require that it is stored once")
 	seed := flags.Int64("seed", 0, "seed `N` of the faults (default: random, and printed)")
 	flags.IntVar(&o.Rate, "rate", 1000, "write at most `N` records per second")
 	flags.Int32VarP(&o.Topic.Partitions, "partitions", "p", 6, "`N` partitions")

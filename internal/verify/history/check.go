@@ -19,6 +19,7 @@ type Result struct {
 	Sends   int // batches sent
 	Records int // distinct offsets read
 	Unknown int // batches with an unknown outcome that were not found; not a violation
+	Repeats int // of a KeyHistory: acknowledgments after the first of each key; not a violation
 
 	Lost, Duplicate, Phantom, WrongOffset, Reordered int
 	Divergent, Gap, Torn, Contradicted, Stale        int
@@ -36,6 +37,7 @@ func (v Result) Plus(w Result) Result {
 	v.Sends += w.Sends
 	v.Records += w.Records
 	v.Unknown += w.Unknown
+	v.Repeats += w.Repeats
 	v.Lost += w.Lost
 	v.Duplicate += w.Duplicate
 	v.Phantom += w.Phantom

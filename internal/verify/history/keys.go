@@ -10,7 +10,7 @@ import (
 )
 
 // IdempotencyKey returns the idempotency key of the records that carry v.
-func (v Value) IdempotencyKey() []byte { return fmt.Appendf(nil, "%d-%d", v.Producer, v.Number) }
+func (v Value) IdempotencyKey() []byte { return fmt.Appendf(nil, "%d:%d", v.Producer, v.Number) }
 
 // KeyHistory is the record of one partition of a topic with idempotency keys. A Value stands for a
 // key, and any number of producers may send it any number of times, so Value.Producer names a
@@ -134,6 +134,7 @@ func (j *keyChecker) at(offset batch.Offset) (Record, bool) {
 // checkKey compares the sends of one key with its copies in the log.
 func (j *keyChecker) checkKey(key Value, s *keySends, copies []Record) {
 	j.result.Sends += s.sent
+	j.result.Repeats += max(len(s.offsets)-1, 0)
 	j.result.duplicate(copies)
 	switch {
 	case len(copies) == 0 && len(s.offsets) > 0:
@@ -175,9 +176,9 @@ func (j *keyChecker) checkAcknowledgment(key Value, offset, first batch.Offset) 
 	switch {
 	case stored && r.Value == key:
 	case stored:
-		j.result.add(&j.result.WrongOffset, newExample(WrongOffset, &key, "was acknowledged at offset %d, which holds %v", offset, r.Value))
+		j.result.add(&j.result.WrongOffset, newExample(WrongOffset, &key, "was acknowledged at offset %d, which holds key %s", offset, r.Value.IdempotencyKey()))
 	case taken:
-		j.result.add(&j.result.WrongOffset, newExample(WrongOffset, &key, "was acknowledged at offset %d, and so was %v", offset, other))
+		j.result.add(&j.result.WrongOffset, newExample(WrongOffset, &key, "was acknowledged at offset %d, and so was key %s", offset, other.IdempotencyKey()))
 	case offset < first:
 		j.result.add(&j.result.WrongOffset, newExample(WrongOffset, &key, "is at offset %d but was acknowledged at %d", first, offset))
 		fallthrough

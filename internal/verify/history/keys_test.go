@@ -33,6 +33,7 @@ func TestKeyHistory(t *testing.T) {
 	} {
 		h := NewKeyHistory()
 		for number, outcomes := range c.sends {
+			acknowledged := 0
 			for _, outcome := range outcomes {
 				key := Value{Number: number}
 				switch h.Invoke(key); outcome {
@@ -41,6 +42,8 @@ func TestKeyHistory(t *testing.T) {
 					h.Rejected(key)
 				default:
 					h.Acknowledged(key, outcome)
+					c.want.Repeats += min(acknowledged, 1)
+					acknowledged++
 				}
 				c.want.Sends++
 			}

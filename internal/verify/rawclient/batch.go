@@ -50,7 +50,10 @@ type Batch struct {
 	Times      []int64  // ms, per record, overrides Timestamp; not decoded
 	Keys       [][]byte // of the first records; not decoded
 	Records    [][]byte
-	Raw        []byte // the bytes as read; ignored by Bytes
+	// Deltas has the offset delta of each record, and then the batch's last one. Only ReadSparseBatches
+	// sets it, and Bytes ignores it.
+	Deltas []int32
+	Raw    []byte // the bytes as read; ignored by Bytes
 }
 
 // Plain returns a non-idempotent batch.
@@ -63,8 +66,21 @@ func Idempotent(id batch.ProducerID, epoch batch.Epoch, sequence batch.Sequence,
 	return Batch{Term: -1, ProducerID: id, Epoch: epoch, Sequence: sequence, Records: records}
 }
 
-// NextOffset returns the offset after the last record.
-func (b Batch) NextOffset() batch.Offset { return b.BaseOffset + batch.Offset(len(b.Records)) }
+// NextOffset returns the offset after the batch.
+func (b Batch) NextOffset() batch.Offset {
+	if b.Deltas != nil {
+		return b.BaseOffset + batch.Offset(b.Deltas[len(b.Records)]) + 1
+	}
+	return b.BaseOffset + batch.Offset(len(b.Records))
+}
+
+// Offset returns the offset of Records[i].
+func (b Batch) Offset(i int) batch.Offset {
+	if b.Deltas != nil {
+		i = int(b.Deltas[i])
+	}
+	return b.BaseOffset + batch.Offset(i)
+}
 
 // Bytes encodes the batch with a valid length and checksum.
 func (b Batch) Bytes() []byte {
@@ -113,7 +129,12 @@ func Seal(raw []byte) {
 // ReadBatches decodes the batches of a fetch response. It ignores a truncated last batch, which the
 // protocol allows. The result borrows from records. A malformed or compressed batch is an error
 // that gives its position.
-func ReadBatches(records []byte) ([]Batch, error) {
+func ReadBatches(records []byte) ([]Batch, error) { return readBatches(records, false) }
+
+// ReadSparseBatches is ReadBatches for a topic whose batches may lack some of their records.
+func ReadSparseBatches(records []byte) ([]Batch, error) { return readBatches(records, true) }
+
+func readBatches(records []byte, sparse bool) ([]Batch, error) {
 	var batches []Batch
 	for at := 0; ; {
 		rest := records[at:]
@@ -127,7 +148,7 @@ func ReadBatches(records []byte) ([]Batch, error) {
 		if size > int64(len(rest)) {
 			return batches, nil
 		}
-		b, err := readBatch(rest[:size])
+		b, err := readBatch(rest[:size], sparse)
 		if err != nil {
 			return batches, fmt.Errorf("read batch at byte %d: %w", at, err)
 		}
@@ -136,7 +157,7 @@ func ReadBatches(records []byte) ([]Batch, error) {
 	}
 }
 
-func readBatch(raw []byte) (Batch, error) {
+func readBatch(raw []byte, sparse bool) (Batch, error) {
 	b := Batch{
 		BaseOffset: batch.Offset(binary.BigEndian.Uint64(raw[FieldBaseOffset:])),
 		Term:       int32(binary.BigEndian.Uint32(raw[FieldLeaderEpoch:])),
@@ -155,17 +176,27 @@ func readBatch(raw []byte) (Batch, error) {
 		return b, fmt.Errorf("offset %d: wrong checksum", b.BaseOffset)
 	case raw[FieldAttributes+1]&7 != 0:
 		return b, fmt.Errorf("offset %d: compressed", b.BaseOffset)
-	case count < 1 || delta != count-1:
+	case count < 1 || delta < count-1 || delta > count-1 && !sparse:
 		return b, fmt.Errorf("offset %d: %d records with a last offset delta of %d", b.BaseOffset, count, delta)
 	}
 	rest := raw[BatchHeaderSize:]
+	previous := int64(-1)
 	for i := range int64(count) { // limited by the input: a record takes at least one byte
-		value, tail, err := readRecord(rest, i)
+		value, at, tail, err := readRecord(rest)
+		// The records behind this one need offsets too, which leaves a full batch no choice.
+		if err == nil && (at <= previous || at > int64(delta)-(int64(count)-1-i)) {
+			err = errRecord
+		}
 		if err != nil {
 			return b, fmt.Errorf("offset %d record %d: %w", b.BaseOffset, i, err)
 		}
 		b.Records = append(b.Records, value)
-		rest = tail
+		if rest, previous = tail, at; sparse {
+			b.Deltas = append(b.Deltas, int32(at))
+		}
+	}
+	if sparse {
+		b.Deltas = append(b.Deltas, delta)
 	}
 	if len(rest) != 0 {
 		return b, fmt.Errorf("offset %d: %d bytes follow the last record", b.BaseOffset, len(rest))
@@ -175,24 +206,24 @@ func readBatch(raw []byte) (Batch, error) {
 
 var errRecord = errors.New("malformed record")
 
-// readRecord returns the value of the first record in b and the bytes after that record.
-func readRecord(b []byte, offsetDelta int64) (value, rest []byte, err error) {
+// readRecord returns the value and offset delta of the first record in b, and the bytes after it.
+func readRecord(b []byte) (value []byte, delta int64, rest []byte, err error) {
 	body, rest, ok := cutBytes(b)
 	if !ok || len(body) < 1 {
-		return nil, nil, errRecord
+		return nil, 0, nil, errRecord
 	}
 	_, body, timeOK := cutVarint(body[1:])
 	delta, body, deltaOK := cutVarint(body)
-	if !timeOK || !deltaOK || delta != offsetDelta {
-		return nil, nil, errRecord
+	if !timeOK || !deltaOK {
+		return nil, 0, nil, errRecord
 	}
 	_, body, keyOK := cutBytes(body)
 	value, body, valueOK := cutBytes(body)
 	headers, _, headersOK := cutVarint(body)
 	if !keyOK || !valueOK || !headersOK || headers < 0 {
-		return nil, nil, errRecord
+		return nil, 0, nil, errRecord
 	}
-	return value, rest, nil
+	return value, delta, rest, nil
 }
 
 func cutVarint(b []byte) (v int64, rest []byte, ok bool) {

@@ -359,7 +359,7 @@ func (w *Tap) produced(conn uint64, x exchange, body []byte) (acknowledged []int
 // checkResult checks and records the broker's response to one batch.
 func (w *Tap) checkResult(conn uint64, x exchange, k batchKey, b *seenBatch, p kmsg.ProduceResponseTopicPartition) {
 	count := w.traffic(x.client)
-	if p.ErrorCode == 0 && p.BaseOffset < 0 {
+	if p.ErrorCode == 0 && isMissing(batch.Offset(p.BaseOffset)) {
 		count.WithoutOffset++
 	}
 	switch {
@@ -382,7 +382,7 @@ func (w *Tap) checkResult(conn uint64, x exchange, k batchKey, b *seenBatch, p k
 		count.Deduplicated++
 	case b.base != batch.Offset(p.BaseOffset):
 		w.problem("%s: batch stored at %d, but its retry got %d: %v", x.client, b.base, p.BaseOffset, k)
-		if b.base < 0 || p.BaseOffset < 0 { // a response without an offset contradicts nothing
+		if isMissing(b.base) || isMissing(batch.Offset(p.BaseOffset)) { // a response without an offset contradicts nothing
 			count.Deduplicated++
 			return
 		}
@@ -394,6 +394,11 @@ func (w *Tap) checkResult(conn uint64, x exchange, k batchKey, b *seenBatch, p k
 		count.Deduplicated++
 	}
 }
+
+// allDuplicates is the base offset of a batch whose idempotency keys were all stored before.
+const allDuplicates = -1 << 31
+
+func isMissing(base batch.Offset) bool { return base < 0 && base != allDuplicates }
 
 // predecessorMissing reports whether the previous batch may have been missing when this one reached
 // the broker. It was not missing if it was acknowledged before this one was sent, or earlier on the
