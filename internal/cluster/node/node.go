@@ -178,6 +178,7 @@ type Node struct {
 	space                  *diskspace.Monitor
 	jobs                   workerPool
 	cleaning               cleaning
+	keys                   keyServices
 	// producers is the number of producers in the state of all local partitions; see host.
 	producers atomic.Int64
 	// expired and evicted count removed producers for Stats.

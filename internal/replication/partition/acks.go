@@ -7,6 +7,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/replication/reorder"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
@@ -45,17 +46,20 @@ type waitingRetry struct {
 	index    seglog.Index
 }
 
-// wait holds w until the batch at base satisfies w's acks. base is -1 for an applied batch whose
-// offset is not known.
-func (p *stateMachine) wait(base batch.Offset, w response) {
-	f, onDisk := p.flight.find(base)
+// wait holds w, a retry with the decision d, until its original satisfies w's acks. d.Base is -1 for
+// an applied batch whose offset is not known.
+func (p *stateMachine) wait(id batch.Identity, d dedupe.Decision, w response) {
+	f, onDisk := p.flight.find(d.Base)
+	if d.Dropped {
+		f, onDisk = p.flight.findDropped(id)
+	}
 	switch {
 	case f != nil && (w.all || !onDisk):
 		f.retries = append(f.retries, w)
 	case f != nil:
 		p.respond(&w)
 	default:
-		invariant.Check(base < p.highWatermark, "original of a retried batch is neither applied nor in flight")
+		invariant.Check(d.Base < p.highWatermark, "original of a retried batch is neither applied nor in flight")
 		if w.all && p.retryIndex() < p.Applied() {
 			p.waitingRetries = append(p.waitingRetries, waitingRetry{response: w, index: p.Applied()})
 			return
@@ -168,6 +172,7 @@ const firstLeaderIndex seglog.Index = 2
 // flight.
 func (p *stateMachine) StartServing() {
 	invariant.Check(p.flight.empty(), "entries of an earlier term in flight when the leader starts serving")
+	p.resetPendingKeys()
 	p.pending, p.next, p.proposedLogStart = dedupe.NewPendingState(p.table), p.highWatermark, p.logStart
 	p.clockApplied = p.Now()
 	p.firstRetained = p.Log().FirstOffset() // a full follower deletes ahead of its log
@@ -184,6 +189,7 @@ func (p *stateMachine) StartServing() {
 // StepDown implements raftgroup.StateMachine. Entries that Raft accepted may still commit, so they
 // stay in flight.
 func (p *stateMachine) StepDown() {
+	p.stopServingKeys()
 	p.pending, p.next, p.proposedLogStart = dedupe.NewPendingState(p.table), p.highWatermark, p.logStart
 	p.releaseReplicated()
 	p.cancelRejectionsAfter(0, raftgroup.ErrNotLeader)
@@ -203,11 +209,19 @@ func (p *stateMachine) Truncate(from seglog.Index) {
 }
 
 // ParseSnapshot implements raftgroup.StateMachine.
-func (p *stateMachine) ParseSnapshot(b raftlog.Snapshot) (any, error) { return dedupe.Parse(b.Body) }
+func (p *stateMachine) ParseSnapshot(b raftlog.Snapshot) (any, error) {
+	if _, err := keyrules.ParseState(b.Keys); err != nil {
+		return nil, err
+	}
+	return dedupe.Parse(b.Body)
+}
 
 // Restore implements raftgroup.StateMachine.
 func (p *stateMachine) Restore(now time.Time, b raftlog.Snapshot, parsed any) {
 	p.table = parsed.(*dedupe.Table)
+	keys, err := keyrules.ParseState(b.Keys)
+	invariant.Check(err == nil, "validated snapshot is invalid: %v", err)
+	p.restoreKeys(keys)
 	p.highWatermark, p.logStart, p.firstRetained = b.NextOffset, b.LogStart, p.Log().FirstOffset()
 	p.pending, p.next, p.proposedLogStart = dedupe.NewPendingState(p.table), p.highWatermark, p.logStart
 	p.clockApplied, p.inheritedClock, p.segmentClock = now, p.table.Clock(), -1

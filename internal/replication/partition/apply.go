@@ -10,6 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -19,10 +20,18 @@ import (
 func (p *stateMachine) Apply(now time.Time, e *pb.Entry) error {
 	c, isCommand := raftlog.DecodeCommand(e.GetData())
 	var err error
-	if isCommand {
+	frame, framed := p.takeKeysFrame(e)
+	switch {
+	case !isCommand && framed:
+		err = p.applyBatch(now, e, &frame)
+	case !isCommand:
+		err = p.applyBatch(now, e, nil)
+	case c.Version != 1:
+		err = newerCommand(c)
+	case c.Kind == seglog.KindKeySettings || c.Kind == seglog.KindKeys || c.Kind == seglog.KindDuplicates:
+		err = p.applyKeyCommand(now, e, c)
+	default:
 		err = p.applyCommand(now, c)
-	} else {
-		err = p.applyBatch(now, e)
 	}
 	if err != nil {
 		return err
@@ -37,7 +46,8 @@ func (p *stateMachine) Apply(now time.Time, e *pb.Entry) error {
 }
 
 // applyBatch repeats the deduplication decision (invariant 4) and advances the high watermark.
-func (p *stateMachine) applyBatch(now time.Time, e *pb.Entry) error {
+// frame is the keys frame directly before the batch, or nil.
+func (p *stateMachine) applyBatch(now time.Time, e *pb.Entry, frame *keyrules.KeysFrame) error {
 	h, ok := batch.ParseHeader(e.GetData())
 	invariant.Check(ok, "applied entry has no batch header")
 	if h.BaseOffset != p.highWatermark {
@@ -47,10 +57,7 @@ func (p *stateMachine) applyBatch(now time.Time, e *pb.Entry) error {
 	if d := p.table.Decide(id); d.Outcome != dedupe.Append {
 		return &MismatchError{Header: h, Decision: d, Detail: fmt.Sprintf("%v, %v", d.Outcome, d.Reason)}
 	}
-	if p.IsReplicated() {
-		p.priorWindows.BeginTerm(batch.Term(e.GetTerm()), h.BaseOffset, now)
-		p.priorWindows.Save(p.table, id.ID)
-	}
+	p.savePriorWindow(now, e, id)
 	p.table.RecordWithTime(id, h.BaseOffset, h.AppendTime())
 	p.gaps.Applied(id)
 	p.highWatermark = h.NextOffset()
@@ -58,16 +65,25 @@ func (p *stateMachine) applyBatch(now time.Time, e *pb.Entry) error {
 	if p.segmentClock < 0 {
 		p.segmentClock = p.table.Clock()
 	}
+	if frame != nil && frame.Belongs(h) {
+		p.addKeys(*frame, h)
+	}
 	return nil
 }
 
+// savePriorWindow must be called before e changes the window of the batch's producer.
+func (p *stateMachine) savePriorWindow(now time.Time, e *pb.Entry, id batch.Identity) {
+	if p.IsReplicated() {
+		p.priorWindows.BeginTerm(batch.Term(e.GetTerm()), p.highWatermark, now)
+		p.priorWindows.Save(p.table, id.ID)
+	}
+}
+
+func newerCommand(c raftlog.Command) error {
+	return fmt.Errorf("%w: kind %d version %d, payload of %d bytes", raftgroup.ErrNewerLog, c.Kind, c.Version, len(c.Payload))
+}
+
 func (p *stateMachine) applyCommand(now time.Time, c raftlog.Command) error {
-	newer := func() error {
-		return fmt.Errorf("%w: kind %d version %d, payload of %d bytes", raftgroup.ErrNewerLog, c.Kind, c.Version, len(c.Payload))
-	}
-	if c.Version != 1 {
-		return newer()
-	}
 	number := int64(-1)
 	if len(c.Payload) == 8 {
 		number = int64(binary.BigEndian.Uint64(c.Payload))
@@ -75,13 +91,14 @@ func (p *stateMachine) applyCommand(now time.Time, c raftlog.Command) error {
 	switch {
 	case c.Kind == seglog.KindClock && number >= 0:
 		p.table.SetClock(number)
+		p.appliedKeys().Expire(p.table.Clock())
 		if p.clockApplied = now; !p.Ready() {
 			p.inheritedClock = p.table.Clock()
 		}
 	case c.Kind == seglog.KindExpire || c.Kind == seglog.KindEvict:
 		list, err := dedupe.ParseExpired(c.Payload)
 		if err != nil {
-			return fmt.Errorf("%w: %w", newer(), err)
+			return fmt.Errorf("%w: %w", newerCommand(c), err)
 		}
 		p.table.Expire(list)
 		p.priorWindows.ProducersRemoved(list)
@@ -103,7 +120,7 @@ func (p *stateMachine) applyCommand(now time.Time, c raftlog.Command) error {
 	case c.Kind == seglog.KindCompact:
 		compaction, err := raftlog.ParseCompaction(c.Payload)
 		if err != nil {
-			return newer()
+			return newerCommand(c)
 		}
 		return p.applyCompact(compaction)
 	case c.Kind == seglog.KindRules && len(c.Payload) == 2:
@@ -111,7 +128,7 @@ func (p *stateMachine) applyCommand(now time.Time, c raftlog.Command) error {
 			return fmt.Errorf("%w: %w", raftgroup.ErrNewerLog, err)
 		}
 	default:
-		return newer()
+		return newerCommand(c)
 	}
 	return nil
 }
@@ -124,6 +141,9 @@ func (p *stateMachine) onApplied(f *inFlight) {
 	case c == nil:
 		if leads {
 			p.pending.Applied(f.id)
+		}
+		if f.keyed != nil && leads {
+			p.keys.untrack(f)
 		}
 	default:
 		if c.remove != nil {
@@ -144,10 +164,12 @@ func (p *stateMachine) stillLeads(f *inFlight) bool { return p.TermStart() > 0 &
 // Snapshot implements raftgroup.StateMachine.
 func (p *stateMachine) Snapshot() raftgroup.Snapshot {
 	p.segmentClock = -1
-	return raftgroup.Snapshot{
+	s := raftgroup.Snapshot{
 		LogStart: p.logStart, NextOffset: p.highWatermark, Compaction: p.compaction,
 		Body: p.table.Clone(), Size: tableBytes + p.table.Producers()*producerBytes + p.table.TimedProducers()*appendTimesBytes,
 	}
+	p.snapshotKeys(&s)
+	return s
 }
 
 // A cloned table takes about producerBytes per producer, appendTimesBytes more for each with log

@@ -18,10 +18,11 @@ type Comparison struct {
 	Leader, Own uint64       // checksums of the producer state
 }
 
-// stageChecksum stages the checksum of the producer state at this log position (invariant 11).
+// stageChecksum stages the checksum of the producer state and the key state at this log position
+// (invariant 11).
 func (p *stateMachine) stageChecksum() {
 	if p.IsReplicated() {
-		p.stageCommand(binary.BigEndian.AppendUint64(nil, p.pending.Checksum()), command{kind: seglog.KindChecksum})
+		p.stageCommand(binary.BigEndian.AppendUint64(nil, p.pending.Checksum()+p.pendingKeys().Checksum()), command{kind: seglog.KindChecksum})
 	}
 }
 
@@ -32,7 +33,7 @@ func (p *stateMachine) verifyChecksum(now time.Time, leaderSum uint64) {
 	if now.Sub(p.compared) < minChecksumInterval && !p.Diverged() {
 		return
 	}
-	own := p.table.Checksum()
+	own := p.table.Checksum() + p.appliedKeys().Checksum()
 	if own != leaderSum && !p.Diverged() {
 		p.logger.Error("producer state checksum mismatch; replica will avoid leadership",
 			"offset", int64(p.highWatermark), "producers", p.table.Producers(), "checksum", own, "leader_checksum", leaderSum)

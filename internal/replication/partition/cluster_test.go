@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
@@ -46,6 +47,8 @@ type cluster struct {
 	wrap     func(*clusterNode, vfs.FS) vfs.FS
 	budget   *raftgroup.CatchUpBudget
 	throttle func(node uint32) raftgroup.Throttle
+	// configure, if not nil, changes the settings that a node starts with.
+	configure func(*Settings)
 }
 
 type packet struct {
@@ -72,6 +75,9 @@ type clusterNode struct {
 	p        *Replica
 	step     func() bool
 	jobs     []func()
+	// keyJobs holds the waiting job of each kind, which does not run while the kind is held.
+	keyJobs     [KeyMerge + 1]func()
+	keyJobsHeld [KeyMerge + 1]bool
 	// frozen stalls the disk; stopped stops the process.
 	frozen, stopped bool
 	led             []raftgroup.Leadership
@@ -132,6 +138,10 @@ func (n *clusterNode) start() {
 	n.flushers = raftlog.NewFlushers(0, state, raftlog.Events{Fatal: func(err error) { t.Errorf("node %d: fatal: %v", n.n, err) }, Full: func(error) {}})
 	settings := testSettings()
 	settings.LagMax, settings.MinInSync = n.c.lagMax, n.c.minInSync
+	if n.c.configure != nil {
+		n.c.configure(settings)
+	}
+	clear(n.keyJobs[:])
 	var budget *raftgroup.CatchUpBudget
 	if n.n == 1 {
 		budget = n.c.budget
@@ -221,6 +231,7 @@ func (c *cluster) run() {
 			if !n.frozen && !n.stopped { // a fault may have struck in the turn
 				some = n.flushers.Step() || some
 			}
+			some = n.runKeyJobs() || some
 			jobs := n.jobs
 			n.jobs = nil
 			for _, job := range jobs {
@@ -376,13 +387,15 @@ func (c *cluster) settle() {
 	c.lose = nil
 	for _, n := range c.nodes {
 		n.frozen = false
+		clear(n.keyJobsHeld[:])
 		n.full.Store(false)
 		if n.stopped {
 			n.start()
 		}
 	}
 	l := c.leader()
-	for tries := 0; l.produce(batchOf(999, 0, 0, 1, []byte("the last"))).Err != nil; tries++ {
+	last := batchOf(999, 0, 0, 1, record.Append(nil, 0, []byte("last"), []byte("the last")))
+	for tries := 0; l.produce(last).Err != nil; tries++ {
 		if tries > 20 {
 			c.t.Fatal("healed cluster stores nothing")
 		}
@@ -402,6 +415,7 @@ func (c *cluster) settle() {
 			c.t.Errorf("nodes %d and %d have different state", n.n, l.n)
 		}
 	}
+	c.compareKeys(l)
 	c.compareLogs()
 	for i, p := range c.open {
 		if !p.ended() && !p.dead {

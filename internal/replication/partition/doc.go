@@ -5,7 +5,9 @@
 // Replica (replica.go, read.go, maintenance.go, clean.go, producerscan.go) is the concurrent API.
 // Behind it, stateMachine runs on the Raft group's loop goroutine and has no clock or goroutine of
 // its own. produce.go decides on batches and proposes them, apply.go applies committed entries,
-// acks.go handles acknowledgments and leader changes, and compaction.go the compact entry.
+// acks.go handles acknowledgments and leader changes, and compaction.go the compact entry. For
+// idempotency keys, keys.go holds the state, keyqueue.go the order of batches and their jobs,
+// keydecide.go the leader's decision, keyapply.go the entries, and keyruns.go flushes and merges.
 //
 // Invariants:
 //
@@ -43,9 +45,9 @@
 //     in a replicated group, a majority has confirmed this leader after the decision
 //     (rejection.go). A partitioned leader, or one deposed before that, returns only retriable
 //     errors.
-//  11. In a replicated group, a checksum of the leader's table precedes each clock entry. A replica
-//     whose table differs logs an error and keeps replicating and voting, but leads only if no
-//     other replica does, until a later checksum matches (checksum.go).
+//  11. In a replicated group, a checksum of the leader's table and key state precedes each clock
+//     entry. A replica that differs logs an error and keeps replicating and voting, but leads only
+//     if no other replica does, until a later checksum matches (checksum.go).
 //  12. While the node's metadata is stale (Host.MetadataStale), a leader rejects batches with a
 //     retriable error, expires nothing, and transfers leadership to a replica that accepts it.
 //  13. Every submission is charged, to the mailbox or to its claim, for what it keeps in memory: its
@@ -62,12 +64,32 @@
 //     delete.retention.ms of its start therefore gets the tombstone of every deleted key whose value
 //     it got. A new leader lowers the mark to its clean point, but never below the floor.
 //  16. Producer state never depends on the records: snapshots keep it when compaction removes a
-//     producer's batches.
+//     producer's batches. The same holds for idempotency keys.
+//  17. Only a batch that the sequence rule would append is checked for idempotency keys. A record is
+//     dropped only if its fingerprint is that of an earlier record of the leader's log, at or above
+//     the key floor of that log position. The keys of unapplied batches are in the head, which is
+//     discarded together with the pending state.
+//  18. Batches are decided in call order, whatever jobs they wait for. A job decides nothing: the
+//     decision starts over after it, and uses its result only if the scheme or the duplicates are
+//     still the same. Undecided batches get a retriable error at a step-down, a dropped proposal or
+//     a failed lookup.
+//  19. Every accepted batch has an entry, also one that had only duplicates. That entry follows the
+//     originals, so invariants 3 and 6 cover them.
+//  20. The key state depends on the log alone. A keys frame counts only if its batch is the next
+//     entry, and a snapshot is written only after durable runs hold the keys before it. A replica
+//     that finds a corrupt run goes offline.
+//  21. While flushes are behind, a leader holds its queue, or rejects new keys if they fail. A
+//     follower refuses batches after maxOverflowKeys more.
 //
 // The path of a batch: Submit queues it in call order. The loop decides on it against the pending
 // state, assigns its base offset and term, and proposes all waiting batches together. Raft
 // replicates them while a flusher writes and fsyncs them. On commit the loop applies them to the
 // table, advances the high watermark and responds.
+//
+// The path of an idempotency key: the connection or a job computes its fingerprint, and a round looks
+// it up in the runs. The loop adds the memtables and the head, and proposes a keys frame with the
+// batch. On commit every replica adds the key to a memtable, which a job later writes as a run.
+// Clock entries and evictions raise the key floor past it, and a merge deletes it.
 //
 // The path of a tombstone: the leader raises the target past it, and each replica's next pass moves
 // it into the compacted prefix and drops the key's older values. The leader sets the mark to its

@@ -7,6 +7,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -20,8 +21,9 @@ import (
 // first, then the other proposed entries (index set), then the staged ones.
 //
 // The queue is bounded: batches and retries by their charges (invariant 13), clock entries
-// because each precedes a batch, expire and evict entries because no two name the same producer,
-// and the other entries because there is at most one of each kind.
+// and the entries for idempotency keys because each precedes the decision on a batch, expire and
+// evict entries because no two name the same producer, and the other entries because there is at
+// most one of each kind.
 type inFlightQueue struct {
 	// queue[first:] holds the entries: queue[first:applied] are applied, queue[first:staged] are
 	// proposed, and queue[first:onDisk] are known to be fsynced by this leader.
@@ -43,6 +45,8 @@ type inFlight struct {
 	held    charge
 	late    *lateBatch // set once the batch's own submission is canceled
 	command *command   // nil for a batch
+	// keyed is set for a batch that adds idempotency keys or had duplicates.
+	keyed *keyedBatch
 }
 
 // command is an entry without records. Its kind determines which of the other fields is set.
@@ -53,6 +57,7 @@ type command struct {
 	logStart    batch.Offset
 	rules       uint16
 	leaderStart batch.Offset
+	keyChange   *keyrules.Change
 	// applied, if not nil, runs when the entry is applied.
 	applied func()
 }
@@ -108,6 +113,19 @@ func (f *inFlightQueue) find(base batch.Offset) (b *inFlight, onDisk bool) {
 	}
 	return &waiting[i], f.first+i < f.onDisk
 }
+
+// findDropped is find for a batch that had only duplicates, and so has no offset.
+func (f *inFlightQueue) findDropped(id batch.Identity) (b *inFlight, onDisk bool) {
+	for i := len(f.queue) - 1; i >= f.first; i-- {
+		if b := &f.queue[i]; b.id == id && b.dropped() {
+			return b, i < f.onDisk
+		}
+	}
+	return nil, false
+}
+
+// dropped reports whether the entry stands for a batch that had only duplicates.
+func (f *inFlight) dropped() bool { return f.keyed != nil && f.next == f.base }
 
 // markApplied marks an entry as applied and returns it. It returns nil for another leader's entry.
 func (f *inFlightQueue) markApplied(index seglog.Index, term batch.Term) *inFlight {

@@ -99,6 +99,9 @@ func (p *Replica) runMaintenance(now time.Time) {
 		p.appendTimes = p.sm.appendTimes
 		p.mu.Unlock()
 	}
+	if tasks&(raftgroup.TaskExpireProducers|raftgroup.TaskRetention) != 0 {
+		p.sm.maintainKeys(now)
+	}
 	if tasks&taskCompact != 0 {
 		p.args.mu.Lock()
 		check := p.args.compaction

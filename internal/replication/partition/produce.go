@@ -11,6 +11,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/replication/reorder"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
@@ -77,6 +78,10 @@ type stateMachine struct {
 	rejections   []*pendingRejection // ascending by index
 	gaps         reorder.Gaps
 	priorWindows reorder.PriorTermWindows
+	// keys is nil unless the settings or the log have ever enabled idempotency keys.
+	keys *keyState
+	// loop takes the results of jobs. It is set before the first turn.
+	loop *raftgroup.Loop[*Submission]
 
 	entries []*pb.Entry   // the next proposal; each is also staged in flight
 	staged  []*Submission // the submissions among entries
@@ -103,6 +108,7 @@ func newStateMachine(id seglog.ReplicaID, cfg raftgroup.Config, host Host, setti
 	}
 	segments := cfg.Log.Segments()
 	p := &stateMachine{
+		settings:          settings,
 		host:              host,
 		logger:            cfg.Logger,
 		table:             table,
@@ -117,11 +123,16 @@ func newStateMachine(id seglog.ReplicaID, cfg raftgroup.Config, host Host, setti
 		clockApplied:      cfg.Clock.Now(),
 		segmentClock:      -1,
 	}
+	keys, err := keyrules.ParseState(snapshot.Keys)
+	if err != nil {
+		return nil, fmt.Errorf("read snapshot at index %d: %w", snapshot.Index, err)
+	}
 	if p.Core, err = raftgroup.NewCore(id, cfg.Log, cfg.Logger, p); err != nil {
 		return nil, err
 	}
+	p.restoreKeys(keys)
 	p.AddConditions(func() raftgroup.Conditions {
-		return raftgroup.DiskFull.If(host.DiskFull()) | raftgroup.MetadataStale.If(host.MetadataStale()) |
+		return raftgroup.DiskFull.If(host.DiskFull() || p.keysOverflow()) | raftgroup.MetadataStale.If(host.MetadataStale()) |
 			raftgroup.Withholding.If(p.stuckBelowFloor())
 	})
 	p.applyConfig(settings)
@@ -137,46 +148,57 @@ func (p *stateMachine) applyConfig(s *Settings) {
 	if s.SegmentBytes > 0 {
 		p.Log().Segments().SetSegmentBytes(s.SegmentBytes)
 	}
+	if s.Keys.Enabled() {
+		p.useKeys()
+	}
 	p.ConfigureISR(s.MinInSync, s.LagMax)
 }
 
 // produce decides on each submission in order and proposes the new batches together. Responses that
 // need not wait are left in p.responses.
 func (p *stateMachine) produce(now time.Time, subs []*Submission) {
+	if p.keys != nil {
+		p.enqueue(subs)
+		p.decideQueued(now)
+		return
+	}
 	stale := p.host.MetadataStale()
 	p.SetNow(now)
 	for _, s := range subs {
-		if stale && p.Ready() {
-			p.rejectRetriable(s, errStaleMetadata)
-			continue
+		if d, isNew := p.screen(now, s, stale); isNew && p.ensureProducer(now, s, d) {
+			p.stageBatch(now, s, d)
 		}
-		p.admit(now, s)
 	}
 	p.proposeStaged()
 }
 
-// admit decides on one submission: it is rejected, waits for its original, or is staged.
+// screen reports whether a submission is valid and next in its producer's sequence. Any other is
+// rejected or waits for its original. stale is Host.MetadataStale.
 //
 // Duplicates are detected first, before any check whose result may have changed since the original
 // was stored. A full disk takes precedence over all other rejections: a client that got a disk
 // error for one batch and a sequence gap for the next would assume data loss.
-func (p *stateMachine) admit(now time.Time, s *Submission) {
+func (p *stateMachine) screen(now time.Time, s *Submission, stale bool) (d dedupe.Decision, isNew bool) {
+	if stale && p.Ready() {
+		p.rejectRetriable(s, errStaleMetadata)
+		return d, false
+	}
 	id := s.Header.Identity()
 	reason := p.CheckReady()
 	if reason != nil && !p.CaughtUp() { // the pending state may be out of date
 		p.rejectRetriable(s, reason)
-		return
+		return d, false
 	}
 	if s.Term != 0 && s.Term != p.Term() {
 		p.reject(s, Ack{Err: raftgroup.ErrNotLeader})
-		return
+		return d, false
 	}
-	d := p.pending.Decide(id)
+	d = p.pending.Decide(id)
 	p.priorWindows.Check(&d, id, p.table, p.next, now)
 	switch {
 	case d.Outcome == dedupe.Duplicate:
 		p.handleDuplicate(s, d)
-		return
+		return d, false
 	case reason != nil: // offline
 	case !p.host.ClaimSpace(s.held()):
 		reason = ErrDiskFull
@@ -187,32 +209,45 @@ func (p *stateMachine) admit(now time.Time, s *Submission) {
 	}
 	if reason != nil {
 		p.rejectRetriable(s, reason)
-		return
+		return d, false
 	}
 	if invalid := p.settings.validate(s, now, p.logAppendTime()); invalid != nil {
-		if d.AddsProducer() {
-			p.gaps.HoldFirst(id, now)
-		}
-		p.rejectFatal(s, Ack{Err: invalid})
-		return
+		p.rejectInvalid(now, s, d, invalid)
+		return d, false
 	}
 	switch cause := p.gaps.Check(&d, id, now); {
 	case cause != reorder.None:
 		p.reject(s, Ack{Err: gapErrors[cause]})
-		return
+		return d, false
 	case d.Outcome != dedupe.Append:
 		p.rejectFatal(s, Ack{Decision: d, Err: ErrRejected})
-		return
-	case d.AddsProducer():
-		if err := p.admitProducer(now); err != nil {
-			p.rejectRetriable(s, err)
-			return
-		}
+		return d, false
+	}
+	return d, true
+}
+
+// rejectInvalid rejects a batch that is no retry of a stored one for its content.
+func (p *stateMachine) rejectInvalid(now time.Time, s *Submission, d dedupe.Decision, reason error) {
+	if d.AddsProducer() {
+		p.gaps.HoldFirst(s.Header.Identity(), now)
+	}
+	p.rejectFatal(s, Ack{Err: reason})
+}
+
+// ensureProducer makes room for the producer of a batch that is about to be staged. If there is
+// none, it rejects the batch and returns false.
+func (p *stateMachine) ensureProducer(now time.Time, s *Submission, d dedupe.Decision) bool {
+	if !d.AddsProducer() {
+		return true
+	}
+	if err := p.admitProducer(now); err != nil {
+		p.rejectRetriable(s, err)
+		return false
 	}
 	if d.Reason == dedupe.UnknownProducerMaybeExpired {
 		p.resumed++
 	}
-	p.stageBatch(now, s, id, d)
+	return true
 }
 
 // validate checks a new batch against the cleanup policy and the size and timestamp limits. A retry
@@ -243,12 +278,21 @@ func (settings *Settings) validate(s *Submission, now time.Time, logAppendTime b
 // handleDuplicate acknowledges a retry or makes it wait for its original. An offline replica can
 // vouch only for an original that is applied.
 func (p *stateMachine) handleDuplicate(s *Submission, d dedupe.Decision) {
-	if p.Offline() != nil && (d.Base >= p.highWatermark || !p.MajoritySuffices()) {
+	id := s.Header.Identity()
+	if p.Offline() != nil && (!p.originalApplied(id, d) || !p.MajoritySuffices()) {
 		p.reject(s, Ack{Err: fmt.Errorf("%w: %w", raftgroup.ErrStopped, p.Offline())})
 		return
 	}
 	s.Done.ReleaseBuffer()
-	p.wait(d.Base, p.responseWithoutEntry(s, Ack{Base: d.Base, Decision: d}))
+	p.wait(id, d, p.responseWithoutEntry(s, Ack{Base: d.Base, Decision: d}))
+}
+
+// originalApplied reports whether the original of a retry with the decision d is applied.
+func (p *stateMachine) originalApplied(id batch.Identity, d dedupe.Decision) bool {
+	if d.Dropped { // it has no offset of its own
+		return p.table.Decide(id).Outcome == dedupe.Duplicate
+	}
+	return d.Base < p.highWatermark
 }
 
 // rejectRetriable rejects a batch with a retriable error, and keeps the gap that it leaves from
@@ -273,18 +317,24 @@ func (p *stateMachine) reject(s *Submission, ack Ack) {
 	p.respond(&w)
 }
 
-// stageBatch assigns the batch its offset and term and adds it to the next proposal.
-func (p *stateMachine) stageBatch(now time.Time, s *Submission, id batch.Identity, d dedupe.Decision) {
+// stageBatch adds a batch to the next proposal.
+func (p *stateMachine) stageBatch(now time.Time, s *Submission, d dedupe.Decision) {
 	p.stageClock(now, p.settings.clockInterval())
-	p.stageRules(id)
-	d.AppendTime = p.stamp(now, s)
+	p.stageRules(s.Header.Identity())
+	p.stage(s.Batch, p.place(now, s, s.Batch, d))
+}
+
+// place writes the next offset, the term and any log append time into data, which is the batch of s
+// as it will be stored. The caller must stage the result.
+func (p *stateMachine) place(now time.Time, s *Submission, data []byte, d dedupe.Decision) inFlight {
+	d.AppendTime = p.stamp(now, data)
 	base := p.next
-	batch.SetOffsetAndTerm(s.Batch, base, p.Term())
+	batch.SetOffsetAndTerm(data, base, p.Term())
 	p.staged = append(p.staged, s)
-	p.stage(s.Batch, inFlight{
-		base: base, next: base + batch.Offset(s.Header.LastOffsetDelta) + 1, id: id, appendTime: d.AppendTime,
+	return inFlight{
+		base: base, next: base + batch.Offset(s.Header.LastOffsetDelta) + 1, id: s.Header.Identity(), appendTime: d.AppendTime,
 		response: responseTo(s, Ack{Base: base, Decision: d}), held: chargeOf(s),
-	})
+	}
 }
 
 func (p *stateMachine) stageCommand(payload []byte, c command) {
@@ -301,6 +351,8 @@ func (p *stateMachine) stage(data []byte, f inFlight) {
 func (p *stateMachine) track(f *inFlight) {
 	p.next = f.next
 	switch c := f.command; {
+	case f.keyed != nil:
+		p.trackKeyed(f)
 	case c == nil:
 		p.pending.RecordWithTime(f.id, f.base, f.appendTime)
 	case c.kind == seglog.KindRules:
@@ -308,7 +360,11 @@ func (p *stateMachine) track(f *inFlight) {
 	case c.kind == seglog.KindLeaderChange:
 		p.pending.SetLeaderStart(c.leaderStart)
 	case c.kind == seglog.KindClock:
-		p.pending.SetClock(c.clock)
+		if p.pending.SetClock(c.clock); p.keys != nil {
+			p.keys.pending.Expire(p.pending.Clock())
+		}
+	case c.kind == seglog.KindKeySettings:
+		p.keys.pending = changed(p.keys.pending, *c.keyChange)
 	case c.kind == seglog.KindLogStart:
 		p.proposedLogStart = c.logStart
 	case c.kind == seglog.KindExpire || c.kind == seglog.KindEvict:
@@ -351,6 +407,8 @@ func (p *stateMachine) withdraw(reason error) {
 			p.failDeletions(reason)
 		}
 	}
+	p.rejectQueued(reason) // or each of their jobs could end in another dropped settings entry
+	p.resetPendingKeys()
 	p.pending, p.next, p.proposedLogStart = dedupe.NewPendingState(p.table), p.highWatermark, p.logStart
 	p.flight.eachUnapplied(p.track)
 }
@@ -361,6 +419,7 @@ func (p *stateMachine) Fail(err error) {
 	reason := fmt.Errorf("%w: %w", raftgroup.ErrStopped, err)
 	p.abandon(p.flight.queue[p.flight.first:], reason)
 	p.flight = inFlightQueue{}
+	p.rejectQueued(reason)
 	p.cancelRejectionsAfter(0, p.OfflineError())
 	p.failWaitingRetries(reason)
 	p.failDeletions(reason)
@@ -382,6 +441,9 @@ func (p *stateMachine) status() Status {
 	}
 	if p.Offline() != raftgroup.ErrStopped {
 		s.Offline = p.Offline()
+	}
+	if p.keys != nil {
+		p.keyStatus(&s, p.Now())
 	}
 	return s
 }

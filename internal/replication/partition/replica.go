@@ -61,8 +61,11 @@ func Open(id seglog.ReplicaID, cfg raftgroup.Config, host Host, settings *Settin
 		watchers:   make(map[Watcher]struct{}),
 		resumedLog: loglimit.Limiter{Interval: reportInterval},
 	}
+	claim := cfg.ClaimSpace
+	cfg.ClaimSpace = func(bytes int) bool { return !sm.keysOverflow() && (claim == nil || claim(bytes)) }
 	cfg.Watched, cfg.LateCommits = p.watched, true
 	p.loop = raftgroup.NewLoop(cfg, sm.Core, (*handler)(p))
+	sm.loop = p.loop
 	p.loop.Start()
 	return p, nil
 }
@@ -140,8 +143,8 @@ func (p *Replica) latestSettings() *Settings {
 	return p.settings
 }
 
-// Size returns the size of the segments and prefix files in bytes, without the segments' indexes, or
-// 0 if the log failed to open.
+// Size returns the size of the segments, prefix files and key runs in bytes, without the segments'
+// indexes, or 0 if the log failed to open.
 func (p *Replica) Size() (bytes int64) {
 	if p.log == nil {
 		return 0
@@ -149,7 +152,7 @@ func (p *Replica) Size() (bytes int64) {
 	for _, s := range p.log.Segments() {
 		bytes += s.Bytes
 	}
-	return bytes + p.prefix.Manifest().Bytes()
+	return bytes + p.prefix.Manifest().Bytes() + p.KeyBytes()
 }
 
 // Watcher is notified of a status change. Changed runs on the loop goroutine and must neither block
@@ -182,9 +185,9 @@ func (p *Replica) Unwatch(w Watcher) {
 }
 
 // Close stops accepting work, waits until every accepted batch is stored and has a response, and
-// closes the log. It interrupts Clean. It waits neither for disk space nor for other replicas:
-// batches that cannot complete fail with raftgroup.ErrStopped. The flushers must still be running
-// or, for a stepped replica, have finished their work.
+// closes the log. It interrupts Clean. It waits neither for disk space, nor for other replicas, nor
+// for key jobs: batches that cannot complete fail with raftgroup.ErrStopped. The flushers must still
+// be running or, for a stepped replica, have finished their work.
 func (p *Replica) Close() error {
 	if p.loop == nil {
 		return nil
@@ -192,6 +195,7 @@ func (p *Replica) Close() error {
 	p.passes.close()
 	p.loop.Close()
 	p.sm.clearProducerCount()
+	p.sm.closeKeys()
 	return p.sm.Log().Close()
 }
 
@@ -221,6 +225,7 @@ func (h *handler) Admit(now time.Time, submissions []*Submission) {
 func (h *handler) Publish() {
 	p := (*Replica)(h)
 	p.sm.syncProducerCount()
+	p.sm.tendRuns()
 	p.reportResumed()
 	p.reportDeleted()
 	p.sm.onLogStartMoved()

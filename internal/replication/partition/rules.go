@@ -31,9 +31,9 @@ func (p *stateMachine) logAppendTime() bool {
 }
 
 // stamp applies message.timestamp.type to a new batch, and returns its log append time or 0.
-func (p *stateMachine) stamp(now time.Time, s *Submission) int64 {
+func (p *stateMachine) stamp(now time.Time, data []byte) int64 {
 	if !p.logAppendTime() {
 		return 0
 	}
-	return batch.SetAppendTime(s.Batch, max(now.UnixMilli(), 1)).AppendTime()
+	return batch.SetAppendTime(data, max(now.UnixMilli(), 1)).AppendTime()
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/storage/keyindex"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -53,6 +54,9 @@ type testHost struct {
 	corruption []error
 	held       bool // background jobs wait in jobs
 	jobs       []func()
+
+	keyBudget *keyindex.Budget
+	keyCounts KeyCounts
 }
 
 func (h *testHost) DiskFull() bool { return h.full.Load() }

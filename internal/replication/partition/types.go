@@ -8,7 +8,9 @@ import (
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/storage/keyindex"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -81,9 +83,12 @@ type Submission struct {
 	// Invalid means that the batch must not be stored. A retry of a stored batch is still
 	// acknowledged; any other fails with ErrInvalid.
 	Invalid bool
-	Done    Completion
-	// Claim, if set, is the ClaimBytes of the batch. The partition releases it as the memory is
-	// freed, which may be before or after Done.
+	// Keys, if not nil, is what Status.KeyScheme extracts from the batch. It spares the partition a
+	// job that does the same. It must not be modified or reused, not even after Done.
+	Keys *keyrules.Keys
+	Done Completion
+	// Claim, if set, is the ClaimBytes of the batch plus the KeyClaimBytes of Keys. The partition
+	// releases it as the memory is freed, which may be before or after Done.
 	Claim memlimit.Claim
 	// StoredLate, if not nil, is called on the loop goroutine if the batch is stored although Done
 	// gets ErrCanceled. It must not block.
@@ -97,7 +102,12 @@ type Submission struct {
 const submissionBytes = 512
 
 // held returns the bytes that the submission holds at first.
-func (s *Submission) held() int { return s.Header.Size + submissionBytes }
+func (s *Submission) held() int {
+	if s.Keys != nil {
+		return s.Header.Size + submissionBytes + len(s.Keys.List)*keyBytes
+	}
+	return s.Header.Size + submissionBytes
+}
 
 // ClaimBytes returns the memory that a partition needs for a batch of size bytes.
 func ClaimBytes(size int) int64 { return int64(size) + submissionBytes }
@@ -105,12 +115,16 @@ func ClaimBytes(size int) int64 { return int64(size) + submissionBytes }
 // Ack is the response to a Submission.
 type Ack struct {
 	// Base is the offset of the batch's first record; for a retry, that of the original. It is -1
-	// if Err is set, and for a success with the reason dedupe.BeforeLeaderChange.
+	// if Err is set, and for a success with the reason dedupe.BeforeLeaderChange. For a batch whose
+	// idempotency keys were all stored before, it is the offset of the originals or NoOffset.
 	Base batch.Offset
 	// LogStart is the log start offset at the time of the response.
 	LogStart batch.Offset
 	// Decision is set if Err is nil or ErrRejected. Its AppendTime is also set for a new batch.
 	Decision dedupe.Decision
+	// Duplicates is the number of records that were dropped for their idempotency keys. It is 0 for
+	// a retry.
+	Duplicates int32
 	// Err is nil or an error of this package or of raftgroup, possibly wrapped.
 	Err error
 }
@@ -162,6 +176,13 @@ type Status struct {
 	Compression Compression
 	// NeedsKeys is Compaction.Compact of the latest Settings.
 	NeedsKeys bool
+	// KeyScheme computes Submission.Keys. It is nil until the log has an entry that enables
+	// idempotency keys.
+	KeyScheme *keyrules.Scheme
+	// KeysHeld is the number of applied idempotency keys that count. KeyWindow is how long they
+	// last: dedup.window.ms, or less after early evictions. It is 0 if KeyScheme is nil.
+	KeysHeld  int64
+	KeyWindow time.Duration
 }
 
 // Compression is a topic's compression.type with the level of that codec. The zero value is
@@ -216,6 +237,14 @@ type Settings struct {
 	MinInSync int
 	// Compaction is the cleanup policy and the settings of log compaction.
 	Compaction Compaction
+	// Keys configures idempotency keys (dedup.*). It must be zero while Host.Rules is below
+	// dedupe.Rules2.
+	Keys keyrules.Settings
+	// KeysIndex is the metadata index that Keys is from. Settings in the log that have a higher
+	// one stay in force.
+	KeysIndex uint64
+	// KeyIndex is zero except in tests. It is read when the partition first uses keys.
+	KeyIndex keyindex.Options
 }
 
 // Compaction holds a partition's cleanup policy (log.cleanup.policy) and the settings of log
@@ -241,6 +270,7 @@ type Compaction struct {
 // Host is the node that runs a partition. No method may block.
 type Host interface {
 	raftgroup.Host
+	KeyHost
 
 	// DiskFull reports that the disk has no space for this partition's new batches. The replica
 	// then avoids leadership.

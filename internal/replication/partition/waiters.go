@@ -53,8 +53,8 @@ func (p *Replica) Cancel(s *Submission) {
 func (s *Submission) Detach() *Submission {
 	c := &Submission{
 		Batch: bytes.Clone(s.Batch), Header: s.Header, MinTimestamp: s.MinTimestamp, Acks: s.Acks, Term: s.Term, Invalid: s.Invalid,
-		Keyless: s.Keyless,
-		Claim:   s.Claim, StoredLate: s.StoredLate, Done: detached{},
+		Keyless: s.Keyless, Keys: s.Keys,
+		Claim: s.Claim, StoredLate: s.StoredLate, Done: detached{},
 	}
 	c.canceled.Store(true)
 	return c
@@ -115,12 +115,19 @@ func (p *Replica) runWaiterTasks(now time.Time) {
 	}
 	held := p.loop.Held()
 	for i, s := range held {
-		if s.canceled.Load() && s.Done != (detached{}) {
-			held[i] = s.Detach()
-			s.endDetached()
-		}
+		held[i] = detachIfCanceled(s)
 	}
 	p.sm.endCanceled()
+}
+
+// detachIfCanceled returns what stays in a queue for an undecided submission, and responds to s if
+// that is not s.
+func detachIfCanceled(s *Submission) *Submission {
+	if !s.canceled.Load() || s.Done == (detached{}) {
+		return s
+	}
+	defer s.endDetached()
+	return s.Detach()
 }
 
 // canceled reports whether w still waits although its submission is canceled.
@@ -139,7 +146,9 @@ func (p *stateMachine) endCanceled() {
 		f := &p.flight.queue[i]
 		if f.response.canceled() {
 			s := f.response.submission
-			f.late = &lateBatch{s.Header, s.StoredLate}
+			if f.late = (&lateBatch{s.Header, s.StoredLate}); f.dropped() {
+				f.late.report = nil
+			}
 			if i < p.flight.applied {
 				f.late.stored()
 			}
@@ -149,6 +158,11 @@ func (p *stateMachine) endCanceled() {
 	}
 	p.waitingRetries = slices.DeleteFunc(p.waitingRetries, func(w waitingRetry) bool { return end(&w.response) })
 	p.rejections = slices.DeleteFunc(p.rejections, func(v *pendingRejection) bool { return end(&v.response) })
+	if p.keys != nil {
+		for _, q := range p.keys.queue {
+			q.s = detachIfCanceled(q.s)
+		}
+	}
 	p.releaseReplicated()
 }
 

@@ -7,3 +7,7 @@ func (l *Loop[S]) FailSync(err error) {
 	l.core.log.Segments().Fail(err)
 	l.writer.Roll()
 }
+
+// FailCorrupt takes the replica offline for corruption that its state machine cannot do without,
+// and reports it to the host. It must be called in a task of Post.
+func (l *Loop[S]) FailCorrupt(err error) { l.check(err) }

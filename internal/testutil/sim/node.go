@@ -12,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/storage/keyindex"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
@@ -52,8 +53,9 @@ type process struct {
 	node      *node
 	id        uint64
 	scheduler raftgroup.Scheduler
-	pings     map[uint32]ping // by node
-	mute      bool            // its Raft messages are lost
+	keyBudget *keyindex.Budget // nil until a replica needs it
+	pings     map[uint32]ping  // by node
+	mute      bool             // its Raft messages are lost
 	state     *raftlog.StateFile
 	flushers  *raftlog.Flushers
 	replicas  map[seglog.GroupID]*member

@@ -1,0 +1,93 @@
+package partition
+
+import (
+	"fmt"
+	"sync"
+	"time"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keyrules"
+	"github.com/oncemq/oncemq/internal/storage/keyindex"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// This file applies the entries for idempotency keys. It looks nothing up: the leader has decided.
+
+// applyKeyCommand applies a settings entry, a keys frame or a duplicates frame.
+func (p *stateMachine) applyKeyCommand(now time.Time, e *pb.Entry, c raftlog.Command) error {
+	malformed := func(err error) error { return fmt.Errorf("%w: %w", newerCommand(c), err) }
+	switch c.Kind {
+	case seglog.KindKeySettings:
+		change, err := keyrules.ParseChange(c.Payload)
+		if err != nil {
+			return malformed(err)
+		}
+		if change.Floor > p.highWatermark {
+			return &MismatchError{Detail: fmt.Sprintf("key floor %d above the high watermark %d", change.Floor, p.highWatermark)}
+		}
+		p.useKeys()
+		p.keys.applied = changed(p.keys.applied, change)
+	case seglog.KindKeys:
+		frame, err := keyrules.ParseKeys(c.Payload)
+		if err != nil {
+			return malformed(err)
+		}
+		if p.appliedKeys().Enabled() { // accept-loss may have discarded the settings
+			p.keys.frame, p.keys.frameIndex = frame, seglog.Index(e.GetIndex())
+		}
+	default:
+		frame, err := keyrules.ParseDuplicates(c.Payload)
+		if err != nil {
+			return malformed(err)
+		}
+		return p.applyDuplicates(now, e, frame)
+	}
+	return nil
+}
+
+// applyDuplicates advances the sequence of a batch that had only duplicates (invariant 4).
+func (p *stateMachine) applyDuplicates(now time.Time, e *pb.Entry, frame keyrules.Duplicates) error {
+	id := frame.Identity
+	if d := p.table.Decide(id); d.Outcome != dedupe.Append || !frame.Fits(p.highWatermark) {
+		return &MismatchError{Decision: d, Detail: fmt.Sprintf(
+			"duplicates of producer %d epoch %d sequence %d with the response %d at the high watermark %d: %v, %v",
+			id.ID, id.Epoch, id.First, frame.Response, p.highWatermark, d.Outcome, d.Reason)}
+	}
+	p.savePriorWindow(now, e, id)
+	p.table.RecordDuplicates(id, p.highWatermark, frame.Response)
+	p.gaps.Applied(id)
+	return nil
+}
+
+// takeKeysFrame must be called for each applied entry. It returns the keys frame directly before e,
+// if there is one. A frame that a crash or an election has parted from its batch is followed by the
+// next leader's empty entry, and is thus void.
+func (p *stateMachine) takeKeysFrame(e *pb.Entry) (_ keyrules.KeysFrame, ok bool) {
+	k := p.keys
+	if k == nil || k.frameIndex == 0 {
+		return keyrules.KeysFrame{}, false
+	}
+	frame, adjacent := k.frame, k.frameIndex+1 == seglog.Index(e.GetIndex())
+	k.frame, k.frameIndex = keyrules.KeysFrame{}, 0
+	return frame, adjacent
+}
+
+// rowBuffers holds the scratch space of addKeys, which idle partitions should not keep.
+var rowBuffers = sync.Pool{New: func() any { return new([]keyindex.Row) }}
+
+// addKeys adds the keys of the batch that was just applied.
+func (p *stateMachine) addKeys(frame keyrules.KeysFrame, h batch.Header) {
+	k := p.keys
+	if k.index.Behind() {
+		k.overflow += frame.Len()
+	}
+	rows := rowBuffers.Get().(*[]keyindex.Row)
+	*rows = frame.AppendRows((*rows)[:0])
+	k.index.Add(*rows)
+	rowBuffers.Put(rows)
+	k.applied.AddKeys(p.table.Clock(), frame.Len(), h.NextOffset())
+}

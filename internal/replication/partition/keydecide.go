@@ -1,0 +1,272 @@
+package partition
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keyrules"
+	"github.com/oncemq/oncemq/internal/storage/keyindex"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// This file holds the leader's decision on a batch with idempotency keys, and the entries that
+// record it.
+
+// maxUnchargedBytes limits what the unapplied batches hold beyond their submissions' charges: keys
+// that a job has extracted, and the growth of rewritten batches. One batch may exceed it.
+const maxUnchargedBytes = 32 << 20
+
+// keyedBatch is what a batch in flight does to the idempotency keys.
+type keyedBatch struct {
+	added     []keyrules.Key
+	uncharged int          // see maxUnchargedBytes
+	response  batch.Offset // of a batch that had only duplicates
+}
+
+// decideKeyed decides on the first batch of the queue, or returns the job that it needs first. It
+// is called again after that job, and starts over: the log may have changed meanwhile.
+func (p *stateMachine) decideKeyed(now time.Time, q *queued, stale bool) keyStep {
+	k, s := p.keys, q.s
+	d, isNew := p.screen(now, s, stale)
+	if !isNew {
+		return stepDone
+	}
+	if p.stageKeySettings(); !k.pending.Enabled() {
+		if p.ensureProducer(now, s, d) {
+			p.stageBatch(now, s, d)
+		}
+		return stepDone
+	}
+	// No clock entry may raise the key floor between the decision and its entry.
+	interval := p.settings.clockInterval()
+	if k.pending.ClockDue(p.pending.Clock(), p.logTime(now)) {
+		interval = 0
+	}
+	p.stageClock(now, interval)
+	if q.invalid != nil {
+		p.rejectInvalid(now, s, d, q.invalid)
+		return stepDone
+	}
+	if !q.lookedUp(k.pending.Scheme()) && !k.lookUpInMemory(q) {
+		return stepLookUp
+	}
+	behind := k.index.Behind()
+	if behind && !k.flush.failed && k.index.FlushDue() { // a fast producer gets here on a healthy disk
+		return stepFlush
+	}
+	v, ok := p.judge(now, q, d, behind)
+	if !ok {
+		return stepDone
+	}
+	if v.Outcome == keyrules.Mixed && !slices.Equal(v.Dropped, q.dropped) {
+		q.dropped, q.rewritten = v.Dropped, nil
+	}
+	if v.Outcome == keyrules.Mixed && q.rewritten == nil {
+		return stepRewrite
+	}
+	if p.ensureProducer(now, s, d) {
+		p.countDecided(now, q, &v)
+		p.stageKeyed(now, q, d, &v)
+	}
+	return stepDone
+}
+
+// judge returns the verdict on a batch after staging the evictions that its new keys need. If the
+// batch cannot be accepted, judge rejects it and returns false. behind allows no new keys.
+func (p *stateMachine) judge(now time.Time, q *queued, d dedupe.Decision, behind bool) (keyrules.Verdict, bool) {
+	k := p.keys
+	for {
+		v, err := k.pending.Decide(q.keys, func(i int, fp keyindex.Fingerprint) (keyindex.Row, bool) { return k.find(q, i, fp) })
+		evicted := false
+		switch {
+		case err != nil:
+		case len(v.Added) > 0 && behind, k.uncharged >= maxUnchargedBytes:
+			p.rejectRetriable(q.s, ErrKeysBehind)
+			return v, false
+		default:
+			evicted, err = p.stageKeyEviction(now, len(v.Added))
+		}
+		switch {
+		case errors.Is(err, ErrTooManyKeys):
+			p.rejectRetriable(q.s, err)
+			return v, false
+		case err != nil:
+			p.countRejected(now, q, &v, err)
+			p.rejectInvalid(now, q.s, d, fatalKeyError(&v, err))
+			return v, false
+		case !evicted: // otherwise a duplicate may have become new
+			return v, true
+		}
+	}
+}
+
+// fatalKeyError translates an error of package keyrules for Ack.Err.
+func fatalKeyError(v *keyrules.Verdict, err error) error {
+	switch {
+	case errors.Is(err, keyrules.ErrTooManyKeys):
+		return fmt.Errorf("%w: %w", ErrTooLarge, err)
+	case errors.Is(err, ErrKeyConflict):
+		return &KeyConflictError{Delta: v.FirstConflict, err: err}
+	default:
+		return err
+	}
+}
+
+// find returns the newest row of key i of a batch that is looked up.
+func (k *keyState) find(q *queued, i int, fp keyindex.Fingerprint) (keyindex.Row, bool) {
+	if row, ok := k.head[fp]; ok {
+		return keyindex.Row{Fingerprint: fp, Offset: row.offset, CRC: row.crc}, true
+	}
+	return q.lookup.Find(i, fp)
+}
+
+// stageKeySettings stages a settings entry if the settings differ from those of the log, and are
+// not older.
+func (p *stateMachine) stageKeySettings() {
+	if c, differs := p.keys.pending.Reconfigure(p.settings.Keys, p.settings.KeysIndex, p.next, p.host.NewKeySecret); differs {
+		p.stageCommand(c.AppendTo(nil), command{kind: seglog.KindKeySettings, keyChange: &c})
+	}
+}
+
+// stageKeyEviction raises the key floor if that is needed and allowed for adding this many keys.
+func (p *stateMachine) stageKeyEviction(now time.Time, added int) (evicted bool, err error) {
+	c, must, err := p.keys.pending.Admit(p.logTime(now), added)
+	if !must {
+		return false, err
+	}
+	held := p.keys.pending.Held()
+	var removed int64
+	p.stageCommand(c.AppendTo(nil), command{kind: seglog.KindKeySettings, keyChange: &c, applied: func() {
+		p.host.CountKeys(KeyCounts{EvictedEarly: removed})
+	}})
+	removed = held - p.keys.pending.Held()
+	return true, nil
+}
+
+// stageKeyed stages the entries of an accepted batch.
+func (p *stateMachine) stageKeyed(now time.Time, q *queued, d dedupe.Decision, v *keyrules.Verdict) {
+	s, id := q.s, q.s.Header.Identity()
+	p.stageRules(id)
+	if v.Outcome == keyrules.DuplicatesOnly {
+		p.staged = append(p.staged, s)
+		frame := keyrules.Duplicates{Identity: id, Response: v.Response}
+		p.stage(frame.AppendTo(raftlog.EncodeCommand(seglog.KindDuplicates, nil)), inFlight{
+			base: p.next, next: p.next, id: id, keyed: &keyedBatch{response: v.Response},
+			response: responseTo(s, Ack{Base: v.Response, Decision: d, Duplicates: int32(len(v.Dropped))}), held: chargeOf(s),
+		})
+		return
+	}
+	data := s.Batch
+	if v.Outcome == keyrules.Mixed {
+		data = q.rewritten
+	}
+	f := p.place(now, s, data, d)
+	if f.response.ack.Duplicates = int32(len(v.Dropped)); v.NeedsFrame() {
+		f.keyed = &keyedBatch{added: v.Added, uncharged: max(len(data)-len(s.Batch), 0)}
+		if q.keys != s.Keys {
+			f.keyed.uncharged += len(v.Added) * keyBytes
+		}
+		h, _ := batch.ParseHeader(data)
+		frame := keyrules.AppendKeys(raftlog.EncodeCommand(seglog.KindKeys, nil), h, v.Added)
+		p.stage(frame, inFlight{base: p.next, next: p.next, command: &command{kind: seglog.KindKeys}})
+	}
+	p.stage(data, f)
+}
+
+// trackKeyed is track for a batch with a keyedBatch.
+func (p *stateMachine) trackKeyed(f *inFlight) {
+	if f.dropped() {
+		p.pending.RecordDuplicates(f.id, f.next, f.keyed.response)
+		return
+	}
+	p.pending.RecordWithTime(f.id, f.base, f.appendTime)
+	k, added := p.keys, f.keyed.added
+	k.pending.AddKeys(p.pending.Clock(), len(added), f.next)
+	if k.head == nil {
+		k.head = make(map[keyindex.Fingerprint]headRow, len(added))
+	}
+	for _, key := range added {
+		k.head[key.Fingerprint] = headRow{f.base + batch.Offset(key.Delta), key.CRC}
+	}
+	k.headPeak = max(k.headPeak, len(k.head))
+	k.uncharged += f.keyed.uncharged
+}
+
+// untrack removes the keys of an applied batch from the head.
+func (k *keyState) untrack(f *inFlight) {
+	for _, key := range f.keyed.added {
+		if k.head[key.Fingerprint].offset < f.next { // or a later batch has added the key again
+			delete(k.head, key.Fingerprint)
+		}
+	}
+	if len(k.head) == 0 && k.headPeak > keptHeadKeys {
+		k.head, k.headPeak = nil, 0
+	}
+	k.uncharged -= f.keyed.uncharged
+	f.keyed.added = nil // they are no longer charged
+}
+
+// maintainKeys writes the entries that a partition needs while it gets no batches: new settings
+// and evictions, which free keys, and clock entries, which expire keys and let a restart or
+// failover lose little log time.
+func (p *stateMachine) maintainKeys(now time.Time) {
+	k := p.keys
+	if k == nil {
+		return
+	}
+	if len(k.head) == 0 {
+		k.head, k.headPeak = nil, 0
+	}
+	// On a full disk, the entries of at most one call wait.
+	if !p.Ready() || p.host.MetadataStale() || k.pending.Held() == 0 || p.Applied() < p.LastIndex() {
+		return
+	}
+	p.SetNow(now)
+	p.stageKeySettings()
+	if k.pending.IdleClockDue(p.pending.Clock(), p.logTime(now)) {
+		p.stageClock(now, 0)
+	}
+	if k.pending.Enabled() {
+		_, _ = p.stageKeyEviction(now, 0) // keys that are too young go at a later call
+	}
+	p.proposeStaged()
+}
+
+// countDecided reports an accepted batch to the host and the log.
+func (p *stateMachine) countDecided(now time.Time, q *queued, v *keyrules.Verdict) {
+	counts := KeyCounts{
+		Duplicates: int64(len(v.Dropped)), Conflicts: int64(v.Conflicts),
+		Missing: int64(q.keys.Missing), WithoutRecordKey: int64(q.keys.Keyless),
+	}
+	if counts != (KeyCounts{}) {
+		p.host.CountKeys(counts)
+	}
+	p.logConflicts(now, q.s, v)
+}
+
+// countRejected reports a batch that gets the fatal error err to the host and the log.
+func (p *stateMachine) countRejected(now time.Time, q *queued, v *keyrules.Verdict, err error) {
+	switch {
+	case errors.Is(err, ErrKeyMissing):
+		p.host.CountKeys(KeyCounts{Missing: int64(q.keys.Missing)})
+	case errors.Is(err, ErrKeyConflict):
+		p.host.CountKeys(KeyCounts{Conflicts: int64(v.Conflicts)})
+		p.logConflicts(now, q.s, v)
+	}
+}
+
+func (p *stateMachine) logConflicts(now time.Time, s *Submission, v *keyrules.Verdict) {
+	if v.Conflicts == 0 {
+		return
+	}
+	if suppressed, ok := p.keys.conflictLog.Allow(now); ok {
+		p.logger.Warn("idempotency key reused with another payload", "records", v.Conflicts,
+			"producer_id", int64(s.Header.ProducerID), "record_index", v.FirstConflict, "original_offset", int64(v.ConflictWith),
+			"action", p.keys.pending.Settings().Conflict.String(), "suppressed", suppressed)
+	}
+}

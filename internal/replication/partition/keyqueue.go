@@ -1,0 +1,268 @@
+package partition
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/replication/keyrules"
+	"github.com/oncemq/oncemq/internal/storage/keyindex"
+)
+
+// This file keeps the batches of a partition with idempotency keys in order while jobs prepare
+// them. Only the first one is ever decided, so a job delays all behind it and reorders none. A job
+// gets copies of what it reads: its submissions can be rejected or canceled at any time.
+
+const (
+	// A round takes no further batch once it has this many keys, or has copied this many bytes.
+	maxRoundKeys  = keyrules.MaxKeysPerBatch
+	maxRoundBytes = 4 << 20
+	// maxRewrittenBytes is the highest max.message.bytes. The topic's own does not apply to a
+	// rewritten batch, which can grow if the client compressed better.
+	maxRewrittenBytes = 64 << 20
+)
+
+var errLookupFailed = fmt.Errorf("%w: failed to read the stored keys", ErrKeysBehind)
+
+// keyStep is what the first batch of the queue needs next.
+type keyStep int
+
+const (
+	stepDone    keyStep = iota // it is decided
+	stepLookUp                 // a round of lookups
+	stepRewrite                // a copy without its duplicates
+	stepFlush                  // the end of a flush
+)
+
+// queued is an undecided submission.
+type queued struct {
+	s *Submission
+	// keys is s.Keys or what a job has extracted. It may be nil or of an earlier scheme.
+	keys *keyrules.Keys
+	// lookup, if not nil, is open and finds the applied rows of keys.
+	lookup *keyindex.Lookup
+	// rewritten, if not nil, is the batch without the records in dropped.
+	dropped   []int32
+	rewritten []byte
+	// invalid is why a job could not read or rewrite the batch.
+	invalid error
+	// busy is set while a job works for the submission, and ended once it has left the queue.
+	busy, ended bool
+}
+
+// closeLookup lets the index free the memtables that the lookup keeps.
+func (q *queued) closeLookup() {
+	if q.lookup != nil {
+		q.lookup.Close()
+		q.lookup = nil
+	}
+}
+
+func (q *queued) end() {
+	q.closeLookup()
+	q.ended = true
+}
+
+func (q *queued) hasKeysOf(scheme *keyrules.Scheme) bool { return q.keys != nil && q.keys.From(scheme) }
+
+// lookedUp reports whether the submission can be decided under scheme without a lookup.
+func (q *queued) lookedUp(scheme *keyrules.Scheme) bool {
+	return q.lookup != nil && q.hasKeysOf(scheme)
+}
+
+func (p *stateMachine) enqueue(subs []*Submission) {
+	for _, s := range subs {
+		p.keys.queue = append(p.keys.queue, &queued{s: s, keys: s.Keys})
+	}
+}
+
+// decideQueued decides on the queued batches up to the first one that has to wait, proposes the
+// result, and starts the job that this batch needs.
+func (p *stateMachine) decideQueued(now time.Time) {
+	k := p.keys
+	if len(k.queue) == 0 {
+		return
+	}
+	p.SetNow(now)
+	stale, step, canceled, decided := p.host.MetadataStale(), stepDone, false, 0
+	for _, q := range k.queue {
+		if q.busy {
+			break
+		}
+		if step = p.decideKeyed(now, q, stale); step != stepDone {
+			break
+		}
+		if q.s.Acks != -1 {
+			p.AwaitFlush()
+		}
+		canceled = canceled || q.s.canceled.Load()
+		q.end()
+		decided++
+	}
+	k.queue = slices.Delete(k.queue, 0, decided)
+	if p.proposeStaged(); canceled {
+		p.endCanceled()
+	}
+	switch {
+	case len(k.queue) == 0:
+	case step == stepFlush && !k.flush.running:
+		p.startFlush()
+	case k.working:
+	case step == stepLookUp:
+		p.startRound()
+	case step == stepRewrite:
+		p.startRewrite(k.queue[0])
+	}
+}
+
+// rejectQueued responds to all undecided submissions with a retriable error.
+func (p *stateMachine) rejectQueued(reason error) {
+	if p.keys == nil {
+		return
+	}
+	for _, q := range p.keys.queue {
+		q.end()
+		p.rejectRetriable(q.s, reason)
+	}
+	p.keys.queue = nil
+}
+
+// lookUpInMemory looks up the keys of q and returns true if that needs no job.
+func (k *keyState) lookUpInMemory(q *queued) bool {
+	if !q.hasKeysOf(k.pending.Scheme()) {
+		return false
+	}
+	q.closeLookup()
+	if q.lookup = k.index.NewLookup(); !q.lookup.TryInMemory(fingerprints(q.keys)) {
+		q.closeLookup()
+	}
+	return q.lookup != nil
+}
+
+func fingerprints(keys *keyrules.Keys) []keyindex.Fingerprint {
+	list := make([]keyindex.Fingerprint, len(keys.List))
+	for i, key := range keys.List {
+		list[i] = key.Fingerprint
+	}
+	return list
+}
+
+// roundItem is one batch of a round. The job uses all of it but q.
+type roundItem struct {
+	q      *queued
+	keys   *keyrules.Keys // nil until the job has extracted them from data
+	data   []byte
+	header batch.Header
+	lookup *keyindex.Lookup
+	// The job sets one of these, unless the round ends before the item.
+	found   bool
+	invalid error
+}
+
+// startRound starts a job that looks up the keys of the queued batches, after extracting those that
+// are absent or of another scheme.
+func (p *stateMachine) startRound() {
+	k := p.keys
+	index, scheme := k.index, k.pending.Scheme()
+	var round []roundItem
+	keys, copied := 0, 0
+	for _, q := range k.queue {
+		if keys >= maxRoundKeys || copied >= maxRoundBytes {
+			break
+		}
+		if q.lookedUp(scheme) || q.invalid != nil || q.s.Invalid {
+			continue
+		}
+		q.closeLookup()
+		item := roundItem{q: q, header: q.s.Header, lookup: index.NewLookup()}
+		if q.hasKeysOf(scheme) {
+			item.keys = q.keys
+			keys += len(q.keys.List)
+		} else {
+			item.data = bytes.Clone(q.s.Batch)
+			keys, copied = keys+int(min(item.header.Count, maxRoundKeys)), copied+len(item.data)
+		}
+		// The lookup is the submission's already, so that a rejection closes it.
+		q.busy, q.lookup = true, item.lookup
+		round = append(round, item)
+	}
+	kind := KeyLookup
+	if copied > 0 {
+		kind = KeyRewrite
+	}
+	var err error
+	p.runQueueJob(kind, func() { err = runRound(round, scheme) }, func(now time.Time) {
+		for _, item := range round {
+			item.deliver()
+		}
+		if err == nil || index != k.index {
+			return
+		}
+		if p.checkKeyJob(now, err); !round[0].q.ended {
+			p.rejectQueued(errLookupFailed)
+		}
+	})
+}
+
+// runRound does the work of a round up to the first failed lookup.
+func runRound(round []roundItem, scheme *keyrules.Scheme) error {
+	for i := range round {
+		item := &round[i]
+		if item.keys == nil {
+			keys, err := scheme.ExtractBatch(item.data, item.header)
+			if item.data = nil; err != nil {
+				item.invalid = fmt.Errorf("%w: %w", ErrKeyRecords, err)
+				continue
+			}
+			item.keys = &keys
+		}
+		if err := item.lookup.Run(fingerprints(item.keys)); err != nil {
+			return err
+		}
+		item.found = true
+	}
+	return nil
+}
+
+// deliver passes the result of the job to the submission.
+func (item roundItem) deliver() {
+	q := item.q
+	if q.busy, q.keys, q.invalid = false, item.keys, item.invalid; !item.found {
+		q.closeLookup()
+	}
+}
+
+// startRewrite starts a job that removes the records in q.dropped from the batch.
+func (p *stateMachine) startRewrite(q *queued) {
+	data, header, dropped := bytes.Clone(q.s.Batch), q.s.Header, q.dropped
+	var err error
+	q.busy = true
+	p.runQueueJob(KeyRewrite, func() { data, _, err = keyrules.Rewrite(data, header, dropped, maxRewrittenBytes) }, func(time.Time) {
+		switch q.busy = false; {
+		case errors.Is(err, record.ErrNoRoom):
+			q.invalid = fmt.Errorf("%w: more than %d bytes without its duplicates", ErrTooLarge, maxRewrittenBytes)
+		case err != nil:
+			q.invalid = fmt.Errorf("%w: %w", ErrKeyRecords, err)
+		default:
+			q.rewritten = data
+		}
+	})
+}
+
+// runQueueJob runs job off the loop, then ended on it, and goes on with the queue.
+func (p *stateMachine) runQueueJob(kind KeyJob, job func(), ended func(now time.Time)) {
+	p.keys.working = true
+	p.host.RunKeyJob(kind, func() {
+		job()
+		p.loop.Post(func(now time.Time) {
+			p.keys.working = false
+			p.SetNow(now)
+			ended(now)
+			p.decideQueued(now)
+		})
+	})
+}

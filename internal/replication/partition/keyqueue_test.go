@@ -1,0 +1,177 @@
+package partition
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/keyrules"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+)
+
+// Batches that need no job wait behind one that does, and are decided with the settings of then.
+func TestQueuedBatchesKeepTheirOrder(t *testing.T) {
+	c, l := keysCluster(t, nil)
+	wantAck(t, l.send("a=1"), 0, 0)
+	l.keyJobsHeld[KeyRewrite] = true
+	mixed, next := l.submitKeyed(recordsOf(7, 0, "a=1 b=1"), -1), l.submitKeyed(recordsOf(7, 2, "c=1"), -1)
+	retry, same := l.submitKeyed(recordsOf(7, 0, "a=1 b=1"), -1), l.submitKeyed(recordsOf(8, 0, "b=1"), -1)
+	c.advance(time.Second)
+	wantWaiting(t, mixed, next, retry, same)
+	l.keyJobsHeld[KeyRewrite] = false
+	c.until("the responses", same.ended)
+	wantAck(t, mixed.ack, 1, 1)
+	wantAck(t, next.ack, 3, 0)
+	wantAck(t, retry.ack, 1, 0)
+	wantAck(t, same.ack, 2, 1)
+
+	// The rewrite and the fingerprints are both out of date when the job ends.
+	l.keyJobsHeld[KeyRewrite] = true
+	stale := l.submitKeyed(recordsOf(7, 3, "a=1 d=1 d=2 d=1"), -1)
+	c.run()
+	c.changeKeys(func(s *keyrules.Settings) { s.By = keyrules.ByContent }, c.nodes...)
+	l.keyJobsHeld[KeyRewrite] = false
+	c.until("the response", stale.ended)
+	wantAck(t, stale.ack, 4, 1)
+	wantRecords(t, l.p, "0:a=1 2:b=1 3:c=1 4:a=1 5:d=1 6:d=2")
+}
+
+// Keys move from the head to a memtable and on to a run after a lookup has read the runs.
+func TestKeysFlushedDuringALookupAreFound(t *testing.T) {
+	c, l := keysCluster(t, nil)
+	wantAck(t, l.send("a=1"), 0, 0)
+	l.keyJobsHeld[KeyRewrite] = true
+	original, again := l.submitKeyed(recordsOf(7, 0, numbered(0, 10)), -1), l.submit(recordsOf(8, 0, numbered(0, 10)), -1)
+	if c.until("the original", original.ended); l.p.KeyBytes() == 0 || l.keyJobs[KeyRewrite] == nil {
+		t.Fatal("no run was written during a lookup")
+	}
+	l.keyJobsHeld[KeyRewrite] = false
+	c.until("the response", again.ended)
+	wantAck(t, again.ack, 1, 10)
+}
+
+// A canceled batch gives up its buffer during its job, stays charged, and is stored in its turn.
+func TestCancelWhileQueued(t *testing.T) {
+	c, l := keysCluster(t, nil)
+	wantAck(t, l.send("a=1"), 0, 0)
+	l.keyJobsHeld[KeyRewrite] = true
+	client, mixed, duplicates := newClaimer(l), recordsOf(7, 0, "a=1 b=1"), recordsOf(7, 2, "b=1")
+	client.timeOut(mixed)
+	client.timeOut(duplicates)
+	client.want(ClaimBytes(len(mixed))+ClaimBytes(len(duplicates)), 0)
+	l.keyJobsHeld[KeyRewrite] = false
+	c.advance(time.Second)
+	client.want(0, 1)
+	wantRecords(t, l.p, "0:a=1 2:b=1")
+	wantAck(t, l.produce(duplicates), 2, 0)
+}
+
+func TestStepDownRejectsQueuedBatchesAndExpectsTheirRetries(t *testing.T) {
+	c, l := keysCluster(t, nil)
+	wantAck(t, l.produce(recordsOf(7, 0, "a=1")), 0, 0)
+	l.keyJobsHeld[KeyRewrite] = true
+	queued := l.submit(recordsOf(7, 1, "b=1"), -1)
+	c.run()
+	next, _ := c.others(l)
+	l.transferTo(next)
+	wantAckError(t, queued, raftgroup.ErrNotLeader)
+	next.transferTo(l)
+	wantGapAfterRejection(t, l.produce(recordsOf(7, 2, "c=1")))
+	retry := l.submit(recordsOf(7, 1, "b=1"), -1) // while the job of the earlier term still runs
+	c.run()
+	l.keyJobsHeld[KeyRewrite] = false
+	c.until("the response", retry.ended)
+	wantAck(t, retry.ack, 1, 0)
+}
+
+// Raft drops proposals during a leadership transfer, which here fails.
+func TestKeysOfAWithdrawnProposalAreNew(t *testing.T) {
+	c, l := keysCluster(t, nil)
+	wantAck(t, l.send("a=1"), 0, 0)
+	l.keyJobsHeld[KeyRewrite] = true
+	dropped, behind := l.submit(recordsOf(7, 0, "b=1"), -1), l.submit(recordsOf(7, 1, "a=1 c=1"), -1)
+	c.run()
+	next, _ := c.others(l)
+	c.isolate(next, true)
+	l.p.TransferLeadership(next.id())
+	c.run()
+	l.keyJobsHeld[KeyRewrite] = false
+	c.run()
+	wantAckError(t, dropped, raftgroup.ErrNotLeader)
+	wantAckError(t, behind, raftgroup.ErrNotLeader)
+	c.advance(3 * time.Second)
+	wantAck(t, l.produce(recordsOf(8, 0, "b=1")), 1, 0)
+}
+
+func TestCloseRejectsQueuedBatches(t *testing.T) {
+	c, l := keysCluster(t, nil)
+	wantAck(t, l.send(numbered(0, 10)), 0, 0)
+	l.keyJobsHeld[KeyRewrite] = true
+	queued := l.submit(recordsOf(7, 0, "k0=v"), -1)
+	c.run()
+	must(t, l.p.Close())
+	wantAckError(t, queued, raftgroup.ErrStopped)
+	l.keyJobs[KeyRewrite]() // a late job does no harm
+	if used := l.KeyBudget().Stats().Bytes; used != 0 {
+		t.Errorf("a closed replica holds %d bytes of the budget", used)
+	}
+	l.kill(true)
+}
+
+// Keys that the submitter has not paid for are bounded while nothing commits.
+func TestUnchargedKeysAreBounded(t *testing.T) {
+	c, l := keysCluster(t, nil)
+	wantAck(t, l.send("a=1"), 0, 0)
+	c.isolate(l, true)
+	first := l.submit(recordsOf(7, 0, "b=1 c=1"), -1)
+	if c.run(); l.p.sm.keys.uncharged != 2*keyBytes {
+		t.Fatalf("%d uncharged bytes, want %d", l.p.sm.keys.uncharged, 2*keyBytes)
+	}
+	const rest = maxUnchargedBytes - 2*keyBytes
+	l.p.sm.keys.uncharged += rest
+	second := l.submit(recordsOf(7, 2, "d=1"), -1)
+	c.run()
+	l.p.sm.keys.uncharged -= rest
+	wantWaiting(t, first)
+	wantAckError(t, second, ErrKeysBehind)
+}
+
+// The leader fails when its followers have each number of the entries of three batches. The
+// producer restarts and sends everything again.
+func TestLeaderChangeAtEveryEntryStoresEachKeyOnce(t *testing.T) {
+	batches := []string{"a=1 b=1", "b=1 c=1", "a=1"}
+	for replicated, all := uint64(0), false; !all; replicated++ {
+		c, l := keysCluster(t, nil)
+		limit := uint64(l.p.sm.LastIndex()) + replicated
+		c.lose = func(p packet) bool {
+			if p.from == l.n && len(p.m.GetEntries()) > 0 {
+				p.m.Entries = p.m.GetEntries()[:min(uint64(len(p.m.GetEntries())), limit-min(limit, p.m.GetIndex()))]
+				return len(p.m.GetEntries()) == 0
+			}
+			return false
+		}
+		var sent []*pending
+		for i, first := range []batch.Sequence{0, 2, 4} {
+			sent = append(sent, l.submit(recordsOf(7, first, batches[i]), -1))
+		}
+		c.run()
+		all = limit >= uint64(l.p.sm.LastIndex())
+		c.isolate(l, true)
+		next := c.leader(l.n)
+		c.lose = nil
+		c.isolate(l, false)
+		c.until("the old leader to follow", func() bool { return sent[2].ended() && l.p.Status().Following })
+		if replicated%2 == 0 { // the keys of its truncated proposals must be gone
+			next.transferTo(l)
+			next = l
+		}
+		for i, records := range batches {
+			if err := sent[i].ack.Err; err != nil && (all || !errors.Is(err, raftgroup.ErrLeadershipLost)) {
+				t.Fatalf("%d entries replicated: batch %d: %v", replicated, i, err)
+			}
+			must(t, next.send(records).Err)
+		}
+		wantRecords(t, next.p, "0:a=1 1:b=1 3:c=1")
+	}
+}

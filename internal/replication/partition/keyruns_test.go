@@ -1,0 +1,153 @@
+package partition
+
+import (
+	"errors"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
+	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
+)
+
+// sendUntil sends ten new keys at a time, starting at k<from>, until a batch is not acknowledged
+// at once. It returns that batch and its first key.
+func (n *clusterNode) sendUntil(from int) (*pending, int) {
+	n.c.t.Helper()
+	for i := from; i < from+1000; i += 10 {
+		p := n.submitKeyed(recordsOf(-1, 0, numbered(i, i+10)), -1)
+		if n.c.run(); !p.ended() || p.ack.Err != nil {
+			return p, i
+		}
+	}
+	n.c.t.Fatal("the leader accepts keys without end")
+	return nil, 0
+}
+
+func TestLeaderWaitsForASlowFlush(t *testing.T) {
+	c, l := keysCluster(t, nil)
+	l.keyJobsHeld[KeyFlush] = true
+	waiting, at := l.sendUntil(0)
+	c.advance(time.Second)
+	wantWaiting(t, waiting)
+	l.keyJobsHeld[KeyFlush] = false
+	c.until("the response", waiting.ended)
+	wantAck(t, waiting.ack, batch.Offset(at), 0)
+}
+
+// failRuns makes the operations of one kind on the prefix directory's other files than the log fail.
+type failRuns struct {
+	kind errfs.Kind
+	err  error
+}
+
+func (f *failRuns) Inject(op errfs.Op) error {
+	if op.Kind == f.kind && (strings.Contains(op.Path, ".keys") || strings.Contains(op.Path, ".tmp")) {
+		return f.err
+	}
+	return nil
+}
+
+func (f *failRuns) String() string { return "failing key runs" }
+
+// withFailingRuns returns a cluster whose leader has the returned injector.
+func withFailingRuns(t *testing.T) (*cluster, *clusterNode, *failRuns) {
+	fault := &failRuns{}
+	c := newCluster(t, 24, func(c *cluster) {
+		c.configure = byKey
+		c.wrap = func(n *clusterNode, fs vfs.FS) vfs.FS {
+			if n.n == 1 {
+				return errfs.Wrap(fs, fault)
+			}
+			return fs
+		}
+	})
+	return c, c.leader(), fault
+}
+
+func TestLeaderRejectsNewKeysWhileFlushesFail(t *testing.T) {
+	c, l, fault := withFailingRuns(t)
+	*fault = failRuns{errfs.OpCreate, syscall.ENOSPC}
+	rejected, at := l.sendUntil(0)
+	wantAckError(t, rejected, ErrKeysBehind)
+	wantAck(t, l.send(numbered(0, 10)), 0, 10)
+	*fault = failRuns{}
+	c.advance(2 * flushRetryDelay)
+	wantAck(t, l.send(numbered(at, at+10)), batch.Offset(at), 0)
+	wantAck(t, l.send(numbered(0, at)), 0, int32(at))
+}
+
+func TestFailedLookupIsRetriable(t *testing.T) {
+	_, l, fault := withFailingRuns(t)
+	wantAck(t, l.send(numbered(0, 10)), 0, 0)
+	*fault = failRuns{errfs.OpOpen, syscall.EMFILE}
+	if a := l.send("k0=v"); !errors.Is(a.Err, ErrKeysBehind) {
+		t.Fatalf("ack = %+v, want ErrKeysBehind", a)
+	}
+	*fault = failRuns{}
+	wantAck(t, l.send("k0=v"), 0, 1)
+}
+
+func TestFollowerWithStalledFlushesRefusesBatches(t *testing.T) {
+	c, l := keysCluster(t, nil)
+	slow, _ := c.others(l)
+	slow.keyJobsHeld[KeyFlush] = true
+	sent := 0
+	for ; slow.p.sm.keys.overflow == 0 && sent < 1000; sent += 10 {
+		must(t, l.send(numbered(sent, sent+10)).Err)
+	}
+	slow.p.sm.keys.overflow += maxOverflowKeys // in place of a million more
+	must(t, l.send("a=1").Err)
+	if c.advance(time.Second); slow.p.Status().KeysHeld != int64(sent) {
+		t.Fatalf("follower holds %d keys, want %d", slow.p.Status().KeysHeld, sent)
+	}
+	slow.keyJobsHeld[KeyFlush] = false
+	c.until("the follower to catch up", func() bool { return slow.p.Status().KeysHeld == int64(sent+1) })
+}
+
+func TestSnapshotBringsTheKeysOfDeletedRecords(t *testing.T) {
+	c, l := keysCluster(t, nil)
+	behind, _ := c.others(l)
+	wantAck(t, l.send(numbered(0, 10)), 0, 0)
+	c.advance(time.Second)
+	c.isolate(behind, true)
+	wantAck(t, l.send(numbered(10, 20)), 10, 0)
+	wantAck(t, l.send(numbered(20, 23)), 20, 0) // only the snapshot flushes these
+	c.skip(time.Minute)
+	l.p.loop.Post(func(time.Time) { l.p.sm.RequestRoll() })
+	c.run()
+	l.deleteBefore(23)
+	wantAck(t, l.send(numbered(23, 33)), 23, 0)
+	c.skip(10 * time.Minute)
+	maintain(l.p, raftgroup.TaskRetention)
+	c.run()
+	c.isolate(behind, false)
+	l.transferTo(behind)
+	if behind.p.sm.installs.Load() != 1 {
+		t.Fatal("the follower has installed no snapshot")
+	}
+	wantAck(t, behind.send(numbered(0, 33)), 0, 33)
+}
+
+func TestCorruptRunTakesTheLeaderOffline(t *testing.T) {
+	c, l := keysCluster(t, nil)
+	wantAck(t, l.send(numbered(0, 10)), 0, 0)
+	runs := slices.DeleteFunc(l.prefixFiles(), func(name string) bool { return !strings.HasSuffix(name, ".keys") })
+	l.flipByte(runs[0], 100)
+	if a := l.send(numbered(0, 10)); !errors.Is(a.Err, raftgroup.ErrStopped) {
+		t.Fatalf("ack = %+v, want ErrStopped", a)
+	}
+	corruption, ok := errors.AsType[*seglog.CorruptionError](l.p.Status().Offline)
+	if !ok || !strings.HasSuffix(corruption.File, runs[0]) || len(l.corruptions()) == 0 {
+		t.Fatalf("offline = %v, reported %v; want corruption in %s", l.p.Status().Offline, l.corruptions(), runs[0])
+	}
+	wantAck(t, c.leader().send(numbered(0, 10)), 0, 10)
+	l.flipByte(runs[0], 100)
+	l.corruption = nil
+	l.kill(true)
+}

@@ -1,0 +1,155 @@
+package partition
+
+import (
+	"time"
+
+	"github.com/oncemq/oncemq/internal/base/loglimit"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/keyrules"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/storage/keyindex"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// This file holds the state of idempotency keys and its life cycle.
+
+// keptHeadKeys is the size up to which an empty head keeps its memory until the next maintenance.
+const keptHeadKeys = 1 << 15
+
+// keyState is all that a partition keeps for idempotency keys. The loop goroutine owns it.
+type keyState struct {
+	// applied follows the committed entries, and is nil before the first settings entry. pending
+	// adds this leader's proposals, and is valid only while the replica serves.
+	applied, pending *keyrules.State
+	// index holds the applied keys, and head those of this leader's unapplied batches.
+	index    *keyindex.Index
+	head     map[keyindex.Fingerprint]headRow
+	headPeak int
+	// uncharged is the sum over the unapplied batches; see maxUnchargedBytes.
+	uncharged int
+
+	// frame is the last applied entry if that is a keys frame, and frameIndex its index, or 0.
+	frame      keyrules.KeysFrame
+	frameIndex seglog.Index
+
+	// queue holds the undecided submissions in call order. Their charges bound it.
+	queue []*queued
+	// working is set while a job for the queue runs.
+	working      bool
+	flush, merge runJob
+	// overflow counts the keys applied since the index fell behind.
+	overflow int
+
+	conflictLog, failureLog loglimit.Limiter
+}
+
+type headRow struct {
+	offset batch.Offset
+	crc    uint32
+}
+
+// useKeys creates the key state, unless it exists.
+func (p *stateMachine) useKeys() {
+	if p.keys == nil {
+		p.keys = &keyState{
+			index:       p.openKeyIndex(),
+			conflictLog: loglimit.Limiter{Interval: reportInterval},
+			failureLog:  loglimit.Limiter{Interval: reportInterval},
+		}
+	}
+}
+
+func (p *stateMachine) openKeyIndex() *keyindex.Index {
+	return keyindex.Open(p.Log().Prefix().Keys(), p.host.KeyBudget(), p.settings.KeyIndex)
+}
+
+// appliedKeys and pendingKeys return nil if the log has never enabled keys.
+func (p *stateMachine) appliedKeys() *keyrules.State {
+	if p.keys == nil {
+		return nil
+	}
+	return p.keys.applied
+}
+
+func (p *stateMachine) pendingKeys() *keyrules.State {
+	if p.keys == nil {
+		return nil
+	}
+	return p.keys.pending
+}
+
+// changed applies a settings entry to s, which may be nil.
+func changed(s *keyrules.State, c keyrules.Change) *keyrules.State {
+	if s == nil {
+		s = keyrules.NewState()
+	}
+	s.Apply(c)
+	return s
+}
+
+// resetPendingKeys forgets all proposals, as a new dedupe.PendingState does. The key of a lost
+// proposal would otherwise suppress its own retry.
+func (p *stateMachine) resetPendingKeys() {
+	if k := p.keys; k != nil {
+		k.pending, k.head, k.headPeak, k.uncharged = k.applied.Clone(), nil, 0, 0
+	}
+}
+
+// stopServingKeys drops what only a leader needs.
+func (p *stateMachine) stopServingKeys() {
+	if p.keys != nil {
+		p.rejectQueued(raftgroup.ErrNotLeader)
+		p.resetPendingKeys()
+		p.keys.index.DropTags()
+	}
+}
+
+// snapshotKeys adds the key state to s, which is then written only after the keys before it.
+func (p *stateMachine) snapshotKeys(s *raftgroup.Snapshot) {
+	applied := p.appliedKeys()
+	s.Keys = applied.AppendTo(nil)
+	s.Size += len(s.Keys)
+	if applied.Held() > 0 {
+		s.KeysNeeded, s.Prepare = p.highWatermark, p.keys.index.Seal(p.highWatermark)
+	}
+}
+
+// restoreKeys starts over from a snapshot's key state, which may be nil, and the manifest's runs.
+func (p *stateMachine) restoreKeys(applied *keyrules.State) {
+	switch {
+	case p.keys != nil:
+		p.host.Background(p.keys.index.Close())
+		p.keys.index = p.openKeyIndex()
+	case applied == nil:
+		return
+	}
+	p.useKeys()
+	k := p.keys
+	k.applied, k.frame, k.frameIndex, k.overflow = applied, keyrules.KeysFrame{}, 0, 0
+	p.resetPendingKeys()
+}
+
+// closeKeys returns the index's memory to the node. The loop must have ended.
+func (p *stateMachine) closeKeys() {
+	if p.keys != nil {
+		p.keys.index.Close() // the log's Close releases the files
+	}
+}
+
+// keyStatus fills in the fields for idempotency keys.
+func (p *stateMachine) keyStatus(s *Status, now time.Time) {
+	k := p.keys
+	s.KeysHeld, s.KeyScheme = k.applied.Held(), k.applied.Scheme()
+	if s.Ready {
+		s.KeyScheme = k.pending.Scheme()
+	}
+	s.KeyWindow = k.applied.EffectiveWindow(p.logTime(now))
+}
+
+// KeyBytes returns the size of the key runs in bytes, or 0 if the log failed to open.
+func (p *Replica) KeyBytes() int64 {
+	if p.prefix == nil {
+		return 0
+	}
+	return p.prefix.Manifest().KeyBytes()
+}

@@ -1,0 +1,95 @@
+package partition
+
+import (
+	"errors"
+
+	"github.com/oncemq/oncemq/internal/replication/keyrules"
+	"github.com/oncemq/oncemq/internal/storage/keyindex"
+)
+
+// Errors of submissions to a partition with idempotency keys. They may be wrapped. A retry of a
+// stored batch gets none of them.
+var (
+	// ErrKeyMissing means that a record has no idempotency key and dedup.missing is reject (Kafka
+	// error code 87).
+	ErrKeyMissing = keyrules.ErrMissingKey
+	// ErrKeyConflict means that a key was stored with another payload and dedup.conflict is reject
+	// (Kafka error code 87).
+	ErrKeyConflict = keyrules.ErrConflict
+	// ErrKeyRecords means that the batch's records are malformed (Kafka error code 87).
+	ErrKeyRecords = errors.New("cannot read the idempotency keys of the batch")
+	// ErrTooManyKeys means that the partition is at dedup.keys.max and its oldest keys are younger
+	// than dedup.window.min.ms. The batch was not accepted (Kafka error code 19).
+	ErrTooManyKeys = keyrules.ErrFull
+	// ErrKeysBehind means that the disk does not keep up with the keys. The batch was not accepted
+	// (Kafka error code 19).
+	ErrKeysBehind = errors.New("idempotency keys arrive faster than the disk handles them")
+)
+
+// KeyConflictError is an ErrKeyConflict that names the record.
+type KeyConflictError struct {
+	// Delta is the offset delta of the batch's first conflicting record.
+	Delta int32
+	err   error
+}
+
+func (e *KeyConflictError) Error() string { return e.err.Error() }
+
+func (e *KeyConflictError) Unwrap() error { return e.err }
+
+// NoOffset is Ack.Base for a batch that had only duplicates, unless their originals are consecutive
+// and in order. It stays negative when a client adds the index of a record.
+const NoOffset = keyrules.NoOffset
+
+// keyBytes approximates the memory of an unapplied key: in its submission, its frame and the head.
+const keyBytes = 96
+
+// KeyClaimBytes returns the memory that a partition needs for this many keys in Submission.Keys.
+func KeyClaimBytes(keys int) int64 { return int64(keys) * keyBytes }
+
+// KeyJob is a kind of work on idempotency keys that must not run on the loop goroutine.
+type KeyJob int
+
+// The kinds of KeyJob.
+const (
+	// KeyLookup reads key runs. Clients wait for it.
+	KeyLookup KeyJob = iota
+	// KeyRewrite decompresses batches, to extract and look up their keys or to remove duplicates.
+	// Clients wait for it.
+	KeyRewrite
+	// KeyFlush writes a memtable.
+	KeyFlush
+	// KeyMerge merges key runs or drops expired ones. It may take minutes.
+	KeyMerge
+)
+
+// KeyCounts counts records on the leader. A retry of a stored batch counts nothing.
+type KeyCounts struct {
+	// Duplicates were dropped. Conflicts have a known key and another payload, and were dropped or
+	// rejected.
+	Duplicates, Conflicts int64
+	// Missing have no idempotency key, and were stored or rejected.
+	Missing int64
+	// EvictedEarly lost their keys to dedup.keys.max before the end of the window.
+	EvictedEarly int64
+	// WithoutRecordKey have an idempotency key but no record key, so a copy may go to another
+	// partition.
+	WithoutRecordKey int64
+}
+
+// KeyHost is what idempotency keys need from the node. No method may block, and none is called for
+// a partition that has never had keys.
+type KeyHost interface {
+	// RunKeyJob runs job once, soon, on another goroutine. A replica has at most one job of each
+	// kind at a time. Jobs of different kinds must not wait for each other.
+	RunKeyJob(kind KeyJob, job func())
+	// KeyMergePause returns the function that one KeyMerge job calls about every 2 MiB, or nil. That
+	// function may block. Its error aborts the merge, which is repeated later.
+	KeyMergePause() func() error
+	// KeyBudget returns the node's memory budget (dedup.memory.bytes).
+	KeyBudget() *keyindex.Budget
+	// NewKeySecret returns an unpredictable secret for a partition's fingerprints.
+	NewKeySecret() keyrules.Secret
+	// CountKeys adds to the node's counters.
+	CountKeys(KeyCounts)
+}
