@@ -11,8 +11,8 @@
 //
 // A batch with more keys than the map holds is mapped in several rounds, each with its own step 2.
 //
-// A filtered batch keeps its base offset, base timestamp, term, producer and codec (filter.go). An
-// empty one is dropped, since some clients fail on a run of them.
+// A filtered batch keeps its base offset, base timestamp, term, producer and codec. An empty one is
+// dropped, since some clients fail on a run of them.
 //
 // # Invariants
 //

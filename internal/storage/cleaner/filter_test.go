@@ -17,13 +17,13 @@ import (
 
 // checkFilter removes the records whose position has a bit in mask, and reports whether the batch
 // has changed. Whatever is rewritten must be readable by all clients.
-func checkFilter(t *testing.T, f *filter, b []byte, mask uint64) bool {
+func checkFilter(t *testing.T, f *record.Filter, b []byte, mask uint64) bool {
 	t.Helper()
 	h, err := batch.CheckCompacted(b)
 	must(t, err)
 	decode := func(b []byte) (records []record.Record) {
 		h, _ := batch.ParseHeader(b)
-		if plain, ok := f.parse(b, h); ok {
+		if plain, err := f.Parse(b, h); err == nil {
 			for r := range record.All(slices.Clone(plain), h) {
 				records = append(records, r)
 			}
@@ -33,11 +33,11 @@ func checkFilter(t *testing.T, f *filter, b []byte, mask uint64) bool {
 	keep := func(r *record.Record) bool { return mask>>((r.Offset-h.BaseOffset)%64)&1 == 0 }
 	original, all := slices.Clone(b), decode(b)
 	want := slices.DeleteFunc(slices.Clone(all), func(r record.Record) bool { return !keep(&r) })
-	changes := f.removesAny(b, h, keep)
-	out := f.apply(b, h, keep)
+	changes := f.RemovesAny(b, h, keep)
+	out := f.Compact(b, h, keep)
 	switch {
 	case !bytes.Equal(b, original) || changes != (len(want) < len(all)):
-		t.Fatalf("the input has changed, or removesAny = %t for %d of %d records", changes, len(want), len(all))
+		t.Fatalf("the input has changed, or RemovesAny = %t for %d of %d records", changes, len(want), len(all))
 	case !changes && bytes.Equal(out, b) || changes && len(want) == 0 && out == nil:
 		return changes
 	}
@@ -71,7 +71,7 @@ func mixedBatch() []byte {
 }
 
 func TestFilterInEveryCodec(t *testing.T) {
-	f, stamped := newFilter(), mixedBatch()
+	f, stamped := record.NewFilter(record.WindowMax), mixedBatch()
 	batch.SetAppendTime(stamped, 42)
 	for _, plain := range [][]byte{mixedBatch(), stamped} {
 		batches := [][]byte{plain}
@@ -85,7 +85,7 @@ func TestFilterInEveryCodec(t *testing.T) {
 				}
 			}
 			h, _ := batch.ParseHeader(b)
-			withGaps := slices.Clone(f.apply(b, h, func(r *record.Record) bool { return r.Offset%2 == 1 }))
+			withGaps := slices.Clone(f.Compact(b, h, func(r *record.Record) bool { return r.Offset%2 == 1 }))
 			if !checkFilter(t, f, withGaps, 0b1000) {
 				t.Fatalf("attributes %d: a batch with gaps is not filtered again", b[22])
 			}
@@ -95,7 +95,7 @@ func TestFilterInEveryCodec(t *testing.T) {
 
 // Release 0.1.0 stored batches in all these formats, some of which do not parse.
 func TestFilterOfUnusualCompression(t *testing.T) {
-	f := newFilter()
+	f := record.NewFilter(record.WindowMax)
 	for _, v := range codectest.Variants() {
 		if !checkFilter(t, f, v.Batch(), 1) && v.Verdict == codectest.Readable {
 			t.Errorf("%s: not filtered", v.Name)
@@ -104,8 +104,7 @@ func TestFilterOfUnusualCompression(t *testing.T) {
 }
 
 func TestBatchesThatDoNotParseAreKept(t *testing.T) {
-	f := newFilter()
-	f.decompressor = record.NewDecompressor(200)
+	f := record.NewFilter(200)
 	garbage := mixedBatch()
 	batch.SetCodec(garbage, 4)
 	for name, b := range map[string][]byte{
@@ -124,9 +123,10 @@ func TestSurvivorsMayCompressWorse(t *testing.T) {
 	encoder, err := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(2<<20), zstd.WithEncoderLevel(zstd.SpeedBetterCompression))
 	must(t, err)
 	codec := rawclient.Codec{Attributes: 4, Pack: func(plain []byte) []byte { return encoder.EncodeAll(plain, nil) }}
-	f, b := newFilter(), codec.Compress(encode(0, keyed(0, 4, value)...))
-	if !checkFilter(t, f, b, 1) || cap(f.out) <= 2*len(b) {
-		t.Errorf("a batch of %d bytes was filtered into a buffer of %d", len(b), cap(f.out))
+	f, b := record.NewFilter(record.WindowMax), codec.Compress(encode(0, keyed(0, 4, value)...))
+	h, _ := batch.ParseHeader(b)
+	if n := len(f.Compact(b, h, func(r *record.Record) bool { return r.Offset > 0 })); !checkFilter(t, f, b, 1) || n <= 2*len(b) {
+		t.Errorf("a batch of %d bytes was filtered into one of %d", len(b), n)
 	}
 }
 
@@ -135,8 +135,7 @@ func FuzzFilter(f *testing.F) {
 	for _, codec := range rawclient.Codecs {
 		f.Add(codec.Compress(mixedBatch()), uint64(0b1001))
 	}
-	filter := newFilter()
-	filter.decompressor = record.NewDecompressor(1 << 20)
+	filter := record.NewFilter(1 << 20)
 	f.Fuzz(func(t *testing.T, b []byte, mask uint64) {
 		if len(b) < batch.HeaderSize {
 			return

@@ -17,7 +17,7 @@ func (p *pass) pace(read, written int) error {
 	p.stats.WrittenBytes += int64(written)
 	c := &p.pacer
 	c.read, c.written = c.read+read, c.written+written
-	if max(int64(c.read+c.written), p.filter.parsed) < int64(c.step) {
+	if max(int64(c.read+c.written), p.filter.Parsed) < int64(c.step) {
 		return nil
 	}
 	return p.flushPace()
@@ -26,7 +26,7 @@ func (p *pass) pace(read, written int) error {
 // flushPace reports all counted I/O, in steps. Writes come first, since Pace may reject them.
 func (p *pass) flushPace() error {
 	c := &p.pacer
-	p.filter.parsed = 0
+	p.filter.Parsed = 0
 	for more := true; more; more = c.read+c.written > 0 {
 		if p.changes.Superseded() {
 			return prefix.ErrSuperseded

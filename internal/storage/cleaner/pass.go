@@ -82,8 +82,10 @@ type pass struct {
 	log     *seglog.Log
 	stats   Stats
 
-	keys   *keyMap
-	filter *filter
+	keys *keyMap
+	// filter has the decompression limit of Produce. The limit decides which batches parse, so it
+	// must be the same on all replicas.
+	filter *record.Filter
 	newest batch.Offset // see newestOffset
 	// The log is mapped from offset from, and whole batches up to end.
 	from, end batch.Offset
@@ -113,7 +115,7 @@ func Run(store *prefix.Store, log *seglog.Log, goal Goal, o Options) (Stats, err
 	from := max(m.CleanPoint, goal.Start)
 	p := &pass{
 		Options: o, Goal: goal, store: store, changes: changes, log: log,
-		keys: newKeyMap(o.MapBytes, o.Salt), filter: newFilter(), newest: newestOffset(m, goal),
+		keys: newKeyMap(o.MapBytes, o.Salt), filter: record.NewFilter(record.WindowMax), newest: newestOffset(m, goal),
 		from: from, end: from, unmapped: goal.Target, out: changes.NewWriter(),
 	}
 	err := p.run()
@@ -144,10 +146,10 @@ func (p *pass) run() error {
 // offset of the first record that did not fit.
 func (p *pass) mapLog(next batch.Offset) (batch.Offset, error) {
 	err := p.eachLogBatch(p.from, p.Target, func(h batch.Header, b []byte) error {
-		plain, ok := p.filter.parse(b, h)
-		if !ok {
+		plain, err := p.filter.Parse(b, h)
+		if err != nil {
 			p.unmapped, p.end = min(p.unmapped, h.BaseOffset), h.NextOffset()
-			return nil
+			return nil //nolint:nilerr // the batch is kept whole
 		}
 		for r := range record.All(plain, h) {
 			switch {
@@ -176,7 +178,7 @@ func (p *pass) finishRound() error {
 		if p.superseded == nil {
 			p.superseded, p.supersededBase, p.unmapped = make([]uint64, h.LastOffsetDelta/64+1), h.BaseOffset, p.from
 		}
-		plain, _ := p.filter.parse(b, h) // mapLog has parsed it
+		plain, _ := p.filter.Parse(b, h) // mapLog has parsed it
 		for r := range record.All(plain, h) {
 			if i := r.Offset - h.BaseOffset; r.Key != nil && p.keys.supersedes(r.Key, r.Offset) {
 				p.superseded[i/64] |= 1 << (i % 64)

@@ -55,7 +55,7 @@ func (p *pass) changesFile(f prefix.File) (changes bool, err error) {
 		trimmed := first && h.BaseOffset > f.First
 		position := positions(h)
 		survives := func(r *record.Record) bool { return p.survives(r, position(r)) }
-		if first = false; trimmed || p.filter.removesAny(b, h, survives) {
+		if first = false; trimmed || p.filter.RemovesAny(b, h, survives) {
 			changes = true
 			return errStop
 		}
@@ -98,7 +98,7 @@ func (p *pass) filterLog() error {
 func (p *pass) write(h batch.Header, b []byte) error {
 	position := positions(h)
 	var last batch.Offset // the position of the last survivor
-	b = p.filter.apply(b, h, func(r *record.Record) bool {
+	b = p.filter.Compact(b, h, func(r *record.Record) bool {
 		at := position(r)
 		if !p.survives(r, at) {
 			return false
