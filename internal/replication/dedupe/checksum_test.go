@@ -19,7 +19,7 @@ func checksumOf(table []byte) uint64 {
 	for rest := table[n+4:]; len(rest) > 0; rest = rest[n:] {
 		batches := int(rest[producerBytes-1])
 		if n = producerBytes + batchBytes*batches; rules2 {
-			n += runBytes + int(rest[n+runBytes-1])*batches*extraBytes
+			n += runBytes + int(rest[n+runBytes-1]&1)*batches*extraBytes
 		}
 		sum += uint64(crc32.Checksum(rest[:n], castagnoli))
 	}

@@ -26,6 +26,7 @@ type modelEvent struct {
 	upgrade     bool // to Rules2
 	leaderStart *batch.Offset
 	appendTime  int64
+	response    *batch.Offset // of a dropped batch, whose base is the next offset
 }
 
 // modelState is the result of applying all events.
@@ -86,6 +87,9 @@ func (m *model) state() modelState {
 			if s.old {
 				e.appendTime = 0
 			}
+			if e.response != nil {
+				e.base, e.appendTime = e.base-1, int64(*e.response)
+			}
 			s.known[e.identity.ID] = append(known, modelBatch{
 				modelEvent: e, at: s.clock, old: s.old, covered: s.covered(e.identity.ID),
 				newLeader: len(known) > 0 && known[len(known)-1].base < s.leaderStart,
@@ -141,6 +145,9 @@ func (s *modelState) decide(b batch.Identity) Decision {
 	}
 	seen, next := known[0].identity.Epoch, modelNext(known)
 	for _, k := range known[max(0, len(known)-5):] {
+		if k.identity == b && k.response != nil {
+			return Decision{Duplicate, InWindow, true, *k.response, k.base, next, seen, 0}
+		}
 		if k.identity == b {
 			return Decision{Duplicate, InWindow, false, k.base, k.lastOffset(), next, seen, k.appendTime}
 		}
@@ -233,7 +240,16 @@ func (s *modelState) bytes() []byte {
 		}
 		run, recent := modelRun(known)
 		timed := slices.ContainsFunc(window, func(b modelBatch) bool { return b.appendTime != 0 })
-		add(uint32(min(run, sequences/2)), uint32(min(recent, sequences/2)), timed)
+		var flags uint8
+		if timed {
+			flags = 1
+		}
+		for i, b := range window {
+			if b.response != nil {
+				flags += 2 << i
+			}
+		}
+		add(uint32(min(run, sequences/2)), uint32(min(recent, sequences/2)), flags)
 		for _, b := range window {
 			if timed {
 				add(b.appendTime)

@@ -42,6 +42,8 @@ func (l *leader) note(e modelEvent) {
 		l.pendingState.SetRules(Rules2)
 	case e.leaderStart != nil:
 		l.pendingState.SetLeaderStart(*e.leaderStart)
+	case e.response != nil:
+		l.pendingState.RecordDuplicates(e.identity, e.base, *e.response)
 	default:
 		l.pendingState.RecordWithTime(e.identity, e.base, e.appendTime)
 	}
@@ -86,7 +88,7 @@ func (l *leader) whole() modelState {
 // next returns the log end offset.
 func (l *leader) next() (next batch.Offset) {
 	for _, e := range l.log() {
-		if e.isBatch() && e.identity.ID >= 0 {
+		if e.isBatch() && e.identity.ID >= 0 && e.response == nil {
 			next = e.base + length(e.identity)
 		}
 	}

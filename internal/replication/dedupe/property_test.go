@@ -100,6 +100,8 @@ func (e modelEvent) apply(t *Table) {
 		}
 	case e.leaderStart != nil:
 		t.SetLeaderStart(*e.leaderStart)
+	case e.response != nil:
+		t.RecordDuplicates(e.identity, e.base, *e.response)
 	default:
 		t.RecordWithTime(e.identity, e.base, e.appendTime)
 	}

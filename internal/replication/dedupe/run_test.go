@@ -64,10 +64,11 @@ func TestRunCoversOnlySequencesFromBeforeLeaderChange(t *testing.T) {
 	}
 }
 
-// A few producers write long runs across an upgrade, leader changes, expiries, epochs and wraps.
-// The pending state, and a table that is parsed again and again, must agree with the model.
+// A few producers write long runs across an upgrade, leader changes, expiries, epochs and wraps,
+// with dropped batches in between. The pending state, and a table that is parsed again and again,
+// must agree with the model.
 func TestRunsAndAppendTimesAgainstModel(t *testing.T) {
-	reasons, timed := map[Reason]int{}, 0
+	reasons, timed, dropped := map[Reason]int{}, 0, 0
 	for seed := range uint64(40) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		l := &leader{old: true, table: New(Rules1, 0)}
@@ -93,6 +94,8 @@ func TestRunsAndAppendTimesAgainstModel(t *testing.T) {
 					}
 					if reasons[got.Reason]++; got.AppendTime != 0 {
 						timed++
+					} else if got.Dropped {
+						dropped++
 					}
 				}
 			}
@@ -121,8 +124,12 @@ func TestRunsAndAppendTimesAgainstModel(t *testing.T) {
 				if s.Last = batch.AddSequence(s.First, rng.Int32N(3)); n > 96 {
 					s.Last = batch.AddSequence(s.First, rng.Int32N(math.MaxInt32))
 				}
+				e := modelEvent{identity: s, base: l.next(), appendTime: int64(step * rng.IntN(3) / 2)}
+				if !state.old && e.base > 0 && rng.IntN(6) < int(seed%6) {
+					e.response = &[]batch.Offset{NoOffset, 0, e.base - 1}[rng.IntN(3)]
+				}
 				if l.pendingState.Decide(s).Outcome == Append {
-					l.propose(modelEvent{identity: s, base: l.next(), appendTime: int64(step * rng.IntN(3) / 2)})
+					l.propose(e)
 				}
 			}
 			if what := l.mismatch(l.whole()); what != "" {
@@ -130,8 +137,8 @@ func TestRunsAndAppendTimesAgainstModel(t *testing.T) {
 			}
 		}
 	}
-	if reasons[BeforeLeaderChange] == 0 || reasons[Stale] == 0 || timed == 0 {
-		t.Errorf("decisions = %v, %d with a time; want both kinds of old retry, and times", reasons, timed)
+	if reasons[BeforeLeaderChange] == 0 || reasons[Stale] == 0 || timed == 0 || dropped == 0 {
+		t.Errorf("decisions = %v, %d with a time, %d dropped; want both kinds of old retry, and some of each", reasons, timed, dropped)
 	}
 }
 

@@ -33,7 +33,7 @@ func (Secret) MarshalText() ([]byte, error) { return []byte(secret.Hidden), nil 
 type Scheme struct {
 	by      By
 	header  string
-	secret  Secret
+	secret  *Secret   // a pointer, because fmt prints unexported fields without their methods
 	hashers sync.Pool // of *hasher, whose padded keys are already hashed
 }
 
@@ -45,14 +45,14 @@ func NewScheme(by By, header string, secret Secret) *Scheme {
 	if by != ByHeader {
 		header = ""
 	}
-	return &Scheme{by: by, header: header, secret: secret}
+	return &Scheme{by: by, header: header, secret: &secret}
 }
 
 // String describes the scheme without its secret.
 func (s *Scheme) String() string { return fmt.Sprintf("dedup.by=%v dedup.header=%q", s.by, s.header) }
 
 func (s *Scheme) equal(other *Scheme) bool {
-	return s == other || s != nil && other != nil && s.by == other.by && s.header == other.header && s.secret == other.secret
+	return s == other || s != nil && other != nil && s.by == other.by && s.header == other.header && *s.secret == *other.secret
 }
 
 // Extract returns the idempotency keys of a batch that has passed batch.CheckProduce. plain is the
@@ -61,7 +61,7 @@ func (s *Scheme) Extract(plain []byte, h batch.Header) (Keys, error) {
 	invariant.Check(!h.HasGaps(), "extract the keys of a batch with gaps")
 	hasher, _ := s.hashers.Get().(*hasher)
 	if hasher == nil {
-		hasher = newHasher(s.secret)
+		hasher = newHasher(*s.secret)
 	}
 	defer s.hashers.Put(hasher)
 	k := Keys{Records: h.Count, scheme: s}

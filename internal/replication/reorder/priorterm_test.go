@@ -113,3 +113,22 @@ func TestPriorTermWindowsAreLimited(t *testing.T) {
 	h.BeginTerm(3, h.next, h.now)
 	expect("in the next term", maxWindows, -1)
 }
+
+// A producer that resends only duplicates leaves the new term without an offset. Its batches must
+// not push the saved windows out.
+func TestDroppedBatchesKeepSavedWindows(t *testing.T) {
+	h := newTestPartition()
+	drop := func(term batch.Term, s batch.Identity, response batch.Offset) {
+		h.BeginTerm(term, h.next, h.now)
+		h.Save(h.table, s.ID)
+		h.table.RecordDuplicates(s, h.next, response)
+	}
+	h.apply(1, nth(0, 0))
+	drop(1, nth(0, 1), dedupe.NoOffset)
+	for n := range maxWindows + 1 {
+		drop(2, nth(0, n+2), 0)
+	}
+	if stored, dropped := h.original(nth(0, 0)), h.original(nth(0, 1)); stored != 0 || dropped != dedupe.NoOffset {
+		t.Errorf("retries get %d and %d, want 0 and %d", stored, dropped, dedupe.NoOffset)
+	}
+}

@@ -1,0 +1,47 @@
+package dedupe
+
+import (
+	"bytes"
+	"encoding/binary"
+	"testing"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+)
+
+// withDropped returns a table of Rules1 after a batch at offsets 0 to 2 and a dropped one.
+func withDropped(response batch.Offset) *Table {
+	t := New(Rules1, 0)
+	t.Record(batch.Identity{ID: 7, Last: 2}, 0)
+	t.RecordDuplicates(batch.Identity{ID: 7, First: 3, Last: 4}, 3, response)
+	return t
+}
+
+func TestDroppedBatchKeepsItsResponseAndHasNoOffset(t *testing.T) {
+	table := withDropped(1)
+	states, _ := table.AppendProducerStates(nil, 0)
+	d := states[0].Decide(batch.Identity{ID: 7, First: 3, Last: 4})
+	if table.Rules() != Rules2 || !d.Dropped || d.Base != 1 || d.AppendTime != 0 || d.Expected != 5 {
+		t.Errorf("rules %d, retry = %+v; want Rules2 and a dropped batch with the response 1", table.Rules(), d)
+	}
+	if first, last, base := states[0].Batch(1); first != 3 || last != 4 || base != -1 {
+		t.Errorf("Batch(1) = %d, %d, %d, want 3, 4, -1", first, last, base)
+	}
+}
+
+func TestParseRejectsInvalidDroppedBatches(t *testing.T) {
+	valid := withDropped(1).AppendTo(nil)
+	response, flags := len(valid)-extraBytes, len(valid)-2*extraBytes-1
+	for value, ok := range map[batch.Offset]bool{NoOffset: true, 2: true, 3: false, -1: false} {
+		b := binary.BigEndian.AppendUint64(bytes.Clone(valid[:response]), uint64(value))
+		if _, err := Parse(b); (err == nil) != ok {
+			t.Errorf("response %d: Parse returned %v", value, err)
+		}
+	}
+	for _, value := range []byte{0b0001, 0b1101} { // overlapping offsets; a third batch
+		b := bytes.Clone(valid)
+		b[flags] = value
+		if _, err := Parse(b); err == nil {
+			t.Errorf("Parse accepted the flags %b", value)
+		}
+	}
+}

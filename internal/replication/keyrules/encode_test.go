@@ -1,0 +1,128 @@
+package keyrules
+
+import (
+	"bytes"
+	"encoding/hex"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/keyindex"
+)
+
+// reencoders decode a payload and encode it again.
+var reencoders = []func(b []byte) ([]byte, error){
+	func(b []byte) ([]byte, error) { c, err := ParseChange(b); return c.AppendTo(nil), err },
+	func(b []byte) ([]byte, error) { s, err := ParseState(b); return s.AppendTo(nil), err },
+	func(b []byte) ([]byte, error) { d, err := ParseDuplicates(b); return d.AppendTo(nil), err },
+	func(b []byte) ([]byte, error) {
+		f, err := ParseKeys(b)
+		var keys []Key
+		for _, row := range f.AppendRows(nil) {
+			keys = append(keys, Key{row.Fingerprint, row.CRC, int32(row.Offset - f.base)})
+		}
+		h := batch.Header{BaseOffset: f.base, CRC: f.crc, Count: MaxKeysPerBatch}
+		if f.gaps {
+			h.LastOffsetDelta = h.Count
+		}
+		return AppendKeys(nil, h, keys), err
+	},
+}
+
+var sampleHeader = batch.Header{BaseOffset: 5, CRC: 0x01020304, Count: 2, LastOffsetDelta: 3}
+
+// samples returns a payload for each of the reencoders.
+func samples() [][]byte {
+	s := stateWith(testSettings())
+	s.AddKeys(0, 1, 2)
+	s.AddKeys(minute, 3, 9)
+	return [][]byte{
+		s.last.AppendTo(nil),
+		s.AppendTo(nil),
+		Duplicates{batch.Identity{ID: 7, Epoch: 1, First: 2, Last: 3}, NoOffset}.AppendTo(nil),
+		AppendKeys(nil, sampleHeader, []Key{{keyindex.Fingerprint{1}, 8, 0}, {keyindex.Fingerprint{2}, 9, 2}}),
+	}
+}
+
+// The layouts are stored. After a slash come invalid values of a field.
+func TestLayouts(t *testing.T) {
+	const minus1, zero = "ffffffffffffffff", "0000000000000000"
+	change := "000000000000000a " + zero + "/" + minus1 + " abcdef" + strings.Repeat("00", 29) + " 01/00/02/04 00/02 00/02" +
+		" 000000000036ee80/000000000000ea5f/000000009a7ec801/040000000036ee80 00000000000dbba0/000000000036ee81 00000000000003e8/" + zero + " 02/03 6964"
+	layouts := []string{
+		change,
+		change + " " + minus1 + "/fffffffffffffffe/0000000000000001 00000002/00000001/ffffffff " +
+			zero + "/000000000000ea61 0000000000000002/" + zero + " 0000000000000001/" + zero +
+			" 000000000000ea60 0000000000000009/0000000000000002 0000000000000003/7fffffffffffffff",
+		"0000000000000007/" + minus1 + " 0001/ffff 00000002/00000004 00000003/80000003 ffffffff80000000/" + minus1,
+		"01/02 0000000000000005/" + minus1 + " 01020304 01" + strings.Repeat("00", 15) + " 00000008 00000000/ffffffff/00000002" +
+			" 02" + strings.Repeat("00", 15) + " 00000009 00000002",
+	}
+	for kind, sample := range samples() {
+		reencode, at := reencoders[kind], 0
+		for field := range strings.FieldsSeq(layouts[kind]) {
+			values := strings.Split(field, "/")
+			end := at + len(values[0])/2
+			if got := hex.EncodeToString(sample[at:end]); got != values[0] {
+				t.Fatalf("payload %d has %s at byte %d, want %s", kind, got, at, values[0])
+			}
+			for _, invalid := range values[1:] {
+				b, _ := hex.DecodeString(invalid)
+				if _, err := reencode(slices.Concat(sample[:at], b, sample[end:])); err == nil {
+					t.Errorf("payload %d: %s at byte %d is accepted", kind, invalid, at)
+				}
+			}
+			at = end
+		}
+		if got, err := reencode(sample); err != nil || !bytes.Equal(got, sample) || at != len(sample) {
+			t.Errorf("payload %d of %d bytes: %x, %v, want %x", kind, at, got, err, sample)
+		}
+		for _, b := range [][]byte{sample[:1], sample[:len(sample)-1], append(sample, 0)} {
+			if _, err := reencode(b); err == nil {
+				t.Errorf("payload %d is accepted with %d of %d bytes", kind, len(b), len(sample))
+			}
+		}
+	}
+}
+
+func TestKeysFrameBelongsOnlyToItsBatch(t *testing.T) {
+	f, err := ParseKeys(samples()[3])
+	must(t, err)
+	if rows := f.AppendRows(nil); !f.Belongs(sampleHeader) || len(rows) != 2 || rows[1] != (keyindex.Row{Fingerprint: keyindex.Fingerprint{2}, Offset: 7, CRC: 9}) {
+		t.Errorf("belongs = %t, rows = %v", f.Belongs(sampleHeader), rows)
+	}
+	for i, change := range []func(*batch.Header){
+		func(h *batch.Header) { h.BaseOffset++ },
+		func(h *batch.Header) { h.CRC++ },
+		func(h *batch.Header) { h.Count = 4 },
+		func(h *batch.Header) { h.Count = 1 },
+	} {
+		h := sampleHeader
+		if change(&h); f.Belongs(h) {
+			t.Errorf("change %d: the frame belongs to %+v", i, h)
+		}
+	}
+}
+
+func TestDuplicatesFitOnlyBehindTheirOriginals(t *testing.T) {
+	wrapping := Duplicates{batch.Identity{ID: 7, First: 1<<31 - 1, Last: 1}, 4}
+	plain := Duplicates{batch.Identity{ID: -1, Epoch: -1, First: -1, Last: -1}, NoOffset}
+	if _, err := ParseDuplicates(plain.AppendTo(nil)); err != nil || !wrapping.Fits(7) || wrapping.Fits(6) || !plain.Fits(1) || plain.Fits(0) {
+		t.Errorf("offsets 4 to 6 must fit from 7 on, and NoOffset from 1 on; error %v", err)
+	}
+}
+
+// Whatever a parser accepts is canonical.
+func FuzzParsers(f *testing.F) {
+	for _, sample := range samples() {
+		f.Add(sample)
+	}
+	f.Fuzz(func(t *testing.T, b []byte) {
+		for kind, reencode := range reencoders {
+			if got, err := reencode(b); err == nil && !bytes.Equal(got, b) {
+				t.Errorf("payload %d: %x is encoded again as %x", kind, b, got)
+			}
+		}
+	})
+}
