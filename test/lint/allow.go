@@ -30,6 +30,7 @@ var exceptions = []exception{
 	{"concurrency", "internal/storage/diskspace/monitor.go", "all partitions of a node share the disk's state"},
 	{"concurrency", "internal/storage/prefix/file.go", "concurrent readers share a pool of buffers"},
 	{"concurrency", "internal/storage/prefix/hold.go", "a pin may be released during a read"},
+	{"concurrency", "internal/storage/prefix/keys.go", "a key run may be released during a read"},
 	{"concurrency", "internal/storage/prefix/store.go", "readers run concurrently with the cleaner, retention and transfers"},
 	{"concurrency", "internal/storage/raftlog/checkpointer.go", "one goroutine writes all recovery points"},
 	{"concurrency", "internal/storage/raftlog/creator.go", "concurrent creations share their syncs"},
@@ -45,6 +46,7 @@ var exceptions = []exception{
 	{"concurrency", "internal/storage/raftlog/writer.go", "the queue between a loop and its flusher"},
 	{"concurrency", "internal/storage/seglog/buffer.go", "readers and the scrubber share the appender's buffer"},
 	{"concurrency", "internal/storage/seglog/log.go", "readers run concurrently with the appender"},
+	{"concurrency", "internal/storage/seglog/read_frames.go", "concurrent readers share a pool of buffers"},
 	{"concurrency", "internal/storage/vfs/filelimit.go", "closes idle files while others are in use"},
 	{"concurrency", "internal/storage/vfs/readwatch.go", "any goroutine reads"},
 

@@ -4,9 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"syscall"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // Gate keeps writes that can wait from taking the last free space. Its methods are called
@@ -17,7 +17,7 @@ type Gate interface {
 	EndWrite(bytes int64)
 }
 
-var errGateClosed = fmt.Errorf("the remaining space is kept for votes, metadata and deletion: %w", syscall.ENOSPC)
+var errGateClosed = fmt.Errorf("the remaining space is kept for votes, metadata and deletion: %w", vfs.ErrNoSpace)
 
 // RunWriter writes one key run, whose bytes are opaque to this package. After an error it has removed
 // the file, and all calls fail. It is not safe for concurrent use.

@@ -23,6 +23,9 @@ const (
 // maxIovecs is the kernel's limit on buffers per pwritev (IOV_MAX on Linux and macOS).
 const maxIovecs = 1024
 
+// ErrNoSpace satisfies IsDiskFull, for a write that is refused before the file system sees it.
+const ErrNoSpace = unix.ENOSPC
+
 // IsDiskFull reports whether err means that the disk is full or the user's quota is exhausted.
 func IsDiskFull(err error) bool {
 	return errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT)
