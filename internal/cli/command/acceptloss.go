@@ -47,6 +47,11 @@ Compacted partitions
   A corrupt block or a missing file of the compacted part becomes a gap, and the log start offset
   stays. A key whose newest record or tombstone is lost is then missing, or has an older value.
 
+Idempotency keys
+  The keys of lost records are removed, so that their resends are stored. A corrupt key run is
+  written again from the log. The command prints the offsets of any records whose keys are lost
+  although they are not: a resend of those is stored a second time.
+
 Write-ahead log
   A node whose write-ahead log is corrupt does not start. If it is the only node, --wal restores
   the valid frames and discards the others. Every partition may then lose its newest records, and

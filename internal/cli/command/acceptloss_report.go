@@ -32,7 +32,7 @@ type affectedGroup struct {
 func newAcceptedLoss(plan node.DiscardPlan) acceptedLoss {
 	p := plan.Partition
 	a := acceptedLoss{Topic: p.Topic, Partition: p.Partition, Lost: newLossReport(p.Loss), Groups: []affectedGroup{}, GroupsComplete: plan.GroupsComplete}
-	a.compacted = p.Prefix.Generation > 0 && len(a.Lost.Gaps)+len(a.Lost.Ranges) > 0
+	a.compacted = p.Prefix.CleanPoint > 0 && len(a.Lost.Gaps)+len(a.Lost.Ranges) > 0
 	for _, g := range plan.Groups {
 		affected := affectedGroup{Group: g.Name, Committed: int64(g.Committed), NewOffset: int64(g.Resume), Clamped: g.Clamped}
 		if !g.Clamped {
@@ -71,6 +71,9 @@ func (a acceptedLoss) preview() string {
 func (a acceptedLoss) String() string {
 	var b, commands strings.Builder
 	_ = escape.Linef(&b, "%s/%d is repaired; lost: %v", a.Topic, a.Partition, a.Lost)
+	if len(a.Lost.Keys) > 0 {
+		_ = escape.Linef(&b, "forgotten: %s", describeForgottenKeys(a.Lost.Keys))
+	}
 	for _, g := range a.Groups {
 		if g.Clamped {
 			_ = escape.Linef(&b, "group %s: committed offset moved from %d to %d", shellQuote(g.Group), g.Committed, g.NewOffset)

@@ -30,6 +30,7 @@ type walPartitionLoss struct {
 	End       int64           `json:"new_end_offset"`
 	CutBytes  int64           `json:"cut_bytes"`
 	Groups    []affectedGroup `json:"groups"`
+	Keys      []lostGap       `json:"forgotten_keys,omitempty"`
 }
 
 func acceptWALLoss(env cli.Env, dir, confirm string, asJSON bool) error {
@@ -70,7 +71,9 @@ func newAcceptedWALLoss(plan node.WALDiscardPlan) acceptedWALLoss {
 	}
 	for _, p := range plan.Partitions {
 		loss := newAcceptedLoss(p)
-		a.Partitions = append(a.Partitions, walPartitionLoss{loss.Topic, loss.Partition, loss.Lost.Begin, loss.Lost.End, p.Partition.TornBytes, loss.Groups})
+		a.Partitions = append(a.Partitions, walPartitionLoss{
+			loss.Topic, loss.Partition, loss.Lost.Begin, loss.Lost.End, p.Partition.TornBytes, loss.Groups, loss.Lost.Keys,
+		})
 	}
 	for _, p := range plan.Corrupt {
 		a.Corrupt = append(a.Corrupt, fmt.Sprintf("%s/%d", p.Topic, p.Partition))
@@ -85,6 +88,9 @@ func (a acceptedWALLoss) preview() string {
 	_ = escape.Linef(&b, "valid frames restore %s; every partition may lose acknowledged records after those it keeps", cli.FormatCount(a.ReplayedBytes, "byte"))
 	for _, p := range a.Partitions {
 		_ = escape.Linef(&b, "%s/%d would keep: %s", p.Topic, p.Partition, describeOffsets(p.Begin, p.End))
+		if len(p.Keys) > 0 {
+			_ = escape.Linef(&b, "    it would forget %s", describeForgottenKeys(p.Keys))
+		}
 		if p.CutBytes > 0 {
 			_ = escape.Linef(&b, "    %s after a gap would move to a quarantine file", cli.FormatCount(p.CutBytes, "byte"))
 		}

@@ -17,6 +17,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cli"
 	"github.com/oncemq/oncemq/internal/cli/escape"
 	"github.com/oncemq/oncemq/internal/cluster/node"
+	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
@@ -123,24 +124,27 @@ type walReport struct {
 }
 
 type partitionReport struct {
-	Topic      string        `json:"topic"`
-	Partition  int32         `json:"partition"`
-	Directory  string        `json:"directory"`
-	Sound      bool          `json:"sound"`
-	Opens      bool          `json:"opens"`
-	WhyNot     string        `json:"why_not,omitempty"`
-	Begin      int64         `json:"begin_offset"`
-	End        int64         `json:"end_offset"`
-	Segments   int           `json:"segments"`
-	Bytes      int64         `json:"bytes"`
-	Compacted  *prefixReport `json:"compacted,omitempty"`
-	Corruption []corruption  `json:"damage"`
-	Lost       *lossReport   `json:"would_be_lost"`
+	Topic      string         `json:"topic"`
+	Partition  int32          `json:"partition"`
+	Directory  string         `json:"directory"`
+	Sound      bool           `json:"sound"`
+	Opens      bool           `json:"opens"`
+	WhyNot     string         `json:"why_not,omitempty"`
+	Begin      int64          `json:"begin_offset"`
+	End        int64          `json:"end_offset"`
+	Segments   int            `json:"segments"`
+	Bytes      int64          `json:"bytes"`
+	Compacted  *prefixReport  `json:"compacted,omitempty"`
+	Keys       *keyRunsReport `json:"key_runs,omitempty"`
+	Corruption []corruption   `json:"damage"`
+	Lost       *lossReport    `json:"would_be_lost"`
 	// set if it is corrupt and accept-loss does not apply
 	Advice     string   `json:"advice,omitempty"`
 	TornBytes  int64    `json:"torn_bytes"`
 	Unfinished []string `json:"unfinished"`
 	Notes      []string `json:"notes"`
+
+	onlyRunsCorrupt bool
 }
 
 // prefixReport describes the compacted prefix of a partition.
@@ -151,6 +155,25 @@ type prefixReport struct {
 	Bytes      int64  `json:"bytes"`
 	Records    int64  `json:"records"`
 	Digest     string `json:"digest,omitempty"` // of the records; absent if any is corrupt
+}
+
+// keyRunsReport describes the files with the idempotency keys of a partition.
+type keyRunsReport struct {
+	End   int64 `json:"end_offset"` // later keys are in the log
+	Files int   `json:"files"`
+	Bytes int64 `json:"bytes"`
+	Keys  int64 `json:"keys"` // expired ones too, until a merge drops them
+}
+
+func newKeyRunsReport(found prefix.Inspection) *keyRunsReport {
+	if len(found.Runs) == 0 {
+		return nil
+	}
+	r := &keyRunsReport{End: int64(found.KeysEnd), Files: len(found.Runs)}
+	for _, f := range found.Runs {
+		r.Bytes, r.Keys = r.Bytes+f.Bytes, r.Keys+f.Records
+	}
+	return r
 }
 
 type corruption struct {
@@ -167,6 +190,8 @@ type lossReport struct {
 	Gaps    []lostGap   `json:"gaps,omitempty"`
 	Begin   int64       `json:"new_begin_offset"`
 	End     int64       `json:"new_end_offset"`
+	// Keys are the offsets of records that are not lost, but whose idempotency keys are.
+	Keys []lostGap `json:"forgotten_keys,omitempty"`
 }
 
 type lostRange struct {
@@ -175,7 +200,7 @@ type lostRange struct {
 	ToEnd   bool  `json:"to_end"` // unreadable entries at the end may hold more than Records
 }
 
-// lostGap is a range of a compacted partition, in which not every offset had a record.
+// lostGap is a range in which not every offset had a record, or a key.
 type lostGap struct {
 	From int64 `json:"first_offset"`
 	To   int64 `json:"last_offset"`
@@ -189,6 +214,9 @@ func newLossReport(loss raftlog.Loss) lossReport {
 	}
 	for _, g := range loss.Gaps {
 		l.Gaps = append(l.Gaps, lostGap{From: int64(g.First), To: int64(g.Next) - 1})
+	}
+	for _, k := range loss.Keys {
+		l.Keys = append(l.Keys, lostGap{From: int64(k.First), To: int64(k.Next) - 1})
 	}
 	if loss.Truncates {
 		l.Ranges = append(l.Ranges, lostRange{From: int64(loss.Tail.First), Records: loss.Tail.Len(), ToEnd: true})
@@ -212,6 +240,15 @@ func (l lossReport) String() string {
 		}
 	}
 	return cmp.Or(strings.Join(ranges, " and "), "no records")
+}
+
+// describeForgottenKeys names the keys of some ranges, and what their loss means.
+func describeForgottenKeys(keys []lostGap) string {
+	var ranges []string
+	for _, k := range keys {
+		ranges = append(ranges, fmt.Sprintf("%d to %d", k.From, k.To))
+	}
+	return "the idempotency keys of offsets " + strings.Join(ranges, " and ") + "; a resend of those records is stored again"
 }
 
 // kept describes the offsets that are left.
@@ -263,7 +300,9 @@ func newPartitionReport(g node.GroupInspection, multiNode bool) partitionReport 
 		Begin: int64(g.LogStart), End: int64(g.Next), Segments: g.Segments, Bytes: g.Bytes, Corruption: []corruption{}, TornBytes: g.TornBytes,
 		Unfinished: append([]string{}, g.Unfinished...), Notes: append([]string{}, g.Warnings...),
 	}
-	if c := g.Prefix; c.Generation > 0 {
+	p.Keys = newKeyRunsReport(g.Prefix)
+	p.onlyRunsCorrupt = len(g.Findings) == len(g.Prefix.CorruptRuns)
+	if c := g.Prefix; c.CleanPoint > 0 {
 		p.Compacted = &prefixReport{
 			CleanPoint: int64(c.CleanPoint), Floor: int64(c.Floor), Files: c.Files, Bytes: c.Bytes, Records: c.Records,
 			Digest: hex.EncodeToString(g.PrefixDigest),
@@ -288,7 +327,8 @@ func advice(replicas int, multiNode bool) string {
 	case replicas > 2:
 		return "leave it unchanged and start the node: it repairs the replica from the others, which keep serving while they form a majority"
 	case replicas == 2:
-		return "leave it unchanged and start the node: it patches the replica from the other one, unless the end of the log or a compacted file is corrupt"
+		return "leave it unchanged and start the node: it patches the replica from the other one, unless the end of the log, a compacted file " +
+			"or a key run is corrupt"
 	case multiNode:
 		return "the partition cannot recover without the corrupt data: delete the topic, or restore all nodes together"
 	}
@@ -327,6 +367,8 @@ func (p partitionReport) text(soundWAL bool) string {
 		state = "CORRUPT, cannot be opened"
 	case !p.Opens:
 		state = "CORRUPT, cannot be opened: " + p.WhyNot
+	case !p.Sound && p.onlyRunsCorrupt:
+		state = "CORRUPT, all records can be read, but writes fail once a corrupt key run is needed"
 	case !p.Sound:
 		state = "CORRUPT, can be opened, but the corrupt records cannot be read"
 	}
@@ -337,6 +379,10 @@ func (p partitionReport) text(soundWAL bool) string {
 		_ = escape.Linef(&b, "    compacted below offset %d: %s, %s in %s", c.CleanPoint,
 			cli.FormatCount(c.Records, "record"), cli.FormatCount(c.Bytes, "byte"), cli.FormatCount(int64(c.Files), "file"))
 	}
+	if k := p.Keys; k != nil {
+		_ = escape.Linef(&b, "    key runs below offset %d: %s, %s in %s", k.End,
+			cli.FormatCount(k.Keys, "idempotency key"), cli.FormatCount(k.Bytes, "byte"), cli.FormatCount(int64(k.Files), "file"))
+	}
 	for _, d := range p.Corruption {
 		_ = escape.Linef(&b, "    corruption: %s, byte %d: %s", d.File, d.Byte, d.Detail)
 	}
@@ -344,6 +390,11 @@ func (p partitionReport) text(soundWAL bool) string {
 	case p.Lost != nil:
 		_ = escape.Linef(&b, "    accept-loss would lose: %v", p.Lost)
 		_ = escape.Linef(&b, "    accept-loss would keep: %s", p.Lost.kept())
+		if len(p.Lost.Keys) > 0 {
+			_ = escape.Linef(&b, "    accept-loss would forget: %s", describeForgottenKeys(p.Lost.Keys))
+		} else if p.onlyRunsCorrupt && len(p.Corruption) > 0 {
+			b.WriteString("    accept-loss would forget: no idempotency keys, since the log still has them\n")
+		}
 	case !p.Sound:
 		_ = escape.Linef(&b, "    %s", p.Advice)
 	}

@@ -3,6 +3,7 @@ package command
 import (
 	"io/fs"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
@@ -21,8 +22,11 @@ type progressFS struct {
 	read   int64            // sum of readTo
 }
 
-// isLog reports whether name is a segment or a compacted file, the only kinds that can be large.
-func isLog(name string) bool { return filepath.Ext(name) == ".log" || filepath.Ext(name) == ".prefix" }
+// isLog reports whether name is a segment, a compacted file or a key run, the only kinds that can be
+// large.
+func isLog(name string) bool {
+	return slices.Contains([]string{".log", ".prefix", ".keys"}, filepath.Ext(name))
+}
 
 func newProgressFS(inner vfs.FS, dir string) *progressFS {
 	l := &progressFS{FS: inner, readTo: make(map[string]int64)}

@@ -136,7 +136,7 @@ func TestCheckDataReportsCorruptionWithoutWriting(t *testing.T) {
 		t.Fatal(err)
 	}
 	if len(c.Partitions) != 2 || c.Sound || c.Partitions[0].Sound || !c.Partitions[1].Sound ||
-		!reflect.DeepEqual(c.Partitions[0].Lost, &lossReport{2, 2, []lostRange{{2, 2, true}}, nil, 0, 2}) || c.Partitions[0].Corruption[0].File != file {
+		!reflect.DeepEqual(c.Partitions[0].Lost, &lossReport{2, 2, []lostRange{{2, 2, true}}, nil, 0, 2, nil}) || c.Partitions[0].Corruption[0].File != file {
 		t.Errorf("output = %s", out.String())
 	}
 	if fingerprint(t, dir) != before {

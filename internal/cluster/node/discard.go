@@ -11,6 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -104,7 +105,7 @@ func (n *Node) clampOffsets(plan DiscardPlan) error {
 func (n *Node) discardEntries(topic *metadata.Topic, partition int32) error {
 	empty := dedupe.New(topic.Rules, 0)
 	empty.RaiseAllWatermarks()
-	return raftlog.DiscardCorrupt(n.offlineConfig(topic, partition), empty.AppendTo(nil))
+	return raftlog.DiscardCorrupt(n.offlineConfig(topic, partition), empty.AppendTo(nil), keyrules.AppendFrameRows)
 }
 
 // lockAndReadMetadata locks the directory and returns its metadata without changing anything else.

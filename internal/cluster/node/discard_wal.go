@@ -115,9 +115,10 @@ func (n *Node) planWALDiscard(view *metadata.View, plan *WALDiscardPlan) error {
 }
 
 // losesNoStoredRecord reports whether the partition needs a repair that keeps all its entries. It
-// does if a lost frame had the entry that moved the log start past segments that are now removed.
+// does if a lost frame had the entry that moved the log start past segments that are now removed, and if
+// a key run is corrupt: that could not be cut at the end of the log.
 func (p GroupInspection) losesNoStoredRecord() bool {
-	return p.Salvageable && len(p.Findings) == 0 && !p.Loss.Truncates && len(p.Loss.Gaps) == 0
+	return p.Salvageable && len(p.Findings) == len(p.Prefix.CorruptRuns) && !p.Loss.Truncates && len(p.Loss.Gaps) == 0
 }
 
 // markPossibleLoss executes the plans of DiscardWAL. It may be repeated.

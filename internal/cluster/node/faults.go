@@ -213,7 +213,9 @@ func (s suspect) logChange(before, now leaders.Fault) {
 		s.logger.Warn("replica has a corrupt segment and leads only if no other can",
 			"file", corrupt[0].File, "position", corrupt[0].Position, "segments", len(corrupt))
 	}
-	if corrupt := s.prefix.Corruption(); corrupt != nil {
+	if corrupt := s.prefix.Corruption(); isCorruptRun(corrupt) {
+		s.logger.Warn("replica has a corrupt key run and leads only if no other can", "file", corrupt.File, "position", corrupt.Position)
+	} else if corrupt != nil {
 		s.logger.Warn("replica has a corrupt prefix file and leads only if no other can", "file", corrupt.File, "position", corrupt.Position)
 	}
 }

@@ -50,8 +50,11 @@ func (n *Node) openForced(j job, cfg raftlog.Config, logger *slog.Logger) (*raft
 	if !due {
 		return log, nil
 	}
-	next := log.Segments().NextOffset()
-	if err := log.Close(); err != nil {
+	next, hasRuns := log.Segments().NextOffset(), len(log.Prefix().Manifest().Runs) > 0
+	if err = log.Close(); err == nil && hasRuns {
+		err = repairKeysBeforeForcing(cfg, logger)
+	}
+	if err != nil {
 		return nil, err
 	}
 	if err := raftlog.ForceSoleVoter(cfg, forced.Term); err != nil {

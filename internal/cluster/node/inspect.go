@@ -61,8 +61,8 @@ type GroupInspection struct {
 	Segments, Snapshots int
 	Bytes               int64 // total size of the segments
 	TornBytes           int64 // size of a torn tail that a start would truncate
-	// Prefix describes the compacted prefix, whose corruption is in Findings too. PrefixDigest is the
-	// digest of its records, or nil if there is no prefix or it is corrupt.
+	// Prefix describes the compacted prefix and the key runs, whose corruption is in Findings too.
+	// PrefixDigest is the digest of the prefix's records, or nil if there is no prefix or it is corrupt.
 	Prefix       prefix.Inspection
 	PrefixDigest []byte
 	// Unfinished lists the operations that a crash interrupted and the next start completes:
@@ -233,6 +233,7 @@ func (n *Node) inspectGroup(cfg raftlog.Config) GroupInspection {
 	result.Opens, result.OpenError = found.Err == nil, errorText(found.Err)
 	result.Findings, result.TornBytes = found.Log.Findings, found.Log.TornBytes
 	result.Salvageable, result.Loss, result.LogStart = found.Salvageable, found.Loss, found.LogStart
+	result.Loss.Keys = unexpiredKeys(found.Loss.Keys, found.KeyState)
 	result.Segments, result.Snapshots = len(found.Log.Segments), len(found.Snapshots)
 	result.Next = max(found.LogStart, found.Log.NextOffset)
 	result.addPrefix(cfg, found.Prefix)
@@ -265,11 +266,11 @@ func (g *GroupInspection) addPrefix(cfg raftlog.Config, found prefix.Inspection)
 		findings = append(findings, seglog.Finding{File: f.File, Position: f.Position, Detail: f.Detail})
 	}
 	g.Findings = append(findings, g.Findings...)
-	if found.ManifestLost {
+	if found.ManifestLost && found.CleanPoint > 0 {
 		g.Warnings = append(g.Warnings, "the manifest of the compacted prefix is lost: "+
 			"its files are proved by their SHA-256, but a missing one cannot be told from compacted offsets")
 	}
-	if found.Generation == 0 || len(findings) > 0 {
+	if found.CleanPoint == 0 || len(findings) > 0 {
 		return
 	}
 	if digest, err := raftlog.DigestPrefix(cfg); err == nil {

@@ -224,7 +224,7 @@ func (n *Node) openGroup(cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log,
 		}
 		return log, err
 	}
-	log, report, err := raftlog.OpenGroup(cfg)
+	log, report, err := n.openVerified(cfg)
 	if errors.Is(err, fs.ErrNotExist) {
 		err = fmt.Errorf("%w: replica is in the state file but its files are missing: %w", ErrCorrupt, err)
 	}

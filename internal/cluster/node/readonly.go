@@ -1,6 +1,8 @@
 package node
 
 import (
+	"fmt"
+
 	"github.com/oncemq/oncemq/internal/cluster/leaders"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/replication/partition"
@@ -30,6 +32,11 @@ func (n *Node) serveReadOnly(s *storedLog) {
 	}
 	_ = n.whileInSlot(s, p, func(j job) error {
 		status := p.Status()
+		if isCorruptRun(s.openErr) {
+			status.Offline = fmt.Errorf("%w: %w", partition.ErrKeysCorrupt, s.openErr)
+			s.logger.Error("key run of the only replica is corrupt; to write again, stop the broker and run the command",
+				"command", fmt.Sprintf("oncemq accept-loss %s %s/%d", n.cfg.Dir, topic.Name, id.Partition), "error", s.openErr)
+		}
 		term, report := max(status.Term, 1), n.newHost(id.Group, s.logger, nil).ReportCorruption
 		j.topic.slot(j.partition).replica.Store(partition.OpenReadOnly(id.Replica, term, status.Offline, log, report))
 		n.leaders.ApplyLocal(id.Group, leaders.Row{Leader: id.Replica, Term: term, Ready: true, InSync: []seglog.ReplicaID{id.Replica}})

@@ -75,8 +75,8 @@ func parseScrubPosition(b [scrubPositionBytes]byte) scrubPosition {
 	return p
 }
 
-// scrubber reads all segments, snapshots and prefix files in the background, so that corruption is
-// repaired while the other copies are intact.
+// scrubber reads all segments, snapshots, prefix files and key runs in the background, so that
+// corruption is repaired while the other copies are intact.
 type scrubber struct {
 	node  *Node
 	at    scrubPosition

@@ -13,9 +13,11 @@ import (
 
 // scrubPrefixBase plus an offset is the scrubPosition.first of a pass that has finished a Raft group's
 // segments, and continues with the prefix files that end above that offset.
-const scrubPrefixBase = seglog.Index(1 << 63)
+// scrubRunsBase is the same for the key runs, which come last.
+const scrubPrefixBase, scrubRunsBase = seglog.Index(1 << 63), seglog.Index(3 << 62)
 
-// scrubPrefix verifies a log's manifest and prefix files, and hands a corrupt replica to the repairer.
+// scrubPrefix verifies a log's manifest, prefix files and key runs, and hands a corrupt replica to the
+// repairer.
 func (s *scrubber) scrubPrefix(stored *storedLog) {
 	n, store := s.node, stored.log.Prefix()
 	found, err := store.ScrubManifest()
@@ -24,10 +26,13 @@ func (s *scrubber) scrubPrefix(stored *storedLog) {
 	}
 	s.report(stored, found, err)
 	if found != nil && err == nil {
-		stored.logger.Warn("rewrote corrupt manifest of the compacted prefix; check this disk")
+		stored.logger.Warn("rewrote corrupt manifest; check this disk")
 	}
-	for _, f := range store.Manifest().Files {
+	for _, f := range store.Manifest().AllFiles() {
 		done := scrubPrefixBase + seglog.Index(f.Next)
+		if f.IsKeyRun() {
+			done = scrubRunsBase + seglog.Index(f.Next)
+		}
 		if done <= s.at.first {
 			continue
 		}
@@ -44,22 +49,22 @@ func (s *scrubber) scrubPrefix(stored *storedLog) {
 	}
 }
 
-// prefixCorrupt reports whether the open log of a Raft group has a corrupt prefix file.
+// prefixCorrupt reports whether the open log of a Raft group has a corrupt prefix file or key run.
 func (n *Node) prefixCorrupt(g seglog.GroupID) bool {
 	s := n.repair.logs.get(g)
 	return s != nil && s.log != nil && s.log.Prefix().Corruption() != nil
 }
 
-// recheckPrefix reads the prefix file again in which corruption was found, since the error may have
+// recheckPrefix reads the file again in which corruption was found, since the error may have
 // been transient. That is all that a patch can do, because the files differ between replicas.
 func recheckPrefix(ctx context.Context, store *prefix.Store) error {
 	corruption := store.Corruption()
-	for _, f := range store.Manifest().Files {
+	for _, f := range store.Manifest().AllFiles() {
 		if corruption == nil || filepath.Base(corruption.File) != f.Name() {
 			continue
 		}
 		if err := store.VerifyFile(f, func(int) error { return ctx.Err() }); err != nil {
-			return fmt.Errorf("a compacted prefix is repaired only by a rebuild: %w", err)
+			return fmt.Errorf("a prefix file or key run is repaired only by a rebuild: %w", err)
 		}
 	}
 	return nil

@@ -10,6 +10,9 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
+// ErrKeysCorrupt is wrapped by the error of a read-only replica whose key runs are corrupt.
+var ErrKeysCorrupt = errors.New("the partition's idempotency keys are corrupt, so it is read-only until an operator runs `oncemq accept-loss`")
+
 // readOnlyLog serves the reads of a Replica from OpenReadOnly.
 type readOnlyLog struct {
 	*raftlog.ReadOnlyLog

@@ -134,6 +134,7 @@ var errorCodes = []struct {
 	{partition.ErrTimestamp, InvalidTimestamp},
 	{partition.ErrKeyless, InvalidRecord},
 	{partition.ErrInvalid, InvalidRecord},
+	{partition.ErrKeysCorrupt, StorageError},
 	{raftgroup.ErrOffline, StorageError},
 	{partition.ErrCorrupt, StorageError},
 	{partition.ErrDiskFull, StorageError},

@@ -25,8 +25,6 @@ type output struct {
 	synced int64
 	step   int64 // bytes between syncs
 	hash   hash.Hash
-	// uncached, if set, takes all further writes.
-	uncached *uncachedWriter
 }
 
 // nextTemporary returns a path that this Store has not used yet. The caller holds changeMu.
@@ -62,13 +60,7 @@ func (o *output) write(parts ...[]byte) error {
 	if o.file == nil {
 		return fs.ErrClosed
 	}
-	var err error
-	if o.uncached != nil {
-		err = o.uncached.write(parts)
-	} else {
-		err = o.file.WriteVAt(parts, o.size)
-	}
-	if err != nil {
+	if err := o.file.WriteVAt(parts, o.size); err != nil {
 		return err
 	}
 	for _, p := range parts {
@@ -94,11 +86,6 @@ func (o *output) sync() error {
 func (o *output) syncAndClose() error {
 	if o.file == nil {
 		return fs.ErrClosed
-	}
-	if o.uncached != nil {
-		if err := o.uncached.flush(); err != nil {
-			return err
-		}
 	}
 	err := errors.Join(o.sync(), o.file.Close())
 	o.file = nil

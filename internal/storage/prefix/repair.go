@@ -20,16 +20,16 @@ const (
 // Repair durably replaces the manifest with one that lists only intact batches, so that the gaps of
 // Inspect look like those of compaction. It raises the start and the clean point to at least the
 // given offsets, and extends the last batch as Store.Cut does. Each corrupt file is first copied to a
-// quarantine file. The Salvage must not be used afterward. After an error or a crash the prefix is
-// either repaired or as it was.
-func (s *Salvage) Repair(start, cleanPoint batch.Offset) error {
-	if err := s.repair(start, cleanPoint); err != nil {
+// quarantine file. The same manifest has the key runs of rekey, or the intact ones if that is nil. The
+// Salvage must not be used afterward. After an error or a crash all is either repaired or as it was.
+func (s *Salvage) Repair(start, cleanPoint batch.Offset, rekey Rekey) error {
+	if err := s.repair(start, cleanPoint, rekey); err != nil {
 		return fmt.Errorf("repair compacted prefix: %w", err)
 	}
 	return nil
 }
 
-func (s *Salvage) repair(start, cleanPoint batch.Offset) error {
+func (s *Salvage) repair(start, cleanPoint batch.Offset, rekey Rekey) error {
 	store := New(s.cfg)
 	store.written = s.manifest.Generation
 	// The pass is never closed: it may write a file that equals one which is here already, and must
@@ -58,12 +58,19 @@ func (s *Salvage) repair(start, cleanPoint batch.Offset) error {
 			return err
 		}
 	}
-	m, err := pass.extend(m.trimmed(start))
+	err := s.repairRuns(store, &m, rekey)
+	if err == nil && m.Compacted() {
+		m, err = pass.extend(m.trimmed(start))
+	}
 	if err != nil {
 		return err
 	}
-	return store.change(func() error {
-		if err := store.syncDir(); err != nil { // quarantine files, and names found without a manifest
+	return commitRepair(pass, m)
+}
+
+func commitRepair(pass *Pass, m Manifest) error {
+	return pass.store.change(func() error {
+		if err := pass.store.syncDir(); err != nil { // quarantine files, and names found without a manifest
 			return err
 		}
 		return pass.commit(m, nil)

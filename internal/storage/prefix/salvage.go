@@ -25,6 +25,8 @@ type Salvage struct {
 
 	mu    iolock.Mutex
 	files []survey
+	// badRuns has the corruption of the key runs that have any. It is nil until they are verified.
+	badRuns map[File]*seglog.CorruptionError
 }
 
 // OpenSalvage reads the manifest. If that is corrupt, missing or stale, it reads all prefix files and
@@ -128,8 +130,8 @@ func (s *Salvage) surveyed(i int) (survey, error) {
 	return s.files[i], nil
 }
 
-// Inspection is the result of Salvage.Inspect. The zero value is that of a partition that was never
-// compacted.
+// Inspection is the result of Salvage.Inspect. The zero value is that of a partition without a
+// manifest.
 type Inspection struct {
 	// Generation is that of the manifest, and not 0 if the manifest is lost.
 	Generation               Generation
@@ -147,6 +149,11 @@ type Inspection struct {
 	// Findings lists all corruption, and Gaps the offsets from Start on that it affects, in order.
 	Findings []*seglog.CorruptionError
 	Gaps     []Gap
+
+	// KeysEnd and Runs are those of the manifest. The runs of a lost manifest are not used, since
+	// nothing shows whether they have keys that were given up since. CorruptRuns each have a finding.
+	KeysEnd           batch.Offset
+	Runs, CorruptRuns []File
 }
 
 // Inspect reads all files and verifies their SHA-256. Its errors are those of the file system.
@@ -181,6 +188,9 @@ func (s *Salvage) Inspect() (Inspection, error) {
 	}
 	if m.Generation == 0 {
 		return found, nil
+	}
+	if err := s.inspectRuns(&found); err != nil {
+		return found, err
 	}
 	if _, found.OpenErr = Open(s.cfg, nil); found.OpenErr != nil && !isCorruption(found.OpenErr) {
 		return found, found.OpenErr

@@ -110,7 +110,7 @@ func TestSalvageReportsGapsAndReadsAroundThem(t *testing.T) {
 func finishRepair(t *testing.T, d corruptionCase, disk *memfs.FS) {
 	t.Helper()
 	if s, found := inspect(t, configOn(t, disk, disk)); len(found.Findings) > 0 {
-		check(t, s.Repair(0, 0))
+		check(t, s.Repair(0, 0, nil))
 	}
 	s := openOn(t, disk)
 	check(t, s.Verify(nil))
@@ -138,7 +138,7 @@ func TestRepairSurvivesACrashOrAnErrorAtEachOperation(t *testing.T) {
 				}
 				return err
 			})))
-			if err := s.Repair(0, 0); err == nil {
+			if err := s.Repair(0, 0, nil); err == nil {
 				if _, found := inspect(t, configOn(t, disk, disk.CrashClone(0, nil))); len(found.Findings) > 0 {
 					t.Fatalf("%s: findings after the repair: %v", d.name, found.Findings)
 				}
@@ -156,7 +156,7 @@ func TestUnreadableBlockIsAGap(t *testing.T) {
 	if want := []Gap{{190, 200}}; !slices.Equal(found.Gaps, want) {
 		t.Fatalf("gaps = %v, want %v", found.Gaps, want)
 	}
-	check(t, s.Repair(15, 250))
+	check(t, s.Repair(15, 250, nil))
 	repaired := openOn(t, disk)
 	wantBases(t, repaired, 20, 30, 40, 50, 100, 110, 120)
 	if m := repaired.Manifest(); m.Start != 15 || m.CleanPoint != 250 || m.Files[1].Next != 250 {
@@ -206,7 +206,7 @@ func FuzzFile(f *testing.F) {
 		if _, ok := describeBlock(data); !ok && len(data) > 0 {
 			t.Fatalf("read returned malformed batches: %x", data)
 		}
-		if s.Repair(0, 0) != nil { // a batch's own CRC is wrong
+		if s.Repair(0, 0, nil) != nil { // a batch's own CRC is wrong
 			return
 		}
 		store := openOn(t, disk)

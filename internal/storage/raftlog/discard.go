@@ -16,7 +16,8 @@ const badSuffix = ".bad"
 // DiscardCorrupt removes the corruption from the log of a partition with one replica, at the cost
 // of Inspection.Loss. The Raft group must not be open. Removed entries are kept in .cut files and
 // unusable snapshots and corrupt prefix files in .bad files. The log start offset is preserved or
-// raised. Every intact batch of a compacted prefix stays.
+// raised. Every intact batch of a compacted prefix stays. The idempotency keys of the lost records are
+// removed, and those of a corrupt key run are read from the log again with rows; see Loss.Keys.
 //
 // If the end of the log is removed, an entry of KindRaiseWatermarks follows what is left, because
 // an unknown producer may have written the lost batches. empty is the body of a snapshot without
@@ -24,14 +25,14 @@ const badSuffix = ".bad"
 // entries.
 //
 // After a crash or an error, either OpenGroup finishes the work or the call must be repeated.
-func DiscardCorrupt(cfg Config, empty []byte) error {
-	if err := discardCorrupt(cfg, empty); err != nil {
+func DiscardCorrupt(cfg Config, empty []byte, rows KeyRows) error {
+	if err := discardCorrupt(cfg, empty, rows); err != nil {
 		return fmt.Errorf("discard the corrupt part of group %d: %w", cfg.Identity.Group, asFull(err))
 	}
 	return nil
 }
 
-func discardCorrupt(cfg Config, empty []byte) error {
+func discardCorrupt(cfg Config, empty []byte, rows KeyRows) error {
 	i := Inspect(cfg)
 	switch {
 	case i.Err == nil && !i.Salvageable:
@@ -39,7 +40,7 @@ func discardCorrupt(cfg Config, empty []byte) error {
 	case !i.Salvageable:
 		return i.Err
 	}
-	if err := i.execute(cfg, empty); err != nil {
+	if err := i.execute(cfg, empty, rows); err != nil {
 		return err
 	}
 	return Inspect(cfg).Err
@@ -47,9 +48,9 @@ func discardCorrupt(cfg Config, empty []byte) error {
 
 // execute runs the plan. The log start is made durable, in the snapshots and the intent, before any
 // file that records it is quarantined.
-func (i *Inspection) execute(cfg Config, empty []byte) error {
+func (i *Inspection) execute(cfg Config, empty []byte, rows KeyRows) error {
 	s := i.plan
-	if err := i.repairPrefix(); err != nil || s.onlyPrefix {
+	if err := i.repairPrefix(cfg, rows); err != nil || s.onlyPrefix {
 		return err
 	}
 	if err := quarantineSnapshots(cfg, i.unusableSnapshot); err != nil {

@@ -20,12 +20,14 @@ type discardPlan struct {
 	trimsHead bool
 	// from is the first entry to remove, or 0 if the end of the log stays as it is.
 	from seglog.Index
-	// onlyPrefix reports that the segments and snapshots stay as they are. No other field is set.
+	// onlyPrefix reports that the segments and snapshots stay as they are. Only keys is set too.
 	onlyPrefix bool
+	keys       keyPlan
 }
 
-// planPrefixRepair is makePlan for a group whose only corruption is in its compacted prefix.
-func (i *Inspection) planPrefixRepair(cfg Config) {
+// planPrefixRepair is makePlan for a group whose only corruption is in its compacted prefix or its key
+// runs.
+func (i *Inspection) planPrefixRepair(cfg Config, newest Snapshot) {
 	if i.PendingIntent != "" || i.Log.NextOffset < i.Prefix.CleanPoint { // the log must change too
 		i.makePlan(cfg)
 		return
@@ -35,7 +37,8 @@ func (i *Inspection) planPrefixRepair(cfg Config) {
 	}
 	end := i.Log.NextOffset
 	i.Loss = Loss{Head: i.headBefore(0), Tail: OffsetRange{end, end}, Gaps: i.gapsBefore(0)}
-	i.Salvageable, i.plan.onlyPrefix = true, true
+	i.plan.keys = i.planKeys(i.runOf(newest), newest, i.Loss.Gaps, nil)
+	i.Salvageable, i.plan.onlyPrefix, i.Loss.Keys = true, true, i.plan.keys.forgotten
 }
 
 // makePlan decides whether DiscardCorrupt can repair the group, and what is lost.
@@ -61,7 +64,12 @@ func (i *Inspection) makePlan(cfg Config) {
 	} else if i.Loss.Truncates || i.mustReplaceEnd() {
 		s.from = s.run.Next
 	}
-	i.Salvageable = true
+	if lost := append(slices.Clone(i.Loss.Gaps), i.Loss.Head); s.fresh {
+		s.keys = i.planWithoutKeys(s.run.NextOffset, lost)
+	} else {
+		s.keys = i.planKeys(s.run, s.snap, lost, nil)
+	}
+	i.Salvageable, i.Loss.Keys = true, s.keys.forgotten
 }
 
 // mayDiscard reports whether the group is a partition with one replica whose only problem is its

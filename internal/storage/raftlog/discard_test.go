@@ -77,7 +77,7 @@ func (p *closedGroup) discardAndCheck(t *testing.T, disk *memfs.FS, boot [16]byt
 	}
 	cfg := p.on(t, disk, boot)
 	if i.Err == nil && len(i.Log.Findings) == 0 {
-		if err := DiscardCorrupt(cfg, nil); err == nil || !strings.Contains(err.Error(), "not corrupt") {
+		if err := DiscardCorrupt(cfg, nil, nil); err == nil || !strings.Contains(err.Error(), "not corrupt") {
 			t.Fatalf("%s: DiscardCorrupt of an intact group = %v, want a rejection", what, err)
 		}
 		return "healthy"
@@ -86,7 +86,7 @@ func (p *closedGroup) discardAndCheck(t *testing.T, disk *memfs.FS, boot [16]byt
 		t.Fatalf("%s: not salvageable: %v", what, i.Err)
 	}
 	before := sizeOf(t, disk, cfg.Dir, ".log", ".cut")
-	must(t, DiscardCorrupt(cfg, []byte(emptyBody)))
+	must(t, DiscardCorrupt(cfg, []byte(emptyBody), nil))
 	if after := sizeOf(t, disk, cfg.Dir, ".log", ".cut"); after < before {
 		t.Fatalf("%s: log and quarantine files shrank from %d to %d bytes", what, before, after)
 	}
@@ -296,7 +296,7 @@ func TestDiscardSurvivesEveryCrash(t *testing.T) {
 			t.Helper()
 			cfg := p.on(t, disk, boot)
 			if i := Inspect(cfg); i.Salvageable {
-				must(t, DiscardCorrupt(cfg, []byte(emptyBody)))
+				must(t, DiscardCorrupt(cfg, []byte(emptyBody), nil))
 			}
 			l, _, err := OpenGroup(cfg)
 			if err != nil {
@@ -315,7 +315,7 @@ func TestDiscardSurvivesEveryCrash(t *testing.T) {
 			check(mem.KillClone(), boot1, op)
 		}
 		cfg := p.on(t, errfs.Wrap(mem, hook(crashCheck)), boot1)
-		must(t, DiscardCorrupt(cfg, []byte(emptyBody)))
+		must(t, DiscardCorrupt(cfg, []byte(emptyBody), nil))
 		p.checkDiscarded(t, cfg, loss, c.name)
 		check(mem.CrashClone(0, nil), boot2, errfs.Op{Path: "the end"})
 	}
@@ -368,7 +368,7 @@ func TestDiscardCanBeRetriedAfterEveryError(t *testing.T) {
 					return nil
 				})), boot1)
 				armed = true
-				err := DiscardCorrupt(cfg, []byte(emptyBody))
+				err := DiscardCorrupt(cfg, []byte(emptyBody), nil)
 				if !injector.Reached() {
 					must(t, err)
 					break
@@ -379,7 +379,7 @@ func TestDiscardCanBeRetriedAfterEveryError(t *testing.T) {
 				disk := mem.KillClone()
 				cfg = p.on(t, disk, boot1)
 				if Inspect(cfg).Salvageable {
-					must(t, DiscardCorrupt(cfg, []byte(emptyBody)))
+					must(t, DiscardCorrupt(cfg, []byte(emptyBody), nil))
 				}
 				l, _, err := OpenGroup(cfg)
 				if err != nil {
@@ -432,7 +432,7 @@ func TestDiscardRejectsUnsafeRepairs(t *testing.T) {
 		change(t, disk, &cfg)
 		before := fmt.Sprint(filesOf(t, disk, cfg.Dir))
 		i := Inspect(cfg)
-		if err := DiscardCorrupt(cfg, nil); i.Salvageable || i.Err == nil || err == nil {
+		if err := DiscardCorrupt(cfg, nil, nil); i.Salvageable || i.Err == nil || err == nil {
 			t.Errorf("%s: %+v, %v", name, i.Err, err)
 		}
 		if fmt.Sprint(filesOf(t, disk, cfg.Dir)) != before {

@@ -21,7 +21,8 @@ const ForcedTermJump = 1000
 //
 // The new term is 1,000 above both the replica's own and seen, the highest that the caller knows
 // of. A partition's log ends with an entry of KindRaiseWatermarks, because an unknown producer may
-// have written the lost batches. A compacted prefix that is ahead of the log is cut.
+// have written the lost batches. A compacted prefix and key runs that are ahead of the log are cut. Call
+// RepairKeys first, so that a corrupt run cannot stop that.
 //
 // It returns the errors of OpenGroup, and writes an intent that release 0.1.0 cannot read. After a
 // crash or an error the group is either unchanged, or OpenGroup finishes the work. Repeating the
@@ -61,7 +62,7 @@ func executeForce(cfg Config, term batch.Term) error {
 	}
 	l := &Log{cfg: cfg, group: group}
 	if _, err = l.load(); err == nil {
-		err = l.prefix.Cut(l.prefixCut())
+		err = l.cutToLog()
 	}
 	if err == nil {
 		err = l.appendForced(term)

@@ -22,7 +22,7 @@ type Inspection struct {
 	// Log is the result of scanning the whole log. A finding before the newest valid snapshot may
 	// not keep the group from opening; a read of that position then fails.
 	Log seglog.Inspection
-	// Prefix is the result of reading the whole compacted prefix.
+	// Prefix is the result of reading the whole compacted prefix and all key runs.
 	Prefix prefix.Inspection
 	// LogStart is the highest log start in any valid snapshot or entry, or in the prefix's manifest.
 	LogStart batch.Offset
@@ -32,7 +32,10 @@ type Inspection struct {
 	// cost of Loss.
 	Salvageable bool
 	Loss        Loss
+	// KeyState is Snapshot.Keys of the newest valid snapshot that has any.
+	KeyState []byte
 
+	hasKeys bool        // a snapshot or an entry has idempotency keys or their settings
 	plan    discardPlan // set if Salvageable
 	salvage *prefix.Salvage
 }
@@ -58,13 +61,10 @@ type Loss struct {
 	// Gaps are lost from a compacted partition, in order and in place of Head: its log start stays.
 	// Compaction had already removed an unknown number of their records.
 	Gaps []OffsetRange
+	// Keys are the offsets of other records, which stay or were deleted before, whose idempotency keys
+	// are forgotten. The keys of lost records always are.
+	Keys []OffsetRange
 }
-
-// OffsetRange is the offsets from First up to, but not including, Next.
-type OffsetRange struct{ First, Next batch.Offset }
-
-// Len returns the number of offsets.
-func (r OffsetRange) Len() int64 { return int64(r.Next - r.First) }
 
 // Kept returns the offsets that the log serves afterward.
 func (l Loss) Kept() OffsetRange { return OffsetRange{l.Head.Next, l.Tail.First} }
@@ -120,7 +120,7 @@ func Inspect(cfg Config) Inspection {
 	if i.Err = cmp.Or(i.Prefix.OpenErr, err); err != nil || len(i.Log.Findings) > 0 {
 		i.makePlan(cfg)
 	} else if len(i.Prefix.Findings) > 0 {
-		i.planPrefixRepair(cfg)
+		i.planPrefixRepair(cfg, found.newest)
 	}
 	return i
 }
@@ -136,12 +136,21 @@ func (i *Inspection) readAll(cfg Config) error {
 		if snap.Body = nil; err == nil {
 			i.LogStart = max(i.LogStart, snap.LogStart)
 		}
+		if len(snap.Keys) > 0 && err == nil {
+			i.KeyState, i.hasKeys, snap.Keys = snap.Keys, true, nil
+		}
 		i.Snapshots = append(i.Snapshots, SnapshotInspection{Index: index, Path: snapshotPath(cfg.Dir, index), Err: err, snap: snap})
 	}
 	if err := i.readPrefix(cfg); err != nil {
 		return err
 	}
-	i.Log, err = seglog.Inspect(cfg.segments(), seglog.OpenOptions{RecoveryPoint: i.State.RecoveryPoint, SameBoot: cfg.SameBoot})
+	i.Log, err = seglog.Inspect(cfg.segments(), seglog.OpenOptions{
+		RecoveryPoint: i.State.RecoveryPoint, SameBoot: cfg.SameBoot,
+		Visit: func(_ seglog.Index, e seglog.Entry, _ batch.Header) error {
+			i.hasKeys = i.hasKeys || e.Kind == seglog.KindKeys || e.Kind == seglog.KindKeySettings
+			return nil
+		},
+	})
 	i.LogStart = max(i.LogStart, i.Log.LogStart)
 	return err
 }
@@ -149,7 +158,10 @@ func (i *Inspection) readAll(cfg Config) error {
 // checkOpenable returns the error that OpenGroup would return for the segments if snap were the
 // newest valid snapshot.
 func (i *Inspection) checkOpenable(cfg Config, snap Snapshot) error {
-	found := logSummary{term: snap.Term, logStart: snap.LogStart, cleanPoint: i.Prefix.CleanPoint}
+	found := logSummary{term: snap.Term, logStart: snap.LogStart, cleanPoint: i.Prefix.CleanPoint, keysEnd: i.Prefix.KeysEnd}
+	if i.Prefix.ManifestLost { // which is an error already, and no reason to change the log
+		found.keysEnd = snap.KeysNeeded
+	}
 	log, err := inspectFrom(cfg, snap, func(e seglog.Entry) error {
 		found.term, found.logStart = e.Term, max(found.logStart, logStartOf(e))
 		return nil

@@ -63,7 +63,7 @@ func (l *Log) appendAlone(entries []seglog.Entry) error {
 	if !l.cfg.Alone && (!l.snap.Members.only(uint64(l.cfg.Identity.Replica)) || l.LastMembershipEntry() > 0) {
 		return errors.New("group has several replicas")
 	}
-	if err := l.prefix.Cut(l.prefixCut()); err != nil {
+	if err := l.cutToLog(); err != nil {
 		return err
 	}
 	term, err := l.segments.Term(l.segments.LastIndex())

@@ -5,6 +5,7 @@ import (
 	"math"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/keyindex"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 )
 
@@ -72,16 +73,26 @@ func (i *Inspection) gapsBefore(first batch.Offset) (gaps []OffsetRange) {
 	return gaps
 }
 
-// repairPrefix removes the corruption from the prefix, and extends it up to the kept run.
-func (i *Inspection) repairPrefix() error {
+// repairPrefix removes the corruption from the prefix, and extends it up to the kept run. The same
+// manifest gives up the keys of all lost records, so that no crash can hide a loss and keep its keys.
+func (i *Inspection) repairPrefix(cfg Config, rows KeyRows) error {
 	cleanPoint := i.Prefix.CleanPoint
 	if i.hasPrefix() {
 		cleanPoint = max(cleanPoint, i.plan.run.FirstOffset)
 	}
-	if len(i.Prefix.Findings) == 0 && cleanPoint == i.Prefix.CleanPoint {
+	if len(i.Prefix.Findings) == 0 && cleanPoint == i.Prefix.CleanPoint && !i.plan.keys.needed {
 		return nil
 	}
-	return i.salvage.Repair(i.LogStart, cleanPoint)
+	return i.salvage.Repair(i.LogStart, cleanPoint, i.plan.keys.rekey(cfg, rows))
+}
+
+// cutToLog removes what the prefix and the key runs have beyond the end of the log, whose offsets new
+// records will take. They are ahead of it after an install, and after the loss of a part of the WAL.
+func (l *Log) cutToLog() error {
+	if err := l.prefix.Cut(l.prefixCut()); err != nil {
+		return err
+	}
+	return keyindex.Cut(l.prefix.Keys(), l.segments.NextOffset())
 }
 
 // prefixCut returns the offset at which to cut the prefix, so that the log's next records can take the

@@ -1,0 +1,61 @@
+package node
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/keyrules"
+	"github.com/oncemq/oncemq/internal/storage/prefix"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// This file handles corrupt key runs. They differ between replicas, so none is patched.
+
+// isCorruptRun reports whether err is corruption in a key run.
+func isCorruptRun(err error) bool {
+	corruption, ok := errors.AsType[*seglog.CorruptionError](err)
+	return ok && corruption != nil && prefix.IsRunName(corruption.File)
+}
+
+// hasCorruptRun reports whether a key run of the log is known to be corrupt. s may be nil.
+func (s *storedLog) hasCorruptRun() bool {
+	return s != nil && (isCorruptRun(s.openErr) || s.log != nil && isCorruptRun(s.log.Prefix().Corruption()))
+}
+
+// openVerified is raftlog.OpenGroup, which reads no key run. If the last attempt has found one corrupt,
+// it verifies them all. The replica then stays unopened, and is rebuilt or served for reading, instead
+// of going offline again at the next lookup.
+func (n *Node) openVerified(cfg raftlog.Config) (*raftlog.Log, raftlog.Report, error) {
+	log, report, err := raftlog.OpenGroup(cfg)
+	if err != nil || !n.repair.logs.get(cfg.Identity.Group).hasCorruptRun() {
+		return log, report, err
+	}
+	for _, f := range log.Prefix().Manifest().Runs {
+		if err := log.Prefix().VerifyFile(f, func(int) error { return n.running.Err() }); err != nil {
+			return nil, report, errors.Join(fmt.Errorf("verify key runs: %w", err), log.Close())
+		}
+	}
+	return log, report, nil
+}
+
+// repairKeysBeforeForcing replaces the corrupt key runs of a replica that is to be forced. It would
+// otherwise become the only voter and go offline, with no other replica to be rebuilt from.
+func repairKeysBeforeForcing(cfg raftlog.Config, logger *slog.Logger) error {
+	forgotten, err := raftlog.RepairKeys(cfg, keyrules.AppendFrameRows, nil, nil)
+	for _, r := range forgotten {
+		logger.Warn("dropped corrupt key run; resends of its records are stored again", "first_offset", r.First, "last_offset", r.Next-1)
+	}
+	return err
+}
+
+// unexpiredKeys returns the parts of ranges that are at or above the key floor of an encoded state.
+func unexpiredKeys(ranges []raftlog.OffsetRange, encoded []byte) []raftlog.OffsetRange {
+	var floor batch.Offset
+	if state, err := keyrules.ParseState(encoded); err == nil {
+		floor = state.Floor()
+	}
+	return raftlog.Subtract(ranges, []raftlog.OffsetRange{{Next: floor}})
+}

@@ -1,0 +1,347 @@
+package raftlog
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/keyindex"
+	"github.com/oncemq/oncemq/internal/storage/prefix"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
+	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+)
+
+// The log of a keyedShape has the offsets from 3 up to 21, in segments of three, and starts at 4.
+const keyedLogStart, keyedLogEnd = 4, 21
+
+func rowAt(offset batch.Offset) keyindex.Row {
+	return keyindex.Row{Fingerprint: keyindex.Fingerprint{byte(37 * offset), byte(offset)}, Offset: offset}
+}
+
+// testKeyRows is the KeyRows of frames that hold the offset of their batch.
+func testKeyRows(dst []keyindex.Row, frame []byte, _ batch.Header) []keyindex.Row {
+	return append(dst, rowAt(batch.Offset(binary.BigEndian.Uint64(frame))))
+}
+
+// keyedShape describes a group in which every record has a key.
+type keyedShape struct {
+	// Runs of six keys reach keysEnd, and there are snapshots up to that offset.
+	keysEnd batch.Offset
+	// compacted adds prefix files for the offsets 4-7, 8-11 and 12-14.
+	compacted bool
+}
+
+func (s keyedShape) build(t *testing.T) *closedGroup {
+	t.Helper()
+	mem := newStateFS(t)
+	c := &groupScript{crashRNG: rand.New(rand.NewPCG(1, 2)), term: 1, cfg: logConfig(mem, createState(t, mem), 1)}
+	p, cfg := &closedGroup{groupScript: c}, c.cfg
+	snap := Snapshot{Cluster: cfg.Identity.Cluster, Group: 1, Index: 9, Term: 1, Members: Members{Voters: []uint64{uint64(logReplica)}}}
+	must(t, errors.Join(mem.MkdirAll(cfg.Dir), cfg.State.CreateReplica(1, logReplica, 1)))
+	log, err := seglog.Create(cfg.segments(), snap.Index+1, 1, 3)
+	must(t, err)
+	frame := func(kind seglog.Kind, offset batch.Offset) seglog.Entry {
+		return seglog.Entry{Kind: kind, Version: payloadVersion, Term: 1, Data: binary.BigEndian.AppendUint64(nil, uint64(offset))}
+	}
+	for offset := batch.Offset(3); offset < keyedLogEnd; offset++ {
+		if offset%3 == 0 && offset > 3 {
+			must(t, log.Roll())
+		}
+		if offset%3 == 0 && offset <= s.keysEnd {
+			snap.Index, snap.NextOffset, snap.LogStart = log.LastIndex(), offset, min(offset, keyedLogStart)
+			snap.Keys, snap.KeysNeeded = []byte("key state"), offset
+			must(t, WriteSnapshot(mem, cfg.Dir, snap))
+		}
+		if offset == 10 { // a frame that an election has left without its batch
+			must(t, log.Append([]seglog.Entry{frame(seglog.KindKeys, 99), frame(seglog.KindLogStart, keyedLogStart)}))
+		}
+		stored := seglog.Entry{Term: 1, Data: storedBatch(offset, 1, fmt.Sprintf("record %d.", offset))}
+		must(t, log.Append([]seglog.Entry{frame(seglog.KindKeys, offset), stored}))
+	}
+	must(t, log.Sync())
+	_, err = cfg.State.SetRecoveryPoint(1, log.End())
+	must(t, errors.Join(err, log.Close()))
+	s.addFiles(t, p)
+	must(t, cfg.State.Close())
+	p.disk = mem.CrashClone(100, c.crashRNG)
+	p.names = slices.Sorted(maps.Keys(filesOf(t, p.disk, cfg.Dir)))
+	return p
+}
+
+func (s keyedShape) addFiles(t *testing.T, p *closedGroup) {
+	store := prefix.New(p.cfg.prefix())
+	change := prefix.KeyChange{End: s.keysEnd}
+	for first := batch.Offset(0); first < s.keysEnd; first += 6 {
+		var rows []keyindex.Row
+		for offset := first; offset < first+6; offset++ {
+			rows = append(rows, rowAt(offset))
+		}
+		run, err := keyindex.WriteRun(store.Keys(), first, first+6, rows)
+		must(t, err)
+		change.Add = append(change.Add, run)
+	}
+	must(t, store.Keys().Publish(change))
+	if s.compacted {
+		p.publish(t, &Log{prefix: store}, 15, []batch.Offset{4, 7}, []batch.Offset{8, 11}, []batch.Offset{12, 14})
+	}
+}
+
+// countingKeys opens a group and returns the offsets of the keys that its replica would know: those of
+// the runs, and those that the replay of the log adds.
+func countingKeys(t *testing.T, cfg Config, what string) (offsets []batch.Offset) {
+	t.Helper()
+	l, _, err := OpenGroup(cfg)
+	if err != nil {
+		t.Fatalf("%s: %v", what, err)
+	}
+	defer l.Close()
+	runs, end := l.Prefix().Keys().Hold()
+	if end > l.segments.NextOffset() {
+		t.Fatalf("%s: the keys of new records from offset %d to %d would be skipped", what, l.segments.NextOffset(), end)
+	}
+	for _, run := range runs {
+		must(t, keyindex.ReadRun(run, func(row keyindex.Row) error {
+			offsets = append(offsets, row.Offset)
+			return nil
+		}))
+	}
+	previous := seglog.KindEmpty
+	_, err = ReadGroup(cfg, func(e seglog.Entry) error {
+		if h, _ := batch.ParseHeader(e.Data); e.Kind == seglog.KindBatch && previous == seglog.KindKeys && h.BaseOffset >= end {
+			offsets = append(offsets, h.BaseOffset)
+		}
+		previous = e.Kind
+		return nil
+	})
+	must(t, err)
+	return slices.Sorted(slices.Values(offsets))
+}
+
+// wantKeys checks that exactly the keys below end count that are in none of the ranges.
+func wantKeys(t *testing.T, cfg Config, what string, end batch.Offset, gone ...OffsetRange) {
+	t.Helper()
+	var want []batch.Offset
+	for offset := range end {
+		if !slices.ContainsFunc(gone, OffsetRange{offset, offset + 1}.overlaps) {
+			want = append(want, offset)
+		}
+	}
+	if got := countingKeys(t, cfg, what); !slices.Equal(got, want) {
+		t.Fatalf("%s: the keys of offsets %v count, want %v", what, got, want)
+	}
+}
+
+func wantKeysAfter(t *testing.T, cfg Config, what string, loss Loss) {
+	t.Helper()
+	if after := Inspect(cfg); after.Err != nil || after.Salvageable {
+		t.Fatalf("%s: Inspect after DiscardCorrupt = %+v, want a healthy group", what, after)
+	}
+	wantKeys(t, cfg, what, loss.Tail.First, slices.Concat(loss.Gaps, loss.Keys, []OffsetRange{loss.Head})...)
+}
+
+// damaged returns a disk with changes such as "flip record 7.", "flip 6.keys" or "remove .base".
+func (p *closedGroup) damaged(t *testing.T, changes ...string) *memfs.FS {
+	t.Helper()
+	q := *p
+	for _, change := range changes {
+		verb, target, _ := strings.Cut(change, " ")
+		first, suffix, _ := strings.Cut(target, ".")
+		before := q.disk
+		for name, content := range filesOf(t, q.disk, p.cfg.Dir) {
+			at := strings.Index(content, target)
+			if suffix != "" {
+				at = len(content) / 2
+			}
+			if at < 0 || suffix != "" && (!strings.HasSuffix(name, suffix) || first != "" && !strings.HasPrefix(name, fmt.Sprintf("%020s-", first))) {
+				continue
+			}
+			q.disk = q.change(t, name, func(b []byte) []byte {
+				if b[at] ^= 1; verb == "remove" {
+					return nil
+				}
+				return b
+			})
+		}
+		if q.disk == before {
+			t.Fatalf("no file for %q", change)
+		}
+	}
+	return q.disk
+}
+
+func TestDiscardRemovesKeysOfLostRecordsThroughEveryCrash(t *testing.T) {
+	plain, compacted := keyedShape{keysEnd: 18}, keyedShape{keysEnd: 18, compacted: true}
+	for _, c := range []struct {
+		shape     keyedShape
+		changes   []string
+		kept      OffsetRange
+		forgotten []OffsetRange
+	}{
+		{plain, []string{"flip record 7."}, OffsetRange{8, 21}, nil},
+		{plain, []string{"flip record 19."}, OffsetRange{4, 19}, nil},
+		{keyedShape{keysEnd: 30}, []string{"flip record 19."}, OffsetRange{4, 19}, nil},
+		{plain, []string{"flip 6.keys"}, OffsetRange{4, 21}, nil},
+		{plain, []string{"remove 0.keys"}, OffsetRange{4, 21}, []OffsetRange{{0, 4}}},
+		{plain, []string{"flip 6.keys", "flip record 7."}, OffsetRange{8, 21}, []OffsetRange{{8, 9}}},
+		{plain, []string{"remove .manifest"}, OffsetRange{4, 21}, []OffsetRange{{0, 4}}},
+		{plain, []string{"remove .base"}, OffsetRange{4, 21}, []OffsetRange{{0, 21}}},
+		{compacted, []string{"remove 8.prefix"}, OffsetRange{4, 21}, nil},
+		{compacted, []string{"flip 12.keys"}, OffsetRange{4, 21}, []OffsetRange{{12, 15}}},
+		// The segments still have the lost records, and the newest snapshot precedes them.
+		{keyedShape{keysEnd: 6, compacted: true}, []string{"remove 8.prefix"}, OffsetRange{4, 21}, nil},
+	} {
+		p, what := c.shape.build(t), fmt.Sprintf("%+v %q", c.shape, c.changes)
+		disk := p.damaged(t, c.changes...)
+		i := p.inspect(t, disk, boot1)
+		if !i.Salvageable || i.Loss.Kept() != c.kept || !slices.Equal(i.Loss.Keys, c.forgotten) {
+			t.Fatalf("%s: salvageable %t with loss %+v, want to keep %v and forget %v", what, i.Salvageable, i.Loss, c.kept, c.forgotten)
+		}
+		check := func(disk *memfs.FS, boot [16]byte, op errfs.Op) {
+			cfg := p.on(t, disk, boot)
+			if Inspect(cfg).Salvageable {
+				must(t, DiscardCorrupt(cfg, []byte(emptyBody), testKeyRows))
+			}
+			wantKeysAfter(t, cfg, fmt.Sprintf("%s, before %v", what, op), i.Loss)
+		}
+		must(t, DiscardCorrupt(p.on(t, errfs.Wrap(disk, p.atEachCrash(disk, check)), boot1), []byte(emptyBody), testKeyRows))
+		wantKeysAfter(t, p.on(t, disk.CrashClone(0, nil), boot2), what, i.Loss)
+	}
+}
+
+func TestDiscardAnnouncesEveryForgottenKey(t *testing.T) {
+	repaired := 0
+	for _, shape := range []keyedShape{{18, false}, {30, false}, {18, true}, {6, true}} {
+		p := shape.build(t)
+		for seed := range uint64(*mangleSeeds / 3) {
+			disk := p.disk.KillClone()
+			what := fmt.Sprintf("%+v, seed %d:%s", shape, seed, mangle(t, disk, p.cfg.Dir, rand.New(rand.NewPCG(seed, 79))))
+			// Without the manifest, nothing shows that a prefix file is missing.
+			if i := p.inspect(t, disk, boot1); i.Salvageable && !(i.Prefix.ManifestLost && strings.Contains(what, ".prefix")) {
+				cfg := p.on(t, disk, boot1)
+				if err := DiscardCorrupt(cfg, []byte(emptyBody), testKeyRows); err != nil {
+					t.Fatalf("%s: %v", what, err)
+				}
+				wantKeysAfter(t, cfg, what, i.Loss)
+				repaired++
+			}
+		}
+	}
+	if repaired < *mangleSeeds/2 {
+		t.Errorf("only %d groups were repaired", repaired)
+	}
+}
+
+// The second repair finds the records that the first has given up still in the segments.
+func TestRestoredRunLacksKeysThatWereGivenUp(t *testing.T) {
+	p := keyedShape{keysEnd: 18, compacted: true}.build(t)
+	for _, change := range []string{"remove 8.prefix", "remove .manifest"} {
+		disk := p.damaged(t, change)
+		must(t, DiscardCorrupt(p.on(t, disk, boot1), nil, testKeyRows))
+		p.disk = disk.CrashClone(100, p.crashRNG)
+	}
+	wantKeys(t, p.on(t, p.disk, boot1), "repaired twice", keyedLogEnd, OffsetRange{0, 15})
+}
+
+// A repair of the key runs alone keeps the producer state, which raised watermarks would weaken.
+func TestDiscardInKeyRunsLeavesTheLogAlone(t *testing.T) {
+	p := keyedShape{keysEnd: 18}.build(t)
+	for _, change := range []string{"flip 6.keys", "remove 6.keys", "flip .manifest"} {
+		disk := p.damaged(t, change)
+		before := filesOf(t, disk, p.cfg.Dir)
+		cfg := p.on(t, disk, boot1)
+		must(t, DiscardCorrupt(cfg, nil, testKeyRows))
+		after := filesOf(t, disk, p.cfg.Dir)
+		for name, content := range before {
+			if !prefix.OwnsFile(name) && after[name] != content {
+				t.Errorf("%s: %s has changed", change, name)
+			}
+		}
+		if found := Inspect(cfg).Prefix; found.CleanPoint != 0 {
+			t.Errorf("%s: the partition has become compacted: %+v", change, found)
+		}
+	}
+}
+
+// The runs reach offset 30, as after an install whose entries have not all followed.
+func TestForceCutsKeyRunsInsideItsIntent(t *testing.T) {
+	p := keyedShape{keysEnd: 30}.build(t)
+	forced := 0
+	check := func(disk *memfs.FS, boot [16]byte, op errfs.Op) {
+		cfg := p.on(t, disk, boot)
+		l, _, err := OpenGroup(cfg)
+		must(t, err)
+		must(t, l.Close())
+		if l.hard.GetTerm() > ForcedTermJump {
+			wantKeys(t, cfg, fmt.Sprint("before ", op), keyedLogEnd)
+			forced++
+		} else if end := l.Prefix().Manifest().KeysEnd; end != 30 {
+			t.Fatalf("before %v: the keys of a replica that is not forced end at offset %d", op, end)
+		}
+	}
+	must(t, ForceSoleVoter(p.on(t, errfs.Wrap(p.disk, p.atEachCrash(p.disk, check)), boot1), 0))
+	if wantKeys(t, p.on(t, p.disk.CrashClone(0, nil), boot2), "forced", keyedLogEnd); forced == 0 {
+		t.Error("no crash has left the intent")
+	}
+}
+
+func TestRaiseWatermarksCutsKeyRunsThroughEveryCrash(t *testing.T) {
+	p := keyedShape{keysEnd: 30}.build(t)
+	check := func(disk *memfs.FS, boot [16]byte, op errfs.Op) {
+		cfg := p.on(t, disk, boot)
+		must(t, RaiseWatermarks(cfg))
+		wantKeys(t, cfg, fmt.Sprint("before ", op), keyedLogEnd)
+	}
+	must(t, RaiseWatermarks(p.on(t, errfs.Wrap(p.disk, p.atEachCrash(p.disk, check)), boot1)))
+	wantKeys(t, p.on(t, p.disk.CrashClone(0, nil), boot2), "raised", keyedLogEnd)
+}
+
+func TestRepairKeys(t *testing.T) {
+	p := keyedShape{keysEnd: 18}.build(t)
+	before := filesOf(t, p.disk, p.cfg.Dir)
+	forgotten, err := RepairKeys(p.on(t, p.disk, boot1), testKeyRows, nil, nil)
+	if err != nil || forgotten != nil || !maps.Equal(filesOf(t, p.disk, p.cfg.Dir), before) {
+		t.Fatalf("RepairKeys of intact runs = %v, %v, or has changed files", forgotten, err)
+	}
+
+	p = keyedShape{keysEnd: 30}.build(t)
+	disk := p.damaged(t, "flip 0.keys", "flip 18.keys")
+	cfg := p.on(t, disk, boot1)
+	forgotten, err = RepairKeys(cfg, testKeyRows, []OffsetRange{{7, 9}}, nil)
+	if want := []OffsetRange{{0, 4}}; err != nil || !slices.Equal(forgotten, want) {
+		t.Fatalf("RepairKeys = %v, %v, want %v", forgotten, err, want)
+	}
+	wantKeys(t, cfg, "repaired", keyedLogEnd, OffsetRange{0, 4}, OffsetRange{7, 9})
+}
+
+func TestSubtractAgreesWithASet(t *testing.T) {
+	rng := rand.New(rand.NewPCG(3, 4))
+	paint := func(set []byte, ranges []OffsetRange, value byte) []byte {
+		for _, r := range ranges {
+			for offset := r.First; offset < r.Next; offset++ {
+				set[offset] = value
+			}
+		}
+		return set
+	}
+	random := func() (ranges []OffsetRange) {
+		for range rng.IntN(4) {
+			ranges = append(ranges, OffsetRange{batch.Offset(rng.IntN(12)), batch.Offset(rng.IntN(12))})
+		}
+		return ranges
+	}
+	for range 2000 {
+		ranges, holes := random(), random()
+		got, want := Subtract(ranges, holes), paint(paint(make([]byte, 12), ranges, 1), holes, 0)
+		if !bytes.Equal(paint(make([]byte, 12), got, 1), want) || len(got) != bytes.Count(append(want, 0), []byte{1, 0}) {
+			t.Fatalf("Subtract(%v, %v) = %v", ranges, holes, got)
+		}
+	}
+}
