@@ -39,7 +39,7 @@ type run struct {
 	next    manifest
 	logs    map[seglog.GroupID]logCopy
 	timeout atomic.Int64 // a time.Duration
-	// prefixFiles has the names of the complete prefix files in the directory.
+	// prefixFiles has the names of the complete prefix files and key runs in the directory.
 	prefixFiles sync.Map
 }
 
@@ -110,7 +110,7 @@ func newRun(o Options, previous *manifest) *run {
 		r.next.Cluster, r.next.Run = previous.Cluster, previous.Run+1
 		for _, l := range previous.Logs {
 			r.logs[l.Group] = l
-			for _, f := range l.Prefix.Files {
+			for _, f := range l.immutableFiles() {
 				r.prefixFiles.Store(prefixFileName(l.Group, f), true)
 			}
 		}
@@ -193,7 +193,7 @@ func (r *run) listLogs(view *metadata.View) error {
 		for i, p := range t.Partitions {
 			l := r.logs[seglog.GroupID(p.Group)]
 			l.Group, l.Topic, l.TopicID, l.Partition = seglog.GroupID(p.Group), t.Name, t.ID, int32(i)
-			if r.next.Logs = append(r.next.Logs, l); !l.Prefix.IsZero() {
+			if r.next.Logs = append(r.next.Logs, l); !l.Prefix.IsZero() || !l.Keys.IsZero() {
 				r.next.Format = prefixFormat
 			}
 		}

@@ -23,7 +23,7 @@ var (
 	errDeleted      = errors.New("topic was deleted")
 	errNoSnapshot   = unavailable(errors.New("the leader has no intact snapshot at the start of its log"))
 	errOvertaken    = unavailable(errors.New("the leader deletes records faster than they are copied"))
-	errLeaderBehind = unavailable(errors.New("the new leader has compacted less than the previous one"))
+	errLeaderBehind = unavailable(errors.New("the new leader has compacted less or written fewer keys than the previous one"))
 )
 
 // copier extends the copy of one log.
@@ -35,10 +35,11 @@ type copier struct {
 	node        int32    // that serves the log
 	file        vfs.File // the last segment, if it is open
 	restarts    int
-	copiedFiles int // of the prefix
+	copiedFiles int      // prefix files and key runs
+	leaderKeys  keysCopy // as of the last call of describe
 }
 
-// startOver discards what was copied, except the prefix files. No segment may be open.
+// startOver discards what was copied, except the prefix files and key runs. No segment may be open.
 func (c *copier) startOver() {
 	c.log = c.previous
 	c.log.Segments = slices.Clone(c.previous.Segments)
@@ -48,6 +49,9 @@ func (c *copier) startOver() {
 func (c *copier) catchUp(ctx context.Context) error {
 	r, err := c.describe(ctx)
 	if err != nil {
+		return err
+	}
+	if c.leaderKeys, err = decodeKeys(r.Keys); err != nil {
 		return err
 	}
 	l, start := &c.log, seglog.Index(r.Start)
@@ -68,23 +72,28 @@ func (c *copier) catchUp(ctx context.Context) error {
 	}
 	// The log start offset decreases if the cluster has lost the entry that raised it.
 	l.LogStart = max(l.LogStart, batch.Offset(r.LogStart))
-	// The prefix comes last, because the leader keeps its files for this copy, but not its segments.
+	// Prefix and key runs come last, because the leader keeps them for this copy, but not its segments.
 	if r.Prefix != nil {
 		if err := c.copyPrefix(ctx, r.Prefix); err != nil {
 			return err
 		}
 	}
-	if l.Prefix = l.Prefix.from(l.LogStart); !l.isComplete() {
-		// An earlier attempt has skipped entries that only the previous leader's prefix replaced.
+	l.Prefix = l.Prefix.from(l.LogStart)
+	for len(l.Segments) > 1 && l.Segments[1].Start.Offset <= l.logNeededFrom() {
+		l.Segments = l.Segments[1:]
+	}
+	if err := c.copyKeys(ctx); err != nil {
+		return err
+	}
+	if !l.isComplete() {
+		// An earlier attempt has skipped entries that only the previous leader's prefix replaced, or has
+		// copied a snapshot that needs its key runs.
 		if err := c.closeSegment(); err != nil {
 			return err
 		}
 		c.startOver()
 		c.restarts++
 		return errLeaderBehind
-	}
-	for len(l.Segments) > 1 && l.Segments[1].Start.Offset <= l.logNeededFrom() {
-		l.Segments = l.Segments[1:]
 	}
 	return nil
 }
@@ -190,7 +199,10 @@ func (c *copier) beginSegment(ctx context.Context, first seglog.Index) error {
 	if err != nil {
 		return err
 	}
-	l, s := &c.log, segment{Start: position{snap.Index, snap.Term, snap.NextOffset}}
+	if snap.KeysNeeded > c.leaderKeys.KeysEnd { // it was written after describe
+		return errNoSnapshot
+	}
+	l, s := &c.log, segment{Start: position{snap.Index, snap.Term, snap.NextOffset}, KeysNeeded: snap.KeysNeeded}
 	if snap.Index != first-1 || snap.Index == l.End.Index && s.Start != l.End {
 		return fmt.Errorf("%w: the leader's snapshot is at %+v, but the backup ends at %+v", ErrDiverged, s.Start, l.End)
 	}

@@ -27,7 +27,7 @@ const (
 const wholeBytesMax = 1 << 30
 
 // ownFile matches the names in filesName that a run may remove.
-var ownFile = regexp.MustCompile(`^(\d{20}\.metadata|[0-9a-f]{16}-(\d{20}\.segment|[0-9a-f]{64}\.prefix))$`)
+var ownFile = regexp.MustCompile(`^(\d{20}\.metadata|[0-9a-f]{16}-(\d{20}\.segment|[0-9a-f]{64}\.(prefix|keys)))$`)
 
 // directory is a backup directory.
 type directory struct {
@@ -127,7 +127,7 @@ func (d directory) write(path string, whole []byte) error {
 }
 
 // stage makes everything durable that m lists, and m itself under a temporary name. The content of
-// the segments and prefix files must be durable already.
+// the other files must be durable already.
 func (d directory) stage(m *manifest, metadataBody []byte) error {
 	m.Metadata.add(metadataBody)
 	text, err := m.encode()

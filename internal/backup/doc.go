@@ -3,8 +3,8 @@
 //
 // A backup has the metadata and, for each partition, the committed entries of its Raft log with the
 // snapshots at which its segments start. Of a compacted partition it has the files of one replica's
-// prefix, and the log from there on. The manifest lists the files with their sizes and checksums.
-// docs/formats.md describes them.
+// prefix, and the log from there on. With idempotency keys it has one replica's key runs. The
+// manifest lists the files with their sizes and checksums. docs/formats.md describes them.
 //
 // Invariants:
 //
@@ -19,6 +19,8 @@
 //     durable. No broker starts on Raft groups without a state file.
 //  5. A prefix is replaced as a whole, and the copied log continues it without a gap up to the last
 //     entry that its cleaner had applied. So no tombstone is missed for a value that stays.
+//  6. The key runs are replaced as a whole, and reach as far as every copied snapshot needs. A restore
+//     removes the keys of all records that it leaves out, so that their resends are stored.
 package backup
 
 import (

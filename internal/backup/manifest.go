@@ -16,7 +16,7 @@ import (
 )
 
 // The versions of the manifest and of the files that it lists. Only a backup with a compacted prefix
-// has the second.
+// or key runs has the second.
 const (
 	plainFormat  = 1
 	prefixFormat = 2
@@ -62,18 +62,21 @@ type logCopy struct {
 	Segments     []segment `json:"segments,omitempty"`
 	// Prefix starts at LogStart, unless it is zero.
 	Prefix prefixCopy `json:"prefix,omitzero"`
+	// Keys reach as far as the segments' snapshots need, and may reach beyond End.
+	Keys keysCopy `json:"keys,omitzero"`
 }
 
 // logNeededFrom returns the offset from which only the segments have the records.
 func (l *logCopy) logNeededFrom() batch.Offset { return max(l.LogStart, l.Prefix.CleanPoint) }
 
-// isComplete reports whether the prefix and the segments cover all offsets from the log start.
+// isComplete reports whether the prefix and the segments cover all offsets from the log start, and
+// the key runs suffice for the snapshots.
 func (l *logCopy) isComplete() bool {
 	if len(l.Segments) == 0 {
 		return l.End == position{} && l.LogStart == 0 && l.Prefix.IsZero()
 	}
 	return l.Segments[0].Start.Offset <= l.logNeededFrom() && l.logNeededFrom() <= l.End.Offset &&
-		l.LogStart >= 0 && l.Prefix.Start <= l.LogStart
+		l.LogStart >= 0 && l.Prefix.Start <= l.LogStart && l.keysNeeded() <= l.Keys.KeysEnd
 }
 
 // records returns the number of records. Those below LogStart in the prefix's first file count too.
@@ -90,6 +93,8 @@ func (l *logCopy) String() string { return fmt.Sprintf("%s/%d", l.Topic, l.Parti
 // segment is a file with a snapshot and the entries that follow it.
 type segment struct {
 	Start position `json:"start"`
+	// KeysNeeded is that of the snapshot.
+	KeysNeeded batch.Offset `json:"keys_needed,omitzero"`
 	content
 }
 
@@ -106,7 +111,7 @@ func (p *position) advance(e *seglog.Entry) error {
 		return fmt.Errorf("entry %d: %w", p.Index+1, err)
 	}
 	if e.Kind == seglog.KindBatch {
-		h, err := batch.CheckStored(e.Data)
+		h, err := batch.CheckCompacted(e.Data) // dropped duplicates leave gaps
 		if err != nil {
 			return fmt.Errorf("entry %d: %w", p.Index+1, err)
 		}
@@ -138,7 +143,7 @@ func (m *manifest) files() map[string]content {
 		for _, s := range l.Segments {
 			files[segmentName(l.Group, s)] = s.content
 		}
-		for _, f := range l.Prefix.Files {
+		for _, f := range l.immutableFiles() {
 			files[prefixFileName(l.Group, f)] = content{Bytes: f.Bytes} // its name is its checksum
 		}
 	}
@@ -185,7 +190,7 @@ func (m *manifest) check() error {
 	}
 	for _, l := range m.Logs {
 		if !l.isComplete() {
-			return fmt.Errorf("the segments of %s do not cover offsets %d to %d", &l, l.LogStart, l.End.Offset)
+			return fmt.Errorf("the files of %s do not cover offsets %d to %d", &l, l.LogStart, l.End.Offset)
 		}
 	}
 	return nil

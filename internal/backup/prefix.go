@@ -15,28 +15,30 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-var errFileReplaced = unavailable(errors.New("the leader compacts records faster than they are copied"))
+var errFileReplaced = unavailable(errors.New("the leader replaces its files faster than they are copied"))
 
-// prefixCopy is the copy of a compacted prefix. The zero value means none. In JSON it is the
-// prefix's own manifest in base64.
-type prefixCopy struct{ prefix.Manifest }
-
-// IsZero reports whether there is no prefix.
-func (p prefixCopy) IsZero() bool { return p.CleanPoint == 0 }
+// manifestText is a replica's manifest, which JSON has in base64.
+type manifestText struct{ prefix.Manifest }
 
 // MarshalText implements encoding.TextMarshaler.
-func (p prefixCopy) MarshalText() ([]byte, error) {
+func (p manifestText) MarshalText() ([]byte, error) {
 	return base64.StdEncoding.AppendEncode(nil, p.AppendTo(nil)), nil
 }
 
 // UnmarshalText implements encoding.TextUnmarshaler.
-func (p *prefixCopy) UnmarshalText(text []byte) error {
+func (p *manifestText) UnmarshalText(text []byte) error {
 	encoded, err := base64.StdEncoding.AppendDecode(nil, text)
 	if err == nil {
 		p.Manifest, err = prefix.DecodeManifest("prefix", encoded)
 	}
 	return err
 }
+
+// prefixCopy is the copy of a compacted prefix, without key runs. The zero value means none.
+type prefixCopy struct{ manifestText }
+
+// IsZero reports whether there is no prefix.
+func (p prefixCopy) IsZero() bool { return !p.Compacted() }
 
 // from returns the prefix without the records below start.
 func (p prefixCopy) from(start batch.Offset) prefixCopy {
@@ -48,36 +50,50 @@ func (p prefixCopy) from(start batch.Offset) prefixCopy {
 	return p
 }
 
+// immutableFiles returns the prefix files and key runs of a log.
+func (l *logCopy) immutableFiles() []prefix.File { return slices.Concat(l.Prefix.Files, l.Keys.Runs) }
+
 func prefixFileName(group seglog.GroupID, f prefix.File) string {
+	if f.IsKeyRun() {
+		return fmt.Sprintf("%016x-%x.keys", uint64(group), f.SHA256)
+	}
 	return fmt.Sprintf("%016x-%x.prefix", uint64(group), f.SHA256)
 }
 
-// copyPrefix replaces the copy's prefix with the leader's encoded one. It copies only the files that
-// the directory lacks: a pass keeps those that it does not change.
+// copyPrefix replaces the copy's prefix with the leader's encoded one.
 func (c *copier) copyPrefix(ctx context.Context, encoded []byte) error {
 	m, err := prefix.DecodeManifest("prefix of the leader", encoded)
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrNewerFormat, err)
 	}
 	c.log.LogStart = max(c.log.LogStart, m.Start)
-	next := prefixCopy{m}.from(c.log.LogStart)
-	for _, f := range next.Files {
-		name := prefixFileName(c.log.Group, f)
-		if _, stored := c.prefixFiles.Load(name); stored {
-			continue
-		}
-		if err := c.copyPrefixFile(ctx, f, name); err != nil {
-			return err
-		}
-		c.prefixFiles.Store(name, true)
-		c.copiedFiles++
+	next := prefixCopy{manifestText{m}}.from(c.log.LogStart)
+	if err := c.copyFiles(ctx, next.Files); err != nil {
+		return err
 	}
 	c.log.Prefix = next
 	return nil
 }
 
-// copyPrefixFile copies and verifies a file, and makes its content durable.
-func (c *copier) copyPrefixFile(ctx context.Context, f prefix.File, name string) (err error) {
+// copyFiles copies those of the leader's files that the directory lacks: a pass or a merge keeps the
+// ones that it does not change.
+func (c *copier) copyFiles(ctx context.Context, files []prefix.File) error {
+	for _, f := range files {
+		name := prefixFileName(c.log.Group, f)
+		if _, stored := c.prefixFiles.Load(name); stored {
+			continue
+		}
+		if err := c.copyFile(ctx, f, name); err != nil {
+			return err
+		}
+		c.prefixFiles.Store(name, true)
+		c.copiedFiles++
+	}
+	return nil
+}
+
+// copyFile copies and verifies a file, and makes its content durable.
+func (c *copier) copyFile(ctx context.Context, f prefix.File, name string) (err error) {
 	file, err := c.dir.create(c.dir.file(name))
 	if err != nil {
 		return err
@@ -112,8 +128,8 @@ func (c *copier) copyPrefixFile(ctx context.Context, f prefix.File, name string)
 	return file.SyncData()
 }
 
-// readPrefixFile writes a copied file to w, and then returns ErrCorrupt unless it was intact.
-func (d directory) readPrefixFile(ctx context.Context, group seglog.GroupID, f prefix.File, progress *Progress, w io.Writer) error {
+// readFile writes a copied file to w, and then returns ErrCorrupt unless it was intact.
+func (d directory) readFile(ctx context.Context, group seglog.GroupID, f prefix.File, progress *Progress, w io.Writer) error {
 	path := d.file(prefixFileName(group, f))
 	file, err := d.fs.Open(path)
 	if err != nil {
@@ -128,19 +144,19 @@ func (d directory) readPrefixFile(ctx context.Context, group seglog.GroupID, f p
 	return errors.Join(err, file.Close())
 }
 
-// verifyPrefix reads all files of a log's prefix.
+// verifyPrefix reads all prefix files and key runs of a log.
 func (r *restorer) verifyPrefix(ctx context.Context, l *logCopy) error {
-	for _, f := range l.Prefix.Files {
-		if err := r.backup.readPrefixFile(ctx, l.Group, f, r.Progress, io.Discard); err != nil {
+	for _, f := range l.immutableFiles() {
+		if err := r.backup.readFile(ctx, l.Group, f, r.Progress, io.Discard); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// restorePrefix verifies a log's prefix and installs it in the replica that w has finished.
+// restorePrefix verifies a log's prefix and key runs, and installs them in the replica that w has finished.
 func (r *restorer) restorePrefix(ctx context.Context, l *logCopy, w *groupWriter) error {
-	if l.Prefix.IsZero() {
+	if l.Prefix.IsZero() && l.Keys.IsZero() {
 		return nil
 	}
 	store := prefix.New(prefix.Config{
@@ -148,7 +164,9 @@ func (r *restorer) restorePrefix(ctx context.Context, l *logCopy, w *groupWriter
 		Record: func(g prefix.Generation) error { return w.state.RecordManifest(l.Group, restoredReplica, uint64(g)) },
 	})
 	defer store.Close()
-	receiver, err := store.Receive(l.Prefix.Manifest)
+	m := l.Prefix.Manifest
+	m.Runs, m.KeysEnd = l.Keys.Runs, l.Keys.KeysEnd
+	receiver, err := store.Receive(m)
 	if err != nil {
 		return err
 	}
@@ -158,7 +176,7 @@ func (r *restorer) restorePrefix(ctx context.Context, l *logCopy, w *groupWriter
 		if err != nil {
 			return err
 		}
-		if err := r.backup.readPrefixFile(ctx, l.Group, f, r.Progress, out); err != nil {
+		if err := r.backup.readFile(ctx, l.Group, f, r.Progress, out); err != nil {
 			out.Abort()
 			return err
 		}

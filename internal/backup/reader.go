@@ -10,6 +10,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -130,7 +131,9 @@ func decodeSnapshot(in io.Reader, s segment) (none raftlog.Snapshot, _ error) {
 	if at := (position{snap.Index, snap.Term, snap.NextOffset}); at != s.Start || snap.Term > termMax {
 		return none, fmt.Errorf("snapshot is at %+v, expected %+v", at, s.Start)
 	}
-	_, err = dedupe.Parse(snap.Body)
+	if _, err = dedupe.Parse(snap.Body); err == nil {
+		_, err = keyrules.ParseState(snap.Keys)
+	}
 	return snap, err
 }
 

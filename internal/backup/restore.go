@@ -55,6 +55,8 @@ type Restored struct {
 	Lowered []LoweredOffset `json:"lowered_offsets"`
 	// Skipped are the records that RestoreOptions.SkipCorrupt leaves out. Backup does not count them.
 	Skipped []SkippedRecords `json:"skipped_records"`
+	// ForgottenKeys are other records, whose idempotency keys SkipCorrupt leaves out.
+	ForgottenKeys []SkippedRecords `json:"forgotten_keys,omitempty"`
 	// DroppedSettings are the nodes whose own dynamic settings were not restored.
 	DroppedSettings []int32 `json:"nodes_with_dropped_configs"`
 }
@@ -71,11 +73,12 @@ type LoweredOffset struct {
 // restorer is the state of one call of Restore.
 type restorer struct {
 	RestoreOptions
-	backup   directory
-	manifest *manifest
-	state    *metadata.State
-	logs     map[store.Partition]*logCopy
-	target   *target // nil to verify only
+	backup    directory
+	manifest  *manifest
+	state     *metadata.State
+	logs      map[store.Partition]*logCopy
+	keyLosses []keyLoss // for each of the manifest's logs
+	target    *target   // nil to verify only
 
 	mu      sync.Mutex
 	lowered []LoweredOffset
@@ -110,7 +113,7 @@ func Restore(ctx context.Context, o RestoreOptions) (result Restored, err error)
 	o.Progress.TotalBytes.Store(logBytes)
 	if o.SkipCorrupt {
 		o.Progress.TotalBytes.Add(logBytes) // they are read twice
-		if result.Skipped, err = r.salvage(ctx); err != nil {
+		if err := r.salvage(ctx, &result); err != nil {
 			return result, err
 		}
 	}
@@ -143,7 +146,7 @@ func (r *restorer) checkIsBackup() error {
 	return errors.New("not a backup: expected a directory that `oncemq backup` wrote")
 }
 
-// open reads all of the backup but the segments and prefix files.
+// open reads all of the backup but the segments, prefix files and key runs.
 func (r *restorer) open() (err error) {
 	if r.manifest, err = r.backup.readManifest(); err != nil {
 		return err
@@ -154,7 +157,7 @@ func (r *restorer) open() (err error) {
 	if err := r.backup.checkSizes(r.manifest, func(vfs.File, int64) error { return nil }); err != nil && !r.SkipCorrupt {
 		return err
 	}
-	r.logs = map[store.Partition]*logCopy{}
+	r.logs, r.keyLosses = map[store.Partition]*logCopy{}, make([]keyLoss, len(r.manifest.Logs))
 	for i := range r.manifest.Logs {
 		l := &r.manifest.Logs[i]
 		r.logs[store.Partition{Topic: l.Topic, Index: l.Partition}] = l
@@ -203,7 +206,10 @@ func (r *restorer) restoreLog(ctx context.Context, i int) error {
 	if err := w.finish(r.replay(ctx, l, w)); err != nil {
 		return err
 	}
-	return r.restorePrefix(ctx, l, w)
+	if err := r.restorePrefix(ctx, l, w); err != nil {
+		return err
+	}
+	return r.repairKeys(l, w, r.keyLosses[i])
 }
 
 // replay passes v the log that a partition is to have.

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -19,24 +20,29 @@ type SkippedRecords struct {
 	To   int64 `json:"to"`
 }
 
-// salvage narrows the manifest's logs to what is intact, and returns what that leaves out.
-func (r *restorer) salvage(ctx context.Context) ([]SkippedRecords, error) {
+// salvage narrows the manifest's logs to what is intact, and adds what that leaves out to result.
+func (r *restorer) salvage(ctx context.Context, result *Restored) error {
 	before := append([]logCopy{}, r.manifest.Logs...)
 	err := forEach(ctx, len(before), func(ctx context.Context, i int) (err error) {
-		r.manifest.Logs[i], err = r.newestIntact(ctx, before[i])
+		if r.manifest.Logs[i], err = r.newestIntact(ctx, before[i]); err == nil {
+			r.keyLosses[i], err = r.salvageKeys(ctx, before[i], &r.manifest.Logs[i])
+		}
 		return err
 	})
-	skipped := []SkippedRecords{}
 	for i, was := range before {
 		kept := r.manifest.Logs[i]
-		if kept.LogStart > was.LogStart {
-			skipped = append(skipped, SkippedRecords{was.Topic, was.Partition, int64(was.LogStart), int64(kept.LogStart)})
+		add := func(list *[]SkippedRecords, from, to batch.Offset) {
+			if from < to {
+				*list = append(*list, SkippedRecords{was.Topic, was.Partition, int64(from), int64(to)})
+			}
 		}
-		if from := max(kept.End.Offset, was.LogStart); from < was.End.Offset {
-			skipped = append(skipped, SkippedRecords{was.Topic, was.Partition, int64(from), int64(was.End.Offset)})
+		add(&result.Skipped, was.LogStart, kept.LogStart)
+		add(&result.Skipped, max(kept.End.Offset, was.LogStart), was.End.Offset)
+		for _, offsets := range r.keyLosses[i].forgotten {
+			add(&result.ForgottenKeys, offsets.First, offsets.Next)
 		}
 	}
-	return skipped, err
+	return err
 }
 
 // newestIntact returns a log's newest run of intact files. A log cannot have a gap, and one in a
@@ -49,7 +55,7 @@ func (r *restorer) newestIntact(ctx context.Context, l logCopy) (logCopy, error)
 	}
 	start := l.LogStart
 	for _, f := range slices.Backward(l.Prefix.Files) {
-		if err := r.backup.readPrefixFile(ctx, l.Group, f, r.Progress, io.Discard); isDamage(err) {
+		if err := r.backup.readFile(ctx, l.Group, f, r.Progress, io.Discard); isDamage(err) {
 			start = f.Next
 			break
 		} else if err != nil {

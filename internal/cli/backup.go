@@ -105,11 +105,10 @@ func Restore(ctx context.Context, env Env, o backup.RestoreOptions, asJSON bool)
 		lines[0] = fmt.Sprintf("restored cluster %s to %s, as node 1 of the new cluster %s: %s", r.Backup.ClusterID, o.Data, *r.ClusterID, describeBackup(r.Backup))
 	}
 	lines = append(lines, describeCoverage(r.Backup)...)
-	var skipped, lowered []string
-	for _, s := range r.Skipped {
-		skipped = append(skipped, fmt.Sprintf("  %s/%d: offsets %d to %d", s.Topic, s.Partition, s.From, s.To-1))
-	}
-	lines = appendList(lines, "A restore also loses these records, because of corrupt or missing files:", skipped)
+	lines = appendList(lines, "A restore also loses these records, because of corrupt or missing files:", describeSkipped(r.Skipped))
+	lines = appendList(lines, "A restore forgets the idempotency keys of these records, so their resends are stored again:",
+		describeSkipped(r.ForgottenKeys))
+	var lowered []string
 	for _, l := range r.Lowered {
 		lowered = append(lowered, fmt.Sprintf("  group %s, %s/%d: from %d to %d", l.Group, l.Topic, l.Partition, l.From, l.To))
 	}
@@ -123,11 +122,18 @@ func Restore(ctx context.Context, env Env, o backup.RestoreOptions, asJSON bool)
 			"Next:",
 			"  1. Stop the old cluster's nodes, and all producers and consumers.",
 			"  2. Run `oncemq serve --data "+o.Data+"` with the old static settings. They are not in the backup, and retention applies at once.",
-			"  3. Restart all producers and consumers. A record that a restarted producer sends again is not deduplicated.",
+			"  3. Restart all producers and consumers. A record that a restarted producer sends again is deduplicated only by an idempotency key.",
 			"  4. Every partition has one replica, and acknowledges with one copy whatever min.insync.replicas says. To grow, give this node",
 			"     --peer-listen, start others with --join, and run `oncemq topic alter TOPIC --replication-factor 3`.")
 	}
 	return printLines(env.Out, lines)
+}
+
+func describeSkipped(ranges []backup.SkippedRecords) (lines []string) {
+	for _, s := range ranges {
+		lines = append(lines, fmt.Sprintf("  %s/%d: offsets %d to %d", s.Topic, s.Partition, s.From, s.To-1))
+	}
+	return lines
 }
 
 func describeBackup(s backup.Summary) string {

@@ -12,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -41,12 +42,16 @@ func (n *Node) DescribeLog(ctx context.Context, a adminapi.DescribeLogArguments)
 		return r, err
 	}
 	m := c.Log.Prefix().Manifest()
-	if m.CleanPoint > c.LogStart && cmp.Or(cmp.Compare(int64(m.CleanPoint), a.CleanPoint), cmp.Compare(int64(m.Floor), a.Floor)) > 0 {
-		pin := c.Log.Prefix().Pin()
-		n.backupPins.keep(a.LogID, c.Log.Prefix(), pin)
-		m = pin.Manifest()
-		r.Prefix = m.AppendTo(nil)
-		// A pass may have removed records for newer ones that were applied after c was read.
+	newPrefix := m.CleanPoint > c.LogStart && cmp.Or(cmp.Compare(int64(m.CleanPoint), a.CleanPoint), cmp.Compare(int64(m.Floor), a.Floor)) > 0
+	if newPrefix || m.KeysEnd > 0 {
+		pinned := n.backupPins.pin(a.LogID, c.Log.Prefix(), newPrefix)
+		if pinned.KeysEnd > 0 {
+			r.Keys = prefix.Manifest{KeysEnd: pinned.KeysEnd, Runs: pinned.Runs}.AppendTo(nil)
+		}
+		if pinned.KeysEnd, pinned.Runs = 0, nil; newPrefix {
+			m, r.Prefix = pinned, pinned.AppendTo(nil)
+		}
+		// The files may depend on entries that were applied after c was read.
 		if c, err = n.committed(ctx, a.LogID); err != nil {
 			return adminapi.LogRange{}, err
 		}

@@ -22,8 +22,8 @@ const (
 	prefixPartBytes = 1 << 20
 )
 
-// backupPins keeps the prefix files that backups are copying. The cleaner may replace the files of
-// a large prefix faster than a backup can read them all. The zero value is ready for use.
+// backupPins keeps the prefix files and key runs that backups are copying. Passes and merges may
+// replace them faster than a backup can read them all. The zero value is ready for use.
 type backupPins struct {
 	mu   sync.Mutex
 	pins []*backupPin // at most one for each partition, least recently used first
@@ -36,8 +36,15 @@ type backupPin struct {
 	timer *time.Timer
 }
 
-// keep takes over a pin, which replaces any earlier one of its partition.
-func (b *backupPins) keep(log adminapi.LogID, store *prefix.Store, pin *prefix.Pin) {
+// pin keeps a store's key runs, and its prefix files if withPrefix is set, and returns their manifest.
+// It ends any earlier pin of the partition.
+func (b *backupPins) pin(log adminapi.LogID, store *prefix.Store, withPrefix bool) prefix.Manifest {
+	pin := store.PinPart(func(m prefix.Manifest) prefix.Manifest {
+		if !withPrefix {
+			m.Files = nil
+		}
+		return m
+	})
 	p := &backupPin{Pin: pin, log: log, store: store}
 	b.mu.Lock()
 	p.timer = time.AfterFunc(backupPinTimeout, func() { b.release(p) })
@@ -51,6 +58,7 @@ func (b *backupPins) keep(log adminapi.LogID, store *prefix.Store, pin *prefix.P
 	if replaced != nil {
 		b.release(replaced)
 	}
+	return pin.Manifest()
 }
 
 func (b *backupPins) find(log adminapi.LogID) int {
@@ -80,8 +88,8 @@ func (b *backupPins) renew(log adminapi.LogID) *backupPin {
 	return p
 }
 
-// read serves ReadLog for a part of a prefix file. p may be nil. The files hold only committed
-// records, so the replica need not lead any longer.
+// read serves ReadLog for a part of a pinned file. p may be nil. The files hold only committed
+// data, so the replica need not lead any longer.
 func (p *backupPin) read(part adminapi.FilePart) (adminapi.Chunk, error) {
 	f, ok := p.file(part.SHA256)
 	switch {
@@ -103,7 +111,7 @@ func (p *backupPin) read(part adminapi.FilePart) (adminapi.Chunk, error) {
 
 func (p *backupPin) file(sum [sha256.Size]byte) (prefix.File, bool) {
 	if p != nil {
-		for _, f := range p.Manifest().Files {
+		for _, f := range p.Manifest().AllFiles() {
 			if f.SHA256 == sum {
 				return f, true
 			}

@@ -63,6 +63,9 @@ type LogRange struct {
 	// the caller's. It depends on no entry after End. The node keeps its files while the caller reads
 	// the log, until it returns another manifest.
 	Prefix []byte `json:"prefix,omitempty"`
+	// Keys is the encoded manifest of the leader's key runs, if it has written any. The node keeps them
+	// like the files of Prefix. A snapshot that is written after the call may need later ones.
+	Keys []byte `json:"keys,omitempty"`
 }
 
 // ReadLogArguments are the arguments of ReadLog.
@@ -74,12 +77,12 @@ type ReadLogArguments struct {
 	To   uint64 `json:"to,omitempty"`
 	// Snapshot selects the snapshot just before From instead.
 	Snapshot bool `json:"snapshot,omitempty"`
-	// File selects about 1 MiB of a file of LogRange.Prefix instead.
+	// File selects about 1 MiB of a file of LogRange.Prefix or LogRange.Keys instead.
 	File *FilePart `json:"file,omitempty"`
 	Skip int       `json:"skip,omitempty"` // see NewChunk
 }
 
-// FilePart is a position in a file of a compacted prefix.
+// FilePart is a position in a file of a compacted prefix, or in a key run.
 type FilePart struct {
 	SHA256   [sha256.Size]byte `json:"sha256"`
 	Position int64             `json:"position"`
