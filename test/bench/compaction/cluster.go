@@ -7,9 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"os"
-	"path/filepath"
-	"slices"
 	"strconv"
 	"time"
 
@@ -17,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/test/internal/targets"
 )
 
 const (
@@ -25,51 +23,32 @@ const (
 	// checkInterval is log.cleaner.backoff.ms. A partition is at rest after restInterval without a pass.
 	checkInterval, restInterval  = 200 * time.Millisecond, time.Second
 	pollInterval, scrapeInterval = 25 * time.Millisecond, 100 * time.Millisecond
-	// waitTimeout limits each wait for a state of the cluster.
-	waitTimeout = 5 * time.Minute
 )
 
 // cluster is a cluster with a topic of one partition, and a client.
 type cluster struct {
 	*brokerproc.Cluster
-	dir    string
 	client *kgo.Client
 	admin  *kadm.Client
 }
 
-// withCluster runs use on new nodes, and then removes them.
-func (b *benchmark) withCluster(ctx context.Context, cfg brokerproc.ClusterConfig, use func(*cluster) error) (err error) {
-	c := &cluster{}
-	if c.dir, err = os.MkdirTemp(b.dir, "cluster-"); err != nil {
-		return err
-	}
-	cfg.Dir, cfg.Binary = c.dir, cmp.Or(cfg.Binary, b.binary)
-	if c.Cluster, err = brokerproc.StartCluster(cfg); err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, c.Close(), os.RemoveAll(c.dir)) }()
-	if err := c.awaitReady(ctx); err != nil {
-		return err
-	}
-	c.client, err = kgo.NewClient(kgo.SeedBrokers(c.Addrs()...), kgo.DefaultProduceTopic(topicName),
-		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerBatchMaxBytes(64<<10), kgo.RecordDeliveryTimeout(waitTimeout),
-		kgo.MetadataMinAge(10*time.Millisecond), kgo.RetryBackoffFn(func(int) time.Duration { return pollInterval }))
-	if err != nil {
-		return err
-	}
-	defer c.client.Close()
-	c.admin = kadm.NewClient(c.client)
-	return use(c)
-}
-
-// withCompactedTopic is withCluster with a compacted topic on all nodes.
+// withCompactedTopic runs use on new nodes that all have a compacted topic, and then removes them.
 func (b *benchmark) withCompactedTopic(ctx context.Context, nodes int, configs map[string]string, use func(*cluster) error) error {
-	cfg := brokerproc.ClusterConfig{Nodes: nodes, Set: []string{
+	cfg := brokerproc.ClusterConfig{Binary: b.binary, Nodes: nodes, Set: []string{
 		fmt.Sprint("log.cleaner.backoff.ms=", checkInterval.Milliseconds()), "auto.leader.rebalance.enable=false",
 	}}
-	all := map[string]string{"cleanup.policy": "compact", "segment.bytes": strconv.Itoa(b.segmentBytes)}
+	all := map[string]string{"cleanup.policy": "compact", "segment.Bytes": strconv.Itoa(b.segmentBytes)}
 	maps.Copy(all, configs)
-	return b.withCluster(ctx, cfg, func(c *cluster) error {
+	return targets.WithCluster(ctx, b.dir, cfg, func(started *brokerproc.Cluster) (err error) {
+		c := &cluster{Cluster: started}
+		c.client, err = kgo.NewClient(kgo.SeedBrokers(c.Addrs()...), kgo.DefaultProduceTopic(topicName),
+			kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerBatchMaxBytes(64<<10), kgo.RecordDeliveryTimeout(targets.WaitTimeout),
+			kgo.MetadataMinAge(10*time.Millisecond), kgo.RetryBackoffFn(func(int) time.Duration { return pollInterval }))
+		if err != nil {
+			return err
+		}
+		defer c.client.Close()
+		c.admin = kadm.NewClient(c.client)
 		if err := c.createTopic(ctx, all); err != nil {
 			return err
 		}
@@ -86,29 +65,6 @@ func (c *cluster) createTopic(ctx context.Context, configs map[string]string) er
 		return fmt.Errorf("create topic: %w %s", err, resp.ErrMessage)
 	}
 	return nil
-}
-
-func (c *cluster) awaitReady(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
-	defer cancel()
-	_, err := c.AwaitReady(ctx)
-	return err
-}
-
-// await polls a condition until it holds or fails.
-func await(ctx context.Context, what string, interval time.Duration, holds func() (bool, error)) error {
-	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
-	defer cancel()
-	for {
-		if done, err := holds(); done || err != nil {
-			return err
-		}
-		select {
-		case <-ctx.Done():
-			return fmt.Errorf("wait for %s: %w", what, ctx.Err())
-		case <-time.After(interval):
-		}
-	}
 }
 
 // write produces count records and waits for their acknowledgments. A value starts with its
@@ -150,10 +106,10 @@ func (c *cluster) cleaner(ctx context.Context) (s cleanerState, err error) {
 }
 
 // atRest waits until the cleaners are idle, and returns the size of the largest replica.
-func (c *cluster) atRest(ctx context.Context) (largest usage, err error) {
+func (c *cluster) atRest(ctx context.Context) (largest targets.Usage, err error) {
 	var last cleanerState
 	since := time.Now()
-	err = await(ctx, "the cleaners to be idle", scrapeInterval, func() (bool, error) {
+	err = targets.Await(ctx, "the cleaners to be idle", scrapeInterval, func() (bool, error) {
 		s, err := c.cleaner(ctx)
 		if s != last || s.backlog+s.running > 0 {
 			last, since = s, time.Now()
@@ -161,34 +117,11 @@ func (c *cluster) atRest(ctx context.Context) (largest usage, err error) {
 		return time.Since(since) > restInterval, err
 	})
 	for i := 0; i < c.Nodes() && err == nil; i++ {
-		var u usage
-		u, err = c.usage(i)
-		largest = usage{max(largest.bytes, u.bytes), max(largest.files, u.files)}
+		var u targets.Usage
+		u, err = targets.PartitionUsage(c.Config(i).Data)
+		largest = targets.Usage{Bytes: max(largest.Bytes, u.Bytes), Files: max(largest.Files, u.Files)}
 	}
 	return largest, err
-}
-
-// usage is the size of a replica's directory.
-type usage struct {
-	bytes int64
-	files int
-}
-
-// usage measures the only partition of a node. The metadata group's directory sorts before it.
-func (c *cluster) usage(node int) (u usage, err error) {
-	groups, err := filepath.Glob(filepath.Join(c.Config(node).Data, "groups", "*"))
-	if err != nil || len(groups) != 2 {
-		return u, fmt.Errorf("find the partition's directory among %v: %w", groups, cmp.Or(err, os.ErrNotExist))
-	}
-	entries, err := os.ReadDir(slices.Max(groups))
-	for _, entry := range entries {
-		info, err := entry.Info()
-		if err != nil {
-			return u, err
-		}
-		u.bytes, u.files = u.bytes+info.Size(), u.files+1
-	}
-	return u, err
 }
 
 // readBack consumes the topic up to offset end, and returns each key's last record number.
@@ -198,7 +131,7 @@ func (c *cluster) readBack(ctx context.Context, end int) (map[int]int, error) {
 		return nil, err
 	}
 	defer consumer.Close()
-	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
+	ctx, cancel := context.WithTimeout(ctx, targets.WaitTimeout)
 	defer cancel()
 	last := map[int]int{}
 	for next := 0; next < end; {

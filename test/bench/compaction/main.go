@@ -26,9 +26,14 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/test/internal/runner"
+	"github.com/oncemq/oncemq/test/internal/targets"
 )
 
-const mib = 1 << 20
+const (
+	mib = 1 << 20
+	// beforeCompaction is the last commit without log compaction.
+	beforeCompaction = "a376096"
+)
 
 // config holds the flags.
 type config struct {
@@ -59,7 +64,7 @@ func parseFlags(args []string) (config, error) {
 	only := flags.String("only", strings.Join(names, ","), "comma-separated parts to run")
 	flags.IntVar(&cfg.updates, "updates", 10_000_000, "endless: records to write")
 	flags.IntVar(&cfg.elections, "elections", 100, "endless: leader changes, of which every twentieth follows a kill")
-	flags.IntVar(&cfg.segmentBytes, "segment-bytes", 16*mib, "segment.bytes of the compacted topics")
+	flags.IntVar(&cfg.segmentBytes, "segment-bytes", 16*mib, "segment.Bytes of the compacted topics")
 	flags.IntVar(&cfg.liveMiB, "live", 128, "disk: MiB of keys and values")
 	flags.IntVar(&cfg.passMiB, "pass", 768, "pass: MiB of the log to clean")
 	flags.IntVar(&cfg.rounds, "rounds", 5, "pass, others: measurements of each ratio, at least 2")
@@ -88,12 +93,11 @@ func main() { runner.Main("bench/compaction", parseFlags, run) }
 // benchmark is one run.
 type benchmark struct {
 	config
-	out    io.Writer
-	missed []string
+	report targets.Report
 }
 
 func run(ctx context.Context, cfg config, out io.Writer) (err error) {
-	b := &benchmark{config: cfg, out: out}
+	b := &benchmark{config: cfg, report: targets.Report{Out: out}}
 	if b.dir, err = os.MkdirTemp(cfg.dir, "oncemq-bench-compaction-"); err != nil {
 		return fmt.Errorf("create working directory: %w", err)
 	}
@@ -108,22 +112,15 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 			}
 		}
 	}
-	if cfg.check && len(b.missed) > 0 {
-		return fmt.Errorf("missed targets: %s", strings.Join(b.missed, "; "))
+	if cfg.check {
+		return b.report.Err()
 	}
 	return nil
 }
 
-// report prints a result with its target, and notes a miss.
-func (b *benchmark) report(met bool, name, target, format string, args ...any) {
-	verdict := "met"
-	if !met {
-		verdict, b.missed = "MISSED", append(b.missed, name)
-	}
-	fmt.Fprintf(b.out, "%s: %s; target %s: %s\n", name, fmt.Sprintf(format, args...), target, verdict)
-}
-
-func median(values []float64) float64 {
-	sorted := slices.Sorted(slices.Values(values))
-	return (sorted[(len(sorted)-1)/2] + sorted[len(sorted)/2]) / 2
+// others compares a topic without compaction on this build and on the baseline.
+func (b *benchmark) others(ctx context.Context) error {
+	return targets.Baseline{
+		Feature: "compaction", Commit: beforeCompaction, Before: b.baseline, Now: b.binary, Dir: b.dir, Rounds: b.rounds, Duration: b.duration,
+	}.Compare(ctx, &b.report)
 }

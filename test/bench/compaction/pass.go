@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"github.com/oncemq/oncemq/internal/bench"
+	"github.com/oncemq/oncemq/test/internal/targets"
 )
 
 const (
@@ -61,7 +62,7 @@ func (c *cluster) writePaused(ctx context.Context, count int, key func(int) int)
 
 // awaitClean waits until no record is dirty, and returns the last metrics.
 func (c *cluster) awaitClean(ctx context.Context, interval time.Duration) (s cleanerState, err error) {
-	err = await(ctx, "the pass to end", interval, func() (_ bool, err error) {
+	err = targets.Await(ctx, "the pass to end", interval, func() (_ bool, err error) {
 		s, err = c.cleaner(ctx)
 		return s.dirty+s.running == 0, err
 	})
@@ -82,7 +83,7 @@ func (b *benchmark) measureRate(ctx context.Context, c *cluster) error {
 		return err
 	}
 	rate := dirty.dirty / mib / (after.CPU - before.CPU).Seconds()
-	b.report(rate >= rateMin, "cleaning rate", fmt.Sprint(rateMin, " MiB"), "%.0f MiB per CPU second (%.0f MiB in %.1f s)",
+	b.report.Add(rate >= rateMin, "cleaning rate", fmt.Sprint(rateMin, " MiB"), "%.0f MiB per CPU second (%.0f MiB in %.1f s)",
 		rate, dirty.dirty/mib, time.Since(began).Seconds())
 	return nil
 }
@@ -98,7 +99,7 @@ func (b *benchmark) measureLatency(ctx context.Context, c *cluster, load *bench.
 			err = c.setCleanerThreads(ctx, "1")
 		}
 		if err == nil { // the first check after the pause only rolls the segment
-			err = await(ctx, "a pass", pollInterval, func() (bool, error) {
+			err = targets.Await(ctx, "a pass", pollInterval, func() (bool, error) {
 				s, err := c.cleaner(ctx)
 				return s.running > 0 || s.dirty == 0, err
 			})
@@ -113,15 +114,15 @@ func (b *benchmark) measureLatency(ctx context.Context, c *cluster, load *bench.
 		if err != nil {
 			return err
 		}
-		fmt.Fprintf(b.out, "  round %d: p50 and p99 are %.2f and %.2f ms without a pass, %.2f and %.2f ms during it (%d records)\n",
+		fmt.Fprintf(b.report.Out, "  round %d: p50 and p99 are %.2f and %.2f ms without a pass, %.2f and %.2f ms during it (%d records)\n",
 			round+1, idle.P50Ms, idle.P99Ms, busy.P50Ms, busy.P99Ms, busy.Count)
 		without, during, ratios = append(without, idle.P99Ms), append(during, busy.P99Ms), append(ratios, busy.P99Ms/idle.P99Ms)
 		if busy.Count < 100 {
 			ratios[round] = math.Inf(1) // too short a pass proves nothing
 		}
 	}
-	b.report(median(ratios) <= latencyRatioMax, "produce p99 during a pass", "2 times", "%.2f times that without (%.2f and %.2f ms)",
-		median(ratios), median(during), median(without))
+	b.report.Add(targets.Median(ratios) <= latencyRatioMax, "produce p99 during a pass", "2 times", "%.2f times that without (%.2f and %.2f ms)",
+		targets.Median(ratios), targets.Median(during), targets.Median(without))
 	return nil
 }
 

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/oncemq/oncemq/test/internal/targets"
 )
 
 const (
@@ -63,9 +65,9 @@ func (b *benchmark) endless(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		b.report(u.bytes <= endlessBytesMax && u.files <= endlessFilesMax, "endless updates", "64 MiB and 20 files",
+		b.report.Add(u.Bytes <= endlessBytesMax && u.Files <= endlessFilesMax, "endless updates", "64 MiB and 20 files",
 			"%d keys, %d updates and %d elections in %.0f s leave %.1f MiB in %d files",
-			endlessKeys, b.updates, elections.Load(), took.Seconds(), float64(u.bytes)/mib, u.files)
+			endlessKeys, b.updates, elections.Load(), took.Seconds(), float64(u.Bytes)/mib, u.Files)
 		return nil
 	})
 }
@@ -78,7 +80,7 @@ func (c *cluster) changeLeader(ctx context.Context, kill bool) error {
 		p, found := topics[topicName].Partitions[0]
 		return p, err == nil && found && p.Leader > 0
 	}
-	err := await(ctx, "a leader with all replicas in sync", pollInterval, func() (ok bool, _ error) {
+	err := targets.Await(ctx, "a leader with all replicas in sync", pollInterval, func() (ok bool, _ error) {
 		before, ok = describe()
 		return ok && len(before.ISR) == c.Nodes(), nil
 	})
@@ -90,7 +92,7 @@ func (c *cluster) changeLeader(ctx context.Context, kill bool) error {
 	}
 	at := slices.Index(before.Replicas, before.Leader) + 1
 	rotated := slices.Concat(before.Replicas[at:], before.Replicas[:at])
-	return await(ctx, "an election", pollInterval, func() (bool, error) {
+	return targets.Await(ctx, "an election", pollInterval, func() (bool, error) {
 		if !kill { // the next poll repeats what has failed
 			_, _ = c.admin.AlterPartitionAssignments(ctx, kadm.AlterPartitionAssignmentsReq{topicName: {0: rotated}})
 			_, _ = c.admin.ElectLeaders(ctx, kadm.ElectPreferredReplica, kadm.TopicsSet{topicName: {0: {}}})
@@ -105,7 +107,7 @@ func (c *cluster) restart(ctx context.Context, id int32) error {
 	cluster, err := c.admin.BrokerMetadata(ctx)
 	for _, broker := range cluster.Brokers {
 		if node := slices.Index(c.Addrs(), fmt.Sprintf("%s:%d", broker.Host, broker.Port)); broker.NodeID == id && node >= 0 {
-			return errors.Join(c.Node(node).Kill(), c.Start(node), c.awaitReady(ctx))
+			return errors.Join(c.Node(node).Kill(), c.Start(node), targets.AwaitReady(ctx, c.Cluster))
 		}
 	}
 	return errors.Join(fmt.Errorf("broker %d is not listed", id), err)
@@ -124,7 +126,7 @@ func (b *benchmark) disk(ctx context.Context) error {
 				return err
 			}
 			u, err := c.atRest(ctx)
-			if largest = max(largest, u.bytes); err != nil {
+			if largest = max(largest, u.Bytes); err != nil {
 				return err
 			}
 		}
@@ -132,7 +134,7 @@ func (b *benchmark) disk(ctx context.Context) error {
 			return errors.Join(fmt.Errorf("read %d of %d keys", len(last), keys), err)
 		}
 		limit := int64(2*b.liveMiB*mib + 2*b.segmentBytes)
-		b.report(largest <= limit, "disk at rest", fmt.Sprintf("%d MiB, twice the live data and two segments", limit/mib),
+		b.report.Add(largest <= limit, "disk at rest", fmt.Sprintf("%d MiB, twice the live data and two segments", limit/mib),
 			"at most %.1f MiB for %d MiB of keys and values", float64(largest)/mib, b.liveMiB)
 		return nil
 	})
