@@ -39,7 +39,7 @@ integration_tests = $(GO_TEST) -tags integration $(sort $(dir $(call integration
 CI_FAULTS := kill,kill-most,kill-all,pause,isolate,one-way,restart,slow,transfer,large-packets,failed-fsync
 
 SOAK := soak-build soak-backup soak-upgrade soak-race soak-timing soak-mutants soak-sim soak-nodesim \
-	soak-producer soak-cleaner soak-chaos soak-lifecycle
+	soak-producer soak-cleaner soak-keys soak-chaos soak-lifecycle
 
 .PHONY: build test lint race sim tools integration-core integration chaos bench soak $(SOAK)
 
@@ -140,6 +140,11 @@ soak-cleaner:
 	go test -tags soak -count 1 ./internal/storage/cleaner -seeds 1000
 	go run ./test/sim --planted --only cleaner:
 	go run ./test/bench/compaction --check
+
+# Needs the git history, an idle machine and 25 GiB of disk.
+soak-keys:
+	go test -count 1 ./internal/storage/keyindex -run MatchesAMap -seeds 3000
+	go run ./test/bench/keys --check
 
 soak-producer:
 	go test -count 1 -timeout 30m ./producer -run Truthful -seeds 500 -faults 8 -parallel 8
