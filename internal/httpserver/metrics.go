@@ -3,6 +3,7 @@ package httpserver
 import (
 	"net/http"
 	"runtime"
+	"slices"
 	"strconv"
 	"time"
 
@@ -153,7 +154,7 @@ type nodeCollector struct{ node *node.Node }
 
 // Describe implements prometheus.Collector.
 func (c nodeCollector) Describe(to chan<- *prometheus.Desc) {
-	for _, f := range nodeMetrics {
+	for _, f := range slices.Concat(nodeMetrics, keyMetrics) {
 		to <- f.desc
 	}
 }
@@ -176,6 +177,7 @@ func boolToInt(is bool) int64 {
 func (c nodeCollector) Collect(to chan<- prometheus.Metric) {
 	s, v := sink(to), c.node.Stats()
 	s.putRepair(c.node.RepairStats())
+	s.putKeys(v.Keys)
 	s.put(producers, v.Producers)
 	s.put(producersMax, v.ProducersMax)
 	s.put(producersRemoved, v.Expired, "expired")
@@ -237,10 +239,11 @@ func (c nodeCollector) Collect(to chan<- prometheus.Metric) {
 }
 
 // totals holds counts over all partitions.
-type totals struct{ replicas, offline, diverged, led, underReplicated, leaderless int64 }
+type totals struct{ replicas, offline, diverged, led, underReplicated, leaderless, keyedTopics int64 }
 
 // addTopic adds a topic's partitions to the totals and emits the series of those that n leads.
 func (t *totals) addTopic(n *node.Node, topic *metadata.Topic, s sink) {
+	var keys topicKeys
 	for i := range topic.Partitions {
 		known := n.Leadership(topic, int32(i))
 		t.leaderless += boolToInt(!known.Ready)
@@ -256,6 +259,7 @@ func (t *totals) addTopic(n *node.Node, topic *metadata.Topic, s sink) {
 			continue
 		}
 		t.led++
+		keys.add(&status)
 		placement := topic.Partitions[i].Placement() // replicas that are being added or removed do not count
 		outOfSync := len(known.InSync) < min(len(placement.Voters), len(placement.Wanted))
 		t.underReplicated += boolToInt(outOfSync)
@@ -270,5 +274,9 @@ func (t *totals) addTopic(n *node.Node, topic *metadata.Topic, s sink) {
 		s.put(oldestOffset, int64(status.LogStart), topic.Name, number)
 		s.put(inSync, int64(len(known.InSync)), topic.Name, number)
 		s.put(partitionUnderReplicated, boolToInt(outOfSync), topic.Name, number)
+	}
+	if keys.partitions > 0 && t.keyedTopics < listedMax {
+		t.keyedTopics++
+		s.putTopicKeys(topic.Name, keys)
 	}
 }

@@ -55,6 +55,9 @@ type produceCall struct {
 	ended  atomic.Bool
 	waited time.Duration
 
+	// recordErrors counts the records that the response may name. The reader goroutine owns it.
+	recordErrors int
+
 	topics     []producedTopic
 	partitions []producedPartition // of all topics, in order
 	// open counts the pending submissions, plus one for the reader goroutine until it has submitted
@@ -85,6 +88,7 @@ type producedPartition struct {
 	invalid rejection
 	// keyless has the indexes of the first records without a key, if the topic is compacted.
 	keyless []int32
+	keys    *batchKeys // nil unless the partition has idempotency keys
 
 	// compression is the topic's, and plainBytes the uncompressed size of the records. frame holds
 	// the submitted batch. If that is a recompressed one, mem covers it.
@@ -109,7 +113,7 @@ func (p *producedPartition) claimBytes() int64 {
 	if request.MustRecompress(p.submission.Header, p.compression) {
 		size = max(size, request.RecompressedBytesMax(p.plainBytes, p.compression))
 	}
-	return partition.ClaimBytes(size)
+	return partition.ClaimBytes(size) + p.keyClaimBytes()
 }
 
 // takeBuffer gives the submission a reference to its batch, which it first converts to the topic's
@@ -143,7 +147,7 @@ func (p *producedPartition) Done(ack partition.Ack) {
 	} else {
 		p.call.metrics.CountBatch(&p.submission.Header, &ack)
 	}
-	p.ack = ack
+	p.ack, p.submission.Keys = ack, nil // the claim no longer covers them
 	p.acked.Store(true)
 	p.call.closeOne()
 }
@@ -255,7 +259,7 @@ func (c *connection) newProduceCall(f *request.Frame, size int) (*produceCall, e
 		call.timeout = defaultProduceTimeout
 	}
 	call.start, call.frameBudget, call.callBudget = c.server.Now(), f.Mem.Budget(), producing.Budget()
-	call.meter, call.mutes = c.meter, c.mutes
+	call.meter, call.mutes, call.recordErrors = c.meter, c.mutes, 0
 	c.meter.Charge(quota.ProducedBytes, wire.LengthSize+wire.PrefixSize+size)
 	call.open.Store(1)
 	call.users.Store(2)

@@ -23,7 +23,7 @@ func (k *produceCheck) keyless(p *producedPartition) {
 		p.rejection = reject(errcode.NotLeaderOrFollower, "this node cannot confirm the topic's cleanup.policy: retry later")
 		return
 	}
-	s, most := &p.submission, max(recordErrorsMax-k.recordErrors, 1)
+	s, most := &p.submission, k.call.recordErrorsLeft()
 	// The batch has passed validation, so neither decompressing nor reading it fails.
 	_ = k.server.Decompressors.Decompress(s.Batch, s.Header, func(plain []byte) error {
 		index := int32(0)
@@ -37,5 +37,8 @@ func (k *produceCheck) keyless(p *producedPartition) {
 		}
 		return nil
 	})
-	k.recordErrors += len(p.keyless)
+	k.call.recordErrors += len(p.keyless)
 }
+
+// recordErrorsLeft returns how many records of one more batch the response may name.
+func (c *produceCall) recordErrorsLeft() int { return max(recordErrorsMax-c.recordErrors, 1) }

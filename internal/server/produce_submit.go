@@ -35,7 +35,7 @@ func (c *connection) submit(call *produceCall) (err error) {
 	for i := range call.partitions {
 		p := &call.partitions[i]
 		if p.rejection.code != errcode.None {
-			p.submission.Batch = nil
+			p.submission.Batch, p.submission.Keys = nil, nil
 			call.metrics.CountRejectedBatch(p.rejection.code)
 		} else if claim, ok := c.server.Budgets.Partitions.TryClaim(p.key, c.share, p.claimBytes()); ok {
 			c.submitBatch(p, claim)
@@ -106,8 +106,11 @@ func (c *connection) awaitShare(p *producedPartition, ticket *memlimit.Ticket) b
 func (c *connection) submitBatch(p *producedPartition, claim memlimit.Claim) {
 	call, s := p.call, &p.submission
 	call.open.Add(1)
+	if p.keys != nil {
+		p.finishKeys(c.server.Env)
+	}
 	p.takeBuffer(c.server.Env)
-	claim.Shrink(partition.ClaimBytes(s.Header.Size))
+	claim.Shrink(partition.ClaimBytes(s.Header.Size) + p.keyClaimBytes())
 	s.Claim, s.StoredLate = claim, c.server.storedLate
 	if len(c.skipped) > 0 {
 		c.renewSkipped(p)

@@ -32,8 +32,8 @@ type produceCheck struct {
 	// seen maps each partition so far to its index in the call. It stays empty for a
 	// single-partition request.
 	seen map[partitionKey]int
-	// recordErrors counts the records that the response may name.
-	recordErrors int
+	// keyBytes is an upper bound on the fingerprints computed so far.
+	keyBytes int
 }
 
 // partitionKey identifies a partition within a request.
@@ -144,7 +144,7 @@ func (k *produceCheck) partition(i int, topic *metadata.Topic, records []byte) (
 	default:
 		p.topic, p.key, p.id = topic.Name, memlimit.Partition{Topic: topic.ID, Index: p.index}, header.Identity()
 		if p.rejection = k.owners.check(p); p.rejection.code == errcode.None {
-			k.records(p, replica, records, header)
+			k.records(p, topic, replica, records, header)
 		}
 	}
 	return rejection{}
@@ -156,11 +156,15 @@ func (k *produceCheck) partition(i int, topic *metadata.Topic, records []byte) (
 // An invalid compressed batch may be a retry of a stored one: release 0.1.0 accepted more formats,
 // and the check can be turned off. Only the partition knows, so such a batch is submitted as
 // invalid.
-func (k *produceCheck) records(p *producedPartition, replica request.Partition, records []byte, header batch.Header) {
+func (k *produceCheck) records(p *producedPartition, topic *metadata.Topic, replica request.Partition, records []byte, header batch.Header) {
 	status := replica.Status()
-	v, err := k.server.ValidateRecords(records, header, &status)
+	scheme := status.KeyScheme
+	if scheme != nil {
+		scheme = k.planKeys(p, topic, scheme, header)
+	}
+	v, err := k.server.ValidateRecords(records, header, &status, scheme)
 	p.partition = replica
-	p.submission = partition.Submission{Batch: records, Header: v.Header, MinTimestamp: v.MinTimestamp, Keyless: v.Keyless, Acks: k.req.Acks, Done: p}
+	p.submission = partition.Submission{Batch: records, Header: v.Header, MinTimestamp: v.MinTimestamp, Keyless: v.Keyless, Keys: v.Keys, Acks: k.req.Acks, Done: p}
 	switch {
 	case err == nil:
 		p.compression, p.plainBytes = status.Compression, v.PlainBytes

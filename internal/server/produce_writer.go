@@ -267,8 +267,8 @@ func (p *producedPartition) result() (wire.ProduceResult, error) {
 	switch code {
 	case errcode.None:
 		r.BaseOffset, r.LogStartOffset, r.AppendTime = int64(p.ack.Base), int64(p.ack.LogStart), p.ack.Decision.AppendTime
-	case errcode.InvalidRecord: // partition.ErrKeyless
-		r.LogStartOffset, r.RecordErrors = int64(p.ack.LogStart), wire.RecordErrors{Indexes: p.keyless, Message: msgKeyless}
+	case errcode.InvalidRecord:
+		r.LogStartOffset, r.RecordErrors = int64(p.ack.LogStart), p.recordErrors()
 	case errcode.DuplicateSequenceNumber, errcode.OutOfOrderSequenceNumber, errcode.InvalidProducerEpoch:
 		r.LogStartOffset = int64(p.ack.LogStart)
 	}

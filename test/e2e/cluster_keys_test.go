@@ -41,13 +41,13 @@ func TestClusterKeysSurviveLeaderChanges(t *testing.T) {
 	id := newProducerID(t, follower)
 	mixed, duplicates := keyedFrom(id, 0, "a b a"), keyedFrom(id, 3, "b a")
 	storeAtLeader(t, c, topic, mixed, 1)
-	storeAtLeader(t, c, topic, duplicates, noOffset)
+	storeAtLeader(t, c, topic, duplicates, scatteredBase)
 
 	for i, word := range []string{"c", "d"} {
 		killed := leader
 		noError(t, c.Node(killed).Kill())
 		storeAtLeader(t, c, topic, mixed, 1, killed)
-		storeAtLeader(t, c, topic, duplicates, noOffset, killed)
+		storeAtLeader(t, c, topic, duplicates, scatteredBase, killed)
 		storeAtLeader(t, c, topic, keyed("a b"), 1, killed)
 		leader = storeAtLeader(t, c, topic, keyed("b "+word), batch.Offset(4+2*i), killed)
 		noError(t, c.Start(killed))

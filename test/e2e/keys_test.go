@@ -21,8 +21,8 @@ import (
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
-// noOffset is the base offset of duplicates whose originals are not consecutive.
-const noOffset batch.Offset = -1 << 31
+// scatteredBase is the base offset of duplicates whose originals are not consecutive.
+const scatteredBase batch.Offset = -1 << 31
 
 // keyedRecords returns a record for each word. "a" has the idempotency key and the value a, "a=b"
 // the key a and the value b, "=b" an empty key, and "-b" no header. The record key is always "k".
@@ -176,7 +176,7 @@ func TestKeysDropDuplicatesInEveryCodec(t *testing.T) {
 				{keyedFrom(one, 0, "a b c"), 0},
 				{keyedFrom(two, 0, "a d b d e c"), 3},
 				{keyedFrom(two, 6, "b c"), 1},
-				{keyedFrom(two, 8, "c a"), noOffset},
+				{keyedFrom(two, 8, "c a"), scatteredBase},
 				{keyedFrom(two, 10, "f"), 9},
 			}
 			for _, s := range slices.Concat(steps, steps) { // each retry gets the same response

@@ -205,7 +205,7 @@ var testedElsewhere = map[string]string{
 	"group.consumer.min.heartbeat.interval.ms":  "internal/base/settings/groups_test.go:TestGroupTiming",
 	"group.consumer.min.session.timeout.ms":     "internal/base/settings/groups_test.go:TestGroupTiming",
 	"group.consumer.session.timeout.ms":         "internal/consumergroup/consumer/scenarios_test.go:TestScenarios",
-	"dedup.memory.bytes":                        "internal/base/settings/settings_test.go:TestEachSettingChangesOnlyItsField",
+	"dedup.memory.bytes":                        "test/e2e/keys_test.go:TestKeyMemoryIsLimited",
 	"log.cleanup.policy":                        "internal/cluster/node/cleanuppolicy_test.go:TestCompactionSettingsReachPartitions",
 	"log.cleaner.backoff.ms":                    "internal/cluster/node/cleaning_test.go:TestCleanerRunsOnlyWhileATopicIsCompacted",
 	"log.cleaner.dedupe.buffer.size":            "internal/cluster/node/cleaning_test.go:TestSmallKeyMapTakesSeveralPasses",

@@ -102,22 +102,17 @@ func (c replicaCleaner) clean(ctx context.Context, mapBytes int64) error {
 	n, began := c.node, monotonicNow()
 	n.cleaning.running.Add(1)
 	defer n.cleaning.running.Add(-1)
-	room, rested := max(n.roomForPass(), 0), began
-	kept := max(room/roomKeptDivisor, n.space.Floor()/floorKeptDivisor)
+	pace := n.newPassPace()
 	o := cleaner.Options{
-		MapBytes: mapBytes, FileBytes: min(max((room-kept)/2, prefixFileBytesMin), prefixFileBytesMax),
+		MapBytes: mapBytes, FileBytes: min(max((pace.room-pace.kept)/2, prefixFileBytesMin), prefixFileBytesMax),
 		StepBytes: func() int { return int(min(n.settings().CleanerRate/cleanStepsPerSecond+1, cleanStepBytes)) },
 		Pace: func(read, written int) error {
-			if err := n.claimForPass(int64(written), kept); err != nil {
+			if err := pace.step(ctx, int64(written)); err != nil {
 				return err
-			}
-			if worked := elapsed(rested); worked >= workBeforeRest {
-				pausePass(ctx, min(worked, restMax))
-				rested = monotonicNow()
 			}
 			paused := monotonicNow()
 			err := n.pacePass(ctx, read, written)
-			rested = rested.Add(elapsed(paused))
+			pace.rested = pace.rested.Add(elapsed(paused))
 			return err
 		},
 	}
@@ -136,6 +131,31 @@ func (c replicaCleaner) clean(ctx context.Context, mapBytes int64) error {
 	return err
 }
 
+// passPace keeps one cleaner pass or key merge from saturating or filling the disk.
+type passPace struct {
+	node *Node
+	// room is roomForPass at the start, of which kept is left to other writes.
+	room, kept int64
+	rested     time.Time
+}
+
+func (n *Node) newPassPace() *passPace {
+	room := max(n.roomForPass(), 0)
+	return &passPace{node: n, room: room, kept: max(room/roomKeptDivisor, n.space.Floor()/floorKeptDivisor), rested: monotonicNow()}
+}
+
+// step claims the space for written bytes, and rests if that is due.
+func (p *passPace) step(ctx context.Context, written int64) error {
+	if err := p.node.claimForPass(written, p.kept); err != nil {
+		return err
+	}
+	if worked := elapsed(p.rested); worked >= workBeforeRest {
+		pausePass(ctx, min(worked, restMax))
+		p.rested = monotonicNow()
+	}
+	return nil
+}
+
 // roomForPass returns the bytes that passes may write. They never take the disk below the low-water
 // mark, which would stop all producers. Once it is there they may go on to the floor, because they may
 // be the only way to free space, but they never touch a released reserve.
@@ -152,7 +172,7 @@ func (n *Node) claimForPass(bytes, kept int64) error {
 		return nil
 	}
 	if n.roomForPass()-bytes < kept || !n.space.Claim(bytes) {
-		return fmt.Errorf("no room for a compacted file: %w", raftlog.ErrDiskFull)
+		return fmt.Errorf("no room for a rewritten file: %w", raftlog.ErrDiskFull)
 	}
 	n.space.Spend(bytes)
 	return nil

@@ -1,38 +1,138 @@
 package node
 
 import (
-	"crypto/rand"
-	"sync"
+	"fmt"
+	"io"
+	"runtime"
+	"sync/atomic"
 
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
 )
 
-// keyServices is what the node's partitions share for idempotency keys.
-type keyServices struct {
-	once   sync.Once
+// The jobs of each kind that run at once. A replica has at most one of each.
+const (
+	// keyLookupsMax is high, so that slow reads of some partitions delay no others. Each may
+	// occupy a thread.
+	keyLookupsMax = 256
+	keyFlushesMax = flusherCount
+	// keyMergesMax is low, because a merge takes up to 40 MiB and competes with appends.
+	keyMergesMax = 2
+)
+
+// keyMergeStepBytes is about what a merge writes between two pauses.
+const keyMergeStepBytes = 2 << 20
+
+// keyWork is what the partitions with idempotency keys share on a node.
+type keyWork struct {
 	budget *keyindex.Budget
+	queues [partition.KeyMerge + 1]jobQueue // by partition.KeyJob
+	counts keyCounters
+}
+
+func (w *keyWork) init(memoryBytes int64) {
+	w.budget = keyindex.NewBudget(memoryBytes)
+	w.queues[partition.KeyLookup].limit = keyLookupsMax
+	w.queues[partition.KeyRewrite].limit = max(runtime.GOMAXPROCS(0), 2) // each holds an uncompressed batch
+	w.queues[partition.KeyFlush].limit = keyFlushesMax
+	w.queues[partition.KeyMerge].limit = keyMergesMax
 }
 
 // RunKeyJob implements partition.KeyHost.
-func (h *host) RunKeyJob(_ partition.KeyJob, job func()) { go job() }
-
-// KeyMergePause implements partition.KeyHost.
-func (h *host) KeyMergePause() func() error { return nil }
+func (h *host) RunKeyJob(kind partition.KeyJob, job func()) { h.node.keys.queues[kind].add(job) }
 
 // KeyBudget implements partition.KeyHost.
-func (h *host) KeyBudget() *keyindex.Budget {
-	k := &h.node.keys
-	k.once.Do(func() { k.budget = keyindex.NewBudget(h.node.cfg.Settings.KeyMemoryBytes) })
-	return k.budget
+func (h *host) KeyBudget() *keyindex.Budget { return h.node.keys.budget }
+
+// NewKeySecret implements partition.KeyHost. Without randomness the node cannot go on.
+func (h *host) NewKeySecret() (s keyrules.Secret) {
+	if _, err := io.ReadFull(h.node.env.Random, s[:]); err != nil {
+		h.node.env.Fatal(fmt.Errorf("generate the secret of idempotency keys: %w", err))
+	}
+	return s
 }
 
-// NewKeySecret implements partition.KeyHost.
-func (h *host) NewKeySecret() (secret keyrules.Secret) {
-	_, _ = rand.Read(secret[:]) // it never fails
-	return secret
+// KeyMergePause implements partition.KeyHost. A merge rests and claims disk space like a cleaner
+// pass, but ignores the cleaner's settings: lookups get slower while runs pile up.
+func (h *host) KeyMergePause() func() error {
+	n := h.node
+	var pace *passPace
+	return func() error {
+		if pace == nil { // not before the merge has got its turn
+			pace = n.newPassPace()
+		}
+		if err := pace.step(n.running, keyMergeStepBytes); err != nil {
+			return err
+		}
+		runtime.Gosched()
+		return n.running.Err()
+	}
+}
+
+// maintainKeys lets idle replicas expire their idempotency keys and give memory back, whatever the
+// intervals of the retention and producer checks are.
+func (n *Node) maintainKeys() {
+	for _, r := range n.placer.replicas() {
+		if r.Status().KeysHeld > 0 {
+			r.ScheduleMaintenance(raftgroup.TaskRetention)
+		}
+	}
+}
+
+// keyCounters sums partition.KeyCounts.
+type keyCounters struct {
+	duplicates, conflicts, missing, evictedEarly, withoutRecordKey atomic.Int64
+}
+
+func (c *keyCounters) add(more partition.KeyCounts) {
+	c.duplicates.Add(more.Duplicates)
+	c.conflicts.Add(more.Conflicts)
+	c.missing.Add(more.Missing)
+	c.evictedEarly.Add(more.EvictedEarly)
+	c.withoutRecordKey.Add(more.WithoutRecordKey)
+}
+
+func (c *keyCounters) load() partition.KeyCounts {
+	return partition.KeyCounts{
+		Duplicates: c.duplicates.Load(), Conflicts: c.conflicts.Load(), Missing: c.missing.Load(),
+		EvictedEarly: c.evictedEarly.Load(), WithoutRecordKey: c.withoutRecordKey.Load(),
+	}
 }
 
 // CountKeys implements partition.KeyHost.
-func (h *host) CountKeys(partition.KeyCounts) {}
+func (h *host) CountKeys(counts partition.KeyCounts) {
+	h.node.keys.counts.add(counts)
+	if h.slot.keyCounts.Load() == nil {
+		h.slot.keyCounts.CompareAndSwap(nil, new(keyCounters))
+	}
+	h.slot.keyCounts.Load().add(counts)
+}
+
+// KeyCounts returns what this node has counted as the leader of a partition since it started.
+func (n *Node) KeyCounts(topic [16]byte, index int32) partition.KeyCounts {
+	if set, ok := n.placer.find(topic, index); ok {
+		if c := set.slot(index).keyCounts.Load(); c != nil {
+			return c.load()
+		}
+	}
+	return partition.KeyCounts{}
+}
+
+// KeyStats describes the idempotency keys on a node.
+type KeyStats struct {
+	// Counts sums Node.KeyCounts, including deleted topics.
+	Counts partition.KeyCounts
+	Index  keyindex.Stats
+	// DiskBytes is the size of the key runs of all replicas.
+	DiskBytes int64
+}
+
+func (n *Node) keyStats() KeyStats {
+	v := KeyStats{Counts: n.keys.counts.load(), Index: n.keys.budget.Stats()}
+	for _, r := range n.placer.replicas() {
+		v.DiskBytes += r.KeyBytes()
+	}
+	return v
+}

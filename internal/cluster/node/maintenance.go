@@ -34,6 +34,7 @@ func (n *Node) runMaintenance() {
 			return
 		case <-retry.C:
 			n.scheduleOnAll(raftgroup.TaskRetrySnapshots)
+			n.maintainKeys()
 			n.flushers.AgeWAL()
 			n.pruneLeaders()
 			n.deletions.prune()

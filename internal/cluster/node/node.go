@@ -178,7 +178,7 @@ type Node struct {
 	space                  *diskspace.Monitor
 	jobs                   workerPool
 	cleaning               cleaning
-	keys                   keyServices
+	keys                   keyWork
 	// producers is the number of producers in the state of all local partitions; see host.
 	producers atomic.Int64
 	// expired and evicted count removed producers for Stats.
@@ -216,6 +216,7 @@ func Open(ctx context.Context, env Env, cfg Config) (*Node, error) {
 	n.initEventLog()
 	n.effective.Store(&cfg.Settings)
 	n.cleaning.init(n.settings)
+	n.keys.init(cfg.Settings.KeyMemoryBytes)
 	if err := n.expulsion.during(ctx, n.open); err != nil {
 		return nil, errors.Join(n.withRepairAdvice(classify(err)), n.Close())
 	}

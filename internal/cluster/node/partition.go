@@ -191,7 +191,7 @@ func (n *Node) openPartition(j job, id seglog.ReplicaID, settings *partition.Set
 	})
 	base := n.newHost(cfg.Identity.Group, logger, leaderLog)
 	base.replica, base.placement = new(newSuspect(cfg.Identity, log, logger)), placement
-	base.events = events
+	base.events, base.slot = events, j.slot()
 	var host partition.Host = base
 	if t.Name == metadata.OffsetsTopic {
 		host = offsetsHost{base}

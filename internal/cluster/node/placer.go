@@ -88,6 +88,8 @@ type slot struct {
 	// waiting is set while replica is a placeholder for a postponed job to replace.
 	waiting atomic.Bool
 	queued  bool // a job of kind follow is queued or held; guarded by the placer's mutex
+	// keyCounts is nil until a replica of the slot has counted something about idempotency keys.
+	keyCounts atomic.Pointer[keyCounters]
 }
 
 // job gives a slot the replica that the newest placement has for this node, if any, or closes the

@@ -36,6 +36,7 @@ func effectiveSettings(static settings.Values, view *metadata.View, node int32) 
 func (n *Node) topicChanged(t *metadata.Topic) {
 	v := topicSettings(*n.settings(), t)
 	s := partitionSettings(v)
+	s.KeysIndex = t.SettingsRevision
 	if n.placer.add(t, s); s.Compaction.Compact {
 		n.startCompactionChecks()
 	}
@@ -102,6 +103,7 @@ func partitionSettings(v settings.Values) *partition.Settings {
 		SegmentBytes:           v.SegmentBytes,
 		MinInSync:              v.MinInSync,
 		Compaction:             compaction,
+		Keys:                   keySettings(v.Keys),
 	}
 }
 

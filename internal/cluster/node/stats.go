@@ -41,6 +41,8 @@ type Stats struct {
 	WAL raftlog.WALStats
 	// Cleaner describes log compaction.
 	Cleaner CleanerStats
+	// Keys describes idempotency keys.
+	Keys KeyStats
 	// ReadsHung is set from a hung read until the node accepts leadership again.
 	ReadsHung bool
 	// CatchUp describes the reads for lagging followers of the partitions that this node leads.
@@ -70,7 +72,7 @@ func (n *Node) Stats() Stats {
 		Expired: n.expired.Load(), Evicted: n.evicted.Load(), ElectionsWon: n.leaders.ElectionsWon(),
 		DiskFull: n.space.Full(), Parked: n.flushers.Parked(), Reopened: n.reopened.Load(),
 		MetadataCurrent: n.MetadataCurrent(), Drift: n.drift(), ReadsHung: n.reads.failing.Load() || n.reads.probation.Load(),
-		CatchUp: n.cluster.catchUp.Stats(), Cleaner: n.cleanerStats(),
+		CatchUp: n.cluster.catchUp.Stats(), Cleaner: n.cleanerStats(), Keys: n.keyStats(),
 		DiskResignations: n.resignations[raftgroup.DiskStall].Load(), LinkResignations: n.resignations[raftgroup.LinkStall].Load(),
 		FlushDelay: time.Duration(n.flushers.ExpectedDelay()) * tickInterval, WAL: n.flushers.WALStats(),
 	}

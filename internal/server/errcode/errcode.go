@@ -20,6 +20,7 @@ import (
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/security/acl"
@@ -134,7 +135,12 @@ var errorCodes = []struct {
 	{partition.ErrTimestamp, InvalidTimestamp},
 	{partition.ErrKeyless, InvalidRecord},
 	{partition.ErrInvalid, InvalidRecord},
-	{partition.ErrKeysCorrupt, StorageError},
+	{partition.ErrKeyMissing, InvalidRecord},
+	{partition.ErrKeyConflict, InvalidRecord},
+	{partition.ErrKeyRecords, InvalidRecord},
+	{keyrules.ErrTooManyKeys, MessageTooLarge},
+	{partition.ErrTooManyKeys, NotEnoughReplicas},
+	{partition.ErrKeysBehind, NotEnoughReplicas},
 	{raftgroup.ErrOffline, StorageError},
 	{partition.ErrCorrupt, StorageError},
 	{partition.ErrDiskFull, StorageError},
@@ -266,7 +272,7 @@ func OfAck(ack partition.Ack, h batch.Header) (Code, string, bool) {
 	c, ok := Of(ack.Err)
 	text, _ := Message(c, ack.Err) // the partition has logged what failed
 	switch {
-	case errors.Is(ack.Err, partition.ErrTooLarge):
+	case errors.Is(ack.Err, partition.ErrTooLarge) && !errors.Is(ack.Err, keyrules.ErrTooManyKeys):
 		text += fmt.Sprintf(", got %d: send smaller batches or raise max.message.bytes", h.Size)
 	case errors.Is(ack.Err, partition.ErrDiskFull):
 		c, text = StorageError, text+": writes are rejected until space is freed; delete records or topics, lower log.retention.*, or grow the disk, then retry"

@@ -6,8 +6,10 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
@@ -51,10 +53,13 @@ func (h *Handler) ListOffsets(c *request.Call, req *kmsg.ListOffsetsRequest) err
 	ctx, cancel := context.WithTimeout(c.Ctx, request.ConfirmTimeout)
 	defer cancel()
 	const response, topic, partition = 16, 16, 32 // upper bounds on the fixed parts
-	size, partitions := response, 0
+	size, partitions, wantsKeys := response, 0, wire.RequestsKeyStats(req)
 	for i := range req.Topics {
 		size += topic + len(req.Topics[i].Topic) + len(req.Topics[i].Partitions)*partition
 		partitions += len(req.Topics[i].Partitions)
+	}
+	if wantsKeys {
+		size += partitions * wire.KeyStatsBytes
 	}
 	find := c.Resolver(ctx)
 	lookups := make([]lookup, 0, partitions)
@@ -73,7 +78,9 @@ func (h *Handler) ListOffsets(c *request.Call, req *kmsg.ListOffsetsRequest) err
 			topic.Topic = req.Topics[i].Topic
 			topic.Partitions = make([]kmsg.ListOffsetsResponseTopicPartition, len(req.Topics[i].Partitions))
 			for j := range topic.Partitions {
-				topic.Partitions[j] = lookups[j].row()
+				if topic.Partitions[j] = lookups[j].row(); wantsKeys {
+					h.addKeyStats(&topic.Partitions[j], &lookups[j])
+				}
 			}
 			lookups = lookups[len(topic.Partitions):]
 		}
@@ -194,6 +201,24 @@ func (l *lookup) row() kmsg.ListOffsetsResponseTopicPartition {
 		p.OldStyleOffsets = []int64{int64(l.found.offset)}
 	}
 	return p
+}
+
+// addKeyStats describes the idempotency keys of a partition whose lookup has succeeded, if its topic
+// has any.
+func (h *Handler) addKeyStats(row *kmsg.ListOffsetsResponseTopicPartition, l *lookup) {
+	if l.code != errcode.None {
+		return
+	}
+	configured := settings.TopicKeys(l.topic.Settings)
+	if configured.By == settings.KeyByNone {
+		return
+	}
+	status, counts := l.leader.Status(), h.Node.KeyCounts(l.topic.ID, l.requested.Partition)
+	stats := wire.KeyStats{Held: status.KeysHeld, Window: status.KeyWindow, Duplicates: counts.Duplicates, Conflicts: counts.Conflicts}
+	if stats.Held == 0 { // the log may get the settings only with the next batch
+		stats.Window = configured.Window
+	}
+	wire.SetKeyStats(row, stats)
 }
 
 // lookupKey identifies a partition within a request.

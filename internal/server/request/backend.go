@@ -88,6 +88,9 @@ type Topics interface {
 	Refresh(ctx context.Context) error
 	// Partition returns the local replica, or nil and false if there is none or it is not open yet.
 	Partition(topic [16]byte, index int32) (Partition, bool)
+	// KeyCounts returns what this node has counted about a partition's idempotency keys as its
+	// leader. It is cheap.
+	KeyCounts(topic [16]byte, index int32) partition.KeyCounts
 	// Leadership returns what this node knows about a partition's leader. It is cheap.
 	Leadership(topic *metadata.Topic, partition int32) Leadership
 	// ElectLeader transfers leadership to the partition's first replica and waits until it leads.

@@ -40,6 +40,11 @@ var errorLabels = []struct {
 	{partition.ErrTooLarge, batchLabels{"refused", "too_large"}},
 	{partition.ErrTimestamp, batchLabels{"refused", "invalid_timestamp"}},
 	{partition.ErrKeyless, batchLabels{"refused", "invalid_record"}},
+	{partition.ErrKeyRecords, batchLabels{"refused", "invalid_record"}},
+	{partition.ErrKeyMissing, batchLabels{"refused", "missing_key"}},
+	{partition.ErrKeyConflict, batchLabels{"refused", "key_conflict"}},
+	{partition.ErrTooManyKeys, batchLabels{"postponed", "too_many_keys"}},
+	{partition.ErrKeysBehind, batchLabels{"postponed", "keys_behind"}},
 	{raftgroup.ErrLeadershipLost, batchLabels{"uncertain", "leadership_lost"}},
 	{raftgroup.ErrStopped, batchLabels{"uncertain", "stopped"}},
 	{partition.ErrCanceled, batchLabels{"uncertain", "timed_out"}},
@@ -70,12 +75,15 @@ var (
 	otherRejection = batchLabels{"refused", "invalid_request"}
 )
 
+// knownKeys labels a batch whose records all have known idempotency keys.
+var knownKeys = batchLabels{"duplicate", "known_keys"}
+
 // initBatches creates every series of oncemq_batches_total, so that its first increase shows.
 func (m *Metrics) initBatches() {
 	for reason, l := range reasonLabels {
 		m.byReason[reason] = m.batches.WithLabelValues(l.verdict, l.cause)
 	}
-	all := slices.AppendSeq([]batchLabels{otherError, otherRejection}, maps.Values(rejectionLabels))
+	all := slices.AppendSeq([]batchLabels{otherError, otherRejection, knownKeys}, maps.Values(rejectionLabels))
 	for _, e := range errorLabels {
 		all = append(all, e.batchLabels)
 	}
@@ -87,6 +95,8 @@ func (m *Metrics) initBatches() {
 // CountBatch counts a partition's result for a produced batch.
 func (m *Metrics) CountBatch(h *batch.Header, ack *partition.Ack) {
 	switch {
+	case ack.Err == nil && ack.Duplicates > 0:
+		m.countDeduplicated(*h, ack)
 	case ack.Err == nil:
 		m.byReason[ack.Decision.Reason].Inc()
 		if ack.Decision.Outcome != dedupe.Duplicate {
@@ -103,6 +113,19 @@ func (m *Metrics) CountBatch(h *batch.Header, ack *partition.Ack) {
 		}
 		m.batches.WithLabelValues(otherError.verdict, otherError.cause).Inc()
 	}
+}
+
+// countDeduplicated counts a batch that was stored without some or all of its records. Its bytes
+// count in proportion.
+func (m *Metrics) countDeduplicated(h batch.Header, ack *partition.Ack) {
+	stored := h.Count - ack.Duplicates
+	if stored == 0 {
+		m.batches.WithLabelValues(knownKeys.verdict, knownKeys.cause).Inc()
+		return
+	}
+	m.byReason[ack.Decision.Reason].Inc()
+	h.Size, h.Count = int(int64(h.Size)*int64(stored)/int64(h.Count)), stored
+	m.CountStored(h)
 }
 
 // CountStored counts the records and bytes of a newly stored batch.

@@ -39,7 +39,7 @@ func TestValidateRecordsAllocatesNothing(t *testing.T) {
 	raw := kafkatest.Plain(100, "x")
 	h, _ := batch.ParseHeader(raw)
 	if n := testing.AllocsPerRun(10, func() {
-		if _, err := s.ValidateRecords(raw, h, &partition.Status{}); err != nil {
+		if _, err := s.ValidateRecords(raw, h, &partition.Status{}, nil); err != nil {
 			t.Fatal(err)
 		}
 	}); n != 0 {

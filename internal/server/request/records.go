@@ -9,6 +9,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 )
 
@@ -81,21 +82,24 @@ type Validated struct {
 	PlainBytes int
 	// Keyless means that a record without a key was found.
 	Keyless bool
+	// Keys are the idempotency keys, if they were asked for.
+	Keys *keyrules.Keys
 }
 
 // ValidateRecords checks the records of a produced batch for a partition with the given status. An
 // error is meant for the client and is not retriable. Config.NoCompressedCheck leaves only
-// record.CheckFormat of a compressed batch, unless the batch must be recompressed or needs keys.
+// record.CheckFormat of a compressed batch, unless the batch must be recompressed, or the partition
+// needs record keys or idempotency keys. The latter are extracted if scheme is not nil.
 //
 // Like Kafka, it corrects a wrong max timestamp in b instead of rejecting it, since some clients
 // always send -1. Retention and timestamp lookups rely on that field: a wrong value would keep data
 // forever or hide it.
-func (e *Env) ValidateRecords(b []byte, h batch.Header, status *partition.Status) (Validated, error) {
+func (e *Env) ValidateRecords(b []byte, h batch.Header, status *partition.Status, scheme *keyrules.Scheme) (Validated, error) {
 	v := Validated{Header: h, MinTimestamp: h.BaseTimestamp}
 	if err := record.CheckFormat(h, b[batch.HeaderSize:]); err != nil {
 		return v, err
 	}
-	if h.Codec() != 0 && e.Config.NoCompressedCheck && !status.NeedsKeys && !MustRecompress(h, status.Compression) {
+	if h.Codec() != 0 && e.Config.NoCompressedCheck && !status.NeedsKeys && status.KeyScheme == nil && !MustRecompress(h, status.Compression) {
 		if v.MinTimestamp == -1 { // the first record has no timestamp
 			v.MinTimestamp = math.MaxInt64
 		}
@@ -104,11 +108,23 @@ func (e *Env) ValidateRecords(b []byte, h batch.Header, status *partition.Status
 	var summary record.Summary
 	err := e.Decompressors.run((*record.Decompressor).DecompressProduced, b, h, func(plain []byte) (err error) {
 		v.PlainBytes = len(plain)
-		summary, err = record.Check(plain, h)
+		if summary, err = record.Check(plain, h); err == nil && scheme != nil {
+			v.Keys, err = ExtractKeys(scheme, plain, h)
+		}
 		return err
 	})
 	if v.MinTimestamp, v.Keyless = summary.Oldest, summary.Keyless; err == nil && summary.Newest != h.MaxTimestamp {
 		v.Header = batch.SetMaxTimestamp(b, summary.Newest)
 	}
 	return v, err
+}
+
+// ExtractKeys returns partition.Submission.Keys for a batch's uncompressed records, or nil and an
+// error if they are malformed.
+func ExtractKeys(scheme *keyrules.Scheme, plain []byte, h batch.Header) (*keyrules.Keys, error) {
+	keys, err := scheme.Extract(plain, h)
+	if err != nil {
+		return nil, err
+	}
+	return &keys, nil
 }

@@ -125,6 +125,9 @@ func (n *Node) ServesAsFollower(node int32) bool { return n.Up(node) }
 // ReadsHung implements request.Node.
 func (n *Node) ReadsHung() bool { return n.Hung.Load() }
 
+// KeyCounts implements request.Node. Its partitions count nothing.
+func (n *Node) KeyCounts([16]byte, int32) partition.KeyCounts { return partition.KeyCounts{} }
+
 // Disk implements request.Node.
 func (n *Node) Disk() request.Disk { return request.Disk{Dir: "/data", Usable: 5, Total: 9} }
 
