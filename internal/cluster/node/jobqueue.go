@@ -3,13 +3,14 @@ package node
 import "sync"
 
 // jobQueue runs jobs in FIFO order, at most limit at a time. It has no goroutine while it is idle.
-// Its callers limit its length, and wait for their own jobs.
+// Its callers limit its length.
 type jobQueue struct {
 	limit int
 
 	mu      sync.Mutex
 	waiting []func()
 	running int
+	workers sync.WaitGroup
 }
 
 // add has job run exactly once. It does not block.
@@ -21,12 +22,15 @@ func (q *jobQueue) add(job func()) {
 		return
 	}
 	q.running++
-	go func() {
+	q.workers.Go(func() {
 		for ; job != nil; job = q.next() {
 			job()
 		}
-	}()
+	})
 }
+
+// wait returns when all jobs have run. None may be added meanwhile.
+func (q *jobQueue) wait() { q.workers.Wait() }
 
 // next returns the oldest waiting job, or nil if the calling goroutine is to end.
 func (q *jobQueue) next() (job func()) {

@@ -1,8 +1,10 @@
 package node
 
 import (
+	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"runtime"
 	"sync/atomic"
 
@@ -25,6 +27,9 @@ const (
 // keyMergeStepBytes is about what a merge writes between two pauses.
 const keyMergeStepBytes = 2 << 20
 
+// errNoRoomToMerge is no raftlog.ErrDiskFull, which would make the node release its reserve.
+var errNoRoomToMerge = errors.New("too little disk space to merge key runs")
+
 // keyWork is what the partitions with idempotency keys share on a node.
 type keyWork struct {
 	budget *keyindex.Budget
@@ -38,6 +43,13 @@ func (w *keyWork) init(memoryBytes int64) {
 	w.queues[partition.KeyRewrite].limit = max(runtime.GOMAXPROCS(0), 2) // each holds an uncompressed batch
 	w.queues[partition.KeyFlush].limit = keyFlushesMax
 	w.queues[partition.KeyMerge].limit = keyMergesMax
+}
+
+// wait returns when the jobs of the closed replicas have ended, which they do at their next step.
+func (w *keyWork) wait() {
+	for i := range w.queues {
+		w.queues[i].wait()
+	}
 }
 
 // RunKeyJob implements partition.KeyHost.
@@ -57,17 +69,16 @@ func (h *host) NewKeySecret() (s keyrules.Secret) {
 // KeyMergePause implements partition.KeyHost. A merge rests and claims disk space like a cleaner
 // pass, but ignores the cleaner's settings: lookups get slower while runs pile up.
 func (h *host) KeyMergePause() func() error {
-	n := h.node
-	var pace *passPace
+	pace := h.node.newPassPace()
 	return func() error {
-		if pace == nil { // not before the merge has got its turn
-			pace = n.newPassPace()
-		}
-		if err := pace.step(n.running, keyMergeStepBytes); err != nil {
-			return err
+		if h.node.running.Err() != nil {
+			return fs.ErrClosed
 		}
 		runtime.Gosched()
-		return n.running.Err()
+		if pace.step(h.node.running, keyMergeStepBytes) != nil {
+			return errNoRoomToMerge
+		}
+		return nil
 	}
 }
 

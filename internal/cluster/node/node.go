@@ -460,6 +460,7 @@ func (n *Node) Close() error {
 		errs = append(errs, n.metadata.Close())
 	}
 	errs = append(errs, n.leavePeers())
+	n.keys.wait()
 	n.jobs.close() // after the replicas, which wait for their jobs
 	if n.flushers != nil {
 		n.flushers.Close()

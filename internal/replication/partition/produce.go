@@ -419,7 +419,7 @@ func (p *stateMachine) Fail(err error) {
 	reason := fmt.Errorf("%w: %w", raftgroup.ErrStopped, err)
 	p.abandon(p.flight.queue[p.flight.first:], reason)
 	p.flight = inFlightQueue{}
-	p.rejectQueued(reason)
+	p.rejectQueued(p.OfflineError()) // they are not stored, so their connections can stay open
 	p.cancelRejectionsAfter(0, p.OfflineError())
 	p.failWaitingRetries(reason)
 	p.failDeletions(reason)

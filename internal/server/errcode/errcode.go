@@ -143,6 +143,7 @@ var errorCodes = []struct {
 	{partition.ErrKeysBehind, NotEnoughReplicas},
 	{raftgroup.ErrOffline, StorageError},
 	{partition.ErrCorrupt, StorageError},
+	{partition.ErrKeysCorrupt, StorageError},
 	{partition.ErrDiskFull, StorageError},
 	{partition.ErrTooManyProducers, NotEnoughReplicas},
 	{partition.ErrNotEnoughReplicas, NotEnoughReplicas},
