@@ -112,6 +112,7 @@ func TestEveryErrorHasACode(t *testing.T) {
 		"partition.ErrInvalid":             {partition.ErrInvalid, 87},
 		"raftgroup.ErrOffline":             {raftgroup.ErrOffline, 56},
 		"partition.ErrCorrupt":             {partition.ErrCorrupt, 56},
+		"partition.ErrKeysCorrupt":         {partition.ErrKeysCorrupt, 56},
 		"partition.ErrDiskFull":            {partition.ErrDiskFull, 56},
 		"partition.ErrTooManyProducers":    {partition.ErrTooManyProducers, 19},
 		"partition.ErrNotEnoughReplicas":   {partition.ErrNotEnoughReplicas, 19},
