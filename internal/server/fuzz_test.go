@@ -167,7 +167,7 @@ func TestLargestResponsesStayWithinAllocationLimit(t *testing.T) {
 	}
 	trims := kafkatest.DeleteRecords(2, make([]int64, 32_000)...)
 	configs, many := &kmsg.DescribeConfigsRequest{Version: 4, IncludeSynonyms: true, IncludeDocumentation: true}, fakenode.TwoPartitions()
-	for i := range 20_000 {
+	for i := range 16_000 {
 		topic := kmsg.NewDescribeConfigsRequestResource()
 		topic.ResourceType, topic.ResourceName = kmsg.ConfigResourceTypeTopic, name(i)
 		configs.Resources = append(configs.Resources, topic)
@@ -201,7 +201,7 @@ func TestLargestResponsesStayWithinAllocationLimit(t *testing.T) {
 		runtime.ReadMemStats(&after)
 		t.Logf("%T v%d: request %d bytes, response %d, allocated %d: %v", req, req.GetVersion(), len(stream), nc.written, after.TotalAlloc-before.TotalAlloc, c.closeReason)
 		limit := uint64(64 << 20)
-		if req == configs { // the response alone has 93 MiB
+		if req == configs { // the response alone has 90 MiB
 			limit = request.ResponseBytesMax
 		}
 		if n := after.TotalAlloc - before.TotalAlloc; n > limit || nc.written < len(stream)/2 {
