@@ -23,6 +23,9 @@ const maxInFlight = 5
 // maxRecent is how many acknowledged batches a producer may repeat. It exceeds the window.
 const maxRecent = 3 * maxInFlight
 
+// maxRecords limits the records of a batch.
+const maxRecords = 4
+
 // producerIDBlock is the block of all producer IDs.
 const producerIDBlock = 1
 
@@ -65,7 +68,8 @@ type sentBatch struct {
 	maybeStored bool       // an attempt had an unknown outcome
 	wraps       bool       // the sequence wraps to 0 after it
 	done        bool
-	base        batch.Offset // once it is done; -1 if the response had none
+	base        batch.Offset // once it is done; -1 if the response had none, or the batch took none
+	keyed       *keyedSend   // nil without idempotency keys
 }
 
 // addClients creates the clients of a partition.
@@ -131,9 +135,13 @@ func (c *producer) probe() {
 }
 
 func (c *producer) produce() {
-	s := &sentBatch{number: c.number, count: 1 + c.world.rng.Int32N(4), begun: c.world.now, position: c.sent, term: c.spec.ledger.term}
+	s := &sentBatch{number: c.number, count: 1 + c.world.rng.Int32N(maxRecords), begun: c.world.now, position: c.sent, term: c.spec.ledger.term}
 	s.id = c.spec.history.Invoke(c.number, c.counter, s.count)
-	s.bytes = c.encode(history.Value{Producer: c.number, Number: c.counter}, s.count)
+	first := history.Value{Producer: c.number, Number: c.counter}
+	if keys := c.spec.ledger.keys; keys != nil {
+		s.keyed = keys.newSend(batch.Identity{ID: c.id, Epoch: c.epoch, First: c.next, Last: batch.AddSequence(c.next, s.count-1)}, first, s.count)
+	}
+	s.bytes = c.encode(first, s)
 	c.counter += int64(s.count)
 	s.wraps = batch.AddSequence(c.next, s.count) < c.next
 	c.next = batch.AddSequence(c.next, s.count)
@@ -142,13 +150,18 @@ func (c *producer) produce() {
 	c.transmit(s)
 }
 
-// encode builds a batch. Only compaction decodes records, so without it the payload is just the
-// first record's value.
-func (c *producer) encode(first history.Value, count int32) []byte {
-	b := make([]byte, batch.HeaderSize, batch.HeaderSize+400)
-	if c.world.compacting() {
+// encode builds a batch. Only compaction and idempotency keys decode records, so without them the
+// payload is just the first record's value.
+func (c *producer) encode(first history.Value, s *sentBatch) []byte {
+	b, count := make([]byte, batch.HeaderSize, batch.HeaderSize+400), s.count
+	switch {
+	case s.keyed != nil:
+		for delta := range count {
+			b = s.keyed.appendRecord(b, delta)
+		}
+	case c.world.compacting():
 		b = c.world.appendKeyed(b, first, count)
-	} else {
+	default:
 		b = history.AppendPayload(b, first, history.MinPayloadSize+c.world.rng.IntN(200))
 	}
 	now := c.world.nodes[0].clock.Now().UnixMilli()
@@ -237,13 +250,21 @@ func (c *producer) giveUp() {
 		c.conn.close()
 	}
 	for _, s := range c.unacked {
-		if !s.maybeStored {
-			c.spec.history.Rejected(s.id)
-		}
+		c.refused(s)
 	}
 	c.world.trace.add(c.world.now, "g%d producer %d gives up %d batches", c.spec.group, c.number, len(c.unacked))
 	c.retrying = false
 	c.reinitialize()
+}
+
+// refused records the end of a batch without an acknowledgment.
+func (c *producer) refused(s *sentBatch) {
+	if s.maybeStored {
+		return
+	}
+	if c.spec.history.Rejected(s.id); s.keyed != nil {
+		s.keyed.refused = true
+	}
 }
 
 // onResponse handles the response to an attempt.
@@ -252,6 +273,8 @@ func (c *producer) onResponse(a *attempt, ack partition.Ack) {
 	c.world.trace.add(c.world.now, "g%d producer %d batch %d: %d %v", c.spec.group, s.number, s.position, ack.Base, ack.Err)
 	c.world.counts[outcome(ack)]++
 	switch {
+	case ack.Err == nil && a.dropped(): // the keyModel checks it, since the history knows only offsets
+		c.finish(s, -1)
 	case ack.Err == nil:
 		c.checkRetry(a, ack)
 		c.stored(s, ack.Base)
@@ -262,7 +285,7 @@ func (c *producer) onResponse(a *attempt, ack partition.Ack) {
 	case errors.Is(ack.Err, raftgroup.ErrNotLeader), errors.Is(ack.Err, partition.ErrDiskFull), errors.Is(ack.Err, raftgroup.ErrOffline),
 		errors.Is(ack.Err, partition.ErrTooManyProducers), errors.Is(ack.Err, partition.ErrNotEnoughReplicas):
 		c.failed(s)
-	default:
+	case !c.onKeyError(s, ack.Err):
 		c.world.fail("group %d: unexpected error: %v", c.spec.group, ack.Err)
 	}
 }
@@ -291,6 +314,11 @@ func (c *producer) stored(s *sentBatch, base batch.Offset) {
 		c.spec.history.Stored(s.id, base)
 		c.spec.ledger.acked = max(c.spec.ledger.acked, base+batch.Offset(s.count))
 	}
+	c.finish(s, base)
+}
+
+// finish takes an acknowledged batch out of flight.
+func (c *producer) finish(s *sentBatch, base batch.Offset) {
 	if s.done {
 		return
 	}
@@ -313,9 +341,7 @@ func (c *producer) failed(s *sentBatch) {
 		return
 	}
 	if !c.idempotent {
-		if !s.maybeStored {
-			c.spec.history.Rejected(s.id)
-		}
+		c.refused(s)
 		c.abandon(s)
 		return
 	}

@@ -27,7 +27,7 @@ func compacts(seed uint64) bool { return seed%5 == 0 }
 
 func (w *world) compacting() bool { return w.swarm.Settings.Compaction.Compact }
 
-// keyedLog is every record that a compacted partition has committed.
+// keyedLog is every record that a partition with compaction or idempotency keys has committed.
 type keyedLog struct {
 	records []keyedRecord           // by offset
 	newest  map[string]batch.Offset // by key
@@ -40,6 +40,9 @@ type keyedRecord struct {
 	value []byte // nil for a tombstone
 	id    history.Value
 	next  batch.Offset // of the key's next record, or 0
+	// end is the record's offset, or for the last one of a batch the batch's last offset. It is -1 for
+	// the gap of a duplicate.
+	end batch.Offset
 }
 
 type compactionState struct {
@@ -61,32 +64,40 @@ func (w *world) appendKeyed(b []byte, first history.Value, count int32) []byte {
 		if i == 0 || w.chance(400) {
 			value = history.AppendPayload(nil, first, history.MinPayloadSize+w.rng.IntN(60))
 		}
-		key := int64(w.now/keyInterval) - w.rng.Int64N(w.swarm.Keys)
-		b = kafkarecord.Append(b, i, strconv.AppendInt(nil, key, 10), value)
+		b = kafkarecord.Append(b, i, w.compactionKey(), value)
 	}
 	return b
 }
 
-// add records a committed batch.
-func (k *keyedLog) add(h batch.Header, data []byte) error {
-	var id history.Value
+func (w *world) compactionKey() []byte {
+	return strconv.AppendInt(nil, int64(w.now/keyInterval)-w.rng.Int64N(w.swarm.Keys), 10)
+}
+
+// add records a committed batch. identify gets its first record.
+func (k *keyedLog) add(h batch.Header, data []byte, identify func(*kafkarecord.Record) (history.Value, error)) error {
+	var last *keyedRecord
 	for r, err := range kafkarecord.All(data[batch.HeaderSize:], h) {
-		if id.Number++; err == nil && r.Offset == h.BaseOffset {
-			id, err = history.ParsePayload(r.Value)
+		var id history.Value
+		if err == nil && last == nil {
+			id, err = identify(&r)
 		}
 		if err != nil {
 			return err
 		}
+		for ; len(k.records) < int(h.NextOffset()); id.Number++ {
+			k.records = append(k.records, keyedRecord{id: id, end: -1})
+		}
 		if older, ok := k.newest[string(r.Key)]; ok {
 			k.records[older].next = r.Offset
 		}
-		k.newest[string(r.Key)] = r.Offset
-		k.records = append(k.records, keyedRecord{key: string(r.Key), value: bytes.Clone(r.Value), id: id})
+		k.newest[string(r.Key)], last = r.Offset, &k.records[r.Offset]
+		last.key, last.value, last.end = string(r.Key), bytes.Clone(r.Value), r.Offset
 	}
+	last.end = h.LastOffset()
 	return nil
 }
 
-// asRead returns the records in [from, to) as a consumer would read them without compaction.
+// asRead returns the records in [from, to) as a consumer would read them if none were removed.
 func (k *keyedLog) asRead(from, to batch.Offset) history.Read {
 	read := history.Read{Start: from, End: to}
 	for at := from; at < to; at++ {
@@ -98,7 +109,7 @@ func (k *keyedLog) asRead(from, to batch.Offset) history.Read {
 // survives reports whether a record is left after cleaning up to a target with a floor.
 func (k *keyedLog) survives(at batch.Offset, c raftlog.Compaction) bool {
 	r := k.records[at]
-	return at >= c.Target-1 || (r.next == 0 || r.next >= c.Target) && (r.value != nil || at >= c.Floor)
+	return r.end >= 0 && (r.end >= c.Target-1 || (r.next == 0 || r.next >= c.Target) && (r.value != nil || r.end >= c.Floor))
 }
 
 // checkBatches checks the batches of a read from an offset: each record is the committed one, and
@@ -125,7 +136,10 @@ func (k *keyedLog) checkBatches(data []byte, from batch.Offset, see func(batch.O
 			see(r.Offset)
 			from = r.Offset + 1
 		}
-		data = data[h.Size:]
+		if err := k.checkRemoved(from, h.NextOffset()); err != nil {
+			return from, err
+		}
+		data, from = data[h.Size:], h.NextOffset()
 	}
 	return from, nil
 }
@@ -252,7 +266,7 @@ func (m *member) checkCleaned() error {
 		return fmt.Errorf("status is %+v with %+v, want %+v and no pass due", status, m.partition.Cleaning(), goal)
 	}
 	from := min(max(goal.Floor, status.LogStart), goal.Target)
-	if slices.ContainsFunc(k.records[from:goal.Target], func(r keyedRecord) bool { return r.value == nil && r.next == 0 }) {
+	if slices.ContainsFunc(k.records[from:goal.Target], func(r keyedRecord) bool { return r.end >= 0 && r.value == nil && r.next == 0 }) {
 		return fmt.Errorf("tombstones above the floor remain at %+v", goal)
 	}
 	if segments := m.log.Segments().Segments(); len(segments) > 1 && segments[0].NextOffset <= manifest.CleanPoint && manifest.CleanPoint > 0 && m.spec.corruptNode == 0 {

@@ -22,15 +22,22 @@ type conn struct {
 
 // attempt is one transmission of a batch.
 type attempt struct {
-	producer *producer
-	conn     *conn
-	send     *sentBatch
-	oldest   bool // all earlier batches were acknowledged when it was sent
-	provable bool // producer.mustRecognize held when it was sent
-	bytes    []byte
-	released bool
-	done     bool // ack is set
-	ack      partition.Ack
+	producer  *producer
+	conn      *conn
+	send      *sentBatch
+	oldest    bool   // all earlier batches were acknowledged when it was sent
+	provable  bool   // producer.mustRecognize held when it was sent
+	keysIndex uint64 // of its node when it was submitted
+	bytes     []byte
+	released  bool
+	done      bool // ack is set
+	ack       partition.Ack
+}
+
+// dropped reports whether the acknowledged batch had only duplicates.
+func (a *attempt) dropped() bool {
+	s := a.send.keyed
+	return s != nil && (a.ack.Duplicates == a.send.count || a.ack.Decision.Dropped || a.ack.Base < 0 && s.verdict != nil && s.verdict.dropped())
 }
 
 // dial connects to a node, usually the leader.
@@ -89,8 +96,10 @@ func (p *process) submit(a *attempt) {
 		replica = m.partition
 		defer m.wake()
 	}
-	err := replica.Submit(&partition.Submission{Batch: a.bytes, Header: header, Acks: a.producer.acks, Done: a})
-	if err != nil {
+	s := &partition.Submission{Batch: a.bytes, Header: header, Acks: a.producer.acks, Done: a}
+	a.keysIndex = p.node.keysIndex
+	w.extractKeys(replica, s)
+	if err := replica.Submit(s); err != nil {
 		w.fail("node %d group %d: submit: %v", p.node.id, group, err)
 	}
 }
@@ -132,8 +141,11 @@ func (w *world) checkStored(a *attempt) {
 	if leader.log.Segments().NextOffset() <= a.ack.Base {
 		w.fail("replica %x of group %d: offset %d is acknowledged but not in the leader's log", leader.id, spec.group, a.ack.Base)
 	}
-	if a.producer.acks == -1 {
-		w.checkQuorum(leader, a.ack.Base)
+	if a.producer.acks != -1 {
+		return
+	}
+	if w.checkQuorum(leader, a.ack.Base, 0); a.send.keyed != nil {
+		w.checkKeyedAck(leader, a)
 	}
 }
 

@@ -140,7 +140,7 @@ func (n *node) durableFile(spec *groupSpec, point seglog.RecoveryPoint, target r
 	}
 	var files []string
 	for _, name := range names {
-		if ext := filepath.Ext(name); ext == ".base" || ext == ".log" || target == anyFile && (ext == ".prefix" || ext == ".manifest") {
+		if ext := filepath.Ext(name); ext == ".base" || ext == ".log" || target == anyFile && (ext == ".prefix" || ext == ".manifest" || ext == ".keys") {
 			files = append(files, name)
 		}
 	}

@@ -28,6 +28,10 @@
 // (compaction.go). Passes run step by step between the other events, with faults aimed at them, and
 // cleaners pause while their nodes lead (cleaner.go).
 //
+// With two of seven seeds the partitions have idempotency keys. Producers repeat each other's
+// messages (keyclient.go), the settings change under load, and faults are aimed at keys frames,
+// flushes and merges (keyhost.go). A model decides every committed record again (keymodel.go).
+//
 // Invariants, checked from outside the system:
 //
 //  1. Every acknowledged batch is stored at its offset, once and in order, and nothing else is
@@ -60,4 +64,11 @@
 //     expires, and all replicas have the same digest.
 //  22. A consumer that reaches the log end within delete.retention.ms gets the tombstone of every
 //     deleted key whose value it got, whichever replicas it reads from (restorer.go).
+//  23. A record is dropped exactly if its idempotency key is that of an earlier record of its batch,
+//     or of a committed one at or above the key floor. Only the settings reject a batch.
+//  24. A batch and its retries get one response, after the commit of its own entry. It names the
+//     batch's offsets, those of its originals, or none.
+//  25. A key lasts its window in virtual time, and less than two minutes more in log time, unless it
+//     is evicted at dedup.keys.max when old enough, or its source changes. Settings never go back.
+//  26. Every replica counts the same keys, and its runs hold exactly those up to its snapshots.
 package sim

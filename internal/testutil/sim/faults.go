@@ -57,6 +57,10 @@ func (w *world) plan() {
 	w.every(s.Lull, w.lull)
 	w.every(s.Compact, w.checkCompaction)
 	w.every(s.SlowCleaner, w.slowCleaner)
+	if w.deduplicating() {
+		w.every(s.Reconfigure, w.reconfigure)
+		w.every(2*time.Second, func() { w.scheduleMaintenance(raftgroup.TaskExpireProducers) })
+	}
 	w.every(s.Retain, func() { w.scheduleMaintenance(raftgroup.TaskRetention) })
 	w.every(s.Expire, func() { w.scheduleMaintenance(raftgroup.TaskExpireProducers) })
 }
@@ -301,6 +305,9 @@ func (w *world) leader(spec *groupSpec) *member {
 func (w *world) heal() {
 	w.healed = true
 	w.trace.add(w.now, "healed")
+	if w.deduplicating() {
+		w.healKeys()
+	}
 	for _, l := range w.net.links {
 		l.cut = false
 	}

@@ -55,7 +55,12 @@ func (w *world) checkPartition(p *groupSpec) {
 		}
 		next = after
 	}
-	if w.compacting() { // consume has compared what is left with the ledger
+	if w.deduplicating() {
+		if err := p.ledger.keys.checkRefused(); err != nil {
+			w.fail("group %d: %v", p.group, err)
+		}
+	}
+	if p.ledger.decoded { // consume has compared what is left with the ledger
 		p.history.Read(p.ledger.keyed.asRead(s.LogStart, s.HighWatermark))
 	}
 	if v := p.history.CheckRealTime(); !v.OK() {

@@ -1,15 +1,162 @@
 package sim
 
 import (
+	"slices"
+	"time"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// RunKeyJob implements partition.KeyHost. Unlike a background job, this one is never dropped.
-func (h *host) RunKeyJob(_ partition.KeyJob, run func()) {
-	p := h.member.process
-	p.jobs = append(p.jobs, job{h.member, run})
+// This file holds what the nodes do for idempotency keys, and the faults that are aimed at that.
+
+// deduplicates reports whether a seed has Swarm.Resend: two of seven do.
+func deduplicates(seed uint64) bool { return seed%7 == 3 || seed%7 == 6 }
+
+func (w *world) deduplicating() bool { return w.swarm.Resend > 0 }
+
+// keys gives a Swarm idempotency keys. Memtables and runs hold a few rows, and tags often match by
+// chance. Only a leap or a rest lets a window pass.
+func (d drawer) keys(s *Swarm) {
+	s.Resend, s.KeyFaults, s.KeyMemory = 100+d.IntN(500), d.rate(20), []int64{1, 4 << 10, 512 << 20}[d.IntN(3)]
+	s.Reconfigure = d.maybe(500*time.Millisecond, 4*time.Second)
+	s.Think, s.Untimed, s.Sleepless, s.Upgrade, s.Rules = max(s.Think, 30*time.Millisecond), false, 0, 0, 0
+	if s.Leap == 0 && s.Rest == 0 {
+		s.Rest = d.span(2*time.Second, 8*time.Second)
+	}
+	s.Settings.KeyIndex = keyindex.Options{MemtableRows: 4 << d.IntN(5), RunRows: 64 << d.IntN(6), TagBits: []int{2, 2, 16}[d.IntN(3)]}
+	if s.Reconfigure == 0 || d.IntN(4) > 0 {
+		s.Settings.Keys = d.keySettings(s)
+	}
+}
+
+func (d drawer) keySettings(s *Swarm) keyrules.Settings {
+	k := keyrules.Settings{By: keyrules.ByHeader + keyrules.By(d.IntN(3)), Window: time.Duration(60+d.IntN(180)) * time.Second, KeysMax: 1 << 30}
+	if k.By == keyrules.ByHeader || s.Settings.Compaction.Compact {
+		k.By, k.Header = keyrules.ByHeader, keyHeaders[d.IntN(len(keyHeaders))]
+	}
+	if d.IntN(3) == 0 {
+		k.KeysMax, k.WindowMin = 20<<d.IntN(5), []time.Duration{0, 0, time.Second, time.Minute}[d.IntN(4)]
+	}
+	k.Missing, k.Conflict = keyrules.Missing(d.IntN(6)/5), keyrules.Conflict(d.IntN(6)/5)
+	return k
+}
+
+// reconfigure changes the topic's key settings. Most changes keep the keys.
+func (w *world) reconfigure() {
+	now, next := w.keySettings[len(w.keySettings)-1], drawer{w.rng}.keySettings(w.swarm)
+	switch {
+	case !now.Enabled():
+	case w.chance(100):
+		next = keyrules.Settings{}
+	case w.chance(700):
+		next.By, next.Header = now.By, now.Header
+	}
+	w.announceKeySettings(next)
+}
+
+// healKeys lifts dedup.keys.max, which may reject new keys for longer than the liveness phase.
+func (w *world) healKeys() {
+	next := w.keySettings[len(w.keySettings)-1]
+	if next.WindowMin > 0 {
+		next.KeysMax = 1 << 30
+	}
+	w.announceKeySettings(next)
+}
+
+// announceKeySettings commits settings to the metadata. Some nodes learn of them seconds later.
+func (w *world) announceKeySettings(settings keyrules.Settings) {
+	index := uint64(len(w.keySettings))
+	w.keySettings = append(w.keySettings, settings)
+	w.trace.add(w.now, "key settings %d: %+v", index, settings)
+	for _, n := range w.nodes {
+		w.after(w.pace(3*time.Second>>w.rng.IntN(8)), func() {
+			if n.keysIndex = max(n.keysIndex, index); n.process == nil {
+				return
+			}
+			for _, m := range n.process.ordered() {
+				if m.partition != nil {
+					m.partition.ApplyConfig(n.settings)
+					m.wake()
+				}
+			}
+		})
+	}
+}
+
+// extractKeys does what a connection does. Without keys, the partition extracts them itself.
+func (w *world) extractKeys(replica *partition.Replica, s *partition.Submission) {
+	scheme := replica.Status().KeyScheme
+	if scheme == nil || w.chance(100) {
+		return
+	}
+	keys, err := scheme.ExtractBatch(s.Batch, s.Header)
+	if s.Keys = &keys; err != nil {
+		w.fail("extract keys: %v", err)
+	}
+}
+
+// RunKeyJob implements partition.KeyHost. The jobs do not wait for each other.
+func (h *host) RunKeyJob(kind partition.KeyJob, run func()) {
+	m, w := h.member, h.member.process.node.world
+	writes, delay := kind == partition.KeyFlush || kind == partition.KeyMerge, w.swarm.Flush
+	if writes {
+		delay = w.swarm.Job
+	}
+	var begin func()
+	begin = func() {
+		switch p := m.process; {
+		case m.closed:
+		case p.node.stalled:
+			p.later(tickTime, begin)
+		default:
+			if kind == partition.KeyLookup {
+				w.counts[runsRead]++
+			}
+			if writes {
+				w.strikeRun(p)
+			}
+			run()
+			m.checkRuns()
+			p.wake()
+		}
+	}
+	m.process.later(w.pace(delay), begin)
+}
+
+// strikeRun sometimes aims a fault at the flush or merge that is about to run.
+func (w *world) strikeRun(p *process) {
+	if !w.fault(w.swarm.KeyFaults / 2) {
+		return
+	}
+	w.counts[runsStruck]++
+	switch w.rng.IntN(3) {
+	case 0:
+		p.node.fill()
+	case 1:
+		p.node.disk.FailSync(errSync) // the job stops halfway
+		fallthrough
+	default:
+		w.after(0, p.node.powerOff)
+	}
+}
+
+// strikeFrame sometimes ends an append with a keys frame, as its size limit could. The leader then
+// sends nothing more and loses power, so that the frame may be committed without its batch.
+func (w *world) strikeFrame(from *process, m *pb.Message) {
+	at := slices.IndexFunc(m.GetEntries(), func(e *pb.Entry) bool {
+		c, ok := raftlog.DecodeCommand(e.GetData())
+		return ok && c.Kind == seglog.KindKeys
+	})
+	if at >= 0 && m.GetType() == pb.MsgApp && w.fault(w.swarm.KeyFaults/4) {
+		m.Entries, from.mute = m.Entries[:at+1], true
+		w.after(0, from.node.powerOff)
+	}
 }
 
 // KeyMergePause implements partition.KeyHost.
@@ -19,7 +166,7 @@ func (h *host) KeyMergePause() func() error { return nil }
 func (h *host) KeyBudget() *keyindex.Budget {
 	p := h.member.process
 	if p.keyBudget == nil {
-		p.keyBudget = keyindex.NewBudget(512 << 20)
+		p.keyBudget = keyindex.NewBudget(p.node.world.swarm.KeyMemory)
 	}
 	return p.keyBudget
 }

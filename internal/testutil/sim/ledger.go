@@ -6,9 +6,12 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	kafkarecord "github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/verify/history"
 )
 
 // ledger is the reference model of one Raft group: its committed log as first observed, and the
@@ -32,12 +35,13 @@ type ledger struct {
 	// configurations are the committed memberships, oldest first.
 	configurations []configuration
 
-	initial   []byte // body of the initial snapshot
-	machine   machine
-	logStart  batch.Offset
-	high      batch.Offset
-	keyed     *keyedLog // has records only if compacted is set
-	compacted bool
+	initial  []byte // body of the initial snapshot
+	machine  machine
+	logStart batch.Offset
+	high     batch.Offset
+	keyed    *keyedLog // has records only if decoded is set
+	decoded  bool
+	keys     *keyModel // nil without idempotency keys
 
 	producers int          // producer numbers assigned so far
 	acked     batch.Offset // offset after the last acknowledged batch
@@ -51,6 +55,7 @@ type record struct {
 	state          uint64 // checksum of the encoded state
 	logStart, high batch.Offset
 	compaction     raftlog.Compaction
+	keysHeld       int64
 }
 
 // arrival is an entry that was observed before its predecessors.
@@ -66,6 +71,7 @@ type machine interface {
 // table is the reference state of a partition.
 type table struct {
 	*dedupe.Table
+	keys        *keyrules.State // the keyModel applies the entries to it
 	expired     int
 	runs        map[batch.ProducerID]*run
 	appendTimes map[batch.Offset]int64 // of the batches that have one, by base offset
@@ -133,10 +139,37 @@ func (l *ledger) deposed(i seglog.Index, term batch.Term) {
 // apply applies an entry to the reference state.
 func (l *ledger) apply(i seglog.Index, e seglog.Entry) error {
 	var err error
+	if l.keys != nil {
+		err = l.keys.apply(i, e)
+	}
+	if err == nil {
+		err = l.applyKind(i, e)
+	}
+	if err != nil {
+		return fmt.Errorf("committed entry %d: %w", i, err)
+	}
+	if sent, ok := l.expiries[i]; ok && sent != e.Term {
+		l.truncatedExpiries++
+	}
+	r := record{term: e.Term, sum: sumOf(e), logStart: l.logStart, high: l.high, compaction: l.keyed.state()}
+	state := l.machine.AppendTo(nil)
+	if l.keys != nil {
+		state, r.keysHeld = l.keys.table.keys.AppendTo(state), l.keys.held()
+	}
+	r.state = crc64.Checksum(state, polynomial)
+	l.entries = append(l.entries, r)
+	return nil
+}
+
+func (l *ledger) applyKind(i seglog.Index, e seglog.Entry) (err error) {
 	switch e.Kind {
 	case seglog.KindBatch:
 		err = l.applyBatch(e)
 	case seglog.KindEmpty:
+	case seglog.KindKeySettings, seglog.KindKeys, seglog.KindDuplicates:
+		if l.keys == nil {
+			err = fmt.Errorf("kind %d without idempotency keys", e.Kind)
+		}
 	case seglog.KindConfChangeV2:
 		err = l.applyChange(i, e)
 	case seglog.KindLogStart:
@@ -148,21 +181,15 @@ func (l *ledger) apply(i seglog.Index, e seglog.Entry) error {
 	default:
 		err = l.machine.command(e)
 	}
-	if err != nil {
-		return fmt.Errorf("committed entry %d: %w", i, err)
-	}
-	if sent, ok := l.expiries[i]; ok && sent != e.Term {
-		l.truncatedExpiries++
-	}
-	l.entries = append(l.entries, record{
-		term: e.Term, sum: sumOf(e), state: crc64.Checksum(l.machine.AppendTo(nil), polynomial), logStart: l.logStart, high: l.high,
-		compaction: l.keyed.state(),
-	})
-	return nil
+	return err
 }
 
 func (l *ledger) applyBatch(e seglog.Entry) error {
-	h, err := batch.CheckStored(e.Data)
+	check := batch.CheckStored
+	if l.keys != nil {
+		check = batch.CheckCompacted
+	}
+	h, err := check(e.Data)
 	t, partition := l.machine.(*table)
 	if err != nil || !partition {
 		return fmt.Errorf("batch in a log of %T: %w", l.machine, err)
@@ -180,10 +207,18 @@ func (l *ledger) applyBatch(e seglog.Entry) error {
 	if h.MaxTimestamp < 0 {
 		l.created[l.high] = time.Duration(h.BaseTimestamp) * time.Millisecond
 	}
-	if l.compacted {
-		return l.keyed.add(h, e.Data)
+	if l.decoded {
+		return l.keyed.add(h, e.Data, l.identify)
 	}
 	return nil
+}
+
+// identify returns the history's value at the base offset of a batch, given its first record.
+func (l *ledger) identify(r *kafkarecord.Record) (history.Value, error) {
+	if l.keys != nil {
+		return l.keys.sends[number(r.LastHeader(sendHeader))].first, nil
+	}
+	return history.ParsePayload(r.Value)
 }
 
 // command implements machine.
@@ -196,8 +231,8 @@ func (t *table) command(e seglog.Entry) error {
 	case seglog.KindClock:
 		t.SetClock(number(e.Data))
 	case seglog.KindChecksum:
-		if recorded := uint64(number(e.Data)); recorded != t.Checksum() {
-			return fmt.Errorf("checksum = %x, want %x from the replay", recorded, t.Checksum())
+		if recorded, want := uint64(number(e.Data)), t.Checksum()+t.keys.Checksum(); recorded != want {
+			return fmt.Errorf("checksum = %x, want %x from the replay", recorded, want)
 		}
 	case seglog.KindExpire, seglog.KindEvict:
 		list, err := dedupe.ParseExpired(e.Data)
@@ -239,7 +274,7 @@ func (l *ledger) checkSnapshot(b raftlog.Snapshot) (known bool, err error) {
 	if b.Compaction != r.compaction {
 		return true, fmt.Errorf("snapshot %d has the compaction state %+v, want %+v", b.Index, b.Compaction, r.compaction)
 	}
-	if sum := crc64.Checksum(b.Body, polynomial); sum != r.state || b.Term != r.term || b.NextOffset != r.high ||
+	if sum := crc64.Update(crc64.Checksum(b.Body, polynomial), polynomial, b.Keys); sum != r.state || b.Term != r.term || b.NextOffset != r.high ||
 		b.LogStart < r.logStart || b.LogStart > r.high {
 		return true, fmt.Errorf("snapshot %d has term %d, offsets %d to %d, %d bytes; replay has term %d, offsets %d to %d, same state: %t",
 			b.Index, b.Term, b.LogStart, b.NextOffset, len(b.Body), r.term, r.logStart, r.high, sum == r.state)

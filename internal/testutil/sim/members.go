@@ -196,12 +196,13 @@ func (m *member) watchMembership() {
 
 // checkQuorum checks that an acks=all batch is on a majority of the voters and on
 // min.insync.replicas of them, in a membership that can have committed or acknowledged it.
-func (w *world) checkQuorum(leader *member, base batch.Offset) {
+// A batch that took no offset has the one before it as base, and its entry as index.
+func (w *world) checkQuorum(leader *member, base batch.Offset, index seglog.Index) {
 	spec := leader.spec
 	leader.compare(leader.log.AppliedIndex())
 	has := func(id seglog.ReplicaID) bool {
 		if m := w.replica(spec, nodeOf(uint64(id))); m != nil && m.id == id {
-			return m.log.Segments().NextOffset() > base
+			return m.log.Segments().NextOffset() > base && m.log.Segments().LastIndex() >= index
 		}
 		return true // it is down
 	}

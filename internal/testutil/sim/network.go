@@ -6,6 +6,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -62,6 +63,9 @@ func (n *network) send(from *process, group seglog.GroupID, m *pb.Message) {
 	if deaf := w.groups[group].deaf; deaf == from.node.id || deaf == to.id || l.cut || from.mute || to.process == nil || w.fault(w.swarm.Loss) {
 		n.lost(from, group, m)
 		return
+	}
+	if w.deduplicating() && group > 0 && !raftgroup.IsFilePart(m) {
+		w.strikeFrame(from, m)
 	}
 	n.carry(l, from, to.process, group, m)
 	if w.fault(w.swarm.Duplicate) && m.GetType() != pb.MsgSnap {

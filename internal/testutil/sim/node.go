@@ -46,6 +46,7 @@ type node struct {
 	held    bool // the node stays down
 	// cleanerResumes is the end of a pause of the cleaner.
 	cleanerResumes time.Duration
+	keysIndex      uint64 // of the latest world.keySettings that the node knows
 }
 
 // process is one run of the broker on a node.
@@ -285,13 +286,17 @@ func (m *member) openWith(cfg raftgroup.Config) (err error) {
 		m.raft = m.metadata
 		return err
 	}
-	swarm := m.process.node.world.swarm
 	cfg.Scheduler = &m.process.scheduler
-	settings := swarm.Settings
-	settings.MinInSync = swarm.MinInSync
-	m.partition, err = partition.Open(m.id, cfg, &host{m}, &settings)
+	m.partition, err = partition.Open(m.id, cfg, &host{m}, m.process.node.settings())
 	m.raft = m.partition
 	return err
+}
+
+// settings returns the partitions' settings as the node knows them.
+func (n *node) settings() *partition.Settings {
+	s := n.world.swarm.Settings
+	s.MinInSync, s.Keys, s.KeysIndex = n.world.swarm.MinInSync, n.world.keySettings[n.keysIndex], n.keysIndex
+	return &s
 }
 
 // identity returns the identity of one of the Raft group's replicas.

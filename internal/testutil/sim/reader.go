@@ -39,7 +39,7 @@ func (w *world) fetch(m *member, from batch.Offset, most int) []byte {
 
 // consume reads batches from an offset, records them in the history, and returns the next offset.
 func (w *world) consume(m *member, from batch.Offset, most int) batch.Offset {
-	if w.compacting() {
+	if m.spec.ledger.decoded {
 		return w.consumeKeyed(m, from, most, func(batch.Offset) {})
 	}
 	data := w.fetch(m, from, most)

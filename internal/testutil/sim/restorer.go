@@ -87,7 +87,7 @@ func (r *restorer) finish() {
 	}
 }
 
-// consumeKeyed is consume for a compacted partition. It passes the offsets of the records to see.
+// consumeKeyed is consume for a partition with gaps. It passes the offsets of the records to see.
 func (w *world) consumeKeyed(m *member, from batch.Offset, most int, see func(batch.Offset)) batch.Offset {
 	status, k := m.partition.Status(), m.spec.ledger.keyed
 	data := w.fetch(m, from, most)

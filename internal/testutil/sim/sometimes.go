@@ -1,6 +1,8 @@
 package sim
 
 import (
+	"slices"
+
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/replication/partition"
@@ -74,9 +76,41 @@ const (
 	ledAfterPrefix    = "replicas that missed a tombstone's lifetime, got a snapshot and led"
 )
 
+// Counters of the situations of idempotency keys that some seeds must reach.
+const (
+	droppedWithOffset    = "batches of duplicates with their originals' offsets"
+	droppedWithoutOffset = "batches of duplicates without an offset"
+	anonymousDropped     = "batches of duplicates without a producer ID"
+	leadingGaps          = "batches stored without their first record"
+	trailingGaps         = "batches stored without their last record"
+	repeatsInBatch       = "batches that repeat a key of their own"
+	conflictsDropped     = "batches with a dropped conflict"
+	droppedRetried       = "retries of batches of duplicates"
+	mixedRetried         = "retries of batches stored with gaps"
+	keysRejected         = "batches rejected for a conflict or a missing key"
+	keysFull             = "batches rejected at dedup.keys.max"
+	keysExpired          = "keys expired"
+	keysEvicted          = "keys evicted"
+	keysOfOldSource      = "keys removed by a change of dedup.by or dedup.header"
+	keysRenewed          = "batches with a key from below the floor"
+	staleKeySettings     = "batches decided by newer key settings than their leader's"
+	framesVoid           = "keys frames committed without their batch"
+	runsRead             = "lookups in key runs"
+	runsMerged           = "merges and removals of key runs"
+	runsStruck           = "faults aimed at a flush or merge of keys"
+	runsInstalled        = "snapshots installed with key runs"
+	runsAhead            = "snapshots installed with key runs ahead of their base"
+)
+
+var keySituations = []string{
+	droppedWithOffset, droppedWithoutOffset, anonymousDropped, leadingGaps, trailingGaps, repeatsInBatch, conflictsDropped, droppedRetried,
+	mixedRetried, keysRejected, keysFull, keysExpired, keysEvicted, keysOfOldSource, keysRenewed, staleKeySettings, framesVoid,
+	runsRead, runsMerged, runsStruck, runsInstalled, runsAhead,
+}
+
 // Sometimes names the Result.Counts that must not be 0 over 200 or more seeds. A situation that is
 // never reached is never checked.
-var Sometimes = append([]string{
+var Sometimes = slices.Concat([]string{
 	ackedWithoutOffset, retriesWithTime,
 	leaderAgain, leaderAgainTruncated, producersExpired, expiryWithBatches, expiryTruncated, snapshotLed, snapshotOvertaken, falseNodeDown, readsDropped,
 	inheritedAcked, windowsMoved, wrapped, leaderFull, leaderStalled, newerLogOffline, corruptAtOpen, corruptAtRuntime,
@@ -86,7 +120,7 @@ var Sometimes = append([]string{
 	disksExpelled, entriesPatched, snapshotsPatched, rebuildsAsked, allCopiesCorrupt,
 	passesDone, passesInterrupted, passesFailed, passesCrashed, marksLowered, readsWithheld, restoresAcross, ledAfterEntries, ledAfterPrefix,
 	stepCreate, stepPropose, stepApplied, stepRecord, stepReport, stepRetire, stepPatch,
-}, walSituations...)
+}, walSituations, keySituations)
 
 // watchRole records when a replica steps down and when it leads again.
 func (m *member) watchRole(before, now partition.Status) {

@@ -78,11 +78,18 @@ type Swarm struct {
 	PassStep                      time.Duration // maximum delay of a step of a pass
 	PassFaults                    int           // how many of 1,000 steps of passes get a fault
 	Keys                          int64         // in use at a time
+
+	// Resend is how many of 1,000 batches, and of the records of the others, repeat earlier messages.
+	// With 0 the partitions have no idempotency keys; otherwise they begin with Settings.Keys.
+	Resend      int
+	Reconfigure time.Duration // mean time between changes of the key settings
+	KeyFaults   int           // scales the faults that are aimed at keys frames, flushes and merges
+	KeyMemory   int64         // dedup.memory.bytes
 }
 
-// draw draws a Swarm, with moving one whose replicas move, and with compacted one whose partitions
-// are compacted.
-func draw(rng *rand.Rand, moving, compacted bool) *Swarm {
+// draw draws a Swarm. The seed itself says whether its replicas move, whether its partitions are
+// compacted, and whether they have idempotency keys.
+func draw(rng *rand.Rand, seed uint64) *Swarm {
 	d := drawer{rng}
 	s := &Swarm{
 		Nodes: 3, Partitions: 1 + rng.IntN(3), Replicas: 3, MinInSync: 1 + rng.IntN(3),
@@ -102,14 +109,17 @@ func draw(rng *rand.Rand, moving, compacted bool) *Swarm {
 	d.faults(s)
 	d.settings(s)
 	d.sleep(s)
-	if moving {
+	if movesReplicas(seed) {
 		d.moves(s)
 	}
 	if rng.IntN(5) > 0 {
 		s.WALBytes, s.WALFaults = 16<<10<<rng.IntN(6), d.rate(60)
 	}
-	if compacted {
+	if compacts(seed) {
 		d.compaction(s)
+	}
+	if deduplicates(seed) {
+		d.keys(s)
 	}
 	return s
 }
@@ -265,6 +275,9 @@ func (s *Swarm) String() string {
 	if s.Settings.Compaction.Compact {
 		text += fmt.Sprintf(", compaction %+v every %v, pass faults %d", s.Settings.Compaction, s.Compact, s.PassFaults)
 	}
+	if s.Resend > 0 {
+		text += fmt.Sprintf(", keys %+v in %+v, resend %d, key faults %d", s.Settings.Keys, s.Settings.KeyIndex, s.Resend, s.KeyFaults)
+	}
 	for _, k := range s.kinds() {
 		if *k.mean > 0 {
 			text += fmt.Sprintf(", %s every %v", k.name, k.mean.Round(time.Millisecond))
@@ -287,7 +300,7 @@ func (s *Swarm) kinds() []kind {
 		{"leap", &s.Leap}, {"rest", &s.Rest}, {"lull", &s.Lull}, {"hang", &s.Hang}, {"rot", &s.Rot}, {"depose", &s.Depose},
 		{"retain", &s.Retain}, {"expire", &s.Expire}, {"delete", &s.Delete},
 		{"move", &s.Move}, {"quorum", &s.MoveMetadata}, {"decommission", &s.Decommission}, {"rebuild", &s.Rebuild},
-		{"wipe", &s.Wipe}, {"return", &s.Return}, {"slowcleaner", &s.SlowCleaner},
+		{"wipe", &s.Wipe}, {"return", &s.Return}, {"slowcleaner", &s.SlowCleaner}, {"reconfigure", &s.Reconfigure},
 	}
 }
 

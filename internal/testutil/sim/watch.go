@@ -12,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -31,6 +32,9 @@ type watched struct {
 	tailTerm  batch.Term
 	// missed is the situation to count if the replica leads, once the floor has passed its log end.
 	missed string
+	// manifest is the generation that checkRuns saw last, and runs are its key runs.
+	manifest prefix.Generation
+	runs     []prefix.File
 }
 
 // onLeadershipChange records a replica's view of the leader and checks invariant 4.
@@ -85,6 +89,7 @@ func (m *member) watch() {
 			w.fail("node %d group %d: installed a snapshot at offset %d; the committed log starts at %d", n, m.spec.group, first, logStart)
 		}
 		m.watched.installed = true
+		m.checkInstalledKeys()
 		if w.compacting() {
 			m.checkInstalled()
 		}
@@ -93,6 +98,9 @@ func (m *member) watch() {
 	m.watched.last = last
 	if w.compacting() {
 		m.watchCompaction(before, now)
+	}
+	if w.deduplicating() {
+		m.watchKeys(now)
 	}
 	m.watchRole(before, now)
 	if now.HighWatermark > before.HighWatermark || m.watched.seen == 0 {
@@ -203,6 +211,9 @@ func (m *member) checkSnapshots() {
 			return
 		}
 		known, err := m.spec.ledger.checkSnapshot(snapshot)
+		if err == nil && known && w.deduplicating() && m.partition != nil {
+			err = m.checkKeysBefore(snapshot.NextOffset)
+		}
 		if err != nil {
 			w.fail("node %d group %d: %v", n.id, m.spec.group, err)
 			return

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/verify/history"
 )
@@ -76,8 +77,9 @@ type world struct {
 	groups        []*groupSpec // the metadata group, then the partitions
 	clients       []*producer
 	calls         *calls
-	passes        []*pass // all that have begun
-	leaving       int32   // the node that may be decommissioned, or 0
+	passes        []*pass             // all that have begun
+	leaving       int32               // the node that may be decommissioned, or 0
+	keySettings   []keyrules.Settings // by metadata index
 	faults        []string
 	counts        map[string]int
 }
@@ -137,10 +139,11 @@ func newWorld(seed uint64, o Options) *world {
 	w := &world{seed: seed, rng: rand.New(rand.NewPCG(seed, 6)), trace: newTrace(o.Trace), counts: map[string]int{}}
 	w.logger = newLogger(w)
 	w.calls = &calls{world: w}
-	w.swarm = draw(w.rng, movesReplicas(seed), compacts(seed))
+	w.swarm = draw(w.rng, seed)
 	if o.Change != nil {
 		o.Change(w.swarm)
 	}
+	w.keySettings = []keyrules.Settings{w.swarm.Settings.Keys}
 	for id := range uint32(w.swarm.Nodes) {
 		n := &node{world: w, id: id + 1, boot: 1, clock: clock{world: w}}
 		n.volume = n.addVolume()
@@ -152,7 +155,9 @@ func newWorld(seed uint64, o Options) *world {
 	w.groups = []*groupSpec{w.metadataGroup.groupSpec}
 	for g := range w.swarm.Partitions {
 		p := &groupSpec{group: seglog.GroupID(g + 1), history: history.New(), ledger: newLedger(newTable(w.swarm))}
-		p.ledger.compacted = w.compacting()
+		if p.ledger.decoded = w.compacting() || w.deduplicating(); w.deduplicating() {
+			p.ledger.keys = newKeyModel(w, p.ledger)
+		}
 		for _, at := range w.rng.Perm(len(w.nodes))[:w.swarm.Replicas] {
 			p.nodes = append(p.nodes, uint32(at+1))
 		}

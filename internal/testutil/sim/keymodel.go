@@ -1,0 +1,299 @@
+package sim
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	kafkarecord "github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keyrules"
+	"github.com/oncemq/oncemq/internal/storage/keyindex"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// This file holds the reference model of idempotency keys, and checks invariants 23 to 25. The
+// model decides every committed batch again from the messages that its client sent. It compares
+// keys and payloads byte for byte, and so shares no fingerprint, CRC or lookup with the product.
+
+// keyModel follows the committed log of one partition.
+type keyModel struct {
+	world  *world
+	ledger *ledger
+	table  *table
+
+	sends      []*keyedSend
+	byIdentity map[batch.Identity]*keyedSend
+
+	settings      keyrules.Settings
+	metadataIndex uint64
+	// keys are all that were ever stored, by offset. Those from keys[live] on are at or above floor.
+	keys   []*storedKey
+	live   int
+	floor  batch.Offset
+	byText map[string][]*storedKey
+	// frame is the payload of the last entry if that is a keys frame.
+	frame []byte
+	// anonymous holds the duplicates frames without a producer ID, which do not tell their batch.
+	anonymous []*anonymousFrame
+}
+
+// storedKey is a committed record with an idempotency key.
+type storedKey struct {
+	keyindex.Row // as in its keys frame
+	message      *message
+	sent         time.Duration // virtual time, at or before the decision
+	clock        int64         // log time
+}
+
+// position is a place in the log, with all that a decision there depends on.
+type position struct {
+	index         seglog.Index
+	floor, next   batch.Offset
+	settings      keyrules.Settings
+	metadataIndex uint64
+}
+
+type anonymousFrame struct {
+	position
+	response batch.Offset
+	claimed  bool // by an acknowledgment
+}
+
+// verdict is the model's decision on a batch.
+type verdict struct {
+	position
+	stored, added []int32 // offset deltas of the records to store, and of those with a key
+	response      batch.Offset
+	// What the batch contains: a repeat has its original in the batch, and a renewed key lies below
+	// the floor.
+	missing, conflict, repeat, renewed bool
+}
+
+func (v *verdict) dropped() bool { return len(v.stored) == 0 }
+
+func (v *verdict) rejected() bool {
+	return v.missing && v.settings.Missing == keyrules.MissingReject || v.conflict && v.settings.Conflict == keyrules.ConflictReject
+}
+
+func newKeyModel(w *world, l *ledger) *keyModel {
+	return &keyModel{world: w, ledger: l, table: l.machine.(*table), byIdentity: map[batch.Identity]*keyedSend{}, byText: map[string][]*storedKey{}}
+}
+
+func (k *keyModel) held() int64 { return int64(len(k.keys) - k.live) }
+
+// decide applies the rules of docs/idempotency-keys.md to a batch at a position.
+func (k *keyModel) decide(messages []*message, at position) *verdict {
+	v := &verdict{position: at, response: at.next}
+	var originals []batch.Offset
+	first := map[string]*message{}
+	for i, m := range messages {
+		text := m.keyText(at.settings)
+		original := first[text]
+		v.repeat = v.repeat || original != nil
+		for _, key := range k.byText[text] {
+			if v.renewed = v.renewed || key.Offset < at.floor; key.Offset >= at.floor && key.Offset < at.next {
+				original, originals = key.message, append(originals, key.Offset-batch.Offset(i))
+			}
+		}
+		switch {
+		case original != nil:
+			v.conflict = v.conflict || !m.samePayload(original)
+		case text == "":
+			v.missing, v.stored = at.settings.Enabled(), append(v.stored, int32(i))
+		default:
+			first[text], v.stored, v.added = m, append(v.stored, int32(i)), append(v.added, int32(i))
+		}
+	}
+	if v.dropped() {
+		if v.response = originals[0]; len(slices.Compact(originals)) > 1 {
+			v.response = -1 << 31
+		}
+	}
+	return v
+}
+
+// apply checks and applies an entry, before the ledger does.
+func (k *keyModel) apply(i seglog.Index, e seglog.Entry) error {
+	frame := k.frame
+	if k.frame = nil; frame != nil && e.Kind != seglog.KindBatch {
+		k.world.counts[framesVoid]++
+	}
+	at := position{i, k.floor, k.ledger.high, k.settings, k.metadataIndex}
+	switch e.Kind {
+	case seglog.KindKeys:
+		k.frame = bytes.Clone(e.Data)
+	case seglog.KindBatch:
+		return k.applyBatch(at, e.Data, frame)
+	case seglog.KindDuplicates:
+		return k.applyDuplicates(at, e.Data)
+	case seglog.KindKeySettings:
+		return k.applySettings(e.Data)
+	case seglog.KindClock:
+		k.table.keys.Expire(max(k.table.Clock(), number(e.Data)))
+		return k.raiseFloor(k.table.keys.Floor(), k.settings.Window, keysExpired)
+	}
+	return nil
+}
+
+// raiseFloor removes the keys below floor, which must be at least age old in virtual time.
+func (k *keyModel) raiseFloor(floor batch.Offset, age time.Duration, counter string) error {
+	if floor < k.floor || floor > k.ledger.high {
+		return fmt.Errorf("key floor moves from %d to %d at offset %d", k.floor, floor, k.ledger.high)
+	}
+	for k.floor = floor; k.held() > 0 && k.keys[k.live].Offset < floor; k.live++ {
+		if key := k.keys[k.live]; k.world.now-key.sent < age {
+			return fmt.Errorf("key of offset %d is removed %v after it was sent, want at least %v", key.Offset, k.world.now-key.sent, age)
+		}
+		k.world.counts[counter]++
+	}
+	return nil
+}
+
+func (k *keyModel) applySettings(payload []byte) error {
+	c, err := keyrules.ParseChange(payload)
+	if err != nil {
+		return err
+	}
+	if all := k.world.keySettings; c.MetadataIndex < k.metadataIndex || c.MetadataIndex >= uint64(len(all)) || c.Settings != all[c.MetadataIndex] {
+		return fmt.Errorf("key settings %+v of metadata index %d follow those of index %d", c.Settings, c.MetadataIndex, k.metadataIndex)
+	}
+	if k.table.keys == nil {
+		k.table.keys = keyrules.NewState()
+	}
+	k.table.keys.Apply(c)
+	before := k.settings
+	k.settings, k.metadataIndex = c.Settings, c.MetadataIndex
+	switch {
+	case c.Settings.By != before.By || c.Settings.Header != before.Header:
+		if c.Floor != k.ledger.high {
+			return fmt.Errorf("key floor is %d after a change of dedup.by or dedup.header, want %d", c.Floor, k.ledger.high)
+		}
+		return k.raiseFloor(c.Floor, 0, keysOfOldSource)
+	case c.Floor > k.floor && k.held()+maxRecords <= c.Settings.KeysMax:
+		return fmt.Errorf("keys are evicted at %d of %d", k.held(), c.Settings.KeysMax)
+	}
+	return k.raiseFloor(c.Floor, c.Settings.WindowMin, keysEvicted)
+}
+
+// commit decides on a send that the log has at a position.
+func (k *keyModel) commit(s *keyedSend, at position) (*verdict, error) {
+	v, clock := k.decide(s.messages, at), k.table.Clock()
+	switch {
+	case s.verdict != nil:
+		return nil, fmt.Errorf("send %d is already in entry %d", s.number, s.verdict.index)
+	case v.rejected():
+		return nil, fmt.Errorf("send %d is accepted, want a rejection: %+v", s.number, *v)
+	case len(v.added) > 0 && k.held()+int64(len(v.added)) > at.settings.KeysMax:
+		return nil, fmt.Errorf("send %d adds %d keys to %d, above the limit of %d", s.number, len(v.added), k.held(), at.settings.KeysMax)
+	case k.held() > 0 && clock-k.keys[k.live].clock >= (at.settings.Window+2*time.Minute).Milliseconds():
+		return nil, fmt.Errorf("key of log time %d counts at %d with a window of %v", k.keys[k.live].clock, clock, at.settings.Window)
+	}
+	s.verdict = v
+	k.world.countVerdict(s, v)
+	return v, nil
+}
+
+func (k *keyModel) applyBatch(at position, data, frame []byte) error {
+	h, err := batch.CheckCompacted(data)
+	if err != nil {
+		return err
+	}
+	var s *keyedSend
+	var stored []int32
+	for r, err := range kafkarecord.All(data[batch.HeaderSize:], h) {
+		if err != nil {
+			return err
+		}
+		delta := int32(r.Offset - h.BaseOffset)
+		s, stored = cmp.Or(s, k.sends[number(r.LastHeader(sendHeader))]), append(stored, delta)
+		if int(h.LastOffsetDelta) != len(s.messages)-1 || !bytes.Equal(r.Encoded, s.appendRecord(nil, delta)) {
+			return fmt.Errorf("record at offset %d differs from that of send %d", r.Offset, s.number)
+		}
+	}
+	v, err := k.commit(s, at)
+	switch {
+	case err != nil:
+		return err
+	case !slices.Equal(stored, v.stored):
+		return fmt.Errorf("send %d is stored with the records %v, want %+v", s.number, stored, *v)
+	case frame == nil && (len(v.added) > 0 || h.HasGaps()):
+		return fmt.Errorf("send %d has no keys frame, want %+v", s.number, *v)
+	case frame == nil:
+		return nil
+	}
+	return k.addKeys(s, h, frame)
+}
+
+// addKeys adds the keys of a stored batch, which its frame must list.
+func (k *keyModel) addKeys(s *keyedSend, h batch.Header, payload []byte) error {
+	frame, err := keyrules.ParseKeys(payload)
+	rows := frame.AppendRows(nil)
+	listed := slices.EqualFunc(rows, s.verdict.added, func(row keyindex.Row, delta int32) bool { return row.Offset == h.BaseOffset+batch.Offset(delta) })
+	if err != nil || !listed || !frame.Belongs(h) {
+		return errors.Join(fmt.Errorf("keys frame of send %d has the rows %v, want %+v", s.number, rows, *s.verdict), err)
+	}
+	for _, row := range rows {
+		key := &storedKey{row, s.messages[row.Offset-h.BaseOffset], s.sent, k.table.Clock()}
+		text := key.message.keyText(k.settings)
+		k.keys, k.byText[text] = append(k.keys, key), append(k.byText[text], key)
+	}
+	k.table.keys.AddKeys(k.table.Clock(), len(rows), h.NextOffset())
+	return nil
+}
+
+func (k *keyModel) applyDuplicates(at position, payload []byte) error {
+	frame, err := keyrules.ParseDuplicates(payload)
+	if err != nil {
+		return err
+	}
+	if d := k.table.Decide(frame.Identity); d.Outcome != dedupe.Append || !frame.Fits(at.next) {
+		return fmt.Errorf("duplicates frame %+v at offset %d has the decision %v %v", frame, at.next, d.Outcome, d.Reason)
+	}
+	k.table.RecordDuplicates(frame.Identity, at.next, frame.Response)
+	if frame.Identity.ID < 0 {
+		k.anonymous = append(k.anonymous, &anonymousFrame{position: at, response: frame.Response})
+		return nil
+	}
+	s := k.byIdentity[frame.Identity]
+	if s == nil {
+		return fmt.Errorf("duplicates frame %+v was never sent", frame)
+	}
+	v, err := k.commit(s, at)
+	if err == nil && (!v.dropped() || v.response != frame.Response) {
+		return fmt.Errorf("send %d is dropped with the response %d, want %+v", s.number, frame.Response, *v)
+	}
+	return err
+}
+
+// claimAnonymous finds the duplicates frame of an acknowledged send without a producer ID: the first
+// since it was sent that has its response and no other owner.
+func (k *keyModel) claimAnonymous(s *keyedSend, response batch.Offset) {
+	for _, frame := range k.anonymous {
+		if frame.claimed || frame.index <= s.after || frame.response != response {
+			continue
+		}
+		if v := k.decide(s.messages, frame.position); v.dropped() && !v.rejected() && v.response == response {
+			frame.claimed, s.verdict = true, v
+			k.world.counts[anonymousDropped]++
+			return
+		}
+	}
+}
+
+// everRejects reports whether any of the topic's settings reject a send, given all keys that were
+// ever stored.
+func (k *keyModel) everRejects(s *keyedSend) bool {
+	return slices.ContainsFunc(k.world.keySettings, func(settings keyrules.Settings) bool {
+		v := k.decide(s.messages, position{settings: settings})
+		for _, m := range s.messages {
+			differs := func(key *storedKey) bool { return !key.message.samePayload(m) }
+			v.conflict = v.conflict || slices.ContainsFunc(k.byText[m.keyText(settings)], differs)
+		}
+		return v.rejected()
+	})
+}
