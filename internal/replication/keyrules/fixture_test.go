@@ -23,7 +23,7 @@ func testSettings() Settings {
 	return Settings{By: ByHeader, Header: "id", Window: time.Hour, WindowMin: 15 * time.Minute, KeysMax: 1000}
 }
 
-// stateWith returns a state whose settings come from metadata index 10.
+// stateWith returns a state whose settings come from revision 10.
 func stateWith(settings Settings) *State {
 	s := NewState()
 	c, _ := s.Reconfigure(settings, 10, 0, testSecret)

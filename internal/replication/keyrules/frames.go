@@ -26,11 +26,11 @@ const (
 
 // AppendTo appends the payload of a settings entry to dst and returns the result:
 //
-//	metadata index u64, floor i64, secret [32], by u8, missing u8, conflict u8,
+//	revision u64, floor i64, secret [32], by u8, missing u8, conflict u8,
 //	window i64 (ms), minimum window i64 (ms), keys max i64, u8 length, header name
 func (c Change) AppendTo(dst []byte) []byte {
 	s := c.Settings.canonical()
-	dst = order.AppendUint64(dst, c.MetadataIndex)
+	dst = order.AppendUint64(dst, c.Revision)
 	dst = order.AppendUint64(dst, uint64(c.Floor))
 	dst = append(dst, c.Secret[:]...)
 	dst = append(dst, byte(s.By), byte(s.Missing), byte(s.Conflict))
@@ -60,7 +60,7 @@ func cutChange(b []byte) (c Change, rest []byte, err error) {
 		return time.Duration(min(order.Uint64(b), math.MaxUint32)) * time.Millisecond
 	}
 	c = Change{
-		MetadataIndex: order.Uint64(b), Floor: batch.Offset(order.Uint64(b[8:])), Secret: Secret(b[16:]),
+		Revision: order.Uint64(b), Floor: batch.Offset(order.Uint64(b[8:])), Secret: Secret(b[16:]),
 		Settings: Settings{
 			By: By(b[48]), Missing: Missing(b[49]), Conflict: Conflict(b[50]),
 			Window: milliseconds(b[51:]), WindowMin: milliseconds(b[59:]), KeysMax: int64(order.Uint64(b[67:])),

@@ -11,9 +11,9 @@ import (
 // Change is the payload of a settings entry. It replaces the settings, or evicts keys, or both.
 type Change struct {
 	Settings Settings
-	// MetadataIndex is an index of the metadata group at which the topic had these settings.
-	MetadataIndex uint64
-	Secret        Secret
+	// Revision is the topic's settings revision in the metadata. It rises with every change.
+	Revision uint64
+	Secret   Secret
 	// Floor is the offset below which keys no longer count.
 	Floor batch.Offset
 }
@@ -73,8 +73,8 @@ func (s *State) Enabled() bool { return s != nil && s.scheme != nil }
 // Settings returns the settings in force.
 func (s *State) Settings() Settings { return s.orEmpty().last.Settings }
 
-// MetadataIndex returns that of the settings in force.
-func (s *State) MetadataIndex() uint64 { return s.orEmpty().last.MetadataIndex }
+// Revision returns that of the settings in force.
+func (s *State) Revision() uint64 { return s.orEmpty().last.Revision }
 
 // Scheme returns the scheme in force, or nil. The pointer changes only with the scheme.
 func (s *State) Scheme() *Scheme { return s.orEmpty().scheme }
@@ -87,13 +87,13 @@ func (s *State) Held() int64 { return s.orEmpty().held }
 
 // Reconfigure returns the entry that puts want in force, where next is the offset of the next
 // batch. It returns false if want is in force already, or comes from older metadata than the
-// settings in force. At the same index the leader's settings win, because a node's defaults can
-// change without the metadata. newSecret is called for a partition's first entry.
+// settings in force. At the same revision the leader's settings win, because a release can
+// change a default. newSecret is called for a partition's first entry.
 //
 // want must pass Check. Another dedup.by or dedup.header raises the floor above all keys.
-func (s *State) Reconfigure(want Settings, metadataIndex uint64, next batch.Offset, newSecret func() Secret) (Change, bool) {
+func (s *State) Reconfigure(want Settings, revision uint64, next batch.Offset, newSecret func() Secret) (Change, bool) {
 	c := s.orEmpty().last
-	if want = want.canonical(); want == c.Settings || metadataIndex < c.MetadataIndex {
+	if want = want.canonical(); want == c.Settings || revision < c.Revision {
 		return Change{}, false
 	}
 	if err := want.Check(); err != nil {
@@ -105,7 +105,7 @@ func (s *State) Reconfigure(want Settings, metadataIndex uint64, next batch.Offs
 	if c.Secret == (Secret{}) {
 		c.Secret = newSecret()
 	}
-	c.Settings, c.MetadataIndex = want, metadataIndex
+	c.Settings, c.Revision = want, revision
 	return c, true
 }
 
@@ -121,12 +121,4 @@ func (s *State) Apply(c Change) (removed int64) {
 	c.Floor = max(floor, s.last.Floor)
 	s.last = c
 	return removed
-}
-
-// ForgetMetadataIndex lets the next leader replace the settings, whatever its metadata index. It is
-// for logs that were restored or recovered, after which the metadata group's indexes may be lower.
-func (s *State) ForgetMetadataIndex() {
-	if s != nil {
-		s.last.MetadataIndex = 0
-	}
 }

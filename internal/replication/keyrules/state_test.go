@@ -19,7 +19,7 @@ func TestReconfigure(t *testing.T) {
 	}{
 		{"same settings", func(*Settings) {}, 11, false, false},
 		{"older metadata", func(s *Settings) { s.By = ByKey }, 9, false, false},
-		{"another default at the same index", func(s *Settings) { s.KeysMax = 5 }, 10, true, false},
+		{"another default at the same revision", func(s *Settings) { s.KeysMax = 5 }, 10, true, false},
 		{"shorter window", func(s *Settings) { s.Window = time.Minute }, 11, true, false},
 		{"another source", func(s *Settings) { s.By = ByKey }, 11, true, true},
 		{"another header", func(s *Settings) { s.Header = "ID" }, 11, true, true},
@@ -71,10 +71,9 @@ func TestKeysOffAndOnAgain(t *testing.T) {
 	if _, entry := s.Reconfigure(testSettings(), 19, 9, nil); entry || s.Enabled() || s.ClockDue(0, 1<<40) {
 		t.Fatalf("state %v: older metadata turns keys on, or a clock entry is due", s)
 	}
-	s.ForgetMetadataIndex()
-	on, entry := s.Reconfigure(testSettings(), 2, 9, nil)
+	on, entry := s.Reconfigure(testSettings(), 21, 9, nil)
 	if s.Apply(on); !entry || s.Floor() != 9 || s.Held() != 0 || on.Secret != testSecret() {
-		t.Errorf("after a restore: entry = %t, state %v; want no keys from offset 9, and the same secret", entry, s)
+		t.Errorf("on again: entry = %t, state %v; want no keys from offset 9, and the same secret", entry, s)
 	}
 }
 
@@ -192,7 +191,7 @@ func TestLoweredLimitEvictsOnlyOldKeys(t *testing.T) {
 	if _, must, err := s.Admit(16*minute, 1); must || !errors.Is(err, ErrFull) {
 		t.Errorf("one more key: evicts = %t, error = %v, want ErrFull", must, err)
 	}
-	if evict, must, err := s.Admit(16*minute, 0); !must || err != nil || evict.Floor != 100 || evict.MetadataIndex != 11 {
+	if evict, must, err := s.Admit(16*minute, 0); !must || err != nil || evict.Floor != 100 || evict.Revision != 11 {
 		t.Errorf("no more keys: entry %+v, %t, %v, want the floor at 100", evict, must, err)
 	}
 }

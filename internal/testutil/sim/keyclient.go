@@ -152,10 +152,10 @@ func (w *world) checkKeyedAck(leader *member, a *attempt) {
 	case ack.Base != v.response && ack.Decision.Reason != dedupe.BeforeLeaderChange,
 		isNew && int(ack.Duplicates) != len(s.messages)-len(v.stored), v.dropped() && ack.Decision.AppendTime != 0:
 		w.fail("group %d: send %d is acknowledged with %+v, want %+v", leader.spec.group, s.number, ack, *v)
-	case isNew && !slices.Contains(w.keySettings[a.keysIndex:], v.settings) && v.metadataIndex < a.keysIndex && a.producer.idempotent:
-		w.fail("group %d: send %d is decided by the settings of metadata index %d on a node that has %d", leader.spec.group, s.number, v.metadataIndex, a.keysIndex)
+	case isNew && !slices.Contains(w.keySettings[a.keysIndex:], v.settings) && v.revision < a.keysIndex && a.producer.idempotent:
+		w.fail("group %d: send %d is decided by the settings of revision %d on a node that has %d", leader.spec.group, s.number, v.revision, a.keysIndex)
 	case isNew:
-		if leader.process.node.keysIndex < v.metadataIndex {
+		if leader.process.node.keysIndex < v.revision {
 			w.counts[staleKeySettings]++
 		}
 	case v.dropped():

@@ -29,8 +29,8 @@ type keyModel struct {
 	sends      []*keyedSend
 	byIdentity map[batch.Identity]*keyedSend
 
-	settings      keyrules.Settings
-	metadataIndex uint64
+	settings keyrules.Settings
+	revision uint64
 	// keys are all that were ever stored, by offset. Those from keys[live] on are at or above floor.
 	keys   []*storedKey
 	live   int
@@ -52,10 +52,10 @@ type storedKey struct {
 
 // position is a place in the log, with all that a decision there depends on.
 type position struct {
-	index         seglog.Index
-	floor, next   batch.Offset
-	settings      keyrules.Settings
-	metadataIndex uint64
+	index       seglog.Index
+	floor, next batch.Offset
+	settings    keyrules.Settings
+	revision    uint64
 }
 
 type anonymousFrame struct {
@@ -123,7 +123,7 @@ func (k *keyModel) apply(i seglog.Index, e seglog.Entry) error {
 	if k.frame = nil; frame != nil && e.Kind != seglog.KindBatch {
 		k.world.counts[framesVoid]++
 	}
-	at := position{i, k.floor, k.ledger.high, k.settings, k.metadataIndex}
+	at := position{i, k.floor, k.ledger.high, k.settings, k.revision}
 	switch e.Kind {
 	case seglog.KindKeys:
 		k.frame = bytes.Clone(e.Data)
@@ -159,15 +159,15 @@ func (k *keyModel) applySettings(payload []byte) error {
 	if err != nil {
 		return err
 	}
-	if all := k.world.keySettings; c.MetadataIndex < k.metadataIndex || c.MetadataIndex >= uint64(len(all)) || c.Settings != all[c.MetadataIndex] {
-		return fmt.Errorf("key settings %+v of metadata index %d follow those of index %d", c.Settings, c.MetadataIndex, k.metadataIndex)
+	if all := k.world.keySettings; c.Revision < k.revision || c.Revision >= uint64(len(all)) || c.Settings != all[c.Revision] {
+		return fmt.Errorf("key settings %+v of revision %d follow those of index %d", c.Settings, c.Revision, k.revision)
 	}
 	if k.table.keys == nil {
 		k.table.keys = keyrules.NewState()
 	}
 	k.table.keys.Apply(c)
 	before := k.settings
-	k.settings, k.metadataIndex = c.Settings, c.MetadataIndex
+	k.settings, k.revision = c.Settings, c.Revision
 	switch {
 	case c.Settings.By != before.By || c.Settings.Header != before.Header:
 		if c.Floor != k.ledger.high {

@@ -79,7 +79,7 @@ type world struct {
 	calls         *calls
 	passes        []*pass             // all that have begun
 	leaving       int32               // the node that may be decommissioned, or 0
-	keySettings   []keyrules.Settings // by metadata index
+	keySettings   []keyrules.Settings // by revision
 	faults        []string
 	counts        map[string]int
 }
