@@ -144,6 +144,10 @@ soak-cleaner:
 # Needs the git history, an idle machine and 25 GiB of disk.
 soak-keys:
 	go test -count 1 ./internal/storage/keyindex -run MatchesAMap -seeds 3000
+	go test -count 1 -timeout 30m ./internal/testutil/sim -run TestSeeds -sim.keys -sim.seeds 2000
+	go run ./test/sim --planted --only keys:
+	go test ./internal/replication/keyrules -run NONE -fuzz FuzzParsers -fuzztime 30s
+	go test ./internal/replication/keyrules -run NONE -fuzz FuzzExtractAndRewrite -fuzztime 30s
 	go run ./test/bench/keys --check
 
 soak-producer:

@@ -38,6 +38,9 @@ func allBugs() (bugs []bug) {
 	for _, b := range compactionBugs {
 		bugs = append(bugs, compactionBug{b})
 	}
+	for _, b := range keyBugs {
+		bugs = append(bugs, keyBug{b})
+	}
 	for _, b := range nodeBugs {
 		bugs = append(bugs, b)
 	}

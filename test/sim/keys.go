@@ -1,0 +1,44 @@
+package main
+
+import "context"
+
+const (
+	keyrulesDir  = "internal/replication/keyrules/"
+	keyStateFile = partitionDir + "keys.go"
+	keyLeadFile  = partitionDir + "keydecide.go"
+)
+
+// keyBug is a replicaBug that only the seeds with idempotency keys can detect.
+type keyBug struct{ replicaBug }
+
+func (b keyBug) find(ctx context.Context, cfg config, tmp string) (string, error) {
+	return b.search(ctx, cfg, tmp, "-sim.keys")
+}
+
+var keyBugs = []replicaBug{
+	{"keys: the leader ignores the keys of its unapplied batches", keyLeadFile, []edit{
+		{"k.head[fp]; ok", "k.head[fp]; ok && false"},
+	}, 50},
+	{"keys: the keys of a lost proposal suppress its retry", keyStateFile, []edit{
+		{"k.applied.Clone(), nil, 0, 0", "k.applied.Clone(), k.head, 0, 0"},
+	}, 200},
+	{"keys: a snapshot is written before its keys", keyStateFile, []edit{
+		{"if applied.Held() > 0 {", "if false {"},
+	}, 50},
+	{"keys: a retry of a batch of duplicates does not wait for its entry", partitionDir + "acks.go", []edit{
+		{"p.flight.findDropped(id)", "nil, false"},
+		{"invariant.Check(d.Base < p.highWatermark,", "invariant.Check(true,"},
+	}, 200},
+	{"keys: a batch is not decided again after an eviction", keyLeadFile, []edit{
+		{"case !evicted:", "case !evicted || true:"},
+	}, 200},
+	{"keys: a leader with older metadata undoes the settings", keyrulesDir + "state.go", []edit{
+		{" || revision < c.Revision", ""},
+	}, 200},
+	{"keys: a key expires by the time of the clock entry before it", keyrulesDir + "spans.go", []edit{
+		{"logTime-sp.clock-minute", "logTime-sp.clock"},
+	}, 200},
+	{"keys: a batch of duplicates reports the offsets behind its first original", keyrulesDir + "decide.go", []edit{
+		{"v.Response = NoOffset", "_ = NoOffset"},
+	}, 50},
+}
