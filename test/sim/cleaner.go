@@ -19,7 +19,7 @@ var cleanerBugs = []storageBug{
 		{"case r.Key == nil:", "case len(r.Key) == 0:"},
 	}, cleanerModel},
 	{"cleaner: a batch that does not parse supersedes records", cleanerDir + "pass.go", []edit{
-		{"if !ok {", "if p.unmapped = p.from; !ok && plain == nil {"},
+		{"Parse(b, h)\n\t\tif err != nil {", "Parse(b, h)\n\t\tif p.unmapped = p.from; err != nil && plain == nil {"},
 	}, cleanerModel},
 	{"cleaner: records without a key are skipped", cleanerDir + "pass.go", []edit{
 		{"p.unmapped = min(p.unmapped, r.Offset)", ""},

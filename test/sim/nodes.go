@@ -59,7 +59,7 @@ var livenessBugs = []livenessBug{
 		"internal/server/produce_writer.go": {{"call.end(w.c.server.Now())", "_ = call"}},
 		"internal/server/produce.go": {
 			{"p.frame.Release()\n\tp.mem.Release()\n\tp.frame, p.submission.Batch = nil, nil", "p.mem.Release()"},
-			{"p.ack = ack", "if p.ack = ack; p.frame != nil { p.frame.Release() }"},
+			{"p.acked.Store(true)", "if p.frame != nil { p.frame.Release() }\n\tp.acked.Store(true)"},
 		},
 	}, "a partition did not commit in time", 20}},
 	{nodeBug{"nodes: liveness: a wait for a flusher counts as a hung disk", overlay{

@@ -297,6 +297,8 @@ func outcome(ack partition.Ack) string {
 		return "response: " + ack.Decision.Outcome.String()
 	case errors.Is(ack.Err, partition.ErrRejected):
 		return "response: " + ack.Decision.Reason.String()
+	case errors.Is(ack.Err, partition.ErrTooManyKeys):
+		return "response: " + partition.ErrTooManyKeys.Error()
 	default:
 		text, _, _ := strings.Cut(ack.Err.Error(), ":")
 		return "response: " + text
