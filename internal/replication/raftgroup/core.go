@@ -327,6 +327,9 @@ func (c *Core) apply(now time.Time, entries []*pb.Entry) error {
 		c.snapshotAtBoundary()
 		c.finishReconcileCalls()
 		if index == c.termStart {
+			if err := c.log.CheckKeysWithinLog(); err != nil {
+				return err
+			}
 			c.sm.StartServing()
 			c.UpdateISR(now)
 		}

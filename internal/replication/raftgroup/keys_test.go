@@ -73,6 +73,33 @@ func TestCommitsOfKeyedBatchesMayBeLate(t *testing.T) {
 	}
 }
 
+// Recovery can take corruption at the end of a log for a torn write. The runs then still have the keys
+// of the lost records.
+func TestLeaderWithKeysBeyondItsLogDoesNotServe(t *testing.T) {
+	log, state := newLogAndState(t)
+	r := &soloRig{t: t, flushers: raftlog.NewFlushers(0, state, raftlog.Events{})}
+	r.check(log.Prefix().Keys().Publish(prefix.KeyChange{End: 1}))
+	r.writer = r.flushers.NewWriter(log, r)
+	core, err := NewCore(soloSelf, log, slog.New(slog.DiscardHandler), r)
+	r.check(err)
+	core.open(time.Time{}, false)
+	for range 10 {
+		var store []*pb.Message
+		if store, err = core.advance(time.Time{}); err != nil {
+			break
+		}
+		for _, m := range store {
+			r.writer.Submit(m)
+		}
+		r.flushers.Step()
+		r.check(core.step(time.Time{}, r.responses))
+		r.responses = nil
+	}
+	if !raftlog.IsCorruption(err) || r.elections > 0 {
+		t.Fatalf("error = %v after %d elections, want corruption before the first", err, r.elections)
+	}
+}
+
 // inlineHost runs background jobs at once.
 type inlineHost struct{ recordingHost }
 

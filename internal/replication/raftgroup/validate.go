@@ -125,7 +125,7 @@ func (c *Core) validate(m *pb.Message) error {
 // validateEntries checks that the entries of a MsgApp are consecutive and can be written to a log.
 func validateEntries(m *pb.Message) error {
 	index, term, next := m.GetIndex(), m.GetLogTerm(), batch.Offset(-1)
-	mayHaveGaps := true // the entry before the message is unknown here; the state machine checks it
+	mayHaveGaps := true // the entry before the message is unknown here
 	for _, e := range m.GetEntries() {
 		if e == nil || e.GetIndex() != index+1 || e.GetTerm() < term || e.GetTerm() > m.GetTerm() {
 			return fmt.Errorf("entry %d of term %d follows entry %d of term %d", e.GetIndex(), e.GetTerm(), index, term)

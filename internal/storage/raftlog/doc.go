@@ -55,7 +55,7 @@
 //     intent, after all files have arrived (prefix_download.go). The prefix may end above the log.
 //  18. The key runs belong to the snapshots too. A snapshot is written, loaded, sent and installed only
 //     with a manifest whose runs hold all keys below its KeysNeeded. The runs may end above the
-//     snapshot and, after an install, above the log.
+//     snapshot and, after an install, above the log; but not above that of a leader that serves.
 //
 // # Data path
 //

@@ -79,6 +79,17 @@ func (b Snapshot) CheckManifest() error {
 	return b.checkKeys(m.KeysEnd)
 }
 
+// CheckKeysWithinLog returns a *seglog.CorruptionError if the key runs reach beyond the log. Call it
+// when the log has all committed entries. Runs have only committed keys, so the log has then lost its
+// end, and the keys of the lost records would make their resends count as duplicates.
+func (l *Log) CheckKeysWithinLog() error {
+	if keysEnd, end := l.prefix.Manifest().KeysEnd, l.segments.NextOffset(); keysEnd > end {
+		return &seglog.CorruptionError{File: l.cfg.Dir, Detail: fmt.Sprintf(
+			"log ends at offset %d, but the key runs end at %d: committed records are missing", end, keysEnd)}
+	}
+	return nil
+}
+
 // checkKeys returns an error if key runs that end at offset keysEnd do not suffice for the snapshot.
 func (b Snapshot) checkKeys(keysEnd batch.Offset) error {
 	if keysEnd < b.KeysNeeded {
