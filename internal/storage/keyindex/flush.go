@@ -52,7 +52,7 @@ func (x *Index) writeMemtables(tables []*memtable, floor, end batch.Offset) erro
 	if len(rows) == 0 {
 		return x.publish(nil, nil, end)
 	}
-	w, err := newWriter(x.keys, x.budget, max(floor, parts[0][0].Offset), tables[len(tables)-1].end(), len(rows), x.tagMask)
+	w, err := newWriter(x.keys.NewWriter(), x.budget, max(floor, parts[0][0].Offset), tables[len(tables)-1].end(), len(rows), x.tagMask)
 	if err != nil {
 		return err
 	}

@@ -86,7 +86,7 @@ func (x *Index) rewrite(group []*run, floor batch.Offset, pause func() error) er
 		defer f.close()
 		files = append(files, f)
 	}
-	w, err := newWriter(x.keys, x.budget, max(floor, group[0].First), group[len(group)-1].Next, int(countRows(group)), x.tagMask)
+	w, err := newWriter(x.keys.NewMergeWriter(), x.budget, max(floor, group[0].First), group[len(group)-1].Next, int(countRows(group)), x.tagMask)
 	if err != nil {
 		return err
 	}

@@ -20,8 +20,8 @@ type writer struct {
 	blocks int64 // the number of finished blocks
 }
 
-// newWriter starts a run of at most rows rows. The caller must call close.
-func newWriter(keys *prefix.Keys, budget *Budget, first, next batch.Offset, rows int, tagMask uint16) (*writer, error) {
+// newWriter starts a run of at most rows rows in out. The caller must call close.
+func newWriter(out *prefix.RunWriter, budget *Budget, first, next batch.Offset, rows int, tagMask uint16) (*writer, error) {
 	if rows > rowsMax {
 		return nil, fmt.Errorf("%d rows exceed the limit of %d for a key run", rows, rowsMax)
 	}
@@ -30,7 +30,7 @@ func newWriter(keys *prefix.Keys, budget *Budget, first, next batch.Offset, rows
 	if w.tags, err = newTags(&w.layout, budget); err != nil {
 		return nil, err
 	}
-	w.out = keys.NewWriter()
+	w.out = out
 	w.buf = append(make([]byte, 0, min(w.layout.fileBytes(), streamBytes+2*storedBlockSize)), w.layout.header()...)
 	w.block = headerSize
 	return w, nil
