@@ -10,9 +10,13 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/storage/keyindex"
+	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
 // FuzzApply checks that a committed entry is applied, or fails with ErrNewerLog or a MismatchError.
@@ -28,9 +32,18 @@ func FuzzApply(f *testing.F) {
 	f.Add(batchOf(7, 0, 0, 3, []byte("first")), batchOf(7, 0, 3, 1, []byte("next")))
 	f.Add(batchOf(7, 0, 0, 3, []byte("first")), batchOf(7, 0, 4, 1, []byte("gap")))
 	f.Add(batchOf(-1, -1, -1, 2, nil), batchOf(8, 1, 0, 1, nil))
+	enable, _ := keyrules.NewState().Reconfigure(keyrules.Settings{By: keyrules.ByKey, Window: time.Hour, KeysMax: 1}, 1, 0, new(testHost).NewKeySecret)
+	keyed := recordsOf(7, 0, "a=1")
+	h, _ := batch.ParseHeader(keyed)
+	f.Add(keyrules.AppendKeys(raftlog.EncodeCommand(seglog.KindKeys, nil), h, make([]keyrules.Key, 1)), keyed)
+	f.Add(keyed, keyrules.Duplicates{Identity: batch.Identity{ID: 8}}.AppendTo(raftlog.EncodeCommand(seglog.KindDuplicates, nil)))
+	f.Add(keyed, raftlog.EncodeCommand(seglog.KindKeySettings, enable.AppendTo(nil)))
 	f.Fuzz(func(t *testing.T, first, second []byte) {
 		table := dedupe.New(dedupe.RulesVersion, 0)
 		p := &stateMachine{Core: &raftgroup.Core{}, table: table, pending: dedupe.NewPendingState(table), settings: testSettings()}
+		runs := prefix.New(prefix.Config{FS: memfs.New()}).Keys()
+		p.keys = &keyState{applied: changed(nil, enable), index: keyindex.Open(runs, keyindex.NewBudget(1<<20), keyindex.Options{})}
+		defer p.closeKeys()
 		for k, data := range [][]byte{first, second} {
 			if _, isCommand := raftlog.DecodeCommand(data); !isCommand {
 				if data = storedHeader(data, p.highWatermark); data == nil {

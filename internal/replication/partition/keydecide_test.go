@@ -94,6 +94,50 @@ func TestDuplicatesWaitForTheirOwnEntry(t *testing.T) {
 	}
 }
 
+// The leader's fsync wakes its loop for a queued batch with acks=1, although commits may be late.
+func TestQueuedBatchWithOneAckNeedsNoFollower(t *testing.T) {
+	c, l := keysCluster(t, nil)
+	wantAck(t, l.send("a=1"), 0, 0)
+	c.advance(time.Second)
+	c.isolate(l, true)
+	p := l.submit(recordsOf(7, 0, "b=1"), 1)
+	if c.run(); !p.ended() {
+		t.Fatal("no response after the leader's fsync")
+	}
+}
+
+// An offline replica vouches for a retry of duplicates only if their entry is applied, although the
+// offset in the response is old.
+func TestOfflineLeaderAcknowledgesOnlyAppliedDuplicates(t *testing.T) {
+	c, l := keysCluster(t, nil)
+	applied, proposed := recordsOf(7, 0, "a=1"), recordsOf(7, 1, "a=1")
+	wantAck(t, l.send("a=1"), 0, 0)
+	wantAck(t, l.produce(applied), 0, 1)
+	c.isolate(l, true)
+	l.submit(proposed, -1)
+	c.run()
+	l.p.loop.TestHooks().FailWrite(errors.New("disk failed"))
+	wantAck(t, l.produce(applied), 0, 0)
+	if a := l.produce(proposed); !errors.Is(a.Err, raftgroup.ErrStopped) {
+		t.Errorf("ack = %+v, want ErrStopped", a)
+	}
+	l.kill(true)
+}
+
+// A batch that went to an earlier leader keeps its response when later ones have filled the window.
+func TestDuplicatesOfAnEarlierLeaderKeepTheirResponse(t *testing.T) {
+	c, l := keysCluster(t, nil)
+	wantAck(t, l.produce(recordsOf(7, 0, "a=1 b=1")), 0, 0)
+	wantAck(t, l.produce(recordsOf(7, 2, "b=1 a=1")), NoOffset, 2)
+	next, _ := c.others(l)
+	l.transferTo(next)
+	for first := batch.Sequence(4); first < 10; first++ {
+		wantAck(t, next.produce(recordsOf(7, first, "b=1")), 1, 1)
+	}
+	wantAck(t, next.produce(recordsOf(7, 0, "a=1 b=1")), 0, 0)
+	wantAck(t, next.produce(recordsOf(7, 2, "b=1 a=1")), NoOffset, 0)
+}
+
 func TestRejectionsForKeysAreConfirmedAndSpareRetries(t *testing.T) {
 	c, l := keysCluster(t, func(s *Settings) { s.Keys.KeysMax = 4 })
 	stored := recordsOf(7, 0, "a=1 a=2 =1")
@@ -149,6 +193,10 @@ func TestFloodOfNewKeysEvictsOnlyOldOnes(t *testing.T) {
 	if s := l.p.Status(); s.KeysHeld != 91 || s.KeyWindow >= time.Hour || l.keyCounts.EvictedEarly != 50 {
 		t.Errorf("%d keys held for %v, counts %+v; want 91 for less than 1h, and 50 evicted", s.KeysHeld, s.KeyWindow, l.keyCounts)
 	}
+
+	c.skip(5 * time.Minute)
+	c.changeKeys(func(s *keyrules.Settings) { s.KeysMax = 50 }, c.nodes...)
+	wantAck(t, l.send("k50=v"), 141, 0) // the lower limit evicts it first
 }
 
 func TestKeysExpireByLogTime(t *testing.T) {
@@ -158,6 +206,12 @@ func TestKeysExpireByLogTime(t *testing.T) {
 	wantAck(t, l.send("a=1"), 0, 1)
 	c.skip(2*time.Minute + 10*time.Second)
 	wantAck(t, l.send("a=1"), 1, 0) // the duplicate has not extended the window
+
+	// A shorter window needs a clock entry, although the latest one is recent.
+	c.skip(5 * time.Minute)
+	wantAck(t, l.send("a=1"), 1, 1)
+	c.changeKeys(func(s *keyrules.Settings) { s.Window = time.Minute }, c.nodes...)
+	wantAck(t, l.send("a=1"), 2, 0)
 }
 
 // An idle partition records its time while it holds keys, so that failovers do not keep them for

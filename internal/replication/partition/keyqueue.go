@@ -62,9 +62,10 @@ func (q *queued) closeLookup() {
 	}
 }
 
+// end follows the decision. A response that waits is not charged for the keys, and must not keep them.
 func (q *queued) end() {
 	q.closeLookup()
-	q.ended = true
+	q.s.Keys, q.ended = nil, true
 }
 
 func (q *queued) hasKeysOf(scheme *keyrules.Scheme) bool { return q.keys != nil && q.keys.From(scheme) }
@@ -125,8 +126,8 @@ func (p *stateMachine) rejectQueued(reason error) {
 		return
 	}
 	for _, q := range p.keys.queue {
-		q.end()
 		p.rejectRetriable(q.s, reason)
+		q.end()
 	}
 	p.keys.queue = nil
 }

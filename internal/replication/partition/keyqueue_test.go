@@ -2,12 +2,14 @@ package partition
 
 import (
 	"errors"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
 // Batches that need no job wait behind one that does, and are decided with the settings of then.
@@ -104,6 +106,52 @@ func TestKeysOfAWithdrawnProposalAreNew(t *testing.T) {
 	wantAck(t, l.produce(recordsOf(8, 0, "b=1")), 1, 0)
 }
 
+// A batch must not wait for fingerprints whose secret was dropped with the first settings entry.
+func TestWithdrawnSettingsEntryRejectsTheQueue(t *testing.T) {
+	c, l := keysCluster(t, nil)
+	next, _ := c.others(l)
+	c.isolate(next, true)
+	l.p.TransferLeadership(next.id())
+	c.run()
+	p := l.submit(recordsOf(7, 0, "a=1"), -1)
+	c.until("the response", p.ended)
+	wantAckError(t, p, raftgroup.ErrNotLeader)
+}
+
+// The first of two batches with one key is applied, and a settings entry between them voids its key.
+func TestHeadKeepsAKeyThatWasAddedAgain(t *testing.T) {
+	c, l := keysCluster(t, nil)
+	wantAck(t, l.send("a=1"), 0, 0)
+	limit := uint64(l.p.sm.LastIndex()) + 2
+	c.replicateUpTo(l, limit)
+	first := l.submit(recordsOf(7, 0, "b=1"), -1)
+	a, b := c.others(l)
+	a.frozen, b.frozen = true, true
+	for i, by := range []keyrules.By{keyrules.ByNone, keyrules.ByKey} {
+		c.run()
+		c.changeKeys(func(s *keyrules.Settings) { s.By = by }, c.nodes...)
+		l.submit(recordsOf(7, batch.Sequence(i+1), "b=1"), -1)
+	}
+	c.run()
+	a.frozen = false
+	c.until("the first batch", first.ended)
+	again := l.submit(recordsOf(8, 0, "b=1"), 1)
+	c.until("the response", again.ended)
+	wantAck(t, again.ack, 3, 1)
+}
+
+// replicateUpTo keeps the entries of l after limit from its followers.
+func (c *cluster) replicateUpTo(l *clusterNode, limit uint64) {
+	c.lose = func(p packet) bool {
+		entries := p.m.GetEntries()
+		if p.from != l.n || len(entries) == 0 {
+			return false
+		}
+		p.m.Entries = entries[:min(uint64(len(entries)), limit-min(limit, p.m.GetIndex()))]
+		return len(p.m.GetEntries()) == 0
+	}
+}
+
 func TestCloseRejectsQueuedBatches(t *testing.T) {
 	c, l := keysCluster(t, nil)
 	wantAck(t, l.send(numbered(0, 10)), 0, 0)
@@ -144,13 +192,7 @@ func TestLeaderChangeAtEveryEntryStoresEachKeyOnce(t *testing.T) {
 	for replicated, all := uint64(0), false; !all; replicated++ {
 		c, l := keysCluster(t, nil)
 		limit := uint64(l.p.sm.LastIndex()) + replicated
-		c.lose = func(p packet) bool {
-			if p.from == l.n && len(p.m.GetEntries()) > 0 {
-				p.m.Entries = p.m.GetEntries()[:min(uint64(len(p.m.GetEntries())), limit-min(limit, p.m.GetIndex()))]
-				return len(p.m.GetEntries()) == 0
-			}
-			return false
-		}
+		c.replicateUpTo(l, limit)
 		var sent []*pending
 		for i, first := range []batch.Sequence{0, 2, 4} {
 			sent = append(sent, l.submit(recordsOf(7, first, batches[i]), -1))
@@ -173,5 +215,40 @@ func TestLeaderChangeAtEveryEntryStoresEachKeyOnce(t *testing.T) {
 			must(t, next.send(records).Err)
 		}
 		wantRecords(t, next.p, "0:a=1 1:b=1 3:c=1")
+	}
+}
+
+// Producers race with the same keys in batches of different sizes, and cancel some of them.
+func TestRacingProducersStoreEachKeyOnce(t *testing.T) {
+	setSegmentBytes(t, 4000)
+	s := openWith(t, memfs.New(), 1, byKey)
+	defer s.close()
+	const keys = 300
+	var producers sync.WaitGroup
+	for size := 2; size <= 5; size++ {
+		producers.Go(func() {
+			for from := 0; from < keys; from += size {
+				p := newPending()
+				p.batch = recordsOf(batch.ProducerID(size), batch.Sequence(from), numbered(from, from+size))
+				submission := &Submission{Batch: p.batch, Acks: -1, Done: p}
+				submission.Header, _ = batch.CheckProduce(p.batch)
+				if err := s.partition.Submit(submission); err != nil {
+					t.Error(err)
+					return
+				}
+				cancel := from%7 == 1 && from+size < keys
+				if cancel {
+					s.partition.Cancel(submission)
+				}
+				if <-p.done; p.ack.Err != nil && (!cancel || !errors.Is(p.ack.Err, ErrCanceled)) {
+					t.Errorf("producer %d, sequence %d: %v", size, from, p.ack.Err)
+				}
+			}
+		})
+	}
+	producers.Wait()
+	got, _, err := consume(s.partition, 0)
+	if got = offsetPattern.ReplaceAllString(got, "") + " "; err != nil || got != numbered(0, keys) {
+		t.Errorf("records = %q, %v; want each key once, in order", got, err)
 	}
 }

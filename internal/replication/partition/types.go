@@ -84,7 +84,8 @@ type Submission struct {
 	// acknowledged; any other fails with ErrInvalid.
 	Invalid bool
 	// Keys, if not nil, is what Status.KeyScheme extracts from the batch. It spares the partition a
-	// job that does the same. It must not be modified or reused, not even after Done.
+	// job that does the same. The partition may clear the field. The keys must not be modified or
+	// reused, not even after Done.
 	Keys *keyrules.Keys
 	Done Completion
 	// Claim, if set, is the ClaimBytes of the batch plus the KeyClaimBytes of Keys. The partition
