@@ -148,6 +148,7 @@ soak-keys:
 	go run ./test/sim --planted --only keys:
 	go test ./internal/replication/keyrules -run NONE -fuzz FuzzParsers -fuzztime 30s
 	go test ./internal/replication/keyrules -run NONE -fuzz FuzzExtractAndRewrite -fuzztime 30s
+	go test -count 1 ./internal/replication/partition -run 'KeyDecisions|KeepsKeysExact' -keys.seeds 1000
 	go run ./test/bench/keys --check
 
 soak-producer:

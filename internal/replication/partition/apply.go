@@ -53,6 +53,9 @@ func (p *stateMachine) applyBatch(now time.Time, e *pb.Entry, frame *keyrules.Ke
 	if h.BaseOffset != p.highWatermark {
 		return &MismatchError{Header: h, Detail: fmt.Sprintf("expected offset %d", p.highWatermark)}
 	}
+	if frame != nil && !frame.Belongs(h) {
+		return &MismatchError{Header: h, Detail: "the keys frame before it is that of another batch"}
+	}
 	id := h.Identity()
 	if d := p.table.Decide(id); d.Outcome != dedupe.Append {
 		return &MismatchError{Header: h, Decision: d, Detail: fmt.Sprintf("%v, %v", d.Outcome, d.Reason)}
@@ -65,7 +68,7 @@ func (p *stateMachine) applyBatch(now time.Time, e *pb.Entry, frame *keyrules.Ke
 	if p.segmentClock < 0 {
 		p.segmentClock = p.table.Clock()
 	}
-	if frame != nil && frame.Belongs(h) {
+	if frame != nil {
 		p.addKeys(*frame, h)
 	}
 	return nil

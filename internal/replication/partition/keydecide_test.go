@@ -6,10 +6,13 @@ import (
 	"testing"
 	"time"
 
+	pb "go.etcd.io/raft/v3/raftpb"
+
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
@@ -303,6 +306,27 @@ func TestKeysOutliveCompactionAndDeletion(t *testing.T) {
 	s.roll()
 	s = s.reopen(settings)
 	wantAck(t, s.produce(recordsOf(-1, 0, "z/a=3 w/b=1")), 3, 2)
+}
+
+func TestKeysFrameOfAnotherBatchTakesTheReplicaOffline(t *testing.T) {
+	s := openWith(t, memfs.New(), 1, byKey)
+	defer s.close()
+	s.put("a=1")
+	other, stored := recordsOf(-1, 0, "b=1"), recordsOf(-1, 0, "c=1")
+	s.do(func(time.Time) {
+		sm := s.partition.sm
+		batch.SetOffsetAndTerm(other, 1, sm.Term())
+		batch.SetOffsetAndTerm(stored, 1, sm.Term())
+		h, _ := batch.ParseHeader(other)
+		frame := keyrules.AppendKeys(raftlog.EncodeCommand(seglog.KindKeys, nil), h, make([]keyrules.Key, 1))
+		if _, err := sm.Propose([]*pb.Entry{{Data: frame}, {Data: stored}}); err != nil {
+			t.Error(err)
+		}
+	})
+	s.settle()
+	if _, mismatch := errors.AsType[*MismatchError](s.partition.Status().Offline); !mismatch {
+		t.Errorf("offline = %v, want a MismatchError", s.partition.Status().Offline)
+	}
 }
 
 func TestChecksumCoversTheKeyState(t *testing.T) {
