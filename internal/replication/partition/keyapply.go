@@ -2,7 +2,6 @@ package partition
 
 import (
 	"fmt"
-	"sync"
 	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
@@ -10,7 +9,6 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
-	"github.com/oncemq/oncemq/internal/storage/keyindex"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -76,18 +74,15 @@ func (p *stateMachine) takeKeysFrame(e *pb.Entry) (_ keyrules.KeysFrame, ok bool
 	return frame, adjacent
 }
 
-// rowBuffers holds the scratch space of addKeys, which idle partitions should not keep.
-var rowBuffers = sync.Pool{New: func() any { return new([]keyindex.Row) }}
-
 // addKeys adds the keys of the batch that was just applied.
 func (p *stateMachine) addKeys(frame keyrules.KeysFrame, h batch.Header) {
 	k := p.keys
 	if k.index.Behind() {
 		k.overflow += frame.Len()
 	}
-	rows := rowBuffers.Get().(*[]keyindex.Row)
-	*rows = frame.AppendRows((*rows)[:0])
-	k.index.Add(*rows)
-	rowBuffers.Put(rows)
+	rows := frame.AppendRows(k.rows[:0])
+	if k.index.Add(rows); cap(rows) <= keptRows {
+		k.rows = rows
+	}
 	k.applied.AddKeys(p.table.Clock(), frame.Len(), h.NextOffset())
 }

@@ -219,7 +219,7 @@ func (p *stateMachine) maintainKeys(now time.Time) {
 	if k == nil {
 		return
 	}
-	if len(k.head) == 0 {
+	if k.rows = nil; len(k.head) == 0 {
 		k.head, k.headPeak = nil, 0
 	}
 	// On a full disk, the entries of at most one call wait.

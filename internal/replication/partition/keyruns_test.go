@@ -40,7 +40,7 @@ func TestLeaderWaitsForASlowFlush(t *testing.T) {
 	wantAck(t, waiting.ack, batch.Offset(at), 0)
 }
 
-// failRuns makes the operations of one kind on the prefix directory's other files than the log fail.
+// failRuns fails the operations of one kind on key runs and temporary files.
 type failRuns struct {
 	kind errfs.Kind
 	err  error
@@ -139,8 +139,8 @@ func TestCorruptRunTakesTheLeaderOffline(t *testing.T) {
 	wantAck(t, l.send(numbered(0, 10)), 0, 0)
 	runs := slices.DeleteFunc(l.prefixFiles(), func(name string) bool { return !strings.HasSuffix(name, ".keys") })
 	l.flipByte(runs[0], 100)
-	if a := l.send(numbered(0, 10)); !errors.Is(a.Err, raftgroup.ErrStopped) {
-		t.Fatalf("ack = %+v, want ErrStopped", a)
+	if a := l.send(numbered(0, 10)); !errors.Is(a.Err, raftgroup.ErrOffline) {
+		t.Fatalf("ack = %+v, want ErrOffline", a)
 	}
 	corruption, ok := errors.AsType[*seglog.CorruptionError](l.p.Status().Offline)
 	if !ok || !strings.HasSuffix(corruption.File, runs[0]) || len(l.corruptions()) == 0 {

@@ -13,8 +13,12 @@ import (
 
 // This file holds the state of idempotency keys and its life cycle.
 
-// keptHeadKeys is the size up to which an empty head keeps its memory until the next maintenance.
-const keptHeadKeys = 1 << 15
+// An empty head and the buffer for rows keep their memory up to these sizes, until the next
+// maintenance.
+const (
+	keptHeadKeys = 1 << 15
+	keptRows     = 1 << 11
+)
 
 // keyState is all that a partition keeps for idempotency keys. The loop goroutine owns it.
 type keyState struct {
@@ -31,6 +35,7 @@ type keyState struct {
 	// frame is the last applied entry if that is a keys frame, and frameIndex its index, or 0.
 	frame      keyrules.KeysFrame
 	frameIndex seglog.Index
+	rows       []keyindex.Row // the buffer of addKeys
 
 	// queue holds the undecided submissions in call order. Their charges bound it.
 	queue []*queued
