@@ -70,6 +70,11 @@ func Consume(stop context.Context, env Env, o ConsumeOptions) error {
 		return err
 	}
 	run.cluster, run.client = c, c.client
+	defer func() {
+		if run.prober != nil {
+			run.prober.close()
+		}
+	}()
 	defer n.clearStatus()
 	if o.Group != "" {
 		return run.runInGroup(stop, env)
@@ -91,6 +96,7 @@ type consumer struct {
 	o        ConsumeOptions
 	cluster  *connection
 	client   *kgo.Client
+	prober   *connection // see finishGaps; nil until needed
 	out      *output
 	text     []byte // reused buffer for one formatted record
 	reporter *reporter
@@ -129,9 +135,10 @@ func newConsumer(env Env, o ConsumeOptions, n *reporter) *consumer {
 
 // partitionState is the read position in one partition.
 type partitionState struct {
-	from int64 // records below this offset are skipped
-	next int64
-	end  int64 // end offset at startup, or the offset of Range.Until
+	from   int64 // records below this offset are skipped
+	next   int64
+	end    int64 // end offset at startup, or the offset of Range.Until
+	probed bool  // a record is known to lie between next and end
 }
 
 // run polls and prints records until the requested end.
@@ -171,6 +178,8 @@ func (c *consumer) run(stop context.Context) error {
 		if !fetches.Empty() {
 			// after printing, so that a slow reader does not look like a stalled broker
 			c.lastFetch = c.now()
+		} else if c.o.ToEnd {
+			c.finishGaps(stop)
 		}
 		c.client.AllowRebalance()
 	}
@@ -290,7 +299,7 @@ func (c *consumer) handleRecord(stop context.Context, r *kgo.Record) error {
 		return nil
 	}
 	c.offsetsDone += r.Offset + 1 - at.next
-	at.next = r.Offset + 1
+	at.next, at.probed = r.Offset+1, false
 	if c.o.ToEnd && at.next >= at.end {
 		c.finish(partition)
 	}

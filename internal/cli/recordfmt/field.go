@@ -15,10 +15,8 @@ import (
 // Two lines with one key count as one record, so nothing is guessed: the field must occur once, and
 // be a string that is not empty or an integer, which keeps all its digits.
 func IdempotencyKey(value []byte, path string) (string, error) {
-	value = bytes.TrimSpace(value)
-	if len(value) == 0 || value[0] != '{' || !json.Valid(value) {
-		return "", fmt.Errorf("cannot read field %q: the value is not a complete JSON object; "+
-			"convert indented JSON with `jq -c .`, an array with `jq -c .[]`", path)
+	if err := checkObject(value); err != nil {
+		return "", fmt.Errorf("cannot read field %q: %w", path, err)
 	}
 	text, err := findField(value, path)
 	key := ""
@@ -31,7 +29,17 @@ func IdempotencyKey(value []byte, path string) (string, error) {
 	return key, nil
 }
 
-var errMissingField = errors.New("is missing")
+// checkObject returns an error unless value is one JSON object.
+func checkObject(value []byte) error {
+	trimmed := bytes.TrimSpace(value)
+	if bytes.HasPrefix(trimmed, []byte("{")) && json.Valid(value) {
+		return nil
+	}
+	if syntax, ok := errors.AsType[*json.SyntaxError](json.Unmarshal(value, new(json.RawMessage))); ok && strings.HasPrefix(syntax.Error(), "invalid character") {
+		return fmt.Errorf("the value is not JSON at byte %d: %w", syntax.Offset, syntax)
+	}
+	return errors.New("the value is not a complete JSON object; convert indented JSON with `jq -c .`, an array with `jq -c .[]`")
+}
 
 // findField returns the JSON text at path in a valid object.
 func findField(object []byte, path string) ([]byte, error) {
@@ -63,7 +71,7 @@ func findField(object []byte, path string) ([]byte, error) {
 	case dotted && found[outer] != nil && found[outer][0] == '{':
 		return findField(found[outer], rest)
 	}
-	return nil, errMissingField
+	return nil, errors.New("is missing")
 }
 
 // keyOf returns the idempotency key for a valid JSON value.

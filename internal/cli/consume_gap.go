@@ -1,0 +1,113 @@
+package cli
+
+import (
+	"context"
+	"io"
+	"maps"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+)
+
+// A log ends with a gap if the last records of its last batch were dropped as duplicates. The client
+// passes such a gap without telling, so a run with ToEnd would wait for a record that never comes.
+// When no records arrive, the run therefore reads the next batch of each partition itself.
+
+// finishGaps finishes the partitions that have no record left before their end. After a failure the
+// next call tries again, and poll reports a stall.
+func (c *consumer) finishGaps(stop context.Context) {
+	positions := c.unprobed()
+	if len(positions) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(stop, optionalTimeout)
+	defer cancel()
+	if c.prober == nil {
+		// On the consumer's own connections a probe would wait behind its long polls.
+		prober, err := connectToNodes(ctx, c.o.Brokers, &reporter{w: io.Discard}, kgo.ClientID(c.client.OptValue(kgo.ClientID).(string)))
+		if err != nil {
+			return
+		}
+		c.prober = prober
+	}
+	l, err := c.prober.topicLeaders(ctx, Env{Now: c.now}, c.o.Topics)
+	if err != nil {
+		return
+	}
+	for _, partition := range slices.SortedFunc(maps.Keys(positions), comparePartitions) {
+		if ctx.Err() != nil || c.client.BufferedFetchRecords() > 0 {
+			return
+		}
+		if gap, ok := l.gapAt(ctx, partition, positions[partition]); ok && !c.passGap(partition, positions[partition], gap) {
+			return // the client is about to get a record
+		}
+	}
+}
+
+// unprobed returns the next offset of each partition that has not been probed there.
+func (c *consumer) unprobed() map[topicPartition]int64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	positions := make(map[topicPartition]int64)
+	for partition, at := range c.reading {
+		if !at.probed {
+			positions[partition] = at.next
+		}
+	}
+	return positions
+}
+
+// passGap finishes a partition that is still at from, if the gap reaches its end.
+func (c *consumer) passGap(partition topicPartition, from int64, gapEnd kgo.EpochOffset) (finished bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	at := c.reading[partition]
+	if at == nil || at.next != from {
+		return false
+	}
+	if at.probed = true; gapEnd.Offset < at.end {
+		return false
+	}
+	c.offsetsDone += at.end - at.next
+	c.checkpoint(partition, kgo.EpochOffset{Epoch: gapEnd.Epoch, Offset: at.end})
+	c.finish(partition)
+	c.pauseFinished()
+	return true
+}
+
+// gapAt fetches one batch, and returns its first record at or after from, or else its end. ok is
+// false if the leader served no batch.
+func (l *leaders) gapAt(ctx context.Context, partition topicPartition, from int64) (end kgo.EpochOffset, ok bool) {
+	wanted := kmsg.NewFetchRequestTopicPartition()
+	wanted.Partition, wanted.FetchOffset, wanted.PartitionMaxBytes = partition.partition, from, 1
+	request := kmsg.NewPtrFetchRequest()
+	request.MaxBytes, request.SessionEpoch = 1, -1
+	request.Topics = []kmsg.FetchRequestTopic{{
+		Topic: partition.topic, TopicID: l.topics[partition.topic].ID, Partitions: []kmsg.FetchRequestTopicPartition{wanted},
+	}}
+	if l.of(partition) < 0 {
+		return end, false
+	}
+	response, err := request.RequestWith(ctx, l.c.client.Broker(int(l.of(partition))))
+	if err != nil || len(response.Topics) != 1 || len(response.Topics[0].Partitions) != 1 {
+		return end, false
+	}
+	served := &response.Topics[0].Partitions[0]
+	header, ok := batch.ParseHeader(served.RecordBatches)
+	if !ok {
+		return end, false
+	}
+	fetched, next := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{Offset: from, KeepControlRecords: true}, served, kgo.DefaultDecompressor(), nil)
+	if len(fetched.Records) > 0 {
+		next = fetched.Records[0].Offset
+	}
+	// A commit before the batch must not have its epoch, which may be newer.
+	epoch := int32(noEpoch)
+	if int64(header.BaseOffset) < from {
+		epoch = int32(header.Term)
+	}
+	return kgo.EpochOffset{Epoch: epoch, Offset: next}, fetched.Err == nil
+}

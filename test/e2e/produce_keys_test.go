@@ -1,0 +1,114 @@
+package e2e
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+)
+
+// createKeyedTopic creates a topic that reads idempotency keys from the header op.
+func createKeyedTopic(t *testing.T, b *brokerproc.Broker, partitions int) string {
+	t.Helper()
+	name := freshName()
+	mustRun(t, b, "", "topic", "create", name, "-p", fmt.Sprint(partitions), "--config", "dedup.by=header", "--config", "dedup.header=op")
+	return name
+}
+
+// A run that is killed and repeated stores each line once, although all lines are identical.
+func TestProduceRunCanBeRepeatedAfterKill(t *testing.T) {
+	t.Parallel()
+	b := sharedBroker(t)
+	topic := createKeyedTopic(t, b, 3)
+	args := []string{"produce", topic, "--idempotency-run", "monday"}
+	first := startCLI(t, b, append(args, "-v")...)
+	first.write(strings.Repeat("same\n", 100))
+	if _, err := first.stdout.ReadString('\n'); err != nil {
+		t.Fatal(err)
+	}
+	if err := first.cmd.Process.Kill(); err != nil {
+		t.Fatal(err)
+	}
+	_ = first.cmd.Wait()
+	mustRun(t, b, strings.Repeat("same\n", 300), args...)
+	last := runCLI(t, b, strings.NewReader("\uFEFF"+strings.Repeat("same\r\n", 300)), append(args, "--from-line", "2", "-v")...)
+	if n := strings.Count(last.stdout, " duplicate\n"); last.code != 0 || n == 0 || !strings.Contains(last.stderr, "nothing new") && !strings.Contains(last.stderr, "at least") {
+		t.Errorf("third run: code %d, %d duplicates, stderr %q", last.code, n, last.stderr)
+	}
+	var want []string
+	for line := range 300 {
+		want = append(want, fmt.Sprintf("op=monday:%d\n", line+1))
+	}
+	slices.Sort(want)
+	if got := slices.Sorted(strings.Lines(mustRun(t, b, "", "consume", topic, "-e", "-f", `%h\n`))); !slices.Equal(got, want) {
+		t.Errorf("stored %d records, want one for each of 300 lines: %q", len(got), got)
+	}
+}
+
+func TestProduceTakesKeysFromField(t *testing.T) {
+	t.Parallel()
+	b := sharedBroker(t)
+	topic := createKeyedTopic(t, b, 1)
+	produce := func(input string, args ...string) result {
+		return runCLI(t, b, strings.NewReader(input), append([]string{"produce", topic, "--idempotency-field", "id"}, args...)...)
+	}
+	// Two files joined with cat, whose IDs are equal as float64.
+	const joined = "\uFEFF" + `{"id":9007199254740992}` + "\r\n\r\n\uFEFF" + `{"id":9007199254740993}` + "\r\n"
+	if e := produce(joined + "total 2\n"); e.code != exitFailure || !strings.Contains(e.stderr, `line 4: cannot read field "id"`) ||
+		!strings.Contains(e.stderr, "run the same command again") {
+		t.Errorf("invalid line: %+v", e)
+	}
+	if e := produce(joined + `{"id":"c"}` + "\n" + `{"id":"c","again":true}`); e.code != 0 {
+		t.Errorf("corrected input: %+v", e)
+	}
+	want := fmt.Sprintf(`{"topic":%q,"partition":0,"offset":1,"duplicate":true}`+"\n", topic)
+	if e := produce(`{"payload":{"id":"9007199254740993"}}`, "--json", "-v"); e.stdout != want || !strings.Contains(e.stderr, "nothing new") {
+		t.Errorf("duplicate: %+v, want %s", e, want)
+	}
+	want = `{"id":9007199254740992};{"id":9007199254740993};{"id":"c"};`
+	if got := mustRun(t, b, "", "consume", topic, "-e", "-f", "%s;"); got != want {
+		t.Errorf("stored %s, want %s", got, want)
+	}
+}
+
+// Duplicates at the end of the last batch leave offsets for which no record ever comes.
+func TestConsumeExitsAtTrailingGap(t *testing.T) {
+	t.Parallel()
+	b := sharedBroker(t)
+	topic, group := createKeyedTopic(t, b, 2), freshName()
+	for _, partition := range []string{"0", "1"} {
+		mustRun(t, b, strings.Repeat(`{"id":1}`+"\n", 3), "produce", topic, "-p", partition, "-z", "zstd", "--idempotency-field", "id", "-X", "linger.ms=60000")
+	}
+	for _, c := range []struct{ args, want string }{
+		{"", "00"}, {"-o 1", ""}, {"-o -1", ""}, {"--group " + group, "00"}, {"--group " + group, ""},
+	} {
+		if got := mustRun(t, b, "", append([]string{"consume", topic, "-e", "-f", "%o"}, strings.Fields(c.args)...)...); got != c.want {
+			t.Errorf("consume %s printed offsets %q, want %q", c.args, got, c.want)
+		}
+	}
+	if out := mustRun(t, b, "", "group", "describe", group, "--json"); strings.Count(out, `"lag":0`) < 2 {
+		t.Errorf("group = %s, want no lag behind the gaps", out)
+	}
+}
+
+func TestProduceRejectsKeysThatWouldNotCount(t *testing.T) {
+	t.Parallel()
+	b := sharedBroker(t)
+	plain, keyed := createTopic(t, b, 1), createKeyedTopic(t, b, 1)
+	for want, args := range map[string][]string{
+		"has dedup.by=none":             {plain, "--idempotency-run", "a"},
+		"--header op conflicts":         {keyed, "--idempotency-run", "a", "-H", "op=1"},
+		"the name is empty":             {keyed, "--idempotency-run", ""},
+		"--idempotency-run":             {keyed, "--idempotency-run", "a", "--idempotency-field", "id"},
+		`line 2: field "id" is missing`: {keyed, "--idempotency-field", "id", "-f", saveFile(t, "{\"id\":1}\n{}\n")},
+	} {
+		if e := runCLI(t, b, strings.NewReader("x\n"), append([]string{"produce"}, args...)...); e.code == 0 || !strings.Contains(e.stderr, want) {
+			t.Errorf("%q: %+v, want %q", args, e, want)
+		}
+	}
+	if got := mustRun(t, b, "", "consume", plain, keyed, "-e"); got != "" {
+		t.Errorf("stored %q, want nothing", got)
+	}
+}
