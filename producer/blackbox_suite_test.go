@@ -56,6 +56,7 @@ func runSuite(t *testing.T, start func(t *testing.T, settings ...string) string)
 		"fields":             suiteFields,
 		"flush_and_close":    suiteFlushAndClose,
 		"future_timestamp":   suiteFutureTimestamp,
+		"ignored_key":        suiteIgnoredKey,
 		"invalid_topic":      suiteInvalidTopic,
 		"lost_response":      suiteLostResponse,
 		"new_after_in_doubt": suiteNewRecordAfterInDoubt,
@@ -101,6 +102,20 @@ func mustReject(t *testing.T, p *producer.Producer, r producer.Record, cause *ke
 		t.Fatalf("Send = %+v, %v, want ErrNotStored with the code of %s", got, err, cause.Message)
 	}
 	return err
+}
+
+// A record with an idempotency key neither creates a topic, nor goes to one without keys.
+func suiteIgnoredKey(t *testing.T, topic *testTopic) {
+	p, r := newProducer(t, topic.bootstrap), topic.record("keyed")
+	r.IdempotencyKey = "a"
+	if err := mustReject(t, p, r, kerr.UnknownTopicOrPartition); !errors.Is(err, producer.ErrKeyIgnored) {
+		t.Errorf("missing topic: error = %v, want ErrKeyIgnored", err)
+	}
+	topic.create(1) // fails if the topic exists
+	if _, err := p.Send(hangContext(t), r); !errors.Is(err, producer.ErrKeyIgnored) {
+		t.Errorf("topic without keys: error = %v, want ErrKeyIgnored", err)
+	}
+	topic.mustSend(p, "plain", 0)
 }
 
 func suiteAcks(t *testing.T, topic *testTopic) {

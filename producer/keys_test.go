@@ -5,13 +5,17 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
+	"github.com/oncemq/oncemq/oncemqtest"
 )
 
 // keyedTopic is what a scriptedBroker says of every topic.
@@ -217,5 +221,59 @@ func TestSendWaitsForStaleSettings(t *testing.T) {
 			stored, topic.describe = true, kerr.RequestTimedOut.Code
 			b.keyed.Store(&topic)
 		}
+	}
+}
+
+// Two producers race through the same keys on a real broker, which loses responses.
+func TestRacingProducersStoreEachKeyOnce(t *testing.T) {
+	t.Parallel()
+	const keys = 300
+	cluster := oncemqtest.Start(t)
+	admin, err := kadm.NewOptClient(kgo.SeedBrokers(cluster.Addrs()...))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer admin.Close()
+	if _, err := admin.CreateTopic(t.Context(), 3, 1, map[string]*string{"dedup.by": new("header")}, "t"); err != nil {
+		t.Fatal(err)
+	}
+	var duplicates, others [keys]atomic.Int32
+	sendAll := func() {
+		p := open(t, cluster.BootstrapServers(), eager+"batch.size=512")
+		cluster.DropNextProduceResponse()
+		for i := range keys {
+			p.SendAsync(t.Context(), Record{Topic: "t", Value: fmt.Append(nil, i), IdempotencyKey: fmt.Sprint(i)}, func(m Metadata, err error) {
+				switch {
+				case err != nil:
+					t.Error(err)
+				case m.Duplicate:
+					duplicates[i].Add(1)
+				default:
+					others[i].Add(1)
+				}
+			})
+		}
+		if err := p.Close(); err != nil {
+			t.Error(err)
+		}
+	}
+	var racing sync.WaitGroup
+	racing.Go(sendAll)
+	racing.Go(sendAll)
+	racing.Wait()
+	sendAll()
+	stored := make(map[string]int)
+	for _, r := range cluster.Records("t") {
+		stored[string(r.Value)]++
+	}
+	told := 0
+	for i := range keys {
+		// The send that stored the record is never called a duplicate.
+		if told += int(duplicates[i].Load()); stored[fmt.Sprint(i)] != 1 || others[i].Load() == 0 {
+			t.Errorf("key %d: stored %d times, %d of 3 sends are duplicates", i, stored[fmt.Sprint(i)], duplicates[i].Load())
+		}
+	}
+	if told == 0 {
+		t.Error("no duplicate was told")
 	}
 }
