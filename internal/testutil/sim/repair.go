@@ -129,7 +129,9 @@ func (m *member) scrub() bool {
 	for _, s := range log.Segments() {
 		intact = errors.Join(log.Scrub(s.First, unpaced), m.log.ScrubSnapshot(s.First, unpaced)) == nil && intact
 	}
-	return intact && m.log.Prefix().Verify(nil) == nil && len(log.CorruptSegments()) == 0
+	_, err := m.log.Prefix().ScrubManifest() // it rewrites a corrupt one
+	m.process.check(err)
+	return intact && err == nil && m.log.Prefix().Verify(nil) == nil && len(log.CorruptSegments()) == 0
 }
 
 var errUnreachable = errors.New("node is unreachable")
