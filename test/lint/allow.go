@@ -12,6 +12,8 @@ var exceptions = []exception{
 	{"concurrency", "internal/base/memlimit/shares.go", "all connections and partitions use the same shares"},
 	{"concurrency", "internal/cluster/controller/controller.go", "publishes the metadata to readers"},
 	{"concurrency", "internal/cluster/metadata/producer_ids.go", "any connection takes an ID in one atomic step"},
+	{"concurrency", "internal/replication/keyrules/rewrite.go", "concurrent jobs share a pool of codecs"},
+	{"concurrency", "internal/replication/keyrules/scheme.go", "all connections share a pool of hashers"},
 	{"concurrency", "internal/replication/partition/clean.go", "Close interrupts a pass on a cleaner's goroutine"},
 	{"concurrency", "internal/replication/partition/maintenance.go", "the node's goroutines wait for tasks"},
 	{"concurrency", "internal/replication/partition/produce.go", "a running pass notices an installed snapshot"},
