@@ -25,6 +25,8 @@ type output struct {
 	synced int64
 	step   int64 // bytes between syncs
 	hash   hash.Hash
+	// uncached, if set, takes all further writes.
+	uncached *uncachedWriter
 }
 
 // nextTemporary returns a path that this Store has not used yet. The caller holds changeMu.
@@ -60,7 +62,13 @@ func (o *output) write(parts ...[]byte) error {
 	if o.file == nil {
 		return fs.ErrClosed
 	}
-	if err := o.file.WriteVAt(parts, o.size); err != nil {
+	var err error
+	if o.uncached != nil {
+		err = o.uncached.write(parts)
+	} else {
+		err = o.file.WriteVAt(parts, o.size)
+	}
+	if err != nil {
 		return err
 	}
 	for _, p := range parts {
@@ -86,6 +94,11 @@ func (o *output) sync() error {
 func (o *output) syncAndClose() error {
 	if o.file == nil {
 		return fs.ErrClosed
+	}
+	if o.uncached != nil {
+		if err := o.uncached.flush(); err != nil {
+			return err
+		}
 	}
 	err := errors.Join(o.sync(), o.file.Close())
 	o.file = nil

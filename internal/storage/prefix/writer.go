@@ -12,9 +12,9 @@ import (
 // batchCRCStart is the position from which a batch's own CRC covers it.
 const batchCRCStart = 21
 
-// Writer writes one prefix file. It buffers 64 KiB and the index, and creates the file when the
-// buffer first fills. After an error it has removed the file, and all calls fail. It is not safe for
-// concurrent use.
+// Writer writes one prefix file. It buffers the index and a block of 64 KiB, and creates the file
+// when the first block is full. From 1 MiB on it buffers another MiB. After an error it has removed
+// the file, and all calls fail. It is not safe for concurrent use.
 type Writer struct {
 	pass  *Pass
 	out   *output // nil until the first write
@@ -81,6 +81,9 @@ func (w *Writer) flush(data []byte) (err error) {
 			return err
 		}
 		w.out.step, header = writerSyncInterval, encodeFileHeader(s.cfg.Identity)
+	}
+	if o := w.out; o.uncached == nil && o.size >= chunkBytes { // a small file needs no chunk
+		o.uncached, o.step = newUncachedWriter(o.file, o.size), syncInterval
 	}
 	w.block.crc = checksum(data)
 	header = be.AppendUint32(be.AppendUint32(header, uint32(len(data))), w.block.crc)
