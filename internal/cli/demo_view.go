@@ -77,7 +77,7 @@ func (v *demoView) header() string {
 // styleOf marks the attempts that stored a duplicate, and those that prevented one.
 func (v *demoView) styleOf(a *demo.Attempt) style {
 	switch a.Action {
-	case demo.ActionDeduplicated:
+	case demo.ActionDeduplicated, demo.ActionDropped:
 		return green
 	case demo.ActionRejected:
 		return yellow

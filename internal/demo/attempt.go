@@ -81,6 +81,15 @@ func (s *scene) announce(producer string, req *kmsg.ProduceRequest) (*Request, e
 	for _, value := range b.Records {
 		r.Payments = append(r.Payments, paymentOf(value))
 	}
+	var first kmsg.Record
+	if err := first.ReadFrom(b.Raw[rawclient.BatchHeaderSize:]); err != nil {
+		return nil, err
+	}
+	for _, h := range first.Headers {
+		if h.Key == keyHeader {
+			r.IdempotencyKey = string(h.Value)
+		}
+	}
 	r.Retry = slices.ContainsFunc(s.requests, func(earlier *Request) bool {
 		return earlier.Producer == r.Producer && earlier.Epoch == r.Epoch &&
 			earlier.Sequence == r.Sequence && slices.Equal(earlier.Payments, r.Payments)
@@ -143,6 +152,12 @@ func compare(r *Request, response *Response, before, after observation) Attempt 
 		a.Action, a.Offset = ActionAppended, before.HighWatermark
 	case original >= 0 && response != nil && response.Outcome != OutcomeRejected:
 		a.Action, a.Offset = ActionDeduplicated, state.window[original].Base
+	case r.IdempotencyKey != "" && after.producers[r.ProducerID].next > state.next:
+		// The leader has taken the batch's sequences, but no record.
+		a.Action = ActionDropped
+		if offsets := after.offsetsOf(r.Payments[0]); len(offsets) > 0 {
+			a.Offset = offsets[0]
+		}
 	}
 	return a
 }

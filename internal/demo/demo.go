@@ -1,4 +1,4 @@
-// Package demo shows what idempotence does, on three real brokers in this process.
+// Package demo shows what idempotence and idempotency keys do, on three brokers in this process.
 //
 // A scene (scenes.go) injects faults and makes producers send. It never states an outcome: before
 // and after each request the brokers are read (observe.go), and the difference is what the leader
@@ -15,7 +15,7 @@ import (
 	"strings"
 )
 
-// Options selects the scenes that run after the first two.
+// Options selects the scenes that run after the first four.
 type Options struct {
 	// KillLeader adds SceneKillLeader.
 	KillLeader bool
@@ -56,6 +56,7 @@ func playAll(ctx context.Context, scripts []script, emit func(Event)) error {
 	without, with := results[SceneWithoutIdempotence], results[SceneWithIdempotence]
 	summary := Summary{
 		CopiesWithoutIdempotence: without.Copies, CopiesWithIdempotence: with.Copies,
+		CopiesWithoutKeys: results[SceneWithoutKeys].Copies, CopiesWithKeys: results[SceneWithKeys].Copies,
 		GuaranteesHeld: len(broken) == 0,
 	}
 	emit(Event{Type: TypeSummary, Text: describeSummary(summary, payments[0]), Summary: &summary})

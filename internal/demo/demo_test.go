@@ -61,6 +61,18 @@ var wantScenes = map[Scene]struct {
 		"A epoch 0 seq 0, expects 3: deduplicated at 0, acknowledged 0, log end 3",
 		"A epoch 0 seq 3, expects 3: appended at 3, acknowledged 3, log end 5",
 	}, checkSlowFollowerIsBehind},
+	SceneWithoutKeys: {[]batch.Offset{0, 1, 2, 3}, []string{
+		"A epoch 0 seq 0, expects 0: appended at 0, timed_out -1, log end 1",
+		"B epoch 0 seq 0, expects 0: appended at 1, acknowledged 1, log end 2",
+		"B epoch 0 seq 1, expects 1: appended at 2, acknowledged 2, log end 3",
+		"C epoch 0 seq 0, expects 0: appended at 3, acknowledged 3, log end 4",
+	}, checkProducerIDs(3)},
+	SceneWithKeys: {[]batch.Offset{0}, []string{
+		"A epoch 0 seq 0, expects 0: appended at 0, timed_out -1, log end 1",
+		"B epoch 0 seq 0, expects 0: dropped at 0, acknowledged 0, log end 1",
+		"B epoch 0 seq 1, expects 1: dropped at 0, acknowledged 0, log end 1",
+		"C epoch 0 seq 0, expects 0: dropped at 0, acknowledged 0, log end 1",
+	}, checkRequestsCarryTheKey},
 	SceneKillLeader: {[]batch.Offset{0}, []string{
 		"A epoch 0 seq 0, expects 0: appended at 0, timed_out -1, log end 3",
 		"A epoch 0 seq 0, expects 3: deduplicated at 0, timed_out -1, log end 3",
@@ -134,6 +146,14 @@ func checkSlowFollowerIsBehind(t *testing.T, events []Event) {
 	}
 }
 
+func checkRequestsCarryTheKey(t *testing.T, events []Event) {
+	for _, e := range ofType(events, TypeAttempt) {
+		if e.Request.IdempotencyKey != "invoice-1" || !strings.HasSuffix(e.Attempt.Row.BatchCarries, "key invoice-1") {
+			t.Errorf("request = %+v with row %+v, want key invoice-1", e.Request, e.Attempt.Row)
+		}
+	}
+}
+
 func checkRetryGoesToNewLeader(t *testing.T, events []Event) {
 	down := 0
 	for _, e := range events {
@@ -182,7 +202,7 @@ func TestCopiesFollowTheNumberOfTimeouts(t *testing.T) {
 		t.Fatal(err)
 	}
 	last := events[len(events)-1]
-	if *last.Summary != (Summary{5, 1, true}) || !strings.Contains(last.Text, "5 charges of 40.00") {
+	if *last.Summary != (Summary{5, 1, 0, 0, true}) || !strings.Contains(last.Text, "5 charges of 40.00") {
 		t.Errorf("summary = %+v %q, want 5 copies against 1", last.Summary, last.Text)
 	}
 }

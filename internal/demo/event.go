@@ -42,10 +42,12 @@ const (
 // Scene names a scene.
 type Scene string
 
-// The scenes, in the order in which they run. The first two always run.
+// The scenes, in the order in which they run. The first four always run.
 const (
 	SceneWithoutIdempotence Scene = "without_idempotence"
 	SceneWithIdempotence    Scene = "with_idempotence"
+	SceneWithoutKeys        Scene = "without_keys"
+	SceneWithKeys           Scene = "with_keys"
 	SceneKillLeader         Scene = "kill_leader"
 	SceneOverflowWindow     Scene = "overflow_window"
 	SceneTwoSends           Scene = "two_sends"
@@ -113,7 +115,7 @@ type Record struct {
 type Request struct {
 	// Number counts the requests of a scene from 1.
 	Number int `json:"number"`
-	// Producer names the client instance: "A" or "B".
+	// Producer names the client instance: "A", "B" or "C".
 	Producer string `json:"producer"`
 	Node     int    `json:"node"` // the receiver
 	// Retry means that the producer has sent the same batch before.
@@ -123,6 +125,8 @@ type Request struct {
 	Epoch      batch.Epoch      `json:"epoch"`
 	Sequence   batch.Sequence   `json:"sequence"` // of the first record
 	Payments   []Payment        `json:"payments"`
+	// IdempotencyKey is that of the first record, or empty.
+	IdempotencyKey string `json:"idempotency_key,omitempty"`
 }
 
 // Response is how a request ended for its producer.
@@ -150,7 +154,8 @@ type Attempt struct {
 	// request: 0 if it had no state, and -1 without idempotence.
 	ExpectedSequence batch.Sequence `json:"expected_sequence"`
 	Action           Action         `json:"action"`
-	// Offset is where the batch was appended or where the leader's window has it; otherwise -1.
+	// Offset is where the batch was appended, where the leader's window has it, or where the record
+	// with its idempotency key is; otherwise -1.
 	Offset batch.Offset `json:"offset"`
 	// LogEnd is the high watermark after the request.
 	LogEnd batch.Offset `json:"log_end"`
@@ -167,6 +172,7 @@ type Action string
 const (
 	ActionAppended     Action = "appended"
 	ActionDeduplicated Action = "deduplicated"
+	ActionDropped      Action = "dropped" // a new batch, whose idempotency key is stored
 	ActionRejected     Action = "rejected"
 )
 
@@ -188,10 +194,12 @@ type Result struct {
 	GuaranteesHeld bool `json:"guarantees_held"`
 }
 
-// Summary compares the first two scenes.
+// Summary compares the first four scenes.
 type Summary struct {
 	CopiesWithoutIdempotence int `json:"copies_without_idempotence"`
 	CopiesWithIdempotence    int `json:"copies_with_idempotence"`
+	CopiesWithoutKeys        int `json:"copies_without_keys"`
+	CopiesWithKeys           int `json:"copies_with_keys"`
 	// GuaranteesHeld is false if it is false in any Result.
 	GuaranteesHeld bool `json:"guarantees_held"`
 }

@@ -10,13 +10,17 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// mode is a producer's enable.idempotence.
-type mode bool
+// mode is what a producer does against duplicates.
+type mode int
 
 const (
-	plain      mode = false
-	idempotent mode = true
+	plain mode = iota // enable.idempotence=false
+	idempotent
+	keyed // idempotent, with the invoice as idempotency key
 )
+
+// keyHeader is the default of dedup.header.
+const keyHeader = "idempotency-key"
 
 // retryBackoff is short because the scene, not the client, decides when a retry reaches a broker.
 const retryBackoff = 10 * time.Millisecond
@@ -24,6 +28,7 @@ const retryBackoff = 10 * time.Millisecond
 // producer is a franz-go client whose connections go through a relay. It sends one batch at a time.
 type producer struct {
 	name   string
+	mode   mode
 	ctx    context.Context
 	cancel context.CancelFunc
 	client *kgo.Client
@@ -38,7 +43,7 @@ type producer struct {
 func newProducer(ctx context.Context, name string, m mode, addrs []string) (*producer, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	p := &producer{
-		name: name, ctx: ctx, cancel: cancel, relay: newRelay(ctx),
+		name: name, mode: m, ctx: ctx, cancel: cancel, relay: newRelay(ctx),
 		partitioned: make(partitionedHook, len(payments)), delivered: make(chan error, 1),
 	}
 	options := []kgo.Opt{
@@ -65,7 +70,11 @@ func (p *producer) send(batch []Payment) {
 	p.sending.Go(func() {
 		results := make(chan error, len(batch))
 		for _, payment := range batch {
-			p.client.Produce(p.ctx, &kgo.Record{Value: payment.value()}, func(_ *kgo.Record, err error) { results <- err })
+			record := &kgo.Record{Value: payment.value()}
+			if p.mode == keyed {
+				record.Headers = []kgo.RecordHeader{{Key: keyHeader, Value: []byte(payment.Invoice)}}
+			}
+			p.client.Produce(p.ctx, record, func(_ *kgo.Record, err error) { results <- err })
 		}
 		// A flush before the client has loaded the topic's metadata could split the batch.
 		for range batch {

@@ -63,7 +63,7 @@ func play(ctx context.Context, sc script, emit func(Event)) (_ Result, err error
 	defer func() { err = errors.Join(err, s.close()) }()
 
 	s.emit(Event{Type: TypeScene, Title: sc.title, Text: sc.text})
-	if err := s.createTopic(); err != nil {
+	if err := s.createTopic(sc.keys); err != nil {
 		return Result{}, err
 	}
 	if err := sc.steps(s); err != nil {
@@ -88,10 +88,13 @@ func (s *scene) note(format string, args ...any) {
 	s.emit(Event{Type: TypeNote, Text: fmt.Sprintf(format, args...)})
 }
 
-func (s *scene) createTopic() error {
+func (s *scene) createTopic(keys bool) error {
+	settings := map[string]string{"min.insync.replicas": fmt.Sprint(nodeCount)}
+	if keys {
+		settings["dedup.by"] = "header"
+	}
 	err := s.connect(1, func(c *rawclient.Client) (err error) {
-		s.topic, err = c.CreateReplicatedTopic(topicName, 1, nodeCount,
-			map[string]string{"min.insync.replicas": fmt.Sprint(nodeCount)})
+		s.topic, err = c.CreateReplicatedTopic(topicName, 1, nodeCount, settings)
 		return err
 	})
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 type script struct {
 	name        Scene
 	title, text string
+	keys        bool // the topic has dedup.by=header
 	steps       func(*scene) error
 	// copies is how often the log must hold the first payment; with orMore, at least. lesson is
 	// shown only if it does.
@@ -22,7 +23,7 @@ type script struct {
 const timeouts = 2
 
 func (o Options) scripts() []script {
-	scripts := []script{withoutIdempotence(timeouts), withIdempotence(timeouts)}
+	scripts := []script{withoutIdempotence(timeouts), withIdempotence(timeouts), withoutKeys, withKeys}
 	if o.KillLeader {
 		scripts = append(scripts, killLeader)
 	}
@@ -61,13 +62,52 @@ func withIdempotence(timeouts int) script {
 	}
 }
 
+var withoutKeys = script{
+	name: SceneWithoutKeys, title: "Without idempotency keys",
+	text: "Idempotence covers only a producer's own retries. The same payment now comes from a " +
+		"restarted producer, from a second send call, and from another producer.",
+	copies: 4, lesson: "Each had a new producer ID or sequence.",
+	steps: func(s *scene) error { return threeDuplicates(s, idempotent) },
+}
+
+var withKeys = script{
+	name: SceneWithKeys, title: "With idempotency keys", keys: true,
+	text: "Now the topic has dedup.by=header, and each record has its invoice in the header " +
+		keyHeader + ". The partition remembers the keys of the last 24 hours.",
+	copies: 1, lesson: "All three duplicates were dropped.",
+	steps: func(s *scene) error { return threeDuplicates(s, keyed) },
+}
+
+// threeDuplicates sends the first payment once, and again in each way that is not a retry.
+func threeDuplicates(s *scene, m mode) error {
+	p, err := s.sendAndTimeOut("A", m, payments[:1])
+	if err != nil {
+		return err
+	}
+	p.close()
+	if err := s.releaseFollower(); err != nil {
+		return err
+	}
+	for _, step := range []struct{ producer, note string }{
+		{"B", "Producer A crashes before its retry. It restarts as B and sends the payment again."},
+		{"B", "The application calls send a second time."},
+		{"C", "Producer C, in another service, sends the same payment."},
+	} {
+		s.note("%s", step.note)
+		if err := s.send(step.producer, m, payments[:1], 0); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 var killLeader = script{
 	name: SceneKillLeader, title: "The leader is killed before the retry",
 	text: "The producer ID and sequence are stored with the batch, on every replica. A new leader " +
 		"builds its window from its own log.",
 	copies: 1, lesson: "The new leader recognized the retry.",
 	steps: func(s *scene) error {
-		p, err := s.sendAndTimeOut("A", payments[:3])
+		p, err := s.sendAndTimeOut("A", idempotent, payments[:3])
 		if err != nil {
 			return err
 		}
@@ -134,7 +174,7 @@ var restartedProducer = script{
 	text:   "A producer stops before it gets a response. A new one sends the payment again.",
 	copies: 2, lesson: "The producer ID is new.",
 	steps: func(s *scene) error {
-		p, err := s.sendAndTimeOut("A", payments[:1])
+		p, err := s.sendAndTimeOut("A", idempotent, payments[:1])
 		if err != nil {
 			return err
 		}

@@ -21,9 +21,9 @@ func (s *scene) send(name string, m mode, batch []Payment, timeouts int) error {
 	return s.complete(p)
 }
 
-// sendAndTimeOut makes an idempotent producer send one batch, and plays only the first attempt.
-func (s *scene) sendAndTimeOut(name string, batch []Payment) (*producer, error) {
-	p, err := s.producer(name, idempotent)
+// sendAndTimeOut makes the named producer send one batch, and plays only the first attempt.
+func (s *scene) sendAndTimeOut(name string, m mode, batch []Payment) (*producer, error) {
+	p, err := s.producer(name, m)
 	if err != nil {
 		return nil, err
 	}

@@ -27,6 +27,9 @@ func rowOf(r *Request, response *Response, a Attempt, before, after observation)
 
 func describeBatch(r *Request) string {
 	records := count(len(r.Payments), "record")
+	if r.IdempotencyKey != "" {
+		records += ", key " + r.IdempotencyKey
+	}
 	switch {
 	case r.ProducerID < 0:
 		return "no pid or seq, " + records
@@ -62,6 +65,8 @@ func describeAction(r *Request, a Attempt) string {
 		return "appends at offsets " + span(a.Offset, a.Offset+batch.Offset(len(r.Payments))-1)
 	case a.Action == ActionDeduplicated:
 		return fmt.Sprintf("finds seq %d in its window", r.Sequence)
+	case a.Action == ActionDropped:
+		return fmt.Sprintf("knows key %s, stores nothing", r.IdempotencyKey)
 	case len(a.Window) > 0 && r.Sequence < a.Window[0]:
 		return fmt.Sprintf("no longer remembers seq %d", r.Sequence)
 	default:
@@ -138,6 +143,7 @@ func describeResult(r Result, lesson string, violations []string) string {
 func describeSummary(s Summary, p Payment) string {
 	text := fmt.Sprintf("One invoice: %s of %s without idempotence, %d with it.",
 		count(s.CopiesWithoutIdempotence, "charge"), p.Amount, s.CopiesWithIdempotence)
+	text += fmt.Sprintf(" Sent again by applications: %s without idempotency keys, %d with them.", count(s.CopiesWithoutKeys, "charge"), s.CopiesWithKeys)
 	if !s.GuaranteesHeld {
 		text += " The brokers broke a guarantee."
 	}

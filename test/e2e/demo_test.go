@@ -70,9 +70,10 @@ func TestDemoPrintsPlainTextIn80Columns(t *testing.T) {
 			t.Errorf("line is too long or has an escape sequence: %q", line)
 		}
 	}
-	if scenes := strings.Count("\n"+out, "\n== "); scenes != 7 || !strings.Contains(out, "finds seq 0 in its window") ||
-		!strings.HasSuffix(out, "\nOne invoice: 3 charges of 40.00 without idempotence, 1 with it.\n") {
-		t.Errorf("want 7 scenes, a deduplicated retry and the summary:\n%s", out)
+	if scenes := strings.Count("\n"+out, "\n== "); scenes != 9 || !strings.Contains(out, "finds seq 0 in its window") ||
+		!strings.HasSuffix(strings.Join(strings.Fields(out), " "), "One invoice: 3 charges of 40.00 without idempotence, 1 with it. "+
+			"Sent again by applications: 4 charges without idempotency keys, 1 with them.") {
+		t.Errorf("want 9 scenes, a deduplicated retry and the summary:\n%s", out)
 	}
 }
 
@@ -82,6 +83,8 @@ func TestDemoJSONEndsWithTheCopies(t *testing.T) {
 		Type, Scene string
 		Without     int `json:"copies_without_idempotence"`
 		With        int `json:"copies_with_idempotence"`
+		WithoutKeys int `json:"copies_without_keys"`
+		WithKeys    int `json:"copies_with_keys"`
 	}
 	var scenes []string
 	for line := range strings.Lines(startDemo(t, t.TempDir(), "--json", "--overflow-window", "--kill-leader").finish(t, 0)) {
@@ -93,11 +96,11 @@ func TestDemoJSONEndsWithTheCopies(t *testing.T) {
 			scenes = append(scenes, event.Scene)
 		}
 	}
-	if want := []string{"without_idempotence", "with_idempotence", "kill_leader", "overflow_window"}; !slices.Equal(scenes, want) {
+	if want := []string{"without_idempotence", "with_idempotence", "without_keys", "with_keys", "kill_leader", "overflow_window"}; !slices.Equal(scenes, want) {
 		t.Errorf("scenes = %v, want %v", scenes, want)
 	}
-	if event.Type != "summary" || event.Without != 3 || event.With != 1 {
-		t.Errorf("last line = %+v, want a summary with 3 and 1 copies", event)
+	if event.Type != "summary" || event.Without != 3 || event.With != 1 || event.WithoutKeys != 4 || event.WithKeys != 1 {
+		t.Errorf("last line = %+v, want a summary with 3, 1, 4 and 1 copies", event)
 	}
 }
 

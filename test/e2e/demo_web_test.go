@@ -241,7 +241,7 @@ func TestDemoPage(t *testing.T) {
 	if *screenshot != "" {
 		short := startWebDemo(t)
 		defer short.stop()
-		p.Resize(1280, 980)
+		p.Resize(1280, 1180)
 		p.open(short.url, "Run complete")
 		p.Press(browser.End)
 		if err := os.WriteFile(*screenshot, p.Screenshot(), 0o644); err != nil {
@@ -269,12 +269,15 @@ func (p demoPage) checkScenes(url string, scenes [][]pageEvent) {
 		p.mustShow(".result:last-child .charges", fmt.Sprintln(result.Result.Copies, noun, "of", result.Result.Amount))
 	}
 	p.Press(browser.End)
-	p.mustShow(".charges", "3 charges of 40.00", "1 charge of 40.00")
-	p.mustShowScene(scenes[1])
-	without, with := lastCluster(scenes[0]), lastCluster(scenes[1])
-	p.mustShow(".result .record", slices.Concat(
-		without.records(without.Cluster.HighWatermark), with.records(with.Cluster.HighWatermark))...)
-	p.mustShow(".counted .amount", "40.00", "40.00", "40.00", "40.00")
+	p.mustShow(".charges", "3 charges of 40.00", "1 charge of 40.00", "4 charges of 40.00", "1 charge of 40.00")
+	p.mustShowScene(scenes[3])
+	var records []string
+	for _, events := range scenes[:4] {
+		last := lastCluster(events)
+		records = append(records, last.records(last.Cluster.HighWatermark)...)
+	}
+	p.mustShow(".result .record", records...)
+	p.mustShow(".counted .amount", slices.Repeat([]string{"40.00"}, 3+1+4+1)...)
 }
 
 // checkControls reaches each control with Tab, and operates it.

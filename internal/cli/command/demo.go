@@ -16,9 +16,10 @@ func demoCommand() *cobra.Command {
 	var o cli.DemoOptions
 	cmd := &cobra.Command{
 		Use:   "demo",
-		Short: "Show on three brokers how idempotence prevents duplicates",
+		Short: "Show on three brokers how duplicates are prevented",
 		Long: `Show on three real brokers how a retry charges an invoice several times, and how
-idempotence prevents it.
+idempotence prevents it. Then show three duplicates that are not retries, and how
+idempotency keys prevent them.
 
 The topic payments has one partition, three replicas and min.insync.replicas=3.
 A slow follower makes a producer's request time out twice. Each attempt is shown
@@ -52,7 +53,7 @@ func sceneFlags(cmd *cobra.Command) (read func() demo.Options) {
 	flags := cmd.Flags()
 	kill := flags.Bool("kill-leader", false, "add a scene: the leader is killed before the retry")
 	overflow := flags.Bool("overflow-window", false, "add a scene: a sixth batch in flight defeats deduplication")
-	duplicates := flags.Bool("duplicates", false, "add three scenes: duplicates that idempotence does not stop")
+	duplicates := flags.Bool("duplicates", false, "add three scenes: each duplicate that only idempotency keys stop")
 	all := flags.Bool("all", false, "add all scenes")
 	return func() demo.Options {
 		return demo.Options{KillLeader: *kill || *all, OverflowWindow: *overflow || *all, Duplicates: *duplicates || *all}

@@ -26,13 +26,14 @@
  * @property {number} producer_id -1 without idempotence
  * @property {number} sequence -1 without idempotence
  * @property {Payment[]} payments
+ * @property {string} [idempotency_key]
  *
  * @typedef {object} ProduceResponse
  * @property {"acknowledged" | "timed_out" | "disconnected" | "rejected"} outcome
  * @property {number} offset
  *
  * @typedef {object} Attempt
- * @property {"appended" | "deduplicated" | "rejected"} action
+ * @property {"appended" | "deduplicated" | "dropped" | "rejected"} action
  * @property {number[] | null} window
  * @property {Record<
  *   "attempt" | "batch_carries" | "leader_expects" | "leader_does" | "log_after", string>} row

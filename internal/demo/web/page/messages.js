@@ -4,7 +4,7 @@
 
 /** @import {Exchange, State} from "./state.js" */
 import { byId, element } from "./dom.js";
-import { count, describeResponse } from "./words.js";
+import { count, describeIdentity, describeResponse } from "./words.js";
 
 /** @typedef {{x: number, y: number}} Point In pixels from the stage's top left corner. */
 
@@ -66,7 +66,7 @@ function drawExchange({ request, response }, moving) {
     ? [describeResponse(response), `attempt ${request.number}`]
     : [
         `${request.retry ? "retry" : "batch"} of ${count(request.payments.length, "record")}`,
-        request.sequence < 0 ? "no sequence" : `sequence ${request.sequence}`,
+        describeIdentity(request),
       ];
   const symbol = !response ? String(request.number) : kind === "acknowledged" ? "✓" : "✕";
   drawWire(response ? curve.toReversed() : curve, kind, symbol, moving);

@@ -32,6 +32,9 @@ import { describeChange } from "./words.js";
  * @property {{request: ProduceRequest, attempt: Attempt}[]} attempts of the current scene
  */
 
+/** The first scenes come in pairs: without a mechanism, and with it. */
+export const pairedScenes = 4;
+
 /** @type {State} */
 const empty = {
   scenes: [],
@@ -89,9 +92,10 @@ function apply(before, event) {
       return { ...state, scenes };
     }
     case "summary": {
-      // The summary is about the first two scenes, so the page returns to the end of the second.
-      const scenes = before.scenes.slice(0, 2);
-      return { ...(scenes.at(-1)?.end ?? state), scenes, narration: state.narration };
+      // The page returns to the end of the last scene that the summary is about.
+      const scenes = before.scenes.slice(0, pairedScenes);
+      const { last, narration } = state;
+      return { ...(scenes.at(-1)?.end ?? state), scenes, last, narration };
     }
     default:
       return state;

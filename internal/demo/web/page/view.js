@@ -4,6 +4,7 @@
 /** @import {Broker, Cluster, LogRecord, Result} from "./events.js" */
 /** @import {Scene, State} from "./state.js" */
 import { byId, element, setText } from "./dom.js";
+import { pairedScenes } from "./state.js";
 import { count, describeResponse } from "./words.js";
 
 /** @param {State} state */
@@ -18,9 +19,10 @@ export function render(state) {
   byId("brokers").replaceChildren(...cluster.nodes.map((node) => broker(node, cluster, state)));
   byId("attempts").replaceChildren(...rows(state));
 
-  // The second scene is compared with the first, log against log.
-  const comparing = state.scenes.length === 2;
-  const results = comparing ? state.scenes.map(resultWithLog) : [result(scene)];
+  // The second scene of a pair is compared with the first, log against log. The summary has all.
+  const comparing = state.scenes.length % 2 === 0 && state.scenes.length <= pairedScenes;
+  const compared = state.last === "summary" ? state.scenes : state.scenes.slice(-2);
+  const results = comparing ? compared.map(resultWithLog) : [result(scene)];
   byId("results").replaceChildren(...results);
   byId("outcome").classList.toggle("comparing", comparing);
 }

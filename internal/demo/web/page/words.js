@@ -1,7 +1,7 @@
 // @ts-check
 // The page's own phrases. All other text comes with the events.
 
-/** @import {Cluster, ProduceResponse} from "./events.js" */
+/** @import {Cluster, ProduceRequest, ProduceResponse} from "./events.js" */
 
 /**
  * @param {number} n
@@ -19,6 +19,16 @@ export function count(n, noun) {
  */
 function offsets(start, end) {
   return end - start === 1 ? `offset ${start}` : `offsets ${start}-${end - 1}`;
+}
+
+/**
+ * Names what lets a leader recognize a batch.
+ *
+ * @param {ProduceRequest} request
+ */
+export function describeIdentity({ idempotency_key, sequence }) {
+  if (idempotency_key) return `key ${idempotency_key}`;
+  return sequence < 0 ? "no sequence" : `sequence ${sequence}`;
 }
 
 /** @param {ProduceResponse} [response] */
