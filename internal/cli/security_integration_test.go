@@ -58,4 +58,16 @@ func TestUserAndACLCommandsWorkWithApacheKafka(t *testing.T) {
 	expectListed(CreateACLs(ctx, env, acls), both, "User:app")
 	expectListed(DeleteACLs(ctx, env, acls), both, "no ACLs")
 	expectListed(DeleteUsers(ctx, env, DeleteUsersOptions{Brokers: brokers, Names: []string{"app"}}), "no users", "no ACLs")
+
+	// Kafka skips OnceMQ's tagged fields.
+	if err := CreateTopic(ctx, env, CreateTopicOptions{Brokers: brokers, Name: "t", Partitions: 1, Replication: 1}); err != nil {
+		t.Fatal(err)
+	}
+	for !strings.Contains(out.String(), `"end_offset":0`) && ctx.Err() == nil {
+		out.Reset()
+		err = DescribeTopics(ctx, env, DescribeTopicsOptions{Brokers: brokers, Names: []string{"t"}, JSON: true})
+	}
+	if text := out.String(); !strings.Contains(text, `"end_offset":0`) || strings.Contains(text, "dedup") {
+		t.Errorf("described topic = %q, %v; want its offsets and no idempotency keys", text, err)
+	}
 }
