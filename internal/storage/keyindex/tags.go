@@ -107,21 +107,25 @@ type candidate struct{ key, row int32 }
 // match appends the candidates for fps.
 func (t *tags) match(dst []candidate, l *layout, fps []Fingerprint) []candidate {
 	// Each key costs two cache misses. In separate passes without branches, those of many keys overlap.
-	var entries [32]uint64
+	var entries [64]uint64
 	for base := 0; base < len(fps); base += len(entries) {
 		chunk := fps[base:min(base+len(entries), len(fps))]
 		for i := range chunk {
-			entries[i] = be.Uint64(t.directory[4*chunk[i].bucket(l.buckets):])
+			entries[i] = 4 * uint64(chunk[i].bucket(l.buckets))
 		}
-		var touched byte
+		directory := t.directory
+		for i, at := range entries[:len(chunk)] {
+			entries[i] = be.Uint64(directory[at : at+8])
+		}
+		touched, highs := byte(0), t.high
 		for _, entry := range entries[:len(chunk)] {
-			touched += t.high[min(int(entry>>32), len(t.high)-1)]
+			touched += highs[min(int(entry>>32), len(highs)-1)]
 		}
 		runtime.KeepAlive(touched)
 		for i := range chunk {
 			high, low := l.tag(&chunk[i])
 			for row, end := int(entries[i]>>32), int(uint32(entries[i])); ; row++ {
-				skip := bytes.IndexByte(t.high[row:end], high)
+				skip := bytes.IndexByte(highs[row:end], high)
 				if skip < 0 {
 					break
 				}
