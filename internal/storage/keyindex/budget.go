@@ -7,8 +7,8 @@ import (
 
 // Budget limits the memory of a node's indexes. It is safe for concurrent use.
 //
-// Cached tags get at most seven eighths of the limit, and memtables the rest. A job also holds the tags
-// of the run that it writes or loads, even beyond the limit.
+// Cached tags get at most seven eighths of the limit, and memtables the rest. Beyond the limit, a merge
+// takes up to 12 MiB for the tags of its run, and a lookup holds evicted tags until it ends.
 type Budget struct {
 	limit         atomic.Int64
 	tagBytes      atomic.Int64 // cached or not
@@ -29,6 +29,7 @@ type cacheEntry struct {
 	slot    int   // index in Budget.cached
 	lastUse uint64
 	retired bool // the run has left its index, so its tags are never cached again
+	loading bool // a merge is about to cache the tags, so lookups do not load them
 
 	// A run without room counts the keys that it has looked up on disk since a time.
 	diskKeys  int
@@ -108,8 +109,11 @@ func (b *Budget) admit(e *cacheEntry, bytes int64, keys int) bool {
 	defer func() { releaseTags(evicted) }()
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if e.retired || b.fits(bytes) {
-		return !e.retired
+	if e.retired || e.loading {
+		return false
+	}
+	if b.fits(bytes) {
+		return true
 	}
 	if e.diskKeys == 0 {
 		e.diskSince = b.clock
@@ -151,6 +155,13 @@ func (b *Budget) cache(e *cacheEntry, t *tags) {
 	e.tags, e.slot, e.lastUse, e.diskKeys = t, len(b.cached), b.clock, 0
 	b.cached = append(b.cached, e)
 	b.cachedBytes.Add(t.bytes)
+}
+
+// loaded lets lookups load the tags of a merged run.
+func (b *Budget) loaded(e *cacheEntry) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	e.loading = false
 }
 
 // drop evicts the tags of runs, for good if retire is set. The caller must release the result, and

@@ -10,6 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 )
 
 // oneRun returns a run of the keys below rows, and the content of its file.
@@ -102,6 +103,27 @@ func TestMergeOfACorruptRunPublishesNothing(t *testing.T) {
 	if want := slices.Concat(rowRange(0, 20), rowRange(30, 41)); err != nil || !slices.Equal(rows, want) {
 		t.Fatalf("after Drop: offsets %v, %v; want %v", offsets(rows), err, offsets(want))
 	}
+	f.wantOnlyListed()
+}
+
+func TestCorruptSpillFailsOnlyItsMerge(t *testing.T) {
+	f := fourRuns(t, unlimited)
+	f.inject = func(op errfs.Op) error {
+		if op.Kind != errfs.OpRead || slices.ContainsFunc(f.store.Manifest().Runs, func(r prefix.File) bool { return r.Name() == filepath.Base(op.Path) }) {
+			return nil
+		}
+		file, err := f.disk.Open(op.Path)
+		if err == nil {
+			_, err = file.WriteAt([]byte{0xff}, 0)
+		}
+		return err
+	}
+	if err := f.Merge(nil); err == nil || isCorruption(err) || len(f.runSizes()) != 4 {
+		t.Fatalf("Merge = %v with runs %v, want a retriable error and four runs", err, f.runSizes())
+	}
+	f.inject = nil
+	check(t, f.settle())
+	f.wantKeys(0, 40, 60)
 	f.wantOnlyListed()
 }
 

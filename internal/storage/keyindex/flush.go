@@ -52,7 +52,8 @@ func (x *Index) writeMemtables(tables []*memtable, floor, end batch.Offset) erro
 	if len(rows) == 0 {
 		return x.publish(nil, nil, end)
 	}
-	w, err := newWriter(x.keys.NewWriter(), x.budget, max(floor, parts[0][0].Offset), tables[len(tables)-1].end(), len(rows), x.tagMask)
+	l := newLayout(max(floor, parts[0][0].Offset), tables[len(tables)-1].end(), len(rows), x.tagMask)
+	w, err := newWriter(x.keys.NewWriter, x.budget, l, false)
 	if err != nil {
 		return err
 	}
@@ -80,6 +81,7 @@ func (x *Index) publish(old []*run, w *writer, end batch.Offset) error {
 			added, change.Add = &run{Run: file}, []*prefix.Run{file}
 			l := w.layout
 			added.layout.Store(&l)
+			added.cache.loading = w.spill != nil
 		}
 	}
 	err := fs.ErrClosed
@@ -89,10 +91,39 @@ func (x *Index) publish(old []*run, w *writer, end batch.Offset) error {
 	if err == nil {
 		err = x.swap(old, added, w, end)
 	}
-	if err != nil && added != nil {
+	switch {
+	case added == nil:
+	case err != nil:
 		added.Release()
+	case w.spill != nil:
+		return x.loadSpilled(added)
 	}
 	return err
+}
+
+// loadSpilled loads the tags of a merged run, now that those of the replaced runs are freed. Meanwhile
+// lookups read them from disk.
+func (x *Index) loadSpilled(r *run) error {
+	defer x.budget.loaded(&r.cache)
+	x.mu.Lock()
+	wanted := x.wantTags
+	x.mu.Unlock()
+	if !wanted || !x.budget.fits(int64(r.layout.Load().tagBytes())) || !x.startReading([]*run{r}) {
+		return nil
+	}
+	defer x.stopReading([]*run{r})
+	f, err := r.open()
+	if err != nil {
+		return err
+	}
+	defer f.close()
+	t, err := loadTags(f, x.budget)
+	if err != nil {
+		return err
+	}
+	defer t.release()
+	x.budget.cache(&r.cache, t)
+	return nil
 }
 
 func (x *Index) swap(old []*run, added *run, w *writer, end batch.Offset) error {
@@ -109,7 +140,7 @@ func (x *Index) swap(old []*run, added *run, w *writer, end batch.Offset) error 
 	if added != nil {
 		x.runs = append(x.runs, added)
 		slices.SortFunc(x.runs, func(a, b *run) int { return cmp.Compare(a.First, b.First) })
-		if x.wantTags {
+		if x.wantTags && w.spill == nil {
 			x.budget.cache(&added.cache, w.tags)
 		}
 	}

@@ -86,7 +86,9 @@ func (x *Index) rewrite(group []*run, floor batch.Offset, pause func() error) er
 		defer f.close()
 		files = append(files, f)
 	}
-	w, err := newWriter(x.keys.NewMergeWriter(), x.budget, max(floor, group[0].First), group[len(group)-1].Next, int(countRows(group)), x.tagMask)
+	rows := countRows(group)
+	l := newLayout(max(floor, group[0].First), group[len(group)-1].Next, int(rows), x.tagMask)
+	w, err := newWriter(x.keys.NewMergeWriter, x.budget, l, rows > x.runRows/3)
 	if err != nil {
 		return err
 	}

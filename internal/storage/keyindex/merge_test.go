@@ -51,13 +51,23 @@ func TestMergesBoundRunsAndWritesForAnyFlushSizes(t *testing.T) {
 
 func TestLargeRunsCrossAllBufferSizes(t *testing.T) {
 	const rows, floor = 1 << 16, 1000
-	f := newFixture(t, NewBudget(unlimited), Options{MemtableRows: rows / 4})
+	f := newFixture(t, NewBudget(unlimited), Options{MemtableRows: rows / 4, RunRows: rows})
 	f.wantKeys(0, 0, 1)
 	for from := 0; from < rows; from += rows / 4 {
 		f.addRun(from, from+rows/4)
 	}
 	f.SetFloor(floor)
-	check(t, f.settle())
+	limit := f.budget.Stats().Bytes + rows + 4*2 // the directory
+	check(t, f.Merge(func() error {
+		if bytes := f.budget.Stats().Bytes; bytes > limit {
+			t.Errorf("%d bytes in use during the merge, want at most %d", bytes, limit)
+		}
+		return nil
+	}))
+	f.wantOnlyListed()
+	if reads := f.countReads(func() { _, _ = f.lookUp(keyRange(-3, 0)) }); reads > 0 {
+		t.Errorf("%d reads after the merge, want its tags in memory", reads)
+	}
 	if sizes := f.runSizes(); !slices.Equal(sizes, []int64{rows - floor}) {
 		t.Fatalf("runs of %v rows, want one of %d", sizes, rows-floor)
 	}

@@ -77,7 +77,7 @@ func WriteRun(keys *prefix.Keys, first, next batch.Offset, rows []Row) (*prefix.
 		}
 	}
 	rows = sortRows(first, rows)
-	w, err := newWriter(keys.NewWriter(), nil, first, next, len(rows), fullTagMask)
+	w, err := newWriter(keys.NewWriter, nil, newLayout(first, next, len(rows), fullTagMask), false)
 	if err != nil {
 		return nil, err
 	}
@@ -95,7 +95,7 @@ func FilterRun(keys *prefix.Keys, run *prefix.Run, first, next batch.Offset) (*p
 		return nil, err
 	}
 	defer f.close()
-	w, err := newWriter(keys.NewWriter(), nil, first, next, f.rows, f.tagMask)
+	w, err := newWriter(keys.NewWriter, nil, newLayout(first, next, f.rows, f.tagMask), false)
 	if err != nil {
 		return nil, err
 	}

@@ -3,15 +3,15 @@ package keyindex
 import (
 	"fmt"
 
-	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 )
 
-// writer writes a run. It builds the tags in memory, since they follow the rows in the file.
+// writer writes a run. The tags follow the rows in the file, so it collects them in memory or in a spill.
 type writer struct {
 	layout layout // with the limit of rows, until finish
 	out    *prefix.RunWriter
-	tags   *tags
+	tags   *tags // only the directory if spill is set
+	spill  *spill
 	rows   int
 	bucket int // the first whose directory entry is not set
 
@@ -20,17 +20,21 @@ type writer struct {
 	blocks int64 // the number of finished blocks
 }
 
-// newWriter starts a run of at most rows rows in out. The caller must call close.
-func newWriter(out *prefix.RunWriter, budget *Budget, first, next batch.Offset, rows int, tagMask uint16) (*writer, error) {
-	if rows > rowsMax {
-		return nil, fmt.Errorf("%d rows exceed the limit of %d for a key run", rows, rowsMax)
+// newWriter starts a run of at most l.rows rows in a file from create. The caller must call close.
+func newWriter(create func() *prefix.RunWriter, budget *Budget, l layout, spillTags bool) (*writer, error) {
+	if l.rows > rowsMax {
+		return nil, fmt.Errorf("%d rows exceed the limit of %d for a key run", l.rows, rowsMax)
 	}
-	w := &writer{layout: newLayout(first, next, rows, tagMask)}
+	w := &writer{layout: l}
+	if spillTags {
+		w.spill = &spill{out: create(), buf: make([]byte, 0, min(2*l.rows, streamBytes))}
+		l.rows = 0
+	}
 	var err error
-	if w.tags, err = newTags(&w.layout, budget); err != nil {
+	if w.tags, err = newTags(&l, budget); err != nil {
 		return nil, err
 	}
-	w.out = out
+	w.out = create()
 	w.buf = append(make([]byte, 0, min(w.layout.fileBytes(), streamBytes+2*storedBlockSize)), w.layout.header()...)
 	w.block = headerSize
 	return w, nil
@@ -40,7 +44,11 @@ func newWriter(out *prefix.RunWriter, budget *Budget, first, next batch.Offset, 
 func (w *writer) add(row *encodedRow) error {
 	fp := row.fingerprint()
 	w.startBuckets(fp.bucket(w.layout.buckets))
-	w.tags.high[w.rows], w.tags.low[w.rows] = w.layout.tag(fp)
+	if high, low := w.layout.tag(fp); w.spill == nil {
+		w.tags.high[w.rows], w.tags.low[w.rows] = high, low
+	} else if err := w.spill.add(high, low); err != nil {
+		return err
+	}
 	w.rows++
 	w.buf = w.buf[:len(w.buf)+rowSize]
 	*(*encodedRow)(w.buf[len(w.buf)-rowSize:]) = *row
@@ -95,8 +103,7 @@ func (w *writer) finish() (*prefix.Run, error) {
 	}
 	w.startBuckets(w.layout.buckets)
 	w.layout.rows = w.rows
-	w.tags.shrink(w.rows)
-	if err := w.append(w.tags.memory.Bytes); err != nil {
+	if err := w.appendTags(); err != nil {
 		return nil, err
 	}
 	if len(w.buf) > w.block {
@@ -112,10 +119,23 @@ func (w *writer) finish() (*prefix.Run, error) {
 	return w.out.Finish(w.layout.first, w.layout.next, int64(w.rows))
 }
 
+func (w *writer) appendTags() error {
+	if w.spill == nil {
+		w.tags.shrink(w.rows)
+	}
+	if err := w.append(w.tags.memory.Bytes); err != nil || w.spill == nil {
+		return err
+	}
+	return w.spill.replay(&w.layout, w.append)
+}
+
 // close discards an unfinished run, and releases the tags.
 func (w *writer) close() {
 	w.out.Abort()
 	w.tags.release()
+	if w.spill != nil {
+		w.spill.close()
+	}
 }
 
 func (w *writer) addAll(sorted []Row) error {
