@@ -6,6 +6,7 @@ package offheap
 
 import (
 	"fmt"
+	"sync/atomic"
 
 	"golang.org/x/sys/unix"
 )
@@ -13,6 +14,11 @@ import (
 // mappedBytesMin is the size from which an array gets its own mapping. Smaller ones would waste parts
 // of pages, and a process may only have about 65,000 mappings.
 const mappedBytesMin = 128 << 10
+
+var mappedBytes atomic.Int64
+
+// MappedBytes returns the size of all arrays of the process that are outside the heap.
+func MappedBytes() int64 { return mappedBytes.Load() }
 
 // Array is zeroed memory, which its owner must free.
 type Array struct {
@@ -31,6 +37,7 @@ func New(n int) (Array, error) {
 		return Array{}, fmt.Errorf("map %d bytes of memory: %w", n, err)
 	}
 	adviseHugePages(b)
+	mappedBytes.Add(int64(n))
 	return Array{Bytes: b, mapping: b}, nil
 }
 
@@ -47,6 +54,7 @@ func (a *Array) Shrink(n int) {
 func (a *Array) Free() {
 	if a.mapping != nil {
 		_ = unix.Munmap(a.mapping) // a failure only leaks the memory
+		mappedBytes.Add(-int64(len(a.mapping)))
 	}
 	*a = Array{}
 }

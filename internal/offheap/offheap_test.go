@@ -19,7 +19,9 @@ func TestArrayIsZeroedAndKeepsItsStartWhenShrunk(t *testing.T) {
 			t.Errorf("Shrink(%d) changed the content", n/3)
 		}
 		a.Free()
-		a.Free()
+		if a.Free(); MappedBytes() != 0 {
+			t.Errorf("%d bytes are mapped after Free", MappedBytes())
+		}
 	}
 }
 
@@ -29,7 +31,7 @@ func TestLargeArrayIsNotOnTheHeap(t *testing.T) {
 	a, err := New(64 << 20)
 	defer a.Free()
 	runtime.ReadMemStats(&after)
-	if grown := after.TotalAlloc - before.TotalAlloc; err != nil || grown > 1<<20 {
+	if grown := after.TotalAlloc - before.TotalAlloc; err != nil || grown > 1<<20 || MappedBytes() != 64<<20 {
 		t.Fatalf("New = %v, and allocated %d bytes on the heap", err, grown)
 	}
 	if _, err := New(math.MaxInt); err == nil {

@@ -1,6 +1,13 @@
 package command
 
-import "runtime"
+import (
+	"runtime"
+	"runtime/debug"
+	"runtime/metrics"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/offheap"
+)
 
 // heapBallastBytes is the size of an allocation that is never touched, so it costs address space
 // but no memory. The garbage collector runs when the heap has doubled, so it waits for at least
@@ -15,8 +22,43 @@ func keepHeapBallast() (release func()) {
 	ballast := make([]byte, heapBallastBytes)
 	stop := make(chan struct{})
 	go trimHeapWhenIdle(stop)
+	go shareBallast(stop)
 	return func() {
 		close(stop)
 		runtime.KeepAlive(ballast)
+	}
+}
+
+// The garbage that the ballast permits does take memory. Each byte of arrays outside the heap beyond
+// offHeapFreeBytes takes a byte of that away, down to garbageMinBytes. A node with 100 million
+// idempotency keys thus collects about three times as often, and is 50 MiB smaller.
+const offHeapFreeBytes, garbageMinBytes = 128 << 20, 12 << 20
+
+// gcPercent returns the collector's percentage for a live heap that includes the ballast.
+func gcPercent(configured int, live, offHeap int64) int {
+	live = max(live, heapBallastBytes)
+	withheld := min(max(offHeap-offHeapFreeBytes, 0), heapBallastBytes-garbageMinBytes)
+	return max(int(int64(configured)*(live-withheld)/live), min(configured, 1))
+}
+
+// shareBallast applies gcPercent until stop is closed. It leaves GOGC=off alone.
+func shareBallast(stop <-chan struct{}) {
+	samples := []metrics.Sample{{Name: "/gc/gogc:percent"}, {Name: "/gc/heap/live:bytes"}}
+	metrics.Read(samples)
+	configured := int(samples[0].Value.Uint64())
+	ticker := time.NewTicker(time.Second)
+	defer ticker.Stop()
+	for current := configured; configured > 0; {
+		select {
+		case <-stop:
+			debug.SetGCPercent(configured)
+			return
+		case <-ticker.C:
+		}
+		metrics.Read(samples)
+		if want := gcPercent(configured, int64(samples[1].Value.Uint64()), offheap.MappedBytes()); want != current {
+			debug.SetGCPercent(want)
+			current = want
+		}
 	}
 }
