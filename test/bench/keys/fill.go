@@ -85,10 +85,11 @@ func (n *node) fill(ctx context.Context, keys int) (retries int, err error) {
 	if err != nil {
 		return retries, err
 	}
-	if _, end, err := conn.Offsets(n.keyed, 0); err != nil || int(end) < keys {
-		return retries, cmp.Or(err, fmt.Errorf("the log ends at offset %d after %d keys", end, keys))
+	m, err := n.Node(0).Metrics(ctx)
+	if held, _ := m.Sum("oncemq_dedup_keys"); err == nil && held != float64(keys) {
+		err = fmt.Errorf("the broker holds %.0f of %d keys", held, keys)
 	}
-	return retries, nil
+	return retries, err
 }
 
 func retriable(r rawclient.ProduceResult) bool { return kerr.IsRetriable(kerr.ErrorForCode(r.Code)) }
