@@ -328,7 +328,7 @@ func advice(replicas int, multiNode bool) string {
 		return "leave it unchanged and start the node: it repairs the replica from the others, which keep serving while they form a majority"
 	case replicas == 2:
 		return "leave it unchanged and start the node: it patches the replica from the other one, unless the end of the log, a compacted file " +
-			"or a key run is corrupt"
+			"or a key run of deleted records is corrupt"
 	case multiNode:
 		return "the partition cannot recover without the corrupt data: delete the topic, or restore all nodes together"
 	}

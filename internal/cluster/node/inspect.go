@@ -233,7 +233,7 @@ func (n *Node) inspectGroup(cfg raftlog.Config) GroupInspection {
 	result.Opens, result.OpenError = found.Err == nil, errorText(found.Err)
 	result.Findings, result.TornBytes = found.Log.Findings, found.Log.TornBytes
 	result.Salvageable, result.Loss, result.LogStart = found.Salvageable, found.Loss, found.LogStart
-	result.Loss.Keys = unexpiredKeys(found.Loss.Keys, found.KeyState)
+	result.Loss.Keys = raftlog.Subtract(found.Loss.Keys, []raftlog.OffsetRange{{Next: keyFloor(found.KeyState)}})
 	result.Segments, result.Snapshots = len(found.Log.Segments), len(found.Snapshots)
 	result.Next = max(found.LogStart, found.Log.NextOffset)
 	result.addPrefix(cfg, found.Prefix)

@@ -7,12 +7,14 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
+	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// This file handles corrupt key runs. They differ between replicas, so none is patched.
+// This file handles corrupt key runs. They differ between replicas, so a replica patches one from its
+// own log, or else is rebuilt.
 
 // isCorruptRun reports whether err is corruption in a key run.
 func isCorruptRun(err error) bool {
@@ -51,11 +53,23 @@ func repairKeysBeforeForcing(cfg raftlog.Config, logger *slog.Logger) error {
 	return err
 }
 
-// unexpiredKeys returns the parts of ranges that are at or above the key floor of an encoded state.
-func unexpiredKeys(ranges []raftlog.OffsetRange, encoded []byte) []raftlog.OffsetRange {
-	var floor batch.Offset
-	if state, err := keyrules.ParseState(encoded); err == nil {
-		floor = state.Floor()
+// patchKeyRuns writes the corrupt key runs of the offline replica p again from its log, and reopens it.
+func (n *Node) patchKeyRuns(s *storedLog, p *partition.Replica) error {
+	runs, err := raftlog.PatchKeyRuns(n.running, s.cfg, keyrules.AppendFrameRows, keyFloor, func(change func() error) error {
+		return n.whileInSlot(s, p, func(job) error { return change() })
+	})
+	if runs > 0 {
+		s.logger.Warn("wrote corrupt key runs again from the log; check this disk", "runs", runs)
+		s.reopening = n.reopenOffline(s, p) == nil
 	}
-	return raftlog.Subtract(ranges, []raftlog.OffsetRange{{Next: floor}})
+	return err
+}
+
+// keyFloor returns the key floor of an encoded key state, or 0 if that is invalid.
+func keyFloor(encoded []byte) batch.Offset {
+	state, err := keyrules.ParseState(encoded)
+	if err != nil {
+		return 0
+	}
+	return state.Floor()
 }

@@ -217,6 +217,9 @@ func (n *Node) attemptPatch(s *storedLog, c *repairCase) {
 		patched, err = n.patchClosedLog(n.running, s, b.lenders, func(change func() error) error {
 			return n.whileInSlot(s, p, func(job) error { return change() })
 		})
+		if isCorruptRun(s.openErr) {
+			err = n.patchKeyRuns(s, p)
+		}
 	}
 	n.reportPatch(s, patched, err)
 	c.backoff = min(max(2*c.backoff, faultInterval), patchBackoffMax)
@@ -225,7 +228,7 @@ func (n *Node) attemptPatch(s *storedLog, c *repairCase) {
 		c.failures++
 	}
 	switch {
-	case n.running.Err() != nil:
+	case n.running.Err() != nil || s.reopening:
 	case offline && (s.log != nil || patched != raftlog.Patched{} || err == nil && isUnreadable(s.openErr)):
 		s.reopening = n.reopenOffline(s, p) == nil
 	case n.findings(s) > 0:

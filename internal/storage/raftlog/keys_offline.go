@@ -2,6 +2,7 @@ package raftlog
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"math"
@@ -17,9 +18,6 @@ import (
 // outlived its lost record would suppress the resend. Replay adds only the keys from the manifest's
 // KeysEnd on, so a repair raises that above the lost records, and lowers it to the end of the log.
 
-// replayedRunRows is the number of rows at which a run of keys from the log is finished.
-const replayedRunRows = 1 << 20
-
 // KeyRows appends the rows of a keys frame's payload to dst, if the frame belongs to the batch h.
 type KeyRows func(dst []keyindex.Row, frame []byte, h batch.Header) []keyindex.Row
 
@@ -29,9 +27,8 @@ type keyPlan struct {
 	// end is the new KeysEnd, and removed are the offsets whose keys go.
 	end     batch.Offset
 	removed []OffsetRange
-	// replayed are the offsets whose keys are read from the log, starting at entry replayFrom.
-	replayed   []OffsetRange
-	replayFrom seglog.Index
+	// replayed are the offsets whose keys are read from the log.
+	replayed []OffsetRange
 	// forgotten are the offsets of records that are not lost, but whose keys are.
 	forgotten []OffsetRange
 }
@@ -43,10 +40,7 @@ func (i *Inspection) planKeys(run seglog.Run, snap Snapshot, lost, missing []Off
 	if !i.hasKeys && found.KeysEnd == 0 {
 		return p
 	}
-	lost, missing = Subtract(lost, nil), slices.Clone(missing)
-	for _, f := range found.CorruptRuns {
-		missing = append(missing, OffsetRange{f.First, f.Next})
-	}
+	lost, missing = Subtract(lost, nil), slices.Concat(missing, i.corruptRuns())
 	known := max(found.KeysEnd, snap.NextOffset)
 	if found.ManifestLost || found.KeysEnd < snap.KeysNeeded {
 		missing = append(missing, OffsetRange{found.KeysEnd, snap.NextOffset})
@@ -60,10 +54,14 @@ func (i *Inspection) planKeys(run seglog.Run, snap Snapshot, lost, missing []Off
 
 	// A segment may still have records that an earlier repair has given up, but only below the log start
 	// or the clean point, and never above the KeysEnd that it left.
-	first, readable := i.firstHeaderIn(run)
-	p.forgotten = Subtract(missing, append(slices.Clone(p.removed), OffsetRange{max(readable, i.neededFrom()), end}))
-	p.replayed = Subtract(append(missing, OffsetRange{known, p.end}), slices.Concat(p.removed, p.forgotten))
-	p.replayFrom = first
+	readable, unflushed := i.firstHeaderIn(run), OffsetRange{known, p.end}
+	restorable := []OffsetRange{{max(readable, i.neededFrom()), end}}
+	if !found.ManifestLost {
+		restorable = append(restorable, OffsetRange{max(readable, known), end})
+	}
+	missing = Subtract(append(missing, unflushed), p.removed)
+	p.forgotten = Subtract(missing, restorable)
+	p.replayed = Subtract(missing, p.forgotten)
 	return p
 }
 
@@ -75,24 +73,23 @@ func (i *Inspection) planWithoutKeys(end batch.Offset, lost []OffsetRange) keyPl
 	return keyPlan{needed: true, end: end, removed: []OffsetRange{{0, math.MaxInt64}}, forgotten: Subtract([]OffsetRange{{0, end}}, lost)}
 }
 
-// firstHeaderIn returns the first index and offset of the first segment that starts inside a run, or
-// the end of the run.
-func (i *Inspection) firstHeaderIn(run seglog.Run) (seglog.Index, batch.Offset) {
+// firstHeaderIn returns the first offset of the first segment that starts inside a run, or its end.
+func (i *Inspection) firstHeaderIn(run seglog.Run) batch.Offset {
 	for _, s := range i.Log.Segments {
 		if run.First <= s.First && s.First < run.Next && s.FirstOffset >= 0 {
-			return s.First, s.FirstOffset
+			return s.FirstOffset
 		}
 	}
-	return run.Next, run.NextOffset
+	return run.NextOffset
 }
 
 // rekey returns the function that executes a plan, or nil if the runs stay.
-func (p keyPlan) rekey(cfg Config, rows KeyRows) prefix.Rekey {
+func (p keyPlan) rekey(ctx context.Context, cfg Config, rows KeyRows) prefix.Rekey {
 	if !p.needed {
 		return nil
 	}
 	return func(keys *prefix.Keys, intact []*prefix.Run) ([]prefix.File, batch.Offset, error) {
-		runs, err := p.replay(cfg, keys, rows)
+		runs, err := replayKeys(ctx, cfg, keys, rows, p.replayed)
 		for i := 0; err == nil && i < len(intact); i++ {
 			var kept []prefix.File
 			kept, err = withoutKeys(keys, intact[i], p.removed)
@@ -122,74 +119,6 @@ func withoutKeys(keys *prefix.Keys, run *prefix.Run, removed []OffsetRange) (fil
 	return files, nil
 }
 
-var errReplayed = errors.New("all keys were read")
-
-// replay writes runs with the keys of p.replayed, from the log's keys frames.
-func (p keyPlan) replay(cfg Config, keys *prefix.Keys, frameRows KeyRows) ([]prefix.File, error) {
-	if len(p.replayed) == 0 {
-		return nil, nil
-	}
-	w := replayWriter{keys: keys, wanted: p.replayed}
-	var frame []byte
-	var rows []keyindex.Row
-	known, _ := cfg.State.Group(cfg.Identity.Group)
-	_, err := seglog.Inspect(cfg.segments(), seglog.OpenOptions{
-		RecoveryPoint: known.RecoveryPoint, SameBoot: cfg.SameBoot, From: p.replayFrom,
-		Visit: func(_ seglog.Index, e seglog.Entry, h batch.Header) error {
-			if rows = rows[:0]; e.Kind == seglog.KindBatch && len(frame) > 0 {
-				rows = frameRows(rows, frame, h)
-			}
-			if frame = frame[:0]; e.Kind == seglog.KindKeys {
-				frame = append(frame, e.Data...)
-			}
-			return w.add(rows)
-		},
-	})
-	if err == nil || errors.Is(err, errReplayed) {
-		err = w.finishRun()
-	}
-	return w.written, err
-}
-
-// replayWriter writes rows that ascend by offset into runs, each within one of the wanted ranges.
-type replayWriter struct {
-	keys    *prefix.Keys
-	wanted  []OffsetRange
-	rows    []keyindex.Row
-	written []prefix.File
-}
-
-// add returns errReplayed for a row beyond the wanted ranges.
-func (w *replayWriter) add(rows []keyindex.Row) error {
-	for _, row := range rows {
-		if row.Offset >= w.wanted[0].Next || len(w.rows) == replayedRunRows {
-			if err := w.finishRun(); err != nil {
-				return err
-			}
-		}
-		for row.Offset >= w.wanted[0].Next {
-			if w.wanted = w.wanted[1:]; len(w.wanted) == 0 {
-				return errReplayed
-			}
-		}
-		if row.Offset >= w.wanted[0].First {
-			w.rows = append(w.rows, row)
-		}
-	}
-	return nil
-}
-
-func (w *replayWriter) finishRun() error {
-	if len(w.rows) == 0 {
-		return nil
-	}
-	run, err := keyindex.WriteRun(w.keys, w.rows[0].Offset, w.rows[len(w.rows)-1].Offset+1, w.rows)
-	if err == nil {
-		w.rows, w.written = w.rows[:0], append(w.written, run.File)
-	}
-	return err
-}
-
 // RepairKeys makes the key runs of a Raft group that is not open agree with its records. It removes
 // the keys at the offsets in lost and beyond the log. It reads those of corrupt runs, and those at the
 // offsets in missing, which no run may cover, from the log again. It returns the offsets for which the
@@ -206,7 +135,7 @@ func RepairKeys(cfg Config, rows KeyRows, lost, missing []OffsetRange) (forgotte
 	if err == nil {
 		plan := i.planKeys(i.runOf(found.newest), found.newest, lost, missing)
 		if forgotten = plan.forgotten; plan.needed {
-			err = i.salvage.RepairKeys(plan.rekey(cfg, rows))
+			err = i.salvage.RepairKeys(plan.rekey(context.Background(), cfg, rows))
 		}
 	}
 	if err != nil {
@@ -223,4 +152,36 @@ func (i *Inspection) runOf(snap Snapshot) seglog.Run {
 		}
 	}
 	return emptyRunAfter(snap)
+}
+
+// ErrKeysNotInLog means that the log no longer has all the keys of a corrupt key run.
+var ErrKeysNotInLog = errors.New("the log no longer has the keys of the corrupt key run")
+
+// PatchKeyRuns writes the corrupt and missing key runs of a Raft group that is not open again from its
+// log, atomically, and returns their number. It forgets no key, so any replica may use it. floor returns
+// the key floor in a Snapshot.Keys. guard is as for Patch. After ErrKeysNotInLog the runs are as before.
+func PatchKeyRuns(ctx context.Context, cfg Config, rows KeyRows, floor func([]byte) batch.Offset, guard func(func() error) error) (int, error) {
+	var i Inspection
+	found, err := findSnapshots(cfg)
+	if err == nil {
+		err = i.readPrefix(cfg)
+	}
+	if _, pending := cfg.State.pendingIntent(cfg.Identity.Group); err != nil || pending || len(i.Prefix.CorruptRuns) == 0 {
+		return 0, err
+	}
+	plan := keyPlan{needed: true, end: i.Prefix.KeysEnd, replayed: Subtract(i.corruptRuns(), []OffsetRange{{0, floor(found.newest.Keys)}})}
+	if len(plan.replayed) > 0 && plan.replayed[0].First < max(i.neededFrom(), found.newest.LogStart) { // see planKeys
+		return 0, ErrKeysNotInLog
+	}
+	if err := guard(func() error { return i.salvage.RepairKeys(plan.rekey(ctx, cfg, rows)) }); err != nil {
+		return 0, asFull(err)
+	}
+	return len(i.Prefix.CorruptRuns), nil
+}
+
+func (i *Inspection) corruptRuns() (ranges []OffsetRange) {
+	for _, f := range i.Prefix.CorruptRuns {
+		ranges = append(ranges, OffsetRange{f.First, f.Next})
+	}
+	return ranges
 }

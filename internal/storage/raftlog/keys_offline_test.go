@@ -321,6 +321,41 @@ func TestRepairKeys(t *testing.T) {
 	wantKeys(t, cfg, "repaired", keyedLogEnd, OffsetRange{0, 4}, OffsetRange{7, 9})
 }
 
+func TestPatchKeyRunsForgetsNoKey(t *testing.T) {
+	p := keyedShape{keysEnd: 30}.build(t)
+	for _, c := range []struct {
+		changes []string
+		floor   batch.Offset
+		want    error
+	}{
+		{[]string{"flip 6.keys", "remove 12.keys"}, 0, nil},
+		{[]string{"flip 0.keys"}, 5, nil},
+		{[]string{"flip 0.keys"}, 3, ErrKeysNotInLog},
+		{[]string{"flip 18.keys"}, 0, ErrKeysNotInLog},
+		{[]string{"flip 6.keys", "flip record 8."}, 0, ErrKeysNotInLog},
+	} {
+		disk := p.damaged(t, c.changes...)
+		before := p.inspect(t, disk, boot1).Prefix
+		check := func(disk *memfs.FS, boot [16]byte, op errfs.Op) {
+			found := p.inspect(t, disk, boot).Prefix
+			var rows int64
+			for _, f := range found.Runs {
+				rows += f.Records
+			}
+			patched := c.want == nil && len(found.Findings) == 0 && rows == int64(30-c.floor)
+			if found.KeysEnd != 30 || !patched && !slices.Equal(found.Runs, before.Runs) {
+				t.Fatalf("%q, before %v: the runs are %+v", c.changes, op, found)
+			}
+		}
+		cfg := p.on(t, errfs.Wrap(disk, p.atEachCrash(disk, check)), boot1)
+		_, err := PatchKeyRuns(t.Context(), cfg, testKeyRows, func([]byte) batch.Offset { return c.floor }, func(f func() error) error { return f() })
+		check(disk, boot1, errfs.Op{})
+		if intact := len(p.inspect(t, disk, boot1).Prefix.Findings) == 0; !errors.Is(err, c.want) || intact != (c.want == nil) {
+			t.Errorf("%q with floor %d: PatchKeyRuns = %v, want %v; intact: %t", c.changes, c.floor, err, c.want, intact)
+		}
+	}
+}
+
 func TestSubtractAgreesWithASet(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 4))
 	paint := func(set []byte, ranges []OffsetRange, value byte) []byte {

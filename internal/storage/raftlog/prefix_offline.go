@@ -1,6 +1,7 @@
 package raftlog
 
 import (
+	"context"
 	"crypto/sha256"
 	"math"
 
@@ -83,7 +84,7 @@ func (i *Inspection) repairPrefix(cfg Config, rows KeyRows) error {
 	if len(i.Prefix.Findings) == 0 && cleanPoint == i.Prefix.CleanPoint && !i.plan.keys.needed {
 		return nil
 	}
-	return i.salvage.Repair(i.LogStart, cleanPoint, i.plan.keys.rekey(cfg, rows))
+	return i.salvage.Repair(i.LogStart, cleanPoint, i.plan.keys.rekey(context.Background(), cfg, rows))
 }
 
 // cutToLog removes what the prefix and the key runs have beyond the end of the log, whose offsets new
