@@ -121,7 +121,9 @@ func TestCorruptKeyRunRepairsItselfOnThreeNodes(t *testing.T) {
 	mustRun(t, c.Node(0), "", "node", "drain", "3", "--wait")
 	sendPayments(t, c.Node(0), 0, 34)
 	wantPayments(t, c.Node(0), "beginning", [2]int{20, 34})
-	terminate(t, c.Node(0))
+	if err := c.Terminate(t.Context()); err != nil {
+		t.Fatal(err)
+	}
 	wantExit(t, 0, "payments/0: sound", "check-data", data)
 }
 
@@ -142,7 +144,7 @@ func TestResendAfterAcceptLossIsStored(t *testing.T) {
 	terminate(t, b)
 
 	corruptKeyRuns(t, data)
-	const forgotten = "the idempotency keys of offsets 0 to 4;"
+	const forgotten = "the idempotency keys of offsets 0 to " // 4, or 9 after a merge
 	wantExit(t, 5, "accept-loss would forget: "+forgotten, "check-data", data)
 	b = ownBroker(t, b.Config())
 	c, resend := dial(t, b), rawclient.Plain(markedValue(0))

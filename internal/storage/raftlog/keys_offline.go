@@ -41,9 +41,10 @@ func (i *Inspection) planKeys(run seglog.Run, snap Snapshot, lost, missing []Off
 		return p
 	}
 	lost, missing = Subtract(lost, nil), slices.Concat(missing, i.corruptRuns())
-	known := max(found.KeysEnd, snap.NextOffset)
-	if found.ManifestLost || found.KeysEnd < snap.KeysNeeded {
-		missing = append(missing, OffsetRange{found.KeysEnd, snap.NextOffset})
+	needed := i.keysNeededUpTo(end)
+	known := max(found.KeysEnd, snap.NextOffset, needed)
+	if found.ManifestLost || found.KeysEnd < needed {
+		missing = append(missing, OffsetRange{found.KeysEnd, known})
 	}
 	if p.end = known; len(lost) > 0 {
 		p.end = max(p.end, lost[len(lost)-1].Next)
@@ -63,6 +64,17 @@ func (i *Inspection) planKeys(run seglog.Run, snap Snapshot, lost, missing []Off
 	p.forgotten = Subtract(missing, restorable)
 	p.replayed = Subtract(missing, p.forgotten)
 	return p
+}
+
+// keysNeededUpTo returns the highest KeysNeeded of the valid snapshots that a log can keep if it ends
+// at offset end.
+func (i *Inspection) keysNeededUpTo(end batch.Offset) (needed batch.Offset) {
+	for _, b := range i.Snapshots {
+		if b.Err == nil && b.snap.NextOffset <= end {
+			needed = max(needed, b.snap.KeysNeeded)
+		}
+	}
+	return needed
 }
 
 // planWithoutKeys plans to forget all keys, because the snapshots with their secret are lost.
