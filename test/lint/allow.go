@@ -30,6 +30,9 @@ var exceptions = []exception{
 	{"concurrency", "internal/replication/raftgroup/throttle.go", "all leaders of a node share the learners' slots and rates"},
 	{"concurrency", "internal/storage/diskspace/floor.go", "all partitions of a node claim from one allowance"},
 	{"concurrency", "internal/storage/diskspace/monitor.go", "all partitions of a node share the disk's state"},
+	{"concurrency", "internal/storage/keyindex/budget.go", "all partitions of a node share the budget"},
+	{"concurrency", "internal/storage/keyindex/index.go", "lookups, flushes and merges run beside the loop"},
+	{"concurrency", "internal/storage/keyindex/tags.go", "tags may be evicted during a lookup"},
 	{"concurrency", "internal/storage/prefix/file.go", "concurrent readers share a pool of buffers"},
 	{"concurrency", "internal/storage/prefix/hold.go", "a pin may be released during a read"},
 	{"concurrency", "internal/storage/prefix/keys.go", "a key run may be released during a read"},
@@ -62,6 +65,8 @@ var exceptions = []exception{
 
 	{"sleep", "internal/testutil/replicatest/replicatest.go:WaitFor", "polls a condition that has no channel"},
 	{"sleep", "internal/replication/partition/stack_test.go:settle", "polls a condition that has no channel"},
+	{"sleep", "test/bench/keys/fill.go:fill", "backs off after a retriable error"},
+	{"sleep", "test/bench/keys/produce.go:measure", "samples the memory of another process"},
 	{"sleep", "test/compat/probe_commands.go:probeGroupMember", "polls another process"},
 	{"sleep", "test/conformance/go/kafkago/main.go:main", "polls until the client has metadata"},
 	{"sleep", "test/compat/generate/workload.go:fill", "lets a released binary write its recovery points"},

@@ -16,7 +16,7 @@ var benchBatch = flag.Int("batch", 256, "keys in each lookup of BenchmarkNewKeys
 func BenchmarkNewKeys(b *testing.B) {
 	store := prefix.New(prefix.Config{FS: vfs.OS(), Dir: b.TempDir(), Record: func(prefix.Generation) error { return nil }})
 	f := &fixture{Index: Open(store.Keys(), NewBudget(512<<20), Options{}), t: b, store: store}
-	defer f.Close()
+	defer func() { f.Close()() }()
 	fps, rows := make([]Fingerprint, *benchBatch), make([]Row, *benchBatch)
 	for n := 0; n < b.N; n += len(fps) {
 		for i := range fps {
