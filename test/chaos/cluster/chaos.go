@@ -58,8 +58,10 @@ type chaosTest struct {
 	pool          *rawproducer.Pool
 	franz         []*franz
 	externals     []*externalClient
-	probes        []*probe   // one for each partition, except that of stuckTopic
-	compacted     *compacted // nil with --kafka
+	probes        []*probe      // one for each partition, except that of stuckTopic
+	compacted     *compacted    // nil with --kafka
+	keyed         []*keyedTopic // empty without --keys
+	runs          runWatch      // valid after the load
 	outages       *outages
 	injected      map[kind]int
 	shutdownTimes []time.Duration // from SIGTERM to exit
@@ -179,6 +181,12 @@ func (c *chaosTest) load(ctx context.Context) error {
 	}
 	if c.compacted != nil {
 		senders.Go(func() { c.compacted.run(ctx, stop) })
+	}
+	if c.cfg.keys {
+		others.Go(func() { c.runs.run(ctx, c) })
+	}
+	for i, k := range c.keyed {
+		senders.Go(func() { k.run(ctx, stop, c.cfg.seed+uint64(i)+1) })
 	}
 	for _, f := range c.externals {
 		senders.Go(func() { f.run(ctx, stop) })

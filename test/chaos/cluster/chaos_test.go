@@ -62,7 +62,7 @@ func wantViolation(t *testing.T, c *chaosTest, problem string) {
 func TestParseFlags(t *testing.T) {
 	for _, args := range []string{"x", "--partitions 0", "--producers 65", "--nodes 0", "--rate -1", "--duration -1s", "--p99 -1s",
 		"--faults flood", "--faults kill,", "--nodes 1 --faults isolate",
-		"--nodes 2 --faults hung-disk", "--kafka --faults slow-disk"} {
+		"--nodes 2 --faults hung-disk", "--kafka --faults slow-disk", "--kafka --keys"} {
 		if _, err := parseFlags(strings.Fields(args)); err == nil {
 			t.Errorf("parseFlags(%q) succeeded, want an error", args)
 		}

@@ -58,6 +58,15 @@
 // One more topic is compacted all the time. Each of its replicas must end with the newest record of
 // every key, and without the values of deleted keys.
 //
+// With --keys, two more topics have idempotency keys: a compacted one by header, and one by content
+// whose records are deleted once they are read. On each, three franz-go producers race to send the
+// same keys, mixed with old ones. Every few seconds each is killed, and resends from an older
+// checkpoint with a new client, in any codec and idempotent or not. Every 15 s a replica is removed
+// and added again. Each acknowledged key must be read exactly once and in order, no reported offset
+// may be another key's, and the key runs of each replica must have exactly the stored records. The
+// run fails without duplicates, mixed batches or key runs, and from 2 minutes on also without merges
+// and transfers of runs.
+//
 // With --secure the clients connect with TLS and log in, ACLs are enforced, sessions expire after
 // 10 s, and the nodes use mutual TLS. Their certificate is replaced every 11 s and the cluster secret
 // every 33 s, whatever fault is in effect. A user without ACLs keeps trying to produce at every node.
@@ -105,6 +114,7 @@ type config struct {
 	binary      string
 	kafka       bool
 	secure      bool
+	keys        bool
 	clients     []string
 }
 
@@ -131,6 +141,7 @@ func parseFlags(args []string) (config, error) {
 	flags.StringVar(&cfg.data, "data", "", "parent of the data directories, which must not exist (default: temporary, removed on success)")
 	flags.BoolVar(&cfg.kafka, "kafka", false, "measure Apache Kafka 4.4.0 instead, without failing on violations; needs java and mvn")
 	flags.BoolVar(&cfg.secure, "secure", false, "use TLS, SASL, ACLs and peer TLS, and rotate the certificate and the cluster secret")
+	flags.BoolVar(&cfg.keys, "keys", false, "add two topics with idempotency keys, and racing producers that are killed and resend")
 	names := flags.String("clients", strings.Join(clients, ","), "comma-separated clients to run besides the raw producers and franz-go, or none")
 	flags.StringVar(&cfg.binary, "binary", "", "broker binary to run; for disk faults, a build of faultbroker (default: build it)")
 	if err := runner.Parse(flags, args); err != nil {
@@ -152,11 +163,8 @@ func parseFlags(args []string) (config, error) {
 	if cfg.nodes < 1 || cfg.nodes > 9 {
 		return cfg, fmt.Errorf("--nodes %d is outside 1 to 9", cfg.nodes)
 	}
-	if cfg.kafka && cfg.binary != "" {
-		return cfg, errors.New("--kafka and --binary are mutually exclusive")
-	}
-	if cfg.kafka && cfg.secure {
-		return cfg, errors.New("--kafka and --secure are mutually exclusive")
+	if cfg.kafka && (cfg.binary != "" || cfg.secure || cfg.keys) {
+		return cfg, errors.New("--kafka cannot be combined with --binary, --secure or --keys")
 	}
 	if cfg.rate < 0 || cfg.duration < 0 || cfg.p99 < 0 || cfg.worst < 0 {
 		return cfg, fmt.Errorf("--rate, --duration, --p99 and --worst must be at least 0")

@@ -39,6 +39,11 @@ func (c *chaosTest) compareReplicas(ctx context.Context) (batches int, equal boo
 		log  []storedBatch
 	}
 	replicas := make(map[string][]held)
+	// The replicas of these topics delete segments independently, so each is checked by itself.
+	checks := map[string]func(dir string) error{compactedTopic: c.compacted.checkReplica}
+	for _, k := range c.keyed {
+		checks[k.name] = k.checkReplica
+	}
 	for node := range c.nodes.Nodes() {
 		dir := c.nodes.Data(node)
 		found, err := checkData(ctx, c.Binary, dir)
@@ -56,15 +61,17 @@ func (c *chaosTest) compareReplicas(ctx context.Context) (batches int, equal boo
 			}
 			name := fmt.Sprintf("%s/%d", p.Topic, p.Partition)
 			replicas[name] = append(replicas[name], held{node, log})
-			if p.Topic == compactedTopic {
-				if err := c.compacted.checkReplica(filepath.Join(dir, p.Directory)); err != nil {
+			if check := checks[p.Topic]; check != nil {
+				if err := check(filepath.Join(dir, p.Directory)); err != nil {
 					c.Violate("%s on node %d: %v", name, node+1, err)
 				}
 			}
 		}
 	}
-	if got, want := len(replicas[compactedTopic+"/0"]), min(3, c.cfg.nodes); got != want {
-		c.Violate("%s has %d replicas on disk, want %d", compactedTopic, got, want)
+	for topic := range checks {
+		if got, want := len(replicas[topic+"/0"]), min(3, c.cfg.nodes); got != want {
+			c.Violate("%s has %d replicas on disk, want %d", topic, got, want)
+		}
 	}
 	equal = true
 	for _, p := range c.Partitions {

@@ -48,6 +48,9 @@ func (c *chaosTest) finish(ctx context.Context) error {
 			return fmt.Errorf("read back %v: %w", p, err)
 		}
 	}
+	for _, k := range c.keyed {
+		k.readBack(ctx)
+	}
 	return nil
 }
 
@@ -93,6 +96,9 @@ func (c *chaosTest) verify(ctx context.Context) error {
 		c.reportSecurity()
 	}
 	sum := c.Check()
+	if c.cfg.keys {
+		sum = sum.Plus(c.checkKeyed())
+	}
 	fmt.Fprintln(c.Out, sum)
 	if !sum.OK() {
 		return errors.Join(errors.New("history check failed"), c.failures)

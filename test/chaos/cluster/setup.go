@@ -82,6 +82,9 @@ func (c *chaosTest) startNodes(ctx context.Context, dir string) (err error) {
 			return err
 		}
 	}
+	if c.cfg.keys { // for segment.ms
+		args = append(args, "--set", "log.retention.check.interval.ms=1000")
+	}
 	cluster, err := brokerproc.StartCluster(brokerproc.ClusterConfig{
 		Binary: c.Binary, Dir: c.Data, Nodes: c.cfg.nodes, Links: c.cfg.nodes > 1, DiskFaults: c.cfg.diskFaults(), Args: args,
 		Set: []string{
@@ -125,6 +128,11 @@ func (c *chaosTest) createTopics(ctx context.Context) error {
 	}
 	if c.routes = newRoutes(c); c.cfg.kafka {
 		return nil
+	}
+	if c.cfg.keys {
+		if err := c.createKeyed(ctx); err != nil {
+			return err
+		}
 	}
 	return c.createCompacted(ctx)
 }
