@@ -11,6 +11,8 @@ use rdkafka::admin::{AdminClient, AdminOptions, AlterConfig, NewPartitions, NewT
 use rdkafka::client::{ClientContext, DefaultClientContext};
 use rdkafka::config::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
+use rdkafka::error::KafkaError;
+use rdkafka::error::RDKafkaErrorCode::{AllBrokersDown, BrokerTransportFailure};
 use rdkafka::message::{DeliveryResult, Header, Message, OwnedHeaders};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer, ProducerContext};
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
@@ -164,7 +166,11 @@ impl Client {
         let mut records = vec![];
         while records.len() < count.parse()? {
             // A poll also returns on internal client events. test/conformance enforces the timeout.
-            let Some(record) = self.consumer.poll(TIMEOUT).transpose()? else { continue };
+            // A connection that the proxy closed earlier is reported here, and librdkafka reconnects.
+            let record = match self.consumer.poll(TIMEOUT) {
+                None | Some(Err(KafkaError::MessageConsumption(AllBrokersDown | BrokerTransportFailure))) => continue,
+                Some(record) => record?,
+            };
             let value = String::from_utf8_lossy(record.payload().unwrap_or_default());
             records.push(format!("{} {} {value}", record.offset(), record.timestamp().to_millis().unwrap_or(-1)));
         }
