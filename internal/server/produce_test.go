@@ -55,6 +55,25 @@ func TestProduceEveryVersion(t *testing.T) {
 	})
 }
 
+// Epoch 0 without a producer ID is stored as -1, which earlier releases require of a stored batch.
+func TestProduceClearsEpochWithoutProducerID(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		node := fakenode.New()
+		node.AddTopic("t", 1)
+		h := servertest.Start(t, server.Config{}, node)
+		defer h.Stop()
+		c := h.Client()
+		defer c.Close()
+		for epoch, want := range []string{"0:0@0,0", "0:87@-1,0"} {
+			req := kafkatest.ProduceOne(9, -1, kafkatest.Batch(-1, batch.Epoch(epoch), 0, 2, "a"))
+			kafkatest.WantProduced(t, kafkatest.Ask[*kmsg.ProduceResponse](c, req), want)
+		}
+		if stored, err := batch.CheckStored(node.At("t", 0).Data); err != nil || stored.ProducerEpoch != -1 {
+			t.Errorf("stored batch = %+v, %v; want epoch -1", stored, err)
+		}
+	})
+}
+
 func TestProduceUnknownTopics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := servertest.Start(t, server.Config{}, fakenode.New())

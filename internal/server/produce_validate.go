@@ -124,6 +124,11 @@ func (t *producedTopic) find(topics *request.TopicResolver, version int16, reque
 func (k *produceCheck) partition(i int, topic *metadata.Topic, records []byte) (whole rejection) {
 	p := &k.call.partitions[i]
 	header, fault := batch.CheckProduce(records)
+	if fault == batch.FaultProducer && header.ProducerID == -1 && header.ProducerEpoch == 0 {
+		// kafkajs and platformatic send epoch 0 without idempotence. Stored batches must have -1.
+		batch.ClearEpoch(records)
+		header, fault = batch.CheckProduce(records)
+	}
 	if fault.Class() == batch.ClassTransactional {
 		return reject(errcode.TransactionalIDNotAllowed, errcode.MsgNoTransactions)
 	}

@@ -167,6 +167,13 @@ func SetMaxTimestamp(b []byte, milliseconds int64) Header {
 	return parseHeader((*[HeaderSize]byte)(b))
 }
 
+// ClearEpoch sets the producer epoch in b to -1 and recomputes the CRC. b must be exactly one batch
+// whose CRC has been verified.
+func ClearEpoch(b []byte) {
+	binary.BigEndian.PutUint16(b[atProducerEpoch:], 0xffff)
+	binary.BigEndian.PutUint32(b[atCRC:], crc32.Checksum(b[atAttributes:], castagnoli))
+}
+
 // SetAppendTime is like SetMaxTimestamp, and also sets the timestamp type to LogAppendTime.
 // Consumers then give every record that time, so the records stay as they are.
 func SetAppendTime(b []byte, milliseconds int64) Header {
