@@ -194,7 +194,8 @@ func (f *fetchCall) takeChanged() {
 // does a preferred read replica, or a full partition that reads a sealed segment.
 func (f *fetchCall) plan(minBytes int) bool {
 	f.planned = 0
-	available, urgent, outOfRange := 0, false, []*fetchedPartition(nil)
+	available, urgent := 0, false
+	var outOfRange, inLastGap []*fetchedPartition
 	for _, p := range f.partitions {
 		if p.code == errcode.None {
 			f.planPartition(p)
@@ -207,9 +208,18 @@ func (f *fetchCall) plan(minBytes int) bool {
 			outOfRange = append(outOfRange, p)
 			continue
 		}
+		if p.inLastGap() {
+			inLastGap = append(inLastGap, p)
+			continue
+		}
 		f.planned += p.size
 		available += p.available()
 		urgent = urgent || p.lagging
+	}
+	for _, p := range inLastGap { // their batches offer no record, so they get only the room that is left
+		f.planPartition(p)
+		f.planned += p.size
+		urgent = urgent || p.code != errcode.None
 	}
 	if len(outOfRange) > 0 {
 		f.confirmOutOfRange(outOfRange)

@@ -33,10 +33,13 @@ func (p *fetchedPartition) findGap(h *Handler, c *request.Call) bool {
 	return true
 }
 
+// inLastGap reports whether the fetch offset is in a gap that reaches the high watermark.
+func (p *fetchedPartition) inLastGap() bool { return p.gapEnd > 0 && p.gapEnd >= p.highWatermark }
+
 // start returns the offset from which to read.
 func (p *fetchedPartition) start() batch.Offset {
-	if p.gapEnd < p.highWatermark {
-		return max(p.from, p.gapEnd)
+	if p.inLastGap() {
+		return p.from
 	}
-	return p.from
+	return max(p.from, p.gapEnd)
 }

@@ -61,3 +61,20 @@ func TestFetchFromTrailingGap(t *testing.T) {
 		})
 	}
 }
+
+// A batch that offers no record must not take the response's room from a later partition.
+func TestLastGapDelaysNoOtherPartition(t *testing.T) {
+	node := fakenode.New()
+	node.AddTopic("t", 2)
+	node.At("t", 0).Append(gappedBatch(kafkatest.Codec("none")))
+	node.At("t", 1).Append(kafkatest.Plain(1, "a"))
+	servertest.Run(t, request.Config{}, node, func(t *testing.T, _ *servertest.Harness, c *kafkatest.Client) {
+		req := kafkatest.SessionFetch(13, 0, 0, "t/0@3 t/1@0")
+		req.MaxWaitMillis, req.MaxBytes = 5000, 1
+		began := time.Now()
+		got, _ := formatSessionFetch(t, kafkatest.Ask[*kmsg.FetchResponse](c, req))
+		if want, took := "t/0:0<5 t/1:0<1[0-0]", time.Since(began); got != want || took != 0 {
+			t.Errorf("got %q after %v, want %q at once", got, took, want)
+		}
+	})
+}

@@ -128,10 +128,7 @@ func (p *fetchedPartition) planWithin(h *Handler, rack consumerRack, remaining i
 // available returns the bytes that count toward the request's minimum. Whole batches rarely add up
 // to the limit, so a full partition counts as its limit.
 func (p *fetchedPartition) available() int {
-	switch {
-	case p.gapEnd > 0 && p.gapEnd >= p.highWatermark: // no record is left
-		return 0
-	case p.full:
+	if p.full {
 		return max(p.size, p.limit)
 	}
 	return p.size
