@@ -81,6 +81,7 @@ integration: tools
 	go run ./test/conformance --cluster-tools
 	go run ./test/conformance --security
 	go run ./test/conformance --compacted --clients franz-go,sarama,kafka-go,kcat,java
+	go run ./test/conformance --keys --clients franz-go,sarama,kafka-go,kcat,java
 	go run ./test/conformance --consumers
 	go run ./test/conformance/groups
 	go run ./test/chaos/groups --protocol consumer --kills 10 --nodes 3 --groups 20
@@ -142,13 +143,14 @@ soak-cleaner:
 	go run ./test/bench/compaction --check
 
 # Needs the git history, an idle machine and 25 GiB of disk.
-soak-keys:
+soak-keys: tools
 	go test -count 1 ./internal/storage/keyindex -run MatchesAMap -seeds 3000
 	go test -count 1 -timeout 30m ./internal/testutil/sim -run TestSeeds -sim.keys -sim.seeds 2000
 	go run ./test/sim --planted --only keys:
 	go test ./internal/replication/keyrules -run NONE -fuzz FuzzParsers -fuzztime 30s
 	go test ./internal/replication/keyrules -run NONE -fuzz FuzzExtractAndRewrite -fuzztime 30s
 	go test -count 1 ./internal/replication/partition -run 'KeyDecisions|KeepsKeysExact' -keys.seeds 1000
+	go run ./test/chaos/cluster --keys --duration 30m
 	go run ./test/bench/keys --check
 
 soak-producer:
