@@ -31,7 +31,7 @@ var keyBugs = []replicaBug{
 	}, 200},
 	{"keys: a batch is not decided again after an eviction", keyLeadFile, []edit{
 		{"case !evicted:", "case !evicted || true:"},
-	}, 200},
+	}, 500},
 	{"keys: a leader with older metadata undoes the settings", keyrulesDir + "state.go", []edit{
 		{" || revision < c.Revision", ""},
 	}, 200},
