@@ -129,6 +129,8 @@ func (p *peer) lockAndCheck(r remote, generation int64) *rejection {
 func (t *Transport) expel(by NodeID, why *rejection) {
 	t.run(func() {
 		t.ending.Do(func() {
+			t.expelled.Add(1)
+			defer t.expelled.Done()
 			t.end()
 			if t.config.Expelled != nil {
 				t.config.Expelled(fmt.Errorf("%w, according to node %d: %s", why.expulsion(), by, why.text))

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -241,12 +242,18 @@ func TestOlderSequenceIsExpelled(t *testing.T) {
 
 				b = w.newMember(t, 2, "b", founder(1, "a"))
 				b.config.Sequence = opened
+				var reported atomic.Bool
+				report := b.config.Expelled
+				b.config.Expelled = func(reason error) {
+					time.Sleep(time.Minute) // a slow disk
+					report(reason)
+					reported.Store(true)
+				}
 				b.join()
 				b.transport.SetDurable(30) // what it writes after its start does not count
 				b.transport.AwaitVerdicts(t.Context())
-				synctest.Wait()
-				if b.transport.stopped() != (want != nil) {
-					t.Errorf("after AwaitVerdicts: stopped = %v", b.transport.stopped())
+				if b.transport.stopped() != (want != nil) || reported.Load() != (want != nil) {
+					t.Errorf("after AwaitVerdicts: stopped = %v, reported = %v", b.transport.stopped(), reported.Load())
 				}
 				b.wantExpelled(t, want)
 				wantConnected(t, want == nil, a, b)

@@ -67,10 +67,15 @@ func (p *peer) checkSequence(r remote) *rejection {
 		p.id, r.opened, known.Durable)}
 }
 
-// AwaitVerdicts returns once every peer has admitted this node or could not be reached, once a peer
-// has expelled it, or after 2 s. A node that waits for it before it votes cannot form a majority
-// with a peer that remembers nothing while a reachable one knows better.
+// AwaitVerdicts returns once every peer has admitted this node or could not be reached, once
+// Config.Expelled has returned, or after 2 s without a verdict. A node that waits for it before it
+// votes cannot form a majority with a peer that remembers nothing while a reachable one knows better.
 func (t *Transport) AwaitVerdicts(ctx context.Context) {
+	defer func() {
+		if t.stopped() { // an expulsion ends the dials before it is reported
+			t.expelled.Wait()
+		}
+	}()
 	timeout := time.NewTimer(verdictTimeout)
 	defer timeout.Stop()
 	for _, p := range t.peers.Load().list {

@@ -31,7 +31,8 @@ type Transport struct {
 
 	ctx      context.Context // canceled by Close
 	stop     context.CancelFunc
-	ending   sync.Once // guards supersede and expel
+	ending   sync.Once      // guards supersede and expel
+	expelled sync.WaitGroup // Config.Expelled, from before the transport ends
 	failures failures
 	running  sync.WaitGroup // connections, dialers, calls being served and the current tick
 
