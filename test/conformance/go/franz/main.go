@@ -50,9 +50,7 @@ func main() {
 		"produce": func(args []string) ([]string, error) {
 			return nil, produce(ctx, args[0], int32(dialogue.Number(args[1])), codecs[args[2]], args[3], func() { dialogue.Pause(args) })
 		},
-		"send": func(args []string) ([]string, error) {
-			return send(ctx, args[0], int32(dialogue.Number(args[1])), codecs[args[2]], args[3], args[4] == "idempotent")
-		},
+		"send": func(args []string) ([]string, error) { return send(ctx, args) },
 		"read": func(args []string) ([]string, error) {
 			return read(ctx, args[0], int32(dialogue.Number(args[1])), dialogue.Number(args[2]), int(dialogue.Number(args[3])))
 		},
@@ -129,8 +127,9 @@ func produce(ctx context.Context, topic string, partition int32, codec kgo.Compr
 	return nil
 }
 
-func send(ctx context.Context, topic string, partition int32, codec kgo.CompressionCodec, path string, idempotent bool) (offsets []string, err error) {
-	pairs, err := dialogue.Pairs(path)
+func send(ctx context.Context, args []string) (offsets []string, err error) {
+	topic, partition, codec, idempotent := args[0], int32(dialogue.Number(args[1])), codecs[args[2]], args[4] == "idempotent"
+	pairs, err := dialogue.Pairs(args[3])
 	if err != nil {
 		return nil, err
 	}

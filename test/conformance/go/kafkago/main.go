@@ -20,8 +20,7 @@ const fetchWait = 100 * time.Millisecond
 
 var codecs = map[string]kafka.Compression{"gzip": kafka.Gzip, "snappy": kafka.Snappy, "lz4": kafka.Lz4, "zstd": kafka.Zstd}
 
-func main() {
-	ctx := context.Background()
+func connect(ctx context.Context) *kafka.Client {
 	// By default the client caches metadata for 6 s. The TTL is also the timeout of its metadata
 	// requests, and admin requests fail until the first one has succeeded.
 	cl := &kafka.Client{Addr: kafka.TCP(os.Args[1]), Transport: &kafka.Transport{MetadataTTL: 500 * time.Millisecond}}
@@ -31,6 +30,12 @@ func main() {
 		}
 		time.Sleep(100 * time.Millisecond)
 	}
+	return cl
+}
+
+func main() {
+	ctx := context.Background()
+	cl := connect(ctx)
 	var member *kafka.Reader // of a consumer group
 	var polled []kafka.Message
 	dialogue.Serve(map[string]dialogue.Command{
