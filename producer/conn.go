@@ -27,7 +27,7 @@ type conn struct {
 	net.Conn
 	ledger     *ledger
 	config     *producerconfig.Config
-	onResponse func(*kerr.Error) // may be nil
+	onResponse func(*kerr.Error, string) // may be nil
 
 	mu        sync.Mutex
 	room      sync.Cond        // signals a change of inFlight
@@ -37,7 +37,7 @@ type conn struct {
 	broken    error
 }
 
-func newConn(c net.Conn, l *ledger, config *producerconfig.Config, onResponse func(*kerr.Error)) *conn {
+func newConn(c net.Conn, l *ledger, config *producerconfig.Config, onResponse func(*kerr.Error, string)) *conn {
 	tapped := &conn{Conn: c, ledger: l, config: config, onResponse: onResponse}
 	tapped.room.L = &tapped.mu
 	return tapped
@@ -172,9 +172,10 @@ func (c *conn) noteResponse(request wire.Prefix, frame []byte) error {
 			if partition.ErrorCode == kerr.DuplicateSequenceNumber.Code {
 				err = nil // stored, at an offset that the broker no longer knows
 			}
-			c.ledger.noteResponse(partitionID{t.Topic, t.TopicID, partition.Partition}, err, now)
+			reason := reasonOf(partition.ErrorMessage)
+			c.ledger.noteResponse(partitionID{t.Topic, t.TopicID, partition.Partition}, err, reason, now)
 			if c.onResponse != nil {
-				c.onResponse(err)
+				c.onResponse(err, reason)
 			}
 		}
 	}

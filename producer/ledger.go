@@ -68,6 +68,7 @@ type attempts struct {
 	stored   uint64 // lastSent when a batch was last stored
 	storedAt time.Time
 	problem  error // the last failure since then
+	invalid  error // the last INVALID_RECORD, which the responses for later batches do not replace
 }
 
 // partitionID names a partition as a request does: by the topic's name or by its ID.
@@ -197,7 +198,8 @@ func (l *ledger) noteEmpty() {
 }
 
 // noteResponse records the broker's response for one batch. err is nil if it was stored.
-func (l *ledger) noteResponse(partition partitionID, err *kerr.Error, now time.Time) {
+// reason is the broker's message, or empty.
+func (l *ledger) noteResponse(partition partitionID, err *kerr.Error, reason string, now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	a := l.attemptsOf(partition)
@@ -206,7 +208,11 @@ func (l *ledger) noteResponse(partition partitionID, err *kerr.Error, now time.T
 		l.batchesStored.Add(1)
 		return
 	}
-	a.problem, l.problem = err, err
+	problem := withReason(err, reason)
+	a.problem, l.problem = problem, problem
+	if err == kerr.InvalidRecord {
+		a.invalid = problem
+	}
 	if !slices.Contains(rejections, err) {
 		a.doubtful = l.lastSent()
 	}
@@ -267,6 +273,19 @@ func (l *ledger) partitionProblem(partition partitionName) error {
 		}
 	}
 	return nil
+}
+
+// invalidRecord returns the last INVALID_RECORD of a partition, with the broker's reason.
+func (l *ledger) invalidRecord(partition partitionName) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	// A topic that was created again has a later entry.
+	for _, a := range slices.Backward(l.candidates(partition)) {
+		if a.invalid != nil {
+			return a.invalid
+		}
+	}
+	return kerr.InvalidRecord
 }
 
 // countingCompressor tells the ledger of each batch that franz-go encodes. franz-go calls it under

@@ -152,14 +152,14 @@ func TestOutcomeBehindRejectedBatchOfIdleProducer(t *testing.T) {
 	for idle, want := range map[time.Duration]bool{time.Second: true, 25 * time.Hour: false} {
 		last, start := uint64(1), time.Unix(0, 0)
 		l := newLedger(func() uint64 { return last }, true, new(sync.Map))
-		l.noteResponse(partitionID{}, nil, start)
+		l.noteResponse(partitionID{}, nil, "", start)
 		last = 3
 		l.beginRequest([]partitionID{{}}, 0)
-		l.noteResponse(partitionID{}, kerr.InvalidRecord, start.Add(idle))
+		l.noteResponse(partitionID{}, kerr.InvalidRecord, "", start.Add(idle))
 		if got := l.notStored(partitionName{}, 3, kerr.InvalidRecord); got != want {
 			t.Errorf("after %v: notStored = %v, want %v", idle, got, want)
 		}
-		l.noteResponse(partitionID{}, nil, start.Add(idle))
+		l.noteResponse(partitionID{}, nil, "", start.Add(idle))
 		if last++; !want && l.notStored(partitionName{}, 4, kerr.InvalidRecord) {
 			t.Errorf("after %v and the response for the batch behind: notStored = true", idle)
 		}
@@ -169,9 +169,9 @@ func TestOutcomeBehindRejectedBatchOfIdleProducer(t *testing.T) {
 // A retry can be rejected although the first attempt was stored, if franz-go dropped that response.
 func TestRejectionAfterIgnoredResponseIsInDoubt(t *testing.T) {
 	l := newLedger(func() uint64 { return 1 }, true, new(sync.Map))
-	l.noteResponse(partitionID{}, nil, time.Time{})
+	l.noteResponse(partitionID{}, nil, "", time.Time{})
 	l.noteIgnored()
-	l.noteResponse(partitionID{}, kerr.MessageTooLarge, time.Time{})
+	l.noteResponse(partitionID{}, kerr.MessageTooLarge, "", time.Time{})
 	if l.notStored(partitionName{}, 1, kerr.MessageTooLarge) {
 		t.Error("notStored = true")
 	}
@@ -196,7 +196,7 @@ func TestDoubtIsLimitedToThePartition(t *testing.T) {
 			"in flight": func(*ledger) {},
 			"lost":      func(l *ledger) { l.loseRequest([]partitionID{id}, nil) },
 			"stored": func(l *ledger) {
-				l.noteResponse(id, nil, time.Time{})
+				l.noteResponse(id, nil, "", time.Time{})
 				l.endRequest([]partitionID{id})
 			},
 		} {
@@ -322,7 +322,7 @@ func TestStuckClientStaysOpenWhileItStores(t *testing.T) {
 			var waited time.Duration
 			for ; stuck.closed == nil; waited += expiryGrace {
 				if waited < storing {
-					stuck.ledger.noteResponse(partitionID{}, nil, time.Now())
+					stuck.ledger.noteResponse(partitionID{}, nil, "", time.Now())
 				}
 				sleep(expiryGrace)
 			}

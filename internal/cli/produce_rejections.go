@@ -20,14 +20,15 @@ type rejectionReporter struct {
 	last     string   // the last rejection; empty if a batch was stored since
 }
 
-// errorHints replace those of Kafka's error descriptions that do not say what to check.
+// errorHints replace those of Kafka's error descriptions that do not say what to check. They
+// apply if the broker gives no reason.
 var errorHints = map[string]string{
 	kerr.NotEnoughReplicas.Message: "the ISR is smaller than min.insync.replicas, see `oncemq topic describe`; or too many producers",
 	kerr.KafkaStorageError.Message: "the disk is full or the partition is corrupt, see the broker's log",
 }
 
 // note takes the broker's response for a batch. err is nil if the batch was stored.
-func (r *rejectionReporter) note(err *kerr.Error) {
+func (r *rejectionReporter) note(err *kerr.Error, reason string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err == nil {
@@ -38,7 +39,7 @@ func (r *rejectionReporter) note(err *kerr.Error) {
 		return
 	}
 	name := err.Message
-	r.last = "the broker returned " + name + " (" + cmp.Or(errorHints[name], strings.TrimSuffix(err.Description, ".")) + ")"
+	r.last = "the broker returned " + name + " (" + cmp.Or(reason, errorHints[name], strings.TrimSuffix(err.Description, ".")) + ")"
 	// A leader change is routine.
 	if r.retries && err != kerr.NotLeaderForPartition && !slices.Contains(r.reported, name) {
 		r.reported = append(r.reported, name)

@@ -373,7 +373,7 @@ func TestProduceReportsRetriableError(t *testing.T) {
 	topic := createTopic(t, b, 1)
 	mustRun(t, b, "the only producer\n", "produce", topic)
 	e := runCLI(t, b, strings.NewReader("a\n"), "produce", topic, "-X", "delivery.timeout.ms=3000", "-X", "request.timeout.ms=2000")
-	const reason = "NOT_ENOUGH_REPLICAS (the ISR is smaller than min.insync.replicas"
+	const reason = "NOT_ENOUGH_REPLICAS (too many producers"
 	meanwhile, end, _ := strings.Cut(e.stderr, "not acknowledged")
 	if e.code != exitFailure || strings.Count(meanwhile, reason) != 1 || !strings.Contains(end, reason) {
 		t.Errorf("code %d, stderr:\n%s", e.code, e.stderr)

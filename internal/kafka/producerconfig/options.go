@@ -31,9 +31,9 @@ type Options struct {
 	Client []kgo.Opt
 	// StopAtFailure fails every record that is sent after one has failed in the client.
 	StopAtFailure bool
-	// OnResponse, if not nil, gets the broker's error for each batch, or nil if it was stored. Calls
-	// for different brokers are concurrent.
-	OnResponse func(*kerr.Error)
+	// OnResponse, if not nil, gets the broker's error for each batch, or nil if it was stored, and
+	// the broker's message, which may be empty. Calls for different brokers are concurrent.
+	OnResponse func(err *kerr.Error, reason string)
 	// OnResize, if not nil, replaces the warning that a topic with idempotency keys has a new
 	// partition count.
 	OnResize func(partitions int)
