@@ -155,6 +155,9 @@ func TestResendAfterAcceptLossIsStored(t *testing.T) {
 		r, err := c.Produce(9, rawclient.Topic{Name: "payments"}, 0, resend.Bytes())
 		return err == nil && r.Code == kerr.KafkaStorageError.Code && strings.Contains(r.Text, "oncemq accept-loss"), fmt.Sprint(r, err)
 	})
+	if out := runCLI(t, b, strings.NewReader(""), "topic", "describe", "payments", "--json").stdout; !strings.Contains(out, "end_offset") || strings.Contains(out, "keys_held") {
+		t.Errorf("topic = %s, want no number of keys from a replica that has not loaded them", out)
+	}
 	wantPayments(t, b, "beginning", [2]int{10, 30}, [2]int{5, 10})
 	terminate(t, b)
 

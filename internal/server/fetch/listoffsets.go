@@ -214,6 +214,9 @@ func (h *Handler) addKeyStats(row *kmsg.ListOffsetsResponseTopicPartition, l *lo
 		return
 	}
 	status, counts := l.leader.Status(), h.Node.KeyCounts(l.topic.ID, l.requested.Partition)
+	if status.ReadOnly { // the replica has not loaded its keys, which is not the same as holding none
+		return
+	}
 	stats := wire.KeyStats{Held: status.KeysHeld, Window: status.KeyWindow, Duplicates: counts.Duplicates, Conflicts: counts.Conflicts}
 	if stats.Held == 0 { // the log may get the settings only with the next batch
 		stats.Window = configured.Window
