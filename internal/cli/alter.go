@@ -50,6 +50,10 @@ func (o AlterTopicOptions) run(ctx context.Context, env Env, c *connection) erro
 	if err != nil {
 		return err
 	}
+	var before map[string]string // stays nil if the settings cannot be read
+	if o.touchesKeys() {
+		before = c.nonDefaultConfigs(ctx, []string{o.Topic})[o.Topic].value
+	}
 	cluster := newClusterAdmin(c, c.reporter(env))
 	plan, err := o.apply(ctx, env, c, cluster, len(detail.Partitions))
 	if err != nil {
@@ -65,6 +69,9 @@ func (o AlterTopicOptions) run(ctx context.Context, env Env, c *connection) erro
 		replicas = c.movesOf(ctx, detail).replicationFactor(detail)
 	}
 	o.warn(ctx, env, c, replicas)
+	if before != nil {
+		o.warnAboutKeys(env.reporter(), before)
+	}
 	if o.JSON {
 		err = PrintJSON(env.Out, a)
 	} else {

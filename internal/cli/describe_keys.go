@@ -9,7 +9,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
@@ -60,13 +59,4 @@ func printKeys(out io.Writer, partitions []describedPartition) {
 func formatWindow(millis int64) string {
 	text := (time.Duration(millis) * time.Millisecond).Truncate(time.Second).String()
 	return strings.Replace(strings.Replace(text, "h0m0s", "h", 1), "m0s", "m", 1)
-}
-
-// warnIfKeysMove warns about adding partitions to a topic with idempotency keys. configs are its
-// non-default settings after the change.
-func warnIfKeysMove(n *reporter, topic string, configs map[string]string) {
-	if keys := settings.TopicKeys(configs); keys.By != settings.KeyByNone {
-		n.printf("warning: topic %s has idempotency keys, and more partitions make keys move: "+
-			"a resend of a record from the last %s that now goes to another partition is stored again", topic, formatWindow(keys.Window.Milliseconds()))
-	}
 }

@@ -52,12 +52,12 @@ func (p *produceRun) rerunAdvice() error {
 	return fmt.Errorf("to continue, run the same command again within dedup.window.ms=%s: stored lines are dropped as duplicates", p.keys.window)
 }
 
-// reportDuplicates says how many acknowledged records are known not to be stored again. The tally
-// must be locked.
-func (p *produceRun) reportDuplicates() {
+// reportDuplicates says how many acknowledged records are known not to be stored again.
+// complete means that all of the input was acknowledged. The tally must be locked.
+func (p *produceRun) reportDuplicates(complete bool) {
 	switch t := &p.tally; {
 	case t.duplicates == 0:
-	case t.duplicates < t.acked.records:
+	case t.duplicates < t.acked.records || !complete: // another run name would store them twice
 		p.reporter.printf("at least %s dropped by idempotency key", FormatCount(t.duplicates, "duplicate"))
 	case p.o.KeyRun != "":
 		p.reporter.printf("nothing new: run %q has already stored these line numbers; other input needs another run name", p.o.KeyRun)

@@ -32,11 +32,11 @@ func (p *produceRun) summary(readErr error) error {
 		outcome = "sent without acknowledgment (acks=0)"
 	}
 	p.reporter.printf("%s: %s %s, %s", p.o.Topic, formatRecords(t.acked.records), outcome, t.acked.summary(took))
-	p.reportDuplicates()
+	missing := t.sent.records - t.acked.records
+	p.reportDuplicates(missing == 0 && readErr == nil)
 	if p.expired > 0 {
 		p.reporter.printf("warning: %s had already expired under retention.ms=%d", formatRecords(p.expired), p.times.retention)
 	}
-	missing := t.sent.records - t.acked.records
 	// A failed delivery or write is the cause of the end of the input, and outranks an interruption.
 	if (missing > 0 || outErr != nil) && (errors.Is(readErr, errDelivery) || errors.Is(readErr, ErrInterrupted)) {
 		readErr = nil

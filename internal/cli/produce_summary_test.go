@@ -45,6 +45,20 @@ func TestSummarySaysWhichLinesAreStored(t *testing.T) {
 	}
 }
 
+// A rerun that ends among the stored lines has not seen the new ones. Its user must keep the run name.
+func TestOnlyCompleteRerunFindsNothingNew(t *testing.T) {
+	for readErr, want := range map[error]string{nil: "nothing new", ErrInterrupted: "at least 1 duplicate"} {
+		var out strings.Builder
+		p := &produceRun{reporter: &reporter{w: &out}, rejections: new(rejectionReporter), now: time.Now, line: 1}
+		p.o.Properties, p.o.KeyRun = producerconfig.Default(), "monday"
+		p.tally.send(1)
+		p.tally.ack(1, 1, true)
+		if err := p.summary(readErr); (err == nil) != (readErr == nil) || !strings.Contains(out.String(), want) {
+			t.Errorf("after %v: summary = %q, error = %v, want %q", readErr, out.String(), err, want)
+		}
+	}
+}
+
 // Continuing at a record in doubt could store it twice.
 func TestRecordInDoubtGivesNoLineToContinueAt(t *testing.T) {
 	for inDoubt, want := range map[bool]string{false: "this run stored nothing", true: "may have been stored"} {

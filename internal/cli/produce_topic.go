@@ -30,6 +30,9 @@ type timeLimits struct{ retention, before, after int64 }
 // reject or delete records. It returns the size up to which the topic accepts any batch.
 func (p *produceRun) loadTopic(ctx context.Context, c *connection) (batchBytes int, err error) {
 	detail, err := c.lookupTopic(ctx, p.o.Topic)
+	if missing, ok := errors.AsType[*missingTopicError](err); ok && p.o.wantsKeys() {
+		missing.flags = " --config dedup.by=header"
+	}
 	if err != nil {
 		return 0, err
 	}

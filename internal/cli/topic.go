@@ -96,6 +96,7 @@ func (o CreateTopicOptions) run(ctx context.Context, env Env, c *connection) err
 	default:
 		minimum := response.Configs[minInSync]
 		warnAboutReplication(n, int(response.ReplicationFactor), minimum.MaybeValue())
+		warnIfKeysAreOff(n, o.Name, o.Configs, o.Configs)
 	}
 	return made.print(env.Out, o.JSON, response.Err != nil)
 }
@@ -269,8 +270,13 @@ func existingTopics(names []string, found results[string, kadm.TopicDetail], mis
 	return details
 }
 
-func noTopicError(name string) error {
-	return fmt.Errorf("topic %s does not exist: create it with `oncemq topic create %[1]s`, or see `oncemq topic list`", name)
+// missingTopicError means that a topic does not exist. flags are those with which to create it.
+type missingTopicError struct{ name, flags string }
+
+func noTopicError(name string) error { return &missingTopicError{name: name} }
+
+func (e *missingTopicError) Error() string {
+	return fmt.Sprintf("topic %s does not exist: create it with `oncemq topic create %[1]s%s`, or see `oncemq topic list`", e.name, e.flags)
 }
 
 // completionTimeout limits how long shell completion waits for a broker.

@@ -100,6 +100,7 @@ func TestProduceRejectsKeysThatWouldNotCount(t *testing.T) {
 	for want, args := range map[string][]string{
 		"has dedup.by=none":             {plain, "--idempotency-run", "a"},
 		"--header op conflicts":         {keyed, "--idempotency-run", "a", "-H", "op=1"},
+		"--config dedup.by=header`, or": {freshName(), "--idempotency-run", "a"},
 		"the name is empty":             {keyed, "--idempotency-run", ""},
 		"--idempotency-run":             {keyed, "--idempotency-run", "a", "--idempotency-field", "id"},
 		`line 2: field "id" is missing`: {keyed, "--idempotency-field", "id", "-f", saveFile(t, "{\"id\":1}\n{}\n")},
@@ -110,5 +111,36 @@ func TestProduceRejectsKeysThatWouldNotCount(t *testing.T) {
 	}
 	if got := mustRun(t, b, "", "consume", plain, keyed, "-e"); got != "" {
 		t.Errorf("stored %q, want nothing", got)
+	}
+}
+
+// The error codes for keys have other causes too, so only the broker's message says what to change.
+func TestProduceSaysWhyKeysAreRejected(t *testing.T) {
+	t.Parallel()
+	b := sharedBroker(t)
+	topic := createKeyedTopic(t, b, 1)
+	mustRun(t, b, "", "topic", "alter", topic, "--config", "dedup.missing=reject", "--config", "dedup.conflict=reject", "--config", "dedup.keys.max=1")
+	mustRun(t, b, "first\n", "produce", topic, "--idempotency-run", "a")
+	for want, args := range map[string][]string{
+		"dedup.missing=reject":  nil,
+		"dedup.conflict=reject": {"--idempotency-run", "a"},
+		"dedup.keys.max":        {"--idempotency-run", "b", "-X", "retries=0", "-X", "enable.idempotence=false"},
+	} {
+		if e := runCLI(t, b, strings.NewReader("second\n"), append([]string{"produce", topic}, args...)...); e.code != exitFailure || !strings.Contains(e.stderr, want) {
+			t.Errorf("%q: %+v, want %q", args, e, want)
+		}
+	}
+}
+
+func TestTopicCommandsWarnOfIneffectiveKeys(t *testing.T) {
+	t.Parallel()
+	b := sharedBroker(t)
+	for want, args := range map[string][]string{
+		"dedup.header has no effect":  {"create", freshName(), "--config", "dedup.header=op"},
+		"forget its idempotency keys": {"alter", createKeyedTopic(t, b, 1), "--delete-config", "dedup.header", "--dry-run"},
+	} {
+		if e := runCLI(t, b, strings.NewReader(""), append([]string{"topic"}, args...)...); e.code != 0 || !strings.Contains(e.stderr, want) {
+			t.Errorf("%q: %+v, want %q", args, e, want)
+		}
 	}
 }
