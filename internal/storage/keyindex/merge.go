@@ -17,7 +17,8 @@ func (x *Index) MergeDue() bool {
 }
 
 // Merge does one merge or drops the expired runs, and then removes the replaced files in steps. It calls
-// pause, which may be nil, about every 2 MiB. pause may sleep, and its error ends the merge.
+// pause, which may be nil, about every 2 MiB. pause may sleep. Its error ends a merge, but only hurries
+// a removal: the disk may be full.
 func (x *Index) Merge(pause func() error) error {
 	x.mergeMu.Lock()
 	defer x.mergeMu.Unlock()
@@ -31,26 +32,20 @@ func (x *Index) Merge(pause func() error) error {
 		return nil
 	}
 	// Replaced files go first, because the merge may need their space.
-	err := x.removeRetired(step)
-	if err == nil {
-		x.mu.Lock()
-		group, floor := x.plan(x.runs, x.floor), x.floor
-		x.mu.Unlock()
-		err = x.merge(group, floor, step)
-	}
-	if err != nil {
+	x.removeRetired(step)
+	x.mu.Lock()
+	group, floor := x.plan(x.runs, x.floor), x.floor
+	x.mu.Unlock()
+	if err := x.merge(group, floor, step); err != nil {
 		return fmt.Errorf("merge key runs: %w", err)
 	}
 	return nil
 }
 
-func (x *Index) removeRetired(pause func() error) error {
+func (x *Index) removeRetired(pause func() error) {
 	for r := x.takeRetired(); r != nil; r = x.takeRetired() {
-		if err := r.ReleaseGradually(pause); err != nil {
-			return err
-		}
+		_ = r.ReleaseGradually(pause) // after an error of pause, the file is removed at once
 	}
-	return nil
 }
 
 func (x *Index) merge(group []*run, floor batch.Offset, pause func() error) (err error) {
@@ -68,7 +63,8 @@ func (x *Index) merge(group []*run, floor batch.Offset, pause func() error) (err
 		}
 		return err
 	}
-	return x.removeRetired(pause)
+	x.removeRetired(pause)
+	return nil
 }
 
 // rewrite replaces a group of runs by one with their rows at or above floor.
