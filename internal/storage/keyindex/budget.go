@@ -7,8 +7,9 @@ import (
 
 // Budget limits the memory of a node's indexes. It is safe for concurrent use.
 //
-// Cached tags get at most seven eighths of the limit, and memtables the rest. Beyond the limit, a merge
-// takes up to 12 MiB for the tags of its run, and a lookup holds evicted tags until it ends.
+// Tags that are cached or being loaded get at most seven eighths of the limit, and memtables the rest.
+// Beyond the limit, a merge takes up to 12 MiB for the tags of its run, and a lookup holds evicted tags
+// until it ends.
 type Budget struct {
 	limit         atomic.Int64
 	tagBytes      atomic.Int64 // cached or not
@@ -18,18 +19,20 @@ type Budget struct {
 
 	newKeys, newKeysRead atomic.Int64
 
-	mu     sync.Mutex // guards the following fields and each cacheEntry
-	cached []*cacheEntry
-	clock  uint64 // counts lookups
+	mu            sync.Mutex // guards the following fields and each cacheEntry
+	cached        []*cacheEntry
+	clock         uint64 // counts lookups
+	reservedBytes int64  // the sum of cacheEntry.reserved
 }
 
 // cacheEntry is the Budget's state for one run.
 type cacheEntry struct {
-	tags    *tags // nil unless cached
-	slot    int   // index in Budget.cached
-	lastUse uint64
-	retired bool // the run has left its index, so its tags are never cached again
-	loading bool // a merge is about to cache the tags, so lookups do not load them
+	tags     *tags // nil unless cached
+	slot     int   // index in Budget.cached
+	lastUse  uint64
+	reserved int64 // bytes for the tags that are being loaded
+	retired  bool  // the run has left its index, so its tags are never cached again
+	loading  bool  // a merge is about to cache the tags, so lookups do not load them
 
 	// A run without room counts the keys that it has looked up on disk since a time.
 	diskKeys  int
@@ -76,9 +79,27 @@ func (b *Budget) exceededBy(memtableBytes int64) bool {
 	return b.memtableBytes.Load() > part && memtableBytes*b.memtables.Load() > part
 }
 
+// fits reports whether there is room for further tags. The caller holds mu.
 func (b *Budget) fits(bytes int64) bool {
 	limit := b.limit.Load()
-	return b.cachedBytes.Load()+bytes <= limit-limit/8
+	return b.cachedBytes.Load()+b.reservedBytes+bytes <= limit-limit/8
+}
+
+// setReserved replaces the reservation of e. The caller holds mu.
+func (b *Budget) setReserved(e *cacheEntry, bytes int64) {
+	b.reservedBytes += bytes - e.reserved
+	e.reserved = bytes
+}
+
+// reserve reserves room for a run's tags until cache or loaded, unless that needs an eviction.
+func (b *Budget) reserve(e *cacheEntry, bytes int64) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if !b.fits(bytes) {
+		return false
+	}
+	b.setReserved(e, bytes)
+	return true
 }
 
 // use appends a reference to the tags of each run, or nil if they are not cached.
@@ -99,7 +120,8 @@ func (b *Budget) use(dst []*tags, runs []*run) []*tags {
 // on disk.
 const tagBytesPerDiskKey = 1 << 10
 
-// admit reports whether a lookup of keys should load tags of this size.
+// admit reports whether a lookup of keys should load tags of this size. If so, their room is reserved
+// until cache or loaded.
 //
 // Without room, the run uses the disk until that has cost as much as loading. It may then evict tags
 // that were not used meanwhile, or are much larger and so save fewer reads per byte. Busy runs that do
@@ -113,6 +135,7 @@ func (b *Budget) admit(e *cacheEntry, bytes int64, keys int) bool {
 		return false
 	}
 	if b.fits(bytes) {
+		b.setReserved(e, bytes)
 		return true
 	}
 	if e.diskKeys == 0 {
@@ -141,6 +164,7 @@ func (b *Budget) admit(e *cacheEntry, bytes int64, keys int) bool {
 	for victims := append(idle, larger...); !b.fits(bytes); victims = victims[1:] {
 		evicted = append(evicted, b.evict(victims[0]))
 	}
+	b.setReserved(e, bytes)
 	return true
 }
 
@@ -148,7 +172,7 @@ func (b *Budget) admit(e *cacheEntry, bytes int64, keys int) bool {
 func (b *Budget) cache(e *cacheEntry, t *tags) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if e.retired || e.tags != nil || !b.fits(t.bytes) {
+	if b.setReserved(e, 0); e.retired || e.tags != nil || !b.fits(t.bytes) {
 		return
 	}
 	t.references.Add(1)
@@ -157,11 +181,12 @@ func (b *Budget) cache(e *cacheEntry, t *tags) {
 	b.cachedBytes.Add(t.bytes)
 }
 
-// loaded lets lookups load the tags of a merged run.
+// loaded ends the reservation for a run's tags, and lets lookups load those of a merged run.
 func (b *Budget) loaded(e *cacheEntry) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	e.loading = false
+	b.setReserved(e, 0)
 }
 
 // drop evicts the tags of runs, for good if retire is set. The caller must release the result, and

@@ -1,9 +1,11 @@
 package keyindex
 
 import (
+	"syscall"
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/storage/vfs"
+	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 )
 
 // readsForNewKeys returns the number of reads in a lookup of 100 new keys.
@@ -141,5 +143,32 @@ func TestLayoutMeetsTheTargets(t *testing.T) {
 	}
 	if keys < 100e6 || memory > 225<<20 || disk > 3<<30 || reads > 0.003 {
 		t.Fatalf("%.0f keys take %.0f bytes of memory and %.0f of disk, and %.4f of new keys need a read", keys, memory, disk, reads)
+	}
+}
+
+// After a failover, the first lookups of many partitions run at once.
+func TestTagsThatAreBeingLoadedCountTowardsTheLimit(t *testing.T) {
+	const limit = 4000 // for the tags of one run
+	budget := NewBudget(limit)
+	a, b := newFixture(t, budget, Options{}), newFixture(t, budget, Options{})
+	a.addRun(0, 1000)
+	b.addRun(0, 1000)
+	var during int64
+	b.inject = func(errfs.Op) error {
+		during = max(during, budget.Stats().Bytes)
+		return nil
+	}
+	a.inject = func(op errfs.Op) error {
+		if op.Kind != errfs.OpRead {
+			return nil
+		}
+		b.wantKeys(0, 10, 10)
+		return syscall.EMFILE
+	}
+	if _, err := a.lookUp(keyRange(0, 10)); err == nil || during == 0 || during > limit {
+		t.Fatalf("lookup = %v with %d bytes in use, want an error and 1 to %d", err, during, limit)
+	}
+	if b.readsForNewKeys(); b.readsForNewKeys() != 0 {
+		t.Fatal("the failed load still takes room")
 	}
 }

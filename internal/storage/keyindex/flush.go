@@ -108,7 +108,7 @@ func (x *Index) loadSpilled(r *run) error {
 	x.mu.Lock()
 	wanted := x.wantTags
 	x.mu.Unlock()
-	if !wanted || !x.budget.fits(int64(r.layout.Load().tagBytes())) || !x.startReading([]*run{r}) {
+	if !wanted || !x.budget.reserve(&r.cache, int64(r.layout.Load().tagBytes())) || !x.startReading([]*run{r}) {
 		return nil
 	}
 	defer x.stopReading([]*run{r})

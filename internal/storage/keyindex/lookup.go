@@ -182,6 +182,7 @@ func (s *search) searchRun(r *run, t *tags) (err error) {
 
 func (s *search) matchUncached(r *run, f *runFile) (err error) {
 	if budget := s.index.budget; budget.admit(&r.cache, int64(f.tagBytes()), len(s.fps)) {
+		defer budget.loaded(&r.cache)
 		t, err := loadTags(f, budget)
 		if err != nil {
 			return err
