@@ -71,8 +71,8 @@
 //     discarded together with the pending state.
 //  18. Batches are decided in call order, whatever jobs they wait for. A job decides nothing: the
 //     decision starts over after it, and uses its result only if the scheme or the duplicates are
-//     still the same. Undecided batches get a retriable error at a step-down, a dropped proposal or
-//     a failed lookup.
+//     still the same. Undecided batches get a retriable error at a step-down, a dropped proposal or,
+//     unless they are retries of stored ones, a failed lookup.
 //  19. Every accepted batch has an entry, also one that had only duplicates. That entry follows the
 //     originals, so invariants 3 and 6 cover them.
 //  20. The key state depends on the log alone. A keys frame counts only if its batch is the next

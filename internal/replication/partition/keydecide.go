@@ -32,8 +32,12 @@ type keyedBatch struct {
 // is called again after that job, and starts over: the log may have changed meanwhile.
 func (p *stateMachine) decideKeyed(now time.Time, q *queued, stale bool) keyStep {
 	k, s := p.keys, q.s
-	d, isNew := p.screen(now, s, stale)
+	d, isNew := p.screen(now, q.arrived, s, stale)
 	if !isNew {
+		return stepDone
+	}
+	if q.lookupFailed {
+		p.rejectRetriable(s, errLookupFailed)
 		return stepDone
 	}
 	if p.stageKeySettings(); !k.pending.Enabled() {

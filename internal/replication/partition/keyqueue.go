@@ -10,6 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
 )
 
@@ -40,18 +41,21 @@ const (
 
 // queued is an undecided submission.
 type queued struct {
-	s *Submission
+	s       *Submission
+	arrived time.Time
 	// keys is s.Keys or what a job has extracted. It may be nil or of an earlier scheme.
 	keys *keyrules.Keys
 	// lookup, if not nil, is open and finds the applied rows of keys.
 	lookup *keyindex.Lookup
+	// lookupFailed means that a round could not read the runs.
+	lookupFailed bool
 	// rewritten, if not nil, is the batch without the records in dropped.
 	dropped   []int32
 	rewritten []byte
 	// invalid is why a job could not read or rewrite the batch.
 	invalid error
-	// busy is set while a job works for the submission, and ended once it has left the queue.
-	busy, ended bool
+	// busy is set while a job works for the submission.
+	busy bool
 }
 
 // closeLookup lets the index free the memtables that the lookup keeps.
@@ -65,7 +69,7 @@ func (q *queued) closeLookup() {
 // end follows the decision. A response that waits is not charged for the keys, and must not keep them.
 func (q *queued) end() {
 	q.closeLookup()
-	q.s.Keys, q.ended = nil, true
+	q.s.Keys = nil
 }
 
 func (q *queued) hasKeysOf(scheme *keyrules.Scheme) bool { return q.keys != nil && q.keys.From(scheme) }
@@ -75,9 +79,9 @@ func (q *queued) lookedUp(scheme *keyrules.Scheme) bool {
 	return q.lookup != nil && q.hasKeysOf(scheme)
 }
 
-func (p *stateMachine) enqueue(subs []*Submission) {
+func (p *stateMachine) enqueue(now time.Time, subs []*Submission) {
 	for _, s := range subs {
-		p.keys.queue = append(p.keys.queue, &queued{s: s, keys: s.Keys})
+		p.keys.queue = append(p.keys.queue, &queued{s: s, arrived: now, keys: s.Keys})
 	}
 }
 
@@ -120,7 +124,22 @@ func (p *stateMachine) decideQueued(now time.Time) {
 	}
 }
 
-// rejectQueued responds to all undecided submissions with a retriable error.
+// failQueued responds to the undecided submissions of a replica that has gone offline as to later ones.
+// ErrOffline would tell the client that a retry of a stored batch is not stored.
+func (p *stateMachine) failQueued() {
+	if p.keys == nil || errors.Is(p.Offline(), raftgroup.ErrStopped) {
+		p.rejectQueued(raftgroup.ErrStopped)
+		return
+	}
+	for _, q := range p.keys.queue {
+		p.screen(p.Now(), q.arrived, q.s, false)
+		q.end()
+	}
+	p.keys.queue = nil
+}
+
+// rejectQueued responds to all undecided submissions with a retriable error, which must leave open
+// whether a copy is stored.
 func (p *stateMachine) rejectQueued(reason error) {
 	if p.keys == nil {
 		return
@@ -175,7 +194,7 @@ func (p *stateMachine) startRound() {
 		if keys >= maxRoundKeys || copied >= maxRoundBytes {
 			break
 		}
-		if q.lookedUp(scheme) || q.invalid != nil || q.s.Invalid {
+		if q.lookedUp(scheme) || q.invalid != nil || q.lookupFailed || q.s.Invalid {
 			continue
 		}
 		q.closeLookup()
@@ -200,11 +219,8 @@ func (p *stateMachine) startRound() {
 		for _, item := range round {
 			item.deliver()
 		}
-		if err == nil || index != k.index {
-			return
-		}
-		if p.checkKeyJob(now, err); !round[0].q.ended {
-			p.rejectQueued(errLookupFailed)
+		if index == k.index {
+			p.checkKeyJob(now, err)
 		}
 	})
 }
@@ -234,6 +250,7 @@ func (item roundItem) deliver() {
 	q := item.q
 	if q.busy, q.keys, q.invalid = false, item.keys, item.invalid; !item.found {
 		q.closeLookup()
+		q.lookupFailed = item.invalid == nil
 	}
 }
 

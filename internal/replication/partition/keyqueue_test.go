@@ -9,6 +9,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/replication/reorder"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
@@ -251,4 +252,27 @@ func TestRacingProducersStoreEachKeyOnce(t *testing.T) {
 	if got = offsetPattern.ReplaceAllString(got, "") + " "; err != nil || got != numbered(0, keys) {
 		t.Errorf("records = %q, %v; want each key once, in order", got, err)
 	}
+}
+
+// The first lookup after a failover loads the tags, which can take longer than the grace period.
+func TestTimeInTheQueueDoesNotMakeAGapFatal(t *testing.T) {
+	c, old := keysCluster(t, nil)
+	wantAck(t, old.produce(recordsOf(7, 0, numbered(0, 10))), 0, 0)
+	l, _ := c.others(old)
+	old.transferTo(l)
+	first := l.submitKeyed(recordsOf(7, 11, "b=1"), -1)
+	c.run()
+	wantAckError(t, first, errGapAfterFailover)
+	l.keyJobsHeld[KeyLookup] = true
+	l.submitKeyed(recordsOf(8, 0, "k0=v"), -1)
+	inTime := l.submitKeyed(recordsOf(7, 12, "c=1"), -1)
+	c.run()
+	c.advance(2 * reorder.GracePeriod)
+	late := l.submitKeyed(recordsOf(7, 13, "d=1"), -1)
+	c.run()
+	wantWaiting(t, inTime, late)
+	l.keyJobsHeld[KeyLookup] = false
+	c.until("the responses", late.ended)
+	wantAckError(t, inTime, errGapAfterFailover)
+	wantAckError(t, late, ErrRejected)
 }

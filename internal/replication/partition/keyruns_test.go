@@ -151,3 +151,29 @@ func TestCorruptRunTakesTheLeaderOffline(t *testing.T) {
 	l.corruption = nil
 	l.kill(true)
 }
+
+// Errors 19 and 56 tell a client that its batch is not stored.
+func TestQueuedRetryOfAStoredBatchSurvivesAFailure(t *testing.T) {
+	for _, offline := range []bool{false, true} {
+		c, l, fault := withFailingRuns(t)
+		stored := recordsOf(7, 0, numbered(0, 10))
+		wantAck(t, l.produce(stored), 0, 0)
+		l.keyJobsHeld[KeyLookup] = true
+		other, retry := l.submitKeyed(recordsOf(8, 0, "k0=v"), -1), l.submitKeyed(stored, -1)
+		c.run()
+		wantWaiting(t, other, retry)
+		want := ErrKeysBehind
+		if *fault = (failRuns{errfs.OpOpen, syscall.EMFILE}); offline {
+			want = raftgroup.ErrOffline
+			l.p.loop.TestHooks().FailWrite(errors.New("disk failed"))
+			c.run()
+		}
+		l.keyJobsHeld[KeyLookup] = false
+		c.until("the response", retry.ended)
+		wantAckError(t, other, want)
+		wantAck(t, retry.ack, 0, 0)
+		if *fault = (failRuns{}); offline {
+			l.kill(true)
+		}
+	}
+}

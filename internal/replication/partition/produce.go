@@ -158,14 +158,14 @@ func (p *stateMachine) applyConfig(s *Settings) {
 // need not wait are left in p.responses.
 func (p *stateMachine) produce(now time.Time, subs []*Submission) {
 	if p.keys != nil {
-		p.enqueue(subs)
+		p.enqueue(now, subs)
 		p.decideQueued(now)
 		return
 	}
 	stale := p.host.MetadataStale()
 	p.SetNow(now)
 	for _, s := range subs {
-		if d, isNew := p.screen(now, s, stale); isNew && p.ensureProducer(now, s, d) {
+		if d, isNew := p.screen(now, now, s, stale); isNew && p.ensureProducer(now, s, d) {
 			p.stageBatch(now, s, d)
 		}
 	}
@@ -178,7 +178,7 @@ func (p *stateMachine) produce(now time.Time, subs []*Submission) {
 // Duplicates are detected first, before any check whose result may have changed since the original
 // was stored. A full disk takes precedence over all other rejections: a client that got a disk
 // error for one batch and a sequence gap for the next would assume data loss.
-func (p *stateMachine) screen(now time.Time, s *Submission, stale bool) (d dedupe.Decision, isNew bool) {
+func (p *stateMachine) screen(now, arrived time.Time, s *Submission, stale bool) (d dedupe.Decision, isNew bool) {
 	if stale && p.Ready() {
 		p.rejectRetriable(s, errStaleMetadata)
 		return d, false
@@ -215,7 +215,7 @@ func (p *stateMachine) screen(now time.Time, s *Submission, stale bool) (d dedup
 		p.rejectInvalid(now, s, d, invalid)
 		return d, false
 	}
-	switch cause := p.gaps.Check(&d, id, now); {
+	switch cause := p.gaps.CheckQueued(&d, id, arrived, now); {
 	case cause != reorder.None:
 		p.reject(s, Ack{Err: gapErrors[cause]})
 		return d, false
@@ -419,7 +419,7 @@ func (p *stateMachine) Fail(err error) {
 	reason := fmt.Errorf("%w: %w", raftgroup.ErrStopped, err)
 	p.abandon(p.flight.queue[p.flight.first:], reason)
 	p.flight = inFlightQueue{}
-	p.rejectQueued(p.OfflineError()) // they are not stored, so their connections can stay open
+	p.failQueued()
 	p.cancelRejectionsAfter(0, p.OfflineError())
 	p.failWaitingRetries(reason)
 	p.failDeletions(reason)

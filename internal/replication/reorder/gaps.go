@@ -87,6 +87,12 @@ func (g *Gaps) BeginFailover(now time.Time) {
 // Check also changes d to a gap if s would start its producer ahead of a missing batch, which could
 // then never be stored.
 func (g *Gaps) Check(d *dedupe.Decision, s batch.Identity, now time.Time) Cause {
+	return g.CheckQueued(d, s, now, now)
+}
+
+// CheckQueued is Check for a batch that has waited since it arrived. Its arrival must meet the deadlines,
+// and a new one runs from now, when the producer gets the error.
+func (g *Gaps) CheckQueued(d *dedupe.Decision, s batch.Identity, arrived, now time.Time) Cause {
 	if !d.AddsProducer() && (d.Outcome != dedupe.OutOfOrder || d.Reason == dedupe.Stale) {
 		return None
 	}
@@ -95,7 +101,7 @@ func (g *Gaps) Check(d *dedupe.Decision, s batch.Identity, now time.Time) Cause 
 		if d.AddsProducer() {
 			d.Outcome, d.Reason, d.Expected = dedupe.OutOfOrder, dedupe.Gap, e.first
 		}
-		if now.Before(e.deadline) && !precedes(e.last, d.Expected) {
+		if arrived.Before(e.deadline) && !precedes(e.last, d.Expected) {
 			e.last = later(e.last, s.Last) // s is missing too
 			if e.graced {
 				return AfterFailover
@@ -103,7 +109,7 @@ func (g *Gaps) Check(d *dedupe.Decision, s batch.Identity, now time.Time) Cause 
 			return AfterRejection
 		}
 	}
-	if !now.Before(g.graceUntil) {
+	if !arrived.Before(g.graceUntil) {
 		return None
 	}
 	graced := e != nil && e.graced
