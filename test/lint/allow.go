@@ -68,7 +68,7 @@ var exceptions = []exception{
 	{"sleep", "test/bench/keys/fill.go:fill", "backs off after a retriable error"},
 	{"sleep", "test/bench/keys/produce.go:measure", "samples the memory of another process"},
 	{"sleep", "test/compat/probe_commands.go:probeGroupMember", "polls another process"},
-	{"sleep", "test/conformance/go/kafkago/main.go:main", "polls until the client has metadata"},
+	{"sleep", "test/conformance/go/kafkago/main.go:connect", "polls until the client has metadata"},
 	{"sleep", "test/compat/generate/workload.go:fill", "lets a released binary write its recovery points"},
 	{"sleep", "internal/broker/lowdisk_test.go:pass", inBubble},
 	{"sleep", "internal/cluster/node/fixtures_test.go:advance", inBubble},
