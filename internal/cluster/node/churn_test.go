@@ -90,7 +90,7 @@ func checkAgainstMetadata(t *testing.T, c *testCluster) {
 		local, view := 0, n.Topics()
 		for _, topic := range view.All() {
 			want := *partitionSettings(n.cfg.Settings.With(view.Settings(metadata.AllNodes)).With(view.Settings(n.NodeID())).ForTopic(topic.Settings))
-			want.KeysIndex = topic.SettingsRevision
+			want.KeysRevision = topic.SettingsRevision
 			for p := range topic.Partitions {
 				if l := n.Leadership(topic, int32(p)); !l.Ready {
 					t.Errorf("node %d: %s/%d has no leader", i+1, topic.Name, p)

@@ -36,7 +36,7 @@ func effectiveSettings(static settings.Values, view *metadata.View, node int32) 
 func (n *Node) topicChanged(t *metadata.Topic) {
 	v := topicSettings(*n.settings(), t)
 	s := partitionSettings(v)
-	s.KeysIndex = t.SettingsRevision
+	s.KeysRevision = t.SettingsRevision
 	if n.placer.add(t, s); s.Compaction.Compact {
 		n.startCompactionChecks()
 	}

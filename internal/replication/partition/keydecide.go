@@ -132,7 +132,7 @@ func (k *keyState) find(q *queued, i int, fp keyindex.Fingerprint) (keyindex.Row
 // stageKeySettings stages a settings entry if the settings differ from those of the log, and are
 // not older.
 func (p *stateMachine) stageKeySettings() {
-	if c, differs := p.keys.pending.Reconfigure(p.settings.Keys, p.settings.KeysIndex, p.next, p.host.NewKeySecret); differs {
+	if c, differs := p.keys.pending.Reconfigure(p.settings.Keys, p.settings.KeysRevision, p.next, p.host.NewKeySecret); differs {
 		p.stageCommand(c.AppendTo(nil), command{kind: seglog.KindKeySettings, keyChange: &c})
 	}
 }

@@ -99,7 +99,7 @@ func (c *cluster) changeKeys(change func(*keyrules.Settings), nodes ...*clusterN
 	settings := testSettings()
 	c.configure(settings)
 	change(&settings.Keys)
-	settings.KeysIndex++
+	settings.KeysRevision++
 	c.configure = func(s *Settings) { *s = *settings }
 	for _, n := range nodes {
 		n.p.ApplyConfig(func() *Settings { return settings })

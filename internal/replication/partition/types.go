@@ -241,9 +241,9 @@ type Settings struct {
 	// Keys configures idempotency keys (dedup.*). It must be zero while Host.Rules is below
 	// dedupe.Rules2.
 	Keys keyrules.Settings
-	// KeysIndex is the metadata index that Keys is from. Settings in the log that have a higher
-	// one stay in force.
-	KeysIndex uint64
+	// KeysRevision is the revision of the topic's settings that Keys is from. Settings in the log
+	// that have a higher one stay in force.
+	KeysRevision uint64
 	// KeyIndex is zero except in tests. It is read when the partition first uses keys.
 	KeyIndex keyindex.Options
 }

@@ -295,7 +295,7 @@ func (m *member) openWith(cfg raftgroup.Config) (err error) {
 // settings returns the partitions' settings as the node knows them.
 func (n *node) settings() *partition.Settings {
 	s := n.world.swarm.Settings
-	s.MinInSync, s.Keys, s.KeysIndex = n.world.swarm.MinInSync, n.world.keySettings[n.keysIndex], n.keysIndex
+	s.MinInSync, s.Keys, s.KeysRevision = n.world.swarm.MinInSync, n.world.keySettings[n.keysIndex], n.keysIndex
 	return &s
 }
 
