@@ -70,7 +70,7 @@ func corruptKeyRuns(t *testing.T, data string) {
 	}
 }
 
-func wantExit(t *testing.T, code int, text string, args ...string) {
+func wantExitAndOutput(t *testing.T, code int, text string, args ...string) {
 	t.Helper()
 	if got, out := runToEnd(t, args...); got != code || !strings.Contains(out, text) {
 		t.Fatalf("%s exited with %d, want %d and %q in:\n%s", args[0], got, code, text, out)
@@ -91,8 +91,8 @@ func TestRestoredBackupDeduplicatesResends(t *testing.T) {
 	mustRun(t, b, "", "backup", dir)
 	sendPayments(t, b, 50, 53) // lost with the broker
 
-	wantExit(t, 0, "restored cluster", "restore", dir, "--data", restored.Data)
-	wantExit(t, 0, "key runs below offset", "check-data", restored.Data)
+	wantExitAndOutput(t, 0, "restored cluster", "restore", dir, "--data", restored.Data)
+	wantExitAndOutput(t, 0, "key runs below offset", "check-data", restored.Data)
 	b = ownBroker(t, restored)
 	sendPayments(t, b, 0, 53)
 	wantPayments(t, b, "49", [2]int{49, 53})
@@ -126,7 +126,7 @@ func TestCorruptKeyRunRepairsItselfOnThreeNodes(t *testing.T) {
 	if err := c.Terminate(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	wantExit(t, 0, "payments/0: sound", "check-data", data)
+	wantExitAndOutput(t, 0, "payments/0: sound", "check-data", data)
 }
 
 // First an old batch is corrupt, and then the key runs are, some of whose records are deleted.
@@ -139,7 +139,7 @@ func TestResendAfterAcceptLossIsStored(t *testing.T) {
 	mustRun(t, b, "", "topic", "trim", "payments", "--before", "5")
 	terminate(t, b)
 	corruptMarked(t, data, 9)
-	wantExit(t, 0, "lost: offsets 5 to 9", "accept-loss", data, "payments/0", "--confirm", "lose payments/0 from 5")
+	wantExitAndOutput(t, 0, "lost: offsets 5 to 9", "accept-loss", data, "payments/0", "--confirm", "lose payments/0 from 5")
 	b = ownBroker(t, b.Config())
 	sendPayments(t, b, 0, 30)
 	wantPayments(t, b, "beginning", [2]int{10, 30}, [2]int{5, 10})
@@ -147,7 +147,7 @@ func TestResendAfterAcceptLossIsStored(t *testing.T) {
 
 	corruptKeyRuns(t, data)
 	const forgotten = "the idempotency keys of offsets 0 to " // 4, or 9 after a merge
-	wantExit(t, 5, "accept-loss would forget: "+forgotten, "check-data", data)
+	wantExitAndOutput(t, 5, "accept-loss would forget: "+forgotten, "check-data", data)
 	b = ownBroker(t, b.Config())
 	c, resend := dial(t, b), rawclient.Plain(markedValue(0))
 	resend.Keys = [][]byte{[]byte("0")}
@@ -161,7 +161,7 @@ func TestResendAfterAcceptLossIsStored(t *testing.T) {
 	wantPayments(t, b, "beginning", [2]int{10, 30}, [2]int{5, 10})
 	terminate(t, b)
 
-	wantExit(t, 0, "lost: no records\nforgotten: "+forgotten, "accept-loss", data, "payments/0", "--confirm", "lose payments/0 from 10")
+	wantExitAndOutput(t, 0, "lost: no records\nforgotten: "+forgotten, "accept-loss", data, "payments/0", "--confirm", "lose payments/0 from 10")
 	b = ownBroker(t, b.Config())
 	sendPayments(t, b, 0, 30)
 	wantPayments(t, b, "beginning", [2]int{10, 30}, [2]int{5, 10}, [2]int{0, 5})
