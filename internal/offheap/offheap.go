@@ -15,7 +15,13 @@ import (
 // of pages, and a process may only have about 65,000 mappings.
 const mappedBytesMin = 128 << 10
 
-var mappedBytes atomic.Int64
+var (
+	mappedBytes atomic.Int64
+	grown       = make(chan struct{}, 1)
+)
+
+// Grown receives after MappedBytes has risen. It has one receiver.
+func Grown() <-chan struct{} { return grown }
 
 // MappedBytes returns the size of all arrays of the process that are outside the heap.
 func MappedBytes() int64 { return mappedBytes.Load() }
@@ -38,6 +44,10 @@ func New(n int) (Array, error) {
 	}
 	adviseHugePages(b)
 	mappedBytes.Add(int64(n))
+	select {
+	case grown <- struct{}{}:
+	default:
+	}
 	return Array{Bytes: b, mapping: b}, nil
 }
 

@@ -34,11 +34,18 @@ func keepHeapBallast() (release func()) {
 // idempotency keys thus collects about three times as often, and is 50 MiB smaller.
 const offHeapFreeBytes, garbageMinBytes = 128 << 20, 12 << 20
 
+// releaseStepBytes is the loss of permitted garbage at which the heap's spare memory is released.
+const releaseStepBytes = 16 << 20
+
+// withheldBytes returns how much less garbage the ballast permits.
+func withheldBytes(offHeap int64) int64 {
+	return min(max(offHeap-offHeapFreeBytes, 0), heapBallastBytes-garbageMinBytes)
+}
+
 // gcPercent returns the collector's percentage for a live heap that includes the ballast.
 func gcPercent(configured int, live, offHeap int64) int {
 	live = max(live, heapBallastBytes)
-	withheld := min(max(offHeap-offHeapFreeBytes, 0), heapBallastBytes-garbageMinBytes)
-	return max(int(int64(configured)*(live-withheld)/live), min(configured, 1))
+	return max(int(int64(configured)*(live-withheldBytes(offHeap))/live), min(configured, 1))
 }
 
 // shareBallast applies gcPercent until stop is closed. It leaves GOGC=off alone.
@@ -48,17 +55,27 @@ func shareBallast(stop <-chan struct{}) {
 	configured := int(samples[0].Value.Uint64())
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
+	var released int64 // withheld at the last release, or less since
 	for current := configured; configured > 0; {
 		select {
 		case <-stop:
 			debug.SetGCPercent(configured)
 			return
 		case <-ticker.C:
+		case <-offheap.Grown():
 		}
 		metrics.Read(samples)
-		if want := gcPercent(configured, int64(samples[1].Value.Uint64()), offheap.MappedBytes()); want != current {
+		offHeap := offheap.MappedBytes()
+		if want := gcPercent(configured, int64(samples[1].Value.Uint64()), offHeap); want != current {
 			debug.SetGCPercent(want)
 			current = want
+		}
+		// A new leader loads its tags within a second, and the runtime would take minutes to return
+		// the memory of the garbage before.
+		withheld := withheldBytes(offHeap)
+		if released = min(released, withheld); withheld-released >= releaseStepBytes {
+			debug.FreeOSMemory()
+			released = withheld
 		}
 	}
 }
