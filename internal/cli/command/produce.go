@@ -99,9 +99,10 @@ func produceCommand() *cobra.Command {
   printf 'invoice-1:40.00\ninvoice-2:12.50\n' | oncemq produce payments -K : -v
   # a tombstone
   echo 'invoice-1:' | oncemq produce payments -K : -Z
-  # safe to run again after an interruption
-  oncemq produce payments -f payments.jsonl --idempotency-field id
-  seq 100000 | oncemq produce payments -z zstd -X linger.ms=50`,
+  seq 100000 | oncemq produce payments -z zstd -X linger.ms=50
+  # safe to run again: each id is stored once
+  oncemq topic create refunds --config dedup.by=header
+  echo '{"id":"refund-1","amount":5}' | oncemq produce refunds --idempotency-field id`,
 		ValidArgsFunction: completeTopic,
 	}
 	flags := cmd.Flags()
