@@ -37,7 +37,7 @@ func (b *benchmark) withCompactedTopic(ctx context.Context, nodes int, configs m
 	cfg := brokerproc.ClusterConfig{Binary: b.binary, Nodes: nodes, Set: []string{
 		fmt.Sprint("log.cleaner.backoff.ms=", checkInterval.Milliseconds()), "auto.leader.rebalance.enable=false",
 	}}
-	all := map[string]string{"cleanup.policy": "compact", "segment.Bytes": strconv.Itoa(b.segmentBytes)}
+	all := map[string]string{"cleanup.policy": "compact", "segment.bytes": strconv.Itoa(b.segmentBytes)}
 	maps.Copy(all, configs)
 	return targets.WithCluster(ctx, b.dir, cfg, func(started *brokerproc.Cluster) (err error) {
 		c := &cluster{Cluster: started}

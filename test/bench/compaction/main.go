@@ -64,7 +64,7 @@ func parseFlags(args []string) (config, error) {
 	only := flags.String("only", strings.Join(names, ","), "comma-separated parts to run")
 	flags.IntVar(&cfg.updates, "updates", 10_000_000, "endless: records to write")
 	flags.IntVar(&cfg.elections, "elections", 100, "endless: leader changes, of which every twentieth follows a kill")
-	flags.IntVar(&cfg.segmentBytes, "segment-bytes", 16*mib, "segment.Bytes of the compacted topics")
+	flags.IntVar(&cfg.segmentBytes, "segment-bytes", 16*mib, "segment.bytes of the compacted topics")
 	flags.IntVar(&cfg.liveMiB, "live", 128, "disk: MiB of keys and values")
 	flags.IntVar(&cfg.passMiB, "pass", 768, "pass: MiB of the log to clean")
 	flags.IntVar(&cfg.rounds, "rounds", 5, "pass, others: measurements of each ratio, at least 2")
