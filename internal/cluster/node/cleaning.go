@@ -21,7 +21,7 @@ const (
 	prefixFileBytesMin, prefixFileBytesMax = 64 << 10, 64 << 20
 	// A pass yields the CPU after each step of at most cleanStepBytes. Under a rate limit a step
 	// also takes at most 1/cleanStepsPerSecond, so that a closing replica never waits long.
-	cleanStepBytes, cleanStepsPerSecond = 128 << 10, 20
+	cleanStepBytes, cleanStepsPerSecond = 256 << 10, 20
 	// After at least workBeforeRest a pass rests as long as it has worked, up to restMax. A pass that
 	// saturated the disk or a CPU would make produce requests queue for it.
 	workBeforeRest, restMax = 2 * time.Millisecond, 100 * time.Millisecond

@@ -116,6 +116,22 @@ func (m *keyMap) oldest() batch.Offset {
 	return oldest
 }
 
+// offsetsIn returns a bit for each offset from from to end, which is set if the map has the offset.
+// It returns nil if that would take more memory than the table's growth did.
+func (m *keyMap) offsetsIn(from, end batch.Offset) []uint64 {
+	words := int64(end-from)/64 + 1
+	if end <= from || words > int64(len(m.slots))*slotBytes/growthFactor/8 {
+		return nil
+	}
+	set := make([]uint64, words)
+	for _, s := range m.slots {
+		if i := s.next - 1 - from; s.next != 0 && i >= 0 && s.next <= end {
+			set[i/64] |= 1 << (i % 64)
+		}
+	}
+	return set
+}
+
 // reset empties the map and keeps its table.
 func (m *keyMap) reset() {
 	clear(m.slots)

@@ -94,6 +94,10 @@ type pass struct {
 	// superseded has a bit for each offset from supersededBase, in a batch that takes several rounds.
 	superseded     []uint64
 	supersededBase batch.Offset
+	// mapped, if not nil, has a bit for each offset from mappedBase that is set if the record is its
+	// key's newest. It saves a hash and a cache miss for each record of the log.
+	mapped     []uint64
+	mappedBase batch.Offset
 
 	out      *prefix.Writer
 	replaced []prefix.File // by out
@@ -213,6 +217,9 @@ func (p *pass) survives(r *record.Record, position batch.Offset) bool {
 	}
 	if r.Value == nil && isExpired(position, p.Floor, p.newest) {
 		return false
+	}
+	if i := r.Offset - p.mappedBase; p.mapped != nil && i >= 0 {
+		return p.mapped[i/64]&(1<<(i%64)) != 0
 	}
 	return !p.keys.supersedes(r.Key, r.Offset)
 }

@@ -78,6 +78,9 @@ func (p *pass) eachFileBatch(f prefix.File, visit func(batch.Header, []byte) err
 // not read again what precedes the first survivor, which is nearly all if few keys change often.
 func (p *pass) filterLog() error {
 	reached := max(p.from, min(p.unmapped, p.keys.oldest()))
+	if p.superseded == nil { // or else the map lacks the records of earlier rounds
+		p.mapped, p.mappedBase = p.keys.offsetsIn(reached, p.end), reached
+	}
 	cleanPoint := p.from
 	err := p.eachLogBatch(reached, p.end, func(h batch.Header, b []byte) error {
 		if p.out.BatchBytes() >= p.FileBytes {
