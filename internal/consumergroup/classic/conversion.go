@@ -7,7 +7,7 @@ import (
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
 )
 
-// Conversion is a group on its way to or from the consumer protocol.
+// Conversion is a group that is changing to or from the consumer protocol.
 type Conversion struct {
 	Group, ProtocolType string
 	Generation          int32

@@ -147,8 +147,8 @@ func wantKeysAfter(t *testing.T, cfg Config, what string, loss Loss) {
 	wantKeys(t, cfg, what, loss.Tail.First, slices.Concat(loss.Gaps, loss.Keys, []OffsetRange{loss.Head})...)
 }
 
-// damaged returns a disk with changes such as "flip record 7.", "flip 6.keys" or "remove .base".
-func (p *closedGroup) damaged(t *testing.T, changes ...string) *memfs.FS {
+// corrupted returns a disk with changes such as "flip record 7.", "flip 6.keys" or "remove .base".
+func (p *closedGroup) corrupted(t *testing.T, changes ...string) *memfs.FS {
 	t.Helper()
 	q := *p
 	for _, change := range changes {
@@ -199,7 +199,7 @@ func TestDiscardRemovesKeysOfLostRecordsThroughEveryCrash(t *testing.T) {
 		{keyedShape{keysEnd: 6, compacted: true}, []string{"remove 8.prefix"}, OffsetRange{4, 21}, nil},
 	} {
 		p, what := c.shape.build(t), fmt.Sprintf("%+v %q", c.shape, c.changes)
-		disk := p.damaged(t, c.changes...)
+		disk := p.corrupted(t, c.changes...)
 		i := p.inspect(t, disk, boot1)
 		if !i.Salvageable || i.Loss.Kept() != c.kept || !slices.Equal(i.Loss.Keys, c.forgotten) {
 			t.Fatalf("%s: salvageable %t with loss %+v, want to keep %v and forget %v", what, i.Salvageable, i.Loss, c.kept, c.forgotten)
@@ -243,7 +243,7 @@ func TestDiscardAnnouncesEveryForgottenKey(t *testing.T) {
 func TestRestoredRunLacksKeysThatWereGivenUp(t *testing.T) {
 	p := keyedShape{keysEnd: 18, compacted: true}.build(t)
 	for _, change := range []string{"remove 8.prefix", "remove .manifest"} {
-		disk := p.damaged(t, change)
+		disk := p.corrupted(t, change)
 		must(t, DiscardCorrupt(p.on(t, disk, boot1), nil, testKeyRows))
 		p.disk = disk.CrashClone(100, p.crashRNG)
 	}
@@ -254,7 +254,7 @@ func TestRestoredRunLacksKeysThatWereGivenUp(t *testing.T) {
 func TestDiscardInKeyRunsLeavesTheLogAlone(t *testing.T) {
 	p := keyedShape{keysEnd: 18}.build(t)
 	for _, change := range []string{"flip 6.keys", "remove 6.keys", "flip .manifest"} {
-		disk := p.damaged(t, change)
+		disk := p.corrupted(t, change)
 		before := filesOf(t, disk, p.cfg.Dir)
 		cfg := p.on(t, disk, boot1)
 		must(t, DiscardCorrupt(cfg, nil, testKeyRows))
@@ -312,7 +312,7 @@ func TestRepairKeys(t *testing.T) {
 	}
 
 	p = keyedShape{keysEnd: 30}.build(t)
-	disk := p.damaged(t, "flip 0.keys", "flip 18.keys")
+	disk := p.corrupted(t, "flip 0.keys", "flip 18.keys")
 	cfg := p.on(t, disk, boot1)
 	forgotten, err = RepairKeys(cfg, testKeyRows, []OffsetRange{{7, 9}}, nil)
 	if want := []OffsetRange{{0, 4}}; err != nil || !slices.Equal(forgotten, want) {
@@ -334,7 +334,7 @@ func TestPatchKeyRunsForgetsNoKey(t *testing.T) {
 		{[]string{"flip 18.keys"}, 0, ErrKeysNotInLog},
 		{[]string{"flip 6.keys", "flip record 8."}, 0, ErrKeysNotInLog},
 	} {
-		disk := p.damaged(t, c.changes...)
+		disk := p.corrupted(t, c.changes...)
 		before := p.inspect(t, disk, boot1).Prefix
 		check := func(disk *memfs.FS, boot [16]byte, op errfs.Op) {
 			found := p.inspect(t, disk, boot).Prefix
