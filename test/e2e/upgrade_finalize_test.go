@@ -6,7 +6,11 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
 // startAtVersion1 starts a cluster with the first release, and restarts its nodes with this one.
@@ -40,6 +44,24 @@ func wantExit(t *testing.T, b *brokerproc.Broker, code int, text string) {
 	}
 }
 
+// wantVersion2SettingsRejected checks that no node accepts compaction or idempotency keys.
+func wantVersion2SettingsRejected(t *testing.T, c *brokerproc.Cluster, topic string) {
+	t.Helper()
+	for node := range c.Nodes() {
+		for name, value := range map[string]string{"cleanup.policy": "compact", "dedup.by": "header"} {
+			req := &kmsg.IncrementalAlterConfigsRequest{Version: 1, Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
+				ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic,
+				Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: name, Value: &value}},
+			}}}
+			resp, err := rawclient.Roundtrip[*kmsg.IncrementalAlterConfigsResponse](dialNode(t, c, node), req)
+			noError(t, err)
+			if code := resp.Resources[0].ErrorCode; code != kerr.InvalidConfig.Code {
+				t.Errorf("node %d: %s=%s has error code %d, want INVALID_CONFIG", node+1, name, value, code)
+			}
+		}
+	}
+}
+
 // Founders of both releases create a cluster that can be rolled back until it is finalized. After
 // that the first release opens no data directory, and is no peer on the one that was skipped.
 func TestRollbackAndUpgradeUntilFinalized(t *testing.T) {
@@ -60,6 +82,7 @@ func TestRollbackAndUpgradeUntilFinalized(t *testing.T) {
 	for _, binary := range []string{released, current} {
 		restartWith(t, c, 0, binary)
 		awaitFullISR(t, c, topic)
+		wantVersion2SettingsRejected(t, c, topic.Name)
 	}
 
 	terminate(t, c.Node(2))
