@@ -1,6 +1,8 @@
 # CONTRIBUTING.md describes the targets.
 
-GOLANGCI_LINT := go run github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v2.15.0
+# .ci/run installs a build of this version if it can.
+GOLANGCI_LINT_VERSION := 2.12.2
+GOLANGCI_LINT ?= go run github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v$(GOLANGCI_LINT_VERSION)
 
 # The conformance clients are a separate module, so that they are not dependencies of the broker.
 MODULES := . test/conformance/go
@@ -25,7 +27,8 @@ SEQUENTIAL := EveryAPI LargestResponsesStayWithinAllocationLimit ProduceCostIsLi
 	FloodsHoldLimitedMemory DecompressionBombIsRejected TimestampLookupInCorruptBatches \
 	TimestampLookupMatchesLinearScan FetchSessionMatchesFullFetches \
 	LateRetryOnFollowerDoesNotBlockExpiredProducer \
-	SilentConnectionsBlockNoLogin TenThousandMembers
+	SilentConnectionsBlockNoLogin TenThousandMembers KeyDecisionsMatchModel \
+	PowerCutAfterEveryOperationKeepsKeysExact LeaderChangeAtEveryEntryStoresEachKeyOnce
 
 # `make lint` runs all of go vet, so the tests need not repeat a part of it for each set of flags.
 GO_TEST := go test -vet=off
@@ -49,9 +52,10 @@ build:
 test:
 	$(GO_TEST) ./...
 
+# The analyzers trade memory for CPU time with a higher GOGC.
 lint:
 	@! gofmt -l . | sed 's/$$/: not formatted/' | grep .
-	set -e; for module in $(MODULES); do (cd $$module && \
+	set -e; export GOGC=300; for module in $(MODULES); do (cd $$module && \
 		go mod tidy -diff && go vet -tags integration,soak ./... && $(GOLANGCI_LINT) run ./...); done
 	$(GO_TEST) ./test/lint
 
