@@ -167,7 +167,7 @@ func (p *peer) lastAlive() int64 {
 // supersede stops the transport because a peer has fenced this process.
 func (t *Transport) supersede(by NodeID, why *rejection) {
 	t.run(func() {
-		t.ending.Do(func() {
+		t.endOnce(func() {
 			t.end()
 			t.log.fail("this process was fenced by a peer and must exit", "by", by, "process", t.process, "reason", why.text)
 			t.config.Handler.Superseded(by, why.text)

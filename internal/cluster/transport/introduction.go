@@ -128,7 +128,7 @@ func (p *peer) lockAndCheck(r remote, generation int64) *rejection {
 // expel stops the transport because a peer has rejected this node's data directory.
 func (t *Transport) expel(by NodeID, why *rejection) {
 	t.run(func() {
-		t.ending.Do(func() {
+		t.endOnce(func() {
 			t.expelled.Add(1)
 			defer t.expelled.Done()
 			t.end()

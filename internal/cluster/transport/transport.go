@@ -11,6 +11,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/base/iolock"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -31,7 +32,8 @@ type Transport struct {
 
 	ctx      context.Context // canceled by Close
 	stop     context.CancelFunc
-	ending   sync.Once      // guards supersede and expel
+	ending   iolock.Mutex   // held by endOnce, whose report may wait for the disk
+	ended    bool           // guarded by ending
 	expelled sync.WaitGroup // Config.Expelled, from before the transport ends
 	failures failures
 	running  sync.WaitGroup // connections, dialers, calls being served and the current tick
@@ -188,6 +190,16 @@ func (t *Transport) end() {
 
 // stopped reports whether Close was called or this process was fenced or expelled.
 func (t *Transport) stopped() bool { return t.ctx.Err() != nil }
+
+// endOnce calls f for the first verdict that ends this process. A later call waits for the first.
+func (t *Transport) endOnce(f func()) {
+	t.ending.Lock()
+	defer t.ending.Unlock()
+	if !t.ended {
+		t.ended = true
+		f()
+	}
+}
 
 // run calls f, which Close then waits for, unless the transport is closing.
 func (t *Transport) run(f func()) {
