@@ -346,7 +346,7 @@ func (c *chaosTest) restartOne(ctx context.Context, node int) error {
 const codeElectionNotNeeded = 84
 
 // transferOne asks a random node for a preferred leader election. It does nothing if every
-// partition is led by its preferred replica.
+// partition is led by its preferred replica, or if that node knows no leader yet.
 func (c *chaosTest) transferOne(ctx context.Context, f *fault) (injected bool, err error) {
 	f.partition = c.routes.notPreferred()
 	if f.partition == noNode {
@@ -360,7 +360,8 @@ func (c *chaosTest) transferOne(ctx context.Context, f *fault) (injected bool, e
 	defer closeConn()
 	err = conn.ElectPreferredLeader(p.Topic, p.Index)
 	if code := (*rawclient.CodeError)(nil); errors.As(err, &code) {
-		if code.Code != codeElectionNotNeeded {
+		// After a fault, the clients can recover before the affected node has heard from its peers.
+		if code.Code != codeElectionNotNeeded && code.Code != codeLeaderNotAvailable {
 			c.Violate("%v", err)
 		}
 		return false, nil
