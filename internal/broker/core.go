@@ -94,6 +94,7 @@ func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) 
 	if err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
+	n.ServeStreams(c.serveStream)
 	return c, nil
 }
 

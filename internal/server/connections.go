@@ -13,7 +13,12 @@ const abortTimeout = time.Second
 
 // connections is the set of open connections of one Serve call.
 type connections struct {
+	// handlerCtx and stopping are those of each connection.
+	handlerCtx context.Context
+	stopping   <-chan struct{}
+
 	mu       sync.Mutex
+	stopped  bool
 	open     map[*connection]struct{}
 	admitted int // the open connections that have a principal
 	pending  pendingLogins
@@ -31,13 +36,18 @@ func newConnections() *connections {
 	return g
 }
 
-// start runs c and reports true, unless limit connections are already admitted. If c needs a login,
-// it is pending until admit, and may evict another pending connection.
-func (g *connections) start(c *connection, limit int) bool {
+// start runs c. It fails with errServerStopping after stop, or with errMaxConnections if limit
+// connections are already admitted. If c needs a login, it is pending until admit, and may evict
+// another pending connection.
+func (g *connections) start(c *connection, limit int) error {
 	g.mu.Lock()
+	if g.stopped {
+		g.mu.Unlock()
+		return errServerStopping
+	}
 	if g.admitted >= limit {
 		g.mu.Unlock()
-		return false
+		return errMaxConnections
 	}
 	var evicted *pendingLogin
 	if c.needsLogin() {
@@ -57,7 +67,7 @@ func (g *connections) start(c *connection, limit int) bool {
 		evicted.cancel(errEvicted)
 		evicted.conn.abort(quiet(errEvicted)) // frees its file descriptor before the next Accept
 	}
-	return true
+	return nil
 }
 
 // admit ends the pending login of c. It fails with errEvicted, or with errMaxConnections if limit
@@ -105,9 +115,12 @@ func (g *connections) each(f func(*connection)) int {
 	return len(g.open)
 }
 
-// stop closes all connections; start must not be called again. It returns how many were aborted
-// after timeout or once abort is closed, and how many of those are still blocked on a partition.
+// stop closes all connections. It returns how many were aborted after timeout or once abort is
+// closed, and how many of those are still blocked on a partition.
 func (g *connections) stop(timeout time.Duration, abort <-chan struct{}, abortHandlers context.CancelFunc) (aborted, waiting int) {
+	g.mu.Lock()
+	g.stopped = true
+	g.mu.Unlock()
 	ended := make(chan struct{})
 	go func() {
 		g.running.Wait()

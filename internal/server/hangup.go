@@ -88,6 +88,9 @@ func (w *callWatch) close() {
 // hungUp reports whether the client has closed or reset the connection, even if unread requests
 // precede the close. It does not block.
 func hungUp(nc net.Conn) bool {
+	if wrapper, ok := nc.(interface{ NetConn() net.Conn }); ok {
+		return hungUp(wrapper.NetConn())
+	}
 	socket, ok := nc.(syscall.Conn)
 	if !ok {
 		// An in-memory pipe rejects deadlines once either end is closed.

@@ -46,6 +46,7 @@ type Server struct {
 
 	produceCalls sync.Pool                   // of *produceCall
 	serving      atomic.Pointer[connections] // of the latest Serve; nil before the first
+	started      chan struct{}               // closed when serving is first set
 	aborted      chan struct{}               // closed by Abort
 	abortOnce    sync.Once
 
@@ -75,7 +76,7 @@ func New(config Config, node request.Node, coord *coordinator.Coordinator, log *
 		return nil, err
 	}
 	s := &Server{Env: env, Fetch: fetch.New(env), groups: groups.New(env, coord), admin: admin.New(env)}
-	s.aborted = make(chan struct{})
+	s.started, s.aborted = make(chan struct{}), make(chan struct{})
 	s.throttling.limiter = quota.NewLimiter(func() *quota.Set { return node.Topics().Quotas() }, now)
 	s.Logins, s.loginMetrics = sasl.New(node, env.Config.Random), newLoginMetrics()
 	s.closeLog.Lines, s.acceptErrorLog.Lines = 100, 10
@@ -123,11 +124,14 @@ func (s *Server) Serve(ctx context.Context, listeners ...net.Listener) error {
 	handlerCtx, abortHandlers := context.WithCancel(context.WithoutCancel(ctx))
 	defer abortHandlers()
 	group := newConnections()
-	s.serving.Store(group)
+	group.handlerCtx, group.stopping = handlerCtx, ctx.Done()
+	if s.serving.Swap(group) == nil {
+		close(s.started)
+	}
 	var watching sync.WaitGroup
 	watching.Go(func() { (&connReaper{server: s, connections: group}).run(ctx) })
 	err := s.acceptAll(ctx, listeners, func(nc net.Conn, l *request.Listener) {
-		if group.start(newConnection(s, group, nc, l, handlerCtx, ctx.Done()), s.Config.MaxConnections) {
+		if group.start(newConnection(s, group, nc, l, handlerCtx, ctx.Done()), s.Config.MaxConnections) == nil {
 			s.Metrics.ConnsAccepted.Inc()
 			return
 		}

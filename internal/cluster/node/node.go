@@ -148,6 +148,7 @@ type Node struct {
 	peerFile              peerFile
 	expulsion             expulsion
 	relay                 relay
+	streams               atomic.Pointer[transport.StreamHandler] // see ServeStreams
 	reads                 readHealth
 	metadata              *controller.Controller
 	// events is Env.Logger behind summarizer; see initEventLog.

@@ -47,6 +47,7 @@ func (n *Node) joinPeers(ctx context.Context) error {
 		Address: n.cfg.PeerAddress, Admitted: n.admitted(), Sequence: transport.Sequence(opened),
 		Peers: slices.Concat(saved.peers(), n.cluster.peers), Seeds: n.seeds(), RequireProtocol: n.requiredProtocol(),
 		Dial: n.cfg.PeerTLS.Dialer(n.env.Dial), Logger: n.events, GroupAttrs: n.groupAttrs, Handler: peerHandler{n}, Expelled: n.expel,
+		Streams: n.serveStream,
 	}
 	n.peers.init()
 	n.roster.changed = make(chan struct{}, 1)

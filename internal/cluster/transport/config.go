@@ -59,6 +59,8 @@ type Config struct {
 	// GroupAttrs, if not nil, returns log attributes that name a Raft group's partition.
 	GroupAttrs func(seglog.GroupID) []any
 	Handler    Handler
+	// Streams, if not nil, gets the streams that peers open. It is called concurrently.
+	Streams StreamHandler
 }
 
 // Handler receives messages from peers and reports about sent ones. Its methods are called

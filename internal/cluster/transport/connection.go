@@ -35,6 +35,8 @@ type connection struct {
 	queue   *queue
 	channel channel
 	dialed  bool
+	// dialedAddress is where a dialed connection has reached the peer.
+	dialedAddress string
 	remote
 	generation int64 // fence generation when the handshake started
 

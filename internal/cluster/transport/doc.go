@@ -18,6 +18,8 @@
 //	         notify, call, cancel
 //	data:    message, snapshot, chunk
 //
+// Nodes that are connected may open further connections, streams, for other protocols (stream.go).
+//
 // With a cluster secret, all of this runs inside mutual TLS 1.3 (tls.go). The acceptor tells TLS from
 // plaintext by the first byte, and confirms the dialer's certificate by sending the magic.
 //
@@ -47,7 +49,7 @@
 //     the data. No input causes a panic; a malformed frame closes the connection.
 //  7. A snapshot delays other Raft groups' messages by at most one 256 KiB chunk, and a partial
 //     snapshot is never delivered.
-//  8. Only Call and Close wait for the network, the Handler or another goroutine's write.
+//  8. Only Call, Close and streams wait for the network, the Handler or another goroutine's write.
 //  9. If TLS is required, no hello or query of a plaintext connection is acted on. A connection
 //     ends within 3 s after its secret is removed.
 //

@@ -41,6 +41,7 @@ const (
 	kindCall       // control, dialer to acceptor
 	kindCancel     // control, dialer to acceptor: the caller stopped waiting
 	kindReply      // control, acceptor to dialer
+	kindStream     // the head of a stream, instead of the dialer's begin
 	kindEnd
 )
 
@@ -76,6 +77,7 @@ var frameLimits = [kindEnd]struct{ head, payload int }{
 	kindCall:          {9, callMax},
 	kindCancel:        {8, 0},
 	kindReply:         {9, callMax},
+	kindStream:        {streamHeadMax, 0},
 }
 
 // kinds is a set of kinds.

@@ -19,6 +19,9 @@ const (
 	channels
 )
 
+// streamChannel is the channel in the hello of a stream (stream.go).
+const streamChannel channel = 128
+
 func (c channel) String() string { return [...]string{"control", "data"}[c&1] }
 
 // hello is the dialer's first frame.
@@ -185,7 +188,7 @@ func (t *Transport) validateHello(h hello) (*peer, *rejection) {
 		return nil, nil
 	case h.to != t.config.Self:
 		return nil, rejectf("node %d dialed node %d, but this is node %d", h.from, h.to, t.config.Self)
-	case h.channel >= channels:
+	case h.channel >= channels && (h.channel != streamChannel || t.config.Streams == nil):
 		return nil, rejectf("node %d requested channel %d, but there are only %d", h.from, h.channel, channels)
 	}
 	p, rej := t.meet(h.from, r)

@@ -168,19 +168,16 @@ func (l *Listener) serve(nc net.Conn) {
 	defer nc.Close()
 	timer := time.AfterFunc(handshakeTimeout, func() { nc.Close() })
 	defer timer.Stop()
-	var c *connection
+	var c handshaken
 	conn, in, err := l.open(nc)
 	if err == nil {
 		defer conn.Close()
 		c, err = l.handshake(conn, in)
 	}
 	if err == nil && c != nil {
-		c.p.t.run(func() {
-			if err = c.p.admit(c); err == nil {
-				timer.Stop()
-				l.endHandshake(nc)
-				c.run()
-			}
+		err = c.serve(func() {
+			timer.Stop()
+			l.endHandshake(nc)
 		})
 	}
 	if err != nil && !timer.Stop() {
@@ -192,6 +189,28 @@ func (l *Listener) serve(nc net.Conn) {
 	if l.endHandshake(nc) && err != nil {
 		l.logRejection(nc, err)
 	}
+}
+
+// handshaken is an accepted connection or stream whose dialer has sent its last handshake frame.
+type handshaken interface {
+	// serve calls established and returns nil once the connection is closed, or rejects it.
+	serve(established func()) error
+}
+
+func (c *connection) serve(established func()) (err error) {
+	c.p.t.run(func() {
+		if err = c.p.admit(c); err == nil {
+			established()
+			c.run()
+		}
+	})
+	return err
+}
+
+func (s *stream) serve(established func()) error {
+	established()
+	<-s.closed.Done()
+	return nil
 }
 
 var errHandshakeTimeout = fmt.Errorf("handshake timed out after %s", handshakeTimeout)
@@ -243,7 +262,7 @@ func (l *Listener) open(nc net.Conn) (net.Conn, *frameReader, error) {
 
 // handshake runs the acceptor's side of the handshake. It returns a nil connection after a
 // bootstrap query, a hello to anyNode or an error.
-func (l *Listener) handshake(nc net.Conn, in *frameReader) (*connection, error) {
+func (l *Listener) handshake(nc net.Conn, in *frameReader) (handshaken, error) {
 	if err := in.magic(); err != nil {
 		return nil, err
 	}
@@ -300,7 +319,7 @@ func reject(nc net.Conn, r *rejection) error {
 }
 
 // acceptHello responds to a hello and waits for the dialer's begin.
-func (t *Transport) acceptHello(nc net.Conn, in *frameReader, h hello) (*connection, error) {
+func (t *Transport) acceptHello(nc net.Conn, in *frameReader, h hello) (handshaken, error) {
 	p, rej := t.validateHello(h)
 	if rej != nil {
 		return nil, reject(nc, rej)
@@ -309,6 +328,9 @@ func (t *Transport) acceptHello(nc net.Conn, in *frameReader, h hello) (*connect
 	a := accept{h.remote().version, own.Cluster, own.Self, own.Disk, t.process, t.introduce()}
 	if p == nil {
 		return nil, writeFrame(nc, kindAccept, a.append(nil), nil)
+	}
+	if h.channel == streamChannel {
+		return p.acceptStream(nc, in, h, a)
 	}
 	began := p.moment()
 	if err := writeFrame(nc, kindAccept, a.append(nil), nil); err != nil {

@@ -61,6 +61,7 @@ type peer struct {
 	attached    [directions][channels]*connection // all to the same process
 	connections int                               // of attached connections
 	fence       processFence                      // which process they belong to
+	streams     streams
 	// other addresses to try: from SetPeers, and the seed at which the peer last responded
 	listedAddress, seedAddress string
 	lastNeeded                 int64 // last tick at which the peer was listed or had a connection
@@ -99,6 +100,7 @@ func newPeer(t *Transport, cfg Peer) *peer {
 	cfg.Admitted = max(cfg.Admitted, firstAdmission)
 	p.known.Store(&cfg)
 	p.changed.L = &p.mu
+	p.streams.dials = make(chan struct{}, streamDialsMax)
 	for ch := range p.retries {
 		p.retries[ch] = make(chan struct{}, 1)
 	}
@@ -198,6 +200,7 @@ func (p *peer) detach(c *connection) {
 	}
 	if p.connections--; p.connections == 0 {
 		p.current.Store(nil)
+		p.streams.end()
 	}
 	if !p.t.stopped() {
 		p.t.config.Logger.Log(context.Background(), level, "peer connection lost", "peer", p.id,
@@ -210,8 +213,9 @@ func (p *peer) detach(c *connection) {
 	p.changed.Broadcast()
 }
 
-// closeAll closes all connections. p.mu must be held.
+// closeAll closes all connections and streams. p.mu must be held.
 func (p *peer) closeAll(reason error) {
+	p.streams.end()
 	for _, both := range p.attached {
 		for _, c := range both {
 			if c != nil {
@@ -340,6 +344,7 @@ func (p *peer) dial(ch channel, address string) (*connection, error) {
 		nc.Close()
 		return nil, err
 	}
+	c.dialedAddress = address
 	return c, nil
 }
 

@@ -106,7 +106,7 @@ func (h *LeaderHints) add(node int32) bool {
 		}
 	}
 	for _, b := range h.Env.Node.Brokers() {
-		if b, ok := b.At(h.Listener.Name); ok && b.ID == node {
+		if b, ok := h.Listener.locate(b); ok && b.ID == node {
 			h.Endpoints = append(h.Endpoints, wire.Endpoint{ID: b.ID, Host: b.Host, Port: b.Port, Rack: b.Rack})
 			return true
 		}

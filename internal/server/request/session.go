@@ -37,7 +37,9 @@ type Session struct {
 	// Address is the client's IP address, without an IPv4 mapping. It is invalid if the connection
 	// is not TCP.
 	Address netip.Addr
-	// Revoked reports whether the user of the latest SASL login is deleted. It is nil without a login,
+	// Login is the ID of the user that has logged in on the HTTP port, and zero for other sessions.
+	Login metadata.ID
+	// Revoked reports whether the user of the latest login is deleted. It is nil without a login,
 	// and only handlers may read it.
 	Revoked func(*metadata.Users) bool
 }

@@ -77,6 +77,16 @@ type Identity struct {
 	user *metadata.User // nil for a token
 }
 
+// UserIdentity returns the identity of a client that has logged in elsewhere as the user with the
+// given ID. It reports false if the ID is zero, which stands for no login.
+func UserIdentity(p security.Principal, user metadata.ID) (Identity, bool) {
+	if user == (metadata.ID{}) {
+		return Identity{Principal: p}, false
+	}
+	name := strings.TrimPrefix(string(p), security.UserPrefix)
+	return Identity{Principal: p, user: &metadata.User{Name: name, ID: user}}, true
+}
+
 // Revoked reports whether the client logged in as a user that has been deleted since.
 func (id *Identity) Revoked(users *metadata.Users) bool {
 	if id.user == nil {
