@@ -9,7 +9,7 @@ import (
 
 // The markers around the generated part of a document.
 const (
-	documentBegin = "<!-- written by go run ./test/conformance --all --write docs/compatibility.md -->\n"
+	documentBegin = "<!-- written by go run ./test/conformance --all --write docs/clients.md -->\n"
 	documentEnd   = "<!-- end -->\n"
 )
 

@@ -14,9 +14,9 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 )
 
-func readConfigDoc(t *testing.T) string {
+func readDoc(t *testing.T, name string) string {
 	t.Helper()
-	document, err := os.ReadFile("../../../docs/configuration.md")
+	document, err := os.ReadFile("../../../docs/" + name)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -25,7 +25,7 @@ func readConfigDoc(t *testing.T) string {
 
 // docs/configuration.md lists exactly the flags of serve, with their defaults.
 func TestConfigDocListsServeFlags(t *testing.T) {
-	document := readConfigDoc(t)
+	document := readDoc(t, "configuration.md")
 	flags := serveCommand().Flags()
 	written := map[string]bool{}
 	for _, row := range regexp.MustCompile("(?m)^\\| `--([a-z-]+)(?: [A-Z:=.]+)?` \\| (.*?) \\|").FindAllStringSubmatch(document, -1) {
@@ -59,7 +59,7 @@ func TestConfigDocListsServeFlags(t *testing.T) {
 	}
 }
 
-// docs/configuration.md contains the settings tables verbatim.
+// docs/settings.md contains the settings tables verbatim.
 func TestConfigDocMatchesSettingsTable(t *testing.T) {
 	ofTopic := map[string]string{}
 	for _, s := range settings.Topics() {
@@ -106,10 +106,10 @@ func TestConfigDocMatchesSettingsTable(t *testing.T) {
 		"| Why it is harmless | Settings |\n|---|---|\n":                                        harmless.String(),
 		"| Topic setting | Default | Valid values | Description |\n|---|---|---|---|\n":         keys.String(),
 	} {
-		_, table, _ := strings.Cut(readConfigDoc(t), head)
+		_, table, _ := strings.Cut(readDoc(t, "settings.md"), head)
 		table, _, _ = strings.Cut(table, "\n\n")
 		if strings.TrimSuffix(table, "\n")+"\n" != want {
-			t.Errorf("docs/configuration.md has\n%s\nwant\n%s", table, want)
+			t.Errorf("docs/settings.md has\n%s\nwant\n%s", table, want)
 		}
 	}
 	if help := serveCommand().Long; !strings.HasSuffix(help, settings.Help()) {

@@ -63,7 +63,7 @@ func generate(binary, docs, out string) (err error) {
 			err = errors.Join(err, os.RemoveAll(out))
 		}
 	}()
-	limits, err := settingLimits(filepath.Join(docs, "configuration.md"))
+	limits, err := settingLimits(filepath.Join(docs, "settings.md"))
 	if err != nil {
 		return err
 	}
