@@ -1,0 +1,106 @@
+// Package api serves the HTTP API under /v1, which openapi.yaml describes.
+//
+// The API is a Kafka client without access to the node. Its connections carry the caller's session,
+// so ACLs, quotas and the audit log apply as on a Kafka listener. Package httpserver decides who may
+// call at all.
+//
+// Invariants:
+//
+//  1. Without requests, there is no goroutine, timer or client once clientIdleTimeout has passed.
+//  2. Requests in flight, their bodies and their duration are limited.
+//  3. A request has its Kafka client to itself, so no request waits behind another.
+//  4. An unknown parameter or field is an error.
+//
+// To add a route, list it in routes and describe it in openapi.yaml.
+package api
+
+import (
+	"context"
+	"log/slog"
+	"net"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/server/request"
+)
+
+// requestTimeout limits a request. It leaves time to write the response within the HTTP server's
+// own timeout.
+const requestTimeout = 25 * time.Second
+
+// Config configures an API.
+type Config struct {
+	// Dial opens a Kafka connection with the caller's session. The address is Seed, or one from a
+	// Metadata or FindCoordinator response.
+	Dial func(ctx context.Context, caller *request.Session, address string) (net.Conn, error)
+	// Seed is the address of this node.
+	Seed string
+	// Caller returns the session of an HTTP request from its context. A request without one is
+	// rejected.
+	Caller func(context.Context) *request.Session
+
+	NodeID             int32
+	ClusterID, Version string
+
+	Now func() time.Time
+	// Random returns numbers in [0, 1). It must be safe for concurrent use.
+	Random func() float64
+	Log    *slog.Logger
+}
+
+// API is the handler of all paths under /v1/. It is safe for concurrent use.
+type API struct {
+	cfg     Config
+	mux     func() *http.ServeMux
+	clients *pool
+
+	running context.Context // ends at Close
+	stop    context.CancelFunc
+}
+
+// New returns an API. It starts nothing. The caller must call Close.
+func New(cfg Config) *API {
+	a := &API{cfg: cfg, clients: newPool(cfg)}
+	a.mux = sync.OnceValue(a.newMux)
+	a.running, a.stop = context.WithCancel(context.Background())
+	return a
+}
+
+// ServeHTTP implements http.Handler.
+func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	protect(w.Header())
+	a.mux().ServeHTTP(w, r)
+}
+
+// Close cancels the requests in flight and closes all Kafka clients. Later requests get 503.
+func (a *API) Close() {
+	a.stop()
+	a.clients.close()
+}
+
+// serve runs one request of a route.
+func (a *API) serve(rt route, w http.ResponseWriter, r *http.Request) error {
+	caller := a.cfg.Caller(r.Context())
+	if caller == nil {
+		return newError(http.StatusUnauthorized, "SASL_AUTHENTICATION_FAILED", "the request has no principal")
+	}
+	query, err := parseQuery(r.URL.RawQuery, rt.params)
+	if err != nil {
+		return err
+	}
+	client, release, err := a.clients.acquire(caller)
+	if err != nil {
+		return err
+	}
+	defer release() // after the response, so that the limits also cover its memory
+	ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
+	defer cancel()
+	defer context.AfterFunc(a.running, cancel)()
+	c := &call{api: a, ctx: ctx, w: w, r: r, caller: caller, query: query, status: http.StatusOK, client: client}
+	result, err := rt.handle(c)
+	if err != nil || result == nil {
+		return err
+	}
+	return writeJSON(w, c.status, result)
+}

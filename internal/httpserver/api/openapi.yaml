@@ -1,0 +1,661 @@
+openapi: 3.0.3
+info:
+  title: OnceMQ HTTP API
+  version: "1"
+  description: |
+    Every node serves this API on its HTTP port, for the whole cluster. A request needs the same
+    ACLs as the Kafka requests that it stands for.
+
+    Unknown parameters and body fields are errors. Responses may gain fields. Null means that a
+    value is unknown, unless stated otherwise. Integers have up to 64 bits, and producer IDs can
+    exceed 2^53.
+security: [{}, {basic: []}]
+
+paths:
+  /v1/openapi.yaml:
+    get:
+      operationId: getDescription
+      summary: This description
+      responses:
+        "200": {description: OK, content: {application/yaml: {schema: {type: object}}}}
+        default: {$ref: "#/components/responses/Error"}
+
+  /v1/session:
+    get:
+      operationId: getSession
+      summary: The caller, and the node that responds
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Session"}}}}
+        default: {$ref: "#/components/responses/Error"}
+
+  /v1/cluster:
+    get:
+      operationId: getCluster
+      summary: Nodes, health, and the partitions that are leaderless, under-replicated or moving
+      description: Needs DESCRIBE on the cluster. `offset` plus `limit` must not exceed 10,000.
+      parameters:
+        - $ref: "#/components/parameters/offset"
+        - $ref: "#/components/parameters/limit"
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Cluster"}}}}
+        default: {$ref: "#/components/responses/Error"}
+
+  /v1/stats:
+    get:
+      operationId: getStats
+      summary: The counters of each node since it started
+      description: Needs DESCRIBE on the cluster.
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Stats"}}}}
+        default: {$ref: "#/components/responses/Error"}
+
+  /v1/groups:
+    get:
+      operationId: listGroups
+      summary: Consumer groups, by name
+      parameters:
+        - $ref: "#/components/parameters/search"
+        - $ref: "#/components/parameters/offset"
+        - $ref: "#/components/parameters/limit"
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/GroupList"}}}}
+        default: {$ref: "#/components/responses/Error"}
+
+  /v1/groups/{group}:
+    get:
+      operationId: getGroup
+      summary: A consumer group's members, offsets and lag
+      description: "`offset` pages the partitions and `member_offset` the members. `limit` applies to both."
+      parameters:
+        - $ref: "#/components/parameters/group"
+        - $ref: "#/components/parameters/groupName"
+        - $ref: "#/components/parameters/offset"
+        - $ref: "#/components/parameters/limit"
+        - {name: member_offset, in: query, schema: {type: integer, minimum: 0, default: 0}}
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Group"}}}}
+        default: {$ref: "#/components/responses/Error"}
+
+  /v1/groups/{group}/reset:
+    post:
+      operationId: resetGroup
+      summary: Preview or commit new offsets for a consumer group without members
+      description: |
+        The group need not exist. With members, the response is 409 NON_EMPTY_GROUP. Nothing is
+        committed unless every new offset is known. To commit exactly what a preview showed, send
+        its `new_offset` values as `offsets`.
+      parameters:
+        - $ref: "#/components/parameters/group"
+        - $ref: "#/components/parameters/groupName"
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/ResetRequest"}}}}
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Reset"}}}}
+        default: {$ref: "#/components/responses/Error"}
+
+  /v1/topics:
+    get:
+      operationId: listTopics
+      summary: Topics, by name
+      parameters:
+        - $ref: "#/components/parameters/search"
+        - {name: internal, in: query, description: Include `__consumer_offsets`., schema: {type: boolean, default: false}}
+        - $ref: "#/components/parameters/offset"
+        - $ref: "#/components/parameters/limit"
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/TopicList"}}}}
+        default: {$ref: "#/components/responses/Error"}
+    post:
+      operationId: createTopic
+      summary: Create a topic
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/NewTopic"}}}}
+      responses:
+        "201": {description: Created, content: {application/json: {schema: {$ref: "#/components/schemas/CreatedTopic"}}}}
+        default: {$ref: "#/components/responses/Error"}
+
+  /v1/topics/{topic}:
+    parameters:
+      - $ref: "#/components/parameters/topic"
+    get:
+      operationId: getTopic
+      summary: A topic and its partitions
+      parameters:
+        - $ref: "#/components/parameters/offset"
+        - $ref: "#/components/parameters/limit"
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Topic"}}}}
+        default: {$ref: "#/components/responses/Error"}
+    delete:
+      operationId: deleteTopic
+      summary: Delete a topic and its records
+      parameters:
+        - {name: topic_id, in: query, description: Delete the topic only if it has this ID., schema: {type: string}}
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/DeletedTopic"}}}}
+        default: {$ref: "#/components/responses/Error"}
+
+  /v1/topics/{topic}/configs:
+    parameters:
+      - $ref: "#/components/parameters/topic"
+    get:
+      operationId: getTopicConfigs
+      summary: All settings of a topic
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Configs"}}}}
+        default: {$ref: "#/components/responses/Error"}
+    patch:
+      operationId: alterTopicConfigs
+      summary: Set settings, or revert them to their defaults
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/ConfigChange"}}}}
+      responses:
+        "200": {description: The settings afterward, content: {application/json: {schema: {$ref: "#/components/schemas/Configs"}}}}
+        default: {$ref: "#/components/responses/Error"}
+
+  /v1/topics/{topic}/producers:
+    get:
+      operationId: listProducers
+      summary: The producer state of a topic's partitions
+      parameters:
+        - $ref: "#/components/parameters/topic"
+        - $ref: "#/components/parameters/partitionFilter"
+        - $ref: "#/components/parameters/offset"
+        - $ref: "#/components/parameters/limit"
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/ProducerList"}}}}
+        default: {$ref: "#/components/responses/Error"}
+
+  /v1/topics/{topic}/records:
+    parameters:
+      - $ref: "#/components/parameters/topic"
+    get:
+      operationId: readRecords
+      summary: Read records, with keys and values cut to a preview
+      parameters:
+        - $ref: "#/components/parameters/partitionFilter"
+        - {name: from, in: query, schema: {$ref: "#/components/schemas/Position"}}
+        - {name: cursor, in: query, description: Continue after an earlier response. Excludes `from`., schema: {type: string}}
+        - $ref: "#/components/parameters/limit"
+        - {name: wait_ms, in: query, description: How long to wait if there is no record yet., schema: {type: integer, minimum: 0, maximum: 20000, default: 0}}
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/RecordList"}}}}
+        default: {$ref: "#/components/responses/Error"}
+    post:
+      operationId: produceRecord
+      summary: Produce one record
+      parameters:
+        - name: Idempotency-Key
+          in: header
+          description: Makes a retry safe on a topic with idempotency keys. On other topics it is an error.
+          schema: {type: string}
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/NewRecord"}}}}
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/ProducedRecord"}}}}
+        default: {$ref: "#/components/responses/Error"}
+
+  /v1/topics/{topic}/partitions/{partition}/records/{offset}/value:
+    get:
+      operationId: getRecordValue
+      summary: The whole value of a record, as an attachment
+      parameters:
+        - $ref: "#/components/parameters/topic"
+        - {name: partition, in: path, required: true, schema: {type: integer, minimum: 0}}
+        - {name: offset, in: path, required: true, schema: {type: integer, minimum: 0}}
+      responses:
+        "200": {description: OK, content: {application/octet-stream: {schema: {type: string, format: binary}}}}
+        default: {$ref: "#/components/responses/Error"}
+
+components:
+  securitySchemes:
+    basic: {type: http, scheme: basic, description: With `--http-auth`.}
+
+  parameters:
+    offset: {name: offset, in: query, description: Items to skip., schema: {type: integer, minimum: 0, default: 0}}
+    limit: {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 100}}
+    search: {name: search, in: query, description: "Part of the name, in any case.", schema: {type: string}}
+    topic: {name: topic, in: path, required: true, schema: {type: string}}
+    partitionFilter: {name: partition, in: query, description: Only this partition., schema: {type: integer, minimum: 0}}
+    group: {name: group, in: path, required: true, schema: {type: string}}
+    groupName:
+      name: group
+      in: query
+      description: The name, if the path has `-` in its place. A path cannot carry names such as `..`.
+      allowEmptyValue: true
+      schema: {type: string}
+
+  responses:
+    Error:
+      description: An error. With 429 and 503, `Retry-After` gives the seconds to wait.
+      content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
+
+  schemas:
+    Error:
+      type: object
+      required: [error]
+      properties:
+        error:
+          type: object
+          required: [code, message]
+          properties:
+            code: {type: string, description: Kafka's error name where one fits., example: TOPIC_AUTHORIZATION_FAILED}
+            message: {type: string, description: The wording may change.}
+    Warnings: {type: array, items: {type: string}, description: Only if the result is partial. Says what is missing.}
+    Total: {type: integer, description: The number of items on all pages.}
+    NodeIDs: {type: array, items: {type: integer}}
+    NodeIDsOrNull: {type: array, items: {type: integer}, nullable: true}
+    Position:
+      type: string
+      description: |
+        `start`, `end`, an offset, `-N` for the last N records, or `s@TIME`. TIME is Unix
+        milliseconds, RFC 3339, or a duration before now such as `-15m`.
+
+    # Cluster
+
+    Session:
+      type: object
+      required: [principal, node, version, cluster_id]
+      properties:
+        principal: {type: string, example: "User:ANONYMOUS"}
+        node: {type: integer}
+        version: {type: string}
+        cluster_id: {type: string}
+    Cluster:
+      type: object
+      required: [cluster_id, cluster_version, reported_by, current, nodes, metadata_quorum, partition_count, leaderless,
+        under_replicated, moving, affected, bytes_left, partitions, total]
+      properties:
+        cluster_id: {type: string}
+        cluster_version: {type: integer}
+        reported_by: {type: integer}
+        current: {type: boolean, description: "False if no majority confirmed the metadata, so that all else may be outdated."}
+        nodes: {type: array, items: {$ref: "#/components/schemas/Node"}}
+        metadata_quorum: {$ref: "#/components/schemas/Quorum"}
+        partition_count: {type: integer}
+        leaderless: {type: integer}
+        under_replicated: {type: integer}
+        moving: {type: integer}
+        affected: {type: integer, description: Partitions that are any of the three.}
+        bytes_left: {type: integer, description: What all moves have yet to copy.}
+        partitions: {type: array, items: {$ref: "#/components/schemas/AffectedPartition"}}
+        total: {type: integer, description: "The affected partitions that can be listed, at most 10,000."}
+    Node:
+      type: object
+      required: [node, address, peer_address, rack, state, up, max_cluster_version, replicas, leaders, sole_leaders, free_bytes, waits_for]
+      properties:
+        node: {type: integer}
+        address: {type: string}
+        peer_address: {type: string}
+        rack: {type: string}
+        state: {type: string, enum: [active, drained, decommissioning, removed]}
+        up: {type: boolean}
+        max_cluster_version: {type: integer, nullable: true}
+        replicas: {type: integer}
+        leaders: {type: integer}
+        sole_leaders: {type: integer, description: Led partitions that no other active node has a replica of.}
+        free_bytes: {type: integer, nullable: true}
+        waits_for: {type: string, description: "What holds up its decommission, or empty."}
+    Quorum:
+      type: object
+      required: [leader, term, applied_index, moving, members]
+      properties:
+        leader: {type: integer, nullable: true}
+        term: {type: integer}
+        applied_index: {type: integer}
+        moving: {type: boolean}
+        members:
+          type: array
+          items:
+            type: object
+            required: [node, voter, match_index, silent_ms, behind_ms]
+            properties:
+              node: {type: integer}
+              voter: {type: boolean}
+              match_index: {type: integer, nullable: true}
+              silent_ms: {type: integer, nullable: true}
+              behind_ms: {type: integer, nullable: true}
+    AffectedPartition:
+      type: object
+      required: [topic, partition, leader, replicas, in_sync_replicas, adding_replicas, removing_replicas, rebuilding_replicas,
+        corrupt_replicas, bytes_left, bytes_total, waits_for]
+      properties:
+        topic: {type: string}
+        partition: {type: integer}
+        leader: {type: integer, nullable: true}
+        replicas: {$ref: "#/components/schemas/NodeIDs"}
+        in_sync_replicas: {$ref: "#/components/schemas/NodeIDsOrNull"}
+        adding_replicas: {$ref: "#/components/schemas/NodeIDs"}
+        removing_replicas: {$ref: "#/components/schemas/NodeIDs"}
+        rebuilding_replicas: {type: array, items: {type: integer}, description: Those of `adding_replicas` that replace a replica on the same node.}
+        corrupt_replicas: {$ref: "#/components/schemas/NodeIDs"}
+        bytes_left: {type: integer, nullable: true, description: What the new replicas have yet to copy. Null without a move.}
+        bytes_total: {type: integer, nullable: true, description: "What they copy in all, at least `bytes_left`."}
+        waits_for: {type: string, description: What must happen next.}
+    Stats:
+      type: object
+      required: [nodes]
+      properties:
+        nodes: {type: array, items: {$ref: "#/components/schemas/NodeStats"}}
+        warnings: {$ref: "#/components/schemas/Warnings"}
+    NodeStats:
+      type: object
+      description: All but `node` is null if the node did not respond.
+      required: [node, time_ms, started_ms, stored_records, stored_bytes, fetched_records, fetched_bytes, produce_latency, duplicates, repairs]
+      properties:
+        node: {type: integer}
+        time_ms: {type: integer, nullable: true, description: "When the counters were read, by the node's clock."}
+        started_ms: {type: integer, nullable: true, description: When they were zero.}
+        stored_records: {type: integer, nullable: true, description: "As the leader, without duplicates."}
+        stored_bytes: {type: integer, nullable: true}
+        fetched_records: {type: integer, nullable: true}
+        fetched_bytes: {type: integer, nullable: true}
+        produce_latency:
+          type: object
+          nullable: true
+          required: [count, buckets]
+          properties:
+            count: {type: integer, description: All Produce requests.}
+            buckets:
+              type: array
+              description: Ascending and cumulative. Each counts the requests that took at most `le_ms`.
+              items:
+                type: object
+                required: [le_ms, count]
+                properties: {le_ms: {type: number}, count: {type: integer}}
+        duplicates:
+          type: array
+          nullable: true
+          description: What was acknowledged without being stored again.
+          items:
+            type: object
+            required: [cause, batches, records]
+            properties:
+              cause:
+                type: string
+                description: |
+                  `in_window` is a retry of one of a producer's last five batches,
+                  `before_leader_change` an older retry after a failover, and `known_keys` a known
+                  idempotency key.
+              batches: {type: integer, description: Batches of which no record was stored.}
+              records: {type: integer}
+        repairs:
+          type: object
+          nullable: true
+          required: [patched_ranges, patched_snapshots, rebuilt_replicas]
+          properties:
+            patched_ranges: {type: integer}
+            patched_snapshots: {type: integer}
+            rebuilt_replicas: {type: integer}
+
+    # Consumer groups
+
+    GroupList:
+      type: object
+      required: [groups, total]
+      properties:
+        groups:
+          type: array
+          items:
+            type: object
+            required: [group, state, type, protocol_type, member_count, lag]
+            properties:
+              group: {type: string}
+              state: {type: string, example: Stable}
+              type: {type: string, example: classic}
+              protocol_type: {type: string}
+              member_count: {type: integer, nullable: true}
+              lag: {type: integer, nullable: true, description: Also null if nothing is committed.}
+        total: {$ref: "#/components/schemas/Total"}
+        warnings: {$ref: "#/components/schemas/Warnings"}
+    Group:
+      type: object
+      required: [group, type, group_epoch, state, protocol_type, protocol, coordinator, lag, members, member_count, partitions, total]
+      properties:
+        group: {type: string}
+        type: {type: string, enum: [classic, consumer]}
+        group_epoch: {type: integer, nullable: true, description: Null for a classic group.}
+        state: {type: string}
+        protocol_type: {type: string}
+        protocol: {type: string, description: The partition assignor.}
+        coordinator: {type: integer}
+        lag: {type: integer, nullable: true, description: Of all pages. Also null if nothing is committed.}
+        members:
+          type: array
+          items:
+            type: object
+            required: [member_id, instance_id, client_id, host, type, member_epoch]
+            properties:
+              member_id: {type: string}
+              instance_id: {type: string, nullable: true, description: Null unless the member is static.}
+              client_id: {type: string}
+              host: {type: string}
+              type: {type: string}
+              member_epoch: {type: integer, nullable: true, description: Null in a classic group.}
+        member_count: {type: integer}
+        partitions:
+          type: array
+          items:
+            type: object
+            required: [topic, partition, committed_offset, end_offset, lag, member_id]
+            properties:
+              topic: {type: string}
+              partition: {type: integer}
+              committed_offset: {type: integer, nullable: true, description: Null if there is none.}
+              end_offset: {type: integer, nullable: true}
+              lag: {type: integer, nullable: true}
+              member_id: {type: string, nullable: true, description: Null if the partition is unassigned.}
+        total: {type: integer, description: The number of partitions on all pages.}
+        warnings: {$ref: "#/components/schemas/Warnings"}
+    ResetRequest:
+      type: object
+      description: Needs either `to` or `offsets`.
+      required: [topic]
+      properties:
+        topic: {type: string}
+        to: {$ref: "#/components/schemas/Position"}
+        partitions: {type: array, minItems: 1, items: {type: integer}, description: Only with `to`. All by default.}
+        offsets:
+          type: array
+          minItems: 1
+          description: An offset outside its log is 409 OFFSET_OUT_OF_RANGE, whereas `to` is moved into the log.
+          items:
+            type: object
+            required: [partition, offset]
+            properties: {partition: {type: integer}, offset: {type: integer}}
+        execute: {type: boolean, default: false}
+    Reset:
+      type: object
+      required: [partitions]
+      properties:
+        partitions:
+          type: array
+          description: All selected partitions, without paging.
+          items:
+            type: object
+            required: [group, topic, partition, committed_offset, new_offset, dry_run]
+            properties:
+              group: {type: string}
+              topic: {type: string}
+              partition: {type: integer}
+              committed_offset: {type: integer, nullable: true, description: Before the reset. Null if there was none.}
+              new_offset: {type: integer}
+              dry_run: {type: boolean}
+              error: {type: string, description: "Only if this partition was not reset, although others were."}
+
+    # Topics
+
+    TopicList:
+      type: object
+      required: [topics, total]
+      properties:
+        topics:
+          type: array
+          items:
+            type: object
+            required: [topic, partition_count, replication_factor, leaderless, under_replicated, bytes, dedup_by, cleanup_policy]
+            properties:
+              topic: {type: string}
+              partition_count: {type: integer}
+              replication_factor: {type: integer}
+              leaderless: {type: integer}
+              under_replicated: {type: integer}
+              bytes: {type: integer, nullable: true, description: The size of the leaders' logs.}
+              dedup_by: {type: string, nullable: true, description: The setting `dedup.by`.}
+              cleanup_policy: {type: string, nullable: true}
+        total: {$ref: "#/components/schemas/Total"}
+        warnings: {$ref: "#/components/schemas/Warnings"}
+    NewTopic:
+      type: object
+      required: [topic]
+      properties:
+        topic: {type: string}
+        partition_count: {type: integer, description: The broker's default if absent.}
+        replication_factor: {type: integer, description: The broker's default if absent.}
+        configs: {type: object, additionalProperties: {type: string}}
+    CreatedTopic:
+      type: object
+      required: [topic, topic_id, partition_count, replication_factor]
+      properties:
+        topic: {type: string}
+        topic_id: {type: string}
+        partition_count: {type: integer}
+        replication_factor: {type: integer}
+    DeletedTopic:
+      type: object
+      required: [topic, deleted]
+      properties: {topic: {type: string}, deleted: {type: boolean}}
+    Topic:
+      type: object
+      required: [topic, topic_id, partition_count, replication_factor, configs, partitions, total]
+      properties:
+        topic: {type: string}
+        topic_id: {type: string}
+        partition_count: {type: integer}
+        replication_factor: {type: integer}
+        configs: {type: object, nullable: true, additionalProperties: {type: string}, description: The settings that are not defaults.}
+        partitions: {type: array, items: {$ref: "#/components/schemas/Partition"}}
+        total: {$ref: "#/components/schemas/Total"}
+        warnings: {$ref: "#/components/schemas/Warnings"}
+    Partition:
+      type: object
+      required: [partition, leader, replicas, in_sync_replicas, begin_offset, end_offset, bytes, offline_replicas, corrupt_replicas]
+      properties:
+        partition: {type: integer}
+        leader: {type: integer, nullable: true}
+        replicas: {$ref: "#/components/schemas/NodeIDs"}
+        in_sync_replicas: {$ref: "#/components/schemas/NodeIDsOrNull"}
+        begin_offset: {type: integer, nullable: true}
+        end_offset: {type: integer, nullable: true}
+        bytes: {type: integer, nullable: true}
+        offline_replicas: {$ref: "#/components/schemas/NodeIDs"}
+        corrupt_replicas: {$ref: "#/components/schemas/NodeIDsOrNull"}
+        dedup:
+          type: object
+          description: Only with `dedup.by` and a leader.
+          required: [keys_held, effective_window_ms, duplicates, conflicts]
+          properties:
+            keys_held: {type: integer}
+            effective_window_ms: {type: integer}
+            duplicates: {type: integer}
+            conflicts: {type: integer}
+    Configs:
+      type: object
+      required: [configs]
+      properties:
+        configs:
+          type: array
+          items:
+            type: object
+            required: [name, value, source, is_default, read_only, documentation]
+            properties:
+              name: {type: string}
+              value: {type: string, nullable: true}
+              source: {type: string, example: DYNAMIC_TOPIC_CONFIG}
+              is_default: {type: boolean}
+              read_only: {type: boolean}
+              documentation: {type: string, nullable: true}
+    ConfigChange:
+      type: object
+      properties:
+        set: {type: object, additionalProperties: {type: string}}
+        reset: {type: array, items: {type: string}}
+    ProducerList:
+      type: object
+      required: [producers, total]
+      properties:
+        producers:
+          type: array
+          items:
+            type: object
+            required: [topic, partition, producer_id, epoch, next_sequence, idle_ms, batches]
+            properties:
+              topic: {type: string}
+              partition: {type: integer}
+              producer_id: {type: integer, format: int64}
+              epoch: {type: integer}
+              next_sequence: {type: integer}
+              idle_ms: {type: integer}
+              batches:
+                type: array
+                nullable: true
+                description: The last five batches, oldest first.
+                items:
+                  type: object
+                  required: [first_sequence, last_sequence, offset]
+                  properties: {first_sequence: {type: integer}, last_sequence: {type: integer}, offset: {type: integer}}
+        total: {$ref: "#/components/schemas/Total"}
+        warnings: {$ref: "#/components/schemas/Warnings"}
+
+    # Records
+
+    Bytes:
+      description: A string, null, or base64 for invalid UTF-8.
+      nullable: true
+      oneOf:
+        - {type: string, nullable: true}
+        - {type: object, required: [base64], properties: {base64: {type: string}}}
+    RecordList:
+      type: object
+      required: [records, cursor]
+      properties:
+        records: {type: array, items: {$ref: "#/components/schemas/Record"}}
+        cursor: {type: string, description: Reads what follows.}
+        warnings: {$ref: "#/components/schemas/Warnings"}
+    Record:
+      type: object
+      required: [partition, offset, ts, tstype, key, value, headers, key_bytes, value_bytes, truncated, producer_id, epoch, sequence, idempotency_key]
+      properties:
+        partition: {type: integer}
+        offset: {type: integer}
+        ts: {type: integer, description: Unix milliseconds.}
+        tstype: {type: string, enum: [create, logappend]}
+        key: {$ref: "#/components/schemas/Bytes"}
+        value: {$ref: "#/components/schemas/Bytes"}
+        headers:
+          type: array
+          items:
+            type: object
+            required: [name, value]
+            properties:
+              name: {$ref: "#/components/schemas/Bytes"}
+              value: {$ref: "#/components/schemas/Bytes"}
+        key_bytes: {type: integer, description: The size before the cut.}
+        value_bytes: {type: integer}
+        truncated: {type: boolean}
+        producer_id: {type: integer, format: int64, nullable: true, description: Null without idempotence.}
+        epoch: {type: integer, nullable: true}
+        sequence: {type: integer, nullable: true}
+        idempotency_key: {$ref: "#/components/schemas/Bytes"}
+    NewRecord:
+      type: object
+      description: As a line of `oncemq produce --json`.
+      properties:
+        key: {nullable: true, description: "Bytes, or any other JSON value, which is sent as written."}
+        value: {nullable: true, description: As `key`.}
+        headers: {description: "An object, or an array of name, value, name, value."}
+        partition: {type: integer}
+    ProducedRecord:
+      type: object
+      required: [topic, partition, offset, duplicate]
+      properties:
+        topic: {type: string}
+        partition: {type: integer}
+        offset: {type: integer, nullable: true}
+        duplicate: {type: boolean, description: Whether the idempotency key was known.}
