@@ -32,47 +32,50 @@ linters:
         below-kafka:
           files: ["**/internal/base/**", "!$test"]
           deny: [{ pkg: github.com/oncemq/oncemq/internal/kafka }]
-        below-security:
+        below-adminclient:
           files: ["**/internal/{base,kafka}/**", "!$test"]
+          deny: [{ pkg: github.com/oncemq/oncemq/internal/adminclient }]
+        below-security:
+          files: ["**/internal/{base,kafka,adminclient}/**", "!$test"]
           deny: [{ pkg: github.com/oncemq/oncemq/internal/security }]
         below-storage:
-          files: ["**/internal/{base,kafka,security}/**", "!$test"]
+          files: ["**/internal/{base,kafka,adminclient,security}/**", "!$test"]
           deny: [{ pkg: github.com/oncemq/oncemq/internal/storage }]
         below-replication:
-          files: ["**/internal/{base,kafka,security,storage}/**", "!$test"]
+          files: ["**/internal/{base,kafka,adminclient,security,storage}/**", "!$test"]
           deny: [{ pkg: github.com/oncemq/oncemq/internal/replication }]
         below-cluster:
-          files: ["**/internal/{base,kafka,security,storage,replication}/**", "!$test"]
+          files: ["**/internal/{base,kafka,adminclient,security,storage,replication}/**", "!$test"]
           deny: [{ pkg: github.com/oncemq/oncemq/internal/cluster }]
         below-consumergroup:
-          files: ["**/internal/{base,kafka,security,storage,replication,cluster}/**", "!$test"]
+          files: ["**/internal/{base,kafka,adminclient,security,storage,replication,cluster}/**", "!$test"]
           deny: [{ pkg: github.com/oncemq/oncemq/internal/consumergroup }]
         below-backup:
-          files: ["**/internal/{base,kafka,security,storage,replication,cluster,consumergroup}/**", "!$test"]
+          files: ["**/internal/{base,kafka,adminclient,security,storage,replication,cluster,consumergroup}/**", "!$test"]
           deny: [{ pkg: github.com/oncemq/oncemq/internal/backup }]
         below-server:
-          files: ["**/internal/{base,kafka,security,storage,replication,cluster,consumergroup,backup}/**", "!$test"]
+          files: ["**/internal/{base,kafka,adminclient,security,storage,replication,cluster,consumergroup,backup}/**", "!$test"]
           deny: [{ pkg: github.com/oncemq/oncemq/internal/server }]
         below-httpserver:
-          files: ["**/internal/{base,kafka,security,storage,replication,cluster,consumergroup,backup,server}/**", "!$test"]
+          files: ["**/internal/{base,kafka,adminclient,security,storage,replication,cluster,consumergroup,backup,server}/**", "!$test"]
           deny: [{ pkg: github.com/oncemq/oncemq/internal/httpserver }]
         below-broker:
-          files: ["**/internal/{base,kafka,security,storage,replication,cluster,consumergroup,backup,server,httpserver}/**", "!$test"]
+          files: ["**/internal/{base,kafka,adminclient,security,storage,replication,cluster,consumergroup,backup,server,httpserver}/**", "!$test"]
           deny: [{ pkg: github.com/oncemq/oncemq/internal/broker }]
         below-localcluster:
-          files: ["**/internal/{base,kafka,security,storage,replication,cluster,consumergroup,backup,server,httpserver,broker}/**", "!$test"]
+          files: ["**/internal/{base,kafka,adminclient,security,storage,replication,cluster,consumergroup,backup,server,httpserver,broker}/**", "!$test"]
           deny: [{ pkg: github.com/oncemq/oncemq/internal/localcluster }]
         below-verify:
-          files: ["**/internal/{base,kafka,security,storage,replication,cluster,consumergroup,backup,server,httpserver,broker,localcluster}/**", "!$test"]
+          files: ["**/internal/{base,kafka,adminclient,security,storage,replication,cluster,consumergroup,backup,server,httpserver,broker,localcluster}/**", "!$test"]
           deny: [{ pkg: github.com/oncemq/oncemq/internal/verify }]
         below-bench:
-          files: ["**/internal/{base,kafka,security,storage,replication,cluster,consumergroup,backup,server,httpserver,broker,localcluster,verify}/**", "!$test"]
+          files: ["**/internal/{base,kafka,adminclient,security,storage,replication,cluster,consumergroup,backup,server,httpserver,broker,localcluster,verify}/**", "!$test"]
           deny: [{ pkg: github.com/oncemq/oncemq/internal/bench }]
         below-demo:
-          files: ["**/internal/{base,kafka,security,storage,replication,cluster,consumergroup,backup,server,httpserver,broker,localcluster,verify,bench}/**", "!$test"]
+          files: ["**/internal/{base,kafka,adminclient,security,storage,replication,cluster,consumergroup,backup,server,httpserver,broker,localcluster,verify,bench}/**", "!$test"]
           deny: [{ pkg: github.com/oncemq/oncemq/internal/demo }]
         below-cli:
-          files: ["**/internal/{base,kafka,security,storage,replication,cluster,consumergroup,backup,server,httpserver,broker,localcluster,verify,bench,demo}/**", "!$test"]
+          files: ["**/internal/{base,kafka,adminclient,security,storage,replication,cluster,consumergroup,backup,server,httpserver,broker,localcluster,verify,bench,demo}/**", "!$test"]
           deny: [{ pkg: github.com/oncemq/oncemq/internal/cli }]
         producer:
           files: ["**/producer/*.go", "!$test"]
@@ -100,7 +103,7 @@ linters:
         # Pure core, thin shell.
         randomness:
           files:
-            - "**/internal/{base,kafka,security,storage,replication,cluster,consumergroup,backup,server,httpserver}/**"
+            - "**/internal/{base,kafka,adminclient,security,storage,replication,cluster,consumergroup,backup,server,httpserver}/**"
             - "**/internal/cli/*.go"
             - "!$test"
             - "!**/vfs/{errfs,memfs}/**"
@@ -113,7 +116,7 @@ linters:
             - "**/internal/{base,kafka,storage,replication}/**"
             - "**/internal/{cluster/controller,cluster/leaders,cluster/metadata,cluster/planner,cluster/reconciler}/**"
             - "**/internal/consumergroup/{assignor,classic,consumer,store}/**"
-            - "**/internal/{server/fetch/session,cli/offsetspec,cli/recordfmt}/**"
+            - "**/internal/{server/fetch/session,adminclient/offsetspec,cli/recordfmt}/**"
             - "!$test"
             - "!**/vfs/{errfs,memfs}/**"
             - "!**/internal/kafka/clientsecurity/**"
@@ -173,6 +176,6 @@ linters:
       - path: '_test\.go|^(test|cmd|oncemqtest|producer|internal/(kafka/clientsecurity|testutil|verify|bench|localcluster|broker|cli/command))/'
         linters: [forbidigo]
         text: comes in through the constructor
-      - path: '_test\.go|^(test|cmd|oncemqtest|producer|internal/(kafka/clientsecurity|testutil|verify|bench|localcluster|demo|broker|cli|server|httpserver|security/(audit|oauth)|consumergroup/coordinator|cluster/(node|transport|bootstrap)))/'
+      - path: '_test\.go|^(test|cmd|oncemqtest|producer|internal/(kafka/clientsecurity|testutil|verify|bench|localcluster|demo|broker|cli|server|httpserver|adminclient|security/(audit|oauth)|consumergroup/coordinator|cluster/(node|transport|bootstrap)))/'
         linters: [forbidigo]
         text: the core has no timers

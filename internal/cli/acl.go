@@ -9,6 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/cli/escape"
 )
 
@@ -127,7 +128,7 @@ func DeleteACLs(ctx context.Context, env Env, o ACLOptions) error {
 // changeACLs calls change for each page of list, prints the ACLs that were changed and returns the
 // failures. change returns an error for each ACL, or one for all. done is a past participle.
 func changeACLs(ctx context.Context, env Env, list []aclBinding, asJSON bool, done string, change func(context.Context, []aclBinding) ([]error, error)) error {
-	var failed failures
+	var failed adminclient.Failures
 	for page := range slices.Chunk(list, aclsPerRequest) {
 		results, err := change(ctx, page)
 		if err == nil && len(results) != len(page) {
@@ -137,9 +138,9 @@ func changeACLs(ctx context.Context, env Env, list []aclBinding, asJSON bool, do
 			var printErr error
 			switch {
 			case err != nil:
-				failed.addChange(retriesExhaustedError{err}, "ACL ("+a.String()+")", done)
+				failed.AddChange(adminclient.RetriesExhaustedError{Last: err}, "ACL ("+a.String()+")", done)
 			case results[i] != nil:
-				failed.addChange(results[i], "ACL ("+a.String()+")", done)
+				failed.AddChange(results[i], "ACL ("+a.String()+")", done)
 			case asJSON:
 				printErr = PrintJSON(env.Out, a)
 			default:
@@ -150,7 +151,7 @@ func changeACLs(ctx context.Context, env Env, list []aclBinding, asJSON bool, do
 			}
 		}
 	}
-	return failed.err()
+	return failed.Err()
 }
 
 func (c *connection) createACLs(ctx context.Context, list []aclBinding) (results []error, err error) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/cli/escape"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
@@ -29,9 +30,9 @@ func ACLMode(ctx context.Context, env Env, o ACLModeOptions) error {
 }
 
 func (o ACLModeOptions) run(ctx context.Context, env Env, a *clusterAdmin) error {
-	state, err := call(ctx, a.nodes[0], adminapi.DescribeACLMode, struct{}{}, requestTimeout)
+	state, err := adminclient.Call(ctx, a.nodes[0], adminapi.DescribeACLMode, struct{}{}, requestTimeout)
 	if err != nil {
-		return fmt.Errorf("get the ACL mode: %w", simplifyError(err))
+		return fmt.Errorf("get the ACL mode: %w", adminclient.Simplify(err))
 	}
 	before := state.Mode
 	if o.Mode != "" {
@@ -39,9 +40,9 @@ func (o ACLModeOptions) run(ctx context.Context, env Env, a *clusterAdmin) error
 			return err
 		}
 		// Setting the same mode matters too: until one is set, the cluster takes no ACLs.
-		if state, err = call(ctx, a.nodes[0], adminapi.SetACLMode, adminapi.ACLModeArguments{Mode: o.Mode}, operationTimeout); err != nil {
-			if isUnreachable(err) || outcomeUnknown(err) {
-				err = fmt.Errorf("%w\nthe outcome is unknown: check with `oncemq acl mode`", simplifyError(err))
+		if state, err = adminclient.Call(ctx, a.nodes[0], adminapi.SetACLMode, adminapi.ACLModeArguments{Mode: o.Mode}, operationTimeout); err != nil {
+			if adminclient.IsUnreachable(err) || adminclient.OutcomeUnknown(err) {
+				err = fmt.Errorf("%w\nthe outcome is unknown: check with `oncemq acl mode`", adminclient.Simplify(err))
 			}
 			return fmt.Errorf("set the ACL mode: %w", err)
 		}
@@ -73,7 +74,7 @@ func (o ACLModeOptions) confirm(ctx context.Context, env Env, state adminapi.ACL
 
 // warnUnlessEnforced tells the user if ACLs have no effect. Other brokers have no mode.
 func warnUnlessEnforced(ctx context.Context, env Env, c *connection) {
-	state, err := call(ctx, c.client.SeedBrokers()[0], adminapi.DescribeACLMode, struct{}{}, statusHedgeAfter)
+	state, err := adminclient.Call(ctx, c.Kafka.SeedBrokers()[0], adminapi.DescribeACLMode, struct{}{}, statusHedgeAfter)
 	if err == nil && state.Mode != ACLsEnforced {
 		env.reporter().printf("warning: the ACL mode is %s, so no request is denied until `oncemq acl mode enforce`", state.Mode)
 	}

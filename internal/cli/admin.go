@@ -1,16 +1,41 @@
 package cli
 
-import "context"
+import (
+	"context"
+	"fmt"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
+)
 
 // administer connects to a cluster and runs a topic, group or producers command.
 //
-// These commands request lists in pages (askInPages), from the leaders (askLeaders) or coordinators
-// (askCoordinators). They print what they get, and return what they do not as failures.
+// These commands request lists in pages, from the leaders or coordinators (package adminclient).
+// They print what they get, and return what they do not as failures.
 func administer(ctx context.Context, env Env, brokers Brokers, run func(context.Context, Env, *connection) error) error {
-	c, err := connectToNodes(ctx, brokers, env.reporter(), adminOptions()...)
+	c, err := connectToNodes(ctx, brokers, env.reporter(), adminclient.Options()...)
 	if err != nil {
 		return err
 	}
 	defer c.close()
 	return run(ctx, env, c)
 }
+
+// adviseIfUnknown adds a line to the error of a change to topic if its outcome is unknown.
+func adviseIfUnknown(err error, topic string) error {
+	if !adminclient.OutcomeUnknown(err) {
+		return err
+	}
+	return fmt.Errorf("%w\nthe outcome is unknown: check with `oncemq topic describe %s`", err, topic)
+}
+
+// changeTimeout limits the wait for a request that trims or deletes many partitions.
+const changeTimeout = 3 * requestTimeout
+
+// A group can have thousands of members and offsets, so its pages are short. A commit is atomic only
+// within a page, so its pages are as long as possible.
+var (
+	groupPages       = adminclient.Paging{Items: 100, Bytes: adminclient.ShortPageBytes, Timeout: requestTimeout}
+	topicChangePages = adminclient.Paging{Items: 100, Bytes: adminclient.LongPageBytes, Timeout: changeTimeout}
+	trimPages        = adminclient.Paging{Items: 1000, Bytes: adminclient.LongPageBytes, Timeout: changeTimeout}
+	commitPages      = adminclient.Paging{Items: adminclient.LongPageBytes / adminclient.ItemBytes, Bytes: adminclient.LongPageBytes, Timeout: requestTimeout}
+)

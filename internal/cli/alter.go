@@ -10,6 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/cli/escape"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
@@ -52,7 +53,7 @@ func (o AlterTopicOptions) run(ctx context.Context, env Env, c *connection) erro
 	}
 	var before map[string]string // stays nil if the settings cannot be read
 	if o.touchesKeys() {
-		before = c.nonDefaultConfigs(ctx, []string{o.Topic})[o.Topic].value
+		before = c.NonDefaultConfigs(ctx, []string{o.Topic})[o.Topic].Value
 	}
 	cluster := newClusterAdmin(c, c.reporter(env))
 	plan, err := o.apply(ctx, env, c, cluster, len(detail.Partitions))
@@ -66,7 +67,7 @@ func (o AlterTopicOptions) run(ctx context.Context, env Env, c *connection) erro
 	if o.Replication > 0 {
 		a.Replication, a.Moves = o.Replication, &plan.Count
 	} else {
-		replicas = c.movesOf(ctx, detail).replicationFactor(detail)
+		replicas = c.MovesOf(ctx, detail).ReplicationFactor(detail)
 	}
 	o.warn(ctx, env, c, replicas)
 	if before != nil {
@@ -90,7 +91,7 @@ func (o AlterTopicOptions) run(ctx context.Context, env Env, c *connection) erro
 func (o AlterTopicOptions) warn(ctx context.Context, env Env, c *connection, replicas int) {
 	configs, grows := make(map[string]string), o.Partitions != BrokerDefault
 	if grows || o.Set[minInSync] == "" && !o.DryRun {
-		maps.Copy(configs, c.nonDefaultConfigs(ctx, []string{o.Topic})[o.Topic].value)
+		maps.Copy(configs, c.NonDefaultConfigs(ctx, []string{o.Topic})[o.Topic].Value)
 	}
 	if o.DryRun {
 		maps.DeleteFunc(configs, func(name, _ string) bool { return slices.Contains(o.Reset, name) })
@@ -130,14 +131,14 @@ func (c *connection) alter(ctx context.Context, o AlterTopicOptions, check bool)
 	for _, name := range o.Reset {
 		configs = append(configs, kadm.AlterConfig{Op: kadm.DeleteConfig, Name: name})
 	}
-	alter, update := c.admin.AlterTopicConfigs, c.admin.UpdatePartitions
+	alter, update := c.Admin.AlterTopicConfigs, c.Admin.UpdatePartitions
 	if check {
-		alter, update = c.admin.ValidateAlterTopicConfigs, c.admin.ValidateUpdatePartitions
+		alter, update = c.Admin.ValidateAlterTopicConfigs, c.Admin.ValidateUpdatePartitions
 	}
 	if len(configs) > 0 {
 		responses, err := alter(ctx, configs, o.Topic)
 		response, absent := responses.On(o.Topic, nil)
-		if err := cmp.Or(simplifyError(err), absent, brokerError(response.Err, response.ErrMessage)); err != nil {
+		if err := cmp.Or(adminclient.Simplify(err), absent, adminclient.BrokerError(response.Err, response.ErrMessage)); err != nil {
 			return err
 		}
 	}
@@ -146,7 +147,7 @@ func (c *connection) alter(ctx context.Context, o AlterTopicOptions, check bool)
 	}
 	responses, err := update(ctx, int(o.Partitions), o.Topic)
 	response, absent := responses.On(o.Topic, nil)
-	err = cmp.Or(simplifyError(err), absent, brokerError(response.Err, response.ErrMessage))
+	err = cmp.Or(adminclient.Simplify(err), absent, adminclient.BrokerError(response.Err, response.ErrMessage))
 	if err != nil && !check && len(configs) > 0 {
 		return fmt.Errorf("the settings were changed, but adding partitions failed: %w", err)
 	}

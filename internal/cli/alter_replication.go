@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
 
@@ -15,9 +16,9 @@ func (o AlterTopicOptions) checkReplication(ctx context.Context, env Env, a *clu
 		return adminapi.Plan{}, err
 	}
 	arguments := adminapi.ReplicationFactorArguments{Topic: o.Topic, Factor: o.Replication, DryRun: true}
-	plan, err := call(ctx, a.nodes[0], adminapi.SetReplicationFactor, arguments, requestTimeout)
+	plan, err := adminclient.Call(ctx, a.nodes[0], adminapi.SetReplicationFactor, arguments, requestTimeout)
 	if err != nil {
-		return plan, simplifyError(err)
+		return plan, adminclient.Simplify(err)
 	}
 	if o.Yes || o.DryRun || !slices.ContainsFunc(plan.Moves, func(m adminapi.Move) bool { return len(m.To) < len(m.From) }) {
 		return plan, nil

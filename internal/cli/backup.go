@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/backup"
 	"github.com/oncemq/oncemq/internal/cli/escape"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -37,7 +38,7 @@ type backedUp struct {
 // Backup creates or updates a backup, and prints what it covers.
 func Backup(ctx context.Context, env Env, o BackupOptions) error {
 	n := env.reporter()
-	c, err := connect(ctx, o.Brokers, n, adminOptions()...)
+	c, err := connect(ctx, o.Brokers, n, adminclient.Options()...)
 	if err != nil {
 		return err
 	}

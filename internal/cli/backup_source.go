@@ -9,12 +9,13 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/backup"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 )
 
-// backupSource implements backup.Source on a connection with adminOptions.
+// backupSource implements backup.Source on a connection with adminclient.Options.
 type backupSource struct {
 	client *kgo.Client
 	// nodes are the bootstrap brokers and then the cluster's nodes. failures selects the one that
@@ -24,7 +25,7 @@ type backupSource struct {
 }
 
 func newBackupSource(c *connection) *backupSource {
-	return &backupSource{client: c.client, nodes: slices.Concat(c.client.SeedBrokers(), c.client.DiscoveredBrokers())}
+	return &backupSource{client: c.Kafka, nodes: slices.Concat(c.Kafka.SeedBrokers(), c.Kafka.DiscoveredBrokers())}
 }
 
 // ReadMetadata implements backup.Source.
@@ -48,21 +49,21 @@ func callSource[Arguments, Result any](ctx context.Context, s *backupSource, nod
 	if node != backup.AnyNode {
 		broker = s.client.Broker(int(node))
 	}
-	result, err := call(ctx, broker, o, arguments, requestTimeout)
+	result, err := adminclient.Call(ctx, broker, o, arguments, requestTimeout)
 	switch {
 	case err == nil:
 		return result, nil
-	case errors.Is(err, errOldRelease):
+	case errors.Is(err, adminclient.ErrOldRelease):
 		return result, fmt.Errorf("%w: a broker runs OnceMQ 0.1.0; upgrade all nodes first", errors.ErrUnsupported)
-	case errors.Is(err, errNotOnceMQ):
+	case errors.Is(err, adminclient.ErrNotOnceMQ):
 		return result, fmt.Errorf("%w: the broker is not OnceMQ", errors.ErrUnsupported)
 	case node == backup.AnyNode && clientsecurity.Denied(err):
 		return result, fmt.Errorf("%w: %w", backup.ErrDenied, err)
 	case node == backup.AnyNode:
 		s.failures.CompareAndSwap(failures, failures+1)
-		return result, simplifyError(err)
-	case isUnreachable(err):
+		return result, adminclient.Simplify(err)
+	case adminclient.IsUnreachable(err):
 		s.client.ForceMetadataRefresh() // the node may have a new address
 	}
-	return result, fmt.Errorf("node %d: %w", node, simplifyError(err))
+	return result, fmt.Errorf("node %d: %w", node, adminclient.Simplify(err))
 }

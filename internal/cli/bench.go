@@ -7,6 +7,7 @@ import (
 	"io"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/bench"
 )
 
@@ -106,7 +107,7 @@ func showBenchProgress(n *reporter, session *bench.Session, load bench.Load) (en
 }
 
 func benchProgressText(previous, p bench.Progress, load bench.Load) string {
-	rate := formatInt(int64(float64(p.Records-previous.Records) / (p.Elapsed - previous.Elapsed).Seconds()))
+	rate := humanize.Int(int64(float64(p.Records-previous.Records) / (p.Elapsed - previous.Elapsed).Seconds()))
 	measured := (p.Elapsed - load.Warmup).Seconds()
 	var text string
 	switch {

@@ -7,6 +7,7 @@ import (
 	"io"
 	"math"
 
+	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/bench"
 )
 
@@ -68,7 +69,7 @@ func throughputTable(r *bench.Result) *table {
 	t := newTable("THROUGHPUT", "RECORDS", "RECORDS/S", "MIB/S", "MEAN BATCH")
 	add := func(name string, s *bench.Stream) {
 		if s != nil {
-			t.add(name, formatInt(s.Records), formatInt(int64(math.Round(s.RecordsPerSecond))), fmt.Sprintf("%.2f", s.MiBPerSecond),
+			t.add(name, humanize.Int(s.Records), humanize.Int(int64(math.Round(s.RecordsPerSecond))), fmt.Sprintf("%.2f", s.MiBPerSecond),
 				fmt.Sprintf("%.1f KiB", s.MeanBatchBytes/(1<<10)))
 		}
 	}

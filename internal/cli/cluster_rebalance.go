@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/cli/escape"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
@@ -57,7 +58,7 @@ func (o RebalanceOptions) run(ctx context.Context, env Env, a *clusterAdmin) err
 // print prints a plan. moving counts the partitions that were moving before.
 func (o RebalanceOptions) print(env Env, plan adminapi.Plan, moving int) error {
 	if len(plan.Moves) < plan.Count {
-		env.reporter().printf("listing only %s of %s moves", formatInt(int64(len(plan.Moves))), formatInt(int64(plan.Count)))
+		env.reporter().printf("listing only %s of %s moves", humanize.Int(int64(len(plan.Moves))), humanize.Int(int64(plan.Count)))
 	}
 	t := newTable("TOPIC", "PARTITION", "FROM", "TO")
 	var lines []plannedMove

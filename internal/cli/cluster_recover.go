@@ -7,6 +7,7 @@ import (
 	"io"
 	"strings"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/cli/escape"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
@@ -55,8 +56,8 @@ func (o RecoverOptions) recover(ctx context.Context, env Env, a *clusterAdmin) (
 		return r, err
 	}
 	arguments := adminapi.RecoverArguments{Lost: o.Lost}
-	if r.Recovery, err = call(ctx, a.nodes[0], adminapi.PlanRecovery, arguments, operationTimeout); err != nil {
-		return r, simplifyError(err)
+	if r.Recovery, err = adminclient.Call(ctx, a.nodes[0], adminapi.PlanRecovery, arguments, operationTimeout); err != nil {
+		return r, adminclient.Simplify(err)
 	}
 	if !o.Execute {
 		return r, nil

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/cli/escape"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
@@ -71,7 +72,7 @@ func printStatus(w io.Writer, s adminapi.Status) error {
 	}
 	err = errors.Join(escape.Linef(w, ""), t.print(w))
 	if more := s.Affected - len(s.Partitions); more > 0 && err == nil {
-		return escape.Linef(w, "and %s more; --limit N lists up to N", formatInt(int64(more)))
+		return escape.Linef(w, "and %s more; --limit N lists up to N", humanize.Int(int64(more)))
 	}
 	return err
 }
@@ -115,8 +116,8 @@ func describeQuorum(q adminapi.Quorum) string {
 }
 
 func describePartitionCounts(s adminapi.Status) string {
-	text := fmt.Sprintf("%s; %s leaderless, %s under-replicated, %s moving", formatInt(int64(s.PartitionCount)),
-		formatInt(int64(s.Leaderless)), formatInt(int64(s.UnderReplicated)), formatInt(int64(s.Moving)))
+	text := fmt.Sprintf("%s; %s leaderless, %s under-replicated, %s moving", humanize.Int(int64(s.PartitionCount)),
+		humanize.Int(int64(s.Leaderless)), humanize.Int(int64(s.UnderReplicated)), humanize.Int(int64(s.Moving)))
 	if s.BytesLeft > 0 {
 		text += " with " + FormatBytes(float64(s.BytesLeft)) + " left to copy"
 	}

@@ -8,13 +8,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
-	"github.com/twmb/franz-go/pkg/kversion"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
-	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
 const (
@@ -23,25 +20,11 @@ const (
 	statusHedgeAfter = 1500 * time.Millisecond
 	// electionWait is how long a command waits for a metadata leader.
 	electionWait = 3 * time.Second
-	// operationTimeout limits a change of the membership. responseMargin is the extra wait for the
-	// node's own timeout error, which names the cause.
-	operationTimeout, responseMargin = 20 * time.Second, 2 * time.Second
-	// adminSoftwareVersion accompanies adminapi.SoftwareName, which is invalid without a version.
-	adminSoftwareVersion = "1"
+	// operationTimeout limits a change of the membership.
+	operationTimeout = 20 * time.Second
 )
 
-var (
-	errOldRelease = errors.New("the broker runs OnceMQ 0.1.0, which does not support this command: upgrade all nodes, then run `oncemq cluster finalize`")
-	errNotOnceMQ  = errors.New("the broker is not OnceMQ: use Kafka's tools, such as kafka-reassign-partitions and kafka-metadata-quorum")
-	errNoMajority = errors.New("no node can confirm the metadata: a majority of the metadata voters must be up; see `oncemq cluster status`")
-)
-
-// adminOptions let a client send the operations of package adminapi.
-func adminOptions() []kgo.Opt {
-	versions := kversion.Stable()
-	versions.SetMaxKeyVersion(int16(wire.KeyAdmin), 0)
-	return []kgo.Opt{kgo.ClientID("oncemq"), kgo.MaxVersions(versions), kgo.SoftwareNameAndVersion(adminapi.SoftwareName, adminSoftwareVersion)}
-}
+var errNoMajority = errors.New("no node can confirm the metadata: a majority of the metadata voters must be up; see `oncemq cluster status`")
 
 // clusterAdmin sends the operations of package adminapi. It is not safe for concurrent use.
 type clusterAdmin struct {
@@ -52,15 +35,15 @@ type clusterAdmin struct {
 	reporter *reporter
 }
 
-// newClusterAdmin needs a connection with adminOptions.
+// newClusterAdmin needs a connection with adminclient.Options.
 func newClusterAdmin(c *connection, n *reporter) *clusterAdmin {
-	return &clusterAdmin{nodes: slices.Concat(c.client.SeedBrokers(), c.client.DiscoveredBrokers()), reporter: n}
+	return &clusterAdmin{nodes: slices.Concat(c.Kafka.SeedBrokers(), c.Kafka.DiscoveredBrokers()), reporter: n}
 }
 
 // administerCluster connects to a cluster and runs a node or cluster command.
 func administerCluster(ctx context.Context, env Env, brokers Brokers, run func(context.Context, Env, *clusterAdmin) error) error {
 	// These commands report unreachable nodes in their own output.
-	c, err := connect(ctx, brokers, &reporter{w: io.Discard}, adminOptions()...)
+	c, err := connect(ctx, brokers, &reporter{w: io.Discard}, adminclient.Options()...)
 	if err != nil {
 		return err
 	}
@@ -68,56 +51,12 @@ func administerCluster(ctx context.Context, env Env, brokers Brokers, run func(c
 	return run(ctx, env, newClusterAdmin(c, env.reporter()))
 }
 
-// rejectedError is a node's error response to an operation.
-type rejectedError struct{ error }
-
-func (e rejectedError) Unwrap() error { return e.error }
-
-// call sends an operation to a node, once.
-func call[Arguments, Result any](ctx context.Context, node *kgo.Broker, o adminapi.Operation[Arguments, Result], arguments Arguments, timeout time.Duration) (result Result, err error) {
-	req, err := o.Request(arguments, timeout)
-	if err != nil {
-		return result, err
-	}
-	ctx, cancel := context.WithTimeout(ctx, timeout+responseMargin)
-	defer cancel()
-	response, err := node.Request(ctx, req)
-	if err != nil {
-		return result, explainUnsupported(ctx, node, err)
-	}
-	resp := response.(*wire.AdminResponse)
-	if err := brokerError(kerr.ErrorForCode(resp.ErrorCode), resp.ErrorMessage); err != nil {
-		return result, rejectedError{err}
-	}
-	return o.DecodeResult(resp.Result)
-}
-
-// explainUnsupported replaces the error of a request if the broker does not have the API.
-func explainUnsupported(ctx context.Context, node *kgo.Broker, cause error) error {
-	if isUnreachable(cause) {
-		return cause
-	}
-	req := kmsg.NewPtrApiVersionsRequest()
-	req.ClientSoftwareName, req.ClientSoftwareVersion = adminapi.SoftwareName, adminSoftwareVersion
-	resp, err := req.RequestWith(ctx, node)
-	if err != nil {
-		return cause
-	}
-	switch versions := kversion.FromApiVersionsResponse(resp); {
-	case versions.HasKey(int16(wire.KeyAdmin)):
-		return cause
-	case versions.HasKey(int16(kmsg.EndTxn)): // OnceMQ has no transactions
-		return errNotOnceMQ
-	}
-	return errOldRelease
-}
-
 // change sends an operation that changes something to the node that gave the latest status. It does
 // not retry, since another operator may have acted meanwhile.
 func change[Arguments, Result any](ctx context.Context, a *clusterAdmin, o adminapi.Operation[Arguments, Result], arguments Arguments) (Result, error) {
-	result, err := call(ctx, a.nodes[0], o, arguments, operationTimeout)
-	if isUnreachable(err) || outcomeUnknown(err) {
-		err = fmt.Errorf("%w\nthe outcome is unknown: check with `oncemq cluster status`", simplifyError(err))
+	result, err := adminclient.Call(ctx, a.nodes[0], o, arguments, operationTimeout)
+	if adminclient.IsUnreachable(err) || adminclient.OutcomeUnknown(err) {
+		err = fmt.Errorf("%w\nthe outcome is unknown: check with `oncemq cluster status`", adminclient.Simplify(err))
 	}
 	return result, err
 }
@@ -133,7 +72,7 @@ func (a *clusterAdmin) currentStatus(ctx context.Context, arguments adminapi.Sta
 		select {
 		case <-electing:
 			return s, err
-		case <-time.After(retryInterval):
+		case <-time.After(adminclient.RetryInterval):
 		}
 	}
 }
@@ -156,7 +95,7 @@ func (a *clusterAdmin) status(ctx context.Context, arguments adminapi.StatusArgu
 			index, node := asked, a.nodes[asked]
 			asked, pending = asked+1, pending+1
 			go func() {
-				status, err := call(ctx, node, adminapi.DescribeStatus, arguments, requestTimeout)
+				status, err := adminclient.Call(ctx, node, adminapi.DescribeStatus, arguments, requestTimeout)
 				outcomes <- outcome{index, status, err}
 			}()
 		}
@@ -167,7 +106,7 @@ func (a *clusterAdmin) status(ctx context.Context, arguments adminapi.StatusArgu
 			}
 		case o := <-outcomes:
 			pending--
-			_, rejected := errors.AsType[rejectedError](o.err)
+			_, rejected := errors.AsType[adminclient.RejectedError](o.err)
 			switch {
 			case o.err == nil && (o.status.Current || !mustBeCurrent):
 				a.nodes[0], a.nodes[o.index] = a.nodes[o.index], a.nodes[0]
@@ -176,10 +115,10 @@ func (a *clusterAdmin) status(ctx context.Context, arguments adminapi.StatusArgu
 				failure = errNoMajority
 			case errors.Is(o.err, context.Canceled):
 				return adminapi.Status{}, ErrInterrupted
-			case rejected && !outcomeUnknown(o.err):
+			case rejected && !adminclient.OutcomeUnknown(o.err):
 				return adminapi.Status{}, o.err
 			case failure == nil:
-				failure = simplifyError(o.err)
+				failure = adminclient.Simplify(o.err)
 			}
 		}
 	}

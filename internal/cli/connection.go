@@ -10,21 +10,23 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 )
 
 // requestTimeout limits the wait for a response that depends only on the broker.
 const requestTimeout = 10 * time.Second
 
-// retryInterval is the wait before retrying a request that got a retriable error.
-const retryInterval = 100 * time.Millisecond
+var timeouts = adminclient.Timeouts{Request: requestTimeout, Leader: optionalTimeout, Retry: requestTimeout}
+
+// topicPartition identifies a partition.
+type topicPartition = adminclient.TopicPartition
 
 // metadataMinAge is the minimum time between metadata refreshes. It limits how long a client stalls
 // after its broker is back.
@@ -49,8 +51,7 @@ func (b Brokers) startingAt(i int) Brokers {
 
 // connection is a client of a cluster that has responded at least once.
 type connection struct {
-	client *kgo.Client
-	admin  *kadm.Client
+	*adminclient.Client
 	// brokers and reach let a second client connect and report as the first does.
 	brokers Brokers
 	reach   *reachability
@@ -83,7 +84,7 @@ func connect(ctx context.Context, brokers Brokers, n *reporter, options ...kgo.O
 func newConnection(ctx context.Context, brokers Brokers, n *reporter, options ...kgo.Opt) (*connection, error) {
 	reach := &reachability{reporter: n, security: brokers.Security, reachable: make(map[string]bool)}
 	// A retried metadata request must not be served from the client's cache.
-	options = append([]kgo.Opt{kgo.SeedBrokers(brokers.Addresses...), kgo.WithHooks(reach), kgo.MetadataMinAge(retryInterval)}, options...)
+	options = append([]kgo.Opt{kgo.SeedBrokers(brokers.Addresses...), kgo.WithHooks(reach), kgo.MetadataMinAge(adminclient.RetryInterval)}, options...)
 	client, err := kgo.NewClient(append(brokers.Security.Options(), options...)...)
 	if err != nil {
 		return nil, fmt.Errorf("create client: %w", err)
@@ -95,32 +96,10 @@ func newConnection(ctx context.Context, brokers Brokers, n *reporter, options ..
 		return nil, connectError([]string{strings.Join(brokers.Addresses, ", ")}, []error{err})
 	}
 	reach.arm()
-	return &connection{client, kadm.NewClient(client), brokers, reach}, nil
+	return &connection{adminclient.New(client, timeouts), brokers, reach}, nil
 }
 
-func (c *connection) close() { c.client.Close() }
-
-// networkCause returns a short explanation of a connection error.
-func networkCause(err error) string {
-	dns, _ := errors.AsType[*net.DNSError](err)
-	closed, _ := errors.AsType[*kgo.ErrFirstReadEOF](err)
-	switch {
-	case dns != nil:
-		return "cannot resolve " + dns.Name
-	case closed != nil:
-		return "connection closed immediately; the port may require TLS or a login"
-	case errors.Is(err, syscall.ECONNREFUSED):
-		return "connection refused"
-	case timedOut(err):
-		return "timed out"
-	case strings.Contains(err.Error(), "HTTP response"): // franz-go has no error type for this
-		return "the port speaks HTTP, not the Kafka protocol"
-	case strings.Contains(err.Error(), "tls alert"):
-		return "the port requires TLS"
-	default:
-		return err.Error()
-	}
-}
+func (c *connection) close() { c.Kafka.Close() }
 
 // reachability reports once when a broker becomes unreachable, and once when it is back.
 type reachability struct {
@@ -165,7 +144,7 @@ func (r *reachability) OnBrokerConnect(meta kgo.BrokerMetadata, _ time.Duration,
 	if !r.armed && err != nil || errors.Is(err, context.Canceled) || errors.Is(err, kgo.ErrClientClosed) {
 		return
 	}
-	if conn != nil && timedOut(err) {
+	if conn != nil && adminclient.TimedOut(err) {
 		err = errSilent
 	}
 	address := net.JoinHostPort(meta.Host, strconv.Itoa(int(meta.Port)))
@@ -190,9 +169,9 @@ func (r *reachability) OnBrokerConnect(meta kgo.BrokerMetadata, _ time.Duration,
 		}
 	case !tried && meta.NodeID >= 0 && !errors.Is(err, errSilent): // bootstrap brokers have negative IDs
 		r.reporter.printf("broker %s is unreachable (%s); retrying; if node %d is running, check its --advertise",
-			address, networkCause(err), meta.NodeID)
+			address, adminclient.NetworkCause(err), meta.NodeID)
 	case !tried || wasReachable:
-		r.reporter.printf("broker %s is unreachable (%s); retrying", address, networkCause(err))
+		r.reporter.printf("broker %s is unreachable (%s); retrying", address, adminclient.NetworkCause(err))
 	}
 }
 
@@ -200,7 +179,7 @@ func (r *reachability) OnBrokerConnect(meta kgo.BrokerMetadata, _ time.Duration,
 func (c *connection) lookupTopic(ctx context.Context, topic string) (kadm.TopicDetail, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	details, err := hedged(ctx, func(ctx context.Context) (kadm.TopicDetails, error) { return c.admin.ListTopics(ctx, topic) })
+	details, err := adminclient.Hedged(ctx, func(ctx context.Context) (kadm.TopicDetails, error) { return c.Admin.ListTopics(ctx, topic) })
 	if errors.Is(err, context.Canceled) {
 		err = ErrInterrupted
 	}
@@ -212,7 +191,7 @@ func (c *connection) lookupTopic(ctx context.Context, topic string) (kadm.TopicD
 	case !ok || errors.Is(detail.Err, kerr.UnknownTopicOrPartition):
 		return detail, noTopicError(topic)
 	case errors.Is(detail.Err, kerr.LeaderNotAvailable):
-		return detail, errNoLeader
+		return detail, adminclient.ErrNoLeader
 	case detail.Err != nil:
 		return detail, fmt.Errorf("get metadata of topic %s: %w", topic, detail.Err)
 	}
@@ -240,68 +219,7 @@ type span struct {
 	epoch      int32 // epoch of the leader that reported end
 }
 
-var errNoLeader = errors.New("no leader: too few of the partition's replicas are up; see `oncemq topic describe --unavailable`")
-
-// retriesExhaustedError wraps the error of the last attempt that ended by itself.
-type retriesExhaustedError struct{ error }
-
-func (e retriesExhaustedError) Unwrap() error { return e.error }
-
-// withRetry repeats request after retriable and network errors, for at most requestTimeout. That
-// covers a leader that is still starting, and a failover. An attempt that the timeout cuts off says
-// nothing about the cause, so the result of the one before it is returned.
-func withRetry[Result any](ctx context.Context, request func(context.Context) (Result, error)) (last Result, lastErr error) {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	for {
-		response, err := request(ctx)
-		if lastErr != nil && errors.Is(simplifyError(err), errTimedOut) {
-			return last, lastErr
-		}
-		if _, unavailable := errors.AsType[*net.OpError](err); !unavailable && !kerr.IsRetriable(err) {
-			return response, err
-		}
-		if errors.Is(err, kerr.LeaderNotAvailable) {
-			err = errNoLeader
-		}
-		last, lastErr = response, retriesExhaustedError{err}
-		timer := time.NewTimer(retryInterval)
-		select {
-		case <-ctx.Done():
-			timer.Stop()
-			return last, lastErr
-		case <-timer.C:
-		}
-	}
-}
-
-// hedgeAfter is how long a request that any broker can serve waits before it is sent to another
-// one.
-const hedgeAfter = 500 * time.Millisecond
-
-// hedged repeats a read-only request every hedgeAfter and returns the first result. The client
-// sends each attempt to the next broker, so a frozen or partitioned broker does not use up the
-// deadline of ctx. request must return when its context ends.
-func hedged[Result any](ctx context.Context, request func(context.Context) (Result, error)) (Result, error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	type outcome struct {
-		result Result
-		err    error
-	}
-	first := make(chan outcome, 1)
-	for {
-		go func() {
-			result, err := request(ctx)
-			select {
-			case first <- outcome{result, err}:
-			default:
-			}
-		}()
-		select {
-		case o := <-first:
-			return o.result, o.err
-		case <-time.After(hedgeAfter):
-		}
-	}
+// withRetry is adminclient.Retry for requestTimeout.
+func withRetry[R any](ctx context.Context, request func(context.Context) (R, error)) (R, error) {
+	return adminclient.Retry(ctx, requestTimeout, request)
 }

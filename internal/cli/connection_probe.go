@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 )
 
@@ -65,7 +65,7 @@ func (b Brokers) probe(ctx context.Context, address string) (nodeIdentity, error
 	node := client.SeedBrokers()[0]
 	response, err := request.RequestWith(ctx, node)
 	switch {
-	case timedOut(err) && accepted.Load():
+	case adminclient.TimedOut(err) && accepted.Load():
 		return nodeIdentity{}, errSilent
 	case err != nil:
 		if refusal := b.Security.Explain(ctx, address, err); refusal != nil {
@@ -89,7 +89,7 @@ func (b Brokers) probe(ctx context.Context, address string) (nodeIdentity, error
 
 // hasNodeID reports whether node is known to have the ID. A broker describes only its own configs.
 func hasNodeID(ctx context.Context, node *kgo.Broker, id int32) bool {
-	ctx, cancel := context.WithTimeout(ctx, hedgeAfter)
+	ctx, cancel := context.WithTimeout(ctx, adminclient.HedgeAfter)
 	defer cancel()
 	request := kmsg.NewPtrDescribeConfigsRequest()
 	request.Resources = []kmsg.DescribeConfigsRequestResource{
@@ -97,10 +97,6 @@ func hasNodeID(ctx context.Context, node *kgo.Broker, id int32) bool {
 	}
 	response, err := request.RequestWith(ctx, node)
 	return err == nil && len(response.Resources) == 1 && response.Resources[0].ErrorCode == 0
-}
-
-func timedOut(err error) bool {
-	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded)
 }
 
 // firstResponder returns the index and identity of the first of brokers that responds. It asks all
@@ -155,7 +151,7 @@ func connectError(brokers []string, failures []error) error {
 		if refusal, ok := errors.AsType[*clientsecurity.Error](err); ok {
 			return &refusedError{brokers[i], refusal, "connection properties come from --command-config FILE or a profile; see `oncemq profile --help`"}
 		}
-		causes[i] = brokers[i] + ": " + networkCause(err)
+		causes[i] = brokers[i] + ": " + adminclient.NetworkCause(err)
 	}
 	if slices.ContainsFunc(failures, func(err error) bool { return errors.Is(err, context.Canceled) }) {
 		return ErrInterrupted
@@ -197,6 +193,6 @@ func checkAdvertised(ctx context.Context, probe probeFunc, seed string, node nod
 		}
 		return fmt.Errorf("node %d responds at %s, but tells clients to connect to %s: %w\n"+
 			"restart the node with --advertise HOST:PORT set to an address at which clients reach it",
-			node.id, seed, node.advertised, errors.New(networkCause(err)))
+			node.id, seed, node.advertised, errors.New(adminclient.NetworkCause(err)))
 	}
 }

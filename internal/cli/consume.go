@@ -14,7 +14,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/oncemq/oncemq/internal/cli/offsetspec"
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/adminclient/offsetspec"
 	"github.com/oncemq/oncemq/internal/cli/recordfmt"
 	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
 )
@@ -65,11 +66,11 @@ func Consume(stop context.Context, env Env, o ConsumeOptions) error {
 	if err != nil {
 		return err
 	}
-	partitions, err := chosenPartitions(l.topics, o.Partitions)
+	partitions, err := chosenPartitions(l.Topics, o.Partitions)
 	if err != nil {
 		return err
 	}
-	run.cluster, run.client = c, c.client
+	run.cluster, run.client = c, c.Kafka
 	defer func() {
 		if run.prober != nil {
 			run.prober.close()
@@ -85,7 +86,7 @@ func Consume(stop context.Context, env Env, o ConsumeOptions) error {
 	}
 	maps.DeleteFunc(starts, func(partition topicPartition, _ kgo.Offset) bool { return run.reading[partition] == nil })
 	if len(starts) > 0 {
-		c.client.AddConsumePartitions(nestByTopic(starts))
+		c.Kafka.AddConsumePartitions(nestByTopic(starts))
 	}
 	run.positioned = true
 	return run.run(stop)
@@ -230,7 +231,7 @@ func (c *consumer) poll(stop context.Context) (kgo.Fetches, error) {
 	ctx := stop
 	if c.o.ToEnd || c.out.pipe != nil {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(stop, retryInterval)
+		ctx, cancel = context.WithTimeout(stop, adminclient.RetryInterval)
 		defer cancel()
 	}
 	fetches := c.client.PollFetches(ctx)
@@ -293,7 +294,7 @@ func (c *consumer) handleFetches(stop context.Context, fetches kgo.Fetches) erro
 
 // handleRecord advances the read position and prints r if it is in the requested range.
 func (c *consumer) handleRecord(stop context.Context, r *kgo.Record) error {
-	partition := topicPartition{r.Topic, r.Partition}
+	partition := topicPartition{Topic: r.Topic, Partition: r.Partition}
 	at, ok := c.reading[partition]
 	if !ok || c.o.Count > 0 && c.printed.records == c.o.Count {
 		return nil
@@ -332,7 +333,7 @@ func (c *consumer) pauseFinished() {
 	}
 	numbers := make(map[string][]int32)
 	for _, partition := range c.finished {
-		numbers[partition.topic] = append(numbers[partition.topic], partition.partition)
+		numbers[partition.Topic] = append(numbers[partition.Topic], partition.Partition)
 	}
 	c.client.PauseFetchPartitions(numbers)
 	c.finished = nil

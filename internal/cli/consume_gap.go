@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
@@ -41,7 +42,7 @@ func (c *consumer) finishGaps(stop context.Context) {
 		if ctx.Err() != nil || c.client.BufferedFetchRecords() > 0 {
 			return
 		}
-		if gap, ok := l.gapAt(ctx, partition, positions[partition]); ok && !c.passGap(partition, positions[partition], gap) {
+		if gap, ok := gapAt(ctx, l, partition, positions[partition]); ok && !c.passGap(partition, positions[partition], gap) {
 			return // the client is about to get a record
 		}
 	}
@@ -80,18 +81,18 @@ func (c *consumer) passGap(partition topicPartition, from int64, gapEnd kgo.Epoc
 
 // gapAt fetches one batch, and returns its first record at or after from, or else its end. ok is
 // false if the leader served no batch.
-func (l *leaders) gapAt(ctx context.Context, partition topicPartition, from int64) (end kgo.EpochOffset, ok bool) {
+func gapAt(ctx context.Context, l *adminclient.Leaders, partition topicPartition, from int64) (end kgo.EpochOffset, ok bool) {
 	wanted := kmsg.NewFetchRequestTopicPartition()
-	wanted.Partition, wanted.FetchOffset, wanted.PartitionMaxBytes = partition.partition, from, 1
+	wanted.Partition, wanted.FetchOffset, wanted.PartitionMaxBytes = partition.Partition, from, 1
 	request := kmsg.NewPtrFetchRequest()
 	request.MaxBytes, request.SessionEpoch = 1, -1
 	request.Topics = []kmsg.FetchRequestTopic{{
-		Topic: partition.topic, TopicID: l.topics[partition.topic].ID, Partitions: []kmsg.FetchRequestTopicPartition{wanted},
+		Topic: partition.Topic, TopicID: l.Topics[partition.Topic].ID, Partitions: []kmsg.FetchRequestTopicPartition{wanted},
 	}}
-	if l.of(partition) < 0 {
+	if l.Of(partition) < 0 {
 		return end, false
 	}
-	response, err := request.RequestWith(ctx, l.c.client.Broker(int(l.of(partition))))
+	response, err := request.RequestWith(ctx, l.Broker(partition))
 	if err != nil || len(response.Topics) != 1 || len(response.Topics[0].Partitions) != 1 {
 		return end, false
 	}

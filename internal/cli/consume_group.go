@@ -13,6 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
 )
 
 const (
@@ -86,7 +88,7 @@ func (c *consumer) runInGroup(stop context.Context, env Env) error {
 	c.release(nil)
 	err = c.outcome(stop, err)
 	if failure != nil {
-		err = errors.Join(err, fmt.Errorf("commit offsets of group %s: %w\nthe last records will be printed again", c.o.Group, simplifyError(failure)))
+		err = errors.Join(err, fmt.Errorf("commit offsets of group %s: %w\nthe last records will be printed again", c.o.Group, adminclient.Simplify(failure)))
 	}
 	leaving, cancel := context.WithTimeout(ctx, optionalTimeout)
 	defer cancel()
@@ -129,7 +131,7 @@ func (c *consumer) commit(ctx context.Context) (err error) {
 						err = kerr.ErrorForCode(p.ErrorCode)
 						continue
 					}
-					partition := topicPartition{topic.Topic, p.Partition}
+					partition := topicPartition{Topic: topic.Topic, Partition: p.Partition}
 					c.progress.committed(partition, offsets[partition])
 				}
 			}
@@ -157,7 +159,7 @@ func (c *consumer) resume(ctx context.Context, offsets map[string]map[int32]kgo.
 	for topic, numbers := range offsets {
 		for number, offset := range numbers {
 			partitions[topic] = append(partitions[topic], number)
-			partition := topicPartition{topic, number}
+			partition := topicPartition{Topic: topic, Partition: number}
 			if at := c.progress.resume(partition, offset.EpochOffset()); at.Offset >= 0 {
 				committed[partition] = at
 			}
@@ -186,7 +188,7 @@ func (c *consumer) revoked(ctx context.Context, client *kgo.Client, partitions m
 		defer cancel()
 		c.out.drain(draining)
 		if err := c.commit(ctx); err != nil {
-			c.reporter.printf("group %s: the last records may be printed again: %v", c.o.Group, simplifyError(err))
+			c.reporter.printf("group %s: the last records may be printed again: %v", c.o.Group, adminclient.Simplify(err))
 		}
 	}
 	c.lost(ctx, client, partitions)

@@ -42,7 +42,7 @@ func TestGroupCommitsOnlyPrintedRecords(t *testing.T) {
 	defer client.Close()
 	var out strings.Builder
 	run := newConsumer(Env{Out: &out, Now: time.Now}, ConsumeOptions{Topics: []string{"a"}, Group: "g", ToEnd: true, Format: recordfmt.Values(nil, []byte(" "))}, nil)
-	run.client, run.positioned, run.reading = client, true, map[topicPartition]*partitionState{{"a", 0}: {end: 10}, {"a", 1}: {end: 2}}
+	run.client, run.positioned, run.reading = client, true, map[topicPartition]*partitionState{{Topic: "a", Partition: 0}: {end: 10}, {Topic: "a", Partition: 1}: {end: 2}}
 	for _, r := range []*kgo.Record{{Offset: 7}, {Offset: 12}, {Offset: 13}, {Partition: 1}, {Partition: 1, Offset: 1}, {Partition: 1, Offset: 2}, {Partition: 2}} {
 		r.Topic, r.Value = "a", fmt.Append(nil, r.Partition, "/", r.Offset)
 		if err := run.handleRecord(t.Context(), r); err != nil {
@@ -55,7 +55,7 @@ func TestGroupCommitsOnlyPrintedRecords(t *testing.T) {
 	if err := run.out.flush(); err != nil || out.String() != "0/7 1/0 1/1 " {
 		t.Errorf("output = %q, %v", out.String(), err)
 	}
-	if ready, want := run.progress.uncommitted(), (map[topicPartition]kgo.EpochOffset{{"a", 0}: {Offset: 8}, {"a", 1}: {Offset: 2}}); !maps.Equal(ready, want) {
+	if ready, want := run.progress.uncommitted(), (map[topicPartition]kgo.EpochOffset{{Topic: "a", Partition: 0}: {Offset: 8}, {Topic: "a", Partition: 1}: {Offset: 2}}); !maps.Equal(ready, want) {
 		t.Errorf("ready to commit %v, want %v", ready, want)
 	}
 }

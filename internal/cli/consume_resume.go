@@ -6,6 +6,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
 )
 
 // noEpoch is the leader epoch of an offset that cannot be checked for log truncation.
@@ -20,24 +22,24 @@ func (c *connection) epochEnds(ctx context.Context, committed map[topicPartition
 	var request kadm.OffsetForLeaderEpochRequest
 	for partition, at := range committed {
 		if at.Epoch >= 0 {
-			request.Add(partition.topic, partition.partition, at.Epoch)
+			request.Add(partition.Topic, partition.Partition, at.Epoch)
 		}
 	}
 	if len(request) == 0 {
 		return nil, nil
 	}
 	return withRetry(ctx, func(ctx context.Context) (map[topicPartition]*kgo.EpochOffset, error) {
-		response, err := c.admin.OffsetForLeaderEpoch(ctx, request)
+		response, err := c.Admin.OffsetForLeaderEpoch(ctx, request)
 		if err != nil {
 			return nil, fmt.Errorf("check for log truncation: %w", err)
 		}
 		ends := make(map[topicPartition]*kgo.EpochOffset)
 		for topic, partitions := range request {
 			for number := range partitions {
-				partition := topicPartition{topic, number}
+				partition := topicPartition{Topic: topic, Partition: number}
 				end, ok := response[topic][number]
 				if !ok {
-					end.Err = errMissingResult
+					end.Err = adminclient.ErrMissingResult
 				}
 				if end.Err != nil {
 					return nil, fmt.Errorf("check %v for log truncation: %w", partition, end.Err)
@@ -85,7 +87,7 @@ func startAt(offset int64, log span) kgo.EpochOffset {
 func (c *consumer) truncated(loss *kgo.ErrDataLoss) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	partition := topicPartition{loss.Topic, loss.Partition}
+	partition := topicPartition{Topic: loss.Topic, Partition: loss.Partition}
 	at, ok := c.reading[partition]
 	if !ok {
 		return

@@ -9,17 +9,19 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
 )
 
 func comparePartitions(a, b topicPartition) int {
-	return cmp.Or(strings.Compare(a.topic, b.topic), cmp.Compare(a.partition, b.partition))
+	return cmp.Or(strings.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
 }
 
 // flatten converts from the client's form of a set of partitions, and sorts them.
 func flatten(numbers map[string][]int32) []topicPartition {
 	var partitions []topicPartition
 	for topic := range numbers {
-		partitions = append(partitions, partitionsOf(topic, numbers[topic])...)
+		partitions = append(partitions, adminclient.PartitionsOf(topic, numbers[topic])...)
 	}
 	slices.SortFunc(partitions, comparePartitions)
 	return partitions
@@ -29,19 +31,19 @@ func flatten(numbers map[string][]int32) []topicPartition {
 func nestByTopic[Value any](values map[topicPartition]Value) map[string]map[int32]Value {
 	nested := make(map[string]map[int32]Value)
 	for partition, value := range values {
-		if nested[partition.topic] == nil {
-			nested[partition.topic] = make(map[int32]Value)
+		if nested[partition.Topic] == nil {
+			nested[partition.Topic] = make(map[int32]Value)
 		}
-		nested[partition.topic][partition.partition] = value
+		nested[partition.Topic][partition.Partition] = value
 	}
 	return nested
 }
 
 // topicLeaders returns the leaders of topics, which must all exist.
-func (c *connection) topicLeaders(ctx context.Context, env Env, topics []string) (*leaders, error) {
-	var missing failures
-	details := existingTopics(topics, c.lookupTopics(ctx, topics), &missing)
-	return c.leaders(env, details...), missing.err()
+func (c *connection) topicLeaders(ctx context.Context, env Env, topics []string) (*adminclient.Leaders, error) {
+	var missing adminclient.Failures
+	details := existingTopics(topics, c.LookupTopics(ctx, topics), &missing)
+	return c.Leaders(env.Now, details...), missing.Err()
 }
 
 // chosenPartitions returns the partitions of each topic that have the given numbers, which must
@@ -57,7 +59,7 @@ func chosenPartitions(topics kadm.TopicDetails, numbers []int32) ([]topicPartiti
 			if err != nil {
 				return nil, err
 			}
-			partitions = append(partitions, partitionsOf(topic.Topic, selected)...)
+			partitions = append(partitions, adminclient.PartitionsOf(topic.Topic, selected)...)
 		}
 	}
 	slices.SortFunc(partitions, comparePartitions)
@@ -74,41 +76,41 @@ type bounds struct {
 
 // listBounds returns the bounds of every partition or an error, because reading only some of them
 // would look like a complete result.
-func (c *consumer) listBounds(ctx context.Context, l *leaders, partitions []topicPartition, committed map[topicPartition]kgo.EpochOffset) (map[topicPartition]bounds, error) {
+func (c *consumer) listBounds(ctx context.Context, l *adminclient.Leaders, partitions []topicPartition, committed map[topicPartition]kgo.EpochOffset) (map[topicPartition]bounds, error) {
 	epochEnds, err := c.cluster.epochEnds(ctx, committed)
 	if err != nil {
 		return nil, err
 	}
-	atTime := func(t time.Time) results[topicPartition, int64] {
+	atTime := func(t time.Time) adminclient.Results[topicPartition, int64] {
 		if t.IsZero() {
 			return nil
 		}
-		return l.offsets(ctx, partitions, max(t.UnixMilli(), 0))
+		return l.Offsets(ctx, partitions, max(t.UnixMilli(), 0))
 	}
-	begins, ends := l.offsets(ctx, partitions, logStart), l.epochOffsets(ctx, partitions, logEnd)
+	begins, ends := l.Offsets(ctx, partitions, adminclient.LogStart), l.EpochOffsets(ctx, partitions, adminclient.LogEnd)
 	from, until := atTime(c.o.Range.From), atTime(c.o.Range.Until)
 	if ctx.Err() != nil {
 		return nil, ErrInterrupted
 	}
-	var missing failures
+	var missing adminclient.Failures
 	all := make(map[topicPartition]bounds, len(partitions))
 	for _, at := range partitions {
-		missing.add(cmp.Or(begins[at].err, ends[at].err, from[at].err, until[at].err), "list offsets of %v", at)
-		log := span{begins[at].value, ends[at].value.Offset, ends[at].value.Epoch}
-		orLogEnd := func(offsets results[topicPartition, int64]) int64 {
-			if offset := offsets.known(at); offset != nil && *offset >= 0 {
+		missing.Add(cmp.Or(begins[at].Err, ends[at].Err, from[at].Err, until[at].Err), "list offsets of %v", at)
+		log := span{begins[at].Value, ends[at].Value.Offset, ends[at].Value.Epoch}
+		orLogEnd := func(offsets adminclient.Results[topicPartition, int64]) int64 {
+			if offset := offsets.Known(at); offset != nil && *offset >= 0 {
 				return *offset
 			}
 			return log.end
 		}
 		all[at] = bounds{log, orLogEnd(from), max(min(orLogEnd(until), log.end), log.begin), epochEnds[at]}
 	}
-	return all, missing.err()
+	return all, missing.Err()
 }
 
 // startOffsets chooses where to start in each partition, preferring its committed offset.
 // Partitions with something to read are added to c.reading.
-func (c *consumer) startOffsets(ctx context.Context, l *leaders, partitions []topicPartition, committed map[topicPartition]kgo.EpochOffset) (map[topicPartition]kgo.Offset, error) {
+func (c *consumer) startOffsets(ctx context.Context, l *adminclient.Leaders, partitions []topicPartition, committed map[topicPartition]kgo.EpochOffset) (map[topicPartition]kgo.Offset, error) {
 	all, err := c.listBounds(ctx, l, partitions, committed)
 	if err != nil {
 		return nil, err

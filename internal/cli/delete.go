@@ -9,6 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/cli/escape"
 )
 
@@ -54,8 +55,8 @@ func DeleteTopics(ctx context.Context, env Env, o DeleteTopicsOptions) error {
 
 func (o DeleteTopicsOptions) run(ctx context.Context, env Env, c *connection) error {
 	n := env.reporter()
-	if slices.Contains(o.Names, offsetsTopic) {
-		n.printf("warning: deleting %s deletes all consumer groups and all their committed offsets", offsetsTopic)
+	if slices.Contains(o.Names, adminclient.OffsetsTopic) {
+		n.printf("warning: deleting %s deletes all consumer groups and all their committed offsets", adminclient.OffsetsTopic)
 	}
 	if !o.Yes {
 		if err := env.confirm(ctx, "Permanently delete "+strings.Join(o.Names, ", ")+" with all records?"); err != nil {
@@ -63,21 +64,21 @@ func (o DeleteTopicsOptions) run(ctx context.Context, env Env, c *connection) er
 		}
 	}
 	defer n.watch(env.Now, waiting("deleting "+strings.Join(o.Names, ", ")))()
-	responses := askInPages(ctx, topicChangePages, o.Names, nameBytes, func(ctx context.Context, page []string) (results[string, string], error) {
-		responses, err := c.admin.DeleteTopics(ctx, page...)
-		got := make(results[string, string], len(page))
+	responses := adminclient.AskInPages(ctx, topicChangePages, o.Names, adminclient.NameBytes, func(ctx context.Context, page []string) (adminclient.Results[string, string], error) {
+		responses, err := c.Admin.DeleteTopics(ctx, page...)
+		got := make(adminclient.Results[string, string], len(page))
 		for name, response := range responses {
-			got[name] = result[string]{response.ErrMessage, response.Err}
+			got[name] = adminclient.Result[string]{Value: response.ErrMessage, Err: response.Err}
 		}
 		return got, err
 	})
 	list := make([]deletion, 0, len(o.Names))
 	for _, name := range o.Names {
 		r := responses[name]
-		t := deletion{Topic: name, Deleted: r.err == nil}
+		t := deletion{Topic: name, Deleted: r.Err == nil}
 		switch {
-		case !errors.Is(r.err, kerr.UnknownTopicOrPartition):
-			t.err = brokerError(r.err, r.value)
+		case !errors.Is(r.Err, kerr.UnknownTopicOrPartition):
+			t.err = adminclient.BrokerError(r.Err, r.Value)
 		case !o.IfExists:
 			t.err = errors.New("it does not exist")
 		}
@@ -88,11 +89,11 @@ func (o DeleteTopicsOptions) run(ctx context.Context, env Env, c *connection) er
 
 // printDeleted prints the results and returns the failures as one error.
 func printDeleted(env Env, list []deletion, asJSON bool) error {
-	var failed failures
+	var failed adminclient.Failures
 	for _, d := range list {
 		if d.err != nil {
-			d.Error = simplifyError(d.err).Error()
-			failed.addChange(d.err, d, "deleted")
+			d.Error = adminclient.Simplify(d.err).Error()
+			failed.AddChange(d.err, d, "deleted")
 		}
 		var err error
 		switch {
@@ -107,5 +108,5 @@ func printDeleted(env Env, list []deletion, asJSON bool) error {
 			return err
 		}
 	}
-	return failed.err()
+	return failed.Err()
 }

@@ -4,21 +4,18 @@ import (
 	"bufio"
 	"cmp"
 	"context"
-	"encoding/base64"
 	"errors"
 	"fmt"
 	"io"
 	"maps"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/cli/escape"
-	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
 // DescribeTopicsOptions configures DescribeTopics.
@@ -31,33 +28,6 @@ type DescribeTopicsOptions struct {
 	JSON                         bool
 }
 
-// describedTopic is the output for one topic.
-type describedTopic struct {
-	Topic             string `json:"topic"`
-	ID                string `json:"topic_id"`
-	PartitionCount    int    `json:"partition_count"`
-	ReplicationFactor int    `json:"replication_factor"`
-	// non-default settings; null if unavailable
-	Configs    map[string]string    `json:"configs"`
-	Partitions []describedPartition `json:"partitions"`
-}
-
-// describedPartition is the output for one partition. Unknown values are null.
-type describedPartition struct {
-	Partition int32   `json:"partition"`
-	Leader    *int32  `json:"leader"`
-	Replicas  []int32 `json:"replicas"`
-	InSync    []int32 `json:"in_sync_replicas"`
-	Begin     *int64  `json:"begin_offset"`
-	End       *int64  `json:"end_offset"`
-	Bytes     *int64  `json:"bytes"` // size of the leader's log
-	// replicas whose node is down or that are out of service; replicas with corrupt data
-	Offline []int32 `json:"offline_replicas"`
-	Corrupt []int32 `json:"corrupt_replicas"`
-	// absent if the topic has no idempotency keys, or the offsets are unknown
-	Keys *describedKeys `json:"dedup,omitempty"`
-}
-
 // DescribeTopics prints the current state of topics and their partitions. A partition without a
 // leader is a result that the output shows, so it causes only a warning, as do the missing settings
 // of a topic without any leader. Any other missing value is returned as an error at the end.
@@ -67,16 +37,16 @@ func DescribeTopics(ctx context.Context, env Env, o DescribeTopicsOptions) error
 
 func (o DescribeTopicsOptions) run(ctx context.Context, env Env, c *connection) error {
 	details, missing := c.topicsAfterLeaderWait(ctx, o.UnderReplicated || o.Unavailable, o.Names)
-	moves := c.movesOf(ctx, details...)
+	moves := c.MovesOf(ctx, details...)
 	var selected []topicPartition
 	for _, detail := range details {
 		for _, p := range detail.Partitions.Sorted() {
-			if at := (topicPartition{detail.Topic, p.Partition}); o.selects(p, moves[at]) {
+			if at := (topicPartition{Topic: detail.Topic, Partition: p.Partition}); o.selects(p, moves[at]) {
 				selected = append(selected, at)
 			}
 		}
 	}
-	list, warnings := c.describe(ctx, env, details, moves, selected, missing)
+	list, warnings := c.Leaders(env.Now, details...).Describe(ctx, moves, selected, missing)
 	if ctx.Err() != nil {
 		return ErrInterrupted
 	}
@@ -84,12 +54,12 @@ func (o DescribeTopicsOptions) run(ctx context.Context, env Env, c *connection) 
 	for _, warning := range warnings {
 		env.reporter().printf("warning: %s", warning)
 	}
-	return errors.Join(err, missing.err())
+	return errors.Join(err, missing.Err())
 }
 
 // selects reports whether a partition is to be printed.
-func (o DescribeTopicsOptions) selects(p kadm.PartitionDetail, m move) bool {
-	return !o.Unavailable && !o.UnderReplicated || o.Unavailable && p.Leader < 0 || o.UnderReplicated && len(inSync(p)) < m.copies(p)
+func (o DescribeTopicsOptions) selects(p kadm.PartitionDetail, m adminclient.Move) bool {
+	return !o.Unavailable && !o.UnderReplicated || o.Unavailable && p.Leader < 0 || o.UnderReplicated && m.UnderReplicated(p)
 }
 
 // leaderWait is how long to wait before reporting a partition as leaderless. It covers an election
@@ -97,11 +67,11 @@ func (o DescribeTopicsOptions) selects(p kadm.PartitionDetail, m move) bool {
 const leaderWait = time.Second
 
 // topicsAfterLeaderWait calls topics until all partitions have a leader or leaderWait has passed.
-func (c *connection) topicsAfterLeaderWait(ctx context.Context, internal bool, names []string) ([]kadm.TopicDetail, *failures) {
+func (c *connection) topicsAfterLeaderWait(ctx context.Context, internal bool, names []string) ([]kadm.TopicDetail, *adminclient.Failures) {
 	over := time.NewTimer(leaderWait)
 	defer over.Stop()
 	for {
-		missing := new(failures)
+		missing := new(adminclient.Failures)
 		details := c.topics(ctx, internal, names, missing)
 		if !slices.ContainsFunc(details, hasLeaderless) {
 			return details, missing
@@ -109,7 +79,7 @@ func (c *connection) topicsAfterLeaderWait(ctx context.Context, internal bool, n
 		select {
 		case <-over.C:
 		case <-ctx.Done():
-		case <-time.After(retryInterval):
+		case <-time.After(adminclient.RetryInterval):
 			continue
 		}
 		return details, missing
@@ -129,127 +99,7 @@ func hasLeaderless(topic kadm.TopicDetail) bool {
 // again.
 const optionalTimeout = 3 * time.Second
 
-// describe adds offsets, sizes and settings to the metadata of the selected partitions, which must
-// be grouped by topic. It returns warnings for what is unknown for lack of a leader, and adds all
-// else that is unknown to missing.
-func (c *connection) describe(ctx context.Context, env Env, details []kadm.TopicDetail, moves moves, selected []topicPartition, missing *failures) (list []describedTopic, warnings []string) {
-	var configs results[string, map[string]string]
-	var wg sync.WaitGroup
-	wg.Go(func() { configs = c.nonDefaultConfigs(ctx, byTopic(selected).Topics()) })
-	var corrupt results[string, map[int32][]int32]
-	wg.Go(func() { corrupt = c.corruptReplicas(ctx, byTopic(selected).Topics()) })
-	l := c.leaders(env, details...)
-	l.skipLeaderless = true
-	begins := l.offsets(ctx, selected, logStart)
-	ends, keys := l.logEnds(ctx, selected)
-	sizes := l.sizes(ctx, selected)
-	wg.Wait()
-	var leaderless, withoutSettings int64
-	for i, at := range selected {
-		topic := l.topics[at.topic]
-		if i == 0 || selected[i-1].topic != at.topic {
-			list = append(list, describedTopic{
-				Topic: at.topic, ID: base64.RawURLEncoding.EncodeToString(topic.ID[:]), PartitionCount: len(topic.Partitions),
-				ReplicationFactor: moves.replicationFactor(topic), Configs: configs[at.topic].value,
-			})
-		}
-		detail := topic.Partitions[at.partition]
-		p := describedPartition{
-			Partition: at.partition, Replicas: detail.Replicas, InSync: inSync(detail),
-			Begin: begins.known(at), End: ends.known(at), Bytes: sizes.known(at), Keys: keys[at],
-			Offline: append([]int32{}, detail.OfflineReplicas...), Corrupt: corrupt[at.topic].value[at.partition],
-		}
-		if leader := l.of(at); leader < 0 {
-			leaderless++
-		} else {
-			p.Leader = &leader
-			missing.add(cmp.Or(begins[at].err, ends[at].err), "get the offsets of %v", at)
-			missing.add(sizes[at].err, "get the size of %v", at)
-		}
-		t := &list[len(list)-1]
-		t.Partitions = append(t.Partitions, p)
-	}
-	for _, t := range list {
-		if err := configs[t.Topic].err; slices.ContainsFunc(t.Partitions, func(p describedPartition) bool { return p.Leader != nil }) {
-			missing.add(err, "read the settings of topic %s", t.Topic)
-		} else if err != nil {
-			withoutSettings++
-		}
-	}
-	if leaderless > 0 {
-		warnings = append(warnings, "no offsets or size for "+FormatCount(leaderless, "partition")+" without a leader")
-	}
-	if withoutSettings > 0 {
-		warnings = append(warnings, "no settings for "+FormatCount(withoutSettings, "topic")+" without a leader")
-	}
-	return list, warnings
-}
-
-// inSync returns the ISR members that are up. It returns nil without a leader, because only the
-// leader knows the ISR.
-func inSync(p kadm.PartitionDetail) []int32 {
-	if p.Leader < 0 {
-		return nil
-	}
-	return slices.DeleteFunc(slices.Clone(p.ISR), func(node int32) bool { return slices.Contains(p.OfflineReplicas, node) })
-}
-
-// nonDefaultConfigs returns the settings that are set on each topic or on the brokers.
-func (c *connection) nonDefaultConfigs(ctx context.Context, topics []string) results[string, map[string]string] {
-	return askInPages(ctx, topicPages, topics, nameBytes, func(ctx context.Context, page []string) (results[string, map[string]string], error) {
-		got := make(results[string, map[string]string], len(page))
-		described, err := hedged(ctx, func(ctx context.Context) (kadm.ResourceConfigs, error) {
-			return c.admin.DescribeTopicConfigs(ctx, page...)
-		})
-		for _, topic := range described {
-			if topic.Err != nil {
-				got[topic.Name] = result[map[string]string]{err: brokerError(topic.Err, topic.ErrMessage)}
-				continue
-			}
-			set := make(map[string]string)
-			for _, config := range topic.Configs {
-				if config.Source != kmsg.ConfigSourceDefaultConfig {
-					set[config.Key] = config.MaybeValue()
-				}
-			}
-			got[topic.Name] = result[map[string]string]{value: set}
-		}
-		return got, err
-	})
-}
-
-// corruptReplicas returns the nodes with a corrupt replica, by topic and partition. They are nil if
-// the broker does not report them.
-func (c *connection) corruptReplicas(ctx context.Context, topics []string) results[string, map[int32][]int32] {
-	pages := topicPages
-	pages.timeout = optionalTimeout
-	return askInPages(ctx, pages, topics, nameBytes, func(ctx context.Context, page []string) (results[string, map[int32][]int32], error) {
-		resp, err := hedged(ctx, func(ctx context.Context) (*kmsg.MetadataResponse, error) {
-			req := kmsg.NewPtrMetadataRequest()
-			for _, name := range page {
-				req.Topics = append(req.Topics, kmsg.MetadataRequestTopic{Topic: &name})
-			}
-			wire.RequestCorruptReplicas(req)
-			return req.RequestWith(ctx, c.client)
-		})
-		if err != nil {
-			return nil, err
-		}
-		got := make(results[string, map[int32][]int32], len(page))
-		for _, topic := range resp.Topics {
-			nodes := make(map[int32][]int32, len(topic.Partitions))
-			for i := range topic.Partitions {
-				nodes[topic.Partitions[i].Partition] = wire.CorruptReplicas(&topic.Partitions[i])
-			}
-			if topic.Topic != nil {
-				got[*topic.Topic] = result[map[int32][]int32]{value: nodes}
-			}
-		}
-		return got, nil
-	})
-}
-
-func printDescribedTopics(w io.Writer, list []describedTopic, asJSON bool) error {
+func printDescribedTopics(w io.Writer, list []adminclient.Topic, asJSON bool) error {
 	if asJSON {
 		return PrintJSON(w, list...)
 	}
@@ -280,7 +130,7 @@ func printDescribedTopics(w io.Writer, list []describedTopic, asJSON bool) error
 }
 
 // printCorruptReplicas prints a line for each corrupt replica of a partition.
-func printCorruptReplicas(out *bufio.Writer, p describedPartition) {
+func printCorruptReplicas(out *bufio.Writer, p adminclient.Partition) {
 	for _, node := range p.Corrupt {
 		effect := "; it leads only if no other replica can"
 		switch {

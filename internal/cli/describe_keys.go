@@ -1,46 +1,17 @@
 package cli
 
 import (
-	"context"
 	"io"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kmsg"
-
-	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/adminclient"
 )
 
-// describedKeys is the output for the idempotency keys of one partition.
-type describedKeys struct {
-	Held       int64 `json:"keys_held"`
-	Window     int64 `json:"effective_window_ms"`
-	Duplicates int64 `json:"duplicates"`
-	Conflicts  int64 `json:"conflicts"`
-}
-
-// logEnds returns the log end offset of each partition, and the idempotency keys of those that have
-// any.
-func (l *leaders) logEnds(ctx context.Context, partitions []topicPartition) (results[topicPartition, int64], map[topicPartition]*describedKeys) {
-	offsets, keys := make(results[topicPartition, int64], len(partitions)), make(map[topicPartition]*describedKeys)
-	type end struct {
-		offset int64
-		keys   *wire.KeyStats
-	}
-	read := func(p *kmsg.ListOffsetsResponseTopicPartition) end { return end{p.Offset, wire.KeyStatsOf(p)} }
-	for at, r := range listOffsets(ctx, l, partitions, logEnd, wire.RequestKeyStats, read) {
-		offsets[at] = result[int64]{r.value.offset, r.err}
-		if s := r.value.keys; s != nil {
-			keys[at] = &describedKeys{s.Held, s.Window.Milliseconds(), s.Duplicates, s.Conflicts}
-		}
-	}
-	return offsets, keys
-}
-
 // printKeys prints a table of the partitions' idempotency keys, if any has some.
-func printKeys(out io.Writer, partitions []describedPartition) {
-	if !slices.ContainsFunc(partitions, func(p describedPartition) bool { return p.Keys != nil }) {
+func printKeys(out io.Writer, partitions []adminclient.Partition) {
+	if !slices.ContainsFunc(partitions, func(p adminclient.Partition) bool { return p.Keys != nil }) {
 		return
 	}
 	rows := newTable("PARTITION", "KEYS HELD", "EFFECTIVE WINDOW", "DUPLICATES", "CONFLICTS")

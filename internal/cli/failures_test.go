@@ -10,7 +10,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/cli/offsetspec"
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/adminclient/offsetspec"
 )
 
 // fault breaks a fake cluster.
@@ -121,7 +122,7 @@ func TestGroupCommandsReportWhatIsMissing(t *testing.T) {
 	reset, execute := ResetGroupOptions{Group: "a", Shift: 1}.run, ResetGroupOptions{Group: "a", Shift: 1, Execute: true}.run
 	checkFaults(t, map[string]faultCase{
 		"coordinator down": {list, nodeDown, "a Empty - 0 classic", "list the groups stored in __consumer_offsets/1: broker unreachable"},
-		"no coordinator":   {list, noLeader(offsetsTopic), "a Empty - 0 classic", "list the groups stored in __consumer_offsets/1: no leader"},
+		"no coordinator":   {list, noLeader(adminclient.OffsetsTopic), "a Empty - 0 classic", "list the groups stored in __consumer_offsets/1: no leader"},
 		"no members":       {list, delay[*kmsg.DescribeGroupsResponse](time.Hour), "a Empty - 0 classic b Empty - ? classic", "count the members of group b: request timed out"},
 		"no offsets":       {describe, delay[*kmsg.OffsetFetchResponse](time.Hour), "a: Empty", "describe group b: request timed out"},
 		"no end offset":    {describe, noLeader("t"), "t 0 4 10 6 - - - t 1 4 ? ?", "get the end offset of t/1: no leader"},
@@ -163,7 +164,7 @@ func TestFaultsThatLeaveTheResultComplete(t *testing.T) {
 		"other leader":  {ResetGroupOptions{Group: "a", Topics: []TopicPartitions{{"t", []int32{0}}}, To: afterLastRecord}.run, noLeader("t"), "t 0 4 10", ""},
 		"coordinator moved": {ListGroupsOptions{}.run, onResponse(func(f *fakeCluster, node int32, r *kmsg.ListGroupsResponse) time.Duration {
 			if node == 2 {
-				r.Groups, f.topics[offsetsTopic][1] = nil, 1
+				r.Groups, f.topics[adminclient.OffsetsTopic][1] = nil, 1
 				f.addGroup("b", 1)
 				return time.Second
 			}

@@ -16,11 +16,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/cli/escape"
 )
 
@@ -47,7 +47,7 @@ type fakeGroup struct {
 }
 
 func newFakeCluster() *fakeCluster {
-	return &fakeCluster{topics: map[string][]int32{offsetsTopic: {1, 2}}, byID: map[[16]byte]string{}, groups: map[string]fakeGroup{}}
+	return &fakeCluster{topics: map[string][]int32{adminclient.OffsetsTopic: {1, 2}}, byID: map[[16]byte]string{}, groups: map[string]fakeGroup{}}
 }
 
 func fakeTopicID(name string) [16]byte {
@@ -71,7 +71,7 @@ func (f *fakeCluster) run(t *testing.T, command adminCommand) (stdout, warnings,
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	client, err := kgo.NewClient(kgo.SeedBrokers("node:1"), kgo.MetadataMinAge(retryInterval),
+	client, err := kgo.NewClient(kgo.SeedBrokers("node:1"), kgo.MetadataMinAge(adminclient.RetryInterval),
 		kgo.Dialer(func(_ context.Context, _, address string) (net.Conn, error) {
 			node, _ := strconv.Atoi(strings.TrimPrefix(address, "node:"))
 			if int32(node) == f.down {
@@ -86,7 +86,7 @@ func (f *fakeCluster) run(t *testing.T, command adminCommand) (stdout, warnings,
 	}
 	defer client.Close()
 	var out, errOut strings.Builder
-	if err := command(ctx, Env{Out: &out, Err: &errOut, Now: time.Now}, &connection{client: client, admin: kadm.NewClient(client)}); err != nil {
+	if err := command(ctx, Env{Out: &out, Err: &errOut, Now: time.Now}, &connection{Client: adminclient.New(client, timeouts)}); err != nil {
 		failure = escape.Error(err)
 	}
 	return out.String(), errOut.String(), failure
@@ -217,7 +217,7 @@ func (f *fakeCluster) metadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataRes
 		names = append(names, *t.Topic)
 	}
 	for _, name := range names {
-		topic := kmsg.MetadataResponseTopic{Topic: &name, TopicID: fakeTopicID(name), IsInternal: name == offsetsTopic}
+		topic := kmsg.MetadataResponseTopic{Topic: &name, TopicID: fakeTopicID(name), IsInternal: name == adminclient.OffsetsTopic}
 		if f.topics[name] == nil {
 			topic.ErrorCode = kerr.UnknownTopicOrPartition.Code
 		}
@@ -234,7 +234,7 @@ func (f *fakeCluster) respondAsLeader(node int32, request kmsg.Request, response
 		for _, t := range request.(*kmsg.ListOffsetsRequest).Topics {
 			topic := kmsg.ListOffsetsResponseTopic{Topic: t.Topic}
 			for _, p := range t.Partitions {
-				offset, ok := map[int64]int64{logStart: 2, logEnd: 10}[p.Timestamp]
+				offset, ok := map[int64]int64{adminclient.LogStart: 2, adminclient.LogEnd: 10}[p.Timestamp]
 				if !ok {
 					offset = -1
 				}

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/cli/escape"
 )
 
@@ -69,33 +70,31 @@ func (g *group) groupType() string {
 // errNoGroup means that a consumer group does not exist.
 var errNoGroup = errors.New("it does not exist; see `oncemq group list`")
 
-var errNoCoordinator = errors.New("no coordinator: too few replicas of the offsets topic are up; see `oncemq topic describe " + offsetsTopic + "`")
-
 // groupSet names consumer groups by the node ID of their coordinator, or under anyCoordinator.
 type groupSet map[int32][]string
 
 const anyCoordinator = -1
 
-// askCoordinators is askInPages for consumer groups. The client routes and retries the requests.
-func askCoordinators[V any](ctx context.Context, set groupSet, ask func(ctx context.Context, page []string) (results[string, V], error)) results[string, V] {
-	return askNodes(set, func(_ int32, names []string) results[string, V] {
-		return askInPages(ctx, groupPages, names, nameBytes, ask)
+// askCoordinators is AskInPages for consumer groups. The client routes and retries the requests.
+func askCoordinators[V any](ctx context.Context, set groupSet, ask func(ctx context.Context, page []string) (adminclient.Results[string, V], error)) adminclient.Results[string, V] {
+	return adminclient.AskNodes(set, func(_ int32, names []string) adminclient.Results[string, V] {
+		return adminclient.AskInPages(ctx, groupPages, names, adminclient.NameBytes, ask)
 	})
 }
 
 // groups describes consumer groups. The error for a missing group is errNoGroup.
-func (c *connection) groups(ctx context.Context, set groupSet) results[string, group] {
-	return askCoordinators(ctx, set, func(ctx context.Context, page []string) (results[string, group], error) {
+func (c *connection) groups(ctx context.Context, set groupSet) adminclient.Results[string, group] {
+	return askCoordinators(ctx, set, func(ctx context.Context, page []string) (adminclient.Results[string, group], error) {
 		// Retry, because the cluster's first group request creates the offsets topic.
-		classic, err := withRetry(ctx, func(ctx context.Context) (kadm.DescribedGroups, error) { return c.admin.DescribeGroups(ctx, page...) })
-		got := make(results[string, group], len(page))
+		classic, err := withRetry(ctx, func(ctx context.Context) (kadm.DescribedGroups, error) { return c.Admin.DescribeGroups(ctx, page...) })
+		got := make(adminclient.Results[string, group], len(page))
 		var others []string
 		for name, g := range classic {
 			if g.Err == nil && g.State == "Dead" || errors.Is(g.Err, kerr.GroupIDNotFound) {
 				g.Err = errNoGroup
 				others = append(others, name)
 			}
-			got[name] = result[group]{classicGroup(g), g.Err}
+			got[name] = adminclient.Result[group]{Value: classicGroup(g), Err: g.Err}
 		}
 		if len(others) > 0 {
 			c.describeConsumerType(ctx, others, got)
@@ -106,11 +105,11 @@ func (c *connection) groups(ctx context.Context, set groupSet) results[string, g
 
 // committedOffsets returns the committed offsets of consumer groups. An error for one partition is
 // an error for its group.
-func (c *connection) committedOffsets(ctx context.Context, set groupSet) results[string, kadm.OffsetResponses] {
-	return askCoordinators(ctx, set, func(ctx context.Context, page []string) (results[string, kadm.OffsetResponses], error) {
-		got := make(results[string, kadm.OffsetResponses], len(page))
-		for name, g := range c.admin.FetchManyOffsets(ctx, page...) {
-			got[name] = result[kadm.OffsetResponses]{g.Fetched, cmp.Or(g.Err, g.Fetched.Error())}
+func (c *connection) committedOffsets(ctx context.Context, set groupSet) adminclient.Results[string, kadm.OffsetResponses] {
+	return askCoordinators(ctx, set, func(ctx context.Context, page []string) (adminclient.Results[string, kadm.OffsetResponses], error) {
+		got := make(adminclient.Results[string, kadm.OffsetResponses], len(page))
+		for name, g := range c.Admin.FetchManyOffsets(ctx, page...) {
+			got[name] = adminclient.Result[kadm.OffsetResponses]{Value: g.Fetched, Err: cmp.Or(g.Err, g.Fetched.Error())}
 		}
 		return got, nil
 	})
@@ -119,10 +118,10 @@ func (c *connection) committedOffsets(ctx context.Context, set groupSet) results
 // committed returns one group's committed offsets.
 func (c *connection) committed(ctx context.Context, name string) (kadm.OffsetResponses, error) {
 	offsets := c.committedOffsets(ctx, groupSet{anyCoordinator: {name}})[name]
-	if offsets.err != nil {
-		return nil, fmt.Errorf("fetch offsets of group %s: %w", escape.Name(name), simplifyError(offsets.err))
+	if offsets.Err != nil {
+		return nil, fmt.Errorf("fetch offsets of group %s: %w", escape.Name(name), adminclient.Simplify(offsets.Err))
 	}
-	return offsets.value, nil
+	return offsets.Value, nil
 }
 
 func classicGroup(g kadm.DescribedGroup) group {
@@ -140,20 +139,20 @@ func classicGroup(g kadm.DescribedGroup) group {
 
 // describeConsumerType updates got for groups that are not classic ones. It does not use kadm, which
 // fails the whole request if the ACLs deny one group.
-func (c *connection) describeConsumerType(ctx context.Context, names []string, got results[string, group]) {
-	for _, shard := range c.client.RequestSharded(ctx, &kmsg.ConsumerGroupDescribeRequest{Groups: names}) {
+func (c *connection) describeConsumerType(ctx context.Context, names []string, got adminclient.Results[string, group]) {
+	for _, shard := range c.Kafka.RequestSharded(ctx, &kmsg.ConsumerGroupDescribeRequest{Groups: names}) {
 		if shard.Err != nil {
 			// A broker without the API has no such groups. franz-go does not export that error.
 			if req, ok := shard.Req.(*kmsg.ConsumerGroupDescribeRequest); ok && !strings.Contains(shard.Err.Error(), "broker is too old") {
 				for _, name := range req.Groups {
-					got[name] = result[group]{err: shard.Err}
+					got[name] = adminclient.Result[group]{Err: shard.Err}
 				}
 			}
 			continue
 		}
 		for _, g := range shard.Resp.(*kmsg.ConsumerGroupDescribeResponse).Groups {
 			if g.ErrorCode != kerr.GroupIDNotFound.Code && g.ErrorCode != kerr.UnsupportedVersion.Code {
-				got[g.Group] = result[group]{consumerTypeGroup(g, shard.Meta.NodeID), kerr.ErrorForCode(g.ErrorCode)}
+				got[g.Group] = adminclient.Result[group]{Value: consumerTypeGroup(g, shard.Meta.NodeID), Err: kerr.ErrorForCode(g.ErrorCode)}
 			}
 		}
 	}

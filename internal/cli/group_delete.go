@@ -10,6 +10,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
 )
 
 // DeleteGroupsOptions configures DeleteGroups.
@@ -34,14 +36,14 @@ func (o DeleteGroupsOptions) run(ctx context.Context, env Env, c *connection) er
 		}
 	}
 	set := groupSet{anyCoordinator: o.Names}
-	responses := askCoordinators(ctx, set, func(ctx context.Context, page []string) (results[string, string], error) {
-		got := make(results[string, string], len(page))
+	responses := askCoordinators(ctx, set, func(ctx context.Context, page []string) (adminclient.Results[string, string], error) {
+		got := make(adminclient.Results[string, string], len(page))
 		// Retry only the groups without a response: a second deletion would report a missing group.
 		_, err := withRetry(ctx, func(ctx context.Context) (kadm.DeleteGroupResponses, error) {
 			page = slices.DeleteFunc(slices.Clone(page), func(name string) bool { _, done := got[name]; return done })
-			responses, err := c.admin.DeleteGroups(ctx, page...)
+			responses, err := c.Admin.DeleteGroups(ctx, page...)
 			for name, response := range responses {
-				got[name] = result[string]{response.ErrMessage, response.Err}
+				got[name] = adminclient.Result[string]{Value: response.ErrMessage, Err: response.Err}
 			}
 			return responses, err
 		})
@@ -50,9 +52,9 @@ func (o DeleteGroupsOptions) run(ctx context.Context, env Env, c *connection) er
 	list := make([]deletion, 0, len(o.Names))
 	for _, name := range o.Names {
 		r := responses[name]
-		g := deletion{Group: name, Deleted: r.err == nil}
-		if !g.Deleted && !(o.IfExists && errors.Is(r.err, kerr.GroupIDNotFound)) {
-			g.err = groupError(r.err, r.value)
+		g := deletion{Group: name, Deleted: r.Err == nil}
+		if !g.Deleted && !(o.IfExists && errors.Is(r.Err, kerr.GroupIDNotFound)) {
+			g.err = groupError(r.Err, r.Value)
 		}
 		list = append(list, g)
 	}
@@ -69,7 +71,7 @@ func groupError(err error, text string) error {
 	case errors.Is(err, kerr.GroupSubscribedToTopic):
 		return errors.New("the group is subscribed to the topic; stop its members first")
 	}
-	return brokerError(err, text)
+	return adminclient.BrokerError(err, text)
 }
 
 // DeleteOffsetsOptions configures DeleteOffsets.
@@ -109,22 +111,22 @@ func (o DeleteOffsetsOptions) run(ctx context.Context, env Env, c *connection) e
 	}
 	var partitions []topicPartition
 	for _, t := range set.Sorted() {
-		partitions = append(partitions, partitionsOf(t.Topic, t.Partitions)...)
+		partitions = append(partitions, adminclient.PartitionsOf(t.Topic, t.Partitions)...)
 	}
-	responses := askInPages(ctx, commitPages, partitions, commitBytes(o.Group), func(ctx context.Context, page []topicPartition) (results[topicPartition, struct{}], error) {
-		responses, err := c.admin.DeleteOffsets(ctx, o.Group, byTopic(page).IntoSet())
-		got := make(results[topicPartition, struct{}], len(page))
+	responses := adminclient.AskInPages(ctx, commitPages, partitions, commitBytes(o.Group), func(ctx context.Context, page []topicPartition) (adminclient.Results[topicPartition, struct{}], error) {
+		responses, err := c.Admin.DeleteOffsets(ctx, o.Group, adminclient.ByTopic(page).IntoSet())
+		got := make(adminclient.Results[topicPartition, struct{}], len(page))
 		for topic, errs := range responses {
 			for partition, err := range errs {
-				got[topicPartition{topic, partition}] = result[struct{}]{err: err}
+				got[topicPartition{Topic: topic, Partition: partition}] = adminclient.Result[struct{}]{Err: err}
 			}
 		}
 		return got, err
 	})
 	list := make([]deletion, len(partitions))
 	for i, p := range partitions {
-		err := responses[p].err
-		list[i] = deletion{Group: o.Group, Topic: p.topic, Partition: &p.partition, Deleted: err == nil, err: groupError(err, "")}
+		err := responses[p].Err
+		list[i] = deletion{Group: o.Group, Topic: p.Topic, Partition: &p.Partition, Deleted: err == nil, err: groupError(err, "")}
 	}
 	return printDeleted(env, list, o.JSON)
 }

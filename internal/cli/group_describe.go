@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/cli/escape"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 )
@@ -55,7 +56,7 @@ func DescribeGroups(ctx context.Context, env Env, o DescribeGroupsOptions) error
 }
 
 func (o DescribeGroupsOptions) run(ctx context.Context, env Env, c *connection) error {
-	var missing failures
+	var missing adminclient.Failures
 	set := groupSet{anyCoordinator: o.Names}
 	if len(o.Names) == 0 {
 		listed := c.listGroups(ctx, env, nil, &missing)
@@ -63,21 +64,21 @@ func (o DescribeGroupsOptions) run(ctx context.Context, env Env, c *connection) 
 	}
 	groups := c.groups(ctx, set)
 	for node, names := range set { // do not wait for a failed coordinator twice
-		set[node] = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return groups[name].err != nil })
+		set[node] = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return groups[name].Err != nil })
 	}
 	if len(o.Names) > 1 {
 		// OffsetFetch returns topic IDs. The client looks up those that it has not seen in one
 		// request, with an entry for each group and topic, which can exceed the broker's limit.
-		_, _ = c.allTopics(ctx)
+		_, _ = c.AllTopics(ctx)
 	}
 	committed := c.committedOffsets(ctx, set)
 	var list []describedGroup
 	for _, name := range o.Names {
-		if err := cmp.Or(groups[name].err, committed[name].err); err != nil {
-			missing.add(err, "describe group %s", escape.Name(name))
+		if err := cmp.Or(groups[name].Err, committed[name].Err); err != nil {
+			missing.Add(err, "describe group %s", escape.Name(name))
 			continue
 		}
-		list = append(list, describeGroup(name, groups[name].value, committed[name].value))
+		list = append(list, describeGroup(name, groups[name].Value, committed[name].Value))
 	}
 	ends := c.endOffsets(ctx, env, list, &missing)
 	if ctx.Err() != nil {
@@ -86,13 +87,13 @@ func (o DescribeGroupsOptions) run(ctx context.Context, env Env, c *connection) 
 	for i := range list {
 		list[i].setLag(ends)
 	}
-	return errors.Join(printDescribedGroups(env, list, o.JSON), missing.err())
+	return errors.Join(printDescribedGroups(env, list, o.JSON), missing.Err())
 }
 
 // endOffsets returns the end offsets of the groups' partitions, and adds those that it could not
 // get to missing. A member's assignment can name anything, so a partition that does not exist is
 // omitted without a failure.
-func (c *connection) endOffsets(ctx context.Context, env Env, groups []describedGroup, missing *failures) results[topicPartition, int64] {
+func (c *connection) endOffsets(ctx context.Context, env Env, groups []describedGroup, missing *adminclient.Failures) adminclient.Results[topicPartition, int64] {
 	var set kadm.TopicsSet
 	for _, g := range groups {
 		for _, p := range g.Partitions {
@@ -102,23 +103,23 @@ func (c *connection) endOffsets(ctx context.Context, env Env, groups []described
 		}
 	}
 	wanted := set.Sorted()
-	topics, l := c.lookupTopics(ctx, wanted.Topics()), c.leaders(env)
+	topics, l := c.LookupTopics(ctx, wanted.Topics()), c.Leaders(env.Now)
 	var partitions []topicPartition
 	for _, t := range wanted {
 		topic := topics[t.Topic]
-		if !errors.Is(topic.err, kerr.UnknownTopicOrPartition) {
-			missing.add(topic.err, "get metadata of topic %s", t.Topic)
+		if !errors.Is(topic.Err, kerr.UnknownTopicOrPartition) {
+			missing.Add(topic.Err, "get metadata of topic %s", t.Topic)
 		}
-		l.topics[t.Topic] = topic.value
+		l.Topics[t.Topic] = topic.Value
 		for _, partition := range t.Partitions {
-			if _, exists := topic.value.Partitions[partition]; exists {
-				partitions = append(partitions, topicPartition{t.Topic, partition})
+			if _, exists := topic.Value.Partitions[partition]; exists {
+				partitions = append(partitions, topicPartition{Topic: t.Topic, Partition: partition})
 			}
 		}
 	}
-	ends := l.offsets(ctx, partitions, logEnd)
+	ends := l.Offsets(ctx, partitions, adminclient.LogEnd)
 	for _, p := range partitions {
-		missing.add(ends[p].err, "get the end offset of %v", p)
+		missing.Add(ends[p].Err, "get the end offset of %v", p)
 	}
 	return ends
 }
@@ -132,11 +133,11 @@ func describeGroup(name string, g group, committed kadm.OffsetResponses) describ
 	for i := range g.members {
 		g.members[i].assigned.Each(func(topic string, partition int32) {
 			set.Add(topic, partition)
-			readers[topicPartition{topic, partition}] = &g.members[i]
+			readers[topicPartition{Topic: topic, Partition: partition}] = &g.members[i]
 		})
 	}
 	set.Sorted().Each(func(topic string, partition int32) {
-		r := consumedRange{Topic: topic, Partition: partition, reader: readers[topicPartition{topic, partition}]}
+		r := consumedRange{Topic: topic, Partition: partition, reader: readers[topicPartition{Topic: topic, Partition: partition}]}
 		if r.reader != nil {
 			r.Member = &r.reader.ID
 		}
@@ -149,11 +150,11 @@ func describeGroup(name string, g group, committed kadm.OffsetResponses) describ
 }
 
 // setLag fills in the end offsets and the lag. The total stays unknown if any part of it is.
-func (g *describedGroup) setLag(ends results[topicPartition, int64]) {
+func (g *describedGroup) setLag(ends adminclient.Results[topicPartition, int64]) {
 	total, known := int64(0), g.committed()
 	for i := range g.Partitions {
 		r := &g.Partitions[i]
-		r.End = ends.known(topicPartition{r.Topic, r.Partition})
+		r.End = ends.Known(topicPartition{Topic: r.Topic, Partition: r.Partition})
 		switch {
 		case r.Committed == nil:
 		case r.End == nil:

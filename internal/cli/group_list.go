@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/cli/escape"
 )
 
@@ -40,7 +41,7 @@ func ListGroups(ctx context.Context, env Env, o ListGroupsOptions) error {
 }
 
 func (o ListGroupsOptions) run(ctx context.Context, env Env, c *connection) error {
-	var missing failures
+	var missing adminclient.Failures
 	listed := c.listGroups(ctx, env, o.States, &missing)
 	described := c.groups(ctx, byCoordinator(listed))
 	if ctx.Err() != nil {
@@ -51,14 +52,14 @@ func (o ListGroupsOptions) run(ctx context.Context, env Env, c *connection) erro
 		l := listedGroup{Group: g.Group, State: g.State, ProtocolType: g.ProtocolType}
 		l.Type = cmp.Or(strings.ToLower(g.GroupType), classicType) // old brokers have no other
 		switch d := described[g.Group]; {
-		case d.err == nil:
-			l.Members = new(len(d.value.members))
-		case !errors.Is(d.err, errNoGroup): // deleted since it was listed, or not a consumer group
-			missing.add(d.err, "count the members of group %s", escape.Name(g.Group))
+		case d.Err == nil:
+			l.Members = new(len(d.Value.members))
+		case !errors.Is(d.Err, errNoGroup): // deleted since it was listed, or not a consumer group
+			missing.Add(d.Err, "count the members of group %s", escape.Name(g.Group))
 		}
 		list = append(list, l)
 	}
-	return errors.Join(printGroups(env, list, o.JSON), missing.err())
+	return errors.Join(printGroups(env, list, o.JSON), missing.Err())
 }
 
 func byCoordinator(listed kadm.ListedGroups) groupSet {
@@ -69,55 +70,52 @@ func byCoordinator(listed kadm.ListedGroups) groupSet {
 	return set
 }
 
-// offsetsTopic stores the consumer groups. A partition's leader coordinates the groups in it.
-const offsetsTopic = "__consumer_offsets"
-
 // listGroups lists the consumer groups, and adds what it could not list to missing.
 //
 // Asking all brokers is not enough: the metadata omits a broker that is down, and no broker lists
 // the groups of a partition without a leader. So every partition of the offsets topic must be
 // covered by a response from its leader.
-func (c *connection) listGroups(ctx context.Context, env Env, states []string, missing *failures) kadm.ListedGroups {
-	topic := c.lookupTopics(ctx, []string{offsetsTopic})[offsetsTopic]
-	if topic.err != nil {
-		if !errors.Is(topic.err, kerr.UnknownTopicOrPartition) && !errors.Is(topic.err, kerr.TopicAuthorizationFailed) {
-			missing.add(topic.err, "list groups: get metadata of topic %s", offsetsTopic)
+func (c *connection) listGroups(ctx context.Context, env Env, states []string, missing *adminclient.Failures) kadm.ListedGroups {
+	topic := c.LookupTopics(ctx, []string{adminclient.OffsetsTopic})[adminclient.OffsetsTopic]
+	if topic.Err != nil {
+		if !errors.Is(topic.Err, kerr.UnknownTopicOrPartition) && !errors.Is(topic.Err, kerr.TopicAuthorizationFailed) {
+			missing.Add(topic.Err, "list groups: get metadata of topic %s", adminclient.OffsetsTopic)
 		}
-		listed, err := withRetry(ctx, func(ctx context.Context) (kadm.ListedGroups, error) { return c.admin.ListGroups(ctx, states...) })
-		missing.add(err, "list groups")
+		listed, err := withRetry(ctx, func(ctx context.Context) (kadm.ListedGroups, error) { return c.Admin.ListGroups(ctx, states...) })
+		missing.Add(err, "list groups")
 		return listed
 	}
-	partitions := partitionsOf(offsetsTopic, slices.Sorted(maps.Keys(topic.value.Partitions)))
-	l, onePage := c.leaders(env, topic.value), paging{len(partitions), math.MaxInt, optionalTimeout}
-	responses := askLeaders(ctx, l, onePage, partitions, func(ctx context.Context, leader *kgo.Broker, led []topicPartition) (results[topicPartition, *kmsg.ListGroupsResponse], error) {
+	partitions := adminclient.PartitionsOf(adminclient.OffsetsTopic, slices.Sorted(maps.Keys(topic.Value.Partitions)))
+	l, onePage := c.Leaders(env.Now, topic.Value), adminclient.Paging{Items: len(partitions), Bytes: math.MaxInt, Timeout: optionalTimeout}
+	responses := adminclient.AskLeaders(ctx, l, onePage, partitions, func(ctx context.Context, leader *kgo.Broker, led []topicPartition) (adminclient.Results[topicPartition, *kmsg.ListGroupsResponse], error) {
 		req := kmsg.NewPtrListGroupsRequest()
 		req.StatesFilter = states
 		resp, err := req.RequestWith(ctx, leader)
 		if err != nil {
 			return nil, err
 		}
-		got := make(results[topicPartition, *kmsg.ListGroupsResponse])
+		got := make(adminclient.Results[topicPartition, *kmsg.ListGroupsResponse])
 		// A broker that has lost a partition omits its groups without an error.
-		after := c.lookupTopics(ctx, []string{offsetsTopic})[offsetsTopic]
+		after := c.LookupTopics(ctx, []string{adminclient.OffsetsTopic})[adminclient.OffsetsTopic]
 		for _, p := range led {
-			err := cmp.Or(kerr.ErrorForCode(resp.ErrorCode), after.err)
-			if err == nil && after.value.Partitions[p.partition].Leader != l.of(p) {
+			err := cmp.Or(kerr.ErrorForCode(resp.ErrorCode), after.Err)
+			if err == nil && after.Value.Partitions[p.Partition].Leader != l.Of(p) {
 				err = kerr.NotCoordinator
 			}
-			got[p] = result[*kmsg.ListGroupsResponse]{resp, err}
+			got[p] = adminclient.Result[*kmsg.ListGroupsResponse]{Value: resp, Err: err}
 		}
 		return got, nil
 	})
 	listed, merged := make(kadm.ListedGroups), make(map[*kmsg.ListGroupsResponse]bool)
 	for _, p := range partitions {
 		r := responses[p]
-		missing.add(r.err, "list the groups stored in %v", p)
-		if r.value == nil || merged[r.value] {
+		missing.Add(r.Err, "list the groups stored in %v", p)
+		if r.Value == nil || merged[r.Value] {
 			continue
 		}
-		merged[r.value] = true
-		for _, g := range r.value.Groups {
-			listed[g.Group] = kadm.ListedGroup{Coordinator: l.of(p), Group: g.Group, GroupType: g.GroupType, ProtocolType: g.ProtocolType, State: g.GroupState}
+		merged[r.Value] = true
+		for _, g := range r.Value.Groups {
+			listed[g.Group] = kadm.ListedGroup{Coordinator: l.Of(p), Group: g.Group, GroupType: g.GroupType, ProtocolType: g.ProtocolType, State: g.GroupState}
 		}
 	}
 	return listed

@@ -12,8 +12,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/adminclient/offsetspec"
 	"github.com/oncemq/oncemq/internal/cli/escape"
-	"github.com/oncemq/oncemq/internal/cli/offsetspec"
 )
 
 // TopicPartitions selects partitions of a topic. If Partitions is empty, it selects all.
@@ -83,23 +84,23 @@ func (o ResetGroupOptions) run(ctx context.Context, env Env, c *connection) erro
 	n := env.reporter()
 	g, name := c.groups(ctx, groupSet{anyCoordinator: {o.Group}})[o.Group], escape.Name(o.Group)
 	switch {
-	case errors.Is(g.err, errNoGroup) && len(o.Topics) > 0 && o.Shift == 0:
+	case errors.Is(g.Err, errNoGroup) && len(o.Topics) > 0 && o.Shift == 0:
 		n.printf("group %s does not exist yet; consumers that join it will start at these offsets", name)
-	case g.err != nil:
-		return fmt.Errorf("reset group %s: %w", name, simplifyError(g.err))
-	case len(g.value.members) > 0:
-		return fmt.Errorf("group %s has active members, which would ignore the reset; stop them first: %s", name, formatMembers(g.value.members))
+	case g.Err != nil:
+		return fmt.Errorf("reset group %s: %w", name, adminclient.Simplify(g.Err))
+	case len(g.Value.members) > 0:
+		return fmt.Errorf("group %s has active members, which would ignore the reset; stop them first: %s", name, formatMembers(g.Value.members))
 	}
 	committed, err := c.committed(ctx, o.Group)
 	if err != nil {
 		return err
 	}
-	var missing failures
+	var missing adminclient.Failures
 	list := c.planReset(ctx, env, o, committed, &missing)
 	if ctx.Err() != nil {
 		return ErrInterrupted
 	}
-	if err := missing.err(); err != nil {
+	if err := missing.Err(); err != nil {
 		if !o.Execute && len(list) > 0 {
 			err = errors.Join(printReset(env, list, o.JSON), err)
 		}
@@ -135,7 +136,7 @@ func formatMembers(members []member) string {
 }
 
 // planReset computes the new offset of each partition, and adds those that it cannot to missing.
-func (c *connection) planReset(ctx context.Context, env Env, o ResetGroupOptions, committed kadm.OffsetResponses, missing *failures) []resetPartition {
+func (c *connection) planReset(ctx context.Context, env Env, o ResetGroupOptions, committed kadm.OffsetResponses, missing *adminclient.Failures) []resetPartition {
 	n := env.reporter()
 	if len(o.Topics) == 0 {
 		for _, topic := range committed.Partitions().Sorted().Topics() {
@@ -143,26 +144,26 @@ func (c *connection) planReset(ctx context.Context, env Env, o ResetGroupOptions
 		}
 	}
 	l, chosen := c.selectTopics(ctx, env, o.Topics, missing)
-	begins, ends := l.offsets(ctx, chosen, logStart), l.offsets(ctx, chosen, logEnd)
-	var times results[topicPartition, int64]
+	begins, ends := l.Offsets(ctx, chosen, adminclient.LogStart), l.Offsets(ctx, chosen, adminclient.LogEnd)
+	var times adminclient.Results[topicPartition, int64]
 	if !o.To.From.IsZero() {
-		times = l.offsets(ctx, chosen, max(o.To.From.UnixMilli(), 0))
+		times = l.Offsets(ctx, chosen, max(o.To.From.UnixMilli(), 0))
 	}
 	var list []resetPartition
 	for _, at := range chosen {
-		if err := cmp.Or(begins[at].err, ends[at].err, times[at].err); err != nil {
-			missing.add(err, "get the offsets of %v", at)
+		if err := cmp.Or(begins[at].Err, ends[at].Err, times[at].Err); err != nil {
+			missing.Add(err, "get the offsets of %v", at)
 			continue
 		}
-		p := resetPartition{Group: o.Group, Topic: at.topic, Partition: at.partition, DryRun: !o.Execute}
-		if old, ok := committed.Lookup(at.topic, at.partition); ok && old.At >= 0 {
+		p := resetPartition{Group: o.Group, Topic: at.Topic, Partition: at.Partition, DryRun: !o.Execute}
+		if old, ok := committed.Lookup(at.Topic, at.Partition); ok && old.At >= 0 {
 			p.Committed = new(old.At)
 		}
 		if o.Shift != 0 && p.Committed == nil {
 			n.printf("%v has no committed offset to shift", at)
 			continue
 		}
-		of, since, within := span{begin: begins[at].value, end: ends[at].value}, times[at].value, false
+		of, since, within := span{begin: begins[at].Value, end: ends[at].Value}, times[at].Value, false
 		if since < 0 {
 			since = of.end
 		}
@@ -180,15 +181,15 @@ func (c *connection) planReset(ctx context.Context, env Env, o ResetGroupOptions
 
 // selectTopics returns the selected partitions, sorted within each topic, and their leaders. It
 // adds those that do not exist to missing.
-func (c *connection) selectTopics(ctx context.Context, env Env, selected []TopicPartitions, missing *failures) (*leaders, []topicPartition) {
+func (c *connection) selectTopics(ctx context.Context, env Env, selected []TopicPartitions, missing *adminclient.Failures) (*adminclient.Leaders, []topicPartition) {
 	names := make([]string, len(selected))
 	for i, t := range selected {
 		names[i] = t.Topic
 	}
-	l := c.leaders(env, existingTopics(names, c.lookupTopics(ctx, names), missing)...)
+	l := c.Leaders(env.Now, existingTopics(names, c.LookupTopics(ctx, names), missing)...)
 	var chosen []topicPartition
 	for _, t := range selected {
-		detail, exists := l.topics[t.Topic]
+		detail, exists := l.Topics[t.Topic]
 		if !exists {
 			continue
 		}
@@ -197,8 +198,8 @@ func (c *connection) selectTopics(ctx context.Context, env Env, selected []Topic
 		}
 		for _, partition := range slices.Compact(slices.Sorted(slices.Values(t.Partitions))) {
 			partitions, err := selectPartitions(detail, partition)
-			missing.addError(err)
-			chosen = append(chosen, partitionsOf(t.Topic, partitions)...)
+			missing.AddError(err)
+			chosen = append(chosen, adminclient.PartitionsOf(t.Topic, partitions)...)
 		}
 	}
 	return l, chosen
@@ -222,38 +223,40 @@ func (o ResetGroupOptions) target(committed *int64, of span, since int64) (offse
 // commitBytes returns the size function for pages of a group's offsets. The coordinator limits the
 // size of the records that one request writes, and each of them repeats the group ID.
 func commitBytes(group string) func(topicPartition) int {
-	return func(p topicPartition) int { return len(group) + len(p.topic) }
+	return func(p topicPartition) int { return len(group) + len(p.Topic) }
 }
 
 // commit commits the new offsets and records failures in list.
 func (c *connection) commit(ctx context.Context, group string, list []resetPartition) error {
 	partitions, targets := make([]topicPartition, len(list)), make(map[topicPartition]int64, len(list))
 	for i, p := range list {
-		partitions[i] = topicPartition{p.Topic, p.Partition}
+		partitions[i] = topicPartition{Topic: p.Topic, Partition: p.Partition}
 		targets[partitions[i]] = p.New
 	}
-	responses := askInPages(ctx, commitPages, partitions, commitBytes(group), func(ctx context.Context, page []topicPartition) (results[topicPartition, struct{}], error) {
+	responses := adminclient.AskInPages(ctx, commitPages, partitions, commitBytes(group), func(ctx context.Context, page []topicPartition) (adminclient.Results[topicPartition, struct{}], error) {
 		var offsets kadm.Offsets
 		for _, p := range page {
-			offsets.AddOffset(p.topic, p.partition, targets[p], -1)
+			offsets.AddOffset(p.Topic, p.Partition, targets[p], -1)
 		}
-		responses, err := c.admin.CommitOffsets(ctx, group, offsets)
-		got := make(results[topicPartition, struct{}], len(page))
-		responses.Each(func(r kadm.OffsetResponse) { got[topicPartition{r.Topic, r.Partition}] = result[struct{}]{err: r.Err} })
+		responses, err := c.Admin.CommitOffsets(ctx, group, offsets)
+		got := make(adminclient.Results[topicPartition, struct{}], len(page))
+		responses.Each(func(r kadm.OffsetResponse) {
+			got[topicPartition{Topic: r.Topic, Partition: r.Partition}] = adminclient.Result[struct{}]{Err: r.Err}
+		})
 		return got, err
 	})
-	var failed failures
+	var failed adminclient.Failures
 	for i, p := range partitions {
-		err := simplifyError(responses[p].err)
+		err := adminclient.Simplify(responses[p].Err)
 		if errors.Is(err, kerr.UnknownMemberID) {
 			err = errors.New("a member has joined the group")
 		}
 		if err != nil {
 			list[i].Error = err.Error()
-			failed.addChange(err, p, "reset")
+			failed.AddChange(err, p, "reset")
 		}
 	}
-	return failed.err()
+	return failed.Err()
 }
 
 func printReset(env Env, list []resetPartition, asJSON bool) error {

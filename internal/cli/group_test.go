@@ -12,7 +12,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/oncemq/oncemq/internal/cli/offsetspec"
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/adminclient/offsetspec"
 )
 
 func TestParseTopicPartitions(t *testing.T) {
@@ -76,12 +77,12 @@ func TestResetTargetIsClampedToLog(t *testing.T) {
 // partitions.
 func TestDescribeGroupListsPartitionsAndIdleMembers(t *testing.T) {
 	var committed kadm.OffsetResponses
-	ends := make(results[topicPartition, int64])
+	ends := make(adminclient.Results[topicPartition, int64])
 	commit := func(topic string, partition int32, at int64) {
 		committed.Add(kadm.OffsetResponse{Offset: kadm.Offset{Topic: topic, Partition: partition, At: at}})
 	}
 	end := func(topic string, partition int32, at int64, err error) {
-		ends[topicPartition{topic, partition}] = result[int64]{at, err}
+		ends[topicPartition{Topic: topic, Partition: partition}] = adminclient.Result[int64]{Value: at, Err: err}
 	}
 	describe := func(name string, g group, committed kadm.OffsetResponses) describedGroup {
 		d := describeGroup(name, g, committed)
@@ -140,7 +141,7 @@ func TestFormatMembersTruncatesLongList(t *testing.T) {
 }
 
 func TestCoordinatorNotAvailableIsExplained(t *testing.T) {
-	if err := simplifyError(&kadm.ShardErrors{Errs: []kadm.ShardError{{Err: kerr.CoordinatorNotAvailable}}}); !errors.Is(err, errNoCoordinator) {
-		t.Errorf("error = %v, want %v", err, errNoCoordinator)
+	if err := adminclient.Simplify(&kadm.ShardErrors{Errs: []kadm.ShardError{{Err: kerr.CoordinatorNotAvailable}}}); !errors.Is(err, adminclient.ErrNoCoordinator) {
+		t.Errorf("error = %v, want %v", err, adminclient.ErrNoCoordinator)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/testutil/fakenode"
@@ -28,7 +29,7 @@ func TestReplicationFactorDuringMove(t *testing.T) {
 	if err := DescribeTopics(t.Context(), env, o); err != nil {
 		t.Fatal(err)
 	}
-	var got describedTopic
+	var got adminclient.Topic
 	if err := json.Unmarshal(stdout.Bytes(), &got); err != nil || got.ReplicationFactor != 3 || len(got.Partitions[0].Replicas) != 4 {
 		t.Errorf("output %s, %v; want replication factor 3 and four replicas", stdout, err)
 	}

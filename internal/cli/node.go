@@ -7,6 +7,7 @@ import (
 	"io"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/cli/escape"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
@@ -181,8 +182,8 @@ func (o NodeStateOptions) setState(ctx context.Context, env Env, a *clusterAdmin
 // confirmDecommission asks only if the cluster would accept the decommission.
 func confirmDecommission(ctx context.Context, env Env, a *clusterAdmin, n adminapi.Node) error {
 	arguments := adminapi.NodeStateArguments{Node: n.ID, State: adminapi.NodeDecommissioning, DryRun: true}
-	if _, err := call(ctx, a.nodes[0], adminapi.SetNodeState, arguments, requestTimeout); err != nil {
-		return simplifyError(err)
+	if _, err := adminclient.Call(ctx, a.nodes[0], adminapi.SetNodeState, arguments, requestTimeout); err != nil {
+		return adminclient.Simplify(err)
 	}
 	consequences := fmt.Sprintf("this moves %s from node %d (%s) to other nodes and then removes the node for good: "+
 		"its ID and its data directory cannot be used again", FormatCount(int64(n.Replicas), "replica"), n.ID, n.Address)

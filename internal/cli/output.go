@@ -9,6 +9,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
 )
 
 const (
@@ -160,7 +162,7 @@ type pipeWriter struct {
 // Write implements io.Writer.
 func (p pipeWriter) Write(text []byte) (written int, err error) {
 	for written < len(text) && err == nil {
-		if p.writable(retryInterval) {
+		if p.writable(adminclient.RetryInterval) {
 			var n int
 			n, err = p.w.Write(text[written:min(written+pipeWriteBytes, len(text))])
 			written += n

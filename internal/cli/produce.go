@@ -9,6 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/cli/recordfmt"
 	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
 	"github.com/oncemq/oncemq/producer"
@@ -16,7 +17,7 @@ import (
 
 // ErrInterrupted means that a signal stopped a command early. The work up to that point is
 // complete: every record sent was acknowledged, and every record read was printed.
-var ErrInterrupted = errors.New("interrupted")
+var ErrInterrupted = adminclient.ErrInterrupted
 
 // progressInterval is the time between status line updates.
 const progressInterval = 250 * time.Millisecond

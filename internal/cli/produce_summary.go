@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
 	"github.com/oncemq/oncemq/producer"
 )
@@ -53,7 +55,7 @@ func (p *produceRun) summary(readErr error) error {
 // deliveryError describes the records that were not acknowledged. The tally must be locked.
 func (p *produceRun) deliveryError(missing int64) error {
 	t := &p.tally
-	err := fmt.Errorf("%s of %s not acknowledged", formatInt(missing), formatRecords(t.sent.records))
+	err := fmt.Errorf("%s of %s not acknowledged", humanize.Int(missing), formatRecords(t.sent.records))
 	if t.firstErr != nil {
 		err = fmt.Errorf("%w; first failure at line %d: %w", err, t.first, p.explain(t.firstErr))
 	}
@@ -139,7 +141,7 @@ func (p *produceRun) explain(err error) error {
 	network, _ := errors.AsType[*net.OpError](err)
 	switch {
 	case network != nil:
-		return fmt.Errorf("broker unreachable (%s)", networkCause(network))
+		return fmt.Errorf("broker unreachable (%s)", adminclient.NetworkCause(network))
 	case errors.Is(err, producer.ErrTimeout):
 		return fmt.Errorf("no acknowledgment within delivery.timeout.ms=%d", p.o.Properties.DeliveryTimeout.Milliseconds())
 	case errors.Is(err, producer.ErrClosed), errors.Is(err, context.Canceled):

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
 )
 
@@ -40,7 +41,7 @@ func (p *produceRun) loadTopic(ctx context.Context, c *connection) (batchBytes i
 	if _, err := selectPartitions(detail, p.o.Partition); err != nil {
 		return 0, err
 	}
-	configs, err := hedged(ctx, func(ctx context.Context) (map[string]*kadm.Config, error) { return c.topicConfigs(ctx, p.o.Topic) })
+	configs, err := adminclient.Hedged(ctx, func(ctx context.Context) (map[string]*kadm.Config, error) { return c.topicConfigs(ctx, p.o.Topic) })
 	if errors.Is(err, ErrInterrupted) {
 		return 0, err
 	}

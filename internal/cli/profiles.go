@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/cli/escape"
 	"github.com/oncemq/oncemq/internal/cli/profile"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
@@ -105,7 +106,7 @@ func awaitLogin(ctx context.Context, env Env, brokers Brokers) error {
 		select {
 		case <-ctx.Done():
 			return ErrInterrupted
-		case <-time.After(retryInterval):
+		case <-time.After(adminclient.RetryInterval):
 		}
 	}
 }

@@ -25,7 +25,7 @@ func TestProgressFollowsTheReader(t *testing.T) {
 		var printed []checkpoint
 		var read int64
 		want := make(map[topicPartition]kgo.EpochOffset)
-		partitions, offset := rapid.SampledFrom([]topicPartition{{"a", 0}, {"a", 1}, {"b", 0}}), int64(0)
+		partitions, offset := rapid.SampledFrom([]topicPartition{{Topic: "a", Partition: 0}, {Topic: "a", Partition: 1}, {Topic: "b", Partition: 0}}), int64(0)
 		t.Repeat(map[string]func(*rapid.T){
 			"print": func(t *rapid.T) {
 				_ = out.print(t.Context(), make([]byte, rapid.IntRange(0, 2*pipeWriteBytes).Draw(t, "size")))

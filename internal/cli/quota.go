@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cli/escape"
 	"github.com/oncemq/oncemq/internal/security/quota"
@@ -116,7 +117,7 @@ func (o QuotaOptions) alter(ctx context.Context, env Env, c *connection, rates m
 	}
 	text, err := withRetry(ctx, func(ctx context.Context) (*string, error) {
 		req := kmsg.AlterClientQuotasRequest{Entries: []kmsg.AlterClientQuotasRequestEntry{entry}}
-		resp, err := req.RequestWith(ctx, c.client)
+		resp, err := req.RequestWith(ctx, c.Kafka)
 		if err != nil {
 			return nil, err
 		}
@@ -131,9 +132,9 @@ func (o QuotaOptions) alter(ctx context.Context, env Env, c *connection, rates m
 	}
 	switch {
 	case err != nil:
-		var f failures
-		f.addChange(brokerError(err, *cmp.Or(text, new(""))), "the quota of "+escape.Name(e.name()), done)
-		return f.err()
+		var f adminclient.Failures
+		f.AddChange(adminclient.BrokerError(err, *cmp.Or(text, new(""))), "the quota of "+escape.Name(e.name()), done)
+		return f.Err()
 	case o.JSON:
 		return PrintJSON(env.Out, e)
 	}
@@ -173,7 +174,7 @@ func (o QuotaOptions) describe(ctx context.Context, c *connection, strict bool) 
 	}
 	text := ""
 	resp, err := withRetry(ctx, func(ctx context.Context) (*kmsg.DescribeClientQuotasResponse, error) {
-		resp, err := req.RequestWith(ctx, c.client)
+		resp, err := req.RequestWith(ctx, c.Kafka)
 		if err != nil {
 			return nil, err
 		}
@@ -181,7 +182,7 @@ func (o QuotaOptions) describe(ctx context.Context, c *connection, strict bool) 
 		return resp, kerr.ErrorForCode(resp.ErrorCode)
 	})
 	if err != nil {
-		return nil, fmt.Errorf("list quotas: %w", brokerError(simplifyError(err), text))
+		return nil, fmt.Errorf("list quotas: %w", adminclient.BrokerError(adminclient.Simplify(err), text))
 	}
 	list := make([]entityQuotas, len(resp.Entries))
 	for i, entry := range resp.Entries {

@@ -67,7 +67,7 @@ func TestMessagesOfProduceAndConsumeStayText(t *testing.T) {
 	p.tally.send(1)
 	p.done(1, 1, producer.Metadata{}, errors.New(hostile))
 	c := newConsumer(Env{Now: time.Now}, ConsumeOptions{}, n)
-	c.reading[topicPartition{hostile, 0}] = new(partitionState)
+	c.reading[topicPartition{Topic: hostile, Partition: 0}] = new(partitionState)
 	reach := &reachability{reporter: n, reachable: make(map[string]bool), armed: true}
 	for name, report := range map[string]func(){
 		"totals":      func() { _ = p.summary(nil) },

@@ -3,9 +3,10 @@ package cli
 import (
 	"fmt"
 	"math"
-	"strings"
 	"sync"
 	"time"
+
+	"github.com/oncemq/oncemq/internal/base/humanize"
 )
 
 // tally counts produce results. It is safe for concurrent use.
@@ -82,7 +83,7 @@ func (t *tally) waiting() int64 {
 func (t *tally) progress(took time.Duration) string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return fmt.Sprintf("%s, %s, %s waiting", formatRecords(t.acked.records), FormatThroughput(t.acked.bytes, took), formatInt(t.waitingLocked()))
+	return fmt.Sprintf("%s, %s, %s waiting", formatRecords(t.acked.records), FormatThroughput(t.acked.bytes, took), humanize.Int(t.waitingLocked()))
 }
 
 // FormatThroughput formats a byte count and its rate, as in "1.5 MB, 750.0 kB/s".
@@ -107,7 +108,7 @@ func (c counts) summary(took time.Duration) string {
 		return FormatBytes(float64(c.bytes))
 	}
 	return fmt.Sprintf("%s in %.1f s: %s records/s, %s/s", FormatBytes(float64(c.bytes)), took.Seconds(),
-		formatInt(int64(float64(c.records)/took.Seconds())), FormatBytes(float64(c.bytes)/took.Seconds()))
+		humanize.Int(int64(float64(c.records)/took.Seconds())), FormatBytes(float64(c.bytes)/took.Seconds()))
 }
 
 // FormatBytes formats a byte count in decimal units, as in "20.9 MB".
@@ -128,22 +129,4 @@ func FormatBytes(bytes float64) string {
 func formatRecords(n int64) string { return FormatCount(n, "record") }
 
 // FormatCount formats n with a singular noun, adding "s" unless n is 1.
-func FormatCount(n int64, thing string) string {
-	if n == 1 {
-		return "1 " + thing
-	}
-	return formatInt(n) + " " + thing + "s"
-}
-
-// formatInt formats n with thousands separators.
-func formatInt(n int64) string {
-	digits := fmt.Sprint(n)
-	var b strings.Builder
-	for i := range len(digits) {
-		if i > 0 && (len(digits)-i)%3 == 0 {
-			b.WriteByte(',')
-		}
-		b.WriteByte(digits[i])
-	}
-	return b.String()
-}
+func FormatCount(n int64, thing string) string { return humanize.Count(n, thing) }

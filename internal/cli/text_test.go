@@ -12,6 +12,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
 )
@@ -34,8 +36,8 @@ func TestParseBrokers(t *testing.T) {
 
 func TestNumberAndTallyFormatting(t *testing.T) {
 	for n, want := range map[int64]string{0: "0", 999: "999", 1000: "1,000", 1234567: "1,234,567"} {
-		if got := formatInt(n); got != want {
-			t.Errorf("formatInt(%d) = %q, want %q", n, got, want)
+		if got := humanize.Int(n); got != want {
+			t.Errorf("humanize.Int(%d) = %q, want %q", n, got, want)
 		}
 	}
 	for n, want := range map[float64]string{0: "0 bytes", 1: "1 byte", 999: "999 bytes", 1000: "1.0 kB", 20_900_000: "20.9 MB", 3e9: "3.0 GB", 5e15: "5000.0 TB"} {
@@ -55,7 +57,7 @@ func TestNumberAndTallyFormatting(t *testing.T) {
 	for range 3 {
 		tally.send(10)
 	}
-	tally.fail(9, errNoLeader, true)
+	tally.fail(9, adminclient.ErrNoLeader, true)
 	tally.fail(7, errDelivery, false)
 	if last := tally.ack(8, 10, false); !last || tally.first != 7 || tally.firstErr != errDelivery || tally.unknown != 1 || tally.waiting() != 0 {
 		t.Errorf("after two failures and an acknowledgment: tally = %+v", &tally)
@@ -128,8 +130,8 @@ func TestLeaderNotAvailableIsExplained(t *testing.T) {
 	_, err := withRetry(ctx, func(context.Context) (int, error) {
 		return 0, fmt.Errorf("list offsets: %w", kerr.LeaderNotAvailable)
 	})
-	if !errors.Is(err, errNoLeader) {
-		t.Errorf("error = %v, want %v", err, errNoLeader)
+	if !errors.Is(err, adminclient.ErrNoLeader) {
+		t.Errorf("error = %v, want %v", err, adminclient.ErrNoLeader)
 	}
 }
 
@@ -144,7 +146,7 @@ func TestReplicationFactorTwoIsWarnedAbout(t *testing.T) {
 
 func TestDeadNodesAreNotInSync(t *testing.T) {
 	for leader, want := range map[int32]string{1: "1,3", -1: ""} {
-		if got := formatNodes(inSync(kadm.PartitionDetail{Leader: leader, ISR: []int32{1, 2, 3}, OfflineReplicas: []int32{2}})); got != want {
+		if got := formatNodes(adminclient.InSync(kadm.PartitionDetail{Leader: leader, ISR: []int32{1, 2, 3}, OfflineReplicas: []int32{2}})); got != want {
 			t.Errorf("leader %d: ISR = %q, want %q", leader, got, want)
 		}
 	}

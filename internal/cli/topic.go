@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/cli/escape"
 )
 
@@ -59,9 +60,9 @@ func (o CreateTopicOptions) run(ctx context.Context, env Env, c *connection) err
 	}
 	ctx, cancel := c.waitForPartitions(ctx, o.Partitions)
 	defer cancel()
-	request := c.admin.CreateTopics
+	request := c.Admin.CreateTopics
 	if o.DryRun {
-		request = c.admin.ValidateCreateTopics
+		request = c.Admin.ValidateCreateTopics
 	}
 	configs := make(map[string]*string, len(o.Configs))
 	for name, value := range o.Configs {
@@ -72,7 +73,7 @@ func (o CreateTopicOptions) run(ctx context.Context, env Env, c *connection) err
 	endStatus()
 	response, ok := responses[o.Name]
 	if !ok {
-		response.Err = cmp.Or(simplifyError(err), errMissingResult)
+		response.Err = cmp.Or(adminclient.Simplify(err), adminclient.ErrMissingResult)
 	}
 	made := createdTopic{Topic: o.Name, Partitions: int(response.NumPartitions), Created: !o.DryRun, DryRun: o.DryRun}
 	switch {
@@ -88,7 +89,7 @@ func (o CreateTopicOptions) run(ctx context.Context, env Env, c *connection) err
 	case errors.Is(response.Err, kerr.TopicAlreadyExists):
 		return fmt.Errorf("topic %s already exists; use --if-not-exists to ignore this", o.Name)
 	case response.Err != nil:
-		err := brokerError(response.Err, response.ErrMessage)
+		err := adminclient.BrokerError(response.Err, response.ErrMessage)
 		if !o.DryRun {
 			err = adviseIfUnknown(err, o.Name)
 		}
@@ -113,7 +114,7 @@ const (
 // The returned context outlasts it, so that the broker can say what is unfinished.
 func (c *connection) waitForPartitions(ctx context.Context, partitions int32) (context.Context, context.CancelFunc) {
 	wait := min(createWait+time.Duration(max(partitions, 0))*partitionWait, createWaitMax)
-	c.admin.SetTimeoutMillis(int32(wait.Milliseconds()))
+	c.Admin.SetTimeoutMillis(int32(wait.Milliseconds()))
 	return context.WithTimeout(ctx, wait+createWait)
 }
 
@@ -132,7 +133,7 @@ func (c *connection) inherit(ctx context.Context, o *CreateTopicOptions) error {
 		o.Partitions = int32(len(source.Partitions))
 	}
 	if o.Replication == BrokerDefault {
-		o.Replication = int16(c.movesOf(ctx, source).replicationFactor(source))
+		o.Replication = int16(c.MovesOf(ctx, source).ReplicationFactor(source))
 	}
 	merged := make(map[string]string)
 	for name, config := range configs {
@@ -149,7 +150,7 @@ func (c *connection) inherit(ctx context.Context, o *CreateTopicOptions) error {
 func (c *connection) topicConfigs(ctx context.Context, topic string) (map[string]*kadm.Config, error) {
 	return withRetry(ctx, func(ctx context.Context) (map[string]*kadm.Config, error) {
 		var described kadm.ResourceConfig
-		all, err := c.admin.DescribeTopicConfigs(ctx, topic)
+		all, err := c.Admin.DescribeTopicConfigs(ctx, topic)
 		if err == nil {
 			described, err = all.On(topic, nil)
 		}
@@ -218,7 +219,7 @@ func ListTopics(ctx context.Context, env Env, brokers Brokers, asJSON bool) erro
 }
 
 func (c *connection) printTopics(ctx context.Context, env Env, asJSON bool) error {
-	var missing failures
+	var missing adminclient.Failures
 	out := bufio.NewWriter(env.Out) // keeps the first error for Flush
 	for _, detail := range c.topics(ctx, false, nil, &missing) {
 		if asJSON {
@@ -227,44 +228,38 @@ func (c *connection) printTopics(ctx context.Context, env Env, asJSON bool) erro
 			_ = escape.Linef(out, "%s", escape.Name(detail.Topic))
 		}
 	}
-	return errors.Join(out.Flush(), missing.err())
+	return errors.Join(out.Flush(), missing.Err())
 }
 
 // topics returns the metadata of the named topics. Without names it returns all topics sorted by
 // name, including internal topics if internal is set. It adds those that it cannot get to missing.
-func (c *connection) topics(ctx context.Context, internal bool, names []string, missing *failures) []kadm.TopicDetail {
+func (c *connection) topics(ctx context.Context, internal bool, names []string, missing *adminclient.Failures) []kadm.TopicDetail {
 	if len(names) > 0 {
-		return existingTopics(names, c.lookupTopics(ctx, names), missing)
+		return existingTopics(names, c.LookupTopics(ctx, names), missing)
 	}
-	details, err := c.allTopics(ctx)
-	missing.add(err, "list topics")
+	details, err := c.AllTopics(ctx)
+	missing.Add(err, "list topics")
 	if !internal {
 		details.FilterInternal()
 	}
 	return slices.DeleteFunc(details.Sorted(), func(t kadm.TopicDetail) bool {
-		missing.add(t.Err, "get metadata of topic %s", t.Topic)
+		missing.Add(t.Err, "get metadata of topic %s", t.Topic)
 		return t.Err != nil
 	})
 }
 
-func (c *connection) allTopics(ctx context.Context) (kadm.TopicDetails, error) {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	return hedged(ctx, func(ctx context.Context) (kadm.TopicDetails, error) { return c.admin.ListTopicsWithInternal(ctx) })
-}
-
 // existingTopics returns the topics that were found, in the order of names, and adds the others to
 // missing.
-func existingTopics(names []string, found results[string, kadm.TopicDetail], missing *failures) []kadm.TopicDetail {
+func existingTopics(names []string, found adminclient.Results[string, kadm.TopicDetail], missing *adminclient.Failures) []kadm.TopicDetail {
 	var details []kadm.TopicDetail
 	for _, name := range names {
 		switch topic := found[name]; {
-		case topic.err == nil:
-			details = append(details, topic.value)
-		case errors.Is(topic.err, kerr.UnknownTopicOrPartition):
-			missing.addError(noTopicError(name))
+		case topic.Err == nil:
+			details = append(details, topic.Value)
+		case errors.Is(topic.Err, kerr.UnknownTopicOrPartition):
+			missing.AddError(noTopicError(name))
 		default:
-			missing.add(topic.err, "get metadata of topic %s", name)
+			missing.Add(topic.Err, "get metadata of topic %s", name)
 		}
 	}
 	return details

@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/cli/escape"
 )
 
@@ -67,13 +68,13 @@ func (o TrimTopicOptions) run(ctx context.Context, env Env, c *connection) error
 			return err
 		}
 	}
-	partitions := partitionsOf(o.Topic, chosen)
-	begins := askLeaders(ctx, c.leaders(env, detail), trimPages, partitions, o.deleteRecords)
+	partitions := adminclient.PartitionsOf(o.Topic, chosen)
+	begins := adminclient.AskLeaders(ctx, c.Leaders(env.Now, detail), trimPages, partitions, o.deleteRecords)
 	list := make([]trimmedPartition, len(partitions))
-	var failed failures
+	var failed adminclient.Failures
 	for i, p := range partitions {
-		list[i] = trimmedPartition{Topic: o.Topic, Partition: p.partition, Begin: begins.known(p)}
-		err := simplifyError(begins[p].err)
+		list[i] = trimmedPartition{Topic: o.Topic, Partition: p.Partition, Begin: begins.Known(p)}
+		err := adminclient.Simplify(begins[p].Err)
 		if errors.Is(err, kerr.OffsetOutOfRange) {
 			err = fmt.Errorf("offset %d is past the log end", o.Before)
 		}
@@ -82,17 +83,17 @@ func (o TrimTopicOptions) run(ctx context.Context, env Env, c *connection) error
 		}
 		if err != nil {
 			list[i].Error = err.Error()
-			failed.addChange(err, p, "trimmed")
+			failed.AddChange(err, p, "trimmed")
 		}
 	}
-	return errors.Join(printTrimmed(env, list, o.JSON), failed.err())
+	return errors.Join(printTrimmed(env, list, o.JSON), failed.Err())
 }
 
-// deleteRecords is the leaderRequest that trims partitions and returns their log start offsets.
-func (o TrimTopicOptions) deleteRecords(ctx context.Context, leader *kgo.Broker, page []topicPartition) (results[topicPartition, int64], error) {
+// deleteRecords is the LeaderRequest that trims partitions and returns their log start offsets.
+func (o TrimTopicOptions) deleteRecords(ctx context.Context, leader *kgo.Broker, page []topicPartition) (adminclient.Results[topicPartition, int64], error) {
 	topic := kmsg.DeleteRecordsRequestTopic{Topic: o.Topic}
 	for _, p := range page {
-		topic.Partitions = append(topic.Partitions, kmsg.DeleteRecordsRequestTopicPartition{Partition: p.partition, Offset: o.Before})
+		topic.Partitions = append(topic.Partitions, kmsg.DeleteRecordsRequestTopicPartition{Partition: p.Partition, Offset: o.Before})
 	}
 	req := kmsg.NewPtrDeleteRecordsRequest()
 	req.Topics = append(req.Topics, topic)
@@ -100,10 +101,10 @@ func (o TrimTopicOptions) deleteRecords(ctx context.Context, leader *kgo.Broker,
 	if err != nil {
 		return nil, err
 	}
-	got := make(results[topicPartition, int64], len(page))
+	got := make(adminclient.Results[topicPartition, int64], len(page))
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
-			got[topicPartition{t.Topic, p.Partition}] = result[int64]{p.LowWatermark, kerr.ErrorForCode(p.ErrorCode)}
+			got[topicPartition{Topic: t.Topic, Partition: p.Partition}] = adminclient.Result[int64]{Value: p.LowWatermark, Err: kerr.ErrorForCode(p.ErrorCode)}
 		}
 	}
 	return got, nil

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/secret"
 	"github.com/oncemq/oncemq/internal/base/textfile"
 	"github.com/oncemq/oncemq/internal/cli/escape"
@@ -38,13 +39,13 @@ func newUser(name string, mechanisms []scram.Mechanism) user {
 func requestAny[Response kmsg.Response](ctx context.Context, c *connection, req kmsg.Request) (resp Response, err error) {
 	ctx, cancel := context.WithTimeout(ctx, operationTimeout)
 	defer cancel()
-	response, err := c.client.Request(ctx, req)
+	response, err := c.Kafka.Request(ctx, req)
 	if err != nil {
-		if versions, failed := kmsg.NewPtrApiVersionsRequest().RequestWith(ctx, c.client); failed == nil &&
+		if versions, failed := kmsg.NewPtrApiVersionsRequest().RequestWith(ctx, c.Kafka); failed == nil &&
 			!slices.ContainsFunc(versions.ApiKeys, func(k kmsg.ApiVersionsResponseApiKey) bool { return k.ApiKey == req.Key() }) {
 			return resp, fmt.Errorf("the broker does not support %s: upgrade all nodes, then run `oncemq cluster finalize`", kmsg.NameForKey(req.Key()))
 		}
-		return resp, simplifyError(err)
+		return resp, adminclient.Simplify(err)
 	}
 	return response.(Response), nil
 }
@@ -54,7 +55,7 @@ func codeError(code int16, message *string) error {
 	if message == nil {
 		return kerr.ErrorForCode(code)
 	}
-	return brokerError(kerr.ErrorForCode(code), *message)
+	return adminclient.BrokerError(kerr.ErrorForCode(code), *message)
 }
 
 // users returns those of names that exist, or all users if there are no names.
@@ -97,7 +98,7 @@ func (c *connection) alterUser(ctx context.Context, req kmsg.AlterUserSCRAMCrede
 	resp, err := requestAny[*kmsg.AlterUserSCRAMCredentialsResponse](ctx, c, &req)
 	switch {
 	case err != nil:
-		return retriesExhaustedError{err}
+		return adminclient.RetriesExhaustedError{Last: err}
 	case len(resp.Results) == 0:
 		return errors.New("the response has no result")
 	case resp.Results[0].ErrorCode != kerr.DuplicateResource.Code || len(req.Upsertions)+len(req.Deletions) < 2:
@@ -113,7 +114,7 @@ func (c *connection) alterUser(ctx context.Context, req kmsg.AlterUserSCRAMCrede
 		return err
 	}
 	if err := c.alterUser(ctx, rest); err != nil {
-		return retriesExhaustedError{fmt.Errorf("%w: %w", errPartlyChanged, err)}
+		return adminclient.RetriesExhaustedError{Last: fmt.Errorf("%w: %w", errPartlyChanged, err)}
 	}
 	return nil
 }
@@ -217,12 +218,12 @@ func (o CreateUserOptions) create(ctx context.Context, c *connection) (profilePa
 			return "", err
 		}
 	}
-	var failed failures
+	var failed adminclient.Failures
 	err = o.set(ctx, c, o.Mechanisms)
-	if failed.addChange(err, "user "+escape.Name(o.User), "created"); err != nil && !outcomeUnknown(err) {
-		failed.addError(undo())
+	if failed.AddChange(err, "user "+escape.Name(o.User), "created"); err != nil && !adminclient.OutcomeUnknown(err) {
+		failed.AddError(undo())
 	}
-	return profilePath, failed.err()
+	return profilePath, failed.Err()
 }
 
 // ChangePassword sets the password of an existing user, for all of its mechanisms.
@@ -235,9 +236,9 @@ func ChangePassword(ctx context.Context, env Env, o PasswordOptions) error {
 		if len(existing) == 0 {
 			return fmt.Errorf("user %s does not exist (see `oncemq user list`)", escape.Name(o.User))
 		}
-		var failed failures
-		if failed.addChange(o.set(ctx, c, existing[0].mechanisms), "the password", "changed"); failed.err() != nil {
-			return failed.err()
+		var failed adminclient.Failures
+		if failed.AddChange(o.set(ctx, c, existing[0].mechanisms), "the password", "changed"); failed.Err() != nil {
+			return failed.Err()
 		}
 		if o.Brokers.loggedInAs(o.User) {
 			env.reporter().printf("this connection logs in as %s: put the new password in its profile or properties file", escape.Name(o.User))

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/verify"
 )
 
@@ -59,7 +60,7 @@ func showVerifyProgress(n *reporter, now func() time.Time, duration time.Duratio
 	text := func(took time.Duration) string {
 		acknowledged := p.Acknowledged.Load() // before Sent, so that it is never higher
 		return fmt.Sprintf("%.0f s: %s sent, %s acknowledged, %s read back",
-			took.Seconds(), formatRecords(p.Sent.Load()), formatInt(acknowledged), formatInt(p.Read.Load()))
+			took.Seconds(), formatRecords(p.Sent.Load()), humanize.Int(acknowledged), humanize.Int(p.Read.Load()))
 	}
 	if n.terminal {
 		return n.watch(now, text)

@@ -6,6 +6,7 @@ import (
 	"io"
 	"strings"
 
+	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/cli/escape"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/verify"
@@ -148,17 +149,17 @@ func (v *verifyResult) text() string {
 	row := func(label, format string, args ...any) {
 		fmt.Fprintf(&b, "%-14s%s\n", label, escape.Text(fmt.Sprintf(format, args...)))
 	}
-	row("records", "%s sent, %s acknowledged, %s read back", formatInt(v.Sent), formatInt(v.Acknowledged), formatInt(v.Read))
+	row("records", "%s sent, %s acknowledged, %s read back", humanize.Int(v.Sent), humanize.Int(v.Acknowledged), humanize.Int(v.Read))
 	if v.Keys {
-		row("keys", "%s of the acknowledged records repeated a key", formatInt(v.Repeats))
+		row("keys", "%s of the acknowledged records repeated a key", humanize.Int(v.Repeats))
 	}
 	if v.Chaos {
-		row("faults", "%s injected with --seed %d", formatInt(v.Faults), v.Seed)
+		row("faults", "%s injected with --seed %d", humanize.Int(v.Faults), v.Seed)
 	}
-	row("retries", "%s, of which %s repeated a stored batch", formatInt(int64(v.Retries)), formatInt(int64(v.StoredRetries)))
+	row("retries", "%s, of which %s repeated a stored batch", humanize.Int(int64(v.Retries)), humanize.Int(int64(v.StoredRetries)))
 	for i, c := range v.counts() {
 		if i < mainViolations || *c.count > 0 {
-			row(c.label(), "%s", formatInt(int64(*c.count)))
+			row(c.label(), "%s", humanize.Int(int64(*c.count)))
 		}
 		for _, e := range v.Evidence {
 			if e.Violation == c.field {
@@ -189,7 +190,7 @@ func (v *verifyResult) err() error {
 		var found []string
 		for _, c := range v.counts() {
 			if *c.count > 0 {
-				found = append(found, c.label()+" "+formatInt(int64(*c.count)))
+				found = append(found, c.label()+" "+humanize.Int(int64(*c.count)))
 			}
 		}
 		return errors.New("verification failed: " + strings.Join(found, ", "))

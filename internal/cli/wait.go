@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
 
@@ -105,7 +106,7 @@ func (a *clusterAdmin) wait(ctx context.Context, env Env, arguments adminapi.Sta
 	defer view.reporter.clearStatus()
 	for {
 		s, err := a.status(ctx, arguments, true)
-		if _, rejected := errors.AsType[rejectedError](err); rejected && !outcomeUnknown(err) {
+		if _, rejected := errors.AsType[adminclient.RejectedError](err); rejected && !adminclient.OutcomeUnknown(err) {
 			return latest, err
 		}
 		if err == nil {

@@ -13,7 +13,7 @@ var coreDirs = []string{
 	"internal/base", "internal/kafka", "internal/storage", "internal/replication",
 	"internal/cluster/controller", "internal/cluster/metadata", "internal/cluster/reconciler",
 	"internal/consumergroup/assignor", "internal/consumergroup/classic", "internal/consumergroup/consumer", "internal/consumergroup/store",
-	"internal/server/fetch/session", "internal/cli/offsetspec", "internal/cli/recordfmt",
+	"internal/server/fetch/session", "internal/adminclient/offsetspec", "internal/cli/recordfmt",
 }
 
 // shellDirs lie below coreDirs, but open files and connections for clients.

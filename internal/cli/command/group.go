@@ -7,8 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/oncemq/oncemq/internal/adminclient/offsetspec"
 	"github.com/oncemq/oncemq/internal/cli"
-	"github.com/oncemq/oncemq/internal/cli/offsetspec"
 )
 
 func groupCommand() *cobra.Command {

@@ -1,0 +1,122 @@
+package adminclient
+
+import (
+	"cmp"
+	"context"
+	"encoding/base64"
+	"slices"
+	"sync"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/base/humanize"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
+)
+
+// Topic describes one topic.
+type Topic struct {
+	Topic             string `json:"topic"`
+	ID                string `json:"topic_id"`
+	PartitionCount    int    `json:"partition_count"`
+	ReplicationFactor int    `json:"replication_factor"`
+	// non-default settings; null if unavailable
+	Configs    map[string]string `json:"configs"`
+	Partitions []Partition       `json:"partitions"`
+}
+
+// Partition describes one partition. Unknown values are null.
+type Partition struct {
+	Partition int32   `json:"partition"`
+	Leader    *int32  `json:"leader"`
+	Replicas  []int32 `json:"replicas"`
+	InSync    []int32 `json:"in_sync_replicas"`
+	Begin     *int64  `json:"begin_offset"`
+	End       *int64  `json:"end_offset"`
+	Bytes     *int64  `json:"bytes"` // size of the leader's log
+	// replicas whose node is down or that are out of service; replicas with corrupt data
+	Offline []int32 `json:"offline_replicas"`
+	Corrupt []int32 `json:"corrupt_replicas"`
+	// absent if the topic has no idempotency keys, or the offsets are unknown
+	Keys *KeyStats `json:"dedup,omitempty"`
+}
+
+// KeyStats describes the idempotency keys of one partition.
+type KeyStats struct {
+	Held       int64 `json:"keys_held"`
+	Window     int64 `json:"effective_window_ms"`
+	Duplicates int64 `json:"duplicates"`
+	Conflicts  int64 `json:"conflicts"`
+}
+
+// Describe adds offsets, sizes and settings to the metadata of the selected partitions, which must
+// be grouped by topic. It returns warnings for what is unknown for lack of a leader, and adds all
+// else that is unknown to missing.
+func (l *Leaders) Describe(ctx context.Context, moves Moves, selected []TopicPartition, missing *Failures) (list []Topic, warnings []string) {
+	var configs Results[string, map[string]string]
+	var wg sync.WaitGroup
+	wg.Go(func() { configs = l.c.NonDefaultConfigs(ctx, ByTopic(selected).Topics()) })
+	var corrupt Results[string, map[int32][]int32]
+	wg.Go(func() { corrupt = l.c.corruptReplicas(ctx, ByTopic(selected).Topics()) })
+	l.SkipLeaderless = true
+	begins := l.Offsets(ctx, selected, LogStart)
+	ends, keys := l.logEnds(ctx, selected)
+	sizes := l.Sizes(ctx, selected)
+	wg.Wait()
+	var leaderless, withoutSettings int64
+	for i, at := range selected {
+		topic := l.Topics[at.Topic]
+		if i == 0 || selected[i-1].Topic != at.Topic {
+			list = append(list, Topic{
+				Topic: at.Topic, ID: base64.RawURLEncoding.EncodeToString(topic.ID[:]), PartitionCount: len(topic.Partitions),
+				ReplicationFactor: moves.ReplicationFactor(topic), Configs: configs[at.Topic].Value,
+			})
+		}
+		detail := topic.Partitions[at.Partition]
+		p := Partition{
+			Partition: at.Partition, Replicas: detail.Replicas, InSync: InSync(detail),
+			Begin: begins.Known(at), End: ends.Known(at), Bytes: sizes.Known(at), Keys: keys[at],
+			Offline: append([]int32{}, detail.OfflineReplicas...), Corrupt: corrupt[at.Topic].Value[at.Partition],
+		}
+		if leader := l.Of(at); leader < 0 {
+			leaderless++
+		} else {
+			p.Leader = &leader
+			missing.Add(cmp.Or(begins[at].Err, ends[at].Err), "get the offsets of %v", at)
+			missing.Add(sizes[at].Err, "get the size of %v", at)
+		}
+		t := &list[len(list)-1]
+		t.Partitions = append(t.Partitions, p)
+	}
+	for _, t := range list {
+		if err := configs[t.Topic].Err; slices.ContainsFunc(t.Partitions, func(p Partition) bool { return p.Leader != nil }) {
+			missing.Add(err, "read the settings of topic %s", t.Topic)
+		} else if err != nil {
+			withoutSettings++
+		}
+	}
+	if leaderless > 0 {
+		warnings = append(warnings, "no offsets or size for "+humanize.Count(leaderless, "partition")+" without a leader")
+	}
+	if withoutSettings > 0 {
+		warnings = append(warnings, "no settings for "+humanize.Count(withoutSettings, "topic")+" without a leader")
+	}
+	return list, warnings
+}
+
+// logEnds returns the log end offset of each partition, and the idempotency keys of those that have
+// any.
+func (l *Leaders) logEnds(ctx context.Context, partitions []TopicPartition) (Results[TopicPartition, int64], map[TopicPartition]*KeyStats) {
+	offsets, keys := make(Results[TopicPartition, int64], len(partitions)), make(map[TopicPartition]*KeyStats)
+	type end struct {
+		offset int64
+		keys   *wire.KeyStats
+	}
+	read := func(p *kmsg.ListOffsetsResponseTopicPartition) end { return end{p.Offset, wire.KeyStatsOf(p)} }
+	for at, r := range listOffsets(ctx, l, partitions, LogEnd, wire.RequestKeyStats, read) {
+		offsets[at] = Result[int64]{r.Value.offset, r.Err}
+		if s := r.Value.keys; s != nil {
+			keys[at] = &KeyStats{s.Held, s.Window.Milliseconds(), s.Duplicates, s.Conflicts}
+		}
+	}
+	return offsets, keys
+}

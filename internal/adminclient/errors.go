@@ -1,0 +1,119 @@
+package adminclient
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"strings"
+	"syscall"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
+)
+
+// The errors that Simplify returns.
+var (
+	ErrInterrupted   = errors.New("interrupted")
+	ErrTimedOut      = errors.New("request timed out")
+	ErrNoLeader      = errors.New("no leader: too few of the partition's replicas are up; see `oncemq topic describe --unavailable`")
+	ErrNoCoordinator = errors.New("no coordinator: too few replicas of the offsets topic are up; see `oncemq topic describe " + OffsetsTopic + "`")
+)
+
+// Simplify returns the first error of a sharded request, with a short text for a missing
+// coordinator or leader, an interruption, a timeout or a network error.
+func Simplify(err error) error {
+	if _, unsent := errors.AsType[unsentError](err); unsent {
+		return err
+	}
+	if shardErrs, ok := errors.AsType[*kadm.ShardErrors](err); ok && len(shardErrs.Errs) > 0 {
+		err = shardErrs.Errs[0].Err
+	}
+	switch {
+	case errors.Is(err, kerr.CoordinatorNotAvailable):
+		return ErrNoCoordinator
+	case errors.Is(err, kerr.LeaderNotAvailable):
+		return ErrNoLeader
+	case errors.Is(err, context.Canceled):
+		return ErrInterrupted
+	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, os.ErrDeadlineExceeded):
+		return ErrTimedOut
+	}
+	if _, unavailable := errors.AsType[*net.OpError](err); unavailable {
+		return errors.New("broker unreachable: " + NetworkCause(err))
+	}
+	return err
+}
+
+// OutcomeUnknown reports whether a change that failed with err may have been applied, or still be.
+func OutcomeUnknown(err error) bool {
+	_, unsent := errors.AsType[unsentError](err)
+	_, retried := errors.AsType[RetriesExhaustedError](err)
+	err = Simplify(err)
+	return !unsent && (retried || errors.Is(err, ErrTimedOut) || errors.Is(err, kerr.RequestTimedOut) || errors.Is(err, ErrInterrupted))
+}
+
+// BrokerError returns the broker's error message text as an error, or err if there is no message.
+func BrokerError(err error, text string) error {
+	if err == nil || text == "" {
+		return err
+	}
+	if errors.Is(err, kerr.RequestTimedOut) {
+		return fmt.Errorf("%w (%s)", ErrTimedOut, text)
+	}
+	if clientsecurity.Denied(err) {
+		return deniedError{text, err}
+	}
+	return errors.New(text)
+}
+
+// deniedError is a broker's message that keeps its error code, so that the command can name the
+// missing ACL.
+type deniedError struct {
+	text string
+	code error
+}
+
+func (e deniedError) Error() string { return e.text }
+
+func (e deniedError) Unwrap() error { return e.code }
+
+// IsUnreachable reports whether err means that a broker did not respond.
+func IsUnreachable(err error) bool {
+	_, network := errors.AsType[*net.OpError](err)
+	return network || errors.Is(err, context.DeadlineExceeded) || kgo.IsRetryableBrokerErr(err)
+}
+
+// isTransient reports whether a request that failed with err may succeed later.
+func isTransient(err error) bool { return err != nil && (kerr.IsRetriable(err) || IsUnreachable(err)) }
+
+// NetworkCause returns a short explanation of a connection error.
+func NetworkCause(err error) string {
+	dns, _ := errors.AsType[*net.DNSError](err)
+	closed, _ := errors.AsType[*kgo.ErrFirstReadEOF](err)
+	switch {
+	case dns != nil:
+		return "cannot resolve " + dns.Name
+	case closed != nil:
+		return "connection closed immediately; the port may require TLS or a login"
+	case errors.Is(err, syscall.ECONNREFUSED):
+		return "connection refused"
+	case TimedOut(err):
+		return "timed out"
+	case strings.Contains(err.Error(), "HTTP response"): // franz-go has no error type for this
+		return "the port speaks HTTP, not the Kafka protocol"
+	case strings.Contains(err.Error(), "tls alert"):
+		return "the port requires TLS"
+	default:
+		return err.Error()
+	}
+}
+
+// TimedOut reports whether err means that a deadline has passed.
+func TimedOut(err error) bool {
+	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded)
+}

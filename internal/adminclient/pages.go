@@ -1,0 +1,116 @@
+package adminclient
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"sync"
+	"time"
+)
+
+// Paging limits one request for a list of items. Brokers limit the size of a request, and the
+// time and the size of the response grow with the number of items.
+type Paging struct {
+	Items   int
+	Bytes   int // at most this many bytes of items, unless one item alone is larger
+	Timeout time.Duration
+}
+
+// The smallest request limits are those of OnceMQ 0.1.0: 64 KiB for FindCoordinator, DescribeGroups
+// and DescribeProducers, and 512 KiB for other lists.
+const (
+	ShortPageBytes = 48 << 10
+	LongPageBytes  = 448 << 10
+	// ItemBytes is the most that an item adds to a request, apart from its name.
+	ItemBytes = 40
+)
+
+// Result is the outcome of a request for one item.
+type Result[V any] struct {
+	Value V
+	Err   error
+}
+
+// Results holds the outcome for each requested item.
+type Results[K comparable, V any] map[K]Result[V]
+
+// Known returns the value for key, or nil if there is none.
+func (rs Results[K, V]) Known(key K) *V {
+	if r, ok := rs[key]; ok && r.Err == nil {
+		return new(r.Value)
+	}
+	return nil
+}
+
+// ErrMissingResult means that a response lacks an entry for a requested item.
+var ErrMissingResult = errors.New("missing from the broker's response")
+
+// NameBytes is the size function of AskInPages for names.
+func NameBytes(name string) int { return len(name) }
+
+// AskInPages calls ask for one page of keys at a time, and returns a result for every key. size
+// gives the bytes of a key's name. The error of ask applies to the keys that it has no result for.
+//
+// After a request that fails or times out without any success, the remaining keys fail unsent, so
+// that a broker that is down costs one timeout and not one per page.
+func AskInPages[K comparable, V any](ctx context.Context, p Paging, keys []K, size func(K) int,
+	ask func(ctx context.Context, page []K) (Results[K, V], error),
+) Results[K, V] {
+	all := make(Results[K, V], len(keys))
+	for len(keys) > 0 {
+		n, bytes := 1, ItemBytes+size(keys[0])
+		for ; n < min(len(keys), p.Items); n++ {
+			if bytes += ItemBytes + size(keys[n]); bytes > p.Bytes {
+				break
+			}
+		}
+		pageCtx, cancel := context.WithTimeout(ctx, p.Timeout)
+		got, err := ask(pageCtx, keys[:n:n])
+		err = cmp.Or(err, pageCtx.Err())
+		cancel()
+		succeeded := false
+		for _, key := range keys[:n] {
+			r, ok := got[key]
+			if !ok {
+				r.Err = cmp.Or(err, ErrMissingResult)
+			}
+			all[key], succeeded = r, succeeded || r.Err == nil
+		}
+		if keys = keys[n:]; err != nil && !succeeded {
+			for _, key := range keys {
+				all[key] = Result[V]{Err: unsentError{err}}
+			}
+			break
+		}
+	}
+	return all
+}
+
+// unsentError is the result for an item that was not requested, because an earlier request failed.
+type unsentError struct{ cause error }
+
+func (e unsentError) Error() string {
+	return fmt.Sprintf("skipped after an earlier failure: %v", Simplify(e.cause))
+}
+
+func (e unsentError) Unwrap() error { return e.cause }
+
+// AskNodes calls ask concurrently for each node's keys and merges the results, so that a node that
+// is slow or down does not affect the others.
+func AskNodes[K comparable, V any](byNode map[int32][]K, ask func(node int32, keys []K) Results[K, V]) Results[K, V] {
+	all := make(Results[K, V])
+	var mu sync.Mutex
+	var wg sync.WaitGroup
+	for node, keys := range byNode {
+		wg.Go(func() {
+			got := ask(node, keys)
+			mu.Lock()
+			defer mu.Unlock()
+			maps.Copy(all, got)
+		})
+	}
+	wg.Wait()
+	return all
+}

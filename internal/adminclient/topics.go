@@ -1,0 +1,97 @@
+package adminclient
+
+import (
+	"context"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/kafka/wire"
+)
+
+// OffsetsTopic stores the consumer groups. A partition's leader coordinates the groups in it.
+const OffsetsTopic = "__consumer_offsets"
+
+// LookupTopics returns the metadata of topics without auto-creating them.
+func (c *Client) LookupTopics(ctx context.Context, names []string) Results[string, kadm.TopicDetail] {
+	return AskInPages(ctx, c.topicPages(), names, NameBytes, func(ctx context.Context, page []string) (Results[string, kadm.TopicDetail], error) {
+		details, err := Hedged(ctx, func(ctx context.Context) (kadm.TopicDetails, error) { return c.Admin.ListTopics(ctx, page...) })
+		got := make(Results[string, kadm.TopicDetail])
+		for name, detail := range details {
+			got[name] = Result[kadm.TopicDetail]{detail, detail.Err}
+		}
+		return got, err
+	})
+}
+
+// AllTopics returns the metadata of all topics, including internal ones.
+func (c *Client) AllTopics(ctx context.Context) (kadm.TopicDetails, error) {
+	ctx, cancel := context.WithTimeout(ctx, c.Timeouts.Request)
+	defer cancel()
+	return Hedged(ctx, func(ctx context.Context) (kadm.TopicDetails, error) { return c.Admin.ListTopicsWithInternal(ctx) })
+}
+
+// InSync returns the ISR members that are up. It returns nil without a leader, because only the
+// leader knows the ISR.
+func InSync(p kadm.PartitionDetail) []int32 {
+	if p.Leader < 0 {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(p.ISR), func(node int32) bool { return slices.Contains(p.OfflineReplicas, node) })
+}
+
+// NonDefaultConfigs returns the settings that are set on each topic or on the brokers.
+func (c *Client) NonDefaultConfigs(ctx context.Context, topics []string) Results[string, map[string]string] {
+	return AskInPages(ctx, c.topicPages(), topics, NameBytes, func(ctx context.Context, page []string) (Results[string, map[string]string], error) {
+		got := make(Results[string, map[string]string], len(page))
+		described, err := Hedged(ctx, func(ctx context.Context) (kadm.ResourceConfigs, error) {
+			return c.Admin.DescribeTopicConfigs(ctx, page...)
+		})
+		for _, topic := range described {
+			if topic.Err != nil {
+				got[topic.Name] = Result[map[string]string]{Err: BrokerError(topic.Err, topic.ErrMessage)}
+				continue
+			}
+			set := make(map[string]string)
+			for _, config := range topic.Configs {
+				if config.Source != kmsg.ConfigSourceDefaultConfig {
+					set[config.Key] = config.MaybeValue()
+				}
+			}
+			got[topic.Name] = Result[map[string]string]{Value: set}
+		}
+		return got, err
+	})
+}
+
+// corruptReplicas returns the nodes with a corrupt replica, by topic and partition. They are nil if
+// the broker does not report them.
+func (c *Client) corruptReplicas(ctx context.Context, topics []string) Results[string, map[int32][]int32] {
+	pages := c.topicPages()
+	pages.Timeout = c.Timeouts.Leader
+	return AskInPages(ctx, pages, topics, NameBytes, func(ctx context.Context, page []string) (Results[string, map[int32][]int32], error) {
+		resp, err := Hedged(ctx, func(ctx context.Context) (*kmsg.MetadataResponse, error) {
+			req := kmsg.NewPtrMetadataRequest()
+			for _, name := range page {
+				req.Topics = append(req.Topics, kmsg.MetadataRequestTopic{Topic: &name})
+			}
+			wire.RequestCorruptReplicas(req)
+			return req.RequestWith(ctx, c.Kafka)
+		})
+		if err != nil {
+			return nil, err
+		}
+		got := make(Results[string, map[int32][]int32], len(page))
+		for _, topic := range resp.Topics {
+			nodes := make(map[int32][]int32, len(topic.Partitions))
+			for i := range topic.Partitions {
+				nodes[topic.Partitions[i].Partition] = wire.CorruptReplicas(&topic.Partitions[i])
+			}
+			if topic.Topic != nil {
+				got[*topic.Topic] = Result[map[int32][]int32]{Value: nodes}
+			}
+		}
+		return got, nil
+	})
+}
