@@ -28,6 +28,9 @@ const (
 	scrubSegmentCost = 1 << 20
 	// scrubMinPause is the shortest sleep of the scrubber.
 	scrubMinPause = 20 * time.Millisecond
+	// scrubFilesPause is how much of scrubSegmentCost is paid in one sleep. Waking an idle process
+	// takes more CPU time than reading a small file.
+	scrubFilesPause = 2 * time.Second
 )
 
 // scrubProgress holds the scrubber's values of RepairStats.
@@ -82,6 +85,7 @@ type scrubber struct {
 	at    scrubPosition
 	saved time.Time
 	debt  time.Duration // the time that the reads since the last pause take at log.scrub.rate
+	files time.Duration // the same for scrubSegmentCost, until it is added to debt
 }
 
 // runScrubber runs until the node is closed.
@@ -96,7 +100,7 @@ func (n *Node) runScrubber() {
 	n.repair.scrub.completed.Store(s.at.completed)
 	interval := n.cfg.Settings.ScrubInterval
 	n.repeat(min(scrubCheckInterval, interval), nil, func() {
-		// A start in the future is from a wrong clock, and must not put the next pass off.
+		// A start in the future is from a wrong clock, and must not delay the next pass.
 		now := n.env.Clock.Now().UnixMilli()
 		if since := now - s.at.started; s.at.first == 0 && (since >= interval.Milliseconds() || since < -interval.Milliseconds()) {
 			s.at = scrubPosition{started: now, completed: s.at.completed, first: 1}
@@ -146,7 +150,7 @@ func (s *scrubber) advanceTo(first seglog.Index) {
 // scrub verifies a segment and its snapshot, and hands what is corrupt to the repairer.
 func (s *scrubber) scrub(stored *storedLog, first seglog.Index) {
 	n := s.node
-	s.debt += s.duration(scrubSegmentCost)
+	s.chargeFile()
 	var segmentErr error
 	marked := func(c seglog.CorruptSegment) bool { return c.First == first }
 	if log := stored.log.Segments(); !slices.ContainsFunc(log.CorruptSegments(), marked) {
@@ -178,6 +182,13 @@ func (s *scrubber) report(stored *storedLog, results ...error) {
 // duration returns how long a read may take at log.scrub.rate.
 func (s *scrubber) duration(bytes int) time.Duration {
 	return time.Duration(bytes) * time.Second / time.Duration(s.node.cfg.Settings.ScrubRate)
+}
+
+// chargeFile counts scrubSegmentCost against the rate.
+func (s *scrubber) chargeFile() {
+	if s.files += s.duration(scrubSegmentCost); s.files >= scrubFilesPause {
+		s.debt, s.files = s.debt+s.files, 0
+	}
 }
 
 // pace waits until a read is within the rate. It fails when the node is closed.

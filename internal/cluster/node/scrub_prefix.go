@@ -36,7 +36,7 @@ func (s *scrubber) scrubPrefix(stored *storedLog) {
 		if done <= s.at.first {
 			continue
 		}
-		s.debt += s.duration(scrubSegmentCost)
+		s.chargeFile()
 		err := store.VerifyFile(f, s.pace)
 		if n.running.Err() != nil || errors.Is(err, fs.ErrClosed) {
 			return
