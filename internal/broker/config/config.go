@@ -27,14 +27,16 @@ import (
 )
 
 // Flags that are not configuration keys. FileFlag names the file and has an environment variable,
-// SetFlag takes broker settings, and CheckFlag prints the result.
+// SetFlag takes broker settings, CheckFlag prints the result, and DefaultDataFlag sets the key
+// "data" if no other source does.
 const (
-	FileFlag  = "config"
-	SetFlag   = "set"
-	CheckFlag = "check-config"
+	FileFlag        = "config"
+	SetFlag         = "set"
+	CheckFlag       = "check-config"
+	DefaultDataFlag = "default-data"
 )
 
-var notKeys = []string{FileFlag, SetFlag, ListenerFlag, CheckFlag, "json", "help"}
+var notKeys = []string{FileFlag, SetFlag, ListenerFlag, CheckFlag, DefaultDataFlag, "json", "help"}
 
 // settingsPrefix starts the key of every broker setting.
 const settingsPrefix = "broker."
@@ -77,6 +79,9 @@ func Load(flags *pflag.FlagSet, environment []string, readFile func(name string)
 	file, err := c.file(command, variables, readFile)
 	if err != nil {
 		return nil, err
+	}
+	if dir, ok := command[DefaultDataFlag]; ok {
+		c.entries["data"] = dir
 	}
 	for _, l := range []layer{file, variables, command} {
 		c.overlay(l)

@@ -6,6 +6,9 @@ import (
 	"os/user"
 	"path/filepath"
 	"strings"
+
+	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // expandHome replaces a leading ~, ~USER or $HOME by the home directory. No shell does that in a
@@ -58,4 +61,26 @@ func checkNotKafkaDirectory(dir string) error {
 		}
 	}
 	return nil
+}
+
+// checkNoDataLeftBehind rejects dir if defaultDir, which may be "", is another directory and holds a
+// node's data. The systemd unit of release 0.1.0 overrode "data" in the file, so after an upgrade
+// that key may name a directory that the node never used.
+func checkNoDataLeftBehind(dir, defaultDir string) error {
+	defaultDir, err := expandHome(defaultDir)
+	if err != nil || defaultDir == "" {
+		return err
+	}
+	if isSameFile(dir, defaultDir) || bootstrap.IsEmpty(vfs.OS(), defaultDir) {
+		return nil
+	}
+	return fmt.Errorf("cannot use %s while the default data directory %s holds a node's data; "+
+		"move that data away, or remove this setting to use it", dir, defaultDir)
+}
+
+// isSameFile reports whether two paths are equal, or lead to the same existing file.
+func isSameFile(a, b string) bool {
+	infoA, errA := os.Stat(a)
+	infoB, errB := os.Stat(b)
+	return a == b || errA == nil && errB == nil && os.SameFile(infoA, infoB)
 }

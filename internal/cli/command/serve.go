@@ -1,6 +1,7 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -25,7 +26,7 @@ type serveOptions struct {
 	defaultListener                     broker.ListenerConfig   // as the flags set it
 	listeners                           []broker.ListenerConfig // see applyListeners
 	firstAdmin                          firstAdminOptions
-	clusterID                           string
+	clusterID, defaultData              string
 	peers                               peerOptions
 	protection                          protectionOptions
 	log                                 logOptions
@@ -147,6 +148,7 @@ func serveCommand() *cobra.Command {
 	}
 	flags := cmd.Flags()
 	flags.StringVar(&o.data, "data", "oncemq-data", "data directory; created if it does not exist")
+	flags.StringVar(&o.defaultData, config.DefaultDataFlag, "", "data directory `DIR` if no flag, variable or file sets --data; for service managers")
 	flags.StringVar(&o.clusterID, "cluster-id", "", "`ID` of the cluster that --data must belong to; a foreign data directory is then an error, and without --join a missing or empty one")
 	o.defaultListener = broker.ListenerConfig{Name: broker.DefaultListener, Listen: "127.0.0.1:9092"}
 	config.AddListenerFlags(flags, listenerFlags(&o.defaultListener))
@@ -201,7 +203,7 @@ func (o *serveOptions) applyConfig(cfg *config.Config) (err error) {
 		return err
 	}
 	if o.data, err = expandHome(o.data); err == nil {
-		err = checkNotKafkaDirectory(o.data)
+		err = cmp.Or(checkNotKafkaDirectory(o.data), checkNoDataLeftBehind(o.data, o.defaultData))
 	}
 	if err != nil {
 		return fmt.Errorf("%s: %w", cfg.Source("data"), err)

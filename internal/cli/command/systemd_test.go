@@ -2,7 +2,10 @@ package command
 
 import (
 	"net"
+	"os"
 	"path/filepath"
+	"regexp"
+	"strings"
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
@@ -26,4 +29,53 @@ func TestSystemdIsNotifiedOfReadyAndStopping(t *testing.T) {
 	}
 	withBroker(t, t.TempDir(), func(*rawclient.Client, string) { hear("READY=1") })
 	hear("STOPPING=1")
+}
+
+// The unit's command line uses the state directory unless the operator sets another one, and never
+// leaves a node's data behind.
+func TestUnitChoosesDataDirectory(t *testing.T) {
+	unit, packaged := readPackagingFile(t, "oncemq.service"), readPackagingFile(t, "oncemq.toml")
+	start := regexp.MustCompile(`(?m)^ExecStart=\S+ serve (.*)$`).FindStringSubmatch(unit)
+	if start == nil || !strings.Contains(unit, "\nStateDirectory=oncemq\n") {
+		t.Fatalf("the unit must run serve with the state directory oncemq:\n%s", unit)
+	}
+	const released = "listen = \"0.0.0.0:9092\"\n[broker]\n" // the keys of the file of release 0.1.0
+	t.Chdir(t.TempDir())
+	withBroker(t, "used", func(*rawclient.Client, string) {})
+	if err := os.Symlink("used", "link"); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct{ name, state, file, variable, want, wantErr string }{
+		{name: "packaged file", state: "new", file: packaged, want: "new"},
+		{name: "released file", state: "used", file: released, want: "used"},
+		{name: "data in the file", state: "new", file: `data = "other"`, want: "other"},
+		{name: "log.dirs in the file", state: "new", file: "log.dirs=other", want: "other"},
+		{name: "variable", state: "new", file: `data = "other"`, variable: "third", want: "third"},
+		{name: "link to the state directory", state: "used", file: `data = "link"`, want: "link"},
+		{name: "data left behind", state: "used", file: `data = "other"`, wantErr: "used holds a node's data"},
+		{name: "not a key", state: "new", file: `default-data = "other"`, wantErr: "unknown key"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Setenv("ONCEMQ_DATA", c.variable)
+			createFile(t, "config", c.file)
+			paths := strings.NewReplacer("/etc/oncemq.toml", "config", "/var/lib/oncemq", c.state)
+			out, _, err := checkConfig(t, strings.Fields(paths.Replace(start[1]))...)
+			if c.wantErr != "" {
+				if err == nil || !strings.Contains(err.Error(), c.wantErr) {
+					t.Fatalf("error = %v, want %q", err, c.wantErr)
+				}
+			} else if err != nil || !regexp.MustCompile(`(?m)^data = '`+c.want+`'`).MatchString(out) {
+				t.Fatalf("error = %v, want data in %s:\n%s", err, c.want, out)
+			}
+		})
+	}
+}
+
+func readPackagingFile(t *testing.T, name string) string {
+	t.Helper()
+	content, err := os.ReadFile("../../../packaging/" + name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(content)
 }
