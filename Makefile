@@ -41,13 +41,20 @@ integration_tests = $(GO_TEST) -tags integration $(sort $(dir $(call integration
 # The faults of the short cluster chaos test. soak-chaos has all.
 CI_FAULTS := kill,kill-most,kill-all,pause,isolate,one-way,restart,slow,transfer,large-packets,failed-fsync
 
-SOAK := soak-build soak-backup soak-upgrade soak-race soak-timing soak-mutants soak-sim soak-nodesim \
-	soak-producer soak-cleaner soak-keys soak-chaos soak-lifecycle
+SOAK := soak-build soak-packages soak-backup soak-upgrade soak-race soak-timing soak-mutants soak-sim \
+	soak-nodesim soak-producer soak-cleaner soak-keys soak-chaos soak-lifecycle
 
-.PHONY: build test lint race sim tools integration-core integration chaos bench soak $(SOAK)
+.PHONY: build packages test lint race sim tools integration-core integration chaos bench soak $(SOAK)
 
 build:
 	go build -o oncemq ./cmd/oncemq
+
+# Builds a release's archives and packages into dist/, and publishes nothing. GoReleaser reads the
+# commit only if the clone has a remote, so the variables give it one.
+packages:
+	@test/install-tools goreleaser
+	GIT_CONFIG_COUNT=1 GIT_CONFIG_KEY_0=remote.origin.url GIT_CONFIG_VALUE_0=https://github.com/oncemq/oncemq \
+		goreleaser release --snapshot --clean --parallelism 1
 
 test:
 	$(GO_TEST) ./...
@@ -108,8 +115,12 @@ bench:
 soak: integration $(SOAK)
 
 soak-build:
-	packaging/build
 	GOOS=darwin GOARCH=arm64 go vet ./...
+
+# Needs Debian or Ubuntu, the git history, and root for buildah.
+soak-packages: packages
+	test/install-tools packages
+	go test -tags soak -count 1 -timeout 30m -run 'TestRelease|TestImage' ./test/packaging
 
 # Rolls a cluster back to release 0.1.0 and forward again. Needs the git history.
 soak-upgrade:

@@ -10,7 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cli"
 )
 
-// version and commit are set by the linker in a release build; see packaging/build.
+// version and commit are set by the linker in a release build; see .goreleaser.yaml.
 var version, commit string
 
 func versionCommand() *cobra.Command {
