@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kversion"
 
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/security"
@@ -35,9 +36,10 @@ const (
 type callerKey struct {
 	principal security.Principal
 	address   netip.Addr
+	login     metadata.ID // differs for a user that was deleted and created again
 }
 
-func keyOf(s *request.Session) callerKey { return callerKey{s.Principal, s.Address} }
+func keyOf(s *request.Session) callerKey { return callerKey{s.Principal, s.Address, s.Login} }
 
 // pool lends each request a Kafka client of its caller.
 //

@@ -1,0 +1,263 @@
+package api_test
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"io"
+	"log/slog"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kversion"
+	"go.uber.org/goleak"
+
+	"github.com/oncemq/oncemq/internal/broker"
+	"github.com/oncemq/oncemq/internal/httpserver/api"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/security"
+	"github.com/oncemq/oncemq/internal/server/request"
+	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+)
+
+// asHeader names the principal of a test request. The default is User:ANONYMOUS, a super user.
+const asHeader = "Test-Principal"
+
+// patience ends a wait that would otherwise hang the test.
+const patience = time.Minute
+
+// cluster is three nodes that enforce ACLs, and the API of node 1.
+type cluster struct {
+	nodes []*broker.Broker // by node ID - 1
+	admin *kadm.Client     // on the Kafka ports
+	api   *api.API
+	web   *httptest.Server
+}
+
+var (
+	sharedOnce    sync.Once
+	sharedCluster *cluster
+)
+
+type closingRun struct{ *testing.M }
+
+func (m closingRun) Run() int {
+	code := m.M.Run()
+	if sharedCluster != nil {
+		sharedCluster.close()
+	}
+	return code
+}
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(closingRun{m}) }
+
+// shared returns the cluster of all tests that stop no node. They must use names of their own.
+func shared(t *testing.T) *cluster {
+	t.Helper()
+	sharedOnce.Do(func() { sharedCluster = startCluster(t) })
+	if sharedCluster == nil {
+		t.Fatal("the shared cluster did not start")
+	}
+	return sharedCluster
+}
+
+// startCluster starts a cluster that the caller must close.
+func startCluster(t *testing.T) *cluster {
+	t.Helper()
+	c := &cluster{nodes: make([]*broker.Broker, 3)}
+	var founders []string
+	peers := make(map[string]net.Listener)
+	for range c.nodes {
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		must(t, err)
+		founders, peers[l.Addr().String()] = append(founders, l.Addr().String()), l
+	}
+	var starting sync.WaitGroup
+	errs := make([]error, len(c.nodes))
+	for i := range c.nodes {
+		starting.Go(func() {
+			c.nodes[i], errs[i] = broker.Start(testContext(t), broker.Config{
+				Dir: "/data", FS: memfs.New(), Listen: "127.0.0.1:0", Founders: founders, PeerListen: founders[i],
+				Bind: func(address netip.AddrPort) (net.Listener, error) {
+					if l, ok := peers[address.String()]; ok {
+						return l, nil
+					}
+					return net.Listen("tcp", address.String())
+				},
+				Settings: map[string]string{
+					"super.users": string(security.Anonymous), "disk.reserve.bytes": "4096", "wal.bytes": "2097152",
+					"offsets.topic.num.partitions": "3", "group.initial.rebalance.delay.ms": "0",
+				},
+				OnFatal: func(err error) { panic(err) },
+			})
+		})
+	}
+	starting.Wait()
+	must(t, cmp.Or(errs...))
+	eventually(t, func() bool {
+		for _, b := range c.nodes {
+			if n := b.Node(); b.Ready() != nil || len(n.Brokers()) < 3 || !n.Available(1) || !n.Available(2) || !n.Available(3) {
+				return false
+			}
+		}
+		return true
+	})
+	versions := kversion.Stable()
+	versions.SetMaxKeyVersion(int16(wire.KeyAdmin), 0)
+	client, err := kgo.NewClient(append(c.clientOptions(), kgo.MaxVersions(versions), kgo.SoftwareNameAndVersion(adminapi.SoftwareName, "1"))...)
+	must(t, err)
+	c.admin = kadm.NewClient(client)
+	enforce, err := adminapi.SetACLMode.Request(adminapi.ACLModeArguments{Mode: "enforce"}, patience)
+	must(t, err)
+	resp, err := client.SeedBrokers()[0].Request(testContext(t), enforce)
+	if must(t, err); resp.(*wire.AdminResponse).ErrorCode != 0 {
+		t.Fatalf("enforce ACLs: %+v", resp)
+	}
+	c.serve(c.nodes[0].Dial)
+	return c
+}
+
+type dialFunc = func(context.Context, *request.Session, string) (net.Conn, error)
+
+// serve starts the API of node 1.
+func (c *cluster) serve(dial dialFunc) {
+	c.api = api.New(api.Config{
+		Dial: dial, Seed: request.NodeAddress(1), Caller: request.SessionFrom, NodeID: 1, ClusterID: c.nodes[0].Node().ClusterID(),
+		Version: "1.2.3", Now: time.Now, Random: rand.Float64, Log: slog.New(slog.DiscardHandler),
+	})
+	c.web = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		principal := cmp.Or(security.Principal(r.Header.Get(asHeader)), security.Anonymous)
+		session := request.NewHTTPSession(principal, netip.MustParseAddr("127.0.0.1"))
+		c.api.ServeHTTP(w, r.WithContext(request.WithSession(r.Context(), session)))
+	}))
+}
+
+// withDial returns the same nodes behind another API, whose Kafka connections come from dial.
+func (c *cluster) withDial(t *testing.T, dial dialFunc) *cluster {
+	other := &cluster{nodes: c.nodes, admin: c.admin}
+	other.serve(dial)
+	t.Cleanup(other.closeAPI)
+	return other
+}
+
+func (c *cluster) closeAPI() {
+	c.api.Close()
+	c.web.Close()
+}
+
+func (c *cluster) close() {
+	c.closeAPI()
+	c.admin.Close()
+	for i := range c.nodes {
+		c.kill(i + 1)
+	}
+}
+
+// kill stops a node without transferring its leaderships.
+func (c *cluster) kill(node int) {
+	c.nodes[node-1].Abort()
+	_ = c.nodes[node-1].Close() // reports the abort
+}
+
+func (c *cluster) clientOptions() []kgo.Opt {
+	return []kgo.Opt{kgo.SeedBrokers(c.nodes[0].Addr()), kgo.MetadataMinAge(10 * time.Millisecond),
+		kgo.RetryBackoffFn(func(int) time.Duration { return 20 * time.Millisecond }), kgo.RequestRetries(1000)}
+}
+
+// client returns a client of the Kafka ports, which is closed with the test.
+func (c *cluster) client(t *testing.T, options ...kgo.Opt) *kgo.Client {
+	t.Helper()
+	client, err := kgo.NewClient(append(c.clientOptions(), options...)...)
+	must(t, err)
+	t.Cleanup(client.Close)
+	return client
+}
+
+type response struct {
+	status int
+	header http.Header
+	body   []byte
+}
+
+// do sends a request, with a JSON body unless body is empty, and checks the response against
+// openapi.yaml. headers are names and values.
+func (c *cluster) do(t *testing.T, method, path, body string, headers ...string) response {
+	t.Helper()
+	req, err := http.NewRequestWithContext(testContext(t), method, c.web.URL+path, strings.NewReader(body))
+	must(t, err)
+	if body != "" {
+		req.Header.Set("Content-Type", "application/json")
+	}
+	for i := 0; i < len(headers); i += 2 {
+		req.Header.Set(headers[i], headers[i+1])
+	}
+	resp, err := c.web.Client().Do(req)
+	must(t, err)
+	defer resp.Body.Close()
+	r := response{status: resp.StatusCode, header: resp.Header}
+	r.body, err = io.ReadAll(resp.Body)
+	must(t, err)
+	if err := checkResponse(req, r); err != nil {
+		t.Errorf("%s %.200s: status %d: %v\n%.1000s", method, path, r.status, err, r.body)
+	}
+	return r
+}
+
+// want checks the status and decodes the body, unless into is nil.
+func (r response) want(t *testing.T, status int, into any) {
+	t.Helper()
+	if r.status != status {
+		t.Fatalf("status %d, want %d: %.1000s", r.status, status, r.body)
+	}
+	if into != nil {
+		must(t, json.Unmarshal(r.body, into))
+	}
+}
+
+// wantError checks the status and the error code, and returns the message.
+func (r response) wantError(t *testing.T, status int, code string) string {
+	t.Helper()
+	var body struct {
+		Error struct{ Code, Message string }
+	}
+	r.want(t, status, &body)
+	if body.Error.Code != code {
+		t.Fatalf("error %+v, want code %s", body.Error, code)
+	}
+	return body.Error.Message
+}
+
+func testContext(t *testing.T) context.Context {
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	t.Cleanup(cancel)
+	return ctx
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// eventually waits until done returns true.
+func eventually(t *testing.T, done func() bool) {
+	t.Helper()
+	for deadline := time.After(patience); !done(); {
+		select {
+		case <-deadline:
+			t.Fatal("timed out waiting for a condition")
+		case <-time.After(20 * time.Millisecond):
+		}
+	}
+}
