@@ -14,18 +14,22 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/httpserver"
+	"github.com/oncemq/oncemq/internal/httpserver/api"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // Broker is a running broker. Its methods are safe for concurrent use.
 type Broker struct {
-	cfg       Config
-	kafka     []*kafkaListener // the default one first
-	metrics   *httpserver.Metrics
-	http      *http.Server // nil if Config.HTTP is empty
-	httpAddr  string
-	httpLogin *httpserver.Login // nil without Config.HTTPAuth
-	core      *Core             // set before started
+	cfg         Config
+	kafka       []*kafkaListener // the default one first
+	metrics     *httpserver.Metrics
+	http        *http.Server // nil if Config.HTTP is empty
+	httpSockets *listenerSet
+	httpAddr    string
+	httpLogin   *httpserver.Login   // nil without Config.HTTPAuth
+	console     *httpserver.Console // nil if it is off
+	api         *api.API            // nil until the console is open
+	core        *Core               // set before started
 
 	cleanups []func() // stop what follows or writes files, after the core is closed
 
@@ -60,6 +64,7 @@ func Start(ctx context.Context, cfg Config) (*Broker, error) {
 	}
 	n := b.core.Node
 	b.logListeners()
+	b.logConsole()
 	cfg.Logger.Info("ready", "kafka", b.Addr(), "advertised", b.kafka[0].advertisedAddress(), "http", b.httpAddr,
 		"data", cfg.Dir, "node", n.NodeID(), "cluster", n.ClusterID(),
 		"after", time.Since(start).Round(time.Millisecond), "listening", b.kafka[0].sockets.String())
@@ -136,6 +141,7 @@ func (b *Broker) open(ctx context.Context) error {
 	metrics.AddNode(b.core.Node)
 	metrics.AddGroups(b.core.Groups, b.core.Node)
 	metrics.Add(b.core.Server)
+	b.openConsole()
 	return nil
 }
 
@@ -205,6 +211,9 @@ func (b *Broker) shutdown() error {
 	b.stopServing()
 	b.checking.Wait()
 	<-b.done
+	if b.api != nil {
+		b.api.Close() // only now, so that its writes in flight have got their responses
+	}
 	defer b.closeListeners()
 	return errors.Join(b.serveErr, b.core.Close())
 }

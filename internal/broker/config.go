@@ -51,6 +51,8 @@ type Config struct {
 	// HTTPAuth requires a login on the HTTP server for all but the probes. It needs HTTPTLS or
 	// loopback, and cluster version 2.
 	HTTPAuth bool
+	// Console configures the web console and the HTTP API on the HTTP server.
+	Console ConsoleConfig
 	// AuditLog, if set, is the file to which logins, denials and changes are appended.
 	AuditLog string
 
@@ -133,6 +135,9 @@ func (c Config) resolve() (Config, error) {
 	}
 	if err := errors.Join(CheckListeners(c.Listeners), c.FirstAdmin.Check(), c.PeerTLS.Check(c.ClusterSecretFile), c.CheckHTTPAuth()); err != nil {
 		return c, fmt.Errorf("broker config: %w", err)
+	}
+	if key, err := c.Console.Check(c.HTTPAuth); err != nil {
+		return c, fmt.Errorf("broker config: %s: %w", key, err)
 	}
 	static := make(map[string]string)
 	if c.DiskReserveBytes != 0 {

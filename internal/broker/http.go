@@ -40,10 +40,14 @@ func (b *Broker) serveHTTP(ctx context.Context) (err error) {
 	}
 	handler := httpserver.Handler(b.Ready, b.metrics, cfg.Pprof)
 	if cfg.HTTPAuth {
-		b.httpLogin = httpserver.NewLogin(string(HTTPListener), cfg.Logger, time.Now)
+		b.httpLogin = httpserver.NewLogin(cfg.Logger, time.Now)
 		handler = b.httpLogin.Protect(handler)
 	}
-	b.httpAddr = l.Addr().String()
+	if !cfg.Console.Off {
+		b.console = b.newConsole()
+		handler = b.console.Mount(handler)
+	}
+	b.httpSockets, b.httpAddr = l, l.Addr().String()
 	b.http = httpserver.Serve(l, secure, handler, cfg.Logger)
 	return nil
 }

@@ -262,8 +262,7 @@ func (b *Broker) logListeners() {
 			b.cfg.Logger.Info("listening for clients", "listener", l.config.Name, "protocol", l.config.protocol(),
 				"listening", l.sockets.String(), "advertised", l.advertisedAddress())
 		}
-		public := slices.ContainsFunc(l.sockets.sockets, func(s net.Listener) bool { return !addressOf(s).Addr().IsLoopback() })
-		if public && len(l.config.SASL) == 0 && l.config.TLS.ClientCA == "" {
+		if l.sockets.isPublic() && l.config.isAnonymous() {
 			b.cfg.Logger.Warn("listening beyond loopback without authentication; every client that reaches the port is User:ANONYMOUS",
 				"listener", l.config.Name, "listening", l.sockets.String(), "hint", "set sasl or tls-client-ca: see docs/security.md")
 		}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"net"
 	"net/netip"
+	"slices"
 	"strings"
 	"sync"
 )
@@ -84,6 +85,11 @@ func (s *listenerSet) String() string {
 		all = append(all, socket.Addr().String())
 	}
 	return strings.Join(all, ",")
+}
+
+// isPublic reports whether other machines can reach a socket.
+func (s *listenerSet) isPublic() bool {
+	return slices.ContainsFunc(s.sockets, func(socket net.Listener) bool { return !addressOf(socket).Addr().IsLoopback() })
 }
 
 // covering returns the socket that is bound to address, or to the wildcard with its port. Go's

@@ -1,12 +1,14 @@
-// Package httpserver serves a node's health checks, Prometheus metrics and pprof profiles.
+// Package httpserver serves a node's health checks, Prometheus metrics and pprof profiles, and
+// decides who may use its web console (package webui) and HTTP API (package api).
 //
 // Invariants:
 //
 //  1. Node metrics are read from the node at scrape time. There is no global registry.
 //  2. The number of connections, the time per request and the memory per request are limited.
+//  3. A request reaches the console or the API only with the session that Access has given it.
 //
-// A request passes through limitListener.Accept, TLS and Login.Protect if they are configured, and
-// Handler, which calls into the node.
+// A request passes through limitListener.Accept, TLS and Console.Mount, which keeps those for the
+// console and the API. The others go through Login.Protect to Handler, which calls into the node.
 package httpserver
 
 import (

@@ -6,9 +6,7 @@ import (
 	"crypto/subtle"
 	"errors"
 	"log/slog"
-	"net"
 	"net/http"
-	"net/netip"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -49,7 +47,6 @@ type Accounts interface {
 // Login requires HTTP Basic authentication for all paths but the probes. It is safe for concurrent
 // use.
 type Login struct {
-	listener *request.Listener
 	log      *slog.Logger
 	now      func() time.Time
 	accounts atomic.Pointer[Accounts]
@@ -67,10 +64,9 @@ type verifiedPassword struct {
 	digest [sha256.Size]byte
 }
 
-// NewLogin returns a Login that responds with 503 until Open is called. listener names the HTTP
-// port in audit events.
-func NewLogin(listener string, log *slog.Logger, now func() time.Time) *Login {
-	return &Login{listener: &request.Listener{Name: listener}, log: log, now: now, verified: make(map[string]verifiedPassword)}
+// NewLogin returns a Login that responds with 503 until Open is called.
+func NewLogin(log *slog.Logger, now func() time.Time) *Login {
+	return &Login{log: log, now: now, verified: make(map[string]verifiedPassword)}
 }
 
 // Open admits the users of accounts.
@@ -85,64 +81,97 @@ func (l *Login) Protect(next http.Handler) http.Handler {
 			next.ServeHTTP(w, r)
 			return
 		}
-		switch err := l.admit(r); {
-		case err == nil:
-			next.ServeHTTP(w, r)
-		case errors.Is(err, sasl.ErrFailed):
-			w.Header().Set("WWW-Authenticate", `Basic realm="oncemq", charset="UTF-8"`)
-			http.Error(w, "a valid user name and password are required", http.StatusUnauthorized)
-		case errors.Is(err, request.ErrDenied):
-			http.Error(w, "not authorized: /metrics needs DESCRIBE on the cluster, and other paths a super user", http.StatusForbidden)
-		default:
-			w.Header().Set("Retry-After", "1")
-			http.Error(w, "this node cannot check the login now; see /readyz", http.StatusServiceUnavailable)
+		if err := l.admit(r); err != nil {
+			loginRefusal(err).write(w, false)
+			return
 		}
+		next.ServeHTTP(w, r)
 	})
+}
+
+func loginRefusal(err error) *refusal {
+	switch {
+	case errors.Is(err, sasl.ErrFailed):
+		return &refusal{http.StatusUnauthorized, "UNAUTHENTICATED", "a valid user name and password are required"}
+	case errors.Is(err, request.ErrDenied):
+		return forbidden("not authorized: /metrics needs DESCRIBE on the cluster, and other paths a super user")
+	}
+	return &refusal{http.StatusServiceUnavailable, "BROKER_NOT_AVAILABLE", "this node cannot check the login now; see /readyz"}
+}
+
+// loginContext limits the waits of a login. A client that hangs up on a slow response must not
+// escape the delay and the audit log.
+func loginContext(r *http.Request) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(context.WithoutCancel(r.Context()), loginTimeout)
 }
 
 // admit returns nil if the request's user has logged in and may use its path.
 func (l *Login) admit(r *http.Request) error {
+	ctx, cancel := loginContext(r)
+	defer cancel()
+	session, _, err := l.logIn(ctx, r)
+	if err != nil {
+		return err
+	}
+	accounts := *l.accounts.Load()
+	if r.URL.Path == "/metrics" {
+		return accounts.AuthorizeCluster(ctx, session, "HTTP /metrics", acl.Describe)
+	}
+	return accounts.AuthorizeSuperUser(ctx, session, "HTTP /debug/pprof")
+}
+
+// caller returns the session of a request for the console or the API, which any user may send. The
+// Kafka server applies the ACLs to what follows from it.
+func (l *Login) caller(r *http.Request) (*request.Session, *refusal) {
+	ctx, cancel := loginContext(r)
+	defer cancel()
+	session, user, err := l.logIn(ctx, r)
+	if err == nil && user == nil { // the node learned of the user only during the check
+		session, user, err = l.logIn(ctx, r)
+	}
+	if err != nil || user == nil {
+		return nil, loginRefusal(err)
+	}
+	session.Login = user.ID
+	return session, nil
+}
+
+// logIn checks the credentials of a request. It also returns their user as of before the check,
+// which may be nil.
+func (l *Login) logIn(ctx context.Context, r *http.Request) (*request.Session, *metadata.User, error) {
 	name, password, given := r.BasicAuth()
 	accounts := l.accounts.Load()
 	switch {
 	case !given: // browsers send credentials only when asked, so this is no failed login
-		return sasl.ErrFailed
+		return nil, nil, sasl.ErrFailed
 	case accounts == nil:
-		return sasl.ErrUnconfirmed
+		return nil, nil, sasl.ErrUnconfirmed
 	}
-	remote, _ := netip.ParseAddrPort(r.RemoteAddr)
-	session := request.NewSession(l.listener, net.TCPAddrFromAddrPort(remote))
-	if session.Principal = ""; security.CheckUserName(name) == nil {
+	session := request.NewHTTPSession("", clientOf(r))
+	if security.CheckUserName(name) == nil {
 		session.Principal = security.User(name)
 	}
-	// A client that hangs up on a slow response must not escape the delay and the audit log.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), loginTimeout)
-	defer cancel()
-	if err := l.authenticate(ctx, *accounts, session, name, secret.New(password)); err != nil {
-		return err
+	// The user is read before the check, so that a change in between voids the entry.
+	entry := verifiedPassword{(*accounts).User(name), sha256.Sum256([]byte(password))}
+	if l.remembers(name, entry) {
+		return session, entry.user, nil
 	}
-	if r.URL.Path == "/metrics" {
-		return (*accounts).AuthorizeCluster(ctx, session, "HTTP /metrics", acl.Describe)
+	err := l.authenticate(ctx, *accounts, session, name, secret.New(password))
+	if err == nil {
+		l.remember(name, entry)
 	}
-	return (*accounts).AuthorizeSuperUser(ctx, session, "HTTP /debug/pprof")
+	return session, entry.user, err
 }
 
-// authenticate checks a password, and audits the result unless it was remembered.
+// authenticate checks a password, and audits the result.
 func (l *Login) authenticate(ctx context.Context, accounts Accounts, s *request.Session, name string, password secret.Value) error {
-	// The user is read before the check, so that a change in between voids the entry.
-	entry := verifiedPassword{accounts.User(name), sha256.Sum256([]byte(password.Reveal()))}
-	if l.remembers(name, entry) {
-		return nil
-	}
 	defer l.checks.Add(-1)
 	if l.checks.Add(1) > checksMax {
 		return errTooManyChecks
 	}
 	event := audit.Event{Kind: audit.Login, Action: "HTTP Basic", Result: audit.OK}
 	err := accounts.CheckPassword(ctx, name, password)
-	if err == nil {
-		l.remember(name, entry)
-	} else {
+	if err != nil {
 		event.Result = err.Error()
 		if suppressed, ok := l.failures.Allow(l.now()); ok {
 			l.log.Warn("HTTP login failed", "principal", s.Principal, "address", s.Address, "reason", err, "suppressed", suppressed)

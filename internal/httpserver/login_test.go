@@ -64,7 +64,7 @@ type loginTest struct {
 
 func newLoginTest(t *testing.T) *loginTest {
 	l := &loginTest{oneUser: &oneUser{user: new(metadata.User), password: "hunter2"}, t: t, ctx: t.Context()}
-	l.login = NewLogin("http", slog.New(slog.NewTextHandler(&l.log, nil)), func() time.Time { return time.Time{} })
+	l.login = NewLogin(slog.New(slog.NewTextHandler(&l.log, nil)), func() time.Time { return time.Time{} })
 	return l
 }
 

@@ -16,6 +16,8 @@ import (
 var (
 	// ErrClosed is returned by the methods of a closed Cluster.
 	ErrClosed = errors.New("cluster is closed")
+	// ErrHTTPPort means that a port of Config.HTTPPort cannot be used.
+	ErrHTTPPort = errors.New("HTTP port")
 	// ErrNodeFailed means that a node has failed on its own; see Config.OnFailure.
 	ErrNodeFailed = errors.New("fatal error")
 )
@@ -27,6 +29,7 @@ type Cluster struct {
 	dir       string
 	kafka     []port // by node ID - 1
 	peers     []port // the same; empty for a single node
+	web       []port // the same; empty without Config.HTTP
 	drops     drops
 	closeOnce func() error
 
@@ -54,6 +57,11 @@ func Start(ctx context.Context, cfg Config) (*Cluster, error) {
 func (c *Cluster) start(ctx context.Context) (err error) {
 	if c.kafka, err = reservePorts(c.cfg.Port, c.cfg.Nodes); err != nil {
 		return err
+	}
+	if c.cfg.HTTP {
+		if c.web, err = reservePorts(c.cfg.HTTPPort, c.cfg.Nodes); err != nil {
+			return fmt.Errorf("%w: %w", ErrHTTPPort, err)
+		}
 	}
 	if c.cfg.Nodes > 1 {
 		if c.peers, err = reservePorts(0, c.cfg.Nodes); err != nil {
@@ -83,6 +91,9 @@ func (c *Cluster) startNode(node int) *process {
 		Dir: filepath.Join(c.dir, fmt.Sprint("node", node)), Listen: c.kafka[node-1].address.String(),
 		Settings: c.cfg.Settings, Files: broker.FileShares{Data: openFiles(c.cfg.Nodes)},
 		Logger: c.cfg.Logger.With("broker", node), DropProduceResponse: c.drops.take,
+	}
+	if c.cfg.HTTP {
+		cfg.HTTP, cfg.Version = c.web[node-1].address.String(), c.cfg.Version
 	}
 	for _, peer := range c.peers {
 		cfg.Founders = append(cfg.Founders, peer.address.String())
@@ -156,9 +167,14 @@ func (c *Cluster) await(ctx context.Context, operation string, check func([]*pro
 }
 
 // Addrs returns the nodes' Kafka addresses as HOST:PORT, by node ID - 1. They never change.
-func (c *Cluster) Addrs() []string {
-	addresses := make([]string, len(c.kafka))
-	for i, p := range c.kafka {
+func (c *Cluster) Addrs() []string { return addressesOf(c.kafka) }
+
+// HTTPAddrs is Addrs for the HTTP servers. It is empty without Config.HTTP.
+func (c *Cluster) HTTPAddrs() []string { return addressesOf(c.web) }
+
+func addressesOf(ports []port) []string {
+	addresses := make([]string, len(ports))
+	for i, p := range ports {
 		addresses[i] = p.address.String()
 	}
 	return addresses
@@ -190,7 +206,7 @@ func (c *Cluster) close() error {
 	for _, p := range c.processes {
 		<-p.done
 	}
-	for _, p := range slices.Concat(c.kafka, c.peers) {
+	for _, p := range slices.Concat(c.kafka, c.peers, c.web) {
 		p.release()
 	}
 	err := errors.Join(c.failures...)

@@ -25,6 +25,11 @@ type Config struct {
 	// Port is the Kafka port of node 1 on 127.0.0.1, and the other nodes use the following ports. 0
 	// picks free ports, as for all peer listeners.
 	Port int
+	// HTTP gives each node an HTTP server with the console, on the ports from HTTPPort on as for Port.
+	HTTP     bool
+	HTTPPort int
+	// Version is the version that the HTTP servers report.
+	Version string
 	// Settings are static broker settings by Kafka name, for all nodes. They override
 	// defaultSettings.
 	Settings map[string]string
@@ -88,7 +93,7 @@ func (c Config) resolve() (Config, error) {
 	if err := CheckNodes(c.Nodes); err != nil {
 		return c, err
 	}
-	if err := CheckPort(c.Port, c.Nodes); err != nil {
+	if err := cmp.Or(CheckPort(c.Port, c.Nodes), CheckPort(c.HTTPPort, c.Nodes)); err != nil {
 		return c, err
 	}
 	if err := broker.CheckSettings(c.Settings); err != nil {

@@ -19,7 +19,8 @@ import (
 )
 
 const devHelp = `Run a temporary cluster in one process, to develop and test clients against. It listens on
-127.0.0.1 and creates topics for clients that ask for it. Ctrl-C stops it and removes its data.
+127.0.0.1 and creates topics for clients that ask for it. Each node serves the web console and the
+HTTP API. Ctrl-C stops the cluster and removes its data.
 
 It is the cluster that the Go package oncemqtest gives a test: real brokers that skip fsync and
 start consumer groups without a delay. To keep data, use ` + "`oncemq serve`" + `.
@@ -29,7 +30,7 @@ Inject faults by typing these commands, or by writing them to stdin:
 ` + devConsoleHelp
 
 func devCommand() *cobra.Command {
-	cfg := localcluster.Config{NoSync: true}
+	cfg := localcluster.Config{NoSync: true, HTTP: true}
 	log := logOptions{format: "text"}
 	var assignments []string
 	cmd := &cobra.Command{
@@ -47,6 +48,12 @@ func devCommand() *cobra.Command {
 			if err := localcluster.CheckPort(cfg.Port, cfg.Nodes); err != nil {
 				return fmt.Errorf("--port: %w", err)
 			}
+			if cmd.Flags().Changed("port") && !cmd.Flags().Changed("http-port") {
+				cfg.HTTPPort = 0 // another broker probably has the default ports
+			}
+			if err := localcluster.CheckPort(cfg.HTTPPort, cfg.Nodes); err != nil {
+				return fmt.Errorf("--http-port: %w", err)
+			}
 			if cfg.Settings, err = settings.ParseMap(assignments); err == nil {
 				err = settings.Defaults().With(cfg.Settings).Check()
 			}
@@ -56,13 +63,14 @@ func devCommand() *cobra.Command {
 			if err := log.validate(func(flag string) string { return "--" + flag }); err != nil {
 				return err
 			}
-			cfg.Logger = log.logger(cmd.ErrOrStderr())
+			cfg.Logger, cfg.Version = log.logger(cmd.ErrOrStderr()), buildVersion()
 			return failed(dev(cmd, cfg))
 		},
 	}
 	flags := cmd.Flags()
 	flags.IntVar(&cfg.Nodes, "nodes", 1, fmt.Sprintf("number of nodes, from 1 to %d", localcluster.NodesMax))
 	flags.IntVar(&cfg.Port, "port", 9092, "`PORT` of node 1; the other nodes use the following ports. 0: free ports")
+	flags.IntVar(&cfg.HTTPPort, "http-port", 9644, "like --port, for the `PORT` of the console; 0 if only --port is given")
 	flags.StringArrayVar(&assignments, config.SetFlag, nil, "broker setting, `NAME=VALUE`, as for serve; may be repeated")
 	flags.StringVar(&log.level, "log-level", "error", "minimum `LEVEL` of the brokers' log on stderr: debug, info, warn or error")
 	completeSetting(cmd, config.SetFlag, settings.Brokers(), "=")
@@ -81,6 +89,8 @@ func dev(cmd *cobra.Command, cfg localcluster.Config) error {
 	cfg.OnFailure = func(error) { cancel() } // Close returns the error
 	cluster, err := localcluster.Start(ctx, cfg)
 	switch {
+	case errors.Is(err, localcluster.ErrHTTPPort):
+		return fmt.Errorf("%w: choose another --http-port (0 picks free ones)", err)
 	case errors.Is(err, syscall.EADDRINUSE):
 		return fmt.Errorf("%w: stop the other process, or choose another --port (0 picks free ones)", err)
 	case errors.Is(err, context.Canceled) && !errors.Is(err, localcluster.ErrNodeFailed):
@@ -92,7 +102,7 @@ func dev(cmd *cobra.Command, cfg localcluster.Config) error {
 	outputFailed := make(chan error, 1)
 	go func() {
 		console := devConsole{cluster: cluster, out: cmd.OutOrStdout(), errOut: cmd.ErrOrStderr()}
-		_, err := io.WriteString(console.out, devBanner(cluster.Addrs(), cluster.Dir()))
+		_, err := io.WriteString(console.out, devBanner(cluster.Addrs(), cluster.HTTPAddrs(), cluster.Dir()))
 		if err == nil {
 			err = console.run(ctx, cmd.InOrStdin())
 		}
@@ -108,9 +118,10 @@ func dev(cmd *cobra.Command, cfg localcluster.Config) error {
 	return errors.Join(err, cluster.Close())
 }
 
-func devBanner(addresses []string, dir string) string {
+func devBanner(addresses, consoles []string, dir string) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "OnceMQ is ready: bootstrap.servers=%s\n", strings.Join(addresses, ","))
+	fmt.Fprintf(&b, "Console: http://%s/\n", strings.Join(consoles, "/ or http://"))
 	fmt.Fprintf(&b, "Ctrl-C stops it and removes its data in %s\n\n", escape.Text(dir))
 	bootstrap := ""
 	if addresses[0] != cli.DefaultBroker {

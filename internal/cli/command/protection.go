@@ -18,6 +18,7 @@ type protectionOptions struct {
 	peerTLS           broker.PeerTLS
 	httpTLS           certfile.Files
 	httpAuth          bool
+	console           broker.ConsoleConfig
 	auditLog          string
 }
 
@@ -28,6 +29,9 @@ func (o *protectionOptions) addFlags(cmd *cobra.Command) {
 	flags.StringVar(&o.httpTLS.Cert, "http-tls-cert", "", "PEM `FILE` with the certificate chain for --http, which turns on TLS; reloaded when it changes")
 	flags.StringVar(&o.httpTLS.Key, "http-tls-key", "", "PEM `FILE` with the unencrypted key of --http-tls-cert")
 	flags.BoolVar(&o.httpAuth, "http-auth", false, "require a user's password on --http, except for /livez and /readyz; needs TLS or loopback")
+	flags.BoolVar(&o.console.AllowAnonymous, "http-allow-anonymous", false, "open the console and the HTTP API to every client that reaches --http, as User:ANONYMOUS, not only to loopback")
+	flags.StringSliceVar(&o.console.Hosts, "http-hosts", nil, "host names under which --http-allow-anonymous serves, `NAME[,...]`, besides IP addresses, localhost and the node's own")
+	flags.BoolVar(&o.console.Off, "no-console", false, "serve neither the web console nor the HTTP API on --http")
 	flags.StringVar(&o.auditLog, "audit-log", "", "`FILE` to which logins, denials and administrative changes are appended as JSON lines")
 	completeWord(cmd, "peer-tls", string(broker.PeerTLSRequired), string(broker.PeerTLSOptional), string(broker.PeerTLSOff))
 }
@@ -54,6 +58,9 @@ func (o *serveOptions) applyProtection(cfg *config.Config) (err error) {
 	}
 	if err := (broker.Config{HTTP: o.http, HTTPTLS: p.httpTLS, HTTPAuth: p.httpAuth}).CheckHTTPAuth(); err != nil {
 		return fmt.Errorf("%s: %w", cfg.Source("http-auth"), err)
+	}
+	if key, err := p.console.Check(p.httpAuth); err != nil {
+		return fmt.Errorf("%s: %w", cfg.Source(key), err)
 	}
 	if p.httpTLS.Cert != "" {
 		if err := p.httpTLS.Check(broker.OpenTLSFile); err != nil {

@@ -34,9 +34,9 @@ type serveOptions struct {
 	settings                            map[string]string // validated broker settings, by name
 }
 
-const serveHelp = `Run a broker. It serves Kafka clients on --listen, and /livez, /readyz and Prometheus /metrics on
---http. On SIGTERM or Ctrl-C it transfers its leaderships to other nodes, completes the requests in
-flight and exits with code 0, with all data on disk.
+const serveHelp = `Run a broker. It serves Kafka clients on --listen, and a web console, an HTTP API, /livez,
+/readyz and Prometheus /metrics on --http. On SIGTERM or Ctrl-C it transfers its leaderships to
+other nodes, completes the requests in flight and exits with code 0, with all data on disk.
 
 The first start creates a cluster and logs its ID. Pass that ID as --cluster-id from then on, so
 that an unmounted volume or a wrong --data is an error instead of a new, empty cluster.
@@ -54,6 +54,11 @@ Listeners
 
   Give the founders of a cluster with SASL --bootstrap-user and --bootstrap-password-file. That user
   may do everything, and creates the others with "oncemq user create".
+
+Console
+  The console at http://localhost:9644/ and the API under /v1 read and write records, so they serve
+  only clients on loopback, as User:ANONYMOUS. With --http-auth, users log in from anywhere. On a
+  trusted network, --http-allow-anonymous admits everyone. ACLs apply in each case.
 
 Clusters
   Without --founders or --join the broker is a single-node cluster. Three nodes store each record
@@ -153,7 +158,7 @@ func serveCommand() *cobra.Command {
 	o.defaultListener = broker.ListenerConfig{Name: broker.DefaultListener, Listen: "127.0.0.1:9092"}
 	config.AddListenerFlags(flags, listenerFlags(&o.defaultListener))
 	o.firstAdmin.addFlags(flags)
-	listenFlag(flags, &o.http, "http", "127.0.0.1:9644", "address to listen on for /livez, /readyz and /metrics, or a comma-separated list; if not given, also [::1]")
+	listenFlag(flags, &o.http, "http", "127.0.0.1:9644", "address to listen on for the console, the HTTP API, /livez, /readyz and /metrics, or a comma-separated list; if not given, also [::1]")
 	flags.BoolVar(&o.pprof, "pprof", false, "serve pprof profiles on --http, under /debug/pprof/")
 	listenFlag(flags, &o.peers.listen, "peer-listen", "", "address to listen on for the other nodes of the cluster, or a comma-separated list")
 	flags.StringVar(&o.peers.advertise, "peer-advertise", "", "address that the other nodes dial, and a founder's entry in --founders (default: --peer-listen)")
@@ -256,7 +261,7 @@ func serve(ctx context.Context, o serveOptions) error {
 		Founders: o.peers.founders, Join: o.peers.join, NodeID: o.peers.nodeID,
 		PeerListen: o.peers.listen, PeerAdvertise: o.peers.advertise,
 		ClusterSecretFile: o.protection.clusterSecretFile, PeerTLS: o.protection.peerTLS,
-		HTTPTLS: o.protection.httpTLS, HTTPAuth: o.protection.httpAuth, AuditLog: o.protection.auditLog,
+		HTTPTLS: o.protection.httpTLS, HTTPAuth: o.protection.httpAuth, Console: o.protection.console, AuditLog: o.protection.auditLog,
 		Settings: o.settings, Files: files, Version: buildVersion(), Revision: revision(),
 		Logger: logger, OnReady: systemdNotifier(logger), OnFatal: exitOnFatal(logger),
 	})

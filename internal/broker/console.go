@@ -1,0 +1,126 @@
+package broker
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/httpserver"
+	"github.com/oncemq/oncemq/internal/httpserver/api"
+	"github.com/oncemq/oncemq/internal/httpserver/webui"
+	"github.com/oncemq/oncemq/internal/security/acl"
+	"github.com/oncemq/oncemq/internal/server/request"
+)
+
+// ConsoleConfig says who may use the web console and the HTTP API. With the zero value that is every
+// user with Config.HTTPAuth, and else only a loopback client, as User:ANONYMOUS.
+type ConsoleConfig struct {
+	// Off removes the console and the API. The node still serves those of other nodes.
+	Off bool
+	// AllowAnonymous admits every client that reaches the port, as User:ANONYMOUS.
+	AllowAnonymous bool
+	// Hosts are the host names that AllowAnonymous accepts, besides those of the node.
+	Hosts []string
+}
+
+// Check validates c beside Config.HTTPAuth. It returns the key that is invalid, and why.
+func (c ConsoleConfig) Check(httpAuth bool) (key string, err error) {
+	switch {
+	case c.AllowAnonymous && httpAuth:
+		return "http-allow-anonymous", errors.New("cannot be combined with --http-auth")
+	case len(c.Hosts) > 0 && !c.AllowAnonymous:
+		return "http-hosts", errors.New("has no effect without --http-allow-anonymous")
+	}
+	for _, host := range c.Hosts {
+		if host == "" || strings.Trim(strings.ToLower(host), "abcdefghijklmnopqrstuvwxyz0123456789.-_") != "" {
+			return "http-hosts", fmt.Errorf("invalid host name %.100q: must have no scheme, port or wildcard", host)
+		}
+	}
+	return "", nil
+}
+
+// newConsole returns the console's access rules, after the Kafka listeners are bound.
+func (b *Broker) newConsole() *httpserver.Console {
+	hosts := slices.Clone(b.cfg.Console.Hosts)
+	if name, err := os.Hostname(); err == nil {
+		hosts = append(hosts, name)
+	}
+	for _, l := range b.kafka {
+		hosts = append(hosts, l.advertised.Host)
+	}
+	for _, address := range append(SplitList(b.cfg.HTTP), b.cfg.PeerAdvertise) {
+		if host, _, _ := net.SplitHostPort(address); host != "" {
+			hosts = append(hosts, host)
+		}
+	}
+	return &httpserver.Console{Access: httpserver.Access{Login: b.httpLogin, AllowAnonymous: b.cfg.Console.AllowAnonymous, Hosts: hosts}}
+}
+
+// openConsole starts to serve the console and the API once the core is open.
+func (b *Broker) openConsole() {
+	if b.console == nil {
+		return
+	}
+	n := b.core.Node
+	b.api = api.New(api.Config{
+		Dial: b.core.Dial, Seed: request.NodeAddress(n.NodeID()), Caller: request.SessionFrom,
+		NodeID: n.NodeID(), ClusterID: n.ClusterID(), Version: b.cfg.Version,
+		Now: time.Now, Random: rand.Float64, Log: b.cfg.Logger,
+	})
+	b.console.Open(httpserver.ConsoleNode{Page: webui.Handler(), API: b.api, LoginOnly: func() bool {
+		return n.Topics().ACLMode() != acl.Enforce && !slices.ContainsFunc(b.cfg.Listeners, ListenerConfig.isAnonymous)
+	}})
+}
+
+// isAnonymous reports whether the listener's clients need not authenticate.
+func (l ListenerConfig) isAnonymous() bool { return len(l.SASL) == 0 && l.TLS.ClientCA == "" }
+
+// ConsoleURL returns the address of the console for a browser, or "" if the console is off or its
+// access rules admit no client at any address of Config.HTTP.
+func (b *Broker) ConsoleURL() string {
+	if b.console == nil {
+		return ""
+	}
+	scheme, open := "http://", b.cfg.HTTPAuth || b.cfg.Console.AllowAnonymous
+	if b.cfg.HTTPTLS.Cert != "" {
+		scheme = "https://"
+	}
+	for _, socket := range b.httpSockets.sockets {
+		switch address := addressOf(socket); {
+		case address.Addr().IsUnspecified() && open:
+			return scheme + joinAddress(b.kafka[0].advertised.Host, int32(address.Port())) + "/"
+		case address.Addr().IsUnspecified():
+			return scheme + joinAddress("localhost", int32(address.Port())) + "/"
+		case address.Addr().IsLoopback() || open:
+			return scheme + address.String() + "/"
+		}
+	}
+	return ""
+}
+
+// logConsole logs where the console is, and warns if it is open to all.
+func (b *Broker) logConsole() {
+	if b.console == nil {
+		return
+	}
+	log, url := b.cfg.Logger, b.ConsoleURL()
+	switch {
+	case b.cfg.HTTPAuth:
+		log.Info("serving the console", "url", url, "access", "login")
+	case b.cfg.Console.AllowAnonymous:
+		log.Info("serving the console", "url", url, "access", "anonymous")
+	case url != "":
+		log.Info("serving the console", "url", url, "access", "loopback")
+	default:
+		log.Info("the console is unreachable because --http has no loopback address", "hint", "add one, or set --http-auth")
+	}
+	if b.cfg.Console.AllowAnonymous && b.httpSockets.isPublic() {
+		log.Warn("console and HTTP API open beyond loopback without authentication; every client that reaches the port is User:ANONYMOUS",
+			"listening", b.httpSockets.String(), "hint", "replace --http-allow-anonymous with --http-auth: see docs/security.md")
+	}
+}
