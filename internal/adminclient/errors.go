@@ -20,6 +20,7 @@ import (
 var (
 	ErrInterrupted   = errors.New("interrupted")
 	ErrTimedOut      = errors.New("request timed out")
+	ErrUnreachable   = errors.New("broker unreachable")
 	ErrNoLeader      = errors.New("no leader: too few of the partition's replicas are up; see `oncemq topic describe --unavailable`")
 	ErrNoCoordinator = errors.New("no coordinator: too few replicas of the offsets topic are up; see `oncemq topic describe " + OffsetsTopic + "`")
 )
@@ -44,7 +45,7 @@ func Simplify(err error) error {
 		return ErrTimedOut
 	}
 	if _, unavailable := errors.AsType[*net.OpError](err); unavailable {
-		return errors.New("broker unreachable: " + NetworkCause(err))
+		return fmt.Errorf("%w: %s", ErrUnreachable, NetworkCause(err))
 	}
 	return err
 }

@@ -18,6 +18,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
@@ -42,6 +43,11 @@ type call struct {
 	// client belongs to this call until it returns, and then serves the caller's next one. So a
 	// handler only sends requests with it, and neither produces nor consumes.
 	client *kgo.Client
+}
+
+// admin returns the client with timeouts at which an unreachable leader costs about partialTimeout.
+func (c *call) admin() *adminclient.Client {
+	return adminclient.New(c.client, adminclient.Timeouts{Request: partialTimeout, Leader: partialTimeout / 2, Retry: partialTimeout / 6})
 }
 
 // local returns this node.

@@ -5,14 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
-	"os"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
 )
 
 const (
@@ -57,13 +57,16 @@ func classify(err error) *httpError {
 		err = shards.Errs[0].Err
 	}
 	kafka, _ := errors.AsType[*kerr.Error](err)
-	_, network := errors.AsType[*net.OpError](err)
 	switch {
 	case kafka != nil:
-	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, os.ErrDeadlineExceeded):
+	case errors.Is(err, adminclient.ErrNoLeader):
+		kafka = kerr.LeaderNotAvailable
+	case errors.Is(err, adminclient.ErrNoCoordinator):
+		kafka = kerr.CoordinatorNotAvailable
+	case errors.Is(err, adminclient.ErrTimedOut), adminclient.TimedOut(err):
 		kafka = kerr.RequestTimedOut
-	case network, kgo.IsRetryableBrokerErr(err), errors.Is(err, io.ErrClosedPipe),
-		errors.Is(err, context.Canceled), errors.Is(err, kgo.ErrClientClosed):
+	case errors.Is(err, adminclient.ErrUnreachable), adminclient.IsUnreachable(err), errors.Is(err, io.ErrClosedPipe),
+		errors.Is(err, adminclient.ErrInterrupted), errors.Is(err, context.Canceled), errors.Is(err, kgo.ErrClientClosed):
 		kafka = kerr.BrokerNotAvailable
 	default:
 		kafka = kerr.UnknownServerError

@@ -18,13 +18,12 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kversion"
 	"go.uber.org/goleak"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/httpserver/api"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
-	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/server/request"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -112,17 +111,11 @@ func startCluster(t *testing.T) *cluster {
 		}
 		return true
 	})
-	versions := kversion.Stable()
-	versions.SetMaxKeyVersion(int16(wire.KeyAdmin), 0)
-	client, err := kgo.NewClient(append(c.clientOptions(), kgo.MaxVersions(versions), kgo.SoftwareNameAndVersion(adminapi.SoftwareName, "1"))...)
+	client, err := kgo.NewClient(append(c.clientOptions(), adminclient.Options()...)...)
 	must(t, err)
 	c.admin = kadm.NewClient(client)
-	enforce, err := adminapi.SetACLMode.Request(adminapi.ACLModeArguments{Mode: "enforce"}, patience)
+	_, err = adminclient.Call(testContext(t), client.SeedBrokers()[0], adminapi.SetACLMode, adminapi.ACLModeArguments{Mode: "enforce"}, patience)
 	must(t, err)
-	resp, err := client.SeedBrokers()[0].Request(testContext(t), enforce)
-	if must(t, err); resp.(*wire.AdminResponse).ErrorCode != 0 {
-		t.Fatalf("enforce ACLs: %+v", resp)
-	}
 	c.serve(c.nodes[0].Dial)
 	return c
 }

@@ -12,11 +12,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kversion"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/kafka/adminapi"
-	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -166,10 +164,7 @@ func (p *pool) close() {
 
 // clientOptions returns the options of a caller's client. It never creates a topic by asking for it.
 func clientOptions(cfg Config, caller *request.Session) []kgo.Opt {
-	versions := kversion.Stable()
-	versions.SetMaxKeyVersion(int16(wire.KeyAdmin), 0)
-	return []kgo.Opt{
-		kgo.MaxVersions(versions), kgo.SoftwareNameAndVersion(adminapi.SoftwareName, "1"),
+	return append(adminclient.Options(),
 		kgo.SeedBrokers(cfg.Seed), kgo.ClientID("oncemq-http"), kgo.DisableClientMetrics(),
 		kgo.Dialer(func(ctx context.Context, _, address string) (net.Conn, error) {
 			ctx, cancel := context.WithTimeout(ctx, dialTimeout)
@@ -181,7 +176,7 @@ func clientOptions(cfg Config, caller *request.Session) []kgo.Opt {
 			return conn, nil
 		}),
 		// The least that franz-go allows: a request must not see the metadata of an earlier one.
-		kgo.MetadataMinAge(10 * time.Millisecond),
-		kgo.RetryBackoffFn(func(int) time.Duration { return 100 * time.Millisecond }), kgo.RetryTimeout(partialTimeout),
-	}
+		kgo.MetadataMinAge(10*time.Millisecond),
+		kgo.RetryBackoffFn(func(int) time.Duration { return adminclient.RetryInterval }), kgo.RetryTimeout(partialTimeout),
+	)
 }
