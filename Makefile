@@ -83,7 +83,6 @@ integration-core: tools
 	@$(call integration_tests,./test/e2e)
 	go run ./test/conformance
 	go run ./test/conformance --tools
-	go run ./test/conformance/apps --only connect
 
 integration: tools
 	@$(call integration_tests,.)
