@@ -62,8 +62,8 @@ Consumer groups
 Properties
   -F (or --consumer.config) reads a Kafka or kcat properties file. The command honors
   bootstrap.servers, client.id, isolation.level, auto.offset.reset and, without -p, group.id. Flags
-  take precedence. Tuning properties are ignored. TLS, SASL, and enable.auto.commit=false with a
-  group are errors.
+  take precedence. TLS and SASL properties apply too, and tuning properties are ignored.
+  enable.auto.commit=false with a group is an error.
 
 Consumer groups with a pipe on stdout
   - A record is committed only once the reader has read it, and the command waits for that before

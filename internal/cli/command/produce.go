@@ -80,7 +80,7 @@ Properties
 
   -F (or --producer.config) reads a properties file, which may also hold bootstrap.servers and the
   properties of other clients. Those that only tune another client are ignored. Those that cannot be
-  honored, such as TLS, SASL, transactions or another partitioner, are errors.
+  honored, such as transactions or another partitioner, are errors.
 
   The defaults are Kafka's, except for client.id, max.request.size and batch.size, which is the
   topic's max.message.bytes:
