@@ -31,11 +31,7 @@ func adviseIfUnknown(err error, topic string) error {
 // changeTimeout limits the wait for a request that trims or deletes many partitions.
 const changeTimeout = 3 * requestTimeout
 
-// A group can have thousands of members and offsets, so its pages are short. A commit is atomic only
-// within a page, so its pages are as long as possible.
 var (
-	groupPages       = adminclient.Paging{Items: 100, Bytes: adminclient.ShortPageBytes, Timeout: requestTimeout}
 	topicChangePages = adminclient.Paging{Items: 100, Bytes: adminclient.LongPageBytes, Timeout: changeTimeout}
 	trimPages        = adminclient.Paging{Items: 1000, Bytes: adminclient.LongPageBytes, Timeout: changeTimeout}
-	commitPages      = adminclient.Paging{Items: adminclient.LongPageBytes / adminclient.ItemBytes, Bytes: adminclient.LongPageBytes, Timeout: requestTimeout}
 )

@@ -35,8 +35,8 @@ func (o DeleteGroupsOptions) run(ctx context.Context, env Env, c *connection) er
 			return err
 		}
 	}
-	set := groupSet{anyCoordinator: o.Names}
-	responses := askCoordinators(ctx, set, func(ctx context.Context, page []string) (adminclient.Results[string, string], error) {
+	set := adminclient.GroupSet{adminclient.AnyCoordinator: o.Names}
+	responses := adminclient.AskCoordinators(ctx, c.Client, set, func(ctx context.Context, page []string) (adminclient.Results[string, string], error) {
 		got := make(adminclient.Results[string, string], len(page))
 		// Retry only the groups without a response: a second deletion would report a missing group.
 		_, err := withRetry(ctx, func(ctx context.Context) (kadm.DeleteGroupResponses, error) {
@@ -65,7 +65,7 @@ func (o DeleteGroupsOptions) run(ctx context.Context, env Env, c *connection) er
 func groupError(err error, text string) error {
 	switch {
 	case errors.Is(err, kerr.GroupIDNotFound):
-		return errNoGroup
+		return adminclient.ErrNoGroup
 	case errors.Is(err, kerr.NonEmptyGroup):
 		return errors.New("it has active members; stop them first (`oncemq group describe` lists them)")
 	case errors.Is(err, kerr.GroupSubscribedToTopic):
@@ -113,7 +113,7 @@ func (o DeleteOffsetsOptions) run(ctx context.Context, env Env, c *connection) e
 	for _, t := range set.Sorted() {
 		partitions = append(partitions, adminclient.PartitionsOf(t.Topic, t.Partitions)...)
 	}
-	responses := adminclient.AskInPages(ctx, commitPages, partitions, commitBytes(o.Group), func(ctx context.Context, page []topicPartition) (adminclient.Results[topicPartition, struct{}], error) {
+	responses := c.AskInCommitPages(ctx, o.Group, partitions, func(ctx context.Context, page []topicPartition) (adminclient.Results[topicPartition, struct{}], error) {
 		responses, err := c.Admin.DeleteOffsets(ctx, o.Group, adminclient.ByTopic(page).IntoSet())
 		got := make(adminclient.Results[topicPartition, struct{}], len(page))
 		for topic, errs := range responses {

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,7 +9,6 @@ import (
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/adminclient/offsetspec"
@@ -62,17 +60,6 @@ type ResetGroupOptions struct {
 	JSON    bool
 }
 
-// resetPartition is the output for one partition.
-type resetPartition struct {
-	Group     string `json:"group"`
-	Topic     string `json:"topic"`
-	Partition int32  `json:"partition"`
-	Committed *int64 `json:"committed_offset"` // null if there is none
-	New       int64  `json:"new_offset"`
-	DryRun    bool   `json:"dry_run"`
-	Error     string `json:"error,omitempty"`
-}
-
 // ResetGroup commits new offsets for a group without members and prints them next to the old ones.
 // The group need not exist. Nothing is committed unless the new offset of every partition is known.
 // Rejected commits are returned as an error at the end.
@@ -82,14 +69,14 @@ func ResetGroup(ctx context.Context, env Env, o ResetGroupOptions) error {
 
 func (o ResetGroupOptions) run(ctx context.Context, env Env, c *connection) error {
 	n := env.reporter()
-	g, name := c.groups(ctx, groupSet{anyCoordinator: {o.Group}})[o.Group], escape.Name(o.Group)
+	g, name := c.GroupMembers(ctx, adminclient.GroupSet{adminclient.AnyCoordinator: {o.Group}})[o.Group], escape.Name(o.Group)
 	switch {
-	case errors.Is(g.Err, errNoGroup) && len(o.Topics) > 0 && o.Shift == 0:
+	case errors.Is(g.Err, adminclient.ErrNoGroup) && len(o.Topics) > 0 && o.Shift == 0:
 		n.printf("group %s does not exist yet; consumers that join it will start at these offsets", name)
 	case g.Err != nil:
 		return fmt.Errorf("reset group %s: %w", name, adminclient.Simplify(g.Err))
-	case len(g.Value.members) > 0:
-		return fmt.Errorf("group %s has active members, which would ignore the reset; stop them first: %s", name, formatMembers(g.Value.members))
+	case len(g.Value.Members) > 0:
+		return fmt.Errorf("group %s has active members, which would ignore the reset; stop them first: %s", name, formatMembers(g.Value.Members))
 	}
 	committed, err := c.committed(ctx, o.Group)
 	if err != nil {
@@ -110,7 +97,7 @@ func (o ResetGroupOptions) run(ctx context.Context, env Env, c *connection) erro
 		return fmt.Errorf("group %s has no committed offsets in the selected topics; use --topic and --to", name)
 	}
 	if o.Execute {
-		err = c.commit(ctx, o.Group, list)
+		err = c.CommitReset(ctx, o.Group, list)
 	}
 	err = errors.Join(printReset(env, list, o.JSON), err)
 	if !o.Execute && err == nil {
@@ -123,7 +110,7 @@ func (o ResetGroupOptions) run(ctx context.Context, env Env, c *connection) erro
 const namesMax = 5
 
 // formatMembers lists up to namesMax members.
-func formatMembers(members []member) string {
+func formatMembers(members []adminclient.Member) string {
 	var all []string
 	for i, m := range members {
 		if i == namesMax {
@@ -136,47 +123,16 @@ func formatMembers(members []member) string {
 }
 
 // planReset computes the new offset of each partition, and adds those that it cannot to missing.
-func (c *connection) planReset(ctx context.Context, env Env, o ResetGroupOptions, committed kadm.OffsetResponses, missing *adminclient.Failures) []resetPartition {
-	n := env.reporter()
+func (c *connection) planReset(ctx context.Context, env Env, o ResetGroupOptions, committed kadm.OffsetResponses, missing *adminclient.Failures) []adminclient.ResetPartition {
 	if len(o.Topics) == 0 {
 		for _, topic := range committed.Partitions().Sorted().Topics() {
 			o.Topics = append(o.Topics, TopicPartitions{Topic: topic})
 		}
 	}
 	l, chosen := c.selectTopics(ctx, env, o.Topics, missing)
-	begins, ends := l.Offsets(ctx, chosen, adminclient.LogStart), l.Offsets(ctx, chosen, adminclient.LogEnd)
-	var times adminclient.Results[topicPartition, int64]
-	if !o.To.From.IsZero() {
-		times = l.Offsets(ctx, chosen, max(o.To.From.UnixMilli(), 0))
-	}
-	var list []resetPartition
-	for _, at := range chosen {
-		if err := cmp.Or(begins[at].Err, ends[at].Err, times[at].Err); err != nil {
-			missing.Add(err, "get the offsets of %v", at)
-			continue
-		}
-		p := resetPartition{Group: o.Group, Topic: at.Topic, Partition: at.Partition, DryRun: !o.Execute}
-		if old, ok := committed.Lookup(at.Topic, at.Partition); ok && old.At >= 0 {
-			p.Committed = new(old.At)
-		}
-		if o.Shift != 0 && p.Committed == nil {
-			n.printf("%v has no committed offset to shift", at)
-			continue
-		}
-		of, since, within := span{begin: begins[at].Value, end: ends[at].Value}, times[at].Value, false
-		if since < 0 {
-			since = of.end
-		}
-		if p.New, within = o.target(p.Committed, of, since); !within {
-			edge := "begins"
-			if p.New == of.end {
-				edge = "ends"
-			}
-			n.printf("%v %s at offset %d", at, edge, p.New)
-		}
-		list = append(list, p)
-	}
-	return list
+	return l.PlanReset(ctx, adminclient.Reset{
+		Group: o.Group, Partitions: chosen, Committed: committed, To: o.To, Shift: o.Shift, DryRun: !o.Execute, Notef: env.reporter().printf,
+	}, missing)
 }
 
 // selectTopics returns the selected partitions, sorted within each topic, and their leaders. It
@@ -205,61 +161,7 @@ func (c *connection) selectTopics(ctx context.Context, env Env, selected []Topic
 	return l, chosen
 }
 
-// target returns a partition's new offset, clamped to its log, and whether the requested offset was
-// within the log. since is the offset at To.From if To is a time.
-func (o ResetGroupOptions) target(committed *int64, of span, since int64) (offset int64, within bool) {
-	switch at, named := o.To.Offset(); {
-	case o.Shift != 0:
-		by := min(max(o.Shift, of.begin-*committed), of.end-*committed)
-		return *committed + by, by == o.Shift
-	case named:
-		offset = min(max(at, of.begin), of.end)
-		return offset, offset == at
-	default:
-		return min(o.To.FirstOffset(of.begin, of.end, since), of.end), true
-	}
-}
-
-// commitBytes returns the size function for pages of a group's offsets. The coordinator limits the
-// size of the records that one request writes, and each of them repeats the group ID.
-func commitBytes(group string) func(topicPartition) int {
-	return func(p topicPartition) int { return len(group) + len(p.Topic) }
-}
-
-// commit commits the new offsets and records failures in list.
-func (c *connection) commit(ctx context.Context, group string, list []resetPartition) error {
-	partitions, targets := make([]topicPartition, len(list)), make(map[topicPartition]int64, len(list))
-	for i, p := range list {
-		partitions[i] = topicPartition{Topic: p.Topic, Partition: p.Partition}
-		targets[partitions[i]] = p.New
-	}
-	responses := adminclient.AskInPages(ctx, commitPages, partitions, commitBytes(group), func(ctx context.Context, page []topicPartition) (adminclient.Results[topicPartition, struct{}], error) {
-		var offsets kadm.Offsets
-		for _, p := range page {
-			offsets.AddOffset(p.Topic, p.Partition, targets[p], -1)
-		}
-		responses, err := c.Admin.CommitOffsets(ctx, group, offsets)
-		got := make(adminclient.Results[topicPartition, struct{}], len(page))
-		responses.Each(func(r kadm.OffsetResponse) {
-			got[topicPartition{Topic: r.Topic, Partition: r.Partition}] = adminclient.Result[struct{}]{Err: r.Err}
-		})
-		return got, err
-	})
-	var failed adminclient.Failures
-	for i, p := range partitions {
-		err := adminclient.Simplify(responses[p].Err)
-		if errors.Is(err, kerr.UnknownMemberID) {
-			err = errors.New("a member has joined the group")
-		}
-		if err != nil {
-			list[i].Error = err.Error()
-			failed.AddChange(err, p, "reset")
-		}
-	}
-	return failed.Err()
-}
-
-func printReset(env Env, list []resetPartition, asJSON bool) error {
+func printReset(env Env, list []adminclient.ResetPartition, asJSON bool) error {
 	if asJSON {
 		return PrintJSON(env.Out, list...)
 	}

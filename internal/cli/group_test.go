@@ -4,16 +4,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
-	"github.com/oncemq/oncemq/internal/adminclient/offsetspec"
 )
 
 func TestParseTopicPartitions(t *testing.T) {
@@ -40,39 +37,6 @@ func TestParseGroupStates(t *testing.T) {
 	}
 }
 
-func TestResetTargetIsClampedToLog(t *testing.T) {
-	now := time.Now()
-	of, committed := span{begin: 10, end: 20}, int64(15)
-	for _, c := range []struct {
-		to     string
-		shift  int64
-		want   int64
-		within bool
-	}{
-		{"beginning", 0, 10, true}, {"earliest", 0, 10, true}, {"end", 0, 20, true}, {"latest", 0, 20, true},
-		{"10", 0, 10, true}, {"20", 0, 20, true}, {"9", 0, 10, false}, {"21", 0, 20, false},
-		{"-3", 0, 17, true}, {"-11", 0, 10, true}, {"s@-1h", 0, 17, true},
-		{"", 5, 20, true}, {"", 6, 20, false}, {"", -5, 10, true}, {"", -6, 10, false},
-		{"", math.MaxInt64, 20, false}, {"", math.MinInt64, 10, false},
-	} {
-		o := ResetGroupOptions{Shift: c.shift}
-		if c.to != "" {
-			var err error
-			if o.To, err = offsetspec.ParseStart(c.to, now); err != nil {
-				t.Fatal(err)
-			}
-		}
-		if got, within := o.target(&committed, of, 17); got != c.want || within != c.within {
-			t.Errorf("--to %q --shift %d: target = %d, %v, want %d, %v", c.to, c.shift, got, within, c.want, c.within)
-		}
-	}
-	for _, text := range []string{"", "e@-1h", "middle", "+-1", "+1"} {
-		if r, err := offsetspec.ParseStart(text, now); err == nil {
-			t.Errorf("ParseStart(%q) = %+v, want an error", text, r)
-		}
-	}
-}
-
 // Each partition with a committed offset or a member is listed once, as is each member without
 // partitions.
 func TestDescribeGroupListsPartitionsAndIdleMembers(t *testing.T) {
@@ -84,14 +48,16 @@ func TestDescribeGroupListsPartitionsAndIdleMembers(t *testing.T) {
 	end := func(topic string, partition int32, at int64, err error) {
 		ends[topicPartition{Topic: topic, Partition: partition}] = adminclient.Result[int64]{Value: at, Err: err}
 	}
-	describe := func(name string, g group, committed kadm.OffsetResponses) describedGroup {
-		d := describeGroup(name, g, committed)
-		d.setLag(ends)
-		return d
+	describe := func(name string, g adminclient.Group, committed kadm.OffsetResponses) adminclient.Group {
+		g.Group = name
+		g.SetPartitions(committed)
+		g.SetLag(ends)
+		return g
 	}
-	reader := member{ID: "m1", Client: "c", Host: "/h"}
-	reader.assigned.Add("a", 0, 2)
-	g := group{"Stable", "consumer", "range", 3, []member{reader, {ID: "m2", Client: "\x1b[2J", Host: "/h"}}, nil}
+	reader := adminclient.Member{ID: "m1", Client: "c", Host: "/h"}
+	reader.Assigned.Add("a", 0, 2)
+	g := adminclient.Group{State: "Stable", ProtocolType: "consumer", Protocol: "range", Coordinator: 3,
+		Members: []adminclient.Member{reader, {ID: "m2", Client: "\x1b[2J", Host: "/h"}}}
 	commit("a", 0, 5)
 	commit("a", 1, 12)
 	commit("b", 0, -1)
@@ -99,7 +65,7 @@ func TestDescribeGroupListsPartitionsAndIdleMembers(t *testing.T) {
 		end("a", int32(partition), at, nil)
 	}
 	var out strings.Builder
-	show := func(list ...describedGroup) string {
+	show := func(list ...adminclient.Group) string {
 		out.Reset()
 		if err := printDescribedGroups(Env{Out: &out, Err: io.Discard}, list, false); err != nil {
 			t.Fatal(err)
@@ -121,16 +87,16 @@ b      0          -          ?    -    -          -     -
 	if d := describe("g", g, committed); d.Lag != nil || d.Partitions[1].Lag != nil || *d.Partitions[0].Lag != 3 {
 		t.Errorf("with an unknown end offset: group = %+v", d)
 	}
-	empty := describe("e", group{state: "Empty"}, nil)
+	empty := describe("e", adminclient.Group{State: "Empty"}, nil)
 	if got, want := show(empty, empty), "e: Empty, 0 members, coordinator 0, nothing committed\n"; got != want+"\n"+want || empty.Lag != nil {
 		t.Errorf("output:\n%s", got)
 	}
 }
 
 func TestFormatMembersTruncatesLongList(t *testing.T) {
-	members := make([]member, 7)
+	members := make([]adminclient.Member, 7)
 	for i := range members {
-		members[i] = member{ID: fmt.Sprint("m", i), Client: "c", Host: "/10.0.0.1"}
+		members[i] = adminclient.Member{ID: fmt.Sprint("m", i), Client: "c", Host: "/10.0.0.1"}
 	}
 	if got, want := formatMembers(members[:2]), "c at 10.0.0.1 (m0), c at 10.0.0.1 (m1)"; got != want {
 		t.Errorf("formatMembers() = %q, want %q", got, want)

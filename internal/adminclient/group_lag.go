@@ -1,0 +1,126 @@
+package adminclient
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+)
+
+// GroupPartition is a group's position in one partition.
+type GroupPartition struct {
+	Topic     string  `json:"topic"`
+	Partition int32   `json:"partition"`
+	Committed *int64  `json:"committed_offset"` // null if there is none
+	End       *int64  `json:"end_offset"`
+	Lag       *int64  `json:"lag"`
+	Member    *string `json:"member_id"` // null if the partition is unassigned
+	Reader    *Member `json:"-"`         // the assigned member, or nil
+}
+
+// LearnTopicIDs must precede a request for the committed offsets of many groups. OffsetFetch returns
+// topic IDs. The client looks up those that it has not seen in one request, with an entry for each
+// group and topic, which can exceed the broker's limit.
+func (c *Client) LearnTopicIDs(ctx context.Context) {
+	_, _ = c.AllTopics(ctx) // the later request reports a failure
+}
+
+// DescribeGroups describes consumer groups with their partitions, but without end offsets and lag.
+// The error for a missing group is ErrNoGroup.
+func (c *Client) DescribeGroups(ctx context.Context, set GroupSet) Results[string, Group] {
+	groups, described := c.GroupMembers(ctx, set), make(GroupSet, len(set))
+	for node, names := range set { // do not wait for a failed coordinator twice
+		described[node] = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return groups[name].Err != nil })
+	}
+	for name, committed := range c.CommittedOffsets(ctx, described) {
+		g := groups[name].Value
+		g.SetPartitions(committed.Value)
+		groups[name] = Result[Group]{g, committed.Err}
+	}
+	return groups
+}
+
+// AddLag fills in the end offsets and the lag of groups, and adds the offsets that it could not get
+// to missing. A member's assignment can name anything, so a partition that does not exist is no
+// failure, and a name that checkTopic rejects is not looked up.
+func (l *Leaders) AddLag(ctx context.Context, groups []Group, checkTopic func(string) error, missing *Failures) {
+	var set kadm.TopicsSet
+	for _, g := range groups {
+		for _, p := range g.Partitions {
+			if checkTopic(p.Topic) == nil {
+				set.Add(p.Topic, p.Partition)
+			}
+		}
+	}
+	wanted := set.Sorted()
+	topics := l.c.LookupTopics(ctx, wanted.Topics())
+	var partitions []TopicPartition
+	for _, t := range wanted {
+		topic := topics[t.Topic]
+		if !errors.Is(topic.Err, kerr.UnknownTopicOrPartition) {
+			missing.Add(topic.Err, "get metadata of topic %s", t.Topic)
+		}
+		l.Topics[t.Topic] = topic.Value
+		for _, partition := range t.Partitions {
+			if _, exists := topic.Value.Partitions[partition]; exists {
+				partitions = append(partitions, TopicPartition{Topic: t.Topic, Partition: partition})
+			}
+		}
+	}
+	ends := l.Offsets(ctx, partitions, LogEnd)
+	for _, p := range partitions {
+		missing.Add(ends[p].Err, "get the end offset of %v", p)
+	}
+	for i := range groups {
+		groups[i].SetLag(ends)
+	}
+}
+
+// SetPartitions lists the partitions that have a committed offset or an assigned member.
+func (g *Group) SetPartitions(committed kadm.OffsetResponses) {
+	g.Partitions = []GroupPartition{}
+	set, readers := committed.Partitions(), make(map[TopicPartition]*Member)
+	for i := range g.Members {
+		g.Members[i].Assigned.Each(func(topic string, partition int32) {
+			set.Add(topic, partition)
+			readers[TopicPartition{Topic: topic, Partition: partition}] = &g.Members[i]
+		})
+	}
+	set.Sorted().Each(func(topic string, partition int32) {
+		r := GroupPartition{Topic: topic, Partition: partition, Reader: readers[TopicPartition{Topic: topic, Partition: partition}]}
+		if r.Reader != nil {
+			r.Member = &r.Reader.ID
+		}
+		if at, ok := committed.Lookup(topic, partition); ok && at.At >= 0 {
+			r.Committed = new(at.At)
+		}
+		g.Partitions = append(g.Partitions, r)
+	})
+}
+
+// SetLag fills in the end offsets and the lag. The total stays unknown if any part of it is.
+func (g *Group) SetLag(ends Results[TopicPartition, int64]) {
+	total, known := int64(0), g.HasCommitted()
+	for i := range g.Partitions {
+		r := &g.Partitions[i]
+		r.End = ends.Known(TopicPartition{Topic: r.Topic, Partition: r.Partition})
+		switch {
+		case r.Committed == nil:
+		case r.End == nil:
+			known = false
+		default:
+			r.Lag = new(max(*r.End-*r.Committed, 0)) // the commit may be newer than the end offset
+			total += *r.Lag
+		}
+	}
+	if known {
+		g.Lag = &total
+	}
+}
+
+// HasCommitted reports whether the group has committed any offset.
+func (g *Group) HasCommitted() bool {
+	return slices.ContainsFunc(g.Partitions, func(r GroupPartition) bool { return r.Committed != nil })
+}
