@@ -43,7 +43,9 @@ func (p *pipeListener) dial() net.Conn {
 func withServer(t *testing.T, check func(p *pipeListener)) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &pipeListener{arrived: make(chan net.Conn), closed: make(chan struct{})}
-		server := Serve(p, nil, Handler(func() error { return nil }, NewMetrics("1.2.3", "abc"), true), slog.New(slog.DiscardHandler))
+		console := &Console{Access: Access{AllowAnonymous: true}}
+		console.Open(ConsoleNode{Page: naming("page"), API: http.HandlerFunc(longPoll)})
+		server := Serve(p, nil, console.Mount(Handler(func() error { return nil }, NewMetrics("1.2.3", "abc"), true)), slog.New(slog.DiscardHandler))
 		check(p)
 		if err := server.Close(); err != nil {
 			t.Error(err)
@@ -51,12 +53,31 @@ func withServer(t *testing.T, check func(p *pipeListener)) {
 	})
 }
 
+// longPoll responds just before the console's timeout.
+func longPoll(w http.ResponseWriter, r *http.Request) {
+	select {
+	case <-time.After(consoleTimeout - time.Second):
+	case <-r.Context().Done():
+		w.WriteHeader(http.StatusGatewayTimeout)
+	}
+}
+
 // getReadyz requests /readyz on c, leaves c open and returns the status.
 func getReadyz(t *testing.T, c net.Conn) int {
 	t.Helper()
-	if _, err := io.WriteString(c, "GET /readyz HTTP/1.1\r\nHost: h\r\n\r\n"); err != nil {
+	sendGet(t, c, "/readyz")
+	return readStatus(t, c)
+}
+
+func sendGet(t *testing.T, c net.Conn, path string) {
+	t.Helper()
+	if _, err := io.WriteString(c, "GET "+path+" HTTP/1.1\r\nHost: localhost\r\n\r\n"); err != nil {
 		t.Fatal(err)
 	}
+}
+
+func readStatus(t *testing.T, c net.Conn) int {
+	t.Helper()
 	response, err := http.ReadResponse(bufio.NewReader(c), nil)
 	if err != nil {
 		t.Fatal(err)
@@ -119,6 +140,35 @@ func TestFloodsDoNotBlockProbes(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestConsoleAndProbesDoNotCloseEachOther(t *testing.T) {
+	withServer(t, func(p *pipeListener) {
+		open := func(path string) net.Conn {
+			c := p.dial()
+			if sendGet(t, c, path); path != "/v1/poll" {
+				readStatus(t, c)
+			}
+			synctest.Wait()
+			return c
+		}
+		scraper, poll, oldestTab := open("/readyz"), open("/v1/poll"), open("/")
+		for range 2 * consoleConnectionsMax {
+			open("/")
+		}
+		mustCloseWithin(t, oldestTab, 0)
+		getReadyz(t, scraper)
+
+		tab := open("/")
+		for range 2 * connectionsMax {
+			open("/readyz")
+			sendGet(t, p.dial(), "/readyz") // never reads the response
+		}
+		sendGet(t, tab, "/")
+		if page, polled := readStatus(t, tab), readStatus(t, poll); page != http.StatusOK || polled != http.StatusOK {
+			t.Errorf("status of the page = %d, of the long poll = %d; want 200", page, polled)
+		}
+	})
 }
 
 func TestIdleAndSlowConnectionsTimeOut(t *testing.T) {

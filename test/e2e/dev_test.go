@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"net/http"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -23,6 +24,7 @@ type devProcess struct {
 	output    io.Closer // the read end of stdout
 	temp      string    // its TMPDIR
 	addresses []string
+	console   string // URL of node 1
 }
 
 // startDev runs `oncemq dev` with args and reads its banner.
@@ -48,6 +50,7 @@ func startDev(t *testing.T, args ...string) *devProcess {
 	}
 	_, list, _ := strings.Cut(d.awaitLine(d.stdout, "OnceMQ is ready"), "bootstrap.servers=")
 	d.addresses = strings.Split(strings.TrimSpace(list), ",")
+	d.console = strings.Fields(d.awaitLine(d.stdout, "Console: "))[1]
 	d.awaitLine(d.stdout, "removes its data in "+temp)
 	d.awaitLine(d.stdout, "oncemq consume payments -b "+d.addresses[0])
 	d.awaitLine(d.stdout, "Type here")
@@ -108,6 +111,9 @@ func TestDevAppliesFaultsFromStdin(t *testing.T) {
 	t.Parallel()
 	d := startDev(t, "--nodes", "3", "--port", "0", "--log-level", "warn")
 	d.client("", "topic", "create", "payments", "-p", "1")
+	if response, err := http.Get(d.console + "v1/cluster"); err != nil || response.Body.Close() != nil || response.StatusCode != http.StatusOK {
+		t.Errorf("GET %sv1/cluster = %v, %v", d.console, response, err)
+	}
 	d.enter("slow 3 1ms", "node 3 delays each fsync by 1ms")
 	d.enter("drop", "will be dropped")
 	d.client("40.00\n", "produce", "payments")

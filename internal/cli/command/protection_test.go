@@ -72,6 +72,12 @@ func TestProtectionFlags(t *testing.T) {
 		"--http-auth --http :0 " + httpTLS:                                "",
 		"--http-auth --http localhost:0,:0":                               "--http-auth: HTTP logins would send passwords",
 		peers + "--http-auth":                                             "anyone who reaches this port could join",
+		"--http-allow-anonymous --http :0 --http-hosts a.example,B_1":     "",
+		"--http-allow-anonymous --no-console":                             "",
+		"--http-allow-anonymous --http-auth":                              "--http-allow-anonymous: cannot be combined with --http-auth",
+		"--http-hosts a.example":                                          "--http-hosts: has no effect",
+		"--http-allow-anonymous --http-hosts a.example:80":                "--http-hosts: invalid host name",
+		"--http-allow-anonymous --http-hosts *":                           "--http-hosts: invalid host name",
 		"--audit-log=":                                                    "--audit-log: empty file name",
 	} {
 		code, output := runCaptured(t, strings.Fields("serve --check-config "+flags)...)
@@ -84,7 +90,7 @@ func TestProtectionFlags(t *testing.T) {
 // A variable that has lost its value must not start a broker without the protection.
 func TestEmptyVariableDoesNotTurnProtectionOff(t *testing.T) {
 	for _, key := range strings.Fields("SASL TLS_CERT TLS_CLIENT_CA OAUTH_CA LISTENER_A_SASL LISTENER_A_TLS_CLIENT_CA " +
-		"CLUSTER_SECRET_FILE HTTP_TLS_CERT HTTP_AUTH AUDIT_LOG") {
+		"CLUSTER_SECRET_FILE HTTP_TLS_CERT HTTP_AUTH NO_CONSOLE AUDIT_LOG") {
 		t.Run(key, func(t *testing.T) {
 			t.Setenv("ONCEMQ_"+key, "")
 			if code, output := runCaptured(t, "serve", "--check-config"); code != exitUsage || !strings.Contains(output, "ONCEMQ_"+key+": empty value") {
@@ -96,5 +102,17 @@ func TestEmptyVariableDoesNotTurnProtectionOff(t *testing.T) {
 	t.Setenv("ONCEMQ_RACK", "")
 	if code, output := runCaptured(t, "serve", "--check-config", "--sasl", "PLAIN"); code != 0 {
 		t.Errorf("with --sasl: exit code %d with %.300q, want 0", code, output)
+	}
+}
+
+func TestConsoleKeysInEnvironmentAndFile(t *testing.T) {
+	t.Chdir(t.TempDir())
+	os.WriteFile("f.toml", []byte("http-hosts = ['a', 'b']\nno-console = true"), 0o600)
+	t.Setenv("ONCEMQ_HTTP_ALLOW_ANONYMOUS", "true")
+	code, output := runCaptured(t, "serve", "--check-config", "--config", "f.toml")
+	for _, want := range []string{"http-allow-anonymous = true", "http-hosts = ['a', 'b']", "no-console = true"} {
+		if code != 0 || !strings.Contains(output, want) {
+			t.Errorf("exit code %d with %.300q, want %q", code, output, want)
+		}
 	}
 }

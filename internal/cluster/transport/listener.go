@@ -193,10 +193,12 @@ func (l *Listener) serve(nc net.Conn) {
 
 // handshaken is an accepted connection or stream whose dialer has sent its last handshake frame.
 type handshaken interface {
-	// serve calls established and returns nil once the connection is closed, or rejects it.
+	// serve rejects the connection, or returns once it is closed. It calls established when the
+	// limits on pending handshakes no longer apply.
 	serve(established func()) error
 }
 
+// serve implements handshaken.
 func (c *connection) serve(established func()) (err error) {
 	c.p.t.run(func() {
 		if err = c.p.admit(c); err == nil {
@@ -205,12 +207,6 @@ func (c *connection) serve(established func()) (err error) {
 		}
 	})
 	return err
-}
-
-func (s *stream) serve(established func()) error {
-	established()
-	<-s.closed.Done()
-	return nil
 }
 
 var errHandshakeTimeout = fmt.Errorf("handshake timed out after %s", handshakeTimeout)

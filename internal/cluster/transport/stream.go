@@ -26,9 +26,9 @@ const (
 	streamHeadMax = 4 * kib
 )
 
-// StreamHandler decides on a stream that a peer has opened with the given head, which it must not
-// keep. If it returns nil, it owns the connection, and must read before it writes. Otherwise the
-// peer gets the text of the error. ctx ends with the time for the handshake.
+// StreamHandler decides on a stream that a peer has opened with the given head. If it returns nil,
+// it owns the connection, and must read before it writes. Otherwise the peer gets the text of the
+// error. ctx ends after 5 s.
 type StreamHandler func(ctx context.Context, head []byte, nc net.Conn) error
 
 // ErrNoStreams is the error of OpenStream for a peer of release 0.1.0.
@@ -164,8 +164,7 @@ func (p *peer) greetStream(nc net.Conn, in *frameReader, process uint64, head []
 	return err
 }
 
-// acceptStream runs the acceptor's side of the handshake from the accept on. The caller keeps nc
-// open until the stream is closed.
+// acceptStream responds to the hello of a stream, and reads its head.
 func (p *peer) acceptStream(nc net.Conn, in *frameReader, h hello, a accept) (handshaken, error) {
 	slot, err := p.reserveStream(accepted)
 	if err == nil && slot.process != h.process {
@@ -175,37 +174,47 @@ func (p *peer) acceptStream(nc net.Conn, in *frameReader, h hello, a accept) (ha
 	if err != nil {
 		return nil, reject(nc, &rejection{rejectRetry, fmt.Sprintf("stream from node %d: %v", p.id, err)})
 	}
-	s := newStream(nc, in, slot)
-	if err := p.offerStream(slot.ctx, s, in, a); err != nil {
-		s.Close()
+	var f frame
+	if err = writeFrame(nc, kindAccept, a.append(nil), nil); err == nil {
+		in.expect = kindSet(kindStream)
+		f, err = in.next()
+	}
+	if err != nil {
+		slot.release()
 		return nil, err
 	}
-	return s, nil
+	return offeredStream{p.t, newStream(nc, in, slot), f.head}, nil
 }
 
-// offerStream reads the head of a stream and tells the dialer what the handler has decided.
-func (p *peer) offerStream(ctx context.Context, s *stream, in *frameReader, a accept) error {
-	if err := writeFrame(s, kindAccept, a.append(nil), nil); err != nil {
-		return err
-	}
-	in.expect = kindSet(kindStream)
-	f, err := in.next()
-	if err != nil {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
+// offeredStream is an accepted stream that Config.Streams has yet to see.
+type offeredStream struct {
+	t *Transport
+	*stream
+	head []byte
+}
+
+// serve implements handshaken. The stream leaves the pending handshakes before the dialer is told,
+// which then starts its next one.
+func (o offeredStream) serve(established func()) error {
+	defer o.Close()
+	established()
+	ctx, cancel := context.WithTimeout(o.closed, handshakeTimeout)
 	defer cancel()
-	err = net.ErrClosed
-	p.t.run(func() { err = p.t.config.Streams(ctx, f.head, s) })
+	err := net.ErrClosed
+	o.t.run(func() { err = o.t.config.Streams(ctx, o.head, o.stream) })
 	if err != nil {
-		return reject(s, &rejection{rejectRetry, err.Error()})
+		return reject(o, &rejection{rejectRetry, err.Error()})
 	}
-	return writeFrame(s, kindBegin, nil, nil)
+	if err = writeFrame(o, kindBegin, nil, nil); err == nil {
+		<-o.closed.Done()
+	}
+	return err
 }
 
 // stream is the connection of a stream.
 type stream struct {
 	net.Conn
+	socket  net.Conn   // below TLS
 	in      io.Reader  // reads Conn, and may have its next bytes
 	writing sync.Mutex // a tlsConn allows one writer at a time
 	slot    streamSlot
@@ -214,7 +223,11 @@ type stream struct {
 }
 
 func newStream(nc net.Conn, in *frameReader, slot streamSlot) *stream {
-	s := &stream{Conn: nc, in: in.in, slot: slot}
+	s := &stream{Conn: nc, socket: nc, in: in.in, slot: slot}
+	if secure, ok := nc.(*tlsConn); ok {
+		secure.stream.Store(true)
+		s.socket = secure.Conn
+	}
 	s.closed, s.cancel = context.WithCancel(slot.ctx)
 	context.AfterFunc(s.closed, func() { s.Close() })
 	return s
@@ -237,9 +250,4 @@ func (s *stream) Close() error {
 }
 
 // NetConn returns the socket, only for finding out whether the peer has closed it.
-func (s *stream) NetConn() net.Conn {
-	if secure, ok := s.Conn.(*tlsConn); ok {
-		return secure.Conn
-	}
-	return s.Conn
-}
+func (s *stream) NetConn() net.Conn { return s.socket }

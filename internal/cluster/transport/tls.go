@@ -77,13 +77,20 @@ func (s *TLS) Keys() *clustersecret.Keys {
 func (s *TLS) SetKeys(ctx context.Context, keys *clustersecret.Keys) {
 	s.mu.Lock()
 	s.keys = keys
-	var revoked []*tlsConn
+	var revoked, streams []*tlsConn
 	for c := range s.conns {
-		if !c.trustedBy(keys) {
+		switch {
+		case c.trustedBy(keys):
+		case c.stream.Load(): // needs no pause, and must not shorten those of the others
+			streams = append(streams, c)
+		default:
 			revoked = append(revoked, c)
 		}
 	}
 	s.mu.Unlock()
+	for _, c := range streams {
+		c.Close()
+	}
 	for _, c := range revoked {
 		c.revoked.Store(true)
 		c.Close()

@@ -28,6 +28,7 @@ type tlsConn struct {
 	// own and peer are the secrets that have signed the two certificates.
 	own, peer clustersecret.ID
 	revoked   atomic.Bool // closed by TLS.SetKeys
+	stream    atomic.Bool // carries a stream
 
 	link   recordLink
 	socket *rawsock.Writer
