@@ -71,7 +71,7 @@ func TestGivenConnectionEndsWithItsUser(t *testing.T) {
 		s.createUser("alice")
 		s.wantNotServed("alice", 1, "user was deleted")
 		recreated := s.mustServe("alice", 3)
-		time.Sleep(500 * time.Millisecond)
+		<-time.After(500 * time.Millisecond)
 		s.wantLog("user was deleted", "User:alice", "192.0.2.7")
 		idle.WantClosed()
 		polling.WantClosed()
@@ -96,7 +96,7 @@ func TestGivenConnectionsShareLimitsAndShutdown(t *testing.T) {
 		polling.Send(longFetch())
 		s.wantNotServed("bob", 2, "max.connections")
 		polling.Close()
-		time.Sleep(3 * time.Second) // the reaper notices the hang-up
+		<-time.After(3 * time.Second) // the reaper notices the hang-up
 
 		polling = s.mustServe("bob", 2)
 		polling.Send(longFetch())

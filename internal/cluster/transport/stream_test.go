@@ -75,7 +75,7 @@ func TestStreamCarriesBytesBesideRaft(t *testing.T) {
 		withStreams(t, setting, func(s streamTest) {
 			nc, sent := s.open(), bytes.Repeat([]byte("0123456789"), 30_000)
 			go nc.Write(append([]byte{0}, sent...))
-			time.Sleep(time.Minute) // the stream is blocked, and outlives its handshake timeout
+			<-time.After(time.Minute) // the stream is blocked, and outlives its handshake timeout
 			if s.a.transport.Notify(2, 1, nil); s.b.await(s, "notified").kind != 1 || s.a.log.count("connection lost") > 0 {
 				s.Errorf("a blocked stream has disturbed the other connections:\n%s", s.a.log.text())
 			}
