@@ -39,6 +39,7 @@ func (b *Broker) serveHTTP(ctx context.Context) (err error) {
 		return err
 	}
 	handler := httpserver.Handler(b.Ready, b.metrics, cfg.Pprof)
+	handler = httpserver.WithCaughtUp(handler, b.Ready, func() string { return b.core.Node.CatchingUp() })
 	if cfg.HTTPAuth {
 		b.httpLogin = httpserver.NewLogin(cfg.Logger, time.Now)
 		handler = b.httpLogin.Protect(handler)
