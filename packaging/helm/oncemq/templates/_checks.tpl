@@ -1,0 +1,40 @@
+{{/* Rejects values that would lose a majority, split the cluster or leave it open. */}}
+{{- define "oncemq.check" -}}
+{{- $v := .Values -}}
+{{- if lt (int $v.replicas) (int $v.founders) -}}
+  {{- fail "replicas must be at least founders; for a new single node, set both to 1" -}}
+{{- end -}}
+{{- if eq (int $v.replicas) 2 -}}
+  {{- fail "two nodes tolerate no failure: set replicas to 1, or to at least 3" -}}
+{{- end -}}
+{{- if and (eq (int $v.founders) 1) (gt (int $v.replicas) 1) (not $v.clusterId) -}}
+  {{- fail "clusterId is required to grow from one founder, which could otherwise create a second cluster after losing its volume" -}}
+{{- end -}}
+{{- if and $v.sasl.mechanisms (not (and $v.clusterSecret.secretName $v.admin.secretName)) -}}
+  {{- fail "sasl.mechanisms needs clusterSecret.secretName and admin.secretName" -}}
+{{- end -}}
+{{- if and $v.admin.secretName (not (without $v.sasl.mechanisms "OAUTHBEARER")) -}}
+  {{- fail "admin.secretName needs sasl.mechanisms with SCRAM or PLAIN, by which the admin logs in" -}}
+{{- end -}}
+{{- if and (has "PLAIN" $v.sasl.mechanisms) (not $v.tls.secretName) -}}
+  {{- fail "the SASL mechanism PLAIN needs tls.secretName" -}}
+{{- end -}}
+{{- if and $v.http.login (not (and $v.tls.secretName $v.sasl.mechanisms)) -}}
+  {{- fail "http.login needs tls.secretName and sasl.mechanisms" -}}
+{{- end -}}
+{{- if and $v.http.login $v.monitoring.podMonitor.enabled (not $v.monitoring.podMonitor.loginSecretName) -}}
+  {{- fail "with http.login, the PodMonitor needs monitoring.podMonitor.loginSecretName" -}}
+{{- end -}}
+
+{{- /* A decommissioned node exits, so a ready pod is still a member. `helm template` finds no pods. */ -}}
+{{- $name := include "oncemq.name" . -}}
+{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "spec" "replicas" 0 -}}
+{{- range $i := untilStep (int $v.replicas) (int $running) 1 -}}
+  {{- $pod := printf "%s-%d" $name $i -}}
+  {{- range lookup "v1" "Pod" $.Release.Namespace $pod | dig "status" "conditions" list -}}
+    {{- if and (eq .type "Ready") (eq .status "True") -}}
+      {{- fail (printf "pod %s is still a node of the cluster: run `oncemq node decommission` before you lower replicas" $pod) -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{- end }}

@@ -1,0 +1,105 @@
+# docs/deploy.md explains how to install, scale and upgrade.
+
+image:
+  repository: ghcr.io/oncemq/oncemq
+  # Empty: the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  # Names of Secrets.
+  pullSecrets: []
+
+# Number of nodes. Before you lower it, decommission the nodes of the pods that go away.
+replicas: 3
+# Number of pods that create the cluster: 1, 3, 5 or 7. All later pods join it. Keep this value when
+# you change replicas.
+founders: 3
+# Set this after the first start, so that empty volumes can never become a second cluster.
+# `oncemq cluster status` prints it.
+clusterId: ""
+
+# Kubernetes does not let these change after the installation. Volumes are never deleted.
+storage:
+  size: 20Gi
+  # Empty: the default class.
+  className: ""
+
+# Broker settings, such as `log.retention.ms: 30d`. See docs/configuration.md.
+settings: {}
+# Further arguments of `oncemq serve`, such as --log-format=json. $(POD_NAME) is expanded.
+extraArgs: []
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
+
+# The chart creates no Secret. Each secretName below names one in the release's namespace.
+
+# Mutual TLS between nodes. The key "secret" holds the output of `oncemq secret new -`.
+clusterSecret:
+  secretName: ""
+# TLS on the Kafka and HTTP ports, from the keys tls.crt and tls.key. The certificate must name the
+# client Service and the pods: NAME.NAMESPACE.svc.DOMAIN and *.NAME-nodes.NAMESPACE.svc.DOMAIN.
+tls:
+  secretName: ""
+sasl:
+  # Such as [SCRAM-SHA-512]. Needs clusterSecret and admin.
+  mechanisms: []
+# The first admin, with the password in the key "password". A new cluster then enforces ACLs.
+admin:
+  user: admin
+  secretName: ""
+http:
+  # Require a login for the console, the HTTP API and the metrics. Needs tls and sasl. Without it,
+  # the console and the API serve only `kubectl port-forward`.
+  login: false
+  # false turns the console and the HTTP API off.
+  console: true
+
+monitoring:
+  # Added to the PodMonitor and the PrometheusRule, for the selectors of your Prometheus.
+  labels: {}
+  podMonitor:
+    enabled: false
+    interval: 15s
+    # With tls: a Secret whose key ca.crt verifies the certificate. Empty: the system's CAs.
+    caSecretName: ""
+    # With http.login: a Secret with the username and password of a user who may DESCRIBE the cluster.
+    loginSecretName: ""
+  # The alert rules and the dashboard cover all releases, so enable each in only one.
+  prometheusRule:
+    enabled: false
+  dashboard:
+    enabled: false
+    # The label by which Grafana's sidecar finds the ConfigMap.
+    labels:
+      grafana_dashboard: "1"
+
+# There is no memory limit by default, because the page cache counts toward it.
+resources:
+  requests:
+    cpu: 500m
+    memory: 1Gi
+
+# required: one pod per Kubernetes node. preferred allows several, which then fail together.
+antiAffinity: required
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+podLabels: {}
+podAnnotations: {}
+clusterDomain: cluster.local
+
+# Pause between the pods of a rolling update, in which cached DNS records of the old pod expire.
+minReadySeconds: 30
+# A restarted pod is ready only once its replicas are back in the ISR. false lets an update proceed
+# without that, for example past a full disk.
+waitForReplicas: true
+
+# On OpenShift, set runAsUser, runAsGroup and fsGroup to null.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault

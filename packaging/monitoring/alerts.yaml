@@ -1,0 +1,302 @@
+# Prometheus alert rules for OnceMQ. Scrape each cluster in a job of its own, with "oncemq" in the
+# job's name. Critical: data is unavailable or at risk. Warning: act before it is.
+groups:
+  - name: oncemq-availability
+    rules:
+      - alert: OnceMQNodeDown
+        expr: up{job=~".*oncemq.*"} == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: Node {{ $labels.instance }} is down
+          description: Prometheus cannot scrape the node. One more failure may stop its partitions.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/failures.md#node-failures
+
+      - alert: OnceMQNodeMissing
+        expr: max by (job) (kafka_brokers) > count by (job) (up{job=~".*oncemq.*"})
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: A node of {{ $labels.job }} is not among the scrape targets
+          description: >-
+            The cluster has more nodes than Prometheus knows. A pod cannot be scheduled, or a node
+            was removed without a decommission.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/cluster.md#drain-or-remove-a-node
+
+      - alert: OnceMQNoTargets
+        expr: absent(up{job=~".*oncemq.*"})
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: Prometheus scrapes no OnceMQ node
+          description: All nodes are gone, or no scrape job has "oncemq" in its name.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/deploy.md#prometheus-and-grafana
+
+      - alert: OnceMQNodeNotStarted
+        expr: oncemq_build_info unless on (job, instance) oncemq_metadata_current
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Node {{ $labels.instance }} has not finished starting
+          description: >-
+            The node recovers its logs, reaches no majority, or waits for admission. /readyz gives
+            the reason.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/cluster.md#readiness
+
+      - alert: OnceMQMetadataStale
+        expr: oncemq_metadata_current == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Node {{ $labels.instance }} rejects writes
+          description: >-
+            The node has no metadata lease, because it reaches no majority or its disk is stalled or
+            full.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/failures.md#stale-metadata
+
+      - alert: OnceMQPartitionsWithoutLeader
+        expr: max by (job) (oncemq_partitions_without_leader) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions of {{ $labels.job }} have no leader"
+          description: >-
+            The partitions cannot be written or read, because nodes are down. `oncemq cluster
+            status` lists them.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/failures.md#node-failures
+
+      - alert: OnceMQPartitionsUnderReplicated
+        expr: sum by (job) (oncemq_partitions_under_replicated) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} partitions of {{ $labels.job }} are under-replicated"
+          description: A replica is behind or down. One more failure may stop the partition.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/failures.md#partial-failures
+
+      - alert: OnceMQLeadersResigning
+        expr: increase(oncemq_leader_resignations_total[5m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Leaders on {{ $labels.instance }} resign
+          description: The node's {{ $labels.cause }} is failing.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/failures.md#when-a-leader-resigns
+
+      - alert: OnceMQReassignmentStuck
+        expr: >-
+          oncemq_partitions_reassigning > 0 and deriv(oncemq_reassignment_remaining_bytes[15m]) >= 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: Replica moves of {{ $labels.instance }} make no progress
+          description: >-
+            A new replica's node is down or full, or the catch-up rate is too low. `oncemq cluster
+            status` says what each move waits for.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/cluster.md#move-replicas
+
+      - alert: OnceMQClockSkew
+        expr: abs(oncemq_node_clock_skew_seconds) > 10
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The clocks of {{ $labels.instance }} and node {{ $labels.node }} differ
+          description: One of the two has a wrong clock, which can delay retention and expiry.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/operations.md#retention
+
+      - alert: OnceMQSettingsDiffer
+        expr: oncemq_node_settings_differing > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            The retention settings of {{ $labels.instance }} and node {{ $labels.node }} differ
+          description: The log names the setting.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/operations.md#retention
+
+      - alert: OnceMQConnectionsRejected
+        expr: increase(oncemq_connections_refused_total[5m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Node {{ $labels.instance }} rejects connections
+          description: max.connections or `ulimit -n` is too low.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/operations.md#open-files
+
+  - name: oncemq-storage
+    rules:
+      - alert: OnceMQDiskFull
+        expr: oncemq_disk_full == 1
+        labels: {severity: critical}
+        annotations:
+          summary: The disk of {{ $labels.instance }} is full
+          description: New batches are rejected. Delete records or topics, or enlarge the disk.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/failures.md#a-full-disk
+
+      - alert: OnceMQDiskAlmostFull
+        expr: oncemq_disk_free_bytes / oncemq_disk_size_bytes < 0.15
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The disk of {{ $labels.instance }} is almost full
+          description: "{{ $value | humanizePercentage }} of the disk is free."
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/failures.md#a-full-disk
+
+      - alert: OnceMQDiskHung
+        expr: oncemq_disk_reads_hung + oncemq_disk_writes_hung > 0
+        labels: {severity: critical}
+        annotations:
+          summary: The disk of {{ $labels.instance }} hangs
+          description: The disk is failing, and the node avoids leadership. Replace the disk.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/failures.md#partial-failures
+
+      - alert: OnceMQDiskSlow
+        expr: histogram_quantile(0.99, rate(oncemq_fsync_duration_seconds_bucket[5m])) > 0.05
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The disk of {{ $labels.instance }} is slow
+          description: >-
+            The p99 of fsync is {{ $value | humanizeDuration }}, and every acknowledgment waits for
+            one.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/failures.md#partial-failures
+
+      - alert: OnceMQReplicaCorrupt
+        expr: oncemq_replicas_corrupt > 0 or oncemq_replicas_offline > 0
+        labels: {severity: critical}
+        annotations:
+          summary: Node {{ $labels.instance }} has corrupt or offline replicas
+          description: >-
+            The log names the file. A replicated partition repairs itself, but the disk needs a
+            check.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/recovery.md#corruption
+
+      - alert: OnceMQReplicaDiverged
+        expr: oncemq_replicas_diverged > 0
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            The producer state of a replica on {{ $labels.instance }} differs from its leader's
+          description: The cause is bad memory or a bug. Please report it.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/recovery.md#bugs-that-the-broker-detects
+
+      - alert: OnceMQScrubOverdue
+        expr: time() - (oncemq_scrub_completed_timestamp_seconds > 0) > 14 * 86400
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: Node {{ $labels.instance }} has not verified its data for two weeks
+          description: That is twice the default of log.scrub.interval.ms. Raise log.scrub.rate.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/recovery.md#detection
+
+      # The records are skipped at startup, so increase() would miss the counter's first value.
+      - alert: OnceMQGroupRecordsSkipped
+        expr: >-
+          oncemq_group_records_skipped_total > 0 unless oncemq_group_records_skipped_total ==
+          oncemq_group_records_skipped_total offset 15m
+        labels: {severity: critical}
+        annotations:
+          summary: Node {{ $labels.instance }} cannot read records of __consumer_offsets
+          description: Consumer groups may have lost offsets. The log names the first record.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/recovery.md#corruption
+
+      - alert: OnceMQWriteAheadLogBypassed
+        expr: rate(oncemq_wal_bypasses_total[5m]) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The write-ahead log of {{ $labels.instance }} has no space
+          description: That slows producers. Raise wal.bytes, or free disk space.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/operations.md#the-write-ahead-log
+
+      - alert: OnceMQCompactionFailing
+        expr: increase(oncemq_cleaner_failed_passes_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Compaction fails on {{ $labels.instance }}
+          description: Compacted topics grow. The log names the partition and the cause.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/compaction.md#the-cleaner
+
+      - alert: OnceMQCompactionBehind
+        expr: oncemq_cleaner_backlog_offsets > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: Compaction does not keep up on {{ $labels.instance }}
+          description: Raise log.cleaner.threads, or the cleaner's memory or rate.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/compaction.md#the-cleaner
+
+  - name: oncemq-producers
+    rules:
+      - alert: OnceMQBatchesOutOfOrder
+        expr: increase(oncemq_batches_total{verdict="out_of_order"}[5m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Node {{ $labels.instance }} rejects batches that are out of order ({{ $labels.cause }})
+          description: >-
+            A producer lost a batch, or two producers share an ID. Check the application's errors.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/operations.md#rejected-batches
+
+      - alert: OnceMQBatchesPostponed
+        expr: rate(oncemq_batches_total{verdict="postponed"}[2m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Producers keep getting retriable errors from {{ $labels.instance }}
+          description: The cause is {{ $labels.cause }}.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/metrics.md#batch-outcomes
+
+      - alert: OnceMQProducersNearLimit
+        expr: oncemq_producers / oncemq_producers_max > 0.9
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Node {{ $labels.instance }} will evict producer state
+          description: Many producers are short-lived, or producer.id.max.per.node is too low.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/idempotence.md#expiry-and-eviction
+
+      - alert: OnceMQIdempotencyKeysEvicted
+        expr: increase(oncemq_dedup_early_evictions_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Node {{ $labels.instance }} evicts idempotency keys early
+          description: Keys last less than dedup.window.ms. Raise dedup.keys.max.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/idempotency-keys.md#limits
+
+      - alert: OnceMQIdempotencyKeyConflicts
+        expr: increase(oncemq_dedup_conflicts_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Node {{ $labels.instance }} gets known idempotency keys with other payloads
+          description: A producer reuses its keys. The log names the partition.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/idempotency-keys.md#sending
+
+  - name: oncemq-security
+    rules:
+      - alert: OnceMQCertificateExpiring
+        expr: oncemq_tls_certificate_expiry_timestamp_seconds - time() < 7 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            The certificate of listener {{ $labels.listener }} on {{ $labels.instance }} expires
+            within a week
+          description: Replace the files. The broker reloads them.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/security.md#listeners-and-tls
+
+      - alert: OnceMQCertificateReloadFailing
+        expr: rate(oncemq_tls_reload_failures_total[2m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Node {{ $labels.instance }} cannot load the new TLS files of listener {{
+            $labels.listener }}
+          description: The previous files stay in use until the next start. The log gives the cause.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/security.md#listeners-and-tls
+
+      - alert: OnceMQAuditEventsDropped
+        expr: increase(oncemq_audit_events_dropped_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Node {{ $labels.instance }} drops audit events
+          description: The audit log's disk is slow or full, or its file is not writable.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/security.md#the-audit-log
