@@ -44,7 +44,7 @@ CI_FAULTS := kill,kill-most,kill-all,pause,isolate,one-way,restart,slow,transfer
 SOAK := soak-build soak-packages soak-backup soak-upgrade soak-race soak-timing soak-mutants soak-sim \
 	soak-nodesim soak-producer soak-cleaner soak-keys soak-chaos soak-lifecycle
 
-.PHONY: build packages test lint race sim tools integration-core integration chaos bench soak $(SOAK)
+.PHONY: build packages test lint race sim tools integration-core integration test-monitoring chaos bench soak $(SOAK)
 
 build:
 	go build -o oncemq ./cmd/oncemq
@@ -80,11 +80,13 @@ tools:
 	@test/install-tools
 
 integration-core: tools
-	@$(call integration_tests,./test/e2e)
+	@test/install-tools helm
+	@$(call integration_tests,./test/e2e ./test/packaging)
 	go run ./test/conformance
 	go run ./test/conformance --tools
 
 integration: tools
+	@test/install-tools helm
 	@$(call integration_tests,.)
 	go run ./test/conformance
 	go run ./test/conformance --tools
@@ -98,6 +100,12 @@ integration: tools
 	go run ./test/conformance/access
 	test/install-tools mariadb
 	go run ./test/conformance/apps
+
+# Needs prometheus and promtool. It does not install them, because Debian's package starts a service.
+test-monitoring:
+	promtool check rules packaging/monitoring/alerts.yaml
+	promtool test rules test/packaging/testdata/alerts_test.yaml
+	$(GO_TEST) -tags soak -count 1 -run TestPrometheus ./test/packaging
 
 chaos: tools
 	go run ./test/chaos/crash --kills 10
@@ -129,6 +137,7 @@ soak-backup:
 	go test -tags soak -count 1 -run TestBackupRestoresAndGrows ./test/e2e
 
 soak-race: tools
+	@test/install-tools helm
 	go test -race -tags integration -timeout 30m ./...
 
 # The tag soak turns on the latency limits of the end-to-end tests. Needs an idle machine.

@@ -1,0 +1,248 @@
+package packaging_test
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"go.yaml.in/yaml/v4"
+
+	"github.com/oncemq/oncemq/internal/broker"
+	"github.com/oncemq/oncemq/internal/security/certfile"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/testcert"
+)
+
+const (
+	alertsFile    = "../../packaging/monitoring/alerts.yaml"
+	dashboardFile = "../../packaging/monitoring/dashboard.json"
+)
+
+type alertRule struct {
+	Alert, Expr         string
+	Labels, Annotations map[string]string
+}
+
+type dashboard struct {
+	Templating struct {
+		List []struct{ Name, Type, Query string }
+	}
+	Panels []struct {
+		Type, Title string
+		Targets     []struct{ Expr, LegendFormat string }
+	}
+}
+
+func readText(t *testing.T, name string) string {
+	t.Helper()
+	content, err := os.ReadFile(name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(content)
+}
+
+func readAlertRules(t *testing.T) (rules []alertRule) {
+	t.Helper()
+	var file struct{ Groups []struct{ Rules []alertRule } }
+	if err := yaml.Unmarshal([]byte(readText(t, alertsFile)), &file); err != nil || len(file.Groups) == 0 {
+		t.Fatalf("%s has no groups: %v", alertsFile, err)
+	}
+	for _, g := range file.Groups {
+		rules = append(rules, g.Rules...)
+	}
+	return rules
+}
+
+func readDashboard(t *testing.T) (d dashboard) {
+	t.Helper()
+	if err := json.Unmarshal([]byte(readText(t, dashboardFile)), &d); err != nil || len(d.Panels) == 0 {
+		t.Fatalf("%s has no panels: %v", dashboardFile, err)
+	}
+	return d
+}
+
+// submatches returns the first group of each match.
+func submatches(pattern, text string) (groups []string) {
+	for _, m := range regexp.MustCompile(pattern).FindAllStringSubmatch(text, -1) {
+		groups = append(groups, m[1])
+	}
+	return groups
+}
+
+// fetch returns the body of a response with status 200.
+func fetch(client *http.Client, req *http.Request) (string, error) {
+	resp, err := client.Do(req)
+	if err != nil {
+		return "", err
+	}
+	defer resp.Body.Close()
+	body, err := io.ReadAll(resp.Body)
+	if err == nil && resp.StatusCode != http.StatusOK {
+		err = fmt.Errorf("%s: %s: %s", req.URL, resp.Status, body)
+	}
+	return string(body), err
+}
+
+func newGet(t *testing.T, url string) *http.Request {
+	t.Helper()
+	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return req
+}
+
+func freeAddr(t *testing.T) string {
+	t.Helper()
+	address, err := brokerproc.FreeAddr()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return address
+}
+
+// monitoredCluster is three brokers with the features whose metrics are optional.
+type monitoredCluster struct {
+	brokers []*broker.Broker
+	client  *kgo.Client
+}
+
+func startMonitoredCluster(t *testing.T) *monitoredCluster {
+	t.Helper()
+	c := &monitoredCluster{brokers: make([]*broker.Broker, 3)}
+	founders, errs := []string{freeAddr(t), freeAddr(t), freeAddr(t)}, make([]error, 3)
+	cert, key := testcert.NewCA().Server().Write(t.TempDir(), "tls")
+	var all sync.WaitGroup
+	for i := range c.brokers {
+		cfg := broker.Config{
+			Dir: t.TempDir(), Listen: "127.0.0.1:0", HTTP: "127.0.0.1:0", Founders: founders, PeerListen: founders[i],
+			Listeners: []broker.ListenerConfig{{Name: "secure", Listen: "127.0.0.1:0", TLS: certfile.Files{Cert: cert, Key: key}}},
+			AuditLog:  filepath.Join(t.TempDir(), "audit"), DiskReserveBytes: 1 << 20, OnFatal: func(err error) { t.Error(err) },
+			Settings: map[string]string{"offsets.topic.num.partitions": "1"},
+		}
+		all.Go(func() { c.brokers[i], errs[i] = broker.Start(t.Context(), cfg) })
+	}
+	all.Wait()
+	for _, b := range c.brokers {
+		if b != nil {
+			t.Cleanup(func() { b.Abort(); _ = b.Close() })
+		}
+	}
+	err := errors.Join(errs...)
+	if err == nil {
+		c.client, err = kgo.NewClient(kgo.SeedBrokers(c.brokers[0].Addr()), kgo.DefaultProduceTopic("payments"), kgo.ProducerLinger(0))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(c.client.Close)
+	configs := map[string]*string{"dedup.by": new("key"), "dedup.missing": new("reject")}
+	if _, err := kadm.NewClient(c.client).CreateTopic(t.Context(), 1, 3, configs, "payments"); err != nil {
+		t.Fatal(err)
+	}
+	return c
+}
+
+// use causes the series that exist only after their first event: of a stored record, a committed
+// offset and an error.
+func (c *monitoredCluster) use(t *testing.T) {
+	t.Helper()
+	if err := c.client.ProduceSync(t.Context(), kgo.KeyStringRecord("invoice-1", "10")).FirstErr(); err != nil {
+		t.Fatal(err)
+	}
+	if err := c.client.ProduceSync(t.Context(), kgo.StringRecord("no key")).FirstErr(); !errors.Is(err, kerr.InvalidRecord) {
+		t.Fatalf("record without a key: error = %v, want INVALID_RECORD", err)
+	}
+	var offsets kadm.Offsets
+	offsets.AddOffset("payments", 0, 0, -1)
+	await(t, "commit", func() error { return kadm.NewClient(c.client).CommitAllOffsets(t.Context(), "billing", offsets) })
+}
+
+func (c *monitoredCluster) scrape(t *testing.T) promSeries {
+	t.Helper()
+	var all strings.Builder
+	for _, b := range c.brokers {
+		text, err := fetch(http.DefaultClient, newGet(t, "http://"+b.HTTPAddr()+"/metrics"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		all.WriteString(text)
+	}
+	return parsePromSeries(all.String())
+}
+
+// checkMonitoring returns what the dashboard and the alerts name, and series lacks.
+func checkMonitoring(series promSeries, d dashboard, rules []alertRule) (err error) {
+	check := func(name, expr string, shown []string) {
+		if missing := series.check(expr, shown...); missing != nil {
+			err = errors.Join(err, fmt.Errorf("%s: %w", name, missing))
+		}
+	}
+	for _, r := range rules {
+		check(r.Alert, r.Expr, submatches(`\$labels\.(\w+)`, r.Annotations["summary"]+r.Annotations["description"]))
+	}
+	for _, v := range d.Templating.List {
+		if v.Type == "query" {
+			selector := strings.Join(submatches(`^label_values\((.*),`, v.Query), "")
+			check("variable "+v.Name, selector, submatches(`(\w+)\)$`, v.Query))
+		}
+	}
+	for _, p := range d.Panels {
+		if p.Type != "row" && len(p.Targets) == 0 {
+			err = errors.Join(err, fmt.Errorf("%s: no query", p.Title))
+		}
+		for _, target := range p.Targets {
+			check(p.Title, target.Expr, submatches(`\{\{\s*(\w+)`, target.LegendFormat))
+		}
+	}
+	return err
+}
+
+func TestDashboardAndAlertsUseExistingMetrics(t *testing.T) {
+	c := startMonitoredCluster(t)
+	c.use(t)
+	d, rules := readDashboard(t), readAlertRules(t)
+	var series promSeries
+	await(t, "missing from /metrics", func() error { // nodes compare their clocks in the background
+		series = c.scrape(t)
+		return checkMonitoring(series, d, rules)
+	})
+
+	for _, x := range []struct{ expr, summary, want string }{
+		{`rate(oncemq_made_up_total[5m]) > 0`, "", "no metric oncemq_made_up_total"},
+		{`oncemq_disk_full unless on (job) oncemq_made_up`, "", "no metric oncemq_made_up"},
+		{`oncemq_batches_total{made_up="stored"}`, "", `made_up="stored"`},
+		{`oncemq_batches_total{verdict!~"stored|made_up"}`, "", `verdict="made_up"`},
+		{`oncemq_batches_total{verdict="stored", cause="in_window"}`, "", `cause="in_window"`},
+		{`sum by (job, topic) (oncemq_batches_total)`, "", "label topic"},
+		{`oncemq_disk_full`, "{{ $labels.cause }}", "label cause"},
+	} {
+		rule := alertRule{Expr: x.expr, Annotations: map[string]string{"summary": x.summary}}
+		if err := checkMonitoring(series, dashboard{}, []alertRule{rule}); err == nil || !strings.Contains(err.Error(), x.want) {
+			t.Errorf("%s: error = %v, want one with %q", x.expr, err, x.want)
+		}
+	}
+}
+
+func TestAlertsLinkToExistingRunbooks(t *testing.T) {
+	for _, r := range readAlertRules(t) {
+		link := strings.TrimPrefix(r.Annotations["runbook_url"], "https://github.com/oncemq/oncemq/blob/main/")
+		file, anchor, _ := strings.Cut(link, "#")
+		heading := regexp.MustCompile(`(?mi)^#+ ` + strings.ReplaceAll(regexp.QuoteMeta(anchor), "-", "[- ]") + `$`)
+		if !heading.MatchString(readText(t, "../../"+file)) {
+			t.Errorf("%s: %s has no heading for #%s", r.Alert, file, anchor)
+		}
+	}
+}

@@ -1,0 +1,82 @@
+//go:build soak
+
+package packaging_test
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/oncemq/oncemq/internal/testutil/testcert"
+)
+
+// startPrometheus starts a Prometheus that scrapes c and evaluates the alerts, and returns its URL.
+func startPrometheus(t *testing.T, c *monitoredCluster) string {
+	t.Helper()
+	alerts, err := filepath.Abs(alertsFile)
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir, address := t.TempDir(), freeAddr(t)
+	config := testcert.WriteFile(dir, "prometheus.yaml", fmt.Appendf(nil, `
+global: {scrape_interval: 1s, evaluation_interval: 1s}
+rule_files: [%q]
+scrape_configs: [{job_name: oncemq, static_configs: [{targets: [%q, %q, %q]}]}]
+`, alerts, c.brokers[0].HTTPAddr(), c.brokers[1].HTTPAddr(), c.brokers[2].HTTPAddr()))
+	cmd := exec.CommandContext(t.Context(), "prometheus", "--config.file", config, "--storage.tsdb.path", dir,
+		"--web.listen-address", address, "--log.level", "warn")
+	cmd.Stderr = t.Output()
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = cmd.Wait() })
+	return "http://" + address
+}
+
+func TestPrometheusEvaluatesDashboardAndAlerts(t *testing.T) {
+	c := startMonitoredCluster(t)
+	base := startPrometheus(t, c)
+	variables := strings.NewReplacer("$job", "oncemq", "$instance", ".*", "$__rate_interval", "1m")
+	hasValues := func(expr string) error {
+		var response struct {
+			Data struct{ Result []struct{ Value [2]any } }
+		}
+		body, err := fetch(http.DefaultClient, newGet(t, base+"/api/v1/query?query="+url.QueryEscape(variables.Replace(expr))))
+		if err == nil {
+			err = json.Unmarshal([]byte(body), &response)
+		}
+		if err == nil && (len(response.Data.Result) == 0 || response.Data.Result[0].Value[1] == "NaN") {
+			err = fmt.Errorf("no value for %s", expr)
+		}
+		return err
+	}
+	for _, p := range readDashboard(t).Panels {
+		for _, target := range p.Targets {
+			await(t, p.Title, func() error {
+				c.use(t) // a rate needs events between scrapes
+				return hasValues(target.Expr)
+			})
+		}
+	}
+
+	await(t, "evaluate the alerts", func() error {
+		body, err := fetch(http.DefaultClient, newGet(t, base+"/api/v1/rules"))
+		if err == nil && strings.Count(body, `"health":"ok"`) != len(readAlertRules(t)) {
+			err = errors.New(body)
+		}
+		return err
+	})
+	await(t, "a healthy cluster has no critical alert", func() error { return hasValues(`absent(ALERTS{severity="critical"})`) })
+	if err := c.brokers[2].Close(); err != nil {
+		t.Fatal(err)
+	}
+	await(t, "alerts after a node has stopped", func() error {
+		return errors.Join(hasValues(`ALERTS{alertname="OnceMQNodeDown"}`), hasValues(`ALERTS{alertname="OnceMQPartitionsUnderReplicated"}`))
+	})
+}

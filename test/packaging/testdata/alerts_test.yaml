@@ -1,0 +1,64 @@
+# For `promtool test rules`. Each sample is one minute after the previous one.
+rule_files: [../../../packaging/monitoring/alerts.yaml]
+tests:
+  - name: a restart raises nothing, and an outage does
+    interval: 1m
+    input_series:
+      - {series: 'up{job="oncemq", instance="a"}', values: 1 0 1 1 1 1}
+      - {series: 'up{job="oncemq", instance="b"}', values: 1 0 0 0 0 0}
+      - {series: 'up{job="other", instance="c"}', values: 0x5}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 2m}
+    alert_rule_test:
+      - alertname: OnceMQNodeDown
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {job: oncemq, instance: b, severity: critical}
+            exp_annotations:
+              summary: Node b is down
+              description: Prometheus cannot scrape the node. One more failure may stop its partitions.
+              runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/failures.md#node-failures
+
+  - name: one pod is gone, and another does not finish starting
+    interval: 1m
+    input_series:
+      - {series: 'up{job="oncemq", instance="a"}', values: 1x6}
+      - {series: 'up{job="oncemq", instance="b"}', values: 1x6}
+      - {series: 'oncemq_build_info{job="oncemq", instance="a", version="1"}', values: 1x6}
+      - {series: 'oncemq_build_info{job="oncemq", instance="b", version="1"}', values: 1x6}
+      - {series: 'oncemq_metadata_current{job="oncemq", instance="a"}', values: 1x6}
+      - {series: 'kafka_brokers{job="oncemq", instance="a"}', values: 3x6}
+    promql_expr_test:
+      - expr: &firing count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="OnceMQNodeMissing"}', value: 1}
+          - {labels: '{alertname="OnceMQNodeNotStarted", instance="b"}', value: 1}
+
+  - name: records that were skipped before the first scrape
+    interval: 1m
+    input_series:
+      - {series: 'up{job="oncemq", instance="a"}', values: 1x20}
+      - {series: 'oncemq_group_records_skipped_total{job="oncemq", instance="a"}', values: 4x20}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 1m
+        exp_samples: [{labels: '{alertname="OnceMQGroupRecordsSkipped", instance="a"}', value: 1}]
+      - {expr: *firing, eval_time: 20m}
+
+  - name: a failover's retries and a move that progresses raise nothing
+    interval: 1m
+    input_series:
+      - {series: 'up{job="oncemq", instance="a"}', values: 1x40}
+      - {series: 'oncemq_batches_total{job="oncemq", instance="a", verdict="postponed"}', values: 0x34 90x5}
+      - {series: 'oncemq_batches_total{job="oncemq", instance="b", verdict="postponed"}', values: 0+90x40}
+      - {series: 'oncemq_partitions_reassigning{job="oncemq", instance="a"}', values: 1x40}
+      - {series: 'oncemq_partitions_reassigning{job="oncemq", instance="b"}', values: 1x40}
+      - {series: 'oncemq_reassignment_remaining_bytes{job="oncemq", instance="a"}', values: 9000-10x40}
+      - {series: 'oncemq_reassignment_remaining_bytes{job="oncemq", instance="b"}', values: 9000x40}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 40m
+        exp_samples:
+          - {labels: '{alertname="OnceMQBatchesPostponed", instance="b"}', value: 1}
+          - {labels: '{alertname="OnceMQReassignmentStuck", instance="b"}', value: 1}
