@@ -9,6 +9,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
@@ -17,10 +18,7 @@ import (
 // batch can have far more of them than bytes.
 const earlyKeyBytes = 32 << 10
 
-const (
-	msgKeyMissing  = "this record has no idempotency key, and the topic has dedup.missing=reject"
-	msgKeyConflict = "this record's idempotency key was used with another record key or value"
-)
+const msgKeyMissing = "this record has no idempotency key, and the topic has dedup.missing=reject"
 
 // batchKeys is the state of a batch for a partition with idempotency keys.
 type batchKeys struct {
@@ -85,7 +83,7 @@ func (p *producedPartition) finishKeys(env *request.Env) {
 // INVALID_RECORD.
 func (p *producedPartition) recordErrors() wire.RecordErrors {
 	if conflict, ok := errors.AsType[*partition.KeyConflictError](p.ack.Err); ok {
-		return wire.RecordErrors{Indexes: []int32{conflict.Delta}, Message: msgKeyConflict}
+		return wire.RecordErrors{Indexes: []int32{conflict.Delta}, Message: errcode.MsgKeyConflict}
 	}
 	switch {
 	case errors.Is(p.ack.Err, partition.ErrKeyless):

@@ -170,6 +170,7 @@ func (k *produceCheck) records(p *producedPartition, topic *metadata.Topic, repl
 	v, err := k.server.ValidateRecords(records, header, &status, scheme)
 	p.partition = replica
 	p.submission = partition.Submission{Batch: records, Header: v.Header, MinTimestamp: v.MinTimestamp, Keyless: v.Keyless, Keys: v.Keys, Acks: k.req.Acks, Done: p}
+	p.submission.KeySource = k.req.KeySource
 	switch {
 	case err == nil:
 		p.compression, p.plainBytes = status.Compression, v.PlainBytes

@@ -79,6 +79,9 @@ func TopicKeys(own map[string]string) Keys {
 	return Values{Keys: defaultKeys}.with(keySettings, own).Keys
 }
 
+// Source returns By as it is written in dedup.by.
+func (k Keys) Source() string { return keySources[k.By] }
+
 // ForbidsCompaction reports whether an update of a record could be taken for a duplicate: by key
 // always, and by content when a key returns to an earlier value.
 func (k Keys) ForbidsCompaction() bool { return k.By == KeyByKey || k.By == KeyByContent }

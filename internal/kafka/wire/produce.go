@@ -29,6 +29,8 @@ type ProduceRequest struct {
 	// Topics and Partitions count the entries of the request; together they are at most
 	// ProduceEntriesMax.
 	Topics, Partitions int
+	// KeySource is the argument of RequireKeySource, or nil. It does not alias the frame.
+	KeySource *KeySource
 
 	topics reader // positioned at the first topic
 }
@@ -76,7 +78,9 @@ func ParseProduce(version int16, body []byte) (ProduceRequest, error) {
 			_, ok = cursor.NextPartition()
 		}
 	}
-	cursor.r.skipTags(flexible)
+	if flexible {
+		req.KeySource = cursor.r.keySource()
+	}
 	if cursor.r.bad {
 		return ProduceRequest{}, fmt.Errorf("parse Produce v%d: body of %d bytes is truncated or has an invalid length", version, len(body))
 	}

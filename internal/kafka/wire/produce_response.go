@@ -21,6 +21,8 @@ type ProduceResult struct {
 	Leader CurrentLeader
 	// RecordErrors names the records for which the whole batch was rejected (v8+, KIP-467).
 	RecordErrors RecordErrors
+	// Duplicate is what IsDuplicate returns (v9+).
+	Duplicate bool
 }
 
 // RecordErrors are the invalid records of a batch, counted from 0, which all get one message.
@@ -75,6 +77,10 @@ func (e *ProduceEncoder) Partition(r ProduceResult) {
 	}
 	if e.Version >= produceLeaderVersionMin && r.Leader != (CurrentLeader{}) {
 		e.Dst = appendLeaderTag(dst, produceLeaderTag, r.Leader)
+		return
+	}
+	if r.Duplicate && e.flexible() {
+		e.Dst = appendDuplicateTag(dst)
 		return
 	}
 	e.Dst = appendNoTags(dst, e.flexible())

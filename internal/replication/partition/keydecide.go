@@ -9,6 +9,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -20,6 +21,9 @@ import (
 // maxUnchargedBytes limits what the unapplied batches hold beyond their submissions' charges: keys
 // that a job has extracted, and the growth of rewritten batches. One batch may exceed it.
 const maxUnchargedBytes = 32 << 20
+
+// errKeySource rejects a batch whose producer knows other settings than the partition.
+var errKeySource = fmt.Errorf("%w: the partition has another dedup.by or dedup.header than the request", raftgroup.ErrNotLeader)
 
 // keyedBatch is what a batch in flight does to the idempotency keys.
 type keyedBatch struct {
@@ -40,7 +44,10 @@ func (p *stateMachine) decideKeyed(now time.Time, q *queued, stale bool) keyStep
 		p.rejectRetriable(s, errLookupFailed)
 		return stepDone
 	}
-	if p.stageKeySettings(); !k.pending.Enabled() {
+	if p.stageKeySettings(); !p.checkKeySource(s, k.pending) {
+		return stepDone
+	}
+	if !k.pending.Enabled() {
 		if p.ensureProducer(now, s, d) {
 			p.stageBatch(now, s, d)
 		}
@@ -78,6 +85,20 @@ func (p *stateMachine) decideKeyed(now time.Time, q *queued, stale bool) keyStep
 		p.stageKeyed(now, q, d, &v)
 	}
 	return stepDone
+}
+
+// checkKeySource rejects a new batch and returns false if its producer relies on idempotency keys
+// that state, which may be nil, would not read.
+func (p *stateMachine) checkKeySource(s *Submission, state *keyrules.State) bool {
+	required := s.KeySource
+	if required == nil || required.By == "" {
+		return true
+	}
+	if actual := state.Settings(); required.By == actual.By.String() && (actual.By != keyrules.ByHeader || required.Header == actual.Header) {
+		return true
+	}
+	p.rejectRetriable(s, errKeySource)
+	return false
 }
 
 // judge returns the verdict on a batch after staging the evictions that its new keys need. If the

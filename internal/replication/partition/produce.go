@@ -165,7 +165,7 @@ func (p *stateMachine) produce(now time.Time, subs []*Submission) {
 	stale := p.host.MetadataStale()
 	p.SetNow(now)
 	for _, s := range subs {
-		if d, isNew := p.screen(now, now, s, stale); isNew && p.ensureProducer(now, s, d) {
+		if d, isNew := p.screen(now, now, s, stale); isNew && p.checkKeySource(s, nil) && p.ensureProducer(now, s, d) {
 			p.stageBatch(now, s, d)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -87,7 +88,10 @@ type Submission struct {
 	// job that does the same. The partition may clear the field. The keys must not be modified or
 	// reused, not even after Done.
 	Keys *keyrules.Keys
-	Done Completion
+	// KeySource, unless nil or zero, is where the partition must look for idempotency keys. A retry
+	// of a stored batch is acknowledged anyway; any other fails with raftgroup.ErrNotLeader.
+	KeySource *wire.KeySource
+	Done      Completion
 	// Claim, if set, is the ClaimBytes of the batch plus the KeyClaimBytes of Keys. The partition
 	// releases it as the memory is freed, which may be before or after Done.
 	Claim memlimit.Claim

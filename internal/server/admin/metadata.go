@@ -6,6 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/security/acl"
@@ -25,6 +26,10 @@ func (h *Handler) Metadata(c *request.Call, req *kmsg.MetadataRequest) error {
 	if withCorrupt {
 		size += corruptReplicasSize(listRows())
 	}
+	withKeys, _ := wire.RequestsKeySources(req)
+	if withKeys {
+		size += len(listRows()) * wire.KeySourceBytes
+	}
 	return c.Reply(size, func() kmsg.Response {
 		resp := kmsg.NewPtrMetadataResponse()
 		clusterID := h.Node.ClusterID()
@@ -39,6 +44,10 @@ func (h *Handler) Metadata(c *request.Call, req *kmsg.MetadataRequest) error {
 			resp.Topics[i] = h.describeTopic(c, row)
 			if withCorrupt {
 				h.addCorruptReplicas(row.topic, resp.Topics[i].Partitions)
+			}
+			if withKeys && row.topic != nil {
+				keys := settings.TopicKeys(row.topic.Settings)
+				wire.SetKeySource(&resp.Topics[i], wire.KeySource{By: keys.Source(), Header: keys.Header})
 			}
 			// As in Kafka, a missing topic has them too, unless it is denied or was requested by ID.
 			if req.IncludeTopicAuthorizedOperations && (row.topic != nil || row.id == [16]byte{} && row.name != nil && row.code != errcode.TopicAuthorizationFailed) {
@@ -116,6 +125,9 @@ func (h *Handler) metadataRows(c *request.Call, req *kmsg.MetadataRequest) func(
 	ctx, cancel := h.ChangeContext(c, 0)
 	defer cancel()
 	find := c.Resolver(ctx)
+	if _, confirmed := wire.RequestsKeySources(req); confirmed {
+		find = c.ConfirmedResolver(ctx)
+	}
 	rows := make([]metadataRow, 0, len(req.Topics))
 	names, ids := make(map[string]struct{}), make(map[[16]byte]struct{})
 	for i := range req.Topics {

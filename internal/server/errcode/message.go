@@ -70,5 +70,8 @@ func missingRecords(from, to batch.Sequence) string {
 	return "1 record before it is missing"
 }
 
+// MsgKeyConflict is the record error that tells a conflict from other causes of INVALID_RECORD.
+const MsgKeyConflict = "this record's idempotency key was used with another record key or value"
+
 // MsgInternalTopic rejects a client's write to, or change of, an internal topic.
 const MsgInternalTopic = "internal topics cannot be modified by clients"
