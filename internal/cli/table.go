@@ -10,7 +10,7 @@ import (
 	"golang.org/x/text/width"
 
 	"github.com/oncemq/oncemq/internal/cli/escape"
-	"github.com/oncemq/oncemq/internal/cli/recordfmt"
+	"github.com/oncemq/oncemq/internal/kafka/recordjson"
 )
 
 // columnMax is the width of the widest cell that sets its column's width; a topic name fits. A
@@ -84,7 +84,7 @@ func numberOr[Number int | int32 | int64](n *Number, none string) string {
 // output have the same format. Characters that are not printable are escaped.
 func PrintJSON[T any](w io.Writer, things ...T) error {
 	for _, thing := range things {
-		text, err := recordfmt.MarshalLine(thing)
+		text, err := recordjson.MarshalLine(thing)
 		if err == nil {
 			_, err = io.WriteString(w, escape.JSON(strings.TrimSuffix(string(text), "\n"))+"\n")
 		}

@@ -6,7 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"unicode/utf8"
+
+	"github.com/oncemq/oncemq/internal/kafka/recordjson"
 )
 
 // IdempotencyKey returns the text of a field of the JSON object in value. A dot in path descends
@@ -83,7 +84,7 @@ func keyOf(text []byte) (key string, err error) {
 		return "", errors.New("must be a string or an integer")
 	case '"':
 		// A decoder would turn either into U+FFFD, and so make different keys equal.
-		if !utf8.Valid(text) || unpairedSurrogate(text) != "" {
+		if recordjson.CheckText(text) != nil {
 			return "", errors.New("is not valid UTF-8")
 		}
 		if err = json.Unmarshal(text, &key); err == nil && strings.TrimSpace(key) == "" {
