@@ -126,6 +126,14 @@ func (r Range) FromEnd() Range { return Range{start: fromEnd, Until: r.Until} }
 // Offset returns the start offset and whether the range starts at an absolute offset.
 func (r Range) Offset() (offset int64, named bool) { return r.n, r.start == fromOffset }
 
+// Last returns how many records before the end the range starts, and whether it starts from the end.
+func (r Range) Last() (n int64, fromTheEnd bool) {
+	if r.start != fromEnd {
+		return 0, false
+	}
+	return r.n, true
+}
+
 // FirstOffset returns the lowest selected offset in a partition that holds [begin, end). It may be
 // past end. since is the first offset with a timestamp at or after From.
 func (r Range) FirstOffset(begin, end, since int64) int64 {

@@ -20,8 +20,10 @@ import (
 	"net"
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/httpserver/recordio"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
@@ -54,6 +56,9 @@ type API struct {
 	cfg     Config
 	mux     func() *http.ServeMux
 	clients *pool
+	records *recordio.Store
+	// downloads counts the downloads in flight.
+	downloads atomic.Int32
 
 	running context.Context // ends at Close
 	stop    context.CancelFunc
@@ -61,7 +66,7 @@ type API struct {
 
 // New returns an API. It starts nothing. The caller must call Close.
 func New(cfg Config) *API {
-	a := &API{cfg: cfg, clients: newPool(cfg)}
+	a := &API{cfg: cfg, clients: newPool(cfg), records: recordio.New(cfg.NodeID, cfg.Now)}
 	a.mux = sync.OnceValue(a.newMux)
 	a.running, a.stop = context.WithCancel(context.Background())
 	return a
@@ -93,11 +98,12 @@ func (a *API) serve(rt route, w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+	release = sync.OnceFunc(release)
 	defer release() // after the response, so that the limits also cover its memory
 	ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
 	defer cancel()
 	defer context.AfterFunc(a.running, cancel)()
-	c := &call{api: a, ctx: ctx, w: w, r: r, caller: caller, query: query, status: http.StatusOK, client: client}
+	c := &call{api: a, ctx: ctx, w: w, r: r, caller: caller, query: query, status: http.StatusOK, client: client, releaseClient: release}
 	result, err := rt.handle(c)
 	if err != nil || result == nil {
 		return err

@@ -19,6 +19,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/textfile"
+	"github.com/oncemq/oncemq/internal/kafka/recordjson"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
@@ -43,6 +45,8 @@ type call struct {
 	// client belongs to this call until it returns, and then serves the caller's next one. So a
 	// handler only sends requests with it, and neither produces nor consumes.
 	client *kgo.Client
+	// releaseClient gives up client early, and with it the call's place among the requests in flight.
+	releaseClient func()
 }
 
 // admin returns the client with timeouts at which an unreachable leader costs about partialTimeout.
@@ -128,8 +132,14 @@ func (c *call) decode(into any, bytesMax int64) error {
 	if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge {
 		return newError(http.StatusRequestEntityTooLarge, "MESSAGE_TOO_LARGE", "the body exceeds the limit of %d bytes", bytesMax)
 	}
+	if err != nil { // the client may retry a body that was too slow or cut off
+		return newError(http.StatusRequestTimeout, "BODY_INCOMPLETE", "read the body: %v", err)
+	}
+	if body, err = textfile.Decode(body); err == nil { // Windows tools write a BOM or UTF-16
+		err = recordjson.CheckText(body)
+	}
 	if err != nil {
-		return badRequest("read the body: %v", err)
+		return badRequest("invalid body: %v", err)
 	}
 	if body = bytes.TrimSpace(body); !bytes.HasPrefix(body, []byte("{")) {
 		return badRequest("the body must be a JSON object")

@@ -13,6 +13,7 @@ import (
 	"net/netip"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -41,6 +42,8 @@ type cluster struct {
 	admin *kadm.Client     // on the Kafka ports
 	api   *api.API
 	web   *httptest.Server
+	// responsesToDrop is how many of the next successful produce responses the nodes drop.
+	responsesToDrop atomic.Int32
 }
 
 var (
@@ -97,7 +100,8 @@ func startCluster(t *testing.T) *cluster {
 					"super.users": string(security.Anonymous), "disk.reserve.bytes": "4096", "wal.bytes": "2097152",
 					"offsets.topic.num.partitions": "3", "group.initial.rebalance.delay.ms": "0",
 				},
-				OnFatal: func(err error) { panic(err) },
+				DropProduceResponse: func() bool { return c.responsesToDrop.Add(-1) >= 0 },
+				OnFatal:             func(err error) { panic(err) },
 			})
 		})
 	}

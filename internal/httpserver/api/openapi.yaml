@@ -169,6 +169,9 @@ paths:
     get:
       operationId: readRecords
       summary: Read records, with keys and values cut to a preview
+      description: |
+        Without `partition`, the first 256 partitions are merged by timestamp. `from` is `start` by
+        default. Its `-N` counts the records of all those partitions together, up to 1000.
       parameters:
         - $ref: "#/components/parameters/partitionFilter"
         - {name: from, in: query, schema: {$ref: "#/components/schemas/Position"}}
@@ -181,10 +184,15 @@ paths:
     post:
       operationId: produceRecord
       summary: Produce one record
+      description: |
+        The response is 200 only after an acknowledgment with acks=all. Of the errors, only
+        OUTCOME_UNKNOWN (504) means that the record may be stored. Retry that and NOT_STORED (503).
       parameters:
         - name: Idempotency-Key
           in: header
-          description: Makes a retry safe on a topic with idempotency keys. On other topics it is an error.
+          description: |
+            Makes a retry safe on a topic with idempotency keys. On other topics it is an error. Up to
+            1024 printable ASCII characters, bare or as a quoted string. A comma needs the quotes.
           schema: {type: string}
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/NewRecord"}}}}
       responses:
@@ -201,6 +209,7 @@ paths:
         - {name: offset, in: path, required: true, schema: {type: integer, minimum: 0}}
       responses:
         "200": {description: OK, content: {application/octet-stream: {schema: {type: string, format: binary}}}}
+        "204": {description: The value is null.}
         default: {$ref: "#/components/responses/Error"}
 
 components:
@@ -613,10 +622,11 @@ components:
         - {type: object, required: [base64], properties: {base64: {type: string}}}
     RecordList:
       type: object
-      required: [records, cursor]
+      required: [records, cursor, more]
       properties:
         records: {type: array, items: {$ref: "#/components/schemas/Record"}}
         cursor: {type: string, description: Reads what follows.}
+        more: {type: boolean, description: Whether the log continues after the cursor. A page can end before `limit`.}
         warnings: {$ref: "#/components/schemas/Warnings"}
     Record:
       type: object
@@ -636,9 +646,9 @@ components:
             properties:
               name: {$ref: "#/components/schemas/Bytes"}
               value: {$ref: "#/components/schemas/Bytes"}
-        key_bytes: {type: integer, description: The size before the cut.}
-        value_bytes: {type: integer}
-        truncated: {type: boolean}
+        key_bytes: {type: integer, nullable: true, description: "The size before the cut, or null for a null key."}
+        value_bytes: {type: integer, nullable: true}
+        truncated: {type: boolean, description: "Whether the key, the value or the headers are cut."}
         producer_id: {type: integer, format: int64, nullable: true, description: Null without idempotence.}
         epoch: {type: integer, nullable: true}
         sequence: {type: integer, nullable: true}
@@ -646,10 +656,11 @@ components:
     NewRecord:
       type: object
       description: As a line of `oncemq produce --json`.
+      required: [value]
       properties:
         key: {nullable: true, description: "Bytes, or any other JSON value, which is sent as written."}
         value: {nullable: true, description: As `key`.}
-        headers: {description: "An object, or an array of name, value, name, value."}
+        headers: {description: "An object, an array of name, value, name, value, or an array as in Record."}
         partition: {type: integer}
     ProducedRecord:
       type: object
@@ -657,5 +668,5 @@ components:
       properties:
         topic: {type: string}
         partition: {type: integer}
-        offset: {type: integer, nullable: true}
-        duplicate: {type: boolean, description: Whether the idempotency key was known.}
+        offset: {type: integer, nullable: true, description: "The original's for a duplicate. Null if the partition no longer knows it."}
+        duplicate: {type: boolean, description: "Whether the idempotency key was known, so that nothing was stored."}

@@ -1,0 +1,197 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"net"
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/oncemq/oncemq/internal/adminclient/offsetspec"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio"
+	"github.com/oncemq/oncemq/internal/server/request"
+)
+
+const (
+	// waitMillisMax leaves a long poll time for its last fetch within requestTimeout.
+	waitMillisMax = 20_000
+	// downloadsMax limits the downloads in flight, which do not count as requests.
+	downloadsMax = 64
+	// downloadPauseMax is how long a client may take for each part of a download.
+	downloadPauseMax = 30 * time.Second
+)
+
+func recordRoutes() []route {
+	return []route{
+		{http.MethodGet, "/v1/topics/{topic}/records", []string{"partition", "from", "cursor", "limit", "wait_ms"}, readRecords},
+		{http.MethodPost, "/v1/topics/{topic}/records", nil, produceRecord},
+		{http.MethodGet, "/v1/topics/{topic}/partitions/{partition}/records/{offset}/value", nil, downloadValue},
+	}
+}
+
+func (c *call) recordCaller() *recordio.Caller {
+	return &recordio.Caller{
+		Principal: string(c.caller.Principal), Client: c.admin(),
+		Dial: func(ctx context.Context, node int32) (net.Conn, error) {
+			conn, err := c.api.cfg.Dial(ctx, c.caller, request.NodeAddress(node))
+			if err != nil {
+				return nil, &net.OpError{Op: "dial", Net: "tcp", Err: err}
+			}
+			return conn, nil
+		},
+	}
+}
+
+// recordError gives the errors of package recordio their status. A status that curl --retry retries
+// is used only where a retry can succeed.
+func recordError(err error) error {
+	for _, e := range []struct {
+		err    error
+		status int
+		code   string
+	}{
+		{recordio.ErrOutcomeUnknown, http.StatusGatewayTimeout, "OUTCOME_UNKNOWN"}, // it may wrap any other
+		{recordio.ErrNotStored, http.StatusServiceUnavailable, "NOT_STORED"},
+		{recordio.ErrKeyIgnored, http.StatusUnprocessableEntity, "IDEMPOTENCY_KEY_IGNORED"},
+		{recordio.ErrKeyConflict, http.StatusUnprocessableEntity, "IDEMPOTENCY_KEY_CONFLICT"},
+		{recordio.ErrNoTopic, http.StatusNotFound, kerr.UnknownTopicOrPartition.Message},
+		{recordio.ErrNoPartition, http.StatusNotFound, kerr.UnknownTopicOrPartition.Message},
+		{recordio.ErrRecreated, http.StatusConflict, kerr.UnknownTopicID.Message},
+		{recordio.ErrNoRecord, http.StatusNotFound, "RECORD_NOT_FOUND"},
+		{recordio.ErrUnreadable, http.StatusUnprocessableEntity, kerr.CorruptMessage.Message},
+		{recordio.ErrUnavailable, http.StatusServiceUnavailable, kerr.LeaderNotAvailable.Message},
+	} {
+		if errors.Is(err, e.err) {
+			return newError(e.status, e.code, "%v", err)
+		}
+	}
+	return err
+}
+
+func readRecords(c *call) (any, error) {
+	q, err := c.recordQuery()
+	if err != nil {
+		return nil, err
+	}
+	page, err := c.api.records.Read(c.ctx, c.recordCaller(), q)
+	if err != nil {
+		return nil, recordError(err)
+	}
+	return struct {
+		Records  []*recordio.Preview `json:"records"`
+		Cursor   string              `json:"cursor"`
+		More     bool                `json:"more"`
+		Warnings []string            `json:"warnings,omitempty"`
+	}{page.Records, page.Cursor.String(), page.More, warnings(page.Incomplete)}, nil
+}
+
+func (c *call) recordQuery() (q recordio.Query, err error) {
+	partition, partitionErr := c.intParam("partition", recordio.AllPartitions, 0, math.MaxInt32)
+	limit, limitErr := c.intParam("limit", limitDefault, 1, recordio.RecordsMax)
+	wait, waitErr := c.intParam("wait_ms", 0, 0, waitMillisMax)
+	if err := cmp.Or(partitionErr, limitErr, waitErr); err != nil {
+		return q, err
+	}
+	q = recordio.Query{Topic: c.r.PathValue("topic"), Partition: int32(partition), Limit: int(limit), Wait: time.Duration(wait) * time.Millisecond}
+	switch {
+	case c.query.Has("cursor") && c.query.Has("from"):
+		return q, badRequest("cursor and from exclude each other")
+	case c.query.Has("from"):
+		q.Start, err = recordStart(c.query.Get("from"), c.api.cfg.Now())
+	case c.query.Has("cursor"):
+		if q.Cursor, err = recordio.ParseCursor(c.query.Get("cursor")); err == nil && c.query.Has("partition") && q.Cursor.Partition() != q.Partition {
+			err = errors.New("the cursor belongs to another selection of partitions")
+		}
+	}
+	if err != nil {
+		return q, badRequest("%v", err)
+	}
+	return q, nil
+}
+
+// recordStart parses the parameter from.
+func recordStart(text string, now time.Time) (recordio.Start, error) {
+	if text == "start" {
+		return recordio.Start{Kind: recordio.StartFirst}, nil
+	}
+	r, err := offsetspec.ParseStart(text, now)
+	offset, named := r.Offset()
+	last, fromEnd := r.Last()
+	switch {
+	case err != nil || last > recordio.RecordsMax:
+		return recordio.Start{}, fmt.Errorf("invalid value %.100q for from: must be start, end, an offset, -N for the last N records (at most %d), "+
+			"or s@TIME with Unix milliseconds, RFC 3339 or a duration such as -15m", text, recordio.RecordsMax)
+	case named:
+		return recordio.Start{Kind: recordio.StartOffset, N: offset}, nil
+	case fromEnd:
+		return recordio.Start{Kind: recordio.StartLast, N: last}, nil
+	case !r.From.IsZero():
+		return recordio.Start{Kind: recordio.StartTime, N: max(r.From.UnixMilli(), 0)}, nil
+	}
+	return recordio.Start{Kind: recordio.StartFirst}, nil
+}
+
+// downloadValue lasts as long as its client keeps reading, so it leaves the limit on requests in flight
+// for one of its own.
+func downloadValue(c *call) (any, error) {
+	topic := c.r.PathValue("topic")
+	partition, partitionErr := strconv.ParseUint(c.r.PathValue("partition"), 10, 31)
+	offset, offsetErr := strconv.ParseUint(c.r.PathValue("offset"), 10, 62)
+	if partitionErr != nil || offsetErr != nil {
+		return nil, badRequest("the partition and the offset must be numbers of at least 0")
+	}
+	defer c.api.downloads.Add(-1)
+	if c.api.downloads.Add(1) > downloadsMax {
+		return nil, newError(http.StatusServiceUnavailable, "TOO_MANY_REQUESTS", "the node has %d downloads in flight, which is the limit", downloadsMax)
+	}
+	caller := c.recordCaller()
+	caller.Client = nil
+	c.releaseClient()
+	ctx, cancel := context.WithCancel(c.r.Context())
+	defer cancel()
+	defer context.AfterFunc(c.api.running, cancel)()
+	var begun bool
+	err := c.api.records.CopyValue(ctx, caller, topic, int32(partition), int64(offset), func(size int) io.Writer {
+		begun = true
+		c.w.Header().Set("Content-Type", "application/octet-stream")
+		c.w.Header().Set("Content-Length", strconv.Itoa(size))
+		c.w.Header().Set("Content-Disposition", fmt.Sprintf(`attachment; filename="%s-%d-%d.bin"`, topic, partition, offset))
+		return downloadWriter{c, ctx}
+	})
+	switch {
+	case begun: // after an error the body is shorter than announced, which closes the connection
+		return nil, nil
+	case errors.Is(err, recordio.ErrNullValue):
+		c.w.WriteHeader(http.StatusNoContent)
+		return nil, nil
+	}
+	return nil, recordError(err)
+}
+
+// downloadWriter gives each write its own deadline, and ends it with ctx.
+type downloadWriter struct {
+	call *call
+	ctx  context.Context
+}
+
+func (d downloadWriter) Write(b []byte) (int, error) {
+	control, now := http.NewResponseController(d.call.w), d.call.api.cfg.Now()
+	_ = control.SetWriteDeadline(now.Add(downloadPauseMax)) // otherwise the server's deadline holds
+	interrupted := make(chan struct{})
+	stop := context.AfterFunc(d.ctx, func() {
+		defer close(interrupted)
+		_ = control.SetWriteDeadline(now)
+	})
+	n, err := d.call.w.Write(b)
+	if !stop() {
+		<-interrupted // control must not be used after the handler has returned
+	}
+	return n, err
+}

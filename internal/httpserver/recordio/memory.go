@@ -1,0 +1,93 @@
+package recordio
+
+import (
+	"context"
+	"errors"
+
+	"github.com/oncemq/oncemq/internal/base/memlimit"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/server/request"
+)
+
+const (
+	// smallFrameBytesMax is above any fetch response that has no batch larger than fetchBytes.
+	smallFrameBytesMax = 2 * fetchBytes
+	// largeFramesBytes admits two batches of the largest size that a topic can allow.
+	smallFramesBytes, largeFramesBytes = 32 << 20, 130 << 20
+	// usualDecompressors is how many batches of up to 8 MiB are decompressed at a time.
+	usualDecompressors = 4
+)
+
+// errBusy means that an operation ran out of time while others held the memory that it needs.
+var errBusy = errors.New("too many large batches are being read")
+
+// memory limits the batches that all reads hold together. Large ones have their own budgets, so
+// that no ordinary read waits behind them. A holder of a frame may wait for a decompressor, but
+// never the other way around.
+type memory struct {
+	smallFrames, largeFrames memlimit.Budget // bytes
+	usual, large             memlimit.Budget // decompressors
+}
+
+func (m *memory) setLimits() {
+	m.smallFrames.SetLimit(smallFramesBytes)
+	m.largeFrames.SetLimit(largeFramesBytes)
+	m.usual.SetLimit(usualDecompressors)
+	m.large.SetLimit(1)
+}
+
+// wanted reports whether an operation is waiting for memory.
+func (m *memory) wanted() bool {
+	return m.smallFrames.Waiters()+m.largeFrames.Waiters()+m.usual.Waiters()+m.large.Waiters() > 0
+}
+
+func (m *memory) reserveFrame(ctx context.Context, bytes int64) (memlimit.Reservation, error) {
+	if bytes > smallFrameBytesMax {
+		return reserve(ctx, &m.largeFrames, bytes)
+	}
+	return reserve(ctx, &m.smallFrames, bytes)
+}
+
+func reserve(ctx context.Context, b *memlimit.Budget, n int64) (memlimit.Reservation, error) {
+	reserved, ok := b.Reserve(n, ctx.Done(), nil)
+	if !ok {
+		return reserved, errBusy
+	}
+	return reserved, nil
+}
+
+// decompressor decompresses the batches of one fetch response. It must be released.
+type decompressor struct {
+	memory   *memory
+	usual    *record.Decompressor // nil unless reserved is from memory.usual
+	reserved memlimit.Reservation
+}
+
+// records returns the uncompressed records of batch b, which are valid until the next call or
+// release. An error other than errBusy means that the batch cannot be read.
+func (d *decompressor) records(ctx context.Context, b []byte, h batch.Header) (plain []byte, err error) {
+	if b = b[batch.HeaderSize:]; h.Codec() == 0 {
+		return b, nil
+	}
+	if d.usual == nil {
+		d.release()
+		if d.reserved, err = reserve(ctx, &d.memory.usual, 1); err != nil {
+			return nil, err
+		}
+		d.usual = record.NewDecompressor(request.DecompressedBytesUsual)
+	}
+	if plain, err = d.usual.Decompress(h, b); !errors.Is(err, record.ErrTooLarge) {
+		return plain, err
+	}
+	d.release()
+	if d.reserved, err = reserve(ctx, &d.memory.large, 1); err != nil {
+		return nil, err
+	}
+	return record.NewDecompressor(request.DecompressedBytesMax).Decompress(h, b)
+}
+
+func (d *decompressor) release() {
+	d.usual = nil
+	d.reserved.Release()
+}

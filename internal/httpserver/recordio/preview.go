@@ -1,0 +1,114 @@
+package recordio
+
+import (
+	"bytes"
+	"unicode/utf8"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/recordjson"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
+)
+
+// Limits of a preview. headersBytesMax covers the names and values of all its headers.
+const (
+	keyBytesMax     = 1 << 10
+	valueBytesMax   = 8 << 10
+	headersMax      = 64
+	headersBytesMax = 4 << 10
+)
+
+// Preview is a record whose key, value and headers may be cut.
+type Preview struct {
+	Partition int32 `json:"partition"`
+	Offset    int64 `json:"offset"`
+	Timestamp int64 `json:"ts"` // Unix milliseconds; -1 for none
+	// TimestampType is "create" for the producer's time and "logappend" for the broker's.
+	TimestampType string           `json:"tstype"`
+	Key           recordjson.Bytes `json:"key"`
+	Value         recordjson.Bytes `json:"value"`
+	Headers       []Header         `json:"headers"`
+	// KeyBytes and ValueBytes are the sizes before the cut, or nil for null.
+	KeyBytes   *int `json:"key_bytes"`
+	ValueBytes *int `json:"value_bytes"`
+	Truncated  bool `json:"truncated"`
+	// ProducerID, Epoch and Sequence are nil unless the producer was idempotent.
+	ProducerID *int64 `json:"producer_id"`
+	Epoch      *int16 `json:"epoch"`
+	Sequence   *int32 `json:"sequence"`
+	// IdempotencyKey is what the topic's current dedup.by reads from a header or the key, or nil.
+	IdempotencyKey recordjson.Bytes `json:"idempotency_key"`
+}
+
+// Header is a header of a Preview.
+type Header struct {
+	Name  recordjson.Bytes `json:"name"`
+	Value recordjson.Bytes `json:"value"`
+}
+
+// newPreview copies what it keeps of e.
+func newPreview(partition int32, e *entry, keys wire.KeySource) *Preview {
+	p := &Preview{Partition: partition, Offset: int64(e.Offset), Timestamp: e.Timestamp, TimestampType: "create", Headers: []Header{}}
+	h := e.header
+	if h.AppendTime() != 0 {
+		p.TimestampType = "logappend"
+	}
+	if h.ProducerID >= 0 {
+		p.ProducerID, p.Epoch = new(int64(h.ProducerID)), new(int16(h.ProducerEpoch))
+		p.Sequence = new(int32(batch.AddSequence(h.BaseSequence, int32(e.Offset-h.BaseOffset))))
+	}
+	if p.Truncated = e.unreadable; e.unreadable {
+		return p
+	}
+	p.Key, p.KeyBytes = p.cut(e.Key, keyBytesMax), sizeOf(e.Key)
+	p.Value, p.ValueBytes = p.cut(e.Value, valueBytesMax), sizeOf(e.Value)
+	room := headersBytesMax
+	for name, value := range e.Headers() {
+		if room -= len(name); room < 0 || len(p.Headers) == headersMax {
+			p.Truncated = true
+			break
+		}
+		kept := p.cut(value, min(room, keyBytesMax))
+		p.Headers, room = append(p.Headers, Header{bytes.Clone(name), kept}), room-len(kept)
+	}
+	var key []byte
+	switch keys.By {
+	case byHeader:
+		key = e.LastHeader(keys.Header)
+	case byKey:
+		key = e.Key
+	}
+	if len(key) > 0 {
+		p.IdempotencyKey = p.cut(key, keyBytesMax)
+	}
+	return p
+}
+
+func sizeOf(b []byte) *int {
+	if b == nil {
+		return nil
+	}
+	return new(len(b))
+}
+
+// cut copies at most limit bytes of b. It splits no UTF-8 character, so that text stays text.
+func (p *Preview) cut(b []byte, limit int) []byte {
+	if len(b) <= limit {
+		return bytes.Clone(b)
+	}
+	p.Truncated = true
+	end := limit
+	for end > max(limit-utf8.UTFMax+1, 0) && !utf8.RuneStart(b[end]) {
+		end--
+	}
+	return bytes.Clone(b[:end])
+}
+
+// size estimates the memory of p in bytes.
+func (p *Preview) size() int {
+	const fixed, perHeader = 256, 48
+	size := fixed + len(p.Key) + len(p.Value) + len(p.IdempotencyKey)
+	for _, h := range p.Headers {
+		size += perHeader + len(h.Name) + len(h.Value)
+	}
+	return size
+}

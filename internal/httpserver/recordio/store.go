@@ -1,0 +1,123 @@
+package recordio
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"sync/atomic"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
+)
+
+// retryPause is the time between two attempts at a partition without a working leader.
+const retryPause = 100 * time.Millisecond
+
+// Store holds what all requests share. It is safe for concurrent use, and has no goroutine or
+// connection of its own.
+type Store struct {
+	node      int32
+	now       func() time.Time
+	memory    memory
+	producers producerPool
+	stalls    stalls
+	turn      atomic.Uint32 // chooses the partition of a record without any key
+}
+
+// New returns a Store that gets its metadata from the given node. now is the clock.
+func New(node int32, now func() time.Time) *Store {
+	s := &Store{node: node, now: now}
+	s.memory.setLimits()
+	return s
+}
+
+// Caller is the user on whose behalf an operation runs.
+type Caller struct {
+	// Principal owns the producer IDs that the caller uses.
+	Principal string
+	// Client has the Store's node as its seed. It must not serve another operation meanwhile: a node
+	// responds in order on each connection, so a stalled partition would delay both. CopyValue does
+	// not use it.
+	Client *adminclient.Client
+	// Dial opens a Kafka connection to a node.
+	Dial func(ctx context.Context, node int32) (net.Conn, error)
+}
+
+// topic is a topic's metadata at one time.
+type topic struct {
+	name    string
+	id      [16]byte
+	leaders []int32 // by partition; -1 without a leader
+	keys    wire.KeySource
+}
+
+// lookUp asks a node for a topic's metadata, and never creates the topic. With confirmed, the result
+// reflects every change that has completed.
+func lookUp(ctx context.Context, node kmsg.Requestor, name string, confirmed bool) (*topic, error) {
+	req := kmsg.NewPtrMetadataRequest()
+	req.Topics = []kmsg.MetadataRequestTopic{{Topic: &name}}
+	wire.RequestKeySources(req, confirmed)
+	resp, err := req.RequestWith(ctx, node)
+	switch {
+	case err != nil:
+	case len(resp.Topics) != 1:
+		err = adminclient.ErrMissingResult
+	case resp.Topics[0].ErrorCode == kerr.UnknownTopicOrPartition.Code:
+		err = ErrNoTopic
+	case resp.Topics[0].ErrorCode == kerr.LeaderNotAvailable.Code:
+		err = &rejection{kerr.BrokerNotAvailable, "this node cannot confirm that its metadata is current"}
+	default:
+		err = kerr.ErrorForCode(resp.Topics[0].ErrorCode)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("topic %.249q: %w", name, adminclient.Simplify(err))
+	}
+	found := &resp.Topics[0]
+	t := &topic{name: name, id: found.TopicID, leaders: make([]int32, len(found.Partitions)), keys: wire.KeySourceOf(found)}
+	for i := range found.Partitions { // OnceMQ lists them in order
+		t.leaders[i] = found.Partitions[i].Leader
+	}
+	return t, nil
+}
+
+// Errors of all operations.
+var (
+	ErrNoTopic     = errors.New("the topic does not exist")
+	ErrNoPartition = errors.New("the partition does not exist")
+	// ErrRecreated means that a topic is not the one with which an operation or a cursor began.
+	ErrRecreated = errors.New("the topic was deleted and created again")
+)
+
+// rejection is a Kafka error with a more specific message.
+type rejection struct {
+	code    error
+	message string
+}
+
+func (r *rejection) Error() string { return r.message }
+func (r *rejection) Unwrap() error { return r.code }
+
+func (t *topic) checkPartition(partition int32) error {
+	if int(partition) >= len(t.leaders) {
+		return fmt.Errorf("%w: topic %s has partitions 0 to %d", ErrNoPartition, t.name, len(t.leaders)-1)
+	}
+	return nil
+}
+
+// pause waits for retryPause, and returns false if ctx ends first.
+func pause(ctx context.Context) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-time.After(retryPause):
+		return true
+	}
+}
+
+// clientID names the API in the brokers' logs.
+const clientID = "oncemq-http"

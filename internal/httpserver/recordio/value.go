@@ -1,0 +1,129 @@
+package recordio
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
+)
+
+const (
+	// chunkBytes is the most of a value that is held outside the budgets while a client takes it.
+	chunkBytes = 256 << 10
+	// holdTurn is how long a download keeps its batch although other operations wait for memory.
+	holdTurn = 250 * time.Millisecond
+	// findTimeout limits the time until a download has its batch, at first and after each turn.
+	findTimeout = 10 * time.Second
+)
+
+// Errors of CopyValue.
+var (
+	ErrNoRecord   = errors.New("no record has this offset")
+	ErrNullValue  = errors.New("the record's value is null")
+	ErrUnreadable = errors.New("the record's batch cannot be decoded")
+)
+
+// download is one call of CopyValue.
+type download struct {
+	scanner
+	open  func(size int) io.Writer
+	w     io.Writer // nil until the record is found
+	size  int
+	sent  int // bytes passed to w
+	chunk []byte
+	// writing gets the result of the write in progress. It is nil if there is none.
+	writing chan error
+	err     error
+}
+
+// CopyValue writes the value of one record to the writer that open returns for its size in bytes.
+// open is called at most once, and not if the record is missing or its value null.
+//
+// A write may block for as long as its client likes. If other operations wait for memory meanwhile,
+// CopyValue releases the batch, and fetches it again when the write has returned.
+func (s *Store) CopyValue(ctx context.Context, caller *Caller, topic string, partition int32, offset int64, open func(size int) io.Writer) error {
+	d := download{scanner: scanner{store: s, caller: caller}, open: open}
+	defer d.close()
+	for d.err == nil && (d.w == nil || d.sent < d.size) {
+		err := d.turn(ctx, topic, partition, offset)
+		if d.writing != nil {
+			d.err, d.writing = <-d.writing, nil
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return d.err
+}
+
+// turn fetches the record, and writes its value until the end or until the memory is wanted.
+func (d *download) turn(ctx context.Context, topic string, partition int32, offset int64) error {
+	ctx, cancel := context.WithTimeout(ctx, findTimeout)
+	defer cancel()
+	for began := d.store.now(); ; {
+		if err := d.refresh(ctx, topic); err != nil {
+			return err
+		}
+		if err := d.topic.checkPartition(partition); err != nil {
+			return err
+		}
+		sp := &span{partition: partition, next: offset, until: offset + 1}
+		d.renew()
+		d.scan(ctx, []*span{sp}, 0, d.write)
+		switch {
+		case sp.stopped:
+			return nil
+		case sp.done() && sp.err == nil, errors.Is(sp.err, kerr.OffsetOutOfRange):
+			return ErrNoRecord
+		case errors.Is(sp.err, kerr.TopicAuthorizationFailed):
+			return fmt.Errorf("read topic %s: %w", topic, adminclient.Simplify(sp.err))
+		case d.store.now().Sub(began) >= leaderWait || !pause(ctx):
+			return fmt.Errorf("%w: partition %d: %v", ErrUnavailable, partition, adminclient.Simplify(cmp.Or(sp.err, adminclient.ErrMissingResult))) //nolint:errorlint // the cause must not decide the status
+		}
+	}
+}
+
+// ErrUnavailable means that a partition cannot be read now.
+var ErrUnavailable = errors.New("cannot read the record now")
+
+// write is the visitor of the record. It may leave a write in progress.
+func (d *download) write(_ *span, e *entry) bool {
+	switch {
+	case e.unreadable:
+		d.err = ErrUnreadable
+	case e.Value == nil:
+		d.err = ErrNullValue
+	case d.w == nil:
+		d.w, d.size, d.chunk = d.open(len(e.Value)), len(e.Value), make([]byte, min(len(e.Value), chunkBytes))
+	case len(e.Value) != d.size: // an operator has given up the record, and its offset was used again
+		d.err = ErrNoRecord
+	}
+	turns := time.NewTicker(holdTurn)
+	defer turns.Stop()
+	for d.err == nil && d.sent < d.size {
+		if d.writing == nil {
+			chunk, writing := d.chunk[:copy(d.chunk, e.Value[d.sent:])], make(chan error, 1)
+			d.sent, d.writing = d.sent+len(chunk), writing
+			go func() {
+				_, err := d.w.Write(chunk)
+				writing <- err
+			}()
+			continue
+		}
+		select {
+		case d.err = <-d.writing:
+			d.writing = nil
+		case <-turns.C:
+			if d.store.memory.wanted() {
+				return false
+			}
+		}
+	}
+	return false
+}
