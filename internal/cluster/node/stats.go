@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 )
@@ -89,6 +90,13 @@ func (n *Node) Stats() Stats {
 	return v
 }
 
+// Repairs returns the counters of the repairs of local replicas. Unlike Stats, it visits no partition.
+func (n *Node) Repairs() adminapi.Repairs {
+	return adminapi.Repairs{
+		PatchedRanges: n.repair.ranges.Load(), PatchedSnapshots: n.repair.snapshots.Load(), RebuiltReplicas: n.moves.rebuilt.Load(),
+	}
+}
+
 func (n *Node) addMoveStats(v *Stats) {
 	for _, t := range n.Topics().All() {
 		for i, p := range t.Partitions {
@@ -109,7 +117,8 @@ func (n *Node) addMoveStats(v *Stats) {
 	}
 	ctx, cancel := context.WithTimeout(n.running, nodeReportTimeout)
 	defer cancel()
-	for _, left := range n.bytesLeft(ctx) {
+	lefts, _ := n.copyProgress(ctx)
+	for _, left := range lefts {
 		v.ReassigningBytes += left
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/planner"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // clusterStatusTimeout limits Status, which waits that long only for a frozen node or a missing
@@ -39,6 +40,11 @@ func (n *Node) Status(ctx context.Context, arguments adminapi.StatusArguments) (
 		topics = slices.DeleteFunc(topics, func(other *metadata.Topic) bool { return other != t })
 	}
 	addPartitions(&s, topics, n.Leadership, reports, min(max(arguments.Listed, 0), adminapi.ListedMax))
+	if !arguments.Details {
+		for i := range s.Partitions {
+			s.Partitions[i].PartitionDetails = nil
+		}
+	}
 	return s, nil
 }
 
@@ -170,14 +176,22 @@ func underReplicated(p metadata.Partition, known Leadership) bool {
 func describePartition(p metadata.Partition, known Leadership, reports nodeReports) adminapi.Partition {
 	row := adminapi.Partition{
 		Replicas: p.Replicas, Adding: []int32{}, Removing: p.Replicas[p.ReplicationFactor():], BytesLeft: reports.bytesLeft(p, known.Leader),
+		PartitionDetails: &adminapi.PartitionDetails{Rebuilding: []int32{}, Corrupt: append([]int32{}, known.Corrupt...)},
+	}
+	if total, ok := reports[known.Leader].BytesTotal[seglog.GroupID(p.Group)]; ok && row.BytesLeft != nil {
+		row.BytesTotal = new(max(total, *row.BytesLeft))
 	}
 	if known.Ready {
 		row.Leader, row.InSync = &known.Leader, known.InSync
 	}
 	placement := p.Placement()
 	for _, r := range placement.Wanted {
-		if !slices.Contains(placement.Voters, r) {
-			row.Adding = append(row.Adding, metadata.NodeOf(r))
+		if slices.Contains(placement.Voters, r) {
+			continue
+		}
+		row.Adding = append(row.Adding, metadata.NodeOf(r))
+		if slices.Contains(metadata.NodesOf(placement.Lost), metadata.NodeOf(r)) {
+			row.Rebuilding = append(row.Rebuilding, metadata.NodeOf(r))
 		}
 	}
 	row.WaitsFor = waitsFor(row, known, reports)

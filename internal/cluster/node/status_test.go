@@ -123,3 +123,19 @@ func TestStatusOfMovingPartitions(t *testing.T) {
 		}
 	}
 }
+
+func TestPartitionDetailsTellARebuildFromAMove(t *testing.T) {
+	id := metadata.ReplicaID
+	p := metadata.Partition{Group: 1}.WithPlacement(metadata.Placement{
+		Voters: []seglog.ReplicaID{id(1, 0), id(2, 0)}, Wanted: []seglog.ReplicaID{id(1, 0), id(2, 1), id(3, 1)}, Revision: 1,
+		Live: []seglog.ReplicaID{id(1, 0), id(2, 0), id(2, 1), id(3, 1)}, Lost: []seglog.ReplicaID{id(2, 0)},
+	})
+	known := Leadership{Leader: 1, Ready: true, InSync: []int32{1}, Corrupt: []int32{2}}
+	for reported, want := range map[int64]int64{40: 40, 5: 10} { // retention may have shrunk the log
+		reports := nodeReports{1: {BytesLeft: map[seglog.GroupID]int64{1: 10}, BytesTotal: map[seglog.GroupID]int64{1: reported}}}
+		row := describePartition(p, known, reports)
+		if got := fmt.Sprint(row.Adding, row.Rebuilding, row.Corrupt, *row.BytesTotal); got != fmt.Sprint("[2 3] [2] [2] ", want) {
+			t.Errorf("adding, rebuilding, corrupt and total = %s, want [2 3] [2] [2] %d", got, want)
+		}
+	}
+}

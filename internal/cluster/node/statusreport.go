@@ -26,8 +26,9 @@ type nodeReport struct {
 	// Quorum is set by the metadata leader.
 	Quorum *adminapi.Quorum `json:"quorum,omitempty"`
 	// BytesLeft has, for up to adminapi.ListedMax moving partitions that the node leads, what their
-	// new replicas have yet to copy.
-	BytesLeft map[seglog.GroupID]int64 `json:"bytes_left,omitempty"`
+	// new replicas have yet to copy, and BytesTotal what they copy in all.
+	BytesLeft  map[seglog.GroupID]int64 `json:"bytes_left,omitempty"`
+	BytesTotal map[seglog.GroupID]int64 `json:"bytes_total,omitempty"`
 }
 
 // nodeReports has the report of each node that responded.
@@ -77,46 +78,47 @@ func (n *Node) serveNodeReport(ctx context.Context) ([]byte, error) {
 func (n *Node) localReport(ctx context.Context) nodeReport {
 	ctx, cancel := context.WithTimeout(ctx, nodeReportTimeout)
 	defer cancel()
-	report := nodeReport{VersionMax: metadata.VersionMax, Quorum: n.leaderQuorum(ctx), BytesLeft: n.bytesLeft(ctx)}
+	report := nodeReport{VersionMax: metadata.VersionMax, Quorum: n.leaderQuorum(ctx)}
+	report.BytesLeft, report.BytesTotal = n.copyProgress(ctx)
 	if free, _, err := n.Space(); err == nil {
 		report.FreeBytes = &free
 	}
 	return report
 }
 
-// bytesLeft returns nodeReport.BytesLeft, as far as it gets before ctx ends.
-func (n *Node) bytesLeft(ctx context.Context) map[seglog.GroupID]int64 {
-	byGroup := make(map[seglog.GroupID]int64)
+// copyProgress returns nodeReport.BytesLeft and BytesTotal, as far as it gets before ctx ends.
+func (n *Node) copyProgress(ctx context.Context) (lefts, totals map[seglog.GroupID]int64) {
+	lefts, totals = make(map[seglog.GroupID]int64), make(map[seglog.GroupID]int64)
 	for _, t := range n.Topics().All() {
 		for i, p := range t.Partitions {
-			if p.Settled() || len(byGroup) == adminapi.ListedMax || ctx.Err() != nil {
+			if p.Settled() || len(lefts) == adminapi.ListedMax || ctx.Err() != nil {
 				continue
 			}
-			if left, ok := n.bytesToCopy(ctx, t, int32(i)); ok {
-				byGroup[seglog.GroupID(p.Group)] = left
+			if left, total, ok := n.bytesToCopy(ctx, t, int32(i)); ok {
+				lefts[seglog.GroupID(p.Group)], totals[seglog.GroupID(p.Group)] = left, total
 			}
 		}
 	}
-	return byGroup
+	return lefts, totals
 }
 
-// bytesToCopy returns what the wanted replicas that do not vote yet lack. ok is false unless this
-// node leads the partition.
-func (n *Node) bytesToCopy(ctx context.Context, t *metadata.Topic, partition int32) (left int64, ok bool) {
+// bytesToCopy returns what the wanted replicas that do not vote yet lack, and the size of a copy for
+// each of them. ok is false unless this node leads the partition.
+func (n *Node) bytesToCopy(ctx context.Context, t *metadata.Topic, partition int32) (left, total int64, ok bool) {
 	r, ok := n.Partition(t.ID, partition)
 	if !ok || !r.Leadership().Ready {
-		return 0, false
+		return 0, 0, false
 	}
 	progress, err := r.Progress(ctx)
 	for _, wanted := range t.Partitions[partition].Placement().Wanted {
 		switch i := slices.IndexFunc(progress, func(p raftgroup.ReplicaProgress) bool { return p.ID == wanted }); {
 		case i < 0:
-			left += r.Size()
+			left, total = left+r.Size(), total+r.Size()
 		case progress[i].Learner:
-			left += progress[i].BytesBehind
+			left, total = left+progress[i].BytesBehind, total+r.Size()
 		}
 	}
-	return left, err == nil
+	return left, total, err == nil
 }
 
 // localQuorum returns what any replica knows about the metadata group.

@@ -6,6 +6,8 @@ type StatusArguments struct {
 	Topic string `json:"topic,omitempty"`
 	// Listed is how many partitions to list, at most ListedMax.
 	Listed int `json:"listed,omitempty"`
+	// Details adds PartitionDetails to the listed partitions.
+	Details bool `json:"details,omitempty"`
 }
 
 // Status is the state of a cluster as one node sees it. `oncemq cluster status --json` prints it,
@@ -91,4 +93,15 @@ type Partition struct {
 	BytesLeft *int64 `json:"bytes_left"`
 	// WaitsFor says in words what must happen next.
 	WaitsFor string `json:"waits_for"`
+	// PartitionDetails is nil without StatusArguments.Details.
+	*PartitionDetails
+}
+
+// PartitionDetails is what shows the progress of a partition's move or repair.
+type PartitionDetails struct {
+	// Rebuilding are those of Partition.Adding that replace a lost replica on the same node.
+	Rebuilding []int32 `json:"rebuilding_replicas"`
+	Corrupt    []int32 `json:"corrupt_replicas"`
+	// BytesTotal is what the replicas that are being added copy in all, at least Partition.BytesLeft.
+	BytesTotal *int64 `json:"bytes_total"`
 }

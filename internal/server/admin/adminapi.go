@@ -45,6 +45,7 @@ type operation struct {
 func (h *Handler) operationTable(c *request.Call) []operation {
 	return []operation{
 		serve(adminapi.DescribeStatus, reads, acl.Describe, h.Node.Status),
+		serve(adminapi.DescribeStats, reads, acl.Describe, h.describeStats),
 		serve(adminapi.Finalize, changes, acl.Alter, h.finalize),
 		serve(adminapi.SetNodeState, changes, acl.Alter, h.setNodeState),
 		serve(adminapi.Rebalance, changes, acl.Alter, h.rebalance),

@@ -8,6 +8,7 @@ package admin
 
 import (
 	"sync/atomic"
+	"time"
 
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -20,11 +21,12 @@ type Handler struct {
 	downTicks atomic.Pointer[map[int32]int64]
 	// operations holds a token for each operation of package adminapi that is running.
 	operations [accesses]chan struct{}
+	started    time.Time
 }
 
 // New returns a Handler. The caller must call CountDownBrokers once per request.Tick.
 func New(env *request.Env) *Handler {
-	h := &Handler{Env: env}
+	h := &Handler{Env: env, started: env.Now()}
 	h.downTicks.Store(new(map[int32]int64))
 	for i := range h.operations {
 		h.operations[i] = make(chan struct{}, operationsMax)

@@ -99,7 +99,9 @@ func (m *Metrics) CountBatch(h *batch.Header, ack *partition.Ack) {
 		m.countDeduplicated(*h, ack)
 	case ack.Err == nil:
 		m.byReason[ack.Decision.Reason].Inc()
-		if ack.Decision.Outcome != dedupe.Duplicate {
+		if ack.Decision.Outcome == dedupe.Duplicate {
+			m.retriedRecords[ack.Decision.Reason].Add(int64(h.Count))
+		} else {
 			m.CountStored(*h)
 		}
 	case errors.Is(ack.Err, partition.ErrRejected):
@@ -118,6 +120,7 @@ func (m *Metrics) CountBatch(h *batch.Header, ack *partition.Ack) {
 // countDeduplicated counts a batch that was stored without some or all of its records. Its bytes
 // count in proportion.
 func (m *Metrics) countDeduplicated(h batch.Header, ack *partition.Ack) {
+	m.knownKeyRecords.Add(int64(ack.Duplicates))
 	stored := h.Count - ack.Duplicates
 	if stored == 0 {
 		m.batches.WithLabelValues(knownKeys.verdict, knownKeys.cause).Inc()

@@ -13,6 +13,8 @@ import (
 type Membership interface {
 	// Status waits at most about a second. It fails only with metadata.ErrUnknownTopic.
 	Status(ctx context.Context, arguments adminapi.StatusArguments) (adminapi.Status, error)
+	// Repairs does not block.
+	Repairs() adminapi.Repairs
 	// Finalize raises the cluster version to metadata.VersionMax, if all nodes but those in without
 	// support it.
 	Finalize(ctx context.Context, without []int32) error

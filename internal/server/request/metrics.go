@@ -2,6 +2,7 @@ package request
 
 import (
 	"reflect"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -24,6 +25,10 @@ type Metrics struct {
 	denials                                                                 *prometheus.CounterVec
 	durations                                                               *prometheus.HistogramVec
 	apis                                                                    map[wire.Key]apiMetrics
+
+	// The records of duplicate batches, by reason, and those with a known idempotency key.
+	retriedRecords  [len(reasonLabels)]atomic.Int64
+	knownKeyRecords atomic.Int64
 }
 
 // apiMetrics holds the metrics of one API.

@@ -1,6 +1,7 @@
 package request
 
 import (
+	"fmt"
 	"reflect"
 	"slices"
 	"testing"
@@ -34,6 +35,26 @@ func TestEveryReasonHasDistinctLabels(t *testing.T) {
 			t.Errorf("%v has empty or duplicate labels %v", dedupe.Reason(reason), j)
 		}
 		seen[j] = true
+	}
+}
+
+func TestCountersHaveDuplicatesByCauseAndLatency(t *testing.T) {
+	m := NewMetrics([]wire.Key{wire.KeyProduce})
+	stored := dedupe.Decision{Outcome: dedupe.Append, Reason: dedupe.NextInSequence}
+	for _, ack := range []partition.Ack{
+		{Decision: stored}, {Decision: stored, Duplicates: 3}, {Decision: stored, Duplicates: 10},
+		{Decision: dedupe.Decision{Outcome: dedupe.Duplicate, Reason: dedupe.InWindow}},
+		{Decision: dedupe.Decision{Outcome: dedupe.Duplicate, Reason: dedupe.InWindow}},
+		{Decision: dedupe.Decision{Outcome: dedupe.Duplicate, Reason: dedupe.BeforeLeaderChange}},
+	} {
+		m.CountBatch(&batch.Header{Count: 10, Size: 100}, &ack)
+	}
+	m.ObserveRequest(wire.KeyProduce, 200*time.Microsecond)
+	m.ObserveRequest(wire.KeyProduce, time.Minute)
+	c := m.Counters()
+	got := fmt.Sprint(c.StoredRecords, c.StoredBytes, c.Duplicates, c.ProduceLatency.Count, c.ProduceLatency.Buckets[:3])
+	if want := "17 170 [{in_window 2 20} {before_leader_change 1 10} {known_keys 1 13}] 2 [{0.1 0} {0.25 1} {0.5 1}]"; got != want {
+		t.Errorf("counters = %s, want %s", got, want)
 	}
 }
 

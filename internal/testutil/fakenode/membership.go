@@ -15,6 +15,9 @@ func (n *Node) Status(context.Context, adminapi.StatusArguments) (adminapi.Statu
 	return n.ClusterStatus, nil
 }
 
+// Repairs implements request.Node. The fake has no files to repair.
+func (n *Node) Repairs() adminapi.Repairs { return adminapi.Repairs{} }
+
 // Finalize implements request.Node. All brokers become founders.
 func (n *Node) Finalize(context.Context, []int32) error {
 	c := &metadata.Finalize{Version: metadata.VersionMax}
