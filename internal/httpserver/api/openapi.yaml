@@ -32,7 +32,7 @@ paths:
     get:
       operationId: getCluster
       summary: Nodes, health, and the partitions that are leaderless, under-replicated or moving
-      description: Needs DESCRIBE on the cluster. `offset` plus `limit` must not exceed 10,000.
+      description: Needs DESCRIBE on the cluster.
       parameters:
         - $ref: "#/components/parameters/offset"
         - $ref: "#/components/parameters/limit"
@@ -486,7 +486,6 @@ components:
               committed_offset: {type: integer, nullable: true, description: Before the reset. Null if there was none.}
               new_offset: {type: integer}
               dry_run: {type: boolean}
-              error: {type: string, description: "Only if this partition was not reset, although others were."}
 
     # Topics
 

@@ -1,0 +1,133 @@
+package api
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/adminclient/offsetspec"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+)
+
+const (
+	// resetBytesMax holds the offsets of 100,000 partitions.
+	resetBytesMax = 4 << 20
+	// resetTimeout limits each step of a reset, none of which is optional.
+	resetTimeout = 8 * time.Second
+)
+
+type resetRequest struct {
+	Topic      string  `json:"topic"`
+	To         *string `json:"to"`
+	Partitions []int32 `json:"partitions"`
+	Offsets    []struct {
+		Partition *int32 `json:"partition"`
+		Offset    *int64 `json:"offset"`
+	} `json:"offsets"`
+	Execute bool `json:"execute"`
+}
+
+// parse returns the reset without its group. Its partitions are nil if it covers the whole topic.
+func (q *resetRequest) parse(now time.Time) (r adminclient.Reset, err error) {
+	r.DryRun, r.Notef = !q.Execute, func(string, ...any) {} // the response shows the new offsets
+	if err := metadata.CheckTopicName(q.Topic); err != nil {
+		return r, newError(http.StatusBadRequest, kerr.InvalidTopicException.Message, "topic: %v", err)
+	}
+	partitions := q.Partitions
+	switch {
+	case (q.To == nil) == (q.Offsets == nil):
+		return r, badRequest("either to or offsets is required")
+	case q.Offsets != nil && q.Partitions != nil:
+		return r, badRequest("partitions cannot be combined with offsets")
+	case len(q.Offsets)+len(q.Partitions) == 0 && (q.Offsets != nil || q.Partitions != nil):
+		return r, badRequest("the list of partitions is empty")
+	case q.To != nil && *q.To != "start": // which the zero range selects
+		if r.To, err = offsetspec.ParseStart(*q.To, now); err != nil {
+			return r, badRequest("invalid value %.100q for to: must be start, end, an offset, -N or s@TIME", *q.To)
+		}
+	}
+	r.Exact = make(map[adminclient.TopicPartition]int64, len(q.Offsets))
+	for _, o := range q.Offsets {
+		if o.Partition == nil || o.Offset == nil {
+			return r, badRequest("each item of offsets needs partition and offset")
+		}
+		r.Exact[adminclient.TopicPartition{Topic: q.Topic, Partition: *o.Partition}] = *o.Offset
+		partitions = append(partitions, *o.Partition)
+	}
+	slices.Sort(partitions)
+	if len(slices.Compact(partitions)) < len(partitions) {
+		return r, badRequest("a partition is given more than once")
+	}
+	if partitions != nil {
+		r.Partitions = adminclient.PartitionsOf(q.Topic, partitions)
+	}
+	return r, nil
+}
+
+func resetGroup(c *call) (any, error) {
+	var q resetRequest
+	if err := c.decode(&q, resetBytesMax); err != nil {
+		return nil, err
+	}
+	r, err := q.parse(c.api.cfg.Now())
+	if err != nil {
+		return nil, err
+	}
+	if r.Group, err = c.groupName(); err != nil {
+		return nil, err
+	}
+	admin := c.admin()
+	admin.Timeouts.Request = resetTimeout
+	list, err := planReset(c, admin, q.Topic, r)
+	if err == nil && q.Execute {
+		err = admin.CommitReset(c.ctx, r.Group, list)
+	}
+	if errors.Is(err, adminclient.ErrMemberJoined) {
+		err = newError(http.StatusConflict, kerr.NonEmptyGroup.Message, "%v", err)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return map[string]any{"partitions": list}, nil
+}
+
+// planReset returns the new offsets. It fails if the group has members, or any offset is unknown.
+func planReset(c *call, admin *adminclient.Client, topic string, r adminclient.Reset) ([]adminclient.ResetPartition, error) {
+	found := admin.LookupTopics(c.ctx, []string{topic})[topic]
+	if found.Err != nil {
+		return nil, fmt.Errorf("get metadata of topic %s: %w", topic, adminclient.Simplify(found.Err))
+	}
+	if r.Partitions == nil {
+		r.Partitions = adminclient.PartitionsOf(topic, slices.Sorted(maps.Keys(found.Value.Partitions)))
+	}
+	for _, p := range r.Partitions {
+		if _, exists := found.Value.Partitions[p.Partition]; !exists {
+			return nil, newError(http.StatusNotFound, kerr.UnknownTopicOrPartition.Message, "topic %s has no partition %d", topic, p.Partition)
+		}
+	}
+	set := adminclient.GroupSet{adminclient.AnyCoordinator: {r.Group}}
+	switch g := admin.GroupMembers(c.ctx, set)[r.Group]; {
+	case errors.Is(g.Err, adminclient.ErrNoGroup):
+	case g.Err != nil:
+		return nil, fmt.Errorf("describe group %.200q: %w", r.Group, adminclient.Simplify(g.Err))
+	case len(g.Value.Members) > 0:
+		return nil, newError(http.StatusConflict, kerr.NonEmptyGroup.Message, "group %.200q has active members, which would ignore the reset; stop them first", r.Group)
+	}
+	committed := admin.CommittedOffsets(c.ctx, set)[r.Group]
+	if committed.Err != nil {
+		return nil, fmt.Errorf("fetch offsets of group %.200q: %w", r.Group, adminclient.Simplify(committed.Err))
+	}
+	r.Committed = committed.Value
+	var missing adminclient.Failures
+	list := admin.Leaders(c.api.cfg.Now, found.Value).PlanReset(c.ctx, r, &missing)
+	if err := missing.Err(); err != nil {
+		return nil, fmt.Errorf("nothing was changed: %w", err)
+	}
+	return list, nil
+}

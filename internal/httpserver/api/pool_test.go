@@ -1,0 +1,115 @@
+package api
+
+import (
+	"fmt"
+	"net/http"
+	"net/netip"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/security"
+	"github.com/oncemq/oncemq/internal/server/request"
+)
+
+// testPool runs f in virtual time. synctest fails it if a client is left open.
+func testPool(t *testing.T, f func(t *testing.T, p *pool)) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPool(Config{Seed: request.NodeAddress(1)})
+		defer p.close()
+		f(t, p)
+	})
+}
+
+func sessionOf(user any) *request.Session {
+	return request.NewHTTPSession(security.Principal(fmt.Sprint("User:", user)), netip.MustParseAddr("127.0.0.1"))
+}
+
+func borrow(t *testing.T, p *pool, s *request.Session) (*kgo.Client, func()) {
+	t.Helper()
+	client, release, err := p.acquire(s)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return client, release
+}
+
+func wantRejected(t *testing.T, p *pool, s *request.Session, status int) {
+	t.Helper()
+	if _, _, err := p.acquire(s); err == nil || classify(err).status != status {
+		t.Errorf("acquire: error %v, want status %d", err, status)
+	}
+}
+
+func isClosed(client *kgo.Client) bool { return client.Context().Err() != nil }
+
+func TestClientServesOneRequestOfOneCallerAtATime(t *testing.T) {
+	testPool(t, func(t *testing.T, p *pool) {
+		first, release := borrow(t, p, sessionOf("a"))
+		if second, _ := borrow(t, p, sessionOf("a")); second == first {
+			t.Error("two requests in flight share a client")
+		}
+		release()
+		elsewhere, recreated := sessionOf("a"), sessionOf("a")
+		elsewhere.Address, recreated.Login[0] = netip.MustParseAddr("::1"), 1
+		for _, other := range []*request.Session{sessionOf("b"), elsewhere, recreated} {
+			if client, _ := borrow(t, p, other); client == first {
+				t.Errorf("caller %+v got the client of another", other)
+			}
+		}
+		if again, _ := borrow(t, p, sessionOf("a")); again != first {
+			t.Error("the caller's idle client was not reused")
+		}
+	})
+}
+
+func TestRequestsInFlightAreLimited(t *testing.T) {
+	testPool(t, func(t *testing.T, p *pool) {
+		first, release := borrow(t, p, sessionOf("a"))
+		for range callerRequestsMax - 1 {
+			borrow(t, p, sessionOf("a"))
+		}
+		wantRejected(t, p, sessionOf("a"), http.StatusTooManyRequests)
+		for i := range clientsMax - callerRequestsMax {
+			borrow(t, p, sessionOf(i))
+		}
+		wantRejected(t, p, sessionOf("b"), http.StatusServiceUnavailable)
+		release()
+		if borrow(t, p, sessionOf("b")); !isClosed(first) || len(p.clients) != clientsMax {
+			t.Errorf("idle client closed: %v, with %d clients; want it to make room", isClosed(first), len(p.clients))
+		}
+	})
+}
+
+func TestOnlyIdleClientsExpire(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPool(Config{Seed: request.NodeAddress(1)})
+		client, release := borrow(t, p, sessionOf("a"))
+		release()
+		time.Sleep(clientIdleTimeout - time.Second)
+		_, release = borrow(t, p, sessionOf("a"))
+		if time.Sleep(2 * clientIdleTimeout); isClosed(client) {
+			t.Error("a client in use was closed")
+		}
+		release()
+		time.Sleep(clientIdleTimeout)
+		if synctest.Wait(); !isClosed(client) || len(p.clients) > 0 {
+			t.Errorf("idle client closed: %v, with %d clients left", isClosed(client), len(p.clients))
+		}
+	})
+}
+
+func TestClosedPoolHasNoClients(t *testing.T) {
+	testPool(t, func(t *testing.T, p *pool) {
+		busy, releaseBusy := borrow(t, p, sessionOf("a"))
+		idle, release := borrow(t, p, sessionOf("a"))
+		release()
+		p.close()
+		if releaseBusy(); !isClosed(busy) || !isClosed(idle) || len(p.clients) > 0 {
+			t.Errorf("closed: busy %v, idle %v, with %d clients left", isClosed(busy), isClosed(idle), len(p.clients))
+		}
+		wantRejected(t, p, sessionOf("a"), http.StatusServiceUnavailable)
+	})
+}
