@@ -3,6 +3,7 @@ package admin
 import (
 	"context"
 	"testing"
+	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/security/acl"
@@ -29,7 +30,7 @@ func TestPartialACLRequestNeverWidensAccess(t *testing.T) {
 	for i := range changes {
 		changes[i].Permission = acl.Allow - acl.Permission(i%2)
 	}
-	h := New(&request.Env{Node: &failingNode{}})
+	h := New(&request.Env{Now: time.Now, Node: &failingNode{}})
 	h.commitACLs(t.Context(), nil, changes, acl.Deny, func(list []acl.ACL) metadata.SecurityCommand { return &metadata.CreateACLs{ACLs: list} })
 	for i, c := range changes {
 		want := errcode.RequestTimedOut
