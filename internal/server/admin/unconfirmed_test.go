@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"time"
 
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
@@ -13,7 +14,7 @@ import (
 func TestUnconfirmedTopicErrorsAreRetriable(t *testing.T) {
 	node := fakenode.New()
 	node.RefreshFunc = func() error { return errors.New("no majority") }
-	h := New(&request.Env{Node: node})
+	h := New(&request.Env{Now: time.Now, Node: node})
 	find := h.Resolver(context.Background(), request.Access{})
 	rows := []metadataRow{metadataByName(&find, new("none"))}
 	h.autoCreate(t.Context(), &request.Call{Env: h.Env}, &find.Guard, rows)
