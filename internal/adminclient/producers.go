@@ -35,23 +35,20 @@ type Batch struct {
 	Offset int64 `json:"offset"` // base offset; -1 if all its records were duplicates
 }
 
-// producerPageItems is low, because a partition can have 100,000 producers.
-const producerPageItems = 100
+// producerPages are short, because a partition can have 100,000 producers.
+func (c *Client) producerPages() Paging { return Paging{100, ShortPageBytes, c.Timeouts.Leader} }
 
 // Producers yields the producers of partitions of one topic, in the order of partitions and each
 // sorted by ID. It requests a page only when the one before it is consumed, because all producers
 // may not fit in memory.
 func (l *Leaders) Producers(ctx context.Context, partitions []TopicPartition) iter.Seq2[TopicPartition, Result[[]Producer]] {
-	pages, describe := Paging{producerPageItems, ShortPageBytes, l.c.Timeouts.Leader}, describeProducers(l.now)
 	return func(yield func(TopicPartition, Result[[]Producer]) bool) {
+		pages := l.c.producerPages()
 		for page := range slices.Chunk(partitions, pages.Items) {
-			described := AskLeaders(ctx, l, pages, page, describe)
-			for i, p := range page {
-				r := described[p]
-				if errors.Is(r.Err, kerr.InvalidRequest) { // too many producers for one response
-					r = AskLeaders(ctx, l, pages, page[i:i+1], describe)[p]
-				}
-				if !yield(p, r) {
+			described := AskLeaders(ctx, l, pages, page, describeProducers(l.now, nil))
+			for _, p := range page {
+				r := l.retryAlone(ctx, p, described[p], nil)
+				if !yield(p, Result[[]Producer]{r.Value.list, r.Err}) {
 					return
 				}
 			}
@@ -59,22 +56,47 @@ func (l *Leaders) Producers(ctx context.Context, partitions []TopicPartition) it
 	}
 }
 
-// describeProducers returns the request for the producers of partitions of one topic.
-func describeProducers(now func() time.Time) LeaderRequest[[]Producer] {
-	return func(ctx context.Context, leader *kgo.Broker, page []TopicPartition) (Results[TopicPartition, []Producer], error) {
+// producerList is the requested producers of a partition, and the number of all its producers.
+type producerList struct {
+	list  []Producer
+	count int
+}
+
+// retryAlone returns got, unless the response had too many producers of other partitions. It then
+// requests p alone.
+func (l *Leaders) retryAlone(ctx context.Context, p TopicPartition, got Result[producerList], only *wire.ProducerRange) Result[producerList] {
+	if !errors.Is(got.Err, kerr.InvalidRequest) {
+		return got
+	}
+	return AskLeaders(ctx, l, l.c.producerPages(), []TopicPartition{p}, describeProducers(l.now, only))[p]
+}
+
+// describeProducers returns the request for the producers of partitions of one topic. only is nil
+// for all producers.
+func describeProducers(now func() time.Time, only *wire.ProducerRange) LeaderRequest[producerList] {
+	return func(ctx context.Context, leader *kgo.Broker, page []TopicPartition) (Results[TopicPartition, producerList], error) {
 		topic := ByTopic(page)[0]
 		req := kmsg.NewPtrDescribeProducersRequest()
 		req.Topics = []kmsg.DescribeProducersRequestTopic{{Topic: topic.Topic, Partitions: topic.Partitions}}
 		wire.RequestProducerWindows(req)
+		if only != nil {
+			wire.RequestProducerRange(req, *only)
+		}
 		resp, err := req.RequestWith(ctx, leader)
 		if err != nil {
 			return nil, err
 		}
-		got := make(Results[TopicPartition, []Producer], len(page))
+		got := make(Results[TopicPartition, producerList], len(page))
 		for _, t := range resp.Topics {
 			for i := range t.Partitions {
-				list, err := producersOf(t.Topic, &t.Partitions[i], now())
-				got[TopicPartition{t.Topic, t.Partitions[i].Partition}] = Result[[]Producer]{list, err}
+				row := &t.Partitions[i]
+				list, err := producersOf(t.Topic, row, now())
+				count, ranged := wire.ProducerCount(row)
+				if only != nil && !ranged {
+					from, to := only.Bounds(len(list))
+					list = append([]Producer(nil), list[from:to]...) // frees the others
+				}
+				got[TopicPartition{t.Topic, row.Partition}] = Result[producerList]{producerList{list, count}, err}
 			}
 		}
 		return got, nil

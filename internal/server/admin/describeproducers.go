@@ -26,8 +26,8 @@ const confirmTimePerPartition = 200 * time.Microsecond
 
 // DescribeProducers handles DescribeProducers v0 (KIP-664). It returns the producer state of
 // partitions that this node leads. LastTimestamp is the log time of the producer's last batch, on
-// which expiry is based. The oncemq CLI can also request each producer's recent batches
-// (wire.ProducerWindow).
+// which expiry is based. OnceMQ's clients can also request each producer's recent batches
+// (wire.ProducerWindow), and only some producers (wire.ProducerRange).
 func (h *Handler) DescribeProducers(c *request.Call, req *kmsg.DescribeProducersRequest) error {
 	partitions := 0
 	for i := range req.Topics {
@@ -37,8 +37,8 @@ func (h *Handler) DescribeProducers(c *request.Call, req *kmsg.DescribeProducers
 	defer cancel()
 	find := c.Resolver(ctx)
 	// upper bounds on the fixed parts; a partition's includes the message of an error in row
-	const response, topic, partition, producer = 16, 16, 128, 40
-	size, bytes := response, producer
+	const response, topic, partition, producer = 16, 16, 128 + wire.ProducerCountBytes, 40
+	size, bytes, only := response, producer, wire.RequestedProducerRange(req)
 	if wire.RequestsProducerWindows(req) {
 		bytes += wire.ProducerWindowBytes
 	}
@@ -47,7 +47,7 @@ func (h *Handler) DescribeProducers(c *request.Call, req *kmsg.DescribeProducers
 		found := find.ByName(req.Topics[i].Topic)
 		size += topic + len(req.Topics[i].Topic)
 		for _, index := range req.Topics[i].Partitions {
-			requested = append(requested, producerQuery{topic: found, code: find.Failure(found, errcode.NotLeaderOrFollower), index: index})
+			requested = append(requested, producerQuery{topic: found, code: find.Failure(found, errcode.NotLeaderOrFollower), index: index, only: only})
 		}
 	}
 	request.Parallel(len(requested), func(i int) { requested[i].find(ctx, h) })
@@ -79,13 +79,19 @@ func (h *Handler) DescribeProducers(c *request.Call, req *kmsg.DescribeProducers
 type producerQuery struct {
 	topic     *metadata.Topic // nil if not found
 	index     int32
+	only      *wire.ProducerRange // nil for all producers
 	leader    request.Partition
-	producers int // approximate count
+	known     int // approximate count of all producers
+	producers int // approximate count of those in the response
 	code      errcode.Code
 	text      string
 }
 
 func (a *producerQuery) reject(c errcode.Code, text string) { a.code, a.text, a.producers = c, text, 0 }
+
+// countsOnly reports whether an estimate of the number of producers suffices. That wakes no Raft
+// group, so a client can ask for all partitions of a wide topic.
+func (a *producerQuery) countsOnly() bool { return a.only != nil && a.only.Limit == 0 }
 
 // find resolves the partition and confirms its leadership, since a deposed leader has stale
 // producer state.
@@ -96,10 +102,14 @@ func (a *producerQuery) find(ctx context.Context, h *Handler) {
 		}
 		return
 	}
-	leader, _, code := h.LeaderPartition(a.topic, a.index, -1)
-	if code == errcode.None {
-		status, confirmed := h.ConfirmLeader(ctx, leader, a.topic, a.index, -1)
-		a.leader, a.producers, code = leader, status.Producers, confirmed
+	leader, status, code := h.LeaderPartition(a.topic, a.index, -1)
+	if code == errcode.None && !a.countsOnly() {
+		status, code = h.ConfirmLeader(ctx, leader, a.topic, a.index, -1)
+	}
+	a.leader, a.known, a.producers = leader, status.Producers, status.Producers
+	if a.only != nil {
+		from, to := a.only.Bounds(a.known)
+		a.producers = to - from
 	}
 	switch code {
 	case errcode.None:
@@ -116,6 +126,10 @@ func (a *producerQuery) row(ctx context.Context, h *Handler, windows bool) kmsg.
 	row := kmsg.NewDescribeProducersResponseTopicPartition()
 	row.Partition = a.index
 	var state partition.Producers
+	if a.code == errcode.None && a.countsOnly() {
+		wire.SetProducerCount(&row, a.known)
+		return row
+	}
 	if a.code == errcode.None {
 		var err error
 		if state, err = a.leader.Producers(ctx); err != nil {
@@ -126,6 +140,11 @@ func (a *producerQuery) row(ctx context.Context, h *Handler, windows bool) kmsg.
 	if a.code != errcode.None {
 		row.ErrorCode, row.ErrorMessage = int16(a.code), &a.text
 		return row
+	}
+	if a.only != nil {
+		wire.SetProducerCount(&row, len(state.List))
+		from, to := a.only.Bounds(len(state.List))
+		state.List = state.List[from:to]
 	}
 	row.ActiveProducers = make([]kmsg.DescribeProducersResponseTopicPartitionActiveProducer, len(state.List))
 	var details []byte

@@ -3,6 +3,7 @@ package admin_test
 import (
 	"context"
 	"fmt"
+	"math"
 	"strings"
 	"testing"
 	"time"
@@ -43,6 +44,34 @@ func TestDescribeProducers(t *testing.T) {
 				t.Errorf("windows = %+v, want the last five batches and 90s idle", details)
 			}
 		}
+	})
+}
+
+func TestDescribeProducersRange(t *testing.T) {
+	node := fakenode.TwoPartitions()
+	node.At("t", 0).SetProducers(5)
+	servertest.Run(t, request.Config{}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
+		expect := func(skip, limit uint32, want string) {
+			t.Helper()
+			req := kafkatest.DescribeProducers(true, "t", 0)
+			wire.RequestProducerRange(req, wire.ProducerRange{Skip: skip, Limit: limit})
+			row := kafkatest.Ask[*kmsg.DescribeProducersResponse](c, req).Topics[0].Partitions[0]
+			var ids []int64
+			for _, p := range row.ActiveProducers {
+				ids = append(ids, p.ProducerID)
+			}
+			windows, err := wire.ProducerWindows(&row)
+			if n, ranged := wire.ProducerCount(&row); fmt.Sprint(ids) != want || n != 5 || !ranged || err != nil || len(windows) != len(ids) {
+				t.Errorf("skip %d, limit %d: %+v, %v; want the IDs %s of 5, with their windows", skip, limit, row, err, want)
+			}
+		}
+		expect(1, 2, "[1 2]")
+		expect(3, math.MaxUint32, "[3 4]")
+		expect(math.MaxUint32, math.MaxUint32, "[]")
+		// A count needs neither a confirmation nor a scan.
+		p := node.At("t", 0)
+		p.ConfirmFunc, p.ReadErr = func(context.Context) error { return raftgroup.ErrNotLeader }, raftgroup.ErrNotLeader
+		expect(0, 0, "[]")
 	})
 }
 
