@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/base/humanize"
@@ -48,45 +49,34 @@ type KeyStats struct {
 	Conflicts  int64 `json:"conflicts"`
 }
 
-// Describe adds offsets, sizes and settings to the metadata of the selected partitions, which must
-// be grouped by topic. It returns warnings for what is unknown for lack of a leader, and adds all
-// else that is unknown to missing.
+// NewTopic describes a topic, without its settings and partitions.
+func NewTopic(detail kadm.TopicDetail, moves Moves) Topic {
+	return Topic{Topic: detail.Topic, ID: FormatTopicID(detail.ID), PartitionCount: len(detail.Partitions), ReplicationFactor: moves.ReplicationFactor(detail)}
+}
+
+// FormatTopicID formats a topic ID as Kafka's tools do.
+func FormatTopicID(id [16]byte) string { return base64.RawURLEncoding.EncodeToString(id[:]) }
+
+// Describe describes the selected partitions, which must be grouped by topic, and their topics. It
+// returns warnings for what is unknown for lack of a leader, and adds all else that is unknown to
+// missing.
 func (l *Leaders) Describe(ctx context.Context, moves Moves, selected []TopicPartition, missing *Failures) (list []Topic, warnings []string) {
 	var configs Results[string, map[string]string]
 	var wg sync.WaitGroup
 	wg.Go(func() { configs = l.c.NonDefaultConfigs(ctx, ByTopic(selected).Topics()) })
 	var corrupt Results[string, map[int32][]int32]
 	wg.Go(func() { corrupt = l.c.corruptReplicas(ctx, ByTopic(selected).Topics()) })
-	l.SkipLeaderless = true
-	begins := l.Offsets(ctx, selected, LogStart)
-	ends, keys := l.logEnds(ctx, selected)
-	sizes := l.Sizes(ctx, selected)
+	partitions, warnings := l.DescribePartitions(ctx, selected, missing)
 	wg.Wait()
-	var leaderless, withoutSettings int64
 	for i, at := range selected {
-		topic := l.Topics[at.Topic]
 		if i == 0 || selected[i-1].Topic != at.Topic {
-			list = append(list, Topic{
-				Topic: at.Topic, ID: base64.RawURLEncoding.EncodeToString(topic.ID[:]), PartitionCount: len(topic.Partitions),
-				ReplicationFactor: moves.ReplicationFactor(topic), Configs: configs[at.Topic].Value,
-			})
-		}
-		detail := topic.Partitions[at.Partition]
-		p := Partition{
-			Partition: at.Partition, Replicas: detail.Replicas, InSync: InSync(detail),
-			Begin: begins.Known(at), End: ends.Known(at), Bytes: sizes.Known(at), Keys: keys[at],
-			Offline: append([]int32{}, detail.OfflineReplicas...), Corrupt: corrupt[at.Topic].Value[at.Partition],
-		}
-		if leader := l.Of(at); leader < 0 {
-			leaderless++
-		} else {
-			p.Leader = &leader
-			missing.Add(cmp.Or(begins[at].Err, ends[at].Err), "get the offsets of %v", at)
-			missing.Add(sizes[at].Err, "get the size of %v", at)
+			list = append(list, NewTopic(l.Topics[at.Topic], moves))
 		}
 		t := &list[len(list)-1]
-		t.Partitions = append(t.Partitions, p)
+		partitions[i].Corrupt = corrupt[at.Topic].Value[at.Partition]
+		t.Configs, t.Partitions = configs[at.Topic].Value, append(t.Partitions, partitions[i])
 	}
+	var withoutSettings int64
 	for _, t := range list {
 		if err := configs[t.Topic].Err; slices.ContainsFunc(t.Partitions, func(p Partition) bool { return p.Leader != nil }) {
 			missing.Add(err, "read the settings of topic %s", t.Topic)
@@ -94,11 +84,38 @@ func (l *Leaders) Describe(ctx context.Context, moves Moves, selected []TopicPar
 			withoutSettings++
 		}
 	}
-	if leaderless > 0 {
-		warnings = append(warnings, "no offsets or size for "+humanize.Count(leaderless, "partition")+" without a leader")
-	}
 	if withoutSettings > 0 {
 		warnings = append(warnings, "no settings for "+humanize.Count(withoutSettings, "topic")+" without a leader")
+	}
+	return list, warnings
+}
+
+// DescribePartitions adds offsets and sizes to the metadata of each selected partition, but not its
+// corrupt replicas. It reports what is unknown as Describe does, and sets SkipLeaderless.
+func (l *Leaders) DescribePartitions(ctx context.Context, selected []TopicPartition, missing *Failures) (list []Partition, warnings []string) {
+	l.SkipLeaderless = true
+	begins := l.Offsets(ctx, selected, LogStart)
+	ends, keys := l.logEnds(ctx, selected)
+	sizes := l.Sizes(ctx, selected)
+	var leaderless int64
+	list = make([]Partition, len(selected))
+	for i, at := range selected {
+		detail := l.Topics[at.Topic].Partitions[at.Partition]
+		list[i] = Partition{
+			Partition: at.Partition, Replicas: detail.Replicas, InSync: InSync(detail),
+			Begin: begins.Known(at), End: ends.Known(at), Bytes: sizes.Known(at), Keys: keys[at],
+			Offline: append([]int32{}, detail.OfflineReplicas...),
+		}
+		if leader := l.Of(at); leader < 0 {
+			leaderless++
+		} else {
+			list[i].Leader = &leader
+			missing.Add(cmp.Or(begins[at].Err, ends[at].Err), "get the offsets of %v", at)
+			missing.Add(sizes[at].Err, "get the size of %v", at)
+		}
+	}
+	if leaderless > 0 {
+		warnings = append(warnings, "no offsets or size for "+humanize.Count(leaderless, "partition")+" without a leader")
 	}
 	return list, warnings
 }

@@ -3,7 +3,6 @@ package adminclient
 import (
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/oncemq/oncemq/internal/base/humanize"
 )
@@ -16,6 +15,12 @@ type Failures struct {
 	named  []error
 	counts map[string]int // by cause
 	causes []string       // those above failuresPerCause, in order
+	firsts []failure      // the first of each cause
+}
+
+type failure struct {
+	operation string // empty if the cause names it
+	cause     error
 }
 
 // Add records that the operation that format describes failed, unless cause is nil.
@@ -28,7 +33,10 @@ func (f *Failures) Add(cause error, format string, args ...any) {
 	}
 	cause = Simplify(cause)
 	text := cause.Error()
-	switch f.counts[text]++; {
+	if f.counts[text]++; f.counts[text] == 1 {
+		f.firsts = append(f.firsts, failure{fmt.Sprintf(format, args...), cause})
+	}
+	switch {
 	case f.counts[text] <= failuresPerCause:
 		f.named = append(f.named, fmt.Errorf("%s: %w", fmt.Sprintf(format, args...), cause))
 	case f.counts[text] == failuresPerCause+1:
@@ -39,30 +47,32 @@ func (f *Failures) Add(cause error, format string, args ...any) {
 // AddError records an error that names its own item, unless it is nil.
 func (f *Failures) AddError(err error) {
 	if err != nil {
-		f.named = append(f.named, err)
+		f.named, f.firsts = append(f.named, err), append(f.firsts, failure{cause: err})
 	}
 }
 
 // Err returns the failures as one error with a line for each, or nil if there are none.
 func (f *Failures) Err() error {
-	return errors.Join(f.all()...)
-}
-
-// Lines returns the text of each line of Err.
-func (f *Failures) Lines() []string {
-	var lines []string
-	for _, err := range f.all() {
-		lines = append(lines, err.Error())
-	}
-	return lines
-}
-
-func (f *Failures) all() []error {
-	all := slices.Clone(f.named)
+	var counted []error
 	for _, cause := range f.causes {
-		all = append(all, fmt.Errorf("and %s more: %s", humanize.Int(int64(f.counts[cause]-failuresPerCause)), cause))
+		counted = append(counted, fmt.Errorf("and %s more: %s", humanize.Int(int64(f.counts[cause]-failuresPerCause)), cause))
 	}
-	return all
+	return errors.Join(errors.Join(f.named...), errors.Join(counted...))
+}
+
+// Summary is Err with one line for each cause, which names only the first item.
+func (f *Failures) Summary() error {
+	var lines []error
+	for _, first := range f.firsts {
+		if first.operation == "" {
+			lines = append(lines, first.cause)
+		} else if more := f.counts[first.cause.Error()] - 1; more > 0 {
+			lines = append(lines, fmt.Errorf("%s and %s more: %w", first.operation, humanize.Int(int64(more)), first.cause))
+		} else {
+			lines = append(lines, fmt.Errorf("%s: %w", first.operation, first.cause))
+		}
+	}
+	return errors.Join(lines...)
 }
 
 // AddChange records that item was not changed, or may have been. done is a past participle.

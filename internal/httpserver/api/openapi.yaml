@@ -96,6 +96,7 @@ paths:
     get:
       operationId: listTopics
       summary: Topics, by name
+      description: "`bytes` needs DESCRIBE on the cluster, and the settings DESCRIBE_CONFIGS on the topic. Otherwise they are null."
       parameters:
         - $ref: "#/components/parameters/search"
         - {name: internal, in: query, description: Include `__consumer_offsets`., schema: {type: boolean, default: false}}
@@ -107,6 +108,7 @@ paths:
     post:
       operationId: createTopic
       summary: Create a topic
+      description: A retry gets 409 TOPIC_ALREADY_EXISTS. After 503 or 504 the topic may still be created.
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/NewTopic"}}}}
       responses:
         "201": {description: Created, content: {application/json: {schema: {$ref: "#/components/schemas/CreatedTopic"}}}}
@@ -127,6 +129,7 @@ paths:
     delete:
       operationId: deleteTopic
       summary: Delete a topic and its records
+      description: A retry gets 404. With `topic_id`, it cannot delete a topic that was recreated meanwhile.
       parameters:
         - {name: topic_id, in: query, description: Delete the topic only if it has this ID., schema: {type: string}}
       responses:
@@ -154,6 +157,7 @@ paths:
     get:
       operationId: listProducers
       summary: The producer state of a topic's partitions
+      description: Needs READ on the topic. Sorted by partition and producer ID. `total` leaves out the partitions in `warnings`.
       parameters:
         - $ref: "#/components/parameters/topic"
         - $ref: "#/components/parameters/partitionFilter"
@@ -503,7 +507,7 @@ components:
               partition_count: {type: integer}
               replication_factor: {type: integer}
               leaderless: {type: integer}
-              under_replicated: {type: integer}
+              under_replicated: {type: integer, description: "Partitions with a leader, but too few replicas in sync."}
               bytes: {type: integer, nullable: true, description: The size of the leaders' logs.}
               dedup_by: {type: string, nullable: true, description: The setting `dedup.by`.}
               cleanup_policy: {type: string, nullable: true}
@@ -523,8 +527,8 @@ components:
       properties:
         topic: {type: string}
         topic_id: {type: string}
-        partition_count: {type: integer}
-        replication_factor: {type: integer}
+        partition_count: {type: integer, nullable: true, description: Null without DESCRIBE_CONFIGS on the topic.}
+        replication_factor: {type: integer, nullable: true, description: Null without DESCRIBE_CONFIGS on the topic.}
     DeletedTopic:
       type: object
       required: [topic, deleted]
@@ -567,8 +571,11 @@ components:
       type: object
       required: [configs]
       properties:
+        warnings: {$ref: "#/components/schemas/Warnings"}
         configs:
           type: array
+          nullable: true
+          description: Null only after a successful change, if they cannot be read.
           items:
             type: object
             required: [name, value, source, is_default, read_only, documentation]
