@@ -80,7 +80,19 @@ func CreateACLs(ctx context.Context, env Env, o ACLOptions) error {
 				return err
 			}
 		}
-		if err := changeACLs(ctx, env, list, o.JSON, "created", c.createACLs); err != nil {
+		// CreateAcls does not say which ACLs are new. Those that exist are sent too, because this list
+		// may be stale. If the caller may not read it, all count as new.
+		existing, _ := c.acls(ctx)
+		if ctx.Err() != nil {
+			return ErrInterrupted
+		}
+		report := func(a aclBinding) error {
+			if _, found := slices.BinarySearchFunc(existing, a, compareBindings); found && !o.JSON {
+				return escape.Linef(env.Out, "ACL already exists: %v", a)
+			}
+			return o.printChanged(env, a, "created")
+		}
+		if err := changeACLs(ctx, list, "created", c.createACLs, report); err != nil {
 			return err
 		}
 		if s := o.Selection; s.consume && s.permission == kmsg.ACLPermissionTypeAllow && !s.has(kmsg.ACLResourceTypeGroup) {
@@ -121,13 +133,21 @@ func DeleteACLs(ctx context.Context, env Env, o ACLOptions) error {
 				return err
 			}
 		}
-		return changeACLs(ctx, env, list, o.JSON, "deleted", c.deleteACLs)
+		return changeACLs(ctx, list, "deleted", c.deleteACLs, func(a aclBinding) error { return o.printChanged(env, a, "deleted") })
 	})
 }
 
-// changeACLs calls change for each page of list, prints the ACLs that were changed and returns the
-// failures. change returns an error for each ACL, or one for all. done is a past participle.
-func changeACLs(ctx context.Context, env Env, list []aclBinding, asJSON bool, done string, change func(context.Context, []aclBinding) ([]error, error)) error {
+// printChanged prints an ACL that was changed. done is a past participle.
+func (o ACLOptions) printChanged(env Env, a aclBinding, done string) error {
+	if o.JSON {
+		return PrintJSON(env.Out, a)
+	}
+	return escape.Linef(env.Out, "%s ACL: %v", done, a)
+}
+
+// changeACLs calls change for each page of list, and report for each ACL that succeeded. It returns
+// the failures. change returns an error for each ACL, or one for all. done is a past participle.
+func changeACLs(ctx context.Context, list []aclBinding, done string, change func(context.Context, []aclBinding) ([]error, error), report func(aclBinding) error) error {
 	var failed adminclient.Failures
 	for page := range slices.Chunk(list, aclsPerRequest) {
 		results, err := change(ctx, page)
@@ -141,10 +161,8 @@ func changeACLs(ctx context.Context, env Env, list []aclBinding, asJSON bool, do
 				failed.AddChange(adminclient.RetriesExhaustedError{Last: err}, "ACL ("+a.String()+")", done)
 			case results[i] != nil:
 				failed.AddChange(results[i], "ACL ("+a.String()+")", done)
-			case asJSON:
-				printErr = PrintJSON(env.Out, a)
 			default:
-				printErr = escape.Linef(env.Out, "%s ACL: %v", done, a)
+				printErr = report(a)
 			}
 			if printErr != nil {
 				return printErr

@@ -202,6 +202,11 @@ func (o CreateUserOptions) run(ctx context.Context, env Env, c *connection) erro
 		}
 		result.user, result.Created, text = newUser(o.User, o.Mechanisms), true, "created user "+name
 	}
+	// A certificate is an identity: on a listener without SASL, its holder would act as the caller.
+	if own := o.Brokers.Security; result.Profile != "" && own != nil && own.HasCertificate() {
+		env.reporter().printf("warning: the new profile does not get your client certificate, which identifies you: "+
+			"if the listener requires one, issue one for %s and add ssl.certificate.location and ssl.key.location to %s", name, result.Profile)
+	}
 	if o.JSON {
 		return PrintJSON(env.Out, result)
 	}

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"context"
+	"crypto/x509/pkix"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -27,6 +28,7 @@ func newWorkstation(t *testing.T) *workstation {
 	t.Helper()
 	w, ca := &workstation{t: t, dir: t.TempDir()}, testcert.NewCA()
 	ca.Write(w.dir, "ca")
+	ca.Client(pkix.Name{CommonName: "admin"}).Write(w.dir, "admin")
 	cert, key := ca.Server("127.0.0.1").Write(w.dir, "server")
 	w.save("app.pw", plantedPassword+` "é\ #=;`+"\r\n")
 	w.broker = ownBroker(t, brokerproc.Config{Data: w.dir + "/data", Set: quickGroups, Env: []string{
@@ -89,19 +91,26 @@ func (w *workstation) followAdvice(line string) {
 func TestUserAndACLCommands(t *testing.T) {
 	t.Parallel()
 	w := newWorkstation(t)
-	w.expect(0, "oncemq user create app --password-file app.pw --save-profile app", "created user app")
+	if out := w.expect(0, "oncemq user create app --password-file app.pw --save-profile app", "created user app"); strings.Contains(out, "certificate") {
+		t.Errorf("output %q, want no warning for a caller without a certificate", out)
+	}
 	w.expect(exitFailure, "oncemq user create app < admin.pw", "already exists")
 	w.expect(0, "oncemq user create User:app --if-not-exists < admin.pw", "already exists")
 	w.expect(exitFailure, "oncemq user create other --generate --save-profile app", "profile app already exists")
 	w.expect(exitUsage, "oncemq user create other --password-file "+plantedPassword, "cannot open")
 	w.expect(exitUsage, "echo ' a' | oncemq user create other", "white space")
 	w.expect(0, "oncemq user list | grep -c SCRAM-SHA-256,SCRAM-SHA-512 | grep -x 2")
+	w.expect(0, "oncemq profile create mutual -b $BROKER --tls-ca ca.crt --tls-cert admin.crt --tls-key admin.key --user admin < admin.pw")
+	w.expect(0, "oncemq user create till --generate --save-profile till --profile mutual", "does not get your client certificate", "ssl.key.location")
+	w.expect(0, `grep -q ca.crt oncemq/profiles/till.properties && ! grep 'admin\.' oncemq/profiles/till.properties`)
 
 	w.expect(exitFailure, "oncemq backup saved --profile app --timeout 1h", "super user")
 	w.expect(0, "oncemq topic create pay && oncemq topic create payroll")
 	w.followAdvice("echo a | oncemq produce pay")
 	w.followAdvice("oncemq consume pay -e --group g")
 	w.expect(0, "oncemq acl allow app --produce --topic-prefix pay && oncemq acl deny app --produce --topic payroll")
+	w.expect(0, "oncemq acl allow app --operation write --topic-prefix pay --topic fees",
+		"ACL already exists: allow User:app WRITE on topics with prefix pay", "created ACL: allow User:app WRITE on topic fees")
 	w.expect(exitFailure, "echo a | oncemq produce payroll --profile app", "not authorized", "--produce --topic payroll")
 	w.expect(0, "oncemq acl list app --topic payroll | grep -c -e PREFIXED -e DENY | grep -x 5")
 	w.expect(exitFailure, "oncemq acl delete app --permission deny", "to delete: deny User:app WRITE on topic payroll", "--yes")

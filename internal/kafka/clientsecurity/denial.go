@@ -22,7 +22,7 @@ func (c *Config) GrantAdvice(arguments ...string) string {
 	switch own := c.layers(); {
 	case own.User != "":
 		principal = "User:" + own.User
-	case own.SASL == nil && !own.hasCertificate():
+	case own.SASL == nil && !own.HasCertificate():
 		principal = "User:ANONYMOUS"
 	}
 	words := []string{textfile.ShellWord(principal)}
@@ -32,6 +32,7 @@ func (c *Config) GrantAdvice(arguments ...string) string {
 	return "an administrator can grant access with `oncemq acl allow " + strings.Join(words, " ") + "`"
 }
 
-func (l Layers) hasCertificate() bool {
+// HasCertificate reports whether connections offer a client certificate.
+func (l Layers) HasCertificate() bool {
 	return l.TLS != nil && (len(l.TLS.Certificates) > 0 || l.TLS.GetClientCertificate != nil)
 }

@@ -110,7 +110,7 @@ func (c *Config) classifyTLS(err error) *Error {
 		return nil
 	case alert == "protocol version not supported":
 		return &Error{Problem: "the broker supports none of the client's TLS versions", Advice: "check ssl.enabled.protocols"}
-	case !c.hasCertificate():
+	case !c.HasCertificate():
 		return &Error{Problem: "the broker requires a client certificate (" + alert + ")", Advice: "set ssl.certificate.location and ssl.key.location"}
 	default:
 		return &Error{Problem: "the broker rejected the client certificate (" + alert + ")", Advice: "check that it is valid and signed by a CA that the broker trusts"}
