@@ -101,7 +101,7 @@ groups:
         annotations:
           summary: The clocks of {{ $labels.instance }} and node {{ $labels.node }} differ
           description: One of the two has a wrong clock, which can delay retention and expiry.
-          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/operations.md#retention
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/operations.md#retention-in-a-cluster
 
       - alert: OnceMQSettingsDiffer
         expr: oncemq_node_settings_differing > 0
@@ -111,7 +111,7 @@ groups:
           summary: >-
             The retention settings of {{ $labels.instance }} and node {{ $labels.node }} differ
           description: The log names the setting.
-          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/operations.md#retention
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/operations.md#retention-in-a-cluster
 
       - alert: OnceMQConnectionsRejected
         expr: increase(oncemq_connections_refused_total[5m]) > 0
@@ -268,7 +268,7 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} gets known idempotency keys with other payloads
           description: A producer reuses its keys. The log names the partition.
-          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/idempotency-keys.md#sending
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/idempotency-keys.md#choosing-a-mode
 
   - name: oncemq-security
     rules:
