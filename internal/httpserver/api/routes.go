@@ -23,6 +23,7 @@ func routes() []route {
 	return slices.Concat(
 		[]route{{http.MethodGet, "/v1/openapi.yaml", nil, getDescription}},
 		clusterRoutes(),
+		topicRoutes(),
 		recordRoutes(),
 	)
 }
