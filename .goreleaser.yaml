@@ -51,6 +51,8 @@ nfpms:
     priority: optional
     mtime: "{{ .CommitDate }}"
     recommends: [ca-certificates] # to fetch the key set of OAUTHBEARER
+    rpm:
+      buildhost: localhost # the default is the machine's name
     # The data directory is not listed, so that no package manager ever removes it.
     contents:
       - src: packaging/oncemq.toml
@@ -85,6 +87,10 @@ nfpms:
         dst: /usr/share/doc/oncemq/THIRD_PARTY_LICENSES
         packager: deb
         file_info: *content
+      - dst: /usr/share/licenses/oncemq
+        type: dir
+        packager: rpm
+        file_info: { mode: 0755, mtime: "{{ .CommitDate }}" }
       - src: LICENSE
         dst: /usr/share/licenses/oncemq/LICENSE
         type: license
