@@ -19,6 +19,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"path"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -75,6 +76,10 @@ func New(cfg Config) *API {
 // ServeHTTP implements http.Handler.
 func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	protect(w.Header())
+	if p := r.URL.EscapedPath(); p != path.Clean(p) { // the router would redirect to another resource
+		notFound(w, r)
+		return
+	}
 	a.mux().ServeHTTP(w, r)
 }
 

@@ -57,9 +57,6 @@ func (c *call) admin() *adminclient.Client {
 // local returns this node.
 func (c *call) local() *kgo.Broker { return c.client.SeedBrokers()[0] }
 
-// clientOptions returns the options for another client of the caller, which the handler must close.
-func (c *call) clientOptions() []kgo.Opt { return clientOptions(c.api.cfg, c.caller) }
-
 // partial returns the context for values that stay null if a node does not respond.
 func (c *call) partial() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(c.ctx, partialTimeout)

@@ -14,11 +14,11 @@ import (
 )
 
 func clusterRoutes() []route {
-	return append([]route{
+	return []route{
 		{http.MethodGet, "/v1/session", nil, getSession},
 		{http.MethodGet, "/v1/cluster", []string{"offset", "limit"}, getCluster},
 		{http.MethodGet, "/v1/stats", nil, getStats},
-	}, groupRoutes()...)
+	}
 }
 
 func getSession(c *call) (any, error) {

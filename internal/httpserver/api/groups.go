@@ -20,9 +20,9 @@ const groupsAtOnce = 25
 
 func groupRoutes() []route {
 	return []route{
-		{http.MethodGet, "/v1/groups", []string{"search", "offset", "limit"}, listGroups},
-		{http.MethodGet, "/v1/groups/{group}", []string{"group", "offset", "limit", "member_offset"}, getGroup},
-		{http.MethodPost, "/v1/groups/{group}/reset", []string{"group"}, resetGroup},
+		{http.MethodGet, "/v1/groups", []string{"search", "offset", "limit"}, withOwnClient(listGroups)},
+		{http.MethodGet, "/v1/groups/{group}", []string{"group", "offset", "limit", "member_offset"}, withOwnClient(getGroup)},
+		{http.MethodPost, "/v1/groups/{group}/reset", []string{"group"}, withOwnClient(resetGroup)},
 	}
 }
 
@@ -36,6 +36,18 @@ func (c *call) groupName() (string, error) {
 		return "", badRequest("the parameter group needs - in place of the name in the path")
 	}
 	return c.query.Get("group"), nil
+}
+
+// withOwnClient runs a handler with a new Kafka client in place of the pooled one. franz-go caches
+// the coordinator of every group without a limit, and keeps asking one that has become unreachable.
+func withOwnClient(handle func(*call) (any, error)) func(*call) (any, error) {
+	return func(c *call) (result any, err error) {
+		if c.client, err = newClient(c.api.cfg, c.caller); err != nil {
+			return nil, err
+		}
+		defer c.client.Close()
+		return handle(c)
+	}
 }
 
 type listedGroup struct {
@@ -85,7 +97,7 @@ func listGroups(c *call) (any, error) {
 		Groups   []listedGroup `json:"groups"`
 		Total    int           `json:"total"`
 		Warnings []string      `json:"warnings,omitempty"`
-	}{rows, len(all), warnings(missing.Err())}, nil
+	}{rows, len(all), warnings(missing.Summary())}, nil
 }
 
 func getGroup(c *call) (any, error) {
@@ -114,5 +126,5 @@ func getGroup(c *call) (any, error) {
 		MemberCount int      `json:"member_count"`
 		Total       int      `json:"total"`
 		Warnings    []string `json:"warnings,omitempty"`
-	}{g, len(groups[0].Members), len(groups[0].Partitions), warnings(missing.Err())}, nil
+	}{g, len(groups[0].Members), len(groups[0].Partitions), warnings(missing.Summary())}, nil
 }

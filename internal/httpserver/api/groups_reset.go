@@ -126,7 +126,7 @@ func planReset(c *call, admin *adminclient.Client, topic string, r adminclient.R
 	r.Committed = committed.Value
 	var missing adminclient.Failures
 	list := admin.Leaders(c.api.cfg.Now, found.Value).PlanReset(c.ctx, r, &missing)
-	if err := missing.Err(); err != nil {
+	if err := missing.Summary(); err != nil {
 		return nil, fmt.Errorf("nothing was changed: %w", err)
 	}
 	return list, nil

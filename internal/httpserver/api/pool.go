@@ -2,7 +2,6 @@ package api
 
 import (
 	"context"
-	"fmt"
 	"net"
 	"net/http"
 	"net/netip"
@@ -103,9 +102,9 @@ func (p *pool) take(caller *request.Session) (c, evicted *pooledClient, err erro
 		evicted.stopIdling()
 		p.remove(evicted)
 	}
-	client, err := kgo.NewClient(clientOptions(p.cfg, caller)...)
+	client, err := newClient(p.cfg, caller)
 	if err != nil {
-		return nil, evicted, fmt.Errorf("create a Kafka client: %w", err)
+		return nil, evicted, err
 	}
 	c = &pooledClient{Client: client, caller: key}
 	p.clients = append(p.clients, c)
@@ -162,9 +161,10 @@ func (p *pool) close() {
 	}
 }
 
-// clientOptions returns the options of a caller's client. It never creates a topic by asking for it.
-func clientOptions(cfg Config, caller *request.Session) []kgo.Opt {
-	return append(adminclient.Options(),
+// newClient returns a client with the caller's rights, which connects at its first request. It never
+// creates a topic by asking for it.
+func newClient(cfg Config, caller *request.Session) (*kgo.Client, error) {
+	return kgo.NewClient(append(adminclient.Options(),
 		kgo.SeedBrokers(cfg.Seed), kgo.ClientID("oncemq-http"), kgo.DisableClientMetrics(),
 		kgo.Dialer(func(ctx context.Context, _, address string) (net.Conn, error) {
 			ctx, cancel := context.WithTimeout(ctx, dialTimeout)
@@ -178,5 +178,5 @@ func clientOptions(cfg Config, caller *request.Session) []kgo.Opt {
 		// The least that franz-go allows: a request must not see the metadata of an earlier one.
 		kgo.MetadataMinAge(10*time.Millisecond),
 		kgo.RetryBackoffFn(func(int) time.Duration { return adminclient.RetryInterval }), kgo.RetryTimeout(partialTimeout),
-	)
+	)...)
 }

@@ -23,6 +23,7 @@ func routes() []route {
 	return slices.Concat(
 		[]route{{http.MethodGet, "/v1/openapi.yaml", nil, getDescription}},
 		clusterRoutes(),
+		groupRoutes(),
 		topicRoutes(),
 		recordRoutes(),
 	)
@@ -58,8 +59,10 @@ func (a *API) newMux() *http.ServeMux {
 			}
 		})
 	}
-	mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) {
-		WriteError(w, http.StatusNotFound, "NOT_FOUND", "no such route; see /v1/openapi.yaml")
-	})
+	mux.HandleFunc("/", notFound)
 	return mux
+}
+
+func notFound(w http.ResponseWriter, _ *http.Request) {
+	WriteError(w, http.StatusNotFound, "NOT_FOUND", "no such route; see /v1/openapi.yaml")
 }
