@@ -42,6 +42,8 @@ type cluster struct {
 	admin *kadm.Client     // on the Kafka ports
 	api   *api.API
 	web   *httptest.Server
+	url   string // of the API
+	http  *http.Client
 	// responsesToDrop is how many of the next successful produce responses the nodes drop.
 	responsesToDrop atomic.Int32
 }
@@ -76,6 +78,19 @@ func shared(t *testing.T) *cluster {
 // startCluster starts a cluster that the caller must close.
 func startCluster(t *testing.T) *cluster {
 	t.Helper()
+	c := startNodes(t, func(int, *broker.Config) {})
+	client, err := kgo.NewClient(append(c.clientOptions(), adminclient.Options()...)...)
+	must(t, err)
+	c.admin = kadm.NewClient(client)
+	_, err = adminclient.Call(testContext(t), client.SeedBrokers()[0], adminapi.SetACLMode, adminapi.ACLModeArguments{Mode: "enforce"}, patience)
+	must(t, err)
+	c.serve(c.nodes[0].Dial)
+	return c
+}
+
+// startNodes starts three nodes, each with a configuration that configure has seen, and no API.
+func startNodes(t *testing.T, configure func(node int, cfg *broker.Config)) *cluster {
+	t.Helper()
 	c := &cluster{nodes: make([]*broker.Broker, 3)}
 	var founders []string
 	peers := make(map[string]net.Listener)
@@ -88,7 +103,7 @@ func startCluster(t *testing.T) *cluster {
 	errs := make([]error, len(c.nodes))
 	for i := range c.nodes {
 		starting.Go(func() {
-			c.nodes[i], errs[i] = broker.Start(testContext(t), broker.Config{
+			cfg := broker.Config{
 				Dir: "/data", FS: memfs.New(), Listen: "127.0.0.1:0", Founders: founders, PeerListen: founders[i],
 				Bind: func(address netip.AddrPort) (net.Listener, error) {
 					if l, ok := peers[address.String()]; ok {
@@ -102,7 +117,9 @@ func startCluster(t *testing.T) *cluster {
 				},
 				DropProduceResponse: func() bool { return c.responsesToDrop.Add(-1) >= 0 },
 				OnFatal:             func(err error) { panic(err) },
-			})
+			}
+			configure(i+1, &cfg)
+			c.nodes[i], errs[i] = broker.Start(testContext(t), cfg)
 		})
 	}
 	starting.Wait()
@@ -115,12 +132,6 @@ func startCluster(t *testing.T) *cluster {
 		}
 		return true
 	})
-	client, err := kgo.NewClient(append(c.clientOptions(), adminclient.Options()...)...)
-	must(t, err)
-	c.admin = kadm.NewClient(client)
-	_, err = adminclient.Call(testContext(t), client.SeedBrokers()[0], adminapi.SetACLMode, adminapi.ACLModeArguments{Mode: "enforce"}, patience)
-	must(t, err)
-	c.serve(c.nodes[0].Dial)
 	return c
 }
 
@@ -137,6 +148,7 @@ func (c *cluster) serve(dial dialFunc) {
 		session := request.NewHTTPSession(principal, netip.MustParseAddr("127.0.0.1"))
 		c.api.ServeHTTP(w, r.WithContext(request.WithSession(r.Context(), session)))
 	}))
+	c.url, c.http = c.web.URL, c.web.Client()
 }
 
 // withDial returns the same nodes behind another API, whose Kafka connections come from dial.
@@ -190,7 +202,7 @@ type response struct {
 // openapi.yaml. headers are names and values.
 func (c *cluster) do(t *testing.T, method, path, body string, headers ...string) response {
 	t.Helper()
-	req, err := http.NewRequestWithContext(testContext(t), method, c.web.URL+path, strings.NewReader(body))
+	req, err := http.NewRequestWithContext(testContext(t), method, c.url+path, strings.NewReader(body))
 	must(t, err)
 	if body != "" {
 		req.Header.Set("Content-Type", "application/json")
@@ -198,7 +210,7 @@ func (c *cluster) do(t *testing.T, method, path, body string, headers ...string)
 	for i := 0; i < len(headers); i += 2 {
 		req.Header.Set(headers[i], headers[i+1])
 	}
-	resp, err := c.web.Client().Do(req)
+	resp, err := c.http.Do(req)
 	must(t, err)
 	defer resp.Body.Close()
 	r := response{status: resp.StatusCode, header: resp.Header}

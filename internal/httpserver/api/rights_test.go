@@ -1,0 +1,231 @@
+package api_test
+
+import (
+	"cmp"
+	"encoding/base64"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/httpserver/api"
+	"github.com/oncemq/oncemq/internal/security/acl"
+)
+
+// The data that the test protects. The consumer group's name starts with hiddenGroup.
+const (
+	hiddenTopic  = "hidden-topic"
+	hiddenGroup  = "hidden-group"
+	hiddenValue  = "hidden-value"
+	hiddenConfig = "987654321" // retention.ms
+)
+
+// routeCase is a valid request for a route.
+type routeCase struct {
+	route, body string
+	needs       []right
+	// shows is in the response only with all the rights.
+	shows string
+	// lists means that a caller without rights gets an empty list instead of 403.
+	lists bool
+	// omits means that further rights would add sizes and settings.
+	omits bool
+}
+
+// routeCases has every route. Those that change something come last.
+func routeCases(group string) []routeCase {
+	cluster := []right{{acl.Describe, acl.Cluster}}
+	onTopic := func(op acl.Operation) []right { return []right{{op, acl.Topic(hiddenTopic)}} }
+	onGroup := func(op acl.Operation) []right { return []right{{op, acl.Group(group)}} }
+	return []routeCase{
+		{route: "GET /v1/openapi.yaml", shows: "openapi:"},
+		{route: "GET /v1/session", shows: `"User:app"`},
+		{route: "GET /v1/cluster", needs: cluster, shows: `"nodes"`},
+		{route: "GET /v1/stats", needs: cluster, shows: `"started_ms"`},
+		{route: "GET /v1/groups", needs: onGroup(acl.Describe), shows: group, lists: true},
+		{route: "GET /v1/groups/{group}", needs: slices.Concat(onGroup(acl.Describe), onTopic(acl.Describe)), shows: hiddenTopic},
+		{route: "GET /v1/topics", needs: onTopic(acl.Describe), shows: hiddenTopic, lists: true, omits: true},
+		{route: "GET /v1/topics/{topic}", needs: onTopic(acl.Describe), shows: `"end_offset":1`, omits: true},
+		{route: "GET /v1/topics/{topic}/configs", needs: onTopic(acl.DescribeConfigs), shows: hiddenConfig},
+		{route: "GET /v1/topics/{topic}/producers", needs: onTopic(acl.Read), shows: `"producer_id"`},
+		{route: "GET /v1/topics/{topic}/records", needs: onTopic(acl.Read), shows: hiddenValue},
+		{route: "GET /v1/topics/{topic}/partitions/{partition}/records/{offset}/value", needs: onTopic(acl.Read), shows: hiddenValue},
+		{route: "POST /v1/topics/{topic}/records", body: `{"value":"new"}`, needs: onTopic(acl.Write), shows: `"offset":1`},
+		{route: "POST /v1/groups/{group}/reset", body: `{"topic":"{topic}","to":"start","execute":true}`,
+			needs: slices.Concat(onGroup(acl.Read), onTopic(acl.Read)), shows: `"dry_run":false`},
+		{route: "PATCH /v1/topics/{topic}/configs", body: `{"set":{"retention.ms":"123456789"}}`, needs: onTopic(acl.AlterConfigs), shows: "123456789"},
+		{route: "DELETE /v1/topics/{topic}", needs: onTopic(acl.Delete), shows: `"deleted":true`},
+		{route: "POST /v1/topics", body: `{"topic":"{topic}"}`, needs: onTopic(acl.Create), shows: `"topic_id"`},
+	}
+}
+
+// rightsTest has a topic and a consumer group that node 1 does not serve.
+type rightsTest struct {
+	*securedCluster
+	group, topicID string
+}
+
+func newRightsTest(t *testing.T) *rightsTest {
+	r, ctx := &rightsTest{securedCluster: startSecuredCluster(t)}, testContext(t)
+	create := kmsg.NewPtrCreateTopicsRequest()
+	create.Topics = []kmsg.CreateTopicsRequestTopic{{
+		Topic: hiddenTopic, NumPartitions: -1, ReplicationFactor: -1,
+		ReplicaAssignment: []kmsg.CreateTopicsRequestTopicReplicaAssignment{{Replicas: []int32{2, 3}}},
+		Configs:           []kmsg.CreateTopicsRequestTopicConfig{{Name: "retention.ms", Value: new(hiddenConfig)}},
+	}}
+	created, err := create.RequestWith(ctx, r.kafka)
+	must(t, err)
+	r.topicID = base64.RawURLEncoding.EncodeToString(created.Topics[0].TopicID[:])
+	must(t, r.kafka.ProduceSync(ctx, &kgo.Record{Topic: hiddenTopic, Value: []byte(hiddenValue)}).FirstErr())
+	attempt := 0
+	eventually(t, func() bool {
+		attempt++
+		r.group = fmt.Sprint(hiddenGroup, attempt)
+		return r.admin.FindGroupCoordinators(ctx, r.group)[r.group].NodeID > 1
+	})
+	must(t, r.admin.CommitAllOffsets(ctx, r.group, kadm.OffsetsList{{Topic: hiddenTopic, At: 1, LeaderEpoch: -1}}.Offsets()))
+	r.setPassword(t, "hunter2")
+	return r
+}
+
+// send sends the request of a case for the given names.
+func (r *rightsTest) send(t *testing.T, c routeCase, topic, group string, headers ...string) response {
+	t.Helper()
+	fill := strings.NewReplacer("{topic}", topic, "{group}", group, "{partition}", "0", "{offset}", "0").Replace
+	method, path, _ := strings.Cut(c.route, " ")
+	return r.do(t, method, fill(path), fill(c.body), headers...)
+}
+
+// state describes all that a route can change.
+func (r *rightsTest) state(t *testing.T) string {
+	t.Helper()
+	ctx := testContext(t)
+	r.settle(t)
+	listed, err := kmsg.NewPtrMetadataRequest().RequestWith(ctx, r.kafka) // kadm would use a cache
+	must(t, err)
+	var topics []string
+	for _, topic := range listed.Topics {
+		topics = append(topics, *topic.Topic+" "+base64.RawURLEncoding.EncodeToString(topic.TopicID[:]))
+	}
+	if slices.Sort(topics); !slices.Contains(topics, hiddenTopic+" "+r.topicID) {
+		return fmt.Sprint(topics)
+	}
+	ends, endsErr := r.admin.ListEndOffsets(ctx, hiddenTopic)
+	commits, commitsErr := r.admin.FetchOffsets(ctx, r.group)
+	configs, configsErr := r.admin.DescribeTopicConfigs(ctx, hiddenTopic)
+	must(t, cmp.Or(endsErr, ends.Error(), commitsErr, configsErr))
+	state := fmt.Sprint(topics, ends[hiddenTopic][0].Offset, commits[hiddenTopic][0].At)
+	for _, c := range configs[0].Configs {
+		state += " " + c.MaybeValue()
+	}
+	return state
+}
+
+// wantDenied checks that the user app learns nothing from a case, not even whether the names exist.
+func (r *rightsTest) wantDenied(t *testing.T, c routeCase, why string) {
+	t.Helper()
+	want, hidden := http.StatusForbidden, []string{hiddenValue, hiddenConfig, r.topicID}
+	if c.lists {
+		want, hidden = http.StatusOK, append(hidden, hiddenTopic, hiddenGroup)
+	}
+	// The denial is immediate. Its wording may differ for the 10 ms in which franz-go keeps metadata
+	// that the caller was allowed to see.
+	eventually(t, func() bool {
+		got := r.send(t, c, hiddenTopic, r.group, asApp("hunter2")...)
+		body := string(got.body)
+		if got.status != want || slices.ContainsFunc(hidden, func(text string) bool { return strings.Contains(body, text) }) {
+			t.Fatalf("%s: %d %s, want %d without any of %q", why, got.status, body, want, hidden)
+		}
+		absent := r.send(t, c, "absent-topic", "absent-group", asApp("hunter2")...)
+		renamed := strings.NewReplacer("absent-topic", hiddenTopic, "absent-group", r.group).Replace(string(absent.body))
+		alike := absent.status == want && body == renamed
+		if !alike {
+			t.Logf("%s: %s, but for other names %d %s", why, body, absent.status, absent.body)
+		}
+		return alike
+	})
+}
+
+// wantEachRightNeeded replaces each right in turn by all operations that do not imply it.
+func (r *rightsTest) wantEachRightNeeded(t *testing.T, c routeCase) {
+	t.Helper()
+	for i, missing := range c.needs {
+		rights := slices.Delete(slices.Clone(c.needs), i, i+1)
+		for _, op := range []acl.Operation{acl.Read, acl.Write, acl.Create, acl.Delete, acl.Alter, acl.Describe, acl.DescribeConfigs, acl.AlterConfigs} {
+			other := right{op, missing.resource}
+			implied := new(acl.Set).With(other.from("*")).Allowed(acl.Client{Principal: "User:app"}, other.resource)
+			if other.resource.Type.Operations().Has(op) && !implied.Has(missing.op) {
+				rights = append(rights, other)
+			}
+		}
+		r.grant(t, browserAddress, rights...)
+		got := r.send(t, c, hiddenTopic, r.group, asApp("hunter2")...)
+		if got.status != http.StatusForbidden && (got.status != http.StatusOK || strings.Contains(string(got.body), c.shows)) {
+			t.Errorf("without %v: %d %s", missing, got.status, got.body)
+		}
+	}
+}
+
+func (r *rightsTest) check(t *testing.T, c routeCase) {
+	before := r.state(t)
+	r.send(t, c, hiddenTopic, r.group).wantError(t, http.StatusUnauthorized, "UNAUTHENTICATED")
+	if len(c.needs) > 0 {
+		r.wantDenied(t, c, "without rights")
+		r.grant(t, "127.0.0.1", c.needs...)
+		r.wantDenied(t, c, "with rights for the address of a node")
+		r.wantEachRightNeeded(t, c)
+	}
+	if after := r.state(t); after != before {
+		t.Fatalf("denied requests have changed %s to %s", before, after)
+	}
+
+	r.grant(t, browserAddress, c.needs...)
+	got := r.send(t, c, hiddenTopic, r.group, asApp("hunter2")...)
+	has := func(text string) bool { return strings.Contains(string(got.body), text) }
+	if got.status >= 300 || !has(c.shows) || c.omits && (has(hiddenConfig) || !has(`"bytes":null`)) {
+		t.Errorf("with the needed rights: %d %.2000s, want %+v", got.status, got.body, c)
+	}
+	if r.grant(t, browserAddress); len(c.needs) > 0 {
+		r.wantDenied(t, c, "after the revocation")
+	}
+	if after := r.state(t); (after == before) != strings.HasPrefix(c.route, "GET ") {
+		t.Errorf("state before: %s, after: %s", before, after)
+	}
+}
+
+// checkDeletedUser uses a route that has connections to other nodes in the pool.
+func (r *rightsTest) checkDeletedUser(t *testing.T) {
+	const path = "/v1/topics/" + hiddenTopic + "/records"
+	r.grant(t, browserAddress, right{acl.Read, acl.Topic(hiddenTopic)})
+	r.do(t, "GET", path, "", asApp("hunter2")...).want(t, http.StatusOK, nil)
+	r.setPassword(t, "")
+	r.do(t, "GET", path, "", asApp("hunter2")...).wantError(t, http.StatusUnauthorized, "UNAUTHENTICATED")
+	r.setPassword(t, "hunter2")
+	if got := r.do(t, "GET", path, "", asApp("hunter2")...); !strings.Contains(string(got.body), hiddenValue) {
+		t.Errorf("a new user of the same name gets %d %s", got.status, got.body)
+	}
+	r.grant(t, browserAddress)
+}
+
+func TestEveryRouteObeysACLs(t *testing.T) {
+	t.Parallel()
+	r, untested := newRightsTest(t), api.Routes()
+	t.Run("deleted user", r.checkDeletedUser)
+	for _, c := range routeCases(r.group) {
+		delete(untested, c.route)
+		t.Run(c.route, func(t *testing.T) { r.check(t, c) })
+	}
+	if len(untested) > 0 {
+		t.Errorf("routeCases lacks %q", slices.Sorted(maps.Keys(untested)))
+	}
+	const caller = `"principal":"User:app","address":"` + browserAddress + `","listener":"http"`
+	r.awaitAudit(t, []int{1}, `"event":"login"`, caller)
+	r.awaitAudit(t, []int{2, 3}, `"event":"denial"`, caller, `"action":"Fetch"`)
+	r.awaitAudit(t, []int{1, 2, 3}, `"event":"change"`, caller, `"action":"DeleteTopics"`, `"result":"ok"`)
+}
