@@ -1,0 +1,39 @@
+// @ts-check
+// The dialog that deletes a topic.
+
+import { field, input } from "../components/controls.js";
+import { openDialog } from "../components/dialog.js";
+import { apiURL, send } from "../lib/api.js";
+import { h } from "../lib/dom.js";
+import { plural } from "../lib/format.js";
+import { link, navigate } from "../lib/router.js";
+import { name } from "../lib/text.js";
+
+/**
+ * The request has the topic's ID, so it spares a topic that was recreated while the dialog was open.
+ *
+ * @param {import("../lib/schemas.js").Topic} topic
+ */
+export function openDeleteTopic({ topic, topic_id, partition_count }) {
+  openDialog((values) => ({
+    title: "Delete topic",
+    action: "Delete",
+    dangerous: true,
+    disabled: values.topic !== topic,
+    body: [
+      h(
+        "p",
+        {},
+        "This deletes ",
+        h("b", {}, name(topic)),
+        ` and all records in its ${plural(partition_count, "partition")}. It cannot be undone.`,
+      ),
+      field("Type the topic's name to confirm", input("topic")),
+    ],
+    async submit() {
+      await send("DELETE", apiURL(["topics", topic], { topic_id }));
+      navigate(link(["topics"]));
+      return ["Deleted topic ", name(topic), "."];
+    },
+  }));
+}

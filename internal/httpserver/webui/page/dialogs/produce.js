@@ -1,0 +1,100 @@
+// @ts-check
+// The dialog that produces a record. It stays open with the result, for the next record or a retry.
+
+import { field, input } from "../components/controls.js";
+import { openDialog } from "../components/dialog.js";
+import { notice } from "../components/layout.js";
+import { apiURL, send } from "../lib/api.js";
+import { h } from "../lib/dom.js";
+import { parsePairs } from "../lib/pairs.js";
+
+/** @typedef {import("../components/dialog.js").Values} Values */
+/** @typedef {{ partition: number, offset: number | null, duplicate: boolean }} Produced */
+
+/** @param {import("../lib/schemas.js").Topic} topic */
+export function openProduce({ topic, partition_count, configs }) {
+  // If the settings are unknown, the API says whether the topic takes an idempotency key.
+  const by = configs ? configs["dedup.by"] : "header";
+  const area = { spellcheck: "false", autocapitalize: "off" };
+  /** @type {{ values: Values, produced: Produced } | null} */
+  let last = null;
+  openDialog((values) => ({
+    title: "Produce a record",
+    action: "Produce",
+    body: [
+      h(
+        "div.pair",
+        {},
+        field(
+          "Key",
+          input("key", { placeholder: "None" }),
+          by === "key" && "Also the idempotency key.",
+        ),
+        field(
+          "Partition",
+          input("partition", {
+            type: "number",
+            min: 0,
+            max: partition_count - 1,
+            placeholder: "Automatic",
+          }),
+        ),
+      ),
+      field(
+        "Value",
+        h("textarea", { ...area, name: "value", rows: 5, disabled: Boolean(values.tombstone) }),
+      ),
+      h(
+        "label.check",
+        {},
+        h("input", { type: "checkbox", name: "tombstone" }),
+        "Null value (a tombstone)",
+      ),
+      field(
+        "Headers",
+        h("textarea", { ...area, name: "headers", rows: 2, placeholder: "source=console" }),
+        "One NAME=VALUE on each line.",
+      ),
+      by === "header" &&
+        field(
+          "Idempotency key",
+          input("idempotency", { pattern: "[ -~]*", placeholder: "invoice-1042" }),
+          "Records with the same idempotency key are stored once, so it is safe to send again.",
+        ),
+    ],
+    result: last?.values === values && outcome(last.produced),
+    async submit() {
+      last = null;
+      last = { values, produced: await produce(topic, values) };
+    },
+  }));
+}
+
+/**
+ * @param {string} topic
+ * @param {Values} values
+ * @returns {Promise<Produced>}
+ */
+function produce(topic, { key, partition, value = "", tombstone, headers, idempotency }) {
+  const record = {
+    key: key || null,
+    value: tombstone ? null : value,
+    headers: parsePairs(headers, "Headers").flat(),
+    partition: partition ? Number(partition) : undefined,
+  };
+  return send(
+    "POST",
+    apiURL(["topics", topic, "records"]),
+    record,
+    idempotency ? { "Idempotency-Key": idempotency } : {},
+  );
+}
+
+/** @param {Produced} produced */
+function outcome({ partition, offset, duplicate }) {
+  const place =
+    offset === null ? `in partition ${partition}` : `in partition ${partition} at offset ${offset}`;
+  return duplicate
+    ? notice("info", h("b", {}, "Duplicate, not stored again."), ` The original is ${place}.`)
+    : notice("good", h("b", {}, "Stored"), ` ${place}.`);
+}

@@ -1,0 +1,77 @@
+// @ts-check
+// The dialogs that change and reset one of a topic's settings.
+
+import { field, input } from "../components/controls.js";
+import { openDialog } from "../components/dialog.js";
+import { apiURL, send } from "../lib/api.js";
+import { h } from "../lib/dom.js";
+import { bytes, duration } from "../lib/format.js";
+import { name } from "../lib/text.js";
+
+/** @typedef {import("../lib/schemas.js").Config} Config */
+
+const int64Max = "9223372036854775807";
+
+/**
+ * Returns a setting's time or size in a readable unit, or "" if it is neither.
+ *
+ * @param {string} setting
+ * @param {string | null} value
+ */
+export function inUnits(setting, value) {
+  const format = setting.endsWith(".ms") ? duration : setting.endsWith(".bytes") ? bytes : null;
+  if (!format || !value) return "";
+  if (value === int64Max || (value === "-1" && setting.startsWith("retention."))) return "no limit";
+  return /^\d{4,}$/.test(value) ? format(Number(value)) : "";
+}
+
+/**
+ * @param {string} topic
+ * @param {Config} config
+ */
+export function openEditSetting(topic, config) {
+  openDialog(
+    ({ value }) => ({
+      title: `Edit ${config.name}`,
+      action: "Save",
+      body: [
+        config.documentation && h("p.muted", {}, config.documentation),
+        field("Value", input("value", { value }), inUnits(config.name, value) || "\u00a0"),
+      ],
+      async submit() {
+        await send("PATCH", apiURL(["topics", topic, "configs"]), {
+          set: { [config.name]: value },
+        });
+        return `Changed ${config.name}.`;
+      },
+    }),
+    { value: config.value ?? "" },
+  );
+}
+
+/**
+ * A reset needs a confirmation, because a default such as that of retention.ms can delete records.
+ *
+ * @param {string} topic
+ * @param {Config} config
+ */
+export function openResetSetting(topic, config) {
+  openDialog(() => ({
+    title: `Reset ${config.name}`,
+    action: "Reset",
+    body: [
+      config.documentation && h("p.muted", {}, config.documentation),
+      h(
+        "p",
+        {},
+        "The broker's default replaces ",
+        h("code", {}, name(config.value ?? "")),
+        " at once.",
+      ),
+    ],
+    async submit() {
+      await send("PATCH", apiURL(["topics", topic, "configs"]), { reset: [config.name] });
+      return `Reset ${config.name}.`;
+    },
+  }));
+}

@@ -1,0 +1,114 @@
+// @ts-check
+// Requests to the HTTP API of the node that served the page.
+
+import { parseExact } from "./json.js";
+import { encodePath } from "./router.js";
+
+/** A read responds within a few seconds, even if other nodes are down. */
+export const readTimeoutMs = 10_000;
+/** The broker's own limit for a response is 30 s. */
+const writeTimeoutMs = 35_000;
+
+export class APIError extends Error {
+  /**
+   * @param {number} status of the HTTP response, or 0 if there was none
+   * @param {string} code
+   * @param {string} message
+   */
+  constructor(status, code, message) {
+    super(message);
+    this.status = status;
+    this.code = code;
+  }
+
+  /** Whether the same request may succeed later. */
+  get retriable() {
+    return this.status === 0 || this.status === 429 || this.status >= 500;
+  }
+}
+
+/**
+ * Returns the URL of a route. It leaves out credentials in the page's URL, which fetch rejects.
+ *
+ * @param {(string | number)[]} segments below /v1
+ * @param {import("./router.js").Params} [params]
+ */
+export function apiURL(segments, params) {
+  return new URL(`v1/${encodePath(segments, params)}`, location.origin + location.pathname).href;
+}
+
+/**
+ * As apiURL, for a route of a group. The name is a parameter, because a browser would resolve a
+ * name such as ".." in a path.
+ *
+ * @param {string} group
+ * @param {string[]} segments below the group
+ * @param {import("./router.js").Params} [params]
+ */
+export function groupURL(group, segments, params) {
+  const url = new URL(apiURL(["groups", "-", ...segments], params));
+  url.searchParams.set("group", group);
+  return url.href;
+}
+
+/**
+ * Reads a route. It throws only APIError.
+ *
+ * @param {string} url
+ * @param {AbortSignal} signal
+ */
+export function get(url, signal, timeoutMs = readTimeoutMs) {
+  return request(url, { signal: AbortSignal.any([signal, AbortSignal.timeout(timeoutMs)]) });
+}
+
+/**
+ * Sends a change. It throws only APIError; if that is retriable, the change may have been made.
+ *
+ * @param {"POST" | "PATCH" | "DELETE"} method
+ * @param {string} url
+ * @param {object} [body]
+ * @param {Record<string, string>} [headers]
+ */
+export function send(method, url, body, headers) {
+  return request(url, {
+    method,
+    headers: { ...headers, ...(body && { "Content-Type": "application/json" }) },
+    body: body && JSON.stringify(body),
+    signal: AbortSignal.timeout(writeTimeoutMs),
+  });
+}
+
+/**
+ * @param {string} url
+ * @param {RequestInit} options
+ * @returns {Promise<any>}
+ */
+async function request(url, options) {
+  let response, text;
+  try {
+    response = await fetch(url, { ...options, cache: "no-store" });
+    text = await response.text();
+  } catch {
+    const timedOut = options.signal?.aborted;
+    throw new APIError(
+      0,
+      "",
+      timedOut ? "The node did not respond in time." : "The node cannot be reached.",
+    );
+  }
+
+  let body;
+  try {
+    body = text === "" && response.ok ? {} : parseExact(text);
+  } catch {
+    // A proxy has responded in place of the node.
+    const status = response.ok || response.status >= 500 ? 0 : response.status;
+    throw new APIError(status, "", `The response (status ${response.status}) is not from the API.`);
+  }
+  if (response.ok) return body;
+  throw new APIError(
+    response.status,
+    body?.error?.code ?? "",
+    body?.error?.message ?? response.statusText,
+  );
+}

@@ -1,0 +1,119 @@
+// @ts-check
+// Turns the nodes' counters into a history of the cluster's rates. The brokers keep no history.
+
+/** @typedef {import("./schemas.js").Counters} Counters */
+
+/**
+ * The cluster between two samples. Rates are per second.
+ *
+ * @typedef {object} Point
+ * @property {number} storedRecords
+ * @property {number} storedBytes
+ * @property {number} fetchedRecords
+ * @property {number} fetchedBytes
+ * @property {Record<string, number>} duplicates records, by cause
+ * @property {number | null} p50 produce latency in milliseconds; null without requests
+ * @property {number | null} p99
+ */
+
+const keptSeconds = 15 * 60;
+/** Samples that are further apart, as after a hidden tab, give a gap and not an average. */
+const gapSeconds = 30;
+
+export class History {
+  /** @type {number[]} Unix seconds, ascending. Each sample makes a new array. */
+  times = [];
+  /** @type {(Point | null)[]} One for each time. */
+  points = [];
+  /** @type {Map<number, Counters>} */
+  #last = new Map();
+
+  /**
+   * @param {number} time in Unix seconds
+   * @param {Counters[]} nodes those that have responded
+   */
+  add(time, nodes) {
+    /** @type {[Counters, Counters][]} */
+    const pairs = [];
+    for (const now of nodes) {
+      const before = this.#last.get(now.node);
+      this.#last.set(now.node, now);
+      // A restarted node counts from zero again, so its first sample is only a baseline.
+      if (!before || before.started_ms !== now.started_ms) continue;
+      const seconds = (now.time_ms - before.time_ms) / 1000;
+      if (seconds > 0 && seconds <= gapSeconds) pairs.push([before, now]);
+    }
+    // The second condition drops what a clock that was set back has left in the future.
+    const kept = (/** @type {number} */ t) => t > time - keptSeconds && t < time;
+    this.points = [
+      ...this.points.filter((_, i) => kept(this.times[i])),
+      pairs.length > 0 ? point(pairs) : null,
+    ];
+    this.times = [...this.times.filter(kept), time];
+  }
+
+  /** @param {(point: Point) => number | null} field */
+  values(field) {
+    return this.points.map((p) => p && field(p));
+  }
+}
+
+/**
+ * @param {[Counters, Counters][]} pairs two samples of each node
+ * @returns {Point}
+ */
+function point(pairs) {
+  /** Each node's rate is by its own clock. */
+  const rate = (/** @type {(counters: Counters) => number} */ counter) =>
+    pairs.reduce(
+      (total, [a, b]) =>
+        total + (Math.max(0, counter(b) - counter(a)) * 1000) / (b.time_ms - a.time_ms),
+      0,
+    );
+  const duplicates = pairs[0][1].duplicates.map(({ cause }) => [
+    cause,
+    rate((c) => duplicatesOf(c, cause).records),
+  ]);
+  const requests = rate((c) => c.produce_latency.count);
+  const buckets = pairs[0][1].produce_latency.buckets.map(({ le_ms }) => ({
+    le_ms,
+    count: rate((c) => c.produce_latency.buckets.findLast((b) => b.le_ms <= le_ms)?.count ?? 0),
+  }));
+  return {
+    storedRecords: rate((c) => c.stored_records),
+    storedBytes: rate((c) => c.stored_bytes),
+    fetchedRecords: rate((c) => c.fetched_records),
+    fetchedBytes: rate((c) => c.fetched_bytes),
+    duplicates: Object.fromEntries(duplicates),
+    p50: requests > 0 ? valueAt(0.5 * requests, buckets) : null,
+    p99: requests > 0 ? valueAt(0.99 * requests, buckets) : null,
+  };
+}
+
+/**
+ * @param {Counters} counters
+ * @param {string} cause
+ */
+export function duplicatesOf(counters, cause) {
+  return counters.duplicates.find((d) => d.cause === cause) ?? { batches: 0, records: 0 };
+}
+
+/**
+ * Interpolates within a bucket, as Prometheus does. Beyond the last one it returns that bound.
+ *
+ * @param {number} rank
+ * @param {{ le_ms: number, count: number }[]} buckets cumulative
+ */
+function valueAt(rank, buckets) {
+  let lower = { le_ms: 0, count: 0 };
+  for (const upper of buckets) {
+    if (upper.count >= rank) {
+      return (
+        lower.le_ms +
+        ((upper.le_ms - lower.le_ms) * (rank - lower.count)) / (upper.count - lower.count)
+      );
+    }
+    lower = upper;
+  }
+  return lower.le_ms;
+}

@@ -1,0 +1,70 @@
+// @ts-check
+// Reads a page of records, or follows the end of a topic.
+
+import { APIError, apiURL, get, readTimeoutMs } from "./api.js";
+
+/**
+ * @typedef {object} Page
+ * @property {import("./schemas.js").KafkaRecord[]} records oldest first
+ * @property {string} cursor
+ * @property {boolean} more
+ * @property {string[]} [warnings]
+ */
+
+/**
+ * @typedef {object} Query
+ * @property {string} topic
+ * @property {string} partition "" for all
+ * @property {number} limit
+ * @property {string} [from]
+ * @property {string} [cursor]
+ */
+
+const waitMs = 10_000;
+
+/**
+ * Reads up to query.limit records. A response has a limit in bytes, so that may take several.
+ *
+ * @param {Query} query
+ * @param {AbortSignal} signal
+ * @returns {Promise<Page>}
+ */
+export async function readPage({ topic, ...params }, signal) {
+  const route = ["topics", topic, "records"];
+  /** @type {Page} */
+  let page = await get(apiURL(route, params), signal);
+  while (page.more && page.records.length < params.limit) {
+    const rest = { cursor: page.cursor, limit: params.limit - page.records.length };
+    /** @type {Page} */
+    const next = await get(apiURL(route, rest), signal);
+    if (next.records.length === 0) break;
+    page = { ...page, ...next, records: [...page.records, ...next.records] };
+  }
+  return page;
+}
+
+/**
+ * Waits for records after a page, and returns the newest query.limit of both.
+ *
+ * @param {Query} query for the newest records
+ * @param {Page} page
+ * @param {AbortSignal} signal
+ * @returns {Promise<Page>}
+ */
+export async function follow(query, page, signal) {
+  const params = { cursor: page.cursor, limit: query.limit, wait_ms: waitMs };
+  try {
+    /** @type {Page} */
+    const next = await get(
+      apiURL(["topics", query.topic, "records"], params),
+      signal,
+      waitMs + readTimeoutMs,
+    );
+    if (!next.more)
+      return { ...next, records: [...page.records, ...next.records].slice(-query.limit) };
+  } catch (error) {
+    if (!(error instanceof APIError && error.code === "UNKNOWN_TOPIC_ID")) throw error;
+  }
+  // The topic was recreated, or receives more than the page can show: skip to its end.
+  return readPage(query, signal);
+}

@@ -1,0 +1,170 @@
+// @ts-check
+// The fields that the page reads from the API's responses. openapi.yaml describes them.
+
+/**
+ * @typedef {object} Node
+ * @property {number} node
+ * @property {string} address
+ * @property {string} rack
+ * @property {string} state
+ * @property {boolean} up
+ * @property {number} replicas
+ * @property {number} leaders
+ * @property {number | null} free_bytes
+ * @property {string} waits_for
+ */
+
+/**
+ * @typedef {object} Replicas
+ * @property {number} partition
+ * @property {number | null} leader
+ * @property {number[]} replicas
+ * @property {number[] | null} in_sync_replicas
+ * @property {number[] | null} corrupt_replicas
+ * @property {number[]} [offline_replicas]
+ * @property {number[]} [adding_replicas]
+ */
+
+/**
+ * @typedef {object} Move
+ * @property {string} topic
+ * @property {number[]} adding_replicas
+ * @property {number[]} removing_replicas
+ * @property {number[]} rebuilding_replicas
+ * @property {number | null} bytes_left
+ * @property {number | null} bytes_total
+ * @property {string} waits_for
+ */
+
+/**
+ * @typedef {object} Cluster
+ * @property {boolean} current
+ * @property {Node[]} nodes
+ * @property {{ leader: number | null }} metadata_quorum
+ * @property {number} partition_count
+ * @property {number} leaderless
+ * @property {number} under_replicated
+ * @property {number} moving
+ * @property {number} affected
+ * @property {number} bytes_left
+ * @property {(Replicas & Move)[]} partitions
+ * @property {number} total
+ */
+
+/**
+ * The counters of a node that has responded.
+ *
+ * @typedef {object} Counters
+ * @property {number} node
+ * @property {number} time_ms
+ * @property {number} started_ms
+ * @property {number} stored_records
+ * @property {number} stored_bytes
+ * @property {number} fetched_records
+ * @property {number} fetched_bytes
+ * @property {{ count: number, buckets: { le_ms: number, count: number }[] }} produce_latency
+ * @property {{ cause: string, batches: number, records: number }[]} duplicates
+ * @property {{ patched_ranges: number, patched_snapshots: number, rebuilt_replicas: number }} repairs
+ */
+
+/**
+ * @typedef {object} ListedTopic
+ * @property {string} topic
+ * @property {number} partition_count
+ * @property {number} replication_factor
+ * @property {number} leaderless
+ * @property {number} under_replicated
+ * @property {number | null} bytes
+ * @property {string | null} dedup_by
+ * @property {string | null} cleanup_policy
+ */
+
+/**
+ * @typedef {object} Log
+ * @property {number | null} begin_offset
+ * @property {number | null} end_offset
+ * @property {number | null} bytes
+ * @property {{ keys_held: number, effective_window_ms: number, duplicates: number, conflicts: number }} [dedup]
+ */
+
+/**
+ * @typedef {object} Topic
+ * @property {string} topic
+ * @property {string} topic_id
+ * @property {number} partition_count
+ * @property {number} replication_factor
+ * @property {Record<string, string> | null} configs
+ * @property {(Replicas & Log)[]} partitions
+ * @property {number} total
+ */
+
+/**
+ * @typedef {object} Config
+ * @property {string} name
+ * @property {string | null} value
+ * @property {string} source
+ * @property {boolean} read_only
+ * @property {string | null} documentation
+ */
+
+/**
+ * @typedef {object} Producer
+ * @property {number} partition
+ * @property {number | string} producer_id
+ * @property {number} epoch
+ * @property {number} next_sequence
+ * @property {number} idle_ms
+ * @property {{ first_sequence: number, last_sequence: number, offset: number }[] | null} batches
+ */
+
+/** @typedef {string | { base64: string } | null} Bytes */
+
+/**
+ * @typedef {object} KafkaRecord
+ * @property {number} partition
+ * @property {number} offset
+ * @property {number} ts
+ * @property {string} tstype
+ * @property {Bytes} key
+ * @property {Bytes} value
+ * @property {{ name: Bytes, value: Bytes }[]} headers
+ * @property {number | null} key_bytes
+ * @property {number | null} value_bytes
+ * @property {boolean} truncated
+ * @property {number | string | null} producer_id
+ * @property {number | null} epoch
+ * @property {number | null} sequence
+ * @property {Bytes} idempotency_key
+ */
+
+/**
+ * @typedef {object} ListedGroup
+ * @property {string} group
+ * @property {string} state
+ * @property {string} type
+ * @property {number | null} member_count
+ * @property {number | null} lag
+ */
+
+/**
+ * @typedef {object} GroupDetail
+ * @property {string} protocol
+ * @property {number} coordinator
+ * @property {{ member_id: string, instance_id: string | null, client_id: string, host: string }[]} members
+ * @property {GroupPartition[]} partitions
+ * @property {number} total
+ */
+
+/**
+ * @typedef {object} GroupPartition
+ * @property {string} topic
+ * @property {number} partition
+ * @property {number | null} committed_offset
+ * @property {number | null} end_offset
+ * @property {number | null} lag
+ * @property {string | null} member_id
+ */
+
+/** @typedef {{ partition: number, committed_offset: number | null, new_offset: number, error?: string }} Reset */
+
+export {};

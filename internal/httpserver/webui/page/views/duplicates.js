@@ -1,0 +1,72 @@
+// @ts-check
+// The overview's duplicates prevented, by cause.
+
+import { Chart } from "../components/chart.js";
+import { card } from "../components/layout.js";
+import { loaded } from "../components/loaded.js";
+import { clusterRight, nodeList, rates } from "../lib/cluster.js";
+import { h } from "../lib/dom.js";
+import { approximate, count, sum } from "../lib/format.js";
+import { duplicatesOf } from "../lib/rates.js";
+import { perSecond } from "./traffic.js";
+
+/** @type {{ cause: string, label: string, color: import("../components/chart.js").Series["color"], text: string }[]} */
+const causes = [
+  {
+    cause: "in_window",
+    label: "Producer retry",
+    color: "blue",
+    text: "A producer got no response and sent a stored batch again.",
+  },
+  {
+    cause: "before_leader_change",
+    label: "Late retry after failover",
+    color: "amber",
+    text: "A batch that an earlier leader had stored arrived again, after five or more newer ones.",
+  },
+  {
+    cause: "known_keys",
+    label: "Known idempotency key",
+    color: "violet",
+    text: "An application sent the same record again, for example after a restart.",
+  },
+];
+
+const chart = new Chart();
+
+/** @param {import("../lib/cluster.js").Shared["stats"]} stats */
+export function duplicatesCard(stats) {
+  const missing = stats.data?.missing ?? [];
+  const note = [
+    "Records that were acknowledged but not stored again, since each node started.",
+    missing.length > 0 &&
+      ` ${nodeList(missing)} did not respond and ${missing.length === 1 ? "is" : "are"} not counted.`,
+  ];
+  return card(
+    { id: "duplicates", title: "Duplicates prevented", note },
+    loaded(stats, clusterRight, byCause),
+  );
+}
+
+/** @param {import("../lib/cluster.js").Stats} stats */
+function byCause({ nodes }) {
+  const items = causes.map(({ cause, label, color, text }) =>
+    h(
+      "li",
+      { class: color, "data-cause": cause },
+      h("div", {}, h("h3", {}, label), h("p.muted", {}, text)),
+      h("b", {}, count(sum(nodes, (n) => duplicatesOf(n, cause).records))),
+    ),
+  );
+  const series = causes.map(({ cause, label, color }) => ({
+    label,
+    color,
+    values: rates.values((p) => p.duplicates[cause] ?? 0),
+  }));
+  return h(
+    "div.columns",
+    {},
+    h("ul.causes", {}, items),
+    chart.draw(rates.times, series, perSecond(approximate), "Measuring…"),
+  );
+}

@@ -1,0 +1,137 @@
+// @ts-check
+// What surrounds each view: the navigation, the heading, and the banners about failures.
+
+import { button } from "../components/controls.js";
+import { icon } from "../components/icon.js";
+import { notice } from "../components/layout.js";
+import { apiURL } from "../lib/api.js";
+import { health } from "../lib/cluster.js";
+import { h } from "../lib/dom.js";
+import { count } from "../lib/format.js";
+import { inUse, use } from "../lib/resources.js";
+import { link } from "../lib/router.js";
+import { name } from "../lib/text.js";
+import { isDark, toggleTheme } from "../lib/theme.js";
+
+/** @typedef {import("../lib/cluster.js").Shared} Shared */
+/** @typedef {{ principal: string, node: number, version: string }} Session */
+
+/** @type {[section: string, title: string, icon: import("../components/icon.js").IconName][]} */
+const sections = [
+  ["", "Overview", "overview"],
+  ["topics", "Topics", "topics"],
+  ["groups", "Groups", "groups"],
+  ["replicas", "Replicas", "moves"],
+];
+
+/**
+ * @param {string} section the first segment of the route
+ * @param {string} key identifies the view, so that no other inherits its fields
+ * @param {import("../components/layout.js").View} view
+ * @param {Shared} shared
+ */
+export function frame(section, key, view, shared) {
+  /** @type {Session | null} Refreshed, because a load balancer or an upgrade can change it. */
+  const session = use(apiURL(["session"]), 30_000).data;
+  const skip = () => document.querySelector("h1")?.focus();
+  const heading = h(
+    "div",
+    {},
+    view.parent && h("a.parent", { href: view.parent.href }, icon("left"), view.parent.title),
+    h("h1", { tabindex: -1 }, name(view.title)),
+  );
+  return [
+    button(null, "Skip to content", skip, { class: "skip" }),
+    sidebar(section, session, shared),
+    h(
+      "main",
+      {},
+      h("div", { id: "banner" }, banner(section, session, shared)),
+      h(
+        "div.view",
+        { key },
+        h("header", {}, heading, h("div.actions", {}, view.actions)),
+        view.body,
+      ),
+    ),
+  ];
+}
+
+/**
+ * @param {string} current
+ * @param {Session | null} session
+ * @param {Shared} shared
+ */
+function sidebar(current, session, { cluster }) {
+  const affected = cluster.data?.affected ?? 0;
+  const links = sections.map(([section, title, iconName]) =>
+    h(
+      "a",
+      { href: link([section]), "aria-current": section === current && "page" },
+      icon(iconName),
+      title,
+      section === "replicas" &&
+        affected > 0 &&
+        h("span.count", { title: "Affected partitions" }, count(affected)),
+    ),
+  );
+  const theme = isDark() ? "Light theme" : "Dark theme";
+  return h(
+    "aside",
+    {},
+    h(
+      "a.brand",
+      { href: link([""]) },
+      h("img", { src: "console/icon.svg", alt: "", width: 28, height: 28 }),
+      "OnceMQ",
+    ),
+    h("nav", { "aria-label": "Sections" }, links),
+    h(
+      "div.tools",
+      {},
+      h(
+        "a",
+        { href: apiURL(["openapi.yaml"]), title: "HTTP API" },
+        icon("code"),
+        h("span", {}, "HTTP API"),
+      ),
+      h(
+        "button",
+        { id: "theme", title: theme, onclick: toggleTheme },
+        icon(isDark() ? "sun" : "moon"),
+        h("span", {}, theme),
+      ),
+    ),
+    session &&
+      h(
+        "p.session",
+        {},
+        h("b", {}, name(session.principal)),
+        h("span", {}, `Node ${session.node} · ${session.version}`),
+      ),
+  );
+}
+
+/**
+ * @param {string} section
+ * @param {Session | null} session
+ * @param {Shared} shared
+ */
+function banner(section, session, { cluster }) {
+  const statuses = inUse().map((resource) => resource.error?.status);
+  if (statuses.includes(401))
+    return notice("bad", h("b", {}, "You are not logged in."), " Reload the page to log in.");
+  if (statuses.includes(0)) {
+    const node = session
+      ? `Node ${session.node}, which serves this page,`
+      : "The node that serves this page";
+    return notice(
+      "bad",
+      h("b", {}, `${node} is unreachable.`),
+      " The data below is stale. The page keeps trying, and every other node serves it too.",
+    );
+  }
+  if (!cluster.data || section === "") return null; // the overview starts with the health
+  const { tone, title, text } = health(cluster.data);
+  return tone !== "good" && notice(tone, h("b", {}, `${title}.`), " ", text);
+}

@@ -1,0 +1,149 @@
+// @ts-check
+// A consumer group: its members, offsets and lag.
+
+import { button } from "../components/controls.js";
+import { empty } from "../components/empty.js";
+import { card, figures, muted } from "../components/layout.js";
+import { loaded } from "../components/loaded.js";
+import { pageRange, pager, table } from "../components/table.js";
+import { openResetOffsets } from "../dialogs/reset_offsets.js";
+import { get, groupURL } from "../lib/api.js";
+import { h } from "../lib/dom.js";
+import { count } from "../lib/format.js";
+import { refreshMs, useLoader } from "../lib/resources.js";
+import { link } from "../lib/router.js";
+import { name } from "../lib/text.js";
+import { groupState } from "./groups.js";
+import { topicLink } from "./topics.js";
+
+/** @typedef {import("../lib/schemas.js").ListedGroup & import("../lib/schemas.js").GroupDetail} Group */
+
+/**
+ * @param {string} groupName
+ * @returns {import("../components/layout.js").View}
+ */
+export function groupView(groupName) {
+  const url = groupURL(groupName, [], {
+    ...pageRange(),
+    member_offset: pageRange("members").offset,
+  });
+  // All groups have the same path, so the key starts with the name.
+  const key = `group ${encodeURIComponent(groupName)}?${url}`;
+  /** @type {import("../lib/resources.js").Resource<Group>} */
+  const group = useLoader(key, (signal) => get(url, signal), refreshMs);
+  const { data } = group;
+  const right = "DESCRIBE on the group";
+  return {
+    title: groupName,
+    parent: { title: "Consumer groups", href: link(["groups"]) },
+    actions: data && button("rewind", "Reset offsets", () => openResetOffsets(data)),
+    body: data
+      ? loaded(group, right, () =>
+          h(
+            "div.stack",
+            {},
+            card({ id: "summary" }, summary(data)),
+            card({ id: "members", title: "Members" }, members(data)),
+            card({ id: "offsets", title: "Offsets" }, offsets(data)),
+          ),
+        )
+      : card(
+          {},
+          loaded(group, right, () => null),
+        ),
+  };
+}
+
+/** @param {Group} group */
+function summary(group) {
+  return figures([
+    ["State", groupState(group.state)],
+    ["Members", count(group.member_count)],
+    ["Lag", count(group.lag)],
+    ["Protocol", group.type, group.protocol && ["assignor ", name(group.protocol)]],
+    ["Coordinator", `Node ${group.coordinator}`],
+  ]);
+}
+
+/** @param {Group} group */
+function members({ members, member_count }) {
+  if (!member_count)
+    return h("p.muted.padded", {}, "No consumer is running, so the offsets can be reset.");
+  return [
+    table(
+      [
+        { title: "Client ID", class: "long", cell: (m) => name(m.client_id) },
+        {
+          title: "Member ID",
+          class: "long optional",
+          cell: (m) => [
+            h("code", {}, name(m.member_id)),
+            m.instance_id !== null && h("small", {}, "Static, as ", name(m.instance_id)),
+          ],
+        },
+        { title: "Host", cell: (m) => name(m.host) },
+      ],
+      members,
+      (m) => m.member_id,
+    ),
+    pager(member_count, "members"),
+  ];
+}
+
+/** @param {Group} group */
+function offsets({ partitions, members, total }) {
+  if (total === 0)
+    return empty(
+      "topics",
+      "No offsets",
+      "The group has no assigned partition and has committed nothing.",
+    );
+  const lagMax = Math.max(1, ...partitions.map((p) => p.lag ?? 0));
+  const consumer = (/** @type {string} */ id) =>
+    name(members.find((m) => m.member_id === id)?.client_id || id);
+  return [
+    table(
+      [
+        { title: "Topic", class: "long", cell: (p) => topicLink(p.topic) },
+        { title: "Partition", class: "number", cell: (p) => p.partition },
+        {
+          title: "Committed",
+          class: "number",
+          hint: "The offset at which the group resumes",
+          cell: committed,
+        },
+        { title: "End offset", class: "number optional", cell: (p) => count(p.end_offset) },
+        { title: "Lag", class: "number", cell: (p) => count(p.lag) },
+        {
+          title: "Relative lag",
+          class: "optional",
+          cell: (p) => h("progress.lag", { value: p.lag ?? 0, max: lagMax, "aria-hidden": "true" }),
+        },
+        {
+          title: "Consumer",
+          class: "long optional",
+          cell: (p) =>
+            p.member_id === null
+              ? muted("None")
+              : h("span", { title: p.member_id }, consumer(p.member_id)),
+        },
+      ],
+      partitions,
+      (p) => `${p.topic} ${p.partition}`,
+    ),
+    pager(total),
+  ];
+}
+
+/** @param {import("../lib/schemas.js").GroupPartition} partition */
+function committed({ topic, partition, committed_offset: from }) {
+  if (from === null) return muted("None");
+  return h(
+    "a",
+    {
+      href: link(["topics", topic, "records"], { partition, from }),
+      title: "Show the records from here",
+    },
+    count(from),
+  );
+}

@@ -1,0 +1,134 @@
+// @ts-check
+// The first page: health, traffic, duplicates, nodes and topics.
+
+import { icon } from "../components/icon.js";
+import { badge, card, figures, muted, notice } from "../components/layout.js";
+import { loaded } from "../components/loaded.js";
+import { table } from "../components/table.js";
+import { apiURL } from "../lib/api.js";
+import { clusterRight, health, members } from "../lib/cluster.js";
+import { h } from "../lib/dom.js";
+import { bytes, count } from "../lib/format.js";
+import { use } from "../lib/resources.js";
+import { link } from "../lib/router.js";
+import { name } from "../lib/text.js";
+import { duplicatesCard } from "./duplicates.js";
+import { createTopicButton, topicTable } from "./topics.js";
+import { trafficCards } from "./traffic.js";
+
+/** @typedef {import("../lib/schemas.js").Cluster} Cluster */
+
+const topicsShown = 8;
+
+/**
+ * @param {import("../lib/cluster.js").Shared} shared
+ * @returns {import("../components/layout.js").View}
+ */
+export function overviewView({ cluster, stats }) {
+  const topics = use(apiURL(["topics"], { limit: topicsShown }), 5000);
+  const total = topics.data?.total;
+  const all =
+    total > topicsShown && h("a", { href: link(["topics"]) }, `All ${count(total)} topics`);
+  const topicsCard = card(
+    { id: "topics", title: "Topics", actions: all },
+    loaded(topics, "DESCRIBE on topics", (data) => topicTable(data.topics, { brief: true })),
+  );
+  const denied = cluster.error?.code === "CLUSTER_AUTHORIZATION_FAILED";
+  return {
+    title: "Overview",
+    actions: createTopicButton(),
+    body: denied
+      ? [
+          notice(
+            "info",
+            `Health, nodes and charts need ${clusterRight}. These are the topics that you may see.`,
+          ),
+          topicsCard,
+        ]
+      : [
+          card(
+            { id: "health" },
+            loaded(cluster, clusterRight, (data) => summary(data, total)),
+          ),
+          trafficCards(stats),
+          duplicatesCard(stats),
+          h(
+            "div.columns",
+            {},
+            card({ id: "nodes", title: "Nodes" }, loaded(cluster, clusterRight, nodeTable)),
+            topicsCard,
+          ),
+        ],
+  };
+}
+
+/**
+ * @param {Cluster} cluster
+ * @param {number | undefined} topicCount
+ */
+function summary(cluster, topicCount) {
+  const { tone, title, text } = health(cluster);
+  const nodes = members(cluster);
+  const details = cluster.affected > 0 && [
+    " ",
+    h("a", { href: link(["replicas"]) }, "Show the partitions"),
+  ];
+  return h(
+    "div.summary",
+    {},
+    h(
+      "div.verdict",
+      { class: tone, role: "status" },
+      icon(tone),
+      h("div", {}, h("h2", {}, title), h("p", {}, text, details)),
+    ),
+    figures([
+      ["Nodes up", `${nodes.filter((n) => n.up).length} of ${nodes.length}`],
+      ["Topics", count(topicCount)],
+      ["Partitions", count(cluster.partition_count)],
+    ]),
+  );
+}
+
+/** @param {Cluster} cluster */
+function nodeTable(cluster) {
+  const nodes = members(cluster);
+  return table(
+    [
+      { title: "Node", cell: (n) => h("b", {}, n.node) },
+      { title: "State", cell: (n) => nodeState(n, cluster) },
+      {
+        title: "Address",
+        class: "optional",
+        cell: (n) => [name(n.address), n.rack && h("small", {}, "Rack ", name(n.rack))],
+      },
+      {
+        title: "Leads",
+        class: "number",
+        hint: "Partitions that it leads, of those that it has a replica of",
+        cell: (n) => [count(n.leaders), muted(` of ${count(n.replicas)}`)],
+      },
+      { title: "Free disk", class: "number", cell: (n) => bytes(n.free_bytes) },
+    ],
+    nodes,
+    (n) => n.node,
+  );
+}
+
+/**
+ * @param {import("../lib/schemas.js").Node} node
+ * @param {Cluster} cluster
+ */
+function nodeState(node, cluster) {
+  const leads = cluster.metadata_quorum.leader === node.node && cluster.nodes.length > 1;
+  return [
+    h(
+      "span.badges",
+      {},
+      node.up ? badge("good", "Up") : badge("bad", "Down"),
+      node.state !== "active" && badge("warning", node.state),
+      leads && h("span.badge.neutral", { title: "Leads the metadata group" }, "Controller"),
+    ),
+    node.waits_for && h("small", {}, "Waits for: ", node.waits_for),
+  ];
+}

@@ -1,0 +1,256 @@
+// @ts-check
+// A topic's tab of records.
+//
+// The route selects them. With "from" (start, an offset or s@MILLIS), and "cursor" for its later
+// pages, they are listed oldest first. Otherwise they are listed newest first: the last ones, or
+// those of one partition below the offset "before".
+
+import { button, field, input, partitionBox, select } from "../components/controls.js";
+import { empty } from "../components/empty.js";
+import { icon } from "../components/icon.js";
+import { badge, card } from "../components/layout.js";
+import { loaded } from "../components/loaded.js";
+import { table } from "../components/table.js";
+import { h } from "../lib/dom.js";
+import { bytes, dateTime, plural } from "../lib/format.js";
+import { follow, readPage } from "../lib/records.js";
+import { reloadAll, useLoader } from "../lib/resources.js";
+import { linkWith, navigate, param } from "../lib/router.js";
+import { shellWord } from "../lib/text.js";
+import { preview, recordDetail } from "./record.js";
+
+/** @typedef {import("../lib/records.js").Page} Page */
+/** @typedef {import("../lib/schemas.js").KafkaRecord} KafkaRecord */
+/** @typedef {import("../lib/records.js").Query & { before: number | null, newestFirst: boolean }} Selection */
+
+const rowLimits = ["50", "200", "500"];
+/** The pause between two polls of the live tail, which limits how often the rows move. */
+const tailPauseMs = 500;
+/** Clears the parameters that belong to one page of one selection. */
+const firstPage = { cursor: null, before: null, open: null };
+
+/**
+ * @param {string} topic
+ * @returns {Selection}
+ */
+function selection(topic) {
+  const limit = Number(rowLimits.find((n) => n === param("rows")) ?? rowLimits[0]);
+  const common = { topic, partition: param("partition"), limit, before: null };
+  if (param("from") && param("cursor"))
+    return { ...common, cursor: param("cursor"), newestFirst: false };
+  if (param("from")) return { ...common, from: param("from"), newestFirst: false };
+  if (!/^\d+$/.test(param("before"))) return { ...common, from: `-${limit}`, newestFirst: true };
+  const before = Number(param("before"));
+  return { ...common, from: String(Math.max(0, before - limit)), before, newestFirst: true };
+}
+
+/**
+ * @param {string} name
+ * @param {import("./topic.js").TopicResource} topic
+ */
+export function recordsTab(name, topic) {
+  const partitionCount = topic.data?.partition_count;
+  const selected = selection(name);
+  const { before, newestFirst, ...query } = selected;
+  const live = param("live") === "true" && newestFirst && before === null;
+  const following = live && !param("open"); // new rows would push the open record away
+
+  /** @type {import("../lib/resources.js").Load<Page>} */
+  const load = async (signal, previous) => {
+    if (following && previous) return follow(query, previous, signal);
+    const page = await readPage(query, signal);
+    return { ...page, records: page.records.filter((r) => before === null || r.offset < before) };
+  };
+  const page = useLoader(
+    `records ${name}?${JSON.stringify(selected)}`,
+    load,
+    following ? tailPauseMs : Infinity,
+  );
+  return card(
+    { id: "records", actions: toolbar(partitionCount, live) },
+    loaded(page, "READ on the topic", (data) => [
+      data.records.length > 0 ? rows(selected, data.records) : nothing(selected, live),
+      footer(selected, data, partitionCount, live),
+    ]),
+  );
+}
+
+/**
+ * @param {number | undefined} partitionCount
+ * @param {boolean} live
+ */
+function toolbar(partitionCount, live) {
+  const from = param("from");
+  const mode = from === "" || from === "start" ? from : from.startsWith("s@") ? "time" : "offset";
+  /** @type {(name: string, value: (text: string) => string) => (event: { target: HTMLInputElement }) => void} */
+  const sets =
+    (name, value) =>
+    ({ target }) => {
+      if (target.reportValidity())
+        navigate(linkWith({ ...firstPage, [name]: value(target.value) }));
+    };
+  /** @type {(mode: string) => string} */
+  const initial = (mode) =>
+    ({ offset: "0", time: `s@${Math.floor(Date.now() / 1000 - 3600) * 1000}` })[mode] ?? mode;
+  /** @type {[string, string][]} */
+  const modes = [
+    ["", "Newest"],
+    ["start", "Oldest"],
+    ["offset", "Offset"],
+    ["time", "Time"],
+  ];
+  const time = dateTime(Number(from.slice(2)))
+    .slice(0, 19)
+    .replace(" ", "T");
+  const toggleLive = () => navigate(linkWith({ ...firstPage, from: null, live: !live }));
+  return [
+    h(
+      "div.toolbar",
+      {},
+      partitionBox(partitionCount, (partition) => ({ ...firstPage, partition })),
+      field("Start at", select("mode", modes, { value: mode, onchange: sets("from", initial) })),
+      mode === "offset" &&
+        field(
+          "Offset",
+          input("offset", {
+            type: "number",
+            min: 0,
+            required: true,
+            value: from,
+            onchange: sets("from", String),
+          }),
+        ),
+      mode === "time" &&
+        field(
+          "Local time",
+          input("time", { type: "datetime-local", step: 1, value: time, onchange: setTime }),
+        ),
+      field(
+        "Rows",
+        select(
+          "rows",
+          rowLimits.map((n) => [n, n]),
+          { value: param("rows") || rowLimits[0], onchange: sets("rows", String) },
+        ),
+      ),
+    ),
+    h(
+      "div.actions",
+      {},
+      !live && button("refresh", "Refresh", reloadAll),
+      button(live ? "pause" : "play", "Live tail", toggleLive, { "aria-pressed": String(live) }),
+    ),
+  ];
+}
+
+/**
+ * A time field changes with each typed digit, so unfinished times are ignored.
+ *
+ * @param {{ target: HTMLInputElement }} event
+ */
+function setTime({ target }) {
+  const ms = Date.parse(target.value);
+  if (ms >= 0) navigate(linkWith({ ...firstPage, from: `s@${ms}` }), { replace: true });
+}
+
+/**
+ * @param {Selection} selected
+ * @param {KafkaRecord[]} records
+ */
+function rows({ topic, newestFirst }, records) {
+  const id = (/** @type {KafkaRecord} */ r) => `${r.partition}-${r.offset}`;
+  const open = param("open");
+  const opener = (/** @type {KafkaRecord} */ r) => {
+    const expanded = id(r) === open;
+    const onclick = () => navigate(linkWith({ open: !expanded && id(r) }), { replace: true });
+    const label = `Record at offset ${r.offset} of partition ${r.partition}`;
+    return h(
+      "button.opener",
+      { onclick, "aria-expanded": String(expanded), "aria-label": label },
+      icon("right"),
+      r.offset,
+    );
+  };
+  return table(
+    [
+      { title: "Offset", cell: opener },
+      { title: "Partition", class: "number", cell: (r) => r.partition },
+      { title: "Timestamp", class: "optional time", cell: (r) => dateTime(r.ts) },
+      { title: "Key", class: "key", cell: (r) => preview(r.key) },
+      { title: "Value", class: "payload", cell: (r) => preview(r.value) },
+      {
+        title: "Size",
+        class: "number optional",
+        hint: "The size of the value",
+        cell: (r) => bytes(r.value_bytes),
+      },
+    ],
+    newestFirst ? records.toReversed() : records,
+    id,
+    (r) => id(r) === open && recordDetail(topic, r),
+  );
+}
+
+/**
+ * @param {Selection} selected
+ * @param {boolean} live
+ */
+function nothing({ topic, partition, from, before, newestFirst }, live) {
+  if (before !== null) {
+    return empty(
+      "search",
+      `No records from offset ${from} to ${before - 1}`,
+      "Retention or compaction has removed them, or they were duplicates.",
+    );
+  }
+  if (!newestFirst && from !== "start")
+    return empty("search", "No records from here on", "Choose an earlier offset or time.");
+  const command = `echo hello | oncemq produce ${shellWord(topic)}${partition && ` -p ${shellWord(partition)}`}`;
+  return empty(
+    "topics",
+    live ? "Waiting for records" : "No records",
+    "Produce one with the button above, or in a terminal.",
+    command,
+  );
+}
+
+/**
+ * @param {Selection} selected
+ * @param {Page} page
+ * @param {number | undefined} partitionCount
+ * @param {boolean} live
+ */
+function footer(
+  { partition, from, before, limit, newestFirst },
+  { records, cursor, more },
+  partitionCount,
+  live,
+) {
+  const single = partition !== "" || partitionCount === 1;
+  const oldest = before === null ? (records[0]?.offset ?? 0) : Number(from);
+  const older =
+    newestFirst && single && oldest > 0 && linkWith({ ...firstPage, live: null, before: oldest });
+  const state =
+    live &&
+    (param("open") ? badge("warning", "Paused while a record is open") : badge("good", "Live"));
+  if (records.length === 0 && !older && !live && before === null) return null;
+  return h(
+    "nav.pager",
+    { "aria-label": "Pages" },
+    h(
+      "span.range",
+      {},
+      state,
+      ` ${plural(records.length, "record")}, ${newestFirst ? "newest" : "oldest"} first.`,
+      newestFirst &&
+        !single &&
+        records.length === limit &&
+        " For older ones, choose a partition or a time.",
+    ),
+    before !== null && h("a.button.small", { href: linkWith(firstPage) }, "Newest"),
+    older && h("a.button.small", { href: older }, "Older", icon("right")),
+    !newestFirst &&
+      more &&
+      h("a.button.small", { href: linkWith({ ...firstPage, cursor }) }, "Newer", icon("right")),
+  );
+}

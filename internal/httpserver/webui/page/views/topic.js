@@ -1,0 +1,83 @@
+// @ts-check
+// A topic: its summary, its actions and its tabs.
+
+import { button } from "../components/controls.js";
+import { empty } from "../components/empty.js";
+import { card, figures, switcher } from "../components/layout.js";
+import { loaded } from "../components/loaded.js";
+import { pageRange, pageSize } from "../components/table.js";
+import { openDeleteTopic } from "../dialogs/delete_topic.js";
+import { openProduce } from "../dialogs/produce.js";
+import { apiURL } from "../lib/api.js";
+import { h } from "../lib/dom.js";
+import { bytes, count, sum, unknown } from "../lib/format.js";
+import { use } from "../lib/resources.js";
+import { link } from "../lib/router.js";
+import { keysTab } from "./keys.js";
+import { partitionsTab } from "./partitions.js";
+import { producersTab } from "./producers.js";
+import { recordsTab } from "./records.js";
+import { settingsTab } from "./settings.js";
+
+/** @typedef {import("../lib/schemas.js").Topic} Topic */
+/** @typedef {import("../lib/resources.js").Resource<Topic>} TopicResource */
+
+/** The tabs that are paged list partitions, from the same resource as the summary. */
+const tabs = [
+  { id: "records", title: "Records", draw: recordsTab, paged: false },
+  { id: "partitions", title: "Partitions", draw: partitionsTab, paged: true },
+  { id: "producers", title: "Producers", draw: producersTab, paged: false },
+  { id: "keys", title: "Idempotency keys", draw: keysTab, paged: true },
+  { id: "settings", title: "Settings", draw: settingsTab, paged: false },
+];
+
+/**
+ * @param {string} name
+ * @param {string | undefined} tabID
+ * @returns {import("../components/layout.js").View}
+ */
+export function topicView(name, tabID) {
+  const tab = tabs.find((t) => t.id === (tabID || "records"));
+  /** @type {TopicResource} */
+  const topic = use(
+    apiURL(["topics", name], tab?.paged ? pageRange() : { offset: 0, limit: pageSize }),
+  );
+  const { data, error } = topic;
+  const links = tabs.map((t) => ({
+    title: t.title,
+    href: link(["topics", name, t.id]),
+    current: t === tab,
+  }));
+  const usable = !error || error.retriable;
+  return {
+    title: name,
+    parent: { title: "Topics", href: link(["topics"]) },
+    actions: data && [
+      button("trash", "Delete", () => openDeleteTopic(data), { class: "risky" }),
+      button("send", "Produce record", () => openProduce(data), { class: "primary" }),
+    ],
+    body: [
+      card({ id: "summary" }, loaded(topic, "DESCRIBE on the topic", summary)),
+      usable && switcher("Topic", links, "tabs"),
+      usable &&
+        h(
+          "div.stack",
+          { key: tab?.id },
+          tab
+            ? tab.draw(name, topic)
+            : card({}, empty("search", "No such tab", "Choose one above.")),
+        ),
+    ],
+  };
+}
+
+/** @param {Topic} topic */
+function summary({ partition_count, replication_factor, partitions, configs }) {
+  const by = configs && (configs["dedup.by"] ?? "none");
+  return figures([
+    ["Partitions", count(partition_count)],
+    ["Replication factor", replication_factor],
+    partition_count <= pageSize && ["Size", bytes(sum(partitions, (p) => p.bytes))],
+    ["Idempotency keys", by === null ? unknown : by === "none" ? "Off" : `By ${by}`],
+  ]);
+}
