@@ -10,13 +10,14 @@ type Key string
 
 // The special keys.
 const (
-	Tab   Key = "\ue004"
-	Enter Key = "\ue007"
-	Space Key = "\ue00d"
-	End   Key = "\ue010"
-	Home  Key = "\ue011"
-	Left  Key = "\ue012"
-	Right Key = "\ue014"
+	Tab    Key = "\ue004"
+	Enter  Key = "\ue007"
+	Escape Key = "\ue00c"
+	Space  Key = "\ue00d"
+	End    Key = "\ue010"
+	Home   Key = "\ue011"
+	Left   Key = "\ue012"
+	Right  Key = "\ue014"
 )
 
 // Open loads a page and waits for its load event.
@@ -47,19 +48,29 @@ func (b *Browser) Eval(expression string, result any) {
 // Await waits until a JavaScript expression is truthy. A failure includes the page's text.
 func (b *Browser) Await(condition string) {
 	b.t.Helper()
+	b.await(condition, nil)
+}
+
+// await is Await, and decodes the truthy value into result, unless result is nil.
+func (b *Browser) await(expression string, result any) {
+	b.t.Helper()
 	const poll = `new Promise((resolve) => {
 		const deadline = Date.now() + %d;
 		const check = () => {
-			if (%s) resolve(null);
-			else if (Date.now() > deadline) resolve(document.body.innerText);
+			const value = (%s);
+			if (value) resolve({value});
+			else if (Date.now() > deadline) resolve({page: document.body.innerText});
 			else setTimeout(check, 20);
 		};
 		check();
 	})`
 	limit := timeout * 2 / 3
-	var text *string
-	if b.Eval(fmt.Sprintf(poll, limit.Milliseconds(), condition), &text); text != nil {
-		b.t.Fatalf("still false after %v: %s\npage:\n%s", limit, condition, *text)
+	outcome := struct {
+		Value any
+		Page  *string
+	}{Value: result}
+	if b.Eval(fmt.Sprintf(poll, limit.Milliseconds(), expression), &outcome); outcome.Page != nil {
+		b.t.Fatalf("still false after %v: %s\npage:\n%s", limit, expression, *outcome.Page)
 	}
 }
 

@@ -5,8 +5,7 @@ import { h } from "../lib/dom.js";
 import { timeOfDay } from "../lib/format.js";
 import { redraw } from "../lib/redraw.js";
 import { isDark } from "../lib/theme.js";
-// @ts-ignore: uPlot's types are not vendored.
-import uPlot from "../third_party/uplot-1.6.32/uPlot.esm.js";
+import untypedPlot from "../third_party/uplot-1.6.32/uPlot.esm.js";
 
 /**
  * @typedef {object} Series
@@ -14,6 +13,9 @@ import uPlot from "../third_party/uplot-1.6.32/uPlot.esm.js";
  * @property {"blue" | "green" | "amber" | "violet"} color
  * @property {(number | null)[]} values one for each time; null leaves a gap
  */
+
+/** @type {any} uPlot's type declarations are not copied. */
+const uPlot = untypedPlot;
 
 const height = 170;
 /** The time axis shows at least this many seconds. */

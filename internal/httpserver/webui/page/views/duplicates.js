@@ -22,7 +22,7 @@ const causes = [
     cause: "before_leader_change",
     label: "Late retry after failover",
     color: "amber",
-    text: "A batch that an earlier leader had stored arrived again, after five or more newer ones.",
+    text: "A batch that an earlier leader had stored came again, too late to get its offset.",
   },
   {
     cause: "known_keys",

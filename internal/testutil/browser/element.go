@@ -1,0 +1,45 @@
+package browser
+
+import (
+	"encoding/json"
+	"fmt"
+)
+
+// Literal returns a Go value as a JavaScript literal, for use in an expression.
+func Literal(value any) string {
+	encoded, err := json.Marshal(value)
+	if err != nil {
+		panic(err)
+	}
+	return string(encoded)
+}
+
+// find waits for an element that matches a CSS selector and contains text, and returns the
+// WebDriver path of the first.
+func (b *Browser) find(selector, text string) string {
+	b.t.Helper()
+	var element struct {
+		ID string `json:"element-6066-11e4-a52e-4f735466cecf"`
+	}
+	// An option of a closed select has no box of its own.
+	b.await(fmt.Sprintf(`[...document.querySelectorAll(%s)]
+		.find((e) => (e.closest("select") ?? e).checkVisibility() && e.textContent.includes(%s))`,
+		Literal(selector), Literal(text)), &element)
+	return "/element/" + element.ID
+}
+
+// Click waits for a visible element that matches a CSS selector and contains text, which may be
+// empty. It scrolls to the first and clicks it with the mouse. A click on an option selects it.
+func (b *Browser) Click(selector, text string) {
+	b.t.Helper()
+	b.command(b.find(selector, text)+"/click", object{}, nil)
+}
+
+// Fill waits for a visible field that matches a CSS selector, and types text over its content. The
+// field keeps the focus.
+func (b *Browser) Fill(selector, text string) {
+	b.t.Helper()
+	field := b.find(selector, "")
+	b.Eval(fmt.Sprintf(`((e) => (e.focus(), e.select()))(document.querySelector(%s))`, Literal(selector)), nil)
+	b.command(field+"/value", object{"text": text}, nil)
+}
