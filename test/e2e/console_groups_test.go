@@ -78,7 +78,7 @@ func (c *console) checkResetOffsets() {
 	c.shows(rows, "0 100 300 Skips 200", "1 – 0 First commit")
 	c.inspect("reset-offsets")
 	committed("[100]")
-	c.produce(numbered("orders", 0, 300, 5)...)
+	c.produce(numberedRecords("orders", 0, 300, 5)...)
 	c.submit("Commit 2 offsets")
 	c.shows(column("#offsets", 5), "5", "0")
 	committed("[300 0]")

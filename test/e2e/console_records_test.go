@@ -57,7 +57,7 @@ var ordersStart = time.Now().Add(-30 * time.Minute).Truncate(time.Second)
 
 func (c *console) checkRecordPositions() {
 	c.createTopic("orders", 2, 3)
-	records := numbered("orders", 0, 0, 120)
+	records := numberedRecords("orders", 0, 0, 120)
 	for i, r := range records {
 		r.Timestamp = ordersStart.Add(time.Duration(i) * time.Second)
 	}
@@ -97,13 +97,13 @@ func (c *console) checkLiveTail() {
 	offsets := column("#records", 1)
 	c.Click("button", "Live tail")
 	c.shows(offsets, counting(119, 70)...)
-	c.produce(numbered("orders", 0, 120, 2)...)
+	c.produce(numberedRecords("orders", 0, 120, 2)...)
 	c.shows(offsets, counting(121, 72)...)
 	c.inspect("live-tail")
 
 	c.Click(".opener", "121")
 	c.shows(".pager .badge", "Paused while a record is open")
-	c.produce(numbered("orders", 0, 122, 178)...)
+	c.produce(numberedRecords("orders", 0, 122, 178)...)
 	c.Click(".opener", "121")
 	c.shows(offsets, counting(299, 250)...)
 }

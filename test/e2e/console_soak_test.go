@@ -83,7 +83,7 @@ func (c *console) sendTraffic(rounds int) (retried, resent int) {
 	for round := range rounds {
 		<-ticker.C
 		wave := func(period float64) float64 { return 1 + math.Sin(float64(round)/period) }
-		records := numbered("orders", int32(round%12), 0, 150+int(40*wave(45)+15*wave(13)))
+		records := numberedRecords("orders", int32(round%12), 0, 150+int(40*wave(45)+15*wave(13)))
 		for range 60 + int(20*wave(70)) {
 			records = append(records, payment(invoices))
 			invoices++

@@ -252,8 +252,8 @@ func (c *console) checkPathPrefix() {
 	c.Open("about:blank")
 }
 
-// numbered returns n records for a partition, whose values count from first.
-func numbered(topic string, partition int32, first, n int) (records []*kgo.Record) {
+// numberedRecords returns n records for a partition, whose values count from first.
+func numberedRecords(topic string, partition int32, first, n int) (records []*kgo.Record) {
 	for i := range n {
 		records = append(records, &kgo.Record{Topic: topic, Partition: partition, Value: fmt.Append(nil, "record ", first+i)})
 	}

@@ -145,7 +145,7 @@ func (c *console) checkPaging(partitions int) {
 	c.Eval(`history.back()`, nil)
 	c.shows(column("#partitions", 1), counting(50, 99)...)
 
-	c.produce(numbered("wide", int32(partitions-1), 0, 1)...)
+	c.produce(numberedRecords("wide", int32(partitions-1), 0, 1)...)
 	c.Click(".tabs a", "Records")
 	c.Fill("[name=partition]", fmt.Sprint(partitions-1, browser.Enter))
 	c.shows(column("#records", 5), "record 0")

@@ -90,7 +90,7 @@ function form(state) {
   };
   const { error } = state;
   const uncertain =
-    error instanceof APIError && error.retriable && " The request may still have taken effect.";
+    error instanceof APIError && error.outcomeUnknown && " The request may still have taken effect.";
   return h(
     "form",
     { oninput, onsubmit, onkeydown, "aria-busy": state.busy && "true" },

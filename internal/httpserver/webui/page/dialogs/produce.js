@@ -82,12 +82,9 @@ function produce(topic, { key, partition, value = "", tombstone, headers, idempo
     headers: parsePairs(headers, "Headers").flat(),
     partition: partition ? Number(partition) : undefined,
   };
-  return send(
-    "POST",
-    apiURL(["topics", topic, "records"]),
-    record,
-    idempotency ? { "Idempotency-Key": idempotency } : {},
-  );
+  // In the header, a key with a comma needs quotes.
+  const header = idempotency ? { "Idempotency-Key": JSON.stringify(idempotency) } : undefined;
+  return send("POST", apiURL(["topics", topic, "records"]), record, header);
 }
 
 /** @param {Produced} produced */

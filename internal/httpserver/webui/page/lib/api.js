@@ -25,6 +25,11 @@ export class APIError extends Error {
   get retriable() {
     return this.status === 0 || this.status === 429 || this.status >= 500;
   }
+
+  /** Whether a change may have been made in spite of the error. */
+  get outcomeUnknown() {
+    return this.status === 0 || (this.status >= 500 && this.code !== "NOT_STORED");
+  }
 }
 
 /**
@@ -62,7 +67,7 @@ export function get(url, signal, timeoutMs = readTimeoutMs) {
 }
 
 /**
- * Sends a change. It throws only APIError; if that is retriable, the change may have been made.
+ * Sends a change. It throws only APIError.
  *
  * @param {"POST" | "PATCH" | "DELETE"} method
  * @param {string} url

@@ -165,6 +165,6 @@
  * @property {string | null} member_id
  */
 
-/** @typedef {{ partition: number, committed_offset: number | null, new_offset: number, error?: string }} Reset */
+/** @typedef {{ partition: number, committed_offset: number | null, new_offset: number }} Reset */
 
 export {};
