@@ -11,7 +11,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -22,11 +21,7 @@ import (
 
 var consoleScreenshots = flag.String("console-screenshots", "", "make the console's tests write screenshots to this `directory`")
 
-const (
-	desktopWidth, desktopHeight = 1280, 900
-	// metadataAge limits how long the Kafka client caches topics that the console changes.
-	metadataAge = 50 * time.Millisecond
-)
+const desktopWidth, desktopHeight = 1280, 900
 
 // console is a browser on the console of the first node of a cluster.
 type console struct {
