@@ -213,6 +213,7 @@ func (c *console) checkKilledNodes() {
 // checkFewRights denies the page's principal the cluster's state and a topic's records.
 func (c *console) checkFewRights() {
 	for _, command := range []string{
+		"acl mode audit",
 		"acl allow User:ANONYMOUS --operation all --cluster",
 		"acl allow User:ANONYMOUS --operation describe --topic payments",
 		"acl deny User:ANONYMOUS --operation describe --cluster",

@@ -69,8 +69,9 @@ export function syncDialog() {
 function form(state) {
   const { title, body, result, action, dangerous, disabled, submit } = state.draw(state.values);
   const oninput = (/** @type {{ target: HTMLInputElement }} */ { target }) => {
-    const unchecked = target.type === "checkbox" && !target.checked;
-    state.values = { ...state.values, [target.name]: unchecked ? "" : target.value };
+    const value = target.type === "checkbox" && !target.checked ? "" : target.value;
+    if (value === state.values[target.name]) return;
+    state.values = { ...state.values, [target.name]: value };
     state.error = null;
     redraw();
   };
@@ -93,7 +94,7 @@ function form(state) {
     error instanceof APIError && error.outcomeUnknown && " The request may still have taken effect.";
   return h(
     "form",
-    { oninput, onsubmit, onkeydown, "aria-busy": state.busy && "true" },
+    { oninput, onchange: oninput, onsubmit, onkeydown, "aria-busy": state.busy && "true" },
     h("h2", { id: "dialog-title" }, title),
     h("div.fields", {}, body),
     h(
