@@ -60,6 +60,8 @@ func (c *console) checkResetOffsets() {
 			c.t.Errorf("committed offsets = %v, want %s", got, want)
 		}
 	}
+	c.Reload()
+	c.shows("#summary .badge", "Empty")
 	c.Click("button", "Reset offsets")
 	c.submit("Preview")
 	c.shows(rows, "0 100 0 Reads 100 again", "1 – 0 First commit")

@@ -83,6 +83,12 @@ func column(card string, n int) string {
 	return fmt.Sprintf("%s tbody > tr:not(.detail) > td:nth-child(%d)", card, n)
 }
 
+// Click waits until nothing is loading, because arriving content would move the target.
+func (c *console) Click(selector, text string) {
+	c.t.Helper()
+	c.Browser.Click("body:not(:has(.loading, [aria-busy])) "+selector, text)
+}
+
 // submit clicks the dialog's submit button.
 func (c *console) submit(text string) {
 	c.t.Helper()

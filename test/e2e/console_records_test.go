@@ -102,7 +102,7 @@ func (c *console) checkLiveTail() {
 	c.inspect("live-tail")
 
 	c.Click(".opener", "121")
-	c.shows(".pager .badge", "Paused while a record is open")
+	c.shows("#records header .badge", "Paused while a record is open")
 	c.produce(numberedRecords("orders", 0, 122, 178)...)
 	c.Click(".opener", "121")
 	c.shows(offsets, counting(299, 250)...)

@@ -26,6 +26,12 @@ func (b *Browser) Open(url string) {
 	b.command("/url", object{"url": url}, nil)
 }
 
+// Reload loads the page again and waits for its load event.
+func (b *Browser) Reload() {
+	b.t.Helper()
+	b.command("/refresh", object{}, nil)
+}
+
 // Press presses and releases the keys one after another.
 func (b *Browser) Press(keys ...Key) {
 	b.t.Helper()

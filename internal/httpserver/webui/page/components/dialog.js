@@ -127,4 +127,6 @@ async function run(state, submit) {
   state.busy = false;
   reloadAll();
   redraw();
+  // On a small screen the result is below the fields.
+  requestAnimationFrame(() => document.querySelector("dialog .result")?.scrollIntoView());
 }

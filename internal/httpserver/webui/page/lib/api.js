@@ -9,6 +9,9 @@ export const readTimeoutMs = 10_000;
 /** The broker's own limit for a response is 30 s. */
 const writeTimeoutMs = 35_000;
 
+/** Counts the responses, to tell one slow request from an unreachable node. */
+let responses = 0;
+
 export class APIError extends Error {
   /**
    * @param {number} status of the HTTP response, or 0 if there was none
@@ -89,18 +92,17 @@ export function send(method, url, body, headers) {
  * @returns {Promise<any>}
  */
 async function request(url, options) {
+  const responsesBefore = responses;
   let response, text;
   try {
     response = await fetch(url, { ...options, cache: "no-store" });
     text = await response.text();
   } catch {
-    const timedOut = options.signal?.aborted;
-    throw new APIError(
-      0,
-      "",
-      timedOut ? "The node did not respond in time." : "The node cannot be reached.",
-    );
+    if (!options.signal?.aborted) throw new APIError(0, "", "The node cannot be reached.");
+    const status = responses > responsesBefore ? 504 : 0;
+    throw new APIError(status, "", "The node did not respond in time.");
   }
+  responses++;
 
   let body;
   try {

@@ -4,7 +4,7 @@
 import { apiURL, get } from "./api.js";
 import { plural } from "./format.js";
 import { History } from "./rates.js";
-import { use, useLoader } from "./resources.js";
+import { useLoader } from "./resources.js";
 
 /** @typedef {import("./schemas.js").Cluster} Cluster */
 /** @typedef {import("./schemas.js").Counters} Counters */
@@ -21,16 +21,30 @@ export const clusterRight = "DESCRIBE on the cluster";
 
 export const rates = new History();
 
+/** How many responses in a row have reported a problem. */
+let unhealthyResponses = 0;
+
 /**
  * @param {boolean} watched whether the view shows the resources; if not, they refresh less often
  * @param {{ offset: number, limit: number }} range of the affected partitions
  * @returns {Shared}
  */
 export function useShared(watched, range) {
+  const url = apiURL(["cluster"], range);
+  const loadCluster = async (/** @type {AbortSignal} */ signal) => {
+    const cluster = await get(url, signal);
+    unhealthyResponses = health(cluster).tone === "good" ? 0 : unhealthyResponses + 1;
+    return cluster;
+  };
   return {
-    cluster: use(apiURL(["cluster"], range), watched ? 2000 : 5000),
+    cluster: useLoader(url, loadCluster, watched || unhealthyResponses > 0 ? 2000 : 5000),
     stats: useLoader("stats", loadStats, watched ? 1000 : 10_000),
   };
+}
+
+/** Whether a problem has outlasted one response, which a new topic's first election does not. */
+export function problemPersists() {
+  return unhealthyResponses > 1;
 }
 
 /**

@@ -19,6 +19,8 @@
 const keptSeconds = 15 * 60;
 /** Samples that are further apart, as after a hidden tab, give a gap and not an average. */
 const gapSeconds = 30;
+/** Over a shorter time, as when an action reloads the page's data, one batch would be a spike. */
+const stepSecondsMin = 0.9;
 
 export class History {
   /** @type {number[]} Unix seconds, ascending. Each sample makes a new array. */
@@ -33,6 +35,7 @@ export class History {
    * @param {Counters[]} nodes those that have responded
    */
   add(time, nodes) {
+    if (Math.abs(time - (this.times.at(-1) ?? -Infinity)) < stepSecondsMin) return;
     /** @type {[Counters, Counters][]} */
     const pairs = [];
     for (const now of nodes) {

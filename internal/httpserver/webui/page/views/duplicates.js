@@ -10,23 +10,28 @@ import { approximate, count, sum } from "../lib/format.js";
 import { duplicatesOf } from "../lib/rates.js";
 import { perSecond } from "./traffic.js";
 
-/** @type {{ cause: string, label: string, color: import("../components/chart.js").Series["color"], text: string }[]} */
+/** @typedef {import("../components/chart.js").Series["color"]} Color */
+
+/** @type {{ cause: string, label: string, short: string, color: Color, text: string }[]} */
 const causes = [
   {
     cause: "in_window",
     label: "Producer retry",
+    short: "Retry",
     color: "blue",
     text: "A producer got no response and sent a stored batch again.",
   },
   {
     cause: "before_leader_change",
     label: "Late retry after failover",
-    color: "amber",
-    text: "A batch that an earlier leader had stored came again, too late to get its offset.",
+    short: "Late retry",
+    color: "orange",
+    text: "A batch from before a leader change came again, much later.",
   },
   {
     cause: "known_keys",
     label: "Known idempotency key",
+    short: "Known key",
     color: "violet",
     text: "An application sent the same record again, for example after a restart.",
   },
@@ -58,8 +63,8 @@ function byCause({ nodes }) {
       h("b", {}, count(sum(nodes, (n) => duplicatesOf(n, cause).records))),
     ),
   );
-  const series = causes.map(({ cause, label, color }) => ({
-    label,
+  const series = causes.map(({ cause, short, color }) => ({
+    label: short,
     color,
     values: rates.values((p) => p.duplicates[cause] ?? 0),
   }));

@@ -5,7 +5,7 @@ import { button } from "../components/controls.js";
 import { icon } from "../components/icon.js";
 import { notice } from "../components/layout.js";
 import { apiURL } from "../lib/api.js";
-import { health } from "../lib/cluster.js";
+import { health, problemPersists } from "../lib/cluster.js";
 import { h } from "../lib/dom.js";
 import { count } from "../lib/format.js";
 import { inUse, use } from "../lib/resources.js";
@@ -63,7 +63,7 @@ export function frame(section, key, view, shared) {
  * @param {Shared} shared
  */
 function sidebar(current, session, { cluster }) {
-  const affected = cluster.data?.affected ?? 0;
+  const affected = (problemPersists() ? cluster.data?.affected : cluster.data?.moving) ?? 0;
   const links = sections.map(([section, title, iconName]) =>
     h(
       "a",
@@ -128,10 +128,11 @@ function banner(section, session, { cluster }) {
     return notice(
       "bad",
       h("b", {}, `${node} is unreachable.`),
-      " The data below is stale. The page keeps trying, and every other node serves it too.",
+      " The data below is stale. The page reconnects by itself, and any other node serves it too.",
     );
   }
-  if (!cluster.data || section === "") return null; // the overview starts with the health
+  // The overview starts with the health.
+  if (!cluster.data || !problemPersists() || section === "") return null;
   const { tone, title, text } = health(cluster.data);
   return tone !== "good" && notice(tone, h("b", {}, `${title}.`), " ", text);
 }

@@ -81,7 +81,7 @@ function members({ members, member_count }) {
             m.instance_id !== null && h("small", {}, "Static, as ", name(m.instance_id)),
           ],
         },
-        { title: "Host", cell: (m) => name(m.host) },
+        { title: "Host", cell: (m) => name(m.host.replace(/^\//, "")) },
       ],
       members,
       (m) => m.member_id,

@@ -54,7 +54,7 @@ function keys(topic) {
       [
         "Effective window",
         duration(windows.length > 0 ? Math.min(...windows) : null),
-        "the shortest time for which a key is known",
+        "how long a key is remembered",
       ],
       [
         "Duplicates",

@@ -27,7 +27,7 @@ export function partitionsTab(name, topic) {
         [
           { title: "Partition", cell: (p) => records(p.partition) },
           { title: "Leader", cell: leader },
-          { title: "Replicas", cell: replicas },
+          { title: "Replicas, by node", cell: replicas },
           {
             title: "In sync",
             class: "optional",
@@ -42,8 +42,7 @@ export function partitionsTab(name, topic) {
             cell: (p) => count(p.end_offset),
           },
           {
-            title: "Size",
-            class: "number",
+            title: "Size", class: "number optional",
             hint: "The size of the leader's log",
             cell: (p) => bytes(p.bytes),
           },

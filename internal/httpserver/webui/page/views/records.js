@@ -70,7 +70,7 @@ export function recordsTab(name, topic) {
     { id: "records", actions: toolbar(partitionCount, live) },
     loaded(page, "READ on the topic", (data) => [
       data.records.length > 0 ? rows(selected, data.records) : nothing(selected, live),
-      footer(selected, data, partitionCount, live),
+      footer(selected, data, partitionCount),
     ]),
   );
 }
@@ -137,6 +137,7 @@ function toolbar(partitionCount, live) {
     h(
       "div.actions",
       {},
+      live && param("open") && badge("warning", "Paused while a record is open"),
       !live && button("refresh", "Refresh", reloadAll),
       button(live ? "pause" : "play", "Live tail", toggleLive, { "aria-pressed": String(live) }),
     ),
@@ -218,30 +219,21 @@ function nothing({ topic, partition, from, before, newestFirst }, live) {
  * @param {Selection} selected
  * @param {Page} page
  * @param {number | undefined} partitionCount
- * @param {boolean} live
  */
-function footer(
-  { partition, from, before, limit, newestFirst },
-  { records, cursor, more },
-  partitionCount,
-  live,
-) {
+function footer(selected, { records, cursor, more }, partitionCount) {
+  const { partition, from, before, limit, newestFirst } = selected;
   const single = partition !== "" || partitionCount === 1;
   const oldest = before === null ? (records[0]?.offset ?? 0) : Number(from);
   const older =
     newestFirst && single && oldest > 0 && linkWith({ ...firstPage, live: null, before: oldest });
-  const state =
-    live &&
-    (param("open") ? badge("warning", "Paused while a record is open") : badge("good", "Live"));
-  if (records.length === 0 && !older && !live && before === null) return null;
+  if (records.length === 0 && !older && before === null) return null;
   return h(
     "nav.pager",
     { "aria-label": "Pages" },
     h(
       "span.range",
       {},
-      state,
-      ` ${plural(records.length, "record")}, ${newestFirst ? "newest" : "oldest"} first.`,
+      `${plural(records.length, "record")}, ${newestFirst ? "newest" : "oldest"} first.`,
       newestFirst &&
         !single &&
         records.length === limit &&

@@ -79,7 +79,7 @@ function list(cluster) {
         { title: "Partition", class: "number", cell: (p) => p.partition },
         { title: "State", cell: state },
         { title: "Leader", class: "optional", cell: leader },
-        { title: "Replicas", class: "optional", cell: replicas },
+        { title: "Replicas, by node", class: "optional", cell: replicas },
         { title: "Progress", class: "long", cell: progress },
       ],
       cluster.partitions,

@@ -48,7 +48,7 @@ function list(topic, configs) {
       {
         title: "Setting",
         class: "wide",
-        cell: (c) => [h("code", {}, c.name), h("small.optional", {}, c.documentation)],
+        cell: (c) => [h("code", {}, breakable(c.name)), h("small.optional", {}, c.documentation)],
       },
       {
         title: "Value",
@@ -93,4 +93,9 @@ function actions(topic, config) {
       button(null, "Reset", () => openResetSetting(topic, config), props("Reset")),
     button(null, "Edit", () => openEditSetting(topic, config), props("Edit")),
   );
+}
+
+/** @param {string} setting which may wrap after each dot */
+function breakable(setting) {
+  return setting.split(/(?<=\.)/).map((part) => [part, h("wbr")]);
 }

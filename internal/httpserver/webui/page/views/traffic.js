@@ -73,7 +73,7 @@ function latencyChart() {
     rates.times,
     [
       { label: "Median", color: "blue", values: rates.values((p) => p.p50) },
-      { label: "99th percentile", color: "amber", values: rates.values((p) => p.p99) },
+      { label: "99th percentile", color: "orange", values: rates.values((p) => p.p99) },
     ],
     duration,
     "No produce requests yet",
