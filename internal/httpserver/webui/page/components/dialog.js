@@ -91,7 +91,9 @@ function form(state) {
   };
   const { error } = state;
   const uncertain =
-    error instanceof APIError && error.outcomeUnknown && " The request may still have taken effect.";
+    error instanceof APIError &&
+    error.outcomeUnknown &&
+    " The request may still have taken effect.";
   return h(
     "form",
     { oninput, onchange: oninput, onsubmit, onkeydown, "aria-busy": state.busy && "true" },

@@ -42,7 +42,8 @@ export function partitionsTab(name, topic) {
             cell: (p) => count(p.end_offset),
           },
           {
-            title: "Size", class: "number optional",
+            title: "Size",
+            class: "number optional",
             hint: "The size of the leader's log",
             cell: (p) => bytes(p.bytes),
           },

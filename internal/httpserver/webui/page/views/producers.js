@@ -59,12 +59,14 @@ function list(name, { producers, total }) {
         { title: "Producer ID", cell: (p) => h("code", {}, p.producer_id) },
         { title: "Epoch", class: "number", cell: (p) => p.epoch },
         {
-          title: "Next sequence", class: "number optional",
+          title: "Next sequence",
+          class: "number optional",
           hint: "The first sequence number of the next batch",
           cell: (p) => count(p.next_sequence),
         },
         {
-          title: "Idle", class: "number optional",
+          title: "Idle",
+          class: "number optional",
           hint: "The time since the last batch",
           cell: (p) => duration(p.idle_ms),
         },
