@@ -31,7 +31,7 @@ func TestConsolePagesTenThousandPartitions(t *testing.T) {
 // two causes, and compares the page's counts with those sent.
 func TestConsoleUnderLoad(t *testing.T) {
 	c := startConsole(t)
-	c.Resize(1360, 1090)
+	c.Resize(1360, 984)
 	c.createTopic("payments", 6, 3, "dedup.by", "header")
 	c.createTopic("orders", 12, 3)
 	c.createTopic("ledger", 1, 3)
