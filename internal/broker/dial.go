@@ -22,16 +22,15 @@ type streamHead struct {
 }
 
 // Dial returns a Kafka connection on which a node serves the HTTP client caller: a pipe to this
-// node, or a stream over the peer port to another. address is a request.NodeAddress. The error is a
-// *net.OpError, which Kafka clients take for a broker that is down.
+// node, or a stream over the peer port to another. address is a request.NodeAddress.
 func (c *Core) Dial(ctx context.Context, caller *request.Session, address string) (net.Conn, error) {
 	id, ok := request.ParseNodeAddress(address)
 	if !ok {
-		return nil, &net.OpError{Op: "dial", Net: "node", Err: fmt.Errorf("invalid node address %q", address)}
+		return nil, fmt.Errorf("invalid node address %q", address)
 	}
 	nc, err := c.dial(ctx, caller, id)
 	if err != nil {
-		return nil, &net.OpError{Op: "dial", Net: fmt.Sprintf("node %d", id), Err: err}
+		return nil, fmt.Errorf("node %d: %w", id, err)
 	}
 	return nc, nil
 }

@@ -46,7 +46,7 @@ func (b *Broker) serveHTTP(ctx context.Context) (err error) {
 	}
 	if !cfg.Console.Off {
 		b.console = b.newConsole()
-		handler = b.console.Mount(handler)
+		handler = b.console.Mount(handler, time.Now)
 	}
 	b.httpSockets, b.httpAddr = l, l.Addr().String()
 	b.http = httpserver.Serve(l, secure, handler, cfg.Logger)

@@ -9,6 +9,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/server/request"
@@ -30,7 +31,7 @@ func mounted(access Access, loginOnly bool) http.Handler {
 	if access.Login != nil {
 		others = access.Login.Protect(others)
 	}
-	return c.Mount(others)
+	return c.Mount(others, time.Now)
 }
 
 func openLogin(t *testing.T) *loginTest {
@@ -222,8 +223,8 @@ func TestRefusalsAreErrorsOfTheAPI(t *testing.T) {
 		client, code, header string
 		status               int
 	}{
-		{new(Console).Mount(nil), "127.0.0.1:1", "BROKER_NOT_AVAILABLE", "Retry-After", 503},
-		{new(Console).Mount(nil), "192.0.2.1:1", "FORBIDDEN", "X-Content-Type-Options", 403},
+		{new(Console).Mount(nil, time.Now), "127.0.0.1:1", "BROKER_NOT_AVAILABLE", "Retry-After", 503},
+		{new(Console).Mount(nil, time.Now), "192.0.2.1:1", "FORBIDDEN", "X-Content-Type-Options", 403},
 		{mounted(Access{Login: openLogin(t).login}, false), "127.0.0.1:1", "UNAUTHENTICATED", "WWW-Authenticate", 401},
 	} {
 		var body struct {

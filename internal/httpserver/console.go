@@ -36,7 +36,7 @@ func (c *Console) Open(node ConsoleNode) { c.node.Store(&node) }
 
 // Mount returns a handler that passes all paths but the console's and the API's to others. A path
 // gets the rules of the handler that serves it, so no spelling of it can bring the weaker ones.
-func (c *Console) Mount(others http.Handler) http.Handler {
+func (c *Console) Mount(others http.Handler, now func() time.Time) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		isAPI := r.URL.Path == "/v1" || strings.HasPrefix(r.URL.Path, "/v1/")
 		if !isAPI && r.URL.Path != "/" && !strings.HasPrefix(r.URL.Path, "/console/") {
@@ -50,7 +50,7 @@ func (c *Console) Mount(others http.Handler) http.Handler {
 			return
 		}
 		countAsConsole(r.Context())
-		_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(consoleTimeout)) // else the write fails too
+		_ = http.NewResponseController(w).SetWriteDeadline(now().Add(consoleTimeout)) // else the write fails too
 		if r = r.WithContext(request.WithSession(r.Context(), caller)); isAPI {
 			node.API.ServeHTTP(w, r)
 		} else {

@@ -45,7 +45,7 @@ func withServer(t *testing.T, check func(p *pipeListener)) {
 		p := &pipeListener{arrived: make(chan net.Conn), closed: make(chan struct{})}
 		console := &Console{Access: Access{AllowAnonymous: true}}
 		console.Open(ConsoleNode{Page: naming("page"), API: http.HandlerFunc(longPoll)})
-		server := Serve(p, nil, console.Mount(Handler(func() error { return nil }, NewMetrics("1.2.3", "abc"), true)), slog.New(slog.DiscardHandler))
+		server := Serve(p, nil, console.Mount(Handler(func() error { return nil }, NewMetrics("1.2.3", "abc"), true), time.Now), slog.New(slog.DiscardHandler))
 		check(p)
 		if err := server.Close(); err != nil {
 			t.Error(err)
