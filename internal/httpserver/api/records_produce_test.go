@@ -234,6 +234,7 @@ func TestHangUpDoesNotAffectTheNextRecord(t *testing.T) {
 	<-done
 	c.web.Close() // waits for the handler, which returns its producer to the pool
 	c.web = httptest.NewServer(c.web.Config.Handler)
+	c.url, c.http = c.web.URL, c.web.Client()
 	c.wantStored(t, "hang-up", `{"value":"b"}`, 1, false)
 	c.wantStored(t, "hang-up", `{"value":"a"}`, 0, true, keyHeader, "a")
 	if b := c.wantValues(t, "hang-up", "", "a b").Records[1]; *b.ProducerID != id || *b.Epoch != 1 {
