@@ -1,6 +1,10 @@
 // Package recordjson has the JSON forms of a record's keys, values and headers, which the commands
-// and the HTTP API share. They are lossless: invalid UTF-8 is base64-encoded, null differs from
-// empty, and CheckText rejects input that JSON decoding would alter.
+// and the HTTP API share.
+//
+// Invariants:
+//
+//  1. Bytes round-trips: invalid UTF-8 is base64-encoded, and null differs from empty.
+//  2. Decoding a text that has passed CheckText alters none of its strings.
 package recordjson
 
 import (

@@ -237,7 +237,11 @@ func TestProduceResponseEachVersion(t *testing.T) {
 				if v >= 10 && leader.Epoch > 0 {
 					p.CurrentLeader.LeaderID, p.CurrentLeader.LeaderEpoch = leader.ID, leader.Epoch
 				}
-				e.Partition(ProduceResult{p.Partition, p.ErrorCode, p.BaseOffset, max(p.LogAppendTime, 0), p.LogStartOffset, message, leader, RecordErrors{}})
+				duplicate := leader == CurrentLeader{} && message == ""
+				if duplicate {
+					p.UnknownTags.Set(keySourceTag, nil)
+				}
+				e.Partition(ProduceResult{p.Partition, p.ErrorCode, p.BaseOffset, max(p.LogAppendTime, 0), p.LogStartOffset, message, leader, RecordErrors{}, duplicate})
 				topic.Partitions = append(topic.Partitions, p)
 			}
 			e.EndTopic()
