@@ -82,33 +82,40 @@ func (c *consumer) passGap(partition topicPartition, from int64, gapEnd kgo.Epoc
 // gapAt fetches one batch, and returns its first record at or after from, or else its end. ok is
 // false if the leader served no batch.
 func gapAt(ctx context.Context, l *adminclient.Leaders, partition topicPartition, from int64) (end kgo.EpochOffset, ok bool) {
-	wanted := kmsg.NewFetchRequestTopicPartition()
-	wanted.Partition, wanted.FetchOffset, wanted.PartitionMaxBytes = partition.Partition, from, 1
-	request := kmsg.NewPtrFetchRequest()
-	request.MaxBytes, request.SessionEpoch = 1, -1
-	request.Topics = []kmsg.FetchRequestTopic{{
-		Topic: partition.Topic, TopicID: l.Topics[partition.Topic].ID, Partitions: []kmsg.FetchRequestTopicPartition{wanted},
-	}}
-	if l.Of(partition) < 0 {
-		return end, false
-	}
-	response, err := request.RequestWith(ctx, l.Broker(partition))
-	if err != nil || len(response.Topics) != 1 || len(response.Topics[0].Partitions) != 1 {
-		return end, false
-	}
-	served := &response.Topics[0].Partitions[0]
-	header, ok := batch.ParseHeader(served.RecordBatches)
-	if !ok {
-		return end, false
-	}
-	fetched, next := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{Offset: from, KeepControlRecords: true}, served, kgo.DefaultDecompressor(), nil)
-	if len(fetched.Records) > 0 {
-		next = fetched.Records[0].Offset
+	records, next, header, ok := fetchAt(ctx, l, partition, from, 1)
+	if len(records) > 0 {
+		next = records[0].Offset
 	}
 	// A commit before the batch must not have its epoch, which may be newer.
 	epoch := int32(noEpoch)
 	if int64(header.BaseOffset) < from {
 		epoch = int32(header.Term)
 	}
-	return kgo.EpochOffset{Epoch: epoch, Offset: next}, fetched.Err == nil
+	return kgo.EpochOffset{Epoch: epoch, Offset: next}, ok
+}
+
+// fetchAt fetches one batch, or as many as fit into maxBytes. It returns their records from offset
+// from, the offset after them and the first header. ok is false if the leader served no batch.
+func fetchAt(ctx context.Context, l *adminclient.Leaders, partition topicPartition, from int64, maxBytes int32) (_ []*kgo.Record, next int64, first batch.Header, ok bool) {
+	wanted := kmsg.NewFetchRequestTopicPartition()
+	wanted.Partition, wanted.FetchOffset, wanted.PartitionMaxBytes = partition.Partition, from, maxBytes
+	request := kmsg.NewPtrFetchRequest()
+	request.MaxBytes, request.SessionEpoch = maxBytes, -1
+	request.Topics = []kmsg.FetchRequestTopic{{
+		Topic: partition.Topic, TopicID: l.Topics[partition.Topic].ID, Partitions: []kmsg.FetchRequestTopicPartition{wanted},
+	}}
+	if l.Of(partition) < 0 {
+		return nil, 0, first, false
+	}
+	response, err := request.RequestWith(ctx, l.Broker(partition))
+	if err != nil || len(response.Topics) != 1 || len(response.Topics[0].Partitions) != 1 {
+		return nil, 0, first, false
+	}
+	served := &response.Topics[0].Partitions[0]
+	first, ok = batch.ParseHeader(served.RecordBatches)
+	if !ok {
+		return nil, 0, first, false
+	}
+	fetched, next := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{Offset: from, KeepControlRecords: true}, served, kgo.DefaultDecompressor(), nil)
+	return fetched.Records, next, first, fetched.Err == nil && next > from
 }

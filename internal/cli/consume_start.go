@@ -115,12 +115,19 @@ func (c *consumer) startOffsets(ctx context.Context, l *adminclient.Leaders, par
 	if err != nil {
 		return nil, err
 	}
+	last := c.countLast(ctx, l, slices.DeleteFunc(slices.Clone(partitions), func(at topicPartition) bool {
+		_, resumed := committed[at]
+		return resumed
+	}), all)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	starts := make(map[topicPartition]kgo.Offset)
 	for _, partition := range partitions {
 		b := all[partition]
 		start := startAt(c.o.Range.FirstOffset(b.log.begin, b.end, b.from), b.log)
+		if offset := last.Known(partition); offset != nil {
+			start = startAt(*offset, b.log)
+		}
 		commit, resumed := committed[partition]
 		if resumed {
 			var reason string

@@ -82,7 +82,7 @@ func TestConsumeExitsAtTrailingGap(t *testing.T) {
 		mustRun(t, b, strings.Repeat(`{"id":1}`+"\n", 3), "produce", topic, "-p", partition, "-z", "zstd", "--idempotency-field", "id", "-X", "linger.ms=60000")
 	}
 	for _, c := range []struct{ args, want string }{
-		{"", "00"}, {"-o 1", ""}, {"-o -1", ""}, {"--group " + group, "00"}, {"--group " + group, ""},
+		{"", "00"}, {"-o 1", ""}, {"-o -1", "00"}, {"-o -2", "00"}, {"--group " + group, "00"}, {"--group " + group, ""},
 	} {
 		if got := mustRun(t, b, "", append([]string{"consume", topic, "-e", "-f", "%o"}, strings.Fields(c.args)...)...); got != c.want {
 			t.Errorf("consume %s printed offsets %q, want %q", c.args, got, c.want)
@@ -90,6 +90,10 @@ func TestConsumeExitsAtTrailingGap(t *testing.T) {
 	}
 	if out := mustRun(t, b, "", "group", "describe", group, "--json"); strings.Count(out, `"lag":0`) < 2 {
 		t.Errorf("group = %s, want no lag behind the gaps", out)
+	}
+	mustRun(t, b, `{"id":2}`+"\n"+strings.Repeat(`{"id":1}`+"\n", 20)+`{"id":3}`, "produce", topic, "-p", "0", "--idempotency-field", "id", "-X", "linger.ms=60000")
+	if got, want := mustRun(t, b, "", "consume", topic, "-p", "0", "-o", "-2", "-e", "-f", "%s"), `{"id":2}{"id":3}`; got != want {
+		t.Errorf("the last two records around a gap are %s, want %s", got, want)
 	}
 }
 

@@ -25,7 +25,7 @@ Start position (-o)
               at the end.
   end         New records only.
   N           Offset N, which need not exist yet.
-  -N          The last N records of each partition.
+  -N          The last N records of each partition. Above 10,000, N counts offsets, also in gaps.
   s@TIME      The first record at or after TIME.
 
 End position (whichever comes first)
