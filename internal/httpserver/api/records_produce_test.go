@@ -130,6 +130,7 @@ func TestIdempotencyKeyReachesThePartitionOfTheGoProducer(t *testing.T) {
 		if s := c.wantStored(t, r.Topic, body, first.Offset, true, keyHeader, r.IdempotencyKey); s.Partition != first.Partition {
 			t.Errorf("%s: partition %d, want %d", body, s.Partition, first.Partition)
 		}
+		c.wantStored(t, r.Topic, fmt.Sprintf(`{"headers":{"idempotency-key":%q},%s`, r.IdempotencyKey, body[1:]), first.Offset, true)
 	}
 }
 
@@ -185,7 +186,7 @@ func TestRecordRoutesNeedOnlyWriteOrRead(t *testing.T) {
 		}
 	}
 	for _, user := range []string{"User:record-reader", "User:nobody"} {
-		c.do(t, "POST", list, `{"value":1}`, asHeader, user).want(t, 403, nil)
+		c.do(t, "POST", list, `{"value":1}`, asHeader, user).wantError(t, 403, "TOPIC_AUTHORIZATION_FAILED")
 	}
 }
 

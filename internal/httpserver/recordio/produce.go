@@ -41,7 +41,8 @@ var (
 // Record is a record to produce.
 type Record struct {
 	Topic string
-	// Partition, if nil, is chosen as in Java's client by Key, or else by IdempotencyKey.
+	// Partition, if nil, is chosen as in Java's client by Key, or else by the idempotency key, also
+	// if that is in Headers.
 	Partition      *int32
 	Key, Value     []byte // nil for null
 	Headers        []kgo.RecordHeader
@@ -128,7 +129,7 @@ func (d *delivery) attempt(ctx context.Context) (*Stored, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := d.choosePartition(t); err != nil {
+	if err := d.choosePartition(t, headers); err != nil {
 		return nil, err
 	}
 	if d.store.stalls.sheds(d) {
@@ -174,7 +175,7 @@ func (r *Record) keyed(t *topic) ([]kgo.RecordHeader, wire.KeySource, error) {
 }
 
 // choosePartition sets d.to, which stays while a copy of the batch may be stored there.
-func (d *delivery) choosePartition(t *topic) error {
+func (d *delivery) choosePartition(t *topic, headers []kgo.RecordHeader) error {
 	if d.uncertain {
 		if d.to.topic != t.id {
 			return ErrRecreated
@@ -183,8 +184,10 @@ func (d *delivery) choosePartition(t *topic) error {
 	}
 	r, index := d.record, int32(0)
 	key := r.Key
-	if key == nil && r.IdempotencyKey != "" {
-		key = []byte(r.IdempotencyKey)
+	for _, h := range headers {
+		if r.Key == nil && t.keys.By == byHeader && h.Key == t.keys.Header {
+			key = h.Value
+		}
 	}
 	switch {
 	case r.Partition != nil:

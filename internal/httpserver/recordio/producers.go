@@ -12,6 +12,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/server/request"
 )
 
 const (
@@ -39,6 +40,9 @@ func newProducer(ctx context.Context, node kmsg.Requestor, principal string) (*p
 	resp, err := kmsg.NewPtrInitProducerIDRequest().RequestWith(ctx, node)
 	if err == nil {
 		err = kerr.ErrorForCode(resp.ErrorCode)
+	}
+	if err == kerr.ClusterAuthorizationFailed { // WRITE on any topic would have sufficed
+		return nil, &rejection{kerr.TopicAuthorizationFailed, request.MsgTopicDenied}
 	}
 	if err != nil {
 		return nil, fmt.Errorf("get a producer ID: %w", adminclient.Simplify(err))

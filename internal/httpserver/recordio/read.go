@@ -128,7 +128,7 @@ func (r *reader) pass(ctx context.Context, limit int, wait time.Duration) (*Page
 	if n := len(r.topic.leaders); r.cursor.partition == AllPartitions && n > PartitionsMax {
 		failures.AddError(fmt.Errorf("only the first %d of %d partitions were read: choose a partition to read another", PartitionsMax, n))
 	}
-	page.Incomplete = errors.Join(r.notes.Err(), failures.Err())
+	page.Incomplete = errors.Join(r.notes.Summary(), failures.Summary())
 	return page, nil
 }
 
