@@ -1,6 +1,7 @@
 package api_test
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -35,14 +36,13 @@ func TestCreateAndDeleteTopicWithRetries(t *testing.T) {
 func TestDeleteByIDSparesTopicRecreatedMeanwhile(t *testing.T) {
 	c := shared(t)
 	id := c.postTopic(t, "raced", smallTopic)
-	racing := c.intercepting(t, func(key kmsg.Key, _ []byte) {
+	racing := c.withHook(t, func(_ string, key kmsg.Key, _ []byte) error {
 		if key != kmsg.DeleteTopics {
-			return
+			return nil
 		}
 		_, deleteErr := c.admin.DeleteTopic(t.Context(), "raced")
-		if _, err := c.admin.CreateTopic(t.Context(), 1, 1, nil, "raced"); err != nil || deleteErr != nil {
-			t.Errorf("recreate the topic: %v, %v", deleteErr, err)
-		}
+		_, createErr := c.admin.CreateTopic(t.Context(), 1, 1, nil, "raced")
+		return errors.Join(deleteErr, createErr)
 	})
 	racing.do(t, "DELETE", "/v1/topics/raced?topic_id="+id, "").wantError(t, 404, "UNKNOWN_TOPIC_ID")
 	if got := c.topicPage(t, "raced"); got.ID == id {

@@ -58,11 +58,12 @@ func TestListProducers(t *testing.T) {
 	}
 	// A leader of release 0.1.0 skips the tagged field with the range, as this one skips another.
 	var hidden atomic.Bool
-	old := c.intercepting(t, func(key kmsg.Key, frame []byte) {
+	old := c.withHook(t, func(_ string, key kmsg.Key, frame []byte) error {
 		if at := bytes.LastIndex(frame, binary.AppendUvarint(nil, 20305)); key == kmsg.DescribeProducers && at >= 0 {
 			binary.PutUvarint(frame[at:], 30305)
 			hidden.Store(true)
 		}
+		return nil
 	})
 	for name, c := range map[string]*cluster{"with ranges": c, "without ranges": old} {
 		for offset := range len(all) + 2 {

@@ -2,11 +2,9 @@ package api_test
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"net"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -70,26 +68,6 @@ func (c *cluster) grantTopic(t *testing.T, principal, topic string, operations .
 	must(t, err)
 	must(t, created[0].Err)
 	return []string{asHeader, principal}
-}
-
-// interceptedConn passes each Kafka request to a function before it is sent.
-type interceptedConn struct {
-	net.Conn
-	intercept func(key kmsg.Key, frame []byte)
-}
-
-func (c interceptedConn) Write(frame []byte) (int, error) {
-	frame = slices.Clone(frame)
-	c.intercept(kmsg.Key(binary.BigEndian.Uint16(frame[4:])), frame)
-	return c.Conn.Write(frame)
-}
-
-// intercepting returns another API, whose Kafka requests intercept may read, change or delay.
-func (c *cluster) intercepting(t *testing.T, intercept func(key kmsg.Key, frame []byte)) *cluster {
-	return c.withDial(t, func(ctx context.Context, caller *request.Session, address string) (net.Conn, error) {
-		conn, err := c.nodes[0].Dial(ctx, caller, address)
-		return interceptedConn{conn, intercept}, err
-	})
 }
 
 func TestListTopics(t *testing.T) {
@@ -172,10 +150,11 @@ func TestGetTopic(t *testing.T) {
 func TestPageAsksLeadersOnlyForItsItems(t *testing.T) {
 	var mu sync.Mutex
 	sent := make(map[kmsg.Key]int)
-	c := shared(t).intercepting(t, func(key kmsg.Key, frame []byte) {
+	c := shared(t).withHook(t, func(_ string, key kmsg.Key, frame []byte) error {
 		mu.Lock()
 		defer mu.Unlock()
 		sent[key] = max(sent[key], len(frame))
+		return nil
 	})
 	c.postTopic(t, "cost-a", smallTopic)
 	c.postTopic(t, "cost-b", `,"partition_count":12,"replication_factor":1`)
