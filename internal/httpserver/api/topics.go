@@ -213,6 +213,8 @@ func (c *call) pathTopicMetadata() (kmsg.MetadataResponseTopic, error) {
 		err = rejection(kerr.UnknownTopicOrPartition, "topic "+name+" does not exist")
 	case errors.Is(err, kerr.TopicAuthorizationFailed):
 		err = rejection(kerr.TopicAuthorizationFailed, "not authorized: the operation needs DESCRIBE on the topic")
+	case errors.Is(err, kerr.LeaderNotAvailable):
+		err = rejection(kerr.LeaderNotAvailable, "the node cannot confirm at the moment whether topic "+name+" exists")
 	case err != nil:
 		err = fmt.Errorf("get metadata of topic %s: %w", name, err)
 	}
