@@ -230,7 +230,7 @@ func TestTopicRoutesRejectInvalidInput(t *testing.T) {
 
 func TestTopicWithUnreachableLeader(t *testing.T) {
 	all := shared(t)
-	all.postTopic(t, "cut-off", `,"partition_count":6,"replication_factor":1`)
+	all.recordTopic(t, "cut-off", [][]int32{{1}, {2}, {3}, {3}})
 	c := all.withDial(t, func(ctx context.Context, caller *request.Session, address string) (net.Conn, error) {
 		if address == request.NodeAddress(3) {
 			return nil, errors.New("no route")
@@ -255,7 +255,7 @@ func TestTopicsWithStoppedNode(t *testing.T) {
 	c := startCluster(t)
 	defer c.close()
 	c.postTopic(t, "replicated", `,"partition_count":1`)
-	c.postTopic(t, "single", `,"partition_count":3,"replication_factor":1`)
+	c.recordTopic(t, "single", oneOnEachNode)
 	c.produceAsNewProducers(t, "single", 1, 1, 1)
 	c.kill(3)
 	var list topicListing
