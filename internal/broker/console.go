@@ -3,7 +3,6 @@ package broker
 import (
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"net"
 	"os"
 	"slices"
@@ -70,7 +69,7 @@ func (b *Broker) openConsole() {
 	b.api = api.New(api.Config{
 		Dial: b.core.Dial, Seed: request.NodeAddress(n.NodeID()), Caller: request.SessionFrom,
 		NodeID: n.NodeID(), ClusterID: n.ClusterID(), Version: b.cfg.Version,
-		Now: time.Now, Random: rand.Float64, Log: b.cfg.Logger,
+		Now: time.Now,
 	})
 	b.console.Open(httpserver.ConsoleNode{Page: webui.Handler(), API: b.api, LoginOnly: func() bool {
 		return n.Topics().ACLMode() != acl.Enforce && !slices.ContainsFunc(b.cfg.Listeners, ListenerConfig.isAnonymous)

@@ -16,7 +16,6 @@ package api
 
 import (
 	"context"
-	"log/slog"
 	"net"
 	"net/http"
 	"path"
@@ -47,9 +46,6 @@ type Config struct {
 	ClusterID, Version string
 
 	Now func() time.Time
-	// Random returns numbers in [0, 1). It must be safe for concurrent use.
-	Random func() float64
-	Log    *slog.Logger
 }
 
 // API is the handler of all paths under /v1/. It is safe for concurrent use.

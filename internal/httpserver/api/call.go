@@ -27,8 +27,6 @@ import (
 const (
 	// partialTimeout limits the wait for values that a response can do without.
 	partialTimeout = 3 * time.Second
-	// bodyBytesMax limits a request body that has no record.
-	bodyBytesMax = 1 << 20
 	// The number of items on a page.
 	limitDefault, limitMax = 100, 1000
 )

@@ -5,8 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"io"
-	"log/slog"
-	"math/rand/v2"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -141,7 +139,7 @@ type dialFunc = func(context.Context, *request.Session, string) (net.Conn, error
 func (c *cluster) serve(dial dialFunc) {
 	c.api = api.New(api.Config{
 		Dial: dial, Seed: request.NodeAddress(1), Caller: request.SessionFrom, NodeID: 1, ClusterID: c.nodes[0].Node().ClusterID(),
-		Version: "1.2.3", Now: time.Now, Random: rand.Float64, Log: slog.New(slog.DiscardHandler),
+		Version: "1.2.3", Now: time.Now,
 	})
 	c.web = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		principal := cmp.Or(security.Principal(r.Header.Get(asHeader)), security.Anonymous)
