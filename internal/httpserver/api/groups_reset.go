@@ -101,7 +101,7 @@ func resetGroup(c *call) (any, error) {
 func planReset(c *call, admin *adminclient.Client, topic string, r adminclient.Reset) ([]adminclient.ResetPartition, error) {
 	found := admin.LookupTopics(c.ctx, []string{topic})[topic]
 	if found.Err != nil {
-		return nil, fmt.Errorf("get metadata of topic %s: %w", topic, adminclient.Simplify(found.Err))
+		return nil, topicLookupError(topic, adminclient.Simplify(found.Err))
 	}
 	if r.Partitions == nil {
 		r.Partitions = adminclient.PartitionsOf(topic, slices.Sorted(maps.Keys(found.Value.Partitions)))

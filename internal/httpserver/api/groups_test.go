@@ -164,7 +164,10 @@ func TestResetCommitsOnlyWhatWasAskedFor(t *testing.T) {
 	} {
 		post(fields).wantError(t, 400, "INVALID_REQUEST")
 	}
-	c.do(t, "POST", "/v1/groups/reset/reset", `{"topic":"never-created","to":"end"}`).wantError(t, 404, "UNKNOWN_TOPIC_OR_PARTITION")
+	unknown := c.do(t, "POST", "/v1/groups/reset/reset", `{"topic":"never-created","to":"end"}`)
+	if got, want := unknown.wantError(t, 404, "UNKNOWN_TOPIC_OR_PARTITION"), "topic never-created does not exist"; got != want {
+		t.Errorf("message = %q, want %q", got, want)
+	}
 	c.do(t, "POST", "/v1/groups/reset/reset", `{"topic":"a b","to":"end"}`).wantError(t, 400, "INVALID_TOPIC_EXCEPTION")
 
 	wantReset(exact+`{"partition":1,"offset":4}]`, "0: 3 to 1, 1: null to 4")

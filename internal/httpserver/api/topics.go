@@ -208,6 +208,11 @@ func (c *call) pathTopicMetadata() (kmsg.MetadataResponseTopic, error) {
 		return kmsg.MetadataResponseTopic{}, err
 	}
 	row, err := c.topicMetadata(kmsg.MetadataRequestTopic{Topic: &name})
+	return row, topicLookupError(name, err)
+}
+
+// topicLookupError explains why a topic's metadata is missing. It returns nil if err is nil.
+func topicLookupError(name string, err error) error {
 	switch {
 	case errors.Is(err, kerr.UnknownTopicOrPartition):
 		err = rejection(kerr.UnknownTopicOrPartition, "topic "+name+" does not exist")
@@ -218,7 +223,7 @@ func (c *call) pathTopicMetadata() (kmsg.MetadataResponseTopic, error) {
 	case err != nil:
 		err = fmt.Errorf("get metadata of topic %s: %w", name, err)
 	}
-	return row, err
+	return err
 }
 
 func (c *call) topicMetadata(topic kmsg.MetadataRequestTopic) (row kmsg.MetadataResponseTopic, err error) {
