@@ -16,28 +16,37 @@ const warningsMax = 3;
  * @param {import("../lib/resources.js").Resource<T>} resource
  * @param {string} right the ACL that the resource needs, such as "READ on the topic"
  * @param {(data: T) => Content} draw
+ * @param {{ warn?: boolean }} [options] warn is false if another card shows the resource's warnings
  */
-export function loaded(resource, right, draw) {
+export function loaded(resource, right, draw, { warn = true } = {}) {
   const { data, error } = resource;
   if (!data)
     return error ? failure(error, right) : h("div.loading", { role: "status" }, "Loading…");
 
   const reason = error && error.status !== 0 && [" ", errorText(error)]; // else the banner has it
-  const warnings = /** @type {{ warnings?: string[] }} */ (data).warnings ?? [];
-  const more =
-    warnings.length > warningsMax && h("p", {}, `${warnings.length - warningsMax} more warnings`);
   return h(
     "div.loaded",
     { class: error && "stale", "aria-busy": resource.superseded && "true" },
     error &&
       h("p.stale-note", {}, `Stale: last updated at ${timeOfDay(resource.loadedAt)}.`, reason),
-    warnings.length > 0 &&
-      notice(
-        "warning",
-        warnings.slice(0, warningsMax).map((w) => h("p", {}, content(w))),
-        more,
-      ),
+    warn && warningNotice(/** @type {{ warnings?: string[] }} */ (data).warnings ?? []),
     draw(data),
+  );
+}
+
+/**
+ * Says why values are missing. For a user without rights on the cluster, that is no fault.
+ *
+ * @param {string[]} warnings
+ */
+function warningNotice(warnings) {
+  if (warnings.length === 0) return null;
+  if (warnings.every((w) => w.includes("CLUSTER_AUTHORIZATION_FAILED")))
+    return notice("info", "The missing values need DESCRIBE on the cluster.");
+  return notice(
+    "warning",
+    warnings.slice(0, warningsMax).map((w) => h("p", {}, content(w))),
+    warnings.length > warningsMax && h("p", {}, `${warnings.length - warningsMax} more warnings`),
   );
 }
 

@@ -58,7 +58,11 @@ export function openProduce({ topic, partition_count, configs }) {
       by === "header" &&
         field(
           "Idempotency key",
-          input("idempotency", { pattern: "[ -~]*", placeholder: "invoice-1042" }),
+          input("idempotency", {
+            pattern: "[ -~]*",
+            title: "Only printable ASCII characters",
+            placeholder: "invoice-1042",
+          }),
           "Records with the same idempotency key are stored once, so it is safe to send again.",
         ),
     ],

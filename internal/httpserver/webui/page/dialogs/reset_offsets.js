@@ -17,6 +17,13 @@ import { redraw } from "../lib/redraw.js";
 
 /** The preview shows this many more partitions at a time. */
 const rowsStep = 100;
+/** Without these limits, the field accepts a mistyped year such as 26 or 20266. */
+const timeProps = {
+  type: "datetime-local",
+  step: 1,
+  min: "1970-01-02T00:00",
+  max: "9999-12-31T00:00",
+};
 
 /** @param {import("../views/group.js").Group} group */
 export function openResetOffsets({ group, partitions, member_count }) {
@@ -88,7 +95,7 @@ function fields(values, topics) {
     values.to === "time" &&
       field(
         "Local time",
-        input("time", { type: "datetime-local", step: 1, required: true, value: values.time }),
+        input("time", { ...timeProps, required: true, value: values.time }),
       ),
     values.to === "offset" &&
       field(

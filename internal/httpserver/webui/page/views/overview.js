@@ -85,7 +85,7 @@ function summary(cluster, topicCount) {
     figures([
       ["Nodes up", `${nodes.filter((n) => n.up).length} of ${nodes.length}`],
       ["Topics", count(topicCount)],
-      ["Partitions", count(cluster.partition_count)],
+      ["Partitions", count(cluster.partition_count), "including internal"],
     ]),
   );
 }

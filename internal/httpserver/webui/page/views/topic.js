@@ -57,7 +57,10 @@ export function topicView(name, tabID) {
       button("send", "Produce record", () => openProduce(data), { class: "primary" }),
     ],
     body: [
-      card({ id: "summary" }, loaded(topic, "DESCRIBE on the topic", summary)),
+      card(
+        { id: "summary" },
+        loaded(topic, "DESCRIBE on the topic", summary, { warn: !tab?.paged }),
+      ),
       usable && switcher("Topic", links, "tabs"),
       usable &&
         h(
