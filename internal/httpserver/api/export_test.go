@@ -8,3 +8,6 @@ func Routes() map[string][]string {
 	}
 	return all
 }
+
+// NewClient is newClient.
+var NewClient = newClient

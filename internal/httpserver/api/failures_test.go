@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -12,6 +13,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/httpserver/api"
+	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
@@ -129,6 +132,29 @@ func TestFrozenNodeLeavesPartialStats(t *testing.T) {
 	waitForStatsWithoutNode3(t, c, "request timed out")
 	frozen.Store(false)
 	totals(t, c)
+}
+
+// franz-go sends Metadata and FindCoordinator requests to the nodes in turn.
+func TestRequestForAnyNodeSkipsOneWhoseDialTimesOut(t *testing.T) {
+	t.Parallel()
+	base := shared(t)
+	var timedOut atomic.Bool
+	dial := func(ctx context.Context, caller *request.Session, address string) (net.Conn, error) {
+		if address != request.NodeAddress(3) {
+			return base.nodes[0].Dial(ctx, caller, address)
+		}
+		timedOut.Store(true)
+		return nil, fmt.Errorf("node 3: %w", context.DeadlineExceeded)
+	}
+	caller := request.NewHTTPSession(security.Anonymous, netip.MustParseAddr("127.0.0.1"))
+	client, err := api.NewClient(api.Config{Dial: dial, Seed: request.NodeAddress(1)}, caller)
+	must(t, err)
+	defer client.Close()
+	eventually(t, func() bool {
+		_, err := (&kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{}}).RequestWith(testContext(t), client)
+		must(t, err)
+		return timedOut.Load()
+	})
 }
 
 func TestStuckRequestBlocksNoOtherAndEndsAtClose(t *testing.T) {

@@ -2,9 +2,12 @@ package api
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"net"
 	"net/http"
 	"net/netip"
+	"os"
 	"slices"
 	"sync"
 	"time"
@@ -167,16 +170,25 @@ func newClient(cfg Config, caller *request.Session) (*kgo.Client, error) {
 	return kgo.NewClient(append(adminclient.Options(),
 		kgo.SeedBrokers(cfg.Seed), kgo.ClientID("oncemq-http"), kgo.DisableClientMetrics(),
 		kgo.Dialer(func(ctx context.Context, _, address string) (net.Conn, error) {
-			ctx, cancel := context.WithTimeout(ctx, dialTimeout)
-			defer cancel()
-			conn, err := cfg.Dial(ctx, caller, address)
-			if err != nil {
-				return nil, &net.OpError{Op: "dial", Net: "tcp", Err: err} // marks the node as unreachable
-			}
-			return conn, nil
+			return dial(ctx, cfg, caller, address)
 		}),
 		// The least that franz-go allows: a request must not see the metadata of an earlier one.
 		kgo.MetadataMinAge(10*time.Millisecond),
 		kgo.RetryBackoffFn(func(int) time.Duration { return adminclient.RetryInterval }), kgo.RetryTimeout(partialTimeout),
 	)...)
+}
+
+// dial connects to a node within dialTimeout. Its error marks the node as unreachable.
+func dial(ctx context.Context, cfg Config, caller *request.Session, address string) (net.Conn, error) {
+	limited, cancel := context.WithTimeout(ctx, dialTimeout)
+	defer cancel()
+	conn, err := cfg.Dial(limited, caller, address)
+	if err == nil {
+		return conn, nil
+	}
+	// franz-go takes a context's error for the end of the request, and would not try another node.
+	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
+		err = fmt.Errorf("%s: %w", address, os.ErrDeadlineExceeded)
+	}
+	return nil, &net.OpError{Op: "dial", Net: "tcp", Err: err}
 }
