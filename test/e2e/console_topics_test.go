@@ -152,6 +152,11 @@ func (c *console) checkPaging(partitions int) {
 }
 
 func (c *console) checkDeleteTopic() {
+	c.visit("topics/__consumer_offsets/settings")
+	c.Click(".view > header button", "Delete")
+	c.mentions("dialog", "deletes all consumer groups")
+	c.Click("dialog button", "Close")
+
 	c.visit("topics")
 	c.mentions("#topics", "payments")
 	c.inspect("topics")

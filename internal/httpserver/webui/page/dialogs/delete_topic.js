@@ -3,11 +3,14 @@
 
 import { field, input } from "../components/controls.js";
 import { openDialog } from "../components/dialog.js";
+import { notice } from "../components/layout.js";
 import { apiURL, send } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { plural } from "../lib/format.js";
 import { link, navigate } from "../lib/router.js";
 import { name } from "../lib/text.js";
+
+const offsetsTopic = "__consumer_offsets";
 
 /**
  * The request has the topic's ID, so it spares a topic that was recreated while the dialog was open.
@@ -28,6 +31,8 @@ export function openDeleteTopic({ topic, topic_id, partition_count }) {
         h("b", {}, name(topic)),
         ` and all records in its ${plural(partition_count, "partition")}. It cannot be undone.`,
       ),
+      topic === offsetsTopic &&
+        notice("warning", "This also deletes all consumer groups and all their committed offsets."),
       field("Type the topic's name to confirm", input("topic")),
     ],
     async submit() {
