@@ -12,7 +12,6 @@ import (
 	"github.com/oncemq/oncemq/internal/httpserver"
 	"github.com/oncemq/oncemq/internal/httpserver/api"
 	"github.com/oncemq/oncemq/internal/httpserver/webui"
-	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
@@ -71,9 +70,12 @@ func (b *Broker) openConsole() {
 		NodeID: n.NodeID(), ClusterID: n.ClusterID(), Version: b.cfg.Version,
 		Now: time.Now,
 	})
-	b.console.Open(httpserver.ConsoleNode{Page: webui.Handler(), API: b.api, LoginOnly: func() bool {
-		return n.Topics().ACLMode() != acl.Enforce && !slices.ContainsFunc(b.cfg.Listeners, ListenerConfig.isAnonymous)
-	}})
+	b.console.Open(httpserver.ConsoleNode{Page: webui.Handler(), API: b.api, LoginOnly: b.loginOnly()})
+}
+
+// loginOnly reports whether the clients of every Kafka listener must authenticate.
+func (b *Broker) loginOnly() bool {
+	return !slices.ContainsFunc(b.cfg.Listeners, ListenerConfig.isAnonymous)
 }
 
 // isAnonymous reports whether the listener's clients need not authenticate.
@@ -86,6 +88,9 @@ func (b *Broker) ConsoleURL() string {
 		return ""
 	}
 	scheme, open := "http://", b.cfg.HTTPAuth || b.cfg.Console.AllowAnonymous
+	if !open && b.loginOnly() {
+		return ""
+	}
 	if b.cfg.HTTPTLS.Cert != "" {
 		scheme = "https://"
 	}
@@ -115,6 +120,8 @@ func (b *Broker) logConsole() {
 		log.Info("serving the console", "url", url, "access", "anonymous")
 	case url != "":
 		log.Info("serving the console", "url", url, "access", "loopback")
+	case b.loginOnly():
+		log.Info("the console is closed because all Kafka listeners require a login", "hint", "set --http-auth")
 	default:
 		log.Info("the console is unreachable because --http has no loopback address", "hint", "add one, or set --http-auth")
 	}

@@ -41,8 +41,8 @@ func consoleConfig(t *testing.T) broker.Config {
 	return cfg
 }
 
-// Loopback gets no more without a login than some Kafka listener or the ACLs give it.
-func TestConsoleFollowsListenersAndACLMode(t *testing.T) {
+// Loopback gets no more without a login than some Kafka listener gives it.
+func TestConsoleNeedsLoginIfAllListenersDo(t *testing.T) {
 	t.Parallel()
 	ca, dir := testcert.NewCA(), t.TempDir()
 	open := broker.ListenerConfig{Name: "open", Listen: "127.0.0.1:0"}
@@ -52,9 +52,9 @@ func TestConsoleFollowsListenersAndACLMode(t *testing.T) {
 	mutual := secure
 	mutual.TLS.ClientCA = ca.Write(dir, "ca")
 	for name, c := range map[string]struct {
-		listeners       []broker.ListenerConfig
-		optIn           bool
-		unlessEnforcing int
+		listeners []broker.ListenerConfig
+		optIn     bool
+		want      int
 	}{
 		"TLS":            {[]broker.ListenerConfig{secure}, false, 200},
 		"SASL and open":  {[]broker.ListenerConfig{sasl, open}, false, 200},
@@ -66,12 +66,15 @@ func TestConsoleFollowsListenersAndACLMode(t *testing.T) {
 		cfg.Listeners, cfg.Console.AllowAnonymous = c.listeners, c.optIn
 		cfg.FirstAdmin = broker.FirstAdmin{Name: "admin", Password: secret.New("hunter1")}
 		b := start(t, cfg)
-		for mode, want := range map[acl.Mode]int{acl.Off: c.unlessEnforcing, acl.Audit: c.unlessEnforcing, acl.Enforce: 200} {
+		if url := b.ConsoleURL(); (url != "") != (c.want == 200) {
+			t.Errorf("%s: ConsoleURL() = %q, want one only if the console admits a client", name, url)
+		}
+		for _, mode := range []acl.Mode{acl.Off, acl.Audit, acl.Enforce} {
 			if err := b.Node().ChangeSecurity(t.Context(), &metadata.SetACLMode{Mode: mode}); err != nil {
 				t.Fatal(err)
 			}
-			if status, body := getAs(t, b, "localhost", "/v1/session"); status != want || want == 200 && !strings.Contains(body, "User:ANONYMOUS") {
-				t.Errorf("%s in mode %v: %d %s, want %d", name, mode, status, body, want)
+			if status, body := getAs(t, b, "localhost", "/v1/session"); status != c.want || c.want == 200 && !strings.Contains(body, "User:ANONYMOUS") {
+				t.Errorf("%s in mode %v: %d %s, want %d", name, mode, status, body, c.want)
 			}
 		}
 	}

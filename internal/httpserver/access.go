@@ -108,8 +108,8 @@ func (a *Access) admit(r *http.Request, node *ConsoleNode) (*request.Session, *r
 		return nil, &refusal{http.StatusServiceUnavailable, "BROKER_NOT_AVAILABLE", "this node is starting; see /readyz"}
 	case a.Login != nil:
 		return a.Login.caller(r)
-	case !a.AllowAnonymous && node.LoginOnly():
-		return nil, forbidden("all Kafka listeners require a login, and no enforced ACLs restrict an anonymous client: " + useFlags)
+	case !a.AllowAnonymous && node.LoginOnly:
+		return nil, forbidden("all Kafka listeners require a login, so the console and the API do too: " + useFlags)
 	}
 	return request.NewHTTPSession(security.Anonymous, clientOf(r)), nil
 }

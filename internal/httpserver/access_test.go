@@ -26,7 +26,7 @@ func naming(name string) http.Handler {
 // mounted returns all routes of a node. loginOnly is ConsoleNode.LoginOnly.
 func mounted(access Access, loginOnly bool) http.Handler {
 	c := &Console{Access: access}
-	c.Open(ConsoleNode{Page: naming("page"), API: naming("api"), LoginOnly: func() bool { return loginOnly }})
+	c.Open(ConsoleNode{Page: naming("page"), API: naming("api"), LoginOnly: loginOnly})
 	others := Handler(func() error { return nil }, NewMetrics("1", "a"), true)
 	if access.Login != nil {
 		others = access.Login.Protect(others)

@@ -19,9 +19,9 @@ type ConsoleNode struct {
 	// Page serves / and /console/, and API serves /v1/. Paths reach them uncleaned, and
 	// request.SessionFrom gives the caller.
 	Page, API http.Handler
-	// LoginOnly reports whether logins are all that protects the cluster, so that a client without
-	// one must stay out even on loopback.
-	LoginOnly func() bool
+	// LoginOnly means that no Kafka listener admits an anonymous client, so that loopback does not
+	// either. ACLs would not keep it out: one for User:* includes User:ANONYMOUS.
+	LoginOnly bool
 }
 
 // Console puts the console's page and the API behind the access rules. It responds with 503 until
