@@ -196,7 +196,8 @@ func (m *member) checkPrefix() {
 	if int(manifest.CleanPoint) > len(k.records) {
 		return // only a corrupt replica has had these entries
 	}
-	finished := m.partition.Status().Compaction == goal && manifest.CleanPoint == goal.Target && !m.partition.Cleaning().Due
+	status := m.partition.Status()
+	finished := status.Compaction == goal && manifest.CleanPoint == goal.Target && !m.partition.Cleaning().Due
 	stored, next := make([]bool, manifest.CleanPoint), manifest.Start
 	err := store.EachBatch(next, manifest.CleanPoint, func(_ batch.Header, data []byte) (err error) {
 		next, err = k.checkBatches(data, next, func(at batch.Offset) { stored[at] = true })
@@ -211,7 +212,7 @@ func (m *member) checkPrefix() {
 		case !stored[at]:
 		case newest < manifest.CleanPoint && !stored[newest]:
 			err = fmt.Errorf("offset %d has outlived its key's tombstone at %d", at, newest)
-		case finished && !k.survives(at, goal):
+		case finished && at >= status.LogStart && !k.survives(at, goal): // no pass is due for deleted records
 			err = fmt.Errorf("offset %d is left after cleaning to %+v", at, goal)
 		}
 	}
