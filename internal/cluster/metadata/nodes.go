@@ -339,7 +339,7 @@ func (e *edit) checkDrain(node Node) error {
 func (e *edit) checkDecommission(node int32) error {
 	staying := len(slices.DeleteFunc(e.StayingBrokers(), func(b Broker) bool { return b.ID == node }))
 	if staying == 0 {
-		return fmt.Errorf("%w: node %d is the last node", ErrInvalidReplication, node)
+		return fmt.Errorf("%w: node %d is the last node; add another first, or stop it and delete its data", ErrInvalidReplication, node)
 	}
 	for _, t := range e.All() {
 		for _, p := range t.Partitions {

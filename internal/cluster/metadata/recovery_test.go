@@ -10,6 +10,7 @@ func TestResetSkipsWhatLostEntriesMayHaveIssued(t *testing.T) {
 	c := newTestCluster(t, 3)
 	id := c.create("payments", 1, 2, 3)
 	lostReplica, lostGroup := ReplicaID(1, c.view.nextIncarnation), c.nextGroup
+	lostBlock := c.view.NextProducerIDBlock()
 	c.rejected(&ResetMetadata{Forced: Forced{Replica: ReplicaID(2, 1)}, Lost: []int32{2, 3}}, ErrCannotRecover, "surviving")
 	c.ok(&ResetMetadata{Forced: Forced{Replica: ReplicaID(1, 1), Term: 2, Index: 9}, Lost: []int32{2, 3}})
 	next := c.create("next", 1)
@@ -23,6 +24,12 @@ func TestResetSkipsWhatLostEntriesMayHaveIssued(t *testing.T) {
 	}
 	if topic, _ := v.ByID(next.Topic); topic.Partitions[0].Group != lostGroup+counterJump {
 		t.Errorf("next Raft group = %d, want %d", topic.Partitions[0].Group, lostGroup+counterJump)
+	}
+	if block := v.NextProducerIDBlock(); block != lostBlock+counterJump {
+		t.Errorf("next producer ID block = %d, want %d", block, lostBlock+counterJump)
+	}
+	if replica, _ := c.placement(id).On(2); IncarnationOf(replica) < IncarnationOf(lostReplica)+counterJump {
+		t.Errorf("new replica %x may have the ID of one that the lost entries issued from %x on", replica, lostReplica)
 	}
 	c.wantNodes(c.placement(MetadataGroup).Voters, 1)
 	c.wantNodes(c.placement(MetadataGroup).Wanted, 1, 2, 3)

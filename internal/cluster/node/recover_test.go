@@ -127,6 +127,34 @@ func TestRecoverFromTwoLostDisks(t *testing.T) {
 	})
 }
 
+// A disk that was replaced and then rejected is the last copy when all current disks are lost.
+func TestRecoverFromRetiredDisk(t *testing.T) {
+	t.Parallel()
+	withMovingPartition(t, []int32{2, 3, 1}, func(t *testing.T, m *movingPartition) {
+		eventually(t, "node 1 has the batch", func() bool {
+			p, ok := m.nodes[0].Partition(m.id.Topic, 0)
+			return ok && p.Status().HighWatermark == 1
+		})
+		m.stop(0)
+		retired := m.fs[0]
+		m.returnEmpty(0)
+		m.write()
+		m.stop(0)
+		m.launch(retired, Config{PeerAddress: m.founders[0], Founders: m.founders}).wantError(ErrRejected, "replaced")
+		m.stopAll()
+
+		m.fs[0] = retired
+		if _, err := m.recoverMetadata(0, 2, 3); err != nil {
+			t.Fatal(err)
+		}
+		m.restart(0)
+		m.recoverOn(0, "payments forced on 1 from 1", 2, 3)
+		m.written = 1
+		m.returnEmpty(1, 2)
+		m.write()
+	})
+}
+
 // submitAll submits the producer's batch with acks=all to node i.
 func (m *movingPartition) submitAll(i int, sequence batch.Sequence) done {
 	m.t.Helper()
