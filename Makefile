@@ -42,7 +42,7 @@ integration_tests = $(GO_TEST) -tags integration $(sort $(dir $(call integration
 CI_FAULTS := kill,kill-most,kill-all,pause,isolate,one-way,restart,slow,transfer,large-packets,failed-fsync
 
 SOAK := soak-build soak-packages soak-backup soak-upgrade soak-race soak-timing soak-mutants soak-sim \
-	soak-nodesim soak-producer soak-cleaner soak-keys soak-chaos soak-lifecycle
+	soak-nodesim soak-planted soak-producer soak-cleaner soak-keys soak-chaos soak-lifecycle
 
 .PHONY: build packages test lint race sim tools integration-core integration test-monitoring chaos bench soak $(SOAK)
 
@@ -151,25 +151,24 @@ soak-mutants:
 soak-sim:
 	go run ./test/sim --seeds 5000
 	go test -count 1 ./internal/consumergroup/consumer -run TestModel -model.seeds 3000
-	go run ./test/sim --planted --only wal:
 	go test -count 1 ./internal/storage/raftlog -run 'TestWAL|KillThenCrash' -wal.seeds 80 -nested.seeds 4
 	go test -tags soak -count 1 -run MovesSurviveFaults ./internal/replication/partition
 
 soak-nodesim:
 	go test -count 1 -timeout 60m ./test/nodesim -run 'Seeds|PartialFailure' -seeds 200 -partial-seeds 100 -episodes 3 -all-faults
-	go run ./test/sim --planted --only nodes:
+
+soak-planted:
+	go run ./test/sim --planted
 
 # Needs the git history and an idle machine.
 soak-cleaner:
 	go test -tags soak -count 1 ./internal/storage/cleaner -seeds 1000
-	go run ./test/sim --planted --only cleaner:
 	go run ./test/bench/compaction --check
 
 # Needs the git history, an idle machine and 25 GiB of disk.
 soak-keys: tools
 	go test -count 1 ./internal/storage/keyindex -run MatchesAMap -seeds 3000
 	go test -count 1 -timeout 30m ./internal/testutil/sim -run TestSeeds -sim.keys -sim.seeds 2000
-	go run ./test/sim --planted --only keys:
 	go test ./internal/replication/keyrules -run NONE -fuzz FuzzParsers -fuzztime 30s
 	go test ./internal/replication/keyrules -run NONE -fuzz FuzzExtractAndRewrite -fuzztime 30s
 	go test -count 1 ./internal/replication/partition -run 'KeyDecisions|KeepsKeysExact' -keys.seeds 1000

@@ -29,7 +29,7 @@ func allBugs() (bugs []bug) {
 	for _, b := range slices.Concat(replicaBugs, sleepBugs, walBugs) {
 		bugs = append(bugs, b)
 	}
-	for _, b := range slices.Concat(storageBugs, cleanerBugs) {
+	for _, b := range slices.Concat(storageBugs, cleanerBugs, recoveryBugs) {
 		bugs = append(bugs, b)
 	}
 	for _, b := range moveBugs {
