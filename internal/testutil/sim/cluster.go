@@ -2,6 +2,7 @@ package sim
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -98,6 +99,10 @@ func (w *world) awaitSettled() bool {
 
 // settled checks that every node has joined and has exactly the wanted replicas, all intact.
 func (w *world) settled() error {
+	// An uncommitted command from before healing could still start a move.
+	if m := w.leader(w.metadataGroup.groupSpec); m == nil || m.log.Segments().LastIndex() != m.spec.ledger.last() {
+		return errors.New("the metadata group has no leader or uncommitted entries")
+	}
 	for _, spec := range w.groups {
 		if p := w.placement(spec); !p.Settled() {
 			return fmt.Errorf("group %d is moving to %x with the members %x, live %x and lost %x",
