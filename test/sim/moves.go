@@ -33,14 +33,18 @@ var moveBugs = []replicaBug{
 	{"moves: a learner is promoted before it has caught up", raftgroupDir + "plan.go", []edit{
 		{"return p.fitness(id) >= current", "return true"},
 	}, 200},
-	{"moves: a replica gets a snapshot from after the log start", raftgroupDir + "corruption.go", []edit{
-		{"if c.retainedOffset() <= c.obsoleteBefore() && c.log", "if c.log"},
+	{"moves: a replica gets a snapshot from after the log start", raftgroupDir + "catchup.go", []edit{
+		{"(now.Before(v.snapshotAfter) || c.withholdsSnapshot(now, v))", "now.Before(v.snapshotAfter)"},
+		{"(c.withholdsSnapshot(now, v) || r.logStart > c.sm.LogStart())", "false"},
 	}, 1000},
 	{"moves: an only member commits before its flush", raftgroupDir + "solo.go", []edit{
 		{"durable := int(c.commit - c.applied)", "c.commit = c.lastIndex\ndurable := int(c.commit - c.applied)"},
 	}, 200},
 	{"moves: Raft does not learn of an only member's entries in flight", raftgroupDir + "solo.go", []edit{
 		{"err == nil && len(c.solo.entries) > 0", "false"},
+	}, 1000},
+	{"moves: a joint configuration needs no majority of its new voters", raftgroupDir + "plan.go", []edit{
+		{"majority(voters, p.isCurrent) && countVoters(voters, p.isCurrent) >= inSync", "inSync >= 0"},
 	}, 1000},
 	{"moves: a node holds two votes", raftgroupDir + "plan.go", []edit{
 		{"return sameNode(id, other) })", "return false })"},

@@ -39,8 +39,9 @@ type node struct {
 	volume  *volume
 	volumes []*volume
 	clock   clock
-	// process is nil while the node is down.
+	// process is nil while the node is down, and ended is when the last one ended.
 	process *process
+	ended   time.Duration
 	full    bool // the process has noticed that the disk is full
 	stalled bool // the disk is stalled
 	held    bool // the node stays down
@@ -446,7 +447,7 @@ func (p *process) onDiskFull(err error) {
 func (p *process) end() {
 	p.countSleep(exitAsleep)
 	p.ended = true
-	p.node.process = nil
+	p.node.process, p.node.ended = nil, p.node.world.now
 	p.node.world.calls.cancel(p)
 	for _, c := range p.conns {
 		p.node.world.after(p.node.world.between(0, p.node.world.swarm.Latency), c.broken)

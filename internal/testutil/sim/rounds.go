@@ -2,6 +2,7 @@ package sim
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -10,8 +11,12 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// roundTimeout limits each wait of a round.
-const roundTimeout = 2 * time.Second
+const (
+	// roundTimeout limits each wait of a round.
+	roundTimeout = 2 * time.Second
+	// downNoticed is the time after which every leader knows that a node is down.
+	downNoticed = 2 * time.Second
+)
 
 // round is one round of package reconciler. Any of its steps may be slow.
 type round struct {
@@ -141,13 +146,17 @@ func (r *round) reconcile(step reconciler.Step) {
 	}
 	var result raftgroup.Reconciled
 	var err error
-	committed := m.spec.ledger.last()
+	committed, down := m.spec.ledger.last(), w.longDown()
+	written := m.log.Segments().LastIndex()
 	w.strike(m.process, m.spec, stepPropose)
 	w.calls.begin(m.process, roundTimeout, func(ctx context.Context) {
 		result, err = m.raft.Reconcile(ctx, step.Term, step.Target, step.Prove)
 	}, func() {
 		w.trace.add(w.now, "g%d: round of %x: stepped %t, proven %t, %v", m.spec.group, m.id, result.Stepped, result.Proven, err)
 		r.check(step, result, committed)
+		if result.Stepped && result.Membership.Index > written { // or else an earlier round proposed it
+			r.checkJoint(result.Membership.Index, down)
+		}
 		if report, due := step.Report(result); err == nil && due {
 			if send := func() { r.then(func() { r.report(report) }) }; !r.overtaken(send) {
 				send()
@@ -166,6 +175,28 @@ func (r *round) check(step reconciler.Step, result raftgroup.Reconciled, committ
 		w.fail("group %d: the proof at index %d is older than its call", spec.group, index)
 	case (result.Proven || result.Stepped) && e != nil && e.term != step.Term:
 		w.fail("group %d: a round of term %d has committed entry %d of term %d", spec.group, step.Term, index, e.term)
+	}
+}
+
+// longDown returns the nodes that have been down for downNoticed.
+func (w *world) longDown() (down []*node) {
+	for _, n := range w.nodes {
+		if n.process == nil && w.now-n.ended >= downNoticed {
+			down = append(down, n)
+		}
+	}
+	return down
+}
+
+// checkJoint checks invariant 27 on the membership entry of a round. down is longDown at its start.
+func (r *round) checkJoint(index seglog.Index, down []*node) {
+	w, spec := r.world, r.member.spec
+	up := func(id seglog.ReplicaID) bool {
+		still := w.longDown()
+		return !slices.ContainsFunc(down, func(n *node) bool { return n.id == nodeOf(uint64(id)) && slices.Contains(still, n) })
+	}
+	if c := spec.ledger.membersAt(index); c.index == index && len(c.Outgoing) > 0 && !c.hasQuorum(up) {
+		w.fail("group %d: the joint configuration %x needs a node that is down", spec.group, c.lists())
 	}
 }
 
