@@ -66,10 +66,13 @@ func runPlanted(ctx context.Context, cfg config, out io.Writer) (err error) {
 		}
 		planted++
 		failure, err := b.find(ctx, cfg, tmp)
-		if err != nil {
+		switch {
+		case err != nil && ctx.Err() != nil:
 			return runner.Exit(2, fmt.Errorf("planted bug %q: %w", name, err))
-		}
-		if failure == "" {
+		case err != nil: // one outdated bug must not hide the results of the others
+			missed++
+			failure = fmt.Sprintf("NOT RUN: %v", err)
+		case failure == "":
 			missed++
 			failure = fmt.Sprintf("NOT DETECTED in %d seeds", maxSeeds)
 		}

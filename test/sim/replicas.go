@@ -28,7 +28,7 @@ var replicaBugs = []replicaBug{
 		{"w.log.segments.Sync()", "error(nil)"},
 	}, 50},
 	{"votes are not persisted", "internal/storage/raftlog/writer.go", []edit{
-		{"SetVote(w.log.group, term, vote)", "SetVote(w.log.group, term, 0)"},
+		{"SetVote(w.log.group, term, vote)", "SetVote(w.log.group, term, vote*0)"},
 	}, 500},
 	{"a leader serves before it has applied the entries of earlier terms", raftgroupDir + "api.go", []edit{
 		{"c.termStart > 0 && c.applied >= c.termStart", "c.termStart > 0"},
