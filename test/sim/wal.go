@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os/exec"
@@ -30,12 +31,12 @@ var walBugs = []replicaBug{
 	}, 200},
 }
 
-// storageBug is a planted bug that a test of its own package must detect. In the replica simulation
+// storageBug is a planted bug that a named test must detect. In the replica simulation
 // the other replicas can hide the loss, and few crashes hit the right moment.
 type storageBug struct {
 	name, file string
 	edits      []edit
-	test       string
+	test       string // in the package of file, unless it follows a directory
 }
 
 var storageBugs = []storageBug{
@@ -80,10 +81,10 @@ var storageBugs = []storageBug{
 	}, "TestLayoutIsRepeatedAfterFullDisk"},
 	{"wal: a segment's sync omits its buffer", bufferFile, []edit{
 		{"SyncData() error {\n\tif err := f.release(); err != nil {", "SyncData() error {\n\tif err := error(nil); err != nil {"},
-	}, "TestWALSurvivesEveryCrash"},
+	}, raftlogDir + "TestWALSurvivesEveryCrash"},
 	{"wal: a buffer has no reserved space", bufferFile, []edit{
 		{"f.Reserve(from, limit-from) != nil", "false"},
-	}, "TestWALResumesAfterFullDisk"},
+	}, raftlogDir + "TestWALResumesAfterFullDisk"},
 	{"wal: a buffered append overtakes its vote", raftlogDir + "wal_buffer.go", []edit{
 		{"if votes || ", "if votes && false || "},
 	}, "TestBufferedAppendNeedsOnlyItsFrame"},
@@ -92,17 +93,24 @@ var storageBugs = []storageBug{
 func (b storageBug) describe() (string, uint64) { return b.name, 1 }
 func (b storageBug) overlay() overlay           { return overlay{b.file: b.edits} }
 
+// locate returns the directory and the name of the bug's test.
+func (b storageBug) locate() (dir, test string) {
+	dir, test = path.Split(b.test)
+	return cmp.Or(dir, path.Dir(b.file)), test
+}
+
 func (b storageBug) find(ctx context.Context, _ config, tmp string) (string, error) {
-	binary, err := b.overlay().build(ctx, "./"+path.Dir(b.file), tmp)
+	dir, test := b.locate()
+	binary, err := b.overlay().build(ctx, "./"+dir, tmp)
 	if err != nil {
 		return "", err
 	}
-	text, err := exec.CommandContext(ctx, binary, "-test.run", "^"+b.test+"$", "-test.timeout", "5m").CombinedOutput()
+	text, err := exec.CommandContext(ctx, binary, "-test.run", "^"+test+"$", "-test.timeout", "5m").CombinedOutput()
 	switch {
-	case strings.Contains(string(text), "--- FAIL: "+b.test):
-		return b.test + " fails", nil
+	case strings.Contains(string(text), "--- FAIL: "+test):
+		return test + " fails", nil
 	case err != nil:
-		return "", fmt.Errorf("%s did not run: %w\n%s", b.test, err, text)
+		return "", fmt.Errorf("%s did not run: %w\n%s", test, err, text)
 	}
 	return "", nil
 }
