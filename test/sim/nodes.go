@@ -43,7 +43,7 @@ var nodeBugs = []nodeBug{
 		"internal/cluster/controller/controller.go": {{"if p.after == 0 {", "if true {"}},
 	}, "the config history is not linearizable", 30},
 	{"nodes: retention follows the leader's clock and settings", overlay{
-		"internal/cluster/node/retention.go": {{"agree(p, voters,", "agree(p, []int32{p.self},"}},
+		"internal/cluster/node/retention.go": {{"voters := n.deciders(p, topic, l.index)", "voters := []int32{p.self}"}},
 	}, "a record was deleted before it expired", 30},
 	{"nodes: retention of an unreplicated partition follows its node alone", overlay{
 		"internal/cluster/node/retention.go": {{"if len(voters) == 1 {", "if false {"}},
