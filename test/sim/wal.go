@@ -31,8 +31,8 @@ var walBugs = []replicaBug{
 	}, 200},
 }
 
-// storageBug is a planted bug that a named test must detect. In the replica simulation
-// the other replicas can hide the loss, and few crashes hit the right moment.
+// storageBug is a planted bug that a named test must detect. In the replica simulation the other
+// replicas can hide the loss, and few crashes hit the right moment.
 type storageBug struct {
 	name, file string
 	edits      []edit

@@ -71,5 +71,5 @@
 //  25. A key lasts its window in virtual time, and less than two minutes more in log time, unless it
 //     is evicted at dedup.keys.max when old enough, or its source changes. Settings never go back.
 //  26. Every replica counts the same keys, and its runs hold exactly those up to its snapshots.
-//  27. A joint configuration is entered only if a majority of both voter sets is up.
+//  27. A new joint configuration has both majorities without the nodes that are down for 2 s or more.
 package sim
