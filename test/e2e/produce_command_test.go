@@ -8,11 +8,14 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/replicatest"
+	"github.com/oncemq/oncemq/internal/verify/faultproxy"
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 )
 
@@ -223,8 +226,23 @@ func pauseBroker(t *testing.T, b *brokerproc.Broker) (resume func()) {
 // them on a second Ctrl-C.
 func TestProduceInterruptedWhileWaiting(t *testing.T) {
 	t.Parallel()
-	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
-	for _, giveUp := range []bool{false, true} {
+	addr, err := brokerproc.FreeAddr()
+	if err != nil {
+		t.Fatal(err)
+	}
+	// An abort before the first request would find no record in doubt.
+	var onWire atomic.Bool
+	proxy, err := faultproxy.Start(faultproxy.Options{Broker: addr, OnRequest: func(_ uint64, frame []byte) {
+		if len(frame) > 999 {
+			onWire.Store(true)
+		}
+	}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = proxy.Close() }()
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Kafka: addr, Advertise: proxy.Addr()})
+	for _, giveUp := range []bool{true, false} {
 		topic := createTopic(t, b, 1)
 		r := startCLI(t, b, "produce", topic, "-v")
 		r.write("first\n")
@@ -235,6 +253,7 @@ func TestProduceInterruptedWhileWaiting(t *testing.T) {
 		r.interrupt()
 		r.mustLog("in flight; press Ctrl-C again to abort")
 		if giveUp {
+			replicatest.WaitFor(t, onWire.Load)
 			r.interrupt()
 			_, text := r.mustExit(exitFailure)
 			resume()
