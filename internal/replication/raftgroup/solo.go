@@ -1,7 +1,6 @@
 package raftgroup
 
 import (
-	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -58,7 +57,7 @@ func (c *Core) proposeSolo(entries []*pb.Entry) {
 		invariant.Check(proposed.GetType() == pb.EntryNormal, "membership entry proposed without Raft")
 		a.last++
 		e := &soloEntry{index: a.last}
-		e.Index, e.Term, e.Data = &e.index, &a.term, bytes.Clone(proposed.GetData())
+		e.Index, e.Term, e.Data = &e.index, &a.term, copyPayload(proposed)
 		a.store.Entries[i] = &e.Entry
 	}
 	a.ack.Type, a.ack.From, a.ack.To, a.ack.Term, a.ack.Index = &a.ackType, &a.self, &a.self, &a.term, &a.last
@@ -81,9 +80,14 @@ func (c *Core) commitSolo(now time.Time, responses []*pb.Message) error {
 		return nil
 	}
 	c.now = now
-	err := c.apply(now, c.solo.entries[:durable])
+	if err := c.apply(now, c.solo.entries[:durable]); err != nil {
+		return err
+	}
+	for _, e := range c.solo.entries[:durable] {
+		recyclePayload(e)
+	}
 	c.solo.entries = slices.Delete(c.solo.entries, 0, durable)
-	return err
+	return nil
 }
 
 // takeSoloStore returns the storage messages of this turn that are not in Raft's output. The

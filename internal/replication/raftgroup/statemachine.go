@@ -13,9 +13,9 @@ import (
 // StateMachine is the replicated state of a Raft group, together with the requests that wait for
 // its entries. A Core calls its methods on the loop goroutine only.
 type StateMachine interface {
-	// Apply applies the next committed entry. For a record batch, e.Data may hold only the header.
-	// An error takes the replica offline: a newer version wrote the entry (ErrNewerLog), or the entry
-	// contradicts the state.
+	// Apply applies the next committed entry. For a record batch, e.Data may hold only the header,
+	// and is valid only during the call. An error takes the replica offline: a newer version wrote the
+	// entry (ErrNewerLog), or the entry contradicts the state.
 	Apply(now time.Time, e *pb.Entry) error
 	// Snapshot returns the state after the last applied entry. It is called at segment boundaries
 	// and must be fast.
