@@ -7,6 +7,7 @@ import (
 	"runtime"
 	"sync"
 	"syscall"
+	"time"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
@@ -42,6 +43,8 @@ const (
 	unknownFlag = 1 << 30
 	// maxQueues limits the writes in flight. A broker has one.
 	maxQueues = 8
+	// A write of up to quickBytes is expected within quickTime, unless the last slowWrites took longer.
+	quickBytes, quickTime, slowWrites = 64 << 10, 500 * time.Microsecond, 4
 )
 
 // queue is an AIO context for one write at a time. It lasts as long as the process, because
@@ -52,6 +55,7 @@ type queue struct {
 	poller  syscall.RawConn
 	request request
 	event   event
+	slow    int // small writes in a row that took longer than quickTime
 }
 
 var queues struct {
@@ -61,11 +65,12 @@ var queues struct {
 }
 
 // WriteSynced writes p at off to the file fd, which should be in O_DIRECT mode, and makes those
-// bytes durable as O_DSYNC does. It is safe for concurrent use.
+// bytes durable as O_DSYNC does. It is safe for concurrent use. With eager, a small write to a fast
+// disk keeps its thread and that thread's share of GOMAXPROCS for up to 0.5 ms.
 //
 // If done is false and err is nil, the kernel or the file does not support the write or took only a
 // part, and the caller must write all of p and sync. An error is the errno of the write or its sync.
-func WriteSynced(fd int, p []byte, off int64) (done bool, err error) {
+func WriteSynced(fd int, p []byte, off int64, eager bool) (done bool, err error) {
 	if len(p) == 0 {
 		return false, nil
 	}
@@ -73,7 +78,7 @@ func WriteSynced(fd int, p []byte, off int64) (done bool, err error) {
 	if q == nil {
 		return false, nil
 	}
-	result, submitted := q.write(fd, p, off, unix.RWF_DSYNC)
+	result, submitted := q.write(fd, p, off, unix.RWF_DSYNC, eager)
 	queues.Lock()
 	queues.idle = append(queues.idle, q)
 	queues.Unlock()
@@ -123,35 +128,58 @@ func (q *queue) checksFlags() bool {
 		return false
 	}
 	defer func() { _ = unix.Close(fd) }()
-	_, ignored := q.write(fd, []byte{0}, 0, unknownFlag)
-	n, submitted := q.write(fd, []byte{0}, 0, unix.RWF_DSYNC)
+	_, ignored := q.write(fd, []byte{0}, 0, unknownFlag, false)
+	n, submitted := q.write(fd, []byte{0}, 0, unix.RWF_DSYNC, false)
 	return !ignored && submitted && n == 1
 }
 
 // write submits a write and waits for its result: the length, or a negated errno.
-func (q *queue) write(fd int, p []byte, off int64, rwFlags uint32) (result int64, submitted bool) {
+func (q *queue) write(fd int, p []byte, off int64, rwFlags uint32, eager bool) (result int64, submitted bool) {
 	var pinner runtime.Pinner // the kernel reads p after the call has returned
 	pinner.Pin(&p[0])
 	defer pinner.Unpin()
-	r := &q.request
-	r.opcode, r.flags, r.rwFlags = opWrite, flagEventFD, rwFlags
+	r, start := &q.request, time.Now()
+	small := len(p) <= quickBytes
+	quick := eager && small && q.slow < slowWrites
+	if r.opcode, r.flags, r.rwFlags = opWrite, flagEventFD, rwFlags; quick {
+		r.flags = 0
+	}
 	r.fd, r.buf, r.bytes, r.offset = uint32(fd), uint64(uintptr(unsafe.Pointer(&p[0]))), uint64(len(p)), off
 	if n, _, _ := unix.Syscall(unix.SYS_IO_SUBMIT, q.context, 1, uintptr(unsafe.Pointer(&r))); n != 1 {
 		return 0, false
 	}
-	// The eventfd is never read: the poller is edge-triggered, and each signal is an edge.
-	var errno syscall.Errno
-	err := q.poller.Read(func(uintptr) bool {
-		var n uintptr // the call does not block, since it asks for at least no event
-		n, _, errno = unix.RawSyscall6(unix.SYS_IO_GETEVENTS, q.context, 0, 1, uintptr(unsafe.Pointer(&q.event)), 0, 0)
-		return n != 0
-	})
-	for err != nil || errno == unix.EINTR { // wait without the poller
-		err = nil
+	var ended bool
+	if quick {
+		ended = q.poll(quickTime)
+	} else { // the eventfd is never read: the poller is edge-triggered, and each signal is an edge
+		ended = q.poller.Read(func(uintptr) bool { return q.poll(0) }) == nil
+	}
+	if !ended {
+		q.wait()
+	}
+	if time.Since(start) <= quickTime {
+		q.slow = 0
+	} else if small {
+		q.slow = min(q.slow+1, slowWrites)
+	}
+	return q.event.result, true
+}
+
+// poll reports whether the write ends within timeout, which must be short: the Go scheduler does not
+// know of the wait.
+func (q *queue) poll(timeout time.Duration) bool {
+	limit := unix.NsecToTimespec(int64(timeout))
+	n, _, _ := unix.RawSyscall6(unix.SYS_IO_GETEVENTS, q.context, 1, 1, uintptr(unsafe.Pointer(&q.event)), uintptr(unsafe.Pointer(&limit)), 0)
+	return n == 1
+}
+
+// wait waits for the end of the write in an ordinary system call.
+func (q *queue) wait() {
+	errno := unix.EINTR
+	for errno == unix.EINTR {
 		_, _, errno = unix.Syscall6(unix.SYS_IO_GETEVENTS, q.context, 1, 1, uintptr(unsafe.Pointer(&q.event)), 0, 0)
 	}
 	if errno != 0 {
 		panic("BUG: a submitted write has no result: " + errno.Error())
 	}
-	return q.event.result, true
 }

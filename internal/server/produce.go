@@ -55,8 +55,10 @@ type produceCall struct {
 	ended  atomic.Bool
 	waited time.Duration
 
-	// recordErrors counts the records that the response may name. The reader goroutine owns it.
+	// recordErrors counts the records that the response may name, and replicated is set if a
+	// partition has other replicas. The reader goroutine owns them.
 	recordErrors int
+	replicated   bool
 
 	topics     []producedTopic
 	partitions []producedPartition // of all topics, in order
@@ -156,6 +158,16 @@ func (c *produceCall) closeOne() {
 	if c.open.Add(-1) == 0 {
 		c.leave() // before signaling: the receiver may reuse the call
 		c.complete <- struct{}{}
+	}
+}
+
+// takeCompletion receives the signal of a complete call, and reports whether there was one.
+func (c *produceCall) takeCompletion() bool {
+	select {
+	case <-c.complete:
+		return true
+	default:
+		return false
 	}
 }
 
@@ -259,7 +271,7 @@ func (c *connection) newProduceCall(f *request.Frame, size int) (*produceCall, e
 		call.timeout = defaultProduceTimeout
 	}
 	call.start, call.frameBudget, call.callBudget = c.server.Now(), f.Mem.Budget(), producing.Budget()
-	call.meter, call.mutes, call.recordErrors = c.meter, c.mutes, 0
+	call.meter, call.mutes, call.recordErrors, call.replicated = c.meter, c.mutes, 0, false
 	c.meter.Charge(quota.ProducedBytes, wire.LengthSize+wire.PrefixSize+size)
 	call.open.Store(1)
 	call.users.Store(2)

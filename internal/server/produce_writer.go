@@ -34,12 +34,14 @@ type outstanding struct {
 func (c *connection) awaitProduceSlot(size int) {
 	for c.outstanding.calls >= outstandingMax ||
 		c.outstanding.calls > 0 && c.outstanding.bytes+size > c.server.Config.RequestBytesMax {
+		c.handOver()
 		c.free(<-c.freed)
 	}
 }
 
 // awaitProduces waits until no produce request is in flight.
 func (c *connection) awaitProduces() {
+	c.handOver()
 	for c.outstanding.calls > 0 {
 		c.free(<-c.freed)
 	}
@@ -50,7 +52,8 @@ func (c *connection) free(o outstanding) {
 	c.outstanding.bytes -= o.bytes
 }
 
-// enqueue hands a call to the writer goroutine. It never blocks, thanks to awaitProduceSlot.
+// enqueue hands a call to the writer goroutine, unless the reader keeps it. The queue has room,
+// thanks to awaitProduceSlot.
 func (c *connection) enqueue(call *produceCall) {
 	if c.queue == nil {
 		c.queue = make(chan *produceCall, outstandingMax)
@@ -59,10 +62,13 @@ func (c *connection) enqueue(call *produceCall) {
 		w := produceWriter{c: c, timer: time.NewTimer(0)}
 		go w.run()
 	}
+	c.activity.inFlight.Add(1)
+	if !c.keepInline(call) {
+		c.handOver()
+		c.queue <- call
+	}
 	c.outstanding.calls++
 	c.outstanding.bytes += call.size
-	c.activity.inFlight.Add(1)
-	c.queue <- call
 }
 
 // produceWriter is a connection's writer goroutine. It responds to queued calls in order.
@@ -86,24 +92,28 @@ func (w *produceWriter) run() {
 		if !ok {
 			return
 		}
-		complete := w.await(call)
-		if !complete {
-			call.end(w.c.server.Now())
-		}
-		call.chargeProducers()
-		if !closed(w.c.aborted) {
-			w.respond(call)
-			w.c.server.Metrics.ObserveRequest(wire.KeyProduce, w.c.server.Now().Sub(call.start))
-		}
-		w.done.calls++
-		w.done.bytes += call.size
-		if len(w.out) >= flushBytes {
-			w.flush()
-		}
-		call.leave()
-		if complete {
-			w.c.server.recycle(call)
-		}
+		w.finish(call, w.await(call))
+	}
+}
+
+// finish responds to a call and releases it. complete means that its signal has been received.
+func (w *produceWriter) finish(call *produceCall, complete bool) {
+	if !complete {
+		call.end(w.c.server.Now())
+	}
+	call.chargeProducers()
+	if !closed(w.c.aborted) {
+		w.respond(call)
+		w.c.server.Metrics.ObserveRequest(wire.KeyProduce, w.c.server.Now().Sub(call.start))
+	}
+	w.done.calls++
+	w.done.bytes += call.size
+	if len(w.out) >= flushBytes {
+		w.flush()
+	}
+	call.leave()
+	if complete {
+		w.c.server.recycle(call)
 	}
 }
 
@@ -131,10 +141,8 @@ func (w *produceWriter) next() (*produceCall, bool) {
 // with its connection, or once other requests wait for memory that it keeps the connection from
 // releasing. It flushes buffered responses before it blocks.
 func (w *produceWriter) await(call *produceCall) bool {
-	select {
-	case <-call.complete:
+	if call.takeCompletion() {
 		return true
-	default:
 	}
 	w.flush()
 	for {

@@ -17,7 +17,7 @@ const (
 
 var walBugs = []replicaBug{
 	{"wal: frames are not fsynced", walDir + "files.go", []edit{
-		{"return vfs.WriteSynced(w.file, appendFrame(w.buf[:0], w.salt, slot.Sequence, records), slot.Position)",
+		{"return vfs.WriteSynced(w.file, appendFrame(w.buf[:0], w.salt, slot.Sequence, records), slot.Position, eager)",
 			"_, err := w.file.WriteAt(appendFrame(w.buf[:0], w.salt, slot.Sequence, records), slot.Position)\nreturn err"},
 	}, 100},
 	{"wal: a file is reused before its checkpoint", walDir + "ring.go", []edit{
@@ -50,7 +50,7 @@ var storageBugs = []storageBug{
 		{"w.fenceRecords()", ""},
 	}, "TestClosedWriterFencesWALRecords"},
 	{"wal: a flush is acknowledged before its frame is durable", raftlogDir + "wal.go", []edit{
-		{"for _, w := range a.batch {\n\t\tw.respond()", "for _, w := range a.batch {\n\t\tw.gathered = false"},
+		{"for _, w := range a.batch {\n\t\tw.respond(inline && len(a.batch) <= gatherRecords)", "for _, w := range a.batch {\n\t\tw.gathered = false"},
 		{"err = a.writer.Write(", "for _, w := range a.batch { w.sink.Flushed(w.responses, w.rolled()) }\n\t\terr = a.writer.Write("},
 	}, "TestWALSurvivesEveryCrash"},
 	{"wal: a message without entries is acknowledged before an earlier frame", raftlogDir + "writer.go", []edit{

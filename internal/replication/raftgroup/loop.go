@@ -107,6 +107,7 @@ type Loop[S any] struct {
 	published Leadership // last value reported to the host
 	drain     func()     // runs the remaining turns of a stepped replica
 	spare     mail[S]    // the previous turn's mail, reused
+	borrowed  mail[S]    // the mail of a turn on another goroutine; see inline.go
 
 	sleep sleep
 
@@ -137,7 +138,7 @@ func NewLoop[S any](cfg Config, c *Core, s Handler[S]) *Loop[S] {
 	c.space.claim, c.space.spend = cfg.ClaimSpace, cfg.SpendSpace
 	c.late.allowed = cfg.LateCommits && cfg.Peers != nil
 	l.box.peers, l.box.group = cfg.Peers, c.pendingSnapshots.template.Group
-	l.writer = cfg.Flushers.NewWriter(cfg.Log, l.box)
+	l.writer = cfg.Flushers.NewWriter(cfg.Log, sink[S]{l.box, l})
 	l.box.expect = l.writer.Expect
 	c.health.measure = l.writer.Delay
 	c.health.observer, _ = cfg.Host.(StallObserver)
@@ -213,7 +214,7 @@ func (l *Loop[S]) runTurns() {
 			}
 		}
 		var more bool
-		if l.spare, more = l.box.take(l.spare, l.core.settled()); !more {
+		if l.spare, more = l.box.take(l.spare, l.core.settled); !more {
 			l.finish()
 			return
 		}

@@ -181,20 +181,23 @@ func (a *writeAhead) room(w *Writer) int64 {
 // records that arrive meanwhile share the next frame.
 type frameJob struct{}
 
-func (frameJob) execute(f *Flushers) {
+func (frameJob) execute(f *Flushers) { f.writeFrame(false) }
+
+// writeFrame does the work of a frameJob, on a flusher or inline (wal_inline.go).
+func (f *Flushers) writeFrame(inline bool) {
 	a := f.wal
 	f.mu.Lock()
 	slot := f.assembleFrame()
 	f.mu.Unlock()
 	var err error
 	if len(a.batch) > 0 {
-		err = a.writer.Write(slot, a.records)
+		err = a.writer.Write(slot, a.records, inline)
 	}
 	if err != nil {
 		f.abandonFrame(slot, err)
 	}
 	for _, w := range a.batch {
-		w.respond()
+		w.respond(inline && len(a.batch) <= gatherRecords)
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -205,8 +208,11 @@ func (frameJob) execute(f *Flushers) {
 	clear(a.batch)
 	clear(a.records)
 	a.batch, a.records, a.writing = a.batch[:0], a.records[:0], false
-	f.queueFrame(true)
+	f.queueFrame(!inline)
 	f.advanceWAL()
+	if f.inline = false; inline && f.closed {
+		f.work.Broadcast()
+	}
 }
 
 // assembleFrame moves as many waiting writers as fit to the batch, and returns its slot. Without

@@ -225,7 +225,7 @@ func (w *Writer) flush() (joined bool, err error) {
 		err = w.recordCommit()
 	}
 	if err == nil {
-		w.respond()
+		w.respond(false)
 	}
 	return false, err
 }
@@ -245,9 +245,13 @@ func (w *Writer) syncSegment() error {
 }
 
 // respond delivers the responses of a flush that is durable. A flush for a checkpoint has no messages.
-func (w *Writer) respond() {
+// With inline, an InlineSink may process them at once.
+func (w *Writer) respond(inline bool) {
 	if len(w.flushing) > 0 {
-		w.sink.Flushed(w.responses, w.rolled())
+		rolled := w.rolled()
+		if s, ok := w.sink.(InlineSink); !inline || !ok || len(rolled) > 0 || !s.FlushedInline(w.responses) {
+			w.sink.Flushed(w.responses, rolled)
+		}
 	}
 	clear(w.entries)
 	clear(w.responses)

@@ -11,14 +11,15 @@ import (
 // syncedWriter is a File with a cheaper way to write and sync. A wrapper that lacks the method sees
 // a WriteAt and a SyncData.
 type syncedWriter interface {
-	writeSynced(p []byte, off int64) error
+	writeSynced(p []byte, off int64, eager bool) error
 }
 
 // WriteSynced writes all of p at off and makes those bytes durable, but not necessarily earlier
 // writes. After an error any part may have been written. It is meant for a file with BypassCache.
-func WriteSynced(f File, p []byte, off int64) error {
+// eager asks for the lowest latency, at the expense of other goroutines; see aio.WriteSynced.
+func WriteSynced(f File, p []byte, off int64, eager bool) error {
 	if w, ok := f.(syncedWriter); ok {
-		return w.writeSynced(p, off)
+		return w.writeSynced(p, off, eager)
 	}
 	return writeThenSync(f, p, off)
 }
@@ -30,10 +31,10 @@ func writeThenSync(f File, p []byte, off int64) error {
 	return f.SyncData()
 }
 
-func (f osFile) writeSynced(p []byte, off int64) error {
+func (f osFile) writeSynced(p []byte, off int64, eager bool) error {
 	var done bool
 	err := control(f.File, "write and sync", func(fd int) (err error) {
-		done, err = aio.WriteSynced(fd, p, off)
+		done, err = aio.WriteSynced(fd, p, off, eager)
 		return err
 	})
 	if done || err != nil {
@@ -42,9 +43,9 @@ func (f osFile) writeSynced(p []byte, off int64) error {
 	return writeThenSync(f, p, off)
 }
 
-func (f *limitedFile) writeSynced(p []byte, off int64) error {
+func (f *limitedFile) writeSynced(p []byte, off int64, eager bool) error {
 	return f.withHandle("write and sync", func(handle File) error {
-		err := WriteSynced(handle, p, off)
+		err := WriteSynced(handle, p, off, eager)
 		if err != nil {
 			f.unsynced.Store(true)
 		}
@@ -52,11 +53,11 @@ func (f *limitedFile) writeSynced(p []byte, off int64) error {
 	})
 }
 
-func (f *watchedFile) writeSynced(p []byte, off int64) error { return WriteSynced(f.File, p, off) }
+func (f *watchedFile) writeSynced(p []byte, off int64, eager bool) error { return WriteSynced(f.File, p, off, eager) }
 
 // writeSynced counts the write as part of the sync.
-func (f *timedFile) writeSynced(p []byte, off int64) error {
+func (f *timedFile) writeSynced(p []byte, off int64, eager bool) error {
 	start := f.fs.now()
 	defer func() { f.fs.observe(f.fs.now().Sub(start)) }()
-	return WriteSynced(f.File, p, off)
+	return WriteSynced(f.File, p, off, eager)
 }

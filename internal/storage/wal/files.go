@@ -90,14 +90,15 @@ func NewWriter(fsys vfs.FS, dataDir string, salt Salt) *Writer {
 
 // Write makes a frame of records durable in a slot. It does not retain them. After an error the
 // frame may or may not be valid, and no later one may be written until Layout.Start has passed it.
-func (w *Writer) Write(slot Slot, records []*Record) error {
-	if err := w.write(slot, records); err != nil {
+// eager is that of vfs.WriteSynced.
+func (w *Writer) Write(slot Slot, records []*Record, eager bool) error {
+	if err := w.write(slot, records, eager); err != nil {
 		return fmt.Errorf("write WAL frame %d: %w", slot.Sequence, err)
 	}
 	return nil
 }
 
-func (w *Writer) write(slot Slot, records []*Record) error {
+func (w *Writer) write(slot Slot, records []*Record, eager bool) error {
 	if w.file == nil || w.number != slot.File {
 		if err := w.Close(); err != nil {
 			return err
@@ -116,7 +117,7 @@ func (w *Writer) write(slot Slot, records []*Record) error {
 	if size = FrameBytes(size); size > int64(len(w.buf)) {
 		w.buf = vfs.AlignedBuffer(int(min(2*size, MaxFrameBytes)))
 	}
-	return vfs.WriteSynced(w.file, appendFrame(w.buf[:0], w.salt, slot.Sequence, records), slot.Position)
+	return vfs.WriteSynced(w.file, appendFrame(w.buf[:0], w.salt, slot.Sequence, records), slot.Position, eager)
 }
 
 // Close closes the open file. The Writer stays usable.

@@ -1,0 +1,210 @@
+package broker_test
+
+import (
+	"bytes"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"runtime/debug"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
+	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
+)
+
+// inlineDisk calls onFrame in the sync of each WAL frame that a connection's reader writes.
+type inlineDisk struct{ onFrame func() }
+
+func (inlineDisk) String() string { return "inlineDisk" }
+
+func (d inlineDisk) Inject(op errfs.Op) error {
+	if op.Kind == errfs.OpSyncData && bytes.Contains(debug.Stack(), []byte("completeInline")) {
+		d.onFrame()
+	}
+	return nil
+}
+
+// startInline starts a broker on an inlineDisk, and returns its address.
+func startInline(t *testing.T, onFrame func()) string {
+	disk := memfs.New()
+	disk.SetCapacity(1 << 30)
+	cfg := testConfig(t)
+	cfg.Dir, cfg.FS, cfg.Settings = "/data", errfs.Wrap(disk, inlineDisk{onFrame}), map[string]string{"wal.bytes": "4194304"}
+	return start(t, cfg).Addr()
+}
+
+// withholdingConn sends the last bytes of a write only at the next call of release.
+type withholdingConn struct {
+	net.Conn
+	withhold int
+	held     []byte
+}
+
+func (c *withholdingConn) Write(b []byte) (int, error) {
+	c.held = bytes.Clone(b[len(b)-c.withhold:])
+	_, err := c.Conn.Write(b[:len(b)-c.withhold])
+	return len(b), err
+}
+
+func (c *withholdingConn) release() {
+	c.withhold = 0
+	_, _ = c.Write(c.held)
+}
+
+// pipeliner is an idempotent producer with a connection and a topic of its own.
+type pipeliner struct {
+	*rawclient.Client
+	conn  *withholdingConn
+	topic rawclient.Topic
+	id    batch.ProducerID
+}
+
+func newPipeliner(t *testing.T, addr, topic string) *pipeliner {
+	t.Helper()
+	socket, err := net.Dial("tcp", addr)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = socket.Close() })
+	conn := &withholdingConn{Conn: socket}
+	c := rawclient.New(conn, rawclient.Options{Timeout: time.Minute})
+	p := &pipeliner{Client: c, conn: conn}
+	if p.topic, err = c.CreateTopic(topic, 1); err != nil {
+		t.Fatal(err)
+	}
+	if p.id, _, err = c.InitProducerID(); err != nil {
+		t.Fatal(err)
+	}
+	return p
+}
+
+// value returns record i. One in 50 is too large for the inline path.
+func (p *pipeliner) value(i int) []byte {
+	size := 600 + i%7*100
+	if i%50 == 49 {
+		size = 40 << 10
+	}
+	return fmt.Appendf(nil, "%s %d %s", p.topic.Name, i, strings.Repeat("x", size))
+}
+
+func (p *pipeliner) request(i int) *kmsg.ProduceRequest {
+	return rawclient.ProduceRequest(9, p.topic, 0, rawclient.Idempotent(p.id, 0, batch.Sequence(i), p.value(i)).Bytes())
+}
+
+// wantStored receives the response for record i.
+func (p *pipeliner) wantStored(t *testing.T, i int) {
+	t.Helper()
+	if r, err := p.ReceiveProduce(); err != nil || r.Code != 0 || r.Base != batch.Offset(i) {
+		t.Errorf("%s, record %d: %+v, %v", p.topic.Name, i, r, err)
+	}
+}
+
+// wantLog checks that the topic has exactly the first n records.
+func (p *pipeliner) wantLog(t *testing.T, n int) {
+	t.Helper()
+	batches, _, err := p.ReadLog(rawclient.FetchVersion, p.topic, 0)
+	if err != nil || len(batches) != n {
+		t.Errorf("%s has %d batches, want %d: %v", p.topic.Name, len(batches), n, err)
+	}
+	for i, b := range batches {
+		if !bytes.Equal(b.Records[0], p.value(i)) {
+			t.Errorf("%s, offset %d: value = %.20q", p.topic.Name, i, b.Records[0])
+		}
+	}
+}
+
+// Calls pass between the reader, its replacement and the writer goroutine in every way: after a slow
+// frame, before a large, partial or other request, and when another connection writes the frame.
+func TestInlineCallsAreStoredOnceAndInOrder(t *testing.T) {
+	var frames atomic.Int64
+	addr := startInline(t, func() {
+		if frames.Add(1)%40 == 0 {
+			pass(25 * time.Millisecond)
+		}
+	})
+	var running sync.WaitGroup
+	for n := range uint64(3) {
+		p, rng := newPipeliner(t, addr, fmt.Sprint("t", n)), rand.New(rand.NewPCG(n, 1))
+		running.Go(func() {
+			sent := 0
+			for !t.Failed() && (sent < 500 || frames.Load() < 200) {
+				var requests []kmsg.Request
+				count, other := 1+rng.IntN(5), rng.IntN(8) == 0
+				for i := range count {
+					requests = append(requests, p.request(sent+i))
+				}
+				if other {
+					requests = append(requests, kmsg.NewPtrApiVersionsRequest())
+				}
+				// The responses to complete requests must not wait for the rest of the last one.
+				p.conn.withhold = rng.IntN(2) * rng.IntN(12)
+				_ = p.SendAll(requests...)
+				for range count - 1 {
+					p.wantStored(t, sent)
+					sent++
+				}
+				p.conn.release()
+				p.wantStored(t, sent)
+				if sent++; other {
+					if _, err := p.Receive(); err != nil {
+						t.Error(err)
+					}
+				}
+				if sent > 100_000 {
+					t.Errorf("only %d inline frames", frames.Load())
+				}
+			}
+			p.wantLog(t, sent)
+		})
+	}
+	running.Wait()
+}
+
+func TestConnectionIsServedWhileItsInlineFrameHangs(t *testing.T) {
+	var armed, hung atomic.Bool
+	healed := make(chan struct{})
+	p := newPipeliner(t, startInline(t, func() {
+		if armed.Load() && !hung.Swap(true) {
+			<-healed
+		}
+	}), "t")
+	heal := sync.OnceFunc(func() { close(healed) })
+	defer heal()
+	timesOut := func(i int) bool {
+		req := p.request(i)
+		req.TimeoutMillis = 50
+		_ = p.Send(req)
+		r, err := p.ReceiveProduce()
+		if err != nil {
+			t.Fatal(err)
+		}
+		return r.Code == kerr.RequestTimedOut.Code
+	}
+	armed.Store(true)
+	stuck := 0
+	for ; ; stuck++ {
+		if late := timesOut(stuck); late && hung.Load() {
+			break
+		} else if !late && hung.Load() || stuck > 100_000 {
+			t.Fatalf("record %d is acknowledged; an inline frame hangs: %t", stuck, hung.Load())
+		}
+	}
+	if _, err := p.Metadata("t"); err != nil || !timesOut(stuck+1) {
+		t.Fatalf("want metadata and another timeout behind the hung frame: %v", err)
+	}
+	heal()
+	for i := stuck; i < stuck+3; i++ {
+		_ = p.Send(p.request(i))
+		p.wantStored(t, i)
+	}
+	p.wantLog(t, stuck+3)
+}
