@@ -21,10 +21,10 @@ const (
 	ProfileEnv   = envPrefix + "PROFILE"
 )
 
+var envSeparators = strings.NewReplacer(".", "_", "-", "_")
+
 // EnvName returns the environment variable for a key.
-func EnvName(key string) string {
-	return envPrefix + strings.NewReplacer(".", "_", "-", "_").Replace(strings.ToUpper(key))
-}
+func EnvName(key string) string { return envPrefix + envSeparators.Replace(strings.ToUpper(key)) }
 
 // serviceLink matches the variables that Kubernetes injects into every container of a namespace for
 // each service whose name starts with oncemq or kafka. They are ignored, and no key's variable
