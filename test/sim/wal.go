@@ -76,6 +76,12 @@ var storageBugs = []storageBug{
 	{"wal: a parked writer keeps its records", raftlogDir + "flusher.go", []edit{
 		{"cmp.Or(w.leaveWAL(), err)", "cmp.Or(err)"},
 	}, "TestParkedAndClosedWritersDoNotBlockCheckpoint"},
+	{"wal: no flusher is woken after an inline frame", raftlogDir + "wal.go", []edit{
+		{"f.queueFrame(!inline)", "f.queueFrame(true)"},
+	}, "TestFlushersContinueAfterInlineFrame"},
+	{"wal: an inline frame starts while another is in flight", raftlogDir + "wal_inline.go", []edit{
+		{"if a.writing || len", "if len"},
+	}, "TestDeferredRecordsNeverWaitForTheirOwner"},
 	{"wal: a layout that hit a full disk is forgotten", raftlogDir + "wal_checkpoint.go", []edit{
 		{"a.unrecorded = layout", ""},
 	}, "TestLayoutIsRepeatedAfterFullDisk"},
