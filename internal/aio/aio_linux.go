@@ -43,8 +43,8 @@ const (
 	unknownFlag = 1 << 30
 	// maxQueues limits the writes in flight. A broker has one.
 	maxQueues = 8
-	// A write of up to quickBytes is expected within quickTime, unless the last slowWrites took longer.
-	quickBytes, quickTime, slowWrites = 64 << 10, 500 * time.Microsecond, 4
+	// An eager write of up to eagerBytes keeps its thread for up to eagerTime.
+	eagerBytes, eagerTime = 64 << 10, 500 * time.Microsecond
 )
 
 // queue is an AIO context for one write at a time. It lasts as long as the process, because
@@ -55,7 +55,6 @@ type queue struct {
 	poller  syscall.RawConn
 	request request
 	event   event
-	slow    int // small writes in a row that took longer than quickTime
 }
 
 var queues struct {
@@ -65,8 +64,8 @@ var queues struct {
 }
 
 // WriteSynced writes p at off to the file fd, which should be in O_DIRECT mode, and makes those
-// bytes durable as O_DSYNC does. It is safe for concurrent use. With eager, a small write to a fast
-// disk keeps its thread and that thread's share of GOMAXPROCS for up to 0.5 ms.
+// bytes durable as O_DSYNC does. It is safe for concurrent use. With eager, a small write
+// keeps its thread and that thread's share of GOMAXPROCS for up to 0.5 ms.
 //
 // If done is false and err is nil, the kernel or the file does not support the write or took only a
 // part, and the caller must write all of p and sync. An error is the errno of the write or its sync.
@@ -78,7 +77,7 @@ func WriteSynced(fd int, p []byte, off int64, eager bool) (done bool, err error)
 	if q == nil {
 		return false, nil
 	}
-	result, submitted := q.write(fd, p, off, unix.RWF_DSYNC, eager)
+	result, submitted := q.write(fd, p, off, unix.RWF_DSYNC, eager && len(p) <= eagerBytes)
 	queues.Lock()
 	queues.idle = append(queues.idle, q)
 	queues.Unlock()
@@ -138,10 +137,8 @@ func (q *queue) write(fd int, p []byte, off int64, rwFlags uint32, eager bool) (
 	var pinner runtime.Pinner // the kernel reads p after the call has returned
 	pinner.Pin(&p[0])
 	defer pinner.Unpin()
-	r, start := &q.request, time.Now()
-	small := len(p) <= quickBytes
-	quick := eager && small && q.slow < slowWrites
-	if r.opcode, r.flags, r.rwFlags = opWrite, flagEventFD, rwFlags; quick {
+	r := &q.request
+	if r.opcode, r.flags, r.rwFlags = opWrite, flagEventFD, rwFlags; eager {
 		r.flags = 0
 	}
 	r.fd, r.buf, r.bytes, r.offset = uint32(fd), uint64(uintptr(unsafe.Pointer(&p[0]))), uint64(len(p)), off
@@ -149,18 +146,13 @@ func (q *queue) write(fd int, p []byte, off int64, rwFlags uint32, eager bool) (
 		return 0, false
 	}
 	var ended bool
-	if quick {
-		ended = q.poll(quickTime)
+	if eager {
+		ended = q.poll(eagerTime)
 	} else { // the eventfd is never read: the poller is edge-triggered, and each signal is an edge
 		ended = q.poller.Read(func(uintptr) bool { return q.poll(0) }) == nil
 	}
 	if !ended {
 		q.wait()
-	}
-	if time.Since(start) <= quickTime {
-		q.slow = 0
-	} else if small {
-		q.slow = min(q.slow+1, slowWrites)
 	}
 	return q.event.result, true
 }

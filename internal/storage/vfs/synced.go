@@ -53,7 +53,9 @@ func (f *limitedFile) writeSynced(p []byte, off int64, eager bool) error {
 	})
 }
 
-func (f *watchedFile) writeSynced(p []byte, off int64, eager bool) error { return WriteSynced(f.File, p, off, eager) }
+func (f *watchedFile) writeSynced(p []byte, off int64, eager bool) error {
+	return WriteSynced(f.File, p, off, eager)
+}
 
 // writeSynced counts the write as part of the sync.
 func (f *timedFile) writeSynced(p []byte, off int64, eager bool) error {
