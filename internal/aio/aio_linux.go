@@ -73,11 +73,13 @@ func WriteSynced(fd int, p []byte, off int64, eager bool) (done bool, err error)
 	if len(p) == 0 {
 		return false, nil
 	}
+	// With one thread for all goroutines, no other write could be prepared meanwhile.
+	eager = eager && len(p) <= eagerBytes && runtime.GOMAXPROCS(0) > 1
 	q := takeQueue()
 	if q == nil {
 		return false, nil
 	}
-	result, submitted := q.write(fd, p, off, unix.RWF_DSYNC, eager && len(p) <= eagerBytes)
+	result, submitted := q.write(fd, p, off, unix.RWF_DSYNC, eager)
 	queues.Lock()
 	queues.idle = append(queues.idle, q)
 	queues.Unlock()
@@ -145,24 +147,27 @@ func (q *queue) write(fd int, p []byte, off int64, rwFlags uint32, eager bool) (
 	if n, _, _ := unix.Syscall(unix.SYS_IO_SUBMIT, q.context, 1, uintptr(unsafe.Pointer(&r))); n != 1 {
 		return 0, false
 	}
-	var ended bool
+	var events int
 	if eager {
-		ended = q.poll(eagerTime)
+		events = q.poll(eagerTime)
 	} else { // the eventfd is never read: the poller is edge-triggered, and each signal is an edge
-		ended = q.poller.Read(func(uintptr) bool { return q.poll(0) }) == nil
+		_ = q.poller.Read(func(uintptr) bool {
+			events = q.poll(0)
+			return events != 0
+		})
 	}
-	if !ended {
+	if events != 1 {
 		q.wait()
 	}
 	return q.event.result, true
 }
 
-// poll reports whether the write ends within timeout, which must be short: the Go scheduler does not
-// know of the wait.
-func (q *queue) poll(timeout time.Duration) bool {
+// poll returns 1 if the write ends within timeout, 0 if not, and -1 after an error. The timeout must be
+// short: the Go scheduler does not know of the wait.
+func (q *queue) poll(timeout time.Duration) int {
 	limit := unix.NsecToTimespec(int64(timeout))
 	n, _, _ := unix.RawSyscall6(unix.SYS_IO_GETEVENTS, q.context, 1, 1, uintptr(unsafe.Pointer(&q.event)), uintptr(unsafe.Pointer(&limit)), 0)
-	return n == 1
+	return int(n)
 }
 
 // wait waits for the end of the write in an ordinary system call.

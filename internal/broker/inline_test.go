@@ -127,7 +127,7 @@ func (p *pipeliner) wantLog(t *testing.T, n int) {
 func TestInlineCallsAreStoredOnceAndInOrder(t *testing.T) {
 	var frames atomic.Int64
 	addr := startInline(t, func() {
-		if frames.Add(1)%40 == 0 {
+		if frames.Add(1)%20 == 0 {
 			pass(25 * time.Millisecond)
 		}
 	})
@@ -136,7 +136,7 @@ func TestInlineCallsAreStoredOnceAndInOrder(t *testing.T) {
 		p, rng := newPipeliner(t, addr, fmt.Sprint("t", n)), rand.New(rand.NewPCG(n, 1))
 		running.Go(func() {
 			sent := 0
-			for !t.Failed() && (sent < 500 || frames.Load() < 200) {
+			for !t.Failed() && (sent < 500 || n == 0 && frames.Load() < 100) {
 				var requests []kmsg.Request
 				count, other := 1+rng.IntN(5), rng.IntN(8) == 0
 				for i := range count {

@@ -30,6 +30,7 @@ const defaultProduceTimeout = 30 * time.Second
 // which waits while a partition's share is full. After that only the partitions modify it, each its
 // own producedPartition, which the writer reads once acked is set. Done may be called at any time,
 // even after the writer has given up on the call. That is safe because such a call is not reused.
+// For an inline call, the reader does the writer's part.
 type produceCall struct {
 	prefix  wire.Prefix
 	acks    int16
@@ -224,7 +225,7 @@ func (s *Server) recycle(call *produceCall) {
 const producedBytes = 1024
 
 // produce reads, validates and submits a Produce v0-13 request (KIP-98). The writer goroutine
-// responds.
+// or completeInline responds.
 func (c *connection) produce(size int) error {
 	c.awaitProduceSlot(size)
 	b := &c.server.Budgets.Produce

@@ -2,7 +2,9 @@ package server
 
 import (
 	"errors"
+	"math/bits"
 	"net"
+	"runtime"
 	"sync"
 	"time"
 
@@ -21,8 +23,12 @@ const (
 	inlineBytes, inlineCallsMax = 32 << 10, 16
 	// inlineTime is the longest that a reader should not read. A slower frame counts as a miss.
 	inlineTime = time.Millisecond
-	// After inlineMissesMax misses in a row, only one request in inlineRetry is tried inline.
-	inlineMissesMax, inlineRetry = 8, 16
+	// After inlineMissesMax misses in a row, the number of requests between attempts doubles, up to
+	// inlineRetryMax.
+	inlineMissesMax, inlineRetryMax = 8, 512
+	// A reader yields after inlineYield frames. If it always finds a request it never blocks, and the Go
+	// runtime might poll the other connections only every 10 ms.
+	inlineYield = 8
 	// inlineWatchInterval is half the longest time for which a stuck reader delays its calls.
 	inlineWatchInterval = 10 * time.Millisecond
 )
@@ -35,7 +41,9 @@ type inlineCalls struct {
 	// Owned by the reader.
 	active bool // the connection is in inlineWatch.readers
 	kept   int  // calls since active was set
-	misses int  // attempts and requests since the reader last completed its calls in time
+	waited bool // the first of them waited for the writer goroutine
+	misses uint // attempts and requests since the reader last completed its calls in time
+	frames uint // calls of frame.Write
 	out    produceWriter
 
 	// Guarded by inlineWatch.mu.
@@ -52,7 +60,8 @@ func (c *connection) keepInline(call *produceCall) bool {
 	}
 	if !in.active {
 		in.misses++
-		if in.misses > inlineMissesMax && in.misses%inlineRetry != 0 || !c.awaitProducesBriefly() {
+		due := in.misses <= inlineMissesMax || bits.OnesCount(in.misses) == 1 || in.misses%inlineRetryMax == 0
+		if !due || !c.awaitProducesBriefly() {
 			return false
 		}
 	}
@@ -69,7 +78,7 @@ func (c *connection) awaitProducesBriefly() bool {
 	for len(c.freed) > 0 {
 		c.free(<-c.freed)
 	}
-	if c.outstanding.calls == 0 {
+	if c.inline.waited = c.outstanding.calls > 0; !c.inline.waited {
 		return true
 	}
 	timer := time.NewTimer(inlineTime)
@@ -95,7 +104,7 @@ func (c *connection) completeInline() (reading bool) {
 	}
 	if in.kept < inlineCallsMax {
 		if _, err := c.in.Peek(1); !errors.Is(err, rawsock.ErrWouldBlock) {
-			return true // readHead meets an error again
+			return true // after an error, readHead fails too
 		}
 	}
 	start := c.server.Now()
@@ -108,15 +117,23 @@ func (c *connection) completeInline() (reading bool) {
 	if !watch.endWrite(c, reader) {
 		return false
 	}
+	free := in.kept == 1 && !in.waited
 	calls := c.endInline()
 	for in.out.c = c; len(calls) > 0 && calls[0].takeCompletion(); calls = calls[1:] {
 		in.out.finish(calls[0], true)
 	}
 	in.out.flush()
-	if len(calls) == 0 && c.server.Now().Sub(start) <= inlineTime {
+	switch {
+	case c.server.Now().Sub(start) > inlineTime:
+	case len(calls) == 0:
 		in.misses = 0
+	case free: // a busy WAL is no reason to back off from attempts that delay nothing
+		in.misses--
 	}
 	c.queueCalls(calls)
+	if in.frames++; in.frames%inlineYield == 0 {
+		runtime.Gosched()
+	}
 	return true
 }
 
@@ -167,7 +184,9 @@ func (w *inlineWatch) add(c *connection, call *produceCall) bool {
 	if w.readers == nil {
 		w.readers = make(map[*connection]bool)
 	}
-	in.calls, w.readers[c], w.used = append(in.calls, call), false, true
+	if in.calls, w.used = append(in.calls, call), true; !in.active {
+		w.readers[c] = false
+	}
 	if !w.armed {
 		w.armed = true
 		time.AfterFunc(inlineWatchInterval, w.check)
@@ -201,7 +220,7 @@ func (w *inlineWatch) endWrite(c *connection, reader int) bool {
 	return true
 }
 
-// check hands over the calls of the readers that have made no progress since the previous check, and
+// check hands over the calls of the readers that have kept them since the previous check, and
 // replaces those that are writing a frame.
 func (w *inlineWatch) check() {
 	w.mu.Lock()

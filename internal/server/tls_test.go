@@ -258,12 +258,13 @@ func TestHalfCloseEndsLongPollOverTLS(t *testing.T) {
 func TestInlineProduceOverTLSResumesPartialRecord(t *testing.T) {
 	ca, node := testcert.NewCA(), fakenode.New()
 	node.AddTopic("t", 1)
-	_, dial := serveTCP(t, server.Config{}, node, tlsListener(t, ca, nil))
+	h, dial := serveTCP(t, server.Config{}, node, tlsListener(t, ca, nil))
 	socket := &withholdingConn{Conn: dial()}
 	conn := tlsClient(socket, ca.ClientConfig())
 	if err := conn.Handshake(); err != nil {
 		t.Fatal(err)
 	}
+	server.StopInlineWatch(h.Server) // the reader must hand the first call over itself
 	c := rawclient.New(conn, rawclient.Options{Timeout: time.Minute})
 	req := kafkatest.ProduceOne(9, -1, kafkatest.Plain(1, ""))
 	socket.held = []byte{}

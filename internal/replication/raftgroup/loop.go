@@ -445,7 +445,11 @@ func (l *Loop[S]) goOffline(err error) {
 	if err == nil || l.core.offline != nil {
 		return
 	}
-	l.logger.Error("taking replica offline", "error", err)
+	// The log may block on errors, and other partitions wait for a borrowed turn.
+	report := func(time.Time) { l.logger.Error("taking replica offline", "error", err) }
+	if l.borrowed.empty() || !l.box.post(report) {
+		report(noTime)
+	}
 	l.core.takeOffline(err)
 	l.unschedule()
 	l.send()
