@@ -149,7 +149,7 @@ func (t *pairTopic) delete(ctx context.Context) error {
 }
 
 // onOneNode measures a load on OnceMQ, on Kafka with its defaults, and on Kafka with an fsync for
-// each append.
+// each append. A fixed rate also goes to a bare WAL.
 func (l load) onOneNode(s *session, ctx context.Context, v values) error {
 	p, err := s.startPair(ctx)
 	if err != nil {
@@ -166,6 +166,9 @@ func (l load) onOneNode(s *session, ctx context.Context, v values) error {
 		contenders = append(contenders, contender{subject, func() (sample, error) {
 			return topics[i].run(ctx, l, warmup, s.cfg.duration)
 		}})
+	}
+	if l.rate > 0 {
+		contenders = append(contenders, contender{bareWAL, func() (sample, error) { return l.onBareWAL(ctx, s, warmup) }})
 	}
 	if l.withRawDisk {
 		contenders = append(contenders, contender{rawDisk, func() (sample, error) {

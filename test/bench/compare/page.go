@@ -21,7 +21,7 @@ const (
 
 // subjects and columns are the order of a table's lines and columns.
 var (
-	subjects = []string{oncemq, kafka, kafkaFlush, rawDisk, baseline, notIdem, bareSendfile}
+	subjects = []string{oncemq, kafka, kafkaFlush, bareWAL, rawDisk, baseline, notIdem, bareSendfile}
 	columns  = []string{recordRate, throughput, p50, p99, p999, cpuShare, cpuPerGiB, setupCPU, cpuPerRecord, syncTime, readyTime, walSize, resident}
 )
 

@@ -29,7 +29,7 @@ func (p *page) latencyPlots() {
 			continue
 		}
 		plot := bench.LatencyPlot("Produce latency: " + r.title)
-		for _, subject := range []string{oncemq, kafka, kafkaFlush} {
+		for _, subject := range []string{oncemq, kafka, kafkaFlush, bareWAL} {
 			line := bench.Line{Name: subject}
 			for _, q := range percentiles {
 				line.Points = append(line.Points, bench.XY{X: q.at, Y: p.results[r.name].Values.median(subject, q.measure)})

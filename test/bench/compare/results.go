@@ -20,6 +20,7 @@ const (
 	kafkaFlush   = "Kafka, flush.messages=1"
 	baseline     = "baseline"
 	rawDisk      = "raw disk"
+	bareWAL      = "bare WAL"
 	bareSendfile = "bare sendfile"
 	notIdem      = "OnceMQ, not idempotent"
 )
