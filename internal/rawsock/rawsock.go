@@ -29,7 +29,10 @@ type Reader struct {
 var ErrWouldBlock error = syscall.EAGAIN
 
 // Writer writes to a connection. It is not safe for concurrent use.
-type Writer struct{ call }
+type Writer struct {
+	call
+	more bool // in TryWriteMore
+}
 
 // call holds the arguments and results of a system call, so that it needs no new closure.
 type call struct {
@@ -83,9 +86,13 @@ func (r *Reader) Read(b []byte) (int, error) {
 
 // NewWriter returns a Writer for nc, which may be any connection.
 func NewWriter(nc net.Conn) *Writer {
-	w := &Writer{newCall(nc)}
+	w := &Writer{call: newCall(nc)}
 	w.try = func(fd uintptr) bool {
-		w.n, w.errno = write(fd, w.buf)
+		if w.more {
+			w.n, w.errno = writeMore(fd, w.buf)
+		} else {
+			w.n, w.errno = write(fd, w.buf)
+		}
 		return true
 	}
 	return w
@@ -107,6 +114,14 @@ func (w *Writer) TryWrite(b []byte) int {
 		return 0
 	}
 	return w.n
+}
+
+// TryWriteMore is TryWrite, but lets b share a packet with the next write to the socket. Without such
+// a write, Linux sends b after 200 ms.
+func (w *Writer) TryWriteMore(b []byte) int {
+	w.more = true
+	defer func() { w.more = false }()
+	return w.TryWrite(b)
 }
 
 // Write is net.Conn.Write.

@@ -56,6 +56,21 @@ func TestTryWriteStopsAtAFullSocketAndWriteGoesOn(t *testing.T) {
 	}
 }
 
+func TestTryWriteMoreKeepsItsPlaceInTheStream(t *testing.T) {
+	a, b := tcpPair(t)
+	w := NewWriter(a)
+	if n := w.TryWriteMore([]byte("head")); n != 4 {
+		t.Fatalf("an empty socket took %d of 4 bytes", n)
+	}
+	if _, err := w.Write([]byte("body")); err != nil {
+		t.Fatal(err)
+	}
+	got := make([]byte, 8)
+	if _, err := io.ReadFull(b, got); string(got) != "headbody" || err != nil {
+		t.Fatalf("read %q, %v", got, err)
+	}
+}
+
 func TestErrorsAreThoseOfPackageNet(t *testing.T) {
 	for _, test := range []struct {
 		cause func(local, remote net.Conn)

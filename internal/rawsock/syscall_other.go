@@ -8,3 +8,5 @@ import "syscall"
 
 func read(fd uintptr, b []byte) (int, error)  { return syscall.Read(int(fd), b) }
 func write(fd uintptr, b []byte) (int, error) { return syscall.Write(int(fd), b) }
+
+func writeMore(fd uintptr, b []byte) (int, error) { return write(fd, b) }

@@ -8,6 +8,7 @@ import (
 	"syscall"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/rawsock"
 	"github.com/oncemq/oncemq/internal/server/request"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -22,6 +23,9 @@ func (c *connection) canSplice() bool {
 func (c *connection) sendSpliced(b []byte, splices []request.Splice) error {
 	sent := 0
 	for _, s := range splices {
+		if socket, plaintext := c.socket.(*rawsock.Writer); plaintext {
+			sent += socket.TryWriteMore(b[sent:s.At]) // saves a packet, and the client a wake-up
+		}
 		if err := c.send(b[sent:s.At]); err != nil {
 			return err
 		}
