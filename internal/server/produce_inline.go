@@ -14,9 +14,9 @@ import (
 
 // A produce request normally passes through five goroutines, and waking them costs more than a small
 // request and a fast disk together. So the reader keeps small calls for unreplicated partitions: it
-// runs their turns, reads on until the socket is empty, writes one WAL frame, and responds. Whenever
-// that would mean waiting for anything else, it hands the calls over to the writer goroutine and the
-// frame to the flushers. inlineWatch does the same for a reader that is stuck.
+// runs their turns, reads on until the socket is empty, writes one WAL frame, and responds. Before it
+// waits for the client or for earlier calls, it hands the calls over to the writer goroutine and the
+// frame to the flushers. inlineWatch does the same for a reader that waits for anything else.
 
 const (
 	// inlineBytes limits the size of an inline request, and inlineCallsMax how many share a frame.
