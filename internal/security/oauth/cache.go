@@ -27,19 +27,21 @@ var errNoUsableKey = errors.New("key set has no key for signatures: ECDSA, Ed255
 type keyCache struct {
 	source source
 	logger *slog.Logger
+	now    func() time.Time
 	wanted chan struct{} // asks for a fetch; capacity 1
 	stop   context.CancelFunc
 	done   chan struct{}
 
 	mu   sync.Mutex
-	keys keySet // nil before the first successful fetch
+	keys keySet    // nil before the first successful fetch
+	asOf time.Time // the start of that fetch
 	// fetched is closed when the running or next fetch has ended. It is nil during fetchPause.
 	fetched chan struct{}
 }
 
-func newKeyCache(src source, logger *slog.Logger) *keyCache {
+func newKeyCache(src source, logger *slog.Logger, now func() time.Time) *keyCache {
 	return &keyCache{
-		source: src, logger: logger.With("jwks", src.name),
+		source: src, logger: logger.With("jwks", src.name), now: now,
 		wanted: make(chan struct{}, 1), done: make(chan struct{}), fetched: make(chan struct{}),
 	}
 }
@@ -54,8 +56,10 @@ func (c *keyCache) close() {
 	<-c.done
 }
 
-// find returns the keys with an ID, after a fetch if there are none and one is allowed.
-func (c *keyCache) find(ctx context.Context, id string) (keySet, error) {
+// find returns the keys with an ID, after a fetch if there are none and one is allowed. An
+// issuer publishes a key before it signs with it, so a key is certain to be unknown only if the set
+// was fetched after the token was signed.
+func (c *keyCache) find(ctx context.Context, id string, signed time.Time) (keySet, error) {
 	keys, fetched := c.current()
 	if len(keys.find(id)) == 0 && fetched != nil {
 		select {
@@ -69,15 +73,16 @@ func (c *keyCache) find(ctx context.Context, id string) (keySet, error) {
 		case <-c.done:
 		case <-ctx.Done():
 		}
-		keys, _ = c.current()
 	}
-	if keys == nil {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch keys = c.keys.find(id); {
+	case len(keys) > 0:
+		return keys, nil
+	case c.keys == nil || c.asOf.Before(signed):
 		return nil, ErrNoKeys
 	}
-	if keys = keys.find(id); len(keys) == 0 {
-		return nil, ErrUnknownKey
-	}
-	return keys, nil
+	return nil, ErrUnknownKey
 }
 
 func (c *keyCache) current() (keySet, chan struct{}) {
@@ -143,6 +148,7 @@ func sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) bool {
 func (c *keyCache) load(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
+	started := c.now()
 	r, err := c.source.open(ctx)
 	if err != nil {
 		return err
@@ -154,7 +160,7 @@ func (c *keyCache) load(ctx context.Context) error {
 	}
 	c.mu.Lock()
 	changed := !slices.Equal(c.keys.ids(), keys.ids())
-	c.keys = keys
+	c.keys, c.asOf = keys, started
 	c.mu.Unlock()
 	if len(keys) == 0 {
 		return errNoUsableKey

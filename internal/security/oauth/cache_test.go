@@ -22,6 +22,7 @@ type endpoint struct {
 	t       *testing.T
 	cache   *keyCache
 	fetches atomic.Int32
+	signed  time.Time // of the tokens; zero is long ago
 	respond atomic.Pointer[func(context.Context) (string, error)]
 }
 
@@ -32,7 +33,7 @@ func startEndpoint(t *testing.T, respond func(context.Context) (string, error)) 
 		e.fetches.Add(1)
 		text, err := (*e.respond.Load())(ctx)
 		return io.NopCloser(strings.NewReader(text)), err
-	}}, slog.New(slog.DiscardHandler))
+	}}, slog.New(slog.DiscardHandler), time.Now)
 	e.cache.start(t.Context())
 	t.Cleanup(e.cache.close)
 	return e
@@ -55,7 +56,7 @@ func down(context.Context) (string, error) { return "", errors.New("connection r
 func (e *endpoint) expect(id string, want error, after time.Duration) {
 	e.t.Helper()
 	start := time.Now()
-	if _, err := e.cache.find(e.t.Context(), id); err != want || time.Since(start) != after {
+	if _, err := e.cache.find(e.t.Context(), id, e.signed); err != want || time.Since(start) != after {
 		e.t.Errorf("find(%q) = %v after %s, want %v after %s", id, err, time.Since(start), want, after)
 	}
 }
@@ -71,7 +72,8 @@ func TestUnknownKeyIsFetchedAtMostEveryTenSeconds(t *testing.T) {
 		e.expect("old", nil, 0)
 		e.set(keysNamed("old", "new"))
 		pass(9 * time.Second)
-		e.expect("new", ErrUnknownKey, 0)
+		e.signed = time.Now()
+		e.expect("new", ErrNoKeys, 0)
 		pass(time.Second)
 		e.expect("new", nil, 0)
 		for range 60 {
@@ -85,6 +87,27 @@ func TestUnknownKeyIsFetchedAtMostEveryTenSeconds(t *testing.T) {
 		if n := e.fetches.Load(); n != 2+6 {
 			t.Errorf("%d fetches, want 2 and then 6 in a minute", n)
 		}
+	})
+}
+
+// Clients take a failed login as final, so a new key must not cause one while it cannot be fetched.
+func TestKeyIsUnknownOnlyAfterAFetchSinceTheTokenWasSigned(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := startEndpoint(t, keysNamed("old"))
+		pass(fetchPause)
+		e.signed = time.Now()
+		e.set(down)
+		e.expect("new", ErrNoKeys, 0) // the fetch fails
+		e.expect("new", ErrNoKeys, 0) // in the pause
+		e.set(func(ctx context.Context) (string, error) {
+			<-time.After(2 * fetchWait)
+			return keysNamed("old", "new")(ctx)
+		})
+		pass(fetchPause)
+		e.expect("new", ErrNoKeys, fetchWait) // the fetch is slow
+		pass(fetchWait)
+		e.expect("new", nil, 0)
+		e.expect("forged", ErrUnknownKey, 0)
 	})
 }
 

@@ -35,12 +35,12 @@ var algorithms = []jose.SignatureAlgorithm{
 }
 
 // The errors of Validate. They contain nothing of the token or the configuration, so clients may
-// see them.
+// see them. Only ErrNoKeys is retriable.
 var (
 	ErrTooLarge    = errors.New("token is larger than 32 KiB")
 	ErrMalformed   = errors.New("token is not a well-formed JWT")
 	ErrAlgorithm   = errors.New("token must be signed with RSA, ECDSA or Ed25519")
-	ErrNoKeys      = errors.New("the broker could not fetch the token issuer's keys yet")
+	ErrNoKeys      = errors.New("the broker could not fetch the token issuer's current keys yet")
 	ErrUnknownKey  = errors.New("token's key ID is not in the issuer's key set")
 	ErrSignature   = errors.New("token signature is invalid")
 	ErrIssuer      = errors.New("token is from another issuer")
@@ -119,7 +119,7 @@ func unstarted(ctx context.Context, cfg Config) (*Validator, error) {
 	if err != nil {
 		return nil, err
 	}
-	keys := newKeyCache(src, cfg.Logger)
+	keys := newKeyCache(src, cfg.Logger, cfg.Now)
 	if src.local {
 		if err := keys.load(ctx); err != nil {
 			return nil, fmt.Errorf("read JWKS file %s: %w", src.name, err)
@@ -145,7 +145,7 @@ func (v *Validator) Validate(ctx context.Context, token string) (Identity, error
 		return Identity{}, ErrMalformed
 	}
 	header := parsed.Headers[0]
-	keys, err := v.keys.find(ctx, header.KeyID)
+	keys, err := v.keys.find(ctx, header.KeyID, v.signedBy(parsed))
 	if err != nil {
 		return Identity{}, err
 	}
@@ -155,6 +155,19 @@ func (v *Validator) Validate(ctx context.Context, token string) (Identity, error
 		}
 	}
 	return Identity{}, ErrSignature
+}
+
+// signedBy returns the latest time at which a token was signed. Its "iat" claim is not verified, and
+// only decides whether a rejection is final.
+func (v *Validator) signedBy(token *jwt.JSONWebToken) time.Time {
+	now := v.config.Now()
+	var claims jwt.Claims
+	if token.UnsafeClaimsWithoutVerification(&claims) == nil && claims.IssuedAt != nil {
+		if issued := claims.IssuedAt.Time().Add(time.Second); issued.Before(now) { // the claim is rounded down
+			return issued
+		}
+	}
+	return now
 }
 
 // checkClaims checks the claims of a token whose signature is verified.

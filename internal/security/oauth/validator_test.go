@@ -12,6 +12,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -108,6 +109,29 @@ func TestValidate(t *testing.T) {
 	}
 }
 
+func TestIssueTimeDecidesWhetherAnUnknownKeyIsFinal(t *testing.T) {
+	fetched := time.Unix(2_000_000_000, 0)
+	var elapsed atomic.Int64
+	cfg := testissuer.New(t).Config()
+	cfg.Now = func() time.Time { return fetched.Add(time.Duration(elapsed.Load())) }
+	v, _ := openAndFetch(t, cfg)
+	v.Close() // no more fetches
+	elapsed.Store(int64(time.Minute))
+	unknown := testissuer.New(t)
+	unknown.Key.KeyID = "key-2"
+	for issued, want := range map[any]error{
+		fetched.Unix() - 1: oauth.ErrUnknownKey, fetched.Unix(): oauth.ErrNoKeys, nil: oauth.ErrNoKeys,
+	} {
+		claims := testissuer.Claims("app", fetched.Add(time.Hour))
+		if claims["iat"] = issued; issued == nil {
+			delete(claims, "iat")
+		}
+		if _, err := v.Validate(t.Context(), unknown.Sign(claims)); err != want {
+			t.Errorf("issued at %v: %v, want %v", issued, err, want)
+		}
+	}
+}
+
 func TestKeyTypes(t *testing.T) {
 	_, edKey, _ := ed25519.GenerateKey(rand.Reader)
 	strong, _ := rsa.GenerateKey(rand.Reader, 2048)
@@ -131,11 +155,12 @@ func TestKeyTypes(t *testing.T) {
 		issuers[i].Key.KeyID = fmt.Sprint(i)
 	}
 	cfg := issuers[0].FileConfig()
-	cfg.SubjectClaim = "client_id"
+	now := time.Now()
+	cfg.SubjectClaim, cfg.Now = "client_id", func() time.Time { return now }
 	write(t, cfg.JWKS, "\uFEFF"+strings.Replace(string(testissuer.JWKS(issuers...)), "[", `[{"kty":"future"},`+"\r\n", 1))
 	v := open(t, cfg)
 	for i, c := range cases {
-		claims := testissuer.Claims("unused", time.Now().Add(time.Hour))
+		claims := testissuer.Claims("unused", now.Add(time.Hour))
 		claims["client_id"], issuers[i].Key.Algorithm = "app", c.signWith
 		if id, err := v.Validate(t.Context(), issuers[i].Sign(claims)); err != c.want || err == nil && id.Subject != "app" {
 			t.Errorf("key %d: Validate = %v, %v; want error %v", i, id, err, c.want)
