@@ -1,7 +1,8 @@
 //go:build linux
 
-// Command compare measures OnceMQ against Apache Kafka, release 0.1.0 and the bare disk, checks the
-// performance targets, and writes the measured part of docs/benchmarks.md. `make bench` runs it.
+// Command compare measures OnceMQ against Apache Kafka, release 0.1.0, a bare WAL and the bare disk,
+// checks the performance targets, and writes the measured part of docs/benchmarks.md. `make bench`
+// runs it.
 //
 //	go run ./test/bench/compare
 //	go run ./test/bench/compare --only latency,fetch --rounds 5
