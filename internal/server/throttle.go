@@ -19,11 +19,15 @@ const (
 	// off, but is still too long to match a quota's.
 	peekBytes = 2 * quota.NameBytesMax
 	// lingeringMax limits the muted connections whose clients have sent requests with acks=0 and hung
-	// up. Those beyond it are served at once, or they would use up max.connections.
+	// up, since they count for max.connections. The requests of further ones are dropped: serving
+	// them at once would let a client escape its quota by hanging up.
 	lingeringMax = 256
 )
 
-var errHungUpMuted = errors.New("client hung up while over its quota")
+var (
+	errHungUpMuted = errors.New("client hung up while over its quota")
+	errLingering   = errors.New("dropped requests with acks=0: too many clients have hung up while over their quotas")
+)
 
 // throttling is the server's state of client quotas. It is safe for concurrent use.
 type throttling struct {
@@ -114,7 +118,7 @@ func (c *connection) mute(awaited bool) error {
 			lingers = true
 			defer t.lingering.Add(-1)
 			if t.lingering.Add(1) > lingeringMax {
-				return nil
+				return logged(errLingering)
 			}
 		}
 		timer.Reset(min(delay, request.Tick))

@@ -78,12 +78,23 @@ func (s quotaServer) decide(f func(batch.Header) partition.Ack) {
 // wantMetrics checks the sums of the quota metrics.
 func (s quotaServer) wantMetrics(want string) {
 	s.t.Helper()
+	if got := metricSums(s.t, s.Server, "oncemq_quota_"); got != want {
+		s.t.Errorf("metrics = %s, want %s", got, want)
+	}
+}
+
+// metricSums returns the sum of each metric with a prefix, after the rest of its name.
+func metricSums(t *testing.T, c prometheus.Collector, prefix string) string {
+	t.Helper()
 	registry := prometheus.NewRegistry()
-	registry.MustRegister(s.Server)
+	registry.MustRegister(c)
 	families, err := registry.Gather()
+	if err != nil {
+		t.Fatal(err)
+	}
 	var sums []string
 	for _, family := range families {
-		if name, ok := strings.CutPrefix(family.GetName(), "oncemq_quota_"); ok {
+		if name, ok := strings.CutPrefix(family.GetName(), prefix); ok {
 			sum := 0.0
 			for _, m := range family.Metric {
 				sum += m.Counter.GetValue() + m.Gauge.GetValue()
@@ -91,9 +102,7 @@ func (s quotaServer) wantMetrics(want string) {
 			sums = append(sums, fmt.Sprint(name, " ", sum))
 		}
 	}
-	if got := strings.Join(sums, ", "); got != want || err != nil {
-		s.t.Errorf("metrics = %s, %v; want %s", got, err, want)
-	}
+	return strings.Join(sums, ", ")
 }
 
 // wantRate checks that what count returns grows by rate per second, within 10 %, once the burst is
@@ -323,17 +332,21 @@ func TestMuteEnds(t *testing.T) {
 	}
 }
 
-// Clients that send with acks=0 and hang up cannot fill the connection limit.
+// Clients that send with acks=0 and hang up can neither fill the connection limit nor escape the quota.
 func TestFewHungUpConnectionsLinger(t *testing.T) {
 	runWithQuota(t, server.Config{}, quota.ProducedBytes, 10, func(t *testing.T, s quotaServer, c *kafkatest.Client) {
 		overQuota(t, c)
-		for range 260 {
+		for range 257 {
 			c := s.Client()
 			writeOnly(c, kafkatest.ProduceOne(12, 0, kafkatest.Plain(1, "")))
 			c.Close()
 		}
-		if elapse(2 * time.Second); s.stored() != 1+260-256 {
-			t.Errorf("%d batches stored, want the first and those beyond 256 connections", s.stored())
+		if elapse(2 * time.Second); s.stored() != 1 {
+			t.Errorf("%d batches stored during the throttle time, want the first", s.stored())
+		}
+		s.WantLog("connection closed", "dropped requests with acks=0")
+		if elapse(2 * time.Minute); s.stored() != 1+256 {
+			t.Errorf("%d batches stored, want the first and those of 256 connections", s.stored())
 		}
 	})
 }
