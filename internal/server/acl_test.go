@@ -180,6 +180,33 @@ func TestDeniedClientsSharePacedConfirmations(t *testing.T) {
 	})
 }
 
+// The pause before a denial would otherwise tell which topics exist.
+func TestDenialTakesAsLongForATopicThatDoesNotExist(t *testing.T) {
+	for api, about := range map[string]func(topic string) kmsg.Request{
+		"Metadata": func(topic string) kmsg.Request {
+			return &kmsg.MetadataRequest{Version: 9, Topics: []kmsg.MetadataRequestTopic{{Topic: &topic}}}
+		},
+		"ConsumerGroupHeartbeat": func(topic string) kmsg.Request {
+			return &kmsg.ConsumerGroupHeartbeatRequest{Version: 1, Group: "g", MemberID: "m", SubscribedTopicNames: []string{topic}}
+		},
+	} {
+		runGuarded(t, acl.Enforce, func(t *testing.T, g *guarded) {
+			g.grant(acl.Read, acl.Group("g"))
+			took := func(topic string) time.Duration {
+				elapse(time.Second)
+				start := time.Now()
+				for range 10 {
+					kafkatest.RoundTrip(g.c, about(topic))
+				}
+				return time.Since(start)
+			}
+			if existing, missing := took("t"), took("missing"); existing == 0 || existing != missing {
+				t.Errorf("%s: denials took %v for a topic that exists, and %v for another", api, existing, missing)
+			}
+		})
+	}
+}
+
 // Batches behind one whose denial was retriable must not look like a loss to the partition. But a
 // client without access must not be able to announce a retry for another's producer.
 func TestUnconfirmedDenialKeepsTheGapRetriable(t *testing.T) {

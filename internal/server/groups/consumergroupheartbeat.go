@@ -15,7 +15,8 @@ import (
 // to describe every topic that it names, and its regex matches only such topics.
 func (h *Handler) ConsumerGroupHeartbeat(c *request.Call, req *kmsg.ConsumerGroupHeartbeatRequest) error {
 	guard := c.Guard(c.Ctx)
-	unknown := func(name string) bool { _, ok := guard.View.ByName(name); return !ok }
+	// A denied name must take the same path whether or not it exists, or its timing would tell.
+	unknown := func(name string) bool { _, ok := guard.View.ByName(name); return !ok && guard.ListsTopic(name) }
 	if req.MemberEpoch == int32(consumer.JoinEpoch) && orEmpty(req.SubscribedTopicRegex) != "" ||
 		slices.ContainsFunc(req.SubscribedTopicNames, unknown) {
 		// A topic that was just created through another node would otherwise be assigned a whole
