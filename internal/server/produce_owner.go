@@ -5,9 +5,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/security/acl"
-	"github.com/oncemq/oncemq/internal/security/audit"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 )
 
@@ -55,10 +53,7 @@ func (k *ownerCheck) confirm() bool {
 }
 
 func (k *ownerCheck) deny(id batch.ProducerID, reason string) rejection {
-	k.c.server.Audit(k.c.session, audit.Event{
-		Kind: audit.Denial, Action: wire.KeyProduce.String(), Resource: fmt.Sprintf("ProducerId:%d", id),
-		Result: "producer ID " + reason,
-	})
+	k.c.server.RecordProducerIDDenial(k.c.session, id, reason)
 	return reject(errcode.ClusterAuthorizationFailed, fmt.Sprintf("producer ID %d %s: create a new producer", id, reason))
 }
 

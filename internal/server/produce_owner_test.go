@@ -30,6 +30,10 @@ func TestForeignProducerIDIsDeniedAndAudited(t *testing.T) {
 		s.wantEvents("login User:alice PLAIN ok", "login User:bob PLAIN ok")
 		wantProduceCode(t, bob, id, 0, errcode.ClusterAuthorizationFailed)
 		wantProduceCode(t, bob, id+1, 0, errcode.ClusterAuthorizationFailed) // alice's next
+		wantProduceCode(t, bob, id, 0, errcode.ClusterAuthorizationFailed)   // a repetition, which is only counted
+		if got := metricSums(t, s.Server, "oncemq_acl_denials_"); got != "total 3" {
+			t.Errorf("metrics = %s, want 3 denials", got)
+		}
 		const denial = "denial User:bob Produce producer ID belongs to another principal"
 		s.wantEvents(denial, denial)
 		wantProduceCode(t, s.logIn(as("alice")), id, 0, errcode.None)

@@ -2,11 +2,14 @@ package request
 
 import (
 	"context"
+	"fmt"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/security/audit"
 )
@@ -100,5 +103,20 @@ func (g *Guard) recordDenial(n *need) {
 	if suppressed, ok := e.denials.log.Allow(now); ok {
 		e.Log.Warn(message, "principal", loglimit.Text(string(key.who.Principal)), "address", key.who.Address, "api", key.action,
 			"operation", event.Operation, "resource", event.Resource, "suppressed", suppressed)
+	}
+}
+
+// RecordProducerIDDenial is recordDenial for a producer ID that a session must not use, in any mode.
+func (e *Env) RecordProducerIDDenial(s *Session, id batch.ProducerID, reason string) {
+	action, resource := wire.KeyProduce.String(), fmt.Sprintf("ProducerId:%d", id)
+	e.Metrics.denials.WithLabelValues(action, string(acl.Enforce)).Inc()
+	key, now := denial{who: acl.Client{Principal: s.Principal, Address: s.Address}, action: action, resource: acl.Resource{Name: resource}}, e.Now()
+	if !e.denials.isNew(now, key) {
+		return
+	}
+	e.Audit(s, audit.Event{Kind: audit.Denial, Action: action, Resource: resource, Result: "producer ID " + reason})
+	if suppressed, ok := e.denials.log.Allow(now); ok {
+		e.Log.Warn("producer ID denied", "principal", loglimit.Text(string(s.Principal)), "address", s.Address,
+			"producer_id", int64(id), "reason", reason, "suppressed", suppressed)
 	}
 }

@@ -63,7 +63,7 @@ func NewMetrics(keys []wire.Key) *Metrics {
 			Help:    "Time from reading a request to responding, by API. For Fetch it includes the long poll.",
 			Buckets: []float64{.0001, .00025, .0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 10}}, []string{"api"}),
 		denials: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "oncemq_acl_denials_total",
-			Help: "Operations that the ACLs do not allow, by API and ACL mode. In audit mode they are performed."}, []string{"api", "mode"}),
+			Help: "Operations that the ACLs do not allow, by API and ACL mode. In audit mode they are performed. A denied producer ID counts as enforce."}, []string{"api", "mode"}),
 		apis: make(map[wire.Key]apiMetrics),
 	}
 	m.initBatches()
