@@ -8,6 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/security/audit"
@@ -46,6 +47,7 @@ func TestRejectedRowsDoNotFloodTheAuditLog(t *testing.T) {
 		c := h.Client()
 		defer c.Close()
 		for _, req := range []kmsg.Request{unknownIDs, duplicates, unknownTypes} {
+			elapse(loglimit.Interval) // for a new request.AuditFailuresMax
 			kafkatest.Ask[kmsg.Response](c, req)
 			synctest.Wait()
 			if n := events.Swap(0); n == 0 || n > eventsMax {

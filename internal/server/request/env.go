@@ -32,6 +32,7 @@ type Env struct {
 	// tooLargeLog rate-limits log lines about requests above the size limits.
 	tooLargeLog loglimit.Limiter
 	denials     denials
+	auditLimit  auditLimit
 
 	// changeCtx is canceled by BeginStop, and with it every ChangeContext.
 	changeCtx     context.Context

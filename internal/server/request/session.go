@@ -4,6 +4,7 @@ import (
 	"crypto/tls"
 	"net"
 	"net/netip"
+	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/security"
@@ -28,8 +29,8 @@ type Listener struct {
 	PrincipalPrefix string
 }
 
-// Session is the identity of one connection. Its fields, except Revoked, do not change once a
-// request other than those of the login is served.
+// Session is the identity of one connection. Its fields, except Revoked and Expiry, do not change
+// once a request other than those of the login is served.
 type Session struct {
 	Listener *Listener
 	// Principal is empty until a client of a SASL listener has authenticated.
@@ -42,6 +43,8 @@ type Session struct {
 	// Revoked reports whether the user of the latest login is deleted. It is nil without a login,
 	// and only handlers may read it.
 	Revoked func(*metadata.Users) bool
+	// Expiry is when the client must have re-authenticated, or zero for never. Only handlers may read it.
+	Expiry time.Time
 }
 
 // NewSession returns the session of a new connection from remote.
@@ -57,7 +60,7 @@ func NewSession(l *Listener, remote net.Addr) *Session {
 }
 
 // Audit records an event of a session, whose listener and address it fills in, and its principal
-// unless the event names one. It does not block.
+// unless the event names one. It does not block, and omits failures beyond AuditFailuresMax.
 func (e *Env) Audit(s *Session, event audit.Event) {
 	if e.Config.Audit == nil {
 		return
@@ -66,5 +69,7 @@ func (e *Env) Audit(s *Session, event audit.Event) {
 		event.Principal = s.Principal
 	}
 	event.Listener, event.Address = s.Listener.Name, s.Address
-	e.Config.Audit(event)
+	if e.auditLimit.admit(e.Now(), &event) {
+		e.Config.Audit(event)
+	}
 }
