@@ -15,8 +15,7 @@ const revocationInterval = 250 * time.Millisecond
 // saslSession is the state of a connection's last SASL login. It is zero before the first.
 type saslSession struct {
 	mechanism string
-	expiry    time.Time // zero: never
-	renewing  bool      // the first login is over, and a later one has begun
+	renewing  bool // the first login is over, and a later one has begun
 }
 
 // beginSession starts or renews the session of an authenticated client, and returns its lifetime,
@@ -38,8 +37,8 @@ func (c *connection) beginSession(mechanism string, id sasl.Identity) (time.Dura
 	if left := max(id.Expiry.Sub(now), time.Millisecond); !id.Expiry.IsZero() && (lifetime == 0 || left < lifetime) {
 		lifetime = left
 	}
-	if c.sasl.mechanism, c.sasl.expiry = mechanism, (time.Time{}); lifetime > 0 {
-		c.sasl.expiry = now.Add(lifetime)
+	if c.sasl.mechanism, c.session.Expiry = mechanism, (time.Time{}); lifetime > 0 {
+		c.session.Expiry = now.Add(lifetime)
 	}
 	return lifetime, nil
 }
@@ -60,13 +59,13 @@ func (c *connection) checkSession(size int) (served bool, err error) {
 	switch {
 	case closed(c.aborted):
 		return false, c.closeReason // requests that were read ahead do not outlive a deleted user
-	case c.sasl.expiry.IsZero():
+	case c.session.Expiry.IsZero():
 		return false, nil
 	case c.prefix.Key == wire.KeySaslHandshake && c.prefix.Version > 0:
 		c.awaitProduces()
 		c.sasl.renewing = true
 		return true, c.refuse(c.authenticate(c.ctx, size))
-	case c.server.Now().After(c.sasl.expiry):
+	case c.server.Now().After(c.session.Expiry):
 		return false, c.refuse(errSessionExpired)
 	}
 	return false, nil

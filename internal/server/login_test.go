@@ -521,6 +521,18 @@ func TestReauthentication(t *testing.T) {
 	})
 }
 
+func TestFetchDoesNotWaitBeyondItsSession(t *testing.T) {
+	runSASL(t, server.Config{ReauthenticationMax: time.Second}, func(t *testing.T, s *saslServer) {
+		c, start := s.logIn(as("alice")), time.Now()
+		if kafkatest.RoundTrip(c, longPoll(kafkatest.Fetch(12, 0))); time.Since(start) != time.Second {
+			t.Errorf("the fetch waited for %v, want the session's 1 s", time.Since(start))
+		}
+		if code := c.LogIn(as("alice")).ErrorCode; code != 0 {
+			t.Errorf("re-authentication: code %d", code)
+		}
+	})
+}
+
 func TestProduceRequestsInFlightOutliveTheirSession(t *testing.T) {
 	runSASL(t, server.Config{ReauthenticationMax: time.Second}, func(t *testing.T, s *saslServer) {
 		c, p := s.logIn(as("alice")), s.Node.At("t", 0)

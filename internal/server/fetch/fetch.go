@@ -31,7 +31,11 @@ func (h *Handler) Fetch(c *request.Call, req *kmsg.FetchRequest) error {
 		return nil
 	}
 	c.DecodedMem.Shrink(f.memory() - request.UnmeteredBytes) // req is not used once the wait starts
-	f.wait(c, time.Duration(max(req.MaxWaitMillis, 0))*time.Millisecond, int(req.MinBytes))
+	timeout := time.Duration(req.MaxWaitMillis) * time.Millisecond
+	if expiry := c.Session.Expiry; !expiry.IsZero() { // later records are not for this session
+		timeout = min(timeout, expiry.Sub(h.Now()))
+	}
+	f.wait(c, max(timeout, 0), int(req.MinBytes))
 	if f.reauthorize() {
 		f.plan(0)
 	}
