@@ -7,6 +7,7 @@ import (
 	"errors"
 	"log/slog"
 	"net/http"
+	"net/netip"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -35,7 +36,7 @@ var errTooManyChecks = errors.New("too many password checks in progress")
 // Accounts are the users of a cluster and their rights.
 type Accounts interface {
 	// CheckPassword is sasl.Authenticator.CheckPassword.
-	CheckPassword(ctx context.Context, user string, password secret.Value) error
+	CheckPassword(ctx context.Context, from netip.Addr, user string, password secret.Value) error
 	// User returns nil for an unknown name, and another pointer after each change of the user.
 	User(name string) *metadata.User
 	// AuthorizeCluster, AuthorizeSuperUser and Audit are those of request.Env.
@@ -170,7 +171,7 @@ func (l *Login) authenticate(ctx context.Context, accounts Accounts, s *request.
 		return errTooManyChecks
 	}
 	event := audit.Event{Kind: audit.Login, Action: "HTTP Basic", Result: audit.OK}
-	err := accounts.CheckPassword(ctx, name, password)
+	err := accounts.CheckPassword(ctx, s.Address, name, password)
 	if err != nil {
 		event.Result = err.Error()
 		if suppressed, ok := l.failures.Allow(l.now()); ok {

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"net/netip"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -27,7 +28,7 @@ type oneUser struct {
 	events      []audit.Event
 }
 
-func (a *oneUser) CheckPassword(ctx context.Context, user string, password secret.Value) (err error) {
+func (a *oneUser) CheckPassword(ctx context.Context, _ netip.Addr, user string, password secret.Value) (err error) {
 	if a.checks++; a.User(user) == nil || password.Reveal() != a.password {
 		return sasl.ErrFailed
 	}
@@ -157,7 +158,7 @@ type stalledChecks struct {
 	release chan struct{}
 }
 
-func (s stalledChecks) CheckPassword(context.Context, string, secret.Value) error {
+func (s stalledChecks) CheckPassword(context.Context, netip.Addr, string, secret.Value) error {
 	<-s.release
 	return sasl.ErrFailed
 }

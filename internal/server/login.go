@@ -53,6 +53,9 @@ func (c *connection) login() error {
 
 // admit ends the pending login of an authenticated client.
 func (c *connection) admit() error {
+	if c.tls != nil {
+		c.tls.socket.admitted = true
+	}
 	err := c.group.admit(c, c.server.Config.MaxConnections)
 	if err == errMaxConnections {
 		c.server.rejectConnection(c.nc)
@@ -101,7 +104,8 @@ func (c *connection) authenticate(ctx context.Context, size int) error {
 		return err
 	}
 	exchange := &saslConversation{c: c, raw: handshake.Version == 0}
-	id, last, err := c.server.Logins.Authenticate(ctx, mechanism, sasl.Options{Tokens: l.Tokens, PrincipalPrefix: l.PrincipalPrefix}, exchange)
+	options := sasl.Options{Address: c.session.Address, Renewal: c.sasl.renewing, Tokens: l.Tokens, PrincipalPrefix: l.PrincipalPrefix}
+	id, last, err := c.server.Logins.Authenticate(ctx, mechanism, options, exchange)
 	if err == nil {
 		err = c.checkSameClient(mechanism, id)
 	}

@@ -20,12 +20,16 @@ const (
 	tlsWriteBytes = 64 << 10
 	// tlsRecordsBytes bounds the size of those records.
 	tlsRecordsBytes = tlsWriteBytes + 1<<10
+	// tlsLoginBytes limits what a client sends before it is admitted. Package tls would buffer a
+	// certificate message of 256 KiB for each pending login.
+	tlsLoginBytes = 96 << 10
 	// lingerTimeout and lingerBytes limit the wait for a client to close after a failed handshake.
 	lingerTimeout, lingerBytes = time.Second, 64 << 10
 )
 
 var (
 	errPlaintextOnTLS     = errors.New("client sent plaintext to a TLS listener; it needs security.protocol SSL or SASL_SSL")
+	errTLSLoginTooLarge   = errors.New("client sent more than 96 KiB before its login")
 	errHandshakeAbandoned = errors.New("client closed the connection; it timed out or does not trust the certificate")
 	errTLSOnPlaintext     = errors.New("client sent a TLS handshake to a plaintext listener; it needs security.protocol PLAINTEXT or SASL_PLAINTEXT")
 )
@@ -60,7 +64,7 @@ func (c *connection) handshakeFailure(err error) error {
 	switch {
 	case closed(c.aborted) || closed(c.stopping):
 		return quiet(err)
-	case !c.tls.socket.received && (errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET)):
+	case c.tls.socket.received == 0 && (errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET)):
 		return quiet(errClientClosed) // a health check
 	}
 	if header, ok := errors.AsType[tls.RecordHeaderError](err); ok && header.Conn != nil {
@@ -147,7 +151,8 @@ func (t *tlsConn) notifyClose() {
 type tlsSocket struct {
 	net.Conn
 	in       *rawsock.Reader
-	received bool // the client has sent something
+	received int // bytes before admitted was set
+	admitted bool
 
 	// mu orders the writes of responses and those of a read, which answers key updates.
 	mu       sync.Mutex
@@ -157,8 +162,14 @@ type tlsSocket struct {
 }
 
 func (s *tlsSocket) Read(b []byte) (int, error) {
-	n, err := s.in.Read(b)
-	s.received = s.received || n > 0
+	if s.admitted {
+		return s.in.Read(b)
+	}
+	if s.received == tlsLoginBytes {
+		return 0, errTLSLoginTooLarge
+	}
+	n, err := s.in.Read(b[:min(len(b), tlsLoginBytes-s.received)])
+	s.received += n
 	return n, err
 }
 

@@ -95,6 +95,12 @@ func TestFailedHandshakes(t *testing.T) {
 	foreign.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 		return new(otherCA.Client(pkix.Name{CommonName: "app"}).Certificate()), nil
 	}
+	huge := ca.ClientConfig()
+	huge.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+		chain := ca.Client(pkix.Name{CommonName: "app"}).Certificate()
+		chain.Certificate = append(chain.Certificate, make([]byte, 100<<10))
+		return &chain, nil
+	}
 	old.MinVersion, old.MaxVersion = tls.VersionTLS10, tls.VersionTLS11
 	for _, x := range []struct {
 		listener            *request.Listener
@@ -108,6 +114,7 @@ func TestFailedHandshakes(t *testing.T) {
 		{tlsListener(t, ca, nil), distrusting, "unknown authority", "bad certificate"},
 		{tlsListener(t, ca, ca), ca.ClientConfig(), "certificate required", "didn't provide a certificate"},
 		{tlsListener(t, ca, ca), foreign, "unknown certificate authority", "unknown authority"},
+		{tlsListener(t, ca, ca), huge, "EOF", "more than 96 KiB before its login"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			l := kafkatest.NewPipeListener()

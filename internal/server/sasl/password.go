@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/netip"
 	"strings"
 	"time"
 
@@ -25,10 +26,10 @@ var (
 	errUserChanged    = fmt.Errorf("%w: user changed during the login", ErrUnconfirmed)
 )
 
-// CheckPassword returns nil if password matches a credential of the user. Its errors are those of
-// Authenticate.
-func (a *Authenticator) CheckPassword(ctx context.Context, user string, password secret.Value) error {
-	l := a.newLogin(ctx)
+// CheckPassword returns nil if the password from a client's address matches a credential of the
+// user. Its errors are those of Authenticate.
+func (a *Authenticator) CheckPassword(ctx context.Context, from netip.Addr, user string, password secret.Value) error {
+	l := a.newLogin(ctx, sourceOf(from, false))
 	defer l.delay.Stop()
 	return l.checkPassword(user, password)
 }
@@ -60,20 +61,19 @@ func parsePlain(message []byte) (user string, password secret.Value, err error) 
 // checkPassword hashes once for each mechanism before it fails, whichever credentials exist.
 func (l *login) checkPassword(name string, password secret.Value) error {
 	users := l.lookUp(name)
-	select {
-	case l.hashing <- struct{}{}:
-	case <-l.ctx.Done():
-		return context.Cause(l.ctx)
-	}
-	err := scram.ErrWrongProof
-	for _, m := range scram.Mechanisms {
-		if users.CredentialOrDecoy(name, m).Matches(password) {
-			err = nil
-			break
+	wrong := scram.ErrWrongProof
+	err := l.hashing.run(l.ctx, l.source, func() {
+		for _, m := range scram.Mechanisms {
+			if users.CredentialOrDecoy(name, m).Matches(password) {
+				wrong = nil
+				return
+			}
 		}
+	})
+	if err != nil {
+		return err
 	}
-	<-l.hashing
-	return l.conclude(name, err, "Authentication failed: Invalid username or password")
+	return l.conclude(name, wrong, "Authentication failed: Invalid username or password")
 }
 
 // scram runs SCRAM, and returns the server's signature.

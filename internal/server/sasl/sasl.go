@@ -11,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/netip"
 	"runtime"
 	"slices"
 	"strings"
@@ -114,16 +115,19 @@ type Conversation interface {
 type Authenticator struct {
 	cluster Cluster
 	random  io.Reader
-	hashing chan struct{} // one slot for every second core, so that logins leave time for clients
+	hashing *hashing // one slot for every second core, so that logins leave time for clients
 }
 
 // New returns an Authenticator. random must be cryptographically secure and safe for concurrent use.
 func New(cluster Cluster, random io.Reader) *Authenticator {
-	return &Authenticator{cluster: cluster, random: random, hashing: make(chan struct{}, max(runtime.GOMAXPROCS(0)/2, 1))}
+	return &Authenticator{cluster: cluster, random: random, hashing: newHashing(max(runtime.GOMAXPROCS(0)/2, 1))}
 }
 
-// Options is what a login needs of its listener.
+// Options is what a login needs of its listener and connection.
 type Options struct {
+	// Address is the client's, and Renewal means a re-authentication.
+	Address netip.Addr
+	Renewal bool
 	// Tokens is required for OAUTHBEARER.
 	Tokens *oauth.Validator
 	// PrincipalPrefix is put before the subject of a token.
@@ -134,7 +138,7 @@ type Options struct {
 // error is a *Failure after FailureDelay, ErrUnconfirmed, or an error of ctx or c. With an error,
 // the identity is only a claim.
 func (a *Authenticator) Authenticate(ctx context.Context, mechanism string, o Options, c Conversation) (Identity, []byte, error) {
-	l := a.newLogin(ctx)
+	l := a.newLogin(ctx, sourceOf(o.Address, o.Renewal))
 	defer l.delay.Stop()
 	l.conversation = c
 	var last []byte
@@ -158,14 +162,15 @@ func (a *Authenticator) Authenticate(ctx context.Context, mechanism string, o Op
 type login struct {
 	*Authenticator
 	ctx          context.Context
+	source       source
 	conversation Conversation
 	delay        *time.Timer // fires FailureDelay after the client's last message
 	identity     Identity
 	confirmed    bool // identity.user was looked up in confirmed metadata
 }
 
-func (a *Authenticator) newLogin(ctx context.Context) *login {
-	return &login{Authenticator: a, ctx: ctx, delay: time.NewTimer(FailureDelay)}
+func (a *Authenticator) newLogin(ctx context.Context, from source) *login {
+	return &login{Authenticator: a, ctx: ctx, source: from, delay: time.NewTimer(FailureDelay)}
 }
 
 func (l *login) receive() ([]byte, error) {

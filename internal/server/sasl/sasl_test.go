@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"net/netip"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -172,15 +173,15 @@ func TestCheckPasswordWaits(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
 			start := time.Now()
-			if err := a.CheckPassword(ctx, "u", secret.New("p")); !errors.Is(err, want) || time.Since(start) != after {
+			if err := a.CheckPassword(ctx, netip.Addr{}, "u", secret.New("p")); !errors.Is(err, want) || time.Since(start) != after {
 				t.Errorf("error %v after %v, want %v after %v", err, time.Since(start), want, after)
 			}
 		}
 		check(New(cluster{hung: true}, rand.Reader), ErrUnconfirmed, catchUpTimeout+2*time.Second)
 		a := New(cluster{}, rand.Reader)
 		check(a, ErrFailed, FailureDelay)
-		for range cap(a.hashing) {
-			a.hashing <- struct{}{}
+		for range cap(a.hashing.slots) {
+			a.hashing.slots <- struct{}{}
 		}
 		check(a, context.DeadlineExceeded, time.Minute)
 	})
