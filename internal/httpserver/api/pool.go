@@ -26,6 +26,9 @@ const (
 	clientsMax = 32
 	// callerRequestsMax limits the requests in flight of one caller.
 	callerRequestsMax = 16
+	// The last reservedRequests are for principals with fewer than reservedPerPrincipal in flight, so
+	// that a few busy or slow users do not shut out the others.
+	reservedRequests, reservedPerPrincipal = 8, 2
 	// clientIdleTimeout is how long an unused client is kept. It outlasts the console's polling.
 	clientIdleTimeout = 30 * time.Second
 	// dialTimeout leaves time to report an unreachable node within partialTimeout.
@@ -82,26 +85,18 @@ func (p *pool) take(caller *request.Session) (c, evicted *pooledClient, err erro
 	if p.closed {
 		return nil, nil, newError(http.StatusServiceUnavailable, kerr.BrokerNotAvailable.Message, "the node is shutting down")
 	}
-	key, inFlight := keyOf(caller), 0
+	key := keyOf(caller)
+	if err := p.checkLimits(key); err != nil {
+		return nil, nil, err
+	}
 	for _, c := range slices.Backward(p.clients) { // the latest, so that those of a burst expire
-		if c.caller != key {
-			continue
-		}
-		if c.idle != nil {
+		if c.caller == key && c.idle != nil {
 			c.stopIdling()
 			return c, nil, nil
 		}
-		inFlight++
-	}
-	if inFlight == callerRequestsMax {
-		return nil, nil, newError(http.StatusTooManyRequests, "TOO_MANY_REQUESTS", "the caller has %d requests in flight, which is the limit", inFlight)
 	}
 	if len(p.clients) == clientsMax {
-		at := slices.IndexFunc(p.clients, func(c *pooledClient) bool { return c.idle != nil })
-		if at < 0 {
-			return nil, nil, newError(http.StatusServiceUnavailable, "TOO_MANY_REQUESTS", "the node has %d requests in flight, which is the limit", clientsMax)
-		}
-		evicted = p.clients[at]
+		evicted = p.clients[slices.IndexFunc(p.clients, func(c *pooledClient) bool { return c.idle != nil })]
 		evicted.stopIdling()
 		p.remove(evicted)
 	}
@@ -112,6 +107,33 @@ func (p *pool) take(caller *request.Session) (c, evicted *pooledClient, err erro
 	c = &pooledClient{Client: client, caller: key}
 	p.clients = append(p.clients, c)
 	return c, evicted, nil
+}
+
+// checkLimits returns an error if a caller may not start another request. It requires p.mu.
+func (p *pool) checkLimits(key callerKey) error {
+	var ofNode, ofPrincipal, ofCaller int // requests in flight
+	for _, c := range p.clients {
+		if c.idle != nil {
+			continue
+		}
+		ofNode++
+		if c.caller == key {
+			ofCaller++
+		}
+		// Only their addresses tell anonymous clients apart.
+		if c.caller == key || c.caller.principal == key.principal && key.principal != security.Anonymous {
+			ofPrincipal++
+		}
+	}
+	switch {
+	case ofCaller == callerRequestsMax:
+		return newError(http.StatusTooManyRequests, "TOO_MANY_REQUESTS", "the caller has %d requests in flight, which is the limit", ofCaller)
+	case ofNode == clientsMax:
+		return newError(http.StatusServiceUnavailable, "TOO_MANY_REQUESTS", "the node has %d requests in flight, which is the limit", ofNode)
+	case ofNode >= clientsMax-reservedRequests && ofPrincipal >= reservedPerPrincipal:
+		return newError(http.StatusTooManyRequests, "TOO_MANY_REQUESTS", "the node is busy, and the caller has %d requests in flight", ofPrincipal)
+	}
+	return nil
 }
 
 func (p *pool) release(c *pooledClient) {

@@ -83,6 +83,21 @@ func TestRequestsInFlightAreLimited(t *testing.T) {
 	})
 }
 
+func TestBusyUsersLeaveRoomForOthers(t *testing.T) {
+	testPool(t, func(t *testing.T, p *pool) {
+		for i := range 4 * clientsMax {
+			busy := sessionOf(i % 2)
+			busy.Address = netip.AddrFrom4([4]byte{127, 0, 0, byte(i)})
+			if _, _, err := p.acquire(busy); (err == nil) != (i < clientsMax-reservedRequests) {
+				t.Fatalf("request %d of two users: %v", i, err)
+			}
+		}
+		for i := range reservedRequests {
+			borrow(t, p, sessionOf(fmt.Sprint("other", i/reservedPerPrincipal)))
+		}
+	})
+}
+
 func TestOnlyIdleClientsExpire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPool(Config{Seed: request.NodeAddress(1)})

@@ -9,8 +9,8 @@ import (
 const (
 	// stallAfter is when a delivery counts as stalled. The failover from a killed leader is faster.
 	stallAfter = time.Second
-	// stalledMax is half of the requests that one caller may have in flight.
-	stalledMax = 8
+	// The limits are half of the requests that a node and one caller may have in flight.
+	stalledMax, principalStalledMax = 16, 8
 )
 
 var errShed = errors.New("too many earlier records are waiting for it")
@@ -31,7 +31,7 @@ func (d *delivery) mayRetry(err error) bool {
 func (s *stalls) enter(d *delivery) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if _, entered := s.waiting[d]; !entered && len(s.waiting) == stalledMax {
+	if !s.hasPlace(d) {
 		return false
 	}
 	if s.waiting == nil {
@@ -41,21 +41,36 @@ func (s *stalls) enter(d *delivery) bool {
 	return true
 }
 
+// hasPlace reports whether d has a place or could take one. It requires s.mu.
+func (s *stalls) hasPlace(d *delivery) bool {
+	own := 0
+	for other := range s.waiting {
+		if other == d {
+			return true
+		}
+		if other.caller.Principal == d.caller.Principal {
+			own++
+		}
+	}
+	return own < principalStalledMax && len(s.waiting) < stalledMax
+}
+
 func (s *stalls) leave(d *delivery) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.waiting, d)
 }
 
-// sheds reports whether d must fail at once: its partition is stalled, and no place is left.
+// sheds reports whether d must fail at once: its partition is stalled, and no place is left. Only
+// its own principal's deliveries show that, because another's may be waiting for a quota.
 func (s *stalls) sheds(d *delivery) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if _, entered := s.waiting[d]; entered || len(s.waiting) < stalledMax {
+	if s.hasPlace(d) {
 		return false
 	}
-	for _, to := range s.waiting {
-		if to == d.to {
+	for other, to := range s.waiting {
+		if to == d.to && other.caller.Principal == d.caller.Principal {
 			return true
 		}
 	}
