@@ -267,6 +267,7 @@ func (b *Broker) logListeners() {
 				"listener", l.config.Name, "listening", l.sockets.String(), "hint", "set sasl or tls-client-ca: see docs/security.md")
 		}
 		b.warnOfUnusableListener(l)
+		b.warnOfSharedPrincipals(l.config)
 	}
 	b.warnOfUnusableAdmin()
 }

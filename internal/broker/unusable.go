@@ -28,6 +28,14 @@ func (b *Broker) warnOfUnusableListener(l *kafkaListener) {
 	}
 }
 
+// warnOfSharedPrincipals logs if the token issuer can name the cluster's own users, such as its admin.
+func (b *Broker) warnOfSharedPrincipals(l ListenerConfig) {
+	if slices.Contains(l.SASL, sasl.OAuthBearer) && l.PrincipalPrefix == "" && b.core.Node.Topics().Users() != nil {
+		b.cfg.Logger.Warn("a token whose subject is a user's name has that user's rights",
+			"listener", l.Name, "hint", "set principal-prefix: see docs/security.md")
+	}
+}
+
 // warnOfUnusableAdmin logs if the node was given a first admin, but no listener for its login.
 func (b *Broker) warnOfUnusableAdmin() {
 	if b.cfg.FirstAdmin.Name != "" && !slices.ContainsFunc(b.kafka, func(l *kafkaListener) bool { return l.config.takesPasswords() }) {

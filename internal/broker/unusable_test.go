@@ -9,14 +9,16 @@ import (
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/security/certfile"
 	"github.com/oncemq/oncemq/internal/testutil/testcert"
+	"github.com/oncemq/oncemq/internal/testutil/testissuer"
 )
 
-func TestConfigurationThatKeepsClientsOutIsLogged(t *testing.T) {
+func TestDoubtfulListenersAreLogged(t *testing.T) {
 	ca, scram := testcert.NewCA(), []string{"SCRAM-SHA-512"}
 	admin := broker.FirstAdmin{Name: "admin", Password: secret.New("password")}
 	var otherHost certfile.Files
 	otherHost.Cert, otherHost.Key = ca.Server("other.example").Write(t.TempDir(), "server")
-	warnings := []string{"does not name the advertised host", "has no users", "no Kafka listener takes a password"}
+	warnings := []string{"does not name the advertised host", "has no users", "no Kafka listener takes a password", "has that user's rights"}
+	tokens, issuer := []string{"SCRAM-SHA-512", "OAUTHBEARER"}, testissuer.New(t).FileConfig()
 	for _, x := range []struct {
 		listener broker.ListenerConfig
 		admin    broker.FirstAdmin
@@ -26,6 +28,8 @@ func TestConfigurationThatKeepsClientsOutIsLogged(t *testing.T) {
 		{broker.ListenerConfig{TLS: otherHost}, broker.FirstAdmin{}, warnings[0]},
 		{broker.ListenerConfig{SASL: scram}, broker.FirstAdmin{}, warnings[1]},
 		{broker.ListenerConfig{}, admin, warnings[2]},
+		{broker.ListenerConfig{SASL: tokens, OAuth: issuer}, admin, warnings[3]},
+		{broker.ListenerConfig{SASL: tokens, OAuth: issuer, PrincipalPrefix: "sso/"}, admin, ""},
 	} {
 		var log logLines
 		cfg := testConfig(t)
