@@ -86,7 +86,7 @@ func loadListeners(cfg *config.Config, defaultListener broker.ListenerConfig) (a
 func checkDefaultListenerUnused(cfg *config.Config) (err error) {
 	listenerFlags(new(broker.ListenerConfig)).VisitAll(func(f *pflag.Flag) {
 		if cfg.IsSet(f.Name) && err == nil {
-			err = fmt.Errorf("%s: applies only to --listen, which is not given; for a named listener, use --listener %s.%s=VALUE",
+			err = fmt.Errorf("%s: applies only to --listen, which is not given; add it, or for a named listener use --listener %s.%s=VALUE",
 				cfg.Source(f.Name), cfg.Listeners()[0], f.Name)
 		}
 	})

@@ -147,8 +147,8 @@ func userPasswordCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "password NAME",
 		Short: "Change a user's password",
-		Long: `Change a user's password. Open connections stay open, and new ones need the new password. To
-end a user's connections, delete the user.
+		Long: `Change a user's password. Open connections stay open until they re-authenticate, and new
+ones need the new password. To end a user's connections, delete the user.
 
 ` + clientHelp,
 		Example:           `  oncemq user password app --password-file new.pw`,
