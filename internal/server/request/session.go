@@ -43,7 +43,7 @@ type Session struct {
 	// Revoked reports whether the user of the latest login is deleted. It is nil without a login,
 	// and only handlers may read it.
 	Revoked func(*metadata.Users) bool
-	// Expiry is when the client must have re-authenticated, or zero for never. Only handlers may read it.
+	// Expiry is when the client must have re-authenticated, or zero. Only handlers may read it.
 	Expiry time.Time
 }
 
