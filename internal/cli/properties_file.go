@@ -32,7 +32,7 @@ var rejectedProperties = []requirement{
 	{"bootstrap.controllers", "", "use bootstrap.servers"},
 	{"config.providers", "", "config providers are not supported; write the values in the file"},
 	{"interceptor.classes", "", "Java classes are not supported"},
-	{"plugin.library.paths", "", "plugins are not supported"}, // librdkafka's interceptors
+	{"plugin.", "", "plugins are not supported"}, // librdkafka's interceptors
 }
 
 // producerRequirements are the properties that would change which records are stored, or where.
@@ -47,6 +47,7 @@ var producerRequirements = []requirement{
 }
 
 // requirement is a property that must be empty or have the one value that a command implements.
+// A name that ends in a dot is a prefix.
 type requirement struct{ name, value, reason string }
 
 // harmlessProperties tune Kafka's or kcat's client without changing what is stored or printed. Like
@@ -154,7 +155,7 @@ func (c ClientConfig) checkNames() (ignored []string, err error) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(c.assignments)) {
 		a := c.assignments[name]
-		if slices.Contains(known, name) || matchesAny(name, harmlessProperties) || clientsecurity.Owns(name) {
+		if matchesAny(name, known) || matchesAny(name, harmlessProperties) || clientsecurity.Owns(name) {
 			continue
 		}
 		switch i := slices.IndexFunc(known, func(other string) bool { return misspells(name, other) }); {
@@ -197,8 +198,10 @@ func misspells(name, known string) bool {
 
 func (c ClientConfig) require(requirements []requirement) error {
 	for _, r := range requirements {
-		if a := c.assignments[r.name]; a.value != "" && !strings.EqualFold(a.value, r.value) {
-			return fmt.Errorf("%s%s cannot be set: %s", a.origin, a.written, r.reason)
+		for _, name := range slices.Sorted(maps.Keys(c.assignments)) {
+			if a := c.assignments[name]; matchesAny(name, []string{r.name}) && a.value != "" && !strings.EqualFold(a.value, r.value) {
+				return fmt.Errorf("%s%s cannot be set: %s", a.origin, a.written, r.reason)
+			}
 		}
 	}
 	return nil

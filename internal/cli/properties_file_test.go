@@ -51,7 +51,7 @@ func TestClientConfigRejectsWhatMatters(t *testing.T) {
 		"bootstrap.servers=SSL://a:1":                       {all: "must be PLAINTEXT"},
 		"bootstrap.servers=":                                {all: "is not HOST:PORT"},
 		"interceptor.classes=Encrypt":                       {all: "Java classes"},
-		"plugin.library.paths=encrypt":                      {all: "plugins are not supported"},
+		"plugin.paths=encrypt":                              {all: "plugins are not supported"},
 		"bootstrap.server=a:1":                              {all: "did you mean bootstrap.servers?"},
 		"secuirty.protocol=SSL":                             {all: "did you mean security.protocol?"},
 		"GROUP_ID=g":                                        {all: "did you mean group.id?"},
