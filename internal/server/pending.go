@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"slices"
 	"sync/atomic"
+
+	"github.com/oncemq/oncemq/internal/security"
 )
 
 // pendingLogin is a connection to a TLS or SASL listener that has no principal yet.
@@ -34,7 +36,7 @@ type pendingLogins struct {
 // add adds a login from address. If limit logins are pending, it removes and returns one of
 // those.
 func (p *pendingLogins) add(l *pendingLogin, address netip.Addr, limit int) (evicted *pendingLogin) {
-	network, _ := address.Prefix(min(address.BitLen(), 64))
+	network := security.Network(address)
 	if l.source = p.sources[network]; l.source == nil {
 		if p.sources == nil {
 			p.sources = make(map[netip.Prefix]*loginSource)

@@ -34,7 +34,7 @@ type keyCache struct {
 
 	mu   sync.Mutex
 	keys keySet    // nil before the first successful fetch
-	asOf time.Time // the start of that fetch
+	asOf time.Time // the start of the fetch that returned keys
 	// fetched is closed when the running or next fetch has ended. It is nil during fetchPause.
 	fetched chan struct{}
 }

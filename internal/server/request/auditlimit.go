@@ -18,12 +18,12 @@ const (
 	auditSourcesMax = 10_000
 )
 
-// auditSource is who causes events of a kind: a principal, or the address of a login, whose user
+// auditSource is who causes events of a kind: a principal, or the network of a login, whose user
 // name is the client's choice.
 type auditSource struct {
 	kind      audit.Kind
 	principal security.Principal
-	address   netip.Addr
+	network   netip.Prefix
 }
 
 // auditLimit applies AuditFailuresMax. The zero value is ready, and safe for concurrent use.
@@ -40,7 +40,7 @@ func (l *auditLimit) admit(now time.Time, event *audit.Event) bool {
 	}
 	source := auditSource{kind: event.Kind, principal: event.Principal}
 	if event.Kind == audit.Login {
-		source.principal, source.address = "", event.Address
+		source.principal, source.network = "", security.Network(event.Address)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()

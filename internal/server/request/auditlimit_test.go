@@ -20,8 +20,9 @@ func TestAuditLogLimitsEachClientsFailures(t *testing.T) {
 		want := func(client byte, result string, n int) {
 			t.Helper()
 			events = nil
-			s := &Session{Listener: &Listener{}, Principal: security.User(fmt.Sprint(client)), Address: netip.AddrFrom4([4]byte{127, 0, 0, client})}
+			s := &Session{Listener: &Listener{}, Principal: security.User(fmt.Sprint(client))}
 			for i := range 2 * AuditFailuresMax {
+				s.Address = netip.MustParseAddr(fmt.Sprintf("2001:db8:%d::%d", client, i))
 				event := audit.Event{Kind: kind, Resource: fmt.Sprint("Topic:", i), Result: result}
 				if kind == audit.Login {
 					event.Principal = security.User(fmt.Sprint("guess", i))

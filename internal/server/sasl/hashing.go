@@ -4,6 +4,8 @@ import (
 	"context"
 	"net/netip"
 	"sync"
+
+	"github.com/oncemq/oncemq/internal/security"
 )
 
 // source is the clients that share a place in the queue for hashing.
@@ -13,8 +15,7 @@ type source struct {
 }
 
 func sourceOf(address netip.Addr, renewal bool) source {
-	network, _ := address.Prefix(min(address.BitLen(), 64)) // zero for a connection without an address
-	return source{network, renewal}
+	return source{security.Network(address), renewal}
 }
 
 // hashing limits the passwords that are hashed at once. Sources take turns, so that a flood of wrong
