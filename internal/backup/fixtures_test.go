@@ -89,6 +89,23 @@ func (n *testNode) produce(topic string, count int) {
 	for range count {
 		noError(n.t, n.client.ProduceSync(n.t.Context(), &kgo.Record{Topic: topic, Value: []byte(rand.Text())}).FirstErr())
 	}
+	n.awaitSnapshot(topic)
+}
+
+// awaitSnapshot waits until the last segment of partition 0 has its snapshot, which the node writes
+// in the background. A backup that comes earlier is valid, but starts no file at that segment.
+func (n *testNode) awaitSnapshot(topic string) {
+	n.t.Helper()
+	found, _ := n.Node().Topics().ByName(topic)
+	p, _ := n.Node().Partition(found.ID, 0)
+	for {
+		c, err := p.Committed(n.t.Context())
+		noError(n.t, err)
+		if segments := c.Log.Segments().Segments(); c.Log.HasSnapshot(segments[len(segments)-1].First) {
+			return
+		}
+		<-time.After(time.Millisecond)
+	}
 }
 
 // commit commits an offset of partition 0 for the consumer group "billing".
