@@ -65,7 +65,8 @@ var queues struct {
 
 // WriteSynced writes p at off to the file fd, which should be in O_DIRECT mode, and makes those
 // bytes durable as O_DSYNC does. It is safe for concurrent use. With eager, a small write
-// keeps its thread and that thread's share of GOMAXPROCS for up to 0.5 ms.
+// keeps its thread and that thread's share of GOMAXPROCS for up to 0.5 ms. The caller must know that
+// the file system honors RWF_DSYNC: one that ignores the flag reports success too.
 //
 // If done is false and err is nil, the kernel or the file does not support the write or took only a
 // part, and the caller must write all of p and sync. An error is the errno of the write or its sync.

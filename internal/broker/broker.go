@@ -63,6 +63,7 @@ func Start(ctx context.Context, cfg Config) (*Broker, error) {
 		return nil, err
 	}
 	n := b.core.Node
+	cfg.Logger.Info("checked the file system", "data", cfg.Dir, "sync_shortcuts", vfs.SyncShortcuts(cfg.FS, cfg.Dir))
 	b.logListeners()
 	b.logConsole()
 	cfg.Logger.Info("ready", "kafka", b.Addr(), "advertised", b.kafka[0].advertisedAddress(), "http", b.httpAddr,

@@ -9,6 +9,7 @@ import (
 	"math"
 	"math/bits"
 	"os"
+	"sync"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -126,7 +127,11 @@ func blocksToBytes(blocks, unit uint64) int64 {
 	return int64(low)
 }
 
-type osFile struct{ *os.File }
+type osFile struct {
+	*os.File
+	// allowsShortcuts is SyncShortcuts for the file system that holds this file.
+	allowsShortcuts func() bool
+}
 
 func openFile(name string, flags int) (File, error) {
 	// O_NONBLOCK has no effect on a regular file, but saves package os four calls of fcntl.
@@ -134,7 +139,7 @@ func openFile(name string, flags int) (File, error) {
 	if err != nil {
 		return nil, err
 	}
-	return osFile{f}, nil
+	return osFile{f, sync.OnceValue(func() bool { return allowsShortcuts(f) })}, nil
 }
 
 func (f osFile) WriteVAt(bufs [][]byte, off int64) error {

@@ -1,6 +1,10 @@
 package vfs
 
-import "golang.org/x/sys/unix"
+import (
+	"os"
+
+	"golang.org/x/sys/unix"
+)
 
 // errFileSystemCorrupt is the error for corrupt file system structures.
 const errFileSystemCorrupt = unix.EIO
@@ -11,6 +15,9 @@ func syncData(fd int) error {
 	_, err := unix.FcntlInt(uintptr(fd), unix.F_FULLFSYNC, 0)
 	return err
 }
+
+// allowsShortcuts returns false: macOS has no substitute for F_FULLFSYNC.
+func allowsShortcuts(*os.File) bool { return false }
 
 // allocate reserves disk space for the first size bytes of fd. F_PREALLOCATE counts from the end of
 // the space already allocated and does not change the file size.

@@ -45,13 +45,22 @@ func dropCache(fd int, off, n int64) error {
 	return unix.Fadvise(fd, off-before, before+n+int64(unix.Getpagesize())-1, unix.FADV_DONTNEED)
 }
 
-// BulkSync implements BulkSyncer with syncfs, on the local file systems that are known to honor it.
-func (osFS) BulkSync(dir string) func() error {
+// allowsShortcuts reports whether f is on a file system that is known to honor RWF_DSYNC and syncfs.
+//
+// No probe can find that out, because a file system that ignores them reports success. FUSE, for
+// example, completes an asynchronous direct write without a sync, whatever its flags.
+func allowsShortcuts(f *os.File) bool {
 	var stat unix.Statfs_t
-	if unix.Statfs(dir, &stat) != nil {
-		return nil
-	}
-	if kind := uint32(stat.Type); kind != unix.EXT4_SUPER_MAGIC && kind != unix.XFS_SUPER_MAGIC && kind != unix.BTRFS_SUPER_MAGIC {
+	err := control(f, "fstatfs", func(fd int) error {
+		return ignoringInterrupts(func() error { return unix.Fstatfs(fd, &stat) })
+	})
+	kind := uint32(stat.Type)
+	return err == nil && (kind == unix.EXT4_SUPER_MAGIC || kind == unix.XFS_SUPER_MAGIC || kind == unix.BTRFS_SUPER_MAGIC)
+}
+
+// BulkSync implements BulkSyncer with syncfs.
+func (o osFS) BulkSync(dir string) func() error {
+	if !SyncShortcuts(o, dir) {
 		return nil
 	}
 	var system unix.Utsname

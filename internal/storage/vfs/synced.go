@@ -4,9 +4,24 @@ package vfs
 
 import (
 	"errors"
+	"os"
 
 	"github.com/oncemq/oncemq/internal/aio"
 )
+
+// SyncShortcuts reports whether the file system of dir is known to honor the cheaper substitutes
+// for fdatasync that WriteSynced and BulkSync use. It is false for any FS but that of OS.
+func SyncShortcuts(fsys FS, dir string) bool {
+	if _, ok := fsys.(osFS); !ok {
+		return false
+	}
+	d, err := os.Open(dir)
+	if err != nil {
+		return false
+	}
+	defer func() { _ = d.Close() }()
+	return allowsShortcuts(d)
+}
 
 // syncedWriter is a File with a cheaper way to write and sync. A wrapper that lacks the method sees
 // a WriteAt and a SyncData.
@@ -32,6 +47,9 @@ func writeThenSync(f File, p []byte, off int64) error {
 }
 
 func (f osFile) writeSynced(p []byte, off int64, eager bool) error {
+	if !f.allowsShortcuts() {
+		return writeThenSync(f, p, off)
+	}
 	var done bool
 	err := control(f.File, "write and sync", func(fd int) (err error) {
 		done, err = aio.WriteSynced(fd, p, off, eager)
