@@ -39,7 +39,8 @@ If the metadata group has lost its majority too
      It is rejected if a lost node responds at its peer address.
   2. Add --execute on the one with the highest term, then index, and on no other. Metadata changes
      after that position are lost, such as new topics and settings.
-  3. Start the surviving nodes, and run the command without --data.
+  3. Start all surviving nodes, and run the command without --data. The recovered node waits for the
+     others, and cancels its recovery if one has newer metadata or was recovered too.
 
 --execute asks for a confirmation phrase. Without a terminal, --yes is required.
 
@@ -131,8 +132,12 @@ func recoverMetadata(ctx context.Context, env cli.Env, dir string, o cli.Recover
 	case o.JSON:
 		return cli.PrintJSON(env.Out, r)
 	case o.Execute:
-		_, err = fmt.Fprintf(env.Out, "node %d is now the only metadata voter, from term %d, index %d\n"+
-			"start the surviving nodes, then run: oncemq cluster recover --lost %s\n", r.Node, r.Term, r.Index, joinNodes(r.Lost))
+		outcome := "is now the only metadata voter"
+		if len(r.Others) > 0 {
+			outcome = "becomes the only metadata voter once all survivors run"
+		}
+		_, err = fmt.Fprintf(env.Out, "node %d %s, from term %d, index %d\n"+
+			"start the surviving nodes, then run: oncemq cluster recover --lost %s\n", r.Node, outcome, r.Term, r.Index, joinNodes(r.Lost))
 	default:
 		_, err = io.WriteString(env.Out, r.plan()+"nothing was changed; --execute carries out this plan\n")
 	}
@@ -146,7 +151,7 @@ func (r recoveredMetadata) plan() string {
 		r.Node, r.Cluster, r.Term, r.Index, cli.FormatCount(int64(r.Topics), "topic"), joinNodes(r.Voters), joinNodes(r.Lost))
 	if len(r.Others) > 0 {
 		text += fmt.Sprintf("compare the position on the other surviving nodes (%s), and execute this only where term, then index, is highest: "+
-			"a node with newer metadata cannot rejoin\n", joinNodes(r.Others))
+			"a node with newer metadata cancels the recovery\n", joinNodes(r.Others))
 	}
 	return text
 }

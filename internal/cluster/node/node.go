@@ -251,6 +251,9 @@ func (n *Node) open(ctx context.Context) error {
 	if err := n.retryWithReserve(n.replayWAL); err != nil {
 		return err
 	}
+	if err := n.settleOrder(ctx); err != nil {
+		return err
+	}
 	if err := n.enableWAL(); err != nil {
 		return err
 	}

@@ -1,11 +1,7 @@
 package node
 
 import (
-	"bytes"
-	"encoding/json"
 	"errors"
-	"fmt"
-	"hash/crc32"
 	"io/fs"
 	"path/filepath"
 	"slices"
@@ -60,27 +56,6 @@ func (r peersRecord) peers() (peers []transport.Peer) {
 	return peers
 }
 
-// encode returns the file content: one line of JSON, then a line with its CRC-32C in hex.
-func (r peersRecord) encode() ([]byte, error) {
-	line, err := json.Marshal(r)
-	line = append(line, '\n')
-	return append(line, checksumLine(line)...), err
-}
-
-func checksumLine(line []byte) string {
-	return fmt.Sprintf("%08x\n", crc32.Checksum(line, crc32.MakeTable(crc32.Castagnoli)))
-}
-
-func decodePeers(content []byte) (peersRecord, error) {
-	end := bytes.IndexByte(content, '\n') + 1
-	if string(content[end:]) != checksumLine(content[:end]) {
-		return peersRecord{}, errors.New("checksum mismatch")
-	}
-	var r peersRecord
-	err := json.Unmarshal(content[:end], &r)
-	return r, err
-}
-
 // peerFile is the state of the peers file.
 type peerFile struct {
 	mu     iolock.Mutex
@@ -104,20 +79,9 @@ func (n *Node) loadPeers() peersRecord {
 	return r
 }
 
-func readPeers(fsys vfs.FS, name string) (peersRecord, error) {
-	file, err := fsys.Open(name)
-	if err != nil {
-		return peersRecord{}, err
-	}
-	size, err := file.Size()
-	content := make([]byte, min(size, peersBytesMax))
-	if err == nil && len(content) > 0 {
-		_, err = file.ReadAt(content, 0)
-	}
-	if err = errors.Join(err, file.Close()); err != nil {
-		return peersRecord{}, err
-	}
-	return decodePeers(content)
+func readPeers(fsys vfs.FS, name string) (r peersRecord, err error) {
+	err = readChecked(fsys, name, peersBytesMax, &r)
+	return r, err
 }
 
 // keepPeers saves the peers whenever they change, until the node is closed.
@@ -147,20 +111,11 @@ func (n *Node) updatePeerFile(change func(*peersRecord)) {
 	if change(&next); slices.Equal(next.Peers, f.saved.Peers) && next.Restored == f.saved.Restored {
 		return
 	}
-	err := writePeers(n.env.FS, n.peersPath(), next)
+	err := writeChecked(n.env.FS, n.peersPath(), next)
 	if err == nil {
 		f.saved = next
 	} else if !f.failed {
 		n.env.Logger.Warn("failed to write peers file", "file", n.peersPath(), "error", err)
 	}
 	f.failed = err != nil
-}
-
-// writePeers replaces the file atomically. After a power loss it may have its previous content.
-func writePeers(fsys vfs.FS, name string, r peersRecord) error {
-	content, err := r.encode()
-	if err != nil {
-		return err
-	}
-	return vfs.ReplaceFile(fsys, name, content)
 }

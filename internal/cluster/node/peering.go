@@ -188,8 +188,11 @@ func (p peerHandler) Call(ctx context.Context, from transport.NodeID, method uin
 	if method == callLendEntries || method == callLendSnapshot {
 		return p.node.serveLend(method, body)
 	}
-	if !p.node.metadataOpen.Load() {
-		return nil, errNoLeader // starting or shutting down
+	if !p.node.metadataOpen.Load() { // starting or shutting down
+		if method == callMetadataEnd {
+			return p.node.serveOrder()
+		}
+		return nil, errNoLeader
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()

@@ -386,7 +386,7 @@ func TestUnusablePeersFileIsIgnored(t *testing.T) {
 		foreign, err := readPeers(c.fs[1], name)
 		foreign.Restored = true
 		file, openErr := c.fs[1].Open(name)
-		if err = errors.Join(err, openErr, writePeers(c.fs[0], name, foreign)); err != nil {
+		if err = errors.Join(err, openErr, writeChecked(c.fs[0], name, foreign)); err != nil {
 			t.Fatal(err)
 		}
 		if err := errors.Join(file.Truncate(20), file.Close()); err != nil {
@@ -399,12 +399,12 @@ func TestUnusablePeersFileIsIgnored(t *testing.T) {
 func FuzzPeersFile(f *testing.F) {
 	f.Add(`{"peers":[{"id":2,"address":"node2:9192","admitted":3,"sequence":40,"process":5}],"restored":true}`)
 	f.Fuzz(func(t *testing.T, line string) {
-		r, err := decodePeers([]byte(line + "\n" + checksumLine([]byte(line+"\n"))))
-		if err != nil {
+		var r, again peersRecord
+		if decodeChecked([]byte(line+"\n"+checksumLine([]byte(line+"\n"))), &r) != nil {
 			return
 		}
-		content, err := r.encode()
-		again, decodeErr := decodePeers(content)
+		content, err := encodeChecked(r)
+		decodeErr := decodeChecked(content, &again)
 		if err != nil || decodeErr != nil || !slices.Equal(again.peers(), r.peers()) || again.Restored != r.Restored {
 			t.Errorf("%+v became %+v: %v, %v", r, again, err, decodeErr)
 		}

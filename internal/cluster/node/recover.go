@@ -63,7 +63,13 @@ func (n *Node) Recover(ctx context.Context, arguments adminapi.RecoverArguments)
 		err = n.execute(ctx, &metadata.RetireDisks{Nodes: r.lost})
 	}
 	if err == nil {
+		err = n.retireVacantVoters(ctx)
+	}
+	if err == nil {
 		r, err = n.planRecovery(ctx, r.lost) // final, now that the lost disks cannot take part any more
+	}
+	if err == nil && len(withVacantVoters(r.view)) > 0 {
+		err = fmt.Errorf("%w: a partition was created on a lost node meanwhile; run the command again", metadata.ErrConflict)
 	}
 	if err != nil {
 		return adminapi.Recovery{}, err

@@ -34,7 +34,8 @@ type MetadataRecovery struct {
 // RecoverMetadata makes a stopped node the only voter of a metadata group that has no majority
 // without the lost nodes, and retires their disks. It passes the plan to confirm, and executes it
 // if that returns nil. It uses only env.FS, env.Boot and env.Dial, and changes no partition:
-// Node.Recover follows.
+// Node.Recover follows. If other nodes survive, the change takes effect at the next start, and only
+// if they agree (recover_order.go).
 //
 // It changes nothing if it fails with metadata.ErrCannotRecover or an error of View.CheckLost.
 // After another error or a crash, the node may refuse to start until the call is repeated.
@@ -55,7 +56,7 @@ func RecoverMetadata(ctx context.Context, env Env, dir string, lost []int32, con
 		err = n.checkNotRunning(ctx, view, lost)
 	}
 	if err == nil {
-		err = n.resetMetadata(plan, lost)
+		err = n.executeMetadataRecovery(plan, lost)
 	}
 	if n.state != nil {
 		err = errors.Join(err, n.state.Close())
@@ -138,20 +139,37 @@ func asReplicaIDs(ids []uint64) (replicas []seglog.ReplicaID) {
 	return replicas
 }
 
-func (n *Node) resetMetadata(plan MetadataRecovery, lost []int32) error {
-	fsys, mark := n.env.FS, filepath.Join(n.cfg.Dir, fmt.Sprintf(resetMarkFormat, plan.Term, plan.Index))
+// executeMetadataRecovery resets the metadata, or leaves an order if other survivors must agree first.
+func (n *Node) executeMetadataRecovery(plan MetadataRecovery, lost []int32) error {
+	end := logEnd{plan.Term, plan.Index}
+	_, resuming, err := n.findResetMark()
+	if err != nil {
+		return err
+	}
+	if !resuming && len(plan.Others) > 0 {
+		return n.writeOrder(recoveryOrder{End: end, Lost: lost, Others: plan.Others})
+	}
 	if err := n.openStateOffline(); err != nil {
 		return err
 	}
+	return n.resetMetadata(end, lost)
+}
+
+// resetMetadata makes this node the only voter of the metadata group, whose log has the given end.
+func (n *Node) resetMetadata(end logEnd, lost []int32) error {
+	fsys, mark := n.env.FS, filepath.Join(n.cfg.Dir, fmt.Sprintf(resetMarkFormat, end.Term, end.Index))
 	if err := n.createResetMark(mark); err != nil {
 		return err
 	}
 	cfg := n.metadataConfig()
-	if err := raftlog.ForceSoleVoter(cfg, plan.Term); err != nil {
+	if err := raftlog.ForceSoleVoter(cfg, end.Term); err != nil {
 		return err
 	}
-	reset := &metadata.ResetMetadata{Forced: metadata.Forced{Replica: cfg.Identity.Replica, Term: plan.Term, Index: plan.Index}, Lost: lost}
+	reset := &metadata.ResetMetadata{Forced: metadata.Forced{Replica: cfg.Identity.Replica, Term: end.Term, Index: end.Index}, Lost: lost}
 	if err := raftlog.AppendCommand(cfg, metadata.Encode(reset)); err != nil {
+		return err
+	}
+	if err := n.removeOrder(); err != nil {
 		return err
 	}
 	if err := fsys.Remove(mark); err != nil {

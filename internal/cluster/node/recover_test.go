@@ -279,8 +279,8 @@ func TestRecoverChoosesNewestSurvivor(t *testing.T) {
 	})
 }
 
-// Three of five disks are lost. The other survivor rejoins the recovered metadata group only if its
-// metadata was not newer.
+// Three of five disks are lost, and the metadata was forced without asking the other survivor. That
+// node rejoins only if its metadata was not newer.
 func TestRecoveredMetadataAdmitsOnlyOlderSurvivors(t *testing.T) {
 	t.Parallel()
 	for _, recovered := range []int{0, 1} {
@@ -288,9 +288,7 @@ func TestRecoveredMetadataAdmitsOnlyOlderSurvivors(t *testing.T) {
 			m.stop(1)
 			m.create(0, NewTopic{Name: "later", Assignment: [][]int32{{1}}})
 			m.stopAll()
-			if _, err := m.recoverMetadata(recovered, 3, 4, 5); err != nil {
-				m.t.Fatal(err)
-			}
+			m.forceMetadata(recovered, 3, 4, 5)
 			m.restart(recovered)
 			other := m.launch(m.fs[1-recovered], Config{PeerAddress: m.founders[1-recovered], Founders: m.founders})
 			defer other.stop()
