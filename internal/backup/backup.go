@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -41,6 +42,8 @@ type run struct {
 	timeout atomic.Int64 // a time.Duration
 	// prefixFiles has the names of the complete prefix files and key runs in the directory.
 	prefixFiles sync.Map
+	// corrupt has the names of the files that verify has found corrupt, and whether each is repaired.
+	corrupt sync.Map
 }
 
 // Run creates a backup in o.Dir, or brings the one there up to date. After an error or a crash, the
@@ -60,6 +63,9 @@ func Run(ctx context.Context, o Options) (_ Summary, err error) {
 	}
 	defer func() { err = errors.Join(err, held.Close()) }()
 	previous, err := d.readManifest()
+	if err == nil && previous == nil {
+		err = d.markFirstRun()
+	}
 	if err == nil { // a killed run may not have synced the manifest's name, on which sweep relies
 		err = vfs.SyncDirAndParents(o.FS, o.Dir)
 	}
@@ -70,7 +76,13 @@ func Run(ctx context.Context, o Options) (_ Summary, err error) {
 		return Summary{}, err
 	}
 	r := newRun(o, previous)
-	if err := r.copyCluster(ctx); err != nil {
+	if previous != nil {
+		err = r.verify(ctx, previous)
+	}
+	if err == nil {
+		err = r.copyCluster(ctx)
+	}
+	if err != nil {
 		return Summary{}, errors.Join(err, d.sweep(previous))
 	}
 	if err := d.commit(); err != nil {
@@ -80,7 +92,7 @@ func Run(ctx context.Context, o Options) (_ Summary, err error) {
 		return Summary{}, fmt.Errorf("the backup is complete, but its obsolete files were not removed: %w", err)
 	}
 	s := r.next.summary()
-	s.DroppedTopics = droppedTopics(previous, &r.next)
+	s.DroppedTopics, s.CorruptFiles = droppedTopics(previous, &r.next), r.corruptFiles()
 	return s, nil
 }
 
@@ -215,9 +227,14 @@ func (r *run) update(ctx context.Context, l *logCopy) error {
 	if closeErr := c.closeSegment(); closeErr != nil {
 		err = closeErr
 	}
+	if err == nil {
+		err = r.checkRepaired(&c.log, nil)
+	} else if errors.Is(err, ErrUnavailable) || errors.Is(err, errNotInCluster) {
+		err = cmp.Or(r.checkRepaired(l, err), err)
+	}
 	switch {
 	case errors.Is(err, errDeleted):
-	case errors.Is(err, ErrUnavailable) && r.SkipUnavailable:
+	case errors.Is(err, ErrUnavailable) && r.SkipUnavailable && !errors.Is(err, ErrCorrupt):
 		r.timeout.Store(0) // the other partitions have had as long to recover
 	case err != nil:
 		return fmt.Errorf("copy %s: %w", l, err)

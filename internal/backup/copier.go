@@ -3,13 +3,13 @@ package backup
 import (
 	"bytes"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -78,6 +78,9 @@ func (c *copier) catchUp(ctx context.Context) error {
 			return err
 		}
 	}
+	if err := c.checkNoAcceptedLoss(); err != nil {
+		return err
+	}
 	l.Prefix = l.Prefix.from(l.LogStart)
 	for len(l.Segments) > 1 && l.Segments[1].Start.Offset <= l.logNeededFrom() {
 		l.Segments = l.Segments[1:]
@@ -95,13 +98,32 @@ func (c *copier) catchUp(ctx context.Context) error {
 		c.restarts++
 		return errLeaderBehind
 	}
+	return c.repairSegments(ctx)
+}
+
+// checkNoAcceptedLoss returns ErrDiverged if the copy may lack records of the previous one because an
+// operator has given them up.
+//
+// accept-loss raises the log start offset as retention does, and leaves gaps in a prefix as compaction
+// does. What tells them apart is that it makes the term jump, like a recovery. The term still shows
+// that when the entries in between are deleted, or the partition has moved. A compacted log is
+// rejected even if its prefix is unchanged, because a later run would replace that.
+func (c *copier) checkNoAcceptedLoss() error {
+	was, l := &c.previous, &c.log
+	mayDrop := was.records() > 0 && (l.LogStart > was.LogStart || !l.Prefix.IsZero())
+	if mayDrop && l.End.Term-was.End.Term >= raftlog.ForcedTermJump {
+		return fmt.Errorf("%w: records were given up by accept-loss or cluster recover since the last run", ErrDiverged)
+	}
 	return nil
 }
 
 // describe finds the leader, and checks that its log continues the copy.
 func (c *copier) describe(ctx context.Context) (adminapi.LogRange, error) {
 	l := &c.log
-	arguments := adminapi.DescribeLogArguments{LogID: c.id, CleanPoint: int64(l.Prefix.CleanPoint), Floor: int64(l.Prefix.Floor)}
+	arguments := adminapi.DescribeLogArguments{LogID: c.id}
+	if !slices.ContainsFunc(l.Prefix.Files, func(f prefix.File) bool { return c.isCorrupt(prefixFileName(l.Group, f)) }) {
+		arguments.CleanPoint, arguments.Floor = int64(l.Prefix.CleanPoint), int64(l.Prefix.Floor)
+	}
 	if !c.startsSegment(l.End.Index + 1) {
 		arguments.Last = uint64(l.End.Index)
 	}
@@ -167,22 +189,31 @@ func (c *copier) copyEntries(ctx context.Context, last uint64) error {
 			return err
 		}
 	}
-	end, lastAt := c.log.End, 0
-	for rest := bytes.NewReader(entries.Data); rest.Len() > 0; {
-		lastAt = len(entries.Data) - rest.Len()
-		e, err := raftlog.ReadExported(rest)
-		if err == nil {
-			err = end.advance(&e)
-		}
-		if err != nil {
-			return fmt.Errorf("the leader's log does not continue the backup, or has a newer format: %w", err)
-		}
+	end := c.log.End
+	lastEntry, err := end.advanceOver(entries.Data)
+	if err != nil {
+		return err
 	}
 	if err := c.append(entries.Data); err != nil {
 		return err
 	}
-	c.log.End, c.log.LastChecksum = end, adminapi.Checksum(entries.Data[lastAt:])
+	c.log.End, c.log.LastChecksum = end, adminapi.Checksum(lastEntry)
 	return nil
+}
+
+// advanceOver moves past encoded entries of the leader, and returns the last of them.
+func (p *position) advanceOver(entries []byte) (last []byte, _ error) {
+	for rest := bytes.NewReader(entries); rest.Len() > 0; {
+		last = entries[len(entries)-rest.Len():]
+		e, err := raftlog.ReadExported(rest)
+		if err == nil {
+			err = p.advance(&e)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("the leader's log does not continue the backup, or has a newer format: %w", err)
+		}
+	}
+	return last, nil
 }
 
 // beginSegment starts a segment with the leader's snapshot before entry first. If that leaves a gap,
@@ -217,7 +248,7 @@ func (c *copier) beginSegment(ctx context.Context, first seglog.Index) error {
 		l.Segments = nil
 	}
 	c.file, l.Segments, l.End = file, append(l.Segments, s), s.Start
-	return c.append(append(binary.BigEndian.AppendUint32(nil, uint32(len(encoded.Data))), encoded.Data...))
+	return c.append(withLength(encoded.Data))
 }
 
 // append writes to the end of the last segment.

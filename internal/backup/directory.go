@@ -17,8 +17,11 @@ import (
 const (
 	lockName          = "LOCK"
 	manifestName      = "manifest"
-	manifestTemporary = "manifest.tmp"
+	temporarySuffix   = ".tmp"
+	manifestTemporary = manifestName + temporarySuffix
 	filesName         = "files"
+	// firstRunName exists from before the first run's first file until it has a manifest.
+	firstRunName = "first-run"
 	// lostAndFound is in the root of an otherwise empty file system.
 	lostAndFound = "lost+found"
 )
@@ -27,7 +30,7 @@ const (
 const wholeBytesMax = 1 << 30
 
 // ownFile matches the names in filesName that a run may remove.
-var ownFile = regexp.MustCompile(`^(\d{20}\.metadata|[0-9a-f]{16}-(\d{20}\.segment|[0-9a-f]{64}\.(prefix|keys)))$`)
+var ownFile = regexp.MustCompile(`^(\d{20}\.metadata|[0-9a-f]{16}-(\d{20}\.segment|[0-9a-f]{64}\.(prefix|keys))(\.tmp)?)$`)
 
 // directory is a backup directory.
 type directory struct {
@@ -56,14 +59,14 @@ func lock(fsys vfs.FS, dir string) (io.Closer, error) {
 	return held, err
 }
 
-// checkOwn rejects a directory with anything but a backup or the files of an interrupted first run.
+// checkOwn rejects a directory with anything but the files of a backup.
 func (d directory) checkOwn() error {
 	names, err := list(d.fs, d.path)
 	if err != nil || slices.Contains(names, manifestName) && slices.Contains(names, filesName) {
 		return err
 	}
 	foreign := slices.DeleteFunc(names, func(name string) bool {
-		return name == lockName || name == manifestTemporary || name == filesName || name == lostAndFound
+		return name == lockName || name == manifestTemporary || name == filesName || name == firstRunName || name == lostAndFound
 	})
 	if len(foreign) == 0 {
 		if names, err = list(d.fs, d.join(filesName)); err != nil {
@@ -75,6 +78,23 @@ func (d directory) checkOwn() error {
 		return fmt.Errorf("the directory is neither empty nor a backup (it has %q): use an empty directory", foreign[0])
 	}
 	return nil
+}
+
+// markFirstRun records that the files of a directory without a manifest may be removed. It returns
+// ErrCorrupt if there are files without that mark, because they are a backup that has lost its
+// manifest. The caller must sync the directory.
+func (d directory) markFirstRun() error {
+	names, err := d.fs.List(d.path)
+	if err != nil || slices.Contains(names, firstRunName) {
+		return err
+	}
+	if names, err = d.fs.List(d.join(filesName)); err != nil {
+		return err
+	}
+	if len(names) > 0 {
+		return fmt.Errorf("%w: %s is missing, and the files in %s may be the only copy of their records", ErrCorrupt, d.join(manifestName), d.join(filesName))
+	}
+	return d.write(d.join(firstRunName), nil)
 }
 
 // readManifest returns nil if there is none.
@@ -108,10 +128,18 @@ func (d directory) readWhole(path string) (_ []byte, err error) {
 
 // create creates a file in place of any that an earlier attempt has left.
 func (d directory) create(path string) (vfs.File, error) {
-	if err := d.fs.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := d.remove(path); err != nil {
 		return nil, err
 	}
 	return d.fs.Create(path)
+}
+
+// remove removes a file if it exists.
+func (d directory) remove(path string) error {
+	if err := d.fs.Remove(path); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
 }
 
 // write creates a file and syncs its content.
@@ -192,8 +220,11 @@ func (d directory) sweep(m *manifest) error {
 			}
 		}
 	}
-	if err := d.fs.Remove(d.join(manifestTemporary)); !errors.Is(err, fs.ErrNotExist) {
+	if err := d.remove(d.join(manifestTemporary)); err != nil || m == nil {
 		return err
 	}
-	return nil
+	if err := d.remove(d.join(firstRunName)); err != nil {
+		return err
+	}
+	return d.fs.SyncDir(d.path)
 }

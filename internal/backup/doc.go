@@ -9,12 +9,13 @@
 // Invariants:
 //
 //  1. A run changes no byte that the manifest lists. It appends to files and creates new ones, makes
-//     them durable, and then replaces the manifest atomically. Only then does it remove files.
+//     them durable, and then replaces the manifest atomically. Only then does it remove files. The
+//     exception is a corrupt file, which it replaces atomically with the listed content.
 //  2. __consumer_offsets is copied before the other partitions, so that a consumer group's offset is
 //     not ahead of the records. The metadata is copied last, so that it covers every producer ID.
 //  3. A run drops records from the backup only if the cluster has deleted their topic, moved the
 //     log start offset past them or compacted them away. It fails if the cluster has lost them in any
-//     other way.
+//     other way. Without a manifest it removes only the files of an interrupted first run.
 //  4. A restored directory gets its state file last, atomically, after all data was verified and is
 //     durable. No broker starts on Raft groups without a state file.
 //  5. A prefix is replaced as a whole, and the copied log continues it without a gap up to the last

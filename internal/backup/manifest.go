@@ -32,6 +32,8 @@ type manifest struct {
 	Run      uint64    `json:"run"`
 	Started  time.Time `json:"started"`
 	Metadata content   `json:"metadata"`
+	// Verified is the name of the last file that the run has verified. The next one continues after it.
+	Verified string `json:"verified,omitempty"`
 	// Logs has every partition in the metadata, by topic name and index.
 	Logs []logCopy `json:"logs"`
 }
@@ -140,11 +142,8 @@ func (m *manifest) files() map[string]content {
 	}
 	files[metadataName(m.Run)] = m.Metadata
 	for _, l := range m.Logs {
-		for _, s := range l.Segments {
-			files[segmentName(l.Group, s)] = s.content
-		}
-		for _, f := range l.immutableFiles() {
-			files[prefixFileName(l.Group, f)] = content{Bytes: f.Bytes} // its name is its checksum
+		for _, f := range l.files() {
+			files[f.name] = f.content
 		}
 	}
 	return files
@@ -210,6 +209,9 @@ type Summary struct {
 	Partitions     []Partition `json:"partitions"`
 	// DroppedTopics are the deleted topics that a run has removed from the backup. Only Run sets it.
 	DroppedTopics []string `json:"dropped_topics,omitzero"`
+	// CorruptFiles are the files of earlier runs that a run has found corrupt, and has copied again or
+	// no longer needs. Only Run sets it.
+	CorruptFiles []string `json:"corrupt_files,omitzero"`
 }
 
 // Partition describes the records of a partition in a backup.

@@ -13,6 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 var errFileReplaced = unavailable(errors.New("the leader replaces its files faster than they are copied"))
@@ -83,7 +84,7 @@ func (c *copier) copyFiles(ctx context.Context, files []prefix.File) error {
 		if _, stored := c.prefixFiles.Load(name); stored {
 			continue
 		}
-		if err := c.copyFile(ctx, f, name); err != nil {
+		if err := c.replace(name, func(file vfs.File) error { return c.copyFile(ctx, f, file) }); err != nil {
 			return err
 		}
 		c.prefixFiles.Store(name, true)
@@ -92,17 +93,8 @@ func (c *copier) copyFiles(ctx context.Context, files []prefix.File) error {
 	return nil
 }
 
-// copyFile copies and verifies a file, and makes its content durable.
-func (c *copier) copyFile(ctx context.Context, f prefix.File, name string) (err error) {
-	file, err := c.dir.create(c.dir.file(name))
-	if err != nil {
-		return err
-	}
-	defer func() {
-		if closeErr := file.Close(); closeErr != nil {
-			err = closeErr
-		}
-	}()
+// copyFile copies the leader's file f to file, and verifies it.
+func (c *copier) copyFile(ctx context.Context, f prefix.File, file vfs.File) error {
 	sum := sha256.New()
 	for at := int64(0); at < f.Bytes; {
 		part, err := c.read(ctx, adminapi.ReadLogArguments{File: &adminapi.FilePart{SHA256: f.SHA256, Position: at}})
@@ -125,7 +117,7 @@ func (c *copier) copyFile(ctx context.Context, f prefix.File, name string) (err 
 		_, err := c.read(ctx, adminapi.ReadLogArguments{File: &adminapi.FilePart{SHA256: f.SHA256, Verify: true}})
 		return unavailable(errors.Join(fmt.Errorf("the leader's file %s does not match its SHA-256", f.Name()), err))
 	}
-	return file.SyncData()
+	return nil
 }
 
 // readFile writes a copied file to w, and then returns ErrCorrupt unless it was intact.

@@ -61,6 +61,11 @@ func Backup(ctx context.Context, env Env, o BackupOptions) error {
 		dropped = append(dropped, "  "+topic)
 	}
 	lines = appendList(lines, "The cluster has deleted these topics, so their records are no longer in the backup:", dropped)
+	var corrupt []string
+	for _, name := range s.CorruptFiles {
+		corrupt = append(corrupt, "  "+name)
+	}
+	lines = appendList(lines, "These files of earlier runs were corrupt and have been replaced; check the backup's disk:", corrupt)
 	return printLines(env.Out, append(lines, describeCoverage(s)...))
 }
 

@@ -32,7 +32,8 @@ DIR must be empty, missing or a backup of the same cluster. A later run copies o
 drops the topics and records that the cluster has deleted; to keep an older state, copy DIR between
 runs. A run that fails or is interrupted leaves the previous backup valid.
 
-A run does not read what earlier runs have copied. "oncemq restore DIR --dry-run" verifies all of it.
+Each run verifies a share of the older files, so that all are read once a week, and copies a corrupt
+one again. "oncemq restore DIR --dry-run" verifies all of them at once.
 
 ` + backupExitHelp,
 		Example: `  oncemq backup /mnt/backup/payments -b broker1:9092

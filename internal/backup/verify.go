@@ -1,0 +1,228 @@
+package backup
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/storage/prefix"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
+)
+
+// This file finds the files of earlier runs that have become corrupt, and copies them again.
+
+// Each run continues to verify where the previous one stopped. It reads as much as it takes to get
+// through the backup once per verifyInterval, and at least verifyBytesMin.
+const (
+	verifyInterval = 7 * 24 * time.Hour
+	verifyBytesMin = 256 << 20
+)
+
+var errNotInCluster = errors.New("the leader no longer has the same content")
+
+// logFile is a segment, a prefix file or a key run of the backup.
+type logFile struct {
+	name      string
+	group     seglog.GroupID
+	content               // has no checksum if immutable is set
+	immutable prefix.File // zero for a segment
+}
+
+func (l *logCopy) files() (files []logFile) {
+	for _, s := range l.Segments {
+		files = append(files, logFile{name: segmentName(l.Group, s), group: l.Group, content: s.content})
+	}
+	for _, f := range l.immutableFiles() {
+		files = append(files, logFile{prefixFileName(l.Group, f), l.Group, content{Bytes: f.Bytes}, f})
+	}
+	return files
+}
+
+// filesToVerify returns the files that a run verifies if it follows m and starts at now.
+func (m *manifest) filesToVerify(now time.Time) []logFile {
+	var files []logFile
+	for _, l := range m.Logs {
+		files = append(files, l.files()...)
+	}
+	slices.SortFunc(files, func(a, b logFile) int { return strings.Compare(a.name, b.name) })
+	next := max(slices.IndexFunc(files, func(f logFile) bool { return f.name > m.Verified }), 0)
+	files = slices.Concat(files[next:], files[:next])
+	share := min(float64(now.Sub(m.Started))/float64(verifyInterval), 1)
+	due := max(int64(share*float64(m.summary().Bytes)), verifyBytesMin)
+	for i, f := range files {
+		if due -= f.Bytes; due <= 0 {
+			return files[:i+1]
+		}
+	}
+	return files
+}
+
+// verify reads a share of the previous backup's files, and notes the corrupt ones for the copiers.
+func (r *run) verify(ctx context.Context, previous *manifest) error {
+	files := previous.filesToVerify(r.next.Started)
+	if len(files) > 0 {
+		r.next.Verified = files[len(files)-1].name
+	}
+	return forEach(ctx, len(files), func(ctx context.Context, i int) error {
+		err := r.dir.verifyFile(ctx, files[i])
+		if isDamage(err) {
+			r.prefixFiles.Delete(files[i].name)
+			r.corrupt.Store(files[i].name, false)
+			return nil
+		}
+		return err
+	})
+}
+
+// verifyFile reads a file from the disk, not the page cache, and returns ErrCorrupt unless it is
+// intact.
+func (d directory) verifyFile(ctx context.Context, f logFile) (err error) {
+	file, err := d.fs.Open(d.file(f.name))
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, file.Close()) }()
+	file.DropCache(0, f.Bytes)
+	if f.immutable != (prefix.File{}) {
+		return d.readFile(ctx, f.group, f.immutable, &Progress{}, io.Discard)
+	}
+	in := &checkedReader{ctx: ctx, in: io.NewSectionReader(file, 0, f.Bytes), progress: &Progress{}}
+	return in.verdict(d.file(f.name), f.content, nil)
+}
+
+// isCorrupt reports whether verify has found a file corrupt, and it was not copied again since.
+func (r *run) isCorrupt(name string) bool {
+	repaired, found := r.corrupt.Load(name)
+	return found && repaired == false
+}
+
+// checkRepaired returns ErrCorrupt if a log still has a corrupt file. cause, which may be nil, is the
+// error that has ended the copy.
+func (r *run) checkRepaired(l *logCopy, cause error) error {
+	for _, f := range l.files() {
+		if r.isCorrupt(f.name) {
+			return errors.Join(fmt.Errorf("%w: %s does not match its checksum, and could not be copied again", ErrCorrupt, r.dir.file(f.name)), cause)
+		}
+	}
+	return nil
+}
+
+// corruptFiles returns the sorted names of the files that verify has found corrupt.
+func (r *run) corruptFiles() (names []string) {
+	for name := range r.corrupt.Range {
+		names = append(names, fmt.Sprint(name))
+	}
+	slices.Sort(names)
+	return names
+}
+
+// replace gives a file the content that fill writes. A crash or an error leaves the old content or
+// the new, so the file may be one that the manifest lists.
+func (r *run) replace(name string, fill func(vfs.File) error) error {
+	temporary := r.dir.file(name + temporarySuffix)
+	file, err := r.dir.create(temporary)
+	if err != nil {
+		return err
+	}
+	if err = fill(file); err == nil {
+		err = file.SyncData()
+	}
+	if closeErr := file.Close(); closeErr != nil {
+		return closeErr
+	}
+	if err == nil {
+		err = r.FS.Rename(temporary, r.dir.file(name))
+	}
+	if err == nil {
+		r.corrupt.CompareAndSwap(name, false, true)
+	}
+	return err
+}
+
+// repairSegments copies the corrupt segments of the log again.
+func (c *copier) repairSegments(ctx context.Context) error {
+	for i, s := range c.log.Segments {
+		name, last := segmentName(c.log.Group, s), c.log.End.Index
+		if !c.isCorrupt(name) {
+			continue
+		}
+		if i+1 < len(c.log.Segments) {
+			last = c.log.Segments[i+1].Start.Index
+		}
+		if err := c.closeSegment(); err != nil {
+			return err
+		}
+		if err := c.replace(name, func(file vfs.File) error { return c.copySegmentAgain(ctx, s, last, file) }); err != nil {
+			return err
+		}
+		c.copiedFiles++
+	}
+	return nil
+}
+
+// copySegmentAgain writes a segment that ends with entry last to file. It fails unless the result has
+// the checksum that the manifest lists.
+func (c *copier) copySegmentAgain(ctx context.Context, s segment, last seglog.Index, file vfs.File) error {
+	var written content
+	write := func(b []byte) error {
+		_, err := file.WriteAt(b, written.Bytes)
+		written.add(b)
+		c.Progress.Bytes.Add(int64(len(b)))
+		return err
+	}
+	snapshot, err := c.snapshotOf(ctx, s)
+	if err == nil {
+		err = write(withLength(snapshot))
+	}
+	for at := s.Start; err == nil && at.Index < last; {
+		var entries adminapi.Chunk
+		if entries, err = c.read(ctx, adminapi.ReadLogArguments{From: uint64(at.Index + 1), To: uint64(last)}); entries.Gone {
+			return errNotInCluster
+		}
+		if err == nil {
+			_, err = at.advanceOver(entries.Data)
+		}
+		if err == nil {
+			err = write(entries.Data)
+		}
+	}
+	if err == nil && written != s.content {
+		return errNotInCluster
+	}
+	return err
+}
+
+// snapshotOf returns the encoded snapshot of a corrupt segment. It prefers the file's own, which has a
+// separate checksum, because each replica takes its snapshots at other entries.
+func (c *copier) snapshotOf(ctx context.Context, s segment) ([]byte, error) {
+	if own, err := c.dir.readSnapshot(segmentName(c.log.Group, s), s); err == nil {
+		return own.AppendTo(nil), nil
+	}
+	encoded, err := c.read(ctx, adminapi.ReadLogArguments{From: uint64(s.Start.Index + 1), Snapshot: true})
+	if encoded.Gone {
+		return nil, errNotInCluster
+	}
+	return encoded.Data, err
+}
+
+func (d directory) readSnapshot(name string, s segment) (raftlog.Snapshot, error) {
+	file, err := d.fs.Open(d.file(name))
+	if err != nil {
+		return raftlog.Snapshot{}, err
+	}
+	snap, err := decodeSnapshot(io.NewSectionReader(file, 0, s.Bytes), s)
+	return snap, errors.Join(err, file.Close())
+}
+
+// withLength returns a snapshot as a segment starts with it.
+func withLength(snapshot []byte) []byte {
+	return append(binary.BigEndian.AppendUint32(nil, uint32(len(snapshot))), snapshot...)
+}
