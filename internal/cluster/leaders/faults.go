@@ -19,7 +19,16 @@ const (
 	// Corrupt means that a part of the replica's log is corrupt or unreadable. Unless it is also
 	// Offline, the replica follows and votes.
 	Corrupt
+	// Incomplete means that the replica lacks entries that it has acknowledged, or is not open yet and
+	// may lack some.
+	Incomplete
 )
+
+// Intact reports whether the replica can stand in for all others.
+func (f Fault) Intact() bool { return f == 0 }
+
+// Votes reports whether the replica counts toward the majority of an election.
+func (f Fault) Votes() bool { return f&(Offline|Incomplete) == 0 }
 
 // Faults holds one node's faulty replicas, by Raft group.
 type Faults map[seglog.GroupID]Fault
@@ -68,6 +77,19 @@ func (t *Table) Fault(node uint32, g seglog.GroupID) Fault {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.faults[node][g]
+}
+
+// Faulty returns the nodes whose replica is not intact, ascending, by Raft group.
+func (t *Table) Faulty() map[uint64][]int32 {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	faulty := map[uint64][]int32{}
+	for _, node := range slices.Sorted(maps.Keys(t.faults)) {
+		for g := range t.faults[node] {
+			faulty[uint64(g)] = append(faulty[uint64(g)], int32(node))
+		}
+	}
+	return faulty
 }
 
 // faultyLocked returns the nodes whose replica of p has a fault, in assignment order.

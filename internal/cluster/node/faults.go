@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/leaders"
-	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
@@ -27,7 +26,7 @@ const (
 	verifyInterval = time.Minute
 )
 
-// faultTracker tracks the local replicas that are corrupt or offline. Three tasks work on it, so that a
+// faultTracker tracks the local replicas that are not intact. Three tasks work on it, so that a
 // slow disk does not delay the report and a long repair does not delay the marker.
 type faultTracker struct {
 	mu sync.Mutex
@@ -57,11 +56,6 @@ type suspect struct {
 
 func newSuspect(id seglog.Identity, log *raftlog.Log, logger *slog.Logger) suspect {
 	return suspect{id, log.Segments(), log.Prefix(), logger}
-}
-
-// corrupt reports whether an open replica has a segment or prefix file that is marked as corrupt.
-func (s suspect) corrupt() bool {
-	return s.log != nil && (s.log.Corrupt() || s.prefix.Corruption() != nil)
 }
 
 func (f *faultTracker) init() {
@@ -155,8 +149,8 @@ func (n *Node) repeatWhileSuspect(trigger <-chan struct{}, task func()) {
 func (n *Node) reportFaults() {
 	f, found := &n.faults, leaders.Faults{}
 	for _, s := range f.all() {
-		group := s.id.Group
-		if group != metadataGroup && n.placer.replicaID(metadata.PartitionID{Topic: s.id.Topic, Partition: s.id.Partition}) != s.id.Replica {
+		group, id := s.id.Group, partitionOf(s.id)
+		if group != metadataGroup && n.placer.replicaID(id) != s.id.Replica {
 			f.mu.Lock()
 			if f.suspects[group].id == s.id { // deleted, moved away or replaced
 				delete(f.suspects, group)
@@ -164,7 +158,7 @@ func (n *Node) reportFaults() {
 			f.mu.Unlock()
 			continue
 		}
-		fault := n.faultOf(s)
+		fault := n.faultOf(group, id)
 		if fault != 0 {
 			found[group] = fault
 		}
@@ -184,29 +178,13 @@ func (n *Node) reportFaults() {
 	}
 }
 
-// faultOf returns what is wrong with a replica now.
-func (n *Node) faultOf(s suspect) (fault leaders.Fault) {
-	if s.corrupt() {
-		fault = leaders.Corrupt
-	}
-	if p, ok := n.Partition(s.id.Topic, s.id.Partition); ok {
-		switch err := p.Status().Offline; {
-		case isCorruption(err) || isUnreadable(err):
-			fault = leaders.Offline | leaders.Corrupt
-		case err != nil:
-			fault |= leaders.Offline
-		}
-	}
-	return fault
-}
-
 // logChange logs that a running replica has become corrupt or intact. An offline one has logged its
 // reason.
 func (s suspect) logChange(before, now leaders.Fault) {
 	if before == leaders.Corrupt && now == 0 {
 		s.logger.Info("corrupt segments are deleted or intact again; replica may lead")
 	}
-	if before == leaders.Corrupt || now != leaders.Corrupt {
+	if before == leaders.Corrupt || now != leaders.Corrupt || s.log == nil {
 		return
 	}
 	if corrupt := s.log.CorruptSegments(); len(corrupt) > 0 {

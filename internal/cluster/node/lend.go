@@ -31,16 +31,19 @@ type storedLog struct {
 	// badSnapshots has the first indexes of the segments whose snapshots the scrubber has found
 	// corrupt. It is guarded by storedLogs.mu.
 	badSnapshots []seglog.Index
+	verification verification
 	// reopening is set once the placer is to open the log again, and readOnly once it was tried to
 	// serve it for reading. They belong to the repairer.
 	reopening, readOnly bool
 }
 
-func (s *storedLog) partition() metadata.PartitionID {
-	if s.cfg.Identity.Group == metadataGroup {
+func (s *storedLog) partition() metadata.PartitionID { return partitionOf(s.cfg.Identity) }
+
+func partitionOf(id seglog.Identity) metadata.PartitionID {
+	if id.Group == metadataGroup {
 		return metadata.MetadataGroup
 	}
-	return metadata.PartitionID{Topic: s.cfg.Identity.Topic, Partition: s.cfg.Identity.Partition}
+	return metadata.PartitionID{Topic: id.Topic, Partition: id.Partition}
 }
 
 // exists reports whether the replica has been neither deleted nor replaced.

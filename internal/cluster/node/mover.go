@@ -58,7 +58,7 @@ func (m *mover) round() {
 	}
 	ctx, cancel := context.WithTimeout(n.running, moverTimeout)
 	defer cancel()
-	err := cmp.Or(m.evacuate(ctx, cluster), m.removeEmptyNodes(ctx), m.balance(ctx))
+	err := cmp.Or(m.evacuate(ctx, cluster), m.reroute(ctx), m.removeEmptyNodes(ctx), m.balance(ctx))
 	if err == nil || n.running.Err() != nil {
 		return
 	}
@@ -114,6 +114,19 @@ func (m *mover) evacuate(ctx context.Context, c planner.Cluster) error {
 		}
 	}
 	m.node.events.Info("moving replicas from decommissioning or dead nodes", "nodes", leaving, "partitions", len(moves))
+	return m.node.Reassign(ctx, moves)
+}
+
+func (m *mover) reroute(ctx context.Context) error {
+	c := m.node.plannerCluster()
+	if len(c.Faulty) == 0 || !slices.ContainsFunc(c.View.All(), isMoving) {
+		return nil
+	}
+	moves := planner.Reroute(c)
+	if len(moves) == 0 {
+		return nil
+	}
+	m.node.events.Warn("keeping intact replicas in place of faulty ones that were to stay", "partitions", len(moves))
 	return m.node.Reassign(ctx, moves)
 }
 

@@ -20,6 +20,7 @@ type moves struct {
 	changed, sweep chan struct{}
 	hasAside       atomic.Bool
 	rebuilds       rebuildRequests
+	verifier       verifier
 	// rebuilt and removed count local replicas for Stats.
 	rebuilt, removed atomic.Int64
 	// newerMetadata has the replicas that withoutNewerMetadata has logged.
@@ -29,6 +30,7 @@ type moves struct {
 func (m *moves) init(founding metadata.Placement) {
 	m.quorum.Store(&founding)
 	m.changed, m.sweep = make(chan struct{}, 1), make(chan struct{}, 1)
+	m.verifier.added = make(chan struct{}, 1)
 	m.rebuilds.init()
 }
 
@@ -62,8 +64,10 @@ func (n *Node) metadataVoters() []int32 { return metadata.NodesOf(n.moves.quorum
 // startMoveTasks runs the tasks of n.moves until the node is closed.
 func (n *Node) startMoveTasks() {
 	d := &reconcileDriver{node: n, groups: map[seglog.GroupID]*unsettledGroup{}, reported: make(chan struct{}, 1)}
+	d.verifyCalls = make(chan struct{}, verifyCallsMax)
 	n.tasks.Go(d.run)
 	n.tasks.Go(d.runReports)
 	n.tasks.Go(n.runRebuilds)
+	n.tasks.Go(n.runVerifier)
 	n.tasks.Go(n.runSweeps)
 }

@@ -69,11 +69,6 @@ func (n *Node) PlanReplicationFactor(topic *metadata.Topic, factor int) ([]metad
 	if cluster.View.Version() < metadata.Version2 {
 		return nil, metadata.ErrNotFinalized
 	}
-	cluster.Faulty = map[uint64][]int32{}
-	for i, p := range topic.Partitions {
-		known := n.Leadership(topic, int32(i))
-		cluster.Faulty[p.Group] = slices.Concat(known.Corrupt, known.Offline)
-	}
 	return planner.ChangeFactor(cluster, topic, factor)
 }
 
@@ -110,9 +105,9 @@ func (n *Node) checkRoomFor(moves []metadata.Move) error {
 	return nil
 }
 
-// plannerCluster returns the cluster as this node sees it, without sizes, faults and dead nodes.
+// plannerCluster returns the cluster as this node sees it, without sizes and dead nodes.
 func (n *Node) plannerCluster() planner.Cluster {
-	c := planner.Cluster{View: n.Topics(), Nodes: map[int32]planner.Node{}}
+	c := planner.Cluster{View: n.Topics(), Nodes: map[int32]planner.Node{}, Faulty: n.leaders.Faulty()}
 	for _, b := range c.View.Brokers() {
 		c.Nodes[b.ID] = planner.Node{Up: n.reachable(b.ID), PartitionsMax: n.partitionsMax(b.ID)}
 	}

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/leaders"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -79,8 +80,9 @@ func (n *Node) rebuildReason(id metadata.PartitionID) error {
 func (n *Node) checkLostEntries(s *storedLog) {
 	p, ok := n.Partition(s.cfg.Identity.Topic, s.cfg.Identity.Partition)
 	switch {
-	case !ok:
+	case !ok || s.log == nil:
 	case p.Status().LostEntries:
+		n.faults.add(newSuspect(s.cfg.Identity, s.log, s.logger))
 		n.rebuildReplica(s.partition(), errLostEntries)
 	case errors.Is(n.rebuildReason(s.partition()), errLostEntries):
 		n.cancelRebuild(s.partition())
@@ -157,10 +159,11 @@ func (r *rebuildRequest) log(logger *slog.Logger, obstacle error) {
 // of the others must be intact, or the local replica may hold the only good copy of an entry.
 func (n *Node) ledWithoutThisNode(t *metadata.Topic, partition int32) bool {
 	l := n.Leadership(t, partition)
-	others := slices.DeleteFunc(slices.Clone(l.InSync), func(node int32) bool {
-		return node == n.NodeID() || !n.Up(node) || slices.Contains(l.Offline, node)
-	})
-	intact := slices.ContainsFunc(others, func(node int32) bool { return !slices.Contains(l.Corrupt, node) })
+	fault := func(node int32) leaders.Fault {
+		return n.leaders.Fault(uint32(node), seglog.GroupID(t.Partitions[partition].Group))
+	}
+	others := slices.DeleteFunc(slices.Clone(l.InSync), func(node int32) bool { return node == n.NodeID() || !n.Up(node) || !fault(node).Votes() })
+	intact := slices.ContainsFunc(others, func(node int32) bool { return fault(node).Intact() })
 	return l.Ready && intact && len(others) > len(t.Partitions[partition].Placement().Voters)/2
 }
 

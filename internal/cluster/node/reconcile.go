@@ -33,6 +33,8 @@ type reconcileDriver struct {
 	view   *metadata.View
 	groups map[seglog.GroupID]*unsettledGroup
 
+	verifyCalls chan struct{} // holds a token for each request of verifiedAmong
+
 	mu       sync.Mutex
 	reports  []pendingReport // at most one for each group
 	reported chan struct{}   // triggers runReports; capacity 1
@@ -50,6 +52,8 @@ type unsettledGroup struct {
 	planned uint64 // the revision at the start of the last round
 	pause   time.Duration
 	next    time.Time
+	// unverified are the replicas that the last round waited for.
+	unverified []seglog.ReplicaID
 }
 
 type pendingReport struct {
@@ -153,6 +157,7 @@ func (d *reconcileDriver) startRounds() {
 		if r.group.planned != p.Revision {
 			r.group.planned, r.group.pause = p.Revision, 0
 		}
+		step.Target.Verify = r.group.id != metadata.MetadataGroup && reconciler.NeedsVerification(view, p, r.member.Membership())
 		r.group.busy.Store(true)
 		n.tasks.Go(func() { d.takeStep(r.group, r.member, step) })
 	}
@@ -164,10 +169,15 @@ func (d *reconcileDriver) takeStep(g *unsettledGroup, member raftgroup.Member, s
 	if g.id == metadata.MetadataGroup {
 		step.Target = d.node.withoutNewerMetadata(ctx, step.Target)
 	}
+	step.Target.Verified = d.verifiedAmong(ctx, g.unverified, g.id, g.planned)
 	result, err := member.Reconcile(ctx, step.Term, step.Target, step.Prove)
+	newlyWaiting := len(g.unverified) == 0 && len(result.Unverified) > 0
+	if err == nil {
+		g.unverified = result.Unverified
+	}
 	report, due := step.Report(result)
 	if err != nil || !due {
-		g.endRound(err == nil && (result.Stepped || result.Membership.Joint()))
+		g.endRound(err == nil && (result.Stepped || result.Membership.Joint() || newlyWaiting))
 		return
 	}
 	d.mu.Lock()

@@ -82,15 +82,20 @@ func parseScrubPosition(b [scrubPositionBytes]byte) scrubPosition {
 // corruption is repaired while the other copies are intact.
 type scrubber struct {
 	node  *Node
+	rate  int64 // in bytes per second
 	at    scrubPosition
 	saved time.Time
-	debt  time.Duration // the time that the reads since the last pause take at log.scrub.rate
+	debt  time.Duration // the time that the reads since the last pause take at the rate
 	files time.Duration // the same for scrubSegmentCost, until it is added to debt
+	// verifying is set if one log is read for the verifier, and not as part of a pass.
+	verifying bool
+	// incomplete is set once a file could not be read for another reason than corruption.
+	incomplete bool
 }
 
 // runScrubber runs until the node is closed.
 func (n *Node) runScrubber() {
-	s := &scrubber{node: n}
+	s := &scrubber{node: n, rate: n.cfg.Settings.ScrubRate}
 	if file, err := n.env.FS.Open(filepath.Join(n.cfg.Dir, scrubName)); err == nil {
 		var b [scrubPositionBytes]byte
 		_, _ = file.ReadAt(b[:], 0) // the checksum tells
@@ -123,16 +128,7 @@ func (s *scrubber) continuePass() {
 		if g > s.at.group {
 			s.at.group, s.at.first = g, 1
 		}
-		for _, segment := range stored.log.Segments().Segments() {
-			if segment.First < s.at.first {
-				continue
-			}
-			if s.scrub(stored, segment.First); n.running.Err() != nil {
-				return
-			}
-			s.advanceTo(segment.First + 1)
-		}
-		if s.scrubPrefix(stored); n.running.Err() != nil {
+		if s.scrubLog(stored); n.running.Err() != nil {
 			return
 		}
 	}
@@ -140,9 +136,23 @@ func (s *scrubber) continuePass() {
 	n.repair.scrub.completed.Store(s.at.completed)
 }
 
+// scrubLog scrubs an open log from the position within it, or until the node is closed.
+func (s *scrubber) scrubLog(stored *storedLog) {
+	for _, segment := range stored.log.Segments().Segments() {
+		if segment.First < s.at.first {
+			continue
+		}
+		if s.scrub(stored, segment.First); s.node.running.Err() != nil {
+			return
+		}
+		s.advanceTo(segment.First + 1)
+	}
+	s.scrubPrefix(stored)
+}
+
 // advanceTo moves the position within its Raft group.
 func (s *scrubber) advanceTo(first seglog.Index) {
-	if s.at.first = first; elapsed(s.saved) >= scrubSaveInterval {
+	if s.at.first = first; !s.verifying && elapsed(s.saved) >= scrubSaveInterval {
 		s.save()
 	}
 }
@@ -174,19 +184,20 @@ func (s *scrubber) report(stored *storedLog, results ...error) {
 			s.node.repair.scrub.findings.Add(1)
 			stored.logger.Error("scrubber found corruption", "error", err)
 		} else if err != nil && !errors.Is(err, seglog.ErrOutOfRange) && !errors.Is(err, fs.ErrClosed) {
+			s.incomplete = true
 			stored.logger.Warn("failed to scrub a file", "error", err)
 		}
 	}
 }
 
-// duration returns how long a read may take at log.scrub.rate.
+// duration returns how long a read may take at the rate.
 func (s *scrubber) duration(bytes int) time.Duration {
-	return time.Duration(bytes) * time.Second / time.Duration(s.node.cfg.Settings.ScrubRate)
+	return time.Duration(bytes) * time.Second / time.Duration(s.rate)
 }
 
 // chargeFile counts scrubSegmentCost against the rate.
 func (s *scrubber) chargeFile() {
-	if s.files += s.duration(scrubSegmentCost); s.files >= scrubFilesPause {
+	if s.files += s.duration(scrubSegmentCost); !s.verifying && s.files >= scrubFilesPause {
 		s.debt, s.files = s.debt+s.files, 0
 	}
 }

@@ -49,12 +49,6 @@ func (s *scrubber) scrubPrefix(stored *storedLog) {
 	}
 }
 
-// prefixCorrupt reports whether the open log of a Raft group has a corrupt prefix file or key run.
-func (n *Node) prefixCorrupt(g seglog.GroupID) bool {
-	s := n.repair.logs.get(g)
-	return s != nil && s.log != nil && s.log.Prefix().Corruption() != nil
-}
-
 // recheckPrefix reads the file again in which corruption was found, since the error may have
 // been transient. That is all that a patch can do, because the files differ between replicas.
 func recheckPrefix(ctx context.Context, store *prefix.Store) error {

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/cluster/leaders"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/consumergroup/store" //nolint:depguard // a partition without a majority has no coordinator
@@ -46,14 +47,27 @@ type surveyRequest struct {
 	Partitions []metadata.PartitionID `json:"partitions"`
 }
 
-// surveyedReplica is a row of the response to callSurvey. Only ID is set if the replica is not open
-// yet, and only ID and Offline if it is offline.
+// verifyingSurvey is a surveyRequest that may also ask for a verification.
+type verifyingSurvey struct {
+	surveyRequest
+	// Verify, unless 0, has the replicas verified for this metadata.Placement.Revision; see verify.go.
+	// A verification for an earlier revision may be of any age, and does not count.
+	Verify uint64 `json:"verify,omitempty"`
+}
+
+// surveyedReplica is a row of the response to callSurvey. End and the fields after it are set only
+// if the replica is open and not offline.
 type surveyedReplica struct {
-	ID      seglog.ReplicaID `json:"id"`
-	Offline bool             `json:"offline,omitempty"`
-	End     logEnd           `json:"end"`
-	Next    batch.Offset     `json:"next"`
-	Term    batch.Term       `json:"term"`
+	ID seglog.ReplicaID `json:"id"`
+	// Fault is the node's verdict. Release 0.2.0 sends only Offline, and verifies nothing.
+	Fault   leaders.Fault `json:"fault,omitempty"`
+	Offline bool          `json:"offline,omitempty"`
+	// Unverified means that the requested verification has not ended.
+	Unverified bool `json:"unverified,omitempty"`
+
+	End  logEnd       `json:"end"`
+	Next batch.Offset `json:"next"`
+	Term batch.Term   `json:"term"`
 	// HighWatermark is the offset below which the replica knows its records to be committed.
 	HighWatermark batch.Offset `json:"high_watermark"`
 	// Voters and Outgoing are the replica's membership, as of MembersIndex.
@@ -95,7 +109,7 @@ func askNode[Response any](ctx context.Context, n *Node, node int32, method uint
 
 // serveSurvey serves callSurvey, callCommitsBeyond, callMetadataEnd and callFaultyReplicas.
 func (n *Node) serveSurvey(ctx context.Context, method uint8, body []byte) ([]byte, error) {
-	var survey surveyRequest
+	var survey verifyingSurvey
 	var commits commitsRequest
 	var applied seglog.Index
 	var response any
@@ -118,8 +132,28 @@ func (n *Node) serveSurvey(ctx context.Context, method uint8, body []byte) ([]by
 	return json.Marshal(response)
 }
 
+// survey returns a row for each partition of a request from a node, which may be this one. If that
+// node gives no verdict on a replica, the one that it has last reported stands in.
+func (n *Node) survey(ctx context.Context, node int32, request verifyingSurvey) ([]surveyedReplica, error) {
+	rows, err := askNode[[]surveyedReplica](ctx, n, node, callSurvey, request)
+	if err != nil || len(rows) != len(request.Partitions) {
+		return nil, cmp.Or(err, errMalformedCall)
+	}
+	for i, id := range request.Partitions {
+		if t, ok := n.Topics().ByID(id.Topic); ok && rows[i].Fault.Intact() {
+			rows[i].Fault = n.leaders.Fault(uint32(node), seglog.GroupID(t.Partitions[id.Partition].Group)) & leaders.Corrupt
+		}
+		if rows[i].Offline {
+			rows[i].Fault |= leaders.Offline
+		} else if rows[i].End.Index == 0 {
+			rows[i].Fault |= leaders.Incomplete
+		}
+	}
+	return rows, nil
+}
+
 // surveyReplicas returns a row for each partition of the request.
-func (n *Node) surveyReplicas(ctx context.Context, request surveyRequest) ([]surveyedReplica, error) {
+func (n *Node) surveyReplicas(ctx context.Context, request verifyingSurvey) ([]surveyedReplica, error) {
 	if err := n.metadata.WaitApplied(ctx, request.Applied); err != nil {
 		return nil, err
 	}
@@ -127,10 +161,13 @@ func (n *Node) surveyReplicas(ctx context.Context, request surveyRequest) ([]sur
 	for i, id := range request.Partitions {
 		rows[i].ID = n.placer.replicaID(id) // before the replica, which may be replaced meanwhile
 		r, open := n.Partition(id.Topic, id.Partition)
-		if !open {
+		t, exists := n.Topics().ByID(id.Topic)
+		if !open || !exists || int(id.Partition) >= len(t.Partitions) {
 			continue
 		}
-		log := r.Segments()
+		group, log := seglog.GroupID(t.Partitions[id.Partition].Group), r.Segments()
+		unverified := request.Verify > 0 && !n.verify(group, request.Verify) // before the verdict, which it may change
+		rows[i].Fault = n.faultOf(group, id)
 		if rows[i].Offline = log == nil; log == nil {
 			continue
 		}
@@ -141,30 +178,27 @@ func (n *Node) surveyReplicas(ctx context.Context, request surveyRequest) ([]sur
 		}
 		m := r.Membership()
 		rows[i] = surveyedReplica{
-			ID: rows[i].ID, End: end, Next: log.NextOffset(), Term: status.Term, HighWatermark: status.HighWatermark,
+			ID: rows[i].ID, Fault: rows[i].Fault, Unverified: unverified,
+			End: end, Next: log.NextOffset(), Term: status.Term, HighWatermark: status.HighWatermark,
 			Voters: m.Voters, Outgoing: m.Outgoing, MembersIndex: m.Index,
 		}
 	}
 	return rows, nil
 }
 
-// faultyReplicas returns the Raft groups whose local replica is corrupt, offline or not open yet.
+// faultyReplicas returns the Raft groups whose local replica is not intact.
 // Unlike the leader table, it covers a node that is starting and has not found its faults.
 func (n *Node) faultyReplicas(ctx context.Context, applied seglog.Index) (groups []uint64, _ error) {
 	if err := n.metadata.WaitApplied(ctx, applied); err != nil {
 		return nil, err
 	}
-	intact := func(log *seglog.Log) bool { return log != nil && !log.Corrupt() }
-	if !intact(n.metadata.Segments()) {
+	if !n.faultOf(metadataGroup, metadata.MetadataGroup).Intact() {
 		groups = append(groups, metadataGroup)
 	}
 	for _, t := range n.Topics().All() {
 		for i, p := range t.Partitions {
-			if !slices.Contains(p.Replicas, n.NodeID()) {
-				continue
-			}
-			r, open := n.Partition(t.ID, int32(i))
-			if !open || r.Status().Offline != nil || !intact(r.Segments()) || n.prefixCorrupt(seglog.GroupID(p.Group)) {
+			id := metadata.PartitionID{Topic: t.ID, Partition: int32(i)}
+			if slices.Contains(p.Replicas, n.NodeID()) && !n.faultOf(seglog.GroupID(p.Group), id).Intact() {
 				groups = append(groups, p.Group)
 			}
 		}

@@ -21,7 +21,8 @@ const (
 func Balance(c Cluster) []metadata.Move {
 	l := newLayout(c)
 	movable := slices.DeleteFunc(slices.Clone(l.partitions), func(p *partition) bool {
-		return p.placement.Pinned && !c.IncludePinned || !p.placement.Settled() || slices.ContainsFunc(p.nodes, func(n *node) bool { return !n.Up || !n.staying })
+		return p.placement.Pinned && !c.IncludePinned || !p.placement.Settled() || len(p.faulty) > 0 ||
+			slices.ContainsFunc(p.nodes, func(n *node) bool { return !n.Up || !n.staying })
 	})
 	l.spreadRacks(movable)
 	l.evenOut(func(n *node) int64 { return int64(n.replicas) }, 1, func(from, to *node) bool { return l.shiftReplicas(movable, from, to) })

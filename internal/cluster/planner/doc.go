@@ -10,5 +10,5 @@
 //     limit.
 //  2. Only ChangeFactor changes the number of a partition's replicas.
 //  3. Balance never puts a partition on fewer racks, and leaves alone those that are pinned, are
-//     moving or have a replica on a node that is down.
+//     moving, or have a replica that is faulty or on a node that is down.
 package planner

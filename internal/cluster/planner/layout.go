@@ -15,7 +15,7 @@ type Cluster struct {
 	Nodes map[int32]Node
 	// Bytes is the size of one replica by Raft group. A group without an entry is empty.
 	Bytes map[uint64]int64
-	// Faulty has the nodes whose replica is corrupt or offline, by Raft group.
+	// Faulty has the nodes whose replica is not intact, by Raft group.
 	Faulty map[uint64][]int32
 	// IncludePinned lets Balance move the partitions that an operator has placed.
 	IncludePinned bool

@@ -6,6 +6,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // Round is a round whose metadata is not confirmed yet.
@@ -43,6 +44,15 @@ func (r Round) Plan(p metadata.Placement, members raftgroup.Membership) (_ Step,
 		Prove:  !recorded,
 		group:  r.group, revision: p.Revision,
 	}, true
+}
+
+// NeedsVerification returns raftgroup.Target.Verify for a partition. A repair after the loss of a
+// disk deletes nothing, and does not wait for it unless only one voter is left.
+func NeedsVerification(v *metadata.View, p metadata.Placement, members raftgroup.Membership) bool {
+	return len(members.Voters) == 1 || slices.ContainsFunc(members.Voters, func(r seglog.ReplicaID) bool {
+		node, _ := v.Node(metadata.NodeOf(r))
+		return !slices.Contains(p.Wanted, r) && metadata.IncarnationOf(r) >= node.Admitted
+	})
 }
 
 // Report returns the report for the result of a successful Reconcile. ok is false if none is due.

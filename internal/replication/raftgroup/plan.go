@@ -53,6 +53,29 @@ func (p planner) next() *pb.ConfChangeV2 {
 	}
 }
 
+// unverified returns the replicas to verify before a step may be taken, or nil if it may be taken
+// now; see Target.Verify.
+func (p planner) unverified(step *pb.ConfChangeV2) []seglog.ReplicaID {
+	voters, guarded := p.members.Voters, false
+	for _, change := range step.GetChanges() {
+		switch id := []seglog.ReplicaID{seglog.ReplicaID(change.GetNodeId())}; change.GetType() {
+		case pb.ConfChangeAddNode:
+			voters = slices.Concat(voters, id)
+		case pb.ConfChangeAddLearnerNode:
+			guarded = guarded || len(p.members.Voters) == 1 || slices.Contains(voters, id[0])
+			voters = without(voters, id)
+		default:
+		}
+	}
+	verified := func(id uint64) bool {
+		return p.isCurrent(id) && slices.Contains(p.target.Verified, seglog.ReplicaID(id))
+	}
+	if !p.target.Verify || !guarded || majority(voters, verified) {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(voters), func(id seglog.ReplicaID) bool { return !p.isCurrent(uint64(id)) })
+}
+
 // exchange returns the learners to promote and the voters to demote. While other wanted voters still
 // catch up, the Raft group does not shrink: the move may be canceled.
 func (p planner) exchange() (promoted, demoted []seglog.ReplicaID) {

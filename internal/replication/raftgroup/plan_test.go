@@ -2,6 +2,7 @@ package raftgroup
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -63,6 +64,35 @@ func TestPlannerChoosesNextStep(t *testing.T) {
 		}
 		if got := strings.Join(step, " "); got != c.step {
 			t.Errorf("%s: step = %q, want %q", c.name, got, c.step)
+		}
+	}
+}
+
+// Replica 1 leads.
+func TestStepsThatWaitForVerification(t *testing.T) {
+	for _, c := range []struct{ name, voters, learners, wanted, verified, silent, awaited string }{
+		{name: "shrinking", voters: "1 2 3", wanted: "2", verified: "1 3", awaited: "2"},
+		{name: "both of two", voters: "1 2 3", wanted: "1 2", verified: "1", awaited: "1 2"},
+		{name: "two of three are enough", voters: "1 2 3", learners: "4", wanted: "1 2 4", verified: "1 4"},
+		{name: "a silent replica does not count", voters: "1 2 3", learners: "4", wanted: "1 2 4", verified: "1 2", silent: "2", awaited: "1 4"},
+		{name: "the new only copy", voters: "1", learners: "2", wanted: "2", verified: "1", awaited: "2"},
+		{name: "the source of an only copy", voters: "1", wanted: "2", awaited: "1"},
+		{name: "adding to several voters", voters: "1 2", wanted: "1 3"},
+		{name: "growing", voters: "1", learners: "2", wanted: "1 2"},
+		{name: "canceling", voters: "1", learners: "2", wanted: "1"},
+	} {
+		p := planner{
+			members: Membership{Voters: replicasOf(c.voters), Learners: replicasOf(c.learners)},
+			target:  Target{Voters: replicasOf(c.wanted), Verify: true, Verified: replicasOf(c.verified)},
+			fitness: func(id uint64) fitness {
+				if slices.Contains(replicasOf(c.silent), seglog.ReplicaID(id)) {
+					return silent
+				}
+				return current
+			},
+		}
+		if step := p.next(); step == nil || !slices.Equal(p.unverified(step), replicasOf(c.awaited)) {
+			t.Errorf("%s: step %v waits for %x, want %q", c.name, step, p.unverified(step), c.awaited)
 		}
 	}
 }

@@ -33,6 +33,12 @@ type Target struct {
 	Voters, Learners []seglog.ReplicaID
 	// Repair means that the Raft group lacks redundancy, so its learners catch up first.
 	Repair bool
+	// Verify holds two kinds of steps back until a majority of the voters that they leave is in
+	// Verified, and so could repair the others. One demotes a voter, whose copy is deleted next. The
+	// other adds a learner to an only voter, which could then no longer discard corrupt entries.
+	Verify bool
+	// Verified are the replicas that have read back all their files and found them intact.
+	Verified []seglog.ReplicaID
 }
 
 func (t Target) check() error {
@@ -62,6 +68,8 @@ type Reconciled struct {
 	// Membership.Index is that entry, so it is higher in each later proof, by any leader.
 	Proven     bool
 	Membership Membership
+	// Unverified are the replicas for whose verification the next step waits; see Target.Verify.
+	Unverified []seglog.ReplicaID
 }
 
 // reconciler is a leader's state of membership changes. It is empty on other replicas.
@@ -83,6 +91,8 @@ type reconcileCall struct {
 	proof    bool
 	canceled func() bool
 	done     func(Reconciled, error)
+	// unverified is Reconciled.Unverified.
+	unverified []seglog.ReplicaID
 }
 
 // Reconcile implements Member.
@@ -140,7 +150,8 @@ func (c *Core) reconcile(now time.Time, term batch.Term, target Target, call rec
 	if r.proposed <= c.applied && !c.members.Joint() {
 		c.UpdateISR(now)
 		plan := planner{c.members, target, c.followers.minInSync, func(id uint64) fitness { return c.fitness(now, id) }}
-		if change := plan.next(); change != nil {
+		change := plan.next()
+		if call.unverified = plan.unverified(change); change != nil && call.unverified == nil {
 			c.proposeChange(change)
 		} else if call.proof {
 			call.index, _ = c.Propose([]*pb.Entry{{}})
@@ -150,7 +161,7 @@ func (c *Core) reconcile(now time.Time, term batch.Term, target Target, call rec
 		call.index, call.proof = r.proposed, false
 	}
 	if call.index == 0 { // nothing to do, or a leadership transfer is in progress
-		call.done(Reconciled{Membership: c.members}, nil)
+		call.done(Reconciled{Membership: c.members, Unverified: call.unverified}, nil)
 		return
 	}
 	r.calls = append(slices.DeleteFunc(r.calls, func(old reconcileCall) bool { return old.canceled() }), call)
@@ -188,7 +199,7 @@ func (c *Core) finishReconcileCalls() {
 	for len(r.calls) > 0 && r.calls[0].index <= c.applied {
 		call, members := r.calls[0], c.members
 		r.calls, members.Index = slices.Delete(r.calls, 0, 1), c.applied
-		call.done(Reconciled{Stepped: !call.proof, Proven: call.proof, Membership: members}, nil)
+		call.done(Reconciled{Stepped: !call.proof, Proven: call.proof, Membership: members, Unverified: call.unverified}, nil)
 	}
 }
 

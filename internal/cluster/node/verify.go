@@ -1,0 +1,99 @@
+package node
+
+import (
+	"context"
+	"slices"
+	"sync"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// A replica can be in sync and corrupt, because nothing has read its old records for days. So before
+// a move gives up a copy, the leader has the replicas that stay read all their files back from
+// their disks; see raftgroup.Target.Verify. What they find is patched from the copies that are
+// still there.
+
+const (
+	// verifyRate is the speed of a verification in bytes per second, unless replica.catchup.rate is
+	// higher. A lower rate would spare only the network, which a verification does not use.
+	verifyRate = 256 << 20
+	// verifyCallsMax limits a leader's requests for verification in flight, to leave room for other calls.
+	verifyCallsMax = 4
+)
+
+// verifier queues the local logs that wait for their verification. They are read one at a time.
+type verifier struct {
+	mu    sync.Mutex
+	queue []*storedLog  // each at most once
+	added chan struct{} // capacity 1
+}
+
+// verification is the state of one log in the verifier, whose mutex guards it.
+type verification struct {
+	// requested and done are revisions. The log is queued or being read while requested is higher.
+	requested, done uint64
+}
+
+// verifiedAmong returns those of a partition's replicas that are verified for a revision, and has
+// the others verified.
+func (d *reconcileDriver) verifiedAmong(ctx context.Context, replicas []seglog.ReplicaID, id metadata.PartitionID, revision uint64) []seglog.ReplicaID {
+	return slices.DeleteFunc(slices.Clone(replicas), func(r seglog.ReplicaID) bool {
+		select {
+		case d.verifyCalls <- struct{}{}:
+			defer func() { <-d.verifyCalls }()
+		case <-ctx.Done():
+			return true
+		}
+		rows, err := d.node.survey(ctx, metadata.NodeOf(r), verifyingSurvey{surveyRequest{Partitions: []metadata.PartitionID{id}}, revision})
+		return err != nil || rows[0].ID != r || rows[0].Unverified || !rows[0].Fault.Intact()
+	})
+}
+
+// verify reports whether a local log has been read back for a revision, with all its snapshots
+// intact. Other corruption shows in faultOf. A log that has not been read yet is queued.
+func (n *Node) verify(group seglog.GroupID, revision uint64) bool {
+	s, v := n.repair.logs.get(group), &n.moves.verifier
+	if s == nil || s.log == nil {
+		return false
+	}
+	v.mu.Lock()
+	state := &s.verification
+	done := state.done >= revision
+	if !done && state.requested == state.done {
+		v.queue = append(v.queue, s)
+		signal(v.added)
+	}
+	state.requested = max(state.requested, revision)
+	v.mu.Unlock()
+	return done && len(n.badSnapshots(s)) == 0
+}
+
+// runVerifier verifies the queued logs until the node is closed.
+func (n *Node) runVerifier() {
+	v := &n.moves.verifier
+	for {
+		select {
+		case <-n.running.Done():
+			return
+		case <-v.added:
+		}
+		v.mu.Lock()
+		queue := v.queue
+		v.queue = nil
+		v.mu.Unlock()
+		for _, s := range queue {
+			v.mu.Lock()
+			revision := s.verification.requested
+			v.mu.Unlock()
+			reader := scrubber{node: n, rate: max(verifyRate, n.settings().CatchUpRate), verifying: true}
+			reader.scrubLog(s)
+			v.mu.Lock()
+			if !reader.incomplete && n.running.Err() == nil {
+				s.verification.done = revision
+			}
+			s.verification.requested = s.verification.done
+			v.mu.Unlock()
+		}
+	}
+}

@@ -1,0 +1,81 @@
+package node
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+)
+
+// awaitIntactOn waits until the partition has settled on a number of nodes, and checks that each of
+// them can read every record.
+func (c *corruptible) awaitIntactOn(replicas int) {
+	c.t.Helper()
+	var p metadata.Partition
+	eventually(c.t, fmt.Sprint(replicas, " settled replicas"), func() bool {
+		p = c.awaitTopic(0, "payments").Partitions[0]
+		return p.Settled() && len(p.Replicas) == replicas
+	})
+	for _, node := range p.Replicas {
+		for offset := range batch.Offset(c.next) {
+			if err := readAt(c.nodes[node-1], c.topic, offset); err != nil {
+				c.t.Fatalf("offset %d on node %d, which stays: %v", offset, node, err)
+			}
+		}
+	}
+}
+
+func (c *corruptible) setFactor(factor int) {
+	c.t.Helper()
+	moves, err := c.nodes[0].PlanReplicationFactor(c.awaitTopic(0, "payments"), factor)
+	if err == nil {
+		err = c.nodes[0].Reassign(c.t.Context(), moves)
+	}
+	if err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+// Nothing has read the corrupt batch when the plan chooses the replicas that stay. The corrupt one
+// is then patched, or an intact one stays in its place.
+func TestLowerFactorKeepsOnlyVerifiedReplicas(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct {
+		factor, corrupt int
+		patchable       bool
+	}{{1, 0, true}, {1, 0, false}, {2, 1, true}, {2, 1, false}} {
+		t.Run(fmt.Sprintf("%+v", test), func(t *testing.T) {
+			runCorruptible(t, func(t *testing.T, c *corruptible) {
+				disks := c.fs
+				if !test.patchable {
+					disks = c.restartUnpatchable()
+				}
+				flipFirstRecord(t, disks[test.corrupt], 1)
+				c.setFactor(test.factor)
+				c.awaitIntactOn(test.factor)
+			})
+		})
+	}
+}
+
+// The operator has chosen the corrupt replica, so the move waits and no copy is deleted.
+func TestMoveToCorruptReplicaWaitsForItsRepair(t *testing.T) {
+	t.Parallel()
+	runCorruptible(t, func(t *testing.T, c *corruptible) {
+		disks := c.restartUnpatchable()
+		flipFirstRecord(t, disks[1], 1)
+		move := metadata.Move{PartitionID: metadata.PartitionID{Topic: c.topic.ID}, Nodes: []int32{2}, Pinned: true}
+		if err := c.nodes[0].Reassign(t.Context(), []metadata.Move{move}); err != nil {
+			t.Fatal(err)
+		}
+		advance(10 * time.Second)
+		if p := c.awaitTopic(0, "payments").Partitions[0].Placement(); !slices.Equal(metadata.NodesOf(p.Voters), []int32{1, 2, 3}) {
+			t.Fatalf("voters = %x, want all three", p.Voters)
+		}
+		flipFirstRecord(t, disks[1], 1)
+		c.awaitIntactOn(1)
+	})
+}
