@@ -11,7 +11,8 @@ import (
 
 // The kinds of one-way messages between nodes.
 const (
-	// notifyLeaders carries rows of the leader table, as leaders.GroupRow encodes them.
+	// notifyLeaders carries rows of the leader table, as leaders.GroupRow encodes them. One without
+	// rows asks for all of the recipient's.
 	notifyLeaders = 1
 	// notifyDraining announces that the sender is shutting down and accepts no leadership
 	// transfers.
@@ -99,6 +100,10 @@ func (n *Node) sendRows(to transport.NodeID, kind uint8, prefix []byte, rows []l
 
 // receiveRows applies a peer's notifyLeaders message. A malformed message is dropped as a whole.
 func (n *Node) receiveRows(from uint32, body []byte) {
+	if len(body) == 0 {
+		n.leaders.RequestFullSync(from)
+		return
+	}
 	rows, err := leaders.ParseRows(from, body)
 	if err != nil {
 		n.env.Logger.Warn("ignoring leadership update in an unknown format", "peer", from, "error", err)

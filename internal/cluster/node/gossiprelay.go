@@ -2,6 +2,7 @@ package node
 
 import (
 	"encoding/binary"
+	"slices"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/transport"
@@ -9,7 +10,9 @@ import (
 
 // When the link between two nodes is down, clients can still reach both. Each therefore sends the
 // other its rows of the leader table through a third node, and repeats them since nothing confirms
-// their arrival.
+// their arrival. A link may be down in one direction only. The node that can still send then does not
+// notice that its peer drops its rows or replaces them with older ones, so that peer asks for all
+// rows again once it is connected.
 
 // gossipRelayInterval is how often the rows are repeated.
 const gossipRelayInterval = time.Second
@@ -21,11 +24,25 @@ func (n *Node) relayRows() {
 			if via, ok := n.relayFor(p.ID); ok {
 				route := binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(nil, uint32(n.NodeID())), uint32(p.ID))
 				n.sendRows(via, notifyRelayedLeaders, route, n.leaders.LocalRows())
-			} else if _, relayed := n.relay.rowSenders.LoadAndDelete(p.ID); relayed && !n.cluster.transport.Connected(p.ID) {
-				n.leaders.NodeDown(uint32(p.ID)) // the third node has lost it too
+			} else {
+				n.endRelayedRows(p.ID)
 			}
 		}
 	})
+}
+
+// endRelayedRows asks a peer whose rows were relayed for all of them. While that is not possible,
+// because the third node has lost the peer too, its partitions have no known leader.
+func (n *Node) endRelayedRows(peer transport.NodeID) {
+	senders := &n.relay.rowSenders
+	if _, relayed := senders.Load(peer); !relayed {
+		return
+	}
+	if n.cluster.transport.Connected(peer) && n.cluster.transport.Notify(peer, notifyLeaders, nil) {
+		senders.Delete(peer)
+	} else if senders.CompareAndSwap(peer, true, false) {
+		n.leaders.NodeDown(uint32(peer))
+	}
 }
 
 // receiveRelayedRows applies a notifyRelayedLeaders message, or passes it on if it is for another
@@ -40,7 +57,10 @@ func (n *Node) receiveRelayedRows(body []byte) {
 	}
 	if target != transport.NodeID(n.NodeID()) {
 		n.cluster.transport.Notify(target, notifyRelayedLeaders, body)
-	} else if _, ok := n.relayFor(sender); ok {
+		return
+	}
+	status, recent := n.peers.recent(sender)
+	if _, ok := n.relayFor(sender); ok || recent && !slices.Contains(status.Connected, target) {
 		n.receiveRows(uint32(sender), body[8:])
 		n.relay.rowSenders.Store(sender, true)
 	}

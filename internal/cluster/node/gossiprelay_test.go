@@ -6,6 +6,37 @@ import (
 	"time"
 )
 
+// The link between nodes 2 and 3 comes back in one direction first: node 3 connects to node 2 and
+// sends its rows, and node 2 cannot connect to node 3 yet.
+func TestLeadersAreKnownAfterOneWayLinkFault(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := startCluster(t, 3)
+		defer c.stopAll()
+		onThree := c.create(0, NewTopic{Name: "on-three", Assignment: [][]int32{{3}}})
+		release := c.net.hold(c.founders[2], c.founders[1])
+		advance(10 * time.Second)
+		c.net.mu.Lock()
+		listener := c.net.listeners[c.founders[2]]
+		delete(c.net.listeners, c.founders[2])
+		c.net.mu.Unlock()
+		advance(10 * time.Second) // the handshakes in progress time out
+		release()
+		eventually(t, "node 3 is connected to node 2", func() bool { return c.nodes[2].Up(2) })
+
+		onTwo := c.create(0, NewTopic{Name: "on-two", Assignment: [][]int32{{2}}})
+		advance(3 * time.Second)
+		if l := c.nodes[2].Leadership(onTwo, 0); l.Leader != 2 {
+			t.Errorf("during the fault, node 3 reports %+v, want leader 2", l)
+		}
+		c.stop(0) // node 2 now has no path to node 3, and drops its rows
+		advance(3 * time.Second)
+		c.net.mu.Lock()
+		c.net.listeners[c.founders[2]] = listener
+		c.net.mu.Unlock()
+		eventually(t, "node 2 knows the leader on node 3", func() bool { return c.nodes[1].Leadership(onThree, 0).Leader == 3 })
+	})
+}
+
 // A node whose link to another is down still tells clients which partitions that node leads, until
 // no node can reach it.
 func TestLeadersAreKnownAcrossBrokenLink(t *testing.T) {

@@ -31,6 +31,7 @@ const (
 // relay is the state of the large Raft messages that are relayed in chunks.
 type relay struct {
 	// rowSenders holds the transport.NodeID of each peer whose leaders are known through a third node.
+	// The value is false once they have been dropped.
 	rowSenders sync.Map
 
 	mu       sync.Mutex
