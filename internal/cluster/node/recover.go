@@ -160,8 +160,8 @@ func (n *Node) surveyNode(ctx context.Context, r *recovery, node int32, applied 
 	}
 	for more := true; more; more = len(ids) > 0 {
 		some := ids[:min(len(ids), surveyedMax)]
-		rows, err := askNode[[]surveyedReplica](ctx, n, node, callSurvey, surveyRequest{applied, some})
-		if err != nil || len(rows) != len(some) {
+		rows, err := n.survey(ctx, node, surveyRequest{Applied: applied, Partitions: some})
+		if err != nil {
 			n.events.Warn("failed to survey the replicas of a node", "peer", node, "error", err)
 			return fmt.Errorf("%w: node %d does not respond or does not follow the metadata, and may have newer records; "+
 				"start it, or add it to --lost", metadata.ErrCannotRecover, node)

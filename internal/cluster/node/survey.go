@@ -45,11 +45,6 @@ type surveyRequest struct {
 	// Applied is the metadata index that the node must apply first.
 	Applied    seglog.Index           `json:"applied"`
 	Partitions []metadata.PartitionID `json:"partitions"`
-}
-
-// verifyingSurvey is a surveyRequest that may also ask for a verification.
-type verifyingSurvey struct {
-	surveyRequest
 	// Verify, unless 0, has the replicas verified for this metadata.Placement.Revision; see verify.go.
 	// A verification for an earlier revision may be of any age, and does not count.
 	Verify uint64 `json:"verify,omitempty"`
@@ -109,7 +104,7 @@ func askNode[Response any](ctx context.Context, n *Node, node int32, method uint
 
 // serveSurvey serves callSurvey, callCommitsBeyond, callMetadataEnd and callFaultyReplicas.
 func (n *Node) serveSurvey(ctx context.Context, method uint8, body []byte) ([]byte, error) {
-	var survey verifyingSurvey
+	var survey surveyRequest
 	var commits commitsRequest
 	var applied seglog.Index
 	var response any
@@ -134,7 +129,7 @@ func (n *Node) serveSurvey(ctx context.Context, method uint8, body []byte) ([]by
 
 // survey returns a row for each partition of a request from a node, which may be this one. If that
 // node gives no verdict on a replica, the one that it has last reported stands in.
-func (n *Node) survey(ctx context.Context, node int32, request verifyingSurvey) ([]surveyedReplica, error) {
+func (n *Node) survey(ctx context.Context, node int32, request surveyRequest) ([]surveyedReplica, error) {
 	rows, err := askNode[[]surveyedReplica](ctx, n, node, callSurvey, request)
 	if err != nil || len(rows) != len(request.Partitions) {
 		return nil, cmp.Or(err, errMalformedCall)
@@ -153,7 +148,7 @@ func (n *Node) survey(ctx context.Context, node int32, request verifyingSurvey) 
 }
 
 // surveyReplicas returns a row for each partition of the request.
-func (n *Node) surveyReplicas(ctx context.Context, request verifyingSurvey) ([]surveyedReplica, error) {
+func (n *Node) surveyReplicas(ctx context.Context, request surveyRequest) ([]surveyedReplica, error) {
 	if err := n.metadata.WaitApplied(ctx, request.Applied); err != nil {
 		return nil, err
 	}

@@ -45,7 +45,7 @@ func (d *reconcileDriver) verifiedAmong(ctx context.Context, replicas []seglog.R
 		case <-ctx.Done():
 			return true
 		}
-		rows, err := d.node.survey(ctx, metadata.NodeOf(r), verifyingSurvey{surveyRequest{Partitions: []metadata.PartitionID{id}}, revision})
+		rows, err := d.node.survey(ctx, metadata.NodeOf(r), surveyRequest{Partitions: []metadata.PartitionID{id}, Verify: revision})
 		return err != nil || rows[0].ID != r || rows[0].Unverified || !rows[0].Fault.Intact()
 	})
 }
