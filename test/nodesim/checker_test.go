@@ -72,7 +72,7 @@ func check(h *history) checkResult {
 	if len(h.failures) > 0 {
 		c.report(runFailed)
 	}
-	ops := slices.SortedStableFunc(slices.Values(h.ops), func(a, b *op) int { return cmp.Compare(a.end, b.end) })
+	ops := slices.SortedStableFunc(slices.Values(h.withoutLosses()), func(a, b *op) int { return cmp.Compare(a.end, b.end) })
 	byTopic := groupBy(ops, func(o *op) string { return o.topic })
 	c.checkLiveness(ops)
 	unset := &op{kind: alterConfig, start: -1}
@@ -82,6 +82,31 @@ func check(h *history) checkResult {
 		c.checkTopic(byTopic[name])
 	}
 	return c.checkResult
+}
+
+// withoutLosses returns the requests without the records whose loss an operator has confirmed since.
+// Those records may be gone, and others may have their offsets.
+func (h *history) withoutLosses() (ops []*op) {
+	for _, o := range h.ops {
+		if o.kind == produce && o.ok() && h.isLost(o, o.offset) {
+			continue
+		}
+		if o.kind == fetch && len(h.losses) > 0 {
+			o = new(*o)
+			o.values = slices.Clone(o.values)
+			for i := range o.values {
+				if h.isLost(o, o.offset+int64(i)) {
+					o.values[i] = noRecord
+				}
+			}
+		}
+		ops = append(ops, o)
+	}
+	return ops
+}
+
+func (h *history) isLost(o *op, offset int64) bool {
+	return slices.ContainsFunc(h.losses, func(l loss) bool { return l.covers(o, offset) })
 }
 
 func (c *checker) report(r rule, evidence ...*op) {
@@ -193,7 +218,8 @@ func (c *checker) checkPartition(t *incarnation, ops []*op, retention []span) {
 				}
 				break
 			}
-			served := ack.offset < read.offset+int64(len(read.values))
+			i := ack.offset - read.offset
+			served := i < 0 || i < int64(len(read.values)) && read.values[i] != noRecord
 			if !served && read.final && ack.end <= read.start {
 				c.report(recordLost, ack, read)
 			}
@@ -240,7 +266,9 @@ func (c *checker) checkUnique(acks, reads []*op) {
 	}
 	for _, read := range reads {
 		for i, value := range read.values {
-			add(place{read.offset + int64(i), value, read})
+			if value != noRecord {
+				add(place{read.offset + int64(i), value, read})
+			}
 		}
 	}
 }
@@ -257,9 +285,10 @@ func (c *checker) recordMayExpire(t *incarnation, ack *op, retention []span, fro
 }
 
 // mayExpire reports whether something written at timestamp may have been expired on a node at some
-// time in a period. An inherited retention in one layer defers to the next layer.
+// time in a period. An inherited retention in one layer defers to the next layer. The built-in
+// default expires nothing, because a node has it only in runs in which another node contradicts it.
 func (c *checker) mayExpire(id nodeID, timestamp, from, until time.Duration, layers ...[]span) bool {
-	return slices.ContainsFunc(layers[0], func(s span) bool {
+	return len(layers) > 0 && slices.ContainsFunc(layers[0], func(s span) bool {
 		from, until := max(from, s.from), min(until, s.until)
 		switch {
 		case from > until:

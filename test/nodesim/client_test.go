@@ -4,6 +4,9 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"encoding/binary"
+	"maps"
+	"slices"
 	"strconv"
 	"time"
 
@@ -126,6 +129,7 @@ type topicSpec struct {
 	extraAge  time.Duration // see newConfig
 	minInSync int           // 0: the default
 	replicas  [][]nodeID
+	configs   map[string]string // further topic settings
 }
 
 func (c *cluster) createTopic(to nodeID, name string, retention time.Duration, replicas ...[]nodeID) *op {
@@ -146,6 +150,9 @@ func (c *cluster) createTopicAs(to nodeID, name string, spec topicSpec) *op {
 	}
 	if spec.minInSync > 0 {
 		topic.Configs = append(topic.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: "min.insync.replicas", Value: new(strconv.Itoa(spec.minInSync))})
+	}
+	for _, key := range slices.Sorted(maps.Keys(spec.configs)) {
+		topic.Configs = append(topic.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: key, Value: new(spec.configs[key])})
 	}
 	for i, ids := range replicas {
 		topic.ReplicaAssignment = append(topic.ReplicaAssignment,
@@ -236,6 +243,23 @@ type record struct {
 	timestamp time.Duration
 	padding   int           // bytes after the value
 	timeout   time.Duration // of the client and of its request; 0: the usual ones
+	key       string        // if set, the value is also the idempotency key, in a header
+}
+
+// encode returns the batch, with timestamps that count from began.
+func (r record) encode(began time.Time) []byte {
+	value := strconv.AppendInt(nil, r.value, 10)
+	b := rawclient.Idempotent(r.producer, 0, r.sequence, slices.Concat(value, make([]byte, r.padding)))
+	b.Timestamp = began.Add(r.timestamp).UnixMilli()
+	if r.key == "" {
+		return b.Bytes()
+	}
+	keyed := kmsg.Record{Key: []byte(r.key), Value: b.Records[0], Headers: []kmsg.Header{{Key: "idempotency-key", Value: value}}}
+	keyed.Length = int32(len(keyed.AppendTo(nil)) - 1) // a length of 0 takes one byte
+	raw := keyed.AppendTo(b.Bytes()[:rawclient.BatchHeaderSize])
+	binary.BigEndian.PutUint32(raw[rawclient.FieldBatchLength:], uint32(len(raw)-rawclient.FieldLeaderEpoch))
+	rawclient.Seal(raw)
+	return raw
 }
 
 // newProducer returns a new producer ID, or false if the node did not give one.
@@ -254,9 +278,7 @@ func (c *cluster) newRecord(producer batch.ProducerID, sequence batch.Sequence, 
 // produce sends a record with acks=all.
 func (c *cluster) produce(to nodeID, t topicRef, partition int32, r record) *op {
 	o := &op{kind: produce, node: to, topic: t.name, id: t.id, partition: partition, value: r.value, timestamp: r.timestamp}
-	b := rawclient.Idempotent(r.producer, 0, r.sequence, append(strconv.AppendInt(nil, r.value, 10), make([]byte, r.padding)...))
-	b.Timestamp = c.began.Add(r.timestamp).UnixMilli()
-	req := rawclient.ProduceRequest(t.version(13), rawclient.Topic{Name: t.name, ID: t.id}, partition, b.Bytes())
+	req := rawclient.ProduceRequest(t.version(13), rawclient.Topic{Name: t.name, ID: t.id}, partition, r.encode(c.began))
 	req.TimeoutMillis = millis(cmp.Or(r.timeout, produceTimeout))
 	return send(c, o, req, func(r *kmsg.ProduceResponse) {
 		o.code, o.offset = r.Topics[0].Partitions[0].ErrorCode, r.Topics[0].Partitions[0].BaseOffset

@@ -46,7 +46,7 @@ var commonSettings = map[string]string{
 
 // staticSettings are the retention settings with which a node starts.
 type staticSettings struct {
-	records time.Duration // forever, or whole milliseconds
+	records time.Duration // forever, inherited for the default, or whole milliseconds
 	offsets time.Duration // whole minutes
 }
 
@@ -54,6 +54,7 @@ func (s staticSettings) byName() map[string]string {
 	settings := maps.Clone(commonSettings)
 	settings["offsets.retention.minutes"] = strconv.Itoa(int(s.offsets / time.Minute))
 	switch {
+	case s.records == inherited:
 	case s.records == forever:
 		settings["log.retention.hours"] = "-1"
 	case s.records%time.Hour == 0:
@@ -71,6 +72,7 @@ type machine struct {
 	clock      clock
 	boots      byte
 	founders   []string                // the list of the next start; nil: the right one
+	configure  func(*node.Config)      // changes the flags of each start; may be nil
 	process    atomic.Pointer[process] // nil: down
 }
 
@@ -83,6 +85,7 @@ type process struct {
 	poweredOn  atomic.Bool
 	// mayExit is set once its disk has returned errors, and exited when it has given up over one.
 	mayExit, exited atomic.Bool
+	exitReason      error // valid once exited is set
 	stop            context.CancelFunc
 	done            chan struct{}
 }
@@ -97,10 +100,11 @@ type cluster struct {
 	running  sync.WaitGroup // processes
 	serial   atomic.Int64   // makes written values unique
 	settled  atomic.Bool    // see op.final
-	// Set before the first start: settings beyond commonSettings, and how long clients wait for a
-	// response.
+	// Set before the first start: settings beyond commonSettings, how long clients wait for a
+	// response, and whether an operator judges the exits of brokers, which otherwise fail the run.
 	overrides      map[string]string
 	requestTimeout time.Duration
+	operated       bool
 
 	mu      sync.Mutex
 	history history
@@ -144,7 +148,7 @@ func (c *cluster) start(id nodeID, settings staticSettings) {
 	fatal := func(err error) {
 		switch {
 		case err == nil || errors.Is(err, context.Canceled) || !p.poweredOn.Load():
-		case p.mayExit.Load():
+		case p.mayExit.Load() || c.operated:
 			c.exit(p, err)
 		default:
 			c.fail("%v failed: %v", id, err)
@@ -155,7 +159,7 @@ func (c *cluster) start(id nodeID, settings staticSettings) {
 		Logger: c.logger(id), Fatal: fatal,
 	}
 	cfg := broker.CoreConfig{Settings: settings.byName(), Node: node.Config{
-		Dir: "/data", Host: id.String(), Port: 9092,
+		Dir: dataDir, Host: id.String(), Port: 9092,
 		PeerAddress: id.peerAddress(), PeerListener: p.host.listen(id.peerAddress()),
 	}}
 	maps.Copy(cfg.Settings, c.overrides)
@@ -167,6 +171,9 @@ func (c *cluster) start(id nodeID, settings staticSettings) {
 	}
 	if !slices.Contains(nodes, id) {
 		cfg.Node.Join, cfg.Node.NodeID = cfg.Node.Founders, int32(id)
+	}
+	if m.configure != nil {
+		m.configure(&cfg.Node)
 	}
 	c.running.Go(func() {
 		defer close(p.done)
@@ -209,6 +216,7 @@ func (c *cluster) exit(p *process, reason error) {
 		c.note("%v exits: %v", p.host.id, reason)
 		p.disk.Set(errfs.Fault{Hang: true})
 		p.host.exit()
+		p.exitReason = reason
 		p.exited.Store(true)
 	}
 }

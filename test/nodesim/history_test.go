@@ -22,6 +22,8 @@ const (
 	allBrokers = ""
 	// noOffset is what OffsetFetch returns if nothing is committed.
 	noOffset = -1
+	// noRecord is the value of a fetch at an offset in a gap. No record has it.
+	noRecord = 0
 	// noResponse is the code of a request whose connection failed.
 	noResponse int16 = -100
 )
@@ -122,6 +124,19 @@ type clockStep struct {
 	skew time.Duration
 }
 
+// loss is a range of offsets that a recovery command has named, and the operator has confirmed.
+type loss struct {
+	at          time.Duration
+	topic       string
+	partition   int32
+	first, next int64 // next is math.MaxInt64 for the end of the log
+}
+
+// covers reports whether the loss excuses what a request had seen at an offset.
+func (l loss) covers(o *op, offset int64) bool {
+	return o.start < l.at && o.topic == l.topic && o.partition == l.partition && l.first <= offset && offset < l.next
+}
+
 // note is a line of text with its time.
 type note struct {
 	at   time.Duration
@@ -134,6 +149,7 @@ type history struct {
 	ops      []*op
 	starts   []nodeStart
 	steps    []clockStep
+	losses   []loss
 	notes    []note // faults and phases
 	failures []note // found while running
 	// For the liveness checker, in runs that always have a healthy majority.

@@ -111,6 +111,38 @@ func TestCheckerRecords(t *testing.T) {
 	}...)
 }
 
+// A confirmed loss excuses the records that it names, and no others.
+func TestCheckerLosses(t *testing.T) {
+	before := []*op{created(1, idA, forever), produced(2, 100, 0), produced(3, 101, 1), fetched(4, idA, 0, 100, 101).afterHealing()}
+	named := func(partition int32, first, next int64) []loss {
+		return []loss{{5 * time.Second, "orders", partition, first, next}}
+	}
+	for _, tc := range []struct {
+		name   string
+		losses []loss
+		after  []*op
+		want   rule
+	}{
+		{"end", named(0, 1, 9), []*op{fetched(6, idA, 0, 100).afterHealing()}, ""},
+		{"offset reused", named(0, 1, 9), []*op{produced(6, 102, 1), produced(7, 101, 2), fetched(8, idA, 0, 100, 102, 101).afterHealing()}, ""},
+		{"beginning", named(0, 0, 1), []*op{fetched(6, idA, 1, 101).afterHealing()}, ""},
+		{"gap", named(0, 0, 1), []*op{fetched(6, idA, 0, noRecord, 101).afterHealing()}, ""},
+		{"gap that was not named", nil, []*op{fetched(6, idA, 0, noRecord, 101).afterHealing()}, recordLost},
+		{"more of the end", named(0, 1, 9), []*op{fetched(6, idA, 0).afterHealing()}, recordLost},
+		{"more of the beginning", named(0, 0, 1), []*op{fetched(6, idA, 2).afterHealing()}, recordDeleted},
+		{"other partition", named(1, 1, 9), []*op{fetched(6, idA, 0, 100).afterHealing()}, recordLost},
+		{"resend acknowledged but not stored", named(0, 1, 9), []*op{produced(6, 101, 1), fetched(7, idA, 0, 100).afterHealing()}, recordLost},
+	} {
+		var got rule
+		for _, v := range check(&history{ops: slices.Concat(before, tc.after), losses: tc.losses}).violations {
+			got += v.rule
+		}
+		if got != tc.want {
+			t.Errorf("%s: violations = %q, want %q", tc.name, got, tc.want)
+		}
+	}
+}
+
 func TestCheckerRetention(t *testing.T) {
 	const short = 8 * time.Second
 	topic, first, gone := created(1, idA, short), produced(5, 100, 0), fetched(30, idA, 1)

@@ -1,0 +1,212 @@
+package nodesim
+
+import (
+	"cmp"
+	"flag"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/oncemq/oncemq/internal/cluster/node"
+	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+)
+
+var drillSeeds = flag.Uint64("drill-seeds", 1, "number of seeds that TestDrillEpisodes and TestDrillSeeds run")
+
+// drillSettings make the scrubber find silent corruption within an episode.
+var drillSettings = map[string]string{"log.scrub.interval.ms": "10000"}
+
+// Each episode on its own loses only what a command has named, and ends with a healthy cluster.
+func TestDrillEpisodes(t *testing.T) {
+	t.Parallel()
+	for _, e := range drillEpisodes {
+		t.Run(e.name, func(t *testing.T) {
+			runDrills(t, func(rng) []drillEpisode { return []drillEpisode{e} })
+		})
+	}
+}
+
+// So do random episodes, each on the cluster that the previous one has left.
+func TestDrillSeeds(t *testing.T) {
+	t.Parallel()
+	runDrills(t, func(d rng) (chosen []drillEpisode) {
+		for range max(*episodes, 2) {
+			chosen = append(chosen, pick(d, drillEpisodes...))
+		}
+		// A cluster does not shrink to a single node, so the episodes that need one come first.
+		slices.SortStableFunc(chosen, func(a, b drillEpisode) int { return cmp.Compare(a.nodes, b.nodes) })
+		return chosen
+	})
+}
+
+func runDrills(t *testing.T, choose func(rng) []drillEpisode) {
+	total := map[string]int{}
+	for seed := *firstSeed; seed < *firstSeed+*drillSeeds; seed++ {
+		run := fmt.Sprint(strings.ReplaceAll(t.Name(), "/", " "), " seed ", seed)
+		if !t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			for what, n := range runDrill(t, run, seed, choose(newRNG(^seed))) {
+				total[what] += n
+			}
+		}) {
+			t.Logf("to run it again: go test ./test/nodesim -run '%s' -first-seed %d -episodes %d -count 10 -dump DIR", t.Name(), seed, *episodes)
+		}
+	}
+	for _, what := range slices.Sorted(maps.Keys(total)) {
+		t.Logf("%8d %s", total[what], what)
+	}
+}
+
+// drill is a cluster with bad disks and an operator. Only the test's goroutine changes it.
+type drill struct {
+	*cluster
+	d       rng
+	members []nodeID
+	// suspects are the nodes whose directory was damaged or misused in this episode. No other node
+	// may exit.
+	suspects map[nodeID]bool
+	// undamaged is the directory of a single node before the damage. It stands in for a backup.
+	undamaged *memfs.FS
+	topics    []*drillTopic // that the clients write to
+	clients   *probes       // nil while they are stopped
+	// commitsInDoubt is set by a command that may have lost or moved committed offsets.
+	commitsInDoubt bool
+	counts         map[string]int
+}
+
+// drillTopic is a topic and a client's knowledge of its leaders.
+type drillTopic struct {
+	*route
+	spec topicSpec
+}
+
+// runDrill plays episodes until one fails, and returns what happened how often.
+func runDrill(t *testing.T, run string, seed uint64, episodes []drillEpisode) (counts map[string]int) {
+	watchdog := startWatchdog(run)
+	defer watchdog.stop()
+	synctest.Test(t, func(t *testing.T) {
+		defer watchdog.feed()()
+		s := startDrill(seed, episodes[0].nodes)
+		for _, e := range episodes {
+			if len(s.members) < e.nodes && s.passes() {
+				s.grow(keepAll)
+			}
+			if len(s.members) == e.nodes && s.passes() {
+				s.play(e)
+			}
+		}
+		counts = s.finish(t, run)
+		if counts[recordsVerified] == 0 && !t.Failed() {
+			t.Errorf("%s verified nothing: %v", run, counts)
+		}
+		maps.Copy(counts, s.counts)
+	})
+	return counts
+}
+
+func startDrill(seed uint64, size int) *drill {
+	s := &drill{cluster: newCluster(seed), d: newRNG(seed).fork(), members: nodes[:size], suspects: map[nodeID]bool{}, counts: map[string]int{}}
+	s.overrides, s.operated = drillSettings, true
+	if size == 1 {
+		s.machines[1].configure = func(cfg *node.Config) { cfg.Founders, cfg.PeerListener = nil, nil }
+	}
+	s.startAll(s.members...)
+	s.awaitCoordinator(busyGroups[0])
+	s.topics = []*drillTopic{
+		s.create(stableTopic, topicSpec{extraAge: rarely, minInSync: 2, replicas: s.everywhere(2)}),
+		s.create("payments", topicSpec{minInSync: 2, replicas: s.everywhere(1), configs: compactedWithKeys}),
+	}
+	return s
+}
+
+// compactedWithKeys gives a topic every kind of file. Compaction removes none of its records,
+// because each has its own key.
+var compactedWithKeys = map[string]string{"cleanup.policy": "compact", "max.compaction.lag.ms": "3000", "dedup.by": "header"}
+
+// play runs an episode under load, lets the operator repair what it has left, and reads everything.
+func (s *drill) play(e drillEpisode) {
+	s.note("next episode: %s; the metadata leader is %v", e.name, s.metadataLeader())
+	s.startClients()
+	pause(s.d.between(3*time.Second, 7*time.Second))
+	e.play(s)
+	s.note("the episode's faults have ended")
+	healthy := s.repair()
+	if s.stopClients(); healthy {
+		s.verify(s.topics...)
+		s.verifyCommit()
+	}
+	clear(s.suspects)
+}
+
+// passes checks the history so far. A later loss could otherwise excuse an earlier violation.
+func (s *drill) passes() (ok bool) {
+	s.record(func(h *history) { ok = len(check(h).violations) == 0 })
+	return ok
+}
+
+// startAll starts those of the nodes that are down.
+func (s *drill) startAll(ids ...nodeID) {
+	for _, id := range ids {
+		if s.machines[id].process.Load() == nil {
+			s.start(id, keepAll)
+		}
+	}
+}
+
+// awaitStart returns the moment that the brokers of the nodes are open, or else after a while.
+func (s *drill) awaitStart(ids ...nodeID) {
+	starting := func(id nodeID) bool { return s.machines[id].process.Load().broker.Load() == nil }
+	for deadline := s.now() + 20*time.Second; slices.ContainsFunc(ids, starting) && s.now() < deadline; {
+		pause(latency)
+	}
+}
+
+// everywhere returns the replicas of partitions that are on all members.
+func (s *drill) everywhere(partitions int) (replicas [][]nodeID) {
+	for range partitions {
+		replicas = append(replicas, s.shuffled())
+	}
+	return replicas
+}
+
+// shuffled returns the members in random order.
+func (s *drill) shuffled() []nodeID {
+	ids := slices.Clone(s.members)
+	s.d.Shuffle(len(ids), func(i, j int) { ids[i], ids[j] = ids[j], ids[i] })
+	return ids
+}
+
+// onMember repeats a request on each member in turn until one succeeds.
+func (s *drill) onMember(what string, request func(to nodeID) *op) (last *op) {
+	s.eventually(what, func() bool {
+		return slices.ContainsFunc(s.members, func(to nodeID) bool {
+			last = request(to)
+			return last.ok()
+		})
+	})
+	return last
+}
+
+// create creates a topic, whose name gets a number unless it is stableTopic.
+func (s *drill) create(name string, spec topicSpec) *drillTopic {
+	if name != stableTopic {
+		name += fmt.Sprint(s.serial.Add(1))
+	}
+	s.onMember(name+" is created", func(to nodeID) *op {
+		if o := s.createTopicAs(to, name, spec); o.code != kerr.TopicAlreadyExists.Code {
+			return o
+		}
+		return &op{}
+	})
+	described := s.onMember(name+" is described", func(to nodeID) *op { return s.describeTopic(to, name) })
+	t := &drillTopic{&route{cluster: s.cluster, topic: topicRef{name, described.id}, asked: 1}, spec}
+	for _, replicas := range spec.replicas {
+		t.leaders = append(t.leaders, leadership{leader: replicas[0]})
+	}
+	return t
+}

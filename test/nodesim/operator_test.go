@@ -1,0 +1,322 @@
+package nodesim
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
+	"github.com/oncemq/oncemq/internal/cluster/node"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
+	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+)
+
+// The operator of a drill follows docs/recovery.md, and calls what the commands call.
+
+// repairMax is how long the cluster and the operator may take to end all trouble.
+const repairMax = 150 * time.Second
+
+// operate runs an operation of `oncemq cluster` on a node.
+func operate[A, R any](s *drill, to nodeID, operation adminapi.Operation[A, R], arguments A) (result R, _ error) {
+	req, err := operation.Request(arguments, adminTimeout)
+	if err != nil {
+		return result, err
+	}
+	resp, _ := s.roundtrip(to, req)
+	switch r, ok := resp.(*wire.AdminResponse); {
+	case !ok:
+		return result, fmt.Errorf("%v does not respond", to)
+	case r.ErrorCode != 0:
+		return result, errors.New(r.ErrorMessage)
+	default:
+		return operation.DecodeResult(r.Result)
+	}
+}
+
+// insist repeats a step until it succeeds, and fails the run with its last error after repairMax.
+func (s *drill) insist(what string, step func() error) bool {
+	for deadline := s.now() + repairMax; ; pause(time.Second) {
+		switch err := step(); {
+		case err == nil:
+			return true
+		case s.hasFailed():
+			return false
+		case s.now() > deadline:
+			s.fail("the operator is at a dead end: %s: %v", what, err)
+			return false
+		}
+	}
+}
+
+func (s *drill) hasFailed() (failed bool) {
+	s.record(func(h *history) { failed = len(h.failures) > 0 })
+	return failed
+}
+
+// repair starts all members, and does what their exits and corruption call for until the cluster is
+// healthy.
+func (s *drill) repair() (healthy bool) {
+	s.startAll(s.members...)
+	return s.insist("repair the cluster", func() error {
+		for _, id := range s.members {
+			if p := s.machines[id].process.Load(); p.exited.Load() {
+				s.handleExit(id, p.exitReason)
+			}
+		}
+		for _, id := range s.members {
+			if b := s.machines[id].process.Load().broker.Load(); b == nil {
+				return fmt.Errorf("%v has not started", id)
+			}
+		}
+		for _, id := range s.members {
+			if err := s.checkData(id); err != nil {
+				return err
+			}
+		}
+		return s.checkStatus()
+	})
+}
+
+// handleExit replaces the disk of a node that has exited with code 5. The only node has no others
+// to copy from.
+func (s *drill) handleExit(id nodeID, reason error) {
+	switch {
+	case !s.suspects[id]:
+		s.fail("a node with an intact directory exits: %v: %v", id, reason)
+		return
+	case !errors.Is(reason, node.ErrCorrupt) && !errors.Is(reason, node.ErrRejected) && !errors.Is(reason, bootstrap.ErrEmptied):
+		s.fail("the operator is at a dead end: %v exits with another code than 5: %v", id, reason)
+		return
+	}
+	s.end(byKill, id)
+	switch found, _ := node.Inspect(s.offlineEnv(id), dataDir); {
+	case len(s.members) > 1:
+		s.replaceDisk(id)
+	case found.WALAdvice != "":
+		s.acceptWALLoss(id)
+	default:
+		s.note("the operator restores %v from a backup", id)
+		s.counts["operator: restores a backup"]++
+		s.machines[id].disk = s.undamaged
+	}
+	s.startAll(id)
+}
+
+// replaceDisk gives a stopped node an empty directory.
+func (s *drill) replaceDisk(id nodeID) {
+	s.note("the operator empties the directory of %v", id)
+	s.counts["operator: replaces a disk"]++
+	s.machines[id].disk = memfs.New()
+	delete(s.suspects, id)
+}
+
+// checkStatus returns why `oncemq cluster status --wait` or a node's /readyz would wait.
+func (s *drill) checkStatus() error {
+	for _, id := range s.members {
+		status, err := operate(s, id, adminapi.DescribeStatus, adminapi.StatusArguments{Listed: 1})
+		switch missing := s.machines[id].process.Load().broker.Load().Node.MissingRedundancy(); {
+		case err != nil:
+			return err
+		case missing != "":
+			return fmt.Errorf("%v: %s", id, missing)
+		case len(status.Partitions) > 0:
+			p := status.Partitions[0]
+			return fmt.Errorf("%s/%d waits for: %s", p.Topic, p.Partition, p.WaitsFor)
+		case !status.Current || status.Quorum.Moving:
+			return fmt.Errorf("%v reports that the metadata group is not settled", id)
+		}
+		for _, n := range status.Nodes {
+			if n.State != adminapi.NodeRemoved && (!n.Up || n.State != adminapi.NodeActive) {
+				return fmt.Errorf("%v reports that node %d is down or leaving: %s", id, n.ID, n.WaitsFor)
+			}
+		}
+	}
+	return nil
+}
+
+// checkData runs check-data on a snapshot of a running node's disk. It accepts the loss in a corrupt
+// partition that has no other replica, and waits for the cluster to repair any other.
+func (s *drill) checkData(id nodeID) error {
+	env := s.offlineEnv(id)
+	env.FS = s.machines[id].disk.KillClone()
+	found, err := node.Inspect(env, dataDir)
+	if err != nil || len(found.Problems) > 0 {
+		return fmt.Errorf("check-data on %v: %v", id, errors.Join(err, fmt.Errorf("%q", found.Problems)))
+	}
+	for _, g := range found.Groups {
+		if g.Deleted || g.Opens && len(g.Findings) == 0 {
+			continue
+		}
+		if g.Replicas == 1 && g.Salvageable && g.Topic != "" && s.suspects[id] {
+			s.acceptLoss(id, g.Topic, g.Partition)
+		}
+		return fmt.Errorf("check-data on %v: %s/%d in %s is corrupt: %s %v", id, g.Topic, g.Partition, g.Dir, g.OpenError, g.Findings)
+	}
+	return nil
+}
+
+// offlineEnv is the environment of a command on a machine whose broker is stopped.
+func (s *drill) offlineEnv(id nodeID) node.Env {
+	m := s.machines[id]
+	return node.Env{
+		FS: m.disk, Clock: &m.clock, Random: s.random, Boot: [16]byte{1, m.boots}, Logger: s.logger(id),
+		Dial: (&host{net: s.net, id: id}).dial,
+	}
+}
+
+// runOffline runs a command on a stopped node: once, twice, or again after a crash in the middle. A
+// repetition may refuse, since there may be nothing left to do.
+func (s *drill) runOffline(id nodeID, name string, command func(node.Env) error) {
+	d, env, disk := s.d.fork(), s.offlineEnv(id), s.machines[id].disk
+	how := pick(d, byKill, byPowerCut)
+	crash := &interrupter{d: d.fork(), crash: func() *memfs.FS { return remains(disk, how, d) }}
+	interrupted, twice := d.chance(40), d.chance(50)
+	env.FS = errfs.Wrap(disk, crash)
+	s.note("the operator runs %s on %v", name, id)
+	s.counts["operator: "+name]++
+	if err := command(env); err != nil {
+		s.fail("the operator is at a dead end: %s on %v: %v", name, id, err)
+		return
+	}
+	if interrupted && crash.left != nil {
+		s.note("the command %s before it is done", how)
+		s.counts["operator: repeats an interrupted command"]++
+		s.boot(id, how, crash.left)
+	} else if !twice {
+		return
+	}
+	s.note("the operator has run it again, with error %v", command(s.offlineEnv(id)))
+}
+
+// confirm records that the operator has agreed to lose a range of offsets.
+func (s *drill) confirm(topic string, partition int32, first, next int64) {
+	if first >= next {
+		return
+	}
+	if next == math.MaxInt64 {
+		s.note("the operator confirms the loss of %s/%d from %d on", topic, partition, first)
+	} else {
+		s.note("the operator confirms the loss of %s/%d from %d to %d", topic, partition, first, next-1)
+	}
+	s.record(func(h *history) { h.losses = append(h.losses, loss{s.now(), topic, partition, first, next}) })
+}
+
+func (s *drill) confirmDiscard(p node.GroupInspection) {
+	for _, r := range append([]raftlog.OffsetRange{p.Loss.Head}, p.Loss.Gaps...) {
+		s.confirm(p.Topic, p.Partition, int64(r.First), int64(r.Next))
+	}
+	if p.Loss.Truncates {
+		s.confirm(p.Topic, p.Partition, int64(p.Loss.Tail.First), math.MaxInt64)
+	}
+}
+
+// acceptLoss stops a node, runs accept-loss on one partition, and starts the node. Of the group
+// resets, the operator has only those that the last run printed.
+func (s *drill) acceptLoss(id nodeID, topic string, partition int32) {
+	s.stopClients()
+	s.end(bySignal, id)
+	var groups []node.AffectedGroup
+	s.runOffline(id, "accept-loss", func(env node.Env) error {
+		_, err := node.DiscardCorrupt(env, dataDir, topic, partition, func(plan node.DiscardPlan) error {
+			s.confirmDiscard(plan.Partition)
+			groups = plan.Groups
+			return nil
+		})
+		return err
+	})
+	s.startAll(id)
+	for _, g := range groups {
+		if g.Name == readerGroup && !g.Clamped {
+			s.commitPosition(topic, partition, int64(g.Resume))
+		}
+	}
+	s.commitsInDoubt = true
+}
+
+func (s *drill) acceptWALLoss(id nodeID) {
+	s.stopClients()
+	s.runOffline(id, "accept-loss --wal", func(env node.Env) error {
+		_, err := node.DiscardWAL(env, dataDir, func(plan node.WALDiscardPlan) error {
+			for _, p := range plan.Partitions {
+				s.confirmDiscard(p.Partition)
+			}
+			return nil
+		})
+		return err
+	})
+	s.commitsInDoubt = true
+}
+
+// recoverMetadata is step 1 of the recovery from a lost majority, on a stopped survivor.
+func (s *drill) recoverMetadata(survivor nodeID, lost ...nodeID) {
+	s.runOffline(survivor, "cluster recover --data", func(env node.Env) error {
+		_, err := node.RecoverMetadata(context.Background(), env, dataDir, convert[int32](lost), func(node.MetadataRecovery) error { return nil })
+		return err
+	})
+}
+
+// recoverPartitions is step 2, which the operator may run twice. The operator confirms the plan, so
+// the execution must not lose more than that named.
+func (s *drill) recoverPartitions(survivor nodeID, lost ...nodeID) {
+	arguments := adminapi.RecoverArguments{Lost: convert[int32](lost)}
+	for range 1 + s.d.IntN(2) {
+		s.note("the operator runs cluster recover on %v", survivor)
+		s.counts["operator: cluster recover"]++
+		s.insist("cluster recover", func() error {
+			plan, err := operate(s, survivor, adminapi.PlanRecovery, arguments)
+			if err != nil {
+				return err
+			}
+			for _, p := range plan.Partitions {
+				if p.LostFrom != nil {
+					s.confirm(p.Topic, p.Partition, *p.LostFrom, math.MaxInt64)
+				}
+			}
+			_, err = operate(s, survivor, adminapi.Recover, arguments)
+			return err
+		})
+	}
+	s.commitsInDoubt = true
+}
+
+// setReplicationFactor starts the moves that give a topic a number of replicas.
+func (s *drill) setReplicationFactor(t *drillTopic, factor int) {
+	s.note("the operator gives %s %d replicas", t.topic.name, factor)
+	s.insist("set the replication factor", func() error {
+		_, err := operate(s, pick(s.d, s.members...), adminapi.SetReplicationFactor, adminapi.ReplicationFactorArguments{Topic: t.topic.name, Factor: int16(factor)})
+		return err
+	})
+}
+
+// grow turns a single node into a cluster of three, whose new nodes start with these settings.
+func (s *drill) grow(settings staticSettings) {
+	s.note("the operator adds two nodes")
+	s.end(bySignal, 1)
+	s.machines[1].configure = func(cfg *node.Config) { cfg.Founders = nil }
+	s.startAll(1)
+	s.members = nodes
+	for _, id := range nodes[1:] {
+		s.machines[id].configure = joining(id)
+		s.start(id, settings)
+	}
+	s.repair()
+	s.machines[1].configure = joining(1)
+	for _, t := range s.topics {
+		s.setReplicationFactor(t, len(nodes))
+	}
+	s.repair()
+}
+
+// joining returns the flags of a node that finds its cluster with --join.
+func joining(id nodeID) func(*node.Config) {
+	return func(cfg *node.Config) {
+		cfg.Join = slices.DeleteFunc(cfg.Founders, func(address string) bool { return address == id.peerAddress() })
+		cfg.Founders, cfg.NodeID = nil, int32(id)
+	}
+}
