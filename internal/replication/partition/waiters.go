@@ -53,7 +53,7 @@ func (p *Replica) Cancel(s *Submission) {
 func (s *Submission) Detach() *Submission {
 	c := &Submission{
 		Batch: bytes.Clone(s.Batch), Header: s.Header, MinTimestamp: s.MinTimestamp, Acks: s.Acks, Term: s.Term, Invalid: s.Invalid,
-		Keyless: s.Keyless, Keys: s.Keys,
+		Keyless: s.Keyless, Keys: s.Keys, KeySource: s.KeySource,
 		Claim: s.Claim, StoredLate: s.StoredLate, Done: detached{},
 	}
 	c.canceled.Store(true)

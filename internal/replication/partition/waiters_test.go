@@ -3,12 +3,15 @@ package partition
 import (
 	"bytes"
 	"errors"
+	"reflect"
 	"testing"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
@@ -169,5 +172,24 @@ func TestExpectRetryKeepsGapRetriable(t *testing.T) {
 		l.stored(of(first))
 		l.stored(of(first + 1))
 		wantRejected(t, l.produce(of(first+3)), dedupe.Gap)
+	}
+}
+
+// A canceled batch is still decided, so it must keep all that the decision depends on.
+func TestDetachKeepsEveryFieldOfTheSubmission(t *testing.T) {
+	var shares memlimit.Shares
+	shares.SetLimits(1<<30, 1<<30, 0)
+	claim, _ := shares.TryClaim(memlimit.Partition{}, new(memlimit.Client), 1)
+	defer claim.Release()
+	s := &Submission{
+		Batch: []byte{1}, Header: batch.Header{Size: 1}, MinTimestamp: 1, Acks: -1, Term: 1, Keyless: true, Invalid: true,
+		Keys: &keyrules.Keys{}, KeySource: &wire.KeySource{By: "key"}, Claim: claim, StoredLate: func(batch.Header) {},
+	}
+	detached := reflect.ValueOf(s.Detach()).Elem()
+	for i := range detached.NumField() {
+		// Inline concerns only the call of Submit.
+		if name := detached.Type().Field(i).Name; name != "Inline" && detached.Field(i).IsZero() {
+			t.Errorf("the detached submission lacks %s", name)
+		}
 	}
 }
