@@ -89,7 +89,9 @@ type pass struct {
 	newest batch.Offset // see newestOffset
 	// The log is mapped from offset from, and whole batches up to end.
 	from, end batch.Offset
-	// unmapped is the first offset from which a record can survive without being in the map.
+	// unmapped is the first offset from which a record can survive without being in the map. The
+	// batch that ends at the target always can: the log may start in the gap behind its last record,
+	// and consumers need the batch to reach its end.
 	unmapped batch.Offset
 	// superseded has a bit for each offset from supersededBase, in a batch that takes several rounds.
 	superseded     []uint64
@@ -120,7 +122,7 @@ func Run(store *prefix.Store, log *seglog.Log, goal Goal, o Options) (Stats, err
 	p := &pass{
 		Options: o, Goal: goal, store: store, changes: changes, log: log,
 		keys: newKeyMap(o.MapBytes, o.Salt), filter: record.NewFilter(record.WindowMax), newest: newestOffset(m, goal),
-		from: from, end: from, unmapped: goal.Target, out: changes.NewWriter(),
+		from: from, end: from, unmapped: goal.Target - 1, out: changes.NewWriter(),
 	}
 	err := p.run()
 	p.stats.CleanPoint, p.stats.Keys = store.Manifest().CleanPoint, p.keys.keys

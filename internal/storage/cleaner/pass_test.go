@@ -172,6 +172,28 @@ func TestExtendedLastBatchKeepsItsEnd(t *testing.T) {
 	}
 }
 
+// Dropped duplicates leave a gap at the end of a batch. Wherever the log starts, even in that gap, a
+// batch must still end at the clean point, or consumers would never reach it.
+func TestLastBatchKeepsItsEndAtEveryLogStart(t *testing.T) {
+	const end = 6
+	for _, value := range [][]byte{[]byte("v"), nil} {
+		for start := range batch.Offset(end) {
+			r := newReplica(newHistory(t, memfs.New(), "/log"))
+			r.history.store(encode(0, keyed(0, 2, []byte("v"))...))
+			last := encode(2, keyed(0, 2, value)...)
+			batch.SetLastOffset(last, end-1)
+			r.history.store(last)
+			for _, floor := range []batch.Offset{0, end} {
+				r.clean(Goal{Start: start, Target: end, Floor: floor}, roomy)
+				got, err := r.store.Available(start, end, 1<<20, true)
+				if files := r.store.Manifest().Files; err != nil || got.Bytes == 0 || files[len(files)-1].Next != end {
+					t.Errorf("log start %d, floor %d, value %q: read %+v, %v from the files %+v", start, floor, value, got, err, files)
+				}
+			}
+		}
+	}
+}
+
 // Raising the clean point to such a target would hide records that were never copied.
 func TestTargetMustBeTheEndOfABatch(t *testing.T) {
 	r := newReplica(newHistory(t, memfs.New(), "/log"))
