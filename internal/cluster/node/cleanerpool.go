@@ -23,6 +23,8 @@ const (
 	extraMapDivisor = 8
 	// The delay after a failed pass starts at log.cleaner.backoff.ms and doubles, within these limits.
 	passRetryMin, passRetryMax = 100 * time.Millisecond, 10 * time.Minute
+	// postponedRetry is the delay after a pass that could not start yet.
+	postponedRetry = time.Second
 )
 
 // cleanable is a replica as the cleanerPool sees it.
@@ -222,6 +224,8 @@ func (p *cleanerPool) finish(j *cleanJob, err error) time.Duration {
 	switch {
 	case err == nil:
 		j.delay = 0
+	case errors.Is(err, partition.ErrPostponed):
+		j.delay = postponedRetry
 	case !isPassFailure(err):
 		j.delay = passRetryMin
 	case isDiskFull(err): // compaction may be the only way to free space

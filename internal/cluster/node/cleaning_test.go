@@ -139,7 +139,7 @@ func TestSmallKeyMapTakesSeveralPasses(t *testing.T) {
 }
 
 // A pass keeps to its rate, yet ends at once when the node or its replica is closed. It resumes
-// after a restart, even if the topic is no longer compacted.
+// after a restart.
 func TestThrottledPassIsInterruptedAndResumed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -156,7 +156,6 @@ func TestThrottledPassIsInterruptedAndResumed(t *testing.T) {
 		if s := n.Stats().Cleaner; s.ReadBytes < 19_000 || s.ReadBytes > 21_000 || s.Backlog != 4 {
 			t.Errorf("after 20 s at 1,000 bytes per second: %+v", s)
 		}
-		setPolicy(t, n, topic, "delete")
 		began := time.Now()
 		if closeNode(t, n); time.Since(began) > time.Second {
 			t.Errorf("Close took %v", time.Since(began))
@@ -168,7 +167,6 @@ func TestThrottledPassIsInterruptedAndResumed(t *testing.T) {
 		checkStored(t, n, topic, 3)
 
 		alterBrokers(t, n, "log.cleaner.io.max.bytes.per.second", "1000")
-		setPolicy(t, n, topic, "compact")
 		start()
 		if err := n.DeleteTopic(t.Context(), topic); err != nil {
 			t.Fatal(err)
@@ -180,6 +178,55 @@ func TestThrottledPassIsInterruptedAndResumed(t *testing.T) {
 			t.Errorf("after the topic's deletion: %+v, jobs %v", s, n.cleaning.pool.jobs)
 		}
 	})
+}
+
+// A compaction that is ordered but not done ends on every replica when the settings no longer allow
+// it, and no restart resumes it. It goes on once they allow it again.
+func TestWithdrawnCompactionRemovesNothing(t *testing.T) {
+	t.Parallel()
+	lag := metadata.Settings{"min.compaction.lag.ms": "3600000"}
+	for name, changes := range map[string][]metadata.Settings{
+		"policy":              {{"cleanup.policy": "delete"}},
+		"lag":                 {lag},
+		"policy and then lag": {{"cleanup.policy": "delete"}, lag, {"cleanup.policy": "compact"}},
+	} {
+		for _, nodes := range []int{1, 3} {
+			t.Run(name+" on "+countNodes(nodes), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					c := startClusterWith(t, nodes, func(cfg *Config) {
+						cfg.Settings.CleanerBackoff, cfg.Settings.CleanerRate = time.Second, 1000
+					})
+					defer c.stopAll()
+					topic := c.createOn("state", compactedSoon(), []int{0, 1, 2}[:nodes]...)
+					alter := func(set metadata.Settings) {
+						if err := c.nodes[0].AlterTopic(t.Context(), topic, metadata.Change{Set: set}); err != nil {
+							t.Fatal(err)
+						}
+					}
+					checkAll := func(want ...batch.Offset) {
+						t.Helper()
+						advance(20 * time.Second)
+						for _, n := range c.nodes {
+							checkStored(t, n, topic, want...)
+						}
+					}
+					for range 4 {
+						putKeys(t, c.nodes[0], topic, 0, 1, make([]byte, 1000))
+					}
+					eventually(t, "a pass", func() bool { return c.nodes[0].Stats().Cleaner.Running == 1 })
+					for _, set := range changes {
+						alter(set)
+					}
+					checkAll(0, 1, 2, 3)
+					c.stopAll()
+					c.startAll()
+					checkAll(0, 1, 2, 3)
+					alter(metadata.Settings{"cleanup.policy": "compact", "min.compaction.lag.ms": "0"})
+					checkAll(3)
+				})
+			})
+		}
+	}
 }
 
 // A pass that does not fit leaves the reserve and the floor alone. It succeeds as soon as its

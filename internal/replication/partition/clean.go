@@ -15,8 +15,13 @@ import (
 )
 
 // ErrInterrupted means that a pass ended early because the replica was closed, went offline,
-// installed a snapshot, or deleted the records being cleaned. It is not a failure.
+// installed a snapshot, deleted the records being cleaned, or got other settings. It is not a
+// failure.
 var ErrInterrupted = errors.New("cleaner pass interrupted")
+
+// ErrPostponed is an ErrInterrupted for a pass that must wait until the node's metadata is current,
+// or until records reach min.compaction.lag.ms.
+var ErrPostponed = fmt.Errorf("%w: the records may not be compacted yet", ErrInterrupted)
 
 // CleaningObserver is an optional interface of a Host.
 type CleaningObserver interface {
@@ -31,8 +36,8 @@ type Cleaning struct {
 	Due bool
 	// ReadersWait means that this replica leads and withholds records until it has cleaned.
 	ReadersWait bool
-	// Target is the offset up to which the leader has ordered cleaning, and CleanPoint the offset up
-	// to which this replica is done.
+	// Target is the offset up to which this replica has to clean, and CleanPoint the offset up to
+	// which it is done.
 	Target, CleanPoint batch.Offset
 	// PendingBytes estimates the size of the log from the clean point to the target, and DirtyBytes
 	// from the clean point to its end. PrefixBytes is the size of the compacted prefix.
@@ -60,9 +65,10 @@ func (p *Replica) Cleaning() Cleaning {
 		return Cleaning{}
 	}
 	segments, manifest := p.log.Segments(), p.prefix.Manifest()
-	target, cleaned := status.Compaction.Target, max(manifest.CleanPoint, status.LogStart)
+	goal := goalOf(&status, p.latestSettings().Compaction.Compact)
+	target, cleaned := goal.Target, max(manifest.CleanPoint, status.LogStart)
 	return Cleaning{
-		Due: passDue(&status, manifest), ReadersWait: status.Ready && status.Withholding,
+		Due: passDue(&status, manifest, goal), ReadersWait: status.Ready && status.Withholding,
 		Target: target, CleanPoint: cleaned, PrefixBytes: manifest.Bytes(),
 		PendingBytes: bytesBetween(segments, cleaned, target),
 		DirtyBytes:   bytesBetween(segments, cleaned, segments[len(segments)-1].NextOffset),
@@ -80,15 +86,49 @@ func (p *Replica) reportCleaningDue() {
 	}
 }
 
-func goalOf(status *Status) cleaner.Goal {
+// goalOf returns the goal of the applied compact entry, or what remains of it if the topic is no
+// longer compacted.
+//
+// A compact entry cannot be taken back, and a pass can start long after it. So the entry is only a
+// permission, and a replica removes records only while its current settings agree. The exception is
+// the mark: the leader has already removed those records, and this replica cannot serve the offsets
+// below it until it has done the same (invariant 15).
+func goalOf(status *Status, compact bool) cleaner.Goal {
+	if !compact {
+		return cleaner.Goal{Start: status.LogStart, Target: status.Compaction.Mark}
+	}
 	return cleaner.Goal{Start: status.LogStart, Target: status.Compaction.Target, Floor: status.Compaction.Floor}
+}
+
+// passRules are the settings that limit what a pass removes. A pass ends when they change.
+type passRules struct {
+	compact bool // false while the metadata is stale
+	minLag  time.Duration
+}
+
+func (p *Replica) passRules() passRules {
+	stale := p.host.MetadataStale() // first, so that the settings are at least as new
+	c := p.latestSettings().Compaction
+	return passRules{compact: c.Compact && !stale, minLag: c.MinLag}
+}
+
+// allowedGoal is goalOf with the target lowered to the first batch that is younger than the lag.
+func (p *Replica) allowedGoal(status *Status, manifest prefix.Manifest, rules passRules) (cleaner.Goal, error) {
+	goal := goalOf(status, rules.compact)
+	from := max(manifest.CleanPoint, status.LogStart, status.Compaction.Mark)
+	if rules.minLag == 0 || from >= goal.Target {
+		return goal, nil
+	}
+	young, err := p.log.FindTime(from, goal.Target, max(p.clock.Now().UnixMilli()-rules.minLag.Milliseconds()+1, 0))
+	goal.Target = max(young, from)
+	return goal, err
 }
 
 // passDue reports whether a pass has work. After a restart or an install the prefix can be ahead of
 // the applied entries, whose goal is then out of date.
-func passDue(status *Status, manifest prefix.Manifest) bool {
-	return status.Offline == nil && status.Compaction.Target > status.LogStart &&
-		manifest.CleanPoint <= status.HighWatermark && cleaner.Due(manifest, goalOf(status))
+func passDue(status *Status, manifest prefix.Manifest, goal cleaner.Goal) bool {
+	return status.Offline == nil && goal.Target > status.LogStart &&
+		manifest.CleanPoint <= status.HighWatermark && cleaner.Due(manifest, goal)
 }
 
 // Clean runs one pass toward the applied target and floor on the caller's goroutine, if one is due.
@@ -107,8 +147,16 @@ func (p *Replica) Clean(ctx context.Context, options cleaner.Options) (cleaner.S
 	if p.passes.closed.Load() {
 		return cleaner.Stats{}, ErrInterrupted
 	}
-	if !passDue(&status, manifest) {
+	if !p.Cleaning().Due {
 		return cleaner.Stats{}, nil
+	}
+	rules := p.passRules()
+	goal, err := p.allowedGoal(&status, manifest, rules)
+	if err != nil {
+		return cleaner.Stats{}, p.passError(err)
+	}
+	if !passDue(&status, manifest, goal) {
+		return cleaner.Stats{}, ErrPostponed
 	}
 	// announce has the loop delete segments and wake readers as soon as the clean point has risen.
 	announce := func() {
@@ -125,12 +173,12 @@ func (p *Replica) Clean(ctx context.Context, options cleaner.Options) (cleaner.S
 				return err
 			}
 		}
-		if p.passes.closed.Load() || p.sm.installs.Load() != installs || p.offline() != nil {
+		if p.passes.closed.Load() || p.sm.installs.Load() != installs || p.offline() != nil || p.passRules() != rules {
 			return ErrInterrupted
 		}
 		return context.Cause(ctx)
 	}
-	stats, err := cleaner.Run(p.prefix, p.log, goalOf(&status), options)
+	stats, err := cleaner.Run(p.prefix, p.log, goal, options)
 	announce()
 	if err = p.passError(err); !errors.Is(err, ErrInterrupted) && ctx.Err() == nil {
 		p.loop.Post(func(time.Time) { p.sm.passFailed = err != nil })

@@ -212,3 +212,20 @@ func TestAbsentReplicaMissesNoTombstone(t *testing.T) {
 		wantRecords(t, absent.p, "1:b=1 4:c=2")
 	}
 }
+
+// Without the policy compact, a replica still cleans what it withholds, and nothing above that.
+func TestWithdrawnCompactionEndsAtTheMark(t *testing.T) {
+	c, l := compactedCluster(t)
+	slow, other := c.others(l)
+	l.order([]string{"a=1 b=1", "a", "c=1"}, l, other)
+	l.expireTombstones()
+	l.order([]string{"b=2", "c=2"})
+	for _, n := range c.nodes {
+		n.p.ApplyConfig(testSettings)
+	}
+	c.clean(c.nodes...)
+	l.transferTo(slow)
+	for _, n := range c.nodes {
+		wantRecords(t, n.p, "1:b=1 2:a 3:c=1 4:b=2 5:c=2")
+	}
+}

@@ -525,3 +525,21 @@ func TestRetryOfCompactedBatchAfterRestart(t *testing.T) {
 		s = s.reopen(compacted)
 	}
 }
+
+// A replica whose metadata is stale may have missed a change of the cleanup policy.
+func TestPassWaitsForCurrentMetadata(t *testing.T) {
+	s := openWith(t, memfs.New(), 1, compacted)
+	defer s.close()
+	s.put("a=1", "a=2")
+	s.roll()
+	s.decide()
+	for _, when := range []string{"during", "before"} {
+		if _, err := s.partition.Clean(t.Context(), passOptions(func() error { s.host.stale.Store(true); return nil })); !errors.Is(err, ErrInterrupted) {
+			t.Fatalf("stale metadata %s the pass: %v, want ErrInterrupted", when, err)
+		}
+		wantRecords(t, s.partition, "0:a=1 1:a=2")
+	}
+	s.host.stale.Store(false)
+	cleanFully(t, s.partition)
+	wantRecords(t, s.partition, "1:a=2")
+}

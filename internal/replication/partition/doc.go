@@ -56,8 +56,9 @@
 //     bounded while nothing commits (waiters.go).
 //  14. Only the leader decides what is compacted, and only through compact entries, in which floor <=
 //     mark <= target <= high watermark. Floor and target never decrease. Every replica cleans its
-//     own prefix up to the applied target and drops the tombstones below the applied floor,
-//     whatever its settings and clock (compactionrules.go, clean.go).
+//     own prefix up to the applied target and drops the tombstones below the applied floor. It
+//     stops at the mark while its metadata is stale or its own settings do not allow more
+//     (compactionrules.go, clean.go).
 //  15. A replica that has not cleaned up to the mark serves no record below it, and the floor rises
 //     to a mark only after delete.retention.ms of log time, plus the time for which a replica may
 //     serve without knowing the mark. A consumer that reaches the log end within

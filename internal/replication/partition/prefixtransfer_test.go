@@ -38,6 +38,7 @@ func newPrefixMove(t *testing.T, founders int) *prefixMove {
 	t.Helper()
 	p := &prefixMove{}
 	p.mover = newMover(t, founders, func(c *cluster) {
+		c.configure = compacted
 		c.throttle = func(uint32) raftgroup.Throttle { return raftgroup.Throttle{Rate: transferRate} }
 		c.wrap = func(n *clusterNode, fs vfs.FS) vfs.FS {
 			if n.n == 4 {
@@ -55,9 +56,6 @@ func newPrefixMove(t *testing.T, founders int) *prefixMove {
 		}
 	})
 	p.l, p.learner = p.leader(), p.node(4)
-	for _, n := range p.nodes[:founders] {
-		n.useCompaction()
-	}
 	p.update(transferKeys, p.nodes[:founders]...)
 	p.advance(2 * time.Second)
 	return p

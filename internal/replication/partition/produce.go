@@ -145,6 +145,7 @@ func newStateMachine(id seglog.ReplicaID, cfg raftgroup.Config, host Host, setti
 // applyConfig replaces the settings.
 func (p *stateMachine) applyConfig(s *Settings) {
 	p.settings, p.inheritedClock = s, p.pending.Clock()
+	p.compactionChanged = true // the policy may allow a pass again
 	if s.SegmentBytes > 0 {
 		p.Log().Segments().SetSegmentBytes(s.SegmentBytes)
 	}
