@@ -35,10 +35,46 @@ func (p *Replica) Extent() (e LogExtent, ok bool) {
 }
 
 // ExpiredBefore returns the offset below which a replica with these settings and this wall clock
-// considers the committed records expired. It may read the compacted prefix.
+// considers the committed records expired. It may read the compacted prefix and the segments' indexes.
 func (e LogExtent) ExpiredBefore(s *Settings, now time.Time) batch.Offset {
 	end := s.expiredBefore(now.UnixMilli(), e.runs)
+	if s.RetentionBytes >= 0 && end > e.start { // smaller sizes can only expire less
+		end = s.expiredBefore(now.UnixMilli(), e.withRecordBytes())
+	}
 	return min(max(end, e.expiredInFile(s, now.UnixMilli(), max(end, e.start))), e.high)
+}
+
+// segmentVersion identifies the entries that a segment had at one moment.
+type segmentVersion struct {
+	first seglog.Index
+	next  batch.Offset
+	bytes int64
+}
+
+// withRecordBytes returns the runs with only the bytes that store records, which are those that
+// count toward the retention size. Duplicates would otherwise push out the records that they repeat.
+// A segment that cannot be measured counts as empty, which deletes less.
+func (e LogExtent) withRecordBytes() []seglog.SegmentInfo {
+	p, runs := e.replica, slices.Clone(e.runs)
+	p.mu.Lock()
+	known := p.recordBytes
+	p.mu.Unlock()
+	measured := make(map[segmentVersion]int64, len(runs))
+	for i := e.files; i < len(runs); i++ {
+		version := segmentVersion{runs[i].First, runs[i].NextOffset, runs[i].Bytes}
+		bytes, ok := known[version]
+		var err error
+		if !ok {
+			bytes, err = p.log.RecordBytes(runs[i])
+		}
+		if runs[i].Bytes = bytes; p.corruptionError(err) == nil {
+			measured[version] = bytes
+		}
+	}
+	p.mu.Lock()
+	p.recordBytes = measured
+	p.mu.Unlock()
+	return runs
 }
 
 // expiredInFile returns the offset after the batches that exceed the retention time at wall, in Unix

@@ -41,7 +41,8 @@ type Replica struct {
 	fresh       seglog.Freshness // written only by the loop goroutine
 	watchers    map[Watcher]struct{}
 	appendTimes appendTimes
-	unsubmitted []batch.Identity // from ExpectRetry, until the next turn
+	recordBytes map[segmentVersion]int64 // from the last withRecordBytes; never changed in place
+	unsubmitted []batch.Identity         // from ExpectRetry, until the next turn
 
 	resumedLog loglimit.Limiter
 }
