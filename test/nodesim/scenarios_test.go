@@ -236,7 +236,8 @@ func (s *scenario) restart(id nodeID, settings staticSettings) {
 	s.retry(func() *op { return s.describeConfig(id, allBrokers) })
 }
 
-// One node's settings or clock delete no record, even on the leader. Those of a majority do.
+// One node's settings or clock delete no record, even on the leader. A majority's clocks do, and the
+// settings of all nodes.
 func TestRetentionNeedsAMajority(t *testing.T) {
 	t.Parallel()
 	for name, misconfigure := range map[string]func(*scenario, nodeID){
@@ -260,12 +261,17 @@ func TestRetentionNeedsAMajority(t *testing.T) {
 
 			misconfigure(s, s.victim.next())
 			pause(20 * time.Second)
+			if name == "static setting" {
+				s.wantLog(created, want...)
+				misconfigure(s, s.victim.next().next())
+				pause(20 * time.Second)
+			}
 			s.wantLog(created)
 		})
 	}
 }
 
-// The coordinator's settings or clock alone expire no committed offset. A majority's settings do.
+// The coordinator's settings or clock alone expire no committed offset. All nodes' settings do.
 func TestOffsetExpiryNeedsAMajority(t *testing.T) {
 	t.Parallel()
 	short := staticSettings{records: forever, offsets: time.Minute}
@@ -284,6 +290,10 @@ func TestOffsetExpiryNeedsAMajority(t *testing.T) {
 		s.wantOffset(committed.offset)
 
 		s.restart(s.victim.next(), short)
+		coordinate(s, 10*time.Second)
+		s.wantOffset(committed.offset)
+
+		s.restart(s.victim.next().next(), short)
 		coordinate(s, 10*time.Second)
 		s.wantOffset(noOffset)
 	})

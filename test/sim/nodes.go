@@ -21,6 +21,8 @@ type livenessBug struct{ nodeBug }
 
 var noDeletionWait = []edit{{"if remaining <= 0 {", "if true {"}}
 
+var ownSettingsOnly = []edit{{"range p.settings {", "range p.settings[:1] {"}}
+
 var nodeBugs = []nodeBug{
 	{"nodes: retention acts on unconfirmed metadata", overlay{
 		"internal/cluster/node/poll.go": {{"n.Refresh(ctx)", "error(nil)"}},
@@ -44,12 +46,15 @@ var nodeBugs = []nodeBug{
 	}, "the config history is not linearizable", 30},
 	{"nodes: retention follows the leader's clock and settings", overlay{
 		"internal/cluster/node/retention.go": {{"voters := n.deciders(p, topic, l.index)", "voters := []int32{p.self}"}},
+		"internal/cluster/node/poll.go":      ownSettingsOnly,
 	}, "a record was deleted before it expired", 30},
 	{"nodes: retention of an unreplicated partition follows its node alone", overlay{
 		"internal/cluster/node/retention.go": {{"if len(voters) == 1 {", "if false {"}},
+		"internal/cluster/node/poll.go":      ownSettingsOnly,
 	}, "a record was deleted before it expired", 30},
 	{"nodes: offsets expire by the coordinator's clock and settings", overlay{
-		"internal/cluster/node/retention.go": {{"before, ok := agree(p, n.electorate(p),", "before, ok := agree(p, []int32{p.self},"}},
+		"internal/cluster/node/retention.go": {{"p.now(n.electorate(p))", "p.now([]int32{p.self})"}},
+		"internal/cluster/node/poll.go":      ownSettingsOnly,
 	}, "a committed offset is lost", 30},
 }
 

@@ -84,12 +84,12 @@ func load(stored map[string]string, name string) (value string, isSet bool) {
 	return value, true
 }
 
-// Load returns stored settings as they were set. Values.With, Values.ForTopic and Layers take the
-// stored form directly.
+// Load returns stored settings as they were set, without the names that have a colon, which are no
+// settings. Values.With, Values.ForTopic and Layers take the stored form directly.
 func Load(stored map[string]string) map[string]string {
 	set := make(map[string]string, len(stored))
 	for _, name := range slices.Sorted(maps.Keys(stored)) {
-		if !strings.HasPrefix(name, exactPrefix) {
+		if !strings.Contains(name, ":") {
 			set[name], _ = load(stored, name)
 		}
 	}

@@ -288,8 +288,8 @@ func TestPassStaysAboveLowWaterMark(t *testing.T) {
 	}
 }
 
-// One node's broker settings or clock remove nothing, even if it leads.
-func TestCompactionNeedsAMajority(t *testing.T) {
+// Compaction removes records only by the broker settings of all nodes, and by the clocks of a majority.
+func TestCompactionNeedsAllSettingsAndAMajorityOfClocks(t *testing.T) {
 	t.Parallel()
 	const long = "86400000"
 	for name, test := range map[string]struct {
@@ -299,7 +299,7 @@ func TestCompactionNeedsAMajority(t *testing.T) {
 	}{
 		"minimum lag": {
 			lenient: map[string]string{"log.cleaner.min.compaction.lag.ms": long},
-			want:    [3][]batch.Offset{{0, 1, 2}, {1, 2}},
+			want:    [3][]batch.Offset{1: {0, 1, 2}, 2: {1, 2}},
 		},
 		"clock": {
 			lenient: map[string]string{"log.cleaner.min.compaction.lag.ms": long}, strict: map[string]string{"log.cleaner.min.compaction.lag.ms": long},
@@ -307,7 +307,7 @@ func TestCompactionNeedsAMajority(t *testing.T) {
 		},
 		"delete retention": {
 			strict: map[string]string{"log.cleaner.delete.retention.ms": "0"},
-			want:   [3][]batch.Offset{{1, 2}, {2}},
+			want:   [3][]batch.Offset{1: {1, 2}, 2: {2}},
 		},
 		"policy compact": {
 			lenient: map[string]string{"log.cleanup.policy": "delete"},

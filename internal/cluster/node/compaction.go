@@ -4,7 +4,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 )
@@ -52,9 +51,8 @@ func (n *Node) compactedTopics() []*partitionSet {
 	})
 }
 
-// applyCompaction lets the local leaders raise their targets and floors, as far as they and a
-// majority of the replicas allow. As in applyRetention, the logs are read before the metadata is
-// confirmed.
+// applyCompaction lets the local leaders raise their targets and floors, as far as a poll allows. As
+// in applyRetention, the logs are read before the metadata is confirmed.
 func (n *Node) applyCompaction(topics []*partitionSet) {
 	var led []ledPartition
 	for _, set := range topics {
@@ -76,31 +74,13 @@ func (n *Node) applyCompaction(topics []*partitionSet) {
 	}
 	for _, l := range led {
 		topic, exists := p.view.ByID(l.topic)
-		if !exists || p.vetoes(topic, func(c partition.Compaction) bool { return !c.Compact }) {
+		if !exists || slices.Contains(eachNodeFor(p, topic, func(s *partition.Settings) bool { return s.Compaction.Compact }), false) {
 			continue
 		}
-		voters := n.deciders(p, topic, l.index)
-		limit, ok := agree(p, voters, func(v voter) batch.Offset { return l.extent.CleanableBefore(v.forTopic(topic), v.now) })
-		// Negated, since a shorter time removes more.
-		retention, _ := agree(p, voters, func(v voter) time.Duration { return -v.forTopic(topic).Compaction.DeleteRetention })
-		if ok {
-			l.replica.ApplyCompaction(limit, -retention)
+		if now, ok := p.now(n.deciders(p, topic, l.index)); ok {
+			limits := eachNodeFor(p, topic, func(s *partition.Settings) batch.Offset { return l.extent.CleanableBefore(s, now) })
+			retentions := eachNodeFor(p, topic, func(s *partition.Settings) time.Duration { return s.Compaction.DeleteRetention })
+			l.replica.ApplyCompaction(slices.Min(limits), slices.Max(retentions))
 		}
 	}
-}
-
-// forTopic returns a topic's settings on the voter's node.
-func (v voter) forTopic(topic *metadata.Topic) *partition.Settings {
-	return partitionSettings(topicSettings(v.settings, topic))
-}
-
-// vetoes reports whether the cleanup policy of a topic on any node forbids a kind of deletion. The
-// policies differ only through log.cleanup.policy, and no majority can tell which one was meant.
-func (p *poll) vetoes(topic *metadata.Topic, forbids func(partition.Compaction) bool) bool {
-	for _, v := range p.voters {
-		if forbids(compaction(topicSettings(v.settings, topic))) {
-			return true
-		}
-	}
-	return false
 }

@@ -30,8 +30,8 @@
 //     of node-local state. The leader table is node-local and decides nothing.
 //  11. A partition accepts writes only while the node holds its metadata lease (lease.go). A topic
 //     deletion completes only when no lease predates it (fence.go).
-//  12. Records, producers and committed offsets expire only under confirmed metadata, and only if a
-//     majority's clocks and settings agree (poll.go, retention.go).
+//  12. Records, producers and committed offsets expire only under confirmed metadata, and only by a
+//     majority's clocks and every node's settings (poll.go, retention.go).
 //  13. A forwarded command takes effect at most once (forward.go).
 //  14. A disk never opens a replica ID from before its admission, or below the one in its state file.
 //

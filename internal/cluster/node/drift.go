@@ -42,7 +42,7 @@ func expirySettings(v *settings.Values) map[string]string {
 		"log.cleaner.delete.retention.ms":   format(v.DeleteRetention.Milliseconds()),
 		"log.cleaner.min.compaction.lag.ms": format(v.CompactionMinLag.Milliseconds()),
 
-		// Eviction protects the leader's memory and needs no majority; a difference is only
+		// Eviction protects the leader's memory and needs no agreement; a difference is only
 		// reported.
 		"producer.id.eviction.min.age.ms": format(v.ProducerEvictionMinAge.Milliseconds()),
 		"producer.id.max.per.node":        format(int64(v.ProducersPerNode)),

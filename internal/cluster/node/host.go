@@ -63,8 +63,7 @@ func (h *host) RecoveringReplicas() int {
 	return 0
 }
 
-// ProducerExpirationMin returns the producer expiration that a majority of the nodes last agreed
-// on.
+// ProducerExpirationMin returns the producer expiration that all nodes last agreed on.
 func (h *host) ProducerExpirationMin() time.Duration {
 	return time.Duration(h.node.producerExpirationMin.Load())
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
@@ -60,4 +61,52 @@ func TestChangeOfKeysFencesAnIsolatedNode(t *testing.T) {
 		}
 		c.net.reconnect(c.founders[follower])
 	})
+}
+
+// A topic forgets its keys if their source has changed, even if it changed back before any partition
+// noticed. Other changes keep the keys.
+func TestKeysAreForgottenExactlyWhenTheirSourceChanged(t *testing.T) {
+	t.Parallel()
+	set := func(name, value string) metadata.Change { return metadata.Change{Set: metadata.Settings{name: value}} }
+	off, on := set("dedup.by", "none"), set("dedup.by", "key")
+	replace := metadata.Change{Replace: true, Set: on.Set}
+	for name, test := range map[string]struct {
+		changes []metadata.Change
+		forgets bool
+	}{
+		"off and on":            {[]metadata.Change{off, on}, true},
+		"unset and on":          {[]metadata.Change{{Unset: []string{"dedup.by"}}, on}, true},
+		"another source":        {[]metadata.Change{set("dedup.by", "content"), on}, true},
+		"replaced twice":        {[]metadata.Change{{Replace: true}, replace}, true},
+		"replaced afterward":    {[]metadata.Change{off, on, replace}, true},
+		"longer window":         {[]metadata.Change{off, set("dedup.window.ms", "90000000"), on}, true},
+		"the same source again": {[]metadata.Change{on, replace}, false},
+		"an unused header":      {[]metadata.Change{set("dedup.header", "a"), set("dedup.header", "b")}, false},
+		"other settings":        {[]metadata.Change{set("retention.ms", "-1"), set("dedup.keys.max", "1000")}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := startCluster(t, 3)
+				defer c.stopAll()
+				topic := c.createOn("payments", on.Set, 0, 1, 2)
+				putKeys(t, c.nodes[0], topic, 0, 2, []byte("wrong"))
+				for _, change := range test.changes {
+					if err := c.nodes[1].AlterTopic(t.Context(), topic, change); err != nil {
+						t.Fatal(err)
+					}
+				}
+				want := []batch.Offset{0, 1}
+				if test.forgets {
+					want = append(want, 2, 3)
+				}
+				for range 2 { // the keys are forgotten only once
+					c.stopAll()
+					c.startAll()
+					leader := c.nodes[c.leader(topic, 0)]
+					putKeys(t, leader, topic, 0, 2, []byte("corrected"))
+					checkStored(t, leader, topic, want...)
+				}
+			})
+		})
+	}
 }

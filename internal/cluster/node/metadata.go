@@ -92,6 +92,9 @@ func (n *Node) register(ctx context.Context) error {
 		if err == nil {
 			err = n.acquireProducerIDBlock(ctx)
 		}
+		if err == nil {
+			err = n.noteStaticSettings(ctx)
+		}
 		if !errors.Is(err, metadata.ErrNoCluster) {
 			return err
 		}

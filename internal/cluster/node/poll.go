@@ -8,10 +8,13 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/replication/partition"
 )
 
-// poll holds the clocks and settings of the nodes at one moment, under confirmed metadata. Nothing
-// expires by one node's clock or settings: a majority must agree.
+// poll holds the clocks and settings of the nodes at one moment, under confirmed metadata. Data
+// expires only by the clocks of a majority and by the settings of every node. A majority can outvote
+// a wrong clock, but it cannot tell which of two settings was meant: nodes that were started without
+// a setting would outvote the one that was told to keep everything.
 type poll struct {
 	view   *metadata.View
 	self   int32
@@ -19,18 +22,21 @@ type poll struct {
 	// legacy are the nodes that run the first release. They cannot vote and are not counted, since
 	// retention must go on during an upgrade.
 	legacy []int32
+	// settings are the distinct effective broker settings of all nodes, this node's first. A node that
+	// did not respond counts with the static settings of its last start.
+	settings []settings.Values
 }
 
-// voter is a node's wall clock and its effective broker settings.
+// voter is a node's wall clock and its expirySettings.
 type voter struct {
-	now      time.Time
-	settings settings.Values
+	now    time.Time
+	static map[string]string
 }
 
 // takePoll asks all peers, waiting up to statusTimeout, and then confirms the metadata. In this
 // order, the settings were still in force at the times that the clocks show.
 func (n *Node) takePoll(ctx context.Context) (*poll, error) {
-	p := &poll{self: n.NodeID(), voters: map[int32]voter{n.NodeID(): {n.env.Clock.Now(), n.cfg.Settings}}}
+	p := &poll{self: n.NodeID(), voters: map[int32]voter{n.NodeID(): {now: n.env.Clock.Now()}}}
 	var mu sync.Mutex
 	var calls sync.WaitGroup
 	for _, other := range n.peerList() {
@@ -43,7 +49,7 @@ func (n *Node) takePoll(ctx context.Context) (*poll, error) {
 			case status.legacy:
 				p.legacy = append(p.legacy, int32(other.ID))
 			default:
-				p.voters[int32(other.ID)] = voter{time.UnixMilli(status.Clock), n.cfg.Settings.With(status.Settings)}
+				p.voters[int32(other.ID)] = voter{time.UnixMilli(status.Clock), status.Settings}
 			}
 		})
 	}
@@ -52,10 +58,38 @@ func (n *Node) takePoll(ctx context.Context) (*poll, error) {
 		return nil, err
 	}
 	p.view = n.Topics()
-	for node, v := range p.voters {
-		p.voters[node] = voter{v.now, effectiveSettings(v.settings, p.view, node)}
+	p.settings = []settings.Values{effectiveSettings(n.cfg.Settings, p.view, p.self)}
+	for _, other := range n.peerList() {
+		node := int32(other.ID)
+		v, responded := p.voters[node]
+		if !responded {
+			v.static = notedStaticSettings(p.view, node)
+		}
+		if s := effectiveSettings(n.cfg.Settings.With(v.static), p.view, node); !slices.Contains(p.settings, s) {
+			p.settings = append(p.settings, s)
+		}
 	}
 	return p, nil
+}
+
+// eachNode returns a value for each of the distinct settings of the nodes, and so at least one.
+func eachNode[T any](p *poll, value func(settings.Values) T) (values []T) {
+	for _, v := range p.settings {
+		values = append(values, value(v))
+	}
+	return values
+}
+
+// eachNodeFor is eachNode for the settings of a topic's replicas.
+func eachNodeFor[T any](p *poll, topic *metadata.Topic, value func(*partition.Settings) T) []T {
+	return eachNode(p, func(v settings.Values) T { return value(partitionSettings(topicSettings(v, topic))) })
+}
+
+// now returns the latest time that the clocks of this node and of a majority of nodes have reached.
+// ok is false if fewer than a majority responded.
+func (p *poll) now(nodes []int32) (_ time.Time, ok bool) {
+	millis, ok := agree(p, nodes, func(v voter) int64 { return v.now.UnixMilli() })
+	return time.UnixMilli(millis), ok
 }
 
 // electorate returns the nodes that decide for the whole cluster: the metadata group's voters, of

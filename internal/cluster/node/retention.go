@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"math"
+	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/partition"
@@ -22,9 +24,9 @@ type ledPartition struct {
 	extent  partition.LogExtent
 }
 
-// applyRetention deletes the records that the leader and a majority of the replicas consider
-// expired. The logs are read before the metadata is confirmed, so a record that was written after a
-// change of settings is never judged by the old ones.
+// applyRetention deletes the records that are expired according to a poll. The logs are read before
+// the metadata is confirmed, so a record that was written after a change of settings is never judged
+// by the old ones.
 func (n *Node) applyRetention() {
 	// rolling and removing segments must not wait for other nodes
 	n.scheduleOnAll(raftgroup.TaskRetention)
@@ -39,20 +41,23 @@ func (n *Node) applyRetention() {
 	}
 	for _, l := range led {
 		topic, exists := p.view.ByID(l.topic)
-		if !exists || p.vetoes(topic, func(c partition.Compaction) bool { return c.NoDelete }) {
+		if !exists {
 			continue
 		}
 		voters := n.deciders(p, topic, l.index)
-		limit, ok := agree(p, voters, func(v voter) batch.Offset {
-			return l.extent.ExpiredBefore(partitionSettings(v.settings.ForTopic(topic.Settings)), v.now)
-		})
-		if ok && limit > l.replica.Status().LogStart {
+		now, ok := p.now(voters)
+		if !ok {
+			continue
+		}
+		limit := slices.Min(eachNodeFor(p, topic, func(s *partition.Settings) batch.Offset { return l.extent.ExpiredBefore(s, now) }))
+		if limit > l.replica.Status().LogStart {
 			l.replica.ApplyRetention(limit)
 		}
 	}
 }
 
-// deciders returns the nodes of which a majority must agree to delete records of a partition.
+// deciders returns the nodes of which a majority must agree on the time by which a partition's
+// records expire.
 func (n *Node) deciders(p *poll, topic *metadata.Topic, index int32) []int32 {
 	// not Replicas, which has the nodes that a move is still waiting for
 	voters := metadata.NodesOf(topic.Partitions[index].Placement().Voters)
@@ -77,34 +82,30 @@ func (n *Node) ledPartitions() []ledPartition {
 }
 
 // expireProducers has all partitions expire the producers that are idle for longer than the
-// producer.id.expiration.ms of this node and of a majority of the nodes.
+// producer.id.expiration.ms of every node.
 func (n *Node) expireProducers() {
 	if n.cluster.multiNode() {
 		expiration := time.Duration(math.MaxInt64)
 		if p, err := n.takePoll(n.running); err == nil {
-			// Negated, since a shorter time expires more.
-			if agreed, ok := agree(p, n.electorate(p), func(v voter) time.Duration { return -v.settings.ProducerExpiration }); ok {
-				expiration = -agreed
-			}
+			expiration = slices.Max(eachNode(p, func(v settings.Values) time.Duration { return v.ProducerExpiration }))
 		}
 		n.producerExpirationMin.Store(int64(expiration))
 	}
 	n.scheduleOnAll(raftgroup.TaskExpireProducers)
 }
 
-// OffsetExpiryCutoff returns the time before which committed offsets are expired, by the clocks and
-// offsets.retention.minutes of this node and of a majority of the nodes. now is the time that those
-// clocks have reached, for offsets with their own retention. It asks the peers and waits at most
+// OffsetExpiryCutoff returns the time before which committed offsets are expired, by the
+// offsets.retention.minutes of every node. now is the time that the clocks of this node and of a
+// majority have reached, for offsets with their own retention. It asks the peers and waits at most
 // 4 s. After an error nothing may be expired.
 func (n *Node) OffsetExpiryCutoff(ctx context.Context) (now, cutoff time.Time, err error) {
 	p, err := n.takePoll(ctx)
 	if err != nil {
 		return now, cutoff, err
 	}
-	before, ok := agree(p, n.electorate(p), func(v voter) int64 { return v.now.Add(-v.settings.OffsetsRetention).UnixMilli() })
+	now, ok := p.now(n.electorate(p))
 	if !ok {
-		return now, cutoff, errNoMajority
+		return time.Time{}, cutoff, errNoMajority
 	}
-	clock, _ := agree(p, n.electorate(p), func(v voter) int64 { return v.now.UnixMilli() })
-	return time.UnixMilli(clock), time.UnixMilli(before), nil
+	return now, now.Add(-slices.Max(eachNode(p, func(v settings.Values) time.Duration { return v.OffsetsRetention }))), nil
 }

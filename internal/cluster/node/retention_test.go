@@ -2,6 +2,7 @@ package node
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -11,7 +12,10 @@ import (
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
 const day = 24 * time.Hour
@@ -35,20 +39,20 @@ func (c *testCluster) logStart(topic *metadata.Topic) batch.Offset {
 	return p.Status().LogStart
 }
 
-// Records are deleted if two of three nodes consider them expired, and not if the leader alone
-// does.
-func TestRetentionNeedsAMajority(t *testing.T) {
+// Records are deleted only by the settings of all three nodes, and by the clocks of two.
+func TestRetentionNeedsAllSettingsAndAMajorityOfClocks(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
 		change func(*settings.Values)
 		topic  map[string]string
 		ahead  time.Duration
+		needed int
 	}{
-		"time":  {change: func(v *settings.Values) { v.Retention = time.Second }},
-		"size":  {change: func(v *settings.Values) { v.RetentionBytes = 0 }},
-		"clock": {change: func(*settings.Values) {}, topic: map[string]string{"retention.ms": "604800000"}, ahead: 8 * day},
+		"time":  {change: func(v *settings.Values) { v.Retention = time.Second }, needed: 3},
+		"size":  {change: func(v *settings.Values) { v.RetentionBytes = 0 }, needed: 3},
+		"clock": {change: func(*settings.Values) {}, topic: map[string]string{"retention.ms": "604800000"}, ahead: 8 * day, needed: 2},
 	} {
-		for odd, want := range map[int]batch.Offset{1: 0, 2: 1} {
+		for odd, want := range map[int]batch.Offset{test.needed - 1: 0, test.needed: 1} {
 			t.Run(name+" on "+countNodes(odd), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					c := startCluster(t, 3)
@@ -64,7 +68,7 @@ func TestRetentionNeedsAMajority(t *testing.T) {
 						c.clocks[i].ahead.Store(int64(test.ahead))
 					}
 					advance(10 * time.Second)
-					c.kill(2) // a replica that is down agrees to nothing
+					c.kill(2) // its objection stands
 					advance(10 * time.Second)
 					for _, topic := range topics {
 						if got := c.logStart(topic); got != want {
@@ -75,6 +79,130 @@ func TestRetentionNeedsAMajority(t *testing.T) {
 			})
 		}
 	}
+}
+
+// One node's static setting prevents every kind of deletion, also while that node is down and the
+// others have restarted since. A node that is down and has the same settings prevents none.
+func TestNodeThatIsDownStillObjectsToDeletion(t *testing.T) {
+	t.Parallel()
+	type remains struct {
+		records           int
+		producer, offsets bool
+	}
+	short := map[string]string{"log.retention.ms": "1000"}
+	compacts := map[string]string{"log.cleanup.policy": "compact", "log.cleaner.max.compaction.lag.ms": "1000"}
+	for name, test := range map[string]struct {
+		all       map[string]string
+		objection string // the third node's value of the setting
+		deleted   remains
+	}{
+		"log.retention.ms":                  {short, "-1", remains{0, true, true}},
+		"log.retention.bytes":               {map[string]string{"log.retention.bytes": "0"}, "-1", remains{0, true, true}},
+		"log.cleanup.policy":                {compacts, "delete", remains{2, true, true}},
+		"log.cleaner.min.compaction.lag.ms": {compacts, "3600000", remains{2, true, true}},
+		"producer.id.expiration.ms":         {map[string]string{"producer.id.expiration.ms": "1000"}, "3600000", remains{3, false, true}},
+		"offsets.retention.minutes":         {map[string]string{"offsets.retention.minutes": "1"}, "60", remains{3, true, false}},
+	} {
+		for objects, want := range map[bool]remains{true: {3, true, true}, false: test.deleted} {
+			t.Run(fmt.Sprintf("%s differs=%t", name, objects), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					c := startClusterWith(t, 3, func(cfg *Config) {
+						v := &cfg.Settings
+						v.RetentionInterval, v.ProducerExpiryInterval, v.CleanerBackoff = time.Second, time.Second, time.Second
+						if *v = v.With(test.all); objects && cfg.PeerAddress == "node3:9192" {
+							*v = v.With(map[string]string{name: test.objection})
+						}
+					})
+					defer c.stopAll()
+					topic := c.createOn("payments", nil, 0, 1) // the third node has no replica
+					c.kill(2)
+					if err := c.nodes[0].AlterNodes(t.Context(), 3, metadata.Change{Replace: true}); err != nil {
+						t.Fatal(err)
+					}
+					c.stopAll()
+					c.mustRestart(0, 1)
+					n, written := c.nodes[c.leader(topic, 0)], time.Now()
+					putKeys(t, n, topic, 0, 1, []byte("old"))
+					putKeys(t, n, topic, 0, 1, []byte("new"))
+					acked := make(done, 1)
+					const encodedRecord = "\x10\x00\x00\x00\x02k\x02v\x00" // the key k and the value v
+					submit(t, n, topic, submissionOf(t, producerID(t, n), 0, acked, encodedRecord))
+					if a := <-acked; a.Err != nil {
+						t.Fatal(a.Err)
+					}
+					advance(70 * time.Second)
+
+					n = c.nodes[c.leader(topic, 0)]
+					_, cutoff, err := n.OffsetExpiryCutoff(t.Context())
+					p, _ := n.Partition(topic.ID, 0)
+					if got := (remains{len(storedOffsets(t, n, topic)), p.Status().Producers > 0, cutoff.Before(written)}); got != want || err != nil {
+						t.Errorf("%+v remains, want %+v; error %v", got, want, err)
+					}
+				})
+			})
+		}
+	}
+}
+
+// Nodes that join with the default retention do not outvote the first one. A cluster-wide setting
+// overrides the static ones of all nodes.
+func TestJoinedNodesDoNotOutvoteAStaticRetention(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := startClusterWith(t, 1, func(cfg *Config) { cfg.Settings.Retention = -1 })
+		defer c.stopAll()
+		var n *Node
+		for id := range int32(2) {
+			joined := c.launch(memfs.New(), Config{PeerAddress: fmt.Sprintf("joined%d:9192", id), Join: c.founders})
+			defer joined.stop()
+			n = joined.wantNode(id + 2)
+		}
+		topic, err := n.CreateTopic(t.Context(), NewTopic{Name: "payments", Assignment: [][]int32{{3, 2, 1}}}, false)
+		if err != nil {
+			t.Fatal(err)
+		}
+		b, acked := record.Append(make([]byte, batch.HeaderSize), 0, nil, []byte("v")), make(done, 1)
+		submit(t, n, topic, &partition.Submission{Batch: b, Header: batch.PutHeader(b, 1, time.Now().Add(-8*day).UnixMilli()), Done: acked, Acks: -1})
+		if a := <-acked; a.Err != nil {
+			t.Fatal(a.Err)
+		}
+		n.applyRetention()
+		advance(time.Second)
+		checkStored(t, n, topic, 0)
+
+		alterBrokers(t, n, "log.retention.ms", "604800000")
+		n.applyRetention()
+		advance(time.Second)
+		checkStored(t, n, topic)
+	})
+}
+
+// Duplicates store nothing, so they do not count toward retention.bytes, even in segments that also
+// have records.
+func TestDuplicatesPushNoRecordOut(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := startClusterWith(t, 1, func(cfg *Config) { cfg.Settings.RetentionInterval, cfg.Settings.SegmentBytes = time.Second, 4096 })
+		defer c.stopAll()
+		topic := c.createOn("payments", map[string]string{"dedup.by": "key", "retention.bytes": "8192"}, 0)
+		for key := range 10 {
+			for range 40 {
+				putKeys(t, c.nodes[0], topic, key, key+1, []byte("v"))
+			}
+		}
+		for range 2 {
+			advance(5 * time.Second)
+			checkStored(t, c.nodes[0], topic, 0, 1, 2, 3, 4, 5, 6, 7, 8, 9)
+			c.stopAll()
+			c.mustRestart(0)
+		}
+		c.leader(topic, 0)
+		for key := 10; key < 14; key++ {
+			putKeys(t, c.nodes[0], topic, key, key+1, make([]byte, 4096))
+		}
+		advance(5 * time.Second)
+		checkStored(t, c.nodes[0], topic, 12, 13)
+	})
 }
 
 // A leader that has not heard of a longer retention deletes nothing, with or without its lease.
@@ -102,10 +230,10 @@ func TestRetentionNeedsConfirmedMetadata(t *testing.T) {
 	})
 }
 
-// A producer stays deduplicated while only its leader considers it expired.
-func TestProducerExpirationNeedsAMajority(t *testing.T) {
+// A producer stays deduplicated until all nodes consider it expired.
+func TestProducerExpirationNeedsAllNodes(t *testing.T) {
 	t.Parallel()
-	for odd, expires := range map[int]bool{1: false, 2: true} {
+	for odd, expires := range map[int]bool{1: false, 2: false, 3: true} {
 		synctest.Test(t, func(t *testing.T) {
 			c := startCluster(t, 3)
 			defer c.stopAll()

@@ -36,7 +36,7 @@ func effectiveSettings(static settings.Values, view *metadata.View, node int32) 
 func (n *Node) topicChanged(t *metadata.Topic) {
 	v := topicSettings(*n.settings(), t)
 	s := partitionSettings(v)
-	s.KeysRevision = t.SettingsRevision
+	s.KeysRevision, s.Keys.SourceRevision = t.SettingsRevision, keySourceRevision(t)
 	if n.placer.add(t, s); s.Compaction.Compact {
 		n.startCompactionChecks()
 	}
@@ -136,7 +136,10 @@ func compression(v settings.Values) partition.Compression {
 // After a change of idempotency keys, it also waits until no node accepts writes under the old
 // settings. That takes up to 5.5 s while a node is unreachable.
 func (n *Node) AlterTopic(ctx context.Context, topic *metadata.Topic, change metadata.Change) error {
-	err := n.alter(ctx, &metadata.AlterTopic{Name: topic.Name, ID: topic.ID, Change: change})
+	if current, exists := n.Topics().ByID(topic.ID); exists {
+		topic = current
+	}
+	err := n.alter(ctx, &metadata.AlterTopic{Name: topic.Name, ID: topic.ID, Change: noteKeySource(topic, change)})
 	if err != nil || !n.cluster.multiNode() || !touchesKeys(topic, change) {
 		return err
 	}
@@ -145,6 +148,7 @@ func (n *Node) AlterTopic(ctx context.Context, topic *metadata.Topic, change met
 
 // AlterNodes is like AlterTopic for the broker settings of one node or of metadata.AllNodes.
 func (n *Node) AlterNodes(ctx context.Context, node int32, change metadata.Change) error {
+	change = keepingNote(change, n.Topics().Settings(node), staticSettingsNote)
 	return n.alter(ctx, &metadata.AlterNodes{Node: node, Change: change})
 }
 

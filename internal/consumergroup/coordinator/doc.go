@@ -22,7 +22,7 @@
 //     while maxInFlight batches are in flight. A large request runs in steps, between which the
 //     shard serves others (steps.go). Large assignments and regexes run beside it (tasks.go).
 //  6. Timeouts use monotonic time and stored times use Node.ClusterTime. Offsets expire only by a
-//     cutoff that a majority of the nodes has just confirmed (expiry.go).
+//     cutoff that the other nodes have just confirmed (expiry.go).
 //  7. A commit for a deleted topic never replaces an offset of a newer topic with the same name
 //     (commit.go).
 //  8. A shard assigns partitions only once it has confirmed its metadata after the load, so it never

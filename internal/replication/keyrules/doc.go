@@ -30,7 +30,7 @@
 //     a stored record at or above the floor.
 //  2. A response names the offsets of the records' originals, or negative ones.
 //  3. The floor never falls. It passes a key only if the key is older than the window, is evicted,
-//     or comes from another dedup.by or dedup.header than the current one.
+//     or was stored before the last change of dedup.by or dedup.header.
 //  4. No key is evicted that is younger than dedup.window.min.ms.
 //  5. A leader proposes no settings from older metadata than those in its log.
 package keyrules

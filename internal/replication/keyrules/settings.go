@@ -99,6 +99,9 @@ type Settings struct {
 	Window, WindowMin time.Duration
 	// KeysMax limits the keys that one partition holds.
 	KeysMax int64
+	// SourceRevision is the revision of the topic's settings at which By or Header last changed, or
+	// 0. Keys from before it do not count. The log does not store it.
+	SourceRevision uint64
 }
 
 // Enabled reports whether the topic has idempotency keys.
@@ -133,12 +136,13 @@ func (s Settings) canonical() Settings {
 	if s.By != ByHeader {
 		s.Header = ""
 	}
+	s.SourceRevision = 0
 	s.Window = s.Window.Truncate(time.Millisecond)
 	s.WindowMin = min(s.WindowMin.Truncate(time.Millisecond), s.Window)
 	return s
 }
 
-// sameSource reports whether two canonical settings give each record the same idempotency key.
-func (s Settings) sameSource(other Settings) bool {
-	return s.By == other.By && s.Header == other.Header
+// SameSource reports whether two settings give each record the same idempotency key.
+func (s Settings) SameSource(other Settings) bool {
+	return s.By == other.By && (s.By != ByHeader || s.Header == other.Header)
 }

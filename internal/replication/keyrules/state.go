@@ -20,7 +20,7 @@ type Change struct {
 
 // Evicts reports whether applying c to s removes keys to stay within dedup.keys.max.
 func (c Change) Evicts(s *State) bool {
-	return c.Floor > s.Floor() && c.Settings.Enabled() && c.Settings.sameSource(s.Settings())
+	return c.Floor > s.Floor() && c.Settings.Enabled() && c.Settings.SameSource(s.Settings())
 }
 
 // State is what a partition knows about its idempotency keys, apart from the fingerprints. It is
@@ -90,16 +90,18 @@ func (s *State) Held() int64 { return s.orEmpty().held }
 // settings in force. At the same revision the leader's settings win, because a release can
 // change a default. newSecret is called for a partition's first entry.
 //
-// want must pass Check. Another dedup.by or dedup.header raises the floor above all keys.
+// want must pass Check. Another dedup.by or dedup.header raises the floor above all keys, and so
+// does a change of them that was undone before it reached the log.
 func (s *State) Reconfigure(want Settings, revision uint64, next batch.Offset, newSecret func() Secret) (Change, bool) {
 	c := s.orEmpty().last
-	if want = want.canonical(); want == c.Settings || revision < c.Revision {
+	newSource := !want.SameSource(c.Settings) || want.Enabled() && want.SourceRevision > c.Revision
+	if want = want.canonical(); want == c.Settings && !newSource || revision < c.Revision {
 		return Change{}, false
 	}
 	if err := want.Check(); err != nil {
 		invariant.Bug("reconfigure idempotency keys: %v", err)
 	}
-	if !want.sameSource(c.Settings) {
+	if newSource {
 		c.Floor = max(c.Floor, next)
 	}
 	if c.Secret == (Secret{}) {
@@ -113,7 +115,7 @@ func (s *State) Reconfigure(want Settings, revision uint64, next batch.Offset, n
 // takes effect at the next clock entry.
 func (s *State) Apply(c Change) (removed int64) {
 	floor := max(s.last.Floor, c.Floor)
-	sameScheme := c.Settings.sameSource(s.last.Settings) && c.Secret == s.last.Secret
+	sameScheme := c.Settings.SameSource(s.last.Settings) && c.Secret == s.last.Secret
 	removed = s.removeWhile(func(oldest span) bool { return oldest.end <= floor || !sameScheme })
 	if !sameScheme {
 		s.scheme = NewScheme(c.Settings.By, c.Settings.Header, c.Secret)

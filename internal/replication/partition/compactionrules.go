@@ -28,7 +28,7 @@ type compactionInput struct {
 
 	segments                []seglog.SegmentInfo
 	logStart, highWatermark batch.Offset
-	// limit is the highest target that a majority allows.
+	// limit is the highest target that the other nodes allow.
 	limit batch.Offset
 	// needed is the clean point without which a follower cannot get a snapshot, or 0.
 	needed batch.Offset
