@@ -12,9 +12,9 @@ import (
 	"path"
 )
 
-// Pack writes the data directories of the nodes under dir to a tar.gz file. It keeps names and
-// contents, but no owners or times.
-func Pack(archive, dir string, nodes int) error {
+// Pack writes the directories of a manifest under dir to a tar.gz file. It keeps names and contents,
+// but no owners or times.
+func Pack(archive, dir string, m *Manifest) error {
 	var packed bytes.Buffer
 	zw := gzip.NewWriter(&packed)
 	tw := tar.NewWriter(zw)
@@ -37,8 +37,11 @@ func Pack(archive, dir string, nodes int) error {
 		return err
 	}
 	var errs []error
-	for node := range nodes {
+	for node := range m.Nodes {
 		errs = append(errs, fs.WalkDir(fsys, NodeDir(node), add))
+	}
+	if m.HasBackup {
+		errs = append(errs, fs.WalkDir(fsys, BackupDir, add))
 	}
 	if err := errors.Join(append(errs, tw.Close(), zw.Close())...); err != nil {
 		return fmt.Errorf("pack %s: %w", archive, err)

@@ -4,10 +4,12 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"crypto/rand"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"maps"
+	"os"
 	"path/filepath"
 	"reflect"
 	"slices"
@@ -19,7 +21,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/backup"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/verify/rawclient"
 	"github.com/oncemq/oncemq/test/compat"
 )
@@ -44,11 +48,57 @@ func TestDataOfEveryReleaseOpensWhole(t *testing.T) {
 			for name, boot := range boots {
 				t.Run(filepath.Base(release)+"/"+filepath.Base(base)+"/"+name, func(t *testing.T) {
 					t.Parallel()
-					checkArchive(t, archive, m, boot)
+					dir := unpack(t, archive)
+					if m.InWAL != "" && name == "rebooted" {
+						loseUnsynced(t, dir, m.InWAL)
+					}
+					checkDirectories(t, dir, m, boot)
+				})
+			}
+			if m.HasBackup {
+				t.Run(filepath.Base(release)+"/"+filepath.Base(base)+"/restored", func(t *testing.T) {
+					t.Parallel()
+					checkBackup(t, unpack(t, archive), *m)
 				})
 			}
 		}
 	}
+}
+
+func unpack(t *testing.T, archive string) (dir string) {
+	dir = t.TempDir()
+	if err := compat.Unpack(archive, dir); err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
+
+// loseUnsynced zeroes a value in all segments, as a power loss may. Only the WAL can bring it back.
+func loseUnsynced(t *testing.T, dir, value string) {
+	for _, path := range glob(t, filepath.Join(dir, "*", "groups", "*", "*.log")) {
+		content, err := os.ReadFile(path)
+		if err == nil {
+			err = os.WriteFile(path, bytes.ReplaceAll(content, []byte(value), make([]byte, len(value))), 0o600)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// checkBackup restores the backup of a single node. That gives the cluster a new ID, and drops the
+// node's own configs.
+func checkBackup(t *testing.T, dir string, m compat.Manifest) {
+	restored, boot := t.TempDir(), [16]byte{1}
+	r, err := backup.Restore(t.Context(), backup.RestoreOptions{
+		BackupFS: vfs.OS(), Dir: filepath.Join(dir, compat.BackupDir), FS: vfs.OS(), Data: filepath.Join(restored, compat.NodeDir(0)),
+		Random: rand.Reader, Boot: boot, Progress: &backup.Progress{},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	m.ClusterID, m.BrokerConfigs = *r.ClusterID, map[string]map[string]string{"": m.BrokerConfigs[""]}
+	checkDirectories(t, restored, &m, boot)
 }
 
 // checker compares a running cluster with a manifest.
@@ -59,13 +109,9 @@ type checker struct {
 	want   *compat.Manifest
 }
 
-func checkArchive(t *testing.T, archive string, m *compat.Manifest, boot [16]byte) {
+func checkDirectories(t *testing.T, dir string, m *compat.Manifest, boot [16]byte) {
 	ctx, cancel := context.WithTimeout(t.Context(), hangTimeout)
 	defer cancel()
-	dir := t.TempDir()
-	if err := compat.Unpack(archive, dir); err != nil {
-		t.Fatal(err)
-	}
 	client, err := compat.NewClient(startCluster(ctx, t, dir, m, boot))
 	if err != nil {
 		t.Fatal(err)
@@ -81,6 +127,9 @@ func checkArchive(t *testing.T, archive string, m *compat.Manifest, boot [16]byt
 		c.checkTopicConfigs(name, topic.Configs)
 		for i, p := range topic.Partitions {
 			c.checkLog(name, int32(i), p)
+			if topic.Configs["dedup.by"] != "" {
+				c.checkKeys(name, int32(i), p)
+			}
 			c.checkProducers(name, int32(i), p)
 		}
 	}
@@ -194,8 +243,8 @@ func (c checker) checkLog(topic string, partition int32, p *compat.Partition) {
 	c.checkOffsets("after opening", topic, partition, p.LogStart, p.EndOffset)
 	for _, b := range p.Batches {
 		h, from := c.header(b), max(b.Offset, p.LogStart)
-		if from > b.Offset+int64(h.LastOffsetDelta) {
-			continue // trimmed
+		if b.Replaced || from > b.Offset+int64(h.LastOffsetDelta) {
+			continue // compacted or trimmed
 		}
 		want := bytes.Clone(b.Sent)
 		binary.BigEndian.PutUint64(want[rawclient.FieldBaseOffset:], uint64(b.Offset))
@@ -213,6 +262,29 @@ func (c checker) checkLog(topic string, partition int32, p *compat.Partition) {
 			c.Errorf("%s/%d: fetch before the log start = %v, want %v", topic, partition, err, kerr.OffsetOutOfRange)
 		}
 	}
+}
+
+// checkKeys sends each batch again from a new producer. Its idempotency keys must get it the original
+// offset.
+func (c checker) checkKeys(topic string, partition int32, p *compat.Partition) {
+	id, err := c.client.NewProducerID(c.ctx, 0)
+	if err != nil {
+		c.Fatal(err)
+	}
+	var sequence batch.Sequence
+	for _, b := range p.Batches {
+		sent, err := rawclient.ReadBatches(b.Sent)
+		if err != nil {
+			c.Fatal(err)
+		}
+		again := rawclient.Idempotent(batch.ProducerID(id), 0, sequence, sent[0].Records...)
+		again.Keys, again.Timestamp = again.Records, sent[0].Timestamp
+		if offset, err := c.client.Produce(c.ctx, topic, partition, again.Bytes()); err != nil || offset != b.Offset {
+			c.Errorf("%s/%d: offset of a resend = %d, %v, want %d", topic, partition, offset, err, b.Offset)
+		}
+		sequence += batch.Sequence(len(again.Records))
+	}
+	c.checkOffsets("after resends", topic, partition, p.LogStart, p.EndOffset)
 }
 
 // checkProducers continues each idempotent producer. Retries must get their original offsets and
@@ -242,7 +314,7 @@ func (c checker) checkProducers(topic string, partition int32, p *compat.Partiti
 
 		next := rawclient.Idempotent(batch.ProducerID(id), batch.Epoch(last.ProducerEpoch),
 			batch.Sequence(last.FirstSequence+last.NumRecords), []byte("next"))
-		next.Timestamp = c.want.StoppedAt.UnixMilli()
+		next.Keys, next.Timestamp = [][]byte{[]byte(name)}, c.want.StoppedAt.UnixMilli()
 		if offset, err := c.client.Produce(c.ctx, topic, partition, next.Bytes()); err != nil || offset != end {
 			c.Fatalf("%s: offset of the next sequence = %d, %v, want %d", name, offset, err, end)
 		}
@@ -294,7 +366,7 @@ func (c checker) checkAllReplicasAcceptWrites() {
 		c.Fatal(err)
 	}
 	b := rawclient.Idempotent(batch.ProducerID(id), 0, 0, []byte("new producer"))
-	b.Timestamp = c.want.StoppedAt.UnixMilli()
+	b.Keys, b.Timestamp = b.Records, c.want.StoppedAt.UnixMilli()
 	for name, topic := range c.want.Topics {
 		all := strconv.Itoa(len(topic.Partitions[0].Replicas))
 		c.must("require all replicas of "+name, func() error {

@@ -29,6 +29,10 @@ type Manifest struct {
 	Topics map[string]*Topic `json:"topics"`
 	// Groups are the committed offsets of all consumer groups, by group and "TOPIC/PARTITION".
 	Groups map[string]map[string]Commit `json:"groups"`
+	// InWAL is a record value that the write-ahead logs hold, and that the segments have not synced.
+	InWAL string `json:"in_wal,omitempty"`
+	// HasBackup is true if the archive also has BackupDir, a backup of everything in the manifest.
+	HasBackup bool `json:"has_backup,omitempty"`
 }
 
 // Topic is a topic in a Manifest.
@@ -54,6 +58,8 @@ type Batch struct {
 	LeaderEpoch int32 `json:"leader_epoch"`
 	// Sent is the batch as the producer sent it.
 	Sent []byte `json:"sent"`
+	// Replaced is true if later batches have all of its keys, so that compaction may remove it.
+	Replaced bool `json:"replaced,omitempty"`
 }
 
 // Commit is a committed offset.
@@ -62,6 +68,9 @@ type Commit struct {
 	LeaderEpoch int32  `json:"leader_epoch"`
 	Metadata    string `json:"metadata"`
 }
+
+// BackupDir is the name of the backup in an archive.
+const BackupDir = "backup"
 
 // NodeDir returns the name of a node's data directory in an archive. Nodes are numbered from 0.
 func NodeDir(node int) string { return fmt.Sprintf("node-%d", node+1) }

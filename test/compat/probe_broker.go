@@ -68,6 +68,7 @@ func (p *prober) probeBroker() {
 	p.failed("probe the Kafka protocol", withNode(p.kafka, p.probeProtocol))
 	p.probeRoutes(web)
 	p.probeMetrics(web)
+	p.probeOperations(web)
 	p.record("serve (directory in use)", p.command(nil, serveArgs("127.0.0.1:0", "127.0.0.1:0")...))
 	p.record("serve (port in use)", p.command(nil, serveArgs(p.kafka, "127.0.0.1:0")...))
 	p.record("check-data (directory in use)", p.command(nil, "check-data", "data"))

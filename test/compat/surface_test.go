@@ -100,6 +100,9 @@ func TestSettingLimitsOfEveryReleaseAreAccepted(t *testing.T) {
 		for _, limit := range readLines(t, filepath.Join(release, "limits.txt")) {
 			name, value, _ := strings.Cut(limit, "=")
 			s, err := settings.Broker(name)
+			if err != nil { // some settings exist only per topic
+				s, err = settings.Topic(name)
+			}
 			if err == nil {
 				err = s.Validate(value)
 			}

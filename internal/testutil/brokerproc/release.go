@@ -7,13 +7,16 @@ import (
 	"path/filepath"
 )
 
-// firstRelease is the commit of release 0.1.0.
-const firstRelease = "c1ec665"
+// The commits of the releases 0.1.0 and 0.2.0.
+const (
+	FirstRelease  = "c1ec665"
+	SecondRelease = "0639203d"
+)
 
 // BuildFirstRelease compiles release 0.1.0 in dir, an absolute path, and returns the binary's path.
 // The working directory must be inside a clone that has the release's commit.
 func BuildFirstRelease(ctx context.Context, dir string) (string, error) {
-	return BuildCommit(ctx, firstRelease, dir)
+	return BuildCommit(ctx, FirstRelease, dir)
 }
 
 // BuildCommit is BuildFirstRelease for any commit.

@@ -5,7 +5,7 @@
 //
 // The steps run in this order, and each fails unless it had its effect:
 //
-//	upgrade       restart three nodes of release 0.1.0 with this build, one at a time
+//	upgrade       restart three nodes of the release --from with this build, one at a time
 //	finalize      raise the cluster version
 //	replace       SIGKILL each node in turn, empty its disk, start it and wait only for /readyz
 //	grow          join two nodes, and wait until they hold their share of the replicas
@@ -35,6 +35,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
@@ -48,7 +49,16 @@ type config struct {
 	checkTiming      bool
 	kcat             bool
 	binary, released string
+	from             release
 }
+
+// release is a release that the step upgrade can start from.
+type release struct {
+	commit         string
+	clusterVersion int16 // of a cluster that it creates
+}
+
+var releases = map[string]release{"0.1.0": {brokerproc.FirstRelease, 1}, "0.2.0": {brokerproc.SecondRelease, 2}}
 
 func (cfg config) has(step string) bool { return slices.Contains(cfg.steps, step) }
 
@@ -67,11 +77,12 @@ func parseFlags(args []string) (config, error) {
 	flags.BoolVar(&cfg.checkTiming, "check-timing", false, "fail if produce p99 more than doubles during moves (default: only report it)")
 	flags.BoolVar(&cfg.kcat, "kcat", true, "also produce with kcat, which must be installed")
 	flags.StringVar(&cfg.binary, "binary", "", "broker binary to run (default: build it)")
-	flags.StringVar(&cfg.released, "released", "", "binary of release 0.1.0 (default: build it from the git history)")
+	from := flags.String("from", "0.1.0", "release to upgrade from: 0.1.0 or 0.2.0")
+	flags.StringVar(&cfg.released, "released", "", "binary of that release (default: build it from the git history)")
 	if err := runner.Parse(flags, args); err != nil {
 		return cfg, err
 	}
-	cfg.steps = strings.Split(*list, ",")
+	cfg.steps, cfg.from = strings.Split(*list, ","), releases[*from]
 	for _, name := range cfg.steps {
 		if !slices.Contains(all, name) {
 			return cfg, fmt.Errorf("--steps: %q is not one of %s", name, strings.Join(all, ", "))
@@ -79,9 +90,11 @@ func parseFlags(args []string) (config, error) {
 	}
 	moves := slices.ContainsFunc(steps, func(s step) bool { return s.moves && cfg.has(s.name) })
 	switch {
+	case cfg.from == release{}:
+		return cfg, fmt.Errorf("--from: %q is not a release", *from)
 	case cfg.has("finalize") && !cfg.has("upgrade"):
 		return cfg, errors.New("--steps: finalize needs upgrade")
-	case cfg.has("upgrade") && !cfg.has("finalize") && (moves || cfg.has("backup")):
+	case cfg.has("upgrade") && cfg.from.clusterVersion == 1 && !cfg.has("finalize") && (moves || cfg.has("backup")):
 		return cfg, errors.New("--steps: after upgrade, all steps but corrupt need finalize")
 	case cfg.has("decommission") && !cfg.has("grow"):
 		return cfg, errors.New("--steps: decommission needs grow")

@@ -76,7 +76,7 @@ func (c *lifecycle) findPrograms(ctx context.Context, dir string) (err error) {
 		return err
 	}
 	if c.cfg.has("upgrade") && c.cfg.released == "" {
-		c.cfg.released, err = brokerproc.BuildFirstRelease(ctx, filepath.Join(dir, "released"))
+		c.cfg.released, err = brokerproc.BuildCommit(ctx, c.cfg.from.commit, filepath.Join(dir, "released"))
 	}
 	return err
 }

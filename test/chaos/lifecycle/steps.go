@@ -42,14 +42,15 @@ func (c *lifecycle) idle(ctx context.Context) (string, error) {
 }
 
 func (c *lifecycle) upgrade(ctx context.Context) (string, error) {
-	// The first release must have written producer state and commits for this build to read.
+	// The release must have written producer state and commits for this build to read.
 	if err := c.awaitGroups(ctx); err != nil {
 		return "", err
 	}
 	if err := c.rollingRestart(ctx); err != nil {
 		return "", err
 	}
-	return "all nodes run this build, at cluster version 1", c.checkVersion(ctx, 1)
+	version := c.cfg.from.clusterVersion
+	return fmt.Sprint("all nodes run this build, at cluster version ", version), c.checkVersion(ctx, version)
 }
 
 func (c *lifecycle) finalize(ctx context.Context) (string, error) {

@@ -1,7 +1,7 @@
 // Command generate records a release for the compatibility tests: it writes the release's directory
 // under test/compat/testdata. Run it from the repository root:
 //
-//	go run ./test/compat/generate --binary ./oncemq --release v0.2.0
+//	go run ./test/compat/generate --binary ./oncemq --release v0.3.0
 package main
 
 import (
@@ -100,7 +100,7 @@ func (f fixture) write(ctx context.Context, binary, base string) error {
 		return lineBreak.ReplaceAll(object, []byte(" "))
 	})
 	return errors.Join(os.WriteFile(base+".json", append(text, '\n'), 0o644),
-		compat.Pack(base+".tar.gz", dir, f.nodes))
+		compat.Pack(base+".tar.gz", dir, manifest))
 }
 
 var (

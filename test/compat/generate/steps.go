@@ -28,6 +28,21 @@ type producer struct {
 	epoch     batch.Epoch
 	sequence  batch.Sequence
 	codec     *rawclient.Codec // nil: no compression
+	keys      keys
+	last      int // the index of its last batch with sameKeys, or 0
+}
+
+// keys selects the keys of a producer's records.
+type keys int
+
+const (
+	noKeys     keys = iota
+	uniqueKeys      // each record's key is its value
+	sameKeys        // each batch replaces the records of the one before
+)
+
+func recordValue(topic string, partition int32, offset int64) string {
+	return fmt.Sprintf("%s/%d@%d", topic, partition, offset)
 }
 
 func (w *workload) newProducerID(node int) (id int64) {
@@ -56,7 +71,14 @@ func (w *workload) sendBatch(p *producer) error {
 	log := w.manifest.Topics[p.topic].Partitions[p.partition]
 	b := rawclient.Idempotent(p.id, p.epoch, p.sequence)
 	for i := range int64(recordsPerBatch) {
-		b.Records = append(b.Records, fmt.Appendf(nil, "%s/%d@%d", p.topic, p.partition, log.EndOffset+i))
+		b.Records = append(b.Records, []byte(recordValue(p.topic, p.partition, log.EndOffset+i)))
+		switch p.keys {
+		case uniqueKeys:
+			b.Keys = b.Records
+		case sameKeys:
+			b.Keys = append(b.Keys, fmt.Append(nil, i))
+		case noKeys:
+		}
 	}
 	w.timestamp++
 	b.Timestamp = w.timestamp
@@ -76,6 +98,12 @@ func (w *workload) sendBatch(p *producer) error {
 		return fmt.Errorf("%d batches from offset %d, want 1 from %d", len(stored), offset, log.EndOffset)
 	}
 	epoch := int32(binary.BigEndian.Uint32(stored[0][rawclient.FieldLeaderEpoch:]))
+	if p.keys == sameKeys {
+		if p.last > 0 {
+			log.Batches[p.last].Replaced = true
+		}
+		p.last = len(log.Batches)
+	}
 	log.Batches = append(log.Batches, compat.Batch{Offset: offset, LeaderEpoch: epoch, Sent: raw})
 	log.EndOffset += recordsPerBatch
 	if p.id >= 0 {

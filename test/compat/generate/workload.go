@@ -4,6 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/broker"
@@ -19,6 +23,8 @@ var smallSettings = []string{
 	"log.retention.check.interval.ms=100",
 	"offsets.topic.num.partitions=2",
 	"group.initial.rebalance.delay.ms=0",
+	"log.cleaner.backoff.ms=100",
+	"wal.bytes=1048576",
 }
 
 // settleTime lets the nodes write snapshots and recovery points and remove deleted files.
@@ -59,7 +65,16 @@ func runWorkload(ctx context.Context, binary, dir string, f fixture) (*compat.Ma
 		Groups: map[string]map[string]compat.Commit{},
 	}
 	w.fill()
+	if f.nodes == 1 && !f.killed {
+		w.backUp(binary, dir)
+	}
 	w.stop(f.killed)
+	w.requireFile("groups/*/*.prefix", "")
+	w.requireFile("groups/*/*.keys", "")
+	if f.killed {
+		w.manifest.InWAL = recordValue("payments", 0, w.manifest.Topics["payments"].Partitions[0].EndOffset-1)
+		w.requireFile("wal/*", w.manifest.InWAL)
+	}
 	w.manifest.StoppedAt = time.Now().UTC()
 	return w.manifest, w.err
 }
@@ -84,6 +99,7 @@ func (w *workload) fill() {
 	w.send(&producer{topic: "payments", partition: 1, id: -1, epoch: -1, sequence: -1}, 3)
 	w.commit("billing", "payments", 0, 3, "overwritten")
 	w.fillDeleted()
+	w.fillKeyed()
 
 	// The restart adds terms, leader epochs and producer ID blocks.
 	w.restart()
@@ -136,6 +152,48 @@ func (w *workload) fillTrimmed() {
 	w.send(w.newProducer("trimmed", 0), 2)
 	w.send(w.newProducer("trimmed", 0), 32)
 	w.trim("trimmed", 0, 20*recordsPerBatch+1)
+}
+
+// fillKeyed leaves a compacted topic with old and replaced records, and a topic whose idempotency
+// keys are partly in key runs and partly only in the log.
+func (w *workload) fillKeyed() {
+	w.createTopic("compacted", 1, -1, map[string]string{"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0.0"})
+	p := w.newProducer("compacted", 0)
+	p.keys = uniqueKeys
+	w.send(p, 3)
+	p.keys = sameKeys
+	w.send(p, 32)
+
+	w.createTopic("deduplicated", 1, -1, map[string]string{"dedup.by": "key"})
+	p = w.newProducer("deduplicated", 0)
+	p.keys = uniqueKeys
+	w.send(p, 20)
+}
+
+func (w *workload) backUp(binary, dir string) {
+	w.manifest.HasBackup = true
+	w.do("back up", func() error {
+		out, err := exec.CommandContext(w.ctx, binary, "backup", filepath.Join(dir, compat.BackupDir), "-b", w.cluster.Addr(0)).CombinedOutput()
+		if err != nil {
+			return fmt.Errorf("%w: %s", err, out)
+		}
+		return nil
+	})
+}
+
+// requireFile fails unless each data directory has a file that matches pattern and contains text.
+func (w *workload) requireFile(pattern, text string) {
+	for node := range w.manifest.Nodes {
+		w.do("find "+pattern, func() error {
+			paths, _ := filepath.Glob(filepath.Join(w.cluster.Config(node).Data, pattern))
+			for _, path := range paths {
+				if content, err := os.ReadFile(path); err != nil || strings.Contains(string(content), text) {
+					return err
+				}
+			}
+			return fmt.Errorf("node %d has no such file with %q", node+1, text)
+		})
+	}
 }
 
 // do runs a step unless an earlier one has failed, and retries it after retriable errors.

@@ -1,0 +1,120 @@
+//go:build soak
+
+package e2e
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/verify/rawclient"
+)
+
+// accounts is the number of record keys.
+const accounts = 50
+
+// A cluster of release 0.2.0 is upgraded node by node while a producer sends each payment twice to a
+// topic with idempotency keys, and to one that is also compacted. In every mix each node leads some
+// partitions, and the replicas of both releases must decide the same.
+func TestRollbackAndUpgradeFromSecondReleaseWithKeys(t *testing.T) {
+	t.Parallel()
+	released, err := brokerproc.BuildCommit(t.Context(), brokerproc.SecondRelease, t.TempDir())
+	noError(t, err)
+	c := startClusterWith(t, brokerproc.ClusterConfig{Binary: released, Nodes: 3, Set: []string{
+		"log.segment.entries=64", "log.cleaner.backoff.ms=100", "log.retention.check.interval.ms=200", "leader.imbalance.check.interval.seconds=1",
+	}})
+	var topics []rawclient.Topic
+	for name, policy := range map[string]string{"payments": "delete", "balances": "compact"} {
+		topic, err := dial(t, c.Node(0)).CreateReplicatedTopic(name, 3, 3, map[string]string{
+			"dedup.by": "header", "cleanup.policy": policy, "min.cleanable.dirty.ratio": "0",
+		})
+		noError(t, err)
+		topics = append(topics, topic)
+	}
+
+	var sent atomic.Int64
+	var load sync.WaitGroup
+	t.Cleanup(load.Wait) // after the client is closed
+	client := newFranz(t, c.Node(0), kgo.ProducerLinger(0), kgo.MetadataMinAge(100*time.Millisecond))
+	running, stop := context.WithCancel(t.Context())
+	defer stop()
+	load.Go(func() {
+		for ; running.Err() == nil; sent.Add(1) {
+			n := sent.Load()
+			if err := client.ProduceSync(t.Context(), slices.Concat(payment(n), payment(n/2))...).FirstErr(); err != nil && t.Context().Err() == nil {
+				t.Errorf("payment %d: %v", n, err)
+			}
+		}
+	})
+	for node := range c.Nodes() {
+		awaitLoadOnEveryNode(t, c, topics, &sent)
+		restartWith(t, c, node, oncemq(t))
+	}
+	awaitLoadOnEveryNode(t, c, topics, &sent)
+	stop()
+	load.Wait()
+
+	for topic, first := range map[string]int64{"payments": 0, "balances": sent.Load() - accounts} {
+		stored := map[string]int{}
+		for line := range strings.Lines(mustRun(t, c.Node(0), "", "consume", topic, "-e")) {
+			stored[strings.TrimSpace(line)]++
+		}
+		for n := range sent.Load() {
+			if count := stored[fmt.Sprint(n)]; count > 1 || count == 0 && n >= first {
+				t.Fatalf("%s has payment %d of %d %d times, want once", topic, n, sent.Load(), count)
+			}
+		}
+	}
+	noError(t, c.Terminate(t.Context()))
+	for node := range c.Nodes() {
+		awaitFile(t, c.Config(node).Data, "*.prefix")
+		wantExitAndOutput(t, 0, "key runs below offset", "check-data", c.Config(node).Data)
+	}
+}
+
+// payment returns the records of payment n, one for each topic.
+func payment(n int64) (records []*kgo.Record) {
+	for _, topic := range []string{"payments", "balances"} {
+		records = append(records, &kgo.Record{
+			Topic: topic, Key: fmt.Append(nil, n%accounts), Value: fmt.Append(nil, n),
+			Headers: []kgo.RecordHeader{{Key: "idempotency-key", Value: fmt.Append(nil, n)}},
+		})
+	}
+	return records
+}
+
+// awaitLoadOnEveryNode waits until the preferred replicas lead, and the logs have then grown by
+// several segments without any replica leaving the ISR.
+func awaitLoadOnEveryNode(t *testing.T, c *brokerproc.Cluster, topics []rawclient.Topic, sent *atomic.Int64) {
+	t.Helper()
+	for _, topic := range topics {
+		awaitFullISR(t, c, topic)
+		eventually(t, func() (bool, string) {
+			resp, preferred := metadataOf(c, 0, topic.Name), 0
+			for i := 0; resp != nil && i < len(resp.Topics[0].Partitions); i++ {
+				if p := resp.Topics[0].Partitions[i]; p.Leader == p.Replicas[0] {
+					preferred++
+				}
+			}
+			return preferred == c.Nodes(), "the preferred replicas do not lead " + topic.Name
+		})
+	}
+	goal := sent.Load() + 600
+	eventually(t, func() (bool, string) { return sent.Load() >= goal, "the producer makes no progress" })
+	for _, topic := range topics {
+		awaitFullISR(t, c, topic)
+	}
+	for node := range c.Nodes() {
+		if out := c.Node(node).Output(); strings.Contains(out, "level=ERROR") {
+			t.Fatalf("node %d has logged an error:\n%s", node+1, out)
+		}
+	}
+}
