@@ -68,7 +68,7 @@ type checker struct {
 
 // check finds what no legal execution explains.
 func check(h *history) checkResult {
-	c := &checker{checkResult: checkResult{counts: map[string]int{}}, history: h}
+	c := &checker{checkResult: checkResult{violations: slices.Clone(h.broken), counts: map[string]int{}}, history: h}
 	if len(h.failures) > 0 {
 		c.report(runFailed)
 	}

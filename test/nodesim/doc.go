@@ -10,9 +10,13 @@
 // link hangs, crawls or fails, while a majority stays healthy. The checker then also limits how
 // long clients wait and how often leaders change.
 //
+// A third kind, a drill, has storage faults and an operator who follows docs/recovery.md. A record
+// may then disappear only if the operator has confirmed a command that names its offset.
+//
 //	go test ./test/nodesim                                             # scenarios and a few seeds
 //	go test ./test/nodesim -run TestSeeds -seeds 500 -first-seed 1000  # a long run
 //	go test ./test/nodesim -run TestPartialFailure -all-faults         # each partial failure
+//	go test ./test/nodesim -run TestDrill -drill-seeds 20              # more seeds of each drill
 //	go run ./test/sim --planted --only nodes:                          # planted bugs must be found
 //
 // A seed fixes the random choices but not the goroutine schedule, so a failure may need several
@@ -27,5 +31,7 @@
 //	security                        users, ACL changes, quotas and foreign producer IDs
 //	probes, partialfaults, partial  the clients, faults and tests of trials
 //	liveness                        the checker's rules for trials
+//	drill, episodes, drillclients   the tests, episodes and clients of drills
+//	damage, operator                their storage faults and their operator
 //	watchdog                        explains a stop of virtual time
 package nodesim

@@ -19,6 +19,13 @@ import (
 
 var drillSeeds = flag.Uint64("drill-seeds", 1, "number of seeds that TestDrillEpisodes and TestDrillSeeds run")
 
+// The rules of a drill, besides those of the checker.
+const (
+	deadEnd          rule = "the operator is at a dead end"
+	intactNodeExited rule = "a node with an intact directory exited"
+	groupSkips       rule = "a consumer group would skip records"
+)
+
 // drillSettings make the scrubber find silent corruption within an episode.
 var drillSettings = map[string]string{"log.scrub.interval.ms": "10000"}
 
@@ -141,6 +148,18 @@ func (s *drill) play(e drillEpisode) {
 		s.verifyCommit()
 	}
 	clear(s.suspects)
+}
+
+// violate records that a rule is broken.
+func (s *drill) violate(r rule, format string, args ...any) {
+	detail := fmt.Sprintf("    %s %s\n", seconds(s.now()), fmt.Sprintf(format, args...))
+	s.record(func(h *history) { h.broken = append(h.broken, violation{rule: r, detail: detail}) })
+}
+
+// hasFailed reports whether the run has failed, without asking the checker.
+func (s *drill) hasFailed() (failed bool) {
+	s.record(func(h *history) { failed = len(h.failures)+len(h.broken) > 0 })
+	return failed
 }
 
 // passes checks the history so far. A later loss could otherwise excuse an earlier violation.

@@ -236,6 +236,6 @@ func (s *drill) checkPosition(t *drillTopic) {
 	})
 	read := s.onMember(t.subject(0)+" is read", func(to nodeID) *op { return t.scan(to, 0, false) })
 	if read.ok() && position.offset > read.highWatermark {
-		s.fail("a consumer group would skip records: it has committed %d, but %s ends at %d", position.offset, t.subject(0), read.highWatermark)
+		s.violate(groupSkips, "it has committed %d, but %s ends at %d", position.offset, t.subject(0), read.highWatermark)
 	}
 }

@@ -1,9 +1,11 @@
 package nodesim
 
 import (
+	"fmt"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/node"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
 
 // drillEpisode is a storage fault or an operator's action. It begins on a healthy cluster with
@@ -20,18 +22,66 @@ var drillEpisodes = []drillEpisode{
 	{"power loss with one node gone for good", 3, (*drill).loseNodeInPowerCut},
 	{"damage to a single node", 1, (*drill).damageSingleNode},
 
+	{"nodes join with other defaults", 1, (*drill).joinWithDefaults},
+	{"compaction is set and reverted", 3, (*drill).revertCompaction},
+	{"idempotency keys are turned off and on", 3, (*drill).forgetKeys},
+	{"duplicates under a size limit", 3, (*drill).floodWithDuplicates},
+	{"fewer replicas with one corrupt", 3, (*drill).shrinkCorruptTopic},
+
 	{"copy of one node", 3, (*drill).startCopyOfNode},
+	{"lost majority", 3, (*drill).loseMajority},
+	{"recovery on two survivors", 3, (*drill).recoverTwoSurvivors},
 
 	{"new disk dies", 3, (*drill).loseNewDisk},
+	{"second disk dies", 3, (*drill).loseSecondDisk},
 }
 
 func (s *drill) anyEnding() ending { return pick(s.d, bySignal, byKill, byPowerCut) }
 
-// flipWhileRunning flips bits in the logs of a node, which reads or the scrubber must find.
+// writeSome has a few records acknowledged in each partition, and returns the last acknowledgment.
+func (s *drill) writeSome(topics ...*drillTopic) (last *op) {
+	for _, t := range topics {
+		for partition := range int32(len(t.spec.replicas)) {
+			w := &writer{drillTopic: t, partition: partition}
+			for range 1 + s.d.IntN(3) {
+				last = w.write(0)
+			}
+		}
+	}
+	return last
+}
+
+// fill writes to partition 0 of a new topic for long enough to give it several segments.
+func (s *drill) fill(w *writer) (acks []*op) {
+	for range 20 {
+		acks = append(acks, w.write(0))
+		pause(s.d.between(0, 800*time.Millisecond))
+	}
+	return acks
+}
+
+// isolate cuts a node off from the others, so that it falls behind.
+func (s *drill) isolate(id nodeID) (heal func()) {
+	s.note("%v is isolated", id)
+	s.net.set(linkFault{cut: true}, linksOf(id)...)
+	return func() {
+		s.note("the links of %v heal", id)
+		s.net.reset(linksOf(id)...)
+		s.net.set(linkFault{}, linksOf(id)...)
+	}
+}
+
+// directoryOf returns the directory of partition 0 of a topic.
+func (s *drill) directoryOf(t *drillTopic) string {
+	topic, _ := s.machines[t.spec.replicas[0][0]].process.Load().broker.Load().Node.Topics().ByName(t.topic.name)
+	return fmt.Sprintf("/groups/%016x/", topic.Partitions[0].Group)
+}
+
+// flipWhileRunning flips bits in the files of a running node, mostly in its logs.
 func (s *drill) flipWhileRunning() {
 	victim := s.d.node()
 	for range 1 + s.d.IntN(3) {
-		s.damage(victim, flippedBit, nil, "/groups/")
+		s.damage(victim, flippedBit, nil, pick(s.d, "/groups/", ""))
 		pause(s.d.between(0, 2*time.Second))
 	}
 	if s.d.chance(50) {
@@ -74,6 +124,78 @@ func (s *drill) damageAfterIdling(what harm, earlier image, within string) {
 	s.damage(1, what, earlier, within)
 }
 
+// joinWithDefaults adds two nodes without the first node's log.retention.hours=-1, and later
+// corrects them. By their default, all records have expired.
+func (s *drill) joinWithDefaults() {
+	s.grow(staticSettings{records: inherited, offsets: keepAll.offsets})
+	pause(10 * time.Second)
+	for _, id := range nodes[1:] {
+		s.end(bySignal, id)
+		s.repair()
+	}
+}
+
+// revertCompaction makes a topic compacted for a moment in which the cleaners are too slow to
+// finish a pass. All its records have the same key.
+func (s *drill) revertCompaction() {
+	const cleanerRate = "log.cleaner.io.max.bytes.per.second"
+	t := s.create("history", topicSpec{replicas: s.everywhere(1), configs: map[string]string{"max.compaction.lag.ms": "1000"}})
+	s.fill(&writer{drillTopic: t, key: "account"})
+	s.alter(allBrokers, cleanerRate, "1")
+	pause(time.Second)
+	s.alter(t.topic.name, "cleanup.policy", "compact")
+	pause(s.d.between(time.Second, 5*time.Second))
+	s.alter(t.topic.name, "cleanup.policy", "delete")
+	pause(time.Second)
+	s.alter(allBrokers, cleanerRate, "1000000000")
+	s.end(s.anyEnding(), s.shuffled()[:s.d.IntN(len(nodes)+1)]...)
+	s.repair()
+	pause(5 * time.Second)
+	s.verify(t)
+}
+
+// forgetKeys turns idempotency keys off and on, after which a record with an old key is stored.
+func (s *drill) forgetKeys() {
+	t := s.create("corrections", topicSpec{replicas: s.everywhere(1), configs: map[string]string{"dedup.by": "key"}})
+	w := &writer{drillTopic: t, key: "invoice"}
+	w.write(0)
+	s.alter(t.topic.name, "dedup.by", "none")
+	pause(pick(s.d, 0, 2*time.Second))
+	s.alter(t.topic.name, "dedup.by", "key")
+	if s.d.chance(50) {
+		s.end(s.anyEnding(), t.leader(0))
+	}
+	w.write(0)
+	s.verify(t)
+}
+
+// floodWithDuplicates resends the few records of a topic whose size limit they do not reach.
+func (s *drill) floodWithDuplicates() {
+	t := s.create("invoices", topicSpec{replicas: s.everywhere(1), configs: map[string]string{"dedup.by": "header", "retention.bytes": "6000"}})
+	w := &writer{drillTopic: t}
+	values := []int64{w.write(0).value, w.write(0).value}
+	for range 300 {
+		w.write(pick(s.d, values...))
+		pause(30 * time.Millisecond)
+	}
+	s.verify(t)
+}
+
+// shrinkCorruptTopic lowers the replication factor to 1 before anything has noticed that one replica
+// is corrupt. No command names a loss, so the replica that stays must be intact.
+func (s *drill) shrinkCorruptTopic() {
+	t := s.create("archive", topicSpec{replicas: s.everywhere(1)})
+	s.fill(&writer{drillTopic: t})
+	victim := pick(s.d, t.leader(0), t.leader(0), s.d.node())
+	s.damage(victim, flippedBit, nil, s.directoryOf(t)+"00000000000000000002.log")
+	delete(s.suspects, victim)
+	s.setReplicationFactor(t, 1)
+	if s.repair() {
+		s.verify(t)
+		s.setReplicationFactor(t, len(nodes))
+	}
+}
+
 // addCopy creates a machine with a copy of a node's disk, at another address.
 func (s *drill) addCopy(original nodeID, join ...nodeID) nodeID {
 	id := copyOf(original)
@@ -87,7 +209,7 @@ func (s *drill) addCopy(original nodeID, join ...nodeID) nodeID {
 	return id
 }
 
-func copyOf(id nodeID) nodeID { return id + 10 }
+func copyOf(id nodeID) nodeID { return id + 100 }
 
 // startCopyOfNode runs a copy of a node beside the original. Either may be told to exit.
 func (s *drill) startCopyOfNode() {
@@ -103,6 +225,68 @@ func (s *drill) startCopyOfNode() {
 	}
 }
 
+// loseMajority loses two disks and recovers from the third, which may be behind. A topic is created
+// between the two steps, and the survivor restarts while the emptied nodes return.
+func (s *drill) loseMajority() {
+	survivor := s.d.node()
+	heal := func() {}
+	if s.d.chance(50) {
+		heal = s.isolate(survivor)
+		s.writeSome(s.topics...)
+	}
+	s.end(byPowerCut, survivor.others()...)
+	heal()
+	s.stopClients()
+	s.end(s.anyEnding(), survivor)
+	s.recoverMetadata(survivor, survivor.others()...)
+	s.startAll(survivor)
+	var early []*drillTopic
+	if s.d.chance(70) {
+		early = append(early, s.create("early", topicSpec{replicas: [][]nodeID{ledBy(survivor)}}))
+	}
+	s.recoverPartitions(survivor, survivor.others()...)
+	s.writeSome(early...)
+	s.topics = append(s.topics, early...)
+	for _, id := range survivor.others() {
+		s.replaceDisk(id)
+		s.startAll(id)
+	}
+	if s.d.chance(70) {
+		s.awaitStart(survivor.others()...)
+		s.end(s.anyEnding(), survivor)
+		pause(s.d.between(0, 8*time.Second))
+	}
+}
+
+// recoverTwoSurvivors grows the cluster to five nodes and loses three. The operator recovers the
+// metadata on both survivors instead of one, and later removes the added nodes.
+func (s *drill) recoverTwoSurvivors() {
+	added := s.addNodes(2)
+	pause(15 * time.Second) // the balancer moves replicas to them
+	if !s.repair() {
+		return
+	}
+	order := s.shuffled()
+	survivors, lost := order[:2], order[2:]
+	s.end(byPowerCut, lost...)
+	s.stopClients()
+	s.end(s.anyEnding(), survivors...)
+	for _, id := range survivors {
+		s.recoverMetadata(id, lost...)
+	}
+	for _, id := range survivors {
+		s.startAll(id)
+		pause(s.d.between(0, 5*time.Second))
+	}
+	s.recoverPartitions(survivors[0], lost...)
+	for _, id := range lost {
+		s.replaceDisk(id)
+	}
+	if s.repair() {
+		s.decommission(added)
+	}
+}
+
 // loseNewDisk replaces a disk, and loses the new one too while it is being filled.
 func (s *drill) loseNewDisk() {
 	victim := s.d.node()
@@ -112,4 +296,25 @@ func (s *drill) loseNewDisk() {
 		s.startAll(victim)
 		pause(s.d.between(0, 6*time.Second))
 	}
+}
+
+// loseSecondDisk loses a disk while the replacement of another is being admitted or filled.
+func (s *drill) loseSecondDisk() {
+	order := s.shuffled()
+	first, second, survivor := order[0], order[1], order[2]
+	s.end(byPowerCut, first)
+	s.replaceDisk(first)
+	s.startAll(first)
+	s.awaitStart(first)
+	pause(s.d.between(0, time.Second>>s.d.IntN(7)))
+	s.end(byPowerCut, second)
+	s.stopClients()
+	pause(10 * time.Second)
+	if status, _ := operate(s, survivor, adminapi.DescribeStatus, adminapi.StatusArguments{}); !status.Current {
+		s.end(bySignal, survivor, first)
+		s.recoverMetadata(survivor, second)
+		s.startAll(survivor, first)
+	}
+	s.recoverPartitions(survivor, second)
+	s.replaceDisk(second)
 }

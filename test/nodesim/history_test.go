@@ -150,8 +150,9 @@ type history struct {
 	starts   []nodeStart
 	steps    []clockStep
 	losses   []loss
-	notes    []note // faults and phases
-	failures []note // found while running
+	notes    []note      // faults and phases
+	failures []note      // found while running
+	broken   []violation // found by the operator of a drill
 	// For the liveness checker, in runs that always have a healthy majority.
 	waits    []wait
 	episodes []episode

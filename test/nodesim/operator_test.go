@@ -19,8 +19,12 @@ import (
 
 // The operator of a drill follows docs/recovery.md, and calls what the commands call.
 
-// repairMax is how long the cluster and the operator may take to end all trouble.
-const repairMax = 150 * time.Second
+const (
+	// repairMax is how long the cluster and the operator may take to end all trouble.
+	repairMax = 150 * time.Second
+	// patchMax is how long the operator waits for a running node to find and patch corrupt metadata.
+	patchMax = 20 * time.Second
+)
 
 // operate runs an operation of `oncemq cluster` on a node.
 func operate[A, R any](s *drill, to nodeID, operation adminapi.Operation[A, R], arguments A) (result R, _ error) {
@@ -39,7 +43,7 @@ func operate[A, R any](s *drill, to nodeID, operation adminapi.Operation[A, R], 
 	}
 }
 
-// insist repeats a step until it succeeds, and fails the run with its last error after repairMax.
+// insist repeats a step until it succeeds, and reports a dead end after repairMax.
 func (s *drill) insist(what string, step func() error) bool {
 	for deadline := s.now() + repairMax; ; pause(time.Second) {
 		switch err := step(); {
@@ -48,21 +52,17 @@ func (s *drill) insist(what string, step func() error) bool {
 		case s.hasFailed():
 			return false
 		case s.now() > deadline:
-			s.fail("the operator is at a dead end: %s: %v", what, err)
+			s.violate(deadEnd, "%s: %v", what, err)
 			return false
 		}
 	}
-}
-
-func (s *drill) hasFailed() (failed bool) {
-	s.record(func(h *history) { failed = len(h.failures) > 0 })
-	return failed
 }
 
 // repair starts all members, and does what their exits and corruption call for until the cluster is
 // healthy.
 func (s *drill) repair() (healthy bool) {
 	s.startAll(s.members...)
+	patientUntil := s.now() + patchMax
 	return s.insist("repair the cluster", func() error {
 		for _, id := range s.members {
 			if p := s.machines[id].process.Load(); p.exited.Load() {
@@ -75,7 +75,7 @@ func (s *drill) repair() (healthy bool) {
 			}
 		}
 		for _, id := range s.members {
-			if err := s.checkData(id); err != nil {
+			if err := s.checkData(id, s.now() > patientUntil); err != nil {
 				return err
 			}
 		}
@@ -88,10 +88,10 @@ func (s *drill) repair() (healthy bool) {
 func (s *drill) handleExit(id nodeID, reason error) {
 	switch {
 	case !s.suspects[id]:
-		s.fail("a node with an intact directory exits: %v: %v", id, reason)
+		s.violate(intactNodeExited, "%v: %v", id, reason)
 		return
 	case !errors.Is(reason, node.ErrCorrupt) && !errors.Is(reason, node.ErrRejected) && !errors.Is(reason, bootstrap.ErrEmptied):
-		s.fail("the operator is at a dead end: %v exits with another code than 5: %v", id, reason)
+		s.violate(deadEnd, "%v exits with another code than 5: %v", id, reason)
 		return
 	}
 	s.end(byKill, id)
@@ -141,12 +141,17 @@ func (s *drill) checkStatus() error {
 }
 
 // checkData runs check-data on a snapshot of a running node's disk. It accepts the loss in a corrupt
-// partition that has no other replica, and waits for the cluster to repair any other.
-func (s *drill) checkData(id nodeID) error {
+// partition that has no other replica, and waits for the cluster to repair any other. With restart,
+// a node whose own files are corrupt is restarted, so that it repairs them or exits.
+func (s *drill) checkData(id nodeID, restart bool) error {
 	env := s.offlineEnv(id)
 	env.FS = s.machines[id].disk.KillClone()
 	found, err := node.Inspect(env, dataDir)
 	if err != nil || len(found.Problems) > 0 {
+		if restart && s.suspects[id] {
+			s.end(bySignal, id)
+			s.startAll(id)
+		}
 		return fmt.Errorf("check-data on %v: %v", id, errors.Join(err, fmt.Errorf("%q", found.Problems)))
 	}
 	for _, g := range found.Groups {
@@ -181,7 +186,7 @@ func (s *drill) runOffline(id nodeID, name string, command func(node.Env) error)
 	s.note("the operator runs %s on %v", name, id)
 	s.counts["operator: "+name]++
 	if err := command(env); err != nil {
-		s.fail("the operator is at a dead end: %s on %v: %v", name, id, err)
+		s.violate(deadEnd, "%s on %v: %v", name, id, err)
 		return
 	}
 	if interrupted && crash.left != nil {
@@ -318,5 +323,33 @@ func joining(id nodeID) func(*node.Config) {
 	return func(cfg *node.Config) {
 		cfg.Join = slices.DeleteFunc(cfg.Founders, func(address string) bool { return address == id.peerAddress() })
 		cfg.Founders, cfg.NodeID = nil, int32(id)
+	}
+}
+
+// addNodes joins new nodes to a cluster, and waits until it is healthy.
+func (s *drill) addNodes(n int) (added []nodeID) {
+	for range n {
+		id := nodes[len(nodes)-1] + 1
+		for s.machines[id] != nil {
+			id++
+		}
+		s.addNode(id, keepAll)
+		added, s.members = append(added, id), append(slices.Clone(s.members), id)
+		s.repair()
+	}
+	return added
+}
+
+// decommission removes nodes from the cluster, and shuts them down.
+func (s *drill) decommission(ids []nodeID) {
+	for _, id := range ids {
+		s.note("the operator decommissions %v", id)
+		s.members = filter(s.members, func(member nodeID) bool { return member != id })
+		s.insist("decommission "+id.String(), func() error {
+			_, err := operate(s, s.d.node(), adminapi.SetNodeState, adminapi.NodeStateArguments{Node: int32(id), State: adminapi.NodeDecommissioning})
+			return err
+		})
+		s.repair()
+		s.end(byKill, id)
 	}
 }

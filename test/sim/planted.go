@@ -47,6 +47,9 @@ func allBugs() (bugs []bug) {
 	for _, b := range livenessBugs {
 		bugs = append(bugs, b)
 	}
+	for _, b := range drillBugs {
+		bugs = append(bugs, b)
+	}
 	return bugs
 }
 
