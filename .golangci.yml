@@ -114,7 +114,7 @@ linters:
         core:
           files:
             - "**/internal/{base,kafka,storage,replication}/**"
-            - "**/internal/{cluster/controller,cluster/leaders,cluster/metadata,cluster/planner,cluster/reconciler}/**"
+            - "**/internal/{cluster/controller,cluster/leaders,cluster/metadata,cluster/planner,cluster/reconciler,cluster/standing}/**"
             - "**/internal/consumergroup/{assignor,classic,consumer,store}/**"
             - "**/internal/{server/fetch/session,adminclient/offsetspec,cli/recordfmt}/**"
             - "!$test"

@@ -122,11 +122,12 @@ func (b *Broker) open(ctx context.Context) error {
 		FS: vfs.Timed(cfg.FS, time.Now, metrics.ObserveFsync), Clock: wallClock{},
 		Random: rand.Reader, Logger: cfg.Logger, Boot: boot, Fatal: cfg.OnFatal, Dial: cfg.Dial,
 	}
+	defer b.turnAwayWhileWaiting()()
 	b.core, err = OpenCore(ctx, env, CoreConfig{
 		Node: node.Config{
 			Dir: cfg.Dir, ClusterID: cfg.ClusterID, Host: main.Host, Port: main.Port, Rack: cfg.Rack,
 			Listeners: b.namedListeners(), NeedsVersion2: b.needsVersion2(),
-			Founders: cfg.Founders, Join: cfg.Join, NodeID: cfg.NodeID, Version1: cfg.Version1,
+			Founders: cfg.Founders, Join: cfg.Join, NodeID: cfg.NodeID, Version1: cfg.Version1, NewAddresses: cfg.NewAddresses,
 			PeerAddress: cfg.PeerAdvertise, PeerListener: peers, PeerTLS: peerTLS,
 			OpenFiles: cfg.Files.Data,
 			OnWaiting: func(reason string) { b.waiting.Store(&reason) },

@@ -63,6 +63,8 @@ type Config struct {
 	NodeID int32
 	// Version1 makes a new cluster start at cluster version 1. It is for tests of the upgrade.
 	Version1 bool
+	// NewAddresses is node.Config.NewAddresses.
+	NewAddresses bool
 	// PeerListen is the address of the peer listener. Only a single node runs without one.
 	PeerListen string
 	// PeerAdvertise is the address that peers dial, and a founder's entry in Founders. It defaults

@@ -41,20 +41,22 @@ func newListenerSet() *listenerSet {
 
 // Accept implements net.Listener. Until its first call, connections wait in the kernel's queue.
 func (s *listenerSet) Accept() (net.Conn, error) {
-	if len(s.sockets) == 1 {
-		return s.sockets[0].Accept()
+	select {
+	case result := <-s.incoming():
+		return result.conn, result.err
+	case <-s.closed:
+		return nil, net.ErrClosed
 	}
+}
+
+// incoming starts accepting, and returns the channel of the results.
+func (s *listenerSet) incoming() <-chan acceptResult {
 	s.start.Do(func() {
 		for _, socket := range s.sockets {
 			s.running.Go(func() { s.forward(socket) })
 		}
 	})
-	select {
-	case result := <-s.accepted:
-		return result.conn, result.err
-	case <-s.closed:
-		return nil, net.ErrClosed
-	}
+	return s.accepted
 }
 
 // forward hands a socket's connections and errors to Accept, whose caller thus sets the pace.

@@ -41,7 +41,7 @@ type nodeIdentity struct {
 }
 
 // probeFunc asks the node at address for its identity. It returns errSilent if the connection was
-// accepted and the deadline of ctx passed without a response.
+// accepted, and was closed or reached the deadline of ctx without a response.
 type probeFunc func(ctx context.Context, address string) (nodeIdentity, error)
 
 // probe implements probeFunc with a connection of its own.
@@ -70,6 +70,8 @@ func (b Brokers) probe(ctx context.Context, address string) (nodeIdentity, error
 	case err != nil:
 		if refusal := b.Security.Explain(ctx, address, err); refusal != nil {
 			err = refusal
+		} else if clientsecurity.NeedsExamination(err) { // a node that waits for long closes connections
+			err = errSilent
 		}
 		return nodeIdentity{}, err
 	}

@@ -91,6 +91,7 @@ func (c *Cluster) startNode(node int) *process {
 		Dir: filepath.Join(c.dir, fmt.Sprint("node", node)), Listen: c.kafka[node-1].address.String(),
 		Settings: c.cfg.Settings, Files: broker.FileShares{Data: openFiles(c.cfg.Nodes)},
 		Logger: c.cfg.Logger.With("broker", node), DropProduceResponse: c.drops.take,
+		NewAddresses: true, // all nodes of the cluster are founders
 	}
 	if c.cfg.HTTP {
 		cfg.HTTP, cfg.Version = c.web[node-1].address.String(), c.cfg.Version

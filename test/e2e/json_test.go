@@ -51,6 +51,7 @@ func TestJSONDocument(t *testing.T) {
 	_, printed["version"] = runToEnd(t, "version", "--json")
 	_, printed["serve --check-config"] = runToEnd(t, "serve", "--check-config", "--json")
 	_, printed["demo"] = runToEnd(t, "demo", "--json")
+	_, printed["cluster fork"] = runToEnd(t, "cluster", "fork", "--data", b.Config().Data, "--name", "json", "--yes", "--json")
 	printed["accept-loss"] = loseLastRecord(t, b.Config().Data)
 	printed["accept-loss --wal"] = loseWAL(t)
 

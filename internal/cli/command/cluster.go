@@ -18,13 +18,13 @@ const (
 func clusterCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "cluster",
-		Short: "Show the state of a cluster, rebalance or recover it, and finalize an upgrade",
+		Short: "Show the state of a cluster, rebalance, recover or fork it, and finalize an upgrade",
 		Long: `Manage a OnceMQ cluster. Any node accepts these commands on its Kafka port. "oncemq node" manages
 single nodes.`,
 		Args: rejectUnknownCommand,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
-	cmd.AddCommand(clusterStatusCommand(), clusterRebalanceCommand(), clusterFinalizeCommand(), clusterRecoverCommand())
+	cmd.AddCommand(clusterStatusCommand(), clusterRebalanceCommand(), clusterFinalizeCommand(), clusterRecoverCommand(), clusterForkCommand())
 	return cmd
 }
 

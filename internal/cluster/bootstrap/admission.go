@@ -7,7 +7,6 @@ import (
 	"math"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 	"unicode"
 
@@ -50,7 +49,7 @@ type Admission struct {
 }
 
 // applicationErrors are the errors that keep their meaning in a response, by code.
-var applicationErrors = map[string]error{"invalid": ErrJoin, "retired": ErrEmptied, "running": ErrNodeRunning}
+var applicationErrors = map[string]error{"invalid": ErrJoin, "retired": ErrEmptied, "running": ErrNodeRunning, "self": errSelf}
 
 // remoteError is another node's reason for a rejection.
 type remoteError struct {
@@ -229,46 +228,4 @@ func (a *applicant) ask(ctx context.Context, address string, application Applica
 		return nil, errors.New("invalid response: not an admission of this disk")
 	}
 	return granted, err
-}
-
-// CheckSeeds returns ErrJoin if this node belongs to a cluster, and the seeds that respond within
-// 2 s belong to others. It asks nobody if the configuration has only the original founder list.
-func (i *Identity) CheckSeeds(ctx context.Context, send RequestFunc) error {
-	own := i.read()
-	if !own.bootstrapped() || len(i.cfg.Join) == 0 && slices.Equal(own.Founders, i.cfg.Founders) {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	probe := mustMarshal(identityRecord{Version: version2, Disk: own.Disk})
-	results := i.cfg.seeds()
-	var all sync.WaitGroup
-	for at := range results {
-		t := &results[at]
-		all.Go(func() {
-			var b []byte
-			if b, t.err = send(ctx, t.address, probe); t.err == nil {
-				t.resp, t.err = parseResponse(b)
-			}
-			if t.knowsCluster() && t.resp.Disk == own.Disk {
-				t.err = errNoResponse // this node, under another name
-			}
-			if t.knowsCluster() && t.resp.Cluster == own.Cluster {
-				cancel()
-			}
-		})
-	}
-	all.Wait()
-	var err error
-	for _, t := range results {
-		switch {
-		case !t.knowsCluster():
-		case t.resp.Cluster == own.Cluster:
-			return nil
-		default:
-			err = fmt.Errorf("%w: %s belongs to cluster %s, but %s to cluster %s; correct the address, or join with an empty directory",
-				ErrJoin, i.cfg.Dir, FormatClusterID(own.Cluster), t.address, FormatClusterID(t.resp.Cluster))
-		}
-	}
-	return err
 }

@@ -1,6 +1,7 @@
 package bootstrap
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
 	"encoding/json"
@@ -14,12 +15,15 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 )
 
 const (
 	minBackoff = 5 * time.Millisecond
 	maxBackoff = time.Second
+	// maxFoundingBackoff is lower, because the founders wait for each other in several rounds.
+	maxFoundingBackoff = 200 * time.Millisecond
 	// requestTimeout limits one round of requests.
 	requestTimeout = 2 * time.Second
 	// waitLogInterval is the total backoff after which an unchanged wait is logged again.
@@ -71,6 +75,9 @@ func (i *Identity) HandleRequest(b []byte) []byte {
 	if err == nil && req.Application != nil {
 		return i.handleApplication(req.Application)
 	}
+	if nonce := i.probe.Load(); err == nil && nonce != nil && req.Disk == *nonce {
+		return reject(errSelf, "self")
+	}
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	if err != nil {
@@ -102,6 +109,9 @@ func (i *Identity) respondToFounder(requester *identityRecord) []byte {
 	i.reached = true
 	resp := i.record.public()
 	if !resp.bootstrapped() {
+		if d := i.cfg.mayFound(); d != (standing.Decision{}) {
+			return reject(cmp.Or(d.Refusal, errors.New(d.Wait)), "")
+		}
 		resp.Version = min(requester.Version, i.cfg.version())
 		if requester.Node == 1 {
 			i.blankReportedTo.add(requester.Disk)
@@ -269,7 +279,9 @@ func (i *Identity) Bootstrap(ctx context.Context, send RequestFunc) error {
 			return fmt.Errorf("bootstrap cluster: %w", err)
 		}
 		since += backoff
-		backoff = min(2*backoff, maxBackoff)
+		if backoff = min(2*backoff, maxBackoff); !apply {
+			backoff = min(backoff, maxFoundingBackoff)
+		}
 	}
 	return nil
 }
@@ -428,7 +440,11 @@ func (i *Identity) createCluster(results []peerResult) (_ wait, err error) {
 			next.Version, next.Disks[t.node-1] = min(next.Version, t.resp.Version), t.resp.Disk
 		}
 	}
-	switch {
+	switch own := i.cfg.mayFound(); {
+	case own.Refusal != nil:
+		return wait{}, own.Refusal
+	case own.Wait != "":
+		return waitForFounders(strings.Join(append(missing, own.Wait), "; ")), nil
 	case len(missing) > 0:
 		return waitForFounders(strings.Join(missing, "; ")), nil
 	case next.Node != 1:

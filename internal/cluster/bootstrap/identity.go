@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"github.com/oncemq/oncemq/internal/base/iolock"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -44,6 +45,8 @@ type Peer struct {
 // except that only one goroutine may call Bootstrap.
 type Identity struct {
 	cfg IdentityConfig
+	// probe is the random disk ID in the requests of ProbeSeeds.
+	probe atomic.Pointer[metadata.ID]
 
 	mu     iolock.Mutex
 	record identityRecord

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -32,8 +33,11 @@ type IdentityConfig struct {
 	Version1 bool
 	// Admit decides on the application of another node. Its errors are sent to the applicant, which
 	// gives up on ErrJoin, ErrEmptied or a lasting ErrNodeRunning, and otherwise applies again.
-	Admit  func(Application) (Admission, error)
-	Logger *slog.Logger
+	Admit func(Application) (Admission, error)
+	// MayFound, if set, is asked before a blank founder creates a cluster or helps to. Bootstrap fails
+	// with its refusal.
+	MayFound func() standing.Decision
+	Logger   *slog.Logger
 	// OnWaiting, if set, is called after each round of Bootstrap with what it waits for.
 	OnWaiting func(reason string)
 }
@@ -43,6 +47,13 @@ func (cfg *IdentityConfig) position() uint32 { return uint32(slices.Index(cfg.Fo
 
 // hasSeeds reports whether the configuration names other nodes.
 func (cfg *IdentityConfig) hasSeeds() bool { return len(cfg.Founders)+len(cfg.Join) > 0 }
+
+func (cfg *IdentityConfig) mayFound() standing.Decision {
+	if cfg.MayFound == nil {
+		return standing.Decision{}
+	}
+	return cfg.MayFound()
+}
 
 // version returns the highest version at which this node creates a cluster.
 func (cfg *IdentityConfig) version() int {
@@ -213,7 +224,7 @@ func (cfg *IdentityConfig) checkBlank(stored *identityRecord) error {
 	return nil
 }
 
-// ReadIdentity returns the identity of a data directory that has a state file, for inspection only.
+// ReadIdentity returns the identity of a data directory that has a state file, for inspection and Fork.
 // It changes nothing. Errors are those of OpenIdentity.
 func ReadIdentity(fsys vfs.FS, dir string) (*Identity, error) {
 	record, err := readIdentity(fsys, dir)
@@ -223,7 +234,7 @@ func ReadIdentity(fsys vfs.FS, dir string) (*Identity, error) {
 	case err != nil:
 		return nil, err
 	}
-	return &Identity{record: *record}, nil
+	return &Identity{cfg: IdentityConfig{FS: fsys, Dir: dir}, record: *record}, nil
 }
 
 // IsEmpty reports whether a directory is missing, or has neither an identity nor a state file. An

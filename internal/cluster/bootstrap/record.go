@@ -56,6 +56,8 @@ type identityRecord struct {
 	// Admitted and Peers are those of the Admission. They are empty on a founder's first disk.
 	Admitted uint32 `json:"admitted,omitempty"`
 	Peers    []Peer `json:"peers,omitempty"`
+	// Origin is set in a forked cluster. It is the cluster ID in all other files.
+	Origin metadata.ID `json:"origin,omitzero"`
 }
 
 func (r *identityRecord) bootstrapped() bool { return r.Cluster != metadata.ID{} }
@@ -80,7 +82,7 @@ func (r *identityRecord) check() error {
 			return err
 		}
 	}
-	if (r.Version == version1 || !r.bootstrapped()) && (r.Upgraded || r.Grown || r.Admitted > 0 || len(r.Peers) > 0) {
+	if (r.Version == version1 || !r.bootstrapped()) && (r.Upgraded || r.Grown || r.Admitted > 0 || len(r.Peers) > 0 || r.Origin != metadata.ID{}) {
 		return errors.New("fields that need a cluster at version 2")
 	}
 	founders := len(r.Founders)

@@ -23,6 +23,9 @@ func (n *Node) ReadMetadata(ctx context.Context, a adminapi.ReadMetadataArgument
 		return adminapi.Chunk{}, err
 	}
 	body, err := n.metadata.Export(ctx)
+	if id := n.clusterID(); err == nil && id != n.state.Node().Cluster { // a fork must not continue the original's backup
+		body, err = metadata.WithClusterID(body, id)
+	}
 	return adminapi.NewChunk(body, a.Skip), err
 }
 
@@ -110,7 +113,7 @@ func (n *Node) ReadLog(ctx context.Context, a adminapi.ReadLogArguments) (none a
 // findLog returns the topic of a partition. It returns metadata.ErrUnknownTopic only after it has
 // confirmed the metadata.
 func (n *Node) findLog(ctx context.Context, id adminapi.LogID) (*metadata.Topic, error) {
-	if id.Cluster != n.state.Node().Cluster {
+	if id.Cluster != n.clusterID() {
 		return nil, clienterr.New("node %d belongs to another cluster, %s", n.NodeID(), n.ClusterID())
 	}
 	for confirmed := false; ; confirmed = true {

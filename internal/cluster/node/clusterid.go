@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -18,6 +19,15 @@ var (
 	// ErrWrongCluster means that the data directory belongs to another cluster.
 	ErrWrongCluster = errors.New("data directory belongs to another cluster")
 )
+
+// clusterID returns the ID by which peers, clients and backups know the cluster. In a fork it differs
+// from the one in the state file, which the stored data carries.
+func (n *Node) clusterID() [16]byte {
+	if identity := n.cluster.identity; identity != nil && identity.Cluster() != identity.Origin() {
+		return identity.Cluster()
+	}
+	return n.state.Node().Cluster
+}
 
 // checkClusterID verifies that the data directory belongs to Config.ClusterID, if that is set. It
 // only reads, so the mount point of an unmounted volume stays empty.
@@ -57,7 +67,8 @@ func (n *Node) readClusterID() (id [16]byte, err error) {
 	}
 	state, _, err := raftlog.ReadState(n.env.FS, n.cfg.Dir, n.env.Boot)
 	if err == nil {
-		id = state.Node().Cluster
+		id, err = bootstrap.ReadClusterID(n.env.FS, n.cfg.Dir)
+		id = cmp.Or(id, state.Node().Cluster) // a single node at version 1 has no identity file
 	}
 	if n.lock != nil {
 		err = errors.Join(err, n.lock.Close())

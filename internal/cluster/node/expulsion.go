@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 )
 
@@ -19,10 +20,12 @@ var ErrRejected = errors.New("cluster rejects this data directory")
 // append raises the sequence within a second.
 const sequenceInterval = time.Second
 
-// expulsion delivers the first ErrRejected to Open, or to Env.Fatal once Open has ended.
+// expulsion holds the node's standing, and delivers its refusal to Open, or to Env.Fatal once Open
+// has ended.
 type expulsion struct {
 	mu        sync.Mutex
-	err       error
+	machine   standing.Machine
+	err       error                   // the machine's refusal, as it is delivered
 	abortOpen context.CancelCauseFunc // nil outside Open
 }
 
@@ -39,17 +42,19 @@ func (e *expulsion) during(ctx context.Context, open func(context.Context) error
 	return err
 }
 
-// record notes an expulsion, and reports whether it is the first and Open has ended.
-func (e *expulsion) record(err error) (fatal bool) {
+// step steps the machine, and passes its first refusal through wrap. fatal means that Open has
+// ended, so the caller must deliver the refusal.
+func (e *expulsion) step(evidence standing.Evidence, wrap func(error) error) (d standing.Decision, fatal bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.err != nil {
-		return false
+	if d = e.machine.Step(evidence); d.Refusal != nil && e.err == nil {
+		e.err, fatal = wrap(d.Refusal), e.abortOpen == nil
+		if !fatal {
+			e.abortOpen(e.err)
+		}
 	}
-	if e.err = err; e.abortOpen != nil {
-		e.abortOpen(err)
-	}
-	return e.abortOpen == nil
+	d.Refusal = e.err
+	return d, fatal
 }
 
 func (e *expulsion) cause() error {
@@ -58,21 +63,64 @@ func (e *expulsion) cause() error {
 	return e.err
 }
 
-// expel ends this node for one of the reasons of transport.Config.Expelled. It waits for the disk
-// only for transport.ErrRestored.
-func (n *Node) expel(reason error) {
-	remedy := "stop using this directory, and check that the node's current one is mounted"
-	switch {
-	case errors.Is(reason, transport.ErrRemoved):
-		remedy = "it can be shut down for good; to add this machine again, join it with an empty directory"
-	case errors.Is(reason, transport.ErrRestored):
+// decide takes a step of the node's standing. A refusal wraps kind, and ends the node.
+func (n *Node) decide(kind error, evidence standing.Evidence) standing.Decision {
+	d, fatal := n.expulsion.step(evidence, func(err error) error { return fmt.Errorf("%w: %s: %w", kind, n.cfg.Dir, err) })
+	if fatal {
+		n.env.Fatal(d.Refusal)
+	}
+	return d
+}
+
+// pass repeats a step of the start, every second and whenever changed is signaled, until the node
+// may go on or is refused. It reports a longer wait under the message waiting.
+func (n *Node) pass(ctx context.Context, kind error, waiting string, changed <-chan struct{},
+	gather func(waited time.Duration) (standing.Evidence, error),
+) error {
+	defer n.reportWaiting("")
+	ticker := time.NewTicker(waitCheckInterval)
+	defer ticker.Stop()
+	for began, logAt := time.Now(), 2*waitCheckInterval; ; {
+		evidence, err := gather(time.Since(began))
+		if err != nil {
+			return err
+		}
+		d := n.decide(kind, evidence)
+		if d.Wait == "" {
+			return d.Refusal
+		}
+		if n.reportWaiting(waiting + ": " + d.Wait); time.Since(began) >= logAt {
+			n.env.Logger.Warn(waiting, "waiting", d.Wait)
+			logAt += waitLogInterval
+		}
+		select {
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-changed:
+		case <-ticker.C:
+		}
+	}
+}
+
+// awaitPeers gives the peers time to reject this data directory.
+func (n *Node) awaitPeers(ctx context.Context) error {
+	t := n.cluster.transport
+	return n.pass(ctx, ErrRejected, "waiting for the peers", t.Answered(), func(waited time.Duration) (standing.Evidence, error) {
+		polled := standing.Polled{For: waited, Unused: !n.state.HasReplica(metadataGroup)}
+		for _, p := range n.peerList() {
+			polled.Peers = append(polled.Peers, standing.Peer{Address: p.Address, Answer: t.Answer(p.ID)})
+		}
+		return polled, nil
+	})
+}
+
+// expel ends this node for a verdict of standing.Judge. It waits for the disk only for
+// standing.ErrRestored.
+func (n *Node) expel(verdict error) {
+	if errors.Is(verdict, standing.ErrRestored) {
 		n.updatePeerFile(func(r *peersRecord) { r.Restored = true })
-		remedy = "it has lost votes and acknowledged records; put the current directory back, or empty this one and start the " +
-			"node again to rebuild it from the other nodes, which needs cluster version 2"
 	}
-	if err := fmt.Errorf("%w: %s: %w; %s", ErrRejected, n.cfg.Dir, reason, remedy); n.expulsion.record(err) {
-		n.env.Fatal(err)
-	}
+	n.decide(ErrRejected, standing.Rejected{Verdict: verdict})
 }
 
 // advanceSequence makes the peers remember this start, so that they reject any copy of the

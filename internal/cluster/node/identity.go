@@ -6,8 +6,10 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
+	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 )
@@ -20,6 +22,13 @@ func (n *Node) openIdentity(ctx context.Context) error {
 	cfg := bootstrap.IdentityConfig{
 		FS: n.env.FS, Dir: n.cfg.Dir, Random: n.env.Random, Founders: n.cfg.Founders, Join: n.cfg.Join, Node: uint32(n.cfg.NodeID),
 		ClusterID: n.cfg.ClusterID, Version1: n.cfg.Version1, Admit: n.admit, Logger: n.env.Logger, OnWaiting: n.reportWaiting,
+	}
+	listening := make(chan struct{}) // a request can arrive before Listen has returned
+	if began := time.Now(); !n.cfg.NewAddresses {
+		cfg.MayFound = func() standing.Decision {
+			<-listening
+			return n.decide(bootstrap.ErrJoin, standing.Listened{For: time.Since(began), Dialers: n.cluster.listener.Dialers(), Founders: n.cfg.Founders})
+		}
 	}
 	if n.cfg.PeerListener != nil {
 		cfg.Self = n.cfg.PeerAddress
@@ -35,7 +44,10 @@ func (n *Node) openIdentity(ctx context.Context) error {
 		return nil
 	}
 	n.cluster.listener = transport.Listen(n.cfg.PeerListener, n.cfg.PeerTLS, n.env.Logger, identity.HandleRequest)
-	return identity.CheckSeeds(ctx, n.sendBootstrapQuery)
+	close(listening)
+	return n.pass(ctx, bootstrap.ErrJoin, "waiting for the nodes to join", nil, func(time.Duration) (standing.Evidence, error) {
+		return identity.ProbeSeeds(ctx, n.sendBootstrapQuery)
+	})
 }
 
 func (n *Node) sendBootstrapQuery(ctx context.Context, address string, request []byte) ([]byte, error) {
@@ -46,35 +58,19 @@ func (n *Node) sendBootstrapQuery(ctx context.Context, address string, request [
 // an existing one.
 func (n *Node) newIdentity(ctx context.Context) (raftlog.NodeIdentity, error) {
 	defer n.reportWaiting("")
-	if err := n.checkSoleFounder(ctx); err != nil {
-		return raftlog.NodeIdentity{}, err
+	if l := n.cluster.listener; l != nil {
+		l.SetBlank(true)
+		defer l.SetBlank(false)
 	}
 	identity := n.cluster.identity
 	err := identity.Bootstrap(ctx, n.sendBootstrapQuery)
-	result := raftlog.NodeIdentity{Cluster: identity.Cluster(), Node: identity.Node()}
+	result := raftlog.NodeIdentity{Cluster: identity.Origin(), Node: identity.Node()}
 	if err == nil && !identity.Bootstrapped() { // a single node at version 1
 		if _, err := io.ReadFull(n.env.Random, result.Cluster[:]); err != nil {
 			return result, fmt.Errorf("generate cluster ID: %w", err)
 		}
 	}
 	return result, err
-}
-
-// checkSoleFounder keeps the only founder of a cluster that has grown from creating a second one on
-// an emptied disk. Its flags name no node to ask, but the running nodes keep dialing it.
-func (n *Node) checkSoleFounder(ctx context.Context) error {
-	if len(n.cfg.Founders) != 1 || len(n.seeds()) > 0 || n.cluster.identity.Bootstrapped() {
-		return nil
-	}
-	switch dialer, ok := n.cluster.listener.AwaitDialer(ctx); {
-	case dialer.Mismatch != nil: // the secret may have been lost with the disk
-		return fmt.Errorf("%w: %s is empty, but a node at %s dials this address with other TLS settings (%w); correct them, "+
-			"or stop that node to create a new cluster", bootstrap.ErrJoin, n.cfg.Dir, dialer.Address, dialer.Mismatch)
-	case ok:
-		return fmt.Errorf("%w: %s is empty, but the node at %s has a peer with this address; add --join %[3]s to replace "+
-			"that peer's disk, or stop the nodes of that cluster to create a new one", bootstrap.ErrJoin, n.cfg.Dir, dialer.Address)
-	}
-	return context.Cause(ctx)
 }
 
 // verifyIdentityOrClose calls adoptIdentity, and closes the state file if that fails.
@@ -97,10 +93,10 @@ func (n *Node) adoptIdentity(identity *bootstrap.Identity) error {
 		return nil // a single node at version 1
 	case !identity.Bootstrapped():
 		return n.errIdentityLost()
-	case stored.Cluster != identity.Cluster() || stored.Node != identity.Node():
+	case stored.Cluster != identity.Origin() || stored.Node != identity.Node():
 		return fmt.Errorf("%w: the state file in %s belongs to node %d of cluster %s, but the identity file to node %d of cluster %s",
 			ErrCorrupt,
-			n.cfg.Dir, stored.Node, bootstrap.FormatClusterID(stored.Cluster), identity.Node(), bootstrap.FormatClusterID(identity.Cluster()))
+			n.cfg.Dir, stored.Node, bootstrap.FormatClusterID(stored.Cluster), identity.Node(), bootstrap.FormatClusterID(identity.Origin()))
 	}
 	n.cluster.peers = nil
 	for _, p := range identity.Peers() {

@@ -3,7 +3,6 @@ package node
 import (
 	"cmp"
 	"context"
-	"encoding/base64"
 	"errors"
 	"fmt"
 	"io"
@@ -97,6 +96,9 @@ type Config struct {
 	NodeID int32
 	// Version1 makes a new cluster start at cluster version 1. It is for tests of the upgrade.
 	Version1 bool
+	// NewAddresses promises that no other cluster has a node at the founders' addresses, so they need
+	// not listen for one before they create theirs.
+	NewAddresses bool
 	// PeerAddress is the address at which peers reach PeerListener.
 	PeerAddress string
 	// PeerListener accepts connections from peers, and the node closes it. Only a single node runs
@@ -484,8 +486,7 @@ func (n *Node) NodeID() int32 { return int32(n.state.Node().Node) }
 
 // ClusterID returns the cluster ID as Kafka prints it: 22 characters of URL-safe base64.
 func (n *Node) ClusterID() string {
-	id := n.state.Node().Cluster
-	return base64.RawURLEncoding.EncodeToString(id[:])
+	return bootstrap.FormatClusterID(n.clusterID())
 }
 
 func (n *Node) groupsDir() string { return filepath.Join(n.cfg.Dir, groupsName) }

@@ -67,7 +67,7 @@ func (n *Node) peersPath() string { return filepath.Join(n.cfg.Dir, peersName) }
 
 // loadPeers reads the peers file. It returns an empty record if the file is unusable.
 func (n *Node) loadPeers() peersRecord {
-	empty := peersRecord{Cluster: n.state.Node().Cluster, Disk: n.cluster.identity.Disk()}
+	empty := peersRecord{Cluster: n.clusterID(), Disk: n.cluster.identity.Disk()}
 	r, err := readPeers(n.env.FS, n.peersPath())
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		n.env.Logger.Warn("ignoring unreadable peers file", "file", n.peersPath(), "error", err)

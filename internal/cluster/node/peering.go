@@ -29,7 +29,7 @@ type cluster struct {
 // multiNode reports whether the node has a peer listener. It may have no peer yet.
 func (c *cluster) multiNode() bool { return c.listener != nil }
 
-// joinPeers starts the transport, and gives the peers a moment to reject this data directory before
+// joinPeers starts the transport, and lets the peers reject this data directory before
 // any replica is opened. From then on messages can arrive, even for replicas that are not open yet.
 func (n *Node) joinPeers(ctx context.Context) error {
 	saved := n.loadPeers()
@@ -41,11 +41,13 @@ func (n *Node) joinPeers(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	identity := n.state.Node()
+	// The identity has the addresses of its time. If this node and its peers are copies that have
+	// moved, the originals run there.
+	others := slices.DeleteFunc(slices.Clone(n.cluster.peers), func(p transport.Peer) bool { return containsPeer(saved.peers(), p.ID) })
 	cfg := transport.Config{
-		Cluster: identity.Cluster, Self: transport.NodeID(identity.Node), Disk: n.cluster.identity.Disk(),
+		Cluster: n.clusterID(), Self: transport.NodeID(n.NodeID()), Disk: n.cluster.identity.Disk(),
 		Address: n.cfg.PeerAddress, Admitted: n.admitted(), Sequence: transport.Sequence(opened),
-		Peers: slices.Concat(saved.peers(), n.cluster.peers), Seeds: n.seeds(), RequireProtocol: n.requiredProtocol(),
+		Peers: slices.Concat(saved.peers(), others), Seeds: n.seeds(), RequireProtocol: n.requiredProtocol(),
 		Dial: n.cfg.PeerTLS.Dialer(n.env.Dial), Logger: n.events, GroupAttrs: n.groupAttrs, Handler: peerHandler{n}, Expelled: n.expel,
 		Streams: n.serveStream,
 	}
@@ -56,8 +58,7 @@ func (n *Node) joinPeers(ctx context.Context) error {
 	n.cluster.catchUp = raftgroup.NewCatchUpBudget(n.cluster.transport)
 	n.cluster.listener.Start(n.cluster.transport)
 	n.publishPeers(cfg.Peers)
-	n.cluster.transport.AwaitVerdicts(ctx)
-	if err := n.expulsion.cause(); err != nil {
+	if err := n.awaitPeers(ctx); err != nil {
 		return err
 	}
 	n.stopTicks = make(chan struct{})

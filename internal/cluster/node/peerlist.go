@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 )
 
@@ -47,12 +48,11 @@ func (n *Node) nodesChanged(view *metadata.View) {
 	if !n.cluster.multiNode() || view.Version() < metadata.Version2 {
 		return
 	}
-	switch self, listed := view.Node(n.NodeID()); {
-	case !listed || self.PeerAdmitted() < n.admitted(): // the metadata is older than this disk
-	case self.Disk != n.cluster.identity.Disk():
-		n.expel(fmt.Errorf("%w: node %d now has disk id %x", transport.ErrRetired, self.ID, self.Disk))
-	case self.State == metadata.NodeRemoved:
-		n.expel(fmt.Errorf("%w: node %d was decommissioned", transport.ErrRemoved, self.ID))
+	if self, listed := view.Node(n.NodeID()); listed {
+		known := standing.Directory{Disk: self.Disk, Admitted: self.PeerAdmitted(), Removed: self.State == metadata.NodeRemoved}
+		if reason, verdict := standing.Judge(uint32(self.ID), known, standing.Directory{Disk: n.cluster.identity.Disk(), Admitted: n.admitted()}); verdict != nil {
+			n.expel(fmt.Errorf("%w: %s", verdict, reason))
+		}
 	}
 	n.roster.mu.Lock()
 	defer n.roster.mu.Unlock()

@@ -35,7 +35,8 @@
 //  1. A peer is admitted only if it belongs to this cluster, meant to dial this node, was not
 //     removed, and has the newest known disk of its node or a newer one (introduction.go). That disk
 //     must not have gone back to an older state (sequence.go). A rejected process is sent the
-//     reason, and both sides log it once a minute.
+//     reason, and both sides log it once a minute. Only an acceptor that has passed the dialer's
+//     check can stop the dialer, and no dialer can stop an acceptor.
 //  2. Messages on one connection are delivered in order, and so are a Raft group's MsgApps, except
 //     that catch-up traffic can be overtaken (bulk.go).
 //  3. All connections attached to a peer belong to one of its processes. Down is called once per

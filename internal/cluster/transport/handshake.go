@@ -136,6 +136,7 @@ const (
 	rejectRemoved                        // likewise: ErrRemoved
 	rejectRestored                       // likewise: ErrRestored
 	rejectPlaintext                      // the acceptor requires TLS
+	rejectBlank                          // like rejectRetry, from a node with an empty data directory
 )
 
 // rejectionTextMax limits the text of a rejection, in bytes.
@@ -159,10 +160,19 @@ func parseFirstRejection(head []byte) error {
 	if r.code == rejectPlaintext {
 		return ErrTLSRequired
 	}
-	if r.code != rejectRetry {
+	if r.code != rejectRetry && r.code != rejectBlank {
 		r.code = rejectMismatch // an unidentified acceptor may not stop this process
 	}
 	return r
+}
+
+// asOpinion returns the rejection that a dialer sends for r. It stops no process, not even one of
+// release 0.2.0, because the acceptor has not checked the dialer.
+func (r *rejection) asOpinion() *rejection {
+	if r.code == rejectRetry {
+		return r
+	}
+	return &rejection{rejectMismatch, r.text}
 }
 
 func rejectf(format string, args ...any) *rejection {
@@ -170,7 +180,8 @@ func rejectf(format string, args ...any) *rejection {
 }
 
 var (
-	notBootstrapped = &rejection{rejectRetry, "this node has not joined a cluster yet"}
+	notBootstrapped = &rejection{rejectBlank, "this node has not joined a cluster yet"}
+	notStarted      = &rejection{rejectRetry, "this node is starting"}
 	stopping        = &rejection{rejectRetry, "this node is shutting down"}
 )
 
@@ -199,7 +210,7 @@ func (t *Transport) validateHello(h hello) (*peer, *rejection) {
 		return nil, rej
 	}
 	// An expulsion is sent only after the accept, once the dialer knows who sends it.
-	if rej := p.checkDisk(r); rej != nil && rej.expulsion() == nil {
+	if rej := p.judge(r); rej != nil && rej.expulsion() == nil {
 		return nil, rej
 	}
 	return p, nil

@@ -4,6 +4,8 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+
+	"github.com/oncemq/oncemq/internal/cluster/standing"
 )
 
 // AddressMax limits a peer address, in bytes. It is above the longest host name with a port.
@@ -57,44 +59,35 @@ type remote struct {
 
 // The reasons for which a peer rejects this node's data directory for good; see Config.Expelled.
 var (
-	// ErrRetired means that another data directory has replaced this one.
-	ErrRetired = errors.New("data directory was replaced")
-	// ErrRemoved means that this node was removed from the cluster.
-	ErrRemoved = errors.New("node was removed from the cluster")
-	// ErrRestored means that the data directory is older than the peer has seen it.
-	ErrRestored = errors.New("data directory was restored from an older copy")
+	ErrRetired  = standing.ErrRetired
+	ErrRemoved  = standing.ErrRemoved
+	ErrRestored = standing.ErrRestored
 )
 
-// expulsion returns the error for a rejection that is final, or nil.
-func (r *rejection) expulsion() error {
-	switch r.code {
-	case rejectRetired:
-		return ErrRetired
-	case rejectRemoved:
-		return ErrRemoved
-	case rejectRestored:
-		return ErrRestored
-	default:
-		return nil
-	}
-}
+// expulsions are the verdicts of standing.Judge that are final, by their code.
+var expulsions = map[rejectionCode]error{rejectRetired: ErrRetired, rejectRemoved: ErrRemoved, rejectRestored: ErrRestored}
 
-// checkDisk returns the reason why a process cannot be the peer, or nil. Of two disks of a node,
-// the one admitted later counts, even if this node's metadata does not show it yet.
-func (p *peer) checkDisk(r remote) *rejection {
-	known, self := p.known.Load(), p.t.config.Self
-	switch admitted := max(r.admitted, firstAdmission); {
-	case admitted > known.Admitted:
-		return nil
-	case known.Removed:
-		return &rejection{rejectRemoved, fmt.Sprintf("node %d was decommissioned", p.id)}
-	case r.disk == known.Disk:
-		return nil
-	case admitted < known.Admitted:
-		return &rejection{rejectRetired, fmt.Sprintf("node %d has disk id %x, which disk %x has replaced", p.id, r.disk, known.Disk)}
+// expulsion returns the error for a rejection that is final, or nil.
+func (r *rejection) expulsion() error { return expulsions[r.code] }
+
+// judge returns the reason why the data directory of a process cannot be the peer's, or nil.
+func (p *peer) judge(r remote) *rejection {
+	k := p.known.Load()
+	known := standing.Directory{Disk: k.Disk, Admitted: k.Admitted, Removed: k.Removed, Process: k.Process}
+	if r.version >= Protocol2 {
+		known.Sequence = uint64(k.Durable)
 	}
-	return rejectf("node %d has disk id %x, but node %d expects %x: "+
-		"a node id must not be reused with a different data directory", p.id, r.disk, self, known.Disk)
+	claimed := standing.Directory{Disk: r.disk, Admitted: max(r.admitted, firstAdmission), Sequence: uint64(r.opened), Process: r.process}
+	reason, verdict := standing.Judge(uint32(p.id), known, claimed)
+	if verdict == nil {
+		return nil
+	}
+	for code, final := range expulsions {
+		if errors.Is(verdict, final) {
+			return &rejection{code, reason}
+		}
+	}
+	return &rejection{rejectMismatch, reason}
 }
 
 // check returns the reason to reject a process that continued a handshake started in the given
@@ -106,8 +99,9 @@ func (p *peer) check(r remote, generation int64) *rejection {
 	if rej := p.t.checkProtocol(p.id, r.version); rej != nil {
 		return rej
 	}
-	if rej := p.checkDisk(r); rej != nil {
-		return rej
+	verdict := p.judge(r)
+	if verdict != nil && verdict.code != rejectRestored { // a second process may only look restored
+		return verdict
 	}
 	if known := *p.known.Load(); r.admitted > known.Admitted {
 		p.merge(Peer{ID: p.id, Address: r.address, Disk: r.disk, Admitted: r.admitted})
@@ -115,7 +109,7 @@ func (p *peer) check(r remote, generation int64) *rejection {
 	if rej := p.checkFence(r.process, generation); rej != nil {
 		return rej
 	}
-	return p.checkSequence(r)
+	return verdict
 }
 
 // lockAndCheck is check for a process that is not attached yet.
@@ -129,8 +123,6 @@ func (p *peer) lockAndCheck(r remote, generation int64) *rejection {
 func (t *Transport) expel(by NodeID, why *rejection) {
 	t.run(func() {
 		t.endOnce(func() {
-			t.expelled.Add(1)
-			defer t.expelled.Done()
 			t.end()
 			if t.config.Expelled != nil {
 				t.config.Expelled(fmt.Errorf("%w, according to node %d: %s", why.expulsion(), by, why.text))

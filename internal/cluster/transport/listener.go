@@ -8,11 +8,13 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/rawsock"
 )
 
@@ -21,6 +23,8 @@ const (
 	// queriesMax limits concurrent bootstrap queries, which may wait for the disk. Further ones are
 	// closed.
 	queriesMax = 16
+	// dialersMax limits the result of Dialers. It is above the number of founders.
+	dialersMax = 64
 )
 
 // Listener accepts peer connections and cluster bootstrap queries. It is safe for concurrent use.
@@ -34,11 +38,12 @@ type Listener struct {
 	done        chan struct{}
 	running     sync.WaitGroup
 	queries     chan struct{} // semaphore for queries in progress
-	early       chan Dialer   // the first before Start; capacity 1
+	blank       atomic.Bool   // see SetBlank
 
 	mu         sync.Mutex
 	closing    bool
 	handshakes [stages][]net.Conn // connections in their handshake, oldest first
+	dialers    []standing.Dialer
 }
 
 // Listen takes ownership of l and serves bootstrap queries on it by calling handleQuery,
@@ -46,7 +51,6 @@ type Listener struct {
 // called. secure may be nil.
 func Listen(l net.Listener, secure *TLS, logger *slog.Logger, handleQuery func(query []byte) []byte) *Listener {
 	here := &Listener{listener: l, tls: secure, handleQuery: handleQuery, done: make(chan struct{}), queries: make(chan struct{}, queriesMax)}
-	here.early = make(chan Dialer, 1)
 	here.log = newLimitedLog(logger, &here.ticks)
 	here.running.Go(here.acceptAll)
 	here.running.Go(here.tickLoop)
@@ -77,32 +81,24 @@ func (l *Listener) Start(t *Transport) {
 	}
 }
 
-// Dialer is a node that has dialed a listener before Start.
-type Dialer struct {
-	// Address is the peer address of a finalized node that has this one as a peer. With Mismatch it
-	// is only the host of a node that could not say what it wants.
-	Address string
-	// Mismatch says how the node's TLS settings differ, or is nil.
-	Mismatch error
+// SetBlank says whether this node's data directory is empty. Until Start, a peer then need not wait
+// for its verdict.
+func (l *Listener) SetBlank(blank bool) { l.blank.Store(blank) }
+
+// Dialers returns the nodes that have dialed this one before Start. Those of a cluster at version 1,
+// which has only founders, are left out.
+func (l *Listener) Dialers() []standing.Dialer {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.Clone(l.dialers)
 }
 
-func (l *Listener) noteDialer(d Dialer) {
-	select {
-	case l.early <- d:
-	default:
+func (l *Listener) noteDialer(d standing.Dialer) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.dialers) < dialersMax && !slices.ContainsFunc(l.dialers, func(known standing.Dialer) bool { return known.Address == d.Address }) {
+		l.dialers = append(l.dialers, d)
 	}
-}
-
-// AwaitDialer waits for a Dialer for as long as a running node may pause between two attempts. ok is
-// false if there is none, or if ctx ends.
-func (l *Listener) AwaitDialer(ctx context.Context) (_ Dialer, ok bool) {
-	select {
-	case d := <-l.early:
-		return d, true
-	case <-time.After(3 * backoffMax): // it tries up to three addresses in turn
-	case <-ctx.Done():
-	}
-	return Dialer{}, false
 }
 
 // Close stops listening, closes the Transport and waits for all goroutines. It is idempotent.
@@ -184,7 +180,7 @@ func (l *Listener) serve(nc net.Conn) {
 		err = errHandshakeTimeout
 	}
 	if _, mismatch := errors.AsType[*TLSError](err); mismatch || errors.Is(err, plaintextRejected) {
-		l.noteDialer(Dialer{remoteHost(nc), err})
+		l.noteDialer(standing.Dialer{Address: remoteHost(nc), Mismatch: err})
 	}
 	if l.endHandshake(nc) && err != nil {
 		l.logRejection(nc, err)
@@ -219,7 +215,7 @@ func (l *Listener) logRejection(nc net.Conn, err error) {
 		return
 	case !errors.As(err, &r):
 	case r.code == rejectPlaintext: // also before Start
-	case r.code == rejectRetry || l.joined.Load().stopped():
+	case r.code == rejectRetry || r.code == rejectBlank || l.joined.Load().stopped():
 		return
 	case r.code == rejectFenced:
 		say = l.log.fail
@@ -280,9 +276,12 @@ func (l *Listener) handshake(nc net.Conn, in *frameReader) (handshaken, error) {
 	t := l.joined.Load()
 	if t == nil {
 		if h.to != anyNode && h.requires >= Protocol2 {
-			l.noteDialer(Dialer{Address: h.address})
+			l.noteDialer(standing.Dialer{Address: h.address})
 		}
-		return nil, reject(nc, notBootstrapped)
+		if l.blank.Load() {
+			return nil, reject(nc, notBootstrapped)
+		}
+		return nil, reject(nc, notStarted)
 	}
 	if t.stopped() {
 		return nil, reject(nc, stopping)
@@ -337,8 +336,8 @@ func (t *Transport) acceptHello(nc net.Conn, in *frameReader, h hello) (handshak
 	if err != nil {
 		return nil, err
 	}
-	if f.kind == kindReject {
-		return nil, p.handleRejection(parseRejection(f.head))
+	if f.kind == kindReject { // the dialer may be a copy; the real peer tells this node when it dials
+		return nil, parseRejection(f.head).asOpinion()
 	}
 	return newConnection(p, nc, in, h.channel, false, h.remote(), began), nil
 }

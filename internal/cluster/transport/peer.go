@@ -38,10 +38,8 @@ type peer struct {
 	// belong to, or nil.
 	known   atomic.Pointer[Peer]
 	current atomic.Pointer[remote]
-	// asked is closed when a dial has ended with anything but a retriable rejection.
-	asked     chan struct{}
-	markAsked func()
-	listed    bool // by the last SetPeers; guarded by Transport.setMu
+	answer  atomic.Uint32 // a standing.Answer
+	listed  bool          // by the last SetPeers; guarded by Transport.setMu
 
 	// out holds the attached dialed connections, for Send and Call on any goroutine.
 	out [channels]atomic.Pointer[connection]
@@ -94,9 +92,8 @@ func (f *failures) take() []failure {
 }
 
 func newPeer(t *Transport, cfg Peer) *peer {
-	p := &peer{t: t, id: cfg.ID, slots: make(chan struct{}, callsMax), asked: make(chan struct{}), lastNeeded: t.ticks.Load()}
+	p := &peer{t: t, id: cfg.ID, slots: make(chan struct{}, callsMax), lastNeeded: t.ticks.Load()}
 	p.ctx, p.forget = context.WithCancel(t.ctx)
-	p.markAsked = sync.OnceFunc(func() { close(p.asked) })
 	cfg.Admitted = max(cfg.Admitted, firstAdmission)
 	p.known.Store(&cfg)
 	p.changed.L = &p.mu
@@ -262,9 +259,7 @@ func (p *peer) connected() bool {
 // transport stops.
 func (p *peer) keepDialing(ch channel) {
 	for wait, attempt := backoffMin, 0; ; wait = min(2*wait, backoffMax) {
-		if p.known.Load().Removed {
-			p.markAsked()
-		} else if attempt++; p.connect(ch, p.addressFor(attempt-1)) {
+		if attempt++; !p.known.Load().Removed && p.connect(ch, p.addressFor(attempt-1)) {
 			wait, attempt = backoffMin, 0
 		}
 		timer := time.NewTimer(wait)
@@ -282,12 +277,11 @@ func (p *peer) keepDialing(ch channel) {
 
 // connect dials a connection and serves it until it closes. It reports whether it was attached.
 func (p *peer) connect(ch channel, address string) bool {
+	began := p.t.ticks.Load()
 	c, err := p.dial(ch, address)
 	mismatch, _ := errors.AsType[*TLSError](err)
 	p.tlsMismatch.Store(mismatch)
-	if r, rejected := errors.AsType[*rejection](err); !rejected || r.code != rejectRetry {
-		p.markAsked()
-	}
+	p.recordAnswer(address, err, p.t.ticks.Load()-began)
 	if err != nil {
 		if p.ctx.Err() == nil {
 			p.logDialFailure(address, err)
@@ -312,7 +306,7 @@ func (p *peer) logDialFailure(address string, err error) {
 		p.t.log.info("failed to connect to peer; retrying", "peer", p.id, "address", address, "error", cause(err))
 	case r.code == rejectFenced:
 		p.t.log.fail("fenced a duplicate peer process", "peer", p.id, "address", address, "reason", r.text)
-	case r.code != rejectRetry:
+	case r.code != rejectRetry && r.code != rejectBlank:
 		p.t.log.warn("peer handshake rejected; retrying",
 			"peer", p.id, "address", address, "reason", r.text)
 	}
@@ -361,7 +355,8 @@ func (p *peer) handshake(nc net.Conn, ch channel) (*connection, error) {
 		rej = p.lockAndCheck(a.remote(), began.generation)
 	}
 	if rej != nil {
-		return nil, reject(nc, rej)
+		_ = reject(nc, rej.asOpinion())
+		return nil, rej
 	}
 	if err := p.begin(nc, in); err != nil {
 		return nil, err
@@ -379,11 +374,9 @@ func (p *peer) begin(nc net.Conn, in *frameReader) error {
 	if err != nil || f.kind == kindBegin {
 		return err
 	}
-	return p.handleRejection(parseRejection(f.head))
-}
-
-// handleRejection acts on a rejection from an identified peer.
-func (p *peer) handleRejection(r *rejection) error {
+	// This is the only place where a verdict counts: the acceptor is at the peer's address, and has
+	// passed this node's own check.
+	r := parseRejection(f.head)
 	if r.code == rejectFenced {
 		p.t.supersede(p.id, r)
 	} else if r.expulsion() != nil {

@@ -5,10 +5,11 @@ import (
 	"fmt"
 	"net"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/standing"
 )
 
 // member is a node of a finalized cluster.
@@ -137,12 +138,14 @@ func TestNewerDiskReplacesOlder(t *testing.T) {
 		wantConnected(t, true, a, fresh)
 		closeAll(old.testNode, fresh.testNode)
 
-		// whichever side dials
-		for _, peerAddress := range []string{"a", "nowhere"} {
-			address := map[string]string{"a": "elsewhere", "nowhere": "fresh"}[peerAddress]
-			back := w.newMember(t, 2, address, founder(1, peerAddress))
+		// A verdict counts only when the rejected process has dialed.
+		for peerAddress, want := range map[string]error{"a": ErrRetired, "nowhere": nil} {
+			back := w.newMember(t, 2, "fresh", founder(1, peerAddress))
 			back.join()
-			back.wantExpelled(t, ErrRetired)
+			back.wantExpelled(t, want)
+			if back.transport.Connected(1) || want == nil && back.log.count("has replaced") == 0 {
+				t.Errorf("the retired disk is connected, or has not logged why it is not:\n%s", back.log.text())
+			}
 			closeAll(back.testNode)
 		}
 		a.wantExpelled(t, nil)
@@ -242,20 +245,12 @@ func TestOlderSequenceIsExpelled(t *testing.T) {
 
 				b = w.newMember(t, 2, "b", founder(1, "a"))
 				b.config.Sequence = opened
-				var reported atomic.Bool
-				report := b.config.Expelled
-				b.config.Expelled = func(reason error) {
-					time.Sleep(time.Minute) // a slow disk
-					report(reason)
-					reported.Store(true)
-				}
 				b.join()
 				b.transport.SetDurable(30) // what it writes after its start does not count
-				b.transport.AwaitVerdicts(t.Context())
-				if b.transport.stopped() != (want != nil) || reported.Load() != (want != nil) {
-					t.Errorf("after AwaitVerdicts: stopped = %v, reported = %v", b.transport.stopped(), reported.Load())
-				}
 				b.wantExpelled(t, want)
+				if got := b.transport.Answer(1); got == standing.Absent || (got == standing.Accepted) != (want == nil) {
+					t.Errorf("answer = %d with the verdict %v", got, want)
+				}
 				wantConnected(t, want == nil, a, b)
 				closeAll(a.testNode, b.testNode)
 			})

@@ -32,9 +32,9 @@ type Transport struct {
 
 	ctx      context.Context // canceled by Close
 	stop     context.CancelFunc
-	ending   iolock.Mutex   // held by endOnce, whose report may wait for the disk
-	ended    bool           // guarded by ending
-	expelled sync.WaitGroup // Config.Expelled, from before the transport ends
+	ending   iolock.Mutex  // held by endOnce, whose report may wait for the disk
+	ended    bool          // guarded by ending
+	answered chan struct{} // see Answered
 	failures failures
 	running  sync.WaitGroup // connections, dialers, calls being served and the current tick
 
@@ -46,7 +46,7 @@ func newTransport(cfg Config, ticks *atomic.Int64) *Transport {
 	if cfg.Dial == nil {
 		cfg.Dial = dialTCP
 	}
-	t := &Transport{config: cfg, log: newLimitedLog(cfg.Logger, ticks), ticks: ticks, process: newProcess()}
+	t := &Transport{config: cfg, log: newLimitedLog(cfg.Logger, ticks), ticks: ticks, process: newProcess(), answered: make(chan struct{}, 1)}
 	t.ctx, t.stop = context.WithCancel(context.Background())
 	t.peers.Store(new(peerSet))
 	t.durable.Store(uint64(cfg.Sequence))

@@ -1,0 +1,94 @@
+package node
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+)
+
+func (c *testCluster) fork(i int, name string) (ForkPlan, error) {
+	return Fork(env(c.t, c.fs[i], c.boots[i]), config.Dir, name, func(ForkPlan) error { return nil })
+}
+
+// Forked copies are a cluster of their own beside the original. They have its records, admit new
+// disks, and show their own ID to clients and backups.
+func TestForkRunsBesideTheOriginal(t *testing.T) {
+	t.Parallel()
+	withMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *movingPartition) {
+		original := m.nodes[0].ClusterID()
+		if _, err := m.fork(0, "drill"); !errors.Is(err, ErrInUse) {
+			t.Errorf("Fork of a running node = %v, want ErrInUse", err)
+		}
+		m.stopAll()
+		drill := *m
+		drill.testCluster = m.copyTo("drill")
+		defer drill.stopAll()
+		m.startAll()
+		var forked string
+		for _, i := range []int{0, 1, 2, 0} {
+			plan, err := drill.fork(i, "drill")
+			if err != nil || plan.To == original || forked != "" && plan.To != forked {
+				t.Fatalf("Fork of node %d = %+v, %v, want the same new cluster for all", i+1, plan, err)
+			}
+			forked = plan.To
+		}
+		m.stop(1) // a copy that was not forked could take its place
+		drill.configure = func(cfg *Config) { cfg.ClusterID, cfg.Join = forked, cfg.Founders }
+		drill.startAll()
+		drill.write()
+		drill.stop(2)
+		drill.returnEmpty(2)
+		drill.stop(0)
+		drill.write()
+		advance(10 * time.Second)
+		m.restart(1)
+		m.write()
+
+		n := drill.nodes[2]
+		chunk, err := n.ReadMetadata(t.Context(), adminapi.ReadMetadataArguments{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		state, err := metadata.Parse(chunk.Data)
+		if err != nil {
+			t.Fatal(err)
+		}
+		id, _ := state.View().Cluster()
+		if n.ClusterID() != forked || bootstrap.FormatClusterID(id) != forked {
+			t.Errorf("cluster ID = %s, and %s for a backup, want %s", n.ClusterID(), bootstrap.FormatClusterID(id), forked)
+		}
+		if _, err := n.findLog(t.Context(), adminapi.LogID{Cluster: id, Topic: m.id.Topic}); err != nil {
+			t.Errorf("a backup cannot read the fork: %v", err)
+		}
+		if found, err := Inspect(env(t, drill.fs[0], 0), config.Dir); err != nil || found.Cluster != forked || len(found.Problems) > 0 {
+			t.Errorf("Inspect = %+v, %v, want cluster %s without problems", found, err, forked)
+		}
+	})
+}
+
+// One forked copy is enough for a recovery, although the other nodes of the original are running.
+func TestForkOfOneDirectoryIsRecovered(t *testing.T) {
+	t.Parallel()
+	withMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *movingPartition) {
+		m.stopAll()
+		drill := *m
+		drill.testCluster = m.copyTo("drill")
+		defer drill.stopAll()
+		m.startAll()
+		if _, err := drill.fork(0, "drill"); err != nil {
+			t.Fatal(err)
+		}
+		drill.fs[0] = drill.fs[0].(*memfs.FS).CrashClone(0, nil) // the fork is durable
+		drill.mustRecoverMetadata(0, 2, 3)
+		drill.restart(0)
+		drill.recoverOn(0, "payments forced on 1 from 1", 2, 3)
+		drill.write()
+		advance(10 * time.Second)
+		m.write()
+	})
+}

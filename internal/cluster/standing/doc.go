@@ -1,0 +1,24 @@
+// Package standing decides whether a data directory may act as a node. It is pure: its callers
+// gather the evidence from the directory, the seeds and the peers, and carry out the decisions.
+//
+// A starting node passes these steps of a Machine in order. Each lets it go on, makes it wait, or
+// refuses it. A refusal is final for the process, and can also come while the node runs.
+//
+//	Probed    the seeds show no other cluster, and no other process with this directory
+//	Listened  before an empty directory founds a cluster: no running cluster expects a node here
+//	Polled    the peers that may remember a newer state of the directory have responded
+//	Rejected  at any time: a peer or the metadata has found the directory outdated
+//
+// Judge is the other side: what a node thinks of a process that claims to be its peer.
+//
+// Invariants:
+//
+//  1. A verdict counts only from a process that has itself passed: this node has dialed it at an
+//     address that it has for the peer, and Judge has accepted it. So a copy of a cluster cannot
+//     stop the original.
+//  2. No replica opens before Polled has passed. A directory that was put back to an older state
+//     thus never votes if a peer that remembers the newer state responds within PeerWait, unless
+//     half of the nodes have accepted it first.
+//
+// Nothing tells such a directory from a restarted one while all peers that know better are down.
+package standing

@@ -1,0 +1,210 @@
+package standing
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+const (
+	// ListenWait is how long an empty directory listens before it founds a cluster. A running node
+	// dials a missing peer every second, at up to three addresses in turn.
+	ListenWait = 3 * time.Second
+	// PeerWait is how long a starting node waits for a silent peer that may be the only one to
+	// remember a newer state of it. It is limited because a peer that is gone for good is silent too.
+	PeerWait = 30 * time.Second
+	// shortPeerWait is how long it waits for any other silent peer.
+	shortPeerWait = 2 * time.Second
+)
+
+// Machine holds the standing of one process. The zero value is that of a process that starts.
+type Machine struct{ refusal error }
+
+// Decision is the result of a step. The zero value lets the node go on.
+type Decision struct {
+	// Wait, if set, says what the node waits for. The step must be repeated with newer evidence.
+	Wait string
+	// Refusal, if set, says why the node must stop, and what the operator can do.
+	Refusal error
+}
+
+// Evidence is the input of a step: Probed, Listened, Polled or Rejected.
+type Evidence interface{ decide() Decision }
+
+// Step decides on evidence. After a refusal, every step returns that one.
+func (m *Machine) Step(e Evidence) Decision {
+	if m.refusal != nil {
+		return Decision{Refusal: m.refusal}
+	}
+	d := e.decide()
+	m.refusal = d.Refusal
+	return d
+}
+
+func refuse(format string, args ...any) Decision {
+	return Decision{Refusal: fmt.Errorf(format, args...)}
+}
+
+// Finding is what a probe has found at a seed address.
+type Finding uint8
+
+// The findings of a probe.
+const (
+	Nobody  Finding = iota // no response, or that of this process
+	Blank                  // a node that belongs to no cluster yet
+	Member                 // another data directory of this cluster
+	Twin                   // another process with this data directory's disk ID
+	Foreign                // a node of another cluster
+)
+
+// Seed is the result of a probe.
+type Seed struct {
+	Address string
+	Finding Finding
+	Cluster string // of a Foreign node
+}
+
+// Probed is what the seeds say about a directory that belongs to a cluster.
+type Probed struct {
+	Cluster string
+	Seeds   []Seed
+	// Alone means that the directory has never known another node.
+	Alone bool
+	// JoinsOthers means that the configuration names other nodes to join, and not this one.
+	JoinsOthers bool
+}
+
+func (p Probed) find(f Finding) (Seed, bool) {
+	if at := slices.IndexFunc(p.Seeds, func(s Seed) bool { return s.Finding == f }); at >= 0 {
+		return p.Seeds[at], true
+	}
+	return Seed{}, false
+}
+
+func (p Probed) decide() Decision {
+	if twin, found := p.find(Twin); found {
+		return refuse("the node at %s runs on this data directory or a copy of it; to add a node, join with an empty directory; "+
+			"to run a copy as a new cluster, use `oncemq cluster fork`", twin.Address)
+	}
+	if member, found := p.find(Member); found && p.Alone {
+		return refuse("it is a copy from before the cluster grew to include the node at %s; join with an empty directory", member.Address)
+	} else if found {
+		return Decision{}
+	}
+	if foreign, found := p.find(Foreign); found {
+		return refuse("it belongs to cluster %s, but %s to cluster %s; correct the address, or join with an empty directory",
+			p.Cluster, foreign.Address, foreign.Cluster)
+	}
+	if _, found := p.find(Blank); !found && p.Alone && p.JoinsOthers {
+		return Decision{Wait: "no address in --join responds, and this data directory is a single-node cluster; " +
+			"start it without --join, or join with an empty directory"}
+	}
+	return Decision{}
+}
+
+// Dialer is a node that has dialed the peer address of an empty directory.
+type Dialer struct {
+	// Address is the peer address of a node that has this one as a peer. With Mismatch it is only
+	// the host of a node that could not say what it wants.
+	Address string
+	// Mismatch says how the node's TLS settings differ, or is nil.
+	Mismatch error
+}
+
+// Listened is what a founder with an empty directory has heard on its peer address. Its
+// configuration need not name the nodes that have joined its cluster, but those keep dialing it.
+type Listened struct {
+	For      time.Duration
+	Dialers  []Dialer
+	Founders []string
+}
+
+func (l Listened) decide() Decision {
+	sole := len(l.Founders) == 1
+	for _, d := range l.Dialers {
+		switch {
+		case d.Mismatch != nil && sole: // the secret may have been lost with the disk
+			return refuse("it is empty, but a node at %s dials this address with other TLS settings (%w); correct them, "+
+				"or stop that node to create a new cluster", d.Address, d.Mismatch)
+		case d.Mismatch != nil || slices.Contains(l.Founders, d.Address): // the bootstrap asks the founders itself
+			continue
+		}
+		reason := fmt.Sprintf("the node at %s has a peer with this address; add --join %[1]s to replace that peer's disk, "+
+			"or stop the nodes of that cluster and restart this one to create a new cluster", d.Address)
+		if sole {
+			return refuse("it is empty, but %s", reason)
+		}
+		return Decision{Wait: reason} // another founder may still have the cluster
+	}
+	if l.For < ListenWait {
+		return Decision{Wait: "listening for the nodes of an existing cluster"}
+	}
+	return Decision{}
+}
+
+// Answer is the outcome of this node's dials to a peer.
+type Answer uint32
+
+// The answers of a peer.
+const (
+	Silent   Answer = iota // none yet: the peer may be starting, paused, cut off or gone
+	Absent                 // no process that could remember this directory is at the peer's address
+	Accepted               // the peer has admitted this process
+)
+
+// Peer is a peer's address and Answer.
+type Peer struct {
+	Address string
+	Answer  Answer
+}
+
+// Polled is what the peers have answered to a starting node.
+type Polled struct {
+	For   time.Duration
+	Peers []Peer
+	// Unused means that the directory has never run a replica, and so cannot have lost anything.
+	Unused bool
+}
+
+func (p Polled) decide() Decision {
+	var silent []string
+	accepted := 0
+	for _, peer := range p.Peers {
+		if peer.Answer == Silent {
+			silent = append(silent, peer.Address)
+		} else if peer.Answer == Accepted {
+			accepted++
+		}
+	}
+	// A node runs only with a majority. If half of the nodes accept it, one of them was in that.
+	limit := PeerWait
+	if p.Unused || 2*accepted >= len(p.Peers)+1 {
+		limit = shortPeerWait
+	}
+	if len(silent) == 0 || p.For >= limit {
+		return Decision{}
+	}
+	return Decision{Wait: fmt.Sprintf("no response from %s, which may know a newer state of this data directory; going on without it after %s",
+		strings.Join(silent, ", "), limit)}
+}
+
+// Rejected is the verdict of a peer that has passed, of the metadata, or of an earlier start.
+type Rejected struct {
+	// Verdict wraps one of the errors of Judge.
+	Verdict error
+}
+
+func (r Rejected) decide() Decision {
+	remedy := "stop using this directory, and check that the node's current one is mounted"
+	switch {
+	case errors.Is(r.Verdict, ErrRemoved):
+		remedy = "it can be shut down for good; to add this machine again, join it with an empty directory"
+	case errors.Is(r.Verdict, ErrRestored):
+		remedy = "it has lost votes and acknowledged records; put the current directory back, or, if the other nodes are intact, empty " +
+			"this one and start the node again to rebuild it from them, which needs cluster version 2; to run copies of all " +
+			"directories as a new cluster, use `oncemq cluster fork`"
+	}
+	return refuse("%w; %s", r.Verdict, remedy)
+}

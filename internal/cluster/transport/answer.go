@@ -1,0 +1,47 @@
+package transport
+
+import (
+	"errors"
+
+	"github.com/oncemq/oncemq/internal/cluster/standing"
+)
+
+// refusalTicks is how soon a dial must fail to show that no process is at the address: 1 s. One to a
+// paused process or machine fails later.
+const refusalTicks = 10
+
+// Answer returns the outcome of the dials to a peer. A peer that rejects this node for good stays
+// silent, and Config.Expelled or Handler.Superseded is called instead. It does not block.
+func (t *Transport) Answer(node NodeID) standing.Answer {
+	if p := t.peer(node); p != nil && !p.known.Load().Removed {
+		return standing.Answer(p.answer.Load())
+	}
+	return standing.Absent
+}
+
+// Answered returns a channel for one receiver, which is signaled when an Answer may have changed.
+func (t *Transport) Answered() <-chan struct{} { return t.answered }
+
+// recordAnswer records the result of a dial that took the given number of ticks.
+func (p *peer) recordAnswer(address string, err error, ticks int64) {
+	answer := standing.Absent
+	r, rejected := errors.AsType[*rejection](err)
+	switch {
+	case err == nil:
+		answer = standing.Accepted
+	case p.t.stopped() || address != p.address(): // a failure at another address says nothing
+		return
+	case rejected && r.code == rejectRetry, !rejected && ticks > refusalTicks:
+		answer = standing.Silent
+	}
+	for {
+		before := p.answer.Load()
+		if before == uint32(standing.Accepted) || p.answer.CompareAndSwap(before, uint32(answer)) {
+			break
+		}
+	}
+	select {
+	case p.t.answered <- struct{}{}:
+	default:
+	}
+}
