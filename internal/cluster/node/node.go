@@ -164,7 +164,7 @@ type Node struct {
 	transferCalls chan struct{}
 	// retentionRequested triggers a retention check before the next regular one. Its capacity is 1.
 	retentionRequested chan struct{}
-	// producerExpirationMin is the time.Duration that a majority of the nodes last agreed on.
+	// producerExpirationMin is the time.Duration that all nodes last agreed on.
 	producerExpirationMin atomic.Int64
 	// metadataOpen is set while the metadata group is open and can serve peers. draining is set by
 	// Drain.
