@@ -13,8 +13,8 @@ import (
 )
 
 // checkpointer writes the recovery points of all Raft groups flushed within the last
-// checkpointInterval. A recovery point is a lower bound and needs no sync, so one goroutine and one
-// write per group and interval are enough.
+// checkpointInterval, and their changed doubts. No response waits for these, so one goroutine, one
+// write per group and one sync per interval are enough.
 type checkpointer struct {
 	state *StateFile
 	fatal func(error)
@@ -24,8 +24,9 @@ type checkpointer struct {
 
 	mu      sync.Mutex
 	pending map[seglog.GroupID]seglog.RecoveryPoint
+	doubts  []stateRecord // in order
 
-	nonEmpty chan struct{} // capacity 1; signals that pending is not empty
+	nonEmpty chan struct{} // capacity 1; signals that pending or doubts is not empty
 	quit     chan struct{}
 	done     sync.WaitGroup
 }
@@ -50,6 +51,14 @@ func (m *checkpointer) schedule(group seglog.GroupID, end seglog.RecoveryPoint) 
 	m.wake()
 }
 
+// scheduleDoubt writes a doubt record within checkpointInterval.
+func (m *checkpointer) scheduleDoubt(r stateRecord) {
+	m.mu.Lock()
+	m.doubts = append(m.doubts, r)
+	m.mu.Unlock()
+	m.wake()
+}
+
 func (m *checkpointer) run() {
 	for stopped := false; !stopped; {
 		select {
@@ -62,16 +71,30 @@ func (m *checkpointer) run() {
 		case <-m.quit:
 			stopped = true
 		}
-		if err := m.write(); err != nil {
+		if err := m.writeAndSync(); err != nil {
 			m.fatal(err)
 			return
 		}
 	}
 }
 
-// write writes the scheduled recovery points. On a full disk they wait for the next interval, since
-// an older one is still valid.
+// writeAndSync makes what is scheduled durable. After a power loss, the recovery points tell
+// corruption from a torn tail.
+func (m *checkpointer) writeAndSync() error {
+	if err := m.write(); err != nil {
+		return err
+	}
+	_, err := m.state.SyncAll()
+	syncSyncMark(m.state.fs, m.state.dir)
+	return err
+}
+
+// write writes the scheduled doubts and recovery points. On a full disk the points wait for the next
+// interval, since an older one is still valid.
 func (m *checkpointer) write() error {
+	if err := m.writeDoubts(); err != nil {
+		return err
+	}
 	m.mu.Lock()
 	groups := slices.Sorted(maps.Keys(m.pending))
 	m.mu.Unlock()
@@ -86,6 +109,19 @@ func (m *checkpointer) write() error {
 		}
 	}
 	return nil
+}
+
+func (m *checkpointer) writeDoubts() error {
+	m.writing.Lock()
+	defer m.writing.Unlock()
+	m.mu.Lock()
+	records := m.doubts
+	m.doubts = nil
+	m.mu.Unlock()
+	if len(records) == 0 {
+		return nil
+	}
+	return m.state.setDoubts(records)
 }
 
 func (m *checkpointer) writeOne(group seglog.GroupID) error {
@@ -121,8 +157,12 @@ func (m *checkpointer) cancel(group seglog.GroupID) {
 }
 
 // finish writes the group's scheduled recovery point now or never. Later it could be taken for that
-// of the group's next replica on this node, whose log would then seem to have lost entries.
+// of the group's next replica on this node, whose log would then seem to have lost entries. It also
+// writes the doubts, for a log that is opened again.
 func (m *checkpointer) finish(group seglog.GroupID) {
+	if err := m.writeDoubts(); err != nil {
+		m.fatal(err)
+	}
 	if err := m.writeOne(group); err != nil && !errors.Is(err, ErrDiskFull) {
 		m.fatal(fmt.Errorf("write recovery point of group %d: %w", group, err))
 	}

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// A recovery point is written this long after the first flush that it does not cover, or after
+	// A recovery point is recorded this long after the first flush that it does not cover, or after
 	// this many flushed bytes. That limits how much a restart must treat as possibly torn and
 	// rewrite.
 	checkpointInterval = time.Second
@@ -79,7 +79,7 @@ type Flushers struct {
 	wal          *writeAhead // nil without a WAL
 }
 
-// job is the work of one flusher at a time: a *Writer, a frameJob or a keeperJob.
+// job is the work of one flusher at a time: a *Writer, frameJob, keeperJob or idleJob.
 type job interface{ execute(*Flushers) }
 
 // NewFlushers starts n flushers over the node's state file. With n = 0 it starts no goroutines, and
@@ -111,11 +111,11 @@ func (f *Flushers) Step() bool {
 	return j != nil
 }
 
-// WriteRecoveryPoints writes the scheduled recovery points, which a timer does otherwise. It is
+// WriteRecoveryPoints writes and syncs the scheduled recovery points, which a timer does otherwise. It is
 // only for Flushers without goroutines, and for one caller at a time.
 func (f *Flushers) WriteRecoveryPoints() {
 	invariant.Check(f.stepped, "WriteRecoveryPoints called on flushers with goroutines")
-	if err := f.checkpointer.write(); err != nil {
+	if err := f.checkpointer.writeAndSync(); err != nil {
 		f.events.Fatal(err)
 	}
 }
@@ -138,6 +138,7 @@ func (f *Flushers) Close() {
 		f.checkpointer.stop()
 	}
 	f.closeWAL()
+	f.state.endRun()
 }
 
 // Retry resumes all parked Raft groups; those that find the disk still full are parked again. It

@@ -60,6 +60,9 @@ type StateFile struct {
 	// unreplayed is set while the WAL of an earlier process awaits ReplayWAL.
 	unreplayed atomic.Bool
 	previewed  previewedRuns // set by PreviewWAL
+	// lostPower is set if the machine has restarted without a clean stop. running is set by BeginRun.
+	lostPower bool
+	running   atomic.Bool
 
 	mu         iolock.Mutex
 	syncDone   *sync.Cond // broadcast when a sync ends
@@ -353,8 +356,8 @@ func (s *StateFile) Close() error {
 		}
 		s.syncWritten()
 	}
-	if s.err == nil && s.table.wal.inFile && !s.table.wal.inUse() {
-		s.rewrite() // so that release 0.1.0 can read the file
+	if s.err == nil && s.table.newerRecords && !s.table.wal.inUse() {
+		s.rewrite() // so that earlier releases can read the file
 		writeSyncMark(s.fs, s.dir, s.durable)
 	}
 	if errors.Is(s.err, errStateClosed) {

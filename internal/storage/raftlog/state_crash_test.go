@@ -471,7 +471,7 @@ func TestFlippedByteInRewrittenFileIsNeverTornTail(t *testing.T) {
 // provenBy returns the newest element of the history that the file proves durable.
 func (c *stateScript) provenBy(t *testing.T, content []byte) int {
 	t.Helper()
-	r, err := recoverState("test", content, func(*stateTable, uint64) bool { return true })
+	r, err := recoverState("test", content, 0, func(*stateTable) bool { return true })
 	must(t, err)
 	proven := 0
 	for i, written := range c.written {

@@ -282,6 +282,7 @@ func TestReadStateChangesNothing(t *testing.T) {
 	f, err := mem.Open(s.name)
 	must(t, err)
 	must(t, f.Truncate(end+40))
+	writeSyncMark(mem, stateDir, s.written-1)
 	must(t, f.Close())
 	for _, name := range []string{stateName(1), stateName(3) + temporarySuffix} {
 		f, err := mem.Create(stateDir + "/" + name)

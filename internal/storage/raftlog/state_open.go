@@ -49,6 +49,8 @@ func CreateState(fsys vfs.FS, dir string, id NodeIdentity, boot [16]byte) (*Stat
 	if err := removeAll(fsys, dir, found.temporary); err != nil {
 		return nil, err
 	}
+	// A mark of an earlier state file would claim records that this one never had.
+	_ = fsys.Remove(filepath.Join(dir, syncMarkName))
 	s := &StateFile{fs: fsys, dir: dir, boot: boot, owner: id, table: newStateTable()}
 	s.syncDone = sync.NewCond(&s.mu)
 	node := stateRecord{recordType: recordNode, format: stateFormat, oldestReader: stateFormat, identity: id}
@@ -156,13 +158,15 @@ func (s *StateFile) read() (read stateContent, err error) {
 		return read, fmt.Errorf("read state file: %w", err)
 	}
 	sameBoot := func(t *stateTable) bool { return t.boot == s.boot }
-	synced := func(t *stateTable, sequence uint64) bool { return sameBoot(t) && sequence <= readSyncMark(s.fs, s.dir) }
-	if read.recovery, err = recoverState(s.name, read.bytes, synced); err != nil {
+	synced, marked := readSyncMark(s.fs, s.dir)
+	unmarked := func(t *stateTable) bool { return !marked && sameBoot(t) }
+	if read.recovery, err = recoverState(s.name, read.bytes, synced, unmarked); err != nil {
 		return read, err
 	}
 	s.table, s.owner, s.end, s.sum = read.table, read.table.identity, read.end, read.sum
 	s.written, s.durable = read.last.sequence, read.last.sequence
 	s.unreplayed.Store(s.table.wal.inUse())
+	s.lostPower = !sameBoot(s.table) && !s.table.stopped
 	read.report = StateReport{SameBoot: sameBoot(read.table), TruncatedBytes: read.tornBytes}
 	return read, nil
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"hash/crc32"
 
+	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/wal"
 )
@@ -45,6 +46,7 @@ const (
 	recordManifest      recordType = 9
 	recordWAL           recordType = 10
 	recordFence         recordType = 11
+	recordDoubt         recordType = 12
 )
 
 // intent is the change that a recordIntent announces for a group's files.
@@ -76,7 +78,7 @@ type stateRecord struct {
 	format, oldestReader uint16           // node
 	identity             NodeIdentity     // node
 	boot                 [16]byte         // boot
-	replica              seglog.ReplicaID // replica, manifest
+	replica              seglog.ReplicaID // replica, manifest, doubt
 	generation           uint64           // manifest
 	life                 uint8            // replica: replicaLive or replicaDeleted
 	term, vote           uint64           // vote; intent uses term
@@ -87,6 +89,7 @@ type stateRecord struct {
 	intentSequence       uint64           // done
 	wal                  wal.Layout       // WAL
 	fence                wal.Sequence     // fence
+	doubt                Doubt            // doubt
 }
 
 // link ties a record to its predecessors in the file.
@@ -161,6 +164,13 @@ func appendPayload(dst []byte, r stateRecord) []byte {
 		dst = be.AppendUint32(dst, r.wal.FileBytes)
 	case recordFence:
 		dst = be.AppendUint64(dst, uint64(r.fence))
+	case recordDoubt:
+		dst = be.AppendUint64(dst, uint64(r.replica))
+		dst = be.AppendUint64(dst, uint64(r.doubt.Missing))
+		dst = be.AppendUint32(dst, uint32(r.doubt.Term))
+		if dst = append(dst, 0); r.doubt.Unproven {
+			dst[len(dst)-1] = 1
+		}
 	}
 	return dst
 }
@@ -246,6 +256,9 @@ func parsePayload(p []byte) (stateRecord, error) {
 		}
 	case recordFence:
 		r.fence = wal.Sequence(be.Uint64(b))
+	case recordDoubt:
+		r.replica = seglog.ReplicaID(be.Uint64(b))
+		r.doubt = Doubt{Missing: seglog.Index(be.Uint64(b[8:])), Term: batch.Term(be.Uint32(b[16:])), Unproven: b[20] != 0}
 	}
 	return r, nil
 }
@@ -263,4 +276,5 @@ var bodySizes = map[recordType]int{
 	recordManifest:      16,
 	recordWAL:           32,
 	recordFence:         8,
+	recordDoubt:         21,
 }

@@ -43,7 +43,8 @@ type recovery struct {
 }
 
 // recoverState recovers the state from the content b of a state file, whose length is a multiple of
-// 8. synced reports whether the sync mark shows that a record was synced in this boot.
+// 8. synced is the sequence in the sync mark, and unmarked reports whether a process that writes no
+// mark has used the file in this boot.
 //
 // The state is the prefix of valid records, chained by sequence and CRC. A machine crash or a
 // failed sync loses unsynced pages in any order, so a later write may survive alone; that is not
@@ -51,7 +52,7 @@ type recovery struct {
 // durable when it was written, so the file is corrupt if any record, before or after the bad one,
 // says that the missing one was durable. The sync mark says the same of the last sync, which no
 // record may have followed.
-func recoverState(file string, b []byte, synced func(t *stateTable, sequence uint64) bool) (recovery, error) {
+func recoverState(file string, b []byte, synced uint64, unmarked func(*stateTable) bool) (recovery, error) {
 	r := recovery{table: newStateTable()}
 	starts, err := r.readChain(file, b)
 	if err != nil {
@@ -60,11 +61,11 @@ func recoverState(file string, b []byte, synced func(t *stateTable, sequence uin
 	missing := r.last.sequence + 1
 	validAfter, durable := searchRecords(b[r.end:], missing)
 	r.last.durable = max(r.last.durable, durable)
-	if r.last.durable >= missing {
+	if max(r.last.durable, synced) >= missing {
 		detail := fmt.Sprintf("record %d was durable and is now invalid", missing)
 		return r, &StateCorruptionError{File: file, Position: r.end, Detail: detail}
 	}
-	if validAfter && synced(r.table, missing) {
+	if validAfter && unmarked(r.table) {
 		detail := fmt.Sprintf("record %d is invalid, but a later one is valid and the machine has not restarted", missing)
 		return r, &StateCorruptionError{File: file, Position: r.end, Detail: detail}
 	}

@@ -25,6 +25,7 @@ type GroupState struct {
 	// Manifest is a lower bound on the generation of the compacted prefix's manifest, or 0. It
 	// tells a lost or outdated manifest from a replica that has no prefix.
 	Manifest uint64
+	Doubt    Doubt
 }
 
 // stateTable is the state that the records of a state file add up to. Writing and recovery both use
@@ -50,6 +51,10 @@ type stateTable struct {
 	released map[seglog.GroupID]bool
 	live     int64
 	wal      walState
+	// stopped is set if the last record is that of a clean stop.
+	stopped bool
+	// newerRecords is set if the file has a WAL or doubt record, which earlier releases cannot read.
+	newerRecords bool
 }
 
 // activeIntent is an intent that was started and is not done.
@@ -83,6 +88,8 @@ func (t *stateTable) isRedundant(r stateRecord) bool {
 		return !s.Live || r.index <= s.RecoveryPoint.Index
 	case recordManifest:
 		return !s.Live || s.Replica != r.replica || r.generation <= s.Manifest
+	case recordDoubt:
+		return !s.Live || s.Replica != r.replica || s.Doubt == r.doubt
 	case recordIntent:
 		return t.intents[r.group].record == r
 	case recordDone:
@@ -94,8 +101,10 @@ func (t *stateTable) isRedundant(r stateRecord) bool {
 	return false
 }
 
-// apply applies the record with the given sequence. On error the table is unchanged.
+// apply applies the record with the given sequence. On error the groups are unchanged.
 func (t *stateTable) apply(r stateRecord, sequence uint64) error {
+	t.stopped = r.recordType == recordBoot && r.group == stoppedCleanly
+	t.newerRecords = t.newerRecords || r.recordType == recordWAL || r.recordType == recordDoubt
 	switch r.recordType {
 	case recordNode:
 		return t.applyNode(r)
@@ -245,6 +254,11 @@ func (s GroupState) after(r stateRecord, known bool) (GroupState, error) {
 			return s, fmt.Errorf("manifest generation %d of replica %d follows %d of replica %d", r.generation, r.replica, s.Manifest, s.Replica)
 		}
 		s.Manifest = r.generation
+	case recordDoubt:
+		if r.replica != s.Replica {
+			return s, fmt.Errorf("doubt about replica %d while replica %d is recorded", r.replica, s.Replica)
+		}
+		s.Doubt = r.doubt
 	}
 	return s, nil
 }
@@ -279,6 +293,9 @@ func (s GroupState) size() int64 {
 	}
 	if s.Manifest != 0 {
 		size += recordSize(recordManifest)
+	}
+	if s.Doubt != (Doubt{}) {
+		size += recordSize(recordDoubt)
 	}
 	return size
 }
@@ -321,9 +338,15 @@ func (t *stateTable) records() []stateRecord {
 		if s.Manifest != 0 {
 			list = append(list, stateRecord{recordType: recordManifest, group: g, replica: s.Replica, generation: s.Manifest})
 		}
+		if s.Doubt != (Doubt{}) {
+			list = append(list, doubtRecord(g, s.Replica, s.Doubt))
+		}
 		if active, ok := t.intents[g]; ok {
 			list = append(list, active.record)
 		}
 	}
-	return append(list, t.wal.records()...)
+	if list = append(list, t.wal.records()...); t.stopped {
+		list = append(list, stateRecord{recordType: recordBoot, group: stoppedCleanly, boot: t.boot})
+	}
+	return list
 }

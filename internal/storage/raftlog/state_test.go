@@ -199,8 +199,10 @@ func TestReplicaWithoutVoteIsNotCreated(t *testing.T) {
 	wantGroup(t, s, 1, GroupState{Replica: 70, Live: true, Term: 1})
 }
 
+// truncateStateFile leaves the file as a crash before its sync could.
 func truncateStateFile(t testing.TB, mem *memfs.FS, size int64) {
 	t.Helper()
+	writeSyncMark(mem, stateDir, 0)
 	f, err := mem.Open(stateDir + "/" + stateName(1))
 	must(t, err)
 	must(t, f.Truncate(size))
@@ -244,6 +246,7 @@ func TestLostPageIsCorruptionUnlessUnsyncedAtCrash(t *testing.T) {
 	if _, ok := errors.AsType[*StateCorruptionError](err); !ok {
 		t.Fatalf("lost page without a machine crash: err = %v, want a *StateCorruptionError", err)
 	}
+	writeSyncMark(mem, stateDir, 0) // the machine crashed before the sync of Close
 	s, report := openState(t, mem, boot2)
 	if report.TruncatedBytes < 4096 {
 		t.Fatalf("unexpected report %+v", report)

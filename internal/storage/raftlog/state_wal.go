@@ -17,8 +17,6 @@ type walState struct {
 	// fences holds for a live replica the sequence up to which its WAL records are void. Each is at
 	// least layout.Start.
 	fences map[seglog.GroupID]wal.Sequence
-	// inFile is set if the file has a record of either kind, which release 0.1.0 cannot read.
-	inFile bool
 }
 
 func (w *walState) inUse() bool { return w.layout.Files > 0 }
@@ -37,7 +35,7 @@ func (w *walState) applyLayout(next wal.Layout) error {
 	case w.inUse() && (next.Salt != old.Salt || next.FileBytes != old.FileBytes || next.Files < old.Files || next.Start < old.Start):
 		return errors.New("WAL record does not continue the previous one")
 	}
-	w.layout, w.inFile = next, true
+	w.layout = next
 	maps.DeleteFunc(w.fences, func(_ seglog.GroupID, fence wal.Sequence) bool { return !w.inUse() || fence < next.Start })
 	return nil
 }

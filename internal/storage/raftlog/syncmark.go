@@ -5,16 +5,15 @@ import (
 	"errors"
 	"hash/crc32"
 	"io/fs"
-	"math"
 	"path/filepath"
 
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // The sync mark is a file with the sequence up to which the state file was synced. It is written
-// after each successful sync, before that sync is reported, and is never synced itself, so it
-// counts only in the same boot. A failed sync needs no record, which the disk might refuse: what it
-// may have lost is above the mark.
+// after each successful sync, before that sync is reported. It is synced only in the background,
+// so a power loss may leave an older one. A failed sync needs no record, which the disk might reject:
+// what it may have lost is above the mark.
 //
 //	at  size  field
 //	 0     4  magic "OMY1"
@@ -54,16 +53,22 @@ func writeSyncMark(fsys vfs.FS, dir string, sequence uint64) {
 	}
 }
 
-// readSyncMark returns the sequence up to which records count as synced in the same boot. A mark
-// that a failing disk has lost shows nothing. Release 0.1.0 writes no mark, so without the file any
-// record may have been acknowledged.
-func readSyncMark(fsys vfs.FS, dir string) uint64 {
+// syncSyncMark makes the content of the sync mark durable. It ignores errors, like writeSyncMark.
+func syncSyncMark(fsys vfs.FS, dir string) {
+	if file, err := fsys.Open(filepath.Join(dir, syncMarkName)); err == nil {
+		_, _ = file.SyncData(), file.Close()
+	}
+}
+
+// readSyncMark returns the sequence up to which records were synced. An invalid mark shows nothing.
+// exists is false if there is no file, which release 0.1.0 does not write.
+func readSyncMark(fsys vfs.FS, dir string) (sequence uint64, exists bool) {
 	file, err := fsys.Open(filepath.Join(dir, syncMarkName))
 	if err != nil {
-		return math.MaxUint64
+		return 0, false
 	}
 	b := make([]byte, syncMarkSize)
 	n, _ := file.ReadAt(b, 0)
 	_ = file.Close()
-	return parseSyncMark(b[:n])
+	return parseSyncMark(b[:n]), true
 }

@@ -86,6 +86,25 @@ func TestLostVoteIsCorruptionOnlyIfSynced(t *testing.T) {
 	}
 }
 
+// The last record has no successor to prove it. The sync mark does, after a power loss too once the
+// checkpointer has run.
+func TestCorruptLastRecordIsNoTornTail(t *testing.T) {
+	mem := newStateFS(t)
+	s := createState(t, mem)
+	must(t, errors.Join(s.CreateReplica(1, 70, 1), mem.SyncDir(stateDir)))
+	last := s.end
+	synced(t, s)(s.SetVote(1, 2, 70))
+	killed := mem.KillClone()
+	NewFlushers(0, s, Events{}).WriteRecoveryPoints()
+	for boot, disk := range map[[16]byte]*memfs.FS{boot1: killed, boot2: mem.CrashClone(0, nil)} {
+		flipByte(t, disk, s.name, last+stateHeaderSize)
+		_, _, err := OpenState(disk, stateDir, boot)
+		if _, corrupt := errors.AsType[*StateCorruptionError](err); !corrupt {
+			t.Errorf("boot %x: err = %v, want a *StateCorruptionError", boot, err)
+		}
+	}
+}
+
 // A disk that rejects the sync mark still stores votes.
 func TestSyncSucceedsWithoutMark(t *testing.T) {
 	for _, failure := range []errfs.Injector{errfs.EIO, errfs.On(errfs.OpWrite, errfs.ShortWrite(7, syscall.ENOSPC))} {

@@ -63,6 +63,9 @@ type writeAhead struct {
 	gathering bool         // a timer will call endGathering
 	buffered  int64        // total of the writers' buffers
 
+	idleDue    bool         // an idleJob is scheduled, queued or running
+	idleBefore wal.Sequence // the next frame as of the last idleJob
+
 	// unsynced holds the writers whose segments lack a sync after a record, by their first such frame.
 	unsynced list.List
 	// Segments with a record below frame target are synced even without credit, one at a time. aged is
@@ -236,6 +239,7 @@ func (f *Flushers) assembleFrame() wal.Slot {
 	a.logging = slices.Delete(a.logging, 0, len(a.batch))
 	slot := a.ring.Take(wal.FrameBytes(size))
 	a.stats.Frames++
+	f.scheduleIdleJob()
 	a.credit += wal.FrameBytes(size)
 	for _, w := range a.batch {
 		u := &w.wal

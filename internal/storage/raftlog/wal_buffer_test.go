@@ -2,6 +2,7 @@ package raftlog
 
 import (
 	"errors"
+	"strings"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -34,7 +35,7 @@ func TestBufferedAppendNeedsOnlyItsFrame(t *testing.T) {
 	n.inject = func(op errfs.Op) error { t.Errorf("Submit does I/O: %+v", op); return nil }
 	g.add(100)
 	n.inject = func(op errfs.Op) error {
-		if !inWAL(op) || g.acked() {
+		if !strings.HasPrefix(op.Path, walDir) || g.acked() {
 			t.Errorf("%+v, acknowledged: %t; want only a frame, before the response", op, g.acked())
 		}
 		return nil
@@ -58,6 +59,35 @@ func TestCheckpointWritesBuffers(t *testing.T) {
 	if a := n.flushers.wal; a.stats.Checkpoints == 0 || a.buffered != 0 {
 		t.Fatalf("%+v with %d bytes of buffers; want a checkpoint that frees them", a.stats, a.buffered)
 	}
+}
+
+func TestOnlyIdleBuffersAreWritten(t *testing.T) {
+	n := bufferingWALNode(t, 2)
+	for range 2 {
+		n.groups[1].add(100)
+		n.settle()
+		n.flushers.QueueIdleWork()
+		n.settle()
+	}
+	if idle, busy := n.groups[0].buffers(), n.groups[1].buffers(); idle || !busy {
+		t.Errorf("the idle group buffers: %t, the busy one: %t; want only the busy one", idle, busy)
+	}
+	n.addToAll(100)
+	n.checkCrashes()
+}
+
+func TestFailedWriteOfIdleBufferKeepsWAL(t *testing.T) {
+	n := bufferingWALNode(t, 1)
+	n.inject = on(errfs.OpWrite, groupDir(1), func() error { n.inject = healthy; return syscall.EIO })
+	for range 2 {
+		n.flushers.QueueIdleWork()
+		n.settle()
+	}
+	if !errors.Is(n.fatal, seglog.ErrSync) {
+		t.Errorf("fatal error = %v, want ErrSync", n.fatal)
+	}
+	_ = n.stop()
+	n.checkCrashes()
 }
 
 func TestFailedBufferWriteKeepsWAL(t *testing.T) {

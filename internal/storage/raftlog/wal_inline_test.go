@@ -2,6 +2,7 @@ package raftlog
 
 import (
 	"errors"
+	"strings"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -29,7 +30,7 @@ func TestInlineFrameNeedsNoFlusher(t *testing.T) {
 		t.Fatal("a deferred record has queued a job")
 	}
 	n.inject = func(op errfs.Op) error {
-		if !inWAL(op) || n.groups[0].acked() {
+		if !strings.HasPrefix(op.Path, walDir) || n.groups[0].acked() {
 			t.Errorf("%+v, acknowledged: %t; want only a frame, before the responses", op, n.groups[0].acked())
 		}
 		return nil

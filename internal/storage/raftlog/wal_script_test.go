@@ -24,7 +24,8 @@ const walDir = stateDir + "/" + wal.DirName
 
 func groupDir(g seglog.GroupID) string { return logConfig(nil, nil, g).Dir }
 
-func inWAL(op errfs.Op) bool { return strings.HasPrefix(op.Path, walDir+"/") }
+// inWAL reports whether op is on a file with frames.
+func inWAL(op errfs.Op) bool { return strings.HasPrefix(op.Path, walDir+"/0") }
 
 // openReplayed opens the state file and replays the WAL.
 func openReplayed(fsys vfs.FS, boot [16]byte) (*StateFile, StateReport, error) {
@@ -182,6 +183,7 @@ func (g *walGroup) open() error {
 		}
 		g.log, g.term, g.versions = log, log.hard.GetTerm()+1, []logVersion{{entries: entries, serial: g.newest().serial}}
 		g.w = n.flushers.NewWriter(log, g)
+		g.w.SetDoubt(Doubt{}) // as a replica does that has caught up
 		return nil
 	})
 }
@@ -251,6 +253,9 @@ func (n *walNode) start(flushers int, cfg WALConfig) error {
 	if n.replaying = false; err != nil {
 		return err
 	}
+	if err := state.BeginRun(); err != nil {
+		return err
+	}
 	n.flushers = NewFlushers(flushers, state, Events{Fatal: func(err error) { n.fatal = err }, Full: func(error) {}})
 	cfg.Warn = func(error) { n.warnings++ }
 	n.flushers.EnableWAL(cfg)
@@ -316,8 +321,8 @@ func (n *walNode) checkNoWAL() {
 	n.t.Helper()
 	state, _, err := ReadState(n.mem, stateDir, n.boot)
 	must(n.t, err)
-	if names, err := n.mem.List(walDir); state.table.wal.inFile || err == nil {
-		n.t.Fatalf("after a clean stop: WAL records in the state file: %t, WAL files: %v, %v", state.table.wal.inFile, names, err)
+	if names, err := n.mem.List(walDir); state.table.newerRecords || err == nil {
+		n.t.Fatalf("after a clean stop: WAL records in the state file: %t, WAL files: %v, %v", state.table.newerRecords, names, err)
 	}
 }
 
@@ -521,6 +526,8 @@ func (c *walScript) step() error {
 		g.w.Roll()
 	case kind < 54:
 		c.flushers.CheckpointWAL()
+	case kind > 90 && kind < 95:
+		c.flushers.QueueIdleWork()
 	case kind < 55:
 		c.flushers.WriteRecoveryPoints()
 	case kind < 57:

@@ -54,6 +54,15 @@ func (l *Log) Buffered() int64 {
 	return end - start
 }
 
+// WriteBuffer writes the buffered entries to the segment file, without a sync. Any goroutine may call
+// it, also after Close. An error is ErrSync.
+func (l *Log) WriteBuffer() error {
+	if err := l.flushBuffer(l.view()); err != nil {
+		return fmt.Errorf("log %s: %w", l.cfg.Dir, err)
+	}
+	return nil
+}
+
 // flushBuffer writes the buffered entries of v, for a caller that opens the files by name. An error
 // is ErrSync.
 func (l *Log) flushBuffer(v view) error {

@@ -21,10 +21,17 @@ func fileName(dataDir string, file int) string {
 }
 
 // Prepare durably creates a file of the WAL in dataDir and fills it with zeros: a sync that
-// allocates no blocks is several times faster. The call may be repeated, except after
-// seglog.ErrSync.
+// allocates no blocks is several times faster. File 0 comes with the end mark. The call may be
+// repeated, except after seglog.ErrSync.
 func Prepare(fsys vfs.FS, dataDir string, file int, size int64) error {
-	if err := prepare(fsys, dataDir, fileName(dataDir, file), size); err != nil {
+	var err error
+	if file == 0 {
+		err = prepare(fsys, dataDir, endMarkPath(dataDir), BlockBytes)
+	}
+	if err == nil {
+		err = prepare(fsys, dataDir, fileName(dataDir, file), size)
+	}
+	if err != nil {
 		return fmt.Errorf("prepare WAL file: %w", err)
 	}
 	return nil
@@ -80,6 +87,7 @@ type Writer struct {
 	salt    Salt
 	file    vfs.File // nil before the first frame
 	number  int      // of file
+	end     vfs.File // the end mark; nil until it is opened
 	buf     []byte   // aligned for BypassCache
 }
 
@@ -95,6 +103,7 @@ func (w *Writer) Write(slot Slot, records []*Record, eager bool) error {
 	if err := w.write(slot, records, eager); err != nil {
 		return fmt.Errorf("write WAL frame %d: %w", slot.Sequence, err)
 	}
+	w.markEnd(slot.Sequence)
 	return nil
 }
 
@@ -120,8 +129,12 @@ func (w *Writer) write(slot Slot, records []*Record, eager bool) error {
 	return vfs.WriteSynced(w.file, appendFrame(w.buf[:0], w.salt, slot.Sequence, records), slot.Position, eager)
 }
 
-// Close closes the open file. The Writer stays usable.
+// Close closes the open files. The Writer stays usable.
 func (w *Writer) Close() error {
+	if w.end != nil {
+		_ = w.end.Close() // see markEnd
+		w.end = nil
+	}
 	if w.file == nil {
 		return nil
 	}

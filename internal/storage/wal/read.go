@@ -67,6 +67,11 @@ func Scan(fsys vfs.FS, dataDir string, layout Layout) (*Contents, error) {
 			break
 		}
 	}
+	if next := layout.Start + Sequence(len(c.frames)); c.Corruption == nil && layout.Files > 0 && next <= readEndMark(fsys, dataDir, layout.Salt) {
+		c.Corruption = &CorruptionError{
+			File: filepath.Join(dataDir, DirName), Detail: fmt.Sprintf("frame %d is invalid, but the end mark shows that it was durable", next),
+		}
+	}
 	return c, nil
 }
 

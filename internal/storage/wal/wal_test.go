@@ -126,8 +126,7 @@ func TestWrittenRecordsAreDurable(t *testing.T) {
 	}
 }
 
-// A changed byte is corruption if a later frame exists, a torn write in the last frame, and harmless
-// in the padding.
+// A changed byte is corruption in every frame, also the last, and harmless in the padding.
 func TestEveryCorruptByteHasItsVerdict(t *testing.T) {
 	f := newFixture(t, 2)
 	payload := []byte("payload")
@@ -139,13 +138,51 @@ func TestEveryCorruptByteHasItsVerdict(t *testing.T) {
 			for _, bits := range []byte{1, 0x80} {
 				f.overwrite(slot.File, slot.Position+int64(at), []byte{frame[at] ^ bits})
 				if at < end {
-					f.want("corrupt frame", slot.Sequence < 3, others...)
+					f.want("corrupt frame", true, others...)
 				} else {
 					f.want("corrupt padding", false, 1, 2, 3)
 				}
 			}
 			f.overwrite(slot.File, slot.Position, frame)
 		}
+	}
+}
+
+// The last frame is lost without a trace. The end mark shows that after a process crash, and after a
+// power loss once it is synced.
+func TestLostLastFrameIsCorruptionIfMarked(t *testing.T) {
+	for name, c := range map[string]struct {
+		crash   func(*fixture) *memfs.FS
+		corrupt bool
+	}{
+		"process crash": {func(f *fixture) *memfs.FS { return f.mem.KillClone() }, true},
+		"power loss":    {func(f *fixture) *memfs.FS { return f.mem.CrashClone(0, nil) }, false},
+		"power loss after a sync": {func(f *fixture) *memfs.FS {
+			must(t, SyncEnd(f.mem, dataDir))
+			return f.mem.CrashClone(0, nil)
+		}, true},
+	} {
+		f := newFixture(t, 2)
+		last := f.write(nil, nil)[1]
+		f.mem = c.crash(f)
+		f.fs = f.mem
+		f.want(name+", intact", false, 1, 2)
+		f.overwrite(last.File, last.Position, make([]byte, BlockBytes))
+		f.want(name, c.corrupt, 1)
+	}
+}
+
+func TestCorruptEndMarkClaimsNoFrame(t *testing.T) {
+	f := newFixture(t, 2)
+	f.write(nil, nil)
+	file, err := f.mem.Open(endMarkPath(dataDir))
+	must(t, err)
+	for bit := range 8 * endMarkBytes {
+		mark := appendEndMark(nil, testSalt, 2)
+		mark[bit/8] ^= 1 << (bit % 8)
+		_, err := file.WriteAt(mark, 0)
+		must(t, err)
+		f.want("corrupt end mark", false, 1, 2)
 	}
 }
 
@@ -200,13 +237,14 @@ func TestPayloadCannotImitateFrame(t *testing.T) {
 		f.write(append(make([]byte, BlockBytes-frameHeaderBytes-recordHeaderBytes), fake...))
 		f.want("intact", false, 1)
 		f.overwrite(0, 0, make([]byte, 512))
+		must(t, f.mem.Remove(endMarkPath(dataDir)))
 		f.want("torn", false)
 	}
 }
 
 func TestPrepareLeavesNoFileOnFullDisk(t *testing.T) {
 	f := newFixture(t, 2)
-	f.mem.SetCapacity(2*minFileBytes + BlockBytes)
+	f.mem.SetCapacity(2*minFileBytes + 2*BlockBytes) // one block has the end mark
 	if err := Prepare(f.mem, dataDir, 2, minFileBytes); !vfs.IsDiskFull(err) {
 		t.Fatalf("Prepare = %v, want ENOSPC", err)
 	}

@@ -1,0 +1,80 @@
+package wal
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"path/filepath"
+
+	"github.com/oncemq/oncemq/internal/storage/vfs"
+)
+
+// An invalid frame is proved corrupt by the valid frame after it. The last frame has none, so it
+// would pass for an interrupted write, and its acknowledged records would vanish. The end mark takes
+// the place of that next frame: it names the last frame, and is written after the frame is durable
+// and before its records are acknowledged.
+//
+// A second sync would double the latency, so the mark is synced only when the WAL falls idle. It
+// always survives a process crash. A power loss may leave an older one, which is still true.
+//
+//	 0+4   "OME1"
+//	 4+16  salt
+//	20+8   sequence
+//	28+4   CRC-32C of bytes 0-27
+const (
+	endMarkName  = "end"
+	endMarkMagic = "OME1"
+	endMarkBytes = 32
+)
+
+func endMarkPath(dataDir string) string { return filepath.Join(dataDir, DirName, endMarkName) }
+
+// appendEndMark appends an end mark to the empty buffer b.
+func appendEndMark(b []byte, salt Salt, last Sequence) []byte {
+	b = append(append(b, endMarkMagic...), salt[:]...)
+	b = binary.BigEndian.AppendUint64(b, uint64(last))
+	return binary.BigEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
+}
+
+// readEndMark returns a frame that was durable, or 0 if there is no valid mark with the salt. Release
+// 0.2.0 writes none.
+func readEndMark(fsys vfs.FS, dataDir string, salt Salt) Sequence {
+	file, err := fsys.Open(endMarkPath(dataDir))
+	if err != nil {
+		return 0
+	}
+	b := make([]byte, endMarkBytes)
+	_, _ = file.ReadAt(b, 0) // a short read fails the comparison
+	_ = file.Close()
+	last := Sequence(binary.BigEndian.Uint64(b[20:]))
+	if string(b) != string(appendEndMark(nil, salt, last)) {
+		return 0
+	}
+	return last
+}
+
+// markEnd records that a frame is durable. It ignores errors, since an older mark is still true.
+func (w *Writer) markEnd(last Sequence) {
+	if w.end == nil {
+		file, err := w.fs.Open(endMarkPath(w.dataDir))
+		if err != nil {
+			return
+		}
+		w.end = file
+	}
+	_, _ = w.end.WriteAt(appendEndMark(w.buf[:0], w.salt, last), 0)
+}
+
+// SyncEnd makes the end mark of the WAL in dataDir durable. It may run beside a Writer. An error
+// endangers no frame.
+func SyncEnd(fsys vfs.FS, dataDir string) error {
+	file, err := fsys.Open(endMarkPath(dataDir))
+	if err == nil {
+		err = errors.Join(file.SyncData(), file.Close())
+	}
+	if err != nil {
+		return fmt.Errorf("sync end mark of WAL: %w", err)
+	}
+	return nil
+}
