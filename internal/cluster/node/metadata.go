@@ -31,6 +31,10 @@ func (n *Node) openMetadata(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	// Only now, so that a start that finds the metadata corrupt changes nothing.
+	if err := n.state.BeginRun(); err != nil {
+		return errors.Join(err, log.Close())
+	}
 	replicaConfig := n.replicaConfig(log, cfg.Identity.Replica, n.foundingPlacement(), n.events.With("raft_group", "raft0"))
 	leaderLog := n.leaderLog.track(metadataGroup, func() metadata.Placement { return *n.moves.quorum.Load() },
 		n.events, n.metadataOpen.Load)

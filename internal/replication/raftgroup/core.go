@@ -40,8 +40,8 @@ type Core struct {
 	// lastIndex is the end of Raft's log, written or not. stagedLast excludes this turn's
 	// proposals.
 	lastIndex, stagedLast seglog.Index
-	appliedTerm           batch.Term   // term of the last applied entry
-	lostUpTo              seglog.Index // see LostEntries
+	appliedTerm           batch.Term // term of the last applied entry
+	doubt                 doubt
 	// boundaries are the first indexes of the known segments above applied, in ascending order.
 	// There are never more than the log has segments.
 	boundaries       []seglog.Index
@@ -123,6 +123,8 @@ func NewCore(id seglog.ReplicaID, log *raftlog.Log, logger *slog.Logger, m State
 		droppedLog:       loglimit.Limiter{Interval: warnInterval},
 	}
 	c := storage.core
+	c.doubt.recorded = log.Doubt()
+	c.doubt.Doubt = c.doubt.recorded
 	c.setMembers(snapshot.Members, snapshot.Index)
 	c.replicated.Store(!c.members.alone(id) || log.LastMembershipEntry() > 0)
 	return c, nil
@@ -164,6 +166,7 @@ func (c *Core) step(now time.Time, responses []*pb.Message) error {
 		c.election.recordStored(m)
 		if m.GetTo() != uint64(c.id) {
 			if !c.outdatedGrant(m) {
+				c.markUnprovenVote(m)
 				c.attachCommitHint(m)
 				c.out = append(c.out, m)
 			}

@@ -23,8 +23,8 @@
 //     point, and the next segment has a durable snapshot. A leader also keeps it while a follower
 //     needs it, for at most 10 minutes and not while its disk is low (hold.go).
 //  5. A peer message that no correct replica sends is dropped before Raft can panic on it
-//     (validate.go). A replica that has lost the end of its log stays behind, and the process
-//     lives.
+//     (validate.go). A replica that may have lost the end of its log helps to elect no candidate
+//     that lacks an entry which a reachable voter has (doubt.go).
 //  6. A snapshot from another replica is fully validated before Raft sees it, and becomes the state
 //     in the turn in which the log writer has installed it (install.go).
 //  7. An offline replica neither ticks nor responds. The others elect a leader among themselves.

@@ -57,6 +57,11 @@ type election struct {
 	// nil. conceded means that this replica leaves its current pre-vote round to such a voter.
 	grant    *pb.Message
 	conceded bool
+
+	// waitingSince is when a majority first granted a ballot with a doubtful vote (doubt.go).
+	ballot       ballot
+	waitingSince time.Time
+	waitLogged   bool
 }
 
 // reset cancels the planned campaign once there is a leader.

@@ -106,7 +106,7 @@ func (c *Core) shouldDrop(m *pb.Message) bool {
 // report.
 func (c *Core) declines(leader report) bool {
 	h, conditions := &c.health, c.conditions()
-	if conditions&^Probation != 0 || slowerThan(h.disk.Expected, leader.delay()) {
+	if conditions&^Probation != 0 || c.inDoubt() || slowerThan(h.disk.Expected, leader.delay()) {
 		return true
 	}
 	reluctant := h.backingOff() || conditions&Probation != 0

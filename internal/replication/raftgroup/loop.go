@@ -406,6 +406,9 @@ func (l *Loop[S]) WaitOpen(ctx context.Context) error {
 // advance processes Raft's output and sends its messages to the peers and the log writer.
 func (l *Loop[S]) advance(now time.Time) error {
 	store, err := l.core.advance(now)
+	if l.core.updateDoubt() {
+		l.writer.SetDoubt(l.core.doubt.Doubt)
+	}
 	l.updateSleep(now)
 	l.send()
 	for _, m := range store {

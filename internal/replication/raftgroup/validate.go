@@ -26,11 +26,11 @@ func (c *Core) receive(now time.Time, messages []*pb.Message) error {
 		if err := c.validate(m); err != nil {
 			c.warnDropped(now, m, err)
 			if errors.Is(err, errCommitPastEnd) {
-				c.lostUpTo = seglog.Index(m.GetCommit())
+				c.recordMissing(m)
 			}
 			continue
 		}
-		if !c.filterForTransfer(now, m) || !c.filterForSpace(now, m) || c.election.ignores(m) {
+		if !c.filterForTransfer(now, m) || !c.filterForSpace(now, m) || c.election.ignores(m) || c.lacksMissingEntry(m) {
 			continue
 		}
 		if m.GetType() == pb.MsgTimeoutNow && c.node.BasicStatus().GetCommit() > uint64(c.applied) {
@@ -40,9 +40,16 @@ func (c *Core) receive(now time.Time, messages []*pb.Message) error {
 		c.includeSelf(m)
 		c.recordMessage(now, m)
 		c.recordReport(m)
+		c.recordComplete(m)
 		c.retrySplitVote(now, m)
+		steps := []*pb.Message{m}
+		if grants(m) {
+			steps = c.countGrant(now, m)
+		}
 		err := c.storage.guard(func() error {
-			_ = c.node.Step(m) // only local proposals can be rejected
+			for _, m := range steps {
+				_ = c.node.Step(m) // only local proposals can be rejected
+			}
 			return nil
 		})
 		if err = cmp.Or(err, c.abortDeclinedTransfer(m), c.followCommitHint(m)); err != nil {
@@ -53,11 +60,6 @@ func (c *Core) receive(now time.Time, messages []*pb.Message) error {
 }
 
 var errCommitPastEnd = errors.New("commit index is past the end of the log")
-
-// LostEntries reports whether the log lacks entries that this replica has acknowledged, as its leader's
-// heartbeats show. That leader never sends them again. It happens if corruption near the end of the
-// log was taken for a torn write after a power loss.
-func (c *Core) LostEntries() bool { return c.lostUpTo > c.lastIndex }
 
 // outdatedByMove reports whether m is addressed to another replica of this node, or is a response
 // from a replica that is not a member. Both are normal during a membership change.

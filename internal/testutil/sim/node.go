@@ -186,6 +186,9 @@ func (p *process) open() error {
 			}
 		}
 	}
+	if err := state.BeginRun(); err != nil {
+		return err
+	}
 	if err := state.FinishRecovery(); err != nil {
 		return err
 	}
@@ -330,6 +333,7 @@ func (p *process) writeRecoveryPoints() {
 	p.later(p.node.world.between(200*time.Millisecond, 1500*time.Millisecond), func() {
 		if !p.node.stalled {
 			p.flushers.WriteRecoveryPoints()
+			p.flushers.QueueIdleWork()
 		}
 		p.writeRecoveryPoints()
 	})
