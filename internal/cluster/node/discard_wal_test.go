@@ -278,6 +278,9 @@ func TestDiscardWALRestoresLogStart(t *testing.T) {
 		mem, cfg := memfs.New(), smallSegments()
 		withSmallWAL(&cfg)
 		n := openWith(t, mem, cfg)
+		// The WAL's files are created on demand, and the trim must not overtake that.
+		produce(t, n, create(t, n, "warmup", 1), producerID(t, n), 0)
+		synctest.Wait()
 		topic := create(t, n, "payments", 1)
 		fillAndTrim(t, n, topic, 18, 16)
 		advance(time.Second)
