@@ -12,11 +12,11 @@ import (
 type commitReader struct {
 	logVisitor
 	log     *logCopy
-	logs    map[store.Partition]*logCopy
+	logs    map[store.Partition]*restoredLog
 	commits *store.CommitSet
 }
 
-func newCommitReader(next logVisitor, log *logCopy, logs map[store.Partition]*logCopy) *commitReader {
+func newCommitReader(next logVisitor, log *logCopy, logs map[store.Partition]*restoredLog) *commitReader {
 	return &commitReader{next, log, logs, store.NewCommitSet(func(p store.Partition) (id [16]byte, exists bool) {
 		if l, exists := logs[p]; exists {
 			return l.TopicID, true
@@ -36,12 +36,14 @@ func (c *commitReader) entry(e seglog.Entry) error {
 	return c.logVisitor.entry(e)
 }
 
-// lower appends a commit for each offset beyond the end of its log, at which the consumer group would
-// skip the records that reuse those offsets.
-func (c *commitReader) lower() (lowered []LoweredOffset, err error) {
+// move appends a commit for each offset beyond the end of its log, at which the consumer group would skip
+// the records that reuse those offsets. It does the same for an offset among the records that are lost at
+// the start, from which auto.offset.reset could skip all the others.
+func (c *commitReader) move() (moved []LoweredOffset, err error) {
 	end := c.log.End
 	for _, p := range c.commits.Partitions() {
-		for _, clamp := range c.commits.Of(p).Clamp(0, 0, int64(c.logs[p].End.Offset)) {
+		l := c.logs[p]
+		for _, clamp := range c.commits.Of(p).Clamp(int64(l.loss.Head.First), int64(l.loss.Head.Next), int64(l.End.Offset)) {
 			b := record.Append(make([]byte, batch.HeaderSize), 0, clamp.Record.Key, clamp.Record.Value)
 			batch.PutHeader(b, 1, clamp.Committed)
 			batch.SetOffsetAndTerm(b, end.Offset, end.Term)
@@ -49,8 +51,8 @@ func (c *commitReader) lower() (lowered []LoweredOffset, err error) {
 			if err := c.logVisitor.entry(seglog.Entry{Kind: seglog.KindBatch, Term: end.Term, Data: b}); err != nil {
 				return nil, err
 			}
-			lowered = append(lowered, LoweredOffset{clamp.Group, p.Topic, p.Index, clamp.From, clamp.To})
+			moved = append(moved, LoweredOffset{clamp.Group, p.Topic, p.Index, clamp.From, clamp.To})
 		}
 	}
-	return lowered, nil
+	return moved, nil
 }

@@ -4,10 +4,8 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"slices"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 )
@@ -51,12 +49,11 @@ func (c *copier) copyKeys(ctx context.Context) error {
 	return nil
 }
 
-// keyLoss is what a restore with RestoreOptions.SkipCorrupt must repair in a partition's key runs.
+// keyLoss is what a restore with RestoreOptions.SkipCorrupt loses of a partition's key runs.
 type keyLoss struct {
-	// lost are the offsets of the records that are left out at the start, and corrupt those of the runs
-	// that are left out.
-	lost, corrupt []raftlog.OffsetRange
-	// forgotten are the offsets of other records whose keys the restored log cannot supply.
+	// corrupt are the offsets of the runs that are left out.
+	corrupt []raftlog.OffsetRange
+	// forgotten are the offsets of records that are not lost, but whose keys the restored log cannot supply.
 	forgotten []raftlog.OffsetRange
 }
 
@@ -69,7 +66,6 @@ func (r *restorer) salvageKeys(ctx context.Context, was logCopy, kept *logCopy) 
 		}
 		return loss, nil
 	}
-	loss.lost = []raftlog.OffsetRange{{First: was.LogStart, Next: kept.LogStart}}
 	kept.Keys.Runs = nil
 	for _, f := range was.Keys.Runs {
 		switch err := r.backup.readFile(ctx, was.Group, f, r.Progress, io.Discard); {
@@ -82,17 +78,6 @@ func (r *restorer) salvageKeys(ctx context.Context, was logCopy, kept *logCopy) 
 		}
 	}
 	restorable := raftlog.OffsetRange{First: kept.logNeededFrom(), Next: max(was.End.Offset, was.Keys.KeysEnd)}
-	loss.forgotten = raftlog.Subtract(loss.corrupt, append(slices.Clone(loss.lost), restorable))
+	loss.forgotten = raftlog.Subtract(loss.corrupt, []raftlog.OffsetRange{{First: was.LogStart, Next: kept.LogStart}, restorable})
 	return loss, nil
-}
-
-// repairKeys makes the restored runs agree with the restored log, so that no key outlives its record.
-func (r *restorer) repairKeys(l *logCopy, w *groupWriter, loss keyLoss) error {
-	lostRecords := slices.ContainsFunc(loss.lost, func(r raftlog.OffsetRange) bool { return r.Len() > 0 })
-	if !lostRecords && len(loss.corrupt) == 0 && l.Keys.KeysEnd <= l.End.Offset {
-		return nil
-	}
-	cfg := raftlog.Config{FS: w.fs, Dir: w.groupDir(l.Group), Identity: w.id, State: w.state, SameBoot: true}
-	_, err := raftlog.RepairKeys(cfg, keyrules.AppendFrameRows, loss.lost, loss.corrupt)
-	return err
 }

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
@@ -53,6 +54,8 @@ type Restored struct {
 	Backup    Summary `json:"backup"`
 	// Lowered are the committed offsets that were beyond the end of their log.
 	Lowered []LoweredOffset `json:"lowered_offsets"`
+	// Raised are those that were among the records that RestoreOptions.SkipCorrupt leaves out at the start.
+	Raised []LoweredOffset `json:"raised_offsets,omitempty"`
 	// Skipped are the records that RestoreOptions.SkipCorrupt leaves out. Backup does not count them.
 	Skipped []SkippedRecords `json:"skipped_records"`
 	// ForgottenKeys are other records, whose idempotency keys SkipCorrupt leaves out.
@@ -61,7 +64,7 @@ type Restored struct {
 	DroppedSettings []int32 `json:"nodes_with_dropped_configs"`
 }
 
-// LoweredOffset is a committed offset that was moved to the end of its log.
+// LoweredOffset is a committed offset that was moved to the end of its log, or to its start.
 type LoweredOffset struct {
 	Group     string `json:"group"`
 	Topic     string `json:"topic"`
@@ -73,15 +76,25 @@ type LoweredOffset struct {
 // restorer is the state of one call of Restore.
 type restorer struct {
 	RestoreOptions
-	backup    directory
-	manifest  *manifest
-	state     *metadata.State
-	logs      map[store.Partition]*logCopy
-	keyLosses []keyLoss // for each of the manifest's logs
-	target    *target   // nil to verify only
+	backup   directory
+	manifest *manifest
+	state    *metadata.State
+	logs     map[store.Partition]*restoredLog
+	target   *target // nil to verify only
 
-	mu      sync.Mutex
-	lowered []LoweredOffset
+	mu    sync.Mutex
+	moved []LoweredOffset
+}
+
+// restoredLog is one of the manifest's logs, with what RestoreOptions.SkipCorrupt has left out of it.
+type restoredLog struct {
+	*logCopy
+	loss raftlog.Loss
+	keyLoss
+}
+
+func (r *restorer) log(l *logCopy) *restoredLog {
+	return r.logs[store.Partition{Topic: l.Topic, Index: l.Partition}]
 }
 
 // Restore verifies a backup and writes it into an empty or missing data directory, as node 1 of a new
@@ -89,7 +102,7 @@ type restorer struct {
 // incomplete directory. The errors include ErrInUse, ErrNewerFormat, ErrCorrupt and those of the file
 // systems.
 func Restore(ctx context.Context, o RestoreOptions) (result Restored, err error) {
-	r := &restorer{RestoreOptions: o, backup: directory{o.BackupFS, o.Dir}, lowered: []LoweredOffset{}}
+	r := &restorer{RestoreOptions: o, backup: directory{o.BackupFS, o.Dir}}
 	if err := r.checkIsBackup(); err != nil {
 		return result, err
 	}
@@ -107,7 +120,7 @@ func Restore(ctx context.Context, o RestoreOptions) (result Restored, err error)
 	if err := r.open(); err != nil {
 		return result, err
 	}
-	result = Restored{Skipped: []SkippedRecords{}, DroppedSettings: []int32{}}
+	result = Restored{Lowered: []LoweredOffset{}, Skipped: []SkippedRecords{}, DroppedSettings: []int32{}}
 	o.Progress.TotalPartitions.Store(int64(len(r.manifest.Logs)))
 	logBytes := r.manifest.summary().Bytes - r.manifest.Metadata.Bytes
 	o.Progress.TotalBytes.Store(logBytes)
@@ -124,14 +137,20 @@ func Restore(ctx context.Context, o RestoreOptions) (result Restored, err error)
 		result.ClusterID = new(bootstrap.FormatClusterID(r.target.cluster))
 	}
 	for _, b := range r.state.View().Brokers() {
-		if len(r.state.View().Settings(b.ID)) > 0 {
+		if len(settings.Load(r.state.View().Settings(b.ID))) > 0 {
 			result.DroppedSettings = append(result.DroppedSettings, b.ID)
 		}
 	}
-	result.Lowered = r.lowered
-	slices.SortFunc(result.Lowered, func(a, b LoweredOffset) int {
+	slices.SortFunc(r.moved, func(a, b LoweredOffset) int {
 		return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
 	})
+	for _, m := range r.moved {
+		if m.To < m.From {
+			result.Lowered = append(result.Lowered, m)
+		} else {
+			result.Raised = append(result.Raised, m)
+		}
+	}
 	return result, err
 }
 
@@ -141,7 +160,7 @@ func (r *restorer) checkIsBackup() error {
 	case err != nil || slices.Contains(names, manifestName):
 		return err
 	case slices.Contains(names, filesName):
-		return fmt.Errorf("%w: there is no manifest, so no run of `oncemq backup` has completed", ErrCorrupt)
+		return fmt.Errorf("%w: there is no manifest: it was removed, or no run of `oncemq backup` has completed", ErrCorrupt)
 	}
 	return errors.New("not a backup: expected a directory that `oncemq backup` wrote")
 }
@@ -157,10 +176,10 @@ func (r *restorer) open() (err error) {
 	if err := r.backup.checkSizes(r.manifest, func(vfs.File, int64) error { return nil }); err != nil && !r.SkipCorrupt {
 		return err
 	}
-	r.logs, r.keyLosses = map[store.Partition]*logCopy{}, make([]keyLoss, len(r.manifest.Logs))
+	r.logs = map[store.Partition]*restoredLog{}
 	for i := range r.manifest.Logs {
 		l := &r.manifest.Logs[i]
-		r.logs[store.Partition{Topic: l.Topic, Index: l.Partition}] = l
+		r.logs[store.Partition{Topic: l.Topic, Index: l.Partition}] = &restoredLog{logCopy: l}
 	}
 	r.state, err = r.backup.readMetadata(r.manifest)
 	return err
@@ -209,7 +228,7 @@ func (r *restorer) restoreLog(ctx context.Context, i int) error {
 	if err := r.restorePrefix(ctx, l, w); err != nil {
 		return err
 	}
-	return r.repairKeys(l, w, r.keyLosses[i])
+	return r.settle(r.log(l), w)
 }
 
 // replay passes v the log that a partition is to have.
@@ -238,10 +257,10 @@ func (r *restorer) replay(ctx context.Context, l *logCopy, v logVisitor) error {
 	if commits == nil {
 		return nil
 	}
-	lowered, err := commits.lower()
+	moved, err := commits.move()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.lowered = append(r.lowered, lowered...)
+	r.moved = append(r.moved, moved...)
 	return err
 }
 

@@ -8,6 +8,8 @@ import (
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/lossrules"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -25,7 +27,9 @@ func (r *restorer) salvage(ctx context.Context, result *Restored) error {
 	before := append([]logCopy{}, r.manifest.Logs...)
 	err := forEach(ctx, len(before), func(ctx context.Context, i int) (err error) {
 		if r.manifest.Logs[i], err = r.newestIntact(ctx, before[i]); err == nil {
-			r.keyLosses[i], err = r.salvageKeys(ctx, before[i], &r.manifest.Logs[i])
+			l := r.log(&before[i])
+			l.loss = lossOf(before[i], *l.logCopy)
+			l.keyLoss, err = r.salvageKeys(ctx, before[i], l.logCopy)
 		}
 		return err
 	})
@@ -38,10 +42,31 @@ func (r *restorer) salvage(ctx context.Context, result *Restored) error {
 		}
 		add(&result.Skipped, was.LogStart, kept.LogStart)
 		add(&result.Skipped, max(kept.End.Offset, was.LogStart), was.End.Offset)
-		for _, offsets := range r.keyLosses[i].forgotten {
+		for _, offsets := range r.log(&kept).forgotten {
 			add(&result.ForgottenKeys, offsets.First, offsets.Next)
 		}
 	}
+	return err
+}
+
+// lossOf returns the records of was that are not in kept.
+func lossOf(was, kept logCopy) raftlog.Loss {
+	return raftlog.Loss{
+		Head:      raftlog.OffsetRange{First: min(was.LogStart, kept.LogStart), Next: kept.LogStart},
+		Tail:      raftlog.OffsetRange{First: kept.End.Offset, Next: was.End.Offset},
+		Truncates: kept.End != was.End || len(kept.Segments) == 0 && len(was.Segments) > 0,
+	}
+}
+
+// settle makes the state of a restored partition agree with its records. Even without corruption, its key
+// runs may be newer than its log.
+func (r *restorer) settle(l *restoredLog, w *groupWriter) error {
+	if l.loss.Head.Len() == 0 && !l.loss.Truncates && len(l.corrupt) == 0 && l.Keys.KeysEnd <= l.End.Offset {
+		return nil
+	}
+	t, _ := r.state.View().ByID(l.TopicID)
+	cfg := raftlog.Config{FS: w.fs, Dir: w.groupDir(l.Group), Identity: w.id, State: w.state, SameBoot: true}
+	_, err := raftlog.Settle(cfg, lossrules.Rules{Version: t.Rules}, l.loss, l.corrupt)
 	return err
 }
 

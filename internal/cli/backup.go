@@ -114,11 +114,8 @@ func Restore(ctx context.Context, env Env, o backup.RestoreOptions, asJSON bool)
 	lines = appendList(lines, "A restore also loses these records, because of corrupt or missing files:", describeSkipped(r.Skipped))
 	lines = appendList(lines, "A restore forgets the idempotency keys of these records, so their resends are stored again:",
 		describeSkipped(r.ForgottenKeys))
-	var lowered []string
-	for _, l := range r.Lowered {
-		lowered = append(lowered, fmt.Sprintf("  group %s, %s/%d: from %d to %d", l.Group, l.Topic, l.Partition, l.From, l.To))
-	}
-	lines = appendList(lines, "These committed offsets are beyond the end of their log, so a restore lowers them:", lowered)
+	lines = appendList(lines, "These committed offsets are beyond the end of their log, so a restore lowers them:", describeMoved(r.Lowered))
+	lines = appendList(lines, "These committed offsets are among the lost records, so a restore raises them:", describeMoved(r.Raised))
 	if len(r.DroppedSettings) > 0 {
 		lines = append(lines, "The dynamic configs of "+nameNodes(r.DroppedSettings)+" are not restored; the cluster-wide ones are.")
 	}
@@ -133,6 +130,13 @@ func Restore(ctx context.Context, env Env, o backup.RestoreOptions, asJSON bool)
 			"     --peer-listen, start others with --join, and run `oncemq topic alter TOPIC --replication-factor 3`.")
 	}
 	return printLines(env.Out, lines)
+}
+
+func describeMoved(offsets []backup.LoweredOffset) (lines []string) {
+	for _, o := range offsets {
+		lines = append(lines, fmt.Sprintf("  group %s, %s/%d: from %d to %d", o.Group, o.Topic, o.Partition, o.From, o.To))
+	}
+	return lines
 }
 
 func describeSkipped(ranges []backup.SkippedRecords) (lines []string) {

@@ -31,6 +31,7 @@ still serves, and on a single node prefer a recent backup. No broker may be usin
 The command prints every offset range that would be lost and asks for a confirmation phrase that
 names the first offset; scripts pass it with --confirm. The discarded data stays next to the log in
 quarantine files (.cut and .bad), which no broker reads. New files get their directory's owner.
+If the command is interrupted, run it again: the partition accepts no writes until then.
 
 Consumer groups
   If the end of the log is lost, new records reuse its offsets, and a group that has committed a
@@ -132,17 +133,17 @@ func acceptLoss(env cli.Env, dir, name, confirm string, asJSON bool) error {
 	if err != nil {
 		return err
 	}
-	plan, err := node.DiscardCorrupt(nodeEnv, dir, topic, partition, func(plan node.DiscardPlan) error {
-		return confirmLoss(env, plan, confirm)
-	})
-	if err != nil {
+	report := func(plan node.DiscardPlan) error {
+		result := newAcceptedLoss(plan)
+		if asJSON {
+			return cli.PrintJSON(out, result)
+		}
+		_, err := io.WriteString(out, result.String())
 		return err
 	}
-	result := newAcceptedLoss(plan)
-	if asJSON {
-		return cli.PrintJSON(out, result)
-	}
-	_, err = io.WriteString(out, result.String())
+	_, err = node.DiscardAndReport(nodeEnv, dir, topic, partition, func(plan node.DiscardPlan) error {
+		return confirmLoss(env, plan, confirm)
+	}, report)
 	return err
 }
 

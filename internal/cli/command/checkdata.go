@@ -144,7 +144,7 @@ type partitionReport struct {
 	Unfinished []string `json:"unfinished"`
 	Notes      []string `json:"notes"`
 
-	onlyRunsCorrupt bool
+	onlyRunsCorrupt, onlyLacksStart bool
 }
 
 // prefixReport describes the compacted prefix of a partition.
@@ -302,6 +302,7 @@ func newPartitionReport(g node.GroupInspection, multiNode bool) partitionReport 
 	}
 	p.Keys = newKeyRunsReport(g.Prefix)
 	p.onlyRunsCorrupt = len(g.Findings) == len(g.Prefix.CorruptRuns)
+	p.onlyLacksStart = g.LacksStart && len(g.Findings) == 1
 	if c := g.Prefix; c.CleanPoint > 0 {
 		p.Compacted = &prefixReport{
 			CleanPoint: int64(c.CleanPoint), Floor: int64(c.Floor), Files: c.Files, Bytes: c.Bytes, Records: c.Records,
@@ -367,6 +368,8 @@ func (p partitionReport) text(soundWAL bool) string {
 		state = "CORRUPT, cannot be opened"
 	case !p.Opens:
 		state = "CORRUPT, cannot be opened: " + p.WhyNot
+	case p.onlyLacksStart:
+		state = "CORRUPT, can be read and written, but neither backed up nor copied to another node"
 	case !p.Sound && p.onlyRunsCorrupt:
 		state = "CORRUPT, all records can be read, but writes fail once a corrupt key run is needed"
 	case !p.Sound:

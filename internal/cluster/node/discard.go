@@ -10,8 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/consumergroup/store" //nolint:depguard // a stopped node has no coordinator to edit commits
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
-	"github.com/oncemq/oncemq/internal/replication/dedupe"
-	"github.com/oncemq/oncemq/internal/replication/keyrules"
+	"github.com/oncemq/oncemq/internal/replication/lossrules"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -51,10 +50,16 @@ type offsetsWrite struct {
 // It changes nothing if the partition does not exist (metadata.ErrUnknownTopic), is not corrupt,
 // has several replicas or cannot be repaired, or if the metadata or the write-ahead log is corrupt
 // (ErrCorrupt). After any other error or a crash, repeat the call unless Inspect finds the partition
-// intact.
+// intact. Its plan then includes what the interrupted call has given up.
 func DiscardCorrupt(env Env, dir, topic string, partition int32, confirm func(DiscardPlan) error) (DiscardPlan, error) {
+	return DiscardAndReport(env, dir, topic, partition, confirm, func(DiscardPlan) error { return nil })
+}
+
+// DiscardAndReport is DiscardCorrupt, and passes the executed plan to report. The repair counts as
+// interrupted until that has succeeded, because the operator may have to reset consumer groups.
+func DiscardAndReport(env Env, dir, topic string, partition int32, confirm, report func(DiscardPlan) error) (DiscardPlan, error) {
 	n := &Node{env: env, cfg: Config{Dir: dir}}
-	plan, err := n.discardCorrupt(topic, partition, confirm)
+	plan, err := n.discardCorrupt(topic, partition, confirm, report)
 	if n.state != nil {
 		err = errors.Join(err, n.state.Close())
 	}
@@ -67,7 +72,7 @@ func DiscardCorrupt(env Env, dir, topic string, partition int32, confirm func(Di
 	return plan, nil
 }
 
-func (n *Node) discardCorrupt(name string, partition int32, confirm func(DiscardPlan) error) (DiscardPlan, error) {
+func (n *Node) discardCorrupt(name string, partition int32, confirm, report func(DiscardPlan) error) (DiscardPlan, error) {
 	view, err := n.lockAndReadMetadata()
 	if err != nil {
 		return DiscardPlan{}, err
@@ -90,7 +95,7 @@ func (n *Node) discardCorrupt(name string, partition int32, confirm func(Discard
 	if err := n.clampOffsets(plan); err != nil {
 		return plan, err
 	}
-	return plan, n.discardEntries(topic, partition)
+	return plan, n.discardEntries(topic, plan.Partition, func() error { return report(plan) })
 }
 
 func (n *Node) clampOffsets(plan DiscardPlan) error {
@@ -102,10 +107,11 @@ func (n *Node) clampOffsets(plan DiscardPlan) error {
 	return nil
 }
 
-func (n *Node) discardEntries(topic *metadata.Topic, partition int32) error {
-	empty := dedupe.New(topic.Rules, 0)
-	empty.RaiseAllWatermarks()
-	return raftlog.DiscardCorrupt(n.offlineConfig(topic, partition), empty.AppendTo(nil), keyrules.AppendFrameRows)
+func (n *Node) discardEntries(topic *metadata.Topic, p GroupInspection, report func() error) error {
+	cfg, forced := n.offlineConfig(topic, p.Partition), topic.Partitions[p.Partition].Placement().Forced
+	recorded, _ := n.state.Group(p.Group)
+	cfg.ForceDue = forced.Replica == cfg.Identity.Replica && !isForced(forced, batch.Term(recorded.Term))
+	return raftlog.DiscardCorrupt(cfg, lossrules.Rules{Version: topic.Rules}, p.wholeLoss, report)
 }
 
 // lockAndReadMetadata locks the directory and returns its metadata without changing anything else.
@@ -233,7 +239,7 @@ func (n *Node) planClamps(plans []*DiscardPlan, offsets *metadata.Topic, index i
 func (plan *DiscardPlan) addClamps(commits *store.Commits, write offsetsWrite, writable bool) {
 	p, kept := plan.Partition, plan.Partition.Loss.Kept()
 	// A group below the old log start was out of range before, and is left to auto.offset.reset.
-	for _, c := range commits.Clamp(int64(p.LogStart), int64(kept.First), int64(kept.Next)) {
+	for _, c := range commits.Clamp(int64(p.Loss.Head.First), int64(kept.First), int64(kept.Next)) {
 		plan.Groups = append(plan.Groups, AffectedGroup{c.Group, batch.Offset(c.From), batch.Offset(c.To), writable})
 		b := record.Append(make([]byte, batch.HeaderSize), 0, c.Record.Key, c.Record.Value)
 		batch.PutHeader(b, 1, c.Committed)

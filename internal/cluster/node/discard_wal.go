@@ -128,7 +128,7 @@ func (n *Node) markPossibleLoss(view *metadata.View, plans []DiscardPlan) error 
 		topic, _ := view.ByName(p.Topic)
 		err := n.clampOffsets(plan)
 		if err == nil && p.Salvageable {
-			err = n.discardEntries(topic, p.Partition)
+			err = n.discardEntries(topic, p, nil)
 		}
 		if err == nil {
 			err = raftlog.RaiseWatermarks(n.offlineConfig(topic, p.Partition))

@@ -2,11 +2,13 @@ package node
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/lossrules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -43,25 +45,39 @@ func (n *Node) closeForForcing(j job, id seglog.ReplicaID, logger *slog.Logger) 
 // openForced is openGroup, and forces the log if that is due.
 func (n *Node) openForced(j job, cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log, error) {
 	log, err := n.openGroup(cfg, logger)
-	if err != nil {
-		return nil, err
-	}
 	forced, due := n.forcingDue(j, cfg.Identity.Replica)
 	if !due {
-		return log, nil
+		return log, err
 	}
-	next, hasRuns := log.Segments().NextOffset(), len(log.Prefix().Manifest().Runs) > 0
-	if err = log.Close(); err == nil && hasRuns {
-		err = repairKeysBeforeForcing(cfg, logger)
+	unsettled := errors.Is(err, raftlog.ErrLossUnfinished)
+	if err == nil {
+		unsettled = len(log.Prefix().Manifest().Runs) > 0 || log.LacksStart(true)
+		err = log.Close()
+	}
+	if unsettled && (err == nil || log == nil) {
+		err = settleBeforeForcing(cfg, j.topic.topic, logger)
+	}
+	if err == nil {
+		err = raftlog.ForceSoleVoter(cfg, forced.Term)
+	}
+	if err == nil {
+		log, err = n.openGroup(cfg, logger)
 	}
 	if err != nil {
 		return nil, err
 	}
-	if err := raftlog.ForceSoleVoter(cfg, forced.Term); err != nil {
-		return nil, err
+	logger.Warn("replica is now the only voter; acknowledged records may be lost", "from_offset", log.Segments().NextOffset())
+	return log, nil
+}
+
+// settleBeforeForcing replaces the corrupt key runs and the missing first snapshot of a replica that is to
+// be forced. As the only voter it could no longer be rebuilt, and no other replica could be built from it.
+func settleBeforeForcing(cfg raftlog.Config, t *metadata.Topic, logger *slog.Logger) error {
+	forgotten, err := raftlog.Settle(cfg, lossrules.Rules{Version: t.Rules}, raftlog.Loss{}, nil)
+	for _, r := range forgotten {
+		logger.Warn("dropped corrupt key run; resends of its records are stored again", "first_offset", r.First, "last_offset", r.Next-1)
 	}
-	logger.Warn("replica is now the only voter; acknowledged records may be lost", "from_offset", next)
-	return n.openGroup(cfg, logger)
+	return err
 }
 
 // withoutNewerMetadata narrows the target of a forced metadata group to the replicas that are known

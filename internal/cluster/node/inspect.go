@@ -53,6 +53,8 @@ type GroupInspection struct {
 	OpenError string
 	// Findings lists the corruption in log order, including parts that a start does not read.
 	Findings []seglog.Finding
+	// LacksStart is raftlog.Inspection.LacksStart.
+	LacksStart bool
 	// Salvageable reports that DiscardCorrupt can remove the corruption, at the cost of Loss.
 	Salvageable bool
 	Loss        raftlog.Loss
@@ -71,6 +73,9 @@ type GroupInspection struct {
 	// Warnings report derived files that a start rebuilds: unusable snapshots, and invalid or
 	// missing indexes.
 	Warnings []string
+
+	// wholeLoss is Loss with the idempotency keys that have expired.
+	wholeLoss raftlog.Loss
 }
 
 // Inspect validates a whole data directory as a start would, without changing it. It uses only
@@ -231,8 +236,9 @@ func (n *Node) inspectGroup(cfg raftlog.Config) GroupInspection {
 	found := raftlog.Inspect(cfg)
 	result := GroupInspection{Group: cfg.Identity.Group, Dir: relativeGroupDir(cfg.Identity.Group)}
 	result.Opens, result.OpenError = found.Err == nil, errorText(found.Err)
-	result.Findings, result.TornBytes = found.Log.Findings, found.Log.TornBytes
+	result.Findings, result.TornBytes, result.LacksStart = found.Log.Findings, found.Log.TornBytes, found.LacksStart
 	result.Salvageable, result.Loss, result.LogStart = found.Salvageable, found.Loss, found.LogStart
+	result.wholeLoss = found.Loss
 	result.Loss.Keys = raftlog.Subtract(found.Loss.Keys, []raftlog.OffsetRange{{Next: keyFloor(found.KeyState)}})
 	result.Segments, result.Snapshots = len(found.Log.Segments), len(found.Snapshots)
 	result.Next = max(found.LogStart, found.Log.NextOffset)
@@ -244,7 +250,7 @@ func (n *Node) inspectGroup(cfg raftlog.Config) GroupInspection {
 		result.Warnings = append(result.Warnings, fmt.Sprintf(
 			"an entry that moved the log start is unreadable: deleted records before offset %d may be served again", limit))
 	}
-	if found.PendingIntent != "" {
+	if found.PendingIntent != "" && !errors.Is(found.Err, raftlog.ErrLossUnfinished) {
 		result.Unfinished = []string{found.PendingIntent}
 	}
 	for _, b := range found.Snapshots {

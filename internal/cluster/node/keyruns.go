@@ -3,7 +3,6 @@ package node
 import (
 	"errors"
 	"fmt"
-	"log/slog"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
@@ -41,16 +40,6 @@ func (n *Node) openVerified(cfg raftlog.Config) (*raftlog.Log, raftlog.Report, e
 		}
 	}
 	return log, report, nil
-}
-
-// repairKeysBeforeForcing replaces the corrupt key runs of a replica that is to be forced. It would
-// otherwise become the only voter and go offline, with no other replica to be rebuilt from.
-func repairKeysBeforeForcing(cfg raftlog.Config, logger *slog.Logger) error {
-	forgotten, err := raftlog.RepairKeys(cfg, keyrules.AppendFrameRows, nil, nil)
-	for _, r := range forgotten {
-		logger.Warn("dropped corrupt key run; resends of its records are stored again", "first_offset", r.First, "last_offset", r.Next-1)
-	}
-	return err
 }
 
 // patchKeyRuns writes the corrupt key runs of the offline replica p again from its log, and reopens it.

@@ -236,6 +236,12 @@ func (n *Node) openGroup(cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log,
 	}
 	logRecovery(cfg, log, report, logger)
 	n.faults.watch(newSuspect(cfg.Identity, log, logger))
+	if log.LacksStart(false) {
+		logger.Error("first segment has no snapshot, so the replica can be neither backed up nor copied; " +
+			"if it is the only one, stop the broker and run `oncemq accept-loss`, which then loses no records")
+		n.setBadSnapshot(n.repair.logs.get(cfg.Identity.Group), log.Segments().FirstIndex(), true)
+		n.faults.add(newSuspect(cfg.Identity, log, logger))
+	}
 	return log, nil
 }
 

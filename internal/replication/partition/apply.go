@@ -115,6 +115,9 @@ func (p *stateMachine) applyCommand(now time.Time, c raftlog.Command) error {
 		p.verifyChecksum(now, uint64(number))
 	case c.Kind == seglog.KindRaiseWatermarks && len(c.Payload) == 0:
 		p.table.RaiseAllWatermarks()
+		// The loss may have replaced the state, which the checksums before it then do not describe.
+		p.comparison = Comparison{}
+		p.SetDiverged(false)
 	case c.Kind == seglog.KindLeaderChange && number >= 0:
 		if batch.Offset(number) > p.highWatermark {
 			return &MismatchError{Detail: fmt.Sprintf("leader change at %d above the high watermark %d", number, p.highWatermark)}

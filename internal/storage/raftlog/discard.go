@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -16,43 +17,51 @@ const badSuffix = ".bad"
 // DiscardCorrupt removes the corruption from the log of a partition with one replica, at the cost
 // of Inspection.Loss. The Raft group must not be open. Removed entries are kept in .cut files and
 // unusable snapshots and corrupt prefix files in .bad files. The log start offset is preserved or
-// raised. Every intact batch of a compacted prefix stays. The idempotency keys of the lost records are
-// removed, and those of a corrupt key run are read from the log again with rows; see Loss.Keys.
+// raised. Every intact batch of a compacted prefix stays. All that is derived from the log then agrees
+// with what remains, as after Settle.
 //
-// If the end of the log is removed, an entry of KindRaiseWatermarks follows what is left, because
-// an unknown producer may have written the lost batches. empty is the body of a snapshot without
-// producers whose expiry watermarks are all raised; it is used if no valid snapshot fits the kept
-// entries.
+// If the end of the log is removed, or the snapshot at its start is made up, an entry of
+// KindRaiseWatermarks follows what is left, because an unknown producer may have written the lost
+// batches. If any record is lost, the term rises by ForcedTermJump, by which a backup tells the loss from
+// retention.
 //
-// After a crash or an error, either OpenGroup finishes the work or the call must be repeated.
-func DiscardCorrupt(cfg Config, empty []byte, rows KeyRows) error {
-	if err := discardCorrupt(cfg, empty, rows); err != nil {
+// confirmed is the Inspection.Loss that the operator has seen. The call changes nothing if it would now
+// lose more, as after a read error that comes and goes.
+//
+// report, if set, is called when the log is repaired. After a crash or an error up to its end, OpenGroup
+// fails until the call is repeated, and Inspect still shows the whole loss.
+func DiscardCorrupt(cfg Config, rules LossRules, confirmed Loss, report func() error) error {
+	if err := discardCorrupt(cfg, rules, confirmed, report); err != nil {
 		return fmt.Errorf("discard the corrupt part of group %d: %w", cfg.Identity.Group, asFull(err))
 	}
 	return nil
 }
 
-func discardCorrupt(cfg Config, empty []byte, rows KeyRows) error {
+func discardCorrupt(cfg Config, rules LossRules, confirmed Loss, report func() error) error {
 	i := Inspect(cfg)
 	switch {
 	case i.Err == nil && !i.Salvageable:
 		return errors.New("log is not corrupt")
 	case !i.Salvageable:
 		return i.Err
+	case i.Loss.exceeds(confirmed):
+		return errors.New("the loss has grown since it was confirmed: check the disk, and run the command again")
 	}
-	if err := i.execute(cfg, empty, rows); err != nil {
+	losesRecords := len(i.Loss.skipped()) > 0 || i.Loss.Truncates
+	if term := i.State.Term + ForcedTermJump; losesRecords && !cfg.ForceDue && term < math.MaxInt32-1 {
+		i.plan.term = term
+	}
+	if err := i.giveUp(cfg, rules, report); err != nil {
 		return err
 	}
 	return Inspect(cfg).Err
 }
 
-// execute runs the plan. The log start is made durable, in the snapshots and the intent, before any
-// file that records it is quarantined.
-func (i *Inspection) execute(cfg Config, empty []byte, rows KeyRows) error {
+// discardHead removes what precedes the kept run, and records the intent to remove what follows it. The
+// log start is made durable, in the snapshots and the intent, before any file that records it is
+// quarantined. empty is the body of a fresh snapshot.
+func (i *Inspection) discardHead(cfg Config, empty []byte) error {
 	s := i.plan
-	if err := i.repairPrefix(cfg, rows); err != nil || s.onlyPrefix {
-		return err
-	}
 	if err := quarantineSnapshots(cfg, i.unusableSnapshot); err != nil {
 		return err
 	}
@@ -75,26 +84,22 @@ func (i *Inspection) execute(cfg Config, empty []byte, rows KeyRows) error {
 			return err
 		}
 	}
-	if s.trimsHead {
-		if err := seglog.DiscardCorruptBefore(cfg.segments(), s.run.First); err != nil {
-			return err
-		}
-	}
-	if s.from == 0 {
+	if !s.trimsHead {
 		return nil
 	}
-	return executeDiscard(cfg, s.from)
+	return seglog.DiscardCorruptBefore(cfg.segments(), s.run.First)
 }
 
 // unusableSnapshot reports whether a snapshot inside the kept run would keep the group from
-// opening. Snapshots after the run are quarantined with their entries, under the intent.
+// opening, or would not follow from a fresh one. Snapshots after the run are quarantined with their
+// entries, under the intent.
 func (i *Inspection) unusableSnapshot(index seglog.Index) bool {
 	s := i.plan
 	if index < s.snap.Index || index == s.snap.Index && !s.fresh || index >= s.run.Next {
 		return false
 	}
 	b, ok := i.validSnapshot(index)
-	return !ok || index+1 != s.run.Next || b.NextOffset != s.run.NextOffset || b.Term != s.run.LastTerm
+	return !ok || s.fresh || index+1 != s.run.Next || b.NextOffset != s.run.NextOffset || b.Term != s.run.LastTerm
 }
 
 // quarantineSnapshots durably renames the snapshots that which selects.

@@ -16,7 +16,7 @@ import (
 func discardAndOpen(t *testing.T, cfg Config, what string) *Log {
 	t.Helper()
 	for n := range 2 {
-		if err := DiscardCorrupt(cfg, []byte(emptyBody), nil); err != nil && !strings.Contains(err.Error(), "not corrupt") {
+		if err := discardAsPlanned(cfg); err != nil && !strings.Contains(err.Error(), "not corrupt") {
 			t.Errorf("%s: DiscardCorrupt call %d: %v", what, n+1, err)
 		}
 	}
@@ -135,7 +135,7 @@ func TestDiscardOfWholeLogResumesAfterCrash(t *testing.T) {
 			ends = append(ends, end{mem.KillClone(), boot1, op}, end{mem.CrashClone(50, rng), boot2, op})
 		}
 	})), boot1)
-	must(t, DiscardCorrupt(cfg, []byte(emptyBody), nil))
+	must(t, discardAsPlanned(cfg))
 	for _, e := range ends {
 		t.Run("", func(t *testing.T) {
 			cfg := p.on(t, e.disk, e.boot)

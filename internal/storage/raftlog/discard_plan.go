@@ -9,8 +9,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// discardPlan is the plan of DiscardCorrupt. A log cannot have gaps, so exactly one run of valid
-// entries stays.
+// discardPlan is the plan of DiscardCorrupt or Settle. A log cannot have gaps, so exactly one run of
+// valid entries stays.
 type discardPlan struct {
 	run  seglog.Run
 	snap Snapshot // the snapshot from which the run is replayed
@@ -20,13 +20,21 @@ type discardPlan struct {
 	trimsHead bool
 	// from is the first entry to remove, or 0 if the end of the log stays as it is.
 	from seglog.Index
-	// onlyPrefix reports that the segments and snapshots stay as they are. Only keys is set too.
-	onlyPrefix bool
-	keys       keyPlan
+	// keepsEntries reports that no entry is removed, so that fresh, trimsHead and from are not set.
+	keepsEntries bool
+	// rewinds reports that the run needs a snapshot at its start, which replaces the later ones.
+	rewinds bool
+	// discards reports that the plan is that of DiscardCorrupt, which alone replaces corrupt prefix files.
+	discards bool
+	// raisesWatermarks reports that the end of the log was lost before the plan was made.
+	raisesWatermarks bool
+	// term, if not 0, is the replica's new term.
+	term uint64
+	keys keyPlan
 }
 
 // planPrefixRepair is makePlan for a group whose only corruption is in its compacted prefix or its key
-// runs.
+// runs, or whose interrupted loss needs no more change of the entries.
 func (i *Inspection) planPrefixRepair(cfg Config, newest Snapshot) {
 	if i.PendingIntent != "" || i.Log.NextOffset < i.Prefix.CleanPoint { // the log must change too
 		i.makePlan(cfg)
@@ -37,8 +45,9 @@ func (i *Inspection) planPrefixRepair(cfg Config, newest Snapshot) {
 	}
 	end := i.Log.NextOffset
 	i.Loss = Loss{Head: i.headBefore(0), Tail: OffsetRange{end, end}, Gaps: i.gapsBefore(0)}
-	i.plan.keys = i.planKeys(i.runOf(newest), newest, i.Loss.Gaps, nil)
-	i.Salvageable, i.plan.onlyPrefix, i.Loss.Keys = true, true, i.plan.keys.forgotten
+	i.plan = discardPlan{run: i.runOf(newest), snap: newest, keepsEntries: true, discards: true}
+	i.planDerived(cfg, nil)
+	i.Salvageable = true
 }
 
 // makePlan decides whether DiscardCorrupt can repair the group, and what is lost.
@@ -55,21 +64,19 @@ func (i *Inspection) makePlan(cfg Config) {
 		return
 	}
 	s := &i.plan
+	s.discards = true
 	i.chooseRun(cfg, runs)
 	segments := i.Log.Segments
 	s.trimsHead = !s.run.AtHeader || segments[0].First < s.run.First || s.run.FirstOffset > i.neededFrom()
 	i.Loss = i.loss()
+	truncates := i.Loss.Truncates
+	i.planDerived(cfg, nil)
 	if resuming {
 		s.from = min(s.run.Next, active.index)
-	} else if i.Loss.Truncates || i.mustReplaceEnd() {
+	} else if truncates || i.mustReplaceEnd() {
 		s.from = s.run.Next
 	}
-	if lost := append(slices.Clone(i.Loss.Gaps), i.Loss.Head); s.fresh {
-		s.keys = i.planWithoutKeys(s.run.NextOffset, lost)
-	} else {
-		s.keys = i.planKeys(s.run, s.snap, lost, nil)
-	}
-	i.Salvageable, i.Loss.Keys = true, s.keys.forgotten
+	i.Salvageable = true
 }
 
 // mayDiscard reports whether the group is a partition with one replica whose only problem is its
@@ -154,8 +161,7 @@ func (i *Inspection) chooseRun(cfg Config, runs []seglog.Run) {
 // snapshotIn returns the newest valid snapshot from which a run can be replayed.
 func (i *Inspection) snapshotIn(cfg Config, run seglog.Run) (Snapshot, bool) {
 	for _, b := range slices.Backward(i.Snapshots) {
-		inside := run.First <= b.Index && b.Index < run.Next
-		if b.Err == nil && inside && slices.ContainsFunc(i.Log.Segments, b.snap.matchesSegment) {
+		if i.isInside(b, run) {
 			return b.snap, true
 		}
 	}
@@ -221,7 +227,7 @@ func (i *Inspection) loss() Loss {
 // snapshot.
 func (i *Inspection) mustReplaceEnd() bool {
 	s, point := i.plan, i.State.RecoveryPoint
-	return s.fresh || !s.trimsHead || s.snap.Index != i.newestValid() ||
+	return s.fresh || s.rewinds || !s.trimsHead || s.snap.Index != i.newestValid() ||
 		!s.run.AtHeader && s.snap.Index < s.run.First ||
 		point.Segment < s.run.First && point.Index >= s.run.First ||
 		slices.ContainsFunc(i.Log.Findings, func(f seglog.Finding) bool { return f.Index == 0 || f.Index > s.run.First })

@@ -96,7 +96,7 @@ func (p *closedGroup) recover(t *testing.T, disk *memfs.FS, boot [16]byte, what 
 		return "unsalvageable"
 	}
 	cfg := p.on(t, disk, boot)
-	discardErr := DiscardCorrupt(cfg, []byte(emptyBody), nil)
+	discardErr := discardAsPlanned(cfg)
 	if l, _, err = OpenGroup(cfg); err != nil || discardErr != nil {
 		t.Errorf("%s: for %v: DiscardCorrupt = %v, OpenGroup = %v", what, i.Err, discardErr, err)
 		return "discarded"

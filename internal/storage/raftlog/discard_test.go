@@ -11,6 +11,8 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/keyindex"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
@@ -57,6 +59,26 @@ func (p *closedGroup) inspect(t testing.TB, disk *memfs.FS, boot [16]byte) Inspe
 
 const emptyBody = "no producers."
 
+// testRules is the LossRules of a state that is opaque. A snapshot that is made up has emptyBody.
+type testRules struct{}
+
+func (testRules) KeyRows(dst []keyindex.Row, frame []byte, h batch.Header) []keyindex.Row {
+	return testKeyRows(dst, frame, h)
+}
+
+func (testRules) Empty() []byte { return []byte(emptyBody) }
+
+func (testRules) Rewind(later Snapshot, _ batch.Offset, entries EntryWalk) (body, keys []byte, _ error) {
+	return []byte(emptyBody), later.Keys, entries(func(seglog.Entry, batch.Header) error { return nil })
+}
+
+func (testRules) ExpireLost([]byte, Loss) ([][]byte, error) { return nil, nil }
+
+// discardAsPlanned confirms whatever Inspect announces.
+func discardAsPlanned(cfg Config) error {
+	return DiscardCorrupt(cfg, testRules{}, Inspect(cfg).Loss, nil)
+}
+
 // discardAndCheck checks that Inspect agrees with OpenGroup, and that DiscardCorrupt leaves a group
 // that opens with everything outside the announced loss. It returns the outcome.
 func (p *closedGroup) discardAndCheck(t *testing.T, disk *memfs.FS, boot [16]byte, what string) string {
@@ -77,7 +99,7 @@ func (p *closedGroup) discardAndCheck(t *testing.T, disk *memfs.FS, boot [16]byt
 	}
 	cfg := p.on(t, disk, boot)
 	if i.Err == nil && len(i.Log.Findings) == 0 {
-		if err := DiscardCorrupt(cfg, nil, nil); err == nil || !strings.Contains(err.Error(), "not corrupt") {
+		if err := discardAsPlanned(cfg); err == nil || !strings.Contains(err.Error(), "not corrupt") {
 			t.Fatalf("%s: DiscardCorrupt of an intact group = %v, want a rejection", what, err)
 		}
 		return "healthy"
@@ -86,7 +108,7 @@ func (p *closedGroup) discardAndCheck(t *testing.T, disk *memfs.FS, boot [16]byt
 		t.Fatalf("%s: not salvageable: %v", what, i.Err)
 	}
 	before := sizeOf(t, disk, cfg.Dir, ".log", ".cut")
-	must(t, DiscardCorrupt(cfg, []byte(emptyBody), nil))
+	must(t, discardAsPlanned(cfg))
 	if after := sizeOf(t, disk, cfg.Dir, ".log", ".cut"); after < before {
 		t.Fatalf("%s: log and quarantine files shrank from %d to %d bytes", what, before, after)
 	}
@@ -296,7 +318,7 @@ func TestDiscardSurvivesEveryCrash(t *testing.T) {
 			t.Helper()
 			cfg := p.on(t, disk, boot)
 			if i := Inspect(cfg); i.Salvageable {
-				must(t, DiscardCorrupt(cfg, []byte(emptyBody), nil))
+				must(t, discardAsPlanned(cfg))
 			}
 			l, _, err := OpenGroup(cfg)
 			if err != nil {
@@ -315,7 +337,7 @@ func TestDiscardSurvivesEveryCrash(t *testing.T) {
 			check(mem.KillClone(), boot1, op)
 		}
 		cfg := p.on(t, errfs.Wrap(mem, hook(crashCheck)), boot1)
-		must(t, DiscardCorrupt(cfg, []byte(emptyBody), nil))
+		must(t, discardAsPlanned(cfg))
 		p.checkDiscarded(t, cfg, loss, c.name)
 		check(mem.CrashClone(0, nil), boot2, errfs.Op{Path: "the end"})
 	}
@@ -368,7 +390,7 @@ func TestDiscardCanBeRetriedAfterEveryError(t *testing.T) {
 					return nil
 				})), boot1)
 				armed = true
-				err := DiscardCorrupt(cfg, []byte(emptyBody), nil)
+				err := DiscardCorrupt(cfg, testRules{}, loss, nil)
 				if !injector.Reached() {
 					must(t, err)
 					break
@@ -379,7 +401,7 @@ func TestDiscardCanBeRetriedAfterEveryError(t *testing.T) {
 				disk := mem.KillClone()
 				cfg = p.on(t, disk, boot1)
 				if Inspect(cfg).Salvageable {
-					must(t, DiscardCorrupt(cfg, []byte(emptyBody), nil))
+					must(t, discardAsPlanned(cfg))
 				}
 				l, _, err := OpenGroup(cfg)
 				if err != nil {
@@ -432,7 +454,7 @@ func TestDiscardRejectsUnsafeRepairs(t *testing.T) {
 		change(t, disk, &cfg)
 		before := fmt.Sprint(filesOf(t, disk, cfg.Dir))
 		i := Inspect(cfg)
-		if err := DiscardCorrupt(cfg, nil, nil); i.Salvageable || i.Err == nil || err == nil {
+		if err := discardAsPlanned(cfg); i.Salvageable || i.Err == nil || err == nil {
 			t.Errorf("%s: %+v, %v", name, i.Err, err)
 		}
 		if fmt.Sprint(filesOf(t, disk, cfg.Dir)) != before {

@@ -22,7 +22,7 @@ const ForcedTermJump = 1000
 // The new term is 1,000 above both the replica's own and seen, the highest that the caller knows
 // of. A partition's log ends with an entry of KindRaiseWatermarks, because an unknown producer may
 // have written the lost batches. A compacted prefix and key runs that are ahead of the log are cut. Call
-// RepairKeys first, so that a corrupt run cannot stop that.
+// Settle first, so that a corrupt run cannot stop that.
 //
 // It returns the errors of OpenGroup, and writes an intent that release 0.1.0 cannot read. After a
 // crash or an error the group is either unchanged, or OpenGroup finishes the work. Repeating the

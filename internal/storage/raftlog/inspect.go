@@ -28,8 +28,11 @@ type Inspection struct {
 	LogStart batch.Offset
 	// Err is the error that OpenGroup would return, or nil.
 	Err error
-	// Salvageable reports that there is corruption and that DiscardCorrupt can remove it, at the
-	// cost of Loss.
+	// LacksStart reports that no valid snapshot precedes the first records of the log, so that they can
+	// be neither backed up nor replicated. Log.Findings then has that as its only finding.
+	LacksStart bool
+	// Salvageable reports that there is corruption or an unfinished loss, and that DiscardCorrupt can
+	// remove it, at the cost of Loss. That includes what an interrupted call has already given up.
 	Salvageable bool
 	Loss        Loss
 	// KeyState is Snapshot.Keys of the newest valid snapshot that has any.
@@ -38,6 +41,8 @@ type Inspection struct {
 	hasKeys bool        // a snapshot or an entry has idempotency keys or their settings
 	plan    discardPlan // set if Salvageable
 	salvage *prefix.Salvage
+	// interrupted is the loss file, or nil.
+	interrupted *lossFile
 }
 
 // SnapshotInspection describes one snapshot file.
@@ -48,40 +53,6 @@ type SnapshotInspection struct {
 
 	snap Snapshot
 }
-
-// Loss describes what DiscardCorrupt discards. Records below the log start were already deleted and
-// do not count.
-type Loss struct {
-	// Head is lost from the beginning of the log, and Tail from its end. Either can be empty. If
-	// the last entries cannot be read, more records than Tail counts may follow it.
-	Head, Tail OffsetRange
-	// Truncates reports that the end of the log is removed, even if Tail counts no record: new
-	// records get offsets from Tail.First on.
-	Truncates bool
-	// Gaps are lost from a compacted partition, in order and in place of Head: its log start stays.
-	// Compaction had already removed an unknown number of their records.
-	Gaps []OffsetRange
-	// Keys are the offsets of other records, which stay or were deleted before, whose idempotency keys
-	// are forgotten. The keys of lost records always are.
-	Keys []OffsetRange
-}
-
-// Kept returns the offsets that the log serves afterward.
-func (l Loss) Kept() OffsetRange { return OffsetRange{l.Head.Next, l.Tail.First} }
-
-// First returns the first lost offset, or the log start if no record is lost.
-func (l Loss) First() batch.Offset {
-	if len(l.Gaps) > 0 {
-		return l.Gaps[0].First
-	}
-	if l.Head.Len() == 0 && l.Truncates {
-		return l.Tail.First
-	}
-	return l.Head.First
-}
-
-// Records returns the number of records that are known to be lost.
-func (l Loss) Records() int64 { return l.Head.Len() + l.Tail.Len() }
 
 var intentNames = map[intent]string{
 	intentTruncate: "truncate", intentInstall: "install", intentDelete: "delete", intentDiscard: "give up",
@@ -117,17 +88,31 @@ func Inspect(cfg Config) Inspection {
 	if err == nil {
 		err = i.checkOpenable(cfg, found.newest)
 	}
-	if i.Err = cmp.Or(i.Prefix.OpenErr, err); err != nil || len(i.Log.Findings) > 0 {
+	corrupt := err != nil || len(i.Log.Findings) > 0
+	i.Err, i.LacksStart = cmp.Or(i.Prefix.OpenErr, err), !corrupt && !i.hasStart(cfg, i.runOf(found.newest))
+	if corrupt || i.LacksStart {
 		i.makePlan(cfg)
-	} else if len(i.Prefix.Findings) > 0 {
+	} else if len(i.Prefix.Findings) > 0 || i.interrupted != nil {
 		i.planPrefixRepair(cfg, found.newest)
+	}
+	if i.LacksStart {
+		first := i.Log.Segments[0]
+		i.Log.Findings = []seglog.Finding{{
+			File: snapshotPath(cfg.Dir, first.First-1), Offset: -1, Detail: "no valid snapshot precedes the first records of the log",
+		}}
+	}
+	if i.interrupted != nil {
+		i.Err = errLossUnfinished(cfg)
 	}
 	return i
 }
 
-// readAll reads the snapshots, the prefix and the log.
+// readAll reads the loss file, the snapshots, the prefix and the log.
 func (i *Inspection) readAll(cfg Config) error {
 	indexes, err := ListSnapshots(cfg.FS, cfg.Dir)
+	if err == nil {
+		i.interrupted, err = readLossFile(cfg)
+	}
 	if err != nil {
 		return err
 	}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"math"
 	"slices"
 
@@ -34,13 +33,13 @@ type keyPlan struct {
 }
 
 // planKeys plans the key runs for a log that keeps the entries of run and is replayed from snap. The
-// records at the offsets in lost are gone, and no run has the keys of those in missing.
+// records at the ascending offsets in lost are gone, and no run has the keys of those in missing.
 func (i *Inspection) planKeys(run seglog.Run, snap Snapshot, lost, missing []OffsetRange) (p keyPlan) {
 	found, end := i.Prefix, run.NextOffset
 	if !i.hasKeys && found.KeysEnd == 0 {
 		return p
 	}
-	lost, missing = Subtract(lost, nil), slices.Concat(missing, i.corruptRuns())
+	missing = slices.Concat(missing, i.corruptRuns())
 	needed := i.keysNeededUpTo(end)
 	known := max(found.KeysEnd, snap.NextOffset, needed)
 	if found.ManifestLost || found.KeysEnd < needed {
@@ -129,31 +128,6 @@ func withoutKeys(keys *prefix.Keys, run *prefix.Run, removed []OffsetRange) (fil
 		}
 	}
 	return files, nil
-}
-
-// RepairKeys makes the key runs of a Raft group that is not open agree with its records. It removes
-// the keys at the offsets in lost and beyond the log. It reads those of corrupt runs, and those at the
-// offsets in missing, which no run may cover, from the log again. It returns the offsets for which the
-// log has none any more. The change is atomic, and nothing is written if none is needed.
-//
-// Segments, snapshot and manifest must be intact; DiscardCorrupt handles the other cases.
-func RepairKeys(cfg Config, rows KeyRows, lost, missing []OffsetRange) (forgotten []OffsetRange, err error) {
-	var i Inspection
-	i.State, _ = cfg.State.Group(cfg.Identity.Group)
-	found, err := findSnapshots(cfg)
-	if err == nil {
-		err = i.readAll(cfg)
-	}
-	if err == nil {
-		plan := i.planKeys(i.runOf(found.newest), found.newest, lost, missing)
-		if forgotten = plan.forgotten; plan.needed {
-			err = i.salvage.RepairKeys(plan.rekey(context.Background(), cfg, rows))
-		}
-	}
-	if err != nil {
-		return nil, fmt.Errorf("repair the idempotency keys of group %d: %w", cfg.Identity.Group, asFull(err))
-	}
-	return forgotten, nil
 }
 
 // runOf returns the run of entries that follows a snapshot.

@@ -207,11 +207,11 @@ func TestDiscardRemovesKeysOfLostRecordsThroughEveryCrash(t *testing.T) {
 		check := func(disk *memfs.FS, boot [16]byte, op errfs.Op) {
 			cfg := p.on(t, disk, boot)
 			if Inspect(cfg).Salvageable {
-				must(t, DiscardCorrupt(cfg, []byte(emptyBody), testKeyRows))
+				must(t, discardAsPlanned(cfg))
 			}
 			wantKeysAfter(t, cfg, fmt.Sprintf("%s, before %v", what, op), i.Loss)
 		}
-		must(t, DiscardCorrupt(p.on(t, errfs.Wrap(disk, p.atEachCrash(disk, check)), boot1), []byte(emptyBody), testKeyRows))
+		must(t, discardAsPlanned(p.on(t, errfs.Wrap(disk, p.atEachCrash(disk, check)), boot1)))
 		wantKeysAfter(t, p.on(t, disk.CrashClone(0, nil), boot2), what, i.Loss)
 	}
 }
@@ -226,7 +226,7 @@ func TestDiscardAnnouncesEveryForgottenKey(t *testing.T) {
 			// Without the manifest, nothing shows that a prefix file is missing.
 			if i := p.inspect(t, disk, boot1); i.Salvageable && !(i.Prefix.ManifestLost && strings.Contains(what, ".prefix")) {
 				cfg := p.on(t, disk, boot1)
-				if err := DiscardCorrupt(cfg, []byte(emptyBody), testKeyRows); err != nil {
+				if err := discardAsPlanned(cfg); err != nil {
 					t.Fatalf("%s: %v", what, err)
 				}
 				wantKeysAfter(t, cfg, what, i.Loss)
@@ -244,7 +244,7 @@ func TestRestoredRunLacksKeysThatWereGivenUp(t *testing.T) {
 	p := keyedShape{keysEnd: 18, compacted: true}.build(t)
 	for _, change := range []string{"remove 8.prefix", "remove .manifest"} {
 		disk := p.corrupted(t, change)
-		must(t, DiscardCorrupt(p.on(t, disk, boot1), nil, testKeyRows))
+		must(t, discardAsPlanned(p.on(t, disk, boot1)))
 		p.disk = disk.CrashClone(100, p.crashRNG)
 	}
 	wantKeys(t, p.on(t, p.disk, boot1), "repaired twice", keyedLogEnd, OffsetRange{0, 15})
@@ -257,7 +257,7 @@ func TestDiscardInKeyRunsLeavesTheLogAlone(t *testing.T) {
 		disk := p.corrupted(t, change)
 		before := filesOf(t, disk, p.cfg.Dir)
 		cfg := p.on(t, disk, boot1)
-		must(t, DiscardCorrupt(cfg, nil, testKeyRows))
+		must(t, discardAsPlanned(cfg))
 		after := filesOf(t, disk, p.cfg.Dir)
 		for name, content := range before {
 			if !prefix.OwnsFile(name) && after[name] != content {
@@ -303,20 +303,20 @@ func TestRaiseWatermarksCutsKeyRunsThroughEveryCrash(t *testing.T) {
 	wantKeys(t, p.on(t, p.disk.CrashClone(0, nil), boot2), "raised", keyedLogEnd)
 }
 
-func TestRepairKeys(t *testing.T) {
+func TestSettleRepairsKeys(t *testing.T) {
 	p := keyedShape{keysEnd: 18}.build(t)
 	before := filesOf(t, p.disk, p.cfg.Dir)
-	forgotten, err := RepairKeys(p.on(t, p.disk, boot1), testKeyRows, nil, nil)
+	forgotten, err := Settle(p.on(t, p.disk, boot1), testRules{}, Loss{}, nil)
 	if err != nil || forgotten != nil || !maps.Equal(filesOf(t, p.disk, p.cfg.Dir), before) {
-		t.Fatalf("RepairKeys of intact runs = %v, %v, or has changed files", forgotten, err)
+		t.Fatalf("Settle of intact runs = %v, %v, or has changed files", forgotten, err)
 	}
 
 	p = keyedShape{keysEnd: 30}.build(t)
 	disk := p.corrupted(t, "flip 0.keys", "flip 18.keys")
 	cfg := p.on(t, disk, boot1)
-	forgotten, err = RepairKeys(cfg, testKeyRows, []OffsetRange{{7, 9}}, nil)
+	forgotten, err = Settle(cfg, testRules{}, Loss{Gaps: []OffsetRange{{7, 9}}}, nil)
 	if want := []OffsetRange{{0, 4}}; err != nil || !slices.Equal(forgotten, want) {
-		t.Fatalf("RepairKeys = %v, %v, want %v", forgotten, err, want)
+		t.Fatalf("Settle = %v, %v, want %v", forgotten, err, want)
 	}
 	wantKeys(t, cfg, "repaired", keyedLogEnd, OffsetRange{0, 4}, OffsetRange{7, 9})
 }

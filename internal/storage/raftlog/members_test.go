@@ -141,7 +141,7 @@ func TestDiscardLeavesMovedReplicaAlone(t *testing.T) {
 				t.Fatalf("%s %d: salvageable without proof that the replica is alone", what, lost)
 			}
 			g.cfg.Alone = true
-			must(t, DiscardCorrupt(g.cfg, []byte(emptyBody), nil))
+			must(t, discardAsPlanned(g.cfg))
 			commit, members := g.restart(g.disk.CrashClone(0, nil)), g.log.snap.Members
 			for _, e := range g.log.ring {
 				if e.GetType() == pb.EntryConfChangeV2 && e.GetIndex() <= commit {

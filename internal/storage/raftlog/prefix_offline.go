@@ -77,14 +77,17 @@ func (i *Inspection) gapsBefore(first batch.Offset) (gaps []OffsetRange) {
 // repairPrefix removes the corruption from the prefix, and extends it up to the kept run. The same
 // manifest gives up the keys of all lost records, so that no crash can hide a loss and keep its keys.
 func (i *Inspection) repairPrefix(cfg Config, rows KeyRows) error {
-	cleanPoint := i.Prefix.CleanPoint
+	cleanPoint, rekey := i.Prefix.CleanPoint, i.plan.keys.rekey(context.Background(), cfg, rows)
 	if i.hasPrefix() {
 		cleanPoint = max(cleanPoint, i.plan.run.FirstOffset)
 	}
-	if len(i.Prefix.Findings) == 0 && cleanPoint == i.Prefix.CleanPoint && !i.plan.keys.needed {
-		return nil
+	switch {
+	case i.plan.discards && (len(i.Prefix.Findings) > 0 || cleanPoint > i.Prefix.CleanPoint):
+		return i.salvage.Repair(i.LogStart, cleanPoint, rekey)
+	case rekey != nil:
+		return i.salvage.RepairKeys(rekey)
 	}
-	return i.salvage.Repair(i.LogStart, cleanPoint, i.plan.keys.rekey(context.Background(), cfg, rows))
+	return nil
 }
 
 // cutToLog removes what the prefix and the key runs have beyond the end of the log, whose offsets new

@@ -166,11 +166,11 @@ func TestDiscardInCompactedGroupSurvivesEveryCrash(t *testing.T) {
 		check := func(disk *memfs.FS, boot [16]byte, op errfs.Op) {
 			cfg := p.on(t, disk, boot)
 			if Inspect(cfg).Salvageable {
-				must(t, DiscardCorrupt(cfg, []byte(emptyBody), nil))
+				must(t, discardAsPlanned(cfg))
 			}
 			checkCompactedLoss(t, cfg, i.Loss, fmt.Sprintf("%s, before %v", c.name, op))
 		}
-		must(t, DiscardCorrupt(p.on(t, errfs.Wrap(c.disk, p.atEachCrash(c.disk, check)), boot1), []byte(emptyBody), nil))
+		must(t, discardAsPlanned(p.on(t, errfs.Wrap(c.disk, p.atEachCrash(c.disk, check)), boot1)))
 		checkCompactedLoss(t, p.on(t, c.disk.CrashClone(0, nil), boot2), i.Loss, c.name)
 	}
 }
@@ -180,7 +180,7 @@ func TestDiscardInPrefixLeavesTheLogAlone(t *testing.T) {
 	p := newCompactedGroup(t)
 	disk := p.compactedCases(t)[0].disk
 	before := filesOf(t, disk, p.cfg.Dir)
-	must(t, DiscardCorrupt(p.on(t, disk, boot1), nil, nil))
+	must(t, discardAsPlanned(p.on(t, disk, boot1)))
 	after := filesOf(t, disk, p.cfg.Dir)
 	for name, content := range before {
 		if name == p.prefixFile(1) {
@@ -212,7 +212,7 @@ func TestDiscardRepairsRandomCorruptionOfCompactedGroup(t *testing.T) {
 			continue
 		}
 		cfg := p.on(t, disk, boot1)
-		if err := DiscardCorrupt(cfg, []byte(emptyBody), nil); err != nil {
+		if err := discardAsPlanned(cfg); err != nil {
 			t.Fatalf("%s: %v", what, err)
 		}
 		checkCompactedLoss(t, cfg, i.Loss, what)

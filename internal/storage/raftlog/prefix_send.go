@@ -46,11 +46,19 @@ func (l *Log) PinSnapshot() (OutgoingSnapshot, error) {
 		b = b.asReceived()
 		return OutgoingSnapshot{Snapshot: b.toRaft(), LogStart: b.LogStart}, nil
 	}
+	// After a loss the log may start with a batch whose keys frame is gone, and may have records below
+	// the clean point that were given up. Only the runs have the right keys for those.
+	needed := b.KeysNeeded
+	if needed > 0 {
+		if first, err := l.segments.Entry(b.Index + 1); err == nil && first.Kind == seglog.KindBatch {
+			needed++
+		}
+	}
 	pin := l.prefix.PinPart(func(m prefix.Manifest) prefix.Manifest {
 		if !b.reachedBy(m) {
 			m = prefix.Manifest{Generation: m.Generation, KeysEnd: m.KeysEnd, Runs: m.Runs}
 		}
-		return m.KeysBelow(min(b.KeysNeeded, m.KeysEnd))
+		return m.KeysBelow(min(max(needed, m.CleanPoint), m.KeysEnd))
 	})
 	m := pin.Manifest()
 	if err := b.checkKeys(m.KeysEnd); err != nil {

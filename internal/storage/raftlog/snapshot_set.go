@@ -114,6 +114,16 @@ func (l *Log) MissingSnapshots() []seglog.Index {
 	return want
 }
 
+// LacksStart reports whether no snapshot precedes the first records of a log that was just opened; see
+// Inspection.LacksStart. Unless verify is set it reads nothing, and so takes a corrupt snapshot for valid.
+func (l *Log) LacksStart(verify bool) bool {
+	if verify {
+		_, _ = l.oldestSnapshot() // which drops the corrupt ones from the set
+	}
+	oldest, needed := l.snapshots.oldest(), max(l.logStart, l.prefix.Manifest().CleanPoint)
+	return slices.ContainsFunc(l.segments.Segments(), func(s seglog.SegmentInfo) bool { return s.First == oldest+1 && s.FirstOffset > needed })
+}
+
 // HasSnapshot reports whether the segment that starts at first has a snapshot. It is safe for
 // concurrent use.
 func (l *Log) HasSnapshot(first seglog.Index) bool { return l.snapshots.has(first - 1) }

@@ -2,9 +2,11 @@ package raftlog
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io/fs"
 	"math"
 	"slices"
 
@@ -35,6 +37,8 @@ type Config struct {
 	// Alone, for DiscardCorrupt and AppendBatches, means that this replica is known to be the only
 	// member, whatever its snapshots and entries show. Otherwise they must show that it always was.
 	Alone bool
+	// ForceDue, for DiscardCorrupt, means that ForceSoleVoter follows and raises the term.
+	ForceDue bool
 	// SegmentBytes and SegmentEntries limit a segment; 0 selects the seglog default.
 	SegmentBytes   int64
 	SegmentEntries int
@@ -107,6 +111,9 @@ func (l *Log) open() (Report, error) {
 	if err := l.cfg.State.syncInterrupted(l.group); err != nil {
 		return Report{}, err
 	}
+	if unfinished, err := readLossFile(l.cfg); unfinished != nil || err != nil {
+		return Report{}, cmp.Or(err, errLossUnfinished(l.cfg))
+	}
 	if err := l.resumeIntent(); err != nil {
 		return Report{}, err
 	}
@@ -144,10 +151,8 @@ func (l *Log) load() (Report, error) {
 	if err := l.checkOpened(recorded); err != nil {
 		return report, err
 	}
-	if found.fromInitial {
-		if err := WriteSnapshot(l.cfg.FS, l.cfg.Dir, l.snap); err != nil {
-			return report, err
-		}
+	if err := l.restoreInitialSnapshot(found); err != nil {
+		return report, err
 	}
 	first := l.segments.FirstIndex()
 	l.snapshots.remove(func(index seglog.Index) bool { return index < first-1 })
@@ -160,6 +165,23 @@ func (l *Log) load() (Report, error) {
 		Commit: new(uint64(l.initialCommit(recorded.Commit))),
 	}
 	return report, nil
+}
+
+// restoreInitialSnapshot writes the initial snapshot again if the log still starts there, and it is corrupt
+// or missing. Unlike a later one, no replay would rebuild it.
+func (l *Log) restoreInitialSnapshot(found foundSnapshots) error {
+	initial := l.cfg.InitialSnapshot
+	if initial == nil || !initial.matchesSegment(l.segments.Segments()[0]) || l.snap.Index == initial.Index && !found.fromInitial {
+		return nil
+	}
+	if _, err := readGroupSnapshot(l.cfg, initial.Index); !IsCorruption(err) && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if err := WriteSnapshot(l.cfg.FS, l.cfg.Dir, *initial); err != nil {
+		return err
+	}
+	l.snapshots.add(initial.Index)
+	return nil
 }
 
 func (c Config) segments() seglog.Config {

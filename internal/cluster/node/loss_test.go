@@ -1,0 +1,646 @@
+package node
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"fmt"
+	"hash/crc32"
+	"maps"
+	mathrand "math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/backup"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/storage/prefix"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
+	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
+	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+)
+
+// These tests apply one check, wantOrdinary, after each command that gives up records.
+
+// A ledger has one batch of one record at each offset below ledgerEnd. Its log starts at ledgerStart,
+// and it is compacted below ledgerClean if its kind says so.
+const ledgerStart, ledgerClean, ledgerEnd = 2, 20, 64
+
+// ledgerProbe stands for the offset of a record that is no part of the history.
+const ledgerProbe = 1000
+
+// ledgerKind is a kind of topic.
+type ledgerKind struct{ keyed, compacted bool }
+
+func forEachLedgerKind(t *testing.T, test func(*testing.T, ledgerKind)) {
+	t.Parallel()
+	for _, kind := range []ledgerKind{{}, {keyed: true}, {compacted: true}, {keyed: true, compacted: true}} {
+		t.Run(fmt.Sprintf("%+v", kind), func(t *testing.T) { inBubble(t, func(t *testing.T) { test(t, kind) }) })
+	}
+}
+
+// ledger is a partition with a known history, in a cluster of three nodes.
+type ledger struct {
+	*testCluster
+	ledgerKind
+	topic *metadata.Topic
+	// producers has the producer of each offset. One has written all the even offsets, and each of the
+	// others one odd offset.
+	producers []batch.ProducerID
+	served    []batch.Offset
+}
+
+// ledgerGroups are the offsets that consumer groups have committed.
+var ledgerGroups = []batch.Offset{0, ledgerStart, 11, 25, 50, ledgerEnd}
+
+func groupAt(offset batch.Offset) string { return fmt.Sprintf("at-%02d", offset) }
+
+func ledgerConfig(cfg *Config) {
+	shortSegments(cfg)
+	cfg.Settings.CleanerBackoff, cfg.Settings.OffsetsPartitions = time.Second, 1
+}
+
+// newLedger writes a ledger on the given nodes. before, if set, runs before each record.
+func newLedger(t *testing.T, kind ledgerKind, before func(*ledger, batch.Offset), places ...int) *ledger {
+	t.Helper()
+	l := &ledger{testCluster: startClusterWith(t, 3, ledgerConfig), ledgerKind: kind}
+	settings := map[string]string{"min.insync.replicas": "1"}
+	if kind.keyed {
+		maps.Copy(settings, dedupByHeader())
+	}
+	if kind.compacted {
+		maps.Copy(settings, compactedSoon())
+	}
+	l.topic = l.createOn("payments", settings, places...)
+	n := l.nodes[places[0]]
+	eventually(t, "a leader", func() bool { return l.leads(places[0]) })
+	p, _ := n.Partition(l.topic.ID, 0)
+	for offset := range batch.Offset(ledgerEnd) {
+		switch {
+		case offset == ledgerClean && kind.compacted:
+			eventually(t, "compaction", func() bool { return p.Cleaning().CleanPoint == ledgerClean })
+			lags := metadata.Settings{"min.compaction.lag.ms": "86400000", "max.compaction.lag.ms": "86400000"}
+			mustSucceed(t, n.AlterTopic(t.Context(), l.topic, metadata.Change{Set: lags}))
+			advance(time.Second)
+		case offset == ledgerEnd-4:
+			_, err := p.DeleteRecords(t.Context(), ledgerStart)
+			mustSucceed(t, err)
+			l.commitGroups()
+			advance(3 * time.Second)
+		}
+		if before != nil {
+			before(l, offset)
+		}
+		if l.producers = append(l.producers, producerID(t, n)); offset%2 == 0 {
+			l.producers[offset] = l.producers[0]
+		}
+		if a := l.send(n, offset, l.producers[offset]); a.Err != nil || a.Base != offset {
+			t.Fatalf("record %d: %+v", offset, a)
+		}
+	}
+	advance(time.Second)
+	l.served = l.read(n)
+	return l
+}
+
+func mustSucceed(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func (l *ledger) commitGroups() {
+	offsets, err := l.nodes[0].OffsetsTopic(l.t.Context())
+	mustSucceed(l.t, err)
+	for _, offset := range ledgerGroups {
+		commitOffset(l.t, l.nodes[l.leader(offsets, 0)], groupAt(offset), l.topic, 0, int64(offset))
+	}
+}
+
+// send submits the record of an offset. It has its own record key, except that the tombstone at
+// offset 16 deletes the key of offset 6.
+func (l *ledger) send(n *Node, offset batch.Offset, producer batch.ProducerID) partition.Ack {
+	r := kmsg.Record{
+		Key: fmt.Appendf(nil, "key %d", offset), Value: fmt.Appendf(nil, "<%d>", offset),
+		Headers: []kmsg.Header{{Key: "idempotency-key", Value: fmt.Append(nil, offset)}},
+	}
+	if offset == 16 {
+		r.Key, r.Value = []byte("key 6"), nil
+	}
+	body := r.AppendTo(nil)[1:] // without the length 0
+	b := append(binary.AppendVarint(make([]byte, batch.HeaderSize), int64(len(body))), body...)
+	h := batch.PutHeader(b, 1, time.Now().UnixMilli())
+	if producer >= 0 {
+		clear(b[43:57]) // producer ID, epoch and sequence
+		binary.BigEndian.PutUint64(b[43:], uint64(producer))
+		binary.BigEndian.PutUint32(b[53:], uint32(offset/2*(1-offset%2)))
+		binary.BigEndian.PutUint32(b[17:], crc32.Checksum(b[21:], crc32.MakeTable(crc32.Castagnoli)))
+		h, _ = batch.CheckProduce(b)
+	}
+	d := make(done, 1)
+	submit(l.t, n, l.topic, &partition.Submission{Batch: b, Header: h, Done: d, Acks: -1})
+	return <-d
+}
+
+// read returns the offsets that a consumer gets, after checking their values.
+func (l *ledger) read(n *Node) (offsets []batch.Offset) {
+	p, _ := n.Partition(l.topic.ID, 0)
+	for at := p.Status().LogStart; at < p.Status().HighWatermark; {
+		b, err := p.Read(nil, at, 1, true)
+		h, ok := batch.ParseHeader(b)
+		if err != nil || !ok {
+			l.t.Fatalf("read at offset %d: %d bytes, %v", at, len(b), err)
+		}
+		for r, err := range record.All(b[batch.HeaderSize:h.Size], h) {
+			if string(r.Value) == fmt.Sprintf("<%d>", ledgerProbe) {
+				continue
+			}
+			if err != nil || r.Offset != 16 && string(r.Value) != fmt.Sprintf("<%d>", r.Offset) {
+				l.t.Fatalf("offset %d has the value %q, %v", r.Offset, r.Value, err)
+			}
+			offsets = append(offsets, r.Offset)
+		}
+		at = h.NextOffset()
+	}
+	return offsets
+}
+
+// fork returns a copy of a stopped ledger.
+func (l *ledger) fork() *ledger {
+	other := *l
+	other.testCluster = &testCluster{
+		t: l.t, net: newTestNetwork(), founders: l.founders, nodes: make([]*Node, 3), boots: make([]byte, 3), configure: l.configure,
+	}
+	for _, fs := range l.fs {
+		other.fs = append(other.fs, fs.(*memfs.FS).KillClone())
+	}
+	return &other
+}
+
+// namedLoss is what a command has told the operator.
+type namedLoss struct {
+	what          string
+	records, keys []raftlog.OffsetRange
+	// groups are the committed offsets that were moved, or that the operator is to move.
+	groups map[string]batch.Offset
+	// noProducers is set if no snapshot fits the remaining records, so their producers are forgotten.
+	noProducers bool
+}
+
+func within(ranges []raftlog.OffsetRange, offset batch.Offset) bool {
+	return slices.ContainsFunc(ranges, func(r raftlog.OffsetRange) bool { return r.First <= offset && offset < r.Next })
+}
+
+// wantOrdinary checks the partition that a command has left on the node from. It has lost only what
+// was named, can be backed up and moved to the node to, and both replicas deduplicate exactly the
+// records that remain. It stops the cluster.
+func (l *ledger) wantOrdinary(loss namedLoss, from, to int) {
+	t := l.t
+	t.Helper()
+	defer l.stopAll()
+	t.Log(loss.what)
+	eventually(t, loss.what+": a leader", func() bool { return l.leads(from) })
+	want := slices.DeleteFunc(slices.Clone(l.served), func(o batch.Offset) bool { return within(loss.records, o) })
+	if got := l.read(l.nodes[from]); !slices.Equal(got, want) {
+		t.Fatalf("%s: the partition serves %v, want %v", loss.what, got, want)
+	}
+	p, _ := l.nodes[from].Partition(l.topic.ID, 0)
+	status, groups := p.Status(), map[string]batch.Offset{}
+	for _, offset := range ledgerGroups {
+		// A group below the old log start was out of range before.
+		if moved := min(max(offset, status.LogStart), status.HighWatermark); moved != offset && offset >= l.served[0] {
+			groups[groupAt(offset)] = moved
+		}
+	}
+	if !maps.Equal(loss.groups, groups) {
+		t.Errorf("%s: the groups %v are moved, want %v", loss.what, loss.groups, groups)
+	}
+	if err := l.backUp(memfs.New()); err != nil {
+		t.Errorf("%s: backup: %v", loss.what, err)
+	}
+
+	l.moveReplicas(loss.what, from, to)
+	l.wantSameState(loss.what, from, to)
+	l.moveReplicas(loss.what, to)
+	if got := l.read(l.nodes[to]); !slices.Equal(got, want) {
+		t.Fatalf("%s: the new replica serves %v, want %v", loss.what, got, want)
+	}
+	l.wantResendsStored(loss, l.nodes[to])
+}
+
+func (l *ledger) moveReplicas(what string, places ...int) {
+	l.t.Helper()
+	var nodes []int32
+	for _, i := range places {
+		nodes = append(nodes, l.nodes[i].NodeID())
+	}
+	n, id := l.nodes[places[0]], metadata.PartitionID{Topic: l.topic.ID}
+	eventually(l.t, fmt.Sprint(what, ": a move to ", nodes), func() bool {
+		p, _ := n.Topics().Placement(id)
+		move := metadata.Move{PartitionID: id, Nodes: nodes, Revision: p.Revision, Pinned: true}
+		return n.Reassign(l.t.Context(), []metadata.Move{move}) == nil
+	})
+	eventually(l.t, fmt.Sprint(what, ": the replicas are on ", nodes), func() bool {
+		p, _ := n.Topics().Placement(id)
+		return p.Settled() && slices.ContainsFunc(places, l.leads)
+	})
+}
+
+func (l *ledger) leads(i int) bool {
+	p, open := l.nodes[i].Partition(l.topic.ID, 0)
+	return open && p.Status().Ready
+}
+
+// wantSameState writes a record after a pause, which makes the replicas compare their state.
+func (l *ledger) wantSameState(what string, places ...int) {
+	l.t.Helper()
+	advance(time.Minute)
+	mustSucceed(l.t, l.send(l.nodes[places[slices.IndexFunc(places, l.leads)]], ledgerProbe, -1).Err)
+	advance(time.Second)
+	var states []string
+	for _, i := range places {
+		p, _ := l.nodes[i].Partition(l.topic.ID, 0)
+		s := p.Status()
+		if s.Diverged || s.Comparison.Offset != s.HighWatermark-1 {
+			l.t.Errorf("%s: the last comparison on node %d is %+v", what, i+1, s.Comparison)
+		}
+		states = append(states, fmt.Sprintf("%d producers, %d keys, %+v", s.Producers, s.KeysHeld, s.Compaction))
+	}
+	if len(slices.Compact(states)) > 1 {
+		l.t.Errorf("%s: the replicas have the states %q", what, states)
+	}
+}
+
+// wantResendsStored checks that a record is stored again if and only if it is lost, or may be if its
+// key or its producer was named as forgotten. It retries the batches at odd offsets, and resends the other
+// records of a keyed topic without a producer.
+func (l *ledger) wantResendsStored(loss namedLoss, n *Node) {
+	l.t.Helper()
+	p, _ := n.Partition(l.topic.ID, 0)
+	var stored, want []batch.Offset
+	for offset := range batch.Offset(ledgerEnd) {
+		producer := l.producers[offset]
+		if offset%2 == 0 && !l.keyed {
+			continue
+		} else if offset%2 == 0 {
+			producer = -1
+		}
+		end := p.Status().HighWatermark
+		a := l.send(n, offset, producer)
+		if a.Err != nil {
+			l.t.Fatalf("%s: resend of record %d: %+v", loss.what, offset, a)
+		}
+		if a.Base == end {
+			stored = append(stored, offset)
+		}
+		forgotten := within(loss.keys, offset) || !l.keyed
+		if producer >= 0 {
+			forgotten = forgotten && loss.noProducers
+		}
+		if within(loss.records, offset) || forgotten && a.Base == end {
+			want = append(want, offset)
+		}
+	}
+	if !slices.Equal(stored, want) {
+		l.t.Errorf("%s: the resends of %v are stored, want %v", loss.what, stored, want)
+	}
+}
+
+// ledgerSource reads a cluster for a backup.
+type ledgerSource struct{ *testCluster }
+
+func (s ledgerSource) node(id int32) *Node {
+	return s.nodes[slices.IndexFunc(s.nodes, func(n *Node) bool { return n != nil && (id == backup.AnyNode || n.NodeID() == id) })]
+}
+
+func (s ledgerSource) ReadMetadata(ctx context.Context, a adminapi.ReadMetadataArguments) (adminapi.Chunk, error) {
+	return s.node(backup.AnyNode).ReadMetadata(ctx, a)
+}
+
+func (s ledgerSource) DescribeLog(ctx context.Context, node int32, a adminapi.DescribeLogArguments) (adminapi.LogRange, error) {
+	return s.node(node).DescribeLog(ctx, a)
+}
+
+func (s ledgerSource) ReadLog(ctx context.Context, node int32, a adminapi.ReadLogArguments) (adminapi.Chunk, error) {
+	return s.node(node).ReadLog(ctx, a)
+}
+
+func (l *ledger) backUp(to vfs.FS) error {
+	_, err := backup.Run(l.t.Context(), backup.Options{
+		FS: to, Dir: "backup", Source: ledgerSource{l.testCluster}, Timeout: 10 * time.Second,
+		Now: time.Now, After: time.After, Progress: &backup.Progress{},
+	})
+	return err
+}
+
+// wantSound checks a stopped node as check-data does.
+func (l *ledger) wantSound(what string, i int) {
+	l.t.Helper()
+	found, err := Inspect(env(l.t, l.fs[i], l.boots[i]), config.Dir)
+	mustSucceed(l.t, err)
+	for _, g := range found.Groups {
+		if !g.Opens || g.Salvageable || len(g.Findings)+len(g.Unfinished) > 0 {
+			l.t.Fatalf("%s: Inspect = %+v, want a sound partition", what, g)
+		}
+	}
+}
+
+// ledgerFault is a place of corruption in a replica.
+type ledgerFault struct {
+	name        string
+	needs       ledgerKind
+	corrupt     func(*testing.T, vfs.FS)
+	noProducers bool
+}
+
+func (k ledgerKind) has(needs ledgerKind) bool {
+	return (k.keyed || !needs.keyed) && (k.compacted || !needs.compacted)
+}
+
+func inRecords(offsets ...int) func(*testing.T, vfs.FS) {
+	return func(t *testing.T, fs vfs.FS) {
+		for _, offset := range offsets {
+			flipInLog(t, fs, fmt.Sprintf("<%d>", offset), 0)
+		}
+	}
+}
+
+func withoutFiles(suffix string) func(*testing.T, vfs.FS) {
+	return func(t *testing.T, fs vfs.FS) {
+		for _, name := range filesOf(t, fs, 1, suffix) {
+			mustSucceed(t, fs.Remove(name))
+		}
+	}
+}
+
+// withoutStart removes the snapshot of the first segment, which accept-loss of release 0.2.0 did not write.
+func withoutStart(t *testing.T, fs vfs.FS) { removeFirst(t, fs, ".base") }
+
+var ledgerFaults = []ledgerFault{
+	{name: "a sealed segment", corrupt: inRecords(31)},
+	{name: "the last record", corrupt: inRecords(ledgerEnd - 1)},
+	{name: "both ends", corrupt: inRecords(24, ledgerEnd-1)},
+	{name: "a missing segment", corrupt: func(t *testing.T, fs vfs.FS) { mustSucceed(t, fs.Remove(filesOf(t, fs, 1, ".log")[1])) }},
+	{name: "the first snapshot", corrupt: withoutStart, needs: ledgerKind{compacted: true}},
+	{name: "all snapshots", corrupt: withoutFiles(".base"), needs: ledgerKind{compacted: true}, noProducers: true},
+	{name: "a keys frame", needs: ledgerKind{keyed: true}, corrupt: func(t *testing.T, fs vfs.FS) { flipInLog(t, fs, "<30>", inKeysFrame-4) }},
+	{name: "the key runs", corrupt: flipRuns, needs: ledgerKind{keyed: true}},
+	{name: "the prefix", corrupt: withoutFiles(".prefix"), needs: ledgerKind{compacted: true}},
+	{name: "the manifest", corrupt: withoutFiles(prefix.ManifestName), needs: ledgerKind{compacted: true}},
+}
+
+func (f ledgerFault) named(plan DiscardPlan) namedLoss {
+	loss := plan.Partition.Loss
+	named := namedLoss{
+		what: f.name, records: append([]raftlog.OffsetRange{loss.Head, loss.Tail}, loss.Gaps...), keys: loss.Keys,
+		groups: map[string]batch.Offset{}, noProducers: f.noProducers,
+	}
+	for _, g := range plan.Groups {
+		named.groups[g.Name] = g.Resume
+	}
+	return named
+}
+
+func (l *ledger) acceptLoss(fs vfs.FS, boot byte) (DiscardPlan, error) {
+	return DiscardCorrupt(env(l.t, fs, boot), config.Dir, "payments", 0, confirmed)
+}
+
+func TestAcceptLossLeavesOrdinaryPartition(t *testing.T) {
+	forEachLedgerKind(t, func(t *testing.T, kind ledgerKind) {
+		// Half of the kinds get membership entries and checksums, which a new snapshot must fit.
+		intact := newLedger(t, kind, func(l *ledger, offset batch.Offset) {
+			if replicas := map[batch.Offset][]int{30: {0, 1}, 33: {0}}[offset]; replicas != nil && kind.keyed != kind.compacted {
+				l.moveReplicas("history", replicas...)
+			} else if offset == 32 {
+				advance(time.Minute)
+			}
+		}, 0)
+		intact.stopAll()
+		for _, fault := range ledgerFaults {
+			if !kind.has(fault.needs) {
+				continue
+			}
+			l := intact.fork()
+			fault.corrupt(t, l.fs[0])
+			plan, err := l.acceptLoss(l.fs[0], 0)
+			if err != nil {
+				t.Errorf("%s: %v", fault.name, err)
+				continue
+			}
+			l.wantSound(fault.name, 0)
+			l.startAll()
+			l.wantOrdinary(fault.named(plan), 0, 1)
+		}
+	})
+}
+
+// A log without a snapshot at its start is reported, served, and repaired without a loss.
+func TestMissingFirstSnapshotIsReportedAndRepaired(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		l := newLedger(t, ledgerKind{keyed: true}, nil, 0)
+		defer l.stopAll()
+		p, _ := l.nodes[0].Partition(l.topic.ID, 0)
+		_, err := p.DeleteRecords(t.Context(), ledgerClean)
+		mustSucceed(t, err)
+		advance(time.Second)
+		l.served = l.read(l.nodes[0])
+		l.stop(0)
+		withoutStart(t, l.fs[0])
+		found, err := Inspect(env(t, l.fs[0], 0), config.Dir)
+		mustSucceed(t, err)
+		if !slices.ContainsFunc(found.Groups, func(g GroupInspection) bool { return g.Opens && g.Salvageable && len(g.Findings) == 1 }) {
+			t.Errorf("Inspect = %+v, want one finding in a partition that opens", found.Groups)
+		}
+		l.logs = make([]logBuffer, 3)
+		mustSucceed(t, l.start(0))
+		if eventually(t, "a leader", func() bool { return l.leads(0) }); l.logs[0].count("oncemq accept-loss") != 1 {
+			t.Errorf("the log does not say once what to do:\n%s", &l.logs[0])
+		}
+		if got := l.read(l.nodes[0]); !slices.Equal(got, l.served) {
+			t.Errorf("the partition serves %v, want %v", got, l.served)
+		}
+		l.stop(0)
+		plan, err := l.acceptLoss(l.fs[0], 0)
+		if loss := plan.Partition.Loss; err != nil || loss.Records() > 0 || loss.Truncates || len(loss.Keys) > 0 {
+			t.Fatalf("DiscardCorrupt = %+v, %v, want no loss", loss, err)
+		}
+		mustSucceed(t, l.start(0))
+		l.wantOrdinary(namedLoss{what: "repaired"}, 0, 1)
+	})
+}
+
+// The process or the machine stops before an operation. The repeated command names the same loss and
+// the same groups, and leaves the same files.
+func TestInterruptedAcceptLossNamesTheSameLoss(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		intact, rng := newLedger(t, ledgerKind{keyed: true, compacted: true}, nil, 0), mathrand.New(mathrand.NewPCG(1, 1))
+		intact.stopAll()
+		for _, fault := range ledgerFaults {
+			l := intact.fork()
+			fault.corrupt(t, l.fs[0])
+			mem := l.fs[0].(*memfs.FS).CrashClone(100, rng) // makes all of it durable
+			l.fs[0] = mem
+			var crashed [][2]*memfs.FS // by boot
+			plan, err := l.acceptLoss(errfs.Wrap(mem, onOp(func(op errfs.Op) {
+				if !slices.Contains([]errfs.Kind{errfs.OpRead, errfs.OpList, errfs.OpSize, errfs.OpOpen, errfs.OpClose}, op.Kind) {
+					crashed = append(crashed, [2]*memfs.FS{mem.KillClone(), mem.CrashClone(50, rng)})
+				}
+			})), 0)
+			mustSucceed(t, err)
+			want, files, finished := fmt.Sprint(fault.named(plan)), l.derivedFiles(), false
+			for i := 0; i < len(crashed); i += crashStride {
+				for boot, fs := range crashed[i] {
+					what := fmt.Sprintf("%s, crash %d of %d, boot %d", fault.name, i, len(crashed), boot)
+					l.fs[0], l.boots[0] = fs, byte(boot)
+					again, err := l.acceptLoss(fs, byte(boot))
+					// Only the last step, which follows the report, leaves nothing to repeat.
+					finished = err != nil && strings.Contains(err.Error(), "not corrupt") && i >= len(crashed)-3
+					if got := fmt.Sprint(fault.named(again)); !finished && (err != nil || got != want) {
+						t.Fatalf("%s: the loss is %s, %v, want %s", what, got, err, want)
+					}
+					if l.wantSound(what, 0); l.derivedFiles() != files {
+						t.Fatalf("%s: the files are\n%s\nwant\n%s", what, l.derivedFiles(), files)
+					}
+				}
+			}
+		}
+	})
+}
+
+// derivedFiles describes the snapshots, the prefix and the key runs of the replica on node 1.
+func (l *ledger) derivedFiles() string {
+	var text strings.Builder
+	for _, name := range filesOf(l.t, l.fs[0], 1, ".base") {
+		fmt.Fprintf(&text, "%s %08x\n", name, crc32.ChecksumIEEE(content(l.t, l.fs[0], name)))
+	}
+	found, err := Inspect(env(l.t, l.fs[0], l.boots[0]), config.Dir)
+	mustSucceed(l.t, err)
+	p := found.Groups[slices.IndexFunc(found.Groups, func(g GroupInspection) bool { return g.Group == 1 })]
+	fmt.Fprintf(&text, "offsets %d to %d, prefix %x, keys below %d:", p.LogStart, p.Next, p.PrefixDigest, p.Prefix.KeysEnd)
+	for _, run := range p.Prefix.Runs {
+		fmt.Fprintf(&text, " %d from %d", run.Records, run.First)
+	}
+	return text.String()
+}
+
+func TestSkipCorruptLeavesOrdinaryPartition(t *testing.T) {
+	forEachLedgerKind(t, func(t *testing.T, kind ledgerKind) {
+		original, intact := newLedger(t, kind, nil, 0), memfs.New()
+		mustSucceed(t, original.backUp(intact))
+		original.stopAll()
+		for _, fault := range []struct {
+			needs ledgerKind
+			// The files that end with one of these, or contain it, are corrupt.
+			texts       []string
+			noProducers bool
+		}{
+			{texts: []string{"<31>"}},
+			{texts: []string{"<63>"}},
+			{texts: []string{"<24>", "<63>"}},
+			{texts: []string{".keys"}, needs: ledgerKind{keyed: true}},
+			{texts: []string{".prefix"}, needs: ledgerKind{compacted: true}},
+		} {
+			if !kind.has(fault.needs) {
+				continue
+			}
+			l, copied := original.fork(), intact.KillClone()
+			names, err := copied.List("backup/files")
+			mustSucceed(t, err)
+			for _, name := range names {
+				rewriteFile(t, copied, "backup/files/"+name, func(b []byte) []byte {
+					if slices.ContainsFunc(fault.texts, func(s string) bool { return strings.HasSuffix(name, s) || bytes.Contains(b, []byte(s)) }) {
+						b[len(b)/2] ^= 1
+					}
+					return b
+				})
+			}
+			l.wantOrdinary(l.restore(copied, fmt.Sprint(fault.texts)), 0, 1)
+		}
+	})
+}
+
+// restore replaces the cluster with a restored node and one that joins it.
+func (l *ledger) restore(from vfs.FS, what string) namedLoss {
+	l.t.Helper()
+	l.fs, l.nodes = []vfs.FS{memfs.New(), memfs.New()}, l.nodes[:2]
+	r, err := backup.Restore(l.t.Context(), backup.RestoreOptions{
+		BackupFS: from, Dir: "backup", FS: l.fs[0], Data: config.Dir, SkipCorrupt: true, Random: rand.Reader, Progress: &backup.Progress{},
+	})
+	mustSucceed(l.t, err)
+	ranges := func(skipped []backup.SkippedRecords) (ranges []raftlog.OffsetRange) {
+		for _, s := range skipped {
+			ranges = append(ranges, raftlog.OffsetRange{First: batch.Offset(s.From), Next: batch.Offset(s.To)})
+		}
+		return ranges
+	}
+	l.wantSound(what, 0)
+	l.configure = func(cfg *Config) {
+		ledgerConfig(cfg)
+		if cfg.Founders = nil; cfg.PeerAddress != l.founders[0] {
+			cfg.Join = l.founders[:1]
+		}
+	}
+	mustSucceed(l.t, l.start(0))
+	loss := namedLoss{what: what, records: ranges(r.Skipped), keys: ranges(r.ForgottenKeys), groups: map[string]batch.Offset{}}
+	for _, offset := range ledgerGroups {
+		if now := batch.Offset(committedOffsets(l.t, l.nodes[0], "payments", groupAt(offset))[0]); now != offset {
+			loss.groups[groupAt(offset)] = now
+		}
+	}
+	mustSucceed(l.t, l.start(1))
+	return loss
+}
+
+// The survivor misses the last records, and has corruption that nothing has read yet.
+func TestRecoverLeavesOrdinaryPartition(t *testing.T) {
+	forEachLedgerKind(t, func(t *testing.T, kind ledgerKind) {
+		intact := newLedger(t, kind, func(l *ledger, offset batch.Offset) {
+			if offset == ledgerEnd-4 {
+				l.stop(2)
+			}
+		}, 0, 1, 2)
+		intact.stopAll()
+		for _, fault := range []ledgerFault{
+			{name: "no corruption", corrupt: func(*testing.T, vfs.FS) {}},
+			{name: "the first snapshot", corrupt: withoutStart},
+			{name: "the key runs", corrupt: flipRuns, needs: ledgerKind{keyed: true}},
+		} {
+			if !kind.has(fault.needs) {
+				continue
+			}
+			l := intact.fork()
+			fault.corrupt(t, l.fs[2])
+			_, err := l.recoverMetadata(2, 1, 2)
+			mustSucceed(t, err)
+			mustSucceed(t, l.start(2))
+			r, err := l.nodes[2].Recover(t.Context(), lose(1, 2))
+			mustSucceed(t, err)
+			row := r.Partitions[slices.IndexFunc(r.Partitions, func(p adminapi.RecoveredPartition) bool { return p.Topic == "payments" })]
+			loss := namedLoss{what: fault.name, groups: map[string]batch.Offset{}}
+			loss.records = []raftlog.OffsetRange{{First: batch.Offset(*row.NextOffset), Next: ledgerEnd}}
+			if fault.needs.keyed { // the node logs these
+				loss.keys = []raftlog.OffsetRange{{Next: ledgerStart}}
+				if kind.compacted {
+					loss.keys[0].Next = ledgerClean
+				}
+			}
+			for _, g := range r.Groups {
+				loss.groups[g.Group] = batch.Offset(g.NextOffset)
+			}
+			l.leader(l.topic, 0)
+			l.fs[0] = memfs.New()
+			mustSucceed(t, l.start(0))
+			l.wantOrdinary(loss, 2, 0)
+		}
+	})
+}

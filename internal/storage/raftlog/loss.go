@@ -1,0 +1,284 @@
+package raftlog
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/keyindex"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// This file is the one procedure by which a partition gives up records (invariant 19). DiscardCorrupt
+// plans it for a corrupt log, and Settle for one whose entries stay.
+
+// Loss describes the records that a partition gives up. Records below the log start were already
+// deleted and do not count.
+type Loss struct {
+	// Head is lost from the beginning of the log, and Tail from its end. Either can be empty. If
+	// the last entries cannot be read, more records than Tail counts may follow it.
+	Head, Tail OffsetRange
+	// Truncates reports that the end of the log is removed, even if Tail counts no record: new
+	// records get offsets from Tail.First on.
+	Truncates bool
+	// Gaps are lost from a compacted partition, in order and in place of Head: its log start stays.
+	// Compaction had already removed an unknown number of their records.
+	Gaps []OffsetRange
+	// Keys are the offsets of other records, which stay or were deleted before, whose idempotency keys
+	// are forgotten. The keys of lost records always are.
+	Keys []OffsetRange
+}
+
+// Kept returns the offsets that the log serves afterward.
+func (l Loss) Kept() OffsetRange { return OffsetRange{l.Head.Next, l.Tail.First} }
+
+// First returns the first lost offset, or the log start if no record is lost.
+func (l Loss) First() batch.Offset {
+	if len(l.Gaps) > 0 {
+		return l.Gaps[0].First
+	}
+	if l.Head.Len() == 0 && l.Truncates {
+		return l.Tail.First
+	}
+	return l.Head.First
+}
+
+// Records returns the number of records that are known to be lost.
+func (l Loss) Records() int64 { return l.Head.Len() + l.Tail.Len() }
+
+// skipped returns the lost offsets that no new record takes.
+func (l Loss) skipped() []OffsetRange { return Subtract(append([]OffsetRange{l.Head}, l.Gaps...), nil) }
+
+// Skips reports whether an offset is in Head or in one of Gaps.
+func (l Loss) Skips(offset batch.Offset) bool {
+	one := OffsetRange{offset, offset + 1}
+	return one.overlaps(l.Head) || slices.ContainsFunc(l.Gaps, one.overlaps)
+}
+
+// exceeds reports whether l gives up a record or a key that other does not.
+func (l Loss) exceeds(other Loss) bool {
+	named := slices.Concat(other.skipped(), other.Keys, []OffsetRange{{other.Tail.First, math.MaxInt64}})
+	return l.Tail.First < other.Tail.First || len(Subtract(l.skipped(), other.skipped()))+len(Subtract(l.Keys, named)) > 0
+}
+
+// and returns the sum of l and a later loss, which starts from a log that has given up a part of l.
+func (l Loss) and(later Loss) Loss {
+	l.Head.Next = max(l.Head.Next, later.Head.Next)
+	l.Truncates = l.Truncates || later.Tail.First < l.Tail.First
+	l.Tail.First = min(l.Tail.First, later.Tail.First)
+	l.Gaps = Subtract(slices.Concat(l.Gaps, later.Gaps), nil)
+	l.Keys = Subtract(slices.Concat(l.Keys, later.Keys), l.skipped())
+	return l
+}
+
+// EntryWalk passes some entries to visit in order, as OpenOptions.Visit of package seglog does.
+type EntryWalk func(visit func(seglog.Entry, batch.Header) error) error
+
+// LossRules is what a loss needs to know about a partition's state, which is opaque here.
+type LossRules interface {
+	// KeyRows is a KeyRows.
+	KeyRows(dst []keyindex.Row, frame []byte, h batch.Header) []keyindex.Row
+	// Empty returns the body of a snapshot without producers, in which all may have expired.
+	Empty() []byte
+	// Rewind returns the Body and Keys of a snapshot at offset start. entries lead from there to the
+	// snapshot later, and must apply to the result.
+	Rewind(later Snapshot, start batch.Offset, entries EntryWalk) (body, keys []byte, err error)
+	// ExpireLost returns the payloads of the expire entries for those producers in a snapshot's body
+	// whose retries would be acknowledged with lost records.
+	ExpireLost(body []byte, loss Loss) ([][]byte, error)
+}
+
+// Settle makes all that is derived from the log of a partition that is not open agree with its entries,
+// which stay. The caller has left out the records of loss, if any, and the key runs for the offsets in
+// missing. Settle reads those keys and the ones of corrupt runs from the log again, and returns the
+// offsets for which the log has none any more. It writes nothing if all agrees.
+//
+// The newest snapshot, the segments after it and the manifest must be intact; DiscardCorrupt handles the
+// other cases. The replica must be the only member, or be forced before it runs again. After a crash or
+// an error, repeat the call.
+func Settle(cfg Config, rules LossRules, loss Loss, missing []OffsetRange) (forgotten []OffsetRange, err error) {
+	i := Inspection{Loss: loss}
+	i.State, _ = cfg.State.Group(cfg.Identity.Group)
+	found, err := findSnapshots(cfg)
+	if err == nil {
+		err = i.readAll(cfg)
+	}
+	if err == nil && i.interrupted != nil && i.interrupted.discards { // which only DiscardCorrupt can finish
+		err = errLossUnfinished(cfg)
+	}
+	if err == nil {
+		i.plan = discardPlan{run: i.runOf(found.newest), snap: found.newest, keepsEntries: true, raisesWatermarks: loss.Truncates}
+		i.planDerived(cfg, missing)
+		if i.interrupted != nil || i.plan.keys.needed || i.plan.rewinds || loss.Head.Len() > 0 || loss.Truncates {
+			err = i.giveUp(cfg, rules, nil)
+		}
+	}
+	if err != nil {
+		return nil, fmt.Errorf("settle the state of group %d: %w", cfg.Identity.Group, asFull(err))
+	}
+	return i.Loss.Keys, nil
+}
+
+// planDerived completes a plan that has its run, its snapshot and its loss of records.
+func (i *Inspection) planDerived(cfg Config, missingKeys []OffsetRange) {
+	s := &i.plan
+	if s.fresh {
+		s.keys = i.planWithoutKeys(s.run.NextOffset, i.Loss.skipped())
+	} else {
+		s.keys = i.planKeys(s.run, s.snap, i.Loss.skipped(), missingKeys)
+		s.rewinds = !i.hasStart(cfg, s.run) && (!s.keepsEntries || s.run.FirstOffset <= i.neededFrom())
+	}
+	if i.Loss.Keys = s.keys.forgotten; i.interrupted != nil {
+		i.Loss, s.rewinds = i.interrupted.sum(i.Loss), s.rewinds || i.interrupted.rewinds
+	}
+}
+
+// giveUp executes the plan. Each step can be repeated, and the loss file keeps the replica from opening
+// between two of them. report, if set, runs before that file is removed, so that an interruption cannot
+// hide what was lost.
+func (i *Inspection) giveUp(cfg Config, rules LossRules, report func() error) error {
+	s := i.plan
+	err := writeLossFile(cfg, lossFile{loss: &i.Loss, term: max(s.term, i.State.Term), rewinds: s.rewinds, discards: s.discards})
+	if err == nil && s.term > 0 {
+		err = cfg.State.record(stateRecord{recordType: recordVote, group: cfg.Identity.Group, term: s.term, vote: uint64(cfg.Identity.Replica)})
+	}
+	if err == nil {
+		err = i.repairPrefix(cfg, rules.KeyRows)
+	}
+	if err == nil && !s.keepsEntries {
+		err = i.discardHead(cfg, rules.Empty())
+	}
+	if err == nil && s.rewinds {
+		err = i.rewind(cfg, rules)
+	}
+	if err == nil && s.from > 0 {
+		err = executeDiscard(cfg, s.from)
+	}
+	if err == nil {
+		err = i.expireProducers(cfg, rules)
+	}
+	if err == nil && report != nil {
+		err = report()
+	}
+	if err != nil {
+		return err
+	}
+	return removeLossFile(cfg)
+}
+
+// expireProducers appends the entries by which the retry of a lost batch is stored.
+func (i *Inspection) expireProducers(cfg Config, rules LossRules) error {
+	var entries []seglog.Entry
+	if len(i.Loss.skipped()) > 0 {
+		found, err := findSnapshots(cfg)
+		if err != nil {
+			return err
+		}
+		payloads, err := rules.ExpireLost(found.newest.Body, i.Loss)
+		if err != nil {
+			return err
+		}
+		for _, payload := range payloads {
+			entries = append(entries, seglog.Entry{Kind: seglog.KindExpire, Version: payloadVersion, Data: payload})
+		}
+	}
+	if i.plan.raisesWatermarks {
+		entries = append(entries, seglog.Entry{Kind: seglog.KindRaiseWatermarks, Version: payloadVersion})
+	}
+	if len(entries) == 0 {
+		return nil
+	}
+	l := &Log{cfg: cfg, group: cfg.Identity.Group}
+	_, err := l.load()
+	if l.segments == nil {
+		return err
+	}
+	if err == nil {
+		err = l.appendAlone(entries)
+	}
+	return errors.Join(err, l.Close())
+}
+
+// hasStart reports whether a valid snapshot precedes all the records of a run that the log has to supply.
+func (i *Inspection) hasStart(cfg Config, run seglog.Run) bool {
+	_, atStart := i.snapshotAtStart(cfg, run)
+	return atStart || slices.ContainsFunc(i.Snapshots, func(b SnapshotInspection) bool {
+		return i.isInside(b, run) && b.snap.NextOffset <= max(i.neededFrom(), run.FirstOffset)
+	})
+}
+
+// isInside reports whether b is the valid snapshot of a segment that starts after a run's first entry.
+func (i *Inspection) isInside(b SnapshotInspection, run seglog.Run) bool {
+	return b.Err == nil && run.First <= b.Index && b.Index < run.Next && slices.ContainsFunc(i.Log.Segments, b.snap.matchesSegment)
+}
+
+// rewind gives the kept run a snapshot at its start, without which no backup and no new replica could get
+// its first records.
+//
+// The exact state there is lost with the entries before it, so the snapshot is derived from the next one.
+// Replaying it does not quite give that next one again: a producer's window lacks the batches before the
+// start, for example. A new replica would thus differ from one that has loaded a later snapshot. So all
+// other snapshots are removed, and the next startup writes them again as it replays the log.
+func (i *Inspection) rewind(cfg Config, rules LossRules) error {
+	run := i.plan.run
+	starts, err := NewSalvage(cfg).Starts()
+	if err != nil {
+		return err
+	}
+	var start seglog.SegmentInfo
+	for _, s := range starts {
+		if s.First <= run.Next && s.FirstOffset <= max(i.neededFrom(), run.FirstOffset) {
+			start = s
+		}
+	}
+	if k := slices.IndexFunc(i.Snapshots, func(b SnapshotInspection) bool { return i.isInside(b, run) }); !i.hasStart(cfg, run) {
+		snap, err := rewoundSnapshot(cfg, rules, i.Snapshots[k].Index, start)
+		if err != nil {
+			return fmt.Errorf("derive the snapshot before entry %d: %w", start.First, err)
+		}
+		snap.LogStart = min(max(i.LogStart, i.Loss.Kept().First), snap.NextOffset)
+		if err := WriteSnapshot(cfg.FS, cfg.Dir, snap); err != nil {
+			return err
+		}
+	}
+	err = removeMatching(cfg, func(name string) bool {
+		index, ok := parseSnapshotName(name)
+		return ok && index >= start.First
+	})
+	return cmp.Or(err, syncDir(cfg))
+}
+
+var errWalked = errors.New("all entries were visited")
+
+// rewoundSnapshot derives the snapshot of a segment from the later one at index last.
+func rewoundSnapshot(cfg Config, rules LossRules, last seglog.Index, start seglog.SegmentInfo) (Snapshot, error) {
+	later, err := readGroupSnapshot(cfg, last)
+	if err != nil {
+		return Snapshot{}, err
+	}
+	snap := later
+	snap.Index, snap.Term, snap.NextOffset = start.First-1, start.PreviousTerm, start.FirstOffset
+	snap.KeysNeeded = min(later.KeysNeeded, start.FirstOffset)
+	snap.Body, snap.Keys, err = rules.Rewind(later, start.FirstOffset, func(visit func(seglog.Entry, batch.Header) error) error {
+		_, err := seglog.Inspect(cfg.segments(), seglog.OpenOptions{From: start.First, Visit: func(index seglog.Index, e seglog.Entry, h batch.Header) error {
+			if index > last {
+				return errWalked
+			}
+			switch e.Kind {
+			case seglog.KindCompact: // any such entry applies to the zero value
+				snap.Compaction = Compaction{}
+			case seglog.KindConfChangeV2: // see replayMembers
+				snap.Members = Members{Voters: []uint64{uint64(cfg.Identity.Replica)}}
+			}
+			return visit(e, h)
+		}})
+		if errors.Is(err, errWalked) {
+			return nil
+		}
+		return err
+	})
+	return snap, err
+}
