@@ -127,6 +127,20 @@ func blocksToBytes(blocks, unit uint64) int64 {
 	return int64(low)
 }
 
+// SyncShortcuts reports whether the file system of dir is known to honor the cheaper substitutes
+// for fdatasync that WriteSynced and BulkSync use. It is false for any FS but that of OS.
+func SyncShortcuts(fsys FS, dir string) bool {
+	if _, ok := fsys.(osFS); !ok {
+		return false
+	}
+	d, err := os.Open(dir)
+	if err != nil {
+		return false
+	}
+	defer func() { _ = d.Close() }()
+	return allowsShortcuts(d)
+}
+
 type osFile struct {
 	*os.File
 	// allowsShortcuts is SyncShortcuts for the file system that holds this file.

@@ -4,24 +4,9 @@ package vfs
 
 import (
 	"errors"
-	"os"
 
 	"github.com/oncemq/oncemq/internal/aio"
 )
-
-// SyncShortcuts reports whether the file system of dir is known to honor the cheaper substitutes
-// for fdatasync that WriteSynced and BulkSync use. It is false for any FS but that of OS.
-func SyncShortcuts(fsys FS, dir string) bool {
-	if _, ok := fsys.(osFS); !ok {
-		return false
-	}
-	d, err := os.Open(dir)
-	if err != nil {
-		return false
-	}
-	defer func() { _ = d.Close() }()
-	return allowsShortcuts(d)
-}
 
 // syncedWriter is a File with a cheaper way to write and sync. A wrapper that lacks the method sees
 // a WriteAt and a SyncData.
