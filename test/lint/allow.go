@@ -55,6 +55,7 @@ var exceptions = []exception{
 	{"concurrency", "internal/storage/seglog/log.go", "readers run concurrently with the appender"},
 	{"concurrency", "internal/storage/seglog/read_frames.go", "concurrent readers share a pool of buffers"},
 	{"concurrency", "internal/storage/vfs/filelimit.go", "closes idle files while others are in use"},
+	{"concurrency", "internal/storage/vfs/os.go", "a file looks up its file system once"},
 	{"concurrency", "internal/storage/vfs/readwatch.go", "any goroutine reads"},
 
 	{"maporder", "internal/base/memlimit/shares.go:Sweep", "builds a set"},
