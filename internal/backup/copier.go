@@ -21,7 +21,7 @@ const restartsMax = 8
 
 var (
 	errDeleted      = errors.New("topic was deleted")
-	errNoSnapshot   = unavailable(errors.New("the leader has no intact snapshot at the start of its log"))
+	errNoSnapshot   = unavailable(errors.New("the leader has no intact snapshot at the start of its log; if that persists, stop it and run `oncemq check-data`, and then any `oncemq accept-loss` that it suggests"))
 	errOvertaken    = unavailable(errors.New("the leader deletes records faster than they are copied"))
 	errLeaderBehind = unavailable(errors.New("the new leader has compacted less or written fewer keys than the previous one"))
 )

@@ -2,12 +2,34 @@ package backup
 
 import (
 	"errors"
+	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/broker"
+	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
+
+// acceptLossIn stops the node, corrupts the middle of file i among those of orders/0 with a suffix,
+// accepts the loss and starts the node again.
+func (n *testNode) acceptLossIn(suffix string, i int) *testNode {
+	n.t.Helper()
+	topic, _ := n.Node().Topics().ByName("orders")
+	noError(n.t, n.Close())
+	dir := fmt.Sprintf("%s/groups/%016x", dataDir, topic.Partitions[0].Group)
+	files := slices.DeleteFunc(names(n.t, n.fs, dir), func(name string) bool { return !strings.HasSuffix(name, suffix) })
+	whole, err := directory{fs: n.fs}.readWhole(dir + "/" + files[i])
+	noError(n.t, err)
+	flipBit(n.t, n.fs, dir+"/"+files[i], len(whole)/2)
+	boot, err := broker.BootID()
+	noError(n.t, err)
+	_, err = node.DiscardCorrupt(node.Env{FS: n.fs, Boot: boot}, dataDir, "orders", 0, func(node.DiscardPlan) error { return nil })
+	noError(n.t, err)
+	return startNode(n.t, n.fs, manualCleaning)
+}
 
 // wantRejectedRun checks that a run fails, and leaves all files of the backup.
 func (n *testNode) wantRejectedRun(disk vfs.FS, want error) {
@@ -21,6 +43,55 @@ func (n *testNode) wantRejectedRun(disk vfs.FS, want error) {
 	if after := names(n.t, disk, backupDir+"/files"); !slices.Equal(after, before) {
 		n.t.Fatalf("files = %v, want %v", after, before)
 	}
+}
+
+// To a backup, records that accept-loss has removed look like those that retention or compaction has
+// deleted. It must keep them all the same.
+func TestBackupKeepsRecordsAfterAcceptedLoss(t *testing.T) {
+	for name, c := range map[string]struct {
+		start func(*testing.T) *testNode
+		lose  func(*testNode) *testNode
+	}{
+		"start of the backup": {func(t *testing.T) *testNode { return startFilledNode(t) }, func(n *testNode) *testNode {
+			return n.acceptLossIn(".log", 0)
+		}},
+		"more than the backup has": {func(t *testing.T) *testNode { return startFilledNode(t) }, func(n *testNode) *testNode {
+			n.produce("orders", 50)
+			return n.acceptLossIn(".log", 2)
+		}},
+		"compacted records": {startCompactedNode, func(n *testNode) *testNode {
+			return n.acceptLossIn(".prefix", 1)
+		}},
+		"compacted records before another pass": {startCompactedNode, func(n *testNode) *testNode {
+			n = n.acceptLossIn(".prefix", 1)
+			n.compact(smallFiles)
+			return n
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n, disk := c.start(t), memfs.New()
+			records := n.backUp(disk).Records
+			n = c.lose(n)
+			n.wantRejectedRun(disk, ErrDiverged)
+			if r, err := restore(t, disk, nil); err != nil || r.Backup.Records != records {
+				t.Fatalf("the backup has %d records, %v; want %d", r.Backup.Records, err, records)
+			}
+			another := memfs.New()
+			n.wantIntactAfterRun(another)
+			n.wantIntactAfterRun(another)
+		})
+	}
+}
+
+func TestBackupContinuesAfterLossOfRecordsThatItLacks(t *testing.T) {
+	n, disk := startFilledNode(t), memfs.New()
+	n.backUp(disk)
+	n.produce("orders", 20)
+	n = n.acceptLossIn(".log", 2)
+	n.backUp(disk)
+	n.trim(15, 2)
+	n.backUp(disk)
+	n.wantRestores(disk)
 }
 
 // Only the files of a first run that was interrupted may be removed without a manifest.
