@@ -19,8 +19,11 @@ type drillEpisode struct {
 var drillEpisodes = []drillEpisode{
 	{"bit flips on a running node", 3, (*drill).flipWhileRunning},
 	{"damage to a stopped node", 3, (*drill).damageStoppedNode},
+	{"damage to the newest bytes with a follower behind", 3, (*drill).damageNewestBytes},
 	{"power loss with one node gone for good", 3, (*drill).loseNodeInPowerCut},
 	{"damage to a single node", 1, (*drill).damageSingleNode},
+	{"damage to the newest bytes of a single node", 1, (*drill).damageIdleSingleNode},
+	{"stale directory", 3, (*drill).startStaleDirectory},
 
 	{"nodes join with other defaults", 1, (*drill).joinWithDefaults},
 	{"compaction is set and reverted", 3, (*drill).revertCompaction},
@@ -29,6 +32,7 @@ var drillEpisodes = []drillEpisode{
 	{"fewer replicas with one corrupt", 3, (*drill).shrinkCorruptTopic},
 
 	{"copy of one node", 3, (*drill).startCopyOfNode},
+	{"copy of the cluster", 3, (*drill).startCopyOfCluster},
 	{"lost majority", 3, (*drill).loseMajority},
 	{"recovery on two survivors", 3, (*drill).recoverTwoSurvivors},
 
@@ -61,9 +65,16 @@ func (s *drill) fill(w *writer) (acks []*op) {
 }
 
 // isolate cuts a node off from the others, so that it falls behind.
-func (s *drill) isolate(id nodeID) (heal func()) {
-	s.note("%v is isolated", id)
-	s.net.set(linkFault{cut: true}, linksOf(id)...)
+func (s *drill) isolate(id nodeID) (heal func()) { return s.breakLinksOf(id, linkFault{cut: true}) }
+
+// freeze makes a node accept the connections of its peers and never respond, as a paused process does.
+func (s *drill) freeze(id nodeID) (heal func()) {
+	return s.breakLinksOf(id, linkFault{delay: time.Hour})
+}
+
+func (s *drill) breakLinksOf(id nodeID, fault linkFault) (heal func()) {
+	s.note("the links of %v are %v", id, fault)
+	s.net.set(fault, linksOf(id)...)
 	return func() {
 		s.note("the links of %v heal", id)
 		s.net.reset(linksOf(id)...)
@@ -101,6 +112,27 @@ func (s *drill) damageStoppedNode() {
 	pause(s.d.between(0, 3*time.Second))
 }
 
+// damageNewestBytes leaves the last records intact on one node only, which then starts last. The
+// damaged node and the one that is behind must not elect a leader without it.
+func (s *drill) damageNewestBytes() {
+	order := s.shuffled()
+	victim, behind := order[0], order[1]
+	s.stopClients()
+	heal := s.isolate(behind)
+	s.writeSome(s.topics...)
+	w := &writer{drillTopic: pick(s.d, s.topics...)}
+	w.write(0)
+	earlier := imageOf(s.machines[victim].disk)
+	w.write(0)
+	pause(pick(s.d, 0, 0, 3*time.Second))
+	s.end(pick(s.d, byKill, byPowerCut), nodes...)
+	heal()
+	s.damage(victim, pick(s.d, flippedBit, flippedBit, lostSector), earlier, pick(s.d, "/wal/", "/wal/", ""))
+	s.startAll(victim, behind)
+	s.startClients()
+	pause(s.d.between(0, 8*time.Second))
+}
+
 // loseNodeInPowerCut requires that two nodes with torn writes serve again without an operator.
 func (s *drill) loseNodeInPowerCut() {
 	gone := s.d.node()
@@ -114,6 +146,16 @@ func (s *drill) loseNodeInPowerCut() {
 // damageSingleNode harms any file of a single node.
 func (s *drill) damageSingleNode() { s.damageAfterIdling(pick(s.d, allHarms...), nil, "") }
 
+// damageIdleSingleNode flips a bit of the last write of a single node.
+func (s *drill) damageIdleSingleNode() {
+	s.stopClients()
+	w := &writer{drillTopic: pick(s.d, s.topics...)}
+	w.write(0)
+	earlier := imageOf(s.machines[1].disk)
+	w.write(0)
+	s.damageAfterIdling(flippedBit, earlier, pick(s.d, "/wal/", ""))
+}
+
 // damageAfterIdling lets a single node idle before it goes down. Without other nodes, nothing can
 // tell damage to a write that was in flight from a torn write.
 func (s *drill) damageAfterIdling(what harm, earlier image, within string) {
@@ -122,6 +164,35 @@ func (s *drill) damageAfterIdling(what harm, earlier image, within string) {
 	s.end(s.anyEnding(), 1)
 	s.undamaged = s.machines[1].disk.KillClone()
 	s.damage(1, what, earlier, within)
+}
+
+// startStaleDirectory restores a node from an earlier snapshot of its disk, while another node is
+// behind and the only one with all records pauses.
+func (s *drill) startStaleDirectory() {
+	order := s.shuffled()
+	victim, behind, intact := order[0], order[1], order[2]
+	heal := s.isolate(behind)
+	pause(pick(s.d, 0, 3*time.Second))
+	if s.d.chance(50) {
+		s.end(bySignal, victim)
+	}
+	snapshot := s.machines[victim].disk.CrashClone(100, nil)
+	s.startAll(victim)
+	s.writeSome(s.topics...)
+	pause(3 * time.Second)
+	s.end(s.anyEnding(), victim)
+	heal()
+	resume := s.freeze(intact)
+	s.note("%v is restored from a snapshot", victim)
+	s.boot(victim, byPowerCut, snapshot)
+	s.suspects[victim] = true
+	s.startAll(victim)
+	pause(s.d.between(2*time.Second, 8*time.Second))
+	resume()
+	pause(3 * time.Second)
+	if s.d.chance(50) {
+		s.end(bySignal, intact)
+	}
 }
 
 // joinWithDefaults adds two nodes without the first node's log.retention.hours=-1, and later
@@ -223,6 +294,31 @@ func (s *drill) startCopyOfNode() {
 	if s.machines[original].process.Load().exited.Load() {
 		s.end(byKill, original)
 	}
+}
+
+// startCopyOfCluster runs cold copies of all directories at new addresses, as a restore drill does.
+// The operator may forget to fork them. The original nodes must not notice.
+func (s *drill) startCopyOfCluster() {
+	s.end(bySignal, nodes...)
+	var copies []nodeID
+	for _, id := range nodes {
+		copies = append(copies, s.addCopy(id, copyOf(id.next()), copyOf(id.next().next())))
+	}
+	if s.d.chance(30) {
+		for _, id := range copies {
+			s.fork(id)
+		}
+	}
+	s.repair()
+	s.startAll(copies...)
+	for range 2 {
+		pause(s.d.between(3*time.Second, 8*time.Second))
+		restarted := pick(s.d, copies...)
+		s.end(s.anyEnding(), restarted)
+		s.startAll(restarted)
+	}
+	pause(5 * time.Second)
+	s.end(byKill, copies...)
 }
 
 // loseMajority loses two disks and recovers from the third, which may be behind. A topic is created

@@ -290,6 +290,14 @@ func (s *drill) recoverPartitions(survivor nodeID, lost ...nodeID) {
 	s.commitsInDoubt = true
 }
 
+// fork moves the copy of a directory to a new cluster.
+func (s *drill) fork(id nodeID) {
+	s.runOffline(id, "cluster fork", func(env node.Env) error {
+		_, err := node.Fork(env, dataDir, "drill", func(node.ForkPlan) error { return nil })
+		return err
+	})
+}
+
 // setReplicationFactor starts the moves that give a topic a number of replicas.
 func (s *drill) setReplicationFactor(t *drillTopic, factor int) {
 	s.note("the operator gives %s %d replicas", t.topic.name, factor)
