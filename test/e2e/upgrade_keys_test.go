@@ -21,9 +21,9 @@ import (
 // accounts is the number of record keys.
 const accounts = 50
 
-// A cluster of release 0.2.0 is upgraded node by node while a producer sends each payment twice to a
-// topic with idempotency keys, and to one that is also compacted. In every mix each node leads some
-// partitions, and the replicas of both releases must decide the same.
+// A cluster of release 0.2.0 is upgraded, rolled back and upgraded again, node by node. Meanwhile a
+// producer resends payments to a topic with idempotency keys, and to one that is also compacted. In
+// every mix each node leads some partitions, and the replicas of both releases must decide the same.
 func TestRollbackAndUpgradeFromSecondReleaseWithKeys(t *testing.T) {
 	t.Parallel()
 	released, err := brokerproc.BuildCommit(t.Context(), brokerproc.SecondRelease, t.TempDir())
@@ -54,9 +54,11 @@ func TestRollbackAndUpgradeFromSecondReleaseWithKeys(t *testing.T) {
 			}
 		}
 	})
-	for node := range c.Nodes() {
-		awaitLoadOnEveryNode(t, c, topics, &sent)
-		restartWith(t, c, node, oncemq(t))
+	for _, binary := range []string{oncemq(t), released, oncemq(t)} {
+		for node := range c.Nodes() {
+			awaitLoadOnEveryNode(t, c, topics, &sent)
+			restartWith(t, c, node, binary)
+		}
 	}
 	awaitLoadOnEveryNode(t, c, topics, &sent)
 	stop()
