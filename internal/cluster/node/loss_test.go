@@ -21,9 +21,11 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/replication/lossrules"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -485,7 +487,7 @@ func TestInterruptedAcceptLossNamesTheSameLoss(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		intact, rng := newLedger(t, ledgerKind{keyed: true, compacted: true}, nil, 0), mathrand.New(mathrand.NewPCG(1, 1))
 		intact.stopAll()
-		for _, fault := range ledgerFaults {
+		for n, fault := range ledgerFaults {
 			l := intact.fork()
 			fault.corrupt(t, l.fs[0])
 			mem := l.fs[0].(*memfs.FS).CrashClone(100, rng) // makes all of it durable
@@ -497,14 +499,14 @@ func TestInterruptedAcceptLossNamesTheSameLoss(t *testing.T) {
 				}
 			})), 0)
 			mustSucceed(t, err)
-			want, files, finished := fmt.Sprint(fault.named(plan)), l.derivedFiles(), false
-			for i := 0; i < len(crashed); i += crashStride {
+			want, files := fmt.Sprint(fault.named(plan)), l.derivedFiles()
+			for i := n % *stride; i < len(crashed); i += *stride {
 				for boot, fs := range crashed[i] {
 					what := fmt.Sprintf("%s, crash %d of %d, boot %d", fault.name, i, len(crashed), boot)
 					l.fs[0], l.boots[0] = fs, byte(boot)
 					again, err := l.acceptLoss(fs, byte(boot))
 					// Only the last step, which follows the report, leaves nothing to repeat.
-					finished = err != nil && strings.Contains(err.Error(), "not corrupt") && i >= len(crashed)-3
+					finished := err != nil && strings.Contains(err.Error(), "not corrupt") && i >= len(crashed)-3
 					if got := fmt.Sprint(fault.named(again)); !finished && (err != nil || got != want) {
 						t.Fatalf("%s: the loss is %s, %v, want %s", what, got, err, want)
 					}
@@ -641,6 +643,58 @@ func TestRecoverLeavesOrdinaryPartition(t *testing.T) {
 			l.fs[0] = memfs.New()
 			mustSucceed(t, l.start(0))
 			l.wantOrdinary(loss, 2, 0)
+		}
+	})
+}
+
+// The replay that replaces snapshots offline gives the bytes that the replicas write.
+func TestOfflineReplayMatchesTheReplicas(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		l := newLedger(t, ledgerKind{keyed: true}, nil, 0)
+		defer l.stopAll()
+		set := metadata.Settings{"message.timestamp.type": "LogAppendTime", "dedup.window.ms": "60000", "dedup.window.min.ms": "60000"}
+		mustSucceed(t, l.nodes[0].AlterTopic(t.Context(), l.topic, metadata.Change{Set: set}))
+		l.moveReplicas("two replicas", 0, 1)
+		l.stop(0)
+		mustSucceed(t, l.start(0))
+		eventually(t, "a leader", func() bool { return l.leads(0) || l.leads(1) })
+		n := l.nodes[slices.IndexFunc([]int{0, 1}, l.leads)]
+		for i := range batch.Offset(100) { // duplicates at first, and then more producers than a partition keeps
+			if mustSucceed(t, l.send(n, 2*i+1, producerID(t, n)).Err); i == 40 {
+				advance(16 * time.Minute)
+			}
+		}
+		advance(time.Second)
+		cfg := l.nodes[0].repair.logs.get(1).cfg
+		l.stopAll()
+
+		snapshots := map[seglog.Index]raftlog.Snapshot{}
+		for _, name := range filesOf(t, cfg.FS, 1, ".base") {
+			snap, err := raftlog.ReadSnapshot(cfg.FS, name)
+			mustSucceed(t, err)
+			snapshots[snap.Index] = snap
+		}
+		state, err := lossrules.Rules{}.Load(snapshots[1])
+		mustSucceed(t, err)
+		seen, compared := map[seglog.Kind]bool{}, map[seglog.Kind]bool{}
+		_, err = seglog.Inspect(seglog.Config{FS: l.fs[0], Dir: cfg.Dir, Identity: cfg.Identity}, seglog.OpenOptions{
+			Visit: func(index seglog.Index, e seglog.Entry, h batch.Header) error {
+				seen[e.Kind] = true
+				mustSucceed(t, state.Apply(e, h))
+				if snap, ok := snapshots[index]; ok {
+					if body, keys := state.Encode(); !bytes.Equal(body, snap.Body) || !bytes.Equal(keys, snap.Keys) {
+						t.Fatalf("the replay differs from the snapshot at index %d", index)
+					}
+					maps.Copy(compared, seen)
+				}
+				return nil
+			},
+		})
+		mustSucceed(t, err)
+		for _, kind := range []seglog.Kind{seglog.KindClock, seglog.KindEvict, seglog.KindLeaderChange, seglog.KindKeySettings, seglog.KindDuplicates} {
+			if !compared[kind] {
+				t.Errorf("no entry of kind %d precedes a snapshot", kind)
+			}
 		}
 	})
 }

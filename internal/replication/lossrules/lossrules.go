@@ -6,6 +6,8 @@
 //  1. Every entry that remains applies to a derived state, and is decided as it was before.
 //  2. A producer is forgotten only if none of the batches in its window remains, or if the replay of
 //     the log brings it back.
+//  3. A replay gives the same producer state and key state as package partition does when it applies
+//     the same entries.
 package lossrules
 
 import (
@@ -41,11 +43,7 @@ func (r Rules) Empty() []byte {
 // their producers, which then resume at any sequence, and the count of their idempotency keys. The
 // other producers keep their exact state, so no batch that remains can be stored twice.
 func (Rules) Rewind(later raftlog.Snapshot, start batch.Offset, entries raftlog.EntryWalk) (body, keys []byte, err error) {
-	table, err := dedupe.Parse(later.Body)
-	if err != nil {
-		return nil, nil, err
-	}
-	keyState, err := keyrules.ParseState(later.Keys)
+	s, err := load(later)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -55,7 +53,7 @@ func (Rules) Rewind(later raftlog.Snapshot, start batch.Offset, entries raftlog.
 		added := frameKeys
 		switch frameKeys = 0; e.Kind {
 		case seglog.KindBatch:
-			if replayed[h.ProducerID] = true; h.NextOffset() > keyState.Floor() {
+			if replayed[h.ProducerID] = true; h.NextOffset() > s.keys.Floor() {
 				replayedKeys += added
 			}
 		case seglog.KindKeys:
@@ -72,9 +70,11 @@ func (Rules) Rewind(later raftlog.Snapshot, start batch.Offset, entries raftlog.
 	if err != nil {
 		return nil, nil, err
 	}
-	table.Expire(selectProducers(table, func(p *dedupe.ProducerState) bool { return replayed[p.ID] }))
-	table.RaiseAllWatermarks()
-	return table.AppendTo(nil), keyState.Rewind(start, replayedKeys).AppendTo(nil), nil
+	s.table.Expire(selectProducers(s.table, func(p *dedupe.ProducerState) bool { return replayed[p.ID] }))
+	s.table.RaiseAllWatermarks()
+	s.keys = s.keys.Rewind(start, replayedKeys)
+	body, keys = s.Encode()
+	return body, keys, nil
 }
 
 // ExpireLost implements raftlog.LossRules. A producer with a remaining batch in its window stays,

@@ -177,7 +177,8 @@ func executeDiscard(cfg Config, from seglog.Index) error {
 	if err = errors.Join(err, segments.Close()); err != nil {
 		return err
 	}
-	return cfg.State.finishIntent(cfg.Identity.Group, end)
+	// The recovery point goes first: the old one may name a segment that is gone.
+	return cfg.State.record(recoveryPointRecord(cfg.Identity.Group, end), stateRecord{recordType: recordDone, group: cfg.Identity.Group})
 }
 
 // appendClosingEntries durably restores the membership and the log start, and marks all producers as

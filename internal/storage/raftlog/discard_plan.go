@@ -22,7 +22,7 @@ type discardPlan struct {
 	from seglog.Index
 	// keepsEntries reports that no entry is removed, so that fresh, trimsHead and from are not set.
 	keepsEntries bool
-	// rewinds reports that the run needs a snapshot at its start, which replaces the later ones.
+	// rewinds reports that the run needs a snapshot at its start, from which the later ones are replayed.
 	rewinds bool
 	// discards reports that the plan is that of DiscardCorrupt, which alone replaces corrupt prefix files.
 	discards bool

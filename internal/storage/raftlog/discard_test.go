@@ -72,6 +72,13 @@ func (testRules) Rewind(later Snapshot, _ batch.Offset, entries EntryWalk) (body
 	return []byte(emptyBody), later.Keys, entries(func(seglog.Entry, batch.Header) error { return nil })
 }
 
+func (testRules) Load(snap Snapshot) (ReplayedState, error) { return testState{snap.Keys}, nil }
+
+type testState struct{ keys []byte }
+
+func (testState) Apply(seglog.Entry, batch.Header) error { return nil }
+func (s testState) Encode() (body, keys []byte)          { return []byte(emptyBody), s.keys }
+
 func (testRules) ExpireLost([]byte, Loss) ([][]byte, error) { return nil, nil }
 
 // discardAsPlanned confirms whatever Inspect announces.

@@ -56,6 +56,9 @@
 //  18. The key runs belong to the snapshots too. A snapshot is written, loaded, sent and installed only
 //     with a manifest whose runs hold all keys below its KeysNeeded. The runs may end above the
 //     snapshot and, after an install, above the log; but not above that of a leader that serves.
+//  19. A partition gives up records by one procedure (loss.go), and does not open until that has ended.
+//     It then has a snapshot at the start of its log, from which the later ones follow (rewind.go), and
+//     no idempotency key of a lost record.
 //
 // # Data path
 //

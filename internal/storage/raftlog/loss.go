@@ -1,7 +1,6 @@
 package raftlog
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -86,9 +85,19 @@ type LossRules interface {
 	// Rewind returns the Body and Keys of a snapshot at offset start. entries lead from there to the
 	// snapshot later, and must apply to the result.
 	Rewind(later Snapshot, start batch.Offset, entries EntryWalk) (body, keys []byte, err error)
+	// Load returns the state in a snapshot.
+	Load(snap Snapshot) (ReplayedState, error)
 	// ExpireLost returns the payloads of the expire entries for those producers in a snapshot's body
 	// whose retries would be acknowledged with lost records.
 	ExpireLost(body []byte, loss Loss) ([][]byte, error)
+}
+
+// ReplayedState is the part of a partition's state that is opaque here.
+type ReplayedState interface {
+	// Apply applies the next entry exactly as a replica does.
+	Apply(seglog.Entry, batch.Header) error
+	// Encode returns the Body and Keys of a snapshot.
+	Encode() (body, keys []byte)
 }
 
 // Settle makes all that is derived from the log of a partition that is not open agree with its entries,
@@ -200,85 +209,4 @@ func (i *Inspection) expireProducers(cfg Config, rules LossRules) error {
 		err = l.appendAlone(entries)
 	}
 	return errors.Join(err, l.Close())
-}
-
-// hasStart reports whether a valid snapshot precedes all the records of a run that the log has to supply.
-func (i *Inspection) hasStart(cfg Config, run seglog.Run) bool {
-	_, atStart := i.snapshotAtStart(cfg, run)
-	return atStart || slices.ContainsFunc(i.Snapshots, func(b SnapshotInspection) bool {
-		return i.isInside(b, run) && b.snap.NextOffset <= max(i.neededFrom(), run.FirstOffset)
-	})
-}
-
-// isInside reports whether b is the valid snapshot of a segment that starts after a run's first entry.
-func (i *Inspection) isInside(b SnapshotInspection, run seglog.Run) bool {
-	return b.Err == nil && run.First <= b.Index && b.Index < run.Next && slices.ContainsFunc(i.Log.Segments, b.snap.matchesSegment)
-}
-
-// rewind gives the kept run a snapshot at its start, without which no backup and no new replica could get
-// its first records.
-//
-// The exact state there is lost with the entries before it, so the snapshot is derived from the next one.
-// Replaying it does not quite give that next one again: a producer's window lacks the batches before the
-// start, for example. A new replica would thus differ from one that has loaded a later snapshot. So all
-// other snapshots are removed, and the next startup writes them again as it replays the log.
-func (i *Inspection) rewind(cfg Config, rules LossRules) error {
-	run := i.plan.run
-	starts, err := NewSalvage(cfg).Starts()
-	if err != nil {
-		return err
-	}
-	var start seglog.SegmentInfo
-	for _, s := range starts {
-		if s.First <= run.Next && s.FirstOffset <= max(i.neededFrom(), run.FirstOffset) {
-			start = s
-		}
-	}
-	if k := slices.IndexFunc(i.Snapshots, func(b SnapshotInspection) bool { return i.isInside(b, run) }); !i.hasStart(cfg, run) {
-		snap, err := rewoundSnapshot(cfg, rules, i.Snapshots[k].Index, start)
-		if err != nil {
-			return fmt.Errorf("derive the snapshot before entry %d: %w", start.First, err)
-		}
-		snap.LogStart = min(max(i.LogStart, i.Loss.Kept().First), snap.NextOffset)
-		if err := WriteSnapshot(cfg.FS, cfg.Dir, snap); err != nil {
-			return err
-		}
-	}
-	err = removeMatching(cfg, func(name string) bool {
-		index, ok := parseSnapshotName(name)
-		return ok && index >= start.First
-	})
-	return cmp.Or(err, syncDir(cfg))
-}
-
-var errWalked = errors.New("all entries were visited")
-
-// rewoundSnapshot derives the snapshot of a segment from the later one at index last.
-func rewoundSnapshot(cfg Config, rules LossRules, last seglog.Index, start seglog.SegmentInfo) (Snapshot, error) {
-	later, err := readGroupSnapshot(cfg, last)
-	if err != nil {
-		return Snapshot{}, err
-	}
-	snap := later
-	snap.Index, snap.Term, snap.NextOffset = start.First-1, start.PreviousTerm, start.FirstOffset
-	snap.KeysNeeded = min(later.KeysNeeded, start.FirstOffset)
-	snap.Body, snap.Keys, err = rules.Rewind(later, start.FirstOffset, func(visit func(seglog.Entry, batch.Header) error) error {
-		_, err := seglog.Inspect(cfg.segments(), seglog.OpenOptions{From: start.First, Visit: func(index seglog.Index, e seglog.Entry, h batch.Header) error {
-			if index > last {
-				return errWalked
-			}
-			switch e.Kind {
-			case seglog.KindCompact: // any such entry applies to the zero value
-				snap.Compaction = Compaction{}
-			case seglog.KindConfChangeV2: // see replayMembers
-				snap.Members = Members{Voters: []uint64{uint64(cfg.Identity.Replica)}}
-			}
-			return visit(e, h)
-		}})
-		if errors.Is(err, errWalked) {
-			return nil
-		}
-		return err
-	})
-	return snap, err
 }

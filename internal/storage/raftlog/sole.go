@@ -44,7 +44,7 @@ func soleVoterEntries(cfg Config, term batch.Term) ([]seglog.Entry, error) {
 // snapshot has changed it.
 //
 // A snapshot that DiscardCorrupt has made up may not fit the entries after it. It is then rewritten
-// with a membership that fits any: one voter that no entry names, since no replica has incarnation 0.
+// with placeholderMembers.
 func replayMembers(cfg Config) (_ Members, changed bool, _ error) {
 	var changes []*pb.ConfChangeV2
 	snap, err := ReadGroup(cfg, func(e seglog.Entry) error {
@@ -62,14 +62,21 @@ func replayMembers(cfg Config) (_ Members, changed bool, _ error) {
 	if err == nil {
 		return members, len(changes) > 0, nil
 	}
-	snap.Members = Members{Voters: []uint64{uint64(cfg.Identity.Replica) >> 32 << 32}}
-	if changes[0].LeaveJoint() {
-		snap.Members.Outgoing = snap.Members.Voters
-	}
+	snap.Members = placeholderMembers(cfg, changes[0])
 	if members, err = snap.Members.afterAll(changes); err != nil {
 		return Members{}, false, err
 	}
 	return members, true, WriteSnapshot(cfg.FS, cfg.Dir, snap)
+}
+
+// placeholderMembers returns a membership that fits any entries, of which first is the first change. It has
+// one voter that no entry names, since no replica has incarnation 0.
+func placeholderMembers(cfg Config, first *pb.ConfChangeV2) Members {
+	m := Members{Voters: []uint64{uint64(cfg.Identity.Replica) >> 32 << 32}}
+	if first.LeaveJoint() {
+		m.Outgoing = m.Voters
+	}
+	return m
 }
 
 func (m Members) afterAll(changes []*pb.ConfChangeV2) (_ Members, err error) {

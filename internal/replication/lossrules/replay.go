@@ -1,0 +1,113 @@
+package lossrules
+
+import (
+	"encoding/binary"
+	"fmt"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keyrules"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// state follows a log without a replica (invariant 3). A replica could do the same at its next start, but
+// holds all the entries that it has yet to apply in memory, and these may be those of a whole partition.
+type state struct {
+	table *dedupe.Table
+	keys  *keyrules.State
+	next  batch.Offset
+	// frameKeys is the number of keys in the previous entry, if that is a keys frame.
+	frameKeys int
+}
+
+// Load implements raftlog.LossRules.
+func (Rules) Load(snap raftlog.Snapshot) (raftlog.ReplayedState, error) { return load(snap) }
+
+func load(snap raftlog.Snapshot) (*state, error) {
+	table, err := dedupe.Parse(snap.Body)
+	if err != nil {
+		return nil, err
+	}
+	keys, err := keyrules.ParseState(snap.Keys)
+	return &state{table: table, keys: keys, next: snap.NextOffset}, err
+}
+
+// Encode implements raftlog.ReplayedState.
+func (s *state) Encode() (body, keys []byte) { return s.table.AppendTo(nil), s.keys.AppendTo(nil) }
+
+// Apply implements raftlog.ReplayedState. A replica has applied the entries before, so they are valid.
+func (s *state) Apply(e seglog.Entry, h batch.Header) error {
+	added := s.frameKeys
+	switch s.frameKeys = 0; e.Kind {
+	case seglog.KindBatch:
+		if err := s.checkAppends(h.Identity()); err != nil {
+			return err
+		}
+		s.table.RecordWithTime(h.Identity(), h.BaseOffset, h.AppendTime())
+		s.next = h.NextOffset()
+		s.keys.AddKeys(s.table.Clock(), added, s.next)
+	case seglog.KindKeySettings, seglog.KindKeys, seglog.KindDuplicates:
+		return s.applyKeyCommand(e)
+	case seglog.KindEmpty, seglog.KindConfChangeV2, seglog.KindLogStart, seglog.KindChecksum, seglog.KindCompact:
+	default:
+		return s.applyCommand(e)
+	}
+	return nil
+}
+
+func (s *state) checkAppends(id batch.Identity) error {
+	if d := s.table.Decide(id); d.Outcome != dedupe.Append {
+		return fmt.Errorf("batch %+v at offset %d contradicts the producer state: %v, %v", id, s.next, d.Outcome, d.Reason)
+	}
+	return nil
+}
+
+func (s *state) applyCommand(e seglog.Entry) error {
+	switch {
+	case e.Kind == seglog.KindClock && len(e.Data) == 8:
+		s.table.SetClock(int64(binary.BigEndian.Uint64(e.Data)))
+		s.keys.Expire(s.table.Clock())
+	case e.Kind == seglog.KindExpire || e.Kind == seglog.KindEvict:
+		list, err := dedupe.ParseExpired(e.Data)
+		s.table.Expire(list)
+		return err
+	case e.Kind == seglog.KindRaiseWatermarks:
+		s.table.RaiseAllWatermarks()
+	case e.Kind == seglog.KindLeaderChange && len(e.Data) == 8:
+		s.table.SetLeaderStart(batch.Offset(binary.BigEndian.Uint64(e.Data)))
+	case e.Kind == seglog.KindRules && len(e.Data) == 2:
+		return s.table.SetRules(binary.BigEndian.Uint16(e.Data))
+	default:
+		return fmt.Errorf("unknown entry of kind %d with %d bytes at offset %d", e.Kind, len(e.Data), s.next)
+	}
+	return nil
+}
+
+func (s *state) applyKeyCommand(e seglog.Entry) error {
+	switch e.Kind {
+	case seglog.KindKeySettings:
+		change, err := keyrules.ParseChange(e.Data)
+		if err != nil {
+			return err
+		}
+		if s.keys == nil {
+			s.keys = keyrules.NewState()
+		}
+		s.keys.Apply(change)
+	case seglog.KindKeys:
+		frame, err := keyrules.ParseKeys(e.Data)
+		s.frameKeys = frame.Len()
+		return err
+	default:
+		frame, err := keyrules.ParseDuplicates(e.Data)
+		if err == nil {
+			err = s.checkAppends(frame.Identity)
+		}
+		if err != nil {
+			return err
+		}
+		s.table.RecordDuplicates(frame.Identity, s.next, frame.Response)
+	}
+	return nil
+}
