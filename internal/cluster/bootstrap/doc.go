@@ -24,8 +24,9 @@
 //     F' learned of the cluster and created none.
 //
 // A cluster ID that F never revealed is lost with F's disk, as is a cluster whose every informed
-// node was emptied. Crashes do not affect the argument: whatever a node reported is durable, and a
-// response in flight is lost with the process that waits for it.
+// founder was emptied, unless a later node makes itself known (IdentityConfig.MayFound). Crashes do
+// not affect the argument: whatever a node reported is durable, and a response in flight is lost
+// with the process that waits for it.
 //
 // A blank node may restart with another list or position, to correct a mistake. It has no state
 // file and so has never voted. It takes a new disk ID, so its peers see an emptied directory, which

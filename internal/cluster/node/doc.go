@@ -22,8 +22,8 @@
 //  7. An accepted batch is eventually written, however long the disk is full. Batches that would
 //     not fit are rejected beforehand.
 //  8. A node is a member only with the data directory that was last admitted for it (package
-//     bootstrap, peerlist.go). It opens no replica until the reachable peers have accepted that
-//     directory as current, and stops if one rejects it later (expulsion.go).
+//     bootstrap, peerlist.go). It opens no replica until package standing lets that directory act,
+//     and stops if it is refused later (expulsion.go).
 //  9. A Raft message reaches a replica only from the node that hosts its sender, and only if it is
 //     addressed to that replica's ID.
 //  10. Whatever all nodes must agree on is decided when a metadata command is applied, independently

@@ -336,7 +336,10 @@ func (t *Transport) acceptHello(nc net.Conn, in *frameReader, h hello) (handshak
 	if err != nil {
 		return nil, err
 	}
-	if f.kind == kindReject { // the dialer may be a copy; the real peer tells this node when it dials
+	if f.kind == kindReject { // the dialer may be a copy, so this node asks the peer at its known address
+		if p.judge(h.remote()) == nil && parseRejection(f.head).code != rejectRetry {
+			p.redial()
+		}
 		return nil, parseRejection(f.head).asOpinion()
 	}
 	return newConnection(p, nc, in, h.channel, false, h.remote(), began), nil
