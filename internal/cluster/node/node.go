@@ -459,7 +459,7 @@ func (n *Node) Close() error {
 		n.stop()
 		n.cleaning.pool.close()
 		n.tasks.Wait()
-		errs = append(errs, n.placer.closeAll(n.cluster.identity.Finalized()))
+		errs = append(errs, n.placer.closeAll())
 	}
 	n.metadataOpen.Store(false)
 	if n.metadata != nil {

@@ -48,6 +48,7 @@ func (n *Node) nodesChanged(view *metadata.View) {
 	if !n.cluster.multiNode() || view.Version() < metadata.Version2 {
 		return
 	}
+	n.flushers.RecordCommits()
 	if self, listed := view.Node(n.NodeID()); listed {
 		known := standing.Directory{Disk: self.Disk, Admitted: self.PeerAdmitted(), Removed: self.State == metadata.NodeRemoved}
 		if reason, verdict := standing.Judge(uint32(self.ID), known, standing.Directory{Disk: n.cluster.identity.Disk(), Admitted: n.admitted()}); verdict != nil {

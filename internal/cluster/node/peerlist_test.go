@@ -177,6 +177,7 @@ func TestRestoredDirectoryIsRejected(t *testing.T) {
 }
 
 // A restored node that only a peer without memory of it could judge stops when another one returns.
+// That one keeps the metadata that the two others have outvoted, and says so instead of starting.
 func TestRestoredNodeStopsWhenAWitnessReturns(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -193,8 +194,16 @@ func TestRestoredNodeStopsWhenAWitnessReturns(t *testing.T) {
 		second.Go(func() { c.mustRestart(1) })
 		fatal := c.mustStartAt(2, c.founders[2])
 		second.Wait()
-		c.mustRestart(0)
-		wantRejected(t, awaitFatal(t, fatal), transport.ErrRestored, "empty this one")
+		c.logs = make([]logBuffer, 3)
+		var third sync.WaitGroup
+		defer third.Wait()
+		third.Go(func() {
+			wantRejected(t, awaitFatal(t, fatal), transport.ErrRestored, "empty this one")
+			c.stop(2)
+		})
+		if err := c.start(0); err == nil || !strings.Contains(c.logs[0].String(), "--lost to `oncemq cluster recover`") {
+			t.Errorf("start of the witness = %v, want it to name the recovery:\n%s", err, c.logs[0].String())
+		}
 	})
 }
 

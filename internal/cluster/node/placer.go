@@ -469,9 +469,8 @@ func (p *placer) markClosed(t *partitionSet) {
 	close(t.allClosed)
 }
 
-// closeAll closes all replicas concurrently, since each waits for its accepted batches. With
-// saveCommits, those without a leader keep their high watermark for the plan of a recovery.
-func (p *placer) closeAll(saveCommits bool) error {
+// closeAll closes all replicas concurrently, since each waits for its accepted batches.
+func (p *placer) closeAll() error {
 	p.mu.Lock()
 	topics := slices.Concat(slices.AppendSeq(slices.Collect(maps.Values(p.topics)), maps.Values(p.deleted))...)
 	p.mu.Unlock()
@@ -481,12 +480,7 @@ func (p *placer) closeAll(saveCommits bool) error {
 	for _, t := range topics {
 		for _, i := range t.occupied() {
 			all.Go(func() {
-				r := t.slot(i).replica.Load()
-				leaderless := r != nil && r.Status().Offline == nil && r.Status().Leader == 0
 				err := t.slot(i).close()
-				if saveCommits && leaderless && err == nil {
-					_ = r.SaveCommit() // without it the plan only overstates the loss
-				}
 				mu.Lock()
 				defer mu.Unlock()
 				errs = append(errs, err)

@@ -59,7 +59,7 @@ func TestRecoveryOnTwoSurvivorsLeavesOneMetadataGroup(t *testing.T) {
 					m.create(1, NewTopic{Name: "later", Assignment: [][]int32{{2}}})
 					winner = 2
 				}
-				time.Sleep(time.Second)
+				advance(time.Second)
 				m.stopAll()
 				m.mustRecoverMetadata(0, 3, 4, 5)
 				m.mustRecoverMetadata(1, 3, 4, 5)
@@ -170,7 +170,7 @@ func TestRecoveryReusesNoReplicaID(t *testing.T) {
 			m.fs[1], m.fs[2] = memfs.New(), memfs.New()
 			m.mustRestart(1, 2)
 			m.stop(0)
-			time.Sleep(5 * time.Second)
+			advance(5 * time.Second)
 			m.restart(0)
 			m.write()
 		})

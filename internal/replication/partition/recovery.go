@@ -4,10 +4,6 @@ import "github.com/oncemq/oncemq/internal/storage/seglog"
 
 // This file holds what the recovery of a lost majority needs from a partition.
 
-// SaveCommit lets the next start regain the high watermark without a leader. It must follow the
-// Close of a replica that was online.
-func (p *Replica) SaveCommit() error { return p.sm.Log().SaveCommit() }
-
 // requiredISR returns min.insync.replicas, capped at the replication factor. That is the number of
 // voters, except while a recovered partition grows back.
 func (p *stateMachine) requiredISR() int {

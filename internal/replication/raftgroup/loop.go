@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // Clock tells the time. Its readings must include a monotonic part, like those of time.Now.
@@ -109,7 +110,8 @@ type Loop[S any] struct {
 	spare     mail[S]    // the previous turn's mail, reused
 	borrowed  mail[S]    // the mail of a turn on another goroutine; see inline.go
 
-	sleep sleep
+	sleep          sleep
+	recordedCommit seglog.Index // see recordCommit
 
 	transfers []chan struct{} // returned by TransferLeadership and not closed yet
 
@@ -255,6 +257,7 @@ func (l *Loop[S]) finish() {
 		l.core.takeOffline(ErrStopped)
 		l.unschedule()
 	}
+	l.recordCommit()
 	l.resume(l.clock.Now())
 	l.Publish()
 	close(l.done)
@@ -298,6 +301,7 @@ func (l *Loop[S]) stepPeers(now time.Time, in *mail[S]) error {
 	}
 	if in.ticked {
 		l.read.Store(false)
+		l.recordCommit()
 		l.core.tickSpace(now)
 		if err := l.core.tick(now); err != nil {
 			return err
@@ -431,13 +435,13 @@ func (l *Loop[S]) send() {
 }
 
 // check takes the replica offline if err is not nil, and reports err as corruption unless it is
-// ErrNewerLog.
+// ErrNewerLog or ErrContradicted.
 func (l *Loop[S]) check(err error) {
 	if err == nil || l.core.offline != nil {
 		return
 	}
 	l.goOffline(err)
-	if !errors.Is(err, ErrNewerLog) {
+	if !errors.Is(err, ErrNewerLog) && !errors.Is(err, ErrContradicted) {
 		l.host.ReportCorruption(err)
 	}
 }
@@ -453,6 +457,7 @@ func (l *Loop[S]) goOffline(err error) {
 	if l.borrowed.empty() || !l.box.post(report) {
 		report(noTime)
 	}
+	l.recordCommit()
 	l.core.takeOffline(err)
 	l.unschedule()
 	l.send()

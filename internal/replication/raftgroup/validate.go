@@ -30,6 +30,9 @@ func (c *Core) receive(now time.Time, messages []*pb.Message) error {
 			}
 			continue
 		}
+		if err := c.checkCommitted(m); err != nil {
+			return err
+		}
 		if !c.filterForTransfer(now, m) || !c.filterForSpace(now, m) || c.election.ignores(m) || c.lacksMissingEntry(m) {
 			continue
 		}

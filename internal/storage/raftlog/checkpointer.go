@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/iolock"
@@ -13,8 +14,8 @@ import (
 )
 
 // checkpointer writes the recovery points of all Raft groups flushed within the last
-// checkpointInterval, and their changed doubts. No response waits for these, so one goroutine, one
-// write per group and one sync per interval are enough.
+// checkpointInterval, and their changed doubts and commit indexes. No response waits for these, so
+// one goroutine, one write per group and one sync per interval are enough.
 type checkpointer struct {
 	state *StateFile
 	fatal func(error)
@@ -25,15 +26,18 @@ type checkpointer struct {
 	mu      sync.Mutex
 	pending map[seglog.GroupID]seglog.RecoveryPoint
 	doubts  []stateRecord // in order
+	commits map[seglog.GroupID]seglog.Index
 
-	nonEmpty chan struct{} // capacity 1; signals that pending or doubts is not empty
+	withCommits atomic.Bool // see Flushers.RecordCommits
+
+	nonEmpty chan struct{} // capacity 1; signals that something is scheduled
 	quit     chan struct{}
 	done     sync.WaitGroup
 }
 
 func (m *checkpointer) init(state *StateFile, fatal func(error)) {
 	m.state, m.fatal = state, fatal
-	m.pending = make(map[seglog.GroupID]seglog.RecoveryPoint)
+	m.pending, m.commits = make(map[seglog.GroupID]seglog.RecoveryPoint), make(map[seglog.GroupID]seglog.Index)
 	m.nonEmpty, m.quit = make(chan struct{}, 1), make(chan struct{})
 }
 
@@ -89,10 +93,10 @@ func (m *checkpointer) writeAndSync() error {
 	return err
 }
 
-// write writes the scheduled doubts and recovery points. On a full disk the points wait for the next
+// write writes what is scheduled. On a full disk the recovery points wait for the next
 // interval, since an older one is still valid.
 func (m *checkpointer) write() error {
-	if err := m.writeDoubts(); err != nil {
+	if err := m.writeRecords(); err != nil {
 		return err
 	}
 	m.mu.Lock()
@@ -111,17 +115,21 @@ func (m *checkpointer) write() error {
 	return nil
 }
 
-func (m *checkpointer) writeDoubts() error {
+func (m *checkpointer) writeRecords() error {
 	m.writing.Lock()
 	defer m.writing.Unlock()
 	m.mu.Lock()
 	records := m.doubts
+	for _, group := range slices.Sorted(maps.Keys(m.commits)) {
+		records = append(records, stateRecord{recordType: recordCommit, group: group, index: m.commits[group]})
+	}
 	m.doubts = nil
+	clear(m.commits)
 	m.mu.Unlock()
 	if len(records) == 0 {
 		return nil
 	}
-	return m.state.setDoubts(records)
+	return m.state.acceptAll(records)
 }
 
 func (m *checkpointer) writeOne(group seglog.GroupID) error {
@@ -158,9 +166,9 @@ func (m *checkpointer) cancel(group seglog.GroupID) {
 
 // finish writes the group's scheduled recovery point now or never. Later it could be taken for that
 // of the group's next replica on this node, whose log would then seem to have lost entries. It also
-// writes the doubts, for a log that is opened again.
+// writes the doubts and commit indexes, for a log that is opened again.
 func (m *checkpointer) finish(group seglog.GroupID) {
-	if err := m.writeDoubts(); err != nil {
+	if err := m.writeRecords(); err != nil {
 		m.fatal(err)
 	}
 	if err := m.writeOne(group); err != nil && !errors.Is(err, ErrDiskFull) {

@@ -32,6 +32,9 @@ func (l *Log) initialCommit(recorded seglog.Index) seglog.Index {
 	return commit
 }
 
+// CommitAtOpen returns the commit index that Raft starts with.
+func (l *Log) CommitAtOpen() seglog.Index { return seglog.Index(l.hard.GetCommit()) }
+
 // commitRecorder tracks the membership entries whose commit a Writer has yet to record.
 type commitRecorder struct {
 	unrecorded []seglog.Index // ascending
@@ -88,9 +91,19 @@ func (w *Writer) recordCommit() error {
 	return err
 }
 
-// SaveCommit writes the last applied index to the state file, without a sync, so that the next start
-// knows those entries to be committed. Nothing may apply entries meanwhile.
-func (l *Log) SaveCommit() error {
-	_, err := l.cfg.State.SetCommit(l.group, l.applied)
-	return err
+// RecordCommits makes Writer.SetCommit take effect, which needs cluster version 2.
+func (f *Flushers) RecordCommits() { f.checkpointer.withCommits.Store(true) }
+
+// SetCommit records within about a second, or when the Writer closes, that the log is committed up to
+// an applied index. It does not block. Before Flushers.RecordCommits it only returns false.
+func (w *Writer) SetCommit(applied seglog.Index) bool {
+	m := &w.flushers.checkpointer
+	if !m.withCommits.Load() {
+		return false
+	}
+	m.mu.Lock()
+	m.commits[w.log.group] = applied
+	m.mu.Unlock()
+	m.wake()
+	return true
 }

@@ -49,12 +49,12 @@ func (s *StateFile) DoubtAll() error {
 		state.Doubt.Unproven = true
 		records = append(records, doubtRecord(g, state.Replica, state.Doubt))
 	}
-	return s.setDoubts(records)
+	return s.acceptAll(records)
 }
 
-// setDoubts writes doubt records, without a sync. They are accepted even on a full disk, and then
+// acceptAll writes records, without a sync. They are accepted even on a full disk, and then
 // precede the next record.
-func (s *StateFile) setDoubts(records []stateRecord) error {
+func (s *StateFile) acceptAll(records []stateRecord) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, r := range records {
