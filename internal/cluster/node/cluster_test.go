@@ -235,7 +235,6 @@ func startClusterWith(t *testing.T, count int, configure func(*Config)) *testClu
 		c.fs[i] = memfs.New()
 	}
 	c.startAll()
-	synctest.Wait() // until the nodes have heard that the last one is ready, and place replicas on it
 	return c
 }
 

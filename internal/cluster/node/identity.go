@@ -64,6 +64,7 @@ func (n *Node) newIdentity(ctx context.Context) (raftlog.NodeIdentity, error) {
 	}
 	identity := n.cluster.identity
 	err := identity.Bootstrap(ctx, n.sendBootstrapQuery)
+	n.lease.epoch = monotonicNow() // the wait for the cluster is no slowStart
 	result := raftlog.NodeIdentity{Cluster: identity.Origin(), Node: identity.Node()}
 	if err == nil && !identity.Bootstrapped() { // a single node at version 1
 		if _, err := io.ReadFull(n.env.Random, result.Cluster[:]); err != nil {
