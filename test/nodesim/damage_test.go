@@ -62,7 +62,7 @@ func (s *drill) end(how ending, ids ...nodeID) {
 // remains returns what a kill or a power cut leaves of a disk.
 func remains(disk *memfs.FS, how ending, d rng) *memfs.FS {
 	if how == byPowerCut {
-		return disk.CrashClone(50, d.Rand)
+		return disk.CrashClone(pick(d, 0, 50), d.Rand)
 	}
 	return disk.KillClone()
 }

@@ -36,6 +36,7 @@ var drillEpisodes = []drillEpisode{
 	{"lost majority", 3, (*drill).loseMajority},
 	{"recovery on two survivors", 3, (*drill).recoverTwoSurvivors},
 
+	{"damage to an only replica", 3, (*drill).damageOnlyReplica},
 	{"new disk dies", 3, (*drill).loseNewDisk},
 	{"second disk dies", 3, (*drill).loseSecondDisk},
 }
@@ -124,13 +125,13 @@ func (s *drill) damageNewestBytes() {
 	w.write(0)
 	earlier := imageOf(s.machines[victim].disk)
 	w.write(0)
-	pause(pick(s.d, 0, 0, 3*time.Second))
-	s.end(pick(s.d, byKill, byPowerCut), nodes...)
+	pause(pick(s.d, 0, 0, 0, 3*time.Second))
+	s.end(pick(s.d, byKill, byPowerCut, byPowerCut), nodes...)
 	heal()
 	s.damage(victim, pick(s.d, flippedBit, flippedBit, lostSector), earlier, pick(s.d, "/wal/", "/wal/", ""))
 	s.startAll(victim, behind)
 	s.startClients()
-	pause(s.d.between(0, 8*time.Second))
+	pause(s.d.between(0, 15*time.Second)) // an election waits 20 s for a missing voter
 }
 
 // loseNodeInPowerCut requires that two nodes with torn writes serve again without an operator.
@@ -311,11 +312,15 @@ func (s *drill) startCopyOfCluster() {
 	}
 	s.repair()
 	s.startAll(copies...)
-	for range 2 {
-		pause(s.d.between(3*time.Second, 8*time.Second))
-		restarted := pick(s.d, copies...)
-		s.end(s.anyEnding(), restarted)
-		s.startAll(restarted)
+	for _, original := range s.shuffled()[:2] {
+		pause(s.d.between(3*time.Second, 6*time.Second))
+		s.end(s.anyEnding(), copyOf(original))
+		if s.d.chance(50) {
+			s.note("%v gets the --join of its original", copyOf(original))
+			s.machines[copyOf(original)].configure = joining(original)
+			s.end(byKill, copyOf(original.next()))
+		}
+		s.startAll(copyOf(original))
 	}
 	pause(5 * time.Second)
 	s.end(byKill, copies...)
@@ -380,6 +385,41 @@ func (s *drill) recoverTwoSurvivors() {
 	}
 	if s.repair() {
 		s.decommission(added)
+	}
+}
+
+// corruptOnlyReplica creates a topic with one replica that readerGroup has read, and damages it.
+func (s *drill) corruptOnlyReplica(what harm, within string) *drillTopic {
+	victim := s.d.node()
+	configs := pick(s.d, nil, map[string]string{"dedup.by": "header"}, compactedWithKeys)
+	t := s.create("solo", topicSpec{replicas: [][]nodeID{{victim}}, configs: configs})
+	acks := s.fill(&writer{drillTopic: t})
+	s.commitPosition(t.topic.name, 0, acks[len(acks)-1].offset+1)
+	pause(3 * time.Second)
+	dir := s.directoryOf(t)
+	s.end(s.anyEnding(), victim)
+	s.damage(victim, what, nil, dir+within)
+	s.startAll(victim)
+	return t
+}
+
+// damageOnlyReplica ends in accept-loss, which must leave a partition that can be replicated.
+func (s *drill) damageOnlyReplica() {
+	s.replicate(s.corruptOnlyReplica(pick(s.d, allHarms...), ""))
+}
+
+// replicate repairs a topic with one replica, gives it three, and has another node serve it.
+func (s *drill) replicate(t *drillTopic) {
+	if !s.repair() {
+		return
+	}
+	s.checkPosition(t)
+	s.verify(t)
+	s.setReplicationFactor(t, len(nodes))
+	if s.repair() {
+		s.end(bySignal, t.spec.replicas[0][0])
+		s.verify(t)
+		s.topics = append(s.topics, t)
 	}
 }
 
