@@ -80,8 +80,8 @@ func (n *Node) pass(ctx context.Context, kind error, waiting string, changed <-c
 	defer n.reportWaiting("")
 	ticker := time.NewTicker(waitCheckInterval)
 	defer ticker.Stop()
-	for began, logAt := time.Now(), 2*waitCheckInterval; ; {
-		evidence, err := gather(time.Since(began))
+	for began, logAt := monotonicNow(), 2*waitCheckInterval; ; {
+		evidence, err := gather(elapsed(began))
 		if err != nil {
 			return err
 		}
@@ -89,7 +89,7 @@ func (n *Node) pass(ctx context.Context, kind error, waiting string, changed <-c
 		if d.Wait == "" {
 			return d.Refusal
 		}
-		if n.reportWaiting(waiting + ": " + d.Wait); time.Since(began) >= logAt {
+		if n.reportWaiting(waiting + ": " + d.Wait); elapsed(began) >= logAt {
 			n.env.Logger.Warn(waiting, "waiting", d.Wait)
 			logAt += waitLogInterval
 		}

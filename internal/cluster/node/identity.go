@@ -24,10 +24,10 @@ func (n *Node) openIdentity(ctx context.Context) error {
 		ClusterID: n.cfg.ClusterID, Version1: n.cfg.Version1, Admit: n.admit, Logger: n.env.Logger, OnWaiting: n.reportWaiting,
 	}
 	listening := make(chan struct{}) // a request can arrive before Listen has returned
-	if began := time.Now(); !n.cfg.NewAddresses {
+	if began := monotonicNow(); !n.cfg.NewAddresses {
 		cfg.MayFound = func() standing.Decision {
 			<-listening
-			return n.decide(bootstrap.ErrJoin, standing.Listened{For: time.Since(began), Dialers: n.cluster.listener.Dialers(), Founders: n.cfg.Founders})
+			return n.decide(bootstrap.ErrJoin, standing.Listened{For: elapsed(began), Dialers: n.cluster.listener.Dialers(), Founders: n.cfg.Founders})
 		}
 	}
 	if n.cfg.PeerListener != nil {
