@@ -16,6 +16,7 @@ import (
 type RecoverOptions struct {
 	Brokers Brokers
 	Lost    []int32
+	Keep    []adminapi.KeptReplica
 	Execute bool // otherwise only print the plan
 	Yes     bool // skip the confirmation prompt
 	JSON    bool
@@ -55,7 +56,7 @@ func (o RecoverOptions) recover(ctx context.Context, env Env, a *clusterAdmin) (
 	if _, err := a.currentStatus(ctx, adminapi.StatusArguments{}); err != nil {
 		return r, err
 	}
-	arguments := adminapi.RecoverArguments{Lost: o.Lost}
+	arguments := adminapi.RecoverArguments{Lost: o.Lost, Keep: o.Keep}
 	if r.Recovery, err = adminclient.Call(ctx, a.nodes[0], adminapi.PlanRecovery, arguments, operationTimeout); err != nil {
 		return r, adminclient.Simplify(err)
 	}
@@ -103,7 +104,7 @@ func (o RecoverOptions) describe(r recovered) string {
 	var b strings.Builder
 	if r.Count == 0 {
 		b.WriteString("every partition has a majority of its replicas: no partition is changed\n")
-		return b.String()
+		return b.String() + o.describeGroups(r)
 	}
 	t := newTable("TOPIC", "PARTITION", "OUTCOME", "NODE", "NEXT OFFSET", "MAY LOSE")
 	unconfirmed := false
@@ -112,6 +113,9 @@ func (o RecoverOptions) describe(r recovered) string {
 		if p.LostFrom != nil && p.NextOffset != nil {
 			next, loss = fmt.Sprint(*p.NextOffset), fmt.Sprintf("offset %d and later", *p.LostFrom)
 			unconfirmed = unconfirmed || *p.LostFrom < *p.NextOffset
+		}
+		if p.Outcome == adminapi.RecoveryCorrupt {
+			loss = "all that accept-loss does not keep"
 		}
 		if p.Outcome == adminapi.RecoveryEmpty {
 			loss = "all records"
@@ -129,9 +133,19 @@ func (o RecoverOptions) describe(r recovered) string {
 			"if the survivor was cut off, the lost nodes may have acknowledged others at those offsets\n")
 	}
 	if r.Blocked > 0 {
-		b.WriteString("a blocked partition has an offline replica on the node shown: repair it (see `oncemq check-data`), " +
-			"then run this command again without --lost\n")
+		b.WriteString("a blocked partition has an offline replica on the node shown, which may have records that the others lack\n")
 	}
+	for _, p := range r.Partitions {
+		if p.Remedy != "" {
+			_ = escape.Linef(&b, "next step for %s/%d: %s", p.Topic, p.Partition, p.Remedy)
+		}
+	}
+	return b.String() + o.describeGroups(r)
+}
+
+// describeGroups lists the consumer groups that must be reset.
+func (o RecoverOptions) describeGroups(r recovered) string {
+	var b strings.Builder
 	if len(r.Groups) > 0 {
 		b.WriteString("these consumer groups have committed beyond the surviving records, and would skip new ones; " +
 			"stop their consumers, and after the recovery run:\n")

@@ -92,7 +92,7 @@ var moveBugs = []replicaBug{
 		{"v != nil && v.staying", "v != nil"},
 	}, 400},
 	{"moves: an empty disk is always admitted", "internal/cluster/metadata/nodes.go", []edit{
-		{"if !p.keepsMajority(gone) {", "if len(gone) == 0 {"},
+		{"if !p.keepsMajority(gone) &&", "if len(gone) == 0 &&"},
 	}, 200},
 	{"moves: admission forgets the disks retired before", placementFile, []edit{
 		{"return !slices.Contains(p.Lost, r) && !slices.Contains(gone, NodeOf(r))", "return !slices.Contains(gone, NodeOf(r))"},

@@ -315,22 +315,16 @@ func newPartitionReport(g node.GroupInspection, multiNode bool) partitionReport 
 	if g.Salvageable {
 		p.Lost = new(newLossReport(g.Loss))
 	} else if !p.Sound {
-		p.Advice = advice(g.Replicas, multiNode)
+		p.Advice = cmp.Or(g.Advice, advice(multiNode))
 	}
 	return p
 }
 
 const restoreWarning = "never restore only one node of a cluster from a backup: it would lose its votes and records that it has acknowledged"
 
-// advice returns the operator's options for a corrupt partition that accept-loss cannot repair.
-func advice(replicas int, multiNode bool) string {
-	switch {
-	case replicas > 2:
-		return "leave it unchanged and start the node: it repairs the replica from the others, which keep serving while they form a majority"
-	case replicas == 2:
-		return "leave it unchanged and start the node: it patches the replica from the other one, unless the end of the log, a compacted file " +
-			"or a key run of deleted records is corrupt"
-	case multiNode:
+// advice returns the operator's options for an only replica that accept-loss cannot repair.
+func advice(multiNode bool) string {
+	if multiNode {
 		return "the partition cannot recover without the corrupt data: delete the topic, or restore all nodes together"
 	}
 	return "the partition cannot recover without the corrupt data: restore a backup"

@@ -22,7 +22,12 @@ Without --execute the command only prints the plan. For each partition without a
 
   forced   The surviving replica with the newest log goes on alone, and the others copy it.
   empty    No replica has survived. The partition restarts at offset 0.
-  blocked  A surviving replica is offline, so the partition is left as it is.
+  blocked  A surviving replica is offline and may have records that the others lack, so the
+           partition is left as it is. Choose the replica that goes on with --keep.
+  corrupt  The replica that --keep names is offline. It goes on alone after "oncemq accept-loss".
+
+--keep also frees a partition that has a leader but cannot repair itself, such as one of two replicas
+with a corrupt compacted file. It does not affect a partition with a majority of intact replicas.
 
 MAY LOSE starts after the last record that the replica knows to be committed. The records from there
 to NEXT OFFSET are kept, but the lost nodes may have acknowledged others at those offsets. The plan
@@ -50,7 +55,7 @@ func clusterRecoverCommand() *cobra.Command {
 	o := cli.RecoverOptions{ResetCommand: func(c adminapi.CommitBeyond) string {
 		return acceptedLoss{Topic: c.Topic, Partition: c.Partition}.resetCommand(c.Group, c.NextOffset)
 	}}
-	var lost []string
+	var lost, keep []string
 	var dir string
 	cmd := &cobra.Command{
 		Use:   "recover",
@@ -59,19 +64,26 @@ func clusterRecoverCommand() *cobra.Command {
 		Example: `  oncemq cluster recover --lost 2,3
   oncemq cluster recover --lost 2,3 --execute
   # before that, if nodes 2 and 3 were a majority of the metadata voters
-  oncemq cluster recover --lost 2,3 --data /var/lib/oncemq --execute`,
+  oncemq cluster recover --lost 2,3 --data /var/lib/oncemq --execute
+  # if a partition is blocked, go on with its replica on node 1
+  oncemq cluster recover --keep payments/0=1 --execute`,
 		Args: noArguments,
 	}
 	brokers := brokersFlag(cmd)
 	cmd.Flags().StringSliceVar(&lost, "lost", nil, "`NODES` whose disks are lost, separated by commas; leave out to finish an earlier recovery")
 	_ = cmd.RegisterFlagCompletionFunc("lost", completeNodes)
+	cmd.Flags().StringSliceVar(&keep, "keep", nil, "go on with the replica `TOPIC/PARTITION=NODE`, and replace the others; repeatable")
 	cmd.Flags().StringVar(&dir, "data", "", "recover the metadata in `DIR`, the data directory of a stopped survivor")
 	_ = cmd.MarkFlagDirname("data")
+	cmd.MarkFlagsMutuallyExclusive("keep", "data")
 	cmd.Flags().BoolVar(&o.Execute, "execute", false, "carry out the plan")
 	yesFlag(cmd, &o.Yes)
 	jsonFlag(cmd, &o.JSON, jsonUsage)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
 		if o.Lost, err = parseFlag("--lost", lost, parseNodeIDs); err != nil {
+			return err
+		}
+		if o.Keep, err = parseFlag("--keep", keep, parseKeptReplicas); err != nil {
 			return err
 		}
 		if o.Yes && !o.Execute {
@@ -92,6 +104,20 @@ func clusterRecoverCommand() *cobra.Command {
 		return failed(recoverMetadata(cmd.Context(), environment(), dir, o))
 	}
 	return cmd
+}
+
+// parseKeptReplicas parses a list of TOPIC/PARTITION=NODE.
+func parseKeptReplicas(texts []string) (kept []adminapi.KeptReplica, _ error) {
+	for _, text := range texts {
+		name, id, _ := strings.Cut(text, "=")
+		topic, partition, err := parsePartition(name)
+		ids, idErr := parseNodeIDs([]string{id})
+		if err != nil || idErr != nil {
+			return nil, fmt.Errorf("%q is not TOPIC/PARTITION=NODE", text)
+		}
+		kept = append(kept, adminapi.KeptReplica{Topic: topic, Partition: partition, Node: ids[0]})
+	}
+	return kept, nil
 }
 
 // recoveredMetadata is the output of cluster recover --data.

@@ -230,7 +230,7 @@ func (c *ReplaceDisk) apply(e *edit) error {
 	case n.Loss != "":
 		return e.occupy(n, c.New, c.Address)
 	}
-	if err := e.CheckReplacement(n.ID, c.Down, nil); err != nil {
+	if err := e.CheckReplacement(n.ID, c.Down, nil, nil); err != nil {
 		return err
 	}
 	for id, p := range e.placementsOn(n.ID) {
@@ -243,38 +243,37 @@ func (c *ReplaceDisk) apply(e *edit) error {
 }
 
 // CheckReplacement fails with ErrMajorityAtRisk if a Raft group needs the disk of a node. The nodes
-// in down do not count toward a majority, nor do those that faulty lists for the group's ID.
-func (v *View) CheckReplacement(node int32, down []int32, faulty map[uint64][]int32) error {
+// in down do not count toward a majority, nor do those that faulty lists for the group's ID. It
+// skips the groups for which exempt, which may be nil, returns true.
+func (v *View) CheckReplacement(node int32, down []int32, faulty map[uint64][]int32, exempt func(PartitionID, Placement) bool) error {
 	for id, p := range v.placementsOn(node) {
 		var group uint64
 		if t, ok := v.ByID(id.Topic); ok {
 			group = t.Partitions[id.Partition].Group
 		}
 		gone := slices.Concat(down, faulty[group], []int32{node})
-		if !p.keepsMajority(gone) {
-			return fmt.Errorf("%w: %s needs the old disk of node %d; %s", ErrMajorityAtRisk, v.describe(id), node, remedy(p, down, faulty[group]))
+		if !p.keepsMajority(gone) && (exempt == nil || !exempt(id, p)) {
+			return fmt.Errorf("%w: %s needs the old disk of node %d; %s", ErrMajorityAtRisk, v.describe(id), node, remedy(p, node, down, faulty[group]))
 		}
 	}
 	return nil
 }
 
 // remedy says what lets a Raft group do without a disk.
-func remedy(p Placement, down, faulty []int32) string {
-	const recover = "put the disk back, or give up its records with `oncemq cluster recover`"
+func remedy(p Placement, old int32, down, faulty []int32) string {
+	giveUp := fmt.Sprintf("put the disk back, or give up its records with `oncemq cluster recover --lost %d --execute`", old)
 	for _, node := range p.nodes() {
 		if slices.Contains(down, node) {
-			return fmt.Sprintf("start node %d, %s", node, recover)
+			return fmt.Sprintf("start node %d, %s", node, giveUp)
 		}
 	}
 	switch {
 	case len(faulty) > 0:
-		return fmt.Sprintf("wait until its replica on node %d is online and intact, %s", faulty[0], recover)
-	case p.Previous != nil:
-		return "cancel its reassignment, " + recover
+		return fmt.Sprintf("wait until its replica on node %d is online and intact, %s", faulty[0], giveUp)
 	case p.Repairing():
-		return "wait until its other replica is rebuilt, " + recover
+		return "wait until its other replica is rebuilt, " + giveUp
 	}
-	return recover
+	return giveUp
 }
 
 func (e *edit) retire(disk ID) {

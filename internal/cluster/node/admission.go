@@ -126,7 +126,16 @@ func (n *Node) replacement(ctx context.Context, view *metadata.View, claimed met
 	}
 	var faulty map[uint64][]int32
 	command.Down, faulty = n.findFaults(ctx, view, claimed.ID)
-	return command, view.CheckReplacement(claimed.ID, command.Down, faulty)
+	if view.CheckReplacement(claimed.ID, command.Down, faulty, nil) == nil {
+		return command, nil
+	}
+	err = n.retireIfNotVoting(ctx, view, claimed.ID, command.Down, faulty)
+	vacant, _ := n.Topics().Node(claimed.ID)
+	if err == nil && vacant.Loss == "" {
+		err = errors.New("another disk was admitted at the same time")
+	}
+	command.Old = vacant.Disk
+	return command, err
 }
 
 // findFaults asks all nodes but one for their faulty replicas. It returns the nodes that do not

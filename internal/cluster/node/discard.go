@@ -12,7 +12,6 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/replication/lossrules"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // DiscardPlan describes what DiscardCorrupt does to a partition and its consumer groups.
@@ -152,11 +151,8 @@ func (n *Node) lockAndReadTopics() (*metadata.View, error) {
 }
 
 func (n *Node) planDiscard(view *metadata.View, topic *metadata.Topic, partition int32) (DiscardPlan, error) {
-	if replicas := topic.Partitions[partition].Replicas; !slices.Equal(replicas, []int32{n.NodeID()}) {
-		return DiscardPlan{}, fmt.Errorf("the partition has replicas on nodes %v, not only on this node", replicas)
-	}
 	if !n.holdsOnlyReplica(topic, partition) {
-		return DiscardPlan{}, errors.New("the partition's last move has not finished, so it may have replicas on other nodes")
+		return DiscardPlan{}, fmt.Errorf("the partition may have replicas on other nodes: %s", n.adviseOnReplicated(topic, partition))
 	}
 	plan := DiscardPlan{Partition: n.inspectPartition(topic, partition)}
 	switch p := plan.Partition; {
@@ -182,21 +178,10 @@ func (n *Node) planDiscard(view *metadata.View, topic *metadata.Topic, partition
 	return plan, nil
 }
 
-// holdsOnlyReplica reports whether this node's replica of a partition is its only member. Stale
-// metadata cannot mislead it: the only member adds another only after it has applied that request.
-// A move that was canceled before the replica's first membership change does not count.
-func (n *Node) holdsOnlyReplica(t *metadata.Topic, partition int32) bool {
-	p := t.Partitions[partition]
-	placement := p.Placement()
-	own, _ := n.state.Group(seglog.GroupID(p.Group))
-	unchanged := own.Commit == 0 && slices.Equal(placement.Initial, placement.Wanted)
-	return slices.Equal(p.Replicas, []int32{n.NodeID()}) && (placement.Settled() || unchanged)
-}
-
 // offlineConfig is partitionConfig for the tools that work on a stopped node.
 func (n *Node) offlineConfig(t *metadata.Topic, partition int32) raftlog.Config {
 	cfg := n.partitionConfig(t, partition)
-	cfg.Alone = n.holdsOnlyReplica(t, partition) && t.Partitions[partition].Placement().Wanted[0] == cfg.Identity.Replica
+	cfg.Alone = n.holdsOnlyReplica(t, partition) && t.Partitions[partition].Placement().Voters[0] == cfg.Identity.Replica
 	return cfg
 }
 

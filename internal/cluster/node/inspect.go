@@ -58,6 +58,8 @@ type GroupInspection struct {
 	// Salvageable reports that DiscardCorrupt can remove the corruption, at the cost of Loss.
 	Salvageable bool
 	Loss        raftlog.Loss
+	// Advice says what to do about corruption if the partition may have replicas on other nodes.
+	Advice string
 	// LogStart is the log start offset, and Next the offset after the last record.
 	LogStart, Next      batch.Offset
 	Segments, Snapshots int
@@ -165,9 +167,12 @@ func (n *Node) takeLock() (io.Closer, error) {
 }
 
 // readTopics replays the metadata log, up to the first corruption if there is any.
-func (n *Node) readTopics() (*metadata.View, error) {
+func (n *Node) readTopics() (*metadata.View, error) { return n.replayMetadata(raftlog.ReadGroup) }
+
+// replayMetadata replays the entries of the metadata log that read visits.
+func (n *Node) replayMetadata(read func(raftlog.Config, func(seglog.Entry) error) (raftlog.Snapshot, error)) (*metadata.View, error) {
 	var commands [][]byte
-	base, err := raftlog.ReadGroup(n.metadataConfig(), func(e seglog.Entry) error {
+	base, err := read(n.metadataConfig(), func(e seglog.Entry) error {
 		if e.Kind == seglog.KindCommand {
 			commands = append(commands, slices.Clone(e.Data))
 		}
@@ -229,6 +234,9 @@ func relativeGroupDir(g seglog.GroupID) string { return filepath.Join(groupsName
 func (n *Node) inspectPartition(t *metadata.Topic, partition int32) GroupInspection {
 	result := n.inspectGroup(n.offlineConfig(t, partition))
 	result.Topic, result.TopicID, result.Partition, result.Replicas = t.Name, t.ID, partition, len(t.Partitions[partition].Replicas)
+	if !n.holdsOnlyReplica(t, partition) {
+		result.Advice = n.adviseOnReplicated(t, partition)
+	}
 	return result
 }
 

@@ -21,10 +21,12 @@ func (n *Node) serveReadOnly(s *storedLog) {
 	topic, exists := view.ByID(id.Topic)
 	placement, _ := view.Placement(s.partition())
 	p, offline := n.offlineByCorruption(s)
-	if !exists || !offline || topic.Name == metadata.OffsetsTopic || len(placement.Live) != 1 || placement.Live[0] != id.Replica {
+	if !exists || !offline || topic.Name == metadata.OffsetsTopic || len(placement.Voters)+len(placement.Learners) != 1 {
 		return
 	}
-	s.readOnly = true
+	if s.readOnly = true; !n.isOnlyMember(topic, id.Partition) {
+		return
+	}
 	log, err := raftlog.OpenReadOnly(s.cfg)
 	if err != nil {
 		s.logger.Warn("corrupt partition cannot be read either", "error", err)

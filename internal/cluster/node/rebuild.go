@@ -133,7 +133,9 @@ func (n *Node) tryRebuild(id metadata.PartitionID, request *rebuildRequest) bool
 	case view.Version() < metadata.Version2:
 		err = metadata.ErrNotFinalized
 	case !n.ledWithoutThisNode(topic, id.Partition):
-		err = errRebuildNeedsLeader
+		if err = errRebuildNeedsLeader; n.remedy(topic, id.Partition) != "" {
+			err = fmt.Errorf("%w; otherwise %s", err, n.remedy(topic, id.Partition))
+		}
 	default:
 		ctx, cancel := context.WithTimeout(n.running, reconcileTimeout)
 		defer cancel()

@@ -39,12 +39,13 @@ type recoveredPartition struct {
 	outcome adminapi.RecoveryOutcome
 	// Between lostFrom and next, the replica may have other records than the lost ones acknowledged.
 	lostFrom, next batch.Offset
+	remedy         string
 }
 
 // PlanRecovery returns what Recover would do. It fails with metadata.ErrCannotRecover if a lost
 // node is connected or another one is not, and with the errors of View.CheckLost.
 func (n *Node) PlanRecovery(ctx context.Context, arguments adminapi.RecoverArguments) (adminapi.Recovery, error) {
-	r, err := n.planRecovery(ctx, arguments.Lost)
+	r, err := n.planRecovery(ctx, arguments.Lost, arguments.Keep)
 	if err != nil {
 		return adminapi.Recovery{}, err
 	}
@@ -58,7 +59,7 @@ func (n *Node) PlanRecovery(ctx context.Context, arguments adminapi.RecoverArgum
 //
 // It rejects what PlanRecovery rejects. After any error, the call can be repeated on any node.
 func (n *Node) Recover(ctx context.Context, arguments adminapi.RecoverArguments) (adminapi.Recovery, error) {
-	r, err := n.planRecovery(ctx, arguments.Lost)
+	r, err := n.planRecovery(ctx, arguments.Lost, arguments.Keep)
 	if err == nil && len(r.lost) > 0 {
 		err = n.execute(ctx, &metadata.RetireDisks{Nodes: r.lost})
 	}
@@ -66,7 +67,7 @@ func (n *Node) Recover(ctx context.Context, arguments adminapi.RecoverArguments)
 		err = n.retireVacantVoters(ctx)
 	}
 	if err == nil {
-		r, err = n.planRecovery(ctx, r.lost) // final, now that the lost disks cannot take part any more
+		r, err = n.planRecovery(ctx, r.lost, arguments.Keep) // final, now that the lost disks cannot take part any more
 	}
 	if err == nil && len(withVacantVoters(r.view)) > 0 {
 		err = fmt.Errorf("%w: a partition was created on a lost node meanwhile; run the command again", metadata.ErrConflict)
@@ -89,16 +90,23 @@ func (n *Node) Recover(ctx context.Context, arguments adminapi.RecoverArguments)
 	if err := n.execute(ctx, &metadata.Force{Finished: r.lost}); err != nil {
 		return adminapi.Recovery{}, err
 	}
+	if err := n.announceCorruptSurvivors(ctx, r); err != nil {
+		return adminapi.Recovery{}, err
+	}
 	n.env.Logger.Warn("recovered from lost nodes; acknowledged records may be lost", "nodes", r.lost,
 		"partitions", len(survivors), "empty", result.Empty, "blocked", result.Blocked)
 	return result, nil
 }
 
-func (n *Node) planRecovery(ctx context.Context, lost []int32) (*recovery, error) {
+func (n *Node) planRecovery(ctx context.Context, lost []int32, keep []adminapi.KeptReplica) (*recovery, error) {
 	for attempt := 1; ; attempt++ {
 		r, err := n.surveyCluster(ctx, lost)
+		var kept map[metadata.PartitionID]int32
 		if err == nil {
-			r.decide(func(p *metadata.Partition) batch.Term { return batch.Term(n.leaders.Leadership(p).Epoch) })
+			kept, err = r.resolveKept(keep)
+		}
+		if err == nil {
+			r.decide(kept, func(p *metadata.Partition) batch.Term { return batch.Term(n.leaders.Leadership(p).Epoch) })
 		}
 		if !errors.Is(err, errStillOpening) || attempt == surveyAttempts {
 			return r, err
@@ -181,82 +189,18 @@ func (n *Node) surveyNode(ctx context.Context, r *recovery, node int32, applied 
 // isForced reports whether a replica in a term has carried out f.
 func isForced(f metadata.Forced, term batch.Term) bool { return term >= f.Term+raftlog.ForcedTermJump }
 
-// decide chooses the outcome of each partition without a majority. epoch returns the highest leader
-// epoch that clients may have seen.
-func (r *recovery) decide(epoch func(*metadata.Partition) batch.Term) {
-	loads := r.view.Loads()
-	for _, t := range r.view.All() {
-		for i := range t.Partitions {
-			id, placement := metadata.PartitionID{Topic: t.ID, Partition: int32(i)}, t.Partitions[i].Placement()
-			replicas := r.replicas[id]
-			if hasMajority(placement, replicas) {
-				continue
-			}
-			p := recoveredPartition{Survivor: metadata.Survivor{PartitionID: id, Revision: placement.Revision, Term: epoch(&t.Partitions[i])}}
-			switch offline := slices.IndexFunc(replicas, func(s surveyedReplica) bool { return s.Offline }); {
-			case offline >= 0: // it may have the newest log
-				p.outcome, p.Node = adminapi.RecoveryBlocked, metadata.NodeOf(replicas[offline].ID)
-			case len(replicas) == 0:
-				p.outcome, p.Node = adminapi.RecoveryEmpty, r.leastLoaded(loads)
-				loads.Add([]int32{p.Node}, 1)
-			default:
-				best := newestReplica(replicas)
-				p.outcome, p.Node = adminapi.RecoveryForced, metadata.NodeOf(best.ID)
-				p.lostFrom, p.next = best.HighWatermark, best.Next
-			}
-			for _, s := range replicas {
-				p.Term = max(p.Term, s.Term)
-			}
-			r.partitions = append(r.partitions, p)
-		}
-	}
-}
-
-// hasMajority reports whether the surviving replicas can elect a leader, by the newest membership
-// that they know. The metadata's record of it may be outdated.
-func hasMajority(p metadata.Placement, replicas []surveyedReplica) bool {
-	newest := surveyedReplica{Voters: p.Voters}
-	for _, s := range replicas {
-		if s.MembersIndex > newest.MembersIndex {
-			newest = s
-		}
-	}
-	return isMajority(newest.Voters, replicas) && (len(newest.Outgoing) == 0 || isMajority(newest.Outgoing, replicas))
-}
-
-func isMajority(voters []seglog.ReplicaID, replicas []surveyedReplica) bool {
-	alive := 0
-	for _, s := range replicas {
-		if !s.Offline && slices.Contains(voters, s.ID) {
-			alive++
-		}
-	}
-	return alive > len(voters)/2
-}
-
-func newestReplica(replicas []surveyedReplica) surveyedReplica {
-	return slices.MaxFunc(replicas, func(a, b surveyedReplica) int { return a.End.compare(b.End) })
-}
-
-// leastLoaded returns the surviving broker with the fewest replicas.
-func (r *recovery) leastLoaded(loads metadata.Loads) (best int32) {
-	for _, b := range r.view.Brokers() {
-		node, _ := r.view.Node(b.ID)
-		if node.Loss == "" && !slices.Contains(r.lost, b.ID) && (best == 0 || loads[b.ID].Replicas < loads[best].Replicas) {
-			best = b.ID
-		}
-	}
-	return best
-}
-
 func (n *Node) describeRecovery(ctx context.Context, r *recovery) adminapi.Recovery {
 	result := adminapi.Recovery{Lost: r.lost, Count: len(r.partitions)}
 	rows := map[adminapi.RecoveryOutcome][]adminapi.RecoveredPartition{}
 	var ends []partitionEnd
 	for _, p := range r.partitions {
 		t, _ := r.view.ByID(p.Topic)
-		row := adminapi.RecoveredPartition{Topic: t.Name, Partition: p.Partition, Outcome: p.outcome, Node: p.Node}
-		if p.outcome != adminapi.RecoveryBlocked {
+		row := adminapi.RecoveredPartition{Topic: t.Name, Partition: p.Partition, Outcome: p.outcome, Node: p.Node, Remedy: p.remedy}
+		switch p.outcome {
+		case adminapi.RecoveryBlocked:
+		case adminapi.RecoveryCorrupt: // accept-loss lists what is kept, and the consumer groups
+			row.LostFrom = new(int64(0))
+		default:
 			row.LostFrom, row.NextOffset = new(int64(p.lostFrom)), new(int64(p.next))
 			ends = append(ends, partitionEnd{p.PartitionID, p.next})
 		}
@@ -264,13 +208,31 @@ func (n *Node) describeRecovery(ctx context.Context, r *recovery) adminapi.Recov
 	}
 	empty, blocked := rows[adminapi.RecoveryEmpty], rows[adminapi.RecoveryBlocked]
 	result.Empty, result.Blocked = len(empty), len(blocked)
-	result.Partitions = firstListed(slices.Concat(blocked, empty, rows[adminapi.RecoveryForced]))
-	groups, complete := n.findCommitsBeyond(ctx, r, ends)
+	result.Partitions = firstListed(slices.Concat(blocked, empty, rows[adminapi.RecoveryCorrupt], rows[adminapi.RecoveryForced]))
+	groups, complete := n.findCommitsBeyond(ctx, r, append(ends, r.earlierEnds()...))
 	slices.SortFunc(groups, func(a, b adminapi.CommitBeyond) int {
 		return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
 	})
 	result.Groups, result.GroupsComplete = firstListed(groups), complete && len(groups) < adminapi.ListedMax
 	return result
+}
+
+// earlierEnds returns the ends of the partitions that an earlier run has forced and that have not
+// grown back, so that a repeated command still names the consumer groups to reset.
+func (r *recovery) earlierEnds() (ends []partitionEnd) {
+	planned := map[metadata.PartitionID]bool{}
+	for _, p := range r.partitions {
+		planned[p.PartitionID] = true
+	}
+	for _, t := range r.view.All() {
+		for i, p := range t.Partitions {
+			id := metadata.PartitionID{Topic: t.ID, Partition: int32(i)}
+			if p.Placement().Forced.Replica != 0 && !planned[id] {
+				ends = append(ends, partitionEnd{id, newestReplica(r.replicas[id]).Next})
+			}
+		}
+	}
+	return ends
 }
 
 // firstListed returns the first adminapi.ListedMax rows, and never nil.

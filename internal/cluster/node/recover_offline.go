@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/cluster/leaders"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -123,11 +124,21 @@ func (n *Node) planMetadataRecovery(view *metadata.View, lost []int32) (plan Met
 			plan.Others = append(plan.Others, node.ID)
 		}
 	}
-	voters, outgoing := asReplicaIDs(last.Members.Voters), asReplicaIDs(last.Members.Outgoing)
-	plan.Voters = slices.Sorted(slices.Values(metadata.NodesOf(slices.Concat(voters, outgoing))))
-	if err == nil && !resuming && isMajority(voters, alive) && (len(outgoing) == 0 || isMajority(outgoing, alive)) {
-		err = fmt.Errorf("%w: the metadata group keeps its majority (voters: %s); start the surviving nodes and run the command without --data",
-			metadata.ErrCannotRecover, nameNodes(plan.Voters))
+	plan.Voters = slices.Sorted(slices.Values(metadata.NodesOf(asReplicaIDs(slices.Concat(last.Members.Voters, last.Members.Outgoing)))))
+	if err != nil || resuming {
+		return plan, err
+	}
+	if recorded, _ := n.state.Group(metadataGroup); recorded.Doubt.Missing > last.Index {
+		alive = slices.DeleteFunc(alive, func(s surveyedReplica) bool { return s.ID == own })
+	}
+	// The last membership entry takes effect only if the members before it can commit it.
+	committed, err := raftlog.ReadCommittedMembers(n.metadataConfig())
+	elects := func(m raftlog.Members) bool {
+		return surveyedMembers{asReplicaIDs(m.Voters), asReplicaIDs(m.Outgoing)}.hasMajority(alive, leaders.Fault.Votes)
+	}
+	if err == nil && elects(committed) && elects(last.Members) {
+		err = fmt.Errorf("%w: the metadata group keeps its majority (voters: %s); start the surviving nodes and run the command without --data, "+
+			"or add a node that does not start to --lost", metadata.ErrCannotRecover, nameNodes(plan.Voters))
 	}
 	return plan, err
 }

@@ -40,9 +40,14 @@ func (n *Node) Status(ctx context.Context, arguments adminapi.StatusArguments) (
 		topics = slices.DeleteFunc(topics, func(other *metadata.Topic) bool { return other != t })
 	}
 	addPartitions(&s, topics, n.Leadership, reports, min(max(arguments.Listed, 0), adminapi.ListedMax))
-	if !arguments.Details {
-		for i := range s.Partitions {
-			s.Partitions[i].PartitionDetails = nil
+	for i := range s.Partitions {
+		p := &s.Partitions[i]
+		t, _ := view.ByName(p.Topic)
+		if remedy := n.remedy(t, p.Partition); remedy != "" {
+			p.WaitsFor += "; as a last resort, " + remedy
+		}
+		if !arguments.Details {
+			p.PartitionDetails = nil
 		}
 	}
 	return s, nil
@@ -219,6 +224,9 @@ func waitsFor(p adminapi.Partition, known Leadership, reports nodeReports) strin
 		return "an election"
 	case len(behind) > 0:
 		return nameNodes(behind) + " to catch up"
+	}
+	if len(p.Removing) > 0 {
+		return "the verification of the replicas that stay"
 	}
 	return "the membership change to commit"
 }

@@ -110,7 +110,7 @@ func TestStatusOfMovingPartitions(t *testing.T) {
 		"t/3 +[] -[] waits for the repair of corrupt data on node 2",
 		"t/0 +[3] -[] waits for node 3 to catch up",
 		"t/1 +[4] -[2] waits for node 4 to come up",
-		"t/2 +[] -[2] waits for the membership change to commit",
+		"t/2 +[] -[2] waits for the verification of the replicas that stay",
 	}
 	for _, limit := range []int{0, 3, 5} {
 		s := adminapi.Status{Nodes: []adminapi.Node{{ID: 1}, {ID: 4}}}

@@ -50,8 +50,8 @@ type surveyRequest struct {
 	Verify uint64 `json:"verify,omitempty"`
 }
 
-// surveyedReplica is a row of the response to callSurvey. End and the fields after it are set only
-// if the replica is open and not offline.
+// surveyedReplica is a row of the response to callSurvey. Only ID is set if the replica is not open
+// yet, and nothing about its log or membership if it is offline.
 type surveyedReplica struct {
 	ID seglog.ReplicaID `json:"id"`
 	// Fault is the node's verdict. Release 0.2.0 sends only Offline, and verifies nothing.
@@ -162,7 +162,7 @@ func (n *Node) surveyReplicas(ctx context.Context, request surveyRequest) ([]sur
 		}
 		group, log := seglog.GroupID(t.Partitions[id.Partition].Group), r.Segments()
 		unverified := request.Verify > 0 && !n.verify(group, request.Verify) // before the verdict, which it may change
-		rows[i].Fault = n.faultOf(group, id)
+		rows[i].Fault, rows[i].Term = n.faultOf(group, id), r.Status().Term
 		if rows[i].Offline = log == nil; log == nil {
 			continue
 		}

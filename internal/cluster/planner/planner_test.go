@@ -60,6 +60,19 @@ func (c *testCluster) complete(moves []metadata.Move) {
 	c.apply(&metadata.ReportMembers{Reports: reports})
 }
 
+func TestBalanceLeavesFaultyPartitionsAlone(t *testing.T) {
+	c := newTestCluster(t, "", "")
+	topic := c.create("payments", 4, 1)
+	cluster := c.cluster()
+	cluster.Faulty = map[uint64][]int32{}
+	for _, p := range topic.Partitions[:3] {
+		cluster.Faulty[p.Group] = []int32{1}
+	}
+	if moves := Balance(cluster); len(moves) != 1 || moves[0].Partition != 3 {
+		t.Errorf("moves = %+v, want only that of the intact partition 3", moves)
+	}
+}
+
 // wantLoads checks that each node has between low and high replicas of a topic.
 func (c *testCluster) wantLoads(name string, low, high int, nodes ...int32) {
 	c.t.Helper()

@@ -29,6 +29,7 @@ type Step struct {
 
 	group    metadata.PartitionID
 	revision uint64
+	reported seglog.Index // metadata.Placement.Index
 }
 
 // Plan returns the round's step. p must come from metadata that was confirmed after Begin, and
@@ -42,7 +43,7 @@ func (r Round) Plan(p metadata.Placement, members raftgroup.Membership) (_ Step,
 		Term:   r.term,
 		Target: raftgroup.Target{Voters: p.Wanted, Learners: p.Observers, Repair: p.Repairing()},
 		Prove:  !recorded,
-		group:  r.group, revision: p.Revision,
+		group:  r.group, revision: p.Revision, reported: p.Index,
 	}, true
 }
 
@@ -61,5 +62,7 @@ func (s Step) Report(result raftgroup.Reconciled) (_ metadata.Report, ok bool) {
 	if !result.Proven || m.Joint() {
 		return metadata.Report{}, false
 	}
-	return metadata.Report{PartitionID: s.group, Revision: s.revision, Index: m.Index, Voters: m.Voters, Learners: m.Learners}, true
+	// The proof is newer than the last report, but has a lower index if accept-loss has truncated the log.
+	index := max(m.Index, s.reported+1)
+	return metadata.Report{PartitionID: s.group, Revision: s.revision, Index: index, Voters: m.Voters, Learners: m.Learners}, true
 }

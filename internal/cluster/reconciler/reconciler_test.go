@@ -49,6 +49,15 @@ func TestPlanProvesOnlyOutdatedRecords(t *testing.T) {
 	}
 }
 
+// The metadata ignores a report with a lower index than the last, and accept-loss truncates the log.
+func TestReportAfterTruncationIsNewerThanTheLast(t *testing.T) {
+	round, _ := Begin(metadata.MetadataGroup, raftgroup.Leadership{Term: 7, Ready: true})
+	step, _ := round.Plan(metadata.Placement{Wanted: ids{2}, Voters: ids{1}, Index: 5000}, raftgroup.Membership{})
+	if got, _ := step.Report(raftgroup.Reconciled{Proven: true, Membership: raftgroup.Membership{Voters: ids{1}, Index: 9}}); got.Index <= 5000 {
+		t.Errorf("index = %d, want one above 5000", got.Index)
+	}
+}
+
 func TestReportNeedsProofOutsideJointConfiguration(t *testing.T) {
 	group := metadata.PartitionID{Topic: metadata.ID{1}, Partition: 3}
 	round, _ := Begin(group, raftgroup.Leadership{Term: 7, Ready: true})

@@ -13,6 +13,16 @@ const (
 // RecoverArguments are the arguments of PlanRecovery and Recover.
 type RecoverArguments struct {
 	Lost []int32 `json:"lost"`
+	// Keep chooses the survivors of partitions. It does not affect a partition in which a majority of
+	// the voters is intact.
+	Keep []KeptReplica `json:"keep,omitempty"`
+}
+
+// KeptReplica names the replica with which a partition goes on.
+type KeptReplica struct {
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	Node      int32  `json:"node"`
 }
 
 // Recovery is the plan of a recovery.
@@ -40,7 +50,11 @@ const (
 	RecoveryForced RecoveryOutcome = "forced"
 	// RecoveryEmpty means that no replica has survived, so the partition restarts at offset 0.
 	RecoveryEmpty RecoveryOutcome = "empty"
-	// RecoveryBlocked means that nothing is done, because a surviving replica is offline.
+	// RecoveryCorrupt means that a replica in RecoverArguments.Keep goes on alone, and needs
+	// accept-loss because corruption keeps it offline.
+	RecoveryCorrupt RecoveryOutcome = "corrupt"
+	// RecoveryBlocked means that nothing is done, because a surviving replica is offline and may have
+	// records that the others lack.
 	RecoveryBlocked RecoveryOutcome = "blocked"
 )
 
@@ -53,9 +67,12 @@ type RecoveredPartition struct {
 	Node int32 `json:"node"`
 	// LostFrom is the offset from which acknowledged records may be lost, and NextOffset is the one
 	// that the next record gets. The records between them are kept but not known to be committed, so
-	// a later leader may have acknowledged others there. Both are nil for RecoveryBlocked.
+	// a later leader may have acknowledged others there. Both are nil for RecoveryBlocked, and
+	// NextOffset is nil for RecoveryCorrupt.
 	LostFrom   *int64 `json:"lost_from"`
 	NextOffset *int64 `json:"next_offset"`
+	// Remedy says what to do next, for RecoveryBlocked and RecoveryCorrupt.
+	Remedy string `json:"remedy,omitempty"`
 }
 
 // CommitBeyond is a consumer group's committed offset above RecoveredPartition.NextOffset. The group

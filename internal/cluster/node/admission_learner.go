@@ -1,0 +1,49 @@
+package node
+
+import (
+	"context"
+	"slices"
+
+	"github.com/oncemq/oncemq/internal/cluster/leaders"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+)
+
+// The metadata must assume that a wanted replica may vote already, so it rejects the replacement of a
+// disk that has died while its replicas were catching up. The other replicas know better. If they
+// show that no Raft group needs the disk, it is retired as by a recovery, which then loses nothing.
+
+// retireIfNotVoting retires a node's disk if it has no vote in the Raft groups for which the metadata
+// has rejected its replacement. Otherwise it returns the reason why the disk is needed.
+func (n *Node) retireIfNotVoting(ctx context.Context, view *metadata.View, node int32, down []int32, faulty map[uint64][]int32) error {
+	unreported := func(_ metadata.PartitionID, p metadata.Placement) bool {
+		own, _ := p.On(node)
+		return !p.Settled() && !slices.Contains(p.Voters, own)
+	}
+	if err := view.CheckReplacement(node, down, faulty, unreported); err != nil {
+		return err
+	}
+	r := &recovery{view: view, replicas: map[metadata.PartitionID][]surveyedReplica{}}
+	for _, other := range view.Nodes() {
+		if other.ID == node || other.State == metadata.NodeRemoved || slices.Contains(down, other.ID) {
+			continue
+		}
+		if err := n.surveyNode(ctx, r, other.ID, n.metadata.Applied()); err != nil {
+			return view.CheckReplacement(node, down, faulty, nil)
+		}
+	}
+	err := view.CheckReplacement(node, down, faulty, func(id metadata.PartitionID, p metadata.Placement) bool {
+		own, _ := p.On(node)
+		if id == metadata.MetadataGroup { // its majority has just confirmed the metadata
+			return unreported(id, p) && !n.metadata.Membership().Votes(own)
+		}
+		members := newestMembers(p, r.replicas[id])
+		return unreported(id, p) && !members.votes(own) && members.hasMajority(r.replicas[id], leaders.Fault.Intact)
+	})
+	if err == nil {
+		err = n.execute(ctx, &metadata.RetireDisks{Nodes: []int32{node}})
+	}
+	if err == nil {
+		err = n.execute(ctx, &metadata.Force{Finished: []int32{node}})
+	}
+	return err
+}

@@ -1,0 +1,161 @@
+package node
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/oncemq/oncemq/internal/cluster/leaders"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// resolveKept returns the node that the operator has chosen for each partition.
+func (r *recovery) resolveKept(keep []adminapi.KeptReplica) (map[metadata.PartitionID]int32, error) {
+	kept := map[metadata.PartitionID]int32{}
+	for _, k := range keep {
+		t, ok := r.view.ByName(k.Topic)
+		if !ok || k.Partition < 0 || int(k.Partition) >= len(t.Partitions) {
+			return nil, fmt.Errorf("%w: there is no partition %d of topic %.300q; see `oncemq topic list`", metadata.ErrCannotRecover, k.Partition, k.Topic)
+		}
+		id := metadata.PartitionID{Topic: t.ID, Partition: k.Partition}
+		switch replica, ok := replicaOnNode(r.replicas[id], k.Node); {
+		case !ok:
+			return nil, fmt.Errorf("%w: node %d has no surviving replica of %s/%d; leave out --keep to see the choices",
+				metadata.ErrCannotRecover, k.Node, t.Name, k.Partition)
+		case replica.Offline && replica.Fault&leaders.Corrupt == 0:
+			return nil, fmt.Errorf("%w: the replica of %s/%d on node %d is offline but not corrupt; that node's log says why",
+				metadata.ErrCannotRecover, t.Name, k.Partition, k.Node)
+		case cmp.Or(kept[id], k.Node) != k.Node:
+			return nil, fmt.Errorf("%w: --keep names two nodes for %s/%d", metadata.ErrCannotRecover, t.Name, k.Partition)
+		}
+		kept[id] = k.Node
+	}
+	return kept, nil
+}
+
+// decide chooses the outcome of each partition that cannot elect a leader, and of those in kept that
+// cannot repair themselves. epoch returns the highest leader epoch that clients may have seen.
+func (r *recovery) decide(kept map[metadata.PartitionID]int32, epoch func(*metadata.Partition) batch.Term) {
+	loads := r.view.Loads()
+	for _, t := range r.view.All() {
+		for i := range t.Partitions {
+			id, placement := metadata.PartitionID{Topic: t.ID, Partition: int32(i)}, t.Partitions[i].Placement()
+			replicas := r.replicas[id]
+			members := newestMembers(placement, replicas)
+			chosen, isChosen := replicaOnNode(replicas, kept[id])
+			if members.hasMajority(replicas, leaders.Fault.Intact) || !isChosen && members.hasMajority(replicas, leaders.Fault.Votes) {
+				continue
+			}
+			p := recoveredPartition{Survivor: metadata.Survivor{PartitionID: id, Revision: placement.Revision, Term: epoch(&t.Partitions[i])}}
+			switch offline := slices.IndexFunc(replicas, func(s surveyedReplica) bool { return s.Offline }); {
+			case isChosen:
+				p.goOnWith(t, chosen)
+			case offline >= 0 && !members.hasAllCommitted(replicas): // it may have the newest log
+				p.outcome, p.Node = adminapi.RecoveryBlocked, metadata.NodeOf(replicas[offline].ID)
+				p.remedy = adviseOnBlocked(t, id.Partition, members, replicas, replicas[offline])
+			case len(replicas) == 0:
+				p.outcome, p.Node = adminapi.RecoveryEmpty, r.leastLoaded(loads)
+				loads.Add([]int32{p.Node}, 1)
+			default:
+				p.goOnWith(t, newestReplica(replicas))
+			}
+			for _, s := range replicas {
+				p.Term = max(p.Term, s.Term)
+			}
+			r.partitions = append(r.partitions, p)
+		}
+	}
+}
+
+// goOnWith makes a replica the survivor.
+func (p *recoveredPartition) goOnWith(t *metadata.Topic, s surveyedReplica) {
+	p.outcome, p.Node = adminapi.RecoveryForced, metadata.NodeOf(s.ID)
+	p.lostFrom, p.next = s.HighWatermark, s.Next
+	if s.Offline {
+		p.outcome, p.remedy = adminapi.RecoveryCorrupt, acceptLossAdvice(t.Name, p.Partition, p.Node)
+	}
+}
+
+// adviseOnBlocked prefers a voter that runs to the offline replica, because the plan can say what
+// that choice loses.
+func adviseOnBlocked(t *metadata.Topic, partition int32, members surveyedMembers, replicas []surveyedReplica, offline surveyedReplica) string {
+	node := metadata.NodeOf(offline.ID)
+	running := slices.DeleteFunc(slices.Clone(replicas), func(s surveyedReplica) bool { return s.Offline || !members.votes(s.ID) })
+	switch {
+	case offline.Fault&leaders.Corrupt == 0:
+		return fmt.Sprintf("remove the cause that the log of node %d names, and run this command again", node)
+	case len(running) > 0:
+		return keepAdvice(t.Name, partition, metadata.NodeOf(newestReplica(running).ID))
+	}
+	return adviseOnCorrupt(t, partition, node)
+}
+
+// surveyedMembers are the voters of a Raft group, and those that leave it in a joint configuration.
+type surveyedMembers struct{ voters, outgoing []seglog.ReplicaID }
+
+// newestMembers returns the newest membership that the replicas know. The metadata's record of it
+// may be outdated.
+func newestMembers(p metadata.Placement, replicas []surveyedReplica) surveyedMembers {
+	newest := surveyedReplica{Voters: p.Voters}
+	for _, s := range replicas {
+		if s.MembersIndex > newest.MembersIndex {
+			newest = s
+		}
+	}
+	return surveyedMembers{newest.Voters, newest.Outgoing}
+}
+
+func (m surveyedMembers) votes(id seglog.ReplicaID) bool {
+	return slices.Contains(m.voters, id) || slices.Contains(m.outgoing, id)
+}
+
+// hasMajority reports whether the replicas whose verdict counts are a majority.
+func (m surveyedMembers) hasMajority(replicas []surveyedReplica, counts func(leaders.Fault) bool) bool {
+	return m.inEachSet(replicas, counts, func(count, voters int) bool { return count > voters/2 })
+}
+
+// hasAllCommitted reports whether each majority includes one of the replicas that can vote, as one of
+// two does. The newest log among them then has every committed entry.
+func (m surveyedMembers) hasAllCommitted(replicas []surveyedReplica) bool {
+	return m.inEachSet(replicas, leaders.Fault.Votes, func(count, voters int) bool { return 2*count >= voters })
+}
+
+func (m surveyedMembers) inEachSet(replicas []surveyedReplica, counts func(leaders.Fault) bool, enough func(count, voters int) bool) bool {
+	holds := func(voters []seglog.ReplicaID) bool {
+		count := 0
+		for _, s := range replicas {
+			if counts(s.Fault) && slices.Contains(voters, s.ID) {
+				count++
+			}
+		}
+		return enough(count, len(voters))
+	}
+	return holds(m.voters) && (len(m.outgoing) == 0 || holds(m.outgoing))
+}
+
+func replicaOnNode(replicas []surveyedReplica, node int32) (surveyedReplica, bool) {
+	if at := slices.IndexFunc(replicas, func(s surveyedReplica) bool { return metadata.NodeOf(s.ID) == node }); at >= 0 {
+		return replicas[at], true
+	}
+	return surveyedReplica{}, false
+}
+
+// newestReplica returns the replica with the newest log, and of several the one with the fewest
+// faults. An offline replica reports no log.
+func newestReplica(replicas []surveyedReplica) surveyedReplica {
+	return slices.MaxFunc(replicas, func(a, b surveyedReplica) int { return cmp.Or(a.End.compare(b.End), cmp.Compare(b.Fault, a.Fault)) })
+}
+
+// leastLoaded returns the surviving broker with the fewest replicas.
+func (r *recovery) leastLoaded(loads metadata.Loads) (best int32) {
+	for _, b := range r.view.Brokers() {
+		node, _ := r.view.Node(b.ID)
+		if node.Loss == "" && !slices.Contains(r.lost, b.ID) && (best == 0 || loads[b.ID].Replicas < loads[best].Replicas) {
+			best = b.ID
+		}
+	}
+	return best
+}

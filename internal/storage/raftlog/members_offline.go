@@ -1,0 +1,52 @@
+package raftlog
+
+import (
+	"fmt"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// ReadCommitted calls visit for the entries after the newest snapshot of a Raft group that the state
+// file records as committed. It returns that snapshot, and fails if one of them is unreadable. It
+// changes nothing.
+func ReadCommitted(cfg Config, visit func(seglog.Entry) error) (Snapshot, error) {
+	found, err := findSnapshots(cfg)
+	if err != nil {
+		return Snapshot{}, fmt.Errorf("read group %d: %w", cfg.Identity.Group, err)
+	}
+	recorded, _ := cfg.State.Group(cfg.Identity.Group)
+	last := found.newest.Index
+	_, err = inspectFrom(cfg, found.newest, func(e seglog.Entry) error {
+		if last++; last > recorded.Commit {
+			return nil
+		}
+		return visit(e)
+	})
+	if err == nil && last < recorded.Commit {
+		err = fmt.Errorf("committed entry %d is unreadable", last+1)
+	}
+	if err != nil {
+		return Snapshot{}, fmt.Errorf("read group %d: %w", cfg.Identity.Group, err)
+	}
+	return found.newest, nil
+}
+
+// ReadCommittedMembers returns the membership after the entries of ReadCommitted, which is the one
+// with which the replica starts (invariant 12).
+func ReadCommittedMembers(cfg Config) (Members, error) {
+	var changes []*pb.ConfChangeV2
+	snap, err := ReadCommitted(cfg, func(e seglog.Entry) error {
+		if e.Kind != seglog.KindConfChangeV2 {
+			return nil
+		}
+		change, err := DecodeChange(e.Data)
+		changes = append(changes, change)
+		return err
+	})
+	if err != nil {
+		return Members{}, err
+	}
+	return snap.Members.afterAll(changes)
+}
