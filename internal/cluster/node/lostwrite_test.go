@@ -74,6 +74,20 @@ func (c *corruptible) produceNewest() {
 	synctest.Wait()
 }
 
+// crashAll ends all processes at once. A power loss keeps only what was synced.
+func (c *testCluster) crashAll(powerLoss bool) {
+	for _, address := range c.founders {
+		c.net.isolate(address)
+	}
+	for i := range c.nodes {
+		disk := c.fs[i].(*memfs.FS).CrashClone(0, nil)
+		if c.kill(i); powerLoss {
+			c.fs[i] = disk
+			c.boots[i]++
+		}
+	}
+}
+
 // startUnlessCorrupt starts nodes in the background. The result waits for them.
 func (c *testCluster) startUnlessCorrupt(nodes ...int) (wait func()) {
 	var all sync.WaitGroup
@@ -100,16 +114,7 @@ func TestLostNewestWriteOverwritesNoIntactCopy(t *testing.T) {
 						c.produce(1) // the first flush after a start syncs its segment
 						c.net.isolate(c.founders[2])
 						c.produceNewest()
-						for _, address := range c.founders {
-							c.net.isolate(address)
-						}
-						for i := range c.nodes {
-							disk := c.fs[i].(*memfs.FS).CrashClone(0, nil)
-							if c.kill(i); powerLoss {
-								c.fs[i] = disk
-								c.boots[i]++
-							}
-						}
+						c.crashAll(powerLoss)
 						damageNewest(t, c.fs[0], damage, true)
 						early := c.startUnlessCorrupt(0, 2)
 						advance(15 * time.Second)
@@ -122,6 +127,31 @@ func TestLostNewestWriteOverwritesNoIntactCopy(t *testing.T) {
 			}
 		}
 	}
+}
+
+// Nodes 1, 4 and 5 have the newest record. After a power loss node 1 has lost it and node 5 is gone.
+// Nodes 1 to 3 are a majority, but node 4 has answered and has the longer log.
+func TestWaitForAbsentVoterEndsWithLongestLog(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := &corruptible{testCluster: startClusterWith(t, 5, func(cfg *Config) {
+			cfg.Settings.SegmentEntries, cfg.Settings.WALBytes, cfg.Settings.LeaderBalanceInterval = 1000, 0, 2*time.Second
+		})}
+		defer c.stopAll()
+		c.topic = c.create(0, NewTopic{Name: "payments", Partitions: -1, Replication: -1, Assignment: [][]int32{{1, 2, 3, 4, 5}}})
+		c.id = producerID(t, c.nodes[0])
+		c.awaitLeader(0)
+		c.produce(5)
+		advance(1500 * time.Millisecond)
+		c.net.isolate(c.founders[1])
+		c.net.isolate(c.founders[2])
+		c.produceNewest()
+		c.crashAll(true)
+		damageNewest(t, c.fs[0], diskDamages["flipped bit"], true)
+		c.startUnlessCorrupt(0, 1, 2, 3)()
+		advance(30 * time.Second)
+		c.produce(1)
+	})
 }
 
 // A follower knows from its leader that it has lost a committed entry. Neither time nor a restart lets
@@ -201,6 +231,28 @@ func TestRestartOfAllNodesNeedsNoOperator(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A corrupt partition never catches up, and a doubt about it would keep earlier releases from opening
+// the directory. On a single node no vote depends on it.
+func TestSingleNodeRecordsNoDoubt(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		mem := memfs.New()
+		n := open(t, mem, 1)
+		topic := create(t, n, "payments", 1)
+		fillAndTrim(t, n, topic, 3, 0)
+		n.flushers.CheckpointWAL()
+		advance(2 * time.Second)
+		disk := mem.CrashClone(0, nil)
+		closeNode(t, n)
+		corruptBatch(t, disk, topic, 1)
+		n = open(t, disk, 2)
+		defer closeNode(t, n)
+		if recorded, _ := n.state.Group(1); recorded.Doubt.Unproven {
+			t.Error("the corrupt partition is in doubt")
+		}
+	})
 }
 
 // The last frame of an idle node's WAL is damaged. That is reported, and accepting the loss of the WAL

@@ -32,7 +32,7 @@ func (n *Node) openMetadata(ctx context.Context) error {
 		return err
 	}
 	// Only now, so that a start that finds the metadata corrupt changes nothing.
-	if err := n.state.BeginRun(); err != nil {
+	if err := n.state.BeginRun(n.cluster.multiNode()); err != nil {
 		return errors.Join(err, log.Close())
 	}
 	replicaConfig := n.replicaConfig(log, cfg.Identity.Replica, n.foundingPlacement(), n.events.With("raft_group", "raft0"))

@@ -1,6 +1,7 @@
 package raftgroup
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
@@ -24,7 +25,8 @@ import (
 //     In the example B rejects C, and B wins.
 //
 // A voter that is gone for good would block the second rule forever, and nothing tells it from one that
-// is slow to boot. So a candidate waits for the missing voters only for doubtfulVoteWait.
+// is slow to boot. So a candidate waits for the missing voters only for doubtfulVoteWait, and starts
+// over whenever a voter rejects it.
 
 // doubtfulVoteWait is how long a candidate that needs a doubtful vote waits for all voters.
 const doubtfulVoteWait = 20 * time.Second
@@ -64,9 +66,13 @@ func (c *Core) recordMissing(heartbeat *pb.Message) {
 	d.Missing, d.Term, d.completeIn = max(d.Missing, seglog.Index(heartbeat.GetCommit())), batch.Term(heartbeat.GetTerm()), 0
 }
 
-// recordComplete notes a valid message that shows no loss. A leader appends behind all that the
-// follower has acknowledged.
-func (c *Core) recordComplete(m *pb.Message) {
+// recordForDoubt notes a valid message that shows no loss, since a leader appends behind all that the
+// follower has acknowledged. It also notes a rejected pre-vote: that voter is not absent, and may have
+// a longer log.
+func (c *Core) recordForDoubt(m *pb.Message) {
+	if m.GetType() == pb.MsgPreVoteResp && m.GetReject() {
+		c.election.waitingSince = noTime
+	}
 	appends := m.GetType() == pb.MsgApp && m.GetIndex() > 0 && m.GetIndex() <= uint64(c.lastIndex)
 	if (appends || m.GetType() == pb.MsgHeartbeat) && m.GetTerm() >= uint64(c.term) {
 		c.doubt.completeIn = batch.Term(m.GetTerm())
@@ -84,14 +90,15 @@ func (c *Core) updateDoubt() (changed bool) {
 	return changed
 }
 
-// lacksMissingEntry reports whether m asks for a vote or pre-vote for a log that may lack an entry
-// that this replica has lost.
-func (c *Core) lacksMissingEntry(m *pb.Message) bool {
-	if !c.LostEntries() || m.GetType() != pb.MsgVote && m.GetType() != pb.MsgPreVote {
-		return false
+// checkCandidate rejects a request for a vote or pre-vote if the candidate may lack an entry that this
+// replica has lost.
+func (c *Core) checkCandidate(m *pb.Message) error {
+	term, missing := uint64(c.doubt.Term), uint64(c.doubt.Missing)
+	if c.LostEntries() && (m.GetLogTerm() < term || m.GetLogTerm() == term && m.GetIndex() < missing) {
+		return fmt.Errorf("the candidate lacks committed entry %d, which this replica has lost; start a node that has it, "+
+			"or give it up with `oncemq cluster recover`", missing)
 	}
-	term := uint64(c.doubt.Term)
-	return m.GetLogTerm() < term || m.GetLogTerm() == term && m.GetIndex() < uint64(c.doubt.Missing)
+	return nil
 }
 
 func grants(m *pb.Message) bool {

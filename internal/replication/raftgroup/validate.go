@@ -33,7 +33,7 @@ func (c *Core) receive(now time.Time, messages []*pb.Message) error {
 		if err := c.checkCommitted(m); err != nil {
 			return err
 		}
-		if !c.filterForTransfer(now, m) || !c.filterForSpace(now, m) || c.election.ignores(m) || c.lacksMissingEntry(m) {
+		if !c.filterForTransfer(now, m) || !c.filterForSpace(now, m) || c.election.ignores(m) {
 			continue
 		}
 		if m.GetType() == pb.MsgTimeoutNow && c.node.BasicStatus().GetCommit() > uint64(c.applied) {
@@ -43,7 +43,7 @@ func (c *Core) receive(now time.Time, messages []*pb.Message) error {
 		c.includeSelf(m)
 		c.recordMessage(now, m)
 		c.recordReport(m)
-		c.recordComplete(m)
+		c.recordForDoubt(m)
 		c.retrySplitVote(now, m)
 		steps := []*pb.Message{m}
 		if grants(m) {
@@ -98,7 +98,9 @@ func (c *Core) validate(m *pb.Message) error {
 		return fmt.Errorf("term out of range")
 	}
 	switch m.GetType() {
-	case pb.MsgVote, pb.MsgVoteResp, pb.MsgPreVote, pb.MsgPreVoteResp, pb.MsgTimeoutNow:
+	case pb.MsgVote, pb.MsgPreVote:
+		return c.checkCandidate(m)
+	case pb.MsgVoteResp, pb.MsgPreVoteResp, pb.MsgTimeoutNow:
 		return nil
 	case pb.MsgHeartbeat:
 		if m.GetTerm() >= uint64(c.term) && m.GetCommit() > uint64(c.lastIndex) {

@@ -41,8 +41,8 @@ func (w *Writer) SetDoubt(d Doubt) {
 	w.flushers.checkpointer.scheduleDoubt(doubtRecord(w.log.group, w.log.cfg.Identity.Replica, d))
 }
 
-// DoubtAll marks all replicas as Unproven. No replica may run yet.
-func (s *StateFile) DoubtAll() error {
+// doubtAll marks all replicas as Unproven.
+func (s *StateFile) doubtAll() error {
 	var records []stateRecord
 	for _, g := range s.Groups() {
 		state, _ := s.Group(g)
@@ -67,11 +67,12 @@ func (s *StateFile) acceptAll(records []stateRecord) error {
 
 // BeginRun puts the replicas in doubt if a power loss has ended the previous run, and withdraws the
 // record of a clean stop. Call it once, before any replica runs and before FinishRecovery. Until that
-// record, which follows these, the next start finds the same power loss.
-func (s *StateFile) BeginRun() (err error) {
+// record, which follows these, the next start finds the same power loss. A node without peers needs
+// no doubts, since no election depends on its votes.
+func (s *StateFile) BeginRun(hasPeers bool) (err error) {
 	switch {
-	case s.lostPower:
-		err = s.DoubtAll()
+	case s.lostPower && hasPeers:
+		err = s.doubtAll()
 	case s.table.stopped:
 		if err = s.Advance(); err == nil {
 			_, err = s.SyncAll()

@@ -12,7 +12,7 @@ func doubtAfter(t *testing.T, disk *memfs.FS, boot [16]byte) Doubt {
 	t.Helper()
 	state, _, err := openReplayed(disk, boot)
 	must(t, err)
-	must(t, state.BeginRun())
+	must(t, state.BeginRun(true))
 	recorded, _ := state.Group(1)
 	return recorded.Doubt
 }
@@ -47,7 +47,7 @@ func TestDoubtOutlastsRestarts(t *testing.T) {
 	}
 	state, _, err := openReplayed(errfs.Wrap(disk, injectEachIf(check)), boot2)
 	must(t, err)
-	must(t, state.BeginRun())
+	must(t, state.BeginRun(true))
 	must(t, state.FinishRecovery())
 	NewFlushers(0, state, Events{}).Close()
 	must(t, state.Close())

@@ -13,8 +13,7 @@ const idleInterval = 500 * time.Millisecond
 
 // idleJob protects the newest records against corruption of the WAL once no more follow. It writes
 // the buffers of idle Raft groups to their segments, so that the WAL does not hold the only copy
-// until the next checkpoint. If all are idle, it syncs the marks that prove the WAL's end after a
-// power loss.
+// until the next checkpoint. It also syncs the marks that prove the WAL's end after a power loss.
 type idleJob struct{}
 
 // scheduleIdleJob queues an idleJob after idleInterval, unless one is due. The caller must hold f.mu.
@@ -54,9 +53,11 @@ func (idleJob) execute(f *Flushers) {
 	for _, segments := range idle {
 		err = errors.Join(err, segments.WriteBuffer())
 	}
-	if allIdle && prepared {
+	if prepared {
 		_ = wal.SyncEnd(f.state.fs, f.state.dir) // an older mark is still true
-		syncSyncMark(f.state.fs, f.state.dir)    // for the record of the layout
+	}
+	if allIdle {
+		syncSyncMark(f.state.fs, f.state.dir) // the record of the layout may be the last
 	}
 
 	f.mu.Lock()

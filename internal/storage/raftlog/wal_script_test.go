@@ -253,7 +253,7 @@ func (n *walNode) start(flushers int, cfg WALConfig) error {
 	if n.replaying = false; err != nil {
 		return err
 	}
-	if err := state.BeginRun(); err != nil {
+	if err := state.BeginRun(true); err != nil {
 		return err
 	}
 	n.flushers = NewFlushers(flushers, state, Events{Fatal: func(err error) { n.fatal = err }, Full: func(error) {}})

@@ -186,7 +186,7 @@ func (p *process) open() error {
 			}
 		}
 	}
-	if err := state.BeginRun(); err != nil {
+	if err := state.BeginRun(true); err != nil {
 		return err
 	}
 	if err := state.FinishRecovery(); err != nil {
