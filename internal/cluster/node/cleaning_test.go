@@ -423,3 +423,35 @@ func TestLoweredCleanerRateLeavesNoDebt(t *testing.T) {
 		}
 	})
 }
+
+// Tombstones whose removal is ordered but not done stay if delete.retention.ms is raised, also across
+// a restart, until they have reached it.
+func TestWithdrawnTombstoneRemovalWaits(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := startClusterWith(t, 1, func(cfg *Config) { cfg.Settings.CleanerBackoff = time.Second })
+		defer c.stopAll()
+		topic := c.createOn("state", compactedSoon(), 0)
+		n := c.nodes[0]
+		setRetention := func(ms string) {
+			if err := n.AlterTopic(t.Context(), topic, metadata.Change{Set: metadata.Settings{"delete.retention.ms": ms}}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		putKeys(t, n, topic, 0, 1, nil)
+		putKeys(t, n, topic, 1, 2, make([]byte, 1000))
+		advance(10 * time.Second)
+		alterBrokers(t, n, "log.cleaner.io.max.bytes.per.second", "100")
+		setRetention("0")
+		eventually(t, "a pass", func() bool { return n.Stats().Cleaner.Running == 1 })
+		setRetention("200000")
+		for range 2 {
+			advance(time.Minute)
+			checkStored(t, c.nodes[0], topic, 0, 1)
+			c.stopAll()
+			c.mustRestart(0)
+		}
+		advance(3 * time.Minute)
+		checkStored(t, c.nodes[0], topic, 1)
+	})
+}

@@ -66,7 +66,7 @@ func (p *stateMachine) findAppendTimes(now time.Time, segments []seglog.SegmentI
 		}
 	}
 	p.appendTimes = times
-	if p.pending.Clock() == p.table.Clock() { // on a full disk, at most one entry waits
+	if p.pending.Clock() == p.table.Clock() && !p.host.MetadataStale() { // on a full disk, at most one entry waits
 		p.stageClock(now, interval)
 		p.proposeStaged()
 	}

@@ -1,6 +1,7 @@
 package partition
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,7 +21,7 @@ import (
 var ErrInterrupted = errors.New("cleaner pass interrupted")
 
 // ErrPostponed is an ErrInterrupted for a pass that must wait until the node's metadata is current,
-// or until records reach min.compaction.lag.ms.
+// or until records reach min.compaction.lag.ms or delete.retention.ms.
 var ErrPostponed = fmt.Errorf("%w: the records may not be compacted yet", ErrInterrupted)
 
 // CleaningObserver is an optional interface of a Host.
@@ -102,26 +103,35 @@ func goalOf(status *Status, compact bool) cleaner.Goal {
 
 // passRules are the settings that limit what a pass removes. A pass ends when they change.
 type passRules struct {
-	compact bool // false while the metadata is stale
-	minLag  time.Duration
+	compact                 bool // false while the metadata is stale
+	minLag, deleteRetention time.Duration
 }
 
 func (p *Replica) passRules() passRules {
 	stale := p.host.MetadataStale() // first, so that the settings are at least as new
 	c := p.latestSettings().Compaction
-	return passRules{compact: c.Compact && !stale, minLag: c.MinLag}
+	return passRules{compact: c.Compact && !stale, minLag: c.MinLag, deleteRetention: c.DeleteRetention}
 }
 
-// allowedGoal is goalOf with the target lowered to the first batch that is younger than the lag.
+// allowedGoal is goalOf with the target lowered to the first batch that is younger than the lag, and
+// the floor to the first that is younger than delete.retention.ms.
 func (p *Replica) allowedGoal(status *Status, manifest prefix.Manifest, rules passRules) (cleaner.Goal, error) {
-	goal := goalOf(status, rules.compact)
-	from := max(manifest.CleanPoint, status.LogStart, status.Compaction.Mark)
-	if rules.minLag == 0 || from >= goal.Target {
-		return goal, nil
+	goal, now := goalOf(status, rules.compact), p.clock.Now().UnixMilli()
+	var errs error
+	firstYounger := func(age time.Duration, from, limit batch.Offset) batch.Offset {
+		found, err := p.findTime(from, limit, max(now-age.Milliseconds()+1, 0))
+		errs = cmp.Or(errs, err)
+		return min(max(found, from), limit)
 	}
-	young, err := p.log.FindTime(from, goal.Target, max(p.clock.Now().UnixMilli()-rules.minLag.Milliseconds()+1, 0))
-	goal.Target = max(young, from)
-	return goal, err
+	if rules.minLag > 0 {
+		goal.Target = firstYounger(rules.minLag, max(manifest.CleanPoint, status.LogStart, status.Compaction.Mark), goal.Target)
+	}
+	// The leader has timed the floor by log time, so a timestamp in the future must not hold it up.
+	from := max(manifest.Floor, status.LogStart)
+	if young := firstYounger(rules.deleteRetention, from, goal.Floor); young < firstYounger(0, from, goal.Floor) {
+		goal.Floor = young
+	}
+	return goal, errs
 }
 
 // passDue reports whether a pass has work. After a restart or an install the prefix can be ahead of

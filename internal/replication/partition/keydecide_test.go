@@ -217,6 +217,48 @@ func TestKeysExpireByLogTime(t *testing.T) {
 	wantAck(t, l.send("a=1"), 2, 0)
 }
 
+// A shorter window that has reached the log expires no key after it was reverted, whatever the next
+// clock entry is written for. A leader with stale metadata may have missed the revert.
+func TestRevertedWindowExpiresNoKey(t *testing.T) {
+	retention := func(l *clusterNode) { l.p.ScheduleMaintenance(raftgroup.TaskRetention) }
+	for name, test := range map[string]struct {
+		writeClock func(*clusterNode)
+		stale      bool
+	}{
+		"retention":      {writeClock: retention},
+		"compaction":     {writeClock: func(l *clusterNode) { l.decide() }},
+		"stale metadata": {writeClock: retention, stale: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c, l := keysCluster(t, func(s *Settings) {
+				compacted(s)
+				s.Keys.By, s.Keys.Window, s.Retention = keyrules.ByHeader, time.Minute, 24*time.Hour
+			})
+			l.order([]string{"a=1", "a"}, c.nodes...) // leaves a tombstone, which needs clock entries
+			b := recordsOf(-1, 0, "x/b=1")
+			if name != "compaction" { // so does a segment without timestamps
+				b = withTimestamp(b, time.UnixMilli(-1))
+			}
+			c.until("a response", l.submitKeyed(b, -1).ended)
+			revert := func() { c.changeKeys(func(s *keyrules.Settings) { s.Window = time.Hour }, c.nodes...) }
+			setStale := func(stale bool) {
+				for _, n := range c.nodes {
+					n.stale.Store(stale)
+				}
+			}
+			if setStale(test.stale); !test.stale {
+				revert()
+			}
+			c.skip(5 * time.Minute)
+			test.writeClock(l)
+			c.advance(time.Second)
+			setStale(false)
+			revert()
+			wantAck(t, l.send("x/b=1"), 2, 1)
+		})
+	}
+}
+
 // An idle partition records its time while it holds keys, so that failovers do not keep them for
 // ever. It then deletes its runs and writes nothing more.
 func TestIdlePartitionExpiresKeys(t *testing.T) {

@@ -39,12 +39,18 @@ func (p *stateMachine) logTime(now time.Time) int64 {
 
 // stageClock stages a checksum and a clock entry if the latest clock entry is interval old. A
 // partition's first clock entry is wall time.
+//
+// A clock entry expires idempotency keys by the window in the log, so a change of the key settings
+// goes first. The caller must have current metadata.
 func (p *stateMachine) stageClock(now time.Time, interval time.Duration) {
 	ms := p.logTime(now)
 	if ms < 0 {
 		ms = max(now.UnixMilli(), 0)
 	} else if ms-p.pending.Clock() < interval.Milliseconds() {
 		return
+	}
+	if p.pendingKeys().Held() > 0 {
+		p.stageKeySettings()
 	}
 	p.stageChecksum()
 	p.stageCommand(binary.BigEndian.AppendUint64(nil, uint64(ms)), command{kind: seglog.KindClock, clock: ms})
