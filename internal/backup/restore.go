@@ -62,6 +62,9 @@ type Restored struct {
 	ForgottenKeys []SkippedRecords `json:"forgotten_keys,omitempty"`
 	// DroppedSettings are the nodes whose own dynamic settings were not restored.
 	DroppedSettings []int32 `json:"nodes_with_dropped_configs"`
+	// InheritedSettings are the old nodes' settings that keep data for longer than the defaults, which
+	// they replace in the new cluster.
+	InheritedSettings map[string]string `json:"inherited_configs,omitempty"`
 }
 
 // LoweredOffset is a committed offset that was moved to the end of its log, or to its start.
@@ -131,6 +134,9 @@ func Restore(ctx context.Context, o RestoreOptions) (result Restored, err error)
 		}
 	}
 	result.Backup = r.manifest.summary()
+	if result.InheritedSettings, err = r.inheritSettings(); err != nil {
+		return result, err
+	}
 	if o.DryRun {
 		err = forEach(ctx, len(r.manifest.Logs), r.restoreLog)
 	} else if err = r.restore(ctx); err == nil {
@@ -152,6 +158,22 @@ func Restore(ctx context.Context, o RestoreOptions) (result Restored, err error)
 		}
 	}
 	return result, err
+}
+
+// inheritSettings makes all nodes of the backup former ones, whose longer retention the new cluster
+// inherits, and returns the inherited settings.
+func (r *restorer) inheritSettings() (map[string]string, error) {
+	view := r.state.View()
+	inherited := settings.NotedExpiry(view.Settings(metadata.AllNodes))
+	for _, b := range view.Brokers() {
+		inherited = settings.Inherit(inherited, view.Settings(b.ID))
+	}
+	if len(inherited) == 0 {
+		return nil, nil
+	}
+	change := metadata.Change{Set: metadata.Settings{settings.ExpiryNote: settings.FormatExpiry(inherited)}}
+	result, err := r.state.Apply(metadata.Encode(&metadata.AlterNodes{Node: metadata.AllNodes, Change: change}))
+	return inherited, cmp.Or(err, result.Rejected)
 }
 
 func (r *restorer) checkIsBackup() error {

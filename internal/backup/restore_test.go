@@ -7,10 +7,15 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
+	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -37,7 +42,7 @@ func TestRestoreKeepsEverythingInANewCluster(t *testing.T) {
 		if id := restored.Node().ClusterID(); id != *r.ClusterID || id == n.Node().ClusterID() || view.Version() != metadata.Version2 {
 			t.Fatalf("cluster %s at version %d, want the new cluster %s at version 2", id, view.Version(), *r.ClusterID)
 		}
-		if len(view.Settings(metadata.AllNodes)) != 1 || len(view.Settings(1)) != 0 || !slices.Equal(r.DroppedSettings, []int32{1}) {
+		if len(settings.Load(view.Settings(metadata.AllNodes))) != 1 || len(view.Settings(1)) != 0 || !slices.Equal(r.DroppedSettings, []int32{1}) {
 			t.Fatalf("settings = %v and %v, dropped for %v; want only the cluster's", view.Settings(metadata.AllNodes), view.Settings(1), r.DroppedSettings)
 		}
 		if got := restored.committed(); got != 7 {
@@ -52,6 +57,59 @@ func TestRestoreKeepsEverythingInANewCluster(t *testing.T) {
 		again := memfs.New()
 		restored.backUp(again)
 		restored.wantRestores(again)
+	}
+}
+
+// A restored node that is started without the old settings deletes nothing by a default that they
+// contradicted, and neither does a restore of its own backup. A setting that it is given applies.
+func TestRestoredNodeInheritsLongerRetention(t *testing.T) {
+	const day = 24 * time.Hour
+	with := func(name, value string) func(*broker.Config) {
+		return func(cfg *broker.Config) { cfg.Settings[name] = value }
+	}
+	for name, value := range map[string]string{"log.retention.ms": "-1", "log.retention.hours": "240", "log.cleanup.policy": ""} {
+		t.Run(name, func(t *testing.T) {
+			n := startNode(t, memfs.New(), with(name, value), with("offsets.retention.minutes", "14400"))
+			for topic, configs := range map[string]map[string]*string{
+				"kept": nil, "later": {"retention.ms": new("1"), "cleanup.policy": new("delete")},
+			} {
+				_, err := n.admin.CreateTopic(t.Context(), 1, 1, configs, topic)
+				noError(t, err)
+			}
+			noError(t, n.client.ProduceSync(t.Context(), &kgo.Record{Topic: "kept", Timestamp: time.Now().Add(-8 * day)}).FirstErr())
+			status := func(topic string) partition.Status {
+				found, _ := n.Node().Topics().ByName(topic)
+				p, _ := n.Node().Partition(found.ID, 0)
+				return p.Status()
+			}
+			awaitEmpty := func(topic string) {
+				for s := status(topic); s.LogStart < s.HighWatermark; s = status(topic) {
+					<-time.After(time.Millisecond)
+				}
+			}
+			restart := func(changes ...func(*broker.Config)) {
+				disk, data := memfs.New(), memfs.New()
+				n.backUp(disk)
+				r, err := restore(t, disk, data)
+				if noError(t, err); r.InheritedSettings["offsets.retention.minutes"] != "14400" || len(r.InheritedSettings) != 2 {
+					t.Errorf("inherited settings = %v", r.InheritedSettings)
+				}
+				n = startNode(t, data, append(changes, with("log.retention.check.interval.ms", "5"))...)
+			}
+			for range 2 {
+				restart()
+				for range 2 { // a whole retention check lies between the two deletions
+					noError(t, n.client.ProduceSync(t.Context(), &kgo.Record{Topic: "later"}).FirstErr())
+					awaitEmpty("later")
+				}
+				_, cutoff, err := n.Node().OffsetExpiryCutoff(t.Context())
+				if noError(t, err); status("kept").LogStart != 0 || time.Since(cutoff) < 9*day {
+					t.Fatalf("log start = %d, and offsets from before %v expire", status("kept").LogStart, cutoff)
+				}
+			}
+			restart(with("log.retention.ms", "1"), with("log.cleanup.policy", "compact,delete"))
+			awaitEmpty("kept")
+		})
 	}
 }
 

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -119,12 +121,18 @@ func Restore(ctx context.Context, env Env, o backup.RestoreOptions, asJSON bool)
 	if len(r.DroppedSettings) > 0 {
 		lines = append(lines, "The dynamic configs of "+nameNodes(r.DroppedSettings)+" are not restored; the cluster-wide ones are.")
 	}
+	var inherited []string
+	for _, name := range slices.Sorted(maps.Keys(r.InheritedSettings)) {
+		inherited = append(inherited, "  "+name+"="+r.InheritedSettings[name])
+	}
+	lines = appendList(lines, "These settings of the old nodes keep data for longer, and replace the defaults after a restore:", inherited)
 	if r.ClusterID != nil {
 		lines = append(lines,
 			"New records reuse the offsets of the missing ones, and consumer groups read again what they processed after that time.",
 			"Next:",
 			"  1. Stop the old cluster's nodes, and all producers and consumers.",
-			"  2. Run `oncemq serve --data "+o.Data+"` with the old static settings. They are not in the backup, and retention applies at once.",
+			"  2. Run `oncemq serve --data "+o.Data+"` with the old static settings. Retention applies at once, and a backup of",
+			"     release 0.2.0 or earlier does not have the old nodes' retention.",
 			"  3. Restart all producers and consumers. A record that a restarted producer sends again is deduplicated only by an idempotency key.",
 			"  4. Every partition has one replica, and acknowledges with one copy whatever min.insync.replicas says. To grow, give this node",
 			"     --peer-listen, start others with --join, and run `oncemq topic alter TOPIC --replication-factor 3`.")

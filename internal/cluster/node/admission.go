@@ -188,6 +188,11 @@ func (n *Node) runningNodes(ctx context.Context) (map[int32]bool, error) {
 
 // commitAdmission proposes a JoinNode or a ReplaceDisk.
 func (n *Node) commitAdmission(ctx context.Context, command metadata.Command) error {
+	if replace, ok := command.(*metadata.ReplaceDisk); ok {
+		if err := n.inheritSettings(ctx, replace.Node); err != nil {
+			return err
+		}
+	}
 	result, err := n.propose(ctx, command)
 	if errors.Is(result.Rejected, metadata.ErrInvalidNode) {
 		return fmt.Errorf("%w: %w", bootstrap.ErrJoin, result.Rejected)

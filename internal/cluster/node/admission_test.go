@@ -38,6 +38,9 @@ func (c *testCluster) launch(fs vfs.FS, flags Config) *starting {
 	s.waiting.Store("")
 	cfg, e := config, env(c.t, fs, 0)
 	cfg.PeerAddress, cfg.Founders, cfg.Join, cfg.NodeID, cfg.ClusterID = flags.PeerAddress, flags.Founders, flags.Join, flags.NodeID, flags.ClusterID
+	if flags.Settings.Retention != 0 {
+		cfg.Settings.Retention = flags.Settings.Retention
+	}
 	cfg.OnWaiting = func(reason string) { s.waiting.Store(reason) }
 	if cfg.PeerAddress != "" {
 		c.net.reconnect(cfg.PeerAddress)

@@ -3,10 +3,8 @@ package node
 import (
 	"maps"
 	"slices"
-	"strconv"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 )
 
@@ -24,35 +22,9 @@ type Drift struct {
 	DifferingSettings []string
 }
 
-// expirySettings returns the settings by which a node deletes data, as settings.Values.With reads
-// them.
-func expirySettings(v *settings.Values) map[string]string {
-	format := func(n int64) string { return strconv.FormatInt(max(n, -1), 10) }
-	retention := v.Retention.Milliseconds()
-	if v.Retention < 0 {
-		retention = -1
-	}
-	return map[string]string{
-		"log.retention.ms":          format(retention),
-		"log.retention.bytes":       format(v.RetentionBytes),
-		"offsets.retention.minutes": format(int64(v.OffsetsRetention / time.Minute)),
-		"producer.id.expiration.ms": format(v.ProducerExpiration.Milliseconds()),
-
-		"log.cleanup.policy":                string(v.CleanupPolicy),
-		"log.cleaner.delete.retention.ms":   format(v.DeleteRetention.Milliseconds()),
-		"log.cleaner.min.compaction.lag.ms": format(v.CompactionMinLag.Milliseconds()),
-
-		// Eviction protects the leader's memory and needs no agreement; a difference is only
-		// reported.
-		"producer.id.eviction.min.age.ms": format(v.ProducerEvictionMinAge.Milliseconds()),
-		"producer.id.max.per.node":        format(int64(v.ProducersPerNode)),
-		"producer.id.max.per.partition":   format(int64(v.ProducersPerPartition)),
-	}
-}
-
 func (n *Node) compare(node transport.NodeID, status peerStatus) Drift {
 	v := Drift{Node: int32(node), ClockSkew: status.clock().Sub(n.env.Clock.Now()).Round(time.Millisecond)}
-	own := expirySettings(&n.cfg.Settings)
+	own := n.cfg.Settings.Expiry()
 	for _, name := range slices.Sorted(maps.Keys(own)) {
 		if status.Settings[name] != own[name] {
 			v.DifferingSettings = append(v.DifferingSettings, name)
@@ -81,7 +53,7 @@ func (n *Node) logDifferences(before Drift, node transport.NodeID, status peerSt
 	case was && !is:
 		logger.Info("wall clock matches a peer's again", "peer", node)
 	}
-	own := expirySettings(&n.cfg.Settings)
+	own := n.cfg.Settings.Expiry()
 	for _, name := range now.DifferingSettings {
 		if !slices.Contains(before.DifferingSettings, name) {
 			logger.Warn("setting differs from a peer's",

@@ -67,7 +67,7 @@ func TestFormatsDocument(t *testing.T) {
 // of two records.
 func writeExample(t *testing.T) *memfs.FS {
 	fsys, cfg := memfs.New(), config
-	cfg.Version1, cfg.Settings.WALBytes = true, 0
+	cfg.Version1, cfg.Settings.WALBytes, cfg.Settings.Retention = true, 0, 7*day
 	n, err := Open(t.Context(), Env{
 		FS: fsys, Random: mathrand.NewChaCha8([32]byte{1}), Boot: [16]byte{0xb0, 0x07},
 		Clock:  fixedClock(time.Date(2026, 11, 30, 12, 0, 0, 0, time.UTC)),

@@ -146,6 +146,9 @@ func (m *mover) removeEmptyNodes(ctx context.Context) error {
 		if node.State != metadata.NodeDecommissioning || view.CheckRemoval(node) != nil {
 			continue
 		}
+		if err := m.node.inheritSettings(ctx, node.ID); err != nil {
+			return err
+		}
 		if err := m.node.SetNodeState(ctx, node.ID, metadata.NodeRemoved); err != nil {
 			return err
 		}

@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -13,15 +12,13 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 )
 
-// A note is a fact that the metadata stores among the settings of a node or topic, under a name with
-// a colon. Every release replicates such a name and ignores it, so a note needs no cluster version.
-// Clients can neither see nor change it.
-const (
-	// staticSettingsNote holds a node's expirySettings as JSON. They count while the node is down.
-	staticSettingsNote = "static:expiry"
-	// keySourceNote holds a topic's keyrules.Settings.SourceRevision.
-	keySourceNote = "since:dedup.by"
-)
+// A note is a fact that the metadata stores among the settings of a node, the cluster or a topic,
+// under a name with a colon. Every release replicates such a name and ignores it, so a note needs no
+// cluster version. Clients can neither see nor change it. There are two: settings.ExpiryNote and
+// keySourceNote.
+
+// keySourceNote holds a topic's keyrules.Settings.SourceRevision.
+const keySourceNote = "since:dedup.by"
 
 // withNote returns a copy of a change that also sets a note, unless its value is empty.
 func withNote(change metadata.Change, name, value string) metadata.Change {
@@ -41,12 +38,14 @@ func keepingNote(change metadata.Change, stored metadata.Settings, name string) 
 	return withNote(change, name, stored[name])
 }
 
-// noteStaticSettings updates the staticSettingsNote of a cluster node that has just registered.
+// noteStaticSettings updates the settings.ExpiryNote of a node that has just registered. A single
+// node needs it only for its backups, and so only if it keeps data for longer than the defaults.
 func (n *Node) noteStaticSettings(ctx context.Context) error {
-	text, err := json.Marshal(expirySettings(&n.cfg.Settings))
-	if err == nil && n.cluster.multiNode() && n.Topics().Settings(n.NodeID())[staticSettingsNote] != string(text) {
-		err = n.AlterNodes(ctx, n.NodeID(), withNote(metadata.Change{}, staticSettingsNote, string(text)))
+	static, noted := n.cfg.Settings.Expiry(), settings.NotedExpiry(n.Topics().Settings(n.NodeID()))
+	if maps.Equal(static, noted) || noted == nil && !n.cluster.multiNode() && len(settings.Inherit(nil, static)) == 0 {
+		return nil
 	}
+	err := n.AlterNodes(ctx, n.NodeID(), metadata.Change{Set: metadata.Settings{settings.ExpiryNote: settings.FormatExpiry(static)}})
 	if errors.Is(err, controller.ErrOutcomeUnknown) {
 		return n.noteStaticSettings(ctx)
 	}
@@ -56,11 +55,25 @@ func (n *Node) noteStaticSettings(ctx context.Context) error {
 	return nil
 }
 
-// notedStaticSettings returns the expirySettings of a node's last start. It returns nil for a node
-// that has run only releases up to 0.2.0.
-func notedStaticSettings(view *metadata.View, node int32) (static map[string]string) {
-	_ = json.Unmarshal([]byte(view.Settings(node)[staticSettingsNote]), &static) // fails without a note
-	return static
+// inheritSettings lets the cluster inherit a node's longer retention. Call it before the node is
+// removed or its disk replaced, which ends its own say in a poll.
+func (n *Node) inheritSettings(ctx context.Context, node int32) error {
+	view := n.Topics()
+	cluster := view.Settings(metadata.AllNodes)
+	before := settings.NotedExpiry(cluster)
+	after := settings.Inherit(before, view.Settings(node))
+	if maps.Equal(before, after) {
+		return nil
+	}
+	note := settings.FormatExpiry(after)
+	err := n.AlterNodes(ctx, metadata.AllNodes, metadata.Change{
+		Set: metadata.Settings{settings.ExpiryNote: note}, If: metadata.Settings{settings.ExpiryNote: cluster[settings.ExpiryNote]},
+	})
+	if err != nil {
+		return fmt.Errorf("inherit the settings of node %d: %w", node, err)
+	}
+	n.events.Warn("settings of a former node replace the defaults for deleting data", "node", node, "inherited", note)
+	return nil
 }
 
 // noteKeySource returns a change of a topic that also updates the keySourceNote if it changes the

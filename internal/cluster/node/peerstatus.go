@@ -30,7 +30,7 @@ type statusReport struct {
 	Applied seglog.Index `json:"applied"`
 	// Clock is the node's wall clock in milliseconds since 1970.
 	Clock int64 `json:"clock"`
-	// Settings are the node's expirySettings.
+	// Settings are the node's static settings.Values.Expiry.
 	Settings map[string]string `json:"settings"`
 	// Connected are the peers that the node can send to.
 	Connected []transport.NodeID `json:"connected"`
@@ -227,7 +227,7 @@ func (n *Node) serveStatus(ctx context.Context, body []byte) ([]byte, error) {
 	defer cancel()
 	// the report shows how far it got
 	_ = n.metadata.WaitApplied(ctx, seglog.Index(binary.BigEndian.Uint64(body)))
-	report := statusReport{Applied: n.metadata.Applied(), Clock: n.env.Clock.Now().UnixMilli(), Settings: expirySettings(&n.cfg.Settings)}
+	report := statusReport{Applied: n.metadata.Applied(), Clock: n.env.Clock.Now().UnixMilli(), Settings: n.cfg.Settings.Expiry()}
 	report.PartitionsMax, report.SlowStart = n.cfg.PartitionsMax, !n.ready.Load() && elapsed(n.lease.epoch) > slowStart
 	report.ReadsHung = n.reads.failing.Load() || n.reads.probation.Load()
 	for _, p := range n.peerList() {

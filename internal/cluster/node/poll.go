@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -22,12 +23,15 @@ type poll struct {
 	// legacy are the nodes that run the first release. They cannot vote and are not counted, since
 	// retention must go on during an upgrade.
 	legacy []int32
-	// settings are the distinct effective broker settings of all nodes, this node's first. A node that
-	// did not respond counts with the static settings of its last start.
+	// settings are the distinct effective broker settings of all nodes, this node's first, each also
+	// with the inherited settings in place of its defaults. A node that did not respond counts with the
+	// static settings of its last start.
 	settings []settings.Values
+	// sources names for each of the settings who has them, for the log.
+	sources []string
 }
 
-// voter is a node's wall clock and its expirySettings.
+// voter is a node's wall clock and its static settings.Values.Expiry.
 type voter struct {
 	now    time.Time
 	static map[string]string
@@ -58,18 +62,27 @@ func (n *Node) takePoll(ctx context.Context) (*poll, error) {
 		return nil, err
 	}
 	p.view = n.Topics()
-	p.settings = []settings.Values{effectiveSettings(n.cfg.Settings, p.view, p.self)}
+	p.addSettings(p.self, n.cfg.Settings)
 	for _, other := range n.peerList() {
 		node := int32(other.ID)
 		v, responded := p.voters[node]
 		if !responded {
-			v.static = notedStaticSettings(p.view, node)
+			v.static = settings.NotedExpiry(p.view.Settings(node))
 		}
-		if s := effectiveSettings(n.cfg.Settings.With(v.static), p.view, node); !slices.Contains(p.settings, s) {
-			p.settings = append(p.settings, s)
-		}
+		p.addSettings(node, n.cfg.Settings.With(v.static))
 	}
 	return p, nil
+}
+
+// addSettings counts a node that was started with these settings.
+func (p *poll) addSettings(node int32, static settings.Values) {
+	add := func(static settings.Values, source string) {
+		if s := effectiveSettings(static, p.view, node); !slices.Contains(p.settings, s) {
+			p.settings, p.sources = append(p.settings, s), append(p.sources, source)
+		}
+	}
+	add(static, fmt.Sprintf("node %d", node))
+	add(static.Inheriting(settings.NotedExpiry(p.view.Settings(metadata.AllNodes))), "former nodes")
 }
 
 // eachNode returns a value for each of the distinct settings of the nodes, and so at least one.

@@ -39,6 +39,7 @@ func (n *Node) applyRetention() {
 		n.env.Logger.Debug("retention check skipped", "error", err)
 		return
 	}
+	warned := false
 	for _, l := range led {
 		topic, exists := p.view.ByID(l.topic)
 		if !exists {
@@ -49,9 +50,18 @@ func (n *Node) applyRetention() {
 		if !ok {
 			continue
 		}
-		limit := slices.Min(eachNodeFor(p, topic, func(s *partition.Settings) batch.Offset { return l.extent.ExpiredBefore(s, now) }))
-		if limit > l.replica.Status().LogStart {
+		limits := eachNodeFor(p, topic, func(s *partition.Settings) batch.Offset { return l.extent.ExpiredBefore(s, now) })
+		limit, start := slices.Min(limits), l.replica.Status().LogStart
+		if limit > start {
 			l.replica.ApplyRetention(limit)
+		}
+		if !warned && slices.Max(limits) > max(limit, start) {
+			warned = true // one partition per check is enough to explain a disk that fills
+			longest := slices.Index(limits, limit)
+			v := topicSettings(p.settings[longest], topic).Expiry()
+			n.events.Warn("records are kept for a longer retention than some nodes have", "topic", topic.Name, "partition", l.index,
+				"settings_of", p.sources[longest], "retention_ms", v["log.retention.ms"], "retention_bytes", v["log.retention.bytes"],
+				"cleanup_policy", v["log.cleanup.policy"])
 		}
 	}
 }
@@ -84,13 +94,11 @@ func (n *Node) ledPartitions() []ledPartition {
 // expireProducers has all partitions expire the producers that are idle for longer than the
 // producer.id.expiration.ms of every node.
 func (n *Node) expireProducers() {
-	if n.cluster.multiNode() {
-		expiration := time.Duration(math.MaxInt64)
-		if p, err := n.takePoll(n.running); err == nil {
-			expiration = slices.Max(eachNode(p, func(v settings.Values) time.Duration { return v.ProducerExpiration }))
-		}
-		n.producerExpirationMin.Store(int64(expiration))
+	expiration := time.Duration(math.MaxInt64)
+	if p, err := n.takePoll(n.running); err == nil {
+		expiration = slices.Max(eachNode(p, func(v settings.Values) time.Duration { return v.ProducerExpiration }))
 	}
+	n.producerExpirationMin.Store(int64(expiration))
 	n.scheduleOnAll(raftgroup.TaskExpireProducers)
 }
 

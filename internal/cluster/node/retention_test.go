@@ -144,6 +144,27 @@ func TestNodeThatIsDownStillObjectsToDeletion(t *testing.T) {
 	}
 }
 
+// putOldRecord stores a record that the default retention deletes.
+func putOldRecord(t *testing.T, n *Node, topic *metadata.Topic) {
+	t.Helper()
+	b, acked := record.Append(make([]byte, batch.HeaderSize), 0, nil, []byte("v")), make(done, 1)
+	header := batch.PutHeader(b, 1, time.Now().Add(-8*day).UnixMilli())
+	submit(t, n, topic, &partition.Submission{Batch: b, Header: header, Done: acked, Acks: -1})
+	if a := <-acked; a.Err != nil {
+		t.Fatal(a.Err)
+	}
+}
+
+func checkAfterRetention(t *testing.T, n *Node, topic *metadata.Topic, want ...batch.Offset) {
+	t.Helper()
+	if p, _ := n.Partition(topic.ID, 0); !p.Status().Ready {
+		t.Fatalf("node %d does not lead", n.NodeID())
+	}
+	n.applyRetention()
+	advance(time.Second)
+	checkStored(t, n, topic, want...)
+}
+
 // Nodes that join with the default retention do not outvote the first one. A cluster-wide setting
 // overrides the static ones of all nodes.
 func TestJoinedNodesDoNotOutvoteAStaticRetention(t *testing.T) {
@@ -153,7 +174,7 @@ func TestJoinedNodesDoNotOutvoteAStaticRetention(t *testing.T) {
 		defer c.stopAll()
 		var n *Node
 		for id := range int32(2) {
-			joined := c.launch(memfs.New(), Config{PeerAddress: fmt.Sprintf("joined%d:9192", id), Join: c.founders})
+			joined := c.launch(memfs.New(), Config{PeerAddress: fmt.Sprintf("joined%d:9192", id), Join: c.founders, Settings: settings.Defaults()})
 			defer joined.stop()
 			n = joined.wantNode(id + 2)
 		}
@@ -161,20 +182,67 @@ func TestJoinedNodesDoNotOutvoteAStaticRetention(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		b, acked := record.Append(make([]byte, batch.HeaderSize), 0, nil, []byte("v")), make(done, 1)
-		submit(t, n, topic, &partition.Submission{Batch: b, Header: batch.PutHeader(b, 1, time.Now().Add(-8*day).UnixMilli()), Done: acked, Acks: -1})
-		if a := <-acked; a.Err != nil {
-			t.Fatal(a.Err)
-		}
-		n.applyRetention()
-		advance(time.Second)
-		checkStored(t, n, topic, 0)
-
+		putOldRecord(t, n, topic)
+		checkAfterRetention(t, n, topic, 0)
 		alterBrokers(t, n, "log.retention.ms", "604800000")
-		n.applyRetention()
-		advance(time.Second)
-		checkStored(t, n, topic)
+		checkAfterRetention(t, n, topic)
 	})
+}
+
+// The only node with a longer retention leaves, and the default of the others still deletes nothing.
+// The leader logs why, and a retention that is set applies.
+func TestDefaultDoesNotReplaceTheRetentionOfANodeThatIsGone(t *testing.T) {
+	t.Parallel()
+	decommission := func(t *testing.T, c *testCluster) {
+		if err := c.nodes[0].SetNodeState(t.Context(), 3, metadata.NodeDecommissioning); err != nil {
+			t.Fatal(err)
+		}
+		eventually(t, "the removal", func() bool { node, _ := c.nodes[0].Topics().Node(3); return node.State == metadata.NodeRemoved })
+	}
+	for name, test := range map[string]struct {
+		leave func(*testing.T, *testCluster)
+		log   string
+	}{
+		"dead":           {func(*testing.T, *testCluster) {}, `settings_of="node 3"`},
+		"decommissioned": {decommission, `settings_of="former nodes"`},
+		"replaced": {func(_ *testing.T, c *testCluster) {
+			c.fs[2] = memfs.New()
+			c.mustRestart(2)
+		}, `settings_of="former nodes"`},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				byDefault := func(cfg *Config) { cfg.Settings.Retention, cfg.Settings.OffsetsReplication = 7*day, 2 }
+				c := startClusterWith(t, 3, func(cfg *Config) {
+					if byDefault(cfg); cfg.PeerAddress == "node3:9192" {
+						cfg.Settings.Retention = -1
+					}
+				})
+				defer c.stopAll()
+				topic := c.createOn("payments", nil, 0, 1)
+				putOldRecord(t, c.nodes[0], topic)
+				c.kill(2)
+				c.configure = byDefault
+				test.leave(t, c)
+				if err := c.nodes[0].AlterNodes(t.Context(), metadata.AllNodes, metadata.Change{Replace: true}); err != nil {
+					t.Fatal(err)
+				}
+				c.logs = make([]logBuffer, 3)
+				c.stop(0)
+				c.stop(1)
+				c.mustRestart(0, 1)
+				advance(10 * time.Second)
+				leader := c.leader(topic, 0)
+				checkAfterRetention(t, c.nodes[leader], topic, 0)
+				if want := test.log + " retention_ms=-1"; !strings.Contains(c.logs[leader].String(), want) {
+					t.Errorf("the leader has not logged %s:\n%s", want, c.logs[leader].String())
+				}
+
+				alterBrokers(t, c.nodes[leader], "log.retention.ms", "604800000")
+				checkAfterRetention(t, c.nodes[leader], topic)
+			})
+		})
+	}
 }
 
 // Duplicates store nothing, so they do not count toward retention.bytes, even in segments that also
@@ -203,6 +271,27 @@ func TestDuplicatesPushNoRecordOut(t *testing.T) {
 		advance(5 * time.Second)
 		checkStored(t, c.nodes[0], topic, 12, 13)
 	})
+}
+
+// A retention that is reverted deletes nothing, even if a check has already approved the deletion.
+func TestRevertedRetentionDeletesNothing(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"retention.ms", "retention.bytes"} {
+		synctest.Test(t, func(t *testing.T) {
+			c := startCluster(t, 1)
+			defer c.stopAll()
+			n, topic := c.nodes[0], c.createOn("payments", map[string]string{name: "0"}, 0)
+			putKeys(t, n, topic, 0, 1, []byte("v"))
+			advance(time.Second)
+			if err := n.AlterTopic(t.Context(), topic, metadata.Change{Unset: []string{name}}); err != nil {
+				t.Fatal(err)
+			}
+			p, _ := n.Partition(topic.ID, 0)
+			p.ApplyRetention(1)
+			advance(time.Second)
+			checkStored(t, n, topic, 0)
+		})
+	}
 }
 
 // A leader that has not heard of a longer retention deletes nothing, with or without its lease.

@@ -148,7 +148,7 @@ func (n *Node) AlterTopic(ctx context.Context, topic *metadata.Topic, change met
 
 // AlterNodes is like AlterTopic for the broker settings of one node or of metadata.AllNodes.
 func (n *Node) AlterNodes(ctx context.Context, node int32, change metadata.Change) error {
-	change = keepingNote(change, n.Topics().Settings(node), staticSettingsNote)
+	change = keepingNote(change, n.Topics().Settings(node), settings.ExpiryNote)
 	return n.alter(ctx, &metadata.AlterNodes{Node: node, Change: change})
 }
 

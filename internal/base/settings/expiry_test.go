@@ -1,0 +1,40 @@
+package settings
+
+import (
+	"maps"
+	"testing"
+)
+
+// Of the nodes that leave, in any order, the value that keeps data longest is inherited. It replaces
+// a default, but no other value.
+func TestLongestValueIsInheritedAndReplacesOnlyTheDefault(t *testing.T) {
+	for name, test := range map[string]struct{ short, long, longest string }{
+		"log.retention.ms":                  {"1", "704800000", "-1"},
+		"log.cleanup.policy":                {"compact,delete", "", ""},
+		"log.cleaner.delete.retention.ms":   {"1", "90000000", "100000000"},
+		"log.cleaner.min.compaction.lag.ms": {"0", "9", "10"},
+		"offsets.retention.minutes":         {"1", "20000", "100000"},
+		"producer.id.expiration.ms":         {"1", "90000000", "100000000"},
+	} {
+		node := func(value string) map[string]string {
+			return map[string]string{ExpiryNote: FormatExpiry(Defaults().With(map[string]string{name: value}).Expiry())}
+		}
+		if got := Inherit(nil, node(test.short)); len(got) > 0 {
+			t.Errorf("%s=%s: inherited %v, want nothing", name, test.short, got)
+		}
+		want := map[string]string{name: test.longest}
+		for _, got := range []map[string]string{
+			Inherit(Inherit(nil, node(test.long)), node(test.longest)),
+			Inherit(Inherit(nil, node(test.longest)), node(test.long)),
+			Inherit(nil, want), // a dynamic config of the node
+		} {
+			if !maps.Equal(got, want) {
+				t.Errorf("inherited %v, want %v", got, want)
+			}
+		}
+		set := Defaults().With(map[string]string{name: test.long})
+		if Defaults().Inheriting(want) != Defaults().With(want) || set.Inheriting(want) != set {
+			t.Errorf("%v must replace the default and only that", want)
+		}
+	}
+}
