@@ -79,7 +79,8 @@ What may be lost
   Those that keep data for longer than the defaults are listed and replace the defaults. A backup
   of release 0.2.0 or earlier lacks the static ones, and retention applies at once.
   With --skip-corrupt, the listed records: a partition keeps only its newest run of intact segment
-  files, and restarts at offset 0 if it has none.
+  files, and restarts at offset 0 if it has none. A committed offset among the records that are lost
+  at the beginning is raised and listed.
 
 Clients
   Restart all producers and consumers. A producer that keeps running gets
