@@ -24,7 +24,7 @@ func (n *Node) openMetadata(ctx context.Context) error {
 	cfg := n.metadataConfig()
 	logger := n.env.Logger.With("raft_group", "raft0")
 	var log *raftlog.Log
-	err := n.retryWithReserve(func() (err error) {
+	err := n.retryWithSpace(ctx, func() (err error) {
 		log, err = n.openMetadataLog(ctx, cfg, logger)
 		return err
 	})

@@ -233,7 +233,7 @@ func (n *Node) open(ctx context.Context) error {
 		return err
 	}
 	n.initSpace()
-	if err := n.retryWithReserve(func() error { return n.openState(ctx) }); err != nil {
+	if err := n.retryWithSpace(ctx, func() error { return n.openState(ctx) }); err != nil {
 		return err
 	}
 	n.flushers = raftlog.NewFlushers(flusherCount, n.state, raftlog.Events{Fatal: n.env.Fatal, Full: n.space.ReportFull})
@@ -250,7 +250,7 @@ func (n *Node) open(ctx context.Context) error {
 		}
 	}
 	// after the peers' verdict, because the replay changes the directory and its state sequence
-	if err := n.retryWithReserve(n.replayWAL); err != nil {
+	if err := n.retryWithSpace(ctx, n.replayWAL); err != nil {
 		return err
 	}
 	if err := n.settleOrder(ctx); err != nil {
@@ -320,16 +320,6 @@ func (n *Node) initPartitions() {
 	n.faults.init()
 	n.moves.init(n.foundingPlacement())
 	n.placer.init(n.NodeID(), n.admitted(), &n.partitionLimit)
-}
-
-// retryWithReserve runs a startup step. If the disk is full, it releases the reserve and retries
-// once.
-func (n *Node) retryWithReserve(step func() error) error {
-	err := step()
-	if isDiskFull(err) && n.space.ReleaseReserve() {
-		err = step()
-	}
-	return err
 }
 
 // finishRecovery records that all logs were read back since the machine booted, so that later

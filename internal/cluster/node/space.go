@@ -25,6 +25,35 @@ const (
 	deletedGroupsMax = 1 << 18
 )
 
+const waitingForSpace = "disk full; waiting for free space to start"
+
+// retryWithSpace runs a startup step, and repeats it while it fails for lack of space. It releases
+// the reserve first, and then waits for an operator, since nothing that frees space runs yet.
+func (n *Node) retryWithSpace(ctx context.Context, step func() error) error {
+	for waiting := false; ; {
+		err := step()
+		if !isDiskFull(err) {
+			if waiting {
+				n.reportWaiting("")
+			}
+			return err
+		}
+		if n.space.ReleaseReserve() {
+			continue
+		}
+		if !waiting {
+			waiting = true
+			n.env.Logger.Error(waitingForSpace, "dir", n.cfg.Dir, "error", err)
+		}
+		n.reportWaiting(waitingForSpace)
+		select {
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-time.After(rescueInterval):
+		}
+	}
+}
+
 // rescue keeps a full disk from blocking the work that frees it.
 type rescue struct {
 	node *Node
