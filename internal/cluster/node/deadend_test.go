@@ -223,6 +223,23 @@ func TestBlockedPartitionIsRecovered(t *testing.T) {
 	}
 }
 
+// The last survivor is the only metadata voter, which records no commit index for accept-loss.
+func TestCorruptLastSurvivorIsRecovered(t *testing.T) {
+	t.Parallel()
+	withMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *movingPartition) {
+		m.awaitSettled(1, 2, 3) // with a second batch, which every replica has
+		topic := m.topic()
+		m.stopAll()
+		corruptBatch(t, m.fs[0], topic, 1)
+		m.mustRecoverMetadata(0, 2, 3)
+		m.restart(0)
+		m.wantFollowed("`oncemq cluster recover --execute`", "blocked on 1; corrupt on 1; accept-loss")
+		m.written = 1
+		m.returnEmpty(1, 2)
+		m.awaitSettled(1, 2, 3)
+	})
+}
+
 // Two replicas have a leader, but the corrupt one can be neither patched nor rebuilt. Once it is
 // replaced, the same command changes nothing.
 func TestKeepFreesPartitionThatCannotRepairItself(t *testing.T) {

@@ -43,7 +43,13 @@ func (n *Node) holdsOnlyReplica(t *metadata.Topic, partition int32) bool {
 	if !own.Live || forced.Replica != own.Replica || isForced(forced, batch.Term(own.Term)) {
 		return n.isOnlyMember(t, partition)
 	}
-	// The end of the metadata log may hold a recovery that was never committed.
+	// The end of the metadata log may hold a recovery that was never committed, unless this node is the
+	// only voter. That commits all of its log, and records no commit index for it.
+	cfg := n.metadataConfig()
+	members, err := raftlog.ReadCommittedMembers(cfg)
+	if err == nil && slices.Equal(slices.Concat(members.Voters, members.Outgoing), []uint64{uint64(cfg.Identity.Replica)}) {
+		return true
+	}
 	committed, err := n.replayMetadata(raftlog.ReadCommitted)
 	if err != nil {
 		return false
