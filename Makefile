@@ -74,7 +74,7 @@ race:
 
 sim:
 	go run ./test/sim
-	$(GO_TEST) -timeout 30m ./test/nodesim -run Seeds -seeds 6 -partial-seeds 2 -episodes 3
+	$(GO_TEST) -timeout 30m ./test/nodesim -run 'Seeds|Drill' -seeds 6 -partial-seeds 2 -drill-seeds 2 -episodes 3
 
 tools:
 	@test/install-tools
@@ -157,7 +157,8 @@ soak-sim:
 	go test -tags soak -count 1 -run MovesSurviveFaults ./internal/replication/partition
 
 soak-nodesim:
-	go test -count 1 -timeout 60m ./test/nodesim -run 'Seeds|PartialFailure' -seeds 200 -partial-seeds 100 -episodes 3 -all-faults
+	go test -count 1 -timeout 60m ./test/nodesim -run 'Seeds|PartialFailure' -skip Drill -seeds 200 -partial-seeds 100 -episodes 3 -all-faults
+	go test -count 1 -timeout 60m ./test/nodesim -run Drill -drill-seeds 100 -episodes 4
 
 soak-planted:
 	go run ./test/sim --planted

@@ -140,8 +140,9 @@ func fileKind(name string) string {
 }
 
 const (
-	dataDir     = "/data"
-	metadataDir = "/groups/0000000000000000/"
+	dataDir      = "/data"
+	metadataDir  = "/groups/0000000000000000/"
+	firstSegment = "00000000000000000002.log"
 )
 
 // harm is what a bad disk does to a file.

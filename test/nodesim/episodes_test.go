@@ -37,6 +37,10 @@ var drillEpisodes = []drillEpisode{
 	{"recovery on two survivors", 3, (*drill).recoverTwoSurvivors},
 
 	{"damage to an only replica", 3, (*drill).damageOnlyReplica},
+
+	{"move of a corrupt only replica", 3, (*drill).moveCorruptReplica},
+	{"damage to one of two replicas", 3, (*drill).damageOneOfTwo},
+	{"lost majority with a corrupt survivor", 3, (*drill).recoverCorruptSurvivor},
 	{"new disk dies", 3, (*drill).loseNewDisk},
 	{"second disk dies", 3, (*drill).loseSecondDisk},
 }
@@ -259,7 +263,7 @@ func (s *drill) shrinkCorruptTopic() {
 	t := s.create("archive", topicSpec{replicas: s.everywhere(1)})
 	s.fill(&writer{drillTopic: t})
 	victim := pick(s.d, t.leader(0), t.leader(0), s.d.node())
-	s.damage(victim, flippedBit, nil, s.directoryOf(t)+"00000000000000000002.log")
+	s.damage(victim, flippedBit, nil, s.directoryOf(t)+firstSegment)
 	delete(s.suspects, victim)
 	s.setReplicationFactor(t, 1)
 	if s.repair() {
@@ -408,7 +412,15 @@ func (s *drill) damageOnlyReplica() {
 	s.replicate(s.corruptOnlyReplica(pick(s.d, allHarms...), ""))
 }
 
-// replicate repairs a topic with one replica, gives it three, and has another node serve it.
+// moveCorruptReplica asks for more replicas of a partition whose only one is corrupt.
+func (s *drill) moveCorruptReplica() {
+	t := s.corruptOnlyReplica(flippedBit, firstSegment)
+	s.setReplicationFactor(t, len(nodes))
+	pause(5 * time.Second)
+	s.replicate(t)
+}
+
+// replicate repairs a topic with fewer replicas, gives it three, and has another node serve it.
 func (s *drill) replicate(t *drillTopic) {
 	if !s.repair() {
 		return
@@ -420,6 +432,38 @@ func (s *drill) replicate(t *drillTopic) {
 		s.end(bySignal, t.spec.replicas[0][0])
 		s.verify(t)
 		s.topics = append(s.topics, t)
+	}
+}
+
+// damageOneOfTwo flips a bit in the last entries of one of two replicas, which no patch can repair.
+func (s *drill) damageOneOfTwo() {
+	pair := s.shuffled()[:2]
+	victim := pick(s.d, pair...)
+	t := s.create("pair", topicSpec{extraAge: rarely, replicas: [][]nodeID{pair}})
+	s.writeSome(t)
+	pause(3 * time.Second)
+	earlier := imageOf(s.machines[victim].disk)
+	s.writeSome(t)
+	pause(3 * time.Second)
+	dir := s.directoryOf(t)
+	s.end(s.anyEnding(), victim)
+	s.damage(victim, flippedBit, earlier, dir+firstSegment)
+	s.replicate(t)
+}
+
+// recoverCorruptSurvivor loses two disks, and damages a partition on the third.
+func (s *drill) recoverCorruptSurvivor() {
+	survivor, dir := s.d.node(), s.directoryOf(pick(s.d, s.topics...))
+	s.end(byPowerCut, survivor.others()...)
+	s.stopClients()
+	pause(3 * time.Second)
+	s.end(s.anyEnding(), survivor)
+	s.damage(survivor, pick(s.d, allHarms...), nil, dir)
+	s.recoverMetadata(survivor, survivor.others()...)
+	s.startAll(survivor)
+	s.recoverPartitions(survivor, survivor.others()...)
+	for _, id := range survivor.others() {
+		s.replaceDisk(id)
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"regexp"
 	"slices"
 	"time"
 
@@ -22,7 +23,7 @@ import (
 const (
 	// repairMax is how long the cluster and the operator may take to end all trouble.
 	repairMax = 150 * time.Second
-	// patchMax is how long the operator waits for a running node to find and patch corrupt metadata.
+	// patchMax is how long the operator waits for a running node to find and patch corruption.
 	patchMax = 20 * time.Second
 )
 
@@ -74,8 +75,13 @@ func (s *drill) repair() (healthy bool) {
 				return fmt.Errorf("%v has not started", id)
 			}
 		}
+		overdue := s.now() > patientUntil
+		if overdue && s.takeLastResort() {
+			patientUntil = s.now() + patchMax
+			return errors.New("the last resort has not helped")
+		}
 		for _, id := range s.members {
-			if err := s.checkData(id, s.now() > patientUntil); err != nil {
+			if err := s.checkData(id, overdue); err != nil {
 				return err
 			}
 		}
@@ -114,6 +120,15 @@ func (s *drill) replaceDisk(id nodeID) {
 	s.counts["operator: replaces a disk"]++
 	s.machines[id].disk = memfs.New()
 	delete(s.suspects, id)
+}
+
+// takeLastResort runs a command that `oncemq cluster status` names, if there is one.
+func (s *drill) takeLastResort() bool {
+	via := pick(s.d, s.members...)
+	status, _ := operate(s, via, adminapi.DescribeStatus, adminapi.StatusArguments{Listed: adminapi.ListedMax})
+	return len(s.suspects) > 0 && slices.ContainsFunc(status.Partitions, func(p adminapi.Partition) bool {
+		return s.follow(via, p.Topic, p.Partition, p.WaitsFor)
+	})
 }
 
 // checkStatus returns why `oncemq cluster status --wait` or a node's /readyz would wait.
@@ -158,7 +173,7 @@ func (s *drill) checkData(id nodeID, restart bool) error {
 		if g.Deleted || g.Opens && len(g.Findings) == 0 {
 			continue
 		}
-		if g.Replicas == 1 && g.Salvageable && g.Topic != "" && s.suspects[id] {
+		if g.Salvageable && g.Topic != "" && s.suspects[id] {
 			s.acceptLoss(id, g.Topic, g.Partition)
 		}
 		return fmt.Errorf("check-data on %v: %s/%d in %s is corrupt: %s %v", id, g.Topic, g.Partition, g.Dir, g.OpenError, g.Findings)
@@ -266,28 +281,59 @@ func (s *drill) recoverMetadata(survivor nodeID, lost ...nodeID) {
 	})
 }
 
-// recoverPartitions is step 2, which the operator may run twice. The operator confirms the plan, so
-// the execution must not lose more than that named.
+// recoverPartitions is step 2, which the operator may run twice.
 func (s *drill) recoverPartitions(survivor nodeID, lost ...nodeID) {
-	arguments := adminapi.RecoverArguments{Lost: convert[int32](lost)}
 	for range 1 + s.d.IntN(2) {
-		s.note("the operator runs cluster recover on %v", survivor)
-		s.counts["operator: cluster recover"]++
-		s.insist("cluster recover", func() error {
-			plan, err := operate(s, survivor, adminapi.PlanRecovery, arguments)
-			if err != nil {
-				return err
-			}
-			for _, p := range plan.Partitions {
-				if p.LostFrom != nil {
-					s.confirm(p.Topic, p.Partition, *p.LostFrom, math.MaxInt64)
-				}
-			}
-			_, err = operate(s, survivor, adminapi.Recover, arguments)
-			return err
-		})
+		s.recoverWith(survivor, adminapi.RecoverArguments{Lost: convert[int32](lost)})
 	}
+}
+
+// recoverWith runs `cluster recover` on a running node, and then the commands that it names. The
+// operator confirms the plan, so the execution must not lose more than that showed.
+func (s *drill) recoverWith(via nodeID, arguments adminapi.RecoverArguments) {
+	s.stopClients()
+	s.note("the operator runs cluster recover %+v on %v", arguments, via)
+	s.counts["operator: cluster recover"]++
 	s.commitsInDoubt = true
+	var result adminapi.Recovery
+	s.insist("cluster recover", func() error {
+		plan, err := operate(s, via, adminapi.PlanRecovery, arguments)
+		if err != nil {
+			return err
+		}
+		for _, p := range plan.Partitions {
+			if p.LostFrom != nil {
+				s.confirm(p.Topic, p.Partition, *p.LostFrom, math.MaxInt64)
+			}
+		}
+		result, err = operate(s, via, adminapi.Recover, arguments)
+		return err
+	})
+	for _, p := range result.Partitions {
+		if p.Remedy != "" && !s.follow(via, p.Topic, p.Partition, p.Remedy) {
+			s.violate(deadEnd, "%s/%d is %s, and the advice names no command: %s", p.Topic, p.Partition, p.Outcome, p.Remedy)
+		}
+	}
+}
+
+// The commands that a broker's advice may name, with their node.
+var (
+	keepAdvice       = regexp.MustCompile(`cluster recover --keep \S+=(\d+)`)
+	acceptLossAdvice = regexp.MustCompile(`stop node (\d+) and run .oncemq accept-loss`)
+)
+
+// follow runs the command that a broker advises for a partition. It returns false if there is none.
+func (s *drill) follow(via nodeID, topic string, partition int32, advice string) bool {
+	if m := keepAdvice.FindStringSubmatch(advice); m != nil {
+		s.counts["operator: chooses a survivor"]++
+		s.recoverWith(via, adminapi.RecoverArguments{Keep: []adminapi.KeptReplica{{Topic: topic, Partition: partition, Node: int32(s.parse(m[1]))}}})
+		return true
+	}
+	m := acceptLossAdvice.FindStringSubmatch(advice)
+	if m != nil {
+		s.acceptLoss(nodeID(s.parse(m[1])), topic, partition)
+	}
+	return m != nil
 }
 
 // fork moves the copy of a directory to a new cluster.

@@ -26,6 +26,9 @@ var drillBugs = []drillBug{
 	{"damage to a single node", nodeBug{"nodes: drill: idempotency keys outlive an accepted loss", overlay{
 		raftlogDir + "loss.go": {{"i.planKeys(s.run, s.snap, i.Loss.skipped(),", "i.planKeys(s.run, s.snap, nil,"}},
 	}, "a record was deleted before it expired", 100}},
+	{"move of a corrupt only replica", nodeBug{"nodes: drill: a move keeps accept-loss from an only replica", overlay{
+		nodeDir + "onlyreplica.go": {{"case p.Settled():", "case !p.Settled():\nreturn false\ncase true:"}},
+	}, "the operator is at a dead end", 10}},
 }
 
 func (b drillBug) find(ctx context.Context, _ config, tmp string) (string, error) {
