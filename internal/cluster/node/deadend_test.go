@@ -134,12 +134,8 @@ func TestAcceptLossDuringMoveOfOnlyReplica(t *testing.T) {
 				}
 				m.stop(1)
 				m.restart(1)
-				if test.movedBefore && test.offline { // the unreadable entries might have added a member
-					m.wantFollowed(m.statusAdvice(), "accept-loss; corrupt on 2; accept-loss")
-				} else {
-					eventually(t, "the intact records are served", func() bool { return readAt(m.nodes[1], m.topic(), 0) == nil })
-					m.wantFollowed(m.statusAdvice(), "accept-loss")
-				}
+				eventually(t, "the intact records are served", func() bool { return readAt(m.nodes[1], m.topic(), 0) == nil })
+				m.wantFollowed(m.statusAdvice(), "accept-loss")
 				m.written = kept
 				m.awaitSettled(target)
 			})

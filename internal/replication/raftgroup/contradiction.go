@@ -37,9 +37,10 @@ func (c *Core) checkCommitted(m *pb.Message) error {
 }
 
 // recordCommit has the last applied index written to the state file, so that checkCommitted protects
-// those entries after a restart too.
+// those entries after a restart too. The only member has no leader to contradict it. Its recorded
+// index stays at the last membership entry, which proves to accept-loss that it has remained alone.
 func (l *Loop[S]) recordCommit() {
-	if c := l.core; c.applied > l.recordedCommit && c.IsReplicated() && l.writer.SetCommit(c.applied) {
+	if c := l.core; c.applied > l.recordedCommit && !c.members.alone(c.id) && l.writer.SetCommit(c.applied) {
 		l.recordedCommit = c.applied
 	}
 }
