@@ -21,9 +21,10 @@ import (
 
 // Controller is this node's replica of the metadata group. Its methods are safe for concurrent use.
 type Controller struct {
-	sm   *stateMachine
-	loop *raftgroup.Loop[*Proposal]
-	view atomic.Pointer[metadata.View]
+	sm      *stateMachine
+	loop    *raftgroup.Loop[*Proposal]
+	view    atomic.Pointer[metadata.View]
+	offline atomic.Pointer[error]
 
 	mu             sync.Mutex
 	applied        seglog.Index  // last entry that view includes
@@ -93,6 +94,14 @@ func (m *Controller) WaitOpen(ctx context.Context) error { return m.loop.WaitOpe
 
 // View returns the metadata as last applied.
 func (m *Controller) View() *metadata.View { return m.view.Load() }
+
+// Offline returns why the replica has gone offline, or nil.
+func (m *Controller) Offline() error {
+	if err := m.offline.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
 
 // publishView publishes the metadata and wakes the callers of WaitApplied.
 func (m *Controller) publishView() {
@@ -234,6 +243,9 @@ func (h *handler) Publish() {
 	m.sm.changes = nil
 	m.notifySnapshot()
 	m.publishView()
+	if err := m.sm.Offline(); err != nil {
+		m.offline.Store(new(err))
+	}
 	released := 0
 	for i := range m.sm.completed {
 		e := &m.sm.completed[i]

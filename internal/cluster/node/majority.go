@@ -3,6 +3,7 @@ package node
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"strconv"
 	"strings"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -44,6 +46,8 @@ func (n *Node) logWhileWaiting() (stop func()) {
 			n.reportWaiting(q.String())
 			switch missing := strings.Join(q.missing, ", "); {
 			case waited%waitLogInterval != 0:
+			case q.offline != "":
+				n.env.Logger.Error(metadataOffline, "node", n.NodeID(), "reason", q.offline)
 			case q.founders:
 				n.env.Logger.Warn(waitingForFounders, "node", n.NodeID(), "founders", q.voters, "not_connected", missing)
 			default:
@@ -55,12 +59,13 @@ func (n *Node) logWhileWaiting() (stop func()) {
 }
 
 // MissingMajority returns a line that names the disconnected voters of the metadata group if this
-// node, counting itself if it votes, is connected to no majority of them, and "" otherwise.
+// node, counting itself if it votes, is connected to no majority of them, or the reason if its own
+// replica is offline, and "" otherwise.
 func (n *Node) MissingMajority() string {
 	if !n.cluster.multiNode() {
 		return ""
 	}
-	if q := n.reachVoters(); !q.majority {
+	if q := n.reachVoters(); !q.majority || q.offline != "" {
 		return q.String()
 	}
 	return ""
@@ -69,6 +74,7 @@ func (n *Node) MissingMajority() string {
 const (
 	waitingForFounders = "waiting for a majority of the founders"
 	waitingForVoters   = "waiting for a majority of the metadata voters"
+	metadataOffline    = "metadata replica is offline"
 )
 
 // voterReach describes this node's connections to the voters of the metadata group.
@@ -77,9 +83,13 @@ type voterReach struct {
 	founders bool     // the voters are the founders
 	missing  []string // the addresses of the disconnected voters
 	majority bool     // of both voter sets, during a change of membership
+	offline  string   // why this node's replica is offline, so that no majority can help it
 }
 
 func (q voterReach) String() string {
+	if q.offline != "" {
+		return metadataOffline + ": " + q.offline
+	}
 	waiting := waitingForVoters
 	if q.founders {
 		waiting = waitingForFounders
@@ -99,6 +109,11 @@ func (n *Node) reachVoters() voterReach {
 			}
 			q.missing = append(q.missing, name)
 		}
+	}
+	if err := n.metadata.Offline(); errors.Is(err, raftgroup.ErrContradicted) {
+		q.offline = err.Error() + "; begin with `oncemq cluster recover --data` on the stopped node that you keep"
+	} else if err != nil {
+		q.offline = err.Error()
 	}
 	q.majority = n.reachesMajority(members.Voters) && (!members.Joint() || n.reachesMajority(members.Outgoing))
 	return q

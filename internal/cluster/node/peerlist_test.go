@@ -18,6 +18,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
@@ -194,16 +195,17 @@ func TestRestoredNodeStopsWhenAWitnessReturns(t *testing.T) {
 		second.Go(func() { c.mustRestart(1) })
 		fatal := c.mustStartAt(2, c.founders[2])
 		second.Wait()
-		c.logs = make([]logBuffer, 3)
-		var third sync.WaitGroup
-		defer third.Wait()
-		third.Go(func() {
-			wantRejected(t, awaitFatal(t, fatal), transport.ErrRestored, "empty this one")
-			c.stop(2)
-		})
-		if err := c.start(0); err == nil || !strings.Contains(c.logs[0].String(), "--lost to `oncemq cluster recover`") {
-			t.Errorf("start of the witness = %v, want it to name the recovery:\n%s", err, c.logs[0].String())
-		}
+		witness := c.launchFounder(0)
+		defer witness.stop()
+		wantRejected(t, awaitFatal(t, fatal), transport.ErrRestored, "empty this one")
+		c.stop(2)
+		witness.wantWaiting(raftgroup.ErrContradicted.Error())
+		witness.wantWaiting("`oncemq cluster recover --data`")
+
+		witness.stop()
+		c.stop(1)
+		c.mustRecoverMetadata(0, 2, 3)
+		c.mustRestart(0)
 	})
 }
 
