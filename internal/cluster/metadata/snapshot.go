@@ -79,7 +79,7 @@ func (s *State) AppendTo(dst []byte) []byte {
 	for i, n := range s.nodes {
 		broker := s.view.brokers[i]
 		b.Nodes[i] = snapshotNode{
-			ID: n.id, Host: broker.Host, Port: broker.Port, Nonce: n.nonce, ProducerIDBlock: n.block, Rack: broker.Rack,
+			ID: n.id, Host: broker.Host, Port: broker.Port, Nonce: broker.Nonce, ProducerIDBlock: n.block, Rack: broker.Rack,
 			Listeners: broker.Listeners,
 		}
 	}
@@ -165,7 +165,7 @@ func (s *State) addNodes(nodes []snapshotNode, version Version) error {
 	previous := int32(0)
 	blocks := make(map[uint32]int32, len(nodes))
 	for _, n := range nodes {
-		broker := Broker{ID: n.ID, Host: n.Host, Port: n.Port, Rack: n.Rack, Listeners: n.Listeners}
+		broker := Broker{ID: n.ID, Host: n.Host, Port: n.Port, Rack: n.Rack, Listeners: n.Listeners, Nonce: n.Nonce}
 		if err := cmp.Or(broker.check(), broker.checkListeners(version)); err != nil {
 			return err
 		}
@@ -177,7 +177,7 @@ func (s *State) addNodes(nodes []snapshotNode, version Version) error {
 				n.ID, n.ProducerIDBlock, other, used, s.view.nextBlock)
 		}
 		blocks[n.ProducerIDBlock], previous = n.ID, n.ID
-		s.nodes = append(s.nodes, node{id: n.ID, nonce: n.Nonce, block: n.ProducerIDBlock})
+		s.nodes = append(s.nodes, node{id: n.ID, block: n.ProducerIDBlock})
 		s.view.brokers = append(s.view.brokers, broker)
 	}
 	return nil

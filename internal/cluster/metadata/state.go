@@ -87,8 +87,7 @@ type State struct {
 // node is the part of a broker's registration that Views do not show.
 type node struct {
 	id    int32
-	nonce ID     // of its latest RegisterNode
-	block uint32 // allocated for that nonce
+	block uint32 // allocated for the broker's nonce
 }
 
 // New returns the state before the first command.
@@ -168,10 +167,10 @@ func (s *State) applyCreateCluster(c *CreateCluster) error {
 
 func (s *State) applyRegisterNode(c *RegisterNode) (uint32, error) {
 	at, known := slices.BinarySearchFunc(s.nodes, c.Node, func(n node, id int32) int { return cmp.Compare(n.id, id) })
-	if known && s.nodes[at].nonce == c.Nonce {
+	if known && s.view.brokers[at].Nonce == c.Nonce {
 		return s.nodes[at].block, nil
 	}
-	broker := Broker{ID: c.Node, Host: c.Host, Port: c.Port, Rack: c.Rack, Listeners: c.Listeners}
+	broker := Broker{ID: c.Node, Host: c.Host, Port: c.Port, Rack: c.Rack, Listeners: c.Listeners, Nonce: c.Nonce}
 	if err := cmp.Or(broker.check(), broker.checkListeners(s.view.Version())); err != nil {
 		return 0, err
 	}
@@ -188,7 +187,7 @@ func (s *State) applyRegisterNode(c *RegisterNode) (uint32, error) {
 	}
 	next := *s.view
 	next.brokers = slices.Clone(next.brokers)
-	registered := node{id: c.Node, nonce: c.Nonce, block: s.view.nextBlock}
+	registered := node{id: c.Node, block: s.view.nextBlock}
 	if known {
 		s.nodes[at], next.brokers[at] = registered, broker
 	} else {

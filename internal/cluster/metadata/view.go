@@ -20,6 +20,7 @@ type Broker struct {
 	// Listeners are all its listeners, of which Host and Port repeat the first. It is empty if the
 	// broker has only DefaultListener. See At.
 	Listeners []Listener
+	Nonce     ID // of its latest RegisterNode
 }
 
 // Topic is an immutable version of a topic. A change produces a new Topic with the same ID.

@@ -3,6 +3,7 @@ package node
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 )
@@ -44,4 +45,13 @@ func Fork(env Env, dir, name string, confirm func(ForkPlan) error) (plan ForkPla
 		return plan, err
 	}
 	return plan, identity.Fork(name)
+}
+
+// forkMark returns the bytes with which the nodes of a fork begin the nonces of their registrations,
+// or nil if this cluster is no fork.
+func (n *Node) forkMark() []byte {
+	if id := n.clusterID(); id != n.state.Node().Cluster {
+		return slices.Clone(id[:len(id)/2])
+	}
+	return nil
 }

@@ -90,5 +90,16 @@ func TestForkOfOneDirectoryIsRecovered(t *testing.T) {
 		drill.write()
 		advance(10 * time.Second)
 		m.write()
+
+		// A client that learned the address of an original would go on with that cluster.
+		if brokers := drill.nodes[0].Brokers(); len(brokers) != 1 || brokers[0].ID != 1 {
+			t.Errorf("brokers of the fork = %+v, want only node 1", brokers)
+		}
+		second := drill.launch(memfs.New(), Config{PeerAddress: drill.founders[1], Join: drill.founders[:1], NodeID: 2})
+		second.wantNode(2)
+		second.stop()
+		if brokers := drill.nodes[0].Brokers(); len(brokers) != 2 || brokers[1].ID != 2 {
+			t.Errorf("brokers after node 2 has run in the fork = %+v, want nodes 1 and 2", brokers)
+		}
 	})
 }

@@ -1,11 +1,13 @@
 package node
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 
 	"github.com/oncemq/oncemq/internal/cluster/controller"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -135,6 +137,7 @@ func (n *Node) acquireProducerIDBlock(ctx context.Context) error {
 	if _, err := io.ReadFull(n.env.Random, start.Nonce[:]); err != nil {
 		return fmt.Errorf("generate nonce: %w", err)
 	}
+	copy(start.Nonce[:], n.forkMark())
 	result, err := n.propose(ctx, &start)
 	if err = errors.Join(err, result.Rejected); err != nil {
 		return fmt.Errorf("acquire producer ID block: %w", err)
@@ -162,8 +165,15 @@ func (n *Node) NextProducerID() (batch.ProducerID, error) {
 	return id, nil
 }
 
-// Brokers returns the nodes of the cluster.
-func (n *Node) Brokers() []metadata.Broker { return n.metadata.View().Brokers() }
+// Brokers returns the nodes of the cluster. In a fork it omits those that have registered only in the
+// original, because their addresses would lead clients there.
+func (n *Node) Brokers() []metadata.Broker {
+	brokers, mark := n.metadata.View().Brokers(), n.forkMark()
+	if mark == nil {
+		return brokers
+	}
+	return slices.DeleteFunc(slices.Clone(brokers), func(b metadata.Broker) bool { return !bytes.HasPrefix(b.Nonce[:], mark) })
+}
 
 // Up reports whether a node is this one or is connected to it.
 func (n *Node) Up(node int32) bool {
