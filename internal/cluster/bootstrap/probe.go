@@ -52,7 +52,7 @@ func (i *Identity) ProbeSeeds(ctx context.Context, send RequestFunc) (standing.P
 func (r *identityRecord) classify(response []byte) (_ standing.Finding, cluster string) {
 	switch other, err := parseResponse(response); {
 	case errors.Is(err, errSelf):
-		return standing.Nobody, ""
+		return standing.Self, ""
 	case err != nil || !other.bootstrapped():
 		return standing.Blank, ""
 	case other.Cluster != r.Cluster:

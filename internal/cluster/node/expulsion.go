@@ -103,12 +103,16 @@ func (n *Node) pass(ctx context.Context, kind error, waiting string, changed <-c
 }
 
 // awaitPeers gives the peers time to reject this data directory.
-func (n *Node) awaitPeers(ctx context.Context) error {
+func (n *Node) awaitPeers(ctx context.Context, saved peersRecord) error {
 	t := n.cluster.transport
 	return n.pass(ctx, ErrRejected, "waiting for the peers", t.Answered(), func(waited time.Duration) (standing.Evidence, error) {
 		polled := standing.Polled{For: waited, Unused: !n.state.HasReplica(metadataGroup)}
 		for _, p := range n.peerList() {
-			polled.Peers = append(polled.Peers, standing.Peer{Address: p.Address, Answer: t.Answer(p.ID)})
+			answer := t.Answer(p.ID)
+			if answer == standing.Silent && saved.peer(p.ID).wasGone(n.env.Clock.Now()) {
+				answer = standing.Gone
+			}
+			polled.Peers = append(polled.Peers, standing.Peer{Address: p.Address, Answer: answer})
 		}
 		return polled, nil
 	})

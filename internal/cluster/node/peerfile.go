@@ -9,6 +9,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/iolock"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
@@ -45,6 +46,21 @@ type peerRecord struct {
 	Removed  bool               `json:"removed,omitempty"`
 	Durable  transport.Sequence `json:"sequence,omitempty"`
 	Process  uint64             `json:"process,omitempty"`
+	// GoneAt is when this node last found the peer gone, in milliseconds since 1970; see Node.goneAt.
+	GoneAt int64 `json:"gone_at,omitempty"`
+}
+
+// peer returns the record of a peer, or the zero value.
+func (r peersRecord) peer(id transport.NodeID) peerRecord {
+	if at := slices.IndexFunc(r.Peers, func(p peerRecord) bool { return p.ID == id }); at >= 0 {
+		return r.Peers[at]
+	}
+	return peerRecord{}
+}
+
+// wasGone reports whether the peer was found gone shortly before now.
+func (p peerRecord) wasGone(now time.Time) bool {
+	return p.GoneAt != 0 && now.Sub(time.UnixMilli(p.GoneAt)).Abs() < standing.GoneMemory
 }
 
 func (r peersRecord) peers() (peers []transport.Peer) {
@@ -86,20 +102,48 @@ func readPeers(fsys vfs.FS, name string) (r peersRecord, err error) {
 
 // keepPeers saves the peers whenever they change, until the node is closed.
 func (n *Node) keepPeers() {
-	n.repeat(peersSaveInterval, n.roster.changed, n.savePeers)
-	n.savePeers()
+	silentSince := map[transport.NodeID]time.Time{}
+	save := func() { n.savePeers(silentSince) }
+	n.repeat(peersSaveInterval, n.roster.changed, save)
+	save()
 }
 
 // savePeers writes the peers file if it is out of date. A full disk's space is left to the logs.
-func (n *Node) savePeers() {
+func (n *Node) savePeers(silentSince map[transport.NodeID]time.Time) {
 	if n.space.Full() || n.expulsion.cause() != nil {
 		return
 	}
-	var peers []peerRecord
-	for _, p := range n.listedPeers() {
-		peers = append(peers, peerRecord{p.ID, p.Address, p.Disk, p.Admitted, p.Removed, p.Durable, p.Process})
+	listed := n.listedPeers()
+	n.updatePeerFile(func(r *peersRecord) {
+		var peers []peerRecord
+		for _, p := range listed {
+			record := peerRecord{p.ID, p.Address, p.Disk, p.Admitted, p.Removed, p.Durable, p.Process, r.peer(p.ID).GoneAt}
+			record.GoneAt = n.goneAt(record, silentSince)
+			peers = append(peers, record)
+		}
+		r.Peers = peers
+	})
+}
+
+// goneAt returns the new GoneAt of a peer. A peer is gone once neither this node nor those that it
+// reaches have been connected to it for standing.PeerWait. Only a node with a majority can tell.
+// Otherwise each restart would stop a cluster of three for that long while one machine is dead.
+func (n *Node) goneAt(p peerRecord, silentSince map[transport.NodeID]time.Time) int64 {
+	if _, relayed := n.relayFor(p.ID); relayed || p.Removed || n.Up(int32(p.ID)) {
+		delete(silentSince, p.ID)
+		return 0
 	}
-	n.updatePeerFile(func(r *peersRecord) { r.Peers = peers })
+	if !n.MetadataCurrent() {
+		delete(silentSince, p.ID)
+		return p.GoneAt
+	}
+	if silentSince[p.ID].IsZero() {
+		silentSince[p.ID] = monotonicNow()
+	}
+	if now := n.env.Clock.Now(); p.wasGone(now) || elapsed(silentSince[p.ID]) >= standing.PeerWait {
+		return now.UnixMilli()
+	}
+	return 0
 }
 
 // updatePeerFile writes a change of the peers file. A failure is only logged.

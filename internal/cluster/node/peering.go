@@ -58,7 +58,7 @@ func (n *Node) joinPeers(ctx context.Context) error {
 	n.cluster.catchUp = raftgroup.NewCatchUpBudget(n.cluster.transport)
 	n.cluster.listener.Start(n.cluster.transport)
 	n.publishPeers(cfg.Peers)
-	if err := n.awaitPeers(ctx); err != nil {
+	if err := n.awaitPeers(ctx, saved); err != nil {
 		return err
 	}
 	n.stopTicks = make(chan struct{})

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"testing"
@@ -8,6 +9,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
+	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
@@ -103,6 +105,71 @@ func TestSilentPeerDelaysStartWithinLimits(t *testing.T) {
 	}
 }
 
+// Node 1 is dead and refuses nothing. Node 2 does not wait for it again at each restart, unless node 1
+// may have run with a later state of node 2's directory.
+func TestRestartDoesNotWaitForPeerThatWasGone(t *testing.T) {
+	t.Parallel()
+	const outage = standing.PeerWait + 3*peersSaveInterval
+	for name, test := range map[string]struct {
+		before func(c *testCluster) // ends with node 2 stopped and node 1 frozen
+		waits  bool
+	}{
+		"gone": {before: func(c *testCluster) {
+			c.net.freeze(c.founders[0])
+			advance(outage)
+			c.stop(1)
+		}},
+		"gone for a moment": {waits: true, before: func(c *testCluster) {
+			c.net.freeze(c.founders[0])
+			advance(standing.PeerWait / 2)
+			c.stop(1)
+		}},
+		"gone when an old copy was made": {waits: true, before: func(c *testCluster) {
+			c.net.freeze(c.founders[0])
+			advance(outage)
+			c.stop(1)
+			advance(standing.GoneMemory)
+		}},
+		"returned": {waits: true, before: func(c *testCluster) {
+			thaw := c.net.freeze(c.founders[0])
+			advance(outage)
+			thaw()
+			advance(5 * time.Second)
+			c.kill(1)
+			c.net.freeze(c.founders[0])
+		}},
+		"cut off from node 2 only": {waits: true, before: func(c *testCluster) {
+			defer c.net.hold(c.founders[0], c.founders[1])()
+			advance(outage)
+			c.stop(1)
+			c.net.freeze(c.founders[0])
+		}},
+		"node 2 was cut off": {waits: true, before: func(c *testCluster) {
+			c.net.isolate(c.founders[1])
+			advance(outage)
+			c.stop(1)
+			c.net.freeze(c.founders[0])
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T) {
+				c := startCluster(t, 3)
+				defer c.stopAll()
+				defer c.net.freeze()()
+				test.before(c)
+				for restart := range 2 {
+					began := time.Now()
+					c.mustRestart(1)
+					if took := time.Since(began); took >= standing.PeerWait != test.waits {
+						t.Errorf("restart %d took %v", restart+1, took)
+					}
+					c.stop(1)
+				}
+			})
+		})
+	}
+}
+
 // A node that waits for admission remembers nothing, so nobody waits for its verdict.
 func TestBlankPeerDoesNotDelayStart(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
@@ -139,11 +206,13 @@ func TestCopiedSingleNodeDoesNotIgnoreJoin(t *testing.T) {
 
 		original.stop()
 		cfg, e := config, env(t, disk, 0)
-		cfg.PeerAddress, cfg.Join, cfg.PeerListener, e.Dial = "a:9192", []string{"a:9192", "alias:9192"}, c.net.listen("a:9192"), c.net.dialer("a:9192")
+		cfg.PeerAddress, cfg.Join, cfg.PeerListener, e.Dial = "a:9192", []string{"alias:9192"}, c.net.listen("a:9192"), c.net.dialer("a:9192")
 		c.net.mu.Lock()
 		c.net.listeners["alias:9192"] = c.net.listeners["a:9192"]
 		c.net.mu.Unlock()
-		n, err := Open(t.Context(), e, cfg)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		n, err := Open(ctx, e, cfg)
 		if err != nil {
 			t.Fatal(err)
 		}

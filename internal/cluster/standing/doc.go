@@ -18,7 +18,7 @@
 //     stop the original.
 //  2. No replica opens before Polled has passed. A directory that was put back to an older state
 //     thus never votes if a peer that remembers the newer state responds within PeerWait, unless
-//     half of the nodes have accepted it first.
+//     half of the nodes have accepted it first, or the state is recent and has that peer as Gone.
 //
 // Nothing tells such a directory from a restarted one while all peers that know better are down.
 package standing

@@ -15,6 +15,9 @@ const (
 	// PeerWait is how long a starting node waits for a silent peer that may be the only one to
 	// remember a newer state of it. It is limited because a peer that is gone for good is silent too.
 	PeerWait = 30 * time.Second
+	// GoneMemory is how long after a directory has last found a peer Gone a start relies on that. An
+	// older finding may come from a copy, and the peer may have returned after the copy was made.
+	GoneMemory = 5 * time.Minute
 	// shortPeerWait is how long it waits for any other silent peer.
 	shortPeerWait = 2 * time.Second
 )
@@ -52,7 +55,8 @@ type Finding uint8
 
 // The findings of a probe.
 const (
-	Nobody  Finding = iota // no response, or that of this process
+	Nobody  Finding = iota // no response
+	Self                   // this process, under another name
 	Blank                  // a node that belongs to no cluster yet
 	Member                 // another data directory of this cluster
 	Twin                   // another process with this data directory's disk ID
@@ -97,7 +101,8 @@ func (p Probed) decide() Decision {
 		return refuse("it belongs to cluster %s, but %s to cluster %s; correct the address, or join with an empty directory",
 			p.Cluster, foreign.Address, foreign.Cluster)
 	}
-	if _, found := p.find(Blank); !found && p.Alone && p.JoinsOthers {
+	responds := func(s Seed) bool { return s.Finding != Nobody }
+	if !slices.ContainsFunc(p.Seeds, responds) && p.Alone && p.JoinsOthers {
 		return Decision{Wait: "no address in --join responds, and this data directory is a single-node cluster; " +
 			"start it without --join, or join with an empty directory"}
 	}
@@ -152,6 +157,7 @@ const (
 	Silent   Answer = iota // none yet: the peer may be starting, paused, cut off or gone
 	Absent                 // no process that could remember this directory is at the peer's address
 	Accepted               // the peer has admitted this process
+	Gone                   // Silent, and it was so for PeerWait when the directory last ran with a majority
 )
 
 // Peer is a peer's address and Answer.
@@ -170,17 +176,22 @@ type Polled struct {
 
 func (p Polled) decide() Decision {
 	var silent []string
-	accepted := 0
+	accepted, gone := 0, 0
 	for _, peer := range p.Peers {
-		if peer.Answer == Silent {
+		switch peer.Answer {
+		case Gone:
+			gone++
+			fallthrough
+		case Silent:
 			silent = append(silent, peer.Address)
-		} else if peer.Answer == Accepted {
+		case Accepted:
 			accepted++
+		case Absent:
 		}
 	}
 	// A node runs only with a majority. If half of the nodes accept it, one of them was in that.
 	limit := PeerWait
-	if p.Unused || 2*accepted >= len(p.Peers)+1 {
+	if p.Unused || gone == len(silent) || 2*accepted >= len(p.Peers)+1 {
 		limit = shortPeerWait
 	}
 	if len(silent) == 0 || p.For >= limit {

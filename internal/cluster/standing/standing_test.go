@@ -58,6 +58,7 @@ func TestSteps(t *testing.T) {
 		"a twin runs":                {Probed{Seeds: seeds(Member, Twin)}, refused},
 		"single node finds a member": {Probed{Seeds: seeds(Member), Alone: true}, refused},
 		"single node cannot join":    {Probed{Seeds: seeds(Nobody), Alone: true, JoinsOthers: true}, waits},
+		"single node names itself":   {Probed{Seeds: seeds(Nobody, Self), Alone: true, JoinsOthers: true}, goes},
 		"single node is to grow":     {Probed{Seeds: seeds(Blank), Alone: true, JoinsOthers: true}, goes},
 
 		"founder has just started":  {Listened{For: ListenWait - 1, Founders: three}, waits},
@@ -68,13 +69,15 @@ func TestSteps(t *testing.T) {
 		"founders' secrets differ":  {Listened{ListenWait, otherTLS, three}, goes},
 		"sole founder has lost TLS": {Listened{0, otherTLS, one}, refused},
 
-		"a peer is down":         {polled(0, Accepted, Absent), goes},
-		"one of three is silent": {polled(PeerWait-1, Accepted, Silent), waits},
-		"it stays silent":        {polled(PeerWait, Accepted, Silent), goes},
-		"one of five is slow":    {polled(0, Accepted, Accepted, Accepted, Silent), waits},
-		"one of five is silent":  {polled(shortPeerWait, Accepted, Accepted, Accepted, Silent), goes},
-		"another one is down":    {polled(shortPeerWait, Accepted, Accepted, Absent, Silent), waits},
-		"directory is new":       {Polled{shortPeerWait, []Peer{{"peer:1", Silent}}, true}, goes},
+		"a peer is down":           {polled(0, Accepted, Absent), goes},
+		"one of three is silent":   {polled(PeerWait-1, Accepted, Silent), waits},
+		"it stays silent":          {polled(PeerWait, Accepted, Silent), goes},
+		"it was gone before":       {polled(shortPeerWait, Accepted, Gone), goes},
+		"only one of two was gone": {polled(PeerWait-1, Silent, Gone), waits},
+		"one of five is slow":      {polled(0, Accepted, Accepted, Accepted, Silent), waits},
+		"one of five is silent":    {polled(shortPeerWait, Accepted, Accepted, Accepted, Silent), goes},
+		"another one is down":      {polled(shortPeerWait, Accepted, Accepted, Absent, Silent), waits},
+		"directory is new":         {Polled{shortPeerWait, []Peer{{"peer:1", Silent}}, true}, goes},
 	} {
 		got := goes
 		if d := new(Machine).Step(c.evidence); d.Refusal != nil {
