@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"encoding/base64"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -194,7 +195,7 @@ func (t *Transport) validateHello(h hello) (*peer, *rejection) {
 		return nil, rejectf("node %d supports peer protocol versions %d to %d, node %d supports %d to %d",
 			h.from, h.versionMin, h.versionMax, t.config.Self, versionMin, versionMax)
 	case h.cluster != t.config.Cluster:
-		return nil, rejectf("node %d belongs to cluster %x, node %d to cluster %x", h.from, h.cluster, t.config.Self, t.config.Cluster)
+		return nil, t.rejectForeign(h.from, h.cluster)
 	case h.to == anyNode:
 		return nil, nil
 	case h.to != t.config.Self:
@@ -216,6 +217,13 @@ func (t *Transport) validateHello(h hello) (*peer, *rejection) {
 	return p, nil
 }
 
+// rejectForeign rejects a node of another cluster. It prints the IDs as --cluster-id takes them.
+func (t *Transport) rejectForeign(node NodeID, cluster [16]byte) *rejection {
+	format := base64.RawURLEncoding.EncodeToString
+	return rejectf("node %d belongs to cluster %s, node %d to cluster %s",
+		node, format(cluster[:]), t.config.Self, format(t.config.Cluster[:]))
+}
+
 // validateAccept returns the reason to reject the acceptor of a connection to a node, or nil.
 func (t *Transport) validateAccept(a accept, node NodeID) *rejection {
 	own := &t.config
@@ -224,7 +232,7 @@ func (t *Transport) validateAccept(a accept, node NodeID) *rejection {
 		return rejectf("node %d chose peer protocol version %d, node %d supports %d to %d",
 			a.node, a.version, own.Self, versionMin, versionMax)
 	case a.cluster != own.Cluster:
-		return rejectf("node %d belongs to cluster %x, node %d to cluster %x", a.node, a.cluster, own.Self, own.Cluster)
+		return t.rejectForeign(a.node, a.cluster)
 	case a.node != node:
 		return rejectf("node %d dialed node %d, but node %d responded", own.Self, node, a.node)
 	}

@@ -24,7 +24,7 @@ func TestWrongPeersAreRejected(t *testing.T) {
 		change func(dialer, acceptor *testNode)
 		text   string
 	}{
-		{"another cluster", func(d, _ *testNode) { d.config.Cluster[0] = 9 }, "belongs to cluster"},
+		{"another cluster", func(d, _ *testNode) { d.config.Cluster[0] = 9 }, "belongs to cluster CQIDAAAAAAAAAAAAAAAAAA"},
 		{"another node at the address", func(d, _ *testNode) { d.config.Peers[0].ID = 3 }, "dialed node 3, but this is node 2"},
 		{"unknown node", func(d, _ *testNode) { d.config.Self = 7 }, "node 7 is not known to node 2"},
 		{"wiped disk of the dialer", func(d, _ *testNode) { d.config.Disk = [16]byte{0xee} }, "node 1 has disk id ee"},
