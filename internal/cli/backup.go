@@ -128,7 +128,7 @@ func Restore(ctx context.Context, env Env, o backup.RestoreOptions, asJSON bool)
 	lines = appendList(lines, "These settings of the old nodes keep data for longer, and replace the defaults after a restore:", inherited)
 	if r.ClusterID != nil {
 		lines = append(lines,
-			"New records reuse the offsets of the missing ones, and consumer groups read again what they processed after that time.",
+			"New records reuse the offsets after the end of the backup, and consumer groups read again what they processed since.",
 			"Next:",
 			"  1. Stop the old cluster's nodes, and all producers and consumers.",
 			"  2. Run `oncemq serve --data "+o.Data+"` with the old static settings. Retention applies at once, and a backup of",

@@ -419,7 +419,7 @@ func (c checkReport) effectOnStart() string {
 
 // nodeWideError describes the node-wide corruption and its remedy.
 func (c checkReport) nodeWideError() error {
-	err := fmt.Errorf("%w: %s on %s: %s", node.ErrCorrupt, c.effectOnStart(), c.Directory, c.Corruption[0])
+	err := fmt.Errorf("%w: %s: %s: %s", node.ErrCorrupt, c.Directory, c.effectOnStart(), c.Corruption[0])
 	if c.WAL.Advice != "" {
 		return fmt.Errorf("%w; %s", err, c.WAL.Advice)
 	}
