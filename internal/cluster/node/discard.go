@@ -107,10 +107,7 @@ func (n *Node) clampOffsets(plan DiscardPlan) error {
 }
 
 func (n *Node) discardEntries(topic *metadata.Topic, p GroupInspection, report func() error) error {
-	cfg, forced := n.offlineConfig(topic, p.Partition), topic.Partitions[p.Partition].Placement().Forced
-	recorded, _ := n.state.Group(p.Group)
-	cfg.ForceDue = forced.Replica == cfg.Identity.Replica && !isForced(forced, batch.Term(recorded.Term))
-	return raftlog.DiscardCorrupt(cfg, lossrules.Rules{Version: topic.Rules}, p.wholeLoss, report)
+	return raftlog.DiscardCorrupt(n.offlineConfig(topic, p.Partition), lossrules.Rules{Version: topic.Rules}, p.wholeLoss, report)
 }
 
 // lockAndReadMetadata locks the directory and returns its metadata without changing anything else.
@@ -180,8 +177,10 @@ func (n *Node) planDiscard(view *metadata.View, topic *metadata.Topic, partition
 
 // offlineConfig is partitionConfig for the tools that work on a stopped node.
 func (n *Node) offlineConfig(t *metadata.Topic, partition int32) raftlog.Config {
-	cfg := n.partitionConfig(t, partition)
-	cfg.Alone = n.holdsOnlyReplica(t, partition) && t.Partitions[partition].Placement().Voters[0] == cfg.Identity.Replica
+	cfg, placement := n.partitionConfig(t, partition), t.Partitions[partition].Placement()
+	recorded, _ := n.state.Group(cfg.Identity.Group)
+	cfg.Alone = n.holdsOnlyReplica(t, partition) && placement.Voters[0] == cfg.Identity.Replica
+	cfg.ForceDue = placement.Forced.Replica == cfg.Identity.Replica && !isForced(placement.Forced, batch.Term(recorded.Term))
 	return cfg
 }
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"hash/crc32"
 	"maps"
@@ -643,6 +644,53 @@ func TestRecoverLeavesOrdinaryPartition(t *testing.T) {
 			l.fs[0] = memfs.New()
 			mustSucceed(t, l.start(0))
 			l.wantOrdinary(loss, 2, 0)
+		}
+	})
+}
+
+// Both replicas are corrupt. accept-loss on the chosen one is interrupted, and must not pass for the
+// recovery that is still due. Neither must the high term that the first round leaves to the second.
+func TestInterruptedAcceptLossOnKeptSurvivor(t *testing.T) {
+	t.Parallel()
+	withMovingPartition(t, []int32{2, 3}, func(t *testing.T, m *movingPartition) {
+		for round := range 2 {
+			m.awaitSettled(2, 3)
+			topic := m.topic()
+			m.stopAll()
+			corruptBatch(t, m.fs[1], topic, 1)
+			corruptBatch(t, m.fs[2], topic, 1)
+			m.mustRestart(0, 1, 2)
+			r, err := m.nodes[0].Recover(t.Context(), adminapi.RecoverArguments{Keep: []adminapi.KeptReplica{{Topic: "payments", Node: 2}}})
+			if err != nil || r.Count != 1 {
+				t.Fatalf("round %d: Recover = %+v, %v, want one partition", round, r, err)
+			}
+			m.stop(1)
+			errBroken := errors.New("broken pipe")
+			_, err = DiscardAndReport(env(t, m.fs[1], m.boots[1]), config.Dir, "payments", 0, confirmed, func(DiscardPlan) error { return errBroken })
+			if !errors.Is(err, errBroken) {
+				t.Fatalf("round %d: DiscardAndReport = %v, want the error of the report", round, err)
+			}
+			m.restart(1)
+			m.wantFollowed(r.Partitions[0].Remedy, "accept-loss")
+			m.written = 1
+		}
+		m.awaitSettled(2, 3)
+	})
+}
+
+// A backup must be able to tell that any partition may have lost records with the write-ahead log.
+func TestDiscardWALMakesTermsJump(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := crashWithWAL(t)
+		corruptFrame(t, c.fs, "gap 3")
+		_, err := DiscardWAL(env(t, c.fs, 2), config.Dir, confirmedWAL)
+		mustSucceed(t, err)
+		n := open(t, c.fs, 2)
+		defer closeNode(t, n)
+		for name, topic := range c.topics {
+			if recorded, _ := n.state.Group(seglog.GroupID(topic.Partitions[0].Group)); recorded.Term <= raftlog.ForcedTermJump {
+				t.Errorf("%s is in term %d, want a jump", name, recorded.Term)
+			}
 		}
 	})
 }

@@ -40,9 +40,10 @@ func (r Rules) Empty() []byte {
 }
 
 // Rewind implements raftlog.LossRules. It takes out of the later state what the entries add again:
-// their producers, which then resume at any sequence, and the count of their idempotency keys. The
-// other producers keep their exact state, so no batch that remains can be stored twice.
-func (Rules) Rewind(later raftlog.Snapshot, start batch.Offset, entries raftlog.EntryWalk) (body, keys []byte, err error) {
+// their producers, which then resume at any sequence, and the count of their idempotency keys. It also
+// forgets the producers that have only lost batches, before a later batch makes them stay. The others
+// keep their exact state, so no batch that remains can be stored twice.
+func (Rules) Rewind(later raftlog.Snapshot, start batch.Offset, loss raftlog.Loss, entries raftlog.EntryWalk) (body, keys []byte, err error) {
 	s, err := load(later)
 	if err != nil {
 		return nil, nil, err
@@ -70,7 +71,7 @@ func (Rules) Rewind(later raftlog.Snapshot, start batch.Offset, entries raftlog.
 	if err != nil {
 		return nil, nil, err
 	}
-	s.table.Expire(selectProducers(s.table, func(p *dedupe.ProducerState) bool { return replayed[p.ID] }))
+	s.table.Expire(selectProducers(s.table, func(p *dedupe.ProducerState) bool { return replayed[p.ID] || hasOnlyLost(p, loss) }))
 	s.table.RaiseAllWatermarks()
 	s.keys = s.keys.Rewind(start, replayedKeys)
 	body, keys = s.Encode()
@@ -84,20 +85,23 @@ func (Rules) ExpireLost(body []byte, loss raftlog.Loss) (payloads [][]byte, _ er
 	if err != nil {
 		return nil, err
 	}
-	lost := selectProducers(table, func(p *dedupe.ProducerState) (lost bool) {
-		for i := range p.Batches() {
-			if _, _, base := p.Batch(i); loss.Skips(base) {
-				lost = true
-			} else if base >= loss.Kept().First {
-				return false
-			}
-		}
-		return lost
-	})
+	lost := selectProducers(table, func(p *dedupe.ProducerState) bool { return hasOnlyLost(p, loss) })
 	for some := range slices.Chunk(lost, dedupe.MaxExpiredPerEntry) {
 		payloads = append(payloads, dedupe.AppendExpired(nil, some))
 	}
 	return payloads, nil
+}
+
+// hasOnlyLost reports whether a producer's window has a lost batch, and none that remains.
+func hasOnlyLost(p *dedupe.ProducerState, loss raftlog.Loss) (lost bool) {
+	for i := range p.Batches() {
+		if _, _, base := p.Batch(i); loss.Skips(base) {
+			lost = true
+		} else if base >= loss.Kept().First {
+			return false
+		}
+	}
+	return lost
 }
 
 // selectProducers lists the producers that which selects, by ID, as an expire entry does.

@@ -2,6 +2,7 @@ package lossrules
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -10,6 +11,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
+
+var errUnknownEntry = errors.New("unknown entry")
 
 // state follows a log without a replica (invariant 3). A replica could do the same at its next start, but
 // holds all the entries that it has yet to apply in memory, and these may be those of a whole partition.
@@ -49,7 +52,7 @@ func (s *state) Apply(e seglog.Entry, h batch.Header) error {
 		s.keys.AddKeys(s.table.Clock(), added, s.next)
 	case seglog.KindKeySettings, seglog.KindKeys, seglog.KindDuplicates:
 		return s.applyKeyCommand(e)
-	case seglog.KindEmpty, seglog.KindConfChangeV2, seglog.KindLogStart, seglog.KindChecksum, seglog.KindCompact:
+	case seglog.KindEmpty, seglog.KindConfChange, seglog.KindConfChangeV2, seglog.KindLogStart, seglog.KindChecksum, seglog.KindCompact:
 	default:
 		return s.applyCommand(e)
 	}
@@ -79,7 +82,7 @@ func (s *state) applyCommand(e seglog.Entry) error {
 	case e.Kind == seglog.KindRules && len(e.Data) == 2:
 		return s.table.SetRules(binary.BigEndian.Uint16(e.Data))
 	default:
-		return fmt.Errorf("unknown entry of kind %d with %d bytes at offset %d", e.Kind, len(e.Data), s.next)
+		return fmt.Errorf("%w of kind %d with %d bytes at offset %d", errUnknownEntry, e.Kind, len(e.Data), s.next)
 	}
 	return nil
 }

@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -47,9 +46,8 @@ func discardCorrupt(cfg Config, rules LossRules, confirmed Loss, report func() e
 	case i.Loss.exceeds(confirmed):
 		return errors.New("the loss has grown since it was confirmed: check the disk, and run the command again")
 	}
-	losesRecords := len(i.Loss.skipped()) > 0 || i.Loss.Truncates
-	if term := i.State.Term + ForcedTermJump; losesRecords && !cfg.ForceDue && term < math.MaxInt32-1 {
-		i.plan.term = term
+	if len(i.Loss.skipped()) > 0 || i.Loss.Truncates {
+		i.plan.term = termAfterLoss(cfg)
 	}
 	if err := i.giveUp(cfg, rules, report); err != nil {
 		return err

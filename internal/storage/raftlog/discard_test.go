@@ -68,7 +68,7 @@ func (testRules) KeyRows(dst []keyindex.Row, frame []byte, h batch.Header) []key
 
 func (testRules) Empty() []byte { return []byte(emptyBody) }
 
-func (testRules) Rewind(later Snapshot, _ batch.Offset, entries EntryWalk) (body, keys []byte, _ error) {
+func (testRules) Rewind(later Snapshot, _ batch.Offset, _ Loss, entries EntryWalk) (body, keys []byte, _ error) {
 	return []byte(emptyBody), later.Keys, entries(func(seglog.Entry, batch.Header) error { return nil })
 }
 

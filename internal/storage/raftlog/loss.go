@@ -84,7 +84,7 @@ type LossRules interface {
 	Empty() []byte
 	// Rewind returns the Body and Keys of a snapshot at offset start. entries lead from there to the
 	// snapshot later, and must apply to the result.
-	Rewind(later Snapshot, start batch.Offset, entries EntryWalk) (body, keys []byte, err error)
+	Rewind(later Snapshot, start batch.Offset, loss Loss, entries EntryWalk) (body, keys []byte, err error)
 	// Load returns the state in a snapshot.
 	Load(snap Snapshot) (ReplayedState, error)
 	// ExpireLost returns the payloads of the expire entries for those producers in a snapshot's body
@@ -141,7 +141,7 @@ func (i *Inspection) planDerived(cfg Config, missingKeys []OffsetRange) {
 		s.rewinds = !i.hasStart(cfg, s.run) && (!s.keepsEntries || s.run.FirstOffset <= i.neededFrom())
 	}
 	if i.Loss.Keys = s.keys.forgotten; i.interrupted != nil {
-		i.Loss, s.rewinds = i.interrupted.sum(i.Loss), s.rewinds || i.interrupted.rewinds
+		i.Loss, s.rewinds = i.interrupted.sum(i.Loss), s.rewinds || i.interrupted.rewinds && !s.fresh
 	}
 }
 
@@ -151,8 +151,8 @@ func (i *Inspection) planDerived(cfg Config, missingKeys []OffsetRange) {
 func (i *Inspection) giveUp(cfg Config, rules LossRules, report func() error) error {
 	s := i.plan
 	err := writeLossFile(cfg, lossFile{loss: &i.Loss, term: max(s.term, i.State.Term), rewinds: s.rewinds, discards: s.discards})
-	if err == nil && s.term > 0 {
-		err = cfg.State.record(stateRecord{recordType: recordVote, group: cfg.Identity.Group, term: s.term, vote: uint64(cfg.Identity.Replica)})
+	if err == nil {
+		err = enterTerm(cfg, s.term)
 	}
 	if err == nil {
 		err = i.repairPrefix(cfg, rules.KeyRows)
@@ -176,6 +176,24 @@ func (i *Inspection) giveUp(cfg Config, rules LossRules, report func() error) er
 		return err
 	}
 	return removeLossFile(cfg)
+}
+
+// termAfterLoss returns the term by which a backup can tell that the replica has given up records. It
+// returns 0 if the term is to stay.
+func termAfterLoss(cfg Config) uint64 {
+	recorded, _ := cfg.State.Group(cfg.Identity.Group)
+	if term := recorded.Term + ForcedTermJump; !cfg.ForceDue && term < math.MaxInt32-1 {
+		return term
+	}
+	return 0
+}
+
+// enterTerm durably records the replica's vote for itself in a term, unless that is 0.
+func enterTerm(cfg Config, term uint64) error {
+	if term == 0 {
+		return nil
+	}
+	return cfg.State.record(stateRecord{recordType: recordVote, group: cfg.Identity.Group, term: term, vote: uint64(cfg.Identity.Replica)})
 }
 
 // expireProducers appends the entries by which the retry of a lost batch is stored.

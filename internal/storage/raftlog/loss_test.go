@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
@@ -62,6 +63,18 @@ func TestUnreportedLossKeepsTheReplicaClosed(t *testing.T) {
 	recorded, _ := cfg.State.Group(1)
 	must(t, cfg.State.record(stateRecord{recordType: recordVote, group: 1, term: recorded.Term + 1}))
 	wantKeysAfter(t, cfg, "outdated loss file", loss)
+}
+
+// The disk that has interrupted a repair may lose more before it is repeated.
+func TestInterruptedRewindSurvivesLossOfAllSnapshots(t *testing.T) {
+	p := keyedShape{keysEnd: 18}.build(t)
+	disk := p.corrupted(t, "flip record 7.")
+	cfg, errBroken := p.on(t, disk, boot1), errors.New("broken pipe")
+	if err := DiscardCorrupt(cfg, testRules{}, Inspect(cfg).Loss, func() error { return errBroken }); !errors.Is(err, errBroken) {
+		t.Fatalf("DiscardCorrupt = %v, want the error of the report", err)
+	}
+	must(t, quarantineSnapshots(cfg, func(seglog.Index) bool { return true }))
+	must(t, discardAsPlanned(cfg))
 }
 
 func TestDiscardLosesNoMoreThanWasConfirmed(t *testing.T) {

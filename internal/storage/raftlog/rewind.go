@@ -52,7 +52,7 @@ func (i *Inspection) rewind(cfg Config, rules LossRules) error {
 		}
 	}
 	if !i.hasStart(cfg, run) {
-		err = writeRewound(cfg, rules, start, later[0], max(i.LogStart, i.Loss.Kept().First))
+		err = i.writeRewound(cfg, rules, start, later[0])
 	}
 	if err == nil && len(later) > 0 {
 		err = replaySnapshots(cfg, rules, start.First-1, later)
@@ -64,15 +64,15 @@ func (i *Inspection) rewind(cfg Config, rules LossRules) error {
 }
 
 // writeRewound derives the snapshot of a segment from the later one at index last.
-func writeRewound(cfg Config, rules LossRules, start seglog.SegmentInfo, last seglog.Index, logStart batch.Offset) error {
+func (i *Inspection) writeRewound(cfg Config, rules LossRules, start seglog.SegmentInfo, last seglog.Index) error {
 	later, err := readGroupSnapshot(cfg, last)
 	if err != nil {
 		return err
 	}
 	snap, membersChange := later, false
 	snap.Index, snap.Term, snap.NextOffset = start.First-1, start.PreviousTerm, start.FirstOffset
-	snap.LogStart, snap.KeysNeeded = min(logStart, snap.NextOffset), min(later.KeysNeeded, snap.NextOffset)
-	snap.Body, snap.Keys, err = rules.Rewind(later, snap.NextOffset, func(visit func(seglog.Entry, batch.Header) error) error {
+	snap.LogStart, snap.KeysNeeded = min(max(i.LogStart, i.Loss.Kept().First), snap.NextOffset), min(later.KeysNeeded, snap.NextOffset)
+	snap.Body, snap.Keys, err = rules.Rewind(later, snap.NextOffset, i.Loss, func(visit func(seglog.Entry, batch.Header) error) error {
 		return walkEntries(cfg, start.First, last, func(_ seglog.Index, e seglog.Entry, h batch.Header) error {
 			if e.Kind == seglog.KindCompact {
 				snap.Compaction = Compaction{} // to which any such entry applies

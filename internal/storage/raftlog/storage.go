@@ -37,7 +37,8 @@ type Config struct {
 	// Alone, for DiscardCorrupt and AppendBatches, means that this replica is known to be the only
 	// member, whatever its snapshots and entries show. Otherwise they must show that it always was.
 	Alone bool
-	// ForceDue, for DiscardCorrupt, means that ForceSoleVoter follows and raises the term.
+	// ForceDue, for DiscardCorrupt and RaiseWatermarks, means that ForceSoleVoter follows and raises the
+	// term. An earlier jump would make the caller take the replica for forced.
 	ForceDue bool
 	// SegmentBytes and SegmentEntries limit a segment; 0 selects the seglog default.
 	SegmentBytes   int64

@@ -1,0 +1,61 @@
+package lossrules
+
+import (
+	"errors"
+	"math"
+	"testing"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// A new kind of entry must be added to the replay too, or accept-loss cannot finish on a log that has one.
+func TestReplayKnowsEveryKindOfEntry(t *testing.T) {
+	for kind := seglog.KindEmpty; kind < math.MaxUint8; kind++ {
+		e := seglog.Entry{Kind: kind, Version: 1, Term: 1}
+		want, known := e.Check(1) == nil && kind != seglog.KindCommand, false
+		for size := range 32 {
+			s, err := load(raftlog.Snapshot{Body: Rules{dedupe.RulesVersion}.Empty()})
+			if err != nil {
+				t.Fatal(err)
+			}
+			e.Data = make([]byte, size)
+			known = known || !errors.Is(s.Apply(e, batch.Header{}), errUnknownEntry)
+		}
+		if known != want {
+			t.Errorf("kind %d: known = %t, want %t", kind, known, want)
+		}
+	}
+}
+
+// A producer has written at offset 5, and writes again only after the snapshot that is rewound. If its first
+// batch is lost, the second must not keep that in the window.
+func TestRewindForgetsProducersOfLostBatches(t *testing.T) {
+	first, second := batch.Identity{ID: 7}, batch.Identity{ID: 7, First: 1, Last: 1}
+	for name, c := range map[string]struct {
+		loss raftlog.Loss
+		want dedupe.Outcome
+	}{
+		"lost":      {raftlog.Loss{Head: raftlog.OffsetRange{First: 2, Next: 10}}, dedupe.OutOfOrder},
+		"in a gap":  {raftlog.Loss{Gaps: []raftlog.OffsetRange{{First: 4, Next: 10}}}, dedupe.OutOfOrder},
+		"deleted":   {raftlog.Loss{Head: raftlog.OffsetRange{First: 6, Next: 10}}, dedupe.Duplicate},
+		"compacted": {raftlog.Loss{Gaps: []raftlog.OffsetRange{{First: 6, Next: 10}}}, dedupe.Duplicate},
+	} {
+		table := dedupe.New(dedupe.RulesVersion, 0)
+		table.Record(first, 5)
+		noEntries := func(func(seglog.Entry, batch.Header) error) error { return nil }
+		body, _, err := Rules{}.Rewind(raftlog.Snapshot{Body: table.AppendTo(nil), NextOffset: 10}, 10, c.loss, noEntries)
+		if err == nil {
+			table, err = dedupe.Parse(body)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		table.Record(second, 20)
+		if retry, kept := table.Decide(first), table.Decide(second); retry.Outcome != c.want || kept.Outcome != dedupe.Duplicate {
+			t.Errorf("%s: the retries are %v and %v, want %v and Duplicate", name, retry.Outcome, kept.Outcome, c.want)
+		}
+	}
+}
