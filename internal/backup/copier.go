@@ -108,10 +108,13 @@ func (c *copier) catchUp(ctx context.Context) error {
 // does. What tells them apart is that it makes the term jump, like a recovery. The term still shows
 // that when the entries in between are deleted, or the partition has moved. A compacted log is
 // rejected even if its prefix is unchanged, because a later run would replace that.
+//
+// Half of the jump counts, because a recovery starts from the term of a survivor, which may have missed
+// elections that the copy has seen.
 func (c *copier) checkNoAcceptedLoss() error {
 	was, l := &c.previous, &c.log
 	mayDrop := was.records() > 0 && (l.LogStart > was.LogStart || !l.Prefix.IsZero())
-	if mayDrop && l.End.Term-was.End.Term >= raftlog.ForcedTermJump {
+	if mayDrop && l.End.Term-was.End.Term >= raftlog.ForcedTermJump/2 {
 		return fmt.Errorf("%w: records were given up by accept-loss or cluster recover since the last run", ErrDiverged)
 	}
 	return nil

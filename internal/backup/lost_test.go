@@ -9,6 +9,8 @@ import (
 
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/cluster/node"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
@@ -92,6 +94,24 @@ func TestBackupContinuesAfterLossOfRecordsThatItLacks(t *testing.T) {
 	n.trim(15, 2)
 	n.backUp(disk)
 	n.wantRestores(disk)
+}
+
+// A recovery raises the term of its survivor, which may have missed elections that the backup has seen.
+func TestBackupKeepsRecordsAfterRecoveryOfStaleSurvivor(t *testing.T) {
+	const backedUp = 50
+	for term, want := range map[batch.Term]error{
+		backedUp + 100:                          nil,
+		backedUp - 5 + raftlog.ForcedTermJump:   ErrDiverged,
+		backedUp + 2*raftlog.ForcedTermJump + 1: ErrDiverged,
+	} {
+		c := copier{
+			previous: logCopy{End: position{Term: backedUp, Offset: 10}},
+			log:      logCopy{End: position{Term: term, Offset: 30}, LogStart: 20},
+		}
+		if err := c.checkNoAcceptedLoss(); !errors.Is(err, want) {
+			t.Errorf("term %d: error = %v, want %v", term, err, want)
+		}
+	}
 }
 
 // Only the files of a first run that was interrupted may be removed without a manifest.
