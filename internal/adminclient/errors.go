@@ -100,7 +100,7 @@ func NetworkCause(err error) string {
 	case dns != nil:
 		return "cannot resolve " + dns.Name
 	case closed != nil:
-		return "connection closed immediately; the port may require TLS or a login"
+		return "connection closed immediately; the node may not be ready, or the port may require TLS or a login"
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return "connection refused"
 	case TimedOut(err):
