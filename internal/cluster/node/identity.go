@@ -35,6 +35,9 @@ func (n *Node) openIdentity(ctx context.Context) error {
 	} else if len(cfg.Founders)+len(cfg.Join) > 0 {
 		return fmt.Errorf("%w: no peer listener", bootstrap.ErrFounders)
 	}
+	if n.hasLostIdentity() {
+		return n.errIdentityLost()
+	}
 	identity, err := bootstrap.OpenIdentity(cfg)
 	if err != nil {
 		return err
@@ -104,6 +107,16 @@ func (n *Node) adoptIdentity(identity *bootstrap.Identity) error {
 		n.cluster.peers = append(n.cluster.peers, transport.Peer{ID: transport.NodeID(p.Node), Address: p.Address, Disk: p.Disk, Admitted: p.Admitted})
 	}
 	return identity.MarkStarted()
+}
+
+// hasLostIdentity reports whether the directory has a peers file but no identity. It would otherwise
+// pass for that of a single node at version 1, and the operator would be told to change the flags.
+func (n *Node) hasLostIdentity() bool {
+	if names, _ := n.env.FS.List(n.cfg.Dir); !slices.Contains(names, peersName) {
+		return false
+	}
+	stored, err := bootstrap.ReadIdentity(n.env.FS, n.cfg.Dir)
+	return err == nil && !stored.Bootstrapped()
 }
 
 func (n *Node) errIdentityLost() error {
