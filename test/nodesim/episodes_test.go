@@ -386,6 +386,7 @@ func (s *drill) recoverTwoSurvivors() {
 	s.recoverPartitions(survivors[0], lost...)
 	for _, id := range lost {
 		s.replaceDisk(id)
+		s.addJoin(id, survivors[0]) // the founders may all be lost
 	}
 	if s.repair() {
 		s.decommission(added)

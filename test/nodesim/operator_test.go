@@ -380,6 +380,18 @@ func joining(id nodeID) func(*node.Config) {
 	}
 }
 
+// addJoin adds the address of another node to a node's --join.
+func (s *drill) addJoin(id, other nodeID) {
+	m := s.machines[id]
+	flags := m.configure
+	m.configure = func(cfg *node.Config) {
+		if flags != nil {
+			flags(cfg)
+		}
+		cfg.Join = append(slices.Clone(cfg.Join), other.peerAddress())
+	}
+}
+
 // addNodes joins new nodes to a cluster, and waits until it is healthy.
 func (s *drill) addNodes(n int) (added []nodeID) {
 	for range n {
