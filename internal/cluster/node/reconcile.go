@@ -155,7 +155,7 @@ func (d *reconcileDriver) startRounds() {
 			continue
 		}
 		if r.group.planned != p.Revision {
-			r.group.planned, r.group.pause = p.Revision, 0
+			r.group.planned, r.group.pause, r.group.unverified = p.Revision, 0, nil
 		}
 		step.Target.Verify = r.group.id != metadata.MetadataGroup && reconciler.NeedsVerification(view, p, r.member.Membership())
 		r.group.busy.Store(true)

@@ -3,11 +3,15 @@ package node
 import (
 	"fmt"
 	"slices"
+	"strings"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 )
 
 // awaitIntactOn waits until the partition has settled on a number of nodes, and checks that each of
@@ -77,5 +81,54 @@ func TestMoveToCorruptReplicaWaitsForItsRepair(t *testing.T) {
 		}
 		flipFirstRecord(t, disks[1], 1)
 		c.awaitIntactOn(1)
+	})
+}
+
+// A move waits for a corrupt replica that cannot be rebuilt while it is the only one that is to stay.
+// The status advises to cancel the move, and the replica is then rebuilt.
+func TestCanceledMoveLetsCorruptReplicaBeRebuilt(t *testing.T) {
+	t.Parallel()
+	runCorruptible(t, func(t *testing.T, c *corruptible) {
+		disk := c.fs[1]
+		faults := c.restartWithFaults(1)
+		c.mustRestart(1)
+		faults.Set(errfs.Fault{Kinds: []errfs.Kind{errfs.OpWrite}, Path: filesOf(t, disk, 1, ".log")[1], Errno: syscall.EIO})
+		flipFirstRecord(t, disk, 1)
+		m := &movingPartition{testCluster: c.testCluster, id: metadata.PartitionID{Topic: c.topic.ID}}
+		if err := c.nodes[0].Reassign(t.Context(), []metadata.Move{{PartitionID: m.id, Nodes: []int32{2}, Pinned: true}}); err != nil {
+			t.Fatal(err)
+		}
+		advance(20 * time.Second) // the next attempt to patch is seconds away
+		s, err := c.nodes[0].Status(t.Context(), adminapi.StatusArguments{Listed: 1})
+		if err != nil || len(s.Partitions) != 1 || !strings.Contains(s.Partitions[0].WaitsFor, "`kafka-reassign-partitions --cancel`") {
+			t.Fatalf("Status lists %+v, %v, want the advice to cancel the move", s.Partitions, err)
+		}
+		faults.Set() // the new replica's files have the same names
+		m.moveTo()
+		c.awaitRebuilt(1)
+		c.awaitIntactOn(3)
+	})
+}
+
+// An operator may cancel a move to spare the disks, so that must not start another verification.
+func TestCanceledMoveVerifiesNothingAgain(t *testing.T) {
+	t.Parallel()
+	runCorruptible(t, func(t *testing.T, c *corruptible) {
+		disk := c.fs[1]
+		faults := c.restartWithFaults(1)
+		c.mustRestart(1)
+		c.awaitInSync(2)
+		faults.Set(errfs.Fault{Kinds: []errfs.Kind{errfs.OpRead}, Path: filesOf(t, disk, 1, ".log")[1], Delay: 5 * time.Second})
+		m := &movingPartition{testCluster: c.testCluster, id: metadata.PartitionID{Topic: c.topic.ID}}
+		m.moveTo(1, 2)
+		advance(2 * time.Second)
+		read := c.nodes[0].RepairStats().ScrubbedBytes
+		m.moveTo()
+		faults.Set()
+		c.awaitIntactOn(3)
+		advance(5 * time.Second)
+		if now := c.nodes[0].RepairStats().ScrubbedBytes; read == 0 || now != read {
+			t.Errorf("node 1 has read %d bytes before the cancellation and %d in all, want one verification", read, now)
+		}
 	})
 }
