@@ -209,17 +209,20 @@ func (n *Node) describeRecovery(ctx context.Context, r *recovery) adminapi.Recov
 	empty, blocked := rows[adminapi.RecoveryEmpty], rows[adminapi.RecoveryBlocked]
 	result.Empty, result.Blocked = len(empty), len(blocked)
 	result.Partitions = firstListed(slices.Concat(blocked, empty, rows[adminapi.RecoveryCorrupt], rows[adminapi.RecoveryForced]))
-	groups, complete := n.findCommitsBeyond(ctx, r, append(ends, r.earlierEnds()...))
+	earlier, resumed := r.earlierEnds()
+	groups, complete := n.findCommitsBeyond(ctx, r, append(ends, earlier...))
 	slices.SortFunc(groups, func(a, b adminapi.CommitBeyond) int {
 		return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
 	})
-	result.Groups, result.GroupsComplete = firstListed(groups), complete && len(groups) < adminapi.ListedMax
+	result.Groups, result.GroupsComplete = firstListed(groups), complete && !resumed && len(groups) < adminapi.ListedMax
 	return result
 }
 
 // earlierEnds returns the ends of the partitions that an earlier run has forced and that have not
-// grown back, so that a repeated command still names the consumer groups to reset.
-func (r *recovery) earlierEnds() (ends []partitionEnd) {
+// grown back, so that a repeated command still names the consumer groups to reset. It leaves out those
+// that have resumed, and reports whether there are any. A reset to their end would skip the new
+// records, and one to their old end would rewind the groups that have read them.
+func (r *recovery) earlierEnds() (ends []partitionEnd, resumed bool) {
 	planned := map[metadata.PartitionID]bool{}
 	for _, p := range r.partitions {
 		planned[p.PartitionID] = true
@@ -227,12 +230,17 @@ func (r *recovery) earlierEnds() (ends []partitionEnd) {
 	for _, t := range r.view.All() {
 		for i, p := range t.Partitions {
 			id := metadata.PartitionID{Topic: t.ID, Partition: int32(i)}
-			if p.Placement().Forced.Replica != 0 && !planned[id] {
-				ends = append(ends, partitionEnd{id, newestReplica(r.replicas[id]).Next})
+			if p.Placement().Forced.Replica == 0 || planned[id] {
+				continue
+			}
+			if newest := newestReplica(r.replicas[id]); newest.Resumed {
+				resumed = true
+			} else {
+				ends = append(ends, partitionEnd{id, newest.Next})
 			}
 		}
 	}
-	return ends
+	return ends, resumed
 }
 
 // firstListed returns the first adminapi.ListedMax rows, and never nil.

@@ -50,10 +50,10 @@ func (r *recovery) decide(kept map[metadata.PartitionID]int32, epoch func(*metad
 				continue
 			}
 			p := recoveredPartition{Survivor: metadata.Survivor{PartitionID: id, Revision: placement.Revision, Term: epoch(&t.Partitions[i])}}
-			switch offline := slices.IndexFunc(replicas, func(s surveyedReplica) bool { return s.Offline }); {
+			switch offline := slices.IndexFunc(replicas, func(s surveyedReplica) bool { return members.isBlockedBy(s, replicas) }); {
 			case isChosen:
 				p.goOnWith(t, chosen)
-			case offline >= 0 && !members.hasAllCommitted(replicas): // it may have the newest log
+			case offline >= 0:
 				p.outcome, p.Node = adminapi.RecoveryBlocked, metadata.NodeOf(replicas[offline].ID)
 				p.remedy = adviseOnBlocked(t, id.Partition, members, replicas, replicas[offline])
 			case len(replicas) == 0:
@@ -76,6 +76,9 @@ func (p *recoveredPartition) goOnWith(t *metadata.Topic, s surveyedReplica) {
 	p.lostFrom, p.next = s.HighWatermark, s.Next
 	if s.Offline {
 		p.outcome, p.remedy = adminapi.RecoveryCorrupt, acceptLossAdvice(t.Name, p.Partition, p.Node)
+	} else if s.Fault&leaders.Corrupt != 0 {
+		p.remedy = "the replica that goes on is corrupt, which may cost earlier records too; if `oncemq cluster status` keeps saying so, " +
+			acceptLossAdvice(t.Name, p.Partition, p.Node)
 	}
 }
 
@@ -84,13 +87,16 @@ func (p *recoveredPartition) goOnWith(t *metadata.Topic, s surveyedReplica) {
 func adviseOnBlocked(t *metadata.Topic, partition int32, members surveyedMembers, replicas []surveyedReplica, offline surveyedReplica) string {
 	node := metadata.NodeOf(offline.ID)
 	running := slices.DeleteFunc(slices.Clone(replicas), func(s surveyedReplica) bool { return s.Offline || !members.votes(s.ID) })
-	switch {
-	case offline.Fault&leaders.Corrupt == 0:
-		return fmt.Sprintf("remove the cause that the log of node %d names, and run this command again", node)
-	case len(running) > 0:
+	removeCause := fmt.Sprintf("remove the cause that the log of node %d names, and run this command again", node)
+	switch corrupt := offline.Fault&leaders.Corrupt != 0; {
+	case corrupt && len(running) == 0:
+		return adviseOnCorrupt(t, partition, node)
+	case corrupt:
 		return keepAdvice(t.Name, partition, metadata.NodeOf(newestReplica(running).ID))
+	case len(running) == 0:
+		return removeCause
 	}
-	return adviseOnCorrupt(t, partition, node)
+	return removeCause + "; as a last resort, " + keepAdvice(t.Name, partition, metadata.NodeOf(newestReplica(running).ID))
 }
 
 // surveyedMembers are the voters of a Raft group, and those that leave it in a joint configuration.
@@ -115,6 +121,13 @@ func (m surveyedMembers) votes(id seglog.ReplicaID) bool {
 // hasMajority reports whether the replicas whose verdict counts are a majority.
 func (m surveyedMembers) hasMajority(replicas []surveyedReplica, counts func(leaders.Fault) bool) bool {
 	return m.inEachSet(replicas, counts, func(count, voters int) bool { return count > voters/2 })
+}
+
+// isBlockedBy reports whether only an operator may give up the replica s. That holds for an offline
+// replica that may have the newest log, and for one that is not corrupt: its disk may only be full,
+// or it may have kept records that the others have overwritten.
+func (m surveyedMembers) isBlockedBy(s surveyedReplica, replicas []surveyedReplica) bool {
+	return s.Offline && (s.Fault&leaders.Corrupt == 0 || !m.hasAllCommitted(replicas))
 }
 
 // hasAllCommitted reports whether each majority includes one of the replicas that can vote, as one of

@@ -31,7 +31,7 @@ func adviseOnCorrupt(t *metadata.Topic, partition, node int32) string {
 }
 
 // remedy returns what an operator can do if patching does not repair a partition, by the leader
-// table. It returns "" if the partition needs no operator, or if no corruption is the cause.
+// table. It returns "" if the partition needs no operator, or if corruption is not the only cause.
 func (n *Node) remedy(t *metadata.Topic, partition int32) string {
 	p := t.Partitions[partition].Placement()
 	var intact, corrupt []int32
@@ -41,7 +41,9 @@ func (n *Node) remedy(t *metadata.Topic, partition int32) string {
 		case slices.Contains(p.Lost, voter):
 		case fault.Intact():
 			intact = append(intact, node)
-		case fault != leaders.Offline: // that has another cause, such as a full disk
+		case fault == leaders.Offline: // for another cause, such as a full disk, so it may return intact
+			return ""
+		default:
 			corrupt = append(corrupt, node)
 		}
 	}

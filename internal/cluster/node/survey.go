@@ -15,6 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -65,6 +66,8 @@ type surveyedReplica struct {
 	Term batch.Term   `json:"term"`
 	// HighWatermark is the offset below which the replica knows its records to be committed.
 	HighWatermark batch.Offset `json:"high_watermark"`
+	// Resumed means that the partition may have stored records since its metadata.Placement.Forced.
+	Resumed bool `json:"resumed,omitempty"`
 	// Voters and Outgoing are the replica's membership, as of MembersIndex.
 	Voters       []seglog.ReplicaID `json:"voters"`
 	Outgoing     []seglog.ReplicaID `json:"outgoing,omitempty"`
@@ -176,6 +179,10 @@ func (n *Node) surveyReplicas(ctx context.Context, request surveyRequest) ([]sur
 			ID: rows[i].ID, Fault: rows[i].Fault, Unverified: unverified,
 			End: end, Next: log.NextOffset(), Term: status.Term, HighWatermark: status.HighWatermark,
 			Voters: m.Voters, Outgoing: m.Outgoing, MembersIndex: m.Index,
+		}
+		if forced := t.Partitions[id.Partition].Placement().Forced; forced.Replica != 0 {
+			survived, _, err := log.EndOfTerm(forced.Term + raftlog.ForcedTermJump - 1)
+			rows[i].Resumed = err != nil || survived < rows[i].Next
 		}
 	}
 	return rows, nil

@@ -71,7 +71,7 @@ type RecoveredPartition struct {
 	// NextOffset is nil for RecoveryCorrupt.
 	LostFrom   *int64 `json:"lost_from"`
 	NextOffset *int64 `json:"next_offset"`
-	// Remedy says what to do next, for RecoveryBlocked and RecoveryCorrupt.
+	// Remedy says what to do next, for RecoveryBlocked and if the replica that goes on is corrupt.
 	Remedy string `json:"remedy,omitempty"`
 }
 
