@@ -20,6 +20,21 @@ func (i *Identity) Origin() [16]byte {
 	return cmp.Or(r.Origin, r.Cluster)
 }
 
+// Forked returns the cluster ID if the cluster is a fork. It does not wait for the disk.
+func (i *Identity) Forked() (id [16]byte, ok bool) {
+	if fork := i.fork.Load(); fork != nil {
+		return *fork, true
+	}
+	return id, false
+}
+
+// setRecord makes r the current record.
+func (i *Identity) setRecord(r identityRecord) {
+	if i.record = r; r.Origin != (metadata.ID{}) {
+		i.fork.Store(&r.Cluster)
+	}
+}
+
 // ForkID returns the cluster ID of the fork with a name, or the reason why there can be none.
 func (i *Identity) ForkID(name string) ([16]byte, error) {
 	if name == "" {

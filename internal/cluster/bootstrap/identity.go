@@ -47,6 +47,8 @@ type Identity struct {
 	cfg IdentityConfig
 	// probe is the random disk ID in the requests of ProbeSeeds.
 	probe atomic.Pointer[metadata.ID]
+	// fork is the cluster ID of a fork, or nil. Unlike record it is readable during a write.
+	fork atomic.Pointer[metadata.ID]
 
 	mu     iolock.Mutex
 	record identityRecord
@@ -197,7 +199,8 @@ func (i *Identity) write(next identityRecord) error {
 	if err != nil {
 		return fmt.Errorf("write %s: %w", name, err)
 	}
-	i.record, i.unsaved = next, false
+	i.setRecord(next)
+	i.unsaved = false
 	return nil
 }
 

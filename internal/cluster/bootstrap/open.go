@@ -115,7 +115,7 @@ func OpenIdentity(cfg IdentityConfig) (*Identity, error) {
 	case !record.bootstrapped():
 		err = i.openBlank(record)
 	default:
-		i.record = *record
+		i.setRecord(*record)
 		if err = i.checkMember(); err == nil && !used && record.Started {
 			err = fmt.Errorf("%w: %s has lost its state file, which holds this node's votes; "+
 				"if `oncemq restore` was interrupted, empty the directory and run it again", ErrCorrupt, cfg.Dir)
@@ -234,7 +234,9 @@ func ReadIdentity(fsys vfs.FS, dir string) (*Identity, error) {
 	case err != nil:
 		return nil, err
 	}
-	return &Identity{cfg: IdentityConfig{FS: fsys, Dir: dir}, record: *record}, nil
+	i := &Identity{cfg: IdentityConfig{FS: fsys, Dir: dir}}
+	i.setRecord(*record)
+	return i, nil
 }
 
 // IsEmpty reports whether a directory is missing, or has neither an identity nor a state file. An

@@ -23,8 +23,10 @@ var (
 // clusterID returns the ID by which peers, clients and backups know the cluster. In a fork it differs
 // from the one in the state file, which the stored data carries.
 func (n *Node) clusterID() [16]byte {
-	if identity := n.cluster.identity; identity != nil && identity.Cluster() != identity.Origin() {
-		return identity.Cluster()
+	if identity := n.cluster.identity; identity != nil {
+		if id, ok := identity.Forked(); ok {
+			return id
+		}
 	}
 	return n.state.Node().Cluster
 }

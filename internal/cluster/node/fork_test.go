@@ -2,12 +2,16 @@ package node
 
 import (
 	"errors"
+	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
@@ -101,5 +105,36 @@ func TestForkOfOneDirectoryIsRecovered(t *testing.T) {
 		if brokers := drill.nodes[0].Brokers(); len(brokers) != 2 || brokers[1].ID != 2 {
 			t.Errorf("brokers after node 2 has run in the fork = %+v, want nodes 1 and 2", brokers)
 		}
+	})
+}
+
+// Each Metadata request asks whether the cluster is a fork, which must not wait for a slow disk.
+func TestClusterIDIsKnownWhileIdentityIsWritten(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := startClusterWith(t, 1, atVersion1)
+		defer c.stopAll()
+		c.stop(0)
+		var armed atomic.Bool
+		writing, release := make(chan struct{}), make(chan struct{})
+		c.fs[0] = errfs.Wrap(c.fs[0], onOp(func(op errfs.Op) {
+			if op.Kind == errfs.OpWrite && strings.Contains(op.Path, "identity") && armed.Swap(false) {
+				close(writing)
+				<-release
+			}
+		}))
+		c.mustRestart(0)
+		armed.Store(true)
+		var all sync.WaitGroup
+		defer all.Wait()
+		defer close(release)
+		all.Go(func() {
+			if err := c.nodes[0].finalizeIdentity(); err != nil {
+				t.Error(err)
+			}
+		})
+		<-writing
+		var known atomic.Bool
+		all.Go(func() { known.Store(c.nodes[0].ClusterID() != "" && len(c.nodes[0].Brokers()) == 1) })
+		eventually(t, "the cluster ID and the brokers", known.Load)
 	})
 }
