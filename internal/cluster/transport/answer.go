@@ -22,8 +22,10 @@ func (t *Transport) Answer(node NodeID) standing.Answer {
 // Answered returns a channel for one receiver, which is signaled when an Answer may have changed.
 func (t *Transport) Answered() <-chan struct{} { return t.answered }
 
-// recordAnswer records the result of a dial that took the given number of ticks.
-func (p *peer) recordAnswer(address string, err error, ticks int64) {
+// recordAnswer records the result of a dial that took the given number of ticks. A prompt
+// failure counts only when the next dial confirms it, because a connection to a paused peer can break
+// at any moment.
+func (p *peer) recordAnswer(ch channel, address string, err error, ticks int64) {
 	answer := standing.Absent
 	r, rejected := errors.AsType[*rejection](err)
 	switch {
@@ -33,6 +35,10 @@ func (p *peer) recordAnswer(address string, err error, ticks int64) {
 		return
 	case rejected && r.code == rejectRetry, !rejected && ticks > refusalTicks:
 		answer = standing.Silent
+	}
+	confirmed := p.refused[ch]
+	if p.refused[ch] = answer == standing.Absent && !rejected; p.refused[ch] && !confirmed {
+		return
 	}
 	for {
 		before := p.answer.Load()

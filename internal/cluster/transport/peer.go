@@ -38,8 +38,9 @@ type peer struct {
 	// belong to, or nil.
 	known   atomic.Pointer[Peer]
 	current atomic.Pointer[remote]
-	answer  atomic.Uint32 // a standing.Answer
-	listed  bool          // by the last SetPeers; guarded by Transport.setMu
+	answer  atomic.Uint32  // a standing.Answer
+	refused [channels]bool // see recordAnswer; each channel's dialer owns its element
+	listed  bool           // by the last SetPeers; guarded by Transport.setMu
 
 	// out holds the attached dialed connections, for Send and Call on any goroutine.
 	out [channels]atomic.Pointer[connection]
@@ -281,7 +282,7 @@ func (p *peer) connect(ch channel, address string) bool {
 	c, err := p.dial(ch, address)
 	mismatch, _ := errors.AsType[*TLSError](err)
 	p.tlsMismatch.Store(mismatch)
-	p.recordAnswer(address, err, p.t.ticks.Load()-began)
+	p.recordAnswer(ch, address, err, p.t.ticks.Load()-began)
 	if err != nil {
 		if p.ctx.Err() == nil {
 			p.logDialFailure(address, err)
