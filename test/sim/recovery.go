@@ -49,7 +49,7 @@ var recoveryBugs = []storageBug{
 		{"slices.MaxFunc(replicas,", "slices.MinFunc(replicas,"},
 	}, "TestRecoverChoosesNewestSurvivor"},
 	{"recovery: an offline survivor is ignored", nodeDir + "recover_decide.go", []edit{
-		{"case offline >= 0 &&", "case offline >= len(replicas) &&"},
+		{"case offline >= 0:", "case offline >= len(replicas):"},
 	}, "TestRecoverLeavesOfflineSurvivorAlone"},
 	{"recovery: a node with newer metadata rejoins", nodeDir + "forced.go", []edit{
 		{"return err != nil || newer", "return err != nil"},
