@@ -167,7 +167,7 @@ func (s *drill) checkData(id nodeID, restart bool) error {
 			s.end(bySignal, id)
 			s.startAll(id)
 		}
-		return fmt.Errorf("check-data on %v: %v", id, errors.Join(err, fmt.Errorf("%q", found.Problems)))
+		return fmt.Errorf("check-data on %v: %w", id, errors.Join(err, fmt.Errorf("%q", found.Problems)))
 	}
 	for _, g := range found.Groups {
 		if g.Deleted || g.Opens && len(g.Findings) == 0 {
