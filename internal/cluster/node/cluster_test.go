@@ -54,6 +54,8 @@ type testConn struct {
 	node, other string
 	closed      bool        // guarded by net.mu
 	stalled     atomic.Bool // see badPath
+	// inFlight is closed when the last write with a badPath.latency has arrived.
+	inFlight atomic.Pointer[chan struct{}]
 }
 
 func (e *testConn) awaitThaw() {

@@ -33,7 +33,7 @@ type reconcileDriver struct {
 	view   *metadata.View
 	groups map[seglog.GroupID]*unsettledGroup
 
-	verifyCalls chan struct{} // holds a token for each request of verifiedAmong
+	verifyCalls chan struct{} // holds a token for each verifiedAmong that makes calls
 
 	mu       sync.Mutex
 	reports  []pendingReport // at most one for each group
@@ -164,12 +164,12 @@ func (d *reconcileDriver) startRounds() {
 }
 
 func (d *reconcileDriver) takeStep(g *unsettledGroup, member raftgroup.Member, step reconciler.Step) {
+	step.Target.Verified = d.verifiedAmong(g.unverified, g.id, g.planned)
 	ctx, cancel := context.WithTimeout(d.node.running, reconcileTimeout)
 	defer cancel()
 	if g.id == metadata.MetadataGroup {
 		step.Target = d.node.withoutNewerMetadata(ctx, step.Target)
 	}
-	step.Target.Verified = d.verifiedAmong(ctx, g.unverified, g.id, g.planned)
 	result, err := member.Reconcile(ctx, step.Term, step.Target, step.Prove)
 	newlyWaiting := len(g.unverified) == 0 && len(result.Unverified) > 0
 	if err == nil {

@@ -1,9 +1,9 @@
 package node
 
 import (
-	"context"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -37,14 +37,23 @@ type verification struct {
 
 // verifiedAmong returns those of a partition's replicas that are verified for a revision, and has
 // the others verified.
-func (d *reconcileDriver) verifiedAmong(ctx context.Context, replicas []seglog.ReplicaID, id metadata.PartitionID, revision uint64) []seglog.ReplicaID {
+//
+// It waits for its turn once, and the wait does not count against the calls or the step that follows.
+// Otherwise each of many simultaneous moves would use up its time in the queue, and none would end.
+func (d *reconcileDriver) verifiedAmong(replicas []seglog.ReplicaID, id metadata.PartitionID, revision uint64) []seglog.ReplicaID {
+	if len(replicas) == 0 {
+		return nil
+	}
+	ctx := d.node.running
+	select {
+	case d.verifyCalls <- struct{}{}:
+		defer func() { <-d.verifyCalls }()
+	case <-time.After(reconcileTimeout): // the next round may have another target
+		return nil
+	case <-ctx.Done():
+		return nil
+	}
 	return slices.DeleteFunc(slices.Clone(replicas), func(r seglog.ReplicaID) bool {
-		select {
-		case d.verifyCalls <- struct{}{}:
-			defer func() { <-d.verifyCalls }()
-		case <-ctx.Done():
-			return true
-		}
 		rows, err := d.node.survey(ctx, metadata.NodeOf(r), surveyRequest{Partitions: []metadata.PartitionID{id}, Verify: revision})
 		return err != nil || rows[0].ID != r || rows[0].Unverified || !rows[0].Fault.Intact()
 	})

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -130,5 +131,31 @@ func TestCanceledMoveVerifiesNothingAgain(t *testing.T) {
 		if now := c.nodes[0].RepairStats().ScrubbedBytes; read == 0 || now != read {
 			t.Errorf("node 1 has read %d bytes before the cancellation and %d in all, want one verification", read, now)
 		}
+	})
+}
+
+// The leader cannot ask for all these verifications within reconcileTimeout. The slow link stands in
+// for thousands of partitions on a fast one.
+func TestManySimultaneousMovesAreAllVerified(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const partitions = 200
+		c := startCluster(t, 4)
+		defer c.stopAll()
+		topic := c.create(0, NewTopic{Name: "payments", Assignment: slices.Repeat([][]int32{{3, 1, 4}}, partitions)})
+		c.leader(topic, partitions-1)
+		slow := badPath{latency: 300 * time.Millisecond}
+		c.net.mu.Lock()
+		c.net.paths = map[[2]string]badPath{{c.founders[2], c.founders[0]}: slow, {c.founders[2], c.founders[1]}: slow}
+		c.net.mu.Unlock()
+		var moves []metadata.Move
+		for i := range int32(partitions) {
+			moves = append(moves, metadata.Move{PartitionID: metadata.PartitionID{Topic: topic.ID, Partition: i}, Nodes: []int32{3, 1, 2}})
+		}
+		if err := c.nodes[0].Reassign(t.Context(), moves); err != nil {
+			t.Fatal(err)
+		}
+		advance(time.Minute)
+		eventually(t, "the end of all moves", func() bool { return !isMoving(c.awaitTopic(0, "payments")) })
 	})
 }

@@ -24,11 +24,25 @@ type badPath struct {
 	mtu int
 	// rate, if not 0, limits each connection to that many bytes per second.
 	rate int
+	// latency, if not 0, is how long bytes are in flight. Do not remove it from an open connection.
+	latency time.Duration
 }
 
 func (p badPath) write(c *testConn, b []byte) (int, error) {
 	if c.stalled.Load() || p.mtu > 0 && len(b) > p.mtu {
 		c.stalled.Store(true)
+		return len(b), nil
+	}
+	if p.latency > 0 {
+		sent, arrived := slices.Clone(b), make(chan struct{})
+		before := c.inFlight.Swap(&arrived)
+		time.AfterFunc(p.latency, func() {
+			defer close(arrived)
+			if before != nil {
+				<-*before
+			}
+			_, _ = c.Conn.Write(sent) // fails only on a closed connection
+		})
 		return len(b), nil
 	}
 	if p.rate == 0 {
