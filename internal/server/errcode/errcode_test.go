@@ -127,7 +127,9 @@ func TestEveryErrorHasACode(t *testing.T) {
 		"partition.ErrRejected": {partition.ErrRejected, none},
 		// closes the connection
 		"raftgroup.ErrStopped":            {raftgroup.ErrStopped, none},
-		"raftgroup.ErrNewerLog":           {raftgroup.ErrNewerLog, none}, // stops the process
+		"raftgroup.ErrNewerLog":           {raftgroup.ErrNewerLog, none},     // stops the process
+		"raftgroup.ErrContradicted":       {raftgroup.ErrContradicted, none}, // wrapped in ErrOffline
+		"partition.ErrPostponed":          {partition.ErrPostponed, none},    // only for the cleaner
 		"metadata.ErrInvalidName":         {metadata.ErrInvalidName, 17},
 		"metadata.ErrTopicExists":         {metadata.ErrTopicExists, 36},
 		"metadata.ErrUnknownTopic":        {metadata.ErrUnknownTopic, 3},
