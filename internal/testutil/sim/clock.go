@@ -11,6 +11,9 @@ type clock struct {
 	wall  time.Duration // offset of the wall clock
 }
 
+// maxClockOffset limits how far a wall clock jumps from the true time.
+const maxClockOffset = time.Hour
+
 // Now implements raftgroup.Clock.
 func (c *clock) Now() time.Time { return moment(c.world.now, c.wall) }
 

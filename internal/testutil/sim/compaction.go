@@ -224,6 +224,10 @@ func (m *member) checkPrefix() {
 // settleCompaction runs the leaders' checks until the tombstones are gone and all replicas have
 // cleaned, and then compares their prefixes.
 func (w *world) settleCompaction() {
+	// A replica keeps the records that are too young by its own clock, so none may stay behind.
+	for _, n := range w.nodes {
+		n.clock.wall = maxClockOffset
+	}
 	settled := w.await(drillMax, "the last compaction check", func() error {
 		w.checkCompaction()
 		w.runUntil(w.now+tickTime, func() bool { return false })

@@ -47,7 +47,7 @@ func (w *world) plan() {
 		n.disk.FailSync(errSync)
 	})
 	onOne(s.ClockJump, func(n *node) {
-		n.clock.wall = time.Duration(w.rng.Int64N(7200)-3600) * time.Second
+		n.clock.wall = time.Duration(w.rng.Int64N(int64(2*maxClockOffset/time.Second)))*time.Second - maxClockOffset
 		w.trace.add(w.now, "node %d: wall clock offset set to %v", n.id, n.clock.wall)
 	})
 	w.every(300*time.Millisecond, func() { w.nodes[w.rng.IntN(len(w.nodes))].disk.WriteBack(s.Unsynced, w.rng) })
