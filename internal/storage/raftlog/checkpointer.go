@@ -15,7 +15,7 @@ import (
 
 // checkpointer writes the recovery points of all Raft groups flushed within the last
 // checkpointInterval, and their changed doubts and commit indexes. No response waits for these, so
-// one goroutine, one write per group and one sync per interval are enough.
+// one goroutine and one write per group and interval are enough.
 type checkpointer struct {
 	state *StateFile
 	fatal func(error)
@@ -64,7 +64,7 @@ func (m *checkpointer) scheduleDoubt(r stateRecord) {
 }
 
 func (m *checkpointer) run() {
-	for stopped := false; !stopped; {
+	for round, stopped := 1, false; !stopped; round++ {
 		select {
 		case <-m.nonEmpty:
 			select {
@@ -75,7 +75,11 @@ func (m *checkpointer) run() {
 		case <-m.quit:
 			stopped = true
 		}
-		if err := m.writeAndSync(); err != nil {
+		write := m.write
+		if len(m.nonEmpty) == 0 || round%int(proofSyncInterval/checkpointInterval) == 0 {
+			write = m.writeAndSync
+		}
+		if err := write(); err != nil {
 			m.fatal(err)
 			return
 		}

@@ -12,7 +12,7 @@ import (
 // until the replica has caught up with a leader.
 type Doubt struct {
 	// Unproven is set after a power loss. The marks that say which writes were durable are synced up
-	// to a second late, so a write of that second that the disk has lost or corrupted looks like one
+	// to 10 s late, so a write of that time that the disk has lost or corrupted looks like one
 	// that the power loss interrupted.
 	Unproven bool
 	// Missing, unless 0, is a committed entry that the replica has acknowledged and lost, as the leader

@@ -19,6 +19,9 @@ const (
 	// rewrite.
 	checkpointInterval = time.Second
 	checkpointBytes    = 64 << 20
+	// What only proves earlier writes durable is synced when writes pause, and otherwise this often.
+	// More frequent syncs would show in the latency of the writes.
+	proofSyncInterval = 10 * time.Second
 )
 
 // ErrDiskFull means that a write ran out of disk space. Nothing is lost: once there is space, a

@@ -63,7 +63,8 @@ type writeAhead struct {
 	gathering bool         // a timer will call endGathering
 	buffered  int64        // total of the writers' buffers
 
-	idleDue    bool         // an idleJob is scheduled, queued or running
+	idleDue    bool // an idleJob is scheduled, queued or running
+	idleJobs   int
 	idleBefore wal.Sequence // the next frame as of the last idleJob
 
 	// unsynced holds the writers whose segments lack a sync after a record, by their first such frame.

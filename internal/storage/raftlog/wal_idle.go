@@ -46,18 +46,17 @@ func (idleJob) execute(f *Flushers) {
 	}
 	allIdle := a.ring.Next() == a.idleBefore && !a.writing
 	a.idleBefore = a.ring.Next()
-	prepared := a.ring.Layout().Files > 0
+	a.idleJobs++
+	syncs := allIdle || a.idleJobs%int(proofSyncInterval/idleInterval) == 0
 	f.mu.Unlock()
 
 	var err error
 	for _, segments := range idle {
 		err = errors.Join(err, segments.WriteBuffer())
 	}
-	if prepared {
+	if syncs {
 		_ = wal.SyncEnd(f.state.fs, f.state.dir) // an older mark is still true
-	}
-	if allIdle {
-		syncSyncMark(f.state.fs, f.state.dir) // the record of the layout may be the last
+		syncSyncMark(f.state.fs, f.state.dir)    // the record of the layout may be the last
 	}
 
 	f.mu.Lock()

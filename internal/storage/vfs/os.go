@@ -296,3 +296,15 @@ func ignoringInterrupts(op func() error) error {
 		}
 	}
 }
+
+func (f osFile) mapStart(size int) (mapped []byte) {
+	if f.allowsShortcuts() {
+		_ = control(f.File, "map", func(fd int) (err error) {
+			mapped, err = syscall.Mmap(fd, 0, size, syscall.PROT_READ|syscall.PROT_WRITE, syscall.MAP_SHARED)
+			return err
+		})
+	}
+	return mapped
+}
+
+func unmap(mapped []byte) error { return syscall.Munmap(mapped) }

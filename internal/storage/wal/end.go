@@ -61,9 +61,9 @@ func (w *Writer) markEnd(last Sequence) {
 		if err != nil {
 			return
 		}
-		w.end = file
+		w.end = vfs.NewOverwriter(file, endMarkBytes)
 	}
-	_, _ = w.end.WriteAt(appendEndMark(w.buf[:0], w.salt, last), 0)
+	_ = w.end.Write(appendEndMark(w.buf[:0], w.salt, last))
 }
 
 // SyncEnd makes the end mark of the WAL in dataDir durable. It may run beside a Writer. An error

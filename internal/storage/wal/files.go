@@ -85,10 +85,10 @@ type Writer struct {
 	fs      vfs.FS
 	dataDir string
 	salt    Salt
-	file    vfs.File // nil before the first frame
-	number  int      // of file
-	end     vfs.File // the end mark; nil until it is opened
-	buf     []byte   // aligned for BypassCache
+	file    vfs.File        // nil before the first frame
+	number  int             // of file
+	end     *vfs.Overwriter // the end mark; nil until it is opened
+	buf     []byte          // aligned for BypassCache
 }
 
 // NewWriter returns a Writer for the WAL in dataDir. It does no I/O.
