@@ -43,7 +43,7 @@ func (n *Node) conditions() raftgroup.Conditions {
 		raftgroup.WritesHung.If(n.repair.probe.failing.Load())
 }
 
-// ReadsHung reports whether a read from the data directory has been in flight for more than 3 s.
+// ReadsHung reports whether a read from the data directory has been in flight for about 3 s.
 func (n *Node) ReadsHung() bool { return n.reads.hung.Load() }
 
 // watchReads updates n.reads until the node is closed. It starts after the logs were opened.
@@ -51,7 +51,8 @@ func (n *Node) watchReads() {
 	var lastHung time.Time
 	n.repeat(readCheckInterval, nil, func() {
 		r := &n.reads
-		r.hung.Store(r.watch.Tick() >= int(readTimeout/readCheckInterval))
+		// A read has been in flight for up to one interval longer than the ticks show.
+		r.hung.Store(r.watch.Tick()+1 >= int(readTimeout/readCheckInterval))
 		switch {
 		case r.hung.Load():
 			lastHung = monotonicNow()

@@ -100,7 +100,7 @@ func TestHungReadMovesLeadership(t *testing.T) {
 		p, _ := n.Partition(topic.ID, 0)
 		go p.Read(nil, 0, 1<<20, true)
 
-		advance(readTimeout - readCheckInterval)
+		advance(readTimeout - 2*readCheckInterval)
 		if n.ReadsHung() || leading(n, topic) != 2 {
 			t.Error("a read counts as hung before its timeout")
 		}
