@@ -20,8 +20,9 @@ const (
 	// partition has accepted a new batch. Evicting an earlier leader's producers from a full table
 	// can take a minute.
 	livenessMax = 100 * time.Second
-	// quietTime is the idle time before the final checks.
-	quietTime = 5 * time.Second
+	// quietTime is the idle time before the final checks. It includes the 10 s that a leader pauses
+	// after it has given up a snapshot transfer.
+	quietTime = 15 * time.Second
 	// faultsMax limits the violations kept per run.
 	faultsMax = 10
 )
