@@ -76,7 +76,7 @@ func (m *checkpointer) run() {
 			stopped = true
 		}
 		write := m.write
-		if len(m.nonEmpty) == 0 || round%int(proofSyncInterval/checkpointInterval) == 0 {
+		if stopped || len(m.nonEmpty) == 0 || round%int(proofSyncInterval/checkpointInterval) == 0 {
 			write = m.writeAndSync
 		}
 		if err := write(); err != nil {
