@@ -32,6 +32,6 @@
 //	probes, partialfaults, partial  the clients, faults and tests of trials
 //	liveness                        the checker's rules for trials
 //	drill, episodes, drillclients   the tests, episodes and clients of drills
-//	damage, operator                their storage faults and their operator
+//	corruption, operator            their storage faults and their operator
 //	watchdog                        explains a stop of virtual time
 package nodesim

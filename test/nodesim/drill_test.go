@@ -74,13 +74,13 @@ type drill struct {
 	*cluster
 	d       rng
 	members []nodeID
-	// suspects are the nodes whose directory was damaged or misused in this episode. No other node
+	// suspects are the nodes whose directory was corrupted or misused in this episode. No other node
 	// may exit.
 	suspects map[nodeID]bool
-	// undamaged is the directory of a single node before the damage. It stands in for a backup.
-	undamaged *memfs.FS
-	topics    []*drillTopic // that the clients write to
-	clients   *probes       // nil while they are stopped
+	// intactDisk is the directory of a single node before the corruption. It stands in for a backup.
+	intactDisk *memfs.FS
+	topics     []*drillTopic // that the clients write to
+	clients    *probes       // nil while they are stopped
 	// commitsInDoubt is set by a command that may have lost or moved committed offsets.
 	commitsInDoubt bool
 	counts         map[string]int

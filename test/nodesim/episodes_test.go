@@ -18,11 +18,11 @@ type drillEpisode struct {
 
 var drillEpisodes = []drillEpisode{
 	{"bit flips on a running node", 3, (*drill).flipWhileRunning},
-	{"damage to a stopped node", 3, (*drill).damageStoppedNode},
-	{"damage to the newest bytes with a follower behind", 3, (*drill).damageNewestBytes},
+	{"corruption of a stopped node", 3, (*drill).corruptStoppedNode},
+	{"corruption of the newest bytes with a follower behind", 3, (*drill).corruptNewestBytes},
 	{"power loss with one node gone for good", 3, (*drill).loseNodeInPowerCut},
-	{"damage to a single node", 1, (*drill).damageSingleNode},
-	{"damage to the newest bytes of a single node", 1, (*drill).damageIdleSingleNode},
+	{"corruption of a single node", 1, (*drill).corruptSingleNode},
+	{"corruption of the newest bytes of a single node", 1, (*drill).corruptIdleSingleNode},
 	{"stale directory", 3, (*drill).startStaleDirectory},
 
 	{"nodes join with other defaults", 1, (*drill).joinWithDefaults},
@@ -36,10 +36,10 @@ var drillEpisodes = []drillEpisode{
 	{"lost majority", 3, (*drill).loseMajority},
 	{"recovery on two survivors", 3, (*drill).recoverTwoSurvivors},
 
-	{"damage to an only replica", 3, (*drill).damageOnlyReplica},
+	{"corruption of an only replica", 3, (*drill).acceptLossOfOnlyReplica},
 
 	{"move of a corrupt only replica", 3, (*drill).moveCorruptReplica},
-	{"damage to one of two replicas", 3, (*drill).damageOneOfTwo},
+	{"corruption of one of two replicas", 3, (*drill).corruptOneOfTwo},
 	{"lost majority with a corrupt survivor", 3, (*drill).recoverCorruptSurvivor},
 	{"new disk dies", 3, (*drill).loseNewDisk},
 	{"second disk dies", 3, (*drill).loseSecondDisk},
@@ -97,7 +97,7 @@ func (s *drill) directoryOf(t *drillTopic) string {
 func (s *drill) flipWhileRunning() {
 	victim := s.d.node()
 	for range 1 + s.d.IntN(3) {
-		s.damage(victim, flippedBit, nil, pick(s.d, "/groups/", ""))
+		s.corrupt(victim, flippedBit, nil, pick(s.d, "/groups/", ""))
 		pause(s.d.between(0, 2*time.Second))
 	}
 	if s.d.chance(50) {
@@ -105,21 +105,21 @@ func (s *drill) flipWhileRunning() {
 	}
 }
 
-// damageStoppedNode harms any files of a node after it, or the whole cluster, has gone down.
-func (s *drill) damageStoppedNode() {
+// corruptStoppedNode harms any files of a node after it, or the whole cluster, has gone down.
+func (s *drill) corruptStoppedNode() {
 	victim := s.d.node()
 	earlier := pick(s.d, nil, imageOf(s.machines[victim].disk))
 	pause(s.d.between(0, 3*time.Second))
 	s.end(s.anyEnding(), pick(s.d, []nodeID{victim}, nodes)...)
 	for range 1 + s.d.IntN(2) {
-		s.damage(victim, pick(s.d, allHarms...), earlier, "")
+		s.corrupt(victim, pick(s.d, allHarms...), earlier, "")
 	}
 	pause(s.d.between(0, 3*time.Second))
 }
 
-// damageNewestBytes leaves the last records intact on one node only, which then starts last. The
-// damaged node and the one that is behind must not elect a leader without it.
-func (s *drill) damageNewestBytes() {
+// corruptNewestBytes leaves the last records intact on one node only, which then starts last. The
+// corrupted node and the one that is behind must not elect a leader without it.
+func (s *drill) corruptNewestBytes() {
 	order := s.shuffled()
 	victim, behind := order[0], order[1]
 	s.stopClients()
@@ -132,7 +132,7 @@ func (s *drill) damageNewestBytes() {
 	pause(pick(s.d, 0, 0, 0, 3*time.Second))
 	s.end(pick(s.d, byKill, byPowerCut, byPowerCut), nodes...)
 	heal()
-	s.damage(victim, pick(s.d, flippedBit, flippedBit, lostSector), earlier, pick(s.d, "/wal/", "/wal/", ""))
+	s.corrupt(victim, pick(s.d, flippedBit, flippedBit, lostSector), earlier, pick(s.d, "/wal/", "/wal/", ""))
 	s.startAll(victim, behind)
 	s.startClients()
 	pause(s.d.between(0, 15*time.Second)) // an election waits 20 s for a missing voter
@@ -148,27 +148,27 @@ func (s *drill) loseNodeInPowerCut() {
 	s.replaceDisk(gone)
 }
 
-// damageSingleNode harms any file of a single node.
-func (s *drill) damageSingleNode() { s.damageAfterIdling(pick(s.d, allHarms...), nil, "") }
+// corruptSingleNode harms any file of a single node.
+func (s *drill) corruptSingleNode() { s.corruptAfterIdling(pick(s.d, allHarms...), nil, "") }
 
-// damageIdleSingleNode flips a bit of the last write of a single node.
-func (s *drill) damageIdleSingleNode() {
+// corruptIdleSingleNode flips a bit of the last write of a single node.
+func (s *drill) corruptIdleSingleNode() {
 	s.stopClients()
 	w := &writer{drillTopic: pick(s.d, s.topics...)}
 	w.write(0)
 	earlier := imageOf(s.machines[1].disk)
 	w.write(0)
-	s.damageAfterIdling(flippedBit, earlier, pick(s.d, "/wal/", ""))
+	s.corruptAfterIdling(flippedBit, earlier, pick(s.d, "/wal/", ""))
 }
 
-// damageAfterIdling lets a single node idle before it goes down. Without other nodes, nothing can
-// tell damage to a write that was in flight from a torn write.
-func (s *drill) damageAfterIdling(what harm, earlier image, within string) {
+// corruptAfterIdling lets a single node idle before it goes down. Without other nodes, nothing can
+// tell corruption of a write that was in flight from a torn write.
+func (s *drill) corruptAfterIdling(what harm, earlier image, within string) {
 	s.stopClients()
 	pause(3 * time.Second)
 	s.end(s.anyEnding(), 1)
-	s.undamaged = s.machines[1].disk.KillClone()
-	s.damage(1, what, earlier, within)
+	s.intactDisk = s.machines[1].disk.KillClone()
+	s.corrupt(1, what, earlier, within)
 }
 
 // startStaleDirectory restores a node from an earlier snapshot of its disk, while another node is
@@ -263,7 +263,7 @@ func (s *drill) shrinkCorruptTopic() {
 	t := s.create("archive", topicSpec{replicas: s.everywhere(1)})
 	s.fill(&writer{drillTopic: t})
 	victim := pick(s.d, t.leader(0), t.leader(0), s.d.node())
-	s.damage(victim, flippedBit, nil, s.directoryOf(t)+firstSegment)
+	s.corrupt(victim, flippedBit, nil, s.directoryOf(t)+firstSegment)
 	delete(s.suspects, victim)
 	s.setReplicationFactor(t, 1)
 	if s.repair() {
@@ -393,7 +393,7 @@ func (s *drill) recoverTwoSurvivors() {
 	}
 }
 
-// corruptOnlyReplica creates a topic with one replica that readerGroup has read, and damages it.
+// corruptOnlyReplica creates a topic with one replica that readerGroup has read, and corrupts it.
 func (s *drill) corruptOnlyReplica(what harm, within string) *drillTopic {
 	victim := s.d.node()
 	configs := pick(s.d, nil, map[string]string{"dedup.by": "header"}, compactedWithKeys)
@@ -403,13 +403,13 @@ func (s *drill) corruptOnlyReplica(what harm, within string) *drillTopic {
 	pause(3 * time.Second)
 	dir := s.directoryOf(t)
 	s.end(s.anyEnding(), victim)
-	s.damage(victim, what, nil, dir+within)
+	s.corrupt(victim, what, nil, dir+within)
 	s.startAll(victim)
 	return t
 }
 
-// damageOnlyReplica ends in accept-loss, which must leave a partition that can be replicated.
-func (s *drill) damageOnlyReplica() {
+// acceptLossOfOnlyReplica ends in accept-loss, which must leave a partition that can be replicated.
+func (s *drill) acceptLossOfOnlyReplica() {
 	s.replicate(s.corruptOnlyReplica(pick(s.d, allHarms...), ""))
 }
 
@@ -436,8 +436,8 @@ func (s *drill) replicate(t *drillTopic) {
 	}
 }
 
-// damageOneOfTwo flips a bit in the last entries of one of two replicas, which no patch can repair.
-func (s *drill) damageOneOfTwo() {
+// corruptOneOfTwo flips a bit in the last entries of one of two replicas, which no patch can repair.
+func (s *drill) corruptOneOfTwo() {
 	pair := s.shuffled()[:2]
 	victim := pick(s.d, pair...)
 	t := s.create("pair", topicSpec{extraAge: rarely, replicas: [][]nodeID{pair}})
@@ -448,18 +448,18 @@ func (s *drill) damageOneOfTwo() {
 	pause(3 * time.Second)
 	dir := s.directoryOf(t)
 	s.end(s.anyEnding(), victim)
-	s.damage(victim, flippedBit, earlier, dir+firstSegment)
+	s.corrupt(victim, flippedBit, earlier, dir+firstSegment)
 	s.replicate(t)
 }
 
-// recoverCorruptSurvivor loses two disks, and damages a partition on the third.
+// recoverCorruptSurvivor loses two disks, and corrupts a partition on the third.
 func (s *drill) recoverCorruptSurvivor() {
 	survivor, dir := s.d.node(), s.directoryOf(pick(s.d, s.topics...))
 	s.end(byPowerCut, survivor.others()...)
 	s.stopClients()
 	pause(3 * time.Second)
 	s.end(s.anyEnding(), survivor)
-	s.damage(survivor, pick(s.d, allHarms...), nil, dir)
+	s.corrupt(survivor, pick(s.d, allHarms...), nil, dir)
 	s.recoverMetadata(survivor, survivor.others()...)
 	s.startAll(survivor)
 	s.recoverPartitions(survivor, survivor.others()...)

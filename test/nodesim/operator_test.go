@@ -109,7 +109,7 @@ func (s *drill) handleExit(id nodeID, reason error) {
 	default:
 		s.note("the operator restores %v from a backup", id)
 		s.counts["operator: restores a backup"]++
-		s.machines[id].disk = s.undamaged
+		s.machines[id].disk = s.intactDisk
 	}
 	s.startAll(id)
 }

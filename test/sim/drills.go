@@ -13,7 +13,7 @@ type drillBug struct {
 
 // drillBugs each break one of the rules that protect records from a bad disk or an operator's slip.
 var drillBugs = []drillBug{
-	{"damage to the newest bytes with a follower behind", nodeBug{"nodes: drill: a replica that may have lost entries votes", overlay{
+	{"corruption of the newest bytes with a follower behind", nodeBug{"nodes: drill: a replica that may have lost entries votes", overlay{
 		"internal/replication/raftgroup/doubt.go": {{"case len(absent) == 0:", "case true:"}},
 	}, "an acknowledged record is lost", 40}},
 	{"nodes join with other defaults", nodeBug{"nodes: drill: retention follows a default that another node contradicts", overlay{
@@ -23,7 +23,7 @@ var drillBugs = []drillBug{
 		"internal/cluster/transport/listener.go": {{"return nil, parseRejection(f.head).asOpinion()",
 			"t.expel(p.id, &rejection{code: rejectRestored})\nreturn nil, parseRejection(f.head).asOpinion()"}},
 	}, "a node with an intact directory exited", 20}},
-	{"damage to a single node", nodeBug{"nodes: drill: idempotency keys outlive an accepted loss", overlay{
+	{"corruption of a single node", nodeBug{"nodes: drill: idempotency keys outlive an accepted loss", overlay{
 		raftlogDir + "loss.go": {{"i.planKeys(s.run, s.snap, i.Loss.skipped(),", "i.planKeys(s.run, s.snap, nil,"}},
 	}, "a record was deleted before it expired", 100}},
 	{"move of a corrupt only replica", nodeBug{"nodes: drill: a move keeps accept-loss from an only replica", overlay{

@@ -19,10 +19,10 @@ import (
 
 const newestRecord = "the newest record"
 
-// diskDamage changes a file that has newestRecord at a position.
-type diskDamage func(b []byte, at int, inWAL bool) []byte
+// diskCorruption changes a file that has newestRecord at a position.
+type diskCorruption func(b []byte, at int, inWAL bool) []byte
 
-var diskDamages = map[string]diskDamage{
+var diskCorruptions = map[string]diskCorruption{
 	"flipped bit": func(b []byte, at int, _ bool) []byte { b[at] ^= 1; return b },
 	"lost write": func(b []byte, at int, inWAL bool) []byte {
 		if inWAL {
@@ -33,8 +33,8 @@ var diskDamages = map[string]diskDamage{
 	},
 }
 
-// damageNewest damages the copies of newestRecord in the WAL, and optionally those in the segments.
-func damageNewest(t *testing.T, fs vfs.FS, damage diskDamage, segments bool) {
+// corruptNewest corrupts the copies of newestRecord in the WAL, and optionally those in the segments.
+func corruptNewest(t *testing.T, fs vfs.FS, corrupt diskCorruption, segments bool) {
 	t.Helper()
 	var files []string
 	if segments {
@@ -52,7 +52,7 @@ func damageNewest(t *testing.T, fs vfs.FS, damage diskDamage, segments bool) {
 				return b
 			}
 			found = true
-			return damage(b, at, filepath.Dir(name) == dir)
+			return corrupt(b, at, filepath.Dir(name) == dir)
 		})
 	}
 	if !found {
@@ -105,7 +105,7 @@ func (c *testCluster) startUnlessCorrupt(nodes ...int) (wait func()) {
 // It must not elect a leader with node 3 while node 2 is still starting.
 func TestLostNewestWriteOverwritesNoIntactCopy(t *testing.T) {
 	t.Parallel()
-	for name, damage := range diskDamages {
+	for name, corrupt := range diskCorruptions {
 		for _, walBytes := range []int64{0, 2 << 20} {
 			for _, powerLoss := range []bool{false, true} {
 				t.Run(fmt.Sprintf("%s, WAL of %d bytes, power loss %t", name, walBytes, powerLoss), func(t *testing.T) {
@@ -115,7 +115,7 @@ func TestLostNewestWriteOverwritesNoIntactCopy(t *testing.T) {
 						c.net.isolate(c.founders[2])
 						c.produceNewest()
 						c.crashAll(powerLoss)
-						damageNewest(t, c.fs[0], damage, true)
+						corruptNewest(t, c.fs[0], corrupt, true)
 						early := c.startUnlessCorrupt(0, 2)
 						advance(15 * time.Second)
 						c.startUnlessCorrupt(1)()
@@ -147,7 +147,7 @@ func TestWaitForAbsentVoterEndsWithLongestLog(t *testing.T) {
 		c.net.isolate(c.founders[2])
 		c.produceNewest()
 		c.crashAll(true)
-		damageNewest(t, c.fs[0], diskDamages["flipped bit"], true)
+		corruptNewest(t, c.fs[0], diskCorruptions["flipped bit"], true)
 		c.startUnlessCorrupt(0, 1, 2, 3)()
 		advance(30 * time.Second)
 		c.produce(1)
@@ -167,7 +167,7 @@ func TestFollowerThatLostEntriesElectsOnlyCompleteLog(t *testing.T) {
 		c.kill(1)
 		c.fs[1] = disk
 		c.boots[1]++
-		damageNewest(t, c.fs[1], diskDamages["lost write"], true)
+		corruptNewest(t, c.fs[1], diskCorruptions["lost write"], true)
 		started := c.startUnlessCorrupt(1)
 		eventually(t, "node 2 finds its loss", func() bool { return c.logs[1].count("commit index is past the end of the log") > 0 })
 		c.kill(0)
@@ -255,12 +255,12 @@ func TestSingleNodeRecordsNoDoubt(t *testing.T) {
 	})
 }
 
-// The last frame of an idle node's WAL is damaged. That is reported, and accepting the loss of the WAL
+// The last frame of an idle node's WAL is corrupted. That is reported, and accepting the loss of the WAL
 // loses no record if the machine kept running.
-func TestDamagedLastFrameOfIdleNodeIsReported(t *testing.T) {
+func TestCorruptLastFrameOfIdleNodeIsReported(t *testing.T) {
 	t.Parallel()
 	const records = 200
-	for name, damage := range diskDamages {
+	for name, corrupt := range diskCorruptions {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				mem, cfg := memfs.New(), config
@@ -282,7 +282,7 @@ func TestDamagedLastFrameOfIdleNodeIsReported(t *testing.T) {
 				killed, poweredOff := mem.KillClone(), mem.CrashClone(0, nil)
 				closeNode(t, n)
 				for boot, disk := range map[byte]*memfs.FS{1: killed, 2: poweredOff} {
-					damageNewest(t, disk, damage, false)
+					corruptNewest(t, disk, corrupt, false)
 					if found, err := Inspect(env(t, disk, boot), config.Dir); err != nil || len(found.Problems) != 1 {
 						t.Errorf("boot %d: Inspect found the problems %q, %v; want one", boot, found.Problems, err)
 					}

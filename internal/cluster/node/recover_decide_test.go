@@ -24,7 +24,7 @@ func TestReplicaThatLostEntriesCountsTowardNoMajority(t *testing.T) {
 		c.kill(1)
 		c.fs[1] = disk
 		c.boots[1]++
-		damageNewest(t, c.fs[1], diskDamages["lost write"], true)
+		corruptNewest(t, c.fs[1], diskCorruptions["lost write"], true)
 		started := c.startUnlessCorrupt(1)
 		eventually(t, "node 2 finds its loss", func() bool { return c.logs[1].count("commit index is past the end of the log") > 0 })
 		c.kill(0)

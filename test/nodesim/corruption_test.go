@@ -158,10 +158,10 @@ const (
 
 var allHarms = []harm{flippedBit, flippedBit, flippedBit, lostSector, lostSector, lostWrites, cutShort, lostFile}
 
-// damage harms one of the files of a machine whose path contains within. It hits bytes that were
+// corrupt harms one of the files of a machine whose path contains within. It hits bytes that were
 // written since the earlier image, which is nil for any bytes. Each kind of file is as likely as
 // any other, however many files there are of it.
-func (s *drill) damage(id nodeID, what harm, earlier image, within string) {
+func (s *drill) corrupt(id nodeID, what harm, earlier image, within string) {
 	d, disk := s.d.fork(), s.machines[id].disk
 	files, byKind := imageOf(disk), map[string][]string{}
 	for _, name := range slices.Sorted(maps.Keys(files)) {
@@ -179,11 +179,11 @@ func (s *drill) damage(id nodeID, what harm, earlier image, within string) {
 	name := pick(d, byKind[kind]...)
 	at := pick(d, changedBytes(earlier[name], files[name])...)
 	s.note("on %v %s: %s, byte %d of %d", id, what, name, at, len(files[name]))
-	s.counts["damage: "+string(what)]++
-	s.counts["damage to: "+kind]++
+	s.counts["corruption: "+string(what)]++
+	s.counts["corruption of: "+kind]++
 	s.suspects[id] = true
 	if err := what.apply(disk, name, earlier[name], files[name], at, d); err != nil {
-		s.fail("damage %s on %v: %v", name, id, err)
+		s.fail("corrupt %s on %v: %v", name, id, err)
 	}
 }
 
