@@ -234,13 +234,17 @@ func (s *Store) withManifest(do func(*Manifest) error) error {
 		if err == nil {
 			return nil
 		}
-		if slices.Equal(s.Manifest().Files, m.Files) && s.currentEpoch() == epoch && !s.closed.Load() {
+		if sameList(s.Manifest().Files, m.Files) && s.currentEpoch() == epoch && !s.closed.Load() {
 			s.noteCorruption(err)
 			return err
 		}
 	}
 	return fs.ErrClosed
 }
+
+// sameList reports whether two manifests share their list of files. Equal lists prove less: a file is
+// named after its content, so it may have been removed and written again in between.
+func sameList(a, b []File) bool { return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0]) }
 
 // walk calls visit with each block that may have batches in the offset range [from, limit), until it
 // returns an error or errStop. It skips the files for which wanted returns false. A block of a single

@@ -292,3 +292,22 @@ func TestDigestDependsOnlyOnRecords(t *testing.T) {
 		}
 	}
 }
+
+// During a read, a file is replaced and then written again with the same content and name.
+func TestReadIsRepeatedIfItsFileWasReplacedAndRestored(t *testing.T) {
+	s := openOn(t, newDisk(t))
+	check(t, replace(s, nil, 200, batchesAt(0)))
+	calls := 0
+	check(t, s.withManifest(func(m *Manifest) error {
+		if calls++; calls > 1 {
+			return nil
+		}
+		check(t, replace(s, s.Manifest().Files, 200, batchesAt(1)))
+		_, missing := openReader(s.cfg.FS, s.cfg.path(m.Files[0].Name()))
+		check(t, replace(s, s.Manifest().Files, 200, batchesAt(0)))
+		return missing
+	}))
+	if calls != 2 {
+		t.Errorf("the read ran %d times, want 2", calls)
+	}
+}
