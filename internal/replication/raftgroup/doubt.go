@@ -26,10 +26,14 @@ import (
 //
 // A voter that is gone for good would block the second rule forever, and nothing tells it from one that
 // is slow to boot. So a candidate waits for the missing voters only for doubtfulVoteWait, and starts
-// over whenever a voter rejects it.
+// over whenever a voter rejects it or its majority falls silent.
 
-// doubtfulVoteWait is how long a candidate that needs a doubtful vote waits for all voters.
-const doubtfulVoteWait = 20 * time.Second
+const (
+	// doubtfulVoteWait is how long a candidate that needs a doubtful vote waits for all voters.
+	doubtfulVoteWait = 20 * time.Second
+	// grantLifetime is how long a grant shows that its voter is present. It spans several campaigns.
+	grantLifetime = 10 * time.Second
+)
 
 // unprovenVote is the context of a vote or pre-vote from a replica that is raftlog.Doubt.Unproven.
 // Raft and earlier releases ignore it.
@@ -125,6 +129,7 @@ func (c *Core) countGrant(now time.Time, m *pb.Message) []*pb.Message {
 	if e.ballot.kind != m.GetType() || e.ballot.term != term {
 		e.ballot = ballot{kind: m.GetType(), term: term, voters: []uint64{uint64(c.id)}}
 	}
+	c.renewGrant(now, m)
 	b := &e.ballot
 	if !slices.Contains(b.voters, m.GetFrom()) {
 		b.voters = append(b.voters, m.GetFrom())
@@ -140,6 +145,25 @@ func (c *Core) countGrant(now time.Time, m *pb.Message) []*pb.Message {
 		counted, b.held = append(counted, b.held...), nil
 	}
 	return counted
+}
+
+// renewGrant notes the time of a grant. Before a pre-vote it drops the expired grants, and restarts
+// the wait unless the rest are a majority. A vote drops nothing, because it follows a round of
+// pre-votes and may take any time to store.
+func (c *Core) renewGrant(now time.Time, m *pb.Message) {
+	e, b := &c.election, &c.election.ballot
+	if m.GetType() == pb.MsgPreVoteResp {
+		present := func(id uint64) bool { return id == uint64(c.id) || now.Sub(e.grantedAt[id]) < grantLifetime }
+		b.voters = slices.DeleteFunc(b.voters, func(id uint64) bool { return !present(id) })
+		b.held = slices.DeleteFunc(b.held, func(old *pb.Message) bool { return !present(old.GetFrom()) })
+		if !c.members.quorum(present) {
+			e.waitingSince = noTime
+		}
+	}
+	if e.grantedAt == nil {
+		e.grantedAt = map[uint64]time.Time{}
+	}
+	e.grantedAt[m.GetFrom()] = now
 }
 
 // countsDoubtfulVotes reports whether all voters have granted the ballot, or a majority has waited

@@ -62,6 +62,7 @@ type election struct {
 	ballot       ballot
 	waitingSince time.Time
 	waitLogged   bool
+	grantedAt    map[uint64]time.Time // of each voter's latest vote or pre-vote
 }
 
 // reset cancels the planned campaign once there is a leader.
