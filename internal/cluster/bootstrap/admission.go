@@ -11,6 +11,7 @@ import (
 	"unicode"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/standing"
 )
 
 const (
@@ -182,15 +183,12 @@ func (a *applicant) rejected(reason *remoteError) (wait, error) {
 // ambiguous, unexpected or at version 1.
 func (a *applicant) chooseMembers(results []peerResult) ([]peerResult, error) {
 	members := slices.DeleteFunc(slices.Clone(results), func(t peerResult) bool { return !t.knowsCluster() })
+	found := standing.Found{Want: a.cfg.ClusterID}
 	for _, t := range members {
-		id := FormatClusterID(t.resp.Cluster)
-		if a.cfg.ClusterID != "" && id != a.cfg.ClusterID {
-			return nil, fmt.Errorf("%w: %s belongs to cluster %s, but --cluster-id is %s", ErrJoin, t.address, id, a.cfg.ClusterID)
-		}
-		if first := members[0]; t.resp.Cluster != first.resp.Cluster {
-			return nil, fmt.Errorf("%w: %s belongs to cluster %s, but %s to cluster %s; list the nodes of one cluster",
-				ErrJoin, first.address, FormatClusterID(first.resp.Cluster), t.address, id)
-		}
+		found.Seeds = append(found.Seeds, standing.Seed{Address: t.address, Cluster: FormatClusterID(t.resp.Cluster)})
+	}
+	if err := a.cfg.refusal(found); err != nil {
+		return nil, err
 	}
 	members = slices.DeleteFunc(members, func(t peerResult) bool { return t.resp.Version < version2 })
 	old := slices.IndexFunc(results, func(t peerResult) bool { return t.knowsCluster() || isFirstRelease(t.err) })

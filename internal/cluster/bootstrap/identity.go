@@ -11,6 +11,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/iolock"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -20,9 +21,9 @@ const FoundersMax = 15
 // Errors for a data directory that does not match the configuration. Nothing was changed.
 var (
 	// ErrFounders means that the founder list is invalid or differs from the data directory's.
-	ErrFounders = errors.New("invalid founder list")
+	ErrFounders = standing.ErrFounders
 	// ErrJoin means that the node cannot join the cluster as it is configured.
-	ErrJoin = errors.New("cannot join the cluster")
+	ErrJoin = standing.ErrJoin
 	// ErrEmptied means that the data directory has lost the node's state and cannot replace it.
 	ErrEmptied = errors.New("data directory was emptied")
 	// ErrCorrupt means that the identity file is corrupt or contradicts the state file.

@@ -106,7 +106,7 @@ func OpenIdentity(cfg IdentityConfig) (*Identity, error) {
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && used:
 		i.record = identityRecord{Version: version1, Node: 1}
-		err = i.checkMember()
+		err = cfg.checkFlags(&i.record, true)
 	case errors.Is(err, fs.ErrNotExist):
 		err = i.openBlank(nil)
 	case err != nil:
@@ -116,7 +116,7 @@ func OpenIdentity(cfg IdentityConfig) (*Identity, error) {
 		err = i.openBlank(record)
 	default:
 		i.setRecord(*record)
-		if err = i.checkMember(); err == nil && !used && record.Started {
+		if err = cfg.checkFlags(&i.record, true); err == nil && !used && record.Started {
 			err = fmt.Errorf("%w: %s has lost its state file, which holds this node's votes; "+
 				"if `oncemq restore` was interrupted, empty the directory and run it again", ErrCorrupt, cfg.Dir)
 		}
@@ -130,40 +130,28 @@ func OpenIdentity(cfg IdentityConfig) (*Identity, error) {
 	return i, nil
 }
 
-// checkMember verifies that the configuration suits a data directory that belongs to a cluster.
-func (i *Identity) checkMember() error {
-	cfg, r := &i.cfg, &i.record
-	single := len(r.Founders) == 0 && !r.multiNode()
-	switch {
-	case cfg.Node != 0 && cfg.Node != r.Node:
-		return fmt.Errorf("%w: %s belongs to node %d, but --node-id is %d", ErrJoin, cfg.Dir, r.Node, cfg.Node)
-	case single && len(cfg.Founders) > 0 && len(cfg.Join) == 0:
-		return fmt.Errorf("%w: %s is the data directory of a single-node cluster; start it without founders, "+
-			"or use an empty directory; to add nodes to it, start those with --join", ErrFounders, cfg.Dir)
-	case single && r.Version == version1 && cfg.Self != "":
-		return fmt.Errorf("%w: %s is the data directory of a single-node cluster at version 1; to add nodes to it, start it "+
-			"without --peer-listen and run `oncemq cluster finalize` first; to join another cluster, use an empty directory",
-			ErrJoin, cfg.Dir)
-	case r.Version >= version2 && r.multiNode() && cfg.Self == "":
-		return fmt.Errorf("%w: %s belongs to node %d of a cluster of several nodes and must be started with --peer-listen",
-			ErrFounders, cfg.Dir, r.Node)
-	case r.Version >= version2 || single:
-		return nil
-	case len(cfg.Founders) == 0:
-		return fmt.Errorf("%w: %s belongs to founder %d of %s and must be started with that list", ErrFounders,
-			cfg.Dir, r.Node, formatFounders(r.Founders))
-	case !r.matches(cfg):
-		return fmt.Errorf("%w: %s belongs to founder %d of %s, but was started as %s of %s; cluster %s was formed with that "+
-			"list, which cannot change before `oncemq cluster finalize`", ErrFounders, cfg.Dir, r.Node,
-			formatFounders(r.Founders), cfg.Self, formatFounders(cfg.Founders), FormatClusterID(r.Cluster))
+// checkFlags returns the refusal of package standing if cfg does not suit the stored identity, which
+// may be nil.
+func (cfg *IdentityConfig) checkFlags(r *identityRecord, member bool) error {
+	c := standing.Configured{Node: cfg.Node, Self: cfg.Self, Founders: cfg.Founders, Join: cfg.Join}
+	if r != nil {
+		c.Stored = &standing.Identity{
+			Node: r.Node, Founders: r.Founders, Cluster: FormatClusterID(r.Cluster),
+			Member: member, Finalized: r.Version >= version2, MultiNode: r.multiNode(),
+		}
 	}
-	return nil
+	return cfg.refusal(c)
+}
+
+// refusal takes a step that cannot wait. The error ends the start, so no later step must know of it.
+func (cfg *IdentityConfig) refusal(e standing.Evidence) error {
+	return (&standing.Machine{Dir: cfg.Dir}).Step(e).Refusal
 }
 
 // openBlank sets the identity of a node that knows no cluster. stored is nil without a file.
 func (i *Identity) openBlank(stored *identityRecord) (err error) {
 	cfg := &i.cfg
-	if err := cfg.checkBlank(stored); err != nil {
+	if err := cfg.checkFlags(stored, false); err != nil {
 		return err
 	}
 	switch {
@@ -198,30 +186,6 @@ func (i *Identity) openBlank(stored *identityRecord) (err error) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	return i.write(blank)
-}
-
-// checkBlank verifies that the configuration suits a data directory that belongs to no cluster. A
-// forgotten flag must not turn a node into a cluster of its own.
-func (cfg *IdentityConfig) checkBlank(stored *identityRecord) error {
-	switch {
-	case cfg.position() > 0 && cfg.Node != 0 && cfg.Node != cfg.position():
-		return fmt.Errorf("%w: --node-id is %d, but this node is founder %d", ErrFounders, cfg.Node, cfg.position())
-	case cfg.position() == 0 && cfg.hasSeeds() && len(cfg.seeds()) == 0:
-		return fmt.Errorf("%w: %s is empty, so --join needs the address of another node", ErrJoin, cfg.Dir)
-	case cfg.hasSeeds():
-		return nil
-	case stored != nil && stored.Node > 0:
-		return fmt.Errorf("%w: %s was started as founder %d of %s and has not joined a cluster; start it with a founder list, "+
-			"or empty it to run a single node", ErrFounders, cfg.Dir, stored.Node, formatFounders(stored.Founders))
-	case stored != nil:
-		return fmt.Errorf("%w: %s was started with --join and has not been admitted; start it with --join, "+
-			"or empty it to run a single node", ErrJoin, cfg.Dir)
-	case cfg.Self != "":
-		return fmt.Errorf("%w: %s is empty, so --peer-listen needs --founders or --join", ErrFounders, cfg.Dir)
-	case cfg.Node > 1:
-		return fmt.Errorf("%w: --node-id %d needs --join; a single node is node 1", ErrJoin, cfg.Node)
-	}
-	return nil
 }
 
 // ReadIdentity returns the identity of a data directory that has a state file, for inspection and Fork.

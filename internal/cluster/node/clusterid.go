@@ -9,15 +9,16 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 )
 
 // Errors of Open when Config.ClusterID is set. The data directory was neither created nor changed.
 var (
 	// ErrNoCluster means that the data directory is missing or holds no cluster.
-	ErrNoCluster = errors.New("data directory is missing or empty")
+	ErrNoCluster = standing.ErrNoCluster
 	// ErrWrongCluster means that the data directory belongs to another cluster.
-	ErrWrongCluster = errors.New("data directory belongs to another cluster")
+	ErrWrongCluster = standing.ErrWrongCluster
 )
 
 // clusterID returns the ID by which peers, clients and backups know the cluster. In a fork it differs
@@ -38,22 +39,14 @@ func (n *Node) checkClusterID() error {
 		return nil
 	}
 	stored, err := n.readClusterID()
-	switch {
-	case err != nil:
+	if err != nil {
 		return fmt.Errorf("read the cluster id in %s: %w", n.cfg.Dir, err)
-	case stored == [16]byte{} && len(n.cfg.Join) > 0:
-		return nil // the bootstrap checks the cluster that it finds, and creates none
-	case stored == [16]byte{} && len(n.cfg.Founders) > 0:
-		return fmt.Errorf("%w: expected cluster %s in %s; check that the volume is mounted, add --join to replace a dead disk, "+
-			"or start without --cluster-id to create a new cluster", ErrNoCluster, n.cfg.ClusterID, n.absoluteDir())
-	case stored == [16]byte{}:
-		return fmt.Errorf("%w: expected cluster %s in %s; check that the volume is mounted, "+
-			"or start without --cluster-id to create a new cluster", ErrNoCluster, n.cfg.ClusterID, n.absoluteDir())
-	case bootstrap.FormatClusterID(stored) != n.cfg.ClusterID:
-		return fmt.Errorf("%w: expected cluster %s in %s, found %s",
-			ErrWrongCluster, n.cfg.ClusterID, n.absoluteDir(), bootstrap.FormatClusterID(stored))
 	}
-	return nil
+	pinned := standing.Pinned{Want: n.cfg.ClusterID, Path: n.absoluteDir(), Joins: len(n.cfg.Join) > 0, Founds: len(n.cfg.Founders) > 0}
+	if stored != [16]byte{} {
+		pinned.Stored = bootstrap.FormatClusterID(stored)
+	}
+	return n.decide(pinned).Refusal
 }
 
 // readClusterID returns the cluster id in the data directory, or zero if there is none.

@@ -1,9 +1,9 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"sync"
 	"time"
 
@@ -14,7 +14,7 @@ import (
 // ErrRejected means that the cluster no longer accepts this data directory: it was replaced or
 // restored from an older copy, or its node was decommissioned. Open returns it, and a running node
 // passes it to Env.Fatal. It is wrapped with the reason and what to do.
-var ErrRejected = errors.New("cluster rejects this data directory")
+var ErrRejected = standing.ErrRejected
 
 // sequenceInterval is how often the state file is synced and its sequence sent to the peers. An
 // append raises the sequence within a second.
@@ -25,7 +25,6 @@ const sequenceInterval = time.Second
 type expulsion struct {
 	mu        sync.Mutex
 	machine   standing.Machine
-	err       error                   // the machine's refusal, as it is delivered
 	abortOpen context.CancelCauseFunc // nil outside Open
 }
 
@@ -36,45 +35,35 @@ func (e *expulsion) during(ctx context.Context, open func(context.Context) error
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.abortOpen(nil)
-	if e.abortOpen = nil; e.err != nil {
-		return e.err
-	}
-	return err
-}
-
-// step steps the machine, and passes its first refusal through wrap. fatal means that Open has
-// ended, so the caller must deliver the refusal.
-func (e *expulsion) step(evidence standing.Evidence, wrap func(error) error) (d standing.Decision, fatal bool) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	if d = e.machine.Step(evidence); d.Refusal != nil && e.err == nil {
-		e.err, fatal = wrap(d.Refusal), e.abortOpen == nil
-		if !fatal {
-			e.abortOpen(e.err)
-		}
-	}
-	d.Refusal = e.err
-	return d, fatal
+	e.abortOpen = nil
+	return cmp.Or(e.machine.Refusal(), err)
 }
 
 func (e *expulsion) cause() error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.err
+	return e.machine.Refusal()
 }
 
-// decide takes a step of the node's standing. A refusal wraps kind, and ends the node.
-func (n *Node) decide(kind error, evidence standing.Evidence) standing.Decision {
-	d, fatal := n.expulsion.step(evidence, func(err error) error { return fmt.Errorf("%w: %s: %w", kind, n.cfg.Dir, err) })
-	if fatal {
-		n.env.Fatal(d.Refusal)
+// decide takes a step of the node's standing. The first refusal ends the node.
+func (n *Node) decide(evidence standing.Evidence) standing.Decision {
+	e := &n.expulsion
+	e.mu.Lock()
+	refused, end := e.machine.Refusal() != nil, e.abortOpen
+	d := e.machine.Step(evidence)
+	e.mu.Unlock()
+	if end == nil {
+		end = n.env.Fatal
+	}
+	if d.Refusal != nil && !refused {
+		end(d.Refusal)
 	}
 	return d
 }
 
 // pass repeats a step of the start, every second and whenever changed is signaled, until the node
 // may go on or is refused. It reports a longer wait under the message waiting.
-func (n *Node) pass(ctx context.Context, kind error, waiting string, changed <-chan struct{},
+func (n *Node) pass(ctx context.Context, waiting string, changed <-chan struct{},
 	gather func(waited time.Duration) (standing.Evidence, error),
 ) error {
 	defer n.reportWaiting("")
@@ -85,7 +74,7 @@ func (n *Node) pass(ctx context.Context, kind error, waiting string, changed <-c
 		if err != nil {
 			return err
 		}
-		d := n.decide(kind, evidence)
+		d := n.decide(evidence)
 		if d.Wait == "" {
 			return d.Refusal
 		}
@@ -105,7 +94,7 @@ func (n *Node) pass(ctx context.Context, kind error, waiting string, changed <-c
 // awaitPeers gives the peers time to reject this data directory.
 func (n *Node) awaitPeers(ctx context.Context, saved peersRecord) error {
 	t := n.cluster.transport
-	return n.pass(ctx, ErrRejected, "waiting for the peers", t.Answered(), func(waited time.Duration) (standing.Evidence, error) {
+	return n.pass(ctx, "waiting for the peers", t.Answered(), func(waited time.Duration) (standing.Evidence, error) {
 		polled := standing.Polled{For: waited, Unused: !n.state.HasReplica(metadataGroup)}
 		for _, p := range n.peerList() {
 			answer := t.Answer(p.ID)
@@ -124,7 +113,7 @@ func (n *Node) expel(verdict error) {
 	if errors.Is(verdict, standing.ErrRestored) {
 		n.updatePeerFile(func(r *peersRecord) { r.Restored = true })
 	}
-	n.decide(ErrRejected, standing.Rejected{Verdict: verdict})
+	n.decide(standing.Rejected{Verdict: verdict})
 }
 
 // advanceSequence makes the peers remember this start, so that they reject any copy of the

@@ -27,7 +27,7 @@ func (n *Node) openIdentity(ctx context.Context) error {
 	if began := monotonicNow(); !n.cfg.NewAddresses {
 		cfg.MayFound = func() standing.Decision {
 			<-listening
-			return n.decide(bootstrap.ErrJoin, standing.Listened{For: elapsed(began), Dialers: n.cluster.listener.Dialers(), Founders: n.cfg.Founders})
+			return n.decide(standing.Listened{For: elapsed(began), Dialers: n.cluster.listener.Dialers(), Founders: n.cfg.Founders})
 		}
 	}
 	if n.cfg.PeerListener != nil {
@@ -48,7 +48,7 @@ func (n *Node) openIdentity(ctx context.Context) error {
 	}
 	n.cluster.listener = transport.Listen(n.cfg.PeerListener, n.cfg.PeerTLS, n.env.Logger, identity.HandleRequest)
 	close(listening)
-	return n.pass(ctx, bootstrap.ErrJoin, "waiting for the nodes to join", nil, func(time.Duration) (standing.Evidence, error) {
+	return n.pass(ctx, "waiting for the nodes to join", nil, func(time.Duration) (standing.Evidence, error) {
 		return identity.ProbeSeeds(ctx, n.sendBootstrapQuery)
 	})
 }

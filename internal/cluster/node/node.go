@@ -216,6 +216,7 @@ func Open(ctx context.Context, env Env, cfg Config) (*Node, error) {
 		forwarding: make(chan struct{}, forwardingMax), transferCalls: make(chan struct{}, transferCallsMax),
 	}
 	n.lease.epoch = monotonicNow()
+	n.expulsion.machine.Dir = cfg.Dir
 	n.initEventLog()
 	n.effective.Store(&cfg.Settings)
 	n.cleaning.init(n.settings)

@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
+	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -34,8 +35,7 @@ func (c *cluster) multiNode() bool { return c.listener != nil }
 func (n *Node) joinPeers(ctx context.Context) error {
 	saved := n.loadPeers()
 	if saved.Restored {
-		n.expel(fmt.Errorf("%w, as an earlier start found", transport.ErrRestored))
-		return n.expulsion.cause()
+		return n.decide(standing.Rejected{Verdict: fmt.Errorf("%w, as an earlier start found", standing.ErrRestored)}).Refusal
 	}
 	opened, err := n.state.SyncAll()
 	if err != nil {

@@ -4,10 +4,13 @@
 // A starting node passes these steps of a Machine in order. Each lets it go on, makes it wait, or
 // refuses it. A refusal is final for the process, and can also come while the node runs.
 //
-//	Probed    the seeds show no other cluster, and no other process with this directory
-//	Listened  before an empty directory founds a cluster: no running cluster expects a node here
-//	Polled    the peers that may remember a newer state of the directory have responded
-//	Rejected  at any time: a peer or the metadata has found the directory outdated
+//	Pinned      the directory belongs to the cluster that --cluster-id names
+//	Configured  the flags suit the node that the directory has been so far
+//	Probed      the seeds show no other cluster, and no other process with this directory
+//	Listened    before an empty directory founds a cluster: no running cluster expects a node here
+//	Found       before an empty directory joins a cluster: the seeds show only the wanted one
+//	Polled      the peers that may remember a newer state of the directory have responded
+//	Rejected    at any time: a peer or the metadata has found the directory outdated
 //
 // Judge is the other side: what a node thinks of a process that claims to be its peer.
 //

@@ -22,8 +22,20 @@ const (
 	shortPeerWait = 2 * time.Second
 )
 
-// Machine holds the standing of one process. The zero value is that of a process that starts.
-type Machine struct{ refusal error }
+// The kinds of a refusal. They determine the exit code.
+var (
+	ErrNoCluster    = errors.New("data directory is missing or empty")
+	ErrWrongCluster = errors.New("data directory belongs to another cluster")
+	ErrFounders     = errors.New("invalid founder list")
+	ErrJoin         = errors.New("cannot join the cluster")
+	ErrRejected     = errors.New("cluster rejects this data directory")
+)
+
+// Machine holds the standing of one process.
+type Machine struct {
+	Dir     string // the data directory, for messages
+	refusal error
+}
 
 // Decision is the result of a step. The zero value lets the node go on.
 type Decision struct {
@@ -33,21 +45,24 @@ type Decision struct {
 	Refusal error
 }
 
-// Evidence is the input of a step: Probed, Listened, Polled or Rejected.
-type Evidence interface{ decide() Decision }
+// Evidence is the input of a step. The package comment lists its types.
+type Evidence interface{ decide(dir string) Decision }
 
 // Step decides on evidence. After a refusal, every step returns that one.
 func (m *Machine) Step(e Evidence) Decision {
 	if m.refusal != nil {
 		return Decision{Refusal: m.refusal}
 	}
-	d := e.decide()
+	d := e.decide(m.Dir)
 	m.refusal = d.Refusal
 	return d
 }
 
-func refuse(format string, args ...any) Decision {
-	return Decision{Refusal: fmt.Errorf(format, args...)}
+// Refusal returns the first refusal, or nil.
+func (m *Machine) Refusal() error { return m.refusal }
+
+func refuse(kind error, format string, args ...any) Decision {
+	return Decision{Refusal: fmt.Errorf("%w: %w", kind, fmt.Errorf(format, args...))}
 }
 
 // Finding is what a probe has found at a seed address.
@@ -67,7 +82,7 @@ const (
 type Seed struct {
 	Address string
 	Finding Finding
-	Cluster string // of a Foreign node
+	Cluster string // of a Foreign node, and of all in Found
 }
 
 // Probed is what the seeds say about a directory that belongs to a cluster.
@@ -87,19 +102,19 @@ func (p Probed) find(f Finding) (Seed, bool) {
 	return Seed{}, false
 }
 
-func (p Probed) decide() Decision {
+func (p Probed) decide(dir string) Decision {
 	if twin, found := p.find(Twin); found {
-		return refuse("the node at %s runs on this data directory or a copy of it; to add a node, join with an empty directory; "+
-			"to run a copy as a new cluster, use `oncemq cluster fork`", twin.Address)
+		return refuse(ErrJoin, "%s: the node at %s runs on this data directory or a copy of it; to add a node, join with an empty directory; "+
+			"to run a copy as a new cluster, use `oncemq cluster fork`", dir, twin.Address)
 	}
 	if member, found := p.find(Member); found && p.Alone {
-		return refuse("it is a copy from before the cluster grew to include the node at %s; join with an empty directory", member.Address)
+		return refuse(ErrJoin, "%s is a copy from before the cluster grew to include the node at %s; join with an empty directory", dir, member.Address)
 	} else if found {
 		return Decision{}
 	}
 	if foreign, found := p.find(Foreign); found {
-		return refuse("it belongs to cluster %s, but %s to cluster %s; correct the address, or join with an empty directory",
-			p.Cluster, foreign.Address, foreign.Cluster)
+		return refuse(ErrJoin, "%s belongs to cluster %s, but %s to cluster %s; correct the address, or join with an empty directory",
+			dir, p.Cluster, foreign.Address, foreign.Cluster)
 	}
 	responds := func(s Seed) bool { return s.Finding != Nobody }
 	if !slices.ContainsFunc(p.Seeds, responds) && p.Alone && p.JoinsOthers {
@@ -126,20 +141,20 @@ type Listened struct {
 	Founders []string
 }
 
-func (l Listened) decide() Decision {
+func (l Listened) decide(dir string) Decision {
 	sole := len(l.Founders) == 1
 	for _, d := range l.Dialers {
 		switch {
 		case d.Mismatch != nil && sole: // the secret may have been lost with the disk
-			return refuse("it is empty, but a node at %s dials this address with other TLS settings (%w); correct them, "+
-				"or stop that node to create a new cluster", d.Address, d.Mismatch)
+			return refuse(ErrJoin, "%s is empty, but a node at %s dials this address with other TLS settings (%w); correct them, "+
+				"or stop that node to create a new cluster", dir, d.Address, d.Mismatch)
 		case d.Mismatch != nil || slices.Contains(l.Founders, d.Address): // the bootstrap asks the founders itself
 			continue
 		}
 		reason := fmt.Sprintf("the node at %s has a peer with this address; add --join %[1]s to replace that peer's disk, "+
 			"or stop the nodes of that cluster and restart this one to create a new cluster", d.Address)
 		if sole {
-			return refuse("it is empty, but %s", reason)
+			return refuse(ErrJoin, "%s is empty, but %s", dir, reason)
 		}
 		return Decision{Wait: reason} // another founder may still have the cluster
 	}
@@ -174,7 +189,7 @@ type Polled struct {
 	Unused bool
 }
 
-func (p Polled) decide() Decision {
+func (p Polled) decide(string) Decision {
 	var silent []string
 	accepted, gone := 0, 0
 	for _, peer := range p.Peers {
@@ -207,7 +222,7 @@ type Rejected struct {
 	Verdict error
 }
 
-func (r Rejected) decide() Decision {
+func (r Rejected) decide(dir string) Decision {
 	remedy := "stop using this directory, and check that the node's current one is mounted"
 	switch {
 	case errors.Is(r.Verdict, ErrRemoved):
@@ -217,5 +232,5 @@ func (r Rejected) decide() Decision {
 			"this one and start the node again to rebuild it from them, which needs cluster version 2; to run copies of all " +
 			"directories as a new cluster, use `oncemq cluster fork`"
 	}
-	return refuse("%w; %s", r.Verdict, remedy)
+	return refuse(ErrRejected, "%s: %w; %s", dir, r.Verdict, remedy)
 }
