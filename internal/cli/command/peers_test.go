@@ -14,6 +14,7 @@ import (
 func TestBootstrapErrorsMapToExitCodes(t *testing.T) {
 	for err, want := range map[error]int{
 		bootstrap.ErrFounders: exitUsage, bootstrap.ErrJoin: exitUsage, bootstrap.ErrEmptied: exitCorrupt, node.ErrRejected: exitCorrupt,
+		node.ErrSuperseded: exitInUse,
 	} {
 		if got := exitCode(failed(fmt.Errorf("open: %w", err))); got != want {
 			t.Errorf("%v: exit code = %d, want %d", err, got, want)

@@ -161,7 +161,7 @@ func exitCode(err error) int {
 	switch {
 	case errors.Is(err, cli.ErrInterrupted):
 		return exitInterrupted
-	case errors.Is(err, node.ErrInUse), errors.Is(err, backup.ErrInUse):
+	case errors.Is(err, node.ErrInUse), errors.Is(err, node.ErrSuperseded), errors.Is(err, backup.ErrInUse):
 		return exitInUse
 	case errors.Is(err, node.ErrNewerFormat), errors.Is(err, backup.ErrNewerFormat):
 		return exitNewer

@@ -292,8 +292,7 @@ func warnIfConnectionsCapped(configured, limit int, logger *slog.Logger) {
 func exitOnFatal(logger *slog.Logger) func(error) {
 	return func(err error) {
 		if errors.Is(err, node.ErrSuperseded) {
-			logger.Error("another process is running as this node; exiting: run only the one with the original data directory",
-				"error", err)
+			logger.Error("another process is running as this node; exiting", "error", err)
 			os.Exit(exitInUse)
 		}
 		if errors.Is(err, node.ErrRejected) {

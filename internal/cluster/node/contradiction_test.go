@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/cluster/transport"
+	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
@@ -33,7 +33,7 @@ func TestIntactNodeKeepsRecordsThatARestoredOneOutvoted(t *testing.T) {
 				m.set(2, behind.wantNode(3))
 				m.leader(m.topic(), 0)
 				m.restart(0)
-				wantRejected(t, awaitFatal(t, fatal), transport.ErrRestored, "empty this one")
+				wantRejected(t, awaitFatal(t, fatal), standing.ErrRestored, "empty this one")
 				m.stop(1)
 				for range 2 {
 					var offline error

@@ -107,7 +107,7 @@ func (n *Node) awaitPeers(ctx context.Context, saved peersRecord) error {
 	})
 }
 
-// expel ends this node for a verdict of standing.Judge. It waits for the disk only for
+// expel ends this node for a verdict of package standing. It waits for the disk only for
 // standing.ErrRestored.
 func (n *Node) expel(verdict error) {
 	if errors.Is(verdict, standing.ErrRestored) {

@@ -19,6 +19,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/controller"
 	"github.com/oncemq/oncemq/internal/cluster/leaders"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -36,8 +37,8 @@ var (
 	// ErrNewerFormat means that a newer version wrote the data directory.
 	ErrNewerFormat = errors.New("data directory has a newer format")
 	// ErrSuperseded means that another process runs as this node, most likely on a copy of its data
-	// directory. It is passed to Env.Fatal.
-	ErrSuperseded = errors.New("another process runs as this node")
+	// directory. Open returns it, and a running node passes it to Env.Fatal.
+	ErrSuperseded = standing.ErrSuperseded
 	// ErrCorrupt means that the data directory is corrupt. Nothing was changed.
 	ErrCorrupt = bootstrap.ErrCorrupt
 )

@@ -155,12 +155,6 @@ func (p peerHandler) Down(node transport.NodeID) {
 	}
 }
 
-// Superseded implements transport.Handler. This process's log and votes no longer represent the
-// node, so it must stop serving. The transport has already disconnected it.
-func (p peerHandler) Superseded(by transport.NodeID, reason string) {
-	p.node.env.Fatal(fmt.Errorf("%w, according to node %d: %s", ErrSuperseded, by, reason))
-}
-
 // Notified implements transport.Handler. Unknown kinds come from newer versions and are ignored.
 func (p peerHandler) Notified(from transport.NodeID, kind uint8, body []byte) {
 	switch kind {

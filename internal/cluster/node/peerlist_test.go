@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -166,10 +167,10 @@ func TestRestoredDirectoryIsRejected(t *testing.T) {
 				current := c.fs[2]
 				c.fs[2] = older
 				c.mustRestart(0, 1)
-				c.wantRejectedStart(2, c.founders[2], transport.ErrRestored, "empty this one", peersName, "synced")
+				c.wantRejectedStart(2, c.founders[2], standing.ErrRestored, "empty this one", peersName, "synced")
 
 				c.stopAll() // the directory remembers the verdict
-				c.wantRejectedStart(2, c.founders[2], transport.ErrRestored, "empty this one")
+				c.wantRejectedStart(2, c.founders[2], standing.ErrRestored, "empty this one")
 				c.fs[2] = current
 				c.startAll()
 			})
@@ -197,7 +198,7 @@ func TestRestoredNodeStopsWhenAWitnessReturns(t *testing.T) {
 		second.Wait()
 		witness := c.launchFounder(0)
 		defer witness.stop()
-		wantRejected(t, awaitFatal(t, fatal), transport.ErrRestored, "empty this one")
+		wantRejected(t, awaitFatal(t, fatal), standing.ErrRestored, "empty this one")
 		c.stop(2)
 		witness.wantWaiting(raftgroup.ErrContradicted.Error())
 		witness.wantWaiting("`oncemq cluster recover --data`")
@@ -293,7 +294,7 @@ func TestRetiredDiskIsRejected(t *testing.T) {
 		defer alone.Wait()
 		defer stop()
 		time.Sleep(5 * time.Second)
-		c.wantRejectedStart(4, c.founders[4], transport.ErrRetired, "stop using this directory", "synced")
+		c.wantRejectedStart(4, c.founders[4], standing.ErrRetired, "stop using this directory", "synced")
 	})
 }
 
@@ -347,13 +348,13 @@ func TestRemovedNodeStops(t *testing.T) {
 				return err == nil && result.Rejected == nil
 			})
 		}
-		wantRejected(t, awaitFatal(t, fatal), transport.ErrRemoved, "shut down for good")
+		wantRejected(t, awaitFatal(t, fatal), standing.ErrRemoved, "shut down for good")
 		if got := peerIDs(c.nodes[0]); !slices.Equal(got, []transport.NodeID{2, 3}) {
 			t.Errorf("peers of node 1 = %v, want 2, 3", got)
 		}
 		c.stopAll()
 		c.mustRestart(0, 1, 2)
-		c.wantRejectedStart(3, "node4:9192", transport.ErrRemoved, "shut down for good", "synced")
+		c.wantRejectedStart(3, "node4:9192", standing.ErrRemoved, "shut down for good", "synced")
 	})
 }
 

@@ -10,7 +10,6 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 	"github.com/oncemq/oncemq/internal/cluster/standing"
-	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
@@ -80,7 +79,7 @@ func TestRestoredNodeWaitsForPausedPeer(t *testing.T) {
 			t.Errorf("the restored node has started without node 1: %v", restored.err)
 		}
 		thaw()
-		restored.wantError(transport.ErrRestored, "empty this one")
+		restored.wantError(standing.ErrRestored, "empty this one")
 		m.set(2, behind.wantNode(3))
 		m.write()
 	})

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"context"
 	"errors"
 	"strings"
 	"testing"
@@ -22,14 +21,11 @@ func TestCopiedDirectoryIsSuperseded(t *testing.T) {
 		id := producerID(t, c.nodes[leader])
 		e := env(t, c.fs[leader].(*memfs.FS).KillClone(), 0)
 		e.Dial = c.net.dialer("elsewhere")
-		fatal := make(chan error, 1)
-		e.Fatal = func(err error) { fatal <- err }
 		cfg := config
 		cfg.Founders, cfg.PeerAddress, cfg.PeerListener = c.founders, c.founders[leader], c.net.listen("elsewhere")
-		ctx, cancel := context.WithCancel(t.Context())
 		opened := make(chan error, 1)
 		go func() {
-			_, err := Open(ctx, e, cfg)
+			_, err := Open(t.Context(), e, cfg)
 			opened <- err
 		}()
 		for i := range int32(20) {
@@ -38,12 +34,8 @@ func TestCopiedDirectoryIsSuperseded(t *testing.T) {
 			}
 			time.Sleep(500 * time.Millisecond)
 		}
-		if err := <-fatal; !errors.Is(err, ErrSuperseded) || !strings.Contains(err.Error(), "copied") {
-			t.Errorf("second process: Fatal(%v), want ErrSuperseded", err)
-		}
-		cancel()
-		if err := <-opened; !errors.Is(err, context.Canceled) {
-			t.Errorf("second process: Open = %v, want context.Canceled", err)
+		if err := <-opened; !errors.Is(err, ErrSuperseded) || !strings.Contains(err.Error(), "copied") {
+			t.Errorf("second process: Open = %v, want ErrSuperseded", err)
 		}
 		if now := c.leader(topic, 0); now != leader {
 			t.Errorf("the leader has changed from %d to %d", leader+1, now+1)

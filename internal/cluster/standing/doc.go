@@ -10,15 +10,16 @@
 //	Listened    before an empty directory founds a cluster: no running cluster expects a node here
 //	Found       before an empty directory joins a cluster: the seeds show only the wanted one
 //	Polled      the peers that may remember a newer state of the directory have responded
-//	Rejected    at any time: a peer or the metadata has found the directory outdated
+//	Rejected    at any time: a peer or the metadata has found the directory outdated or in use
 //
-// Judge is the other side: what a node thinks of a process that claims to be its peer.
+// Judge is the other side: what a node thinks of a process that claims to be its peer. A Fence
+// adds which of two processes with the same directory counts.
 //
 // Invariants:
 //
 //  1. A verdict counts only from a process that has itself passed: this node has dialed it at an
-//     address that it has for the peer, and Judge has accepted it. So a copy of a cluster cannot
-//     stop the original.
+//     address that it has for the peer, and the Fence has accepted it. So a copy of a cluster
+//     cannot stop the original.
 //  2. No replica opens before Polled has passed. A directory that was put back to an older state
 //     thus never votes if a peer that remembers the newer state responds within PeerWait, unless
 //     half of the nodes have accepted it first, or the state is recent and has that peer as Gone.

@@ -5,7 +5,7 @@ import (
 	"fmt"
 )
 
-// The verdicts that reject a data directory for good.
+// The verdicts that reject a process for good.
 var (
 	// ErrRetired means that another data directory has replaced this one.
 	ErrRetired = errors.New("data directory was replaced")
@@ -13,10 +13,15 @@ var (
 	ErrRemoved = errors.New("node was removed from the cluster")
 	// ErrRestored means that the data directory is older than a peer has seen it.
 	ErrRestored = errors.New("data directory was restored from an older copy")
+	// ErrSuperseded means that two processes run as one node. It is also the kind of its refusal.
+	ErrSuperseded = errors.New("another process runs as this node")
 )
 
 // ErrOtherDisk means that two data directories claim a node, and neither was admitted later.
 var ErrOtherDisk = errors.New("a node id must not be reused with a different data directory")
+
+// ErrOccupied means that a process must try again, because its predecessor may still be running.
+var ErrOccupied = errors.New("another process of this node is connected")
 
 // Directory describes a node's data directory, as it is known or as a process claims it to be.
 type Directory struct {

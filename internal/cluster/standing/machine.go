@@ -218,13 +218,15 @@ func (p Polled) decide(string) Decision {
 
 // Rejected is the verdict of a peer that has passed, of the metadata, or of an earlier start.
 type Rejected struct {
-	// Verdict wraps one of the errors of Judge.
+	// Verdict wraps one of the errors of Fence.Judge.
 	Verdict error
 }
 
 func (r Rejected) decide(dir string) Decision {
 	remedy := "stop using this directory, and check that the node's current one is mounted"
 	switch {
+	case errors.Is(r.Verdict, ErrSuperseded): // the directory itself may be the right one
+		return Decision{Refusal: fmt.Errorf("%w; run only the process with the original data directory", r.Verdict)}
 	case errors.Is(r.Verdict, ErrRemoved):
 		remedy = "it can be shut down for good; to add this machine again, join it with an empty directory"
 	case errors.Is(r.Verdict, ErrRestored):

@@ -100,3 +100,12 @@ func TestFirstRefusalIsFinal(t *testing.T) {
 		}
 	}
 }
+
+// The two kinds have different exit codes.
+func TestSupersededProcessHasNoRejectedDirectory(t *testing.T) {
+	for verdict, rejected := range map[error]bool{ErrSuperseded: false, ErrRetired: true, ErrRemoved: true, ErrRestored: true} {
+		if err := new(Machine).Step(Rejected{verdict}).Refusal; !errors.Is(err, verdict) || errors.Is(err, ErrRejected) != rejected {
+			t.Errorf("refusal for %q = %v, want ErrRejected: %t", verdict, err, rejected)
+		}
+	}
+}

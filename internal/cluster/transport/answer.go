@@ -11,7 +11,7 @@ import (
 const refusalTicks = 10
 
 // Answer returns the outcome of the dials to a peer. A peer that rejects this node for good stays
-// silent, and Config.Expelled or Handler.Superseded is called instead. It does not block.
+// silent, and Config.Expelled is called instead. It does not block.
 func (t *Transport) Answer(node NodeID) standing.Answer {
 	if p := t.peer(node); p != nil && !p.known.Load().Removed {
 		return standing.Answer(p.answer.Load())

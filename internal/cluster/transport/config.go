@@ -48,8 +48,8 @@ type Config struct {
 	Seeds []string
 	// RequireProtocol is the version to require from the start; see Transport.RequireProtocol.
 	RequireProtocol uint16
-	// Expelled, if not nil, is called like Handler.Superseded, and instead of it, if a peer rejects
-	// this node for good. The error wraps ErrRetired, ErrRemoved or ErrRestored.
+	// Expelled, if not nil, is called once if a peer rejects this process for good. The error wraps a
+	// verdict of package standing. The transport then sends and receives nothing, and calls no Down.
 	Expelled func(error)
 	// Dial opens a connection; nil means TCP. The context carries the timeout.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
@@ -84,10 +84,6 @@ type Handler interface {
 	// each process that was connected, even if it was never Up. No message from that process
 	// follows.
 	Down(node NodeID)
-	// Superseded reports that this process must exit, because a peer is connected to another live
-	// process with this node's identity, as after copying a data directory. It is called once. The
-	// transport then sends and receives nothing, and does not call Down.
-	Superseded(by NodeID, reason string)
 	// Notified delivers a peer's Transport.Notify. Notifications from one node arrive in order.
 	Notified(from NodeID, kind uint8, body []byte)
 	// Call serves a peer's Transport.Call on its own goroutine, at most 64 at a time per node. The

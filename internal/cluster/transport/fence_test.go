@@ -1,12 +1,16 @@
 package transport
 
 import (
+	"errors"
 	"io"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/oncemq/oncemq/internal/cluster/standing"
 )
 
 // copied returns a second process on a copy of a node's data directory. Dials still reach the
@@ -26,6 +30,15 @@ func (r *recorder) count() map[string]int {
 	return count
 }
 
+// awaitFenced waits until node 1 has fenced this process.
+func (r *recorder) awaitFenced(t *testing.T) {
+	t.Helper()
+	const want = "according to node 1: node 2 has two running processes: was its data directory copied?"
+	if err := r.await(t, "expelled").err; !errors.Is(err, standing.ErrSuperseded) || !strings.Contains(err.Error(), want) {
+		t.Errorf("expelled with %v, want ErrSuperseded %s", err, want)
+	}
+}
+
 // A copy of a data directory started while the original runs is fenced and disturbs no other
 // process.
 func TestCopiedDataDirectoryIsFenced(t *testing.T) {
@@ -36,18 +49,13 @@ func TestCopiedDataDirectoryIsFenced(t *testing.T) {
 			second := w.copied(t, b)
 			began := time.Now()
 			second.join()
-			if by := second.await(t, "superseded").node; by != 1 {
-				t.Errorf("fenced by node %d, want 1", by)
-			}
+			second.awaitFenced(t)
 			if took := time.Since(began); took < 4*time.Second || took > 7*time.Second {
 				t.Errorf("fenced after %s, want 4s to 7s", took)
 			}
 			second.transport.Send(1, []*pb.Message{testMessage(pb.MsgVoteResp, 2, 1, 9)})
 			time.Sleep(time.Minute)
-			if n := second.log.count("level=ERROR"); n != 1 || second.log.count("copied") != 1 {
-				t.Errorf("fenced process's log:\n%s", second.log.text())
-			}
-			if n := second.count(); n["up"]+n["superseded"] > 0 {
+			if n := second.count(); n["up"]+n["expelled"] > 0 {
 				t.Errorf("events after fencing: %v", n)
 			}
 			second.listener.Close()
@@ -77,8 +85,8 @@ func TestReplacedProcessIsFencedWithItsReplacement(t *testing.T) {
 		second.transport.Notify(1, 7, nil)
 		a.await(t, "notified")
 		thaw()
-		b.await(t, "superseded")
-		second.await(t, "superseded")
+		b.awaitFenced(t)
+		second.awaitFenced(t)
 		a.await(t, "down")
 		synctest.Wait() // until both have stopped: a handshake in flight would fence the third too
 		third := w.copied(t, b)
@@ -91,8 +99,8 @@ func TestReplacedProcessIsFencedWithItsReplacement(t *testing.T) {
 			t.Errorf("the third process was disturbed: %v", n)
 		}
 		for _, n := range []*testNode{b, second} {
-			if n.log.count("level=ERROR") != 1 {
-				t.Errorf("fenced process's log:\n%s", n.log.text())
+			if n.count()["expelled"] > 0 {
+				t.Errorf("a process was fenced twice:\n%s", n.log.text())
 			}
 		}
 		closeAll(a, b, second, third)
@@ -167,7 +175,7 @@ func TestLateFramesDoNotFenceSuccessor(t *testing.T) {
 			t.Errorf("the next process was admitted after %s, want 2s to 5s", took)
 		}
 		time.Sleep(10 * time.Second)
-		if n := next.count(); n["superseded"] > 0 || !a.transport.Connected(2) || a.log.count("level=ERROR") > 0 {
+		if n := next.count(); n["expelled"] > 0 || !a.transport.Connected(2) || a.log.count("level=ERROR") > 0 {
 			t.Errorf("the live process was disturbed: %v\n%s", n, a.log.text())
 		}
 		closeAll(a, next)
@@ -195,7 +203,7 @@ func TestUnidentifiedAcceptorCannotFence(t *testing.T) {
 				writeFrame(nc, kindAccept, accept{1, testCluster, 2, [16]byte{0xee}, 77, introduction{}}.append(nil), nil)
 				in.next()
 			}
-			go writeFrame(nc, kindReject, superseded(1).append(nil), nil)
+			go writeFrame(nc, kindReject, (&rejection{code: rejectFenced}).append(nil), nil)
 			time.Sleep(time.Second)
 			nc.Close()
 			if n := d.count(); len(n) > 0 || d.transport.stopped() {
@@ -204,33 +212,5 @@ func TestUnidentifiedAcceptorCannotFence(t *testing.T) {
 			l.Close()
 			closeAll(d)
 		})
-	}
-}
-
-// The lists of former and rival processes are limited.
-func TestFormerProcesses(t *testing.T) {
-	var p processFence
-	for i := range uint64(1000) {
-		p.take(i + 1)
-		p.take(i + 1)
-	}
-	if p.replacedIn(1000) != 0 || p.replacedIn(999) != 999 || p.replacedIn(1000-formerMax) == 0 || p.replacedIn(999-formerMax) != 0 {
-		t.Errorf("unexpected former processes %v", p.former)
-	}
-	if len(p.former) != formerMax || cap(p.former) > 2*formerMax {
-		t.Errorf("former has length %d and capacity %d, want formerMax", len(p.former), cap(p.former))
-	}
-	if p.contest(5, 100, 90) || p.contest(6, 110, 110) || p.contest(5, 100+rivalTicks-1, 120) || p.contest(6, 110+rivalTicks, 110) ||
-		!p.contest(5, 100+rivalTicks, 101) || !p.contest(6, 110+rivalTicks, 111) {
-		t.Error("a rival was fenced too early or too late")
-	}
-	for i := range uint64(1000) {
-		p.contest(100+i, 100, 100)
-	}
-	if len(p.rivals) != rivalsMax || cap(p.rivals) > 2*rivalsMax {
-		t.Errorf("rivals has length %d and capacity %d, want rivalsMax", len(p.rivals), cap(p.rivals))
-	}
-	if p.take(7); len(p.rivals) > 0 {
-		t.Error("rivals were kept after a new process was admitted")
 	}
 }

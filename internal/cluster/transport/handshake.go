@@ -132,8 +132,8 @@ type rejectionCode uint8
 const (
 	rejectMismatch  rejectionCode = iota // the nodes do not belong together; an operator must act
 	rejectRetry                          // the node is not ready yet
-	rejectFenced                         // the rejected process must exit; see fence.go
-	rejectRetired                        // the rejected process must exit: ErrRetired
+	rejectFenced                         // the rejected process must exit: standing.ErrSuperseded
+	rejectRetired                        // likewise: ErrRetired
 	rejectRemoved                        // likewise: ErrRemoved
 	rejectRestored                       // likewise: ErrRestored
 	rejectPlaintext                      // the acceptor requires TLS

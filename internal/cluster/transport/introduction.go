@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/standing"
 )
@@ -57,30 +58,22 @@ type remote struct {
 	introduction
 }
 
-// The reasons for which a peer rejects this node's data directory for good; see Config.Expelled.
-var (
-	ErrRetired  = standing.ErrRetired
-	ErrRemoved  = standing.ErrRemoved
-	ErrRestored = standing.ErrRestored
-)
-
-// expulsions are the verdicts of standing.Judge that are final, by their code.
-var expulsions = map[rejectionCode]error{rejectRetired: ErrRetired, rejectRemoved: ErrRemoved, rejectRestored: ErrRestored}
+// expulsions are the verdicts of package standing that are final, by their code.
+var expulsions = map[rejectionCode]error{
+	rejectFenced: standing.ErrSuperseded, rejectRetired: standing.ErrRetired,
+	rejectRemoved: standing.ErrRemoved, rejectRestored: standing.ErrRestored,
+}
 
 // expulsion returns the error for a rejection that is final, or nil.
 func (r *rejection) expulsion() error { return expulsions[r.code] }
 
-// judge returns the reason why the data directory of a process cannot be the peer's, or nil.
-func (p *peer) judge(r remote) *rejection {
-	k := p.known.Load()
-	known := standing.Directory{Disk: k.Disk, Admitted: k.Admitted, Removed: k.Removed, Process: k.Process}
-	if r.version >= Protocol2 {
-		known.Sequence = uint64(k.Durable)
-	}
-	claimed := standing.Directory{Disk: r.disk, Admitted: max(r.admitted, firstAdmission), Sequence: uint64(r.opened), Process: r.process}
-	reason, verdict := standing.Judge(uint32(p.id), known, claimed)
-	if verdict == nil {
+// rejectionFor encodes a verdict, which may be nil.
+func rejectionFor(reason string, verdict error) *rejection {
+	switch {
+	case verdict == nil:
 		return nil
+	case errors.Is(verdict, standing.ErrOccupied):
+		return &rejection{rejectRetry, reason}
 	}
 	for code, final := range expulsions {
 		if errors.Is(verdict, final) {
@@ -88,6 +81,40 @@ func (p *peer) judge(r remote) *rejection {
 		}
 	}
 	return &rejection{rejectMismatch, reason}
+}
+
+// directories returns the peer's data directory as it is known, and as a process claims it to be.
+func (p *peer) directories(r remote) (known, claimed standing.Directory) {
+	k := p.known.Load()
+	known = standing.Directory{Disk: k.Disk, Admitted: k.Admitted, Removed: k.Removed, Process: k.Process}
+	if r.version >= Protocol2 {
+		known.Sequence = uint64(k.Durable)
+	}
+	return known, standing.Directory{Disk: r.disk, Admitted: max(r.admitted, firstAdmission), Sequence: uint64(r.opened), Process: r.process}
+}
+
+// judge returns the reason why the data directory of a process cannot be the peer's, or nil.
+func (p *peer) judge(r remote) *rejection {
+	known, claimed := p.directories(r)
+	return rejectionFor(standing.Judge(uint32(p.id), known, claimed))
+}
+
+// moment is the fence generation and tick at which a handshake starts.
+type moment struct{ generation, tick int64 }
+
+func (p *peer) moment() moment {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return moment{p.fence.Generation(), p.t.ticks.Load()}
+}
+
+// noteEchoes tells the fence when the attached process was last alive. p.mu must be held.
+func (p *peer) noteEchoes() {
+	for _, both := range p.attached {
+		if c := both[control]; c != nil {
+			p.fence.NoteAlive(time.Duration(c.echoed.Load()) * tickInterval)
+		}
+	}
 }
 
 // check returns the reason to reject a process that continued a handshake started in the given
@@ -99,17 +126,20 @@ func (p *peer) check(r remote, generation int64) *rejection {
 	if rej := p.t.checkProtocol(p.id, r.version); rej != nil {
 		return rej
 	}
-	verdict := p.judge(r)
-	if verdict != nil && verdict.code != rejectRestored { // a second process may only look restored
-		return verdict
-	}
-	if known := *p.known.Load(); r.admitted > known.Admitted {
+	known, claimed := p.directories(r)
+	if claimed.Admitted > known.Admitted {
 		p.merge(Peer{ID: p.id, Address: r.address, Disk: r.disk, Admitted: r.admitted})
 	}
-	if rej := p.checkFence(r.process, generation); rej != nil {
-		return rej
+	p.noteEchoes()
+	admitted := p.fence.Process()
+	rej := rejectionFor(p.fence.Judge(standing.Claim{
+		Node: uint32(p.id), Known: known, Claimed: claimed, Generation: generation,
+		Now: time.Duration(p.t.ticks.Load()) * tickInterval, Connected: p.connections > 0,
+	}))
+	if p.fence.Process() != admitted {
+		p.closeAll(errTwoProcesses)
 	}
-	return verdict
+	return rej
 }
 
 // lockAndCheck is check for a process that is not attached yet.
@@ -119,14 +149,18 @@ func (p *peer) lockAndCheck(r remote, generation int64) *rejection {
 	return p.check(r, generation)
 }
 
-// expel stops the transport because a peer has rejected this node's data directory.
+// expel stops the transport because a peer has rejected this process for good. A later call only
+// waits for the first.
 func (t *Transport) expel(by NodeID, why *rejection) {
 	t.run(func() {
-		t.endOnce(func() {
-			t.end()
-			if t.config.Expelled != nil {
-				t.config.Expelled(fmt.Errorf("%w, according to node %d: %s", why.expulsion(), by, why.text))
-			}
-		})
+		t.ending.Lock()
+		defer t.ending.Unlock()
+		if t.ended {
+			return
+		}
+		t.ended = true
+		if t.end(); t.config.Expelled != nil {
+			t.config.Expelled(fmt.Errorf("%w, according to node %d: %s", why.expulsion(), by, why.text))
+		}
 	})
 }

@@ -28,7 +28,7 @@ func TestMain(m *testing.M) {
 
 // event is one call of a Handler.
 type event struct {
-	what  string // message, unreachable, sent, up, down, superseded, notified
+	what  string // message, unreachable, sent, up, down, expelled, notified
 	node  NodeID
 	group seglog.GroupID
 	m     *pb.Message
@@ -36,6 +36,7 @@ type event struct {
 	body  []byte
 	to    seglog.ReplicaID
 	ok    bool
+	err   error
 }
 
 // recorder is a Handler that records its calls.
@@ -55,9 +56,7 @@ func (r *recorder) SnapshotSent(group seglog.GroupID, to seglog.ReplicaID, ok bo
 }
 func (r *recorder) Up(node NodeID, _ uint64) { r.events <- event{what: "up", node: node} }
 func (r *recorder) Down(node NodeID)         { r.events <- event{what: "down", node: node} }
-func (r *recorder) Superseded(by NodeID, _ string) {
-	r.events <- event{what: "superseded", node: by}
-}
+func (r *recorder) expel(err error)          { r.events <- event{what: "expelled", err: err} }
 func (r *recorder) Notified(from NodeID, kind uint8, body []byte) {
 	r.events <- event{what: "notified", node: from, kind: kind, body: body}
 }
@@ -302,7 +301,7 @@ func (w *testNetwork) newTLSNode(t testing.TB, id NodeID, address string, secure
 	n.address = at
 	logger := slog.New(slog.NewTextHandler(n.log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	n.listener = Listen(l, secure, logger, func(q []byte) []byte { return append([]byte("response to "), q...) })
-	n.config = Config{Cluster: testCluster, Self: id, Disk: diskOf(id), Dial: w.dialer(id), Logger: logger, Handler: n}
+	n.config = Config{Cluster: testCluster, Self: id, Disk: diskOf(id), Dial: w.dialer(id), Logger: logger, Handler: n, Expelled: n.expel}
 	t.Cleanup(func() { n.listener.Close() })
 	return n
 }

@@ -176,7 +176,6 @@ type nopHandler struct{ Handler }
 
 func (nopHandler) Message(NodeID, seglog.GroupID, *pb.Message) {}
 func (nopHandler) Notified(NodeID, uint8, []byte)              {}
-func (nopHandler) Superseded(NodeID, string)                   {}
 
 // FuzzFrames checks that no input panics and that accepted messages re-encode to the same bytes.
 func FuzzFrames(f *testing.F) {

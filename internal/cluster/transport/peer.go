@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/rawsock"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -59,7 +60,7 @@ type peer struct {
 	changed     sync.Cond
 	attached    [directions][channels]*connection // all to the same process
 	connections int                               // of attached connections
-	fence       processFence                      // which process they belong to
+	fence       standing.Fence                    // which process they belong to
 	streams     streams
 	// other addresses to try: from SetPeers, and the seed at which the peer last responded
 	listedAddress, seedAddress string
@@ -128,10 +129,10 @@ func (p *peer) attach(c *connection) *rejection {
 		if rej := p.check(c.remote, c.generation); rej != nil {
 			return rej
 		}
-		if *at == nil && (p.connections == 0 || p.fence.process == c.process) {
+		if *at == nil && (p.connections == 0 || p.fence.Process() == c.process) {
 			break
 		}
-		if p.fence.process != c.process {
+		if p.fence.Process() != c.process {
 			p.closeAll(errOtherProcess)
 		} else {
 			(*at).close(errReplaced)
@@ -139,8 +140,8 @@ func (p *peer) attach(c *connection) *rejection {
 		p.changed.Wait()
 	}
 	*at = c
-	p.fence.take(c.process)
-	p.fence.alive = max(p.fence.alive, c.echoed.Load())
+	p.fence.Admit(c.process)
+	p.fence.NoteAlive(time.Duration(c.echoed.Load()) * tickInterval)
 	p.connections++
 	p.current.Store(&c.remote)
 	p.learn(c.remote)
@@ -187,7 +188,7 @@ func (p *peer) admit(c *connection) error {
 func (p *peer) detach(c *connection) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.lastAlive()
+	p.noteEchoes()
 	level := slog.LevelDebug // for all but the first of the connections that a peer's exit closes
 	if p.connections == int(directions)*int(channels) {
 		level = slog.LevelInfo
@@ -378,9 +379,7 @@ func (p *peer) begin(nc net.Conn, in *frameReader) error {
 	// This is the only place where a verdict counts: the acceptor is at the peer's address, and has
 	// passed this node's own check.
 	r := parseRejection(f.head)
-	if r.code == rejectFenced {
-		p.t.supersede(p.id, r)
-	} else if r.expulsion() != nil {
+	if r.expulsion() != nil {
 		p.t.expel(p.id, r)
 	}
 	return r

@@ -96,7 +96,7 @@ func (p *peer) merge(cfg Peer) {
 	case cfg.Admitted > known.Admitted && cfg.Disk != known.Disk:
 		known = cfg
 		p.closeAll(errDiskReplaced)
-		p.fence.vacate()
+		p.fence.Admit(0)
 	case cfg.Admitted > known.Admitted:
 		known.Admitted, known.Removed = cfg.Admitted, false
 	}

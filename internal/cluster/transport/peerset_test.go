@@ -133,13 +133,13 @@ func TestNewerDiskReplacesOlder(t *testing.T) {
 		fresh := w.newMember(t, 2, "fresh", founder(1, "a"))
 		fresh.config.Disk, fresh.config.Admitted = [16]byte{0xf0}, 9
 		fresh.join()
-		old.wantExpelled(t, ErrRetired)
+		old.wantExpelled(t, standing.ErrRetired)
 		a.transport.SetPeers([]Peer{founder(2, "old")})
 		wantConnected(t, true, a, fresh)
 		closeAll(old.testNode, fresh.testNode)
 
 		// A verdict counts only when the rejected process has dialed.
-		for peerAddress, want := range map[string]error{"a": ErrRetired, "nowhere": nil} {
+		for peerAddress, want := range map[string]error{"a": standing.ErrRetired, "nowhere": nil} {
 			back := w.newMember(t, 2, "fresh", founder(1, peerAddress))
 			back.join()
 			back.wantExpelled(t, want)
@@ -163,7 +163,7 @@ func TestRemovedPeerIsExpelled(t *testing.T) {
 		wantConnected(t, true, a, b)
 		a.transport.SetPeers([]Peer{{ID: 2, Address: "b", Disk: diskOf(2), Removed: true}})
 		a.transport.SetPeers([]Peer{founder(2, "b")}) // stale
-		b.wantExpelled(t, ErrRemoved)
+		b.wantExpelled(t, standing.ErrRemoved)
 		a.await(t, "down")
 		closeAll(a.testNode, b.testNode)
 	})
@@ -226,7 +226,7 @@ func TestSeedsFindMovedPeers(t *testing.T) {
 }
 
 func TestOlderSequenceIsExpelled(t *testing.T) {
-	for opened, want := range map[Sequence]error{19: ErrRestored, 20: nil, 21: nil} {
+	for opened, want := range map[Sequence]error{19: standing.ErrRestored, 20: nil, 21: nil} {
 		t.Run(fmt.Sprint(opened), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newTestNetwork(true)

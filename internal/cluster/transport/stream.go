@@ -8,6 +8,7 @@ import (
 	"net"
 	"sync"
 
+	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/rawsock"
 )
 
@@ -169,7 +170,7 @@ func (p *peer) acceptStream(nc net.Conn, in *frameReader, h hello, a accept) (ha
 	slot, err := p.reserveStream(accepted)
 	if err == nil && slot.process != h.process {
 		slot.release()
-		err = otherProcess
+		err = standing.ErrOccupied
 	}
 	if err != nil {
 		return nil, reject(nc, &rejection{rejectRetry, fmt.Sprintf("stream from node %d: %v", p.id, err)})

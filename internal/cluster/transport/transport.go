@@ -32,7 +32,7 @@ type Transport struct {
 
 	ctx      context.Context // canceled by Close
 	stop     context.CancelFunc
-	ending   iolock.Mutex  // held by endOnce, whose report may wait for the disk
+	ending   iolock.Mutex  // held by expel, whose report may wait for the disk
 	ended    bool          // guarded by ending
 	answered chan struct{} // see Answered
 	failures failures
@@ -188,18 +188,8 @@ func (t *Transport) end() {
 	}
 }
 
-// stopped reports whether Close was called or this process was fenced or expelled.
+// stopped reports whether Close was called or this process was expelled.
 func (t *Transport) stopped() bool { return t.ctx.Err() != nil }
-
-// endOnce calls f for the first verdict that ends this process. A later call waits for the first.
-func (t *Transport) endOnce(f func()) {
-	t.ending.Lock()
-	defer t.ending.Unlock()
-	if !t.ended {
-		t.ended = true
-		f()
-	}
-}
 
 // run calls f, which Close then waits for, unless the transport is closing.
 func (t *Transport) run(f func()) {
