@@ -119,6 +119,7 @@ func (f *Fence) Judge(c Claim) (reason string, verdict error) {
 	case former:
 		if replaced == f.generation { // fence only its direct replacement
 			f.Admit(0)
+			f.generation++ // the next process replaces neither, so neither can fence it
 		}
 	case !c.Connected || process == f.process || c.Now-f.alive >= echoWait:
 		return reason, verdict

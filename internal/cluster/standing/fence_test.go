@@ -86,3 +86,15 @@ func TestFenceRemembersALimitedNumberOfProcesses(t *testing.T) {
 		t.Error("rivals were kept after a new process was admitted")
 	}
 }
+
+// Processes 1 and 2 have fenced each other, and an operator has started process 3 before they exit.
+func TestFencedProcessCannotFenceTheNext(t *testing.T) {
+	f := fenceAfter(2)
+	_ = judgeAt(f, 1, 0)
+	f.Admit(3)
+	for _, fenced := range []uint64{1, 2} {
+		if verdict := judgeAt(f, fenced, 0); !errors.Is(verdict, ErrSuperseded) || f.Process() != 3 {
+			t.Errorf("verdict on process %d = %v with process %d admitted, want ErrSuperseded and 3", fenced, verdict, f.Process())
+		}
+	}
+}

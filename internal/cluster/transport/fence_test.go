@@ -88,9 +88,10 @@ func TestReplacedProcessIsFencedWithItsReplacement(t *testing.T) {
 		b.awaitFenced(t)
 		second.awaitFenced(t)
 		a.await(t, "down")
-		synctest.Wait() // until both have stopped: a handshake in flight would fence the third too
 		third := w.copied(t, b)
+		w.mu.Lock()
 		w.listeners[b.address] = w.listeners[third.address]
+		w.mu.Unlock()
 		third.join()
 		third.await(t, "up")
 		a.await(t, "up")
