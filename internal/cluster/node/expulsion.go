@@ -65,18 +65,18 @@ func (n *Node) decide(evidence standing.Evidence) standing.Decision {
 // may go on or is refused. It reports a longer wait under the message waiting.
 func (n *Node) pass(ctx context.Context, waiting string, changed <-chan struct{},
 	gather func(waited time.Duration) (standing.Evidence, error),
-) error {
+) (standing.Decision, error) {
 	defer n.reportWaiting("")
 	ticker := time.NewTicker(waitCheckInterval)
 	defer ticker.Stop()
 	for began, logAt := monotonicNow(), 2*waitCheckInterval; ; {
 		evidence, err := gather(elapsed(began))
 		if err != nil {
-			return err
+			return standing.Decision{}, err
 		}
 		d := n.decide(evidence)
 		if d.Wait == "" {
-			return d.Refusal
+			return d, d.Refusal
 		}
 		if n.reportWaiting(waiting + ": " + d.Wait); elapsed(began) >= logAt {
 			n.env.Logger.Warn(waiting, "waiting", d.Wait)
@@ -84,7 +84,7 @@ func (n *Node) pass(ctx context.Context, waiting string, changed <-chan struct{}
 		}
 		select {
 		case <-ctx.Done():
-			return context.Cause(ctx)
+			return d, context.Cause(ctx)
 		case <-changed:
 		case <-ticker.C:
 		}
@@ -94,7 +94,7 @@ func (n *Node) pass(ctx context.Context, waiting string, changed <-chan struct{}
 // awaitPeers gives the peers time to reject this data directory.
 func (n *Node) awaitPeers(ctx context.Context, saved peersRecord) error {
 	t := n.cluster.transport
-	return n.pass(ctx, "waiting for the peers", t.Answered(), func(waited time.Duration) (standing.Evidence, error) {
+	_, err := n.pass(ctx, "waiting for the peers", t.Answered(), func(waited time.Duration) (standing.Evidence, error) {
 		polled := standing.Polled{For: waited, Unused: !n.state.HasReplica(metadataGroup)}
 		for _, p := range n.peerList() {
 			answer := t.Answer(p.ID)
@@ -105,6 +105,7 @@ func (n *Node) awaitPeers(ctx context.Context, saved peersRecord) error {
 		}
 		return polled, nil
 	})
+	return err
 }
 
 // expel ends this node for a verdict of package standing. It waits for the disk only for

@@ -48,9 +48,10 @@ func (n *Node) openIdentity(ctx context.Context) error {
 	}
 	n.cluster.listener = transport.Listen(n.cfg.PeerListener, n.cfg.PeerTLS, n.env.Logger, identity.HandleRequest)
 	close(listening)
-	return n.pass(ctx, "waiting for the nodes to join", nil, func(time.Duration) (standing.Evidence, error) {
+	_, err = n.pass(ctx, "waiting for the nodes to join", nil, func(time.Duration) (standing.Evidence, error) {
 		return identity.ProbeSeeds(ctx, n.sendBootstrapQuery)
 	})
+	return err
 }
 
 func (n *Node) sendBootstrapQuery(ctx context.Context, address string, request []byte) ([]byte, error) {

@@ -10,6 +10,7 @@
 //	Listened    before an empty directory founds a cluster: no running cluster expects a node here
 //	Found       before an empty directory joins a cluster: the seeds show only the wanted one
 //	Polled      the peers that may remember a newer state of the directory have responded
+//	Ordered     before an offline recovery takes effect: no other node has a better claim
 //	Rejected    at any time: a peer or the metadata has found the directory outdated or in use
 //
 // Judge is the other side: what a node thinks of a process that claims to be its peer. A Fence
@@ -26,4 +27,7 @@
 //     half of the nodes have accepted it first, or the state is recent and has that peer as Gone.
 //
 // Nothing tells such a directory from a restarted one while all peers that know better are down.
+//
+// The code that reads a directory's files reports those that are missing or contradict each other.
+// Which disks a cluster is founded with or admits is agreed between nodes (package bootstrap).
 package standing

@@ -43,6 +43,8 @@ type Decision struct {
 	Wait string
 	// Refusal, if set, says why the node must stop, and what the operator can do.
 	Refusal error
+	// Cancel, if set, says why the node must drop its recovery order before it goes on.
+	Cancel string
 }
 
 // Evidence is the input of a step. The package comment lists its types.

@@ -44,8 +44,12 @@ func polled(d time.Duration, answers ...Answer) Polled {
 	return p
 }
 
+func ordered(others ...Survivor) Ordered {
+	return Ordered{Node: 2, Lost: []int32{4, 5}, Others: others}
+}
+
 func TestSteps(t *testing.T) {
-	const goes, waits, refused = "goes on", "waits", "is refused"
+	const goes, waits, refused, cancels = "goes on", "waits", "is refused", "cancels its order"
 	one, three := []string{"a:1"}, []string{"a:1", "b:1", "c:1"}
 	otherTLS := []Dialer{{"host", errors.New("no secret")}}
 	for name, c := range map[string]struct {
@@ -78,12 +82,22 @@ func TestSteps(t *testing.T) {
 		"one of five is silent":    {polled(shortPeerWait, Accepted, Accepted, Accepted, Silent), goes},
 		"another one is down":      {polled(shortPeerWait, Accepted, Accepted, Absent, Silent), waits},
 		"directory is new":         {Polled{shortPeerWait, []Peer{{"peer:1", Silent}}, true}, goes},
+
+		"no survivor is newer":      {ordered(Survivor{1, true, false, 0}, Survivor{3, true, false, -1}), goes},
+		"a survivor is silent":      {ordered(Survivor{1, true, false, 0}, Survivor{Node: 3}), waits},
+		"a survivor is newer":       {ordered(Survivor{Node: 1}, Survivor{3, true, false, 1}), cancels},
+		"a lower ID has an order":   {ordered(Survivor{1, true, true, 0}), cancels},
+		"a higher ID has an order":  {ordered(Survivor{3, true, true, 0}), waits},
+		"an older log has an order": {ordered(Survivor{1, true, true, -1}), waits},
+		"a lost node has returned":  {Ordered{Returned: 4}, cancels},
 	} {
 		got := goes
 		if d := new(Machine).Step(c.evidence); d.Refusal != nil {
 			got = refused
 		} else if d.Wait != "" {
 			got = waits
+		} else if d.Cancel != "" {
+			got = cancels
 		}
 		if got != c.want {
 			t.Errorf("%s: the node %s, want: %s", name, got, c.want)
