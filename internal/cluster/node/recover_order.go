@@ -76,10 +76,11 @@ func (n *Node) settleOrder(ctx context.Context) error {
 		return err
 	case d.Cancel != "":
 		n.env.Logger.Warn("canceled the recovery of the metadata", "reason", d.Cancel)
-		return n.removeOrder()
+		return n.retryWithSpace(ctx, n.removeOrder)
 	}
 	n.env.Logger.Warn("this node is now the only metadata voter", "term", o.End.Term, "index", o.End.Index, "lost", o.Lost)
-	return n.resetMetadata(o.End, o.Lost)
+	// A retry does not ask again, because a reset that has begun cannot be canceled.
+	return n.retryWithSpace(ctx, func() error { return n.resetMetadata(o.End, o.Lost) })
 }
 
 // askSurvivors gathers the evidence about an order.

@@ -10,6 +10,8 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/diskspace"
+	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
@@ -84,6 +86,31 @@ func TestLateRecoveryOfSecondSurvivorIsCanceled(t *testing.T) {
 		m.mustRecoverMetadata(0, 3, 4, 5)
 		m.mustRestart(0, 1)
 		m.wantOneMetadataGroup(2)
+	})
+}
+
+// The disk fills up at each write of a start in turn, until one comes after the order was carried out.
+func TestRecoveryOrderWaitsForSpaceAtEveryStep(t *testing.T) {
+	t.Parallel()
+	withFiveNodes(t, []int32{1, 2, 3}, func(m *movingPartition) {
+		advance(time.Second)
+		m.stopAll()
+		m.mustRecoverMetadata(0, 3, 4, 5)
+		ordered, other, written := m.fs[0].(*memfs.FS), m.fs[1].(*memfs.FS), m.written
+		for i, pending := int64(0), true; pending; i++ {
+			disk := fillsUpAfter(i)
+			m.fs[0], m.fs[1], m.written = errfs.Wrap(ordered.KillClone(), disk), other.KillClone(), written
+			started := m.startUnlessCorrupt(0, 1)
+			advance(time.Until(disk.until) - time.Millisecond)
+			names, _ := m.fs[0].List(config.Dir)
+			pending = slices.Contains(names, orderName)
+			if started(); m.nodes[0] == nil || !disk.wasFull() {
+				m.t.Fatalf("full after %d operations: node 1 has not waited for space", i)
+			}
+			advance(3 * diskspace.MinFullDuration)
+			m.wantOneMetadataGroup(1)
+			m.stopAll()
+		}
 	})
 }
 
