@@ -99,7 +99,7 @@ func (n *Node) register(ctx context.Context) error {
 			err = n.acquireProducerIDBlock(ctx)
 		}
 		if err == nil {
-			err = n.noteStaticSettings(ctx)
+			err = repeatWhileUnknown(ctx, n.noteStaticSettings)
 		}
 		if !errors.Is(err, metadata.ErrNoCluster) {
 			return err

@@ -46,13 +46,22 @@ func (n *Node) noteStaticSettings(ctx context.Context) error {
 		return nil
 	}
 	err := n.AlterNodes(ctx, n.NodeID(), metadata.Change{Set: metadata.Settings{settings.ExpiryNote: settings.FormatExpiry(static)}})
-	if errors.Is(err, controller.ErrOutcomeUnknown) {
-		return n.noteStaticSettings(ctx)
-	}
 	if err != nil {
 		return fmt.Errorf("record static settings: %w", err)
 	}
 	return nil
+}
+
+// unknownOutcomesMax limits repeatWhileUnknown. An unknown outcome takes a fault during the call.
+const unknownOutcomesMax = 10
+
+// repeatWhileUnknown repeats an idempotent change of the metadata while its outcome is unknown.
+func repeatWhileUnknown(ctx context.Context, change func(context.Context) error) error {
+	for attempt := 1; ; attempt++ {
+		if err := change(ctx); attempt == unknownOutcomesMax || !errors.Is(err, controller.ErrOutcomeUnknown) {
+			return err
+		}
+	}
 }
 
 // inheritSettings lets the cluster inherit a node's longer retention. Call it before the node is
