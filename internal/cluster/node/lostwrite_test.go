@@ -154,10 +154,10 @@ func TestWaitForAbsentVoterEndsWithLongestLog(t *testing.T) {
 	})
 }
 
-// A follower knows from its leader that it has lost a committed entry. Neither time nor a restart lets
-// it elect the replica that never had the entry.
-func TestFollowerThatLostEntriesElectsOnlyCompleteLog(t *testing.T) {
-	t.Parallel()
+// runWithFollowerThatLostEntry runs a test in which node 1 is down, node 2 knows that it has lost the
+// newest record, and node 3 never got it.
+func runWithFollowerThatLostEntry(t *testing.T, test func(*testing.T, *corruptible)) {
+	t.Helper()
 	oneSegment := func(cfg *Config) { cfg.Settings.SegmentEntries, cfg.Settings.WALBytes = 1000, 0 }
 	runCorruptibleWith(t, oneSegment, func(t *testing.T, c *corruptible) {
 		// Node 3 stays in the metadata group, but its replica gets nothing from node 1.
@@ -173,6 +173,15 @@ func TestFollowerThatLostEntriesElectsOnlyCompleteLog(t *testing.T) {
 		c.kill(0)
 		release()
 		started()
+		test(t, c)
+	})
+}
+
+// A follower knows from its leader that it has lost a committed entry. Neither time nor a restart lets
+// it elect the replica that never had the entry.
+func TestFollowerThatLostEntriesElectsOnlyCompleteLog(t *testing.T) {
+	t.Parallel()
+	runWithFollowerThatLostEntry(t, func(t *testing.T, c *corruptible) {
 		for range 2 {
 			advance(2 * time.Minute)
 			for _, n := range c.nodes[1:] {

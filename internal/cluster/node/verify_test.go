@@ -44,6 +44,29 @@ func (c *corruptible) setFactor(factor int) {
 	}
 }
 
+func (c *corruptible) moving() *movingPartition {
+	return &movingPartition{testCluster: c.testCluster, id: metadata.PartitionID{Topic: c.topic.ID}}
+}
+
+// pinTo starts a move to nodes that an operator has chosen.
+func (c *corruptible) pinTo(nodes ...int32) {
+	c.t.Helper()
+	if err := c.nodes[0].Reassign(c.t.Context(), []metadata.Move{{PartitionID: c.moving().id, Nodes: nodes, Pinned: true}}); err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+// restartWithSegmentFault restarts node 2, and then injects a fault into its second segment.
+func (c *corruptible) restartWithSegmentFault(fault errfs.Fault) *errfs.Faults {
+	c.t.Helper()
+	faults := c.restartWithFaults(1)
+	c.mustRestart(1)
+	c.awaitInSync(2)
+	fault.Path = filesOf(c.t, c.fs[1], 1, ".log")[1]
+	faults.Set(fault)
+	return faults
+}
+
 // Nothing has read the corrupt batch when the plan chooses the replicas that stay. The corrupt one
 // is then patched, or an intact one stays in its place.
 func TestLowerFactorKeepsOnlyVerifiedReplicas(t *testing.T) {
@@ -72,10 +95,7 @@ func TestMoveToCorruptReplicaWaitsForItsRepair(t *testing.T) {
 	runCorruptible(t, func(t *testing.T, c *corruptible) {
 		disks := c.restartUnpatchable()
 		flipFirstRecord(t, disks[1], 1)
-		move := metadata.Move{PartitionID: metadata.PartitionID{Topic: c.topic.ID}, Nodes: []int32{2}, Pinned: true}
-		if err := c.nodes[0].Reassign(t.Context(), []metadata.Move{move}); err != nil {
-			t.Fatal(err)
-		}
+		c.pinTo(2)
 		advance(10 * time.Second)
 		if p := c.awaitTopic(0, "payments").Partitions[0].Placement(); !slices.Equal(metadata.NodesOf(p.Voters), []int32{1, 2, 3}) {
 			t.Fatalf("voters = %x, want all three", p.Voters)
@@ -91,21 +111,16 @@ func TestCanceledMoveLetsCorruptReplicaBeRebuilt(t *testing.T) {
 	t.Parallel()
 	runCorruptible(t, func(t *testing.T, c *corruptible) {
 		disk := c.fs[1]
-		faults := c.restartWithFaults(1)
-		c.mustRestart(1)
-		faults.Set(errfs.Fault{Kinds: []errfs.Kind{errfs.OpWrite}, Path: filesOf(t, disk, 1, ".log")[1], Errno: syscall.EIO})
+		faults := c.restartWithSegmentFault(errfs.Fault{Kinds: []errfs.Kind{errfs.OpWrite}, Errno: syscall.EIO})
 		flipFirstRecord(t, disk, 1)
-		m := &movingPartition{testCluster: c.testCluster, id: metadata.PartitionID{Topic: c.topic.ID}}
-		if err := c.nodes[0].Reassign(t.Context(), []metadata.Move{{PartitionID: m.id, Nodes: []int32{2}, Pinned: true}}); err != nil {
-			t.Fatal(err)
-		}
+		c.pinTo(2)
 		advance(20 * time.Second) // the next attempt to patch is seconds away
 		s, err := c.nodes[0].Status(t.Context(), adminapi.StatusArguments{Listed: 1})
 		if err != nil || len(s.Partitions) != 1 || !strings.Contains(s.Partitions[0].WaitsFor, "`kafka-reassign-partitions --cancel`") {
 			t.Fatalf("Status lists %+v, %v, want the advice to cancel the move", s.Partitions, err)
 		}
 		faults.Set() // the new replica's files have the same names
-		m.moveTo()
+		c.moving().moveTo()
 		c.awaitRebuilt(1)
 		c.awaitIntactOn(3)
 	})
@@ -115,16 +130,11 @@ func TestCanceledMoveLetsCorruptReplicaBeRebuilt(t *testing.T) {
 func TestCanceledMoveVerifiesNothingAgain(t *testing.T) {
 	t.Parallel()
 	runCorruptible(t, func(t *testing.T, c *corruptible) {
-		disk := c.fs[1]
-		faults := c.restartWithFaults(1)
-		c.mustRestart(1)
-		c.awaitInSync(2)
-		faults.Set(errfs.Fault{Kinds: []errfs.Kind{errfs.OpRead}, Path: filesOf(t, disk, 1, ".log")[1], Delay: 5 * time.Second})
-		m := &movingPartition{testCluster: c.testCluster, id: metadata.PartitionID{Topic: c.topic.ID}}
-		m.moveTo(1, 2)
+		faults := c.restartWithSegmentFault(errfs.Fault{Kinds: []errfs.Kind{errfs.OpRead}, Delay: 5 * time.Second})
+		c.moving().moveTo(1, 2)
 		advance(2 * time.Second)
 		read := c.nodes[0].RepairStats().ScrubbedBytes
-		m.moveTo()
+		c.moving().moveTo()
 		faults.Set()
 		c.awaitIntactOn(3)
 		advance(5 * time.Second)
