@@ -179,6 +179,10 @@ func (c *Core) countsDoubtfulVotes(now time.Time) bool {
 		return false
 	case e.waitingSince.IsZero():
 		e.waitingSince = now
+	case now.Sub(e.waitingSince) >= doubtfulVoteWait/2 && c.conditions()&MetadataStale != 0:
+		// A running node may learn of its replica only from a metadata leader, which takes as long to
+		// elect. The second half of the wait is for that replica.
+		e.waitingSince = now.Add(-doubtfulVoteWait / 2)
 	case now.Sub(e.waitingSince) >= doubtfulVoteWait:
 		return true
 	case now.Sub(e.waitingSince) >= absentVoterTime && !e.waitLogged:
