@@ -1,7 +1,10 @@
 package node
 
 import (
+	"bytes"
+	"math/rand/v2"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -37,3 +40,32 @@ func TestWaitForAbsentVoterNeedsMetadataAndMajority(t *testing.T) {
 }
 
 func oneSegmentWithoutWAL(cfg *Config) { cfg.Settings.SegmentEntries, cfg.Settings.WALBytes = 1000, 0 }
+
+// loseMetadataEntry creates a topic on the leader, and then cuts the power of a follower whose disk
+// corrupts that entry.
+func (c *corruptible) loseMetadataEntry(t *testing.T, leader, follower int) {
+	t.Helper()
+	c.createOn("newest", nil, leader)
+	synctest.Wait()
+	c.powerOff(follower, rand.New(rand.NewPCG(1, 1)))
+	files := filesOf(t, c.fs[follower], metadataGroup, ".log")
+	rewriteFile(t, c.fs[follower], files[len(files)-1], func(b []byte) []byte {
+		b[bytes.Index(b, []byte("newest"))] ^= 1
+		return b
+	})
+}
+
+func TestMetadataFollowerThatLostEntriesCatchesUp(t *testing.T) {
+	t.Parallel()
+	runCorruptibleWith(t, oneSegmentWithoutWAL, func(t *testing.T, c *corruptible) {
+		leader, follower, _ := c.roles()
+		c.loseMetadataEntry(t, leader, follower)
+		if err := c.start(follower); err != nil {
+			t.Fatal(err)
+		}
+		c.awaitTopic(follower, "newest")
+		if c.logs[follower].count("commit index is past the end of the log") == 0 {
+			t.Error("the follower has lost no entry")
+		}
+	})
+}

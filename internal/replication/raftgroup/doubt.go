@@ -35,6 +35,8 @@ const (
 	grantLifetime = 10 * time.Second
 )
 
+const metadataGroup seglog.GroupID = 0
+
 // unprovenVote is the context of a vote or pre-vote from a replica that is raftlog.Doubt.Unproven.
 // Raft and earlier releases ignore it.
 const unprovenVote = "unproven"
@@ -65,9 +67,17 @@ func (c *Core) inDoubt() bool { return c.doubt.Unproven || c.LostEntries() }
 
 // recordMissing handles a heartbeat whose commit index is past the end of the log. A leader sends no
 // higher one than the follower has acknowledged.
+//
+// Only the leader of a later term sends the entries again. A partition's replica is rebuilt instead,
+// but that of the metadata group cannot be, so it responds with a term that makes the leader step down.
 func (c *Core) recordMissing(heartbeat *pb.Message) {
 	d := &c.doubt
 	d.Missing, d.Term, d.completeIn = max(d.Missing, seglog.Index(heartbeat.GetCommit())), batch.Term(heartbeat.GetTerm()), 0
+	if c.pendingSnapshots.template.Group == metadataGroup {
+		c.out = append(c.out, &pb.Message{
+			Type: pb.MsgAppResp.Enum(), From: new(uint64(c.id)), To: new(heartbeat.GetFrom()), Term: new(heartbeat.GetTerm() + 1),
+		})
+	}
 }
 
 // recordForDoubt notes a valid message that shows no loss, since a leader appends behind all that the
