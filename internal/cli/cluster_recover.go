@@ -136,6 +136,9 @@ func (o RecoverOptions) describe(r recovered) string {
 		b.WriteString("a blocked partition has an offline replica on the node shown, which may have records that the others lack\n")
 	}
 	for _, p := range r.Partitions {
+		if p.Warning != "" {
+			_ = escape.Linef(&b, "warning for %s/%d: %s", p.Topic, p.Partition, p.Warning)
+		}
 		if p.Remedy != "" {
 			_ = escape.Linef(&b, "next step for %s/%d: %s", p.Topic, p.Partition, p.Remedy)
 		}

@@ -38,8 +38,8 @@ type recoveredPartition struct {
 	metadata.Survivor
 	outcome adminapi.RecoveryOutcome
 	// Between lostFrom and next, the replica may have other records than the lost ones acknowledged.
-	lostFrom, next batch.Offset
-	remedy         string
+	lostFrom, next  batch.Offset
+	remedy, warning string
 }
 
 // PlanRecovery returns what Recover would do. It fails with metadata.ErrCannotRecover if a lost
@@ -195,7 +195,7 @@ func (n *Node) describeRecovery(ctx context.Context, r *recovery) adminapi.Recov
 	var ends []partitionEnd
 	for _, p := range r.partitions {
 		t, _ := r.view.ByID(p.Topic)
-		row := adminapi.RecoveredPartition{Topic: t.Name, Partition: p.Partition, Outcome: p.outcome, Node: p.Node, Remedy: p.remedy}
+		row := adminapi.RecoveredPartition{Topic: t.Name, Partition: p.Partition, Outcome: p.outcome, Node: p.Node, Remedy: p.remedy, Warning: p.warning}
 		switch p.outcome {
 		case adminapi.RecoveryBlocked:
 		case adminapi.RecoveryCorrupt: // accept-loss lists what is kept, and the consumer groups

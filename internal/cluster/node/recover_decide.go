@@ -53,6 +53,7 @@ func (r *recovery) decide(kept map[metadata.PartitionID]int32, epoch func(*metad
 			switch offline := slices.IndexFunc(replicas, func(s surveyedReplica) bool { return members.isBlockedBy(s, replicas) }); {
 			case isChosen:
 				p.goOnWith(t, chosen)
+				p.warning = warnIfBehind(chosen, replicas)
 			case offline >= 0:
 				p.outcome, p.Node = adminapi.RecoveryBlocked, metadata.NodeOf(replicas[offline].ID)
 				p.remedy = adviseOnBlocked(t, id.Partition, members, replicas, replicas[offline])
@@ -80,6 +81,21 @@ func (p *recoveredPartition) goOnWith(t *metadata.Topic, s surveyedReplica) {
 		p.remedy = "the replica that goes on is corrupt, which may cost earlier records too; if `oncemq cluster status` keeps saying so, " +
 			acceptLossAdvice(t.Name, p.Partition, p.Node)
 	}
+}
+
+// warnIfBehind names the committed records that another replica has beyond the end of the chosen one.
+func warnIfBehind(chosen surveyedReplica, replicas []surveyedReplica) string {
+	ahead := chosen
+	for _, s := range replicas {
+		if s.HighWatermark > ahead.HighWatermark {
+			ahead = s
+		}
+	}
+	if chosen.Offline || ahead.HighWatermark <= chosen.Next {
+		return ""
+	}
+	return fmt.Sprintf("keeping node %d loses the committed offsets %d to %d, which node %d has",
+		metadata.NodeOf(chosen.ID), chosen.Next, ahead.HighWatermark-1, metadata.NodeOf(ahead.ID))
 }
 
 // adviseOnBlocked prefers a voter that runs to the offline replica, because the plan can say what

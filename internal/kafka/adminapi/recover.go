@@ -73,6 +73,8 @@ type RecoveredPartition struct {
 	NextOffset *int64 `json:"next_offset"`
 	// Remedy says what to do next, for RecoveryBlocked and if the replica that goes on is corrupt.
 	Remedy string `json:"remedy,omitempty"`
+	// Warning names the committed records that another replica has beyond the end of a KeptReplica.
+	Warning string `json:"warning,omitempty"`
 }
 
 // CommitBeyond is a consumer group's committed offset above RecoveredPartition.NextOffset. The group
