@@ -87,9 +87,9 @@ type scrubber struct {
 	saved time.Time
 	debt  time.Duration // the time that the reads since the last pause take at the rate
 	files time.Duration // the same for scrubSegmentCost, until it is added to debt
-	// verifying is set if one log is read for the verifier, and not as part of a pass.
-	verifying bool
-	// incomplete is set once a file could not be read for another reason than corruption.
+	// verifying is the revision for which the verifier has one log read, or 0 in a pass.
+	verifying uint64
+	// incomplete is set once a file was not read for another reason than corruption.
 	incomplete bool
 }
 
@@ -142,6 +142,10 @@ func (s *scrubber) scrubLog(stored *storedLog) {
 		if segment.First < s.at.first {
 			continue
 		}
+		if s.verifying > 0 && s.node.isVerificationObsolete(stored, s.verifying) {
+			s.incomplete = true
+			return
+		}
 		if s.scrub(stored, segment.First); s.node.running.Err() != nil {
 			return
 		}
@@ -152,7 +156,7 @@ func (s *scrubber) scrubLog(stored *storedLog) {
 
 // advanceTo moves the position within its Raft group.
 func (s *scrubber) advanceTo(first seglog.Index) {
-	if s.at.first = first; !s.verifying && elapsed(s.saved) >= scrubSaveInterval {
+	if s.at.first = first; s.verifying == 0 && elapsed(s.saved) >= scrubSaveInterval {
 		s.save()
 	}
 }
@@ -197,7 +201,7 @@ func (s *scrubber) duration(bytes int) time.Duration {
 
 // chargeFile counts scrubSegmentCost against the rate.
 func (s *scrubber) chargeFile() {
-	if s.files += s.duration(scrubSegmentCost); !s.verifying && s.files >= scrubFilesPause {
+	if s.files += s.duration(scrubSegmentCost); s.verifying == 0 && s.files >= scrubFilesPause {
 		s.debt, s.files = s.debt+s.files, 0
 	}
 }

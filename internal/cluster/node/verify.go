@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"slices"
 	"sync"
 	"time"
@@ -22,7 +23,8 @@ const (
 	verifyCallsMax = 4
 )
 
-// verifier queues the local logs that wait for their verification. They are read one at a time.
+// verifier queues the local logs that wait for their verification. They are read one at a time,
+// smallest first, so that a small rebuild does not wait for all the moves of a balancing.
 type verifier struct {
 	mu    sync.Mutex
 	queue []*storedLog  // each at most once
@@ -33,6 +35,7 @@ type verifier struct {
 type verification struct {
 	// requested and done are revisions. The log is queued or being read while requested is higher.
 	requested, done uint64
+	bytes           int64 // the size of the log when it was queued
 }
 
 // verifiedAmong returns those of a partition's replicas that are verified for a revision, and has
@@ -70,6 +73,11 @@ func (n *Node) verify(group seglog.GroupID, revision uint64) bool {
 	state := &s.verification
 	done := state.done >= revision
 	if !done && state.requested == state.done {
+		manifest := s.log.Prefix().Manifest()
+		state.bytes = manifest.Bytes() + manifest.KeyBytes()
+		for _, segment := range s.log.Segments().Segments() {
+			state.bytes += segment.Bytes
+		}
 		v.queue = append(v.queue, s)
 		signal(v.added)
 	}
@@ -87,15 +95,8 @@ func (n *Node) runVerifier() {
 			return
 		case <-v.added:
 		}
-		v.mu.Lock()
-		queue := v.queue
-		v.queue = nil
-		v.mu.Unlock()
-		for _, s := range queue {
-			v.mu.Lock()
-			revision := s.verification.requested
-			v.mu.Unlock()
-			reader := scrubber{node: n, rate: max(verifyRate, n.settings().CatchUpRate), verifying: true}
+		for s, revision := v.next(); s != nil; s, revision = v.next() {
+			reader := scrubber{node: n, rate: max(verifyRate, n.settings().CatchUpRate), verifying: revision}
 			reader.scrubLog(s)
 			v.mu.Lock()
 			if !reader.incomplete && n.running.Err() == nil {
@@ -105,4 +106,22 @@ func (n *Node) runVerifier() {
 			v.mu.Unlock()
 		}
 	}
+}
+
+// next takes the smallest log out of the queue, and returns it with its revision, or nil.
+func (v *verifier) next() (*storedLog, uint64) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if len(v.queue) == 0 {
+		return nil, 0
+	}
+	s := slices.MinFunc(v.queue, func(a, b *storedLog) int { return cmp.Compare(a.verification.bytes, b.verification.bytes) })
+	v.queue = slices.DeleteFunc(v.queue, func(other *storedLog) bool { return other == s })
+	return s, s.verification.requested
+}
+
+// isVerificationObsolete reports whether the move with a revision has ended, or was canceled or replaced.
+func (n *Node) isVerificationObsolete(s *storedLog, revision uint64) bool {
+	p, exists := n.Topics().Placement(s.partition())
+	return !exists || p.Revision > revision || p.Revision == revision && p.Settled()
 }
