@@ -38,7 +38,7 @@ func (n *Node) admit(a bootstrap.Application) (bootstrap.Admission, error) {
 	view := n.metadata.View()
 	node, ok := view.NodeByDisk(a.Disk)
 	if !ok {
-		return bootstrap.Admission{}, errors.New("another disk was admitted at the same time")
+		return bootstrap.Admission{}, errAdmissionOvertaken
 	}
 	switch command.(type) {
 	case *metadata.JoinNode:
@@ -132,7 +132,7 @@ func (n *Node) replacement(ctx context.Context, view *metadata.View, claimed met
 	err = n.retireIfNotVoting(ctx, view, claimed.ID, command.Down, faulty)
 	vacant, _ := n.Topics().Node(claimed.ID)
 	if err == nil && vacant.Loss == "" {
-		err = errors.New("another disk was admitted at the same time")
+		err = errAdmissionOvertaken
 	}
 	command.Old = vacant.Disk
 	return command, err

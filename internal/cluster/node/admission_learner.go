@@ -1,7 +1,9 @@
 package node
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/cluster/leaders"
@@ -11,6 +13,8 @@ import (
 // The metadata must assume that a wanted replica may vote already, so it rejects the replacement of a
 // disk that has died while its replicas were catching up. The other replicas know better. If they
 // show that no Raft group needs the disk, it is retired as by a recovery, which then loses nothing.
+
+var errAdmissionOvertaken = errors.New("another disk was admitted at the same time")
 
 // retireIfNotVoting retires a node's disk if it has no vote in the Raft groups for which the metadata
 // has rejected its replacement. Otherwise it returns the reason why the disk is needed.
@@ -40,10 +44,30 @@ func (n *Node) retireIfNotVoting(ctx context.Context, view *metadata.View, node 
 		return unreported(id, p) && !members.votes(own) && members.hasMajority(r.replicas[id], leaders.Fault.Intact)
 	})
 	if err == nil {
-		err = n.execute(ctx, &metadata.RetireDisks{Nodes: []int32{node}})
+		err = n.retireSurveyedDisk(ctx, view, node)
 	}
 	if err == nil {
 		err = n.execute(ctx, &metadata.Force{Finished: []int32{node}})
 	}
 	return err
+}
+
+// retireSurveyedDisk retires the disk that a node has in view. The command names only the node, which
+// another application may have given a new disk during the surveys.
+func (n *Node) retireSurveyedDisk(ctx context.Context, view *metadata.View, node int32) error {
+	surveyed, _ := view.Node(node)
+	retired := errors.New("the disk is retired already")
+	result, err := n.proposeIf(ctx, &metadata.RetireDisks{Nodes: []int32{node}}, func(current *metadata.View) error {
+		switch now, _ := current.Node(node); {
+		case now.Loss != "":
+			return retired
+		case now.Disk != surveyed.Disk:
+			return errAdmissionOvertaken
+		}
+		return nil
+	})
+	if errors.Is(result.Rejected, retired) {
+		return nil
+	}
+	return cmp.Or(err, result.Rejected)
 }

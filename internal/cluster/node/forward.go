@@ -104,14 +104,20 @@ func (n *Node) propose(ctx context.Context, c metadata.Command) (metadata.Result
 	if !n.cluster.multiNode() {
 		return n.metadata.Propose(ctx, c)
 	}
-	f := forwardedCommand{command: c, encoded: metadata.Encode(c)}
+	return n.proposeIf(ctx, c, nil)
+}
+
+// proposeIf is propose in a cluster. The command is rejected with the error of check, which may be nil
+// and gets confirmed metadata. An identical command that commits after the check stands in for this one.
+func (n *Node) proposeIf(ctx context.Context, c metadata.Command, check func(*metadata.View) error) (metadata.Result, error) {
+	f := forwardedCommand{command: c, encoded: metadata.Encode(c), check: check}
 	var response leaderResponse
 	err := n.retryAtLeader(ctx, func(ctx context.Context) (err error) {
 		response, err = n.attempt(ctx, &f)
 		return err
 	})
-	if err != nil {
-		return metadata.Result{}, err
+	if err != nil || f.rejected != nil {
+		return metadata.Result{Rejected: f.rejected}, err
 	}
 	if response.Unknown {
 		return metadata.Result{}, controller.ErrOutcomeUnknown
@@ -131,6 +137,9 @@ type forwardedCommand struct {
 	after seglog.Index
 	// attempts counts those that may have reached a leader's log.
 	attempts int
+	// check is that of proposeIf, and rejected is its result.
+	check    func(*metadata.View) error
+	rejected error
 }
 
 // repeatable reports whether applying the command again is harmless. Package metadata recognizes a
@@ -151,6 +160,11 @@ func (n *Node) attempt(ctx context.Context, f *forwardedCommand) (leaderResponse
 			return leaderResponse{}, err
 		}
 		f.after = n.metadata.Applied()
+	}
+	if f.check != nil {
+		if f.rejected = f.check(n.metadata.View()); f.rejected != nil {
+			return leaderResponse{}, nil // a rejection ends the retries
+		}
 	}
 	if n.MetadataLeader() != transport.NodeID(n.NodeID()) {
 		select {
