@@ -128,9 +128,8 @@ func (n *Node) planMetadataRecovery(view *metadata.View, lost []int32) (plan Met
 	if err != nil || resuming {
 		return plan, err
 	}
-	if recorded, _ := n.state.Group(metadataGroup); recorded.Doubt.Missing > last.Index {
-		alive = slices.DeleteFunc(alive, func(s surveyedReplica) bool { return s.ID == own })
-	}
+	incomplete := []int32{n.referrer(end), n.referredBy(end)}
+	alive = slices.DeleteFunc(alive, func(s surveyedReplica) bool { return slices.Contains(incomplete, metadata.NodeOf(s.ID)) })
 	// The last membership entry takes effect only if the members before it can commit it.
 	committed, err := raftlog.ReadCommittedMembers(n.metadataConfig())
 	elects := func(m raftlog.Members) bool {
@@ -138,7 +137,8 @@ func (n *Node) planMetadataRecovery(view *metadata.View, lost []int32) (plan Met
 	}
 	if err == nil && elects(committed) && elects(last.Members) {
 		err = fmt.Errorf("%w: the metadata group keeps its majority (voters: %s); start the surviving nodes and run the command without --data, "+
-			"or add a node that does not start to --lost", metadata.ErrCannotRecover, nameNodes(plan.Voters))
+			"or add a node that does not start to --lost; if a survivor logs that it has lost a committed entry, run this command there first",
+			metadata.ErrCannotRecover, nameNodes(plan.Voters))
 	}
 	return plan, err
 }

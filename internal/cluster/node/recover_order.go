@@ -87,7 +87,7 @@ func (n *Node) settleOrder(ctx context.Context) error {
 func (n *Node) askSurvivors(ctx context.Context, o recoveryOrder) standing.Ordered {
 	ordered := standing.Ordered{Node: n.NodeID(), Lost: o.Lost}
 	for _, node := range o.Others {
-		end, err := askNode[survivorEnd](ctx, n, node, callMetadataEnd, nil)
+		end, err := askNode[survivorEnd](ctx, n, node, callMetadataEnd, n.referrer(o.End))
 		ordered.Others = append(ordered.Others, standing.Survivor{Node: node, Responded: err == nil, Ordered: end.Ordered, Newer: end.compare(o.End)})
 	}
 	if at := slices.IndexFunc(o.Lost, n.Up); at >= 0 {

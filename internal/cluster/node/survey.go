@@ -114,7 +114,7 @@ func (n *Node) serveSurvey(ctx context.Context, method uint8, body []byte) ([]by
 	var err error
 	switch {
 	case method == callMetadataEnd:
-		response, err = endOfLog(n.metadata.Segments())
+		response, err = n.serveMetadataEnd(body)
 	case method == callSurvey && json.Unmarshal(body, &survey) == nil && len(survey.Partitions) <= surveyedMax:
 		response, err = n.surveyReplicas(ctx, survey)
 	case method == callCommitsBeyond && json.Unmarshal(body, &commits) == nil:
