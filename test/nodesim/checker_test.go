@@ -273,20 +273,23 @@ func (c *checker) checkUnique(acks, reads []*op) {
 	}
 }
 
-// recordMayExpire reports whether a majority of the replicas, and of the nodes, may have found a
-// record expired in a period, each by its own clock and static settings and a config in force then.
+// recordMayExpire reports whether a record may have expired in a period: by the settings of every
+// node under a config in force then, and by the clocks of a majority of the replicas and of the nodes.
 func (c *checker) recordMayExpire(t *incarnation, ack *op, retention []span, from, until time.Duration) bool {
-	expiredOn := func(id nodeID) bool {
-		static := c.staticSpans(id, func(s staticSettings) time.Duration { return s.records })
-		return c.mayExpire(id, ack.timestamp, from, until, retention, c.clusterRetention, static)
+	expiredOn := func(clock nodeID) bool {
+		return every(nodes, func(id nodeID) bool {
+			static := c.staticSpans(id, func(s staticSettings) time.Duration { return s.records })
+			return c.mayExpire(clock, ack.timestamp, from, until, retention, c.clusterRetention, static)
+		})
 	}
 	located := int(ack.partition) < len(t.replicas) // a client has seen where the partition is
 	return majority(nodes, expiredOn) && (!located || majority(t.replicas[ack.partition], expiredOn))
 }
 
-// mayExpire reports whether something written at timestamp may have been expired on a node at some
+// mayExpire reports whether something written at timestamp may have expired by a node's clock at some
 // time in a period. An inherited retention in one layer defers to the next layer. The built-in
-// default expires nothing, because a node has it only in runs in which another node contradicts it.
+// default expires nothing, because a node has it only in runs in which a present or former node
+// contradicts it.
 func (c *checker) mayExpire(id nodeID, timestamp, from, until time.Duration, layers ...[]span) bool {
 	return len(layers) > 0 && slices.ContainsFunc(layers[0], func(s span) bool {
 		from, until := max(from, s.from), min(until, s.until)
@@ -362,14 +365,16 @@ func (c *checker) checkOffsets(topics *incarnations, ops []*op) {
 	}
 }
 
-// commitMayExpire reports whether a commit that may be the latest one at a read may have expired on
-// a majority of the nodes. Its age counts from the true time, whatever the coordinator's clock
-// said.
+// commitMayExpire reports whether a commit that may be the latest one at a read may have expired by
+// the settings of every node and the clocks of a majority. Its age counts from the true time,
+// whatever the coordinator's clock said.
 func (c *checker) commitMayExpire(commits register, read *op) bool {
 	for _, v := range commits {
-		expiredOn := func(id nodeID) bool {
-			static := c.staticSpans(id, func(s staticSettings) time.Duration { return s.offsets })
-			return c.mayExpire(id, v.write.start, v.write.start, read.end, static)
+		expiredOn := func(clock nodeID) bool {
+			return every(nodes, func(id nodeID) bool {
+				static := c.staticSpans(id, func(s staticSettings) time.Duration { return s.offsets })
+				return c.mayExpire(clock, v.write.start, v.write.start, read.end, static)
+			})
 		}
 		if majority(nodes, expiredOn) && commits.overwritten(v) > read.start {
 			return true
@@ -419,6 +424,10 @@ func (v violation) concerns(o *op) bool {
 
 func majority(ids []nodeID, agrees func(nodeID) bool) bool {
 	return len(filter(ids, agrees)) > len(ids)/2
+}
+
+func every(ids []nodeID, agrees func(nodeID) bool) bool {
+	return len(filter(ids, agrees)) == len(ids)
 }
 
 func filter[T any](all []T, keep func(T) bool) (kept []T) {

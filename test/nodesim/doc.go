@@ -3,8 +3,8 @@
 // Three brokers (package broker: node, metadata, retention, group coordinator, request handlers)
 // run in a testing/synctest bubble, on in-memory disks and an in-memory network. Clients drive
 // them through the Kafka protocol and record each request in a history, while links are cut or
-// delayed, nodes restart or lose power, and one node gets other settings or a wrong clock. The
-// checker then reads nothing but that history.
+// delayed, nodes restart or lose power, up to two nodes get other settings, and one gets a wrong
+// clock. The checker then reads nothing but that history.
 //
 // A second kind of run, a trial, has partial failures: one disk operation or one direction of a
 // link hangs, crawls or fails, while a majority stays healthy. The checker then also limits how

@@ -18,6 +18,7 @@ const (
 	cleanRestart    = "fault: clean restart"
 	powerLoss       = "fault: power loss"
 	otherSettings   = "fault: restart with other retention settings"
+	shortMajority   = "fault: start in a majority with a shorter retention"
 	clockAhead      = "fault: clock ahead"
 	clockBehind     = "fault: clock behind"
 )
@@ -26,13 +27,31 @@ const (
 // varying amount of randomness gets its own rng, so a seed fixes the kinds of its faults.
 type nemesis struct {
 	*workload
-	settings staticSettings // of a node that is configured like the others
-	// misconfigured is the only node that gets wrong settings or a wrong clock. With two such nodes
-	// a majority could legally delete almost anything.
+	settings map[nodeID]staticSettings // with which each node has first started
+	// misconfigured is the only node whose settings change or whose clock is wrong. With two wrong
+	// clocks a majority could legally delete almost anything.
 	misconfigured nodeID
 
 	countsMu sync.Mutex
 	counts   map[string]int
+}
+
+// startNodes starts the cluster. In half of the runs only one node has the intended settings, and the
+// other two must not outvote it.
+func (n *nemesis) startNodes(d rng, intended staticSettings) {
+	n.settings = map[nodeID]staticSettings{}
+	outvoted := d.chance(50)
+	for _, id := range nodes {
+		if n.settings[id] = intended; outvoted && id != n.misconfigured.next() {
+			n.count(shortMajority)
+			n.settings[id] = shortRetention(d)
+		}
+		n.cluster.start(id, n.settings[id])
+	}
+}
+
+func shortRetention(d rng) staticSettings {
+	return staticSettings{records: pick(d, 7*day, 2*time.Second), offsets: time.Minute}
 }
 
 // start injects faults while the workload is active. Each fault has ended when the clients have.
@@ -132,10 +151,10 @@ func (n *nemesis) restart(d rng) {
 		n.powerOff(id, d.fork().Rand)
 	}
 	n.hold(d, 0, pick(d, time.Second, 7*time.Second))
-	settings := n.settings
+	settings := n.settings[id]
 	if id == n.misconfigured && d.chance(75) {
 		n.count(otherSettings)
-		settings = staticSettings{records: pick(d, 7*day, 2*time.Second), offsets: time.Minute}
+		settings = shortRetention(d)
 	}
 	n.cluster.start(id, settings)
 }

@@ -168,17 +168,21 @@ func TestCheckerRetention(t *testing.T) {
 		{"one node's setting", recordDeleted, []*op{inherits, old, gone}},
 		{"setting of the only replica", recordDeleted, []*op{created(1, idA, inherited).on(1), old, gone}},
 	}...)
-	checkPlanted(t, []nodeStart{{10 * time.Second, 1, week}, {20 * time.Second, 2, week}}, nil, []planted{
-		{"a majority's setting", "", []*op{inherits, old, gone}},
-		{"a majority with the only replica", "", []*op{created(1, idA, inherited).on(1), old, gone}},
-		{"a majority without the only replica", recordDeleted, []*op{created(1, idA, inherited).on(3), old, gone}},
-		{"before the second restart", recordDeleted, []*op{inherits, old, fetched(15, idA, 1)}},
+	starts := []nodeStart{{10 * time.Second, 1, week}, {12 * time.Second, 2, week}, {20 * time.Second, 3, week}}
+	checkPlanted(t, starts[:2], nil, []planted{
+		{"a majority's setting", recordDeleted, []*op{inherits, old, gone}},
+		{"a majority with the only replica", recordDeleted, []*op{created(1, idA, inherited).on(1), old, gone}},
+	}...)
+	checkPlanted(t, starts, nil, []planted{
+		{"every node's setting", "", []*op{inherits, old, gone}},
+		{"before the last restart", recordDeleted, []*op{inherits, old, fetched(15, idA, 1)}},
 	}...)
 	steps := []clockStep{{10 * time.Second, 1, 8 * day}, {12 * time.Second, 1, 0}, {20 * time.Second, 2, 8 * day}}
 	weekly := created(1, idA, 7*day)
 	checkPlanted(t, nil, steps[:2], planted{"one node's clock", recordDeleted, []*op{weekly, first, gone}})
 	checkPlanted(t, nil, steps, []planted{
 		{"a majority's clocks", "", []*op{weekly, first, gone}},
+		{"a majority without the only replica", recordDeleted, []*op{created(1, idA, 7*day).on(3), first, gone}},
 		{"one corrected before the record came", recordDeleted, []*op{weekly, produced(13, 100, 0), gone}},
 	}...)
 }
@@ -244,8 +248,13 @@ func TestCheckerOffsets(t *testing.T) {
 	expired := []*op{topic, first, offsetRead(70, noOffset)}
 	checkPlanted(t, []nodeStart{{time.Second, 1, minute}}, nil, planted{"one node's setting", commitLost, expired})
 	checkPlanted(t, nil, []clockStep{{time.Second, 1, 8 * day}}, planted{"one node's clock", commitLost, expired})
-	checkPlanted(t, []nodeStart{{time.Second, 1, minute}, {time.Second, 2, minute}}, nil, []planted{
-		{"a majority's setting", "", expired},
+	ahead := []clockStep{{time.Second, 3, 8 * day}, {time.Second, 2, 8 * day}}
+	checkPlanted(t, nil, ahead, planted{"a majority's clocks", "", expired})
+	starts := []nodeStart{{time.Second, 1, minute}, {time.Second, 2, minute}, {time.Second, 3, minute}}
+	checkPlanted(t, starts[:2], nil, planted{"a majority's setting", commitLost, expired})
+	checkPlanted(t, starts[:2], ahead[:1], planted{"a majority's setting and the third node's clock", commitLost, expired})
+	checkPlanted(t, starts, nil, []planted{
+		{"every node's setting", "", expired},
 		{"too early", commitLost, []*op{topic, first, offsetRead(50, noOffset)}},
 		{"committed again", commitLost, []*op{topic, first, committed(40, 1001), offsetRead(70, noOffset)}},
 	}...)

@@ -27,7 +27,7 @@ const faultPeriod = 80 * time.Second
 // does.
 var expectedCounts = []string{
 	cutBothWays, cutOneWay, cutToLeader, isolation, shortDelay, longDelay, connectionReset,
-	cleanRestart, powerLoss, otherSettings, clockAhead, clockBehind,
+	cleanRestart, powerLoss, otherSettings, shortMajority, clockAhead, clockBehind,
 	recordsVerified, recordsExpired, recordsTrimmed, retriesVerified, commitsVerified,
 	scansVerified, tombstonesExpired, prefixesSent,
 	succeeded(createTopic), succeeded(deleteTopic), succeeded(addPartitions), succeeded(alterConfig),
@@ -69,9 +69,10 @@ func TestSeeds(t *testing.T) {
 func runSeed(t *testing.T, seed uint64) map[string]int {
 	d := newRNG(seed)
 	settings := staticSettings{records: pick(d, forever, forever, 60*day), offsets: pick(d, 7*day, 7*day, 7*day, time.Minute)}
-	c := startCluster(seed, settings)
+	c := newCluster(seed)
 	w := &workload{cluster: c, until: faultPeriod}
-	n := &nemesis{workload: w, settings: settings, misconfigured: d.node(), counts: map[string]int{}}
+	n := &nemesis{workload: w, misconfigured: d.node(), counts: map[string]int{}}
+	n.startNodes(newRNG(seed).fork(), settings)
 	c.awaitCoordinator(busyGroups[0])
 	for _, name := range topicNames {
 		d := d.fork()

@@ -52,6 +52,9 @@ var nodeBugs = []nodeBug{
 		"internal/cluster/node/retention.go": {{"if len(voters) == 1 {", "if false {"}},
 		"internal/cluster/node/poll.go":      ownSettingsOnly,
 	}, "a record was deleted before it expired", 30},
+	{"nodes: retention ignores the settings of a node that is down", overlay{
+		"internal/cluster/node/poll.go": {{"v.static = settings.NotedExpiry(p.view.Settings(node))", "continue"}},
+	}, "a record was deleted before it expired", 30},
 	{"nodes: offsets expire by the coordinator's clock and settings", overlay{
 		"internal/cluster/node/retention.go": {{"p.now(n.electorate(p))", "p.now([]int32{p.self})"}},
 		"internal/cluster/node/poll.go":      ownSettingsOnly,
