@@ -32,6 +32,7 @@ type diskMeter struct {
 	// longer.
 	shorter, longer atomic.Int64
 	votingSince     atomic.Int64 // start of the running write of votes
+	framingSince    atomic.Int64 // start of the running write of a WAL frame
 
 	latest, latestAt Ticks // duration and end of the last flush
 	unfinished       int   // writers in writerQueued
@@ -81,7 +82,7 @@ func (f *Flushers) ExpectedDelay() Ticks {
 func (w *Writer) Delay() Delay {
 	m := &w.flushers.meter
 	waited := m.since(&w.waitingSince)
-	perFlush := Ticks(max(m.stalled.Load(), m.shorter.Load()))
+	perFlush := max(Ticks(max(m.stalled.Load(), m.shorter.Load())), m.since(&m.framingSince))
 	blocked := max(m.since(&w.flushingSince), min(waited, perFlush))
 	return Delay{Waited: waited, Blocked: blocked, Expected: max(blocked, w.flushers.ExpectedDelay())}
 }
@@ -94,6 +95,20 @@ func (w *Writer) restartMeasurement() {
 	defer f.mu.Unlock()
 	f.meter.stalled.Store(0)
 	w.flushingSince.Store(f.meter.now.Load())
+}
+
+// pauseMeasurement stops the clock of a flush that waits for a WAL frame. That wait grows with the
+// load: the frame needs a flusher, and so does the flush again if the WAL is full by then. The caller
+// must hold flushers.mu.
+func (w *Writer) pauseMeasurement() {
+	w.measured = w.flushers.meter.since(&w.flushingSince)
+	w.flushingSince.Store(0)
+}
+
+// resumeMeasurement starts the clock of a flush, unless it runs. The caller must hold flushers.mu.
+func (w *Writer) resumeMeasurement() {
+	w.flushingSince.CompareAndSwap(0, w.flushers.meter.now.Load()-int64(w.measured))
+	w.measured = 0
 }
 
 // measureFlush records that w's flush has succeeded. The caller must hold f.mu.

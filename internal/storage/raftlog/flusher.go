@@ -206,7 +206,7 @@ func (f *Flushers) take() job {
 		if len(w.flushing) == 0 { // otherwise it resumes a flush that was parked, has voted or got no frame
 			w.flushing, w.pending = w.pending, w.flushing
 		}
-		w.flushingSince.CompareAndSwap(0, f.meter.now.Load())
+		w.resumeMeasurement()
 		w.wal.bypass = w.wal.bypass || w.wal.syncDue
 	}
 	return j

@@ -166,6 +166,7 @@ func (w *Writer) joinFrame(before seglog.RecoveryPoint, byFlusher bool) bool {
 	}
 	u.bytes, u.joined = u.bytes+w.size, min(u.joined+1, a.cfg.BufferAfter)
 	a.logging = append(a.logging, w)
+	w.pauseMeasurement()
 	w.arrive()
 	if byFlusher || !u.expected.Load() { // otherwise Settle follows
 		f.queueFrame(byFlusher)
@@ -195,7 +196,9 @@ func (f *Flushers) writeFrame(inline bool) {
 	f.mu.Unlock()
 	var err error
 	if len(a.batch) > 0 {
+		f.meter.framingSince.Store(f.meter.now.Load())
 		err = a.writer.Write(slot, a.records, inline)
+		f.meter.framingSince.Store(0)
 	}
 	if err != nil {
 		f.abandonFrame(slot, err)
@@ -243,6 +246,7 @@ func (f *Flushers) assembleFrame() wal.Slot {
 	f.scheduleIdleJob()
 	a.credit += wal.FrameBytes(size)
 	for _, w := range a.batch {
+		w.resumeMeasurement()
 		u := &w.wal
 		if u.last = slot.Sequence; u.element == nil {
 			u.element, u.first = a.unsynced.PushBack(w), slot.Sequence

@@ -49,6 +49,7 @@ type Writer struct {
 	pending      []*pb.Message
 	closing      bool      // a full disk fails the writer instead of parking it
 	stateChanged sync.Cond // broadcast when state changes
+	measured     Ticks     // how long the flush took before pauseMeasurement
 
 	// The times of diskMeter since which the writer has waited for a flush to end, and at which that
 	// flush started. A flush that is parked goes on counting.
