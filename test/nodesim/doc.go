@@ -33,5 +33,6 @@
 //	liveness                        the checker's rules for trials
 //	drill, episodes, drillclients   the tests, episodes and clients of drills
 //	corruption, operator            their storage faults and their operator
+//	backup                          their episodes with backups and restores
 //	watchdog                        explains a stop of virtual time
 package nodesim

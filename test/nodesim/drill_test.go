@@ -13,7 +13,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
@@ -28,6 +27,9 @@ const (
 
 // drillSettings make the scrubber find silent corruption within an episode.
 var drillSettings = map[string]string{"log.scrub.interval.ms": "10000"}
+
+// defaultRetention are the settings of a node that the operator has not configured.
+var defaultRetention = staticSettings{records: inherited, offsets: 7 * day}
 
 // Each episode on its own loses only what a command has named, and ends with a healthy cluster.
 func TestDrillEpisodes(t *testing.T) {
@@ -72,8 +74,9 @@ func runDrills(t *testing.T, choose func(rng) []drillEpisode) {
 // drill is a cluster with bad disks and an operator. Only the test's goroutine changes it.
 type drill struct {
 	*cluster
-	d       rng
-	members []nodeID
+	d        rng
+	members  []nodeID
+	settings staticSettings // with which the nodes start
 	// suspects are the nodes whose directory was corrupted or misused in this episode. No other node
 	// may exit.
 	suspects map[nodeID]bool
@@ -118,9 +121,9 @@ func runDrill(t *testing.T, run string, seed uint64, episodes []drillEpisode) (c
 
 func startDrill(seed uint64, size int) *drill {
 	s := &drill{cluster: newCluster(seed), d: newRNG(seed).fork(), members: nodes[:size], suspects: map[nodeID]bool{}, counts: map[string]int{}}
-	s.overrides, s.operated = drillSettings, true
+	s.overrides, s.operated, s.settings = drillSettings, true, keepAll
 	if size == 1 {
-		s.machines[1].configure = func(cfg *node.Config) { cfg.Founders, cfg.PeerListener = nil, nil }
+		s.machines[1].configure = alone
 	}
 	s.startAll(s.members...)
 	s.awaitCoordinator(busyGroups[0])
@@ -172,7 +175,7 @@ func (s *drill) passes() (ok bool) {
 func (s *drill) startAll(ids ...nodeID) {
 	for _, id := range ids {
 		if s.machines[id].process.Load() == nil {
-			s.start(id, keepAll)
+			s.start(id, s.settings)
 		}
 	}
 }

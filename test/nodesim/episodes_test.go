@@ -43,6 +43,11 @@ var drillEpisodes = []drillEpisode{
 	{"lost majority with a corrupt survivor", 3, (*drill).recoverCorruptSurvivor},
 	{"new disk dies", 3, (*drill).loseNewDisk},
 	{"second disk dies", 3, (*drill).loseSecondDisk},
+
+	{"incremental backups", 3, (*drill).backUpIncrementally},
+	{"bit flip in a backup", 3, (*drill).flipBitInBackup},
+	{"backup after an accepted loss", 3, (*drill).backUpAfterLoss},
+	{"restore of a corrupt backup", 3, (*drill).restoreCorruptBackup},
 }
 
 func (s *drill) anyEnding() ending { return pick(s.d, bySignal, byKill, byPowerCut) }
@@ -67,6 +72,12 @@ func (s *drill) fill(w *writer) (acks []*op) {
 		pause(s.d.between(0, 800*time.Millisecond))
 	}
 	return acks
+}
+
+// fillAndConsume fills a new topic, and commits its end for readerGroup.
+func (s *drill) fillAndConsume(t *drillTopic) {
+	acks := s.fill(&writer{drillTopic: t})
+	s.commitPosition(t.topic.name, 0, acks[len(acks)-1].offset+1)
 }
 
 // isolate cuts a node off from the others, so that it falls behind.
@@ -203,7 +214,7 @@ func (s *drill) startStaleDirectory() {
 // joinWithDefaults adds two nodes without the first node's log.retention.hours=-1, and later
 // corrects them. By their default, all records have expired.
 func (s *drill) joinWithDefaults() {
-	s.grow(staticSettings{records: inherited, offsets: keepAll.offsets})
+	s.grow(defaultRetention)
 	pause(10 * time.Second)
 	for _, id := range nodes[1:] {
 		s.end(bySignal, id)
@@ -265,10 +276,10 @@ func (s *drill) shrinkCorruptTopic() {
 	victim := pick(s.d, t.leader(0), t.leader(0), s.d.node())
 	s.corrupt(victim, flippedBit, nil, s.directoryOf(t)+firstSegment)
 	delete(s.suspects, victim)
-	s.setReplicationFactor(t, 1)
+	s.setReplicationFactor(t.topic.name, 1)
 	if s.repair() {
 		s.verify(t)
-		s.setReplicationFactor(t, len(nodes))
+		s.setReplicationFactor(t.topic.name, len(nodes))
 	}
 }
 
@@ -393,30 +404,36 @@ func (s *drill) recoverTwoSurvivors() {
 	}
 }
 
-// corruptOnlyReplica creates a topic with one replica that readerGroup has read, and corrupts it.
-func (s *drill) corruptOnlyReplica(what harm, within string) *drillTopic {
-	victim := s.d.node()
+// createOnlyReplica creates a topic with one replica that readerGroup has read.
+func (s *drill) createOnlyReplica() *drillTopic {
+	owner := s.d.node()
 	configs := pick(s.d, nil, map[string]string{"dedup.by": "header"}, compactedWithKeys)
-	t := s.create("solo", topicSpec{replicas: [][]nodeID{{victim}}, configs: configs})
-	acks := s.fill(&writer{drillTopic: t})
-	s.commitPosition(t.topic.name, 0, acks[len(acks)-1].offset+1)
+	t := s.create("solo", topicSpec{replicas: [][]nodeID{{owner}}, configs: configs})
+	s.fillAndConsume(t)
+	return t
+}
+
+// corruptOnlyReplica harms a file of a topic from createOnlyReplica whose name starts with within.
+func (s *drill) corruptOnlyReplica(t *drillTopic, what harm, within string) {
 	pause(3 * time.Second)
-	dir := s.directoryOf(t)
+	victim, dir := t.spec.replicas[0][0], s.directoryOf(t)
 	s.end(s.anyEnding(), victim)
 	s.corrupt(victim, what, nil, dir+within)
 	s.startAll(victim)
-	return t
 }
 
 // acceptLossOfOnlyReplica ends in accept-loss, which must leave a partition that can be replicated.
 func (s *drill) acceptLossOfOnlyReplica() {
-	s.replicate(s.corruptOnlyReplica(pick(s.d, allHarms...), ""))
+	t := s.createOnlyReplica()
+	s.corruptOnlyReplica(t, pick(s.d, allHarms...), "")
+	s.replicate(t)
 }
 
 // moveCorruptReplica asks for more replicas of a partition whose only one is corrupt.
 func (s *drill) moveCorruptReplica() {
-	t := s.corruptOnlyReplica(flippedBit, firstSegment)
-	s.setReplicationFactor(t, len(nodes))
+	t := s.createOnlyReplica()
+	s.corruptOnlyReplica(t, flippedBit, firstSegment)
+	s.setReplicationFactor(t.topic.name, len(nodes))
 	pause(5 * time.Second)
 	s.replicate(t)
 }
@@ -428,7 +445,7 @@ func (s *drill) replicate(t *drillTopic) {
 	}
 	s.checkPosition(t)
 	s.verify(t)
-	s.setReplicationFactor(t, len(nodes))
+	s.setReplicationFactor(t.topic.name, len(nodes))
 	if s.repair() {
 		s.end(bySignal, t.spec.replicas[0][0])
 		s.verify(t)

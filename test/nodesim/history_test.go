@@ -126,7 +126,7 @@ type clockStep struct {
 
 // loss is a range of offsets that a recovery command has named, and the operator has confirmed.
 type loss struct {
-	at          time.Duration
+	since, at   time.Duration // the loss concerns what clients saw in this period
 	topic       string
 	partition   int32
 	first, next int64 // next is math.MaxInt64 for the end of the log
@@ -134,7 +134,7 @@ type loss struct {
 
 // covers reports whether the loss excuses what a request had seen at an offset.
 func (l loss) covers(o *op, offset int64) bool {
-	return o.start < l.at && o.topic == l.topic && o.partition == l.partition && l.first <= offset && offset < l.next
+	return l.since <= o.end && o.start < l.at && o.topic == l.topic && o.partition == l.partition && l.first <= offset && offset < l.next
 }
 
 // note is a line of text with its time.

@@ -224,7 +224,7 @@ func (s *drill) confirm(topic string, partition int32, first, next int64) {
 	} else {
 		s.note("the operator confirms the loss of %s/%d from %d to %d", topic, partition, first, next-1)
 	}
-	s.record(func(h *history) { h.losses = append(h.losses, loss{s.now(), topic, partition, first, next}) })
+	s.record(func(h *history) { h.losses = append(h.losses, loss{0, s.now(), topic, partition, first, next}) })
 }
 
 func (s *drill) confirmDiscard(p node.GroupInspection) {
@@ -345,10 +345,10 @@ func (s *drill) fork(id nodeID) {
 }
 
 // setReplicationFactor starts the moves that give a topic a number of replicas.
-func (s *drill) setReplicationFactor(t *drillTopic, factor int) {
-	s.note("the operator gives %s %d replicas", t.topic.name, factor)
+func (s *drill) setReplicationFactor(topic string, factor int) {
+	s.note("the operator gives %s %d replicas", topic, factor)
 	s.insist("set the replication factor", func() error {
-		_, err := operate(s, pick(s.d, s.members...), adminapi.SetReplicationFactor, adminapi.ReplicationFactorArguments{Topic: t.topic.name, Factor: int16(factor)})
+		_, err := operate(s, pick(s.d, s.members...), adminapi.SetReplicationFactor, adminapi.ReplicationFactorArguments{Topic: topic, Factor: int16(factor)})
 		return err
 	})
 }
@@ -367,10 +367,13 @@ func (s *drill) grow(settings staticSettings) {
 	s.repair()
 	s.machines[1].configure = joining(1)
 	for _, t := range s.topics {
-		s.setReplicationFactor(t, len(nodes))
+		s.setReplicationFactor(t.topic.name, len(nodes))
 	}
 	s.repair()
 }
+
+// alone sets the flags of a single node.
+func alone(cfg *node.Config) { cfg.Founders, cfg.PeerListener = nil, nil }
 
 // joining returns the flags of a node that finds its cluster with --join.
 func joining(id nodeID) func(*node.Config) {

@@ -115,8 +115,9 @@ func TestCheckerRecords(t *testing.T) {
 func TestCheckerLosses(t *testing.T) {
 	before := []*op{created(1, idA, forever), produced(2, 100, 0), produced(3, 101, 1), fetched(4, idA, 0, 100, 101).afterHealing()}
 	named := func(partition int32, first, next int64) []loss {
-		return []loss{{5 * time.Second, "orders", partition, first, next}}
+		return []loss{{0, 5 * time.Second, "orders", partition, first, next}}
 	}
+	sinceBackup := []loss{{5 * time.Second, 7 * time.Second, "orders", 0, 0, 9}}
 	for _, tc := range []struct {
 		name   string
 		losses []loss
@@ -130,6 +131,8 @@ func TestCheckerLosses(t *testing.T) {
 		{"gap that was not named", nil, []*op{fetched(6, idA, 0, noRecord, 101).afterHealing()}, recordLost},
 		{"more of the end", named(0, 1, 9), []*op{fetched(6, idA, 0).afterHealing()}, recordLost},
 		{"more of the beginning", named(0, 0, 1), []*op{fetched(6, idA, 2).afterHealing()}, recordDeleted},
+		{"after the backup began", sinceBackup, []*op{produced(6, 102, 2), fetched(8, idA, 0, 100, 101).afterHealing()}, ""},
+		{"before the backup began", sinceBackup, []*op{produced(6, 102, 2), fetched(8, idA, 0, 100).afterHealing()}, recordLost},
 		{"other partition", named(1, 1, 9), []*op{fetched(6, idA, 0, 100).afterHealing()}, recordLost},
 		{"resend acknowledged but not stored", named(0, 1, 9), []*op{produced(6, 101, 1), fetched(7, idA, 0, 100).afterHealing()}, recordLost},
 	} {

@@ -29,6 +29,9 @@ var drillBugs = []drillBug{
 	{"move of a corrupt only replica", nodeBug{"nodes: drill: a move keeps accept-loss from an only replica", overlay{
 		nodeDir + "onlyreplica.go": {{"case p.Settled():", "case !p.Settled():\nreturn false\ncase true:"}},
 	}, "the operator is at a dead end", 10}},
+	{"backup after an accepted loss", nodeBug{"nodes: drill: a backup deletes its copy of an accepted loss", overlay{
+		"internal/backup/copier.go": {{"if mayDrop && ", "if false && mayDrop && "}},
+	}, "a record was deleted before it expired", 20}},
 }
 
 func (b drillBug) find(ctx context.Context, _ config, tmp string) (string, error) {
