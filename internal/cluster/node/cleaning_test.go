@@ -455,3 +455,28 @@ func TestWithdrawnTombstoneRemovalWaits(t *testing.T) {
 		checkStored(t, c.nodes[0], topic, 1)
 	})
 }
+
+// The last batch ends in a duplicate, and the log starts after its last record. A consumer must still
+// get a batch that takes it to the log end.
+func TestCompactedLogThatStartsAtADuplicateCanBeReadToItsEnd(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := startClusterWith(t, 1, func(cfg *Config) { cfg.Settings.CleanerBackoff = time.Second })
+		defer c.stopAll()
+		set := compactedSoon()
+		set["cleanup.policy"], set["dedup.by"] = "compact,delete", "header"
+		n, topic := c.nodes[0], c.createOn("state", set, 0)
+		sendNumbered(t, n, topic, 0)
+		sendNumbered(t, n, topic, 1, 0)
+		checkStored(t, n, topic, 0, 1)
+		const start, end = 2, 3
+		p, _ := n.Partition(topic.ID, 0)
+		if _, err := p.DeleteRecords(t.Context(), start); err != nil {
+			t.Fatal(err)
+		}
+		eventually(t, "compaction", func() bool { return p.Cleaning().CleanPoint == end })
+		b, err := p.Read(nil, start, 1, true)
+		if h, ok := batch.ParseHeader(b); err != nil || !ok || h.NextOffset() != end {
+			t.Errorf("read at the log start: %d bytes, %v; want a batch that ends at offset %d", len(b), err, end)
+		}
+	})
+}

@@ -59,6 +59,37 @@ func TestJoinBalancesAndDecommissionEmpties(t *testing.T) {
 	})
 }
 
+// A corrupt only replica cannot be copied, so its move to a new node would never end.
+func TestJoinMovesNoCorruptPartition(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := startCluster(t, 1)
+		defer c.stopAll()
+		topics := []*metadata.Topic{c.create(0, newTopic("payments", 1, 1)), c.create(0, newTopic("orders", 1, 1))}
+		for _, topic := range topics {
+			fillAndTrim(t, c.nodes[0], topic, 3, 0)
+		}
+		c.stop(0)
+		for _, topic := range topics {
+			corruptBatch(t, c.fs[0], topic, 1)
+		}
+		c.mustRestart(0)
+		c.mustStartAt(1, "node2:9192", c.founders...)
+		eventually(t, "node 2 awaits no balancing", func() bool {
+			node, ok := c.nodes[0].Topics().Node(2)
+			return ok && !node.AwaitsBalancing
+		})
+		if slices.ContainsFunc(c.nodes[0].Topics().All(), isMoving) {
+			t.Error("the balancer moves a corrupt partition")
+		}
+		c.stopAll()
+		for _, topic := range topics {
+			if _, err := DiscardCorrupt(env(t, c.fs[0], 0), config.Dir, topic.Name, 0, confirmed); err != nil {
+				t.Error(err)
+			}
+		}
+	})
+}
+
 func TestBalanceOffLeavesNewNodeEmpty(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := startClusterWith(t, 1, func(cfg *Config) { cfg.Settings.ReplicaBalance = settings.BalanceOff })
