@@ -133,12 +133,14 @@ func (r *reader) close() {
 	readers.Put(r)
 }
 
+const fileMissing = "file is missing"
+
 // readFailure returns the error for a failed read. It is a *seglog.CorruptionError if the data is
 // lost, and not if the process lacks a resource.
 func readFailure(path string, position int64, err error) error {
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return corruptf(path, 0, "file is missing")
+		return corruptf(path, 0, fileMissing)
 	case errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF):
 		return corruptf(path, position, "file is too short")
 	case vfs.IsUnreadable(err):

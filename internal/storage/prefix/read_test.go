@@ -311,3 +311,22 @@ func TestReadIsRepeatedIfItsFileWasReplacedAndRestored(t *testing.T) {
 		t.Errorf("the read ran %d times, want 2", calls)
 	}
 }
+
+func TestVerifyAcceptsFileThatWasReplacedAndRestored(t *testing.T) {
+	var s *Store
+	armed := false
+	s = openOn(t, errfs.Wrap(newDisk(t), hook(func(op errfs.Op) error {
+		if !armed || op.Kind != errfs.OpOpen {
+			return nil
+		}
+		armed = false
+		check(t, replace(s, s.Manifest().Files, 200, batchesAt(1)))
+		check(t, replace(s, s.Manifest().Files, 200, batchesAt(0)))
+		return fs.ErrNotExist // as between the two
+	})))
+	check(t, replace(s, nil, 200, batchesAt(0)))
+	armed = true
+	if err := s.Verify(nil); err != nil || armed {
+		t.Errorf("Verify = %v, file opened: %t", err, !armed)
+	}
+}

@@ -29,13 +29,16 @@ func (s *Store) VerifyFile(f File, pace func(bytes int) error) error {
 	// Unlike withManifest, this does not start again whenever the manifest changes: key runs change it
 	// more often than a large file can be read.
 	for !s.closed.Load() {
-		epoch := s.currentEpoch()
-		if !s.Manifest().lists(f) {
+		epoch, m := s.currentEpoch(), s.current.Load()
+		if !m.lists(f) {
 			return nil
 		}
 		stopped, err := s.verifyFile(f, pace)
 		if err == nil {
 			return stopped
+		}
+		if c, ok := errors.AsType[*seglog.CorruptionError](err); ok && c.Detail == fileMissing && s.current.Load() != m {
+			continue // the file may have been removed and written again
 		}
 		if s.Manifest().lists(f) && s.currentEpoch() == epoch && !s.closed.Load() {
 			s.noteCorruption(err)
