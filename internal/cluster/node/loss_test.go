@@ -22,6 +22,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/lossrules"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
@@ -56,10 +57,24 @@ type ledger struct {
 	*testCluster
 	ledgerKind
 	topic *metadata.Topic
-	// producers has the producer of each offset. One has written all the even offsets, and each of the
-	// others one odd offset.
+	// producers has the producer of each offset. One has written the offsets in ledgerSpread, another
+	// all other even offsets, and each of the rest one odd offset.
 	producers []batch.ProducerID
 	served    []batch.Offset
+}
+
+// ledgerSpread are the offsets of a producer whose window reaches across the whole ledger.
+var ledgerSpread = []batch.Offset{10, 22, 40, 58}
+
+// sequenceAt returns the sequence of the batch at an offset.
+func sequenceAt(offset batch.Offset) uint32 {
+	switch before, spread := slices.BinarySearch(ledgerSpread, offset); {
+	case spread:
+		return uint32(before)
+	case offset%2 == 0:
+		return uint32(offset/2) - uint32(before)
+	}
+	return 0
 }
 
 // ledgerGroups are the offsets that consumer groups have committed.
@@ -103,7 +118,9 @@ func newLedger(t *testing.T, kind ledgerKind, before func(*ledger, batch.Offset)
 		if before != nil {
 			before(l, offset)
 		}
-		if l.producers = append(l.producers, producerID(t, n)); offset%2 == 0 {
+		if l.producers = append(l.producers, producerID(t, n)); slices.Contains(ledgerSpread, offset) {
+			l.producers[offset] = l.producers[ledgerSpread[0]]
+		} else if offset%2 == 0 {
 			l.producers[offset] = l.producers[0]
 		}
 		if a := l.send(n, offset, l.producers[offset]); a.Err != nil || a.Base != offset {
@@ -146,7 +163,7 @@ func (l *ledger) send(n *Node, offset batch.Offset, producer batch.ProducerID) p
 	if producer >= 0 {
 		clear(b[43:57]) // producer ID, epoch and sequence
 		binary.BigEndian.PutUint64(b[43:], uint64(producer))
-		binary.BigEndian.PutUint32(b[53:], uint32(offset/2*(1-offset%2)))
+		binary.BigEndian.PutUint32(b[53:], sequenceAt(offset))
 		binary.BigEndian.PutUint32(b[17:], crc32.Checksum(b[21:], crc32.MakeTable(crc32.Castagnoli)))
 		h, _ = batch.CheckProduce(b)
 	}
@@ -239,6 +256,22 @@ func (l *ledger) wantOrdinary(loss namedLoss, from, to int) {
 		t.Fatalf("%s: the new replica serves %v, want %v", loss.what, got, want)
 	}
 	l.wantResendsStored(loss, l.nodes[to])
+	l.wantTruthfulRetries(loss, l.nodes[to])
+}
+
+// wantTruthfulRetries retries a window of which a part may be lost. No retry is acknowledged with a lost
+// record, and one of a remaining batch gets its offset, unless a later batch is lost.
+func (l *ledger) wantTruthfulRetries(loss namedLoss, n *Node) {
+	l.t.Helper()
+	lost := func(offset batch.Offset) bool { return within(loss.records, offset) }
+	for i, offset := range ledgerSpread {
+		a := l.send(n, offset, l.producers[offset])
+		recognized := a.Err == nil && a.Decision.Outcome == dedupe.Duplicate && a.Base == offset
+		mayFail := a.Err != nil && slices.ContainsFunc(ledgerSpread[i:], lost)
+		if lost(offset) == recognized && !mayFail && !loss.noProducers {
+			l.t.Errorf("%s: the retry of record %d (lost: %t) gets %+v", loss.what, offset, lost(offset), a)
+		}
+	}
 }
 
 func (l *ledger) moveReplicas(what string, places ...int) {

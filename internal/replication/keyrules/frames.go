@@ -182,7 +182,7 @@ func ParseDuplicates(b []byte) (Duplicates, error) {
 	}
 	d := Duplicates{id, batch.Offset(order.Uint64(b[18:]))}
 	none := id == batch.Identity{ID: -1, Epoch: -1, First: -1, Last: -1}
-	if !none && (id.ID < 0 || id.Epoch < 0 || id.First < 0 || id.Last < 0 || d.lastDelta() >= MaxKeysPerBatch) {
+	if !none && (id.ID < 0 || id.Epoch < 0 || id.First < 0 || id.Last < 0 || d.LastDelta() >= MaxKeysPerBatch) {
 		return Duplicates{}, fmt.Errorf("parse duplicates frame: invalid producer %d epoch %d sequences %d to %d", id.ID, id.Epoch, id.First, id.Last)
 	}
 	if d.Response < 0 && d.Response != NoOffset {
@@ -191,10 +191,10 @@ func ParseDuplicates(b []byte) (Duplicates, error) {
 	return d, nil
 }
 
-// lastDelta returns the number of records minus 1, or 0 without a producer ID.
-func (d Duplicates) lastDelta() batch.Offset {
+// LastDelta returns the number of records minus 1, or 0 without a producer ID.
+func (d Duplicates) LastDelta() batch.Offset {
 	return batch.Offset((uint32(d.Identity.Last) - uint32(d.Identity.First)) & math.MaxInt32)
 }
 
 // Fits reports whether the frame can stand before the offset next: the originals must lie below.
-func (d Duplicates) Fits(next batch.Offset) bool { return next > 0 && d.Response < next-d.lastDelta() }
+func (d Duplicates) Fits(next batch.Offset) bool { return next > 0 && d.Response < next-d.LastDelta() }

@@ -11,8 +11,6 @@
 package lossrules
 
 import (
-	"slices"
-
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
@@ -40,21 +38,20 @@ func (r Rules) Empty() []byte {
 }
 
 // Rewind implements raftlog.LossRules. It takes out of the later state what the entries add again:
-// their producers, which then resume at any sequence, and the count of their idempotency keys. It also
-// forgets the producers that have only lost batches, before a later batch makes them stay. The others
-// keep their exact state, so no batch that remains can be stored twice.
+// their batches in the producers' windows, and the count of their idempotency keys. It also forgets the
+// producers that have only lost batches, before a later batch makes them stay.
 func (Rules) Rewind(later raftlog.Snapshot, start batch.Offset, loss raftlog.Loss, entries raftlog.EntryWalk) (body, keys []byte, err error) {
 	s, err := load(later)
 	if err != nil {
 		return nil, nil, err
 	}
-	replayed := map[batch.ProducerID]bool{}
+	replayed := map[batch.ProducerID]int{} // the number of batches
 	var frameKeys, replayedKeys int64
 	err = entries(func(e seglog.Entry, h batch.Header) (err error) {
 		added := frameKeys
 		switch frameKeys = 0; e.Kind {
 		case seglog.KindBatch:
-			if replayed[h.ProducerID] = true; h.NextOffset() > s.keys.Floor() {
+			if replayed[h.ProducerID]++; h.NextOffset() > s.keys.Floor() {
 				replayedKeys += added
 			}
 		case seglog.KindKeys:
@@ -64,57 +61,55 @@ func (Rules) Rewind(later raftlog.Snapshot, start batch.Offset, loss raftlog.Los
 		case seglog.KindDuplicates:
 			var frame keyrules.Duplicates
 			frame, err = keyrules.ParseDuplicates(e.Data)
-			replayed[frame.Identity.ID] = true
+			replayed[frame.Identity.ID]++
 		}
 		return err
 	})
 	if err != nil {
 		return nil, nil, err
 	}
-	s.table.Expire(selectProducers(s.table, func(p *dedupe.ProducerState) bool { return replayed[p.ID] || hasOnlyLost(p, loss) }))
+	for _, p := range producers(s.table) {
+		if remaining, changes := s.remainingWindow(&p, loss); replayed[p.ID] > 0 || changes && len(remaining) == 0 {
+			s.shortenWindow(&p, p.Batches()-replayed[p.ID], loss)
+		}
+	}
 	s.table.RaiseAllWatermarks()
 	s.keys = s.keys.Rewind(start, replayedKeys)
 	body, keys = s.Encode()
 	return body, keys, nil
 }
 
-// ExpireLost implements raftlog.LossRules. A producer with a remaining batch in its window stays,
-// because a retry of that batch would be stored twice.
-func (Rules) ExpireLost(body []byte, loss raftlog.Loss) (payloads [][]byte, _ error) {
-	table, err := dedupe.Parse(body)
-	if err != nil {
-		return nil, err
-	}
-	lost := selectProducers(table, func(p *dedupe.ProducerState) bool { return hasOnlyLost(p, loss) })
-	for some := range slices.Chunk(lost, dedupe.MaxExpiredPerEntry) {
-		payloads = append(payloads, dedupe.AppendExpired(nil, some))
-	}
-	return payloads, nil
-}
-
-// hasOnlyLost reports whether a producer's window has a lost batch, and none that remains.
-func hasOnlyLost(p *dedupe.ProducerState, loss raftlog.Loss) (lost bool) {
-	for i := range p.Batches() {
-		if _, _, base := p.Batch(i); loss.Skips(base) {
-			lost = true
-		} else if base >= loss.Kept().First {
-			return false
+// shortenWindow leaves a producer only those of its first n batches that follow the last lost one. Without
+// any, the producer resumes at any sequence.
+func (s *state) shortenWindow(p *dedupe.ProducerState, n int, loss raftlog.Loss) {
+	s.table.Expire([]dedupe.ExpiredProducer{expired(p)})
+	first := n
+	for ; first > 0; first-- {
+		if _, lost := s.batchOf(p, first-1, loss); lost {
+			break
 		}
 	}
-	return lost
+	for i := first; i < n; i++ {
+		frame, _ := s.batchOf(p, i, loss)
+		if d := p.Decide(frame.Identity); d.Dropped {
+			s.table.RecordDuplicates(frame.Identity, d.Last+1, d.Base)
+		} else {
+			s.table.RecordWithTime(frame.Identity, d.Base, d.AppendTime)
+		}
+	}
 }
 
-// selectProducers lists the producers that which selects, by ID, as an expire entry does.
-func selectProducers(table *dedupe.Table, which func(*dedupe.ProducerState) bool) (list []dedupe.ExpiredProducer) {
+// producers returns the producers of a table in the order of an expire entry.
+func producers(table *dedupe.Table) []dedupe.ProducerState {
 	states, next := table.AppendProducerStates(nil, 0)
 	for next != 0 {
 		states, next = table.AppendProducerStates(states, next)
 	}
 	dedupe.SortProducerStates(states)
-	for i := range states {
-		if p := &states[i]; which(p) {
-			list = append(list, dedupe.ExpiredProducer{ID: p.ID, Epoch: p.Epoch(), NextSequence: batch.AddSequence(p.LastSequence(), 1)})
-		}
-	}
-	return list
+	return states
+}
+
+// expired returns the element of an expire entry that removes p.
+func expired(p *dedupe.ProducerState) dedupe.ExpiredProducer {
+	return dedupe.ExpiredProducer{ID: p.ID, Epoch: p.Epoch(), NextSequence: batch.AddSequence(p.LastSequence(), 1)}
 }

@@ -79,7 +79,9 @@ type testState struct{ keys []byte }
 func (testState) Apply(seglog.Entry, batch.Header) error { return nil }
 func (s testState) Encode() (body, keys []byte)          { return []byte(emptyBody), s.keys }
 
-func (testRules) ExpireLost([]byte, Loss) ([][]byte, error) { return nil, nil }
+func (testRules) ForgetLost(_ Snapshot, _ Loss, entries EntryWalk) ([]seglog.Entry, error) {
+	return nil, entries(func(seglog.Entry, batch.Header) error { return nil })
+}
 
 // discardAsPlanned confirms whatever Inspect announces.
 func discardAsPlanned(cfg Config) error {

@@ -51,10 +51,9 @@ func (l Loss) Records() int64 { return l.Head.Len() + l.Tail.Len() }
 // skipped returns the lost offsets that no new record takes.
 func (l Loss) skipped() []OffsetRange { return Subtract(append([]OffsetRange{l.Head}, l.Gaps...), nil) }
 
-// Skips reports whether an offset is in Head or in one of Gaps.
-func (l Loss) Skips(offset batch.Offset) bool {
-	one := OffsetRange{offset, offset + 1}
-	return one.overlaps(l.Head) || slices.ContainsFunc(l.Gaps, one.overlaps)
+// Skips reports whether any of the offsets is in Head or in one of Gaps.
+func (l Loss) Skips(offsets OffsetRange) bool {
+	return offsets.overlaps(l.Head) || slices.ContainsFunc(l.Gaps, offsets.overlaps)
 }
 
 // exceeds reports whether l gives up a record or a key that other does not.
@@ -87,9 +86,10 @@ type LossRules interface {
 	Rewind(later Snapshot, start batch.Offset, loss Loss, entries EntryWalk) (body, keys []byte, err error)
 	// Load returns the state in a snapshot.
 	Load(snap Snapshot) (ReplayedState, error)
-	// ExpireLost returns the payloads of the expire entries for those producers in a snapshot's body
-	// whose retries would be acknowledged with lost records.
-	ExpireLost(body []byte, loss Loss) ([][]byte, error)
+	// ForgetLost returns the Kind and Data of the entries to append, so that the producers' windows have
+	// no lost batch. entries lead from snap to the end of the log, and may end with a part of the result
+	// of an earlier call.
+	ForgetLost(snap Snapshot, loss Loss, entries EntryWalk) ([]seglog.Entry, error)
 }
 
 // ReplayedState is the part of a partition's state that is opaque here.
@@ -167,7 +167,7 @@ func (i *Inspection) giveUp(cfg Config, rules LossRules, report func() error) er
 		err = executeDiscard(cfg, s.from)
 	}
 	if err == nil {
-		err = i.expireProducers(cfg, rules)
+		err = i.settleProducers(cfg, rules)
 	}
 	if err == nil && report != nil {
 		err = report()
@@ -196,26 +196,10 @@ func enterTerm(cfg Config, term uint64) error {
 	return cfg.State.record(stateRecord{recordType: recordVote, group: cfg.Identity.Group, term: term, vote: uint64(cfg.Identity.Replica)})
 }
 
-// expireProducers appends the entries by which the retry of a lost batch is stored.
-func (i *Inspection) expireProducers(cfg Config, rules LossRules) error {
-	var entries []seglog.Entry
-	if len(i.Loss.skipped()) > 0 {
-		found, err := findSnapshots(cfg)
-		if err != nil {
-			return err
-		}
-		payloads, err := rules.ExpireLost(found.newest.Body, i.Loss)
-		if err != nil {
-			return err
-		}
-		for _, payload := range payloads {
-			entries = append(entries, seglog.Entry{Kind: seglog.KindExpire, Version: payloadVersion, Data: payload})
-		}
-	}
-	if i.plan.raisesWatermarks {
-		entries = append(entries, seglog.Entry{Kind: seglog.KindRaiseWatermarks, Version: payloadVersion})
-	}
-	if len(entries) == 0 {
+// settleProducers appends the entries by which the retry of a lost batch is not acknowledged as a duplicate.
+func (i *Inspection) settleProducers(cfg Config, rules LossRules) error {
+	skips := len(i.Loss.skipped()) > 0
+	if !skips && !i.plan.raisesWatermarks {
 		return nil
 	}
 	l := &Log{cfg: cfg, group: cfg.Identity.Group}
@@ -223,7 +207,21 @@ func (i *Inspection) expireProducers(cfg Config, rules LossRules) error {
 	if l.segments == nil {
 		return err
 	}
-	if err == nil {
+	var entries []seglog.Entry
+	if err == nil && skips {
+		entries, err = rules.ForgetLost(l.snap, i.Loss, func(visit func(seglog.Entry, batch.Header) error) error {
+			return walkEntries(cfg, l.snap.Index+1, l.segments.LastIndex(), func(_ seglog.Index, e seglog.Entry, h batch.Header) error {
+				return visit(e, h)
+			})
+		})
+	}
+	if i.plan.raisesWatermarks {
+		entries = append(entries, seglog.Entry{Kind: seglog.KindRaiseWatermarks})
+	}
+	for k := range entries {
+		entries[k].Version = payloadVersion
+	}
+	if err == nil && len(entries) > 0 {
 		err = l.appendAlone(entries)
 	}
 	return errors.Join(err, l.Close())

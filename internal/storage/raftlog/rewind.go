@@ -133,6 +133,9 @@ var errWalked = errors.New("all entries were visited")
 // walkEntries visits the entries from first, which starts a segment, through last. It fails unless all of
 // them are intact.
 func walkEntries(cfg Config, first, last seglog.Index, visit func(seglog.Index, seglog.Entry, batch.Header) error) error {
+	if last < first {
+		return nil
+	}
 	next := first
 	_, err := seglog.Inspect(cfg.segments(), seglog.OpenOptions{From: first, Visit: func(index seglog.Index, e seglog.Entry, h batch.Header) error {
 		if index != next { // the entry follows corruption

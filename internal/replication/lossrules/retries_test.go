@@ -1,0 +1,118 @@
+package lossrules
+
+import (
+	"math"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keyrules"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+func walkOf(entries []seglog.Entry) raftlog.EntryWalk {
+	return func(visit func(seglog.Entry, batch.Header) error) (err error) {
+		for i := 0; err == nil && i < len(entries); i++ {
+			err = visit(entries[i], batch.Header{})
+		}
+		return err
+	}
+}
+
+// afterLoss returns the table that results from ForgetLost. It checks that a call which follows a crash at
+// any entry returns just the rest.
+func afterLoss(t *testing.T, table *dedupe.Table, loss raftlog.Loss) *dedupe.Table {
+	t.Helper()
+	snap := raftlog.Snapshot{Body: table.AppendTo(nil), NextOffset: 1 << 20}
+	entries, err := Rules{}.ForgetLost(snap, loss, walkOf(nil))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for written := range len(entries) + 1 {
+		rest, err := Rules{}.ForgetLost(snap, loss, walkOf(entries[:written]))
+		if err != nil || !reflect.DeepEqual(slices.Concat(entries[:written], rest), entries) {
+			t.Fatalf("after %d of the entries %v: ForgetLost = %v, %v", written, entries, rest, err)
+		}
+	}
+	s, err := load(snap)
+	if err == nil {
+		err = walkOf(entries)(s.Apply)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s.table
+}
+
+// The test tries every window in which each batch was stored (s), dropped as a duplicate of consecutive
+// records (d), or of others (?). A capital letter means that the batch's first record is lost.
+func TestNoRetryIsAcknowledgedWithLostOffset(t *testing.T) {
+	for windows := []string{""}; len(windows) > 0; windows = windows[1:] {
+		window := windows[0]
+		for _, kind := range "sSdD?" {
+			if len(window) < 5 {
+				windows = append(windows, window+string(kind))
+			}
+		}
+		idOf := func(i int) batch.Identity { // the sequences wrap
+			first := batch.AddSequence(math.MaxInt32-2, int32(2*i))
+			return batch.Identity{ID: 7, Epoch: 3, First: first, Last: batch.AddSequence(first, 1)}
+		}
+		table, loss := dedupe.New(dedupe.RulesVersion, 1), raftlog.Loss{Gaps: []raftlog.OffsetRange{{Next: 1}}}
+		for i, kind := range window {
+			base := batch.Offset(10 * (i + 1))
+			switch kind {
+			case 's', 'S':
+				table.Record(idOf(i), base)
+			case 'd', 'D':
+				table.RecordDuplicates(idOf(i), base+5, base)
+			default:
+				table.RecordDuplicates(idOf(i), base, dedupe.NoOffset)
+			}
+			if kind == 'S' || kind == 'D' {
+				loss.Gaps = append(loss.Gaps, raftlog.OffsetRange{First: base, Next: base + 1})
+			}
+		}
+		after := afterLoss(t, table, loss)
+		end := len(strings.TrimRight(window, "SD"))
+		start := len(strings.TrimRight(window[:end], "sd?"))
+		for i := range window {
+			want, base := dedupe.OutOfOrder, batch.Offset(-1)
+			if start <= i && i < end {
+				want, base = dedupe.Duplicate, table.Decide(idOf(i)).Base
+			} else if i == end || end == 0 {
+				want = dedupe.Append
+			}
+			if d := after.Decide(idOf(i)); d.Outcome != want || d.Base != base {
+				t.Fatalf("window %s: the retry of batch %d gets %+v, want %v at %d", window, i, d, want, base)
+			}
+		}
+	}
+}
+
+func TestPartOfBatchInLoss(t *testing.T) {
+	frame := keyrules.Duplicates{Identity: batch.Identity{Last: 9}, Response: 100}
+	end := raftlog.OffsetRange{First: 105, Next: 200}
+	if gap := (raftlog.Loss{Gaps: []raftlog.OffsetRange{end}}); isLost(frame, false, gap) || !isLost(frame, true, gap) {
+		t.Error("a gap over the end of a batch must cost a dropped batch, and not a compacted one")
+	}
+	if !isLost(frame, false, raftlog.Loss{Head: end}) {
+		t.Error("a batch that contains the log start is not lost with the beginning of the log")
+	}
+}
+
+// Release 0.1.0 reads no duplicates frame, and no release reads one for too many records.
+func TestWindowStaysIfFramesCannotExpressIt(t *testing.T) {
+	for rules, last := range map[uint16]batch.Sequence{dedupe.Rules1: 1, dedupe.Rules2: keyrules.MaxKeysPerBatch + 1} {
+		table := dedupe.New(rules, 0)
+		table.Record(batch.Identity{ID: 7}, 0)
+		table.Record(batch.Identity{ID: 7, First: 1, Last: last}, 1)
+		if afterLoss(t, table, raftlog.Loss{Head: raftlog.OffsetRange{Next: 1}}).Checksum() != table.Checksum() {
+			t.Errorf("rules %d: the producer state has changed", rules)
+		}
+	}
+}
