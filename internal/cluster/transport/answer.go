@@ -2,6 +2,8 @@ package transport
 
 import (
 	"errors"
+	"net"
+	"syscall"
 
 	"github.com/oncemq/oncemq/internal/cluster/standing"
 )
@@ -22,6 +24,16 @@ func (t *Transport) Answer(node NodeID) standing.Answer {
 // Answered returns a channel for one receiver, which is signaled when an Answer may have changed.
 func (t *Transport) Answered() <-chan struct{} { return t.answered }
 
+// isUnreachable reports whether a dial failed before it reached the peer's host, as it does on a machine
+// whose network is still starting. A name that does not exist has no such host.
+func isUnreachable(err error) bool {
+	if dns, ok := errors.AsType[*net.DNSError](err); ok {
+		return !dns.IsNotFound
+	}
+	return errors.Is(err, syscall.ENETUNREACH) || errors.Is(err, syscall.ENETDOWN) ||
+		errors.Is(err, syscall.EHOSTUNREACH) || errors.Is(err, syscall.EADDRNOTAVAIL)
+}
+
 // recordAnswer records the result of a dial that took the given number of ticks. A prompt
 // failure counts only when the next dial confirms it, because a connection to a paused peer can break
 // at any moment.
@@ -33,7 +45,7 @@ func (p *peer) recordAnswer(ch channel, address string, err error, ticks int64) 
 		answer = standing.Accepted
 	case p.t.stopped() || address != p.address(): // a failure at another address says nothing
 		return
-	case rejected && r.code == rejectRetry, !rejected && ticks > refusalTicks:
+	case rejected && r.code == rejectRetry, !rejected && ticks > refusalTicks, isUnreachable(err):
 		answer = standing.Silent
 	}
 	confirmed := p.refused[ch]

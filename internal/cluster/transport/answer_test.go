@@ -5,12 +5,31 @@ import (
 	"errors"
 	"net"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/standing"
 )
+
+func TestUnreachablePeerIsNotAbsent(t *testing.T) {
+	for cause, want := range map[error]standing.Answer{
+		syscall.ECONNREFUSED: standing.Absent, &net.DNSError{IsNotFound: true}: standing.Absent,
+		syscall.ENETUNREACH: standing.Silent, syscall.EHOSTUNREACH: standing.Silent, &net.DNSError{IsTemporary: true}: standing.Silent,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			a := newTestNetwork(true).newMember(t, 1, "a", founder(2, "b"))
+			a.config.Dial = func(context.Context, string) (net.Conn, error) { return nil, &net.OpError{Op: "dial", Err: cause} }
+			a.join()
+			defer closeAll(a.testNode)
+			<-time.After(time.Second)
+			if got := a.transport.Answer(2); got != want {
+				t.Errorf("%#v: answer = %d, want %d", cause, got, want)
+			}
+		})
+	}
+}
 
 // The first dial of each connection breaks after a moment. The peer is absent only if the next ones do too.
 func TestOneFailedDialDoesNotMakeAPeerAbsent(t *testing.T) {
