@@ -1,11 +1,13 @@
 package node
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 )
 
 // ForkPlan describes what Fork does. The cluster IDs are formatted like Node.ClusterID, and are equal
@@ -45,6 +47,11 @@ func Fork(env Env, dir, name string, confirm func(ForkPlan) error) (plan ForkPla
 		return plan, err
 	}
 	return plan, identity.Fork(name)
+}
+
+// isOfOriginal reports whether this cluster is a fork, and b has registered only in its original.
+func (n *Node) isOfOriginal(b metadata.Broker) bool {
+	return !bytes.HasPrefix(b.Nonce[:], n.forkMark())
 }
 
 // forkMark returns the bytes with which the nodes of a fork begin the nonces of their registrations,

@@ -1,7 +1,9 @@
 package node
 
 import (
+	"context"
 	"errors"
+	"net"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -10,6 +12,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -84,9 +87,19 @@ func TestForkOfOneDirectoryIsRecovered(t *testing.T) {
 		drill.testCluster = m.copyTo("drill")
 		defer drill.stopAll()
 		m.startAll()
+		recoverBesideTLS := func() error {
+			e := env(t, drill.copyOf(0), drill.boots[0])
+			e.Dial = func(context.Context, string) (net.Conn, error) { return nil, transport.ErrTLSRequired }
+			_, err := RecoverMetadata(t.Context(), e, config.Dir, []int32{2, 3}, func(MetadataRecovery) error { return nil })
+			return err
+		}
+		if err := recoverBesideTLS(); !errors.Is(err, metadata.ErrCannotRecover) {
+			t.Errorf("recovery of an unforked copy beside nodes with TLS = %v, want ErrCannotRecover", err)
+		}
 		if _, err := drill.fork(0, "drill"); err != nil {
 			t.Fatal(err)
 		}
+		mustSucceed(t, recoverBesideTLS())
 		drill.fs[0] = drill.fs[0].(*memfs.FS).CrashClone(0, nil) // the fork is durable
 		drill.mustRecoverMetadata(0, 2, 3)
 		drill.restart(0)
@@ -98,6 +111,9 @@ func TestForkOfOneDirectoryIsRecovered(t *testing.T) {
 		// A client that learned the address of an original would go on with that cluster.
 		if brokers := drill.nodes[0].Brokers(); len(brokers) != 1 || brokers[0].ID != 1 {
 			t.Errorf("brokers of the fork = %+v, want only node 1", brokers)
+		}
+		if nodes := drill.nodes[0].describeNodes(drill.nodes[0].Topics(), nil); nodes[0].Address == "" || nodes[1].Address != "" {
+			t.Errorf("nodes of the fork = %+v, want a client address only for node 1", nodes)
 		}
 		second := drill.launch(memfs.New(), Config{PeerAddress: drill.founders[1], Join: drill.founders[:1], NodeID: 2})
 		second.wantNode(2)

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"bytes"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -168,11 +167,11 @@ func (n *Node) NextProducerID() (batch.ProducerID, error) {
 // Brokers returns the nodes of the cluster. In a fork it omits those that have registered only in the
 // original, because their addresses would lead clients there.
 func (n *Node) Brokers() []metadata.Broker {
-	brokers, mark := n.metadata.View().Brokers(), n.forkMark()
-	if mark == nil {
+	brokers := n.metadata.View().Brokers()
+	if n.forkMark() == nil {
 		return brokers
 	}
-	return slices.DeleteFunc(slices.Clone(brokers), func(b metadata.Broker) bool { return !bytes.HasPrefix(b.Nonce[:], mark) })
+	return slices.DeleteFunc(slices.Clone(brokers), n.isOfOriginal)
 }
 
 // Up reports whether a node is this one or is connected to it.

@@ -83,16 +83,22 @@ func (n *Node) peersPath() string { return filepath.Join(n.cfg.Dir, peersName) }
 
 // loadPeers reads the peers file. It returns an empty record if the file is unusable.
 func (n *Node) loadPeers() peersRecord {
-	empty := peersRecord{Cluster: n.clusterID(), Disk: n.cluster.identity.Disk()}
-	r, err := readPeers(n.env.FS, n.peersPath())
+	r, err := n.readOwnPeers()
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		n.env.Logger.Warn("ignoring unreadable peers file", "file", n.peersPath(), "error", err)
 	}
-	if err != nil || r.Cluster != empty.Cluster || r.Disk != empty.Disk {
-		r = empty
-	}
 	n.peerFile.saved = r
 	return r
+}
+
+// readOwnPeers returns a record without peers if the file is unreadable, or of another cluster or disk.
+func (n *Node) readOwnPeers() (peersRecord, error) {
+	empty := peersRecord{Cluster: n.clusterID(), Disk: n.cluster.identity.Disk()}
+	r, err := readPeers(n.env.FS, n.peersPath())
+	if err != nil || r.Cluster != empty.Cluster || r.Disk != empty.Disk {
+		return empty, err
+	}
+	return r, nil
 }
 
 func readPeers(fsys vfs.FS, name string) (r peersRecord, err error) {

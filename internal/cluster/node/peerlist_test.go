@@ -262,6 +262,10 @@ func TestAllAddressesChange(t *testing.T) {
 				t.Error(a.Err)
 			}
 		}
+		c.stop(0)
+		if _, err := c.recoverMetadata(0, 2, 3); err == nil || !strings.Contains(err.Error(), "node 2 is running at "+addresses[1]) {
+			t.Errorf("recovery without the running nodes = %v, want it to find them at their new addresses", err)
+		}
 	})
 }
 

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -71,26 +72,24 @@ func RecoverMetadata(ctx context.Context, env Env, dir string, lost []int32, con
 	return plan, nil
 }
 
-// checkNotRunning fails if a lost node responds at its peer address. The recovered node would make
+// checkNotRunning fails if a lost node responds at a peer address. The recovered node would make
 // it exit, and so could take down a majority that still serves. Without the cluster secret,
-// any node that requires TLS counts as the lost one.
+// any node that requires TLS counts as the lost one, unless a fork has that address from its original.
 func (n *Node) checkNotRunning(ctx context.Context, view *metadata.View, lost []int32) error {
-	identity := n.cluster.identity
+	saved, _ := n.readOwnPeers() // a new address reaches the peers file without a majority
 	for _, id := range lost {
 		node, _ := view.Node(id)
-		for _, peer := range identity.Peers() {
-			if peer.Node == uint32(id) { // a new address reaches the identity file without a majority
-				node.Address = peer.Address
+		broker, _ := view.Broker(id)
+		for _, address := range slices.Compact([]string{node.Address, cmp.Or(saved.peer(transport.NodeID(id)).Address, node.Address)}) {
+			member, err := n.cluster.identity.MemberAt(ctx, n.sendBootstrapQuery, address)
+			if errors.Is(err, transport.ErrTLSRequired) && (address != node.Address || !n.isOfOriginal(broker)) {
+				return fmt.Errorf("%w: a node that requires TLS is running at %s, the address of node %d; stop it, or leave it out of --lost",
+					metadata.ErrCannotRecover, address, id)
 			}
-		}
-		member, err := identity.MemberAt(ctx, n.sendBootstrapQuery, node.Address)
-		if errors.Is(err, transport.ErrTLSRequired) {
-			return fmt.Errorf("%w: a node that requires TLS is running at %s, the address of node %d; stop it, or leave it out of --lost",
-				metadata.ErrCannotRecover, node.Address, id)
-		}
-		if member == uint32(id) {
-			return fmt.Errorf("%w: node %d is running at %s, so it is not lost; stop it, or leave it out of --lost",
-				metadata.ErrCannotRecover, id, node.Address)
+			if member == uint32(id) {
+				return fmt.Errorf("%w: node %d is running at %s, so it is not lost; stop it, or leave it out of --lost",
+					metadata.ErrCannotRecover, id, address)
+			}
 		}
 	}
 	return context.Cause(ctx)

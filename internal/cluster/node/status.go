@@ -66,7 +66,7 @@ func (n *Node) describeNodes(view *metadata.View, reports nodeReports) []adminap
 	nodes := make([]adminapi.Node, len(members))
 	for i, m := range members {
 		nodes[i] = adminapi.Node{ID: m.ID, PeerAddress: m.Address, State: adminapi.NodeState(m.State)}
-		if b, ok := view.Broker(m.ID); ok {
+		if b, ok := view.Broker(m.ID); ok && !n.isOfOriginal(b) {
 			nodes[i].Address, nodes[i].Rack = net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port))), b.Rack
 		}
 		if r, ok := reports[m.ID]; ok {
