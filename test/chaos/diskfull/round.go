@@ -214,8 +214,7 @@ func (c *chaosTest) whileFull(ctx context.Context) error {
 const startTimeout = 5 * time.Second
 
 // kill sends SIGKILL and restarts the broker on the full disk. If ballast has taken every byte,
-// startup cannot write. The broker may then wait for space or exit with an error, and must work
-// once there is space.
+// startup cannot write. The broker must then wait, and work once there is space.
 func (c *chaosTest) kill(ctx context.Context, mode fillMode) (started string, err error) {
 	if err := c.Broker.Kill(); err != nil {
 		return "", err
@@ -241,18 +240,14 @@ func (c *chaosTest) kill(ctx context.Context, mode fillMode) (started string, er
 	}
 	select {
 	case <-c.Broker.Done():
+		return "", fmt.Errorf("broker exited during its start on a full disk: %w", err)
 	default:
-		free, _, spaceErr := c.disk.space()
-		if mode != byBallast || free > startupSpace || spaceErr != nil {
-			return "", fmt.Errorf("start on a full disk with %d bytes free: %w", free, errors.Join(err, spaceErr))
-		}
-		return ", killed, startup waited for space", nil
 	}
-	code, waitErr := c.Broker.Wait(ctx)
-	if mode != byBallast || code != 1 || waitErr != nil {
-		return "", fmt.Errorf("start on a full disk: exit code %d: %w", code, err)
+	free, _, spaceErr := c.disk.space()
+	if mode != byBallast || free > startupSpace || spaceErr != nil {
+		return "", fmt.Errorf("start on a full disk with %d bytes free: %w", free, errors.Join(err, spaceErr))
 	}
-	return ", killed, startup failed until space was freed", nil
+	return ", killed, startup waited for space", nil
 }
 
 // free frees space according to the fill mode.
@@ -260,13 +255,6 @@ func (c *chaosTest) free(ctx context.Context, mode fillMode) error {
 	if mode == byBallast {
 		if err := c.disk.removeBallast(); err != nil {
 			return err
-		}
-		select {
-		case <-c.Broker.Done():
-			if err := c.startReady(ctx); err != nil {
-				return err
-			}
-		default:
 		}
 		if c.hasFree(enoughFree)() {
 			return nil
