@@ -20,6 +20,9 @@ import (
 
 const (
 	programBatchRecords, programBatchBytes = 20, 4096
+	// maxUnacked limits a client's backlog. On a busy machine it could otherwise grow until checkProgress
+	// takes a record that the client has not sent yet for one that the cluster does not acknowledge.
+	maxUnacked = 1000
 	// maxStderr limits the bytes kept of a client's stderr.
 	maxStderr = 16 << 10
 )
@@ -92,8 +95,10 @@ func (f *externalClient) runOnce(ctx context.Context, stop <-chan struct{}) erro
 		return fmt.Errorf("start: %w", err)
 	}
 	var writing sync.WaitGroup
-	writing.Go(func() { f.write(ctx, stop, in) })
+	reading, doneReading := context.WithCancel(ctx)
+	writing.Go(func() { f.write(reading, stop, in) })
 	problem := f.read(out)
+	doneReading()
 	if problem != nil {
 		_ = cmd.Process.Kill() // otherwise it would block on its unread output
 	}
@@ -111,7 +116,7 @@ func (f *externalClient) write(ctx context.Context, stop <-chan struct{}, in io.
 	rng := rand.New(rand.NewPCG(f.c.cfg.seed, uint64(f.name)))
 	f.c.bursts(ctx, stop, func() bool {
 		var lines []byte
-		for range clientBurst {
+		for range min(clientBurst, maxUnacked-f.backlog()) {
 			partition := rng.IntN(f.c.cfg.partitions)
 			lines = fmt.Appendf(lines, "%d %x\n", partition, f.invoke(partition))
 		}
@@ -119,6 +124,12 @@ func (f *externalClient) write(ctx context.Context, stop <-chan struct{}, in io.
 		return err == nil
 	})
 	_ = in.Close()
+}
+
+func (f *externalClient) backlog() int {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.unacked
 }
 
 // invoke records the next record for a partition in the history and returns its payload.
