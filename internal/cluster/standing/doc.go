@@ -20,8 +20,8 @@
 //
 //  1. A verdict counts only from a process that has itself passed: this node has dialed it at an
 //     address that it has for the peer, and the Fence has accepted it. So a copy of a cluster
-//     cannot stop the original. Likewise, a process can have its replacement fenced only if it was
-//     admitted itself, and has not been fenced or retired since.
+//     cannot stop the original, except by taking the place of a paused node. Likewise, a process can
+//     have its replacement fenced only if it was admitted itself, and has not been fenced or retired.
 //  2. No replica opens before Polled has passed. A directory that was put back to an older state
 //     thus never votes if a peer that remembers the newer state responds within PeerWait, unless
 //     half of the nodes have accepted it first, or the state is recent and has that peer as Gone.
