@@ -20,7 +20,7 @@ var errStop = errors.New("stop")
 type Extent struct {
 	// Bytes is the size of the batches.
 	Bytes int
-	// More means that a further batch in the range did not fit.
+	// More means that a further batch in the range did not fit, or is corrupt.
 	More bool
 	// Inside means that the first batch starts before from.
 	Inside bool
@@ -32,7 +32,8 @@ type Extent struct {
 // Read appends to dst the whole batches in the offset range [from, limit) that fit into maxBytes.
 // With minOne, it appends the first batch even if that is larger. Gaps are skipped, so the result
 // may be empty. It returns seglog.ErrOutOfRange if from is below the manifest's start, and dst
-// unchanged with any error. Beyond dst it uses memory for one index and 64 KiB.
+// unchanged with any error. Corruption after the first batch only ends the result, and fails the next
+// read. Beyond dst it uses memory for one index and 64 KiB.
 func (s *Store) Read(dst []byte, from, limit batch.Offset, maxBytes int, minOne bool) ([]byte, Extent, error) {
 	c := collector{from: from, limit: limit, maxBytes: maxBytes, minOne: minOne, copies: true}
 	if err := s.collect(&c, dst); err != nil {
@@ -62,14 +63,19 @@ type collector struct {
 }
 
 func (s *Store) collect(c *collector, dst []byte) error {
-	return s.read(c.from, func(m *Manifest) error {
+	err := s.read(c.from, func(m *Manifest) error {
 		c.dst, c.Extent = dst, Extent{Next: c.from}
 		err := s.walk(m, c.from, c.limit, c.needsIndex, c.addBlock)
-		if !c.More {
+		if err == nil && !c.More {
 			c.Next = max(c.from, min(c.limit, m.CleanPoint))
 		}
 		return err
 	})
+	if isCorruption(err) && c.Bytes > 0 {
+		c.More = true
+		return nil
+	}
+	return err
 }
 
 func (c *collector) fits(size int64) bool { return size <= int64(c.maxBytes-c.Bytes) }
@@ -91,6 +97,7 @@ func (c *collector) needsIndex(f File) bool {
 
 func (c *collector) addBlock(r *reader, b block) error {
 	if b.within(c.from, c.limit) && (b.batches == 1 || c.fits(int64(b.size))) {
+		before := c.Extent
 		if !c.admit(b.size, b.next) {
 			return errStop
 		}
@@ -99,7 +106,11 @@ func (c *collector) addBlock(r *reader, b block) error {
 		}
 		start := len(c.dst)
 		c.dst = slices.Grow(c.dst, b.size)[:start+b.size]
-		return r.readBlockInto(c.dst[start:], b)
+		err := r.readBlockInto(c.dst[start:], b)
+		if err != nil {
+			c.dst, c.Extent = c.dst[:start], before
+		}
+		return err
 	}
 	data, err := r.readBlock(b)
 	if err == nil && !eachIn(data, c.from, c.limit, c.addBatch) {

@@ -97,17 +97,21 @@ func checkTimes(t *testing.T, s *Store, in [][]byte, from, limit batch.Offset, t
 	}
 }
 
-// A flipped bit anywhere fails Verify, and a read either fails or is unaffected.
+// A flipped bit anywhere fails Verify, and reads either fail at its block or are unaffected.
 func TestEveryCorruptByteIsDetected(t *testing.T) {
 	disk := newDisk(t)
 	batches := batchesAt(0, 10, 20)
 	check(t, replace(openOn(t, disk), nil, 22, batches))
 	f := openOn(t, disk).Manifest().Files[0]
-	unread := 0
+	unread, shortened := 0, 0
 	for at := range f.Bytes {
 		edit(t, disk, f.Name(), flip(at))
 		s := openOn(t, disk)
-		data, _, err := s.Read(nil, 0, noLimit, math.MaxInt, false)
+		data, extent, err := s.Read(nil, 0, noLimit, math.MaxInt, false)
+		if extent.More && bytes.Equal(data, slices.Concat(batches[:2]...)) {
+			shortened++
+			data, _, err = s.Read(nil, extent.Next, noLimit, math.MaxInt, false)
+		}
 		if err == nil && bytes.Equal(data, slices.Concat(batches...)) {
 			unread++
 		} else if !isCorruption(err) || len(data) > 0 || s.Corruption() == nil {
@@ -118,6 +122,9 @@ func TestEveryCorruptByteIsDetected(t *testing.T) {
 		if check(t, s.Verify(nil)); s.Corruption() != nil {
 			t.Fatalf("byte %d: mark %v outlasts a successful Verify", at, s.Corruption())
 		}
+	}
+	if shortened != len(batches[2]) {
+		t.Errorf("the first block is served for %d corrupt bytes, want the %d of the second", shortened, len(batches[2]))
 	}
 	if want := fileHeaderSize + 2*blockHeaderSize; unread != want {
 		t.Fatalf("reads ignore %d bytes, want the %d of the headers", unread, want)
