@@ -84,7 +84,12 @@ func (p *recoveredPartition) goOnWith(t *metadata.Topic, s surveyedReplica) {
 }
 
 // warnIfBehind names the committed records that another replica has beyond the end of the chosen one.
+// An offline replica reports no log, so it may lack any record of one that runs.
 func warnIfBehind(chosen surveyedReplica, replicas []surveyedReplica) string {
+	if newest := newestReplica(replicas); chosen.Offline && !newest.Offline {
+		return fmt.Sprintf("keeping the corrupt replica on node %d deletes the one on node %d, which is running and has the offsets below %d",
+			metadata.NodeOf(chosen.ID), metadata.NodeOf(newest.ID), newest.Next)
+	}
 	ahead := chosen
 	for _, s := range replicas {
 		if s.HighWatermark > ahead.HighWatermark {

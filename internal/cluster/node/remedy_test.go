@@ -19,6 +19,19 @@ func TestAdvicePrefersReplicaThatIsUpAndInSync(t *testing.T) {
 	}
 }
 
+// The running replica has had no leader since its start, and so knows no high watermark.
+func TestOfflineReplicaIsNotKeptWithoutWarning(t *testing.T) {
+	t.Parallel()
+	corrupt := surveyedReplica{ID: metadata.ReplicaID(1, 0), Offline: true, Fault: leaders.Corrupt}
+	running := surveyedReplica{ID: metadata.ReplicaID(2, 0), End: logEnd{1, 40}, Next: 30}
+	if got := warnIfBehind(corrupt, []surveyedReplica{corrupt, running}); !strings.Contains(got, "deletes the one on node 2") {
+		t.Errorf("warning = %q, want one that names node 2", got)
+	}
+	if got := warnIfBehind(corrupt, []surveyedReplica{corrupt}); got != "" {
+		t.Errorf("warning without another replica = %q, want none", got)
+	}
+}
+
 // Nodes 1 and 2 are corrupt, and node 3 has missed a record.
 func TestStaleIntactReplicaIsNotKeptWithoutWarning(t *testing.T) {
 	t.Parallel()
