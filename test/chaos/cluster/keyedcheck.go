@@ -62,6 +62,13 @@ func (k *keyedTopic) readBack(ctx context.Context) {
 	k.history.Read(k.tail)
 	if n := len(k.tail.Records); n == 0 || k.tail.Records[n-1].Value != lastKey {
 		k.c.Violate("%s: the consumer got only to offset %d", k.name, k.tail.End)
+		// The run was cut short, and the unread records must not count as lost.
+		ctx, cancel := context.WithTimeout(ctx, k.c.settleTimeout/4)
+		defer cancel()
+		if rest := k.read(ctx, kgo.NewOffset().At(int64(k.tail.End))); len(rest.Records) > 0 {
+			rest.Start = k.tail.End
+			k.history.Read(rest)
+		}
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, k.c.settleTimeout)
