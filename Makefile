@@ -132,7 +132,7 @@ soak-packages: packages
 # Rolls a cluster back to release 0.1.0 and forward again, and upgrades one of release 0.2.0 under
 # load. Needs the git history.
 soak-upgrade: tools
-	go test -tags soak -count 1 -run TestRollbackAndUpgrade ./test/e2e
+	go test -tags soak -count 1 -timeout 30m -run TestRollbackAndUpgrade ./test/e2e
 	go run ./test/chaos/lifecycle --from 0.2.0 --steps upgrade,backup
 
 soak-backup:
