@@ -98,7 +98,7 @@ func Restore(ctx context.Context, env Env, o backup.RestoreOptions, asJSON bool)
 	}
 	switch {
 	case errors.Is(err, backup.ErrCorrupt) && !o.SkipCorrupt:
-		return fmt.Errorf("restore %s: %w\nuse another copy of the backup; if only segment files are affected, --skip-corrupt restores the rest", o.Dir, err)
+		return fmt.Errorf("restore %s: %w\nuse another copy of the backup; if its manifest and metadata are intact, --skip-corrupt restores the rest", o.Dir, err)
 	case err != nil:
 		return fmt.Errorf("restore %s: %w", o.Dir, err)
 	case asJSON:

@@ -50,8 +50,8 @@ Compacted partitions
 
 Idempotency keys
   The keys of lost records are removed, so that their resends are stored. A corrupt key run is
-  written again from the log. The command prints the offsets of any records whose keys are lost
-  although they are not: a resend of those is stored a second time.
+  written again from the log. The command prints the offsets of any other records whose keys are
+  lost. A resend of those is stored a second time.
 
 Write-ahead log
   A node whose write-ahead log is corrupt does not start. If it is the only node, --wal restores

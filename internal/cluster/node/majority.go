@@ -49,9 +49,9 @@ func (n *Node) logWhileWaiting() (stop func()) {
 			case q.offline != "":
 				n.env.Logger.Error(metadataOffline, "node", n.NodeID(), "reason", q.offline)
 			case q.founders:
-				n.env.Logger.Warn(waitingForFounders, "node", n.NodeID(), "founders", q.voters, "not_connected", missing)
+				n.env.Logger.Warn(waitingForFounders, "node", n.NodeID(), "founders", q.voters, "not_connected", missing, "remedy", majorityRemedy)
 			default:
-				n.env.Logger.Warn(waitingForVoters, "node", n.NodeID(), "voters", q.voters, "not_connected", missing)
+				n.env.Logger.Warn(waitingForVoters, "node", n.NodeID(), "voters", q.voters, "not_connected", missing, "remedy", majorityRemedy)
 			}
 		}
 	})
@@ -75,6 +75,7 @@ const (
 	waitingForFounders = "waiting for a majority of the founders"
 	waitingForVoters   = "waiting for a majority of the metadata voters"
 	metadataOffline    = "metadata replica is offline"
+	majorityRemedy     = "start those nodes; only if their disks are gone for good, see `oncemq help cluster recover`"
 )
 
 // voterReach describes this node's connections to the voters of the metadata group.

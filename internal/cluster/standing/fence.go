@@ -126,7 +126,7 @@ func (f *Fence) Judge(c Claim) (reason string, verdict error) {
 	case !f.contest(process, c.Now):
 		return ErrOccupied.Error(), ErrOccupied
 	}
-	return fmt.Sprintf("node %d has two running processes: was its data directory copied?", c.Node), ErrSuperseded
+	return fmt.Sprintf("node %d has two running processes, so its data directory may have been copied", c.Node), ErrSuperseded
 }
 
 // contest records an attempt by a rival. It reports whether both are running: the rival first tried

@@ -228,7 +228,7 @@ func (r Rejected) decide(dir string) Decision {
 	remedy := "stop using this directory, and check that the node's current one is mounted"
 	switch {
 	case errors.Is(r.Verdict, ErrSuperseded): // the directory itself may be the right one
-		return Decision{Refusal: fmt.Errorf("%w; run only the process with the original data directory", r.Verdict)}
+		return Decision{Refusal: fmt.Errorf("%w; run only the process with the original data directory, and see `oncemq help cluster fork`", r.Verdict)}
 	case errors.Is(r.Verdict, ErrRemoved):
 		remedy = "it can be shut down for good; to add this machine again, join it with an empty directory"
 	case errors.Is(r.Verdict, ErrRestored):

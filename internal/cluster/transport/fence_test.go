@@ -33,7 +33,7 @@ func (r *recorder) count() map[string]int {
 // awaitFenced waits until node 1 has fenced this process.
 func (r *recorder) awaitFenced(t *testing.T) {
 	t.Helper()
-	const want = "according to node 1: node 2 has two running processes: was its data directory copied?"
+	const want = "according to node 1: node 2 has two running processes, so its data directory may have been copied"
 	if err := r.await(t, "expelled").err; !errors.Is(err, standing.ErrSuperseded) || !strings.Contains(err.Error(), want) {
 		t.Errorf("expelled with %v, want ErrSuperseded %s", err, want)
 	}
