@@ -77,7 +77,7 @@ type trial struct {
 	d        rng
 	producer batch.ProducerID
 	probes   probes   // run for the whole trial
-	routes   []*route // of the topics that exist; the first is stableTopic
+	routes   []*route // of the topics that exist; the first two are stableTopic and rollingTopic
 	names    []string // of all topics that were created
 	// victim is the node that the current fault affects. It led a partition when the fault began.
 	victim nodeID

@@ -166,7 +166,12 @@ func diskFaults() (family []partialFault) {
 			family = append(family, partialFault{fmt.Sprint(kind, where, " ", mode.name), func(s *trial, e episode) {
 				fault := mode.fault
 				fault.Kinds, fault.Path = []errfs.Kind{kind}, path(s)
+				var readers probes
+				if kind == errfs.OpRead {
+					readers.reread(s.d, s.routes[1], int32(slices.Index(nodes, s.victim)))
+				}
 				s.run(e, func() { s.setDiskFaults(s.victim, fault) })
+				readers.stop()
 				if fault.Errno != 0 { // a replica that got an I/O error is offline until the operator restarts its node
 					s.restartExited(s.victim, keepAll)
 					s.stop(s.victim)

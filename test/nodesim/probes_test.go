@@ -137,6 +137,18 @@ func (p *probes) watch(d rng, r *route, producer batch.ProducerID) {
 	}
 }
 
+// reread reads a partition from its start again and again. Unlike watch it is certain to reach the
+// disk, because only the newest segment has a write buffer.
+func (p *probes) reread(d rng, r *route, partition int32) {
+	p.repeat(d, time.Second, func(rng) bool {
+		_, ok := r.await(readStalled, r.subject(partition), func() (*op, bool) {
+			o := r.toLeader(partition, func(to nodeID) *op { return r.readLog(to, r.topic, partition) })
+			return o, o.ok()
+		})
+		return ok
+	})
+}
+
 // watchGroup commits offsets of a consumer group, and asks for its coordinator after a failure.
 func (p *probes) watchGroup(d rng, c *cluster, group string, topic topicRef) {
 	coordinator := d.node()
