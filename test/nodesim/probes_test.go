@@ -149,18 +149,20 @@ func (p *probes) reread(d rng, r *route, partition int32) {
 	})
 }
 
-// watchGroup commits offsets of a consumer group, and asks for its coordinator after a failure.
+// watchGroup commits offsets of a consumer group, and asks for its coordinator after a failure. Like
+// a Kafka client, it sends no commit until a node has named one.
 func (p *probes) watchGroup(d rng, c *cluster, group string, topic topicRef) {
 	coordinator := d.node()
 	p.repeat(d, time.Second, func(d rng) bool {
 		asked := d.node()
 		_, ok := c.await(groupStalled, group, func() (*op, bool) {
-			o := c.commitOffset(coordinator, group, topic)
+			o := &op{kind: commitOffset, node: asked, topic: topic.name, group: group, code: kerr.CoordinatorNotAvailable.Code}
+			if coordinator != 0 {
+				o = c.commitOffset(coordinator, group, topic)
+			}
 			if !o.ok() {
 				asked = asked.next()
-				if found := c.findCoordinator(asked, group); found > 0 {
-					coordinator = found
-				}
+				coordinator = c.findCoordinator(asked, group)
 			}
 			return o, o.ok()
 		})
