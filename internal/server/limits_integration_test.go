@@ -8,6 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/server"
@@ -22,7 +24,13 @@ func TestEveryAPIServesFullSize(t *testing.T) {
 
 func TestEveryAPIRejectsTooManyEntries(t *testing.T) {
 	eachAPI(t, func(t *testing.T, _ wire.Key, api sizedAPI) {
-		if req := api.build(distinct(1)); withTooManyEntries(req) {
+		req := api.build(distinct(1))
+		if beat, ok := req.(*kmsg.ConsumerGroupHeartbeatRequest); ok { // its first array counts as details
+			beat.SubscribedTopicNames = make([]string, wire.DetailsMax+1)
+			wantRejected(t, beat)
+			beat.SubscribedTopicNames = nil
+		}
+		if withTooManyEntries(req) {
 			wantRejected(t, req)
 		}
 	})
