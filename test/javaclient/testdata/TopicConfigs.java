@@ -32,6 +32,8 @@ public class TopicConfigs {
                 for (String value : key.internalConfig ? List.<String>of() : VALUES) {
                     compare(admin, topic, key, value, differences);
                 }
+                // A value that stayed could limit another config, as the minimum compaction lag does the maximum.
+                alter(admin, topic, key.name, null, AlterConfigOp.OpType.DELETE);
             }
             differences.forEach(System.out::println);
         }
