@@ -41,7 +41,7 @@ var smallLimits = map[string]string{
 // everydayFaults are those that TestPartialFailure runs by default.
 var everydayFaults = []string{
 	"retries while a follower is isolated", "all disks are slow", "outbound traffic loses large packets",
-	"full follower and DeleteRecords", "slow start after a shutdown",
+	"full follower and DeleteRecords", "slow start after a shutdown", "metadata leader lags more and more",
 }
 
 // Each fault on its own leaves every partition available, and loses nothing.

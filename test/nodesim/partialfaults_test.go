@@ -48,7 +48,7 @@ func faultFamilies() [][]partialFault {
 			linkFaults("is cut", linkFault{cut: true}),
 			linkFaults("lags", linkFault{delay: 2 * time.Second}),
 			linkFaults("crawls", linkFault{rate: 2000}),
-			[]partialFault{{"link is reset again and again", flappingLink}},
+			[]partialFault{{"link is reset again and again", flappingLink}, {"metadata leader lags more and more", creepingLag}},
 		),
 	}
 }
@@ -140,6 +140,19 @@ func linkFaults(what string, fault linkFault) (family []partialFault) {
 		}})
 	}
 	return family
+}
+
+// creepingLag delays the metadata leader's traffic by up to 2 s, in steps that cause no election.
+func creepingLag(s *trial, e episode) {
+	s.victim = s.metadataLeader()
+	peers := s.victim.others()
+	s.run(e, func() {
+		const step = 500 * time.Millisecond
+		for delay := step; delay <= 2*time.Second; delay += step {
+			s.net.set(linkFault{delay: delay}, link{s.victim, peers[0]}, link{s.victim, peers[1]})
+			pause(step)
+		}
+	})
 }
 
 // flappingLink breaks the connections between the victim and one peer, which dial again.
