@@ -10,6 +10,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/iolock"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/cleaner"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -199,7 +200,8 @@ func (p *Replica) Clean(ctx context.Context, options cleaner.Options) (cleaner.S
 // passError translates the result of a pass.
 func (p *Replica) passError(err error) error {
 	switch {
-	case errors.Is(err, prefix.ErrSuperseded), errors.Is(err, seglog.ErrOutOfRange):
+	case errors.Is(err, prefix.ErrSuperseded), errors.Is(err, seglog.ErrOutOfRange),
+		errors.Is(err, ErrOutOfRange), errors.Is(err, raftgroup.ErrNotLeader): // as findTime reports deleted records
 		return fmt.Errorf("%w: %w", ErrInterrupted, err)
 	case errors.Is(err, seglog.ErrSync):
 		p.loop.Post(func(time.Time) { p.loop.FailSync(err) })

@@ -543,3 +543,13 @@ func TestPassWaitsForCurrentMetadata(t *testing.T) {
 	cleanFully(t, s.partition)
 	wantRecords(t, s.partition, "1:a=2")
 }
+
+// A full follower deletes segments before its log start rises, so a pass can miss records on either side of it.
+func TestDeletedRecordsOnlyInterruptThePlanningOfAPass(t *testing.T) {
+	p := &Replica{status: Status{LogStart: 5}}
+	for _, from := range []batch.Offset{4, 5} {
+		if err := p.passError(p.readError(from, seglog.ErrOutOfRange)); !errors.Is(err, ErrInterrupted) {
+			t.Errorf("lookup from offset %d: the pass ends with %v, want ErrInterrupted", from, err)
+		}
+	}
+}
