@@ -312,3 +312,24 @@ func TestReadsFailAfterClose(t *testing.T) {
 		}
 	}
 }
+
+// A full disk can leave an index with a hole, and must not make its intact segment unreadable.
+func TestIndexIsRebuiltInMemoryOnFullDisk(t *testing.T) {
+	m, disk := newEntryGen(7), newDisk(t)
+	entries := m.randomEntries(12, 40)
+	cfg := testConfig(disk)
+	cfg.SegmentEntries = 7
+	l := create(t, cfg)
+	if err := errors.Join(l.Append(entries), l.Sync()); err != nil {
+		t.Fatal(err)
+	}
+	sealed := l.view().segments[0]
+	full, err := errfs.Wrap(disk, errfs.On(errfs.OpWrite, errfs.ENOSPC)).Open(segmentName(cfg.Dir, sealed.first, indexSuffix))
+	if err = errors.Join(err, sealed.idx.Truncate(0)); err != nil {
+		t.Fatal(err)
+	}
+	sealed.idx = full
+	if got := all(t, l); len(got) != len(entries) || !prefixOf(got, entries) || l.Corrupt() {
+		t.Errorf("read %d of %d entries, corrupt: %t", len(got), len(entries), l.Corrupt())
+	}
+}

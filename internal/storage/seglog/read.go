@@ -69,6 +69,10 @@ func (v view) each(k, n int, yield func(record) bool) error {
 // readRecords reads index records of a sealed segment. The file has no checksum and may have been
 // corrupted since Open or Append, so records that point outside the segment are rejected.
 func (s *segment) readRecords(n int, dst []record) error {
+	if records := s.unwritten.Load(); records != nil && n+len(dst) <= len(*records) {
+		copy(dst, (*records)[n:])
+		return nil
+	}
 	if err := readRecords(s.idx, n, dst); err != nil {
 		return s.readFailure(0, err)
 	}

@@ -54,6 +54,14 @@ func (l *Log) rebuildIndex(corruption *CorruptionError) (*segment, error) {
 	}
 	s.rescanned = true
 	_, err := s.writeIndex(&window{})
+	var unwritten []record
+	if isOutOfSpace(err) { // the next scrub writes the file
+		_, err = s.scanTo(&window{}, s.tail.entries, func(r record) error {
+			unwritten = append(unwritten, r)
+			return nil
+		})
+	}
+	s.unwritten.Store(&unwritten)
 	if _, bad := errors.AsType[*CorruptionError](err); err != nil && !bad {
 		s.rebuildErr = fmt.Errorf("rebuild index of %s: %w", s.name, err)
 	}

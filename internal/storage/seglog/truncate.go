@@ -143,11 +143,13 @@ func (l *Log) removeEnd(removed []*segment, kept *segment) error {
 func (v view) segmentPrefix(from Index) (int, *segment, error) {
 	last := len(v.segments) - 1
 	k := v.segmentOf(from)
-	s := *v.segments[k]
-	s.tail, s.records = v.tail, v.records
-	s.rescanned, s.rebuildErr = false, nil
+	old := v.segments[k]
+	s := segment{
+		first: old.first, firstOffset: old.firstOffset, previousTerm: old.previousTerm, name: old.name,
+		file: old.file, idx: old.idx, buffered: old.buffered, tail: v.tail, records: v.records,
+	}
 	n := int(min(from, v.lastIndex()+1) - s.first)
-	s.unindexed = max(n-v.segments[k].indexed(), 0)
+	s.unindexed = max(n-old.indexed(), 0)
 	switch {
 	case k < last: // its index file is unverified
 		s.records = make([]record, 0, n)
