@@ -1,7 +1,5 @@
 package transport
 
-import "time"
-
 const (
 	// maxRoundTripTicks is how old the echo in a ping may be before its sender counts as late: 3 s.
 	maxRoundTripTicks = idleTimeoutTicks
@@ -24,7 +22,6 @@ func (c *connection) checkLag() {
 	age := p.t.ticks.Load() - c.echoed.Load()
 	late := age > maxRoundTripTicks || age > impatientRoundTripTicks && p.t.impatient.Load()
 	if was := p.late.Swap(late); late && !was {
-		p.t.log.warn("peer's messages are late; discarding its Raft messages", "peer", p.id, "address", p.address(),
-			"round_trip", time.Duration(age)*tickInterval)
+		p.t.log.warn("peer's messages are late; discarding its Raft messages", "peer", p.id, "address", p.address())
 	}
 }
