@@ -54,6 +54,7 @@ var exceptions = []exception{
 	{"concurrency", "internal/storage/seglog/buffer.go", "readers and the scrubber share the appender's buffer"},
 	{"concurrency", "internal/storage/seglog/log.go", "readers run concurrently with the appender"},
 	{"concurrency", "internal/storage/seglog/read_frames.go", "concurrent readers share a pool of buffers"},
+	{"concurrency", "internal/storage/seglog/segment.go", "one reader rebuilds an index while others use it"},
 	{"concurrency", "internal/storage/vfs/filelimit.go", "closes idle files while others are in use"},
 	{"concurrency", "internal/storage/vfs/os.go", "a file looks up its file system once"},
 	{"concurrency", "internal/storage/vfs/readwatch.go", "any goroutine reads"},
