@@ -186,8 +186,9 @@ func TestDevRemovesItsDataDespiteRepeatedInterrupts(t *testing.T) {
 	})
 }
 
+// The test is not parallel: a child of another test would hold the pipe open between its fork and its
+// exec, and the only write would then succeed.
 func TestDevRemovesItsDataIfStdoutIsClosed(t *testing.T) {
-	t.Parallel()
 	d := startDev(t, "--port", "0")
 	_ = d.output.Close()
 	d.write("help\n")
