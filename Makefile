@@ -59,7 +59,9 @@ packages:
 test:
 	$(GO_TEST) ./...
 
-# The analyzers trade memory for CPU time with a higher GOGC.
+# The analyzers trade memory for CPU time with a higher GOGC. Each checkout has its own cache, because
+# cached findings keep their paths, and the exclusions do not match the paths of another checkout.
+lint: export GOLANGCI_LINT_CACHE := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/oncemq-lint$(CURDIR)
 lint:
 	@! gofmt -l . | sed 's/$$/: not formatted/' | grep .
 	set -e; export GOGC=300; for module in $(MODULES); do (cd $$module && \
