@@ -77,7 +77,7 @@ const shedBelowBytes = 1 << 20
 // ShedIndexes is the last resort on a disk without free space, where every deletion starts with a
 // write that fails. It empties the index files of a Raft group's segments that start before entry
 // before, which needs no write. An index is derived from its segment, so nothing is lost, but a
-// sealed segment cannot be read without the space to rebuild it. Use it only for segments that are
+// read of a sealed segment then rebuilds its index in memory. Use it only for segments that are
 // about to be deleted. The log may be open.
 func ShedIndexes(cfg Config, before seglog.Index) error {
 	free, _, err := cfg.FS.Space(cfg.Dir)

@@ -324,12 +324,19 @@ func TestIndexIsRebuiltInMemoryOnFullDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	sealed := l.view().segments[0]
-	full, err := errfs.Wrap(disk, errfs.On(errfs.OpWrite, errfs.ENOSPC)).Open(segmentName(cfg.Dir, sealed.first, indexSuffix))
+	full, err := errfs.Wrap(disk, errfs.On(errfs.OpWrite, errfs.ShortWrite(recordSize, syscall.ENOSPC))).Open(segmentName(cfg.Dir, sealed.first, indexSuffix))
 	if err = errors.Join(err, sealed.idx.Truncate(0)); err != nil {
 		t.Fatal(err)
 	}
 	sealed.idx = full
 	if got := all(t, l); len(got) != len(entries) || !prefixOf(got, entries) || l.Corrupt() {
 		t.Errorf("read %d of %d entries, corrupt: %t", len(got), len(entries), l.Corrupt())
+	}
+	if size, err := full.Size(); size != 0 || err != nil {
+		t.Errorf("size of the index = %d, %v; want no part of it left", size, err)
+	}
+	l.markCorrupt(&CorruptionError{File: sealed.name}) // as after a transient read error
+	if l.VerifyCorrupt(t.Context()); l.Corrupt() {
+		t.Error("the intact segment is still marked as corrupt")
 	}
 }

@@ -136,7 +136,9 @@ func (l *Log) verify(ctx context.Context, v view, k int, failedAt tail) (tail, b
 	if err != nil || reached.position != end.position {
 		return reached, false
 	}
-	if k < len(v.segments)-1 && !check.complete() { // reads of the active segment use no index file
+	records := s.unwritten.Load()
+	inMemory := k == len(v.segments)-1 || records != nil && len(*records) == end.entries
+	if !inMemory && !check.complete() {
 		l.removal.Lock()
 		s.rescanned, s.rebuildErr = false, nil
 		l.removal.Unlock()

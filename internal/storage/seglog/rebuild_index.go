@@ -56,6 +56,7 @@ func (l *Log) rebuildIndex(corruption *CorruptionError) (*segment, error) {
 	_, err := s.writeIndex(&window{})
 	var unwritten []record
 	if isOutOfSpace(err) { // the next scrub writes the file
+		_ = s.idx.Truncate(0) // a part of it would only use up the space that deletions need
 		_, err = s.scanTo(&window{}, s.tail.entries, func(r record) error {
 			unwritten = append(unwritten, r)
 			return nil
