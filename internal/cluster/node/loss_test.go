@@ -256,19 +256,22 @@ func (l *ledger) wantOrdinary(loss namedLoss, from, to int) {
 		t.Fatalf("%s: the new replica serves %v, want %v", loss.what, got, want)
 	}
 	l.wantResendsStored(loss, l.nodes[to])
-	l.wantTruthfulRetries(loss, l.nodes[to])
+	l.wantTruthfulRetries(loss, l.nodes[to], status.HighWatermark)
 }
 
 // wantTruthfulRetries retries a window of which a part may be lost. No retry is acknowledged with a lost
-// record, and one of a remaining batch gets its offset, unless a later batch is lost.
-func (l *ledger) wantTruthfulRetries(loss namedLoss, n *Node) {
+// record, and one of a remaining batch gets its offset, unless a later batch is lost. end is where the log
+// ended after the loss.
+func (l *ledger) wantTruthfulRetries(loss namedLoss, n *Node, end batch.Offset) {
 	l.t.Helper()
 	lost := func(offset batch.Offset) bool { return within(loss.records, offset) }
 	for i, offset := range ledgerSpread {
 		a := l.send(n, offset, l.producers[offset])
 		recognized := a.Err == nil && a.Decision.Outcome == dedupe.Duplicate && a.Base == offset
 		mayFail := a.Err != nil && slices.ContainsFunc(ledgerSpread[i:], lost)
-		if lost(offset) == recognized && !mayFail && !loss.noProducers {
+		storedAgain := a.Err == nil && a.Decision.Outcome == dedupe.Append && a.Base >= end
+		truthful := mayFail || recognized && !lost(offset) || storedAgain && lost(offset)
+		if !truthful && !loss.noProducers {
 			l.t.Errorf("%s: the retry of record %d (lost: %t) gets %+v", loss.what, offset, lost(offset), a)
 		}
 	}

@@ -59,3 +59,50 @@ func TestRewindForgetsProducersOfLostBatches(t *testing.T) {
 		}
 	}
 }
+
+// A window has five batches. The test tries every number of them that the log replays, and every set of
+// the others that is lost. The batches after the last lost one keep their offsets, and no other is a duplicate.
+func TestRewindAndReplayKeepRemainingWindow(t *testing.T) {
+	const window = 5
+	idOf := func(i int) batch.Identity {
+		return batch.Identity{ID: 7, First: batch.Sequence(i), Last: batch.Sequence(i)}
+	}
+	for split := range window {
+		for lost := range uint(1) << split {
+			table, loss := dedupe.New(dedupe.RulesVersion, 0), raftlog.Loss{}
+			for i := range window {
+				if table.Record(idOf(i), batch.Offset(i)); lost>>i&1 == 1 {
+					loss.Gaps = append(loss.Gaps, raftlog.OffsetRange{First: batch.Offset(i), Next: batch.Offset(i + 1)})
+				}
+			}
+			replayed := func(visit func(seglog.Entry, batch.Header) error) (err error) {
+				for range window - split {
+					err = errors.Join(err, visit(seglog.Entry{Kind: seglog.KindBatch}, batch.Header{ProducerID: 7}))
+				}
+				return err
+			}
+			body, _, err := Rules{}.Rewind(raftlog.Snapshot{Body: table.AppendTo(nil), NextOffset: window}, batch.Offset(split), loss, replayed)
+			if err == nil {
+				table, err = dedupe.Parse(body)
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			for i := split; i < window; i++ {
+				if d := table.Decide(idOf(i)); d.Outcome != dedupe.Append {
+					t.Fatalf("split %d, lost %04b: the replay of batch %d gets %+v", split, lost, i, d)
+				}
+				table.Record(idOf(i), batch.Offset(i))
+			}
+			for i := range window {
+				want, base := dedupe.Duplicate, batch.Offset(i)
+				if lost>>i != 0 {
+					want, base = dedupe.OutOfOrder, -1
+				}
+				if d := table.Decide(idOf(i)); d.Outcome != want || d.Base != base {
+					t.Errorf("split %d, lost %04b: the retry of batch %d gets %+v, want %v at %d", split, lost, i, d, want, base)
+				}
+			}
+		}
+	}
+}
