@@ -59,18 +59,18 @@ func (w *runWatch) see(start string, size int64) {
 
 // readBack reads what the log still has, to be compared with what the consumer saw under faults.
 func (k *keyedTopic) readBack(ctx context.Context) {
-	k.history.Read(k.tail)
 	if n := len(k.tail.Records); n == 0 || k.tail.Records[n-1].Value != lastKey {
 		k.c.Violate("%s: the consumer got only to offset %d", k.name, k.tail.End)
 		// The run was cut short, and the unread records must not count as lost.
 		ctx, cancel := context.WithTimeout(ctx, k.c.settleTimeout/4)
 		defer cancel()
 		if rest := k.read(ctx, kgo.NewOffset().At(int64(k.tail.End))); len(rest.Records) > 0 {
-			rest.Start = k.tail.End
-			k.history.Read(rest)
+			k.tail.Records, k.tail.End = append(k.tail.Records, rest.Records...), rest.End
 		}
+		k.history.Read(k.tail)
 		return
 	}
+	k.history.Read(k.tail)
 	ctx, cancel := context.WithTimeout(ctx, k.c.settleTimeout)
 	defer cancel()
 	read := k.read(ctx, kgo.NewOffset().AtStart())
