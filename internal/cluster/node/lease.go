@@ -46,11 +46,7 @@ func (n *Node) renewLease() {
 	n.repeat(leaseRenewal, nil, func() {
 		ctx, cancel := context.WithTimeout(n.running, callTimeout)
 		defer cancel()
-		asked := monotonicNow()
 		err := n.readIndex(ctx)
-		// A confirmation takes two round trips. A metadata leader on a slow link would therefore stop
-		// every node, although its heartbeats still prevent an election.
-		n.cluster.transport.SetImpatient(elapsed(asked) > refreshTimeout)
 		switch valid := n.lease.valid(); {
 		case !valid && !lapsed && n.ready.Load():
 			lapsed = true

@@ -99,7 +99,7 @@ func (q voterReach) String() string {
 }
 
 func (n *Node) reachVoters() voterReach {
-	members, nodes := n.metadata.Membership(), n.votingNodes()
+	nodes := n.votingNodes()
 	q := voterReach{voters: len(nodes), founders: slices.Equal(nodes, n.initialMetadataVoters())}
 	for _, node := range nodes {
 		if !n.Up(node) {
@@ -116,20 +116,26 @@ func (n *Node) reachVoters() voterReach {
 	} else if err != nil {
 		q.offline = err.Error()
 	}
-	q.majority = n.reachesMajority(members.Voters) && (!members.Joint() || n.reachesMajority(members.Outgoing))
+	q.majority = n.reachesQuorum(n.Up)
 	return q
 }
 
-// reachesMajority reports whether most of these replicas are here or on a connected node. A replica
-// on a replaced disk does not count.
-func (n *Node) reachesMajority(voters []seglog.ReplicaID) bool {
+// reachesQuorum reports whether the reachable nodes can elect a metadata leader.
+func (n *Node) reachesQuorum(reachable func(node int32) bool) bool {
+	members := n.metadata.Membership()
+	return n.reachesMajority(members.Voters, reachable) && (!members.Joint() || n.reachesMajority(members.Outgoing, reachable))
+}
+
+// reachesMajority reports whether most of these replicas are on reachable nodes. A replica on a replaced
+// disk does not count.
+func (n *Node) reachesMajority(voters []seglog.ReplicaID, reachable func(node int32) bool) bool {
 	reached := 0
 	for _, r := range voters {
 		admitted := n.admitted()
 		if p, ok := n.cluster.transport.Peer(transport.NodeOf(r)); ok {
 			admitted = p.Admitted
 		}
-		if n.Up(metadata.NodeOf(r)) && metadata.IncarnationOf(r) >= admitted {
+		if reachable(metadata.NodeOf(r)) && metadata.IncarnationOf(r) >= admitted {
 			reached++
 		}
 	}

@@ -3,13 +3,15 @@ package transport
 const (
 	// maxRoundTripTicks is how old the echo in a ping may be before its sender counts as late: 3 s.
 	maxRoundTripTicks = idleTimeoutTicks
-	// impatientRoundTripTicks replaces it after SetImpatient: 1 s.
-	impatientRoundTripTicks = liveTicks
+	// slowRoundTripTicks is how old it may be before the link counts as slow: 600 ms.
+	slowRoundTripTicks = 6
 )
 
-// SetImpatient makes a peer count as late after 1 s instead of 3 s. It is for a node that cannot serve
-// with its present leaders, and needs an election.
-func (t *Transport) SetImpatient(impatient bool) { t.impatient.Store(impatient) }
+// Slow reports whether a node's latest ping showed a round trip of more than about 600 ms.
+func (t *Transport) Slow(node NodeID) bool {
+	p := t.peer(node)
+	return p != nil && p.slow.Load()
+}
 
 // checkLag notes after each ping whether the peer's messages arrive late.
 //
@@ -20,7 +22,8 @@ func (t *Transport) SetImpatient(impatient bool) { t.impatient.Store(impatient) 
 func (c *connection) checkLag() {
 	p := c.p
 	age := p.t.ticks.Load() - c.echoed.Load()
-	late := age > maxRoundTripTicks || age > impatientRoundTripTicks && p.t.impatient.Load()
+	p.slow.Store(age > slowRoundTripTicks)
+	late := age > maxRoundTripTicks
 	if was := p.late.Swap(late); late && !was {
 		p.t.log.warn("peer's messages are late; discarding its Raft messages", "peer", p.id, "address", p.address())
 	}

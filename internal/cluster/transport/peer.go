@@ -48,6 +48,7 @@ type peer struct {
 
 	receivingUntil atomic.Int64 // tick at which Receiving stops being true
 	late           atomic.Bool  // its Raft messages are discarded (lag.go)
+	slow           atomic.Bool  // see Transport.Slow
 
 	tlsMismatch atomic.Pointer[TLSError] // of the last dial
 

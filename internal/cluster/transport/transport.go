@@ -18,13 +18,12 @@ import (
 // Transport sends to peers and delivers what they send to the Handler. It is safe for concurrent
 // use.
 type Transport struct {
-	config    Config
-	log       *limitedLog
-	ticks     *atomic.Int64
-	process   uint64        // random ID by which peers distinguish this node's processes
-	stalls    atomic.Int64  // see StalledConnections
-	durable   atomic.Uint64 // see SetDurable
-	impatient atomic.Bool   // see SetImpatient
+	config  Config
+	log     *limitedLog
+	ticks   *atomic.Int64
+	process uint64        // random ID by which peers distinguish this node's processes
+	stalls  atomic.Int64  // see StalledConnections
+	durable atomic.Uint64 // see SetDurable
 
 	// setMu serializes changes of the fields below. It is taken before any peer.mu.
 	setMu    sync.Mutex
