@@ -27,7 +27,7 @@ func TestConsolePagesTenThousandPartitions(t *testing.T) {
 	c := startConsole(t)
 	c.checkPaging(10_000)
 	c.Click("aside a", "Overview")
-	c.shows("#health dd", "3 of 3", "1", "10,000")
+	c.shows("#health dd", "3 of 3", "1", "10,000 including internal")
 	c.mustBeClean()
 }
 
