@@ -114,9 +114,6 @@ func (p peerHandler) Message(from transport.NodeID, group seglog.GroupID, m *pb.
 	if nodeOf(seglog.ReplicaID(m.GetFrom())) != uint32(from) || p.node.mustFinalizeFor(from) {
 		return
 	}
-	if group == metadataGroup && claimsLeadership(m) && p.node.tooSlowToLead(from) {
-		return
-	}
 	if r, ok := p.node.members.addressee(group, seglog.ReplicaID(m.GetTo())); ok {
 		r.Receive(m)
 	}

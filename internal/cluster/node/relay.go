@@ -42,14 +42,11 @@ type relay struct {
 // metadataPeers sends the messages of the metadata group.
 type metadataPeers struct{ node *Node }
 
-// Send sends each message directly, or through a third node if the link to its target is down or slow.
+// Send sends each message directly, or through a third node if the link to its target is down.
 func (p metadataPeers) Send(group seglog.GroupID, messages []*pb.Message) {
 	n := p.node
 	for i, m := range messages {
 		via, relayed := n.relayFor(targetOf(m))
-		if !relayed && n.cluster.transport.Slow(targetOf(m)) {
-			via, relayed = n.fastRelayFor(targetOf(m))
-		}
 		if !relayed || !n.relayMessage(via, m) {
 			n.cluster.transport.Send(group, messages[i:i+1]) // which reports what it drops
 		}

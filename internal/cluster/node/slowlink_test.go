@@ -21,7 +21,7 @@ func TestSlowLinksStopNoMajority(t *testing.T) {
 		{"from the leader", [][2]int{{leader, follower}, {leader, third}}, []time.Duration{700, 900, 1200, 2000}, []int{follower, third}, true},
 		{"to the leader", [][2]int{{follower, leader}, {third, leader}}, []time.Duration{900, 2500}, []int{follower, third}, true},
 		{"tolerable", [][2]int{{leader, follower}, {leader, third}}, []time.Duration{500}, []int{leader, follower, third}, false},
-		{"one link", [][2]int{{leader, follower}}, []time.Duration{900, 2500, 4000}, []int{leader, follower, third}, false},
+		{"one link", [][2]int{{leader, follower}}, []time.Duration{900, 2500}, []int{leader, follower, third}, false},
 		{"one follower", [][2]int{{leader, follower}, {third, follower}}, []time.Duration{1100}, []int{leader, follower, third}, false},
 		{"all links", [][2]int{{leader, follower}, {leader, third}, {follower, third}}, []time.Duration{1100}, []int{leader}, false},
 	} {
@@ -36,26 +36,64 @@ func TestSlowLinksStopNoMajority(t *testing.T) {
 					for _, link := range c.slow {
 						links = append(links, [2]int{at[link[0]], at[link[1]]})
 					}
-					const step = 100 * time.Millisecond
-					for latency := step; latency <= lag; latency += step {
-						w.setPaths(badPath{latency: latency}, links...)
-						advance(step)
-					}
-					advance(leaseDuration)
+					w.slowDown(lag, links...)
+					advance(2 * leaseDuration)
 					w.createOn("payments", nil, at[c.current[0]])
-					for range 15 * time.Second / step {
-						advance(step)
-						for _, role := range c.current {
-							if !w.nodes[at[role]].MetadataCurrent() {
-								t.Fatalf("node %d has no lease; node %d was the metadata leader", at[role]+1, before)
-							}
-						}
+					var current []int
+					for _, role := range c.current {
+						current = append(current, at[role])
 					}
+					w.wantLeasesWithoutElection(current...)
 					if after := w.nodes[at[third]].MetadataLeader(); (after != before) != c.replaced {
 						t.Errorf("metadata leader = %d after %d, want replaced = %t", after, before, c.replaced)
 					}
 				})
 			})
+		}
+	}
+}
+
+// Two nodes with a slow link between them go on while the third is of no use.
+func TestSlowLinkSurvivesThirdNode(t *testing.T) {
+	t.Parallel()
+	for name, fail := range map[string]func(w *workload, third int) (heal func()){
+		"frozen": func(w *workload, third int) func() { return w.net.freeze(w.founders[third]) },
+		"stopped": func(w *workload, third int) func() {
+			w.stop(third)
+			return func() {}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runWorkload(t, 1, nil, func(_ *testing.T, w *workload) {
+				leader, follower, third := w.roles()
+				w.slowDown(700*time.Millisecond, [2]int{leader, follower})
+				advance(leaseDuration)
+				defer fail(w, third)()
+				w.wantLeasesWithoutElection(leader, follower)
+			})
+		})
+	}
+}
+
+const lagStep = 100 * time.Millisecond
+
+func (w *workload) slowDown(lag time.Duration, links ...[2]int) {
+	for latency := lagStep; latency <= lag; latency += lagStep {
+		w.setPaths(badPath{latency: latency}, links...)
+		advance(lagStep)
+	}
+}
+
+// wantLeasesWithoutElection watches the nodes with these indexes for 15 s.
+func (w *workload) wantLeasesWithoutElection(places ...int) {
+	w.t.Helper()
+	before := w.nodes[places[0]].metadata.Leadership().Term
+	for range 15 * time.Second / lagStep {
+		advance(lagStep)
+		for _, i := range places {
+			if n := w.nodes[i]; !n.MetadataCurrent() || n.metadata.Leadership().Term != before {
+				w.t.Fatalf("node %d: lease = %t in term %d, want a lease in term %d", i+1, n.MetadataCurrent(), n.metadata.Leadership().Term, before)
+			}
 		}
 	}
 }

@@ -149,6 +149,7 @@ func (p *peer) attach(c *connection) *rejection {
 	if !c.dialed {
 		if c.channel == control {
 			p.late.Store(false)
+			p.slow.Store(false)
 		}
 		p.redial()
 		return nil
