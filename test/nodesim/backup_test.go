@@ -57,7 +57,7 @@ func (s *drill) backUpAfterLoss() {
 	b := s.newBackup()
 	var earlier []loss
 	s.record(func(h *history) { earlier = h.losses })
-	s.corruptOnlyReplica(t, pick(s.d, allHarms...), pick(s.d, firstSegment, ""))
+	s.corruptOnlyReplica(t, pick(s.d, allHarms...), pick(s.d, oldRecords, ""))
 	if !s.repair() {
 		return
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -140,9 +141,10 @@ func fileKind(name string) string {
 }
 
 const (
-	dataDir      = "/data"
-	metadataDir  = "/groups/0000000000000000/"
-	firstSegment = "00000000000000000002.log"
+	dataDir     = "/data"
+	metadataDir = "/groups/0000000000000000/"
+	// oldRecords matches the first segment, and the files into which compaction moves its records.
+	oldRecords = `(0+2\.log|.*\.prefix)$`
 )
 
 // harm is what a bad disk does to a file.
@@ -158,20 +160,23 @@ const (
 
 var allHarms = []harm{flippedBit, flippedBit, flippedBit, lostSector, lostSector, lostWrites, cutShort, lostFile}
 
-// corrupt harms one of the files of a machine whose path contains within. It hits bytes that were
+// corrupt harms one of the files of a machine whose path matches within. It hits bytes that were
 // written since the earlier image, which is nil for any bytes. Each kind of file is as likely as
 // any other, however many files there are of it.
 func (s *drill) corrupt(id nodeID, what harm, earlier image, within string) {
-	d, disk := s.d.fork(), s.machines[id].disk
+	d, disk, pattern := s.d.fork(), s.machines[id].disk, regexp.MustCompile(within)
 	files, byKind := imageOf(disk), map[string][]string{}
 	for _, name := range slices.Sorted(maps.Keys(files)) {
 		kind := fileKind(name)
 		ignored := kind == "probe" || kind == "reserve" // nothing reads their content
-		if !ignored && strings.Contains(name, within) && len(changedBytes(earlier[name], files[name])) > 0 {
+		if !ignored && pattern.MatchString(name) && len(changedBytes(earlier[name], files[name])) > 0 {
 			byKind[kind] = append(byKind[kind], name)
 		}
 	}
 	if len(byKind) == 0 {
+		if earlier == nil && strings.HasSuffix(within, oldRecords) {
+			s.fail("%v has no file %q to corrupt", id, within)
+		}
 		s.note("%v has written nothing new to %q", id, within)
 		return
 	}

@@ -23,6 +23,7 @@ const (
 	deadEnd          rule = "the operator is at a dead end"
 	intactNodeExited rule = "a node with an intact directory exited"
 	groupSkips       rule = "a consumer group would skip records"
+	needlessLoss     rule = "a command proposed a loss although a majority is intact"
 )
 
 // drillSettings make the scrubber find silent corruption within an episode.
@@ -86,6 +87,7 @@ type drill struct {
 	clients    *probes       // nil while they are stopped
 	// commitsInDoubt is set by a command that may have lost or moved committed offsets.
 	commitsInDoubt bool
+	lossForbidden  bool // see withoutLoss
 	counts         map[string]int
 }
 
@@ -151,6 +153,7 @@ func (s *drill) play(e drillEpisode) {
 		s.verifyCommit()
 	}
 	clear(s.suspects)
+	s.lossForbidden = false
 }
 
 // violate records that a rule is broken.

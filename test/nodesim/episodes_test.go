@@ -17,13 +17,13 @@ type drillEpisode struct {
 }
 
 var drillEpisodes = []drillEpisode{
-	{"bit flips on a running node", 3, (*drill).flipWhileRunning},
-	{"corruption of a stopped node", 3, (*drill).corruptStoppedNode},
-	{"corruption of the newest bytes with a follower behind", 3, (*drill).corruptNewestBytes},
-	{"power loss with one node gone for good", 3, (*drill).loseNodeInPowerCut},
+	{"bit flips on a running node", 3, withoutLoss((*drill).flipWhileRunning)},
+	{"corruption of a stopped node", 3, withoutLoss((*drill).corruptStoppedNode)},
+	{"corruption of the newest bytes with a follower behind", 3, withoutLoss((*drill).corruptNewestBytes)},
+	{"power loss with one node gone for good", 3, withoutLoss((*drill).loseNodeInPowerCut)},
 	{"corruption of a single node", 1, (*drill).corruptSingleNode},
 	{"corruption of the newest bytes of a single node", 1, (*drill).corruptIdleSingleNode},
-	{"stale directory", 3, (*drill).startStaleDirectory},
+	{"stale directory", 3, withoutLoss((*drill).startStaleDirectory)},
 
 	{"nodes join with other defaults", 1, (*drill).joinWithDefaults},
 	{"compaction is set and reverted", 3, (*drill).revertCompaction},
@@ -48,6 +48,14 @@ var drillEpisodes = []drillEpisode{
 	{"bit flip in a backup", 3, (*drill).flipBitInBackup},
 	{"backup after an accepted loss", 3, (*drill).backUpAfterLoss},
 	{"restore of a corrupt backup", 3, (*drill).restoreCorruptBackup},
+}
+
+// withoutLoss marks an episode that harms only a minority, so that no command may propose a loss.
+func withoutLoss(play func(*drill)) func(*drill) {
+	return func(s *drill) {
+		s.lossForbidden = true
+		play(s)
+	}
 }
 
 func (s *drill) anyEnding() ending { return pick(s.d, bySignal, byKill, byPowerCut) }
@@ -274,7 +282,7 @@ func (s *drill) shrinkCorruptTopic() {
 	t := s.create("archive", topicSpec{replicas: s.everywhere(1)})
 	s.fill(&writer{drillTopic: t})
 	victim := pick(s.d, t.leader(0), t.leader(0), s.d.node())
-	s.corrupt(victim, flippedBit, nil, s.directoryOf(t)+firstSegment)
+	s.corrupt(victim, flippedBit, nil, s.directoryOf(t)+oldRecords)
 	delete(s.suspects, victim)
 	s.setReplicationFactor(t.topic.name, 1)
 	if s.repair() {
@@ -413,7 +421,7 @@ func (s *drill) createOnlyReplica() *drillTopic {
 	return t
 }
 
-// corruptOnlyReplica harms a file of a topic from createOnlyReplica whose name starts with within.
+// corruptOnlyReplica harms a file of a topic from createOnlyReplica whose name matches within.
 func (s *drill) corruptOnlyReplica(t *drillTopic, what harm, within string) {
 	pause(3 * time.Second)
 	victim, dir := t.spec.replicas[0][0], s.directoryOf(t)
@@ -432,7 +440,7 @@ func (s *drill) acceptLossOfOnlyReplica() {
 // moveCorruptReplica asks for more replicas of a partition whose only one is corrupt.
 func (s *drill) moveCorruptReplica() {
 	t := s.createOnlyReplica()
-	s.corruptOnlyReplica(t, flippedBit, firstSegment)
+	s.corruptOnlyReplica(t, flippedBit, oldRecords)
 	s.setReplicationFactor(t.topic.name, len(nodes))
 	pause(5 * time.Second)
 	s.replicate(t)
@@ -465,7 +473,7 @@ func (s *drill) corruptOneOfTwo() {
 	pause(3 * time.Second)
 	dir := s.directoryOf(t)
 	s.end(s.anyEnding(), victim)
-	s.corrupt(victim, flippedBit, earlier, dir+firstSegment)
+	s.corrupt(victim, flippedBit, earlier, dir+oldRecords)
 	s.replicate(t)
 }
 

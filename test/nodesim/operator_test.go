@@ -219,6 +219,9 @@ func (s *drill) confirm(topic string, partition int32, first, next int64) {
 	if first >= next {
 		return
 	}
+	if s.lossForbidden {
+		s.violate(needlessLoss, "%s/%d from offset %d", topic, partition, first)
+	}
 	if next == math.MaxInt64 {
 		s.note("the operator confirms the loss of %s/%d from %d on", topic, partition, first)
 	} else {

@@ -1,6 +1,7 @@
 package nodesim
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"syscall"
@@ -144,7 +145,11 @@ func linkFaults(what string, fault linkFault) (family []partialFault) {
 
 // creepingLag delays the metadata leader's traffic by up to 2 s, in steps that cause no election.
 func creepingLag(s *trial, e episode) {
-	s.victim = s.metadataLeader()
+	s.eventually("the metadata group has a leader", func() bool {
+		leader := s.metadataLeader()
+		s.victim = cmp.Or(leader, s.victim)
+		return leader != 0
+	})
 	peers := s.victim.others()
 	s.run(e, func() {
 		const step = 500 * time.Millisecond
