@@ -140,10 +140,16 @@ func (c *chaosTest) fillDisk(ctx context.Context, f fault) (injected bool, err e
 			return found && full == want, nil
 		}
 	}
-	if err := errors.Join(disk.SetCapacity(diskBytes), disk.Fill(f.freeBytes)); err != nil {
+	if err := disk.SetCapacity(diskBytes); err != nil {
 		return false, err
 	}
-	injected, err = c.hold(ctx, f, reports(1))
+	// The disk is filled until the node notices, because a cleaner or a move may free space first.
+	injected, err = c.hold(ctx, f, func() (bool, error) {
+		if err := disk.Fill(f.freeBytes); err != nil {
+			return false, err
+		}
+		return reports(1)()
+	})
 	if err := errors.Join(err, disk.Free()); err != nil {
 		return injected, err
 	}
