@@ -129,15 +129,12 @@ func (w *Writer) Close() {
 
 func (w *Writer) drain() {
 	w.BeginClose()
+	for w.flushers.stepped && w.Flushing() {
+		w.flushers.Step()
+	}
 	w.flushers.mu.Lock()
 	defer w.flushers.mu.Unlock()
 	for w.state == writerQueued {
-		if w.flushers.stepped {
-			w.flushers.mu.Unlock()
-			w.flushers.Step()
-			w.flushers.mu.Lock()
-			continue
-		}
 		w.stateChanged.Wait()
 	}
 }
