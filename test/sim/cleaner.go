@@ -5,7 +5,7 @@ const (
 	cleanerModel = "TestRandomHistoriesMatchTheModel"
 )
 
-var cleanerBugs = []storageBug{
+var cleanerBugs = []testedBug{
 	{"cleaner: an expired tombstone goes although it is the newest record", cleanerDir + "pass.go", []edit{
 		{" && tombstone != newest", ""},
 	}, cleanerModel},

@@ -16,7 +16,7 @@ import (
 // failureLine matches the first line of a failed seed's report in either simulation.
 var failureLine = regexp.MustCompile(`seed \d+: .*`)
 
-// bug is a planted bug of either simulation, or of the storage tests.
+// bug is a planted bug of either simulation, or of a named test.
 type bug interface {
 	// describe returns the bug's name and its seed limit: one of seeds 1 to maxSeeds must fail.
 	describe() (name string, maxSeeds uint64)
@@ -29,7 +29,7 @@ func allBugs() (bugs []bug) {
 	for _, b := range slices.Concat(replicaBugs, sleepBugs, walBugs) {
 		bugs = append(bugs, b)
 	}
-	for _, b := range slices.Concat(storageBugs, cleanerBugs, recoveryBugs) {
+	for _, b := range testedBugs {
 		bugs = append(bugs, b)
 	}
 	for _, b := range moveBugs {

@@ -20,7 +20,7 @@ func TestPlantedBugsApplyToCurrentSource(t *testing.T) {
 
 // A test binary succeeds if no test has the name that it is given.
 func TestPlantedBugsNameExistingTests(t *testing.T) {
-	for _, b := range slices.Concat(storageBugs, cleanerBugs, recoveryBugs) {
+	for _, b := range testedBugs {
 		dir, test := b.locate()
 		files, _ := filepath.Glob(filepath.Join("../..", dir, "*_test.go"))
 		if !slices.ContainsFunc(files, func(file string) bool {

@@ -8,7 +8,7 @@ const (
 
 // recoveryBugs each remove one rule that the simulation does not reach: of patching from diverged
 // logs, of `cluster recover` and of `cluster finalize`.
-var recoveryBugs = []storageBug{
+var recoveryBugs = []testedBug{
 	{"recovery: a patch need not fill its gap exactly", patchFile, []edit{
 		{"s.placed && s.next() == c.logPosition", "s.placed"},
 	}, "TestPatchNeedsAnAnchor"},

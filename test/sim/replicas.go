@@ -47,11 +47,6 @@ var replicaBugs = []replicaBug{
 	{"ReadIndex succeeds without a quorum", raftgroupDir + "readindex.go", []edit{
 		{"case c.members.soleVoter(c.id):", "case c.CaughtUp():"},
 	}, 300},
-	{"a stale leader rejects a batch with a fatal error", partitionDir + "rejection.go", []edit{
-		{"p.ReadIndexWhile(", "v.confirmed = true\n\tp.ReadIndexWhile("},
-		// Remove the failover grace period too: most stale leaders step down within that second.
-		{"releaseRejections() {", "releaseRejections() {\n\tp.gaps.BeginFailover(stateMachine{}.clockApplied)"},
-	}, 400},
 	{"a snapshot install loses the producer state", partitionDir + "acks.go", []edit{
 		{"parsed.(*dedupe.Table)", "dedupe.New(dedupe.RulesVersion, 0)"},
 	}, 100},

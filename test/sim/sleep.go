@@ -31,9 +31,6 @@ var sleepBugs = []replicaBug{
 	{"sleep: a replica closes without waking the others", sleepFile, []edit{
 		{"if c.conditions()&NotReady == 0 {", "if false {"},
 	}, 300},
-	{"sleep: a new leader drops its probes", sleepFile, []edit{
-		{"id == m.GetTo() && p.State == tracker.StateReplicate &&", "id == m.GetTo() &&"},
-	}, 1000},
 	{"sleep: a leader sleeps while a follower lacks entries", sleepFile, []edit{
 		{"idle = idle && node.live && complete && (inSync || p.IsLearner)", "_ = complete"},
 		{"case v.id != on.self && !slices.Contains(s.accepted, v.id):", "case false:"},

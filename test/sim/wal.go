@@ -1,14 +1,5 @@
 package main
 
-import (
-	"cmp"
-	"context"
-	"fmt"
-	"os/exec"
-	"path"
-	"strings"
-)
-
 const (
 	raftlogDir = "internal/storage/raftlog/"
 	bufferFile = "internal/storage/seglog/buffer.go"
@@ -31,15 +22,9 @@ var walBugs = []replicaBug{
 	}, 200},
 }
 
-// storageBug is a planted bug that a named test must detect. In the replica simulation the other
-// replicas can hide the loss, and few crashes hit the right moment.
-type storageBug struct {
-	name, file string
-	edits      []edit
-	test       string // in the package of file, unless it follows a directory
-}
-
-var storageBugs = []storageBug{
+// storageBugs need named tests: in the replica simulation the other replicas can hide the loss, and
+// few crashes hit the right moment.
+var storageBugs = []testedBug{
 	{"wal: a truncation has no fence", raftlogDir + "changes.go", []edit{
 		{"err := w.fenceWAL()", "err := w.leaveWAL()"},
 	}, "TestWALSurvivesEveryCrash"},
@@ -94,29 +79,4 @@ var storageBugs = []storageBug{
 	{"wal: a buffered append overtakes its vote", raftlogDir + "wal_buffer.go", []edit{
 		{"if votes || ", "if votes && false || "},
 	}, "TestBufferedAppendNeedsOnlyItsFrame"},
-}
-
-func (b storageBug) describe() (string, uint64) { return b.name, 1 }
-func (b storageBug) overlay() overlay           { return overlay{b.file: b.edits} }
-
-// locate returns the directory and the name of the bug's test.
-func (b storageBug) locate() (dir, test string) {
-	dir, test = path.Split(b.test)
-	return cmp.Or(dir, path.Dir(b.file)), test
-}
-
-func (b storageBug) find(ctx context.Context, _ config, tmp string) (string, error) {
-	dir, test := b.locate()
-	binary, err := b.overlay().build(ctx, "./"+dir, tmp)
-	if err != nil {
-		return "", err
-	}
-	text, err := exec.CommandContext(ctx, binary, "-test.run", "^"+test+"$", "-test.timeout", "5m").CombinedOutput()
-	switch {
-	case strings.Contains(string(text), "--- FAIL: "+test):
-		return test + " fails", nil
-	case err != nil:
-		return "", fmt.Errorf("%s did not run: %w\n%s", test, err, text)
-	}
-	return "", nil
 }

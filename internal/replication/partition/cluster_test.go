@@ -35,6 +35,7 @@ type cluster struct {
 	rules     uint16 // of the initial snapshot; 0 for the newest
 	expired   uint32 // producer ID blocks below it may have expired
 	founders  int    // the first nodes, which are the initial voters; 0 means 3
+	sleeps    bool   // each node has a Scheduler, so an idle Raft group sleeps
 	nodes     []*clusterNode
 	net       []packet
 	cut       map[[2]int]bool   // directed links that drop all messages
@@ -81,6 +82,7 @@ type clusterNode struct {
 	// frozen stalls the disk; stopped stops the process.
 	frozen, stopped bool
 	led             []raftgroup.Leadership
+	scheduler       *raftgroup.Scheduler // nil unless cluster.sleeps
 }
 
 func replicaOf(n int) seglog.ReplicaID { return seglog.ReplicaID(n)<<32 | 1 }
@@ -146,9 +148,12 @@ func (n *clusterNode) start() {
 	if n.n == 1 {
 		budget = n.c.budget
 	}
+	if n.c.sleeps {
+		n.scheduler = &raftgroup.Scheduler{}
+	}
 	n.p, err = Open(n.id(), raftgroup.Config{
 		Log: n.log, Flushers: n.flushers, Clock: n.c.clock, Logger: quiet(), Peers: n, CatchUp: budget, Throttle: n.c.throttle,
-		Preferred: n.n == 1, After: n.c.after, Stepped: func(step func() bool) { n.step = step },
+		Preferred: n.n == 1, After: n.c.after, Scheduler: n.scheduler, Stepped: func(step func() bool) { n.step = step },
 	}, n, settings)
 	must(t, err)
 	n.stopped = false
@@ -260,13 +265,27 @@ func (c *cluster) advance(d time.Duration) {
 		if d%(100*time.Millisecond) == 0 {
 			for _, n := range c.nodes {
 				if !n.stopped {
-					n.flushers.Tick()
-					n.p.Tick()
+					n.tick()
 				}
 			}
 		}
 		c.run()
 	}
+}
+
+func (n *clusterNode) tick() {
+	n.flushers.Tick()
+	if n.scheduler == nil {
+		n.p.Tick()
+		return
+	}
+	var live []raftgroup.LivePeer
+	for _, o := range n.c.nodes {
+		if o != n && !o.stopped && !n.c.cut[[2]int{n.n, o.n}] && !n.c.cut[[2]int{o.n, n.n}] {
+			live = append(live, raftgroup.LivePeer{Node: uint32(o.n), Sleeps: true})
+		}
+	}
+	n.scheduler.Tick(live, 0)
 }
 
 // until advances the clock until so returns true.

@@ -1,0 +1,12 @@
+package main
+
+// rareBugs need a coincidence that few seeds have, and any change to the simulation changes which
+// seeds those are. A named test arranges it instead.
+var rareBugs = []testedBug{
+	{"a stale leader rejects a batch with a fatal error", partitionDir + "rejection.go", []edit{
+		{"p.ReadIndexWhile(", "v.confirmed = true\n\tp.ReadIndexWhile("},
+	}, "TestPartitionedLeaderReturnsNoFatalError"},
+	{"sleep: a new leader drops its probes", sleepFile, []edit{
+		{"id == m.GetTo() && p.State == tracker.StateReplicate &&", "id == m.GetTo() &&"},
+	}, partitionDir + "TestIdleNewLeaderProbesUnreachableFollower"},
+}
