@@ -301,6 +301,10 @@ func TestRecoveredMetadataAdmitsOnlyOlderSurvivors(t *testing.T) {
 			if other.ended() {
 				m.t.Fatalf("the node with newer metadata has started: %v", other.err)
 			}
+			// As a member it would not start either, but only if it notices the contradiction.
+			if members := m.nodes[1].metadata.Membership(); len(members.Voters)+len(members.Learners) != 1 {
+				m.t.Fatalf("metadata group = %x, want only the recovered node", members)
+			}
 			_, err := m.nodes[1].Recover(m.t.Context(), lose(3, 4, 5))
 			wantErrorText(m.t, err, metadata.ErrCannotRecover, "node 1 does not respond or does not follow")
 		})
