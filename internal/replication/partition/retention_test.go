@@ -168,6 +168,30 @@ func TestSegmentRollsByAge(t *testing.T) {
 	s.close()
 }
 
+// A deposed leader's truncation removes the segment that it had rolled to. The previous segment is
+// active again, and must roll a second time.
+func TestSegmentRollsAgainAfterTruncation(t *testing.T) {
+	c := newCluster(t, 3, nil)
+	old := c.leader()
+	roll := func(want batch.Offset) {
+		t.Helper()
+		old.p.loop.Post(func(time.Time) { old.p.sm.RequestRoll() })
+		c.run()
+		if got := old.log.Segments().ActiveOffset(); got != want {
+			t.Fatalf("active segment starts at offset %d, want %d", got, want)
+		}
+	}
+	old.stored(sequence(0))
+	c.isolate(old, true)
+	lost := old.submit(sequence(1), -1)
+	c.run()
+	roll(2)
+	c.leader(old.n)
+	c.isolate(old, false)
+	c.until("the truncation", lost.ended)
+	roll(1)
+}
+
 // expiredBeforeInKafka models Kafka: one pass by time and one by size, repeated until nothing
 // changes.
 func expiredBeforeInKafka(s *Settings, wall int64, segments []seglog.SegmentInfo) batch.Offset {
