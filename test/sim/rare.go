@@ -15,4 +15,10 @@ var rareBugs = []testedBug{
 	{"sleep: a new leader drops its probes", sleepFile, []edit{
 		{"id == m.GetTo() && p.State == tracker.StateReplicate &&", "id == m.GetTo() &&"},
 	}, partitionDir + "TestIdleNewLeaderProbesUnreachableFollower"},
+	{"moves: a joint configuration needs no majority of its new voters", raftgroupDir + "plan.go", []edit{
+		{"majority(voters, p.isCurrent) && countVoters(voters, p.isCurrent) >= inSync", "inSync >= 0"},
+	}, "TestPlannerChoosesNextStep"},
+	{"keys: a leader with older metadata undoes the settings", keyrulesDir + "state.go", []edit{
+		{" || revision < c.Revision", ""},
+	}, partitionDir + "TestLeaderWithOlderMetadataKeepsTheKeySettings"},
 }
