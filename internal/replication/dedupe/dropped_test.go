@@ -3,6 +3,7 @@ package dedupe
 import (
 	"bytes"
 	"encoding/binary"
+	"math"
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -43,5 +44,33 @@ func TestParseRejectsInvalidDroppedBatches(t *testing.T) {
 		if _, err := Parse(b); err == nil {
 			t.Errorf("Parse accepted the flags %b", value)
 		}
+	}
+}
+
+// When the sequences wrap within one window, two of its batches can start or end at the same sequence.
+func TestRetryGetsItsOwnAppendTimeAfterWrap(t *testing.T) {
+	table := New(RulesVersion, 0)
+	window := []batch.Identity{{ID: 7, Last: 4}, {ID: 7, First: 5, Last: math.MaxInt32}, {ID: 7, Last: 1}, {ID: 7, First: 2, Last: 4}}
+	for i, id := range window {
+		table.RecordWithTime(id, batch.Offset(i)<<32, int64(1000+i))
+	}
+	for i, id := range window {
+		if d := table.Decide(id); d.Outcome != Duplicate || d.AppendTime != int64(1000+i) {
+			t.Errorf("the retry of batch %d gets %+v, want a duplicate with time %d", i, d, 1000+i)
+		}
+	}
+}
+
+func TestDroppedBatchNeedsAnEarlierOffset(t *testing.T) {
+	const next = 3
+	for response, valid := range map[batch.Offset]bool{NoOffset: true, 0: true, next - 1: true, next: false, -7: false} {
+		func() {
+			defer func() {
+				if r := recover(); (r == nil) != valid {
+					t.Errorf("response %d: panic = %v, want valid = %t", response, r, valid)
+				}
+			}()
+			droppedBefore(next, response)
+		}()
 	}
 }
