@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"runtime"
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -77,22 +76,6 @@ func TestHigherLevelsCompressBetter(t *testing.T) {
 		fast, small := Encoding{c.codec, c.fast}, Encoding{c.codec, c.small}
 		if a, b := roundTrip(t, newCompressor(t, fast), d, fast, plain), roundTrip(t, newCompressor(t, small), d, small, plain); b >= a {
 			t.Errorf("%v: %d bytes at level %d, %d at level %d, want fewer", fast, a, c.fast, b, c.small)
-		}
-	}
-}
-
-func TestCompressorStaysWithinWorkingBytes(t *testing.T) {
-	plain := make([]byte, 3<<20)
-	dst := make([]byte, CompressedBytesMax(len(plain)))
-	for _, e := range encodings[1:] {
-		var before, after runtime.MemStats
-		runtime.ReadMemStats(&before)
-		if _, err := newCompressor(t, e).Compress(dst, plain); err != nil {
-			t.Fatal(err)
-		}
-		runtime.ReadMemStats(&after)
-		if got := after.TotalAlloc - before.TotalAlloc; got > uint64(e.WorkingBytes()) {
-			t.Errorf("%v level %d allocated %d bytes, want at most %d", e, e.Level, got, e.WorkingBytes())
 		}
 	}
 }

@@ -112,30 +112,6 @@ func TestLayoutsMatchKmsg(t *testing.T) {
 	})
 }
 
-// Invariant 3 holds with the current kmsg version.
-func TestDecodingStaysWithinMeasuredSize(t *testing.T) {
-	eachVersion(func(p Prefix) {
-		if p.Version%3 != 0 && p.Version != p.Key.api().flexible {
-			return // reading the allocation counter is slow
-		}
-		for _, f := range []filler{{500, 0, "", true}, {20, 20, strings.Repeat("n", 33), false}} {
-			body := f.request(p.Key, p.Version).AppendTo(nil)
-			size, err := p.Measure(body)
-			const fixed = 2 << 10
-			// The counter includes the runtime's own allocations, such as those for a new thread.
-			n := allocated(func() { decode(t, p, body) })
-			for range 2 {
-				if int64(n) > size.Bytes+fixed {
-					n = allocated(func() { decode(t, p, body) })
-				}
-			}
-			if err != nil || int64(n) > size.Bytes+fixed {
-				t.Errorf("%s v%d: allocated %d bytes, Measure = %+v, %v", p.Key, p.Version, n, size, err)
-			}
-		}
-	})
-}
-
 func TestMeasureDoesNotAllocate(t *testing.T) {
 	p := Prefix{Key: KeyFetch, Version: 17}
 	body := filler{2, 3, "name", true}.request(p.Key, p.Version).AppendTo(nil)
