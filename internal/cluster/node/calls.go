@@ -19,7 +19,7 @@ const (
 	// callReadIndex asks the metadata leader for its commit index. The request is empty, the
 	// response a leaderResponse.
 	callReadIndex = 2
-	// callTransfer asks a leader to transfer a Raft group's leadership; see transfer.go.
+	// callTransfer asks a leader to transfer a partition's leadership; see transfer.go.
 	callTransfer = 3
 	// callProposeOnce is callPropose with deduplication. The request is the index for
 	// Controller.ProposeOnce as u64, then the command.

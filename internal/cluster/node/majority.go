@@ -99,7 +99,7 @@ func (q voterReach) String() string {
 }
 
 func (n *Node) reachVoters() voterReach {
-	nodes := n.votingNodes()
+	members, nodes := n.metadata.Membership(), n.votingNodes()
 	q := voterReach{voters: len(nodes), founders: slices.Equal(nodes, n.initialMetadataVoters())}
 	for _, node := range nodes {
 		if !n.Up(node) {
@@ -116,26 +116,20 @@ func (n *Node) reachVoters() voterReach {
 	} else if err != nil {
 		q.offline = err.Error()
 	}
-	q.majority = n.reachesQuorum(n.Up)
+	q.majority = n.reachesMajority(members.Voters) && (!members.Joint() || n.reachesMajority(members.Outgoing))
 	return q
 }
 
-// reachesQuorum reports whether the reachable nodes can elect a metadata leader.
-func (n *Node) reachesQuorum(reachable func(node int32) bool) bool {
-	members := n.metadata.Membership()
-	return n.reachesMajority(members.Voters, reachable) && (!members.Joint() || n.reachesMajority(members.Outgoing, reachable))
-}
-
-// reachesMajority reports whether most of these replicas are on reachable nodes. A replica on a replaced
-// disk does not count.
-func (n *Node) reachesMajority(voters []seglog.ReplicaID, reachable func(node int32) bool) bool {
+// reachesMajority reports whether most of these replicas are here or on a connected node. A replica
+// on a replaced disk does not count.
+func (n *Node) reachesMajority(voters []seglog.ReplicaID) bool {
 	reached := 0
 	for _, r := range voters {
 		admitted := n.admitted()
 		if p, ok := n.cluster.transport.Peer(transport.NodeOf(r)); ok {
 			admitted = p.Admitted
 		}
-		if reachable(metadata.NodeOf(r)) && metadata.IncarnationOf(r) >= admitted {
+		if n.Up(metadata.NodeOf(r)) && metadata.IncarnationOf(r) >= admitted {
 			reached++
 		}
 	}

@@ -53,7 +53,6 @@ func (n *Node) openMetadata(ctx context.Context) error {
 		n.metadataOpen.Store(true)
 		n.announceStatus()
 		n.tasks.Go(n.renewLease)
-		n.tasks.Go(n.replaceSlowLeaders)
 	}
 	return n.metadata.WaitOpen(ctx)
 }

@@ -34,8 +34,6 @@ type statusReport struct {
 	Settings map[string]string `json:"settings"`
 	// Connected are the peers that the node can send to.
 	Connected []transport.NodeID `json:"connected"`
-	// Slow are the peers with a slow link to the node.
-	Slow []transport.NodeID `json:"slow,omitempty"`
 	// PartitionsMax is the node's Config.PartitionsMax.
 	PartitionsMax int `json:"partitions_max"`
 	// SlowStart is set if the node has been starting for longer than slowStart.
@@ -235,9 +233,6 @@ func (n *Node) serveStatus(ctx context.Context, body []byte) ([]byte, error) {
 	for _, p := range n.peerList() {
 		if n.cluster.transport.Connected(p.ID) {
 			report.Connected = append(report.Connected, p.ID)
-		}
-		if n.cluster.transport.Slow(p.ID) {
-			report.Slow = append(report.Slow, p.ID)
 		}
 	}
 	return json.Marshal(report)

@@ -53,6 +53,22 @@ func TestSlowLinksStopNoMajority(t *testing.T) {
 	}
 }
 
+// The followers of a busy leader on slow links always lack its newest entries.
+func TestBusyNodeOnSlowLinksGivesUpPartitions(t *testing.T) {
+	t.Parallel()
+	runWorkload(t, 3, nil, func(t *testing.T, w *workload) {
+		leader, slow, third := w.roles()
+		w.produce(100, lagStep)
+		w.slowDown(2*time.Second, [2]int{slow, leader}, [2]int{slow, third})
+		advance(leaseDuration)
+		for range 20 { // the balancer must not bring it back
+			if advance(time.Second); w.leaderOf(slow) == slow {
+				t.Fatalf("node %d leads its partition over slow links", slow+1)
+			}
+		}
+	})
+}
+
 // Two nodes with a slow link between them go on while the third is of no use.
 func TestSlowLinkSurvivesThirdNode(t *testing.T) {
 	t.Parallel()

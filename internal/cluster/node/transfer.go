@@ -89,24 +89,23 @@ func (n *Node) requestTransfer(ctx context.Context, t *metadata.Topic, partition
 	if known.Leader == n.NodeID() {
 		return n.transfer(group, to)
 	}
+	body := binary.BigEndian.AppendUint64(nil, uint64(group))
+	body = binary.BigEndian.AppendUint32(body, uint32(to))
 	select {
 	case n.transferCalls <- struct{}{}:
 		defer func() { <-n.transferCalls }()
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
-	if _, err := n.callPeer(ctx, transport.NodeID(known.Leader), callTransfer, transferRequest(group, to)); err != nil {
+	if _, err := n.callPeer(ctx, transport.NodeID(known.Leader), callTransfer, body); err != nil {
 		return fmt.Errorf("%w: %s/%d, leadership transfer from node %d failed: %w",
 			ErrNoLeader, t.Name, partition, known.Leader, err)
 	}
 	return nil
 }
 
-// transferRequest encodes the request of a callTransfer.
-func transferRequest(group seglog.GroupID, to int32) []byte {
-	return binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(nil, uint64(group)), uint32(to))
-}
-
+// serveTransfer serves a callTransfer. The request is the Raft group as u64 and the transferee's
+// node as u32.
 func (n *Node) serveTransfer(body []byte) error {
 	if len(body) != 12 {
 		return fmt.Errorf("invalid transfer request of %d bytes", len(body))

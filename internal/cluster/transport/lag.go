@@ -3,14 +3,22 @@ package transport
 const (
 	// maxRoundTripTicks is how old the echo in a ping may be before its sender counts as late: 3 s.
 	maxRoundTripTicks = idleTimeoutTicks
-	// slowRoundTripTicks is how old it may be before the link counts as slow: 600 ms.
-	slowRoundTripTicks = 6
+	// A link is slow after slowPingsMin pings in a row, or 1 s, with an echo older than 600 ms.
+	slowRoundTripTicks, slowPingsMin = 6, 5
 )
 
-// Slow reports whether a node's latest ping showed a round trip of more than about 600 ms.
-func (t *Transport) Slow(node NodeID) bool {
-	p := t.peer(node)
-	return p != nil && p.slow.Load()
+// SlowLinks reports whether the round trips to most connected peers take more than about 600 ms. It
+// does not block.
+func (t *Transport) SlowLinks() bool {
+	slow, connected := 0, 0
+	for _, p := range t.peers.Load().list {
+		if p.connected() {
+			if connected++; p.slowPings.Load() >= slowPingsMin {
+				slow++
+			}
+		}
+	}
+	return slow > connected/2
 }
 
 // checkLag notes after each ping whether the peer's messages arrive late.
@@ -22,7 +30,11 @@ func (t *Transport) Slow(node NodeID) bool {
 func (c *connection) checkLag() {
 	p := c.p
 	age := p.t.ticks.Load() - c.echoed.Load()
-	p.slow.Store(age > slowRoundTripTicks)
+	if age > slowRoundTripTicks {
+		p.slowPings.Add(1)
+	} else {
+		p.slowPings.Store(0)
+	}
 	late := age > maxRoundTripTicks
 	if was := p.late.Swap(late); late && !was {
 		p.t.log.warn("peer's messages are late; discarding its Raft messages", "peer", p.id, "address", p.address())

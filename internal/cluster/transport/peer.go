@@ -48,7 +48,7 @@ type peer struct {
 
 	receivingUntil atomic.Int64 // tick at which Receiving stops being true
 	late           atomic.Bool  // its Raft messages are discarded (lag.go)
-	slow           atomic.Bool  // see Transport.Slow
+	slowPings      atomic.Int64 // in a row; see Transport.SlowLinks
 
 	tlsMismatch atomic.Pointer[TLSError] // of the last dial
 
@@ -149,7 +149,7 @@ func (p *peer) attach(c *connection) *rejection {
 	if !c.dialed {
 		if c.channel == control {
 			p.late.Store(false)
-			p.slow.Store(false)
+			p.slowPings.Store(0)
 		}
 		p.redial()
 		return nil

@@ -175,6 +175,16 @@ func (c *Core) transferAway(now time.Time, conditions Conditions) error {
 		return nil
 	}
 	candidates := c.transferCandidates(now)
+	// Over slow links, no follower of a busy leader ever seems caught up. Followers that are a majority
+	// can elect one of them without the end of this leader's log.
+	responds := func(id uint64) bool {
+		f := c.resignation.follower(id)
+		return f != nil && f.reportValidFor > 0
+	}
+	immediate := conditions&SlowLinks != 0 && c.members.quorum(responds)
+	if immediate {
+		candidates = slices.DeleteFunc(slices.Clone(c.voters), func(id uint64) bool { return !responds(id) })
+	}
 	if len(candidates) == 0 {
 		return nil
 	}
@@ -185,6 +195,10 @@ func (c *Core) transferAway(now time.Time, conditions Conditions) error {
 		c.logger.Info("transferring leadership from a node that is starting, stopping or drained", "to", nodeOf(to))
 	} else {
 		c.logger.Warn("unhealthy leader is transferring leadership", "reason", conditions.String(), "to", nodeOf(to))
+	}
+	if immediate {
+		c.askToCampaign(to)
+		return nil
 	}
 	return c.transferTo(now, seglog.ReplicaID(to))
 }
@@ -201,11 +215,15 @@ func (c *Core) sendTimeoutNow(skip uint64) {
 		}
 	}
 	if best != nil {
-		c.out = append(c.out, &pb.Message{
-			Type: pb.MsgTimeoutNow.Enum(), From: new(uint64(c.id)), To: new(best.id), Term: new(uint64(c.term)),
-			Commit: c.health.reportWith(reportUrgent),
-		})
+		c.askToCampaign(best.id)
 	}
+}
+
+func (c *Core) askToCampaign(id uint64) {
+	c.out = append(c.out, &pb.Message{
+		Type: pb.MsgTimeoutNow.Enum(), From: new(uint64(c.id)), To: new(id), Term: new(uint64(c.term)),
+		Commit: c.health.reportWith(reportUrgent),
+	})
 }
 
 // transferCandidates returns the other voters that are reachable and caught up, longest log first.
