@@ -53,18 +53,31 @@ func TestSlowLinksStopNoMajority(t *testing.T) {
 	}
 }
 
-// The followers of a busy leader on slow links always lack its newest entries.
-func TestBusyNodeOnSlowLinksGivesUpPartitions(t *testing.T) {
+func TestNodeOnSlowLinksGivesUpQuietPartitions(t *testing.T) {
 	t.Parallel()
 	runWorkload(t, 3, nil, func(t *testing.T, w *workload) {
 		leader, slow, third := w.roles()
-		w.produce(100, lagStep)
 		w.slowDown(2*time.Second, [2]int{slow, leader}, [2]int{slow, third})
 		advance(leaseDuration)
 		for range 20 { // the balancer must not bring it back
 			if advance(time.Second); w.leaderOf(slow) == slow {
 				t.Fatalf("node %d leads its partition over slow links", slow+1)
 			}
+		}
+	})
+}
+
+// Slow links do not make a replica decline a transfer from a node that shuts down.
+func TestDrainOverSlowLinks(t *testing.T) {
+	t.Parallel()
+	runWorkload(t, 1, nil, func(t *testing.T, w *workload) {
+		w.slowDown(700*time.Millisecond, [2]int{0, 1}, [2]int{0, 2}, [2]int{1, 2})
+		if advance(leaseDuration); w.leaderOf(0) != 0 {
+			t.Fatalf("leader = %d although no node is faster, want 1", w.leaderOf(0)+1)
+		}
+		w.nodes[0].Drain(t.Context())
+		if advance(leaseDuration); w.leaderOf(0) < 1 {
+			t.Errorf("leader = %d after the drain, want 2 or 3", w.leaderOf(0)+1)
 		}
 	})
 }

@@ -7,8 +7,8 @@ const (
 	slowRoundTripTicks, slowPingsMin = 6, 5
 )
 
-// SlowLinks reports whether the round trips to most connected peers take more than about 600 ms. It
-// does not block.
+// SlowLinks reports whether the round trips to all connected peers take more than about 600 ms. One
+// peer is not enough, since either end of that link may be the cause. It does not block.
 func (t *Transport) SlowLinks() bool {
 	slow, connected := 0, 0
 	for _, p := range t.peers.Load().list {
@@ -18,7 +18,7 @@ func (t *Transport) SlowLinks() bool {
 			}
 		}
 	}
-	return slow > connected/2
+	return slow == connected && slow > 1
 }
 
 // checkLag notes after each ping whether the peer's messages arrive late.

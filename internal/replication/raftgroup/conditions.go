@@ -25,7 +25,7 @@ const (
 	// Withholding means that the replica cannot serve a part of its log until it has compacted it, and
 	// that its last attempt has failed.
 	Withholding
-	// SlowLinks means that the node's round trips to most peers are too long for a leader. For example, a
+	// SlowLinks means that the node's round trips to all peers are too long for a leader. For example, a
 	// metadata lease takes up to three round trips of the metadata leader to renew. At 900 ms each, the
 	// other nodes would reject writes, while that leader's heartbeats still prevent an election.
 	SlowLinks
@@ -42,6 +42,8 @@ const (
 	// leader transfer leadership at once, except for Diverged: the fault may have been its
 	// predecessor's.
 	replicaConditions = DiskFull | ReadsHung | WritesHung | Corrupt | Diverged | Withholding
+	// mildConditions make no transfer urgent, and a replica under them accepts one that is.
+	mildConditions = SlowLinks | Probation
 )
 
 var conditionNames = [...]string{
@@ -56,7 +58,9 @@ func (c Conditions) String() string {
 
 // urgent reports whether a leader under c cannot go on. Reads that hang again during a probation do
 // not count, or slow reads on all nodes would pass leadership around without end.
-func (c Conditions) urgent() bool { return c == ReadsHung || c&^(ReadsHung|Probation) != 0 }
+func (c Conditions) urgent() bool {
+	return c&^SlowLinks == ReadsHung || c&^(ReadsHung|mildConditions) != 0
+}
 
 // If returns c if holds is true, and otherwise the empty set.
 func (c Conditions) If(holds bool) Conditions {

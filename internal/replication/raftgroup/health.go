@@ -106,10 +106,10 @@ func (c *Core) shouldDrop(m *pb.Message) bool {
 // report.
 func (c *Core) declines(leader report) bool {
 	h, conditions := &c.health, c.conditions()
-	if conditions&^Probation != 0 || c.inDoubt() || slowerThan(h.disk.Expected, leader.delay()) {
+	if conditions&^mildConditions != 0 || c.inDoubt() || slowerThan(h.disk.Expected, leader.delay()) {
 		return true
 	}
-	reluctant := h.backingOff() || conditions&Probation != 0
+	reluctant := h.backingOff() || conditions&mildConditions != 0
 	return leader&reportRequested == 0 && (h.yielding() || reluctant && leader&reportUrgent == 0)
 }
 
@@ -175,16 +175,6 @@ func (c *Core) transferAway(now time.Time, conditions Conditions) error {
 		return nil
 	}
 	candidates := c.transferCandidates(now)
-	// Over slow links, no follower of a busy leader ever seems caught up. Followers that are a majority
-	// can elect one of them without the end of this leader's log.
-	responds := func(id uint64) bool {
-		f := c.resignation.follower(id)
-		return f != nil && f.reportValidFor > 0
-	}
-	immediate := conditions&SlowLinks != 0 && c.members.quorum(responds)
-	if immediate {
-		candidates = slices.DeleteFunc(slices.Clone(c.voters), func(id uint64) bool { return !responds(id) })
-	}
 	if len(candidates) == 0 {
 		return nil
 	}
@@ -195,10 +185,6 @@ func (c *Core) transferAway(now time.Time, conditions Conditions) error {
 		c.logger.Info("transferring leadership from a node that is starting, stopping or drained", "to", nodeOf(to))
 	} else {
 		c.logger.Warn("unhealthy leader is transferring leadership", "reason", conditions.String(), "to", nodeOf(to))
-	}
-	if immediate {
-		c.askToCampaign(to)
-		return nil
 	}
 	return c.transferTo(now, seglog.ReplicaID(to))
 }
@@ -215,15 +201,11 @@ func (c *Core) sendTimeoutNow(skip uint64) {
 		}
 	}
 	if best != nil {
-		c.askToCampaign(best.id)
+		c.out = append(c.out, &pb.Message{
+			Type: pb.MsgTimeoutNow.Enum(), From: new(uint64(c.id)), To: new(best.id), Term: new(uint64(c.term)),
+			Commit: c.health.reportWith(reportUrgent),
+		})
 	}
-}
-
-func (c *Core) askToCampaign(id uint64) {
-	c.out = append(c.out, &pb.Message{
-		Type: pb.MsgTimeoutNow.Enum(), From: new(uint64(c.id)), To: new(id), Term: new(uint64(c.term)),
-		Commit: c.health.reportWith(reportUrgent),
-	})
 }
 
 // transferCandidates returns the other voters that are reachable and caught up, longest log first.
