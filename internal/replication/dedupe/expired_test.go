@@ -115,3 +115,12 @@ func FuzzParseExpired(f *testing.F) {
 		}
 	})
 }
+
+func TestWatermarksEndAtLastProducerIDBlock(t *testing.T) {
+	for block, valid := range map[uint32]bool{1<<31 - 1: true, 1 << 31: false} {
+		m := expiryWatermarks{list: []watermark{{block: block}}}
+		if err := m.check(); (err == nil) != valid {
+			t.Errorf("block %d: check = %v, want valid = %t", block, err, valid)
+		}
+	}
+}
