@@ -237,7 +237,8 @@ func cleanDistinctKeys(t *testing.T, keys, batchRecords int, mapBytes int64) {
 		next = h.NextOffset()
 		return nil
 	}))
-	if next != h.end() || passes < 5 || peak == 0 || peak > mapBytes+1<<20 {
+	const readBuffers, writeBuffer = 1 << 20, 1 << 20 // neither grows with the number of keys
+	if next != h.end() || passes < 5 || peak == 0 || peak > mapBytes+readBuffers+writeBuffer {
 		t.Errorf("%d passes kept the records up to %d of %d, in %d bytes of memory", passes, next, h.end(), peak)
 	}
 }
