@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// Memory returns the current and peak resident memory of the process, in bytes.
+// Memory returns the current and peak resident memory of the process, in bytes. It fails except on Linux.
 func (b *Broker) Memory() (now, peak int64, err error) {
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", b.PID()))
 	if err != nil {
