@@ -32,6 +32,9 @@ var keyBugs = []replicaBug{
 	{"keys: a batch is not decided again after an eviction", keyLeadFile, []edit{
 		{"case !evicted:", "case !evicted || true:"},
 	}, 500},
+	{"keys: a leader with older metadata undoes the settings", keyrulesDir + "state.go", []edit{
+		{" || revision < c.Revision", ""},
+	}, 200},
 	{"keys: a key expires by the time of the clock entry before it", keyrulesDir + "spans.go", []edit{
 		{"logTime-sp.clock-minute", "logTime-sp.clock"},
 	}, 200},

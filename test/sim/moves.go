@@ -43,6 +43,9 @@ var moveBugs = []replicaBug{
 	{"moves: Raft does not learn of an only member's entries in flight", raftgroupDir + "solo.go", []edit{
 		{"err == nil && len(c.solo.entries) > 0", "false"},
 	}, 1000},
+	{"moves: a joint configuration needs no majority of its new voters", raftgroupDir + "plan.go", []edit{
+		{"majority(voters, p.isCurrent) && countVoters(voters, p.isCurrent) >= inSync", "inSync >= 0"},
+	}, 1000},
 	{"moves: a node holds two votes", raftgroupDir + "plan.go", []edit{
 		{"return sameNode(id, other) })", "return false })"},
 	}, 1000},

@@ -27,6 +27,9 @@ var replicaBugs = []replicaBug{
 	{"appends are not fsynced", "internal/storage/raftlog/writer.go", []edit{
 		{"w.log.segments.Sync()", "error(nil)"},
 	}, 50},
+	{"votes are not persisted", "internal/storage/raftlog/writer.go", []edit{
+		{"SetVote(w.log.group, term, vote)", "SetVote(w.log.group, term, vote*0)"},
+	}, 500},
 	{"a leader serves before it has applied the entries of earlier terms", raftgroupDir + "api.go", []edit{
 		{"c.termStart > 0 && c.applied >= c.termStart", "c.termStart > 0"},
 	}, 50},
@@ -62,6 +65,9 @@ var replicaBugs = []replicaBug{
 	}, 100},
 	{"sequence numbers wrap one too early", "internal/replication/dedupe/producer.go", []edit{
 		{"batch.AddSequence(p.last[p.n-1], 1)", "batch.AddSequence(p.last[p.n-1], 1) % math.MaxInt32"},
+	}, 300},
+	{"a segment that truncation makes active again is not rolled", raftgroupDir + "core.go", []edit{
+		{"c.rolling = 0", ""},
 	}, 300},
 }
 
