@@ -207,7 +207,7 @@ func TestTargetMustBeTheEndOfABatch(t *testing.T) {
 
 // cleanDistinctKeys compacts distinct keys, a tenth of which are then updated, and checks the live
 // heap at each step. The files are on the real disk, so that they do not count.
-func cleanDistinctKeys(t *testing.T, keys, batchRecords int, mapBytes int64) {
+func cleanDistinctKeys(t *testing.T, keys, batchRecords int, mapBytes, bufferBytes int64) {
 	dir := t.TempDir()
 	h := newHistory(t, vfs.OS(), dir)
 	for i := 0; i < keys+keys/10; i += batchRecords {
@@ -237,13 +237,12 @@ func cleanDistinctKeys(t *testing.T, keys, batchRecords int, mapBytes int64) {
 		next = h.NextOffset()
 		return nil
 	}))
-	const readBuffers, writeBuffer = 1 << 20, 1 << 20 // neither grows with the number of keys
-	if next != h.end() || passes < 5 || peak == 0 || peak > mapBytes+readBuffers+writeBuffer {
+	if next != h.end() || passes < 5 || peak == 0 || peak > mapBytes+bufferBytes {
 		t.Errorf("%d passes kept the records up to %d of %d, in %d bytes of memory", passes, next, h.end(), peak)
 	}
 }
 
-func TestManyKeysFitATinyMap(t *testing.T) { cleanDistinctKeys(t, 60_000, 1000, 400<<10) }
+func TestManyKeysFitATinyMap(t *testing.T) { cleanDistinctKeys(t, 60_000, 1000, 400<<10, 1<<20) }
 
 // BenchmarkPass reports the rate over the log's bytes. With 1,000 keys nearly all records go; with
 // 64,000 a third of them, from every batch; with distinct keys none.
