@@ -60,8 +60,8 @@ func TestNodeOnSlowLinksGivesUpQuietPartitions(t *testing.T) {
 		w.slowDown(2*time.Second, [2]int{slow, leader}, [2]int{slow, third})
 		advance(leaseDuration)
 		for range 20 { // the balancer must not bring it back
-			if advance(time.Second); w.leaderOf(slow) == slow {
-				t.Fatalf("node %d leads its partition over slow links", slow+1)
+			if advance(time.Second); w.leaderOf(slow) != leader && w.leaderOf(slow) != third {
+				t.Fatalf("leader = %d, want %d or %d", w.leaderOf(slow)+1, leader+1, third+1)
 			}
 		}
 	})

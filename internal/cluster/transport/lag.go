@@ -10,15 +10,17 @@ const (
 // SlowLinks reports whether the round trips to all connected peers take more than about 600 ms. One
 // peer is not enough, since either end of that link may be the cause. It does not block.
 func (t *Transport) SlowLinks() bool {
-	slow, connected := 0, 0
+	slow := 0
 	for _, p := range t.peers.Load().list {
-		if p.connected() {
-			if connected++; p.slowPings.Load() >= slowPingsMin {
-				slow++
-			}
+		if !p.connected() {
+			continue
 		}
+		if p.slowPings.Load() < slowPingsMin {
+			return false
+		}
+		slow++
 	}
-	return slow == connected && slow > 1
+	return slow > 1
 }
 
 // checkLag notes after each ping whether the peer's messages arrive late.

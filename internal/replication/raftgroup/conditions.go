@@ -3,8 +3,8 @@ package raftgroup
 import "math/bits"
 
 // Conditions is a set of reasons why a replica should leave leadership to another one. Under any of
-// them it declines leadership transfers. It still follows and votes, and it leads if no other
-// replica can.
+// them it declines leadership transfers, except urgent ones under SlowLinks or Probation. It still
+// follows and votes, and it leads if no other replica can.
 type Conditions uint16
 
 const (
