@@ -26,19 +26,39 @@ func (laggingLogger) Log(_ kgo.LogLevel, message string, _ ...any) {
 	}
 }
 
-// franz-go fails all records behind a rejected batch with that batch's error. Without idempotence the
-// broker stores those that are in flight, including the ones written after the rejection has arrived.
+// franz-go fails all records behind a rejected batch with that batch's error. Without idempotence,
+// or if it has expired the producer, the broker stores those that are in flight, including the ones
+// written after the rejection has arrived.
 func TestRecordsBehindARejectedBatchAreNotMisreported(t *testing.T) {
 	t.Parallel()
-	for _, idempotence := range []string{"true", "false"} {
-		t.Run("enable.idempotence="+idempotence, func(t *testing.T) {
+	for name, c := range map[string]struct {
+		idempotence, expiration string
+		failover                bool
+		certain                 bool // no record may be in doubt
+	}{
+		"idempotent":          {"true", "86400000", false, true},
+		"after a failover":    {"true", "86400000", true, true},
+		"expired producer":    {"true", "1", false, false},
+		"without idempotence": {"false", "86400000", false, false},
+	} {
+		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			cluster, ctx := oncemqtest.Start(t), hangContext(t)
+			ctx := hangContext(t)
+			cluster := oncemqtest.Start(t, oncemqtest.Nodes(map[bool]int{false: 1, true: 3}[c.failover]),
+				oncemqtest.Setting("producer.id.expiration.ms", c.expiration),
+				oncemqtest.Setting("producer.id.expiration.check.interval.ms", "1"))
+			cluster.CreateTopic("payments", 1)
+			if c.failover {
+				cluster.Stop(cluster.Leader("payments", 0))
+			}
 			lagging := producerconfig.NewOption(func(o *producerconfig.Options) { o.Client = []kgo.Opt{kgo.WithLogger(laggingLogger{})} })
 			p, err := producer.New(map[string]string{
-				"bootstrap.servers": cluster.BootstrapServers(), "enable.idempotence": idempotence, "linger.ms": "0",
+				"bootstrap.servers": cluster.BootstrapServers(), "enable.idempotence": c.idempotence, "linger.ms": "0",
 			}, producer.Option(lagging))
 			if err != nil {
+				t.Fatal(err)
+			}
+			if _, err := p.Send(ctx, producer.Record{Topic: "payments"}); err != nil {
 				t.Fatal(err)
 			}
 			results := make([]error, 400)
@@ -60,6 +80,9 @@ func TestRecordsBehindARejectedBatchAreNotMisreported(t *testing.T) {
 			for i, err := range results {
 				if n := copies[strconv.Itoa(i)]; n > 1 || n == 0 && err == nil || n > 0 && errors.Is(err, producer.ErrNotStored) {
 					t.Fatalf("record %d is stored %d times, and its error is %v", i, n, err)
+				}
+				if c.certain && errors.Is(err, producer.ErrInDoubt) {
+					t.Fatalf("record %d: %v", i, err)
 				}
 			}
 		})

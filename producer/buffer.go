@@ -15,8 +15,8 @@ const bufferedRecordsMax = 50_000
 // buffer accounts for the records that the producer holds. franz-go's own limit would block without
 // a deadline, or with one that also fails the record later. Producer.mu guards it.
 type buffer struct {
-	bytes   int // of the records in franz-go
-	records int // in franz-go or in the queue of callbacks
+	bytes   int // of the records in franz-go or in client.held
+	records int // those, and the ones in the queue of callbacks
 	// first is the blocked record that gets the next room, so that small records cannot starve a
 	// large one.
 	first   *send

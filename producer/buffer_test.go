@@ -161,11 +161,11 @@ func TestConnectionLimitsRequestsInFlight(t *testing.T) {
 		config.InFlight = 2
 		client, broker := net.Pipe()
 		defer broker.Close()
-		l := newLedger(func() uint64 { return 0 }, true, new(sync.Map))
+		l := newLedger(func() uint64 { return 0 }, new(sync.Map))
 		c := newConn(client, l, config, nil)
 		results := make(chan error, 3)
 		for range cap(results) {
-			go func() { results <- c.beginRequest(produceRequest{partitions: []partitionID{{}}}) }()
+			go func() { results <- c.beginRequest(produceRequest{batches: requestBatches{{}: {}}}) }()
 		}
 		synctest.Wait()
 		if len(results) != 2 {

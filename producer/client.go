@@ -36,6 +36,8 @@ type client struct {
 	flushing context.Context // hurry.ctx while a goroutine flushes kafka
 	expiry   expiry
 	closed   error // why the client was closed; nil while it is open
+	// held has the results that wait because they, or earlier ones of their partition, are undecided.
+	held map[partitionName][]*send
 }
 
 // clientOf returns the client that takes a lane's new records. p.mu must be held.
@@ -47,7 +49,10 @@ func (p *Producer) clientOf(l lane) (*client, error) {
 	if err != nil {
 		return nil, fmt.Errorf("create compressor: %w", err)
 	}
-	c := &client{lane: l, ledger: newLedger(p.sent.Load, p.config.Idempotence, &p.topicNames), promise: p.finish}
+	c := &client{
+		lane: l, ledger: newLedger(p.sent.Load, &p.topicNames), promise: p.finish,
+		held: make(map[partitionName][]*send),
+	}
 	c.kafka, err = kgo.NewClient(slices.Concat(p.config.Security.Options(), p.clientOptions(), []kgo.Opt{
 		kgo.BrokerMaxWriteBytes(int32(p.writeBytesMax(l))),
 		kgo.Dialer(p.dialer(c.ledger)),
@@ -161,6 +166,13 @@ func isOneOf(err error, list []*kerr.Error) bool {
 func (p *Producer) retire(c *client) {
 	if p.lanes[c.lane] == c {
 		p.lanes[c.lane] = nil
+	}
+}
+
+// closeIfUnused closes a retired client whose records all have their outcome. p.mu must be held.
+func (p *Producer) closeIfUnused(c *client) {
+	if c.records == 0 && len(c.held) == 0 && p.lanes[c.lane] != c {
+		p.closeClient(c, ErrClosed)
 	}
 }
 

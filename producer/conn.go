@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
@@ -62,8 +63,7 @@ func (c *conn) Write(frame []byte) (int, error) {
 // produceRequest is what the ledger needs to know of a request.
 type produceRequest struct {
 	wire.Prefix
-	partitions []partitionID
-	batches    int
+	batches requestBatches
 }
 
 // parseRequest parses a whole frame. Of a request other than Produce it returns only the prefix.
@@ -83,13 +83,15 @@ func parseRequest(frame []byte) (r produceRequest, err error) {
 	if err != nil {
 		return r, err
 	}
+	r.batches = make(requestBatches)
 	cursor := request.Cursor()
 	for topic, ok := cursor.NextTopic(); ok; topic, ok = cursor.NextTopic() {
 		for partition, ok := cursor.NextPartition(); ok; partition, ok = cursor.NextPartition() {
-			r.partitions = append(r.partitions, partitionID{string(topic.Name), topic.ID, partition.Index})
-			if partition.Records != nil { // nil for a batch that failed before it was encoded
-				r.batches++
+			header, whole := batch.ParseHeader(partition.Records)
+			if !whole {
+				return r, errors.New("not a record batch")
 			}
+			r.batches[partitionID{string(topic.Name), topic.ID, partition.Index}] = header.Identity()
 		}
 	}
 	return r, nil
@@ -98,18 +100,18 @@ func parseRequest(frame []byte) (r produceRequest, err error) {
 // beginRequest registers a produce request. It also enforces max.in.flight.requests.per.connection,
 // for which franz-go has no option with idempotence. The read timeout limits that wait.
 func (c *conn) beginRequest(r produceRequest) error {
+	c.ledger.beginRequest(r.batches) // before the wait, so that other partitions do not depend on it
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for len(c.inFlight) >= c.config.InFlight {
 		c.room.Wait()
 		_ = c.SetWriteDeadline(time.Now().Add(c.config.RequestTimeout)) // fails only if the write does
 	}
-	c.ledger.beginRequest(r.partitions, r.batches)
 	switch {
 	case c.broken != nil:
-		c.ledger.endRequest(r.partitions)
+		c.ledger.endRequest(r.batches)
 	case c.config.Acks == producerconfig.AcksNone:
-		c.ledger.loseRequest(r.partitions, nil)
+		c.ledger.loseRequest(r.batches, nil)
 	default:
 		c.inFlight = append(c.inFlight, r)
 	}
@@ -142,10 +144,10 @@ func (c *conn) receive(data []byte) error {
 		if len(c.received) < end {
 			break
 		}
-		if err := c.noteResponse(c.inFlight[0].Prefix, c.received[wire.LengthSize:end]); err != nil {
+		if err := c.noteResponse(c.inFlight[0], c.received[wire.LengthSize:end]); err != nil {
 			return fmt.Errorf("invalid produce response: %w", err)
 		}
-		c.ledger.endRequest(c.inFlight[0].partitions)
+		c.ledger.endRequest(c.inFlight[0].batches)
 		c.inFlight, c.received = c.inFlight[1:], append(c.received[:0], c.received[end:]...)
 		c.responded = true
 		c.room.Signal()
@@ -153,7 +155,7 @@ func (c *conn) receive(data []byte) error {
 	return nil
 }
 
-func (c *conn) noteResponse(request wire.Prefix, frame []byte) error {
+func (c *conn) noteResponse(request produceRequest, frame []byte) error {
 	response := kmsg.ProduceResponse{Version: request.Version}
 	header := kbin.Reader{Src: frame}
 	if header.Int32() != request.CorrelationID {
@@ -165,7 +167,6 @@ func (c *conn) noteResponse(request wire.Prefix, frame []byte) error {
 	if err := response.ReadFrom(header.Src); err != nil {
 		return err
 	}
-	now := time.Now()
 	for _, t := range response.Topics {
 		for _, partition := range t.Partitions {
 			err := kerr.TypedErrorForCode(partition.ErrorCode)
@@ -173,7 +174,8 @@ func (c *conn) noteResponse(request wire.Prefix, frame []byte) error {
 				err = nil // stored, at an offset that the broker no longer knows
 			}
 			reason := reasonOf(partition.ErrorMessage)
-			c.ledger.noteResponse(partitionID{t.Topic, t.TopicID, partition.Partition}, err, reason, now)
+			id := partitionID{t.Topic, t.TopicID, partition.Partition}
+			c.ledger.noteResponse(id, request.batches[id], err, reason)
 			if c.onResponse != nil {
 				c.onResponse(err, reason)
 			}
@@ -197,7 +199,7 @@ func (c *conn) fail(err error) {
 		if errors.Is(err, net.ErrClosed) { // the client's own doing
 			problem = nil
 		}
-		c.ledger.loseRequest(r.partitions, problem)
+		c.ledger.loseRequest(r.batches, problem)
 	}
 	if c.responded { // the response may still be in franz-go's read buffer
 		c.ledger.noteIgnored()

@@ -12,8 +12,7 @@ import (
 
 // The outcomes of a failed send. Its error matches exactly one of them with [errors.Is].
 var (
-	// ErrNotStored means that the record is not in the log and never will be. That assumes that the
-	// broker neither expires nor evicts the producer within a minute of its last batch.
+	// ErrNotStored means that the record is not in the log and never will be.
 	ErrNotStored = errors.New("record not stored")
 	// ErrInDoubt means that the record may be in the log, or may still get there.
 	ErrInDoubt = errors.New("record may have been stored")

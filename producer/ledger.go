@@ -8,12 +8,15 @@ import (
 	"net"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
 // batchErrors reject a batch for its content. franz-go gets them only from the response for the
@@ -31,9 +34,14 @@ var rejections = slices.Concat(batchErrors, []*kerr.Error{
 	kerr.UnknownTopicOrPartition,
 })
 
-// producerStateAge is how long after a stored batch the broker is trusted to know the producer.
-// Kafka's default is a day.
-const producerStateAge = time.Minute
+// outcome is what the ledger knows of a failed record.
+type outcome int
+
+const (
+	inDoubt outcome = iota
+	notStored
+	undecided // depends on responses that have not arrived
+)
 
 // ledger decides whether a failed record is certainly not stored. franz-go's error cannot tell,
 // because it describes only the last attempt of the partition's first batch.
@@ -41,24 +49,27 @@ const producerStateAge = time.Minute
 // The ledger sees the partitions of every produce request and response, but not their records. So
 // it assumes that an attempt may hold any record of its partition that entered the buffer before
 // the attempt ended. It is safe for concurrent use.
+//
+// By that rule alone, every rejection in a busy partition would be in doubt, because earlier batches
+// are stored while a record waits. With idempotence the ledger knows more. Say that batches A, B and
+// C are in flight, and the broker stores A and rejects B. franz-go fails the records of B and C at
+// once, and ignores the response for C. C is out of sequence, but a broker that has expired or
+// evicted the producer accepts any sequence. So the records are undecided until that response
+// arrives, and not stored if it is a rejection too.
 type ledger struct {
 	lastSent   func() uint64 // number of the last record that entered the buffer
-	idempotent bool
-	topicNames *sync.Map // see Producer.topicNames
+	topicNames *sync.Map     // see Producer.topicNames
 
 	batchesStored atomic.Uint64
 
 	mu        sync.Mutex
-	blind     bool   // see doubtAll
-	unwritten int    // batches that are encoded, but not passed to a connection yet
-	ignored   uint64 // lastSent when franz-go may last have dropped a response
+	changed   sync.Cond // signals an event that may decide an outcome
+	blind     bool      // see doubtAll
+	unwritten int       // batches that are encoded, but not passed to a connection yet
+	ignored   uint64    // lastSent when franz-go may last have dropped a response
 	byID      map[partitionID]*attempts
 	byName    map[partitionName][]*attempts
-	// unfenced has the partitions with a rejected batch where sequence numbers may not stop the ones
-	// behind it: without idempotence, or if Kafka has forgotten the producer. franz-go sends such
-	// batches until it acts on the response, which is certain only once the client is empty.
-	unfenced map[*attempts]bool
-	problem  error // the last failure since a batch was stored
+	problem   error // the last failure since a batch was stored
 }
 
 // attempts summarizes the attempts to store batches in one partition.
@@ -66,9 +77,19 @@ type attempts struct {
 	inFlight int
 	doubtful uint64 // lastSent when an attempt last ended with an unknown outcome
 	stored   uint64 // lastSent when a batch was last stored
-	storedAt time.Time
-	problem  error // the last failure since then
-	invalid  error // the last INVALID_RECORD, which the responses for later batches do not replace
+	problem  error  // the last failure since then
+	invalid  error  // the last INVALID_RECORD, which the responses for later batches do not replace
+	// next is the first batch that is not acknowledged. franz-go ignores responses for any other.
+	next position
+	// failed is set from an error until next is stored or a new epoch starts.
+	failed bool
+}
+
+// position is the place of a batch in the sequence of a producer epoch.
+type position struct {
+	id       batch.ProducerID
+	epoch    batch.Epoch
+	sequence batch.Sequence
 }
 
 // partitionID names a partition as a request does: by the topic's name or by its ID.
@@ -78,17 +99,22 @@ type partitionID struct {
 	index   int32
 }
 
+// requestBatches are the batches of one produce request.
+type requestBatches map[partitionID]batch.Identity
+
 // partitionName names a partition as a record does. The topic is empty if only its ID is known.
 type partitionName struct {
 	topic string
 	index int32
 }
 
-func newLedger(lastSent func() uint64, idempotent bool, topicNames *sync.Map) *ledger {
-	return &ledger{
-		lastSent: lastSent, idempotent: idempotent, topicNames: topicNames,
-		byID: make(map[partitionID]*attempts), byName: make(map[partitionName][]*attempts), unfenced: make(map[*attempts]bool),
+func newLedger(lastSent func() uint64, topicNames *sync.Map) *ledger {
+	l := &ledger{
+		lastSent: lastSent, topicNames: topicNames,
+		byID: make(map[partitionID]*attempts), byName: make(map[partitionName][]*attempts),
 	}
+	l.changed.L = &l.mu
+	return l
 }
 
 // attemptsOf returns the entry for a partition of a request. l.mu must be held.
@@ -110,26 +136,51 @@ func (l *ledger) candidates(name partitionName) []*attempts {
 	return slices.Concat(l.byName[name], l.byName[partitionName{"", name.index}])
 }
 
-// notStored reports whether the record with the given number, which franz-go has failed with err,
-// is certainly not stored.
-func (l *ledger) notStored(partition partitionName, number uint64, err error) bool {
+// outcomeOf returns the outcome of the record with the given number, which franz-go has failed with
+// err.
+func (l *ledger) outcomeOf(partition partitionName, number uint64, err error) outcome {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.blind {
-		return false
+	return l.decide(partition, number, err)
+}
+
+// awaitOutcome is outcomeOf, but waits while the record is undecided. delivery.timeout.ms ends the
+// wait through noteIgnored.
+func (l *ledger) awaitOutcome(partition partitionName, number uint64, err error) outcome {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for {
+		if o := l.decide(partition, number, err); o != undecided {
+			return o
+		}
+		l.changed.Wait()
 	}
-	// The record was in the rejected batch, or behind it and so out of sequence.
-	fenced := isOneOf(err, batchErrors) && number > l.ignored
+}
+
+// decide is outcomeOf with l.mu held.
+func (l *ledger) decide(partition partitionName, number uint64, err error) outcome {
+	if l.blind {
+		return inDoubt
+	}
 	// Every attempt since the record entered the buffer, if there was any, has been rejected.
-	rejected := l.unwritten == 0
+	allRejected := l.unwritten == 0
+	// The record was in the rejected batch or behind it, and no earlier attempt has stored it.
+	behindRejection := isOneOf(err, batchErrors) && number > l.ignored
+	responsesMissing := false
 	for _, a := range l.candidates(partition) {
 		if number <= a.doubtful {
-			return false
+			return inDoubt
 		}
-		fenced = fenced && !l.unfenced[a]
-		rejected = rejected && a.inFlight == 0 && number > a.stored
+		allRejected = allRejected && a.inFlight == 0 && number > a.stored
+		responsesMissing = responsesMissing || a.failed && a.inFlight+l.unwritten > 0
 	}
-	return fenced || rejected
+	switch {
+	case allRejected, behindRejection && !responsesMissing:
+		return notStored
+	case behindRejection:
+		return undecided
+	}
+	return inDoubt
 }
 
 // storedIn reports whether a partition has acknowledged a batch since the record with the given
@@ -141,32 +192,42 @@ func (l *ledger) storedIn(partition partitionID, number uint64) bool {
 	return a != nil && a.stored >= number
 }
 
-// beginRequest notes that a request with that many batches is about to be written.
-func (l *ledger) beginRequest(partitions []partitionID, batches int) {
+// beginRequest notes that a request is about to be written.
+func (l *ledger) beginRequest(batches requestBatches) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.unwritten -= batches; l.unwritten < 0 { // a batch was not counted when it was encoded
+	l.changed.Broadcast()
+	if l.unwritten -= len(batches); l.unwritten < 0 { // a batch was not counted when it was encoded
 		l.blind = true
 	}
-	for _, id := range partitions {
-		l.attemptsOf(id).inFlight++
+	for id, b := range batches {
+		a := l.attemptsOf(id)
+		switch sameEpoch := b.ID == a.next.id && b.Epoch == a.next.epoch; {
+		case sameEpoch && b.First.Precedes(a.next.sequence): // franz-go has dropped the response
+			a.next.sequence, a.doubtful = b.First, max(a.doubtful, a.stored)
+		case !sameEpoch && a.inFlight == 0:
+			a.next, a.failed = position{b.ID, b.Epoch, 0}, false
+		}
+		a.inFlight++
 	}
 }
 
 // endRequest follows the calls of noteResponse for all batches of a request.
-func (l *ledger) endRequest(partitions []partitionID) {
+func (l *ledger) endRequest(batches requestBatches) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, id := range partitions {
+	l.changed.Broadcast()
+	for id := range batches {
 		l.attemptsOf(id).inFlight--
 	}
 }
 
 // loseRequest ends a request that gets no response. problem may be nil.
-func (l *ledger) loseRequest(partitions []partitionID, problem error) {
+func (l *ledger) loseRequest(batches requestBatches, problem error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, id := range partitions {
+	l.changed.Broadcast()
+	for id := range batches {
 		a := l.attemptsOf(id)
 		a.inFlight--
 		a.doubtful = l.lastSent()
@@ -180,6 +241,7 @@ func (l *ledger) loseRequest(partitions []partitionID, problem error) {
 func (l *ledger) doubtAll() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	l.changed.Broadcast()
 	l.blind = true
 }
 
@@ -187,38 +249,34 @@ func (l *ledger) doubtAll() {
 func (l *ledger) noteIgnored() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	l.changed.Broadcast()
 	l.ignored = l.lastSent()
-}
-
-// noteEmpty notes that all records of the client have their result.
-func (l *ledger) noteEmpty() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	clear(l.unfenced)
 }
 
 // noteResponse records the broker's response for one batch. err is nil if it was stored.
 // reason is the broker's message, or empty.
-func (l *ledger) noteResponse(partition partitionID, err *kerr.Error, reason string, now time.Time) {
+func (l *ledger) noteResponse(partition partitionID, b batch.Identity, err *kerr.Error, reason string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	a := l.attemptsOf(partition)
 	if err == nil {
-		a.stored, a.storedAt, a.problem, l.problem = l.lastSent(), now, nil, nil
+		a.stored, a.problem, l.problem = l.lastSent(), nil, nil
+		if b.ID >= 0 && a.next == (position{b.ID, b.Epoch, b.First}) {
+			a.next.sequence, a.failed = batch.AddSequence(b.Last, 1), false
+		} else { // franz-go may fail its records although they are stored
+			a.doubtful = a.stored
+		}
 		l.batchesStored.Add(1)
 		return
 	}
 	problem := withReason(err, reason)
-	a.problem, l.problem = problem, problem
+	a.failed, a.problem, l.problem = true, problem, problem
 	if err == kerr.InvalidRecord {
 		a.invalid = problem
 	}
-	if !slices.Contains(rejections, err) {
+	// After a failover, OnceMQ rejects a sequence gap with NOT_LEADER_OR_FOLLOWER.
+	if !slices.Contains(rejections, err) && !strings.HasSuffix(reason, batch.GapAdvice) {
 		a.doubtful = l.lastSent()
-	}
-	// franz-go sends one batch at a time until the partition has stored one.
-	if pipelined := a.stored > 0; pipelined && (!l.idempotent || now.Sub(a.storedAt) > producerStateAge) {
-		l.unfenced[a] = true
 	}
 }
 
@@ -298,11 +356,12 @@ type countingCompressor struct {
 
 // Compress implements kgo.Compressor.
 func (c countingCompressor) Compress(dst *bytes.Buffer, src []byte, flags ...kgo.CompressFlag) ([]byte, kgo.CompressionCodecType) {
-	c.ledger.mu.Lock()
-	c.ledger.unwritten++
-	c.ledger.mu.Unlock()
-	if c.codec == nil {
-		return src, kgo.CodecNone
+	codec := kgo.CodecNone
+	if c.codec != nil {
+		src, codec = c.codec.Compress(dst, src, flags...)
 	}
-	return c.codec.Compress(dst, src, flags...)
+	c.ledger.mu.Lock()
+	defer c.ledger.mu.Unlock()
+	c.ledger.unwritten++ // after the compression, for which undecided records need not wait
+	return src, codec
 }

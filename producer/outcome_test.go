@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
 )
 
@@ -130,50 +131,14 @@ func TestDuplicateSequenceIsSuccessWithoutOffset(t *testing.T) {
 	}
 }
 
-// franz-go gives a batch's error to the batches in flight behind it. Only sequence numbers keep the
-// broker from storing those.
-func TestOutcomeBehindRejectedBatch(t *testing.T) {
-	t.Parallel()
-	for given, want := range map[string]error{"enable.idempotence=true": ErrNotStored, "enable.idempotence=false": ErrInDoubt} {
-		b := startScripted(t)
-		p := open(t, b.addr(), eager+given)
-		storeOne(t, b, p)
-		sendLater(t, p, "rejected")
-		rejected := <-b.attempts
-		behind := sendLater(t, p, "behind")
-		<-b.attempts
-		rejected.respond(kerr.InvalidRecord)
-		wantOutcome(t, <-behind, want, kerr.InvalidRecord)
-	}
-}
-
-// Kafka accepts any sequence from a producer that it has forgotten.
-func TestOutcomeBehindRejectedBatchOfIdleProducer(t *testing.T) {
-	for idle, want := range map[time.Duration]bool{time.Second: true, 25 * time.Hour: false} {
-		last, start := uint64(1), time.Unix(0, 0)
-		l := newLedger(func() uint64 { return last }, true, new(sync.Map))
-		l.noteResponse(partitionID{}, nil, "", start)
-		last = 3
-		l.beginRequest([]partitionID{{}}, 0)
-		l.noteResponse(partitionID{}, kerr.InvalidRecord, "", start.Add(idle))
-		if got := l.notStored(partitionName{}, 3, kerr.InvalidRecord); got != want {
-			t.Errorf("after %v: notStored = %v, want %v", idle, got, want)
-		}
-		l.noteResponse(partitionID{}, nil, "", start.Add(idle))
-		if last++; !want && l.notStored(partitionName{}, 4, kerr.InvalidRecord) {
-			t.Errorf("after %v and the response for the batch behind: notStored = true", idle)
-		}
-	}
-}
-
 // A retry can be rejected although the first attempt was stored, if franz-go dropped that response.
 func TestRejectionAfterIgnoredResponseIsInDoubt(t *testing.T) {
-	l := newLedger(func() uint64 { return 1 }, true, new(sync.Map))
-	l.noteResponse(partitionID{}, nil, "", time.Time{})
+	l := newLedger(func() uint64 { return 1 }, new(sync.Map))
+	l.noteResponse(partitionID{}, batch.Identity{}, nil, "")
 	l.noteIgnored()
-	l.noteResponse(partitionID{}, kerr.MessageTooLarge, "", time.Time{})
-	if l.notStored(partitionName{}, 1, kerr.MessageTooLarge) {
-		t.Error("notStored = true")
+	l.noteResponse(partitionID{}, batch.Identity{}, kerr.MessageTooLarge, "")
+	if l.outcomeOf(partitionName{}, 1, kerr.MessageTooLarge) != inDoubt {
+		t.Error("the record is not in doubt")
 	}
 }
 
@@ -194,16 +159,17 @@ func TestDoubtIsLimitedToThePartition(t *testing.T) {
 	} {
 		for state, end := range map[string]func(*ledger){
 			"in flight": func(*ledger) {},
-			"lost":      func(l *ledger) { l.loseRequest([]partitionID{id}, nil) },
+			"lost":      func(l *ledger) { l.loseRequest(requestBatches{id: {}}, nil) },
 			"stored": func(l *ledger) {
-				l.noteResponse(id, nil, "", time.Time{})
-				l.endRequest([]partitionID{id})
+				l.noteResponse(id, batch.Identity{}, nil, "")
+				l.endRequest(requestBatches{id: {}})
 			},
 		} {
-			l := newLedger(func() uint64 { return 1 }, true, &names)
-			l.beginRequest([]partitionID{id}, 0)
+			l := newLedger(func() uint64 { return 1 }, &names)
+			l.unwritten = 1
+			l.beginRequest(requestBatches{id: {}})
 			end(l)
-			if got := l.notStored(partitionName{topic: "t"}, 1, context.Canceled); got != want {
+			if got := l.outcomeOf(partitionName{topic: "t"}, 1, context.Canceled) == notStored; got != want {
 				t.Errorf("attempt for %v %s: notStored = %v, want %v", id, state, got, want)
 			}
 		}
@@ -228,7 +194,7 @@ func TestRejectedRecordIsNotStoredWhileAnotherTopicStores(t *testing.T) {
 // A later franz-go may write or encode requests in another way.
 func TestUnexpectedTrafficPutsRecordsInDoubt(t *testing.T) {
 	request := kmsg.ProduceRequest{Version: 9, Acks: -1, Topics: []kmsg.ProduceRequestTopic{
-		{Topic: "other", Partitions: []kmsg.ProduceRequestTopicPartition{{Records: []byte("batch")}}},
+		{Topic: "other", Partitions: []kmsg.ProduceRequestTopicPartition{{Records: make([]byte, batch.HeaderSize)}}},
 	}}
 	frame := kmsg.NewRequestFormatter().AppendRequest(nil, &request, 0)
 	for name, c := range map[string]struct {
@@ -240,25 +206,25 @@ func TestUnexpectedTrafficPutsRecordsInDoubt(t *testing.T) {
 		"part of a request": {1, frame[:20], false},
 		"uncounted batch":   {0, frame, false},
 	} {
-		l := newLedger(func() uint64 { return 1 }, true, new(sync.Map))
+		l := newLedger(func() uint64 { return 1 }, new(sync.Map))
 		l.unwritten = c.encoded
 		client, broker := net.Pipe()
 		broker.Close()
 		_, _ = newConn(client, l, producerconfig.Default(), nil).Write(c.written)
-		if got := l.notStored(partitionName{topic: "t"}, 1, kerr.InvalidRecord); got != c.want {
+		if got := l.outcomeOf(partitionName{topic: "t"}, 1, kerr.InvalidRecord) == notStored; got != c.want {
 			t.Errorf("%s: notStored = %v, want %v", name, got, c.want)
 		}
 	}
 }
 
 func TestRecordBetweenEncodingAndWriteIsInDoubt(t *testing.T) {
-	l := newLedger(func() uint64 { return 1 }, true, new(sync.Map))
-	if !l.notStored(partitionName{}, 1, context.Canceled) {
-		t.Error("before encoding: notStored = false")
+	l := newLedger(func() uint64 { return 1 }, new(sync.Map))
+	if l.outcomeOf(partitionName{}, 1, context.Canceled) != notStored {
+		t.Error("before encoding: the record may be stored")
 	}
 	countingCompressor{ledger: l}.Compress(nil, nil)
-	if l.notStored(partitionName{}, 1, context.Canceled) {
-		t.Error("after encoding: notStored = true")
+	if l.outcomeOf(partitionName{}, 1, context.Canceled) != inDoubt {
+		t.Error("after encoding: the record is not in doubt")
 	}
 }
 
@@ -322,7 +288,7 @@ func TestStuckClientStaysOpenWhileItStores(t *testing.T) {
 			var waited time.Duration
 			for ; stuck.closed == nil; waited += expiryGrace {
 				if waited < storing {
-					stuck.ledger.noteResponse(partitionID{}, nil, "", time.Now())
+					stuck.ledger.noteResponse(partitionID{}, batch.Identity{}, nil, "")
 				}
 				sleep(expiryGrace)
 			}

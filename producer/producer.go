@@ -172,6 +172,7 @@ type send struct {
 	done      func(Metadata, error) // for SendAsync
 	finished  chan struct{}         // for Send
 	failure   *SendError
+	undecided bool // failure.InDoubt is not final
 	duplicate bool
 }
 

@@ -71,16 +71,44 @@ func (p *Producer) finish(r *kgo.Record, err error) {
 	} else {
 		s.duplicate = p.isDuplicate(s)
 	}
+	c, name := s.client, s.partitionName()
+	c.records--
+	switch held, holding := c.held[name]; {
+	case holding:
+		c.held[name] = append(held, s)
+	case s.undecided:
+		c.held[name] = []*send{s}
+		go p.completeHeld(c, name)
+	default:
+		p.complete(s)
+		p.closeIfUnused(c)
+	}
+}
+
+// completeHeld completes the held records of a partition in order, each once it is decided.
+func (p *Producer) completeHeld(c *client, name partitionName) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for len(c.held[name]) > 0 {
+		s := c.held[name][0]
+		c.held[name] = c.held[name][1:]
+		if s.undecided {
+			p.mu.Unlock()
+			s.failure.InDoubt = c.ledger.awaitOutcome(name, s.number, s.failure) == inDoubt
+			p.mu.Lock()
+		}
+		p.complete(s)
+	}
+	delete(c.held, name)
+	p.closeIfUnused(c)
+}
+
+// complete removes a record from the buffer and passes its result on. p.mu must be held.
+func (p *Producer) complete(s *send) {
 	s.leaveCohort()
 	s.topic.batchBytes -= s.batchBytes
 	p.buffer.bytes -= s.bytes
 	p.buffer.wake()
-	if s.client.records--; s.client.records == 0 {
-		s.client.ledger.noteEmpty()
-		if p.lanes[s.client.lane] != s.client {
-			p.closeClient(s.client, ErrClosed)
-		}
-	}
 	if s.done != nil {
 		p.results.callbacks = append(p.results.callbacks, s)
 		if !p.results.calling {
@@ -103,9 +131,11 @@ func (p *Producer) finish(r *kgo.Record, err error) {
 
 // fail sets the error of a record that franz-go has failed with err. p.mu must be held.
 func (p *Producer) fail(s *send, err error) {
-	// franz-go sets the partition before it adds a record to a batch.
-	inDoubt := s.record.Partition != unknown && !s.client.ledger.notStored(s.partitionName(), s.number, err)
-	s.failure = newSendError(s.record.Topic, inDoubt, p.explain(s, err))
+	o := notStored
+	if s.record.Partition != unknown { // franz-go sets it before it adds the record to a batch
+		o = s.client.ledger.outcomeOf(s.partitionName(), s.number, err)
+	}
+	s.failure, s.undecided = newSendError(s.record.Topic, o != notStored, p.explain(s, err)), o == undecided
 	p.buffer.stopped = p.options.StopAtFailure
 	if isOneOf(err, clientEndingErrors) {
 		p.retire(s.client)

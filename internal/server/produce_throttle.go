@@ -3,6 +3,7 @@ package server
 import (
 	"errors"
 
+	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/partition"
@@ -58,7 +59,7 @@ func (g *mutedGaps) excuse(p *producedPartition, result *wire.ProduceResult) {
 		if gap.behind > 0 && gap.mutes != p.call.mutes && p.ack.Decision.Reason != dedupe.Stale {
 			(*g)[key] = mutedGap{gap.mutes, gap.behind - 1}
 			result.Code, result.LogStartOffset = int16(errcode.NotLeaderOrFollower), -1
-			result.Message = "sequence gap after a retriable error and a quota delay: retry the earlier batches first"
+			result.Message = "sequence gap after a retriable error and a quota delay: " + batch.GapAdvice
 		}
 	}
 }

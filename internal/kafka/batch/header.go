@@ -148,6 +148,17 @@ func AddSequence(s Sequence, n int32) Sequence {
 	return Sequence((uint32(s) + uint32(n)) & math.MaxInt32)
 }
 
+// Precedes reports whether s comes before other by less than half of the sequence space, which wraps
+// at 2^31.
+func (s Sequence) Precedes(other Sequence) bool {
+	distance := (uint32(other) - uint32(s)) & math.MaxInt32
+	return distance != 0 && distance < 1<<30
+}
+
+// GapAdvice ends the message of a retriable error for a batch that was not stored because earlier
+// sequences are missing. Package producer recognizes it, so the text must not change.
+const GapAdvice = "retry the earlier batches first"
+
 // SetOffsetAndTerm writes the base offset and the leader's term into the header at the start of b.
 // The CRC covers neither field and stays valid. It panics unless b holds a header, 0 <= base <=
 // MaxBaseOffset, and term fits a signed 32-bit leader epoch.

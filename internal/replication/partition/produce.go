@@ -19,10 +19,10 @@ import (
 )
 
 // errGapAfterRejection rejects a batch whose predecessor just got a retriable error.
-var errGapAfterRejection = fmt.Errorf("%w: sequence gap after a retriable error: retry the earlier batches first", raftgroup.ErrNotLeader)
+var errGapAfterRejection = fmt.Errorf("%w: sequence gap after a retriable error: %s", raftgroup.ErrNotLeader, batch.GapAdvice)
 
 // errGapAfterFailover rejects a batch whose predecessor may have gone to an earlier leader.
-var errGapAfterFailover = fmt.Errorf("%w: sequence gap after a leader change: retry the earlier batches first", raftgroup.ErrNotLeader)
+var errGapAfterFailover = fmt.Errorf("%w: sequence gap after a leader change: %s", raftgroup.ErrNotLeader, batch.GapAdvice)
 
 var gapErrors = [...]error{reorder.AfterRejection: errGapAfterRejection, reorder.AfterFailover: errGapAfterFailover}
 

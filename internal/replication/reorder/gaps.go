@@ -3,7 +3,6 @@ package reorder
 import (
 	"cmp"
 	"maps"
-	"math"
 	"slices"
 	"time"
 
@@ -97,11 +96,11 @@ func (g *Gaps) CheckQueued(d *dedupe.Decision, s batch.Identity, arrived, now ti
 		return None
 	}
 	e := g.find(s, now)
-	if e != nil && precedes(e.first, s.First) {
+	if e != nil && e.first.Precedes(s.First) {
 		if d.AddsProducer() {
 			d.Outcome, d.Reason, d.Expected = dedupe.OutOfOrder, dedupe.Gap, e.first
 		}
-		if arrived.Before(e.deadline) && !precedes(e.last, d.Expected) {
+		if arrived.Before(e.deadline) && !e.last.Precedes(d.Expected) {
 			e.last = later(e.last, s.Last) // s is missing too
 			if e.graced {
 				return AfterFailover
@@ -131,9 +130,9 @@ func (g *Gaps) Applied(s batch.Identity) {
 	key := producerEpoch{s.ID, s.Epoch}
 	switch e := g.entries[key]; {
 	case e == nil:
-	case !precedes(s.Last, e.last):
+	case !s.Last.Precedes(e.last):
 		delete(g.entries, key)
-	case !precedes(s.Last, e.first):
+	case !s.Last.Precedes(e.first):
 		e.first, e.graced = batch.AddSequence(s.Last, 1), false
 	}
 }
@@ -146,7 +145,7 @@ func (g *Gaps) add(s batch.Identity, now time.Time, wait time.Duration) *gap {
 		e = &gap{first: s.First, last: s.Last}
 		g.entries[producerEpoch{s.ID, s.Epoch}] = e
 	}
-	if precedes(s.First, e.first) {
+	if s.First.Precedes(e.first) {
 		e.first = s.First
 	}
 	e.last = later(e.last, s.Last)
@@ -178,15 +177,8 @@ func (g *Gaps) makeRoom() {
 	}
 }
 
-// precedes reports whether a comes before b by less than half of the sequence space, which wraps at
-// 2^31.
-func precedes(a, b batch.Sequence) bool {
-	distance := (uint32(b) - uint32(a)) & math.MaxInt32
-	return distance != 0 && distance < 1<<30
-}
-
 func later(a, b batch.Sequence) batch.Sequence {
-	if precedes(a, b) {
+	if a.Precedes(b) {
 		return b
 	}
 	return a
