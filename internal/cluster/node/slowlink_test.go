@@ -53,18 +53,28 @@ func TestSlowLinksStopNoMajority(t *testing.T) {
 	}
 }
 
+// The slow node keeps a partition with two replicas, which no other node could lead.
 func TestNodeOnSlowLinksGivesUpQuietPartitions(t *testing.T) {
 	t.Parallel()
-	runWorkload(t, 3, nil, func(t *testing.T, w *workload) {
-		leader, slow, third := w.roles()
-		w.slowDown(2*time.Second, [2]int{slow, leader}, [2]int{slow, third})
-		advance(leaseDuration)
-		for range 20 { // the balancer must not bring it back
-			if advance(time.Second); w.leaderOf(slow) != leader && w.leaderOf(slow) != third {
-				t.Fatalf("leader = %d, want %d or %d", w.leaderOf(slow)+1, leader+1, third+1)
+	for _, lag := range []time.Duration{700 * time.Millisecond, 1500 * time.Millisecond} {
+		runWorkload(t, 3, nil, func(t *testing.T, w *workload) {
+			leader, slow, third := w.roles()
+			pair := w.createOn("pair", nil, slow, third)
+			advance(leaseDuration)
+			w.slowDown(lag, [2]int{slow, leader}, [2]int{slow, third})
+			advance(leaseDuration)
+			for range 20 { // the balancer must not bring it back
+				if advance(time.Second); w.leaderOf(slow) != leader && w.leaderOf(slow) != third {
+					t.Fatalf("%v: leader = %d, want %d or %d", lag, w.leaderOf(slow)+1, leader+1, third+1)
+				}
+				if l := w.nodes[slow].Leadership(pair, 0); !l.Ready || int(l.Leader) != slow+1 {
+					t.Fatalf("%v: leadership of two replicas = %+v, want leader %d", lag, l, slow+1)
+				}
 			}
-		}
-	})
+			w.heal()
+			w.awaitBalance()
+		})
+	}
 }
 
 // Slow links do not make a replica decline a transfer from a node that shuts down.

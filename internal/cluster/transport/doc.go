@@ -67,5 +67,5 @@
 // so that its own stall is not mistaken for a peer's failure. A data connection can stall
 // alone, as when a path loses large packets. Its acceptor therefore reports every second how many
 // bytes have arrived, and the dialer replaces it after 5 s without progress (receipt.go). The Raft
-// messages of a peer whose pings are late are discarded on arrival (lag.go).
+// messages of a peer whose pings are more than 3 s late are discarded on arrival (lag.go).
 package transport

@@ -39,6 +39,6 @@ func (c *connection) checkLag() {
 	}
 	late := age > maxRoundTripTicks
 	if was := p.late.Swap(late); late && !was {
-		p.t.log.warn("peer's messages are late; discarding its Raft messages", "peer", p.id, "address", p.address())
+		p.t.log.warn("peer's messages are more than 3 s late; discarding its Raft messages", "peer", p.id, "address", p.address())
 	}
 }

@@ -3,8 +3,8 @@ package raftgroup
 import "math/bits"
 
 // Conditions is a set of reasons why a replica should leave leadership to another one. Under any of
-// them it declines leadership transfers, except urgent ones under SlowLinks or Probation. It still
-// follows and votes, and it leads if no other replica can.
+// them it declines leadership transfers, except urgent or requested ones under SlowLinks or
+// Probation. It still follows and votes, and it leads if no other replica can.
 type Conditions uint16
 
 const (
@@ -82,5 +82,19 @@ func (c *Core) conditions() Conditions {
 	for _, source := range c.conditionSources {
 		set |= source()
 	}
+	if set&SlowLinks != 0 && c.termStart != 0 && !c.hasMajorityWithoutLeader() {
+		set &^= SlowLinks // a new leader would step down before this replica's first response
+	}
 	return set
+}
+
+// hasMajorityWithoutLeader reports whether the other voters that are up form a majority.
+func (c *Core) hasMajorityWithoutLeader() bool {
+	up := 0
+	for _, v := range c.followers.peers {
+		if v.id != uint64(c.id) && v.staying && !v.down && !v.heardAt.IsZero() {
+			up++
+		}
+	}
+	return up > c.followers.voters/2
 }
