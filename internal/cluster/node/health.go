@@ -10,7 +10,7 @@ import (
 // judges a replica. The planner and rebuilds read the verdicts from the leader table (faults.go),
 // and admission, verification and recovery, which must not act on old ones, ask for them.
 func (n *Node) faultOf(group seglog.GroupID, id metadata.PartitionID) (fault leaders.Fault) {
-	if s := n.repair.logs.get(group); s != nil && s.log != nil && (s.log.Segments().Corrupt() || s.log.Prefix().Corruption() != nil) {
+	if s := n.repair.logs.get(group); s != nil && s.log != nil && s.log.Corrupt() {
 		fault = leaders.Corrupt
 	}
 	if id == metadata.MetadataGroup {

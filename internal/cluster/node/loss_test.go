@@ -508,6 +508,9 @@ func TestMissingFirstSnapshotIsReportedAndRepaired(t *testing.T) {
 		if got := l.read(l.nodes[0]); !slices.Equal(got, l.served) {
 			t.Errorf("the partition serves %v, want %v", got, l.served)
 		}
+		eventually(t, "the status names accept-loss", func() bool {
+			return l.nodes[0].remedy(l.topic, 0) == acceptLossAdvice(l.topic.Name, 0, 1)
+		})
 		l.stop(0)
 		plan, err := l.acceptLoss(l.fs[0], 0)
 		if loss := plan.Partition.Loss; err != nil || loss.Records() > 0 || loss.Truncates || len(loss.Keys) > 0 {
