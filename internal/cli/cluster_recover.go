@@ -68,6 +68,7 @@ func (o RecoverOptions) recover(ctx context.Context, env Env, a *clusterAdmin) (
 		if err := env.ConfirmLost(ctx, plan, r.Lost); err != nil {
 			return r, err
 		}
+		arguments.PlanID = r.PlanID // empty from a node of 0.2.0, which would reject it
 	}
 	endWatch := env.Watch(waiting("recovering"))
 	r.Recovery, err = change(ctx, a, adminapi.Recover, arguments)

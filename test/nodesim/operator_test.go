@@ -309,6 +309,7 @@ func (s *drill) recoverWith(via nodeID, arguments adminapi.RecoverArguments) {
 				s.confirm(p.Topic, p.Partition, *p.LostFrom, math.MaxInt64)
 			}
 		}
+		arguments.PlanID = plan.PlanID
 		result, err = operate(s, via, adminapi.Recover, arguments)
 		return err
 	})

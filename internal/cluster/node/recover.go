@@ -3,6 +3,7 @@ package node
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"maps"
@@ -23,7 +24,10 @@ const (
 	surveyAttempts, surveyPause = 25, 200 * time.Millisecond
 )
 
-var errStillOpening = fmt.Errorf("%w yet", metadata.ErrCannotRecover)
+var (
+	errStillOpening = fmt.Errorf("%w yet", metadata.ErrCannotRecover)
+	errPlanChanged  = fmt.Errorf("%w: the plan has changed since it was shown, so no partition was recovered; run the command again", metadata.ErrCannotRecover)
+)
 
 // recovery is the plan for the partitions without a majority.
 type recovery struct {
@@ -40,6 +44,16 @@ type recoveredPartition struct {
 	// Between lostFrom and next, the replica may have other records than the lost ones acknowledged.
 	lostFrom, next  batch.Offset
 	remedy, warning string
+}
+
+// id returns adminapi.Recovery.PlanID. It leaves out the offsets, which keep rising in a partition that
+// is corrupt but still accepts writes.
+func (r *recovery) id() string {
+	sum := sha256.New()
+	for _, p := range r.partitions {
+		sum.Write(fmt.Appendln(nil, p.Topic, p.Partition, p.outcome, p.Node))
+	}
+	return fmt.Sprintf("%.8x", sum.Sum(nil))
 }
 
 // PlanRecovery returns what Recover would do. It fails with metadata.ErrCannotRecover if a lost
@@ -59,7 +73,14 @@ func (n *Node) PlanRecovery(ctx context.Context, arguments adminapi.RecoverArgum
 //
 // It rejects what PlanRecovery rejects. After any error, the call can be repeated on any node.
 func (n *Node) Recover(ctx context.Context, arguments adminapi.RecoverArguments) (adminapi.Recovery, error) {
-	r, err := n.planRecovery(ctx, arguments.Lost, arguments.Keep)
+	plan := func(lost []int32) (*recovery, error) {
+		r, err := n.planRecovery(ctx, lost, arguments.Keep)
+		if err == nil && arguments.PlanID != "" && arguments.PlanID != r.id() {
+			err = errPlanChanged
+		}
+		return r, err
+	}
+	r, err := plan(arguments.Lost)
 	if err == nil && len(r.lost) > 0 {
 		err = n.execute(ctx, &metadata.RetireDisks{Nodes: r.lost})
 	}
@@ -67,7 +88,7 @@ func (n *Node) Recover(ctx context.Context, arguments adminapi.RecoverArguments)
 		err = n.retireVacantVoters(ctx)
 	}
 	if err == nil {
-		r, err = n.planRecovery(ctx, r.lost, arguments.Keep) // final, now that the lost disks cannot take part any more
+		r, err = plan(r.lost) // final, now that the lost disks cannot take part any more
 	}
 	if err == nil && len(withVacantVoters(r.view)) > 0 {
 		err = fmt.Errorf("%w: a partition was created on a lost node meanwhile; run the command again", metadata.ErrConflict)
@@ -190,7 +211,7 @@ func (n *Node) surveyNode(ctx context.Context, r *recovery, node int32, applied 
 func isForced(f metadata.Forced, term batch.Term) bool { return term >= f.Term+raftlog.ForcedTermJump }
 
 func (n *Node) describeRecovery(ctx context.Context, r *recovery) adminapi.Recovery {
-	result := adminapi.Recovery{Lost: r.lost, Count: len(r.partitions)}
+	result := adminapi.Recovery{PlanID: r.id(), Lost: r.lost, Count: len(r.partitions)}
 	rows := map[adminapi.RecoveryOutcome][]adminapi.RecoveredPartition{}
 	var ends []partitionEnd
 	for _, p := range r.partitions {

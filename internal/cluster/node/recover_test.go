@@ -325,12 +325,18 @@ func TestRecoverLeavesOfflineSurvivorAlone(t *testing.T) {
 			t.Fatal(err)
 		}
 		m.restart(0)
-		if r, err := m.nodes[0].Recover(t.Context(), lose(2, 3)); err != nil || r.Count != 1 || r.Blocked != 1 {
+		shown, err := m.nodes[0].PlanRecovery(t.Context(), lose(2, 3))
+		mustSucceed(t, err)
+		asShown := adminapi.RecoverArguments{Lost: shown.Lost, PlanID: shown.PlanID}
+		if r, err := m.nodes[0].Recover(t.Context(), asShown); err != nil || r.Count != 1 || r.Blocked != 1 {
 			t.Fatalf("Recover = %+v, %v, want one blocked partition", r, err)
 		}
 		m.stop(0)
 		flip()
 		m.restart(0)
+		if r, err := m.nodes[0].Recover(t.Context(), asShown); !errors.Is(err, errPlanChanged) {
+			t.Fatalf("Recover = %+v, %v, although the confirmed plan named no loss", r, err)
+		}
 		m.fs[1], m.fs[2] = memfs.New(), memfs.New()
 		m.restart(1)
 		m.restart(2)

@@ -16,6 +16,8 @@ type RecoverArguments struct {
 	// Keep chooses the survivors of partitions. It does not affect a partition in which a majority of
 	// the voters is intact.
 	Keep []KeptReplica `json:"keep,omitempty"`
+	// PlanID, if not empty, makes Recover fail unless its plan has this Recovery.PlanID.
+	PlanID string `json:"plan_id,omitempty"`
 }
 
 // KeptReplica names the replica with which a partition goes on.
@@ -27,6 +29,8 @@ type KeptReplica struct {
 
 // Recovery is the plan of a recovery.
 type Recovery struct {
+	// PlanID changes with the partitions of the plan, their outcomes and their survivors.
+	PlanID string `json:"plan_id,omitempty"`
 	// Lost are the given nodes and those of an unfinished recovery, ascending.
 	Lost []int32 `json:"lost"`
 	// Count is the number of partitions without a majority, of which Empty restart empty and Blocked
