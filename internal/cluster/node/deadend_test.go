@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
@@ -406,5 +407,22 @@ func TestRecoverFromLossInJointConfiguration(t *testing.T) {
 		if quorum, _ := m.current().Topics().Placement(metadata.MetadataGroup); len(quorum.Voters) != 3 {
 			t.Errorf("metadata voters = %x, want three", quorum.Voters)
 		}
+	})
+}
+
+// A stray file keeps a log from opening, but costs no record.
+func TestRefusalNamesStrayFile(t *testing.T) {
+	withMovingPartition(t, []int32{1}, func(t *testing.T, m *movingPartition) {
+		stray := filepath.Join(config.Dir, relativeGroupDir(m.group), "copy.log")
+		file, err := m.fs[0].Create(stray)
+		mustSucceed(t, err)
+		mustSucceed(t, file.Close())
+		if refusal := m.acceptLoss(0); !strings.Contains(refusal, `copy.log" is not a file of the log: move it`) {
+			t.Errorf("refusal = %q, want the advice to move the file", refusal)
+		}
+		m.stop(0)
+		mustSucceed(t, m.fs[0].Remove(stray))
+		m.restart(0)
+		m.write()
 	})
 }

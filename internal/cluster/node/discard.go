@@ -156,7 +156,7 @@ func (n *Node) planDiscard(view *metadata.View, topic *metadata.Topic, partition
 	case !p.Salvageable && p.Opens && len(p.Findings) == 0:
 		return plan, errors.New("the partition is not corrupt")
 	case !p.Salvageable:
-		return plan, fmt.Errorf("the partition cannot be repaired: %s", cmp.Or(p.OpenError, "see `oncemq check-data`"))
+		return plan, fmt.Errorf("the partition cannot be repaired: %s; %s", cmp.Or(p.OpenError, "it is corrupt"), cmp.Or(p.Advice, "see `oncemq check-data`"))
 	}
 	offsets, ok := view.ByName(metadata.OffsetsTopic)
 	if !ok || offsets.ID == topic.ID {

@@ -58,7 +58,8 @@ type GroupInspection struct {
 	// Salvageable reports that DiscardCorrupt can remove the corruption, at the cost of Loss.
 	Salvageable bool
 	Loss        raftlog.Loss
-	// Advice says what to do about corruption if the partition may have replicas on other nodes.
+	// Advice says what to do about a stray file, or about corruption if the partition may have
+	// replicas on other nodes.
 	Advice string
 	// LogStart is the log start offset, and Next the offset after the last record.
 	LogStart, Next      batch.Offset
@@ -235,7 +236,7 @@ func (n *Node) inspectPartition(t *metadata.Topic, partition int32) GroupInspect
 	result := n.inspectGroup(n.offlineConfig(t, partition))
 	result.Topic, result.TopicID, result.Partition, result.Replicas = t.Name, t.ID, partition, len(t.Partitions[partition].Replicas)
 	if !n.holdsOnlyReplica(t, partition) {
-		result.Advice = n.adviseOnReplicated(t, partition)
+		result.Advice = cmp.Or(result.Advice, n.adviseOnReplicated(t, partition))
 	}
 	return result
 }
@@ -253,6 +254,10 @@ func (n *Node) inspectGroup(cfg raftlog.Config) GroupInspection {
 	result.addPrefix(cfg, found.Prefix)
 	for _, s := range found.Log.Segments {
 		result.Bytes += s.Bytes
+	}
+	if at := slices.IndexFunc(found.Log.Findings, raftlog.IsForeign); at >= 0 {
+		result.Advice = fmt.Sprintf("%q is not a file of the log: move it out of the data directory, or undo its renaming, "+
+			"and run `oncemq check-data` again", found.Log.Findings[at].File)
 	}
 	if limit := found.Log.LogStartLimit; found.Salvageable && limit > found.Loss.Kept().First {
 		result.Warnings = append(result.Warnings, fmt.Sprintf(

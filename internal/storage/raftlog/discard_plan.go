@@ -85,7 +85,7 @@ func (i *Inspection) mayDiscard(cfg Config) bool {
 	lostVote := func(r seglog.Run) bool { return uint64(r.LastTerm) > i.State.Term }
 	return cfg.Identity.Group != 0 && i.State.Term < math.MaxInt32 &&
 		(i.PendingIntent == "" || i.PendingIntent == intentNames[intentDiscard]) && (cfg.Alone || i.alwaysAlone(cfg)) &&
-		!slices.ContainsFunc(i.Log.Runs, lostVote) && !slices.ContainsFunc(i.Log.Findings, isForeign)
+		!slices.ContainsFunc(i.Log.Runs, lostVote) && !slices.ContainsFunc(i.Log.Findings, IsForeign)
 }
 
 // alwaysAlone reports whether the initial snapshot and every valid one list only this replica, and no
@@ -97,8 +97,8 @@ func (i *Inspection) alwaysAlone(cfg Config) bool {
 		!slices.ContainsFunc(i.Snapshots, replicated)
 }
 
-// isForeign reports whether a finding is a file that belongs to no log.
-func isForeign(f seglog.Finding) bool {
+// IsForeign reports whether a finding in Inspection.Log is a file that belongs to no log.
+func IsForeign(f seglog.Finding) bool {
 	_, ok := parseSegmentName(strings.Replace(filepath.Base(f.File), ".idx", segmentSuffix, 1))
 	return f.Index == 0 && !ok && filepath.Ext(f.File) != ""
 }
