@@ -224,7 +224,8 @@ func (s *drill) commitPosition(topic string, partition int32, offset int64) {
 	})
 }
 
-// checkPosition fails if readerGroup would skip the next records of partition 0 of a topic.
+// checkPosition fails if readerGroup has committed an offset outside partition 0 of a topic, from
+// where it would skip records.
 func (s *drill) checkPosition(t *drillTopic) {
 	req := &kmsg.OffsetFetchRequest{Version: 7, Group: readerGroup, Topics: []kmsg.OffsetFetchRequestTopic{{Topic: t.topic.name, Partitions: []int32{0}}}}
 	position := s.onMember("the offset of "+readerGroup+" is read", func(to nodeID) *op {
@@ -235,7 +236,7 @@ func (s *drill) checkPosition(t *drillTopic) {
 		return &op{code: noResponse}
 	})
 	read := s.onMember(t.subject(0)+" is read", func(to nodeID) *op { return t.scan(to, 0, false) })
-	if read.ok() && position.offset > read.highWatermark {
-		s.violate(groupSkips, "it has committed %d, but %s ends at %d", position.offset, t.subject(0), read.highWatermark)
+	if read.ok() && (position.offset > read.highWatermark || position.offset >= 0 && position.offset < read.logStart) {
+		s.violate(groupSkips, "it has committed %d, but %s has the offsets from %d to %d", position.offset, t.subject(0), read.logStart, read.highWatermark)
 	}
 }

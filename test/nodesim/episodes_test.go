@@ -82,10 +82,11 @@ func (s *drill) fill(w *writer) (acks []*op) {
 	return acks
 }
 
-// fillAndConsume fills a new topic, and commits its end for readerGroup.
+// fillAndConsume fills a new topic, and commits an offset for readerGroup. A loss at the start of the
+// log affects the first offset, and a loss at its end the last.
 func (s *drill) fillAndConsume(t *drillTopic) {
 	acks := s.fill(&writer{drillTopic: t})
-	s.commitPosition(t.topic.name, 0, acks[len(acks)-1].offset+1)
+	s.commitPosition(t.topic.name, 0, pick(s.d, acks[0], acks[len(acks)-1]).offset+1)
 }
 
 // isolate cuts a node off from the others, so that it falls behind.

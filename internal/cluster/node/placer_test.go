@@ -16,6 +16,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -77,6 +78,9 @@ func (m *movingPartition) write() {
 			ack := <-acks
 			if ack.Err == nil && ack.Base != batch.Offset(sequence) {
 				m.t.Fatalf("sequence %d is stored at offset %d", sequence, ack.Base)
+			}
+			if ack.Err == nil && sequence < m.written && ack.Decision.Outcome != dedupe.Duplicate {
+				m.t.Fatalf("sequence %d was acknowledged before, but its retry is no duplicate", sequence)
 			}
 			return ack.Err == nil
 		})
