@@ -384,6 +384,31 @@ func TestRetentionBySizeCountsPrefix(t *testing.T) {
 	}
 }
 
+// While the clean point is within a segment, the records below it are stored twice.
+func TestRetentionBySizeCountsCompactedRecordsOnce(t *testing.T) {
+	s := openWith(t, memfs.New(), 1, func(s *Settings) { compacted(s); s.Compaction.NoDelete, s.RetentionBytes = false, 4000 })
+	defer s.close()
+	for _, key := range "abcdef" {
+		s.put(string(key) + "=" + strings.Repeat("v", 500))
+	}
+	s.roll()
+	s.decide()
+	cleanPoints := map[batch.Offset]bool{}
+	options := passOptions(func() error {
+		e, _ := s.partition.Extent()
+		cleanPoints[e.clean] = true
+		if end := e.ExpiredBefore(s.settings, s.clock.Now()); end > 0 {
+			t.Errorf("clean point %d: expired before %d, although the records are below the limit", e.clean, end)
+		}
+		return nil
+	})
+	options.FileBytes = 1
+	_, err := s.partition.Clean(t.Context(), options)
+	if err != nil || !cleanPoints[4] {
+		t.Errorf("Clean = %v with the clean points %v, want one at 4", err, cleanPoints)
+	}
+}
+
 func TestPrefixWithoutTimestampsExpiresByLogTime(t *testing.T) {
 	s := openWith(t, memfs.New(), 1, func(s *Settings) { compacted(s); s.Compaction.NoDelete, s.Retention = false, time.Hour })
 	defer s.close()

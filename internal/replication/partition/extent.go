@@ -12,9 +12,9 @@ import (
 type LogExtent struct {
 	replica *Replica
 	// runs is the result of storedRuns, and starts with this many prefix files.
-	runs                []seglog.SegmentInfo
-	files               int
-	start, target, high batch.Offset
+	runs                       []seglog.SegmentInfo
+	files                      int
+	start, clean, target, high batch.Offset
 }
 
 // Extent returns what the partition stores; ok is false unless this replica leads.
@@ -30,7 +30,7 @@ func (p *Replica) Extent() (e LogExtent, ok bool) {
 	times.fill(p.clock.Now(), runs)
 	return LogExtent{
 		replica: p, runs: runs, files: len(manifest.Files),
-		start: status.LogStart, target: status.Compaction.Target, high: status.HighWatermark,
+		start: status.LogStart, clean: manifest.CleanPoint, target: status.Compaction.Target, high: status.HighWatermark,
 	}, true
 }
 
@@ -44,16 +44,17 @@ func (e LogExtent) ExpiredBefore(s *Settings, now time.Time) batch.Offset {
 	return min(max(end, e.expiredInFile(s, now.UnixMilli(), max(end, e.start))), e.high)
 }
 
-// segmentVersion identifies the entries that a segment had at one moment.
+// segmentVersion identifies the entries that a segment had above the clean point at one moment.
 type segmentVersion struct {
-	first seglog.Index
-	next  batch.Offset
-	bytes int64
+	first      seglog.Index
+	from, next batch.Offset
+	bytes      int64
 }
 
 // withRecordBytes returns the runs with only the bytes that store records, which are those that
 // count toward the retention size. Duplicates would otherwise push out the records that they repeat.
-// A segment that cannot be measured counts as empty, which deletes less.
+// Batches below the clean point count only in the prefix. A segment that cannot be measured counts as
+// empty, which deletes less.
 func (e LogExtent) withRecordBytes() []seglog.SegmentInfo {
 	p, runs := e.replica, slices.Clone(e.runs)
 	p.mu.Lock()
@@ -61,11 +62,11 @@ func (e LogExtent) withRecordBytes() []seglog.SegmentInfo {
 	p.mu.Unlock()
 	measured := make(map[segmentVersion]int64, len(runs))
 	for i := e.files; i < len(runs); i++ {
-		version := segmentVersion{runs[i].First, runs[i].NextOffset, runs[i].Bytes}
+		version := segmentVersion{runs[i].First, max(runs[i].FirstOffset, e.clean), runs[i].NextOffset, runs[i].Bytes}
 		bytes, ok := known[version]
 		var err error
 		if !ok {
-			bytes, err = p.log.RecordBytes(runs[i])
+			bytes, err = p.log.RecordBytes(runs[i], version.from)
 		}
 		if runs[i].Bytes = bytes; p.corruptionError(err) == nil {
 			measured[version] = bytes

@@ -1,11 +1,15 @@
 package seglog
 
-import "fmt"
+import (
+	"fmt"
 
-// RecordBytes returns the size of a segment's batches and their keys frames, without the entries
-// that store no record. of comes from Segments, and later entries are not counted. It reads the
-// segment's index, and returns ErrOutOfRange if the log no longer has the segment.
-func (l *Log) RecordBytes(of SegmentInfo) (bytes int64, err error) {
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+)
+
+// RecordBytes returns the size of a segment's batches and their keys frames from an offset on, without
+// the entries that store no record. of comes from Segments, and later entries are not counted. It reads
+// the segment's index, and returns ErrOutOfRange if the log no longer has the segment.
+func (l *Log) RecordBytes(of SegmentInfo, from batch.Offset) (bytes int64, err error) {
 	err = l.retryRead(func() error {
 		v := l.view()
 		k := v.segmentOf(of.First)
@@ -14,7 +18,7 @@ func (l *Log) RecordBytes(of SegmentInfo) (bytes int64, err error) {
 		}
 		bytes = 0
 		return l.checkRemoved(v.each(k, 0, func(r record) bool {
-			if r.end() <= of.Bytes && (r.kind == KindBatch || r.kind == KindKeys) {
+			if r.offset >= from && r.end() <= of.Bytes && (r.kind == KindBatch || r.kind == KindKeys) {
 				bytes += int64(r.length)
 			}
 			return true
