@@ -16,6 +16,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
@@ -178,6 +179,22 @@ func TestCorruptWALFailsStartAndChangesNothing(t *testing.T) {
 			if after := dataListing(t, fs); after != before {
 				t.Errorf("%s: files changed from\n%s\nto\n%s", name, before, after)
 			}
+		}
+	})
+}
+
+// The volume with the Raft groups is not mounted yet.
+func TestStartWithoutGroupsKeepsWAL(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		fs, groups := crashWithWAL(t).fs, filepath.Join(config.Dir, groupsName)
+		names, err := fs.List(groups)
+		mustSucceed(t, err)
+		for _, name := range names {
+			mustSucceed(t, raftlog.RemoveAside(fs, filepath.Join(groups, name)))
+		}
+		before := dataListing(t, fs)
+		if _, err := Open(t.Context(), env(t, fs, 2), config); !errors.Is(err, ErrCorrupt) || dataListing(t, fs) != before {
+			t.Errorf("Open = %v, and the files changed from\n%s\nto\n%s", err, before, dataListing(t, fs))
 		}
 	})
 }
