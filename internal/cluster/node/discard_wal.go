@@ -58,7 +58,7 @@ func (n *Node) discardWAL(confirm func(WALDiscardPlan) error) (plan WALDiscardPl
 	case !isA[*wal.CorruptionError](err):
 		return plan, err
 	case !n.isOnlyNode():
-		return plan, fmt.Errorf("%w; accept-loss does not apply to a node of a larger cluster: %s", err, replaceDiskAdvice)
+		return plan, fmt.Errorf("%w; accept-loss does not apply to a node of a larger cluster: %s", err, n.corruptWALAdvice())
 	}
 	plan.Corruption = err.Error()
 	if err := n.planWALDiscard(view, &plan); err != nil {
@@ -160,7 +160,8 @@ func (n *Node) isOnlyNode() bool {
 // corruptWALAdvice says what an operator can do about a corrupt write-ahead log.
 func (n *Node) corruptWALAdvice() string {
 	if !n.isOnlyNode() {
-		return "acknowledged records of any partition may be missing on this node; " + replaceDiskAdvice
+		return "acknowledged records of any partition may be missing on this node; " + replaceDiskAdvice +
+			"; if no other node has its data, keep this directory and run `oncemq restore` with a backup"
 	}
 	return "acknowledged records of any partition may be missing: restore a backup, or run `oncemq accept-loss " + n.cfg.Dir + " --wal`"
 }
