@@ -174,11 +174,24 @@ func (s *drill) checkData(id nodeID, restart bool) error {
 			continue
 		}
 		if g.Salvageable && g.Topic != "" && s.suspects[id] {
-			s.acceptLoss(id, g.Topic, g.Partition)
+			s.acceptLossIfStillCorrupt(id, g)
 		}
 		return fmt.Errorf("check-data on %v: %s/%d in %s is corrupt: %s %v", id, g.Topic, g.Partition, g.Dir, g.OpenError, g.Findings)
 	}
 	return nil
+}
+
+// acceptLossIfStillCorrupt repeats check-data on the stopped node first. Until it stops, the cleaner
+// may replace a corrupt prefix file whose batches are intact.
+func (s *drill) acceptLossIfStillCorrupt(id nodeID, was node.GroupInspection) {
+	s.stopClients()
+	s.end(bySignal, id)
+	found, _ := node.Inspect(s.offlineEnv(id), dataDir)
+	if slices.ContainsFunc(found.Groups, func(g node.GroupInspection) bool { return g.Group == was.Group && g.Opens && len(g.Findings) == 0 }) {
+		s.startAll(id)
+		return
+	}
+	s.acceptLoss(id, was.Topic, was.Partition)
 }
 
 // offlineEnv is the environment of a command on a machine whose broker is stopped.
