@@ -61,7 +61,7 @@ type keyLoss struct {
 func (r *restorer) salvageKeys(ctx context.Context, was logCopy, kept *logCopy) (loss keyLoss, _ error) {
 	if len(kept.Segments) == 0 { // the secret is in the snapshots
 		kept.Keys = keysCopy{}
-		if end := kept.End.Offset; len(was.Keys.Runs) > 0 && was.Keys.Runs[0].First < end {
+		if end := max(kept.End.Offset, was.LogStart); len(was.Keys.Runs) > 0 && was.Keys.Runs[0].First < end {
 			loss.forgotten = []raftlog.OffsetRange{{First: was.Keys.Runs[0].First, Next: end}}
 		}
 		return loss, nil

@@ -201,9 +201,12 @@ func TestSkipCorruptRemovesTheKeysOfSkippedRecords(t *testing.T) {
 	n.backUp(disk)
 	l := ordersCopy(t, disk)
 	last := len(l.Segments) - 1
-	var runs []string
+	var runs, segments []string
 	for _, f := range l.Keys.Runs {
 		runs = append(runs, prefixFileName(l.Group, f))
+	}
+	for _, s := range l.Segments {
+		segments = append(segments, segmentName(l.Group, s))
 	}
 	start := func(segment int) int { return int(l.Segments[segment].Start.Offset) }
 	for name, test := range map[string]struct {
@@ -211,8 +214,9 @@ func TestSkipCorruptRemovesTheKeysOfSkippedRecords(t *testing.T) {
 		stored    []int
 		forgotten []SkippedRecords
 	}{
-		"old segment":  {[]string{segmentName(l.Group, l.Segments[1])}, span(3, start(2)), nil},
-		"new segments": {[]string{segmentName(l.Group, l.Segments[last-1]), segmentName(l.Group, l.Segments[last])}, span(start(last-1), 30), nil},
+		"old segment":  {segments[1:2], span(3, start(2)), nil},
+		"new segments": {segments[last-1:], span(start(last-1), 30), nil},
+		"all segments": {segments, span(0, 30), []SkippedRecords{{"orders", 0, 0, 3}}},
 		"runs":         {runs, span(0, 3), []SkippedRecords{{"orders", 0, 0, 3}}},
 	} {
 		t.Run(name, func(t *testing.T) {
