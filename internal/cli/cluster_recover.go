@@ -158,7 +158,7 @@ func (o RecoverOptions) describeGroups(r recovered) string {
 		_ = escape.Linef(&b, "  %s  # committed %d", o.ResetCommand(g), g.Committed)
 	}
 	if !r.GroupsComplete {
-		b.WriteString("not all committed offsets could be checked: look for negative lag with `oncemq group describe` after the recovery\n")
+		b.WriteString("not all committed offsets could be checked: after the recovery, look for a committed offset above the end in `oncemq group describe`\n")
 	}
 	return b.String()
 }

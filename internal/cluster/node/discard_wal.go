@@ -163,5 +163,6 @@ func (n *Node) corruptWALAdvice() string {
 		return "acknowledged records of any partition may be missing on this node; " + replaceDiskAdvice +
 			"; if no other node has its data, keep this directory and run `oncemq restore` with a backup"
 	}
-	return "acknowledged records of any partition may be missing: restore a backup, or run `oncemq accept-loss " + n.cfg.Dir + " --wal`"
+	return "acknowledged records of any partition may be missing: restore a backup, or run `oncemq accept-loss " + n.cfg.Dir +
+		" --wal`; but if wal/ was only moved or is not mounted, put it back"
 }
