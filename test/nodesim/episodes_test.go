@@ -1,7 +1,9 @@
 package nodesim
 
 import (
+	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/node"
@@ -23,6 +25,7 @@ var drillEpisodes = []drillEpisode{
 	{"power loss with one node gone for good", 3, withoutLoss((*drill).loseNodeInPowerCut)},
 	{"corruption of a single node", 1, (*drill).corruptSingleNode},
 	{"corruption of the newest bytes of a single node", 1, (*drill).corruptIdleSingleNode},
+	{"segments are moved away and back", 3, withoutLoss((*drill).moveSegmentsAway)},
 	{"stale directory", 3, withoutLoss((*drill).startStaleDirectory)},
 
 	{"nodes join with other defaults", 1, (*drill).joinWithDefaults},
@@ -189,6 +192,33 @@ func (s *drill) corruptAfterIdling(what harm, earlier image, within string) {
 	s.end(s.anyEnding(), 1)
 	s.intactDisk = s.machines[1].disk.KillClone()
 	s.corrupt(1, what, earlier, within)
+}
+
+// moveSegmentsAway starts a node without the segments of an only replica, whose last records may be
+// only in the WAL.
+func (s *drill) moveSegmentsAway() {
+	t := s.createOnlyReplica()
+	owner, dir := t.spec.replicas[0][0], dataDir+s.directoryOf(t)
+	rename := func(from, to string) {
+		s.end(s.anyEnding(), owner)
+		s.note("%v: *%s in %s is renamed to *%s", owner, from, dir, to)
+		disk := s.machines[owner].disk
+		names, err := disk.List(dir)
+		for _, name := range names {
+			if base, ok := strings.CutSuffix(name, from); ok {
+				err = errors.Join(err, disk.Rename(dir+name, dir+base+to))
+			}
+		}
+		if err = errors.Join(err, disk.SyncDir(dir)); err != nil {
+			s.fail("rename segments on %v: %v", owner, err)
+		}
+		s.startAll(owner)
+	}
+	s.writeSome(t)
+	rename(".log", ".moved")
+	pause(s.d.between(0, 5*time.Second))
+	rename(".moved", ".log")
+	s.replicate(t)
 }
 
 // startStaleDirectory restores a node from an earlier snapshot of its disk, while another node is

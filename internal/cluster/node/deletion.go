@@ -49,7 +49,6 @@ func (n *Node) findStoredGroups() error {
 		_, hasDirectory := slices.BinarySearch(names, groupName(g))
 		recorded, _ := n.state.Group(g)
 		if g == metadataGroup && recorded.Live && !hasDirectory {
-			// The replay would find no segment for its records, and then remove the write-ahead log.
 			return fmt.Errorf("%w: %s is missing; if it is on another volume, mount that", ErrCorrupt, n.groupDir(g))
 		}
 		n.placer.stored[g] = hasDirectory || recorded.Live

@@ -60,6 +60,8 @@ type StateFile struct {
 	// unreplayed is set while the WAL of an earlier process awaits ReplayWAL.
 	unreplayed atomic.Bool
 	previewed  previewedRuns // set by PreviewWAL
+	// kept has the groups that may have a file of wal_kept.go. Only a replay changes it.
+	kept map[seglog.GroupID]bool
 	// lostPower is set if the machine has restarted without a clean stop. running is set by BeginRun.
 	lostPower bool
 	running   atomic.Bool

@@ -157,7 +157,7 @@ func (l *Log) load() (Report, error) {
 	}
 	first := l.segments.FirstIndex()
 	l.snapshots.remove(func(index seglog.Index) bool { return index < first-1 })
-	if err := errors.Join(removeOldSnapshots(l.cfg, first), removeReceived(l.cfg), l.prefix.Recover()); err != nil {
+	if err := errors.Join(removeOldSnapshots(l.cfg, first), removeReceived(l.cfg), l.prefix.Recover(), l.cfg.State.removeKept(l.group)); err != nil {
 		return report, err
 	}
 	l.hard = &pb.HardState{

@@ -24,6 +24,8 @@ const (
 type ReplayReport struct {
 	Groups int
 	Bytes  int64
+	// Missing is the number of segments that were not found. A later replay completes those that return.
+	Missing int
 }
 
 // ReplayWAL makes the appends that only the WAL has kept durable in their segments, raises the
@@ -44,7 +46,7 @@ func (s *StateFile) ReplayWAL(groupDir func(seglog.GroupID) string) (ReplayRepor
 	if err != nil {
 		return ReplayReport{}, fmt.Errorf("replay WAL: %w", asFull(err))
 	}
-	return ReplayReport{Groups: len(r.ends), Bytes: r.bytes}, nil
+	return ReplayReport{Groups: len(r.ends), Bytes: r.bytes, Missing: len(r.runs)}, nil
 }
 
 // replay is the state of one read of the WAL. Nothing else uses the state file meanwhile.
@@ -53,7 +55,7 @@ type replay struct {
 	groupDir func(seglog.GroupID) string
 	runs     map[segmentID][]seglog.StoredRun        // yet to be written
 	ends     map[seglog.GroupID]seglog.RecoveryPoint // of each group's last record
-	// bytes counts the data of all records, and buffered that in runs.
+	// bytes counts the data of all records, and buffered that since the last restore.
 	bytes, buffered int64
 }
 
@@ -71,6 +73,9 @@ func (s *StateFile) newReplay(groupDir func(seglog.GroupID) string) *replay {
 }
 
 func (r *replay) scan() (*wal.Contents, error) {
+	if err := r.gatherKept(); err != nil {
+		return nil, err
+	}
 	return wal.Scan(r.state.fs, r.state.dir, r.state.table.wal.layout)
 }
 
@@ -83,6 +88,9 @@ func (r *replay) run(contents *wal.Contents) error {
 	})
 	if err == nil {
 		err = r.restore()
+	}
+	if err == nil {
+		err = r.keepMissing()
 	}
 	if err != nil {
 		return err
@@ -120,25 +128,39 @@ func (r *replay) segments() []segmentID {
 	})
 }
 
-// restore writes and syncs the gathered runs. Retention may have removed a segment. If one was lost
-// instead, the raised recovery point makes OpenGroup report that.
+// restore writes and syncs the gathered runs, and leaves those of a group's last segment if that is
+// missing. The raised recovery point makes OpenGroup report a lost segment.
 func (r *replay) restore() error {
 	ids := r.segments()
 	errs := make([]error, min(maxRestorers, 1+len(r.ends)/groupsPerRestorer))
+	missing := make([]bool, len(ids))
 	var restorers sync.WaitGroup
 	for k := range errs {
 		restorers.Go(func() {
 			for i := k; i < len(ids) && errs[k] == nil; i += len(errs) {
-				if err := seglog.Restore(r.state.fs, r.path(ids[i]), r.runs[ids[i]]); !errors.Is(err, fs.ErrNotExist) {
-					errs[k] = err
+				if errs[k] = seglog.Restore(r.state.fs, r.path(ids[i]), r.runs[ids[i]]); errors.Is(errs[k], fs.ErrNotExist) {
+					errs[k], missing[i] = nil, !r.isSealed(ids[i])
 				}
 			}
 		})
 	}
 	restorers.Wait()
-	clear(r.runs)
+	for i, id := range ids {
+		if !missing[i] {
+			delete(r.runs, id)
+		}
+	}
 	r.buffered = 0
 	return errors.Join(errs...)
+}
+
+// isSealed reports whether a later segment is known to exist, as after retention has removed this one.
+func (r *replay) isSealed(id segmentID) bool {
+	names, _ := r.state.fs.List(r.groupDir(id.group))
+	return slices.ContainsFunc(names, func(name string) bool {
+		first, ok := parseSegmentName(name)
+		return ok && first > id.first
+	})
 }
 
 // recoveryPoints returns the records that raise each group's recovery point to its last WAL record.

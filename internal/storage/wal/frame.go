@@ -126,3 +126,15 @@ func parseRecord(b []byte, r *Record) (rest []byte, ok bool) {
 	r.Data = append(r.Data[:0], b[:length])
 	return b[length:], true
 }
+
+// EncodeRecord returns a frame with only r, for storage outside the WAL. It may exceed MaxFrameBytes.
+func EncodeRecord(r *Record, salt Salt) []byte { return appendFrame(nil, salt, 0, []*Record{r}) }
+
+// DecodeRecord reverses EncodeRecord, and the record's Data aliases frame. ok is false if the frame is
+// corrupt or has another salt.
+func DecodeRecord(frame []byte, salt Salt) (r *Record, ok bool) {
+	_, records, _ := parseFrame(frame, salt)
+	r = new(Record)
+	_, ok = parseRecord(records, r)
+	return r, ok
+}

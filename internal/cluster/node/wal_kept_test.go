@@ -1,0 +1,131 @@
+package node
+
+import (
+	"bytes"
+	"math/rand/v2"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
+	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
+	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+)
+
+// movedSegment is a walCrash after which the segment of topic whole was renamed.
+type movedSegment struct {
+	walCrash
+	t             *testing.T
+	segment, kept string
+}
+
+func crashAndMoveSegment(t *testing.T) movedSegment {
+	c := crashWithWAL(t)
+	group := seglog.GroupID(c.topics["whole"].Partitions[0].Group)
+	m := movedSegment{c, t, filesOf(t, c.fs, group, ".log")[0], filepath.Join(config.Dir, "unreplayed-"+groupName(group))}
+	m.rename(c.fs, m.segment, m.segment+".bak")
+	return m
+}
+
+func (m movedSegment) rename(fs vfs.FS, from, to string) {
+	mustSucceed(m.t, fs.Rename(from, to))
+	mustSucceed(m.t, fs.SyncDir(filepath.Dir(to)))
+}
+
+func (m movedSegment) putBack(fs vfs.FS) { m.rename(fs, m.segment+".bak", m.segment) }
+
+func (m movedSegment) replay(fs vfs.FS) *Node {
+	n := &Node{env: env(m.t, fs, 2), cfg: config}
+	mustSucceed(m.t, n.openStateOffline())
+	return n
+}
+
+// crashesOfReplay starts a node on m.fs, and returns its disk after a kill and after a power loss at
+// each step of the replay.
+func (m movedSegment) crashesOfReplay() (disks []*memfs.FS) {
+	rng := rand.New(rand.NewPCG(1, 1))
+	fs := errfs.Wrap(m.fs, onOp(func(op errfs.Op) {
+		if !slices.Contains([]errfs.Kind{errfs.OpRead, errfs.OpList, errfs.OpSize, errfs.OpOpen, errfs.OpClose}, op.Kind) {
+			disks = append(disks, m.fs.KillClone(), m.fs.CrashClone(50, rng))
+		}
+	}))
+	mustSucceed(m.t, m.replay(fs).state.Close())
+	closeNode(m.t, open(m.t, m.fs, 2))
+	return append(disks, m.fs.CrashClone(0, nil))
+}
+
+// wantRecords checks that Inspect and a start find that many records, and that the kept file goes.
+func (m movedSegment) wantRecords(fs vfs.FS, want int) {
+	t := m.t
+	t.Helper()
+	found, err := Inspect(env(t, fs, 3), config.Dir)
+	mustSucceed(t, err)
+	if g := found.Groups[4]; !g.Opens || int(g.Next) != want {
+		t.Fatalf("Inspect = %+v, want %d records", g, want)
+	}
+	n := open(t, fs, 3)
+	defer closeNode(t, n)
+	if _, offsets := readAll(t, n, m.topics["whole"]); len(offsets) != want {
+		t.Errorf("the partition serves %v, want %d records", offsets, want)
+	}
+	if _, err := fs.Open(m.kept); err == nil {
+		t.Errorf("%s still exists", m.kept)
+	}
+}
+
+func TestMovedSegmentGetsItsWALRecordsAfterEveryCrash(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		m := crashAndMoveSegment(t)
+		for _, fs := range m.crashesOfReplay() {
+			closeNode(t, open(t, fs, 3))
+			m.putBack(fs)
+			m.wantRecords(fs, 6)
+		}
+		m.putBack(m.fs)
+		for _, fs := range m.crashesOfReplay() {
+			m.wantRecords(fs, 6)
+		}
+	})
+}
+
+// A corrupt file is a loss like any other. Once that is accepted, even an intact copy changes nothing.
+func TestCorruptOrOutdatedKeptRecordsAreNotReplayed(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		m := crashAndMoveSegment(t)
+		closeNode(t, open(t, m.fs, 2))
+		m.putBack(m.fs)
+		intact := bytes.Clone(content(t, m.fs, m.kept))
+		for _, corrupt := range [][]byte{nil, intact[:50], bytes.Replace(intact, []byte("whole 5"), []byte("WHOLE 5"), 1), bytes.Repeat(intact, 3)} {
+			fs := m.fs.KillClone()
+			mustSucceed(t, vfs.ReplaceFile(fs, m.kept, corrupt))
+			plan, err := DiscardCorrupt(env(t, fs, 2), config.Dir, "whole", 0, confirmed)
+			if err != nil || plan.Partition.Loss.First() != 2 {
+				t.Fatalf("DiscardCorrupt = %+v, %v, want a loss from offset 2", plan, err)
+			}
+			mustSucceed(t, vfs.ReplaceFile(fs, m.kept, intact))
+			m.wantRecords(fs, 2)
+		}
+	})
+}
+
+// A log that opens without another replay may be truncated, and later reach the same recovery point.
+func TestOpenLogHasNoKeptRecords(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		m := crashAndMoveSegment(t)
+		replayed := m.fs.KillClone()
+		m.putBack(replayed)
+		mustSucceed(t, m.replay(replayed).state.Close())
+		n := m.replay(m.fs)
+		defer n.state.Close()
+		mustSucceed(t, vfs.ReplaceFile(m.fs, m.segment, content(t, replayed, m.segment)))
+		topic := m.topics["whole"]
+		log, _, err := raftlog.OpenGroup(n.groupConfig(seglog.GroupID(topic.Partitions[0].Group), topic.ID, 0))
+		mustSucceed(t, err)
+		mustSucceed(t, log.Close())
+		if _, err := m.fs.CrashClone(0, nil).Open(m.kept); err == nil {
+			t.Errorf("%s still exists", m.kept)
+		}
+	})
+}
