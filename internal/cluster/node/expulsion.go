@@ -118,8 +118,7 @@ func (n *Node) expel(verdict error) {
 }
 
 // advanceSequence makes the peers remember this start, so that they reject any copy of the
-// directory from before it. It is called once a majority has accepted the node, since failed starts
-// must not let a restored directory catch up with the sequence that a peer remembers.
+// directory from before it. It is called once a majority has accepted the node.
 func (n *Node) advanceSequence() error {
 	if err := n.reportSequence(true); err != nil {
 		return err
@@ -150,7 +149,12 @@ func (n *Node) reportSequence(advance bool) error {
 		}
 	}
 	durable, err := n.state.SyncAll()
-	if err == nil {
+	if err != nil {
+		return err
+	}
+	// The peers would reject the next start if it claimed less than they are told now.
+	cleared, err := n.setUnconfirmed(0)
+	if cleared {
 		n.cluster.transport.SetDurable(transport.Sequence(durable))
 	}
 	return err

@@ -12,6 +12,8 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -21,6 +23,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
+	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
@@ -176,6 +179,65 @@ func TestRestoredDirectoryIsRejected(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Every start raises the state sequence, even one that finds no peer.
+func TestFailedStartsDoNotHideRestoredDirectory(t *testing.T) {
+	withMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *movingPartition) {
+		older := m.copyOf(2)
+		m.write()
+		advance(3 * time.Second)
+		m.stopAll()
+		startAlone := func(fs vfs.FS) {
+			m.fs[2] = fs
+			for range 10 {
+				alone := m.launchFounder(2)
+				advance(5 * time.Second)
+				alone.stop()
+			}
+		}
+		current := m.fs[2]
+		startAlone(current)
+		startAlone(older)
+		m.mustRestart(0, 1)
+		_, err := m.startAt(2, m.founders[2])
+		wantRejected(t, err, standing.ErrRestored, "empty this one")
+		m.fs[2] = current
+		m.mustRestart(2)
+		m.write()
+	})
+}
+
+// fullAfter fails all operations after the allowed number, as a full disk does.
+type fullAfter struct {
+	allowed int32
+	seen    atomic.Int32
+}
+
+func (f *fullAfter) String() string { return "full" }
+
+func (f *fullAfter) Inject(errfs.Op) error {
+	if f.seen.Add(1) > f.allowed {
+		return syscall.ENOSPC
+	}
+	return nil
+}
+
+// A node must not tell its peers more than its next start will claim.
+func TestNodeRestartsAfterPeersFileCouldNotBeWritten(t *testing.T) {
+	withMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *movingPartition) {
+		for allowed := range int32(4) {
+			m.stop(2)
+			disk := m.fs[2]
+			m.fs[2] = errfs.Wrap(disk, errfs.On(errfs.OpCreate, errfs.PathSuffix(peersName+".tmp", &fullAfter{allowed: allowed})))
+			m.mustRestart(2)
+			m.write()
+			advance(3 * time.Second)
+			m.stop(2)
+			m.fs[2] = disk
+			m.mustRestart(2)
+		}
+	})
 }
 
 // A restored node that only a peer without memory of it could judge stops when another one returns.
