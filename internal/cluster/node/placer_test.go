@@ -72,7 +72,8 @@ func (m *movingPartition) write() {
 		eventually(m.t, "an acknowledgment", func() bool {
 			p, ok := m.nodes[m.leader(topic, 0)].Partition(topic.ID, 0)
 			acks := make(done, 1)
-			if !ok || p.Submit(submission(m.t, m.producer, sequence, acks)) != nil {
+			s := submission(m.t, m.producer, sequence, acks)
+			if s.Acks = -1; !ok || p.Submit(s) != nil {
 				return false
 			}
 			ack := <-acks
