@@ -327,7 +327,7 @@ func advice(multiNode bool) string {
 	if multiNode {
 		return "the partition cannot recover without the corrupt data: delete the topic, or restore all nodes together"
 	}
-	return "the partition cannot recover without the corrupt data: restore a backup"
+	return "the partition cannot recover without the corrupt data: restore a backup, unless its files were only moved"
 }
 
 func (p partitionReport) name() string { return fmt.Sprintf("%s/%d", p.Topic, p.Partition) }

@@ -90,6 +90,30 @@ func TestMovedSegmentGetsItsWALRecordsAfterEveryCrash(t *testing.T) {
 	})
 }
 
+func TestKeptRecordsOutlastOtherRepairs(t *testing.T) {
+	for name, attempt := range map[string]func(*testing.T, movedSegment){
+		"incomplete copy of the segment": func(t *testing.T, m movedSegment) {
+			closeNode(t, open(t, m.fs, 2))
+			mustSucceed(t, vfs.ReplaceFile(m.fs, m.segment, content(t, m.fs, m.segment+".bak")[:seglog.HeaderBytes+1]))
+		},
+		"accept-loss --wal": func(t *testing.T, m movedSegment) {
+			corruptFrame(t, m.fs, "gap 3")
+			_, err := DiscardWAL(env(t, m.fs, 2), config.Dir, confirmedWAL)
+			mustSucceed(t, err)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T) {
+				m := crashAndMoveSegment(t)
+				attempt(t, m)
+				closeNode(t, open(t, m.fs, 2))
+				m.putBack(m.fs)
+				m.wantRecords(m.fs, 6)
+			})
+		})
+	}
+}
+
 // A corrupt file is a loss like any other. Once that is accepted, even an intact copy changes nothing.
 func TestCorruptOrOutdatedKeptRecordsAreNotReplayed(t *testing.T) {
 	inBubble(t, func(t *testing.T) {

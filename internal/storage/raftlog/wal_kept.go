@@ -20,8 +20,8 @@ import (
 // end. The replay therefore keeps those bytes in a file of their own, and every later replay tries
 // them again. Earlier segments need no such file, because they were synced when they were sealed.
 //
-// The file counts only while it ends at the replica's recovery point, and it is removed before the
-// log is used. So it never overwrites newer entries (invariant 14).
+// The file counts only while it ends at the replica's recovery point, and it is removed when the log
+// opens or its loss is accepted. So it never overwrites newer entries (invariant 14).
 
 const keptPrefix = "unreplayed-"
 
@@ -77,11 +77,10 @@ func (s *StateFile) readKept(g seglog.GroupID) (_ *wal.Record, err error) {
 	return record, nil
 }
 
-// keepMissing durably keeps the runs that restore has left, and removes the files of all other groups.
+// keepMissing durably keeps the runs that restore has left, and removes the files of deleted replicas.
 func (r *replay) keepMissing() error {
-	s, obsolete := r.state, maps.Clone(r.state.kept)
+	s := r.state
 	for _, id := range r.segments() {
-		delete(obsolete, id.group)
 		end := r.ends[id.group]
 		if end.Segment != id.first { // sealed, or kept already
 			continue
@@ -97,7 +96,10 @@ func (r *replay) keepMissing() error {
 		}
 		s.kept[id.group] = true
 	}
-	for _, g := range slices.Sorted(maps.Keys(obsolete)) {
+	for _, g := range slices.Sorted(maps.Keys(s.kept)) {
+		if s.table.groups[g].Live {
+			continue
+		}
 		if err := s.removeKept(g); err != nil {
 			return err
 		}

@@ -3,6 +3,7 @@ package raftlog
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -71,7 +72,8 @@ func (r *replay) gatherValid() (*wal.CorruptionError, error) {
 // DiscardWAL replaces ReplayWAL for a corrupt WAL, on a node whose partitions have no other
 // replicas. It writes the valid frames back, calls repair, which may open and change the logs, and
 // removes the WAL. The recovery points stay, so OpenGroup ends a log at the first gap that a lost
-// frame has left, and quarantines the rest as a torn tail.
+// frame has left, and quarantines the rest as a torn tail. Only those in missing segments rise, so that
+// the kept records count.
 //
 // After an error or a crash the call must be repeated, unless the WAL has ended. Once repair has been
 // called, ReplayWAL fails until then, even if the lost files come back.
@@ -84,8 +86,12 @@ func (s *StateFile) DiscardWAL(groupDir func(seglog.GroupID) string, repair func
 		err = r.restore()
 	}
 	if err == nil {
+		err = r.keepMissing()
+	}
+	if err == nil {
+		ofMissing := slices.DeleteFunc(r.recoveryPoints(), func(p stateRecord) bool { return r.runs[segmentID{p.group, p.segment}] == nil })
 		layout.Start = wal.Discarding // voids all records, since the logs are about to change (invariant 14)
-		err = s.record(stateRecord{recordType: recordWAL, wal: layout})
+		err = s.record(append(ofMissing, stateRecord{recordType: recordWAL, wal: layout})...)
 	}
 	if err == nil {
 		s.unreplayed.Store(false)
