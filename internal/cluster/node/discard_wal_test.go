@@ -82,10 +82,10 @@ func corruptFrame(t *testing.T, fs vfs.FS, text string) {
 	})
 }
 
-// dataListing is listing without the sync mark and the peers file, which every start writes.
+// dataListing is listing without the sync mark, which every start writes.
 func dataListing(t *testing.T, fs vfs.FS) string {
 	t.Helper()
-	return regexp.MustCompile(`.*/(synced|peers) .*`).ReplaceAllString(listing(t, fs, config.Dir), "")
+	return regexp.MustCompile(`.*/synced .*`).ReplaceAllString(listing(t, fs, config.Dir), "")
 }
 
 // logEnds describes the partitions of an inspection.

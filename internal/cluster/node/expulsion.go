@@ -148,13 +148,11 @@ func (n *Node) reportSequence(advance bool) error {
 			return err
 		}
 	}
-	durable, err := n.state.SyncAll()
-	if err != nil {
-		return err
+	durable, err := n.state.Confirm()
+	if isDiskFull(err) {
+		return nil
 	}
-	// The peers would reject the next start if it claimed less than they are told now.
-	cleared, err := n.setUnconfirmed(0)
-	if cleared {
+	if err == nil {
 		n.cluster.transport.SetDurable(transport.Sequence(durable))
 	}
 	return err

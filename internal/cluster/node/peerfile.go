@@ -35,10 +35,6 @@ type peersRecord struct {
 	// Restored is set once a peer has found this directory restored from an older copy. The node
 	// must not start again: that peer may be down then, and the others may not know.
 	Restored bool `json:"restored,omitempty"`
-	// Unconfirmed, unless 0, is the state sequence at the first of the starts that have not reached a
-	// majority since the last one that did. Such starts raise the sequence too, so a restored directory
-	// would catch up with what a peer remembers. The node claims this sequence instead.
-	Unconfirmed transport.Sequence `json:"unconfirmed,omitempty"`
 }
 
 // peerRecord is a stored transport.Peer.
@@ -156,14 +152,14 @@ func (n *Node) goneAt(p peerRecord, silentSince map[transport.NodeID]time.Time) 
 	return 0
 }
 
-// updatePeerFile writes a change of the peers file. A failure is logged, and leaves the file as it was.
-func (n *Node) updatePeerFile(change func(*peersRecord)) (ok bool) {
+// updatePeerFile writes a change of the peers file. A failure is only logged.
+func (n *Node) updatePeerFile(change func(*peersRecord)) {
 	f := &n.peerFile
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	next := f.saved
-	if change(&next); slices.Equal(next.Peers, f.saved.Peers) && next.Restored == f.saved.Restored && next.Unconfirmed == f.saved.Unconfirmed {
-		return true
+	if change(&next); slices.Equal(next.Peers, f.saved.Peers) && next.Restored == f.saved.Restored {
+		return
 	}
 	err := writeChecked(n.env.FS, n.peersPath(), next)
 	if err == nil {
@@ -172,16 +168,4 @@ func (n *Node) updatePeerFile(change func(*peersRecord)) (ok bool) {
 		n.env.Logger.Warn("failed to write peers file", "file", n.peersPath(), "error", err)
 	}
 	f.failed = err != nil
-	return err == nil
-}
-
-// setUnconfirmed durably sets peersRecord.Unconfirmed, unless ok is false. After an error, the node
-// must stop.
-func (n *Node) setUnconfirmed(sequence transport.Sequence) (ok bool, err error) {
-	var was transport.Sequence
-	ok = n.updatePeerFile(func(r *peersRecord) { was, r.Unconfirmed = r.Unconfirmed, sequence })
-	if ok && was != sequence {
-		err = n.env.FS.SyncDir(n.cfg.Dir)
-	}
-	return ok && err == nil, err
 }

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -38,20 +37,12 @@ func (n *Node) joinPeers(ctx context.Context) error {
 	if saved.Restored {
 		return n.decide(standing.Rejected{Verdict: fmt.Errorf("%w, as an earlier start found", standing.ErrRestored)}).Refusal
 	}
-	opened, err := n.state.SyncAll()
-	if err != nil {
-		return err
-	}
-	claimed := transport.Sequence(opened)
-	if saved.Unconfirmed != 0 {
-		claimed = min(claimed, saved.Unconfirmed)
-	}
 	// The identity has the addresses of its time. If this node and its peers are copies that have
 	// moved, the originals run there.
 	others := slices.DeleteFunc(slices.Clone(n.cluster.peers), func(p transport.Peer) bool { return containsPeer(saved.peers(), p.ID) })
 	cfg := transport.Config{
 		Cluster: n.clusterID(), Self: transport.NodeID(n.NodeID()), Disk: n.cluster.identity.Disk(),
-		Address: n.cfg.PeerAddress, Admitted: n.admitted(), Sequence: claimed,
+		Address: n.cfg.PeerAddress, Admitted: n.admitted(), Sequence: transport.Sequence(n.state.Claim()),
 		Peers: slices.Concat(saved.peers(), others), Seeds: n.seeds(), RequireProtocol: n.requiredProtocol(),
 		Dial: n.cfg.PeerTLS.Dialer(n.env.Dial), Logger: n.events, GroupAttrs: n.groupAttrs, Handler: peerHandler{n}, Expelled: n.expel,
 		Streams: n.serveStream,
@@ -63,12 +54,7 @@ func (n *Node) joinPeers(ctx context.Context) error {
 	n.cluster.catchUp = raftgroup.NewCatchUpBudget(n.cluster.transport)
 	n.cluster.listener.Start(n.cluster.transport)
 	n.publishPeers(cfg.Peers)
-	err = n.awaitPeers(ctx, saved)
-	if len(cfg.Peers) > 0 && n.expulsion.cause() == nil { // also if the wait was canceled: Close may raise the sequence
-		_, failed := n.setUnconfirmed(claimed)
-		err = cmp.Or(err, failed)
-	}
-	if err != nil {
+	if err := n.awaitPeers(ctx, saved); err != nil {
 		return err
 	}
 	n.stopTicks = make(chan struct{})

@@ -12,8 +12,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
-	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -23,7 +21,6 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
-	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
@@ -205,38 +202,6 @@ func TestFailedStartsDoNotHideRestoredDirectory(t *testing.T) {
 		m.fs[2] = current
 		m.mustRestart(2)
 		m.write()
-	})
-}
-
-// fullAfter fails all operations after the allowed number, as a full disk does.
-type fullAfter struct {
-	allowed int32
-	seen    atomic.Int32
-}
-
-func (f *fullAfter) String() string { return "full" }
-
-func (f *fullAfter) Inject(errfs.Op) error {
-	if f.seen.Add(1) > f.allowed {
-		return syscall.ENOSPC
-	}
-	return nil
-}
-
-// A node must not tell its peers more than its next start will claim.
-func TestNodeRestartsAfterPeersFileCouldNotBeWritten(t *testing.T) {
-	withMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *movingPartition) {
-		for allowed := range int32(4) {
-			m.stop(2)
-			disk := m.fs[2]
-			m.fs[2] = errfs.Wrap(disk, errfs.On(errfs.OpCreate, errfs.PathSuffix(peersName+".tmp", &fullAfter{allowed: allowed})))
-			m.mustRestart(2)
-			m.write()
-			advance(3 * time.Second)
-			m.stop(2)
-			m.fs[2] = disk
-			m.mustRestart(2)
-		}
 	})
 }
 

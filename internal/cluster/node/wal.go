@@ -34,6 +34,7 @@ func (n *Node) openStateOffline() error {
 		return err
 	}
 	n.setState(state, report.SameBoot)
+	state.Claim() // the command's records must not hide a restored directory
 	_, err = state.ReplayWAL(n.groupDir)
 	return err
 }

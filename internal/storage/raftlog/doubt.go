@@ -21,8 +21,8 @@ type Doubt struct {
 	Term    batch.Term
 }
 
-// stoppedCleanly is the group of a boot record that a clean stop has written. Earlier releases ignore
-// the group. The record counts only while it is the last one.
+// stoppedCleanly is set in the group of a boot record that a clean stop has written. Earlier releases
+// ignore the group. The record counts only while it is the last one.
 const stoppedCleanly seglog.GroupID = 1
 
 func doubtRecord(g seglog.GroupID, replica seglog.ReplicaID, d Doubt) stateRecord {

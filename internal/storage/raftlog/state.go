@@ -81,6 +81,7 @@ type StateFile struct {
 	// the file is not rewritten below this size, because the last attempt ran out of space
 	nextRewriteSize int64
 	syncing         bool
+	claimUnwritten  bool // see Claim
 	// interrupted holds the groups with a record that hit a full disk; see syncInterrupted.
 	interrupted map[seglog.GroupID]bool
 	err         error
@@ -266,10 +267,16 @@ func (s *StateFile) append(records ...stateRecord) (StatePosition, error) {
 
 // accept adds a record to the table and to buf. The caller must hold mu.
 func (s *StateFile) accept(r stateRecord) {
+	if s.claimUnwritten {
+		s.claimUnwritten = false
+		s.accept(stateRecord{recordType: recordBoot, boot: s.table.boot})
+	}
 	if len(s.buf) == 0 {
 		s.nextLink = link{sequence: s.written, previous: s.sum}
 	}
 	switch r.recordType {
+	case recordBoot:
+		r = s.table.withClaim(r)
 	case recordIntent:
 		s.checkReplayed()
 	case recordDone: // a rewrite of the file changes the sequence

@@ -53,6 +53,7 @@ type stateTable struct {
 	wal      walState
 	// stopped is set if the last record is that of a clean stop.
 	stopped bool
+	claim   StatePosition // see StateFile.Claim; 0 if there is none
 	// newerRecords is set if the file has a WAL or doubt record, which earlier releases cannot read.
 	newerRecords bool
 }
@@ -103,13 +104,13 @@ func (t *stateTable) isRedundant(r stateRecord) bool {
 
 // apply applies the record with the given sequence. On error the groups are unchanged.
 func (t *stateTable) apply(r stateRecord, sequence uint64) error {
-	t.stopped = r.recordType == recordBoot && r.group == stoppedCleanly
+	t.stopped = r.recordType == recordBoot && r.group&stoppedCleanly != 0
 	t.newerRecords = t.newerRecords || r.recordType == recordWAL || r.recordType == recordDoubt
 	switch r.recordType {
 	case recordNode:
 		return t.applyNode(r)
 	case recordBoot:
-		t.boot = r.boot
+		t.boot, t.claim = r.boot, StatePosition(r.group>>1)
 		return nil
 	case recordWAL:
 		return t.wal.applyLayout(r.wal)
@@ -314,7 +315,7 @@ func (t *stateTable) groupIDs() []seglog.GroupID {
 func (t *stateTable) records() []stateRecord {
 	list := []stateRecord{
 		{recordType: recordNode, format: stateFormat, oldestReader: stateFormat, identity: t.identity},
-		{recordType: recordBoot, boot: t.boot},
+		t.withClaim(stateRecord{recordType: recordBoot, boot: t.boot}),
 	}
 	for _, g := range t.groupIDs() {
 		if t.released[g] {
@@ -346,7 +347,7 @@ func (t *stateTable) records() []stateRecord {
 		}
 	}
 	if list = append(list, t.wal.records()...); t.stopped {
-		list = append(list, stateRecord{recordType: recordBoot, group: stoppedCleanly, boot: t.boot})
+		list = append(list, t.withClaim(stateRecord{recordType: recordBoot, group: stoppedCleanly, boot: t.boot}))
 	}
 	return list
 }
