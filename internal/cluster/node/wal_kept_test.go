@@ -70,8 +70,10 @@ func (m movedSegment) wantRecords(fs vfs.FS, want int) {
 	if _, offsets := readAll(t, n, m.topics["whole"]); len(offsets) != want {
 		t.Errorf("the partition serves %v, want %d records", offsets, want)
 	}
-	if _, err := fs.Open(m.kept); err == nil {
-		t.Errorf("%s still exists", m.kept)
+	for _, name := range []string{m.kept, m.kept + ".tmp"} {
+		if _, err := fs.Open(name); err == nil {
+			t.Errorf("%s still exists", name)
+		}
 	}
 }
 
@@ -79,9 +81,12 @@ func TestMovedSegmentGetsItsWALRecordsAfterEveryCrash(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		m := crashAndMoveSegment(t)
 		for _, fs := range m.crashesOfReplay() {
-			closeNode(t, open(t, fs, 3))
-			m.putBack(fs)
-			m.wantRecords(fs, 6)
+			restarted := fs.KillClone()
+			closeNode(t, open(t, restarted, 3))
+			for _, fs := range []vfs.FS{fs, restarted} {
+				m.putBack(fs)
+				m.wantRecords(fs, 6)
+			}
 		}
 		m.putBack(m.fs)
 		for _, fs := range m.crashesOfReplay() {
@@ -95,6 +100,13 @@ func TestKeptRecordsOutlastOtherRepairs(t *testing.T) {
 		"incomplete copy of the segment": func(t *testing.T, m movedSegment) {
 			closeNode(t, open(t, m.fs, 2))
 			mustSucceed(t, vfs.ReplaceFile(m.fs, m.segment, content(t, m.fs, m.segment+".bak")[:seglog.HeaderBytes+1]))
+		},
+		"segment of another partition": func(t *testing.T, m movedSegment) {
+			other := bytes.Clone(content(t, m.fs, filesOf(t, m.fs, seglog.GroupID(m.topics["gap"].Partitions[0].Group), ".log")[0]))
+			mustSucceed(t, vfs.ReplaceFile(m.fs, m.segment, other))
+			if closeNode(t, open(t, m.fs, 2)); !bytes.Equal(content(t, m.fs, m.segment), other) {
+				t.Error("the replay has changed the segment")
+			}
 		},
 		"accept-loss --wal": func(t *testing.T, m movedSegment) {
 			corruptFrame(t, m.fs, "gap 3")
@@ -112,6 +124,19 @@ func TestKeptRecordsOutlastOtherRepairs(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestRecordsBeforeLostFrameAreKept(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		m := crashAndMoveSegment(t)
+		corruptFrame(t, m.fs, "whole 4")
+		_, err := DiscardWAL(env(t, m.fs, 2), config.Dir, confirmedWAL)
+		mustSucceed(t, err)
+		m.putBack(m.fs)
+		_, err = DiscardCorrupt(env(t, m.fs, 2), config.Dir, "whole", 0, confirmed)
+		mustSucceed(t, err)
+		m.wantRecords(m.fs, 4)
+	})
 }
 
 // A corrupt file is a loss like any other. Once that is accepted, even an intact copy changes nothing.

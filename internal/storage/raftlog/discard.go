@@ -49,9 +49,6 @@ func discardCorrupt(cfg Config, rules LossRules, confirmed Loss, report func() e
 	if len(i.Loss.skipped()) > 0 || i.Loss.Truncates {
 		i.plan.term = termAfterLoss(cfg)
 	}
-	if err := cfg.State.removeKept(cfg.Identity.Group); err != nil {
-		return err
-	}
 	if err := i.giveUp(cfg, rules, report); err != nil {
 		return err
 	}

@@ -152,6 +152,9 @@ func (i *Inspection) giveUp(cfg Config, rules LossRules, report func() error) er
 	s := i.plan
 	err := writeLossFile(cfg, lossFile{loss: &i.Loss, term: max(s.term, i.State.Term), rewinds: s.rewinds, discards: s.discards})
 	if err == nil {
+		err = cfg.State.removeKept(cfg.Identity.Group)
+	}
+	if err == nil {
 		err = enterTerm(cfg, s.term)
 	}
 	if err == nil {

@@ -209,6 +209,9 @@ func listState(fsys vfs.FS, dir string) (stateFiles, error) {
 	}
 	var found stateFiles
 	for _, name := range names { // names have equal length, so they are sorted by generation
+		if strings.HasPrefix(name, keptPrefix) && strings.HasSuffix(name, temporarySuffix) {
+			found.temporary = append(found.temporary, name)
+		}
 		hex, ok := strings.CutPrefix(name, statePrefix)
 		if !ok {
 			continue

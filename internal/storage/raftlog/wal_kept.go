@@ -42,12 +42,13 @@ func (r *replay) gatherKept() error {
 		}
 		g := seglog.GroupID(number)
 		s.kept[g] = true
-		record, err := s.readKept(g)
+		records, err := s.readKept(g)
 		if err != nil && !vfs.IsUnreadable(err) && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
-		if record != nil {
-			r.runs[segmentID{g, record.End.Segment}] = []seglog.StoredRun{{Position: record.Position(), Bytes: record.Data[0]}}
+		for _, record := range records {
+			id := segmentID{g, record.End.Segment}
+			r.runs[id] = append(r.runs[id], seglog.StoredRun{Position: record.Position(), Bytes: record.Data[0]})
 		}
 	}
 	return err
@@ -55,7 +56,7 @@ func (r *replay) gatherKept() error {
 
 // readKept returns nil if the group's file is corrupt or no longer counts. The recovery point then
 // makes OpenGroup report any entries that the segment lacks.
-func (s *StateFile) readKept(g seglog.GroupID) (_ *wal.Record, err error) {
+func (s *StateFile) readKept(g seglog.GroupID) (_ []*wal.Record, err error) {
 	file, err := s.fs.Open(s.keptPath(g))
 	if err != nil {
 		return nil, err
@@ -70,11 +71,13 @@ func (s *StateFile) readKept(g seglog.GroupID) (_ *wal.Record, err error) {
 	if n, err := file.ReadAt(frame, 0); n < len(frame) {
 		return nil, err
 	}
-	record, ok := wal.DecodeRecord(frame, s.owner.Cluster)
-	if !ok || record.Group != g || record.Replica != group.Replica || record.End != group.RecoveryPoint {
+	records := wal.DecodeRecords(frame, s.owner.Cluster)
+	if !slices.ContainsFunc(records, func(r *wal.Record) bool {
+		return r.Group == g && r.Replica == group.Replica && r.End == group.RecoveryPoint
+	}) {
 		return nil, nil
 	}
-	return record, nil
+	return records, nil
 }
 
 // keepMissing durably keeps the runs that restore has left, and removes the files of deleted replicas.
@@ -85,9 +88,12 @@ func (r *replay) keepMissing() error {
 		if end.Segment != id.first { // sealed, or kept already
 			continue
 		}
-		last := r.runs[id][len(r.runs[id])-1] // the append between two runs has synced the segment
-		record := wal.Record{Group: id.group, Replica: s.table.groups[id.group].Replica, End: end, Data: [][]byte{last.Bytes}}
-		file, err := writeDurable(s.fs, s.dir, s.keptPath(id.group), wal.EncodeRecord(&record, s.owner.Cluster))
+		var records []*wal.Record
+		for _, run := range r.runs[id] {
+			end.Position = uint32(run.Position) + uint32(len(run.Bytes))
+			records = append(records, &wal.Record{Group: id.group, Replica: s.table.groups[id.group].Replica, End: end, Data: [][]byte{run.Bytes}})
+		}
+		file, err := writeDurable(s.fs, s.dir, s.keptPath(id.group), wal.EncodeRecords(records, s.owner.Cluster))
 		if err == nil {
 			err = file.Close()
 		}

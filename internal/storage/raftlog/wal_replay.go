@@ -138,9 +138,7 @@ func (r *replay) restore() error {
 	for k := range errs {
 		restorers.Go(func() {
 			for i := k; i < len(ids) && errs[k] == nil; i += len(errs) {
-				if errs[k] = seglog.Restore(r.state.fs, r.path(ids[i]), r.runs[ids[i]]); errors.Is(errs[k], fs.ErrNotExist) {
-					errs[k], missing[i] = nil, !r.isSealed(ids[i])
-				}
+				missing[i], errs[k] = r.restoreSegment(ids[i])
 			}
 		})
 	}
@@ -154,13 +152,20 @@ func (r *replay) restore() error {
 	return errors.Join(errs...)
 }
 
-// isSealed reports whether a later segment is known to exist, as after retention has removed this one.
-func (r *replay) isSealed(id segmentID) bool {
+// restoreSegment writes the runs of one segment. A segment does not count as missing if a later one
+// exists, as after retention has removed it.
+func (r *replay) restoreSegment(id segmentID) (missing bool, _ error) {
+	switch err := seglog.Restore(r.state.fs, r.path(id), id.group, r.runs[id]); {
+	case errors.Is(err, seglog.ErrOtherGroup):
+		return true, nil
+	case !errors.Is(err, fs.ErrNotExist):
+		return false, err
+	}
 	names, _ := r.state.fs.List(r.groupDir(id.group))
-	return slices.ContainsFunc(names, func(name string) bool {
+	return !slices.ContainsFunc(names, func(name string) bool {
 		first, ok := parseSegmentName(name)
 		return ok && first > id.first
-	})
+	}), nil
 }
 
 // recoveryPoints returns the records that raise each group's recovery point to its last WAL record.

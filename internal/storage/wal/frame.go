@@ -127,14 +127,19 @@ func parseRecord(b []byte, r *Record) (rest []byte, ok bool) {
 	return b[length:], true
 }
 
-// EncodeRecord returns a frame with only r, for storage outside the WAL. It may exceed MaxFrameBytes.
-func EncodeRecord(r *Record, salt Salt) []byte { return appendFrame(nil, salt, 0, []*Record{r}) }
+// EncodeRecords returns a frame for storage outside the WAL. It may exceed MaxFrameBytes.
+func EncodeRecords(records []*Record, salt Salt) []byte { return appendFrame(nil, salt, 0, records) }
 
-// DecodeRecord reverses EncodeRecord, and the record's Data aliases frame. ok is false if the frame is
-// corrupt or has another salt.
-func DecodeRecord(frame []byte, salt Salt) (r *Record, ok bool) {
-	_, records, _ := parseFrame(frame, salt)
-	r = new(Record)
-	_, ok = parseRecord(records, r)
-	return r, ok
+// DecodeRecords reverses EncodeRecords, and the records' Data aliases frame. It returns nil if the frame
+// is corrupt or has another salt.
+func DecodeRecords(frame []byte, salt Salt) (records []*Record) {
+	_, rest, ok := parseFrame(frame, salt)
+	for ok && len(rest) > 0 {
+		r := new(Record)
+		if rest, ok = parseRecord(rest, r); !ok {
+			return nil
+		}
+		records = append(records, r)
+	}
+	return records
 }
