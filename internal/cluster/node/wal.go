@@ -21,7 +21,8 @@ func (n *Node) replayWAL() error {
 		n.env.Logger.Info("replayed write-ahead log", "partitions", report.Groups, "bytes", report.Bytes)
 	}
 	if report.Missing > 0 {
-		n.env.Logger.Warn("segments are missing, so their records from the write-ahead log are kept; if they were moved, put them back and restart",
+		n.env.Logger.Warn("segments are missing or incomplete, so their records from the write-ahead log are kept; "+
+			"if they were moved, put them back and restart",
 			"segments", report.Missing)
 	}
 	return err

@@ -95,18 +95,50 @@ func TestMovedSegmentGetsItsWALRecordsAfterEveryCrash(t *testing.T) {
 	})
 }
 
+// putOther puts an empty segment with a changed identity into the log's directory, and checks that a
+// start leaves it alone. It returns the segment's path.
+func (m movedSegment) putOther(first seglog.Index, change func(*seglog.Identity)) string {
+	t := m.t
+	id, _, err := seglog.ReadIdentity(m.fs, m.segment+".bak")
+	mustSucceed(t, err)
+	change(&id)
+	elsewhere := memfs.New()
+	log, err := seglog.Create(seglog.Config{FS: elsewhere, Dir: "/", Identity: id}, first, 0, 0)
+	mustSucceed(t, err)
+	mustSucceed(t, log.Close())
+	other, path := content(t, elsewhere, seglog.SegmentPath("/", first)), seglog.SegmentPath(filepath.Dir(m.segment), first)
+	mustSucceed(t, vfs.ReplaceFile(m.fs, path, other))
+	if closeNode(t, open(t, m.fs, 2)); !bytes.Equal(content(t, m.fs, path), other) {
+		t.Error("the replay has changed the segment")
+	}
+	return path
+}
+
 func TestKeptRecordsOutlastOtherRepairs(t *testing.T) {
-	for name, attempt := range map[string]func(*testing.T, movedSegment){
-		"incomplete copy of the segment": func(t *testing.T, m movedSegment) {
-			closeNode(t, open(t, m.fs, 2))
-			mustSucceed(t, vfs.ReplaceFile(m.fs, m.segment, content(t, m.fs, m.segment+".bak")[:seglog.HeaderBytes+1]))
-		},
-		"segment of another partition": func(t *testing.T, m movedSegment) {
-			other := bytes.Clone(content(t, m.fs, filesOf(t, m.fs, seglog.GroupID(m.topics["gap"].Partitions[0].Group), ".log")[0]))
-			mustSucceed(t, vfs.ReplaceFile(m.fs, m.segment, other))
-			if closeNode(t, open(t, m.fs, 2)); !bytes.Equal(content(t, m.fs, m.segment), other) {
-				t.Error("the replay has changed the segment")
+	copyOf := func(size int) func(*testing.T, movedSegment) {
+		return func(t *testing.T, m movedSegment) {
+			mustSucceed(t, vfs.ReplaceFile(m.fs, m.segment, content(t, m.fs, m.segment+".bak")[:size]))
+		}
+	}
+	segmentOf := func(change func(*seglog.Identity)) func(*testing.T, movedSegment) {
+		return func(t *testing.T, m movedSegment) {
+			if path := m.putOther(2, change); path != m.segment {
+				t.Fatalf("wrote %s, want %s", path, m.segment)
 			}
+		}
+	}
+	for name, attempt := range map[string]func(*testing.T, movedSegment){
+		"empty copy":      copyOf(0),
+		"incomplete copy": copyOf(seglog.HeaderBytes + 1),
+		"incomplete copy after a start": func(t *testing.T, m movedSegment) {
+			closeNode(t, open(t, m.fs, 2))
+			copyOf(seglog.HeaderBytes+1)(t, m)
+		},
+		"segment of another partition": segmentOf(func(id *seglog.Identity) { id.Group++ }),
+		"segment of another replica":   segmentOf(func(id *seglog.Identity) { id.Replica++ }),
+		"segment of another cluster":   segmentOf(func(id *seglog.Identity) { id.Cluster[0]++ }),
+		"later segment of another partition": func(t *testing.T, m movedSegment) {
+			mustSucceed(t, m.fs.Remove(m.putOther(100, func(id *seglog.Identity) { id.Group++ })))
 		},
 		"accept-loss --wal": func(t *testing.T, m movedSegment) {
 			corruptFrame(t, m.fs, "gap 3")

@@ -357,7 +357,7 @@ func TestCreateGroupSurvivesEveryCrash(t *testing.T) {
 		must(t, mem.SyncDir("/"))
 		state := createState(t, mem)
 		snap := Snapshot{
-			Cluster: [16]byte{1}, Group: 1, Index: 1, Term: 1,
+			Cluster: testNode.Cluster, Group: 1, Index: 1, Term: 1,
 			Members: Members{Voters: []uint64{uint64(logReplica)}}, Body: []byte("body"),
 		}
 		ended := false

@@ -26,7 +26,7 @@ const logReplica = seglog.ReplicaID(1<<32 | 1)
 func logConfig(fs vfs.FS, state *StateFile, group seglog.GroupID) Config {
 	return Config{
 		FS: fs, Dir: "groups/" + string(rune('a'+group)), State: state, SameBoot: true,
-		Identity: seglog.Identity{Cluster: [16]byte{1}, Group: group, Replica: logReplica},
+		Identity: seglog.Identity{Cluster: testNode.Cluster, Group: group, Replica: logReplica},
 	}
 }
 

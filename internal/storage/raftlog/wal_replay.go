@@ -24,7 +24,7 @@ const (
 type ReplayReport struct {
 	Groups int
 	Bytes  int64
-	// Missing is the number of segments that were not found. A later replay completes those that return.
+	// Missing is the number of segments that were not found whole. A later replay completes those that return.
 	Missing int
 }
 
@@ -55,6 +55,7 @@ type replay struct {
 	groupDir func(seglog.GroupID) string
 	runs     map[segmentID][]seglog.StoredRun        // yet to be written
 	ends     map[seglog.GroupID]seglog.RecoveryPoint // of each group's last record
+	missing  map[segmentID]bool
 	// bytes counts the data of all records, and buffered that since the last restore.
 	bytes, buffered int64
 }
@@ -67,7 +68,7 @@ type segmentID struct {
 
 func (s *StateFile) newReplay(groupDir func(seglog.GroupID) string) *replay {
 	return &replay{
-		state: s, groupDir: groupDir,
+		state: s, groupDir: groupDir, missing: map[segmentID]bool{},
 		runs: map[segmentID][]seglog.StoredRun{}, ends: map[seglog.GroupID]seglog.RecoveryPoint{},
 	}
 }
@@ -144,7 +145,8 @@ func (r *replay) restore() error {
 	}
 	restorers.Wait()
 	for i, id := range ids {
-		if !missing[i] {
+		// An incomplete file has its full size once it has been written to, so the first result stays.
+		if r.missing[id] = r.missing[id] || missing[i]; !r.missing[id] {
 			delete(r.runs, id)
 		}
 	}
@@ -152,19 +154,36 @@ func (r *replay) restore() error {
 	return errors.Join(errs...)
 }
 
-// restoreSegment writes the runs of one segment. A segment does not count as missing if a later one
-// exists, as after retention has removed it.
+// restoreSegment writes the runs of one segment, unless the file is absent or another replica's. The
+// segment counts as missing unless the replica's own file had what precedes the runs, or the replica has
+// a later segment, as after retention has removed this one.
 func (r *replay) restoreSegment(id segmentID) (missing bool, _ error) {
-	switch err := seglog.Restore(r.state.fs, r.path(id), id.group, r.runs[id]); {
-	case errors.Is(err, seglog.ErrOtherGroup):
-		return true, nil
-	case !errors.Is(err, fs.ErrNotExist):
+	s, runs := r.state, r.runs[id]
+	group := s.table.groups[id.group]
+	isOwn := func(header seglog.Identity) bool {
+		return header.Cluster == s.owner.Cluster && header.Group == id.group && header.Replica == group.Replica
+	}
+	header, size, err := seglog.ReadIdentity(s.fs, r.path(id))
+	if err == nil && (isOwn(header) || header == seglog.Identity{}) {
+		err = seglog.Restore(s.fs, r.path(id), runs)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return false, err
 	}
-	names, _ := r.state.fs.List(r.groupDir(id.group))
+	// A gap after the recovery point is a lost frame, and not a sign of an incomplete file.
+	point := group.RecoveryPoint
+	incomplete := point.Segment == id.first && size < min(int64(point.Position), runs[0].Position)
+	if isOwn(header) && !incomplete {
+		return false, nil
+	}
+	names, _ := s.fs.List(r.groupDir(id.group))
 	return !slices.ContainsFunc(names, func(name string) bool {
 		first, ok := parseSegmentName(name)
-		return ok && first > id.first
+		if !ok || first <= id.first {
+			return false
+		}
+		later, _, _ := seglog.ReadIdentity(s.fs, r.path(segmentID{id.group, first}))
+		return isOwn(later)
 	}), nil
 }
 

@@ -21,21 +21,26 @@ func (l *Log) Stored(dst [][]byte, entries []Entry) [][]byte {
 // SegmentPath returns the name of the segment that starts at first in a log's directory.
 func SegmentPath(dir string, first Index) string { return segmentName(dir, first, logSuffix) }
 
-// ErrOtherGroup means that a segment is in the directory of another Raft group.
-var ErrOtherGroup = errors.New("segment belongs to another Raft group")
+// ReadIdentity returns the identity in the header of the segment file name, and the file's size. The
+// identity is zero if the header is unreadable or corrupt, which Open reports.
+func ReadIdentity(fsys vfs.FS, name string) (_ Identity, size int64, _ error) {
+	file, err := fsys.Open(name)
+	if err != nil {
+		return Identity{}, 0, err
+	}
+	header := make([]byte, headerSize)
+	n, _ := file.ReadAt(header, 0)
+	id, _, _ := parseHeader(header[:n])
+	size, err = file.Size()
+	return id, size, errors.Join(err, file.Close())
+}
 
 // Restore writes bytes that Stored has returned back to their position in the segment file name,
-// whose log is not open, and makes them durable. It returns fs.ErrNotExist if the file is missing,
-// and ErrOtherGroup without writing if its header names another group.
-func Restore(fsys vfs.FS, name string, group GroupID, runs []StoredRun) error {
+// whose log is not open, and makes them durable. It returns fs.ErrNotExist if the file is missing.
+func Restore(fsys vfs.FS, name string, runs []StoredRun) error {
 	file, err := fsys.Open(name)
 	if err != nil {
 		return fmt.Errorf("restore segment: %w", err)
-	}
-	header := make([]byte, headerSize)
-	n, _ := file.ReadAt(header, 0) // Open reports a header that is unreadable or corrupt
-	if id, _, err := parseHeader(header[:n]); err == nil && id.Group != group {
-		return errors.Join(ErrOtherGroup, file.Close())
 	}
 	for _, run := range runs {
 		if _, err = file.WriteAt(run.Bytes, run.Position); err != nil {

@@ -23,7 +23,7 @@ func TestOverlayReadsLikeRestoredSegment(t *testing.T) {
 			runs = append(runs, StoredRun{rng.Int64N(50), bytes.Repeat([]byte{byte(1 + i)}, 1+rng.IntN(10))})
 		}
 		restored := stored.KillClone()
-		if err != nil || Restore(restored, name, 0, runs) != nil {
+		if err != nil || Restore(restored, name, runs) != nil {
 			t.Fatal("cannot write the segment")
 		}
 		off, length := rng.Int64N(70), 1+rng.IntN(30)
