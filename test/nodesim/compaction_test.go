@@ -149,9 +149,7 @@ func (k *compaction) checkReplicas() map[string]int {
 			counts[tombstonesExpired] += expired
 		}
 	}
-	k.logs.mu.Lock()
-	defer k.logs.mu.Unlock()
-	counts[prefixesSent] = strings.Count(k.logs.text.String(), "sending snapshot with files")
+	counts[prefixesSent] = strings.Count(k.logs.String(), "sending snapshot with files")
 	return counts
 }
 

@@ -550,7 +550,16 @@ func (s *drill) loseSecondDisk() {
 	if status, _ := operate(s, survivor, adminapi.DescribeStatus, adminapi.StatusArguments{}); !status.Current {
 		s.end(bySignal, survivor, first)
 		s.recoverMetadata(survivor, second)
+		read := len(s.logs.String())
 		s.startAll(survivor, first)
+		s.awaitStart(survivor)
+		// The operator has not compared the survivors' logs, and follows the advice if that was a mistake.
+		if strings.Contains(s.logs.String()[read:], fmt.Sprintf("node %d has newer metadata", first)) {
+			s.counts["operator: recovers the newer survivor instead"]++
+			s.end(bySignal, first)
+			s.recoverMetadata(first, second)
+			s.startAll(first)
+		}
 	}
 	s.recoverPartitions(survivor, second)
 	s.replaceDisk(second)

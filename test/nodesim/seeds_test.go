@@ -98,7 +98,7 @@ func (c *cluster) finish(t *testing.T, run string) map[string]int {
 		t.Errorf("%s: %s", run, v.describe(h))
 	}
 	if t.Failed() && *dumpDir != "" {
-		for name, text := range map[string]string{"history": h.format(func(*op) bool { return true }), "log": c.logs.text.String()} {
+		for name, text := range map[string]string{"history": h.format(func(*op) bool { return true }), "log": c.logs.String()} {
 			if err := os.WriteFile(filepath.Join(*dumpDir, run+" "+name+".txt"), []byte(text), 0o644); err != nil {
 				t.Error(err)
 			}
