@@ -44,7 +44,8 @@ func TestAcknowledgmentFollowsQuorumFsync(t *testing.T) {
 	}})
 	type scenario struct {
 		minInSync, leader int
-		client            string // client address
+		client            net.Conn
+		connected         time.Time
 		payloads          []string
 	}
 	var scenarios []scenario
@@ -58,7 +59,7 @@ func TestAcknowledgmentFollowsQuorumFsync(t *testing.T) {
 		}
 		conn := rawclient.New(tcp, rawclient.Options{Timeout: waitTimeout})
 		defer conn.Close()
-		s.client = tcp.LocalAddr().String()
+		s.client, s.connected = tcp, time.Now()
 		for i := range batches {
 			text := fmt.Sprintf("[payment %d with %d]", i, minInSync)
 			s.payloads = append(s.payloads, text)
@@ -81,7 +82,7 @@ func TestAcknowledgmentFollowsQuorumFsync(t *testing.T) {
 		nodes = append(nodes, readTrace(t, path(node), c.Node(node).PID()))
 	}
 	for _, s := range scenarios {
-		responses := nodes[s.leader].writesTo(s.client)
+		responses := nodes[s.leader].writesTo(s.client, s.connected)
 		if len(responses) != len(s.payloads) {
 			t.Fatalf("leader wrote to the client %d times, want once for each of %d responses", len(responses), len(s.payloads))
 		}
@@ -161,10 +162,14 @@ func readTrace(t *testing.T, path string, pid int) (calls trace) {
 	return calls
 }
 
-// writesTo returns the writes to a client address.
-func (t trace) writesTo(client string) (calls trace) {
+// writesTo returns the writes to a client that stayed connected until the process exited. The
+// client's port alone does not identify it: the kernel also gives that port to connections to other
+// listeners, and may have given it to an earlier connection to the same listener.
+func (t trace) writesTo(client net.Conn, connected time.Time) (calls trace) {
+	socket := fmt.Sprintf("[%s->%s]", client.RemoteAddr(), client.LocalAddr())
+	since := float64(connected.UnixMicro()) / 1e6
 	for _, call := range t {
-		if call.name != "fdatasync" && strings.Contains(call.arguments, "->"+client+"]") {
+		if call.began >= since && strings.Contains(call.arguments, socket) {
 			calls = append(calls, call)
 		}
 	}
