@@ -95,18 +95,18 @@ func TestMovedSegmentGetsItsWALRecordsAfterEveryCrash(t *testing.T) {
 	})
 }
 
-// putOther puts an empty segment with a changed identity into the log's directory, and checks that a
-// start leaves it alone. It returns the segment's path.
-func (m movedSegment) putOther(first seglog.Index, change func(*seglog.Identity)) string {
+// putOther puts an empty segment with a changed identity into the log's directory, under the name of
+// the index namedAs, and checks that a start leaves it alone. It returns the segment's path.
+func (m movedSegment) putOther(first, namedAs seglog.Index, change func(*seglog.Identity)) string {
 	t := m.t
-	id, _, err := seglog.ReadIdentity(m.fs, m.segment+".bak")
+	header, _, err := seglog.ReadHeader(m.fs, m.segment+".bak")
 	mustSucceed(t, err)
-	change(&id)
+	change(&header.Identity)
 	elsewhere := memfs.New()
-	log, err := seglog.Create(seglog.Config{FS: elsewhere, Dir: "/", Identity: id}, first, 0, 0)
+	log, err := seglog.Create(seglog.Config{FS: elsewhere, Dir: "/", Identity: header.Identity}, first, 0, 0)
 	mustSucceed(t, err)
 	mustSucceed(t, log.Close())
-	other, path := content(t, elsewhere, seglog.SegmentPath("/", first)), seglog.SegmentPath(filepath.Dir(m.segment), first)
+	other, path := content(t, elsewhere, seglog.SegmentPath("/", first)), seglog.SegmentPath(filepath.Dir(m.segment), namedAs)
 	mustSucceed(t, vfs.ReplaceFile(m.fs, path, other))
 	if closeNode(t, open(t, m.fs, 2)); !bytes.Equal(content(t, m.fs, path), other) {
 		t.Error("the replay has changed the segment")
@@ -122,7 +122,7 @@ func TestKeptRecordsOutlastOtherRepairs(t *testing.T) {
 	}
 	segmentOf := func(change func(*seglog.Identity)) func(*testing.T, movedSegment) {
 		return func(t *testing.T, m movedSegment) {
-			if path := m.putOther(2, change); path != m.segment {
+			if path := m.putOther(2, 2, change); path != m.segment {
 				t.Fatalf("wrote %s, want %s", path, m.segment)
 			}
 		}
@@ -138,7 +138,13 @@ func TestKeptRecordsOutlastOtherRepairs(t *testing.T) {
 		"segment of another replica":   segmentOf(func(id *seglog.Identity) { id.Replica++ }),
 		"segment of another cluster":   segmentOf(func(id *seglog.Identity) { id.Cluster[0]++ }),
 		"later segment of another partition": func(t *testing.T, m movedSegment) {
-			mustSucceed(t, m.fs.Remove(m.putOther(100, func(id *seglog.Identity) { id.Group++ })))
+			mustSucceed(t, m.fs.Remove(m.putOther(100, 100, func(id *seglog.Identity) { id.Group++ })))
+		},
+		"earlier segment under its name": func(_ *testing.T, m movedSegment) {
+			m.putOther(1, 2, func(*seglog.Identity) {})
+		},
+		"segment under a later name": func(t *testing.T, m movedSegment) {
+			mustSucceed(t, m.fs.Remove(m.putOther(2, 100, func(*seglog.Identity) {})))
 		},
 		"accept-loss --wal": func(t *testing.T, m movedSegment) {
 			corruptFrame(t, m.fs, "gap 3")

@@ -154,17 +154,17 @@ func (r *replay) restore() error {
 	return errors.Join(errs...)
 }
 
-// restoreSegment writes the runs of one segment, unless the file is absent or another replica's. The
+// restoreSegment writes the runs of one segment, unless the file is absent or another segment. The
 // segment counts as missing unless the replica's own file had what precedes the runs, or the replica has
 // a later segment, as after retention has removed this one.
 func (r *replay) restoreSegment(id segmentID) (missing bool, _ error) {
 	s, runs := r.state, r.runs[id]
 	group := s.table.groups[id.group]
-	isOwn := func(header seglog.Identity) bool {
-		return header.Cluster == s.owner.Cluster && header.Group == id.group && header.Replica == group.Replica
+	isOwn := func(header seglog.Header, first seglog.Index) bool {
+		return header.Cluster == s.owner.Cluster && header.Group == id.group && header.Replica == group.Replica && header.First == first
 	}
-	header, size, err := seglog.ReadIdentity(s.fs, r.path(id))
-	if err == nil && (isOwn(header) || header == seglog.Identity{}) {
+	header, size, err := seglog.ReadHeader(s.fs, r.path(id))
+	if err == nil && (isOwn(header, id.first) || header == seglog.Header{}) {
 		err = seglog.Restore(s.fs, r.path(id), runs)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -173,7 +173,7 @@ func (r *replay) restoreSegment(id segmentID) (missing bool, _ error) {
 	// A gap after the recovery point is a lost frame, and not a sign of an incomplete file.
 	point := group.RecoveryPoint
 	incomplete := point.Segment == id.first && size < min(int64(point.Position), runs[0].Position)
-	if isOwn(header) && !incomplete {
+	if isOwn(header, id.first) && !incomplete {
 		return false, nil
 	}
 	names, _ := s.fs.List(r.groupDir(id.group))
@@ -182,8 +182,8 @@ func (r *replay) restoreSegment(id segmentID) (missing bool, _ error) {
 		if !ok || first <= id.first {
 			return false
 		}
-		later, _, _ := seglog.ReadIdentity(s.fs, r.path(segmentID{id.group, first}))
-		return isOwn(later)
+		later, _, _ := seglog.ReadHeader(s.fs, r.path(segmentID{id.group, first}))
+		return isOwn(later, first)
 	}), nil
 }
 

@@ -21,18 +21,24 @@ func (l *Log) Stored(dst [][]byte, entries []Entry) [][]byte {
 // SegmentPath returns the name of the segment that starts at first in a log's directory.
 func SegmentPath(dir string, first Index) string { return segmentName(dir, first, logSuffix) }
 
-// ReadIdentity returns the identity in the header of the segment file name, and the file's size. The
-// identity is zero if the header is unreadable or corrupt, which Open reports.
-func ReadIdentity(fsys vfs.FS, name string) (_ Identity, size int64, _ error) {
+// Header says which segment of which log a file holds, whatever the file's name.
+type Header struct {
+	Identity
+	First Index
+}
+
+// ReadHeader returns the header of the segment file name, and the file's size in bytes. The header is
+// zero if it is unreadable or corrupt, which Open reports.
+func ReadHeader(fsys vfs.FS, name string) (_ Header, size int64, _ error) {
 	file, err := fsys.Open(name)
 	if err != nil {
-		return Identity{}, 0, err
+		return Header{}, 0, err
 	}
 	header := make([]byte, headerSize)
 	n, _ := file.ReadAt(header, 0)
-	id, _, _ := parseHeader(header[:n])
+	id, start, _ := parseHeader(header[:n])
 	size, err = file.Size()
-	return id, size, errors.Join(err, file.Close())
+	return Header{id, start.index}, size, errors.Join(err, file.Close())
 }
 
 // Restore writes bytes that Stored has returned back to their position in the segment file name,
