@@ -154,9 +154,9 @@ func (r *replay) restore() error {
 	return errors.Join(errs...)
 }
 
-// restoreSegment writes the runs of one segment, unless the file is absent or another segment. The
-// segment counts as missing unless the replica's own file had what precedes the runs, or the replica has
-// a later segment, as after retention has removed this one.
+// restoreSegment writes the runs of one segment, unless its file is absent or holds another segment.
+// The segment counts as missing in those cases, and also if its file is too short or has no valid
+// header. It is never missing if the replica has a later segment, because retention may have removed it.
 func (r *replay) restoreSegment(id segmentID) (missing bool, _ error) {
 	s, runs := r.state, r.runs[id]
 	group := s.table.groups[id.group]

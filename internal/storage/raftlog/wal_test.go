@@ -176,6 +176,31 @@ func TestReplayedAndCheckpointedEntriesAreNeverTruncated(t *testing.T) {
 	}
 }
 
+// A WAL above replayBufferBytes is written back in rounds, and the first extends an incomplete segment.
+func TestIncompleteSegmentKeepsRecordsOfEveryRound(t *testing.T) {
+	n := startedWALNode(t, 1, 1<<20)
+	n.addToAll(100)
+	n.flushers.CheckpointWAL()
+	n.settle()
+	n.addToAll(100)
+	n.addToAll(100)
+	id, disk := segmentID{1, n.groups[0].log.Segments().End().Segment}, n.mem.CrashClone(0, nil)
+	state, _ := openState(t, disk, boot2)
+	r := state.newReplay(groupDir)
+	segment, err := disk.Open(r.path(id))
+	must(t, err)
+	must(t, errors.Join(segment.Truncate(seglog.HeaderBytes), segment.Close()))
+	contents, err := r.scan()
+	must(t, err)
+	must(t, contents.Visit(func(frame wal.Sequence, record *wal.Record) error {
+		r.gather(frame, record)
+		return r.restore()
+	}))
+	if runs := r.runs[id]; len(runs) != 1 || int64(len(runs[0].Bytes)) != r.bytes {
+		t.Errorf("the replay keeps %v, want one run with all %d bytes", runs, r.bytes)
+	}
+}
+
 func TestReplayOfCorruptWALChangesNothing(t *testing.T) {
 	n := startedWALNode(t, 1, 1<<20)
 	n.addToAll(100)
