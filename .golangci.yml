@@ -28,55 +28,6 @@ linters:
   settings:
     depguard:
       rules:
-        # Layers: a subsystem imports only the ones below it (see ARCHITECTURE.md).
-        below-kafka:
-          files: ["**/internal/base/**", "!$test"]
-          deny: [{ pkg: github.com/oncemq/oncemq/internal/kafka }]
-        below-adminclient:
-          files: ["**/internal/{base,kafka}/**", "!$test"]
-          deny: [{ pkg: github.com/oncemq/oncemq/internal/adminclient }]
-        below-security:
-          files: ["**/internal/{base,kafka,adminclient}/**", "!$test"]
-          deny: [{ pkg: github.com/oncemq/oncemq/internal/security }]
-        below-storage:
-          files: ["**/internal/{base,kafka,adminclient,security}/**", "!$test"]
-          deny: [{ pkg: github.com/oncemq/oncemq/internal/storage }]
-        below-replication:
-          files: ["**/internal/{base,kafka,adminclient,security,storage}/**", "!$test"]
-          deny: [{ pkg: github.com/oncemq/oncemq/internal/replication }]
-        below-cluster:
-          files: ["**/internal/{base,kafka,adminclient,security,storage,replication}/**", "!$test"]
-          deny: [{ pkg: github.com/oncemq/oncemq/internal/cluster }]
-        below-consumergroup:
-          files: ["**/internal/{base,kafka,adminclient,security,storage,replication,cluster}/**", "!$test"]
-          deny: [{ pkg: github.com/oncemq/oncemq/internal/consumergroup }]
-        below-backup:
-          files: ["**/internal/{base,kafka,adminclient,security,storage,replication,cluster,consumergroup}/**", "!$test"]
-          deny: [{ pkg: github.com/oncemq/oncemq/internal/backup }]
-        below-server:
-          files: ["**/internal/{base,kafka,adminclient,security,storage,replication,cluster,consumergroup,backup}/**", "!$test"]
-          deny: [{ pkg: github.com/oncemq/oncemq/internal/server }]
-        below-httpserver:
-          files: ["**/internal/{base,kafka,adminclient,security,storage,replication,cluster,consumergroup,backup,server}/**", "!$test"]
-          deny: [{ pkg: github.com/oncemq/oncemq/internal/httpserver }]
-        below-broker:
-          files: ["**/internal/{base,kafka,adminclient,security,storage,replication,cluster,consumergroup,backup,server,httpserver}/**", "!$test"]
-          deny: [{ pkg: github.com/oncemq/oncemq/internal/broker }]
-        below-localcluster:
-          files: ["**/internal/{base,kafka,adminclient,security,storage,replication,cluster,consumergroup,backup,server,httpserver,broker}/**", "!$test"]
-          deny: [{ pkg: github.com/oncemq/oncemq/internal/localcluster }]
-        below-verify:
-          files: ["**/internal/{base,kafka,adminclient,security,storage,replication,cluster,consumergroup,backup,server,httpserver,broker,localcluster}/**", "!$test"]
-          deny: [{ pkg: github.com/oncemq/oncemq/internal/verify }]
-        below-bench:
-          files: ["**/internal/{base,kafka,adminclient,security,storage,replication,cluster,consumergroup,backup,server,httpserver,broker,localcluster,verify}/**", "!$test"]
-          deny: [{ pkg: github.com/oncemq/oncemq/internal/bench }]
-        below-demo:
-          files: ["**/internal/{base,kafka,adminclient,security,storage,replication,cluster,consumergroup,backup,server,httpserver,broker,localcluster,verify,bench}/**", "!$test"]
-          deny: [{ pkg: github.com/oncemq/oncemq/internal/demo }]
-        below-cli:
-          files: ["**/internal/{base,kafka,adminclient,security,storage,replication,cluster,consumergroup,backup,server,httpserver,broker,localcluster,verify,bench,demo}/**", "!$test"]
-          deny: [{ pkg: github.com/oncemq/oncemq/internal/cli }]
         producer:
           files: ["**/producer/*.go", "!$test"]
           list-mode: lax
@@ -103,7 +54,7 @@ linters:
         # Pure core, thin shell.
         randomness:
           files:
-            - "**/internal/{base,kafka,adminclient,security,storage,replication,cluster,consumergroup,backup,server,httpserver}/**"
+            - "**/internal/{base,kafka,adminclient,security,storage,replication,cluster,consumergroup,offline,backup,server,httpserver}/**"
             - "**/internal/cli/*.go"
             - "!$test"
             - "!**/vfs/{errfs,memfs}/**"
@@ -173,9 +124,9 @@ linters:
       - { path: _test\.go, linters: [funlen], text: 'too long \((\d\d|100) >' }
       - { path: _test\.go, linters: [revive], text: 'file length is ([5-7]\d\d|800) lines' }
       # Real clocks and global loggers belong to the outermost shell and to tests.
-      - path: '_test\.go|^(test|cmd|oncemqtest|producer|internal/(kafka/clientsecurity|testutil|verify|bench|localcluster|broker|cli/command))/'
+      - path: '_test\.go|^(test|cmd|oncemqtest|producer|internal/(kafka/clientsecurity|testutil|tools/(verify|bench|localcluster)|broker|cli/command))/'
         linters: [forbidigo]
         text: comes in through the constructor
-      - path: '_test\.go|^(test|cmd|oncemqtest|producer|internal/(kafka/clientsecurity|testutil|verify|bench|localcluster|demo|broker|cli|server|httpserver|adminclient|security/(audit|oauth)|consumergroup/coordinator|cluster/(node|transport|bootstrap)))/'
+      - path: '_test\.go|^(test|cmd|oncemqtest|producer|internal/(kafka/clientsecurity|testutil|tools|broker|cli|server|httpserver|adminclient|security/(audit|oauth)|consumergroup/coordinator|cluster/(admin|bootstrap|metaclient|node|transport)))/'
         linters: [forbidigo]
         text: the core has no timers

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/localcluster"
+	"github.com/oncemq/oncemq/internal/tools/localcluster"
 )
 
 // waitTimeout limits each wait for the cluster. Waits take milliseconds unless a fault prevents

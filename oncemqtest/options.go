@@ -1,6 +1,6 @@
 package oncemqtest
 
-import "github.com/oncemq/oncemq/internal/localcluster"
+import "github.com/oncemq/oncemq/internal/tools/localcluster"
 
 // Option configures a cluster. If options conflict, the last one wins.
 type Option struct{ apply func(*localcluster.Config) }

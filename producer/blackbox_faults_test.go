@@ -17,8 +17,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/verify/faultproxy"
-	"github.com/oncemq/oncemq/internal/verify/history"
+	"github.com/oncemq/oncemq/internal/tools/verify/faultproxy"
+	"github.com/oncemq/oncemq/internal/tools/verify/history"
 	"github.com/oncemq/oncemq/oncemqtest"
 	"github.com/oncemq/oncemq/producer"
 )

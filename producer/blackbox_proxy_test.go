@@ -11,7 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/wire"
-	"github.com/oncemq/oncemq/internal/verify/faultproxy"
+	"github.com/oncemq/oncemq/internal/tools/verify/faultproxy"
 )
 
 // lossyProxy relays to one broker, and closes the connection in place of some produce responses.

@@ -14,7 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/oncemq/oncemq/internal/verify/faultproxy"
+	"github.com/oncemq/oncemq/internal/tools/verify/faultproxy"
 	"github.com/oncemq/oncemq/oncemqtest"
 	"github.com/oncemq/oncemq/producer"
 )

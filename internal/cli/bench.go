@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/humanize"
-	"github.com/oncemq/oncemq/internal/bench"
+	"github.com/oncemq/oncemq/internal/tools/bench"
 )
 
 // abortedCleanupMax is the time that an aborted benchmark still has to delete its topic.

@@ -8,7 +8,7 @@ import (
 	"math"
 
 	"github.com/oncemq/oncemq/internal/base/humanize"
-	"github.com/oncemq/oncemq/internal/bench"
+	"github.com/oncemq/oncemq/internal/tools/bench"
 )
 
 // reportBench prints a result, and writes its plot if one is wanted.

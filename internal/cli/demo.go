@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/demo"
+	"github.com/oncemq/oncemq/internal/tools/demo"
 )
 
 // DemoOptions configures Demo.

@@ -4,7 +4,7 @@ import (
 	"strings"
 
 	"github.com/oncemq/oncemq/internal/cli/escape"
-	"github.com/oncemq/oncemq/internal/demo"
+	"github.com/oncemq/oncemq/internal/tools/demo"
 )
 
 // demoWidth is the width of the demo's text, in columns.

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/oncemq/oncemq/internal/demo"
+	"github.com/oncemq/oncemq/internal/tools/demo"
 )
 
 func renderDemo(color bool) string {

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/humanize"
-	"github.com/oncemq/oncemq/internal/verify"
+	"github.com/oncemq/oncemq/internal/tools/verify"
 )
 
 // VerifyOptions configures Verify, which sets Topic.Name and Logf itself.

@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/rawsock"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/sys/rawsock"
 )
 
 // A produce request normally passes through five goroutines, and waking them costs more than a small

@@ -8,9 +8,9 @@ import (
 	"syscall"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
-	"github.com/oncemq/oncemq/internal/rawsock"
 	"github.com/oncemq/oncemq/internal/server/request"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/sys/rawsock"
 )
 
 // canSplice reports whether the connection is TCP, as sendfile requires.

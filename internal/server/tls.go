@@ -10,9 +10,9 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/rawsock"
 	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/security/audit"
+	"github.com/oncemq/oncemq/internal/sys/rawsock"
 )
 
 const (

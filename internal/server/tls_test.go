@@ -25,7 +25,7 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
 	"github.com/oncemq/oncemq/internal/testutil/testcert"
-	"github.com/oncemq/oncemq/internal/verify/rawclient"
+	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
 // tlsListener returns a listener whose certificate is from ca, and which asks clients for one from

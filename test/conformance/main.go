@@ -13,7 +13,7 @@
 //	go run ./test/conformance --bootstrap HOST:PORT  # against another broker
 //	go run ./test/conformance --kafka                # against Apache Kafka 4.4, which it starts
 //
-// Each client gets its own broker behind internal/verify/faultproxy, and a small program in the
+// Each client gets its own broker behind internal/tools/verify/faultproxy, and a small program in the
 // client's language drives it with default settings. All run the script in script.go: create a
 // topic; produce with each codec while the proxy drops responses and closes connections; consume by
 // offset, by timestamp, and in a consumer group whose members join, crash and leave; make admin

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/verify/rawclient"
+	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
 const (

@@ -12,7 +12,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/testutil/apachekafka"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
-	"github.com/oncemq/oncemq/internal/verify/faultproxy"
+	"github.com/oncemq/oncemq/internal/tools/verify/faultproxy"
 )
 
 // readyTimeout limits a broker's startup.

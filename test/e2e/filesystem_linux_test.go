@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
-	"github.com/oncemq/oncemq/internal/verify/rawclient"
+	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
 // FUSE ignores RWF_DSYNC and reports success. So on a file system that is not known to honor the

@@ -13,7 +13,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
-	"github.com/oncemq/oncemq/internal/verify/rawclient"
+	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
 // frame builds a frame whose length prefix need not match its contents.

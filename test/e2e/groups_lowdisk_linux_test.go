@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
-	"github.com/oncemq/oncemq/internal/verify/rawclient"
+	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
 // A real file system of 512 MiB has 20 MiB free, which is below the default low-water mark. The

@@ -15,8 +15,8 @@ import (
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/testutil/replicatest"
-	"github.com/oncemq/oncemq/internal/verify/faultproxy"
-	"github.com/oncemq/oncemq/internal/verify/rawclient"
+	"github.com/oncemq/oncemq/internal/tools/verify/faultproxy"
+	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
 // "produce -v" prints the partitions and offsets at which consume finds the records, and records

@@ -12,7 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/security/scram"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
-	"github.com/oncemq/oncemq/internal/verify/rawclient"
+	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
 // A batch with a producer's ID and next sequence makes that producer's own batch a duplicate, which is

@@ -15,8 +15,8 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
-	"github.com/oncemq/oncemq/internal/verify/faultproxy"
-	"github.com/oncemq/oncemq/internal/verify/rawclient"
+	"github.com/oncemq/oncemq/internal/tools/verify/faultproxy"
+	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
 // Regression test for a broker that tracked only the last sequence and rejected older retries with

@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
-	"github.com/oncemq/oncemq/internal/verify/rawclient"
+	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
 // Values outside the first release's ranges neither stop it nor make it fall back to a default that

@@ -21,7 +21,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/testutil/testcert"
-	"github.com/oncemq/oncemq/internal/verify/rawclient"
+	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
 const sendfileBytes = "oncemq_fetched_sendfile_bytes_total"

@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
-	"github.com/oncemq/oncemq/internal/verify/rawclient"
+	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
 // The first release loads an offset with its own retention time, and a group whose record is far

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
-	"github.com/oncemq/oncemq/internal/verify/rawclient"
+	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
 const walLossPhrase = "lose write-ahead log"

@@ -21,7 +21,7 @@ var shellDirs = []string{"internal/kafka/clientsecurity"}
 
 // testDirs hold test support code.
 var testDirs = []string{
-	"test", "internal/testutil", "internal/verify",
+	"test", "internal/testutil", "internal/tools/verify",
 	"internal/storage/vfs/errfs", "internal/storage/vfs/memfs",
 }
 
@@ -49,6 +49,7 @@ var rules = map[string]func(*tree) []Finding{
 	"maporder":    checkMapOrder,
 	"concurrency": checkConcurrency,
 	"invariants":  checkInvariants,
+	"layers":      checkLayers,
 	"sleep":       checkSleep,
 	"links":       checkLinks,
 }

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/testutil/faultdisk"
-	"github.com/oncemq/oncemq/internal/verify/rawclient"
+	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
 // A leader whose disk writes but does not read disconnects its consumer, which finds the records on

@@ -6,7 +6,7 @@ import (
 	"runtime/metrics"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/offheap"
+	"github.com/oncemq/oncemq/internal/sys/offheap"
 )
 
 // heapBallastBytes is the size of an allocation that is never touched, so it costs address space

@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
-	"github.com/oncemq/oncemq/internal/bench"
 	"github.com/oncemq/oncemq/internal/cli"
+	"github.com/oncemq/oncemq/internal/tools/bench"
 )
 
 const benchHelp = `Measure the throughput and latency of a Kafka-compatible cluster. The command creates a topic of

@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/oncemq/oncemq/internal/cli"
-	"github.com/oncemq/oncemq/internal/demo"
+	"github.com/oncemq/oncemq/internal/tools/demo"
 )
 
 func demoCommand() *cobra.Command {

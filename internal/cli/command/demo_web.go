@@ -12,8 +12,8 @@ import (
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/cli"
 	"github.com/oncemq/oncemq/internal/cli/escape"
-	"github.com/oncemq/oncemq/internal/demo"
-	"github.com/oncemq/oncemq/internal/demo/web"
+	"github.com/oncemq/oncemq/internal/tools/demo"
+	"github.com/oncemq/oncemq/internal/tools/demo/web"
 )
 
 // webOptions holds the flags of `demo --web`.

@@ -15,7 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/broker/config"
 	"github.com/oncemq/oncemq/internal/cli"
 	"github.com/oncemq/oncemq/internal/cli/escape"
-	"github.com/oncemq/oncemq/internal/localcluster"
+	"github.com/oncemq/oncemq/internal/tools/localcluster"
 )
 
 const devHelp = `Run a temporary cluster in one process, to develop and test clients against. It listens on

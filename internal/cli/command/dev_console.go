@@ -15,7 +15,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cli/escape"
-	"github.com/oncemq/oncemq/internal/localcluster"
+	"github.com/oncemq/oncemq/internal/tools/localcluster"
 )
 
 const devConsoleHelp = `  drop             store the next produced batch, and close the connection instead of responding

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/oncemq/oncemq/internal/rawsock"
+	"github.com/oncemq/oncemq/internal/sys/rawsock"
 )
 
 const (

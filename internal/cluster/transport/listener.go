@@ -15,7 +15,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/cluster/standing"
-	"github.com/oncemq/oncemq/internal/rawsock"
+	"github.com/oncemq/oncemq/internal/sys/rawsock"
 )
 
 const (

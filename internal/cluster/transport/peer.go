@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/standing"
-	"github.com/oncemq/oncemq/internal/rawsock"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/sys/rawsock"
 )
 
 const (

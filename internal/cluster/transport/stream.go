@@ -9,7 +9,7 @@ import (
 	"sync"
 
 	"github.com/oncemq/oncemq/internal/cluster/standing"
-	"github.com/oncemq/oncemq/internal/rawsock"
+	"github.com/oncemq/oncemq/internal/sys/rawsock"
 )
 
 // A stream is a TCP connection of its own that carries the bytes of the transport's user, so it

@@ -12,8 +12,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/rawsock"
 	"github.com/oncemq/oncemq/internal/security/clustersecret"
+	"github.com/oncemq/oncemq/internal/sys/rawsock"
 )
 
 const (

@@ -7,8 +7,8 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/oncemq/oncemq/internal/rawsock"
 	"github.com/oncemq/oncemq/internal/security/clustersecret"
+	"github.com/oncemq/oncemq/internal/sys/rawsock"
 )
 
 const (

@@ -5,7 +5,7 @@ import (
 	"runtime"
 	"sync/atomic"
 
-	"github.com/oncemq/oncemq/internal/offheap"
+	"github.com/oncemq/oncemq/internal/sys/offheap"
 )
 
 // tags holds a run's directory and tags in memory. Each user has a reference and must release it.

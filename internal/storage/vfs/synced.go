@@ -5,7 +5,7 @@ package vfs
 import (
 	"errors"
 
-	"github.com/oncemq/oncemq/internal/aio"
+	"github.com/oncemq/oncemq/internal/sys/aio"
 )
 
 // syncedWriter is a File with a cheaper way to write and sync. A wrapper that lacks the method sees

@@ -9,7 +9,7 @@ import (
 	"io"
 	"slices"
 
-	"github.com/oncemq/oncemq/internal/verify/rawclient"
+	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
 // Verdict says how consumers and the broker treat a variant.

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/verify/rawclient"
+	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
 // Batch builds a batch of n records for a producer. The batch ends with payload, which is a header

@@ -13,7 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/verify/history"
+	"github.com/oncemq/oncemq/internal/tools/verify/history"
 )
 
 // maxInFlight is a producer's limit of unacknowledged batches, and the size of the deduplication

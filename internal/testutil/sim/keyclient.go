@@ -14,7 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
-	"github.com/oncemq/oncemq/internal/verify/history"
+	"github.com/oncemq/oncemq/internal/tools/verify/history"
 )
 
 // This file holds the messages of a topic with idempotency keys, and checks the responses to them.

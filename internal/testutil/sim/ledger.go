@@ -11,7 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
-	"github.com/oncemq/oncemq/internal/verify/history"
+	"github.com/oncemq/oncemq/internal/tools/verify/history"
 )
 
 // ledger is the reference model of one Raft group: its committed log as first observed, and the

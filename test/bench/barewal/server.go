@@ -16,7 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/rawsock"
+	"github.com/oncemq/oncemq/internal/sys/rawsock"
 )
 
 // versions are the APIs that a producer needs, up to the versions that name topics.

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/bench"
+	"github.com/oncemq/oncemq/internal/tools/bench"
 )
 
 // A bad second shows despite a good mean.

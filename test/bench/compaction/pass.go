@@ -10,7 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
-	"github.com/oncemq/oncemq/internal/bench"
+	"github.com/oncemq/oncemq/internal/tools/bench"
 	"github.com/oncemq/oncemq/test/internal/targets"
 )
 

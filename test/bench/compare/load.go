@@ -7,7 +7,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/bench"
+	"github.com/oncemq/oncemq/internal/tools/bench"
 )
 
 // recordBytes is the size of a record's value, unless a row says otherwise.

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/verify/rawclient"
+	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
 const (

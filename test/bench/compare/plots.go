@@ -6,7 +6,7 @@ import (
 	"bytes"
 	"strings"
 
-	"github.com/oncemq/oncemq/internal/bench"
+	"github.com/oncemq/oncemq/internal/tools/bench"
 )
 
 // plot adds a plot to the page.

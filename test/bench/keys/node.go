@@ -12,9 +12,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/bench"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
-	"github.com/oncemq/oncemq/internal/verify/rawclient"
+	"github.com/oncemq/oncemq/internal/tools/bench"
+	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 	"github.com/oncemq/oncemq/test/internal/targets"
 )
 

@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/verify"
-	"github.com/oncemq/oncemq/internal/verify/history"
+	"github.com/oncemq/oncemq/internal/tools/verify"
+	"github.com/oncemq/oncemq/internal/tools/verify/history"
 	"github.com/oncemq/oncemq/test/internal/kcat"
 	"github.com/oncemq/oncemq/test/internal/rawproducer"
 )

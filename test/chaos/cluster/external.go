@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/verify/history"
+	"github.com/oncemq/oncemq/internal/tools/verify/history"
 	"github.com/oncemq/oncemq/test/internal/extproducer"
 	"github.com/oncemq/oncemq/test/internal/rawproducer"
 )

@@ -15,8 +15,8 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
-	"github.com/oncemq/oncemq/internal/verify"
-	"github.com/oncemq/oncemq/internal/verify/history"
+	"github.com/oncemq/oncemq/internal/tools/verify"
+	"github.com/oncemq/oncemq/internal/tools/verify/history"
 )
 
 const (

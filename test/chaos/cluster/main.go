@@ -50,7 +50,7 @@
 // leader epoch by at most 6, and slow-disks by 2.
 //
 // At the end all nodes must be serving and agree on the leaders. The logs are read back and checked
-// with internal/verify/history, and the nodes are stopped with SIGTERM. Each data directory must
+// with internal/tools/verify/history, and the nodes are stopped with SIGTERM. Each data directory must
 // pass check-data, and all replicas of a partition must hold byte-identical batches. On a
 // violation, or if a selected fault never took effect, the command prints the seed, keeps the data
 // directories and exits with status 1.

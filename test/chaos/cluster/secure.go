@@ -18,8 +18,8 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 	"github.com/oncemq/oncemq/internal/testutil/testcert"
-	"github.com/oncemq/oncemq/internal/verify"
-	"github.com/oncemq/oncemq/internal/verify/rawclient"
+	"github.com/oncemq/oncemq/internal/tools/verify"
+	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 	"github.com/oncemq/oncemq/test/internal/extproducer"
 	"github.com/oncemq/oncemq/test/internal/harness"
 )

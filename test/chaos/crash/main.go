@@ -14,7 +14,7 @@
 // the original offsets, unless it may have expired. It also requests a producer ID, which must be
 // new. Deleted data must not reappear, and no more may be deleted than was requested. At the end
 // the broker is restarted with SIGTERM, and the whole log is read back and checked with
-// internal/verify/history. The last lines show the results. On a violation the command prints the
+// internal/tools/verify/history. The last lines show the results. On a violation the command prints the
 // seed, keeps the data directory and exits with status 1.
 //
 // With --disk the data is on a small in-memory file system that is repeatedly filled for a moment.

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/verify/rawclient"
+	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
 // progress prints one line per kill.

@@ -5,7 +5,7 @@ import (
 	"math/rand/v2"
 	"sync/atomic"
 
-	"github.com/oncemq/oncemq/internal/verify"
+	"github.com/oncemq/oncemq/internal/tools/verify"
 )
 
 const (

@@ -16,7 +16,7 @@
 // if it was accepted just before. A retry of a stored batch must get its offset, and all stored
 // data must be readable. In every second round the broker is killed with SIGKILL and restarted.
 // Once there is space, each producer continues with its rejected batch. At the end
-// internal/verify/history checks what a tailing consumer saw and what remains after one more
+// internal/tools/verify/history checks what a tailing consumer saw and what remains after one more
 // restart. The test also fails if no batch was rejected or the file system cannot be mounted.
 //
 // A tmpfs has no disk, so loss of the page cache is not tested.

@@ -16,7 +16,7 @@
 // Idempotent franz-go and kcat (librdkafka) producers write to one topic throughout, and two
 // consumer groups read it. One member of each group is replaced after every step. No client may get
 // a fatal error, and no group may skip a record or resume below its last commit. At the end the
-// logs are read back and checked with internal/verify/history, and each data directory must pass
+// logs are read back and checked with internal/tools/verify/history, and each data directory must pass
 // check-data.
 //
 // The report has franz-go's produce latency for each step, for a baseline without any operation,

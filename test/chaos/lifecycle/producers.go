@@ -12,8 +12,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/verify"
-	"github.com/oncemq/oncemq/internal/verify/history"
+	"github.com/oncemq/oncemq/internal/tools/verify"
+	"github.com/oncemq/oncemq/internal/tools/verify/history"
 	"github.com/oncemq/oncemq/test/internal/kcat"
 )
 

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/verify/history"
+	"github.com/oncemq/oncemq/internal/tools/verify/history"
 	"github.com/oncemq/oncemq/test/internal/harness"
 )
 

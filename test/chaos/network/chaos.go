@@ -14,10 +14,10 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
-	"github.com/oncemq/oncemq/internal/verify/faultproxy"
-	"github.com/oncemq/oncemq/internal/verify/history"
-	"github.com/oncemq/oncemq/internal/verify/rawclient"
-	"github.com/oncemq/oncemq/internal/verify/wiretap"
+	"github.com/oncemq/oncemq/internal/tools/verify/faultproxy"
+	"github.com/oncemq/oncemq/internal/tools/verify/history"
+	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+	"github.com/oncemq/oncemq/internal/tools/verify/wiretap"
 	"github.com/oncemq/oncemq/test/internal/extproducer"
 	"github.com/oncemq/oncemq/test/internal/runner"
 )

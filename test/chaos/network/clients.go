@@ -11,7 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/oncemq/oncemq/internal/verify"
+	"github.com/oncemq/oncemq/internal/tools/verify"
 	"github.com/oncemq/oncemq/test/internal/extproducer"
 )
 

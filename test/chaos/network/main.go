@@ -3,11 +3,11 @@
 //
 //	go run ./test/chaos/network
 //
-// The broker runs behind internal/verify/faultproxy, which drops responses, closes connections in
+// The broker runs behind internal/tools/verify/faultproxy, which drops responses, closes connections in
 // the middle of a frame, and delays and fragments traffic. franz-go, sarama, kcat (librdkafka) and,
 // if listed in --clients, Apache Kafka's Java client produce small idempotent batches with acks=all
 // to the same three partitions. The log is then read directly from the broker and checked twice: by
-// internal/verify/history against what the clients reported, and by internal/verify/wiretap against
+// internal/tools/verify/history against what the clients reported, and by internal/tools/verify/wiretap against
 // every response, including the dropped ones. With --duration this repeats, each time on a new
 // topic.
 //

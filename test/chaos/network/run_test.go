@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/verify/faultproxy"
+	"github.com/oncemq/oncemq/internal/tools/verify/faultproxy"
 )
 
 // A run over a perfect network has no violations but must still fail, because it tests nothing.

@@ -1,0 +1,202 @@
+package verify
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
+	"github.com/oncemq/oncemq/internal/tools/verify/faultproxy"
+	"github.com/oncemq/oncemq/internal/tools/verify/history"
+	"github.com/oncemq/oncemq/internal/tools/verify/wiretap"
+)
+
+// MaxRecords limits the load of a run. A long run lowers its rate to stay within it.
+const MaxRecords = 500_000
+
+const (
+	// adminTimeout limits each step before the load, and the deletion, unless Timeout is longer.
+	adminTimeout = 15 * time.Second
+	// abortGrace is the time that an aborted run still has to delete its topic.
+	abortGrace = 2 * time.Second
+)
+
+// Options configures Run. Duration, Rate, Timeout and Topic.Partitions must be positive.
+type Options struct {
+	Brokers   []string
+	Security  *clientsecurity.Config // nil for plaintext
+	Topic     Topic
+	KeepTopic bool
+	Duration  time.Duration // of the load
+	Rate      int           // records per second, at most
+	Timeout   time.Duration // of each wait for acknowledgments or records
+	Chaos     bool          // inject network faults into the producers' connections
+	Keys      bool          // give the topic and the records idempotency keys, and send the keys repeatedly
+	Seed      uint64        // of the faults and the choice of partitions
+	// Logf gets the steps of the run and warnings, from any goroutine.
+	Logf func(format string, args ...any)
+
+	// markerWait is how long an acknowledged marker may stay invisible. Default half of Timeout.
+	markerWait time.Duration
+}
+
+// Progress counts records. It may be read during Run.
+type Progress struct{ Sent, Acknowledged, Read atomic.Int64 }
+
+// run is the state of one call of Run.
+type run struct {
+	Options
+	progress   *Progress
+	cluster    *cluster
+	proxy      *faultproxy.Proxy
+	tap        *wiretap.Tap
+	partitions []*partition
+
+	names  atomic.Int32 // producers so far
+	failed atomic.Bool  // a producer has failed, so a record may have overtaken one that was not stored
+
+	mu           sync.Mutex
+	ids          map[int32]batch.ProducerID // of the producers, by name
+	inconclusive []string
+}
+
+// partition is a partition of the run's topic.
+type partition struct {
+	Target
+	keys               *history.KeyHistory // replaces Target.History in a run with keys
+	sent, acknowledged atomic.Int64        // records of the load
+	forcedRetry        atomic.Bool         // an acknowledgment was dropped on purpose
+	windowErr          error               // the outcome of retryWindow
+	log                logReader
+}
+
+// Run creates a topic, writes to it, reads it back, checks it and deletes it.
+//
+// The end of stop ends the load early, and what was written is still checked. The end of ctx aborts
+// the run. The report is nil if the run failed before the load or was aborted. An error comes with
+// a report only if the topic could not be deleted.
+func Run(ctx, stop context.Context, o Options, progress *Progress) (report *Report, err error) {
+	o.markerWait = cmp.Or(o.markerWait, o.Timeout/2)
+	r := &run{Options: o, progress: progress, tap: wiretap.New(), ids: make(map[int32]batch.ProducerID)}
+	if r.cluster, err = newCluster(o, o.Security.Dialer(responseTimeout), max(o.Timeout, adminTimeout)); err != nil {
+		return nil, err
+	}
+	defer r.cluster.client.Close()
+	stop, cancel := context.WithCancelCause(stop)
+	defer cancel(nil)
+	defer context.AfterFunc(ctx, func() { cancel(context.Cause(ctx)) })()
+
+	if err := r.checkCluster(stop); err != nil {
+		return nil, err
+	}
+	// The creation outlasts stop, since the deletion could otherwise overtake it.
+	ours, err := r.cluster.createTopic(ctx, r.Topic, r.Keys)
+	created := err == nil
+	if created {
+		report, err = r.useTopic(ctx, stop)
+	}
+	if !ours {
+		return nil, err
+	}
+	deleted, deleteErr := r.cleanUp(ctx, created)
+	if report != nil {
+		report.TopicDeleted = deleted
+	}
+	return report, errors.Join(err, deleteErr)
+}
+
+// checkCluster checks that the cluster can take the run, and completes the options.
+func (r *run) checkCluster(ctx context.Context) error {
+	brokers, err := r.cluster.brokers(ctx)
+	if err != nil {
+		return err
+	}
+	// A producer that starts later must not depend on a bootstrap broker that has failed since.
+	r.Brokers = slices.Concat(r.Brokers, brokers)
+	if r.Topic, err = r.Topic.withDefaults(len(brokers)); err != nil {
+		return err
+	}
+	_, err = r.cluster.initProducer(ctx)
+	return err
+}
+
+// useTopic writes to the new topic, reads it back and checks it.
+func (r *run) useTopic(ctx, stop context.Context) (*Report, error) {
+	r.Logf("created topic %s: partitions %d, replication factor %d, min.insync.replicas %d",
+		r.Topic.Name, r.Topic.Partitions, r.Topic.Replication, r.Topic.MinInSync)
+	for i := range r.Topic.Partitions {
+		p := &partition{Target: Target{r.Topic.Name, i, history.New()}}
+		if r.Keys {
+			p.keys, p.log.sparse = history.NewKeyHistory(), true
+		}
+		if err := r.cluster.awaitLeader(stop, p.Target); err != nil {
+			return nil, err
+		}
+		r.partitions = append(r.partitions, p)
+	}
+	took, writable, err := r.load(ctx, stop)
+	if err != nil {
+		return nil, err
+	}
+	stopped := stop.Err() != nil
+	if err := r.readBack(ctx, writable); err != nil {
+		return nil, err
+	}
+	report := r.report()
+	report.Duration, report.Stopped = took, stopped
+	return report, nil
+}
+
+// cleanUp deletes the topic unless it is to be kept. Unless created is set, the outcome of the
+// creation is unknown.
+func (r *run) cleanUp(ctx context.Context, created bool) (deleted bool, err error) {
+	if r.KeepTopic && created {
+		r.Logf("kept topic %s", r.Topic.Name)
+		return false, nil
+	}
+	grace, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
+	defer cancel(nil)
+	defer context.AfterFunc(ctx, func() {
+		sleep(grace, abortGrace)
+		cancel(fmt.Errorf("no response within %v", abortGrace))
+	})()
+	switch found, err := r.cluster.deleteTopic(grace, r.Topic.Name); {
+	case err != nil:
+		return false, &LeftoverError{r.Topic.Name, err}
+	case !found && !created:
+		return false, &LeftoverError{r.Topic.Name, errors.New("not found, but its creation may still complete")}
+	}
+	r.Logf("deleted topic %s", r.Topic.Name)
+	return true, nil
+}
+
+// LeftoverError means that the run's topic may still exist.
+type LeftoverError struct {
+	Topic string
+	Cause error
+}
+
+// Error implements error.
+func (e *LeftoverError) Error() string { return fmt.Sprintf("delete topic %s: %v", e.Topic, e.Cause) }
+
+// setID keeps a producer's ID for the evidence.
+func (r *run) setID(name int32, id batch.ProducerID) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.ids[name] = id
+}
+
+// doubt records a reason why the run proves nothing, unless it is already recorded.
+func (r *run) doubt(format string, args ...any) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if reason := fmt.Sprintf(format, args...); !slices.Contains(r.inconclusive, reason) {
+		r.inconclusive = append(r.inconclusive, reason)
+	}
+}

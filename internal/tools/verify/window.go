@@ -1,0 +1,107 @@
+package verify
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
+	"github.com/oncemq/oncemq/internal/tools/verify/history"
+	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+)
+
+// windowBatches is the number of batches that an idempotent producer may have in flight to a
+// partition. A broker must recognize a retry of any of them.
+const windowBatches = producerconfig.InFlightMax
+
+// retryWindows writes a full window to each partition and sends it again, as a producer does that
+// has lost all its responses. Random faults rarely hit more than a producer's last batch. The
+// requests pass through the proxy, so that the wiretap counts and compares the responses.
+func (r *run) retryWindows(ctx context.Context) error {
+	c, err := newCluster(r.Options, r.proxy.Dial, r.cluster.timeout)
+	if err != nil {
+		return err
+	}
+	defer c.client.Close()
+	name := r.names.Add(1)
+	first, err := r.cluster.initProducer(ctx)
+	if err != nil {
+		r.doubt("%v", err)
+		return nil
+	}
+	r.setID(name, first.ProducerID)
+	first.Timestamp = time.Now().UnixMilli() // a broker may reject old records
+	var running sync.WaitGroup
+	for _, p := range r.partitions {
+		running.Go(func() { p.windowErr = r.retryWindow(ctx, c, p, name, first) })
+	}
+	running.Wait()
+	return nil
+}
+
+// retryWindow sends windowBatches batches of one record twice, with the producer ID and epoch of b.
+func (r *run) retryWindow(ctx context.Context, c *cluster, p *partition, name int32, b rawclient.Batch) error {
+	var window [][]byte
+	for number := range int64(windowBatches) {
+		value := history.Value{Producer: name, Number: number}
+		b.Sequence, b.Records = batch.Sequence(number), [][]byte{history.AppendPayload(nil, value, recordBytes)}
+		window = append(window, b.Bytes())
+		acknowledged := p.invoke(value)
+		r.progress.Sent.Add(1)
+		offset, err := c.produce(ctx, p.Target, window[number])
+		if err != nil {
+			return fmt.Errorf("a batch was not acknowledged: %w", err)
+		}
+		acknowledged(offset)
+		r.progress.Acknowledged.Add(1)
+	}
+	for _, raw := range window {
+		if _, err := c.produce(ctx, p.Target, raw); err != nil {
+			return fmt.Errorf("a retry of one of the producer's last %d batches was not acknowledged: %w", windowBatches, err)
+		}
+	}
+	return nil
+}
+
+// invoke enters the only send of a value in the partition's history, and returns the function that
+// enters its acknowledgment.
+func (p *partition) invoke(v history.Value) func(batch.Offset) {
+	if p.keys != nil {
+		p.keys.Invoke(v)
+		return func(offset batch.Offset) { p.keys.Acknowledged(v, offset) }
+	}
+	id := p.History.Invoke(v.Producer, v.Number, 1)
+	return func(offset batch.Offset) { acknowledge(p.History, id, offset) }
+}
+
+// produce sends an encoded batch with acks=all until it is acknowledged, and returns its offset, or
+// -1 if the response has none.
+func (c *cluster) produce(ctx context.Context, t Target, raw []byte) (offset batch.Offset, err error) {
+	err = retry(ctx, c.timeout, func(ctx context.Context) error {
+		topicID, node, err := c.leader(ctx, t)
+		if err != nil {
+			return err
+		}
+		req := rawclient.ProduceRequest(0, rawclient.Topic{Name: t.Topic, ID: topicID}, t.Partition, raw)
+		req.TimeoutMillis = int32(responseTimeout.Milliseconds())
+		resp, err := req.RequestWith(ctx, c.client.Broker(int(node)))
+		switch {
+		case err != nil:
+			return err
+		case len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1:
+			return errNoResult
+		}
+		p := resp.Topics[0].Partitions[0]
+		if p.ErrorCode == kerr.DuplicateSequenceNumber.Code {
+			offset = -1
+			return nil
+		}
+		offset = batch.Offset(p.BaseOffset)
+		return codeError(p.ErrorCode, nil)
+	})
+	return offset, err
+}
