@@ -39,7 +39,8 @@ func (p *Producer) admit(ctx context.Context, s *send, blockUntil time.Time) err
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if s.topic = p.topics[s.record.Topic]; s.topic != nil {
+	s.topic = p.topics[s.record.Topic]
+	if s.topic != nil {
 		if obstacle, err := p.tryAdmit(s); obstacle == "" {
 			return err
 		}

@@ -72,7 +72,8 @@ func parseRequest(frame []byte) (r produceRequest, err error) {
 	if len(frame) < start || int(binary.BigEndian.Uint32(frame)) != len(frame)-wire.LengthSize {
 		return r, errors.New("not a whole request")
 	}
-	if r.Prefix = wire.ParsePrefix([wire.PrefixSize]byte(frame[wire.LengthSize:])); int16(r.Key) != kmsg.Produce.Int16() {
+	r.Prefix = wire.ParsePrefix([wire.PrefixSize]byte(frame[wire.LengthSize:]))
+	if int16(r.Key) != kmsg.Produce.Int16() {
 		return r, nil
 	}
 	_, body, err := r.ParseHeader(frame[start:])

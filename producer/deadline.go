@@ -47,7 +47,8 @@ func (p *Producer) joinCohort(c *client, now time.Time) *cohort {
 
 // leaveCohort removes a finished record from its cohort. p.mu must be held.
 func (s *send) leaveCohort() {
-	if s.cohort.records--; s.cohort.records == 0 {
+	s.cohort.records--
+	if s.cohort.records == 0 {
 		s.cohort.timer.Stop()
 		if s.client.cohort == s.cohort {
 			s.client.cohort = nil

@@ -197,7 +197,8 @@ func (l *ledger) beginRequest(batches requestBatches) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.changed.Broadcast()
-	if l.unwritten -= len(batches); l.unwritten < 0 { // a batch was not counted when it was encoded
+	l.unwritten -= len(batches)
+	if l.unwritten < 0 { // a batch was not counted when it was encoded
 		l.blind = true
 	}
 	for id, b := range batches {

@@ -12,7 +12,8 @@ type hurry struct {
 
 // suspendLinger suspends linger.ms until resumeLinger is called. p.mu must be held for both.
 func (p *Producer) suspendLinger() {
-	if p.hurry.waiters++; p.hurry.waiters == 1 {
+	p.hurry.waiters++
+	if p.hurry.waiters == 1 {
 		p.hurry.ctx, p.hurry.cancel = context.WithCancel(context.Background())
 		for _, c := range p.clients {
 			p.flushIfHurried(c)
@@ -21,7 +22,8 @@ func (p *Producer) suspendLinger() {
 }
 
 func (p *Producer) resumeLinger() {
-	if p.hurry.waiters--; p.hurry.waiters == 0 {
+	p.hurry.waiters--
+	if p.hurry.waiters == 0 {
 		p.hurry.cancel()
 	}
 }

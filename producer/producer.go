@@ -72,7 +72,8 @@ func New(properties map[string]string, options ...Option) (*Producer, error) {
 		return nil, (*ConfigError)(p.options.Invalid)
 	}
 	p.options.Logger = cmp.Or(p.options.Logger, slog.Default())
-	if p.config = p.options.Config; p.config == nil {
+	p.config = p.options.Config
+	if p.config == nil {
 		var err error
 		if p.config, err = parse(properties, p.options.Security, p.options.Logger); err != nil {
 			return nil, err

@@ -96,7 +96,8 @@ func newSend(config *producerconfig.Config, r Record, keys *keyView) (*send, err
 			s.bytes += len(h.Key) + len(h.Value)
 		}
 	}
-	if s.keys = keys; keys != nil {
+	s.keys = keys
+	if keys != nil {
 		s.record.Headers = append(s.record.Headers, kgo.RecordHeader{Key: keys.header, Value: []byte(r.IdempotencyKey)})
 		s.bytes += len(keys.header) + len(r.IdempotencyKey)
 	}

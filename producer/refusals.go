@@ -97,7 +97,8 @@ func (r *refusals) noteFailure(broker kgo.BrokerMetadata, err error) {
 
 // conclude records why a broker has failed. refusal is nil for other causes. r.mu must be held.
 func (r *refusals) conclude(address string, state *brokerState, refusal *clientsecurity.Error) {
-	if state.refusal = nil; refusal != nil {
+	state.refusal = nil
+	if refusal != nil {
 		state.refusal = fmt.Errorf("cannot connect to %s: %w", address, refusal)
 		r.client.ledger.noteProblem(state.refusal)
 	}

@@ -23,7 +23,8 @@ func (r *results) deliver(number uint64) {
 	r.open--
 	for _, f := range r.flushes {
 		if number <= f.last {
-			if f.open--; f.open == 0 {
+			f.open--
+			if f.open == 0 {
 				close(f.done)
 			}
 		}

@@ -35,7 +35,8 @@ const (
 func WithPassword(mechanism Mechanism, user, password string) Option {
 	login, err := clientsecurity.PasswordLogin(string(mechanism), user, secret.New(password))
 	return Option(producerconfig.NewOption(func(o *producerconfig.Options) {
-		switch o.Security.SASL, o.Security.User = login, user; {
+		o.Security.SASL, o.Security.User = login, user
+		switch {
 		case err != nil:
 			o.Invalid = &producerconfig.Error{Key: "sasl.mechanism", Rule: "the mechanism of WithPassword " + err.Error()}
 		case user == "" || password == "":
@@ -49,7 +50,8 @@ func WithPassword(mechanism Mechanism, user, password string) Option {
 // ends. After an error the producer tries again. Like [WithPassword], it does not turn TLS on.
 func WithToken(token func(context.Context) (string, error)) Option {
 	return Option(producerconfig.NewOption(func(o *producerconfig.Options) {
-		if o.Security.SASL, o.Security.User = clientsecurity.TokenLogin(token, nil), ""; token == nil {
+		o.Security.SASL, o.Security.User = clientsecurity.TokenLogin(token, nil), ""
+		if token == nil {
 			o.Invalid = &producerconfig.Error{Key: "sasl.mechanism", Rule: "WithToken needs a function"}
 		}
 	}))

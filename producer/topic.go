@@ -141,7 +141,8 @@ func (p *Producer) startLookup(name string) (*lookup, error) {
 	p.background.Go(func() {
 		defer close(l.done)
 		var t *topic
-		if _, l.err = p.topicMetadata(c.kafka, name, true); l.err == nil {
+		_, l.err = p.topicMetadata(c.kafka, name, true)
+		if l.err == nil {
 			t = newTopic(p.config, topicBytesMax(p.closing, c.kafka, name, max(producerconfig.DefaultTopicBytes, p.config.BatchBytes)))
 		}
 		p.mu.Lock()

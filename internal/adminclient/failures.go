@@ -33,7 +33,8 @@ func (f *Failures) Add(cause error, format string, args ...any) {
 	}
 	cause = Simplify(cause)
 	text := cause.Error()
-	if f.counts[text]++; f.counts[text] == 1 {
+	f.counts[text]++
+	if f.counts[text] == 1 {
 		f.firsts = append(f.firsts, failure{fmt.Sprintf(format, args...), cause})
 	}
 	switch {

@@ -65,16 +65,20 @@ func (l *Leaders) PlanReset(ctx context.Context, r Reset, missing *Failures) []R
 			since = end
 		}
 		if exact, ok := r.Exact[at]; ok {
-			if p.New = exact; exact < begin || exact > end {
+			p.New = exact
+			if exact < begin || exact > end {
 				missing.Add(kerr.OffsetOutOfRange, "offset %d is outside %v, which has %d to %d", exact, at, begin, end)
 				continue
 			}
-		} else if p.New, within = r.target(p.Committed, begin, end, since); !within {
-			edge := "begins"
-			if p.New == end {
-				edge = "ends"
+		} else {
+			p.New, within = r.target(p.Committed, begin, end, since)
+			if !within {
+				edge := "begins"
+				if p.New == end {
+					edge = "ends"
+				}
+				r.Notef("%v %s at offset %d", at, edge, p.New)
 			}
-			r.Notef("%v %s at offset %d", at, edge, p.New)
 		}
 		list = append(list, p)
 	}

@@ -205,7 +205,8 @@ func (r *run) listLogs(view *metadata.View) error {
 		for i, p := range t.Partitions {
 			l := r.logs[seglog.GroupID(p.Group)]
 			l.Group, l.Topic, l.TopicID, l.Partition = seglog.GroupID(p.Group), t.Name, t.ID, int32(i)
-			if r.next.Logs = append(r.next.Logs, l); !l.Prefix.IsZero() || !l.Keys.IsZero() {
+			r.next.Logs = append(r.next.Logs, l)
+			if !l.Prefix.IsZero() || !l.Keys.IsZero() {
 				r.next.Format = prefixFormat
 			}
 		}

@@ -131,7 +131,8 @@ func (c *copier) describe(ctx context.Context) (adminapi.LogRange, error) {
 		arguments.Last = uint64(l.End.Index)
 	}
 	r, err := c.Source.DescribeLog(ctx, AnyNode, arguments)
-	if c.node = r.Redirect; err == nil && c.node != AnyNode {
+	c.node = r.Redirect
+	if err == nil && c.node != AnyNode {
 		r, err = c.Source.DescribeLog(ctx, c.node, arguments)
 	}
 	switch {
@@ -275,7 +276,8 @@ func (c *copier) append(b []byte) error {
 // closeSegment makes the open segment's content durable.
 func (c *copier) closeSegment() error {
 	file := c.file
-	if c.file = nil; file == nil {
+	c.file = nil
+	if file == nil {
 		return nil
 	}
 	return errors.Join(file.SyncData(), file.Close())

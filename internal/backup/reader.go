@@ -35,7 +35,8 @@ func (d directory) readMetadata(m *manifest) (*metadata.State, error) {
 		return nil, err
 	}
 	var found content
-	if found.add(body); found != m.Metadata {
+	found.add(body)
+	if found != m.Metadata {
 		return nil, fmt.Errorf("%w: %s does not match its checksum", ErrCorrupt, path)
 	}
 	state, err := metadata.Parse(body)

@@ -221,7 +221,8 @@ func (w *groupWriter) entry(e seglog.Entry) error {
 		e.Kind, e.Data = seglog.KindEmpty, nil
 	}
 	w.term, w.pending = e.Term, append(w.pending, e)
-	if w.bytes += batch.HeaderSize + len(e.Data); w.bytes < appendBytes {
+	w.bytes += batch.HeaderSize + len(e.Data)
+	if w.bytes < appendBytes {
 		return nil
 	}
 	return w.flush()

@@ -241,7 +241,8 @@ func (b *Broker) describeListeners() map[string]string {
 	if b.namedListeners() != nil {
 		described["listener.security.protocol.map"] = strings.Join(protocols, ",")
 	}
-	if slices.Sort(mechanisms); len(mechanisms) > 0 {
+	slices.Sort(mechanisms)
+	if len(mechanisms) > 0 {
 		described["sasl.enabled.mechanisms"] = strings.Join(slices.Compact(mechanisms), ",")
 	}
 	return described

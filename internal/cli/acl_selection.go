@@ -133,7 +133,8 @@ func (f ACLFlags) Parse() (s ACLSelection, err error) {
 		s.operations = append(s.operations, operation)
 	}
 	if f.Permission != "" {
-		if s.permission, _ = kmsg.ParseACLPermissionType(f.Permission); s.permission != kmsg.ACLPermissionTypeAllow && s.permission != kmsg.ACLPermissionTypeDeny {
+		s.permission, _ = kmsg.ParseACLPermissionType(f.Permission)
+		if s.permission != kmsg.ACLPermissionTypeAllow && s.permission != kmsg.ACLPermissionTypeDeny {
 			return s, fmt.Errorf("--permission: invalid value %q: must be allow or deny", f.Permission)
 		}
 	}

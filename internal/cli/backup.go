@@ -51,7 +51,8 @@ func Backup(ctx context.Context, env Env, o BackupOptions) error {
 		FS: o.FS, Dir: o.Dir, Source: newBackupSource(c), Timeout: o.Timeout, SkipUnavailable: o.SkipUnavailable,
 		Now: env.Now, After: time.After, Progress: &progress,
 	})
-	if end(); err != nil {
+	end()
+	if err != nil {
 		return fmt.Errorf("back up to %s: %w", o.Dir, explainBackupError(ctx, err))
 	}
 	if o.JSON {
@@ -93,7 +94,8 @@ func Restore(ctx context.Context, env Env, o backup.RestoreOptions, asJSON bool)
 	o.Progress = &backup.Progress{}
 	end := showCopy(env, env.reporter(), o.Progress)
 	r, err := backup.Restore(ctx, o)
-	if end(); err != nil && ctx.Err() != nil {
+	end()
+	if err != nil && ctx.Err() != nil {
 		err = ErrInterrupted
 	}
 	switch {

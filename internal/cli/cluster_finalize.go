@@ -50,7 +50,8 @@ func (o FinalizeOptions) finalize(ctx context.Context, env Env, a *clusterAdmin)
 		}
 	}
 	f := finalized{Version: max(newestVersion(s), s.Version)}
-	if f.Changed = f.Version > s.Version; !f.Changed {
+	f.Changed = f.Version > s.Version
+	if !f.Changed {
 		return f, nil
 	}
 	if !o.Yes {

@@ -72,7 +72,8 @@ func (o RecoverOptions) recover(ctx context.Context, env Env, a *clusterAdmin) (
 	}
 	endWatch := env.Watch(waiting("recovering"))
 	r.Recovery, err = change(ctx, a, adminapi.Recover, arguments)
-	if endWatch(); err != nil && o.Yes {
+	endWatch()
+	if err != nil && o.Yes {
 		_, _ = io.WriteString(env.Err, plan+"keep this plan: the next run does not list the partitions that were recovered already\n")
 	}
 	r.Executed = true

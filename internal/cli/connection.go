@@ -154,7 +154,8 @@ func (r *reachability) OnBrokerConnect(meta kgo.BrokerMetadata, _ time.Duration,
 	if refusal == nil {
 		delete(r.refusals, address)
 	} else if r.gaveUp != nil {
-		if r.refusals[address]++; r.refusals[address] == refusalsMax {
+		r.refusals[address]++
+		if r.refusals[address] == refusalsMax {
 			r.gaveUp(fmt.Errorf("cannot connect to broker %s: %w", address, refusal))
 		}
 	}

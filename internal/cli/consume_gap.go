@@ -69,7 +69,8 @@ func (c *consumer) passGap(partition topicPartition, from int64, gapEnd kgo.Epoc
 	if at == nil || at.next != from {
 		return false
 	}
-	if at.probed = true; gapEnd.Offset < at.end {
+	at.probed = true
+	if gapEnd.Offset < at.end {
 		return false
 	}
 	c.offsetsDone += at.end - at.next

@@ -113,7 +113,8 @@ func (p *produceRun) checkExpiry(line int64, r *kgo.Record) {
 	if p.times.retention < 0 || ms < 0 || p.now().UnixMilli()-ms <= p.times.retention {
 		return
 	}
-	if p.expired++; p.expired == 1 {
+	p.expired++
+	if p.expired == 1 {
 		p.reporter.printf("warning: line %d is older than retention.ms=%d of topic %s and can be deleted at the next retention check; "+
 			"to keep such records, run `oncemq topic alter %[3]s --config retention.ms=-1`", line, p.times.retention, p.o.Topic)
 	}

@@ -39,8 +39,11 @@ func ListProfiles(env Env, store profile.Store, load func(name string) (ClientCo
 		if config, err := load(name); err != nil {
 			p.Error = err.Error()
 			env.reporter().printf("warning: %v", err)
-		} else if p.Protocol, p.User = string(config.Security.Protocol()), config.Security.User; config.Security.SASL != nil {
-			p.Mechanism = config.Security.SASL.Name()
+		} else {
+			p.Protocol, p.User = string(config.Security.Protocol()), config.Security.User
+			if config.Security.SASL != nil {
+				p.Mechanism = config.Security.SASL.Name()
+			}
 		}
 		list = append(list, p)
 		t.add(name, map[bool]string{true: "yes", false: "-"}[p.Current], cmp.Or(strings.Join(p.Brokers, ","), "-"),

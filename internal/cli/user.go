@@ -225,7 +225,8 @@ func (o CreateUserOptions) create(ctx context.Context, c *connection) (profilePa
 	}
 	var failed adminclient.Failures
 	err = o.set(ctx, c, o.Mechanisms)
-	if failed.AddChange(err, "user "+escape.Name(o.User), "created"); err != nil && !adminclient.OutcomeUnknown(err) {
+	failed.AddChange(err, "user "+escape.Name(o.User), "created")
+	if err != nil && !adminclient.OutcomeUnknown(err) {
 		failed.AddError(undo())
 	}
 	return profilePath, failed.Err()
@@ -242,7 +243,8 @@ func ChangePassword(ctx context.Context, env Env, o PasswordOptions) error {
 			return fmt.Errorf("user %s does not exist (see `oncemq user list`)", escape.Name(o.User))
 		}
 		var failed adminclient.Failures
-		if failed.AddChange(o.set(ctx, c, existing[0].mechanisms), "the password", "changed"); failed.Err() != nil {
+		failed.AddChange(o.set(ctx, c, existing[0].mechanisms), "the password", "changed")
+		if failed.Err() != nil {
 			return failed.Err()
 		}
 		if o.Brokers.loggedInAs(o.User) {

@@ -90,7 +90,8 @@ func (g *connections) admit(c *connection, limit int) error {
 func (g *connections) remove(c *connection) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if delete(g.open, c); c.admitted {
+	delete(g.open, c)
+	if c.admitted {
 		g.admitted--
 	} else {
 		g.pending.remove(c.pending)

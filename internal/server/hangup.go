@@ -80,7 +80,8 @@ func (w *callWatch) stuckReading(now int64) bool {
 func (w *callWatch) close() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.final = true; !closed(w.aborted) {
+	w.final = true
+	if !closed(w.aborted) {
 		close(w.aborted)
 	}
 }

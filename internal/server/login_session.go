@@ -30,14 +30,16 @@ func (c *connection) beginSession(mechanism string, id sasl.Identity) (time.Dura
 	}
 	c.session.Revoked = id.Revoked
 	// A deletion after the check is one that closeRevoked has yet to see.
-	if c.identity.Store(&id); id.Revoked(c.server.Node.Topics().Users()) {
+	c.identity.Store(&id)
+	if id.Revoked(c.server.Node.Topics().Users()) {
 		return 0, errUserDeleted
 	}
 	now, lifetime := c.server.Now(), c.server.Config.ReauthenticationMax
 	if left := max(id.Expiry.Sub(now), time.Millisecond); !id.Expiry.IsZero() && (lifetime == 0 || left < lifetime) {
 		lifetime = left
 	}
-	if c.sasl.mechanism, c.session.Expiry = mechanism, (time.Time{}); lifetime > 0 {
+	c.sasl.mechanism, c.session.Expiry = mechanism, (time.Time{})
+	if lifetime > 0 {
 		c.session.Expiry = now.Add(lifetime)
 	}
 	return lifetime, nil

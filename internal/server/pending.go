@@ -37,7 +37,8 @@ type pendingLogins struct {
 // those.
 func (p *pendingLogins) add(l *pendingLogin, address netip.Addr, limit int) (evicted *pendingLogin) {
 	network := security.Network(address)
-	if l.source = p.sources[network]; l.source == nil {
+	l.source = p.sources[network]
+	if l.source == nil {
 		if p.sources == nil {
 			p.sources = make(map[netip.Prefix]*loginSource)
 		}
@@ -67,7 +68,8 @@ func (p *pendingLogins) victim() *pendingLogin {
 		case l.spoke.Load():
 			silentLead--
 		default:
-			if silentLead++; oldestSilent == nil {
+			silentLead++
+			if oldestSilent == nil {
 				oldestSilent = l
 			}
 		}
@@ -85,7 +87,8 @@ func (p *pendingLogins) remove(l *pendingLogin) bool {
 		return false
 	}
 	p.all = slices.Delete(p.all, at, at+1)
-	if l.source.logins--; l.source.logins == 0 {
+	l.source.logins--
+	if l.source.logins == 0 {
 		delete(p.sources, l.source.network)
 	}
 	return true

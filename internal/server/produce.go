@@ -268,7 +268,8 @@ func (c *connection) newProduceCall(f *request.Frame, size int) (*produceCall, e
 	}
 	call := c.server.newProduceCall(&req)
 	call.prefix, call.acks, call.size, call.frame, call.callMem = c.prefix, req.Acks, size, f, producing
-	if call.timeout = time.Duration(req.TimeoutMillis) * time.Millisecond; call.timeout <= 0 {
+	call.timeout = time.Duration(req.TimeoutMillis) * time.Millisecond
+	if call.timeout <= 0 {
 		call.timeout = defaultProduceTimeout
 	}
 	call.start, call.frameBudget, call.callBudget = c.server.Now(), f.Mem.Budget(), producing.Budget()

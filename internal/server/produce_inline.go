@@ -78,7 +78,8 @@ func (c *connection) awaitProducesBriefly() bool {
 	for len(c.freed) > 0 {
 		c.free(<-c.freed)
 	}
-	if c.inline.waited = c.outstanding.calls > 0; !c.inline.waited {
+	c.inline.waited = c.outstanding.calls > 0
+	if !c.inline.waited {
 		return true
 	}
 	timer := time.NewTimer(inlineTime)
@@ -131,7 +132,8 @@ func (c *connection) completeInline() (reading bool) {
 		in.misses--
 	}
 	c.queueCalls(calls)
-	if in.frames++; in.frames%inlineYield == 0 {
+	in.frames++
+	if in.frames%inlineYield == 0 {
 		runtime.Gosched()
 	}
 	return true
@@ -184,7 +186,8 @@ func (w *inlineWatch) add(c *connection, call *produceCall) bool {
 	if w.readers == nil {
 		w.readers = make(map[*connection]bool)
 	}
-	if in.calls, w.used = append(in.calls, call), true; !in.active {
+	in.calls, w.used = append(in.calls, call), true
+	if !in.active {
 		w.readers[c] = false
 	}
 	if !w.armed {
@@ -227,7 +230,8 @@ func (w *inlineWatch) check() {
 	defer w.mu.Unlock()
 	for c, seen := range w.readers {
 		in := &c.inline
-		if w.readers[c] = true; !seen {
+		w.readers[c] = true
+		if !seen {
 			continue
 		}
 		in.frame.Start()
@@ -237,7 +241,8 @@ func (w *inlineWatch) check() {
 			go c.read()
 		}
 	}
-	if w.armed, w.used = w.used || len(w.readers) > 0, false; w.armed {
+	w.armed, w.used = w.used || len(w.readers) > 0, false
+	if w.armed {
 		time.AfterFunc(inlineWatchInterval, w.check)
 	}
 }

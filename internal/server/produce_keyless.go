@@ -31,7 +31,8 @@ func (k *produceCheck) keyless(p *producedPartition) {
 			if r.Key == nil {
 				p.keyless = append(p.keyless, index)
 			}
-			if index++; len(p.keyless) == most {
+			index++
+			if len(p.keyless) == most {
 				break
 			}
 		}

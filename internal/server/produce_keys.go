@@ -65,7 +65,8 @@ func (p *producedPartition) finishKeys(env *request.Env) {
 			return err
 		})
 	}
-	if k.late = false; s.Keys == nil || s.Keys.Missing == 0 || !settings.TopicKeys(k.topic.Settings).RejectMissing {
+	k.late = false
+	if s.Keys == nil || s.Keys.Missing == 0 || !settings.TopicKeys(k.topic.Settings).RejectMissing {
 		return
 	}
 	keyed, most := s.Keys.List, p.call.recordErrorsLeft()

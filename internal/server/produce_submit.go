@@ -132,7 +132,8 @@ func (c *connection) submitBatch(p *producedPartition, claim memlimit.Claim) {
 		p.Done(partition.Ack{Base: -1, Err: raftgroup.ErrNotLeader})
 		return
 	}
-	if p.submitted.Store(true); call.ended.Load() {
+	p.submitted.Store(true)
+	if call.ended.Load() {
 		p.cancel()
 	}
 }
@@ -205,7 +206,8 @@ func (c *connection) renewSkipped(p *producedPartition) {
 		return
 	}
 	p.partition.ExpectRetry(skipped.id)
-	if skipped.behind--; skipped.behind > 0 && id != skipped.id {
+	skipped.behind--
+	if skipped.behind > 0 && id != skipped.id {
 		c.skipped[key] = skipped
 	}
 }

@@ -148,7 +148,8 @@ func (k *produceCheck) partition(i int, topic *metadata.Topic, records []byte) (
 		p.rejection = reject(errcode.UnsupportedCompressionType, "zstd requires Produce version 7 or later: use a newer client or another codec")
 	default:
 		p.topic, p.key, p.id = topic.Name, memlimit.Partition{Topic: topic.ID, Index: p.index}, header.Identity()
-		if p.rejection = k.owners.check(p); p.rejection.code == errcode.None {
+		p.rejection = k.owners.check(p)
+		if p.rejection.code == errcode.None {
 			k.records(p, topic, replica, records, header)
 		}
 	}

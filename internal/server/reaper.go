@@ -114,7 +114,8 @@ func (j *connReaper) sweep(now int64) {
 	}
 	responsesNearLimit := b.ProducePartitions.NearLimit() || b.Responses.NearLimit()
 	readers, writers := stalls{reason: errReadStalled}, stalls{reason: errWriteStalled}
-	if j.hungFor++; !j.server.Node.ReadsHung() {
+	j.hungFor++
+	if !j.server.Node.ReadsHung() {
 		j.hungFor = 0
 	}
 	hung, evacuating := stalls{reason: errDiskHung}, j.hungFor > 0 && j.hungFor <= request.Ticks(hungReadWindow)

@@ -49,6 +49,7 @@ var rules = map[string]func(*tree) []Finding{
 	"maporder":    checkMapOrder,
 	"concurrency": checkConcurrency,
 	"invariants":  checkInvariants,
+	"conditions":  checkConditions,
 	"layers":      checkLayers,
 	"sleep":       checkSleep,
 	"links":       checkLinks,

@@ -42,6 +42,8 @@ func TestEachRuleFindsItsViolation(t *testing.T) {
 			files{coreFile: coreHeader + "type s struct{ m map[int]int }\nfunc f(x *s) { for range x.m {} }"}},
 		{"maporder", coreFile + ":5", "unsorted maps.Keys",
 			files{coreFile: coreHeader + "func f(m map[int]int) []int { return slices.Collect(maps.Keys(m)) }"}},
+		{"conditions", coreFile + ":5", "line of its own", files{coreFile: coreHeader + "func f() { if x.a = 1; x.b {} }"}},
+		{"conditions", coreFile + ":5", "line of its own", files{coreFile: coreHeader + "func f() { switch f(); {} }"}},
 		{"layers", coreFile + ":5", "internal/cluster/node is above replication",
 			files{coreFile: coreHeader + `import _ "` + module + `/internal/cluster/node"`}},
 		{"layers", "internal/tools/new:1", "no layer", files{"internal/tools/new/a.go": "package a"}},

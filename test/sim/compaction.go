@@ -29,7 +29,7 @@ var compactionBugs = []replicaBug{
 		{"Floor: status.Compaction.Floor}", "Floor: status.Compaction.Mark}"},
 	}, 100},
 	{"compaction: a new leader lowers the mark below the floor", rulesFile, []edit{
-		{"max(min(c.Mark, cleaned), c.Floor);", "min(c.Mark, cleaned);"},
+		{"= max(min(c.Mark, cleaned), c.Floor)", "= min(c.Mark, cleaned)"},
 	}, 300},
 	{"compaction: a snapshot install loses the floor", partitionDir + "acks.go", []edit{
 		{"p.compaction, p.compactionChanged = b.Compaction, true", "p.compaction, p.compactionChanged = raftlog.Compaction{}, true"},

@@ -27,7 +27,8 @@ type Mutex struct {
 func (m *Mutex) Lock() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.users++; m.users == 1 {
+	m.users++
+	if m.users == 1 {
 		return
 	}
 	if m.handOver.L == nil {
@@ -41,7 +42,8 @@ func (m *Mutex) Unlock() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	invariant.Check(m.users > 0, "unlock of an unlocked mutex")
-	if m.users--; m.users > 0 {
+	m.users--
+	if m.users > 0 {
 		m.handOver.Signal()
 	}
 }

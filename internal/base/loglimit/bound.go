@@ -47,7 +47,8 @@ func boundAttrs(attrs []slog.Attr) []slog.Attr {
 
 func boundAttr(a slog.Attr) slog.Attr {
 	text := ""
-	switch a.Value = a.Value.Resolve(); a.Value.Kind() {
+	a.Value = a.Value.Resolve()
+	switch a.Value.Kind() {
 	case slog.KindGroup:
 		a.Value = slog.GroupValue(boundAttrs(a.Value.Group())...)
 	case slog.KindString:

@@ -30,7 +30,8 @@ type burst struct {
 
 // suppress counts a record, whose logger has the attributes inherited.
 func (b *burst) suppress(r slog.Record, inherited []slog.Attr, by Breakdown) {
-	if b.suppressed++; b.suppressed == 1 {
+	b.suppressed++
+	if b.suppressed == 1 {
 		b.counts, b.sums = make(map[string]map[string]int), make(map[string]int64)
 	}
 	b.level = max(b.level, r.Level)

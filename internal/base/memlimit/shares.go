@@ -109,7 +109,8 @@ func (s *Shares) Enqueue(p Partition, client *Client, bytes int64) *Ticket {
 		close(t.Granted)
 		return t
 	}
-	if sh.waiters = append(sh.waiters, t); len(sh.waiters) == 1 {
+	sh.waiters = append(sh.waiters, t)
+	if len(sh.waiters) == 1 {
 		s.blocked = append(s.blocked, sh)
 	}
 	return t
@@ -125,7 +126,8 @@ func (t *Ticket) End() (Claim, bool) {
 	if i < 0 {
 		return t.claim, true
 	}
-	if sh.waiters = slices.Delete(sh.waiters, i, i+1); len(sh.waiters) == 0 {
+	sh.waiters = slices.Delete(sh.waiters, i, i+1)
+	if len(sh.waiters) == 0 {
 		s.blocked = slices.DeleteFunc(s.blocked, func(b *share) bool { return b == sh })
 	}
 	return Claim{}, false

@@ -58,7 +58,8 @@ func standIn(name, value string) string {
 // StoredNames(name). A change must remove the other names.
 func Store(stored map[string]string, name, value string) {
 	delete(stored, exactPrefix+name)
-	if stored[name] = standIn(name, value); stored[name] != value {
+	stored[name] = standIn(name, value)
+	if stored[name] != value {
 		stored[exactPrefix+name] = value
 	}
 }

@@ -175,7 +175,8 @@ then set enforce.
 		ValidArgs: modes,
 	}
 	cmd.Args = func(_ *cobra.Command, args []string) error {
-		if o.Mode = strings.Join(args, " "); len(args) > 0 && !slices.Contains(modes, o.Mode) {
+		o.Mode = strings.Join(args, " ")
+		if len(args) > 0 && !slices.Contains(modes, o.Mode) {
 			return fmt.Errorf("invalid mode %q: must be enforce, audit or off", o.Mode)
 		}
 		return nil

@@ -127,7 +127,8 @@ func profileFlags(cmd *cobra.Command) (read func() (map[string]string, error)) {
 			printWarnings(cmd, file.Warnings)
 		}
 		p, protocol := file.ConnectionProperties(), file.Security.Protocol()
-		if p["bootstrap.servers"] = cmp.Or(*bootstrap, strings.Join(file.Brokers, ",")); p["bootstrap.servers"] == "" {
+		p["bootstrap.servers"] = cmp.Or(*bootstrap, strings.Join(file.Brokers, ","))
+		if p["bootstrap.servers"] == "" {
 			return nil, errors.New("-b HOST:PORT is required, unless --command-config has bootstrap.servers")
 		}
 		for name, path := range files {

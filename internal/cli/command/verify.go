@@ -65,7 +65,8 @@ Exit codes: 0 passed; 1 a violation, an inconclusive run or another failure; 2 u
 		if o.Cluster, err = brokers(); err != nil {
 			return err
 		}
-		if o.Seed = uint64(*seed); !flags.Changed("seed") {
+		o.Seed = uint64(*seed)
+		if !flags.Changed("seed") {
 			o.Seed = uint64(rand.Uint32()) // short, and exact in any JSON reader
 		}
 		return failed(runWithCleanup(cmd, func(ctx, abort context.Context) error { return cli.Verify(ctx, abort, environment(), o) }))

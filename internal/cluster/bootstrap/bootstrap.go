@@ -375,7 +375,8 @@ func (i *Identity) queryPeers(ctx context.Context, send RequestFunc) []peerResul
 	for at := range results {
 		t := &results[at]
 		all.Go(func() {
-			if query(t, version2); t.node > 0 && isFirstRelease(t.err) {
+			query(t, version2)
+			if t.node > 0 && isFirstRelease(t.err) {
 				query(t, version1)
 			}
 		})

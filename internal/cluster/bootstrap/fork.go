@@ -30,7 +30,8 @@ func (i *Identity) Forked() (id [16]byte, ok bool) {
 
 // setRecord makes r the current record.
 func (i *Identity) setRecord(r identityRecord) {
-	if i.record = r; r.Origin != (metadata.ID{}) {
+	i.record = r
+	if r.Origin != (metadata.ID{}) {
 		i.fork.Store(&r.Cluster)
 	}
 }

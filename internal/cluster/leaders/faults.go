@@ -67,7 +67,8 @@ func ParseFaults(body []byte) (Faults, error) {
 func (t *Table) SetFaults(node uint32, f Faults) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.faults[node] = f; len(f) == 0 {
+	t.faults[node] = f
+	if len(f) == 0 {
 		delete(t.faults, node)
 	}
 }

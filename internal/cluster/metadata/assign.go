@@ -24,7 +24,8 @@ func (l Loads) Add(replicas []int32, n int) {
 		if i == 0 {
 			load.Leaders += n
 		}
-		if l[node] = load; load.Replicas == 0 {
+		l[node] = load
+		if load.Replicas == 0 {
 			delete(l, node)
 		}
 	}

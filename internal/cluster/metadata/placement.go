@@ -125,7 +125,8 @@ func (p *Placement) want(voters, observers []seglog.ReplicaID) {
 	p.Wanted, p.Observers, p.Live = voters, sorted(observers), sorted(p.Live, voters, observers)
 	p.Revision++
 	if reordered := *p; settled {
-		if reordered.Reported = p.Revision; reordered.Settled() {
+		reordered.Reported = p.Revision
+		if reordered.Settled() {
 			p.Reported, p.Previous = p.Revision, nil // only the preferred leader has changed
 		}
 	}

@@ -32,7 +32,8 @@ func (s *State) Restored(cluster, disk ID, skipBlocks uint32) (*State, error) {
 	if len(s.view.skips) > 0 { // the Raft groups that a forced recovery skipped are not deleted ones
 		b.Skips, b.NextIncarnation = s.view.skips, s.view.nextIncarnation
 	}
-	if b.Settings = nil; len(s.view.Settings(AllNodes)) > 0 {
+	b.Settings = nil
+	if len(s.view.Settings(AllNodes)) > 0 {
 		b.Settings = map[int32]Settings{AllNodes: s.view.Settings(AllNodes)}
 	}
 	for _, t := range b.Topics {

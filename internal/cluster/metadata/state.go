@@ -137,7 +137,8 @@ func (s *State) Apply(command []byte) (Result, error) {
 	case *AlterTopic:
 		result.Topic, result.Rejected = s.applyAlterTopic(c)
 	case *AlterNodes:
-		if result.Rejected = s.applyAlterNodes(c); result.Rejected == nil {
+		result.Rejected = s.applyAlterNodes(c)
+		if result.Rejected == nil {
 			result.Nodes = s.view
 		}
 	case *AlterGroup:

@@ -48,7 +48,8 @@ func (p *pendingPartitions) remove(topic string, first int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	key := partitionRange{topic, first}
-	if p.assigned[key].requests--; p.assigned[key].requests == 0 {
+	p.assigned[key].requests--
+	if p.assigned[key].requests == 0 {
 		delete(p.assigned, key)
 	}
 }

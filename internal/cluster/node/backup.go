@@ -51,7 +51,8 @@ func (n *Node) DescribeLog(ctx context.Context, a adminapi.DescribeLogArguments)
 		if pinned.KeysEnd > 0 {
 			r.Keys = prefix.Manifest{KeysEnd: pinned.KeysEnd, Runs: pinned.Runs}.AppendTo(nil)
 		}
-		if pinned.KeysEnd, pinned.Runs = 0, nil; newPrefix {
+		pinned.KeysEnd, pinned.Runs = 0, nil
+		if newPrefix {
 			m, r.Prefix = pinned, pinned.AppendTo(nil)
 		}
 		// The files may depend on entries that were applied after c was read.

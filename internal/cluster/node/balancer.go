@@ -129,7 +129,8 @@ func (n *Node) withoutUnfitPeers(transfers []plannedTransfer) []plannedTransfer 
 	return slices.DeleteFunc(transfers, func(t plannedTransfer) bool {
 		if _, known := unfit[t.to]; !known {
 			peer := transport.NodeID(t.to)
-			if unfit[t.to] = !n.balancer.connection(peer).settled() || !n.responds(peer); unfit[t.to] {
+			unfit[t.to] = !n.balancer.connection(peer).settled() || !n.responds(peer)
+			if unfit[t.to] {
 				n.balancer.nodeUp()
 			}
 		}

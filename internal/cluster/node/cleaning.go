@@ -89,7 +89,8 @@ func (h *host) CleaningDue() {
 
 // setPartition gives the host its opened replica, which may have called CleaningDue already.
 func (h *host) setPartition(r *partition.Replica) {
-	if h.partition.Store(r); r.Cleaning().Due {
+	h.partition.Store(r)
+	if r.Cleaning().Due {
 		h.CleaningDue()
 	}
 }

@@ -17,7 +17,8 @@ func (n *Node) startCompactionChecks() {
 	c := &n.cleaning
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.wanted = true; !c.deciding {
+	c.wanted = true
+	if !c.deciding {
 		c.deciding = true
 		c.pool.spawn(n.runCompactionChecks)
 	}

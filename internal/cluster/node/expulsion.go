@@ -78,7 +78,8 @@ func (n *Node) pass(ctx context.Context, waiting string, changed <-chan struct{}
 		if d.Wait == "" {
 			return d, d.Refusal
 		}
-		if n.reportWaiting(waiting + ": " + d.Wait); elapsed(began) >= logAt {
+		n.reportWaiting(waiting + ": " + d.Wait)
+		if elapsed(began) >= logAt {
 			n.env.Logger.Warn(waiting, "waiting", d.Wait)
 			logAt += waitLogInterval
 		}

@@ -162,7 +162,8 @@ func (n *Node) attempt(ctx context.Context, f *forwardedCommand) (leaderResponse
 		f.after = n.metadata.Applied()
 	}
 	if f.check != nil {
-		if f.rejected = f.check(n.metadata.View()); f.rejected != nil {
+		f.rejected = f.check(n.metadata.View())
+		if f.rejected != nil {
 			return leaderResponse{}, nil // a rejection ends the retries
 		}
 	}

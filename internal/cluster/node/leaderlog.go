@@ -148,7 +148,8 @@ func (l *leaderLog) overdue() (due []*replicaLog) {
 		if starting && r.leader == 0 && r.group != metadataGroup {
 			continue
 		}
-		if l.unsettled[r]++; l.unsettled[r] >= settleChecks {
+		l.unsettled[r]++
+		if l.unsettled[r] >= settleChecks {
 			due = append(due, r)
 		}
 	}

@@ -92,7 +92,8 @@ type producerEvictor struct {
 func (r *producerEvictor) step(n *Node, now time.Time) {
 	count, limit := n.producers.Load(), int64(n.cfg.Settings.ProducersPerNode)
 	surplus := count - limit*90/100
-	if r.active = surplus > 0 && (r.active || count > limit*95/100); !r.active {
+	r.active = surplus > 0 && (r.active || count > limit*95/100)
+	if !r.active {
 		r.scanned = false
 		return
 	}

@@ -125,13 +125,15 @@ func (n *Node) runAllocations() {
 	var err error
 	for len(o.queue) > 0 {
 		a, first := o.queue[0], uint32(0)
-		if o.queue = o.queue[1:]; err == nil {
+		o.queue = o.queue[1:]
+		if err == nil {
 			o.mu.Unlock()
 			first, err = n.allocateBlocks(a.owners)
 			o.mu.Lock()
 		}
 		for i, owner := range a.owners {
-			if delete(o.waiting, owner); err == nil {
+			delete(o.waiting, owner)
+			if err == nil {
 				o.keep(owner, first+uint32(i))
 			}
 		}

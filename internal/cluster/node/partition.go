@@ -219,7 +219,8 @@ func (n *Node) openGroup(cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log,
 		return nil, fmt.Errorf("%w: the state file records the replica in %s as removed", ErrCorrupt, cfg.Dir)
 	default:
 		log, err := n.createGroup(cfg)
-		if n.repair.logs.opened(cfg, logger, log, err); err == nil {
+		n.repair.logs.opened(cfg, logger, log, err)
+		if err == nil {
 			n.faults.watch(newSuspect(cfg.Identity, log, logger))
 		}
 		return log, err
@@ -228,7 +229,8 @@ func (n *Node) openGroup(cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log,
 	if errors.Is(err, fs.ErrNotExist) {
 		err = fmt.Errorf("%w: replica is in the state file but its files are missing: %w", ErrCorrupt, err)
 	}
-	if n.repair.logs.opened(cfg, logger, log, err); err != nil {
+	n.repair.logs.opened(cfg, logger, log, err)
+	if err != nil {
 		return nil, err
 	}
 	if report.CompletedIndex != "" { // as for every partition after a crash, so it is summarized

@@ -158,7 +158,8 @@ func (n *Node) updatePeerFile(change func(*peersRecord)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	next := f.saved
-	if change(&next); slices.Equal(next.Peers, f.saved.Peers) && next.Restored == f.saved.Restored {
+	change(&next)
+	if slices.Equal(next.Peers, f.saved.Peers) && next.Restored == f.saved.Restored {
 		return
 	}
 	err := writeChecked(n.env.FS, n.peersPath(), next)

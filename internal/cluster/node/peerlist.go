@@ -66,7 +66,8 @@ func (n *Node) nodesChanged(view *metadata.View) {
 func (n *Node) confirmPeers() {
 	n.roster.mu.Lock()
 	defer n.roster.mu.Unlock()
-	if n.roster.confirmed = true; n.roster.nodes != nil {
+	n.roster.confirmed = true
+	if n.roster.nodes != nil {
 		n.followNodes()
 	}
 }
@@ -102,7 +103,8 @@ func (n *Node) publishPeers(peers []transport.Peer) {
 		if !ok || slices.Contains(r.listed, p.ID) {
 			continue // this node, or a duplicate
 		}
-		if r.listed = append(r.listed, p.ID); !known.Removed {
+		r.listed = append(r.listed, p.ID)
+		if !known.Removed {
 			current = append(current, known)
 		}
 	}

@@ -463,7 +463,8 @@ func (p *placer) markClosed(t *partitionSet) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	id := t.topic.ID
-	if p.deleted[id] = slices.DeleteFunc(p.deleted[id], func(set *partitionSet) bool { return set == t }); len(p.deleted[id]) == 0 {
+	p.deleted[id] = slices.DeleteFunc(p.deleted[id], func(set *partitionSet) bool { return set == t })
+	if len(p.deleted[id]) == 0 {
 		delete(p.deleted, id)
 	}
 	close(t.allClosed)

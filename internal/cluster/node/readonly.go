@@ -24,7 +24,8 @@ func (n *Node) serveReadOnly(s *storedLog) {
 	if !exists || !offline || topic.Name == metadata.OffsetsTopic || len(placement.Voters)+len(placement.Learners) != 1 {
 		return
 	}
-	if s.readOnly = true; !n.isOnlyMember(topic, id.Partition) {
+	s.readOnly = true
+	if !n.isOnlyMember(topic, id.Partition) {
 		return
 	}
 	log, err := raftlog.OpenReadOnly(s.cfg)

@@ -63,7 +63,8 @@ type pendingReport struct {
 
 // endRound schedules the group's next round.
 func (g *unsettledGroup) endRound(progress bool) {
-	if g.pause = min(max(2*g.pause, reconcileInterval), reconcilePauseMax); progress {
+	g.pause = min(max(2*g.pause, reconcileInterval), reconcilePauseMax)
+	if progress {
 		g.pause = 0
 	}
 	g.next = monotonicNow().Add(g.pause)
@@ -198,7 +199,8 @@ func (d *reconcileDriver) runReports() {
 		d.mu.Lock()
 		count := min(len(d.reports), reportsMax)
 		pending := d.reports[:count:count]
-		if d.reports = d.reports[count:]; len(d.reports) > 0 {
+		d.reports = d.reports[count:]
+		if len(d.reports) > 0 {
 			signal(d.reported)
 		}
 		d.mu.Unlock()

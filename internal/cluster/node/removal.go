@@ -75,7 +75,8 @@ func (n *Node) removeNext() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.postponed = append(r.postponed, postponed...)
-	if r.running = len(r.groups) > 0; r.running {
+	r.running = len(r.groups) > 0
+	if r.running {
 		n.jobs.add(n.removeNext)
 	}
 }

@@ -180,7 +180,8 @@ func (n *Node) repairReplica(s *storedLog, c *repairCase) {
 	if c.unopened && s.log != nil { // the earlier attempts concerned only what kept it from opening
 		c.failures, c.backoff, c.due = 0, 0, time.Time{}
 	}
-	if c.unopened = s.log == nil; !c.unopened && elapsed(c.verified) >= verifyInterval {
+	c.unopened = s.log == nil
+	if !c.unopened && elapsed(c.verified) >= verifyInterval {
 		c.verified = monotonicNow()
 		s.log.Segments().VerifyCorrupt(n.running)
 	}
@@ -394,7 +395,8 @@ func (n *Node) openMetadataLog(ctx context.Context, cfg raftlog.Config, logger *
 		}
 		b := n.borrowFrom(ctx, metadataGroup, n.replicaNodes(s))
 		patched, failed := n.patchClosedLog(ctx, s, b.lenders, nil)
-		if n.reportPatch(s, patched, failed); errors.Is(failed, seglog.ErrSync) {
+		n.reportPatch(s, patched, failed)
+		if errors.Is(failed, seglog.ErrSync) {
 			return nil, failed
 		}
 		if reason = cmp.Or(failed, errNoIntactEntryFollows); !slices.Contains(slices.Collect(maps.Values(b.silent)), true) {

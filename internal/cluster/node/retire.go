@@ -74,7 +74,8 @@ func (n *Node) retire(id metadata.PartitionID, cfg raftlog.Config) error {
 	case reconciler.SetAside:
 		dir := filepath.Join(n.groupsDir(), fmt.Sprintf(asideFormat, uint64(cfg.Identity.Group), metadata.IncarnationOf(replica)))
 		err = raftlog.SetAside(cfg, dir)
-		if n.moves.hasAside.Store(true); err == nil {
+		n.moves.hasAside.Store(true)
+		if err == nil {
 			n.moves.rebuilt.Add(1)
 			logger.Info("set replica aside until it is rebuilt", "dir", dir)
 		}

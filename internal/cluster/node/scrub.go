@@ -128,7 +128,8 @@ func (s *scrubber) continuePass() {
 		if g > s.at.group {
 			s.at.group, s.at.first = g, 1
 		}
-		if s.scrubLog(stored); n.running.Err() != nil {
+		s.scrubLog(stored)
+		if n.running.Err() != nil {
 			return
 		}
 	}
@@ -146,7 +147,8 @@ func (s *scrubber) scrubLog(stored *storedLog) {
 			s.incomplete = true
 			return
 		}
-		if s.scrub(stored, segment.First); s.node.running.Err() != nil {
+		s.scrub(stored, segment.First)
+		if s.node.running.Err() != nil {
 			return
 		}
 		s.advanceTo(segment.First + 1)
@@ -156,7 +158,8 @@ func (s *scrubber) scrubLog(stored *storedLog) {
 
 // advanceTo moves the position within its Raft group.
 func (s *scrubber) advanceTo(first seglog.Index) {
-	if s.at.first = first; s.verifying == 0 && elapsed(s.saved) >= scrubSaveInterval {
+	s.at.first = first
+	if s.verifying == 0 && elapsed(s.saved) >= scrubSaveInterval {
 		s.save()
 	}
 }
@@ -201,7 +204,8 @@ func (s *scrubber) duration(bytes int) time.Duration {
 
 // chargeFile counts scrubSegmentCost against the rate.
 func (s *scrubber) chargeFile() {
-	if s.files += s.duration(scrubSegmentCost); s.verifying == 0 && s.files >= scrubFilesPause {
+	s.files += s.duration(scrubSegmentCost)
+	if s.verifying == 0 && s.files >= scrubFilesPause {
 		s.debt, s.files = s.debt+s.files, 0
 	}
 }
@@ -209,7 +213,8 @@ func (s *scrubber) chargeFile() {
 // pace waits until a read is within the rate. It fails when the node is closed.
 func (s *scrubber) pace(bytes int) error {
 	n := s.node
-	if s.debt += s.duration(bytes); s.debt >= scrubMinPause {
+	s.debt += s.duration(bytes)
+	if s.debt >= scrubMinPause {
 		select {
 		case <-n.running.Done():
 		case <-time.After(s.debt):
@@ -250,7 +255,8 @@ func (n *Node) badSnapshots(s *storedLog) []seglog.Index {
 func (n *Node) setBadSnapshot(s *storedLog, first seglog.Index, bad bool) {
 	n.repair.logs.mu.Lock()
 	defer n.repair.logs.mu.Unlock()
-	if s.badSnapshots = slices.DeleteFunc(s.badSnapshots, func(other seglog.Index) bool { return other == first }); bad {
+	s.badSnapshots = slices.DeleteFunc(s.badSnapshots, func(other seglog.Index) bool { return other == first })
+	if bad {
 		s.badSnapshots = append(s.badSnapshots, first)
 	}
 }

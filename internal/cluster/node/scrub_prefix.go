@@ -41,7 +41,8 @@ func (s *scrubber) scrubPrefix(stored *storedLog) {
 		if n.running.Err() != nil || errors.Is(err, fs.ErrClosed) {
 			return
 		}
-		if s.report(stored, err); isCorruption(err) {
+		s.report(stored, err)
+		if isCorruption(err) {
 			n.faults.add(newSuspect(stored.cfg.Identity, stored.log, stored.logger))
 			n.members.scheduler.Wake(stored.cfg.Identity.Group) // a corrupt leader transfers leadership
 		}

@@ -37,7 +37,8 @@ func (n *Node) topicChanged(t *metadata.Topic) {
 	v := topicSettings(*n.settings(), t)
 	s := partitionSettings(v)
 	s.KeysRevision, s.Keys.SourceRevision = t.SettingsRevision, keySourceRevision(t)
-	if n.placer.add(t, s); s.Compaction.Compact {
+	n.placer.add(t, s)
+	if s.Compaction.Compact {
 		n.startCompactionChecks()
 	}
 	n.leaders.WakeWatchers() // a leader counts only once the metadata lists its node
@@ -188,7 +189,8 @@ func (n *Node) AddPartitions(ctx context.Context, topic *metadata.Topic, count i
 	if !validateOnly {
 		err = n.proposePartitions(ctx, command.ID, command.Partitions, command)
 	}
-	if n.pending.remove(command.Name, command.From); err != nil || validateOnly {
+	n.pending.remove(command.Name, command.From)
+	if err != nil || validateOnly {
 		return err
 	}
 	grown, ok := n.Topics().ByID(command.ID)

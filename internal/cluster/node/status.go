@@ -135,7 +135,8 @@ func addPartitions(s *adminapi.Status, topics []*metadata.Topic, leadership func
 			case p.Settled():
 				continue
 			}
-			if s.Affected++; !p.Settled() {
+			s.Affected++
+			if !p.Settled() {
 				s.Moving++
 			}
 			if left != nil {
@@ -161,7 +162,8 @@ func countReplicas(nodes map[int32]*adminapi.Node, p metadata.Partition, leader 
 		}
 	}
 	if node, ok := nodes[leader]; ok && slices.Contains(p.Replicas, leader) {
-		if node.Leaders++; !successor {
+		node.Leaders++
+		if !successor {
 			node.SoleLeaders++
 		}
 	}

@@ -166,7 +166,8 @@ func (n *Node) surveyReplicas(ctx context.Context, request surveyRequest) ([]sur
 		group, log := seglog.GroupID(t.Partitions[id.Partition].Group), r.Segments()
 		unverified := request.Verify > 0 && !n.verify(group, request.Verify) // before the verdict, which it may change
 		rows[i].Fault, rows[i].Term = n.faultOf(group, id), r.Status().Term
-		if rows[i].Offline = log == nil; log == nil {
+		rows[i].Offline = log == nil
+		if log == nil {
 			continue
 		}
 		status := r.Status() // before the end of the log, which is then not below it

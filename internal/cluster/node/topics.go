@@ -71,7 +71,8 @@ func (n *Node) createTopic(ctx context.Context, t NewTopic, validateOnly bool) (
 		return planned(command), nil
 	}
 	err = n.proposePartitions(ctx, command.ID, command.Partitions, command)
-	if n.pending.remove(t.Name, 0); err != nil {
+	n.pending.remove(t.Name, 0)
+	if err != nil {
 		return nil, err
 	}
 	if slices.ContainsFunc(command.Partitions, func(replicas []int32) bool { return len(replicas) == 2 }) {

@@ -61,7 +61,8 @@ func newLayout(c Cluster) *layout {
 	for _, b := range c.View.Brokers() {
 		member, _ := c.View.Node(b.ID)
 		n := &node{Node: c.Nodes[b.ID], id: b.ID, rack: b.Rack, staying: member.State.Staying(), byTopic: map[metadata.ID]int{}}
-		if l.nodes[b.ID] = n; n.Up && n.staying {
+		l.nodes[b.ID] = n
+		if n.Up && n.staying {
 			l.targets = append(l.targets, n)
 		}
 	}

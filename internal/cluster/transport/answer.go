@@ -49,7 +49,8 @@ func (p *peer) recordAnswer(ch channel, address string, err error, ticks int64) 
 		answer = standing.Silent
 	}
 	confirmed := p.refused[ch]
-	if p.refused[ch] = answer == standing.Absent && !rejected; p.refused[ch] && !confirmed {
+	p.refused[ch] = answer == standing.Absent && !rejected
+	if p.refused[ch] && !confirmed {
 		return
 	}
 	for {

@@ -77,7 +77,8 @@ func (q *queue) takeBulk(batch []item) []item {
 	}
 	clear(q.bulk[:n])
 	q.bulkBytes -= bytes
-	if q.bulk = q.bulk[n:]; len(q.bulk) == 0 {
+	q.bulk = q.bulk[n:]
+	if len(q.bulk) == 0 {
 		q.bulk = nil
 	}
 	return batch

@@ -69,14 +69,16 @@ var (
 // newConnection wraps nc after a handshake that started at began.
 func newConnection(p *peer, nc net.Conn, in *frameReader, ch channel, dialed bool, r remote, began moment) *connection {
 	c := &connection{p: p, nc: nc, socket: rawsock.NewWriter(nc), in: in, channel: ch, dialed: dialed, remote: r, done: make(chan struct{})}
-	if c.tls, _ = nc.(*tlsConn); c.tls != nil {
+	c.tls, _ = nc.(*tlsConn)
+	if c.tls != nil {
 		c.socket = c.tls.socket
 	}
 	size := controlQueueMax
 	switch {
 	case ch == data:
 		size = dataQueueMax
-		if in.expect = dataIn; dialed {
+		in.expect = dataIn
+		if dialed {
 			in.expect = 0
 		}
 	case dialed:
@@ -97,7 +99,8 @@ func newConnection(p *peer, nc net.Conn, in *frameReader, ch channel, dialed boo
 // close closes the connection, keeping the first reason. It is safe for concurrent use.
 func (c *connection) close(reason error) {
 	c.once.Do(func() {
-		if c.reason = reason; c.tls != nil && c.tls.revoked.Load() {
+		c.reason = reason
+		if c.tls != nil && c.tls.revoked.Load() {
 			c.reason = errSecretRemoved
 		}
 		close(c.done)

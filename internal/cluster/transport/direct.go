@@ -41,7 +41,8 @@ func (c *connection) writeDirectly(i *item) bool {
 		n = c.socket.TryWrite(o.joined)
 	}
 	c.delivery.written.Add(int64(n))
-	if o.wroteAt, o.unsent = writeClock(), o.joined[n:]; c.hasUnsent() {
+	o.wroteAt, o.unsent = writeClock(), o.joined[n:]
+	if c.hasUnsent() {
 		c.queue.signal()
 	}
 	return true

@@ -159,7 +159,8 @@ func (t *Transport) expel(by NodeID, why *rejection) {
 			return
 		}
 		t.ended = true
-		if t.end(); t.config.Expelled != nil {
+		t.end()
+		if t.config.Expelled != nil {
 			t.config.Expelled(fmt.Errorf("%w, according to node %d: %s", why.expulsion(), by, why.text))
 		}
 	})

@@ -73,7 +73,8 @@ func (c *connection) flush() bool {
 		c.release(batch[i])
 	}
 	clear(batch)
-	if o.batch = batch; cap(batch) > maxRetainedOutbox/itemBytes {
+	o.batch = batch
+	if cap(batch) > maxRetainedOutbox/itemBytes {
 		o.batch = nil
 	}
 	if err != nil {
@@ -205,7 +206,8 @@ func (c *connection) send() error {
 			n := min(len(rest[0]), maxWriteBytes-bytes)
 			o.writev = append(o.writev, rest[0][:n])
 			bytes += n
-			if rest[0] = rest[0][n:]; len(rest[0]) == 0 {
+			rest[0] = rest[0][n:]
+			if len(rest[0]) == 0 {
 				rest = rest[1:]
 			}
 		}

@@ -199,7 +199,8 @@ func (p *peer) detach(c *connection) {
 	if c.dialed {
 		p.out[c.channel].Store(nil)
 	}
-	if p.connections--; p.connections == 0 {
+	p.connections--
+	if p.connections == 0 {
 		p.current.Store(nil)
 		p.streams.end()
 	}
@@ -263,7 +264,8 @@ func (p *peer) connected() bool {
 // transport stops.
 func (p *peer) keepDialing(ch channel) {
 	for wait, attempt := backoffMin, 0; ; wait = min(2*wait, backoffMax) {
-		if attempt++; !p.known.Load().Removed && p.connect(ch, p.addressFor(attempt-1)) {
+		attempt++
+		if !p.known.Load().Removed && p.connect(ch, p.addressFor(attempt-1)) {
 			wait, attempt = backoffMin, 0
 		}
 		timer := time.NewTimer(wait)

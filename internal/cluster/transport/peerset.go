@@ -29,7 +29,8 @@ func (t *Transport) peer(node NodeID) *peer { return t.peers.Load().byID[node] }
 func (t *Transport) setPeer(node NodeID, p *peer) {
 	byID := make(map[NodeID]*peer)
 	maps.Copy(byID, t.peers.Load().byID)
-	if byID[node] = p; p == nil {
+	byID[node] = p
+	if p == nil {
 		delete(byID, node)
 	}
 	list := slices.SortedFunc(maps.Values(byID), func(a, b *peer) int { return cmp.Compare(a.id, b.id) })
@@ -90,7 +91,8 @@ var (
 // merge adds to what is known of the peer, unless cfg is about an older disk. p.mu must be held.
 func (p *peer) merge(cfg Peer) {
 	known := *p.known.Load()
-	switch cfg.Admitted = max(cfg.Admitted, firstAdmission); {
+	cfg.Admitted = max(cfg.Admitted, firstAdmission)
+	switch {
 	case cfg.Admitted < known.Admitted:
 		return
 	case cfg.Admitted > known.Admitted && cfg.Disk != known.Disk:

@@ -143,7 +143,8 @@ func (q *queue) take(batch []item, turn int) ([]item, *outgoingSnapshot, kind) {
 	batch = append(batch, q.items[:n]...)
 	clear(q.items[:n])
 	q.bytes -= bytes
-	if q.items = q.items[n:]; len(q.items) == 0 {
+	q.items = q.items[n:]
+	if len(q.items) == 0 {
 		q.items = nil
 	}
 	q.taken += uint64(n)

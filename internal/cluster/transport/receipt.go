@@ -75,7 +75,8 @@ func (p *peer) receiveReceipt(body []byte) {
 		}
 		return
 	}
-	if d.stalled++; d.stalled == stalledReceipts {
+	d.stalled++
+	if d.stalled == stalledReceipts {
 		p.t.stalls.Add(1)
 		p.t.log.warn("data connection to peer is stalled; reconnecting", "peer", p.id, "address", p.address())
 		c.close(errDataStalled)

@@ -126,7 +126,8 @@ func (c *tlsConn) writePieces(pieces net.Buffers) error {
 			n := min(len(piece), recordBytes-len(c.plain))
 			record := piece[:n]
 			if piece = piece[n:]; n < recordBytes {
-				if c.plain = append(c.plain, record...); len(c.plain) < recordBytes {
+				c.plain = append(c.plain, record...)
+				if len(c.plain) < recordBytes {
 					continue
 				}
 				record, c.plain = c.plain, c.plain[:0]

@@ -133,7 +133,8 @@ func (b *balancer) moveFrom(donor int32) (receiver int32) {
 	receiver = none
 	for i := range b.held[donor] {
 		h := &b.held[donor][i]
-		if b.work++; len(h.partitions) == 0 {
+		b.work++
+		if len(h.partitions) == 0 {
 			continue
 		}
 		m := b.leastInPool(h.pool)

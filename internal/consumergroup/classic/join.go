@@ -290,7 +290,8 @@ func (g *Groups) replace(now store.Time, m *member, j *Join, respond func(Joined
 	g.write(gr)
 	joined := gr.joined(m)
 	if m == gr.leader {
-		if joined.SkipAssignment = j.CanSkip; !j.CanSkip {
+		joined.SkipAssignment = j.CanSkip
+		if !j.CanSkip {
 			// Name the old ID as leader, so that the member fetches its assignment instead of
 			// computing one.
 			joined.Leader, joined.Members = before, nil

@@ -148,7 +148,8 @@ func (g *Groups) setRecord(gr *group, value []byte) {
 	if gr.record != nil {
 		g.Account(-len(gr.name)-len(gr.record), 0)
 	}
-	if gr.record = value; value != nil {
+	gr.record = value
+	if value != nil {
 		g.Account(len(gr.name)+len(gr.record), 0)
 	}
 }

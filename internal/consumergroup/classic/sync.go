@@ -142,7 +142,8 @@ func (g *Groups) Leave(now store.Time, group string, leaving []Leaving, respond 
 			l.Member = gr.instances[*l.Instance].id
 		}
 		m, err := gr.member(l.Member, l.Instance)
-		if errs[i] = err; err == nil {
+		errs[i] = err
+		if err == nil {
 			g.remove(m, store.ErrUnknownMember)
 			left, cause = true, m.cause(store.ReasonLeft, l.Reason)
 		}

@@ -35,7 +35,8 @@ func (g *Groups) Join(now store.Time, j *classic.Join, respond func(classic.Join
 		g.classic.Join(now, j, respond)
 		return
 	}
-	if a.Err = err; err != nil {
+	a.Err = err
+	if err != nil {
 		a.Generation = -1
 	}
 	respond(a)
@@ -66,7 +67,8 @@ func (gr *group) joinClassic(now store.Time, j *classic.Join) (classic.Joined, e
 	if err := gr.checkProfile(m, &p); err != nil {
 		return a, err
 	}
-	if a.Member = p.id; j.Member == "" && j.Instance == nil && j.NeedID {
+	a.Member = p.id
+	if j.Member == "" && j.Instance == nil && j.NeedID {
 		return a, classic.ErrMemberIDRequired // any ID is accepted, so none is remembered
 	}
 	m, _ = gr.setProfile(now, m, p, j.Reason)
@@ -210,7 +212,8 @@ func (g *Groups) Leave(now store.Time, name string, leaving []classic.Leaving, r
 			l.Member = m.id
 		}
 		var m *member
-		if m, errs[i] = gr.member(l.Member, text(l.Instance)); m != nil {
+		m, errs[i] = gr.member(l.Member, text(l.Instance))
+		if m != nil {
 			m.remove(now, m.cause(store.ReasonLeft, l.Reason))
 			left = true
 		}

@@ -149,7 +149,8 @@ func (gr *group) assignor() string {
 
 // add changes a count by 1 or -1, and deletes it at 0.
 func add(counts map[string]int, key string, by int) {
-	if counts[key] += by; counts[key] == 0 {
+	counts[key] += by
+	if counts[key] == 0 {
 		delete(counts, key)
 	}
 }

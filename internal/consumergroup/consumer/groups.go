@@ -119,7 +119,8 @@ func New(c *classic.Groups, settings Settings, timing func(group string) Timing,
 // Before the first call, and after a call with nil, no target is computed, no regex is resolved and
 // no classic group is upgraded. Members still join, leave and reconcile.
 func (g *Groups) SetTopics(topics Topics) {
-	if g.paused = topics == nil; !g.paused && topics != g.topics {
+	g.paused = topics == nil
+	if !g.paused && topics != g.topics {
 		g.topics = topics
 		g.topicsVersion++
 	}

@@ -122,8 +122,11 @@ func (m *member) count(by int) {
 	if by < 0 {
 		delete(gr.members, m.id)
 		delete(gr.instances, m.instance)
-	} else if gr.members[m.id] = m; m.instance != "" {
-		gr.instances[m.instance] = m
+	} else {
+		gr.members[m.id] = m
+		if m.instance != "" {
+			gr.instances[m.instance] = m
+		}
 	}
 	if m.assignor != "" {
 		add(gr.assignors, m.assignor, by)

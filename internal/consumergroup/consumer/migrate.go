@@ -133,7 +133,8 @@ func (g *Groups) convert(members []classic.ConvertedMember) ([]convert, error) {
 		for _, p := range owned[i] {
 			held = claim(held, p)
 		}
-		if c.held = sorted(held); len(c.target) == 0 {
+		c.held = sorted(held)
+		if len(c.target) == 0 {
 			c.target = c.held
 		}
 	}

@@ -38,7 +38,8 @@ func (m *member) setProgress(next progress) {
 		gr.holders[p.byName()] = m
 	}
 	gr.account(0, heldBytes*(len(after)-len(before)))
-	if m.progress = next; m.isSettled() {
+	m.progress = next
+	if m.isSettled() {
 		gr.settled++
 	}
 }

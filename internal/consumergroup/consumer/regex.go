@@ -139,7 +139,8 @@ func (t *regexTask) Step() bool {
 			t.matches = append(t.matches, name)
 		}
 	}
-	if t.next = end; end < len(t.names) {
+	t.next = end
+	if end < len(t.names) {
 		return false
 	}
 	slices.Sort(t.matches)

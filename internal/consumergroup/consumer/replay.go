@@ -29,7 +29,8 @@ func (g *Groups) Replay(r store.Record) error {
 		return err
 	}
 	if r.Value == nil {
-		if delete(g.loading[name], k); len(g.loading[name]) == 0 {
+		delete(g.loading[name], k)
+		if len(g.loading[name]) == 0 {
 			delete(g.loading, name)
 		}
 		return nil
@@ -120,7 +121,8 @@ func (gr *group) canLoad(p *profile, record loadedValue) bool {
 
 // resume starts the timers of a member that was loaded or converted.
 func (m *member) resume(now store.Time) {
-	if m.renewSession(now); len(m.revoking) > 0 && !m.isClassic() {
+	m.renewSession(now)
+	if len(m.revoking) > 0 && !m.isClassic() {
 		m.startRebalanceTimeout(now)
 	}
 }

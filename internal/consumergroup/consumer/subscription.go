@@ -41,13 +41,15 @@ func (gr *group) subscribe(p *profile) {
 
 // unsubscribe undoes subscribe. It writes the tombstone of a regex that no member has any more.
 func (gr *group) unsubscribe(p *profile) {
-	if p.topics.members--; p.topics.members == 0 {
+	p.topics.members--
+	if p.topics.members == 0 {
 		delete(gr.lists, p.topics.key)
 		gr.account(0, -p.topics.memory())
 		gr.countTopics(p.topics.names, -1)
 	}
 	if r := gr.regexes[p.regex]; r != nil {
-		if r.members--; r.members == 0 {
+		r.members--
+		if r.members == 0 {
 			delete(gr.regexes, r.pattern)
 			gr.setMatches(r, nil)
 			gr.write(regexKey(r.pattern), nil, &r.size)

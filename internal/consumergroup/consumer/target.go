@@ -52,7 +52,8 @@ func (gr *group) maybeAssign(now store.Time) {
 		return
 	}
 	if gr.epoch == gr.assignmentEpoch && gr.topicsVersion != g.topicsVersion {
-		if gr.topicsVersion = g.topicsVersion; gr.subscribed().hash != gr.topicsHash {
+		gr.topicsVersion = g.topicsVersion
+		if gr.subscribed().hash != gr.topicsHash {
 			gr.bumpEpoch(now, store.Cause{Reason: reasonTopics})
 		}
 	}
@@ -168,7 +169,8 @@ func (t *assignTask) Step() bool {
 // changed since the task started, its epoch is higher and it stays Assigning.
 func (t *assignTask) finish(now store.Time) {
 	gr := t.group
-	if gr.assigning = false; !gr.exists() || !t.fits(now) {
+	gr.assigning = false
+	if !gr.exists() || !t.fits(now) {
 		return
 	}
 	for i, m := range t.members {

@@ -26,7 +26,8 @@ func (c *Coordinator) Commit(caller Caller, m store.Membership, offsets []store.
 	}
 	return executeRows(s, caller, len(offsets), next, rowResults.failed, func(g *consumer.Groups, now store.Time, first, end int) (a rowResults) {
 		var ordered []store.Commit
-		if ordered, a.err = s.orderByTopicID(m.Group, offsets[first:end]); a.err == nil {
+		ordered, a.err = s.orderByTopicID(m.Group, offsets[first:end])
+		if a.err == nil {
 			g.Commit(now, m, ordered, func(rows []error) { a.rows = rows })
 		}
 		return a

@@ -68,7 +68,8 @@ type unreadable struct {
 }
 
 func (u *unreadable) note(at batch.Offset, err error) {
-	if u.records++; u.records == 1 {
+	u.records++
+	if u.records == 1 {
 		u.first, u.err = at, err
 	}
 }

@@ -99,7 +99,8 @@ func (c *Coordinator) Committed(caller Caller, queries []OffsetQuery) []Result[[
 			return offsets, offsets
 		},
 		run: func(g *consumer.Groups, _ store.Time, q OffsetQuery) (r Result[[]store.Committed]) {
-			if r.Err = g.MayFetch(store.Membership{Group: q.Group, Member: q.Member, Generation: q.Epoch}); r.Err == nil {
+			r.Err = g.MayFetch(store.Membership{Group: q.Group, Member: q.Member, Generation: q.Epoch})
+			if r.Err == nil {
 				g.Committed(q.Group, q.Partitions, func(rows []store.Committed) { r.Value = rows })
 			}
 			return r

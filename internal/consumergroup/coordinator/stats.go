@@ -70,7 +70,8 @@ func shardStats(g *consumer.Groups, offsetsMax int) Stats {
 		if !utf8.ValidString(one.Group) {
 			continue
 		}
-		if v.Listed = append(v.Listed, one); len(v.Committed) == offsetsMax {
+		v.Listed = append(v.Listed, one)
+		if len(v.Committed) == offsetsMax {
 			continue
 		}
 		g.Committed(one.Group, nil, func(offsets []store.Committed) {

@@ -97,7 +97,8 @@ func (b *bulk[I, V]) execute(c *Coordinator, caller Caller) []Result[V] {
 	for i := range parts {
 		if p := &parts[i]; len(p.indexes) > 0 {
 			var s *shard
-			if s, p.err = c.shardForPartition(partitionID{topic.ID, int32(i)}); p.err == nil {
+			s, p.err = c.shardForPartition(partitionID{topic.ID, int32(i)})
+			if p.err == nil {
 				p.last, p.err = b.executeOn(s, caller, p.indexes, &total, results)
 			}
 		}

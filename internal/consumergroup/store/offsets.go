@@ -120,7 +120,8 @@ func (s *Store) removeOffset(gr *group, p Partition) bool {
 	}
 	s.bytes -= offsetBytes(gr.name, p, old)
 	gr.offsetCount--
-	if delete(topic, p.Index); len(topic) == 0 {
+	delete(topic, p.Index)
+	if len(topic) == 0 {
 		delete(gr.offsets, p.Topic)
 	}
 	return true

@@ -84,7 +84,8 @@ func unquote(text string) (string, bool) {
 		case '"':
 			return string(plain), i == len(text)-1
 		case '\\':
-			if i++; i == len(text) || text[i] != '"' && text[i] != '\\' {
+			i++
+			if i == len(text) || text[i] != '"' && text[i] != '\\' {
 				return "", false
 			}
 		}

@@ -108,7 +108,8 @@ func (c *call) summarizeTopics(details []kadm.TopicDetail, missing *adminclient.
 			}
 			bytes, sizeErr = bytes+sizes[at].Value, cmp.Or(sizeErr, sizes[at].Err)
 		}
-		if missing.Add(sizeErr, "get the size of topic %s", t.Topic); sizeErr == nil {
+		missing.Add(sizeErr, "get the size of topic %s", t.Topic)
+		if sizeErr == nil {
 			t.Bytes = &bytes
 		}
 		own := configs[t.Topic]
@@ -147,7 +148,8 @@ func getTopic(c *call) (any, error) {
 		partitions[i].Corrupt = wire.CorruptReplicas(&row.Partitions[partitions[i].Partition])
 	}
 	t := describedTopic{Topic: adminclient.NewTopic(detail, moves), Total: len(detail.Partitions)}
-	if missing.Add(configs.Err, "read the settings"); configs.Err == nil {
+	missing.Add(configs.Err, "read the settings")
+	if configs.Err == nil {
 		t.Configs = nonDefault(configs.Value)
 	}
 	t.Partitions, t.Warnings = partitions, append(leaderless, warnings(missing.Summary())...)

@@ -102,7 +102,8 @@ func deleteTopic(c *call) (any, error) {
 func (c *call) topicIDParam(name string) (id [16]byte, err error) {
 	text := c.query.Get("topic_id")
 	raw, _ := base64.RawURLEncoding.DecodeString(text)
-	if copy(id[:], raw); id == [16]byte{} || adminclient.FormatTopicID(id) != text {
+	copy(id[:], raw)
+	if id == [16]byte{} || adminclient.FormatTopicID(id) != text {
 		return id, badRequest("invalid value %.100q for topic_id: must be as GET /v1/topics/{topic} returns it", text)
 	}
 	switch row, err := c.topicMetadata(kmsg.MetadataRequestTopic{TopicID: id}); {

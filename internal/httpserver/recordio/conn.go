@@ -58,7 +58,8 @@ func (c *conn) roundTrip(ctx context.Context, req kmsg.Request, wait time.Durati
 	defer func() {
 		if err != nil {
 			c.close()
-			if reserved.Release(); ctx.Err() != nil && !errors.Is(err, errBusy) {
+			reserved.Release()
+			if ctx.Err() != nil && !errors.Is(err, errBusy) {
 				err = context.Cause(ctx)
 			}
 		}

@@ -56,7 +56,8 @@ func newPreview(partition int32, e *entry, keys wire.KeySource) *Preview {
 		p.ProducerID, p.Epoch = new(int64(h.ProducerID)), new(int16(h.ProducerEpoch))
 		p.Sequence = new(int32(batch.AddSequence(h.BaseSequence, int32(e.Offset-h.BaseOffset))))
 	}
-	if p.Truncated = e.unreadable; e.unreadable {
+	p.Truncated = e.unreadable
+	if e.unreadable {
 		return p
 	}
 	p.Key, p.KeyBytes = p.cut(e.Key, keyBytesMax), sizeOf(e.Key)

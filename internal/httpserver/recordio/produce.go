@@ -271,7 +271,8 @@ func (d *delivery) rejected(code error, result *kmsg.ProduceResponseTopicPartiti
 	case kerr.RequestTimedOut, kerr.NotEnoughReplicasAfterAppend, kerr.UnknownServerError:
 		d.uncertain = true
 	case kerr.OutOfOrderSequenceNumber, kerr.InvalidProducerEpoch, kerr.UnknownProducerID, kerr.ClusterAuthorizationFailed:
-		if d.producer = nil; !d.uncertain { // otherwise the error is final: a new identity could store a copy
+		d.producer = nil
+		if !d.uncertain { // otherwise the error is final: a new identity could store a copy
 			return fmt.Errorf("%w: %w", errProducerLost, err)
 		}
 	case kerr.InvalidRecord:

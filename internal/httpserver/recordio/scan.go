@@ -178,7 +178,8 @@ func (n *nodeScanner) fetch(ctx context.Context, t *topic, spans []*span, wait t
 			return moved, adminclient.ErrMissingResult
 		}
 		sp, from := spans[at], spans[at].next
-		if sp.err = kerr.ErrorForCode(p.ErrorCode); sp.err != nil {
+		sp.err = kerr.ErrorForCode(p.ErrorCode)
+		if sp.err != nil {
 			continue
 		}
 		sp.until = min(sp.until, p.HighWatermark)
@@ -236,7 +237,8 @@ func (s *span) offer(e *entry, visit visitor) bool {
 func (s *span) visitRecords(plain []byte, h *batch.Header, visit visitor) error {
 	e := entry{header: h}
 	for r, err := range record.All(plain, *h) {
-		if e.Record = r; err != nil || !s.offer(&e, visit) {
+		e.Record = r
+		if err != nil || !s.offer(&e, visit) {
 			return err
 		}
 	}

@@ -59,7 +59,8 @@ func (c *Config) parseSASL(p properties) (err error) {
 		return invalid(jaasKey, "delegation tokens are not supported")
 	}
 	password, err := p.password(jaas)
-	switch c.User = cmp.Or(p["sasl.username"], jaas["username"]); {
+	c.User = cmp.Or(p["sasl.username"], jaas["username"])
+	switch {
 	case err != nil:
 		return err
 	case jaas != nil && p["sasl.username"] == "" && (c.User == "" || password.IsEmpty()):

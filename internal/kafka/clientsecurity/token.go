@@ -56,7 +56,8 @@ func (e *tokenEndpoint) token(ctx context.Context) (string, error) {
 		if ctx.Err() != nil { // says nothing about the endpoint to other clients
 			return "", ctx.Err()
 		}
-		if e.failure = err; err == nil {
+		e.failure = err
+		if err == nil {
 			e.current, e.renew, e.expires = secret.New(token), start.Add(life*8/10), start.Add(life)
 		} else {
 			e.renew = e.now().Add(tokenRetryInterval)

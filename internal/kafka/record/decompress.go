@@ -114,7 +114,8 @@ func (d *Decompressor) decodeGzip() ([]byte, error) {
 	}
 	d.gzip.Multistream(false)
 	plain, err := d.read(d.buf, &d.gzip)
-	if d.firstMember = len(plain); err != nil || d.src.Len() == 0 {
+	d.firstMember = len(plain)
+	if err != nil || d.src.Len() == 0 {
 		return plain, err
 	}
 	if err := d.gzip.Reset(&d.src); err != nil {

@@ -35,7 +35,8 @@ func (f *Filter) Parse(b []byte, h batch.Header) ([]byte, error) {
 	if errors.Is(err, ErrTooLarge) {
 		f.Parsed += int64(f.limit)
 	}
-	if f.Parsed += int64(len(plain)); err == nil {
+	f.Parsed += int64(len(plain))
+	if err == nil {
 		_, err = Check(plain, h)
 	}
 	return plain, err

@@ -110,7 +110,8 @@ func checkSnappyBlock(b []byte) error {
 		length, operand := word>>2&63+1, word>>8
 		switch word & 3 {
 		case 0: // literal
-			if at++; length > 60 {
+			at++
+			if length > 60 {
 				extra := length - 60
 				at, length = at+int(extra), operand&(1<<(8*extra)-1)+1
 			}

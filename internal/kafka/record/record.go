@@ -26,7 +26,8 @@ func Check(plain []byte, h batch.Header) (Summary, error) {
 	oldest, newest, keyLengths := int64(math.MaxInt64), int64(math.MinInt64), int64(0)
 	at, delta, gaps := 0, int32(-1), h.HasGaps()
 	for i := range h.Count {
-		if delta++; gaps {
+		delta++
+		if gaps {
 			delta = skipGap(plain, at, delta, h.LastOffsetDelta-(h.Count-1-i))
 		}
 		end, timestamp, keyLength, err := next(plain, at, delta, h.BaseTimestamp)
@@ -65,7 +66,8 @@ func All(plain []byte, h batch.Header) iter.Seq2[Record, error] {
 	return func(yield func(Record, error) bool) {
 		at, delta, gaps := 0, int32(-1), h.HasGaps()
 		for i := range h.Count {
-			if delta++; gaps {
+			delta++
+			if gaps {
 				delta = skipGap(plain, at, delta, h.LastOffsetDelta-(h.Count-1-i))
 			}
 			end, timestamp, _, err := next(plain, at, delta, h.BaseTimestamp)

@@ -11,7 +11,8 @@ func short(b []byte, at int) (int64, int) {
 		return 0, -1
 	}
 	u := int64(b[at])
-	if at++; u >= 0x80 {
+	at++
+	if u >= 0x80 {
 		u += int64(b[at])<<7 - 0x80
 		at++
 	}

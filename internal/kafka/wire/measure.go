@@ -121,13 +121,15 @@ func (s *scanner) field(f *field) {
 		}
 	case kindArray:
 		n := s.elements()
-		if s.size.Bytes += allocation(n * f.size); f.role == roleEntries {
+		s.size.Bytes += allocation(n * f.size)
+		if f.role == roleEntries {
 			s.size.Entries += n
 		} else {
 			s.size.Details += n
 		}
 		for ; n > 0 && !s.bad; n-- {
-			if s.fields(f.element); !f.untagged {
+			s.fields(f.element)
+			if !f.untagged {
 				s.tags()
 			}
 		}

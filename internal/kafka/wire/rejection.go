@@ -36,7 +36,8 @@ func (w *rejectionWriter) response(body []byte) {
 }
 
 func (w *rejectionWriter) write(b []byte) {
-	if w.size += len(b); !w.dry {
+	w.size += len(b)
+	if !w.dry {
 		w.dst = append(w.dst, b...)
 	}
 }
@@ -48,7 +49,8 @@ func (w *rejectionWriter) row(s *scanner, array *field, response layout) {
 	for i := range array.element {
 		if f, start := &array.element[i], s.src; f.presentIn(w.Version) {
 			s.field(f)
-			if encoded[f.role] = start[:len(start)-len(s.src)]; f.role == roleEntries {
+			encoded[f.role] = start[:len(start)-len(s.src)]
+			if f.role == roleEntries {
 				nested = f
 			}
 		}

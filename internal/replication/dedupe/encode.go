@@ -102,14 +102,16 @@ func Parse(src []byte) (*Table, error) {
 		return nil, fmt.Errorf("parse producer state with rules version %d: %w", rules, ErrUnknownRules)
 	}
 	t := New(rules, 0)
-	if t.clock = int64(r.u64()); t.clock < -1 {
+	t.clock = int64(r.u64())
+	if t.clock < -1 {
 		return nil, r.fail("invalid clock %d", t.clock)
 	}
 	if rules >= Rules2 {
 		if !r.has(leaderStartBytes + 4 + 4) {
 			return nil, r.fail("truncated header")
 		}
-		if t.leaderStart = batch.Offset(r.u64()); t.leaderStart < 0 {
+		t.leaderStart = batch.Offset(r.u64())
+		if t.leaderStart < 0 {
 			return nil, r.fail("invalid leader start %d", t.leaderStart)
 		}
 	}
@@ -180,7 +182,8 @@ func (t *Table) parseRunAndExtras(r *reader, id batch.ProducerID, p *producer) e
 	p.run = run{length: r.u32(), recent: r.u32()}
 	flags := r.src[r.at]
 	r.at++
-	if p.dropped = flags >> 1; p.dropped>>p.n != 0 {
+	p.dropped = flags >> 1
+	if p.dropped>>p.n != 0 {
 		return r.fail("producer %d: invalid flags %#x", id, flags)
 	}
 	if flags&1 == 0 {

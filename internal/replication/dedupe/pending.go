@@ -83,7 +83,8 @@ func (ps *PendingState) Producers() int { return ps.table.Producers() + ps.produ
 // Decide is like Table.Decide but includes pending proposals. It does not modify state or allocate.
 func (ps *PendingState) Decide(s batch.Identity) (d Decision) {
 	p := ps.find(s)
-	if decide(p, ps.watermarks, s, &d); d.Reason == InWindow {
+	decide(p, ps.watermarks, s, &d)
+	if d.Reason == InWindow {
 		x := ps.table.extrasOf(s.ID)
 		if pending := ps.overlay.get(s.ID); pending != nil {
 			x = pending.extras
@@ -142,7 +143,8 @@ func (ps *PendingState) record(s batch.Identity, at placement) {
 	if rules2 {
 		p.extendRun(s, ps.LeaderStart(), ps.watermarks)
 	}
-	if p.record(s, at, ps.Clock()); rules2 {
+	p.record(s, at, ps.Clock())
+	if rules2 {
 		p.extras.add(&p.producer, at.extra)
 	}
 	p.pending++
@@ -166,7 +168,8 @@ func (ps *PendingState) Applied(s batch.Identity) {
 }
 
 func (ps *PendingState) applied(id batch.ProducerID, p *pendingProducer) {
-	if p.pending--; p.pending == 0 {
+	p.pending--
+	if p.pending == 0 {
 		ps.overlay.remove(id)
 	}
 }
@@ -204,7 +207,8 @@ func (ps *PendingState) ExpireApplied(list []ExpiredProducer) {
 		ps.applied(f.ID, p)
 	}
 	ps.producerDelta += len(list)
-	if ps.pendingExpiries--; ps.pendingExpiries == 0 {
+	ps.pendingExpiries--
+	if ps.pendingExpiries == 0 {
 		ps.watermarks = &ps.table.watermarks
 	}
 }

@@ -125,7 +125,8 @@ func (p *producer) record(s batch.Identity, at placement, clock int64) {
 	if p.n == 0 {
 		p.first = s.First
 	}
-	if p.base[p.n], p.last[p.n] = at.base, s.Last; at.dropped {
+	p.base[p.n], p.last[p.n] = at.base, s.Last
+	if at.dropped {
 		p.dropped |= 1 << p.n
 	}
 	p.n++

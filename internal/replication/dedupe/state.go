@@ -38,7 +38,8 @@ func (r *ProducerState) Batch(i int) (first, last batch.Sequence, base batch.Off
 
 // Decide checks a batch of this producer as the table would have when the copy was made.
 func (r *ProducerState) Decide(s batch.Identity) (d Decision) {
-	if r.producer.decide(s, &d); d.Reason == InWindow {
+	r.producer.decide(s, &d)
+	if d.Reason == InWindow {
 		r.extras.complete(&r.producer, s, &d)
 	}
 	return d

@@ -91,7 +91,8 @@ func (t *Table) Clone() *Table {
 // allocate. s must come from a batch that passed batch.CheckProduce or batch.CheckStored.
 func (t *Table) Decide(s batch.Identity) (d Decision) {
 	p := t.find(s)
-	if decide(p, &t.watermarks, s, &d); d.Reason == InWindow {
+	decide(p, &t.watermarks, s, &d)
+	if d.Reason == InWindow {
 		x := t.extrasOf(s.ID)
 		x.complete(p, s, &d)
 	}

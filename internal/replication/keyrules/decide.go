@@ -142,7 +142,8 @@ func (v *Verdict) drop(k *Keys, i int, original keyindex.Row) {
 	}
 	v.Dropped = append(v.Dropped, key.Delta)
 	if key.CRC != original.CRC {
-		if v.Conflicts++; v.Conflicts == 1 {
+		v.Conflicts++
+		if v.Conflicts == 1 {
 			v.FirstConflict, v.ConflictWith = key.Delta, original.Offset
 		}
 	}

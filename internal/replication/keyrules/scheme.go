@@ -72,7 +72,8 @@ func (s *Scheme) Extract(plain []byte, h batch.Header) (Keys, error) {
 		delta := int32(r.Offset - h.BaseOffset)
 		key := Key{Delta: delta}
 		if !s.fingerprint(hasher, &r, &key) {
-			if k.Missing++; k.Missing == 1 {
+			k.Missing++
+			if k.Missing == 1 {
 				k.firstMissing = delta
 			}
 			continue

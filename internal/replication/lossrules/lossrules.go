@@ -51,7 +51,8 @@ func (Rules) Rewind(later raftlog.Snapshot, start batch.Offset, loss raftlog.Los
 		added := frameKeys
 		switch frameKeys = 0; e.Kind {
 		case seglog.KindBatch:
-			if replayed[h.ProducerID]++; h.NextOffset() > s.keys.Floor() {
+			replayed[h.ProducerID]++
+			if h.NextOffset() > s.keys.Floor() {
 				replayedKeys += added
 			}
 		case seglog.KindKeys:

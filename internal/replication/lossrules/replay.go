@@ -42,7 +42,8 @@ func (s *state) Encode() (body, keys []byte) { return s.table.AppendTo(nil), s.k
 // Apply implements raftlog.ReplayedState. A replica has applied the entries before, so they are valid.
 func (s *state) Apply(e seglog.Entry, h batch.Header) error {
 	added := s.frameKeys
-	switch s.frameKeys = 0; e.Kind {
+	s.frameKeys = 0
+	switch e.Kind {
 	case seglog.KindBatch:
 		if err := s.checkAppends(h.Identity()); err != nil {
 			return err

@@ -158,7 +158,8 @@ func (p *stateMachine) checkMinISR(now time.Time, acks int16) error {
 	if acks != -1 || len(p.ISR()) >= minInSync {
 		return nil
 	}
-	if p.UpdateISR(now); len(p.ISR()) >= minInSync {
+	p.UpdateISR(now)
+	if len(p.ISR()) >= minInSync {
 		return nil
 	}
 	return fmt.Errorf("%w: %d of %d", ErrNotEnoughReplicas, len(p.ISR()), minInSync)
@@ -176,7 +177,8 @@ func (p *stateMachine) StartServing() {
 	p.pending, p.next, p.proposedLogStart = dedupe.NewPendingState(p.table), p.highWatermark, p.logStart
 	p.clockApplied = p.Now()
 	p.firstRetained = p.Log().FirstOffset() // a full follower deletes ahead of its log
-	if p.compactionChanged = true; p.withholding() {
+	p.compactionChanged = true
+	if p.withholding() {
 		p.Defer(p.proposeLowerMark)
 	}
 	if p.IsReplicated() && p.TermStart() > firstLeaderIndex {

@@ -57,7 +57,8 @@ func (p *stateMachine) findAppendTimes(now time.Time, segments []seglog.SegmentI
 					break
 				}
 			}
-			if times[s.NextOffset], age = at, now.Sub(at); age == 0 {
+			times[s.NextOffset], age = at, now.Sub(at)
+			if age == 0 {
 				interval = 0 // the batch needs a clock entry after it
 			}
 		}

@@ -95,7 +95,8 @@ func (p *stateMachine) applyCommand(now time.Time, c raftlog.Command) error {
 	case c.Kind == seglog.KindClock && number >= 0:
 		p.table.SetClock(number)
 		p.appliedKeys().Expire(p.table.Clock())
-		if p.clockApplied = now; !p.Ready() {
+		p.clockApplied = now
+		if !p.Ready() {
 			p.inheritedClock = p.table.Clock()
 		}
 	case c.Kind == seglog.KindExpire || c.Kind == seglog.KindEvict:

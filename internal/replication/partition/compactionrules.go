@@ -84,7 +84,8 @@ func decideCompaction(in compactionInput) compactionDecision {
 // cleaned, but not below the floor. The lower mark keeps its time: since then, no reader has got a
 // value that a tombstone below it replaces.
 func lowerMark(c raftlog.Compaction, cleaned batch.Offset) raftlog.Compaction {
-	if c.Mark = max(min(c.Mark, cleaned), c.Floor); c.Mark == c.Floor {
+	c.Mark = max(min(c.Mark, cleaned), c.Floor)
+	if c.Mark == c.Floor {
 		c.MarkTime = 0
 	}
 	return c

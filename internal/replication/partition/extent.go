@@ -68,7 +68,8 @@ func (e LogExtent) withRecordBytes() []seglog.SegmentInfo {
 		if !ok {
 			bytes, err = p.log.RecordBytes(runs[i], version.from)
 		}
-		if runs[i].Bytes = bytes; p.corruptionError(err) == nil {
+		runs[i].Bytes = bytes
+		if p.corruptionError(err) == nil {
 			measured[version] = bytes
 		}
 	}

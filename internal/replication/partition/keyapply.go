@@ -81,7 +81,8 @@ func (p *stateMachine) addKeys(frame keyrules.KeysFrame, h batch.Header) {
 		k.overflow += frame.Len()
 	}
 	rows := frame.AppendRows(k.rows[:0])
-	if k.index.Add(rows); cap(rows) <= keptRows {
+	k.index.Add(rows)
+	if cap(rows) <= keptRows {
 		k.rows = rows
 	}
 	k.applied.AddKeys(p.table.Clock(), frame.Len(), h.NextOffset())

@@ -44,7 +44,8 @@ func (p *stateMachine) decideKeyed(now time.Time, q *queued, stale bool) keyStep
 		p.rejectRetriable(s, errLookupFailed)
 		return stepDone
 	}
-	if p.stageKeySettings(); !p.checkKeySource(s, k.pending) {
+	p.stageKeySettings()
+	if !p.checkKeySource(s, k.pending) {
 		return stepDone
 	}
 	if !k.pending.Enabled() {
@@ -191,7 +192,8 @@ func (p *stateMachine) stageKeyed(now time.Time, q *queued, d dedupe.Decision, v
 		data = q.rewritten
 	}
 	f := p.place(now, s, data, d)
-	if f.response.ack.Duplicates = int32(len(v.Dropped)); v.NeedsFrame() {
+	f.response.ack.Duplicates = int32(len(v.Dropped))
+	if v.NeedsFrame() {
 		f.keyed = &keyedBatch{added: v.Added, uncharged: max(len(data)-len(s.Batch), 0)}
 		if q.keys != s.Keys {
 			f.keyed.uncharged += len(v.Added) * keyBytes
@@ -244,7 +246,8 @@ func (p *stateMachine) maintainKeys(now time.Time) {
 	if k == nil {
 		return
 	}
-	if k.rows = nil; len(k.head) == 0 {
+	k.rows = nil
+	if len(k.head) == 0 {
 		k.head, k.headPeak = nil, 0
 	}
 	// On a full disk, the entries of at most one call wait.

@@ -109,7 +109,8 @@ func (p *stateMachine) decideQueued(now time.Time) {
 		decided++
 	}
 	k.queue = slices.Delete(k.queue, 0, decided)
-	if p.proposeStaged(); canceled {
+	p.proposeStaged()
+	if canceled {
 		p.endCanceled()
 	}
 	switch {
@@ -157,7 +158,8 @@ func (k *keyState) lookUpInMemory(q *queued) bool {
 		return false
 	}
 	q.closeLookup()
-	if q.lookup = k.index.NewLookup(); !q.lookup.TryInMemory(fingerprints(q.keys)) {
+	q.lookup = k.index.NewLookup()
+	if !q.lookup.TryInMemory(fingerprints(q.keys)) {
 		q.closeLookup()
 	}
 	return q.lookup != nil
@@ -231,7 +233,8 @@ func runRound(round []roundItem, scheme *keyrules.Scheme) error {
 		item := &round[i]
 		if item.keys == nil {
 			keys, err := scheme.ExtractBatch(item.data, item.header)
-			if item.data = nil; err != nil {
+			item.data = nil
+			if err != nil {
 				item.invalid = fmt.Errorf("%w: %w", ErrKeyRecords, err)
 				continue
 			}
@@ -248,7 +251,8 @@ func runRound(round []roundItem, scheme *keyrules.Scheme) error {
 // deliver passes the result of the job to the submission.
 func (item roundItem) deliver() {
 	q := item.q
-	if q.busy, q.keys, q.invalid = false, item.keys, item.invalid; !item.found {
+	q.busy, q.keys, q.invalid = false, item.keys, item.invalid
+	if !item.found {
 		q.closeLookup()
 		q.lookupFailed = item.invalid == nil
 	}
@@ -260,7 +264,8 @@ func (p *stateMachine) startRewrite(q *queued) {
 	var err error
 	q.busy = true
 	p.runQueueJob(KeyRewrite, func() { data, _, err = keyrules.Rewrite(data, header, dropped, maxRewrittenBytes) }, func(time.Time) {
-		switch q.busy = false; {
+		q.busy = false
+		switch {
 		case errors.Is(err, record.ErrNoRoom):
 			q.invalid = fmt.Errorf("%w: more than %d bytes without its duplicates", ErrTooLarge, maxRewrittenBytes)
 		case err != nil:

@@ -361,7 +361,8 @@ func (p *stateMachine) track(f *inFlight) {
 	case c.kind == seglog.KindLeaderChange:
 		p.pending.SetLeaderStart(c.leaderStart)
 	case c.kind == seglog.KindClock:
-		if p.pending.SetClock(c.clock); p.keys != nil {
+		p.pending.SetClock(c.clock)
+		if p.keys != nil {
 			p.keys.pending.Expire(p.pending.Clock())
 		}
 	case c.kind == seglog.KindKeySettings:
@@ -437,8 +438,11 @@ func (p *stateMachine) status() Status {
 	}
 	if p.TermStart() > 0 {
 		s.InSync, s.Current = p.ISR(), p.CurrentISR()
-	} else if s.Following = s.Leader != 0 && p.Offline() == nil; s.Following {
-		s.LogEnd = p.Log().Segments().NextOffset()
+	} else {
+		s.Following = s.Leader != 0 && p.Offline() == nil
+		if s.Following {
+			s.LogEnd = p.Log().Segments().NextOffset()
+		}
 	}
 	if p.Offline() != raftgroup.ErrStopped {
 		s.Offline = p.Offline()

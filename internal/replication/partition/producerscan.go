@@ -86,7 +86,8 @@ func (p *Replica) scanProducers(now time.Time) {
 		return
 	}
 	l := s.current
-	if l.err = p.sm.CheckReady(); l.err == nil {
+	l.err = p.sm.CheckReady()
+	if l.err == nil {
 		l.producers.List, s.from = p.sm.table.AppendProducerStates(l.producers.List, s.from)
 	}
 	if l.err != nil || s.from == 0 {

@@ -27,7 +27,8 @@ func (p *stateMachine) rejectFatal(s *Submission, ack Ack) {
 	v := &pendingRejection{response: p.responseWithoutEntry(s, ack), id: s.Header.Identity(), index: p.LastIndex() + seglog.Index(len(p.entries))}
 	p.rejections = append(p.rejections, v)
 	p.ReadIndexWhile(func() bool { return v.response.done != nil }, func(err error) {
-		if v.confirmed = err == nil; !v.confirmed {
+		v.confirmed = err == nil
+		if !v.confirmed {
 			p.cancelRejection(v, err)
 		}
 	})

@@ -146,7 +146,8 @@ func (p *stateMachine) endCanceled() {
 		f := &p.flight.queue[i]
 		if f.response.canceled() {
 			s := f.response.submission
-			if f.late = (&lateBatch{s.Header, s.StoredLate}); f.dropped() {
+			f.late = (&lateBatch{s.Header, s.StoredLate})
+			if f.dropped() {
 				f.late.report = nil
 			}
 			if i < p.flight.applied {

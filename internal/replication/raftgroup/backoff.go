@@ -36,10 +36,12 @@ func (c *Core) tickBackoff() {
 	if h.resignations == 0 {
 		return
 	}
-	if h.resignedFor++; h.resignedFor > h.backoff()+maxBackoff {
+	h.resignedFor++
+	if h.resignedFor > h.backoff()+maxBackoff {
 		h.resignations = 0
 	}
-	if h.leaderFor++; c.leader == 0 || !c.resignation.started.IsZero() {
+	h.leaderFor++
+	if c.leader == 0 || !c.resignation.started.IsZero() {
 		h.leaderFor = 0
 	}
 	replaced := h.stall == DiskStall && c.leader != 0 && c.leader != c.id

@@ -217,7 +217,8 @@ func (b *CatchUpBudget) grant(now time.Time, p *peerBudget) {
 	})
 	for p.urgent.Len()+p.normal.Len() > 0 && b.hasRoom(p) {
 		queue := &p.urgent
-		if p.streak++; p.urgent.Len() == 0 || p.streak > urgentStreak && p.normal.Len() > 0 {
+		p.streak++
+		if p.urgent.Len() == 0 || p.streak > urgentStreak && p.normal.Len() > 0 {
 			queue, p.streak = &p.normal, 0
 		}
 		c := queue.Front().Value.(*claim)

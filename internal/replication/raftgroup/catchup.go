@@ -155,7 +155,8 @@ func (c *Core) recordAppendResponse(now time.Time, v *peerProgress, m *pb.Messag
 	}
 	if v.inRound && index >= v.last {
 		c.releaseClaim(now, v)
-		if v.snapshot = false; v.final {
+		v.snapshot = false
+		if v.final {
 			v.behind, v.liveAt = false, now
 		}
 	}
@@ -166,7 +167,8 @@ func (c *Core) loseRound(now time.Time, v *peerProgress) {
 	if v.transfer.sendsFiles() {
 		c.endTransfer(v)
 	}
-	if v.last = 0; !v.inRound {
+	v.last = 0
+	if !v.inRound {
 		return
 	}
 	c.releaseClaim(now, v)
@@ -187,7 +189,8 @@ func (c *Core) snapshotSent(now time.Time, to uint64, ok bool) {
 	if v == nil || !v.snapshot {
 		return
 	}
-	if v.snapshot = false; !ok {
+	v.snapshot = false
+	if !ok {
 		c.loseRound(now, v)
 	}
 }
@@ -247,7 +250,8 @@ func (c *Core) advanceStream(now time.Time, v *peerProgress, p *tracker.Progress
 		}
 	}
 	v.behind = v.behind || compacted
-	switch c.checkTransfer(now, v, seglog.Index(p.Match)); {
+	c.checkTransfer(now, v, seglog.Index(p.Match))
+	switch {
 	case !v.behind || v.reading:
 	case v.read != nil:
 		return c.sendRound(now, v)
@@ -376,7 +380,8 @@ func readRound(log *raftlog.Log, next, last seglog.Index, limit int) *round {
 		}
 		next, term = next+seglog.Index(len(entries)), entries[len(entries)-1].GetTerm()
 	}
-	if r.final = next > last; !errors.Is(err, raft.ErrCompacted) { // the next round is a snapshot
+	r.final = next > last
+	if !errors.Is(err, raft.ErrCompacted) { // the next round is a snapshot
 		r.err, r.failedAt = err, next
 	}
 	return r
@@ -396,7 +401,8 @@ func (c *Core) sendRound(now time.Time, v *peerProgress) error {
 	if len(r.messages) > 0 && r.messages[0].GetType() == pb.MsgSnap && (c.withholdsSnapshot(now, v) || r.logStart > c.sm.LogStart()) {
 		r.messages = nil // the read has skipped a corrupt snapshot
 	}
-	if v.read = nil; r.err != nil || len(r.messages) == 0 {
+	v.read = nil
+	if r.err != nil || len(r.messages) == 0 {
 		c.releaseClaim(now, v)
 		c.unpin(r.pinned)
 		return r.err

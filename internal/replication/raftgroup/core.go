@@ -208,7 +208,8 @@ func (c *Core) proposeToRaft(entries []*pb.Entry) error {
 // advance processes all of Raft's output and applies committed entries. It returns the storage
 // messages for the log writer, in order, in a slice that is valid until the next proposal.
 func (c *Core) advance(now time.Time) (store []*pb.Message, err error) {
-	if c.now = now; c.solo.active {
+	c.now = now
+	if c.solo.active {
 		return c.takeSoloStore(), nil
 	}
 	store = slices.Clip(c.takeSoloStore())
@@ -397,7 +398,8 @@ func (c *Core) snapshotAtBoundary() {
 
 // takeOffline stops the Core permanently.
 func (c *Core) takeOffline(err error) {
-	if c.offline = err; c.termStart > 0 && c.IsReplicated() && err != ErrStopped {
+	c.offline = err
+	if c.termStart > 0 && c.IsReplicated() && err != ErrStopped {
 		c.sendTimeoutNow(0)
 	}
 	c.stopCatchUp()

@@ -170,7 +170,8 @@ func (c *Core) openLate(now time.Time, preferred bool) {
 // finishOpen makes the only voter campaign at once. It runs in the first turn, when the membership
 // entries that are known to be committed have been applied.
 func (c *Core) finishOpen() error {
-	if c.election.opening = false; !c.members.soleVoter(c.id) {
+	c.election.opening = false
+	if !c.members.soleVoter(c.id) {
 		return nil
 	}
 	if c.members.alone(c.id) && c.log.LastMembershipEntry() <= c.applied { // it has shrunk to one
@@ -240,7 +241,8 @@ func (c *Core) retrySplitVote(now time.Time, m *pb.Message) {
 func (c *Core) deferCampaignAfterVote(candidate uint64) {
 	switch e := &c.election; {
 	case candidate == uint64(c.id):
-		if e.candidacies++; e.candidacies >= 3 {
+		e.candidacies++
+		if e.candidacies >= 3 {
 			e.patience = min(electionTicks<<min(e.candidacies-3, 10), maxCandidatePatience)
 		}
 	case candidate != 0 && !e.campaignAt.IsZero():

@@ -162,7 +162,8 @@ func (c *Core) recordMessage(now time.Time, m *pb.Message) {
 	if v.down {
 		v.down, v.sent = false, sentAppend{}
 	}
-	if v.heardAt = now; m.GetType() != pb.MsgAppResp {
+	v.heardAt = now
+	if m.GetType() != pb.MsgAppResp {
 		return
 	}
 	if c.termStart > 0 && m.GetTerm() == uint64(c.term) {
@@ -285,7 +286,8 @@ func (c *Core) UpdateISR(now time.Time) {
 		if own || p.RecentActive && !v.down && p.State == tracker.StateReplicate && seglog.Index(p.Match) >= max(f.lastIndexAtTick, c.termStart) {
 			v.caughtUpAt = now
 		}
-		if v.match = seglog.Index(p.Match); c.solo.active { // Raft's progress is out of date
+		v.match = seglog.Index(p.Match)
+		if c.solo.active { // Raft's progress is out of date
 			v.match = c.applied
 		}
 	})

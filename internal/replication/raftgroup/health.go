@@ -68,7 +68,8 @@ type health struct {
 // tick measures the disk and advances the counters.
 func (h *health) tick(conditions Conditions, leaderless bool) {
 	count := func(n *int, holds bool) {
-		if *n++; !holds {
+		*n++
+		if !holds {
 			*n = 0
 		}
 	}

@@ -70,7 +70,8 @@ func (m *mailbox[S]) borrow(lendable func() bool) bool {
 func (m *mailbox[S]) giveBack() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.lent = false; m.closed || !m.waiting.empty() {
+	m.lent = false
+	if m.closed || !m.waiting.empty() {
 		m.signal()
 	}
 }

@@ -47,7 +47,8 @@ func (l *Loop[S]) ReportRead() {
 	}
 	l.postIfOnline(func(time.Time) error {
 		c := l.core
-		if c.late.readFor = readTicks; c.reportsUnread() {
+		c.late.readFor = readTicks
+		if c.reportsUnread() {
 			c.updateReport(c.conditions())
 			c.wakeLeader()
 		}
@@ -83,7 +84,8 @@ func (c *Core) recordHeartbeatResponse(from uint64, r report) {
 		return
 	}
 	n := &v.commits
-	if n.probing = true; r&reportUnread == 0 && n.dropped != nil && !c.shouldDrop(n.dropped) {
+	n.probing = true
+	if r&reportUnread == 0 && n.dropped != nil && !c.shouldDrop(n.dropped) {
 		c.out, n.dropped = append(c.out, n.dropped), nil
 	}
 }

@@ -211,12 +211,14 @@ func (l *Loop[S]) run() {
 func (l *Loop[S]) runTurns() {
 	for {
 		if l.sleep.asleep && l.core.IsReplicated() {
-			if l.spare = (mail[S]{}); l.box.park(l.runTurns) {
+			l.spare = (mail[S]{})
+			if l.box.park(l.runTurns) {
 				return
 			}
 		}
 		var more bool
-		if l.spare, more = l.box.take(l.spare, l.core.settled); !more {
+		l.spare, more = l.box.take(l.spare, l.core.settled)
+		if !more {
 			l.finish()
 			return
 		}
@@ -234,7 +236,8 @@ func (l *Loop[S]) steps() func() bool {
 			l.work(&l.spare)
 			return true
 		}
-		if l.spare, some, _ = l.box.poll(l.spare, l.core.settled()); some {
+		l.spare, some, _ = l.box.poll(l.spare, l.core.settled())
+		if some {
 			l.work(&l.spare)
 		}
 		return some
@@ -267,7 +270,8 @@ func (l *Loop[S]) finish() {
 // responses that let their entries be applied. Peer messages come before proposals, because they
 // may depose this leader.
 func (l *Loop[S]) turn(in *mail[S]) {
-	if l.goOffline(in.failure); raftlog.IsCorruption(in.failure) {
+	l.goOffline(in.failure)
+	if raftlog.IsCorruption(in.failure) {
 		l.host.ReportCorruption(in.failure)
 	}
 	now := l.clock.Now()
@@ -379,7 +383,8 @@ func (l *Loop[S]) startDeferred() {
 		return
 	}
 	needed := MaxIndex
-	if l.snapshots.sweep = l.snapshots.sweep || l.core.holdCheckDue(l.core.now); l.snapshots.sweep {
+	l.snapshots.sweep = l.snapshots.sweep || l.core.holdCheckDue(l.core.now)
+	if l.snapshots.sweep {
 		needed = l.core.firstNeededIndex(l.core.now)
 	}
 	l.snapshots.startNext(l.core.sm.LogStart(), needed)

@@ -144,14 +144,16 @@ func (c *Core) reconcile(now time.Time, term batch.Term, target Target, call rec
 		return
 	}
 	r := &c.reconciler
-	if r.repair, r.pursuedUntil = target.Repair, noTime; !target.reached(c.members) {
+	r.repair, r.pursuedUntil = target.Repair, noTime
+	if !target.reached(c.members) {
 		r.pursuedUntil = now.Add(targetMemory)
 	}
 	if r.proposed <= c.applied && !c.members.Joint() {
 		c.UpdateISR(now)
 		plan := planner{c.members, target, c.followers.minInSync, func(id uint64) fitness { return c.fitness(now, id) }}
 		change := plan.next()
-		if call.unverified = plan.unverified(change); change != nil && call.unverified == nil {
+		call.unverified = plan.unverified(change)
+		if change != nil && call.unverified == nil {
 			c.proposeChange(change)
 		} else if call.proof {
 			call.index, _ = c.Propose([]*pb.Entry{{}})

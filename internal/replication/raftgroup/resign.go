@@ -94,7 +94,8 @@ func (r *resignation) follower(id uint64) *followerHealth {
 
 // tick updates the evidence from the follower's progress.
 func (f *followerHealth) tick(progress *peerProgress, lastIndex seglog.Index, awaitsReads bool) {
-	if f.reportValidFor--; f.reportValidFor < 0 || progress.down {
+	f.reportValidFor--
+	if f.reportValidFor < 0 || progress.down {
 		f.reportValidFor = 0
 	}
 	switch {

@@ -18,7 +18,8 @@ func (c *Core) observe(ready raft.Ready) {
 		c.commit = seglog.Index(ready.HardState.GetCommit())
 		term := batch.Term(ready.HardState.GetTerm())
 		invariant.Check(term >= c.term, "term %d after term %d", term, c.term)
-		if c.term = term; term > before {
+		c.term = term
+		if term > before {
 			c.deferCampaignAfterVote(ready.HardState.GetVote())
 		}
 	}

@@ -111,7 +111,8 @@ func (s *Scheduler) Tick(peers []LivePeer, conditions Conditions) {
 	}
 	n := min(len(s.due), maxWakes)
 	for _, r := range s.due[:n] {
-		if r.queued = false; r.asleep() {
+		r.queued = false
+		if r.asleep() {
 			r.wake()
 		}
 	}
@@ -196,7 +197,8 @@ func (r *scheduled) asleep() bool { return r.index >= 0 && r.awakeIndex < 0 }
 // A full disk concerns the followers too, which must tell their leaders.
 func (s *Scheduler) observeConditions(conditions Conditions) {
 	begun := conditions &^ s.conditions &^ Probation
-	if s.conditions = conditions; begun == 0 {
+	s.conditions = conditions
+	if begun == 0 {
 		return
 	}
 	s.epoch++
@@ -223,7 +225,8 @@ func (s *Scheduler) observePeers(live []LivePeer) {
 		at := slices.IndexFunc(live, func(p LivePeer) bool { return p.Node == w.Node })
 		if at < 0 {
 			changed, w.live = changed || w.live, false
-			if w.silentFor++; w.silentFor == lostTicks {
+			w.silentFor++
+			if w.silentFor == lostTicks {
 				s.wakeLeadersCountingOn(w.Node)
 			}
 		} else if p := live[at]; !w.live || p != w.LivePeer {
@@ -290,7 +293,8 @@ func (s *Scheduler) majorityLive(r rest) bool {
 func (s *Scheduler) startFailovers() {
 	for len(s.orphans) > 0 && len(s.electing) < maxFailovers {
 		r := s.orphans[0]
-		if s.orphans = s.orphans[1:]; s.leaderGone(r) {
+		s.orphans = s.orphans[1:]
+		if s.leaderGone(r) {
 			if !slices.Contains(s.electing, r) { // it may have slept again since its last turn
 				s.electing = append(s.electing, r)
 			}
@@ -300,7 +304,8 @@ func (s *Scheduler) startFailovers() {
 	}
 	for len(s.orphans) == 0 && len(s.unstarted) > 0 && len(s.electing) < maxStarts {
 		r := s.unstarted[0]
-		if s.unstarted[0], s.unstarted = nil, s.unstarted[1:]; r.rest.unstarted {
+		s.unstarted[0], s.unstarted = nil, s.unstarted[1:]
+		if r.rest.unstarted {
 			r.since, s.electing = s.ticks, append(s.electing, r)
 			r.wake()
 		}

@@ -183,7 +183,8 @@ func (l *Loop[S]) wake(now time.Time, leaderAwake bool) {
 	c.health.skip(int(now.Sub(s.sleptAt) / tickInterval))
 	switch gone := s.scheduler.resume(&s.entry); {
 	case s.unstarted:
-		if s.unstarted = false; c.leader == 0 { // a sole voter has elected itself
+		s.unstarted = false
+		if c.leader == 0 { // a sole voter has elected itself
 			c.openLate(now, l.preferred)
 		}
 	case leaderAwake:
@@ -260,7 +261,8 @@ func (l *Loop[S]) updateSleep(now time.Time) {
 	default:
 		sleeps = l.acceptSleep()
 	}
-	switch s.wakeUp = false; {
+	s.wakeUp = false
+	switch {
 	case sleeps && !s.asleep:
 		s.asleep, s.sleptAt = true, now
 	case !sleeps && s.asleep:
@@ -276,7 +278,8 @@ func (l *Loop[S]) offerSleep(now time.Time) bool {
 	c, s := l.core, &l.sleep
 	if s.lastIndex != c.lastIndex {
 		s.lastIndex, s.idleFor, s.accepted = c.lastIndex, idleTicks, s.accepted[:0]
-		if s.elected = c.lastIndex == c.termStart; !s.elected {
+		s.elected = c.lastIndex == c.termStart
+		if !s.elected {
 			s.idleFor, s.workedAt = 0, now
 		}
 	}

@@ -220,7 +220,8 @@ func (k *snapshotWriter) write(u pendingSnapshot) {
 // segments may free the space that the new manifest needs.
 func (k *snapshotWriter) trim(start batch.Offset) {
 	k.run(func() error { return k.log.TrimPrefix(start) }, func(err error) {
-		if k.sweep = true; k.log.Prefix().Manifest().Start < start {
+		k.sweep = true
+		if k.log.Prefix().Manifest().Start < start {
 			k.untrimmed = start
 			k.troubled.Store(true)
 		}
@@ -245,7 +246,8 @@ func (k *snapshotWriter) reportFailure(err error) {
 
 func (k *snapshotWriter) drop(first seglog.Index, drop func(seglog.Index) error) {
 	k.run(func() error { return drop(first) }, func(err error) {
-		if k.undeletedBefore = 0; err != nil {
+		k.undeletedBefore = 0
+		if err != nil {
 			// Segments that a failed Reclaim has left in the log must not go to DropBefore.
 			k.undeletedBefore = min(first, k.log.Segments().FirstIndex())
 			k.logger.Warn("failed to delete segments below the log start offset; will retry", "before", first, "error", err)
@@ -263,7 +265,8 @@ func (k *snapshotWriter) run(job func() error, ended func(error)) {
 			k.flushers.ReportFull(err)
 		}
 		k.post(func(time.Time) {
-			if k.busy = false; err != nil {
+			k.busy = false
+			if err != nil {
 				k.troubled.Store(true)
 			}
 			ended(err)

@@ -167,7 +167,8 @@ func (l *Loop[S]) startReclaim() {
 	if !obsolete {
 		return
 	}
-	if f.attempts++; f.attempts <= shedAttempts {
+	f.attempts++
+	if f.attempts <= shedAttempts {
 		shedBefore = 0
 	}
 	if f.attempts <= eagerAttempts || f.attempts%lateAttemptInterval == 0 {

@@ -72,7 +72,8 @@ func (c *Core) loadTerm(i seglog.Index) error {
 			if c.term != term {
 				return
 			}
-			switch t.loading = false; {
+			t.loading = false
+			switch {
 			case err == nil:
 				t.add(run, stable)
 			case c.othersHave(i, err):

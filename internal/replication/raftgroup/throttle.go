@@ -80,7 +80,8 @@ func (t *learnerThrottle) acquire(now time.Time, s *slot, repair bool) bool {
 	if repair {
 		queue = &t.repairs
 	}
-	switch s.usedAt = now; {
+	s.usedAt = now
+	switch {
 	case s.active && !repair && t.repairs.Len() > 0:
 		s.active, s.queue, s.place = false, queue, queue.PushFront(s)
 	case !s.active && s.queue != queue:

@@ -110,7 +110,8 @@ func (c *Core) checkTransfer(now time.Time, v *peerProgress, match seglog.Index)
 		return
 	}
 	c.logger.Warn("giving up snapshot transfer; it will start again", "follower", nodeOf(v.id), "reason", reason)
-	if v.snapshotAfter = now.Add(transferPause); t.sendsFiles() {
+	v.snapshotAfter = now.Add(transferPause)
+	if t.sendsFiles() {
 		c.loseRound(now, v)
 	}
 	c.endTransfer(v)
@@ -145,7 +146,8 @@ func (t *transfer) readParts() func(limit int) *round {
 		part := want.part
 		for limit = max(limit, minPartBytes); r.err == nil && r.bytes < limit; {
 			var data []byte
-			if data, r.err = files.Read(part, min(limit-r.bytes, maxMessageBytes)); len(data) == 0 {
+			data, r.err = files.Read(part, min(limit-r.bytes, maxMessageBytes))
+			if len(data) == 0 {
 				break
 			}
 			r.messages = append(r.messages, &pb.Message{
@@ -166,7 +168,8 @@ func (c *Core) sendParts(now time.Time, v *peerProgress, r *round) {
 		c.releaseClaim(now, v)
 		return
 	}
-	if v.inRound = true; r.err != nil {
+	v.inRound = true
+	if r.err != nil {
 		if !errors.Is(r.err, raftlog.ErrNotPinned) { // else the follower holds an earlier snapshot
 			c.logger.Warn("failed to read a snapshot file for a follower", "follower", nodeOf(v.id), "error", r.err)
 		}
@@ -192,7 +195,8 @@ func (c *Core) nextRound(t *transfer) []byte {
 func (c *Core) receiveWant(now time.Time, m *pb.Message, want transferNote) {
 	v := c.followers.peer(m.GetFrom())
 	if t := v.transfer; t.sendsFiles() && v.inRound && want.round == t.round && m.GetTerm() == uint64(c.term) {
-		if v.losses++; want.part != t.want.part && !want.mismatch {
+		v.losses++
+		if want.part != t.want.part && !want.mismatch {
 			v.losses = 0
 		}
 		t.want, v.snapshot, v.heardAt, v.lostAt = want, false, now, now

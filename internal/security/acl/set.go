@@ -65,21 +65,25 @@ func (s *Set) set(a ACL, present bool) *Set {
 		p = nil
 	}
 	if a.Name == Wildcard {
-		if r.wildcards &^= 1 << a.Type; p != nil {
+		r.wildcards &^= 1 << a.Type
+		if p != nil {
 			r.wildcards |= 1 << a.Type
 		}
 	}
-	if r.names[a.Type] = r.names[a.Type].with(a.Name, p); *r == (rights{principal: a.Principal}) {
+	r.names[a.Type] = r.names[a.Type].with(a.Name, p)
+	if *r == (rights{principal: a.Principal}) {
 		r = nil
 	}
-	if next.principals = next.principals.with(string(a.Principal), r); a.Principal == Everyone {
+	next.principals = next.principals.with(string(a.Principal), r)
+	if a.Principal == Everyone {
 		next.everyone = r
 	}
 	sign := -1
 	if present {
 		sign = 1
 	}
-	if next.len, next.bytes = next.len+sign, next.bytes+sign*a.Bytes(); next.len == 0 {
+	next.len, next.bytes = next.len+sign, next.bytes+sign*a.Bytes()
+	if next.len == 0 {
 		return nil
 	}
 	return next

@@ -52,7 +52,8 @@ func (m *Meter) Charge(kind Kind, n int) {
 		return
 	}
 	t.bucket.charged += float64(n)
-	if t.position = t.bucket.charged; t.position > t.bucket.paid {
+	t.position = t.bucket.charged
+	if t.position > t.bucket.paid {
 		l.throttled[kind]++
 	}
 	m.tickets[kind] = t

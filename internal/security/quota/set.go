@@ -35,7 +35,8 @@ func (s *Set) With(changes []Change) (*Set, error) {
 		if err != nil {
 			return nil, err
 		}
-		if next[c.Entity] = rates; rates == (Rates{}) {
+		next[c.Entity] = rates
+		if rates == (Rates{}) {
 			delete(next, c.Entity)
 		}
 	}

@@ -130,7 +130,8 @@ func (a *quotaAlteration) parseRates() error {
 		if _, again := a.change.Rates[op.Key]; again {
 			return fmt.Errorf("%w: duplicate key %s", quota.ErrInvalid, op.Key)
 		}
-		if a.change.Rates[op.Key] = 0; op.Remove {
+		a.change.Rates[op.Key] = 0
+		if op.Remove {
 			continue
 		}
 		if err := kind.Check(op.Value); err != nil {

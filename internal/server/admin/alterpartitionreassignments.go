@@ -55,7 +55,8 @@ func (h *Handler) AlterPartitionReassignments(c *request.Call, req *kmsg.AlterPa
 		for _, t := range req.Topics {
 			rows := make([]kmsg.AlterPartitionAssignmentsResponseTopicPartition, len(t.Partitions))
 			for i, p := range t.Partitions {
-				if rows[i].Partition, rows[i].ErrorCode = p.Partition, int16(all[i].code); all[i].code != errcode.None {
+				rows[i].Partition, rows[i].ErrorCode = p.Partition, int16(all[i].code)
+				if all[i].code != errcode.None {
 					rows[i].ErrorMessage = &all[i].text
 				}
 			}

@@ -155,7 +155,8 @@ func (t *topicCreation) row(configs *createdConfigs, describable bool) kmsg.Crea
 		row.ErrorMessage, row.NumPartitions, row.ReplicationFactor = &t.text, -1, -1
 		return row
 	}
-	if row.TopicID = t.id; !describable {
+	row.TopicID = t.id
+	if !describable {
 		row.ConfigErrorCode, row.NumPartitions, row.ReplicationFactor = int16(errcode.TopicAuthorizationFailed), -1, -1
 		return row
 	}

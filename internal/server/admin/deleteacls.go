@@ -25,7 +25,8 @@ func (h *Handler) DeleteACLs(c *request.Call, req *kmsg.DeleteACLsRequest) error
 	var matches aclMatches
 	results, ends := make([]aclResult, len(req.Filters)), make([]int, len(req.Filters)+1)
 	for i, requested := range req.Filters {
-		if results[i] = whole; whole.code == errcode.None {
+		results[i] = whole
+		if whole.code == errcode.None {
 			results[i] = matches.add(ctx, h, acls, aclFilter(c.Version(), requested))
 		}
 		ends[i+1] = len(matches.list)
@@ -70,7 +71,8 @@ func (m *aclMatches) add(ctx context.Context, h *Handler, acls *acl.Set, filter 
 	list, bytes := m.list, m.bytes
 	for a := range acls.Matching(filter) {
 		list, bytes = append(list, aclChange{ACL: a}), bytes+a.Bytes()
-		if m.full = len(list) > metadata.ACLsMax || bytes > metadata.ACLBytesMax; m.full {
+		m.full = len(list) > metadata.ACLsMax || bytes > metadata.ACLBytesMax
+		if m.full {
 			return tooManyMatches
 		}
 	}

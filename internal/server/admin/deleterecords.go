@@ -70,7 +70,8 @@ func (t *recordDeletion) execute(ctx context.Context, h *Handler) {
 		return
 	}
 	replica, _, code := h.LeaderPartition(t.topic, t.index, -1)
-	if t.code = code; code != errcode.None {
+	t.code = code
+	if code != errcode.None {
 		return
 	}
 	if metadata.IsInternal(t.topic.Name) {
@@ -89,7 +90,8 @@ func (t *recordDeletion) execute(ctx context.Context, h *Handler) {
 	if t.logStart, err = replica.DeleteRecords(ctx, t.before); errors.Is(err, partition.ErrOutOfRange) {
 		// A deposed leader that has not noticed yet would reject offsets that it has not seen, so
 		// confirm leadership and retry.
-		if _, t.code = h.ConfirmLeader(ctx, replica, t.topic, t.index, -1); t.code != errcode.None {
+		_, t.code = h.ConfirmLeader(ctx, replica, t.topic, t.index, -1)
+		if t.code != errcode.None {
 			return
 		}
 		t.logStart, err = replica.DeleteRecords(ctx, t.before)

@@ -79,7 +79,8 @@ func (d *topicDeletion) find(topics *request.TopicResolver) {
 	case d.name != nil && byID:
 		d.reject(errcode.InvalidRequest, "topic name and topic ID must not both be set")
 	case byID:
-		if d.topic = topics.ByID(d.id); topics.Denied {
+		d.topic = topics.ByID(d.id)
+		if topics.Denied {
 			d.reject(topicDenial(&topics.Guard))
 			if t, ok := topics.View.ByID(d.id); ok && topics.Allows(acl.Describe, acl.Topic(t.Name)) {
 				d.name = &t.Name

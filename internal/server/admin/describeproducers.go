@@ -97,7 +97,8 @@ func (a *producerQuery) countsOnly() bool { return a.only != nil && a.only.Limit
 // producer state.
 func (a *producerQuery) find(ctx context.Context, h *Handler) {
 	if a.code != errcode.None { // the topic was not found but may exist
-		if a.text = errcode.MsgTopicUnconfirmed; a.code == errcode.TopicAuthorizationFailed {
+		a.text = errcode.MsgTopicUnconfirmed
+		if a.code == errcode.TopicAuthorizationFailed {
 			a.text = request.MsgTopicDenied
 		}
 		return

@@ -23,7 +23,8 @@ func (h *Handler) DescribeUserScramCredentials(c *request.Call, req *kmsg.Descri
 	var names []string
 	asked := make(map[string]int, len(req.Users))
 	for _, u := range req.Users {
-		if asked[u.Name]++; asked[u.Name] == 1 {
+		asked[u.Name]++
+		if asked[u.Name] == 1 {
 			names = append(names, u.Name)
 		}
 	}

@@ -113,7 +113,8 @@ func (e *election) execute(ctx context.Context, h *Handler) {
 	if err == nil {
 		return
 	}
-	if e.code, e.text = h.changeFailure(err, "the leader may still change"); e.code == errcode.NotController {
+	e.code, e.text = h.changeFailure(err, "the leader may still change")
+	if e.code == errcode.NotController {
 		e.code = errcode.LeaderNotAvailable // the missing leader is the partition's
 	}
 }

@@ -33,7 +33,8 @@ func (f *fetchCall) reauthorize() bool {
 	if find.Policy() == f.policy {
 		return false
 	}
-	if f.policy = find.Policy(); f.session != nil {
+	f.policy = find.Policy()
+	if f.session != nil {
 		s := f.session.State
 		s.queue = f.partitions
 		s.enqueueAll(f.policy)

@@ -118,7 +118,8 @@ func (f *fetchCall) admit(find *request.TopicResolver, p *fetchedPartition) {
 	p.fetchPlan = fetchPlan{}
 	if f.follower {
 		// brokers replicate through Raft; consumers send replica ID -1
-		if p.code = errcode.InvalidRequest; !find.Allows(acl.ClusterAction, acl.Cluster) {
+		p.code = errcode.InvalidRequest
+		if !find.Allows(acl.ClusterAction, acl.Cluster) {
 			p.code = errcode.TopicAuthorizationFailed // as in Kafka
 		}
 		return
@@ -185,7 +186,8 @@ func (f *fetchCall) watch() (end func()) {
 func (f *fetchCall) takeChanged() {
 	find := f.resolver()
 	for _, p := range f.changes.take() {
-		if p.loaded = false; f.session != nil && !p.queued && !p.forgotten {
+		p.loaded = false
+		if f.session != nil && !p.queued && !p.forgotten {
 			p.queued = true
 			f.admit(&find, p)
 			f.partitions = append(f.partitions, p)
@@ -272,7 +274,8 @@ func (f *fetchCall) reserveResponse(c *request.Call) error {
 		f.plan(0)
 		size = f.responseSize()
 	}
-	if c.OutMem.Shrink(meteredBytes(size)); c.OutMem.Bytes() >= meteredBytes(size) {
+	c.OutMem.Shrink(meteredBytes(size))
+	if c.OutMem.Bytes() >= meteredBytes(size) {
 		c.AllocOut(size)
 		return nil
 	}

@@ -78,7 +78,8 @@ func (h *Handler) ListOffsets(c *request.Call, req *kmsg.ListOffsetsRequest) err
 			topic.Topic = req.Topics[i].Topic
 			topic.Partitions = make([]kmsg.ListOffsetsResponseTopicPartition, len(req.Topics[i].Partitions))
 			for j := range topic.Partitions {
-				if topic.Partitions[j] = lookups[j].row(); wantsKeys {
+				topic.Partitions[j] = lookups[j].row()
+				if wantsKeys {
 					h.addKeyStats(&topic.Partitions[j], &lookups[j])
 				}
 			}
@@ -118,10 +119,12 @@ func (h *Handler) runLookups(ctx context.Context, c *request.Call, lookups []loo
 	for i := range lookups {
 		l := &lookups[i]
 		l.found = noOffset
-		if l.code = l.hidden; l.code != errcode.None {
+		l.code = l.hidden
+		if l.code != errcode.None {
 			continue
 		}
-		if l.leader, _, l.code = h.LeaderPartition(l.topic, l.requested.Partition, l.requested.CurrentLeaderEpoch); l.code != errcode.None {
+		l.leader, _, l.code = h.LeaderPartition(l.topic, l.requested.Partition, l.requested.CurrentLeaderEpoch)
+		if l.code != errcode.None {
 			continue
 		}
 		if t := l.requested.Timestamp; t >= 0 || t == timestampNewest {

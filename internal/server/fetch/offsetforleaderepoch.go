@@ -62,7 +62,8 @@ func (e *epochEnd) find(ctx context.Context, h *Handler) {
 	if code == errcode.None {
 		_, code = h.ConfirmLeader(ctx, leader, e.topic, e.requested.Partition, e.requested.CurrentLeaderEpoch)
 	}
-	if e.code = code; code != errcode.None {
+	e.code = code
+	if code != errcode.None {
 		return
 	}
 	var err error

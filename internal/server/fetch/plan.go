@@ -41,7 +41,8 @@ func (t *fetchedTopic) resolve(find *request.TopicResolver, version int16) errco
 	} else {
 		t.found = find.ByName(t.name)
 	}
-	if t.view, t.code = find.View, errcode.None; t.found == nil {
+	t.view, t.code = find.View, errcode.None
+	if t.found == nil {
 		t.code = find.NotFoundCode(absent, errcode.NotLeaderOrFollower)
 	}
 	return t.code
@@ -145,14 +146,16 @@ func (p *fetchedPartition) load(h *Handler, rack consumerRack) {
 		}
 		status, code = request.CheckLeader(replica, p.epoch)
 		p.lastLeader = metadata.NodeOf(status.LastLeader)
-		if p.following = rack.local && p.servesAsFollower(h, &status); p.following {
+		p.following = rack.local && p.servesAsFollower(h, &status)
+		if p.following {
 			code = request.CheckEpoch(status.Term, p.epoch)
 		}
 	}
 	if code == errcode.None && p.term != 0 && p.term != status.Term {
 		code = errcode.NotLeaderOrFollower // leadership changed during the wait
 	}
-	if p.code = code; code != errcode.None {
+	p.code = code
+	if code != errcode.None {
 		return
 	}
 	firstLoad := p.term == 0
@@ -190,7 +193,8 @@ func (p *fetchedPartition) continuesLog(epoch int32, end batch.Offset) bool {
 // divergent. Past the log end, a client that sends its last fetched epoch learns where to resume.
 func (p *fetchedPartition) confirmOutOfRange(ctx context.Context, h *Handler) {
 	status, code := h.ConfirmLeader(ctx, p.outOfRange, p.topic.found, p.index, p.epoch)
-	switch p.code = code; {
+	p.code = code
+	switch {
 	case code != errcode.None:
 	case p.from < status.LogStart || p.from > status.NextOffset && p.lastFetchedEpoch < 0:
 		p.code = errcode.OffsetOutOfRange

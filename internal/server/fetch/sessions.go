@@ -130,7 +130,8 @@ func (s *sessionPartitions) forget(key sessionKey) {
 	p.forgotten = true
 	p.unwatch()
 	delete(s.partitions, key)
-	if key.topic.partitions--; key.topic.partitions == 0 {
+	key.topic.partitions--
+	if key.topic.partitions == 0 {
 		delete(s.topics, key.topic.fetchedName)
 		s.nameBytes -= len(key.topic.name)
 	}
@@ -201,7 +202,8 @@ func (f *fetchCall) begin(req *kmsg.FetchRequest) errcode.Code {
 		if s, ok := c.State(id); ok && s.owner != guard.Client() {
 			id = 0 // no session has this ID
 		}
-		if f.full = req.SessionEpoch == 0 || req.SessionEpoch == -1; !f.full {
+		f.full = req.SessionEpoch == 0 || req.SessionEpoch == -1
+		if !f.full {
 			f.session, err = c.Acquire(id, req.SessionEpoch, byID)
 			return nil
 		}
@@ -250,7 +252,8 @@ func (f *fetchCall) continueSession(req *kmsg.FetchRequest) (code errcode.Code) 
 		s.enqueue(p)
 	}
 	find := f.resolver()
-	if f.policy = find.Policy(); f.policy != s.policy {
+	f.policy = find.Policy()
+	if f.policy != s.policy {
 		s.enqueueAll(f.policy)
 	}
 	f.partitions = slices.DeleteFunc(s.queue, func(p *fetchedPartition) bool { return p.forgotten })

@@ -22,7 +22,8 @@ func forAuthorized[Item, V any](g *request.Guard, items []Item, groupOf func(Ite
 			if results == nil {
 				results, allowed = make([]coordinator.Result[V], len(items)), items[:i:i]
 			}
-			if results[i].Err = errcode.ErrGroupDenied; g.Unconfirmed {
+			results[i].Err = errcode.ErrGroupDenied
+			if g.Unconfirmed {
 				results[i].Err = coordinator.ErrNotCoordinator
 			}
 		case results != nil:

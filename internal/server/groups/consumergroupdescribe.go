@@ -45,7 +45,8 @@ func (h *Handler) ConsumerGroupDescribe(c *request.Call, req *kmsg.ConsumerGroup
 	resp := kmsg.NewPtrConsumerGroupDescribeResponse()
 	return request.ReplyRows(c, int(size), resp, &resp.Groups, len(ids), func(i int) kmsg.ConsumerGroupDescribeResponseGroup {
 		row, r := kmsg.NewConsumerGroupDescribeResponseGroup(), results[i]
-		if row.Group = ids[i]; r.Err != nil {
+		row.Group = ids[i]
+		if r.Err != nil {
 			row.ErrorCode, row.ErrorMessage = errcode.OfGroup(r.Err), new(h.groupMessage(r.Err))
 			return row
 		}

@@ -24,7 +24,8 @@ func (h *Handler) ConsumerGroupHeartbeat(c *request.Call, req *kmsg.ConsumerGrou
 		guard = c.ConfirmedResolver(c.Ctx).Guard
 	}
 	var result consumer.Heartbeated
-	if result.Err = authorizeTopics(&guard, slices.Values(req.SubscribedTopicNames)); result.Err == nil {
+	result.Err = authorizeTopics(&guard, slices.Values(req.SubscribedTopicNames))
+	if result.Err == nil {
 		beat := heartbeatOf(c, req)
 		beat.MayDescribe = guard.TopicFilter()
 		result = h.coordinator.ConsumerHeartbeat(callerOf(c), beat)

@@ -28,7 +28,8 @@ func (h *Handler) DeleteGroups(c *request.Call, req *kmsg.DeleteGroupsRequest) e
 	resp := kmsg.NewPtrDeleteGroupsResponse()
 	return request.ReplyRows(c, size, resp, &resp.Groups, len(ids), func(i int) kmsg.DeleteGroupsResponseGroup {
 		row, err := kmsg.NewDeleteGroupsResponseGroup(), results[i].Err
-		if row.Group, row.ErrorCode = ids[i], errcode.OfGroup(err); err != nil {
+		row.Group, row.ErrorCode = ids[i], errcode.OfGroup(err)
+		if err != nil {
 			row.ErrorMessage = new(h.groupMessage(err))
 		}
 		return row

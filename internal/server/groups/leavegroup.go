@@ -30,7 +30,8 @@ func (h *Handler) LeaveGroup(c *request.Call, req *kmsg.LeaveGroupRequest) error
 	}
 	return c.Reply(size, func() kmsg.Response {
 		resp := kmsg.NewPtrLeaveGroupResponse()
-		if resp.ErrorCode = errcode.OfGroup(err); single || err != nil {
+		resp.ErrorCode = errcode.OfGroup(err)
+		if single || err != nil {
 			return resp
 		}
 		resp.Members = make([]kmsg.LeaveGroupResponseMember, len(leaving))

@@ -33,7 +33,8 @@ func (h *Handler) ListGroups(c *request.Call, req *kmsg.ListGroupsRequest) error
 		size += row + len(listed[i].Group) + len(listed[i].ProtocolType)
 	}
 	resp := kmsg.NewPtrListGroupsResponse()
-	if resp.ErrorCode = errcode.OfGroup(err); size > responseBytesMax {
+	resp.ErrorCode = errcode.OfGroup(err)
+	if size > responseBytesMax {
 		resp.ErrorCode = int16(errcode.InvalidRequest) // only a narrower filter helps
 	}
 	if resp.ErrorCode != int16(errcode.None) {

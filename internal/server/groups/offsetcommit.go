@@ -51,7 +51,8 @@ func (h *Handler) OffsetCommit(c *request.Call, req *kmsg.OffsetCommitRequest) e
 			BeforeV9: c.Version() < 9,
 		}, offsets)
 		for i, row := range rows {
-			if row.ErrorCode = errcode.OfGroup(err); err == nil {
+			row.ErrorCode = errcode.OfGroup(err)
+			if err == nil {
 				row.ErrorCode = errcode.OfGroup(errs[i])
 			}
 		}

@@ -25,7 +25,8 @@ func (h *Handler) OffsetDelete(c *request.Call, req *kmsg.OffsetDeleteRequest) e
 		size += topic + len(requested.Topic) + partition*len(requested.Partitions)
 		for j, p := range requested.Partitions {
 			row := &out.Partitions[j]
-			if row.Partition = p.Partition; known == nil || p.Partition < 0 || int(p.Partition) >= len(known.Partitions) {
+			row.Partition = p.Partition
+			if known == nil || p.Partition < 0 || int(p.Partition) >= len(known.Partitions) {
 				row.ErrorCode = int16(find.NotFoundCode(errcode.UnknownTopicOrPartition, errcode.NotCoordinator))
 				continue
 			}
@@ -36,7 +37,8 @@ func (h *Handler) OffsetDelete(c *request.Call, req *kmsg.OffsetDeleteRequest) e
 	if !find.Unconfirmed {
 		errs, err = h.coordinator.DeleteOffsets(callerOf(c), req.Group, partitions)
 	}
-	if resp.ErrorCode = errcode.OfGroup(err); err != nil {
+	resp.ErrorCode = errcode.OfGroup(err)
+	if err != nil {
 		resp.Topics = nil
 	}
 	for i, err := range errs {

@@ -26,7 +26,8 @@ func (h *Handler) OffsetFetch(c *request.Call, req *kmsg.OffsetFetchRequest) err
 	size := responseSize(16)
 	for i := range req.Groups {
 		f, requested := &fetches[i], &req.Groups[i]
-		if f.repeated = seen[requested.Group]; !f.repeated {
+		f.repeated = seen[requested.Group]
+		if !f.repeated {
 			queries = append(queries, f.plan(c.Version(), &find, requested))
 		}
 		seen[requested.Group] = true
@@ -37,7 +38,8 @@ func (h *Handler) OffsetFetch(c *request.Call, req *kmsg.OffsetFetchRequest) err
 	results := h.currentOffsets(c, caller, &find, queries)
 	for i := range fetches {
 		if f := &fetches[i]; !f.repeated {
-			if f.Result, results = results[0], results[1:]; f.Err == nil {
+			f.Result, results = results[0], results[1:]
+			if f.Err == nil {
 				f.Err = size.grow(f.committedBytes())
 			}
 		}
@@ -105,7 +107,8 @@ func (f *groupFetch) plan(version int16, find *request.TopicResolver, requested 
 	seen := make(map[store.Partition]bool)
 	for i, t := range requested.Topics {
 		row, code := &f.topics[i], errcode.None
-		if row.Topic, row.TopicID = t.Topic, t.TopicID; version >= topicIDOffsetsMin {
+		row.Topic, row.TopicID = t.Topic, t.TopicID
+		if version >= topicIDOffsetsMin {
 			known, missing := resolveOffsetTopic(find, version, "", t.TopicID)
 			if code = missing; known != nil {
 				row.Topic = known.Name
@@ -221,7 +224,8 @@ func (h *Handler) currentOffsets(c *request.Call, caller coordinator.Caller, fin
 	if !slices.ContainsFunc(results, func(r result) bool { return slices.ContainsFunc(r.Value, outdated) }) {
 		return results
 	}
-	if *find = c.ConfirmedResolver(c.Ctx); find.Unconfirmed { // the topic may be newer than the view
+	*find = c.ConfirmedResolver(c.Ctx)
+	if find.Unconfirmed { // the topic may be newer than the view
 		return unconfirmed()
 	}
 	for _, r := range results {

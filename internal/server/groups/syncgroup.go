@@ -31,7 +31,8 @@ func (h *Handler) SyncGroup(c *request.Call, req *kmsg.SyncGroupRequest) error {
 	size := response + len(synced.ProtocolType) + len(synced.Protocol) + len(synced.Assignment)
 	return c.Reply(size, func() kmsg.Response {
 		resp := kmsg.NewPtrSyncGroupResponse()
-		if resp.ErrorCode = errcode.OfGroup(synced.Err); synced.Err == nil {
+		resp.ErrorCode = errcode.OfGroup(synced.Err)
+		if synced.Err == nil {
 			resp.ProtocolType, resp.Protocol, resp.MemberAssignment = &synced.ProtocolType, &synced.Protocol, synced.Assignment
 		}
 		return resp

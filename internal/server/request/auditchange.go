@@ -48,7 +48,8 @@ func (c *Call) auditChange(resource, detail string, code errcode.Code) {
 	case errcode.None:
 		result = audit.OK
 	default:
-		if c.change.failures++; c.change.failures > failuresPerRequestMax+1 {
+		c.change.failures++
+		if c.change.failures > failuresPerRequestMax+1 {
 			return
 		} else if c.change.failures > failuresPerRequestMax {
 			detail = "further failures of this request are omitted"

@@ -50,7 +50,8 @@ func (l *auditLimit) admit(now time.Time, event *audit.Event) bool {
 	if l.counts[source] == 0 && len(l.counts) >= auditSourcesMax {
 		source = auditSource{kind: event.Kind}
 	}
-	if l.counts[source]++; l.counts[source] == AuditFailuresMax {
+	l.counts[source]++
+	if l.counts[source] == AuditFailuresMax {
 		event.Detail = "further failures of this client are omitted for up to 10 s"
 	}
 	return l.counts[source] <= AuditFailuresMax

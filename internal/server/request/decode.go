@@ -26,7 +26,8 @@ const (
 func (c *Call) Decode(req kmsg.Request) (bool, error) {
 	defer func() {
 		c.Frame.Release()
-		if c.Frame, c.Body = nil, nil; !c.KeepsBytes {
+		c.Frame, c.Body = nil, nil
+		if !c.KeepsBytes {
 			c.ClientID = nil
 		}
 	}()

@@ -113,7 +113,8 @@ func (e *Env) ValidateRecords(b []byte, h batch.Header, status *partition.Status
 		}
 		return err
 	})
-	if v.MinTimestamp, v.Keyless = summary.Oldest, summary.Keyless; err == nil && summary.Newest != h.MaxTimestamp {
+	v.MinTimestamp, v.Keyless = summary.Oldest, summary.Keyless
+	if err == nil && summary.Newest != h.MaxTimestamp {
 		v.Header = batch.SetMaxTimestamp(b, summary.Newest)
 	}
 	return v, err

@@ -40,7 +40,8 @@ func (c *Call) ConfirmedResolver(ctx context.Context) TopicResolver {
 
 // ByName returns the topic, or nil if it is denied or not found. NotFoundCode tells which.
 func (f *TopicResolver) ByName(name string) *metadata.Topic {
-	if f.Denied = false; f.hideTopics {
+	f.Denied = false
+	if f.hideTopics {
 		return nil
 	}
 	if !f.admits(name) {
@@ -56,7 +57,8 @@ func (f *TopicResolver) ByName(name string) *metadata.Topic {
 // ByID is like ByName for a topic ID. As in Kafka, an unknown ID is not denied: IDs are random, so
 // that tells a client nothing about names.
 func (f *TopicResolver) ByID(id [16]byte) *metadata.Topic {
-	if f.Denied = false; f.hideTopics {
+	f.Denied = false
+	if f.hideTopics {
 		return nil
 	}
 	topic, ok := f.View.ByID(id)

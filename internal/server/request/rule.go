@@ -57,7 +57,8 @@ func (c *Call) authorize() errcode.Code {
 		return g.ClusterCode(c.Rule.Cluster)
 	}
 	group := acl.Group(c.Prefix.FirstString(c.Body))
-	if c.change.subject = group; g.Authorize(c.Rule.Group, group) {
+	c.change.subject = group
+	if g.Authorize(c.Rule.Group, group) {
 		return errcode.None
 	}
 	return g.DenialCode(errcode.GroupAuthorizationFailed, errcode.NotCoordinator)

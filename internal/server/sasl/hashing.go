@@ -68,7 +68,8 @@ func (h *hashing) join(from source) *line {
 func (h *hashing) leave(from source, l *line) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if l.logins--; l.logins == 0 {
+	l.logins--
+	if l.logins == 0 {
 		delete(h.lines, from)
 	}
 }

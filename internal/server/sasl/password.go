@@ -114,7 +114,8 @@ func (l *login) lookUp(name string) *metadata.Users {
 	defer cancel()
 	l.confirmed = l.cluster.Refresh(ctx) == nil
 	users := l.cluster.Topics().Users()
-	if l.identity.user = users.ByName(name); security.CheckUserName(name) == nil {
+	l.identity.user = users.ByName(name)
+	if security.CheckUserName(name) == nil {
 		l.identity.Principal = security.User(name)
 	}
 	return users

@@ -60,7 +60,8 @@ func (m *keyMap) find(key digest) *slot {
 		if s := &m.slots[i]; s.next == 0 || s.key == key {
 			return s
 		}
-		if i++; i == uint64(len(m.slots)) {
+		i++
+		if i == uint64(len(m.slots)) {
 			i = 0
 		}
 	}

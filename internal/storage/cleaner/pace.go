@@ -31,12 +31,14 @@ func (p *pass) flushPace() error {
 		if p.changes.Superseded() {
 			return prefix.ErrSuperseded
 		}
-		if c.step = defaultStepBytes; p.StepBytes != nil {
+		c.step = defaultStepBytes
+		if p.StepBytes != nil {
 			c.step = max(p.StepBytes(), 1)
 		}
 		written := min(c.written, c.step)
 		read := min(c.read, c.step-written)
-		if c.read, c.written = c.read-read, c.written-written; p.Pace != nil {
+		c.read, c.written = c.read-read, c.written-written
+		if p.Pace != nil {
 			if err := p.Pace(read, written); err != nil {
 				return err
 			}

@@ -202,7 +202,8 @@ func (p *pass) finishRound() error {
 func positions(h batch.Header) func(*record.Record) batch.Offset {
 	left := h.Count
 	return func(r *record.Record) batch.Offset {
-		if left--; left == 0 {
+		left--
+		if left == 0 {
 			return h.LastOffset()
 		}
 		return r.Offset

@@ -89,7 +89,8 @@ func (m *Monitor) updateFloor(free, total int64, failing bool) {
 	if below == m.belowFloor {
 		return
 	}
-	if m.belowFloor = below; below {
+	m.belowFloor = below
+	if below {
 		m.cfg.Logger.Error("disk space nearly exhausted; rejecting offset commits and consumer group changes",
 			"dir", m.cfg.Dir, "free", free, "floor", floor)
 	} else {

@@ -170,7 +170,8 @@ func (m *Monitor) resumeThreshold() int64 { return m.cfg.LowWaterBytes + m.cfg.L
 func (m *Monitor) updateState(free, total int64) {
 	parked := m.cfg.Parked()
 	if waiting := parked > 0 || m.loggedParked && m.justRetried; waiting != m.loggedParked {
-		if m.loggedParked = waiting; waiting {
+		m.loggedParked = waiting
+		if waiting {
 			m.cfg.Logger.Error("disk full; accepted writes are waiting for free space, no data is lost",
 				"dir", m.cfg.Dir, "free", free, "partitions", parked)
 		} else {
@@ -185,7 +186,8 @@ func (m *Monitor) updateState(free, total int64) {
 	if full == m.loggedFull {
 		return
 	}
-	if m.loggedFull = full; full {
+	m.loggedFull = full
+	if full {
 		m.cfg.Logger.Warn("disk space low; rejecting new batches",
 			"dir", m.cfg.Dir, "free", free, "low_water", m.cfg.LowWaterBytes)
 		m.cfg.OnFull()
@@ -212,7 +214,8 @@ func (m *Monitor) ensureReserve() {
 		return
 	}
 	m.removeReserve() // it may be partly allocated
-	if m.reserveUnsupported = errors.Is(err, errors.ErrUnsupported); m.reserveUnsupported {
+	m.reserveUnsupported = errors.Is(err, errors.ErrUnsupported)
+	if m.reserveUnsupported {
 		m.cfg.Logger.Warn("no disk reserve: file system does not support preallocation", "error", err)
 		return
 	}

@@ -108,7 +108,8 @@ func (b *Budget) use(dst []*tags, runs []*run) []*tags {
 	defer b.mu.Unlock()
 	b.clock++
 	for _, r := range runs {
-		if r.cache.lastUse = b.clock; r.cache.tags != nil {
+		r.cache.lastUse = b.clock
+		if r.cache.tags != nil {
 			r.cache.tags.references.Add(1)
 		}
 		dst = append(dst, r.cache.tags)
@@ -141,7 +142,8 @@ func (b *Budget) admit(e *cacheEntry, bytes int64, keys int) bool {
 	if e.diskKeys == 0 {
 		e.diskSince = b.clock
 	}
-	if e.diskKeys += keys; int64(e.diskKeys) < 64+bytes/tagBytesPerDiskKey {
+	e.diskKeys += keys
+	if int64(e.diskKeys) < 64+bytes/tagBytesPerDiskKey {
 		return false
 	}
 	e.diskKeys = 0
@@ -172,7 +174,8 @@ func (b *Budget) admit(e *cacheEntry, bytes int64, keys int) bool {
 func (b *Budget) cache(e *cacheEntry, t *tags) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.setReserved(e, 0); e.retired || e.tags != nil || !b.fits(t.bytes) {
+	b.setReserved(e, 0)
+	if e.retired || e.tags != nil || !b.fits(t.bytes) {
 		return
 	}
 	t.references.Add(1)

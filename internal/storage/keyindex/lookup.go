@@ -163,7 +163,8 @@ type search struct {
 // searchRun looks for the keys that no newer run has. t is the run's tags, or nil.
 func (s *search) searchRun(r *run, t *tags) (err error) {
 	if t != nil {
-		if s.candidates = t.match(s.candidates[:0], r.layout.Load(), s.fps); len(s.candidates) == 0 {
+		s.candidates = t.match(s.candidates[:0], r.layout.Load(), s.fps)
+		if len(s.candidates) == 0 {
 			return nil
 		}
 	}

@@ -120,7 +120,8 @@ func (c *cursor) done() bool       { return len(c.rest) == 0 }
 func (c *cursor) row() *encodedRow { return (*encodedRow)(c.rest) }
 
 func (c *cursor) advance() error {
-	if c.rest = c.rest[rowSize:]; len(c.rest) > 0 {
+	c.rest = c.rest[rowSize:]
+	if len(c.rest) > 0 {
 		return nil
 	}
 	return c.fill()

@@ -17,7 +17,8 @@ type spill struct {
 }
 
 func (s *spill) add(high, low byte) error {
-	if s.buf = append(s.buf, high, low); len(s.buf) < streamBytes {
+	s.buf = append(s.buf, high, low)
+	if len(s.buf) < streamBytes {
 		return nil
 	}
 	return s.flush()

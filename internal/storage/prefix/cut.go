@@ -60,7 +60,8 @@ func (p *Pass) prepareCut(end batch.Offset) (Manifest, error) {
 	pin := p.store.Pin()
 	m := pin.Manifest()
 	p.held = append(p.held, pin.held...) // the pass ends the pin's holds
-	if m.Floor = min(m.Floor, end); m.CleanPoint <= end {
+	m.Floor = min(m.Floor, end)
+	if m.CleanPoint <= end {
 		return m, nil
 	}
 	rest := m.filesFrom(end)

@@ -202,7 +202,8 @@ func (r *reader) readBlockInto(data []byte, b block) error {
 		return err
 	}
 	found, ok := describeBlock(data)
-	if found.position = b.position; !ok || found != b {
+	found.position = b.position
+	if !ok || found != b {
 		return corruptf(r.path, b.position, "checksum mismatch in the block of offsets %d to %d", b.first, b.next-1)
 	}
 	return nil

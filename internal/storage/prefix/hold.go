@@ -48,7 +48,8 @@ func (s *Store) unhold(files []File) (unused []File) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, f := range files {
-		if s.holds[f]--; s.holds[f] == 0 {
+		s.holds[f]--
+		if s.holds[f] == 0 {
 			delete(s.holds, f)
 			unused = append(unused, f)
 		}

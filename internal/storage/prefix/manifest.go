@@ -131,7 +131,8 @@ func (m Manifest) AllFiles() []File { return slices.Concat(m.Files, m.Runs) }
 // KeysEnd. The last of them may reach further.
 func (m Manifest) KeysBelow(needed batch.Offset) Manifest {
 	n := sort.Search(len(m.Runs), func(i int) bool { return m.Runs[i].First >= needed })
-	if m.Runs, m.KeysEnd = m.Runs[:n:n], needed; n > 0 {
+	m.Runs, m.KeysEnd = m.Runs[:n:n], needed
+	if n > 0 {
 		m.KeysEnd = max(needed, m.Runs[n-1].Next)
 	}
 	return m

@@ -102,7 +102,8 @@ func (p *Pass) apply(c Change) (Manifest, error) {
 	m := p.store.Manifest()
 	removed := map[File]bool{}
 	for _, f := range c.Remove {
-		if removed[f] = true; f.Next > m.Start && !m.lists(f) {
+		removed[f] = true
+		if f.Next > m.Start && !m.lists(f) {
 			return m, fmt.Errorf("file %s to remove is not in the manifest", f.Name())
 		}
 	}

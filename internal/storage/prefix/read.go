@@ -82,7 +82,8 @@ func (c *collector) fits(size int64) bool { return size <= int64(c.maxBytes-c.By
 
 // admit counts a batch that ends before offset next if it fits, and otherwise sets More.
 func (c *collector) admit(size int, next batch.Offset) bool {
-	if c.More = !c.fits(int64(size)) && (!c.minOne || c.Bytes > 0); c.More {
+	c.More = !c.fits(int64(size)) && (!c.minOne || c.Bytes > 0)
+	if c.More {
 		return false
 	}
 	c.Bytes, c.Next = c.Bytes+size, next
@@ -101,7 +102,8 @@ func (c *collector) addBlock(r *reader, b block) error {
 		if !c.admit(b.size, b.next) {
 			return errStop
 		}
-		if c.Inside = c.Inside || b.first < c.from; !c.copies {
+		c.Inside = c.Inside || b.first < c.from
+		if !c.copies {
 			return nil
 		}
 		start := len(c.dst)
@@ -123,7 +125,8 @@ func (c *collector) addBatch(h batch.Header, data []byte) bool {
 	if !c.admit(h.Size, h.NextOffset()) {
 		return false
 	}
-	if c.Inside = c.Inside || h.BaseOffset < c.from; c.copies {
+	c.Inside = c.Inside || h.BaseOffset < c.from
+	if c.copies {
 		c.dst = append(c.dst, data...)
 	}
 	return true

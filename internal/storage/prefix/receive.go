@@ -178,7 +178,8 @@ func (r *Receiver) Promote() error {
 		if s.staged != r {
 			return ErrSuperseded
 		}
-		if m.Generation = r.generation; m.Generation > 0 {
+		m.Generation = r.generation
+		if m.Generation > 0 {
 			if err := s.promote(m.Generation); err != nil {
 				return err
 			}

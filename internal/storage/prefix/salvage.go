@@ -37,7 +37,8 @@ func OpenSalvage(cfg Config) (*Salvage, error) {
 	if err == nil {
 		s.manifest, err = cfg.currentManifest(names)
 	}
-	if s.lost, _ = errors.AsType[*seglog.CorruptionError](err); s.lost != nil {
+	s.lost, _ = errors.AsType[*seglog.CorruptionError](err)
+	if s.lost != nil {
 		s.manifest = Manifest{Generation: max(cfg.Recorded, 1)}
 		err = s.discover(names)
 	}
@@ -192,7 +193,8 @@ func (s *Salvage) Inspect() (Inspection, error) {
 	if err := s.inspectRuns(&found); err != nil {
 		return found, err
 	}
-	if _, found.OpenErr = Open(s.cfg, nil); found.OpenErr != nil && !isCorruption(found.OpenErr) {
+	_, found.OpenErr = Open(s.cfg, nil)
+	if found.OpenErr != nil && !isCorruption(found.OpenErr) {
 		return found, found.OpenErr
 	}
 	return found, nil

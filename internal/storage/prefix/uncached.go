@@ -23,7 +23,8 @@ func (u *uncachedWriter) write(parts [][]byte) error {
 		for len(p) > 0 {
 			room := chunkBytes - int(u.position%chunkBytes) - len(u.chunk)
 			n := min(room, len(p))
-			if u.chunk, p = append(u.chunk, p[:n]...), p[n:]; n < room {
+			u.chunk, p = append(u.chunk, p[:n]...), p[n:]
+			if n < room {
 				break
 			}
 			if err := u.flush(); err != nil {

@@ -70,7 +70,8 @@ func (c *Creator) Create(cfg Config) (*Log, error) {
 				close(other.start)
 			}
 		case chosen:
-			if own.err = CreateGroup(cfg, *cfg.InitialSnapshot); own.err == nil {
+			own.err = CreateGroup(cfg, *cfg.InitialSnapshot)
+			if own.err == nil {
 				own.log, _, own.err = OpenGroup(cfg)
 			}
 			c.update(func() { c.single-- })
@@ -84,7 +85,8 @@ func (c *Creator) Create(cfg Config) (*Log, error) {
 func (c *Creator) update(change func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if change(); c.bulk {
+	change()
+	if c.bulk {
 		return
 	}
 	if len(c.waiting) >= minBulkCreations && !c.paused && !c.waiting[0].alone {
@@ -107,7 +109,8 @@ func (c *Creator) createInBulk(batch []*creation) {
 		if !g.alone && syncAll != nil {
 			g.log, _ = createUnsynced(g.cfg)
 		}
-		if g.alone = true; g.log != nil {
+		g.alone = true
+		if g.log != nil {
 			records = append(records, replicaRecords(g.log.group, g.cfg.Identity.Replica, uint64(g.log.snap.Term))...)
 		}
 	}
@@ -122,7 +125,8 @@ func (c *Creator) createInBulk(batch []*creation) {
 			continue
 		}
 		_ = g.log.Close() // nothing in it was used
-		if g.log = nil; err != nil {
+		g.log = nil
+		if err != nil {
 			g.err = fmt.Errorf("create group %d: %w", g.cfg.Identity.Group, asFull(err))
 		}
 	}

@@ -69,7 +69,8 @@ func removeDirectories(ctx context.Context, groups []Config, errs []error) {
 	for first := range min(removers, len(groups)) {
 		workers.Go(func() {
 			for i := first; i < len(groups); i += removers {
-				if errs[i] = ctx.Err(); errs[i] == nil {
+				errs[i] = ctx.Err()
+				if errs[i] == nil {
 					errs[i] = removeDirectory(groups[i])
 				}
 			}

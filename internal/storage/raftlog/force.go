@@ -125,7 +125,8 @@ type End struct {
 func ReadEnd(cfg Config) (last End, _ error) {
 	var changes []*pb.ConfChangeV2
 	snap, err := ReadGroup(cfg, func(e seglog.Entry) error {
-		if last.Index, last.Term = last.Index+1, e.Term; e.Kind != seglog.KindConfChangeV2 {
+		last.Index, last.Term = last.Index+1, e.Term
+		if e.Kind != seglog.KindConfChangeV2 {
 			return nil
 		}
 		change, err := DecodeChange(e.Data)

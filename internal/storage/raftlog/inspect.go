@@ -78,7 +78,8 @@ func Inspect(cfg Config) Inspection {
 		_, i.Err = readReceived(cfg, active.index)
 		return i
 	}
-	if i.Err = i.readAll(cfg); i.Err != nil {
+	i.Err = i.readAll(cfg)
+	if i.Err != nil {
 		return i
 	}
 	if pending && active.intent == intentDiscard {
@@ -118,7 +119,8 @@ func (i *Inspection) readAll(cfg Config) error {
 	}
 	for _, index := range indexes {
 		snap, err := readGroupSnapshot(cfg, index)
-		if snap.Body = nil; err == nil {
+		snap.Body = nil
+		if err == nil {
 			i.LogStart = max(i.LogStart, snap.LogStart)
 		}
 		if len(snap.Keys) > 0 && err == nil {

@@ -45,7 +45,8 @@ func (i *Inspection) planKeys(run seglog.Run, snap Snapshot, lost, missing []Off
 	if found.ManifestLost || found.KeysEnd < needed {
 		missing = append(missing, OffsetRange{found.KeysEnd, known})
 	}
-	if p.end = known; len(lost) > 0 {
+	p.end = known
+	if len(lost) > 0 {
 		p.end = max(p.end, lost[len(lost)-1].Next)
 	}
 	p.end = min(p.end, end)

@@ -70,10 +70,12 @@ func (r *keyReplay) visit(index seglog.Index, e seglog.Entry, h batch.Header) er
 	if index != r.next { // the entry follows corruption
 		return nil
 	}
-	if r.next, r.batchRows = index+1, r.batchRows[:0]; e.Kind == seglog.KindBatch && len(r.frame) > 0 {
+	r.next, r.batchRows = index+1, r.batchRows[:0]
+	if e.Kind == seglog.KindBatch && len(r.frame) > 0 {
 		r.batchRows = r.frameRows(r.batchRows, r.frame, h)
 	}
-	if r.frame = r.frame[:0]; e.Kind == seglog.KindKeys {
+	r.frame = r.frame[:0]
+	if e.Kind == seglog.KindKeys {
 		r.frame = append(r.frame, e.Data...)
 	}
 	if e.Kind != seglog.KindBatch {

@@ -140,7 +140,8 @@ func (i *Inspection) planDerived(cfg Config, missingKeys []OffsetRange) {
 		s.keys = i.planKeys(s.run, s.snap, i.Loss.skipped(), missingKeys)
 		s.rewinds = !i.hasStart(cfg, s.run) && (!s.keepsEntries || s.run.FirstOffset <= i.neededFrom())
 	}
-	if i.Loss.Keys = s.keys.forgotten; i.interrupted != nil {
+	i.Loss.Keys = s.keys.forgotten
+	if i.interrupted != nil {
 		i.Loss, s.rewinds = i.interrupted.sum(i.Loss), s.rewinds || i.interrupted.rewinds && !s.fresh
 	}
 }

@@ -19,7 +19,8 @@ func ReadCommitted(cfg Config, visit func(seglog.Entry) error) (Snapshot, error)
 	recorded, _ := cfg.State.Group(cfg.Identity.Group)
 	last := found.newest.Index
 	_, err = inspectFrom(cfg, found.newest, func(e seglog.Entry) error {
-		if last++; last > recorded.Commit {
+		last++
+		if last > recorded.Commit {
 			return nil
 		}
 		return visit(e)

@@ -75,7 +75,8 @@ func (l *Log) appendAlone(entries []seglog.Entry) error {
 		return err
 	}
 	for _, e := range entries {
-		if e.Term = term; e.Kind == seglog.KindBatch {
+		e.Term = term
+		if e.Kind == seglog.KindBatch {
 			batch.SetOffsetAndTerm(e.Data, l.segments.NextOffset(), term)
 		}
 		if err := l.segments.Append([]seglog.Entry{e}); err != nil {

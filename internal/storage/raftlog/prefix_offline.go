@@ -63,8 +63,11 @@ func (i *Inspection) gapsBefore(first batch.Offset) (gaps []OffsetRange) {
 	add := func(g OffsetRange) {
 		if n := len(gaps) - 1; n >= 0 && gaps[n].Next == g.First {
 			gaps[n].Next = max(g.First, g.Next)
-		} else if g.First = max(g.First, i.LogStart); g.Len() > 0 {
-			gaps = append(gaps, g)
+		} else {
+			g.First = max(g.First, i.LogStart)
+			if g.Len() > 0 {
+				gaps = append(gaps, g)
+			}
 		}
 	}
 	for _, g := range i.Prefix.Gaps {

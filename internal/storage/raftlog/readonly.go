@@ -51,7 +51,8 @@ func OpenReadOnly(cfg Config) (*ReadOnlyLog, error) {
 		last = log.Runs[len(log.Runs)-1]
 	}
 	l.LogStart, l.LogStartLimit, l.End = max(l.LogStart, log.LogStart, start), log.LogStartLimit, log.NextOffset
-	if l.CorruptEnd = len(log.Runs) == 0 || last.Next < log.Next || !log.EndsClean; l.CorruptEnd {
+	l.CorruptEnd = len(log.Runs) == 0 || last.Next < log.Next || !log.EndsClean
+	if l.CorruptEnd {
 		l.End = max(l.End, last.NextOffset+1, cleanPoint+1)
 	}
 	l.End = max(l.End, l.LogStart, cleanPoint)

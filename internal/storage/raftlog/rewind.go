@@ -144,7 +144,8 @@ func walkEntries(cfg Config, first, last seglog.Index, visit func(seglog.Index, 
 		if err := visit(index, e, h); err != nil {
 			return err
 		}
-		if next++; next > last {
+		next++
+		if next > last {
 			return errWalked
 		}
 		return nil

@@ -231,7 +231,8 @@ func DecodeSnapshot(path string, b []byte) (Snapshot, error) {
 	}
 	snap.LogStart, snap.NextOffset = batch.Offset(be.Uint64(rest)), batch.Offset(be.Uint64(rest[8:]))
 	var err error
-	if snap.Body = rest[16:]; format == sectionsFormat {
+	snap.Body = rest[16:]
+	if format == sectionsFormat {
 		snap.Body, err = snap.readSections(snap.Body)
 	}
 	if newer, ok := errors.AsType[*newerError](err); ok {

@@ -428,7 +428,8 @@ func (l *Log) Applied(index seglog.Index) {
 	}
 	n := int(index - l.ringBase)
 	clear(l.ring[:n])
-	if l.ring = l.ring[n:]; len(l.ring) == 0 {
+	l.ring = l.ring[n:]
+	if len(l.ring) == 0 {
 		l.ring = nil
 	}
 	l.ringBase = index

@@ -217,7 +217,8 @@ func (f *Flushers) writeFrame(inline bool) {
 	a.batch, a.records, a.writing = a.batch[:0], a.records[:0], false
 	f.queueFrame(!inline)
 	f.advanceWAL()
-	if f.inline = false; inline && f.closed {
+	f.inline = false
+	if inline && f.closed {
 		f.work.Broadcast()
 	}
 }
@@ -248,7 +249,8 @@ func (f *Flushers) assembleFrame() wal.Slot {
 	for _, w := range a.batch {
 		w.resumeMeasurement()
 		u := &w.wal
-		if u.last = slot.Sequence; u.element == nil {
+		u.last = slot.Sequence
+		if u.element == nil {
 			u.element, u.first = a.unsynced.PushBack(w), slot.Sequence
 		}
 	}

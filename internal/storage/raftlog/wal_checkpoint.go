@@ -116,16 +116,19 @@ func (f *Flushers) requestAllSyncs() {
 // releaseWAL records that w's segment is synced and its recovery point scheduled.
 func (w *Writer) releaseWAL() {
 	f, u := w.flushers, &w.wal
-	if u.bytes = 0; u.element == nil && u.buffer == 0 {
+	u.bytes = 0
+	if u.element == nil && u.buffer == 0 {
 		return
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.wal.buffered, u.buffer = f.wal.buffered-u.buffer, 0; u.element == nil {
+	f.wal.buffered, u.buffer = f.wal.buffered-u.buffer, 0
+	if u.element == nil {
 		return
 	}
 	f.wal.unsynced.Remove(u.element)
-	if u.element = nil; u.syncDue {
+	u.element = nil
+	if u.syncDue {
 		u.syncDue = false
 		f.wal.syncing--
 	}
@@ -197,7 +200,8 @@ func (keeperJob) execute(f *Flushers) {
 	}
 	fatal := errors.Is(err, seglog.ErrSync)
 	f.mu.Lock()
-	switch a.keeping = false; {
+	a.keeping = false
+	switch {
 	case fatal:
 		a.failed = true
 		defer f.events.Fatal(err)

@@ -43,7 +43,8 @@ func (f *Flushers) expectFlush(w *Writer) {
 		return
 	}
 	size := entryBytes(w.flushing) + entryBytes(w.pending)
-	if u.awaited = size > 0 && size < f.wal.cfg.LargeFlushBytes; u.awaited {
+	u.awaited = size > 0 && size < f.wal.cfg.LargeFlushBytes
+	if u.awaited {
 		f.wal.expected.Add(1)
 	}
 }
@@ -103,7 +104,8 @@ func (f *Flushers) endGathering() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	a := f.wal
-	if a.gathering = false; !a.writing && len(a.logging) > 0 {
+	a.gathering = false
+	if !a.writing && len(a.logging) > 0 {
 		f.startFrame(false)
 	}
 }

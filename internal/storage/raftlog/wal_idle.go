@@ -61,7 +61,8 @@ func (idleJob) execute(f *Flushers) {
 
 	f.mu.Lock()
 	a.failed = a.failed || err != nil
-	if a.idleDue = false; !allIdle || a.ring.Next() > a.idleBefore {
+	a.idleDue = false
+	if !allIdle || a.ring.Next() > a.idleBefore {
 		f.scheduleIdleJob()
 	}
 	f.mu.Unlock()

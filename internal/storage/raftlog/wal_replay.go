@@ -82,7 +82,8 @@ func (r *replay) scan() (*wal.Contents, error) {
 
 func (r *replay) run(contents *wal.Contents) error {
 	err := contents.Visit(func(frame wal.Sequence, record *wal.Record) error {
-		if r.gather(frame, record); r.buffered < replayBufferBytes {
+		r.gather(frame, record)
+		if r.buffered < replayBufferBytes {
 			return nil
 		}
 		return r.restore()
@@ -146,7 +147,8 @@ func (r *replay) restore() error {
 	restorers.Wait()
 	for i, id := range ids {
 		// An incomplete file has its full size once it has been written to, so the first result stays.
-		if r.missing[id] = r.missing[id] || missing[i]; !r.missing[id] {
+		r.missing[id] = r.missing[id] || missing[i]
+		if !r.missing[id] {
 			delete(r.runs, id)
 		}
 	}

@@ -164,7 +164,8 @@ func (w *Writer) queue(m *pb.Message) {
 	defer f.mu.Unlock()
 	invariant.Check(!f.closed, "storage message after close")
 	if !w.mayFlushInMemory(m) {
-		if w.pending = coalesce(w.pending, m); w.state == writerIdle {
+		w.pending = coalesce(w.pending, m)
+		if w.state == writerIdle {
 			f.enqueue(w)
 		}
 		return
@@ -175,7 +176,8 @@ func (w *Writer) queue(m *pb.Message) {
 	w.flushingSince.Store(f.meter.now.Load())
 	f.mu.Unlock()
 	joined := w.flushInMemory()
-	if f.mu.Lock(); !joined {
+	f.mu.Lock()
+	if !joined {
 		w.flushingSince.Store(0)
 		f.enqueue(w)
 	}
@@ -213,7 +215,8 @@ func (w *Writer) flush() (joined bool, err error) {
 	if w.joinFrame(before, true) {
 		return true, nil
 	}
-	switch w.withdraw(); {
+	w.withdraw()
+	switch {
 	case len(w.entries) > 0:
 		err = w.syncSegment()
 	case w.wal.bypass:

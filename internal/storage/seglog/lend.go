@@ -135,7 +135,8 @@ func borrow(lender Lender, at logPosition) (entries []borrowed, previous batch.T
 		if err != nil {
 			return nil, 0, fmt.Errorf("%w: %s", errOtherHistory, err.Error())
 		}
-		if at.index, at.term = at.index+1, e.Term; e.Kind == KindBatch {
+		at.index, at.term = at.index+1, e.Term
+		if e.Kind == KindBatch {
 			at.offset = h.NextOffset()
 		}
 		entries, stored = append(entries, borrowed{stored[:length], at}), stored[length:]

@@ -289,7 +289,8 @@ func (p *patcher) prove(ctx context.Context, c cursor, turn int) (proven []finge
 				return nil, err
 			}
 			_ = s.close() // it was only read
-			if s, c.k, c.position = next, c.k+1, headerSize; s.placed && s.next() == c.logPosition {
+			s, c.k, c.position = next, c.k+1, headerSize
+			if s.placed && s.next() == c.logPosition {
 				return proven, nil
 			} else if s.placed {
 				return nil, errOtherHistory

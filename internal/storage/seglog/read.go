@@ -381,7 +381,8 @@ func (c *collector) add(s *segment, r record, next batch.Offset) error {
 	}
 	c.bytes += int(r.length)
 	keyed := c.keyed
-	if c.keyed = false; !isFirst && c.ranges[len(c.ranges)-1].extend(s, r, next, keyed) {
+	c.keyed = false
+	if !isFirst && c.ranges[len(c.ranges)-1].extend(s, r, next, keyed) {
 		return nil
 	}
 	c.ranges = append(c.ranges, Range{

@@ -18,7 +18,8 @@ func (l *Log) retryRead(read func() error) error {
 	removals := 0
 	for tried := []*segment(nil); ; err = read() {
 		if errors.Is(err, errSegmentRemoved) {
-			if removals++; removals == maxReadRestarts {
+			removals++
+			if removals == maxReadRestarts {
 				return err
 			}
 			continue

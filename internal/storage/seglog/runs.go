@@ -34,7 +34,8 @@ func (v *inspector) addRun(s *segment, from, to tail, atHeader, clean bool) {
 	}
 	v.extendEnd(run.Next, run.NextOffset)
 	extends := v.endsClean && atHeader
-	if v.endsClean = clean; extends {
+	v.endsClean = clean
+	if extends {
 		last := &v.runs[len(v.runs)-1]
 		if last.Next == run.First && last.NextOffset == run.FirstOffset && last.LastTerm == run.PreviousTerm {
 			last.Next, last.NextOffset, last.LastTerm = run.Next, run.NextOffset, run.LastTerm

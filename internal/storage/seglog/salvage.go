@@ -172,7 +172,8 @@ func (s *Salvage) list() error {
 		if err != nil {
 			return err
 		}
-		if segments[k] = (salvagedSegment{first: first, firstOffset: -1}); file.placed {
+		segments[k] = (salvagedSegment{first: first, firstOffset: -1})
+		if file.placed {
 			segments[k].firstOffset, segments[k].previousTerm = file.firstOffset, file.previousTerm
 		}
 		if err := file.close(); err != nil {

@@ -145,7 +145,8 @@ func (r *recovery) scanSegment(k int) (complete bool, err error) {
 	if c.bad != nil && (!last || r.incomplete != nil) {
 		err = r.reportCorruption(s.findingAt(s.tail, fmt.Sprintf("%v; this is not a torn write, because another segment follows", c.bad)))
 	}
-	if r.bad = c.bad; r.inspector != nil {
+	r.bad = c.bad
+	if r.inspector != nil {
 		r.inspector.badEnd[s.first] = c.bad != nil
 	}
 	return c.bad == nil, err

@@ -382,7 +382,8 @@ func (f *limitedFile) Close() error {
 		return err
 	}
 	others := slices.DeleteFunc(f.fs.named[f.name], func(other *limitedFile) bool { return other == f })
-	if f.fs.named[f.name] = others; len(others) == 0 {
+	f.fs.named[f.name] = others
+	if len(others) == 0 {
 		delete(f.fs.named, f.name)
 	}
 	return err

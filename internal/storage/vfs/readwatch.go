@@ -23,7 +23,8 @@ func WatchReads(inner FS) *ReadWatch { return &ReadWatch{FS: inner} }
 // Tick returns for how many of the preceding ticks the oldest read has been in flight, or fewer
 // just after an older read has returned. Only one goroutine may call it.
 func (w *ReadWatch) Tick() int {
-	if w.age++; w.inFlight[(w.generation.Load()+1)%2].Load() == 0 {
+	w.age++
+	if w.inFlight[(w.generation.Load()+1)%2].Load() == 0 {
 		w.generation.Add(1)
 		w.age = 0
 	}

@@ -141,7 +141,8 @@ func (q *queue) write(fd int, p []byte, off int64, rwFlags uint32, eager bool) (
 	pinner.Pin(&p[0])
 	defer pinner.Unpin()
 	r := &q.request
-	if r.opcode, r.flags, r.rwFlags = opWrite, flagEventFD, rwFlags; eager {
+	r.opcode, r.flags, r.rwFlags = opWrite, flagEventFD, rwFlags
+	if eager {
 		r.flags = 0
 	}
 	r.fd, r.buf, r.bytes, r.offset = uint32(fd), uint64(uintptr(unsafe.Pointer(&p[0]))), uint64(len(p)), off

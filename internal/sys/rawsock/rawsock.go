@@ -71,7 +71,8 @@ func (r *Reader) Read(b []byte) (int, error) {
 	}
 	r.buf = b[:min(len(b), maxBytes)]
 	err := r.raw.Read(r.try)
-	switch r.buf = nil; {
+	r.buf = nil
+	switch {
 	case err != nil:
 		return 0, err
 	case r.errno == syscall.EAGAIN:
@@ -110,7 +111,8 @@ func (w *Writer) TryWrite(b []byte) int {
 	}
 	w.buf = b
 	err := w.raw.Write(w.try)
-	if w.buf = nil; err != nil || w.errno != nil {
+	w.buf = nil
+	if err != nil || w.errno != nil {
 		return 0
 	}
 	return w.n

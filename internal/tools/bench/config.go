@@ -177,7 +177,8 @@ func (c Config) inFlightMax() int {
 func (c Config) withLoad(l Load) Config {
 	batch := max((c.BatchBytes-batchOverhead)/(c.RecordBytes+recordOverhead), 1)
 	if l.Burst == 0 {
-		if l.Burst = 1; l.Rate == 0 {
+		l.Burst = 1
+		if l.Rate == 0 {
 			l.Burst = batch
 		}
 	}

@@ -49,7 +49,8 @@ func playAll(ctx context.Context, scripts []script, emit func(Event)) error {
 		if err != nil {
 			return fmt.Errorf("scene %s: %w", s.name, err)
 		}
-		if results[s.name] = result; !result.GuaranteesHeld {
+		results[s.name] = result
+		if !result.GuaranteesHeld {
 			broken = append(broken, string(s.name))
 		}
 	}

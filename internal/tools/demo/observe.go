@@ -97,7 +97,8 @@ func (s *scene) readReplicas() (observation, error) {
 		if n.State != StateUp {
 			continue
 		}
-		if inSync--; inSync < 0 || n.LogEnd != o.HighWatermark {
+		inSync--
+		if inSync < 0 || n.LogEnd != o.HighWatermark {
 			return o, errors.New("a follower has not caught up")
 		}
 	}

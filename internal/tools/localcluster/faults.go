@@ -67,7 +67,8 @@ func (c *Cluster) Restart(ctx context.Context, node int) error {
 	}
 	return c.await(ctx, fmt.Sprint("restart node ", node), func(processes []*process) (bool, error) {
 		if !p.alive() {
-			if <-p.done; p.err == nil {
+			<-p.done
+			if p.err == nil {
 				return true, nil // a later Stop or Kill has overtaken the restart
 			}
 			return false, startError(node, p)

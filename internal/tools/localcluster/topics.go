@@ -23,7 +23,8 @@ func (c *Cluster) CreateTopic(ctx context.Context, name string, partitions int) 
 	attempts := 0
 	err := c.atAnyNode(ctx, "create topic", func(ctx context.Context, n *node.Node) error {
 		_, err := n.CreateTopic(ctx, node.NewTopic{Name: name, Partitions: int32(partitions), Replication: -1}, false)
-		if attempts++; attempts > 1 && errors.Is(err, metadata.ErrTopicExists) {
+		attempts++
+		if attempts > 1 && errors.Is(err, metadata.ErrTopicExists) {
 			return nil // created through a node that has stopped since
 		}
 		return err

@@ -164,14 +164,16 @@ func (r *run) keepProducing(ctx, stop context.Context, w workload) error {
 		if slices.ContainsFunc(idempotenceErrors, func(target error) bool { return errors.Is(p.Err(), target) }) {
 			r.doubt("a producer lost its idempotence, so an application could write duplicates: %v", p.Err())
 		}
-		if fruitless++; p.ID() >= 0 {
+		fruitless++
+		if p.ID() >= 0 {
 			fruitless = 0
 		}
 		if fruitless == maxFruitless || replacements == maxReplacements {
 			return p.Err()
 		}
 		replacements++
-		if sleep(stop, replaceInterval); stop.Err() != nil {
+		sleep(stop, replaceInterval)
+		if stop.Err() != nil {
 			return nil
 		}
 	}

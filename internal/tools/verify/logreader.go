@@ -86,7 +86,8 @@ func (l *logReader) decodeBatch(raw []byte, decompressor kgo.Decompressor) ([]ra
 	const codecBits = 7
 	if codec := raw[rawclient.FieldAttributes+1] & codecBits; codec != 0 {
 		sealed := slices.Clone(raw)
-		if rawclient.Seal(sealed); !slices.Equal(sealed, raw) {
+		rawclient.Seal(sealed)
+		if !slices.Equal(sealed, raw) {
 			return nil, errors.New("wrong checksum")
 		}
 		records, err := decompressor.Decompress(raw[rawclient.BatchHeaderSize:], kgo.CompressionCodecType(codec))

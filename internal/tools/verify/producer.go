@@ -141,7 +141,8 @@ func (p *Producer) SendKey(ctx context.Context, t Target, h *history.KeyHistory,
 	return p.send(ctx, size, func() (history.Value, *outstanding) {
 		h.Invoke(key)
 		return key, &outstanding{target: t, keyed: true, acknowledge: func(offset batch.Offset) {
-			if h.Acknowledged(key, offset); acknowledged != nil {
+			h.Acknowledged(key, offset)
+			if acknowledged != nil {
 				acknowledged()
 			}
 		}}

@@ -68,7 +68,8 @@ func (r *run) readBack(ctx context.Context, writable bool) error {
 // writeMarkers sends one record to each of partitions, and sets their outcomes by partition number.
 func (r *run) writeMarkers(ctx context.Context, name int32, partitions []*partition, outcomes []error) error {
 	producer, err := NewProducer(name, r.clientOptions(), func(t Target, err error) {
-		if outcomes[t.Partition] = nil; err != nil {
+		outcomes[t.Partition] = nil
+		if err != nil {
 			outcomes[t.Partition] = fmt.Errorf("%w: %w", errNoMarker, err)
 			return
 		}

@@ -170,7 +170,8 @@ func (r *run) checkHistory(p *partition) history.Result {
 		p.log.enter(p.History)
 		return p.History.CheckRealTime()
 	}
-	if p.log.enter(p.keys); r.failed.Load() {
+	p.log.enter(p.keys)
+	if r.failed.Load() {
 		return p.keys.Check()
 	}
 	return p.keys.CheckOrdered()

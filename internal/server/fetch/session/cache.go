@@ -121,7 +121,8 @@ func (c *Cache[S]) Acquire(id, epoch int32, byID bool) (*Session[S], error) {
 		return nil, ErrTopicID
 	}
 	s.inUse = true
-	if s.epoch++; epoch == math.MaxInt32 {
+	s.epoch++
+	if epoch == math.MaxInt32 {
 		s.epoch = 1
 	}
 	return s, nil
@@ -154,7 +155,8 @@ func (c *Cache[S]) End(id int32) (free []S) {
 		return nil
 	}
 	delete(c.open, id)
-	if s.ended = s.inUse; s.ended {
+	s.ended = s.inUse
+	if s.ended {
 		return nil
 	}
 	c.resize(s, Size{})

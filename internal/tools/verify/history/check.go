@@ -173,7 +173,8 @@ func (j *checker) checkSend(s *send, seen []Record) []Record {
 			missing = i
 			continue
 		}
-		if found++; found == 1 {
+		found++
+		if found == 1 {
 			base = at[0].Offset - batch.Offset(i)
 		}
 		whole = whole && at[0].Offset == base+batch.Offset(i)

@@ -109,7 +109,8 @@ func (h *KeyHistory) runChecks() *keyChecker {
 	j.checkDivergence()
 	copies := make(map[Value][]Record)
 	for _, r := range j.seen {
-		if copies[r.Value] = append(copies[r.Value], r); h.keys[r.Value] == nil {
+		copies[r.Value] = append(copies[r.Value], r)
+		if h.keys[r.Value] == nil {
 			j.result.add(&j.result.Phantom, newExample(Phantom, new(r.Value), "is at offset %d but was never sent", r.Offset))
 		}
 	}
@@ -207,7 +208,8 @@ func (j *keyChecker) checkGaps(r Read) {
 		}
 	}
 	for _, rec := range r.Records {
-		if skipTo(rec.Offset); rec.Offset < next {
+		skipTo(rec.Offset)
+		if rec.Offset < next {
 			j.result.add(&j.result.Gap, newExample(Gap, new(rec.Value), "was read at offset %d when %d was next", rec.Offset, next))
 		}
 		next = max(next, rec.Offset+1)

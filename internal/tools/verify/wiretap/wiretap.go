@@ -185,7 +185,8 @@ func (w *Tap) Problems() (first []string, count int) {
 }
 
 func (w *Tap) problem(format string, args ...any) {
-	if w.problemCount++; w.problemCount <= maxProblems {
+	w.problemCount++
+	if w.problemCount <= maxProblems {
 		w.problems = append(w.problems, fmt.Sprintf(format, args...))
 	}
 }
@@ -295,7 +296,8 @@ func (w *Tap) Response(conn uint64, frame []byte) (acknowledged []int32) {
 	}
 	w.events++
 	x := waiting[0]
-	if w.pending[conn] = waiting[1:]; len(waiting) == 1 {
+	w.pending[conn] = waiting[1:]
+	if len(waiting) == 1 {
 		delete(w.pending, conn)
 	}
 	if got := int32(binary.BigEndian.Uint32(frame[4:])); got != x.correlation {
@@ -342,7 +344,8 @@ func (w *Tap) produced(conn uint64, x exchange, body []byte) (acknowledged []int
 				return nil, fmt.Errorf("partition %d was not requested", p.Partition)
 			}
 			delete(x.batches, key)
-			if w.lastCodes[p.Partition] = p.ErrorCode; p.ErrorCode == 0 || p.ErrorCode == codeDuplicate {
+			w.lastCodes[p.Partition] = p.ErrorCode
+			if p.ErrorCode == 0 || p.ErrorCode == codeDuplicate {
 				acknowledged = append(acknowledged, p.Partition)
 			}
 			if b := w.batches[k]; b != nil { // nil after CheckLog
@@ -368,7 +371,8 @@ func (w *Tap) checkResult(conn uint64, x exchange, k batchKey, b *seenBatch, p k
 	case p.ErrorCode == codeOutOfOrder && w.predecessorMissing(conn, x, k, b):
 		count.Early++
 	case p.ErrorCode == codeDuplicate && b.resent:
-		if b.acks++; b.acks == 1 {
+		b.acks++
+		if b.acks == 1 {
 			b.firstAck, b.conn = w.events, conn
 		}
 		b.duplicates++
@@ -386,7 +390,8 @@ func (w *Tap) checkResult(conn uint64, x exchange, k batchKey, b *seenBatch, p k
 			count.Deduplicated++
 			return
 		}
-		if count.Contradicted++; len(w.contradictions) < maxContradictions {
+		count.Contradicted++
+		if len(w.contradictions) < maxContradictions {
 			w.contradictions = append(w.contradictions, Contradiction{k.partition, k.id, k.first, b.base, batch.Offset(p.BaseOffset)})
 		}
 	default:
