@@ -2,17 +2,14 @@ package producer
 
 import (
 	"crypto/tls"
-	"encoding/binary"
-	"io"
 	"net"
-	"sync"
 	"sync/atomic"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 )
 
 // scriptedBroker has every topic, with one partition, and lets the test answer each batch.
@@ -42,56 +39,23 @@ func startScripted(t *testing.T) *scriptedBroker { return startScriptedTLS(t, ni
 
 func startScriptedTLS(t *testing.T, config *tls.Config) *scriptedBroker {
 	t.Helper()
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if config != nil {
-		listener = tls.NewListener(listener, config)
-	}
-	b := &scriptedBroker{listener: listener, attempts: make(chan attempt, 100), ignored: make(chan kmsg.Request, 100)}
-	var running sync.WaitGroup
-	running.Go(func() {
-		for producerID := int64(0); ; producerID++ {
-			conn, err := listener.Accept()
-			if err != nil {
-				return
-			}
-			running.Go(func() { b.serve(conn, producerID) })
+	b := &scriptedBroker{attempts: make(chan attempt, 100), ignored: make(chan kmsg.Request, 100)}
+	var connections atomic.Int64
+	b.listener = kafkatest.Listen(t, func(conn net.Conn) {
+		if config != nil {
+			conn = tls.Server(conn, config)
 		}
-	})
-	t.Cleanup(func() {
-		listener.Close()
-		running.Wait() // the producer's cleanup has closed the connections
+		b.serve(t, conn, connections.Add(1)-1) // until the producer's cleanup closes the connection
 	})
 	return b
 }
 
 func (b *scriptedBroker) addr() string { return b.listener.Addr().String() }
 
-func (b *scriptedBroker) serve(conn net.Conn, producerID int64) {
-	defer conn.Close()
-	for {
-		var length uint32
-		if binary.Read(conn, binary.BigEndian, &length) != nil {
-			return
-		}
-		frame := make([]byte, length)
-		if _, err := io.ReadFull(conn, frame); err != nil {
-			return
-		}
-		prefix := wire.ParsePrefix([wire.PrefixSize]byte(frame))
-		request := kmsg.RequestForKey(int16(prefix.Key))
-		request.SetVersion(prefix.Version)
-		if _, body, err := prefix.ParseHeader(frame[wire.PrefixSize:]); err != nil || request.ReadFrom(body) != nil {
-			return
-		}
-		response := request.ResponseKind()
-		write := func() {
-			out := response.AppendTo(prefix.BeginResponse(nil))
-			wire.EndResponse(out, 0)
-			_, _ = conn.Write(out)
-		}
+func (b *scriptedBroker) serve(t *testing.T, conn net.Conn, producerID int64) {
+	for call := range kafkatest.Calls(t, conn) {
+		request, response := call.Request, call.Request.ResponseKind()
+		write := func() { call.Respond(response) }
 		if produce, ok := request.(*kmsg.ProduceRequest); ok {
 			b.queue(conn, produce.Topics[0], response.(*kmsg.ProduceResponse), write)
 			continue
@@ -100,7 +64,7 @@ func (b *scriptedBroker) serve(conn net.Conn, producerID int64) {
 			b.ignored <- request
 			continue
 		}
-		b.fill(request, response, producerID)
+		b.fill(conn, request, response, producerID)
 		if topic := b.keyed.Load(); topic != nil {
 			topic.fill(request, response)
 		}
@@ -128,7 +92,7 @@ func (b *scriptedBroker) queue(conn net.Conn, topic kmsg.ProduceRequestTopic, re
 	b.attempts <- a
 }
 
-func (b *scriptedBroker) fill(request kmsg.Request, response kmsg.Response, producerID int64) {
+func (b *scriptedBroker) fill(conn net.Conn, request kmsg.Request, response kmsg.Response, producerID int64) {
 	switch response := response.(type) {
 	case *kmsg.ApiVersionsResponse:
 		for key, version := range map[kmsg.Key]int16{
@@ -144,7 +108,7 @@ func (b *scriptedBroker) fill(request kmsg.Request, response kmsg.Response, prod
 	case *kmsg.InitProducerIDResponse:
 		response.ProducerID, response.ProducerEpoch = producerID, 0
 	case *kmsg.MetadataResponse:
-		response.Brokers = []kmsg.MetadataResponseBroker{{Host: "127.0.0.1", Port: int32(b.listener.Addr().(*net.TCPAddr).Port)}}
+		response.Brokers = []kmsg.MetadataResponseBroker{{Host: "127.0.0.1", Port: int32(conn.LocalAddr().(*net.TCPAddr).Port)}}
 		for _, topic := range request.(*kmsg.MetadataRequest).Topics {
 			response.Topics = append(response.Topics, kmsg.MetadataResponseTopic{Topic: topic.Topic, Partitions: make([]kmsg.MetadataResponseTopicPartition, 1)})
 		}

@@ -5,8 +5,8 @@ package brokershim
 import (
 	"context"
 	"encoding/binary"
+	"io"
 	"net"
-	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -42,72 +43,28 @@ func Start(t testing.TB, broker string, handle Handler) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	s := &shim{t: t, addr: listener.Addr().(*net.TCPAddr), broker: upstream, handle: handle}
-	var running sync.WaitGroup
-	running.Go(func() {
-		for {
-			conn, err := listener.Accept()
-			if err != nil {
-				return
-			}
-			context.AfterFunc(t.Context(), func() { _ = conn.Close() })
-			running.Go(func() { s.serve(rawclient.New(conn, rawclient.Options{Timeout: idleTimeout})) })
-		}
-	})
-	t.Cleanup(func() {
-		_ = listener.Close()
-		running.Wait()
-		_ = upstream.Close()
-	})
+	t.Cleanup(func() { _ = upstream.Close() })
+	s := &shim{t: t, broker: upstream, handle: handle}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.addr = kafkatest.Listen(t, s.serve).Addr().(*net.TCPAddr)
 	return s.addr.String()
 }
 
-// serve handles the requests of one connection, which has the same framing in both directions.
-func (s *shim) serve(client *rawclient.Client) {
-	defer client.Close()
-	for hanging := false; ; {
-		frame, err := client.ReceiveFrame()
-		if err != nil {
+// serve handles the requests of one connection.
+func (s *shim) serve(conn net.Conn) {
+	context.AfterFunc(s.t.Context(), func() { _ = conn.Close() })
+	for call := range kafkatest.Calls(s.t, conn) {
+		resp := s.respond(call.Request)
+		if resp == nil {
+			_, _ = io.Copy(io.Discard, conn)
 			return
 		}
-		if hanging {
-			continue
-		}
-		resp := s.respond(frame)
-		if hanging = resp == nil; hanging {
-			continue
-		}
-		out := slices.Concat(make([]byte, 4), frame[4:8])
-		if hasHeaderTags(resp) {
-			out = append(out, 0)
-		}
-		out = resp.AppendTo(out)
-		binary.BigEndian.PutUint32(out, uint32(len(out)-4))
-		if client.SendRaw(out) != nil {
-			return
-		}
+		call.Respond(resp)
 	}
 }
 
-func hasHeaderTags(resp kmsg.Response) bool {
-	return resp.IsFlexible() && resp.Key() != int16(kmsg.ApiVersions)
-}
-
-func (s *shim) respond(frame []byte) kmsg.Response {
-	req := kmsg.RequestForKey(int16(binary.BigEndian.Uint16(frame)))
-	req.SetVersion(int16(binary.BigEndian.Uint16(frame[2:])))
-	body := frame[10+max(0, int16(binary.BigEndian.Uint16(frame[8:]))):] // after the client ID
-	if req.IsFlexible() {
-		body = body[1:]
-	}
-	if err := req.ReadFrom(body); err != nil {
-		s.t.Errorf("decode request with API key %d: %v", req.Key(), err)
-		return nil
-	}
+func (s *shim) respond(req kmsg.Request) kmsg.Response {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.handle(req, s.forward)
@@ -122,7 +79,7 @@ func (s *shim) forward(req kmsg.Request) kmsg.Response {
 	}
 	if err == nil {
 		body := frame[4:]
-		if hasHeaderTags(resp) {
+		if kafkatest.HasHeaderTags(resp) {
 			body = body[1:]
 		}
 		if req.Key() == int16(kmsg.ApiVersions) && int16(binary.BigEndian.Uint16(body)) == kerr.UnsupportedVersion.Code {

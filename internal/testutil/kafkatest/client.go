@@ -1,5 +1,6 @@
 // Package kafkatest is a Kafka client for unit tests: an in-memory connection, builders
 // for batches and requests, and formatters that reduce a response to one comparable line.
+// Listen and Calls are the other side, on which tests of clients build scripted brokers.
 //
 // It does not import the server, so the server's internal tests can use it too.
 package kafkatest
@@ -99,13 +100,15 @@ func (c *Client) Receive() kmsg.Response {
 }
 
 // ReceiveFrame reads one response frame and returns it without its length.
-func (c *Client) ReceiveFrame() ([]byte, error) {
+func (c *Client) ReceiveFrame() ([]byte, error) { return readFrame(c.Conn) }
+
+func readFrame(conn net.Conn) ([]byte, error) {
 	var length [4]byte
-	if _, err := io.ReadFull(c.Conn, length[:]); err != nil {
+	if _, err := io.ReadFull(conn, length[:]); err != nil {
 		return nil, err
 	}
 	body := make([]byte, binary.BigEndian.Uint32(length[:]))
-	_, err := io.ReadFull(c.Conn, body)
+	_, err := io.ReadFull(conn, body)
 	return body, err
 }
 

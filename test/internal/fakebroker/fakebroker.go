@@ -2,13 +2,12 @@
 package fakebroker
 
 import (
-	"encoding/binary"
-	"io"
 	"net"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -20,46 +19,27 @@ const maxPending = 64
 func Client(t *testing.T, responses ...kmsg.Response) (c *rawclient.Client, requests <-chan int) {
 	ours, theirs := net.Pipe()
 	t.Cleanup(func() { _ = ours.Close(); _ = theirs.Close() })
-	frames, count := make(chan []byte, maxPending), make(chan int, 1)
+	calls, count := make(chan kafkatest.Call, maxPending), make(chan int, 1)
 	go func() { // read ahead, so that pipelined writes do not block
-		defer close(frames)
+		defer close(calls)
 		n := 0
-		defer func() { count <- n }()
-		for ; ; n++ {
-			var size [4]byte
-			if _, err := io.ReadFull(theirs, size[:]); err != nil {
-				return
-			}
-			frame := make([]byte, binary.BigEndian.Uint32(size[:]))
-			if _, err := io.ReadFull(theirs, frame); err != nil {
-				return
-			}
-			frames <- frame
+		for call := range kafkatest.Calls(t, theirs) {
+			calls <- call
+			n++
 		}
+		count <- n
 	}()
 	go func() {
 		for _, resp := range responses {
-			frame, ok := <-frames
+			call, ok := <-calls
 			if !ok {
 				return
 			}
-			if _, err := theirs.Write(encodeResponse(frame, resp)); err != nil {
-				return
-			}
+			resp.SetVersion(call.Request.GetVersion())
+			call.Respond(resp)
 		}
 	}()
 	return rawclient.New(ours, rawclient.Options{}), count
-}
-
-func encodeResponse(request []byte, resp kmsg.Response) []byte {
-	resp.SetVersion(int16(binary.BigEndian.Uint16(request[2:])))
-	frame := append([]byte{0, 0, 0, 0}, request[4:8]...)
-	if resp.IsFlexible() {
-		frame = append(frame, 0)
-	}
-	frame = resp.AppendTo(frame)
-	binary.BigEndian.PutUint32(frame, uint32(len(frame)-4))
-	return frame
 }
 
 // Produced returns a produce response for one partition.
