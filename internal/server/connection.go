@@ -63,8 +63,8 @@ var (
 	errResponseDropped = errors.New("produce response dropped on purpose")
 )
 
-// connection is one client connection. Its fields belong to the goroutine in read, unless noted
-// otherwise.
+// connection is one client connection. Its fields belong to the goroutine that calls run, unless
+// noted otherwise.
 type connection struct {
 	server   *Server
 	nc       net.Conn // the socket, also with TLS
@@ -72,7 +72,6 @@ type connection struct {
 	session  *request.Session
 	ctx      context.Context // passed to handlers
 	stopping <-chan struct{}
-	raw      *rawsock.Reader // below in and tls
 	in       *bufio.Reader
 	socket   io.Writer // used by one goroutine at a time
 	length   [wire.LengthSize]byte
@@ -96,7 +95,6 @@ type connection struct {
 	seenPartitions map[partitionKey]int
 	share          *memlimit.Client // what its batches hold of Budgets.Partitions; outlives it
 	skipped        map[producerKey]skippedBatch
-	inline         inlineCalls
 
 	// These fields are safe for use by any goroutine.
 	activity    connActivity
@@ -105,7 +103,6 @@ type connection struct {
 	once        sync.Once
 	aborted     chan struct{} // closed by abort, after closeReason is set
 	closeReason closeReason
-	done        chan struct{} // closed by finish
 }
 
 func newConnection(s *Server, g *connections, nc net.Conn, l *request.Listener, ctx context.Context, stopping <-chan struct{}) *connection {
@@ -116,32 +113,19 @@ func newConnection(s *Server, g *connections, nc net.Conn, l *request.Listener, 
 		seenPartitions: make(map[partitionKey]int),
 		watch:          callWatch{aborted: make(chan struct{})},
 		aborted:        make(chan struct{}),
-		done:           make(chan struct{}),
-		raw:            rawsock.NewReader(nc),
 	}
 	if l.TLS != nil {
-		c.tls = newTLSConn(nc, c.raw, l.TLS)
+		c.tls = newTLSConn(nc, l.TLS)
 		c.in, c.socket = bufio.NewReaderSize(c.tls, readAhead), c.tls
 	} else {
-		c.in, c.socket = bufio.NewReaderSize(c.raw, readAhead), rawsock.NewWriter(nc)
+		c.in, c.socket = bufio.NewReaderSize(rawsock.NewReader(nc), readAhead), rawsock.NewWriter(nc)
 	}
 	return c
 }
 
 // run serves the connection until it is closed.
 func (c *connection) run() {
-	if e := (closeReason{}); errors.As(c.login(), &e) {
-		c.finish(e)
-		return
-	}
-	c.read()
-	<-c.done
-}
-
-// finish closes the connection once it is no longer read.
-func (c *connection) finish(e closeReason) {
-	defer close(c.done)
-	c.handOver()
+	e := c.read()
 	if e.mode != closeDrain {
 		c.abort(e)
 	} else if errors.Is(e, errClientClosed) {
@@ -183,29 +167,26 @@ func (c *connection) stopReading() {
 	c.nc.SetReadDeadline(time.Unix(1, 0))
 }
 
-// read serves requests and then closes the connection, unless another goroutine replaces it.
-func (c *connection) read() {
-	for c.completeInline() {
+// read serves requests until the connection must close, and returns the reason.
+func (c *connection) read() closeReason {
+	if e := (closeReason{}); errors.As(c.login(), &e) {
+		return e
+	}
+	for {
 		size, err := c.readHead()
 		if err == nil {
 			err = c.serveRequest(size)
 		}
+		if e := (closeReason{}); errors.As(err, &e) {
+			return e
+		}
+		if errors.Is(err, request.ErrAborted) {
+			return quiet(err)
+		}
 		if err != nil {
-			c.finish(reasonOf(err))
-			return
+			return logged(err)
 		}
 	}
-}
-
-// reasonOf returns how an error of a request closes its connection.
-func reasonOf(err error) closeReason {
-	if e, ok := errors.AsType[closeReason](err); ok {
-		return e
-	}
-	if errors.Is(err, request.ErrAborted) {
-		return quiet(err)
-	}
-	return logged(err)
 }
 
 func closed(c <-chan struct{}) bool {
@@ -261,9 +242,7 @@ func (c *connection) fill(b []byte, midFrame bool) error {
 	for have < len(b) {
 		n, err := c.in.Read(b[have:])
 		have += n
-		if errors.Is(err, rawsock.ErrWouldBlock) {
-			c.handOver()
-		} else if err != nil && have < len(b) {
+		if err != nil && have < len(b) {
 			return c.readFailure(err, midFrame || have > 0)
 		}
 		if midFrame && have-marked >= readProgressBytes {
@@ -317,9 +296,6 @@ func (c *connection) serveRequest(size int) error {
 	supported := ok && c.prefix.Version >= a.min && c.prefix.Version <= a.max
 	if !supported && (c.prefix.Key != wire.KeyApiVersions || c.prefix.Version < 0) {
 		return fmt.Errorf("unsupported %s version %d: supported versions are %d to %d", c.prefix.Key, c.prefix.Version, a.min, a.max)
-	}
-	if a.handle != nil || size > inlineBytes {
-		c.handOver()
 	}
 	if err := c.awaitQuota(size); err != nil {
 		return err

@@ -28,8 +28,6 @@ type connections struct {
 	saslOnce sync.Once
 	// ticks is the reaper's clock. It starts at 1.
 	ticks atomic.Int64
-	// inline has a lock of its own.
-	inline inlineWatch
 }
 
 func newConnections() *connections {

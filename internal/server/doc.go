@@ -15,8 +15,6 @@
 //	                                                   Done ← partition's goroutine
 //	socket ← wire.ProduceEncoder ← one result per partition                  (writer)
 //
-// For small requests to unreplicated partitions the reader does all of that (produce_inline.go).
-//
 // Any other request starts once all earlier responses are written. The reader executes it and
 // writes the response.
 //

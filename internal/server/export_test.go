@@ -40,11 +40,3 @@ func ReservedBytes(s *Server) (bytes int64) {
 	}
 	return bytes
 }
-
-// StopInlineWatch keeps the timer for stuck readers from being set. s must be serving.
-func StopInlineWatch(s *Server) {
-	w := &s.serving.Load().inline
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.armed = true
-}

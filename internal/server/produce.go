@@ -30,7 +30,6 @@ const defaultProduceTimeout = 30 * time.Second
 // which waits while a partition's share is full. After that only the partitions modify it, each its
 // own producedPartition, which the writer reads once acked is set. Done may be called at any time,
 // even after the writer has given up on the call. That is safe because such a call is not reused.
-// For an inline call, the reader does the writer's part.
 type produceCall struct {
 	prefix  wire.Prefix
 	acks    int16
@@ -56,10 +55,8 @@ type produceCall struct {
 	ended  atomic.Bool
 	waited time.Duration
 
-	// recordErrors counts the records that the response may name, and replicated is set if a
-	// partition has other replicas. The reader goroutine owns them.
+	// recordErrors counts the records that the response may name. The reader goroutine owns it.
 	recordErrors int
-	replicated   bool
 
 	topics     []producedTopic
 	partitions []producedPartition // of all topics, in order
@@ -162,16 +159,6 @@ func (c *produceCall) closeOne() {
 	}
 }
 
-// takeCompletion receives the signal of a complete call, and reports whether there was one.
-func (c *produceCall) takeCompletion() bool {
-	select {
-	case <-c.complete:
-		return true
-	default:
-		return false
-	}
-}
-
 // end gives up on the partitions that have not responded. The reader goroutine cancels those that
 // it submits later.
 func (c *produceCall) end(now time.Time) {
@@ -225,7 +212,7 @@ func (s *Server) recycle(call *produceCall) {
 const producedBytes = 1024
 
 // produce reads, validates and submits a Produce v0-13 request (KIP-98). The writer goroutine
-// or completeInline responds.
+// responds.
 func (c *connection) produce(size int) error {
 	c.awaitProduceSlot(size)
 	b := &c.server.Budgets.Produce
@@ -273,7 +260,7 @@ func (c *connection) newProduceCall(f *request.Frame, size int) (*produceCall, e
 		call.timeout = defaultProduceTimeout
 	}
 	call.start, call.frameBudget, call.callBudget = c.server.Now(), f.Mem.Budget(), producing.Budget()
-	call.meter, call.mutes, call.recordErrors, call.replicated = c.meter, c.mutes, 0, false
+	call.meter, call.mutes, call.recordErrors = c.meter, c.mutes, 0
 	c.meter.Charge(quota.ProducedBytes, wire.LengthSize+wire.PrefixSize+size)
 	call.open.Store(1)
 	call.users.Store(2)

@@ -45,7 +45,6 @@ func (c *connection) submit(call *produceCall) (err error) {
 	}
 	wait := true
 	for _, p := range full {
-		c.handOver()
 		ticket := c.server.Budgets.Partitions.Enqueue(p.key, c.share, p.claimBytes())
 		wait = wait && (c.awaitShare(p, ticket) || !p.leads())
 		if claim, ok := ticket.End(); ok {
@@ -113,9 +112,6 @@ func (c *connection) submitBatch(p *producedPartition, claim memlimit.Claim) {
 	p.takeBuffer(c.server.Env)
 	claim.Shrink(partition.ClaimBytes(s.Header.Size) + p.keyClaimBytes())
 	s.Claim, s.StoredLate = claim, c.server.storedLate
-	if c.inline.active {
-		s.Inline = &c.inline.frame
-	}
 	if len(c.skipped) > 0 {
 		c.renewSkipped(p)
 	}

@@ -164,7 +164,6 @@ func (k *produceCheck) partition(i int, topic *metadata.Topic, records []byte) (
 // invalid.
 func (k *produceCheck) records(p *producedPartition, topic *metadata.Topic, replica request.Partition, records []byte, header batch.Header) {
 	status := replica.Status()
-	k.call.replicated = k.call.replicated || status.Replicated
 	scheme := status.KeyScheme
 	if scheme != nil {
 		scheme = k.planKeys(p, topic, scheme, header)

@@ -34,14 +34,12 @@ type outstanding struct {
 func (c *connection) awaitProduceSlot(size int) {
 	for c.outstanding.calls >= outstandingMax ||
 		c.outstanding.calls > 0 && c.outstanding.bytes+size > c.server.Config.RequestBytesMax {
-		c.handOver()
 		c.free(<-c.freed)
 	}
 }
 
 // awaitProduces waits until no produce request is in flight.
 func (c *connection) awaitProduces() {
-	c.handOver()
 	for c.outstanding.calls > 0 {
 		c.free(<-c.freed)
 	}
@@ -52,8 +50,7 @@ func (c *connection) free(o outstanding) {
 	c.outstanding.bytes -= o.bytes
 }
 
-// enqueue hands a call to the writer goroutine, unless the reader keeps it. The queue has room,
-// thanks to awaitProduceSlot.
+// enqueue hands a call to the writer goroutine. It never blocks, thanks to awaitProduceSlot.
 func (c *connection) enqueue(call *produceCall) {
 	if c.queue == nil {
 		c.queue = make(chan *produceCall, outstandingMax)
@@ -62,13 +59,10 @@ func (c *connection) enqueue(call *produceCall) {
 		w := produceWriter{c: c, timer: time.NewTimer(0)}
 		go w.run()
 	}
-	c.activity.inFlight.Add(1)
-	if !c.keepInline(call) {
-		c.handOver()
-		c.queue <- call
-	}
 	c.outstanding.calls++
 	c.outstanding.bytes += call.size
+	c.activity.inFlight.Add(1)
+	c.queue <- call
 }
 
 // produceWriter is a connection's writer goroutine. It responds to queued calls in order.
@@ -92,28 +86,24 @@ func (w *produceWriter) run() {
 		if !ok {
 			return
 		}
-		w.finish(call, w.await(call))
-	}
-}
-
-// finish responds to a call and releases it. complete means that its signal has been received.
-func (w *produceWriter) finish(call *produceCall, complete bool) {
-	if !complete {
-		call.end(w.c.server.Now())
-	}
-	call.chargeProducers()
-	if !closed(w.c.aborted) {
-		w.respond(call)
-		w.c.server.Metrics.ObserveRequest(wire.KeyProduce, w.c.server.Now().Sub(call.start))
-	}
-	w.done.calls++
-	w.done.bytes += call.size
-	if len(w.out) >= flushBytes {
-		w.flush()
-	}
-	call.leave()
-	if complete {
-		w.c.server.recycle(call)
+		complete := w.await(call)
+		if !complete {
+			call.end(w.c.server.Now())
+		}
+		call.chargeProducers()
+		if !closed(w.c.aborted) {
+			w.respond(call)
+			w.c.server.Metrics.ObserveRequest(wire.KeyProduce, w.c.server.Now().Sub(call.start))
+		}
+		w.done.calls++
+		w.done.bytes += call.size
+		if len(w.out) >= flushBytes {
+			w.flush()
+		}
+		call.leave()
+		if complete {
+			w.c.server.recycle(call)
+		}
 	}
 }
 
@@ -141,8 +131,10 @@ func (w *produceWriter) next() (*produceCall, bool) {
 // with its connection, or once other requests wait for memory that it keeps the connection from
 // releasing. It flushes buffered responses before it blocks.
 func (w *produceWriter) await(call *produceCall) bool {
-	if call.takeCompletion() {
+	select {
+	case <-call.complete:
 		return true
+	default:
 	}
 	w.flush()
 	for {

@@ -64,7 +64,6 @@ func (c *connection) awaitQuota(size int) error {
 	if c.meter == nil && c.server.Node.Topics().Quotas() == nil {
 		return nil
 	}
-	c.handOver()
 	c.startRead(nil)
 	start, err := c.in.Peek(min(size, peekBytes))
 	c.endRead()

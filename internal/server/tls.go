@@ -108,8 +108,8 @@ type tlsConn struct {
 	socket tlsSocket
 }
 
-func newTLSConn(nc net.Conn, in *rawsock.Reader, config *tls.Config) *tlsConn {
-	t := &tlsConn{socket: tlsSocket{Conn: nc, in: in, out: rawsock.NewWriter(nc)}}
+func newTLSConn(nc net.Conn, config *tls.Config) *tlsConn {
+	t := &tlsConn{socket: tlsSocket{Conn: nc, in: rawsock.NewReader(nc), out: rawsock.NewWriter(nc)}}
 	t.Conn = tls.Server(&t.socket, config)
 	return t
 }

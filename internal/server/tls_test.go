@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"crypto/tls"
 	"crypto/x509/pkix"
-	"errors"
 	"io"
 	"log/slog"
 	"net"
@@ -25,7 +24,6 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
 	"github.com/oncemq/oncemq/internal/testutil/testcert"
-	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
 // tlsListener returns a listener whose certificate is from ca, and which asks clients for one from
@@ -259,45 +257,4 @@ func TestHalfCloseEndsLongPollOverTLS(t *testing.T) {
 	if last != 21 {
 		t.Errorf("last TLS record has type %d, want an alert", last)
 	}
-}
-
-// An inline call makes reads return instead of wait, also in the middle of a TLS record.
-func TestInlineProduceOverTLSResumesPartialRecord(t *testing.T) {
-	ca, node := testcert.NewCA(), fakenode.New()
-	node.AddTopic("t", 1)
-	h, dial := serveTCP(t, server.Config{}, node, tlsListener(t, ca, nil))
-	socket := &withholdingConn{Conn: dial()}
-	conn := tlsClient(socket, ca.ClientConfig())
-	if err := conn.Handshake(); err != nil {
-		t.Fatal(err)
-	}
-	server.StopInlineWatch(h.Server) // the reader must hand the first call over itself
-	c := rawclient.New(conn, rawclient.Options{Timeout: time.Minute})
-	req := kafkatest.ProduceOne(9, -1, kafkatest.Plain(1, ""))
-	socket.held = []byte{}
-	if err := errors.Join(c.Send(req), c.Send(req)); err != nil {
-		t.Fatal(err)
-	}
-	for i, part := range [][]byte{socket.held[:len(socket.held)-10], socket.held[len(socket.held)-10:]} {
-		if _, err := socket.Conn.Write(part); err != nil {
-			t.Fatal(err)
-		}
-		if r, err := c.ReceiveProduce(); err != nil || r.Code != 0 || int(r.Base) != i {
-			t.Fatalf("response %d = %+v, %v", i, r, err)
-		}
-	}
-}
-
-// withholdingConn appends writes to held, once that is not nil.
-type withholdingConn struct {
-	net.Conn
-	held []byte
-}
-
-func (c *withholdingConn) Write(b []byte) (int, error) {
-	if c.held == nil {
-		return c.Conn.Write(b)
-	}
-	c.held = append(c.held, b...)
-	return len(b), nil
 }

@@ -51,7 +51,6 @@ var exceptions = []exception{
 	{"concurrency", "internal/storage/raftlog/state.go", "all flushers share the state file's fsyncs"},
 	{"concurrency", "internal/storage/raftlog/state_open.go", "creates the condition variable of state.go"},
 	{"concurrency", "internal/storage/raftlog/wal.go", "loops announce their appends without a lock"},
-	{"concurrency", "internal/storage/raftlog/wal_inline.go", "a timer starts the frame of a stuck owner"},
 	{"concurrency", "internal/storage/raftlog/wal_replay.go", "syncs the replayed segments in parallel"},
 	{"concurrency", "internal/storage/raftlog/writer.go", "the queue between a loop and its flusher"},
 	{"concurrency", "internal/storage/seglog/buffer.go", "readers and the scrubber share the appender's buffer"},

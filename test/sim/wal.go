@@ -8,7 +8,7 @@ const (
 
 var walBugs = []replicaBug{
 	{"wal: frames are not fsynced", walDir + "files.go", []edit{
-		{"return vfs.WriteSynced(w.file, appendFrame(w.buf[:0], w.salt, slot.Sequence, records), slot.Position, eager)",
+		{"return vfs.WriteSynced(w.file, appendFrame(w.buf[:0], w.salt, slot.Sequence, records), slot.Position)",
 			"_, err := w.file.WriteAt(appendFrame(w.buf[:0], w.salt, slot.Sequence, records), slot.Position)\nreturn err"},
 	}, 100},
 	{"wal: a file is reused before its checkpoint", walDir + "ring.go", []edit{
@@ -35,7 +35,7 @@ var storageBugs = []testedBug{
 		{"w.fenceRecords()", ""},
 	}, "TestClosedWriterFencesWALRecords"},
 	{"wal: a flush is acknowledged before its frame is durable", raftlogDir + "wal.go", []edit{
-		{"for _, w := range a.batch {\n\t\tw.respond(inline && len(a.batch) <= gatherRecords)", "for _, w := range a.batch {\n\t\tw.gathered = false"},
+		{"for _, w := range a.batch {\n\t\tw.respond()", "for _, w := range a.batch {\n\t\tw.gathered = false"},
 		{"err = a.writer.Write(", "for _, w := range a.batch { w.sink.Flushed(w.responses, w.rolled()) }\n\t\terr = a.writer.Write("},
 	}, "TestWALSurvivesEveryCrash"},
 	{"wal: a message without entries is acknowledged before an earlier frame", raftlogDir + "writer.go", []edit{
@@ -61,12 +61,6 @@ var storageBugs = []testedBug{
 	{"wal: a parked writer keeps its records", raftlogDir + "flusher.go", []edit{
 		{"cmp.Or(w.leaveWAL(), err)", "cmp.Or(err)"},
 	}, "TestParkedAndClosedWritersDoNotBlockCheckpoint"},
-	{"wal: no flusher is woken after an inline frame", raftlogDir + "wal.go", []edit{
-		{"f.queueFrame(!inline)", "f.queueFrame(true)"},
-	}, "TestFlushersContinueAfterInlineFrame"},
-	{"wal: an inline frame starts while another is in flight", raftlogDir + "wal_inline.go", []edit{
-		{"if a.writing || len", "if len"},
-	}, "TestDeferredRecordsNeverWaitForTheirOwner"},
 	{"wal: a layout that hit a full disk is forgotten", raftlogDir + "wal_checkpoint.go", []edit{
 		{"a.unrecorded = layout", ""},
 	}, "TestLayoutIsRepeatedAfterFullDisk"},

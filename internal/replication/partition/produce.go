@@ -429,7 +429,7 @@ func (p *stateMachine) Fail(err error) {
 
 func (p *stateMachine) status() Status {
 	s := Status{
-		Ready: p.Ready(), Replicated: p.IsReplicated(), Term: p.Term(),
+		Ready: p.Ready(), Term: p.Term(),
 		LogStart: p.LogStart(), HighWatermark: p.highWatermark, NextOffset: p.next,
 		Producers: p.pending.Producers(),
 		Leader:    p.Leader(),

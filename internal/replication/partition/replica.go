@@ -93,18 +93,10 @@ func (p *Replica) Submit(s *Submission) error {
 		s.Done.Done(Ack{Base: -1, LogStart: -1, Err: p.offline()})
 		return nil
 	}
-	if !p.enter(s) {
+	if !p.loop.Submit(s, chargeOf(s).size) {
 		return raftgroup.ErrStopped
 	}
 	return nil
-}
-
-func (p *Replica) enter(s *Submission) bool {
-	size := chargeOf(s).size
-	if s.Inline != nil && size == 0 {
-		return p.loop.SubmitInline(s, s.Inline)
-	}
-	return p.loop.Submit(s, size)
 }
 
 // OpenOffline returns a placeholder for a partition that failed to open with err. Every submission

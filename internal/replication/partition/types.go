@@ -98,9 +98,6 @@ type Submission struct {
 	// StoredLate, if not nil, is called on the loop goroutine if the batch is stored although Done
 	// gets ErrCanceled. It must not block.
 	StoredLate func(batch.Header)
-	// Inline, if set together with Claim, lets Submit decide on the batch and call Done before it
-	// returns. The submitter must then start the frame; see raftgroup.Loop.SubmitInline.
-	Inline *raftlog.DeferredFrame
 
 	canceled atomic.Bool
 }
@@ -144,8 +141,6 @@ type Status struct {
 	Ready bool
 	// Following means that this replica is online and knows another one as the leader.
 	Following bool
-	// Replicated means that the Raft group has or has had other members.
-	Replicated bool
 	// Term is the Raft term, which is Kafka's leader epoch. It never decreases.
 	Term batch.Term
 	// LogStart is the first readable offset, HighWatermark the first that is not readable yet, and

@@ -187,8 +187,7 @@ func TestDetachKeepsEveryFieldOfTheSubmission(t *testing.T) {
 	}
 	detached := reflect.ValueOf(s.Detach()).Elem()
 	for i := range detached.NumField() {
-		// Inline concerns only the call of Submit.
-		if name := detached.Type().Field(i).Name; name != "Inline" && detached.Field(i).IsZero() {
+		if name := detached.Type().Field(i).Name; detached.Field(i).IsZero() {
 			t.Errorf("the detached submission lacks %s", name)
 		}
 	}

@@ -12,8 +12,8 @@
 //
 // Invariants:
 //
-//  1. Only the loop goroutine touches the Core and the StateMachine; a goroutine that has borrowed a
-//     turn (inline.go) counts as it. Proposals are never forwarded to another replica.
+//  1. Only the loop goroutine touches the Core and the StateMachine. Proposals are never forwarded
+//     to another replica.
 //  2. A leader is ready only after it has applied the first entry of its term, and therefore every
 //     entry of earlier leaders.
 //  3. A snapshot is exactly the state after the last entry of a segment. It is copied on the loop

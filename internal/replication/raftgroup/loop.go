@@ -108,7 +108,6 @@ type Loop[S any] struct {
 	published Leadership // last value reported to the host
 	drain     func()     // runs the remaining turns of a stepped replica
 	spare     mail[S]    // the previous turn's mail, reused
-	borrowed  mail[S]    // the mail of a turn on another goroutine; see inline.go
 
 	sleep          sleep
 	recordedCommit seglog.Index // see recordCommit
@@ -140,7 +139,7 @@ func NewLoop[S any](cfg Config, c *Core, s Handler[S]) *Loop[S] {
 	c.space.claim, c.space.spend = cfg.ClaimSpace, cfg.SpendSpace
 	c.late.allowed = cfg.LateCommits && cfg.Peers != nil
 	l.box.peers, l.box.group = cfg.Peers, c.pendingSnapshots.template.Group
-	l.writer = cfg.Flushers.NewWriter(cfg.Log, sink[S]{l.box, l})
+	l.writer = cfg.Flushers.NewWriter(cfg.Log, l.box)
 	l.box.expect = l.writer.Expect
 	c.health.measure = l.writer.Delay
 	c.health.observer, _ = cfg.Host.(StallObserver)
@@ -217,7 +216,7 @@ func (l *Loop[S]) runTurns() {
 			}
 		}
 		var more bool
-		l.spare, more = l.box.take(l.spare, l.core.settled)
+		l.spare, more = l.box.take(l.spare, l.core.settled())
 		if !more {
 			l.finish()
 			return
@@ -457,11 +456,7 @@ func (l *Loop[S]) goOffline(err error) {
 	if err == nil || l.core.offline != nil {
 		return
 	}
-	// The log may block on errors, and other partitions wait for a borrowed turn.
-	report := func(time.Time) { l.logger.Error("taking replica offline", "error", err) }
-	if l.borrowed.empty() || !l.box.post(report) {
-		report(noTime)
-	}
+	l.logger.Error("taking replica offline", "error", err)
 	l.recordCommit()
 	l.core.takeOffline(err)
 	l.unschedule()

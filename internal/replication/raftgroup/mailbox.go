@@ -28,8 +28,6 @@ type mailbox[S any] struct {
 	closed  bool
 	// resume is set while the loop has no goroutine; see park.
 	resume func()
-	// idle is set while the loop waits in take, and lent while another goroutine runs a turn for it.
-	idle, lent bool
 
 	// patience covers all waiting mail. Any other mail clears it.
 	patience patience
@@ -274,18 +272,16 @@ func (m *mailbox[S]) park(resume func()) bool {
 }
 
 // take blocks until there is mail and returns all of it. It reuses the slices of used, the previous
-// result. more is false once the mailbox is closed and empty and settled returns true.
-func (m *mailbox[S]) take(used mail[S], settled func() bool) (_ mail[S], more bool) {
+// result. more is false once the mailbox is closed and empty and settled is true.
+func (m *mailbox[S]) take(used mail[S], settled bool) (_ mail[S], more bool) {
 	used.reset()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for m.lent || m.quiet() {
-		if !m.lent && m.closed && settled() {
+	for m.quiet() {
+		if m.closed && settled {
 			return mail[S]{}, false
 		}
-		m.idle = true
 		m.filled.Wait()
-		m.idle = false
 	}
 	return m.swap(used), true
 }

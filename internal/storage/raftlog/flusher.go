@@ -73,7 +73,6 @@ type Flushers struct {
 	parked  []*Writer // writers in writerParked, in the order in which they hit the full disk
 	voting  []*Writer // writers in writerQueued that wait for the next sync of votes
 	closed  bool
-	inline  bool // another goroutine is writing a frame, which may queue jobs
 	stepped bool // there are no goroutines; immutable
 	done    sync.WaitGroup
 
@@ -182,7 +181,7 @@ func (f *Flushers) next() job {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for len(f.urgent)+len(f.waiting) == 0 {
-		if f.closed && !f.inline {
+		if f.closed {
 			return nil
 		}
 		f.work.Wait()

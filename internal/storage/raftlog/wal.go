@@ -186,10 +186,7 @@ func (a *writeAhead) room(w *Writer) int64 {
 // records that arrive meanwhile share the next frame.
 type frameJob struct{}
 
-func (frameJob) execute(f *Flushers) { f.writeFrame(false) }
-
-// writeFrame does the work of a frameJob, on a flusher or inline (wal_inline.go).
-func (f *Flushers) writeFrame(inline bool) {
+func (frameJob) execute(f *Flushers) {
 	a := f.wal
 	f.mu.Lock()
 	slot := f.assembleFrame()
@@ -197,14 +194,14 @@ func (f *Flushers) writeFrame(inline bool) {
 	var err error
 	if len(a.batch) > 0 {
 		f.meter.framingSince.Store(f.meter.now.Load())
-		err = a.writer.Write(slot, a.records, inline)
+		err = a.writer.Write(slot, a.records)
 		f.meter.framingSince.Store(0)
 	}
 	if err != nil {
 		f.abandonFrame(slot, err)
 	}
 	for _, w := range a.batch {
-		w.respond(inline && len(a.batch) <= gatherRecords)
+		w.respond()
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -215,12 +212,8 @@ func (f *Flushers) writeFrame(inline bool) {
 	clear(a.batch)
 	clear(a.records)
 	a.batch, a.records, a.writing = a.batch[:0], a.records[:0], false
-	f.queueFrame(!inline)
+	f.queueFrame(true)
 	f.advanceWAL()
-	f.inline = false
-	if inline && f.closed {
-		f.work.Broadcast()
-	}
 }
 
 // assembleFrame moves as many waiting writers as fit to the batch, and returns its slot. Without

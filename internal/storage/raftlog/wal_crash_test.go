@@ -47,7 +47,7 @@ func TestWALSurvivesEveryCrash(t *testing.T) {
 		})
 	}
 	wantSeen(t, seen, seenReplayCrash, seenCheckpointCrash, seenFencedCrash, seenTornThenCrash, seenReuse,
-		seenRecreated, seenShared, seenCleanStop, seenInMemory, seenInline, seenBufferedCrash, seenBufferedCut, seenBufferedRoll)
+		seenRecreated, seenShared, seenCleanStop, seenInMemory, seenBufferedCrash, seenBufferedCut, seenBufferedRoll)
 }
 
 // Each operation fails once. The next process finds all acknowledged entries, and continues.

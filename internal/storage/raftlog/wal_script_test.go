@@ -342,7 +342,6 @@ const (
 	seenLayoutFull      = "full disk in the record of a layout"
 	seenParked          = "parked writer"
 	seenInMemory        = "append without a flusher"
-	seenInline          = "inline frame"
 	seenBufferedCrash   = "crash with acknowledged entries in a buffer"
 	seenBufferedCut     = "truncation with a buffer"
 	seenBufferedRoll    = "roll with a buffer"
@@ -504,11 +503,6 @@ func (c *walScript) restart() error {
 func (c *walScript) step() error {
 	g := c.groups[c.rng.IntN(len(c.groups))]
 	switch kind, length := c.rng.IntN(100), len(g.newest().entries); {
-	case kind < 8 && c.flushers.wal != nil:
-		var d DeferredFrame
-		g.addDeferred(&d, c.rng.IntN(500))
-		d.Write()
-		c.count(seenInline, g.acked())
 	case kind < 38:
 		last := g.log.Segments().LastIndex()
 		g.add(c.rng.IntN(500))

@@ -226,7 +226,7 @@ func (w *Writer) flush() (joined bool, err error) {
 		err = w.recordCommit()
 	}
 	if err == nil {
-		w.respond(false)
+		w.respond()
 	}
 	return false, err
 }
@@ -246,13 +246,9 @@ func (w *Writer) syncSegment() error {
 }
 
 // respond delivers the responses of a flush that is durable. A flush for a checkpoint has no messages.
-// With inline, an InlineSink may process them at once.
-func (w *Writer) respond(inline bool) {
+func (w *Writer) respond() {
 	if len(w.flushing) > 0 {
-		rolled := w.rolled()
-		if s, ok := w.sink.(InlineSink); !inline || !ok || len(rolled) > 0 || !s.FlushedInline(w.responses) {
-			w.sink.Flushed(w.responses, rolled)
-		}
+		w.sink.Flushed(w.responses, w.rolled())
 	}
 	clear(w.entries)
 	clear(w.responses)

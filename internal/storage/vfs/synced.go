@@ -11,15 +11,14 @@ import (
 // syncedWriter is a File with a cheaper way to write and sync. A wrapper that lacks the method sees
 // a WriteAt and a SyncData.
 type syncedWriter interface {
-	writeSynced(p []byte, off int64, eager bool) error
+	writeSynced(p []byte, off int64) error
 }
 
 // WriteSynced writes all of p at off and makes those bytes durable, but not necessarily earlier
 // writes. After an error any part may have been written. It is meant for a file with BypassCache.
-// eager asks for the lowest latency, at the expense of other goroutines; see aio.WriteSynced.
-func WriteSynced(f File, p []byte, off int64, eager bool) error {
+func WriteSynced(f File, p []byte, off int64) error {
 	if w, ok := f.(syncedWriter); ok {
-		return w.writeSynced(p, off, eager)
+		return w.writeSynced(p, off)
 	}
 	return writeThenSync(f, p, off)
 }
@@ -31,13 +30,13 @@ func writeThenSync(f File, p []byte, off int64) error {
 	return f.SyncData()
 }
 
-func (f osFile) writeSynced(p []byte, off int64, eager bool) error {
+func (f osFile) writeSynced(p []byte, off int64) error {
 	if !f.allowsShortcuts() {
 		return writeThenSync(f, p, off)
 	}
 	var done bool
 	err := control(f.File, "write and sync", func(fd int) (err error) {
-		done, err = aio.WriteSynced(fd, p, off, eager)
+		done, err = aio.WriteSynced(fd, p, off)
 		return err
 	})
 	if done || err != nil {
@@ -46,9 +45,9 @@ func (f osFile) writeSynced(p []byte, off int64, eager bool) error {
 	return writeThenSync(f, p, off)
 }
 
-func (f *limitedFile) writeSynced(p []byte, off int64, eager bool) error {
+func (f *limitedFile) writeSynced(p []byte, off int64) error {
 	return f.withHandle("write and sync", func(handle File) error {
-		err := WriteSynced(handle, p, off, eager)
+		err := WriteSynced(handle, p, off)
 		if err != nil {
 			f.unsynced.Store(true)
 		}
@@ -56,13 +55,11 @@ func (f *limitedFile) writeSynced(p []byte, off int64, eager bool) error {
 	})
 }
 
-func (f *watchedFile) writeSynced(p []byte, off int64, eager bool) error {
-	return WriteSynced(f.File, p, off, eager)
-}
+func (f *watchedFile) writeSynced(p []byte, off int64) error { return WriteSynced(f.File, p, off) }
 
 // writeSynced counts the write as part of the sync.
-func (f *timedFile) writeSynced(p []byte, off int64, eager bool) error {
+func (f *timedFile) writeSynced(p []byte, off int64) error {
 	start := f.fs.now()
 	defer func() { f.fs.observe(f.fs.now().Sub(start)) }()
-	return WriteSynced(f.File, p, off, eager)
+	return WriteSynced(f.File, p, off)
 }

@@ -22,7 +22,7 @@ func TestWriteSyncedWritesAnyAlignmentAndCountsAsASync(t *testing.T) {
 	block[7] = 7
 	var want []byte
 	for _, p := range [][]byte{block, []byte("odd")} {
-		if err := vfs.WriteSynced(f, p, int64(len(want)), true); err != nil {
+		if err := vfs.WriteSynced(f, p, int64(len(want))); err != nil {
 			t.Fatal(err)
 		}
 		want = append(want, p...)
@@ -30,7 +30,7 @@ func TestWriteSyncedWritesAnyAlignmentAndCountsAsASync(t *testing.T) {
 	if got, err := os.ReadFile(name); err != nil || !bytes.Equal(got, want) || syncs != 2 {
 		t.Fatalf("file has %d bytes after %d syncs, %v; want the %d written and 2 syncs", len(got), syncs, err, len(want))
 	}
-	if err := f.Close(); err != nil || vfs.WriteSynced(f, block, 0, false) == nil {
+	if err := f.Close(); err != nil || vfs.WriteSynced(f, block, 0) == nil {
 		t.Fatalf("Close: %v; want a later write to fail", err)
 	}
 }

@@ -98,16 +98,15 @@ func NewWriter(fsys vfs.FS, dataDir string, salt Salt) *Writer {
 
 // Write makes a frame of records durable in a slot. It does not retain them. After an error the
 // frame may or may not be valid, and no later one may be written until Layout.Start has passed it.
-// eager is that of vfs.WriteSynced.
-func (w *Writer) Write(slot Slot, records []*Record, eager bool) error {
-	if err := w.write(slot, records, eager); err != nil {
+func (w *Writer) Write(slot Slot, records []*Record) error {
+	if err := w.write(slot, records); err != nil {
 		return fmt.Errorf("write WAL frame %d: %w", slot.Sequence, err)
 	}
 	w.markEnd(slot.Sequence)
 	return nil
 }
 
-func (w *Writer) write(slot Slot, records []*Record, eager bool) error {
+func (w *Writer) write(slot Slot, records []*Record) error {
 	if w.file == nil || w.number != slot.File {
 		if err := w.Close(); err != nil {
 			return err
@@ -126,7 +125,7 @@ func (w *Writer) write(slot Slot, records []*Record, eager bool) error {
 	if size = FrameBytes(size); size > int64(len(w.buf)) {
 		w.buf = vfs.AlignedBuffer(int(min(2*size, MaxFrameBytes)))
 	}
-	return vfs.WriteSynced(w.file, appendFrame(w.buf[:0], w.salt, slot.Sequence, records), slot.Position, eager)
+	return vfs.WriteSynced(w.file, appendFrame(w.buf[:0], w.salt, slot.Sequence, records), slot.Position)
 }
 
 // Close closes the open files. The Writer stays usable.

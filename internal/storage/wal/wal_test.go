@@ -60,7 +60,7 @@ func (f *fixture) write(payloads ...[]byte) (slots []Slot) {
 	for _, payload := range payloads {
 		r := record(1, payload)
 		slots = append(slots, f.Take(FrameBytes(r.Size())))
-		must(f.t, f.writer.Write(slots[len(slots)-1], []*Record{r}, false))
+		must(f.t, f.writer.Write(slots[len(slots)-1], []*Record{r}))
 	}
 	return slots
 }
@@ -110,7 +110,7 @@ func TestWrittenRecordsAreDurable(t *testing.T) {
 	for _, size := range []int{0, exact, exact + 1, exact + BlockBytes} {
 		f := newFixture(t, 2)
 		want := []*Record{record(3, bytes.Repeat([]byte("x"), size)), record(4, []byte("y"))}
-		must(t, f.writer.Write(f.Take(FrameBytes(want[0].Size()+want[1].Size())), want, false))
+		must(t, f.writer.Write(f.Take(FrameBytes(want[0].Size()+want[1].Size())), want))
 		contents, err := Scan(f.mem.CrashClone(0, nil), dataDir, f.Layout())
 		must(t, err)
 		must(t, contents.Visit(func(_ Sequence, r *Record) error {

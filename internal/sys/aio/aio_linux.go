@@ -7,7 +7,6 @@ import (
 	"runtime"
 	"sync"
 	"syscall"
-	"time"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
@@ -43,8 +42,6 @@ const (
 	unknownFlag = 1 << 30
 	// maxQueues limits the writes in flight. A broker has one.
 	maxQueues = 8
-	// An eager write of up to eagerBytes keeps its thread for up to eagerTime.
-	eagerBytes, eagerTime = 64 << 10, 500 * time.Microsecond
 )
 
 // queue is an AIO context for one write at a time. It lasts as long as the process, because
@@ -64,23 +61,20 @@ var queues struct {
 }
 
 // WriteSynced writes p at off to the file fd, which should be in O_DIRECT mode, and makes those
-// bytes durable as O_DSYNC does. It is safe for concurrent use. With eager, a small write
-// keeps its thread and that thread's share of GOMAXPROCS for up to 0.5 ms. The caller must know that
-// the file system honors RWF_DSYNC: one that ignores the flag reports success too.
+// bytes durable as O_DSYNC does. It is safe for concurrent use. The caller must know that the file
+// system honors RWF_DSYNC: one that ignores the flag reports success too.
 //
 // If done is false and err is nil, the kernel or the file does not support the write or took only a
 // part, and the caller must write all of p and sync. An error is the errno of the write or its sync.
-func WriteSynced(fd int, p []byte, off int64, eager bool) (done bool, err error) {
+func WriteSynced(fd int, p []byte, off int64) (done bool, err error) {
 	if len(p) == 0 {
 		return false, nil
 	}
-	// With one thread for all goroutines, no other write could be prepared meanwhile.
-	eager = eager && len(p) <= eagerBytes && runtime.GOMAXPROCS(0) > 1
 	q := takeQueue()
 	if q == nil {
 		return false, nil
 	}
-	result, submitted := q.write(fd, p, off, unix.RWF_DSYNC, eager)
+	result, submitted := q.write(fd, p, off, unix.RWF_DSYNC)
 	queues.Lock()
 	queues.idle = append(queues.idle, q)
 	queues.Unlock()
@@ -130,55 +124,35 @@ func (q *queue) checksFlags() bool {
 		return false
 	}
 	defer func() { _ = unix.Close(fd) }()
-	_, ignored := q.write(fd, []byte{0}, 0, unknownFlag, false)
-	n, submitted := q.write(fd, []byte{0}, 0, unix.RWF_DSYNC, false)
+	_, ignored := q.write(fd, []byte{0}, 0, unknownFlag)
+	n, submitted := q.write(fd, []byte{0}, 0, unix.RWF_DSYNC)
 	return !ignored && submitted && n == 1
 }
 
 // write submits a write and waits for its result: the length, or a negated errno.
-func (q *queue) write(fd int, p []byte, off int64, rwFlags uint32, eager bool) (result int64, submitted bool) {
+func (q *queue) write(fd int, p []byte, off int64, rwFlags uint32) (result int64, submitted bool) {
 	var pinner runtime.Pinner // the kernel reads p after the call has returned
 	pinner.Pin(&p[0])
 	defer pinner.Unpin()
 	r := &q.request
 	r.opcode, r.flags, r.rwFlags = opWrite, flagEventFD, rwFlags
-	if eager {
-		r.flags = 0
-	}
 	r.fd, r.buf, r.bytes, r.offset = uint32(fd), uint64(uintptr(unsafe.Pointer(&p[0]))), uint64(len(p)), off
 	if n, _, _ := unix.Syscall(unix.SYS_IO_SUBMIT, q.context, 1, uintptr(unsafe.Pointer(&r))); n != 1 {
 		return 0, false
 	}
-	var events int
-	if eager {
-		events = q.poll(eagerTime)
-	} else { // the eventfd is never read: the poller is edge-triggered, and each signal is an edge
-		_ = q.poller.Read(func(uintptr) bool {
-			events = q.poll(0)
-			return events != 0
-		})
-	}
-	if events != 1 {
-		q.wait()
-	}
-	return q.event.result, true
-}
-
-// poll returns 1 if the write ends within timeout, 0 if not, and -1 after an error. The timeout must be
-// short: the Go scheduler does not know of the wait.
-func (q *queue) poll(timeout time.Duration) int {
-	limit := unix.NsecToTimespec(int64(timeout))
-	n, _, _ := unix.RawSyscall6(unix.SYS_IO_GETEVENTS, q.context, 1, 1, uintptr(unsafe.Pointer(&q.event)), uintptr(unsafe.Pointer(&limit)), 0)
-	return int(n)
-}
-
-// wait waits for the end of the write in an ordinary system call.
-func (q *queue) wait() {
-	errno := unix.EINTR
-	for errno == unix.EINTR {
+	// The eventfd is never read: the poller is edge-triggered, and each signal is an edge.
+	var errno syscall.Errno
+	err := q.poller.Read(func(uintptr) bool {
+		var n uintptr // the call does not block, since it asks for at least no event
+		n, _, errno = unix.RawSyscall6(unix.SYS_IO_GETEVENTS, q.context, 0, 1, uintptr(unsafe.Pointer(&q.event)), 0, 0)
+		return n != 0
+	})
+	for err != nil || errno == unix.EINTR { // wait without the poller
+		err = nil
 		_, _, errno = unix.Syscall6(unix.SYS_IO_GETEVENTS, q.context, 1, 1, uintptr(unsafe.Pointer(&q.event)), 0, 0)
 	}
 	if errno != 0 {
 		panic("BUG: a submitted write has no result: " + errno.Error())
 	}
+	return q.event.result, true
 }

@@ -47,7 +47,7 @@ func TestConcurrentWritesGetTheirOwnResults(t *testing.T) {
 			defer unix.Munmap(p)
 			for round := range byte(3) { // a queue is reused
 				copy(p, bytes.Repeat([]byte{byte(i)<<4 | round}, len(p)))
-				if done, err := WriteSynced(fd, p, int64(i)<<16, round > 0); done != want || err != nil {
+				if done, err := WriteSynced(fd, p, int64(i)<<16); done != want || err != nil {
 					t.Errorf("writer %d: done = %v, error = %v; want %v", i, done, err, want)
 				}
 				if got, _ := os.ReadFile(name); want && !bytes.HasPrefix(got[min(i<<16, len(got)):], p) {
@@ -73,12 +73,10 @@ func TestFailedWriteIsNeverDone(t *testing.T) {
 	if _, err := unix.FcntlInt(uintptr(fd), unix.F_ADD_SEALS, unix.F_SEAL_WRITE); err != nil {
 		t.Fatal(err)
 	}
-	for _, eager := range []bool{false, true} {
-		if done, err := WriteSynced(fd, []byte{1}, 0, eager); done || kernelHasAIO() && err != unix.EPERM {
-			t.Errorf("write that fails: done = %v, error = %v; want EPERM", done, err)
-		}
-		if done, err := WriteSynced(-1, []byte{1}, 0, eager); done || err != nil {
-			t.Errorf("write that is not submitted: done = %v, error = %v; want it left to the caller", done, err)
-		}
+	if done, err := WriteSynced(fd, []byte{1}, 0); done || kernelHasAIO() && err != unix.EPERM {
+		t.Errorf("write that fails: done = %v, error = %v; want EPERM", done, err)
+	}
+	if done, err := WriteSynced(-1, []byte{1}, 0); done || err != nil {
+		t.Errorf("write that is not submitted: done = %v, error = %v; want it left to the caller", done, err)
 	}
 }

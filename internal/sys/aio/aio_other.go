@@ -3,4 +3,4 @@
 package aio
 
 // WriteSynced does nothing on this system: the caller must write and sync.
-func WriteSynced(int, []byte, int64, bool) (done bool, err error) { return false, nil }
+func WriteSynced(int, []byte, int64) (done bool, err error) { return false, nil }

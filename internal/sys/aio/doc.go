@@ -3,7 +3,4 @@
 //
 // During a blocking system call the runtime's monitor thread wakes every 70 µs or so. For a small
 // direct write and its sync, that costs about three times the CPU of the I/O itself.
-//
-// An eager write waits on its own thread instead, briefly and unknown to the runtime. No other thread
-// is then woken, neither to take over nor to deliver the result.
 package aio

@@ -18,15 +18,7 @@ import (
 const maxBytes = 64 << 10
 
 // Reader reads from a connection. It is not safe for concurrent use.
-type Reader struct {
-	call
-	// NoWait makes a Read from a TCP connection return ErrWouldBlock instead of waiting.
-	NoWait bool
-}
-
-// ErrWouldBlock means that no data has arrived. It is a temporary net.Error, so a tls.Conn above the
-// Reader stays usable.
-var ErrWouldBlock error = syscall.EAGAIN
+type Reader struct{ call }
 
 // Writer writes to a connection. It is not safe for concurrent use.
 type Writer struct {
@@ -54,29 +46,27 @@ func newCall(nc net.Conn) call {
 
 // NewReader returns a Reader for nc, which may be any connection.
 func NewReader(nc net.Conn) *Reader {
-	r := &Reader{call: newCall(nc)}
+	r := &Reader{newCall(nc)}
 	r.try = func(fd uintptr) bool {
 		for r.errno = syscall.EINTR; r.errno == syscall.EINTR; {
 			r.n, r.errno = read(fd, r.buf)
 		}
-		return r.errno != syscall.EAGAIN || r.NoWait
+		return r.errno != syscall.EAGAIN
 	}
 	return r
 }
 
 // Read is net.Conn.Read.
 func (r *Reader) Read(b []byte) (int, error) {
-	if r.raw == nil || len(b) == 0 || len(b) > maxBytes && !r.NoWait {
+	if r.raw == nil || len(b) == 0 || len(b) > maxBytes {
 		return r.nc.Read(b)
 	}
-	r.buf = b[:min(len(b), maxBytes)]
+	r.buf = b
 	err := r.raw.Read(r.try)
 	r.buf = nil
 	switch {
 	case err != nil:
 		return 0, err
-	case r.errno == syscall.EAGAIN:
-		return 0, ErrWouldBlock
 	case r.errno != nil:
 		return 0, &net.OpError{Op: "read", Net: "tcp", Source: r.nc.LocalAddr(), Addr: r.nc.RemoteAddr(), Err: os.NewSyscallError("read", r.errno)}
 	case r.n == 0:

@@ -44,7 +44,7 @@ func createLog(name string) (*writeAheadLog, error) {
 	l := &writeAheadLog{file: file, next: vfs.AlignedBuffer(frameBytes)[:0], frame: vfs.AlignedBuffer(frameBytes)}
 	rand.Read(l.frame) // a virtual disk may skip zeros
 	for at := int64(0); at < logBytes; at += frameBytes {
-		if err := vfs.WriteSynced(file, l.frame, at, false); err != nil {
+		if err := vfs.WriteSynced(file, l.frame, at); err != nil {
 			return nil, errors.Join(err, file.Close())
 		}
 	}
@@ -78,7 +78,7 @@ func (l *writeAheadLog) commit(number int64) error {
 	if l.at+int64(size) > logBytes {
 		l.at = 0
 	}
-	l.err = vfs.WriteSynced(l.file, l.frame[:size], l.at, true)
+	l.err = vfs.WriteSynced(l.file, l.frame[:size], l.at)
 	l.at += int64(size)
 	return l.err
 }

@@ -5,42 +5,16 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
-	"runtime/debug"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
-	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
-
-// inlineDisk calls onFrame in the sync of each WAL frame that a connection's reader writes.
-type inlineDisk struct{ onFrame func() }
-
-func (inlineDisk) String() string { return "inlineDisk" }
-
-func (d inlineDisk) Inject(op errfs.Op) error {
-	if op.Kind == errfs.OpSyncData && bytes.Contains(debug.Stack(), []byte("completeInline")) {
-		d.onFrame()
-	}
-	return nil
-}
-
-// startInline starts a broker on an inlineDisk, and returns its address.
-func startInline(t *testing.T, onFrame func()) string {
-	disk := memfs.New()
-	disk.SetCapacity(1 << 30)
-	cfg := testConfig(t)
-	cfg.Dir, cfg.FS, cfg.Settings = "/data", errfs.Wrap(disk, inlineDisk{onFrame}), map[string]string{"wal.bytes": "4194304"}
-	return start(t, cfg).Addr()
-}
 
 // withholdingConn sends the last bytes of a write only at the next call of release.
 type withholdingConn struct {
@@ -87,11 +61,11 @@ func newPipeliner(t *testing.T, addr, topic string) *pipeliner {
 	return p
 }
 
-// value returns record i. One in 50 is too large for the inline path.
+// value returns record i. One in 50 is too large for the WAL.
 func (p *pipeliner) value(i int) []byte {
 	size := 600 + i%7*100
 	if i%50 == 49 {
-		size = 40 << 10
+		size = 60 << 10
 	}
 	return fmt.Appendf(nil, "%s %d %s", p.topic.Name, i, strings.Repeat("x", size))
 }
@@ -122,21 +96,15 @@ func (p *pipeliner) wantLog(t *testing.T, n int) {
 	}
 }
 
-// Calls pass between the reader, its replacement and the writer goroutine in every way: after a slow
-// frame, before a large, partial or other request, and when another connection writes the frame.
-func TestInlineCallsAreStoredOnceAndInOrder(t *testing.T) {
-	var frames atomic.Int64
-	addr := startInline(t, func() {
-		if frames.Add(1)%20 == 0 {
-			pass(25 * time.Millisecond)
-		}
-	})
+// Pipelined batches keep their order around large requests, partial ones and those of other APIs.
+func TestPipelinedBatchesAreStoredOnceAndInOrder(t *testing.T) {
+	addr := start(t, testConfig(t)).Addr()
 	var running sync.WaitGroup
 	for n := range uint64(3) {
 		p, rng := newPipeliner(t, addr, fmt.Sprint("t", n)), rand.New(rand.NewPCG(n, 1))
 		running.Go(func() {
 			sent := 0
-			for !t.Failed() && (sent < 500 || n == 0 && frames.Load() < 100) {
+			for !t.Failed() && sent < 200 {
 				var requests []kmsg.Request
 				count, other := 1+rng.IntN(5), rng.IntN(8) == 0
 				for i := range count {
@@ -159,52 +127,9 @@ func TestInlineCallsAreStoredOnceAndInOrder(t *testing.T) {
 						t.Error(err)
 					}
 				}
-				if sent > 100_000 {
-					t.Errorf("only %d inline frames", frames.Load())
-				}
 			}
 			p.wantLog(t, sent)
 		})
 	}
 	running.Wait()
-}
-
-func TestConnectionIsServedWhileItsInlineFrameHangs(t *testing.T) {
-	var armed, hung atomic.Bool
-	healed := make(chan struct{})
-	p := newPipeliner(t, startInline(t, func() {
-		if armed.Load() && !hung.Swap(true) {
-			<-healed
-		}
-	}), "t")
-	heal := sync.OnceFunc(func() { close(healed) })
-	defer heal()
-	timesOut := func(i int) bool {
-		req := p.request(i)
-		req.TimeoutMillis = 50
-		_ = p.Send(req)
-		r, err := p.ReceiveProduce()
-		if err != nil {
-			t.Fatal(err)
-		}
-		return r.Code == kerr.RequestTimedOut.Code
-	}
-	armed.Store(true)
-	stuck := 0
-	for ; ; stuck++ {
-		if late := timesOut(stuck); late && hung.Load() {
-			break
-		} else if !late && hung.Load() || stuck > 100_000 {
-			t.Fatalf("record %d is acknowledged; an inline frame hangs: %t", stuck, hung.Load())
-		}
-	}
-	if _, err := p.Metadata("t"); err != nil || !timesOut(stuck+1) {
-		t.Fatalf("want metadata and another timeout behind the hung frame: %v", err)
-	}
-	heal()
-	for i := stuck; i < stuck+3; i++ {
-		_ = p.Send(p.request(i))
-		p.wantStored(t, i)
-	}
-	p.wantLog(t, stuck+3)
 }
