@@ -76,7 +76,7 @@ func (g *guarded) wantEvents(want ...string) {
 	g.events = nil
 }
 
-func (g *guarded) change(c metadata.SecurityCommand) {
+func (g *guarded) change(c metadata.Command) {
 	if err := g.Node.ChangeSecurity(g.t.Context(), c); err != nil {
 		g.t.Error(err)
 	}

@@ -18,7 +18,7 @@ import (
 func TestACLsAcrossNodes(t *testing.T) {
 	t.Parallel()
 	runScenario(t, "grant and revoke", func(s *scenario) {
-		change := func(c metadata.SecurityCommand) {
+		change := func(c metadata.Command) {
 			if err := s.machines[s.leader].process.Load().broker.Load().Node.ChangeSecurity(context.Background(), c); err != nil {
 				s.t.Error(err)
 			}

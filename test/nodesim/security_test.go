@@ -136,7 +136,7 @@ func (u *user) forge(to nodeID, id batch.Identity) (denied bool) {
 }
 
 // change commits a command, which must be safe to repeat, through any node.
-func (c *cluster) change(command metadata.SecurityCommand) {
+func (c *cluster) change(command metadata.Command) {
 	c.eventually(fmt.Sprintf("%T is committed", command), func() bool {
 		return slices.ContainsFunc(nodes, func(id nodeID) bool {
 			ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)

@@ -71,7 +71,7 @@ func TestRevokedOperatorChangesNothingThroughAStaleNode(t *testing.T) {
 			pause(time.Second)
 		}
 		for _, x := range []struct {
-			revoke metadata.SecurityCommand
+			revoke metadata.Command
 			outage time.Duration // a confirmation waits for 2 s
 		}{{deleteACL, time.Second}, {deleteACL, 3 * time.Second}, {deleteUser, time.Second}} {
 			grant()

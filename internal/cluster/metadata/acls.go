@@ -16,19 +16,6 @@ const (
 	ACLsPerCommandMax = 200
 )
 
-// Rejections of the ACL commands, besides acl.ErrInvalid.
-var (
-	ErrTooManyACLs = errors.New("too many ACLs")
-	// ErrLockOut means that a change of the mode would leave its caller unable to undo it.
-	ErrLockOut = errors.New("enforcing ACLs would lock the caller out")
-)
-
-const (
-	typeCreateACLs = 22
-	typeDeleteACLs = 23
-	typeSetACLMode = 24
-)
-
 // CreateACLs adds all its ACLs or none. An ACL that exists counts as added.
 type CreateACLs struct {
 	ACLs []acl.ACL `json:"acls"`
@@ -49,10 +36,6 @@ type SetACLMode struct {
 	Initial bool `json:"initial,omitempty"`
 }
 
-func (*CreateACLs) commandType() uint16 { return typeCreateACLs }
-func (*DeleteACLs) commandType() uint16 { return typeDeleteACLs }
-func (*SetACLMode) commandType() uint16 { return typeSetACLMode }
-
 // ACLs returns the cluster's ACLs. The pointer changes only when they do.
 func (v *View) ACLs() *acl.Set { return v.acls }
 
@@ -62,7 +45,9 @@ func (v *View) ACLMode() acl.Mode { return cmp.Or(v.aclMode, acl.Off) }
 // HasACLMode reports whether the mode was ever set.
 func (v *View) HasACLMode() bool { return v.aclMode != "" }
 
-func (c *CreateACLs) applySecurity(v *View) error {
+func (c *CreateACLs) apply(s *State) Result { return s.updateView(c.update) }
+
+func (c *CreateACLs) update(v *View) error {
 	if len(c.ACLs) > ACLsPerCommandMax {
 		return fmt.Errorf("%w: %d in one command", ErrTooManyACLs, len(c.ACLs))
 	}
@@ -82,7 +67,9 @@ func (v *View) addACLs(list []acl.ACL) error {
 	return nil
 }
 
-func (c *DeleteACLs) applySecurity(v *View) error {
+func (c *DeleteACLs) apply(s *State) Result { return s.updateView(c.update) }
+
+func (c *DeleteACLs) update(v *View) error {
 	if len(c.ACLs) > ACLsPerCommandMax {
 		return fmt.Errorf("%w: %d in one command", ErrTooManyACLs, len(c.ACLs))
 	}
@@ -95,7 +82,9 @@ func (c *DeleteACLs) applySecurity(v *View) error {
 	return nil
 }
 
-func (c *SetACLMode) applySecurity(v *View) error {
+func (c *SetACLMode) apply(s *State) Result { return s.updateView(c.update) }
+
+func (c *SetACLMode) update(v *View) error {
 	if err := c.Mode.Check(); err != nil || c.Initial && v.aclMode != "" {
 		return err
 	}

@@ -6,5 +6,5 @@ func (v *View) CheckNodeState(node int32, state NodeState) error {
 		return ErrNotFinalized
 	}
 	c := SetNodeState{Node: node, State: state}
-	return c.apply(&edit{View: *v, topics: map[ID]*Topic{}})
+	return c.edit(&edit{View: *v, topics: map[ID]*Topic{}})
 }

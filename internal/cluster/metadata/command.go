@@ -8,6 +8,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"reflect"
+	"slices"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
 )
@@ -31,34 +33,91 @@ func (id *ID) UnmarshalText(text []byte) error {
 	return err
 }
 
-// Command is a metadata change: a pointer to one of the structs below, or in version.go, nodes.go,
-// moves.go or recovery.go. It is encoded as its type, a big-endian u16, followed by JSON.
+// Command is a change of the metadata: a pointer to one of the structs that commands lists. It is
+// encoded as its number, a big-endian u16, followed by the struct in JSON.
 type Command interface {
-	commandType() uint16
+	// apply executes the command on every node, after it has committed. The cluster exists and has
+	// the version that the command's row requires. The outcome must depend only on the command and
+	// the state, and a rejected command must leave the state as it was.
+	apply(s *State) Result
 }
 
-const (
-	typeCreateCluster = 1
-	typeRegisterNode  = 2
-	typeCreateTopic   = 3
-	typeDeleteTopic   = 4
-	typeAlterTopic    = 5
-	typeAlterNodes    = 6
-	typeAddPartitions = 7
+// commands lists every command, in the order of their numbers. To add one:
+//
+//  1. Define its struct, with JSON tags and an apply method. AlterQuotas is a short example.
+//  2. Append its row here, with the next number.
+//  3. Describe it under "Metadata commands" in docs/formats.md.
+//
+// The tests in command_test.go fail until all three are done. State that the command adds to the
+// View also needs a place in the snapshot (snapshot.go).
+var commands = []commandInfo{
+	{number: 1, since: Version1, retry: safeToRepeat, of: &CreateCluster{}},
+	{number: 2, since: Version1, retry: safeToRepeat, of: &RegisterNode{}},
+	{number: 3, since: Version1, retry: safeToRepeat, of: &CreateTopic{}},
+	{number: 4, since: Version1, retry: safeToRepeat, of: &DeleteTopic{}},
+	{number: 5, since: Version1, retry: atMostOnce, of: &AlterTopic{}},
+	{number: 6, since: Version1, retry: atMostOnce, of: &AlterNodes{}},
+	{number: 7, since: Version1, retry: safeToRepeat, of: &AddPartitions{}},
+	{number: 8, since: Version1, retry: safeToRepeat, of: &Finalize{}},
+	{number: 9, since: Version2, retry: safeToRepeat, of: &JoinNode{}},
+	{number: 10, since: Version2, retry: safeToRepeat, of: &ReplaceDisk{}},
+	{number: 11, since: Version2, retry: safeToRepeat, of: &SetAddress{}},
+	{number: 12, since: Version2, retry: atMostOnce, of: &SetNodeState{}},
+	{number: 13, since: Version2, retry: atMostOnce, of: &Reassign{}},
+	{number: 14, since: Version2, retry: safeToRepeat, of: &Rebuild{}},
+	{number: 15, since: Version2, retry: safeToRepeat, of: &ReportMembers{}},
+	{number: 16, since: Version2, retry: safeToRepeat, of: &RetireDisks{}},
+	{number: 17, since: Version2, retry: safeToRepeat, of: &Force{}},
+	{number: 18, since: Version2, retry: safeToRepeat, of: &ResetMetadata{}},
+	{number: 20, since: Version2, retry: atMostOnce, of: &AlterUser{}},
+	{number: 21, since: Version2, retry: atMostOnce, of: &CreateFirstAdmin{}},
+	{number: 22, since: Version2, retry: atMostOnce, of: &CreateACLs{}},
+	{number: 23, since: Version2, retry: atMostOnce, of: &DeleteACLs{}},
+	{number: 24, since: Version2, retry: atMostOnce, of: &SetACLMode{}},
+	{number: 25, since: Version2, retry: safeToRepeat, of: &AllocateBlocks{}},
+	{number: 26, since: Version2, retry: atMostOnce, of: &AlterQuotas{}},
+	{number: 28, since: Version2, retry: atMostOnce, of: &AlterGroup{}},
+}
 
-	// Version2 adds the following.
-	typeFinalize      = 8
-	typeJoinNode      = 9
-	typeReplaceDisk   = 10
-	typeSetAddress    = 11
-	typeSetNodeState  = 12
-	typeReassign      = 13
-	typeRebuild       = 14
-	typeReportMembers = 15
-	typeRetireDisks   = 16
-	typeForce         = 17
-	typeResetMetadata = 18
+// commandInfo is a row of commands. Every field must be set.
+type commandInfo struct {
+	// number identifies the command in the log, so it never changes and is never reused.
+	number uint16
+	// since is the first cluster version at which every node can read the command. A node stops at
+	// a command that it does not know, so a released version cannot get further commands.
+	since Version
+	retry retryRule
+	// of is an empty command. Only its type matters.
+	of Command
+}
+
+// retryRule says what a proposer does if it cannot find out whether its command was applied.
+//
+// Suppose that a node proposes retention.ms=1000 and gets no response, and that another client then
+// sets retention.ms=-1. A repeat of the first command would undo the second, so AlterTopic is
+// atMostOnce. A repeated CreateTopic finds the topic with its own random ID and changes nothing, so
+// it is safeToRepeat.
+type retryRule int
+
+const (
+	// safeToRepeat means that the proposer sends the command again.
+	safeToRepeat retryRule = iota + 1
+	// atMostOnce means that the proposer reports an unknown outcome, because a repeat could undo a
+	// later change or be rejected as a conflict with the first attempt.
+	atMostOnce
 )
+
+// infoOf returns the row of a command.
+func infoOf(c Command) commandInfo {
+	i := slices.IndexFunc(commands, func(row commandInfo) bool { return reflect.TypeOf(row.of) == reflect.TypeOf(c) })
+	if i < 0 {
+		invariant.Bug("metadata command %T has no row in commands", c)
+	}
+	return commands[i]
+}
+
+// Repeatable reports whether a command may be proposed again although it may have been applied.
+func Repeatable(c Command) bool { return infoOf(c).retry == safeToRepeat }
 
 // CreateCluster is the first command of a cluster. Later ones are rejected with ErrClusterExists,
 // so several nodes can propose it concurrently.
@@ -141,29 +200,13 @@ type AddPartitions struct {
 	Partitions [][]int32 `json:"partitions"`
 }
 
-func (*CreateCluster) commandType() uint16 { return typeCreateCluster }
-func (*RegisterNode) commandType() uint16  { return typeRegisterNode }
-func (*CreateTopic) commandType() uint16   { return typeCreateTopic }
-func (*DeleteTopic) commandType() uint16   { return typeDeleteTopic }
-func (*AlterTopic) commandType() uint16    { return typeAlterTopic }
-func (*AlterNodes) commandType() uint16    { return typeAlterNodes }
-func (*AddPartitions) commandType() uint16 { return typeAddPartitions }
-func (*Finalize) commandType() uint16      { return typeFinalize }
-func (*JoinNode) commandType() uint16      { return typeJoinNode }
-func (*ReplaceDisk) commandType() uint16   { return typeReplaceDisk }
-func (*SetAddress) commandType() uint16    { return typeSetAddress }
-func (*SetNodeState) commandType() uint16  { return typeSetNodeState }
-func (*Reassign) commandType() uint16      { return typeReassign }
-func (*Rebuild) commandType() uint16       { return typeRebuild }
-func (*ReportMembers) commandType() uint16 { return typeReportMembers }
-
 // MinVersion returns the cluster version below which a command must not enter the log, because some
 // node may be unable to read it. For Finalize its proposer must ensure that.
 func MinVersion(c Command) Version {
-	if r, ok := c.(*RegisterNode); ok && len(r.Listeners) > 0 || c.commandType() > typeFinalize {
+	if r, ok := c.(*RegisterNode); ok && len(r.Listeners) > 0 {
 		return Version2
 	}
-	return Version1
+	return infoOf(c).since
 }
 
 // Encode returns the encoding of a command, which Decode reads.
@@ -172,7 +215,7 @@ func Encode(c Command) []byte {
 	if err != nil {
 		invariant.Bug("encode metadata command %T: %v", c, err)
 	}
-	return append(binary.BigEndian.AppendUint16(nil, c.commandType()), text...)
+	return append(binary.BigEndian.AppendUint16(nil, infoOf(c).number), text...)
 }
 
 // Decode decodes the result of Encode. Every error is an ErrNewerVersion: the log's CRC protects
@@ -181,65 +224,14 @@ func Decode(b []byte) (Command, error) {
 	if len(b) < 2 {
 		return nil, fmt.Errorf("%w: command of %d bytes", ErrNewerVersion, len(b))
 	}
-	var c Command
-	switch t := binary.BigEndian.Uint16(b); t {
-	case typeCreateCluster:
-		c = &CreateCluster{}
-	case typeRegisterNode:
-		c = &RegisterNode{}
-	case typeCreateTopic:
-		c = &CreateTopic{}
-	case typeDeleteTopic:
-		c = &DeleteTopic{}
-	case typeAlterTopic:
-		c = &AlterTopic{}
-	case typeAlterNodes:
-		c = &AlterNodes{}
-	case typeAddPartitions:
-		c = &AddPartitions{}
-	case typeFinalize:
-		c = &Finalize{}
-	case typeJoinNode:
-		c = &JoinNode{}
-	case typeReplaceDisk:
-		c = &ReplaceDisk{}
-	case typeSetAddress:
-		c = &SetAddress{}
-	case typeSetNodeState:
-		c = &SetNodeState{}
-	case typeReassign:
-		c = &Reassign{}
-	case typeRebuild:
-		c = &Rebuild{}
-	case typeReportMembers:
-		c = &ReportMembers{}
-	case typeRetireDisks:
-		c = &RetireDisks{}
-	case typeForce:
-		c = &Force{}
-	case typeResetMetadata:
-		c = &ResetMetadata{}
-	case typeAlterUser:
-		c = &AlterUser{}
-	case typeCreateFirstAdmin:
-		c = &CreateFirstAdmin{}
-	case typeCreateACLs:
-		c = &CreateACLs{}
-	case typeDeleteACLs:
-		c = &DeleteACLs{}
-	case typeSetACLMode:
-		c = &SetACLMode{}
-	case typeAllocateBlocks:
-		c = &AllocateBlocks{}
-	case typeAlterQuotas:
-		c = &AlterQuotas{}
-	case typeAlterGroup:
-		c = &AlterGroup{}
-	default:
-		return nil, fmt.Errorf("%w: unknown command type %d", ErrNewerVersion, t)
+	number := binary.BigEndian.Uint16(b)
+	i := slices.IndexFunc(commands, func(row commandInfo) bool { return row.number == number })
+	if i < 0 {
+		return nil, fmt.Errorf("%w: unknown command type %d", ErrNewerVersion, number)
 	}
+	c := reflect.New(reflect.TypeOf(commands[i].of).Elem()).Interface().(Command)
 	if err := decodeStrictly(b[2:], c); err != nil {
-		return nil, fmt.Errorf("%w: command type %d: %w", ErrNewerVersion, c.commandType(), err)
+		return nil, fmt.Errorf("%w: command type %d: %w", ErrNewerVersion, number, err)
 	}
 	if f, ok := c.(*Finalize); ok && f.Version > VersionMax {
 		return nil, fmt.Errorf("%w: cluster version %d", ErrNewerVersion, f.Version)

@@ -7,13 +7,6 @@ import (
 	"slices"
 )
 
-// editCommand is a command that changes nodes or placements.
-type editCommand interface {
-	Command
-	// apply changes e, which is discarded after an error.
-	apply(e *edit) error
-}
-
 // edit is the next View while a command is applied. Changes of partitions are collected in topics,
 // so the embedded View does not show them.
 type edit struct {
@@ -26,12 +19,11 @@ type edit struct {
 
 func (s *State) newEdit() *edit { return &edit{View: *s.view, topics: map[ID]*Topic{}} }
 
-func (s *State) applyEdit(c editCommand) Result {
-	if s.view.Version() < MinVersion(c) {
-		return Result{Rejected: ErrNotFinalized}
-	}
+// applyEdit executes a command that changes nodes or placements. If change fails, its edit is
+// discarded.
+func (s *State) applyEdit(change func(*edit) error) Result {
 	e := s.newEdit()
-	if err := c.apply(e); err != nil {
+	if err := change(e); err != nil {
 		return Result{Rejected: err}
 	}
 	return s.commit(e)

@@ -6,8 +6,6 @@ import (
 	"unicode/utf8"
 )
 
-const typeAlterGroup = 28
-
 // Limits on the consumer groups that have settings.
 const (
 	ConfiguredGroupsMax  = 10_000
@@ -20,8 +18,6 @@ type AlterGroup struct {
 	Group  string `json:"group"` // must pass CheckConfiguredGroup, since JSON holds only UTF-8
 	Change Change `json:"change"`
 }
-
-func (*AlterGroup) commandType() uint16 { return typeAlterGroup }
 
 // configuredGroup is a consumer group that has settings.
 type configuredGroup struct {
@@ -60,16 +56,13 @@ func (v *View) findGroup(id string) (position, bool) {
 	return v.groups.find(func(g configuredGroup) int { return strings.Compare(g.ID, id) })
 }
 
-func (s *State) applyAlterGroup(c *AlterGroup) error {
-	if s.view.Version() < Version2 {
-		return ErrNotFinalized
-	}
+func (c *AlterGroup) apply(s *State) Result {
 	if err := CheckConfiguredGroup(c.Group); err != nil {
-		return err
+		return Result{Rejected: err}
 	}
 	changed, err := c.Change.Apply(s.view.GroupSettings(c.Group))
 	if err != nil {
-		return err
+		return Result{Rejected: err}
 	}
 	next := *s.view
 	if p, found := next.findGroup(c.Group); found {
@@ -77,13 +70,13 @@ func (s *State) applyAlterGroup(c *AlterGroup) error {
 	}
 	if changed != nil {
 		if next.groups.len() >= ConfiguredGroupsMax {
-			return fmt.Errorf("%w: at most %d groups can have configs; delete those of unused groups", ErrInvalidSetting, ConfiguredGroupsMax)
+			return Result{Rejected: fmt.Errorf("%w: at most %d groups can have configs; delete those of unused groups", ErrInvalidSetting, ConfiguredGroupsMax)}
 		}
 		p, _ := next.findGroup(c.Group)
 		next.groups = next.groups.inserted(p, configuredGroup{c.Group, changed})
 	}
 	s.view = &next
-	return nil
+	return Result{}
 }
 
 // addGroups validates a snapshot's group settings, and adds them to a view that is not published

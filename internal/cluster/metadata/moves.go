@@ -102,7 +102,9 @@ func (v *View) checkCancel(p Placement) error {
 	return nil
 }
 
-func (c *Reassign) apply(e *edit) error {
+func (c *Reassign) apply(s *State) Result { return s.applyEdit(c.edit) }
+
+func (c *Reassign) edit(e *edit) error {
 	seen := make(map[PartitionID]bool, len(c.Moves))
 	for _, m := range c.Moves {
 		if seen[m.PartitionID] {
@@ -152,7 +154,9 @@ func (e *edit) replicasOn(p Placement, nodes []int32) []seglog.ReplicaID {
 	return replicas
 }
 
-func (c *Rebuild) apply(e *edit) error {
+func (c *Rebuild) apply(s *State) Result { return s.applyEdit(c.edit) }
+
+func (c *Rebuild) edit(e *edit) error {
 	p, ok := e.Placement(c.PartitionID)
 	if !ok || c.PartitionID == MetadataGroup {
 		return fmt.Errorf("%w: cannot rebuild a replica of %s", ErrUnknownTopic, e.describe(c.PartitionID))
@@ -171,7 +175,9 @@ func (c *Rebuild) apply(e *edit) error {
 	return nil
 }
 
-func (c *ReportMembers) apply(e *edit) error {
+func (c *ReportMembers) apply(s *State) Result { return s.applyEdit(c.edit) }
+
+func (c *ReportMembers) edit(e *edit) error {
 	for _, r := range c.Reports {
 		p, ok := e.current(r.PartitionID)
 		members := sorted(r.Voters, r.Learners)

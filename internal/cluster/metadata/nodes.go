@@ -2,7 +2,6 @@ package metadata
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"maps"
 	"math"
@@ -13,19 +12,6 @@ import (
 // retiredDisksMax is the number of replaced disks that are remembered. An older one is still
 // recognized by its admission.
 const retiredDisksMax = 1024
-
-// The reasons for rejecting a change of nodes or replicas. Result.Rejected wraps them with details.
-var (
-	ErrNotFinalized = errors.New("this needs cluster version 2: upgrade all nodes, then run `oncemq cluster finalize`")
-	ErrUnknownNode  = errors.New("unknown node")
-	ErrDiskRetired  = errors.New("data directory is retired")
-	// ErrMajorityAtRisk means that giving up a disk or a replica could lose acknowledged records.
-	ErrMajorityAtRisk = errors.New("a Raft group would lose its majority")
-	// ErrConflict means that another change came first.
-	ErrConflict = errors.New("conflicting change")
-	// ErrNoReassignment means that there is no reassignment to cancel.
-	ErrNoReassignment = errors.New("no reassignment is in progress")
-)
 
 // NodeState is what an operator has asked of a node.
 type NodeState string
@@ -186,7 +172,9 @@ func (e *edit) setNode(n Node) error {
 	return nil
 }
 
-func (c *JoinNode) apply(e *edit) error {
+func (c *JoinNode) apply(s *State) Result { return s.applyEdit(c.edit) }
+
+func (c *JoinNode) edit(e *edit) error {
 	if e.DiskRetired(c.Disk) {
 		return fmt.Errorf("%w: disk %x; start the node on an empty directory", ErrDiskRetired, c.Disk)
 	}
@@ -218,7 +206,9 @@ func (c *JoinNode) apply(e *edit) error {
 	return err
 }
 
-func (c *ReplaceDisk) apply(e *edit) error {
+func (c *ReplaceDisk) apply(s *State) Result { return s.applyEdit(c.edit) }
+
+func (c *ReplaceDisk) edit(e *edit) error {
 	n, err := e.member(c.Node)
 	switch {
 	case err != nil || n.Disk == c.New:
@@ -280,7 +270,9 @@ func (e *edit) retire(disk ID) {
 	e.retired = append(slices.Clip(e.retired[max(len(e.retired)-retiredDisksMax+1, 0):]), disk)
 }
 
-func (c *SetAddress) apply(e *edit) error {
+func (c *SetAddress) apply(s *State) Result { return s.applyEdit(c.edit) }
+
+func (c *SetAddress) edit(e *edit) error {
 	n, err := e.member(c.Node)
 	switch {
 	case err != nil:
@@ -292,7 +284,9 @@ func (c *SetAddress) apply(e *edit) error {
 	return e.setNode(n)
 }
 
-func (c *SetNodeState) apply(e *edit) error {
+func (c *SetNodeState) apply(s *State) Result { return s.applyEdit(c.edit) }
+
+func (c *SetNodeState) edit(e *edit) error {
 	if n, ok := e.Node(c.Node); ok && n.State == NodeRemoved && c.State == NodeRemoved {
 		return nil
 	}

@@ -10,8 +10,6 @@ import (
 )
 
 const (
-	typeAllocateBlocks = 25
-
 	// OwnersMax is how many producer ID blocks have an owner. The newest are kept, by count: a forced
 	// recovery skips many blocks, which must not evict the owners before them.
 	OwnersMax = 100_000
@@ -34,25 +32,21 @@ type AllocateBlocks struct {
 	Owners []ID `json:"owners"`
 }
 
-func (*AllocateBlocks) commandType() uint16 { return typeAllocateBlocks }
-
 // ownedBlock is a producer ID block with its owner.
 type ownedBlock struct {
 	Block uint32 `json:"block"`
 	Owner ID     `json:"owner"`
 }
 
-func (s *State) applyAllocateBlocks(c *AllocateBlocks) (first uint32, err error) {
+func (c *AllocateBlocks) apply(s *State) Result {
 	next, n := *s.view, len(c.Owners)
 	switch {
-	case next.Version() < Version2:
-		return 0, ErrNotFinalized
 	case n == 0 || n > AllocationMax:
-		return 0, fmt.Errorf("%w: request for %d producer ID blocks, must be 1 to %d", ErrInvalidNode, n, AllocationMax)
+		return Result{Rejected: fmt.Errorf("%w: request for %d producer ID blocks, must be 1 to %d", ErrInvalidNode, n, AllocationMax)}
 	case next.nextBlock+uint32(n) > ProducerIDBlockMax+1:
-		return 0, ErrProducerIDBlocksExhausted
+		return Result{Rejected: ErrProducerIDBlocksExhausted}
 	}
-	first = next.nextBlock
+	first := next.nextBlock
 	// Views share the array. Each ends before what is appended later, and only the newest grows.
 	for _, owner := range c.Owners {
 		next.owners = append(next.owners, ownedBlock{next.nextBlock, owner})
@@ -60,7 +54,7 @@ func (s *State) applyAllocateBlocks(c *AllocateBlocks) (first uint32, err error)
 	}
 	next.owners = next.owners[max(len(next.owners)-OwnersMax, 0):]
 	s.view = &next
-	return first, nil
+	return Result{ProducerIDBlock: first}
 }
 
 // NextProducerIDBlock returns the lowest block that is not issued. All lower ones count as issued,

@@ -93,7 +93,7 @@ func TestOnlyTheNewestOwnersAreKept(t *testing.T) {
 	s := stateForUsers(t, Version2)
 	first := s.View().NextProducerIDBlock()
 	for range OwnersMax / 1000 {
-		if _, err := s.applyAllocateBlocks(&AllocateBlocks{Owners: slices.Repeat([]ID{number(1)}, 1000)}); err != nil {
+		if err := (&AllocateBlocks{Owners: slices.Repeat([]ID{number(1)}, 1000)}).apply(s).Rejected; err != nil {
 			t.Fatal(err)
 		}
 	}

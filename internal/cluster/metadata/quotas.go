@@ -2,16 +2,14 @@ package metadata
 
 import "github.com/oncemq/oncemq/internal/security/quota"
 
-const typeAlterQuotas = 26
-
 // AlterQuotas changes client quotas, all or none. It is rejected with quota.ErrInvalid.
 type AlterQuotas struct {
 	Changes []quota.Change `json:"changes"`
 }
 
-func (*AlterQuotas) commandType() uint16 { return typeAlterQuotas }
+func (c *AlterQuotas) apply(s *State) Result { return s.updateView(c.update) }
 
-func (c *AlterQuotas) applySecurity(v *View) (err error) {
+func (c *AlterQuotas) update(v *View) (err error) {
 	v.quotas, err = v.quotas.With(c.Changes)
 	return err
 }
@@ -24,5 +22,5 @@ func (v *View) addQuotas(quotas []quota.Change) error {
 	if len(quotas) > 0 && v.Version() < Version2 {
 		return ErrNotFinalized
 	}
-	return (&AlterQuotas{quotas}).applySecurity(v)
+	return (&AlterQuotas{quotas}).update(v)
 }

@@ -80,10 +80,6 @@ type ResetMetadata struct {
 	Lost   []int32 `json:"lost"`
 }
 
-func (*RetireDisks) commandType() uint16   { return typeRetireDisks }
-func (*Force) commandType() uint16         { return typeForce }
-func (*ResetMetadata) commandType() uint16 { return typeResetMetadata }
-
 // skip records the counters before a ResetMetadata, from which counterJump values were skipped.
 type skip struct {
 	Group       uint64 `json:"group"`
@@ -110,7 +106,9 @@ func (v *View) CheckLost(nodes []int32) error {
 	return nil
 }
 
-func (c *RetireDisks) apply(e *edit) error {
+func (c *RetireDisks) apply(s *State) Result { return s.applyEdit(c.edit) }
+
+func (c *RetireDisks) edit(e *edit) error {
 	if err := e.CheckLost(c.Nodes); err != nil {
 		return err
 	}
@@ -147,7 +145,9 @@ func (e *edit) occupy(n Node, disk ID, address string) error {
 	return e.setNode(n)
 }
 
-func (c *Force) apply(e *edit) error {
+func (c *Force) apply(s *State) Result { return s.applyEdit(c.edit) }
+
+func (c *Force) edit(e *edit) error {
 	for _, s := range c.Survivors {
 		p, ok := e.current(s.PartitionID)
 		n, err := e.member(s.Node)
@@ -192,7 +192,7 @@ func (v *View) isSpare(p Placement, lost seglog.ReplicaID) bool {
 	return p.Forced.Replica != 0 && IncarnationOf(lost) >= n.Admitted
 }
 
-func (s *State) applyReset(c *ResetMetadata) Result {
+func (c *ResetMetadata) apply(s *State) Result {
 	e := s.newEdit()
 	if e.nextIncarnation > math.MaxUint32-2*counterJump || e.nextBlock > ProducerIDBlockMax-counterJump {
 		return Result{Rejected: fmt.Errorf("%w: replica IDs or producer ID blocks are exhausted", ErrInvalidCluster)}
@@ -202,7 +202,7 @@ func (s *State) applyReset(c *ResetMetadata) Result {
 	}
 	e.skips = append(slices.Clip(e.skips), skip{s.nextGroup, e.nextIncarnation})
 	e.nextIncarnation += counterJump
-	if err := (&RetireDisks{c.Lost}).apply(e); err != nil {
+	if err := (&RetireDisks{c.Lost}).edit(e); err != nil {
 		return Result{Rejected: err}
 	}
 	e.quorum.force(c.Forced)

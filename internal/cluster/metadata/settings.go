@@ -73,20 +73,20 @@ const AllNodes = 0
 // Settings returns the dynamic settings of one node or of AllNodes, without inherited values.
 func (v *View) Settings(node int32) Settings { return v.settings[node] }
 
-func (s *State) applyAlterTopic(c *AlterTopic) (*Topic, error) {
+func (c *AlterTopic) apply(s *State) Result {
 	topic, err := s.view.find(c.Name, c.ID)
 	if err != nil {
-		return nil, err
+		return Result{Rejected: err}
 	}
 	changed := *topic
 	if changed.Settings, err = c.Change.Apply(topic.Settings); err != nil {
-		return nil, fmt.Errorf("topic %q: %w", c.Name, err)
+		return Result{Rejected: fmt.Errorf("topic %q: %w", c.Name, err)}
 	}
 	if s.view.Version() >= Version2 {
 		changed.SettingsRevision++
 	}
 	s.view = s.view.without(topic).with(&changed)
-	return &changed, nil
+	return Result{Topic: &changed}
 }
 
 // revisionJump exceeds the changes of a topic's settings that a recovery or a backup can miss.
@@ -104,13 +104,13 @@ func (s *State) skipSettingsRevisions() []*Topic {
 	return topics
 }
 
-func (s *State) applyAlterNodes(c *AlterNodes) error {
+func (c *AlterNodes) apply(s *State) Result {
 	if c.Node != AllNodes && !s.isRegistered(c.Node) {
-		return fmt.Errorf("%w: node %d is not registered", ErrInvalidNode, c.Node)
+		return Result{Rejected: fmt.Errorf("%w: node %d is not registered", ErrInvalidNode, c.Node)}
 	}
 	changed, err := c.Change.Apply(s.view.settings[c.Node])
 	if err != nil {
-		return err
+		return Result{Rejected: err}
 	}
 	next := *s.view
 	next.settings = maps.Clone(next.settings)
@@ -123,5 +123,5 @@ func (s *State) applyAlterNodes(c *AlterNodes) error {
 		next.settings[c.Node] = changed
 	}
 	s.view = &next
-	return nil
+	return Result{Nodes: s.view}
 }

@@ -2,7 +2,6 @@ package metadata
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -28,29 +27,6 @@ const (
 
 	hostMax = 255 // bytes of a host name
 	rackMax = 255
-)
-
-// The reasons for rejecting a command. Result.Rejected wraps them with details.
-var (
-	ErrTopicExists        = errors.New("topic already exists")         // Kafka code 36
-	ErrUnknownTopic       = errors.New("unknown topic")                // 3
-	ErrInvalidName        = errors.New("invalid topic name")           // 17
-	ErrInvalidPartitions  = errors.New("invalid number of partitions") // 37
-	ErrInvalidReplication = errors.New("invalid replication factor")   // 38
-	ErrInvalidAssignment  = errors.New("invalid replica assignment")   // 39
-	ErrInvalidSetting     = errors.New("invalid setting")              // 40
-	// a proposer's bug
-	ErrInvalidTopicID = errors.New("invalid topic ID")
-	// a proposer's bug
-	ErrInvalidNode = errors.New("invalid node")
-	// a proposer's bug
-	ErrInvalidCluster = errors.New("invalid cluster")
-	// another node won
-	ErrClusterExists = errors.New("cluster already exists")
-	// before CreateCluster
-	ErrNoCluster = errors.New("cluster does not exist yet")
-	// after 2^31 starts
-	ErrProducerIDBlocksExhausted = errors.New("producer ID blocks are exhausted")
 )
 
 // Result is the outcome of a command. It is the same on every node.
@@ -100,91 +76,67 @@ func (s *State) View() *View { return s.view }
 
 // Apply executes one encoded command. The error wraps ErrNewerVersion: nothing was changed, and the
 // caller must stop applying.
-func (s *State) Apply(command []byte) (Result, error) {
-	decoded, err := Decode(command)
+func (s *State) Apply(encoded []byte) (Result, error) {
+	c, err := Decode(encoded)
 	if err != nil {
 		return Result{}, err
 	}
-	if c, ok := decoded.(*CreateCluster); ok {
-		return Result{Rejected: s.applyCreateCluster(c)}, nil
-	}
-	if s.view.nextBlock == 0 {
+	if _, creates := c.(*CreateCluster); !creates && s.view.nextBlock == 0 {
 		return Result{Rejected: ErrNoCluster}, nil
 	}
-	var result Result
-	switch c := decoded.(type) {
-	case *RegisterNode:
-		first := !s.isRegistered(c.Node)
-		block, err := s.applyRegisterNode(c)
-		if n, ok := s.view.Node(c.Node); ok && first && err == nil {
-			e := s.newEdit()
-			e.registered(n)
-			result = s.commit(e)
-		}
-		result.ProducerIDBlock, result.Rejected = block, err
-	case *AllocateBlocks:
-		result.ProducerIDBlock, result.Rejected = s.applyAllocateBlocks(c)
-	case *ResetMetadata:
-		result = s.applyReset(c)
-	case SecurityCommand:
-		result.Rejected = s.applySecurity(c)
-	case editCommand:
-		result = s.applyEdit(c)
-	case *CreateTopic:
-		result.Topic, result.Rejected = s.applyCreateTopic(c)
-	case *DeleteTopic:
-		result.Deleted, result.Rejected = s.applyDeleteTopic(c)
-	case *AlterTopic:
-		result.Topic, result.Rejected = s.applyAlterTopic(c)
-	case *AlterNodes:
-		result.Rejected = s.applyAlterNodes(c)
-		if result.Rejected == nil {
-			result.Nodes = s.view
-		}
-	case *AlterGroup:
-		result.Rejected = s.applyAlterGroup(c)
-	case *AddPartitions:
-		result.Topic, result.Rejected = s.applyAddPartitions(c)
+	if s.view.Version() < infoOf(c).since {
+		return Result{Rejected: ErrNotFinalized}, nil
 	}
-	return result, nil
+	return c.apply(s), nil
 }
 
-func (s *State) applyCreateCluster(c *CreateCluster) error {
+// updateView executes a command that changes only the View. update gets a shallow copy, so it must
+// replace what the copy points to and never modify it. If update fails, the copy is discarded.
+func (s *State) updateView(update func(*View) error) Result {
+	next := *s.view
+	if err := update(&next); err != nil {
+		return Result{Rejected: err}
+	}
+	s.view = &next
+	return Result{}
+}
+
+func (c *CreateCluster) apply(s *State) Result {
 	if s.view.nextBlock != 0 {
-		return ErrClusterExists
+		return Result{Rejected: ErrClusterExists}
 	}
 	if c.ID == (ID{}) {
-		return fmt.Errorf("%w: ID is zero", ErrInvalidCluster)
+		return Result{Rejected: fmt.Errorf("%w: ID is zero", ErrInvalidCluster)}
 	}
 	if c.FirstProducerIDBlock == 0 || c.FirstProducerIDBlock > FirstProducerIDBlockMax {
-		return fmt.Errorf("%w: first producer ID block %d, must be 1 to %d",
-			ErrInvalidCluster, c.FirstProducerIDBlock, FirstProducerIDBlockMax)
+		return Result{Rejected: fmt.Errorf("%w: first producer ID block %d, must be 1 to %d",
+			ErrInvalidCluster, c.FirstProducerIDBlock, FirstProducerIDBlockMax)}
 	}
 	next := *s.view
 	next.cluster, next.nextBlock = c.ID, c.FirstProducerIDBlock
 	s.view = &next
-	return nil
+	return Result{}
 }
 
-func (s *State) applyRegisterNode(c *RegisterNode) (uint32, error) {
+func (c *RegisterNode) apply(s *State) Result {
 	at, known := slices.BinarySearchFunc(s.nodes, c.Node, func(n node, id int32) int { return cmp.Compare(n.id, id) })
 	if known && s.view.brokers[at].Nonce == c.Nonce {
-		return s.nodes[at].block, nil
+		return Result{ProducerIDBlock: s.nodes[at].block}
 	}
 	broker := Broker{ID: c.Node, Host: c.Host, Port: c.Port, Rack: c.Rack, Listeners: c.Listeners, Nonce: c.Nonce}
 	if err := cmp.Or(broker.check(), broker.checkListeners(s.view.Version())); err != nil {
-		return 0, err
+		return Result{Rejected: err}
 	}
 	if _, err := s.view.member(c.Node); err != nil && s.view.Version() >= Version2 {
-		return 0, err
+		return Result{Rejected: err}
 	}
 	switch {
 	case c.Nonce == ID{}:
-		return 0, fmt.Errorf("%w: node %d has nonce 0", ErrInvalidNode, c.Node)
+		return Result{Rejected: fmt.Errorf("%w: node %d has nonce 0", ErrInvalidNode, c.Node)}
 	case !known && len(s.nodes) == NodesMax:
-		return 0, fmt.Errorf("%w: node %d would be number %d, the limit is %d", ErrInvalidNode, c.Node, NodesMax+1, NodesMax)
+		return Result{Rejected: fmt.Errorf("%w: node %d would be number %d, the limit is %d", ErrInvalidNode, c.Node, NodesMax+1, NodesMax)}
 	case s.view.nextBlock > ProducerIDBlockMax:
-		return 0, ErrProducerIDBlocksExhausted
+		return Result{Rejected: ErrProducerIDBlocksExhausted}
 	}
 	next := *s.view
 	next.brokers = slices.Clone(next.brokers)
@@ -197,7 +149,14 @@ func (s *State) applyRegisterNode(c *RegisterNode) (uint32, error) {
 	}
 	next.nextBlock++
 	s.view = &next
-	return registered.block, nil
+	result := Result{ProducerIDBlock: registered.block}
+	if n, ok := s.view.Node(c.Node); ok && !known {
+		e := s.newEdit()
+		e.registered(n)
+		committed := s.commit(e)
+		result.Moved, result.Membership = committed.Moved, committed.Membership
+	}
+	return result
 }
 
 // check validates a broker's ID, address and rack.
@@ -246,39 +205,39 @@ func CheckHost(host string) error {
 	return nil
 }
 
-func (s *State) applyCreateTopic(c *CreateTopic) (*Topic, error) {
+func (c *CreateTopic) apply(s *State) Result {
 	if existing, ok := s.view.ByName(c.Name); ok && existing.ID == c.ID {
-		return existing, nil
+		return Result{Topic: existing}
 	}
 	if err := s.view.CheckNewTopic(c.Name); err != nil {
-		return nil, err
+		return Result{Rejected: err}
 	}
 	if other, ok := s.view.ByID(c.ID); ok {
-		return nil, fmt.Errorf("%w: topic %q already has the ID requested for %q", ErrInvalidTopicID, other.Name, c.Name)
+		return Result{Rejected: fmt.Errorf("%w: topic %q already has the ID requested for %q", ErrInvalidTopicID, other.Name, c.Name)}
 	}
 	if c.ID == (ID{}) {
-		return nil, fmt.Errorf("%w: 0 for topic %q", ErrInvalidTopicID, c.Name)
+		return Result{Rejected: fmt.Errorf("%w: 0 for topic %q", ErrInvalidTopicID, c.Name)}
 	}
 	if s.deletedIDs[c.ID] {
-		return nil, fmt.Errorf("%w: the ID requested for topic %q belonged to a deleted topic", ErrInvalidTopicID, c.Name)
+		return Result{Rejected: fmt.Errorf("%w: the ID requested for topic %q belonged to a deleted topic", ErrInvalidTopicID, c.Name)}
 	}
 	n := len(c.Partitions)
 	if n < 1 || n > PartitionsPerTopicMax {
-		return nil, fmt.Errorf("%w: %d for topic %q, must be 1 to %d", ErrInvalidPartitions, n, c.Name, PartitionsPerTopicMax)
+		return Result{Rejected: fmt.Errorf("%w: %d for topic %q, must be 1 to %d", ErrInvalidPartitions, n, c.Name, PartitionsPerTopicMax)}
 	}
 	if err := c.Settings.check(); err != nil {
-		return nil, fmt.Errorf("topic %q: %w", c.Name, err)
+		return Result{Rejected: fmt.Errorf("topic %q: %w", c.Name, err)}
 	}
 	topic := &Topic{Name: c.Name, ID: c.ID, Rules: c.Rules, ExpiryFloor: c.ExpiryFloor, Settings: c.Settings}
 	if err := s.addPartitions(topic, c.Partitions); err != nil {
-		return nil, err
+		return Result{Rejected: err}
 	}
 	deleted, ok := s.view.DeletedAt(c.Name)
 	if c.AfterDeletion || ok && c.DeletedSince != 0 && deleted >= c.DeletedSince {
 		topic.ExpiryFloor = max(topic.ExpiryFloor, s.view.nextBlock)
 	}
 	s.view = s.view.with(topic)
-	return topic, nil
+	return Result{Topic: topic}
 }
 
 // addPartitions appends partitions to a topic that is not published yet.
@@ -316,35 +275,35 @@ func (v *View) newPartition(group uint64, nodes []int32) Partition {
 	return p.WithPlacement(initialPlacement(voters))
 }
 
-func (s *State) applyAddPartitions(c *AddPartitions) (*Topic, error) {
+func (c *AddPartitions) apply(s *State) Result {
 	topic, err := s.view.find(c.Name, c.ID)
 	if err != nil {
-		return nil, err
+		return Result{Rejected: err}
 	}
 	have, total := len(topic.Partitions), c.From+len(c.Partitions)
 	switch {
 	case len(c.Partitions) == 0 || c.From < 1 || c.From > PartitionsPerTopicMax-len(c.Partitions):
-		return nil, fmt.Errorf("%w: cannot add %d to the %d of topic %q: must add at least 1, up to a total of %d",
-			ErrInvalidPartitions, len(c.Partitions), c.From, c.Name, PartitionsPerTopicMax)
+		return Result{Rejected: fmt.Errorf("%w: cannot add %d to the %d of topic %q: must add at least 1, up to a total of %d",
+			ErrInvalidPartitions, len(c.Partitions), c.From, c.Name, PartitionsPerTopicMax)}
 	case total <= have && slices.EqualFunc(topic.Partitions[c.From:total], c.Partitions, Partition.isOn):
-		return topic, nil
+		return Result{Topic: topic}
 	case c.From != have:
-		return nil, fmt.Errorf("%w: topic %q now has %d partitions", ErrInvalidPartitions, c.Name, have)
+		return Result{Rejected: fmt.Errorf("%w: topic %q now has %d partitions", ErrInvalidPartitions, c.Name, have)}
 	}
 	grown := *topic
 	if err := s.addPartitions(&grown, c.Partitions); err != nil {
-		return nil, err
+		return Result{Rejected: err}
 	}
 	s.view = s.view.without(topic).with(&grown)
-	return &grown, nil
+	return Result{Topic: &grown}
 }
 
 func (p Partition) isOn(nodes []int32) bool { return slices.Equal(p.Replicas, nodes) }
 
-func (s *State) applyDeleteTopic(c *DeleteTopic) (*Topic, error) {
+func (c *DeleteTopic) apply(s *State) Result {
 	topic, err := s.view.find(c.Name, c.ID)
 	if err != nil {
-		return nil, err
+		return Result{Rejected: err}
 	}
 	next := s.view.without(topic)
 	entry := &deletion{name: c.Name, id: c.ID, time: c.Time}
@@ -358,7 +317,7 @@ func (s *State) applyDeleteTopic(c *DeleteTopic) (*Topic, error) {
 	}
 	s.partitions -= len(topic.Partitions)
 	s.view = next
-	return topic, nil
+	return Result{Deleted: topic}
 }
 
 // checkReplicas requires at least one replica, all on distinct registered nodes.

@@ -12,20 +12,8 @@ import (
 	"github.com/oncemq/oncemq/internal/security/scram"
 )
 
-const (
-	typeAlterUser        = 20
-	typeCreateFirstAdmin = 21
-)
-
 // UsersMax is the maximum number of users. With the longest names and salts they take 15 MiB.
 const UsersMax = 10_000
-
-// The reasons for rejecting a change of a user.
-var (
-	ErrInvalidCredential = errors.New("unacceptable credential")   // Kafka code 93
-	ErrUnknownCredential = errors.New("credential does not exist") // 91
-	ErrTooManyUsers      = errors.New("too many users")            // 44
-)
 
 // User is an immutable version of a user. A user exists while it has a credential.
 type User struct {
@@ -145,9 +133,9 @@ func NewAlterUser(name string, random io.Reader) (*AlterUser, error) {
 	return c, nil
 }
 
-func (*AlterUser) commandType() uint16 { return typeAlterUser }
+func (c *AlterUser) apply(s *State) Result { return s.updateView(c.update) }
 
-func (c *AlterUser) applySecurity(v *View) error {
+func (c *AlterUser) update(v *View) error {
 	users := *cmp.Or(v.users, &Users{decoyKey: c.DecoyKey})
 	if users.decoyKey == (ID{}) {
 		return fmt.Errorf("%w: no decoy key", ErrInvalidCredential)
@@ -191,13 +179,13 @@ type CreateFirstAdmin struct {
 	User AlterUser `json:"user"`
 }
 
-func (*CreateFirstAdmin) commandType() uint16 { return typeCreateFirstAdmin }
+func (c *CreateFirstAdmin) apply(s *State) Result { return s.updateView(c.update) }
 
-func (c *CreateFirstAdmin) applySecurity(v *View) error {
+func (c *CreateFirstAdmin) update(v *View) error {
 	if v.users != nil {
 		return nil
 	}
-	if err := c.User.applySecurity(v); err != nil {
+	if err := c.User.update(v); err != nil {
 		return err
 	}
 	v.users.firstAdmin = security.User(c.User.Name)

@@ -168,21 +168,21 @@ func TestFirstAdminEnforcesACLsOnlyInANewCluster(t *testing.T) {
 func TestUsersMax(t *testing.T) {
 	s := stateForUsers(t, Version2)
 	for i := range UsersMax {
-		if err := s.applySecurity(setPassword(fmt.Sprint(i), 1)); err != nil {
+		if err := setPassword(fmt.Sprint(i), 1).apply(s).Rejected; err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := s.applySecurity(setPassword("one more", 1)); !errors.Is(err, ErrTooManyUsers) {
+	if err := setPassword("one more", 1).apply(s).Rejected; !errors.Is(err, ErrTooManyUsers) {
 		t.Errorf("new user: %v, want ErrTooManyUsers", err)
 	}
-	if err := s.applySecurity(setPassword("7", 1)); err != nil {
+	if err := setPassword("7", 1).apply(s).Rejected; err != nil {
 		t.Errorf("new password: %v", err)
 	}
 }
 
 func TestParseRejectsInvalidUsers(t *testing.T) {
 	s := stateForUsers(t, Version2)
-	if err := errors.Join(s.applySecurity(&CreateFirstAdmin{User: *setPassword("a", 1)}), s.applySecurity(setPassword("b", 2))); err != nil {
+	if err := errors.Join((&CreateFirstAdmin{User: *setPassword("a", 1)}).apply(s).Rejected, setPassword("b", 2).apply(s).Rejected); err != nil {
 		t.Fatal(err)
 	}
 	for old, edited := range map[string]string{

@@ -35,7 +35,9 @@ type Finalize struct {
 	Founders []Founder `json:"founders"`
 }
 
-func (c *Finalize) apply(e *edit) error {
+func (c *Finalize) apply(s *State) Result { return s.applyEdit(c.edit) }
+
+func (c *Finalize) edit(e *edit) error {
 	switch {
 	case c.Version <= e.Version():
 		return nil

@@ -14,8 +14,6 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/security/acl"
-	"github.com/oncemq/oncemq/internal/security/quota"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -43,58 +41,12 @@ type leaderResponse struct {
 	// Index is the leader's applied index when it responded. The response holds on every node that
 	// has applied this index.
 	Index uint64 `json:"index"`
-	// Rejection is the position in rejectionCodes of the reason for rejecting the command, or 0 if
-	// it was accepted. Text is the error message.
+	// Rejection and Text are the results of metadata.EncodeRejection.
 	Rejection       int    `json:"refusal,omitempty"`
 	Text            string `json:"text,omitempty"`
 	ProducerIDBlock uint32 `json:"start_number,omitempty"`
 	// Unknown stands for controller.ErrOutcomeUnknown, in the response to a callProposeOnce.
 	Unknown bool `json:"unknown,omitempty"`
-}
-
-// rejectionCodes maps the rejection codes of the peer protocol to errors. The positions must never
-// change. 0 is no rejection, and 1 any error without its own code.
-var rejectionCodes = []error{
-	nil, errors.New("rejected"),
-	metadata.ErrTopicExists, metadata.ErrUnknownTopic, metadata.ErrInvalidName, metadata.ErrInvalidPartitions, metadata.ErrInvalidReplication,
-	metadata.ErrInvalidTopicID, metadata.ErrInvalidNode, metadata.ErrInvalidCluster, metadata.ErrClusterExists, metadata.ErrNoCluster,
-	metadata.ErrProducerIDBlocksExhausted, metadata.ErrInvalidAssignment, metadata.ErrInvalidSetting,
-	metadata.ErrNotFinalized, metadata.ErrUnknownNode, metadata.ErrDiskRetired, metadata.ErrMajorityAtRisk, metadata.ErrConflict,
-	metadata.ErrNoReassignment,
-	metadata.ErrInvalidCredential, metadata.ErrUnknownCredential, metadata.ErrTooManyUsers,
-	quota.ErrInvalid,
-	acl.ErrInvalid, metadata.ErrTooManyACLs, metadata.ErrLockOut,
-}
-
-// remoteRejection is a rejection decoded from a leaderResponse.
-type remoteRejection struct {
-	kind error
-	text string
-}
-
-func (r *remoteRejection) Error() string { return r.text }
-func (r *remoteRejection) Unwrap() error { return r.kind }
-
-func (p *leaderResponse) setRejection(err error) {
-	if err == nil {
-		return
-	}
-	p.Rejection, p.Text = 1, err.Error()
-	for i, kind := range rejectionCodes[2:] {
-		if errors.Is(err, kind) {
-			p.Rejection = i + 2
-		}
-	}
-}
-
-func (p *leaderResponse) rejection() error {
-	switch {
-	case p.Rejection == 0:
-		return nil
-	case p.Rejection < 0 || p.Rejection >= len(rejectionCodes):
-		return &remoteRejection{rejectionCodes[1], p.Text}
-	}
-	return &remoteRejection{rejectionCodes[p.Rejection], p.Text}
 }
 
 // propose has the metadata leader apply a command, and waits until this node's View shows the
@@ -122,7 +74,7 @@ func (n *Node) proposeIf(ctx context.Context, c metadata.Command, check func(*me
 	if response.Unknown {
 		return metadata.Result{}, controller.ErrOutcomeUnknown
 	}
-	result := metadata.Result{ProducerIDBlock: response.ProducerIDBlock, Rejected: response.rejection()}
+	result := metadata.Result{ProducerIDBlock: response.ProducerIDBlock, Rejected: metadata.DecodeRejection(response.Rejection, response.Text)}
 	if _, deletes := c.(*metadata.DeleteTopic); deletes && f.attempts > 1 && errors.Is(result.Rejected, metadata.ErrUnknownTopic) {
 		result.Rejected = nil // an earlier attempt has deleted it
 	}
@@ -140,17 +92,6 @@ type forwardedCommand struct {
 	// check is that of proposeIf, and rejected is its result.
 	check    func(*metadata.View) error
 	rejected error
-}
-
-// repeatable reports whether applying the command again is harmless. Package metadata recognizes a
-// repeat of every command but a change of settings, security or a node's state, which would undo the
-// changes in between, and a reassignment, which would be rejected as a conflict.
-func (f *forwardedCommand) repeatable() bool {
-	switch f.command.(type) {
-	case *metadata.AlterTopic, *metadata.AlterNodes, *metadata.AlterGroup, *metadata.SetNodeState, *metadata.Reassign, metadata.SecurityCommand:
-		return false
-	}
-	return true
 }
 
 // attempt sends a command to the metadata leader once.
@@ -180,11 +121,11 @@ func (n *Node) attempt(ctx context.Context, f *forwardedCommand) (leaderResponse
 	response, err := n.callMetadata(ctx, callProposeOnce, request)
 	switch {
 	case isUnsupported(err, callProposeOnce): // the leader runs a version that cannot deduplicate
-		if (f.attempts > 1 || errors.Is(err, errMultipleRoutes)) && !f.repeatable() {
+		if (f.attempts > 1 || errors.Is(err, errMultipleRoutes)) && !metadata.Repeatable(f.command) {
 			return leaderResponse{Unknown: true}, nil
 		}
 		return n.callMetadata(ctx, callPropose, f.encoded)
-	case err == nil && response.Unknown && f.repeatable():
+	case err == nil && response.Unknown && metadata.Repeatable(f.command):
 		f.after = 0
 		return leaderResponse{}, controller.ErrOutcomeUnknown
 	}
@@ -345,7 +286,7 @@ func (n *Node) serveAsLeader(ctx context.Context, method uint8, body []byte) ([]
 		return nil, err
 	}
 	response := leaderResponse{Index: uint64(n.metadata.Applied()), ProducerIDBlock: result.ProducerIDBlock, Unknown: unknown}
-	response.setRejection(result.Rejected)
+	response.Rejection, response.Text = metadata.EncodeRejection(result.Rejected)
 	return json.Marshal(response)
 }
 

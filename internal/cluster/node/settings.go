@@ -159,7 +159,7 @@ func (n *Node) AlterGroup(ctx context.Context, id string, change metadata.Change
 }
 
 // ChangeSecurity is like AlterTopic for a command that changes users, ACLs or quotas.
-func (n *Node) ChangeSecurity(ctx context.Context, command metadata.SecurityCommand) error {
+func (n *Node) ChangeSecurity(ctx context.Context, command metadata.Command) error {
 	return n.alter(ctx, command)
 }
 

@@ -117,7 +117,7 @@ func (s *securedCluster) retry(t *testing.T, operation func(context.Context) err
 	eventually(t, func() bool { return operation(t.Context()) == nil })
 }
 
-func (s *securedCluster) change(t *testing.T, command metadata.SecurityCommand) {
+func (s *securedCluster) change(t *testing.T, command metadata.Command) {
 	t.Helper()
 	s.retry(t, func(ctx context.Context) error { return s.nodes[0].Node().ChangeSecurity(ctx, command) })
 }

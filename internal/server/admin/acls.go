@@ -76,7 +76,7 @@ type aclChange struct {
 // commitACLs commits the changes that have no error yet, and audits all. Many changes take several
 // commands. Those with the permission first, which narrow access, go first, and a failure ends the
 // request, so that no client ever has more access than both before and after.
-func (h *Handler) commitACLs(ctx context.Context, c *request.Call, changes []aclChange, first acl.Permission, command func([]acl.ACL) metadata.SecurityCommand) {
+func (h *Handler) commitACLs(ctx context.Context, c *request.Call, changes []aclChange, first acl.Permission, command func([]acl.ACL) metadata.Command) {
 	var narrowing, widening []*aclChange
 	for i := range changes {
 		switch change := &changes[i]; {

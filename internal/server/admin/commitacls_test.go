@@ -17,7 +17,7 @@ type failingNode struct {
 	changes int
 }
 
-func (n *failingNode) ChangeSecurity(context.Context, metadata.SecurityCommand) error {
+func (n *failingNode) ChangeSecurity(context.Context, metadata.Command) error {
 	if n.changes++; n.changes == 2 {
 		return context.DeadlineExceeded
 	}
@@ -31,7 +31,7 @@ func TestPartialACLRequestNeverWidensAccess(t *testing.T) {
 		changes[i].Permission = acl.Allow - acl.Permission(i%2)
 	}
 	h := New(&request.Env{Now: time.Now, Node: &failingNode{}})
-	h.commitACLs(t.Context(), nil, changes, acl.Deny, func(list []acl.ACL) metadata.SecurityCommand { return &metadata.CreateACLs{ACLs: list} })
+	h.commitACLs(t.Context(), nil, changes, acl.Deny, func(list []acl.ACL) metadata.Command { return &metadata.CreateACLs{ACLs: list} })
 	for i, c := range changes {
 		want := errcode.RequestTimedOut
 		if c.Permission == acl.Deny && i < len(changes)/2 {

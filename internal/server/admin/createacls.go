@@ -27,7 +27,7 @@ func (h *Handler) CreateACLs(c *request.Call, req *kmsg.CreateACLsRequest) error
 			changes[i].result = h.aclResultOf(a.Check())
 		}
 	}
-	h.commitACLs(ctx, c, changes, acl.Deny, func(list []acl.ACL) metadata.SecurityCommand { return &metadata.CreateACLs{ACLs: list} })
+	h.commitACLs(ctx, c, changes, acl.Deny, func(list []acl.ACL) metadata.Command { return &metadata.CreateACLs{ACLs: list} })
 	size := aclFixedBytes
 	for i := range changes {
 		size += changes[i].result.size()

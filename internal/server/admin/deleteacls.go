@@ -31,7 +31,7 @@ func (h *Handler) DeleteACLs(c *request.Call, req *kmsg.DeleteACLsRequest) error
 		}
 		ends[i+1] = len(matches.list)
 	}
-	h.commitACLs(ctx, c, matches.list, acl.Allow, func(list []acl.ACL) metadata.SecurityCommand { return &metadata.DeleteACLs{ACLs: list} })
+	h.commitACLs(ctx, c, matches.list, acl.Allow, func(list []acl.ACL) metadata.Command { return &metadata.DeleteACLs{ACLs: list} })
 	size := aclFixedBytes + matches.bytes
 	for i := range results {
 		size += results[i].size()

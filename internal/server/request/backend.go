@@ -19,7 +19,7 @@ type Node interface {
 	// ChangeSecurity commits a command that changes users, ACLs or quotas, and returns once Topics
 	// shows it. It fails with an error of package metadata, such as ErrNotFinalized, or with a
 	// context error, after which the change may still take effect.
-	ChangeSecurity(ctx context.Context, command metadata.SecurityCommand) error
+	ChangeSecurity(ctx context.Context, command metadata.Command) error
 	// ProducerIDFor returns a producer ID that is unique in the cluster for all time, and belongs to
 	// the principal unless that is anonymous. It waits at most 5 s. An error is retriable.
 	ProducerIDFor(ctx context.Context, p security.Principal) (batch.ProducerID, error)

@@ -310,7 +310,7 @@ func (n *Node) AlterGroup(_ context.Context, id string, change metadata.Change) 
 }
 
 // ChangeSecurity implements request.Node.
-func (n *Node) ChangeSecurity(_ context.Context, command metadata.SecurityCommand) error {
+func (n *Node) ChangeSecurity(_ context.Context, command metadata.Command) error {
 	return n.change(command)
 }
 
