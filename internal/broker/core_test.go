@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"log/slog"
-	"net"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -16,47 +15,9 @@ import (
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/memnet"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
-
-// pipeListener accepts in-memory connections, which work in virtual time.
-type pipeListener struct {
-	conns  chan net.Conn
-	closed chan struct{}
-	once   sync.Once
-}
-
-func newPipeListener() *pipeListener {
-	return &pipeListener{conns: make(chan net.Conn), closed: make(chan struct{})}
-}
-
-func (l *pipeListener) Accept() (net.Conn, error) {
-	select {
-	case c := <-l.conns:
-		return c, nil
-	case <-l.closed:
-		return nil, net.ErrClosed
-	}
-}
-
-func (l *pipeListener) Close() error {
-	l.once.Do(func() { close(l.closed) })
-	return nil
-}
-
-func (l *pipeListener) Addr() net.Addr { return &net.TCPAddr{} }
-
-func (l *pipeListener) dial(ctx context.Context) (net.Conn, error) {
-	client, server := net.Pipe()
-	select {
-	case l.conns <- server:
-		return client, nil
-	case <-l.closed:
-		return nil, net.ErrClosed
-	case <-ctx.Done():
-		return nil, ctx.Err()
-	}
-}
 
 type bubbleClock struct{}
 
@@ -64,25 +25,21 @@ func (bubbleClock) Now() time.Time { return time.Now() }
 
 // runCores runs a three-node cluster in memory. It returns each node's Kafka listener and a
 // function that stops the node and waits until it is closed.
-func runCores(t *testing.T) (kafka []*pipeListener, stop []func()) {
+func runCores(t *testing.T) (kafka []*memnet.Listener, stop []func()) {
 	founders := []string{"a:9192", "b:9192", "c:9192"}
-	peers := make(map[string]*pipeListener)
-	for _, address := range founders {
-		peers[address] = newPipeListener()
-	}
-	dial := func(ctx context.Context, address string) (net.Conn, error) { return peers[address].dial(ctx) }
+	peers := memnet.New()
 	var opened sync.WaitGroup
 	for _, address := range founders {
 		env := node.Env{
-			FS: memfs.New(), Clock: bubbleClock{}, Random: rand.Reader, Dial: dial, Boot: [16]byte{1},
+			FS: memfs.New(), Clock: bubbleClock{}, Random: rand.Reader, Dial: peers.Dialer(address), Boot: [16]byte{1},
 			Logger: slog.New(slog.DiscardHandler), Fatal: func(err error) { t.Error(err) },
 		}
 		cfg := broker.CoreConfig{Settings: map[string]string{"disk.reserve.bytes": "4096"}, Node: node.Config{
 			Dir: "/data", Host: "localhost", Port: 9092,
-			Founders: founders, PeerAddress: address, PeerListener: peers[address],
+			Founders: founders, PeerAddress: address, PeerListener: peers.Listen(address),
 		}}
 		ctx, cancel := context.WithCancel(t.Context())
-		l, done := newPipeListener(), make(chan struct{})
+		l, done := memnet.NewListener(), make(chan struct{})
 		kafka, stop = append(kafka, l), append(stop, func() { cancel(); <-done })
 		opened.Add(1)
 		go func() {
@@ -112,11 +69,7 @@ func TestStopWithoutQuorumDoesNotWaitForTimeouts(t *testing.T) {
 		kafka, stop := runCores(t)
 		stop[1]()
 		stop[2]()
-		conn, err := kafka[0].dial(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
-		client := rawclient.New(conn, rawclient.Options{})
+		client := rawclient.New(kafka[0].Dial(), rawclient.Options{})
 		defer client.Close()
 		if err := client.Send(&kmsg.CreateTopicsRequest{
 			Version: 5, TimeoutMillis: 60_000,

@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"fmt"
 	"log/slog"
-	"net"
 	"strings"
 	"sync"
 	"testing"
@@ -24,6 +23,7 @@ import (
 	"github.com/oncemq/oncemq/internal/server/sasl"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
+	"github.com/oncemq/oncemq/internal/testutil/memnet"
 )
 
 // saslCluster is three nodes in memory, each with a SASL listener. It must be used in a bubble.
@@ -31,24 +31,24 @@ type saslCluster struct {
 	t     *testing.T
 	disks [3]*memfs.FS
 	cores [3]*broker.Core
-	kafka [3]*kafkatest.PipeListener
+	kafka [3]*memnet.Listener
 	stops [3]func()
 }
 
 // start starts all nodes at once, each with its own password for the first admin.
 func (c *saslCluster) start(passwords ...string) {
 	founders := []string{"a:9192", "b:9192", "c:9192"}
-	peers := map[string]*pipeListener{founders[0]: newPipeListener(), founders[1]: newPipeListener(), founders[2]: newPipeListener()}
+	peers := memnet.New()
 	var opened sync.WaitGroup
 	for i, address := range founders {
 		env := node.Env{
 			FS: c.disks[i], Clock: bubbleClock{}, Random: rand.Reader, Boot: [16]byte{1},
-			Dial:   func(ctx context.Context, address string) (net.Conn, error) { return peers[address].dial(ctx) },
+			Dial:   peers.Dialer(address),
 			Logger: slog.New(slog.DiscardHandler), Fatal: func(err error) { c.t.Error(err) },
 		}
 		cfg := broker.CoreConfig{
 			Settings: map[string]string{"disk.reserve.bytes": "4096"}, FirstAdmin: broker.FirstAdmin{Name: "admin", Password: secret.New(passwords[i])},
-			Node: node.Config{Dir: "/data", Host: "localhost", Port: 9092, Founders: founders, PeerAddress: address, PeerListener: peers[address]},
+			Node: node.Config{Dir: "/data", Host: "localhost", Port: 9092, Founders: founders, PeerAddress: address, PeerListener: peers.Listen(address)},
 		}
 		opened.Go(func() {
 			var err error
@@ -63,7 +63,7 @@ func (c *saslCluster) start(passwords ...string) {
 	for i, core := range c.cores {
 		ctx, cancel := context.WithCancel(c.t.Context())
 		served := make(chan error)
-		c.kafka[i] = kafkatest.NewPipeListener()
+		c.kafka[i] = memnet.NewListener()
 		l := server.Endpoint{Listener: c.kafka[i], Config: &request.Listener{Name: broker.DefaultListener, SASL: []string{sasl.ScramSHA256}}}
 		go func() { served <- core.Serve(ctx, func() {}, l) }()
 		c.stops[i] = sync.OnceFunc(func() {

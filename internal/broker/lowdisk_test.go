@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"strings"
 	"sync"
 	"testing"
@@ -19,6 +18,7 @@ import (
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/memnet"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -71,17 +71,14 @@ func onSmallDisks(t *testing.T, nodes int, test func(t *testing.T, c *smallClust
 
 func (c *smallCluster) start() {
 	founders := []string{"a:9192", "b:9192", "c:9192"}[:len(c.disks)]
-	peers := make(map[string]*pipeListener)
-	for _, address := range founders {
-		peers[address] = newPipeListener()
-	}
+	peers := memnet.New()
 	ctx, cancel := context.WithCancel(c.t.Context())
 	var running sync.WaitGroup
-	var listeners []*pipeListener
+	var listeners []*memnet.Listener
 	for i, address := range founders {
 		env := node.Env{
 			FS: c.disks[i], Clock: bubbleClock{}, Random: rand.Reader, Boot: [16]byte{1},
-			Dial:   func(ctx context.Context, to string) (net.Conn, error) { return peers[to].dial(ctx) },
+			Dial:   peers.Dialer(address),
 			Logger: slog.New(slog.DiscardHandler), Fatal: func(err error) { c.t.Error(err) },
 		}
 		cfg := broker.CoreConfig{
@@ -89,9 +86,9 @@ func (c *smallCluster) start() {
 			Settings: map[string]string{"disk.reserve.bytes": "4096", "offsets.topic.num.partitions": "2", "group.initial.rebalance.delay.ms": "0"},
 		}
 		if len(founders) > 1 {
-			cfg.Node.Founders, cfg.Node.PeerAddress, cfg.Node.PeerListener = founders, address, peers[address]
+			cfg.Node.Founders, cfg.Node.PeerAddress, cfg.Node.PeerListener = founders, address, peers.Listen(address)
 		}
-		l := newPipeListener()
+		l := memnet.NewListener()
 		listeners = append(listeners, l)
 		running.Go(func() {
 			core, err := broker.OpenCore(ctx, env, cfg)
@@ -112,11 +109,7 @@ func (c *smallCluster) start() {
 		running.Wait()
 	}
 	for _, l := range listeners {
-		conn, err := l.dial(ctx)
-		if err != nil {
-			c.t.Fatal(err)
-		}
-		c.clients = append(c.clients, rawclient.New(conn, rawclient.Options{}))
+		c.clients = append(c.clients, rawclient.New(l.Dial(), rawclient.Options{}))
 	}
 }
 

@@ -25,6 +25,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/memnet"
 )
 
 // writeSecrets writes a cluster secret file with a secret for each hex digit.
@@ -41,24 +42,17 @@ func writeSecrets(t *testing.T, path, digits string) string {
 
 // pipeCluster is three brokers in virtual time, whose connections are pipes.
 type pipeCluster struct {
-	t         *testing.T
-	configs   [3]broker.Config
-	brokers   [3]*broker.Broker
-	logs      [3]logLines
-	listeners sync.Map // *pipeListener by address
+	t       *testing.T
+	configs [3]broker.Config
+	brokers [3]*broker.Broker
+	logs    [3]logLines
+	net     *memnet.Network
 }
-
-type addressedListener struct {
-	*pipeListener
-	address netip.AddrPort
-}
-
-func (l addressedListener) Addr() net.Addr { return net.TCPAddrFromAddrPort(l.address) }
 
 // withPipeCluster runs a test on a cluster that is founded after configure has seen each node.
 func withPipeCluster(t *testing.T, configure func(*broker.Config), test func(*pipeCluster)) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &pipeCluster{t: t}
+		c := &pipeCluster{t: t, net: memnet.New()}
 		founders := []string{"127.0.0.1:9191", "127.0.0.1:9192", "127.0.0.1:9193"}
 		var starting sync.WaitGroup
 		for i := range c.configs {
@@ -77,17 +71,11 @@ func withPipeCluster(t *testing.T, configure func(*broker.Config), test func(*pi
 }
 
 func (c *pipeCluster) bind(address netip.AddrPort) (net.Listener, error) {
-	l := newPipeListener()
-	c.listeners.Store(address.String(), l)
-	return addressedListener{l, address}, nil
+	return c.net.Listen(address.String()), nil
 }
 
 func (c *pipeCluster) dial(ctx context.Context, address string) (net.Conn, error) {
-	l, ok := c.listeners.Load(address)
-	if !ok {
-		return nil, errors.New("connection refused")
-	}
-	return l.(*pipeListener).dial(ctx)
+	return c.net.Dialer("")(ctx, address)
 }
 
 func (c *pipeCluster) start(i int) {

@@ -10,39 +10,13 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/oncemq/oncemq/internal/testutil/memnet"
 )
 
-// pipeListener accepts in-memory connections, which work in virtual time.
-type pipeListener struct {
-	arrived chan net.Conn
-	closed  chan struct{}
-}
-
-func (p *pipeListener) Accept() (net.Conn, error) {
-	select {
-	case c := <-p.arrived:
-		return c, nil
-	case <-p.closed:
-		return nil, net.ErrClosed
-	}
-}
-
-func (p *pipeListener) Close() error {
-	close(p.closed)
-	return nil
-}
-
-func (p *pipeListener) Addr() net.Addr { return &net.TCPAddr{} }
-
-func (p *pipeListener) dial() net.Conn {
-	ours, theirs := net.Pipe()
-	p.arrived <- theirs
-	return ours
-}
-
-func withServer(t *testing.T, check func(p *pipeListener)) {
+func withServer(t *testing.T, check func(p *memnet.Listener)) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &pipeListener{arrived: make(chan net.Conn), closed: make(chan struct{})}
+		p := memnet.NewListener()
 		console := &Console{Access: Access{AllowAnonymous: true}}
 		console.Open(ConsoleNode{Page: naming("page"), API: http.HandlerFunc(longPoll)})
 		server := Serve(p, nil, console.Mount(Handler(func() error { return nil }, NewMetrics("1.2.3", "abc"), true), time.Now), slog.New(slog.DiscardHandler))
@@ -112,20 +86,20 @@ func TestFloodsDoNotBlockProbes(t *testing.T) {
 		"idle":              {func(c net.Conn) { getReadyz(t, c) }, false},
 	} {
 		t.Log(name)
-		withServer(t, func(p *pipeListener) {
-			scraper := p.dial()
+		withServer(t, func(p *memnet.Listener) {
+			scraper := p.Dial()
 			getReadyz(t, scraper)
 			var conns []net.Conn
 			grow := func(count int) {
 				for range count {
 					synctest.Wait()
-					conns = append(conns, p.dial())
+					conns = append(conns, p.Dial())
 					flood.begin(conns[len(conns)-1])
 				}
 				synctest.Wait()
 			}
 			grow(2 * connectionsMax)
-			probes := []net.Conn{p.dial()}
+			probes := []net.Conn{p.Dial()}
 			grow(connectionsMax / 4) // before the probe has sent its request
 			if flood.sparesOthers {
 				probes = append(probes, scraper)
@@ -143,9 +117,9 @@ func TestFloodsDoNotBlockProbes(t *testing.T) {
 }
 
 func TestConsoleAndProbesDoNotCloseEachOther(t *testing.T) {
-	withServer(t, func(p *pipeListener) {
+	withServer(t, func(p *memnet.Listener) {
 		open := func(path string) net.Conn {
-			c := p.dial()
+			c := p.Dial()
 			if sendGet(t, c, path); path != "/v1/poll" {
 				readStatus(t, c)
 			}
@@ -162,7 +136,7 @@ func TestConsoleAndProbesDoNotCloseEachOther(t *testing.T) {
 		tab := open("/")
 		for range 2 * connectionsMax {
 			open("/readyz")
-			sendGet(t, p.dial(), "/readyz") // never reads the response
+			sendGet(t, p.Dial(), "/readyz") // never reads the response
 		}
 		sendGet(t, tab, "/")
 		if page, polled := readStatus(t, tab), readStatus(t, poll); page != http.StatusOK || polled != http.StatusOK {
@@ -172,12 +146,12 @@ func TestConsoleAndProbesDoNotCloseEachOther(t *testing.T) {
 }
 
 func TestIdleAndSlowConnectionsTimeOut(t *testing.T) {
-	withServer(t, func(p *pipeListener) {
-		idle := p.dial()
+	withServer(t, func(p *memnet.Listener) {
+		idle := p.Dial()
 		getReadyz(t, idle)
 		mustCloseWithin(t, idle, idleTimeout)
-		mustCloseWithin(t, p.dial(), requestTimeout)
-		slow := p.dial()
+		mustCloseWithin(t, p.Dial(), requestTimeout)
+		slow := p.Dial()
 		for range 3 { // trickling bytes does not extend the timeout
 			<-time.After(requestTimeout / 4)
 			if _, err := io.WriteString(slow, "G"); err != nil {
@@ -189,8 +163,8 @@ func TestIdleAndSlowConnectionsTimeOut(t *testing.T) {
 }
 
 func TestOversizedHeaderIsRejected(t *testing.T) {
-	withServer(t, func(p *pipeListener) {
-		c := p.dial()
+	withServer(t, func(p *memnet.Listener) {
+		c := p.Dial()
 		go func() {
 			// The server stops reading partway and closes the connection.
 			_, _ = io.WriteString(c, "GET /readyz HTTP/1.1\r\nHost: h\r\nX: "+strings.Repeat("x", 2*headerBytesMax)+"\r\n\r\n")

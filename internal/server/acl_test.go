@@ -26,6 +26,7 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 	"github.com/oncemq/oncemq/internal/testutil/fakenode"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
+	"github.com/oncemq/oncemq/internal/testutil/memnet"
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
 )
 
@@ -310,7 +311,7 @@ func TestEnforcementReachesAFetchThatWaitedBefore(t *testing.T) {
 func TestFetchSessionBelongsToItsPrincipal(t *testing.T) {
 	runGuarded(t, acl.Off, func(t *testing.T, g *guarded) {
 		g.c.AlterUsers(kafkatest.SetPassword("other", "pw", scram.SHA256))
-		plain, secure := kafkatest.NewPipeListener(), kafkatest.NewPipeListener()
+		plain, secure := memnet.NewListener(), memnet.NewListener()
 		s, err := server.New(server.Config{}, g.Node, g.Coordinator, g.Server.Log, time.Now)
 		if err != nil {
 			t.Fatal(err)

@@ -21,6 +21,7 @@ import (
 	"github.com/oncemq/oncemq/internal/server"
 	"github.com/oncemq/oncemq/internal/testutil/fakenode"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
+	"github.com/oncemq/oncemq/internal/testutil/memnet"
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
 )
 
@@ -269,10 +270,8 @@ func TestStopDrainsInFlightRequests(t *testing.T) {
 			t.Errorf("stopped after %v, want 3s", took)
 		}
 		h.WantNoLog()
-		select {
-		case h.Listener.Conns <- nil:
-			t.Error("listener is open, want it closed")
-		case <-h.Listener.Closed:
+		if _, err := h.Listener.Accept(); !errors.Is(err, net.ErrClosed) {
+			t.Errorf("Accept = %v, want a closed listener", err)
 		}
 	})
 }
@@ -325,7 +324,7 @@ func TestStopTimeoutAbortsConnections(t *testing.T) {
 // failingListener fails temporarily a few times, as if out of file descriptors, and then
 // permanently.
 type failingListener struct {
-	*kafkatest.PipeListener
+	*memnet.Listener
 	fails int
 }
 
@@ -344,7 +343,7 @@ func TestAcceptErrorsBackOff(t *testing.T) {
 			t.Fatal(err)
 		}
 		began := time.Now()
-		err = s.Serve(t.Context(), &failingListener{PipeListener: kafkatest.NewPipeListener(), fails: 10})
+		err = s.Serve(t.Context(), &failingListener{Listener: memnet.NewListener(), fails: 10})
 		if !errors.Is(err, net.ErrClosed) || len(lines.Lines()) != 10 || time.Since(began) < 3*time.Second {
 			t.Errorf("Serve = %v after %v with log %q, want net.ErrClosed after at least 3s and 10 lines", err, time.Since(began), lines.Lines())
 		}

@@ -17,6 +17,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/testutil/fakenode"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
+	"github.com/oncemq/oncemq/internal/testutil/memnet"
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
 )
 
@@ -40,7 +41,7 @@ func onListener(t *testing.T, name string, f func(*servertest.Harness, *kafkates
 			node.Apply(c)
 		}
 		node.Mu.Unlock()
-		l := kafkatest.NewPipeListener()
+		l := memnet.NewListener()
 		h := servertest.StartOn(t, server.Config{}, node, server.Endpoint{Listener: l, Config: &request.Listener{Name: name}})
 		defer h.Stop()
 		c := kafkatest.NewClient(t, l.Dial())

@@ -30,6 +30,7 @@ import (
 	"github.com/oncemq/oncemq/internal/server/sasl"
 	"github.com/oncemq/oncemq/internal/testutil/fakenode"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
+	"github.com/oncemq/oncemq/internal/testutil/memnet"
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
 	"github.com/oncemq/oncemq/internal/testutil/testcert"
 )
@@ -70,7 +71,7 @@ func runSASL(t *testing.T, config server.Config, f func(*testing.T, *saslServer)
 			defer s.mu.Unlock()
 			s.events = append(s.events, strings.TrimSpace(fmt.Sprintln(e.Kind, e.Principal, e.Action, e.Result, e.Detail)))
 		}
-		node, pipes := fakenode.New(), kafkatest.NewPipeListener()
+		node, pipes := fakenode.New(), memnet.NewListener()
 		node.AddTopic("t", 1)
 		if err := node.Finalize(t.Context(), nil); err != nil {
 			t.Fatal(err)
@@ -116,7 +117,7 @@ func (c connFrom) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.ParseIP(c.
 
 func (s *saslServer) dialFrom(ip string) net.Conn {
 	here, there := net.Pipe()
-	s.Listener.Conns <- connFrom{there, ip}
+	s.Listener.Deliver(connFrom{there, ip})
 	return here
 }
 

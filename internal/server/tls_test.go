@@ -22,6 +22,7 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 	"github.com/oncemq/oncemq/internal/testutil/fakenode"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
+	"github.com/oncemq/oncemq/internal/testutil/memnet"
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
 	"github.com/oncemq/oncemq/internal/testutil/testcert"
 )
@@ -115,7 +116,7 @@ func TestFailedHandshakes(t *testing.T) {
 		{tlsListener(t, ca, ca), huge, "EOF", "more than 96 KiB before its login"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			l := kafkatest.NewPipeListener()
+			l := memnet.NewListener()
 			h := servertest.StartOn(t, server.Config{}, fakenode.New(), server.Endpoint{Listener: l, Config: x.listener})
 			defer h.Stop()
 			l.Dial().Close() // a health check, which is not logged
@@ -185,13 +186,13 @@ func withTLSClient(t *testing.T, f func(h *servertest.Harness, c *kafkatest.Clie
 	ca := testcert.NewCA()
 	listener := tlsListener(t, ca, nil)
 	synctest.Test(t, func(t *testing.T) {
-		node, l := fakenode.New(), kafkatest.NewPipeListener()
+		node, l := fakenode.New(), memnet.NewListener()
 		node.AddTopic("t", 1)
 		h := servertest.StartOn(t, server.Config{MaxConnections: 1}, node, server.Endpoint{Listener: l, Config: listener})
 		defer h.Stop()
 		here, there := net.Pipe()
 		var writes atomic.Int64
-		l.Conns <- countingConn{there, &writes}
+		l.Deliver(countingConn{there, &writes})
 		c := kafkatest.NewClient(t, tlsClient(here, ca.ClientConfig()))
 		defer c.Close()
 		defer here.Close()

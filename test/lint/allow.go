@@ -80,7 +80,6 @@ var exceptions = []exception{
 	{"sleep", "internal/cluster/node/fixtures_test.go:advance", inBubble},
 	{"sleep", "internal/cluster/node/fulldisk_test.go:sendUntil", inBubble},
 	{"sleep", "internal/cluster/node/workload_test.go:produce", inBubble},
-	{"sleep", "internal/cluster/node/workload_test.go:write", inBubble},
 	{"sleep", "internal/cluster/transport/faults_test.go:breakConnections", inBubble},
 	{"sleep", "internal/cluster/transport/peerset_test.go:settle", inBubble},
 	{"sleep", "internal/consumergroup/coordinator/fakes_test.go:pass", inBubble},
@@ -92,5 +91,6 @@ var exceptions = []exception{
 	{"sleep", "internal/server/reaper_test.go:TestSlowSenderStaysConnected", inBubble},
 	{"sleep", "internal/server/throttle_test.go:elapse", inBubble},
 	{"sleep", "internal/storage/diskspace/monitor_test.go:advance", inBubble},
+	{"sleep", "internal/testutil/memnet/network.go:Write", inBubble},
 	{"sleep", "test/nodesim/clock_test.go:pause", inBubble},
 }

@@ -2,7 +2,6 @@ package nodesim
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -10,6 +9,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/oncemq/oncemq/internal/testutil/memnet"
 )
 
 // latency is the one-way delay of a healthy link. It is not zero, so a request takes effect
@@ -18,8 +19,6 @@ const latency = time.Millisecond
 
 // outside is the machine of the clients. Its links have no faults.
 const outside nodeID = 0
-
-var errUnreachable = errors.New("connection refused")
 
 // link is one direction between two machines.
 type link struct{ from, to nodeID }
@@ -52,7 +51,8 @@ func (f linkFault) String() string {
 // holds reports whether the fault keeps a packet from arriving.
 func (f linkFault) holds(p packet) bool { return f.cut || f.writeMax > 0 && p.size > f.writeMax }
 
-// network connects processes by ordered byte streams.
+// network connects processes by ordered byte streams. Unlike the pipes of a memnet.Network, they
+// have a buffer, so bytes can arrive after their sender has given up or exited.
 type network struct {
 	mu        sync.Mutex
 	faults    map[link]linkFault
@@ -287,35 +287,17 @@ func (h *host) addr() net.Addr { return &net.UnixAddr{Name: h.id.String(), Net: 
 
 // listener accepts the connections to one address.
 type listener struct {
-	host    *host
-	pending chan *conn
-	done    chan struct{}
-	once    sync.Once
+	*memnet.Listener
+	host *host
 }
 
 func (h *host) listen(address string) *listener {
-	l := &listener{host: h, pending: make(chan *conn), done: make(chan struct{})}
+	l := &listener{memnet.NewListener(), h}
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
 	h.net.listeners[address] = l
 	return l
 }
-
-func (l *listener) Accept() (net.Conn, error) {
-	select {
-	case c := <-l.pending:
-		return c, nil
-	case <-l.done:
-		return nil, net.ErrClosed
-	}
-}
-
-func (l *listener) Close() error {
-	l.once.Do(func() { close(l.done) })
-	return nil
-}
-
-func (l *listener) Addr() net.Addr { return l.host.addr() }
 
 // dial connects to an address of the simulated network. It fails if either direction is cut.
 func (h *host) dial(ctx context.Context, address string) (net.Conn, error) {
@@ -324,18 +306,12 @@ func (h *host) dial(ctx context.Context, address string) (net.Conn, error) {
 	l := n.listeners[address]
 	if l == nil || h.dead || l.host.dead || n.faults[link{h.id, l.host.id}].cut || n.faults[link{l.host.id, h.id}].cut {
 		n.mu.Unlock()
-		return nil, errUnreachable
+		return nil, memnet.ErrRefused
 	}
 	near := &conn{host: h, signal: make(chan struct{}, 1)}
 	far := &conn{host: l.host, peer: near, signal: make(chan struct{}, 1)}
 	near.peer = far
 	n.conns[near], n.conns[far] = struct{}{}, struct{}{}
 	n.mu.Unlock()
-	select {
-	case l.pending <- far:
-		return near, nil
-	case <-l.done:
-	case <-ctx.Done():
-	}
-	return nil, errors.Join(errUnreachable, near.Close(), far.Close())
+	return l.Offer(ctx, near, far)
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/memnet"
 )
 
 // starting is a call of Open in the background.
@@ -43,8 +44,8 @@ func (c *testCluster) launch(fs vfs.FS, flags Config) *starting {
 	}
 	cfg.OnWaiting = func(reason string) { s.waiting.Store(reason) }
 	if cfg.PeerAddress != "" {
-		c.net.reconnect(cfg.PeerAddress)
-		cfg.PeerListener, e.Dial = c.net.listen(cfg.PeerAddress), c.net.dialer(cfg.PeerAddress)
+		c.net.Reconnect(cfg.PeerAddress)
+		cfg.PeerListener, e.Dial = c.net.Listen(cfg.PeerAddress), c.net.Dialer(cfg.PeerAddress)
 	}
 	if os.Getenv("NODE_TEST_LOG") != "" {
 		e.Logger = slog.New(slog.NewTextHandler(os.Stderr, nil)).With("on", cfg.PeerAddress)
@@ -201,8 +202,8 @@ func TestNodeConnectedToAnyPeerIsNotReplaced(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		defer c.stopAll()
-		defer c.net.hold(c.founders[0], c.founders[2])()
-		defer c.net.hold(c.founders[2], c.founders[0])()
+		defer c.net.Hold(c.founders[0], c.founders[2])()
+		defer c.net.Hold(c.founders[2], c.founders[0])()
 		eventually(t, "node 1 loses node 3", func() bool { return !c.nodes[0].Up(3) })
 		c.launch(memfs.New(), Config{PeerAddress: "node4:9192", Join: c.founders[:1], NodeID: 3}).wantError(bootstrap.ErrNodeRunning, "node 3")
 	})
@@ -210,7 +211,7 @@ func TestNodeConnectedToAnyPeerIsNotReplaced(t *testing.T) {
 
 func TestJoinWithoutMemberWaits(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := &testCluster{t: t, net: newTestNetwork()}
+		c := &testCluster{t: t, net: memnet.New()}
 		both := []string{"a:9192", "b:9192", "c:9192"}
 		a, b := c.launch(memfs.New(), Config{PeerAddress: both[0], Join: both}), c.launch(memfs.New(), Config{PeerAddress: both[1], Join: both})
 		defer a.stop()
@@ -308,7 +309,7 @@ func TestTwoEmptiedDisksWait(t *testing.T) {
 
 func TestEmptiedSoleFounderCreatesNoSecondCluster(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := &testCluster{t: t, net: newTestNetwork()}
+		c := &testCluster{t: t, net: memnet.New()}
 		flags := Config{PeerAddress: "a:9192", Founders: []string{"a:9192"}}
 		founder := c.launch(memfs.New(), flags)
 		defer founder.stop()
@@ -336,7 +337,7 @@ func TestEmptiedSoleFounderCreatesNoSecondCluster(t *testing.T) {
 // node and create no second cluster, even after it has stopped.
 func TestEmptiedFoundersAskTheJoinAddresses(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := &testCluster{t: t, net: newTestNetwork()}
+		c := &testCluster{t: t, net: memnet.New()}
 		all := []string{"a:9192", "b:9192", "c:9192", "d:9192", "e:9192"}
 		launch := func(i int) *starting {
 			return c.launch(memfs.New(), Config{PeerAddress: all[i], Founders: all[:3], Join: all})
@@ -362,7 +363,7 @@ func TestEmptiedFoundersAskTheJoinAddresses(t *testing.T) {
 
 func TestSingleNodeGrowsToThree(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := &testCluster{t: t, net: newTestNetwork()}
+		c := &testCluster{t: t, net: memnet.New()}
 		disk := memfs.New()
 		alone := open(t, disk, 0)
 		topic := create(t, alone, "payments", 1)

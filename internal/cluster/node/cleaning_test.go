@@ -365,13 +365,13 @@ func TestPolicyChangeNeedsConfirmedMetadata(t *testing.T) {
 				own := compactedSoon()
 				own["cleanup.policy"], own["retention.ms"] = from, test.retention
 				n, topic := c.nodes[follower], c.createOn("state", own, follower)
-				c.net.isolate(c.founders[follower])
+				c.net.Isolate(c.founders[follower])
 				setPolicy(t, c.nodes[leader], topic, test.to)
 				putKeys(t, n, topic, 0, 1, []byte("old"))
 				putKeys(t, n, topic, 0, 1, []byte("new"))
 				advance(20 * time.Second)
 				checkStored(t, n, topic, 0, 1)
-				c.net.reconnect(c.founders[follower])
+				c.net.Reconnect(c.founders[follower])
 				advance(20 * time.Second)
 				if test.to == "compact" {
 					checkStored(t, n, topic, 1)

@@ -7,7 +7,6 @@ import (
 	"io"
 	"log/slog"
 	"math/rand/v2"
-	"net"
 	"os"
 	"slices"
 	"strings"
@@ -23,187 +22,13 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/memnet"
 )
-
-// testNetwork is an in-memory network. An isolated node has no connections, and a frozen node's
-// traffic stalls.
-type testNetwork struct {
-	mu        sync.Mutex
-	thawed    sync.Cond // a node thawed, a link was released, or a connection was closed
-	frozen    map[string]bool
-	listeners map[string]*testListener
-	open      map[net.Conn][2]string // both ends, with the dialing and the dialed address
-	isolated  map[string]bool
-	// held are the link directions, as sender and receiver, in which no bytes arrive.
-	held map[[2]string]bool
-	// paths are the link directions that are slow or lose large packets.
-	paths map[[2]string]badPath
-}
-
-func newTestNetwork() *testNetwork {
-	w := &testNetwork{listeners: map[string]*testListener{}, open: map[net.Conn][2]string{}, isolated: map[string]bool{}, frozen: map[string]bool{},
-		held: map[[2]string]bool{}}
-	w.thawed.L = &w.mu
-	return w
-}
-
-// testConn is one end of a connection.
-type testConn struct {
-	net.Conn
-	net         *testNetwork
-	node, other string
-	closed      bool        // guarded by net.mu
-	stalled     atomic.Bool // see badPath
-	// inFlight is closed when the last write with a badPath.latency has arrived.
-	inFlight atomic.Pointer[chan struct{}]
-}
-
-func (e *testConn) awaitThaw() {
-	e.net.mu.Lock()
-	defer e.net.mu.Unlock()
-	for e.net.frozen[e.node] && !e.closed {
-		e.net.thawed.Wait()
-	}
-}
-
-func (e *testConn) Read(b []byte) (int, error) {
-	n, err := e.Conn.Read(b)
-	e.awaitThaw()
-	return n, err
-}
-
-func (e *testConn) Write(b []byte) (int, error) {
-	e.awaitThaw()
-	e.net.mu.Lock()
-	for e.net.held[[2]string{e.node, e.other}] && !e.closed {
-		e.net.thawed.Wait()
-	}
-	path := e.net.paths[[2]string{e.node, e.other}]
-	e.net.mu.Unlock()
-	return path.write(e, b)
-}
-
-func (e *testConn) Close() error {
-	e.net.mu.Lock()
-	defer e.net.mu.Unlock()
-	e.closed = true
-	e.net.thawed.Broadcast()
-	return e.Conn.Close()
-}
-
-// freeze freezes nodes until thaw is called.
-func (w *testNetwork) freeze(nodes ...string) (thaw func()) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	for _, node := range nodes {
-		w.frozen[node] = true
-	}
-	return func() {
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		clear(w.frozen)
-		w.thawed.Broadcast()
-	}
-}
-
-// hold delays everything that one node sends to another until release is called.
-func (w *testNetwork) hold(from, to string) (release func()) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.held[[2]string{from, to}] = true
-	return func() {
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		delete(w.held, [2]string{from, to})
-		w.thawed.Broadcast()
-	}
-}
-
-type testListener struct {
-	net     *testNetwork
-	address string
-	calls   chan net.Conn
-	closed  chan struct{}
-	once    sync.Once
-}
-
-func (w *testNetwork) listen(address string) *testListener {
-	s := &testListener{net: w, address: address, calls: make(chan net.Conn), closed: make(chan struct{})}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.listeners[address] = s
-	return s
-}
-
-func (s *testListener) Accept() (net.Conn, error) {
-	select {
-	case c := <-s.calls:
-		return c, nil
-	case <-s.closed:
-		return nil, net.ErrClosed
-	}
-}
-
-func (s *testListener) Close() error {
-	s.once.Do(func() {
-		close(s.closed)
-		s.net.mu.Lock()
-		defer s.net.mu.Unlock()
-		if s.net.listeners[s.address] == s {
-			delete(s.net.listeners, s.address)
-		}
-	})
-	return nil
-}
-
-func (s *testListener) Addr() net.Addr { return &net.UnixAddr{Name: s.address, Net: "memory"} }
-
-// dialer returns a node's Env.Dial.
-func (w *testNetwork) dialer(from string) func(context.Context, string) (net.Conn, error) {
-	return func(ctx context.Context, to string) (net.Conn, error) {
-		w.mu.Lock()
-		s, ok := w.listeners[to]
-		if !ok || w.isolated[from] || w.isolated[to] {
-			w.mu.Unlock()
-			return nil, errors.New("connection refused")
-		}
-		near, far := net.Pipe()
-		w.open[near], w.open[far] = [2]string{from, to}, [2]string{from, to}
-		w.mu.Unlock()
-		select {
-		case s.calls <- &testConn{Conn: far, net: w, node: to, other: from}:
-			return &testConn{Conn: near, net: w, node: from, other: to}, nil
-		case <-s.closed:
-		case <-ctx.Done():
-		}
-		_ = near.Close()
-		return nil, errors.New("connection refused")
-	}
-}
-
-// isolate closes a node's connections and refuses new ones until reconnect.
-func (w *testNetwork) isolate(address string) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.isolated[address] = true
-	for c, ends := range w.open {
-		if ends[0] == address || ends[1] == address {
-			_ = c.Close()
-			delete(w.open, c)
-		}
-	}
-}
-
-func (w *testNetwork) reconnect(address string) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	delete(w.isolated, address)
-}
 
 // testCluster is several nodes, each with its own file system. It must run in a synctest bubble.
 type testCluster struct {
 	t         *testing.T
-	net       *testNetwork
+	net       *memnet.Network
 	founders  []string
 	fs        []vfs.FS
 	mu        sync.Mutex
@@ -230,7 +55,7 @@ func atVersion1(cfg *Config) { cfg.Version1 = true }
 // startClusterWith is startCluster with testCluster.configure set from the first start.
 func startClusterWith(t *testing.T, count int, configure func(*Config)) *testCluster {
 	t.Helper()
-	c := &testCluster{t: t, net: newTestNetwork(), fs: make([]vfs.FS, count), nodes: make([]*Node, count), boots: make([]byte, count)}
+	c := &testCluster{t: t, net: memnet.New(), fs: make([]vfs.FS, count), nodes: make([]*Node, count), boots: make([]byte, count)}
 	c.configure = configure
 	for i := range count {
 		c.founders = append(c.founders, fmt.Sprintf("node%d:9192", i+1))
@@ -259,15 +84,15 @@ func (c *testCluster) startAll() {
 // start starts a node; i counts from 0.
 func (c *testCluster) start(i int) error {
 	address := c.founders[i]
-	c.net.reconnect(address)
+	c.net.Reconnect(address)
 	cfg := config
-	cfg.Founders, cfg.PeerAddress, cfg.PeerListener = c.founders, address, c.net.listen(address)
+	cfg.Founders, cfg.PeerAddress, cfg.PeerListener = c.founders, address, c.net.Listen(address)
 	cfg.Host, cfg.Port = fmt.Sprintf("kafka%d", i+1), 9092
 	if c.configure != nil {
 		c.configure(&cfg)
 	}
 	e := env(c.t, c.fs[i], c.boots[i])
-	e.Dial, e.Clock = c.net.dialer(address), &c.clocks[i]
+	e.Dial, e.Clock = c.net.Dialer(address), &c.clocks[i]
 	if c.logs != nil {
 		e.Logger = slog.New(slog.NewTextHandler(&c.logs[i], nil))
 	}
@@ -309,7 +134,7 @@ func (c *testCluster) stopAll() {
 // moment.
 func (c *testCluster) kill(i int) {
 	c.t.Helper()
-	c.net.isolate(c.founders[i])
+	c.net.Isolate(c.founders[i])
 	n := c.set(i, nil)
 	c.fs[i] = c.fs[i].(*memfs.FS).KillClone()
 	if err := n.Close(); err != nil {
@@ -320,7 +145,7 @@ func (c *testCluster) kill(i int) {
 // powerOff simulates a power loss: only part of the unsynced data survives.
 func (c *testCluster) powerOff(i int, rng *rand.Rand) {
 	c.t.Helper()
-	c.net.isolate(c.founders[i])
+	c.net.Isolate(c.founders[i])
 	n := c.set(i, nil)
 	c.fs[i] = c.fs[i].(*memfs.FS).CrashClone(50, rng)
 	c.boots[i]++

@@ -382,7 +382,7 @@ func TestRecoverFromLossInJointConfiguration(t *testing.T) {
 				return
 			}
 			if time.Sleep(time.Millisecond); n.metadata.Membership().Joint() { // after the leader's turn
-				m.net.isolate(m.founders[second])
+				m.net.Isolate(m.founders[second])
 				cut.Store(true)
 			}
 		}))

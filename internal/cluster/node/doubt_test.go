@@ -15,9 +15,9 @@ func TestWaitForAbsentVoterNeedsMetadataAndMajority(t *testing.T) {
 	for name, meanwhile := range map[string]func(*corruptible){
 		"node 2 opens its replica late": func(*corruptible) {},
 		"node 3 is away": func(c *corruptible) {
-			c.net.isolate(c.founders[2])
+			c.net.Isolate(c.founders[2])
 			advance(30 * time.Second)
-			c.net.reconnect(c.founders[2])
+			c.net.Reconnect(c.founders[2])
 			advance(17 * time.Second)
 		},
 	} {
@@ -25,7 +25,7 @@ func TestWaitForAbsentVoterNeedsMetadataAndMajority(t *testing.T) {
 			runCorruptibleWith(t, oneSegmentWithoutWAL, func(t *testing.T, c *corruptible) {
 				advance(3 * time.Second) // every node records that the topic is committed
 				c.produce(1)
-				c.net.isolate(c.founders[2])
+				c.net.Isolate(c.founders[2])
 				c.produceNewest()
 				c.crashAll(true)
 				corruptNewest(t, c.fs[0], diskCorruptions["lost write"], true)

@@ -13,6 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/memnet"
 )
 
 func finalize(t *testing.T, n *Node, without ...int32) error {
@@ -110,7 +111,7 @@ func TestInterruptedFinalizeIsRepeated(t *testing.T) {
 // A single node at version 1 has no identity file, and gets a peer listener only once finalized.
 func TestFinalizeSingleNode(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := &testCluster{t: t, net: newTestNetwork()}
+		c := &testCluster{t: t, net: memnet.New()}
 		disk, cfg := memfs.New(), config
 		cfg.Version1 = true
 		closeNode(t, openWith(t, disk, cfg))
@@ -162,8 +163,8 @@ func TestFinalizeSkipsNoNodeThatIsConnectedToAPeer(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := startClusterWith(t, 3, atVersion1)
 		defer c.stopAll()
-		defer c.net.hold(c.founders[0], c.founders[2])()
-		defer c.net.hold(c.founders[2], c.founders[0])()
+		defer c.net.Hold(c.founders[0], c.founders[2])()
+		defer c.net.Hold(c.founders[2], c.founders[0])()
 		eventually(t, "node 1 loses node 3", func() bool { return !c.nodes[0].Up(3) })
 		wantErrorText(t, finalize(t, c.nodes[0], 3), ErrCannotFinalize, "still connected")
 		wantVersion(t, c.nodes[0], metadata.Version1, false)

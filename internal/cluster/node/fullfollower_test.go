@@ -16,6 +16,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/memnet"
 )
 
 // spaceCluster is three nodes with small disks and one topic of about 1 MiB.
@@ -32,7 +33,7 @@ type spaceCluster struct {
 func startSpaceCluster(t *testing.T, segmentEntries int, topicSettings map[string]string) *spaceCluster {
 	t.Helper()
 	c := &spaceCluster{testCluster: &testCluster{
-		t: t, net: newTestNetwork(), fs: make([]vfs.FS, 3), nodes: make([]*Node, 3), boots: make([]byte, 3),
+		t: t, net: memnet.New(), fs: make([]vfs.FS, 3), nodes: make([]*Node, 3), boots: make([]byte, 3),
 		configure: func(cfg *Config) {
 			cfg.Settings = smallDiskConfig().Settings
 			cfg.Settings.SegmentEntries, cfg.Settings.RetentionInterval, cfg.Settings.LeaderBalance = segmentEntries, time.Second, false

@@ -13,12 +13,9 @@ func TestLeadersAreKnownAfterOneWayLinkFault(t *testing.T) {
 		c := startCluster(t, 3)
 		defer c.stopAll()
 		onThree := c.create(0, NewTopic{Name: "on-three", Assignment: [][]int32{{3}}})
-		release := c.net.hold(c.founders[2], c.founders[1])
+		release := c.net.Hold(c.founders[2], c.founders[1])
 		advance(10 * time.Second)
-		c.net.mu.Lock()
-		listener := c.net.listeners[c.founders[2]]
-		delete(c.net.listeners, c.founders[2])
-		c.net.mu.Unlock()
+		listener := c.net.Route(c.founders[2], nil)
 		advance(10 * time.Second) // the handshakes in progress time out
 		release()
 		eventually(t, "node 3 is connected to node 2", func() bool { return c.nodes[2].Up(2) })
@@ -30,9 +27,7 @@ func TestLeadersAreKnownAfterOneWayLinkFault(t *testing.T) {
 		}
 		c.stop(0) // node 2 now has no path to node 3, and drops its rows
 		advance(3 * time.Second)
-		c.net.mu.Lock()
-		c.net.listeners[c.founders[2]] = listener
-		c.net.mu.Unlock()
+		c.net.Route(c.founders[2], listener)
 		eventually(t, "node 2 knows the leader on node 3", func() bool { return c.nodes[1].Leadership(onThree, 0).Leader == 3 })
 	})
 }
@@ -45,7 +40,7 @@ func TestLeadersAreKnownAcrossBrokenLink(t *testing.T) {
 		c := startCluster(t, 3)
 		defer c.stopAll()
 		before := c.create(1, NewTopic{Name: "before", Assignment: [][]int32{{3, 1, 2}}})
-		defer c.net.hold(c.founders[2], c.founders[1])()
+		defer c.net.Hold(c.founders[2], c.founders[1])()
 		n := c.nodes[1]
 		eventually(t, "the link to close", func() bool { return !n.Up(3) })
 		during := c.create(1, NewTopic{Name: "during", Assignment: [][]int32{{3}}})

@@ -47,7 +47,7 @@ func TestChangeOfKeysFencesAnIsolatedNode(t *testing.T) {
 			t.Fatalf("with all nodes up: %v after %v, and the leader has %v", err, time.Since(began), seen.Settings)
 		}
 
-		c.net.isolate(c.founders[follower])
+		c.net.Isolate(c.founders[follower])
 		short, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if err := set(short, "none"); !errors.Is(err, errKeySettingsNotFenced) {
@@ -59,7 +59,7 @@ func TestChangeOfKeysFencesAnIsolatedNode(t *testing.T) {
 		if a := produceAt(t, n, topic, 0, id, 0); !errors.Is(a.Err, raftgroup.ErrNotLeader) {
 			t.Errorf("write under the old settings: %+v", a)
 		}
-		c.net.reconnect(c.founders[follower])
+		c.net.Reconnect(c.founders[follower])
 	})
 }
 

@@ -35,11 +35,11 @@ func (c *testCluster) createOn(name string, settings map[string]string, places .
 
 // linkFaults are the ways in which the link between a follower and the metadata leader fails.
 var linkFaults = map[string]func(c *testCluster, leader, follower string){
-	"to the leader":   func(c *testCluster, leader, follower string) { c.net.hold(follower, leader) },
-	"from the leader": func(c *testCluster, leader, follower string) { c.net.hold(leader, follower) },
+	"to the leader":   func(c *testCluster, leader, follower string) { c.net.Hold(follower, leader) },
+	"from the leader": func(c *testCluster, leader, follower string) { c.net.Hold(leader, follower) },
 	"both ways": func(c *testCluster, leader, follower string) {
-		c.net.hold(follower, leader)
-		c.net.hold(leader, follower)
+		c.net.Hold(follower, leader)
+		c.net.Hold(leader, follower)
 	},
 }
 
@@ -144,7 +144,7 @@ func TestLeaseOutlastsMetadataFailover(t *testing.T) {
 	t.Parallel()
 	for name, lose := range map[string]func(c *testCluster, leader int) (undo func()){
 		"killed": func(c *testCluster, leader int) func() { c.kill(leader); return func() {} },
-		"frozen": func(c *testCluster, leader int) func() { return c.net.freeze(c.founders[leader]) },
+		"frozen": func(c *testCluster, leader int) func() { return c.net.Freeze(c.founders[leader]) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -192,7 +192,7 @@ func TestDeletionFencesAnIsolatedNode(t *testing.T) {
 				leader, follower, _ := c.roles()
 				n, topic := c.nodes[follower], c.createOn("payments", nil, follower)
 				id := producerID(t, n)
-				c.net.isolate(c.founders[follower])
+				c.net.Isolate(c.founders[follower])
 				if a := produceAt(t, n, topic, 0, id, 0); a.Err != nil {
 					t.Fatalf("within the lease: %v", a.Err)
 				}
@@ -200,7 +200,7 @@ func TestDeletionFencesAnIsolatedNode(t *testing.T) {
 				if a := produceAt(t, n, topic, 0, id, 1); !errors.Is(a.Err, raftgroup.ErrNotLeader) || n.Stats().MetadataCurrent {
 					t.Errorf("write to the deleted topic: %+v", a)
 				}
-				c.net.reconnect(c.founders[follower])
+				c.net.Reconnect(c.founders[follower])
 				eventually(t, "a new lease", n.MetadataCurrent)
 				if h := (&host{node: n, group: 1}); !h.MetadataStale() {
 					t.Error("a replica of the deleted topic that is still open would accept writes")
@@ -261,8 +261,8 @@ func TestForwardedChangeIsAppliedOnce(t *testing.T) {
 				if err := c.nodes[leader].AlterTopic(t.Context(), topic, set("-1")); err != nil {
 					t.Fatal(err)
 				}
-				c.net.hold(c.founders[leader], c.founders[follower])()
-				c.net.hold(c.founders[follower], c.founders[leader])()
+				c.net.Hold(c.founders[leader], c.founders[follower])()
+				c.net.Hold(c.founders[follower], c.founders[leader])()
 				<-first
 				c.kill(leader) // the retry goes to another leader
 				err := n.retryAtLeader(t.Context(), func(ctx context.Context) error {

@@ -31,6 +31,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/memnet"
 )
 
 // These tests apply one check, wantOrdinary, after each command that gives up records.
@@ -199,7 +200,7 @@ func (l *ledger) read(n *Node) (offsets []batch.Offset) {
 func (l *ledger) fork() *ledger {
 	other := *l
 	other.testCluster = &testCluster{
-		t: l.t, net: newTestNetwork(), founders: l.founders, nodes: make([]*Node, 3), boots: make([]byte, 3), configure: l.configure,
+		t: l.t, net: memnet.New(), founders: l.founders, nodes: make([]*Node, 3), boots: make([]byte, 3), configure: l.configure,
 	}
 	for _, fs := range l.fs {
 		other.fs = append(other.fs, fs.(*memfs.FS).KillClone())

@@ -77,7 +77,7 @@ func (c *corruptible) produceNewest() {
 // crashAll ends all processes at once. A power loss keeps only what was synced.
 func (c *testCluster) crashAll(powerLoss bool) {
 	for _, address := range c.founders {
-		c.net.isolate(address)
+		c.net.Isolate(address)
 	}
 	for i := range c.nodes {
 		disk := c.fs[i].(*memfs.FS).CrashClone(0, nil)
@@ -112,7 +112,7 @@ func TestLostNewestWriteOverwritesNoIntactCopy(t *testing.T) {
 					configure := func(cfg *Config) { cfg.Settings.SegmentEntries, cfg.Settings.WALBytes = 1000, walBytes }
 					runCorruptibleWith(t, configure, func(t *testing.T, c *corruptible) {
 						c.produce(1) // the first flush after a start syncs its segment
-						c.net.isolate(c.founders[2])
+						c.net.Isolate(c.founders[2])
 						c.produceNewest()
 						c.crashAll(powerLoss)
 						corruptNewest(t, c.fs[0], corrupt, true)
@@ -143,8 +143,8 @@ func TestWaitForAbsentVoterEndsWithLongestLog(t *testing.T) {
 		c.awaitLeader(0)
 		c.produce(5)
 		advance(1500 * time.Millisecond)
-		c.net.isolate(c.founders[1])
-		c.net.isolate(c.founders[2])
+		c.net.Isolate(c.founders[1])
+		c.net.Isolate(c.founders[2])
 		c.produceNewest()
 		c.crashAll(true)
 		corruptNewest(t, c.fs[0], diskCorruptions["flipped bit"], true)
@@ -161,7 +161,7 @@ func runWithFollowerThatLostEntry(t *testing.T, test func(*testing.T, *corruptib
 	oneSegment := func(cfg *Config) { cfg.Settings.SegmentEntries, cfg.Settings.WALBytes = 1000, 0 }
 	runCorruptibleWith(t, oneSegment, func(t *testing.T, c *corruptible) {
 		// Node 3 stays in the metadata group, but its replica gets nothing from node 1.
-		release := c.net.hold(c.founders[0], c.founders[2])
+		release := c.net.Hold(c.founders[0], c.founders[2])
 		c.produceNewest()
 		disk := c.fs[1].(*memfs.FS).CrashClone(0, nil)
 		c.kill(1)

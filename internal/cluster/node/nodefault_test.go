@@ -47,9 +47,9 @@ func (c *testCluster) injectFaults(rng *rand.Rand, rounds int) {
 			pause(4 * time.Second)
 			back(i)
 		case 1:
-			c.net.isolate(c.founders[i])
+			c.net.Isolate(c.founders[i])
 			pause(6 * time.Second)
-			c.net.reconnect(c.founders[i])
+			c.net.Reconnect(c.founders[i])
 		case 2:
 			c.powerOff(i, rng)
 			pause(4 * time.Second)

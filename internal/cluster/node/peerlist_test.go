@@ -34,13 +34,13 @@ func (c *testCluster) startAt(i int, address string, seeds ...string) (fatal <-c
 	e := env(c.t, c.fs[i], c.boots[i])
 	c.mu.Unlock()
 	failed := make(chan error, 1)
-	e.Dial, e.Clock, e.Fatal = c.net.dialer(address), &c.clocks[i], func(err error) { failed <- err }
+	e.Dial, e.Clock, e.Fatal = c.net.Dialer(address), &c.clocks[i], func(err error) { failed <- err }
 	if os.Getenv("NODE_TEST_LOG") != "" {
 		e.Logger = slog.New(slog.NewTextHandler(os.Stderr, nil)).With("on", i+1)
 	}
-	c.net.reconnect(address)
+	c.net.Reconnect(address)
 	cfg := config
-	cfg.Host, cfg.Join, cfg.PeerAddress, cfg.PeerListener = fmt.Sprintf("kafka%d", i+1), seeds, address, c.net.listen(address)
+	cfg.Host, cfg.Join, cfg.PeerAddress, cfg.PeerListener = fmt.Sprintf("kafka%d", i+1), seeds, address, c.net.Listen(address)
 	ctx, cancel := context.WithTimeout(c.t.Context(), time.Minute)
 	defer cancel()
 	n, err := Open(ctx, e, cfg)
@@ -317,7 +317,7 @@ func TestRetiredDiskIsRejected(t *testing.T) {
 		var alone sync.WaitGroup
 		alone.Go(func() { // without a majority, it does not get beyond replaying its metadata
 			e, cfg := env(t, c.fs[3], 0), config
-			e.Dial, cfg.PeerAddress, cfg.PeerListener = c.net.dialer(c.founders[3]), c.founders[3], c.net.listen(c.founders[3])
+			e.Dial, cfg.PeerAddress, cfg.PeerListener = c.net.Dialer(c.founders[3]), c.founders[3], c.net.Listen(c.founders[3])
 			if _, err := Open(ctx, e, cfg); !errors.Is(err, context.Canceled) {
 				t.Errorf("node 4 without a majority: %v", err)
 			}

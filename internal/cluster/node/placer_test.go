@@ -344,7 +344,7 @@ func TestManyPartitionsMoveAtOnce(t *testing.T) {
 	withMovingPartition(t, []int32{1, 3}, func(t *testing.T, m *movingPartition) {
 		m.mustStartAt(3, "node4:9192", m.founders[0])
 		topic := m.create(0, NewTopic{Name: "many", Assignment: slices.Repeat([][]int32{{1}}, count)})
-		defer m.net.hold(m.founders[2], m.founders[0])()
+		defer m.net.Hold(m.founders[2], m.founders[0])()
 		m.moveTo(1, 2)
 		for _, node := range []int32{4, 2} {
 			n, command := m.current(), &metadata.Reassign{}
@@ -408,7 +408,7 @@ func crashDuring(t *testing.T, change func(*movingPartition), nodes ...int32) {
 					return
 				}
 				if left--; left == 0 {
-					m.net.isolate(m.founders[2])
+					m.net.Isolate(m.founders[2])
 					image = mem.CrashClone(50, rand.New(rand.NewPCG(1, uint64(at))))
 				}
 			}))

@@ -15,6 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/keymodel"
+	"github.com/oncemq/oncemq/internal/testutil/memnet"
 )
 
 // keyedTopic is a compacted topic of one partition, and what was written to it.
@@ -209,7 +210,7 @@ func reassign(t testing.TB, n *Node, topic *metadata.Topic, nodes ...int32) {
 // to a fourth node.
 func TestCompactedPartitionOutlivesAllItsDisks(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := &testCluster{t: t, net: newTestNetwork(), nodes: make([]*Node, 4)}
+		c := &testCluster{t: t, net: memnet.New(), nodes: make([]*Node, 4)}
 		defer c.stopAll()
 		addresses := []string{"a:9192", "b:9192", "c:9192", "d:9192"}
 		launch := func(i int, flags Config) {
@@ -232,7 +233,7 @@ func TestCompactedPartitionOutlivesAllItsDisks(t *testing.T) {
 		moveTo(1, 2, 3)
 		for i := range 3 {
 			k.awaitCompacted(c.nodes[:3]...)
-			c.net.isolate(addresses[i])
+			c.net.Isolate(addresses[i])
 			c.stop(i)
 			launch(i, Config{Join: slices.Delete(slices.Clone(addresses[:3]), i, i+1), NodeID: int32(i + 1)})
 			awaitVoters(t, c.nodes[i], k.topic, 3, 3)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
+	"github.com/oncemq/oncemq/internal/testutil/memnet"
 )
 
 var allLinks = [][2]int{{0, 1}, {0, 2}, {1, 0}, {1, 2}, {2, 0}, {2, 1}}
@@ -18,7 +19,7 @@ func TestElectionWaitsForSlowVoter(t *testing.T) {
 		w.disks[2].Set(errfs.Fault{Kinds: syncs, Delay: 4 * time.Second})
 		w.produce(10, 100*time.Millisecond)
 		advance(5 * time.Second)
-		w.net.isolate(w.founders[0])
+		w.net.Isolate(w.founders[0])
 		advance(leaseDuration + time.Second)
 		w.awaitProgress(90 * time.Second)
 	})
@@ -44,7 +45,7 @@ func TestHungFileMovesOnlyItsPartition(t *testing.T) {
 func TestLinkFaultsCauseNoElectionStorm(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		path      badPath
+		path      memnet.Fault
 		links     [][2]int
 		batch     int
 		minISR    string
@@ -53,7 +54,7 @@ func TestLinkFaultsCauseNoElectionStorm(t *testing.T) {
 		"black hole to one follower":      {blackHole, allLinks[:1], largeBatch, "2", 0},
 		"black hole to the leader":        {blackHole, [][2]int{{1, 0}, {2, 0}}, largeBatch, "2", 0},
 		"black hole to a needed follower": {blackHole, allLinks[:1], largeBatch, "3", 0},
-		"slow links, 20 s for each batch": {badPath{rate: 10_000}, allLinks, 200_000, "2", 0},
+		"slow links, 20 s for each batch": {memnet.Fault{Rate: 10_000}, allLinks, 200_000, "2", 0},
 		"black hole on all links":         {blackHole, allLinks, largeBatch, "2", 6},
 	} {
 		t.Run(name, func(t *testing.T) {

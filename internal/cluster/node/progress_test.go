@@ -7,11 +7,12 @@ import (
 
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
+	"github.com/oncemq/oncemq/internal/testutil/memnet"
 )
 
 var (
 	syncs     = []errfs.Kind{errfs.OpSyncData, errfs.OpSyncDir}
-	blackHole = badPath{mtu: 600} // a status report fits, as it does in any real MTU
+	blackHole = memnet.Fault{MTU: 600} // a status report fits, as it does in any real MTU
 )
 
 const largeBatch = 2000 // above blackHole.mtu
@@ -61,7 +62,7 @@ func TestVerySlowDisksKeepAndElectLeaders(t *testing.T) {
 			w.slowAllDisks(delays...)
 		}
 		w.slowAllDisks(3 * time.Second)
-		w.net.isolate(w.founders[w.nodes[0].MetadataLeader()-1])
+		w.net.Isolate(w.founders[w.nodes[0].MetadataLeader()-1])
 		advance(leaseDuration + time.Second)
 		w.awaitProgress(40 * time.Second)
 	})
@@ -221,7 +222,7 @@ func TestDrainOverridesBackoff(t *testing.T) {
 		advance(2 * time.Second)
 		successor := w.leaderOf(0)
 		leader := w.nodes[successor]
-		w.net.isolate(w.founders[3-successor]) // only node 0 is left to take over
+		w.net.Isolate(w.founders[3-successor]) // only node 0 is left to take over
 		advance(3 * time.Second)
 		began := time.Now()
 		leader.Drain(t.Context())

@@ -13,7 +13,7 @@ import (
 func TestSurvivorThatLostMetadataRefersRecoveryToNewerOne(t *testing.T) {
 	t.Parallel()
 	withMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *movingPartition) {
-		m.net.isolate(m.founders[1])
+		m.net.Isolate(m.founders[1])
 		m.createOn("later", nil, 0)
 		advance(time.Second)
 		end, _ := endOfLog(m.nodes[2].metadata.Segments())
@@ -24,7 +24,7 @@ func TestSurvivorThatLostMetadataRefersRecoveryToNewerOne(t *testing.T) {
 		})
 		advance(time.Second)
 		m.stopAll()
-		m.net.reconnect(m.founders[1])
+		m.net.Reconnect(m.founders[1])
 		_, err := m.recoverMetadata(2, 1)
 		wantErrorText(t, err, metadata.ErrCannotRecover, "run this command there first")
 

@@ -22,7 +22,7 @@ func lose(nodes ...int32) adminapi.RecoverArguments { return adminapi.RecoverArg
 
 func (c *testCluster) recoverMetadata(i int, lost ...int32) (MetadataRecovery, error) {
 	e := env(c.t, c.fs[i], c.boots[i])
-	e.Dial = c.net.dialer(c.founders[i])
+	e.Dial = c.net.Dialer(c.founders[i])
 	return RecoverMetadata(c.t.Context(), e, config.Dir, lost, func(MetadataRecovery) error { return nil })
 }
 
@@ -176,7 +176,7 @@ func TestRecoveryPlanCountsUncommittedRecordsAsLost(t *testing.T) {
 		var lost []int32
 		p, _ := m.nodes[survivor].Partition(m.id.Topic, 0)
 		eventually(t, "the first batch is committed", func() bool { return p.Status().HighWatermark == 1 })
-		m.net.isolate(m.founders[survivor])
+		m.net.Isolate(m.founders[survivor])
 		m.submitAll(survivor, 1)
 		eventually(t, "the leader steps down", func() bool { return p.Status().Leader == 0 })
 		for i := range m.nodes {

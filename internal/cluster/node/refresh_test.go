@@ -47,7 +47,7 @@ func TestRefreshesAreShared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		n := c.nodes[0]
-		c.net.isolate(c.founders[0])
+		c.net.Isolate(c.founders[0])
 		first := n.joinRefresh()
 		synctest.Wait()
 		second := n.joinRefresh()
@@ -77,7 +77,7 @@ func TestRefreshesAreShared(t *testing.T) {
 		if err := n.Refresh(ctx); !errors.Is(err, context.Canceled) {
 			t.Errorf("Refresh = %v, want context.Canceled", err)
 		}
-		c.net.reconnect(c.founders[0])
+		c.net.Reconnect(c.founders[0])
 		eventually(t, "a successful Refresh", func() bool { return n.Refresh(t.Context()) == nil })
 		c.stopAll()
 		if err := n.Refresh(t.Context()); !errors.Is(err, raftgroup.ErrStopped) {

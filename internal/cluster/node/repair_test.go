@@ -404,7 +404,7 @@ func TestFailedPatchesBeforeReopeningCauseNoRebuild(t *testing.T) {
 	runCorruptible(t, func(t *testing.T, c *corruptible) {
 		c.produce(4)
 		advance(time.Second)
-		c.net.isolate(c.founders[0])
+		c.net.Isolate(c.founders[0])
 		if err := readAt(c.nodes[0], c.topic, flipFirstRecord(t, c.fs[0], 0)); !errors.Is(err, partition.ErrCorrupt) {
 			t.Fatalf("read of the corrupt batch = %v, want ErrCorrupt", err)
 		}
@@ -415,10 +415,10 @@ func TestFailedPatchesBeforeReopeningCauseNoRebuild(t *testing.T) {
 		}
 		c.mustRestart(0, 1)
 		advance(8 * time.Second)
-		c.net.isolate(c.founders[0])
+		c.net.Isolate(c.founders[0])
 		c.mustRestart(2)
 		eventually(t, "a leader", func() bool { return c.nodes[1].Leadership(c.topic, 0).Ready })
-		c.net.reconnect(c.founders[0])
+		c.net.Reconnect(c.founders[0])
 		c.awaitPatched(0, 1)
 		if c.logs[0].count("rebuil") > 0 || c.replicaID(0) != replicaOn(1) {
 			t.Errorf("the replica was to be rebuilt:\n%s", &c.logs[0])
@@ -435,7 +435,7 @@ func TestRebuildOfDivergedReplicaIsWithdrawnAfterSnapshot(t *testing.T) {
 		if reason := n.rebuildReason(id); !errors.Is(reason, errDiverged) {
 			t.Fatalf("reason of the pending rebuild = %v, want errDiverged", reason)
 		}
-		c.net.isolate(c.founders[2])
+		c.net.Isolate(c.founders[2])
 		c.set(2, nil)
 		c.produce(20)
 		p, _ := c.nodes[0].Partition(c.topic.ID, 0)
@@ -445,7 +445,7 @@ func TestRebuildOfDivergedReplicaIsWithdrawnAfterSnapshot(t *testing.T) {
 		advance(time.Second)
 		c.stop(0) // a leader keeps the segments that a follower needs
 		c.set(2, n)
-		c.net.reconnect(c.founders[2])
+		c.net.Reconnect(c.founders[2])
 		if advance(comparisonInterval + 5*time.Second); n.rebuildReason(id) != nil {
 			t.Errorf("the rebuild is still requested:\n%s", &c.logs[2])
 		}

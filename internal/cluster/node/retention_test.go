@@ -303,7 +303,7 @@ func TestRetentionNeedsConfirmedMetadata(t *testing.T) {
 		c.restartWith(0, nil)
 		leader, follower, _ := c.roles()
 		n, topic := c.nodes[follower], c.createOn("payments", map[string]string{"retention.ms": "500"}, follower)
-		c.net.isolate(c.founders[follower])
+		c.net.Isolate(c.founders[follower])
 		if err := c.nodes[leader].AlterTopic(t.Context(), topic, metadata.Change{Set: metadata.Settings{"retention.ms": "-1"}}); err != nil {
 			t.Fatal(err)
 		}
@@ -311,7 +311,7 @@ func TestRetentionNeedsConfirmedMetadata(t *testing.T) {
 			t.Fatal(a.Err)
 		}
 		advance(20 * time.Second)
-		c.net.reconnect(c.founders[follower])
+		c.net.Reconnect(c.founders[follower])
 		advance(20 * time.Second)
 		if got := c.logStart(topic); got != 0 {
 			t.Errorf("log start = %d, want 0", got)
@@ -365,7 +365,7 @@ func TestOneNodeDrifts(t *testing.T) {
 				t.Errorf("clock ahead by %v: %+v", ahead, drift)
 			}
 		}
-		c.net.isolate(c.founders[0])
+		c.net.Isolate(c.founders[0])
 		if _, _, err := c.nodes[0].OffsetExpiryCutoff(t.Context()); err == nil || errors.Is(err, raftgroup.ErrStopped) {
 			t.Errorf("isolated node: %v", err)
 		}

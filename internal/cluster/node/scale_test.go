@@ -145,7 +145,7 @@ func TestTimeoutWithoutAMajorityHasAMessageForClients(t *testing.T) {
 		c := startCluster(t, 3)
 		defer c.stopAll()
 		n := c.follower()
-		defer c.net.freeze(c.founders[n.NodeID()-1])()
+		defer c.net.Freeze(c.founders[n.NodeID()-1])()
 		for _, x := range []struct {
 			timeout time.Duration
 			want    string

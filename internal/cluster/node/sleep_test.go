@@ -123,7 +123,7 @@ func TestSleepingPartitionsFailOverAndSleepWithoutNode(t *testing.T) {
 			}
 		},
 		"frozen": func(c *testCluster) func() {
-			thaw, n := c.net.freeze(c.founders[2]), c.set(2, nil)
+			thaw, n := c.net.Freeze(c.founders[2]), c.set(2, nil)
 			return func() {
 				c.set(2, n)
 				thaw()

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"testing"
 	"time"
+
+	"github.com/oncemq/oncemq/internal/testutil/memnet"
 )
 
 // Links slow down in steps that cause no election. A majority with fast links keeps its leases, and the
@@ -96,7 +98,7 @@ func TestDrainOverSlowLinks(t *testing.T) {
 func TestSlowLinkSurvivesThirdNode(t *testing.T) {
 	t.Parallel()
 	for name, fail := range map[string]func(w *workload, third int) (heal func()){
-		"frozen": func(w *workload, third int) func() { return w.net.freeze(w.founders[third]) },
+		"frozen": func(w *workload, third int) func() { return w.net.Freeze(w.founders[third]) },
 		"stopped": func(w *workload, third int) func() {
 			w.stop(third)
 			return func() {}
@@ -118,7 +120,7 @@ const lagStep = 100 * time.Millisecond
 
 func (w *workload) slowDown(lag time.Duration, links ...[2]int) {
 	for latency := lagStep; latency <= lag; latency += lagStep {
-		w.setPaths(badPath{latency: latency}, links...)
+		w.setPaths(memnet.Fault{Latency: latency}, links...)
 		advance(lagStep)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/memnet"
 )
 
 // copyTo returns a stopped cluster on copies of c's directories, at other addresses of c's network.
@@ -71,7 +72,7 @@ func TestRestoredNodeWaitsForPausedPeer(t *testing.T) {
 		}
 		advance(3 * time.Second)
 		m.stop(1)
-		thaw := m.net.freeze(m.founders[0])
+		thaw := m.net.Freeze(m.founders[0])
 		m.fs[1] = older
 		restored, behind := m.launchFounder(1), m.launchFounder(2)
 		defer restored.stop()
@@ -95,7 +96,7 @@ func TestSilentPeerDelaysStartWithinLimits(t *testing.T) {
 			defer c.stopAll()
 			c.stop(1)
 			c.stop(2)
-			defer c.net.freeze(c.founders[0])()
+			defer c.net.Freeze(c.founders[0])()
 			began := time.Now()
 			if c.mustRestart(1, 2); time.Since(began) > limit {
 				t.Errorf("the start of %d nodes took %v, want at most %v", count, time.Since(began), limit)
@@ -114,47 +115,47 @@ func TestRestartDoesNotWaitForPeerThatWasGone(t *testing.T) {
 		waits  bool
 	}{
 		"gone": {before: func(c *testCluster) {
-			c.net.freeze(c.founders[0])
+			c.net.Freeze(c.founders[0])
 			advance(outage)
 			c.stop(1)
 		}},
 		"gone for a moment": {waits: true, before: func(c *testCluster) {
-			c.net.freeze(c.founders[0])
+			c.net.Freeze(c.founders[0])
 			advance(standing.PeerWait / 2)
 			c.stop(1)
 		}},
 		"gone when an old copy was made": {waits: true, before: func(c *testCluster) {
-			c.net.freeze(c.founders[0])
+			c.net.Freeze(c.founders[0])
 			advance(outage)
 			c.stop(1)
 			advance(standing.GoneMemory)
 		}},
 		"returned": {waits: true, before: func(c *testCluster) {
-			thaw := c.net.freeze(c.founders[0])
+			thaw := c.net.Freeze(c.founders[0])
 			advance(outage)
 			thaw()
 			advance(5 * time.Second)
 			c.kill(1)
-			c.net.freeze(c.founders[0])
+			c.net.Freeze(c.founders[0])
 		}},
 		"cut off from node 2 only": {waits: true, before: func(c *testCluster) {
-			defer c.net.hold(c.founders[0], c.founders[1])()
+			defer c.net.Hold(c.founders[0], c.founders[1])()
 			advance(outage)
 			c.stop(1)
-			c.net.freeze(c.founders[0])
+			c.net.Freeze(c.founders[0])
 		}},
 		"node 2 was cut off": {waits: true, before: func(c *testCluster) {
-			c.net.isolate(c.founders[1])
+			c.net.Isolate(c.founders[1])
 			advance(outage)
 			c.stop(1)
-			c.net.freeze(c.founders[0])
+			c.net.Freeze(c.founders[0])
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T) {
 				c := startCluster(t, 3)
 				defer c.stopAll()
-				defer c.net.freeze()()
+				defer c.net.Freeze()()
 				test.before(c)
 				for restart := range 2 {
 					began := time.Now()
@@ -187,7 +188,7 @@ func TestBlankPeerDoesNotDelayStart(t *testing.T) {
 // has grown. The original may name itself under another address.
 func TestCopiedSingleNodeDoesNotIgnoreJoin(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := &testCluster{t: t, net: newTestNetwork()}
+		c := &testCluster{t: t, net: memnet.New()}
 		disk := memfs.New()
 		closeNode(t, open(t, disk, 0))
 		copied := disk.KillClone()
@@ -205,10 +206,8 @@ func TestCopiedSingleNodeDoesNotIgnoreJoin(t *testing.T) {
 
 		original.stop()
 		cfg, e := config, env(t, disk, 0)
-		cfg.PeerAddress, cfg.Join, cfg.PeerListener, e.Dial = "a:9192", []string{"alias:9192"}, c.net.listen("a:9192"), c.net.dialer("a:9192")
-		c.net.mu.Lock()
-		c.net.listeners["alias:9192"] = c.net.listeners["a:9192"]
-		c.net.mu.Unlock()
+		cfg.PeerAddress, cfg.Join, cfg.PeerListener, e.Dial = "a:9192", []string{"alias:9192"}, c.net.Listen("a:9192"), c.net.Dialer("a:9192")
+		c.net.Route("alias:9192", cfg.PeerListener.(*memnet.Listener))
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		n, err := Open(ctx, e, cfg)
@@ -238,7 +237,7 @@ func TestEmptiedFoundersCreateNoSecondCluster(t *testing.T) {
 			}
 			advance(time.Minute) // node 4 dials at its lowest rate
 			if firstUndialed {
-				defer c.net.hold("node4:9192", c.founders[0])()
+				defer c.net.Hold("node4:9192", c.founders[0])()
 			}
 			var founders []*starting
 			for i := range 3 {

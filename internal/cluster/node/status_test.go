@@ -48,9 +48,9 @@ func TestStatusWithFrozenNodes(t *testing.T) {
 		if _, err := c.nodes[0].Status(t.Context(), adminapi.StatusArguments{Topic: "missing"}); !errors.Is(err, metadata.ErrUnknownTopic) {
 			t.Errorf("missing topic: error = %v", err)
 		}
-		defer c.net.freeze(c.nodes[2].cfg.PeerAddress)()
+		defer c.net.Freeze(c.nodes[2].cfg.PeerAddress)()
 		await("1 partitions, 0 leaderless, 1 under-replicated, 0 moving\npayments/0 +[] -[] waits for node 3 to come up", 2, true)
-		c.net.freeze(c.nodes[1].cfg.PeerAddress)
+		c.net.Freeze(c.nodes[1].cfg.PeerAddress)
 		await("1 partitions, 1 leaderless, 0 under-replicated, 0 moving\npayments/0 +[] -[] waits for nodes 2,3 to come up", 1, false)
 	})
 }

@@ -20,9 +20,9 @@ func TestCopiedDirectoryIsSuperseded(t *testing.T) {
 		leader := c.leader(topic, 0)
 		id := producerID(t, c.nodes[leader])
 		e := env(t, c.fs[leader].(*memfs.FS).KillClone(), 0)
-		e.Dial = c.net.dialer("elsewhere")
+		e.Dial = c.net.Dialer("elsewhere")
 		cfg := config
-		cfg.Founders, cfg.PeerAddress, cfg.PeerListener = c.founders, c.founders[leader], c.net.listen("elsewhere")
+		cfg.Founders, cfg.PeerAddress, cfg.PeerListener = c.founders, c.founders[leader], c.net.Listen("elsewhere")
 		opened := make(chan error, 1)
 		go func() {
 			_, err := Open(t.Context(), e, cfg)

@@ -11,6 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/memnet"
 )
 
 // A founder that crashed between bootstrap and registration must not cause a fatal error about the
@@ -18,7 +19,7 @@ import (
 func TestCreateBeforeAllFoundersHaveRegistered(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := &testCluster{t: t, net: newTestNetwork(), nodes: make([]*Node, 3), boots: make([]byte, 3)}
+		c := &testCluster{t: t, net: memnet.New(), nodes: make([]*Node, 3), boots: make([]byte, 3)}
 		for _, a := range []string{"node1:9192", "node2:9192", "node3:9192"} {
 			c.founders = append(c.founders, a)
 			c.fs = append(c.fs, memfs.New())
@@ -30,7 +31,7 @@ func TestCreateBeforeAllFoundersHaveRegistered(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		third := transport.Listen(c.net.listen(c.founders[2]), nil, e.Logger, identity.HandleRequest)
+		third := transport.Listen(c.net.Listen(c.founders[2]), nil, e.Logger, identity.HandleRequest)
 		defer third.Close()
 		done := make(chan error, 2)
 		for i := range 2 {

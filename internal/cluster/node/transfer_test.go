@@ -109,7 +109,7 @@ func TestDrainWithFrozenTransfereesHonorsDeadline(t *testing.T) {
 		for i := range topic.Partitions {
 			c.leader(topic, int32(i))
 		}
-		thaw := c.net.freeze(c.founders[1], c.founders[2])
+		thaw := c.net.Freeze(c.founders[1], c.founders[2])
 		start := time.Now()
 		ctx, cancel := context.WithTimeout(t.Context(), 6*time.Second)
 		c.nodes[0].Drain(ctx)
@@ -234,9 +234,9 @@ func TestLeaderBalanceWaitsForStableConnection(t *testing.T) {
 		c.startAll()
 		topic := c.create(0, NewTopic{Name: "payments", Assignment: [][]int32{{3, 1, 2}, {2, 1, 3}}})
 		flap := func(connectedFor time.Duration) {
-			c.net.isolate(c.founders[2])
+			c.net.Isolate(c.founders[2])
 			advance(time.Second)
-			c.net.reconnect(c.founders[2])
+			c.net.Reconnect(c.founders[2])
 			if advance(connectedFor); c.leader(topic, 0) == 2 {
 				t.Fatalf("node 3 leads %v after it has reconnected", connectedFor)
 			}

@@ -13,6 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
+	"github.com/oncemq/oncemq/internal/testutil/memnet"
 )
 
 // awaitIntactOn waits until the partition has settled on a number of nodes, and checks that each of
@@ -154,10 +155,8 @@ func TestManySimultaneousMovesAreAllVerified(t *testing.T) {
 		defer c.stopAll()
 		topic := c.create(0, NewTopic{Name: "payments", Assignment: slices.Repeat([][]int32{{3, 1, 4}}, partitions)})
 		c.leader(topic, partitions-1)
-		slow := badPath{latency: 300 * time.Millisecond}
-		c.net.mu.Lock()
-		c.net.paths = map[[2]string]badPath{{c.founders[2], c.founders[0]}: slow, {c.founders[2], c.founders[1]}: slow}
-		c.net.mu.Unlock()
+		slow := memnet.Fault{Latency: 300 * time.Millisecond}
+		c.net.SetFault(slow, memnet.Link{c.founders[2], c.founders[0]}, memnet.Link{c.founders[2], c.founders[1]})
 		var moves []metadata.Move
 		for i := range int32(partitions) {
 			moves = append(moves, metadata.Move{PartitionID: metadata.PartitionID{Topic: topic.ID, Partition: i}, Nodes: []int32{3, 1, 2}})

@@ -15,47 +15,8 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/memnet"
 )
-
-// badPath is a fault of one direction of a link. The zero value is none.
-type badPath struct {
-	// mtu, if not 0, is the largest write that arrives. As in TCP, nothing follows a lost write on
-	// its connection.
-	mtu int
-	// rate, if not 0, limits each connection to that many bytes per second.
-	rate int
-	// latency, if not 0, is how long bytes are in flight. Do not remove it from an open connection.
-	latency time.Duration
-}
-
-func (p badPath) write(c *testConn, b []byte) (int, error) {
-	if c.stalled.Load() || p.mtu > 0 && len(b) > p.mtu {
-		c.stalled.Store(true)
-		return len(b), nil
-	}
-	if p.latency > 0 {
-		sent, arrived := slices.Clone(b), make(chan struct{})
-		before := c.inFlight.Swap(&arrived)
-		time.AfterFunc(p.latency, func() {
-			defer close(arrived)
-			if before != nil {
-				<-*before
-			}
-			_, _ = c.Conn.Write(sent) // fails only on a closed connection
-		})
-		return len(b), nil
-	}
-	if p.rate == 0 {
-		return c.Conn.Write(b)
-	}
-	for part := range slices.Chunk(b, p.rate/5) {
-		time.Sleep(time.Duration(len(part)) * time.Second / time.Duration(p.rate))
-		if _, err := c.Conn.Write(part); err != nil {
-			return 0, err
-		}
-	}
-	return len(b), nil
-}
 
 // workload is a cluster of three nodes with faulty disks and links, and one topic.
 type workload struct {
@@ -74,7 +35,7 @@ func runWorkload(t *testing.T, partitions int, settings map[string]string, test 
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		w := &workload{acked: make([]atomic.Int64, partitions)}
-		w.testCluster = &testCluster{t: t, net: newTestNetwork(), nodes: make([]*Node, 3), boots: make([]byte, 3), logs: make([]logBuffer, 3)}
+		w.testCluster = &testCluster{t: t, net: memnet.New(), nodes: make([]*Node, 3), boots: make([]byte, 3), logs: make([]logBuffer, 3)}
 		w.configure = func(cfg *Config) { cfg.Settings.LeaderBalanceInterval = 5 * time.Second }
 		for i := range w.nodes {
 			w.founders = append(w.founders, fmt.Sprintf("node%d:9192", i+1))
@@ -211,18 +172,17 @@ func (w *workload) changeMetadata(i int, limit time.Duration) {
 }
 
 // setPaths gives a fault to link directions, as indexes of sender and receiver.
-func (w *workload) setPaths(path badPath, links ...[2]int) {
-	w.net.mu.Lock()
-	defer w.net.mu.Unlock()
-	w.net.paths = map[[2]string]badPath{}
+func (w *workload) setPaths(path memnet.Fault, links ...[2]int) {
+	var named []memnet.Link
 	for _, link := range links {
-		w.net.paths[[2]string{w.founders[link[0]], w.founders[link[1]]}] = path
+		named = append(named, memnet.Link{w.founders[link[0]], w.founders[link[1]]})
 	}
+	w.net.SetFault(path, named...)
 }
 
 // heal removes all faults. Stalled connections stay stalled.
 func (w *workload) heal() {
-	w.setPaths(badPath{})
+	w.setPaths(memnet.Fault{})
 	for i := range w.disks {
 		w.disks[i].Set()
 	}

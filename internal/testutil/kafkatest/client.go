@@ -1,4 +1,4 @@
-// Package kafkatest is a Kafka client for unit tests: an in-memory connection, builders
+// Package kafkatest is a Kafka client for unit tests: a connection to a server, builders
 // for batches and requests, and formatters that reduce a response to one comparable line.
 // Listen and Calls are the other side, on which tests of clients build scripted brokers.
 //

@@ -20,6 +20,7 @@ import (
 	"github.com/oncemq/oncemq/internal/server"
 	"github.com/oncemq/oncemq/internal/testutil/fakenode"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
+	"github.com/oncemq/oncemq/internal/testutil/memnet"
 )
 
 // Harness is a running server on a fake node.
@@ -28,7 +29,7 @@ type Harness struct {
 	Node        *fakenode.Node
 	Server      *server.Server
 	Coordinator *coordinator.Coordinator // started only by RunWithCoordinator
-	Listener    *kafkatest.PipeListener
+	Listener    *memnet.Listener
 	Log         *LogRecorder
 	Cancel      context.CancelFunc
 	Done        chan error
@@ -37,7 +38,7 @@ type Harness struct {
 // Start starts a server on node that accepts in-memory connections. The caller must call Stop.
 func Start(t testing.TB, config server.Config, node *fakenode.Node) *Harness {
 	t.Helper()
-	l := kafkatest.NewPipeListener()
+	l := memnet.NewListener()
 	h := StartOn(t, config, node, l)
 	h.Listener = l
 	return h

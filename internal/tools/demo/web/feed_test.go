@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
+	"github.com/oncemq/oncemq/internal/testutil/memnet"
 	"github.com/oncemq/oncemq/internal/tools/demo"
 )
 
@@ -25,14 +25,14 @@ func noteFrame(text string) string {
 type fixture struct {
 	*Feed
 	t        *testing.T
-	listener *kafkatest.PipeListener
+	listener *memnet.Listener
 	server   io.Closer
 }
 
 // withServer runs test in virtual time. It fails if a goroutine outlives the server.
 func withServer(t *testing.T, test func(t *testing.T, f fixture)) {
 	synctest.Test(t, func(t *testing.T) {
-		f := fixture{Feed: NewFeed(time.Now), t: t, listener: kafkatest.NewPipeListener()}
+		f := fixture{Feed: NewFeed(time.Now), t: t, listener: memnet.NewListener()}
 		f.server = Serve(f.listener, f.Feed, slog.New(slog.DiscardHandler))
 		defer f.server.Close()
 		test(t, f)
