@@ -23,7 +23,7 @@ var compactionBugs = []replicaBug{
 		{"p.compaction.Mark > 0 && p.cleaned() < p.compaction.Mark", "false"},
 	}, 300},
 	{"compaction: a follower that has not cleaned serves below the mark", compactionFile, []edit{
-		{"p.compaction.Mark > 0 && p.cleaned()", "p.TermStart() > 0 && p.cleaned()"},
+		{"p.compaction.Mark > 0 && p.cleaned()", "p.raft.TermStart() > 0 && p.cleaned()"},
 	}, 300},
 	{"compaction: a replica drops the tombstones below the mark", partitionDir + "clean.go", []edit{
 		{"Floor: status.Compaction.Floor}", "Floor: status.Compaction.Mark}"},

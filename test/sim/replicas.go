@@ -35,11 +35,11 @@ var replicaBugs = []replicaBug{
 	}, 50},
 	{"a reelected leader keeps its stale pending state", partitionDir + "acks.go", []edit{
 		{"invariant.Check(p.flight.empty(),", "invariant.Check(true,"},
-		{resetPending + "p.clockApplied = p.Now()", "p.clockApplied = p.Now()"},
+		{resetPending + "p.clockApplied = p.raft.Now()", "p.clockApplied = p.raft.Now()"},
 		{resetPending + "p.releaseReplicated()", "p.releaseReplicated()"},
 	}, 500},
 	{"only the leader applies producer expiry", partitionDir + "apply.go", []edit{
-		{"p.table.Expire(list)", "if p.TermStart() > 0 { p.table.Expire(list) }"},
+		{"p.table.Expire(list)", "if p.raft.TermStart() > 0 { p.table.Expire(list) }"},
 	}, 100},
 	{"acks=all does not wait for min.insync.replicas", raftgroupDir + "followers.go", []edit{
 		{"f.match[max(len(f.match)-f.minInSync, 0)]", "MaxIndex"},

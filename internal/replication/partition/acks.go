@@ -60,8 +60,8 @@ func (p *stateMachine) wait(id batch.Identity, d dedupe.Decision, w response) {
 		p.respond(&w)
 	default:
 		invariant.Check(d.Base < p.highWatermark, "original of a retried batch is neither applied nor in flight")
-		if w.all && p.retryIndex() < p.Applied() {
-			p.waitingRetries = append(p.waitingRetries, waitingRetry{response: w, index: p.Applied()})
+		if w.all && p.retryIndex() < p.raft.Applied() {
+			p.waitingRetries = append(p.waitingRetries, waitingRetry{response: w, index: p.raft.Applied()})
 			return
 		}
 		p.respond(&w)
@@ -70,7 +70,7 @@ func (p *stateMachine) wait(id batch.Identity, d dedupe.Decision, w response) {
 
 // Replicated implements raftgroup.StateMachine.
 func (p *stateMachine) Replicated() {
-	for f := p.flight.nextFlushed(p.FlushedIndex()); f != nil; f = p.flight.nextFlushed(p.FlushedIndex()) {
+	for f := p.flight.nextFlushed(p.raft.FlushedIndex()); f != nil; f = p.flight.nextFlushed(p.raft.FlushedIndex()) {
 		f.each(func(w *response) {
 			if !w.all {
 				p.respond(w)
@@ -96,8 +96,8 @@ func (p *stateMachine) failWaitingRetries(reason error) {
 // those without waiters. A replica that has stepped down cannot tell how many replicas have them.
 func (p *stateMachine) releaseReplicated() {
 	for {
-		enough := p.MinISRIndex()
-		if !p.CaughtUp() {
+		enough := p.raft.MinISRIndex()
+		if !p.raft.CaughtUp() {
 			enough = raftgroup.MaxIndex
 		}
 		f, ok := p.flight.pop(enough)
@@ -105,7 +105,7 @@ func (p *stateMachine) releaseReplicated() {
 			return
 		}
 		p.shrink(&f.held, 0)
-		sure := p.stillLeads(&f) || p.MajoritySuffices()
+		sure := p.stillLeads(&f) || p.raft.MajoritySuffices()
 		f.each(func(w *response) {
 			if w.all && !sure {
 				p.respondError(w, fmt.Errorf("%w: number of replicas that have the batch is unknown", raftgroup.ErrLeadershipLost))
@@ -155,14 +155,14 @@ func (p *stateMachine) abandon(entries []inFlight, reason error) {
 // checkMinISR returns ErrNotEnoughReplicas if the ISR is too small for an acks=all batch.
 func (p *stateMachine) checkMinISR(now time.Time, acks int16) error {
 	minInSync := p.requiredISR()
-	if acks != -1 || len(p.ISR()) >= minInSync {
+	if acks != -1 || len(p.raft.ISR()) >= minInSync {
 		return nil
 	}
-	p.UpdateISR(now)
-	if len(p.ISR()) >= minInSync {
+	p.raft.UpdateISR(now)
+	if len(p.raft.ISR()) >= minInSync {
 		return nil
 	}
-	return fmt.Errorf("%w: %d of %d", ErrNotEnoughReplicas, len(p.ISR()), minInSync)
+	return fmt.Errorf("%w: %d of %d", ErrNotEnoughReplicas, len(p.raft.ISR()), minInSync)
 }
 
 // firstLeaderIndex is the first entry of a Raft group's first leader; the initial snapshot is at
@@ -175,16 +175,16 @@ func (p *stateMachine) StartServing() {
 	invariant.Check(p.flight.empty(), "entries of an earlier term in flight when the leader starts serving")
 	p.resetPendingKeys()
 	p.pending, p.next, p.proposedLogStart = dedupe.NewPendingState(p.table), p.highWatermark, p.logStart
-	p.clockApplied = p.Now()
-	p.firstRetained = p.Log().FirstOffset() // a full follower deletes ahead of its log
+	p.clockApplied = p.raft.Now()
+	p.firstRetained = p.raft.Log().FirstOffset() // a full follower deletes ahead of its log
 	p.compactionChanged = true
 	if p.withholding() {
-		p.Defer(p.proposeLowerMark)
+		p.raft.Defer(p.proposeLowerMark)
 	}
-	if p.IsReplicated() && p.TermStart() > firstLeaderIndex {
+	if p.raft.IsReplicated() && p.raft.TermStart() > firstLeaderIndex {
 		p.leaderStart = p.highWatermark
-		p.gaps.BeginFailover(p.Now())
-		p.priorWindows.BeginTerm(p.Term(), p.highWatermark, p.Now())
+		p.gaps.BeginFailover(p.raft.Now())
+		p.priorWindows.BeginTerm(p.raft.Term(), p.highWatermark, p.raft.Now())
 	}
 }
 
@@ -224,7 +224,7 @@ func (p *stateMachine) Restore(now time.Time, b raftlog.Snapshot, parsed any) {
 	keys, err := keyrules.ParseState(b.Keys)
 	invariant.Check(err == nil, "validated snapshot is invalid: %v", err)
 	p.restoreKeys(keys)
-	p.highWatermark, p.logStart, p.firstRetained = b.NextOffset, b.LogStart, p.Log().FirstOffset()
+	p.highWatermark, p.logStart, p.firstRetained = b.NextOffset, b.LogStart, p.raft.Log().FirstOffset()
 	p.pending, p.next, p.proposedLogStart = dedupe.NewPendingState(p.table), p.highWatermark, p.logStart
 	p.clockApplied, p.inheritedClock, p.segmentClock = now, p.table.Clock(), -1
 	// the entries that would clear them are never applied here
@@ -233,5 +233,5 @@ func (p *stateMachine) Restore(now time.Time, b raftlog.Snapshot, parsed any) {
 	p.installs.Add(1)
 	p.startMoved = true
 	p.comparison = Comparison{}
-	p.SetDiverged(false)
+	p.raft.SetDiverged(false)
 }

@@ -80,7 +80,7 @@ func (p *stateMachine) findAppendTime(now time.Time, next batch.Offset) (time.Ti
 	if next > p.highWatermark {
 		return time.Time{}, false
 	}
-	e, err := p.Log().Segments().FindFrame(seglog.KindClock, next, p.Applied())
+	e, err := p.raft.Log().Segments().FindFrame(seglog.KindClock, next, p.raft.Applied())
 	switch {
 	case errors.Is(err, seglog.ErrNoFrame):
 		return now, true

@@ -76,7 +76,7 @@ func (p *stateMachine) applyBatch(now time.Time, e *pb.Entry, frame *keyrules.Ke
 
 // savePriorWindow must be called before e changes the window of the batch's producer.
 func (p *stateMachine) savePriorWindow(now time.Time, e *pb.Entry, id batch.Identity) {
-	if p.IsReplicated() {
+	if p.raft.IsReplicated() {
 		p.priorWindows.BeginTerm(batch.Term(e.GetTerm()), p.highWatermark, now)
 		p.priorWindows.Save(p.table, id.ID)
 	}
@@ -96,7 +96,7 @@ func (p *stateMachine) applyCommand(now time.Time, c raftlog.Command) error {
 		p.table.SetClock(number)
 		p.appliedKeys().Expire(p.table.Clock())
 		p.clockApplied = now
-		if !p.Ready() {
+		if !p.raft.Ready() {
 			p.inheritedClock = p.table.Clock()
 		}
 	case c.Kind == seglog.KindExpire || c.Kind == seglog.KindEvict:
@@ -118,7 +118,7 @@ func (p *stateMachine) applyCommand(now time.Time, c raftlog.Command) error {
 		p.table.RaiseAllWatermarks()
 		// The loss may have replaced the state, which the checksums before it then do not describe.
 		p.comparison = Comparison{}
-		p.SetDiverged(false)
+		p.raft.SetDiverged(false)
 	case c.Kind == seglog.KindLeaderChange && number >= 0:
 		if batch.Offset(number) > p.highWatermark {
 			return &MismatchError{Detail: fmt.Sprintf("leader change at %d above the high watermark %d", number, p.highWatermark)}
@@ -166,7 +166,9 @@ func (p *stateMachine) onApplied(f *inFlight) {
 }
 
 // stillLeads reports whether this replica is still the leader of the term in which it proposed f.
-func (p *stateMachine) stillLeads(f *inFlight) bool { return p.TermStart() > 0 && f.term == p.Term() }
+func (p *stateMachine) stillLeads(f *inFlight) bool {
+	return p.raft.TermStart() > 0 && f.term == p.raft.Term()
+}
 
 // Snapshot implements raftgroup.StateMachine.
 func (p *stateMachine) Snapshot() raftgroup.Snapshot {

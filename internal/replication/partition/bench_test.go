@@ -67,7 +67,7 @@ func populatedStateMachine(n int) *stateMachine {
 	}
 	settings := testSettings()
 	settings.ProducersMax = n
-	return &stateMachine{Core: &raftgroup.Core{}, table: table, pending: dedupe.NewPendingState(table), settings: settings, host: &testHost{}, highWatermark: offset}
+	return &stateMachine{raft: &raftgroup.Core{}, table: table, pending: dedupe.NewPendingState(table), settings: settings, host: &testHost{}, highWatermark: offset}
 }
 
 // BenchmarkSnapshot measures how long the loop blocks at a segment boundary; bytes/producer is the

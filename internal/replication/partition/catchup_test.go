@@ -76,7 +76,7 @@ func (n *clusterNode) storeBatches(count, size int) {
 }
 
 func (n *clusterNode) hasAllOf(leader *clusterNode) bool {
-	return n.p.sm.Applied() == leader.p.sm.LastIndex()
+	return n.p.sm.raft.Applied() == leader.p.sm.raft.LastIndex()
 }
 
 func carriesEntriesTo(p packet, n *clusterNode) bool {

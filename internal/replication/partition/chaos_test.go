@@ -61,7 +61,7 @@ func (c *chaos) turn() {
 	case k < 49 && !n.stopped:
 		n.p.TransferLeadership(replicaOf(c.rng.IntN(3) + 1))
 	case k < 52 && !n.stopped:
-		n.p.loop.Post(func(time.Time) { n.p.sm.RequestRoll() })
+		n.p.loop.Post(func(time.Time) { n.p.sm.raft.RequestRoll() })
 	case k < 54 && !n.stopped:
 		start := n.p.Status().HighWatermark - 5
 		n.p.loop.Post(func(time.Time) { n.p.sm.proposeLogStart(start, reasonDeleteRecords) })

@@ -21,7 +21,7 @@ type Comparison struct {
 // stageChecksum stages the checksum of the producer state and the key state at this log position
 // (invariant 11).
 func (p *stateMachine) stageChecksum() {
-	if p.IsReplicated() {
+	if p.raft.IsReplicated() {
 		p.stageCommand(binary.BigEndian.AppendUint64(nil, p.pending.Checksum()+p.pendingKeys().Checksum()), command{kind: seglog.KindChecksum})
 	}
 }
@@ -30,14 +30,14 @@ func (p *stateMachine) stageChecksum() {
 // takes no replica offline: one faulty leader would stop all correct replicas, again at every
 // restart.
 func (p *stateMachine) verifyChecksum(now time.Time, leaderSum uint64) {
-	if now.Sub(p.compared) < minChecksumInterval && !p.Diverged() {
+	if now.Sub(p.compared) < minChecksumInterval && !p.raft.Diverged() {
 		return
 	}
 	own := p.table.Checksum() + p.appliedKeys().Checksum()
-	if own != leaderSum && !p.Diverged() {
+	if own != leaderSum && !p.raft.Diverged() {
 		p.logger.Error("producer state checksum mismatch; replica will avoid leadership",
 			"offset", int64(p.highWatermark), "producers", p.table.Producers(), "checksum", own, "leader_checksum", leaderSum)
 	}
 	p.compared, p.comparison = now, Comparison{Offset: p.highWatermark, Leader: leaderSum, Own: own}
-	p.SetDiverged(own != leaderSum)
+	p.raft.SetDiverged(own != leaderSum)
 }

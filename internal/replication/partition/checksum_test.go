@@ -65,8 +65,8 @@ func TestNextMatchingChecksumClearsDivergence(t *testing.T) {
 	c := newCluster(t, 1, nil)
 	p, now := c.nodes[1].p.sm, c.clock.Now()
 	p.verifyChecksum(now, p.table.Checksum()+1)
-	found := p.Diverged()
-	if p.verifyChecksum(now, p.table.Checksum()); !found || p.Diverged() {
-		t.Errorf("diverged = %v, then %v; want true, then false", found, p.Diverged())
+	found := p.raft.Diverged()
+	if p.verifyChecksum(now, p.table.Checksum()); !found || p.raft.Diverged() {
+		t.Errorf("diverged = %v, then %v; want true, then false", found, p.raft.Diverged())
 	}
 }

@@ -173,7 +173,7 @@ func (p *Replica) Clean(ctx context.Context, options cleaner.Options) (cleaner.S
 	announce := func() {
 		if now := p.prefix.Manifest(); now.CleanPoint != manifest.CleanPoint {
 			manifest = now
-			p.loop.Post(func(time.Time) { p.sm.RequestSweep() })
+			p.loop.Post(func(time.Time) { p.sm.raft.RequestSweep() })
 		}
 	}
 	pace := options.Pace

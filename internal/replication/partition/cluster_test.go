@@ -300,7 +300,7 @@ func (c *cluster) until(what string, so func() bool) {
 	}
 	for _, n := range c.nodes {
 		if n.p != nil {
-			c.t.Logf("node %d: stopped %v, %+v, %+v, %x", n.n, n.stopped, n.p.Status(), n.p.sm.TestHooks().Raft().BasicStatus(), n.p.Membership())
+			c.t.Logf("node %d: stopped %v, %+v, %+v, %x", n.n, n.stopped, n.p.Status(), n.p.sm.raft.TestHooks().Raft().BasicStatus(), n.p.Membership())
 		}
 	}
 	c.t.Fatalf("timed out after a minute of virtual time waiting for: %s", what)
@@ -423,7 +423,7 @@ func (c *cluster) settle() {
 	}
 	c.until("all replicas to catch up", func() bool {
 		for _, n := range c.nodes {
-			if n.p.sm.Applied() != l.p.sm.Applied() {
+			if n.p.sm.raft.Applied() != l.p.sm.raft.Applied() {
 				return false
 			}
 		}

@@ -28,6 +28,6 @@ func (p *Replica) Committed(ctx context.Context) (Committed, error) {
 		return Committed{}, err
 	}
 	return raftgroup.Query(ctx, p.loop, func() Committed {
-		return Committed{p.sm.Log(), p.sm.Applied(), p.sm.logStart, p.sm.highWatermark}
+		return Committed{p.sm.raft.Log(), p.sm.raft.Applied(), p.sm.logStart, p.sm.highWatermark}
 	})
 }

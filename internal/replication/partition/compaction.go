@@ -70,27 +70,27 @@ func (p *Replica) timestampAt(offset, high batch.Offset) int64 {
 // applyCompaction acts on decideCompaction. One compact entry is in flight at a time, so every
 // decision starts from the applied state.
 func (p *stateMachine) applyCompaction(now time.Time, check compactionCheck) {
-	if !p.Ready() || p.compactionInFlight() {
+	if !p.raft.Ready() || p.compactionInFlight() {
 		return
 	}
-	runs, manifest := storedRuns(p.Log())
+	runs, manifest := storedRuns(p.raft.Log())
 	p.appendTimes.fill(now, runs)
 	in := compactionInput{
 		settings: p.settings.Compaction, applied: p.compaction, wall: now.UnixMilli(), logTime: p.logTime(now),
 		segments: runs[len(manifest.Files):], logStart: p.LogStart(), highWatermark: p.highWatermark,
-		limit: check.limit, needed: p.NeededCleanPoint(), oldestDirty: check.oldestDirty, oldestActive: check.oldestActive,
+		limit: check.limit, needed: p.raft.NeededCleanPoint(), oldestDirty: check.oldestDirty, oldestActive: check.oldestActive,
 		cleanPoint: manifest.CleanPoint, prefixBytes: manifest.Bytes(),
 		tombstones: manifest.Floor >= p.compaction.Floor &&
 			slices.ContainsFunc(manifest.Files, func(f prefix.File) bool { return f.OldestTombstone >= 0 }),
 	}
 	in.settings.Compact = in.settings.Compact && !p.host.MetadataStale()
 	in.settings.DeleteRetention = max(in.settings.DeleteRetention, check.deleteRetention)
-	if p.IsReplicated() {
+	if p.raft.IsReplicated() {
 		in.staleness = cmp.Or(p.settings.LagMax, defaultLagMax) + maxRoleDelay
 	}
 	d := decideCompaction(in)
-	if active := runs[len(runs)-1]; active.First <= p.Applied() && (d.roll || p.rollDue(now, active)) {
-		p.RequestRoll()
+	if active := runs[len(runs)-1]; active.First <= p.raft.Applied() && (d.roll || p.rollDue(now, active)) {
+		p.raft.RequestRoll()
 	}
 	switch {
 	case d.newMark:
@@ -105,7 +105,7 @@ func (p *stateMachine) applyCompaction(now time.Time, check compactionCheck) {
 // proposeLowerMark lets a new leader serve the offsets that it withholds but whose tombstones still
 // exist.
 func (p *stateMachine) proposeLowerMark(time.Time) {
-	if p.Ready() && !p.compactionInFlight() {
+	if p.raft.Ready() && !p.compactionInFlight() {
 		p.proposeCompaction(lowerMark(p.compaction, p.cleaned()))
 	}
 }
@@ -130,15 +130,15 @@ func (p *stateMachine) applyCompact(c raftlog.Compaction) error {
 		return &MismatchError{Detail: fmt.Sprintf("compaction %+v after %+v at the high watermark %d", c, old, p.highWatermark)}
 	}
 	p.compaction, p.compactionChanged = c, true
-	if p.Log().Segments().ActiveOffset() < c.Target {
-		p.RequestRoll()
+	if p.raft.Log().Segments().ActiveOffset() < c.Target {
+		p.raft.RequestRoll()
 	}
 	return nil
 }
 
 // cleaned returns the offset below which this replica serves no record that a pass would remove.
 func (p *stateMachine) cleaned() batch.Offset {
-	return max(p.Log().Prefix().Manifest().CleanPoint, p.LogStart())
+	return max(p.raft.Log().Prefix().Manifest().CleanPoint, p.LogStart())
 }
 
 // withholding reports whether reads below the mark must return nothing (invariant 15).

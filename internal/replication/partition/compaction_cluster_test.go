@@ -39,7 +39,7 @@ func (n *clusterNode) order(batches []string, cleaners ...*clusterNode) {
 	for _, records := range batches {
 		n.stored(keyed(-1, 0, n.c.clock.Now(), records))
 	}
-	n.p.loop.Post(func(time.Time) { n.p.sm.RequestRoll() })
+	n.p.loop.Post(func(time.Time) { n.p.sm.raft.RequestRoll() })
 	n.c.run()
 	n.decide()
 	n.c.clean(cleaners...)

@@ -268,7 +268,7 @@ func TestApplyRejectsImpossibleCompaction(t *testing.T) {
 		{Floor: 1, Mark: 4, Target: 6}, {Floor: 5, Mark: 4, Target: 6}, {Floor: 2, Mark: 7, Target: 6},
 		{Floor: 2, Mark: 4, Target: 5}, {Floor: 2, Mark: 4, Target: 9},
 	} {
-		p := &stateMachine{Core: &raftgroup.Core{}, highWatermark: 8, compaction: applied}
+		p := &stateMachine{raft: &raftgroup.Core{}, highWatermark: 8, compaction: applied}
 		err := p.Apply(time.Now(), entryOf(2, raftlog.EncodeCommand(seglog.KindCompact, c.AppendTo(nil))))
 		if _, mismatch := errors.AsType[*MismatchError](err); !mismatch || p.compaction != applied {
 			t.Errorf("%+v: error %v, state %+v", c, err, p.compaction)

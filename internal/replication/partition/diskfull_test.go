@@ -244,7 +244,7 @@ func TestFailedRaftReadTakesPartitionOffline(t *testing.T) {
 	s := openStack(t, memfs.New(), 1)
 	s.accepted(next(7, 0))
 	broken := errors.New("input/output error")
-	s.do(func(time.Time) { s.partition.sm.TestHooks().FailStorage(broken) })
+	s.do(func(time.Time) { s.partition.sm.raft.TestHooks().FailStorage(broken) })
 	if a := s.produce(next(7, 1)); !errors.Is(a.Err, raftgroup.ErrOffline) || !errors.Is(a.Err, broken) {
 		t.Fatalf("unexpected response %+v", a)
 	}

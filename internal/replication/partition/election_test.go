@@ -20,12 +20,12 @@ func TestSplitVoteResolvesWithoutElectionTimeout(t *testing.T) {
 			}
 		}
 		a, b := voters[0], voters[1]
-		split := a.p.sm.Term() + 1
+		split := a.p.sm.raft.Term() + 1
 		for _, n := range voters { // without pre-votes, which would prevent the split
-			must(t, n.p.sm.TestHooks().Raft().Step(&pb.Message{Type: pb.MsgTimeoutNow.Enum()}))
+			must(t, n.p.sm.raft.TestHooks().Raft().Step(&pb.Message{Type: pb.MsgTimeoutNow.Enum()}))
 			n.p.Tick()
 		}
-		if c.run(); a.p.sm.Term() != split || b.p.sm.Term() != split || a.p.sm.Leader() != 0 {
+		if c.run(); a.p.sm.raft.Term() != split || b.p.sm.raft.Term() != split || a.p.sm.raft.Leader() != 0 {
 			t.Fatalf("vote is not split: %+v, %+v", a.p.Status(), b.p.Status())
 		}
 		c.lose = func(p packet) bool {
@@ -34,7 +34,7 @@ func TestSplitVoteResolvesWithoutElectionTimeout(t *testing.T) {
 		}
 		withoutTicks(3 * raftgroup.TestCampaignStagger)
 		b.frozen, c.lose = false, nil
-		if c.run(); !a.p.Status().Ready || a.p.sm.Term() != split+1 {
+		if c.run(); !a.p.Status().Ready || a.p.sm.raft.Term() != split+1 {
 			t.Fatalf("slow disk %v: %+v, %+v", slowDisk, a.p.Status(), b.p.Status())
 		}
 	}
@@ -46,7 +46,7 @@ func TestOverlappingPreVotesDoNotSplitTheVote(t *testing.T) {
 	for _, starts := range [][2]int{{0, 1}, {1, 0}} {
 		for _, finishes := range [][]int{{0, 1}, {1, 0}, nil} { // nil: both at once
 			c, voters := leaderlessVoters(t)
-			next := voters[0].p.sm.Term() + 1
+			next := voters[0].p.sm.raft.Term() + 1
 			voters[0].frozen, voters[1].frozen = true, true
 			for _, i := range starts {
 				campaign(voters[i])
@@ -56,7 +56,7 @@ func TestOverlappingPreVotesDoNotSplitTheVote(t *testing.T) {
 				c.run()
 			}
 			voters[0].frozen, voters[1].frozen = false, false
-			if c.run(); !voters[0].p.Status().Ready || voters[0].p.sm.Term() != next {
+			if c.run(); !voters[0].p.Status().Ready || voters[0].p.sm.raft.Term() != next {
 				t.Errorf("starts %v, finishes %v: status = %+v, want Ready in term %d", starts, finishes, voters[0].p.Status(), next)
 			}
 		}
@@ -72,7 +72,7 @@ func TestConcededPreVoteLastsOneRound(t *testing.T) {
 	campaign(low)
 	campaign(high)
 	high.frozen = false
-	if c.run(); high.p.sm.Leader() != 0 {
+	if c.run(); high.p.sm.raft.Leader() != 0 {
 		t.Fatalf("status = %+v, want no leader after the conceded round", high.p.Status())
 	}
 	if campaign(high); !high.p.Status().Ready {
@@ -85,14 +85,14 @@ func TestConcededPreVoteLastsOneRound(t *testing.T) {
 func TestSlowCandidateIsNotDeposedByItsOwnPreVote(t *testing.T) {
 	c, voters := leaderlessVoters(t)
 	slow, other := voters[0], voters[1]
-	next := slow.p.sm.Term() + 1
+	next := slow.p.sm.raft.Term() + 1
 	slow.frozen = true
-	must(t, slow.p.sm.TestHooks().Raft().Step(&pb.Message{Type: pb.MsgTimeoutNow.Enum()}))
+	must(t, slow.p.sm.raft.TestHooks().Raft().Step(&pb.Message{Type: pb.MsgTimeoutNow.Enum()}))
 	slow.p.Tick()
 	c.run()
 	campaign(other)
 	slow.frozen = false
-	if c.run(); !slow.p.Status().Ready || slow.p.sm.Term() != next {
+	if c.run(); !slow.p.Status().Ready || slow.p.sm.raft.Term() != next {
 		t.Fatalf("status = %+v, want Ready in term %d", slow.p.Status(), next)
 	}
 }
@@ -104,14 +104,14 @@ func leaderlessVoters(t *testing.T) (*cluster, [2]*clusterNode) {
 	old.stored(sequence(0))
 	old.kill(false)
 	a, b := c.others(old)
-	must(t, a.p.sm.TestHooks().Raft().ForgetLeader())
-	must(t, b.p.sm.TestHooks().Raft().ForgetLeader())
+	must(t, a.p.sm.raft.TestHooks().Raft().ForgetLeader())
+	must(t, b.p.sm.raft.TestHooks().Raft().ForgetLeader())
 	return c, [2]*clusterNode{a, b}
 }
 
 // campaign starts a voter's pre-vote, and runs the cluster until it is idle.
 func campaign(n *clusterNode) {
-	must(n.c.t, n.p.sm.TestHooks().Campaign())
+	must(n.c.t, n.p.sm.raft.TestHooks().Campaign())
 	n.p.Tick()
 	n.c.run()
 }

@@ -26,7 +26,7 @@ func (p *Replica) Extent() (e LogExtent, ok bool) {
 	p.mu.Lock()
 	times := p.appendTimes
 	p.mu.Unlock()
-	runs, manifest := storedRuns(p.sm.Log())
+	runs, manifest := storedRuns(p.sm.raft.Log())
 	times.fill(p.clock.Now(), runs)
 	return LogExtent{
 		replica: p, runs: runs, files: len(manifest.Files),

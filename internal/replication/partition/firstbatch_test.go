@@ -88,12 +88,12 @@ func TestFirstBatchRejectedBeforeReadyKeepsItsPlace(t *testing.T) {
 	b := next(7, 5)
 	s.do(func(now time.Time) { // as before the term's first entry is applied
 		c := s.partition.sm
-		own := c.TermStart()
-		c.TestHooks().SetTermStart(c.Applied() + 1)
+		own := c.raft.TermStart()
+		c.raft.TestHooks().SetTermStart(c.raft.Applied() + 1)
 		h, _ := batch.ParseHeader(b)
 		c.produce(now, []*Submission{{Batch: b, Header: h, Done: ignored{}}})
 		c.responses, c.freed = c.responses[:0], 0 // its bytes are not held in the mailbox
-		c.TestHooks().SetTermStart(own)
+		c.raft.TestHooks().SetTermStart(own)
 	})
 	if a := s.produce(next(7, 6)); a.Err != errGapAfterRejection {
 		t.Fatalf("second batch right after the rejection = %+v, want errGapAfterRejection", a)
@@ -116,11 +116,11 @@ func TestStoredBatchIsNotAPendingFirstBatch(t *testing.T) {
 	s.accepted(bytes.Clone(b))
 	s.do(func(now time.Time) {
 		c := s.partition.sm
-		own := c.TermStart()
-		c.TestHooks().SetTermStart(c.Applied() + 1)
+		own := c.raft.TermStart()
+		c.raft.TestHooks().SetTermStart(c.raft.Applied() + 1)
 		c.produce(now, []*Submission{{Batch: b, Header: h, Done: ignored{}}})
 		c.responses, c.freed = c.responses[:0], 0
-		c.TestHooks().SetTermStart(own)
+		c.raft.TestHooks().SetTermStart(own)
 		if awaitsFirstBatch(c, h.Identity()) {
 			t.Error("stored batch is tracked as a pending first batch")
 		}

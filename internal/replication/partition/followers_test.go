@@ -23,7 +23,7 @@ func TestAcks1WaitsForTheDiskAfterReelection(t *testing.T) {
 	c.isolate(a, true) // no other node can be elected
 	p := old.submit(sequence(1), 1)
 	// a replica with a stalled disk may not lead
-	old.p.sm.TestHooks().IgnoreDisk()
+	old.p.sm.raft.TestHooks().IgnoreDisk()
 	c.until("the old leader to step down", func() bool { return !old.p.Status().Ready })
 	onDisk := old.log.Segments().LastIndex()
 	if p.ended() {
@@ -32,7 +32,7 @@ func TestAcks1WaitsForTheDiskAfterReelection(t *testing.T) {
 	for _, o := range []*clusterNode{a, b} {
 		c.cut[[2]int{o.n, old.n}], c.cut[[2]int{old.n, o.n}] = false, false
 	}
-	c.until("the old leader to lead again", func() bool { return old.p.sm.TermStart() > 0 })
+	c.until("the old leader to lead again", func() bool { return old.p.sm.raft.TermStart() > 0 })
 	c.run()
 	if p.ended() && p.ack.Err == nil && old.log.Segments().LastIndex() == onDisk {
 		t.Errorf("acks=1 succeeded (%+v), but the log on disk still ends at %d", p.ack, onDisk)
@@ -107,7 +107,7 @@ func TestAppendInFlightIsNotResent(t *testing.T) {
 	}
 	reads := func(d time.Duration) {
 		for ; d > 0; d -= 10 * time.Millisecond {
-			l.p.loop.Post(func(time.Time) { l.p.sm.ReadIndex(func(error) {}) })
+			l.p.loop.Post(func(time.Time) { l.p.sm.raft.ReadIndex(func(error) {}) })
 			c.advance(10 * time.Millisecond)
 		}
 	}

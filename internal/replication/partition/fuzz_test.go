@@ -40,7 +40,7 @@ func FuzzApply(f *testing.F) {
 	f.Add(keyed, raftlog.EncodeCommand(seglog.KindKeySettings, enable.AppendTo(nil)))
 	f.Fuzz(func(t *testing.T, first, second []byte) {
 		table := dedupe.New(dedupe.RulesVersion, 0)
-		p := &stateMachine{Core: &raftgroup.Core{}, table: table, pending: dedupe.NewPendingState(table), settings: testSettings()}
+		p := &stateMachine{raft: &raftgroup.Core{}, table: table, pending: dedupe.NewPendingState(table), settings: testSettings()}
 		runs := prefix.New(prefix.Config{FS: memfs.New()}).Keys()
 		p.keys = &keyState{applied: changed(nil, enable), index: keyindex.Open(runs, keyindex.NewBudget(1<<20), keyindex.Options{})}
 		defer p.closeKeys()

@@ -251,10 +251,10 @@ func (p *stateMachine) maintainKeys(now time.Time) {
 		k.head, k.headPeak = nil, 0
 	}
 	// On a full disk, the entries of at most one call wait.
-	if !p.Ready() || p.host.MetadataStale() || k.pending.Held() == 0 || p.Applied() < p.LastIndex() {
+	if !p.raft.Ready() || p.host.MetadataStale() || k.pending.Held() == 0 || p.raft.Applied() < p.raft.LastIndex() {
 		return
 	}
-	p.SetNow(now)
+	p.raft.SetNow(now)
 	p.stageKeySettings()
 	if k.pending.IdleClockDue(p.pending.Clock(), p.logTime(now)) {
 		p.stageClock(now, 0)

@@ -41,11 +41,11 @@ func TestBatchesWithKeysAndTheirRetries(t *testing.T) {
 	next, _ := c.others(l)
 	for _, n := range []*clusterNode{l, next} {
 		l.transferTo(n)
-		last, counts := n.p.sm.LastIndex(), n.keyCounts
+		last, counts := n.p.sm.raft.LastIndex(), n.keyCounts
 		for _, k := range cases {
 			wantAck(t, n.produce(recordsOf(7, k.first, k.records)), k.base, 0)
 		}
-		if n.p.sm.LastIndex() != last || n.keyCounts != counts {
+		if n.p.sm.raft.LastIndex() != last || n.keyCounts != counts {
 			t.Errorf("node %d: retries added entries or counts", n.n)
 		}
 		wantRecords(t, n.p, "0:a=1 1:b=1 2:c=1 4:d=1 6:e=1 8:=1 10:=1")
@@ -281,12 +281,12 @@ func TestIdlePartitionExpiresKeys(t *testing.T) {
 		l.transferTo(next)
 		l = next
 	}
-	last := l.p.sm.LastIndex()
+	last := l.p.sm.raft.LastIndex()
 	idle()
 	for _, n := range c.nodes {
-		if n.p.Status().KeysHeld != 0 || n.p.KeyBytes() != 0 || n.p.sm.LastIndex() != last {
+		if n.p.Status().KeysHeld != 0 || n.p.KeyBytes() != 0 || n.p.sm.raft.LastIndex() != last {
 			t.Errorf("node %d: %d keys, %d bytes of runs, %d new entries; want none",
-				n.n, n.p.Status().KeysHeld, n.p.KeyBytes(), n.p.sm.LastIndex()-last)
+				n.n, n.p.Status().KeysHeld, n.p.KeyBytes(), n.p.sm.raft.LastIndex()-last)
 		}
 	}
 }
@@ -357,11 +357,11 @@ func TestKeysFrameOfAnotherBatchTakesTheReplicaOffline(t *testing.T) {
 	other, stored := recordsOf(-1, 0, "b=1"), recordsOf(-1, 0, "c=1")
 	s.do(func(time.Time) {
 		sm := s.partition.sm
-		batch.SetOffsetAndTerm(other, 1, sm.Term())
-		batch.SetOffsetAndTerm(stored, 1, sm.Term())
+		batch.SetOffsetAndTerm(other, 1, sm.raft.Term())
+		batch.SetOffsetAndTerm(stored, 1, sm.raft.Term())
 		h, _ := batch.ParseHeader(other)
 		frame := keyrules.AppendKeys(raftlog.EncodeCommand(seglog.KindKeys, nil), h, make([]keyrules.Key, 1))
-		if _, err := sm.Propose([]*pb.Entry{{Data: frame}, {Data: stored}}); err != nil {
+		if _, err := sm.raft.Propose([]*pb.Entry{{Data: frame}, {Data: stored}}); err != nil {
 			t.Error(err)
 		}
 	})

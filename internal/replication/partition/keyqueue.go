@@ -92,7 +92,7 @@ func (p *stateMachine) decideQueued(now time.Time) {
 	if len(k.queue) == 0 {
 		return
 	}
-	p.SetNow(now)
+	p.raft.SetNow(now)
 	stale, step, canceled, decided := p.host.MetadataStale(), stepDone, false, 0
 	for _, q := range k.queue {
 		if q.busy {
@@ -102,7 +102,7 @@ func (p *stateMachine) decideQueued(now time.Time) {
 			break
 		}
 		if q.s.Acks != -1 {
-			p.AwaitFlush()
+			p.raft.AwaitFlush()
 		}
 		canceled = canceled || q.s.canceled.Load()
 		q.end()
@@ -128,12 +128,12 @@ func (p *stateMachine) decideQueued(now time.Time) {
 // failQueued responds to the undecided submissions of a replica that has gone offline as to later ones.
 // ErrOffline would tell the client that a retry of a stored batch is not stored.
 func (p *stateMachine) failQueued() {
-	if p.keys == nil || errors.Is(p.Offline(), raftgroup.ErrStopped) {
+	if p.keys == nil || errors.Is(p.raft.Offline(), raftgroup.ErrStopped) {
 		p.rejectQueued(raftgroup.ErrStopped)
 		return
 	}
 	for _, q := range p.keys.queue {
-		p.screen(p.Now(), q.arrived, q.s, false)
+		p.screen(p.raft.Now(), q.arrived, q.s, false)
 		q.end()
 	}
 	p.keys.queue = nil
@@ -283,7 +283,7 @@ func (p *stateMachine) runQueueJob(kind KeyJob, job func(), ended func(now time.
 		job()
 		p.loop.Post(func(now time.Time) {
 			p.keys.working = false
-			p.SetNow(now)
+			p.raft.SetNow(now)
 			ended(now)
 			p.decideQueued(now)
 		})

@@ -123,7 +123,7 @@ func TestWithdrawnSettingsEntryRejectsTheQueue(t *testing.T) {
 func TestHeadKeepsAKeyThatWasAddedAgain(t *testing.T) {
 	c, l := keysCluster(t, nil)
 	wantAck(t, l.send("a=1"), 0, 0)
-	limit := uint64(l.p.sm.LastIndex()) + 2
+	limit := uint64(l.p.sm.raft.LastIndex()) + 2
 	c.replicateUpTo(l, limit)
 	first := l.submit(recordsOf(7, 0, "b=1"), -1)
 	a, b := c.others(l)
@@ -192,14 +192,14 @@ func TestLeaderChangeAtEveryEntryStoresEachKeyOnce(t *testing.T) {
 	batches := []string{"a=1 b=1", "b=1 c=1", "a=1"}
 	for replicated, all := uint64(0), false; !all; replicated++ {
 		c, l := keysCluster(t, nil)
-		limit := uint64(l.p.sm.LastIndex()) + replicated
+		limit := uint64(l.p.sm.raft.LastIndex()) + replicated
 		c.replicateUpTo(l, limit)
 		var sent []*pending
 		for i, first := range []batch.Sequence{0, 2, 4} {
 			sent = append(sent, l.submit(recordsOf(7, first, batches[i]), -1))
 		}
 		c.run()
-		all = limit >= uint64(l.p.sm.LastIndex())
+		all = limit >= uint64(l.p.sm.raft.LastIndex())
 		c.isolate(l, true)
 		next := c.leader(l.n)
 		c.lose = nil

@@ -36,7 +36,7 @@ func (j *runJob) mayStart(now time.Time) bool {
 // tendRuns starts the jobs that are due. It runs at the end of each turn.
 func (p *stateMachine) tendRuns() {
 	k := p.keys
-	if k == nil || p.Offline() != nil {
+	if k == nil || p.raft.Offline() != nil {
 		return
 	}
 	index := k.index
@@ -44,10 +44,10 @@ func (p *stateMachine) tendRuns() {
 		k.overflow = 0
 	}
 	index.SetFloor(k.applied.Floor())
-	if k.flush.mayStart(p.Now()) && index.FlushDue() {
+	if k.flush.mayStart(p.raft.Now()) && index.FlushDue() {
 		p.startFlush()
 	}
-	if k.merge.mayStart(p.Now()) && index.MergeDue() {
+	if k.merge.mayStart(p.raft.Now()) && index.MergeDue() {
 		p.startRunJob(KeyMerge, &k.merge, mergeRetryDelay, func() error { return index.Merge(p.host.KeyMergePause()) })
 	}
 }
@@ -82,7 +82,7 @@ func (p *stateMachine) checkKeyJob(now time.Time, err error) {
 		p.loop.FailCorrupt(err)
 		return
 	}
-	p.ReportFileError(err)
+	p.raft.ReportFileError(err)
 	if suppressed, ok := p.keys.failureLog.Allow(now); ok {
 		p.logger.Warn("failed to read or write key runs; will retry", "error", err, "suppressed", suppressed)
 	}

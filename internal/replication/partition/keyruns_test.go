@@ -119,7 +119,7 @@ func TestSnapshotBringsTheKeysOfDeletedRecords(t *testing.T) {
 	wantAck(t, l.send(numbered(10, 20)), 10, 0)
 	wantAck(t, l.send(numbered(20, 23)), 20, 0) // only the snapshot flushes these
 	c.skip(time.Minute)
-	l.p.loop.Post(func(time.Time) { l.p.sm.RequestRoll() })
+	l.p.loop.Post(func(time.Time) { l.p.sm.raft.RequestRoll() })
 	c.run()
 	l.deleteBefore(23)
 	wantAck(t, l.send(numbered(23, 33)), 23, 0)

@@ -65,7 +65,7 @@ func (p *stateMachine) useKeys() {
 }
 
 func (p *stateMachine) openKeyIndex() *keyindex.Index {
-	return keyindex.Open(p.Log().Prefix().Keys(), p.host.KeyBudget(), p.settings.KeyIndex)
+	return keyindex.Open(p.raft.Log().Prefix().Keys(), p.host.KeyBudget(), p.settings.KeyIndex)
 }
 
 // appliedKeys and pendingKeys return nil if the log has never enabled keys.

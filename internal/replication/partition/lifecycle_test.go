@@ -278,7 +278,7 @@ func TestCommittedEntriesSpanningSeveralReadysAreApplied(t *testing.T) {
 func TestBatchAtWrongOffsetIsAMismatch(t *testing.T) {
 	for at := range batch.Offset(3) {
 		table := dedupe.New(dedupe.RulesVersion, 0)
-		p := &stateMachine{Core: &raftgroup.Core{}, table: table, pending: dedupe.NewPendingState(table), highWatermark: 1}
+		p := &stateMachine{raft: &raftgroup.Core{}, table: table, pending: dedupe.NewPendingState(table), highWatermark: 1}
 		b := batchOf(7, 0, 0, 1, nil)
 		batch.SetOffsetAndTerm(b, at, 1)
 		err := p.Apply(time.Time{}, &pb.Entry{Index: new(uint64(2)), Data: b})

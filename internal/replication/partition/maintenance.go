@@ -94,7 +94,7 @@ func (p *Replica) runMaintenance(now time.Time) {
 		p.args.retention = retentionCheck{}
 		p.args.mu.Unlock()
 		p.sm.applyRetention(now, check)
-		p.sm.RequestSweep()
+		p.sm.raft.RequestSweep()
 		p.mu.Lock()
 		p.appendTimes = p.sm.appendTimes
 		p.mu.Unlock()

@@ -22,7 +22,7 @@ func TestInvalidRaftMessagesAreDropped(t *testing.T) {
 		for i, m := range invalidMessages(from, to) {
 			m.From, m.To = or(m.From, uint64(replicaOf(from.n))), or(m.To, uint64(replicaOf(to.n)))
 			m.Term = or(m.Term, uint64(before.Term))
-			if to.p.sm.TestHooks().Validate(m) == nil {
+			if to.p.sm.raft.TestHooks().Validate(m) == nil {
 				t.Errorf("message %d to node %d passed validation: %v", i, to.n, m)
 			}
 			to.p.Receive(m)
@@ -43,8 +43,8 @@ func or(have *uint64, instead uint64) *uint64 {
 }
 
 func invalidMessages(from, to *clusterNode) []*pb.Message {
-	last := uint64(to.p.sm.LastIndex())
-	term := uint64(to.p.sm.Term())
+	last := uint64(to.p.sm.raft.LastIndex())
+	term := uint64(to.p.sm.raft.Term())
 	entry := func(index, term uint64, data []byte) *pb.Entry {
 		return &pb.Entry{Type: pb.EntryNormal.Enum(), Index: &index, Term: &term, Data: data}
 	}

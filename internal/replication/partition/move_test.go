@@ -42,7 +42,7 @@ var moveFaults = map[string]func(m *mover, at *clusterNode){
 	},
 	"leader isolated": func(m *mover, _ *clusterNode) {
 		for _, n := range m.nodes {
-			if !n.stopped && n.p.sm.TermStart() > 0 {
+			if !n.stopped && n.p.sm.raft.TermStart() > 0 {
 				m.isolate(n, true)
 			}
 		}
@@ -59,11 +59,11 @@ func (m *mover) strikeAt(step int, fault func(*mover, *clusterNode)) *bool {
 		}
 		turn, sm, follows := n.step, n.p.sm, false
 		n.step = func() bool {
-			last, members := sm.LastIndex(), n.p.Membership().Index
+			last, members := sm.raft.LastIndex(), n.p.Membership().Index
 			if !turn() {
 				return false
 			}
-			changed := n.p.Membership().Index != members || sm.LastIndex() != last
+			changed := n.p.Membership().Index != members || sm.raft.LastIndex() != last
 			if (changed || follows) && !m.reached() {
 				if step--; step == -1 {
 					*struck = true
@@ -214,8 +214,8 @@ func TestShrunkReplicaLeadsAtOnce(t *testing.T) {
 	n := m.node(2)
 	n.cutPower()
 	n.start()
-	if m.run(); !n.p.Status().Ready || n.p.sm.IsReplicated() {
-		t.Errorf("status = %+v, IsReplicated = %v; want a ready single voter", n.p.Status(), n.p.sm.IsReplicated())
+	if m.run(); !n.p.Status().Ready || n.p.sm.raft.IsReplicated() {
+		t.Errorf("status = %+v, IsReplicated = %v; want a ready single voter", n.p.Status(), n.p.sm.raft.IsReplicated())
 	}
 }
 
@@ -260,7 +260,7 @@ func TestFullLearnerWaits(t *testing.T) {
 	m.node(2).full.Store(true)
 	m.want(1, 2)
 	m.during(5 * time.Second)
-	if l := m.leader(); m.acked < 40 || l.p.sm.MajorityFull() || len(m.proven.Learners) != 1 {
+	if l := m.leader(); m.acked < 40 || l.p.sm.raft.MajorityFull() || len(m.proven.Learners) != 1 {
 		t.Fatalf("%d batches stored, membership %x; want writes to go on, and a learner", m.acked, m.proven)
 	}
 	m.node(2).full.Store(false)
@@ -272,7 +272,7 @@ func TestReadIndexEndsWhenGroupShrinksToOne(t *testing.T) {
 	m := newMover(t, 2, nil)
 	l, confirmed := m.leader(), errors.New("no result")
 	m.lose = func(p packet) bool { return p.m.GetType() == pb.MsgHeartbeatResp }
-	l.p.loop.Post(func(time.Time) { l.p.sm.ReadIndex(func(err error) { confirmed = err }) })
+	l.p.loop.Post(func(time.Time) { l.p.sm.raft.ReadIndex(func(err error) { confirmed = err }) })
 	m.want(1)
 	if m.turnsUntil("the target membership", m.reached); confirmed != nil {
 		t.Fatal(confirmed)
@@ -287,7 +287,7 @@ func TestReconcileIsFencedByTerm(t *testing.T) {
 		var got error
 		n.p.loop.Post(func(now time.Time) {
 			target := raftgroup.Target{Voters: []seglog.ReplicaID{replicaOf(4)}}
-			n.p.sm.TestHooks().Reconcile(now, term, target, true, func(_ raftgroup.Reconciled, err error) { got = err })
+			n.p.sm.raft.TestHooks().Reconcile(now, term, target, true, func(_ raftgroup.Reconciled, err error) { got = err })
 		})
 		if m.run(); !errors.Is(got, raftgroup.ErrNotLeader) || len(l.p.Membership().Learners) > 0 {
 			t.Errorf("node %d: error = %v, membership %x; want ErrNotLeader and no change", n.n, got, l.p.Membership())
@@ -329,7 +329,7 @@ func TestVoterLearnsCommitFromDemotedLeader(t *testing.T) {
 	old.submit(batchOf(8, 0, 0, 1, nil), -1)
 	m.run()
 	m.node(2).frozen = false
-	if m.run(); old.p.Membership().Votes(old.id()) || old.p.sm.LastIndex() <= m.node(2).p.sm.LastIndex() {
+	if m.run(); old.p.Membership().Votes(old.id()) || old.p.sm.raft.LastIndex() <= m.node(2).p.sm.raft.LastIndex() {
 		t.Fatal("want the old leader to be a learner with the longer log")
 	}
 	m.lose = nil
@@ -354,7 +354,7 @@ func TestLearnerLearnsPromotionFromCandidate(t *testing.T) {
 	old.cutPower()
 	old.frozen, m.lose = false, nil
 	old.start()
-	if m.run(); m.node(2).p.Membership().Votes(m.node(2).id()) || old.p.sm.LastIndex() >= m.node(2).p.sm.LastIndex() {
+	if m.run(); m.node(2).p.Membership().Votes(m.node(2).id()) || old.p.sm.raft.LastIndex() >= m.node(2).p.sm.raft.LastIndex() {
 		t.Fatal("want node 2 to be a learner with the longer log")
 	}
 	m.leader()

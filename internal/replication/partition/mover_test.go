@@ -101,7 +101,7 @@ func (m *mover) reconcile() {
 		m.calling[p] = true
 		term, target := p.Status().Term, m.target
 		p.loop.Post(func(now time.Time) {
-			p.sm.TestHooks().Reconcile(now, term, target, true, func(r raftgroup.Reconciled, _ error) {
+			p.sm.raft.TestHooks().Reconcile(now, term, target, true, func(r raftgroup.Reconciled, _ error) {
 				if m.calling[p] = false; r.Proven && r.Membership.Index > m.proven.Index {
 					m.proven = r.Membership
 				}

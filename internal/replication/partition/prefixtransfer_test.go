@@ -145,7 +145,7 @@ func TestLearnerGetsPrefixAtThrottleRate(t *testing.T) {
 	start := p.clock.Now()
 	bytes := p.begin(1)
 	var progress []raftgroup.ReplicaProgress
-	p.l.p.loop.Post(func(now time.Time) { progress, _ = p.l.p.sm.TestHooks().Progress(now) })
+	p.l.p.loop.Post(func(now time.Time) { progress, _ = p.l.p.sm.raft.TestHooks().Progress(now) })
 	if p.run(); progress[1].BytesBehind < bytes/4 || progress[1].BytesBehind > bytes*3/4 || !progress[1].Learner {
 		t.Errorf("progress = %+v, want a learner that lacks about half of %d bytes", progress[1], bytes)
 	}

@@ -32,7 +32,7 @@ var errStaleMetadata = fmt.Errorf("%w: this node cannot confirm that its metadat
 // stateMachine is a partition's raftgroup.StateMachine. It decides on batches, proposes them and
 // applies them. The loop goroutine owns it.
 type stateMachine struct {
-	*raftgroup.Core
+	raft     *raftgroup.Core
 	settings *Settings
 	host     Host
 	logger   *slog.Logger
@@ -127,16 +127,16 @@ func newStateMachine(id seglog.ReplicaID, cfg raftgroup.Config, host Host, setti
 	if err != nil {
 		return nil, fmt.Errorf("read snapshot at index %d: %w", snapshot.Index, err)
 	}
-	if p.Core, err = raftgroup.NewCore(id, cfg.Log, cfg.Logger, p); err != nil {
+	if p.raft, err = raftgroup.NewCore(id, cfg.Log, cfg.Logger, p); err != nil {
 		return nil, err
 	}
 	p.restoreKeys(keys)
-	p.AddConditions(func() raftgroup.Conditions {
+	p.raft.AddConditions(func() raftgroup.Conditions {
 		return raftgroup.DiskFull.If(host.DiskFull() || p.keysOverflow()) | raftgroup.MetadataStale.If(host.MetadataStale()) |
 			raftgroup.Withholding.If(p.stuckBelowFloor())
 	})
 	p.applyConfig(settings)
-	if p.IsReplicated() { // unapplied entries may be truncated
+	if p.raft.IsReplicated() { // unapplied entries may be truncated
 		p.next = p.highWatermark
 	}
 	return p, nil
@@ -147,12 +147,12 @@ func (p *stateMachine) applyConfig(s *Settings) {
 	p.settings, p.inheritedClock = s, p.pending.Clock()
 	p.compactionChanged = true // the policy may allow a pass again
 	if s.SegmentBytes > 0 {
-		p.Log().Segments().SetSegmentBytes(s.SegmentBytes)
+		p.raft.Log().Segments().SetSegmentBytes(s.SegmentBytes)
 	}
 	if s.Keys.Enabled() {
 		p.useKeys()
 	}
-	p.ConfigureISR(s.MinInSync, s.LagMax)
+	p.raft.ConfigureISR(s.MinInSync, s.LagMax)
 }
 
 // produce decides on each submission in order and proposes the new batches together. Responses that
@@ -164,7 +164,7 @@ func (p *stateMachine) produce(now time.Time, subs []*Submission) {
 		return
 	}
 	stale := p.host.MetadataStale()
-	p.SetNow(now)
+	p.raft.SetNow(now)
 	for _, s := range subs {
 		if d, isNew := p.screen(now, now, s, stale); isNew && p.checkKeySource(s, nil) && p.ensureProducer(now, s, d) {
 			p.stageBatch(now, s, d)
@@ -180,17 +180,17 @@ func (p *stateMachine) produce(now time.Time, subs []*Submission) {
 // was stored. A full disk takes precedence over all other rejections: a client that got a disk
 // error for one batch and a sequence gap for the next would assume data loss.
 func (p *stateMachine) screen(now, arrived time.Time, s *Submission, stale bool) (d dedupe.Decision, isNew bool) {
-	if stale && p.Ready() {
+	if stale && p.raft.Ready() {
 		p.rejectRetriable(s, errStaleMetadata)
 		return d, false
 	}
 	id := s.Header.Identity()
-	reason := p.CheckReady()
-	if reason != nil && !p.CaughtUp() { // the pending state may be out of date
+	reason := p.raft.CheckReady()
+	if reason != nil && !p.raft.CaughtUp() { // the pending state may be out of date
 		p.rejectRetriable(s, reason)
 		return d, false
 	}
-	if s.Term != 0 && s.Term != p.Term() {
+	if s.Term != 0 && s.Term != p.raft.Term() {
 		p.reject(s, Ack{Err: raftgroup.ErrNotLeader})
 		return d, false
 	}
@@ -203,7 +203,7 @@ func (p *stateMachine) screen(now, arrived time.Time, s *Submission, stale bool)
 	case reason != nil: // offline
 	case !p.host.ClaimSpace(s.held()):
 		reason = ErrDiskFull
-	case p.MajorityFull():
+	case p.raft.MajorityFull():
 		reason = cmp.Or(p.checkMinISR(now, s.Acks), errMajorityFull)
 	default:
 		reason = p.checkMinISR(now, s.Acks)
@@ -280,8 +280,8 @@ func (settings *Settings) validate(s *Submission, now time.Time, logAppendTime b
 // vouch only for an original that is applied.
 func (p *stateMachine) handleDuplicate(s *Submission, d dedupe.Decision) {
 	id := s.Header.Identity()
-	if p.Offline() != nil && (!p.originalApplied(id, d) || !p.MajoritySuffices()) {
-		p.reject(s, Ack{Err: fmt.Errorf("%w: %w", raftgroup.ErrStopped, p.Offline())})
+	if p.raft.Offline() != nil && (!p.originalApplied(id, d) || !p.raft.MajoritySuffices()) {
+		p.reject(s, Ack{Err: fmt.Errorf("%w: %w", raftgroup.ErrStopped, p.raft.Offline())})
 		return
 	}
 	s.Done.ReleaseBuffer()
@@ -307,7 +307,7 @@ func (p *stateMachine) rejectRetriable(s *Submission, reason error) {
 // copy of an applied batch leaves no gap, and would block its producer once that has expired.
 func (p *stateMachine) expectRetry(id batch.Identity) {
 	if d := p.table.Decide(id); d.Outcome != dedupe.Duplicate && d.Reason != dedupe.Stale {
-		p.gaps.ExpectRetry(id, p.Now())
+		p.gaps.ExpectRetry(id, p.raft.Now())
 	}
 }
 
@@ -330,7 +330,7 @@ func (p *stateMachine) stageBatch(now time.Time, s *Submission, d dedupe.Decisio
 func (p *stateMachine) place(now time.Time, s *Submission, data []byte, d dedupe.Decision) inFlight {
 	d.AppendTime = p.stamp(now, data)
 	base := p.next
-	batch.SetOffsetAndTerm(data, base, p.Term())
+	batch.SetOffsetAndTerm(data, base, p.raft.Term())
 	p.staged = append(p.staged, s)
 	return inFlight{
 		base: base, next: base + batch.Offset(s.Header.LastOffsetDelta) + 1, id: s.Header.Identity(), appendTime: d.AppendTime,
@@ -379,12 +379,12 @@ func (p *stateMachine) proposeStaged() {
 	if len(p.entries) == 0 {
 		return
 	}
-	first, err := p.Propose(p.entries)
+	first, err := p.raft.Propose(p.entries)
 	for _, s := range p.staged {
 		s.Done.ReleaseBuffer()
 	}
 	if err == nil {
-		p.flight.proposed(first, p.Term())
+		p.flight.proposed(first, p.raft.Term())
 	} else {
 		p.withdraw(fmt.Errorf("%w: %w", raftgroup.ErrNotLeader, err))
 	}
@@ -398,10 +398,10 @@ func (p *stateMachine) proposeStaged() {
 func (p *stateMachine) withdraw(reason error) {
 	withdrawn := p.flight.withdraw()
 	p.abandon(withdrawn, reason)
-	p.cancelRejectionsAfter(p.LastIndex(), reason)
+	p.cancelRejectionsAfter(p.raft.LastIndex(), reason)
 	for _, f := range withdrawn {
 		switch {
-		case f.command == nil && p.IsReplicated():
+		case f.command == nil && p.raft.IsReplicated():
 			// dropped during a leadership transfer, which may fail
 			p.expectRetry(f.id)
 		case f.command == nil:
@@ -422,33 +422,33 @@ func (p *stateMachine) Fail(err error) {
 	p.abandon(p.flight.queue[p.flight.first:], reason)
 	p.flight = inFlightQueue{}
 	p.failQueued()
-	p.cancelRejectionsAfter(0, p.OfflineError())
+	p.cancelRejectionsAfter(0, p.raft.OfflineError())
 	p.failWaitingRetries(reason)
 	p.failDeletions(reason)
 }
 
 func (p *stateMachine) status() Status {
 	s := Status{
-		Ready: p.Ready(), Term: p.Term(),
+		Ready: p.raft.Ready(), Term: p.raft.Term(),
 		LogStart: p.LogStart(), HighWatermark: p.highWatermark, NextOffset: p.next,
 		Producers: p.pending.Producers(),
-		Leader:    p.Leader(),
-		Diverged:  p.Diverged(), Comparison: p.comparison, LostEntries: p.LostEntries(),
+		Leader:    p.raft.Leader(),
+		Diverged:  p.raft.Diverged(), Comparison: p.comparison, LostEntries: p.raft.LostEntries(),
 		Compaction: p.compaction, Withholding: p.withholding(),
 	}
-	if p.TermStart() > 0 {
-		s.InSync, s.Current = p.ISR(), p.CurrentISR()
+	if p.raft.TermStart() > 0 {
+		s.InSync, s.Current = p.raft.ISR(), p.raft.CurrentISR()
 	} else {
-		s.Following = s.Leader != 0 && p.Offline() == nil
+		s.Following = s.Leader != 0 && p.raft.Offline() == nil
 		if s.Following {
-			s.LogEnd = p.Log().Segments().NextOffset()
+			s.LogEnd = p.raft.Log().Segments().NextOffset()
 		}
 	}
-	if p.Offline() != raftgroup.ErrStopped {
-		s.Offline = p.Offline()
+	if p.raft.Offline() != raftgroup.ErrStopped {
+		s.Offline = p.raft.Offline()
 	}
 	if p.keys != nil {
-		p.keyStatus(&s, p.Now())
+		p.keyStatus(&s, p.raft.Now())
 	}
 	return s
 }

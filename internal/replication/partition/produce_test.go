@@ -349,8 +349,8 @@ func TestDroppedProposalLeavesNoTrace(t *testing.T) {
 	core := s.partition.sm
 	fresh, err := raftgroup.NewCore(testReplica, s.log, quiet(), core)
 	must(t, err)
-	fresh.TestHooks().CopyPosition(core.Core)
-	core.Core = fresh
+	fresh.TestHooks().CopyPosition(core.raft)
+	core.raft = fresh
 	before := fmt.Sprintf("%+v", core.status())
 	b := batchOf(7, 0, 1, 1, []byte("b"))
 	h, _ := batch.CheckProduce(b)

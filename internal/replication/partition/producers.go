@@ -83,7 +83,7 @@ func (p *stateMachine) evict(now time.Time, idle time.Duration, most int) {
 // removeIdle proposes one expire or evict entry at a time. Each scans all producers, and the loop
 // has other work in between.
 func (p *stateMachine) removeIdle(now time.Time, kind seglog.Kind, idle time.Duration, most int) {
-	if p.CheckReady() != nil || p.host.MetadataStale() {
+	if p.raft.CheckReady() != nil || p.host.MetadataStale() {
 		return
 	}
 	list := p.pending.Idle(p.idleBefore(now, idle), most)
@@ -93,7 +93,7 @@ func (p *stateMachine) removeIdle(now time.Time, kind seglog.Kind, idle time.Dur
 	c := command{kind: kind, remove: list}
 	if rest := most - len(list); len(list) == dedupe.MaxExpiredPerEntry && rest > 0 {
 		c.applied = func() {
-			p.Defer(func(now time.Time) { p.removeIdle(now, kind, idle, rest) })
+			p.raft.Defer(func(now time.Time) { p.removeIdle(now, kind, idle, rest) })
 		}
 	}
 	p.stageCommand(dedupe.AppendExpired(nil, list), c)
@@ -147,7 +147,7 @@ func (p *stateMachine) clearProducerCount() {
 // oldestUse returns when the least recently used producer was last used, as of the last scan. It
 // returns the zero time if no producer can be evicted.
 func (p *stateMachine) oldestUse() time.Time {
-	if p.table.Producers() == 0 || p.Offline() != nil {
+	if p.table.Producers() == 0 || p.raft.Offline() != nil {
 		return time.Time{}
 	}
 	age := p.table.Clock() - p.pending.OldestClock()

@@ -219,7 +219,7 @@ func TestRejectionsAtProducerLimitDoNotRescan(t *testing.T) {
 	}
 	table := lastUsedAt(clock)
 	p := &stateMachine{
-		Core: &raftgroup.Core{}, table: table, pending: dedupe.NewPendingState(table), settings: testSettings(), host: &testHost{}, counted: many,
+		raft: &raftgroup.Core{}, table: table, pending: dedupe.NewPendingState(table), settings: testSettings(), host: &testHost{}, counted: many,
 	}
 	p.settings.ProducersMax = many
 	now := time.Now()
@@ -307,8 +307,8 @@ func TestDroppedProposalKeepsProducerCount(t *testing.T) {
 	s.clock.Advance(time.Hour)
 	follower, err := raftgroup.NewCore(testReplica, s.log, quiet(), s.partition.sm)
 	must(t, err)
-	var leader = s.partition.sm.TestHooks().Raft()
-	s.do(func(time.Time) { s.partition.sm.TestHooks().SetRaft(follower.TestHooks().Raft()) })
+	var leader = s.partition.sm.raft.TestHooks().Raft()
+	s.do(func(time.Time) { s.partition.sm.raft.TestHooks().SetRaft(follower.TestHooks().Raft()) })
 	if a := s.produce(next(3, 0)); !errors.Is(a.Err, raftgroup.ErrNotLeader) || s.host.counted() != 2 {
 		t.Fatalf("%+v, counted %d", a, s.host.counted())
 	}
@@ -316,7 +316,7 @@ func TestDroppedProposalKeepsProducerCount(t *testing.T) {
 		t.Fatalf("DeleteRecords: %v", err)
 	}
 	s.partition.ScheduleMaintenance(raftgroup.TaskExpireProducers)
-	s.do(func(time.Time) { s.partition.sm.TestHooks().SetRaft(leader) })
+	s.do(func(time.Time) { s.partition.sm.raft.TestHooks().SetRaft(leader) })
 	if !s.remembered(next(1, 0)) || !s.remembered(next(2, 0)) || s.partition.sm.proposedLogStart != 0 {
 		t.Fatal("a dropped entry took effect")
 	}
@@ -465,7 +465,7 @@ func TestApplyAcceptsOnlyValidCommands(t *testing.T) {
 	} {
 		table := dedupe.New(dedupe.Rules2, 0)
 		table.Record(batch.Identity{ID: 7}, 0)
-		p := &stateMachine{Core: &raftgroup.Core{}, table: table, pending: dedupe.NewPendingState(table), highWatermark: 1, settings: testSettings()}
+		p := &stateMachine{raft: &raftgroup.Core{}, table: table, pending: dedupe.NewPendingState(table), highWatermark: 1, settings: testSettings()}
 		before := table.AppendTo(nil)
 		data := raftlog.EncodeCommand(c.kind, c.payload)
 		for version := range 2 {
@@ -485,7 +485,7 @@ func TestApplyAcceptsOnlyValidCommands(t *testing.T) {
 // A log start entry below the current log start offset has no effect.
 func TestLogStartDoesNotGoBack(t *testing.T) {
 	table := dedupe.New(dedupe.Rules2, 0)
-	p := &stateMachine{Core: &raftgroup.Core{}, table: table, pending: dedupe.NewPendingState(table), highWatermark: 9, settings: testSettings()}
+	p := &stateMachine{raft: &raftgroup.Core{}, table: table, pending: dedupe.NewPendingState(table), highWatermark: 9, settings: testSettings()}
 	for i, c := range []struct{ to, want int64 }{{5, 5}, {3, 5}, {0, 5}, {9, 9}} {
 		payload := binary.BigEndian.AppendUint64(nil, uint64(c.to))
 		must(t, p.Apply(time.Now(), entryOf(uint64(i+2), raftlog.EncodeCommand(seglog.KindLogStart, payload))))
@@ -500,7 +500,7 @@ func TestLogStartDoesNotGoBack(t *testing.T) {
 func TestExpiryEntriesRaiseWatermarks(t *testing.T) {
 	table := dedupe.New(dedupe.Rules2, 0)
 	table.Record(batch.Identity{ID: 7}, 0)
-	p := &stateMachine{Core: &raftgroup.Core{}, table: table, pending: dedupe.NewPendingState(table), highWatermark: 1, settings: testSettings()}
+	p := &stateMachine{raft: &raftgroup.Core{}, table: table, pending: dedupe.NewPendingState(table), highWatermark: 1, settings: testSettings()}
 	stranger := batch.Identity{ID: 1 << 40, First: 9, Last: 9}
 	removed := dedupe.AppendExpired(nil, []dedupe.ExpiredProducer{{ID: 7, NextSequence: 1}})
 	must(t, p.Apply(time.Now(), entryOf(2, raftlog.EncodeCommand(seglog.KindExpire, removed))))

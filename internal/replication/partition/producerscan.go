@@ -86,7 +86,7 @@ func (p *Replica) scanProducers(now time.Time) {
 		return
 	}
 	l := s.current
-	l.err = p.sm.CheckReady()
+	l.err = p.sm.raft.CheckReady()
 	if l.err == nil {
 		l.producers.List, s.from = p.sm.table.AppendProducerStates(l.producers.List, s.from)
 	}

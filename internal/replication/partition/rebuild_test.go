@@ -127,7 +127,7 @@ func rebuild(t testing.TB, fsys vfs.FS) *rebuilt {
 func (s *stack) snapshot() raftlog.Snapshot {
 	p := s.partition.sm
 	return raftlog.Snapshot{
-		Index: p.Applied(), Term: p.TestHooks().AppliedTerm(), LogStart: p.logStart, NextOffset: p.highWatermark, Body: p.table.AppendTo(nil),
+		Index: p.raft.Applied(), Term: p.raft.TestHooks().AppliedTerm(), LogStart: p.logStart, NextOffset: p.highWatermark, Body: p.table.AppendTo(nil),
 	}
 }
 

@@ -7,7 +7,7 @@ import "github.com/oncemq/oncemq/internal/storage/seglog"
 // requiredISR returns min.insync.replicas, capped at the replication factor. That is the number of
 // voters, except while a recovered partition grows back.
 func (p *stateMachine) requiredISR() int {
-	capped := p.MinISR()
+	capped := p.raft.MinISR()
 	if capped >= p.settings.MinInSync {
 		return capped
 	}
@@ -17,8 +17,8 @@ func (p *stateMachine) requiredISR() int {
 // retryIndex returns the last entry whose retries succeed with acks=all. There is none while a
 // recovered partition has too few voters.
 func (p *stateMachine) retryIndex() seglog.Index {
-	if p.MinISR() < p.requiredISR() {
+	if p.raft.MinISR() < p.requiredISR() {
 		return 0
 	}
-	return p.MinISRIndex()
+	return p.raft.MinISRIndex()
 }

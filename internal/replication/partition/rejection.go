@@ -24,9 +24,9 @@ type pendingRejection struct {
 func (p *stateMachine) rejectFatal(s *Submission, ack Ack) {
 	s.Done.ReleaseBuffer()
 	ack.Base = -1
-	v := &pendingRejection{response: p.responseWithoutEntry(s, ack), id: s.Header.Identity(), index: p.LastIndex() + seglog.Index(len(p.entries))}
+	v := &pendingRejection{response: p.responseWithoutEntry(s, ack), id: s.Header.Identity(), index: p.raft.LastIndex() + seglog.Index(len(p.entries))}
 	p.rejections = append(p.rejections, v)
-	p.ReadIndexWhile(func() bool { return v.response.done != nil }, func(err error) {
+	p.raft.ReadIndexWhile(func() bool { return v.response.done != nil }, func(err error) {
 		v.confirmed = err == nil
 		if !v.confirmed {
 			p.cancelRejection(v, err)
@@ -39,7 +39,7 @@ func (p *stateMachine) rejectFatal(s *Submission, ack Ack) {
 func (p *stateMachine) releaseRejections() {
 	for len(p.rejections) > 0 {
 		v := p.rejections[0]
-		if v.response.done != nil && (!v.confirmed || v.index > p.Applied()) {
+		if v.response.done != nil && (!v.confirmed || v.index > p.raft.Applied()) {
 			return
 		}
 		p.respond(&v.response)
@@ -63,7 +63,7 @@ func (p *stateMachine) cancelRejection(v *pendingRejection, reason error) {
 		return
 	}
 	p.respondError(&v.response, reason)
-	if p.IsReplicated() {
+	if p.raft.IsReplicated() {
 		p.expectRetry(v.id)
 	}
 }

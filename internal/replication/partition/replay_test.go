@@ -168,8 +168,8 @@ func (r *replay) start() {
 	follower, err := raftgroup.NewCore(testReplica, r.files.log, quiet(), r.core)
 	must(r.t, err)
 	r.follows = follower.TestHooks().Raft()
-	must(r.t, r.core.TestHooks().Campaign())
-	for !r.core.Ready() {
+	must(r.t, r.core.raft.TestHooks().Campaign())
+	for !r.core.raft.Ready() {
 		r.advance()
 		r.flush(len(r.queue))
 	}
@@ -204,14 +204,14 @@ func (r *replay) turn() {
 	case n < 2:
 		r.restart()
 	case n < 8:
-		leader := r.core.TestHooks().Raft()
-		r.core.TestHooks().SetRaft(r.follows)
+		leader := r.core.raft.TestHooks().Raft()
+		r.core.raft.TestHooks().SetRaft(r.follows)
 		if n < 6 {
 			r.produce(true)
 		} else {
 			r.maintain()
 		}
-		r.core.TestHooks().SetRaft(leader)
+		r.core.raft.TestHooks().SetRaft(leader)
 	case n < 15:
 		r.maintain()
 	case n < 70:
@@ -339,7 +339,7 @@ func (r *replay) draw(second *dedupe.Table) (batch.Identity, int32) {
 
 // advance processes Raft's output and checks the responses.
 func (r *replay) advance() {
-	store, err := r.core.TestHooks().Advance(r.now)
+	store, err := r.core.raft.TestHooks().Advance(r.now)
 	must(r.t, err)
 	r.queue = append(r.queue, store...)
 	for _, m := range store {
@@ -372,7 +372,7 @@ func (r *replay) advance() {
 		end()
 	}
 	r.core.afterTurn = nil
-	for due := r.core.TestHooks().TakeDeferred(); len(due) > 0; due = r.core.TestHooks().TakeDeferred() {
+	for due := r.core.raft.TestHooks().TakeDeferred(); len(due) > 0; due = r.core.raft.TestHooks().TakeDeferred() {
 		for _, task := range due {
 			task(r.now)
 		}
@@ -445,13 +445,13 @@ func (r *replay) flush(n int) {
 		responses = append(responses, m.GetResponses()...)
 	}
 	must(r.t, segments.Sync())
-	if r.rng.IntN(10) == 0 && r.core.Log().Segments().End().Segment <= segments.LastIndex() {
+	if r.rng.IntN(10) == 0 && r.core.raft.Log().Segments().End().Segment <= segments.LastIndex() {
 		must(r.t, segments.Roll())
 		rolled = []seglog.Index{segments.End().Segment}
 	}
 	r.durable = segments.NextOffset()
 	r.queue = r.queue[n:]
-	must(r.t, r.core.TestHooks().Step(r.now, rolled, responses))
+	must(r.t, r.core.raft.TestHooks().Step(r.now, rolled, responses))
 	r.advance()
 }
 
@@ -467,7 +467,7 @@ func logEntry(e *pb.Entry) seglog.Entry {
 
 // check compares the state machine with the model.
 func (r *replay) check() {
-	for r.replayed < len(r.accepted) && r.accepted[r.replayed].index <= r.core.Applied() {
+	for r.replayed < len(r.accepted) && r.accepted[r.replayed].index <= r.core.raft.Applied() {
 		a := r.accepted[r.replayed]
 		a.replay(r.table)
 		r.logStart = max(r.logStart, a.logStart)
@@ -493,7 +493,7 @@ func (r *replay) check() {
 // compareSnapshot compares the snapshot after an entry, if there is one, with the replay.
 func (r *replay) compareSnapshot(a acceptedEntry) {
 	for {
-		index, snapshot, ok := r.core.TestHooks().TakeSnapshot(a.index)
+		index, snapshot, ok := r.core.raft.TestHooks().TakeSnapshot(a.index)
 		if !ok {
 			return
 		}
@@ -547,7 +547,7 @@ func (r *replay) ended() {
 	if n := reflect.ValueOf(r.core.pending).Elem().FieldByName("overlay").FieldByName("n").Int(); n != 0 {
 		r.t.Fatalf("pending state holds %d producers with nothing in flight", n)
 	}
-	if len(r.open) > 0 || r.held != 0 || !r.core.TestHooks().Settled() || r.core.highWatermark != r.next {
-		r.t.Fatalf("%d wait, %d bytes are held, settled: %v, high watermark %d of %d", len(r.open), r.held, r.core.TestHooks().Settled(), r.core.highWatermark, r.next)
+	if len(r.open) > 0 || r.held != 0 || !r.core.raft.TestHooks().Settled() || r.core.highWatermark != r.next {
+		r.t.Fatalf("%d wait, %d bytes are held, settled: %v, high watermark %d of %d", len(r.open), r.held, r.core.raft.TestHooks().Settled(), r.core.highWatermark, r.next)
 	}
 }

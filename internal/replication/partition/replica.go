@@ -65,7 +65,7 @@ func Open(id seglog.ReplicaID, cfg raftgroup.Config, host Host, settings *Settin
 	claim := cfg.ClaimSpace
 	cfg.ClaimSpace = func(bytes int) bool { return !sm.keysOverflow() && (claim == nil || claim(bytes)) }
 	cfg.Watched, cfg.LateCommits = p.watched, true
-	p.loop = raftgroup.NewLoop(cfg, sm.Core, (*handler)(p))
+	p.loop = raftgroup.NewLoop(cfg, sm.raft, (*handler)(p))
 	sm.loop = p.loop
 	p.loop.Start()
 	return p, nil
@@ -197,7 +197,7 @@ func (p *Replica) Close() error {
 	p.loop.Close()
 	p.sm.clearProducerCount()
 	p.sm.closeKeys()
-	return p.sm.Log().Close()
+	return p.sm.raft.Log().Close()
 }
 
 // handler implements raftgroup.Handler without adding its methods to the API of Replica.
@@ -214,7 +214,7 @@ func (h *handler) Admit(now time.Time, submissions []*Submission) {
 	}
 	canceled := slices.ContainsFunc(submissions, func(s *Submission) bool { return s.canceled.Load() })
 	if slices.ContainsFunc(submissions, func(s *Submission) bool { return s.Acks != -1 }) {
-		p.sm.AwaitFlush()
+		p.sm.raft.AwaitFlush()
 	}
 	p.sm.produce(now, submissions)
 	if canceled {

@@ -29,15 +29,15 @@ type retentionCheck struct {
 // applyRetention rolls the active segment if it is due. On a leader it also advances the log start
 // offset past the records that exceed the retention time or size, at most to check.limit.
 func (p *stateMachine) applyRetention(now time.Time, check retentionCheck) {
-	if p.Offline() != nil {
+	if p.raft.Offline() != nil {
 		return
 	}
-	segments, _ := storedRuns(p.Log())
-	if p.Ready() {
+	segments, _ := storedRuns(p.raft.Log())
+	if p.raft.Ready() {
 		p.findAppendTimes(now, segments)
 		p.appendTimes.fill(now, segments)
 	}
-	if p.Ready() && !p.host.MetadataStale() {
+	if p.raft.Ready() && !p.host.MetadataStale() {
 		to := min(p.settings.expiredBefore(now.UnixMilli(), segments), p.highWatermark, check.limit)
 		reason := p.settings.expiryReason(now.UnixMilli(), segments, to)
 		if expired := min(check.expired, check.limit); expired > to && check.retention == p.settings.Retention {
@@ -45,8 +45,8 @@ func (p *stateMachine) applyRetention(now time.Time, check retentionCheck) {
 		}
 		p.proposeLogStart(to, reason)
 	}
-	if active := segments[len(segments)-1]; active.First <= p.Applied() && p.rollDue(now, active) {
-		p.RequestRoll()
+	if active := segments[len(segments)-1]; active.First <= p.raft.Applied() && p.rollDue(now, active) {
+		p.raft.RequestRoll()
 	}
 }
 
@@ -55,7 +55,7 @@ func (p *stateMachine) applyRetention(now time.Time, check retentionCheck) {
 // follower can do the same only after a roll. The same goes for the compaction target.
 func (p *stateMachine) rollDue(now time.Time, active seglog.SegmentInfo) bool {
 	aged := p.segmentClock >= 0 && p.logTime(now)-p.segmentClock >= p.settings.SegmentAge.Milliseconds()
-	return aged || p.compaction.Target > active.FirstOffset || p.TermStart() == 0 && p.LogStart() > active.FirstOffset
+	return aged || p.compaction.Target > active.FirstOffset || p.raft.TermStart() == 0 && p.LogStart() > active.FirstOffset
 }
 
 // expiredBefore returns the offset after the oldest segments that exceed the retention time, at
@@ -96,7 +96,7 @@ func (p *stateMachine) deleteRecords(d deletion) {
 	if d.before == -1 {
 		d.before = p.highWatermark
 	}
-	switch err := p.CheckReady(); {
+	switch err := p.raft.CheckReady(); {
 	case err != nil:
 		p.finishDeletion(d, err)
 	case d.before < 0 || d.before > p.highWatermark:
@@ -131,7 +131,7 @@ func (p *stateMachine) proposeLogStart(to batch.Offset, reason string) {
 			to, reason = d.before, reasonDeleteRecords
 		}
 	}
-	if p.CheckReady() != nil || p.proposedLogStart > p.logStart || to <= p.LogStart() {
+	if p.raft.CheckReady() != nil || p.proposedLogStart > p.logStart || to <= p.LogStart() {
 		return
 	}
 	p.advance = p.describeAdvance(to, reason)
@@ -147,7 +147,7 @@ func (p *stateMachine) onLogStartMoved() {
 		return
 	}
 	p.startMoved = false
-	p.RequestSweep()
+	p.raft.RequestSweep()
 	p.deletions = slices.DeleteFunc(p.deletions, func(d deletion) bool {
 		reached := d.before <= p.LogStart()
 		if reached {
@@ -156,12 +156,12 @@ func (p *stateMachine) onLogStartMoved() {
 		return reached
 	})
 	if len(p.deletions) > 0 {
-		p.Defer(func(time.Time) { p.proposeLogStart(0, reasonDeleteRecords) })
+		p.raft.Defer(func(time.Time) { p.proposeLogStart(0, reasonDeleteRecords) })
 	}
-	segments := p.Log().Segments().Segments()
+	segments := p.raft.Log().Segments().Segments()
 	active := segments[len(segments)-1]
 	reclaim := active.NextOffset <= p.LogStart() || p.host.DiskLow() && !p.host.DiskFull()
 	if min(active.NextOffset, p.LogStart()) > active.FirstOffset && reclaim {
-		p.RequestRoll()
+		p.raft.RequestRoll()
 	}
 }

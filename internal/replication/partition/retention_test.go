@@ -175,7 +175,7 @@ func TestSegmentRollsAgainAfterTruncation(t *testing.T) {
 	old := c.leader()
 	roll := func(want batch.Offset) {
 		t.Helper()
-		old.p.loop.Post(func(time.Time) { old.p.sm.RequestRoll() })
+		old.p.loop.Post(func(time.Time) { old.p.sm.raft.RequestRoll() })
 		c.run()
 		if got := old.log.Segments().ActiveOffset(); got != want {
 			t.Fatalf("active segment starts at offset %d, want %d", got, want)

@@ -34,8 +34,8 @@ func (s *Settings) expiryReason(wall int64, segments []seglog.SegmentInfo, to ba
 }
 
 func (p *stateMachine) describeAdvance(to batch.Offset, reason string) *logStartAdvance {
-	a := &logStartAdvance{to: to, term: p.Term(), reason: reason}
-	runs, _ := storedRuns(p.Log())
+	a := &logStartAdvance{to: to, term: p.raft.Term(), reason: reason}
+	runs, _ := storedRuns(p.raft.Log())
 	for _, s := range runs {
 		if s.NextOffset > s.FirstOffset && s.NextOffset > p.LogStart() && s.NextOffset <= to {
 			a.segments++
@@ -49,7 +49,7 @@ func (p *stateMachine) describeAdvance(to batch.Offset, reason string) *logStart
 // replica removes the files soon afterwards.
 func (p *Replica) reportDeleted() {
 	switch a := p.sm.advance; {
-	case a == nil || a.term != p.sm.Term(): // the entry may have been truncated
+	case a == nil || a.term != p.sm.raft.Term(): // the entry may have been truncated
 	case a.to > p.sm.logStart:
 		return
 	case a.segments == 0:

@@ -85,7 +85,7 @@ func TestFailedLeaderTransferKeepsGapsRetriable(t *testing.T) {
 		}
 	}
 	clear(c.cut)
-	c.until("the transfer to end", func() bool { return l.p.sm.TestHooks().Raft().BasicStatus().LeadTransferee == 0 })
+	c.until("the transfer to end", func() bool { return l.p.sm.raft.TestHooks().Raft().BasicStatus().LeadTransferee == 0 })
 	if !l.p.Status().Ready {
 		t.Fatal("not the leader after the failed transfer")
 	}

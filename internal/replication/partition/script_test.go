@@ -174,7 +174,7 @@ func (c *script) turn() bool {
 		c.s.partition.EvictIdle(time.Duration(c.rng.IntN(60))*time.Second, c.rng.IntN(3)+1)
 		c.s.do(func(time.Time) {})
 	case k < 78:
-		c.s.partition.loop.Post(func(time.Time) { c.s.partition.sm.RequestRoll() })
+		c.s.partition.loop.Post(func(time.Time) { c.s.partition.sm.raft.RequestRoll() })
 	case k < 84:
 		c.startMayMove(c.s.partition.Status().HighWatermark)
 		maintain(c.s.partition, raftgroup.TaskRetention|raftgroup.TaskRetrySnapshots)

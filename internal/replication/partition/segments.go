@@ -8,5 +8,5 @@ func (p *Replica) Segments() *seglog.Log {
 	if p.loop == nil || p.Status().Offline != nil {
 		return nil
 	}
-	return p.sm.Log().Segments()
+	return p.sm.raft.Log().Segments()
 }

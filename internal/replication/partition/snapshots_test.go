@@ -60,7 +60,7 @@ func TestEverySegmentGetsASnapshot(t *testing.T) {
 	// A restart loads the newest snapshot and rewrites none.
 	before := read(t, fs, s.files(".base"))
 	s = openStack(t, fs, 1)
-	if n := s.partition.sm.TestHooks().PendingSnapshots(); s.log.LoadedSnapshot().Index+1 != newest(s).First || n != 0 {
+	if n := s.partition.sm.raft.TestHooks().PendingSnapshots(); s.log.LoadedSnapshot().Index+1 != newest(s).First || n != 0 {
 		t.Fatalf("after restart: loaded snapshot %d, newest segment %d, %d pending; want the newest snapshot and none pending", s.log.LoadedSnapshot().Index, newest(s).First, n)
 	}
 	s.settle()
@@ -152,7 +152,7 @@ func TestSnapshotWriteBlocksOnlyClose(t *testing.T) {
 	s := openStack(t, gate, 1)
 	s.fill(7, 0, 3)
 	open := gate.Block()
-	s.do(func(time.Time) { s.partition.sm.RequestRoll() })
+	s.do(func(time.Time) { s.partition.sm.raft.RequestRoll() })
 	<-gate.Blocked
 	s.fill(7, 3, 3)
 	ended := background(func() { must(t, s.partition.Close()) })
@@ -201,7 +201,7 @@ func TestFailedDirectoryFsyncIsFatal(t *testing.T) {
 	s.fill(7, 0, 2)
 	s.settle()
 	inject.armed.Store(true)
-	s.do(func(time.Time) { s.partition.sm.RequestRoll() })
+	s.do(func(time.Time) { s.partition.sm.raft.RequestRoll() })
 	select {
 	case err := <-fatal:
 		if !errors.Is(err, seglog.ErrSync) || !errors.Is(err, syscall.EIO) {

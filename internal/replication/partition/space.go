@@ -7,4 +7,4 @@ var errMajorityFull = fmt.Errorf("%w on so many followers that the others are no
 
 // BatchesParked reports whether the replica's writes are held up by batches that do not fit on the
 // disk; see raftlog.Log.BatchesParked.
-func (p *Replica) BatchesParked() bool { return p.loop != nil && p.sm.Log().BatchesParked() }
+func (p *Replica) BatchesParked() bool { return p.loop != nil && p.sm.raft.Log().BatchesParked() }

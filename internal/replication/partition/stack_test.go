@@ -334,7 +334,7 @@ func maintain(p *Replica, tasks raftgroup.MaintenanceTask) {
 // roll rolls the active segment and waits until the next one has its snapshot.
 func (s *stack) roll() {
 	s.t.Helper()
-	s.do(func(time.Time) { s.partition.sm.RequestRoll() })
+	s.do(func(time.Time) { s.partition.sm.raft.RequestRoll() })
 	s.settle()
 }
 

@@ -49,9 +49,9 @@ func TestNewLeaderIgnoresTermsOfUnwrittenEntries(t *testing.T) {
 			c.run()
 			c.isolate(slow, false)
 			c.until("the slow replica has all entries in memory", func() bool {
-				return slow.p.sm.LastIndex() == second.p.sm.LastIndex() && slow.p.sm.Term() == second.p.sm.Term()
+				return slow.p.sm.raft.LastIndex() == second.p.sm.raft.LastIndex() && slow.p.sm.raft.Term() == second.p.sm.raft.Term()
 			})
-			must(t, slow.p.sm.TestHooks().Raft().Step(&pb.Message{Type: pb.MsgTimeoutNow.Enum()}))
+			must(t, slow.p.sm.raft.TestHooks().Raft().Step(&pb.Message{Type: pb.MsgTimeoutNow.Enum()}))
 			c.advance(300 * time.Millisecond)
 			if s := slow.p.Status(); s.Leader != replicaOf(slow.n) || s.Offline != nil {
 				t.Fatalf("status = %+v, want an online leader", s)

@@ -102,7 +102,7 @@ const (
 // runWaiterTasks runs the work of Cancel and ExpectRetry on the loop goroutine.
 func (p *Replica) runWaiterTasks(now time.Time) {
 	tasks := p.waiters.Take()
-	p.sm.SetNow(now)
+	p.sm.raft.SetNow(now)
 	p.mu.Lock()
 	unsubmitted := p.unsubmitted
 	p.unsubmitted = nil
