@@ -18,7 +18,7 @@ const (
 )
 
 // resetPending occurs several times in acks.go, so edits match it together with the next statement.
-const resetPending = "p.pending, p.next, p.proposedLogStart = dedupe.NewPendingState(p.table), p.highWatermark, p.logStart\n\t"
+const resetPending = "p.resetPending()\n\t"
 
 var replicaBugs = []replicaBug{
 	{"a retry is acknowledged before its original is committed", partitionDir + "acks.go", []edit{
@@ -38,8 +38,8 @@ var replicaBugs = []replicaBug{
 		{resetPending + "p.clockApplied = p.raft.Now()", "p.clockApplied = p.raft.Now()"},
 		{resetPending + "p.releaseReplicated()", "p.releaseReplicated()"},
 	}, 500},
-	{"only the leader applies producer expiry", partitionDir + "apply.go", []edit{
-		{"p.table.Expire(list)", "if p.raft.TermStart() > 0 { p.table.Expire(list) }"},
+	{"only the leader applies producer expiry", partitionDir + "producers.go", []edit{
+		{"p.table.Expire(c.list)", "if p.raft.TermStart() > 0 { p.table.Expire(c.list) }"},
 	}, 100},
 	{"acks=all does not wait for min.insync.replicas", raftgroupDir + "followers.go", []edit{
 		{"f.match[max(len(f.match)-f.minInSync, 0)]", "MaxIndex"},

@@ -25,7 +25,8 @@ func TestReplayKnowsEveryKindOfEntry(t *testing.T) {
 			known = known || !errors.Is(s.Apply(e, batch.Header{}), errUnknownEntry)
 		}
 		if known != want {
-			t.Errorf("kind %d: known = %t, want %t", kind, known, want)
+			t.Errorf("kind %d: known = %t, want %t; a new kind needs keepsDedupState in its row of seglog.kinds, or a case in applyCommand",
+				kind, known, want)
 		}
 	}
 }

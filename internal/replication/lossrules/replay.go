@@ -53,7 +53,6 @@ func (s *state) Apply(e seglog.Entry, h batch.Header) error {
 		s.keys.AddKeys(s.table.Clock(), added, s.next)
 	case seglog.KindKeySettings, seglog.KindKeys, seglog.KindDuplicates:
 		return s.applyKeyCommand(e)
-	case seglog.KindEmpty, seglog.KindConfChange, seglog.KindConfChangeV2, seglog.KindLogStart, seglog.KindChecksum, seglog.KindCompact:
 	default:
 		return s.applyCommand(e)
 	}
@@ -69,6 +68,7 @@ func (s *state) checkAppends(id batch.Identity) error {
 
 func (s *state) applyCommand(e seglog.Entry) error {
 	switch {
+	case e.Kind.KeepsDedupState():
 	case e.Kind == seglog.KindClock && len(e.Data) == 8:
 		s.table.SetClock(int64(binary.BigEndian.Uint64(e.Data)))
 		s.keys.Expire(s.table.Clock())

@@ -118,7 +118,7 @@ func (p *stateMachine) releaseReplicated() {
 
 // each visits the responses that wait for the entry.
 func (f *inFlight) each(visit func(*response)) {
-	if f.command != nil {
+	if !f.isBatch() {
 		return
 	}
 	visit(&f.response)
@@ -174,7 +174,7 @@ const firstLeaderIndex seglog.Index = 2
 func (p *stateMachine) StartServing() {
 	invariant.Check(p.flight.empty(), "entries of an earlier term in flight when the leader starts serving")
 	p.resetPendingKeys()
-	p.pending, p.next, p.proposedLogStart = dedupe.NewPendingState(p.table), p.highWatermark, p.logStart
+	p.resetPending()
 	p.clockApplied = p.raft.Now()
 	p.firstRetained = p.raft.Log().FirstOffset() // a full follower deletes ahead of its log
 	p.compactionChanged = true
@@ -192,7 +192,7 @@ func (p *stateMachine) StartServing() {
 // stay in flight.
 func (p *stateMachine) StepDown() {
 	p.stopServingKeys()
-	p.pending, p.next, p.proposedLogStart = dedupe.NewPendingState(p.table), p.highWatermark, p.logStart
+	p.resetPending()
 	p.releaseReplicated()
 	p.cancelRejectionsAfter(0, raftgroup.ErrNotLeader)
 	p.failWaitingRetries(fmt.Errorf("%w: number of replicas that have the batch is unknown", raftgroup.ErrLeadershipLost))
@@ -225,7 +225,7 @@ func (p *stateMachine) Restore(now time.Time, b raftlog.Snapshot, parsed any) {
 	invariant.Check(err == nil, "validated snapshot is invalid: %v", err)
 	p.restoreKeys(keys)
 	p.highWatermark, p.logStart, p.firstRetained = b.NextOffset, b.LogStart, p.raft.Log().FirstOffset()
-	p.pending, p.next, p.proposedLogStart = dedupe.NewPendingState(p.table), p.highWatermark, p.logStart
+	p.resetPending()
 	p.clockApplied, p.inheritedClock, p.segmentClock = now, p.table.Clock(), -1
 	// the entries that would clear them are never applied here
 	p.gaps, p.priorWindows = reorder.Gaps{}, reorder.PriorTermWindows{}

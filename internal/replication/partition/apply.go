@@ -1,7 +1,6 @@
 package partition
 
 import (
-	"encoding/binary"
 	"fmt"
 	"time"
 
@@ -27,9 +26,11 @@ func (p *stateMachine) Apply(now time.Time, e *pb.Entry) error {
 	case !isCommand:
 		err = p.applyBatch(now, e, nil)
 	case c.Version != 1:
-		err = newerCommand(c)
-	case c.Kind == seglog.KindKeySettings || c.Kind == seglog.KindKeys || c.Kind == seglog.KindDuplicates:
-		err = p.applyKeyCommand(now, e, c)
+		err = newerCommand(c, nil)
+	case c.Kind == seglog.KindKeys:
+		err = p.applyKeysFrame(e, c)
+	case c.Kind == seglog.KindDuplicates:
+		err = p.applyDuplicates(now, e, c)
 	default:
 		err = p.applyCommand(now, c)
 	}
@@ -82,85 +83,17 @@ func (p *stateMachine) savePriorWindow(now time.Time, e *pb.Entry, id batch.Iden
 	}
 }
 
-func newerCommand(c raftlog.Command) error {
-	return fmt.Errorf("%w: kind %d version %d, payload of %d bytes", raftgroup.ErrNewerLog, c.Kind, c.Version, len(c.Payload))
-}
-
-func (p *stateMachine) applyCommand(now time.Time, c raftlog.Command) error {
-	number := int64(-1)
-	if len(c.Payload) == 8 {
-		number = int64(binary.BigEndian.Uint64(c.Payload))
-	}
-	switch {
-	case c.Kind == seglog.KindClock && number >= 0:
-		p.table.SetClock(number)
-		p.appliedKeys().Expire(p.table.Clock())
-		p.clockApplied = now
-		if !p.raft.Ready() {
-			p.inheritedClock = p.table.Clock()
-		}
-	case c.Kind == seglog.KindExpire || c.Kind == seglog.KindEvict:
-		list, err := dedupe.ParseExpired(c.Payload)
-		if err != nil {
-			return fmt.Errorf("%w: %w", newerCommand(c), err)
-		}
-		p.table.Expire(list)
-		p.priorWindows.ProducersRemoved(list)
-	case c.Kind == seglog.KindLogStart && number >= 0:
-		if batch.Offset(number) > p.highWatermark {
-			return &MismatchError{Detail: fmt.Sprintf("log start %d above the high watermark %d", number, p.highWatermark)}
-		}
-		p.logStart = max(p.logStart, batch.Offset(number))
-		p.startMoved = true
-	case c.Kind == seglog.KindChecksum && len(c.Payload) == 8:
-		p.verifyChecksum(now, uint64(number))
-	case c.Kind == seglog.KindRaiseWatermarks && len(c.Payload) == 0:
-		p.table.RaiseAllWatermarks()
-		// The loss may have replaced the state, which the checksums before it then do not describe.
-		p.comparison = Comparison{}
-		p.raft.SetDiverged(false)
-	case c.Kind == seglog.KindLeaderChange && number >= 0:
-		if batch.Offset(number) > p.highWatermark {
-			return &MismatchError{Detail: fmt.Sprintf("leader change at %d above the high watermark %d", number, p.highWatermark)}
-		}
-		p.table.SetLeaderStart(batch.Offset(number))
-	case c.Kind == seglog.KindCompact:
-		compaction, err := raftlog.ParseCompaction(c.Payload)
-		if err != nil {
-			return newerCommand(c)
-		}
-		return p.applyCompact(compaction)
-	case c.Kind == seglog.KindRules && len(c.Payload) == 2:
-		if err := p.table.SetRules(binary.BigEndian.Uint16(c.Payload)); err != nil {
-			return fmt.Errorf("%w: %w", raftgroup.ErrNewerLog, err)
-		}
-	default:
-		return newerCommand(c)
-	}
-	return nil
-}
-
 // onApplied updates the pending state for an applied entry that this replica proposed. If the
 // replica has stepped down since, its pending state no longer includes the entry.
 func (p *stateMachine) onApplied(f *inFlight) {
 	leads := p.stillLeads(f)
-	switch c := f.command; {
-	case c == nil:
-		if leads {
-			p.pending.Applied(f.id)
-		}
-		if f.keyed != nil && leads {
+	if c, ok := f.command.(appliedObserver); ok {
+		c.applied(p, leads)
+	}
+	if f.isBatch() && leads {
+		p.pending.Applied(f.id)
+		if f.keyed != nil {
 			p.keys.untrack(f)
-		}
-	default:
-		if c.remove != nil {
-			p.host.ProducersRemoved(len(c.remove), c.kind == seglog.KindEvict)
-			if leads {
-				p.pending.ExpireApplied(c.remove)
-			}
-		}
-		if c.applied != nil {
-			c.applied()
 		}
 	}
 }

@@ -22,22 +22,40 @@ type Comparison struct {
 // (invariant 11).
 func (p *stateMachine) stageChecksum() {
 	if p.raft.IsReplicated() {
-		p.stageCommand(binary.BigEndian.AppendUint64(nil, p.pending.Checksum()+p.pendingKeys().Checksum()), command{kind: seglog.KindChecksum})
+		p.stageCommand(checksumCommand{p.pending.Checksum() + p.pendingKeys().Checksum()})
 	}
 }
 
-// verifyChecksum applies a checksum entry. A mismatch does not show which side is wrong, so it
-// takes no replica offline: one faulty leader would stop all correct replicas, again at every
-// restart.
-func (p *stateMachine) verifyChecksum(now time.Time, leaderSum uint64) {
+// checksumCommand has each replica compare its state with the leader's. A mismatch does not show
+// which side is wrong, so it takes no replica offline: one faulty leader would stop all correct
+// replicas, again at every restart.
+type checksumCommand struct{ sum uint64 }
+
+func decodeChecksum(payload []byte) (command, error) {
+	if len(payload) != 8 {
+		return nil, errPayload
+	}
+	return checksumCommand{binary.BigEndian.Uint64(payload)}, nil
+}
+
+func (checksumCommand) kind() seglog.Kind { return seglog.KindChecksum }
+
+func (c checksumCommand) appendTo(dst []byte) []byte {
+	return binary.BigEndian.AppendUint64(dst, c.sum)
+}
+
+func (checksumCommand) track(*stateMachine) {}
+
+func (c checksumCommand) apply(p *stateMachine, now time.Time) error {
 	if now.Sub(p.compared) < minChecksumInterval && !p.raft.Diverged() {
-		return
+		return nil
 	}
 	own := p.table.Checksum() + p.appliedKeys().Checksum()
-	if own != leaderSum && !p.raft.Diverged() {
+	if own != c.sum && !p.raft.Diverged() {
 		p.logger.Error("producer state checksum mismatch; replica will avoid leadership",
-			"offset", int64(p.highWatermark), "producers", p.table.Producers(), "checksum", own, "leader_checksum", leaderSum)
+			"offset", int64(p.highWatermark), "producers", p.table.Producers(), "checksum", own, "leader_checksum", c.sum)
 	}
-	p.compared, p.comparison = now, Comparison{Offset: p.highWatermark, Leader: leaderSum, Own: own}
-	p.raft.SetDiverged(own != leaderSum)
+	p.compared, p.comparison = now, Comparison{Offset: p.highWatermark, Leader: c.sum, Own: own}
+	p.raft.SetDiverged(own != c.sum)
+	return nil
 }

@@ -64,9 +64,9 @@ func TestFollowersDetectDivergedLeader(t *testing.T) {
 func TestNextMatchingChecksumClearsDivergence(t *testing.T) {
 	c := newCluster(t, 1, nil)
 	p, now := c.nodes[1].p.sm, c.clock.Now()
-	p.verifyChecksum(now, p.table.Checksum()+1)
+	must(t, checksumCommand{p.table.Checksum()+1}.apply(p, now))
 	found := p.raft.Diverged()
-	if p.verifyChecksum(now, p.table.Checksum()); !found || p.raft.Diverged() {
+	if must(t, checksumCommand{p.table.Checksum()}.apply(p, now)); !found || p.raft.Diverged() {
 		t.Errorf("diverged = %v, then %v; want true, then false", found, p.raft.Diverged())
 	}
 }

@@ -113,23 +113,39 @@ func (p *stateMachine) proposeLowerMark(time.Time) {
 // proposeCompaction proposes next, unless it is the applied state, after any staged entries.
 func (p *stateMachine) proposeCompaction(next raftlog.Compaction) {
 	if next != p.compaction {
-		p.stageCommand(next.AppendTo(nil), command{kind: seglog.KindCompact})
+		p.stageCommand(compactCommand{next})
 	}
 	p.proposeStaged()
 }
 
 func (p *stateMachine) compactionInFlight() (found bool) {
-	p.flight.eachUnapplied(func(f *inFlight) { found = found || f.command != nil && f.command.kind == seglog.KindCompact })
+	p.flight.eachUnapplied(func(f *inFlight) { found = found || f.command != nil && f.command.kind() == seglog.KindCompact })
 	return found
 }
 
-// applyCompact applies a compact entry. A segment can be deleted only when the clean point has passed
-// its end, so the active one is rolled if it holds records below the target.
-func (p *stateMachine) applyCompact(c raftlog.Compaction) error {
-	if old := p.compaction; c.Floor < old.Floor || c.Mark < c.Floor || c.Target < max(c.Mark, old.Target) || c.Target > p.highWatermark {
-		return &MismatchError{Detail: fmt.Sprintf("compaction %+v after %+v at the high watermark %d", c, old, p.highWatermark)}
+// compactCommand sets the compaction target, the compaction mark and the tombstone floor.
+type compactCommand struct{ raftlog.Compaction }
+
+func decodeCompact(payload []byte) (command, error) {
+	c, err := raftlog.ParseCompaction(payload)
+	if err != nil {
+		return nil, errPayload
 	}
-	p.compaction, p.compactionChanged = c, true
+	return compactCommand{c}, nil
+}
+
+func (compactCommand) kind() seglog.Kind { return seglog.KindCompact }
+
+func (c compactCommand) appendTo(dst []byte) []byte { return c.AppendTo(dst) }
+
+func (compactCommand) track(*stateMachine) {}
+
+func (c compactCommand) apply(p *stateMachine, _ time.Time) error {
+	if old := p.compaction; c.Floor < old.Floor || c.Mark < c.Floor || c.Target < max(c.Mark, old.Target) || c.Target > p.highWatermark {
+		return &MismatchError{Detail: fmt.Sprintf("compaction %+v after %+v at the high watermark %d", c.Compaction, old, p.highWatermark)}
+	}
+	p.compaction, p.compactionChanged = c.Compaction, true
+	// A segment can be deleted only when the clean point has passed its end.
 	if p.raft.Log().Segments().ActiveOffset() < c.Target {
 		p.raft.RequestRoll()
 	}

@@ -6,8 +6,6 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/replication/dedupe"
-	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -31,7 +29,7 @@ type inFlightQueue struct {
 	first, applied, onDisk, staged int
 }
 
-// inFlight is a batch or a command in the inFlightQueue.
+// inFlight is a batch, a keys frame or a command in the inFlightQueue.
 type inFlight struct {
 	index      seglog.Index // 0 while staged
 	term       batch.Term
@@ -42,24 +40,13 @@ type inFlight struct {
 	response   response
 	retries    []response
 	// held is a batch's full size until it is applied, then submissionBytes while it is queued.
-	held    charge
-	late    *lateBatch // set once the batch's own submission is canceled
-	command *command   // nil for a batch
+	held charge
+	late *lateBatch // set once the batch's own submission is canceled
+	// At most one of command and keysFrame is set, and neither for a batch.
+	command   command
+	keysFrame bool
 	// keyed is set for a batch that adds idempotency keys or had duplicates.
 	keyed *keyedBatch
-}
-
-// command is an entry without records. Its kind determines which of the other fields is set.
-type command struct {
-	kind        seglog.Kind
-	clock       int64
-	remove      []dedupe.ExpiredProducer
-	logStart    batch.Offset
-	rules       uint16
-	leaderStart batch.Offset
-	keyChange   *keyrules.Change
-	// applied, if not nil, runs when the entry is applied.
-	applied func()
 }
 
 // stage adds an entry to the next proposal. If the slice is full and more than half consumed, the
@@ -123,6 +110,9 @@ func (f *inFlightQueue) findDropped(id batch.Identity) (b *inFlight, onDisk bool
 	}
 	return nil, false
 }
+
+// isBatch reports whether the entry is a batch, or the duplicates frame that stands for one.
+func (f *inFlight) isBatch() bool { return f.command == nil && !f.keysFrame }
 
 // dropped reports whether the entry stands for a batch that had only duplicates.
 func (f *inFlight) dropped() bool { return f.keyed != nil && f.next == f.base }

@@ -15,40 +15,59 @@ import (
 
 // This file applies the entries for idempotency keys. It looks nothing up: the leader has decided.
 
-// applyKeyCommand applies a settings entry, a keys frame or a duplicates frame.
-func (p *stateMachine) applyKeyCommand(now time.Time, e *pb.Entry, c raftlog.Command) error {
-	malformed := func(err error) error { return fmt.Errorf("%w: %w", newerCommand(c), err) }
-	switch c.Kind {
-	case seglog.KindKeySettings:
-		change, err := keyrules.ParseChange(c.Payload)
-		if err != nil {
-			return malformed(err)
-		}
-		if change.Floor > p.highWatermark {
-			return &MismatchError{Detail: fmt.Sprintf("key floor %d above the high watermark %d", change.Floor, p.highWatermark)}
-		}
-		p.useKeys()
-		p.keys.applied = changed(p.keys.applied, change)
-	case seglog.KindKeys:
-		frame, err := keyrules.ParseKeys(c.Payload)
-		if err != nil {
-			return malformed(err)
-		}
-		if p.appliedKeys().Enabled() { // accept-loss may have discarded the settings
-			p.keys.frame, p.keys.frameIndex = frame, seglog.Index(e.GetIndex())
-		}
-	default:
-		frame, err := keyrules.ParseDuplicates(c.Payload)
-		if err != nil {
-			return malformed(err)
-		}
-		return p.applyDuplicates(now, e, frame)
+// keySettingsCommand changes the dedup.* settings, or evicts keys by raising the key floor.
+type keySettingsCommand struct {
+	change keyrules.Change
+	// evicted points to the number of keys that an eviction removes. Only its proposer knows that.
+	evicted *int64
+}
+
+func decodeKeySettings(payload []byte) (command, error) {
+	change, err := keyrules.ParseChange(payload)
+	return keySettingsCommand{change: change}, err
+}
+
+func (keySettingsCommand) kind() seglog.Kind { return seglog.KindKeySettings }
+
+func (c keySettingsCommand) appendTo(dst []byte) []byte { return c.change.AppendTo(dst) }
+
+func (c keySettingsCommand) track(p *stateMachine) {
+	p.keys.pending = changed(p.keys.pending, c.change)
+}
+
+func (c keySettingsCommand) apply(p *stateMachine, _ time.Time) error {
+	if c.change.Floor > p.highWatermark {
+		return &MismatchError{Detail: fmt.Sprintf("key floor %d above the high watermark %d", c.change.Floor, p.highWatermark)}
+	}
+	p.useKeys()
+	p.keys.applied = changed(p.keys.applied, c.change)
+	return nil
+}
+
+func (c keySettingsCommand) applied(p *stateMachine, _ bool) {
+	if c.evicted != nil {
+		p.host.CountKeys(KeyCounts{EvictedEarly: *c.evicted})
+	}
+}
+
+// applyKeysFrame keeps a keys frame for the batch that follows it.
+func (p *stateMachine) applyKeysFrame(e *pb.Entry, c raftlog.Command) error {
+	frame, err := keyrules.ParseKeys(c.Payload)
+	if err != nil {
+		return newerCommand(c, err)
+	}
+	if p.appliedKeys().Enabled() { // accept-loss may have discarded the settings
+		p.keys.frame, p.keys.frameIndex = frame, seglog.Index(e.GetIndex())
 	}
 	return nil
 }
 
 // applyDuplicates advances the sequence of a batch that had only duplicates (invariant 4).
-func (p *stateMachine) applyDuplicates(now time.Time, e *pb.Entry, frame keyrules.Duplicates) error {
+func (p *stateMachine) applyDuplicates(now time.Time, e *pb.Entry, c raftlog.Command) error {
+	frame, err := keyrules.ParseDuplicates(c.Payload)
+	if err != nil {
+		return newerCommand(c, err)
+	}
 	id := frame.Identity
 	if d := p.table.Decide(id); d.Outcome != dedupe.Append || !frame.Fits(p.highWatermark) {
 		return &MismatchError{Decision: d, Detail: fmt.Sprintf(

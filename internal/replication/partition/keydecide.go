@@ -155,7 +155,7 @@ func (k *keyState) find(q *queued, i int, fp keyindex.Fingerprint) (keyindex.Row
 // not older.
 func (p *stateMachine) stageKeySettings() {
 	if c, differs := p.keys.pending.Reconfigure(p.settings.Keys, p.settings.KeysRevision, p.next, p.host.NewKeySecret); differs {
-		p.stageCommand(c.AppendTo(nil), command{kind: seglog.KindKeySettings, keyChange: &c})
+		p.stageCommand(keySettingsCommand{change: c})
 	}
 }
 
@@ -167,9 +167,7 @@ func (p *stateMachine) stageKeyEviction(now time.Time, added int) (evicted bool,
 	}
 	held := p.keys.pending.Held()
 	var removed int64
-	p.stageCommand(c.AppendTo(nil), command{kind: seglog.KindKeySettings, keyChange: &c, applied: func() {
-		p.host.CountKeys(KeyCounts{EvictedEarly: removed})
-	}})
+	p.stageCommand(keySettingsCommand{change: c, evicted: &removed})
 	removed = held - p.keys.pending.Held()
 	return true, nil
 }
@@ -200,7 +198,7 @@ func (p *stateMachine) stageKeyed(now time.Time, q *queued, d dedupe.Decision, v
 		}
 		h, _ := batch.ParseHeader(data)
 		frame := keyrules.AppendKeys(raftlog.EncodeCommand(seglog.KindKeys, nil), h, v.Added)
-		p.stage(frame, inFlight{base: p.next, next: p.next, command: &command{kind: seglog.KindKeys}})
+		p.stage(frame, inFlight{base: p.next, next: p.next, keysFrame: true})
 	}
 	p.stage(data, f)
 }

@@ -338,10 +338,6 @@ func (p *stateMachine) place(now time.Time, s *Submission, data []byte, d dedupe
 	}
 }
 
-func (p *stateMachine) stageCommand(payload []byte, c command) {
-	p.stage(raftlog.EncodeCommand(c.kind, payload), inFlight{base: p.next, next: p.next, command: &c})
-}
-
 func (p *stateMachine) stage(data []byte, f inFlight) {
 	p.entries = append(p.entries, &pb.Entry{Data: data})
 	p.flight.stage(f)
@@ -351,27 +347,19 @@ func (p *stateMachine) stage(data []byte, f inFlight) {
 // track adds an in-flight entry to the pending state.
 func (p *stateMachine) track(f *inFlight) {
 	p.next = f.next
-	switch c := f.command; {
+	switch {
+	case f.command != nil:
+		f.command.track(p)
 	case f.keyed != nil:
 		p.trackKeyed(f)
-	case c == nil:
+	case f.isBatch():
 		p.pending.RecordWithTime(f.id, f.base, f.appendTime)
-	case c.kind == seglog.KindRules:
-		p.pending.SetRules(c.rules)
-	case c.kind == seglog.KindLeaderChange:
-		p.pending.SetLeaderStart(c.leaderStart)
-	case c.kind == seglog.KindClock:
-		p.pending.SetClock(c.clock)
-		if p.keys != nil {
-			p.keys.pending.Expire(p.pending.Clock())
-		}
-	case c.kind == seglog.KindKeySettings:
-		p.keys.pending = changed(p.keys.pending, *c.keyChange)
-	case c.kind == seglog.KindLogStart:
-		p.proposedLogStart = c.logStart
-	case c.kind == seglog.KindExpire || c.kind == seglog.KindEvict:
-		p.pending.Expire(c.remove)
 	}
+}
+
+// resetPending forgets what track has added, apart from the idempotency keys (resetPendingKeys).
+func (p *stateMachine) resetPending() {
+	p.pending, p.next, p.proposedLogStart = dedupe.NewPendingState(p.table), p.highWatermark, p.logStart
 }
 
 // proposeStaged proposes all staged entries.
@@ -400,18 +388,17 @@ func (p *stateMachine) withdraw(reason error) {
 	p.abandon(withdrawn, reason)
 	p.cancelRejectionsAfter(p.raft.LastIndex(), reason)
 	for _, f := range withdrawn {
-		switch {
-		case f.command == nil && p.raft.IsReplicated():
+		if f.isBatch() && p.raft.IsReplicated() {
 			// dropped during a leadership transfer, which may fail
 			p.expectRetry(f.id)
-		case f.command == nil:
-		case f.command.kind == seglog.KindLogStart:
-			p.failDeletions(reason)
+		}
+		if c, ok := f.command.(withdrawnObserver); ok {
+			c.withdrawn(p, reason)
 		}
 	}
 	p.rejectQueued(reason) // or each of their jobs could end in another dropped settings entry
 	p.resetPendingKeys()
-	p.pending, p.next, p.proposedLogStart = dedupe.NewPendingState(p.table), p.highWatermark, p.logStart
+	p.resetPending()
 	p.flight.eachUnapplied(p.track)
 }
 

@@ -1,7 +1,6 @@
 package partition
 
 import (
-	"encoding/binary"
 	"fmt"
 	"time"
 
@@ -9,64 +8,9 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-const (
-	// maxClockInterval is the maximum age of the latest clock entry when a batch is proposed.
-	maxClockInterval = 60 * time.Second
-	// evictionDivisor sets the fraction of the producer limit that is evicted at once, because
-	// finding the least recently used producers scans all of them.
-	evictionDivisor = 64
-)
-
-// clockInterval returns the age at which the next batch gets a new clock entry. Idle times are
-// wrong by up to that much, so it is short when producers expire quickly.
-func (s *Settings) clockInterval() time.Duration {
-	soonest := min(s.ProducerExpiration, s.ProducerEvictionMinAge)
-	return max(min(maxClockInterval, soonest/4), time.Millisecond)
-}
-
-// logTime returns the partition's time in milliseconds: the latest applied clock entry plus the
-// monotonic time since this leader applied it. Time before this replica became leader does not
-// count, because an earlier leader, such as one with a younger process, may have counted less and
-// accepted batches under the same clock entry. Until a clock entry is applied, it returns the
-// proposed one, or -1.
-func (p *stateMachine) logTime(now time.Time) int64 {
-	applied := p.table.Clock()
-	if applied < 0 {
-		return p.pending.Clock()
-	}
-	return applied + now.Sub(p.clockApplied).Milliseconds()
-}
-
-// stageClock stages a checksum and a clock entry if the latest clock entry is interval old. A
-// partition's first clock entry is wall time.
-//
-// A clock entry expires idempotency keys by the window in the log, so a change of the key settings
-// goes first. The caller must have current metadata.
-func (p *stateMachine) stageClock(now time.Time, interval time.Duration) {
-	ms := p.logTime(now)
-	if ms < 0 {
-		ms = max(now.UnixMilli(), 0)
-	} else if ms-p.pending.Clock() < interval.Milliseconds() {
-		return
-	}
-	if p.pendingKeys().Held() > 0 {
-		p.stageKeySettings()
-	}
-	p.stageChecksum()
-	p.stageCommand(binary.BigEndian.AppendUint64(nil, uint64(ms)), command{kind: seglog.KindClock, clock: ms})
-}
-
-// idleBefore returns the log time up to which a producer has certainly been idle for idle. A
-// producer's time is that of the clock entry before its last batch, which was up to one clock
-// interval old. For batches of earlier leaders or settings that interval is unknown, so the maximum
-// is assumed.
-func (p *stateMachine) idleBefore(now time.Time, idle time.Duration) int64 {
-	newest := p.logTime(now) - idle.Milliseconds()
-	if old := newest - maxClockInterval.Milliseconds(); old < p.inheritedClock {
-		return old
-	}
-	return newest - p.settings.clockInterval().Milliseconds()
-}
+// evictionDivisor sets the fraction of the producer limit that is evicted at once, because finding
+// the least recently used producers scans all of them.
+const evictionDivisor = 64
 
 // expire removes all producers that have been idle for the expiration time.
 func (p *stateMachine) expire(now time.Time) {
@@ -90,13 +34,11 @@ func (p *stateMachine) removeIdle(now time.Time, kind seglog.Kind, idle time.Dur
 	if len(list) == 0 {
 		return
 	}
-	c := command{kind: kind, remove: list}
+	c := removeProducersCommand{reason: kind, list: list}
 	if rest := most - len(list); len(list) == dedupe.MaxExpiredPerEntry && rest > 0 {
-		c.applied = func() {
-			p.raft.Defer(func(now time.Time) { p.removeIdle(now, kind, idle, rest) })
-		}
+		c.then = func(now time.Time) { p.removeIdle(now, kind, idle, rest) }
 	}
-	p.stageCommand(dedupe.AppendExpired(nil, list), c)
+	p.stageCommand(c)
 	p.proposeStaged()
 }
 
@@ -108,7 +50,7 @@ func (p *stateMachine) admitProducer(now time.Time) error {
 		most := min(over+max(p.settings.ProducersMax/evictionDivisor, 1), dedupe.MaxExpiredPerEntry)
 		list := p.pending.Idle(p.idleBefore(now, p.settings.ProducerEvictionMinAge), most)
 		if len(list) > 0 {
-			p.stageCommand(dedupe.AppendExpired(nil, list), command{kind: seglog.KindEvict, remove: list})
+			p.stageCommand(removeProducersCommand{reason: seglog.KindEvict, list: list})
 			p.syncProducerCount()
 		}
 		if len(list) <= over {
@@ -152,4 +94,70 @@ func (p *stateMachine) oldestUse() time.Time {
 	}
 	age := p.table.Clock() - p.pending.OldestClock()
 	return p.clockApplied.Add(-time.Duration(age) * time.Millisecond)
+}
+
+// removeProducersCommand expires or evicts producers. The two differ only in the metric that counts
+// them.
+type removeProducersCommand struct {
+	reason seglog.Kind // KindExpire or KindEvict
+	list   []dedupe.ExpiredProducer
+	// then, if not nil, runs on the proposer in the turn after the entry is applied.
+	then func(now time.Time)
+}
+
+func decodeExpire(payload []byte) (command, error) {
+	list, err := dedupe.ParseExpired(payload)
+	return removeProducersCommand{reason: seglog.KindExpire, list: list}, err
+}
+
+func decodeEvict(payload []byte) (command, error) {
+	list, err := dedupe.ParseExpired(payload)
+	return removeProducersCommand{reason: seglog.KindEvict, list: list}, err
+}
+
+func (c removeProducersCommand) kind() seglog.Kind { return c.reason }
+
+func (c removeProducersCommand) appendTo(dst []byte) []byte { return dedupe.AppendExpired(dst, c.list) }
+
+func (c removeProducersCommand) track(p *stateMachine) { p.pending.Expire(c.list) }
+
+func (c removeProducersCommand) apply(p *stateMachine, _ time.Time) error {
+	p.table.Expire(c.list)
+	p.priorWindows.ProducersRemoved(c.list)
+	return nil
+}
+
+func (c removeProducersCommand) applied(p *stateMachine, leads bool) {
+	p.host.ProducersRemoved(len(c.list), c.reason == seglog.KindEvict)
+	if leads {
+		p.pending.ExpireApplied(c.list)
+	}
+	if c.then != nil {
+		p.raft.Defer(c.then)
+	}
+}
+
+// raiseWatermarksCommand records that any unknown producer may have written before. No leader
+// proposes it: package raftlog appends it to a log that may have lost batches.
+type raiseWatermarksCommand struct{}
+
+func decodeRaiseWatermarks(payload []byte) (command, error) {
+	if len(payload) != 0 {
+		return nil, errPayload
+	}
+	return raiseWatermarksCommand{}, nil
+}
+
+func (raiseWatermarksCommand) kind() seglog.Kind { return seglog.KindRaiseWatermarks }
+
+func (raiseWatermarksCommand) appendTo(dst []byte) []byte { return dst }
+
+func (raiseWatermarksCommand) track(*stateMachine) {}
+
+func (raiseWatermarksCommand) apply(p *stateMachine, _ time.Time) error {
+	p.table.RaiseAllWatermarks()
+	// The loss may have replaced the state, which the checksums before it then do not describe.
+	p.comparison = Comparison{}
+	p.raft.SetDiverged(false)
+	return nil
 }

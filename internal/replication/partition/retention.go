@@ -135,9 +135,36 @@ func (p *stateMachine) proposeLogStart(to batch.Offset, reason string) {
 		return
 	}
 	p.advance = p.describeAdvance(to, reason)
-	p.stageCommand(binary.BigEndian.AppendUint64(nil, uint64(to)), command{kind: seglog.KindLogStart, logStart: to})
+	p.stageCommand(logStartCommand{to})
 	p.proposeStaged()
 }
+
+// logStartCommand advances the log start offset.
+type logStartCommand struct{ offset batch.Offset }
+
+func decodeLogStart(payload []byte) (command, error) {
+	offset, err := decodeNumber(payload)
+	return logStartCommand{batch.Offset(offset)}, err
+}
+
+func (logStartCommand) kind() seglog.Kind { return seglog.KindLogStart }
+
+func (c logStartCommand) appendTo(dst []byte) []byte {
+	return binary.BigEndian.AppendUint64(dst, uint64(c.offset))
+}
+
+func (c logStartCommand) track(p *stateMachine) { p.proposedLogStart = c.offset }
+
+func (c logStartCommand) apply(p *stateMachine, _ time.Time) error {
+	if c.offset > p.highWatermark {
+		return &MismatchError{Detail: fmt.Sprintf("log start %d above the high watermark %d", c.offset, p.highWatermark)}
+	}
+	p.logStart = max(p.logStart, c.offset)
+	p.startMoved = true
+	return nil
+}
+
+func (logStartCommand) withdrawn(p *stateMachine, reason error) { p.failDeletions(reason) }
 
 // onLogStartMoved completes deletions and requests a segment sweep if the log start offset moved in
 // this turn. The active segment cannot be deleted, so it is rolled if all its records are obsolete.

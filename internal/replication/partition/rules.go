@@ -2,10 +2,12 @@ package partition
 
 import (
 	"encoding/binary"
+	"fmt"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -16,11 +18,10 @@ import (
 // A term alone does not show a leader change, because the restart of a single voter starts one too.
 func (p *stateMachine) stageRules(id batch.Identity) {
 	if rules := p.host.Rules(); rules > p.pending.Rules() {
-		p.stageCommand(binary.BigEndian.AppendUint16(nil, rules), command{kind: seglog.KindRules, rules: rules})
+		p.stageCommand(rulesCommand{rules})
 	}
 	if p.leaderStart > p.pending.LeaderStart() && id.ID >= 0 && p.pending.Rules() >= dedupe.Rules2 {
-		p.stageCommand(binary.BigEndian.AppendUint64(nil, uint64(p.leaderStart)),
-			command{kind: seglog.KindLeaderChange, leaderStart: p.leaderStart})
+		p.stageCommand(leaderChangeCommand{p.leaderStart})
 	}
 }
 
@@ -36,4 +37,53 @@ func (p *stateMachine) stamp(now time.Time, data []byte) int64 {
 		return 0
 	}
 	return batch.SetAppendTime(data, max(now.UnixMilli(), 1)).AppendTime()
+}
+
+// rulesCommand switches the partition to a newer version of the deduplication rules.
+type rulesCommand struct{ version uint16 }
+
+func decodeRules(payload []byte) (command, error) {
+	if len(payload) != 2 {
+		return nil, errPayload
+	}
+	return rulesCommand{binary.BigEndian.Uint16(payload)}, nil
+}
+
+func (rulesCommand) kind() seglog.Kind { return seglog.KindRules }
+
+func (c rulesCommand) appendTo(dst []byte) []byte {
+	return binary.BigEndian.AppendUint16(dst, c.version)
+}
+
+func (c rulesCommand) track(p *stateMachine) { p.pending.SetRules(c.version) }
+
+func (c rulesCommand) apply(p *stateMachine, _ time.Time) error {
+	if err := p.table.SetRules(c.version); err != nil {
+		return fmt.Errorf("%w: %w", raftgroup.ErrNewerLog, err)
+	}
+	return nil
+}
+
+// leaderChangeCommand records that the batches below an offset are from earlier leaders.
+type leaderChangeCommand struct{ offset batch.Offset }
+
+func decodeLeaderChange(payload []byte) (command, error) {
+	offset, err := decodeNumber(payload)
+	return leaderChangeCommand{batch.Offset(offset)}, err
+}
+
+func (leaderChangeCommand) kind() seglog.Kind { return seglog.KindLeaderChange }
+
+func (c leaderChangeCommand) appendTo(dst []byte) []byte {
+	return binary.BigEndian.AppendUint64(dst, uint64(c.offset))
+}
+
+func (c leaderChangeCommand) track(p *stateMachine) { p.pending.SetLeaderStart(c.offset) }
+
+func (c leaderChangeCommand) apply(p *stateMachine, _ time.Time) error {
+	if c.offset > p.highWatermark {
+		return &MismatchError{Detail: fmt.Sprintf("leader change at %d above the high watermark %d", c.offset, p.highWatermark)}
+	}
+	p.table.SetLeaderStart(c.offset)
+	return nil
 }

@@ -128,17 +128,6 @@ func parseFrame(b []byte) (frame, error) {
 	return f, nil
 }
 
-// isEntry reports whether frames of this kind are log entries.
-func (k Kind) isEntry() bool {
-	switch k {
-	case KindEmpty, KindConfChange, KindConfChangeV2, KindRules, KindClock, KindExpire, KindEvict, KindLogStart,
-		KindRaiseWatermarks, KindChecksum, KindLeaderChange, KindCompact, KindKeySettings, KindKeys, KindDuplicates,
-		KindCommand:
-		return true
-	}
-	return false
-}
-
 // logPosition is the place in the log at which an entry is expected.
 type logPosition struct {
 	index  Index

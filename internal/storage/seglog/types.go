@@ -19,35 +19,6 @@ type GroupID uint64
 // disk generation in the lower 32. It is never reused.
 type ReplicaID uint64
 
-// Kind is the type of an entry.
-type Kind uint8
-
-// The kinds of entry. All but KindBatch are frames, which take a Raft index but no offset.
-const (
-	KindBatch           Kind = 0
-	KindEmpty           Kind = 1 // the first entry of a new leader's term
-	KindConfChange      Kind = 2
-	KindConfChangeV2    Kind = 3
-	KindRules           Kind = 16
-	KindClock           Kind = 17
-	KindExpire          Kind = 18
-	KindEvict           Kind = 19
-	KindLogStart        Kind = 20
-	KindRaiseWatermarks Kind = 21
-	KindChecksum        Kind = 22
-	KindLeaderChange    Kind = 23
-	KindCompact         Kind = 24
-	KindKeySettings     Kind = 25
-	KindKeys            Kind = 26 // the idempotency keys of the batch that follows; see (L14)
-	KindDuplicates      Kind = 27
-	KindCommand         Kind = 32 // metadata group only
-	kindHeader          Kind = 127
-)
-
-// IsProduced reports whether produce requests cause entries of this kind, so that they come at the
-// clients' rate and are of interest only to clients.
-func (k Kind) IsProduced() bool { return k == KindBatch || k == KindKeys || k == KindDuplicates }
-
 // Entry is a Raft entry in the form in which the log stores it.
 type Entry struct {
 	Kind    Kind

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"errors"
 	"fmt"
 	"hash/crc64"
 	"time"
@@ -221,7 +222,9 @@ func (l *ledger) identify(r *kafkarecord.Record) (history.Value, error) {
 	return history.ParsePayload(r.Value)
 }
 
-// command implements machine.
+var errNoModel = errors.New("no case in table.command for entries of kind")
+
+// command implements machine. It shares no code with package partition, whose results it checks.
 func (t *table) command(e seglog.Entry) error {
 	switch e.Kind {
 	case seglog.KindRules:
@@ -244,8 +247,10 @@ func (t *table) command(e seglog.Entry) error {
 		for _, f := range list {
 			delete(t.runs, f.ID)
 		}
+	case seglog.KindRaiseWatermarks:
+		return errors.New("expiry watermarks raised without an accepted loss")
 	default:
-		return fmt.Errorf("kind %d", e.Kind)
+		return fmt.Errorf("%w %d", errNoModel, e.Kind)
 	}
 	return nil
 }

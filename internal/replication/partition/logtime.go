@@ -1,0 +1,105 @@
+package partition
+
+import (
+	"encoding/binary"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// Producers and idempotency keys expire by age, and once they have, a retry is stored twice. A node
+// whose wall clock jumps a week ahead must not cause that, and all replicas must agree on what has
+// expired. So ages are measured in log time, which the leader writes into the log as clock entries.
+//
+// A clock entry precedes a batch whenever the latest one is an interval old, and a producer's time is
+// that of the clock entry before its last batch. Between clock entries the leader adds monotonic
+// time, counted at most from when it started serving. Log time therefore stops while there is no
+// leader, and falls back to the latest clock entry on failover. Both only delay an expiry.
+//
+// An idle time can also be too long, by at most one interval. With a clock entry at second 0 and a
+// batch at second 59, the producer looks idle for 70 s at second 70. idleBefore allows for that.
+
+// maxClockInterval is the maximum age of the latest clock entry when a batch is proposed.
+const maxClockInterval = 60 * time.Second
+
+// clockInterval returns the age at which the next batch gets a new clock entry. Idle times are
+// wrong by up to that much, so it is short when producers expire quickly.
+func (s *Settings) clockInterval() time.Duration {
+	soonest := min(s.ProducerExpiration, s.ProducerEvictionMinAge)
+	return max(min(maxClockInterval, soonest/4), time.Millisecond)
+}
+
+// logTime returns the partition's time in milliseconds: the latest applied clock entry plus the
+// monotonic time since this leader applied it. Time before this replica became leader does not
+// count, because an earlier leader, such as one with a younger process, may have counted less and
+// accepted batches under the same clock entry. Until a clock entry is applied, it returns the
+// proposed one, or -1.
+func (p *stateMachine) logTime(now time.Time) int64 {
+	applied := p.table.Clock()
+	if applied < 0 {
+		return p.pending.Clock()
+	}
+	return applied + now.Sub(p.clockApplied).Milliseconds()
+}
+
+// stageClock stages a checksum and a clock entry if the latest clock entry is interval old. A
+// partition's first clock entry is wall time.
+//
+// A clock entry expires idempotency keys by the window in the log, so a change of the key settings
+// goes first. The caller must have current metadata.
+func (p *stateMachine) stageClock(now time.Time, interval time.Duration) {
+	ms := p.logTime(now)
+	if ms < 0 {
+		ms = max(now.UnixMilli(), 0)
+	} else if ms-p.pending.Clock() < interval.Milliseconds() {
+		return
+	}
+	if p.pendingKeys().Held() > 0 {
+		p.stageKeySettings()
+	}
+	p.stageChecksum()
+	p.stageCommand(clockCommand{ms})
+}
+
+// idleBefore returns the log time up to which a producer has certainly been idle for idle. A
+// producer's time is that of the clock entry before its last batch, which was up to one clock
+// interval old. For batches of earlier leaders or settings that interval is unknown, so the maximum
+// is assumed.
+func (p *stateMachine) idleBefore(now time.Time, idle time.Duration) int64 {
+	newest := p.logTime(now) - idle.Milliseconds()
+	if old := newest - maxClockInterval.Milliseconds(); old < p.inheritedClock {
+		return old
+	}
+	return newest - p.settings.clockInterval().Milliseconds()
+}
+
+// clockCommand sets the log time, in milliseconds.
+type clockCommand struct{ ms int64 }
+
+func decodeClock(payload []byte) (command, error) {
+	ms, err := decodeNumber(payload)
+	return clockCommand{ms}, err
+}
+
+func (clockCommand) kind() seglog.Kind { return seglog.KindClock }
+
+func (c clockCommand) appendTo(dst []byte) []byte {
+	return binary.BigEndian.AppendUint64(dst, uint64(c.ms))
+}
+
+func (c clockCommand) track(p *stateMachine) {
+	p.pending.SetClock(c.ms)
+	if p.keys != nil {
+		p.keys.pending.Expire(p.pending.Clock())
+	}
+}
+
+func (c clockCommand) apply(p *stateMachine, now time.Time) error {
+	p.table.SetClock(c.ms)
+	p.appliedKeys().Expire(p.table.Clock())
+	p.clockApplied = now
+	if !p.raft.Ready() {
+		p.inheritedClock = p.table.Clock()
+	}
+	return nil
+}

@@ -1,0 +1,79 @@
+package seglog
+
+// Kind is the type of an entry.
+type Kind uint8
+
+// The kinds of entry. All but KindBatch are frames, which take a Raft index but no offset. The
+// numbers are stored, and so never change.
+const (
+	KindBatch           Kind = 0
+	KindEmpty           Kind = 1 // the first entry of a new leader's term
+	KindConfChange      Kind = 2
+	KindConfChangeV2    Kind = 3
+	KindRules           Kind = 16
+	KindClock           Kind = 17
+	KindExpire          Kind = 18
+	KindEvict           Kind = 19
+	KindLogStart        Kind = 20
+	KindRaiseWatermarks Kind = 21
+	KindChecksum        Kind = 22
+	KindLeaderChange    Kind = 23
+	KindCompact         Kind = 24
+	KindKeySettings     Kind = 25
+	KindKeys            Kind = 26 // the idempotency keys of the batch that follows; see (L14)
+	KindDuplicates      Kind = 27
+	KindCommand         Kind = 32 // metadata group only
+	kindHeader          Kind = 127
+)
+
+// kinds has a row for each kind of entry. The log neither writes nor reads a kind without one. The
+// comment on command in package partition lists the steps for adding a kind.
+var kinds = [1 << 8]struct {
+	class           class
+	produced        bool // see IsProduced
+	keepsDedupState bool // see KeepsDedupState
+}{
+	KindBatch:           {class: classRecords, produced: true},
+	KindEmpty:           {class: classRaftEntry, keepsDedupState: true},
+	KindConfChange:      {class: classRaftEntry, keepsDedupState: true},
+	KindConfChangeV2:    {class: classRaftEntry, keepsDedupState: true},
+	KindRules:           {class: classPartitionCommand},
+	KindClock:           {class: classPartitionCommand},
+	KindExpire:          {class: classPartitionCommand},
+	KindEvict:           {class: classPartitionCommand},
+	KindLogStart:        {class: classPartitionCommand, keepsDedupState: true},
+	KindRaiseWatermarks: {class: classPartitionCommand},
+	KindChecksum:        {class: classPartitionCommand, keepsDedupState: true},
+	KindLeaderChange:    {class: classPartitionCommand},
+	KindCompact:         {class: classPartitionCommand, keepsDedupState: true},
+	KindKeySettings:     {class: classPartitionCommand},
+	KindKeys:            {class: classPartitionCommand, produced: true},
+	KindDuplicates:      {class: classPartitionCommand, produced: true},
+	KindCommand:         {class: classMetadataCommand},
+}
+
+// class says what an entry is for, and so which package applies it.
+type class uint8
+
+const (
+	classUnknown class = iota
+	classRecords
+	classRaftEntry
+	classPartitionCommand
+	classMetadataCommand
+)
+
+// isEntry reports whether frames of this kind are log entries.
+func (k Kind) isEntry() bool { return kinds[k].class != classUnknown && k != KindBatch }
+
+// IsPartitionCommand reports whether entries of this kind are frames that a partition applies.
+func (k Kind) IsPartitionCommand() bool { return kinds[k].class == classPartitionCommand }
+
+// IsProduced reports whether produce requests cause entries of this kind, so that they come at the
+// clients' rate and are of interest only to clients. A follower with a full disk refuses them, and
+// one that nobody reads learns of their commit late.
+func (k Kind) IsProduced() bool { return kinds[k].produced }
+
+// KeepsDedupState reports whether a partition's entries of this kind change neither its producer
+// state nor its idempotency keys. The offline replay of package lossrules skips them.
+func (k Kind) KeepsDedupState() bool { return kinds[k].keepsDedupState }
