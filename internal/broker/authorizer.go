@@ -29,7 +29,7 @@ func applyAuthorizer(ctx context.Context, v settings.Values, n *node.Node, log *
 		if len(superUsers(v)) == 0 && n.Topics().FirstAdmin() == "" {
 			return errors.New("authorizer.class.name would lock out every client: also set super.users or --bootstrap-user")
 		}
-		err := n.ChangeSecurity(ctx, &metadata.SetACLMode{Mode: acl.Enforce, Initial: true})
+		err := n.Execute(ctx, &metadata.SetACLMode{Mode: acl.Enforce, Initial: true})
 		if err != nil && !errors.Is(err, controller.ErrOutcomeUnknown) {
 			return fmt.Errorf("enforce ACLs for authorizer.class.name: %w", err)
 		}

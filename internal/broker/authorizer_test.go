@@ -44,7 +44,7 @@ func TestAuthorizerSettingSetsFirstMode(t *testing.T) {
 					t.Errorf("%s in mode %s: error = %v", principal, want, err)
 				}
 			}
-			if err := core.Node.ChangeSecurity(t.Context(), &metadata.SetACLMode{Mode: acl.Audit}); err != nil {
+			if err := core.Node.Execute(t.Context(), &metadata.SetACLMode{Mode: acl.Audit}); err != nil {
 				t.Error(err)
 			}
 			if err := core.Close(); err != nil {

@@ -70,7 +70,7 @@ func TestConsoleNeedsLoginIfAllListenersDo(t *testing.T) {
 			t.Errorf("%s: ConsoleURL() = %q, want one only if the console admits a client", name, url)
 		}
 		for _, mode := range []acl.Mode{acl.Off, acl.Audit, acl.Enforce} {
-			if err := b.Node().ChangeSecurity(t.Context(), &metadata.SetACLMode{Mode: mode}); err != nil {
+			if err := b.Node().Execute(t.Context(), &metadata.SetACLMode{Mode: mode}); err != nil {
 				t.Fatal(err)
 			}
 			if status, body := getAs(t, b, "localhost", "/v1/session"); status != c.want || c.want == 200 && !strings.Contains(body, "User:ANONYMOUS") {

@@ -45,7 +45,7 @@ func (a FirstAdmin) create(ctx context.Context, env node.Env, n *node.Node) erro
 	for n.Topics().Users() == nil {
 		command, err := a.command(env.Random)
 		if err == nil {
-			err = n.ChangeSecurity(ctx, command)
+			err = n.Execute(ctx, command)
 		}
 		if err != nil && !errors.Is(err, controller.ErrOutcomeUnknown) {
 			return fmt.Errorf("create the bootstrap user: %w", err)

@@ -63,10 +63,10 @@ func TestSecuritySurvivesRecoveryAndRestore(t *testing.T) {
 		}
 		pass(time.Second)
 		c.ask(cfg.Listen, kafkatest.SetPassword("app", "app's password", scram.SHA256), admin)
-		must(c.brokers[0].Node().ChangeSecurity(t.Context(), &metadata.CreateACLs{ACLs: []acl.ACL{
+		must(c.brokers[0].Node().Execute(t.Context(), &metadata.CreateACLs{ACLs: []acl.ACL{
 			{Resource: acl.Topic("own"), Pattern: acl.Literal, Principal: "User:app", Host: acl.Wildcard, Operation: acl.Write, Permission: acl.Allow},
 		}}))
-		must(c.brokers[0].Node().ChangeSecurity(t.Context(), &metadata.AlterQuotas{Changes: []quota.Change{
+		must(c.brokers[0].Node().Execute(t.Context(), &metadata.AlterQuotas{Changes: []quota.Change{
 			{Entity: quota.Entity{User: quota.Part{Name: "app"}}, Rates: map[string]float64{"producer_byte_rate": 1000}},
 		}}))
 		check("at first")

@@ -78,7 +78,7 @@ func (g *guarded) wantEvents(want ...string) {
 }
 
 func (g *guarded) change(c metadata.Command) {
-	if err := g.Node.ChangeSecurity(g.t.Context(), c); err != nil {
+	if err := g.Node.Execute(g.t.Context(), c); err != nil {
 		g.t.Error(err)
 	}
 }

@@ -41,7 +41,7 @@ func TestRejectedRowsDoNotFloodTheAuditLog(t *testing.T) {
 		if err := node.Finalize(t.Context(), nil); err != nil {
 			t.Fatal(err)
 		}
-		if err := node.ChangeSecurity(t.Context(), &metadata.SetACLMode{Mode: acl.Enforce}); err != nil {
+		if err := node.Execute(t.Context(), &metadata.SetACLMode{Mode: acl.Enforce}); err != nil {
 			t.Fatal(err)
 		}
 		c := h.Client()

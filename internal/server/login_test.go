@@ -96,7 +96,7 @@ func (s *saslServer) createUser(name string) {
 }
 
 func (s *saslServer) change(c *metadata.AlterUser) {
-	if err := s.Node.ChangeSecurity(s.t.Context(), c); err != nil {
+	if err := s.Node.Execute(s.t.Context(), c); err != nil {
 		s.t.Error(err)
 	}
 }

@@ -74,8 +74,8 @@ func TestUnissuedProducerIDIsDeniedOnlyUnderEnforce(t *testing.T) {
 		alice, id := s.logIn(as("alice")), batch.ProducerID(s.Node.Topics().NextProducerIDBlock())<<32
 		write := acl.ACL{Resource: acl.Topic("t"), Pattern: acl.Literal, Principal: "User:alice", Host: "*", Operation: acl.Write, Permission: acl.Allow}
 		for mode, want := range map[acl.Mode]errcode.Code{acl.Off: errcode.None, acl.Audit: errcode.None, acl.Enforce: errcode.ClusterAuthorizationFailed} {
-			err := errors.Join(s.Node.ChangeSecurity(t.Context(), &metadata.CreateACLs{ACLs: []acl.ACL{write}}),
-				s.Node.ChangeSecurity(t.Context(), &metadata.SetACLMode{Mode: mode}))
+			err := errors.Join(s.Node.Execute(t.Context(), &metadata.CreateACLs{ACLs: []acl.ACL{write}}),
+				s.Node.Execute(t.Context(), &metadata.SetACLMode{Mode: mode}))
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -57,7 +57,7 @@ func runWithQuota(t *testing.T, config server.Config, kind quota.Kind, rate floa
 
 func (s quotaServer) setQuota(e quota.Entity, kind quota.Kind, rate float64) {
 	change := quota.Change{Entity: e, Rates: map[string]float64{kind.String(): rate}}
-	if err := s.Node.ChangeSecurity(s.t.Context(), &metadata.AlterQuotas{Changes: []quota.Change{change}}); err != nil {
+	if err := s.Node.Execute(s.t.Context(), &metadata.AlterQuotas{Changes: []quota.Change{change}}); err != nil {
 		s.t.Fatal(err)
 	}
 }

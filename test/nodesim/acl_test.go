@@ -19,7 +19,7 @@ func TestACLsAcrossNodes(t *testing.T) {
 	t.Parallel()
 	runScenario(t, "grant and revoke", func(s *scenario) {
 		change := func(c metadata.Command) {
-			if err := s.machines[s.leader].process.Load().broker.Load().Node.ChangeSecurity(context.Background(), c); err != nil {
+			if err := s.machines[s.leader].process.Load().broker.Load().Node.Execute(context.Background(), c); err != nil {
 				s.t.Error(err)
 			}
 		}

@@ -142,7 +142,7 @@ func (c *cluster) change(command metadata.Command) {
 			ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 			defer cancel()
 			p := c.machines[id].process.Load()
-			return p != nil && p.broker.Load() != nil && p.broker.Load().Node.ChangeSecurity(ctx, command) == nil
+			return p != nil && p.broker.Load() != nil && p.broker.Load().Node.Execute(ctx, command) == nil
 		})
 	})
 }

@@ -140,7 +140,7 @@ func (n *Node) AlterTopic(ctx context.Context, topic *metadata.Topic, change met
 	if current, exists := n.Topics().ByID(topic.ID); exists {
 		topic = current
 	}
-	err := n.alter(ctx, &metadata.AlterTopic{Name: topic.Name, ID: topic.ID, Change: noteKeySource(topic, change)})
+	err := n.Execute(ctx, &metadata.AlterTopic{Name: topic.Name, ID: topic.ID, Change: noteKeySource(topic, change)})
 	if err != nil || !n.cluster.multiNode() || !touchesKeys(topic, change) {
 		return err
 	}
@@ -150,20 +150,13 @@ func (n *Node) AlterTopic(ctx context.Context, topic *metadata.Topic, change met
 // AlterNodes is like AlterTopic for the broker settings of one node or of metadata.AllNodes.
 func (n *Node) AlterNodes(ctx context.Context, node int32, change metadata.Change) error {
 	change = keepingNote(change, n.Topics().Settings(node), settings.ExpiryNote)
-	return n.alter(ctx, &metadata.AlterNodes{Node: node, Change: change})
+	return n.Execute(ctx, &metadata.AlterNodes{Node: node, Change: change})
 }
 
-// AlterGroup is like AlterTopic for the settings of a consumer group.
-func (n *Node) AlterGroup(ctx context.Context, id string, change metadata.Change) error {
-	return n.alter(ctx, &metadata.AlterGroup{Group: id, Change: change})
-}
-
-// ChangeSecurity is like AlterTopic for a command that changes users, ACLs or quotas.
-func (n *Node) ChangeSecurity(ctx context.Context, command metadata.Command) error {
-	return n.alter(ctx, command)
-}
-
-func (n *Node) alter(ctx context.Context, command metadata.Command) error {
+// Execute commits a command that needs nothing more from the node, and returns once Topics shows it.
+// Errors are the command's rejection, those of Controller.Propose, and ctx's, after which the command
+// may still take effect.
+func (n *Node) Execute(ctx context.Context, command metadata.Command) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}

@@ -119,7 +119,7 @@ func (s *securedCluster) retry(t *testing.T, operation func(context.Context) err
 
 func (s *securedCluster) change(t *testing.T, command metadata.Command) {
 	t.Helper()
-	s.retry(t, func(ctx context.Context) error { return s.nodes[0].Node().ChangeSecurity(ctx, command) })
+	s.retry(t, func(ctx context.Context) error { return s.nodes[0].Node().Execute(ctx, command) })
 }
 
 // right is an operation on a resource.

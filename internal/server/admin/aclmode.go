@@ -26,7 +26,7 @@ func (m aclModes) set(ctx context.Context, a adminapi.ACLModeArguments) (adminap
 	if g := m.c.Guard(ctx); !slices.Contains(m.c.Env.Config.SuperUsers, m.c.Session.Principal) {
 		command.Caller = new(g.Client())
 	}
-	if err := m.c.Env.Node.ChangeSecurity(ctx, command); err != nil {
+	if err := m.c.Env.Node.Execute(ctx, command); err != nil {
 		return adminapi.ACLMode{}, err
 	}
 	m.c.Env.Log.Info("ACL mode set", "mode", a.Mode, "principal", m.c.Session.Principal)

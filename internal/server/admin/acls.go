@@ -94,7 +94,7 @@ func (h *Handler) commitACLs(ctx context.Context, c *request.Call, changes []acl
 			list[i] = change.ACL
 		}
 		if result.code == errcode.None {
-			result = h.aclResultOf(h.Node.ChangeSecurity(ctx, command(list)))
+			result = h.aclResultOf(h.Node.Execute(ctx, command(list)))
 		}
 		for _, change := range chunk {
 			change.result = result

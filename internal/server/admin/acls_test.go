@@ -46,7 +46,7 @@ func TestACLAPIsReturnSecurityDisabled(t *testing.T) {
 // aclNode returns a cluster that serves the ACL APIs, and does not enforce ACLs.
 func aclNode(t *testing.T) *fakenode.Node {
 	node := fakenode.New()
-	if err := errors.Join(node.Finalize(t.Context(), nil), node.ChangeSecurity(t.Context(), &metadata.SetACLMode{Mode: acl.Off})); err != nil {
+	if err := errors.Join(node.Finalize(t.Context(), nil), node.Execute(t.Context(), &metadata.SetACLMode{Mode: acl.Off})); err != nil {
 		t.Fatal(err)
 	}
 	return node

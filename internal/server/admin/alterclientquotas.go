@@ -96,7 +96,7 @@ func (h *Handler) alterQuotas(ctx context.Context, alterations []*quotaAlteratio
 	}
 	var err error
 	if !validateOnly {
-		err = h.Node.ChangeSecurity(ctx, &command)
+		err = h.Node.Execute(ctx, &command)
 	} else if view := h.Node.Topics(); view.Version() < metadata.Version2 {
 		err = metadata.ErrNotFinalized
 	} else {

@@ -79,7 +79,7 @@ func (l *alterations) execute(ctx context.Context, h *Handler, c *request.Call, 
 		case a.target.topic != nil:
 			err = h.Node.AlterTopic(ctx, a.target.topic, a.change)
 		case a.target.group != "":
-			err = h.Node.AlterGroup(ctx, a.target.group, a.change)
+			err = h.Node.Execute(ctx, &metadata.AlterGroup{Group: a.target.group, Change: a.change})
 		default:
 			err = h.Node.AlterNodes(ctx, a.target.node, a.change)
 		}

@@ -115,5 +115,5 @@ func (h *Handler) alterUser(ctx context.Context, u *userChange) error {
 		}
 		command.Set = append(command.Set, credential)
 	}
-	return h.Node.ChangeSecurity(ctx, command)
+	return h.Node.Execute(ctx, command)
 }

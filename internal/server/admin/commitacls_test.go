@@ -17,7 +17,7 @@ type failingNode struct {
 	changes int
 }
 
-func (n *failingNode) ChangeSecurity(context.Context, metadata.Command) error {
+func (n *failingNode) Execute(context.Context, metadata.Command) error {
 	if n.changes++; n.changes == 2 {
 		return context.DeadlineExceeded
 	}

@@ -16,10 +16,10 @@ type Node interface {
 	Topics
 	Membership
 	Backup
-	// ChangeSecurity commits a command that changes users, ACLs or quotas, and returns once Topics
-	// shows it. It fails with an error of package metadata, such as ErrNotFinalized, or with a
-	// context error, after which the change may still take effect.
-	ChangeSecurity(ctx context.Context, command metadata.Command) error
+	// Execute commits a command, such as a change of users, ACLs or a consumer group's settings, and
+	// returns once Topics shows it. It fails with an error of package metadata, such as
+	// ErrNotFinalized, or with a context error, after which the change may still take effect.
+	Execute(ctx context.Context, command metadata.Command) error
 	// ProducerIDFor returns a producer ID that is unique in the cluster for all time, and belongs to
 	// the principal unless that is anonymous. It waits at most 5 s. An error is retriable.
 	ProducerIDFor(ctx context.Context, p security.Principal) (batch.ProducerID, error)
@@ -116,8 +116,6 @@ type Topics interface {
 	AlterTopic(ctx context.Context, topic *metadata.Topic, change metadata.Change) error
 	// AlterNodes is like AlterTopic for one node or for metadata.AllNodes.
 	AlterNodes(ctx context.Context, node int32, change metadata.Change) error
-	// AlterGroup is like AlterTopic for a consumer group.
-	AlterGroup(ctx context.Context, id string, change metadata.Change) error
 	// AddPartitions grows a topic to count partitions and returns once the new ones have ready
 	// leaders. assignment lists their replicas as in NewTopic. With validateOnly it changes
 	// nothing. It fails like CreateTopic, or with metadata.ErrUnknownTopic.

@@ -304,13 +304,8 @@ func (n *Node) AlterNodes(_ context.Context, node int32, change metadata.Change)
 	return n.change(&metadata.AlterNodes{Node: node, Change: change})
 }
 
-// AlterGroup implements request.Node.
-func (n *Node) AlterGroup(_ context.Context, id string, change metadata.Change) error {
-	return n.change(&metadata.AlterGroup{Group: id, Change: change})
-}
-
-// ChangeSecurity implements request.Node.
-func (n *Node) ChangeSecurity(_ context.Context, command metadata.Command) error {
+// Execute implements request.Node.
+func (n *Node) Execute(_ context.Context, command metadata.Command) error {
 	return n.change(command)
 }
 
