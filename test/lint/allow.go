@@ -13,6 +13,7 @@ var exceptions = []exception{
 	{"concurrency", "internal/base/loglimit/summarizer.go", "any goroutine logs"},
 	{"concurrency", "internal/base/memlimit/budget.go", "all connections reserve from the same budgets"},
 	{"concurrency", "internal/base/memlimit/shares.go", "all connections and partitions use the same shares"},
+	{"concurrency", "internal/base/workqueue/queue.go", "runs jobs on goroutines of its own"},
 	{"concurrency", "internal/cluster/controller/controller.go", "publishes the metadata to readers"},
 	{"concurrency", "internal/cluster/metadata/producer_ids.go", "any connection takes an ID in one atomic step"},
 	{"concurrency", "internal/replication/keyrules/rewrite.go", "concurrent jobs share a pool of codecs"},

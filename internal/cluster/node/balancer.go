@@ -6,6 +6,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/monotonic"
+	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -41,8 +43,8 @@ func (b *balancer) init() { b.woken = make(chan struct{}, 1) }
 
 // connected reports that a peer has connected. Calls for one peer must not overlap.
 func (b *balancer) connected(node transport.NodeID, process uint64) {
-	c := peerConnection{process: process, at: monotonicNow()}
-	if last := b.connection(node); last.process == process && elapsed(last.at) < settleMax {
+	c := peerConnection{process: process, at: monotonic.Now()}
+	if last := b.connection(node); last.process == process && monotonic.Since(last.at) < settleMax {
 		c.breaks = last.breaks + 1
 	}
 	b.connections.Store(node, c)
@@ -59,17 +61,12 @@ func (b *balancer) connection(node transport.NodeID) peerConnection {
 // second break on, each one doubles that time, since it would probably lose its leadership again.
 func (c peerConnection) settled() bool {
 	doublings := min(max(c.breaks, 1)-1, 4)
-	return elapsed(c.at) >= min(rebalanceDelay<<doublings, settleMax)
+	return monotonic.Since(c.at) >= min(rebalanceDelay<<doublings, settleMax)
 }
 
 // nodeUp reports that a node has connected or recovered. It may be the preferred leader of partitions
 // led here.
-func (b *balancer) nodeUp() {
-	select {
-	case b.woken <- struct{}{}:
-	default:
-	}
-}
+func (b *balancer) nodeUp() { workqueue.Signal(b.woken) }
 
 // balance transfers leadership to the preferred replicas, periodically and after a node returns,
 // until the node is closed.

@@ -8,7 +8,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 )
 
@@ -122,7 +124,7 @@ func (p *cleanerPool) add(replica cleanable) {
 		p.jobs[replica] = &cleanJob{replica: replica, round: p.round + 1, serial: p.serial}
 	}
 	p.jobs[replica].stale = true
-	signal(p.wake)
+	workqueue.Signal(p.wake)
 }
 
 // dispatch starts passes until no job is left or the pool is closed.
@@ -136,7 +138,7 @@ func (p *cleanerPool) dispatch() {
 		case <-p.wake:
 		case <-timer.C:
 		}
-		wait, idle := p.startPasses(monotonicNow())
+		wait, idle := p.startPasses(monotonic.Now())
 		if idle {
 			return
 		}
@@ -233,8 +235,8 @@ func (p *cleanerPool) finish(j *cleanJob, err error) time.Duration {
 	default:
 		j.delay = min(max(2*j.delay, p.settings().CleanerBackoff, passRetryMin), passRetryMax)
 	}
-	j.started, j.notBefore, j.stale, j.round = time.Time{}, monotonicNow().Add(j.delay), true, p.round+1
-	signal(p.wake)
+	j.started, j.notBefore, j.stale, j.round = time.Time{}, monotonic.Now().Add(j.delay), true, p.round+1
+	workqueue.Signal(p.wake)
 	return j.delay
 }
 

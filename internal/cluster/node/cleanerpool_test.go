@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 )
@@ -39,7 +40,7 @@ func newPoolFixture(t *testing.T) *poolFixture {
 
 func (f *poolFixture) set(name, value string) {
 	f.values.Store(new(f.values.Load().With(map[string]string{name: value})))
-	signal(f.wake)
+	workqueue.Signal(f.wake)
 }
 
 // expect lets time pass, and checks which passes have started since the last call.

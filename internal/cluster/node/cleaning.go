@@ -10,7 +10,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/cleaner"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
@@ -69,8 +71,8 @@ func (c *cleaning) init(current func() *settings.Values) {
 
 // settingsChanged applies new broker settings.
 func (c *cleaning) settingsChanged() {
-	signal(c.pool.wake)
-	signal(c.backoffChanged)
+	workqueue.Signal(c.pool.wake)
+	workqueue.Signal(c.backoffChanged)
 }
 
 // replicaCleaner runs the passes of one replica.
@@ -100,7 +102,7 @@ func (c replicaCleaner) logger() *slog.Logger { return c.events }
 func (c replicaCleaner) state() partition.Cleaning { return c.replica.Cleaning() }
 
 func (c replicaCleaner) clean(ctx context.Context, mapBytes int64) error {
-	n, began := c.node, monotonicNow()
+	n, began := c.node, monotonic.Now()
 	n.cleaning.running.Add(1)
 	defer n.cleaning.running.Add(-1)
 	pace := n.newPassPace()
@@ -111,9 +113,9 @@ func (c replicaCleaner) clean(ctx context.Context, mapBytes int64) error {
 			if err := pace.step(ctx, int64(written)); err != nil {
 				return err
 			}
-			paused := monotonicNow()
+			paused := monotonic.Now()
 			err := n.pacePass(ctx, read, written)
-			pace.rested = pace.rested.Add(elapsed(paused))
+			pace.rested = pace.rested.Add(monotonic.Since(paused))
 			return err
 		},
 	}
@@ -127,7 +129,7 @@ func (c replicaCleaner) clean(ctx context.Context, mapBytes int64) error {
 	} else if err == nil {
 		n.cleaning.passes.Add(1)
 		c.events.Debug("compacted partition", "clean_point", stats.CleanPoint, "keys", stats.Keys,
-			"read_bytes", stats.ReadBytes, "written_bytes", stats.WrittenBytes, "duration", elapsed(began))
+			"read_bytes", stats.ReadBytes, "written_bytes", stats.WrittenBytes, "duration", monotonic.Since(began))
 	}
 	return err
 }
@@ -142,7 +144,7 @@ type passPace struct {
 
 func (n *Node) newPassPace() *passPace {
 	room := max(n.roomForPass(), 0)
-	return &passPace{node: n, room: room, kept: max(room/roomKeptDivisor, n.space.Floor()/floorKeptDivisor), rested: monotonicNow()}
+	return &passPace{node: n, room: room, kept: max(room/roomKeptDivisor, n.space.Floor()/floorKeptDivisor), rested: monotonic.Now()}
 }
 
 // step claims the space for written bytes, and rests if that is due.
@@ -150,9 +152,9 @@ func (p *passPace) step(ctx context.Context, written int64) error {
 	if err := p.node.claimForPass(written, p.kept); err != nil {
 		return err
 	}
-	if worked := elapsed(p.rested); worked >= workBeforeRest {
+	if worked := monotonic.Since(p.rested); worked >= workBeforeRest {
 		pausePass(ctx, min(worked, restMax))
-		p.rested = monotonicNow()
+		p.rested = monotonic.Now()
 	}
 	return nil
 }
@@ -189,7 +191,7 @@ func (n *Node) pacePass(ctx context.Context, read, written int) error {
 	if rate == settings.Unthrottled {
 		return ctx.Err()
 	}
-	now := monotonicNow()
+	now := monotonic.Now()
 	c.mu.Lock()
 	if earliest := now.Add(-time.Second / cleanStepsPerSecond); c.paidUntil.Before(earliest) {
 		c.paidUntil = earliest // idle time gives credit for at most one step

@@ -4,6 +4,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/monotonic"
+	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -50,20 +52,20 @@ func (n *Node) ReadsHung() bool { return n.reads.hung.Load() }
 // watchReads updates n.reads until the node is closed. It starts after the logs were opened.
 func (n *Node) watchReads() {
 	var lastHung time.Time
-	n.repeat(readCheckInterval, nil, func() {
+	workqueue.Repeat(n.running, readCheckInterval, nil, func() {
 		r := &n.reads
 		// A read has been in flight for up to one interval longer than the ticks show.
 		r.hung.Store(r.watch.Tick()+1 >= int(readTimeout/readCheckInterval))
 		switch {
 		case r.hung.Load():
-			lastHung = monotonicNow()
+			lastHung = monotonic.Now()
 			if !r.failing.Swap(true) && !r.probation.Load() {
 				n.env.Logger.Warn("disk read is hung; avoiding leadership", "timeout", readTimeout)
 			}
-		case r.failing.Load() && elapsed(lastHung) >= readRecovery:
+		case r.failing.Load() && monotonic.Since(lastHung) >= readRecovery:
 			r.probation.Store(true)
 			r.failing.Store(false)
-		case r.probation.Load() && elapsed(lastHung) >= readProbation:
+		case r.probation.Load() && monotonic.Since(lastHung) >= readProbation:
 			r.probation.Store(false)
 			n.env.Logger.Info("disk reads have recovered; accepting leadership")
 			n.announceStatus()

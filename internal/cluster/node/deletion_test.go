@@ -57,7 +57,7 @@ func awaitRemoval(t testing.TB, n *Node) {
 			return
 		}
 		done := make(chan struct{})
-		n.jobs.add(func() { close(done) })
+		n.jobs.Add(func() { close(done) })
 		<-done
 	}
 }

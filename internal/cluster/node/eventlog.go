@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
+	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -17,7 +18,7 @@ var eventBreakdown = loglimit.Breakdown{
 // initEventLog sets up the operator log. Replica loops and the transport log through n.events,
 // which neither blocks them nor lets thousands of partitions flood the log.
 func (n *Node) initEventLog() {
-	n.summarizer = loglimit.NewSummarizer(n.env.Logger, monotonicNow, eventBreakdown)
+	n.summarizer = loglimit.NewSummarizer(n.env.Logger, monotonic.Now, eventBreakdown)
 	n.events = n.summarizer.Logger()
 	n.metadataLog.init(n.events)
 }

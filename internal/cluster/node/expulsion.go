@@ -7,6 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/monotonic"
+	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 )
@@ -69,8 +71,8 @@ func (n *Node) pass(ctx context.Context, waiting string, changed <-chan struct{}
 	defer n.reportWaiting("")
 	ticker := time.NewTicker(waitCheckInterval)
 	defer ticker.Stop()
-	for began, logAt := monotonicNow(), 2*waitCheckInterval; ; {
-		evidence, err := gather(elapsed(began))
+	for began, logAt := monotonic.Now(), 2*waitCheckInterval; ; {
+		evidence, err := gather(monotonic.Since(began))
 		if err != nil {
 			return standing.Decision{}, err
 		}
@@ -79,7 +81,7 @@ func (n *Node) pass(ctx context.Context, waiting string, changed <-chan struct{}
 			return d, d.Refusal
 		}
 		n.reportWaiting(waiting + ": " + d.Wait)
-		if elapsed(began) >= logAt {
+		if monotonic.Since(began) >= logAt {
 			n.env.Logger.Warn(waiting, "waiting", d.Wait)
 			logAt += waitLogInterval
 		}
@@ -127,7 +129,7 @@ func (n *Node) advanceSequence() error {
 	n.tasks.Go(func() {
 		var err error
 		var frames int64
-		n.repeat(sequenceInterval, nil, func() {
+		workqueue.Repeat(n.running, sequenceInterval, nil, func() {
 			if err != nil {
 				return
 			}

@@ -8,6 +8,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/monotonic"
+	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/leaders"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
@@ -70,9 +72,9 @@ func (f *faultTracker) add(s suspect) {
 		f.suspects[s.id.Group] = s
 	}
 	f.mu.Unlock()
-	signal(f.report)
-	signal(f.save)
-	signal(f.repair)
+	workqueue.Signal(f.report)
+	workqueue.Signal(f.save)
+	workqueue.Signal(f.repair)
 }
 
 // watch tracks a newly opened log from its first corruption on.
@@ -114,7 +116,7 @@ func (f *faultTracker) peerUp(peer transport.NodeID) {
 	f.mu.Lock()
 	delete(f.informed, peer)
 	f.mu.Unlock()
-	signal(f.report)
+	workqueue.Signal(f.report)
 }
 
 // startFaultTasks runs the tasks of n.faults until the node is closed, except for the repair.
@@ -166,8 +168,8 @@ func (n *Node) reportFaults() {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if !maps.Equal(found, f.current) || len(found) > 0 && monotonicNow().Sub(f.resent) >= faultResendInterval {
-		f.current, f.resent = found, monotonicNow()
+	if !maps.Equal(found, f.current) || len(found) > 0 && monotonic.Now().Sub(f.resent) >= faultResendInterval {
+		f.current, f.resent = found, monotonic.Now()
 		clear(f.informed)
 		n.leaders.SetFaults(uint32(n.NodeID()), found)
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/clienterr"
+	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
@@ -37,21 +38,21 @@ func (d *recentDeletions) record(name string) {
 	if d.byName == nil {
 		d.byName = make(map[string]time.Time)
 	}
-	now := monotonicNow()
+	now := monotonic.Now()
 	d.byName[name], d.byName[anyTopic] = now, now
 }
 
 func (d *recentDeletions) recordSnapshot() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.snapshot = monotonicNow()
+	d.snapshot = monotonic.Now()
 }
 
 // prune drops the deletions that no lease can predate.
 func (d *recentDeletions) prune() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	maps.DeleteFunc(d.byName, func(_ string, applied time.Time) bool { return elapsed(applied) > fenceDelay })
+	maps.DeleteFunc(d.byName, func(_ string, applied time.Time) bool { return monotonic.Since(applied) > fenceDelay })
 }
 
 // fencedAt returns the time from which no lease predates the deletions of a name.
@@ -82,7 +83,7 @@ func (n *Node) awaitDeletion(ctx context.Context, name string) error {
 // awaitFence waits until each peer has applied the metadata that this node has, or until fencedAt.
 // reason explains why ctx has ended first.
 func (n *Node) awaitFence(ctx context.Context, fencedAt time.Time, reason error) error {
-	remaining := -elapsed(fencedAt)
+	remaining := -monotonic.Since(fencedAt)
 	if remaining <= 0 {
 		return nil
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/clienterr"
+	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/cluster/controller"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
@@ -139,7 +140,7 @@ func (n *Node) readIndex(ctx context.Context) error {
 		return nil
 	}
 	return n.retryAtLeader(ctx, func(ctx context.Context) error {
-		asked := monotonicNow()
+		asked := monotonic.Now()
 		_, err := n.callMetadata(ctx, callReadIndex, nil)
 		if err == nil {
 			n.lease.extend(asked)
@@ -217,9 +218,9 @@ func (n *Node) callLeader(ctx context.Context, method uint8, body []byte) ([]byt
 	defer check.Stop()
 	var hedgeAt time.Time
 	for pending, err := 0, errNoLeader; ; {
-		if len(routes) > 0 && (pending == 0 || !monotonicNow().Before(hedgeAt)) {
+		if len(routes) > 0 && (pending == 0 || !monotonic.Now().Before(hedgeAt)) {
 			r := routes[0]
-			routes, pending, hedgeAt = routes[1:], pending+1, monotonicNow().Add(hedgeDelay)
+			routes, pending, hedgeAt = routes[1:], pending+1, monotonic.Now().Add(hedgeDelay)
 			calls.Go(func() {
 				reply, err := n.cluster.transport.Call(ctx, r.node, r.method, r.body)
 				results <- result{reply, err}

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 )
 
@@ -19,7 +20,7 @@ const gossipRelayInterval = time.Second
 
 // relayRows exchanges rows with the disconnected peers until the node is closed.
 func (n *Node) relayRows() {
-	n.repeat(gossipRelayInterval, nil, func() {
+	workqueue.Repeat(n.running, gossipRelayInterval, nil, func() {
 		for _, p := range n.peerList() {
 			if via, ok := n.relayFor(p.ID); ok {
 				route := binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(nil, uint32(n.NodeID())), uint32(p.ID))

@@ -69,7 +69,7 @@ func (h *host) ProducerExpirationMin() time.Duration {
 }
 
 // Background runs a job in the node's worker pool.
-func (h *host) Background(job func()) { h.node.jobs.add(job) }
+func (h *host) Background(job func()) { h.node.jobs.Add(job) }
 
 // ReserveProducer counts one more producer, unless the node is at its limit.
 func (h *host) ReserveProducer() bool {

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
@@ -24,10 +25,10 @@ func (n *Node) openIdentity(ctx context.Context) error {
 		ClusterID: n.cfg.ClusterID, Version1: n.cfg.Version1, Admit: n.admit, Logger: n.env.Logger, OnWaiting: n.reportWaiting,
 	}
 	listening := make(chan struct{}) // a request can arrive before Listen has returned
-	if began := monotonicNow(); !n.cfg.NewAddresses {
+	if began := monotonic.Now(); !n.cfg.NewAddresses {
 		cfg.MayFound = func() standing.Decision {
 			<-listening
-			return n.decide(standing.Listened{For: elapsed(began), Dialers: n.cluster.listener.Dialers(), Founders: n.cfg.Founders})
+			return n.decide(standing.Listened{For: monotonic.Since(began), Dialers: n.cluster.listener.Dialers(), Founders: n.cfg.Founders})
 		}
 	}
 	if n.cfg.PeerListener != nil {
@@ -68,7 +69,7 @@ func (n *Node) newIdentity(ctx context.Context) (raftlog.NodeIdentity, error) {
 	}
 	identity := n.cluster.identity
 	err := identity.Bootstrap(ctx, n.sendBootstrapQuery)
-	n.lease.epoch = monotonicNow() // the wait for the cluster is no slowStart
+	n.lease.epoch = monotonic.Now() // the wait for the cluster is no slowStart
 	result := raftlog.NodeIdentity{Cluster: identity.Origin(), Node: identity.Node()}
 	if err == nil && !identity.Bootstrapped() { // a single node at version 1
 		if _, err := io.ReadFull(n.env.Random, result.Cluster[:]); err != nil {

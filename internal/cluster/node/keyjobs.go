@@ -8,6 +8,7 @@ import (
 	"runtime"
 	"sync/atomic"
 
+	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -33,27 +34,27 @@ var errNoRoomToMerge = errors.New("too little disk space to merge key runs")
 // keyWork is what the partitions with idempotency keys share on a node.
 type keyWork struct {
 	budget *keyindex.Budget
-	queues [partition.KeyMerge + 1]jobQueue // by partition.KeyJob
+	queues [partition.KeyMerge + 1]workqueue.Queue // by partition.KeyJob
 	counts keyCounters
 }
 
 func (w *keyWork) init(memoryBytes int64) {
 	w.budget = keyindex.NewBudget(memoryBytes)
-	w.queues[partition.KeyLookup].limit = keyLookupsMax
-	w.queues[partition.KeyRewrite].limit = max(runtime.GOMAXPROCS(0), 2) // each holds an uncompressed batch
-	w.queues[partition.KeyFlush].limit = keyFlushesMax
-	w.queues[partition.KeyMerge].limit = keyMergesMax
+	w.queues[partition.KeyLookup].Limit = keyLookupsMax
+	w.queues[partition.KeyRewrite].Limit = max(runtime.GOMAXPROCS(0), 2) // each holds an uncompressed batch
+	w.queues[partition.KeyFlush].Limit = keyFlushesMax
+	w.queues[partition.KeyMerge].Limit = keyMergesMax
 }
 
 // wait returns when the jobs of the closed replicas have ended, which they do at their next step.
 func (w *keyWork) wait() {
 	for i := range w.queues {
-		w.queues[i].wait()
+		w.queues[i].Wait()
 	}
 }
 
 // RunKeyJob implements partition.KeyHost.
-func (h *host) RunKeyJob(kind partition.KeyJob, job func()) { h.node.keys.queues[kind].add(job) }
+func (h *host) RunKeyJob(kind partition.KeyJob, job func()) { h.node.keys.queues[kind].Add(job) }
 
 // KeyBudget implements partition.KeyHost.
 func (h *host) KeyBudget() *keyindex.Budget { return h.node.keys.budget }

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -64,7 +65,7 @@ func (l *leaderLog) init(self int32, up func(node int32) bool) {
 func (l *leaderLog) track(group seglog.GroupID, placement func() metadata.Placement, log *slog.Logger, online func() bool) *replicaLog {
 	r := &replicaLog{
 		owner: l, log: log, group: group, placement: placement, online: online,
-		leaderLostAt: monotonicNow(),
+		leaderLostAt: monotonic.Now(),
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -94,7 +95,7 @@ func (r *replicaLog) observe(now raftgroup.Leadership) {
 	r.current = now
 	if now.Leader == 0 {
 		if hadLeader {
-			l.unsettled[r], r.leaderLostAt = 0, monotonicNow()
+			l.unsettled[r], r.leaderLostAt = 0, monotonic.Now()
 		}
 		return
 	}
@@ -198,7 +199,7 @@ func (r *replicaLog) logQuorumLost() {
 }
 
 func (r *replicaLog) logQuorumRegained() {
-	attrs := []any{"leader", r.leader, "leaderless_for", elapsed(r.leaderLostAt).Round(100 * time.Millisecond).String()}
+	attrs := []any{"leader", r.leader, "leaderless_for", monotonic.Since(r.leaderLostAt).Round(100 * time.Millisecond).String()}
 	if r.group == metadataGroup {
 		r.log.Info("metadata quorum regained", attrs...)
 	} else {

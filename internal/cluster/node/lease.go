@@ -4,6 +4,9 @@ import (
 	"context"
 	"sync/atomic"
 	"time"
+
+	"github.com/oncemq/oncemq/internal/base/monotonic"
+	"github.com/oncemq/oncemq/internal/base/workqueue"
 )
 
 const (
@@ -34,7 +37,7 @@ func (l *lease) extend(asked time.Time) {
 	}
 }
 
-func (l *lease) valid() bool { return int64(elapsed(l.epoch)) < l.expiry.Load() }
+func (l *lease) valid() bool { return int64(monotonic.Since(l.epoch)) < l.expiry.Load() }
 
 // MetadataCurrent reports whether Topics shows every change that was committed more than 5 s ago.
 // While it is false the node's partitions reject writes. It does not block.
@@ -43,7 +46,7 @@ func (n *Node) MetadataCurrent() bool { return !n.cluster.multiNode() || n.lease
 // renewLease confirms the metadata until the node is closed.
 func (n *Node) renewLease() {
 	lapsed := false
-	n.repeat(leaseRenewal, nil, func() {
+	workqueue.Repeat(n.running, leaseRenewal, nil, func() {
 		ctx, cancel := context.WithTimeout(n.running, callTimeout)
 		defer cancel()
 		err := n.readIndex(ctx)

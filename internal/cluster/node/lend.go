@@ -12,6 +12,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
@@ -180,9 +181,9 @@ func (n *Node) borrowFrom(ctx context.Context, group seglog.GroupID, nodes []int
 				if err = errLenderSilent; !b.silent[node] {
 					request := binary.BigEndian.AppendUint64(nil, uint64(group))
 					request = binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(request, uint64(index)), uint32(skip))
-					asked := monotonicNow()
+					asked := monotonic.Now()
 					reply, err = n.callPeer(ctx, transport.NodeID(node), method, request)
-					n.repair.slowLenders.Store(node, elapsed(asked) >= slowLoan)
+					n.repair.slowLenders.Store(node, monotonic.Since(asked) >= slowLoan)
 				}
 				if err != nil {
 					b.silent[node] = !isA[*transport.RemoteError](err) // release 0.1.0 responds with one

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -23,7 +24,7 @@ const (
 
 // runMaintenance does the node's periodic work until the node is closed.
 func (n *Node) runMaintenance() {
-	n.tasks.Go(func() { n.repeat(idleFileInterval, nil, func() { vfs.CloseIdle(n.env.FS) }) })
+	n.tasks.Go(func() { workqueue.Repeat(n.running, idleFileInterval, nil, func() { vfs.CloseIdle(n.env.FS) }) })
 	retry, eviction := time.NewTicker(retryInterval), time.NewTicker(evictionInterval)
 	defer retry.Stop()
 	defer eviction.Stop()
@@ -42,29 +43,6 @@ func (n *Node) runMaintenance() {
 		case now := <-eviction.C:
 			r.step(n, now)
 		}
-	}
-}
-
-// repeat runs a task at each interval, and whenever trigger is signaled, until the node is closed.
-func (n *Node) repeat(interval time.Duration, trigger <-chan struct{}, task func()) {
-	ticker := time.NewTicker(interval)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-n.running.Done():
-			return
-		case <-ticker.C:
-		case <-trigger:
-		}
-		task()
-	}
-}
-
-// signal wakes the reader of a channel with capacity 1. It does not block.
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
 	}
 }
 

@@ -8,7 +8,9 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
+	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/planner"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
@@ -47,7 +49,7 @@ type mover struct {
 // runMover runs the mover until the node is closed.
 func (n *Node) runMover() {
 	m := &mover{node: n, silence: map[int32]time.Duration{}, failures: loglimit.Limiter{Interval: time.Minute}}
-	n.repeat(moverInterval, nil, m.round)
+	workqueue.Repeat(n.running, moverInterval, nil, m.round)
 }
 
 func (m *mover) round() {
@@ -62,7 +64,7 @@ func (m *mover) round() {
 	if err == nil || n.running.Err() != nil {
 		return
 	}
-	if _, ok := m.failures.Allow(monotonicNow()); ok {
+	if _, ok := m.failures.Allow(monotonic.Now()); ok {
 		n.events.Warn("failed to move replicas; will retry", "error", err)
 	}
 }

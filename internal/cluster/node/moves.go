@@ -4,6 +4,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -37,9 +38,9 @@ func (m *moves) init(founding metadata.Placement) {
 // announce reports that the metadata up to index may have changed a placement. It does not block.
 func (m *moves) announce(index seglog.Index) {
 	m.announced.Store(uint64(index))
-	signal(m.changed)
+	workqueue.Signal(m.changed)
 	if m.hasAside.Load() {
-		signal(m.sweep)
+		workqueue.Signal(m.sweep)
 	}
 }
 

@@ -14,7 +14,9 @@ import (
 	"sync/atomic"
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
+	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 	"github.com/oncemq/oncemq/internal/cluster/controller"
 	"github.com/oncemq/oncemq/internal/cluster/leaders"
@@ -180,7 +182,7 @@ type Node struct {
 	removal                removal
 	moves                  moves
 	space                  *diskspace.Monitor
-	jobs                   workerPool
+	jobs                   workqueue.Queue
 	cleaning               cleaning
 	keys                   keyWork
 	// producers is the number of producers in the state of all local partitions; see host.
@@ -216,7 +218,7 @@ func Open(ctx context.Context, env Env, cfg Config) (*Node, error) {
 		retentionRequested: make(chan struct{}, 1), reads: readHealth{watch: reads},
 		forwarding: make(chan struct{}, forwardingMax), transferCalls: make(chan struct{}, transferCallsMax),
 	}
-	n.lease.epoch = monotonicNow()
+	n.lease.epoch = monotonic.Now()
 	n.expulsion.machine.Dir = cfg.Dir
 	n.initEventLog()
 	n.effective.Store(&cfg.Settings)
@@ -240,7 +242,7 @@ func (n *Node) open(ctx context.Context) error {
 	}
 	n.flushers = raftlog.NewFlushers(flusherCount, n.state, raftlog.Events{Fatal: n.env.Fatal, Full: n.space.ReportFull})
 	n.running, n.stop = context.WithCancel(context.WithoutCancel(ctx))
-	n.jobs.start()
+	n.jobs.Limit = backgroundWorkers
 	n.initPartitions()
 	if err := n.findStoredGroups(); err != nil {
 		return err
@@ -278,12 +280,14 @@ func (n *Node) open(ctx context.Context) error {
 	n.tasks.Go(n.runMaintenance)
 	n.tasks.Go(n.watchReads)
 	if n.cluster.multiNode() {
-		n.tasks.Go(func() { n.repeat(leaderLogInterval, nil, n.leaderLog.check) })
+		n.tasks.Go(func() { workqueue.Repeat(n.running, leaderLogInterval, nil, n.leaderLog.check) })
 		n.tasks.Go(n.followNodeState)
 		n.tasks.Go(n.runMover)
 	}
-	n.tasks.Go(func() { n.repeat(n.cfg.Settings.RetentionInterval, n.retentionRequested, n.applyRetention) })
-	n.tasks.Go(func() { n.repeat(n.cfg.Settings.ProducerExpiryInterval, nil, n.expireProducers) })
+	n.tasks.Go(func() {
+		workqueue.Repeat(n.running, n.cfg.Settings.RetentionInterval, n.retentionRequested, n.applyRetention)
+	})
+	n.tasks.Go(func() { workqueue.Repeat(n.running, n.cfg.Settings.ProducerExpiryInterval, nil, n.expireProducers) })
 	return n.finishRecovery()
 }
 
@@ -366,7 +370,7 @@ func (n *Node) initSpace() {
 		Retry: func() { n.flushers.Retry() },
 		OnFull: func() {
 			if n.ready.Load() {
-				signal(n.retentionRequested) // expired records may free space
+				workqueue.Signal(n.retentionRequested) // expired records may free space
 			}
 		},
 		OnRecovered: n.resume,
@@ -459,7 +463,7 @@ func (n *Node) Close() error {
 	}
 	errs = append(errs, n.leavePeers())
 	n.keys.wait()
-	n.jobs.close() // after the replicas, which wait for their jobs
+	n.jobs.Close() // after the replicas, which wait for their jobs
 	if n.flushers != nil {
 		n.flushers.Close()
 	}
@@ -539,3 +543,8 @@ func isA[E error](err error) bool {
 	_, ok := errors.AsType[E](err)
 	return ok
 }
+
+// backgroundWorkers is the number of concurrent jobs that no request waits for. They write snapshots
+// and remove the files of deleted topics, in parallel with the flushers. A replica queues at most two
+// jobs, and the removal one. The next start finds the work of those that Close drops.
+const backgroundWorkers = 4

@@ -1,6 +1,9 @@
 package node
 
-import "github.com/oncemq/oncemq/internal/cluster/metadata"
+import (
+	"github.com/oncemq/oncemq/internal/base/workqueue"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+)
 
 // avoidsLeadership reports whether an operator has drained a node or is decommissioning it.
 func (n *Node) avoidsLeadership(node int32) bool {
@@ -12,7 +15,7 @@ func (n *Node) avoidsLeadership(node int32) bool {
 // is closed.
 func (n *Node) followNodeState() {
 	round := 0
-	n.repeat(moverInterval, nil, func() {
+	workqueue.Repeat(n.running, moverInterval, nil, func() {
 		drained := n.avoidsLeadership(n.NodeID())
 		switch was := n.drained.Swap(drained); {
 		case drained && !was:

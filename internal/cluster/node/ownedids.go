@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/security"
@@ -108,7 +109,7 @@ func (n *Node) nextOwnedID(owner metadata.ID) (batch.ProducerID, *allocation) {
 // usable reports whether the block may issue another ID. The metadata may have evicted its owner.
 func (b *ownedBlock) usable(owner metadata.ID, view *metadata.View) bool {
 	recorded, _ := view.BlockOwner(b.number)
-	return recorded == owner && b.issued < math.MaxUint32 && (!lags(b.number, view) || elapsed(b.allocated) < ownedBlockAgeMin)
+	return recorded == owner && b.issued < math.MaxUint32 && (!lags(b.number, view) || monotonic.Since(b.allocated) < ownedBlockAgeMin)
 }
 
 // lags reports whether more than blockLagMax blocks are newer than a block.
@@ -163,5 +164,5 @@ func (o *ownedIDs) keep(owner metadata.ID, block uint32) {
 		}
 		delete(o.blocks, other)
 	}
-	o.blocks[owner] = &ownedBlock{number: block, allocated: monotonicNow()}
+	o.blocks[owner] = &ownedBlock{number: block, allocated: monotonic.Now()}
 }

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/iolock"
+	"github.com/oncemq/oncemq/internal/base/monotonic"
+	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
@@ -110,7 +112,7 @@ func readPeers(fsys vfs.FS, name string) (r peersRecord, err error) {
 func (n *Node) keepPeers() {
 	silentSince := map[transport.NodeID]time.Time{}
 	save := func() { n.savePeers(silentSince) }
-	n.repeat(peersSaveInterval, n.roster.changed, save)
+	workqueue.Repeat(n.running, peersSaveInterval, n.roster.changed, save)
 	save()
 }
 
@@ -144,9 +146,9 @@ func (n *Node) goneAt(p peerRecord, silentSince map[transport.NodeID]time.Time) 
 		return p.GoneAt
 	}
 	if silentSince[p.ID].IsZero() {
-		silentSince[p.ID] = monotonicNow()
+		silentSince[p.ID] = monotonic.Now()
 	}
-	if now := n.env.Clock.Now(); p.wasGone(now) || elapsed(silentSince[p.ID]) >= standing.PeerWait {
+	if now := n.env.Clock.Now(); p.wasGone(now) || monotonic.Since(silentSince[p.ID]) >= standing.PeerWait {
 		return now.UnixMilli()
 	}
 	return 0

@@ -9,6 +9,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
@@ -138,7 +139,7 @@ func (p peerHandler) Up(node transport.NodeID, process uint64) {
 	p.node.repair.connects.Add(1)
 	p.node.balancer.connected(node, process)
 	p.node.peers.wake(node)
-	signal(p.node.roster.changed) // it may have a new address or disk
+	workqueue.Signal(p.node.roster.changed) // it may have a new address or disk
 }
 
 // Down implements transport.Handler.
@@ -163,7 +164,7 @@ func (p peerHandler) Notified(from transport.NodeID, kind uint8, body []byte) {
 		p.node.receiveRelayedRows(body)
 	case notifyStatusChanged:
 		p.node.peers.wake(from)
-		signal(p.node.roster.changed) // if it has just started, it has advanced its state sequence
+		workqueue.Signal(p.node.roster.changed) // if it has just started, it has advanced its state sequence
 		p.node.balancer.nodeUp()
 	case notifyFaults:
 		p.node.receiveFaults(uint32(from), body)

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
@@ -121,7 +122,7 @@ func (n *Node) publishPeers(peers []transport.Peer) {
 			n.relay.forget(p.ID)
 		}
 	}
-	signal(r.changed)
+	workqueue.Signal(r.changed)
 }
 
 func containsPeer(peers []transport.Peer, node transport.NodeID) bool {

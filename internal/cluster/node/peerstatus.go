@@ -10,6 +10,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/monotonic"
+	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -51,7 +53,9 @@ type peerStatus struct {
 }
 
 // clock estimates the peer's wall clock now. A step of the local wall clock does not affect it.
-func (s peerStatus) clock() time.Time { return time.UnixMilli(s.Clock).Add(elapsed(s.received)) }
+func (s peerStatus) clock() time.Time {
+	return time.UnixMilli(s.Clock).Add(monotonic.Since(s.received))
+}
 
 // peerStatuses holds the latest status of every peer.
 type peerStatuses struct {
@@ -84,18 +88,18 @@ func (p *peerStatuses) setPeers(peers []transport.Peer) {
 	for _, other := range peers {
 		if p.wakers[other.ID] == nil {
 			p.wakers[other.ID] = make(chan struct{}, 1)
-			signal(p.wakers[other.ID]) // it may be connected already
+			workqueue.Signal(p.wakers[other.ID]) // it may be connected already
 		}
 	}
 	p.notify()
-	signal(p.peersChanged)
+	workqueue.Signal(p.peersChanged)
 }
 
 // wake triggers an immediate status request to a peer.
 func (p *peerStatuses) wake(node transport.NodeID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	signal(p.wakers[node])
+	workqueue.Signal(p.wakers[node])
 }
 
 func (p *peerStatuses) record(node transport.NodeID, status peerStatus) {
@@ -120,7 +124,7 @@ func (p *peerStatuses) recent(node transport.NodeID) (status peerStatus, ok bool
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	status = p.latest[node]
-	return status, !status.legacy && elapsed(status.received) <= statusAgeMax
+	return status, !status.legacy && monotonic.Since(status.received) <= statusAgeMax
 }
 
 // haveApplied reports whether all peers have applied a metadata index. If not, it triggers status
@@ -132,12 +136,12 @@ func (p *peerStatuses) haveApplied(index seglog.Index) (bool, <-chan struct{}) {
 	for node, waker := range p.wakers {
 		status := p.latest[node]
 		// A peer that was legacy some time ago may have been upgraded, and hold a lease.
-		if status.Applied >= index || status.legacy && elapsed(status.received) <= statusTimeout {
+		if status.Applied >= index || status.legacy && monotonic.Since(status.received) <= statusTimeout {
 			continue
 		}
 		all = false
 		if index > p.awaited {
-			signal(waker)
+			workqueue.Signal(waker)
 		}
 	}
 	p.awaited = max(p.awaited, index)
@@ -206,7 +210,7 @@ func (n *Node) fetchStatus(ctx context.Context, node transport.NodeID, index seg
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
 	reply, err := n.cluster.transport.Call(ctx, node, callStatus, binary.BigEndian.AppendUint64(nil, uint64(index)))
-	status := peerStatus{received: monotonicNow(), legacy: isUnsupported(err, callStatus)}
+	status := peerStatus{received: monotonic.Now(), legacy: isUnsupported(err, callStatus)}
 	if status.legacy {
 		return status, nil
 	}
@@ -228,7 +232,7 @@ func (n *Node) serveStatus(ctx context.Context, body []byte) ([]byte, error) {
 	// the report shows how far it got
 	_ = n.metadata.WaitApplied(ctx, seglog.Index(binary.BigEndian.Uint64(body)))
 	report := statusReport{Applied: n.metadata.Applied(), Clock: n.env.Clock.Now().UnixMilli(), Settings: n.cfg.Settings.Expiry()}
-	report.PartitionsMax, report.SlowStart = n.cfg.PartitionsMax, !n.ready.Load() && elapsed(n.lease.epoch) > slowStart
+	report.PartitionsMax, report.SlowStart = n.cfg.PartitionsMax, !n.ready.Load() && monotonic.Since(n.lease.epoch) > slowStart
 	report.ReadsHung = n.reads.failing.Load() || n.reads.probation.Load()
 	for _, p := range n.peerList() {
 		if n.cluster.transport.Connected(p.ID) {

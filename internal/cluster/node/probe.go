@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"sync/atomic"
 	"time"
+
+	"github.com/oncemq/oncemq/internal/base/workqueue"
 )
 
 const (
@@ -29,7 +31,7 @@ func (n *Node) startProbe() {
 	p := &n.repair.probe
 	var written uint64
 	n.tasks.Go(func() {
-		n.repeat(probeInterval, nil, func() {
+		workqueue.Repeat(n.running, probeInterval, nil, func() {
 			written++
 			switch err := n.writeProbe(written); {
 			case isDiskFull(err):
@@ -44,7 +46,7 @@ func (n *Node) startProbe() {
 		})
 	})
 	n.tasks.Go(func() {
-		n.repeat(probeInterval, nil, func() {
+		workqueue.Repeat(n.running, probeInterval, nil, func() {
 			switch failing := p.missed.Add(1) > probeMisses; {
 			case p.failing.Swap(failing) == failing:
 			case failing:

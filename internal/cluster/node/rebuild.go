@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/leaders"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -52,7 +53,7 @@ func (n *Node) rebuildReplica(id metadata.PartitionID, why error) {
 	defer r.mu.Unlock()
 	if known := r.pending[id]; replica != 0 && (known == nil || known.replica != replica) {
 		r.pending[id] = &rebuildRequest{replica: replica, why: why}
-		signal(r.added)
+		workqueue.Signal(r.added)
 	}
 }
 

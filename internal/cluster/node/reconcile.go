@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/monotonic"
+	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/reconciler"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -67,7 +69,7 @@ func (g *unsettledGroup) endRound(progress bool) {
 	if progress {
 		g.pause = 0
 	}
-	g.next = monotonicNow().Add(g.pause)
+	g.next = monotonic.Now().Add(g.pause)
 	g.busy.Store(false)
 }
 
@@ -134,7 +136,7 @@ func (d *reconcileDriver) startRounds() {
 		group  *unsettledGroup
 		member raftgroup.Member
 	}
-	n, now := d.node, monotonicNow()
+	n, now := d.node, monotonic.Now()
 	var rounds []begun
 	for group, g := range d.groups {
 		member, open := n.members.get(group)
@@ -184,7 +186,7 @@ func (d *reconcileDriver) takeStep(g *unsettledGroup, member raftgroup.Member, s
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.reports = append(d.reports, pendingReport{g, report})
-	signal(d.reported)
+	workqueue.Signal(d.reported)
 }
 
 // runReports proposes the reports. Those that arrive during a proposal share the next one.
@@ -201,7 +203,7 @@ func (d *reconcileDriver) runReports() {
 		pending := d.reports[:count:count]
 		d.reports = d.reports[count:]
 		if len(d.reports) > 0 {
-			signal(d.reported)
+			workqueue.Signal(d.reported)
 		}
 		d.mu.Unlock()
 		if count > 0 {

@@ -43,7 +43,7 @@ func (n *Node) remove(groups ...seglog.GroupID) {
 	r.groups = append(r.groups, groups...)
 	if !r.running && len(r.groups) > 0 {
 		r.running = true
-		n.jobs.add(n.removeNext)
+		n.jobs.Add(n.removeNext)
 	}
 }
 
@@ -77,7 +77,7 @@ func (n *Node) removeNext() {
 	r.postponed = append(r.postponed, postponed...)
 	r.running = len(r.groups) > 0
 	if r.running {
-		n.jobs.add(n.removeNext)
+		n.jobs.Add(n.removeNext)
 	}
 }
 

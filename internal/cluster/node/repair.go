@@ -12,6 +12,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/monotonic"
+	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
@@ -93,7 +95,7 @@ func (n *Node) startRepairTasks() {
 	}
 	n.tasks.Go(func() { n.repeatWhileSuspect(n.faults.repair, n.repairReplicas) })
 	n.tasks.Go(func() {
-		n.repeat(comparisonInterval, nil, func() {
+		workqueue.Repeat(n.running, comparisonInterval, nil, func() {
 			for _, g := range n.repair.logs.groups() {
 				if stored := n.repair.logs.get(g); stored != nil { // get also forgets deleted replicas
 					n.compareProducers(stored)
@@ -131,7 +133,7 @@ func (n *Node) repairReplicas() {
 			continue
 		}
 		if c == nil {
-			c = &repairCase{replica: s.cfg.Identity.Replica, rebuilds: r.rebuilds[group], verified: monotonicNow()}
+			c = &repairCase{replica: s.cfg.Identity.Replica, rebuilds: r.rebuilds[group], verified: monotonic.Now()}
 			r.cases[group] = c
 		}
 		if c.busy.Load() || c.repaired || c.replica != s.cfg.Identity.Replica || s.reopening {
@@ -181,8 +183,8 @@ func (n *Node) repairReplica(s *storedLog, c *repairCase) {
 		c.failures, c.backoff, c.due = 0, 0, time.Time{}
 	}
 	c.unopened = s.log == nil
-	if !c.unopened && elapsed(c.verified) >= verifyInterval {
-		c.verified = monotonicNow()
+	if !c.unopened && monotonic.Since(c.verified) >= verifyInterval {
+		c.verified = monotonic.Now()
 		s.log.Segments().VerifyCorrupt(n.running)
 	}
 	n.serveReadOnly(s)
@@ -190,7 +192,7 @@ func (n *Node) repairReplica(s *storedLog, c *repairCase) {
 		if connects := n.repair.connects.Load(); connects != c.connects || findings > c.findings {
 			c.connects, c.backoff, c.due = connects, 0, time.Time{}
 		}
-		if leader := n.intactLeader(s); leader != 0 && leader != c.leader || !monotonicNow().Before(c.due) {
+		if leader := n.intactLeader(s); leader != 0 && leader != c.leader || !monotonic.Now().Before(c.due) {
 			c.leader = leader
 			n.attemptPatch(s, c)
 		}
@@ -224,7 +226,7 @@ func (n *Node) attemptPatch(s *storedLog, c *repairCase) {
 	}
 	n.reportPatch(s, patched, err)
 	c.backoff = min(max(2*c.backoff, faultInterval), patchBackoffMax)
-	c.due, c.silent, c.reason = monotonicNow().Add(c.backoff), b.silent, cmp.Or(err, s.openErr, errNoIntactEntryFollows)
+	c.due, c.silent, c.reason = monotonic.Now().Add(c.backoff), b.silent, cmp.Or(err, s.openErr, errNoIntactEntryFollows)
 	if !isDiskFull(err) {
 		c.failures++
 	}
@@ -387,7 +389,7 @@ func (n *Node) openMetadataLog(ctx context.Context, cfg raftlog.Config, logger *
 	n.reportWaiting("patching the corrupt metadata from the other nodes")
 	defer n.reportWaiting("")
 	reason := err
-	for failures, since := 0, monotonicNow(); failures < startupPatchAttempts && elapsed(since) < startupPatchTimeout; {
+	for failures, since := 0, monotonic.Now(); failures < startupPatchAttempts && monotonic.Since(since) < startupPatchTimeout; {
 		select {
 		case <-ctx.Done():
 			return nil, context.Cause(ctx)
@@ -410,7 +412,7 @@ func (n *Node) openMetadataLog(ctx context.Context, cfg raftlog.Config, logger *
 			return log, err
 		}
 		if s = n.repair.logs.get(metadataGroup); err.Error() != before.Error() {
-			failures, since = 0, monotonicNow()
+			failures, since = 0, monotonic.Now()
 		}
 	}
 	if !isCorruption(err) {

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/reconciler"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
@@ -38,7 +39,7 @@ func (n *Node) vacate(j job, next seglog.ReplicaID, logger *slog.Logger) error {
 			if err := r.Close(); err != nil {
 				logger.Warn("failed to close replica", "error", err)
 			}
-			signal(n.faults.report)
+			workqueue.Signal(n.faults.report)
 		}
 	}
 	recorded, _ := n.state.Group(group)
@@ -82,7 +83,7 @@ func (n *Node) retire(id metadata.PartitionID, cfg raftlog.Config) error {
 	default:
 		return fmt.Errorf("%w: %w in %s; not removing it", ErrCorrupt, errUnknownReplica, cfg.Dir)
 	}
-	signal(n.moves.sweep)
+	workqueue.Signal(n.moves.sweep)
 	return err
 }
 
@@ -118,7 +119,7 @@ func parseAside(name string) (group seglog.GroupID, incarnation uint32, ok bool)
 // runSweeps removes the files that were set aside as their tombstones arrive, until the node is
 // closed.
 func (n *Node) runSweeps() {
-	n.repeat(retryInterval, n.moves.sweep, func() {
+	workqueue.Repeat(n.running, retryInterval, n.moves.sweep, func() {
 		if !n.moves.hasAside.Load() {
 			return
 		}

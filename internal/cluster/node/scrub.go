@@ -10,6 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/monotonic"
+	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
@@ -104,7 +106,7 @@ func (n *Node) runScrubber() {
 	}
 	n.repair.scrub.completed.Store(s.at.completed)
 	interval := n.cfg.Settings.ScrubInterval
-	n.repeat(min(scrubCheckInterval, interval), nil, func() {
+	workqueue.Repeat(n.running, min(scrubCheckInterval, interval), nil, func() {
 		// A start in the future is from a wrong clock, and must not delay the next pass.
 		now := n.env.Clock.Now().UnixMilli()
 		if since := now - s.at.started; s.at.first == 0 && (since >= interval.Milliseconds() || since < -interval.Milliseconds()) {
@@ -159,7 +161,7 @@ func (s *scrubber) scrubLog(stored *storedLog) {
 // advanceTo moves the position within its Raft group.
 func (s *scrubber) advanceTo(first seglog.Index) {
 	s.at.first = first
-	if s.verifying == 0 && elapsed(s.saved) >= scrubSaveInterval {
+	if s.verifying == 0 && monotonic.Since(s.saved) >= scrubSaveInterval {
 		s.save()
 	}
 }
@@ -226,7 +228,7 @@ func (s *scrubber) pace(bytes int) error {
 }
 
 func (s *scrubber) save() {
-	s.saved = monotonicNow()
+	s.saved = monotonic.Now()
 	file, err := openOrCreate(s.node.env.FS, filepath.Join(s.node.cfg.Dir, scrubName))
 	if err == nil {
 		_, err = file.WriteAt(s.at.encode(), 0)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 
+	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/replication/partition"
@@ -144,7 +145,7 @@ func (n *Node) AlterTopic(ctx context.Context, topic *metadata.Topic, change met
 	if err != nil || !n.cluster.multiNode() || !touchesKeys(topic, change) {
 		return err
 	}
-	return n.awaitFence(ctx, monotonicNow().Add(fenceDelay), errKeySettingsNotFenced)
+	return n.awaitFence(ctx, monotonic.Now().Add(fenceDelay), errKeySettingsNotFenced)
 }
 
 // AlterNodes is like AlterTopic for the broker settings of one node or of metadata.AllNodes.

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
+	"github.com/oncemq/oncemq/internal/base/monotonic"
+	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
@@ -67,7 +69,7 @@ type rescue struct {
 // runRescue runs until the node is closed. It starts before the node is ready, which takes a write.
 func (n *Node) runRescue() {
 	r := &rescue{node: n, retriedAt: -1, reopenAt: make(map[seglog.GroupID]time.Time), shedLog: loglimit.Limiter{Interval: time.Minute}}
-	n.repeat(rescueInterval, nil, func() {
+	workqueue.Repeat(n.running, rescueInterval, nil, func() {
 		if !n.space.Full() {
 			r.retriedAt = -1
 			return
@@ -101,7 +103,7 @@ func (r *rescue) retryPostponed() {
 // space. Votes, segment rolls and snapshots queue behind those batches. To its Raft group this is a
 // restart of the replica, which loses only what it has not acknowledged.
 func (r *rescue) reopenParked() {
-	n, now := r.node, monotonicNow()
+	n, now := r.node, monotonic.Now()
 	for group, at := range r.reopenAt {
 		if now.Sub(at) > reopenAfter { // the batches were written
 			delete(r.reopenAt, group)
@@ -170,7 +172,7 @@ func (r *rescue) shedDeleted() {
 }
 
 func (r *rescue) logShedFailure(err error) {
-	if suppressed, ok := r.shedLog.Allow(monotonicNow()); ok {
+	if suppressed, ok := r.shedLog.Allow(monotonic.Now()); ok {
 		r.node.env.Logger.Warn("failed to free the indexes of a deleted topic", "error", err, "suppressed", suppressed)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -79,7 +80,7 @@ func (n *Node) verify(group seglog.GroupID, revision uint64) bool {
 			state.bytes += segment.Bytes
 		}
 		v.queue = append(v.queue, s)
-		signal(v.added)
+		workqueue.Signal(v.added)
 	}
 	state.requested = max(state.requested, revision)
 	v.mu.Unlock()
