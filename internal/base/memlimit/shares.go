@@ -10,16 +10,21 @@ import (
 // Shares divides a limit among partitions, so that those which release nothing leave room for the
 // others. It is safe for concurrent use. Call SetLimits before use.
 //
-// A claim is granted while its partition holds less than its own maximum, its client holds less than
-// three quarters of the limit, and
+// A claim is granted while its partition holds less than its own maximum, its client holds less
+// than three quarters of the limit, and
 //
 //	held by the partition + held by its topic + held by all < limit
 //
 // One partition therefore stops at a third of the limit and one topic at half, and each further one
-// at that part of what is left. The size of the claim does not matter, so small claims cannot starve
-// a large one, and each bound is exceeded by at most one claim. A small claim for a topic that holds
-// nothing is always granted. The claims of one partition are granted in arrival order, except for
-// those whose client is at its bound.
+// at that part of what is left. The size of the claim does not matter, so small claims cannot
+// starve a large one, and each bound is exceeded by at most one claim. A small claim for a topic
+// that holds nothing is always granted. The claims of one partition are granted in arrival order,
+// except for those whose client is at its bound.
+//
+// With a limit of 300 MiB and no lower maximum, a partition whose followers have stalled stops at
+// 100 MiB. If a partition of another topic stalls too, it stops at 67 MiB, and 133 MiB remain for
+// the healthy ones. With one common limit, the first would have taken all and blocked every
+// producer.
 type Shares struct {
 	limit, partitionMax, smallMax int64
 

@@ -46,8 +46,8 @@ var unsupportedGroupSettings = []struct{ prefix, reason string }{
 // Groups returns the settings of a consumer group, sorted by name.
 func Groups() []Setting { return append([]Setting(nil), groups...) }
 
-// Group looks up a setting of a consumer group. The error is an *UnknownError, or says why a setting
-// of Kafka is not supported.
+// Group looks up a setting of a consumer group. The error is an *UnknownError, or says why a
+// setting of Kafka is not supported.
 func Group(name string) (Setting, error) {
 	for _, u := range unsupportedGroupSettings {
 		if strings.HasPrefix(name, u.prefix) {
@@ -68,7 +68,7 @@ func (v *Values) GroupTiming(own map[string]string) GroupTiming {
 	if len(own) == 0 {
 		return t
 	}
-	g := v.with(groups, own)
+	g := v.apply(groups, own)
 	t.AssignmentInterval = min(max(g.AssignmentInterval, v.AssignmentIntervalMin), v.AssignmentIntervalMax)
 	session := min(max(g.ConsumerSession, v.ConsumerSessionMin), v.ConsumerSessionMax)
 	if heartbeat := min(max(g.ConsumerHeartbeat, v.ConsumerHeartbeatMin), v.ConsumerHeartbeatMax); heartbeat < session {
@@ -80,7 +80,7 @@ func (v *Values) GroupTiming(own map[string]string) GroupTiming {
 // CheckGroup returns an error unless a consumer group's settings are within the broker's limits,
 // and its heartbeat interval is below its session timeout.
 func (v Values) CheckGroup(own map[string]string) error {
-	return v.with(groups, own).checkTimeouts("")
+	return v.apply(groups, own).checkTimeouts("")
 }
 
 // checkTimeouts is CheckGroup for the settings whose names have the given prefix.

@@ -76,7 +76,7 @@ func TopicKeys(own map[string]string) Keys {
 	if len(own) == 0 {
 		return defaultKeys
 	}
-	return Values{Keys: defaultKeys}.with(keySettings, own).Keys
+	return Values{Keys: defaultKeys}.apply(keySettings, own).Keys
 }
 
 // Source returns By as it is written in dedup.by.

@@ -179,21 +179,21 @@ func (v Values) Check() error {
 
 // With returns v with the given broker settings applied. It ignores unknown names and invalid
 // values, which a newer version may have stored.
-func (v Values) With(set map[string]string) Values { return v.with(table, set) }
+func (v Values) With(set map[string]string) Values { return v.apply(table, set) }
 
 // ForTopic returns v with a topic's overrides applied.
 func (v Values) ForTopic(set map[string]string) Values {
 	if len(set) == 0 {
 		return v
 	}
-	return v.with(topics, set)
+	return v.apply(topics, set)
 }
 
-// with applies settings in table order, so among log.retention.hours, .minutes and .ms the finest
+// apply applies settings in table order, so among log.retention.hours, .minutes and .ms the finest
 // unit comes last and wins.
-func (v Values) with(table []Setting, set map[string]string) Values {
+func (v Values) apply(table []Setting, set map[string]string) Values {
 	for _, s := range table {
-		if value, ok := load(set, s.Name); ok {
+		if value, ok := loadValue(set, s.Name); ok {
 			_ = s.set(&v, value) // an invalid value leaves v unchanged
 		}
 	}
@@ -215,3 +215,18 @@ const (
 	BalanceOnJoin
 	BalanceAlways
 )
+
+// The items of Values.CleanupPolicy. With neither, a topic keeps all records.
+const (
+	PolicyCompact = "compact"
+	PolicyDelete  = "delete"
+)
+
+// CheckCompactionLags returns an error if the maximum compaction lag is below the minimum.
+func (v Values) CheckCompactionLags() error {
+	if v.CompactionMaxLag < v.CompactionMinLag {
+		return fmt.Errorf("max.compaction.lag.ms (%d) must be at least min.compaction.lag.ms (%d)",
+			v.CompactionMaxLag.Milliseconds(), v.CompactionMinLag.Milliseconds())
+	}
+	return nil
+}

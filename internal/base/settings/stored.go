@@ -8,10 +8,10 @@ import (
 	"strings"
 )
 
-// Release 0.1.0 has narrower ranges, and ignores a stored value outside them. After a rollback, or
-// in a mixed cluster, it would apply its default of 7 days to a topic with retention.ms=2^63-1. So
-// the metadata stores the closest value that it accepts, the stand-in, under the setting's name,
-// and the value as it was set under exactPrefix plus the name, which that release does not read.
+// Release 0.1.0 has narrower ranges, and ignores a stored value outside them. After a rollback it
+// would apply its default of 7 days to a topic with retention.ms=2^63-1. So the metadata stores the
+// closest value that it accepts, the stand-in, under the setting's name: here retention.ms=-1. The
+// value as it was set goes under exactPrefix plus the name, which that release does not read.
 const exactPrefix = "exact:"
 
 // standIns holds the stand-in function of each dynamic setting whose range is wider than in 0.1.0.
@@ -72,9 +72,10 @@ func StoredNames(name string) []string {
 	return []string{name}
 }
 
-// load returns a stored setting as it was set. Release 0.1.0 leaves the exact value behind when it
-// changes or removes the setting, so the exact value counts only while its stand-in is stored.
-func load(stored map[string]string, name string) (value string, isSet bool) {
+// loadValue returns a stored setting as it was set. Release 0.1.0 leaves the exact value behind
+// when it changes or removes the setting, so the exact value counts only while its stand-in is
+// stored.
+func loadValue(stored map[string]string, name string) (value string, isSet bool) {
 	value, isSet = stored[name]
 	if !isSet {
 		return "", false
@@ -91,8 +92,23 @@ func Load(stored map[string]string) map[string]string {
 	set := make(map[string]string, len(stored))
 	for _, name := range slices.Sorted(maps.Keys(stored)) {
 		if !strings.Contains(name, ":") {
-			set[name], _ = load(stored, name)
+			set[name], _ = loadValue(stored, name)
 		}
 	}
 	return set
+}
+
+// NeedsVersion2 reports whether a canonical value needs cluster version 2, because release 0.1.0
+// would ignore it. Under any other cleanup policy than delete, it would delete by retention.
+func (s Setting) NeedsVersion2(value string) bool {
+	switch s.Name {
+	case "cleanup.policy", "log.cleanup.policy":
+		return value != PolicyDelete
+	case KeyBySetting:
+		return value != s.Default
+	case keyHeaderSetting: // any text
+		return false
+	default:
+		return value == LogAppendTime
+	}
 }

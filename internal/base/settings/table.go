@@ -95,6 +95,16 @@ func putNumber[N int | int16 | int32 | int64](field func(*Values) *N) func(*Valu
 	return func(v *Values, n int64) { *field(v) = N(n) }
 }
 
+// putCleanerRate stores log.cleaner.io.max.bytes.per.second, which Kafka defines as a double.
+func putCleanerRate(v *Values, bits int64) {
+	v.CleanerRate = Unthrottled
+	if rate := math.Float64frombits(uint64(bits)); rate < 1<<62 {
+		v.CleanerRate = max(int64(rate), 1)
+	}
+}
+
+func putMinDirtyRatio(v *Values, bits int64) { v.MinDirtyRatio = math.Float64frombits(uint64(bits)) }
+
 // table holds the broker settings that have an effect, sorted by name. If several settings fill one
 // field, the last one that is set wins.
 var table = []Setting{

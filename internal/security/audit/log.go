@@ -1,3 +1,4 @@
+// Package audit records logins, denials and administrative changes.
 package audit
 
 import (
@@ -6,14 +7,49 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net/netip"
+	"os"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 	"unicode"
 	"unicode/utf16"
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
+	"github.com/oncemq/oncemq/internal/security"
 )
+
+// Kind classifies an Event.
+type Kind string
+
+// The kinds of events.
+const (
+	Login  Kind = "login"  // an attempt to authenticate
+	Denial Kind = "denial" // an operation that the ACLs do not allow
+	Change Kind = "change" // a request that changes topics, configs, groups, nodes or security, or a backup
+)
+
+// Event is one line of the audit log. It must contain no secret.
+type Event struct {
+	Kind      Kind               `json:"event"`
+	Principal security.Principal `json:"principal,omitempty"` // empty if a login failed before naming one
+	Address   netip.Addr         `json:"address"`
+	Listener  string             `json:"listener"`
+	// Action is the API, or the mechanism of a login.
+	Action string `json:"action"`
+	// Operation is the ACL operation of a denial.
+	Operation string `json:"operation,omitempty"`
+	// Resource is TYPE:NAME, such as Topic:payments.
+	Resource string `json:"resource,omitempty"`
+	// Detail says what a change does, if Action and Resource do not.
+	Detail string `json:"detail,omitempty"`
+	// Result is OK, or else says why the action failed.
+	Result string `json:"result"`
+}
+
+// OK is the Result of an action that succeeded.
+const OK = "ok"
 
 const (
 	// queueBytesMax limits the lines that wait for the file, about 20,000. Successful changes may
@@ -57,7 +93,8 @@ type Log struct {
 }
 
 // Open opens or creates the file at path, and appends to it until Close. If the file is renamed,
-// removed or truncated, as logrotate does, the next line starts a new one. logger gets the failures.
+// removed or truncated, as logrotate does, the next line starts a new one. logger gets the
+// failures.
 func Open(path string, logger *slog.Logger, now func() time.Time) (*Log, error) {
 	out := &file{path: path}
 	if err := out.open(); err != nil {
@@ -203,4 +240,53 @@ func (l *Log) warn(message string, attrs ...any) {
 	if _, ok := l.problems.AllowKey(l.now(), message); ok {
 		l.logger.Warn(message, attrs...)
 	}
+}
+
+// file is the sink for whichever file a path names at the time of a write.
+type file struct {
+	*os.File
+	path string
+	info os.FileInfo // of File
+}
+
+// open replaces the open file, unless it fails.
+func (f *file) open() error {
+	// O_NONBLOCK makes a pipe without a reader an error instead of a wait.
+	next, err := os.OpenFile(f.path, os.O_WRONLY|os.O_APPEND|os.O_CREATE|syscall.O_NONBLOCK, 0o600)
+	if err != nil {
+		return err
+	}
+	info, err := next.Stat()
+	if err != nil {
+		next.Close()
+		return err
+	}
+	if info.Mode().IsRegular() && endsWithinLine(f.path, info.Size()) {
+		_, _ = next.WriteString("\n") // a failure shows at the first event
+	}
+	if f.File != nil {
+		f.File.Close()
+	}
+	f.File, f.info = next, info
+	return nil
+}
+
+// endsWithinLine reports whether a crash has left an incomplete last line.
+func endsWithinLine(path string, size int64) bool {
+	r, err := os.Open(path)
+	if err != nil {
+		return false
+	}
+	defer r.Close()
+	var last [1]byte
+	_, err = r.ReadAt(last[:], size-1)
+	return err == nil && last[0] != '\n'
+}
+
+func (f *file) follow() (fresh bool, err error) {
+	if info, err := os.Stat(f.path); err == nil && os.SameFile(info, f.info) {
+		return info.Mode().IsRegular() && info.Size() == 0, nil
+	}
+	err = f.open()
+	return err == nil, err
 }

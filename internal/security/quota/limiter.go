@@ -22,6 +22,10 @@ var burstSeconds = [Kinds]float64{ProducedBytes: 1, FetchedBytes: 1, Mutations: 
 // bucket is a token bucket that can go into debt. It keeps totals and no balance, so that a charge
 // is a position in a queue: later charges do not delay it, and a new rate applies to it at once.
 // Package golang.org/x/time/rate has neither charges above the burst nor such a change of rate.
+//
+// Suppose that two connections share a full bucket of 1 MB per second, so charged is 0 and paid is
+// 1 MB. The first sends 3 MB, gets position 3 MB and pauses for 2 s. The second sends 1 MB, gets
+// position 4 MB and pauses for 3 s, while the first still resumes after 2 s.
 type bucket struct {
 	first         Client // the client that created it
 	rate          float64
@@ -72,8 +76,8 @@ type Limiter struct {
 	throttled [Kinds]int64
 }
 
-// NewLimiter returns a limiter for the quotas that a function returns at each use. A step of the clock
-// now can only shorten a delay.
+// NewLimiter returns a limiter for the quotas that a function returns at each use. A step of the
+// clock now can only shorten a delay.
 func NewLimiter(quotas func() *Set, now func() time.Time) *Limiter {
 	return &Limiter{quotas: quotas, now: now, sweepAt: sweepMin}
 }
