@@ -22,11 +22,11 @@ func Balance(c Cluster) []metadata.Move {
 	l := newLayout(c)
 	movable := slices.DeleteFunc(slices.Clone(l.partitions), func(p *partition) bool {
 		return p.placement.Pinned && !c.IncludePinned || !p.placement.Settled() || len(p.faulty) > 0 ||
-			slices.ContainsFunc(p.nodes, func(n *node) bool { return !n.Up || !n.staying })
+			slices.ContainsFunc(p.nodes, func(n *plannedNode) bool { return !n.Up || !n.staying })
 	})
 	l.spreadRacks(movable)
-	l.evenOut(func(n *node) int64 { return int64(n.replicas) }, 1, func(from, to *node) bool { return l.shiftReplicas(movable, from, to) })
-	l.evenOut(func(n *node) int64 { return n.bytes }, bytesToleranceMin, func(from, to *node) bool { return swapReplicas(movable, from, to) })
+	l.evenOut(func(n *plannedNode) int64 { return int64(n.replicas) }, 1, func(from, to *plannedNode) bool { return l.shiftReplicas(movable, from, to) })
+	l.evenOut(func(n *plannedNode) int64 { return n.bytes }, bytesToleranceMin, func(from, to *plannedNode) bool { return swapReplicas(movable, from, to) })
 	balanceLeaders(movable)
 	return l.moves()
 }
@@ -43,11 +43,11 @@ func (l *layout) spreadRacks(partitions []*partition) {
 
 // evenOut calls reduce for pairs of nodes whose loads differ by more than the tolerance and by more
 // than least, the extremes first, until none succeeds. Each success must bring the pair closer.
-func (l *layout) evenOut(load func(*node) int64, least int64, reduce func(from, to *node) bool) {
+func (l *layout) evenOut(load func(*plannedNode) int64, least int64, reduce func(from, to *plannedNode) bool) {
 	nodes := slices.Clone(l.targets)
 	for reduced := true; reduced; {
-		slices.SortStableFunc(nodes, func(a, b *node) int { return cmp.Compare(load(b), load(a)) })
-		reduced = slices.ContainsFunc(nodes, func(from *node) bool {
+		slices.SortStableFunc(nodes, func(a, b *plannedNode) int { return cmp.Compare(load(b), load(a)) })
+		reduced = slices.ContainsFunc(nodes, func(from *plannedNode) bool {
 			for _, to := range slices.Backward(nodes) {
 				if load(from)-load(to) > max(load(from)*tolerancePercent/100, least) && reduce(from, to) {
 					return true
@@ -59,13 +59,13 @@ func (l *layout) evenOut(load func(*node) int64, least int64, reduce func(from, 
 }
 
 // canMove reports whether a replica can go to another node without using fewer racks.
-func (p *partition) canMove(from, to *node) bool {
+func (p *partition) canMove(from, to *plannedNode) bool {
 	return p.isOn(from) && !p.isOn(to) && p.neighbors(to, from) <= p.neighbors(from, nil)
 }
 
 // shiftReplicas moves replicas until one of two nodes has the mean count, and at least one. Each
 // topic gives its share first, so that a new node does not get whole topics.
-func (l *layout) shiftReplicas(partitions []*partition, from, to *node) (moved bool) {
+func (l *layout) shiftReplicas(partitions []*partition, from, to *plannedNode) (moved bool) {
 	total := 0
 	for _, n := range l.targets {
 		total += n.replicas
@@ -90,8 +90,8 @@ func (l *layout) shiftReplicas(partitions []*partition, from, to *node) (moved b
 
 // swapReplicas exchanges large replicas of one node for small ones of another, which keeps their
 // counts, as long as that brings their bytes closer.
-func swapReplicas(partitions []*partition, from, to *node) (swapped bool) {
-	bySize := func(from, to *node) []*partition {
+func swapReplicas(partitions []*partition, from, to *plannedNode) (swapped bool) {
+	bySize := func(from, to *plannedNode) []*partition {
 		list := slices.DeleteFunc(slices.Clone(partitions), func(p *partition) bool { return !p.canMove(from, to) })
 		slices.SortStableFunc(list, func(a, b *partition) int { return cmp.Compare(a.bytes, b.bytes) })
 		return list
@@ -116,7 +116,7 @@ func balanceLeaders(partitions []*partition) {
 	for changed := true; changed; {
 		changed = false
 		for _, p := range partitions {
-			best := slices.MinFunc(p.nodes, func(a, b *node) int { return cmp.Compare(a.leaders, b.leaders) })
+			best := slices.MinFunc(p.nodes, func(a, b *plannedNode) int { return cmp.Compare(a.leaders, b.leaders) })
 			if best.Up && p.nodes[0].leaders-best.leaders >= 2 {
 				nodes := slices.Clone(p.nodes)
 				nodes[slices.Index(nodes, best)], nodes[0] = nodes[0], best

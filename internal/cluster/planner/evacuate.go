@@ -40,17 +40,17 @@ func (l *layout) evacuate(c Cluster) {
 			}
 		}
 		before := p.nodes
-		if !l.leave(p, func(n *node) bool { return !n.staying }) {
+		if !l.leave(p, func(n *plannedNode) bool { return !n.staying }) {
 			p.set(before)
 		} else if up > len(p.placement.Voters)/2 {
-			l.leave(p, func(n *node) bool { return n.Dead })
+			l.leave(p, func(n *plannedNode) bool { return n.Dead })
 		}
 	}
 }
 
 // leave moves a partition's replicas from the selected nodes to spare ones, and reports whether
 // there were enough.
-func (l *layout) leave(p *partition, selected func(*node) bool) bool {
+func (l *layout) leave(p *partition, selected func(*plannedNode) bool) bool {
 	for _, from := range p.nodes {
 		if selected(from) {
 			to := l.spare(p, from)
@@ -73,7 +73,7 @@ func (l *layout) replaceVoters(c Cluster) []metadata.Move {
 	leaving := slices.ContainsFunc(metadata.NodesOf(quorum.Voters), func(id int32) bool { return l.nodes[id] != nil && !l.nodes[id].staying })
 	for i, id := range before {
 		awaited := leaving && !c.Nodes[id].Up && !slices.Contains(quorum.Voters, quorum.Wanted[i])
-		spare := slices.IndexFunc(l.targets, func(n *node) bool { return !slices.Contains(voters, n.id) })
+		spare := slices.IndexFunc(l.targets, func(n *plannedNode) bool { return !slices.Contains(voters, n.id) })
 		if (c.Nodes[id].Dead || awaited) && spare >= 0 {
 			voters[i] = l.targets[spare].id
 		}
@@ -82,4 +82,27 @@ func (l *layout) replaceVoters(c Cluster) []metadata.Move {
 		return nil
 	}
 	return []metadata.Move{{PartitionID: metadata.MetadataGroup, Revision: quorum.Revision, Nodes: voters}}
+}
+
+// Reroute changes the moves that cannot end because too many of the replicas that were to stay have
+// turned out to be faulty. An intact voter that was to leave stays in place of each. Partitions
+// that an operator has placed are left alone.
+func Reroute(c Cluster) []metadata.Move {
+	l := newLayout(c)
+	for _, p := range l.partitions {
+		faulty := slices.DeleteFunc(slices.Clone(p.nodes), func(n *plannedNode) bool { return !slices.Contains(p.faulty, n.id) })
+		leaving := slices.ContainsFunc(p.nodes, func(n *plannedNode) bool { return !n.staying }) // the metadata would reject the move
+		if p.placement.Pinned || leaving || len(p.nodes)-len(faulty) > len(p.nodes)/2 {
+			continue
+		}
+		for _, voter := range p.placement.Voters {
+			n := l.nodes[metadata.NodeOf(voter)]
+			intact := slices.Contains(l.targets, n) && !slices.Contains(p.faulty, n.id) && !slices.Contains(p.placement.Lost, voter)
+			if len(faulty) > 0 && intact && !p.isOn(n) {
+				p.move(faulty[0], n)
+				faulty = faulty[1:]
+			}
+		}
+	}
+	return l.moves()
 }

@@ -27,7 +27,7 @@ func ChangeFactor(c Cluster, topic *metadata.Topic, factor int) ([]metadata.Move
 		}
 		for len(p.nodes) > factor {
 			surplus := p.surplus()
-			p.set(slices.DeleteFunc(slices.Clone(p.nodes), func(n *node) bool { return n == surplus }))
+			p.set(slices.DeleteFunc(slices.Clone(p.nodes), func(n *plannedNode) bool { return n == surplus }))
 		}
 		for len(p.nodes) < factor {
 			to := l.spare(p, nil)
@@ -45,8 +45,8 @@ func ChangeFactor(c Cluster, topic *metadata.Topic, factor int) ([]metadata.Move
 
 // surplus returns the replica to remove: a faulty one, which could not replace the others, else one
 // on a node that leaves or is down, else in a shared rack, else on the fullest node.
-func (p *partition) surplus() *node {
-	unusable := func(n *node) int {
+func (p *partition) surplus() *plannedNode {
+	unusable := func(n *plannedNode) int {
 		switch {
 		case slices.Contains(p.faulty, n.id):
 			return 2
@@ -55,7 +55,7 @@ func (p *partition) surplus() *node {
 		}
 		return 0
 	}
-	return slices.MaxFunc(p.nodes, func(a, b *node) int {
+	return slices.MaxFunc(p.nodes, func(a, b *plannedNode) int {
 		return cmp.Or(cmp.Compare(unusable(a), unusable(b)), cmp.Compare(p.neighbors(a, nil), p.neighbors(b, nil)),
 			cmp.Compare(a.replicas, b.replicas), cmp.Compare(a.id, b.id))
 	})

@@ -1,6 +1,13 @@
 // Package standing decides whether a data directory may act as a node. It is pure: its callers
 // gather the evidence from the directory, the seeds and the peers, and carry out the decisions.
 //
+// Raft is safe only if a node never forgets a vote or an acknowledged entry, but a directory that
+// was copied or restored looks intact from the inside. Suppose that nodes 1 and 2 have acknowledged
+// a record, and that an operator puts yesterday's copy of node 2's directory back. Nodes 2 and 3
+// could now elect a leader that lacks the record. A peer remembers how far node 2's state file had
+// come, however, so node 2 asks its peers before it opens a replica, and is rejected with
+// ErrRestored.
+//
 // A starting node passes these steps of a Machine in order. Each lets it go on, makes it wait, or
 // refuses it. A refusal is final for the process, and can also come while the node runs.
 //

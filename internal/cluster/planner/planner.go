@@ -1,3 +1,16 @@
+// Package planner chooses the nodes to which replicas move: away from nodes that leave or are dead,
+// for another replication factor, and for balance. It is pure, and its plans are deterministic.
+//
+// A plan is only a proposal. Package metadata validates each move again when it applies it, and
+// rejects one whose partition has changed in between.
+//
+// Invariants:
+//
+//  1. A replica moves only to a node that is up, stays in the cluster and is below its partition
+//     limit.
+//  2. Only ChangeFactor changes the number of a partition's replicas.
+//  3. Balance never puts a partition on fewer racks, and leaves alone those that are pinned, are
+//     moving, or have a replica that is faulty or on a node that is down.
 package planner
 
 import (
@@ -32,12 +45,12 @@ type Node struct {
 
 // layout is the wanted replicas of all partitions while a plan is made.
 type layout struct {
-	nodes      map[int32]*node
-	targets    []*node // the nodes that may be given replicas, by ID
+	nodes      map[int32]*plannedNode
+	targets    []*plannedNode // the nodes that may be given replicas, by ID
 	partitions []*partition
 }
 
-type node struct {
+type plannedNode struct {
 	Node
 	id      int32
 	rack    string
@@ -53,14 +66,14 @@ type partition struct {
 	placement metadata.Placement
 	bytes     int64
 	faulty    []int32
-	nodes     []*node // preferred leader first
+	nodes     []*plannedNode // preferred leader first
 }
 
 func newLayout(c Cluster) *layout {
-	l := &layout{nodes: map[int32]*node{}}
+	l := &layout{nodes: map[int32]*plannedNode{}}
 	for _, b := range c.View.Brokers() {
 		member, _ := c.View.Node(b.ID)
-		n := &node{Node: c.Nodes[b.ID], id: b.ID, rack: b.Rack, staying: member.State.Staying(), byTopic: map[metadata.ID]int{}}
+		n := &plannedNode{Node: c.Nodes[b.ID], id: b.ID, rack: b.Rack, staying: member.State.Staying(), byTopic: map[metadata.ID]int{}}
 		l.nodes[b.ID] = n
 		if n.Up && n.staying {
 			l.targets = append(l.targets, n)
@@ -70,7 +83,7 @@ func newLayout(c Cluster) *layout {
 		for i, stored := range t.Partitions {
 			p := &partition{id: metadata.PartitionID{Topic: t.ID, Partition: int32(i)}, placement: stored.Placement(), bytes: c.Bytes[stored.Group]}
 			p.faulty = c.Faulty[stored.Group]
-			var nodes []*node
+			var nodes []*plannedNode
 			for _, id := range stored.Replicas[:stored.ReplicationFactor()] {
 				nodes = append(nodes, l.nodes[id])
 			}
@@ -82,7 +95,7 @@ func newLayout(c Cluster) *layout {
 }
 
 // set changes the partition's nodes and their totals.
-func (p *partition) set(nodes []*node) {
+func (p *partition) set(nodes []*plannedNode) {
 	p.count(-1)
 	p.nodes = nodes
 	p.count(1)
@@ -100,17 +113,17 @@ func (p *partition) count(times int) {
 }
 
 // move puts the replica on from on another node, in the same position.
-func (p *partition) move(from, to *node) {
+func (p *partition) move(from, to *plannedNode) {
 	nodes := slices.Clone(p.nodes)
 	nodes[slices.Index(nodes, from)] = to
 	p.set(nodes)
 }
 
-func (p *partition) isOn(n *node) bool { return slices.Contains(p.nodes, n) }
+func (p *partition) isOn(n *plannedNode) bool { return slices.Contains(p.nodes, n) }
 
 // neighbors counts the replicas in the rack of n, other than on n and except. A node without a rack
 // counts as its own rack.
-func (p *partition) neighbors(n, except *node) int {
+func (p *partition) neighbors(n, except *plannedNode) int {
 	count := 0
 	for _, other := range p.nodes {
 		if other != n && other != except && n.rack != "" && other.rack == n.rack {
@@ -120,12 +133,12 @@ func (p *partition) neighbors(n, except *node) int {
 	return count
 }
 
-func (n *node) hasRoom() bool { return n.replicas < cmp.Or(n.PartitionsMax, math.MaxInt) }
+func (n *plannedNode) hasRoom() bool { return n.replicas < cmp.Or(n.PartitionsMax, math.MaxInt) }
 
 // spare returns the best node for a replica that is added, or that leaves from, or nil if there is
 // none.
-func (l *layout) spare(p *partition, from *node) *node {
-	var best *node
+func (l *layout) spare(p *partition, from *plannedNode) *plannedNode {
+	var best *plannedNode
 	for _, n := range l.targets {
 		if p.isOn(n) || !n.hasRoom() {
 			continue
