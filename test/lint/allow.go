@@ -63,7 +63,7 @@ var exceptions = []exception{
 	{"concurrency", "internal/storage/vfs/readwatch.go", "any goroutine reads"},
 
 	{"maporder", "internal/base/memlimit/shares.go:Sweep", "builds a set"},
-	{"maporder", "internal/consumergroup/consumer/store.go:Subscription", "builds a set"},
+	{"maporder", "internal/consumergroup/consumer/group.go:Subscription", "builds a set"},
 	{"maporder", "internal/consumergroup/store/offsets.go:Topics", "builds a set"},
 	{"maporder", "internal/consumergroup/store/offsets.go:partitionsWhere", "sorts only the few matching offsets"},
 	{"maporder", "internal/replication/partition/replica.go:setStatus", "wakes each watcher independently"},

@@ -7,8 +7,14 @@
 //	Join, Sync, ...       handle a request; respond at once or when the rebalance phase ends
 //	Export, Import        hand a group to the consumer protocol, and take it back
 //
-// A group is Empty, PreparingRebalance (the join phase), CompletingRebalance (the sync phase) or
-// Stable. The rules are Apache Kafka's unless a comment says otherwise.
+// In this protocol one member, the leader, assigns the partitions, so all members meet twice in
+// each rebalance. Suppose that A is alone in a Stable group when B joins. The group enters
+// PreparingRebalance (the join phase), and B's Join waits until a heartbeat has told A to join
+// again. Both then get the next generation, and the group enters CompletingRebalance (the sync
+// phase). B's Sync waits for A's, which carries the assignments and makes the group Stable. A group
+// without members is Empty.
+//
+// The rules are Apache Kafka's unless a comment says otherwise.
 //
 // Invariants:
 //
@@ -24,10 +30,12 @@
 //     rebalance timeout.
 //  6. Memory is limited: pendingMax for unused member IDs, spareBytesMax for all groups together,
 //     and the limits of package store and Settings for the rest.
-//  7. A group's record fits in one batch of the log (size.go).
+//  7. A group's record fits in one batch of the log (recordLimit).
 package classic
 
 import (
+	"bytes"
+	"encoding/binary"
 	"errors"
 	"maps"
 	"slices"
@@ -151,4 +159,133 @@ func (g *Groups) dropUnused(gr *group) {
 // enter moves a group to a new state.
 func (g *Groups) enter(now store.Time, gr *group, state string) {
 	gr.state, gr.since = state, g.Instant(now)
+}
+
+// Status implements store.Members.
+func (gr *group) Status() store.Status {
+	return store.Status{
+		Type: store.TypeClassic, ProtocolType: gr.protocolType, State: gr.state, Members: gr.members.len(), Since: gr.since, Awaited: gr.pending > 0,
+	}
+}
+
+// MayCommit implements store.Members.
+func (gr *group) MayCommit(now store.Time, m store.Membership, _ []store.Commit) error {
+	found, err := gr.member(m.Member, m.Instance)
+	switch {
+	case err != nil:
+		return err
+	case m.Generation != gr.generation:
+		return store.ErrIllegalGeneration
+	case gr.state == CompletingRebalance:
+		return ErrRebalanceInProgress
+	}
+	gr.owner.keepAlive(now, found)
+	return nil
+}
+
+// MayFetch implements store.Members. A classic group does not check membership.
+func (gr *group) MayFetch(store.Membership) error { return nil }
+
+// Restamp implements store.Members.
+func (gr *group) Restamp(since store.Instant) {
+	gr.since = since
+	gr.owner.write(gr)
+}
+
+// Drop implements store.Members.
+func (gr *group) Drop() { gr.owner.dropGroup(gr) }
+
+// LiveRecords implements store.Members.
+func (gr *group) LiveRecords(record func(store.Record)) {
+	if gr.record != nil {
+		record(store.Record{Key: groupKey(gr.name), Value: gr.record})
+	}
+}
+
+// Subscription returns the union of the members' subscriptions.
+func (gr *group) Subscription() store.Subscription {
+	all := store.Subscription{}
+	var previous []byte // most members repeat these topics
+	for m := range gr.members.all() {
+		metadata := m.metadata(gr.protocol)
+		if previous != nil && bytes.HasPrefix(metadata, previous) {
+			continue
+		}
+		if previous = readTopics(all, metadata); previous == nil || gr.protocolType != store.ConsumerProtocolType {
+			return nil
+		}
+	}
+	return all
+}
+
+// readTopics adds the topics in a member's metadata to s. Every version starts with the version and
+// an array of topic names. It returns that prefix, or nil if it is malformed.
+func readTopics(s store.Subscription, metadata []byte) []byte {
+	if len(metadata) < 6 || int16(binary.BigEndian.Uint16(metadata)) < 0 {
+		return nil
+	}
+	count, rest := binary.BigEndian.Uint32(metadata[2:]), metadata[6:]
+	for range count {
+		if len(rest) < 2 {
+			return nil
+		}
+		size := int(binary.BigEndian.Uint16(rest))
+		if rest = rest[2:]; size > len(rest) {
+			return nil
+		}
+		if _, ok := s[string(rest[:size])]; !ok {
+			s[string(rest[:size])] = struct{}{}
+		}
+		rest = rest[size:]
+	}
+	return metadata[:len(metadata)-len(rest)]
+}
+
+// sameSubscription reports whether a and b subscribe to the same topics. It ignores the rest of a
+// consumer's metadata, such as owned partitions, which changes on every restart.
+func sameSubscription(protocolType string, a, b []byte) bool {
+	before, after := store.Subscription{}, store.Subscription{}
+	if protocolType == store.ConsumerProtocolType && readTopics(before, a) != nil && readTopics(after, b) != nil {
+		return maps.Equal(before, after)
+	}
+	return bytes.Equal(a, b)
+}
+
+// Description is a consumer group in a DescribeGroups response. Protocol is empty unless the group
+// is Stable.
+type Description struct {
+	Group, ProtocolType, Protocol, State string
+	Members                              []DescribedMember
+}
+
+// DescribedMember is a member in a DescribeGroups response. Metadata is empty unless the group is
+// Stable. In PreparingRebalance, Assignment is the previous generation's. The caller may retain
+// both slices but not modify them.
+type DescribedMember struct {
+	Member               string
+	Instance             *string
+	ClientID, ClientHost string
+	Metadata, Assignment []byte
+}
+
+// Describe handles DescribeGroups for one group. It responds with nil if the group does not exist.
+func (g *Groups) Describe(group string, respond func(*Description)) {
+	gr := g.groups[group]
+	switch {
+	case gr == nil && g.Has(group): // it has only offsets
+		respond(&Description{Group: group, State: store.Empty})
+		return
+	case gr == nil:
+		respond(nil)
+		return
+	}
+	d := &Description{Group: group, ProtocolType: gr.protocolType, State: gr.state, Members: make([]DescribedMember, 0, gr.members.len())}
+	for m := range gr.members.all() {
+		described := DescribedMember{Member: m.id, Instance: m.instance, ClientID: m.clientID, ClientHost: m.clientHost, Assignment: m.assignment}
+		if gr.state == store.Stable {
+			d.Protocol, described.Metadata = gr.protocol, m.metadata(gr.protocol)
+		}
+		d.Members = append(d.Members, described)
+	}
+	respond(d)
 }

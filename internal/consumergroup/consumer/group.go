@@ -154,3 +154,152 @@ func add(counts map[string]int, key string, by int) {
 		delete(counts, key)
 	}
 }
+
+const (
+	// groupBytesMax limits the records and memory of one group, so that a single group cannot push
+	// the store over the limit for new groups and offsets.
+	groupBytesMax = 48 << 20
+	// partitionsMax limits the partitions that a group subscribes to.
+	partitionsMax = 250_000
+	// topicListBytesMax limits namesBytes of one subscription and of the matches of one regex.
+	topicListBytesMax = 4 << 20
+	// subscribedNamesMax limits the topic names in all distinct subscriptions of a group, in each of
+	// which the matches of its regex count again.
+	subscribedNamesMax = 2_000_000
+	// regexesMax limits the distinct regexes of a group.
+	regexesMax = 1000
+
+	// Approximate memory, in bytes, of a member without its strings, of a topic name without its
+	// text, of a partition in a target with its entry in group.holders, and of a held partition.
+	memberBytes = 640
+	nameBytes   = 64
+	targetBytes = 96
+	heldBytes   = 16
+	// headerBytes is an upper bound on what a batch and a record add to a group ID and a value.
+	headerBytes = 256
+)
+
+// namesBytes returns the approximate memory of topic names.
+func namesBytes(names []string) int {
+	size := nameBytes * len(names)
+	for _, name := range names {
+		size += len(name)
+	}
+	return size
+}
+
+// account adds to the size of the group's records and to its other memory.
+func (gr *group) account(records, memory int) {
+	gr.size += records + memory
+	gr.owner.Account(records, memory)
+}
+
+// checkGrowth returns store.ErrGroupFull or store.ErrStateLimit if the group may not grow by more
+// bytes, with a new record of the given size.
+func (gr *group) checkGrowth(more, record int) error {
+	switch {
+	case record+len(gr.name)+headerBytes > gr.owner.BatchLimit() || more > 0 && gr.size+more > groupBytesMax:
+		return errGroupBytes
+	case more > 0 && (gr.owner.StateBytes()+int64(more) > store.StateBytesMax || !gr.owner.MayGrow(gr.name)):
+		return store.ErrStateLimit
+	}
+	return nil
+}
+
+// Status implements store.Members.
+func (gr *group) Status() store.Status {
+	return store.Status{
+		Type: store.TypeConsumer, ProtocolType: store.ConsumerProtocolType, State: gr.state(), Members: len(gr.members), Since: gr.since,
+	}
+}
+
+// Subscription implements store.Members. It is unknown while a regex was never resolved.
+func (gr *group) Subscription() store.Subscription {
+	for _, r := range gr.regexes {
+		if r.size == 0 {
+			return nil
+		}
+	}
+	all := make(store.Subscription, len(gr.topics))
+	for name := range gr.topics {
+		all[name] = struct{}{}
+	}
+	return all
+}
+
+// MayCommit implements store.Members. A commit races with the heartbeat that raises the member
+// epoch, so an older epoch is accepted for partitions that the member has held since then
+// (KIP-1251).
+func (gr *group) MayCommit(_ store.Time, sender store.Membership, offsets []store.Commit) error {
+	m, epoch := gr.members[sender.Member], Epoch(sender.Generation)
+	switch {
+	case m == nil:
+		return store.ErrUnknownMember
+	case sender.BeforeV9 && !m.isClassic():
+		return ErrCommitVersion
+	case epoch == m.epoch:
+		return nil
+	case epoch > m.epoch:
+		return m.errEpoch()
+	}
+	for _, c := range offsets {
+		p, ok := m.assigned.find(c.Partition)
+		if !ok {
+			p, ok = m.revoking.find(c.Partition)
+		}
+		if !ok || p.topic.Value().ID != c.TopicID || epoch < p.since {
+			return m.errEpoch()
+		}
+	}
+	return nil
+}
+
+// MayFetch implements store.Members.
+func (gr *group) MayFetch(sender store.Membership) error {
+	switch m := gr.members[sender.Member]; {
+	case m == nil:
+		return store.ErrUnknownMember
+	case Epoch(sender.Generation) != m.epoch:
+		return m.errEpoch()
+	}
+	return nil
+}
+
+// errEpoch returns the error for a commit or fetch with a wrong epoch, in the member's protocol.
+func (m *member) errEpoch() error {
+	if m.isClassic() {
+		return store.ErrIllegalGeneration
+	}
+	return ErrStaleEpoch
+}
+
+// Restamp implements store.Members.
+func (gr *group) Restamp(since store.Instant) {
+	gr.since = since
+	gr.writeHeader()
+}
+
+// Drop implements store.Members.
+func (gr *group) Drop() {
+	gr.write(key{kind: headerKind}, nil, &gr.headerSize)
+	gr.detach()
+}
+
+// LiveRecords implements store.Members.
+func (gr *group) LiveRecords(record func(store.Record)) {
+	live := func(k key, size int, value func() []byte) {
+		if size > 0 {
+			record(store.Record{Key: k.encode(gr.name), Value: value()})
+		}
+	}
+	live(key{kind: headerKind}, gr.headerSize, gr.header.value)
+	for _, m := range gr.sortedMembers() {
+		live(m.key(profileKind), m.profileSize, m.profile.value)
+		live(m.key(progressKind), m.progressSize, m.progress.value)
+		live(m.key(targetKind), m.targetSize, m.target.value)
+	}
+	for _, pattern := range slices.Sorted(maps.Keys(gr.regexes)) {
+		r := gr.regexes[pattern]
+		live(regexKey(pattern), r.size, r.value)
+	}
+}

@@ -31,10 +31,11 @@
 //  5. At most one member has a given group.instance.id.
 //  6. A request costs time and log bytes in proportion to its member, unless it assigns or converts
 //     the group. A group is assigned at most once per assignment interval.
-//  7. Memory is limited (size.go), and every record fits in one batch of the log.
+//  7. Memory is limited (checkGrowth), and every record fits in one batch of the log.
 package consumer
 
 import (
+	"errors"
 	"math"
 
 	"github.com/oncemq/oncemq/internal/consumergroup/assignor"
@@ -128,3 +129,110 @@ func (g *Groups) SetTopics(topics Topics) {
 
 // IsConsumerGroup reports whether a group exists and has the type store.TypeConsumer.
 func (g *Groups) IsConsumerGroup(name string) bool { return g.groups[name] != nil }
+
+// Request errors beyond those of packages store and classic, each with the Kafka error code to
+// which the server maps it. They are often wrapped, and the whole text is meant for the client.
+var (
+	ErrInvalidRequest      = errors.New("invalid request")                                      // 42
+	ErrFencedEpoch         = errors.New("member epoch is fenced")                               // 110
+	ErrUnreleasedInstance  = errors.New("group.instance.id is still in use by another member")  // 111
+	ErrUnsupportedAssignor = errors.New("unsupported assignor")                                 // 112
+	ErrStaleEpoch          = errors.New("member epoch is stale")                                // 113
+	ErrInvalidRegex        = errors.New("invalid regular expression")                           // 128
+	ErrCommitVersion       = errors.New("the consumer protocol needs OffsetCommit v9 or later") // 35
+	// 35
+	ErrDisabled = errors.New("the consumer protocol is disabled by group.coordinator.rebalance.protocols; use group.protocol=classic")
+	// 14 (retriable); see Groups.SetTopics
+	ErrNoTopics = errors.New("coordinator has not confirmed its topic metadata")
+)
+
+// tasksMax limits the unfinished tasks of one Groups. A later heartbeat starts the task that had no
+// room. Regexes may use only half, so that slow ones delay no assignment.
+const tasksMax = 128
+
+// Task is work that would delay other groups: resolving a regex, or assigning a large group.
+type Task interface {
+	// Step does some of the work and reports whether all is done. It does not touch Groups, so any
+	// goroutine may call it.
+	Step() (done bool)
+
+	finish(now store.Time)
+}
+
+// TakeTasks returns the tasks that were started since the last call. The caller must call Step
+// until a task is done, and then Finish.
+func (g *Groups) TakeTasks() []Task {
+	tasks := g.tasks
+	g.tasks = nil
+	return tasks
+}
+
+// Finish applies the result of a task that is done.
+func (g *Groups) Finish(now store.Time, t Task) {
+	g.running--
+	t.finish(now)
+}
+
+func (g *Groups) start(t Task) {
+	g.running++
+	g.tasks = append(g.tasks, t)
+}
+
+// Description is a group in a ConsumerGroupDescribe response.
+type Description struct {
+	Group, State           string
+	Epoch, AssignmentEpoch Epoch
+	Assignor               string
+	Members                []DescribedMember // in the order in which they joined
+}
+
+// DescribedMember is a member in a ConsumerGroupDescribe response. The caller may retain Topics but
+// not modify it.
+type DescribedMember struct {
+	Member               string
+	Instance, Rack       *string
+	Epoch                Epoch
+	ClientID, ClientHost string
+	Topics               []string
+	Regex                *string
+	Assignment, Target   []TopicPartitions
+	Classic              bool // the member uses the classic protocol
+}
+
+// DescribeConsumer handles ConsumerGroupDescribe for one group. The error wraps
+// store.ErrGroupNotFound, also for a classic group.
+func (g *Groups) DescribeConsumer(name string, respond func(*Description, error)) {
+	gr := g.groups[name]
+	if gr == nil {
+		respond(nil, g.notFound(name))
+		return
+	}
+	d := &Description{Group: name, State: gr.state(), Epoch: gr.epoch, AssignmentEpoch: gr.assignmentEpoch, Assignor: gr.assignor()}
+	for _, m := range gr.sortedMembers() {
+		d.Members = append(d.Members, DescribedMember{
+			Member: m.id, Instance: nullable(m.instance), Rack: nullable(m.rack), Epoch: m.epoch,
+			ClientID: m.clientID, ClientHost: m.clientHost, Topics: m.topics.names, Regex: nullable(m.regex),
+			Assignment: m.assigned.topics(), Target: m.target.topics(), Classic: m.isClassic(),
+		})
+	}
+	respond(d, nil)
+}
+
+// DescribeItems returns the approximate number of members, topic names and partitions in a group's
+// Description, in constant time.
+func (g *Groups) DescribeItems(name string) int {
+	if gr := g.groups[name]; gr != nil {
+		return len(gr.members) + gr.size/nameBytes
+	}
+	return 0
+}
+
+// Describe handles DescribeGroups for one group. It responds with nil unless that is a classic
+// group.
+func (g *Groups) Describe(name string, respond func(*classic.Description)) {
+	if g.IsConsumerGroup(name) {
+		respond(nil)
+		return
+	}
+	g.classic.Describe(name, respond)
+}

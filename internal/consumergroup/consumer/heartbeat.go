@@ -13,7 +13,7 @@ func (g *Groups) ConsumerHeartbeat(now store.Time, r *Request, respond func(Hear
 	var err error
 	switch h, gr := &r.heartbeat, g.groups[r.heartbeat.Group]; {
 	case h.Epoch == JoinEpoch:
-		a, err = g.join(now, r)
+		a, err = g.joinConsumer(now, r)
 	case gr == nil:
 		err = g.notFound(h.Group)
 	case h.Epoch < JoinEpoch:
@@ -33,8 +33,9 @@ func (g *Groups) notFound(name string) error {
 	return fmt.Errorf("%w: %.100q", store.ErrGroupNotFound, name)
 }
 
-// join handles member epoch 0: a new member, a fenced one, or a new instance of a static one.
-func (g *Groups) join(now store.Time, r *Request) (Heartbeated, error) {
+// joinConsumer handles member epoch 0: a new member, a fenced one, or a new instance of a static
+// one.
+func (g *Groups) joinConsumer(now store.Time, r *Request) (Heartbeated, error) {
 	h := &r.heartbeat
 	p := profile{id: h.Member, instance: text(h.Instance), topics: newTopicList(nil)}
 	if p.id == "" {

@@ -53,6 +53,11 @@ func (m *member) wants(p partition) bool { return m.target.has(p) && m.subscribe
 //
 // A member first revokes, at its old epoch, so that it can still commit. It then takes the
 // assignment epoch and every partition of its target that nobody holds.
+//
+// Suppose that A has partitions 0 and 1 at epoch 2 when B joins, and that the new targets give
+// partition 1 to B. B gets epoch 3 but no partition, because both would otherwise process the same
+// records. A's next heartbeat tells it to keep only partition 0, still at epoch 2. When A reports
+// that it owns only that one, it gets epoch 3, and B's next heartbeat returns partition 1.
 func (m *member) reconcile(owns func(partition) bool) (changed bool) {
 	if m.epoch <= JoinEpoch { // a new member, or a new instance of a static one
 		owns = func(partition) bool { return false }

@@ -1,6 +1,9 @@
 package coordinator
 
 import (
+	"cmp"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/consumergroup/consumer"
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
 )
@@ -86,4 +89,167 @@ func receive[A any](s *shard, caller Caller, from <-chan A) (A, error) {
 	default:
 		return *new(A), ErrNotCoordinator
 	}
+}
+
+const (
+	// stepItems is the number of groups, members or offsets that a shard handles for one request
+	// before it serves others. Only the whole state of one group is never split.
+	stepItems = 4096
+	// gatheredMax limits the members and offsets that one request reads without naming them.
+	gatheredMax = 1 << 20
+)
+
+// executeRows runs a request with n rows for one consumer group in steps. Each step handles the
+// rows from first to next(first), and is committed before the next starts. The last one waits for a
+// ReadIndex round if any step needs one.
+func executeRows(s *shard, caller Caller, n int, next func(first int) int, needsReadIndex func(rowResults) bool,
+	handle func(g *consumer.Groups, now store.Time, first, end int) rowResults,
+) ([]error, error) {
+	rows := make([]error, 0, n)
+	for needed := false; ; {
+		first, earlier := len(rows), needed
+		end := next(first)
+		a, err := executeOn(s, caller,
+			func(a rowResults) bool { return a.err != nil || end == n && (earlier || needsReadIndex(a)) },
+			func(g *consumer.Groups, now store.Time, respond func(rowResults)) {
+				respond(handle(g, now, first, end))
+			})
+		if err = cmp.Or(err, a.err); err != nil {
+			return nil, err
+		}
+		if rows, needed = append(rows, a.rows...), needed || needsReadIndex(a); end == n {
+			return rows, nil
+		}
+	}
+}
+
+// Result is the outcome for one of the consumer groups of a request. Value is zero if Err is set.
+type Result[V any] struct {
+	Value V
+	Err   error
+}
+
+// bulk is a request with items for any number of consumer groups. It needs one ReadIndex round per
+// shard, all of which run at the same time, and no goroutine.
+type bulk[I, V any] struct {
+	items  []I
+	writes bool
+	group  func(I) string
+	// cost returns the members and offsets that run will handle, and how many of them it will
+	// return although the request does not name them.
+	cost func(*consumer.Groups, I) (handled, gathered int)
+	run  func(*consumer.Groups, store.Time, I) Result[V]
+}
+
+// gathering counts what a request has read. large is set once Caller.Large has admitted it.
+type gathering struct {
+	count int
+	large bool
+}
+
+// admit calls Caller.Large.
+func (t *gathering) admit(caller Caller) error {
+	if caller.Large != nil && !caller.Large() {
+		return ErrNotCoordinator
+	}
+	t.large = true
+	return nil
+}
+
+// execute returns one result per item.
+func (b *bulk[I, V]) execute(c *Coordinator, caller Caller) []Result[V] {
+	results := make([]Result[V], len(b.items))
+	topic, ok := c.node.Topics().ByName(metadata.OffsetsTopic)
+	if !ok {
+		for i := range results {
+			results[i].Err = ErrNotCoordinator
+		}
+		return results
+	}
+	type part struct {
+		indexes []int // into b.items
+		last    pending[bool]
+		err     error
+	}
+	parts := make([]part, len(topic.Partitions))
+	for i, item := range b.items {
+		p := &parts[PartitionOf(b.group(item), len(parts))]
+		p.indexes = append(p.indexes, i)
+	}
+	var total gathering
+	for i := range parts {
+		if p := &parts[i]; len(p.indexes) > 0 {
+			var s *shard
+			s, p.err = c.shardForPartition(partitionID{topic.ID, int32(i)})
+			if p.err == nil {
+				p.last, p.err = b.executeOn(s, caller, p.indexes, &total, results)
+			}
+		}
+	}
+	for _, p := range parts {
+		if len(p.indexes) > 0 && p.err == nil {
+			_, p.err = p.last.await(caller)
+		}
+		for i := 0; p.err != nil && i < len(p.indexes); i++ {
+			results[p.indexes[i]] = Result[V]{Err: p.err}
+		}
+	}
+	return results
+}
+
+// executeOn runs the items of one shard in steps and fills in their results. These are valid once
+// the returned last step has its response.
+func (b *bulk[I, V]) executeOn(s *shard, caller Caller, indexes []int, total *gathering, results []Result[V]) (last pending[bool], err error) {
+	for len(indexes) > 0 {
+		if b.writes && s.c.diskFull() {
+			return last, ErrDiskFull
+		}
+		// The step has its own variables, because it may still run after a canceled wait.
+		rest, after := indexes, *total
+		var done []Result[V]
+		last, err = start(s, caller, func(isLast bool) bool { return isLast }, func(g *consumer.Groups, now store.Time, respond func(bool)) {
+			done = b.step(g, now, rest, &after)
+			respond(len(done) == len(rest))
+		})
+		if err == nil {
+			_, err = receive(s, caller, last.taken)
+		}
+		if err != nil {
+			return last, err
+		}
+		for i, r := range done {
+			results[indexes[i]] = r
+		}
+		*total, indexes = after, indexes[len(done):]
+		switch {
+		case len(done) == 0:
+			err = total.admit(caller)
+		case b.writes && len(indexes) > 0: // other groups would wait behind all the records
+			_, err = last.await(caller)
+		}
+		if err != nil {
+			return last, err
+		}
+	}
+	return last, nil
+}
+
+// step runs the first items and returns their results. It returns none if the first item needs
+// Caller.Large.
+func (b *bulk[I, V]) step(g *consumer.Groups, now store.Time, indexes []int, total *gathering) (done []Result[V]) {
+	work := 0
+	for _, i := range indexes {
+		handled, gathered := b.cost(g, b.items[i])
+		if work += 1 + handled; len(done) > 0 && work > stepItems || !total.large && total.count+gathered > stepItems {
+			break
+		}
+		if gathered > 0 && total.count > 0 && total.count+gathered > gatheredMax {
+			work -= handled
+			done = append(done, Result[V]{Err: ErrResponseFull})
+			continue
+		}
+		total.count += gathered
+		done = append(done, b.run(g, now, b.items[i]))
+	}
+	return done
 }

@@ -2,8 +2,10 @@ package coordinator
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
@@ -29,15 +31,6 @@ func (c *Coordinator) Sync(caller Caller, s *classic.Sync) classic.Synced {
 	})
 	a.Err = cmp.Or(err, a.Err)
 	return a
-}
-
-// groupBatchLimit returns the size limit for the batch with a group's record. It leaves room for
-// the batchBytes of other records that release 0.1.0 may put in the same batch after a rollback,
-// unless the record is one that it would write itself.
-func (c *Coordinator) groupBatchLimit() int {
-	const firstReleaseRecordBytes = 8 << 20
-	limit := c.node.OffsetsBatchLimit()
-	return max(limit-batchBytes, min(limit, firstReleaseRecordBytes))
 }
 
 // Heartbeat handles Heartbeat.
@@ -196,14 +189,118 @@ func (c *Coordinator) List(caller Caller) ([]store.Listed, error) {
 	return all, nil
 }
 
-// allShards returns all shards in partition order.
-func (c *Coordinator) allShards() []*shard {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	all := make([]*shard, 0, len(c.shards))
-	for _, s := range c.shards {
-		all = append(all, s)
+// confirmWait is how long a joining member waits for a confirmation of the metadata.
+const confirmWait = time.Second
+
+// ConsumerHeartbeat handles ConsumerGroupHeartbeat. At cluster version 1 a join fails with
+// metadata.ErrNotFinalized.
+func (c *Coordinator) ConsumerHeartbeat(caller Caller, h *consumer.Heartbeat) consumer.Heartbeated {
+	r, err := c.config.Consumer.Check(h)
+	if err != nil {
+		return consumer.Heartbeated{Err: err}
 	}
-	slices.SortFunc(all, func(a, b *shard) int { return cmp.Compare(a.id.index, b.id.index) })
-	return all
+	if c.diskFull() {
+		r.ChangeErr = ErrDiskFull
+	}
+	find := c.shardForGroup
+	if h.Epoch == consumer.JoinEpoch {
+		find = c.shardForConsumerJoin
+	}
+	// A deposed coordinator could repeat an assignment that its successor has revoked, since that
+	// does not change the member epoch.
+	needsReadIndex := func(a consumer.Heartbeated) bool { return a.Err != nil || a.Assignment != nil }
+	a, err := execute(find, caller, h.Group, needsReadIndex, func(g *consumer.Groups, now store.Time, respond func(consumer.Heartbeated)) {
+		g.ConsumerHeartbeat(now, r, respond)
+	})
+	a.Err = cmp.Or(err, a.Err)
+	return a
+}
+
+// shardForConsumerJoin is shardForJoin for the consumer protocol. It waits briefly until a new
+// shard can assign partitions, because the member would otherwise get them a heartbeat interval
+// later.
+func (c *Coordinator) shardForConsumerJoin(groupID string) (*shard, error) {
+	ctx, cancel := context.WithTimeout(c.running, confirmWait)
+	defer cancel()
+	finalized := func() bool { return c.node.Topics().Version() >= metadata.Version2 }
+	if !finalized() && c.node.Refresh(ctx) != nil {
+		return nil, ErrLoading
+	}
+	if !finalized() {
+		return nil, metadata.ErrNotFinalized
+	}
+	s, err := c.shardForJoin(groupID)
+	if err == nil {
+		select {
+		case <-s.confirmed:
+		case <-s.ended:
+		case <-ctx.Done():
+		}
+	}
+	return s, err
+}
+
+// DescribeConsumer handles ConsumerGroupDescribe. The error for a classic or unknown group wraps
+// store.ErrGroupNotFound.
+func (c *Coordinator) DescribeConsumer(caller Caller, groupIDs []string) []Result[*consumer.Description] {
+	return (&bulk[string, *consumer.Description]{
+		items: groupIDs, group: itself,
+		cost: func(g *consumer.Groups, id string) (handled, gathered int) {
+			items := g.DescribeItems(id)
+			return items, items
+		},
+		run: func(g *consumer.Groups, _ store.Time, id string) (r Result[*consumer.Description]) {
+			g.DescribeConsumer(id, func(d *consumer.Description, err error) { r.Value, r.Err = d, err })
+			return r
+		},
+	}).execute(c, caller)
+}
+
+// Commit handles OffsetCommit. Unless err is set, it returns one error, or nil, per offset. The
+// topic IDs must come from this node's Topics. A commit that exceeds one batch is not atomic.
+func (c *Coordinator) Commit(caller Caller, m store.Membership, offsets []store.Commit) (partitions []error, err error) {
+	s, err := c.shardForWrite(m.Group)
+	if err != nil {
+		return nil, err
+	}
+	if err := store.CheckCommit(m.Group, len(offsets)); err != nil {
+		return nil, err
+	}
+	next := func(first int) int {
+		end := first
+		for size := 0; end < min(len(offsets), first+stepItems) && size < batchBytes; end++ {
+			size += offsets[end].RecordBytes(m.Group)
+		}
+		return end
+	}
+	return executeRows(s, caller, len(offsets), next, rowResults.failed, func(g *consumer.Groups, now store.Time, first, end int) (a rowResults) {
+		var ordered []store.Commit
+		ordered, a.err = s.orderByTopicID(m.Group, offsets[first:end])
+		if a.err == nil {
+			g.Commit(now, m, ordered, func(rows []error) { a.rows = rows })
+		}
+		return a
+	})
+}
+
+// orderByTopicID stops a late commit for a deleted topic from replacing an offset of a newer topic
+// with the same name. Such a commit was resolved before the deletion, so it counts as stored and
+// then deleted with its topic; the result repeats the stored offset in its place.
+//
+// It returns ErrLoading if the stored offset may belong to a topic that this node does not know
+// yet.
+func (s *shard) orderByTopicID(groupID string, offsets []store.Commit) ([]store.Commit, error) {
+	ordered := slices.Clone(offsets)
+	for i, c := range offsets {
+		stored, ok := s.groups.Stored(groupID, c.Partition)
+		if !ok || stored.TopicID == c.TopicID {
+			continue
+		}
+		if _, exists := s.c.node.Topics().ByID(c.TopicID); !exists {
+			ordered[i].Offset = stored
+		} else if !s.sweeping.refreshed {
+			return nil, ErrLoading
+		}
+	}
+	return ordered, nil
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"sync/atomic"
 	"time"
 
@@ -381,4 +382,74 @@ func (s *shard) drain(backoff time.Duration) bool {
 		}
 	}
 	return false
+}
+
+// workersMax limits the steps of tasks that run at once on a node.
+const workersMax = 2
+
+// startTasks runs the new tasks of the shard's groups, each on its own goroutine. consumer.Groups
+// limits their number.
+func (s *shard) startTasks() {
+	for _, task := range s.groups.TakeTasks() {
+		s.c.tasks.Go(func() { s.runTask(task) })
+	}
+}
+
+// runTask waits for its turn before each step, so that a slow regex cannot hold up other tasks.
+func (s *shard) runTask(task consumer.Task) {
+	for done := false; !done; {
+		select {
+		case s.c.workers <- struct{}{}:
+		case <-s.ctx.Done():
+			return
+		}
+		done = task.Step()
+		<-s.c.workers
+	}
+	select {
+	case s.finished <- task:
+	case <-s.ctx.Done():
+	}
+}
+
+// expiring schedules offset expiry. Each round asks the node for a new cutoff, outside the shard's
+// goroutine. One round runs at a time.
+type expiring struct {
+	due   store.Time
+	found chan cutoffResult
+}
+
+type cutoffResult struct {
+	now, cutoff time.Time
+	err         error
+}
+
+// scheduleExpiry sets the time of the next round.
+func (s *shard) scheduleExpiry() {
+	s.expiring.due = s.c.time() + store.Time(s.c.config.Offsets.ExpiryInterval())
+}
+
+// askCutoff starts a round, unless there is nothing that could expire or no space for tombstones.
+func (s *shard) askCutoff() {
+	if s.groups.Len() == 0 || s.c.diskFull() {
+		s.scheduleExpiry()
+		return
+	}
+	s.expiring.due = math.MaxInt64
+	s.c.tasks.Go(func() {
+		now, cutoff, err := s.c.node.OffsetExpiryCutoff(s.ctx)
+		s.expiring.found <- cutoffResult{now, cutoff, err}
+	})
+}
+
+// expire ends a round.
+func (s *shard) expire(result cutoffResult) {
+	s.scheduleExpiry()
+	if result.err != nil {
+		s.c.log.Debug("offset expiry postponed", "partition", s.id.index, "error", result.err)
+		return
+	}
+	s.groups.Expire(s.c.time(), store.Horizon{
+		Now: store.Timestamp(result.now.UnixMilli()), Cutoff: store.Timestamp(result.cutoff.UnixMilli()),
+	})
 }

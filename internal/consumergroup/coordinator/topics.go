@@ -1,6 +1,12 @@
 package coordinator
 
-import "github.com/oncemq/oncemq/internal/cluster/metadata"
+import (
+	"maps"
+	"math"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
+)
 
 // refreshInputs passes the node's current topics and limits to the groups.
 //
@@ -38,4 +44,67 @@ func (t viewTopics) Names() []string {
 		names[i] = topic.Name
 	}
 	return names
+}
+
+// groupBatchLimit returns the size limit for the batch with a group's record. It leaves room for
+// the batchBytes of other records that release 0.1.0 may put in the same batch after a rollback,
+// unless the record is one that it would write itself.
+func (c *Coordinator) groupBatchLimit() int {
+	const firstReleaseRecordBytes = 8 << 20
+	limit := c.node.OffsetsBatchLimit()
+	return max(limit-batchBytes, min(limit, firstReleaseRecordBytes))
+}
+
+// sweeping finds and deletes the offsets of deleted topics. Until then they are not served, because
+// readers compare topic IDs. One sweep runs at a time.
+type sweeping struct {
+	due   store.Time
+	found chan sweepResult
+	// refreshed is set once the metadata was refreshed after the load. From then on Node.Topics
+	// includes the creation of every topic that a stored offset or assignment names.
+	refreshed bool
+}
+
+type sweepResult struct {
+	deleted map[store.Topic]bool
+	err     error // of the metadata refresh
+}
+
+// refreshRetry is the time until a shard repeats its first sweep after a failure, in milliseconds.
+const refreshRetry = 1000
+
+// sweep looks for offsets of deleted topics. It refreshes the metadata first, so that a topic this
+// node has not seen yet is not mistaken for a deleted one.
+func (s *shard) sweep() {
+	s.sweeping.due = math.MaxInt64
+	topics := s.groups.Topics()
+	s.c.tasks.Go(func() {
+		if err := s.c.node.Refresh(s.ctx); err != nil {
+			s.sweeping.found <- sweepResult{err: err}
+			return
+		}
+		view := s.c.node.Topics()
+		maps.DeleteFunc(topics, func(t store.Topic, _ bool) bool {
+			known, ok := view.ByName(t.Name)
+			return ok && known.ID == t.ID
+		})
+		s.sweeping.found <- sweepResult{deleted: topics}
+	})
+}
+
+// finishSweep deletes the offsets of deleted topics and schedules the next sweep.
+func (s *shard) finishSweep(result sweepResult) {
+	now := s.c.time()
+	if len(result.deleted) > 0 && !s.c.diskFull() { // else the next sweep finds them again
+		s.groups.DeleteTopicOffsets(result.deleted)
+	}
+	s.sweeping.due = now + store.Time(s.c.config.SweepInterval.Milliseconds())
+	switch {
+	case s.sweeping.refreshed:
+	case result.err == nil:
+		s.sweeping.refreshed = true
+		close(s.confirmed)
+	default:
+		s.sweeping.due = min(s.sweeping.due, now+refreshRetry)
+	}
 }

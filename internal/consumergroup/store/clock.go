@@ -26,7 +26,13 @@ func (s Instant) Timestamp() Timestamp { return s.wall }
 // Instant returns the current time on both clocks.
 func (s *Store) Instant(now Time) Instant { return s.clock.read(now) }
 
-// clock relates the wall clock to the monotonic clock.
+// clock relates the wall clock to the monotonic clock. A record can store only a wall clock time,
+// but a step of that clock must not expire offsets that are in use.
+//
+// Suppose that offsets are kept for 7 days, and that a single node boots with a clock that is 10
+// days behind. A group commits, and then the clock is corrected, so the commit looks 10 days old.
+// This Store keeps it, because it measures the age on the monotonic clock. After a restart only the
+// record would be left, so CorrectTimestamps writes it again with a timestamp 10 days later.
 type clock struct {
 	wall  func() Timestamp
 	began Instant // the end of the replay

@@ -1,6 +1,11 @@
 package store
 
-import "cmp"
+import (
+	"cmp"
+	"encoding/binary"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
 
 // ExpiryInterval returns the time between two calls of Expire, at least 1 ms.
 func (s Settings) ExpiryInterval() Millis {
@@ -24,7 +29,7 @@ func (s *Store) Expire(now Time, h Horizon) {
 		status := gr.members.Status()
 		idle := status.State == Stable || expired(status.Since)
 		if status.State == Stable || status.State == Empty {
-			s.expireOffsetsOf(gr, func(o offset) bool {
+			s.expireOffsetsOf(gr, func(o timedOffset) bool {
 				switch age := s.clock.age(now, o.committed); o.Lifetime.tag {
 				case retentionTag:
 					own := Millis(o.Lifetime.value)
@@ -45,8 +50,8 @@ func (s *Store) Expire(now Time, h Horizon) {
 }
 
 // expireOffsetsOf removes a group's expired offsets of topics to which no member subscribes.
-func (s *Store) expireOffsetsOf(gr *group, expired func(offset) bool) {
-	candidates := gr.partitionsWhere(func(_ string, o offset) bool { return expired(o) })
+func (s *Store) expireOffsetsOf(gr *group, expired func(timedOffset) bool) {
+	candidates := gr.partitionsWhere(func(_ string, o timedOffset) bool { return expired(o) })
 	if len(candidates) == 0 {
 		return
 	}
@@ -56,4 +61,65 @@ func (s *Store) expireOffsetsOf(gr *group, expired func(offset) bool) {
 			s.deleteOffset(gr, p)
 		}
 	}
+}
+
+// Lifetime is what a client asked for the expiry of an offset. The zero value means that
+// Settings.OffsetsRetention applies from the time of the commit.
+type Lifetime struct {
+	tag   uint32 // 0, retentionTag or timestampTag
+	value int64  // in milliseconds
+}
+
+// The tagged fields of OffsetCommitValue that store a Lifetime. Kafka writes value version 1
+// instead, which has no topic ID: release 0.1.0 would delete such an offset as one of a deleted
+// topic, while it skips unknown tags. The numbers are far from Kafka's own.
+const (
+	retentionTag = 10_000
+	timestampTag = 10_001
+)
+
+// lifetimeMax limits Lifetime.value to 146 million years, so that no sum of times overflows.
+const lifetimeMax = 1 << 62
+
+// RetainFor returns the Lifetime for the retention time of OffsetCommit v2-4. It replaces
+// Settings.OffsetsRetention and counts from the commit, even if the group had members since. -1
+// means none, and other negative times mean 0.
+func RetainFor(retention Millis) Lifetime {
+	if retention == -1 {
+		return Lifetime{}
+	}
+	return newLifetime(retentionTag, int64(retention))
+}
+
+// CommittedAt returns the Lifetime for the commit timestamp of OffsetCommit v1, which replaces the
+// time of the commit. -1 means none.
+func CommittedAt(t Timestamp) Lifetime {
+	if t == -1 {
+		return Lifetime{}
+	}
+	return newLifetime(timestampTag, int64(t))
+}
+
+func newLifetime(tag uint32, value int64) Lifetime {
+	return Lifetime{tag, min(max(value, 0), lifetimeMax)}
+}
+
+// store adds l to a record's value.
+func (l Lifetime) store(v *kmsg.OffsetCommitValue) {
+	if l.tag != 0 {
+		v.UnknownTags.Set(l.tag, binary.BigEndian.AppendUint64(nil, uint64(l.value)))
+	}
+}
+
+// lifetimeOf returns the Lifetime that a record's value stores.
+func lifetimeOf(v *kmsg.OffsetCommitValue) (l Lifetime) {
+	if v.UnknownTags.Len() == 0 {
+		return l
+	}
+	v.UnknownTags.Each(func(tag uint32, b []byte) {
+		if (tag == retentionTag || tag == timestampTag) && len(b) == 8 {
+			l = newLifetime(tag, int64(binary.BigEndian.Uint64(b)))
+		}
+	})
+	return l
 }

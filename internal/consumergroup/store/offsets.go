@@ -21,8 +21,8 @@ type Offset struct {
 	Lifetime    Lifetime
 }
 
-// offset is an Offset with the time of its commit.
-type offset struct {
+// timedOffset is an Offset with the time of its commit.
+type timedOffset struct {
 	Offset
 	committed Instant
 }
@@ -58,7 +58,7 @@ func (s *Store) Commit(now Time, m Membership, offsets []Commit, respond func(pa
 		case !s.canStore(m.Group, c):
 			errs[i] = ErrStateLimit
 		default:
-			o := offset{c.Offset, committed}
+			o := timedOffset{c.Offset, committed}
 			s.putOffset(s.group(m.Group), c.Partition, o)
 			s.records = append(s.records, offsetRecord(m.Group, c.Partition, o))
 		}
@@ -93,13 +93,13 @@ func (s *Store) mayCommit(now Time, m Membership, offsets []Commit) error {
 }
 
 // putOffset sets an offset in memory.
-func (s *Store) putOffset(gr *group, p Partition, o offset) {
+func (s *Store) putOffset(gr *group, p Partition, o timedOffset) {
 	topic := gr.offsets[p.Topic]
 	if topic == nil {
 		if gr.offsets == nil {
-			gr.offsets = map[string]map[int32]offset{}
+			gr.offsets = map[string]map[int32]timedOffset{}
 		}
-		topic = map[int32]offset{}
+		topic = map[int32]timedOffset{}
 		gr.offsets[p.Topic] = topic
 	}
 	if old, ok := topic[p.Index]; ok {
@@ -241,7 +241,7 @@ func (s *Store) Topics() map[Topic]bool {
 // these topic IDs.
 func (s *Store) DeleteTopicOffsets(deleted map[Topic]bool) {
 	for _, gr := range s.sorted() {
-		for _, p := range gr.partitionsWhere(func(topic string, o offset) bool { return deleted[Topic{topic, o.TopicID}] }) {
+		for _, p := range gr.partitionsWhere(func(topic string, o timedOffset) bool { return deleted[Topic{topic, o.TopicID}] }) {
 			s.deleteOffset(gr, p)
 		}
 		s.dropUnused(gr)
@@ -249,7 +249,7 @@ func (s *Store) DeleteTopicOffsets(deleted map[Topic]bool) {
 }
 
 // partitionsWhere returns the partitions whose committed offset matches, in order.
-func (gr *group) partitionsWhere(matches func(topic string, o offset) bool) []Partition {
+func (gr *group) partitionsWhere(matches func(topic string, o timedOffset) bool) []Partition {
 	var found []Partition
 	for topic, partitions := range gr.offsets {
 		for index, o := range partitions {

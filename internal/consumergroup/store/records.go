@@ -82,7 +82,7 @@ func (s *Store) replayOffset(r Record) error {
 	if value.Version < 3 {
 		value.LeaderEpoch = -1
 	}
-	s.putOffset(s.group(key.Group), p, offset{
+	s.putOffset(s.group(key.Group), p, timedOffset{
 		Offset{TopicID: value.TopicID, Offset: value.Offset, LeaderEpoch: value.LeaderEpoch, Metadata: value.Metadata, Lifetime: lifetimeOf(&value)},
 		Instant{wall: Timestamp(value.CommitTimestamp)},
 	})
@@ -94,7 +94,7 @@ func offsetKey(group string, p Partition) []byte {
 		AppendTo(make([]byte, 0, 10+len(group)+len(p.Topic)))
 }
 
-func offsetRecord(group string, p Partition, o offset) Record {
+func offsetRecord(group string, p Partition, o timedOffset) Record {
 	value := kmsg.OffsetCommitValue{
 		Version: offsetValueVersion, Offset: o.Offset.Offset, LeaderEpoch: o.LeaderEpoch, Metadata: o.Metadata,
 		CommitTimestamp: int64(o.committed.wall), TopicID: o.TopicID,
@@ -104,7 +104,7 @@ func offsetRecord(group string, p Partition, o offset) Record {
 }
 
 // offsetBytes returns the approximate size of an offset's record.
-func offsetBytes(group string, p Partition, o offset) int64 {
+func offsetBytes(group string, p Partition, o timedOffset) int64 {
 	return int64(50 + len(group) + len(p.Topic) + len(o.Metadata))
 }
 

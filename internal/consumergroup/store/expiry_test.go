@@ -11,7 +11,7 @@ import (
 func TestLifetimeIsStoredInTaggedFields(t *testing.T) {
 	p := Partition{"t", 1}
 	for _, lifetime := range []Lifetime{RetainFor(30 * 86_400_000), CommittedAt(5)} {
-		r := offsetRecord("g", p, offset{Offset{TopicID: [16]byte{8}, Offset: 7, Lifetime: lifetime}, Instant{wall: 1000}})
+		r := offsetRecord("g", p, timedOffset{Offset{TopicID: [16]byte{8}, Offset: 7, Lifetime: lifetime}, Instant{wall: 1000}})
 		var v kmsg.OffsetCommitValue
 		if err := v.ReadFrom(r.Value); err != nil || v.Version != 4 || v.TopicID != [16]byte{8} || v.Offset != 7 || v.CommitTimestamp != 1000 {
 			t.Errorf("value = %+v, %v", v, err)

@@ -2,6 +2,7 @@ package store
 
 import (
 	"bytes"
+	"cmp"
 	"maps"
 	"slices"
 
@@ -52,14 +53,14 @@ type Clamp struct {
 	Committed int64
 }
 
-// Clamp returns the moves that bring every committed offset from floor on into the range from low
-// to high inclusive, ordered by group. It does not apply them.
-func (c *Commits) Clamp(floor, low, high int64) []Clamp {
+// Clamp returns the moves that bring the committed offsets into the range from low to high
+// inclusive, ordered by group. It leaves out the offsets below ignoreBelow, and applies nothing.
+func (c *Commits) Clamp(ignoreBelow, low, high int64) []Clamp {
 	var clamps []Clamp
 	for _, name := range slices.Sorted(maps.Keys(c.byGroup)) {
 		value := c.byGroup[name]
 		from, to := value.Offset, min(max(value.Offset, low), high)
-		if from < floor || from == to {
+		if from < ignoreBelow || from == to {
 			continue
 		}
 		value.Version, value.Offset, value.LeaderEpoch = offsetValueVersion, to, -1
@@ -69,4 +70,57 @@ func (c *Commits) Clamp(floor, low, high int64) []Clamp {
 		})
 	}
 	return clamps
+}
+
+// CommitSet is Commits for all partitions.
+type CommitSet struct {
+	topicID     func(Partition) ([16]byte, bool)
+	byPartition map[Partition]*Commits
+}
+
+// NewCommitSet returns an empty set. topicID returns the ID of a partition's topic, or false if the
+// partition does not exist.
+func NewCommitSet(topicID func(Partition) ([16]byte, bool)) *CommitSet {
+	return &CommitSet{topicID: topicID, byPartition: map[Partition]*Commits{}}
+}
+
+// Replay is like Commits.Replay.
+func (s *CommitSet) Replay(r Record) {
+	var key kmsg.OffsetCommitKey
+	if version := versionOf(r.Key); version < 0 || version > offsetKeyVersion || key.ReadFrom(r.Key) != nil {
+		return
+	}
+	p := Partition{key.Topic, key.Partition}
+	if s.byPartition[p] == nil {
+		id, exists := s.topicID(p)
+		if !exists {
+			return
+		}
+		s.byPartition[p] = NewCommits(p, id)
+	}
+	s.byPartition[p].Replay(r)
+}
+
+// Partitions returns the partitions for which offsets were committed, by topic and index.
+func (s *CommitSet) Partitions() []Partition {
+	return slices.SortedFunc(maps.Keys(s.byPartition), func(a, b Partition) int {
+		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Index, b.Index))
+	})
+}
+
+// Of returns the commits for one of Partitions.
+func (s *CommitSet) Of(p Partition) *Commits { return s.byPartition[p] }
+
+// CommitsByPartition is Commits for several partitions.
+type CommitsByPartition map[Partition]*Commits
+
+// Replay passes the next record of the log to the Commits of its partition, if there are any.
+func (c CommitsByPartition) Replay(r Record) {
+	var key kmsg.OffsetCommitKey
+	if version := versionOf(r.Key); version < 0 || version > offsetKeyVersion || key.ReadFrom(r.Key) != nil {
+		return
+	}
+	if commits, ok := c[Partition{key.Topic, key.Partition}]; ok {
+		commits.Replay(r)
+	}
 }
