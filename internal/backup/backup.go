@@ -245,3 +245,46 @@ func (r *run) update(ctx context.Context, l *logCopy) error {
 	}
 	return nil
 }
+
+// Progress counts the work of a run. Any goroutine may read it. The totals may grow, and
+// TotalBytes is 0 if it is unknown.
+type Progress struct {
+	Partitions, TotalPartitions atomic.Int64
+	Bytes, TotalBytes           atomic.Int64
+	// underway is how much is done of the partitions that are being copied, in shares.
+	underway atomic.Int64
+}
+
+// shares is the number of steps in which the copy of one partition counts as progress.
+const shares = 1000
+
+// Part estimates how much of the work is done, from 0 to 1.
+func (p *Progress) Part() float64 {
+	if total := p.TotalBytes.Load(); total > 0 {
+		return min(float64(p.Bytes.Load())/float64(total), 1)
+	}
+	return min(float64(shares*p.Partitions.Load()+p.underway.Load())/float64(shares*max(p.TotalPartitions.Load(), 1)), 1)
+}
+
+// workers is the number of partitions that are copied at once. Each holds about 2 MiB, or twice its
+// largest batch or snapshot.
+const workers = 8
+
+// forEach calls do for 0 to n-1 on several goroutines. The first error cancels the rest.
+func forEach(ctx context.Context, n int, do func(ctx context.Context, i int) error) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	var group sync.WaitGroup
+	var started atomic.Int64
+	for range min(n, workers) {
+		group.Go(func() {
+			for i := int(started.Add(1)) - 1; i < n && ctx.Err() == nil; i = int(started.Add(1)) - 1 {
+				if err := do(ctx, i); err != nil {
+					cancel(err)
+				}
+			}
+		})
+	}
+	group.Wait()
+	return context.Cause(ctx)
+}

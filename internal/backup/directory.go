@@ -13,6 +13,18 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
+// Errors for an unusable directory. They are returned wrapped, with details.
+var (
+	// ErrInUse means that another process has locked the directory.
+	ErrInUse = errors.New("directory is in use by another process")
+	// ErrNewerFormat means that a newer version wrote the backup, or runs the cluster.
+	ErrNewerFormat = errors.New("a newer version of oncemq is needed")
+	// ErrCorrupt means that the backup is corrupt or incomplete.
+	ErrCorrupt = errors.New("backup is corrupt or incomplete")
+	// ErrDiverged means that the backup has data that the cluster has lost.
+	ErrDiverged = errors.New("the backup has data that the cluster has lost")
+)
+
 // Names in a backup directory. A data directory has the same lock file.
 const (
 	lockName          = "LOCK"
@@ -81,7 +93,7 @@ func (d directory) checkOwn() error {
 }
 
 // markFirstRun records that the files of a directory without a manifest may be removed. It returns
-// ErrCorrupt if there are files without that mark, because they are a backup that has lost its
+// ErrCorrupt if there are files without firstRunName, because they are a backup that has lost its
 // manifest. The caller must sync the directory.
 func (d directory) markFirstRun() error {
 	names, err := d.fs.List(d.path)

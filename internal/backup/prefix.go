@@ -76,8 +76,8 @@ func (c *copier) copyPrefix(ctx context.Context, encoded []byte) error {
 	return nil
 }
 
-// copyFiles copies those of the leader's files that the directory lacks: a pass or a merge keeps the
-// ones that it does not change.
+// copyFiles copies those of the leader's files that the directory lacks: a pass or a merge keeps
+// the ones that it does not change.
 func (c *copier) copyFiles(ctx context.Context, files []prefix.File) error {
 	for _, f := range files {
 		name := prefixFileName(c.log.Group, f)
@@ -146,7 +146,8 @@ func (r *restorer) verifyPrefix(ctx context.Context, l *logCopy) error {
 	return nil
 }
 
-// restorePrefix verifies a log's prefix and key runs, and installs them in the replica that w has finished.
+// restorePrefix verifies a log's prefix and key runs, and installs them in the replica that w has
+// finished.
 func (r *restorer) restorePrefix(ctx context.Context, l *logCopy, w *groupWriter) error {
 	if l.Prefix.IsZero() && l.Keys.IsZero() {
 		return nil
@@ -180,4 +181,43 @@ func (r *restorer) restorePrefix(ctx context.Context, l *logCopy, w *groupWriter
 		return err
 	}
 	return receiver.Promote()
+}
+
+// keysCopy is the copy of a partition's key runs: a manifest that has only Runs and KeysEnd.
+type keysCopy struct{ manifestText }
+
+// IsZero reports whether the partition has never written a run.
+func (k keysCopy) IsZero() bool { return k.KeysEnd == 0 }
+
+// decodeKeys decodes adminapi.LogRange.Keys.
+func decodeKeys(encoded []byte) (k keysCopy, err error) {
+	if encoded == nil {
+		return k, nil
+	}
+	if k.Manifest, err = prefix.DecodeManifest("key runs of the leader", encoded); err != nil {
+		return k, fmt.Errorf("%w: %w", ErrNewerFormat, err)
+	}
+	return k, nil
+}
+
+// keysNeeded returns the offset below which the snapshots need key runs.
+func (l *logCopy) keysNeeded() (needed batch.Offset) {
+	for _, s := range l.Segments {
+		needed = max(needed, s.KeysNeeded)
+	}
+	return needed
+}
+
+// copyKeys replaces the copy's key runs with the leader's, unless those end too early for the
+// snapshots of an earlier leader. It prefers the leader's even if the copy's suffice, because they
+// lack the keys of any records that the cluster has given up.
+func (c *copier) copyKeys(ctx context.Context) error {
+	if c.leaderKeys.KeysEnd < c.log.keysNeeded() {
+		return nil
+	}
+	if err := c.copyFiles(ctx, c.leaderKeys.Runs); err != nil {
+		return err
+	}
+	c.log.Keys = c.leaderKeys
+	return nil
 }

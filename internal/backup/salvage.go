@@ -58,8 +58,8 @@ func lossOf(was, kept logCopy) raftlog.Loss {
 	}
 }
 
-// settle makes the state of a restored partition agree with its records. Even without corruption, its key
-// runs may be newer than its log.
+// settle makes the state of a restored partition agree with its records. Even without corruption,
+// its key runs may be newer than its log.
 func (r *restorer) settle(l *restoredLog, w *groupWriter) error {
 	if l.loss.Head.Len() == 0 && !l.loss.Truncates && len(l.corrupt) == 0 && l.Keys.KeysEnd <= l.End.Offset {
 		return nil
@@ -120,4 +120,38 @@ func (r *restorer) newestSegments(ctx context.Context, l logCopy) (logCopy, erro
 		}
 	}
 	return kept, nil
+}
+
+// keyLoss is what a restore with RestoreOptions.SkipCorrupt loses of a partition's key runs.
+type keyLoss struct {
+	// corrupt are the offsets of the runs that are left out.
+	corrupt []raftlog.OffsetRange
+	// forgotten are the offsets of records that are not lost, but whose keys the restored log cannot
+	// supply.
+	forgotten []raftlog.OffsetRange
+}
+
+// salvageKeys removes the corrupt runs from kept, which is what remains of was.
+func (r *restorer) salvageKeys(ctx context.Context, was logCopy, kept *logCopy) (loss keyLoss, _ error) {
+	if len(kept.Segments) == 0 { // the secret is in the snapshots
+		kept.Keys = keysCopy{}
+		if end := max(kept.End.Offset, was.LogStart); len(was.Keys.Runs) > 0 && was.Keys.Runs[0].First < end {
+			loss.forgotten = []raftlog.OffsetRange{{First: was.Keys.Runs[0].First, Next: end}}
+		}
+		return loss, nil
+	}
+	kept.Keys.Runs = nil
+	for _, f := range was.Keys.Runs {
+		switch err := r.backup.readFile(ctx, was.Group, f, r.Progress, io.Discard); {
+		case err == nil:
+			kept.Keys.Runs = append(kept.Keys.Runs, f)
+		case isDamage(err):
+			loss.corrupt = append(loss.corrupt, raftlog.OffsetRange{First: f.First, Next: f.Next})
+		default:
+			return loss, err
+		}
+	}
+	restorable := raftlog.OffsetRange{First: kept.logNeededFrom(), Next: max(was.End.Offset, was.Keys.KeysEnd)}
+	loss.forgotten = raftlog.Subtract(loss.corrupt, []raftlog.OffsetRange{{First: was.LogStart, Next: kept.LogStart}, restorable})
+	return loss, nil
 }
