@@ -1,10 +1,25 @@
+// Package adminclient reads the state of a cluster as a Kafka client, for the commands and the HTTP
+// API. It prints nothing, and its JSON types are the output of both.
+//
+// Lists are requested in pages (AskInPages), from the partitions' leaders if necessary
+// (AskLeaders). Each item gets its own result, so a node that is slow or down costs one timeout and
+// only its own items. Failures collects the errors of those items. Call sends OnceMQ's own
+// operations.
 package adminclient
 
 import (
+	"context"
+	"errors"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
+
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
 // Timeouts limit the waits of a Client. A context's deadline shortens them.
@@ -26,8 +41,8 @@ type Client struct {
 	Timeouts Timeouts
 }
 
-// New returns a Client that uses client, which the caller closes. Topic lookups may be as old as the
-// client's kgo.MetadataMinAge, which should be RetryInterval.
+// New returns a Client that uses client, which the caller closes. Topic lookups may be as old as
+// the client's kgo.MetadataMinAge, which should be RetryInterval.
 func New(client *kgo.Client, t Timeouts) *Client {
 	return &Client{Kafka: client, Admin: kadm.NewClient(client), Timeouts: t}
 }
@@ -35,3 +50,67 @@ func New(client *kgo.Client, t Timeouts) *Client {
 func (c *Client) topicPages() Paging { return Paging{500, LongPageBytes, c.Timeouts.Request} }
 
 func (c *Client) partitionPages() Paging { return Paging{1000, LongPageBytes, c.Timeouts.Leader} }
+
+const (
+	// responseMargin is the extra wait for the node's own timeout error, which names the cause.
+	responseMargin = 2 * time.Second
+	// adminSoftwareVersion accompanies adminapi.SoftwareName, which is invalid without a version.
+	adminSoftwareVersion = "1"
+)
+
+// The errors of Call for a broker without OnceMQ's own API.
+var (
+	ErrOldRelease = errors.New("the broker runs OnceMQ 0.1.0, which does not support this command: upgrade all nodes, then run `oncemq cluster finalize`")
+	ErrNotOnceMQ  = errors.New("the broker is not OnceMQ: use Kafka's tools, such as kafka-reassign-partitions and kafka-metadata-quorum")
+)
+
+// Options let a client send the operations of package adminapi.
+func Options() []kgo.Opt {
+	versions := kversion.Stable()
+	versions.SetMaxKeyVersion(int16(wire.KeyAdmin), 0)
+	return []kgo.Opt{kgo.ClientID("oncemq"), kgo.MaxVersions(versions), kgo.SoftwareNameAndVersion(adminapi.SoftwareName, adminSoftwareVersion)}
+}
+
+// RejectedError is a node's error response to an operation.
+type RejectedError struct{ error }
+
+func (e RejectedError) Unwrap() error { return e.error }
+
+// Call sends an operation to a node, once.
+func Call[A, R any](ctx context.Context, node *kgo.Broker, o adminapi.Operation[A, R], arguments A, timeout time.Duration) (result R, err error) {
+	req, err := o.Request(arguments, timeout)
+	if err != nil {
+		return result, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout+responseMargin)
+	defer cancel()
+	response, err := node.Request(ctx, req)
+	if err != nil {
+		return result, explainUnsupported(ctx, node, err)
+	}
+	resp := response.(*wire.AdminResponse)
+	if err := BrokerError(kerr.ErrorForCode(resp.ErrorCode), resp.ErrorMessage); err != nil {
+		return result, RejectedError{err}
+	}
+	return o.DecodeResult(resp.Result)
+}
+
+// explainUnsupported replaces the error of a request if the broker does not have the API.
+func explainUnsupported(ctx context.Context, node *kgo.Broker, cause error) error {
+	if IsUnreachable(cause) {
+		return cause
+	}
+	req := kmsg.NewPtrApiVersionsRequest()
+	req.ClientSoftwareName, req.ClientSoftwareVersion = adminapi.SoftwareName, adminSoftwareVersion
+	resp, err := req.RequestWith(ctx, node)
+	if err != nil {
+		return cause
+	}
+	switch versions := kversion.FromApiVersionsResponse(resp); {
+	case versions.HasKey(int16(wire.KeyAdmin)):
+		return cause
+	case versions.HasKey(int16(kmsg.EndTxn)): // OnceMQ has no transactions
+		return ErrNotOnceMQ
+	}
+	return ErrOldRelease
+}

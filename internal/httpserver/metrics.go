@@ -13,6 +13,8 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
+	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
+	"github.com/oncemq/oncemq/internal/replication/partition"
 )
 
 const (
@@ -279,4 +281,142 @@ func (t *totals) addTopic(n *node.Node, topic *metadata.Topic, s sink) {
 		t.keyedTopics++
 		s.putTopicKeys(topic.Name, keys)
 	}
+}
+
+var (
+	patched        = counter("oncemq_patched_total", "Corrupt ranges of segments (range) and snapshots (snapshot) that were repaired in place.", "kind")
+	patchedEntries = counter("oncemq_patched_entries_total", "Log entries that were rewritten from other replicas.")
+	scrubbedBytes  = counter("oncemq_scrub_bytes_total", "Bytes that the scrubber has read.")
+	scrubFindings  = counter("oncemq_scrub_corrupt_files_total", "Corrupt segments and snapshots that the scrubber has found.")
+	scrubCompleted = gauge("oncemq_scrub_completed_timestamp_seconds", "Unix time at which the scrubber last finished a pass, or 0.")
+	writesHung     = gauge("oncemq_disk_writes_hung", "1 while the probe file could not be written and synced for 5 s, else 0. The node avoids leadership meanwhile.")
+)
+
+func (s sink) putRepair(v node.RepairStats) {
+	s.put(patched, v.PatchedRanges, "range")
+	s.put(patched, v.PatchedSnapshots, "snapshot")
+	s.put(patchedEntries, v.PatchedEntries)
+	s.put(scrubbedBytes, v.ScrubbedBytes)
+	s.put(scrubFindings, v.ScrubFindings)
+	s.put(scrubCompleted, v.ScrubCompleted/1000)
+	s.put(writesHung, boolToInt(v.WritesHung))
+}
+
+// Metrics of idempotency keys.
+var (
+	keyDuplicates    = counter("oncemq_dedup_duplicates_total", "Records that were acknowledged and not stored, because their idempotency key was known.")
+	keyConflicts     = counter("oncemq_dedup_conflicts_total", "Records with a known idempotency key and another payload, whether dropped or rejected.")
+	keysMissing      = counter("oncemq_dedup_missing_keys_total", "Records without an idempotency key for a topic with dedup.by, whether stored or rejected.")
+	keysEvicted      = counter("oncemq_dedup_early_evictions_total", "Idempotency keys that dedup.keys.max evicted before the end of their window.")
+	keysUnrouted     = counter("oncemq_dedup_keys_without_record_key_total", "Records with an idempotency key and no record key. A producer may send their copies to other partitions.")
+	keyMemory        = gauge("oncemq_dedup_memory_bytes", "Memory of the idempotency keys on this node, which dedup.memory.bytes limits.")
+	keyDisk          = gauge("oncemq_dedup_disk_bytes", "Size of the files with idempotency keys on this node.")
+	newKeys          = counter("oncemq_dedup_new_keys_total", "Idempotency keys that were looked up and found in no file.")
+	newKeyDiskReads  = counter("oncemq_dedup_new_key_disk_reads_total", "Those of oncemq_dedup_new_keys_total whose lookup read the disk. If they exceed 1%, raise dedup.memory.bytes.")
+	keysHeld         = gauge("oncemq_dedup_keys", "Idempotency keys that the partitions of a topic hold. Each node reports those that it leads.", "topic")
+	keyWindowSeconds = gauge("oncemq_dedup_effective_window_seconds", "Shortest time for which a partition of a topic holds its keys: dedup.window.ms, or less after early evictions. Each node reports those that it leads.", "topic")
+)
+
+var keyMetrics = []metric{
+	keyDuplicates, keyConflicts, keysMissing, keysEvicted, keysUnrouted, keyMemory, keyDisk, newKeys, newKeyDiskReads, keysHeld, keyWindowSeconds,
+}
+
+func (s sink) putKeys(v node.KeyStats) {
+	s.put(keyDuplicates, v.Counts.Duplicates)
+	s.put(keyConflicts, v.Counts.Conflicts)
+	s.put(keysMissing, v.Counts.Missing)
+	s.put(keysEvicted, v.Counts.EvictedEarly)
+	s.put(keysUnrouted, v.Counts.WithoutRecordKey)
+	s.put(keyMemory, v.Index.Bytes)
+	s.put(keyDisk, v.DiskBytes)
+	s.put(newKeys, v.Index.NewKeys)
+	s.put(newKeyDiskReads, v.Index.NewKeysRead)
+}
+
+// topicKeys sums the idempotency keys of the partitions of a topic that this node leads.
+type topicKeys struct {
+	partitions, held int64
+	window           time.Duration // the shortest
+}
+
+func (k *topicKeys) add(status *partition.Status) {
+	if status.KeyScheme == nil {
+		return
+	}
+	if k.partitions == 0 || status.KeyWindow < k.window {
+		k.window = status.KeyWindow
+	}
+	k.partitions++
+	k.held += status.KeysHeld
+}
+
+func (s sink) putTopicKeys(topic string, k topicKeys) {
+	s.put(keysHeld, k.held, topic)
+	s <- prometheus.MustNewConstMetric(keyWindowSeconds.desc, keyWindowSeconds.kind, k.window.Seconds(), topic)
+}
+
+// Consumer group metrics, reported by each group's coordinator.
+var (
+	groups         = gauge("oncemq_groups", "Consumer groups that this node coordinates, by Kafka group state.", "state")
+	groupLoads     = counter("oncemq_group_loads_total", "Times that a __consumer_offsets partition was loaded from its log.")
+	groupSkipped   = counter("oncemq_group_records_skipped_total", "Records in __consumer_offsets that were skipped as corrupt or of an unknown type.")
+	groupsUnlisted = gauge("oncemq_group_offsets_unlisted", "Committed offsets without their own series, because of the series limit or a group name that is not valid text.")
+	groupOffset    = gauge("kafka_consumergroup_current_offset", "Committed offset of a consumer group. Reported by the coordinator.", "consumergroup", "topic", "partition")
+	groupLag       = gauge("kafka_consumergroup_lag", "Lag of a consumer group in records. Reported by the coordinator if it has an in-sync replica.", "consumergroup", "topic", "partition")
+	groupMembers   = gauge("kafka_consumergroup_members", "Members of a consumer group. Reported by the coordinator.", "consumergroup")
+)
+
+// groupScanTimeout limits one scan of all consumer groups. Groups not reached by then are omitted.
+const groupScanTimeout = time.Second
+
+// AddGroups registers the consumer group metrics.
+func (m *Metrics) AddGroups(c *coordinator.Coordinator, n *node.Node) { m.Add(groupCollector{c, n}) }
+
+type groupCollector struct {
+	groups *coordinator.Coordinator
+	node   *node.Node
+}
+
+// Describe implements prometheus.Collector.
+func (c groupCollector) Describe(to chan<- *prometheus.Desc) {
+	for _, f := range []metric{groups, groupLoads, groupSkipped, groupsUnlisted, groupOffset, groupLag, groupMembers} {
+		to <- f.desc
+	}
+}
+
+// Collect implements prometheus.Collector.
+func (c groupCollector) Collect(to chan<- prometheus.Metric) {
+	over := make(chan struct{})
+	defer time.AfterFunc(groupScanTimeout, func() { close(over) }).Stop()
+	s, v := sink(to), c.groups.Stats(coordinator.Caller{Stopping: over}, listedMax)
+	for state, n := range v.Groups {
+		s.put(groups, n, state)
+	}
+	s.put(groupLoads, v.Loads)
+	s.put(groupSkipped, v.Skipped)
+	s.put(groupsUnlisted, v.Unlisted)
+	for _, o := range v.Committed {
+		s.put(groupOffset, o.Offset, o.Group, o.Topic, strconv.Itoa(int(o.Index)))
+		if end, known := c.highWatermark(o.Topic, o.Index); known && o.Offset >= 0 {
+			s.put(groupLag, max(end-o.Offset, 0), o.Group, o.Topic, strconv.Itoa(int(o.Index)))
+		}
+	}
+	for _, g := range v.Listed {
+		s.put(groupMembers, int64(g.Members), g.Group)
+	}
+}
+
+// highWatermark returns a partition's high watermark from the local replica. known is false unless
+// that replica is in sync, because a lagging replica would understate consumer lag.
+func (c groupCollector) highWatermark(name string, index int32) (offset int64, known bool) {
+	topic, ok := c.node.Topics().ByName(name)
+	if !ok || index < 0 || int(index) >= len(topic.Partitions) {
+		return 0, false
+	}
+	p, here := c.node.Partition(topic.ID, index)
+	if led := c.node.Leadership(topic, index); !here || !led.Ready || !slices.Contains(led.InSync, c.node.NodeID()) {
+		return 0, false
+	}
+	status := p.Status()
+	return int64(status.HighWatermark), status.Offline == nil
 }

@@ -3,6 +3,7 @@ package api
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -10,12 +11,14 @@ import (
 	"net"
 	"net/http"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/oncemq/oncemq/internal/adminclient/offsetspec"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio"
+	"github.com/oncemq/oncemq/internal/kafka/recordjson"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
@@ -138,8 +141,8 @@ func recordStart(text string, now time.Time) (recordio.Start, error) {
 	return recordio.Start{Kind: recordio.StartFirst}, nil
 }
 
-// downloadValue lasts as long as its client keeps reading, so it leaves the limit on requests in flight
-// for one of its own.
+// downloadValue lasts as long as its client keeps reading, so it leaves the limit on requests in
+// flight for one of its own.
 func downloadValue(c *call) (any, error) {
 	topic := c.r.PathValue("topic")
 	partition, partitionErr := strconv.ParseUint(c.r.PathValue("partition"), 10, 31)
@@ -194,4 +197,89 @@ func (d downloadWriter) Write(b []byte) (int, error) {
 		<-interrupted // control must not be used after the handler has returned
 	}
 	return n, err
+}
+
+const (
+	// recordBodyBytesMax admits the 1 MiB that a topic accepts by default, in base64 or with every
+	// non-ASCII character escaped.
+	recordBodyBytesMax = 4 << 20
+	// idempotencyKeyBytesMax is the longest key that a preview shows whole.
+	idempotencyKeyBytesMax = 1024
+)
+
+func produceRecord(c *call) (any, error) {
+	key, err := idempotencyKey(c.r.Header)
+	if err != nil {
+		return nil, err
+	}
+	var body struct {
+		Key       recordjson.Bytes   `json:"key"`
+		Value     json.RawMessage    `json:"value"` // nil if missing, as opposed to null
+		Headers   recordjson.Headers `json:"headers"`
+		Partition *int32             `json:"partition"`
+	}
+	switch err := c.decode(&body, recordBodyBytesMax); {
+	case err != nil:
+		return nil, err
+	case body.Value == nil:
+		return nil, badRequest(`invalid body: missing value; write "value": null for a tombstone`)
+	case body.Partition != nil && *body.Partition < 0:
+		return nil, badRequest("invalid body: partition must be at least 0")
+	}
+	r := &recordio.Record{Topic: c.r.PathValue("topic"), Partition: body.Partition, Key: body.Key, Headers: body.Headers, IdempotencyKey: key}
+	if err := json.Unmarshal(body.Value, (*recordjson.Bytes)(&r.Value)); err != nil {
+		return nil, badRequest("invalid body: %v", err)
+	}
+	stored, err := c.api.records.Produce(c.ctx, c.recordCaller(), r)
+	if err != nil {
+		return nil, recordError(err)
+	}
+	return stored, nil
+}
+
+// idempotencyKey returns the key in the header Idempotency-Key, or "" if there is no such header.
+// The IETF draft writes it as a quoted string (RFC 8941), and most clients send it bare.
+func idempotencyKey(h http.Header) (string, error) {
+	values := h.Values("Idempotency-Key")
+	if len(values) == 0 {
+		return "", nil
+	}
+	key, ok := values[0], true
+	if strings.HasPrefix(key, `"`) {
+		key, ok = unquote(key)
+	} else if strings.Contains(key, ",") { // a proxy may join repeated headers
+		return "", badRequest("Idempotency-Key has a comma: send one key, and put it in double quotes if the comma belongs to it")
+	}
+	switch {
+	case len(values) > 1:
+		return "", badRequest("Idempotency-Key is given more than once")
+	case !ok:
+		return "", badRequest(`Idempotency-Key is not one quoted string: inside the quotes, only \" and \\ are escapes`)
+	case strings.TrimSpace(key) == "":
+		return "", badRequest("Idempotency-Key is empty")
+	case len(key) > idempotencyKeyBytesMax:
+		return "", badRequest("Idempotency-Key has %d bytes: must have at most %d", len(key), idempotencyKeyBytesMax)
+	case strings.ContainsFunc(key, func(r rune) bool { return r < ' ' || r > '~' }):
+		// Clients encode other characters differently, so one key could arrive as two.
+		return "", badRequest("Idempotency-Key must be printable ASCII")
+	}
+	return key, nil
+}
+
+// unquote decodes text, which begins with a double quote, if it is exactly one string of RFC 8941.
+func unquote(text string) (string, bool) {
+	var plain []byte
+	for i := 1; i < len(text); i++ {
+		switch text[i] {
+		case '"':
+			return string(plain), i == len(text)-1
+		case '\\':
+			i++
+			if i == len(text) || text[i] != '"' && text[i] != '\\' {
+				return "", false
+			}
+		}
+		plain = append(plain, text[i])
+	}
+	return "", false
 }

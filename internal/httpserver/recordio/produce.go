@@ -5,7 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -17,6 +19,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/server/errcode"
+	"github.com/oncemq/oncemq/internal/server/request"
 )
 
 // deliveryTimeout covers the failover from a frozen leader several times.
@@ -72,8 +75,8 @@ type delivery struct {
 	uncertain bool
 }
 
-// Produce stores a record with acks=all, and retries for up to deliveryTimeout. It never creates the topic.
-// The error wraps one of this package or else the *kerr.Error of a final rejection.
+// Produce stores a record with acks=all, and retries for up to deliveryTimeout. It never creates
+// the topic. The error wraps one of this package or else the *kerr.Error of a final rejection.
 func (s *Store) Produce(ctx context.Context, caller *Caller, r *Record) (stored *Stored, err error) {
 	d := delivery{store: s, caller: caller, record: r, began: s.now()}
 	ctx, cancel := context.WithTimeout(ctx, deliveryTimeout)
@@ -281,4 +284,152 @@ func (d *delivery) rejected(code error, result *kmsg.ProduceResponseTopicPartiti
 		}
 	}
 	return err
+}
+
+const (
+	// stallAfter is when a delivery counts as stalled. The failover from a killed leader is faster.
+	stallAfter = time.Second
+	// The limits are half of the requests that a node and one caller may have in flight.
+	stalledMax, principalStalledMax = 16, 8
+)
+
+var errShed = errors.New("too many earlier records are waiting for it")
+
+// stalls limits the deliveries that wait for stalled partitions. Otherwise they would fill the
+// API's limit on requests in flight, and the records for all other partitions would be rejected.
+type stalls struct {
+	mu      sync.Mutex
+	waiting map[*delivery]partitionID
+}
+
+// mayRetry reports whether d may go on after a retriable error.
+func (d *delivery) mayRetry(err error) bool {
+	return !errors.Is(err, errShed) && (d.store.now().Sub(d.began) < stallAfter || d.store.stalls.enter(d))
+}
+
+// enter reports whether d has a place among the stalled deliveries.
+func (s *stalls) enter(d *delivery) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.hasPlace(d) {
+		return false
+	}
+	if s.waiting == nil {
+		s.waiting = make(map[*delivery]partitionID)
+	}
+	s.waiting[d] = d.to
+	return true
+}
+
+// hasPlace reports whether d has a place or could take one. It requires s.mu.
+func (s *stalls) hasPlace(d *delivery) bool {
+	own := 0
+	for other := range s.waiting {
+		if other == d {
+			return true
+		}
+		if other.caller.Principal == d.caller.Principal {
+			own++
+		}
+	}
+	return own < principalStalledMax && len(s.waiting) < stalledMax
+}
+
+func (s *stalls) leave(d *delivery) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.waiting, d)
+}
+
+// sheds reports whether d must fail at once: its partition is stalled, and no place is left. Only
+// its own principal's deliveries show that, because another's may be waiting for a quota.
+func (s *stalls) sheds(d *delivery) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.hasPlace(d) {
+		return false
+	}
+	for other, to := range s.waiting {
+		if to == d.to && other.caller.Principal == d.caller.Principal {
+			return true
+		}
+	}
+	return false
+}
+
+const (
+	// idleProducersMax limits the producers that wait for a request, of all principals together.
+	idleProducersMax = 256
+	// sequencesMax limits the partitions for which a producer keeps a sequence in one epoch.
+	sequencesMax = 1024
+)
+
+type partitionID struct {
+	topic [16]byte
+	index int32
+}
+
+// producer is the state of one producer ID. One request at a time uses it, so no batch depends on
+// the outcome of another request's.
+type producer struct {
+	principal string
+	id        int64
+	epoch     int16
+	sequences map[partitionID]batch.Sequence // the next ones
+}
+
+func newProducer(ctx context.Context, node kmsg.Requestor, principal string) (*producer, error) {
+	resp, err := kmsg.NewPtrInitProducerIDRequest().RequestWith(ctx, node)
+	if err == nil {
+		err = kerr.ErrorForCode(resp.ErrorCode)
+	}
+	if err == kerr.ClusterAuthorizationFailed { // WRITE on any topic would have sufficed
+		return nil, &rejection{kerr.TopicAuthorizationFailed, request.MsgTopicDenied}
+	}
+	if err != nil {
+		return nil, fmt.Errorf("get a producer ID: %w", adminclient.Simplify(err))
+	}
+	return &producer{principal, resp.ProducerID, resp.ProducerEpoch, make(map[partitionID]batch.Sequence)}, nil
+}
+
+// producerPool keeps producers between requests, so a node needs only as many producer IDs as a
+// principal has requests in flight.
+type producerPool struct {
+	mu   sync.Mutex
+	idle []*producer // the most recently used is last
+}
+
+// take returns an idle producer of a principal, or nil.
+func (p *producerPool) take(principal string) *producer {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for i, idle := range slices.Backward(p.idle) {
+		if idle.principal == principal {
+			p.idle = slices.Delete(p.idle, i, i+1)
+			return idle
+		}
+	}
+	return nil
+}
+
+// put returns a producer. Unless its last batch was acknowledged, it starts a new epoch: a copy of
+// that batch may still arrive, and the next record must not pass for its retry.
+//
+// Suppose that record A is sent with sequence 7 and times out, but is stored. If the next request
+// sent record B with sequence 7, the partition would acknowledge B as a retry of A and not store
+// it. Sequence 8 would be rejected if A was lost. Sequence 0 of a new epoch is right in both cases.
+func (p *producerPool) put(used *producer, acknowledged bool) {
+	if !acknowledged || len(used.sequences) >= sequencesMax {
+		if used.epoch == math.MaxInt16 {
+			return
+		}
+		used.epoch++
+		clear(used.sequences)
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.idle) == idleProducersMax {
+		p.idle = slices.Delete(p.idle, 0, 1)
+	}
+	p.idle = append(p.idle, used)
 }
