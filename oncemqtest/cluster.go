@@ -129,3 +129,131 @@ func (c *Cluster) call(method string, body func(context.Context) error) {
 	}
 	c.t.Errorf("oncemqtest: %s: %v", method, err)
 }
+
+// Option configures a cluster. If options conflict, the last one wins.
+type Option struct{ apply func(*localcluster.Config) }
+
+// Nodes sets the number of nodes, from 1 to 7. The default is 1. Three nodes keep serving while one
+// is down.
+func Nodes(n int) Option {
+	return Option{func(cfg *localcluster.Config) { cfg.Nodes = n }}
+}
+
+// Setting sets a broker setting on all nodes, by its Kafka name, such as "num.partitions" or
+// "min.insync.replicas". `oncemq help serve` lists them. An unknown name or an invalid value fails
+// the start.
+func Setting(name, value string) Option {
+	return Option{func(cfg *localcluster.Config) { cfg.Settings[name] = value }}
+}
+
+// Stop shuts a node down as SIGTERM does: the node transfers its leaderships and completes the
+// requests in flight. Connections to it are then refused. Stopping a node that is down does
+// nothing.
+func (c *Cluster) Stop(node int) {
+	c.helper()
+	c.call(fmt.Sprintf("Stop(%d)", node), func(context.Context) error { return c.local.Stop(node) })
+}
+
+// Kill crashes a node as kill -9 does: its connections break, and it sends and writes nothing more.
+// The other nodes elect new leaders, and [Cluster.Restart] recovers its logs. Killing a node that
+// is down does nothing.
+func (c *Cluster) Kill(node int) {
+	c.helper()
+	c.call(fmt.Sprintf("Kill(%d)", node), func(context.Context) error { return c.local.Kill(node) })
+}
+
+// Restart starts a node again with its address and data, after a [Cluster.Stop] if it is running.
+// It returns when the node serves clients. If the running nodes are no majority, it returns at
+// once, and the node serves when enough others have been restarted.
+func (c *Cluster) Restart(node int) {
+	c.helper()
+	c.call(fmt.Sprintf("Restart(%d)", node), func(ctx context.Context) error { return c.local.Restart(ctx, node) })
+}
+
+// Slow delays each fsync of a running node, and with it the node's acknowledgments. A delay of 0
+// ends that and releases the fsyncs that are waiting, and so do Stop, Kill and Restart.
+//
+// A slow leader delays its producers, but with a delay of about a second or more it hands over to a
+// faster replica if there is one. A slow follower of three replicas delays producers only if
+// min.insync.replicas is 3.
+func (c *Cluster) Slow(node int, delay time.Duration) {
+	c.helper()
+	c.call(fmt.Sprintf("Slow(%d, %v)", node, delay), func(context.Context) error { return c.local.Slow(node, delay) })
+}
+
+// DropNextProduceResponse loses the next acknowledgment of any node: the broker stores the batch,
+// and then closes the connection in place of the response. A producer that retries writes the batch
+// twice unless it is idempotent.
+//
+// Each call drops one more response. Requests with acks=0 and responses that report only errors do
+// not count.
+func (c *Cluster) DropNextProduceResponse() {
+	c.helper()
+	c.call("DropNextProduceResponse()", func(context.Context) error {
+		c.local.DropNextProduceResponse()
+		return c.local.Err()
+	})
+}
+
+// DroppedProduceResponses returns the number of responses that were dropped so far, so that a test
+// can check that its fault has happened.
+func (c *Cluster) DroppedProduceResponses() int { return c.local.DroppedProduceResponses() }
+
+// Record is a record that the cluster has committed. The caller owns its slices.
+type Record struct {
+	Partition int32
+	Offset    int64
+	// Timestamp is the producer's, in whole milliseconds. It is zero if the record has none.
+	Timestamp time.Time
+	// Key and Value are nil if they are null.
+	Key, Value []byte
+	Headers    []Header
+}
+
+// Header is a header of a [Record]. Keys may repeat.
+type Header struct {
+	Key   string
+	Value []byte
+}
+
+// CreateTopic creates a topic and returns when each of its partitions has a leader. The replication
+// factor is default.replication.factor: 3, or the number of nodes if that is lower. CreateTopic
+// fails if the topic exists.
+func (c *Cluster) CreateTopic(name string, partitions int) {
+	c.helper()
+	c.call(fmt.Sprintf("CreateTopic(%q, %d)", name, partitions), func(ctx context.Context) error {
+		return c.local.CreateTopic(ctx, name, partitions)
+	})
+}
+
+// Leader returns the ID of the node that leads a partition, and waits for an election if necessary.
+// It fails if the partition does not exist, or unless a majority of the nodes and of the
+// partition's replicas is running.
+func (c *Cluster) Leader(topic string, partition int32) (node int) {
+	c.helper()
+	c.call(fmt.Sprintf("Leader(%q, %d)", topic, partition), func(ctx context.Context) (err error) {
+		node, err = c.local.Leader(ctx, topic, partition)
+		return err
+	})
+	return node
+}
+
+// Records returns the records that a consumer would read from a topic now, ordered by partition and
+// offset. They include every record that was acknowledged with acks=all. Records waits as
+// [Cluster.Leader] does, and holds the whole topic in memory. It fails if the topic does not exist,
+// so call [Cluster.CreateTopic] first in a test that polls or that expects no records.
+func (c *Cluster) Records(topic string) (records []Record) {
+	c.helper()
+	c.call(fmt.Sprintf("Records(%q)", topic), func(ctx context.Context) error {
+		stored, err := c.local.Records(ctx, topic)
+		for _, s := range stored {
+			r := Record{Partition: s.Partition, Offset: s.Offset, Timestamp: s.Timestamp, Key: s.Key, Value: s.Value}
+			for _, h := range s.Headers {
+				r.Headers = append(r.Headers, Header(h))
+			}
+			records = append(records, r)
+		}
+		return err
+	})
+	return records
+}

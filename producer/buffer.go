@@ -54,12 +54,12 @@ func (p *Producer) admit(ctx context.Context, s *send, blockUntil time.Time) err
 		return err
 	}
 	defer p.leaveQueue(s)
-	for hurried := false; ; hurried = true {
+	for suspended := false; ; suspended = true {
 		obstacle, err := p.tryAdmit(s)
 		if obstacle == "" {
 			return err
 		}
-		if !hurried {
+		if !suspended {
 			p.suspendLinger()
 			defer p.resumeLinger()
 		}
@@ -106,7 +106,7 @@ func (p *Producer) tryAdmit(s *send) (obstacle string, err error) {
 	t.batchBytes += s.batchBytes
 	c.records++
 	p.results.open++
-	p.flushIfHurried(c)
+	p.flushIfLingerSuspended(c)
 	return "", nil
 }
 

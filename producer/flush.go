@@ -35,8 +35,8 @@ func (p *Producer) Flush(ctx context.Context) error {
 // connections. It reports failures like Flush. Close takes at most delivery.timeout.ms and a few
 // seconds; [Producer.Shutdown] can take less.
 //
-// Sends that are blocked or come later fail with [ErrClosed] and [ErrNotStored]. Close may be called
-// more than once.
+// Sends that are blocked or come later fail with [ErrClosed] and [ErrNotStored]. Close may be
+// called more than once.
 func (p *Producer) Close() error {
 	ctx, cancel := context.WithTimeout(context.Background(), p.config.DeliveryTimeout+2*expiryGrace)
 	defer cancel()
@@ -97,4 +97,51 @@ func (p *Producer) takeFailures() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.results.unreported.take()
+}
+
+// lingerSuspension suspends linger.ms while a flush or a blocked send waits for buffered records.
+// Producer.mu guards it.
+type lingerSuspension struct {
+	waiters int
+	ctx     context.Context // ends when the last waiter leaves
+	cancel  context.CancelFunc
+}
+
+// suspendLinger suspends linger.ms until resumeLinger is called. p.mu must be held for both.
+func (p *Producer) suspendLinger() {
+	p.suspension.waiters++
+	if p.suspension.waiters == 1 {
+		p.suspension.ctx, p.suspension.cancel = context.WithCancel(context.Background())
+		for _, c := range p.clients {
+			p.flushIfLingerSuspended(c)
+		}
+	}
+}
+
+func (p *Producer) resumeLinger() {
+	p.suspension.waiters--
+	if p.suspension.waiters == 0 {
+		p.suspension.cancel()
+	}
+}
+
+// flushIfLingerSuspended keeps c flushing while linger.ms is suspended and c has records. One flush
+// is not enough, because a record reaches franz-go only after it has entered the buffer. p.mu must
+// be held.
+func (p *Producer) flushIfLingerSuspended(c *client) {
+	ctx := p.suspension.ctx
+	if p.suspension.waiters == 0 || c.flushing == ctx || c.records == 0 || p.config.Linger == 0 {
+		return
+	}
+	c.flushing = ctx
+	go func() {
+		for again := true; again; {
+			_ = c.kafka.Flush(ctx)
+			p.mu.Lock()
+			if again = ctx.Err() == nil && c.records > 0; !again && c.flushing == ctx {
+				c.flushing = nil
+			}
+			p.mu.Unlock()
+		}
+	}()
 }

@@ -50,26 +50,26 @@ const (
 // it assumes that an attempt may hold any record of its partition that entered the buffer before
 // the attempt ended. It is safe for concurrent use.
 //
-// By that rule alone, every rejection in a busy partition would be in doubt, because earlier batches
-// are stored while a record waits. With idempotence the ledger knows more. Say that batches A, B and
-// C are in flight, and the broker stores A and rejects B. franz-go fails the records of B and C at
-// once, and ignores the response for C. C is out of sequence, but a broker that has expired or
-// evicted the producer accepts any sequence. So the records are undecided until that response
-// arrives, and not stored if it is a rejection too.
+// By that rule alone, every rejection in a busy partition would be in doubt, because earlier
+// batches are stored while a record waits. With idempotence the ledger knows more. Say that batches
+// A, B and C are in flight, and the broker stores A and rejects B. franz-go fails the records of B
+// and C at once, and ignores the response for C. C is out of sequence, but a broker that has
+// expired or evicted the producer accepts any sequence. So the records are undecided until that
+// response arrives, and not stored if it is a rejection too.
 type ledger struct {
 	lastSent   func() uint64 // number of the last record that entered the buffer
 	topicNames *sync.Map     // see Producer.topicNames
 
 	batchesStored atomic.Uint64
 
-	mu        sync.Mutex
-	changed   sync.Cond // signals an event that may decide an outcome
-	blind     bool      // see doubtAll
-	unwritten int       // batches that are encoded, but not passed to a connection yet
-	ignored   uint64    // lastSent when franz-go may last have dropped a response
-	byID      map[partitionID]*attempts
-	byName    map[partitionName][]*attempts
-	problem   error // the last failure since a batch was stored
+	mu            sync.Mutex
+	changed       sync.Cond // signals an event that may decide an outcome
+	missedRequest bool      // see doubtAll
+	unwritten     int       // batches that are encoded, but not passed to a connection yet
+	ignored       uint64    // lastSent when franz-go may last have dropped a response
+	byID          map[partitionID]*attempts
+	byName        map[partitionName][]*attempts
+	problem       error // the last failure since a batch was stored
 }
 
 // attempts summarizes the attempts to store batches in one partition.
@@ -159,7 +159,7 @@ func (l *ledger) awaitOutcome(partition partitionName, number uint64, err error)
 
 // decide is outcomeOf with l.mu held.
 func (l *ledger) decide(partition partitionName, number uint64, err error) outcome {
-	if l.blind {
+	if l.missedRequest {
 		return inDoubt
 	}
 	// Every attempt since the record entered the buffer, if there was any, has been rejected.
@@ -199,7 +199,7 @@ func (l *ledger) beginRequest(batches requestBatches) {
 	l.changed.Broadcast()
 	l.unwritten -= len(batches)
 	if l.unwritten < 0 { // a batch was not counted when it was encoded
-		l.blind = true
+		l.missedRequest = true
 	}
 	for id, b := range batches {
 		a := l.attemptsOf(id)
@@ -243,7 +243,7 @@ func (l *ledger) doubtAll() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.changed.Broadcast()
-	l.blind = true
+	l.missedRequest = true
 }
 
 // noteIgnored notes that franz-go may retry batches without looking at their responses.

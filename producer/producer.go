@@ -41,7 +41,7 @@ type Producer struct {
 	keyLookups map[string]*keyLookup
 	buffer     buffer
 	results    results
-	hurry      hurry
+	suspension lingerSuspension
 }
 
 // Option changes how [New] creates a producer.
@@ -141,8 +141,8 @@ func (p *Producer) Send(ctx context.Context, r Record) (Metadata, error) {
 //
 // For a record that does not enter the buffer, done is called before SendAsync returns. All other
 // callbacks run one at a time on a goroutine of the producer, in the order of each partition. A
-// slow callback delays the later ones, and eventually fills the buffer. A callback may call Send and
-// SendAsync. It must not call Flush, Close or Shutdown, which wait for it.
+// slow callback delays the later ones, and eventually fills the buffer. A callback may call Send
+// and SendAsync. It must not call Flush, Close or Shutdown, which wait for it.
 func (p *Producer) SendAsync(ctx context.Context, r Record, done func(Metadata, error)) {
 	_, err := p.start(ctx, r, done, nil)
 	switch {

@@ -45,10 +45,10 @@ func (s *Session) Measure(ctx context.Context, load Load) (*Result, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	return s.measure(ctx, cfg)
+	return s.runMeasurement(ctx, cfg)
 }
 
-func (s *Session) measure(ctx context.Context, cfg Config) (*Result, error) {
+func (s *Session) runMeasurement(ctx context.Context, cfg Config) (*Result, error) {
 	consumers, err := s.newConsumers(ctx, cfg.Mode)
 	defer func() {
 		for _, c := range consumers {
@@ -257,14 +257,14 @@ func (m *measurement) result() *Result {
 			r.SendDelay = new(m.sendDelay.summary())
 		}
 	}
-	r.Generator = usage(window, work, m.meters[0])
+	r.Generator = sumUsage(window, work, m.meters[0])
 	for _, meter := range m.meters[1:] {
-		u := usage(window, work, meter)
+		u := sumUsage(window, work, meter)
 		u.PID = meter.pid
 		r.Processes = append(r.Processes, u)
 	}
 	if len(c.PIDs) > 0 {
-		r.Brokers = new(usage(window, work, m.meters[1:]...))
+		r.Brokers = new(sumUsage(window, work, m.meters[1:]...))
 	}
 	return r
 }

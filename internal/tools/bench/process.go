@@ -36,8 +36,8 @@ func (m *meter) sample() {
 	m.last, m.peak = s, max(m.peak, s.RSSBytes)
 }
 
-// usage returns what the processes used together, for the work that they did in the window.
-func usage(window time.Duration, work *Stream, meters ...*meter) Usage {
+// sumUsage returns what the processes used together, for the work that they did in the window.
+func sumUsage(window time.Duration, work *Stream, meters ...*meter) Usage {
 	var u Usage
 	for _, m := range meters {
 		u.CPUSeconds += (m.last.CPU - m.first.CPU).Seconds()

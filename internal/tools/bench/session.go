@@ -1,3 +1,18 @@
+// Package bench is the engine of `oncemq bench`. It measures produce, consume and end-to-end
+// performance of any Kafka-compatible cluster through franz-go, with acks=all.
+//
+// Run makes one measurement. A program that needs several on the same topic and connections calls
+// Open, Session.Measure and Session.Close.
+//
+// Invariants:
+//
+//  1. At a fixed rate, the schedule alone says when a record is due, and its latency counts from
+//     then. A stalled broker therefore shows in every record that was due during the stall, also in
+//     those that could not be sent yet (no coordinated omission).
+//  2. Every record that is due is acknowledged or counted in Result.Failures.
+//  3. Throughput and CPU time cover the same window, which follows the warm-up. Latencies cover the
+//     records that were due in that window, however late they are acknowledged.
+//  4. Only a topic that the session named and created itself is deleted.
 package bench
 
 import (
@@ -109,7 +124,7 @@ func (s *Session) prepare(ctx context.Context) error {
 	}
 	fill := s.cfg.withLoad(Load{Records: max(s.cfg.FillBytes/int64(max(s.cfg.RecordBytes, 1)), 1)})
 	fill.Mode = Produce
-	if _, err := s.measure(ctx, fill); err != nil {
+	if _, err := s.runMeasurement(ctx, fill); err != nil {
 		return fmt.Errorf("fill the topic: %w", err)
 	}
 	return nil
@@ -143,7 +158,7 @@ func (s *Session) Prime(ctx context.Context) error {
 		connecting <- struct{}{}
 		running.Go(func() {
 			defer func() { <-connecting }()
-			if err := s.prime(ctx, client); err != nil {
+			if err := s.primeProducer(ctx, client); err != nil {
 				fail(fmt.Errorf("write to each partition: %w", err))
 			}
 		})
@@ -152,7 +167,7 @@ func (s *Session) Prime(ctx context.Context) error {
 	return context.Cause(ctx)
 }
 
-func (s *Session) prime(ctx context.Context, client *kgo.Client) error {
+func (s *Session) primeProducer(ctx context.Context, client *kgo.Client) error {
 	// ProduceSync would outlast ctx while a request is in flight.
 	results := make(chan error, s.cfg.Partitions)
 	for partition := 0; partition < s.cfg.Partitions && ctx.Err() == nil; partition++ {

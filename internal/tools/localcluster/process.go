@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/cluster/node"
@@ -139,4 +140,19 @@ func (m mutedAfterKill) WithAttrs(attrs []slog.Attr) slog.Handler {
 
 func (m mutedAfterKill) WithGroup(name string) slog.Handler {
 	return mutedAfterKill{m.Handler.WithGroup(name), m.killed}
+}
+
+// reacquireTimeout limits the wait for a port or lock that a node's previous process has released.
+const reacquireTimeout = 2 * time.Second
+
+// reacquire calls acquire until its error is not busy, or for reacquireTimeout. A closed listener
+// or lock can outlive its node: a child that any goroutine forks holds all descriptors until its
+// exec.
+func reacquire[T any](busy error, acquire func() (T, error)) (T, error) {
+	for start := time.Now(); ; time.Sleep(pollMax) {
+		resource, err := acquire()
+		if !errors.Is(err, busy) || time.Since(start) > reacquireTimeout {
+			return resource, err
+		}
+	}
 }

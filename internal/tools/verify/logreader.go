@@ -124,3 +124,25 @@ func (l *logReader) enter(h interface{ Read(history.Read) }) {
 	}
 	h.Read(history.Read{Start: start, End: end, Records: l.records[first:]})
 }
+
+// AppendRecords appends to dst the records of batches that are at or after from. It passes a record
+// that parse rejects to corrupt instead.
+func AppendRecords(dst []history.Record, batches []rawclient.Batch, from batch.Offset,
+	parse func([]byte) (history.Value, error), corrupt func(batch.Offset, error),
+) []history.Record {
+	for _, b := range batches {
+		for i, payload := range b.Records {
+			offset := b.Offset(i)
+			if offset < from {
+				continue
+			}
+			value, err := parse(payload)
+			if err != nil {
+				corrupt(offset, err)
+				continue
+			}
+			dst = append(dst, history.Record{Offset: offset, Value: value})
+		}
+	}
+	return dst
+}

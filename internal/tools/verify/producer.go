@@ -127,7 +127,7 @@ func NewProducer(name int32, o ClientOptions, done func(Target, error)) (*Produc
 // Send sends a record of size bytes, and reports false if the producer has stopped. It blocks while
 // the buffer is full. The end of ctx abandons the record, which is not a failure.
 func (p *Producer) Send(ctx context.Context, t Target, size int) bool {
-	return p.send(ctx, size, func() (history.Value, *outstanding) {
+	return p.produce(ctx, size, func() (history.Value, *outstanding) {
 		value := history.Value{Producer: p.name, Number: p.numbers[t]}
 		p.numbers[t]++
 		id := t.History.Invoke(p.name, value.Number, 1)
@@ -138,7 +138,7 @@ func (p *Producer) Send(ctx context.Context, t Target, size int) bool {
 // SendKey is Send for a record with an idempotency key, which it enters in h instead of t.History.
 // acknowledged may be nil. Its calls do not overlap, and must not call the Producer.
 func (p *Producer) SendKey(ctx context.Context, t Target, h *history.KeyHistory, key history.Value, size int, acknowledged func()) bool {
-	return p.send(ctx, size, func() (history.Value, *outstanding) {
+	return p.produce(ctx, size, func() (history.Value, *outstanding) {
 		h.Invoke(key)
 		return key, &outstanding{target: t, keyed: true, acknowledge: func(offset batch.Offset) {
 			h.Acknowledged(key, offset)
@@ -149,8 +149,8 @@ func (p *Producer) SendKey(ctx context.Context, t Target, h *history.KeyHistory,
 	})
 }
 
-// send sends the record that invoke, which runs with p.mu held, has entered in a history.
-func (p *Producer) send(ctx context.Context, size int, invoke func() (history.Value, *outstanding)) bool {
+// produce sends the record that invoke, which runs with p.mu held, has entered in a history.
+func (p *Producer) produce(ctx context.Context, size int, invoke func() (history.Value, *outstanding)) bool {
 	p.mu.Lock()
 	if p.err != nil || p.closed {
 		p.mu.Unlock()

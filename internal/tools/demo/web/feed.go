@@ -40,9 +40,9 @@ func (f *Feed) Add(event demo.Event) {
 	data, err := json.Marshal(event)
 	switch {
 	case err != nil:
-		f.end(fmt.Errorf("encode event: %w", err))
+		f.endLocked(fmt.Errorf("encode event: %w", err))
 	case len(f.frames) >= eventsMax:
-		f.end(fmt.Errorf("too many events: the page shows only the first %d", eventsMax))
+		f.endLocked(fmt.Errorf("too many events: the page shows only the first %d", eventsMax))
 	default:
 		f.append("message", data)
 	}
@@ -53,10 +53,10 @@ func (f *Feed) Add(event demo.Event) {
 func (f *Feed) End(err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.end(err)
+	f.endLocked(err)
 }
 
-func (f *Feed) end(err error) {
+func (f *Feed) endLocked(err error) {
 	var outcome struct {
 		Error string `json:"error,omitempty"`
 	}

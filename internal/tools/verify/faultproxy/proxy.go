@@ -1,9 +1,29 @@
+// Package faultproxy is a TCP proxy between Kafka clients and a broker that injects seeded network
+// faults: lost responses, closed connections, delays and fragmentation. It is used to force
+// retries.
+//
+// Either the broker advertises the proxy's address (Start), or the client connects to all brokers
+// through the proxy's dialer (New), so nothing is rewritten. The proxy only knows that requests and
+// responses are length-prefixed frames.
+//
+//  1. Frames are delivered in order and unchanged. As with TCP, nothing follows lost data in the
+//     same direction of a connection.
+//  2. A fault is counted when it has happened, not when it is drawn.
+//  3. The faults of the n-th connection depend only on the seed, n and its frames. Which client
+//     gets that connection is not deterministic.
+//  4. An invalid frame length and an unreachable broker are not injected faults: they close the
+//     connection and are reported by Err.
+//  5. Every frame is checked against Options.MaxFrameBytes before it is allocated.
+//  6. Close returns after all of the proxy's goroutines have exited.
+//
+// Data flow: client -> link.relayRequests -> broker -> link.relayResponses -> client.
 package faultproxy
 
 import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -181,4 +201,39 @@ func (p *Proxy) serve(client, broker net.Conn) {
 	p.mu.Lock()
 	delete(p.links, l)
 	p.mu.Unlock()
+}
+
+// Dial connects to the broker at address, and returns a connection that passes through the proxy.
+// It returns net.ErrClosed after Close.
+func (p *Proxy) Dial(ctx context.Context, network, address string) (net.Conn, error) {
+	broker, err := p.opt.Security.Dialer(dialTimeout)(ctx, network, address)
+	if err != nil {
+		return nil, err
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.closed {
+		_ = broker.Close()
+		return nil, net.ErrClosed
+	}
+	ours, theirs := net.Pipe()
+	p.running.Go(func() { p.serve(ours, broker) })
+	return pipe{theirs}, nil
+}
+
+// pipe is a net.Pipe that fails like a socket, since clients do not take io.ErrClosedPipe for a
+// network error.
+type pipe struct{ net.Conn }
+
+// Read implements io.Reader.
+func (p pipe) Read(b []byte) (int, error) { return socketResult(p.Conn.Read(b)) }
+
+// Write implements io.Writer.
+func (p pipe) Write(b []byte) (int, error) { return socketResult(p.Conn.Write(b)) }
+
+func socketResult(n int, err error) (int, error) {
+	if errors.Is(err, io.ErrClosedPipe) {
+		err = net.ErrClosed
+	}
+	return n, err
 }

@@ -50,8 +50,8 @@ type Batch struct {
 	Times      []int64  // ms, per record, overrides Timestamp; not decoded
 	Keys       [][]byte // of the first records; not decoded
 	Records    [][]byte
-	// Deltas has the offset delta of each record, and then the batch's last one. Only ReadSparseBatches
-	// sets it, and Bytes ignores it.
+	// Deltas has the offset delta of each record, and then the batch's last one. Only
+	// ReadSparseBatches sets it, and Bytes ignores it.
 	Deltas []int32
 	Raw    []byte // the bytes as read; ignored by Bytes
 }
@@ -129,12 +129,12 @@ func Seal(raw []byte) {
 // ReadBatches decodes the batches of a fetch response. It ignores a truncated last batch, which the
 // protocol allows. The result borrows from records. A malformed or compressed batch is an error
 // that gives its position.
-func ReadBatches(records []byte) ([]Batch, error) { return readBatches(records, false) }
+func ReadBatches(records []byte) ([]Batch, error) { return decodeBatches(records, false) }
 
 // ReadSparseBatches is ReadBatches for a topic whose batches may lack some of their records.
-func ReadSparseBatches(records []byte) ([]Batch, error) { return readBatches(records, true) }
+func ReadSparseBatches(records []byte) ([]Batch, error) { return decodeBatches(records, true) }
 
-func readBatches(records []byte, sparse bool) ([]Batch, error) {
+func decodeBatches(records []byte, sparse bool) ([]Batch, error) {
 	var batches []Batch
 	for at := 0; ; {
 		rest := records[at:]

@@ -160,7 +160,7 @@ func New() *Tap {
 func (w *Tap) Traffic(client string) Traffic {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return *w.traffic(client)
+	return *w.countsOf(client)
 }
 
 // LastCode returns the error code of the last response for a partition number, or 0.
@@ -244,7 +244,7 @@ func (w *Tap) produce(x *exchange, body []byte) error {
 	if req.Acks != -1 {
 		return fmt.Errorf("produce request with acks %d", req.Acks)
 	}
-	count := w.traffic(x.client)
+	count := w.countsOf(x.client)
 	x.batches = make(map[partitionKey]batchKey)
 	for _, t := range req.Topics {
 		for _, p := range t.Partitions {
@@ -276,7 +276,7 @@ func (w *Tap) produce(x *exchange, body []byte) error {
 	return nil
 }
 
-func (w *Tap) traffic(client string) *Traffic {
+func (w *Tap) countsOf(client string) *Traffic {
 	t := w.clients[client]
 	if t == nil {
 		t = new(Traffic)
@@ -361,7 +361,7 @@ func (w *Tap) produced(conn uint64, x exchange, body []byte) (acknowledged []int
 
 // checkResult checks and records the broker's response to one batch.
 func (w *Tap) checkResult(conn uint64, x exchange, k batchKey, b *seenBatch, p kmsg.ProduceResponseTopicPartition) {
-	count := w.traffic(x.client)
+	count := w.countsOf(x.client)
 	if p.ErrorCode == 0 && isMissing(batch.Offset(p.BaseOffset)) {
 		count.WithoutOffset++
 	}
@@ -422,4 +422,54 @@ func (w *Tap) AddTopic(topic rawclient.Topic) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.topics[topic.ID] = topic.Name
+}
+
+// CheckLog compares a partition's log with the requests and responses seen, and then discards
+// those.
+func (w *Tap) CheckLog(topic string, partition int32, log []rawclient.Batch) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	type producer struct {
+		epoch batch.Epoch
+		next  int64
+	}
+	producers := make(map[batch.ProducerID]producer)
+	stored := make(map[batchKey]bool)
+	for _, l := range log {
+		k, crc, err := keyOf(topic, partition, l.Raw)
+		if err != nil {
+			w.problem("offset %d: %v", l.BaseOffset, err)
+			continue
+		}
+		if stored[k] {
+			w.problem("offset %d: stored twice: %v", l.BaseOffset, k)
+		}
+		stored[k] = true
+		switch b := w.batches[k]; {
+		case b == nil:
+			w.problem("offset %d: never sent: %v", l.BaseOffset, k)
+		case b.crc != crc:
+			w.problem("offset %d: content differs from the request: %v", l.BaseOffset, k)
+		case b.acks > b.duplicates && b.base != l.BaseOffset:
+			w.problem("offset %d: acknowledged at %d: %v", l.BaseOffset, b.base, k)
+		}
+		last, known := producers[k.id]
+		if next := last.next & (1<<31 - 1); known && k.epoch == last.epoch && int64(k.first) != next {
+			w.problem("offset %d: want sequence %d: %v", l.BaseOffset, next, k)
+		}
+		if (!known || k.epoch != last.epoch) && k.first != 0 || known && k.epoch < last.epoch {
+			w.problem("offset %d: invalid start of an epoch: %v", l.BaseOffset, k)
+		}
+		producers[k.id] = producer{epoch: k.epoch, next: int64(k.first) + int64(k.count)}
+	}
+	for k, b := range w.batches {
+		if k.topic != topic || k.partition != partition {
+			continue
+		}
+		if b.acks > 0 && !stored[k] {
+			w.problem("acknowledged at offset %d but not in the log: %v", b.base, k)
+		}
+		delete(w.batches, k)
+		delete(w.ends, k.end())
+	}
 }
