@@ -1,10 +1,14 @@
 package server
 
 import (
+	"cmp"
+	"flag"
 	"fmt"
 	"os"
 	"regexp"
 	"slices"
+	"strconv"
+	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -12,21 +16,47 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
-// The API table in docs/compatibility.md must match the dispatch table.
+var update = flag.Bool("update", false, "rewrite the API table in docs/compatibility.md")
+
+// The API table in docs/compatibility.md is generated, except for its notes, which are kept by key.
 func TestCompatibilityDocument(t *testing.T) {
-	document, err := os.ReadFile("../../docs/compatibility.md")
+	const path, header = "../../docs/compatibility.md", "| Key | API | Versions | Notes |\n|---|---|---|---|\n"
+	document, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
 	}
-	var written, served []string
-	for _, row := range regexp.MustCompile(`(?m)^\| (\d+) \| (\w+) \| (\d+-\d+) \|`).FindAllSubmatch(document, -1) {
-		written = append(written, fmt.Sprintf("%s %s %s", row[1], row[2], row[3]))
+	before, rest, _ := strings.Cut(string(document), header)
+	table, after, found := strings.Cut(rest, "\n\n")
+	if !found {
+		t.Fatalf("%s has no table with the header\n%s", path, header)
 	}
+	notes := map[string]string{}
+	for _, row := range regexp.MustCompile(`(?m)^\| (\d+) \|.*?\|.*?\|(.*)\|$`).FindAllStringSubmatch(table, -1) {
+		notes[row[1]] = row[2]
+	}
+	var rows []string
 	for _, a := range apis {
-		served = append(served, fmt.Sprintf("%d %s %d-%d", a.key, a.key, a.min, a.max))
+		key := strconv.Itoa(int(a.key))
+		rows = append(rows, fmt.Sprintf("| %s | %s | %d-%d |%s|", key, a.key, a.min, a.max, cmp.Or(notes[key], " ")))
 	}
-	if !slices.Equal(written, served) {
-		t.Errorf("docs/compatibility.md lists\n%q, want\n%q", written, served)
+	want := strings.Join(rows, "\n")
+	if *update {
+		if err := os.WriteFile(path, []byte(before+header+want+"\n\n"+after), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	} else if table != want {
+		t.Errorf("the API table in docs/compatibility.md is out of date: run go test ./internal/server -run %s -update", t.Name())
+	}
+}
+
+func TestDispatchTableMatchesWire(t *testing.T) {
+	for key := range wire.KeyAdmin {
+		oldest, newest := key.Versions()
+		framed := oldest <= newest
+		dispatched := slices.ContainsFunc(apis, func(a api) bool { return a.key == key })
+		if framed != dispatched {
+			t.Errorf("%s: row in wire/apis.go = %t, row in dispatchTable = %t; want both", key, framed, dispatched)
+		}
 	}
 }
 

@@ -49,8 +49,8 @@ func advertised(key wire.Key, software string, version metadata.Version) bool {
 	case wire.KeyAdmin:
 		return software == adminapi.SoftwareName
 	case wire.KeyConsumerGroupHeartbeat:
-		// franz-go chooses the consumer protocol if any broker lists this API, and does not fall back
-		// to the classic one if its coordinator then turns out to run release 0.1.0.
+		// At cluster version 1 the coordinator rejects every join with the consumer protocol. Clients
+		// such as franz-go choose their protocol by this list, and so use the classic one.
 		return version >= metadata.Version2
 	}
 	return true

@@ -7,6 +7,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/server"
 	"github.com/oncemq/oncemq/internal/testutil/fakenode"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
@@ -14,7 +15,14 @@ import (
 )
 
 func TestApiVersions(t *testing.T) {
-	want := "0:0-13 1:4-17 2:0-11 3:0-13 8:1-10 9:1-10 10:0-6 11:0-9 12:0-4 13:0-5 14:0-5 15:0-6 16:0-5 17:0-1 18:0-4 19:0-7 20:0-6 21:0-2 22:0-5 23:2-4 29:0-3 30:0-3 31:0-3 32:0-4 33:0-2 35:1-4 36:0-2 37:0-3 42:0-3 43:0-2 44:0-1 45:0-1 46:0-0 47:0-0 48:0-1 49:0-1 50:0-0 51:0-0 55:0-2 57:0-2 60:0-2 61:0-0 64:0-0 69:0-1 74:0-1 75:0-0"
+	var listed []string
+	for _, key := range server.ServedKeys() {
+		if key != wire.KeyConsumerGroupHeartbeat { // the node is at cluster version 1
+			oldest, newest := key.Versions()
+			listed = append(listed, fmt.Sprintf("%d:%d-%d", key, oldest, newest))
+		}
+	}
+	want := strings.Join(listed, " ")
 	rows := func(resp *kmsg.ApiVersionsResponse) string {
 		var s []string
 		for _, k := range resp.ApiKeys {

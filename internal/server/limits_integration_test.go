@@ -39,8 +39,8 @@ func TestEveryAPIRejectsTooManyEntries(t *testing.T) {
 // A request that waits for the memory of its response holds no more than it has reserved.
 func TestEveryAPIHoldsOnlyReservedMemory(t *testing.T) {
 	// What these APIs add to the node's state cannot be told from what their requests hold.
-	storing := []wire.Key{wire.KeyProduce, wire.KeyFetch, wire.KeyOffsetCommit, wire.KeyJoinGroup, wire.KeyCreateTopics,
-		wire.KeyAlterConfigs, wire.KeyIncrementalAlterConfigs, wire.KeyCreatePartitions}
+	storing := []wire.Key{wire.KeyProduce, wire.KeyFetch, wire.Key(kmsg.OffsetCommit), wire.Key(kmsg.JoinGroup), wire.KeyCreateTopics,
+		wire.Key(kmsg.AlterConfigs), wire.Key(kmsg.IncrementalAlterConfigs), wire.KeyCreatePartitions}
 	w := distinct(2000)
 	eachAPI(t, func(t *testing.T, key wire.Key, api sizedAPI) {
 		if slices.Contains(storing, key) {

@@ -3,7 +3,6 @@ package server_test
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 )
@@ -39,8 +38,8 @@ func each[In, Out any](in []In, f func(In) Out) []Out {
 var topicConfigs = [][2]string{{"retention.ms", "86400000"}, {"segment.bytes", "1048576"}, {"max.message.bytes", "2000000"}}
 
 // sizedAPIs has a row for every row of the dispatch table. Versions are the newest that name topics.
-var sizedAPIs = map[wire.Key]sizedAPI{
-	wire.KeyProduce: {func(w workload) kmsg.Request {
+var sizedAPIs = map[kmsg.Key]sizedAPI{
+	kmsg.Produce: {func(w workload) kmsg.Request {
 		records := kafkatest.Plain(1, "")
 		partitions := each(w.partitions, func(p int32) kmsg.ProduceRequestTopicPartition {
 			return kmsg.ProduceRequestTopicPartition{Partition: p, Records: records}
@@ -49,7 +48,7 @@ var sizedAPIs = map[wire.Key]sizedAPI{
 			return kmsg.ProduceRequestTopic{Topic: t, Partitions: partitions}
 		})}
 	}, perPartition, errcode.None},
-	wire.KeyFetch: {func(w workload) kmsg.Request {
+	kmsg.Fetch: {func(w workload) kmsg.Request {
 		req := kafkatest.Fetch(12, make([]int64, len(w.partitions))...)
 		partitions := req.Topics[0].Partitions
 		for i, p := range w.partitions {
@@ -59,7 +58,7 @@ var sizedAPIs = map[wire.Key]sizedAPI{
 		req.Topics = each(w.topics, func(t string) kmsg.FetchRequestTopic { return kmsg.FetchRequestTopic{Topic: t, Partitions: partitions} })
 		return req
 	}, perPartition, errcode.None},
-	wire.KeyListOffsets: {func(w workload) kmsg.Request {
+	kmsg.ListOffsets: {func(w workload) kmsg.Request {
 		partitions := each(w.partitions, func(p int32) kmsg.ListOffsetsRequestTopicPartition {
 			return kmsg.ListOffsetsRequestTopicPartition{Partition: p, CurrentLeaderEpoch: -1, Timestamp: -1}
 		})
@@ -67,8 +66,8 @@ var sizedAPIs = map[wire.Key]sizedAPI{
 			return kmsg.ListOffsetsRequestTopic{Topic: t, Partitions: partitions}
 		})}
 	}, perPartition, errcode.None},
-	wire.KeyMetadata: {func(w workload) kmsg.Request { return kafkatest.Metadata(13, w.topics...) }, perPartition, errcode.None},
-	wire.KeyOffsetCommit: {func(w workload) kmsg.Request {
+	kmsg.Metadata: {func(w workload) kmsg.Request { return kafkatest.Metadata(13, w.topics...) }, perPartition, errcode.None},
+	kmsg.OffsetCommit: {func(w workload) kmsg.Request {
 		partitions := each(w.partitions, func(p int32) kmsg.OffsetCommitRequestTopicPartition {
 			return kmsg.OffsetCommitRequestTopicPartition{Partition: p}
 		})
@@ -76,7 +75,7 @@ var sizedAPIs = map[wire.Key]sizedAPI{
 			return kmsg.OffsetCommitRequestTopic{Topic: t, Partitions: partitions}
 		})}
 	}, perPartition, errcode.None},
-	wire.KeyOffsetFetch: {func(w workload) kmsg.Request {
+	kmsg.OffsetFetch: {func(w workload) kmsg.Request {
 		req := &kmsg.OffsetFetchRequest{Version: 9, Groups: each(w.groups, func(g string) kmsg.OffsetFetchRequestGroup {
 			return kmsg.OffsetFetchRequestGroup{Group: g, MemberEpoch: -1}
 		})}
@@ -85,48 +84,48 @@ var sizedAPIs = map[wire.Key]sizedAPI{
 		})
 		return req
 	}, func(w workload) int { return perGroup(w) + perPartition(w) }, errcode.None},
-	wire.KeyFindCoordinator: {func(w workload) kmsg.Request {
+	kmsg.FindCoordinator: {func(w workload) kmsg.Request {
 		return &kmsg.FindCoordinatorRequest{Version: 6, CoordinatorKeys: w.groups}
 	}, perGroup, errcode.None},
-	wire.KeyJoinGroup: {func(w workload) kmsg.Request {
+	kmsg.JoinGroup: {func(w workload) kmsg.Request {
 		subscription := (&kmsg.ConsumerMemberMetadata{Topics: w.topics}).AppendTo(nil)
 		return &kmsg.JoinGroupRequest{
 			Version: 9, Group: w.groups[0], InstanceID: &w.groups[0], SessionTimeoutMillis: 10_000, RebalanceTimeoutMillis: 10_000, ProtocolType: "consumer",
 			Protocols: []kmsg.JoinGroupRequestProtocol{{Name: "range", Metadata: subscription}, {Name: "cooperative-sticky", Metadata: subscription}},
 		}
 	}, once, errcode.None},
-	wire.KeyHeartbeat: {func(w workload) kmsg.Request {
+	kmsg.Heartbeat: {func(w workload) kmsg.Request {
 		return &kmsg.HeartbeatRequest{Version: 4, Group: w.groups[0], MemberID: "m"}
 	}, once, errcode.UnknownMemberID},
-	wire.KeyLeaveGroup: {func(w workload) kmsg.Request {
+	kmsg.LeaveGroup: {func(w workload) kmsg.Request {
 		return &kmsg.LeaveGroupRequest{Version: 5, Group: w.groups[0], Members: each(w.groups, func(id string) kmsg.LeaveGroupRequestMember {
 			return kmsg.LeaveGroupRequestMember{MemberID: id}
 		})}
 	}, once, errcode.UnknownMemberID},
-	wire.KeySyncGroup: {func(w workload) kmsg.Request {
+	kmsg.SyncGroup: {func(w workload) kmsg.Request {
 		return &kmsg.SyncGroupRequest{Version: 5, Group: w.groups[0], MemberID: "m", GroupAssignment: each(w.groups, func(id string) kmsg.SyncGroupRequestGroupAssignment {
 			return kmsg.SyncGroupRequestGroupAssignment{MemberID: id, MemberAssignment: make([]byte, 60)}
 		})}
 	}, once, errcode.UnknownMemberID},
-	wire.KeyDescribeGroups: {func(w workload) kmsg.Request {
+	kmsg.DescribeGroups: {func(w workload) kmsg.Request {
 		return &kmsg.DescribeGroupsRequest{Version: 6, Groups: w.groups}
 	}, perGroup, errcode.GroupIDNotFound},
-	wire.KeyConsumerGroupHeartbeat: {func(w workload) kmsg.Request {
+	kmsg.ConsumerGroupHeartbeat: {func(w workload) kmsg.Request {
 		return &kmsg.ConsumerGroupHeartbeatRequest{Version: 1, Group: w.groups[0], MemberID: "m", MemberEpoch: 1, SubscribedTopicNames: w.topics,
 			Topics: each(w.topics, func(string) kmsg.ConsumerGroupHeartbeatRequestTopic {
 				return kmsg.ConsumerGroupHeartbeatRequestTopic{Partitions: w.partitions}
 			})}
 	}, once, errcode.GroupIDNotFound},
-	wire.KeyConsumerGroupDescribe: {func(w workload) kmsg.Request {
+	kmsg.ConsumerGroupDescribe: {func(w workload) kmsg.Request {
 		return &kmsg.ConsumerGroupDescribeRequest{Version: 1, Groups: w.groups}
 	}, perGroup, errcode.GroupIDNotFound},
-	wire.KeyListGroups: {func(w workload) kmsg.Request {
+	kmsg.ListGroups: {func(w workload) kmsg.Request {
 		return &kmsg.ListGroupsRequest{Version: 5, StatesFilter: w.groups[:1]}
 	}, once, errcode.None},
-	wire.KeyApiVersions: {func(w workload) kmsg.Request {
+	kmsg.ApiVersions: {func(w workload) kmsg.Request {
 		return &kmsg.ApiVersionsRequest{Version: 4, ClientSoftwareName: w.groups[0], ClientSoftwareVersion: "1"}
 	}, once, errcode.None},
-	wire.KeyCreateTopics: {func(w workload) kmsg.Request {
+	kmsg.CreateTopics: {func(w workload) kmsg.Request {
 		configs := each(topicConfigs, func(c [2]string) kmsg.CreateTopicsRequestTopicConfig {
 			return kmsg.CreateTopicsRequestTopicConfig{Name: c[0], Value: &c[1]}
 		})
@@ -134,8 +133,8 @@ var sizedAPIs = map[wire.Key]sizedAPI{
 			return kmsg.CreateTopicsRequestTopic{Topic: t, NumPartitions: int32(len(w.partitions)), ReplicationFactor: 1, Configs: configs}
 		})}
 	}, perTopic, errcode.None},
-	wire.KeyDeleteTopics: {func(w workload) kmsg.Request { return kafkatest.DeleteTopics(5, w.topics...) }, perTopic, errcode.None},
-	wire.KeyDeleteRecords: {func(w workload) kmsg.Request {
+	kmsg.DeleteTopics: {func(w workload) kmsg.Request { return kafkatest.DeleteTopics(5, w.topics...) }, perTopic, errcode.None},
+	kmsg.DeleteRecords: {func(w workload) kmsg.Request {
 		partitions := each(w.partitions, func(p int32) kmsg.DeleteRecordsRequestTopicPartition {
 			return kmsg.DeleteRecordsRequestTopicPartition{Partition: p}
 		})
@@ -143,10 +142,10 @@ var sizedAPIs = map[wire.Key]sizedAPI{
 			return kmsg.DeleteRecordsRequestTopic{Topic: t, Partitions: partitions}
 		})}
 	}, perPartition, errcode.None},
-	wire.KeyInitProducerID: {func(workload) kmsg.Request {
+	kmsg.InitProducerID: {func(workload) kmsg.Request {
 		return &kmsg.InitProducerIDRequest{Version: 5, ProducerID: -1, ProducerEpoch: -1}
 	}, once, errcode.None},
-	wire.KeyOffsetForLeaderEpoch: {func(w workload) kmsg.Request {
+	kmsg.OffsetForLeaderEpoch: {func(w workload) kmsg.Request {
 		partitions := each(w.partitions, func(p int32) kmsg.OffsetForLeaderEpochRequestTopicPartition {
 			return kmsg.OffsetForLeaderEpochRequestTopicPartition{Partition: p, CurrentLeaderEpoch: -1}
 		})
@@ -154,25 +153,25 @@ var sizedAPIs = map[wire.Key]sizedAPI{
 			return kmsg.OffsetForLeaderEpochRequestTopic{Topic: t, Partitions: partitions}
 		})}
 	}, perPartition, errcode.None},
-	wire.KeyDescribeACLs: {func(w workload) kmsg.Request {
+	kmsg.DescribeACLs: {func(w workload) kmsg.Request {
 		return &kmsg.DescribeACLsRequest{Version: 3, ResourceName: &w.topics[0]}
 	}, once, errcode.SecurityDisabled},
-	wire.KeyCreateACLs: {func(w workload) kmsg.Request {
+	kmsg.CreateACLs: {func(w workload) kmsg.Request {
 		return &kmsg.CreateACLsRequest{Version: 3, Creations: each(w.groups, func(g string) kmsg.CreateACLsRequestCreation {
 			return kmsg.CreateACLsRequestCreation{ResourceName: g}
 		})}
 	}, perGroup, errcode.SecurityDisabled},
-	wire.KeyDeleteACLs: {func(w workload) kmsg.Request {
+	kmsg.DeleteACLs: {func(w workload) kmsg.Request {
 		return &kmsg.DeleteACLsRequest{Version: 3, Filters: each(w.groups, func(g string) kmsg.DeleteACLsRequestFilter {
 			return kmsg.DeleteACLsRequestFilter{ResourceName: &g}
 		})}
 	}, perGroup, errcode.SecurityDisabled},
-	wire.KeyDescribeConfigs: {func(w workload) kmsg.Request {
+	kmsg.DescribeConfigs: {func(w workload) kmsg.Request {
 		return &kmsg.DescribeConfigsRequest{Version: 4, IncludeSynonyms: true, IncludeDocumentation: true, Resources: each(w.topics, func(t string) kmsg.DescribeConfigsRequestResource {
 			return kmsg.DescribeConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: t}
 		})}
 	}, perTopic, errcode.None},
-	wire.KeyAlterConfigs: {func(w workload) kmsg.Request {
+	kmsg.AlterConfigs: {func(w workload) kmsg.Request {
 		configs := each(topicConfigs, func(c [2]string) kmsg.AlterConfigsRequestResourceConfig {
 			return kmsg.AlterConfigsRequestResourceConfig{Name: c[0], Value: &c[1]}
 		})
@@ -180,25 +179,25 @@ var sizedAPIs = map[wire.Key]sizedAPI{
 			return kmsg.AlterConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: t, Configs: configs}
 		})}
 	}, perTopic, errcode.None},
-	wire.KeyDescribeLogDirs: {func(w workload) kmsg.Request {
+	kmsg.DescribeLogDirs: {func(w workload) kmsg.Request {
 		return &kmsg.DescribeLogDirsRequest{Version: 4, Topics: each(w.topics, func(t string) kmsg.DescribeLogDirsRequestTopic {
 			return kmsg.DescribeLogDirsRequestTopic{Topic: t, Partitions: w.partitions}
 		})}
 	}, once, errcode.None},
-	wire.KeyCreatePartitions: {func(w workload) kmsg.Request {
+	kmsg.CreatePartitions: {func(w workload) kmsg.Request {
 		return &kmsg.CreatePartitionsRequest{Version: 3, Topics: each(w.topics, func(t string) kmsg.CreatePartitionsRequestTopic {
 			return kmsg.CreatePartitionsRequestTopic{Topic: t, Count: int32(len(w.partitions)) + 1}
 		})}
 	}, perTopic, errcode.None},
-	wire.KeyDeleteGroups: {func(w workload) kmsg.Request {
+	kmsg.DeleteGroups: {func(w workload) kmsg.Request {
 		return &kmsg.DeleteGroupsRequest{Version: 3, Groups: w.groups}
 	}, perGroup, errcode.GroupIDNotFound},
-	wire.KeyElectLeaders: {func(w workload) kmsg.Request {
+	kmsg.ElectLeaders: {func(w workload) kmsg.Request {
 		return &kmsg.ElectLeadersRequest{Version: 2, Topics: each(w.topics, func(t string) kmsg.ElectLeadersRequestTopic {
 			return kmsg.ElectLeadersRequestTopic{Topic: t, Partitions: w.partitions}
 		})}
 	}, perPartition, errcode.None},
-	wire.KeyIncrementalAlterConfigs: {func(w workload) kmsg.Request {
+	kmsg.IncrementalAlterConfigs: {func(w workload) kmsg.Request {
 		configs := each(topicConfigs, func(c [2]string) kmsg.IncrementalAlterConfigsRequestResourceConfig {
 			return kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: c[0], Value: &c[1]}
 		})
@@ -206,7 +205,7 @@ var sizedAPIs = map[wire.Key]sizedAPI{
 			return kmsg.IncrementalAlterConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: t, Configs: configs}
 		})}
 	}, perTopic, errcode.None},
-	wire.KeyAlterPartitionReassignments: {func(w workload) kmsg.Request {
+	kmsg.AlterPartitionAssignments: {func(w workload) kmsg.Request {
 		partitions := each(w.partitions, func(p int32) kmsg.AlterPartitionAssignmentsRequestTopicPartition {
 			return kmsg.AlterPartitionAssignmentsRequestTopicPartition{Partition: p}
 		})
@@ -214,15 +213,15 @@ var sizedAPIs = map[wire.Key]sizedAPI{
 			return kmsg.AlterPartitionAssignmentsRequestTopic{Topic: t, Partitions: partitions}
 		})}
 	}, perPartition, errcode.UnsupportedVersion},
-	wire.KeyDescribeQuorum:   {func(workload) kmsg.Request { return &kmsg.DescribeQuorumRequest{} }, once, errcode.InvalidRequest},
-	wire.KeyUpdateFeatures:   {func(workload) kmsg.Request { return &kmsg.UpdateFeaturesRequest{} }, once, errcode.InvalidRequest},
-	wire.KeyUnregisterBroker: {func(workload) kmsg.Request { return &kmsg.UnregisterBrokerRequest{} }, once, errcode.UnsupportedVersion},
-	wire.KeyListPartitionReassignments: {func(w workload) kmsg.Request {
+	kmsg.DescribeQuorum:   {func(workload) kmsg.Request { return &kmsg.DescribeQuorumRequest{} }, once, errcode.InvalidRequest},
+	kmsg.UpdateFeatures:   {func(workload) kmsg.Request { return &kmsg.UpdateFeaturesRequest{} }, once, errcode.InvalidRequest},
+	kmsg.UnregisterBroker: {func(workload) kmsg.Request { return &kmsg.UnregisterBrokerRequest{} }, once, errcode.UnsupportedVersion},
+	kmsg.ListPartitionReassignments: {func(w workload) kmsg.Request {
 		return &kmsg.ListPartitionReassignmentsRequest{Topics: each(w.topics, func(t string) kmsg.ListPartitionReassignmentsRequestTopic {
 			return kmsg.ListPartitionReassignmentsRequestTopic{Topic: t, Partitions: w.partitions}
 		})}
 	}, once, errcode.None},
-	wire.KeyOffsetDelete: {func(w workload) kmsg.Request {
+	kmsg.OffsetDelete: {func(w workload) kmsg.Request {
 		partitions := each(w.partitions, func(p int32) kmsg.OffsetDeleteRequestTopicPartition {
 			return kmsg.OffsetDeleteRequestTopicPartition{Partition: p}
 		})
@@ -231,8 +230,8 @@ var sizedAPIs = map[wire.Key]sizedAPI{
 			return kmsg.OffsetDeleteRequestTopic{Topic: t[:min(len(t), 32_767)], Partitions: partitions}
 		})}
 	}, once, errcode.GroupIDNotFound},
-	wire.KeyDescribeClientQuotas: {func(workload) kmsg.Request { return &kmsg.DescribeClientQuotasRequest{Version: 1} }, once, errcode.None},
-	wire.KeyAlterClientQuotas: {func(w workload) kmsg.Request {
+	kmsg.DescribeClientQuotas: {func(workload) kmsg.Request { return &kmsg.DescribeClientQuotasRequest{Version: 1} }, once, errcode.None},
+	kmsg.AlterClientQuotas: {func(w workload) kmsg.Request {
 		return &kmsg.AlterClientQuotasRequest{Version: 1, Entries: each(w.groups, func(name string) kmsg.AlterClientQuotasRequestEntry {
 			return kmsg.AlterClientQuotasRequestEntry{
 				Entity: []kmsg.AlterClientQuotasRequestEntryEntity{{Type: "user", Name: &name}},
@@ -240,28 +239,28 @@ var sizedAPIs = map[wire.Key]sizedAPI{
 			}
 		})}
 	}, perGroup, errcode.UnsupportedVersion},
-	wire.KeySaslHandshake:    {func(workload) kmsg.Request { return &kmsg.SASLHandshakeRequest{Version: 1} }, once, errcode.IllegalSaslState},
-	wire.KeySaslAuthenticate: {func(workload) kmsg.Request { return &kmsg.SASLAuthenticateRequest{Version: 2} }, once, errcode.IllegalSaslState},
-	wire.KeyDescribeUserScramCredentials: {func(w workload) kmsg.Request {
+	kmsg.SASLHandshake:    {func(workload) kmsg.Request { return &kmsg.SASLHandshakeRequest{Version: 1} }, once, errcode.IllegalSaslState},
+	kmsg.SASLAuthenticate: {func(workload) kmsg.Request { return &kmsg.SASLAuthenticateRequest{Version: 2} }, once, errcode.IllegalSaslState},
+	kmsg.DescribeUserSCRAMCredentials: {func(w workload) kmsg.Request {
 		return &kmsg.DescribeUserSCRAMCredentialsRequest{Users: each(w.groups, func(name string) kmsg.DescribeUserSCRAMCredentialsRequestUser {
 			return kmsg.DescribeUserSCRAMCredentialsRequestUser{Name: name}
 		})}
 	}, perGroup, errcode.ResourceNotFound},
-	wire.KeyAlterUserScramCredentials: {func(w workload) kmsg.Request {
+	kmsg.AlterUserSCRAMCredentials: {func(w workload) kmsg.Request {
 		return &kmsg.AlterUserSCRAMCredentialsRequest{Upsertions: each(w.topics, func(name string) kmsg.AlterUserSCRAMCredentialsRequestUpsertion {
 			return kmsg.AlterUserSCRAMCredentialsRequestUpsertion{Name: name, Mechanism: 1, Iterations: 4096, Salt: []byte{1}, SaltedPassword: make([]byte, 32)}
 		})}
 	}, perTopic, errcode.UnsupportedVersion},
-	wire.KeyListConfigResources: {func(workload) kmsg.Request { return &kmsg.ListConfigResourcesRequest{Version: 0} }, once, errcode.None},
-	wire.KeyDescribeCluster: {func(workload) kmsg.Request {
+	kmsg.ListConfigResources: {func(workload) kmsg.Request { return &kmsg.ListConfigResourcesRequest{Version: 0} }, once, errcode.None},
+	kmsg.DescribeCluster: {func(workload) kmsg.Request {
 		return &kmsg.DescribeClusterRequest{Version: 2, EndpointType: 1}
 	}, once, errcode.None},
-	wire.KeyDescribeProducers: {func(w workload) kmsg.Request {
+	kmsg.DescribeProducers: {func(w workload) kmsg.Request {
 		return &kmsg.DescribeProducersRequest{Topics: each(w.topics, func(t string) kmsg.DescribeProducersRequestTopic {
 			return kmsg.DescribeProducersRequestTopic{Topic: t, Partitions: w.partitions}
 		})}
 	}, perPartition, errcode.None},
-	wire.KeyDescribeTopicPartitions: {func(w workload) kmsg.Request {
+	kmsg.DescribeTopicPartitions: {func(w workload) kmsg.Request {
 		return &kmsg.DescribeTopicPartitionsRequest{ResponsePartitionLimit: 2000, Topics: each(w.topics, func(t string) kmsg.DescribeTopicPartitionsRequestTopic {
 			return kmsg.DescribeTopicPartitionsRequestTopic{Topic: t}
 		})}

@@ -132,7 +132,7 @@ func collect(v reflect.Value, codes map[errcode.Code]int, messages *[]string) {
 func eachAPI(t *testing.T, f func(t *testing.T, key wire.Key, api sizedAPI)) {
 	for _, key := range server.ServedKeys() {
 		t.Run(key.String(), func(t *testing.T) {
-			api, ok := sizedAPIs[key]
+			api, ok := sizedAPIs[kmsg.Key(key)]
 			if !ok {
 				t.Fatal("sizedAPIs has no row for this API")
 			}

@@ -80,7 +80,7 @@ func New(config Config, node request.Node, coord *coordinator.Coordinator, log *
 	s.throttling.limiter = quota.NewLimiter(func() *quota.Set { return node.Topics().Quotas() }, now)
 	s.Logins, s.loginMetrics = sasl.New(node, env.Config.Random), newLoginMetrics()
 	s.closeLog.Lines, s.acceptErrorLog.Lines = 100, 10
-	s.apis = append(s.dispatchTable(), api{wire.KeyAdmin, 0, 0, owned(decoded(s.admin.Admin)), rule{Custom: true}})
+	s.apis = append(s.dispatchTable(), route(s.admin.Admin, rule{Custom: true}).keepingBytes())
 	if err := checkRules(s.apis); err != nil {
 		return nil, err
 	}

@@ -158,7 +158,7 @@ func TestRejectionsMatchKmsg(t *testing.T) {
 		req := filler{2, 3, "name", true}.request(p.Key, p.Version)
 		body := req.AppendTo(nil)
 		size, ok := p.RejectionSize(body)
-		if want := p.Key != KeyDescribeLogDirs || p.Version >= 3; ok != want {
+		if want := p.Key != Key(kmsg.DescribeLogDirs) || p.Version >= 3; ok != want {
 			t.Errorf("%s v%d: has a rejection = %v, want %v", p.Key, p.Version, ok, want)
 		}
 		encoded, resp := p.AppendRejection(nil, body, 42), req.ResponseKind()
@@ -180,7 +180,7 @@ func TestRejectionsMatchKmsg(t *testing.T) {
 		want := []int{2, 2 * 3}
 		if _, whole := p.RejectionSize(nil); whole && p.Key == KeyMetadata {
 			want = []int{1 + 2} // the Java client ignores the code of the response itself
-		} else if whole && (p.Key == KeyElectLeaders || p.Key == KeyAlterPartitionReassignments) {
+		} else if whole && (p.Key == Key(kmsg.ElectLeaders) || p.Key == Key(kmsg.AlterPartitionAssignments)) {
 			want = []int{1 + 2*3} // as in Kafka
 		} else if whole {
 			want = []int{1}
@@ -215,7 +215,7 @@ func withLongName(req kmsg.Request, size int) []byte {
 func TestMeasureLimitsStrings(t *testing.T) {
 	req := &kmsg.DescribeGroupsRequest{Version: 5, Groups: []string{"name", "short"}}
 	for size, want := range map[int]error{StringBytesMax: nil, StringBytesMax + 1: ErrTooLarge} {
-		if _, err := (Prefix{Key: KeyDescribeGroups, Version: 5}).Measure(withLongName(req, size)); !errors.Is(err, want) {
+		if _, err := (Prefix{Key: Key(kmsg.DescribeGroups), Version: 5}).Measure(withLongName(req, size)); !errors.Is(err, want) {
 			t.Errorf("string of %d bytes: error = %v, want %v", size, err, want)
 		}
 	}

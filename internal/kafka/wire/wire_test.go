@@ -11,25 +11,21 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// served is every API that this package frames, with the versions that a broker serves. Produce is
-// the first.
-var served = []struct {
-	key      Key
-	min, max int16
-}{
-	{KeyProduce, 0, 13}, {KeyFetch, 4, 17}, {KeyListOffsets, 0, 11}, {KeyMetadata, 0, 13}, {KeyFindCoordinator, 0, 6},
-	{KeyApiVersions, 0, 4}, {KeyCreateTopics, 0, 7}, {KeyDeleteTopics, 0, 6}, {KeyDeleteRecords, 0, 2}, {KeyInitProducerID, 0, 5},
-	{KeyConsumerGroupHeartbeat, 0, 1}, {KeyConsumerGroupDescribe, 0, 1},
-	{KeyOffsetForLeaderEpoch, 2, 4}, {KeyDescribeConfigs, 0, 4}, {KeyAlterConfigs, 0, 2}, {KeyDescribeLogDirs, 1, 4},
-	{KeyCreatePartitions, 0, 3}, {KeyElectLeaders, 0, 2}, {KeyIncrementalAlterConfigs, 0, 1}, {KeyListPartitionReassignments, 0, 0},
-	{KeyDescribeCluster, 0, 2}, {KeyDescribeProducers, 0, 0}, {KeyDescribeTopicPartitions, 0, 0},
-	{KeyOffsetCommit, 1, 10}, {KeyOffsetFetch, 1, 10}, {KeyJoinGroup, 0, 9}, {KeyHeartbeat, 0, 4}, {KeyLeaveGroup, 0, 5}, {KeySyncGroup, 0, 5},
-	{KeyDescribeGroups, 0, 6}, {KeyListGroups, 0, 5}, {KeyDeleteGroups, 0, 3}, {KeyOffsetDelete, 0, 0},
-	{KeyDescribeACLs, 0, 3}, {KeyCreateACLs, 0, 3}, {KeyDeleteACLs, 0, 3},
-	{KeyAlterPartitionReassignments, 0, 1}, {KeyDescribeQuorum, 0, 2}, {KeyUpdateFeatures, 0, 2}, {KeyUnregisterBroker, 0, 0},
-	{KeyDescribeClientQuotas, 0, 1}, {KeyAlterClientQuotas, 0, 1}, {KeyListConfigResources, 0, 1},
-	{KeySaslHandshake, 0, 1}, {KeySaslAuthenticate, 0, 2}, {KeyDescribeUserScramCredentials, 0, 0}, {KeyAlterUserScramCredentials, 0, 0},
+// servedAPI is a row of apis with its key.
+type servedAPI struct {
+	key Key
+	*api
 }
+
+// served lists the rows of apis. Produce is the first.
+var served = func() (rows []servedAPI) {
+	for key, a := range apis {
+		if a != nil {
+			rows = append(rows, servedAPI{Key(key), a})
+		}
+	}
+	return rows
+}()
 
 func request(key Key, version int16) kmsg.Request {
 	r := kmsg.RequestForKey(int16(key))

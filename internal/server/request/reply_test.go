@@ -20,7 +20,7 @@ func newCall(key wire.Key) *Call {
 func TestReplyRowsNeedsOnlyItsBuffer(t *testing.T) {
 	const n, rowBytes = 10_000, 1000
 	row := kmsg.DeleteGroupsResponseGroup{Group: strings.Repeat("g", rowBytes-4)}
-	c, resp := newCall(wire.KeyDeleteGroups), kmsg.NewPtrDeleteGroupsResponse()
+	c, resp := newCall(wire.Key(kmsg.DeleteGroups)), kmsg.NewPtrDeleteGroupsResponse()
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	err := ReplyRows(c, 8+n*rowBytes, resp, &resp.Groups, n, func(int) kmsg.DeleteGroupsResponseGroup { return row })
@@ -42,7 +42,7 @@ func TestResponseAboveLimitIsNotBuilt(t *testing.T) {
 }
 
 func TestResponseWithLongStringFails(t *testing.T) {
-	err := newCall(wire.KeyDeleteGroups).Reply(2*wire.StringBytesMax, func() kmsg.Response {
+	err := newCall(wire.Key(kmsg.DeleteGroups)).Reply(2*wire.StringBytesMax, func() kmsg.Response {
 		return &kmsg.DeleteGroupsResponse{Groups: []kmsg.DeleteGroupsResponseGroup{{Group: strings.Repeat("g", wire.StringBytesMax+1)}}}
 	})
 	if err == nil || !strings.HasPrefix(err.Error(), "response too large: DeleteGroups v0 has a string") {
