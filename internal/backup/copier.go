@@ -125,7 +125,7 @@ func (c *copier) describe(ctx context.Context) (adminapi.LogRange, error) {
 	l := &c.log
 	arguments := adminapi.DescribeLogArguments{LogID: c.id}
 	if !slices.ContainsFunc(l.Prefix.Files, func(f prefix.File) bool { return c.isCorrupt(prefixFileName(l.Group, f)) }) {
-		arguments.CleanPoint, arguments.Floor = int64(l.Prefix.CleanPoint), int64(l.Prefix.Floor)
+		arguments.CleanPoint, arguments.TombstoneFloor = int64(l.Prefix.CleanPoint), int64(l.Prefix.Floor)
 	}
 	if !c.startsSegment(l.End.Index + 1) {
 		arguments.Last = uint64(l.End.Index)

@@ -45,7 +45,7 @@ func (n *Node) DescribeLog(ctx context.Context, a adminapi.DescribeLogArguments)
 		return r, err
 	}
 	m := c.Log.Prefix().Manifest()
-	newPrefix := m.CleanPoint > c.LogStart && cmp.Or(cmp.Compare(int64(m.CleanPoint), a.CleanPoint), cmp.Compare(int64(m.Floor), a.Floor)) > 0
+	newPrefix := m.CleanPoint > c.LogStart && cmp.Or(cmp.Compare(int64(m.CleanPoint), a.CleanPoint), cmp.Compare(int64(m.Floor), a.TombstoneFloor)) > 0
 	if newPrefix || m.KeysEnd > 0 {
 		pinned := n.backupPins.pin(a.LogID, c.Log.Prefix(), newPrefix)
 		if pinned.KeysEnd > 0 {

@@ -37,9 +37,9 @@ type DescribeLogArguments struct {
 	LogID
 	// Last is the index of the last entry that the caller has, or 0.
 	Last uint64 `json:"last,omitempty"`
-	// CleanPoint and Floor are those of the compacted prefix that the caller has, or 0.
-	CleanPoint int64 `json:"clean_point,omitempty"`
-	Floor      int64 `json:"floor,omitempty"`
+	// CleanPoint and TombstoneFloor are those of the compacted prefix that the caller has, or 0.
+	CleanPoint     int64 `json:"clean_point,omitempty"`
+	TombstoneFloor int64 `json:"floor,omitempty"`
 }
 
 // LogRange describes a partition's log as of a time after the call.

@@ -74,3 +74,94 @@ type Move struct {
 	From      []int32 `json:"from"`
 	To        []int32 `json:"to"`
 }
+
+// The operations that bring back the partitions that have lost their majority. They need a metadata
+// leader, and a response from every node that is not lost.
+const (
+	// PlanRecovery returns what Recover would do.
+	PlanRecovery Operation[RecoverArguments, Recovery] = "plan_recovery"
+	// Recover retires the disks of the lost nodes, and makes one replica of each partition without a
+	// majority its only voter. It may give up acknowledged records. Repeat it after an error.
+	Recover Operation[RecoverArguments, Recovery] = "recover"
+)
+
+// RecoverArguments are the arguments of PlanRecovery and Recover.
+type RecoverArguments struct {
+	Lost []int32 `json:"lost"`
+	// Keep chooses the survivors of partitions. It does not affect a partition in which a majority of
+	// the voters is intact.
+	Keep []KeptReplica `json:"keep,omitempty"`
+	// PlanID, if not empty, makes Recover fail unless its plan has this Recovery.PlanID.
+	PlanID string `json:"plan_id,omitempty"`
+}
+
+// KeptReplica names the replica with which a partition goes on.
+type KeptReplica struct {
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	Node      int32  `json:"node"`
+}
+
+// Recovery is the plan of a recovery.
+type Recovery struct {
+	// PlanID changes with the partitions of the plan, their outcomes and their survivors.
+	PlanID string `json:"plan_id,omitempty"`
+	// Lost are the given nodes and those of an unfinished recovery, ascending.
+	Lost []int32 `json:"lost"`
+	// Count is the number of partitions without a majority, of which Empty restart empty and Blocked
+	// stay as they are. Partitions lists the first ListedMax, starting with those two kinds.
+	Count      int                  `json:"count"`
+	Empty      int                  `json:"empty"`
+	Blocked    int                  `json:"blocked"`
+	Partitions []RecoveredPartition `json:"partitions"`
+	// Groups are the commits beyond the surviving records, at most ListedMax. GroupsComplete is false
+	// if there may be more.
+	Groups         []CommitBeyond `json:"groups"`
+	GroupsComplete bool           `json:"groups_complete"`
+}
+
+// RecoveryOutcome is what a recovery does with a partition.
+type RecoveryOutcome string
+
+// The outcomes of a partition without a majority.
+const (
+	// RecoveryForced means that the replica with the newest log goes on alone.
+	RecoveryForced RecoveryOutcome = "forced"
+	// RecoveryEmpty means that no replica has survived, so the partition restarts at offset 0.
+	RecoveryEmpty RecoveryOutcome = "empty"
+	// RecoveryCorrupt means that a replica in RecoverArguments.Keep goes on alone, and needs
+	// accept-loss because corruption keeps it offline.
+	RecoveryCorrupt RecoveryOutcome = "corrupt"
+	// RecoveryBlocked means that nothing is done, because a surviving replica is offline and may have
+	// records that the others lack.
+	RecoveryBlocked RecoveryOutcome = "blocked"
+)
+
+// RecoveredPartition is a partition without a majority.
+type RecoveredPartition struct {
+	Topic     string          `json:"topic"`
+	Partition int32           `json:"partition"`
+	Outcome   RecoveryOutcome `json:"outcome"`
+	// Node has the replica that goes on, or the offline one.
+	Node int32 `json:"node"`
+	// LostFrom is the offset from which acknowledged records may be lost, and NextOffset is the one
+	// that the next record gets. The records between them are kept but not known to be committed, so
+	// a later leader may have acknowledged others there. Both are nil for RecoveryBlocked, and
+	// NextOffset is nil for RecoveryCorrupt.
+	LostFrom   *int64 `json:"lost_from"`
+	NextOffset *int64 `json:"next_offset"`
+	// Remedy says what to do next, for RecoveryBlocked and if the replica that goes on is corrupt.
+	Remedy string `json:"remedy,omitempty"`
+	// Warning names the committed records that another replica has beyond the end of a KeptReplica.
+	Warning string `json:"warning,omitempty"`
+}
+
+// CommitBeyond is a consumer group's committed offset above RecoveredPartition.NextOffset. The group
+// would skip the new records below it.
+type CommitBeyond struct {
+	Group      string `json:"group"`
+	Topic      string `json:"topic"`
+	Partition  int32  `json:"partition"`
+	Committed  int64  `json:"committed"`
+	NextOffset int64  `json:"next_offset"`
+}

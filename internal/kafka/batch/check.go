@@ -115,9 +115,9 @@ func CheckProduce(records []byte) (Header, Fault) {
 // CheckStored validates the batch at the start of b as read from the log; more bytes may follow it.
 // It reads the batch once, for the CRC. The log checks that offset and term fit the adjacent
 // entries.
-func CheckStored(b []byte) (Header, error) { return checkStored(b, false) }
+func CheckStored(b []byte) (Header, error) { return checkLogged(b, false) }
 
-func checkStored(b []byte, compacted bool) (Header, error) {
+func checkLogged(b []byte, compacted bool) (Header, error) {
 	h, fault := checkFraming(b)
 	switch {
 	case fault != FaultNone:

@@ -11,7 +11,7 @@ import (
 func (h Header) HasGaps() bool { return h.Count >= 1 && h.Count <= h.LastOffsetDelta }
 
 // CheckCompacted is like CheckStored, and also accepts a batch with gaps.
-func CheckCompacted(b []byte) (Header, error) { return checkStored(b, true) }
+func CheckCompacted(b []byte) (Header, error) { return checkLogged(b, true) }
 
 // Survivors describes the records that are left in a batch.
 type Survivors struct {
@@ -25,7 +25,7 @@ type Survivors struct {
 // returns the new header. b must be the header of a valid batch, followed by exactly its remaining
 // records in its codec. A log append time is kept.
 func SetSurvivors(b []byte, s Survivors) Header {
-	h := parseHeader((*[HeaderSize]byte)(b))
+	h := decodeHeader((*[HeaderSize]byte)(b))
 	if s.Count < 1 || s.Last < h.BaseOffset+Offset(s.Count-1) || s.Last > h.LastOffset() {
 		invariant.Bug("leave %d records up to offset %d in the batch of offsets %d to %d", s.Count, s.Last, h.BaseOffset, h.LastOffset())
 	}

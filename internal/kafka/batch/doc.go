@@ -36,5 +36,5 @@
 //
 // Data flow: the server calls CheckProduce on a produce request, and package record validates the
 // records. The partition deduplicates by Header.Identity and calls SetOffsetAndTerm. The log writes
-// the bytes unchanged and calls CheckStored when it reads them back.
+// the bytes unchanged and calls CheckCompacted when it reads them back.
 package batch

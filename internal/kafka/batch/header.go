@@ -8,6 +8,23 @@ import (
 	"github.com/oncemq/oncemq/internal/base/invariant"
 )
 
+// Offset is the position of a record in a partition, counted from 0. -1 means "none".
+type Offset int64
+
+// ProducerID identifies an idempotent producer. -1 means "none".
+type ProducerID int64
+
+// Epoch is a producer epoch, 0 to 32767; -1 means "none". For the leader epoch see Term.
+type Epoch int16
+
+// Sequence numbers one producer's records on one partition. It wraps from 2147483647 to 0. -1 means
+// "none".
+type Sequence int32
+
+// Term is a Raft term as stored in partitionLeaderEpoch. Kafka clients read that field as a signed
+// 32-bit leader epoch, so a term must not exceed 2147483647.
+type Term uint32
+
 // HeaderSize is the size of the fixed header in bytes; the records follow it.
 const HeaderSize = 61
 
@@ -90,10 +107,10 @@ func ParseHeader(b []byte) (Header, bool) {
 	if len(b) < HeaderSize {
 		return Header{}, false
 	}
-	return parseHeader((*[HeaderSize]byte)(b)), true
+	return decodeHeader((*[HeaderSize]byte)(b)), true
 }
 
-func parseHeader(b *[HeaderSize]byte) Header {
+func decodeHeader(b *[HeaderSize]byte) Header {
 	return Header{
 		BaseOffset:      Offset(binary.BigEndian.Uint64(b[atBaseOffset:])),
 		Size:            lengthOrigin + int(int32(binary.BigEndian.Uint32(b[atBatchLength:]))),
@@ -175,7 +192,7 @@ func SetOffsetAndTerm(b []byte, base Offset, term Term) {
 func SetMaxTimestamp(b []byte, milliseconds int64) Header {
 	binary.BigEndian.PutUint64(b[atMaxTimestamp:], uint64(milliseconds))
 	binary.BigEndian.PutUint32(b[atCRC:], crc32.Checksum(b[atAttributes:], castagnoli))
-	return parseHeader((*[HeaderSize]byte)(b))
+	return decodeHeader((*[HeaderSize]byte)(b))
 }
 
 // ClearEpoch sets the producer epoch in b to -1 and recomputes the CRC. b must be exactly one batch
@@ -199,7 +216,7 @@ func SetCodec(b []byte, codec int8) Header {
 	b[atAttributes+1] = b[atAttributes+1]&^codecMask | byte(codec)
 	binary.BigEndian.PutUint32(b[atBatchLength:], uint32(len(b)-lengthOrigin))
 	binary.BigEndian.PutUint32(b[atCRC:], crc32.Checksum(b[atAttributes:], castagnoli))
-	return parseHeader((*[HeaderSize]byte)(b))
+	return decodeHeader((*[HeaderSize]byte)(b))
 }
 
 // PutHeader writes and returns the header of a batch that the broker builds itself. The header is
@@ -217,4 +234,12 @@ func PutHeader(b []byte, count int32, milliseconds int64) Header {
 	}
 	binary.BigEndian.PutUint32(b[atCount:], uint32(count))
 	return SetMaxTimestamp(b, milliseconds)
+}
+
+// SetLastOffset moves the end of the stored batch b, which leaves a gap behind its last record, and
+// updates the CRC. last must be at least that record's offset, and less than 2^31 above the base.
+func SetLastOffset(b []byte, last Offset) Header {
+	h := decodeHeader((*[HeaderSize]byte)(b))
+	binary.BigEndian.PutUint32(b[atLastOffsetDelta:], uint32(last-h.BaseOffset))
+	return SetMaxTimestamp(b, h.MaxTimestamp)
 }

@@ -34,20 +34,20 @@ func KeyHeader(topic, by, header string) (string, error) {
 // KeysDenied returns the error for a principal whose request for a topic's settings was denied. It
 // wraps ErrKeyIgnored and denial.
 func KeysDenied(topic string, security *clientsecurity.Config, denial error) error {
-	return &keysDenied{topic, security, denial}
+	return &keysDeniedError{topic, security, denial}
 }
 
-type keysDenied struct {
+type keysDeniedError struct {
 	topic    string
 	security *clientsecurity.Config
 	denial   error
 }
 
 // Error implements error.
-func (e *keysDenied) Error() string {
+func (e *keysDeniedError) Error() string {
 	return fmt.Sprintf("%v: not authorized to read the topic's dedup.by (DESCRIBE_CONFIGS); %s", ErrKeyIgnored,
 		e.security.GrantAdvice("--produce", "--topic", e.topic))
 }
 
 // Unwrap returns ErrKeyIgnored and the denial.
-func (e *keysDenied) Unwrap() []error { return []error{ErrKeyIgnored, e.denial} }
+func (e *keysDeniedError) Unwrap() []error { return []error{ErrKeyIgnored, e.denial} }

@@ -7,8 +7,8 @@ import (
 	"github.com/oncemq/oncemq/internal/base/settings"
 )
 
-// unsupported is a Kafka property that cannot be changed.
-type unsupported struct {
+// unsupportedProperty is a Kafka property that cannot be changed.
+type unsupportedProperty struct {
 	name   string // a prefix if it ends in a dot
 	reason string
 	holds  []string // values that describe what the producer does anyway
@@ -23,7 +23,7 @@ var (
 )
 
 // unsupportedProperties are those that users are likely to try. The first match applies.
-var unsupportedProperties = []unsupported{
+var unsupportedProperties = []unsupportedProperty{
 	{"client.dns.lookup", "this client tries all addresses in turn", []string{"use_all_dns_ips"}},
 	{"compression.", "only compression.type is supported; codecs use their default levels", nil},
 	{"enable.metrics.push", "this client does not push metrics", []string{"false"}},
@@ -61,13 +61,13 @@ var KafkaNames = map[string]string{
 	"request.required.acks":    "acks",
 }
 
-func findUnsupported(name string) (unsupported, bool) {
+func findUnsupported(name string) (unsupportedProperty, bool) {
 	for _, u := range unsupportedProperties {
 		if name == u.name || strings.HasSuffix(u.name, ".") && strings.HasPrefix(name, u.name) {
 			return u, true
 		}
 	}
-	return unsupported{}, false
+	return unsupportedProperty{}, false
 }
 
 // Unsupported returns why a Kafka property that is not in Properties cannot be set, or "" if the

@@ -73,7 +73,7 @@ func (d *Decompressor) Decompress(h batch.Header, compressed []byte) ([]byte, er
 	if h.Codec() == codecNone {
 		return compressed, nil
 	}
-	plain, err := d.decompress(h.Codec(), compressed)
+	plain, err := d.decodeByCodec(h.Codec(), compressed)
 	if errors.Is(err, ErrTooLarge) {
 		return nil, ErrTooLarge
 	}
@@ -86,7 +86,7 @@ func (d *Decompressor) Decompress(h batch.Header, compressed []byte) ([]byte, er
 	return plain, nil
 }
 
-func (d *Decompressor) decompress(codec int8, compressed []byte) ([]byte, error) {
+func (d *Decompressor) decodeByCodec(codec int8, compressed []byte) ([]byte, error) {
 	d.src.Reset(compressed)
 	defer d.src.Reset(nil)
 	switch codec {

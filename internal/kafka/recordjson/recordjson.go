@@ -1,0 +1,199 @@
+// Package recordjson has the JSON forms of a record's keys, values and headers, which the commands
+// and the HTTP API share.
+//
+// Invariants:
+//
+//  1. Bytes round-trips: invalid UTF-8 is base64-encoded, and null differs from empty.
+//  2. Decoding a text that has passed CheckText alters none of its strings.
+package recordjson
+
+import (
+	"bytes"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strconv"
+	"unicode/utf16"
+	"unicode/utf8"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// Bytes is a lossless JSON form of bytes: null, a string, or {"base64": "..."} for invalid UTF-8.
+type Bytes []byte
+
+// MarshalJSON implements json.Marshaler.
+func (d Bytes) MarshalJSON() ([]byte, error) {
+	switch {
+	case d == nil:
+		return []byte("null"), nil
+	case utf8.Valid(d):
+		return MarshalLine(string(d))
+	default:
+		return json.Marshal(map[string]string{"base64": base64.StdEncoding.EncodeToString(d)})
+	}
+}
+
+// MarshalLine is like json.Marshal, but does not escape HTML and appends a newline.
+func MarshalLine(v any) ([]byte, error) {
+	var b bytes.Buffer
+	e := json.NewEncoder(&b)
+	e.SetEscapeHTML(false)
+	err := e.Encode(v)
+	return b.Bytes(), err
+}
+
+// FieldError describes an invalid field of a well-formed object.
+type FieldError string
+
+// Error implements error.
+func (e FieldError) Error() string { return string(e) }
+
+// UnmarshalJSON implements json.Unmarshaler. Any value that MarshalJSON does not print stands for
+// its own JSON text, so a number keeps its digits and an object the order of its fields.
+func (d *Bytes) UnmarshalJSON(text []byte) error {
+	switch text[0] {
+	case 'n':
+		*d = nil
+		return nil
+	case '"':
+		var s string
+		err := json.Unmarshal(text, &s)
+		*d = []byte(s)
+		return err
+	}
+	if encoded, ok := base64Field(text); ok {
+		if json.Unmarshal(encoded, (*[]byte)(d)) != nil || *d == nil {
+			return FieldError(`{"base64": "..."} must hold standard base64 with padding`)
+		}
+		return nil
+	}
+	*d = bytes.Clone(text)
+	return nil
+}
+
+// base64Field returns the value in text if that is an object whose only field is base64.
+func base64Field(text []byte) (json.RawMessage, bool) {
+	var fields map[string]json.RawMessage
+	if text[0] != '{' || json.Unmarshal(text, &fields) != nil {
+		return nil, false
+	}
+	encoded, ok := fields["base64"]
+	return encoded, ok && len(fields) == 1
+}
+
+// Headers is the input form of a record's headers: an object, an array in which names and values
+// alternate, or an array of {"name": ..., "value": ...}. All keep their order and may repeat a
+// name.
+type Headers []kgo.RecordHeader
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (h *Headers) UnmarshalJSON(text []byte) error {
+	const forms = `headers must be {"name": "value", ...} or ["name", "value", ...]`
+	*h = nil
+	decoder := json.NewDecoder(bytes.NewReader(text))
+	first, err := decoder.Token()
+	if err != nil || first == nil {
+		return err
+	}
+	if first != json.Delim('{') && first != json.Delim('[') {
+		return FieldError(forms)
+	}
+	for decoder.More() {
+		var name Bytes
+		if first == json.Delim('{') {
+			token, err := decoder.Token()
+			if err != nil {
+				return err
+			}
+			key, _ := token.(string)
+			name = Bytes(key)
+		} else {
+			var raw json.RawMessage
+			if err := decoder.Decode(&raw); err != nil {
+				return err
+			}
+			if header, ok, err := namedValue(raw); err != nil {
+				return err
+			} else if ok {
+				*h = append(*h, header)
+				continue
+			}
+			if _, encoded := base64Field(raw); raw[0] != '"' && !encoded {
+				return FieldError("header name is not a string: " + forms)
+			}
+			if err := name.UnmarshalJSON(raw); err != nil {
+				return err
+			}
+			if !decoder.More() {
+				return FieldError("headers must alternate names and values: the last value is missing")
+			}
+		}
+		var value Bytes
+		if err := decoder.Decode(&value); err != nil {
+			return err
+		}
+		*h = append(*h, kgo.RecordHeader{Key: string(name), Value: value})
+	}
+	return nil
+}
+
+// namedValue parses text if that is an object with exactly the fields name and value, and a name that
+// is not null.
+func namedValue(text []byte) (h kgo.RecordHeader, ok bool, err error) {
+	var fields map[string]Bytes
+	if text[0] != '{' {
+		return h, false, nil
+	}
+	if err := json.Unmarshal(text, &fields); err != nil {
+		return h, false, err
+	}
+	value, ok := fields["value"]
+	return kgo.RecordHeader{Key: string(fields["name"]), Value: value}, ok && fields["name"] != nil && len(fields) == 2, nil
+}
+
+// CheckText returns an error if decoding the JSON text would alter one of its strings.
+func CheckText(text []byte) error {
+	if !utf8.Valid(text) {
+		return errors.New(`invalid UTF-8: write binary data as {"base64": "..."}`)
+	}
+	if escape := unpairedSurrogate(text); escape != "" {
+		return fmt.Errorf("unpaired surrogate %s cannot be sent unchanged", escape)
+	}
+	return nil
+}
+
+// unpairedSurrogate returns the first \u escape that is half of a surrogate pair, or "". A JSON
+// decoder would replace it with U+FFFD.
+func unpairedSurrogate(line []byte) string {
+	for {
+		at := bytes.IndexByte(line, '\\')
+		if at < 0 || at+1 == len(line) {
+			return ""
+		}
+		line = line[at:]
+		first, ok := escapedUnit(line)
+		switch {
+		case !ok:
+			line = line[2:]
+		case !utf16.IsSurrogate(first):
+			line = line[6:]
+		default:
+			second, _ := escapedUnit(line[6:])
+			if utf16.DecodeRune(first, second) == utf8.RuneError {
+				return string(line[:6])
+			}
+			line = line[12:]
+		}
+	}
+}
+
+// escapedUnit parses \uXXXX.
+func escapedUnit(text []byte) (rune, bool) {
+	if len(text) < 6 || text[0] != '\\' || text[1] != 'u' {
+		return 0, false
+	}
+	n, err := strconv.ParseUint(string(text[2:6]), 16, 16)
+	return rune(n), err == nil
+}

@@ -1,0 +1,352 @@
+package wire
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+)
+
+// OnceMQ extends some of Kafka's requests and responses with the tagged fields in this file. Other
+// clients and brokers skip them (KIP-482), and Kafka numbers its own tags from 0.
+
+func findTag(tags *kmsg.Tags, wanted uint32) (value []byte, found bool) {
+	tags.Each(func(tag uint32, b []byte) {
+		if tag == wanted {
+			value, found = b, true
+		}
+	})
+	return value, found
+}
+
+// windowsTag is a OnceMQ tagged field of DescribeProducers. In a request it is empty and asks for
+// the producers' windows. In a response partition it holds, per producer in response order and
+// big-endian: idle milliseconds i64, count u8, and per batch first sequence i32, last sequence i32,
+// base offset i64.
+const windowsTag = 20301
+
+// WindowMax is the most batches that a partition keeps per producer.
+const WindowMax = 5
+
+// ProducerWindowBytes is the maximum encoded size of a ProducerWindow.
+const ProducerWindowBytes = 8 + 1 + WindowMax*windowBatchBytes
+
+const windowBatchBytes = 4 + 4 + 8
+
+// ProducerWindow is the part of a producer's state that Kafka's DescribeProducers does not carry.
+type ProducerWindow struct {
+	// Idle is the log time since the producer's last batch. It may overstate the real time by up to
+	// a minute.
+	Idle time.Duration
+	// Batches are the last stored batches, oldest first. Retries of these are deduplicated.
+	Batches []WindowBatch
+}
+
+// WindowBatch is one batch of a ProducerWindow.
+type WindowBatch struct {
+	First, Last batch.Sequence // sequences of the first and last record
+	Base        batch.Offset   // offset of the first record; -1 if all records were duplicates
+}
+
+// RequestProducerWindows makes req ask for producer windows, which only OnceMQ returns. The request
+// must be sent directly to the leader: a client that shards requests across brokers, like franz-go,
+// drops the tag.
+func RequestProducerWindows(req *kmsg.DescribeProducersRequest) { req.UnknownTags.Set(windowsTag, nil) }
+
+// RequestsProducerWindows reports whether req asks for producer windows.
+func RequestsProducerWindows(req *kmsg.DescribeProducersRequest) bool {
+	_, wants := findTag(&req.UnknownTags, windowsTag)
+	return wants
+}
+
+// AppendTo appends the encoded window to dst.
+func (w *ProducerWindow) AppendTo(dst []byte) []byte {
+	dst = binary.BigEndian.AppendUint64(dst, uint64(w.Idle.Milliseconds()))
+	dst = append(dst, byte(len(w.Batches)))
+	for _, b := range w.Batches {
+		dst = binary.BigEndian.AppendUint32(dst, uint32(b.First))
+		dst = binary.BigEndian.AppendUint32(dst, uint32(b.Last))
+		dst = binary.BigEndian.AppendUint64(dst, uint64(b.Base))
+	}
+	return dst
+}
+
+// SetProducerWindows attaches concatenated encoded windows to a response partition.
+func SetProducerWindows(p *kmsg.DescribeProducersResponseTopicPartition, windows []byte) {
+	p.UnknownTags.Set(windowsTag, windows)
+}
+
+var errWindows = errors.New("malformed producer windows in DescribeProducers response")
+
+// ProducerWindows returns the windows of p.ActiveProducers, in order. It returns nil if they were
+// not requested or the broker is not OnceMQ.
+func ProducerWindows(p *kmsg.DescribeProducersResponseTopicPartition) ([]ProducerWindow, error) {
+	if b, found := findTag(&p.UnknownTags, windowsTag); found {
+		return parseWindows(b, len(p.ActiveProducers))
+	}
+	return nil, nil
+}
+
+func parseWindows(b []byte, producers int) ([]ProducerWindow, error) {
+	windows := make([]ProducerWindow, producers)
+	for i := range windows {
+		if len(b) < 9 || len(b) < 9+int(b[8])*windowBatchBytes || b[8] > WindowMax {
+			return nil, errWindows
+		}
+		idle := binary.BigEndian.Uint64(b)
+		if idle > uint64(math.MaxInt64/time.Millisecond) {
+			return nil, errWindows
+		}
+		windows[i].Idle = time.Duration(idle) * time.Millisecond
+		windows[i].Batches = make([]WindowBatch, b[8])
+		b = b[9:]
+		for j := range windows[i].Batches {
+			windows[i].Batches[j] = WindowBatch{
+				First: batch.Sequence(binary.BigEndian.Uint32(b)),
+				Last:  batch.Sequence(binary.BigEndian.Uint32(b[4:])),
+				Base:  batch.Offset(binary.BigEndian.Uint64(b[8:])),
+			}
+			b = b[windowBatchBytes:]
+		}
+	}
+	if len(b) > 0 {
+		return nil, errWindows
+	}
+	return windows, nil
+}
+
+// corruptTag is a OnceMQ tagged field of Metadata v9 and later. In a request it is empty and asks
+// for the corrupt replicas. In a response partition it holds their node IDs, each a big-endian i32.
+// A corrupt replica that still follows is in the ISR, so Kafka's offline replicas cannot list it.
+const corruptTag = 20302
+
+// CorruptReplicasBytes is the most that SetCorruptReplicas adds to a partition, besides 4 bytes per
+// node.
+const CorruptReplicasBytes = 8
+
+// RequestCorruptReplicas makes req ask for the corrupt replicas, which only OnceMQ returns.
+func RequestCorruptReplicas(req *kmsg.MetadataRequest) { req.UnknownTags.Set(corruptTag, nil) }
+
+// RequestsCorruptReplicas reports whether req asks for the corrupt replicas.
+func RequestsCorruptReplicas(req *kmsg.MetadataRequest) bool {
+	_, wants := findTag(&req.UnknownTags, corruptTag)
+	return wants
+}
+
+// SetCorruptReplicas attaches the nodes with a corrupt replica to a response partition.
+func SetCorruptReplicas(p *kmsg.MetadataResponseTopicPartition, nodes []int32) {
+	var b []byte
+	for _, node := range nodes {
+		b = binary.BigEndian.AppendUint32(b, uint32(node))
+	}
+	p.UnknownTags.Set(corruptTag, b)
+}
+
+// CorruptReplicas returns the nodes with a corrupt replica of p. The result is nil if the broker
+// did not report them or the field is malformed, and otherwise not nil.
+func CorruptReplicas(p *kmsg.MetadataResponseTopicPartition) []int32 {
+	b, found := findTag(&p.UnknownTags, corruptTag)
+	if !found || len(b)%4 != 0 {
+		return nil
+	}
+	nodes := []int32{}
+	for id := range slices.Chunk(b, 4) {
+		nodes = append(nodes, int32(binary.BigEndian.Uint32(id)))
+	}
+	return nodes
+}
+
+// keyStatsTag is a OnceMQ tagged field of ListOffsets v6 and later, which goes to the leader and
+// needs only the right to describe the topic. In a request it is empty and asks for KeyStats. In a
+// response partition it holds, each a big-endian i64: keys held, effective window in milliseconds,
+// duplicates and conflicts. Readers ignore further bytes.
+const keyStatsTag = 20303
+
+const keyStatsValueBytes = 4 * 8
+
+// KeyStatsBytes is the most that SetKeyStats adds to a partition.
+const KeyStatsBytes = 8 + keyStatsValueBytes
+
+// KeyStats describes the idempotency keys of a partition.
+type KeyStats struct {
+	Held int64
+	// Window is dedup.window.ms, or less after keys were evicted early.
+	Window time.Duration
+	// Duplicates and Conflicts count the records that the leader's node has found since it started.
+	Duplicates, Conflicts int64
+}
+
+// RequestKeyStats makes req ask for KeyStats, which only OnceMQ returns. The request must be sent
+// directly to the leader: a client that shards requests across brokers drops the tag.
+func RequestKeyStats(req *kmsg.ListOffsetsRequest) { req.UnknownTags.Set(keyStatsTag, nil) }
+
+// RequestsKeyStats reports whether req asks for KeyStats.
+func RequestsKeyStats(req *kmsg.ListOffsetsRequest) bool {
+	_, wants := findTag(&req.UnknownTags, keyStatsTag)
+	return wants
+}
+
+// SetKeyStats attaches s to a response partition.
+func SetKeyStats(p *kmsg.ListOffsetsResponseTopicPartition, s KeyStats) {
+	b := make([]byte, 0, keyStatsValueBytes)
+	for _, n := range []int64{s.Held, s.Window.Milliseconds(), s.Duplicates, s.Conflicts} {
+		b = binary.BigEndian.AppendUint64(b, uint64(n))
+	}
+	p.UnknownTags.Set(keyStatsTag, b)
+}
+
+// KeyStatsOf returns the KeyStats of a response partition. It returns nil if they were not
+// requested or are malformed, the topic has no idempotency keys, or the broker is not OnceMQ.
+func KeyStatsOf(p *kmsg.ListOffsetsResponseTopicPartition) *KeyStats {
+	b, _ := findTag(&p.UnknownTags, keyStatsTag)
+	if len(b) < keyStatsValueBytes {
+		return nil
+	}
+	field := func(i int) int64 { return int64(binary.BigEndian.Uint64(b[8*i:])) }
+	window := field(1)
+	if window < 0 || window > int64(math.MaxInt64/time.Millisecond) {
+		return nil
+	}
+	return &KeyStats{Held: field(0), Window: time.Duration(window) * time.Millisecond, Duplicates: field(2), Conflicts: field(3)}
+}
+
+// keySourceTag is a OnceMQ tagged field with which a client that may only write to a topic makes
+// sure that its idempotency keys count, and learns which records were duplicates.
+//
+//	Metadata request             one byte; 1 makes the node confirm its metadata first
+//	Metadata response topic      the topic's KeySource
+//	Produce request              the KeySource that the partitions must have; empty: any
+//	Produce response partition   empty; present if all records were duplicates
+//
+// A KeySource is encoded as By, a zero byte and Header. A response has the field only if its request
+// does.
+const keySourceTag = 20304
+
+// KeySourceBytes is the most that SetKeySource adds to a topic.
+const KeySourceBytes = 288
+
+// KeySource says where a topic finds the idempotency key of a record.
+type KeySource struct {
+	By     string // dedup.by
+	Header string // dedup.header; it matters only if By is "header"
+}
+
+func (s KeySource) encode() []byte {
+	if s.By == "" {
+		return nil
+	}
+	return []byte(s.By + "\x00" + s.Header)
+}
+
+func parseKeySource(b []byte) KeySource {
+	by, header, _ := bytes.Cut(b, []byte{0})
+	return KeySource{string(by), string(header)}
+}
+
+// RequestKeySources makes req ask for the KeySource of each topic. With confirmed, the topics that
+// it names reflect every earlier change, or else have the error LEADER_NOT_AVAILABLE.
+func RequestKeySources(req *kmsg.MetadataRequest, confirmed bool) {
+	value := []byte{0}
+	if confirmed {
+		value[0] = 1
+	}
+	req.UnknownTags.Set(keySourceTag, value)
+}
+
+// RequestsKeySources is the inverse of RequestKeySources.
+func RequestsKeySources(req *kmsg.MetadataRequest) (wants, confirmed bool) {
+	value, wants := findTag(&req.UnknownTags, keySourceTag)
+	return wants, len(value) > 0 && value[0] == 1
+}
+
+// SetKeySource attaches s to a response topic.
+func SetKeySource(t *kmsg.MetadataResponseTopic, s KeySource) {
+	t.UnknownTags.Set(keySourceTag, s.encode())
+}
+
+// KeySourceOf returns the KeySource of a response topic, which is zero if it has none.
+func KeySourceOf(t *kmsg.MetadataResponseTopic) KeySource {
+	value, _ := findTag(&t.UnknownTags, keySourceTag)
+	return parseKeySource(value)
+}
+
+// RequireKeySource makes req ask which batches are duplicates. Unless s is zero, a partition with
+// another KeySource rejects a new batch with NOT_LEADER_OR_FOLLOWER, as for any stale metadata.
+func RequireKeySource(req *kmsg.ProduceRequest, s KeySource) {
+	req.UnknownTags.Set(keySourceTag, s.encode())
+}
+
+// IsDuplicate reports whether a batch was acknowledged but not stored, because its idempotency keys
+// already were. The request must have passed through RequireKeySource.
+func IsDuplicate(p *kmsg.ProduceResponseTopicPartition) bool {
+	_, found := findTag(&p.UnknownTags, keySourceTag)
+	return found
+}
+
+// appendDuplicateTag appends a partition's tagged fields, with keySourceTag as the only one.
+func appendDuplicateTag(dst []byte) []byte {
+	return append(binary.AppendUvarint(append(dst, 1), keySourceTag), 0)
+}
+
+// keySource reads the tagged fields of a Produce request. It returns nil if keySourceTag is absent.
+func (r *reader) keySource() (s *KeySource) {
+	for n := r.uvarint(); n > 0 && !r.bad; n-- {
+		tag := r.uvarint()
+		if value := r.span(int(r.uvarint())); tag == keySourceTag && s == nil {
+			s = new(parseKeySource(value[:min(len(value), KeySourceBytes)]))
+		}
+	}
+	return s
+}
+
+// producerRangeTag is a OnceMQ tagged field of DescribeProducers. In a request it holds a
+// ProducerRange as two big-endian u32. In a response partition it holds the number of all its
+// producers as one.
+const producerRangeTag = 20305
+
+// ProducerCountBytes is the most that SetProducerCount adds to a response partition.
+const ProducerCountBytes = 8
+
+// ProducerRange selects a part of each partition's producers, in the order of their IDs. With a
+// Limit of 0 the leader only estimates their number, which costs it next to nothing.
+type ProducerRange struct{ Skip, Limit uint32 }
+
+// Bounds returns the selected indexes [from, to) of n producers.
+func (r ProducerRange) Bounds(n int) (from, to int) {
+	from = min(int(r.Skip), n)
+	return from, min(from+int(r.Limit), n)
+}
+
+// RequestProducerRange makes req ask for a range. Like RequestProducerWindows, it needs a request
+// that is sent directly to the leader.
+func RequestProducerRange(req *kmsg.DescribeProducersRequest, r ProducerRange) {
+	req.UnknownTags.Set(producerRangeTag, binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(nil, r.Skip), r.Limit))
+}
+
+// RequestedProducerRange returns the range that req asks for, or nil if it has no well-formed one.
+func RequestedProducerRange(req *kmsg.DescribeProducersRequest) *ProducerRange {
+	if b, _ := findTag(&req.UnknownTags, producerRangeTag); len(b) == 8 {
+		return &ProducerRange{binary.BigEndian.Uint32(b), binary.BigEndian.Uint32(b[4:])}
+	}
+	return nil
+}
+
+// SetProducerCount marks a response partition as a range of n producers.
+func SetProducerCount(p *kmsg.DescribeProducersResponseTopicPartition, n int) {
+	p.UnknownTags.Set(producerRangeTag, binary.BigEndian.AppendUint32(nil, uint32(n)))
+}
+
+// ProducerCount returns the number of a partition's producers, and whether p is a range of them. A
+// broker that does not know ranges returns all producers.
+func ProducerCount(p *kmsg.DescribeProducersResponseTopicPartition) (n int, ranged bool) {
+	if b, _ := findTag(&p.UnknownTags, producerRangeTag); len(b) == 4 {
+		return int(binary.BigEndian.Uint32(b)), true
+	}
+	return len(p.ActiveProducers), false
+}
