@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/broker"
-	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -28,7 +28,7 @@ func (n *testNode) acceptLossIn(suffix string, i int) *testNode {
 	flipBit(n.t, n.fs, dir+"/"+files[i], len(whole)/2)
 	boot, err := broker.BootID()
 	noError(n.t, err)
-	_, err = node.DiscardCorrupt(node.Env{FS: n.fs, Boot: boot}, dataDir, "orders", 0, func(node.DiscardPlan) error { return nil })
+	_, err = offline.DiscardCorrupt(offline.Env{FS: n.fs, Boot: boot}, dataDir, "orders", 0, func(offline.DiscardPlan) error { return nil }, func(offline.DiscardPlan) error { return nil })
 	noError(n.t, err)
 	return startNode(n.t, n.fs, manualCleaning)
 }

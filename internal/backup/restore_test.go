@@ -13,8 +13,8 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/broker"
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -220,7 +220,7 @@ func TestRestoreSurvivesEveryCrash(t *testing.T) {
 		if slices.ContainsFunc(names(t, crashed, dataDir), isState) {
 			wantContents(t, startNode(t, crashed), n.contents())
 		} else if len(names(t, crashed, dataDir+"/groups")) > 0 {
-			if _, err := broker.Start(t.Context(), nodeConfig(crashed)); !errors.Is(err, node.ErrCorrupt) {
+			if _, err := broker.Start(t.Context(), nodeConfig(crashed)); !errors.Is(err, datadir.ErrCorrupt) {
 				t.Fatalf("start on an incomplete restore: error = %v, want ErrCorrupt", err)
 			}
 		}

@@ -48,7 +48,7 @@ type Broker struct {
 // majority, and at cluster bootstrap for all founding voters. The caller must call Close.
 //
 // ctx limits only the startup: if it ends first, the error wraps the context's error. Other errors
-// are a *ListenError or come from node.Open, such as node.ErrInUse. A failed Start leaves nothing
+// are a *ListenError or come from node.Open, such as datadir.ErrInUse. A failed Start leaves nothing
 // running.
 func Start(ctx context.Context, cfg Config) (*Broker, error) {
 	start := time.Now()

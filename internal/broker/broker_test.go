@@ -17,7 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/broker"
-	"github.com/oncemq/oncemq/internal/cluster/node"
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 )
 
 func testConfig(t *testing.T) broker.Config {
@@ -115,8 +115,8 @@ func TestCloseReleasesDirectoryAndKeepsRecords(t *testing.T) {
 	cfg.OnReady = func(ready bool) { states = append(states, ready) }
 	b := start(t, cfg)
 	roundTrip(t, b, "first")
-	if _, err := broker.Start(t.Context(), cfg); !errors.Is(err, node.ErrInUse) {
-		t.Errorf("second Start on the same directory = %v, want %v", err, node.ErrInUse)
+	if _, err := broker.Start(t.Context(), cfg); !errors.Is(err, datadir.ErrInUse) {
+		t.Errorf("second Start on the same directory = %v, want %v", err, datadir.ErrInUse)
 	}
 	if err := b.Close(); err != nil {
 		t.Fatal(err)

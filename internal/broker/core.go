@@ -13,6 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
+	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/security/audit"
 	"github.com/oncemq/oncemq/internal/server"
 )
@@ -26,7 +27,7 @@ const (
 
 // CoreConfig is the static configuration of a Core.
 type CoreConfig struct {
-	// Node configures the node. OpenCore derives Node.Settings from Settings.
+	// Node configures the node. OpenCore sets Node.FindCommits and Node.Settings.
 	Node node.Config
 	// Settings are the static broker settings by name. The caller has validated them.
 	Settings map[string]string
@@ -68,6 +69,7 @@ func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) 
 	if policy := cfg.Node.Settings.CleanupPolicy; policy != settings.PolicyDelete && cfg.Node.NeedsVersion2 == "" {
 		cfg.Node.NeedsVersion2 = "log.cleanup.policy=" + string(policy)
 	}
+	cfg.Node.FindCommits = offline.CommitsBeyond
 	n, err := node.Open(ctx, env, cfg.Node)
 	if err != nil {
 		return nil, err

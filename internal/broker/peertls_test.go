@@ -2,7 +2,6 @@ package broker_test
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -23,7 +22,7 @@ import (
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/cluster/node"
+	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/memnet"
 )
@@ -189,8 +188,8 @@ func TestRecoveryRejectsLostNodeThatRequiresTLS(t *testing.T) {
 		if err := c.brokers[0].Close(); err != nil {
 			c.t.Fatal(err)
 		}
-		env := node.Env{FS: c.configs[0].FS, Dial: c.dial, Clock: bubbleClock{}, Random: rand.Reader, Logger: c.configs[0].Logger}
-		_, err := node.RecoverMetadata(c.t.Context(), env, "/data", []int32{2, 3}, func(node.MetadataRecovery) error { return errors.New("planned") })
+		env := offline.Env{FS: c.configs[0].FS, Dial: c.dial}
+		_, err := offline.RecoverMetadata(c.t.Context(), env, "/data", []int32{2, 3}, func(offline.MetadataRecovery) error { return errors.New("planned") })
 		if !errors.Is(err, metadata.ErrCannotRecover) || !strings.Contains(err.Error(), "requires TLS is running at 127.0.0.1:9192") {
 			c.t.Errorf("RecoverMetadata = %v, want that node 2 is running", err)
 		}

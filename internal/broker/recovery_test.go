@@ -17,6 +17,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/security/quota"
 	"github.com/oncemq/oncemq/internal/security/scram"
@@ -74,8 +75,8 @@ func TestSecuritySurvivesRecoveryAndRestore(t *testing.T) {
 		for _, b := range c.brokers {
 			must(b.Close())
 		}
-		env := node.Env{FS: cfg.FS, Dial: c.dial, Clock: bubbleClock{}, Random: rand.Reader, Logger: cfg.Logger}
-		_, err := node.RecoverMetadata(t.Context(), env, cfg.Dir, []int32{2, 3}, func(node.MetadataRecovery) error { return nil })
+		env := offline.Env{FS: cfg.FS, Dial: c.dial}
+		_, err := offline.RecoverMetadata(t.Context(), env, cfg.Dir, []int32{2, 3}, func(offline.MetadataRecovery) error { return nil })
 		must(err)
 		cfg.FirstAdmin = broker.FirstAdmin{}
 		c.start(0)

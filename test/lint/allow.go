@@ -5,9 +5,6 @@ const inBubble = "runs only inside synctest.Test, in virtual time"
 var exceptions = []exception{
 	{"invariants", "internal/base/invariant", "it has no state"},
 
-	{"layers", "internal/cluster/node/discard.go", "a stopped node has no coordinator to edit commits"},
-	{"layers", "internal/cluster/node/survey.go", "a partition without a majority has no coordinator"},
-
 	{"concurrency", "internal/base/iolock/mutex.go", "implements a lock"},
 	{"concurrency", "internal/base/loglimit/limiter.go", "any goroutine logs"},
 	{"concurrency", "internal/base/loglimit/summarizer.go", "any goroutine logs"},

@@ -161,7 +161,7 @@ func (b *drillBackup) restore(skipCorrupt bool) {
 	env := b.offlineEnv(1)
 	restored, err := backup.Restore(context.Background(), backup.RestoreOptions{
 		BackupFS: b.machines[backupHost].disk, Dir: dataDir, FS: env.FS, Data: dataDir, SkipCorrupt: skipCorrupt,
-		Random: env.Random, Boot: env.Boot, Progress: &backup.Progress{},
+		Random: b.random, Boot: env.Boot, Progress: &backup.Progress{},
 	})
 	if err != nil {
 		b.violate(deadEnd, "restore: %v", err)

@@ -10,9 +10,11 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -96,12 +98,12 @@ func (s *drill) handleExit(id nodeID, reason error) {
 	case !s.suspects[id]:
 		s.violate(intactNodeExited, "%v: %v", id, reason)
 		return
-	case !errors.Is(reason, node.ErrCorrupt) && !errors.Is(reason, node.ErrRejected) && !errors.Is(reason, bootstrap.ErrEmptied):
+	case !errors.Is(reason, datadir.ErrCorrupt) && !errors.Is(reason, node.ErrRejected) && !errors.Is(reason, bootstrap.ErrEmptied):
 		s.violate(deadEnd, "%v exits with another code than 5: %v", id, reason)
 		return
 	}
 	s.end(byKill, id)
-	switch found, _ := node.Inspect(s.offlineEnv(id), dataDir); {
+	switch found, _ := offline.Inspect(s.offlineEnv(id), dataDir); {
 	case len(s.members) > 1:
 		s.replaceDisk(id)
 	case found.WALAdvice != "":
@@ -161,7 +163,7 @@ func (s *drill) checkStatus() error {
 func (s *drill) checkData(id nodeID, restart bool) error {
 	env := s.offlineEnv(id)
 	env.FS = s.machines[id].disk.KillClone()
-	found, err := node.Inspect(env, dataDir)
+	found, err := offline.Inspect(env, dataDir)
 	if err != nil || len(found.Problems) > 0 {
 		if restart && s.suspects[id] {
 			s.end(bySignal, id)
@@ -183,11 +185,11 @@ func (s *drill) checkData(id nodeID, restart bool) error {
 
 // acceptLossIfStillCorrupt repeats check-data on the stopped node first. Until it stops, the cleaner
 // may replace a corrupt prefix file whose batches are intact.
-func (s *drill) acceptLossIfStillCorrupt(id nodeID, was node.GroupInspection) {
+func (s *drill) acceptLossIfStillCorrupt(id nodeID, was offline.GroupInspection) {
 	s.stopClients()
 	s.end(bySignal, id)
-	found, _ := node.Inspect(s.offlineEnv(id), dataDir)
-	if slices.ContainsFunc(found.Groups, func(g node.GroupInspection) bool { return g.Group == was.Group && g.Opens && len(g.Findings) == 0 }) {
+	found, _ := offline.Inspect(s.offlineEnv(id), dataDir)
+	if slices.ContainsFunc(found.Groups, func(g offline.GroupInspection) bool { return g.Group == was.Group && g.Opens && len(g.Findings) == 0 }) {
 		s.startAll(id)
 		return
 	}
@@ -195,17 +197,17 @@ func (s *drill) acceptLossIfStillCorrupt(id nodeID, was node.GroupInspection) {
 }
 
 // offlineEnv is the environment of a command on a machine whose broker is stopped.
-func (s *drill) offlineEnv(id nodeID) node.Env {
+func (s *drill) offlineEnv(id nodeID) offline.Env {
 	m := s.machines[id]
-	return node.Env{
-		FS: m.disk, Clock: &m.clock, Random: s.random, Boot: [16]byte{1, m.boots}, Logger: s.logger(id),
+	return offline.Env{
+		FS: m.disk, Boot: [16]byte{1, m.boots},
 		Dial: (&host{net: s.net, id: id}).dial,
 	}
 }
 
 // runOffline runs a command on a stopped node: once, twice, or again after a crash in the middle. A
 // repetition may refuse, since there may be nothing left to do.
-func (s *drill) runOffline(id nodeID, name string, command func(node.Env) error) {
+func (s *drill) runOffline(id nodeID, name string, command func(offline.Env) error) {
 	d, env, disk := s.d.fork(), s.offlineEnv(id), s.machines[id].disk
 	how := pick(d, byKill, byPowerCut)
 	crash := &interrupter{d: d.fork(), crash: func() *memfs.FS { return remains(disk, how, d) }}
@@ -243,7 +245,7 @@ func (s *drill) confirm(topic string, partition int32, first, next int64) {
 	s.record(func(h *history) { h.losses = append(h.losses, loss{0, s.now(), topic, partition, first, next}) })
 }
 
-func (s *drill) confirmDiscard(p node.GroupInspection) {
+func (s *drill) confirmDiscard(p offline.GroupInspection) {
 	for _, r := range append([]raftlog.OffsetRange{p.Loss.Head}, p.Loss.Gaps...) {
 		s.confirm(p.Topic, p.Partition, int64(r.First), int64(r.Next))
 	}
@@ -257,13 +259,13 @@ func (s *drill) confirmDiscard(p node.GroupInspection) {
 func (s *drill) acceptLoss(id nodeID, topic string, partition int32) {
 	s.stopClients()
 	s.end(bySignal, id)
-	var groups []node.AffectedGroup
-	s.runOffline(id, "accept-loss", func(env node.Env) error {
-		_, err := node.DiscardCorrupt(env, dataDir, topic, partition, func(plan node.DiscardPlan) error {
+	var groups []offline.AffectedGroup
+	s.runOffline(id, "accept-loss", func(env offline.Env) error {
+		_, err := offline.DiscardCorrupt(env, dataDir, topic, partition, func(plan offline.DiscardPlan) error {
 			s.confirmDiscard(plan.Partition)
 			groups = plan.Groups
 			return nil
-		})
+		}, func(offline.DiscardPlan) error { return nil })
 		return err
 	})
 	s.startAll(id)
@@ -277,8 +279,8 @@ func (s *drill) acceptLoss(id nodeID, topic string, partition int32) {
 
 func (s *drill) acceptWALLoss(id nodeID) {
 	s.stopClients()
-	s.runOffline(id, "accept-loss --wal", func(env node.Env) error {
-		_, err := node.DiscardWAL(env, dataDir, func(plan node.WALDiscardPlan) error {
+	s.runOffline(id, "accept-loss --wal", func(env offline.Env) error {
+		_, err := offline.DiscardWAL(env, dataDir, func(plan offline.WALDiscardPlan) error {
 			for _, p := range plan.Partitions {
 				s.confirmDiscard(p.Partition)
 			}
@@ -291,8 +293,8 @@ func (s *drill) acceptWALLoss(id nodeID) {
 
 // recoverMetadata is step 1 of the recovery from a lost majority, on a stopped survivor.
 func (s *drill) recoverMetadata(survivor nodeID, lost ...nodeID) {
-	s.runOffline(survivor, "cluster recover --data", func(env node.Env) error {
-		_, err := node.RecoverMetadata(context.Background(), env, dataDir, convert[int32](lost), func(node.MetadataRecovery) error { return nil })
+	s.runOffline(survivor, "cluster recover --data", func(env offline.Env) error {
+		_, err := offline.RecoverMetadata(context.Background(), env, dataDir, convert[int32](lost), func(offline.MetadataRecovery) error { return nil })
 		return err
 	})
 }
@@ -355,8 +357,8 @@ func (s *drill) follow(via nodeID, topic string, partition int32, advice string)
 
 // fork moves the copy of a directory to a new cluster.
 func (s *drill) fork(id nodeID) {
-	s.runOffline(id, "cluster fork", func(env node.Env) error {
-		_, err := node.Fork(env, dataDir, "drill", func(node.ForkPlan) error { return nil })
+	s.runOffline(id, "cluster fork", func(env offline.Env) error {
+		_, err := offline.Fork(env, dataDir, "drill", func(offline.ForkPlan) error { return nil })
 		return err
 	})
 }

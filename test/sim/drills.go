@@ -27,7 +27,7 @@ var drillBugs = []drillBug{
 		raftlogDir + "loss.go": {{"i.planKeys(s.run, s.snap, i.Loss.skipped(),", "i.planKeys(s.run, s.snap, nil,"}},
 	}, "a record was deleted before it expired", 100}},
 	{"move of a corrupt only replica", nodeBug{"nodes: drill: a move keeps accept-loss from an only replica", overlay{
-		nodeDir + "onlyreplica.go": {{"case p.Settled():", "case !p.Settled():\nreturn false\ncase true:"}},
+		"internal/cluster/datadir/metadata.go": {{"case p.Settled():", "case !p.Settled():\nreturn false\ncase true:"}},
 	}, "the operator is at a dead end", 10}},
 	{"backup after an accepted loss", nodeBug{"nodes: drill: a backup deletes its copy of an accepted loss", overlay{
 		"internal/backup/copier.go": {{"if mayDrop && ", "if false && mayDrop && "}},

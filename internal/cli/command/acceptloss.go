@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/oncemq/oncemq/internal/cli"
-	"github.com/oncemq/oncemq/internal/cluster/node"
+	"github.com/oncemq/oncemq/internal/offline"
 )
 
 func acceptLossCommand() *cobra.Command {
@@ -129,11 +129,11 @@ func acceptLoss(env cli.Env, dir, name, confirm string, asJSON bool) error {
 	if err := checkRepairable(found, topic, partition); err != nil {
 		return err
 	}
-	nodeEnv, err := offlineEnv()
+	dirEnv, err := offlineEnv()
 	if err != nil {
 		return err
 	}
-	report := func(plan node.DiscardPlan) error {
+	report := func(plan offline.DiscardPlan) error {
 		result := newAcceptedLoss(plan)
 		if asJSON {
 			return cli.PrintJSON(out, result)
@@ -141,14 +141,14 @@ func acceptLoss(env cli.Env, dir, name, confirm string, asJSON bool) error {
 		_, err := io.WriteString(out, result.String())
 		return err
 	}
-	_, err = node.DiscardAndReport(nodeEnv, dir, topic, partition, func(plan node.DiscardPlan) error {
+	_, err = offline.DiscardCorrupt(dirEnv, dir, topic, partition, func(plan offline.DiscardPlan) error {
 		return confirmLoss(env, plan, confirm)
 	}, report)
 	return err
 }
 
 // confirmLoss shows a plan and returns an error unless the operator confirms it.
-func confirmLoss(env cli.Env, plan node.DiscardPlan, confirm string) error {
+func confirmLoss(env cli.Env, plan offline.DiscardPlan, confirm string) error {
 	p := newPartitionReport(plan.Partition, false)
 	if _, err := io.WriteString(env.Out, p.text(true)+newAcceptedLoss(plan).preview()); err != nil {
 		return err

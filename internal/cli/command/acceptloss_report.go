@@ -7,7 +7,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cli/escape"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/cluster/node"
+	"github.com/oncemq/oncemq/internal/offline"
 )
 
 // acceptedLoss is the output of accept-loss.
@@ -29,7 +29,7 @@ type affectedGroup struct {
 	Command   string `json:"command,omitempty"` // empty if Clamped
 }
 
-func newAcceptedLoss(plan node.DiscardPlan) acceptedLoss {
+func newAcceptedLoss(plan offline.DiscardPlan) acceptedLoss {
 	p := plan.Partition
 	a := acceptedLoss{Topic: p.Topic, Partition: p.Partition, Lost: newLossReport(p.Loss), Groups: []affectedGroup{}, GroupsComplete: plan.GroupsComplete}
 	a.compacted = p.Prefix.CleanPoint > 0 && len(a.Lost.Gaps)+len(a.Lost.Ranges) > 0

@@ -9,7 +9,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cli"
 	"github.com/oncemq/oncemq/internal/cli/escape"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/cluster/node"
+	"github.com/oncemq/oncemq/internal/offline"
 )
 
 const walLossPhrase = "lose write-ahead log"
@@ -38,15 +38,15 @@ func acceptWALLoss(env cli.Env, dir, confirm string, asJSON bool) error {
 	if asJSON {
 		env.Out = env.Err // keep the plan out of the JSON output
 	}
-	nodeEnv, err := offlineEnv()
+	dirEnv, err := offlineEnv()
 	if err != nil {
 		return err
 	}
-	files := newProgressFS(nodeEnv.FS, dir)
-	nodeEnv.FS = files
+	files := newProgressFS(dirEnv.FS, dir)
+	dirEnv.FS = files
 	stopProgress := sync.OnceFunc(env.Watch(files.progress))
 	defer stopProgress()
-	plan, err := node.DiscardWAL(nodeEnv, dir, func(plan node.WALDiscardPlan) error {
+	plan, err := offline.DiscardWAL(dirEnv, dir, func(plan offline.WALDiscardPlan) error {
 		stopProgress()
 		if _, err := io.WriteString(env.Out, newAcceptedWALLoss(plan).preview()); err != nil {
 			return err
@@ -64,7 +64,7 @@ func acceptWALLoss(env cli.Env, dir, confirm string, asJSON bool) error {
 	return err
 }
 
-func newAcceptedWALLoss(plan node.WALDiscardPlan) acceptedWALLoss {
+func newAcceptedWALLoss(plan offline.WALDiscardPlan) acceptedWALLoss {
 	a := acceptedWALLoss{
 		Corruption: plan.Corruption, ReplayedBytes: plan.Replay.Bytes, Partitions: []walPartitionLoss{}, Corrupt: []string{},
 		GroupsComplete: plan.GroupsComplete,

@@ -16,7 +16,8 @@ import (
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/cli"
 	"github.com/oncemq/oncemq/internal/cli/escape"
-	"github.com/oncemq/oncemq/internal/cluster/node"
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
+	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -82,24 +83,24 @@ func checkData(env cli.Env, dir string, asJSON bool) error {
 
 // inspect checks a data directory while showing progress.
 func inspect(env cli.Env, dir string) (checkReport, error) {
-	nodeEnv, err := offlineEnv()
+	dirEnv, err := offlineEnv()
 	if err != nil {
 		return checkReport{}, err
 	}
-	files := newProgressFS(nodeEnv.FS, dir)
-	nodeEnv.FS = files
+	files := newProgressFS(dirEnv.FS, dir)
+	dirEnv.FS = files
 	defer env.Watch(files.progress)()
-	found, err := node.Inspect(nodeEnv, dir)
+	found, err := offline.Inspect(dirEnv, dir)
 	if err != nil {
 		return checkReport{}, err
 	}
 	return newCheckReport(dir, found), nil
 }
 
-// offlineEnv returns the part of node.Env that check-data and accept-loss need.
-func offlineEnv() (node.Env, error) {
+// offlineEnv returns what check-data and accept-loss need.
+func offlineEnv() (offline.Env, error) {
 	boot, err := broker.BootID()
-	return node.Env{FS: vfs.InheritingOwner(), Boot: boot}, err
+	return offline.Env{FS: vfs.InheritingOwner(), Boot: boot}, err
 }
 
 // checkReport is the output of check-data.
@@ -268,7 +269,7 @@ func describeOffsets(begin, end int64) string {
 }
 
 // newCheckReport converts an inspection to the command's output.
-func newCheckReport(dir string, found node.Inspection) checkReport {
+func newCheckReport(dir string, found offline.Inspection) checkReport {
 	c := checkReport{
 		Directory: dir, Cluster: found.Cluster, Corruption: append([]string{}, found.Problems...), Notes: append([]string{}, found.Warnings...),
 		Partitions: []partitionReport{}, multiNode: found.MultiNode,
@@ -294,7 +295,7 @@ func newCheckReport(dir string, found node.Inspection) checkReport {
 	return c
 }
 
-func newPartitionReport(g node.GroupInspection, multiNode bool) partitionReport {
+func newPartitionReport(g offline.GroupInspection, multiNode bool) partitionReport {
 	p := partitionReport{
 		Topic: g.Topic, Partition: g.Partition, Directory: g.Dir, Opens: g.Opens, Sound: g.Opens && len(g.Findings) == 0, WhyNot: g.OpenError,
 		Begin: int64(g.LogStart), End: int64(g.Next), Segments: g.Segments, Bytes: g.Bytes, Corruption: []corruption{}, TornBytes: g.TornBytes,
@@ -419,7 +420,7 @@ func (c checkReport) effectOnStart() string {
 
 // nodeWideError describes the node-wide corruption and its remedy.
 func (c checkReport) nodeWideError() error {
-	err := fmt.Errorf("%w: %s: %s: %s", node.ErrCorrupt, c.Directory, c.effectOnStart(), c.Corruption[0])
+	err := fmt.Errorf("%w: %s: %s: %s", datadir.ErrCorrupt, c.Directory, c.effectOnStart(), c.Corruption[0])
 	if c.WAL.Advice != "" {
 		return fmt.Errorf("%w; %s", err, c.WAL.Advice)
 	}
@@ -441,7 +442,7 @@ func (c checkReport) err() error {
 	case len(c.Corruption) > 0:
 		return c.nodeWideError()
 	case corrupt > 0:
-		return fmt.Errorf("%w: %d of %d partitions", node.ErrCorrupt, corrupt, len(c.Partitions))
+		return fmt.Errorf("%w: %d of %d partitions", datadir.ErrCorrupt, corrupt, len(c.Partitions))
 	}
 	return nil
 }

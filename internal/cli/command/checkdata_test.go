@@ -21,8 +21,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/cli"
-	"github.com/oncemq/oncemq/internal/cluster/node"
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -128,7 +129,7 @@ func TestCheckDataReportsCorruptionWithoutWriting(t *testing.T) {
 		}
 	}
 	out.Reset()
-	if err := checkData(cli.Env{Out: &out}, dir, true); !errors.Is(err, node.ErrCorrupt) {
+	if err := checkData(cli.Env{Out: &out}, dir, true); !errors.Is(err, datadir.ErrCorrupt) {
 		t.Errorf("with corruption and --json: error = %v", err)
 	}
 	var c checkReport
@@ -209,7 +210,7 @@ func TestCheckDataNeverAdvisesRestoringOneClusterNode(t *testing.T) {
 	dir := members[0].o.data
 	corruptRecord(t, dir, "the first record")
 	var out bytes.Buffer
-	if err := checkData(cli.Env{Out: &out}, dir, false); !errors.Is(err, node.ErrCorrupt) || !strings.Contains(out.String(), restoreWarning) {
+	if err := checkData(cli.Env{Out: &out}, dir, false); !errors.Is(err, datadir.ErrCorrupt) || !strings.Contains(out.String(), restoreWarning) {
 		t.Errorf("error = %v, output:\n%s", err, &out)
 	}
 	for _, text := range []string{out.String(), fmt.Sprint(acceptLoss(cli.Env{}, dir, "payments/0", "lose", false))} {
@@ -219,7 +220,7 @@ func TestCheckDataNeverAdvisesRestoringOneClusterNode(t *testing.T) {
 	}
 	corruptRecord(t, filepath.Join(dir, "groups", "0000000000000000"), "payments")
 	for _, err := range []error{checkData(cli.Env{Out: &out}, dir, false), acceptLoss(cli.Env{}, dir, "payments/0", "lose", false)} {
-		if !errors.Is(err, node.ErrCorrupt) || !strings.Contains(err.Error(), "patches corrupt metadata from the other nodes") {
+		if !errors.Is(err, datadir.ErrCorrupt) || !strings.Contains(err.Error(), "patches corrupt metadata from the other nodes") {
 			t.Errorf("with corrupt metadata: error = %v, want the advice to start the node", err)
 		}
 	}
@@ -351,16 +352,16 @@ func TestCheckDataProgressReachesTotal(t *testing.T) {
 		}
 		produceOne(t, c, topic, producerID, 0, strings.Repeat("x", 100_000))
 	})
-	nodeEnv, err := offlineEnv()
+	dirEnv, err := offlineEnv()
 	if err != nil {
 		t.Fatal(err)
 	}
-	files := newProgressFS(nodeEnv.FS, dir)
-	nodeEnv.FS = files
+	files := newProgressFS(dirEnv.FS, dir)
+	dirEnv.FS = files
 	if got := files.progress(time.Second); got != "0 bytes, 0 bytes/s" {
 		t.Errorf("progress before the check = %s", got)
 	}
-	if _, err := node.Inspect(nodeEnv, dir); err != nil {
+	if _, err := offline.Inspect(dirEnv, dir); err != nil {
 		t.Fatal(err)
 	}
 	if got := files.progress(time.Second); files.read != files.total || files.total < 100_000 || !strings.HasSuffix(got, ", 100 %, 0 s left") {

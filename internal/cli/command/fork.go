@@ -7,7 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/oncemq/oncemq/internal/cli"
-	"github.com/oncemq/oncemq/internal/cluster/node"
+	"github.com/oncemq/oncemq/internal/offline"
 )
 
 const forkHelp = `Turn a copy of a data directory into a node of a new cluster, for a restore drill or a test. The new
@@ -50,12 +50,12 @@ func clusterForkCommand() *cobra.Command {
 		if dir, err = expandHome(dir); err != nil {
 			return err
 		}
-		nodeEnv, err := offlineEnv()
+		dirEnv, err := offlineEnv()
 		if err != nil {
 			return failed(err)
 		}
 		env := environment()
-		plan, err := node.Fork(nodeEnv, dir, name, func(p node.ForkPlan) error {
+		plan, err := offline.Fork(dirEnv, dir, name, func(p offline.ForkPlan) error {
 			if yes || p.From == p.To {
 				return nil
 			}

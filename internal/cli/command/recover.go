@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/oncemq/oncemq/internal/cli"
-	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/offline"
 )
 
 const recoverHelp = `Bring back the partitions that have lost a majority of their replicas for good. Acknowledged records
@@ -137,12 +137,12 @@ type recoveredMetadata struct {
 var errOnlyPlanned = errors.New("only planned")
 
 func recoverMetadata(ctx context.Context, env cli.Env, dir string, o cli.RecoverOptions) error {
-	nodeEnv, err := offlineEnv()
+	dirEnv, err := offlineEnv()
 	if err != nil {
 		return err
 	}
 	var r recoveredMetadata
-	_, err = node.RecoverMetadata(ctx, nodeEnv, dir, o.Lost, func(p node.MetadataRecovery) error {
+	_, err = offline.RecoverMetadata(ctx, dirEnv, dir, o.Lost, func(p offline.MetadataRecovery) error {
 		r = recoveredMetadata{p.Cluster, p.Node, int64(p.Term), int64(p.Index), p.Topics, p.Voters, o.Lost, append([]int32{}, p.Others...), o.Execute}
 		switch {
 		case !o.Execute:

@@ -20,6 +20,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cli"
 	"github.com/oncemq/oncemq/internal/cli/escape"
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
@@ -161,11 +162,11 @@ func exitCode(err error) int {
 	switch {
 	case errors.Is(err, cli.ErrInterrupted):
 		return exitInterrupted
-	case errors.Is(err, node.ErrInUse), errors.Is(err, node.ErrSuperseded), errors.Is(err, backup.ErrInUse):
+	case errors.Is(err, datadir.ErrInUse), errors.Is(err, node.ErrSuperseded), errors.Is(err, backup.ErrInUse):
 		return exitInUse
-	case errors.Is(err, node.ErrNewerFormat), errors.Is(err, backup.ErrNewerFormat):
+	case errors.Is(err, datadir.ErrNewerFormat), errors.Is(err, backup.ErrNewerFormat):
 		return exitNewer
-	case errors.Is(err, node.ErrCorrupt), errors.Is(err, bootstrap.ErrEmptied), errors.Is(err, node.ErrNoCluster),
+	case errors.Is(err, datadir.ErrCorrupt), errors.Is(err, bootstrap.ErrEmptied), errors.Is(err, node.ErrNoCluster),
 		errors.Is(err, node.ErrRejected), errors.Is(err, backup.ErrCorrupt):
 		return exitCorrupt
 	case errors.Is(err, bootstrap.ErrFounders), errors.Is(err, bootstrap.ErrJoin), errors.Is(err, node.ErrWrongCluster),

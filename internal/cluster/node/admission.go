@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/oncemq/oncemq/internal/cluster/advice"
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
@@ -86,7 +87,7 @@ func (n *Node) admissionCommand(ctx context.Context, view *metadata.View, a boot
 		return nil, fmt.Errorf("%w: cluster %s exists and has no node with the peer address %s; add a node with --join, "+
 			"or replace one with --node-id", bootstrap.ErrJoin, n.ClusterID(), a.Address)
 	}
-	return &metadata.JoinNode{Disk: a.Disk, Address: a.Address, Node: wanted}, n.cluster.identity.MarkGrown()
+	return &metadata.JoinNode{Disk: a.Disk, Address: a.Address, Node: wanted}, n.dir.Identity.MarkGrown()
 }
 
 // claimedNode returns the ID that an applicant has asked for or that its peer address implies, or 0.
@@ -102,7 +103,7 @@ func claimedNode(view *metadata.View, a bootstrap.Application) (int32, error) {
 	case len(owners) == 0 || slices.Contains(owners, wanted):
 		return wanted, nil
 	case len(owners) > 1:
-		return 0, fmt.Errorf("%w: %s have the peer address %s; choose the one to replace with --node-id", bootstrap.ErrJoin, nameNodes(owners), a.Address)
+		return 0, fmt.Errorf("%w: %s have the peer address %s; choose the one to replace with --node-id", bootstrap.ErrJoin, advice.NameNodes(owners), a.Address)
 	case wanted != 0:
 		return 0, fmt.Errorf("%w: node %d has the peer address %s, but --node-id is %d", bootstrap.ErrJoin, owners[0], a.Address, wanted)
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/leaders"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/survey"
 )
 
 // The metadata must assume that a wanted replica may vote already, so it rejects the replacement of a
@@ -26,7 +27,7 @@ func (n *Node) retireIfNotVoting(ctx context.Context, view *metadata.View, node 
 	if err := view.CheckReplacement(node, down, faulty, unreported); err != nil {
 		return err
 	}
-	r := &recovery{view: view, replicas: map[metadata.PartitionID][]surveyedReplica{}}
+	r := &recovery{view: view, replicas: map[metadata.PartitionID][]survey.Replica{}}
 	for _, other := range view.Nodes() {
 		if other.ID == node || other.State == metadata.NodeRemoved || slices.Contains(down, other.ID) {
 			continue
@@ -40,8 +41,8 @@ func (n *Node) retireIfNotVoting(ctx context.Context, view *metadata.View, node 
 		if id == metadata.MetadataGroup { // its majority has just confirmed the metadata
 			return unreported(id, p) && !n.metadata.Membership().Votes(own)
 		}
-		members := newestMembers(p, r.replicas[id])
-		return unreported(id, p) && !members.votes(own) && members.hasMajority(r.replicas[id], leaders.Fault.Intact)
+		members := survey.NewestMembers(p, r.replicas[id])
+		return unreported(id, p) && !members.Votes(own) && members.HasMajority(r.replicas[id], leaders.Fault.Intact)
 	})
 	if err == nil {
 		err = n.retireSurveyedDisk(ctx, view, node)

@@ -244,7 +244,7 @@ func TestEmptiedDisksAreReplaced(t *testing.T) {
 			if a := produceAt(t, c.nodes[c.leader(topic, 0)], topic, 0, id, int32(i)); a.Err != nil {
 				t.Fatal(a.Err)
 			}
-			old := c.nodes[i].cluster.identity.Disk()
+			old := c.nodes[i].dir.Identity.Disk()
 			c.kill(i)
 			flags := Config{PeerAddress: c.founders[i], Founders: c.founders}
 			if i == 2 {
@@ -422,7 +422,7 @@ func TestAdmissionSurvivesCrashes(t *testing.T) {
 			s := c.launch(disk, flags)
 			defer s.stop()
 			// Each admission takes one incarnation, since there are no partitions.
-			if got, want := s.wantNode(int32(i)+3).admitted(), uint32(i)+2; got != want {
+			if got, want := s.wantNode(int32(i)+3).dir.Identity.Admitted(), uint32(i)+2; got != want {
 				t.Errorf("admitted at incarnation %d, want %d", got, want)
 			}
 		}

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 
 	"github.com/oncemq/oncemq/internal/base/clienterr"
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/replication/partition"
@@ -23,7 +24,7 @@ func (n *Node) ReadMetadata(ctx context.Context, a adminapi.ReadMetadataArgument
 		return adminapi.Chunk{}, err
 	}
 	body, err := n.metadata.Export(ctx)
-	if id := n.clusterID(); err == nil && id != n.state.Node().Cluster { // a fork must not continue the original's backup
+	if id := n.dir.Cluster(); err == nil && id != n.dir.State.Node().Cluster { // a fork must not continue the original's backup
 		body, err = metadata.WithClusterID(body, id)
 	}
 	return adminapi.NewChunk(body, a.Skip), err
@@ -101,7 +102,8 @@ func (n *Node) ReadLog(ctx context.Context, a adminapi.ReadLogArguments) (none a
 	default:
 		whole, err = c.Log.Export(from, last)
 	}
-	if errors.Is(err, seglog.ErrOutOfRange) || a.Snapshot && (errors.Is(err, fs.ErrNotExist) || isA[*raftlog.SnapshotCorruptionError](err)) {
+	_, corrupt := errors.AsType[*raftlog.SnapshotCorruptionError](err)
+	if errors.Is(err, seglog.ErrOutOfRange) || a.Snapshot && (errors.Is(err, fs.ErrNotExist) || corrupt) {
 		return adminapi.Chunk{Gone: true}, nil
 	} else if err != nil {
 		return none, exportError(err)
@@ -114,7 +116,7 @@ func (n *Node) ReadLog(ctx context.Context, a adminapi.ReadLogArguments) (none a
 // findLog returns the topic of a partition. It returns metadata.ErrUnknownTopic only after it has
 // confirmed the metadata.
 func (n *Node) findLog(ctx context.Context, id adminapi.LogID) (*metadata.Topic, error) {
-	if id.Cluster != n.clusterID() {
+	if id.Cluster != n.dir.Cluster() {
 		return nil, clienterr.New("node %d belongs to another cluster, %s", n.NodeID(), n.ClusterID())
 	}
 	for confirmed := false; ; confirmed = true {
@@ -141,7 +143,7 @@ func (n *Node) committed(ctx context.Context, id adminapi.LogID) (partition.Comm
 // exportError translates a failed read of a log for the client.
 func exportError(err error) error {
 	switch {
-	case isCorruption(err):
+	case datadir.IsCorruption(err):
 		return fmt.Errorf("%w: %w", partition.ErrCorrupt, err)
 	case errors.Is(err, fs.ErrClosed): // the replica has moved or its topic was deleted
 		return raftgroup.ErrNotLeader

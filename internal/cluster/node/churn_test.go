@@ -105,7 +105,7 @@ func checkAgainstMetadata(t *testing.T, c *testCluster) {
 		if left := n.partitionLimit.available(); left != n.cfg.PartitionsMax-local {
 			t.Errorf("node %d: capacity = %d with %d local replicas and limit %d", i+1, left, local, n.cfg.PartitionsMax)
 		}
-		if files, err := n.env.FS.List(n.groupsDir()); err != nil || len(files) != local+1 {
+		if files, err := n.env.FS.List(n.dir.GroupsDir()); err != nil || len(files) != local+1 {
 			t.Errorf("node %d: group directories = %d, %v, want %d and the metadata group", i+1, len(files), err, local)
 		}
 	}

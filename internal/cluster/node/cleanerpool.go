@@ -11,6 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 )
 
@@ -230,7 +231,7 @@ func (p *cleanerPool) finish(j *cleanJob, err error) time.Duration {
 		j.delay = postponedRetry
 	case !isPassFailure(err):
 		j.delay = passRetryMin
-	case isDiskFull(err): // compaction may be the only way to free space
+	case datadir.IsDiskFull(err): // compaction may be the only way to free space
 		j.delay = max(p.settings().CleanerBackoff, passRetryMin)
 	default:
 		j.delay = min(max(2*j.delay, p.settings().CleanerBackoff, passRetryMin), passRetryMax)

@@ -19,6 +19,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -246,7 +247,7 @@ func testBootstrap(t *testing.T, count int) {
 	}
 }
 
-// A stopped member's directory is intact, and DiscardCorrupt rejects its replicated partitions.
+// A stopped member's directory is intact, and offline.DiscardCorrupt rejects its replicated partitions.
 func TestInspectClusterMember(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -254,7 +255,7 @@ func TestInspectClusterMember(t *testing.T) {
 		c.create(0, newTopic("payments", 2, 3))
 		c.stopAll()
 		for i, fs := range c.fs {
-			found, err := Inspect(env(t, fs, 0), config.Dir)
+			found, err := offline.Inspect(offlineEnv(fs, 0), config.Dir)
 			if err != nil || len(found.Problems)+len(found.Warnings) > 0 || len(found.Groups) != 3 || found.Node != int32(i)+1 {
 				t.Errorf("node %d: %+v, %v", i+1, found, err)
 			}
@@ -266,7 +267,7 @@ func TestInspectClusterMember(t *testing.T) {
 		}
 		log := filesOf(t, c.fs[0], 1, ".log")[0]
 		rewriteFile(t, c.fs[0], log, func(b []byte) []byte { b[len(b)-1] ^= 1; return b })
-		if lost, err := DiscardCorrupt(env(t, c.fs[0], 0), config.Dir, "payments", 0, confirmed); err == nil {
+		if lost, err := offline.DiscardCorrupt(offlineEnv(c.fs[0], 0), config.Dir, "payments", 0, confirmed, confirmed); err == nil {
 			t.Errorf("DiscardCorrupt of a replicated partition = %+v, want an error", lost)
 		}
 	})

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
@@ -22,7 +23,7 @@ func (c *testCluster) restartWithFaults(i int) *errfs.Faults {
 
 // hungReads makes the reads of a topic's first partition hang.
 func hungReads(topic *metadata.Topic) errfs.Fault {
-	return errfs.Fault{Kinds: []errfs.Kind{errfs.OpRead}, Path: groupName(seglog.GroupID(topic.Partitions[0].Group)) + "/", Hang: true}
+	return errfs.Fault{Kinds: []errfs.Kind{errfs.OpRead}, Path: datadir.GroupName(seglog.GroupID(topic.Partitions[0].Group)) + "/", Hang: true}
 }
 
 // A node that is still reading one log gets no leadership, from the balancer, ElectLeader, Drain or

@@ -12,8 +12,10 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -95,7 +97,7 @@ func createFilledTopics(t testing.TB, fs vfs.FS, cfg Config) (id batch.ProducerI
 }
 
 // A corrupt partition rejects writes and reports the location, while the node and its other partition
-// serve. After DiscardCorrupt it serves again and accepts an unknown producer at any sequence.
+// serve. After offline.DiscardCorrupt it serves again and accepts an unknown producer at any sequence.
 func TestCorruptPartitionIsOfflineUntilDiscarded(t *testing.T) {
 	t.Parallel()
 	fs := memfs.New()
@@ -114,7 +116,7 @@ func TestCorruptPartitionIsOfflineUntilDiscarded(t *testing.T) {
 	if got := logs.count("level=ERROR"); got != 1 || logs.count(where) != 1 || logs.count("topic=corrupt partition=0 error=") != 1 {
 		t.Errorf("%d errors logged, want one with %q:\n%s", got, where, &logs)
 	}
-	offline := func(err error) {
+	wantOffline := func(err error) {
 		t.Helper()
 		if !errors.Is(err, raftgroup.ErrOffline) || !strings.Contains(err.Error(), where) {
 			t.Errorf("err = %v, want ErrOffline with %q", err, where)
@@ -122,8 +124,8 @@ func TestCorruptPartitionIsOfflineUntilDiscarded(t *testing.T) {
 	}
 	corrupt, _ := n.Topics().ByName("corrupt")
 	intact, _ := n.Topics().ByName("intact")
-	offline(produce(t, n, corrupt, id, 4).Err)
-	offline(produce(t, n, corrupt, id, 5).Err)
+	wantOffline(produce(t, n, corrupt, id, 4).Err)
+	wantOffline(produce(t, n, corrupt, id, 5).Err)
 	p, _ := n.Partition(corrupt.ID, 0)
 	if _, offsets := readAll(t, n, corrupt); len(offsets) != 4 {
 		t.Errorf("batches before the corruption = %v, want 0 to 3", offsets)
@@ -138,7 +140,7 @@ func TestCorruptPartitionIsOfflineUntilDiscarded(t *testing.T) {
 	if a := produce(t, n, intact, id, 4); a.Err != nil || a.Base != 4 {
 		t.Errorf("retry on the other partition: %+v", a)
 	}
-	if _, err := Inspect(env(t, fs, 1), config.Dir); !errors.Is(err, ErrInUse) {
+	if _, err := offline.Inspect(offlineEnv(fs, 1), config.Dir); !errors.Is(err, datadir.ErrInUse) {
 		t.Errorf("Inspect of a running node = %v, want ErrInUse", err)
 	}
 	closeNode(t, n)
@@ -165,8 +167,8 @@ func TestCorruptPartitionIsOfflineUntilDiscarded(t *testing.T) {
 // are rejected.
 func testDiscardCorrupt(t *testing.T, fs vfs.FS, file string, position int) {
 	t.Helper()
-	e := env(t, fs, 1)
-	found, err := Inspect(e, config.Dir)
+	e := offlineEnv(fs, 1)
+	found, err := offline.Inspect(e, config.Dir)
 	if err != nil || len(found.Problems) > 0 || len(found.Groups) != 3 {
 		t.Fatalf("Inspect = %+v, %v", found, err)
 	}
@@ -186,15 +188,15 @@ func testDiscardCorrupt(t *testing.T, fs vfs.FS, file string, position int) {
 		topic     string
 		partition int32
 	}{{"intact", 0}, {"corrupt", 1}, {"corrupt", -1}, {"none", 0}} {
-		if _, err := DiscardCorrupt(e, config.Dir, c.topic, c.partition, confirmed); err == nil || (c.topic != "intact") != errors.Is(err, metadata.ErrUnknownTopic) {
+		if _, err := offline.DiscardCorrupt(e, config.Dir, c.topic, c.partition, confirmed, confirmed); err == nil || (c.topic != "intact") != errors.Is(err, metadata.ErrUnknownTopic) {
 			t.Errorf("DiscardCorrupt(%s/%d) = %v, want a rejection", c.topic, c.partition, err)
 		}
 	}
-	lost, err := DiscardCorrupt(e, config.Dir, "corrupt", 0, confirmed)
+	lost, err := offline.DiscardCorrupt(e, config.Dir, "corrupt", 0, confirmed, confirmed)
 	if err != nil || lost.Partition.Loss.First() != 4 || lost.Partition.Loss.Records() != 1 {
 		t.Fatalf("DiscardCorrupt = %+v, %v, want the loss of offset 4", lost, err)
 	}
-	if found, err = Inspect(e, config.Dir); err != nil || !found.Groups[1].Opens || len(found.Groups[1].Findings) > 0 {
+	if found, err = offline.Inspect(e, config.Dir); err != nil || !found.Groups[1].Opens || len(found.Groups[1].Findings) > 0 {
 		t.Errorf("Inspect after the discard = %+v, %v, want no findings", found.Groups[1], err)
 	}
 }
@@ -203,7 +205,7 @@ func testDiscardCorrupt(t *testing.T, fs vfs.FS, file string, position int) {
 func TestUnreadablePartitionGoesOfflineAlone(t *testing.T) {
 	t.Parallel()
 	const corruptGroup = 1 // the Raft group of topic "corrupt"
-	dir := filepath.Join(config.Dir, groupsName, groupName(corruptGroup))
+	dir := filepath.Join(config.Dir, groupsName, datadir.GroupName(corruptGroup))
 	removeAll := func(t *testing.T, fs *memfs.FS, suffix string) {
 		for _, name := range filesOf(t, fs, corruptGroup, suffix) {
 			if err := fs.Remove(name); err != nil {
@@ -249,7 +251,7 @@ func TestUnreadablePartitionGoesOfflineAlone(t *testing.T) {
 					t.Errorf("produce to %s = %+v", name, a)
 				}
 			}
-			if got := logs.count("level=ERROR"); got != 1 || logs.count("is corrupt and stays offline") != 1 || logs.count(groupName(corruptGroup)) == 0 {
+			if got := logs.count("level=ERROR"); got != 1 || logs.count("is corrupt and stays offline") != 1 || logs.count(datadir.GroupName(corruptGroup)) == 0 {
 				t.Errorf("%d errors logged, want one naming the partition:\n%s", got, &logs)
 			}
 			deleteTopic(t, n, "corrupt") // the way out if nothing can be saved
@@ -308,14 +310,14 @@ func TestCorruptMetadataFailsStart(t *testing.T) {
 			createFilledTopics(t, fs, config)
 			c.do(t, fs)
 			before := listing(t, fs, config.Dir)
-			if _, err := Open(t.Context(), env(t, fs, 1), config); !errors.Is(err, ErrCorrupt) {
+			if _, err := Open(t.Context(), env(t, fs, 1), config); !errors.Is(err, datadir.ErrCorrupt) {
 				t.Errorf("Open = %v, want ErrCorrupt", err)
 			}
-			found, err := Inspect(env(t, fs, 1), config.Dir)
+			found, err := offline.Inspect(offlineEnv(fs, 1), config.Dir)
 			if err != nil || len(found.Problems) != 1 {
 				t.Errorf("Inspect = %+v, %v", found.Problems, err)
 			}
-			if _, err := DiscardCorrupt(env(t, fs, 1), config.Dir, "corrupt", 0, confirmed); !errors.Is(err, ErrCorrupt) {
+			if _, err := offline.DiscardCorrupt(offlineEnv(fs, 1), config.Dir, "corrupt", 0, confirmed, confirmed); !errors.Is(err, datadir.ErrCorrupt) {
 				t.Errorf("DiscardCorrupt = %v, want ErrCorrupt", err)
 			}
 			if after := listing(t, fs, config.Dir); after != before {
@@ -452,8 +454,8 @@ func TestRecoveryFinishesOnlyIfAllLogsWereRead(t *testing.T) {
 			rewriteFile(t, mem, log, func(b []byte) []byte { b[lastBatch(b)+70] ^= 1; return b })
 		}
 		n := open(t, start.fs, start.boot)
-		if n.sameBoot != start.same {
-			t.Errorf("start %d: sameBoot = %v, want the opposite", i, n.sameBoot)
+		if n.dir.SameBoot != start.same {
+			t.Errorf("start %d: sameBoot = %v, want the opposite", i, n.dir.SameBoot)
 		}
 		closeNode(t, n)
 	}
@@ -469,7 +471,7 @@ func TestInspectLeavesCopyUnchanged(t *testing.T) {
 		t.Fatal(err)
 	}
 	before := listing(t, fs, config.Dir)
-	found, err := Inspect(env(t, fs, 9), config.Dir)
+	found, err := offline.Inspect(offlineEnv(fs, 9), config.Dir)
 	if err != nil || len(found.Groups) != 3 || len(found.Problems)+len(found.Warnings) > 0 || found.Groups[2].Next != 5 {
 		t.Errorf("Inspect = %+v, %v", found, err)
 	}
@@ -480,10 +482,10 @@ func TestInspectLeavesCopyUnchanged(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, dir := range []string{"var/empty", "var/none"} {
-		if _, err := Inspect(env(t, fs, 1), dir); err == nil {
+		if _, err := offline.Inspect(offlineEnv(fs, 1), dir); err == nil {
 			t.Errorf("Inspect(%s) succeeded, want an error", dir)
 		}
-		if _, err := DiscardCorrupt(env(t, fs, 1), dir, "corrupt", 0, confirmed); err == nil {
+		if _, err := offline.DiscardCorrupt(offlineEnv(fs, 1), dir, "corrupt", 0, confirmed, confirmed); err == nil {
 			t.Errorf("DiscardCorrupt(%s) succeeded, want an error", dir)
 		}
 	}

@@ -15,9 +15,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -70,12 +72,12 @@ func (m *movingPartition) follow(message string) (commands string) {
 	return strings.TrimSuffix(commands, "; ")
 }
 
-// acceptLoss stops node i for DiscardCorrupt, and returns the refusal or "".
+// acceptLoss stops node i for offline.DiscardCorrupt, and returns the refusal or "".
 func (m *movingPartition) acceptLoss(i int) string {
 	m.t.Helper()
 	m.stop(i)
 	defer m.restart(i)
-	if _, err := DiscardCorrupt(env(m.t, m.fs[i], m.boots[i]), config.Dir, "payments", 0, confirmed); err != nil {
+	if _, err := offline.DiscardCorrupt(offlineEnv(m.fs[i], m.boots[i]), config.Dir, "payments", 0, confirmed, confirmed); err != nil {
 		return err.Error()
 	}
 	return ""
@@ -305,7 +307,7 @@ func TestAcceptLossIgnoresUncommittedRecovery(t *testing.T) {
 	t.Parallel()
 	withMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *movingPartition) {
 		m.awaitSettled(1, 2, 3)
-		topic, cfg := m.topic(), m.nodes[1].metadataConfig()
+		topic, cfg := m.topic(), m.nodes[1].dir.MetadataConfig()
 		m.stopAll()
 		corruptBatch(t, m.fs[1], topic, 1)
 		state, _, err := raftlog.OpenState(m.fs[1], config.Dir, env(t, m.fs[1], 0).Boot)
@@ -317,7 +319,7 @@ func TestAcceptLossIgnoresUncommittedRecovery(t *testing.T) {
 		if err := errors.Join(raftlog.AppendCommand(cfg, metadata.Encode(force)), state.Close()); err != nil {
 			t.Fatal(err)
 		}
-		_, err = DiscardCorrupt(env(t, m.fs[1], 0), config.Dir, "payments", 0, confirmed)
+		_, err = offline.DiscardCorrupt(offlineEnv(m.fs[1], 0), config.Dir, "payments", 0, confirmed, confirmed)
 		if err == nil || !strings.Contains(err.Error(), "--keep payments/0=2") {
 			t.Errorf("DiscardCorrupt = %v, want the advice to repeat the recovery", err)
 		}
@@ -378,7 +380,7 @@ func TestRecoverFromLossInJointConfiguration(t *testing.T) {
 		var cut atomic.Bool
 		m.stop(second)
 		m.fs[second] = errfs.Wrap(m.fs[second], onOp(func(op errfs.Op) {
-			if op.Kind != errfs.OpWrite || !strings.Contains(op.Path, groupName(metadataGroup)) {
+			if op.Kind != errfs.OpWrite || !strings.Contains(op.Path, datadir.GroupName(metadataGroup)) {
 				return
 			}
 			if time.Sleep(time.Millisecond); n.metadata.Membership().Joint() { // after the leader's turn
@@ -413,7 +415,7 @@ func TestRecoverFromLossInJointConfiguration(t *testing.T) {
 // A stray file keeps a log from opening, but costs no record.
 func TestRefusalNamesStrayFile(t *testing.T) {
 	withMovingPartition(t, []int32{1}, func(t *testing.T, m *movingPartition) {
-		stray := filepath.Join(config.Dir, relativeGroupDir(m.group), "copy.log")
+		stray := filepath.Join(config.Dir, datadir.RelativeGroupDir(m.group), "copy.log")
 		file, err := m.fs[0].Create(stray)
 		mustSucceed(t, err)
 		mustSucceed(t, file.Close())

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -27,10 +28,10 @@ func (n *Node) deleteReplica(j job) {
 // storedGroups returns the Raft groups with a directory or a record in the state file, ascending,
 // and the names of all directories.
 func (n *Node) storedGroups() (groups []seglog.GroupID, names []string, err error) {
-	if names, err = n.env.FS.List(n.groupsDir()); err != nil {
+	if names, err = n.env.FS.List(n.dir.GroupsDir()); err != nil {
 		return nil, nil, fmt.Errorf("list Raft group directories: %w", err)
 	}
-	groups = n.state.Groups()
+	groups = n.dir.State.Groups()
 	for _, name := range names {
 		if g, err := strconv.ParseUint(name, 16, 64); err == nil {
 			groups = append(groups, seglog.GroupID(g))
@@ -46,10 +47,10 @@ func (n *Node) findStoredGroups() error {
 	groups, names, err := n.storedGroups()
 	n.placer.stored = make(map[seglog.GroupID]bool, len(groups))
 	for _, g := range groups {
-		_, hasDirectory := slices.BinarySearch(names, groupName(g))
-		recorded, _ := n.state.Group(g)
+		_, hasDirectory := slices.BinarySearch(names, datadir.GroupName(g))
+		recorded, _ := n.dir.State.Group(g)
 		if g == metadataGroup && recorded.Live && !hasDirectory {
-			return fmt.Errorf("%w: %s is missing; if it is on another volume, mount that", ErrCorrupt, n.groupDir(g))
+			return fmt.Errorf("%w: %s is missing; if it is on another volume, mount that", datadir.ErrCorrupt, n.dir.GroupDir(g))
 		}
 		n.placer.stored[g] = hasDirectory || recorded.Live
 	}
@@ -65,7 +66,7 @@ func (n *Node) resumeDeletions() error {
 		return err
 	}
 	view := n.Topics()
-	live := liveGroups(view)
+	live := datadir.LiveGroups(view)
 	for _, t := range n.placer.endReplay() {
 		for _, p := range t.Partitions {
 			live[seglog.GroupID(p.Group)] = true // removed when its replica is closed
@@ -83,7 +84,7 @@ func (n *Node) resumeDeletions() error {
 // only if its removal had started or the metadata has a tombstone for it. An unknown group is
 // logged and kept, since the metadata may be what has lost data.
 func (n *Node) mayRemove(g seglog.GroupID, view *metadata.View, live map[seglog.GroupID]bool) bool {
-	group, exists := n.state.Group(g)
+	group, exists := n.dir.State.Group(g)
 	switch {
 	case live[g]:
 		return false
@@ -91,20 +92,9 @@ func (n *Node) mayRemove(g seglog.GroupID, view *metadata.View, live map[seglog.
 		return true // even if only its tombstone is left, which is then released
 	case exists && !group.Live:
 		return false
-	case exists && !n.state.HasReplica(g):
+	case exists && !n.dir.State.HasReplica(g):
 		return true // it has a delete intent
 	}
-	n.env.Logger.Error("orphaned partition directory; not removing it", "dir", n.groupConfig(g, [16]byte{}, -1).Dir)
+	n.env.Logger.Error("orphaned partition directory; not removing it", "dir", n.dir.GroupConfig(g, [16]byte{}, -1).Dir)
 	return false
-}
-
-// liveGroups returns the metadata group and the Raft groups of all topics.
-func liveGroups(view *metadata.View) map[seglog.GroupID]bool {
-	owned := map[seglog.GroupID]bool{metadataGroup: true}
-	for _, t := range view.All() {
-		for _, p := range t.Partitions {
-			owned[seglog.GroupID(p.Group)] = true
-		}
-	}
-	return owned
 }

@@ -239,15 +239,13 @@ func TestConcurrentCreateAndDelete(t *testing.T) {
 // checkAfterDeletion checks that exactly the recreated topics have an ExpiryFloor.
 func checkAfterDeletion(t *testing.T, fs vfs.FS) {
 	t.Helper()
-	n := &Node{env: env(t, fs, 1), cfg: config}
-	state, report, err := raftlog.ReadState(fs, config.Dir, [16]byte{1})
-	if err = errors.Join(err, n.readIdentity()); err != nil {
+	dir := dirOn(fs, 1)
+	if err := errors.Join(dir.ReadState(), dir.ReadIdentity()); err != nil {
 		t.Fatal(err)
 	}
-	n.setState(state, report.SameBoot)
 	deleted := map[string]bool{}
 	again, state0 := 0, metadata.New()
-	_, err = raftlog.ReadGroup(n.metadataConfig(), func(e seglog.Entry) error {
+	_, err := raftlog.ReadGroup(dir.MetadataConfig(), func(e seglog.Entry) error {
 		if e.Kind != seglog.KindCommand {
 			return nil
 		}
@@ -277,9 +275,13 @@ func TestOrphanedGroupIsNotRemoved(t *testing.T) {
 	fs := memfs.New()
 	n := open(t, fs, 1)
 	create(t, n, "payments", 1)
-	cfg := n.groupConfig(77, [16]byte{1}, 0)
+	cfg := n.dir.GroupConfig(77, [16]byte{1}, 0)
 	cfg.Identity.Replica = replicaOn(1)
-	cfg.InitialSnapshot = initialSnapshot(cfg.Identity, []uint64{uint64(cfg.Identity.Replica)}, dedupe.New(dedupe.RulesVersion, 0).AppendTo(nil))
+	cfg.InitialSnapshot = &raftlog.Snapshot{
+		Cluster: cfg.Identity.Cluster, Group: cfg.Identity.Group, Index: 1, Term: 1,
+		Body: dedupe.New(dedupe.RulesVersion, 0).AppendTo(nil),
+	}
+	cfg.InitialSnapshot.Members.Voters = []uint64{uint64(cfg.Identity.Replica)}
 	created, err := n.openGroup(cfg, n.env.Logger)
 	if err = errors.Join(err, created.Close()); err != nil {
 		t.Fatal(err)

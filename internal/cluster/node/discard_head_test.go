@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
@@ -29,7 +30,7 @@ func TestRepeatedAcceptLossNamesGroupsBelowTheLogStart(t *testing.T) {
 		if err != nil || len(first.Groups) != 3 {
 			t.Fatalf("DiscardCorrupt names the groups %+v, %v, want three", first.Groups, err)
 		}
-		describe := func(plan DiscardPlan) string {
+		describe := func(plan offline.DiscardPlan) string {
 			return fmt.Sprintf("%d records and the groups %v", plan.Partition.Loss.Records(), plan.Groups)
 		}
 		for i, fs := range killed {

@@ -2,6 +2,8 @@ package node
 
 import (
 	"testing"
+
+	"github.com/oncemq/oncemq/internal/offline"
 )
 
 // The discarded end of the log includes the entries by which the partition shrank to this replica.
@@ -18,7 +20,7 @@ func TestDiscardAfterMoveLeavesPartitionWritable(t *testing.T) {
 		})
 		m.stop(2)
 		corruptBatch(t, m.fs[2], topic, 1)
-		plan, err := DiscardCorrupt(env(t, m.fs[2], m.boots[2]), config.Dir, "payments", 0, confirmed)
+		plan, err := offline.DiscardCorrupt(offlineEnv(m.fs[2], m.boots[2]), config.Dir, "payments", 0, confirmed, confirmed)
 		if err != nil || plan.Partition.Loss.Tail.First != 1 {
 			t.Fatalf("loss = %+v, %v; want the records from offset 1", plan.Partition.Loss, err)
 		}

@@ -12,10 +12,12 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -24,7 +26,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-func confirmed(DiscardPlan) error { return nil }
+func confirmed(offline.DiscardPlan) error { return nil }
 
 // fillAndTrim writes count single-record batches of one producer and moves the log start.
 func fillAndTrim(t *testing.T, n *Node, topic *metadata.Topic, count batch.Sequence, start batch.Offset) batch.ProducerID {
@@ -56,7 +58,7 @@ func corruptBatch(t *testing.T, fs vfs.FS, topic *metadata.Topic, nth int) {
 	})
 }
 
-// DiscardCorrupt rejects one of three replicas, whichever of its files are corrupt.
+// offline.DiscardCorrupt rejects one of three replicas, whichever of its files are corrupt.
 func TestDiscardRejectsReplicatedPartition(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -75,11 +77,11 @@ func TestDiscardRejectsReplicatedPartition(t *testing.T) {
 				rewriteFile(t, fs, filesOf(t, fs, 1, suffix)[0], func(b []byte) []byte { b[30] ^= 1; return b })
 			}
 			before := listing(t, fs, config.Dir)
-			found, err := Inspect(env(t, fs, 0), config.Dir)
+			found, err := offline.Inspect(offlineEnv(fs, 0), config.Dir)
 			if err != nil || found.Groups[1].Opens || found.Groups[1].Salvageable {
 				t.Errorf("corrupt %v: Inspect = %+v, %v", suffixes, found.Groups, err)
 			}
-			if _, err := DiscardCorrupt(env(t, fs, 0), config.Dir, "payments", 0, confirmed); err == nil || listing(t, fs, config.Dir) != before {
+			if _, err := offline.DiscardCorrupt(offlineEnv(fs, 0), config.Dir, "payments", 0, confirmed, confirmed); err == nil || listing(t, fs, config.Dir) != before {
 				t.Errorf("corrupt %v: DiscardCorrupt = %v, or files were changed", suffixes, err)
 			}
 		}
@@ -99,7 +101,7 @@ func TestDiscardBelowLogStartKeepsLiveRecords(t *testing.T) {
 	for nth := range start {
 		fs := mem.KillClone()
 		corruptBatch(t, fs, topic, nth)
-		plan, err := DiscardCorrupt(env(t, fs, 1), config.Dir, "payments", 0, confirmed)
+		plan, err := offline.DiscardCorrupt(offlineEnv(fs, 1), config.Dir, "payments", 0, confirmed, confirmed)
 		if loss := plan.Partition.Loss; err != nil || loss.Records() > 0 || loss.Truncates {
 			t.Fatalf("corrupt offset %d: loss = %+v, %v", nth, loss, err)
 		}
@@ -201,8 +203,8 @@ func TestDiscardClampsCommittedOffsets(t *testing.T) {
 			crashes = append(crashes, crash{mem.KillClone(), 1}, crash{mem.CrashClone(50, rng), 2})
 		}
 	}))
-	plan, err := DiscardCorrupt(env(t, fs, 1), config.Dir, "payments", 0, confirmed)
-	want := []AffectedGroup{{"at-02", 2, 3, true}, {"at-08", 8, 7, true}, {"at-09", 9, 7, true}, {"at-10", 10, 7, true}}
+	plan, err := offline.DiscardCorrupt(offlineEnv(fs, 1), config.Dir, "payments", 0, confirmed, confirmed)
+	want := []offline.AffectedGroup{{"at-02", 2, 3, true}, {"at-08", 8, 7, true}, {"at-09", 9, 7, true}, {"at-10", 10, 7, true}}
 	if err != nil || !slices.Equal(plan.Groups, want) || !plan.GroupsComplete {
 		t.Fatalf("plan = %+v, %v, want groups %v", plan, err, want)
 	}
@@ -210,7 +212,7 @@ func TestDiscardClampsCommittedOffsets(t *testing.T) {
 		if i%crashStride != 0 {
 			continue
 		}
-		_, err := DiscardCorrupt(env(t, c.fs, c.boot), config.Dir, "payments", 0, confirmed)
+		_, err := offline.DiscardCorrupt(offlineEnv(c.fs, c.boot), config.Dir, "payments", 0, confirmed, confirmed)
 		if err != nil && !strings.Contains(err.Error(), "not corrupt") {
 			t.Fatalf("crash %d: %v", i, err)
 		}
@@ -233,12 +235,12 @@ func TestDiscardWithCorruptOffsetsTopic(t *testing.T) {
 	// after the groups in names
 	corruptBatch(t, fs, &metadata.Topic{Partitions: []metadata.Partition{{Group: 3}}}, 22)
 	before := listing(t, fs, config.Dir)
-	_, err := DiscardCorrupt(env(t, fs, 1), config.Dir, "payments", 0, confirmed)
+	_, err := offline.DiscardCorrupt(offlineEnv(fs, 1), config.Dir, "payments", 0, confirmed, confirmed)
 	if err == nil || !strings.Contains(err.Error(), "__consumer_offsets/0 is corrupt too") || listing(t, fs, config.Dir) != before {
 		t.Fatalf("DiscardCorrupt = %v, or files were changed", err)
 	}
 	for _, name := range []string{metadata.OffsetsTopic, "payments"} {
-		if _, err := DiscardCorrupt(env(t, fs, 1), config.Dir, name, 0, confirmed); err != nil {
+		if _, err := offline.DiscardCorrupt(offlineEnv(fs, 1), config.Dir, name, 0, confirmed, confirmed); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -266,7 +268,7 @@ func TestDiscardBelowLogStartKeepsCommittedOffsets(t *testing.T) {
 	}
 	closeNode(t, n)
 	corruptBatch(t, fs, offsets, 2)
-	if _, err := DiscardCorrupt(env(t, fs, 1), config.Dir, offsets.Name, 0, confirmed); err != nil {
+	if _, err := offline.DiscardCorrupt(offlineEnv(fs, 1), config.Dir, offsets.Name, 0, confirmed, confirmed); err != nil {
 		t.Fatal(err)
 	}
 	n = open(t, fs, 1)
@@ -285,11 +287,11 @@ func TestDiscardHoldsLockDuringConfirmation(t *testing.T) {
 	if err := fs.Remove(config.Dir + "/" + lockName); err != nil {
 		t.Fatal(err)
 	}
-	_, err := DiscardCorrupt(env(t, fs, 1), config.Dir, "payments", 0, func(DiscardPlan) error {
+	_, err := offline.DiscardCorrupt(offlineEnv(fs, 1), config.Dir, "payments", 0, func(offline.DiscardPlan) error {
 		_, err := Open(t.Context(), env(t, fs, 1), config)
 		return err
-	})
-	if !errors.Is(err, ErrInUse) || listing(t, fs, config.Dir) != before {
+	}, confirmed)
+	if !errors.Is(err, datadir.ErrInUse) || listing(t, fs, config.Dir) != before {
 		t.Errorf("DiscardCorrupt = %v, want ErrInUse and no change", err)
 	}
 }

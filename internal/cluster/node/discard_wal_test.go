@@ -14,8 +14,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/advice"
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -26,7 +29,7 @@ import (
 
 var firstWALFile = filepath.Join(config.Dir, wal.DirName, "00000000")
 
-func confirmedWAL(WALDiscardPlan) error { return nil }
+func confirmedWAL(offline.WALDiscardPlan) error { return nil }
 
 func withSmallWAL(cfg *Config) { cfg.Settings.WALBytes, cfg.Settings.OffsetsPartitions = 2<<20, 1 }
 
@@ -89,7 +92,7 @@ func dataListing(t *testing.T, fs vfs.FS) string {
 }
 
 // logEnds describes the partitions of an inspection.
-func logEnds(found Inspection) (ends []string) {
+func logEnds(found offline.Inspection) (ends []string) {
 	for _, g := range found.Groups[1:] {
 		ends = append(ends, fmt.Sprintf("%s %d %t", g.Topic, g.Next, g.Opens))
 	}
@@ -101,7 +104,7 @@ func TestInspectReplaysWALInMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := crashWithWAL(t)
 		before := listing(t, c.fs, config.Dir)
-		found, err := Inspect(env(t, c.fs, 2), config.Dir)
+		found, err := offline.Inspect(offlineEnv(c.fs, 2), config.Dir)
 		want := []string{"__consumer_offsets 6 true", "gap 6 true", "tail 6 true", "whole 6 true"}
 		if err != nil || len(found.Problems) > 0 || found.Replay.Groups != 4 || !slices.Equal(logEnds(found), want) {
 			t.Fatalf("Inspect = %+v, %v, want %v", found, err, want)
@@ -115,8 +118,8 @@ func TestInspectReplaysWALInMemory(t *testing.T) {
 		rewriteFile(t, c.fs, filesOf(t, c.fs, seglog.GroupID(c.topics["gap"].Partitions[0].Group), ".log")[0], func(b []byte) []byte {
 			return bytes.Replace(b, []byte("gap 1"), []byte("GAP 1"), 1)
 		})
-		plan, err := DiscardCorrupt(env(t, c.fs, 2), config.Dir, "gap", 0, confirmed)
-		if err != nil || plan.Partition.Loss.First() != 1 || !slices.Equal(plan.Groups, []AffectedGroup{{"billing", 6, 1, true}}) {
+		plan, err := offline.DiscardCorrupt(offlineEnv(c.fs, 2), config.Dir, "gap", 0, confirmed, confirmed)
+		if err != nil || plan.Partition.Loss.First() != 1 || !slices.Equal(plan.Groups, []offline.AffectedGroup{{"billing", 6, 1, true}}) {
 			t.Fatalf("DiscardCorrupt = %+v, %v", plan, err)
 		}
 		n := open(t, c.fs, 2)
@@ -135,12 +138,12 @@ func TestInspectRaisesRecoveryPointsOverWAL(t *testing.T) {
 		rewriteFile(t, c.fs, filesOf(t, c.fs, seglog.GroupID(c.topics["gap"].Partitions[0].Group), ".log")[0], func(b []byte) []byte {
 			return b[:len(b)-1]
 		})
-		found, err := Inspect(env(t, c.fs, 2), config.Dir)
+		found, err := offline.Inspect(offlineEnv(c.fs, 2), config.Dir)
 		if err != nil {
 			t.Fatal(err)
 		}
 		closeNode(t, open(t, c.fs, 2))
-		started, err := Inspect(env(t, c.fs, 2), config.Dir)
+		started, err := offline.Inspect(offlineEnv(c.fs, 2), config.Dir)
 		if err != nil || found.Groups[2].Opens || found.Groups[2].OpenError != started.Groups[2].OpenError || !reflect.DeepEqual(found.Groups[2].Loss, started.Groups[2].Loss) {
 			t.Errorf("before a start: %+v\nafter it: %+v, %v", found.Groups[2], started.Groups[2], err)
 		}
@@ -151,7 +154,7 @@ func TestCorruptWALFailsStartAndChangesNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := crashWithWAL(t)
-		if _, err := DiscardWAL(env(t, c.fs, 2), config.Dir, confirmedWAL); err == nil || !strings.Contains(err.Error(), "not corrupt") {
+		if _, err := offline.DiscardWAL(offlineEnv(c.fs, 2), config.Dir, confirmedWAL); err == nil || !strings.Contains(err.Error(), "not corrupt") {
 			t.Errorf("DiscardWAL of an intact WAL = %v", err)
 		}
 		for name, corrupt := range map[string]func(fs *memfs.FS){
@@ -163,17 +166,17 @@ func TestCorruptWALFailsStartAndChangesNothing(t *testing.T) {
 			corrupt(fs)
 			before := dataListing(t, fs)
 			_, started := Open(t.Context(), env(t, fs, 2), config)
-			_, discarded := DiscardCorrupt(env(t, fs, 2), config.Dir, "gap", 0, confirmed)
+			_, discarded := offline.DiscardCorrupt(offlineEnv(fs, 2), config.Dir, "gap", 0, confirmed, confirmed)
 			for _, err := range []error{started, discarded} {
-				if !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), "accept-loss var/data --wal") {
+				if !errors.Is(err, datadir.ErrCorrupt) || !strings.Contains(err.Error(), "accept-loss var/data --wal") {
 					t.Errorf("%s: error = %v", name, err)
 				}
 			}
-			if found, err := Inspect(env(t, fs, 2), config.Dir); err != nil || len(found.Problems) != 1 || found.WALAdvice == "" {
+			if found, err := offline.Inspect(offlineEnv(fs, 2), config.Dir); err != nil || len(found.Problems) != 1 || found.WALAdvice == "" {
 				t.Errorf("%s: Inspect = %+v, %v", name, found, err)
 			}
 			declined := errors.New("declined")
-			if _, err := DiscardWAL(env(t, fs, 2), config.Dir, func(WALDiscardPlan) error { return declined }); !errors.Is(err, declined) {
+			if _, err := offline.DiscardWAL(offlineEnv(fs, 2), config.Dir, func(offline.WALDiscardPlan) error { return declined }); !errors.Is(err, declined) {
 				t.Errorf("%s: declined DiscardWAL = %v", name, err)
 			}
 			if after := dataListing(t, fs); after != before {
@@ -193,7 +196,7 @@ func TestStartWithoutGroupsKeepsWAL(t *testing.T) {
 			mustSucceed(t, raftlog.RemoveAside(fs, filepath.Join(groups, name)))
 		}
 		before := dataListing(t, fs)
-		if _, err := Open(t.Context(), env(t, fs, 2), config); !errors.Is(err, ErrCorrupt) || dataListing(t, fs) != before {
+		if _, err := Open(t.Context(), env(t, fs, 2), config); !errors.Is(err, datadir.ErrCorrupt) || dataListing(t, fs) != before {
 			t.Errorf("Open = %v, and the files changed from\n%s\nto\n%s", err, before, dataListing(t, fs))
 		}
 	})
@@ -218,16 +221,16 @@ func TestDiscardWALSurvivesEveryCrash(t *testing.T) {
 				crashes = append(crashes, crash{c.fs.KillClone(), 2}, crash{c.fs.CrashClone(50, rng), 3})
 			}
 		}))
-		plan, err := DiscardWAL(env(t, fs, 2), config.Dir, confirmedWAL)
+		plan, err := offline.DiscardWAL(offlineEnv(fs, 2), config.Dir, confirmedWAL)
 		if err != nil || len(plan.Partitions) != 4 || len(plan.Corrupt) > 0 || !plan.GroupsComplete ||
-			!slices.Equal(plan.Partitions[1].Groups, []AffectedGroup{{"billing", 6, 3, true}}) || plan.Partitions[1].Partition.TornBytes == 0 {
+			!slices.Equal(plan.Partitions[1].Groups, []offline.AffectedGroup{{"billing", 6, 3, true}}) || plan.Partitions[1].Partition.TornBytes == 0 {
 			t.Fatalf("plan = %+v, %v", plan, err)
 		}
 		for i, at := range append(crashes, crash{c.fs.CrashClone(0, rng), 3}) {
 			if i%crashStride != 0 {
 				continue
 			}
-			if _, err := DiscardWAL(env(t, at.fs, at.boot), config.Dir, confirmedWAL); err != nil && !strings.Contains(err.Error(), "not corrupt") {
+			if _, err := offline.DiscardWAL(offlineEnv(at.fs, at.boot), config.Dir, confirmedWAL); err != nil && !strings.Contains(err.Error(), "not corrupt") {
 				t.Fatalf("crash %d: %v", i, err)
 			}
 			n := open(t, at.fs, at.boot)
@@ -256,17 +259,17 @@ func TestInterruptedDiscardWALOutlastsCorruption(t *testing.T) {
 		intact := bytes.Clone(content(t, c.fs, firstWALFile))
 		corruptFrame(t, c.fs, "gap 3")
 		failing := errfs.Wrap(c.fs, errfs.On(errfs.OpCreate, errfs.Fail(errors.New("no quarantine file"))))
-		if _, err := DiscardWAL(env(t, failing, 2), config.Dir, confirmedWAL); err == nil {
+		if _, err := offline.DiscardWAL(offlineEnv(failing, 2), config.Dir, confirmedWAL); err == nil {
 			t.Fatal("DiscardWAL did not fail")
 		}
 		rewriteFile(t, c.fs, firstWALFile, func([]byte) []byte { return intact })
-		if _, err := Open(t.Context(), env(t, c.fs, 2), config); !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), "interrupted") {
+		if _, err := Open(t.Context(), env(t, c.fs, 2), config); !errors.Is(err, datadir.ErrCorrupt) || !strings.Contains(err.Error(), "interrupted") {
 			t.Fatalf("Open = %v", err)
 		}
 	})
 }
 
-// Corruption in a segment is left to DiscardCorrupt, whose loss the operator confirms separately.
+// Corruption in a segment is left to offline.DiscardCorrupt, whose loss the operator confirms separately.
 func TestDiscardWALLeavesOtherCorruption(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -274,15 +277,15 @@ func TestDiscardWALLeavesOtherCorruption(t *testing.T) {
 		corruptFrame(t, c.fs, "gap 3")
 		corruptBatch(t, c.fs, c.topics["whole"], 1)
 		withOffsets := c.fs.KillClone()
-		plan, err := DiscardWAL(env(t, c.fs, 2), config.Dir, confirmedWAL)
+		plan, err := offline.DiscardWAL(offlineEnv(c.fs, 2), config.Dir, confirmedWAL)
 		if err != nil || len(plan.Corrupt) != 1 || plan.Corrupt[0].Topic != "whole" || !plan.GroupsComplete {
 			t.Fatalf("plan = %+v, %v", plan, err)
 		}
-		if plan, err := DiscardCorrupt(env(t, c.fs, 2), config.Dir, "whole", 0, confirmed); err != nil || len(plan.Groups) != 1 {
+		if plan, err := offline.DiscardCorrupt(offlineEnv(c.fs, 2), config.Dir, "whole", 0, confirmed, confirmed); err != nil || len(plan.Groups) != 1 {
 			t.Fatalf("DiscardCorrupt = %+v, %v", plan, err)
 		}
 		corruptBatch(t, withOffsets, &metadata.Topic{Partitions: []metadata.Partition{{Group: uint64(plan.Partitions[0].Partition.Group)}}}, 0)
-		if plan, err := DiscardWAL(env(t, withOffsets, 2), config.Dir, confirmedWAL); err != nil || len(plan.Corrupt) != 2 || plan.GroupsComplete {
+		if plan, err := offline.DiscardWAL(offlineEnv(withOffsets, 2), config.Dir, confirmedWAL); err != nil || len(plan.Corrupt) != 2 || plan.GroupsComplete {
 			t.Errorf("with corrupt committed offsets: plan = %+v, %v", plan, err)
 		}
 	})
@@ -306,7 +309,7 @@ func TestDiscardWALRestoresLogStart(t *testing.T) {
 		if err := wal.Remove(fs, config.Dir); err != nil {
 			t.Fatal(err)
 		}
-		plan, err := DiscardWAL(env(t, fs, 2), config.Dir, confirmedWAL)
+		plan, err := offline.DiscardWAL(offlineEnv(fs, 2), config.Dir, confirmedWAL)
 		if err != nil || len(plan.Corrupt) > 0 || !plan.Partitions[0].Partition.Salvageable {
 			t.Fatalf("plan = %+v, %v", plan, err)
 		}
@@ -336,10 +339,10 @@ func TestDiscardWALOnlyOnTheOnlyNode(t *testing.T) {
 			}
 			before := dataListing(t, fs)
 			started := c.start(leader)
-			if !errors.Is(started, ErrCorrupt) || strings.Contains(started.Error(), replaceDiskAdvice) != (count > 1) {
+			if !errors.Is(started, datadir.ErrCorrupt) || strings.Contains(started.Error(), advice.ReplaceDisk) != (count > 1) {
 				t.Fatalf("%d nodes: start = %v", count, started)
 			}
-			_, err := DiscardWAL(env(t, fs, c.boots[leader]), config.Dir, confirmedWAL)
+			_, err := offline.DiscardWAL(offlineEnv(fs, c.boots[leader]), config.Dir, confirmedWAL)
 			if count == 1 {
 				if err = errors.Join(err, c.start(leader)); err != nil {
 					t.Fatal(err)
@@ -347,7 +350,7 @@ func TestDiscardWALOnlyOnTheOnlyNode(t *testing.T) {
 				return
 			}
 			_, recovered := c.recoverMetadata(leader, int32((leader+1)%3+1), int32((leader+2)%3+1))
-			if !errors.Is(err, ErrCorrupt) || !errors.Is(recovered, ErrCorrupt) || dataListing(t, fs) != before {
+			if !errors.Is(err, datadir.ErrCorrupt) || !errors.Is(recovered, datadir.ErrCorrupt) || dataListing(t, fs) != before {
 				t.Errorf("DiscardWAL = %v, RecoverMetadata = %v, or files were changed", err, recovered)
 			}
 		})
@@ -369,7 +372,7 @@ func TestDiscardWALAfterClusterHasShrunk(t *testing.T) {
 		eventually(t, "node 2 is removed", func() bool { return len(n.Brokers()) == 1 })
 		c.leader(topic, 0)
 		fillAndTrim(t, n, topic, 5, 0)
-		if !n.cluster.identity.MultiNode() {
+		if !n.dir.Identity.MultiNode() {
 			t.Fatal("the cluster has not grown")
 		}
 		synctest.Wait()
@@ -377,7 +380,7 @@ func TestDiscardWALAfterClusterHasShrunk(t *testing.T) {
 		if err := wal.Remove(c.fs[0], config.Dir); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := DiscardWAL(env(t, c.fs[0], c.boots[0]), config.Dir, confirmedWAL); err != nil {
+		if _, err := offline.DiscardWAL(offlineEnv(c.fs[0], c.boots[0]), config.Dir, confirmedWAL); err != nil {
 			t.Fatal(err)
 		}
 		c.mustRestart(0)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 )
@@ -95,13 +96,13 @@ func (n *Node) pass(ctx context.Context, waiting string, changed <-chan struct{}
 }
 
 // awaitPeers gives the peers time to reject this data directory.
-func (n *Node) awaitPeers(ctx context.Context, saved peersRecord) error {
+func (n *Node) awaitPeers(ctx context.Context, saved datadir.PeersRecord) error {
 	t := n.cluster.transport
 	_, err := n.pass(ctx, "waiting for the peers", t.Answered(), func(waited time.Duration) (standing.Evidence, error) {
-		polled := standing.Polled{For: waited, Unused: !n.state.HasReplica(metadataGroup)}
+		polled := standing.Polled{For: waited, Unused: !n.dir.State.HasReplica(metadataGroup)}
 		for _, p := range n.peerList() {
 			answer := t.Answer(p.ID)
-			if answer == standing.Silent && saved.peer(p.ID).wasGone(n.env.Clock.Now()) {
+			if answer == standing.Silent && saved.Peer(p.ID).WasGone(n.env.Clock.Now()) {
 				answer = standing.Gone
 			}
 			polled.Peers = append(polled.Peers, standing.Peer{Address: p.Address, Answer: answer})
@@ -115,7 +116,7 @@ func (n *Node) awaitPeers(ctx context.Context, saved peersRecord) error {
 // standing.ErrRestored.
 func (n *Node) expel(verdict error) {
 	if errors.Is(verdict, standing.ErrRestored) {
-		n.updatePeerFile(func(r *peersRecord) { r.Restored = true })
+		n.updatePeerFile(func(r *datadir.PeersRecord) { r.Restored = true })
 	}
 	n.decide(standing.Rejected{Verdict: verdict})
 }
@@ -147,12 +148,12 @@ func (n *Node) advanceSequence() error {
 // reportSequence tells the peers how far the state file is durable, after advancing it if asked to.
 func (n *Node) reportSequence(advance bool) error {
 	if advance {
-		if err := n.state.Advance(); err != nil && !isDiskFull(err) {
+		if err := n.dir.State.Advance(); err != nil && !datadir.IsDiskFull(err) {
 			return err
 		}
 	}
-	durable, err := n.state.Confirm()
-	if isDiskFull(err) {
+	durable, err := n.dir.State.Confirm()
+	if datadir.IsDiskFull(err) {
 		return nil
 	}
 	if err == nil {
@@ -160,3 +161,7 @@ func (n *Node) reportSequence(advance bool) error {
 	}
 	return err
 }
+
+// ErrSuperseded means that another process runs as this node, most likely on a copy of its data
+// directory. Open returns it, and a running node passes it to Env.Fatal.
+var ErrSuperseded = standing.ErrSuperseded

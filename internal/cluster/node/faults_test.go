@@ -13,6 +13,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
@@ -270,7 +271,7 @@ func TestUnreplicatedCorruptionIsRememberedUntilGone(t *testing.T) {
 		},
 		"discarded": func(t *testing.T, fs *memfs.FS, n *Node, _ *metadata.Topic) *Node {
 			closeNode(t, n)
-			if _, err := DiscardCorrupt(env(t, fs, 1), config.Dir, "payments", 0, confirmed); err != nil {
+			if _, err := offline.DiscardCorrupt(offlineEnv(fs, 1), config.Dir, "payments", 0, confirmed, confirmed); err != nil {
 				t.Fatal(err)
 			}
 			return openWith(t, fs, smallSegments())

@@ -48,11 +48,11 @@ func (n *Node) Finalize(ctx context.Context, without []int32) error {
 // Only a handshake tells a skipped node that its peer is finalized, so it must have no connection
 // from before that.
 func (n *Node) connectedSkippedNode(ctx context.Context, ready []transport.NodeID) int32 {
-	if len(ready) == len(n.cluster.identity.Peers()) {
+	if len(ready) == len(n.dir.Identity.Peers()) {
 		return 0
 	}
 	running, err := n.runningNodes(ctx)
-	for _, p := range n.cluster.identity.Peers() {
+	for _, p := range n.dir.Identity.Peers() {
 		if !slices.Contains(ready, transport.NodeID(p.Node)) && (err != nil || running[int32(p.Node)]) {
 			return int32(p.Node)
 		}
@@ -65,13 +65,13 @@ func (n *Node) checkFinalize(ctx context.Context, without []int32) (ready []tran
 	reject := func(format string, args ...any) error {
 		return fmt.Errorf("%w: %w", ErrCannotFinalize, clienterr.New(format, args...))
 	}
-	founders := n.initialMetadataVoters()
+	founders := n.dir.Founders()
 	for _, node := range without {
 		if !slices.Contains(founders, node) {
 			return nil, reject("--without names node %d, but the nodes are 1 to %d", node, len(founders))
 		}
 	}
-	for _, p := range n.cluster.identity.Peers() {
+	for _, p := range n.dir.Identity.Peers() {
 		node := transport.NodeID(p.Node)
 		switch _, err := n.callPeer(ctx, node, callCanFinalize, nil); {
 		case err == nil:
@@ -95,8 +95,8 @@ func (n *Node) checkFinalize(ctx context.Context, without []int32) (ready []tran
 
 // finalizeIdentity makes release 0.1.0 reject this data directory, and rejects it as a peer.
 func (n *Node) finalizeIdentity() error {
-	if !n.cluster.identity.Finalized() {
-		if err := n.cluster.identity.Finalize(n.state.Node().Cluster); err != nil {
+	if !n.dir.Identity.Finalized() {
+		if err := n.dir.Identity.Finalize(n.dir.State.Node().Cluster); err != nil {
 			return fmt.Errorf("finalize node %d: %w", n.NodeID(), err)
 		}
 		n.env.Logger.Info("finalized the data directory; release 0.1.0 can no longer open it", "cluster_version", metadata.Version2)
@@ -109,7 +109,7 @@ func (n *Node) finalizeIdentity() error {
 
 // requiredProtocol returns the oldest peer protocol that this node accepts.
 func (n *Node) requiredProtocol() uint16 {
-	if n.cluster.identity.Finalized() {
+	if n.dir.Identity.Finalized() {
 		return transport.Protocol2
 	}
 	return transport.Protocol1
@@ -134,7 +134,7 @@ func (n *Node) followFinalizedPeer(node transport.NodeID) {
 
 // commitVersion commits version 2 with the founders' disks and addresses.
 func (n *Node) commitVersion(ctx context.Context) error {
-	identity := n.cluster.identity
+	identity := n.dir.Identity
 	founders := []metadata.Founder{{Node: n.NodeID(), Disk: identity.Disk(), Address: n.cfg.PeerAddress}}
 	for _, p := range identity.Peers() {
 		founders = append(founders, metadata.Founder{Node: int32(p.Node), Disk: p.Disk, Address: p.Address})
@@ -149,11 +149,11 @@ func (n *Node) commitVersion(ctx context.Context) error {
 // settleVersion runs before the node registers. It commits the version of a cluster that was
 // created at version 2, so that no client sees version 1.
 func (n *Node) settleVersion(ctx context.Context) error {
-	identity := n.cluster.identity
+	identity := n.dir.Identity
 	switch version := n.metadata.View().Version(); {
 	case version >= metadata.Version2 && !identity.Bootstrapped():
 		return n.errIdentityLost()
-	case version < metadata.Version2 && identity.CreatedFinalized() && n.admitted() == metadata.FirstIncarnation:
+	case version < metadata.Version2 && identity.CreatedFinalized() && n.dir.Identity.Admitted() == metadata.FirstIncarnation:
 		return n.commitVersion(ctx)
 	}
 	return nil

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -26,7 +27,7 @@ func finalize(t *testing.T, n *Node, without ...int32) error {
 func wantVersion(t *testing.T, n *Node, want metadata.Version, finalized bool) {
 	t.Helper()
 	nodesOf(t, n)
-	if got, identity := n.Topics().Version(), n.cluster.identity.Finalized(); got != want || identity != finalized {
+	if got, identity := n.Topics().Version(), n.dir.Identity.Finalized(); got != want || identity != finalized {
 		t.Errorf("node %d: version = %d, finalized identity = %t, want %d and %t", n.NodeID(), got, identity, want, finalized)
 	}
 }
@@ -65,10 +66,10 @@ func TestFinalizeWithoutDeadNode(t *testing.T) {
 		if err := errors.Join(finalize(t, c.nodes[0], 3), finalize(t, c.nodes[1]), c.start(2)); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "node 3 follows", c.nodes[2].cluster.identity.Finalized)
+		eventually(t, "node 3 follows", c.nodes[2].dir.Identity.Finalized)
 		for _, n := range c.nodes {
 			wantVersion(t, n, metadata.Version2, true)
-			if node, _ := c.nodes[0].Topics().Node(n.NodeID()); node.Disk != n.cluster.identity.Disk() || node.Address != n.cfg.PeerAddress {
+			if node, _ := c.nodes[0].Topics().Node(n.NodeID()); node.Disk != n.dir.Identity.Disk() || node.Address != n.cfg.PeerAddress {
 				t.Errorf("node %d is recorded as %+v", n.NodeID(), node)
 			}
 		}
@@ -130,7 +131,7 @@ func TestFinalizeSingleNode(t *testing.T) {
 		if err := disk.Remove(config.Dir + "/identity"); err != nil {
 			t.Fatal(err)
 		}
-		c.launch(disk, Config{}).wantError(ErrCorrupt, "lost its identity file")
+		c.launch(disk, Config{}).wantError(datadir.ErrCorrupt, "lost its identity file")
 	})
 }
 

@@ -10,10 +10,16 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
+
+// Names in the data directory.
+const lockName, groupsName, peersName, orderName = "LOCK", "groups", "peers", "recovery"
 
 // replicaOn returns the first replica ID of a node.
 func replicaOn(node int32) seglog.ReplicaID {
@@ -95,4 +101,25 @@ func (w *diskFiller) clear(t *testing.T) {
 		}
 	}
 	w.foreign = nil
+}
+
+func offlineEnv(fs vfs.FS, boot byte) offline.Env { return offline.Env{FS: fs, Boot: [16]byte{boot}} }
+
+func dirOn(fs vfs.FS, boot byte) *datadir.Dir {
+	return &datadir.Dir{
+		FS: fs, Path: config.Dir, Boot: [16]byte{boot},
+		SegmentBytes: config.Settings.SegmentBytes, SegmentEntries: config.Settings.SegmentEntries,
+	}
+}
+
+// replayedDir opens the directory of a stopped node for writing. The caller must close it.
+func replayedDir(t *testing.T, fs vfs.FS, boot byte) *datadir.Dir {
+	t.Helper()
+	d := dirOn(fs, boot)
+	_, err := d.OpenState()
+	mustSucceed(t, err)
+	d.State.Claim()
+	_, err = d.State.ReplayWAL(d.GroupDir)
+	mustSucceed(t, err)
+	return d
 }

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/lossrules"
@@ -24,8 +25,8 @@ func (n *Node) forcingDue(j job, id seglog.ReplicaID) (_ metadata.Forced, due bo
 		return metadata.Forced{}, false
 	}
 	forced := p.Placement().Forced
-	recorded, _ := n.state.Group(j.group())
-	return forced, id != 0 && forced.Replica == id && (recorded.Replica != id || !isForced(forced, batch.Term(recorded.Term)))
+	recorded, _ := n.dir.State.Group(j.group())
+	return forced, id != 0 && forced.Replica == id && (recorded.Replica != id || !datadir.IsForced(forced, batch.Term(recorded.Term)))
 }
 
 // closeForForcing closes the slot's replica if it is to be forced. The caller must hold the slot's
@@ -93,8 +94,8 @@ func (n *Node) withoutNewerMetadata(ctx context.Context, target raftgroup.Target
 		if members.Contains(r) || !n.Up(node) {
 			return !members.Contains(r)
 		}
-		end, err := askNode[logEnd](ctx, n, node, callMetadataEnd, nil)
-		newer := err == nil && end.compare(logEnd{forced.Term, forced.Index}) > 0 && !isForced(forced, end.Term)
+		end, err := askNode[datadir.LogEnd](ctx, n, node, callMetadataEnd, nil)
+		newer := err == nil && end.Compare(datadir.LogEnd{Term: forced.Term, Index: forced.Index}) > 0 && !datadir.IsForced(forced, end.Term)
 		if _, reported := n.moves.newerMetadata.Load(r); newer && !reported {
 			n.moves.newerMetadata.Store(r, true)
 			n.env.Logger.Error("peer has newer metadata than the recovered node had, and cannot rejoin; stop it and give it as lost to "+

@@ -11,15 +11,17 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-func (c *testCluster) fork(i int, name string) (ForkPlan, error) {
-	return Fork(env(c.t, c.fs[i], c.boots[i]), config.Dir, name, func(ForkPlan) error { return nil })
+func (c *testCluster) fork(i int, name string) (offline.ForkPlan, error) {
+	return offline.Fork(offlineEnv(c.fs[i], c.boots[i]), config.Dir, name, func(offline.ForkPlan) error { return nil })
 }
 
 // Forked copies are a cluster of their own beside the original. They have its records, admit new
@@ -28,7 +30,7 @@ func TestForkRunsBesideTheOriginal(t *testing.T) {
 	t.Parallel()
 	withMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *movingPartition) {
 		original := m.nodes[0].ClusterID()
-		if _, err := m.fork(0, "drill"); !errors.Is(err, ErrInUse) {
+		if _, err := m.fork(0, "drill"); !errors.Is(err, datadir.ErrInUse) {
 			t.Errorf("Fork of a running node = %v, want ErrInUse", err)
 		}
 		m.stopAll()
@@ -72,7 +74,7 @@ func TestForkRunsBesideTheOriginal(t *testing.T) {
 		if _, err := n.findLog(t.Context(), adminapi.LogID{Cluster: id, Topic: m.id.Topic}); err != nil {
 			t.Errorf("a backup cannot read the fork: %v", err)
 		}
-		if found, err := Inspect(env(t, drill.fs[0], 0), config.Dir); err != nil || found.Cluster != forked || len(found.Problems) > 0 {
+		if found, err := offline.Inspect(offlineEnv(drill.fs[0], 0), config.Dir); err != nil || found.Cluster != forked || len(found.Problems) > 0 {
 			t.Errorf("Inspect = %+v, %v, want cluster %s without problems", found, err, forked)
 		}
 	})
@@ -88,9 +90,9 @@ func TestForkOfOneDirectoryIsRecovered(t *testing.T) {
 		defer drill.stopAll()
 		m.startAll()
 		recoverBesideTLS := func() error {
-			e := env(t, drill.copyOf(0), drill.boots[0])
+			e := offlineEnv(drill.copyOf(0), drill.boots[0])
 			e.Dial = func(context.Context, string) (net.Conn, error) { return nil, transport.ErrTLSRequired }
-			_, err := RecoverMetadata(t.Context(), e, config.Dir, []int32{2, 3}, func(MetadataRecovery) error { return nil })
+			_, err := offline.RecoverMetadata(t.Context(), e, config.Dir, []int32{2, 3}, func(offline.MetadataRecovery) error { return nil })
 			return err
 		}
 		if err := recoverBesideTLS(); !errors.Is(err, metadata.ErrCannotRecover) {

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
@@ -394,7 +395,7 @@ func TestFullDiskTriggersRetention(t *testing.T) {
 // A start that runs out of space in the state file or the metadata log releases the reserve.
 func TestStartOnFullDiskUsesReserve(t *testing.T) {
 	t.Parallel()
-	for _, suffix := range []string{"state-0000000000000001", groupName(metadataGroup) + "/00000000000000000002.log"} {
+	for _, suffix := range []string{"state-0000000000000001", datadir.GroupName(metadataGroup) + "/00000000000000000002.log"} {
 		synctest.Test(t, func(t *testing.T) {
 			mem := memfs.New()
 			n := open(t, mem, 1)

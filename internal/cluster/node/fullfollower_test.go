@@ -11,6 +11,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/diskspace"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -137,7 +138,7 @@ func (c *spaceCluster) checkFiles() {
 	c.t.Helper()
 	c.stopAll()
 	for i, fs := range c.fs {
-		found, err := Inspect(env(c.t, fs, c.boots[i]), config.Dir)
+		found, err := offline.Inspect(offlineEnv(fs, c.boots[i]), config.Dir)
 		if err != nil || len(found.Problems) > 0 {
 			c.t.Errorf("node %d: %+v, %v", i+1, found.Problems, err)
 		}

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/leaders"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -21,7 +22,7 @@ func (n *Node) faultOf(group seglog.GroupID, id metadata.PartitionID) (fault lea
 		return fault | leaders.Incomplete
 	}
 	switch status := p.Status(); {
-	case isCorruption(status.Offline) || isUnreadable(status.Offline):
+	case datadir.IsCorruption(status.Offline) || datadir.IsUnreadable(status.Offline):
 		fault |= leaders.Offline | leaders.Corrupt
 	case status.Offline != nil:
 		fault |= leaders.Offline

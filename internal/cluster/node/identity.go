@@ -10,6 +10,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
@@ -17,7 +18,7 @@ import (
 
 // openIdentity loads or creates this node's identity and starts serving bootstrap requests.
 func (n *Node) openIdentity(ctx context.Context) error {
-	if n.cluster.identity != nil {
+	if n.dir.Identity != nil {
 		return nil // this is a retry after a full disk
 	}
 	cfg := bootstrap.IdentityConfig{
@@ -36,14 +37,14 @@ func (n *Node) openIdentity(ctx context.Context) error {
 	} else if len(cfg.Founders)+len(cfg.Join) > 0 {
 		return fmt.Errorf("%w: no peer listener", bootstrap.ErrFounders)
 	}
-	if n.hasLostIdentity() {
+	if n.dir.HasLostIdentity() {
 		return n.errIdentityLost()
 	}
 	identity, err := bootstrap.OpenIdentity(cfg)
 	if err != nil {
 		return err
 	}
-	n.cluster.identity = identity
+	n.dir.Identity = identity
 	if n.cfg.PeerListener == nil {
 		return nil
 	}
@@ -67,7 +68,7 @@ func (n *Node) newIdentity(ctx context.Context) (raftlog.NodeIdentity, error) {
 		l.SetBlank(true)
 		defer l.SetBlank(false)
 	}
-	identity := n.cluster.identity
+	identity := n.dir.Identity
 	err := identity.Bootstrap(ctx, n.sendBootstrapQuery)
 	n.lease.epoch = monotonic.Now() // the wait for the cluster is no slowStart
 	result := raftlog.NodeIdentity{Cluster: identity.Origin(), Node: identity.Node()}
@@ -81,10 +82,10 @@ func (n *Node) newIdentity(ctx context.Context) (raftlog.NodeIdentity, error) {
 
 // verifyIdentityOrClose calls adoptIdentity, and closes the state file if that fails.
 func (n *Node) verifyIdentityOrClose() error {
-	err := n.adoptIdentity(n.cluster.identity)
+	err := n.adoptIdentity(n.dir.Identity)
 	if err != nil {
-		err = errors.Join(err, n.state.Close())
-		n.state = nil
+		err = errors.Join(err, n.dir.State.Close())
+		n.dir.State = nil
 	}
 	return err
 }
@@ -92,8 +93,7 @@ func (n *Node) verifyIdentityOrClose() error {
 // adoptIdentity checks that the state file matches the identity, takes the peers from the identity,
 // and marks it as started.
 func (n *Node) adoptIdentity(identity *bootstrap.Identity) error {
-	n.cluster.founders = n.initialMetadataVoters()
-	stored := n.state.Node()
+	stored := n.dir.State.Node()
 	switch {
 	case !identity.Bootstrapped() && stored.Node == firstNode:
 		return nil // a single node at version 1
@@ -101,7 +101,7 @@ func (n *Node) adoptIdentity(identity *bootstrap.Identity) error {
 		return n.errIdentityLost()
 	case stored.Cluster != identity.Origin() || stored.Node != identity.Node():
 		return fmt.Errorf("%w: the state file in %s belongs to node %d of cluster %s, but the identity file to node %d of cluster %s",
-			ErrCorrupt,
+			datadir.ErrCorrupt,
 			n.cfg.Dir, stored.Node, bootstrap.FormatClusterID(stored.Cluster), identity.Node(), bootstrap.FormatClusterID(identity.Origin()))
 	}
 	n.cluster.peers = nil
@@ -111,43 +111,12 @@ func (n *Node) adoptIdentity(identity *bootstrap.Identity) error {
 	return identity.MarkStarted()
 }
 
-// hasLostIdentity reports whether the directory has a peers file but no identity. It would otherwise
-// pass for that of a single node at version 1, and the operator would be told to change the flags.
-func (n *Node) hasLostIdentity() bool {
-	if names, _ := n.env.FS.List(n.cfg.Dir); !slices.Contains(names, peersName) {
-		return false
-	}
-	stored, err := bootstrap.ReadIdentity(n.env.FS, n.cfg.Dir)
-	return err == nil && !stored.Bootstrapped()
-}
-
 func (n *Node) errIdentityLost() error {
-	return fmt.Errorf("%w: %s has lost its identity file", ErrCorrupt, n.cfg.Dir)
+	return fmt.Errorf("%w: %s has lost its identity file", datadir.ErrCorrupt, n.cfg.Dir)
 }
 
 // seeds returns the configured addresses at which other nodes of the cluster may listen.
 func (n *Node) seeds() []string {
 	all := slices.Compact(slices.Sorted(slices.Values(slices.Concat(n.cfg.Founders, n.cfg.Join))))
 	return slices.DeleteFunc(all, func(address string) bool { return address == n.cfg.PeerAddress })
-}
-
-// readIdentity loads the identity of a stopped node.
-func (n *Node) readIdentity() (err error) {
-	n.cluster.identity, err = bootstrap.ReadIdentity(n.env.FS, n.cfg.Dir)
-	if err == nil {
-		n.cluster.founders = n.initialMetadataVoters()
-	}
-	return err
-}
-
-// admitted returns the first incarnation of a replica ID that this disk may open.
-func (n *Node) admitted() uint32 { return n.cluster.identity.Admitted() }
-
-// initialMetadataVoters returns the nodes in the metadata group's initial snapshot, ascending.
-func (n *Node) initialMetadataVoters() []int32 {
-	voters := make([]int32, n.cluster.identity.FounderCount())
-	for i := range voters {
-		voters[i] = int32(i) + 1
-	}
-	return voters
 }

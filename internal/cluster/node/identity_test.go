@@ -3,6 +3,7 @@ package node
 import (
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
@@ -22,7 +23,7 @@ func TestClusterNodeWithoutIdentityFileIsCorrupt(t *testing.T) {
 				{PeerAddress: address, Join: c.founders},
 				{PeerAddress: address, Join: c.founders, NodeID: int32(i) + 1},
 			} {
-				c.launch(disk.KillClone(), flags).wantError(ErrCorrupt, "lost its identity file")
+				c.launch(disk.KillClone(), flags).wantError(datadir.ErrCorrupt, "lost its identity file")
 			}
 		}
 	})

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
@@ -44,7 +44,7 @@ func (n *Node) openVerified(cfg raftlog.Config) (*raftlog.Log, raftlog.Report, e
 
 // patchKeyRuns writes the corrupt key runs of the offline replica p again from its log, and reopens it.
 func (n *Node) patchKeyRuns(s *storedLog, p *partition.Replica) error {
-	runs, err := raftlog.PatchKeyRuns(n.running, s.cfg, keyrules.AppendFrameRows, keyFloor, func(change func() error) error {
+	runs, err := raftlog.PatchKeyRuns(n.running, s.cfg, keyrules.AppendFrameRows, datadir.KeyFloor, func(change func() error) error {
 		return n.whileInSlot(s, p, func(job) error { return change() })
 	})
 	if runs > 0 {
@@ -52,13 +52,4 @@ func (n *Node) patchKeyRuns(s *storedLog, p *partition.Replica) error {
 		s.reopening = n.reopenOffline(s, p) == nil
 	}
 	return err
-}
-
-// keyFloor returns the key floor of an encoded key state, or 0 if that is invalid.
-func keyFloor(encoded []byte) batch.Offset {
-	state, err := keyrules.ParseState(encoded)
-	if err != nil {
-		return 0
-	}
-	return state.Floor()
 }

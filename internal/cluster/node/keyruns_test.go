@@ -14,6 +14,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
@@ -256,7 +257,7 @@ func TestOnlyReplicaWithCorruptKeyRunIsReadOnly(t *testing.T) {
 		}
 		closeNode(t, n)
 
-		plan, err := DiscardCorrupt(env(t, mem, 1), config.Dir, "payments", 0, confirmed)
+		plan, err := offline.DiscardCorrupt(offlineEnv(mem, 1), config.Dir, "payments", 0, confirmed, confirmed)
 		if loss := plan.Partition.Loss; err != nil || loss.Records() > 0 || loss.Truncates || !slices.Equal(loss.Keys, []raftlog.OffsetRange{{Next: 10}}) {
 			t.Fatalf("DiscardCorrupt = %+v, %v, want to lose only the keys below offset 10", loss, err)
 		}
@@ -293,7 +294,7 @@ func TestResendOfDiscardedRecordIsStored(t *testing.T) {
 		} {
 			fs := mem.KillClone()
 			test.corrupt(fs)
-			if _, err := DiscardCorrupt(env(t, fs, 1), config.Dir, "payments", 0, confirmed); err != nil {
+			if _, err := offline.DiscardCorrupt(offlineEnv(fs, 1), config.Dir, "payments", 0, confirmed, confirmed); err != nil {
 				t.Fatalf("%s: %v", name, err)
 			}
 			t.Log(name)
@@ -333,7 +334,7 @@ func TestDiscardWALRemovesKeysOfLostRecords(t *testing.T) {
 			if missingRun {
 				removeFirst(t, fs, ".keys")
 			}
-			if plan, err := DiscardWAL(env(t, fs, 2), config.Dir, confirmedWAL); err != nil || len(plan.Corrupt) > 0 {
+			if plan, err := offline.DiscardWAL(offlineEnv(fs, 2), config.Dir, confirmedWAL); err != nil || len(plan.Corrupt) > 0 {
 				t.Fatalf("with a missing run %t: DiscardWAL = %+v, %v", missingRun, plan, err)
 			}
 			n := open(t, fs, 2)

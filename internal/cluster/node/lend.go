@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 
 	"github.com/oncemq/oncemq/internal/base/monotonic"
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
@@ -65,7 +66,7 @@ func (l *storedLogs) opened(cfg raftlog.Config, logger *slog.Logger, log *raftlo
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
-	case isCorruption(err) || isUnreadable(err):
+	case datadir.IsCorruption(err) || datadir.IsUnreadable(err):
 		s.salvage.Store(raftlog.NewSalvage(cfg))
 	case err != nil:
 		delete(l.byGroup, cfg.Identity.Group)
@@ -136,11 +137,11 @@ func (n *Node) salvageAside(s *storedLog) *seglog.Salvage {
 	if !n.moves.hasAside.Load() {
 		return nil
 	}
-	names, _ := n.env.FS.List(n.groupsDir())
+	names, _ := n.env.FS.List(n.dir.GroupsDir())
 	for _, name := range names {
 		if group, incarnation, ok := parseAside(name); ok && group == s.cfg.Identity.Group {
 			cfg := s.cfg
-			cfg.Dir, cfg.Identity.Replica = filepath.Join(n.groupsDir(), name), metadata.ReplicaID(n.NodeID(), incarnation)
+			cfg.Dir, cfg.Identity.Replica = filepath.Join(n.dir.GroupsDir(), name), metadata.ReplicaID(n.NodeID(), incarnation)
 			s.salvage.CompareAndSwap(nil, raftlog.NewSalvage(cfg))
 			return s.salvage.Load()
 		}
@@ -186,7 +187,8 @@ func (n *Node) borrowFrom(ctx context.Context, group seglog.GroupID, nodes []int
 					n.repair.slowLenders.Store(node, monotonic.Since(asked) >= slowLoan)
 				}
 				if err != nil {
-					b.silent[node] = !isA[*transport.RemoteError](err) // release 0.1.0 responds with one
+					_, responded := errors.AsType[*transport.RemoteError](err)
+					b.silent[node] = !responded
 					return nil, fmt.Errorf("node %d: %w", node, err)
 				}
 				return reply, nil

@@ -18,10 +18,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/backup"
+	"github.com/oncemq/oncemq/internal/cluster/advice"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/lossrules"
 	"github.com/oncemq/oncemq/internal/replication/partition"
@@ -386,7 +388,7 @@ func (l *ledger) backUp(to vfs.FS) error {
 // wantSound checks a stopped node as check-data does.
 func (l *ledger) wantSound(what string, i int) {
 	l.t.Helper()
-	found, err := Inspect(env(l.t, l.fs[i], l.boots[i]), config.Dir)
+	found, err := offline.Inspect(offlineEnv(l.fs[i], l.boots[i]), config.Dir)
 	mustSucceed(l.t, err)
 	for _, g := range found.Groups {
 		if !g.Opens || g.Salvageable || len(g.Findings)+len(g.Unfinished) > 0 {
@@ -439,7 +441,7 @@ var ledgerFaults = []ledgerFault{
 	{name: "the manifest", corrupt: withoutFiles(prefix.ManifestName), needs: ledgerKind{compacted: true}},
 }
 
-func (f ledgerFault) named(plan DiscardPlan) namedLoss {
+func (f ledgerFault) named(plan offline.DiscardPlan) namedLoss {
 	loss := plan.Partition.Loss
 	named := namedLoss{
 		what: f.name, records: append([]raftlog.OffsetRange{loss.Head, loss.Tail}, loss.Gaps...), keys: loss.Keys,
@@ -451,8 +453,8 @@ func (f ledgerFault) named(plan DiscardPlan) namedLoss {
 	return named
 }
 
-func (l *ledger) acceptLoss(fs vfs.FS, boot byte) (DiscardPlan, error) {
-	return DiscardCorrupt(env(l.t, fs, boot), config.Dir, "payments", 0, confirmed)
+func (l *ledger) acceptLoss(fs vfs.FS, boot byte) (offline.DiscardPlan, error) {
+	return offline.DiscardCorrupt(offlineEnv(fs, boot), config.Dir, "payments", 0, confirmed, confirmed)
 }
 
 func TestAcceptLossLeavesOrdinaryPartition(t *testing.T) {
@@ -496,9 +498,9 @@ func TestMissingFirstSnapshotIsReportedAndRepaired(t *testing.T) {
 		l.served = l.read(l.nodes[0])
 		l.stop(0)
 		withoutStart(t, l.fs[0])
-		found, err := Inspect(env(t, l.fs[0], 0), config.Dir)
+		found, err := offline.Inspect(offlineEnv(l.fs[0], 0), config.Dir)
 		mustSucceed(t, err)
-		if !slices.ContainsFunc(found.Groups, func(g GroupInspection) bool { return g.Opens && g.Salvageable && len(g.Findings) == 1 }) {
+		if !slices.ContainsFunc(found.Groups, func(g offline.GroupInspection) bool { return g.Opens && g.Salvageable && len(g.Findings) == 1 }) {
 			t.Errorf("Inspect = %+v, want one finding in a partition that opens", found.Groups)
 		}
 		l.logs = make([]logBuffer, 3)
@@ -510,7 +512,7 @@ func TestMissingFirstSnapshotIsReportedAndRepaired(t *testing.T) {
 			t.Errorf("the partition serves %v, want %v", got, l.served)
 		}
 		eventually(t, "the status names accept-loss", func() bool {
-			return l.nodes[0].remedy(l.topic, 0) == acceptLossAdvice(l.topic.Name, 0, 1)
+			return advice.ForPartition(l.topic, 0, l.nodes[0].leaders, l.nodes[0].Up) == advice.AcceptLoss(l.topic.Name, 0, 1)
 		})
 		l.stop(0)
 		plan, err := l.acceptLoss(l.fs[0], 0)
@@ -566,9 +568,9 @@ func (l *ledger) derivedFiles() string {
 	for _, name := range filesOf(l.t, l.fs[0], 1, ".base") {
 		fmt.Fprintf(&text, "%s %08x\n", name, crc32.ChecksumIEEE(content(l.t, l.fs[0], name)))
 	}
-	found, err := Inspect(env(l.t, l.fs[0], l.boots[0]), config.Dir)
+	found, err := offline.Inspect(offlineEnv(l.fs[0], l.boots[0]), config.Dir)
 	mustSucceed(l.t, err)
-	p := found.Groups[slices.IndexFunc(found.Groups, func(g GroupInspection) bool { return g.Group == 1 })]
+	p := found.Groups[slices.IndexFunc(found.Groups, func(g offline.GroupInspection) bool { return g.Group == 1 })]
 	fmt.Fprintf(&text, "offsets %d to %d, prefix %x, keys below %d:", p.LogStart, p.Next, p.PrefixDigest, p.Prefix.KeysEnd)
 	for _, run := range p.Prefix.Runs {
 		fmt.Fprintf(&text, " %d from %d", run.Records, run.First)
@@ -706,9 +708,9 @@ func TestInterruptedAcceptLossOnKeptSurvivor(t *testing.T) {
 			}
 			m.stop(1)
 			errBroken := errors.New("broken pipe")
-			_, err = DiscardAndReport(env(t, m.fs[1], m.boots[1]), config.Dir, "payments", 0, confirmed, func(DiscardPlan) error { return errBroken })
+			_, err = offline.DiscardCorrupt(offlineEnv(m.fs[1], m.boots[1]), config.Dir, "payments", 0, confirmed, func(offline.DiscardPlan) error { return errBroken })
 			if !errors.Is(err, errBroken) {
-				t.Fatalf("round %d: DiscardAndReport = %v, want the error of the report", round, err)
+				t.Fatalf("round %d: DiscardCorrupt = %v, want the error of the report", round, err)
 			}
 			m.restart(1)
 			m.wantFollowed(r.Partitions[0].Remedy, "accept-loss")
@@ -723,12 +725,12 @@ func TestDiscardWALMakesTermsJump(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := crashWithWAL(t)
 		corruptFrame(t, c.fs, "gap 3")
-		_, err := DiscardWAL(env(t, c.fs, 2), config.Dir, confirmedWAL)
+		_, err := offline.DiscardWAL(offlineEnv(c.fs, 2), config.Dir, confirmedWAL)
 		mustSucceed(t, err)
 		n := open(t, c.fs, 2)
 		defer closeNode(t, n)
 		for name, topic := range c.topics {
-			if recorded, _ := n.state.Group(seglog.GroupID(topic.Partitions[0].Group)); recorded.Term <= raftlog.ForcedTermJump {
+			if recorded, _ := n.dir.State.Group(seglog.GroupID(topic.Partitions[0].Group)); recorded.Term <= raftlog.ForcedTermJump {
 				t.Errorf("%s is in term %d, want a jump", name, recorded.Term)
 			}
 		}

@@ -11,7 +11,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/storage/wal"
@@ -93,7 +95,7 @@ func (c *testCluster) startUnlessCorrupt(nodes ...int) (wait func()) {
 	var all sync.WaitGroup
 	for _, i := range nodes {
 		all.Go(func() {
-			if err := c.start(i); err != nil && !errors.Is(err, ErrCorrupt) {
+			if err := c.start(i); err != nil && !errors.Is(err, datadir.ErrCorrupt) {
 				c.t.Errorf("node %d: %v", i+1, err)
 			}
 		})
@@ -258,7 +260,7 @@ func TestSingleNodeRecordsNoDoubt(t *testing.T) {
 		corruptBatch(t, disk, topic, 1)
 		n = open(t, disk, 2)
 		defer closeNode(t, n)
-		if recorded, _ := n.state.Group(1); recorded.Doubt.Unproven {
+		if recorded, _ := n.dir.State.Group(1); recorded.Doubt.Unproven {
 			t.Error("the corrupt partition is in doubt")
 		}
 	})
@@ -292,15 +294,15 @@ func TestCorruptLastFrameOfIdleNodeIsReported(t *testing.T) {
 				closeNode(t, n)
 				for boot, disk := range map[byte]*memfs.FS{1: killed, 2: poweredOff} {
 					corruptNewest(t, disk, corrupt, false)
-					if found, err := Inspect(env(t, disk, boot), config.Dir); err != nil || len(found.Problems) != 1 {
+					if found, err := offline.Inspect(offlineEnv(disk, boot), config.Dir); err != nil || len(found.Problems) != 1 {
 						t.Errorf("boot %d: Inspect found the problems %q, %v; want one", boot, found.Problems, err)
 					}
-					if n, err := Open(t.Context(), env(t, disk, boot), cfg); !errors.Is(err, ErrCorrupt) {
+					if n, err := Open(t.Context(), env(t, disk, boot), cfg); !errors.Is(err, datadir.ErrCorrupt) {
 						closeNode(t, n)
 						t.Fatalf("boot %d: Open = %v, want ErrCorrupt", boot, err)
 					}
 				}
-				if _, err := DiscardWAL(env(t, killed, 1), config.Dir, confirmedWAL); err != nil {
+				if _, err := offline.DiscardWAL(offlineEnv(killed, 1), config.Dir, confirmedWAL); err != nil {
 					t.Fatal(err)
 				}
 				n = open(t, killed, 1)

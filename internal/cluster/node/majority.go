@@ -100,7 +100,7 @@ func (q voterReach) String() string {
 
 func (n *Node) reachVoters() voterReach {
 	members, nodes := n.metadata.Membership(), n.votingNodes()
-	q := voterReach{voters: len(nodes), founders: slices.Equal(nodes, n.initialMetadataVoters())}
+	q := voterReach{voters: len(nodes), founders: slices.Equal(nodes, n.dir.Founders())}
 	for _, node := range nodes {
 		if !n.Up(node) {
 			p, _ := n.cluster.transport.Peer(transport.NodeID(node))
@@ -125,7 +125,7 @@ func (n *Node) reachVoters() voterReach {
 func (n *Node) reachesMajority(voters []seglog.ReplicaID) bool {
 	reached := 0
 	for _, r := range voters {
-		admitted := n.admitted()
+		admitted := n.dir.Identity.Admitted()
 		if p, ok := n.cluster.transport.Peer(transport.NodeOf(r)); ok {
 			admitted = p.Admitted
 		}

@@ -9,20 +9,20 @@ import (
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/cluster/controller"
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 )
 
-// metadataGroup is the ID of the Raft group that holds the cluster metadata. Logs call it raft0.
-const metadataGroup = 0
+const metadataGroup = datadir.MetadataGroup
 
 // ErrNotReady means that the node has no producer IDs left and is acquiring a new block.
 var ErrNotReady = errors.New("no producer ids available yet")
 
 func (n *Node) openMetadata(ctx context.Context) error {
-	cfg := n.metadataConfig()
+	cfg := n.dir.MetadataConfig()
 	logger := n.env.Logger.With("raft_group", "raft0")
 	var log *raftlog.Log
 	err := n.retryWithSpace(ctx, func() (err error) {
@@ -33,10 +33,10 @@ func (n *Node) openMetadata(ctx context.Context) error {
 		return err
 	}
 	// Only now, so that a start that finds the metadata corrupt changes nothing.
-	if err := n.state.BeginRun(n.cluster.multiNode()); err != nil {
+	if err := n.dir.State.BeginRun(n.cluster.multiNode()); err != nil {
 		return errors.Join(err, log.Close())
 	}
-	replicaConfig := n.replicaConfig(log, cfg.Identity.Replica, n.foundingPlacement(), n.events.With("raft_group", "raft0"))
+	replicaConfig := n.replicaConfig(log, cfg.Identity.Replica, n.dir.FoundingPlacement(), n.events.With("raft_group", "raft0"))
 	leaderLog := n.leaderLog.track(metadataGroup, func() metadata.Placement { return *n.moves.quorum.Load() },
 		n.events, n.metadataOpen.Load)
 	replicaConfig.Host = n.newHost(metadataGroup, logger, leaderLog)
@@ -107,7 +107,7 @@ func (n *Node) register(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		result, err := n.propose(ctx, &metadata.CreateCluster{ID: n.state.Node().Cluster, FirstProducerIDBlock: first})
+		result, err := n.propose(ctx, &metadata.CreateCluster{ID: n.dir.State.Node().Cluster, FirstProducerIDBlock: first})
 		if err == nil && !errors.Is(result.Rejected, metadata.ErrClusterExists) {
 			err = result.Rejected
 		}
@@ -136,7 +136,7 @@ func (n *Node) acquireProducerIDBlock(ctx context.Context) error {
 	if _, err := io.ReadFull(n.env.Random, start.Nonce[:]); err != nil {
 		return fmt.Errorf("generate nonce: %w", err)
 	}
-	copy(start.Nonce[:], n.forkMark())
+	copy(start.Nonce[:], n.dir.ForkNoncePrefix())
 	result, err := n.propose(ctx, &start)
 	if err = errors.Join(err, result.Rejected); err != nil {
 		return fmt.Errorf("acquire producer ID block: %w", err)
@@ -168,10 +168,10 @@ func (n *Node) NextProducerID() (batch.ProducerID, error) {
 // original, because their addresses would lead clients there.
 func (n *Node) Brokers() []metadata.Broker {
 	brokers := n.metadata.View().Brokers()
-	if n.forkMark() == nil {
+	if n.dir.ForkNoncePrefix() == nil {
 		return brokers
 	}
-	return slices.DeleteFunc(slices.Clone(brokers), n.isOfOriginal)
+	return slices.DeleteFunc(slices.Clone(brokers), n.dir.IsOfOriginal)
 }
 
 // Up reports whether a node is this one or is connected to it.

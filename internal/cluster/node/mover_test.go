@@ -12,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
@@ -83,7 +84,7 @@ func TestJoinMovesNoCorruptPartition(t *testing.T) {
 		}
 		c.stopAll()
 		for _, topic := range topics {
-			if _, err := DiscardCorrupt(env(t, c.fs[0], 0), config.Dir, topic.Name, 0, confirmed); err != nil {
+			if _, err := offline.DiscardCorrupt(offlineEnv(c.fs[0], 0), config.Dir, topic.Name, 0, confirmed, confirmed); err != nil {
 				t.Error(err)
 			}
 		}

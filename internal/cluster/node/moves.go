@@ -54,7 +54,7 @@ func (n *Node) announcedView() (*metadata.View, error) {
 func (n *Node) quorumChanged(view *metadata.View) {
 	p, ok := view.Placement(metadata.MetadataGroup)
 	if !ok {
-		p = n.foundingPlacement()
+		p = n.dir.FoundingPlacement()
 	}
 	n.metadataLog.quorumMoved(*n.moves.quorum.Swap(&p), p)
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/storage/diskspace"
@@ -38,10 +39,10 @@ func TestNewerSnapshotFailsWithNewerFormat(t *testing.T) {
 			if err := fs.Remove(reserve); err != nil && !errors.Is(err, iofs.ErrNotExist) {
 				t.Fatal(err)
 			}
-			if _, err := Open(t.Context(), env(t, fs, 1), config); !errors.Is(err, ErrNewerFormat) {
+			if _, err := Open(t.Context(), env(t, fs, 1), config); !errors.Is(err, datadir.ErrNewerFormat) {
 				t.Errorf("Open = %v, want ErrNewerFormat", err)
 			}
-			if _, err := fs.Open(reserve); c.group == groupName(metadataGroup) && !errors.Is(err, iofs.ErrNotExist) {
+			if _, err := fs.Open(reserve); c.group == datadir.GroupName(metadataGroup) && !errors.Is(err, iofs.ErrNotExist) {
 				t.Errorf("reserve was created in a newer version's directory: %v", err)
 			}
 		})
@@ -80,7 +81,7 @@ func TestTopicWithNewerRulesFailsWithNewerFormat(t *testing.T) {
 		t.Errorf("fatal: %v, want ErrUnknownRules", err)
 	}
 	closeNode(t, n)
-	if _, err := Open(t.Context(), env(t, fs, 1), config); !errors.Is(err, ErrNewerFormat) {
+	if _, err := Open(t.Context(), env(t, fs, 1), config); !errors.Is(err, datadir.ErrNewerFormat) {
 		t.Errorf("Open = %v, want ErrNewerFormat", err)
 	}
 }

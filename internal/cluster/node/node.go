@@ -9,7 +9,6 @@ import (
 	"io/fs"
 	"log/slog"
 	"net"
-	"path/filepath"
 	"sync"
 	"sync/atomic"
 
@@ -17,43 +16,21 @@ import (
 	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
-	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 	"github.com/oncemq/oncemq/internal/cluster/controller"
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/leaders"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/cluster/standing"
+	"github.com/oncemq/oncemq/internal/cluster/survey"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
-	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/diskspace"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
-	"github.com/oncemq/oncemq/internal/storage/wal"
-)
-
-// Errors for an unusable data directory. They are returned wrapped, with details.
-var (
-	// ErrInUse means that another process has locked the data directory.
-	ErrInUse = errors.New("data directory is in use by another process")
-	// ErrNewerFormat means that a newer version wrote the data directory.
-	ErrNewerFormat = errors.New("data directory has a newer format")
-	// ErrSuperseded means that another process runs as this node, most likely on a copy of its data
-	// directory. Open returns it, and a running node passes it to Env.Fatal.
-	ErrSuperseded = standing.ErrSuperseded
-	// ErrCorrupt means that the data directory is corrupt. Nothing was changed.
-	ErrCorrupt = bootstrap.ErrCorrupt
 )
 
 // flusherCount is the number of Raft groups that are written and fsynced concurrently. The file
 // system merges parallel fsyncs.
 const flusherCount = 16
-
-// Names in the data directory, besides the state file, the identity and the reserve.
-const (
-	lockName   = "LOCK"
-	groupsName = "groups"
-)
 
 // firstNode is the ID of a standalone node.
 const firstNode = 1
@@ -122,6 +99,8 @@ type Config struct {
 	// see vfs.LimitOpenFiles. 0 means no limit.
 	OpenFiles int
 
+	// FindCommits reads committed offsets for the report of a recovery.
+	FindCommits survey.CommitFinder
 	// Settings are the static broker settings, which dynamic settings override.
 	Settings settings.Values
 }
@@ -131,9 +110,7 @@ type Node struct {
 	env       Env
 	cfg       Config
 	effective atomic.Pointer[settings.Values] // see Node.settings
-	lock      io.Closer
-	state     *raftlog.StateFile
-	sameBoot  bool
+	dir       *datadir.Dir
 	// recovered is set once the state file records that all logs were read back since the machine
 	// booted. unreadable is set if a log could not be read.
 	recovered, unreadable atomic.Bool
@@ -218,6 +195,10 @@ func Open(ctx context.Context, env Env, cfg Config) (*Node, error) {
 		retentionRequested: make(chan struct{}, 1), reads: readHealth{watch: reads},
 		forwarding: make(chan struct{}, forwardingMax), transferCalls: make(chan struct{}, transferCallsMax),
 	}
+	n.dir = &datadir.Dir{
+		FS: env.FS, Path: cfg.Dir, Boot: env.Boot,
+		SegmentBytes: cfg.Settings.SegmentBytes, SegmentEntries: cfg.Settings.SegmentEntries,
+	}
 	n.lease.epoch = monotonic.Now()
 	n.expulsion.machine.Dir = cfg.Dir
 	n.initEventLog()
@@ -225,7 +206,7 @@ func Open(ctx context.Context, env Env, cfg Config) (*Node, error) {
 	n.cleaning.init(n.settings)
 	n.keys.init(cfg.Settings.KeyMemoryBytes)
 	if err := n.expulsion.during(ctx, n.open); err != nil {
-		return nil, errors.Join(n.withRepairAdvice(classify(err)), n.Close())
+		return nil, errors.Join(n.withRepairAdvice(datadir.Classify(err)), n.Close())
 	}
 	n.ready.Store(true)
 	n.announceStatus()
@@ -240,7 +221,8 @@ func (n *Node) open(ctx context.Context) error {
 	if err := n.retryWithSpace(ctx, func() error { return n.openState(ctx) }); err != nil {
 		return err
 	}
-	n.flushers = raftlog.NewFlushers(flusherCount, n.state, raftlog.Events{Fatal: n.env.Fatal, Full: n.space.ReportFull})
+	n.recovered.Store(n.dir.SameBoot)
+	n.flushers = raftlog.NewFlushers(flusherCount, n.dir.State, raftlog.Events{Fatal: n.env.Fatal, Full: n.space.ReportFull})
 	n.running, n.stop = context.WithCancel(context.WithoutCancel(ctx))
 	n.jobs.Limit = backgroundWorkers
 	n.initPartitions()
@@ -319,13 +301,13 @@ func (n *Node) openPartitions(ctx context.Context) error {
 func (n *Node) initPartitions() {
 	n.partitionLimit.init(n.cfg.PartitionsMax)
 	n.members.init()
-	n.leaders = leaders.New(n.state.Node().Node)
+	n.leaders = leaders.New(n.dir.State.Node().Node)
 	n.leaderLog.init(n.NodeID(), n.Up)
 	n.leaderLog.starting = n.members.scheduler.Starting
 	n.balancer.init()
 	n.faults.init()
-	n.moves.init(n.foundingPlacement())
-	n.placer.init(n.NodeID(), n.admitted(), &n.partitionLimit)
+	n.moves.init(n.dir.FoundingPlacement())
+	n.placer.init(n.NodeID(), n.dir.Identity.Admitted(), &n.partitionLimit)
 }
 
 // finishRecovery records that all logs were read back since the machine booted, so that later
@@ -336,8 +318,8 @@ func (n *Node) finishRecovery() error {
 	if n.recovered.Load() || n.unreadable.Load() || n.placer.hasPostponed() {
 		return nil
 	}
-	err := n.state.FinishRecovery()
-	if isDiskFull(err) {
+	err := n.dir.State.FinishRecovery()
+	if datadir.IsDiskFull(err) {
 		n.space.ReportFull(err)
 		return nil
 	}
@@ -384,12 +366,10 @@ func (n *Node) openDirectory() error {
 	if err := n.env.FS.MkdirAll(n.cfg.Dir); err != nil {
 		return fmt.Errorf("create data directory: %w", err)
 	}
-	lock, err := n.takeLock()
-	if err != nil {
+	if err := n.dir.Lock(); err != nil {
 		return fmt.Errorf("lock data directory %s: %w", n.cfg.Dir, err)
 	}
-	n.lock = lock
-	return n.checkResetFinished()
+	return n.dir.CheckResetFinished()
 }
 
 // openState opens the state file, or creates it at the first start. Raft group directories without
@@ -398,23 +378,22 @@ func (n *Node) openState(ctx context.Context) error {
 	if err := n.openIdentity(ctx); err != nil {
 		return err
 	}
-	state, report, err := raftlog.OpenState(n.env.FS, n.cfg.Dir, n.env.Boot)
+	truncated, err := n.dir.OpenState()
 	if err == nil {
-		n.setState(state, report.SameBoot)
-		if report.TruncatedBytes > 0 {
-			n.env.Logger.Info("truncated torn tail of state file", "bytes", report.TruncatedBytes)
+		if truncated > 0 {
+			n.env.Logger.Info("truncated torn tail of state file", "bytes", truncated)
 		}
 		return n.verifyIdentityOrClose()
 	}
 	if !errors.Is(err, raftlog.ErrNoState) {
 		return err
 	}
-	groups, err := n.env.FS.List(n.groupsDir())
+	groups, err := n.env.FS.List(n.dir.GroupsDir())
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("list Raft group directories: %w", err)
 	}
 	if len(groups) > 0 {
-		return fmt.Errorf("%w: %s contains Raft groups, but %s has no state file", ErrCorrupt, n.groupsDir(), n.cfg.Dir)
+		return fmt.Errorf("%w: %s contains Raft groups, but %s has no state file", datadir.ErrCorrupt, n.dir.GroupsDir(), n.cfg.Dir)
 	}
 	return n.createState(ctx)
 }
@@ -422,7 +401,7 @@ func (n *Node) openState(ctx context.Context) error {
 // createState bootstraps a new node and creates its state file, after making the parent directories
 // durable.
 func (n *Node) createState(ctx context.Context) error {
-	if err := n.env.FS.MkdirAll(n.groupsDir()); err != nil {
+	if err := n.env.FS.MkdirAll(n.dir.GroupsDir()); err != nil {
 		return fmt.Errorf("create Raft groups directory: %w", err)
 	}
 	if err := vfs.SyncDirAndParents(n.env.FS, n.cfg.Dir); err != nil {
@@ -432,18 +411,11 @@ func (n *Node) createState(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	state, err := raftlog.CreateState(n.env.FS, n.cfg.Dir, identity, n.env.Boot)
-	n.setState(state, true)
-	if err != nil {
+	if err := n.dir.CreateState(identity); err != nil {
 		return err
 	}
 	n.logFirstStart()
 	return n.verifyIdentityOrClose()
-}
-
-func (n *Node) setState(state *raftlog.StateFile, sameBoot bool) {
-	n.state, n.sameBoot = state, sameBoot
-	n.recovered.Store(sameBoot)
 }
 
 // Close stops the node after storing and acknowledging all accepted batches. Close the client
@@ -467,82 +439,16 @@ func (n *Node) Close() error {
 	if n.flushers != nil {
 		n.flushers.Close()
 	}
-	if n.state != nil {
-		errs = append(errs, n.state.Close())
-	}
-	if n.lock != nil {
-		errs = append(errs, n.lock.Close())
-	}
+	errs = append(errs, n.dir.Close())
 	n.summarizer.Close()
 	return errors.Join(errs...)
 }
 
 // NodeID returns this node's broker.id, which is at least 1.
-func (n *Node) NodeID() int32 { return int32(n.state.Node().Node) }
+func (n *Node) NodeID() int32 { return n.dir.NodeID() }
 
 // ClusterID returns the cluster ID as Kafka prints it: 22 characters of URL-safe base64.
-func (n *Node) ClusterID() string {
-	return bootstrap.FormatClusterID(n.clusterID())
-}
-
-func (n *Node) groupsDir() string { return filepath.Join(n.cfg.Dir, groupsName) }
-
-func groupName(g seglog.GroupID) string { return fmt.Sprintf("%016x", uint64(g)) }
-
-// groupConfig returns the directory, identity and segment settings of a Raft group. The replica ID
-// is the one in the state file, or 0.
-func (n *Node) groupConfig(group seglog.GroupID, topic [16]byte, partition int32) raftlog.Config {
-	recorded, _ := n.state.Group(group)
-	return raftlog.Config{
-		FS:  n.env.FS,
-		Dir: n.groupDir(group),
-		Identity: seglog.Identity{
-			Cluster: n.state.Node().Cluster, Group: group, Replica: recorded.Replica,
-			Topic: topic, Partition: partition,
-		},
-		State:          n.state,
-		SameBoot:       n.sameBoot,
-		SegmentBytes:   n.cfg.Settings.SegmentBytes,
-		SegmentEntries: n.cfg.Settings.SegmentEntries,
-	}
-}
-
-// classify wraps err in ErrInUse, ErrNewerFormat or ErrCorrupt if one applies, so that callers can
-// tell whether a retry is useful.
-func classify(err error) error {
-	if lock, ok := errors.AsType[*fs.PathError](err); ok && errors.Is(err, vfs.ErrLocked) {
-		return fmt.Errorf("%w, which has locked %s", ErrInUse, lock.Path)
-	}
-	if isNewer(err) {
-		return fmt.Errorf("%w: %w", ErrNewerFormat, err)
-	}
-	if isCorruption(err) && !errors.Is(err, ErrCorrupt) {
-		return fmt.Errorf("%w: %w", ErrCorrupt, err)
-	}
-	return err
-}
-
-func isNewer(err error) bool {
-	return isA[*raftlog.NewerFormatError](err) || isA[*seglog.FormatError](err) || errors.Is(err, raftgroup.ErrNewerLog) ||
-		errors.Is(err, metadata.ErrNewerVersion) || errors.Is(err, bootstrap.ErrNewerFormat) || errors.Is(err, dedupe.ErrUnknownRules)
-}
-
-func isCorruption(err error) bool {
-	return errors.Is(err, ErrCorrupt) ||
-		isA[*raftlog.StateCorruptionError](err) || isA[*raftlog.SnapshotCorruptionError](err) ||
-		isA[*seglog.CorruptionError](err) || isA[*seglog.IdentityError](err) || isA[*wal.CorruptionError](err)
-}
-
-// isDiskFull reports whether a retry may succeed once there is space. That is never so after a
-// failed sync, whatever its cause.
-func isDiskFull(err error) bool {
-	return (errors.Is(err, raftlog.ErrDiskFull) || vfs.IsDiskFull(err)) && !errors.Is(err, seglog.ErrSync)
-}
-
-func isA[E error](err error) bool {
-	_, ok := errors.AsType[E](err)
-	return ok
-}
+func (n *Node) ClusterID() string { return n.dir.ClusterID() }
 
 // backgroundWorkers is the number of concurrent jobs that no request waits for. They write snapshots
 // and remove the files of deleted topics, in parallel with the flushers. A replica queues at most two

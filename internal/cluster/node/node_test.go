@@ -19,8 +19,10 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
@@ -41,7 +43,7 @@ func env(t testing.TB, fs vfs.FS, boot byte) Env {
 	}
 }
 
-var config = Config{Dir: "var/data", Host: "127.0.0.1", Port: 9092, Settings: testSettings()}
+var config = Config{Dir: "var/data", Host: "127.0.0.1", Port: 9092, Settings: testSettings(), FindCommits: offline.CommitsBeyond}
 
 func testSettings() settings.Values {
 	v := settings.Defaults()
@@ -246,7 +248,7 @@ func TestSecondProcessFailsWithErrInUse(t *testing.T) {
 			changes.Add(1)
 		}
 	}))
-	if _, err := Open(t.Context(), env(t, watched, 1), config); !errors.Is(err, ErrInUse) {
+	if _, err := Open(t.Context(), env(t, watched, 1), config); !errors.Is(err, datadir.ErrInUse) {
 		t.Fatalf("second Open = %v, want ErrInUse", err)
 	}
 	if changes.Load() != 0 {
@@ -269,7 +271,7 @@ func TestLostStateFileIsCorruption(t *testing.T) {
 			}
 		}
 	}
-	if _, err := Open(t.Context(), env(t, fs, 1), config); !errors.Is(err, ErrCorrupt) {
+	if _, err := Open(t.Context(), env(t, fs, 1), config); !errors.Is(err, datadir.ErrCorrupt) {
 		t.Fatalf("Open without a state file = %v, want ErrCorrupt", err)
 	}
 }

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/reconciler"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -20,7 +20,6 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
-	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // runPlacer opens and closes queued replicas until the node is closed.
@@ -39,7 +38,7 @@ func (n *Node) runPlacer() {
 				switch {
 				case j.kind == closeAndDelete:
 					n.deleteReplica(j)
-				case n.state.HasReplica(j.group()):
+				case n.dir.State.HasReplica(j.group()):
 					n.openReplica(j)
 				default:
 					creating <- struct{}{}
@@ -91,7 +90,7 @@ func (n *Node) openSlot(j job) error {
 	if p == nil || err != nil {
 		return err
 	}
-	if err := p.WaitOpen(n.running); isNewer(err) {
+	if err := p.WaitOpen(n.running); datadir.IsNewer(err) {
 		return err
 	}
 	return nil // an offline replica has logged the reason itself
@@ -114,7 +113,7 @@ func (n *Node) fillSlot(s *slot, j job, logger *slog.Logger) (*partition.Replica
 	if p := s.replica.Load(); p != nil && s.id.Load() == uint64(id) && (j.kind != openRetry || !s.waiting.Load()) {
 		return p, nil // another job was first
 	}
-	if recorded, _ := n.state.Group(j.group()); (recorded.Replica != id || !n.state.HasReplica(j.group())) && n.placer.hold(j) {
+	if recorded, _ := n.dir.State.Group(j.group()); (recorded.Replica != id || !n.dir.State.HasReplica(j.group())) && n.placer.hold(j) {
 		return nil, errHeld
 	}
 	s.waiting.Store(false)
@@ -137,36 +136,30 @@ func (n *Node) fillSlot(s *slot, j job, logger *slog.Logger) (*partition.Replica
 			p.ApplyConfig(j.topic.settings.Load)
 		}
 		return p, nil
-	case isCorruption(err) || isUnreadable(err):
+	case datadir.IsCorruption(err) || datadir.IsUnreadable(err):
 		logger.Error("partition is corrupt and stays offline unless other replicas repair it; see `oncemq check-data`",
 			"error", err)
-		if isUnreadable(err) {
+		if datadir.IsUnreadable(err) {
 			n.unreadable.Store(true)
 		}
-	case isDiskFull(err):
+	case datadir.IsDiskFull(err):
 		logger.Error("disk full; partition is offline until space is freed", "error", err)
 		n.space.ReportFull(err)
 		n.placer.postpone(j)
 		err = fmt.Errorf("%w: %w", partition.ErrDiskFull, err)
-	case n.ready.Load() && !isNewer(err) && !errors.Is(err, seglog.ErrSync):
+	case n.ready.Load() && !datadir.IsNewer(err) && !errors.Is(err, seglog.ErrSync):
 		// The replica has acknowledged nothing yet, so a retry is safe.
 		logger.Error("failed to open partition; it is offline and will be retried", "error", err)
 		n.placer.postpone(j)
 	default:
 		return nil, err
 	}
-	recorded, _ := n.state.Group(j.group())
+	recorded, _ := n.dir.State.Group(j.group())
 	s.replica.Store(partition.OpenOffline(batch.Term(recorded.Term), err))
-	identity := n.groupConfig(j.group(), j.topic.topic.ID, j.partition).Identity
+	identity := n.dir.GroupConfig(j.group(), j.topic.topic.ID, j.partition).Identity
 	identity.Replica = id
 	n.faults.add(suspect{id: identity, logger: logger})
 	return nil, nil
-}
-
-// isUnreadable reports whether a read failed because of corruption that the disk detected.
-func isUnreadable(err error) bool {
-	bad, ok := errors.AsType[*fs.PathError](err)
-	return ok && bad.Op == "read" && vfs.IsUnreadable(bad)
 }
 
 func (n *Node) openPartition(j job, id seglog.ReplicaID, settings *partition.Settings, logger *slog.Logger) (*partition.Replica, error) {
@@ -174,7 +167,7 @@ func (n *Node) openPartition(j job, id seglog.ReplicaID, settings *partition.Set
 	if !dedupe.SupportsRules(t.Rules) { // a newer version created the topic
 		return nil, fmt.Errorf("create partition with rules version %d: %w", t.Rules, dedupe.ErrUnknownRules)
 	}
-	cfg := n.partitionConfig(t, j.partition)
+	cfg := n.dir.PartitionConfig(t, j.partition)
 	cfg.Identity.Replica = id
 	if n.cluster.multiNode() { // a standalone node has no votes to keep its reserve for
 		cfg.Gate = n.space
@@ -213,10 +206,10 @@ func (n *Node) openPartition(j job, id seglog.ReplicaID, settings *partition.Set
 // openGroup opens a Raft group's log, creating it if necessary. It never opens or creates a replica
 // that is older than the one in the state file.
 func (n *Node) openGroup(cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log, error) {
-	switch known, _ := n.state.Group(cfg.Identity.Group); {
+	switch known, _ := n.dir.State.Group(cfg.Identity.Group); {
 	case known.Live && known.Replica == cfg.Identity.Replica:
 	case !reconciler.MayCreate(cfg.Identity.Replica, known.Replica, known.Live):
-		return nil, fmt.Errorf("%w: the state file records the replica in %s as removed", ErrCorrupt, cfg.Dir)
+		return nil, fmt.Errorf("%w: the state file records the replica in %s as removed", datadir.ErrCorrupt, cfg.Dir)
 	default:
 		log, err := n.createGroup(cfg)
 		n.repair.logs.opened(cfg, logger, log, err)
@@ -227,7 +220,7 @@ func (n *Node) openGroup(cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log,
 	}
 	log, report, err := n.openVerified(cfg)
 	if errors.Is(err, fs.ErrNotExist) {
-		err = fmt.Errorf("%w: replica is in the state file but its files are missing: %w", ErrCorrupt, err)
+		err = fmt.Errorf("%w: replica is in the state file but its files are missing: %w", datadir.ErrCorrupt, err)
 	}
 	n.repair.logs.opened(cfg, logger, log, err)
 	if err != nil {
@@ -270,48 +263,6 @@ func logRecovery(cfg raftlog.Config, log *raftlog.Log, r raftlog.Report, logger 
 			logger.Info("writing missing snapshot", "file", name)
 		}
 	}
-}
-
-// initialSnapshot returns the snapshot from which a Raft group starts. voters must be ascending. It
-// is the same on all replicas, since it derives from the metadata or, for the metadata group, from
-// the founding voters.
-func initialSnapshot(id seglog.Identity, voters []uint64, body []byte) *raftlog.Snapshot {
-	return &raftlog.Snapshot{
-		Cluster: id.Cluster, Group: id.Group,
-		Index: 1, Term: 1,
-		Members: raftlog.Members{Voters: voters},
-		Body:    body,
-	}
-}
-
-// metadataConfig returns the log configuration of the metadata group.
-func (n *Node) metadataConfig() raftlog.Config {
-	cfg := n.groupConfig(metadataGroup, [16]byte{}, -1)
-	cfg.Identity.Replica = cmp.Or(cfg.Identity.Replica, n.metadataReplica())
-	cfg.InitialSnapshot = initialSnapshot(cfg.Identity, initialVoters(n.foundingPlacement()), metadata.New().AppendTo(nil))
-	return cfg
-}
-
-// initialVoters returns the voters of a Raft group's initial snapshot.
-func initialVoters(p metadata.Placement) []uint64 {
-	voters := make([]uint64, len(p.Initial))
-	for i, id := range p.Initial {
-		voters[i] = uint64(id)
-	}
-	return voters
-}
-
-// foundingPlacement returns the first placement of the metadata group.
-func (n *Node) foundingPlacement() metadata.Placement {
-	return metadata.Partition{Replicas: n.initialMetadataVoters()}.Placement()
-}
-
-// partitionConfig returns the log configuration of a partition, with the replica ID of groupConfig.
-func (n *Node) partitionConfig(t *metadata.Topic, partition int32) raftlog.Config {
-	cfg := n.groupConfig(seglog.GroupID(t.Partitions[partition].Group), t.ID, partition)
-	cfg.InitialSnapshot = initialSnapshot(cfg.Identity, initialVoters(t.Partitions[partition].Placement()),
-		dedupe.New(t.Rules, t.ExpiryFloor).AppendTo(nil))
-	return cfg
 }
 
 // replicaConfig returns the configuration of the local replica of a Raft group.

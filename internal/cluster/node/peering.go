@@ -10,7 +10,6 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/base/workqueue"
-	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -19,13 +18,11 @@ import (
 
 // cluster is a node's membership and connections.
 type cluster struct {
-	identity  *bootstrap.Identity
 	listener  *transport.Listener
 	transport *transport.Transport
 	catchUp   *raftgroup.CatchUpBudget // of the partitions; nil until the transport has started
 	// peers are the other nodes as the identity has them; see Node.peerList for the current ones.
-	peers    []transport.Peer
-	founders []int32 // ascending
+	peers []transport.Peer
 }
 
 // multiNode reports whether the node has a peer listener. It may have no peer yet.
@@ -40,11 +37,11 @@ func (n *Node) joinPeers(ctx context.Context) error {
 	}
 	// The identity has the addresses of its time. If this node and its peers are copies that have
 	// moved, the originals run there.
-	others := slices.DeleteFunc(slices.Clone(n.cluster.peers), func(p transport.Peer) bool { return containsPeer(saved.peers(), p.ID) })
+	others := slices.DeleteFunc(slices.Clone(n.cluster.peers), func(p transport.Peer) bool { return containsPeer(saved.ForTransport(), p.ID) })
 	cfg := transport.Config{
-		Cluster: n.clusterID(), Self: transport.NodeID(n.NodeID()), Disk: n.cluster.identity.Disk(),
-		Address: n.cfg.PeerAddress, Admitted: n.admitted(), Sequence: transport.Sequence(n.state.Claim()),
-		Peers: slices.Concat(saved.peers(), others), Seeds: n.seeds(), RequireProtocol: n.requiredProtocol(),
+		Cluster: n.dir.Cluster(), Self: transport.NodeID(n.NodeID()), Disk: n.dir.Identity.Disk(),
+		Address: n.cfg.PeerAddress, Admitted: n.dir.Identity.Admitted(), Sequence: transport.Sequence(n.dir.State.Claim()),
+		Peers: slices.Concat(saved.ForTransport(), others), Seeds: n.seeds(), RequireProtocol: n.requiredProtocol(),
 		Dial: n.cfg.PeerTLS.Dialer(n.env.Dial), Logger: n.events, GroupAttrs: n.groupAttrs, Handler: peerHandler{n}, Expelled: n.expel,
 		Streams: n.serveStream,
 	}

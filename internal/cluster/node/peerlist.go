@@ -52,7 +52,7 @@ func (n *Node) nodesChanged(view *metadata.View) {
 	n.flushers.RecordCommits()
 	if self, listed := view.Node(n.NodeID()); listed {
 		known := standing.Directory{Disk: self.Disk, Admitted: self.PeerAdmitted(), Removed: self.State == metadata.NodeRemoved}
-		if reason, verdict := standing.Judge(uint32(self.ID), known, standing.Directory{Disk: n.cluster.identity.Disk(), Admitted: n.admitted()}); verdict != nil {
+		if reason, verdict := standing.Judge(uint32(self.ID), known, standing.Directory{Disk: n.dir.Identity.Disk(), Admitted: n.dir.Identity.Admitted()}); verdict != nil {
 			n.expel(fmt.Errorf("%w: %s", verdict, reason))
 		}
 	}
@@ -147,7 +147,7 @@ func (n *Node) recordAddress(ctx context.Context) error {
 	if !listed || self.Address == n.cfg.PeerAddress {
 		return nil
 	}
-	result, err := n.propose(ctx, &metadata.SetAddress{Node: self.ID, Disk: n.cluster.identity.Disk(), Address: n.cfg.PeerAddress})
+	result, err := n.propose(ctx, &metadata.SetAddress{Node: self.ID, Disk: n.dir.Identity.Disk(), Address: n.cfg.PeerAddress})
 	if err = cmp.Or(err, result.Rejected); err != nil {
 		return fmt.Errorf("record peer address %s: %w", n.cfg.PeerAddress, err)
 	}

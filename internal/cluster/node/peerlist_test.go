@@ -426,30 +426,17 @@ func TestUnusablePeersFileIsIgnored(t *testing.T) {
 		defer c.stopAll()
 		c.stopAll()
 		name := path.Join(config.Dir, peersName)
-		foreign, err := readPeers(c.fs[1], name)
+		dir := dirOn(c.fs[1], c.boots[1])
+		mustSucceed(t, errors.Join(dir.ReadIdentity(), dir.ReadState()))
+		foreign, err := dir.ReadPeers()
 		foreign.Restored = true
 		file, openErr := c.fs[1].Open(name)
-		if err = errors.Join(err, openErr, writeChecked(c.fs[0], name, foreign)); err != nil {
+		if err = errors.Join(err, openErr, dirOn(c.fs[0], c.boots[0]).WritePeers(foreign)); err != nil {
 			t.Fatal(err)
 		}
 		if err := errors.Join(file.Truncate(20), file.Close()); err != nil {
 			t.Fatal(err)
 		}
 		c.startAll()
-	})
-}
-
-func FuzzPeersFile(f *testing.F) {
-	f.Add(`{"peers":[{"id":2,"address":"node2:9192","admitted":3,"sequence":40,"process":5}],"restored":true}`)
-	f.Fuzz(func(t *testing.T, line string) {
-		var r, again peersRecord
-		if decodeChecked([]byte(line+"\n"+checksumLine([]byte(line+"\n"))), &r) != nil {
-			return
-		}
-		content, err := encodeChecked(r)
-		decodeErr := decodeChecked(content, &again)
-		if err != nil || decodeErr != nil || !slices.Equal(again.peers(), r.peers()) || again.Restored != r.Restored {
-			t.Errorf("%+v became %+v: %v, %v", r, again, err, decodeErr)
-		}
 	})
 }

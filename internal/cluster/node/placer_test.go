@@ -14,8 +14,10 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
@@ -101,7 +103,7 @@ func (m *movingPartition) moveTo(nodes ...int32) {
 
 // dirs returns the names of the partition's directories on node i, set aside or not.
 func (m *movingPartition) dirs(i int) []string {
-	return slices.DeleteFunc(groupDirs(m.t, m.fs[i]), func(name string) bool { return !strings.Contains(name, groupName(m.group)) })
+	return slices.DeleteFunc(groupDirs(m.t, m.fs[i]), func(name string) bool { return !strings.Contains(name, datadir.GroupName(m.group)) })
 }
 
 // awaitSettled waits until the partition is on exactly these nodes, and checks that each running
@@ -222,7 +224,7 @@ func TestReturningNodeFollowsMissedMoves(t *testing.T) {
 				m.moveTo(last...)
 				created := 0
 				m.fs[2] = errfs.Wrap(m.fs[2], onOp(func(op errfs.Op) {
-					if op.Kind == errfs.OpMkdirAll && strings.Contains(op.Path, groupName(m.group)) {
+					if op.Kind == errfs.OpMkdirAll && strings.Contains(op.Path, datadir.GroupName(m.group)) {
 						created++
 					}
 				}))
@@ -246,7 +248,7 @@ func TestRebuildSetsReplicaAside(t *testing.T) {
 		m.fs[2] = errfs.Wrap(m.fs[2], onOp(func(op errfs.Op) {
 			if strings.Contains(op.Path, ".aside") {
 				setAside.Store(true)
-			} else if op.Kind == errfs.OpCreate && strings.Contains(op.Path, groupName(m.group)) && setAside.Load() {
+			} else if op.Kind == errfs.OpCreate && strings.Contains(op.Path, datadir.GroupName(m.group)) && setAside.Load() {
 				<-creating
 			}
 		}))
@@ -300,7 +302,7 @@ func TestTombstoneArrivesInMetadataSnapshot(t *testing.T) {
 			t.Error("the node caught up without a snapshot")
 		}
 		m.stop(2)
-		if found, err := Inspect(env(t, m.fs[2], 0), config.Dir); err != nil || len(found.Groups) != 1 || len(found.Warnings) > 0 {
+		if found, err := offline.Inspect(offlineEnv(m.fs[2], 0), config.Dir); err != nil || len(found.Groups) != 1 || len(found.Warnings) > 0 {
 			t.Errorf("inspection = %+v, %v, want only the metadata group", found, err)
 		}
 	})
@@ -316,7 +318,7 @@ func TestReplacedDiskGetsNewReplicas(t *testing.T) {
 		advance(10 * time.Second)
 		creating := make(chan struct{})
 		m.fs[2] = errfs.Wrap(memfs.New(), onOp(func(op errfs.Op) {
-			if op.Kind == errfs.OpMkdirAll && strings.Contains(op.Path, groupName(m.group)) {
+			if op.Kind == errfs.OpMkdirAll && strings.Contains(op.Path, datadir.GroupName(m.group)) {
 				<-creating
 			}
 		}))
@@ -330,8 +332,8 @@ func TestReplacedDiskGetsNewReplicas(t *testing.T) {
 		close(creating)
 		m.awaitSettled(1, 2, 3)
 		eventually(t, "redundancy", func() bool { return n.MissingRedundancy() == "" })
-		if id := n.placer.replicaID(m.id); id <= old || n.metadataReplica() <= old {
-			t.Errorf("replica IDs %x and %x, want more than %x", id, n.metadataReplica(), old)
+		if id := n.placer.replicaID(m.id); id <= old || n.dir.MetadataReplica() <= old {
+			t.Errorf("replica IDs %x and %x, want more than %x", id, n.dir.MetadataReplica(), old)
 		}
 	})
 }
@@ -381,9 +383,9 @@ func TestOldReplicaIDsAreNeverOpened(t *testing.T) {
 		for _, node := range []int32{2, 1} {
 			m.moveTo(node)
 			m.awaitSettled(node)
-			cfg := n.partitionConfig(topic, 0)
+			cfg := n.dir.PartitionConfig(topic, 0)
 			cfg.Identity.Replica = old
-			if _, err := n.openGroup(cfg, n.env.Logger); !errors.Is(err, ErrCorrupt) {
+			if _, err := n.openGroup(cfg, n.env.Logger); !errors.Is(err, datadir.ErrCorrupt) {
 				t.Errorf("opening the first replica after a move to node %d: %v, want ErrCorrupt", node, err)
 			}
 		}
@@ -432,7 +434,7 @@ func crashDuring(t *testing.T, change func(*movingPartition), nodes ...int32) {
 				t.Errorf("only %d operations", at-1)
 			}
 			m.awaitSettled(nodes...)
-			if recorded, _ := m.nodes[2].state.Group(m.group); recorded.Live && recorded.Replica <= old || recorded.Replica < old {
+			if recorded, _ := m.nodes[2].dir.State.Group(m.group); recorded.Live && recorded.Replica <= old || recorded.Replica < old {
 				t.Errorf("crash at operation %d: the state file has %+v after replica %x", at, recorded, old)
 			}
 		})

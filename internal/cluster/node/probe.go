@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/workqueue"
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 )
 
 const (
@@ -34,7 +35,7 @@ func (n *Node) startProbe() {
 		workqueue.Repeat(n.running, probeInterval, nil, func() {
 			written++
 			switch err := n.writeProbe(written); {
-			case isDiskFull(err):
+			case datadir.IsDiskFull(err):
 				n.space.ReportFull(err)
 			case err != nil:
 				if p.missed.Load() == probeMisses {

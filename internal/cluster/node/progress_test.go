@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/testutil/memnet"
@@ -19,7 +20,7 @@ const largeBatch = 2000 // above blackHole.mtu
 
 // dir returns a text that the paths of a partition's files contain.
 func (w *workload) dir(partition int) string {
-	return groupsName + "/" + groupName(seglog.GroupID(w.topic.Partitions[partition].Group))
+	return groupsName + "/" + datadir.GroupName(seglog.GroupID(w.topic.Partitions[partition].Group))
 }
 
 func (w *workload) slowAllDisks(delays ...time.Duration) {

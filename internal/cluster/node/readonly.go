@@ -25,7 +25,7 @@ func (n *Node) serveReadOnly(s *storedLog) {
 		return
 	}
 	s.readOnly = true
-	if !n.isOnlyMember(topic, id.Partition) {
+	if !n.dir.IsOnlyMember(topic, id.Partition) {
 		return
 	}
 	log, err := raftlog.OpenReadOnly(s.cfg)

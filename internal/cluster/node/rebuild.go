@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/workqueue"
+	"github.com/oncemq/oncemq/internal/cluster/advice"
 	"github.com/oncemq/oncemq/internal/cluster/leaders"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -134,8 +135,9 @@ func (n *Node) tryRebuild(id metadata.PartitionID, request *rebuildRequest) bool
 	case view.Version() < metadata.Version2:
 		err = metadata.ErrNotFinalized
 	case !n.ledWithoutThisNode(topic, id.Partition):
-		if err = errRebuildNeedsLeader; n.remedy(topic, id.Partition) != "" {
-			err = fmt.Errorf("%w; otherwise %s", err, n.remedy(topic, id.Partition))
+		err = errRebuildNeedsLeader
+		if remedy := advice.ForPartition(topic, id.Partition, n.leaders, n.Up); remedy != "" {
+			err = fmt.Errorf("%w; otherwise %s", err, remedy)
 		}
 	default:
 		ctx, cancel := context.WithTimeout(n.running, reconcileTimeout)
@@ -174,10 +176,12 @@ func (n *Node) ledWithoutThisNode(t *metadata.Topic, partition int32) bool {
 // this node has not been replaced yet, or "" if there is none. Stopping another node meanwhile would
 // cost those groups their majority.
 func (n *Node) MissingRedundancy() string {
-	if n.admitted() == metadata.FirstIncarnation {
+	if n.dir.Identity.Admitted() == metadata.FirstIncarnation {
 		return ""
 	}
-	retired := func(r seglog.ReplicaID) bool { return n.isLocal(r) && metadata.IncarnationOf(r) < n.admitted() }
+	retired := func(r seglog.ReplicaID) bool {
+		return n.isLocal(r) && metadata.IncarnationOf(r) < n.dir.Identity.Admitted()
+	}
 	missing := func(p metadata.Placement) bool { // a forced group has dropped the retired voter already
 		return slices.ContainsFunc(p.Voters, retired) ||
 			p.Forced.Replica != 0 && slices.ContainsFunc(p.Wanted, n.isLocal) && !slices.ContainsFunc(p.Voters, n.isLocal)

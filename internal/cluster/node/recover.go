@@ -10,10 +10,11 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/survey"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -34,7 +35,7 @@ type recovery struct {
 	view *metadata.View
 	lost []int32
 	// replicas are the surviving ones of each partition.
-	replicas   map[metadata.PartitionID][]surveyedReplica
+	replicas   map[metadata.PartitionID][]survey.Replica
 	partitions []recoveredPartition
 }
 
@@ -145,7 +146,7 @@ func (n *Node) surveyCluster(ctx context.Context, lost []int32) (*recovery, erro
 	if err := n.refresh(ctx); err != nil {
 		return nil, err
 	}
-	r := &recovery{view: n.Topics(), lost: append([]int32{}, lost...), replicas: map[metadata.PartitionID][]surveyedReplica{}}
+	r := &recovery{view: n.Topics(), lost: append([]int32{}, lost...), replicas: map[metadata.PartitionID][]survey.Replica{}}
 	applied := n.metadata.Applied()
 	if err := r.view.CheckLost(lost); err != nil {
 		return nil, err
@@ -188,8 +189,8 @@ func (n *Node) surveyNode(ctx context.Context, r *recovery, node int32, applied 
 		}
 	}
 	for more := true; more; more = len(ids) > 0 {
-		some := ids[:min(len(ids), surveyedMax)]
-		rows, err := n.survey(ctx, node, surveyRequest{Applied: applied, Partitions: some})
+		some := ids[:min(len(ids), survey.PartitionsMax)]
+		rows, err := n.survey(ctx, node, survey.Request{Applied: applied, Partitions: some})
 		if err != nil {
 			n.events.Warn("failed to survey the replicas of a node", "peer", node, "error", err)
 			return fmt.Errorf("%w: node %d does not respond or does not follow the metadata, and may have newer records; "+
@@ -197,7 +198,7 @@ func (n *Node) surveyNode(ctx context.Context, r *recovery, node int32, applied 
 		}
 		for i, row := range rows {
 			p, _ := r.view.Placement(some[i])
-			if wanted, _ := p.On(node); row.ID != wanted || !row.Offline && (row.End.Index == 0 || p.Forced.Replica == row.ID && !isForced(p.Forced, row.Term)) {
+			if wanted, _ := p.On(node); row.ID != wanted || !row.Offline && (row.End.Index == 0 || p.Forced.Replica == row.ID && !datadir.IsForced(p.Forced, row.Term)) {
 				return fmt.Errorf("%w: node %d is still opening replicas; try again", errStillOpening, node)
 			}
 			r.replicas[some[i]] = append(r.replicas[some[i]], row)
@@ -207,13 +208,10 @@ func (n *Node) surveyNode(ctx context.Context, r *recovery, node int32, applied 
 	return nil
 }
 
-// isForced reports whether a replica in a term has carried out f.
-func isForced(f metadata.Forced, term batch.Term) bool { return term >= f.Term+raftlog.ForcedTermJump }
-
 func (n *Node) describeRecovery(ctx context.Context, r *recovery) adminapi.Recovery {
 	result := adminapi.Recovery{PlanID: r.id(), Lost: r.lost, Count: len(r.partitions)}
 	rows := map[adminapi.RecoveryOutcome][]adminapi.RecoveredPartition{}
-	var ends []partitionEnd
+	var ends []survey.PartitionEnd
 	for _, p := range r.partitions {
 		t, _ := r.view.ByID(p.Topic)
 		row := adminapi.RecoveredPartition{Topic: t.Name, Partition: p.Partition, Outcome: p.outcome, Node: p.Node, Remedy: p.remedy, Warning: p.warning}
@@ -223,7 +221,7 @@ func (n *Node) describeRecovery(ctx context.Context, r *recovery) adminapi.Recov
 			row.LostFrom = new(int64(0))
 		default:
 			row.LostFrom, row.NextOffset = new(int64(p.lostFrom)), new(int64(p.next))
-			ends = append(ends, partitionEnd{p.PartitionID, p.next})
+			ends = append(ends, survey.PartitionEnd{PartitionID: p.PartitionID, Next: p.next})
 		}
 		rows[p.outcome] = append(rows[p.outcome], row)
 	}
@@ -243,7 +241,7 @@ func (n *Node) describeRecovery(ctx context.Context, r *recovery) adminapi.Recov
 // grown back, so that a repeated command still names the consumer groups to reset. It leaves out those
 // that have resumed, and reports whether there are any. A reset to their end would skip the new
 // records, and one to their old end would rewind the groups that have read them.
-func (r *recovery) earlierEnds() (ends []partitionEnd, resumed bool) {
+func (r *recovery) earlierEnds() (ends []survey.PartitionEnd, resumed bool) {
 	planned := map[metadata.PartitionID]bool{}
 	for _, p := range r.partitions {
 		planned[p.PartitionID] = true
@@ -257,7 +255,7 @@ func (r *recovery) earlierEnds() (ends []partitionEnd, resumed bool) {
 			if newest := newestReplica(r.replicas[id]); newest.Resumed {
 				resumed = true
 			} else {
-				ends = append(ends, partitionEnd{id, newest.Next})
+				ends = append(ends, survey.PartitionEnd{PartitionID: id, Next: newest.Next})
 			}
 		}
 	}
@@ -270,7 +268,7 @@ func firstListed[Row any](rows []Row) []Row {
 }
 
 // findCommitsBeyond reads the newest surviving replica of each partition of __consumer_offsets.
-func (n *Node) findCommitsBeyond(ctx context.Context, r *recovery, ends []partitionEnd) (beyond []adminapi.CommitBeyond, complete bool) {
+func (n *Node) findCommitsBeyond(ctx context.Context, r *recovery, ends []survey.PartitionEnd) (beyond []adminapi.CommitBeyond, complete bool) {
 	offsets, exists := r.view.ByName(metadata.OffsetsTopic)
 	if !exists || len(ends) == 0 {
 		return nil, true
@@ -285,7 +283,7 @@ func (n *Node) findCommitsBeyond(ctx context.Context, r *recovery, ends []partit
 	complete = true
 	for _, node := range slices.Sorted(maps.Keys(byNode)) {
 		for some := range slices.Chunk(ends, adminapi.ListedMax) {
-			found, err := askNode[[]adminapi.CommitBeyond](ctx, n, node, callCommitsBeyond, commitsRequest{byNode[node], some})
+			found, err := askNode[[]adminapi.CommitBeyond](ctx, n, node, callCommitsBeyond, survey.CommitsRequest{Offsets: byNode[node], Ends: some})
 			if beyond = append(beyond, found...); err != nil {
 				n.events.Warn("failed to read the committed offsets on a node", "peer", node, "error", err)
 				complete = false

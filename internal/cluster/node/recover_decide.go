@@ -5,11 +5,12 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/cluster/advice"
 	"github.com/oncemq/oncemq/internal/cluster/leaders"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/survey"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // resolveKept returns the node that the operator has chosen for each partition.
@@ -44,13 +45,13 @@ func (r *recovery) decide(kept map[metadata.PartitionID]int32, epoch func(*metad
 		for i := range t.Partitions {
 			id, placement := metadata.PartitionID{Topic: t.ID, Partition: int32(i)}, t.Partitions[i].Placement()
 			replicas := r.replicas[id]
-			members := newestMembers(placement, replicas)
+			members := survey.NewestMembers(placement, replicas)
 			chosen, isChosen := replicaOnNode(replicas, kept[id])
-			if members.hasMajority(replicas, leaders.Fault.Intact) || !isChosen && members.hasMajority(replicas, leaders.Fault.Votes) {
+			if members.HasMajority(replicas, leaders.Fault.Intact) || !isChosen && members.HasMajority(replicas, leaders.Fault.Votes) {
 				continue
 			}
 			p := recoveredPartition{Survivor: metadata.Survivor{PartitionID: id, Revision: placement.Revision, Term: epoch(&t.Partitions[i])}}
-			switch offline := slices.IndexFunc(replicas, func(s surveyedReplica) bool { return members.isBlockedBy(s, replicas) }); {
+			switch offline := slices.IndexFunc(replicas, func(s survey.Replica) bool { return members.IsBlockedBy(s, replicas) }); {
 			case isChosen:
 				p.goOnWith(t, chosen)
 				p.warning = warnIfBehind(chosen, replicas)
@@ -72,20 +73,20 @@ func (r *recovery) decide(kept map[metadata.PartitionID]int32, epoch func(*metad
 }
 
 // goOnWith makes a replica the survivor.
-func (p *recoveredPartition) goOnWith(t *metadata.Topic, s surveyedReplica) {
+func (p *recoveredPartition) goOnWith(t *metadata.Topic, s survey.Replica) {
 	p.outcome, p.Node = adminapi.RecoveryForced, metadata.NodeOf(s.ID)
 	p.lostFrom, p.next = s.HighWatermark, s.Next
 	if s.Offline {
-		p.outcome, p.remedy = adminapi.RecoveryCorrupt, acceptLossAdvice(t.Name, p.Partition, p.Node)
+		p.outcome, p.remedy = adminapi.RecoveryCorrupt, advice.AcceptLoss(t.Name, p.Partition, p.Node)
 	} else if s.Fault&leaders.Corrupt != 0 {
 		p.remedy = "the replica that goes on is corrupt, which may cost earlier records too; if `oncemq cluster status` keeps saying so, " +
-			acceptLossAdvice(t.Name, p.Partition, p.Node)
+			advice.AcceptLoss(t.Name, p.Partition, p.Node)
 	}
 }
 
 // warnIfBehind names the committed records that another replica has beyond the end of the chosen one.
 // An offline replica reports no log, so it may lack any record of one that runs.
-func warnIfBehind(chosen surveyedReplica, replicas []surveyedReplica) string {
+func warnIfBehind(chosen survey.Replica, replicas []survey.Replica) string {
 	if newest := newestReplica(replicas); chosen.Offline && !newest.Offline {
 		return fmt.Sprintf("keeping the corrupt replica on node %d deletes the one on node %d, which is running and has the offsets below %d",
 			metadata.NodeOf(chosen.ID), metadata.NodeOf(newest.ID), newest.Next)
@@ -105,82 +106,32 @@ func warnIfBehind(chosen surveyedReplica, replicas []surveyedReplica) string {
 
 // adviseOnBlocked prefers a voter that runs to the offline replica, because the plan can say what
 // that choice loses.
-func adviseOnBlocked(t *metadata.Topic, partition int32, members surveyedMembers, replicas []surveyedReplica, offline surveyedReplica) string {
+func adviseOnBlocked(t *metadata.Topic, partition int32, members survey.Members, replicas []survey.Replica, offline survey.Replica) string {
 	node := metadata.NodeOf(offline.ID)
-	running := slices.DeleteFunc(slices.Clone(replicas), func(s surveyedReplica) bool { return s.Offline || !members.votes(s.ID) })
+	running := slices.DeleteFunc(slices.Clone(replicas), func(s survey.Replica) bool { return s.Offline || !members.Votes(s.ID) })
 	removeCause := fmt.Sprintf("remove the cause that the log of node %d names, and run this command again", node)
 	switch corrupt := offline.Fault&leaders.Corrupt != 0; {
 	case corrupt && len(running) == 0:
-		return adviseOnCorrupt(t, partition, node)
+		return advice.OnCorrupt(t, partition, node)
 	case corrupt:
-		return keepAdvice(t.Name, partition, metadata.NodeOf(newestReplica(running).ID))
+		return advice.Keep(t.Name, partition, metadata.NodeOf(newestReplica(running).ID))
 	case len(running) == 0:
 		return removeCause
 	}
-	return removeCause + "; as a last resort, " + keepAdvice(t.Name, partition, metadata.NodeOf(newestReplica(running).ID))
+	return removeCause + "; as a last resort, " + advice.Keep(t.Name, partition, metadata.NodeOf(newestReplica(running).ID))
 }
 
-// surveyedMembers are the voters of a Raft group, and those that leave it in a joint configuration.
-type surveyedMembers struct{ voters, outgoing []seglog.ReplicaID }
-
-// newestMembers returns the newest membership that the replicas know. The metadata's record of it
-// may be outdated.
-func newestMembers(p metadata.Placement, replicas []surveyedReplica) surveyedMembers {
-	newest := surveyedReplica{Voters: p.Voters}
-	for _, s := range replicas {
-		if s.MembersIndex > newest.MembersIndex {
-			newest = s
-		}
-	}
-	return surveyedMembers{newest.Voters, newest.Outgoing}
-}
-
-func (m surveyedMembers) votes(id seglog.ReplicaID) bool {
-	return slices.Contains(m.voters, id) || slices.Contains(m.outgoing, id)
-}
-
-// hasMajority reports whether the replicas whose verdict counts are a majority.
-func (m surveyedMembers) hasMajority(replicas []surveyedReplica, counts func(leaders.Fault) bool) bool {
-	return m.inEachSet(replicas, counts, func(count, voters int) bool { return count > voters/2 })
-}
-
-// isBlockedBy reports whether only an operator may give up the replica s. That holds for an offline
-// replica that may have the newest log, and for one that is not corrupt: its disk may only be full,
-// or it may have kept records that the others have overwritten.
-func (m surveyedMembers) isBlockedBy(s surveyedReplica, replicas []surveyedReplica) bool {
-	return s.Offline && (s.Fault&leaders.Corrupt == 0 || !m.hasAllCommitted(replicas))
-}
-
-// hasAllCommitted reports whether each majority includes one of the replicas that can vote, as one of
-// two does. The newest log among them then has every committed entry.
-func (m surveyedMembers) hasAllCommitted(replicas []surveyedReplica) bool {
-	return m.inEachSet(replicas, leaders.Fault.Votes, func(count, voters int) bool { return 2*count >= voters })
-}
-
-func (m surveyedMembers) inEachSet(replicas []surveyedReplica, counts func(leaders.Fault) bool, enough func(count, voters int) bool) bool {
-	holds := func(voters []seglog.ReplicaID) bool {
-		count := 0
-		for _, s := range replicas {
-			if counts(s.Fault) && slices.Contains(voters, s.ID) {
-				count++
-			}
-		}
-		return enough(count, len(voters))
-	}
-	return holds(m.voters) && (len(m.outgoing) == 0 || holds(m.outgoing))
-}
-
-func replicaOnNode(replicas []surveyedReplica, node int32) (surveyedReplica, bool) {
-	if at := slices.IndexFunc(replicas, func(s surveyedReplica) bool { return metadata.NodeOf(s.ID) == node }); at >= 0 {
+func replicaOnNode(replicas []survey.Replica, node int32) (survey.Replica, bool) {
+	if at := slices.IndexFunc(replicas, func(s survey.Replica) bool { return metadata.NodeOf(s.ID) == node }); at >= 0 {
 		return replicas[at], true
 	}
-	return surveyedReplica{}, false
+	return survey.Replica{}, false
 }
 
 // newestReplica returns the replica with the newest log, and of several the one with the fewest
 // faults. An offline replica reports no log.
-func newestReplica(replicas []surveyedReplica) surveyedReplica {
-	return slices.MaxFunc(replicas, func(a, b surveyedReplica) int { return cmp.Or(a.End.compare(b.End), cmp.Compare(b.Fault, a.Fault)) })
+func newestReplica(replicas []survey.Replica) survey.Replica {
+	return slices.MaxFunc(replicas, func(a, b survey.Replica) int { return cmp.Or(a.End.Compare(b.End), cmp.Compare(b.Fault, a.Fault)) })
 }
 
 // leastLoaded returns the surviving broker with the fewest replicas.

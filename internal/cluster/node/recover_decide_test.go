@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/advice"
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 )
@@ -32,7 +34,7 @@ func TestRecoverLeavesIntactOfflineReplicaAlone(t *testing.T) {
 		faults := c.restartWithFaults(1)
 		c.mustRestart(1)
 		advance(5 * time.Second)
-		faults.Set(errfs.Fault{Kinds: []errfs.Kind{errfs.OpOpen}, Path: groupName(1), Errno: syscall.EMFILE})
+		faults.Set(errfs.Fault{Kinds: []errfs.Kind{errfs.OpOpen}, Path: datadir.GroupName(1), Errno: syscall.EMFILE})
 		set, _ := c.nodes[1].placer.find(c.topic.ID, 0)
 		c.nodes[1].reopenReplica(job{topic: set}, set.slot(0).replica.Load()) // as on a full disk
 		flipFirstRecord(t, c.fs[0], 1)
@@ -40,7 +42,7 @@ func TestRecoverLeavesIntactOfflineReplicaAlone(t *testing.T) {
 		_ = log.Scrub(log.Segments()[1].First, func(int) error { return nil })
 		c.awaitFaults([]int32{2}, []int32{1})
 
-		if remedy := c.nodes[0].remedy(c.awaitTopic(0, "payments"), 0); remedy != "" {
+		if remedy := advice.ForPartition(c.awaitTopic(0, "payments"), 0, c.nodes[0].leaders, c.nodes[0].Up); remedy != "" {
 			t.Errorf("the status advises to %s", remedy)
 		}
 		keep := adminapi.RecoverArguments{Keep: []adminapi.KeptReplica{{Topic: "payments", Node: 1}}}

@@ -2,15 +2,16 @@ package node
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"testing"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/diskspace"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
@@ -118,18 +119,12 @@ func TestRecoveryOrderWaitsForSpaceAtEveryStep(t *testing.T) {
 // release 0.2.0 does.
 func (c *testCluster) forceMetadata(i int, lost ...int32) {
 	c.t.Helper()
-	n := &Node{env: env(c.t, c.fs[i], c.boots[i]), cfg: Config{Dir: config.Dir}}
-	view, err := n.lockAndReadMetadata()
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	plan, err := n.planMetadataRecovery(view, lost)
-	if err = errors.Join(err, n.openStateOffline()); err == nil {
-		err = n.resetMetadata(logEnd{plan.Term, plan.Index}, lost)
-	}
-	if err = errors.Join(err, n.state.Close(), n.lock.Close()); err != nil {
-		c.t.Fatal(err)
-	}
+	dir := replayedDir(c.t, c.fs[i], c.boots[i])
+	mustSucceed(c.t, dir.ReadIdentity())
+	end, err := raftlog.ReadEnd(dir.MetadataConfig())
+	mustSucceed(c.t, err)
+	mustSucceed(c.t, dir.ResetMetadata(datadir.LogEnd{Term: end.Term, Index: end.Index}, lost))
+	mustSucceed(c.t, dir.Close())
 }
 
 // A recovery of the wrong survivor, or of one whose lost nodes return, changes nothing. One that

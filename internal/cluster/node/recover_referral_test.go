@@ -6,6 +6,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 )
 
@@ -16,7 +17,7 @@ func TestSurvivorThatLostMetadataRefersRecoveryToNewerOne(t *testing.T) {
 		m.net.Isolate(m.founders[1])
 		m.createOn("later", nil, 0)
 		advance(time.Second)
-		end, _ := endOfLog(m.nodes[2].metadata.Segments())
+		end, _ := datadir.EndOfLog(m.nodes[2].metadata.Segments())
 		m.kill(0)
 		m.nodes[1].metadata.Receive(&pb.Message{ // as if node 2 had acknowledged both
 			Type: pb.MsgHeartbeat.Enum(), From: new(uint64(replicaOn(1))), To: new(uint64(replicaOn(2))),

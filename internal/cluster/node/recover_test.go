@@ -9,9 +9,11 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
@@ -20,10 +22,10 @@ import (
 
 func lose(nodes ...int32) adminapi.RecoverArguments { return adminapi.RecoverArguments{Lost: nodes} }
 
-func (c *testCluster) recoverMetadata(i int, lost ...int32) (MetadataRecovery, error) {
-	e := env(c.t, c.fs[i], c.boots[i])
+func (c *testCluster) recoverMetadata(i int, lost ...int32) (offline.MetadataRecovery, error) {
+	e := offlineEnv(c.fs[i], c.boots[i])
 	e.Dial = c.net.Dialer(c.founders[i])
-	return RecoverMetadata(c.t.Context(), e, config.Dir, lost, func(MetadataRecovery) error { return nil })
+	return offline.RecoverMetadata(c.t.Context(), e, config.Dir, lost, func(offline.MetadataRecovery) error { return nil })
 }
 
 // recoverOn plans and executes a recovery on node i, and checks both results.
@@ -406,7 +408,7 @@ func TestRecoverSurvivesEveryCrash(t *testing.T) {
 		for i, disk := range points.disks {
 			m.fs[0], m.written = disk, 1
 			if names, _ := disk.List(config.Dir); slices.ContainsFunc(names, func(s string) bool { return strings.HasPrefix(s, "recovering-") }) {
-				wantErrorText(t, m.start(0), ErrCorrupt, "run it again")
+				wantErrorText(t, m.start(0), datadir.ErrCorrupt, "run it again")
 				refused++
 			}
 			if _, err := m.recoverMetadata(0, 2, 3); err != nil {

@@ -4,30 +4,23 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/cluster/advice"
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/leaders"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/survey"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
-
-func TestAdvicePrefersReplicaThatIsUpAndInSync(t *testing.T) {
-	t.Parallel()
-	l, nodes := Leadership{Offline: []int32{2}, InSync: []int32{1, 2, 4}}, []int32{1, 2, 3, 4}
-	for i, want := range nodes {
-		if got := fittest(nodes[:i+1], l, func(node int32) bool { return node != 1 }); got != want {
-			t.Errorf("fittest of %v = %d, want %d", nodes[:i+1], got, want)
-		}
-	}
-}
 
 // The running replica has had no leader since its start, and so knows no high watermark.
 func TestOfflineReplicaIsNotKeptWithoutWarning(t *testing.T) {
 	t.Parallel()
-	corrupt := surveyedReplica{ID: metadata.ReplicaID(1, 0), Offline: true, Fault: leaders.Corrupt}
-	running := surveyedReplica{ID: metadata.ReplicaID(2, 0), End: logEnd{1, 40}, Next: 30}
-	if got := warnIfBehind(corrupt, []surveyedReplica{corrupt, running}); !strings.Contains(got, "deletes the one on node 2") {
+	corrupt := survey.Replica{ID: metadata.ReplicaID(1, 0), Offline: true, Fault: leaders.Corrupt}
+	running := survey.Replica{ID: metadata.ReplicaID(2, 0), End: datadir.LogEnd{Term: 1, Index: 40}, Next: 30}
+	if got := warnIfBehind(corrupt, []survey.Replica{corrupt, running}); !strings.Contains(got, "deletes the one on node 2") {
 		t.Errorf("warning = %q, want one that names node 2", got)
 	}
-	if got := warnIfBehind(corrupt, []surveyedReplica{corrupt}); got != "" {
+	if got := warnIfBehind(corrupt, []survey.Replica{corrupt}); got != "" {
 		t.Errorf("warning without another replica = %q, want none", got)
 	}
 }
@@ -37,22 +30,22 @@ func TestStaleIntactReplicaIsNotKeptWithoutWarning(t *testing.T) {
 	t.Parallel()
 	runCorruptible(t, func(t *testing.T, c *corruptible) {
 		n, id := c.nodes[0], metadata.PartitionID{Topic: c.topic.ID}
-		r := &recovery{view: n.Topics(), replicas: map[metadata.PartitionID][]surveyedReplica{}}
-		survey := func(node int32) {
+		r := &recovery{view: n.Topics(), replicas: map[metadata.PartitionID][]survey.Replica{}}
+		collect := func(node int32) {
 			if err := n.surveyNode(t.Context(), r, node, 0); err != nil {
 				t.Fatal(err)
 			}
 		}
-		survey(3)
+		collect(3)
 		c.stop(2)
 		c.produce(1)
 		n.leaders.SetFaults(1, leaders.Faults{1: leaders.Corrupt})
 		n.leaders.SetFaults(2, leaders.Faults{1: leaders.Corrupt})
 		eventually(t, "node 3 is down", func() bool { return !n.Up(3) })
-		if got := n.remedy(c.topic, 0); !strings.HasPrefix(got, "start node 3") {
+		if got := advice.ForPartition(c.topic, 0, n.leaders, n.Up); !strings.HasPrefix(got, "start node 3") {
 			t.Errorf("remedy = %q, want the advice to start node 3", got)
 		}
-		survey(1)
+		collect(1)
 		for node, want := range map[int32]string{1: "", 3: "keeping node 3 loses the committed offsets 30 to 30, which node 1 has"} {
 			r.partitions = nil
 			r.decide(map[metadata.PartitionID]int32{id: node}, func(*metadata.Partition) batch.Term { return 0 })

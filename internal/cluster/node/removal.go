@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -62,13 +63,13 @@ func (n *Node) removeNext() {
 		case err == nil, errors.Is(err, context.Canceled):
 		case errors.Is(err, seglog.ErrSync):
 			n.env.Fatal(err)
-		case isDiskFull(err):
+		case datadir.IsDiskFull(err):
 			n.space.ReportFull(err)
 			_ = n.shedIndexes(groups[i]) // the removal reports a bad directory
 			postponed = append(postponed, groups[i])
 		default:
 			n.env.Logger.Error("failed to remove files of deleted topic; retrying at next start",
-				"dir", n.groupConfig(groups[i], [16]byte{}, -1).Dir, "error", err)
+				"dir", n.dir.GroupConfig(groups[i], [16]byte{}, -1).Dir, "error", err)
 		}
 	}
 
@@ -84,17 +85,17 @@ func (n *Node) removeNext() {
 // removeGroups deletes Raft groups and returns one result for each. committed is a metadata index
 // that covers the deletion of their topics.
 func (n *Node) removeGroups(groups []seglog.GroupID, committed seglog.Index) []error {
-	if _, err := n.state.SetCommit(metadataGroup, committed); err != nil {
+	if _, err := n.dir.State.SetCommit(metadataGroup, committed); err != nil {
 		return slices.Repeat([]error{err}, len(groups))
 	}
 	configs := make([]raftlog.Config, len(groups))
 	for i, g := range groups {
-		configs[i] = n.groupConfig(g, [16]byte{}, -1)
+		configs[i] = n.dir.GroupConfig(g, [16]byte{}, -1)
 	}
 	errs := raftlog.DeleteGroups(n.running, configs)
 	for i, g := range groups {
 		if errs[i] == nil {
-			n.state.ReleaseTombstone(g)
+			n.dir.State.ReleaseTombstone(g)
 		}
 	}
 	return errs

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -24,7 +25,7 @@ func restartWatched(t *testing.T, c *testCluster, disk *memfs.FS, deleted *metad
 	c.logs = make([]logBuffer, len(c.nodes))
 	c.fs[0] = errfs.Wrap(disk, onOp(func(op errfs.Op) {
 		for _, p := range deleted.Partitions {
-			if op.Kind == errfs.OpMkdirAll && strings.Contains(op.Path, groupName(seglog.GroupID(p.Group))) {
+			if op.Kind == errfs.OpMkdirAll && strings.Contains(op.Path, datadir.GroupName(seglog.GroupID(p.Group))) {
 				t.Errorf("deleted replica %s is created", op.Path)
 			}
 		}
@@ -44,17 +45,16 @@ func restartWatched(t *testing.T, c *testCluster, disk *memfs.FS, deleted *metad
 // commit index, as older versions do.
 func deleteOffline(t *testing.T, disk vfs.FS, topic *metadata.Topic) {
 	t.Helper()
-	n := &Node{env: env(t, disk, 0), cfg: config}
-	state, report, err := raftlog.OpenState(disk, config.Dir, n.env.Boot)
-	if err = errors.Join(err, n.readIdentity()); err != nil {
+	dir := dirOn(disk, 0)
+	_, err := dir.OpenState()
+	if err = errors.Join(err, dir.ReadIdentity()); err != nil {
 		t.Fatal(err)
 	}
-	n.setState(state, report.SameBoot)
 	var configs []raftlog.Config
 	for p := range topic.Partitions {
-		configs = append(configs, n.partitionConfig(topic, int32(p)))
+		configs = append(configs, dir.PartitionConfig(topic, int32(p)))
 	}
-	if err := errors.Join(errors.Join(raftlog.DeleteGroups(t.Context(), configs)...), state.Close()); err != nil {
+	if err := errors.Join(errors.Join(raftlog.DeleteGroups(t.Context(), configs)...), dir.Close()); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -184,11 +184,11 @@ func TestTombstonesAreDropped(t *testing.T) {
 			awaitRemoval(t, n)
 		}
 		for term := range uint64(20_000) { // more than 1 MiB of records forces a rewrite
-			if _, err := n.state.SetVote(stays, 100+term, 0); err != nil {
+			if _, err := n.dir.State.SetVote(stays, 100+term, 0); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if groups := n.state.Groups(); len(groups) != 2 {
+		if groups := n.dir.State.Groups(); len(groups) != 2 {
 			t.Errorf("restart %t: the state file has %d groups, want 2", restart, len(groups))
 		}
 		closeNode(t, n)

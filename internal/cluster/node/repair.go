@@ -14,11 +14,12 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
+	"github.com/oncemq/oncemq/internal/cluster/advice"
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
-	"github.com/oncemq/oncemq/internal/storage/wal"
 )
 
 const (
@@ -174,7 +175,7 @@ func (n *Node) offlineByCorruption(s *storedLog) (*partition.Replica, bool) {
 		return nil, false
 	}
 	err := p.Status().Offline
-	return p, isCorruption(err) || isUnreadable(err)
+	return p, datadir.IsCorruption(err) || datadir.IsUnreadable(err)
 }
 
 // repairReplica takes the next step of a case.
@@ -227,12 +228,12 @@ func (n *Node) attemptPatch(s *storedLog, c *repairCase) {
 	n.reportPatch(s, patched, err)
 	c.backoff = min(max(2*c.backoff, faultInterval), patchBackoffMax)
 	c.due, c.silent, c.reason = monotonic.Now().Add(c.backoff), b.silent, cmp.Or(err, s.openErr, errNoIntactEntryFollows)
-	if !isDiskFull(err) {
+	if !datadir.IsDiskFull(err) {
 		c.failures++
 	}
 	switch {
 	case n.running.Err() != nil || s.reopening:
-	case offline && (s.log != nil || patched != raftlog.Patched{} || err == nil && isUnreadable(s.openErr)):
+	case offline && (s.log != nil || patched != raftlog.Patched{} || err == nil && datadir.IsUnreadable(s.openErr)):
 		s.reopening = n.reopenOffline(s, p) == nil
 	case n.findings(s) > 0:
 		n.members.scheduler.Wake(s.cfg.Identity.Group) // a corrupt leader transfers leadership
@@ -346,7 +347,7 @@ func (n *Node) escalate(s *storedLog, c *repairCase) {
 	if s.cfg.Identity.Group == metadataGroup {
 		if hopeless && !c.escalated && len(c.silent) > 0 && !slices.Contains(slices.Collect(maps.Values(c.silent)), true) {
 			c.escalated = true
-			s.logger.Error("metadata group cannot be patched; stop this node, and "+replaceDiskAdvice, "error", c.reason)
+			s.logger.Error("metadata group cannot be patched; stop this node, and "+advice.ReplaceDisk, "error", c.reason)
 		}
 		return
 	}
@@ -362,19 +363,15 @@ func (n *Node) escalate(s *storedLog, c *repairCase) {
 	}
 }
 
-// replaceDiskAdvice says how to repair corruption that concerns a whole node.
-const replaceDiskAdvice = "if the other nodes of the cluster are intact, empty the data directory (keep a copy) and run the " +
-	"same command: the node is then rebuilt from them, which needs a finalized cluster (`oncemq cluster finalize`)"
-
 // withRepairAdvice adds to an error of Open what an operator can do about it, if anything.
 func (n *Node) withRepairAdvice(err error) error {
-	if isA[*wal.CorruptionError](err) {
-		return fmt.Errorf("%w; %s", err, n.corruptWALAdvice())
+	if datadir.IsCorruptWAL(err) {
+		return fmt.Errorf("%w; %s", err, n.dir.CorruptWALAdvice())
 	}
-	if !errors.Is(err, ErrCorrupt) || n.cfg.PeerListener == nil {
+	if !errors.Is(err, datadir.ErrCorrupt) || n.cfg.PeerListener == nil {
 		return err
 	}
-	return fmt.Errorf("%w; %s", err, replaceDiskAdvice)
+	return fmt.Errorf("%w; %s", err, advice.ReplaceDisk)
 }
 
 // openMetadataLog opens the log of the metadata group. If it is corrupt, it first patches the log
@@ -408,15 +405,15 @@ func (n *Node) openMetadataLog(ctx context.Context, cfg raftlog.Config, logger *
 			continue
 		}
 		before := err
-		if log, err = n.openGroup(cfg, logger); !isCorruption(err) && !isUnreadable(err) {
+		if log, err = n.openGroup(cfg, logger); !datadir.IsCorruption(err) && !datadir.IsUnreadable(err) {
 			return log, err
 		}
 		if s = n.repair.logs.get(metadataGroup); err.Error() != before.Error() {
 			failures, since = 0, monotonic.Now()
 		}
 	}
-	if !isCorruption(err) {
-		err = fmt.Errorf("%w: %w", ErrCorrupt, err)
+	if !datadir.IsCorruption(err) {
+		err = fmt.Errorf("%w: %w", datadir.ErrCorrupt, err)
 	}
 	return nil, fmt.Errorf("%w; patching failed: %s", err, reason.Error())
 }

@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
@@ -40,7 +41,7 @@ func (c *corruptible) awaitPatched(nodes ...int) {
 
 // replicaID returns the ID of node i's replica of the partition.
 func (c *corruptible) replicaID(i int) seglog.ReplicaID {
-	recorded, _ := c.nodes[i].state.Group(1)
+	recorded, _ := c.nodes[i].dir.State.Group(1)
 	return recorded.Replica
 }
 
@@ -291,7 +292,7 @@ func TestUnpatchableNodeSaysToEmptyTheDirectory(t *testing.T) {
 		} {
 			c.fs[2] = intact.KillClone()
 			rewriteFile(t, c.fs[2], name, corrupt)
-			if err := c.start(2); !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), "empty the data directory") {
+			if err := c.start(2); !errors.Is(err, datadir.ErrCorrupt) || !strings.Contains(err.Error(), "empty the data directory") {
 				t.Errorf("start with corrupt %s = %v, want ErrCorrupt with advice", name, err)
 			}
 		}
@@ -464,7 +465,7 @@ func TestSlowLenderDelaysOnlyOnePatch(t *testing.T) {
 		var slow atomic.Bool
 		c.stop(1)
 		c.fs[1] = errfs.Wrap(c.fs[1], onOp(func(op errfs.Op) {
-			if slow.Load() && op.Kind == errfs.OpRead && strings.Contains(op.Path, groupName(1)) && strings.HasSuffix(op.Path, ".log") {
+			if slow.Load() && op.Kind == errfs.OpRead && strings.Contains(op.Path, datadir.GroupName(1)) && strings.HasSuffix(op.Path, ".log") {
 				<-time.After(slowLoan) // virtual time
 			}
 		}))

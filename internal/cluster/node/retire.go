@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/base/workqueue"
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/reconciler"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
@@ -42,8 +43,8 @@ func (n *Node) vacate(j job, next seglog.ReplicaID, logger *slog.Logger) error {
 			workqueue.Signal(n.faults.report)
 		}
 	}
-	recorded, _ := n.state.Group(group)
-	cfg := n.groupConfig(group, j.topic.topic.ID, j.partition)
+	recorded, _ := n.dir.State.Group(group)
+	cfg := n.dir.GroupConfig(group, j.topic.topic.ID, j.partition)
 	switch {
 	case recorded.Live && recorded.Replica != next:
 		return n.retire(j.id(), cfg)
@@ -69,11 +70,11 @@ func (n *Node) retire(id metadata.PartitionID, cfg raftlog.Config) error {
 		if err = raftlog.DeleteGroups(n.running, []raftlog.Config{cfg})[0]; err == nil {
 			n.moves.removed.Add(1)
 			logger.Info("deleted replica that has left its partition")
-		} else if isDiskFull(err) {
+		} else if datadir.IsDiskFull(err) {
 			_ = n.shedIndexes(cfg.Identity.Group) // the retry reports a bad directory
 		}
 	case reconciler.SetAside:
-		dir := filepath.Join(n.groupsDir(), fmt.Sprintf(asideFormat, uint64(cfg.Identity.Group), metadata.IncarnationOf(replica)))
+		dir := filepath.Join(n.dir.GroupsDir(), fmt.Sprintf(asideFormat, uint64(cfg.Identity.Group), metadata.IncarnationOf(replica)))
 		err = raftlog.SetAside(cfg, dir)
 		n.moves.hasAside.Store(true)
 		if err == nil {
@@ -81,7 +82,7 @@ func (n *Node) retire(id metadata.PartitionID, cfg raftlog.Config) error {
 			logger.Info("set replica aside until it is rebuilt", "dir", dir)
 		}
 	default:
-		return fmt.Errorf("%w: %w in %s; not removing it", ErrCorrupt, errUnknownReplica, cfg.Dir)
+		return fmt.Errorf("%w: %w in %s; not removing it", datadir.ErrCorrupt, errUnknownReplica, cfg.Dir)
 	}
 	workqueue.Signal(n.moves.sweep)
 	return err
@@ -98,10 +99,10 @@ func (n *Node) leaveSlot(j job, err error, logger *slog.Logger) error {
 		n.placer.release(j)
 	case errors.Is(err, seglog.ErrSync):
 		return err
-	case isCorruption(err):
+	case datadir.IsCorruption(err):
 		logger.Error("orphaned partition directory; not removing it", "error", err)
 	case !errors.Is(err, context.Canceled):
-		if isDiskFull(err) {
+		if datadir.IsDiskFull(err) {
 			n.space.ReportFull(err)
 		}
 		logger.Error("failed to remove replica that has left its partition; retrying", "error", err)
@@ -132,7 +133,7 @@ func (n *Node) runSweeps() {
 
 func (n *Node) sweepAside() error {
 	n.moves.hasAside.Store(false)
-	names, err := n.env.FS.List(n.groupsDir())
+	names, err := n.env.FS.List(n.dir.GroupsDir())
 	if err != nil {
 		return err
 	}
@@ -150,11 +151,11 @@ func (n *Node) sweepAside() error {
 	for _, name := range names {
 		group, incarnation, _ := parseAside(name)
 		replica := metadata.ReplicaID(n.NodeID(), incarnation)
-		if recorded, _ := n.state.Group(group); recorded.Live && recorded.Replica == replica && !view.GroupDeleted(uint64(group)) {
+		if recorded, _ := n.dir.State.Group(group); recorded.Live && recorded.Replica == replica && !view.GroupDeleted(uint64(group)) {
 			continue // still being set aside
 		}
 		if id, live := partitions[group]; live && view.Tombstoned(id, replica) || view.GroupDeleted(uint64(group)) {
-			errs = append(errs, raftlog.RemoveAside(n.env.FS, filepath.Join(n.groupsDir(), name)))
+			errs = append(errs, raftlog.RemoveAside(n.env.FS, filepath.Join(n.dir.GroupsDir(), name)))
 		}
 	}
 	return errors.Join(errs...)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
@@ -180,7 +181,7 @@ func (s *scrubber) scrub(stored *storedLog, first seglog.Index) {
 		return // closed meanwhile
 	}
 	s.report(stored, segmentErr, snapshotErr)
-	if isCorruption(snapshotErr) {
+	if datadir.IsCorruption(snapshotErr) {
 		n.setBadSnapshot(stored, first, true)
 		n.faults.add(newSuspect(stored.cfg.Identity, stored.log, stored.logger))
 	}
@@ -189,7 +190,7 @@ func (s *scrubber) scrub(stored *storedLog, first seglog.Index) {
 // report logs and counts the results of scrubbing a log's files.
 func (s *scrubber) report(stored *storedLog, results ...error) {
 	for _, err := range results {
-		if isCorruption(err) {
+		if datadir.IsCorruption(err) {
 			s.node.repair.scrub.findings.Add(1)
 			stored.logger.Error("scrubber found corruption", "error", err)
 		} else if err != nil && !errors.Is(err, seglog.ErrOutOfRange) && !errors.Is(err, fs.ErrClosed) {
@@ -234,7 +235,7 @@ func (s *scrubber) save() {
 		_, err = file.WriteAt(s.at.encode(), 0)
 		err = errors.Join(err, file.Close())
 	}
-	if err != nil && !isDiskFull(err) {
+	if err != nil && !datadir.IsDiskFull(err) {
 		s.node.events.Warn("failed to save the scrubber's position", "error", err)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"path/filepath"
 
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -42,7 +43,7 @@ func (s *scrubber) scrubPrefix(stored *storedLog) {
 			return
 		}
 		s.report(stored, err)
-		if isCorruption(err) {
+		if datadir.IsCorruption(err) {
 			n.faults.add(newSuspect(stored.cfg.Identity, stored.log, stored.logger))
 			n.members.scheduler.Wake(stored.cfg.Identity.Group) // a corrupt leader transfers leadership
 		}

@@ -122,7 +122,7 @@ func TestAddPartitions(t *testing.T) {
 		}
 		time.Sleep(30 * time.Second)
 		for i, n := range c.nodes {
-			if left, err := n.env.FS.List(n.groupsDir()); err != nil || len(left) != 1 {
+			if left, err := n.env.FS.List(n.dir.GroupsDir()); err != nil || len(left) != 1 {
 				t.Errorf("node %d still has group directories %v, %v", i+1, left, err)
 			}
 		}

@@ -243,7 +243,7 @@ func TestSleepingPartitionExpiresDataAndIsDeleted(t *testing.T) {
 		eventually(t, "the replicas are gone", func() bool {
 			return !slices.ContainsFunc(c.nodes, func(n *Node) bool {
 				awake, asleep := n.members.scheduler.Counts()
-				return awake+asleep > 0 || n.state.HasReplica(1)
+				return awake+asleep > 0 || n.dir.State.HasReplica(1)
 			})
 		})
 	})

@@ -9,6 +9,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
@@ -34,7 +35,7 @@ const waitingForSpace = "disk full; waiting for free space to start"
 func (n *Node) retryWithSpace(ctx context.Context, step func() error) error {
 	for waiting := false; ; {
 		err := step()
-		if !isDiskFull(err) {
+		if !datadir.IsDiskFull(err) {
 			if waiting {
 				n.reportWaiting("")
 			}
@@ -150,7 +151,7 @@ func (n *Node) reopenReplica(j job, p *partition.Replica) {
 // Without any free space this node cannot store the metadata entry that would tell it.
 func (r *rescue) shedDeleted() {
 	n := r.node
-	groups := n.state.Groups()
+	groups := n.dir.State.Groups()
 	var request []byte
 	for _, g := range groups[:min(len(groups), deletedGroupsMax)] {
 		request = binary.BigEndian.AppendUint64(request, uint64(g))
@@ -179,7 +180,7 @@ func (r *rescue) logShedFailure(err error) {
 
 // shedIndexes calls raftlog.ShedIndexes for a Raft group of a deleted topic.
 func (n *Node) shedIndexes(g seglog.GroupID) error {
-	return raftlog.ShedIndexes(n.groupConfig(g, [16]byte{}, -1), raftgroup.MaxIndex)
+	return raftlog.ShedIndexes(n.dir.GroupConfig(g, [16]byte{}, -1), raftgroup.MaxIndex)
 }
 
 func (n *Node) serveDeletedGroups(body []byte) (reply []byte, err error) {

@@ -6,9 +6,9 @@ import (
 	"net"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/advice"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/planner"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
@@ -43,7 +43,7 @@ func (n *Node) Status(ctx context.Context, arguments adminapi.StatusArguments) (
 	for i := range s.Partitions {
 		p := &s.Partitions[i]
 		t, _ := view.ByName(p.Topic)
-		if remedy := n.remedy(t, p.Partition); remedy != "" {
+		if remedy := advice.ForPartition(t, p.Partition, n.leaders, n.Up); remedy != "" {
 			p.WaitsFor += "; as a last resort, " + remedy
 		}
 		if !arguments.Details {
@@ -66,7 +66,7 @@ func (n *Node) describeNodes(view *metadata.View, reports nodeReports) []adminap
 	nodes := make([]adminapi.Node, len(members))
 	for i, m := range members {
 		nodes[i] = adminapi.Node{ID: m.ID, PeerAddress: m.Address, State: adminapi.NodeState(m.State)}
-		if b, ok := view.Broker(m.ID); ok && !n.isOfOriginal(b) {
+		if b, ok := view.Broker(m.ID); ok && !n.dir.IsOfOriginal(b) {
 			nodes[i].Address, nodes[i].Rack = net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port))), b.Rack
 		}
 		if r, ok := reports[m.ID]; ok {
@@ -94,7 +94,7 @@ func (n *Node) explainDecommissions(nodes []adminapi.Node, reports nodeReports) 
 		case stranded[node.ID] > 0:
 			nodes[i].WaitsFor = fmt.Sprintf("a spare node for %d of its replicas: start or add a node, or raise partition.max.per.node", stranded[node.ID])
 		case len(down) > 0 && !quorum.Settled():
-			nodes[i].WaitsFor = nameNodes(down) + " to come up and vote on the metadata"
+			nodes[i].WaitsFor = advice.NameNodes(down) + " to come up and vote on the metadata"
 		}
 	}
 }
@@ -217,27 +217,18 @@ func waitsFor(p adminapi.Partition, known Leadership, reports nodeReports) strin
 	down := slices.DeleteFunc(slices.Clone(needed), func(id int32) bool { _, up := reports[id]; return up })
 	switch behind := without(needed, known.InSync); {
 	case len(down) > 0:
-		return nameNodes(down) + " to come up"
+		return advice.NameNodes(down) + " to come up"
 	case len(known.Offline) > 0:
-		return "the offline replica on " + nameNodes(known.Offline)
+		return "the offline replica on " + advice.NameNodes(known.Offline)
 	case len(known.Corrupt) > 0:
-		return "the repair of corrupt data on " + nameNodes(known.Corrupt)
+		return "the repair of corrupt data on " + advice.NameNodes(known.Corrupt)
 	case !known.Ready:
 		return "an election"
 	case len(behind) > 0:
-		return nameNodes(behind) + " to catch up"
+		return advice.NameNodes(behind) + " to catch up"
 	}
 	if len(p.Removing) > 0 {
 		return "the verification of the replicas that stay"
 	}
 	return "the membership change to commit"
-}
-
-// nameNodes returns "node 1" or "nodes 1,2".
-func nameNodes(ids []int32) string {
-	list := strings.ReplaceAll(strings.Trim(fmt.Sprint(slices.Sorted(slices.Values(ids))), "[]"), " ", ",")
-	if len(ids) == 1 {
-		return "node " + list
-	}
-	return "nodes " + list
 }

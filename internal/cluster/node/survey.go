@@ -8,83 +8,16 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/leaders"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/survey"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
-	"github.com/oncemq/oncemq/internal/consumergroup/store"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
-
-// A survey asks a node what its replicas have stored, which needs no leader.
-
-// surveyedMax limits the partitions in one call, to about 1 MiB of response.
-const surveyedMax = 4000
-
-// logEnd is the position of the last entry of a log.
-type logEnd struct {
-	Term  batch.Term   `json:"term"`
-	Index seglog.Index `json:"index"`
-}
-
-// compare orders logs as Raft's elections do.
-func (e logEnd) compare(other logEnd) int {
-	return cmp.Or(cmp.Compare(e.Term, other.Term), cmp.Compare(e.Index, other.Index))
-}
-
-func endOfLog(log *seglog.Log) (end logEnd, err error) {
-	end.Index = log.LastIndex()
-	end.Term, err = log.Term(end.Index)
-	return end, err
-}
-
-// surveyRequest is the request of callSurvey.
-type surveyRequest struct {
-	// Applied is the metadata index that the node must apply first.
-	Applied    seglog.Index           `json:"applied"`
-	Partitions []metadata.PartitionID `json:"partitions"`
-	// Verify, unless 0, has the replicas verified for this metadata.Placement.Revision; see verify.go.
-	// A verification for an earlier revision may be of any age, and does not count.
-	Verify uint64 `json:"verify,omitempty"`
-}
-
-// surveyedReplica is a row of the response to callSurvey. Only ID is set if the replica is not open
-// yet, and nothing about its log or membership if it is offline.
-type surveyedReplica struct {
-	ID seglog.ReplicaID `json:"id"`
-	// Fault is the node's verdict. Release 0.2.0 sends only Offline, and verifies nothing.
-	Fault   leaders.Fault `json:"fault,omitempty"`
-	Offline bool          `json:"offline,omitempty"`
-	// Unverified means that the requested verification has not ended.
-	Unverified bool `json:"unverified,omitempty"`
-
-	End  logEnd       `json:"end"`
-	Next batch.Offset `json:"next"`
-	Term batch.Term   `json:"term"`
-	// HighWatermark is the offset below which the replica knows its records to be committed.
-	HighWatermark batch.Offset `json:"high_watermark"`
-	// Resumed means that the partition may have stored records since its metadata.Placement.Forced.
-	Resumed bool `json:"resumed,omitempty"`
-	// Voters and Outgoing are the replica's membership, as of MembersIndex.
-	Voters       []seglog.ReplicaID `json:"voters"`
-	Outgoing     []seglog.ReplicaID `json:"outgoing,omitempty"`
-	MembersIndex seglog.Index       `json:"members_index"`
-}
-
-// commitsRequest is the request of callCommitsBeyond.
-type commitsRequest struct {
-	// Offsets are the partitions of __consumer_offsets to read.
-	Offsets []int32        `json:"offsets"`
-	Ends    []partitionEnd `json:"ends"`
-}
-
-type partitionEnd struct {
-	metadata.PartitionID
-	Next batch.Offset `json:"next"`
-}
 
 // askNode calls a method with JSON bodies on a node, which may be this one.
 func askNode[Response any](ctx context.Context, n *Node, node int32, method uint8, request any) (response Response, err error) {
@@ -107,16 +40,16 @@ func askNode[Response any](ctx context.Context, n *Node, node int32, method uint
 
 // serveSurvey serves callSurvey, callCommitsBeyond, callMetadataEnd and callFaultyReplicas.
 func (n *Node) serveSurvey(ctx context.Context, method uint8, body []byte) ([]byte, error) {
-	var survey surveyRequest
-	var commits commitsRequest
+	var request survey.Request
+	var commits survey.CommitsRequest
 	var applied seglog.Index
 	var response any
 	var err error
 	switch {
 	case method == callMetadataEnd:
 		response, err = n.serveMetadataEnd(body)
-	case method == callSurvey && json.Unmarshal(body, &survey) == nil && len(survey.Partitions) <= surveyedMax:
-		response, err = n.surveyReplicas(ctx, survey)
+	case method == callSurvey && json.Unmarshal(body, &request) == nil && len(request.Partitions) <= survey.PartitionsMax:
+		response, err = n.surveyReplicas(ctx, request)
 	case method == callCommitsBeyond && json.Unmarshal(body, &commits) == nil:
 		response, err = n.commitsBeyond(ctx, commits)
 	case method == callFaultyReplicas && json.Unmarshal(body, &applied) == nil:
@@ -132,8 +65,8 @@ func (n *Node) serveSurvey(ctx context.Context, method uint8, body []byte) ([]by
 
 // survey returns a row for each partition of a request from a node, which may be this one. If that
 // node gives no verdict on a replica, the one that it has last reported stands in.
-func (n *Node) survey(ctx context.Context, node int32, request surveyRequest) ([]surveyedReplica, error) {
-	rows, err := askNode[[]surveyedReplica](ctx, n, node, callSurvey, request)
+func (n *Node) survey(ctx context.Context, node int32, request survey.Request) ([]survey.Replica, error) {
+	rows, err := askNode[[]survey.Replica](ctx, n, node, callSurvey, request)
 	if err != nil || len(rows) != len(request.Partitions) {
 		return nil, cmp.Or(err, errMalformedCall)
 	}
@@ -151,11 +84,11 @@ func (n *Node) survey(ctx context.Context, node int32, request surveyRequest) ([
 }
 
 // surveyReplicas returns a row for each partition of the request.
-func (n *Node) surveyReplicas(ctx context.Context, request surveyRequest) ([]surveyedReplica, error) {
+func (n *Node) surveyReplicas(ctx context.Context, request survey.Request) ([]survey.Replica, error) {
 	if err := n.metadata.WaitApplied(ctx, request.Applied); err != nil {
 		return nil, err
 	}
-	rows := make([]surveyedReplica, len(request.Partitions))
+	rows := make([]survey.Replica, len(request.Partitions))
 	for i, id := range request.Partitions {
 		rows[i].ID = n.placer.replicaID(id) // before the replica, which may be replaced meanwhile
 		r, open := n.Partition(id.Topic, id.Partition)
@@ -171,12 +104,12 @@ func (n *Node) surveyReplicas(ctx context.Context, request surveyRequest) ([]sur
 			continue
 		}
 		status := r.Status() // before the end of the log, which is then not below it
-		end, err := endOfLog(log)
+		end, err := datadir.EndOfLog(log)
 		if err != nil {
 			return nil, err
 		}
 		m := r.Membership()
-		rows[i] = surveyedReplica{
+		rows[i] = survey.Replica{
 			ID: rows[i].ID, Fault: rows[i].Fault, Unverified: unverified,
 			End: end, Next: log.NextOffset(), Term: status.Term, HighWatermark: status.HighWatermark,
 			Voters: m.Voters, Outgoing: m.Outgoing, MembersIndex: m.Index,
@@ -209,35 +142,25 @@ func (n *Node) faultyReplicas(ctx context.Context, applied seglog.Index) (groups
 	return groups, nil
 }
 
-// commitsBeyond returns up to adminapi.ListedMax committed offsets above the given ends.
-func (n *Node) commitsBeyond(ctx context.Context, request commitsRequest) (beyond []adminapi.CommitBeyond, _ error) {
-	view, commits := n.Topics(), store.CommitsByPartition{}
-	ends := map[store.Partition]int64{}
-	for _, end := range request.Ends {
-		if t, ok := view.ByID(end.Topic); ok {
-			p := store.Partition{Topic: t.Name, Index: end.Partition}
-			commits[p], ends[p] = store.NewCommits(p, t.ID), int64(end.Next)
-		}
-	}
+// commitsBeyond serves callCommitsBeyond.
+func (n *Node) commitsBeyond(ctx context.Context, request survey.CommitsRequest) ([]adminapi.CommitBeyond, error) {
+	view := n.Topics()
 	offsets, exists := view.ByName(metadata.OffsetsTopic)
-	for _, index := range request.Offsets {
-		if !exists {
-			return nil, metadata.ErrUnknownTopic
+	return n.cfg.FindCommits(view, request.Ends, func(visit func([]byte, batch.Header) error) error {
+		for _, index := range request.Offsets {
+			if !exists {
+				return metadata.ErrUnknownTopic
+			}
+			if err := n.readStoredBatches(ctx, offsets, index, visit); err != nil {
+				return fmt.Errorf("read %s/%d: %w", offsets.Name, index, err)
+			}
 		}
-		if err := n.replayStoredCommits(ctx, offsets, index, commits); err != nil {
-			return nil, fmt.Errorf("read %s/%d: %w", offsets.Name, index, err)
-		}
-	}
-	for p, found := range commits {
-		for _, c := range found.Clamp(0, 0, ends[p]) {
-			beyond = append(beyond, adminapi.CommitBeyond{Group: c.Group, Topic: p.Topic, Partition: p.Index, Committed: c.From, NextOffset: c.To})
-		}
-	}
-	return beyond[:min(len(beyond), adminapi.ListedMax)], nil
+		return nil
+	})
 }
 
-// replayStoredCommits reads the whole local log of a partition of __consumer_offsets.
-func (n *Node) replayStoredCommits(ctx context.Context, offsets *metadata.Topic, index int32, commits store.CommitsByPartition) error {
+// readStoredBatches reads the whole local log of a partition of __consumer_offsets.
+func (n *Node) readStoredBatches(ctx context.Context, offsets *metadata.Topic, index int32, visit func([]byte, batch.Header) error) error {
 	var log *seglog.Log
 	if r, open := n.Partition(offsets.ID, index); open {
 		log = r.Segments()
@@ -253,13 +176,11 @@ func (n *Node) replayStoredCommits(ctx context.Context, offsets *metadata.Topic,
 		from += seglog.Index(len(entries))
 		for _, e := range entries {
 			h, ok := batch.ParseHeader(e.Data)
-			if e.Kind != seglog.KindBatch || !ok || h.Codec() != 0 {
+			if e.Kind != seglog.KindBatch || !ok {
 				continue
 			}
-			for r, err := range record.All(e.Data[batch.HeaderSize:], h) {
-				if err == nil {
-					commits.Replay(store.Record{Key: r.Key, Value: r.Value})
-				}
+			if err := visit(e.Data, h); err != nil {
+				return err
 			}
 		}
 	}

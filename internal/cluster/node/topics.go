@@ -185,7 +185,7 @@ func (n *Node) defaultReplication() int16 {
 func (n *Node) expectedBrokers() []metadata.Broker {
 	view := n.Topics()
 	brokers := view.StayingBrokers()
-	for _, founder := range n.cluster.founders {
+	for _, founder := range n.dir.Founders() {
 		member, known := view.Node(founder)
 		if _, registered := view.Broker(founder); !registered && (!known || member.State.Staying()) {
 			brokers = append(brokers, metadata.Broker{ID: founder})

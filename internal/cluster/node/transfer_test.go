@@ -58,7 +58,7 @@ func TestDrainTransfersAllLeadership(t *testing.T) {
 			if led := leading(n, topic); led > 0 {
 				t.Errorf("node %d leads %d partitions after Drain, want 0", i+1, led)
 			}
-			if n.metadata.Leadership().Leader == n.metadataReplica() {
+			if n.metadata.Leadership().Leader == n.dir.MetadataReplica() {
 				t.Errorf("node %d leads the metadata group after Drain", i+1)
 			}
 			start := time.Now()

@@ -3,20 +3,16 @@ package node
 import (
 	"fmt"
 	"io"
-	"path/filepath"
 
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // walDiskDivisor limits the WAL to 5% of the disk.
 const walDiskDivisor = 20
 
-func (n *Node) groupDir(g seglog.GroupID) string { return filepath.Join(n.groupsDir(), groupName(g)) }
-
 // replayWAL writes back what a crash has left only in the WAL. It does so whatever wal.bytes is now.
 func (n *Node) replayWAL() error {
-	report, err := n.state.ReplayWAL(n.groupDir)
+	report, err := n.dir.State.ReplayWAL(n.dir.GroupDir)
 	if report.Groups > 0 {
 		n.env.Logger.Info("replayed write-ahead log", "partitions", report.Groups, "bytes", report.Bytes)
 	}
@@ -25,18 +21,6 @@ func (n *Node) replayWAL() error {
 			"if they were moved, put them back and restart",
 			"segments", report.Missing)
 	}
-	return err
-}
-
-// openStateOffline opens the state file for a command that changes a stopped node.
-func (n *Node) openStateOffline() error {
-	state, report, err := raftlog.OpenState(n.env.FS, n.cfg.Dir, n.env.Boot)
-	if err != nil {
-		return err
-	}
-	n.setState(state, report.SameBoot)
-	state.Claim() // the command's records must not hide a restored directory
-	_, err = state.ReplayWAL(n.groupDir)
 	return err
 }
 

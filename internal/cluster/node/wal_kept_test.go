@@ -7,6 +7,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
+	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -24,7 +26,7 @@ type movedSegment struct {
 func crashAndMoveSegment(t *testing.T) movedSegment {
 	c := crashWithWAL(t)
 	group := seglog.GroupID(c.topics["whole"].Partitions[0].Group)
-	m := movedSegment{c, t, filesOf(t, c.fs, group, ".log")[0], filepath.Join(config.Dir, "unreplayed-"+groupName(group))}
+	m := movedSegment{c, t, filesOf(t, c.fs, group, ".log")[0], filepath.Join(config.Dir, "unreplayed-"+datadir.GroupName(group))}
 	m.rename(c.fs, m.segment, m.segment+".bak")
 	return m
 }
@@ -36,12 +38,6 @@ func (m movedSegment) rename(fs vfs.FS, from, to string) {
 
 func (m movedSegment) putBack(fs vfs.FS) { m.rename(fs, m.segment+".bak", m.segment) }
 
-func (m movedSegment) replay(fs vfs.FS) *Node {
-	n := &Node{env: env(m.t, fs, 2), cfg: config}
-	mustSucceed(m.t, n.openStateOffline())
-	return n
-}
-
 // crashesOfReplay starts a node on m.fs, and returns its disk after a kill and after a power loss at
 // each step of the replay.
 func (m movedSegment) crashesOfReplay() (disks []*memfs.FS) {
@@ -51,7 +47,7 @@ func (m movedSegment) crashesOfReplay() (disks []*memfs.FS) {
 			disks = append(disks, m.fs.KillClone(), m.fs.CrashClone(50, rng))
 		}
 	}))
-	mustSucceed(m.t, m.replay(fs).state.Close())
+	mustSucceed(m.t, replayedDir(m.t, fs, 2).Close())
 	closeNode(m.t, open(m.t, m.fs, 2))
 	return append(disks, m.fs.CrashClone(0, nil))
 }
@@ -60,7 +56,7 @@ func (m movedSegment) crashesOfReplay() (disks []*memfs.FS) {
 func (m movedSegment) wantRecords(fs vfs.FS, want int) {
 	t := m.t
 	t.Helper()
-	found, err := Inspect(env(t, fs, 3), config.Dir)
+	found, err := offline.Inspect(offlineEnv(fs, 3), config.Dir)
 	mustSucceed(t, err)
 	if g := found.Groups[4]; !g.Opens || int(g.Next) != want {
 		t.Fatalf("Inspect = %+v, want %d records", g, want)
@@ -148,7 +144,7 @@ func TestKeptRecordsOutlastOtherRepairs(t *testing.T) {
 		},
 		"accept-loss --wal": func(t *testing.T, m movedSegment) {
 			corruptFrame(t, m.fs, "gap 3")
-			_, err := DiscardWAL(env(t, m.fs, 2), config.Dir, confirmedWAL)
+			_, err := offline.DiscardWAL(offlineEnv(m.fs, 2), config.Dir, confirmedWAL)
 			mustSucceed(t, err)
 		},
 	} {
@@ -168,10 +164,10 @@ func TestRecordsBeforeLostFrameAreKept(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		m := crashAndMoveSegment(t)
 		corruptFrame(t, m.fs, "whole 4")
-		_, err := DiscardWAL(env(t, m.fs, 2), config.Dir, confirmedWAL)
+		_, err := offline.DiscardWAL(offlineEnv(m.fs, 2), config.Dir, confirmedWAL)
 		mustSucceed(t, err)
 		m.putBack(m.fs)
-		_, err = DiscardCorrupt(env(t, m.fs, 2), config.Dir, "whole", 0, confirmed)
+		_, err = offline.DiscardCorrupt(offlineEnv(m.fs, 2), config.Dir, "whole", 0, confirmed, confirmed)
 		mustSucceed(t, err)
 		m.wantRecords(m.fs, 4)
 	})
@@ -187,7 +183,7 @@ func TestCorruptOrOutdatedKeptRecordsAreNotReplayed(t *testing.T) {
 		for _, corrupt := range [][]byte{nil, intact[:50], bytes.Replace(intact, []byte("whole 5"), []byte("WHOLE 5"), 1), bytes.Repeat(intact, 3)} {
 			fs := m.fs.KillClone()
 			mustSucceed(t, vfs.ReplaceFile(fs, m.kept, corrupt))
-			plan, err := DiscardCorrupt(env(t, fs, 2), config.Dir, "whole", 0, confirmed)
+			plan, err := offline.DiscardCorrupt(offlineEnv(fs, 2), config.Dir, "whole", 0, confirmed, confirmed)
 			if err != nil || plan.Partition.Loss.First() != 2 {
 				t.Fatalf("DiscardCorrupt = %+v, %v, want a loss from offset 2", plan, err)
 			}
@@ -203,12 +199,12 @@ func TestOpenLogHasNoKeptRecords(t *testing.T) {
 		m := crashAndMoveSegment(t)
 		replayed := m.fs.KillClone()
 		m.putBack(replayed)
-		mustSucceed(t, m.replay(replayed).state.Close())
-		n := m.replay(m.fs)
-		defer n.state.Close()
+		mustSucceed(t, replayedDir(m.t, replayed, 2).Close())
+		dir := replayedDir(m.t, m.fs, 2)
+		defer dir.Close()
 		mustSucceed(t, vfs.ReplaceFile(m.fs, m.segment, content(t, replayed, m.segment)))
 		topic := m.topics["whole"]
-		log, _, err := raftlog.OpenGroup(n.groupConfig(seglog.GroupID(topic.Partitions[0].Group), topic.ID, 0))
+		log, _, err := raftlog.OpenGroup(dir.GroupConfig(seglog.GroupID(topic.Partitions[0].Group), topic.ID, 0))
 		mustSucceed(t, err)
 		mustSucceed(t, log.Close())
 		if _, err := m.fs.CrashClone(0, nil).Open(m.kept); err == nil {

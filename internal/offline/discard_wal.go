@@ -1,13 +1,12 @@
-package node
+package offline
 
 import (
 	"errors"
 	"fmt"
-	"slices"
 
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
-	"github.com/oncemq/oncemq/internal/storage/wal"
 )
 
 // WALDiscardPlan describes what DiscardWAL does.
@@ -27,57 +26,49 @@ type WALDiscardPlan struct {
 // DiscardWAL accepts the loss of the invalid frames of a corrupt write-ahead log, on the only node of
 // a cluster. Nothing shows whose records they held. So every partition that opens marks its producers
 // as possibly expired, and committed offsets beyond its end move back. It passes the plan to confirm,
-// and executes it if that returns nil. It uses only env.FS and env.Boot.
+// and executes it if that returns nil.
 //
-// It changes nothing if the WAL is not corrupt, or with ErrCorrupt if the cluster has other nodes or
+// It changes nothing if the WAL is not corrupt, or with datadir.ErrCorrupt if the cluster has other nodes or
 // the metadata is corrupt. After any other error or a crash, repeat the call unless Inspect finds
 // the WAL intact.
 func DiscardWAL(env Env, dir string, confirm func(WALDiscardPlan) error) (WALDiscardPlan, error) {
-	n := &Node{env: env, cfg: Config{Dir: dir}}
-	plan, err := n.discardWAL(confirm)
-	if n.state != nil {
-		err = errors.Join(err, n.state.Close())
-	}
-	if n.lock != nil {
-		err = errors.Join(err, n.lock.Close())
-	}
-	if err != nil {
-		return plan, fmt.Errorf("%s: %w", dir, classify(err))
+	d := newDirectory(env, dir)
+	plan, err := d.discardWAL(confirm)
+	if err = d.finish(err); err != nil {
+		return plan, fmt.Errorf("%s: %w", dir, err)
 	}
 	return plan, nil
 }
 
-func (n *Node) discardWAL(confirm func(WALDiscardPlan) error) (plan WALDiscardPlan, _ error) {
-	view, err := n.lockAndReadTopics()
+func (d *directory) discardWAL(confirm func(WALDiscardPlan) error) (plan WALDiscardPlan, _ error) {
+	view, err := d.lockAndReadTopics()
 	if err != nil {
 		return plan, err
 	}
-	switch plan.Replay, err = n.state.PreviewWAL(); {
+	switch plan.Replay, err = d.State.PreviewWAL(); {
 	case err == nil:
 		return plan, errors.New("the write-ahead log is not corrupt: nothing to discard")
-	case !isA[*wal.CorruptionError](err):
+	case !datadir.IsCorruptWAL(err):
 		return plan, err
-	case !n.isOnlyNode():
-		return plan, fmt.Errorf("%w; accept-loss does not apply to a node of a larger cluster: %s", err, n.corruptWALAdvice())
+	case !d.IsOnlyNode():
+		return plan, fmt.Errorf("%w; accept-loss does not apply to a node of a larger cluster: %s", err, d.CorruptWALAdvice())
 	}
 	plan.Corruption = err.Error()
-	if err := n.planWALDiscard(view, &plan); err != nil {
+	if err := d.planWALDiscard(view, &plan); err != nil {
 		return plan, err
 	}
 	if err := confirm(plan); err != nil {
 		return plan, err
 	}
-	state, report, err := raftlog.OpenState(n.env.FS, n.cfg.Dir, n.env.Boot)
-	if err != nil {
+	if _, err := d.OpenState(); err != nil {
 		return plan, err
 	}
-	n.setState(state, report.SameBoot)
-	return plan, state.DiscardWAL(n.groupDir, func() error { return n.markPossibleLoss(view, plan.Partitions) })
+	return plan, d.State.DiscardWAL(d.GroupDir, func() error { return d.markPossibleLoss(view, plan.Partitions) })
 }
 
-func (n *Node) planWALDiscard(view *metadata.View, plan *WALDiscardPlan) error {
+func (d *directory) planWALDiscard(view *metadata.View, plan *WALDiscardPlan) error {
 	found := Inspection{Groups: make([]GroupInspection, 1)} // without the metadata group
-	n.inspectTopics(view, &found)
+	d.inspectTopics(view, &found)
 	for _, p := range found.Groups[1:] {
 		if p.Deleted {
 			continue
@@ -105,7 +96,7 @@ func (n *Node) planWALDiscard(view *metadata.View, plan *WALDiscardPlan) error {
 		clamped = append(clamped, &plan.Partitions[i])
 	}
 	for index := range int32(len(offsets.Partitions)) {
-		complete, err := n.planClamps(clamped, offsets, index)
+		complete, err := d.planClamps(clamped, offsets, index)
 		if err != nil && !errors.Is(err, errOffsetsCorrupt) {
 			return err
 		}
@@ -122,47 +113,20 @@ func (p GroupInspection) losesNoStoredRecord() bool {
 }
 
 // markPossibleLoss executes the plans of DiscardWAL. It may be repeated.
-func (n *Node) markPossibleLoss(view *metadata.View, plans []DiscardPlan) error {
+func (d *directory) markPossibleLoss(view *metadata.View, plans []DiscardPlan) error {
 	for _, plan := range plans {
 		p := plan.Partition
 		topic, _ := view.ByName(p.Topic)
-		err := n.clampOffsets(plan)
+		err := d.clampOffsets(plan)
 		if err == nil && p.Salvageable {
-			err = n.discardEntries(topic, p, nil)
+			err = d.discardEntries(topic, p, nil)
 		}
 		if err == nil {
-			err = raftlog.RaiseWatermarks(n.offlineConfig(topic, p.Partition))
+			err = raftlog.RaiseWatermarks(d.logConfig(topic, p.Partition))
 		}
 		if err != nil {
 			return fmt.Errorf("%s/%d: %w", p.Topic, p.Partition, err)
 		}
 	}
 	return nil
-}
-
-// isOnlyNode reports whether the stored metadata shows that the cluster has no other node. The
-// metadata cannot be stale then, because this node is its only member.
-func (n *Node) isOnlyNode() bool {
-	if !n.cluster.identity.MultiNode() {
-		return true
-	}
-	cfg := n.metadataConfig()
-	end, err := raftlog.ReadEnd(cfg)
-	if err != nil || !end.Members.Equal(raftlog.Members{Voters: []uint64{uint64(cfg.Identity.Replica)}}) || raftlog.Inspect(cfg).Err != nil {
-		return false
-	}
-	view, err := n.readTopics()
-	return err == nil && !slices.ContainsFunc(view.Nodes(), func(other metadata.Node) bool {
-		return other.ID != n.NodeID() && other.State != metadata.NodeRemoved
-	})
-}
-
-// corruptWALAdvice says what an operator can do about a corrupt write-ahead log.
-func (n *Node) corruptWALAdvice() string {
-	if !n.isOnlyNode() {
-		return "acknowledged records of any partition may be missing on this node; " + replaceDiskAdvice +
-			"; if no other node has its data, keep this directory and run `oncemq restore` with a backup"
-	}
-	return "acknowledged records of any partition may be missing: restore a backup, or run `oncemq accept-loss " + n.cfg.Dir +
-		" --wal`; but if wal/ was only moved or is not mounted, put it back"
 }

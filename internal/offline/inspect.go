@@ -1,14 +1,13 @@
-package node
+package offline
 
 import (
 	"cmp"
 	"errors"
 	"fmt"
-	"io"
-	"path/filepath"
 	"slices"
-	"strings"
 
+	"github.com/oncemq/oncemq/internal/cluster/advice"
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
@@ -81,60 +80,55 @@ type GroupInspection struct {
 	wholeLoss raftlog.Loss
 }
 
-// Inspect validates a whole data directory as a start would, without changing it. It uses only
-// env.FS and env.Boot. Corruption is reported in the result; the errors are ErrInUse,
-// raftlog.ErrNoState, ErrNewerFormat and those of the file system.
+// Inspect validates a whole data directory as a start would, without changing it. Corruption is reported in the result; the errors are datadir.ErrInUse,
+// raftlog.ErrNoState, datadir.ErrNewerFormat and those of the file system.
 func Inspect(env Env, dir string) (Inspection, error) {
-	n := &Node{env: env, cfg: Config{Dir: dir}}
-	result, err := n.inspect()
-	if n.lock != nil {
-		err = errors.Join(err, n.lock.Close())
-	}
-	if err != nil {
-		return Inspection{}, fmt.Errorf("inspect data directory %s: %w", dir, classify(err))
+	d := newDirectory(env, dir)
+	result, err := d.inspect()
+	if err = d.finish(err); err != nil {
+		return Inspection{}, fmt.Errorf("inspect data directory %s: %w", dir, err)
 	}
 	return result, nil
 }
 
-func (n *Node) inspect() (Inspection, error) {
+func (d *directory) inspect() (Inspection, error) {
 	var result Inspection
-	if err := n.lockExisting(); err != nil {
+	if err := d.LockExisting(); err != nil {
 		return result, err
 	}
-	identityErr := n.readIdentity()
-	result.MultiNode = identityErr == nil && n.cluster.identity.MultiNode()
-	state, report, err := raftlog.ReadState(n.env.FS, n.cfg.Dir, n.env.Boot)
-	if isCorruption(err) {
+	identityErr := d.ReadIdentity()
+	result.MultiNode = identityErr == nil && d.Identity.MultiNode()
+	err := d.ReadState()
+	if datadir.IsCorruption(err) {
 		result.Problems = []string{err.Error()}
 		return result, nil
 	}
 	if err != nil {
 		return result, err
 	}
-	n.setState(state, report.SameBoot)
-	result.Cluster, result.Node = n.ClusterID(), n.NodeID()
-	if isCorruption(identityErr) {
+	result.Cluster, result.Node = d.ClusterID(), d.NodeID()
+	if datadir.IsCorruption(identityErr) {
 		result.Problems = []string{identityErr.Error()}
 		return result, nil
 	} else if identityErr != nil {
 		return result, identityErr
 	}
-	if result.Replay, err = state.PreviewWAL(); isCorruption(err) {
-		result.Problems, result.WALAdvice = []string{err.Error()}, n.corruptWALAdvice()
+	if result.Replay, err = d.State.PreviewWAL(); datadir.IsCorruption(err) {
+		result.Problems, result.WALAdvice = []string{err.Error()}, d.CorruptWALAdvice()
 	} else if err != nil {
 		return result, err
 	}
-	view, err := n.readTopics()
-	if isNewer(err) {
+	view, err := d.ReadTopics()
+	if datadir.IsNewer(err) {
 		return result, err
 	}
-	own := n.inspectGroup(n.metadataConfig())
+	own := d.inspectGroup(d.MetadataConfig())
 	result.Groups = []GroupInspection{own}
 	if problem := cmp.Or(own.OpenError, errorText(err)); problem != "" {
 		result.Problems = append(result.Problems, "metadata group: "+problem)
 	}
 	if err == nil {
-		n.inspectTopics(view, &result)
+		d.inspectTopics(view, &result)
 	}
 	return result, nil
 }
@@ -146,60 +140,12 @@ func errorText(err error) string {
 	return err.Error()
 }
 
-// lockExisting locks a data directory that has a state file. A directory without LOCK is a copy
-// that no process holds, and is left unchanged.
-func (n *Node) lockExisting() error {
-	names, err := n.env.FS.List(n.cfg.Dir)
-	if err != nil {
-		return err
-	}
-	if !slices.ContainsFunc(names, func(name string) bool { return strings.HasPrefix(name, "state-") }) {
-		return raftlog.ErrNoState
-	}
-	if !slices.Contains(names, lockName) {
-		return nil
-	}
-	n.lock, err = n.takeLock()
-	return err
-}
-
-func (n *Node) takeLock() (io.Closer, error) {
-	return n.env.FS.Lock(filepath.Join(n.cfg.Dir, lockName))
-}
-
-// readTopics replays the metadata log, up to the first corruption if there is any.
-func (n *Node) readTopics() (*metadata.View, error) { return n.replayMetadata(raftlog.ReadGroup) }
-
-// replayMetadata replays the entries of the metadata log that read visits.
-func (n *Node) replayMetadata(read func(raftlog.Config, func(seglog.Entry) error) (raftlog.Snapshot, error)) (*metadata.View, error) {
-	var commands [][]byte
-	base, err := read(n.metadataConfig(), func(e seglog.Entry) error {
-		if e.Kind == seglog.KindCommand {
-			commands = append(commands, slices.Clone(e.Data))
-		}
-		return nil
-	})
-	if err != nil {
-		return nil, err
-	}
-	state, err := metadata.Parse(base.Body)
-	if err != nil {
-		return nil, err
-	}
-	for _, c := range commands {
-		if _, err := state.Apply(c); err != nil {
-			return nil, err
-		}
-	}
-	return state.View(), nil
-}
-
-func (n *Node) inspectTopics(view *metadata.View, result *Inspection) {
-	live := liveGroups(view)
+func (d *directory) inspectTopics(view *metadata.View, result *Inspection) {
+	live := datadir.LiveGroups(view)
 	for _, t := range view.All() {
 		for i, p := range t.Partitions {
-			recorded, _ := n.state.Group(seglog.GroupID(p.Group))
-			wanted, _ := p.Placement().On(n.NodeID())
+			recorded, _ := d.State.Group(seglog.GroupID(p.Group))
+			wanted, _ := p.Placement().On(d.NodeID())
 			warn := func(text string) { result.Warnings = append(result.Warnings, fmt.Sprintf("%s/%d %s", t.Name, i, text)) }
 			switch {
 			case recorded.Live && view.Tombstoned(metadata.PartitionID{Topic: t.ID, Partition: int32(i)}, recorded.Replica):
@@ -207,8 +153,8 @@ func (n *Node) inspectTopics(view *metadata.View, result *Inspection) {
 			case recorded.Live && slices.Contains(p.Placement().Lost, recorded.Replica):
 				warn("is being rebuilt; the next start sets its files aside")
 			case recorded.Live || wanted != 0 && wanted == recorded.Replica:
-				result.Groups = append(result.Groups, n.inspectPartition(t, int32(i)))
-			case wanted > recorded.Replica && metadata.IncarnationOf(wanted) >= n.admitted():
+				result.Groups = append(result.Groups, d.inspectPartition(t, int32(i)))
+			case wanted > recorded.Replica && metadata.IncarnationOf(wanted) >= d.Identity.Admitted():
 				warn("has not been created yet; the next start creates it")
 			}
 		}
@@ -216,39 +162,36 @@ func (n *Node) inspectTopics(view *metadata.View, result *Inspection) {
 	slices.SortStableFunc(result.Groups[1:], func(a, b GroupInspection) int {
 		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
 	})
-	for _, g := range n.state.Groups() {
-		switch known, _ := n.state.Group(g); {
+	for _, g := range d.State.Groups() {
+		switch known, _ := d.State.Group(g); {
 		case !known.Live || live[g]:
 		case view.GroupDeleted(uint64(g)):
 			result.Groups = append(result.Groups, GroupInspection{
-				Group: g, Dir: relativeGroupDir(g), Deleted: true, Unfinished: []string{"delete"},
+				Group: g, Dir: datadir.RelativeGroupDir(g), Deleted: true, Unfinished: []string{"delete"},
 			})
 		default:
-			result.Warnings = append(result.Warnings, relativeGroupDir(g)+" is an orphaned partition directory; a start does not remove it")
+			result.Warnings = append(result.Warnings, datadir.RelativeGroupDir(g)+" is an orphaned partition directory; a start does not remove it")
 		}
 	}
 }
 
-// relativeGroupDir returns a Raft group's directory, relative to the data directory.
-func relativeGroupDir(g seglog.GroupID) string { return filepath.Join(groupsName, groupName(g)) }
-
-func (n *Node) inspectPartition(t *metadata.Topic, partition int32) GroupInspection {
-	result := n.inspectGroup(n.offlineConfig(t, partition))
+func (d *directory) inspectPartition(t *metadata.Topic, partition int32) GroupInspection {
+	result := d.inspectGroup(d.logConfig(t, partition))
 	result.Topic, result.TopicID, result.Partition, result.Replicas = t.Name, t.ID, partition, len(t.Partitions[partition].Replicas)
-	if !n.holdsOnlyReplica(t, partition) {
-		result.Advice = cmp.Or(result.Advice, n.adviseOnReplicated(t, partition))
+	if !d.HoldsOnlyReplica(t, partition) {
+		result.Advice = cmp.Or(result.Advice, advice.OnReplicated(t, partition, d.NodeID()))
 	}
 	return result
 }
 
-func (n *Node) inspectGroup(cfg raftlog.Config) GroupInspection {
+func (d *directory) inspectGroup(cfg raftlog.Config) GroupInspection {
 	found := raftlog.Inspect(cfg)
-	result := GroupInspection{Group: cfg.Identity.Group, Dir: relativeGroupDir(cfg.Identity.Group)}
+	result := GroupInspection{Group: cfg.Identity.Group, Dir: datadir.RelativeGroupDir(cfg.Identity.Group)}
 	result.Opens, result.OpenError = found.Err == nil, errorText(found.Err)
 	result.Findings, result.TornBytes, result.LacksStart = found.Log.Findings, found.Log.TornBytes, found.LacksStart
 	result.Salvageable, result.Loss, result.LogStart = found.Salvageable, found.Loss, found.LogStart
 	result.wholeLoss = found.Loss
-	result.Loss.Keys = raftlog.Subtract(found.Loss.Keys, []raftlog.OffsetRange{{Next: keyFloor(found.KeyState)}})
+	result.Loss.Keys = raftlog.Subtract(found.Loss.Keys, []raftlog.OffsetRange{{Next: datadir.KeyFloor(found.KeyState)}})
 	result.Segments, result.Snapshots = len(found.Log.Segments), len(found.Snapshots)
 	result.Next = max(found.LogStart, found.Log.NextOffset)
 	result.addPrefix(cfg, found.Prefix)

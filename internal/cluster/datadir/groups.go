@@ -1,0 +1,131 @@
+package datadir
+
+import (
+	"cmp"
+	"fmt"
+	"path/filepath"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keyrules"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// MetadataGroup is the ID of the Raft group that holds the cluster metadata. Logs call it raft0.
+const MetadataGroup = 0
+
+// GroupName returns the name of a Raft group's directory.
+func GroupName(g seglog.GroupID) string { return fmt.Sprintf("%016x", uint64(g)) }
+
+// RelativeGroupDir returns a Raft group's directory, relative to the data directory.
+func RelativeGroupDir(g seglog.GroupID) string { return filepath.Join(groupsName, GroupName(g)) }
+
+// GroupsDir returns the path that holds the directories of all Raft groups.
+func (d *Dir) GroupsDir() string { return filepath.Join(d.Path, groupsName) }
+
+// GroupDir returns the path of a Raft group's directory.
+func (d *Dir) GroupDir(g seglog.GroupID) string { return filepath.Join(d.GroupsDir(), GroupName(g)) }
+
+// LiveGroups returns the metadata group and the Raft groups of all topics.
+func LiveGroups(view *metadata.View) map[seglog.GroupID]bool {
+	owned := map[seglog.GroupID]bool{MetadataGroup: true}
+	for _, t := range view.All() {
+		for _, p := range t.Partitions {
+			owned[seglog.GroupID(p.Group)] = true
+		}
+	}
+	return owned
+}
+
+// GroupConfig returns the directory, identity and segment settings of a Raft group. The replica ID
+// is the one in the state file, or 0.
+func (d *Dir) GroupConfig(group seglog.GroupID, topic [16]byte, partition int32) raftlog.Config {
+	recorded, _ := d.State.Group(group)
+	return raftlog.Config{
+		FS:  d.FS,
+		Dir: d.GroupDir(group),
+		Identity: seglog.Identity{
+			Cluster: d.State.Node().Cluster, Group: group, Replica: recorded.Replica,
+			Topic: topic, Partition: partition,
+		},
+		State:          d.State,
+		SameBoot:       d.SameBoot,
+		SegmentBytes:   d.SegmentBytes,
+		SegmentEntries: d.SegmentEntries,
+	}
+}
+
+// PartitionConfig returns the log configuration of a partition, with the replica ID of GroupConfig.
+func (d *Dir) PartitionConfig(t *metadata.Topic, partition int32) raftlog.Config {
+	cfg := d.GroupConfig(seglog.GroupID(t.Partitions[partition].Group), t.ID, partition)
+	cfg.InitialSnapshot = initialSnapshot(cfg.Identity, initialVoters(t.Partitions[partition].Placement()),
+		dedupe.New(t.Rules, t.ExpiryFloor).AppendTo(nil))
+	return cfg
+}
+
+// MetadataConfig returns the log configuration of the metadata group.
+func (d *Dir) MetadataConfig() raftlog.Config {
+	cfg := d.GroupConfig(MetadataGroup, [16]byte{}, -1)
+	cfg.Identity.Replica = cmp.Or(cfg.Identity.Replica, d.MetadataReplica())
+	cfg.InitialSnapshot = initialSnapshot(cfg.Identity, initialVoters(d.FoundingPlacement()), metadata.New().AppendTo(nil))
+	return cfg
+}
+
+// MetadataReplica returns the ID of this disk's replica of the metadata group.
+func (d *Dir) MetadataReplica() seglog.ReplicaID {
+	return metadata.ReplicaID(d.NodeID(), d.Identity.Admitted())
+}
+
+// Founders returns the nodes in the metadata group's initial snapshot, ascending.
+func (d *Dir) Founders() []int32 {
+	voters := make([]int32, d.Identity.FounderCount())
+	for i := range voters {
+		voters[i] = int32(i) + 1
+	}
+	return voters
+}
+
+// FoundingPlacement returns the first placement of the metadata group.
+func (d *Dir) FoundingPlacement() metadata.Placement {
+	return metadata.Partition{Replicas: d.Founders()}.Placement()
+}
+
+// initialSnapshot returns the snapshot from which a Raft group starts. voters must be ascending. It
+// is the same on all replicas, since it derives from the metadata or, for the metadata group, from
+// the founding voters.
+func initialSnapshot(id seglog.Identity, voters []uint64, body []byte) *raftlog.Snapshot {
+	return &raftlog.Snapshot{
+		Cluster: id.Cluster, Group: id.Group,
+		Index: 1, Term: 1,
+		Members: raftlog.Members{Voters: voters},
+		Body:    body,
+	}
+}
+
+// initialVoters returns the voters of a Raft group's initial snapshot.
+func initialVoters(p metadata.Placement) []uint64 {
+	voters := make([]uint64, len(p.Initial))
+	for i, id := range p.Initial {
+		voters[i] = uint64(id)
+	}
+	return voters
+}
+
+// AsReplicaIDs converts the members of a stored Raft configuration.
+func AsReplicaIDs(ids []uint64) (replicas []seglog.ReplicaID) {
+	for _, id := range ids {
+		replicas = append(replicas, seglog.ReplicaID(id))
+	}
+	return replicas
+}
+
+// KeyFloor returns the key floor of an encoded key state, or 0 if that is invalid.
+func KeyFloor(encoded []byte) batch.Offset {
+	state, err := keyrules.ParseState(encoded)
+	if err != nil {
+		return 0
+	}
+	return state.Floor()
+}
