@@ -42,7 +42,7 @@ var nodeBugs = []nodeBug{
 		"internal/server/groups/offsetfetch.go":  {{"find := c.ConfirmedResolver(c.Ctx)", "find := c.Resolver(c.Ctx)"}},
 	}, "OffsetFetch returned an offset of a deleted topic", 30},
 	{"nodes: a retried config change is applied again", overlay{
-		"internal/cluster/controller/controller.go": {{"if p.after == 0 {", "if true {"}},
+		"internal/cluster/controller/statemachine.go": {{"if p.after == 0 {", "if true {"}},
 	}, "the config history is not linearizable", 30},
 	{"nodes: retention follows the leader's clock and settings", overlay{
 		"internal/cluster/node/retention.go": {{"voters := n.deciders(p, topic, l.index)", "voters := []int32{p.self}"}},

@@ -28,10 +28,10 @@ type commandHistory struct {
 }
 
 type appliedCommand struct {
-	digest      commandDigest
-	index       seglog.Index
-	rejected    error
-	startNumber uint32
+	digest          commandDigest
+	index           seglog.Index
+	rejected        error
+	producerIDBlock uint32
 }
 
 func newCommandHistory(since seglog.Index) commandHistory {
@@ -39,7 +39,7 @@ func newCommandHistory(since seglog.Index) commandHistory {
 }
 
 func (h *commandHistory) record(digest commandDigest, index seglog.Index, result metadata.Result) {
-	applied := appliedCommand{digest: digest, index: index, rejected: result.Rejected, startNumber: result.ProducerIDBlock}
+	applied := appliedCommand{digest: digest, index: index, rejected: result.Rejected, producerIDBlock: result.ProducerIDBlock}
 	h.order, h.latest[digest] = append(h.order, applied), applied
 	if len(h.order) <= maxHistory {
 		return
@@ -55,7 +55,7 @@ func (h *commandHistory) record(digest commandDigest, index seglog.Index, result
 // is false only if it certainly was not.
 func (h *commandHistory) lookup(digest commandDigest, after seglog.Index) (o outcome, found bool) {
 	if applied, ok := h.latest[digest]; ok && applied.index > after {
-		return outcome{result: metadata.Result{Rejected: applied.rejected, ProducerIDBlock: applied.startNumber}}, true
+		return outcome{result: metadata.Result{Rejected: applied.rejected, ProducerIDBlock: applied.producerIDBlock}}, true
 	}
 	if after < h.since {
 		return outcome{err: ErrOutcomeUnknown}, true

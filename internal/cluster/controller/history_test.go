@@ -45,7 +45,7 @@ func TestRetriedCommandIsProposedOnce(t *testing.T) {
 		before := m.Applied()
 		var proposals []*Proposal
 		for range copies {
-			p, err := m.proposeAsync(set("1"), after)
+			p, err := m.submit(set("1"), after)
 			must(t, err)
 			proposals = append(proposals, p)
 		}

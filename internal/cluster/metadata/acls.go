@@ -16,26 +16,6 @@ const (
 	ACLsPerCommandMax = 200
 )
 
-// CreateACLs adds all its ACLs or none. An ACL that exists counts as added.
-type CreateACLs struct {
-	ACLs []acl.ACL `json:"acls"`
-}
-
-// DeleteACLs removes those of its ACLs that exist.
-type DeleteACLs struct {
-	ACLs []acl.ACL `json:"acls"`
-}
-
-// SetACLMode sets the cluster's mode.
-type SetACLMode struct {
-	Mode acl.Mode `json:"mode"`
-	// Caller, if set, must be able to change the mode again, or the command is rejected with
-	// ErrLockOut. It is nil for a super user of the proposing node's configuration.
-	Caller *acl.Client `json:"caller,omitempty"`
-	// Initial makes the command do nothing if a mode was ever set.
-	Initial bool `json:"initial,omitempty"`
-}
-
 // ACLs returns the cluster's ACLs. The pointer changes only when they do.
 func (v *View) ACLs() *acl.Set { return v.acls }
 
@@ -44,6 +24,11 @@ func (v *View) ACLMode() acl.Mode { return cmp.Or(v.aclMode, acl.Off) }
 
 // HasACLMode reports whether the mode was ever set.
 func (v *View) HasACLMode() bool { return v.aclMode != "" }
+
+// CreateACLs adds all its ACLs or none. An ACL that exists counts as added.
+type CreateACLs struct {
+	ACLs []acl.ACL `json:"acls"`
+}
 
 func (c *CreateACLs) apply(s *State) Result { return s.updateView(c.update) }
 
@@ -67,6 +52,11 @@ func (v *View) addACLs(list []acl.ACL) error {
 	return nil
 }
 
+// DeleteACLs removes those of its ACLs that exist.
+type DeleteACLs struct {
+	ACLs []acl.ACL `json:"acls"`
+}
+
 func (c *DeleteACLs) apply(s *State) Result { return s.updateView(c.update) }
 
 func (c *DeleteACLs) update(v *View) error {
@@ -80,6 +70,16 @@ func (c *DeleteACLs) update(v *View) error {
 		v.acls = v.acls.Without(a)
 	}
 	return nil
+}
+
+// SetACLMode sets the cluster's mode.
+type SetACLMode struct {
+	Mode acl.Mode `json:"mode"`
+	// Caller, if set, must be able to change the mode again, or the command is rejected with
+	// ErrLockOut. It is nil for a super user of the proposing node's configuration.
+	Caller *acl.Client `json:"caller,omitempty"`
+	// Initial makes the command do nothing if a mode was ever set.
+	Initial bool `json:"initial,omitempty"`
 }
 
 func (c *SetACLMode) apply(s *State) Result { return s.updateView(c.update) }

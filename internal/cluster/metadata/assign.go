@@ -47,7 +47,7 @@ func Assign(brokers []Broker, load Loads, partitions int32, replication int16) (
 	case partitions < 1 || partitions > PartitionsPerTopicMax:
 		return nil, fmt.Errorf("%w: %d, must be 1 to %d", ErrInvalidPartitions, partitions, PartitionsPerTopicMax)
 	}
-	p := newPlacement(brokers, load)
+	p := newAssigner(brokers, load)
 	chosen := make([][]*candidate, partitions)
 	for i := range chosen {
 		chosen[i] = p.choose(int(replication))
@@ -63,8 +63,8 @@ func Assign(brokers []Broker, load Loads, partitions int32, replication int16) (
 	return assignment, nil
 }
 
-// placement is the state of one Assign call.
-type placement struct {
+// assigner is the state of one Assign call.
+type assigner struct {
 	nodes []*candidate
 	racks []int // replicas of the current partition on each rack
 	// turn rotates the order among equally loaded nodes, so that single-partition topics do not all
@@ -82,8 +82,8 @@ type candidate struct {
 	led map[*candidate][][]*candidate
 }
 
-func newPlacement(brokers []Broker, load Loads) *placement {
-	p := &placement{}
+func newAssigner(brokers []Broker, load Loads) *assigner {
+	p := &assigner{}
 	racks := map[string]int{}
 	for _, b := range slices.SortedFunc(slices.Values(brokers), func(a, b Broker) int { return cmp.Compare(a.ID, b.ID) }) {
 		rack, known := racks[b.Rack]
@@ -99,7 +99,7 @@ func newPlacement(brokers []Broker, load Loads) *placement {
 }
 
 // choose picks the nodes of one partition.
-func (p *placement) choose(replication int) []*candidate {
+func (p *assigner) choose(replication int) []*candidate {
 	clear(p.racks)
 	for _, c := range p.nodes {
 		c.taken = false
@@ -124,7 +124,7 @@ func (p *placement) choose(replication int) []*candidate {
 }
 
 // best returns the candidate with the smallest key, breaking ties by turn.
-func (p *placement) best(of []*candidate, key func(*candidate) (int, int)) *candidate {
+func (p *assigner) best(of []*candidate, key func(*candidate) (int, int)) *candidate {
 	n := len(p.nodes)
 	return slices.MinFunc(of, func(a, b *candidate) int {
 		a1, a2 := key(a)
@@ -142,7 +142,7 @@ func makePreferred(replicas []*candidate, leader *candidate) {
 
 // balanceLeaders shifts preferred leadership along chains of nodes that share partitions, until no
 // chain ends at a node with at least two leaders fewer than its start.
-func (p *placement) balanceLeaders(chosen [][]*candidate) {
+func (p *assigner) balanceLeaders(chosen [][]*candidate) {
 	for _, replicas := range chosen {
 		recordLed(replicas)
 	}
@@ -174,7 +174,7 @@ func (c *candidate) ledWith(follower *candidate) []*candidate {
 
 // shiftLeadership finds one such chain by breadth-first search, and reports whether it found one.
 // Its cost does not depend on the number of partitions.
-func (p *placement) shiftLeadership() bool {
+func (p *assigner) shiftLeadership() bool {
 	for _, from := range p.nodes {
 		// via is the partition through which the search reached each node.
 		via := map[*candidate][]*candidate{from: nil}

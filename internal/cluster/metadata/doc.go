@@ -5,6 +5,29 @@
 // in the same order and so has the same State. The package uses no clock, randomness, file or lock;
 // the proposer puts times and random values into the command.
 //
+// A node encodes a Command and proposes it. When the entry commits, each node's controller calls
+// Apply, publishes State.View to the request handlers, and returns the Result to the proposer. A
+// node opens the Raft groups of the topics in the View and removes those for which
+// View.GroupDeleted is true. AppendTo writes the metadata group's snapshot, and Parse reads it at
+// startup. The table in command.go lists all commands and says how to add one.
+//
+// # Moving replicas
+//
+// The metadata cannot change the members of another Raft group, because that group must agree on
+// them in its own log. Joins, disk replacements, repairs and reassignments therefore change only
+// the wanted replicas of a Placement. The group's leader changes its members to match, and reports
+// them. For example, a partition moves from nodes 1, 2 and 3 to nodes 1, 2 and 4 like this:
+//
+//   - Reassign puts a new replica on node 4 into Wanted and raises the Revision. All four replicas
+//     are now live. Node 3 keeps its files, since its vote may still be needed.
+//   - The partition's leader adds the new replica, waits until it has caught up, and makes it a
+//     voter in place of the one on node 3.
+//   - ReportMembers records the new voters. The replica on node 3 is neither wanted nor a member,
+//     so it gets its tombstone, and node 3 may delete its files.
+//
+// A report of an older revision is ignored, because a later revision may have made the leader add a
+// member that the report does not show.
+//
 // Invariants:
 //
 //  1. The same commands in the same order produce the same results and byte-identical states
@@ -25,13 +48,4 @@
 //     disk. It gets its tombstone only from a report of the current revision that shows it is no
 //     member (moves.go).
 //  10. A disk or replica is given up only if each of its Raft groups keeps a majority.
-//
-// Joins, disk replacements, repairs and reassignments only change a Placement's wanted replicas.
-// The group's leader changes its members to match, and reports them.
-//
-// A node encodes a Command and proposes it. When the entry commits, each node's metadata loop calls
-// Apply, publishes State.View to the request handlers, and returns the Result to the proposer. A
-// node opens the Raft groups of the topics in the View and removes those for which
-// View.GroupDeleted is true. AppendTo writes the metadata group's snapshot, and Parse reads it at
-// startup.
 package metadata

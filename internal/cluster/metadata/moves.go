@@ -21,22 +21,6 @@ type Move struct {
 	Pinned bool `json:"pinned,omitempty"`
 }
 
-// Reassign starts all of its moves or none. A replica that is still live keeps its ID.
-type Reassign struct {
-	Moves []Move `json:"moves"`
-	// Unbalanced are nodes that now await balancing, and Balanced those that no longer do.
-	Unbalanced []int32 `json:"unbalanced,omitempty"`
-	Balanced   []int32 `json:"balanced,omitempty"`
-}
-
-// Rebuild gives up a partition's replica. A new one on the same node takes its place in Wanted. It
-// does nothing if the replica is given up already. It is rejected with ErrMajorityAtRisk while
-// another replica of the partition is rebuilt, or if the others are no majority.
-type Rebuild struct {
-	PartitionID
-	Replica seglog.ReplicaID `json:"replica"`
-}
-
 // Report is a Raft group's membership outside of a joint configuration. The leader must have read
 // Revision from confirmed metadata, and committed an entry after that in the same term. No leader
 // then adds a replica that this revision does not want.
@@ -47,12 +31,6 @@ type Report struct {
 	Index    seglog.Index       `json:"index"`
 	Voters   []seglog.ReplicaID `json:"voters"`
 	Learners []seglog.ReplicaID `json:"learners,omitempty"`
-}
-
-// ReportMembers records reports, and gives a tombstone to each replica that is neither wanted nor a
-// member. It ignores reports of another revision, of an older membership and of deleted topics.
-type ReportMembers struct {
-	Reports []Report `json:"reports"`
 }
 
 // CheckMove returns the reason why a Reassign with only this move would be rejected, or nil.
@@ -100,6 +78,14 @@ func (v *View) checkCancel(p Placement) error {
 		}
 	}
 	return nil
+}
+
+// Reassign starts all of its moves or none. A replica that is still live keeps its ID.
+type Reassign struct {
+	Moves []Move `json:"moves"`
+	// Unbalanced are nodes that now await balancing, and Balanced those that no longer do.
+	Unbalanced []int32 `json:"unbalanced,omitempty"`
+	Balanced   []int32 `json:"balanced,omitempty"`
 }
 
 func (c *Reassign) apply(s *State) Result { return s.applyEdit(c.edit) }
@@ -154,6 +140,14 @@ func (e *edit) replicasOn(p Placement, nodes []int32) []seglog.ReplicaID {
 	return replicas
 }
 
+// Rebuild gives up a partition's replica. A new one on the same node takes its place in Wanted. It
+// does nothing if the replica is given up already. It is rejected with ErrMajorityAtRisk while
+// another replica of the partition is rebuilt, or if the others are no majority.
+type Rebuild struct {
+	PartitionID
+	Replica seglog.ReplicaID `json:"replica"`
+}
+
 func (c *Rebuild) apply(s *State) Result { return s.applyEdit(c.edit) }
 
 func (c *Rebuild) edit(e *edit) error {
@@ -173,6 +167,12 @@ func (c *Rebuild) edit(e *edit) error {
 	p.replace(node, e.incarnation())
 	e.place(c.PartitionID, p)
 	return nil
+}
+
+// ReportMembers records reports, and gives a tombstone to each replica that is neither wanted nor a
+// member. It ignores reports of another revision, of an older membership and of deleted topics.
+type ReportMembers struct {
+	Reports []Report `json:"reports"`
 }
 
 func (c *ReportMembers) apply(s *State) Result { return s.applyEdit(c.edit) }

@@ -49,46 +49,6 @@ type Node struct {
 	Loss DiskLoss `json:"loss,omitempty"`
 }
 
-// JoinNode adds a node, as an observer of the metadata group. It does nothing if a node has the
-// disk; View.NodeByDisk returns the node either way. The metadata group and __consumer_offsets grow
-// when the node registers, which shows that it works.
-type JoinNode struct {
-	Disk    ID     `json:"disk"`
-	Address string `json:"address"`
-	// Node is an ID that was never used, or 0 for the one after the highest.
-	Node int32 `json:"node,omitempty"`
-}
-
-// ReplaceDisk retires a node's disk and admits an empty one, which gets a new replica for each
-// wanted one. It does nothing if the node has the new disk. It is rejected with ErrMajorityAtRisk
-// unless every Raft group keeps a majority without the old disk, the disks retired before and the
-// nodes in Down.
-type ReplaceDisk struct {
-	Node    int32  `json:"node"`
-	Old     ID     `json:"old"`
-	New     ID     `json:"new"`
-	Address string `json:"address"`
-	// Down are the other nodes that the proposer cannot reach. Their disks may be lost too.
-	Down []int32 `json:"down,omitempty"`
-}
-
-// SetAddress records the peer address of the node that has this disk.
-type SetAddress struct {
-	Node    int32  `json:"node"`
-	Disk    ID     `json:"disk"`
-	Address string `json:"address"`
-}
-
-// SetNodeState changes a node's state. NodeDecommissioning is rejected with ErrInvalidReplication
-// if too few nodes would stay for some partition. NodeRemoved is final, and is rejected with
-// ErrConflict until a decommissioning node has no replica left and does not vote on the metadata.
-type SetNodeState struct {
-	Node  int32     `json:"node"`
-	State NodeState `json:"state"`
-	// From, if set, rejects the change with ErrConflict unless the node is in From or State.
-	From NodeState `json:"from,omitempty"`
-}
-
 // Nodes returns all nodes, including removed ones, sorted by ID. It is empty at Version1.
 func (v *View) Nodes() []Node { return v.nodes }
 
@@ -172,6 +132,16 @@ func (e *edit) setNode(n Node) error {
 	return nil
 }
 
+// JoinNode adds a node, as an observer of the metadata group. It does nothing if a node has the
+// disk; View.NodeByDisk returns the node either way. The metadata group and __consumer_offsets grow
+// when the node registers, which shows that it works.
+type JoinNode struct {
+	Disk    ID     `json:"disk"`
+	Address string `json:"address"`
+	// Node is an ID that was never used, or 0 for the one after the highest.
+	Node int32 `json:"node,omitempty"`
+}
+
 func (c *JoinNode) apply(s *State) Result { return s.applyEdit(c.edit) }
 
 func (c *JoinNode) edit(e *edit) error {
@@ -204,6 +174,19 @@ func (c *JoinNode) edit(e *edit) error {
 		e.placeQuorum(NodesOf(e.quorum.Wanted))
 	}
 	return err
+}
+
+// ReplaceDisk retires a node's disk and admits an empty one, which gets a new replica for each
+// wanted one. It does nothing if the node has the new disk. It is rejected with ErrMajorityAtRisk
+// unless every Raft group keeps a majority without the old disk, the disks retired before and the
+// nodes in Down.
+type ReplaceDisk struct {
+	Node    int32  `json:"node"`
+	Old     ID     `json:"old"`
+	New     ID     `json:"new"`
+	Address string `json:"address"`
+	// Down are the other nodes that the proposer cannot reach. Their disks may be lost too.
+	Down []int32 `json:"down,omitempty"`
 }
 
 func (c *ReplaceDisk) apply(s *State) Result { return s.applyEdit(c.edit) }
@@ -270,6 +253,13 @@ func (e *edit) retire(disk ID) {
 	e.retired = append(slices.Clip(e.retired[max(len(e.retired)-retiredDisksMax+1, 0):]), disk)
 }
 
+// SetAddress records the peer address of the node that has this disk.
+type SetAddress struct {
+	Node    int32  `json:"node"`
+	Disk    ID     `json:"disk"`
+	Address string `json:"address"`
+}
+
 func (c *SetAddress) apply(s *State) Result { return s.applyEdit(c.edit) }
 
 func (c *SetAddress) edit(e *edit) error {
@@ -282,6 +272,16 @@ func (c *SetAddress) edit(e *edit) error {
 	}
 	n.Address = c.Address
 	return e.setNode(n)
+}
+
+// SetNodeState changes a node's state. NodeDecommissioning is rejected with ErrInvalidReplication
+// if too few nodes would stay for some partition. NodeRemoved is final, and is rejected with
+// ErrConflict until a decommissioning node has no replica left and does not vote on the metadata.
+type SetNodeState struct {
+	Node  int32     `json:"node"`
+	State NodeState `json:"state"`
+	// From, if set, rejects the change with ErrConflict unless the node is in From or State.
+	From NodeState `json:"from,omitempty"`
 }
 
 func (c *SetNodeState) apply(s *State) Result { return s.applyEdit(c.edit) }
@@ -356,4 +356,13 @@ func (v *View) CheckRemoval(n Node) error {
 		return fmt.Errorf("%w: node %d may still vote in the metadata group", ErrConflict, n.ID)
 	}
 	return nil
+}
+
+// CheckNodeState returns the reason why a SetNodeState would be rejected, or nil.
+func (v *View) CheckNodeState(node int32, state NodeState) error {
+	if v.Version() < Version2 {
+		return ErrNotFinalized
+	}
+	c := SetNodeState{Node: node, State: state}
+	return c.edit(&edit{View: *v, topics: map[ID]*Topic{}})
 }

@@ -12,7 +12,7 @@ import (
 )
 
 // This file holds the commands of `oncemq cluster recover`, the only ones that give up acknowledged
-// data. RetireDisks, or ResetMetadata before it, fences the lost disks. Force then chooses the
+// data. RetireDisks, or ResetMetadata before it, retires the lost disks. Force then chooses the
 // replicas that go on, and lets empty disks in.
 
 // counterJump is added to every counter of metadata that may have lost its last changes.
@@ -49,12 +49,6 @@ type Forced struct {
 	Index seglog.Index `json:"index,omitempty"`
 }
 
-// RetireDisks retires the disks of lost nodes, whatever that costs, and makes those nodes
-// DiskRecovering. Each of their wanted replicas gets a new ID. A node without a disk is skipped.
-type RetireDisks struct {
-	Nodes []int32 `json:"nodes"`
-}
-
 // Survivor chooses the node whose replica of a partition goes on alone. If the node has none, it
 // gets an empty one.
 type Survivor struct {
@@ -63,21 +57,6 @@ type Survivor struct {
 	Revision uint64     `json:"revision,omitempty"`
 	Node     int32      `json:"node"`
 	Term     batch.Term `json:"term"` // see Forced
-}
-
-// Force sets Placement.Forced of partitions and rebuilds their other replicas, all or nothing.
-type Force struct {
-	Survivors []Survivor `json:"survivors,omitempty"`
-	// Finished are DiskRecovering nodes that become DiskVacant.
-	Finished []int32 `json:"finished,omitempty"`
-}
-
-// ResetMetadata follows the entries that made a replica the metadata group's only voter. It retires
-// disks like RetireDisks. The counters jump, because lost entries may have issued producer ID
-// blocks, Raft groups and incarnations. The skipped ones never count as deleted.
-type ResetMetadata struct {
-	Forced Forced  `json:"forced"`
-	Lost   []int32 `json:"lost"`
 }
 
 // skip records the counters before a ResetMetadata, from which counterJump values were skipped.
@@ -104,6 +83,12 @@ func (v *View) CheckLost(nodes []int32) error {
 		}
 	}
 	return nil
+}
+
+// RetireDisks retires the disks of lost nodes, whatever that costs, and makes those nodes
+// DiskRecovering. Each of their wanted replicas gets a new ID. A node without a disk is skipped.
+type RetireDisks struct {
+	Nodes []int32 `json:"nodes"`
 }
 
 func (c *RetireDisks) apply(s *State) Result { return s.applyEdit(c.edit) }
@@ -143,6 +128,13 @@ func (e *edit) occupy(n Node, disk ID, address string) error {
 	}
 	n.Disk, n.Address, n.Loss = disk, address, ""
 	return e.setNode(n)
+}
+
+// Force sets Placement.Forced of partitions and rebuilds their other replicas, all or nothing.
+type Force struct {
+	Survivors []Survivor `json:"survivors,omitempty"`
+	// Finished are DiskRecovering nodes that become DiskVacant.
+	Finished []int32 `json:"finished,omitempty"`
 }
 
 func (c *Force) apply(s *State) Result { return s.applyEdit(c.edit) }
@@ -190,6 +182,14 @@ func (p *Placement) force(f Forced) {
 func (v *View) isSpare(p Placement, lost seglog.ReplicaID) bool {
 	n, _ := v.Node(NodeOf(lost))
 	return p.Forced.Replica != 0 && IncarnationOf(lost) >= n.Admitted
+}
+
+// ResetMetadata follows the entries that made a replica the metadata group's only voter. It retires
+// disks like RetireDisks. The counters jump, because lost entries may have issued producer ID
+// blocks, Raft groups and incarnations. The skipped ones never count as deleted.
+type ResetMetadata struct {
+	Forced Forced  `json:"forced"`
+	Lost   []int32 `json:"lost"`
 }
 
 func (c *ResetMetadata) apply(s *State) Result {

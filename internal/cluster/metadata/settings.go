@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
+	"unicode/utf8"
 )
 
 // Limits on settings. This package does not interpret settings; the proposer validates them.
@@ -73,6 +75,14 @@ const AllNodes = 0
 // Settings returns the dynamic settings of one node or of AllNodes, without inherited values.
 func (v *View) Settings(node int32) Settings { return v.settings[node] }
 
+// AlterTopic changes the settings of the topic with this name and ID. It is rejected with
+// ErrUnknownTopic if there is none.
+type AlterTopic struct {
+	Name   string `json:"name"`
+	ID     ID     `json:"id"`
+	Change Change `json:"change"`
+}
+
 func (c *AlterTopic) apply(s *State) Result {
 	topic, err := s.view.find(c.Name, c.ID)
 	if err != nil {
@@ -104,6 +114,12 @@ func (s *State) skipSettingsRevisions() []*Topic {
 	return topics
 }
 
+// AlterNodes changes the broker settings of a registered node, or of AllNodes.
+type AlterNodes struct {
+	Node   int32  `json:"node"`
+	Change Change `json:"change"`
+}
+
 func (c *AlterNodes) apply(s *State) Result {
 	if c.Node != AllNodes && !s.isRegistered(c.Node) {
 		return Result{Rejected: fmt.Errorf("%w: node %d is not registered", ErrInvalidNode, c.Node)}
@@ -124,4 +140,98 @@ func (c *AlterNodes) apply(s *State) Result {
 	}
 	s.view = &next
 	return Result{Nodes: s.view}
+}
+
+// Limits on the consumer groups that have settings.
+const (
+	ConfiguredGroupsMax  = 10_000
+	configuredGroupIDMax = 1024 // in bytes
+)
+
+// AlterGroup changes the settings of a consumer group. As in Kafka, the group need not exist, and
+// its settings outlive it. It is rejected with ErrInvalidSetting.
+type AlterGroup struct {
+	Group  string `json:"group"` // must pass CheckConfiguredGroup, since JSON holds only UTF-8
+	Change Change `json:"change"`
+}
+
+// configuredGroup is a consumer group that has settings.
+type configuredGroup struct {
+	ID       string   `json:"id"`
+	Settings Settings `json:"settings"`
+}
+
+// CheckConfiguredGroup returns an error that wraps ErrInvalidSetting if a consumer group with this
+// ID cannot have settings.
+func CheckConfiguredGroup(id string) error {
+	if id == "" || len(id) > configuredGroupIDMax || !utf8.ValidString(id) {
+		return fmt.Errorf("%w: the ID of a group with configs must be 1 to %d bytes of UTF-8", ErrInvalidSetting, configuredGroupIDMax)
+	}
+	return nil
+}
+
+// GroupSettings returns a consumer group's overrides of the broker settings, or nil.
+func (v *View) GroupSettings(id string) Settings {
+	if p, found := v.findGroup(id); found {
+		return v.groups.at(p).Settings
+	}
+	return nil
+}
+
+// ConfiguredGroups returns the sorted IDs of the consumer groups that have settings. The caller
+// owns the slice.
+func (v *View) ConfiguredGroups() []string {
+	var ids []string
+	for _, g := range v.groups.all() {
+		ids = append(ids, g.ID)
+	}
+	return ids
+}
+
+func (v *View) findGroup(id string) (position, bool) {
+	return v.groups.find(func(g configuredGroup) int { return strings.Compare(g.ID, id) })
+}
+
+func (c *AlterGroup) apply(s *State) Result {
+	if err := CheckConfiguredGroup(c.Group); err != nil {
+		return Result{Rejected: err}
+	}
+	changed, err := c.Change.Apply(s.view.GroupSettings(c.Group))
+	if err != nil {
+		return Result{Rejected: err}
+	}
+	next := *s.view
+	if p, found := next.findGroup(c.Group); found {
+		next.groups = next.groups.removed(p)
+	}
+	if changed != nil {
+		if next.groups.len() >= ConfiguredGroupsMax {
+			return Result{Rejected: fmt.Errorf("%w: at most %d groups can have configs; delete those of unused groups", ErrInvalidSetting, ConfiguredGroupsMax)}
+		}
+		p, _ := next.findGroup(c.Group)
+		next.groups = next.groups.inserted(p, configuredGroup{c.Group, changed})
+	}
+	s.view = &next
+	return Result{}
+}
+
+// addGroups validates a snapshot's group settings, and adds them to a view that is not published
+// yet.
+func (v *View) addGroups(groups []configuredGroup) error {
+	if len(groups) > 0 && v.Version() < Version2 {
+		return ErrNotFinalized
+	}
+	if len(groups) > ConfiguredGroupsMax {
+		return fmt.Errorf("too many consumer groups with settings: %d", len(groups))
+	}
+	for i, g := range groups {
+		if CheckConfiguredGroup(g.ID) != nil || len(g.Settings) == 0 || i > 0 && g.ID <= groups[i-1].ID {
+			return fmt.Errorf("invalid entry of %d settings for consumer group %.100q", len(g.Settings), g.ID)
+		}
+		if err := g.Settings.check(); err != nil {
+			return err
+		}
+	}
+	v.groups = newIndex(groups)
+	return nil
 }

@@ -1,13 +1,7 @@
 package metadata
 
 import (
-	"cmp"
 	"fmt"
-	"slices"
-	"strings"
-
-	"github.com/oncemq/oncemq/internal/base/clienterr"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // Cluster limits. They keep a mistaken command from permanently filling every node's memory and
@@ -52,16 +46,16 @@ type Result struct {
 type State struct {
 	view       *View
 	nextGroup  uint64
-	partitions int    // of all topics
-	nodes      []node // sorted by ID
+	partitions int            // of all topics
+	nodes      []registration // sorted by ID
 	// deletions are the last DeletedNamesMax deletions, oldest first, and deletedIDs their topic
 	// IDs.
 	deletions  []*deletion
 	deletedIDs map[ID]bool
 }
 
-// node is the part of a broker's registration that Views do not show.
-type node struct {
+// registration is the part of a broker's registration that Views do not show.
+type registration struct {
 	id    int32
 	block uint32 // allocated for the broker's nonce
 }
@@ -101,6 +95,16 @@ func (s *State) updateView(update func(*View) error) Result {
 	return Result{}
 }
 
+// CreateCluster is the first command of a cluster. Later ones are rejected with ErrClusterExists,
+// so several nodes can propose it concurrently.
+type CreateCluster struct {
+	ID ID `json:"id"`
+	// FirstProducerIDBlock is the block of the first RegisterNode. The proposer picks it at random
+	// from 1 to FirstProducerIDBlockMax: clients may outlive a cluster, so one recreated at the
+	// same address must not reuse its producer IDs.
+	FirstProducerIDBlock uint32 `json:"first_start_number"`
+}
+
 func (c *CreateCluster) apply(s *State) Result {
 	if s.view.nextBlock != 0 {
 		return Result{Rejected: ErrClusterExists}
@@ -116,237 +120,4 @@ func (c *CreateCluster) apply(s *State) Result {
 	next.cluster, next.nextBlock = c.ID, c.FirstProducerIDBlock
 	s.view = &next
 	return Result{}
-}
-
-func (c *RegisterNode) apply(s *State) Result {
-	at, known := slices.BinarySearchFunc(s.nodes, c.Node, func(n node, id int32) int { return cmp.Compare(n.id, id) })
-	if known && s.view.brokers[at].Nonce == c.Nonce {
-		return Result{ProducerIDBlock: s.nodes[at].block}
-	}
-	broker := Broker{ID: c.Node, Host: c.Host, Port: c.Port, Rack: c.Rack, Listeners: c.Listeners, Nonce: c.Nonce}
-	if err := cmp.Or(broker.check(), broker.checkListeners(s.view.Version())); err != nil {
-		return Result{Rejected: err}
-	}
-	if _, err := s.view.member(c.Node); err != nil && s.view.Version() >= Version2 {
-		return Result{Rejected: err}
-	}
-	switch {
-	case c.Nonce == ID{}:
-		return Result{Rejected: fmt.Errorf("%w: node %d has nonce 0", ErrInvalidNode, c.Node)}
-	case !known && len(s.nodes) == NodesMax:
-		return Result{Rejected: fmt.Errorf("%w: node %d would be number %d, the limit is %d", ErrInvalidNode, c.Node, NodesMax+1, NodesMax)}
-	case s.view.nextBlock > ProducerIDBlockMax:
-		return Result{Rejected: ErrProducerIDBlocksExhausted}
-	}
-	next := *s.view
-	next.brokers = slices.Clone(next.brokers)
-	registered := node{id: c.Node, block: s.view.nextBlock}
-	if known {
-		s.nodes[at], next.brokers[at] = registered, broker
-	} else {
-		s.nodes = slices.Insert(s.nodes, at, registered)
-		next.brokers = slices.Insert(next.brokers, at, broker)
-	}
-	next.nextBlock++
-	s.view = &next
-	result := Result{ProducerIDBlock: registered.block}
-	if n, ok := s.view.Node(c.Node); ok && !known {
-		e := s.newEdit()
-		e.registered(n)
-		committed := s.commit(e)
-		result.Moved, result.Membership = committed.Moved, committed.Membership
-	}
-	return result
-}
-
-// check validates a broker's ID, address and rack.
-func (b Broker) check() error {
-	if b.ID < 1 {
-		return fmt.Errorf("%w: ID %d, must be positive", ErrInvalidNode, b.ID)
-	}
-	if b.Port < 1 || b.Port > 1<<16-1 {
-		return fmt.Errorf("%w: node %d has port %d", ErrInvalidNode, b.ID, b.Port)
-	}
-	if err := CheckHost(b.Host); err != nil {
-		return fmt.Errorf("%w: node %d has a %w", ErrInvalidNode, b.ID, err)
-	}
-	if err := CheckRack(b.Rack); err != nil {
-		return fmt.Errorf("%w: node %d has a %w", ErrInvalidNode, b.ID, err)
-	}
-	return nil
-}
-
-// CheckRack validates a rack name. The empty name means no rack.
-func CheckRack(rack string) error {
-	if len(rack) > rackMax {
-		return fmt.Errorf("rack of %d bytes, must be at most %d", len(rack), rackMax)
-	}
-	if i := firstUnprintable(rack); i >= 0 {
-		return fmt.Errorf("rack %q with %q at byte %d, must be printable ASCII", rack, rack[i], i)
-	}
-	return nil
-}
-
-// firstUnprintable returns the index of the first byte that is not printable ASCII, or -1.
-func firstUnprintable(text string) int {
-	return strings.IndexFunc(text, func(r rune) bool { return r < ' ' || r > '~' })
-}
-
-// CheckHost validates a host name or address that is advertised to clients.
-func CheckHost(host string) error {
-	if len(host) == 0 || len(host) > hostMax {
-		return fmt.Errorf("host name of %d bytes, must be 1 to %d", len(host), hostMax)
-	}
-	for i := range len(host) {
-		if c := host[i]; c <= ' ' || c > '~' {
-			return fmt.Errorf("host name %q with %q at byte %d, must be printable ASCII without spaces", host, c, i)
-		}
-	}
-	return nil
-}
-
-func (c *CreateTopic) apply(s *State) Result {
-	if existing, ok := s.view.ByName(c.Name); ok && existing.ID == c.ID {
-		return Result{Topic: existing}
-	}
-	if err := s.view.CheckNewTopic(c.Name); err != nil {
-		return Result{Rejected: err}
-	}
-	if other, ok := s.view.ByID(c.ID); ok {
-		return Result{Rejected: fmt.Errorf("%w: topic %q already has the ID requested for %q", ErrInvalidTopicID, other.Name, c.Name)}
-	}
-	if c.ID == (ID{}) {
-		return Result{Rejected: fmt.Errorf("%w: 0 for topic %q", ErrInvalidTopicID, c.Name)}
-	}
-	if s.deletedIDs[c.ID] {
-		return Result{Rejected: fmt.Errorf("%w: the ID requested for topic %q belonged to a deleted topic", ErrInvalidTopicID, c.Name)}
-	}
-	n := len(c.Partitions)
-	if n < 1 || n > PartitionsPerTopicMax {
-		return Result{Rejected: fmt.Errorf("%w: %d for topic %q, must be 1 to %d", ErrInvalidPartitions, n, c.Name, PartitionsPerTopicMax)}
-	}
-	if err := c.Settings.check(); err != nil {
-		return Result{Rejected: fmt.Errorf("topic %q: %w", c.Name, err)}
-	}
-	topic := &Topic{Name: c.Name, ID: c.ID, Rules: c.Rules, ExpiryFloor: c.ExpiryFloor, Settings: c.Settings}
-	if err := s.addPartitions(topic, c.Partitions); err != nil {
-		return Result{Rejected: err}
-	}
-	deleted, ok := s.view.DeletedAt(c.Name)
-	if c.AfterDeletion || ok && c.DeletedSince != 0 && deleted >= c.DeletedSince {
-		topic.ExpiryFloor = max(topic.ExpiryFloor, s.view.nextBlock)
-	}
-	s.view = s.view.with(topic)
-	return Result{Topic: topic}
-}
-
-// addPartitions appends partitions to a topic that is not published yet.
-func (s *State) addPartitions(topic *Topic, assignment [][]int32) error {
-	n := len(assignment)
-	if n > PartitionsMax-s.partitions {
-		return fmt.Errorf("%w: the cluster has %d partitions, %d more for topic %q would exceed %d",
-			ErrInvalidPartitions, s.partitions, n, topic.Name, PartitionsMax)
-	}
-	partitions := slices.Clip(topic.Partitions)
-	for i, replicas := range assignment {
-		if err := s.view.checkNewReplicas(replicas); err != nil {
-			return fmt.Errorf("%w: partition %d of topic %q: %w", ErrInvalidAssignment, len(partitions), topic.Name, err)
-		}
-		partitions = append(partitions, s.view.newPartition(s.nextGroup+uint64(i), replicas))
-	}
-	topic.Partitions = partitions
-	s.nextGroup += uint64(n)
-	s.partitions += n
-	return nil
-}
-
-// newPartition returns a partition whose replicas have the first incarnation of each node's disk.
-func (v *View) newPartition(group uint64, nodes []int32) Partition {
-	p := Partition{Group: group, Replicas: nodes}
-	voters, founders := make([]seglog.ReplicaID, len(nodes)), true
-	for i, id := range nodes {
-		n, _ := v.Node(id)
-		voters[i] = ReplicaID(id, max(n.Admitted, FirstIncarnation))
-		founders = founders && n.Admitted <= FirstIncarnation
-	}
-	if founders {
-		return p
-	}
-	return p.WithPlacement(initialPlacement(voters))
-}
-
-func (c *AddPartitions) apply(s *State) Result {
-	topic, err := s.view.find(c.Name, c.ID)
-	if err != nil {
-		return Result{Rejected: err}
-	}
-	have, total := len(topic.Partitions), c.From+len(c.Partitions)
-	switch {
-	case len(c.Partitions) == 0 || c.From < 1 || c.From > PartitionsPerTopicMax-len(c.Partitions):
-		return Result{Rejected: fmt.Errorf("%w: cannot add %d to the %d of topic %q: must add at least 1, up to a total of %d",
-			ErrInvalidPartitions, len(c.Partitions), c.From, c.Name, PartitionsPerTopicMax)}
-	case total <= have && slices.EqualFunc(topic.Partitions[c.From:total], c.Partitions, Partition.isOn):
-		return Result{Topic: topic}
-	case c.From != have:
-		return Result{Rejected: fmt.Errorf("%w: topic %q now has %d partitions", ErrInvalidPartitions, c.Name, have)}
-	}
-	grown := *topic
-	if err := s.addPartitions(&grown, c.Partitions); err != nil {
-		return Result{Rejected: err}
-	}
-	s.view = s.view.without(topic).with(&grown)
-	return Result{Topic: &grown}
-}
-
-func (p Partition) isOn(nodes []int32) bool { return slices.Equal(p.Replicas, nodes) }
-
-func (c *DeleteTopic) apply(s *State) Result {
-	topic, err := s.view.find(c.Name, c.ID)
-	if err != nil {
-		return Result{Rejected: err}
-	}
-	next := s.view.without(topic)
-	entry := &deletion{name: c.Name, id: c.ID, time: c.Time}
-	next.deleted.add(entry)
-	next.deleted.addGroups(topic.Partitions)
-	s.deletions, s.deletedIDs[c.ID] = append(s.deletions, entry), true
-	if oldest := s.deletions[0]; len(s.deletions) > DeletedNamesMax {
-		next.deleted.drop(oldest)
-		s.deletions = s.deletions[1:]
-		delete(s.deletedIDs, oldest.id)
-	}
-	s.partitions -= len(topic.Partitions)
-	s.view = next
-	return Result{Deleted: topic}
-}
-
-// checkReplicas requires at least one replica, all on distinct registered nodes.
-func (v *View) checkReplicas(replicas []int32) error {
-	if len(replicas) == 0 {
-		return clienterr.New("no replicas")
-	}
-	for i, id := range replicas {
-		if slices.Contains(replicas[:i], id) {
-			return clienterr.New("duplicate node %d", id)
-		}
-		if _, ok := v.Broker(id); !ok {
-			return clienterr.New("node %d is not registered", id)
-		}
-	}
-	return nil
-}
-
-// checkNewReplicas is checkReplicas for nodes that must also stay in the cluster.
-func (v *View) checkNewReplicas(replicas []int32) error {
-	for _, id := range replicas {
-		if n, ok := v.Node(id); ok && !n.State.Staying() {
-			return clienterr.New("node %d is %s", id, n.State)
-		}
-	}
-	return v.checkReplicas(replicas)
-}
-
-func (s *State) isRegistered(id int32) bool {
-	_, known := s.view.Broker(id)
-	return known
 }

@@ -11,18 +11,6 @@ import (
 	"github.com/oncemq/oncemq/internal/security/quota"
 )
 
-// Broker is a node as Kafka clients see it.
-type Broker struct {
-	ID   int32
-	Host string
-	Port int32
-	Rack string // empty if not set
-	// Listeners are all its listeners, of which Host and Port repeat the first. It is empty if the
-	// broker has only DefaultListener. See At.
-	Listeners []Listener
-	Nonce     ID // of its latest RegisterNode
-}
-
 // Topic is an immutable version of a topic. A change produces a new Topic with the same ID.
 type Topic struct {
 	Name       string
