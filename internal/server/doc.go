@@ -25,6 +25,14 @@
 // A request above the size limits of package wire reaches no handler. It gets INVALID_REQUEST if
 // its response can carry that, and closes the connection otherwise.
 //
+// The hard part is to keep one slow partition or client from stopping the others. A batch stays in
+// memory until its partition commits it, so the producers of a partition without a majority would
+// in time hold all memory. A batch therefore needs a share of a budget before it is submitted, and
+// each partition, topic and connection can hold only a part of that budget. If orders-0 stalls, its
+// share fills up, and its further batches wait and then get a retriable error, while batches for
+// other topics still find room. request.Budgets lists all budgets and the order that keeps them
+// free of deadlocks.
+//
 // Invariants:
 //
 //  1. A connection's responses are written in request order.

@@ -7,10 +7,13 @@ import (
 	"slices"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/security/audit"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
 	"github.com/oncemq/oncemq/internal/server/sasl"
@@ -148,4 +151,168 @@ func saslAuthenticate(c *request.Call, _ *kmsg.SASLAuthenticateRequest) error {
 			ErrorCode: int16(errcode.IllegalSaslState), ErrorMessage: new("no authentication is in progress on this connection"),
 		}
 	})
+}
+
+// revocationInterval is how often a server with SASL sessions looks for deleted users.
+const revocationInterval = 250 * time.Millisecond
+
+// saslSession is the state of a connection's last SASL login. It is zero before the first.
+type saslSession struct {
+	mechanism string
+	renewing  bool // the first login is over, and a later one has begun
+}
+
+// beginSession starts or renews the session of an authenticated client, and returns its lifetime,
+// or 0 if it never expires.
+func (c *connection) beginSession(mechanism string, id sasl.Identity) (time.Duration, error) {
+	if !c.sasl.renewing {
+		if err := c.admit(); err != nil {
+			return 0, err
+		}
+		c.session.Principal = id.Principal
+		c.group.watchUsers()
+	}
+	c.session.Revoked = id.Revoked
+	// A deletion after the check is one that closeRevoked has yet to see.
+	c.identity.Store(&id)
+	if id.Revoked(c.server.Node.Topics().Users()) {
+		return 0, errUserDeleted
+	}
+	now, lifetime := c.server.Now(), c.server.Config.ReauthenticationMax
+	if left := max(id.Expiry.Sub(now), time.Millisecond); !id.Expiry.IsZero() && (lifetime == 0 || left < lifetime) {
+		lifetime = left
+	}
+	c.sasl.mechanism, c.session.Expiry = mechanism, (time.Time{})
+	if lifetime > 0 {
+		c.session.Expiry = now.Add(lifetime)
+	}
+	return lifetime, nil
+}
+
+// checkSameClient returns a *sasl.Failure if a re-authentication changes the principal or mechanism.
+func (c *connection) checkSameClient(mechanism string, id sasl.Identity) error {
+	if !c.sasl.renewing || mechanism == c.sasl.mechanism && id.Principal == c.session.Principal {
+		return nil
+	}
+	const text = "re-authentication must not change the principal or the mechanism"
+	return &sasl.Failure{Reason: errors.New(text), Message: "Authentication failed: " + text}
+}
+
+// checkSession is called with the head of each request after a SASL login. It serves a
+// re-authentication (KIP-368), which may also follow the expiry, and reports that it did. Any other
+// request after the expiry closes the connection once the produce requests in flight have responses.
+func (c *connection) checkSession(size int) (served bool, err error) {
+	switch {
+	case closed(c.aborted):
+		return false, c.closeReason // requests that were read ahead do not outlive a deleted user
+	case c.session.Expiry.IsZero():
+		return false, nil
+	case c.prefix.Key == wire.KeySaslHandshake && c.prefix.Version > 0:
+		c.awaitProduces()
+		c.sasl.renewing = true
+		return true, c.refuse(c.authenticate(c.ctx, size))
+	case c.server.Now().After(c.session.Expiry):
+		return false, c.refuse(errSessionExpired)
+	}
+	return false, nil
+}
+
+// closeRevoked closes the connections of deleted users, unless the users are still those of the last
+// call. It returns the current users.
+func (j *connReaper) closeRevoked(last *metadata.Users) *metadata.Users {
+	users := j.server.Node.Topics().Users()
+	if users == last {
+		return last
+	}
+	j.connections.each(func(c *connection) {
+		// A session that began after the call to Topics may belong to a newer user.
+		if id := c.identity.Load(); id != nil && !closed(c.aborted) && id.Revoked(users) && id.Revoked(j.server.Node.Topics().Users()) {
+			go c.abort(quiet(c.refuse(errUserDeleted))) // see stalls.abort
+		}
+	})
+	return users
+}
+
+// refusal is a reason for closing a connection that has no valid login.
+type refusal struct {
+	label string // of the metric, and the key of the log's rate limit
+	text  string
+}
+
+func (r *refusal) Error() string { return r.text }
+
+var (
+	errLoginTimeout   = &refusal{"login_timeout", "client did not authenticate within " + loginTimeout.String()}
+	errEvicted        = &refusal{"evicted", "too many connections have not authenticated"}
+	errLoginProtocol  = &refusal{"protocol", "invalid request during authentication"}
+	errSessionExpired = &refusal{"session_expired", "client did not re-authenticate before its session expired"}
+	errUserDeleted    = &refusal{"user_deleted", "user was deleted"}
+)
+
+// loginMetrics counts logins and refusals.
+type loginMetrics struct {
+	results, refusals *prometheus.CounterVec
+}
+
+func newLoginMetrics() loginMetrics {
+	m := loginMetrics{
+		results: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "oncemq_logins_total",
+			Help: "SASL logins and re-authentications, by result: ok, failed, or unconfirmed if the node could not decide."}, []string{"result"}),
+		refusals: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "oncemq_login_disconnects_total",
+			Help: "Connections closed for lack of a valid login, other than after a failed one, by reason."}, []string{"reason"}),
+	}
+	for _, result := range []string{"ok", "failed", "unconfirmed"} {
+		m.results.WithLabelValues(result)
+	}
+	for _, r := range []*refusal{errLoginTimeout, errEvicted, errLoginProtocol, errSessionExpired, errUserDeleted} {
+		m.refusals.WithLabelValues(r.label)
+	}
+	return m
+}
+
+// refuse counts and logs why a login or session ends, unless err is nil or needs no log line. It
+// returns the reason for closing the connection.
+func (c *connection) refuse(err error) error {
+	if _, known := errors.AsType[closeReason](err); known || err == nil {
+		return err
+	}
+	r, ok := errors.AsType[*refusal](err)
+	if !ok && (closed(c.aborted) || c.ctx.Err() != nil) {
+		return quiet(err)
+	}
+	if !ok {
+		r, err = errLoginProtocol, fmt.Errorf("%w: %w", errLoginProtocol, err)
+	}
+	c.server.loginMetrics.refusals.WithLabelValues(r.label).Inc()
+	if suppressed, ok := c.server.loginLog.AllowKey(c.server.Now(), r); ok {
+		what := []any{"listener", c.session.Listener.Name, "remote", c.nc.RemoteAddr().String(), "reason", err, "suppressed", suppressed}
+		if id := c.identity.Load(); id != nil {
+			what = append(what, "principal", id.Principal)
+		}
+		c.server.Log.Warn("closing connection without a valid login", what...)
+	}
+	return drain(err)
+}
+
+// unsupportedMechanism stands in logs for a mechanism that the listener does not have.
+const unsupportedMechanism = "unsupported"
+
+// reportLogin counts and audits a login, and logs it if it failed with err.
+func (c *connection) reportLogin(mechanism string, id sasl.Identity, err error) {
+	listener, label, result := c.session.Listener.Name, "ok", audit.OK
+	if err != nil {
+		if label, result = "failed", err.Error(); errors.Is(err, sasl.ErrUnconfirmed) {
+			label = "unconfirmed"
+		}
+		if suppressed, ok := c.server.loginLog.AllowKey(c.server.Now(), label); ok {
+			c.server.Log.Warn("authentication failed", "listener", listener, "remote", c.nc.RemoteAddr().String(),
+				"mechanism", mechanism, "principal", id.Principal, "reason", result, "suppressed", suppressed)
+		}
+	}
+	c.server.loginMetrics.results.WithLabelValues(label).Inc()
+	event := audit.Event{Kind: audit.Login, Principal: id.Principal, Action: mechanism, Result: result}
+	if c.sasl.renewing {
+		event.Detail = "re-authentication"
+	}
+	c.server.Audit(c.session, event)
 }

@@ -8,9 +8,13 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/security/quota"
+	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
@@ -153,4 +157,61 @@ func (c *connection) throttleResponse(call *request.Call) {
 		call.Meter.Charge(quota.FetchedBytes, wire.FrameSize(call.Out))
 	}
 	call.Prefix.SetThrottleTime(call.Out, c.throttleMillis(call.Meter))
+}
+
+// chargeProducers charges the batches of a finished call that have added a producer to a partition.
+// Without a decision, as after a timeout, a batch counts if it starts at sequence 0.
+func (c *produceCall) chargeProducers() {
+	if c.meter == nil {
+		return
+	}
+	n := 0
+	for i := range c.partitions {
+		p := &c.partitions[i]
+		decided := p.rejection.code != errcode.None || p.acked.Load() && !errors.Is(p.ack.Err, partition.ErrCanceled)
+		if decided && p.ack.Decision.AddsProducer() || !decided && p.id.ID >= 0 && p.id.First == 0 {
+			n++
+		}
+	}
+	if n > 0 {
+		c.meter.Charge(quota.ProducerIDs, n)
+	}
+}
+
+// mutedGaps keeps a quota from turning a temporary sequence gap into a fatal error. It belongs to
+// the writer goroutine.
+//
+// Suppose that a producer has batches 1 and 2 in flight, and that batch 1 gets a retriable error.
+// For some seconds the partition would give batch 2 a retriable error too. But if a quota mutes the
+// connection for longer, batch 2 is read too late and gets OUT_OF_ORDER_SEQUENCE_NUMBER. Only the
+// connection knows that it caused the delay, so it replaces that error with a retriable one.
+type mutedGaps map[producerKey]mutedGap
+
+// mutedGap is a producer's latest retriable error.
+type mutedGap struct {
+	mutes  int // the connection's count when the rejected batch was read
+	behind int // how many further batches may have been in flight
+}
+
+// excuse records a retriable result, and makes the sequence error of a batch retriable if it was
+// muted behind one. The replacement is not recorded, so a lost batch is reported in the end.
+func (g *mutedGaps) excuse(p *producedPartition, result *wire.ProduceResult) {
+	code := errcode.Code(result.Code)
+	if p.call.meter == nil || code == errcode.None || p.rejection.code != errcode.None {
+		return
+	}
+	key := producerKey{p.key, p.id.ID}
+	switch gap := (*g)[key]; code {
+	case errcode.NotLeaderOrFollower, errcode.RequestTimedOut, errcode.NotEnoughReplicas, errcode.NotEnoughAfterAppend, errcode.StorageError:
+		if *g == nil || len(*g) >= skippedMax {
+			*g = make(mutedGaps)
+		}
+		(*g)[key] = mutedGap{p.call.mutes, producerWindow}
+	case errcode.OutOfOrderSequenceNumber:
+		if gap.behind > 0 && gap.mutes != p.call.mutes && p.ack.Decision.Reason != dedupe.Stale {
+			(*g)[key] = mutedGap{gap.mutes, gap.behind - 1}
+			result.Code, result.LogStartOffset = int16(errcode.NotLeaderOrFollower), -1
+			result.Message = "sequence gap after a retriable error and a quota delay: " + batch.GapAdvice
+		}
+	}
 }

@@ -180,7 +180,7 @@ func (s *tlsSocket) Write(b []byte) (int, error) {
 		s.gathered = append(s.gathered, b...)
 		return len(b), nil
 	}
-	return s.write(b)
+	return s.writeThrough(b)
 }
 
 // gather makes writes append to buffer until flush.
@@ -193,12 +193,12 @@ func (s *tlsSocket) gather(buffer []byte) {
 func (s *tlsSocket) flush() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	_, err := s.write(s.gathered)
+	_, err := s.writeThrough(s.gathered)
 	s.gathered = nil
 	return err
 }
 
-func (s *tlsSocket) write(b []byte) (int, error) {
+func (s *tlsSocket) writeThrough(b []byte) (int, error) {
 	if s.closing {
 		return s.out.TryWrite(b), net.ErrClosed
 	}

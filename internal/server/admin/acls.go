@@ -1,12 +1,15 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
@@ -103,4 +106,166 @@ func (h *Handler) commitACLs(ctx context.Context, c *request.Call, changes []acl
 	for i := 0; h.Config.Audit != nil && i < len(changes); i++ {
 		c.AuditChange(changes[i].Resource.String(), changes[i].String(), changes[i].result.code)
 	}
+}
+
+// DescribeACLs handles DescribeAcls v0-3 (KIP-140, KIP-290). The response includes every change that
+// was committed before the request.
+func (h *Handler) DescribeACLs(c *request.Call, req *kmsg.DescribeACLsRequest) error {
+	filter := aclFilter(c.Version(), kmsg.DeleteACLsRequestFilter{
+		ResourceType: req.ResourceType, ResourceName: req.ResourceName, ResourcePatternType: req.ResourcePatternType,
+		Principal: req.Principal, Host: req.Host, Operation: req.Operation, PermissionType: req.PermissionType,
+	})
+	resp := kmsg.NewPtrDescribeACLsResponse()
+	acls, result := h.currentACLs(c.Ctx)
+	if result = cmp.Or(result, h.aclResultOf(filter.Check())); result.code != errcode.None {
+		resp.ErrorCode, resp.ErrorMessage = int16(result.code), result.message()
+		return c.Reply(result.size(), func() kmsg.Response { return resp })
+	}
+	size := aclFixedBytes
+	for a := range acls.Matching(filter) {
+		size += aclFixedBytes + a.Bytes()
+	}
+	return c.Reply(size, func() kmsg.Response {
+		found := slices.Collect(acls.Matching(filter))
+		byPattern := func(a, b acl.ACL) int {
+			return cmp.Or(cmp.Compare(a.Type, b.Type), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Pattern, b.Pattern))
+		}
+		slices.SortStableFunc(found, byPattern)
+		for i, a := range found {
+			if i == 0 || byPattern(a, found[i-1]) != 0 {
+				resp.Resources = append(resp.Resources, kmsg.DescribeACLsResponseResource{
+					ResourceType: kmsg.ACLResourceType(a.Type), ResourceName: a.Name, ResourcePatternType: kmsg.ACLResourcePatternType(a.Pattern),
+				})
+			}
+			last := &resp.Resources[len(resp.Resources)-1]
+			last.ACLs = append(last.ACLs, kmsg.DescribeACLsResponseResourceACL{
+				Principal: string(a.Principal), Host: a.Host, Operation: kmsg.ACLOperation(a.Operation), PermissionType: kmsg.ACLPermissionType(a.Permission),
+			})
+		}
+		return resp
+	})
+}
+
+// CreateACLs handles CreateAcls v0-3 (KIP-140, KIP-290). An invalid ACL fails alone, and one that
+// exists succeeds.
+func (h *Handler) CreateACLs(c *request.Call, req *kmsg.CreateACLsRequest) error {
+	ctx, cancel := h.alterContext(c, len(req.Creations))
+	defer cancel()
+	_, whole := h.currentACLs(ctx)
+	changes := make([]aclChange, len(req.Creations))
+	for i, r := range req.Creations {
+		a := acl.ACL{
+			Resource: acl.Resource{Type: acl.ResourceType(r.ResourceType), Name: r.ResourceName}, Pattern: aclPattern(c.Version(), r.ResourcePatternType),
+			Principal: security.Principal(r.Principal), Host: r.Host, Operation: acl.Operation(r.Operation), Permission: acl.Permission(r.PermissionType),
+		}
+		changes[i] = (aclChange{a, whole})
+		if whole.code == errcode.None {
+			changes[i].result = h.aclResultOf(a.Check())
+		}
+	}
+	h.commitACLs(ctx, c, changes, acl.Deny, func(list []acl.ACL) metadata.Command { return &metadata.CreateACLs{ACLs: list} })
+	size := aclFixedBytes
+	for i := range changes {
+		size += changes[i].result.size()
+	}
+	resp := kmsg.NewPtrCreateACLsResponse()
+	return request.ReplyRows(c, size, resp, &resp.Results, len(changes), func(i int) kmsg.CreateACLsResponseResult {
+		return kmsg.CreateACLsResponseResult{ErrorCode: int16(changes[i].result.code), ErrorMessage: changes[i].result.message()}
+	})
+}
+
+// tooManyMatches rejects the filters of a request that has already matched as much as a cluster can
+// hold. Only filters that overlap get there.
+var tooManyMatches = aclResult{errcode.InvalidRequest, "filters match too many ACLs: send fewer at a time"}
+
+// DeleteACLs handles DeleteAcls v0-3 (KIP-140, KIP-290). It deletes the ACLs that the filters match
+// when the request starts. As in Kafka, an ACL is reported for each filter that matches it.
+func (h *Handler) DeleteACLs(c *request.Call, req *kmsg.DeleteACLsRequest) error {
+	ctx, cancel := h.alterContext(c, h.Node.Topics().ACLs().Len())
+	defer cancel()
+	acls, whole := h.currentACLs(ctx)
+	var matches aclMatches
+	results, ends := make([]aclResult, len(req.Filters)), make([]int, len(req.Filters)+1)
+	for i, requested := range req.Filters {
+		results[i] = whole
+		if whole.code == errcode.None {
+			results[i] = matches.add(ctx, h, acls, aclFilter(c.Version(), requested))
+		}
+		ends[i+1] = len(matches.list)
+	}
+	h.commitACLs(ctx, c, matches.list, acl.Allow, func(list []acl.ACL) metadata.Command { return &metadata.DeleteACLs{ACLs: list} })
+	size := aclFixedBytes + matches.bytes
+	for i := range results {
+		size += results[i].size()
+	}
+	for i := range matches.list {
+		size += matches.list[i].result.size()
+	}
+	resp := kmsg.NewPtrDeleteACLsResponse()
+	return request.ReplyRows(c, size, resp, &resp.Results, len(results), func(i int) kmsg.DeleteACLsResponseResult {
+		row := kmsg.DeleteACLsResponseResult{ErrorCode: int16(results[i].code), ErrorMessage: results[i].message()}
+		for _, m := range matches.list[ends[i]:ends[i+1]] {
+			row.MatchingACLs = append(row.MatchingACLs, kmsg.DeleteACLsResponseResultMatchingACL{
+				ErrorCode: int16(m.result.code), ErrorMessage: m.result.message(),
+				ResourceType: kmsg.ACLResourceType(m.Type), ResourceName: m.Name, ResourcePatternType: kmsg.ACLResourcePatternType(m.Pattern),
+				Principal: string(m.Principal), Host: m.Host, Operation: kmsg.ACLOperation(m.Operation), PermissionType: kmsg.ACLPermissionType(m.Permission),
+			})
+		}
+		return row
+	})
+}
+
+// aclMatches holds what the filters of one request match, filter by filter.
+type aclMatches struct {
+	list  []aclChange
+	bytes int
+	full  bool
+}
+
+// add appends all ACLs that a filter matches, or none if the result is an error.
+func (m *aclMatches) add(ctx context.Context, h *Handler, acls *acl.Set, filter acl.Filter) aclResult {
+	if err := cmp.Or(filter.Check(), ctx.Err()); err != nil {
+		return h.aclResultOf(err)
+	}
+	if m.full {
+		return tooManyMatches
+	}
+	list, bytes := m.list, m.bytes
+	for a := range acls.Matching(filter) {
+		list, bytes = append(list, aclChange{ACL: a}), bytes+a.Bytes()
+		m.full = len(list) > metadata.ACLsMax || bytes > metadata.ACLBytesMax
+		if m.full {
+			return tooManyMatches
+		}
+	}
+	m.list, m.bytes = list, bytes
+	return aclResult{}
+}
+
+// aclModes handles package adminapi's operations on the ACL mode, for one call.
+type aclModes struct{ c *request.Call }
+
+func (m aclModes) describe(ctx context.Context, _ struct{}) (adminapi.ACLMode, error) {
+	err := m.c.Env.Node.Refresh(ctx)
+	return m.current(ctx), err
+}
+
+func (m aclModes) set(ctx context.Context, a adminapi.ACLModeArguments) (adminapi.ACLMode, error) {
+	command := &metadata.SetACLMode{Mode: acl.Mode(a.Mode)}
+	if err := command.Mode.Check(); err != nil {
+		return adminapi.ACLMode{}, err
+	}
+	if g := m.c.Guard(ctx); !slices.Contains(m.c.Env.Config.SuperUsers, m.c.Session.Principal) {
+		command.Caller = new(g.Client())
+	}
+	if err := m.c.Env.Node.Execute(ctx, command); err != nil {
+		return adminapi.ACLMode{}, err
+	}
+	m.c.Env.Log.Info("ACL mode set", "mode", a.Mode, "principal", m.c.Session.Principal)
+	return m.current(ctx), nil
+}
+
+func (m aclModes) current(ctx context.Context) adminapi.ACLMode {
+	g := m.c.Guard(ctx)
+	return adminapi.ACLMode{Mode: string(g.View.ACLMode()), ACLs: g.View.ACLs().Len(), Principal: string(m.c.Session.Principal), SuperUser: g.SuperUser()}
 }

@@ -125,3 +125,19 @@ func (h *Handler) replyAdmin(c *request.Call, code errcode.Code, text string, re
 		return &wire.AdminResponse{ErrorCode: int16(code), ErrorMessage: text, Result: result}
 	})
 }
+
+// describeStats handles adminapi.DescribeStats.
+func (h *Handler) describeStats(context.Context, struct{}) (adminapi.Stats, error) {
+	s := adminapi.Stats{Counters: h.Metrics.Counters()}
+	s.Counters.Time, s.Counters.Started, s.Counters.Repairs = h.Now().UnixMilli(), h.started.UnixMilli(), h.Node.Repairs()
+	for _, b := range h.Node.Brokers() {
+		switch {
+		case b.ID == h.Node.NodeID():
+		case h.Node.Up(b.ID):
+			s.Up = append(s.Up, b.ID)
+		default:
+			s.Down = append(s.Down, b.ID)
+		}
+	}
+	return s, nil
+}

@@ -25,7 +25,7 @@ func (h *Handler) DeleteTopics(c *request.Call, req *kmsg.DeleteTopicsRequest) e
 		}
 	}
 	request.Parallel(len(deletions), func(i int) { deletions[i].execute(ctx, h) })
-	h.awaitFence(ctx, deletions)
+	h.awaitMetadataBarrier(ctx, deletions)
 	const response, row = 16, 32 // upper bounds on the fixed parts
 	size := response
 	for i := range deletions {
@@ -161,10 +161,10 @@ func (d *topicDeletion) execute(ctx context.Context, h *Handler) {
 	}
 }
 
-// awaitFence waits, once per request, until no node accepts writes to the topics that the response
+// awaitMetadataBarrier waits, once per request, until no node accepts writes to the topics that the response
 // reports as deleted. That includes unknown topics: the request may be a retry of one that timed
 // out during this wait.
-func (h *Handler) awaitFence(ctx context.Context, deletions []topicDeletion) {
+func (h *Handler) awaitMetadataBarrier(ctx context.Context, deletions []topicDeletion) {
 	deleted := func(d topicDeletion) bool {
 		return d.code == errcode.None || d.code == errcode.UnknownTopicOrPartition || d.code == errcode.UnknownTopicID
 	}

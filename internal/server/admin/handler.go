@@ -3,13 +3,14 @@
 //
 // Any node accepts changes to the metadata and forwards them to the metadata leader. The resources
 // of one request succeed or fail independently. A change that times out may still take effect.
-// Each API has its own file.
 package admin
 
 import (
 	"sync/atomic"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/security/acl"
+	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
@@ -32,4 +33,35 @@ func New(env *request.Env) *Handler {
 		h.operations[i] = make(chan struct{}, operationsMax)
 	}
 	return h
+}
+
+// changeFailure returns the code and message for a failed change of the metadata. outcome tells the
+// client what a timeout leaves open.
+func (h *Handler) changeFailure(err error, outcome string) (errcode.Code, string) {
+	code := errcode.OfChange(err)
+	text := h.ErrorMessage(code, err)
+	if code == errcode.RequestTimedOut {
+		text += "; " + outcome
+	}
+	return code, text
+}
+
+// topicDenial returns the code and message for a topic that guard has not authorized.
+func topicDenial(guard *request.Guard) (errcode.Code, string) {
+	if guard.Unconfirmed {
+		return errcode.RequestTimedOut, errcode.MsgTopicUnconfirmed
+	}
+	return errcode.TopicAuthorizationFailed, request.MsgTopicDenied
+}
+
+// clusterDenial returns the message for an error of request.Guard.ClusterCode.
+func clusterDenial(code errcode.Code, op acl.Operation) string {
+	switch {
+	case code != errcode.ClusterAuthorizationFailed:
+		return msgUnconfirmed
+	case op == request.SuperUsersOnly:
+		return "not authorized: the operation needs a super user"
+	default:
+		return "not authorized: the operation needs " + op.String() + " on the cluster"
+	}
 }

@@ -11,6 +11,12 @@
 package fetch
 
 import (
+	"errors"
+	"fmt"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/server/fetch/session"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -34,4 +40,49 @@ func (h *Handler) SessionStats() (open int, size session.Size, evicted int64) {
 	h.sessions.mu.Lock()
 	defer h.sessions.mu.Unlock()
 	return h.sessions.cache.Stats()
+}
+
+// errUnreadable means that the records of a batch stored without validation cannot be decoded.
+var errUnreadable = errors.New("cannot decode the records of a stored batch")
+
+// withBatch reads the first batch that ends at or above an offset, calls use with it, and returns
+// its header. The read waits for the response budget, so the caller must hold none of that.
+func (h *Handler) withBatch(c *request.Call, log request.Partition, at batch.Offset, use func([]byte, batch.Header) error) (batch.Header, error) {
+	available, err := log.Available(at, 0)
+	if err != nil {
+		return batch.Header{}, err
+	}
+	mem, ok := h.Budgets.Responses.Reserve(int64(request.BufferSize(available.Bytes)), c.Aborted, nil)
+	if !ok {
+		return batch.Header{}, raftgroup.ErrStopped
+	}
+	defer mem.Release()
+	f := h.Frames.Get(available.Bytes)
+	defer f.Release()
+	b, err := log.Read(f.Buf[:0], at, 0, true)
+	if err != nil {
+		return batch.Header{}, err
+	}
+	header, ok := batch.ParseHeader(b)
+	if !ok { // the leader has begun to withhold the offset, or compaction has removed the last batch
+		return header, raftgroup.ErrNotLeader
+	}
+	return header, use(b, header)
+}
+
+// eachRecord calls see for each record of batch b until see returns true. It fails with
+// errUnreadable.
+func (h *Handler) eachRecord(b []byte, header batch.Header, see func(record.Record) (enough bool)) error {
+	err := h.Decompressors.Decompress(b, header, func(plain []byte) error {
+		for r, err := range record.All(plain, header) {
+			if err != nil || see(r) {
+				return err
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return fmt.Errorf("%w: %w", errUnreadable, err)
+	}
+	return nil
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
@@ -75,4 +77,74 @@ func (e *Env) LogStorageError(what string, topic *metadata.Topic, index int32, o
 	if suppressed, ok := e.StorageErrorLog.Allow(e.Now()); ok {
 		e.Log.Error(what, "topic", topic.Name, "partition", index, "offset", int64(offset), "error", err, "suppressed", suppressed)
 	}
+}
+
+// ErrorMessage returns the error message for a failure of the node, a partition or the coordinator
+// in a response with the given code; see errcode.Message. A cause that clients must not see is
+// logged, rate-limited.
+func (e *Env) ErrorMessage(code errcode.Code, err error) string {
+	text, withheld := errcode.Message(code, err)
+	if withheld {
+		if suppressed, ok := e.StorageErrorLog.AllowKey(e.Now(), code); ok {
+			e.Log.Warn("request failed", "code", code.Name(), "error", err, "suppressed", suppressed)
+		}
+	}
+	return text
+}
+
+// A request that changes something waits for its own timeout, but at most ChangeTimeoutMax.
+// Parallel runs at most ParallelMax operations of one request at a time.
+const (
+	ChangeTimeoutMax = 5 * time.Minute
+	ParallelMax      = 64
+)
+
+// ChangeContext returns the context for a request that changes something. It ends after
+// timeoutMillis or at BeginStop. Without a positive timeout, Kafka starts the change and reports a
+// timeout at once; this waits for Config.AutoCreateTimeout instead, because the change usually
+// finishes before the client could ask again. The change gets as long after the client hangs up.
+func (e *Env) ChangeContext(c *Call, timeoutMillis int32) (context.Context, context.CancelFunc) {
+	timeout := time.Duration(timeoutMillis) * time.Millisecond
+	if timeout <= 0 {
+		timeout = e.Config.AutoCreateTimeout
+	}
+	ctx, cancel := context.WithTimeout(c.Ctx, min(timeout, ChangeTimeoutMax))
+	aborted := c.Aborted
+	go func() {
+		select {
+		case <-aborted:
+		case <-ctx.Done():
+			return
+		}
+		select {
+		case <-time.After(e.Config.AutoCreateTimeout):
+			cancel()
+		case <-ctx.Done():
+		}
+	}()
+	return untilStopped(ctx, cancel, c.Env.changeCtx)
+}
+
+// untilStopped makes ctx end when stop does.
+func untilStopped(ctx context.Context, cancel context.CancelFunc, stop context.Context) (context.Context, context.CancelFunc) {
+	release := context.AfterFunc(stop, cancel)
+	return ctx, func() {
+		release()
+		cancel()
+	}
+}
+
+// Parallel calls change for 0 to n-1, up to ParallelMax at a time, and waits for all calls. One
+// slow operation thus does not use up the timeout of the others.
+func Parallel(n int, change func(i int)) {
+	var group sync.WaitGroup
+	var started atomic.Int64
+	for range min(n, ParallelMax) {
+		group.Go(func() {
+			for i := int(started.Add(1)) - 1; i < n; i = int(started.Add(1)) - 1 {
+				change(i)
+			}
+		})
+	}
+	group.Wait()
 }

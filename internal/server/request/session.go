@@ -1,9 +1,12 @@
 package request
 
 import (
+	"context"
 	"crypto/tls"
 	"net"
 	"net/netip"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -72,4 +75,76 @@ func (e *Env) Audit(s *Session, event audit.Event) {
 	if e.auditLimit.admit(e.Now(), &event) {
 		e.Config.Audit(event)
 	}
+}
+
+// Brokers returns the nodes that have the client's listener, each with that listener's address.
+func (c *Call) Brokers() []metadata.Broker {
+	all := c.Env.Node.Brokers()
+	brokers := make([]metadata.Broker, 0, len(all))
+	for _, b := range all {
+		if b, ok := c.Session.Listener.locate(b); ok {
+			brokers = append(brokers, b)
+		}
+	}
+	return brokers
+}
+
+// LacksListener reports whether a node has registered without a listener, so that the clients of
+// that listener must not be sent to it.
+func (e *Env) LacksListener(node int32, l *Listener) bool {
+	b, registered := e.Node.Topics().Broker(node)
+	_, ok := l.locate(b)
+	return registered && !ok
+}
+
+// locate returns a node with the address that the listener's clients are given, and false if the
+// node has no such listener.
+func (l *Listener) locate(b metadata.Broker) (metadata.Broker, bool) {
+	if l.Name != HTTPListener {
+		return b.At(l.Name)
+	}
+	b.Host, b.Port = nodeHost(b.ID), nodePort
+	return b, true
+}
+
+// HTTPListener is the listener name of the sessions of HTTP clients. No Kafka listener may have it.
+const HTTPListener = "http"
+
+// HTTP sessions reach other nodes through the peer port, so they get addresses that only carry a
+// node ID. Names in the domain "invalid" never resolve (RFC 6761).
+const (
+	nodeHostPrefix = "node-"
+	nodeHostSuffix = ".invalid"
+	nodePort       = 9092
+)
+
+// NewHTTPSession returns the session of an HTTP client. If the client has logged in, the caller
+// sets Login.
+func NewHTTPSession(p security.Principal, address netip.Addr) *Session {
+	return &Session{Listener: &Listener{Name: HTTPListener}, Principal: p, Address: address.Unmap()}
+}
+
+type sessionKey struct{}
+
+// WithSession returns a context that carries the caller of an HTTP request.
+func WithSession(ctx context.Context, s *Session) context.Context {
+	return context.WithValue(ctx, sessionKey{}, s)
+}
+
+// SessionFrom returns the session that WithSession has stored, or nil.
+func SessionFrom(ctx context.Context) *Session {
+	s, _ := ctx.Value(sessionKey{}).(*Session)
+	return s
+}
+
+func nodeHost(id int32) string { return nodeHostPrefix + strconv.Itoa(int(id)) + nodeHostSuffix }
+
+// NodeAddress returns the synthetic HOST:PORT under which HTTP sessions see a node.
+func NodeAddress(id int32) string { return net.JoinHostPort(nodeHost(id), strconv.Itoa(nodePort)) }
+
+// ParseNodeAddress is the inverse of NodeAddress.
+func ParseNodeAddress(address string) (id int32, ok bool) {
+	digits, _, _ := strings.Cut(strings.TrimPrefix(address, nodeHostPrefix), nodeHostSuffix)
+	n, err := strconv.ParseInt(digits, 10, 32)
+	return int32(n), err == nil && n > 0 && address == NodeAddress(int32(n))
 }

@@ -1,8 +1,17 @@
 package server
 
 import (
+	"cmp"
+	"errors"
+	"io/fs"
+	"net"
+	"syscall"
+
+	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/server/request"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/sys/rawsock"
 )
 
 // readFrame reads the rest of a Produce request after its head. The buffer grows as data arrives,
@@ -88,4 +97,87 @@ func (c *connection) skipFrame(size int) error {
 		}
 	}
 	return nil
+}
+
+// canSplice reports whether the connection is TCP, as sendfile requires.
+func (c *connection) canSplice() bool {
+	_, ok := c.nc.(*net.TCPConn)
+	return ok
+}
+
+// sendSpliced writes a response with its splices, which must be sorted by position.
+func (c *connection) sendSpliced(b []byte, splices []request.Splice) error {
+	sent := 0
+	for _, s := range splices {
+		if socket, plaintext := c.socket.(*rawsock.Writer); plaintext {
+			sent += socket.TryWriteMore(b[sent:s.At]) // saves a packet, and the client a wake-up
+		}
+		if err := c.send(b[sent:s.At]); err != nil {
+			return err
+		}
+		if err := c.sendRange(s.Batches, b[len(b):cap(b)]); err != nil {
+			return err
+		}
+		sent = s.At
+	}
+	return c.send(b[sent:])
+}
+
+// sendRange sends batches from a segment file. TLS has to read them, into spare. Doing that a chunk
+// at a time lets the client decrypt meanwhile.
+func (c *connection) sendRange(batches seglog.Range, spare []byte) error {
+	if c.tls == nil {
+		c.server.Metrics.SendfileBytes.Add(float64(batches.Length))
+		return c.sendFile(batches)
+	}
+	if len(spare) == 0 {
+		invariant.Bug("response has no room for its splices")
+	}
+	defer c.activity.writingSince.Store(0)
+	for sent := 0; sent < batches.Length; {
+		chunk := spare[:min(len(spare), batches.Length-sent, writeProgressBytes)]
+		c.activity.writingSince.Store(c.ticks.Load()) // as for sendfile, a hung read counts as a stall
+		if err := batches.ReadAt(chunk, sent); errors.Is(err, fs.ErrClosed) {
+			return quiet(err) // the segment was deleted meanwhile
+		} else if err != nil {
+			return err
+		}
+		if err := c.send(chunk); err != nil {
+			return err
+		}
+		sent += len(chunk)
+	}
+	return nil
+}
+
+// sendFile sends batches from a segment file on a plaintext connection. It does not hold the file while
+// it waits for the client, so a slow client never blocks closing or deleting a segment.
+func (c *connection) sendFile(batches seglog.Range) error {
+	raw, err := c.nc.(*net.TCPConn).SyscallConn()
+	if err != nil {
+		return quiet(err)
+	}
+	c.activity.writingSince.Store(c.ticks.Load())
+	defer c.activity.writingSince.Store(0)
+	var failed error
+	sent, marked := 0, 0
+	err = raw.Write(func(socket uintptr) (done bool) {
+		for sent < batches.Length {
+			var n int
+			if n, failed = batches.Send(socket, sent); n == 0 || failed != nil {
+				return failed != nil
+			}
+			if sent += n; sent-marked >= writeProgressBytes {
+				marked = sent
+				c.activity.writingSince.Store(c.ticks.Load())
+			}
+		}
+		return true
+	})
+	// The response length is already sent, so a failure can only close the connection. It is logged
+	// unless the client disconnected or the segment was deleted meanwhile.
+	if err != nil || errors.Is(failed, fs.ErrClosed) || errors.Is(failed, syscall.EPIPE) || errors.Is(failed, syscall.ECONNRESET) {
+		return quiet(cmp.Or(failed, err))
+	}
+	return failed
 }

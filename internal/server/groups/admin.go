@@ -1,0 +1,226 @@
+package groups
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/base/loglimit"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/consumergroup/classic"
+	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
+	"github.com/oncemq/oncemq/internal/security/acl"
+	"github.com/oncemq/oncemq/internal/server/errcode"
+	"github.com/oncemq/oncemq/internal/server/request"
+)
+
+// ListGroups handles ListGroups v0-5. It lists the consumer groups that this node coordinates and
+// the client may describe; clients ask every node.
+func (h *Handler) ListGroups(c *request.Call, req *kmsg.ListGroupsRequest) error {
+	caller, done := h.readingCallerOf(c)
+	defer done()
+	listed, err := []store.Listed(nil), coordinator.ErrLoading
+	if !h.hasLeaderlessOffsetsPartition() {
+		listed, err = h.coordinator.List(caller)
+	}
+	wantsState, wantsType := filterOf(req.StatesFilter), filterOf(req.TypesFilter)
+	guard := c.Guard(c.Ctx)
+	listed = slices.DeleteFunc(listed, func(g store.Listed) bool {
+		return !wantsState(g.State) || !wantsType(g.Type) || !guard.ListsGroup(g.Group)
+	})
+	const response, row = 16, 48 // upper bounds on the fixed parts
+	size := response
+	for i := range listed {
+		size += row + len(listed[i].Group) + len(listed[i].ProtocolType)
+	}
+	resp := kmsg.NewPtrListGroupsResponse()
+	resp.ErrorCode = errcode.OfGroup(err)
+	if size > responseBytesMax {
+		resp.ErrorCode = int16(errcode.InvalidRequest) // only a narrower filter helps
+	}
+	if resp.ErrorCode != int16(errcode.None) {
+		return c.Reply(response, func() kmsg.Response { return resp })
+	}
+	return request.ReplyRows(c, size, resp, &resp.Groups, len(listed), func(i int) kmsg.ListGroupsResponseGroup {
+		row, g := kmsg.NewListGroupsResponseGroup(), listed[i]
+		row.Group, row.ProtocolType, row.GroupState, row.GroupType = g.Group, g.ProtocolType, g.State, g.Type
+		return row
+	})
+}
+
+// hasLeaderlessOffsetsPartition reports whether a partition of __consumer_offsets has no known
+// leader, so that no node would list its consumer groups. It ignores partitions that are offline on
+// this node.
+func (h *Handler) hasLeaderlessOffsetsPartition() bool {
+	topic, ok := h.Node.Topics().ByName(metadata.OffsetsTopic)
+	for i := int32(0); ok && int(i) < len(topic.Partitions); i++ {
+		if p, here := h.Node.Partition(topic.ID, i); (!here || p.Status().Offline == nil) && !h.Node.Leadership(topic, i).Ready {
+			return true
+		}
+	}
+	return false
+}
+
+// filterOf returns a function that reports whether filter is empty or contains a value, ignoring
+// case. It searches a long filter only once for each of the few states and types.
+func filterOf(filter []string) func(value string) bool {
+	known := make(map[string]bool)
+	return func(value string) bool {
+		wanted, ok := known[value]
+		if !ok {
+			wanted = len(filter) == 0 || slices.ContainsFunc(filter, func(f string) bool { return strings.EqualFold(f, value) })
+			known[value] = wanted
+		}
+		return wanted
+	}
+}
+
+// DescribeGroups handles DescribeGroups v0-6. An unknown consumer group is reported as Dead, and
+// from v6 also as an error (KIP-1043). A duplicate gets one row.
+func (h *Handler) DescribeGroups(c *request.Call, req *kmsg.DescribeGroupsRequest) error {
+	slices.Sort(req.Groups)
+	ids := slices.Compact(req.Groups)
+	caller, done := h.readingCallerOf(c)
+	defer done()
+	guard := c.Guard(c.Ctx)
+	results := forAuthorized(&guard, ids, itself, func(ids []string) []coordinator.Result[*classic.Description] {
+		return h.coordinator.Describe(caller, ids)
+	})
+	const response, row, message = 16, 64, 128 // upper bounds on the fixed parts
+	size := responseSize(response)
+	for _, id := range ids {
+		if size += responseSize(row + len(id)); c.Version() >= 6 {
+			size += responseSize(message + min(len(id), loglimit.MaxTextBytes))
+		}
+	}
+	for i := range results {
+		switch r := &results[i]; {
+		case r.Value != nil:
+			r.Err = size.grow(descriptionBytes(r.Value))
+		case r.Err == nil && c.Version() >= 6:
+			r.Err = store.ErrGroupNotFound
+		}
+	}
+	resp := kmsg.NewPtrDescribeGroupsResponse()
+	return request.ReplyRows(c, int(size), resp, &resp.Groups, len(ids), func(i int) kmsg.DescribeGroupsResponseGroup {
+		row := h.describedGroup(ids[i], results[i].Value, results[i].Err)
+		if req.IncludeAuthorizedOperations && results[i].Err == nil {
+			row.AuthorizedOperations = guard.Operations(acl.Group(ids[i]))
+		}
+		return row
+	})
+}
+
+// descriptionBytes returns an upper bound on what d adds to its row.
+func descriptionBytes(d *classic.Description) int {
+	const member = 32 // upper bound on the fixed part
+	size := len(d.ProtocolType) + len(d.Protocol)
+	for _, m := range d.Members {
+		size += member + len(m.Member) + len(orEmpty(m.Instance)) + len(m.ClientID) + len(m.ClientHost) + len(m.Metadata) + len(m.Assignment)
+	}
+	return size
+}
+
+func (h *Handler) describedGroup(id string, found *classic.Description, err error) kmsg.DescribeGroupsResponseGroup {
+	row := kmsg.NewDescribeGroupsResponseGroup()
+	row.Group, row.ErrorCode = id, errcode.OfGroup(err)
+	switch {
+	case err != nil:
+		text := fmt.Sprintf("group %s: %s", loglimit.Text(id), h.groupMessage(err))
+		row.ErrorMessage, row.State = &text, store.Dead
+	case found == nil:
+		row.State = store.Dead
+	default:
+		row.State, row.ProtocolType, row.Protocol = found.State, found.ProtocolType, found.Protocol
+		row.Members = make([]kmsg.DescribeGroupsResponseGroupMember, len(found.Members))
+		for i, m := range found.Members {
+			member := kmsg.NewDescribeGroupsResponseGroupMember()
+			member.MemberID, member.InstanceID, member.ClientID, member.ClientHost = m.Member, m.Instance, m.ClientID, m.ClientHost
+			member.ProtocolMetadata, member.MemberAssignment = m.Metadata, m.Assignment
+			row.Members[i] = member
+		}
+	}
+	return row
+}
+
+// groupMessage returns the error message for a failure of the coordinator.
+func (h *Handler) groupMessage(err error) string {
+	return h.ErrorMessage(errcode.Code(errcode.OfGroup(err)), err)
+}
+
+// DeleteGroups handles DeleteGroups v0-3. Each consumer group is deleted independently, with all
+// its offsets. A duplicate gets one row.
+func (h *Handler) DeleteGroups(c *request.Call, req *kmsg.DeleteGroupsRequest) error {
+	ids := distinct(req.Groups)
+	guard := c.Guard(c.Ctx)
+	results := forAuthorized(&guard, ids, itself, func(ids []string) []coordinator.Result[struct{}] {
+		return h.coordinator.Delete(callerOf(c), ids)
+	})
+	const response, row = 16, 16 // upper bounds on the fixed parts
+	size := response
+	for i, id := range ids {
+		if size += row + len(id); results[i].Err != nil {
+			size += len(h.groupMessage(results[i].Err))
+		}
+	}
+	resp := kmsg.NewPtrDeleteGroupsResponse()
+	return request.ReplyRows(c, size, resp, &resp.Groups, len(ids), func(i int) kmsg.DeleteGroupsResponseGroup {
+		row, err := kmsg.NewDeleteGroupsResponseGroup(), results[i].Err
+		row.Group, row.ErrorCode = ids[i], errcode.OfGroup(err)
+		if err != nil {
+			row.ErrorMessage = new(h.groupMessage(err))
+		}
+		return row
+	})
+}
+
+// distinct removes repeated IDs in place and keeps the order.
+func distinct(ids []string) []string {
+	seen := make(map[string]bool, len(ids))
+	return slices.DeleteFunc(ids, func(id string) bool {
+		repeated := seen[id]
+		seen[id] = true
+		return repeated
+	})
+}
+
+// OffsetDelete handles OffsetDelete v0 (KIP-496). Unknown partitions fail individually. Offsets of
+// topics that the consumer group subscribes to are not deleted.
+func (h *Handler) OffsetDelete(c *request.Call, req *kmsg.OffsetDeleteRequest) error {
+	find := c.ConfirmedResolver(c.Ctx)
+	const response, topic, partition = 16, 16, 8 // upper bounds on the fixed parts
+	size := response
+	resp := kmsg.NewPtrOffsetDeleteResponse()
+	resp.Topics = make([]kmsg.OffsetDeleteResponseTopic, len(req.Topics))
+	var partitions []store.Partition
+	var rows []*kmsg.OffsetDeleteResponseTopicPartition // parallel to partitions
+	for i, requested := range req.Topics {
+		known, out := find.ByName(requested.Topic), &resp.Topics[i]
+		out.Topic, out.Partitions = requested.Topic, make([]kmsg.OffsetDeleteResponseTopicPartition, len(requested.Partitions))
+		size += topic + len(requested.Topic) + partition*len(requested.Partitions)
+		for j, p := range requested.Partitions {
+			row := &out.Partitions[j]
+			row.Partition = p.Partition
+			if known == nil || p.Partition < 0 || int(p.Partition) >= len(known.Partitions) {
+				row.ErrorCode = int16(find.NotFoundCode(errcode.UnknownTopicOrPartition, errcode.NotCoordinator))
+				continue
+			}
+			rows, partitions = append(rows, row), append(partitions, store.Partition{Topic: known.Name, Index: p.Partition})
+		}
+	}
+	errs, err := []error(nil), coordinator.ErrNotCoordinator
+	if !find.Unconfirmed {
+		errs, err = h.coordinator.DeleteOffsets(callerOf(c), req.Group, partitions)
+	}
+	resp.ErrorCode = errcode.OfGroup(err)
+	if err != nil {
+		resp.Topics = nil
+	}
+	for i, err := range errs {
+		rows[i].ErrorCode = errcode.OfGroup(err)
+	}
+	return c.Reply(size, func() kmsg.Response { return resp })
+}
