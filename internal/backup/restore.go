@@ -262,7 +262,7 @@ func (r *restorer) replay(ctx context.Context, l *logCopy, v logVisitor) error {
 		t, _ := r.state.View().ByID(l.TopicID)
 		floor := l.Prefix.Floor // salvage may leave only a prefix
 		return v.snapshot(raftlog.Snapshot{
-			Index: max(l.End.Index, 1), Term: max(l.End.Term, 1), NextOffset: l.End.Offset, Body: dedupe.New(t.Rules, t.ExpiryFloor).AppendTo(nil),
+			Index: max(l.End.Index, 1), Term: max(l.End.Term, 1), NextOffset: l.End.Offset, Body: dedupe.New(t.Rules, t.ProducerIDFloor).AppendTo(nil),
 			Compaction: raftlog.Compaction{Floor: floor, Mark: floor, Target: l.Prefix.CleanPoint},
 		})
 	}

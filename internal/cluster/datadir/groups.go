@@ -61,7 +61,7 @@ func (d *Dir) GroupConfig(group seglog.GroupID, topic [16]byte, partition int32)
 func (d *Dir) PartitionConfig(t *metadata.Topic, partition int32) raftlog.Config {
 	cfg := d.GroupConfig(seglog.GroupID(t.Partitions[partition].Group), t.ID, partition)
 	cfg.InitialSnapshot = initialSnapshot(cfg.Identity, initialVoters(t.Partitions[partition].Placement()),
-		dedupe.New(t.Rules, t.ExpiryFloor).AppendTo(nil))
+		dedupe.New(t.Rules, t.ProducerIDFloor).AppendTo(nil))
 	return cfg
 }
 

@@ -101,7 +101,7 @@ func (s testCase) command() Command {
 	case "create":
 		return &CreateTopic{
 			Name: s.text("name", ""), ID: number(s.number("id", 0)), Partitions: s.partitions(),
-			Rules: uint16(s.number("rules", 1)), ExpiryFloor: uint32(s.number("floor", 0)),
+			Rules: uint16(s.number("rules", 1)), ProducerIDFloor: uint32(s.number("floor", 0)),
 			AfterDeletion: s.number("after", 0) > 0, DeletedSince: int64(s.number("since", 0)),
 			Settings: s.change().Set,
 		}
@@ -180,7 +180,7 @@ func outcome(r Result, err error) string {
 }
 
 func showTopic(t *Topic) string {
-	text := fmt.Sprintf("%s %x rules=%d floor=%d", t.Name, t.ID, t.Rules, t.ExpiryFloor)
+	text := fmt.Sprintf("%s %x rules=%d floor=%d", t.Name, t.ID, t.Rules, t.ProducerIDFloor)
 	if len(t.Settings) > 0 {
 		text += fmt.Sprintf(" %v", t.Settings)
 	}
@@ -292,7 +292,7 @@ func randomCommand(rng *rand.Rand, v *View) Command {
 			Name: t.Name, ID: t.ID, From: len(t.Partitions) - rng.IntN(4)/3, Partitions: [][]int32{{1 + rng.Int32N(5)}, {1}}[:rng.IntN(3)],
 		}
 	}
-	c := &CreateTopic{ID: number(rng.Uint64N(1000)), Rules: 1, ExpiryFloor: rng.Uint32N(3), AfterDeletion: rng.IntN(3) == 0}
+	c := &CreateTopic{ID: number(rng.Uint64N(1000)), Rules: 1, ProducerIDFloor: rng.Uint32N(3), AfterDeletion: rng.IntN(3) == 0}
 	for range 1 + rng.IntN(3) {
 		c.Name += string("ab._"[rng.IntN(4)])
 	}

@@ -195,7 +195,7 @@ func (m *model) create(c *CreateTopic) Result {
 	if rejected != nil {
 		return Result{Rejected: rejected}
 	}
-	t := &Topic{Name: c.Name, ID: c.ID, Rules: c.Rules, ExpiryFloor: c.ExpiryFloor, Settings: c.Settings}
+	t := &Topic{Name: c.Name, ID: c.ID, Rules: c.Rules, ProducerIDFloor: c.ProducerIDFloor, Settings: c.Settings}
 	after := c.AfterDeletion
 	for i := len(m.deleted) - 1; i >= 0; i-- {
 		if d := m.deleted[i]; d.topic.Name == c.Name {
@@ -203,8 +203,8 @@ func (m *model) create(c *CreateTopic) Result {
 			break
 		}
 	}
-	if after && m.nextBlock > c.ExpiryFloor {
-		t.ExpiryFloor = m.nextBlock
+	if after && m.nextBlock > c.ProducerIDFloor {
+		t.ProducerIDFloor = m.nextBlock
 	}
 	for _, replicas := range c.Partitions {
 		t.Partitions = append(t.Partitions, Partition{Group: m.nextGroup, Replicas: replicas})
@@ -314,12 +314,12 @@ func drawCommand(t *rapid.T, m *model) Command {
 	}
 	return &CreateTopic{
 		Name: rapid.SampledFrom(names).Draw(t, "name"), ID: number(rapid.Uint64Range(0, 200).Draw(t, "topic ID")),
-		Partitions:    assignment(),
-		Rules:         1,
-		ExpiryFloor:   rapid.Uint32Range(0, 5).Draw(t, "floor"),
-		AfterDeletion: rapid.IntRange(0, 3).Draw(t, "after deletion") == 0,
-		DeletedSince:  rapid.Int64Range(-5, 1000).Draw(t, "deleted since"),
-		Settings:      rapid.MapOfN(rapid.Just("x"), rapid.SampledFrom([]string{"1", "\n"}), 0, 1).Draw(t, "settings"),
+		Partitions:      assignment(),
+		Rules:           1,
+		ProducerIDFloor: rapid.Uint32Range(0, 5).Draw(t, "floor"),
+		AfterDeletion:   rapid.IntRange(0, 3).Draw(t, "after deletion") == 0,
+		DeletedSince:    rapid.Int64Range(-5, 1000).Draw(t, "deleted since"),
+		Settings:        rapid.MapOfN(rapid.Just("x"), rapid.SampledFrom([]string{"1", "\n"}), 0, 1).Draw(t, "settings"),
 	}
 }
 

@@ -44,12 +44,12 @@ type snapshotNode struct {
 }
 
 type snapshotTopic struct {
-	Name        string              `json:"name"`
-	ID          ID                  `json:"id"`
-	Rules       uint16              `json:"rules"`
-	ExpiryFloor uint32              `json:"floor"`
-	Settings    Settings            `json:"settings,omitempty"`
-	Partitions  []snapshotPartition `json:"partitions"`
+	Name            string              `json:"name"`
+	ID              ID                  `json:"id"`
+	Rules           uint16              `json:"rules"`
+	ProducerIDFloor uint32              `json:"floor"`
+	Settings        Settings            `json:"settings,omitempty"`
+	Partitions      []snapshotPartition `json:"partitions"`
 
 	SettingsRevision uint64 `json:"settings_revision,omitempty"`
 }
@@ -90,7 +90,7 @@ func (s *State) AppendTo(dst []byte) []byte {
 			partitions[j] = snapshotPartition{p.Group, p.Replicas, p.placement}
 		}
 		b.Topics = append(b.Topics, snapshotTopic{
-			Name: t.Name, ID: t.ID, Rules: t.Rules, ExpiryFloor: t.ExpiryFloor, Settings: t.Settings, Partitions: partitions,
+			Name: t.Name, ID: t.ID, Rules: t.Rules, ProducerIDFloor: t.ProducerIDFloor, Settings: t.Settings, Partitions: partitions,
 			SettingsRevision: t.SettingsRevision,
 		})
 	}
@@ -214,7 +214,7 @@ func (s *State) readTopic(b *snapshotTopic) (*Topic, error) {
 		return nil, err
 	}
 	s.partitions += n
-	t := &Topic{Name: b.Name, ID: b.ID, Rules: b.Rules, ExpiryFloor: b.ExpiryFloor, Settings: b.Settings, Partitions: make([]Partition, n)}
+	t := &Topic{Name: b.Name, ID: b.ID, Rules: b.Rules, ProducerIDFloor: b.ProducerIDFloor, Settings: b.Settings, Partitions: make([]Partition, n)}
 	t.SettingsRevision = b.SettingsRevision
 	for i, p := range b.Partitions {
 		if err := s.view.checkPartition(p); err != nil {

@@ -18,10 +18,10 @@ type CreateTopic struct {
 	Partitions [][]int32 `json:"partitions"`
 	// Rules is the version of the deduplication rules with which the partitions start.
 	Rules uint16 `json:"rules"`
-	// ExpiryFloor makes the partitions treat producers from lower ID blocks as possibly expired.
-	ExpiryFloor uint32 `json:"floor"`
+	// ProducerIDFloor makes the partitions treat producers from lower ID blocks as possibly expired.
+	ProducerIDFloor uint32 `json:"floor"`
 	// AfterDeletion means that a topic of this name was deleted recently, and producers may have
-	// survived it. It raises ExpiryFloor above all blocks allocated before this command.
+	// survived it. It raises ProducerIDFloor above all blocks allocated before this command.
 	AfterDeletion bool `json:"after_deletion"`
 	// DeletedSince, if not 0, acts like AfterDeletion if View.DeletedAt is at or after this time
 	// when the command is applied. It is in milliseconds by the proposer's clock.
@@ -53,13 +53,13 @@ func (c *CreateTopic) apply(s *State) Result {
 	if err := c.Settings.check(); err != nil {
 		return Result{Rejected: fmt.Errorf("topic %q: %w", c.Name, err)}
 	}
-	topic := &Topic{Name: c.Name, ID: c.ID, Rules: c.Rules, ExpiryFloor: c.ExpiryFloor, Settings: c.Settings}
+	topic := &Topic{Name: c.Name, ID: c.ID, Rules: c.Rules, ProducerIDFloor: c.ProducerIDFloor, Settings: c.Settings}
 	if err := s.addPartitions(topic, c.Partitions); err != nil {
 		return Result{Rejected: err}
 	}
 	deleted, ok := s.view.DeletedAt(c.Name)
 	if c.AfterDeletion || ok && c.DeletedSince != 0 && deleted >= c.DeletedSince {
-		topic.ExpiryFloor = max(topic.ExpiryFloor, s.view.nextBlock)
+		topic.ProducerIDFloor = max(topic.ProducerIDFloor, s.view.nextBlock)
 	}
 	s.view = s.view.with(topic)
 	return Result{Topic: topic}
@@ -101,8 +101,8 @@ func (v *View) newPartition(group uint64, nodes []int32) Partition {
 }
 
 // AddPartitions extends the topic with this name and ID. The new partitions get the topic's Rules
-// and ExpiryFloor, since a producer that survived an earlier topic of this name may write to them
-// too. It is safe to retry: partitions that already exist on the same nodes count as success.
+// and ProducerIDFloor, since a producer that survived an earlier topic of this name may write to
+// them too. It is safe to retry: partitions that already exist on the same nodes count as success.
 type AddPartitions struct {
 	Name string `json:"name"`
 	ID   ID     `json:"id"`

@@ -17,9 +17,9 @@ type Topic struct {
 	ID         [16]byte
 	Partitions []Partition // by index
 	// Rules is the version of the deduplication rules with which the partitions start. They treat
-	// producers from ID blocks below ExpiryFloor as possibly expired.
-	Rules       uint16
-	ExpiryFloor uint32
+	// producers from ID blocks below ProducerIDFloor as possibly expired.
+	Rules           uint16
+	ProducerIDFloor uint32
 	// Settings are the topic's overrides of the broker settings.
 	Settings Settings
 	// SettingsRevision rises with each change of Settings from Version2 on, and jumps when changes

@@ -182,8 +182,8 @@ func TestFutureDeletionCountsAsRecent(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer closeNode(t, n)
-	if topic := create(t, n, "payments", 1); topic.ExpiryFloor == 0 {
-		t.Error("ExpiryFloor = 0, want it raised")
+	if topic := create(t, n, "payments", 1); topic.ProducerIDFloor == 0 {
+		t.Error("ProducerIDFloor = 0, want it raised")
 	}
 }
 
@@ -236,7 +236,7 @@ func TestConcurrentCreateAndDelete(t *testing.T) {
 	}
 }
 
-// checkAfterDeletion checks that exactly the recreated topics have an ExpiryFloor.
+// checkAfterDeletion checks that exactly the recreated topics have a ProducerIDFloor.
 func checkAfterDeletion(t *testing.T, fs vfs.FS) {
 	t.Helper()
 	dir := dirOn(fs, 1)
@@ -257,8 +257,8 @@ func checkAfterDeletion(t *testing.T, fs vfs.FS) {
 			if deleted[created.Name] {
 				again++
 			}
-			if deleted[created.Name] != (created.ExpiryFloor > 0) {
-				t.Errorf("%s: recreated = %v, but ExpiryFloor = %d", created.Name, deleted[created.Name], created.ExpiryFloor)
+			if deleted[created.Name] != (created.ProducerIDFloor > 0) {
+				t.Errorf("%s: recreated = %v, but ProducerIDFloor = %d", created.Name, deleted[created.Name], created.ProducerIDFloor)
 			}
 		}
 		return err
