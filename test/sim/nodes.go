@@ -81,8 +81,8 @@ var livenessBugs = []livenessBug{
 		"internal/replication/raftgroup/resign.go": {{"quorum(starved) && willing", "quorum(starved) && willing && false"}},
 	}, "a partition did not commit in time", 30}},
 	{nodeBug{"nodes: liveness: a follower ignores the low-water mark", overlay{
-		"internal/replication/raftgroup/validate.go": {{"if !c.filterForTransfer(now, m) || !c.filterForSpace(now, m) ||",
-			"if _, note := parseNote(m); !c.filterForTransfer(now, m) || note ||"}},
+		"internal/replication/raftgroup/validate.go": {{"if !c.filterForFileTransfer(now, m) || !c.filterForSpace(now, m) ||",
+			"if _, note := parseSpaceNote(m); !c.filterForFileTransfer(now, m) || note ||"}},
 	}, "a full follower did not get its space back", 30}},
 	{nodeBug{"nodes: liveness: a starting node accepts leadership", overlay{
 		"internal/cluster/node/conditions.go": {{"raftgroup.NotReady.If(!n.ready.Load())", "raftgroup.NotReady.If(false)"}},

@@ -4,7 +4,7 @@ package main
 // seeds those are. A named test arranges it instead.
 var rareBugs = []testedBug{
 	{"a stale leader rejects a batch with a fatal error", partitionDir + "rejection.go", []edit{
-		{"p.raft.ReadIndexWhile(", "v.confirmed = true\n\tp.raft.ReadIndexWhile("},
+		{"p.raft.ReadIndex(", "v.confirmed = true\n\tp.raft.ReadIndex("},
 	}, "TestPartitionedLeaderReturnsNoFatalError"},
 	{"sleep: a new leader drops its probes", sleepFile, []edit{
 		{"id == m.GetTo() && p.State == tracker.StateReplicate &&", "id == m.GetTo() &&"},

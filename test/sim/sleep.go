@@ -8,7 +8,7 @@ const (
 // sleepBugs each remove one rule of the sleep of idle Raft groups.
 var sleepBugs = []replicaBug{
 	{"sleep: followers sleep on when their leader's node is gone", schedulerFile, []edit{
-		{"return p == nil || !p.live || p.Process != r.rest.process", "return p == nil"},
+		{"return p == nil || !p.live || p.Process != r.basis.process", "return p == nil"},
 	}, 300},
 	{"sleep: a leader without a majority sleeps on", schedulerFile, []edit{
 		{"return live > len(r.voters)/2", "return true"},
@@ -17,13 +17,13 @@ var sleepBugs = []replicaBug{
 		{"w.silentFor == lostTicks", "w.silentFor < 0"},
 	}, 300},
 	{"sleep: a node that returns hears nothing from the leaders", schedulerFile, []edit{
-		{"returned && r.rest.missing", "returned && false"},
+		{"returned && r.basis.missing", "returned && false"},
 	}, 300},
 	{"sleep: a full disk wakes no replica", schedulerFile, []edit{
 		{"begun := conditions &^ s.conditions &^ Probation", "begun := Conditions(0)"},
 	}, 300},
 	{"sleep: a leader sends no heartbeats", schedulerFile, []edit{
-		{"if beats || r.rest.leader", "if beats && false || r.rest.leader"},
+		{"if beats || r.basis.leader", "if beats && false || r.basis.leader"},
 	}, 400},
 	{"sleep: a follower sleeps on without heartbeats", schedulerFile, []edit{
 		{"s.ticks-r.since >= abandonedTicks", "false"},

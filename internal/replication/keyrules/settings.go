@@ -2,7 +2,6 @@ package keyrules
 
 import (
 	"fmt"
-	"slices"
 	"time"
 )
 
@@ -66,25 +65,11 @@ func (v Missing) String() string { return name(missingNames, v) }
 // String returns the value as in dedup.conflict.
 func (v Conflict) String() string { return name(conflictNames, v) }
 
-// ParseBy is the inverse of By.String. It returns ByNone and false for any other text.
-func ParseBy(text string) (By, bool) { return parseName[By](byNames, text) }
-
-// ParseMissing is the inverse of Missing.String.
-func ParseMissing(text string) (Missing, bool) { return parseName[Missing](missingNames, text) }
-
-// ParseConflict is the inverse of Conflict.String.
-func ParseConflict(text string) (Conflict, bool) { return parseName[Conflict](conflictNames, text) }
-
 func name[T ~uint8](names []string, v T) string {
 	if int(v) >= len(names) {
 		return fmt.Sprintf("unknown(%d)", uint8(v))
 	}
 	return names[v]
-}
-
-func parseName[T ~uint8](names []string, text string) (T, bool) {
-	i := slices.Index(names, text)
-	return T(max(i, 0)), i >= 0
 }
 
 // Settings are a topic's dedup.* settings. The zero value means no idempotency keys.

@@ -18,11 +18,6 @@ type Change struct {
 	Floor batch.Offset
 }
 
-// Evicts reports whether applying c to s removes keys to stay within dedup.keys.max.
-func (c Change) Evicts(s *State) bool {
-	return c.Floor > s.Floor() && c.Settings.Enabled() && c.Settings.SameSource(s.Settings())
-}
-
 // State is what a partition knows about its idempotency keys, apart from the fingerprints. It is
 // not safe for concurrent use. A nil State belongs to a partition that never had keys, and supports
 // every method but Apply and Decide.

@@ -30,8 +30,8 @@ func TestReconfigure(t *testing.T) {
 		scheme := s.Scheme()
 		c.change(&want)
 		change, entry := s.Reconfigure(want, c.index, 8, nil)
-		if entry != c.entry || change.Evicts(s) {
-			t.Errorf("%s: entry = %t, evicts = %t", c.name, entry, change.Evicts(s))
+		if entry != c.entry || change.evicts(s) {
+			t.Errorf("%s: entry = %t, evicts = %t", c.name, entry, change.evicts(s))
 		}
 		if !entry {
 			continue
@@ -92,7 +92,7 @@ func (l *clockedLeader) add(keys int) (from, to batch.Offset, err error) {
 	}
 	from = l.Floor()
 	evict, must, err := l.Admit(l.now, keys)
-	if must && evict.Evicts(l.State) {
+	if must && evict.evicts(l.State) {
 		l.Apply(evict)
 	}
 	if err == nil {
@@ -214,4 +214,9 @@ func TestSpansOfTheLongestWindowAreLimited(t *testing.T) {
 	if parsed, err := ParseState(encoded); err != nil || parsed.spans() != spansMax || parsed.Held() != l.Held() || len(encoded) != l.Size() {
 		t.Errorf("at the limit: parsed %v, %v from %d bytes, want %v", parsed, err, len(encoded), l.State)
 	}
+}
+
+// evicts reports whether applying c to s removes keys to stay within dedup.keys.max.
+func (c Change) evicts(s *State) bool {
+	return c.Floor > s.Floor() && c.Settings.Enabled() && c.Settings.SameSource(s.Settings())
 }

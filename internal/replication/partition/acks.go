@@ -179,7 +179,7 @@ func (p *stateMachine) StartServing() {
 	p.firstRetained = p.raft.Log().FirstOffset() // a full follower deletes ahead of its log
 	p.compactionChanged = true
 	if p.withholding() {
-		p.raft.Defer(p.proposeLowerMark)
+		p.raft.Defer(p.proposeLowerCompactionMark)
 	}
 	if p.raft.IsReplicated() && p.raft.TermStart() > firstLeaderIndex {
 		p.leaderStart = p.highWatermark

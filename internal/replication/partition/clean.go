@@ -120,7 +120,7 @@ func (p *Replica) allowedGoal(status *Status, manifest prefix.Manifest, rules pa
 	goal, now := goalOf(status, rules.compact), p.clock.Now().UnixMilli()
 	var errs error
 	firstYounger := func(age time.Duration, from, limit batch.Offset) batch.Offset {
-		found, err := p.findTime(from, limit, max(now-age.Milliseconds()+1, 0))
+		found, err := p.searchTime(from, limit, max(now-age.Milliseconds()+1, 0))
 		errs = cmp.Or(errs, err)
 		return min(max(found, from), limit)
 	}
@@ -201,7 +201,7 @@ func (p *Replica) Clean(ctx context.Context, options cleaner.Options) (cleaner.S
 func (p *Replica) passError(err error) error {
 	switch {
 	case errors.Is(err, prefix.ErrSuperseded), errors.Is(err, seglog.ErrOutOfRange),
-		errors.Is(err, ErrOutOfRange), errors.Is(err, raftgroup.ErrNotLeader): // as findTime reports deleted records
+		errors.Is(err, ErrOutOfRange), errors.Is(err, raftgroup.ErrNotLeader): // as searchTime reports deleted records
 		return fmt.Errorf("%w: %w", ErrInterrupted, err)
 	case errors.Is(err, seglog.ErrSync):
 		p.loop.Post(func(time.Time) { p.loop.FailSync(err) })

@@ -67,9 +67,9 @@ func (p *Replica) timestampAt(offset, high batch.Offset) int64 {
 	return timestamp
 }
 
-// applyCompaction acts on decideCompaction. One compact entry is in flight at a time, so every
+// checkCompaction acts on decideCompaction. One compact entry is in flight at a time, so every
 // decision starts from the applied state.
-func (p *stateMachine) applyCompaction(now time.Time, check compactionCheck) {
+func (p *stateMachine) checkCompaction(now time.Time, check compactionCheck) {
 	if !p.raft.Ready() || p.compactionInFlight() {
 		return
 	}
@@ -102,11 +102,11 @@ func (p *stateMachine) applyCompaction(now time.Time, check compactionCheck) {
 	p.proposeCompaction(d.next)
 }
 
-// proposeLowerMark lets a new leader serve the offsets that it withholds but whose tombstones still
+// proposeLowerCompactionMark lets a new leader serve the offsets that it withholds but whose tombstones still
 // exist.
-func (p *stateMachine) proposeLowerMark(time.Time) {
+func (p *stateMachine) proposeLowerCompactionMark(time.Time) {
 	if p.raft.Ready() && !p.compactionInFlight() {
-		p.proposeCompaction(lowerMark(p.compaction, p.cleaned()))
+		p.proposeCompaction(lowerCompactionMark(p.compaction, p.cleaned()))
 	}
 }
 
@@ -162,9 +162,9 @@ func (p *stateMachine) withholding() bool {
 	return p.compaction.Mark > 0 && p.cleaned() < p.compaction.Mark
 }
 
-// stuckBelowFloor reports whether this replica cannot expect to serve its withheld offsets soon. A
+// stuckBelowTombstoneFloor reports whether this replica cannot expect to serve its withheld offsets soon. A
 // leader can lower the mark, but not below the floor, so it then leaves leadership to another replica.
-func (p *stateMachine) stuckBelowFloor() bool {
+func (p *stateMachine) stuckBelowTombstoneFloor() bool {
 	return p.passFailed && p.cleaned() < p.compaction.Floor
 }
 

@@ -56,7 +56,7 @@ type compactionDecision struct {
 
 // decideCompaction applies all rules.
 func decideCompaction(in compactionInput) compactionDecision {
-	d := compactionDecision{next: lowerMark(in.applied, max(in.cleanPoint, in.logStart))}
+	d := compactionDecision{next: lowerCompactionMark(in.applied, max(in.cleanPoint, in.logStart))}
 	if !in.settings.Compact {
 		return d
 	}
@@ -80,10 +80,10 @@ func decideCompaction(in compactionInput) compactionDecision {
 	return d
 }
 
-// lowerMark returns c with the mark lowered to cleaned, the offset up to which the leader has
+// lowerCompactionMark returns c with the mark lowered to cleaned, the offset up to which the leader has
 // cleaned, but not below the floor. The lower mark keeps its time: since then, no reader has got a
 // value that a tombstone below it replaces.
-func lowerMark(c raftlog.Compaction, cleaned batch.Offset) raftlog.Compaction {
+func lowerCompactionMark(c raftlog.Compaction, cleaned batch.Offset) raftlog.Compaction {
 	c.Mark = max(min(c.Mark, cleaned), c.Floor)
 	if c.Mark == c.Floor {
 		c.MarkTime = 0

@@ -30,7 +30,7 @@ func openWithExpired(t *testing.T, change func(*Settings)) *stack {
 func awaitsFirstBatch(c *stateMachine, s batch.Identity) bool {
 	d := dedupe.Decision{Outcome: dedupe.Append, Reason: dedupe.UnknownProducerMaybeExpired}
 	s.First = batch.AddSequence(s.Last, 1)
-	c.gaps.Check(&d, s, time.Time{})
+	c.gaps.Check(&d, s, time.Time{}, time.Time{})
 	return d.Outcome != dedupe.Append
 }
 

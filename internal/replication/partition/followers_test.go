@@ -107,7 +107,7 @@ func TestAppendInFlightIsNotResent(t *testing.T) {
 	}
 	reads := func(d time.Duration) {
 		for ; d > 0; d -= 10 * time.Millisecond {
-			l.p.loop.Post(func(time.Time) { l.p.sm.raft.ReadIndex(func(error) {}) })
+			l.p.loop.Post(func(time.Time) { l.p.sm.raft.ReadIndex(nil, func(error) {}) })
 			c.advance(10 * time.Millisecond)
 		}
 	}

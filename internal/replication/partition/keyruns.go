@@ -33,8 +33,8 @@ func (j *runJob) mayStart(now time.Time) bool {
 	return !j.running && (!j.failed || !now.Before(j.retryAt))
 }
 
-// tendRuns starts the jobs that are due. It runs at the end of each turn.
-func (p *stateMachine) tendRuns() {
+// startDueRunJobs starts the jobs that are due. It runs at the end of each turn.
+func (p *stateMachine) startDueRunJobs() {
 	k := p.keys
 	if k == nil || p.raft.Offline() != nil {
 		return

@@ -93,7 +93,7 @@ func (p *Replica) runMaintenance(now time.Time) {
 		check := p.args.retention
 		p.args.retention = retentionCheck{}
 		p.args.mu.Unlock()
-		p.sm.applyRetention(now, check)
+		p.sm.checkRetention(now, check)
 		p.sm.raft.RequestSweep()
 		p.mu.Lock()
 		p.appendTimes = p.sm.appendTimes
@@ -108,7 +108,7 @@ func (p *Replica) runMaintenance(now time.Time) {
 		p.args.compaction = nil
 		p.args.mu.Unlock()
 		if check != nil {
-			p.sm.applyCompaction(now, *check)
+			p.sm.checkCompaction(now, *check)
 		}
 	}
 	if tasks&raftgroup.TaskRetrySnapshots != 0 {

@@ -272,7 +272,7 @@ func TestReadIndexEndsWhenGroupShrinksToOne(t *testing.T) {
 	m := newMover(t, 2, nil)
 	l, confirmed := m.leader(), errors.New("no result")
 	m.lose = func(p packet) bool { return p.m.GetType() == pb.MsgHeartbeatResp }
-	l.p.loop.Post(func(time.Time) { l.p.sm.raft.ReadIndex(func(err error) { confirmed = err }) })
+	l.p.loop.Post(func(time.Time) { l.p.sm.raft.ReadIndex(nil, func(err error) { confirmed = err }) })
 	m.want(1)
 	if m.turnsUntil("the target membership", m.reached); confirmed != nil {
 		t.Fatal(confirmed)

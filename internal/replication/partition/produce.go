@@ -133,7 +133,7 @@ func newStateMachine(id seglog.ReplicaID, cfg raftgroup.Config, host Host, setti
 	p.restoreKeys(keys)
 	p.raft.AddConditions(func() raftgroup.Conditions {
 		return raftgroup.DiskFull.If(host.DiskFull() || p.keysOverflow()) | raftgroup.MetadataStale.If(host.MetadataStale()) |
-			raftgroup.Withholding.If(p.stuckBelowFloor())
+			raftgroup.Withholding.If(p.stuckBelowTombstoneFloor())
 	})
 	p.applyConfig(settings)
 	if p.raft.IsReplicated() { // unapplied entries may be truncated
@@ -216,7 +216,7 @@ func (p *stateMachine) screen(now, arrived time.Time, s *Submission, stale bool)
 		p.rejectInvalid(now, s, d, invalid)
 		return d, false
 	}
-	switch cause := p.gaps.CheckQueued(&d, id, arrived, now); {
+	switch cause := p.gaps.Check(&d, id, arrived, now); {
 	case cause != reorder.None:
 		p.reject(s, Ack{Err: gapErrors[cause]})
 		return d, false

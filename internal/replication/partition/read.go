@@ -181,11 +181,11 @@ func (p *Replica) FindTime(from, limit batch.Offset, timestamp int64) (found bat
 	if err := p.searchable(from); err != nil {
 		return 0, err
 	}
-	return p.findTime(from, limit, timestamp)
+	return p.searchTime(from, limit, timestamp)
 }
 
-// findTime is FindTime, also for records that are withheld.
-func (p *Replica) findTime(from, limit batch.Offset, timestamp int64) (found batch.Offset, err error) {
+// searchTime is FindTime, also for records that are withheld.
+func (p *Replica) searchTime(from, limit batch.Offset, timestamp int64) (found batch.Offset, err error) {
 	found = limit
 	err = p.search(from, limit, func(end batch.Offset) (done bool, err error) {
 		found, err = p.prefix.FindTime(from, end, timestamp)

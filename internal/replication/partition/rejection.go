@@ -26,7 +26,7 @@ func (p *stateMachine) rejectFatal(s *Submission, ack Ack) {
 	ack.Base = -1
 	v := &pendingRejection{response: p.responseWithoutEntry(s, ack), id: s.Header.Identity(), index: p.raft.LastIndex() + seglog.Index(len(p.entries))}
 	p.rejections = append(p.rejections, v)
-	p.raft.ReadIndexWhile(func() bool { return v.response.done != nil }, func(err error) {
+	p.raft.ReadIndex(func() bool { return v.response.done != nil }, func(err error) {
 		v.confirmed = err == nil
 		if !v.confirmed {
 			p.cancelRejection(v, err)

@@ -226,7 +226,7 @@ func (h *handler) Admit(now time.Time, submissions []*Submission) {
 func (h *handler) Publish() {
 	p := (*Replica)(h)
 	p.sm.syncProducerCount()
-	p.sm.tendRuns()
+	p.sm.startDueRunJobs()
 	p.reportResumed()
 	p.reportDeleted()
 	p.sm.onLogStartMoved()

@@ -446,7 +446,7 @@ func TestReadIndexSucceedsOnlyOnCurrentLeader(t *testing.T) {
 	ask := func(n *clusterNode) (result func() error) {
 		var got error
 		ended := false
-		n.p.loop.Post(func(time.Time) { n.p.sm.raft.ReadIndex(func(err error) { got, ended = err, true }) })
+		n.p.loop.Post(func(time.Time) { n.p.sm.raft.ReadIndex(nil, func(err error) { got, ended = err, true }) })
 		return func() error {
 			c.until("the response", func() bool { return ended })
 			return got

@@ -26,9 +26,9 @@ type retentionCheck struct {
 	retention time.Duration
 }
 
-// applyRetention rolls the active segment if it is due. On a leader it also advances the log start
+// checkRetention rolls the active segment if it is due. On a leader it also advances the log start
 // offset past the records that exceed the retention time or size, at most to check.limit.
-func (p *stateMachine) applyRetention(now time.Time, check retentionCheck) {
+func (p *stateMachine) checkRetention(now time.Time, check retentionCheck) {
 	if p.raft.Offline() != nil {
 		return
 	}

@@ -146,7 +146,7 @@ func (p *stateMachine) endCanceled() {
 		f := &p.flight.queue[i]
 		if f.response.canceled() {
 			s := f.response.submission
-			f.late = (&lateBatch{s.Header, s.StoredLate})
+			f.late = &lateBatch{s.Header, s.StoredLate}
 			if f.dropped() {
 				f.late.report = nil
 			}

@@ -79,8 +79,8 @@ type stream struct {
 	lostAt time.Time
 	acked  seglog.Index // the last entry that the follower has acknowledged
 
-	transfer      *transfer // nil unless the follower needs or has just got a prefix
-	snapshotAfter time.Time // see transferPause
+	fileTransfer  *fileTransfer // nil unless the follower needs or has just got a prefix
+	snapshotAfter time.Time     // see transferPause
 }
 
 // round is the result of one read. Its messages lack the fields that depend on Raft's state.
@@ -94,8 +94,8 @@ type round struct {
 	// Of a snapshot: the offset from which it has all records, and the files of its prefix, if any.
 	logStart batch.Offset
 	pinned   *raftlog.PinnedFiles
-	// transfer is set if the messages hold parts of its files.
-	transfer *transfer
+	// fileTransfer is set if the messages hold parts of its files.
+	fileTransfer *fileTransfer
 }
 
 func (l *Loop[S]) newCatchUp(budget *CatchUpBudget, spawn func(func())) catchUp {
@@ -164,8 +164,8 @@ func (c *Core) recordAppendResponse(now time.Time, v *peerProgress, m *pb.Messag
 
 // loseRound records that nothing which was sent to a follower is still in flight.
 func (c *Core) loseRound(now time.Time, v *peerProgress) {
-	if v.transfer.sendsFiles() {
-		c.endTransfer(v)
+	if v.fileTransfer.sendsFiles() {
+		c.endFileTransfer(v)
 	}
 	v.last = 0
 	if !v.inRound {
@@ -215,7 +215,7 @@ func (c *Core) stopCatchUp() {
 func (c *Core) endStream(v *peerProgress) {
 	c.releaseClaim(c.now, v)
 	c.releaseSlot(c.now, v)
-	c.endTransfer(v)
+	c.endFileTransfer(v)
 	if v.read != nil {
 		c.unpin(v.read.pinned)
 	}
@@ -232,7 +232,7 @@ func (c *Core) advanceCatchUp(now time.Time) (err error) {
 	c.node.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
 		if v := c.followers.peer(id); v != nil && id != uint64(c.id) && err == nil {
 			err = c.advanceStream(now, v, &p)
-			c.catchUp.active = c.catchUp.active || v.behind || v.transfer != nil
+			c.catchUp.active = c.catchUp.active || v.behind || v.fileTransfer != nil
 			if !v.behind || !v.learner || !v.responsive(now) {
 				c.releaseSlot(now, v)
 			}
@@ -250,13 +250,13 @@ func (c *Core) advanceStream(now time.Time, v *peerProgress, p *tracker.Progress
 		}
 	}
 	v.behind = v.behind || compacted
-	c.checkTransfer(now, v, seglog.Index(p.Match))
+	c.checkFileTransfer(now, v, seglog.Index(p.Match))
 	switch {
 	case !v.behind || v.reading:
 	case v.read != nil:
 		return c.sendRound(now, v)
-	case v.transfer.sendsFiles():
-		c.advanceTransfer(now, v)
+	case v.fileTransfer.sendsFiles():
+		c.advanceFileTransfer(now, v)
 	case v.last > seglog.Index(p.Match) && (v.inRound || next <= stored):
 		c.confirm(now, v)
 	case p.State == tracker.StateReplicate && next > stored && c.followers.flushed > 0:
@@ -284,8 +284,8 @@ func (c *Core) confirm(now time.Time, v *peerProgress) {
 	}
 	v.confirmAt = now.Add(confirmInterval)
 	m := &pb.Message{Type: pb.MsgApp.Enum(), Index: new(uint64(v.last)), LogTerm: new(v.lastTerm)}
-	if t := v.transfer; t.sendsFiles() {
-		m.Index, m.LogTerm, m.Context = new(uint64(t.index)), new(t.term), transferNote{round: t.round}.encode()
+	if t := v.fileTransfer; t.sendsFiles() {
+		m.Index, m.LogTerm, m.Context = new(uint64(t.index)), new(t.term), fileNote{round: t.round}.encode()
 	}
 	c.sendCatchUp(v, m)
 }
@@ -299,7 +299,8 @@ func (c *Core) beginRound(now time.Time, v *peerProgress, read func(limit int) *
 		backoff = maxUrgentLossBackoff
 	}
 	if v.losses > 0 {
-		if limit = 1; v.losses > 1 && now.Sub(v.lostAt) < min(resendDelay<<min(v.losses-2, 10), backoff) {
+		limit = 1
+		if v.losses > 1 && now.Sub(v.lostAt) < min(resendDelay<<min(v.losses-2, 10), backoff) {
 			return
 		}
 	}
@@ -321,7 +322,7 @@ func (c *Core) beginRound(now time.Time, v *peerProgress, read func(limit int) *
 		r := read(limit)
 		budget.endRead(clock.Now(), claim, r.bytes)
 		return func(time.Time) {
-			if r.transfer != nil && r.err != nil {
+			if r.fileTransfer != nil && r.err != nil {
 				k.jobFailed(r.err)
 			}
 			if v := c.followers.peer(id); v != nil && v.claim == claim {
@@ -390,7 +391,7 @@ func readRound(log *raftlog.Log, next, last seglog.Index, limit int) *round {
 // sendRound sends the round that was read for a follower.
 func (c *Core) sendRound(now time.Time, v *peerProgress) error {
 	r := v.read
-	if r.transfer != nil {
+	if r.fileTransfer != nil {
 		v.read = nil
 		c.sendParts(now, v, r)
 		return nil
@@ -408,7 +409,7 @@ func (c *Core) sendRound(now time.Time, v *peerProgress) error {
 		return r.err
 	}
 	if r.pinned != nil {
-		c.beginTransfer(now, v, r)
+		c.beginFileTransfer(now, v, r)
 	}
 	for _, m := range r.messages {
 		v.recordSent(m)

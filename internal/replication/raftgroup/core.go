@@ -151,6 +151,8 @@ func raftConfig(id seglog.ReplicaID, log *storage, logger *slog.Logger) *raft.Co
 	}
 }
 
+func (c *Core) group() seglog.GroupID { return c.pendingSnapshots.template.Group }
+
 // campaign starts an election. An unreplicated group does not tick, so this is its only way to get
 // a leader.
 func (c *Core) campaign() error {

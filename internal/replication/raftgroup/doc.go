@@ -66,7 +66,7 @@
 // campaign one after another when the leader's process has exited or a vote was split, and of two
 // overlapping pre-votes only one goes on (election.go). An idle group sleeps and gets no ticks
 // (sleep.go), while the node's Scheduler watches its peers (scheduler.go). A busy group saves
-// messages (latecommit.go) and turns (patience.go) that no response depends on.
+// messages (latecommit.go) and turns (wakeFilter.go) that no response depends on.
 //
 // The path of a segment: a flusher creates it, and the loop learns its first index before any of
 // its entries can be applied. When the applied index reaches the boundary, the loop takes a

@@ -73,7 +73,7 @@ func (c *Core) inDoubt() bool { return c.doubt.Unproven || c.LostEntries() }
 func (c *Core) recordMissing(heartbeat *pb.Message) {
 	d := &c.doubt
 	d.Missing, d.Term, d.completeIn = max(d.Missing, seglog.Index(heartbeat.GetCommit())), batch.Term(heartbeat.GetTerm()), 0
-	if c.pendingSnapshots.template.Group == metadataGroup {
+	if c.group() == metadataGroup {
 		c.out = append(c.out, &pb.Message{
 			Type: pb.MsgAppResp.Enum(), From: new(uint64(c.id)), To: new(heartbeat.GetFrom()), Term: new(heartbeat.GetTerm() + 1),
 		})

@@ -31,10 +31,10 @@ const (
 	// many entries the transferee may lag.
 	transferHold   = 500 * time.Millisecond
 	maxTransferLag = 1024
-	// maxVotePatience limits the ticks that a replica grants the others because its own vote was
-	// slow. maxCandidatePatience limits those that it grants because its candidacies have failed.
-	maxVotePatience      = 5 * electionTicks
-	maxCandidatePatience = 32 * electionTicks
+	// maxVotePause limits the ticks that a replica grants the others because its own vote was
+	// slow. maxCandidatePause limits those that it grants because its candidacies have failed.
+	maxVotePause      = 5 * electionTicks
+	maxCandidatePause = 32 * electionTicks
 )
 
 // election holds the timers that a replica runs in addition to Raft's timeouts.
@@ -48,9 +48,9 @@ type election struct {
 	requested     bool // the latest transfer is from Member.ElectLeader
 
 	// vote is the response that the log writer delivers when this replica's latest vote or pre-vote
-	// is stored, or nil. patience is how many ticks the next campaign is delayed after that.
+	// is stored, or nil. pauseTicks is how many ticks the next campaign is delayed after that.
 	vote        *pb.Message
-	patience    int
+	pauseTicks  int
 	candidacies uint // terms that this replica has started since a leader was last known
 
 	// grant is a pre-vote for a voter with a lower ID that the log writer has not delivered yet, or
@@ -129,11 +129,11 @@ func (c *Core) waitForVotes() bool {
 	e := &c.election
 	switch {
 	case e.vote != nil && c.health.measure().Waited >= busyTicks:
-		if e.patience < maxVotePatience {
-			e.patience++
+		if e.pauseTicks < maxVotePause {
+			e.pauseTicks++
 		}
-	case e.patience > 0:
-		e.patience--
+	case e.pauseTicks > 0:
+		e.pauseTicks--
 	default:
 		return false
 	}
@@ -227,7 +227,7 @@ func (c *Core) retrySplitVote(now time.Time, m *pb.Message) {
 	e, flush := &c.election, c.health.disk.Expected
 	rival := m.GetType() == pb.MsgVote && m.GetTerm() == uint64(c.term) && e.candidacies > 0
 	if rival && m.GetFrom() < uint64(c.id) && flush >= busyTicks {
-		e.patience += int(min(slowFactor*flush, maxVotePatience))
+		e.pauseTicks += int(min(slowFactor*flush, maxVotePause))
 	}
 	rejected := m.GetType() == pb.MsgVoteResp && m.GetReject() && m.GetTerm() == uint64(c.term)
 	if rejected && c.leader == 0 && e.campaignAt.IsZero() {
@@ -243,7 +243,7 @@ func (c *Core) deferCampaignAfterVote(candidate uint64) {
 	case candidate == uint64(c.id):
 		e.candidacies++
 		if e.candidacies >= 3 {
-			e.patience = min(electionTicks<<min(e.candidacies-3, 10), maxCandidatePatience)
+			e.pauseTicks = min(electionTicks<<min(e.candidacies-3, 10), maxCandidatePause)
 		}
 	case candidate != 0 && !e.campaignAt.IsZero():
 		e.campaignAt = c.now.Add(c.campaignInterval())
@@ -259,7 +259,7 @@ func (c *Core) removeFromISR(voter uint64) {
 // maybeCampaign starts a scheduled campaign and schedules the next, until there is a leader.
 func (c *Core) maybeCampaign(now time.Time) error {
 	at := c.election.campaignAt
-	if at.IsZero() || now.Before(at) || c.election.patience > 0 || c.offline != nil {
+	if at.IsZero() || now.Before(at) || c.election.pauseTicks > 0 || c.offline != nil {
 		return nil
 	}
 	if !c.members.Votes(c.id) {
@@ -275,7 +275,7 @@ func (c *Core) maybeCampaign(now time.Time) error {
 // each attempt: votes are slow when many Raft groups elect at once, and a new campaign discards the
 // votes in flight. It differs per voter and Raft group, so that campaigns do not keep colliding.
 func (c *Core) campaignInterval() time.Duration {
-	first := time.Duration(len(c.voters))*campaignStagger + c.campaignDelay(0) + time.Duration(c.pendingSnapshots.template.Group%16)*campaignSpread
+	first := time.Duration(len(c.voters))*campaignStagger + c.campaignDelay(0) + time.Duration(c.group()%16)*campaignSpread
 	return min(first<<min(c.election.attempts, 10), maxCampaignInterval)
 }
 

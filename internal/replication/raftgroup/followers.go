@@ -63,7 +63,7 @@ type peerProgress struct {
 	sent sentAppend
 	// cutOffAt is where the log started when it was last cut although the voter needed it.
 	cutOffAt seglog.Index
-	commits  commitNews
+	commits  sentCommits
 }
 
 // role is a member's place in the configuration.
@@ -188,10 +188,10 @@ func (c *Core) unreachable(voter uint64) {
 	c.node.ReportUnreachable(voter)
 }
 
-// readsInline reports whether Raft may read the entries from index from on the loop goroutine: for
+// mayReadOnLoop reports whether Raft may read the entries from index from on the loop goroutine: for
 // a follower that has lost no message, has not been silent, and keeps up within
 // replica.lag.time.max.ms. Those entries were written recently.
-func (c *Core) readsInline(from seglog.Index) (allowed bool) {
+func (c *Core) mayReadOnLoop(from seglog.Index) (allowed bool) {
 	c.node.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
 		v := c.followers.peer(id)
 		if v == nil || id == uint64(c.id) || seglog.Index(p.Next) != from || v.behind || v.down {
@@ -308,7 +308,7 @@ func (c *Core) UpdateISR(now time.Time) {
 func (c *Core) eachFollowerNeed(retained seglog.Index, visit func(v *peerProgress, next seglog.Index)) {
 	c.node.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
 		v := c.followers.peer(id)
-		if v != nil && id != uint64(c.id) && c.fullPeer(id) == nil && (seglog.Index(p.Next) >= retained || (v.inRound || v.transfer != nil) && v.last+1 >= retained) {
+		if v != nil && id != uint64(c.id) && c.fullPeer(id) == nil && (seglog.Index(p.Next) >= retained || (v.inRound || v.fileTransfer != nil) && v.last+1 >= retained) {
 			visit(v, max(seglog.Index(p.Match)+1, retained))
 		}
 	})

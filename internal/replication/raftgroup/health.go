@@ -160,7 +160,7 @@ func (c *Core) checkHealth(now time.Time) error {
 		return err
 	}
 	switch {
-	case max(h.unfitFor, h.startingFor-startupTicks) > int(c.pendingSnapshots.template.Group%electionTicks):
+	case max(h.unfitFor, h.startingFor-startupTicks) > int(c.group()%electionTicks):
 		// spread the Raft groups over ticks
 		return c.transferAway(now, conditions)
 	case now.Sub(h.nextTransfer) > maxTransferBackoff:

@@ -72,7 +72,7 @@ func (c *Core) firstNeededIndex(now time.Time) seglog.Index {
 	}
 	needed := MaxIndex
 	c.eachFollowerNeed(retained, func(v *peerProgress, next seglog.Index) {
-		if next >= overdue || v.transfer != nil && !low {
+		if next >= overdue || v.fileTransfer != nil && !low {
 			needed = min(needed, next)
 		} else if v.cutOffAt != retained {
 			v.cutOffAt = retained

@@ -30,8 +30,8 @@ type lateCommits struct {
 	urgent seglog.Index
 }
 
-// commitNews is what a leader has told one follower about the commit index.
-type commitNews struct {
+// sentCommits is what a leader has told one follower about the commit index.
+type sentCommits struct {
 	sent seglog.Index // in the last append that was not dropped
 	// dropped is the last append, if it was dropped. probing is set from a heartbeat response until
 	// the end of its turn: Raft then uses an empty append to find out whether entries were lost.

@@ -138,7 +138,7 @@ func NewLoop[S any](cfg Config, c *Core, s Handler[S]) *Loop[S] {
 	}
 	c.space.claim, c.space.spend = cfg.ClaimSpace, cfg.SpendSpace
 	c.late.allowed = cfg.LateCommits && cfg.Peers != nil
-	l.box.peers, l.box.group = cfg.Peers, c.pendingSnapshots.template.Group
+	l.box.peers, l.box.group = cfg.Peers, c.group()
 	l.writer = cfg.Flushers.NewWriter(cfg.Log, l.box)
 	l.box.expect = l.writer.Expect
 	c.health.measure = l.writer.Delay
@@ -210,7 +210,7 @@ func (l *Loop[S]) run() {
 func (l *Loop[S]) runTurns() {
 	for {
 		if l.sleep.asleep && l.core.IsReplicated() {
-			l.spare = (mail[S]{})
+			l.spare = mail[S]{}
 			if l.box.park(l.runTurns) {
 				return
 			}
@@ -235,7 +235,7 @@ func (l *Loop[S]) steps() func() bool {
 			l.work(&l.spare)
 			return true
 		}
-		l.spare, some, _ = l.box.poll(l.spare, l.core.settled())
+		l.spare, some = l.box.poll(l.spare)
 		if some {
 			l.work(&l.spare)
 		}
@@ -246,10 +246,10 @@ func (l *Loop[S]) steps() func() bool {
 func (l *Loop[S]) work(in *mail[S]) {
 	l.turn(in)
 	l.writer.Settle()
-	l.Publish()
+	l.publish()
 	l.startDeferred()
 	if !l.sleep.asleep {
-		l.box.allow(l.core.patience())
+		l.box.setWakeFilter(l.core.wakeFilter())
 	}
 }
 
@@ -261,7 +261,7 @@ func (l *Loop[S]) finish() {
 	}
 	l.recordCommit()
 	l.resume(l.clock.Now())
-	l.Publish()
+	l.publish()
 	close(l.done)
 }
 
@@ -285,7 +285,7 @@ func (l *Loop[S]) turn(in *mail[S]) {
 	for _, t := range in.tasks {
 		t(now)
 	}
-	l.Admit(now, in.submissions)
+	l.admit(now, in.submissions)
 	if l.core.offline == nil {
 		l.check(l.advance(now))
 	}
@@ -313,9 +313,9 @@ func (l *Loop[S]) stepPeers(now time.Time, in *mail[S]) error {
 	return l.core.maybeCampaign(now)
 }
 
-// Admit passes submissions to the handler. During a leadership transfer it holds them briefly, so
+// admit passes submissions to the handler. During a leadership transfer it holds them briefly, so
 // that clients retry when the new leader is in place.
-func (l *Loop[S]) Admit(now time.Time, submissions []S) {
+func (l *Loop[S]) admit(now time.Time, submissions []S) {
 	if l.core.transferring(now) {
 		l.waiting = append(l.waiting, submissions...)
 		return
@@ -334,9 +334,9 @@ func (l *Loop[S]) resume(now time.Time) {
 	}
 }
 
-// Publish calls Handler.Publish, reports a leadership change to the host, and wakes the callers of
+// publish calls Handler.Publish, reports a leadership change to the host, and wakes the callers of
 // ReadIndex and WaitOpen.
-func (l *Loop[S]) Publish() {
+func (l *Loop[S]) publish() {
 	now := l.core.leadership()
 	changed := !now.equal(l.published)
 	if changed {
@@ -382,7 +382,9 @@ func (l *Loop[S]) startDeferred() {
 		return
 	}
 	needed := MaxIndex
-	l.snapshots.sweep = l.snapshots.sweep || l.core.holdCheckDue(l.core.now)
+	if l.core.holdCheckDue(l.core.now) {
+		l.snapshots.sweep = true
+	}
 	if l.snapshots.sweep {
 		needed = l.core.firstNeededIndex(l.core.now)
 	}
@@ -429,11 +431,11 @@ func (l *Loop[S]) advance(now time.Time) error {
 // send sends the queued messages to other replicas.
 func (l *Loop[S]) send() {
 	if len(l.core.out) > 0 && l.peers != nil {
-		l.peers.Send(l.core.pendingSnapshots.template.Group, l.core.out)
+		l.peers.Send(l.core.group(), l.core.out)
 	}
 	l.core.out = nil
 	if k := &l.core.catchUp; len(k.out) > 0 {
-		k.budget.bulk.SendBulk(l.core.pendingSnapshots.template.Group, k.out)
+		k.budget.bulk.SendBulk(l.core.group(), k.out)
 		k.out = nil
 	}
 }

@@ -29,8 +29,8 @@ type mailbox[S any] struct {
 	// resume is set while the loop has no goroutine; see park.
 	resume func()
 
-	// patience covers all waiting mail. Any other mail clears it.
-	patience patience
+	// wakeFilter covers all waiting mail. Any other mail clears it.
+	wakeFilter wakeFilter
 	// peers and group are for the acknowledgments that bypass the loop.
 	peers Peers
 	group seglog.GroupID
@@ -146,7 +146,7 @@ func (m *mailbox[S]) Flushed(responses []*pb.Message, rolled []seglog.Index) {
 func (m *mailbox[S]) addFlushed(responses []*pb.Message, rolled []seglog.Index) (acks []*pb.Message) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if len(rolled) > 0 || !m.patience.coversFlush(responses) {
+	if len(rolled) > 0 || !m.wakeFilter.coversFlush(responses) {
 		m.waiting.responses = append(m.waiting.responses, responses...)
 		m.waiting.rolled = append(m.waiting.rolled, rolled...)
 		m.signal()
@@ -162,20 +162,20 @@ func (m *mailbox[S]) addFlushed(responses []*pb.Message, rolled []seglog.Index) 
 	return acks
 }
 
-// allow lets the mail that p covers wait for other mail. The loop calls it after a turn.
-func (m *mailbox[S]) allow(p patience) {
-	if p == (patience{}) {
+// setWakeFilter lets the mail that p covers wait for other mail. The loop calls it after a turn.
+func (m *mailbox[S]) setWakeFilter(p wakeFilter) {
+	if p == (wakeFilter{}) {
 		return
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if !m.closed && m.waiting.empty() {
-		m.patience = p
+		m.wakeFilter = p
 	}
 }
 
 // quiet reports whether the loop has no reason to run a turn. The caller must hold mu.
-func (m *mailbox[S]) quiet() bool { return m.patience != (patience{}) || m.waiting.empty() }
+func (m *mailbox[S]) quiet() bool { return m.wakeFilter != (wakeFilter{}) || m.waiting.empty() }
 
 // Failed implements raftlog.Sink.
 func (m *mailbox[S]) Failed(err error) {
@@ -211,7 +211,7 @@ func (m *mailbox[S]) receive(message *pb.Message) {
 	}
 	m.waiting.received = append(m.waiting.received, message)
 	m.waiting.receivedBytes += size
-	if !m.patience.coversMessage(message) || len(m.waiting.received) > maxPatientMessages {
+	if !m.wakeFilter.coversMessage(message) || len(m.waiting.received) > maxFilteredMessages {
 		if len(message.GetEntries()) > 0 {
 			m.expect()
 		}
@@ -250,7 +250,7 @@ func (m *mailbox[S]) setFlag(flag *bool) {
 
 // signal tells the loop of new mail or of close. The caller must hold mu.
 func (m *mailbox[S]) signal() {
-	m.patience = patience{}
+	m.wakeFilter = wakeFilter{}
 	if resume := m.resume; resume != nil {
 		m.resume = nil
 		go resume()
@@ -287,14 +287,14 @@ func (m *mailbox[S]) take(used mail[S], settled bool) (_ mail[S], more bool) {
 }
 
 // poll is take without blocking. some is false if there is no mail.
-func (m *mailbox[S]) poll(used mail[S], settled bool) (_ mail[S], some, more bool) {
+func (m *mailbox[S]) poll(used mail[S]) (_ mail[S], some bool) {
 	used.reset()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.quiet() {
-		return used, false, !m.closed || !settled
+		return used, false
 	}
-	return m.swap(used), true, true
+	return m.swap(used), true
 }
 
 func (m *mailbox[S]) swap(used mail[S]) mail[S] {

@@ -172,7 +172,7 @@ func (l *Loop[S]) postIfOnline(f func(now time.Time) error) {
 func (l *Loop[S]) ReadIndex(ctx context.Context) error {
 	confirmed := make(chan error, 1)
 	posted := l.box.post(func(time.Time) {
-		l.core.ReadIndexWhile(func() bool { return ctx.Err() == nil }, func(err error) {
+		l.core.ReadIndex(func() bool { return ctx.Err() == nil }, func(err error) {
 			l.core.afterPublish = append(l.core.afterPublish, func() { confirmed <- err })
 		})
 	})

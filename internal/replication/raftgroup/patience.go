@@ -10,13 +10,13 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// patience describes the mail that can stay in the mailbox until the next turn, because no response
+// wakeFilter describes the mail that can stay in the mailbox until the next turn, because no response
 // depends on it. Waking the loop costs more than the turn itself. The next turn is at most a tick
-// away: only a replica that is awake and takes late commits (latecommit.go) has patience.
+// away: only a replica that is awake and takes late commits (latecommit.go) has wakeFilter.
 //
 // Each entry then costs the leader two turns instead of four, and a follower one instead of two.
 // The zero value lets nothing wait.
-type patience struct {
+type wakeFilter struct {
 	// term is set on a leader. Its followers' acknowledgments up to applied change nothing.
 	term    uint64
 	applied seglog.Index
@@ -26,16 +26,16 @@ type patience struct {
 	flushes bool
 }
 
-// maxPatientMessages is how many peer messages may wait without waking the loop.
-const maxPatientMessages = 64
+// maxFilteredMessages is how many peer messages may wait without waking the loop.
+const maxFilteredMessages = 64
 
 // coversMessage reports whether a peer message can wait.
-func (p patience) coversMessage(m *pb.Message) bool {
+func (p wakeFilter) coversMessage(m *pb.Message) bool {
 	return p.term != 0 && isAck(m) && m.GetTerm() == p.term && seglog.Index(m.GetIndex()) <= p.applied
 }
 
 // coversFlush reports whether the responses of a flush can wait, apart from those to other replicas.
-func (p patience) coversFlush(responses []*pb.Message) bool {
+func (p wakeFilter) coversFlush(responses []*pb.Message) bool {
 	return p.flushes && !slices.ContainsFunc(responses, func(m *pb.Message) bool {
 		return !isAck(m) && (m.GetType() != pb.MsgStorageAppendResp || m.GetSnapshot() != nil)
 	})
@@ -50,18 +50,18 @@ func acksLeader(m *pb.Message) bool { return isAck(m) && m.GetTo() != m.GetFrom(
 // holds for the entries proposed up to the end of this turn.
 func (c *Core) AwaitFlush() { c.flushAwaited = true }
 
-// patience returns what can wait after a turn.
-func (c *Core) patience() patience {
+// wakeFilter returns what can wait after a turn.
+func (c *Core) wakeFilter() wakeFilter {
 	switch {
 	case !c.late.allowed || c.offline != nil || c.leader == 0 || !c.IsReplicated():
-		return patience{}
+		return wakeFilter{}
 	case c.termStart == 0:
-		return patience{flushes: c.reportsUnread() && c.incoming == nil && c.commit == c.applied}
+		return wakeFilter{flushes: c.reportsUnread() && c.incoming == nil && c.commit == c.applied}
 	}
 	c.flushAwaited = c.flushAwaited && c.followers.flushed < c.lastIndex
 	steady := len(c.voters) > 1 && c.Ready() && c.MajoritySuffices() && c.membershipIdle() && len(c.space.peers) == 0 &&
 		!c.transferring(c.now)
-	p := patience{term: uint64(c.term), applied: c.applied, flushes: !c.flushAwaited}
+	p := wakeFilter{term: uint64(c.term), applied: c.applied, flushes: !c.flushAwaited}
 	c.node.WithProgress(func(id uint64, _ raft.ProgressType, progress tracker.Progress) {
 		if id != uint64(c.id) {
 			v := c.followers.peer(id)
@@ -70,7 +70,7 @@ func (c *Core) patience() patience {
 		}
 	})
 	if !steady {
-		return patience{}
+		return wakeFilter{}
 	}
 	return p
 }

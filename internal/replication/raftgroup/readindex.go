@@ -33,11 +33,10 @@ type read struct {
 // published. The error is nil if this replica was the leader at some time after the call and has
 // applied everything committed by then. It is ErrNotLeader if the replica is not ready or steps
 // down first, and OfflineError if it is or goes offline.
-func (c *Core) ReadIndex(done func(error)) { c.ReadIndexWhile(nil, done) }
-
-// ReadIndexWhile is ReadIndex for a caller that may give up. Once wanted reports false, the request
-// may be dropped without a call of done, so that requests do not pile up behind a stalled round.
-func (c *Core) ReadIndexWhile(wanted func() bool, done func(error)) {
+//
+// wanted may be nil. Once it reports false, the request may be dropped without a call of done, so
+// that requests do not pile up behind a stalled round.
+func (c *Core) ReadIndex(wanted func() bool, done func(error)) {
 	switch {
 	case c.offline != nil:
 		done(c.OfflineError())

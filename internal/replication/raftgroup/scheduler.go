@@ -76,13 +76,13 @@ type scheduled struct {
 	wake   func() // posts a wake-up to the loop
 
 	index, awakeIndex int // in Scheduler.all and Scheduler.awake, or -1
-	rest              rest
+	basis             sleepBasis
 	since             int64 // the tick at which it last confirmed its sleep, or started an election
 	queued            bool  // in Scheduler.due
 }
 
-// rest is what the sleep of a replica depends on. It is zero for an unreplicated group.
-type rest struct {
+// basis is what the sleep of a replica depends on. It is zero for an unreplicated group.
+type sleepBasis struct {
 	// voters is set on a leader, which needs a majority of them. missing means that it sleeps
 	// without one of its followers.
 	voters  []uint64
@@ -129,8 +129,8 @@ func (s *Scheduler) Tick(peers []LivePeer, conditions Conditions) {
 func (s *Scheduler) checkSleepers(tick int64) {
 	for i := int(tick % checkPeriod); i < len(s.all); i += checkPeriod {
 		r := s.all[i]
-		beats := r.rest.voters != nil && int64(i)%heartbeatPeriod == tick%heartbeatPeriod
-		if beats || r.rest.leader != 0 && s.ticks-r.since >= abandonedTicks {
+		beats := r.basis.voters != nil && int64(i)%heartbeatPeriod == tick%heartbeatPeriod
+		if beats || r.basis.leader != 0 && s.ticks-r.since >= abandonedTicks {
 			s.queue(r)
 		}
 	}
@@ -147,7 +147,7 @@ func (s *Scheduler) NodeDown(node uint32) {
 	s.peersChanged(false)
 	s.startFailovers()
 	for _, r := range s.all {
-		if !r.asleep() || r.rest.voters != nil {
+		if !r.asleep() || r.basis.voters != nil {
 			r.member.ReportNodeDown(node)
 		}
 	}
@@ -203,7 +203,7 @@ func (s *Scheduler) observeConditions(conditions Conditions) {
 	}
 	s.epoch++
 	for _, r := range s.all {
-		if r.rest.voters != nil || r.rest.leader != 0 && begun&DiskFull != 0 {
+		if r.basis.voters != nil || r.basis.leader != 0 && begun&DiskFull != 0 {
 			s.queue(r)
 		}
 	}
@@ -230,7 +230,8 @@ func (s *Scheduler) observePeers(live []LivePeer) {
 				s.wakeLeadersCountingOn(w.Node)
 			}
 		} else if p := live[at]; !w.live || p != w.LivePeer {
-			if changed = true; p.Process == w.Process || !p.Sleeps {
+			changed = true
+			if p.Process == w.Process || !p.Sleeps {
 				returned, w.returnedIn = true, s.epoch+1
 			}
 			w.LivePeer, w.live, w.silentFor = p, true, 0
@@ -245,7 +246,7 @@ func (s *Scheduler) observePeers(live []LivePeer) {
 func (s *Scheduler) wakeLeadersCountingOn(node uint32) {
 	onNode := func(id seglog.ReplicaID) bool { return nodeOf(uint64(id)) == node }
 	for _, r := range s.all {
-		if r.rest.voters != nil && slices.ContainsFunc(r.member.Leadership().InSync, onNode) {
+		if r.basis.voters != nil && slices.ContainsFunc(r.member.Leadership().InSync, onNode) {
 			s.queue(r)
 		}
 	}
@@ -260,26 +261,26 @@ func (s *Scheduler) peersChanged(returned bool) {
 		switch {
 		case s.leaderGone(r):
 			s.orphans = append(s.orphans, r)
-		case r.rest.voters != nil && (returned && r.rest.missing || !s.majorityLive(r.rest)):
+		case r.basis.voters != nil && (returned && r.basis.missing || !s.majorityLive(r.basis)):
 			s.queue(r)
 		}
 	}
 	// All nodes use the same order, so a voter meets the candidates in its own elections.
 	rank := map[bool]int{true: 0, false: 1}
 	slices.SortFunc(s.orphans, func(a, b *scheduled) int {
-		return cmp.Or(rank[a.rest.clients]-rank[b.rest.clients], cmp.Compare(a.group, b.group))
+		return cmp.Or(rank[a.basis.clients]-rank[b.basis.clients], cmp.Compare(a.group, b.group))
 	})
 }
 
 func (s *Scheduler) leaderGone(r *scheduled) bool {
-	if r.rest.leader == 0 {
+	if r.basis.leader == 0 {
 		return false
 	}
-	p := s.peer(r.rest.leader)
-	return p == nil || !p.live || p.Process != r.rest.process
+	p := s.peer(r.basis.leader)
+	return p == nil || !p.live || p.Process != r.basis.process
 }
 
-func (s *Scheduler) majorityLive(r rest) bool {
+func (s *Scheduler) majorityLive(r sleepBasis) bool {
 	live := 0
 	for _, id := range r.voters {
 		if p := s.peer(nodeOf(id)); id == r.self || p != nil && p.live {
@@ -305,7 +306,7 @@ func (s *Scheduler) startFailovers() {
 	for len(s.orphans) == 0 && len(s.unstarted) > 0 && len(s.electing) < maxStarts {
 		r := s.unstarted[0]
 		s.unstarted[0], s.unstarted = nil, s.unstarted[1:]
-		if r.rest.unstarted {
+		if r.basis.unstarted {
 			r.since, s.electing = s.ticks, append(s.electing, r)
 			r.wake()
 		}
@@ -338,7 +339,7 @@ func (s *Scheduler) add(r *scheduled, leaderless bool) (awake bool) {
 	r.index, s.all = len(s.all), append(s.all, r)
 	if leaderless {
 		if len(s.unstarted) > 0 || len(s.electing) >= maxStarts {
-			r.awakeIndex, r.rest.unstarted, s.unstarted = -1, true, append(s.unstarted, r)
+			r.awakeIndex, r.basis.unstarted, s.unstarted = -1, true, append(s.unstarted, r)
 			return false
 		}
 		r.since, s.electing = s.ticks, append(s.electing, r)
@@ -355,7 +356,7 @@ func (s *Scheduler) remove(r *scheduled) {
 	last := len(s.all) - 1
 	s.all[r.index], s.all[last].index = s.all[last], r.index
 	s.all[last], s.all = nil, s.all[:last]
-	r.index, r.rest = -1, rest{}
+	r.index, r.basis = -1, sleepBasis{}
 }
 
 func (s *Scheduler) stopTicking(r *scheduled) {
@@ -386,7 +387,7 @@ func (s *Scheduler) peerState(node uint32) peerWatch {
 
 // sleep stops ticking a replica, unless the epoch has changed or the nodes that it depends on are
 // not live.
-func (s *Scheduler) sleep(r *scheduled, on rest, epoch uint64) bool {
+func (s *Scheduler) sleep(r *scheduled, on sleepBasis, epoch uint64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	leader := s.peer(on.leader)
@@ -397,7 +398,7 @@ func (s *Scheduler) sleep(r *scheduled, on rest, epoch uint64) bool {
 		on.process = leader.Process
 	}
 	s.stopTicking(r)
-	r.rest, r.since = on, s.ticks
+	r.basis, r.since = on, s.ticks
 	return true
 }
 
@@ -406,9 +407,9 @@ func (s *Scheduler) resume(r *scheduled) (gone uint32) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.leaderGone(r) {
-		gone = r.rest.leader
+		gone = r.basis.leader
 	}
-	r.rest = rest{}
+	r.basis = sleepBasis{}
 	r.awakeIndex, s.awake = len(s.awake), append(s.awake, r)
 	return gone
 }

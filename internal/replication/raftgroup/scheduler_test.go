@@ -24,7 +24,7 @@ func newSleepers(t *testing.T, count int) *sleepers {
 	for g := range seglog.GroupID(count) {
 		r := &scheduled{group: g, member: (*Loop[any])(nil), wake: func() { s.woken = append(s.woken, g) }}
 		s.add(r, false)
-		if !s.sleep(r, rest{leader: leaderNode.Node, clients: int(g) == count-1}, s.currentEpoch()) {
+		if !s.sleep(r, sleepBasis{leader: leaderNode.Node, clients: int(g) == count-1}, s.currentEpoch()) {
 			t.Fatalf("group %d may not sleep", g)
 		}
 		s.entries = append(s.entries, r)
@@ -94,10 +94,10 @@ func TestReplicaDoesNotSleepOnOutdatedKnowledge(t *testing.T) {
 	s := newSleepers(t, 1)
 	r, epoch := s.entries[0], s.currentEpoch()
 	s.resume(r)
-	if s.Tick([]LivePeer{leaderNode}, DiskFull); s.sleep(r, rest{leader: leaderNode.Node}, epoch) {
+	if s.Tick([]LivePeer{leaderNode}, DiskFull); s.sleep(r, sleepBasis{leader: leaderNode.Node}, epoch) {
 		t.Error("the replica sleeps although a condition began after it had looked")
 	}
-	if s.NodeDown(leaderNode.Node); s.sleep(r, rest{leader: leaderNode.Node}, s.currentEpoch()) {
+	if s.NodeDown(leaderNode.Node); s.sleep(r, sleepBasis{leader: leaderNode.Node}, s.currentEpoch()) {
 		t.Error("the replica sleeps although its leader's node is down")
 	}
 }
@@ -107,7 +107,7 @@ func TestSleeperFailsOverWhenLeaderDiesRightAfterAPause(t *testing.T) {
 	s := newSleepers(t, 1)
 	s.Tick(nil, 0)
 	s.Tick([]LivePeer{leaderNode}, 0)
-	if r := s.entries[0]; s.resume(r) != 0 || !s.sleep(r, rest{leader: leaderNode.Node}, s.currentEpoch()) {
+	if r := s.entries[0]; s.resume(r) != 0 || !s.sleep(r, sleepBasis{leader: leaderNode.Node}, s.currentEpoch()) {
 		t.Fatal("the follower does not sleep again")
 	}
 	if s.NodeDown(leaderNode.Node); len(s.woken) != 2 {

@@ -105,7 +105,7 @@ func (l *Loop[S]) schedule() {
 		return
 	}
 	wakeUp := func(time.Time) { s.wakeUp = true }
-	s.entry = scheduled{group: l.core.pendingSnapshots.template.Group, member: l, wake: func() { l.box.post(wakeUp) }}
+	s.entry = scheduled{group: l.core.group(), member: l, wake: func() { l.box.post(wakeUp) }}
 	s.failover = l.core.IsReplicated()
 	s.asleep = !s.scheduler.add(&s.entry, s.failover)
 	s.unstarted = s.asleep
@@ -123,7 +123,7 @@ func (l *Loop[S]) screenMail(now time.Time, in *mail[S]) {
 	}
 	if s.asleep {
 		in.ticked = false
-		c.vouchFor(now, s.accepted)
+		c.countSleepersAsLive(now, s.accepted)
 		// A submission that is rejected for a small ISR adds no entry, and the missing follower may
 		// only need a heartbeat.
 		s.wakeUp = s.wakeUp || c.termStart > 0 && len(in.submissions) > 0
@@ -166,8 +166,8 @@ func (l *Loop[S]) screenMessage(now time.Time, m *pb.Message) bool {
 	return true
 }
 
-// vouchFor counts sleeping followers as responsive and caught up. Their nodes' pings have been.
-func (c *Core) vouchFor(now time.Time, sleepers []uint64) {
+// countSleepersAsLive counts sleeping followers as responsive and caught up. Their nodes' pings have been.
+func (c *Core) countSleepersAsLive(now time.Time, sleepers []uint64) {
 	for _, id := range sleepers {
 		if v := c.followers.peer(id); v != nil && !v.down {
 			v.heardAt, v.seenAt, v.caughtUpAt = now, now, now
@@ -255,7 +255,7 @@ func (l *Loop[S]) updateSleep(now time.Time) {
 	case s.unstarted:
 		sleeps = !s.wakeUp && c.leader == 0
 	case !c.IsReplicated():
-		sleeps = s.asleep || s.scheduler.sleep(&s.entry, rest{}, s.scheduler.currentEpoch())
+		sleeps = s.asleep || s.scheduler.sleep(&s.entry, sleepBasis{}, s.scheduler.currentEpoch())
 	case c.termStart > 0:
 		sleeps = l.offerSleep(now)
 	default:
@@ -312,7 +312,7 @@ func (l *Loop[S]) offerSleep(now time.Time) bool {
 			m.Context, s.offeredIn = note.encode(), epoch
 		}
 	}
-	on, sleepers := rest{voters: c.voters, self: uint64(c.id)}, 0
+	on, sleepers := sleepBasis{voters: c.voters, self: uint64(c.id)}, 0
 	for i := range c.followers.peers {
 		switch v := &c.followers.peers[i]; {
 		case v.down && s.scheduler.peerState(nodeOf(v.id)).returnedIn > s.offeredIn:
@@ -337,7 +337,7 @@ func (c *Core) leaderIdle(now time.Time) bool {
 	unfit := c.conditions()&^(Probation|Diverged) != 0
 	declined := h.transfers >= uint(len(c.voters)) && now.Before(h.nextTransfer)
 	return c.Ready() && c.applied == c.lastIndex && c.membershipIdle() && (!unfit || declined) &&
-		len(c.holds.list) == 0 && len(c.space.peers) == 0 && !c.hasTransfers() &&
+		len(c.holds.list) == 0 && len(c.space.peers) == 0 && !c.hasFileTransfers() &&
 		c.resignation.started.IsZero() && !c.transferring(now) && c.node.BasicStatus().LeadTransferee == raft.None
 }
 
@@ -354,11 +354,11 @@ func (c *Core) followersIdle(now time.Time, nodes *Scheduler) bool {
 			return
 		}
 		node, inSync := nodes.peerState(nodeOf(id)), slices.Contains(f.isr, seglog.ReplicaID(id))
-		patience := absentVoterTime
+		absentAfter := absentVoterTime
 		if p.IsLearner {
-			patience = absentLearnerTime
+			absentAfter = absentLearnerTime
 		}
-		if !inSync && !v.down && !v.responsive(now) && (!node.live || min(now.Sub(v.heardAt), now.Sub(f.electedAt)) > patience) {
+		if !inSync && !v.down && !v.responsive(now) && (!node.live || min(now.Sub(v.heardAt), now.Sub(f.electedAt)) > absentAfter) {
 			c.removeFromISR(id)
 		}
 		if node.live && !node.Sleeps {
@@ -393,7 +393,7 @@ func (l *Loop[S]) acceptSleep() bool {
 		return false
 	}
 	epoch := s.scheduler.currentEpoch()
-	on := rest{leader: nodeOf(uint64(c.leader)), clients: offer.kind == offerWithClients}
+	on := sleepBasis{leader: nodeOf(uint64(c.leader)), clients: offer.kind == offerWithClients}
 	if !idle() || !s.scheduler.sleep(&s.entry, on, epoch) {
 		return false
 	}

@@ -52,7 +52,7 @@ const (
 	noteBytes = len(noteMagic) + 1 + 8 + 8
 )
 
-func (c *Core) sendNote(to uint64, n spaceNote) {
+func (c *Core) sendSpaceNote(to uint64, n spaceNote) {
 	b := append([]byte(noteMagic), 0)
 	if n.full {
 		b[len(noteMagic)] = 1
@@ -65,8 +65,8 @@ func (c *Core) sendNote(to uint64, n spaceNote) {
 	})
 }
 
-// parseNote returns the note in m, if m is one.
-func parseNote(m *pb.Message) (_ spaceNote, ok bool) {
+// parseSpaceNote returns the note in m, if m is one.
+func parseSpaceNote(m *pb.Message) (_ spaceNote, ok bool) {
 	b := m.GetContext()
 	if len(b) < noteBytes || m.GetType() != pb.MsgAppResp || !m.GetReject() || string(b[:len(noteMagic)]) != noteMagic {
 		return spaceNote{}, false
@@ -82,7 +82,7 @@ func parseNote(m *pb.Message) (_ spaceNote, ok bool) {
 // Raft is to see it. It may remove entries from the end of a MsgApp.
 func (c *Core) filterForSpace(now time.Time, m *pb.Message) bool {
 	c.syncSpaceTerm()
-	if note, ok := parseNote(m); ok {
+	if note, ok := parseSpaceNote(m); ok {
 		switch {
 		case m.GetTerm() != uint64(c.term):
 		case c.termStart > 0:

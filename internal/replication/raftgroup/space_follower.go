@@ -34,7 +34,7 @@ type fullFollower struct {
 // groups take turns.
 func (c *Core) tickFullFollower(now time.Time) {
 	f := &c.space.follower
-	due := (c.space.ticks+uint(c.pendingSnapshots.template.Group))%noteTicks == 0
+	due := (c.space.ticks+uint(c.group()))%noteTicks == 0
 	reported := !f.reportedAt.IsZero()
 	if c.leader == 0 || !due && !reported && f.refused == 0 {
 		return
@@ -43,13 +43,13 @@ func (c *Core) tickFullFollower(now time.Time) {
 	case !c.diskFull():
 		*f = fullFollower{}
 		if reported {
-			c.sendNote(uint64(c.leader), spaceNote{})
+			c.sendSpaceNote(uint64(c.leader), spaceNote{})
 		}
 	case !reported:
 		f.reportedAt = now
 		fallthrough
 	case due:
-		c.sendNote(uint64(c.leader), spaceNote{full: true})
+		c.sendSpaceNote(uint64(c.leader), spaceNote{full: true})
 	}
 }
 
@@ -157,7 +157,8 @@ func (l *Loop[S]) startReclaim() {
 		}
 		hasRecords, active := s.NextOffset > s.FirstOffset, i == len(segments)-1
 		obsolete = obsolete || hasRecords
-		if applied = applied && (active || segments[i+1].First <= c.applied+1); applied && hasRecords {
+		applied = applied && (active || segments[i+1].First <= c.applied+1)
+		if applied && hasRecords {
 			shedBefore = s.First + 1
 		}
 		if active && hasRecords && c.applied == c.lastIndex {

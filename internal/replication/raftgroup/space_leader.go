@@ -84,7 +84,7 @@ func (c *Core) tickFullPeers(now time.Time) {
 		}
 		if p.asked || note != p.sent {
 			p.asked, p.sent = false, note
-			c.sendNote(p.id, note)
+			c.sendSpaceNote(p.id, note)
 		}
 	}
 }

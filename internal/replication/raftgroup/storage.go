@@ -48,7 +48,7 @@ func (s *storage) Entries(lo, hi, maxSize uint64) ([]*pb.Entry, error) {
 		entries, err := s.Log.Entries(lo, hi, maxSize)
 		return entries, s.record(err)
 	}
-	if !s.core.readsInline(seglog.Index(lo)) {
+	if !s.core.mayReadOnLoop(seglog.Index(lo)) {
 		return nil, nil
 	}
 	entries, err := s.ReadEntries(seglog.Index(lo), seglog.Index(hi), int(min(maxSize, maxMessageBytes)))

@@ -46,7 +46,7 @@ type receivedPart struct {
 
 // holdSnapshot reports whether a valid MsgSnap is kept from Raft, because it has a prefix and Raft
 // might install it.
-func (c *Core) holdSnapshot(now time.Time, m *pb.Message, note transferNote) bool {
+func (c *Core) holdSnapshot(now time.Time, m *pb.Message, note fileNote) bool {
 	b, _ := c.decodeSnapshot(m.GetSnapshot())
 	status := c.node.BasicStatus()
 	if len(b.Manifest) == 0 || m.GetTerm() < status.GetTerm() || uint64(b.Index) <= status.GetCommit() {
@@ -65,7 +65,7 @@ func (c *Core) holdSnapshot(now time.Time, m *pb.Message, note transferNote) boo
 }
 
 // receivePart takes a file part or the leader's question, and reports whether Raft is not to see m.
-func (c *Core) receivePart(now time.Time, m *pb.Message, note transferNote) bool {
+func (c *Core) receivePart(now time.Time, m *pb.Message, note fileNote) bool {
 	d, isPart := c.download, len(m.GetEntries()) > 0
 	if d == nil || d.held == nil || d.held.GetTerm() != m.GetTerm() || uint64(d.index) != m.GetIndex() {
 		return isPart
@@ -117,7 +117,7 @@ func (c *Core) advanceDownload(now time.Time) (acted bool, err error) {
 		c.includeSelf(m)
 		return true, c.storage.guard(func() error { return c.node.Step(m) })
 	case d.round > 0 && (!c.diskFull() || c.space.follower.needs(now, d.index)):
-		want := transferNote{round: d.round, mismatch: d.mismatch, part: d.missing.Next, remaining: d.missing.Bytes}
+		want := fileNote{round: d.round, mismatch: d.mismatch, part: d.missing.Next, remaining: d.missing.Bytes}
 		c.out = append(c.out, &pb.Message{
 			Type: pb.MsgAppResp.Enum(), From: new(uint64(c.id)), To: new(d.held.GetFrom()), Term: new(d.held.GetTerm()),
 			Reject: new(true), Context: want.encode(),

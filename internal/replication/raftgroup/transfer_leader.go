@@ -23,16 +23,16 @@ const (
 	minPartBytes = 4 << 10
 )
 
-// transfer is a leader's state of a snapshot with a prefix, from its MsgSnap until the follower has
+// fileTransfer is a leader's state of a snapshot with a prefix, from its MsgSnap until the follower has
 // caught up. All that time the leader keeps the entries that the follower lacks. Otherwise a long
 // transfer would end behind the log, and start again with files that cleaning has since replaced.
-type transfer struct {
+type fileTransfer struct {
 	files *raftlog.PinnedFiles // nil once the follower has installed the snapshot
 	index seglog.Index         // of the snapshot
 	term  uint64
 
-	round uint64       // the latest one sent
-	want  transferNote // the follower's response to an earlier one
+	round uint64   // the latest one sent
+	want  fileNote // the follower's response to an earlier one
 
 	// least is the lowest distance so far, and progressAt its time. The distance is in bytes of files
 	// before the install, and in entries after it.
@@ -41,31 +41,31 @@ type transfer struct {
 }
 
 // sendsFiles reports whether the follower has yet to install the snapshot. t may be nil.
-func (t *transfer) sendsFiles() bool { return t != nil && t.files != nil }
+func (t *fileTransfer) sendsFiles() bool { return t != nil && t.files != nil }
 
-func (t *transfer) recordDistance(now time.Time, distance int64) {
+func (t *fileTransfer) recordDistance(now time.Time, distance int64) {
 	if distance < t.least {
 		t.least, t.progressAt = distance, now
 	}
 }
 
-// beginTransfer takes over the files of a snapshot round that is about to be sent.
-func (c *Core) beginTransfer(now time.Time, v *peerProgress, r *round) {
-	c.endTransfer(v)
+// beginFileTransfer takes over the files of a snapshot round that is about to be sent.
+func (c *Core) beginFileTransfer(now time.Time, v *peerProgress, r *round) {
+	c.endFileTransfer(v)
 	meta := r.messages[0].GetSnapshot().GetMetadata()
-	v.transfer = &transfer{
+	v.fileTransfer = &fileTransfer{
 		files: r.pinned, index: seglog.Index(meta.GetIndex()), term: meta.GetTerm(),
-		want: transferNote{remaining: r.pinned.Bytes()}, least: math.MaxInt64, progressAt: now,
+		want: fileNote{remaining: r.pinned.Bytes()}, least: math.MaxInt64, progressAt: now,
 	}
-	r.messages[0].Context = c.nextRound(v.transfer)
-	c.logger.Info("sending snapshot with files", "follower", nodeOf(v.id), "bytes", v.transfer.want.remaining)
+	r.messages[0].Context = c.nextRound(v.fileTransfer)
+	c.logger.Info("sending snapshot with files", "follower", nodeOf(v.id), "bytes", v.fileTransfer.want.remaining)
 }
 
-// endTransfer stops keeping files and segments for a follower.
-func (c *Core) endTransfer(v *peerProgress) {
-	if v.transfer != nil {
-		c.unpin(v.transfer.files)
-		v.transfer = nil
+// endFileTransfer stops keeping files and segments for a follower.
+func (c *Core) endFileTransfer(v *peerProgress) {
+	if v.fileTransfer != nil {
+		c.unpin(v.fileTransfer.files)
+		v.fileTransfer = nil
 		c.RequestSweep()
 	}
 }
@@ -80,9 +80,9 @@ func (c *Core) unpin(files *raftlog.PinnedFiles) {
 	}
 }
 
-// checkTransfer follows a transfer's progress, and ends one that is complete or cannot go on.
-func (c *Core) checkTransfer(now time.Time, v *peerProgress, match seglog.Index) {
-	t := v.transfer
+// checkFileTransfer follows a transfer's progress, and ends one that is complete or cannot go on.
+func (c *Core) checkFileTransfer(now time.Time, v *peerProgress, match seglog.Index) {
+	t := v.fileTransfer
 	if t == nil {
 		return
 	}
@@ -96,7 +96,7 @@ func (c *Core) checkTransfer(now time.Time, v *peerProgress, match seglog.Index)
 	reason := ""
 	switch {
 	case !v.behind && !t.sendsFiles():
-		c.endTransfer(v)
+		c.endFileTransfer(v)
 		return
 	case now.Sub(t.progressAt) >= transferTimeout:
 		reason = "no progress"
@@ -114,21 +114,21 @@ func (c *Core) checkTransfer(now time.Time, v *peerProgress, match seglog.Index)
 	if t.sendsFiles() {
 		c.loseRound(now, v)
 	}
-	c.endTransfer(v)
+	c.endFileTransfer(v)
 }
 
-// hasTransfers reports whether anything is kept for a transfer, whose time limit needs ticks.
-func (c *Core) hasTransfers() bool {
-	return slices.ContainsFunc(c.followers.peers, func(v peerProgress) bool { return v.transfer != nil })
+// hasFileTransfers reports whether anything is kept for a transfer, whose time limit needs ticks.
+func (c *Core) hasFileTransfers() bool {
+	return slices.ContainsFunc(c.followers.peers, func(v peerProgress) bool { return v.fileTransfer != nil })
 }
 
-// advanceTransfer asks what a follower wants next, or starts to read it.
-func (c *Core) advanceTransfer(now time.Time, v *peerProgress) {
+// advanceFileTransfer asks what a follower wants next, or starts to read it.
+func (c *Core) advanceFileTransfer(now time.Time, v *peerProgress) {
 	switch {
 	case v.inRound:
 		c.confirm(now, v)
 	case v.responsive(now):
-		c.beginRound(now, v, v.transfer.readParts())
+		c.beginRound(now, v, v.fileTransfer.readParts())
 	default:
 		c.releaseClaim(now, v)
 	}
@@ -136,10 +136,10 @@ func (c *Core) advanceTransfer(now time.Time, v *peerProgress) {
 
 // readParts returns the read of about limit bytes of what the follower wants. It ends with the
 // message that asks for the next want.
-func (t *transfer) readParts() func(limit int) *round {
+func (t *fileTransfer) readParts() func(limit int) *round {
 	files, want := t.files, t.want
 	return func(limit int) *round {
-		r := &round{transfer: t}
+		r := &round{fileTransfer: t}
 		if want.mismatch { // either this copy is corrupt, or the fault was not here
 			r.err = files.Verify(want.part.File)
 		}
@@ -151,7 +151,7 @@ func (t *transfer) readParts() func(limit int) *round {
 				break
 			}
 			r.messages = append(r.messages, &pb.Message{
-				Type: pb.MsgApp.Enum(), Context: transferNote{part: part}.encode(), Entries: []*pb.Entry{{Data: data}},
+				Type: pb.MsgApp.Enum(), Context: fileNote{part: part}.encode(), Entries: []*pb.Entry{{Data: data}},
 			})
 			r.bytes, part.Position = r.bytes+len(data), part.Position+int64(len(data))
 		}
@@ -163,8 +163,8 @@ func (t *transfer) readParts() func(limit int) *round {
 // sendParts sends a round of readParts. A failed read ends only the transfer: if it has found
 // corruption, the leader is under the condition Corrupt and its successor sends the files.
 func (c *Core) sendParts(now time.Time, v *peerProgress, r *round) {
-	t := v.transfer
-	if t != r.transfer || !t.sendsFiles() {
+	t := v.fileTransfer
+	if t != r.fileTransfer || !t.sendsFiles() {
 		c.releaseClaim(now, v)
 		return
 	}
@@ -185,16 +185,16 @@ func (c *Core) sendParts(now time.Time, v *peerProgress, r *round) {
 }
 
 // nextRound returns the context of the message that ends a new round.
-func (c *Core) nextRound(t *transfer) []byte {
+func (c *Core) nextRound(t *fileTransfer) []byte {
 	c.catchUp.rounds++
 	t.round = c.catchUp.rounds
-	return transferNote{round: t.round}.encode()
+	return fileNote{round: t.round}.encode()
 }
 
 // receiveWant ends a round with the follower's response to it.
-func (c *Core) receiveWant(now time.Time, m *pb.Message, want transferNote) {
+func (c *Core) receiveWant(now time.Time, m *pb.Message, want fileNote) {
 	v := c.followers.peer(m.GetFrom())
-	if t := v.transfer; t.sendsFiles() && v.inRound && want.round == t.round && m.GetTerm() == uint64(c.term) {
+	if t := v.fileTransfer; t.sendsFiles() && v.inRound && want.round == t.round && m.GetTerm() == uint64(c.term) {
 		v.losses++
 		if want.part != t.want.part && !want.mismatch {
 			v.losses = 0
@@ -208,8 +208,8 @@ func (c *Core) receiveWant(now time.Time, m *pb.Message, want transferNote) {
 // prefixBytesBehind returns the bytes of prefix files that a follower is yet to get.
 func (c *Core) prefixBytesBehind(v *peerProgress) int64 {
 	switch {
-	case v.transfer.sendsFiles():
-		return max(v.transfer.want.remaining, 0)
+	case v.fileTransfer.sendsFiles():
+		return max(v.fileTransfer.want.remaining, 0)
 	case v.behind && v.match+1 < c.log.RetainedFrom():
 		m := c.log.Prefix().Manifest()
 		return m.Bytes() + m.KeyBytes()

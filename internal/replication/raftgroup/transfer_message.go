@@ -10,7 +10,7 @@ import (
 )
 
 // A snapshot with a compacted prefix or key runs is installed only after a file transfer (invariant
-// 17). Its messages are Raft's types with a transferNote as their context, so they share the catch-up
+// 17). Its messages are Raft's types with a fileNote as their context, so they share the catch-up
 // queue, budget and throttle with entries. They are sent only at cluster version 2, as the files need it.
 //
 //	leader (transfer_leader.go)             follower (transfer_follower.go)
@@ -23,8 +23,8 @@ import (
 // The index and log term of each MsgApp are those of the snapshot. So a follower that holds no such
 // snapshot, after a restart or after its install, leaves the response to Raft.
 
-// transferNote is the context of a message of a file transfer.
-type transferNote struct {
+// fileNote is the context of a message of a file transfer.
+type fileNote struct {
 	// round numbers the leader's rounds. The follower repeats it, which shows that nothing is in
 	// flight.
 	round uint64
@@ -36,15 +36,15 @@ type transferNote struct {
 	remaining int64
 }
 
-// An encoded note is transferMagic, round, mismatch as a byte, the SHA-256, position and remaining.
+// An encoded note is fileNoteMagic, round, mismatch as a byte, the SHA-256, position and remaining.
 // Further bytes are ignored.
 const (
-	transferMagic     = "file"
-	transferNoteBytes = len(transferMagic) + 8 + 1 + len(raftlog.FilePart{}.File) + 8 + 8
+	fileNoteMagic = "file"
+	fileNoteBytes = len(fileNoteMagic) + 8 + 1 + len(raftlog.FilePart{}.File) + 8 + 8
 )
 
-func (n transferNote) encode() []byte {
-	b := append(make([]byte, 0, transferNoteBytes), transferMagic...)
+func (n fileNote) encode() []byte {
+	b := append(make([]byte, 0, fileNoteBytes), fileNoteMagic...)
 	b = append(binary.BigEndian.AppendUint64(b, n.round), 0)
 	if n.mismatch {
 		b[len(b)-1] = 1
@@ -53,14 +53,14 @@ func (n transferNote) encode() []byte {
 	return binary.BigEndian.AppendUint64(b, uint64(n.remaining))
 }
 
-// parseTransferNote returns the note in m, if it has one.
-func parseTransferNote(m *pb.Message) (n transferNote, ok bool) {
+// parseFileNote returns the note in m, if it has one.
+func parseFileNote(m *pb.Message) (n fileNote, ok bool) {
 	b, kind := m.GetContext(), m.GetType()
-	if len(b) < transferNoteBytes || string(b[:len(transferMagic)]) != transferMagic ||
+	if len(b) < fileNoteBytes || string(b[:len(fileNoteMagic)]) != fileNoteMagic ||
 		kind != pb.MsgSnap && kind != pb.MsgApp && (kind != pb.MsgAppResp || !m.GetReject()) {
 		return n, false
 	}
-	b = b[len(transferMagic):]
+	b = b[len(fileNoteMagic):]
 	n.round, n.mismatch = binary.BigEndian.Uint64(b), b[8] == 1
 	b = b[9+copy(n.part.File[:], b[9:]):]
 	n.part.Position, n.remaining = int64(binary.BigEndian.Uint64(b)), int64(binary.BigEndian.Uint64(b[8:]))
@@ -70,14 +70,14 @@ func parseTransferNote(m *pb.Message) (n transferNote, ok bool) {
 // IsFilePart reports whether m is a MsgApp whose only entry is not one of the log, but holds bytes
 // of a prefix file.
 func IsFilePart(m *pb.Message) bool {
-	_, noted := parseTransferNote(m)
+	_, noted := parseFileNote(m)
 	return noted && m.GetType() == pb.MsgApp && len(m.GetEntries()) == 1
 }
 
-// filterForTransfer handles a valid message as far as file transfers are concerned, and reports
+// filterForFileTransfer handles a valid message as far as file transfers are concerned, and reports
 // whether Raft is to see it.
-func (c *Core) filterForTransfer(now time.Time, m *pb.Message) bool {
-	note, noted := parseTransferNote(m)
+func (c *Core) filterForFileTransfer(now time.Time, m *pb.Message) bool {
+	note, noted := parseFileNote(m)
 	switch {
 	case m.GetType() == pb.MsgSnap:
 		return !c.holdSnapshot(now, m, note)

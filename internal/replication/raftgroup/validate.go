@@ -33,7 +33,7 @@ func (c *Core) receive(now time.Time, messages []*pb.Message) error {
 		if err := c.checkCommitted(m); err != nil {
 			return err
 		}
-		if !c.filterForTransfer(now, m) || !c.filterForSpace(now, m) || c.election.ignores(m) {
+		if !c.filterForFileTransfer(now, m) || !c.filterForSpace(now, m) || c.election.ignores(m) {
 			continue
 		}
 		if m.GetType() == pb.MsgTimeoutNow && c.node.BasicStatus().GetCommit() > uint64(c.applied) {
@@ -142,7 +142,8 @@ func validateEntries(m *pb.Message) error {
 		}
 		index, term = e.GetIndex(), e.GetTerm()
 		data, kind, behindKeys := e.GetData(), raftlog.KindOf(e), mayHaveGaps
-		if mayHaveGaps = kind == seglog.KindKeys; kind != seglog.KindBatch {
+		mayHaveGaps = kind == seglog.KindKeys
+		if kind != seglog.KindBatch {
 			continue
 		}
 		h, ok := batch.ParseHeader(data)

@@ -85,13 +85,10 @@ func (g *Gaps) BeginFailover(now time.Time) {
 //
 // Check also changes d to a gap if s would start its producer ahead of a missing batch, which could
 // then never be stored.
-func (g *Gaps) Check(d *dedupe.Decision, s batch.Identity, now time.Time) Cause {
-	return g.CheckQueued(d, s, now, now)
-}
-
-// CheckQueued is Check for a batch that has waited since it arrived. Its arrival must meet the deadlines,
-// and a new one runs from now, when the producer gets the error.
-func (g *Gaps) CheckQueued(d *dedupe.Decision, s batch.Identity, arrived, now time.Time) Cause {
+//
+// The batch may have waited since it arrived. Its arrival must meet the deadlines, and a new one runs
+// from now, when the producer gets the error.
+func (g *Gaps) Check(d *dedupe.Decision, s batch.Identity, arrived, now time.Time) Cause {
 	if !d.AddsProducer() && (d.Outcome != dedupe.OutOfOrder || d.Reason == dedupe.Stale) {
 		return None
 	}

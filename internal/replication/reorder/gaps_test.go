@@ -40,7 +40,7 @@ func (l *leader) rejectRetriable(n int32) { l.ExpectRetry(l.batch(n), l.now) }
 func (l *leader) want(n int32, cause Cause, outcome dedupe.Outcome) {
 	l.t.Helper()
 	d := l.table.Decide(l.batch(n))
-	if got := l.Check(&d, l.batch(n), l.now); got != cause || cause == None && d.Outcome != outcome {
+	if got := l.Check(&d, l.batch(n), l.now, l.now); got != cause || cause == None && d.Outcome != outcome {
 		l.t.Fatalf("batch %d from %d: cause %d, %v; want cause %d, %v", n, l.origin, got, d.Outcome, cause, outcome)
 	}
 }
@@ -100,7 +100,7 @@ func TestFirstBatchKeepsItsPlaceUntilItsEntryExpires(t *testing.T) {
 		for _, other := range []batch.Identity{{ID: 7, Epoch: 1}, {ID: 8}} {
 			other.First, other.Last = l.batch(2).First, l.batch(2).Last
 			d := l.table.Decide(other)
-			if l.Check(&d, other, l.now) != None || d.Outcome != dedupe.Append {
+			if l.Check(&d, other, l.now, l.now) != None || d.Outcome != dedupe.Append {
 				t.Fatalf("%+v: %v, want Append", other, d.Outcome)
 			}
 		}
@@ -183,7 +183,7 @@ func TestGapsAreLimited(t *testing.T) {
 		}
 		oldest := batch.Identity{ID: max(id-maxGaps/2, 0), First: 1, Last: 1}
 		d := dedupe.Decision{Outcome: dedupe.OutOfOrder, Reason: dedupe.Gap}
-		if g.Check(&d, oldest, now) != AfterRejection {
+		if g.Check(&d, oldest, now, now) != AfterRejection {
 			t.Fatalf("producer %d displaced producer %d", id, oldest.ID)
 		}
 	}

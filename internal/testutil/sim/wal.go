@@ -21,7 +21,7 @@ const (
 	walReused          = "WAL files reused"
 	walBypassed        = "small flushes that bypassed the WAL"
 	walCheckpoints     = "WAL checkpoints"
-	walFenced          = "fences that voided WAL records"
+	walVoided          = "changes that voided WAL records"
 	walReplayed        = "starts that replayed WAL records"
 	walReplayedOff     = "starts that replayed WAL records and disabled the WAL"
 	walReplayCrashed   = "crashes during a WAL replay"
@@ -39,7 +39,7 @@ const (
 )
 
 var walSituations = []string{
-	walFrames, walShared, walReused, walBypassed, walCheckpoints, walFenced, walReplayed, walReplayedOff,
+	walFrames, walShared, walReused, walBypassed, walCheckpoints, walVoided, walReplayed, walReplayedOff,
 	walReplayCrashed, walReplayFull, walWriteCut, walCheckpointCut, walWriteFailed, walWriteFull,
 	walInMemory, walBufferKilled, walBufferCut, walBufferTruncated, walBufferRolled, walBufferFull,
 }
@@ -151,7 +151,7 @@ func (p *process) stepFlushers() bool {
 	counts[walFrames] += int(now.Frames - before.Frames)
 	counts[walBypassed] += int(now.Bypassed - before.Bypassed)
 	counts[walCheckpoints] += int(now.Checkpoints - before.Checkpoints)
-	counts[walFenced] += int(now.Fences - before.Fences)
+	counts[walVoided] += int(now.Fences - before.Fences)
 	if now.Records-before.Records > now.Frames-before.Frames {
 		counts[walShared]++
 	}
