@@ -31,10 +31,10 @@ var compactionBugs = []replicaBug{
 	{"compaction: a new leader lowers the mark below the floor", rulesFile, []edit{
 		{"= max(min(c.Mark, cleaned), c.Floor)", "= min(c.Mark, cleaned)"},
 	}, 300},
-	{"compaction: a snapshot install loses the floor", partitionDir + "acks.go", []edit{
+	{"compaction: a snapshot install loses the floor", partitionDir + "statemachine.go", []edit{
 		{"p.compaction, p.compactionChanged = b.Compaction, true", "p.compaction, p.compactionChanged = raftlog.Compaction{}, true"},
 	}, 300},
-	{"compaction: a restart takes the log start offset from the segments", partitionDir + "produce.go", []edit{
+	{"compaction: a restart takes the log start offset from the segments", partitionDir + "statemachine.go", []edit{
 		{"cfg.Log.FirstOffset()", "segments.FirstOffset()"},
 	}, 100},
 	{"compaction: a full follower deletes by the leader's clean point", raftgroupDir + "space_leader.go", []edit{

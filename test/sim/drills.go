@@ -14,7 +14,7 @@ type drillBug struct {
 // drillBugs each break one of the rules that protect records from a bad disk or an operator's slip.
 var drillBugs = []drillBug{
 	{"corruption of the newest bytes with a follower behind", nodeBug{"nodes: drill: a replica that may have lost entries votes", overlay{
-		"internal/replication/raftgroup/doubt.go": {{"case len(absent) == 0:", "case true:"}},
+		"internal/replication/raftgroup/election_doubt.go": {{"case len(absent) == 0:", "case true:"}},
 	}, "an acknowledged record is lost", 40}},
 	{"nodes join with other defaults", nodeBug{"nodes: drill: retention follows a default that another node contradicts", overlay{
 		nodeDir + "poll.go": ownSettingsOnly,

@@ -16,7 +16,7 @@ const (
 	movesFile     = "internal/cluster/metadata/moves.go"
 	commitFile    = "internal/storage/raftlog/commit.go"
 	patchFile     = "internal/storage/seglog/patch.go"
-	reconcileFile = raftgroupDir + "reconcile.go"
+	reconcileFile = raftgroupDir + "membership_reconcile.go"
 )
 
 // moveBugs each remove one rule of membership changes or of repair.
@@ -30,23 +30,23 @@ var moveBugs = []replicaBug{
 	{"moves: a replica that returns to a node gets its old ID", movesFile, []edit{
 		{"ReplicaID(node, e.incarnation())", "ReplicaID(node, FirstIncarnation)"},
 	}, 200},
-	{"moves: a learner is promoted before it has caught up", raftgroupDir + "plan.go", []edit{
+	{"moves: a learner is promoted before it has caught up", raftgroupDir + "membership_plan.go", []edit{
 		{"return p.fitness(id) >= current", "return true"},
 	}, 200},
 	{"moves: a replica gets a snapshot from after the log start", raftgroupDir + "catchup.go", []edit{
 		{"(now.Before(v.snapshotAfter) || c.withholdsSnapshot(now, v))", "now.Before(v.snapshotAfter)"},
 		{"(c.withholdsSnapshot(now, v) || r.logStart > c.sm.LogStart())", "false"},
 	}, 1000},
-	{"moves: an only member commits before its flush", raftgroupDir + "solo.go", []edit{
+	{"moves: an only member commits before its flush", raftgroupDir + "fastpath_solo.go", []edit{
 		{"durable := int(c.commit - c.applied)", "c.commit = c.lastIndex\ndurable := int(c.commit - c.applied)"},
 	}, 200},
-	{"moves: Raft does not learn of an only member's entries in flight", raftgroupDir + "solo.go", []edit{
+	{"moves: Raft does not learn of an only member's entries in flight", raftgroupDir + "fastpath_solo.go", []edit{
 		{"err == nil && len(c.solo.entries) > 0", "false"},
 	}, 1000},
-	{"moves: a joint configuration needs no majority of its new voters", raftgroupDir + "plan.go", []edit{
+	{"moves: a joint configuration needs no majority of its new voters", raftgroupDir + "membership_plan.go", []edit{
 		{"majority(voters, p.isCurrent) && countVoters(voters, p.isCurrent) >= inSync", "inSync >= 0"},
 	}, 1000},
-	{"moves: a node holds two votes", raftgroupDir + "plan.go", []edit{
+	{"moves: a node holds two votes", raftgroupDir + "membership_plan.go", []edit{
 		{"return sameNode(id, other) })", "return false })"},
 	}, 1000},
 	{"moves: files are deleted without a tombstone", localFile, []edit{

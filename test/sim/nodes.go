@@ -71,14 +71,14 @@ var livenessBugs = []livenessBug{
 		},
 	}, "a partition did not commit in time", 20}},
 	{nodeBug{"nodes: liveness: a wait for a flusher counts as a hung disk", overlay{
-		"internal/replication/raftgroup/resign.go": {
+		"internal/replication/raftgroup/health_resign.go": {
 			{"slowerThan(h.disk.Blocked>>shift[DiskStall], f.report.delay())", "h.disk.Waited >= stallTicks"},
 			{"quorum(faster) && ahead", "quorum(faster)"},
 			{"h.resignations++", "h.resignations = 0"},
 		},
 	}, "leaders changed too often", 30}},
 	{nodeBug{"nodes: liveness: a leader whose entries are lost keeps leading", overlay{
-		"internal/replication/raftgroup/resign.go": {{"quorum(starved) && willing", "quorum(starved) && willing && false"}},
+		"internal/replication/raftgroup/health_resign.go": {{"quorum(starved) && willing", "quorum(starved) && willing && false"}},
 	}, "a partition did not commit in time", 30}},
 	{nodeBug{"nodes: liveness: a follower ignores the low-water mark", overlay{
 		"internal/replication/raftgroup/validate.go": {{"if !c.filterForFileTransfer(now, m) || !c.filterForSpace(now, m) ||",

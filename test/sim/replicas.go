@@ -17,7 +17,7 @@ const (
 	raftgroupDir = "internal/replication/raftgroup/"
 )
 
-// resetPending occurs several times in acks.go, so edits match it together with the next statement.
+// resetPending occurs several times in its file, so edits match it together with the next statement.
 const resetPending = "p.resetPending()\n\t"
 
 var replicaBugs = []replicaBug{
@@ -30,10 +30,10 @@ var replicaBugs = []replicaBug{
 	{"votes are not persisted", "internal/storage/raftlog/writer.go", []edit{
 		{"SetVote(w.log.group, term, vote)", "SetVote(w.log.group, term, vote*0)"},
 	}, 500},
-	{"a leader serves before it has applied the entries of earlier terms", raftgroupDir + "api.go", []edit{
+	{"a leader serves before it has applied the entries of earlier terms", raftgroupDir + "statemachine.go", []edit{
 		{"c.termStart > 0 && c.applied >= c.termStart", "c.termStart > 0"},
 	}, 50},
-	{"a reelected leader keeps its stale pending state", partitionDir + "acks.go", []edit{
+	{"a reelected leader keeps its stale pending state", partitionDir + "statemachine.go", []edit{
 		{"invariant.Check(p.flight.empty(),", "invariant.Check(true,"},
 		{resetPending + "p.clockApplied = p.raft.Now()", "p.clockApplied = p.raft.Now()"},
 		{resetPending + "p.releaseReplicated()", "p.releaseReplicated()"},
@@ -47,20 +47,20 @@ var replicaBugs = []replicaBug{
 	{"ReadIndex succeeds without a quorum", raftgroupDir + "readindex.go", []edit{
 		{"case c.members.soleVoter(c.id):", "case c.CaughtUp():"},
 	}, 300},
-	{"a snapshot install loses the producer state", partitionDir + "acks.go", []edit{
+	{"a snapshot install loses the producer state", partitionDir + "statemachine.go", []edit{
 		{"parsed.(*dedupe.Table)", "dedupe.New(dedupe.RulesVersion, 0)"},
 	}, 100},
-	{"truncated batches are acknowledged", partitionDir + "acks.go", []edit{
+	{"truncated batches are acknowledged", partitionDir + "statemachine.go", []edit{
 		{"p.abandon(truncated, raftgroup.ErrLeadershipLost)", "for _, f := range truncated { f.each(p.respond) }"},
 	}, 100},
-	{"truncated batches stay in flight after a step-down", partitionDir + "acks.go", []edit{
+	{"truncated batches stay in flight after a step-down", partitionDir + "statemachine.go", []edit{
 		{"truncated := p.flight.truncate(from)", "var truncated []inFlight"},
 	}, 100},
 	{"each replica expires producers by its own clock", partitionDir + "producers.go", []edit{
 		{"p.removeIdle(now, seglog.KindExpire, max(p.settings.ProducerExpiration, p.host.ProducerExpirationMin()), p.pending.Producers())",
 			"if p.flight.empty() { p.table.Expire(p.pending.Idle(p.idleBefore(now, p.settings.ProducerExpiration), 100)) }"},
 	}, 100},
-	{"a leader change is not recorded", partitionDir + "acks.go", []edit{
+	{"a leader change is not recorded", partitionDir + "statemachine.go", []edit{
 		{"p.leaderStart = p.highWatermark", ""},
 	}, 100},
 	{"sequence numbers wrap one too early", "internal/replication/dedupe/producer.go", []edit{

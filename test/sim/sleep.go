@@ -2,7 +2,7 @@ package main
 
 const (
 	sleepFile     = raftgroupDir + "sleep.go"
-	schedulerFile = raftgroupDir + "scheduler.go"
+	schedulerFile = raftgroupDir + "sleep_scheduler.go"
 )
 
 // sleepBugs each remove one rule of the sleep of idle Raft groups.

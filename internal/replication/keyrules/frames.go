@@ -151,6 +151,15 @@ func (f KeysFrame) AppendRows(dst []keyindex.Row) []keyindex.Row {
 	return dst
 }
 
+// AppendFrameRows appends the rows of a keys frame's payload to dst, unless the frame is invalid or
+// was not written for the batch with header h. It is the raftlog.KeyRows of repairs and restores.
+func AppendFrameRows(dst []keyindex.Row, payload []byte, h batch.Header) []keyindex.Row {
+	if f, err := ParseKeys(payload); err == nil && f.Belongs(h) {
+		return f.AppendRows(dst)
+	}
+	return dst
+}
+
 // Duplicates is the payload of the frame that stands for a batch of duplicates only. It advances
 // the producer's sequence and takes no offset. A batch without a producer ID gets one too, so that
 // its response waits for an entry behind the originals.

@@ -7,10 +7,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
-	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/replication/reorder"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -165,73 +162,21 @@ func (p *stateMachine) checkMinISR(now time.Time, acks int16) error {
 	return fmt.Errorf("%w: %d of %d", ErrNotEnoughReplicas, len(p.raft.ISR()), minInSync)
 }
 
-// firstLeaderIndex is the first entry of a Raft group's first leader; the initial snapshot is at
-// index 1.
-const firstLeaderIndex seglog.Index = 2
-
-// StartServing implements raftgroup.StateMachine. Every stored entry is applied and none is in
-// flight.
-func (p *stateMachine) StartServing() {
-	invariant.Check(p.flight.empty(), "entries of an earlier term in flight when the leader starts serving")
-	p.resetPendingKeys()
-	p.resetPending()
-	p.clockApplied = p.raft.Now()
-	p.firstRetained = p.raft.Log().FirstOffset() // a full follower deletes ahead of its log
-	p.compactionChanged = true
-	if p.withholding() {
-		p.raft.Defer(p.proposeLowerCompactionMark)
+// requiredISR returns min.insync.replicas, capped at the replication factor. That is the number of
+// voters, except while a recovered partition grows back.
+func (p *stateMachine) requiredISR() int {
+	capped := p.raft.MinISR()
+	if capped >= p.settings.MinInSync {
+		return capped
 	}
-	if p.raft.IsReplicated() && p.raft.TermStart() > firstLeaderIndex {
-		p.leaderStart = p.highWatermark
-		p.gaps.BeginFailover(p.raft.Now())
-		p.priorWindows.BeginTerm(p.raft.Term(), p.highWatermark, p.raft.Now())
-	}
+	return max(capped, min(p.settings.MinInSync, p.host.RecoveringReplicas()))
 }
 
-// StepDown implements raftgroup.StateMachine. Entries that Raft accepted may still commit, so they
-// stay in flight.
-func (p *stateMachine) StepDown() {
-	p.stopServingKeys()
-	p.resetPending()
-	p.releaseReplicated()
-	p.cancelRejectionsAfter(0, raftgroup.ErrNotLeader)
-	p.failWaitingRetries(fmt.Errorf("%w: number of replicas that have the batch is unknown", raftgroup.ErrLeadershipLost))
-	p.failDeletions(raftgroup.ErrLeadershipLost)
-}
-
-// Truncate implements raftgroup.StateMachine.
-func (p *stateMachine) Truncate(from seglog.Index) {
-	truncated := p.flight.truncate(from)
-	for i := range truncated {
-		if f := &truncated[i]; f.awaited() || f.late != nil { // the producer will retry it
-			p.expectRetry(f.id)
-		}
+// retryIndex returns the last entry whose retries succeed with acks=all. There is none while a
+// recovered partition has too few voters.
+func (p *stateMachine) retryIndex() seglog.Index {
+	if p.raft.MinISR() < p.requiredISR() {
+		return 0
 	}
-	p.abandon(truncated, raftgroup.ErrLeadershipLost)
-}
-
-// ParseSnapshot implements raftgroup.StateMachine.
-func (p *stateMachine) ParseSnapshot(b raftlog.Snapshot) (any, error) {
-	if _, err := keyrules.ParseState(b.Keys); err != nil {
-		return nil, err
-	}
-	return dedupe.Parse(b.Body)
-}
-
-// Restore implements raftgroup.StateMachine.
-func (p *stateMachine) Restore(now time.Time, b raftlog.Snapshot, parsed any) {
-	p.table = parsed.(*dedupe.Table)
-	keys, err := keyrules.ParseState(b.Keys)
-	invariant.Check(err == nil, "validated snapshot is invalid: %v", err)
-	p.restoreKeys(keys)
-	p.highWatermark, p.logStart, p.firstRetained = b.NextOffset, b.LogStart, p.raft.Log().FirstOffset()
-	p.resetPending()
-	p.clockApplied, p.inheritedClock, p.segmentClock = now, p.table.Clock(), -1
-	// the entries that would clear them are never applied here
-	p.gaps, p.priorWindows = reorder.Gaps{}, reorder.PriorTermWindows{}
-	p.compaction, p.compactionChanged = b.Compaction, true
-	p.installs.Add(1)
-	p.startMoved = true
-	p.comparison = Comparison{}
-	p.raft.SetDiverged(false)
+	return p.raft.MinISRIndex()
 }

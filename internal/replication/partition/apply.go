@@ -10,7 +10,6 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
-	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -102,25 +101,6 @@ func (p *stateMachine) onApplied(f *inFlight) {
 func (p *stateMachine) stillLeads(f *inFlight) bool {
 	return p.raft.TermStart() > 0 && f.term == p.raft.Term()
 }
-
-// Snapshot implements raftgroup.StateMachine.
-func (p *stateMachine) Snapshot() raftgroup.Snapshot {
-	p.segmentClock = -1
-	s := raftgroup.Snapshot{
-		LogStart: p.logStart, NextOffset: p.highWatermark, Compaction: p.compaction,
-		Body: p.table.Clone(), Size: tableBytes + p.table.Producers()*producerBytes + p.table.TimedProducers()*appendTimesBytes,
-	}
-	p.snapshotKeys(&s)
-	return s
-}
-
-// A cloned table takes about producerBytes per producer, appendTimesBytes more for each with log
-// append times, and tableBytes for its expiry watermarks. Its encoding is never larger.
-const (
-	producerBytes    = 176
-	appendTimesBytes = 88
-	tableBytes       = 10 << 10
-)
 
 // MismatchError reports a committed entry that contradicts the partition's state (invariant 4).
 type MismatchError struct {

@@ -7,7 +7,7 @@
 // its own. produce.go decides on batches and proposes them, apply.go applies committed entries,
 // acks.go handles acknowledgments and leader changes, and compaction.go the compact entry. For
 // idempotency keys, keys.go holds the state, keyqueue.go the order of batches and their jobs,
-// keydecide.go the leader's decision, keyapply.go the entries, and keyruns.go flushes and merges.
+// keydecide.go the leader's decision, keyapply.go the entries, and keys.go flushes and merges.
 //
 // Invariants:
 //

@@ -3,19 +3,14 @@ package partition
 import (
 	"cmp"
 	"fmt"
-	"log/slog"
-	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
-	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/replication/reorder"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // errGapAfterRejection rejects a batch whose predecessor just got a retriable error.
@@ -26,134 +21,11 @@ var errGapAfterFailover = fmt.Errorf("%w: sequence gap after a leader change: %s
 
 var gapErrors = [...]error{reorder.AfterRejection: errGapAfterRejection, reorder.AfterFailover: errGapAfterFailover}
 
+// errMajorityFull rejects a batch that could commit only by filling a follower's disk further.
+var errMajorityFull = fmt.Errorf("%w on so many followers that the others are no majority", ErrDiskFull)
+
 // errStaleMetadata rejects a batch for a topic that may have been deleted or reconfigured.
 var errStaleMetadata = fmt.Errorf("%w: this node cannot confirm that its metadata is current", raftgroup.ErrNotLeader)
-
-// stateMachine is a partition's raftgroup.StateMachine. It decides on batches, proposes them and
-// applies them. The loop goroutine owns it.
-type stateMachine struct {
-	raft     *raftgroup.Core
-	settings *Settings
-	host     Host
-	logger   *slog.Logger
-
-	// table is the producer state of the committed entries alone. pending adds this leader's
-	// proposals.
-	table   *dedupe.Table
-	pending *dedupe.PendingState
-	// highWatermark is the offset after the last applied batch, next the offset after the last
-	// proposed one.
-	highWatermark, next batch.Offset
-	// logStart comes from the latest applied log start entry and proposedLogStart from the latest
-	// proposed one; they differ while one is in flight. firstRetained is the first offset of the
-	// prefix and the segments when the log was opened.
-	logStart, proposedLogStart, firstRetained batch.Offset
-	// compaction comes from the latest applied compact entry.
-	compaction raftlog.Compaction
-	// installs counts the installed snapshots. A running pass reads it.
-	installs atomic.Uint32
-	// leaderStart is the high watermark at which this replica last took over from another leader.
-	leaderStart batch.Offset
-	// clockApplied is when the table got its clock from an entry or a snapshot, or when this
-	// replica started serving if that was later.
-	clockApplied time.Time
-	// inheritedClock is the log time of the latest clock entry proposed by an earlier leader or
-	// under other settings, or -1.
-	inheritedClock int64
-	// segmentClock is the log time of the first applied batch in the segment being applied, or -1.
-	segmentClock int64
-	// appendTimes is what the latest retention check found.
-	appendTimes appendTimes
-	// counted is how many of the node's producer count belong to this partition.
-	counted int
-	// compared is when a checksum was last verified.
-	compared   time.Time
-	comparison Comparison
-
-	flight         inFlightQueue
-	waitingRetries []waitingRetry // ascending by index
-	// deletions wait for the log start offset to advance: one per running DeleteRecords call, plus
-	// the calls canceled since the latest one arrived.
-	deletions    []deletion
-	rejections   []*pendingRejection // ascending by index
-	gaps         reorder.Gaps
-	priorWindows reorder.PriorTermWindows
-	// keys is nil unless the settings or the log have ever enabled idempotency keys.
-	keys *keyState
-	// loop takes the results of jobs. It is set before the first turn.
-	loop *raftgroup.Loop[*Submission]
-
-	entries []*pb.Entry   // the next proposal; each is also staged in flight
-	staged  []*Submission // the submissions among entries
-
-	// Results of the current turn, for Publish.
-	responses  []response
-	freed      int // mailbox bytes to release
-	afterTurn  []func()
-	startMoved bool
-	// compactionChanged means that a pass may have become due or urgent.
-	compactionChanged bool
-	passFailed        bool // the last cleaner pass
-	// advance describes the log start entry in flight, for the log. It is nil if there is none.
-	advance *logStartAdvance
-	// resumed counts possibly expired producers that started at a nonzero sequence, for the log.
-	resumed int
-}
-
-func newStateMachine(id seglog.ReplicaID, cfg raftgroup.Config, host Host, settings *Settings) (*stateMachine, error) {
-	snapshot := cfg.Log.LoadedSnapshot()
-	table, err := dedupe.Parse(snapshot.Body)
-	if err != nil {
-		return nil, fmt.Errorf("read snapshot at index %d: %w", snapshot.Index, err)
-	}
-	segments := cfg.Log.Segments()
-	p := &stateMachine{
-		settings:          settings,
-		host:              host,
-		logger:            cfg.Logger,
-		table:             table,
-		pending:           dedupe.NewPendingState(table),
-		highWatermark:     snapshot.NextOffset,
-		next:              segments.NextOffset(),
-		logStart:          snapshot.LogStart,
-		proposedLogStart:  snapshot.LogStart,
-		firstRetained:     cfg.Log.FirstOffset(),
-		compaction:        snapshot.Compaction,
-		compactionChanged: true,
-		clockApplied:      cfg.Clock.Now(),
-		segmentClock:      -1,
-	}
-	keys, err := keyrules.ParseState(snapshot.Keys)
-	if err != nil {
-		return nil, fmt.Errorf("read snapshot at index %d: %w", snapshot.Index, err)
-	}
-	if p.raft, err = raftgroup.NewCore(id, cfg.Log, cfg.Logger, p); err != nil {
-		return nil, err
-	}
-	p.restoreKeys(keys)
-	p.raft.AddConditions(func() raftgroup.Conditions {
-		return raftgroup.DiskFull.If(host.DiskFull() || p.keysOverflow()) | raftgroup.MetadataStale.If(host.MetadataStale()) |
-			raftgroup.Withholding.If(p.stuckBelowTombstoneFloor())
-	})
-	p.applyConfig(settings)
-	if p.raft.IsReplicated() { // unapplied entries may be truncated
-		p.next = p.highWatermark
-	}
-	return p, nil
-}
-
-// applyConfig replaces the settings.
-func (p *stateMachine) applyConfig(s *Settings) {
-	p.settings, p.inheritedClock = s, p.pending.Clock()
-	p.compactionChanged = true // the policy may allow a pass again
-	if s.SegmentBytes > 0 {
-		p.raft.Log().Segments().SetSegmentBytes(s.SegmentBytes)
-	}
-	if s.Keys.Enabled() {
-		p.useKeys()
-	}
-	p.raft.ConfigureISR(s.MinInSync, s.LagMax)
-}
 
 // produce decides on each submission in order and proposes the new batches together. Responses that
 // need not wait are left in p.responses.
@@ -400,42 +272,4 @@ func (p *stateMachine) withdraw(reason error) {
 	p.resetPendingKeys()
 	p.resetPending()
 	p.flight.eachUnapplied(p.track)
-}
-
-// Fail implements raftgroup.StateMachine. Entries that Raft accepted may or may not be stored, so
-// their waiters get ErrStopped, which claims neither.
-func (p *stateMachine) Fail(err error) {
-	reason := fmt.Errorf("%w: %w", raftgroup.ErrStopped, err)
-	p.abandon(p.flight.queue[p.flight.first:], reason)
-	p.flight = inFlightQueue{}
-	p.failQueued()
-	p.cancelRejectionsAfter(0, p.raft.OfflineError())
-	p.failWaitingRetries(reason)
-	p.failDeletions(reason)
-}
-
-func (p *stateMachine) status() Status {
-	s := Status{
-		Ready: p.raft.Ready(), Term: p.raft.Term(),
-		LogStart: p.LogStart(), HighWatermark: p.highWatermark, NextOffset: p.next,
-		Producers: p.pending.Producers(),
-		Leader:    p.raft.Leader(),
-		Diverged:  p.raft.Diverged(), Comparison: p.comparison, LostEntries: p.raft.LostEntries(),
-		Compaction: p.compaction, Withholding: p.withholding(),
-	}
-	if p.raft.TermStart() > 0 {
-		s.InSync, s.Current = p.raft.ISR(), p.raft.CurrentISR()
-	} else {
-		s.Following = s.Leader != 0 && p.raft.Offline() == nil
-		if s.Following {
-			s.LogEnd = p.raft.Log().Segments().NextOffset()
-		}
-	}
-	if p.raft.Offline() != raftgroup.ErrStopped {
-		s.Offline = p.raft.Offline()
-	}
-	if p.keys != nil {
-		p.keyStatus(&s, p.raft.Now())
-	}
-	return s
 }

@@ -9,6 +9,8 @@ import (
 	"sync"
 	"time"
 
+	pb "go.etcd.io/raft/v3/raftpb"
+
 	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -156,6 +158,10 @@ func (p *Replica) Size() (bytes int64) {
 	return bytes + p.prefix.Manifest().Bytes() + p.KeyBytes()
 }
 
+// BatchesParked reports whether the replica's writes are held up by batches that do not fit on the
+// disk; see raftlog.Log.BatchesParked.
+func (p *Replica) BatchesParked() bool { return p.loop != nil && p.sm.raft.Log().BatchesParked() }
+
 // Watcher is notified of a status change. Changed runs on the loop goroutine and must neither block
 // nor call the Replica.
 type Watcher interface{ Changed() }
@@ -279,4 +285,67 @@ func (p *Replica) setStatus(now Status, oldestUse time.Time) {
 		w.Changed()
 	}
 	clear(p.watchers)
+}
+
+var _ raftgroup.Member = (*Replica)(nil)
+
+// Tick implements raftgroup.Member.
+func (p *Replica) Tick() { p.loop.Tick() }
+
+// Receive implements raftgroup.Member.
+func (p *Replica) Receive(m *pb.Message) { p.loop.Receive(m) }
+
+// ReportNodeDown implements raftgroup.Member.
+func (p *Replica) ReportNodeDown(node uint32) { p.loop.ReportNodeDown(node) }
+
+// ReportUnreachable implements raftgroup.Member.
+func (p *Replica) ReportUnreachable(node uint32) { p.loop.ReportUnreachable(node) }
+
+// ReportSnapshot implements raftgroup.Member.
+func (p *Replica) ReportSnapshot(to seglog.ReplicaID, ok bool) { p.loop.ReportSnapshot(to, ok) }
+
+// TransferLeadership implements raftgroup.Member.
+func (p *Replica) TransferLeadership(to seglog.ReplicaID) <-chan struct{} {
+	return p.loop.TransferLeadership(to)
+}
+
+// ElectLeader implements raftgroup.Member.
+func (p *Replica) ElectLeader(to seglog.ReplicaID) { p.loop.ElectLeader(to) }
+
+// ReadIndex implements raftgroup.Member.
+func (p *Replica) ReadIndex(ctx context.Context) error {
+	if p.readOnly != nil {
+		return nil
+	}
+	if p.loop == nil {
+		return p.offline()
+	}
+	return p.loop.ReadIndex(ctx)
+}
+
+// Leadership implements raftgroup.Member.
+func (p *Replica) Leadership() raftgroup.Leadership {
+	if p.loop == nil {
+		return raftgroup.Leadership{Term: p.Status().Term}
+	}
+	return p.loop.Leadership()
+}
+
+// Membership implements raftgroup.Member.
+func (p *Replica) Membership() raftgroup.Membership { return p.loop.Membership() }
+
+// Reconcile implements raftgroup.Member.
+func (p *Replica) Reconcile(ctx context.Context, term batch.Term, target raftgroup.Target, prove bool) (raftgroup.Reconciled, error) {
+	if p.loop == nil {
+		return raftgroup.Reconciled{}, p.offline()
+	}
+	return p.loop.Reconcile(ctx, term, target, prove)
+}
+
+// Progress implements raftgroup.Member.
+func (p *Replica) Progress(ctx context.Context) ([]raftgroup.ReplicaProgress, error) {
+	if p.loop == nil {
+		return nil, p.offline()
+	}
+	return p.loop.Progress(ctx)
 }

@@ -433,3 +433,38 @@ func (c *Core) sendCatchUp(v *peerProgress, m *pb.Message) {
 		c.out = append(c.out, m)
 	}
 }
+
+// withholdsSnapshot reports whether this leader has no whole copy for v: its prefix is corrupt, or
+// its oldest valid snapshot is after both the log start offset and the clean point, because an older
+// one is corrupt. With that snapshot, v would count as a whole copy without having the first records.
+// Meanwhile this leader counts as Corrupt, so that another one takes over.
+func (c *Core) withholdsSnapshot(now time.Time, v *peerProgress) bool {
+	if c.retainedOffset() <= c.obsoleteBefore() && c.log.Prefix().Corruption() == nil {
+		return false
+	}
+	c.catchUp.withheld = true
+	if suppressed, ok := c.catchUp.lossLog.Allow(now); ok {
+		c.logger.Warn("no valid snapshot at the log start offset; follower has to wait", "follower", nodeOf(v.id), "suppressed", suppressed)
+	}
+	return true
+}
+
+// retainedOffset returns the offset after the oldest valid snapshot, or 0 during an install.
+func (c *Core) retainedOffset() batch.Offset {
+	retained := c.log.RetainedFrom()
+	for _, s := range c.log.Segments().Segments() {
+		if s.First == retained {
+			return s.FirstOffset
+		}
+	}
+	return 0
+}
+
+// NeededCleanPoint returns the clean point that this leader needs before it can send a snapshot to
+// a waiting follower, or 0. It is the start of a segment.
+func (c *Core) NeededCleanPoint() batch.Offset {
+	if !c.catchUp.withheld || c.retainedOffset() <= c.obsoleteBefore() {
+		return 0
+	}
+	return c.retainedOffset()
+}

@@ -477,3 +477,55 @@ func (l *Loop[S]) Close() {
 	<-l.done
 	l.writer.Close()
 }
+
+// FailSync reports seglog.ErrSync from a write in the replica's directory that did not go through
+// its log. It forces a log write, which fails and ends the process. It must be called on the loop
+// goroutine.
+func (l *Loop[S]) FailSync(err error) {
+	l.core.log.Segments().Fail(err)
+	l.writer.Roll()
+}
+
+// FailCorrupt takes the replica offline for corruption that its state machine cannot do without,
+// and reports it to the host. It must be called in a task of Post.
+func (l *Loop[S]) FailCorrupt(err error) { l.check(err) }
+
+// Query returns the result of read, which runs on the loop goroutine. It fails with ErrStopped,
+// with ErrOffline since an offline replica may have applied an entry in part, or with the context's
+// error.
+func Query[S, R any](ctx context.Context, l *Loop[S], read func() R) (R, error) {
+	return callLoop(ctx, l, func(_ time.Time, done func(R, error)) {
+		if l.core.offline != nil {
+			done(*new(R), l.core.OfflineError())
+			return
+		}
+		done(read(), nil)
+	})
+}
+
+// callLoop runs start on the loop goroutine, unless ctx has ended by then. It returns what is passed
+// to done, once that turn is published.
+func callLoop[S, R any](ctx context.Context, l *Loop[S], start func(now time.Time, done func(R, error))) (none R, _ error) {
+	type outcome struct {
+		result R
+		err    error
+	}
+	ended := make(chan outcome, 1)
+	posted := l.box.post(func(now time.Time) {
+		if ctx.Err() != nil {
+			return
+		}
+		start(now, func(result R, err error) {
+			l.core.afterPublish = append(l.core.afterPublish, func() { ended <- outcome{result, err} })
+		})
+	})
+	if !posted {
+		return none, ErrStopped
+	}
+	select {
+	case o := <-ended:
+		return o.result, o.err
+	case <-ctx.Done():
+		return none, context.Cause(ctx)
+	}
+}

@@ -13,7 +13,7 @@ import (
 )
 
 // An idle Raft group sleeps: its replicas get no ticks, and their nodes' pings stand in for the
-// heartbeats (scheduler.go). A sleeping replica still runs a turn for any other mail.
+// heartbeats (sleep_scheduler.go). A sleeping replica still runs a turn for any other mail.
 //
 // An idle leader marks its heartbeats as offers. A follower that has applied the whole log accepts
 // in its response and sleeps. The leader sleeps when every follower that is not down has accepted.

@@ -12,7 +12,7 @@ import (
 
 // wakeFilter describes the mail that can stay in the mailbox until the next turn, because no response
 // depends on it. Waking the loop costs more than the turn itself. The next turn is at most a tick
-// away: only a replica that is awake and takes late commits (latecommit.go) has wakeFilter.
+// away: only a replica that is awake and takes late commits (fastpath_latecommit.go) has wakeFilter.
 //
 // Each entry then costs the leader two turns instead of four, and a follower one instead of two.
 // The zero value lets nothing wait.

@@ -105,33 +105,6 @@ func (l *Loop[S]) Reconcile(ctx context.Context, term batch.Term, target Target,
 	})
 }
 
-// callLoop runs start on the loop goroutine, unless ctx has ended by then. It returns what is passed
-// to done, once that turn is published.
-func callLoop[S, R any](ctx context.Context, l *Loop[S], start func(now time.Time, done func(R, error))) (none R, _ error) {
-	type outcome struct {
-		result R
-		err    error
-	}
-	ended := make(chan outcome, 1)
-	posted := l.box.post(func(now time.Time) {
-		if ctx.Err() != nil {
-			return
-		}
-		start(now, func(result R, err error) {
-			l.core.afterPublish = append(l.core.afterPublish, func() { ended <- outcome{result, err} })
-		})
-	})
-	if !posted {
-		return none, ErrStopped
-	}
-	select {
-	case o := <-ended:
-		return o.result, o.err
-	case <-ctx.Done():
-		return none, context.Cause(ctx)
-	}
-}
-
 // reconcile proposes the next step toward target, or a proof if call asks for one. A step that is
 // already in flight counts as this call's.
 func (c *Core) reconcile(now time.Time, term batch.Term, target Target, call reconcileCall) {

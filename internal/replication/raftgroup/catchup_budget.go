@@ -41,7 +41,7 @@ type BulkPeers interface {
 
 // CatchUpBudget limits what the leaders on one node read for lagging followers, per peer node. A
 // leader claims one round at a time and then queues again, so the Raft groups take turns.
-// Learners are also throttled (throttle.go). It is safe for concurrent use.
+// Learners are also throttled (catchup_throttle.go). It is safe for concurrent use.
 type CatchUpBudget struct {
 	bulk BulkPeers
 

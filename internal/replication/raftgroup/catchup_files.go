@@ -13,7 +13,7 @@ import (
 // 17). Its messages are Raft's types with a fileNote as their context, so they share the catch-up
 // queue, budget and throttle with entries. They are sent only at cluster version 2, as the files need it.
 //
-//	leader (transfer_leader.go)             follower (transfer_follower.go)
+//	leader (catchup_files_leader.go)             follower (catchup_files_follower.go)
 //	MsgSnap with the manifest               holds it back from Raft
 //	                                        rejecting MsgAppResp: the file and position it wants
 //	a round of MsgApps with file parts      writes them
