@@ -3,26 +3,21 @@ package node
 import (
 	"context"
 	"errors"
-	"fmt"
-	"strings"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 )
 
-// The methods that nodes call on each other. Integers are big-endian. The first release has only
-// methods 1 to 3, so callers of the others must handle isUnsupported.
+// The methods that nodes call on each other. Integers are big-endian. A number is never
+// reused: 1 belonged to release 0.1.0.
 const (
-	// callPropose has the metadata leader apply a command. The request is the result of
-	// metadata.Encode, the response a leaderResponse.
-	callPropose = 1
-	// callReadIndex asks the metadata leader for its commit index. The request is empty, the
-	// response a leaderResponse.
+	// callReadIndex asks the metadata leader for its commit index. The request is empty. The
+	// response to this and to callProposeOnce is JSON; see package metaclient.
 	callReadIndex = 2
 	// callTransfer asks a leader to transfer a partition's leadership; see transfer.go.
 	callTransfer = 3
-	// callProposeOnce is callPropose with deduplication. The request is the index for
-	// Controller.ProposeOnce as u64, then the command.
+	// callProposeOnce has the metadata leader apply a command at most once. The request is the index
+	// for Controller.ProposeOnce as u64, then the result of metadata.Encode.
 	callProposeOnce = 4
 	// callRelay asks a node to pass a call on. The request is the target node as u32 (toLeader: the
 	// metadata leader), the method as u8, then that method's request.
@@ -72,19 +67,6 @@ const (
 )
 
 var errMalformedCall = errors.New("malformed peer request")
-
-// unsupportedText is how every release ends the error for an unknown method. Peers parse it, so it
-// must not change.
-func unsupportedText(method uint8) string {
-	return fmt.Sprintf("calls method %d, which this version does not have", method)
-}
-
-// isUnsupported reports whether a call failed because the node that was to serve it runs a version
-// without the method. The call had no effect then.
-func isUnsupported(err error, method uint8) bool {
-	remote, ok := errors.AsType[*transport.RemoteError](err)
-	return ok && strings.HasSuffix(remote.Text, unsupportedText(method))
-}
 
 // callPeer makes one call, within callTimeout.
 func (n *Node) callPeer(ctx context.Context, peer transport.NodeID, method uint8, request []byte) ([]byte, error) {

@@ -168,7 +168,7 @@ func TestCorruptReplicaAvoidsLeadership(t *testing.T) {
 			if err := c.nodes[2].ElectLeader(t.Context(), c.topic, 0); !errors.Is(err, ErrPreferredNotAvailable) {
 				t.Fatalf("ElectLeader = %v, want ErrPreferredNotAvailable", err)
 			}
-			// A leader of release 0.1.0 does not know of the fault, and asks.
+			// A leader that does not know of the fault yet may ask.
 			_ = c.nodes[c.leader(c.topic, 0)].transfer(1, 1)
 			c.wantStableFor(5 * time.Second)
 			c.stop(0)

@@ -71,8 +71,8 @@ func (d *recentDeletions) fencedAt(name string) time.Time {
 func (n *Node) AwaitDeletions(ctx context.Context) error { return n.awaitDeletion(ctx, anyTopic) }
 
 // awaitDeletion waits until each peer has applied the deletions of a name, or its lease has
-// expired. Peers of the first release hold no lease and are not waited for. Nor is a node
-// that joined after the last applied entry, since its first lease implies the deletions.
+// expired. A node that joined after the last applied entry is not waited for, since its
+// first lease implies the deletions.
 func (n *Node) awaitDeletion(ctx context.Context, name string) error {
 	if _, deleted := n.Topics().DeletedAt(name); !deleted && name != anyTopic || !n.cluster.multiNode() {
 		return nil

@@ -76,8 +76,6 @@ func (n *Node) checkFinalize(ctx context.Context, without []int32) (ready []tran
 		switch _, err := n.callPeer(ctx, node, callCanFinalize, nil); {
 		case err == nil:
 			ready = append(ready, node)
-		case isUnsupported(err, callCanFinalize):
-			return nil, reject("node %d runs release 0.1.0; upgrade it first", node)
 		case ctx.Err() != nil:
 			return nil, context.Cause(ctx)
 		case !slices.Contains(without, int32(node)):

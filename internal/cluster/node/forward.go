@@ -33,9 +33,6 @@ var errNoLeader = clienterr.New("no metadata leader: a majority of the nodes mus
 // errLeaderUnavailable means that the known leader of the metadata group did not complete a call.
 var errLeaderUnavailable = clienterr.New("metadata leader is unavailable: a majority of the nodes must be available")
 
-// errMultipleRoutes marks the error of one copy of a call whose other copies may have taken effect.
-var errMultipleRoutes = errors.New("call was sent over multiple routes")
-
 // leaderResponse is the metadata leader's response to a call. Unknown fields are ignored, so
 // versions can mix.
 type leaderResponse struct {
@@ -120,13 +117,7 @@ func (n *Node) attempt(ctx context.Context, f *forwardedCommand) (leaderResponse
 	f.attempts++
 	request := append(binary.BigEndian.AppendUint64(nil, uint64(f.after)), f.encoded...)
 	response, err := n.callMetadata(ctx, callProposeOnce, request)
-	switch {
-	case isUnsupported(err, callProposeOnce): // the leader runs a version that cannot deduplicate
-		if (f.attempts > 1 || errors.Is(err, errMultipleRoutes)) && !metadata.Repeatable(f.command) {
-			return leaderResponse{Unknown: true}, nil
-		}
-		return n.callMetadata(ctx, callPropose, f.encoded)
-	case err == nil && response.Unknown && metadata.Repeatable(f.command):
+	if err == nil && response.Unknown && metadata.Repeatable(f.command) {
 		f.after = 0
 		return leaderResponse{}, controller.ErrOutcomeUnknown
 	}
@@ -231,11 +222,8 @@ func (n *Node) callLeader(ctx context.Context, method uint8, body []byte) ([]byt
 		}
 		select {
 		case r := <-results:
-			switch unsupported := isUnsupported(r.err, method); {
-			case unsupported && len(routes) < cap(results)-1:
-				return nil, fmt.Errorf("%w: %w", errMultipleRoutes, r.err)
-			case unsupported || r.err == nil:
-				return r.reply, r.err
+			if r.err == nil {
+				return r.reply, nil
 			}
 			pending, err = pending-1, r.err
 		case <-check.C:
@@ -254,14 +242,11 @@ type route struct {
 }
 
 // routesToLeader returns the direct call, if the leader is known, and then one through each other
-// connected node. A callPropose has a single route, since the leader would apply each copy.
+// connected node.
 func (n *Node) routesToLeader(leader transport.NodeID, method uint8, body []byte) []route {
 	var routes []route
 	if leader != 0 {
 		routes = append(routes, route{leader, method, body})
-	}
-	if method == callPropose {
-		return routes
 	}
 	relayed := relayRequest(toLeader, method, body)
 	for _, p := range n.peerList() {
@@ -272,7 +257,7 @@ func (n *Node) routesToLeader(leader transport.NodeID, method uint8, body []byte
 	return routes
 }
 
-// serveAsLeader serves a callReadIndex, callPropose or callProposeOnce. It fails unless this node
+// serveAsLeader serves a callReadIndex or callProposeOnce. It fails unless this node
 // leads the metadata group.
 func (n *Node) serveAsLeader(ctx context.Context, method uint8, body []byte) ([]byte, error) {
 	var result metadata.Result
@@ -280,7 +265,7 @@ func (n *Node) serveAsLeader(ctx context.Context, method uint8, body []byte) ([]
 	if method == callReadIndex {
 		err = n.metadata.ReadIndex(ctx)
 	} else {
-		result, err = n.serveProposal(ctx, method, body)
+		result, err = n.serveProposal(ctx, body)
 	}
 	unknown := errors.Is(err, controller.ErrOutcomeUnknown)
 	if err != nil && !unknown {
@@ -291,20 +276,14 @@ func (n *Node) serveAsLeader(ctx context.Context, method uint8, body []byte) ([]
 	return json.Marshal(response)
 }
 
-func (n *Node) serveProposal(ctx context.Context, method uint8, body []byte) (metadata.Result, error) {
-	var after seglog.Index
-	if method == callProposeOnce {
-		if len(body) < 8 {
-			return metadata.Result{}, errMalformedCall
-		}
-		after, body = seglog.Index(binary.BigEndian.Uint64(body)), body[8:]
+func (n *Node) serveProposal(ctx context.Context, body []byte) (metadata.Result, error) {
+	if len(body) < 8 {
+		return metadata.Result{}, errMalformedCall
 	}
-	c, err := metadata.Decode(body)
+	after := seglog.Index(binary.BigEndian.Uint64(body))
+	c, err := metadata.Decode(body[8:])
 	if err != nil {
 		return metadata.Result{}, err
-	}
-	if method == callPropose {
-		return n.metadata.Propose(ctx, c)
 	}
 	return n.metadata.ProposeOnce(ctx, c, after)
 }

@@ -277,15 +277,6 @@ func TestForwardedChangeIsAppliedOnce(t *testing.T) {
 	}
 }
 
-// The first release reports an unknown method with this text.
-func TestUnsupportedMethodIsRecognized(t *testing.T) {
-	t.Parallel()
-	err := &transport.RemoteError{Text: "node 2 calls method 4, which this version does not have"}
-	if !isUnsupported(err, callProposeOnce) || isUnsupported(err, callRelay) || isUnsupported(transport.ErrNotConnected, callProposeOnce) {
-		t.Error("the error of another method, or another error, counts as unsupported")
-	}
-}
-
 // Peer requests that are too short, or that would relay a call twice, fail.
 func TestMalformedCallsAreRejected(t *testing.T) {
 	t.Parallel()
@@ -296,7 +287,7 @@ func TestMalformedCallsAreRejected(t *testing.T) {
 			callProposeOnce: {nil, make([]byte, 7)},
 			callStatus:      {nil},
 			callRaftChunk:   {make([]byte, 11), make([]byte, 12), {0, 0, 0, 2, 0, 0, 0, 0, 255, 0, 0, 0}},
-			callRelay:       {make([]byte, 4), relayRequest(3, callRelay, nil), relayRequest(toLeader, callPropose, nil)},
+			callRelay:       {make([]byte, 4), relayRequest(3, callRelay, nil), relayRequest(toLeader, callTransfer, nil)},
 		} {
 			for _, body := range bodies {
 				if _, err := (peerHandler{c.nodes[0]}).Call(t.Context(), 2, method, body); !errors.Is(err, errMalformedCall) {

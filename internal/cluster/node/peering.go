@@ -186,7 +186,7 @@ func (p peerHandler) Call(ctx context.Context, from transport.NodeID, method uin
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	switch method {
-	case callPropose, callReadIndex, callProposeOnce:
+	case callReadIndex, callProposeOnce:
 		return p.node.serveAsLeader(ctx, method, body)
 	case callRelay:
 		return p.node.serveRelay(ctx, body)
@@ -214,5 +214,6 @@ func (p peerHandler) Call(ctx context.Context, from transport.NodeID, method uin
 	case callTransfer:
 		return nil, p.node.serveTransfer(body)
 	}
-	return nil, fmt.Errorf("node %d %s", from, unsupportedText(method))
+	// Peers parse this text, so it must not change.
+	return nil, fmt.Errorf("node %d calls method %d, which this version does not have", from, method)
 }

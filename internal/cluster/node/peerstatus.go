@@ -48,8 +48,6 @@ type statusReport struct {
 type peerStatus struct {
 	statusReport
 	received time.Time // by the monotonic clock; zero if there was no response yet
-	// legacy is set if the peer runs the first release, which reports nothing.
-	legacy bool
 }
 
 // clock estimates the peer's wall clock now. A step of the local wall clock does not affect it.
@@ -124,7 +122,7 @@ func (p *peerStatuses) recent(node transport.NodeID) (status peerStatus, ok bool
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	status = p.latest[node]
-	return status, !status.legacy && monotonic.Since(status.received) <= statusAgeMax
+	return status, monotonic.Since(status.received) <= statusAgeMax
 }
 
 // haveApplied reports whether all peers have applied a metadata index. If not, it triggers status
@@ -134,9 +132,7 @@ func (p *peerStatuses) haveApplied(index seglog.Index) (bool, <-chan struct{}) {
 	defer p.mu.Unlock()
 	all := true
 	for node, waker := range p.wakers {
-		status := p.latest[node]
-		// A peer that was legacy some time ago may have been upgraded, and hold a lease.
-		if status.Applied >= index || status.legacy && monotonic.Since(status.received) <= statusTimeout {
+		if p.latest[node].Applied >= index {
 			continue
 		}
 		all = false
@@ -199,9 +195,7 @@ func (n *Node) watchPeer(node transport.NodeID, waker <-chan struct{}) {
 			continue
 		}
 		n.peers.record(node, status)
-		if !status.legacy {
-			logged = n.logDifferences(logged, node, status)
-		}
+		logged = n.logDifferences(logged, node, status)
 	}
 }
 
@@ -210,10 +204,7 @@ func (n *Node) fetchStatus(ctx context.Context, node transport.NodeID, index seg
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
 	reply, err := n.cluster.transport.Call(ctx, node, callStatus, binary.BigEndian.AppendUint64(nil, uint64(index)))
-	status := peerStatus{received: monotonic.Now(), legacy: isUnsupported(err, callStatus)}
-	if status.legacy {
-		return status, nil
-	}
+	status := peerStatus{received: monotonic.Now()}
 	if err == nil {
 		err = json.Unmarshal(reply, &status.statusReport)
 	}

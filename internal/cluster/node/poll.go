@@ -20,9 +20,6 @@ type poll struct {
 	view   *metadata.View
 	self   int32
 	voters map[int32]voter // the nodes that responded, and this one
-	// legacy are the nodes that run the first release. They cannot vote and are not counted, since
-	// retention must go on during an upgrade.
-	legacy []int32
 	// settings are the distinct effective broker settings of all nodes, this node's first, each also
 	// with the inherited settings in place of its defaults. A node that did not respond counts with the
 	// static settings of its last start.
@@ -48,11 +45,7 @@ func (n *Node) takePoll(ctx context.Context) (*poll, error) {
 			status, err := n.fetchStatus(ctx, other.ID, 0)
 			mu.Lock()
 			defer mu.Unlock()
-			switch {
-			case err != nil:
-			case status.legacy:
-				p.legacy = append(p.legacy, int32(other.ID))
-			default:
+			if err == nil {
 				p.voters[int32(other.ID)] = voter{time.UnixMilli(status.Clock), status.Settings}
 			}
 		})
@@ -101,8 +94,18 @@ func eachNodeFor[T any](p *poll, topic *metadata.Topic, value func(*partition.Se
 // now returns the latest time that the clocks of this node and of a majority of nodes have reached.
 // ok is false if fewer than a majority responded.
 func (p *poll) now(nodes []int32) (_ time.Time, ok bool) {
-	millis, ok := agree(p, nodes, func(v voter) int64 { return v.now.UnixMilli() })
-	return time.UnixMilli(millis), ok
+	var clocks []int64
+	for _, node := range nodes {
+		if v, responded := p.voters[node]; responded {
+			clocks = append(clocks, v.now.UnixMilli())
+		}
+	}
+	majority := len(nodes)/2 + 1
+	if len(clocks) < majority {
+		return time.Time{}, false
+	}
+	slices.Sort(clocks)
+	return time.UnixMilli(min(clocks[len(clocks)-majority], p.voters[p.self].now.UnixMilli())), true
 }
 
 // electorate returns the nodes that decide for the whole cluster: the metadata group's voters, of
@@ -116,25 +119,4 @@ func (n *Node) electorate(p *poll) []int32 {
 		}
 	}
 	return nodes
-}
-
-// agree returns the highest value that this node and a majority of nodes vote for or exceed. ok is
-// false if fewer than a majority responded.
-func agree[T ~int64](p *poll, nodes []int32, vote func(voter) T) (agreed T, ok bool) {
-	electorate := 0
-	var votes []T
-	for _, node := range nodes {
-		if !slices.Contains(p.legacy, node) {
-			electorate++
-		}
-		if v, responded := p.voters[node]; responded {
-			votes = append(votes, vote(v))
-		}
-	}
-	majority := electorate/2 + 1
-	if len(votes) < majority {
-		return 0, false
-	}
-	slices.Sort(votes)
-	return min(votes[len(votes)-majority], vote(p.voters[p.self])), true
 }

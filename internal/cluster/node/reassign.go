@@ -72,8 +72,7 @@ func (n *Node) PlanReplicationFactor(topic *metadata.Topic, factor int) ([]metad
 	return planner.ChangeFactor(cluster, topic, factor)
 }
 
-// requireVersion2 confirms the metadata and checks its version. A metadata leader of release 0.1.0
-// could not say why it rejects a newer command.
+// requireVersion2 confirms the metadata and checks its version.
 func (n *Node) requireVersion2(ctx context.Context) error {
 	if err := n.refresh(ctx); err != nil {
 		return err

@@ -381,27 +381,24 @@ func TestOneNodeDrifts(t *testing.T) {
 func TestAgree(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
-		votes  map[int32]int64
-		nodes  []int32
-		legacy []int32
-		want   int64 // -1: no majority
+		votes map[int32]int64
+		nodes []int32
+		want  int64 // -1: no majority
 	}{
-		"the median":                    {map[int32]int64{1: 9, 2: 5, 3: 1}, []int32{1, 2, 3}, nil, 5},
-		"not above this node":           {map[int32]int64{1: 1, 2: 5, 3: 9}, []int32{1, 2, 3}, nil, 1},
-		"one down":                      {map[int32]int64{1: 9, 3: 1}, []int32{1, 2, 3}, nil, 1},
-		"two down":                      {map[int32]int64{1: 9}, []int32{1, 2, 3}, nil, -1},
-		"two replicas":                  {map[int32]int64{1: 9, 2: 5, 3: 9}, []int32{1, 2}, nil, 5},
-		"one replica":                   {map[int32]int64{1: 9, 2: 5, 3: 5}, []int32{1}, nil, 9},
-		"five replicas":                 {map[int32]int64{1: 9, 2: 9, 3: 5, 4: 1, 5: 1}, []int32{1, 2, 3, 4, 5}, nil, 5},
-		"one of the first release":      {map[int32]int64{1: 9, 2: 5}, []int32{1, 2, 3}, []int32{3}, 5},
-		"two of the first release":      {map[int32]int64{1: 9}, []int32{1, 2, 3}, []int32{2, 3}, 9},
-		"one down, one of that release": {map[int32]int64{1: 9}, []int32{1, 2, 3}, []int32{3}, -1},
+		"the median":          {map[int32]int64{1: 9, 2: 5, 3: 1}, []int32{1, 2, 3}, 5},
+		"not above this node": {map[int32]int64{1: 1, 2: 5, 3: 9}, []int32{1, 2, 3}, 1},
+		"one down":            {map[int32]int64{1: 9, 3: 1}, []int32{1, 2, 3}, 1},
+		"two down":            {map[int32]int64{1: 9}, []int32{1, 2, 3}, -1},
+		"two replicas":        {map[int32]int64{1: 9, 2: 5, 3: 9}, []int32{1, 2}, 5},
+		"one replica":         {map[int32]int64{1: 9, 2: 5, 3: 5}, []int32{1}, 9},
+		"five replicas":       {map[int32]int64{1: 9, 2: 9, 3: 5, 4: 1, 5: 1}, []int32{1, 2, 3, 4, 5}, 5},
 	} {
-		p := &poll{self: 1, voters: map[int32]voter{}, legacy: test.legacy}
+		p := &poll{self: 1, voters: map[int32]voter{}}
 		for node, vote := range test.votes {
 			p.voters[node] = voter{now: time.UnixMilli(vote)}
 		}
-		got, ok := agree(p, test.nodes, func(v voter) int64 { return v.now.UnixMilli() })
+		now, ok := p.now(test.nodes)
+		got := now.UnixMilli()
 		if ok != (test.want >= 0) || ok && got != test.want {
 			t.Errorf("%s: %d, %t; want %d", name, got, ok, test.want)
 		}

@@ -11,8 +11,8 @@ import (
 var ErrNeedsVersion2 = fmt.Errorf("%w; start without it until then", metadata.ErrNotFinalized)
 
 // checkStartVersion fails with ErrNeedsVersion2 if the node's configuration needs more than
-// the cluster's version. It runs before the node registers, because a leader of release 0.1.0 could
-// not read a registration with listeners.
+// the cluster's version. It runs before the node registers, because a registration with listeners
+// needs version 2.
 func (n *Node) checkStartVersion(ctx context.Context) error {
 	if n.cfg.NeedsVersion2 == "" || n.Topics().Version() >= metadata.Version2 {
 		return nil

@@ -64,9 +64,6 @@ func (n *Node) collectReports(ctx context.Context) nodeReports {
 
 func (n *Node) fetchNodeReport(ctx context.Context, node transport.NodeID) (report nodeReport, ok bool) {
 	reply, err := n.cluster.transport.Call(ctx, node, callNodeReport, nil)
-	if isUnsupported(err, callNodeReport) {
-		return nodeReport{VersionMax: metadata.Version1}, true
-	}
 	ok = err == nil && json.Unmarshal(reply, &report) == nil
 	return report, ok
 }
