@@ -127,6 +127,6 @@ linters:
       - path: '_test\.go|^(test|cmd|oncemqtest|producer|internal/(kafka/clientsecurity|testutil|tools/(verify|bench|localcluster)|broker|cli/command))/'
         linters: [forbidigo]
         text: comes in through the constructor
-      - path: '_test\.go|^(test|cmd|oncemqtest|producer|internal/(kafka/clientsecurity|testutil|tools|broker|cli|server|httpserver|adminclient|security/(audit|oauth)|consumergroup/coordinator|cluster/(admin|bootstrap|metaclient|node|transport)))/'
+      - path: '_test\.go|^(test|cmd|oncemqtest|producer|internal/(kafka/clientsecurity|testutil|tools|broker|cli|server|httpserver|adminclient|security/(audit|oauth)|consumergroup/coordinator|cluster/(admin|bootstrap|cleanerpool|metaclient|node|producerids|transport)))/'
         linters: [forbidigo]
         text: the core has no timers

@@ -13,6 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
+	"github.com/oncemq/oncemq/internal/cluster/cleanerpool"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/cleaner"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
@@ -50,7 +51,7 @@ type CleanerStats struct {
 
 // cleaning is the state of log compaction on a node.
 type cleaning struct {
-	pool cleanerPool
+	pool cleanerpool.Pool
 	// backoffChanged wakes runCompactionChecks. Its capacity is 1.
 	backoffChanged chan struct{}
 
@@ -65,13 +66,13 @@ type cleaning struct {
 }
 
 func (c *cleaning) init(current func() *settings.Values) {
-	c.pool.init(current)
+	c.pool.Init(current)
 	c.backoffChanged = make(chan struct{}, 1)
 }
 
 // settingsChanged applies new broker settings.
 func (c *cleaning) settingsChanged() {
-	workqueue.Signal(c.pool.wake)
+	c.pool.SettingsChanged()
 	workqueue.Signal(c.backoffChanged)
 }
 
@@ -85,7 +86,7 @@ type replicaCleaner struct {
 // CleaningDue implements partition.CleaningObserver.
 func (h *host) CleaningDue() {
 	if r := h.partition.Load(); r != nil { // or else setPartition follows
-		h.node.cleaning.pool.add(replicaCleaner{h.node, r, h.events})
+		h.node.cleaning.pool.Add(replicaCleaner{h.node, r, h.events})
 	}
 }
 
@@ -97,11 +98,11 @@ func (h *host) setPartition(r *partition.Replica) {
 	}
 }
 
-func (c replicaCleaner) logger() *slog.Logger { return c.events }
+func (c replicaCleaner) Logger() *slog.Logger { return c.events }
 
-func (c replicaCleaner) state() partition.Cleaning { return c.replica.Cleaning() }
+func (c replicaCleaner) State() partition.Cleaning { return c.replica.Cleaning() }
 
-func (c replicaCleaner) clean(ctx context.Context, mapBytes int64) error {
+func (c replicaCleaner) Clean(ctx context.Context, mapBytes int64) error {
 	n, began := c.node, monotonic.Now()
 	n.cleaning.running.Add(1)
 	defer n.cleaning.running.Add(-1)
@@ -124,7 +125,7 @@ func (c replicaCleaner) clean(ctx context.Context, mapBytes int64) error {
 	if err == nil {
 		stats, err = c.replica.Clean(ctx, o)
 	}
-	if isPassFailure(err) {
+	if cleanerpool.IsFailure(err) {
 		n.cleaning.failures.Add(1)
 	} else if err == nil {
 		n.cleaning.passes.Add(1)

@@ -172,10 +172,8 @@ func TestThrottledPassIsInterruptedAndResumed(t *testing.T) {
 			t.Fatal(err)
 		}
 		advance(time.Second)
-		n.cleaning.pool.mu.Lock()
-		defer n.cleaning.pool.mu.Unlock()
-		if s := n.Stats().Cleaner; s.Running != 0 || s.Failures != 0 || n.cleaning.pool.jobs != nil {
-			t.Errorf("after the topic's deletion: %+v, jobs %v", s, n.cleaning.pool.jobs)
+		if s := n.Stats().Cleaner; s.Running != 0 || s.Failures != 0 || !n.cleaning.pool.Idle() {
+			t.Errorf("after the topic's deletion: %+v, pool idle: %t", s, n.cleaning.pool.Idle())
 		}
 	})
 }

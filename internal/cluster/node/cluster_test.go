@@ -23,6 +23,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/logtest"
 	"github.com/oncemq/oncemq/internal/testutil/memnet"
 )
 
@@ -37,7 +38,7 @@ type testCluster struct {
 	boots     []byte  // boot ID of each machine
 	configure func(*Config)
 	clocks    [7]skewedClock
-	logs      []logBuffer // if not nil, collects each node's log
+	logs      []logtest.Buffer // if not nil, collects each node's log
 }
 
 // skewedClock is a wall clock that a test can step.
@@ -391,7 +392,7 @@ func TestStartLogsMissingPeers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		c.stopAll()
-		c.logs = make([]logBuffer, 3)
+		c.logs = make([]logtest.Buffer, 3)
 		if err := c.start(0); !errors.Is(err, context.DeadlineExceeded) {
 			t.Fatalf("start without a majority: %v, want a timeout", err)
 		}

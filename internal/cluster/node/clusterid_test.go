@@ -8,6 +8,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/logtest"
 )
 
 func TestFoundersLogAndPinTheClusterID(t *testing.T) {
@@ -19,7 +20,7 @@ func TestFoundersLogAndPinTheClusterID(t *testing.T) {
 		for i := range c.fs {
 			c.fs[i] = memfs.New()
 		}
-		c.logs = make([]logBuffer, 3)
+		c.logs = make([]logtest.Buffer, 3)
 		c.startAll()
 		id := c.nodes[0].ClusterID()
 		c.stopAll()

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/cleanerpool"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 )
@@ -20,7 +21,7 @@ func (n *Node) startCompactionChecks() {
 	c.wanted = true
 	if !c.deciding {
 		c.deciding = true
-		c.pool.spawn(n.runCompactionChecks)
+		c.pool.Go(n.runCompactionChecks)
 	}
 }
 
@@ -36,7 +37,7 @@ func (n *Node) runCompactionChecks() {
 		case <-time.After(max(n.settings().CleanerBackoff, compactionCheckIntervalMin)):
 		}
 		topics := n.compactedTopics()
-		if n.ready.Load() && cleanerThreads(n.settings()) > 0 {
+		if n.ready.Load() && cleanerpool.Threads(n.settings()) > 0 {
 			n.applyCompaction(topics)
 		}
 		c.mu.Lock()

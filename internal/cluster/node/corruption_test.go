@@ -24,6 +24,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/logtest"
 )
 
 // smallSegments makes a short test produce several segments and snapshots.
@@ -64,10 +65,10 @@ func readAll(t testing.TB, n *Node, topic *metadata.Topic) (all []byte, offsets 
 	return all, offsets
 }
 
-func openWithLog(t testing.TB, fs vfs.FS, cfg Config, logs *logBuffer) *Node {
+func openWithLog(t testing.TB, fs vfs.FS, cfg Config, logs *logtest.Buffer) *Node {
 	t.Helper()
 	e := env(t, fs, 1)
-	e.Logger = logs.logger()
+	e.Logger = logs.Logger()
 	n, err := Open(t.Context(), e, cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -111,9 +112,9 @@ func TestCorruptPartitionIsOfflineUntilDiscarded(t *testing.T) {
 	})
 	where := fmt.Sprintf("%s is corrupt at byte %d", filepath.Base(log), position)
 
-	var logs logBuffer
+	var logs logtest.Buffer
 	n := openWithLog(t, fs, config, &logs)
-	if got := logs.count("level=ERROR"); got != 1 || logs.count(where) != 1 || logs.count("topic=corrupt partition=0 error=") != 1 {
+	if got := logs.Count("level=ERROR"); got != 1 || logs.Count(where) != 1 || logs.Count("topic=corrupt partition=0 error=") != 1 {
 		t.Errorf("%d errors logged, want one with %q:\n%s", got, where, &logs)
 	}
 	wantOffline := func(err error) {
@@ -243,7 +244,7 @@ func TestUnreadablePartitionGoesOfflineAlone(t *testing.T) {
 			mem := memfs.New()
 			id := createFilledTopics(t, mem, config)
 			fs := c.do(t, mem)
-			var logs logBuffer
+			var logs logtest.Buffer
 			n := openWithLog(t, fs, config, &logs)
 			for name, want := range map[string]error{"corrupt": raftgroup.ErrOffline, "intact": nil} {
 				topic, _ := n.Topics().ByName(name)
@@ -251,7 +252,7 @@ func TestUnreadablePartitionGoesOfflineAlone(t *testing.T) {
 					t.Errorf("produce to %s = %+v", name, a)
 				}
 			}
-			if got := logs.count("level=ERROR"); got != 1 || logs.count("is corrupt and stays offline") != 1 || logs.count(datadir.GroupName(corruptGroup)) == 0 {
+			if got := logs.Count("level=ERROR"); got != 1 || logs.Count("is corrupt and stays offline") != 1 || logs.Count(datadir.GroupName(corruptGroup)) == 0 {
 				t.Errorf("%d errors logged, want one naming the partition:\n%s", got, &logs)
 			}
 			deleteTopic(t, n, "corrupt") // the way out if nothing can be saved
@@ -416,7 +417,7 @@ func derivedCorruptions(t *testing.T) map[string]func(fs *memfs.FS, name string)
 }
 
 func testDerived(t *testing.T, fs *memfs.FS, name string, wantLines int, topic *metadata.Topic, id batch.ProducerID, want []byte) {
-	var logs logBuffer
+	var logs logtest.Buffer
 	for start := range 2 {
 		n := openWithLog(t, fs, smallSegments(), &logs)
 		if got, _ := readAll(t, n, topic); !bytes.Equal(got, want) {
@@ -430,7 +431,7 @@ func testDerived(t *testing.T, fs *memfs.FS, name string, wantLines int, topic *
 		synctest.Wait()
 		closeNode(t, n)
 	}
-	if got := logs.lines(filepath.Base(name)); got != wantLines || logs.count("\n") != got {
+	if got := logs.Lines(filepath.Base(name)); got != wantLines || logs.Count("\n") != got {
 		t.Errorf("%d lines name the file, want %d:\n%s", got, wantLines, &logs)
 	}
 }
@@ -497,14 +498,14 @@ func TestInspectLeavesCopyUnchanged(t *testing.T) {
 // Corruption that clients hit repeatedly is logged once per location, up to a limit.
 func TestCorruptionIsLoggedOncePerLocation(t *testing.T) {
 	t.Parallel()
-	var logs logBuffer
-	h := host{logger: logs.logger()}
+	var logs logtest.Buffer
+	h := host{logger: logs.Logger()}
 	for range 3 {
 		for place := range maxCorruptionLogs + 5 {
 			h.ReportCorruption(fmt.Errorf("byte %d", place))
 		}
 	}
-	if got := logs.count("level=ERROR"); got != maxCorruptionLogs {
+	if got := logs.Count("level=ERROR"); got != maxCorruptionLogs {
 		t.Errorf("%d lines, want %d", got, maxCorruptionLogs)
 	}
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/logtest"
 )
 
 func deleteTopic(t testing.TB, n *Node, name string) *metadata.Topic {
@@ -290,9 +291,9 @@ func TestOrphanedGroupIsNotRemoved(t *testing.T) {
 	if err := fs.MkdirAll(filepath.Join(config.Dir, "groups", fmt.Sprintf("%016x", 78))); err != nil {
 		t.Fatal(err)
 	}
-	var log logBuffer
+	var log logtest.Buffer
 	e := env(t, fs, 1)
-	e.Logger = log.logger()
+	e.Logger = log.Logger()
 	if n, err = Open(t.Context(), e, config); err != nil {
 		t.Fatal(err)
 	}
@@ -301,7 +302,7 @@ func TestOrphanedGroupIsNotRemoved(t *testing.T) {
 	if left := groupDirs(t, fs); len(left) != 3 {
 		t.Errorf("unexpected group directories %v", left)
 	}
-	if got := log.count("orphaned partition directory"); got != 2 {
+	if got := log.Count("orphaned partition directory"); got != 2 {
 		t.Errorf("%d orphans logged, want 2:\n%s", got, &log)
 	}
 }
@@ -309,9 +310,9 @@ func TestOrphanedGroupIsNotRemoved(t *testing.T) {
 func TestFailedRemovalIsRetriedAtNextStart(t *testing.T) {
 	t.Parallel()
 	mem := memfs.New()
-	var log logBuffer
+	var log logtest.Buffer
 	e := env(t, errfs.Wrap(mem, errfs.PathSuffix(".base", errfs.On(errfs.OpRemove, errfs.EIO))), 1)
-	e.Logger = log.logger()
+	e.Logger = log.Logger()
 	n, err := Open(t.Context(), e, config)
 	if err != nil {
 		t.Fatal(err)
@@ -320,7 +321,7 @@ func TestFailedRemovalIsRetriedAtNextStart(t *testing.T) {
 	create(t, n, "stays", 1)
 	deleteTopic(t, n, "gone")
 	awaitRemoval(t, n)
-	if got := log.count("failed to remove files"); got != 2 || len(groupDirs(t, mem)) != 3 {
+	if got := log.Count("failed to remove files"); got != 2 || len(groupDirs(t, mem)) != 3 {
 		t.Errorf("%d failures logged with directories %v, want 2 and 3:\n%s", got, groupDirs(t, mem), &log)
 	}
 	closeNode(t, n)

@@ -21,6 +21,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/diskspace"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/logtest"
 )
 
 // loggedInjector logs injected errors. It skips the disk monitor's operations, whose timing would
@@ -125,14 +126,14 @@ func runLifecycleWithFault(t *testing.T, index *errfs.Index) {
 
 // runWithFault runs script on a node whose disk fails once, and then checks a restart.
 func (l *topicHistory) runWithFault(t *testing.T, mem *memfs.FS, index *errfs.Index, script func(*Node, *atomic.Bool)) {
-	var logs logBuffer
+	var logs logtest.Buffer
 	defer func() {
 		if t.Failed() {
 			t.Log(logs.String())
 		}
 	}()
-	e := env(t, errfs.Wrap(mem, loggedInjector{index, logs.logger()}), 1)
-	e.Logger = logs.logger()
+	e := env(t, errfs.Wrap(mem, loggedInjector{index, logs.Logger()}), 1)
+	e.Logger = logs.Logger()
 	var ended atomic.Bool
 	e.Fatal = func(err error) {
 		ended.Store(true)

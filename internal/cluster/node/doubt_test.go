@@ -64,7 +64,7 @@ func TestMetadataFollowerThatLostEntriesCatchesUp(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.awaitTopic(follower, "newest")
-		if c.logs[follower].count("commit index is past the end of the log") == 0 {
+		if c.logs[follower].Count("commit index is past the end of the log") == 0 {
 			t.Error("the follower has lost no entry")
 		}
 	})

@@ -2,8 +2,6 @@ package node
 
 import (
 	"fmt"
-	"slices"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -15,42 +13,16 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/logtest"
 )
-
-// take waits for the log's writer, and returns and clears the log.
-func (l *logBuffer) take() string {
-	synctest.Wait()
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	defer l.text.Reset()
-	return l.text.String()
-}
-
-// wantOnly checks that log has one line for each text, in order.
-func wantOnly(t *testing.T, log string, want ...string) {
-	t.Helper()
-	if !slices.EqualFunc(slices.Collect(strings.Lines(log)), want, strings.Contains) {
-		t.Errorf("log:\n%swant lines with:\n%s", log, strings.Join(want, "\n"))
-	}
-}
-
-// wantCounts checks how often each text occurs in log.
-func wantCounts(t *testing.T, log string, want map[string]int) {
-	t.Helper()
-	for text, count := range want {
-		if got := strings.Count(log, text); got != count {
-			t.Errorf("%q occurs %d times, want %d, in:\n%s", text, got, count, log)
-		}
-	}
-}
 
 func TestMetadataChangesAreLoggedButNotReplayed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var logs logBuffer
+		var logs logtest.Buffer
 		fs := memfs.New()
 		n := openWithLog(t, fs, config, &logs)
-		logs.take()
+		logs.Take()
 		check := func(err error) {
 			t.Helper()
 			if err != nil {
@@ -65,7 +37,7 @@ func TestMetadataChangesAreLoggedButNotReplayed(t *testing.T) {
 		check(n.AlterNodes(t.Context(), metadata.AllNodes, set("message.max.bytes", "5000")))
 		check(n.AlterNodes(t.Context(), 1, set("message.max.bytes", "6000")))
 		check(n.DeleteTopic(t.Context(), gone))
-		wantOnly(t, logs.take(),
+		logtest.WantOnly(t, logs.Take(),
 			`"topic created" topic=payments topic_id=`,
 			`partitions=1 replication_factor=1`,
 			`"partitions added" topic=payments partitions=3 previous_partitions=2`,
@@ -78,10 +50,10 @@ func TestMetadataChangesAreLoggedButNotReplayed(t *testing.T) {
 		n = openWithLog(t, fs, config, &logs)
 		defer closeNode(t, n)
 		advance(time.Minute)
-		wantOnly(t, logs.take())
+		logtest.WantOnly(t, logs.Take())
 		check(n.AlterTopic(t.Context(), topic, metadata.Change{Unset: []string{"retention.ms"}}))
 		check(n.AlterNodes(t.Context(), 1, set("message.max.bytes", "7000")))
-		wantOnly(t, logs.take(), "value=(default) previous=1000", "value=7000 previous=6000")
+		logtest.WantOnly(t, logs.Take(), "value=(default) previous=1000", "value=7000 previous=6000")
 	})
 }
 
@@ -99,14 +71,14 @@ func TestFailoverAndQuorumLossAreLogged(t *testing.T) {
 		c := startCluster(t, 3)
 		defer c.stopAll()
 		c.stopAll()
-		c.logs = make([]logBuffer, 3)
+		c.logs = make([]logtest.Buffer, 3)
 		c.configure = func(cfg *Config) { cfg.Settings.LeaderBalance = false }
 		c.startAll()
 		// logged returns the new lines of some nodes after things have settled.
 		logged := func(nodes ...int) (log string) {
 			advance(2 * loglimit.Interval)
 			for _, i := range nodes {
-				log += c.logs[i].take()
+				log += c.logs[i].Take()
 			}
 			return log
 		}
@@ -115,15 +87,15 @@ func TestFailoverAndQuorumLossAreLogged(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		wantCounts(t, logged(0, 1, 2), map[string]int{"metadata leader changed": 3, "quorum": 0})
+		logtest.WantCounts(t, logged(0, 1, 2), map[string]int{"metadata leader changed": 3, "quorum": 0})
 		topic := c.create(0, NewTopic{Name: "payments", Partitions: -1, Replication: -1, Assignment: [][]int32{{1, 2, 3}}})
-		wantOnly(t, logged(0, 1, 2), "topic created", "topic created", "topic created")
+		logtest.WantOnly(t, logged(0, 1, 2), "topic created", "topic created", "topic created")
 
 		c.kill(0)
 		leader := c.leader(topic, 0)
 		follower := 3 - leader
 		epoch := c.nodes[leader].Leadership(topic, 0).Epoch
-		wantCounts(t, logged(1, 2), map[string]int{
+		logtest.WantCounts(t, logged(1, 2), map[string]int{
 			fmt.Sprintf(`"partition leader changed" topic=payments partition=0 leader=%d leader_epoch=%d previous_leader=1`, leader+1, epoch): 2,
 			`WARN msg="ISR shrank" topic=payments partition=0 isr=2,3 removed=1`:                                                              1,
 			"ISR": 1, "peer is down": 2, "peer connection lost": 2, "quorum": 0,
@@ -131,22 +103,22 @@ func TestFailoverAndQuorumLossAreLogged(t *testing.T) {
 
 		c.kill(follower)
 		unreachable := fmt.Sprintf("replicas=1,2,3 unreachable=1,%d", follower+1)
-		wantCounts(t, logged(leader), map[string]int{
+		logtest.WantCounts(t, logged(leader), map[string]int{
 			`WARN msg="metadata quorum lost" ` + unreachable:                             1,
 			`WARN msg="partition quorum lost" topic=payments partition=0 ` + unreachable: 1,
 		})
 
 		start(follower)
-		wantCounts(t, logged(leader), map[string]int{"connected to peer": 1, "metadata quorum regained": 1, "partition quorum regained": 1})
+		logtest.WantCounts(t, logged(leader), map[string]int{"connected to peer": 1, "metadata quorum regained": 1, "partition quorum regained": 1})
 		logged(0, follower)
 		start(0)
-		wantCounts(t, logged(1, 2), map[string]int{`"ISR expanded" topic=payments partition=0 isr=1,2,3 added=1`: 1, "WARN": 0})
-		wantCounts(t, logged(0), map[string]int{"topic": 0, "WARN": 0})
+		logtest.WantCounts(t, logged(1, 2), map[string]int{`"ISR expanded" topic=payments partition=0 isr=1,2,3 added=1`: 1, "WARN": 0})
+		logtest.WantCounts(t, logged(0), map[string]int{"topic": 0, "WARN": 0})
 
 		if err := c.nodes[0].DeleteTopic(t.Context(), topic); err != nil {
 			t.Fatal(err)
 		}
-		wantOnly(t, logged(0, 1, 2), "topic deleted", "topic deleted", "topic deleted")
+		logtest.WantOnly(t, logged(0, 1, 2), "topic deleted", "topic deleted", "topic deleted")
 	})
 }
 
@@ -161,11 +133,11 @@ func ledBy(leader int32, term batch.Term, isr ...int32) raftgroup.Leadership {
 
 // withReplicaLogs runs a test on the leader log of node 1, which follows node 3 in all partitions.
 // Node 3 is down.
-func withReplicaLogs(t *testing.T, partitions int, test func(t *testing.T, n *Node, replicas []*replicaLog, logs *logBuffer)) {
+func withReplicaLogs(t *testing.T, partitions int, test func(t *testing.T, n *Node, replicas []*replicaLog, logs *logtest.Buffer)) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var logs logBuffer
-		n := &Node{env: Env{Logger: logs.logger()}}
+		var logs logtest.Buffer
+		n := &Node{env: Env{Logger: logs.Logger()}}
 		n.initEventLog()
 		defer n.summarizer.Close()
 		n.leaderLog.init(1, func(node int32) bool { return node != 3 })
@@ -180,7 +152,7 @@ func withReplicaLogs(t *testing.T, partitions int, test func(t *testing.T, n *No
 }
 
 func TestFailoverOf3000PartitionsIsSummarized(t *testing.T) {
-	withReplicaLogs(t, 3000, func(t *testing.T, _ *Node, replicas []*replicaLog, logs *logBuffer) {
+	withReplicaLogs(t, 3000, func(t *testing.T, _ *Node, replicas []*replicaLog, logs *logtest.Buffer) {
 		for i, r := range replicas {
 			r.observe(raftgroup.Leadership{Term: 2})
 			if i%2 == 0 {
@@ -190,25 +162,25 @@ func TestFailoverOf3000PartitionsIsSummarized(t *testing.T) {
 				r.observe(ledBy(2, 3))
 			}
 		}
-		wantCounts(t, logs.take(), map[string]int{"partition leader changed": 50, "isr=1,2 removed=3": 50, "\n": 100})
+		logtest.WantCounts(t, logs.Take(), map[string]int{"partition leader changed": 50, "isr=1,2 removed=3": 50, "\n": 100})
 		advance(loglimit.Interval)
-		wantOnly(t, logs.take(),
+		logtest.WantOnly(t, logs.Take(),
 			`INFO msg="suppressed similar log lines" message="partition leader changed" suppressed=2950 by_topic=payments:2950 by_leader="1:1475 2:1475"`,
 			`WARN msg="suppressed similar log lines" message="ISR shrank" suppressed=1450 by_topic=payments:1450 by_removed=3:1450`)
 	})
 }
 
 func TestNewLeaderLogsConnectedButLaggingFollowerAfterSettling(t *testing.T) {
-	withReplicaLogs(t, 1, func(t *testing.T, n *Node, replicas []*replicaLog, logs *logBuffer) {
+	withReplicaLogs(t, 1, func(t *testing.T, n *Node, replicas []*replicaLog, logs *logtest.Buffer) {
 		replicas[0].observe(ledBy(1, 3, 1))
 		for range settleChecks - 1 {
 			n.leaderLog.check()
 		}
-		wantOnly(t, logs.take(), "partition leader changed")
+		logtest.WantOnly(t, logs.Take(), "partition leader changed")
 		for range 2 * settleChecks {
 			n.leaderLog.check()
 		}
 		replicas[0].observe(ledBy(1, 3, 1, 2))
-		wantOnly(t, logs.take(), "isr=1 removed=2,3", "isr=1,2 added=2")
+		logtest.WantOnly(t, logs.Take(), "isr=1 removed=2,3", "isr=1,2 added=2")
 	})
 }

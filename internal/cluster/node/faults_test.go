@@ -18,6 +18,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/logtest"
 )
 
 // corruptible is a cluster with one partition of three replicas and several sealed segments.
@@ -40,7 +41,7 @@ func runCorruptibleWith(t *testing.T, configure func(*Config), test func(t *test
 	synctest.Test(t, func(t *testing.T) {
 		c := &corruptible{testCluster: startClusterWith(t, 3, configure)}
 		c.stopAll()
-		c.logs = make([]logBuffer, 3)
+		c.logs = make([]logtest.Buffer, 3)
 		c.configure = func(cfg *Config) {
 			cfg.Settings.SegmentEntries, cfg.Settings.LeaderBalanceInterval = 8, 2*time.Second
 			configure(cfg)
@@ -246,7 +247,7 @@ func TestOfflineReplicaIsKnownToAllNodes(t *testing.T) {
 			}
 			c.awaitFaults([]int32{2}, []int32{2})
 		}
-		eventually(t, "the advice to finalize", func() bool { return c.logs[1].count("oncemq cluster finalize") > 0 })
+		eventually(t, "the advice to finalize", func() bool { return c.logs[1].Count("oncemq cluster finalize") > 0 })
 		deleteTopic(t, c.nodes[0], "payments")
 		c.awaitFaults(nil, nil)
 	})
@@ -279,7 +280,7 @@ func TestUnreplicatedCorruptionIsRememberedUntilGone(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				fs, logs := memfs.New(), new(logBuffer)
+				fs, logs := memfs.New(), new(logtest.Buffer)
 				n := openWith(t, fs, smallSegments())
 				id, topic := producerID(t, n), create(t, n, "payments", 1)
 				for i := range batch.Sequence(30) {
@@ -295,7 +296,7 @@ func TestUnreplicatedCorruptionIsRememberedUntilGone(t *testing.T) {
 				closeNode(t, n)
 				n = openWithLog(t, fs, smallSegments(), logs)
 				advance(3 * verifyInterval)
-				if got := n.Stats().CorruptReplicas; got != 1 || logs.lines(filepath.Base(filesOf(t, fs, 1, ".log")[1])) != 1 {
+				if got := n.Stats().CorruptReplicas; got != 1 || logs.Lines(filepath.Base(filesOf(t, fs, 1, ".log")[1])) != 1 {
 					t.Errorf("%d corrupt replicas after a restart, want 1 and one log line:\n%s", got, logs)
 				}
 				n = end(t, fs, n, topic)

@@ -3,9 +3,6 @@ package node
 import (
 	"errors"
 	"fmt"
-	"log/slog"
-	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -25,42 +22,6 @@ const lockName, groupsName, peersName, orderName = "LOCK", "groups", "peers", "r
 func replicaOn(node int32) seglog.ReplicaID {
 	return metadata.ReplicaID(node, metadata.FirstIncarnation)
 }
-
-// logBuffer collects log output.
-type logBuffer struct {
-	mu   sync.Mutex
-	text strings.Builder
-}
-
-func (l *logBuffer) Write(b []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.Write(b)
-}
-
-// lines returns the number of lines that contain text.
-func (l *logBuffer) lines(text string) (n int) {
-	for line := range strings.Lines(l.String()) {
-		if strings.Contains(line, text) {
-			n++
-		}
-	}
-	return n
-}
-
-func (l *logBuffer) count(text string) int {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return strings.Count(l.text.String(), text)
-}
-
-func (l *logBuffer) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.String()
-}
-
-func (l *logBuffer) logger() *slog.Logger { return slog.New(slog.NewTextHandler(l, nil)) }
 
 // advance lets virtual time pass and waits until all goroutines are idle.
 func advance(d time.Duration) {

@@ -20,6 +20,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/logtest"
 )
 
 func dedupByHeader() map[string]string { return map[string]string{"dedup.by": "header"} }
@@ -230,9 +231,9 @@ func openDeduplicated(t *testing.T, e Env) (*Node, *metadata.Topic) {
 
 func TestOnlyReplicaWithCorruptKeyRunIsReadOnly(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		mem, logs := memfs.New(), &logBuffer{}
+		mem, logs := memfs.New(), &logtest.Buffer{}
 		e := env(t, mem, 1)
-		e.Logger = logs.logger()
+		e.Logger = logs.Logger()
 		n, topic := openDeduplicated(t, e)
 		p, _ := n.Partition(topic.ID, 0)
 		if _, err := p.DeleteRecords(t.Context(), 10); err != nil {
@@ -252,7 +253,7 @@ func TestOnlyReplicaWithCorruptKeyRunIsReadOnly(t *testing.T) {
 				t.Fatalf("the partition serves the offsets %v", offsets)
 			}
 		}
-		if logs.count("oncemq accept-loss var/data payments/0") != 1 {
+		if logs.Count("oncemq accept-loss var/data payments/0") != 1 {
 			t.Errorf("the log does not say once what to do:\n%s", logs)
 		}
 		closeNode(t, n)

@@ -33,6 +33,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/logtest"
 	"github.com/oncemq/oncemq/internal/testutil/memnet"
 )
 
@@ -503,9 +504,9 @@ func TestMissingFirstSnapshotIsReportedAndRepaired(t *testing.T) {
 		if !slices.ContainsFunc(found.Groups, func(g offline.GroupInspection) bool { return g.Opens && g.Salvageable && len(g.Findings) == 1 }) {
 			t.Errorf("Inspect = %+v, want one finding in a partition that opens", found.Groups)
 		}
-		l.logs = make([]logBuffer, 3)
+		l.logs = make([]logtest.Buffer, 3)
 		mustSucceed(t, l.start(0))
-		if eventually(t, "a leader", func() bool { return l.leads(0) }); l.logs[0].count("oncemq accept-loss") != 1 {
+		if eventually(t, "a leader", func() bool { return l.leads(0) }); l.logs[0].Count("oncemq accept-loss") != 1 {
 			t.Errorf("the log does not say once what to do:\n%s", &l.logs[0])
 		}
 		if got := l.read(l.nodes[0]); !slices.Equal(got, l.served) {

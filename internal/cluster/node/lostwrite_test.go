@@ -171,7 +171,7 @@ func runWithFollowerThatLostEntry(t *testing.T, test func(*testing.T, *corruptib
 		c.boots[1]++
 		corruptNewest(t, c.fs[1], diskCorruptions["lost write"], true)
 		started := c.startUnlessCorrupt(1)
-		eventually(t, "node 2 finds its loss", func() bool { return c.logs[1].count("commit index is past the end of the log") > 0 })
+		eventually(t, "node 2 finds its loss", func() bool { return c.logs[1].Count("commit index is past the end of the log") > 0 })
 		c.kill(0)
 		release()
 		started()

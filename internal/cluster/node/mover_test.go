@@ -14,6 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/logtest"
 )
 
 // awaitReplicas waits until nothing moves and the nodes, by ID from 1, have these replica counts.
@@ -217,7 +218,7 @@ func TestDecommissionWithoutRoomSaysWhy(t *testing.T) {
 		c := startCluster(t, 3)
 		defer c.stopAll()
 		c.stopAll()
-		c.logs, c.configure = make([]logBuffer, 3), func(cfg *Config) { cfg.PartitionsMax = 1 }
+		c.logs, c.configure = make([]logtest.Buffer, 3), func(cfg *Config) { cfg.PartitionsMax = 1 }
 		c.startAll()
 		c.create(0, newTopic("payments", 3, 1))
 		advance(2 * statusInterval) // the nodes report their limits
@@ -226,7 +227,7 @@ func TestDecommissionWithoutRoomSaysWhy(t *testing.T) {
 		}
 		awaitObstacle(t, c.nodes[0], 3, "a spare node for 1 of its replicas")
 		eventually(t, "the warning", func() bool {
-			return c.logs[0].count("waits for a spare node")+c.logs[1].count("waits for a spare node") > 0
+			return c.logs[0].Count("waits for a spare node")+c.logs[1].Count("waits for a spare node") > 0
 		})
 	})
 }
@@ -285,7 +286,7 @@ func TestReelectedLeaderForgetsItsOldISR(t *testing.T) {
 		c := startCluster(t, 3)
 		defer c.stopAll()
 		c.stopAll()
-		c.logs = make([]logBuffer, 3)
+		c.logs = make([]logtest.Buffer, 3)
 		c.startAll()
 		topic := c.create(0, NewTopic{Name: "payments", Assignment: [][]int32{{1, 2, 3}}})
 		for range 3 {
@@ -298,7 +299,7 @@ func TestReelectedLeaderForgetsItsOldISR(t *testing.T) {
 			}
 		}
 		for i := range c.logs {
-			wantCounts(t, c.logs[i].take(), map[string]int{"ISR shrank": 0, "unhealthy": 0})
+			logtest.WantCounts(t, c.logs[i].Take(), map[string]int{"ISR shrank": 0, "unhealthy": 0})
 		}
 	})
 }

@@ -425,7 +425,7 @@ func (n *Node) Close() error {
 	var errs []error
 	if n.stop != nil {
 		n.stop()
-		n.cleaning.pool.close()
+		n.cleaning.pool.Close()
 		n.tasks.Wait()
 		errs = append(errs, n.placer.closeAll())
 	}

@@ -121,7 +121,7 @@ func TestBadDiskLosesLeadershipUntilHealed(t *testing.T) {
 				if stats.DiskResignations != 3 || stats.LinkResignations != 0 || stats.FlushDelay < 2*time.Second {
 					t.Errorf("stats = %+v, want 3 resignations because of the disk and a delay of 2 s or more", stats)
 				}
-				if w.logs[bad].lines("giving up leadership") == 0 {
+				if w.logs[bad].Lines("giving up leadership") == 0 {
 					t.Errorf("nothing logged:\n%s", w.logs[bad].String())
 				}
 				w.heal()

@@ -16,13 +16,14 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/logtest"
 )
 
 // restartWatched starts node 1 on disk and fails if the start logs an error, creates a replica of
 // the deleted topic, or leaves its files behind.
 func restartWatched(t *testing.T, c *testCluster, disk *memfs.FS, deleted *metadata.Topic) {
 	t.Helper()
-	c.logs = make([]logBuffer, len(c.nodes))
+	c.logs = make([]logtest.Buffer, len(c.nodes))
 	c.fs[0] = errfs.Wrap(disk, onOp(func(op errfs.Op) {
 		for _, p := range deleted.Partitions {
 			if op.Kind == errfs.OpMkdirAll && strings.Contains(op.Path, datadir.GroupName(seglog.GroupID(p.Group))) {

@@ -24,6 +24,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/logtest"
 )
 
 // awaitPatched waits until these nodes have patched something, and no node knows of a fault.
@@ -143,7 +144,7 @@ func TestOfflineReplicasPatchEachOther(t *testing.T) {
 		for i, fs := range c.fs {
 			wantPrefixes(t, logs[i], contents(t, fs, 1, ".log"))
 			wantPrefixes(t, metadata[i], contents(t, fs, metadataGroup, ".log"))
-			if c.replicaID(i) != replicaOn(int32(i+1)) || c.logs[i].count("metadata group is corrupt") != 1 {
+			if c.replicaID(i) != replicaOn(int32(i+1)) || c.logs[i].Count("metadata group is corrupt") != 1 {
 				t.Errorf("node %d was rebuilt, or found no corrupt metadata:\n%s", i+1, &c.logs[i])
 			}
 		}
@@ -356,10 +357,10 @@ func TestReadOnlyReplicaWithCorruptLogStartEntry(t *testing.T) {
 				}
 				return b
 			})
-			var logs logBuffer
+			var logs logtest.Buffer
 			n = openWithLog(t, fs, config, &logs)
 			defer closeNode(t, n)
-			warnings := logs.count("deleted records may be served again")
+			warnings := logs.Count("deleted records may be served again")
 			if err := readAt(n, topic, 0); !errors.Is(err, want) || warnings != wrongBytes-1 {
 				t.Errorf("%d wrong bytes: read of a deleted record = %v with %d warnings, want %v", wrongBytes, err, warnings, want)
 			}
@@ -421,7 +422,7 @@ func TestFailedPatchesBeforeReopeningCauseNoRebuild(t *testing.T) {
 		eventually(t, "a leader", func() bool { return c.nodes[1].Leadership(c.topic, 0).Ready })
 		c.net.Reconnect(c.founders[0])
 		c.awaitPatched(0, 1)
-		if c.logs[0].count("rebuil") > 0 || c.replicaID(0) != replicaOn(1) {
+		if c.logs[0].Count("rebuil") > 0 || c.replicaID(0) != replicaOn(1) {
 			t.Errorf("the replica was to be rebuilt:\n%s", &c.logs[0])
 		}
 	})

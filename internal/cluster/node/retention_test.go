@@ -16,6 +16,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/logtest"
 )
 
 const day = 24 * time.Hour
@@ -227,7 +228,7 @@ func TestDefaultDoesNotReplaceTheRetentionOfANodeThatIsGone(t *testing.T) {
 				if err := c.nodes[0].AlterNodes(t.Context(), metadata.AllNodes, metadata.Change{Replace: true}); err != nil {
 					t.Fatal(err)
 				}
-				c.logs = make([]logBuffer, 3)
+				c.logs = make([]logtest.Buffer, 3)
 				c.stop(0)
 				c.stop(1)
 				c.mustRestart(0, 1)
@@ -344,7 +345,7 @@ func TestOneNodeDrifts(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
-		c.logs = make([]logBuffer, 3)
+		c.logs = make([]logtest.Buffer, 3)
 		c.restartWith(1, func(v *settings.Values) { v.OffsetsRetention = time.Minute })
 		for _, ahead := range []time.Duration{8 * day, -8 * day, 0} {
 			c.clocks[0].ahead.Store(int64(ahead))

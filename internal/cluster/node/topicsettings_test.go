@@ -11,6 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/logtest"
 )
 
 // alterTopic sets NAME=VALUE overrides in their stored form.
@@ -110,21 +111,21 @@ func TestMinISRAboveReplicationFactorIsCappedWithWarning(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const warning = `acks=all waits for all replicas" topic=payments min_insync_replicas=2147483647 replication_factor=1`
-		var logs logBuffer
+		var logs logtest.Buffer
 		fs := memfs.New()
 		n := openWithLog(t, fs, config, &logs)
 		topic, repaired := create(t, n, "payments", 1), create(t, n, "repaired", 1)
 		alterTopic(t, n, repaired, "min.insync.replicas=2")
 		alterTopic(t, n, repaired, "min.insync.replicas=1")
-		logs.take()
+		logs.Take()
 		alterTopic(t, n, topic, "min.insync.replicas=2147483647")
-		wantOnly(t, logs.take(), "config=min.insync.replicas value=2147483647 previous=(default)", warning)
+		logtest.WantOnly(t, logs.Take(), "config=min.insync.replicas value=2147483647 previous=(default)", warning)
 		if a := produceAt(t, n, topic, 0, 1<<40, 0); a.Err != nil {
 			t.Errorf("acks=all: %v", a.Err)
 		}
 		closeNode(t, n)
 		n = openWithLog(t, fs, config, &logs)
 		defer closeNode(t, n)
-		wantOnly(t, logs.take(), warning)
+		logtest.WantOnly(t, logs.Take(), warning)
 	})
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/logtest"
 	"github.com/oncemq/oncemq/internal/testutil/memnet"
 )
 
@@ -35,7 +36,7 @@ func runWorkload(t *testing.T, partitions int, settings map[string]string, test 
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		w := &workload{acked: make([]atomic.Int64, partitions)}
-		w.testCluster = &testCluster{t: t, net: memnet.New(), nodes: make([]*Node, 3), boots: make([]byte, 3), logs: make([]logBuffer, 3)}
+		w.testCluster = &testCluster{t: t, net: memnet.New(), nodes: make([]*Node, 3), boots: make([]byte, 3), logs: make([]logtest.Buffer, 3)}
 		w.configure = func(cfg *Config) { cfg.Settings.LeaderBalanceInterval = 5 * time.Second }
 		for i := range w.nodes {
 			w.founders = append(w.founders, fmt.Sprintf("node%d:9192", i+1))

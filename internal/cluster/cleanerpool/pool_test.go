@@ -1,4 +1,4 @@
-package node
+package cleanerpool
 
 import (
 	"context"
@@ -13,17 +13,17 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
-	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/testutil/logtest"
 )
 
-// poolFixture is a cleanerPool whose passes only take time.
+// poolFixture is a Pool whose passes only take time.
 type poolFixture struct {
-	cleanerPool
+	Pool
 	t      *testing.T
 	values atomic.Pointer[settings.Values]
-	log    logBuffer
+	log    logtest.Buffer
 
 	record             sync.Mutex
 	order              []string // of the passes' starts
@@ -33,14 +33,14 @@ type poolFixture struct {
 func newPoolFixture(t *testing.T) *poolFixture {
 	f := &poolFixture{t: t}
 	f.values.Store(new(settings.Defaults()))
-	f.init(f.values.Load)
-	t.Cleanup(f.close)
+	f.Init(f.values.Load)
+	t.Cleanup(f.Close)
 	return f
 }
 
 func (f *poolFixture) set(name, value string) {
 	f.values.Store(new(f.values.Load().With(map[string]string{name: value})))
-	workqueue.Signal(f.wake)
+	f.SettingsChanged()
 }
 
 // expect lets time pass, and checks which passes have started since the last call.
@@ -74,21 +74,21 @@ func (f *poolFixture) due(name string, pending int64, takes time.Duration, chang
 	if c.passes.Store(1); change != nil {
 		change(c)
 	}
-	f.add(c)
+	f.Add(c)
 	synctest.Wait()
 }
 
 func readersWait(c *fakeCleanable) { c.status.ReadersWait = true }
 
-func (c *fakeCleanable) logger() *slog.Logger { return c.f.log.logger() }
+func (c *fakeCleanable) Logger() *slog.Logger { return c.f.log.Logger() }
 
-func (c *fakeCleanable) state() partition.Cleaning {
+func (c *fakeCleanable) State() partition.Cleaning {
 	s := c.status
 	s.Due = c.passes.Load() > 0
 	return s
 }
 
-func (c *fakeCleanable) clean(ctx context.Context, mapBytes int64) error {
+func (c *fakeCleanable) Clean(ctx context.Context, mapBytes int64) error {
 	f := c.f
 	f.record.Lock()
 	f.order, f.memory, f.memoryPeak = append(f.order, c.name), f.memory+mapBytes, max(f.memoryPeak, f.memory+mapBytes)
@@ -135,7 +135,7 @@ func TestLongPassesStarveNoSmallPartition(t *testing.T) {
 		f.due("huge with readers", 1<<40, time.Hour, readersWait)
 		f.due("small", 1000, time.Second, nil)
 		f.expect(time.Minute, "huge with readers")
-		f.close() // cancels the passes
+		f.Close() // cancels the passes
 		if limit := f.values.Load().CleanerMapBytes; f.memory != 0 || f.memoryPeak != limit || f.log.String() != "" {
 			t.Errorf("maps of %d bytes are left; their peak was %d, want %d; log: %s", f.memory, f.memoryPeak, limit, &f.log)
 		}
@@ -155,8 +155,8 @@ func TestFailedPassesBackOff(t *testing.T) {
 			passes[name]++
 		}
 		// broken: after 0, 15, 45, 105, 225, 465 and 945 s, and then every 10 minutes
-		if passes["broken"] != 11 || passes["full"] != 241 || passes["healthy"] != 1 || f.log.count("error=broken") != 11 {
-			t.Errorf("passes in an hour: %v, with %d warnings", passes, f.log.count("error=broken"))
+		if passes["broken"] != 11 || passes["full"] != 241 || passes["healthy"] != 1 || f.log.Count("error=broken") != 11 {
+			t.Errorf("passes in an hour: %v, with %d warnings", passes, f.log.Count("error=broken"))
 		}
 	})
 }
@@ -173,4 +173,10 @@ func TestPausedCleanerServesOnlyReaders(t *testing.T) {
 			f.expect(0, "dirty")
 		})
 	}
+}
+
+// advance lets virtual time pass and waits until all goroutines are idle.
+func advance(d time.Duration) {
+	<-time.After(d)
+	synctest.Wait()
 }

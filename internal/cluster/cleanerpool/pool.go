@@ -1,4 +1,12 @@
-package node
+// Package cleanerpool decides which of a node's replicas is compacted next.
+//
+// Replicas whose readers wait come first. The others are served in rounds, the dirtiest first within
+// a round, so a busy partition cannot put a quiet one off forever.
+//
+// A pass over a large partition may take an hour. With one cleaner thread, a partition of 1 MiB would
+// wait that long. So once all threads have been busy for 5 s, one extra thread with an eighth of the
+// memory serves the small partitions and those whose readers wait.
+package cleanerpool
 
 import (
 	"cmp"
@@ -30,21 +38,21 @@ const (
 	postponedRetry = time.Second
 )
 
-// cleanable is a replica as the cleanerPool sees it.
-type cleanable interface {
-	// state does not block. Due is false once the replica is closed.
-	state() partition.Cleaning
-	// clean runs one pass with a key map of at most mapBytes.
-	clean(ctx context.Context, mapBytes int64) error
-	logger() *slog.Logger
+// Replica is a replica as the Pool sees it.
+type Replica interface {
+	// State does not block. Due is false once the replica is closed.
+	State() partition.Cleaning
+	// Clean runs one pass with a key map of at most mapBytes.
+	Clean(ctx context.Context, mapBytes int64) error
+	Logger() *slog.Logger
 }
 
-// cleanJob is a replica that may have something to clean.
-type cleanJob struct {
-	replica cleanable
+// job is a replica that may have something to clean.
+type job struct {
+	replica Replica
 	state   partition.Cleaning
 	stale   bool   // state must be read again
-	round   uint64 // see cleanerPool.round
+	round   uint64 // see Pool.round
 	serial  uint64 // breaks ties
 
 	started   time.Time // of the running pass; zero without one
@@ -52,24 +60,24 @@ type cleanJob struct {
 	delay     time.Duration // after the last pass, if that failed
 }
 
-func (j *cleanJob) passBytes() int64 { return j.state.PendingBytes + j.state.PrefixBytes }
+func (j *job) passBytes() int64 { return j.state.PendingBytes + j.state.PrefixBytes }
 
-func (j *cleanJob) dirtyRatio() float64 {
+func (j *job) dirtyRatio() float64 {
 	return float64(j.state.PendingBytes) / float64(max(j.passBytes(), 1))
 }
 
 // precedes reports whether j is cleaned before other.
-func (j *cleanJob) precedes(other *cleanJob) bool {
+func (j *job) precedes(other *job) bool {
 	if j.state.ReadersWait != other.state.ReadersWait {
 		return j.state.ReadersWait
 	}
 	return cmp.Or(cmp.Compare(j.round, other.round), cmp.Compare(other.dirtyRatio(), j.dirtyRatio()), cmp.Compare(j.serial, other.serial)) < 0
 }
 
-// cleanerPool runs the passes of a node's replicas, log.cleaner.threads at a time. It has no
+// Pool runs the passes of a node's replicas, log.cleaner.threads at a time. It has no
 // goroutine while there is nothing to clean.
-type cleanerPool struct {
-	settings func() *settings.Values // signal wake after a change
+type Pool struct {
+	settings func() *settings.Values // call SettingsChanged after a change
 
 	ctx  context.Context
 	stop context.CancelFunc
@@ -78,30 +86,31 @@ type cleanerPool struct {
 
 	mu sync.Mutex
 	// jobs is nil unless dispatch runs.
-	jobs map[cleanable]*cleanJob
+	jobs map[Replica]*job
 	// round is that of the latest pass. New work joins the next round, so that dirtier partitions
 	// cannot put a pass off forever.
 	round, serial uint64
-	regular       map[*cleanJob]struct{} // the passes of the regular threads
-	extra         bool                   // the extra thread is busy
+	regular       map[*job]struct{} // the passes of the regular threads
+	extra         bool              // the extra thread is busy
 }
 
-func (p *cleanerPool) init(current func() *settings.Values) {
+// Init prepares the zero Pool. current returns the effective broker settings and must not block.
+func (p *Pool) Init(current func() *settings.Values) {
 	p.settings = current
 	p.ctx, p.stop = context.WithCancel(context.Background())
 	p.wake = make(chan struct{}, 1)
 }
 
-// close cancels the running passes and waits for them.
-func (p *cleanerPool) close() {
+// Close cancels the running passes and waits for them.
+func (p *Pool) Close() {
 	p.mu.Lock()
 	p.stop()
 	p.mu.Unlock()
 	p.done.Wait()
 }
 
-// spawn runs a task for which close waits, unless the pool is closed.
-func (p *cleanerPool) spawn(task func()) {
+// Go runs a task for which close waits, unless the pool is closed.
+func (p *Pool) Go(task func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.ctx.Err() == nil {
@@ -109,27 +118,37 @@ func (p *cleanerPool) spawn(task func()) {
 	}
 }
 
-// add has a replica cleaned until nothing is due. It does not block.
-func (p *cleanerPool) add(replica cleanable) {
+// Add has a replica cleaned until nothing is due. It does not block.
+func (p *Pool) Add(replica Replica) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.ctx.Err() != nil {
 		return
 	}
 	if p.jobs == nil {
-		p.jobs, p.regular = map[cleanable]*cleanJob{}, map[*cleanJob]struct{}{}
+		p.jobs, p.regular = map[Replica]*job{}, map[*job]struct{}{}
 		p.done.Go(p.dispatch)
 	}
 	if p.jobs[replica] == nil {
 		p.serial++
-		p.jobs[replica] = &cleanJob{replica: replica, round: p.round + 1, serial: p.serial}
+		p.jobs[replica] = &job{replica: replica, round: p.round + 1, serial: p.serial}
 	}
 	p.jobs[replica].stale = true
 	workqueue.Signal(p.wake)
 }
 
+// SettingsChanged makes the pool read the settings again. It does not block.
+func (p *Pool) SettingsChanged() { workqueue.Signal(p.wake) }
+
+// Idle reports whether the pool holds no replica.
+func (p *Pool) Idle() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.jobs == nil
+}
+
 // dispatch starts passes until no job is left or the pool is closed.
-func (p *cleanerPool) dispatch() {
+func (p *Pool) dispatch() {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
@@ -148,13 +167,13 @@ func (p *cleanerPool) dispatch() {
 }
 
 // startPasses fills the free threads and returns how long nothing else can start without an event.
-func (p *cleanerPool) startPasses(now time.Time) (wait time.Duration, idle bool) {
+func (p *Pool) startPasses(now time.Time) (wait time.Duration, idle bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	wait = passRetryMax
 	for replica, j := range p.jobs {
 		if j.stale && j.started.IsZero() {
-			j.state, j.stale = replica.state(), false
+			j.state, j.stale = replica.State(), false
 		}
 		if !j.state.Due {
 			delete(p.jobs, replica)
@@ -167,9 +186,9 @@ func (p *cleanerPool) startPasses(now time.Time) (wait time.Duration, idle bool)
 		return 0, true
 	}
 	v := p.settings()
-	threads, extraBytes := cleanerThreads(v), v.CleanerMapBytes/extraMapDivisor
+	threads, extraBytes := Threads(v), v.CleanerMapBytes/extraMapDivisor
 	for len(p.regular) < threads {
-		j := p.next(now, func(*cleanJob) bool { return true })
+		j := p.next(now, func(*job) bool { return true })
 		if j == nil {
 			return wait, false
 		}
@@ -184,7 +203,7 @@ func (p *cleanerPool) startPasses(now time.Time) (wait time.Duration, idle bool)
 	if early > 0 {
 		return min(wait, early), false
 	}
-	j := p.next(now, func(j *cleanJob) bool {
+	j := p.next(now, func(j *job) bool {
 		// Even a node without cleaner threads must not keep readers waiting.
 		return j.state.ReadersWait || threads > 0 && j.passBytes() <= max(small, smallPassBytes)
 	})
@@ -196,7 +215,7 @@ func (p *cleanerPool) startPasses(now time.Time) (wait time.Duration, idle bool)
 }
 
 // next returns the first of the waiting jobs that are eligible, or nil.
-func (p *cleanerPool) next(now time.Time, eligible func(*cleanJob) bool) (first *cleanJob) {
+func (p *Pool) next(now time.Time, eligible func(*job) bool) (first *job) {
 	for _, j := range p.jobs {
 		if j.started.IsZero() && !j.notBefore.After(now) && eligible(j) && (first == nil || j.precedes(first)) {
 			first = j
@@ -205,18 +224,18 @@ func (p *cleanerPool) next(now time.Time, eligible func(*cleanJob) bool) (first 
 	return first
 }
 
-func (p *cleanerPool) start(j *cleanJob, now time.Time, mapBytes int64) {
+func (p *Pool) start(j *job, now time.Time, mapBytes int64) {
 	j.started, p.round = now, max(p.round, j.round)
 	p.done.Go(func() {
-		err := j.replica.clean(p.ctx, mapBytes)
-		if delay := p.finish(j, err); isPassFailure(err) {
-			j.replica.logger().Warn("failed to compact partition; retrying", "error", err, "retry_in", delay)
+		err := j.replica.Clean(p.ctx, mapBytes)
+		if delay := p.finish(j, err); IsFailure(err) {
+			j.replica.Logger().Warn("failed to compact partition; retrying", "error", err, "retry_in", delay)
 		}
 	})
 }
 
 // finish frees the thread of a pass, and returns the delay until the replica's next one.
-func (p *cleanerPool) finish(j *cleanJob, err error) time.Duration {
+func (p *Pool) finish(j *job, err error) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if _, regular := p.regular[j]; regular {
@@ -229,7 +248,7 @@ func (p *cleanerPool) finish(j *cleanJob, err error) time.Duration {
 		j.delay = 0
 	case errors.Is(err, partition.ErrPostponed):
 		j.delay = postponedRetry
-	case !isPassFailure(err):
+	case !IsFailure(err):
 		j.delay = passRetryMin
 	case datadir.IsDiskFull(err): // compaction may be the only way to free space
 		j.delay = max(p.settings().CleanerBackoff, passRetryMin)
@@ -241,13 +260,15 @@ func (p *cleanerPool) finish(j *cleanJob, err error) time.Duration {
 	return j.delay
 }
 
-func cleanerThreads(v *settings.Values) int {
+// Threads returns the number of regular cleaner threads, which is 0 if the cleaner is disabled.
+func Threads(v *settings.Values) int {
 	if !v.CleanerEnabled {
 		return 0
 	}
 	return v.CleanerThreads
 }
 
-func isPassFailure(err error) bool {
+// IsFailure reports whether a pass that ended with err has failed, and was not merely interrupted.
+func IsFailure(err error) bool {
 	return err != nil && !errors.Is(err, partition.ErrInterrupted) && !errors.Is(err, context.Canceled)
 }
