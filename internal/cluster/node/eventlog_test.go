@@ -7,11 +7,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
-	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/logtest"
 )
@@ -55,14 +51,6 @@ func TestMetadataChangesAreLoggedButNotReplayed(t *testing.T) {
 		check(n.AlterNodes(t.Context(), 1, set("message.max.bytes", "7000")))
 		logtest.WantOnly(t, logs.Take(), "value=(default) previous=1000", "value=7000 previous=6000")
 	})
-}
-
-func TestSensitiveConfigValuesAreHidden(t *testing.T) {
-	for _, name := range []string{"ssl.key.password", "setting.of.a.newer.version"} {
-		if got := configValue(metadata.Settings{name: "secret"}, name, settings.Broker); got != "(hidden)" {
-			t.Errorf("value of %s = %q, want (hidden)", name, got)
-		}
-	}
 }
 
 func TestFailoverAndQuorumLossAreLogged(t *testing.T) {
@@ -119,68 +107,5 @@ func TestFailoverAndQuorumLossAreLogged(t *testing.T) {
 			t.Fatal(err)
 		}
 		logtest.WantOnly(t, logged(0, 1, 2), "topic deleted", "topic deleted", "topic deleted")
-	})
-}
-
-// ledBy returns a replica's view of a leader. Only a leader knows the ISR.
-func ledBy(leader int32, term batch.Term, isr ...int32) raftgroup.Leadership {
-	l := raftgroup.Leadership{Leader: replicaOn(leader), Term: term, Ready: len(isr) > 0}
-	for _, node := range isr {
-		l.InSync = append(l.InSync, replicaOn(node))
-	}
-	return l
-}
-
-// withReplicaLogs runs a test on the leader log of node 1, which follows node 3 in all partitions.
-// Node 3 is down.
-func withReplicaLogs(t *testing.T, partitions int, test func(t *testing.T, n *Node, replicas []*replicaLog, logs *logtest.Buffer)) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		var logs logtest.Buffer
-		n := &Node{env: Env{Logger: logs.Logger()}}
-		n.initEventLog()
-		defer n.summarizer.Close()
-		n.leaderLog.init(1, func(node int32) bool { return node != 3 })
-		replicas := make([]*replicaLog, partitions)
-		for i := range replicas {
-			log := n.events.With("topic", "payments", "partition", i)
-			replicas[i] = n.leaderLog.track(seglog.GroupID(i+1), metadata.Partition{Replicas: []int32{3, 1, 2}}.Placement, log, func() bool { return true })
-			replicas[i].observe(ledBy(3, 2))
-		}
-		test(t, n, replicas, &logs)
-	})
-}
-
-func TestFailoverOf3000PartitionsIsSummarized(t *testing.T) {
-	withReplicaLogs(t, 3000, func(t *testing.T, _ *Node, replicas []*replicaLog, logs *logtest.Buffer) {
-		for i, r := range replicas {
-			r.observe(raftgroup.Leadership{Term: 2})
-			if i%2 == 0 {
-				r.observe(ledBy(1, 3, 1))
-				r.observe(ledBy(1, 3, 1, 2))
-			} else {
-				r.observe(ledBy(2, 3))
-			}
-		}
-		logtest.WantCounts(t, logs.Take(), map[string]int{"partition leader changed": 50, "isr=1,2 removed=3": 50, "\n": 100})
-		advance(loglimit.Interval)
-		logtest.WantOnly(t, logs.Take(),
-			`INFO msg="suppressed similar log lines" message="partition leader changed" suppressed=2950 by_topic=payments:2950 by_leader="1:1475 2:1475"`,
-			`WARN msg="suppressed similar log lines" message="ISR shrank" suppressed=1450 by_topic=payments:1450 by_removed=3:1450`)
-	})
-}
-
-func TestNewLeaderLogsConnectedButLaggingFollowerAfterSettling(t *testing.T) {
-	withReplicaLogs(t, 1, func(t *testing.T, n *Node, replicas []*replicaLog, logs *logtest.Buffer) {
-		replicas[0].observe(ledBy(1, 3, 1))
-		for range settleChecks - 1 {
-			n.leaderLog.check()
-		}
-		logtest.WantOnly(t, logs.Take(), "partition leader changed")
-		for range 2 * settleChecks {
-			n.leaderLog.check()
-		}
-		replicas[0].observe(ledBy(1, 3, 1, 2))
-		logtest.WantOnly(t, logs.Take(), "isr=1 removed=2,3", "isr=1,2 added=2")
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/eventlog"
 	"github.com/oncemq/oncemq/internal/cluster/leaders"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/replication/partition"
@@ -17,10 +18,10 @@ import (
 type host struct {
 	node      *Node
 	group     seglog.GroupID
-	logger    *slog.Logger // has the topic and partition as attributes
-	leaderLog *replicaLog  // nil in an unreplicated group
-	replica   *suspect     // for Node.faults; nil in the metadata group
-	slot      *slot        // nil in the metadata group
+	logger    *slog.Logger      // has the topic and partition as attributes
+	leaderLog *eventlog.Replica // nil in an unreplicated group
+	replica   *suspect          // for Node.faults; nil in the metadata group
+	slot      *slot             // nil in the metadata group
 	// placement returns the partition's newest placement. It is nil in the metadata group.
 	placement func() metadata.Placement
 	// partition is set once the replica is open. events is logger behind the summarizer.
@@ -34,7 +35,7 @@ type host struct {
 // maxCorruptionLogs is the number of distinct corruption errors that are logged for one partition.
 const maxCorruptionLogs = 100
 
-func (n *Node) newHost(group seglog.GroupID, logger *slog.Logger, leaderLog *replicaLog) *host {
+func (n *Node) newHost(group seglog.GroupID, logger *slog.Logger, leaderLog *eventlog.Replica) *host {
 	return &host{node: n, group: group, logger: logger, leaderLog: leaderLog}
 }
 
@@ -121,5 +122,5 @@ func (h *host) Resigned(s raftgroup.Stall) { h.node.resignations[s].Add(1) }
 // LeadershipChanged updates the leader table and logs the change.
 func (h *host) LeadershipChanged(l raftgroup.Leadership) {
 	h.node.leaders.ApplyLocal(h.group, leaders.Row{Leader: l.Leader, Term: l.Term, Ready: l.Ready, InSync: l.InSync})
-	h.leaderLog.observe(l)
+	h.leaderLog.Observe(l)
 }

@@ -37,8 +37,8 @@ func (n *Node) openMetadata(ctx context.Context) error {
 		return errors.Join(err, log.Close())
 	}
 	replicaConfig := n.replicaConfig(log, cfg.Identity.Replica, n.dir.FoundingPlacement(), n.events.With("raft_group", "raft0"))
-	leaderLog := n.leaderLog.track(metadataGroup, func() metadata.Placement { return *n.moves.quorum.Load() },
-		n.events, n.metadataOpen.Load)
+	leaderLog := n.events.Leaders.Track(metadataGroup, func() metadata.Placement { return *n.moves.quorum.Load() },
+		n.events.Logger, n.metadataOpen.Load)
 	replicaConfig.Host = n.newHost(metadataGroup, logger, leaderLog)
 	if n.cluster.multiNode() {
 		replicaConfig.Peers = metadataPeers{n}
@@ -61,18 +61,18 @@ func (n *Node) openMetadata(ctx context.Context) error {
 func (n *Node) metadataListener(log *raftlog.Log) controller.Listener {
 	return controller.Listener{
 		Topic: func(t *metadata.Topic) {
-			n.metadataLog.topicChanged(t)
+			n.events.Metadata.TopicChanged(t)
 			n.moves.announce(log.AppliedIndex())
 			n.topicChanged(t)
 		},
 		Deleted: func(t *metadata.Topic) {
-			n.metadataLog.topicDeleted(t)
+			n.events.Metadata.TopicDeleted(t)
 			n.removal.recordDeletion(log.AppliedIndex())
 			n.moves.announce(log.AppliedIndex())
 			n.topicDeleted(t)
 		},
 		Nodes: func(view *metadata.View) {
-			n.metadataLog.brokersChanged(view)
+			n.events.Metadata.BrokersChanged(view)
 			n.applyBrokerSettings(view)
 		},
 		Membership: func(view *metadata.View) {

@@ -56,7 +56,7 @@ func (n *Node) quorumChanged(view *metadata.View) {
 	if !ok {
 		p = n.dir.FoundingPlacement()
 	}
-	n.metadataLog.quorumMoved(*n.moves.quorum.Swap(&p), p)
+	n.events.Metadata.QuorumMoved(*n.moves.quorum.Swap(&p), p)
 }
 
 // metadataVoters returns the nodes that vote in the metadata group, as last reported.

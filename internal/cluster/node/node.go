@@ -12,12 +12,12 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/controller"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
+	"github.com/oncemq/oncemq/internal/cluster/eventlog"
 	"github.com/oncemq/oncemq/internal/cluster/leaders"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/survey"
@@ -133,11 +133,8 @@ type Node struct {
 	streams               atomic.Pointer[transport.StreamHandler] // see ServeStreams
 	reads                 readHealth
 	metadata              *controller.Controller
-	// events is Env.Logger behind summarizer; see initEventLog.
-	events      *slog.Logger
-	summarizer  *loglimit.Summarizer
-	leaderLog   leaderLog
-	metadataLog metadataLog
+	// events is Env.Logger for the replica loops and the transport, which must not wait for it.
+	events *eventlog.Log
 	// forwarding holds a token for each command that is being forwarded to the metadata leader.
 	forwarding chan struct{}
 	// transferCalls holds a token for each callTransfer in flight.
@@ -201,7 +198,7 @@ func Open(ctx context.Context, env Env, cfg Config) (*Node, error) {
 	}
 	n.lease.epoch = monotonic.Now()
 	n.expulsion.machine.Dir = cfg.Dir
-	n.initEventLog()
+	n.events = eventlog.New(env.Logger)
 	n.effective.Store(&cfg.Settings)
 	n.cleaning.init(n.settings)
 	n.keys.init(cfg.Settings.KeyMemoryBytes)
@@ -262,7 +259,7 @@ func (n *Node) open(ctx context.Context) error {
 	n.tasks.Go(n.runMaintenance)
 	n.tasks.Go(n.watchReads)
 	if n.cluster.multiNode() {
-		n.tasks.Go(func() { workqueue.Repeat(n.running, leaderLogInterval, nil, n.leaderLog.check) })
+		n.tasks.Go(func() { workqueue.Repeat(n.running, eventlog.CheckInterval, nil, n.events.Leaders.Check) })
 		n.tasks.Go(n.followNodeState)
 		n.tasks.Go(n.runMover)
 	}
@@ -287,7 +284,7 @@ func (n *Node) openPartitions(ctx context.Context) error {
 	if err := n.register(ctx); err != nil {
 		return err
 	}
-	n.metadataLog.live.Store(true)
+	n.events.Metadata.Live.Store(true)
 	n.warnAboutSettings()
 	if !n.cluster.multiNode() {
 		return nil
@@ -302,8 +299,7 @@ func (n *Node) initPartitions() {
 	n.partitionLimit.init(n.cfg.PartitionsMax)
 	n.members.init()
 	n.leaders = leaders.New(n.dir.State.Node().Node)
-	n.leaderLog.init(n.NodeID(), n.Up)
-	n.leaderLog.starting = n.members.scheduler.Starting
+	n.events.Leaders.Init(n.NodeID(), n.Up, n.members.scheduler.Starting)
 	n.balancer.init()
 	n.faults.init()
 	n.moves.init(n.dir.FoundingPlacement())
@@ -440,7 +436,7 @@ func (n *Node) Close() error {
 		n.flushers.Close()
 	}
 	errs = append(errs, n.dir.Close())
-	n.summarizer.Close()
+	n.events.Close()
 	return errors.Join(errs...)
 }
 

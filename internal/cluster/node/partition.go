@@ -178,7 +178,7 @@ func (n *Node) openPartition(j job, id seglog.ReplicaID, settings *partition.Set
 	}
 	placement := func() metadata.Placement { return j.topic.partition(j.partition).Placement() }
 	events := n.events.With("topic", t.Name, "partition", j.partition)
-	leaderLog := n.leaderLog.track(cfg.Identity.Group, placement, events, func() bool {
+	leaderLog := n.events.Leaders.Track(cfg.Identity.Group, placement, events, func() bool {
 		p, ok := n.Partition(t.ID, j.partition)
 		return ok && p.Status().Offline == nil
 	})

@@ -42,7 +42,7 @@ func (n *Node) joinPeers(ctx context.Context) error {
 		Cluster: n.dir.Cluster(), Self: transport.NodeID(n.NodeID()), Disk: n.dir.Identity.Disk(),
 		Address: n.cfg.PeerAddress, Admitted: n.dir.Identity.Admitted(), Sequence: transport.Sequence(n.dir.State.Claim()),
 		Peers: slices.Concat(saved.ForTransport(), others), Seeds: n.seeds(), RequireProtocol: n.requiredProtocol(),
-		Dial: n.cfg.PeerTLS.Dialer(n.env.Dial), Logger: n.events, GroupAttrs: n.groupAttrs, Handler: peerHandler{n}, Expelled: n.expel,
+		Dial: n.cfg.PeerTLS.Dialer(n.env.Dial), Logger: n.events.Logger, GroupAttrs: n.groupAttrs, Handler: peerHandler{n}, Expelled: n.expel,
 		Streams: n.serveStream,
 	}
 	n.peers.init()
@@ -216,4 +216,20 @@ func (p peerHandler) Call(ctx context.Context, from transport.NodeID, method uin
 	}
 	// Peers parse this text, so it must not change.
 	return nil, fmt.Errorf("node %d calls method %d, which this version does not have", from, method)
+}
+
+// groupAttrs returns the topic and partition of a Raft group as log attributes, or nil. It scans
+// all partitions.
+func (n *Node) groupAttrs(group seglog.GroupID) []any {
+	if !n.metadataOpen.Load() {
+		return nil
+	}
+	for _, t := range n.Topics().All() {
+		for i, p := range t.Partitions {
+			if p.Group == uint64(group) {
+				return []any{"topic", t.Name, "partition", i}
+			}
+		}
+	}
+	return nil
 }

@@ -43,7 +43,7 @@ func (n *Node) topicChanged(t *metadata.Topic) {
 		n.startCompactionChecks()
 	}
 	n.leaders.WakeWatchers() // a leader counts only once the metadata lists its node
-	if n.metadataLog.live.Load() {
+	if n.events.Metadata.Live.Load() {
 		n.warnIfMinISRCapped(t, v.MinInSync)
 		n.warnIfKeysPreventCompaction(t)
 	}

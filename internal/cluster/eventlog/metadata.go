@@ -1,4 +1,4 @@
-package node
+package eventlog
 
 import (
 	"encoding/base64"
@@ -13,26 +13,26 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 )
 
-// metadataLog logs topic and config changes. The metadata group's loop calls its methods.
-type metadataLog struct {
+// Metadata logs topic and config changes. The metadata group's loop calls its methods.
+type Metadata struct {
 	log *slog.Logger
-	// live is set once the node has applied its own registration. Earlier entries are history, and
+	// Live is set once the node has applied its own registration. Earlier entries are history, and
 	// are tracked but not logged.
-	live atomic.Bool
+	Live atomic.Bool
 
 	topics  map[[16]byte]*metadata.Topic // latest version of each topic
 	brokers *metadata.View               // at the latest change of broker settings
 }
 
-func (m *metadataLog) init(log *slog.Logger) {
+func (m *Metadata) init(log *slog.Logger) {
 	m.log, m.topics, m.brokers = log, make(map[[16]byte]*metadata.Topic), &metadata.View{}
 }
 
-// topicChanged logs how a topic differs from its previous version.
-func (m *metadataLog) topicChanged(t *metadata.Topic) {
+// TopicChanged logs how a topic differs from its previous version.
+func (m *Metadata) TopicChanged(t *metadata.Topic) {
 	old := m.topics[t.ID]
 	m.topics[t.ID] = t
-	if !m.live.Load() {
+	if !m.Live.Load() {
 		return
 	}
 	if old == nil {
@@ -57,18 +57,19 @@ func (m *metadataLog) topicChanged(t *metadata.Topic) {
 	}
 }
 
-func (m *metadataLog) topicDeleted(t *metadata.Topic) {
+// TopicDeleted logs the deletion of a topic.
+func (m *Metadata) TopicDeleted(t *metadata.Topic) {
 	delete(m.topics, t.ID)
-	if m.live.Load() {
+	if m.Live.Load() {
 		m.log.Info("topic deleted", topicAttrs(t)...)
 	}
 }
 
-// brokersChanged logs the dynamic broker settings that differ from those at the previous call.
-func (m *metadataLog) brokersChanged(view *metadata.View) {
+// BrokersChanged logs the dynamic broker settings that differ from those at the previous call.
+func (m *Metadata) BrokersChanged(view *metadata.View) {
 	old := m.brokers
 	m.brokers = view
-	if !m.live.Load() {
+	if !m.Live.Load() {
 		return
 	}
 	logNode := func(node int32, label any) {
@@ -118,4 +119,37 @@ func formatTopicConfigs(values metadata.Settings) string {
 		pairs = append(pairs, name+"="+configValue(values, name, settings.Topic))
 	}
 	return loglimit.Text(strings.Join(pairs, " "))
+}
+
+// partitionsMoved logs the replica changes that have started or completed between two versions of a
+// topic.
+func (m *Metadata) partitionsMoved(old, t *metadata.Topic) {
+	for i, before := range old.Partitions {
+		if now := t.Partitions[i]; !before.Equal(now) {
+			m.logMove("partition", before.Placement(), now.Placement(), "topic", t.Name, "partition", i)
+		}
+	}
+}
+
+// QuorumMoved logs the start or the end of a replica change in the metadata group.
+func (m *Metadata) QuorumMoved(before, now metadata.Placement) {
+	if m.Live.Load() {
+		m.logMove("metadata group", before, now)
+	}
+}
+
+func (m *Metadata) logMove(subject string, before, now metadata.Placement, attrs ...any) {
+	attrs = append(attrs, "replicas", formatNodes(metadata.NodesOf(now.Wanted)))
+	if len(now.Observers) > 0 {
+		attrs = append(attrs, "observers", formatNodes(metadata.NodesOf(now.Observers)))
+	}
+	if len(now.Lost) > 0 {
+		attrs = append(attrs, "replacing", formatNodes(metadata.NodesOf(now.Lost)))
+	}
+	switch {
+	case now.Settled() && !before.Settled():
+		m.log.Info(subject+" reassignment completed", attrs...)
+	case !now.Settled() && (!slices.Equal(before.Wanted, now.Wanted) || before.Settled()):
+		m.log.Info(subject+" reassignment started", append(attrs, "previous_replicas", formatNodes(metadata.NodesOf(before.Wanted)))...)
+	}
 }

@@ -1,4 +1,4 @@
-package node
+package eventlog
 
 import (
 	"log/slog"
@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/monotonic"
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -14,8 +15,8 @@ import (
 )
 
 const (
-	// leaderLogInterval is how often unsettled Raft groups are checked.
-	leaderLogInterval = time.Second
+	// CheckInterval is how often unsettled Raft groups are checked.
+	CheckInterval = time.Second
 	// settleChecks is the number of checks, 3 to 4 s, after which a Raft group without a leader has
 	// lost its quorum and a new leader's ISR counts as it is. An election takes at most 2 s.
 	settleChecks = 4
@@ -23,23 +24,23 @@ const (
 	firstElectionTerm = 2
 )
 
-// leaderLog logs the leader, ISR and quorum changes of the local replicas of replicated Raft
+// Leaders logs the leader, ISR and quorum changes of the local replicas of replicated Raft
 // groups. It is safe for concurrent use.
-type leaderLog struct {
+type Leaders struct {
 	self int32
 	up   func(node int32) bool // must not block
-	// starting, if not nil, reports that new replicas may not have looked for a leader yet.
+	// starting reports that new replicas may not have looked for a leader yet.
 	starting func() bool
 
 	mu sync.Mutex
 	// unsettled counts the checks of each replica that has no leader, or that leads and has not
 	// established its ISR yet.
-	unsettled map[*replicaLog]int
+	unsettled map[*Replica]int
 }
 
-// replicaLog is the state of one replica in a leaderLog, whose mutex guards it.
-type replicaLog struct {
-	owner     *leaderLog
+// Replica is the state of one replica in a Leaders, whose mutex guards it.
+type Replica struct {
+	owner     *Leaders
 	log       *slog.Logger // must not block
 	group     seglog.GroupID
 	placement func() metadata.Placement // must not block
@@ -56,14 +57,16 @@ type replicaLog struct {
 	leaderLostAt time.Time // by the monotonic clock
 }
 
-func (l *leaderLog) init(self int32, up func(node int32) bool) {
-	l.self, l.up, l.unsettled = self, up, make(map[*replicaLog]int)
+// Init must precede Track. self is this node, and up and starting must not block.
+func (l *Leaders) Init(self int32, up func(node int32) bool, starting func() bool) {
+	l.self, l.up, l.starting = self, up, starting
+	l.unsettled = make(map[*Replica]int)
 }
 
-// track starts tracking a replica that is about to open. Nothing is logged while its Raft group has
+// Track starts tracking a replica that is about to open. Nothing is logged while its Raft group has
 // a single voter.
-func (l *leaderLog) track(group seglog.GroupID, placement func() metadata.Placement, log *slog.Logger, online func() bool) *replicaLog {
-	r := &replicaLog{
+func (l *Leaders) Track(group seglog.GroupID, placement func() metadata.Placement, log *slog.Logger, online func() bool) *Replica {
+	r := &Replica{
 		owner: l, log: log, group: group, placement: placement, online: online,
 		leaderLostAt: monotonic.Now(),
 	}
@@ -75,16 +78,16 @@ func (l *leaderLog) track(group seglog.GroupID, placement func() metadata.Placem
 	return r
 }
 
-func (r *replicaLog) alone() bool { return len(r.placement().Live) == 1 }
+func (r *Replica) alone() bool { return len(r.placement().Live) == 1 }
 
 // staying returns the nodes of the voters that are not being removed, ascending.
-func (r *replicaLog) staying() []int32 {
+func (r *Replica) staying() []int32 {
 	p := r.placement()
 	return metadata.NodesOf(slices.DeleteFunc(slices.Clone(p.Voters), func(id seglog.ReplicaID) bool { return !slices.Contains(p.Wanted, id) }))
 }
 
-// observe logs how a replica's view differs from its previous one.
-func (r *replicaLog) observe(now raftgroup.Leadership) {
+// Observe logs how a replica's view differs from its previous one.
+func (r *Replica) Observe(now raftgroup.Leadership) {
 	if r.alone() {
 		return
 	}
@@ -99,7 +102,7 @@ func (r *replicaLog) observe(now raftgroup.Leadership) {
 		}
 		return
 	}
-	leader := int32(nodeOf(now.Leader))
+	leader := metadata.NodeOf(now.Leader)
 	if leader != r.leader || now.Term != r.term {
 		r.logLeader(leader, now.Term)
 		r.leader, r.term, r.isr, r.isrSettled = leader, now.Term, r.staying(), false
@@ -109,7 +112,7 @@ func (r *replicaLog) observe(now raftgroup.Leadership) {
 		r.noQuorum = false
 		r.logQuorumRegained()
 	}
-	if leader != l.self || r.group == metadataGroup {
+	if leader != l.self || r.group == datadir.MetadataGroup {
 		delete(l.unsettled, r)
 		return
 	}
@@ -119,16 +122,16 @@ func (r *replicaLog) observe(now raftgroup.Leadership) {
 	}
 }
 
-// check logs the replicas that have been unsettled for too long. The node calls it every
-// leaderLogInterval.
-func (l *leaderLog) check() {
+// Check logs the replicas that have been unsettled for too long. The node calls it every
+// CheckInterval.
+func (l *Leaders) Check() {
 	for _, r := range l.overdue() {
 		online := r.online() // takes other locks
 		l.mu.Lock()
 		if l.unsettled[r] >= settleChecks {
 			delete(l.unsettled, r)
 			switch {
-			case !online, r.group != metadataGroup && !slices.Contains(r.staying(), l.self):
+			case !online, r.group != datadir.MetadataGroup && !slices.Contains(r.staying(), l.self):
 			case r.current.Leader == 0:
 				r.noQuorum = true
 				r.logQuorumLost()
@@ -141,12 +144,12 @@ func (l *leaderLog) check() {
 }
 
 // overdue counts a check, and returns the replicas that have reached settleChecks.
-func (l *leaderLog) overdue() (due []*replicaLog) {
-	starting := l.starting != nil && l.starting()
+func (l *Leaders) overdue() (due []*Replica) {
+	starting := l.starting()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for r := range l.unsettled {
-		if starting && r.leader == 0 && r.group != metadataGroup {
+		if starting && r.leader == 0 && r.group != datadir.MetadataGroup {
 			continue
 		}
 		l.unsettled[r]++
@@ -159,13 +162,13 @@ func (l *leaderLog) overdue() (due []*replicaLog) {
 
 // logLeader logs a new leader. The first leader that a partition's replica learns of is no change,
 // unless the replica has itself won an election other than the partition's first.
-func (r *replicaLog) logLeader(leader int32, term batch.Term) {
+func (r *Replica) logLeader(leader int32, term batch.Term) {
 	var previous []any
 	if r.leader != 0 {
 		previous = []any{"previous_leader", r.leader}
 	}
 	switch {
-	case r.group == metadataGroup:
+	case r.group == datadir.MetadataGroup:
 		r.log.Info("metadata leader changed", append([]any{"leader", leader, "term", int64(term)}, previous...)...)
 	case r.leader != 0 || leader == r.owner.self && term > firstElectionTerm:
 		r.log.Info("partition leader changed", append([]any{"leader", leader, "leader_epoch", int64(term)}, previous...)...)
@@ -173,7 +176,7 @@ func (r *replicaLog) logLeader(leader int32, term batch.Term) {
 }
 
 // logISR settles a leader's ISR and logs how it has changed.
-func (r *replicaLog) logISR() {
+func (r *Replica) logISR() {
 	delete(r.owner.unsettled, r)
 	isr := r.currentISR()
 	if removed := without(without(r.isr, isr), without(r.isr, r.staying())); len(removed) > 0 {
@@ -185,29 +188,29 @@ func (r *replicaLog) logISR() {
 	r.isr, r.isrSettled = isr, true
 }
 
-func (r *replicaLog) logQuorumLost() {
+func (r *Replica) logQuorumLost() {
 	voters := metadata.NodesOf(r.placement().Voters)
 	attrs := []any{"replicas", formatNodes(voters)}
 	if down := slices.DeleteFunc(voters, r.owner.up); len(down) > 0 {
 		attrs = append(attrs, "unreachable", formatNodes(down))
 	}
-	if r.group == metadataGroup {
+	if r.group == datadir.MetadataGroup {
 		r.log.Warn("metadata quorum lost", attrs...)
 	} else {
 		r.log.Warn("partition quorum lost", attrs...)
 	}
 }
 
-func (r *replicaLog) logQuorumRegained() {
+func (r *Replica) logQuorumRegained() {
 	attrs := []any{"leader", r.leader, "leaderless_for", monotonic.Since(r.leaderLostAt).Round(100 * time.Millisecond).String()}
-	if r.group == metadataGroup {
+	if r.group == datadir.MetadataGroup {
 		r.log.Info("metadata quorum regained", attrs...)
 	} else {
 		r.log.Info("partition quorum regained", attrs...)
 	}
 }
 
-func (r *replicaLog) currentISR() []int32 { return metadata.NodesOf(r.current.InSync) }
+func (r *Replica) currentISR() []int32 { return metadata.NodesOf(r.current.InSync) }
 
 // without returns the nodes of a that are not in b.
 func without(a, b []int32) []int32 {
