@@ -21,6 +21,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/storage/cleaner"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -171,7 +172,7 @@ func ordersCopy(t *testing.T, disk vfs.FS) logCopy {
 
 func TestRestoredPrefixKeepsRecordsAndProducers(t *testing.T) {
 	n, disk := startCompactedNode(t), memfs.New()
-	id, err := n.Node().NextProducerID()
+	id, err := n.Node().ProducerIDFor(t.Context(), security.Anonymous)
 	noError(t, err)
 	sent := rawclient.Idempotent(id, 0, 0, []byte("replaced"))
 	sent.Keys = [][]byte{[]byte("a0")}

@@ -16,6 +16,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -48,8 +49,8 @@ func TestRestoreKeepsEverythingInANewCluster(t *testing.T) {
 		if got := restored.committed(); got != 7 {
 			t.Fatalf("committed offset = %d, want 7", got)
 		}
-		old, _ := n.Node().NextProducerID()
-		if id, _ := restored.Node().NextProducerID(); id>>32 <= old>>32+skippedBlocksMin {
+		old, _ := n.Node().ProducerIDFor(t.Context(), security.Anonymous)
+		if id, _ := restored.Node().ProducerIDFor(t.Context(), security.Anonymous); id>>32 <= old>>32+skippedBlocksMin {
 			t.Fatalf("producer ID %x is too close to the old cluster's %x", id, old)
 		}
 		restored.produce("orders", 10)

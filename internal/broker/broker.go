@@ -177,7 +177,7 @@ func (b *Broker) Ready() error {
 	if reason := b.core.Node.MissingMajority(); reason != "" {
 		return errors.New(reason)
 	}
-	if !b.core.Node.MetadataCurrent() {
+	if !b.core.Node.Metadata().LeaseValid() {
 		return errors.New("no metadata lease")
 	}
 	if reason := b.core.Node.MissingRedundancy(); reason != "" {

@@ -262,7 +262,7 @@ func (c *cluster) metadataLeader() nodeID {
 	votes := map[nodeID]int{}
 	for _, m := range c.machines {
 		if p := m.process.Load(); p != nil && p.broker.Load() != nil {
-			leader := nodeID(p.broker.Load().Node.MetadataLeader())
+			leader := nodeID(p.broker.Load().Node.Metadata().Leader())
 			if votes[leader]++; votes[leader] > len(nodes)/2 {
 				return leader
 			}

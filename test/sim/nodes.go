@@ -25,11 +25,11 @@ var ownSettingsOnly = []edit{{"range p.settings {", "range p.settings[:1] {"}}
 
 var nodeBugs = []nodeBug{
 	{"nodes: retention acts on unconfirmed metadata", overlay{
-		"internal/cluster/node/poll.go": {{"n.Refresh(ctx)", "error(nil)"}},
+		"internal/cluster/node/poll.go": {{"n.client.Confirm(ctx)", "error(nil)"}},
 		partitionDir + "retention.go":   {{"if p.raft.Ready() && !p.host.MetadataStale() {", "if p.raft.Ready() {"}},
 	}, "a record was deleted before it expired", 30},
 	{"nodes: a node without a metadata lease acknowledges writes", overlay{
-		"internal/cluster/node/host.go": {{"n.cluster.multiNode() && (!n.MetadataCurrent() ||", "false && (!n.MetadataCurrent() ||"}},
+		"internal/cluster/node/host.go": {{"n.cluster.multiNode() && (!n.client.LeaseValid() ||", "false && (!n.client.LeaseValid() ||"}},
 	}, "a write to a deleted topic was acknowledged", 30},
 	{"nodes: a topic deletion does not wait for the other nodes", overlay{
 		"internal/cluster/node/fence.go": noDeletionWait,

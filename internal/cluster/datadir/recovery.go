@@ -154,7 +154,7 @@ type referral struct {
 	From int32  `json:"from"` // the node that has lost entries
 }
 
-// Referrer returns the request of callMetadataEnd: this node's ID if its metadata log, which has the
+// Referrer returns the request of peercall.MetadataEnd: this node's ID if its metadata log, which has the
 // given end, lacks committed entries, and otherwise 0. Release 0.2.0 sends null and ignores it.
 func (d *Dir) Referrer(end LogEnd) int32 {
 	if recorded, _ := d.State.Group(MetadataGroup); recorded.Doubt.Missing > end.Index {

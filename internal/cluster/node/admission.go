@@ -11,7 +11,9 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/advice"
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
+	"github.com/oncemq/oncemq/internal/cluster/metaclient"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 )
 
@@ -52,9 +54,9 @@ func (n *Node) admit(a bootstrap.Application) (bootstrap.Admission, error) {
 
 // confirmForAdmission confirms the metadata, or says what would give it a majority.
 func (n *Node) confirmForAdmission(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
+	ctx, cancel := context.WithTimeout(ctx, metaclient.ConfirmTimeout)
 	defer cancel()
-	if n.readIndex(ctx) == nil {
+	if n.client.ReadIndex(ctx) == nil {
 		return nil
 	}
 	return fmt.Errorf("the metadata group has no majority (not connected: %s); start the nodes that are down; if their disks were "+
@@ -148,7 +150,7 @@ func (n *Node) findFaults(ctx context.Context, view *metadata.View, except int32
 	for i, node := range nodes {
 		if n.Up(node.ID) {
 			calls.Go(func() {
-				found, err := askNode[[]uint64](ctx, n, node.ID, callFaultyReplicas, n.metadata.Applied())
+				found, err := peercall.Ask[[]uint64](ctx, n, node.ID, peercall.FaultyReplicas, n.metadata.Applied())
 				groups[i], responded[i] = found, err == nil
 			})
 		}
@@ -194,7 +196,7 @@ func (n *Node) commitAdmission(ctx context.Context, command metadata.Command) er
 			return err
 		}
 	}
-	result, err := n.propose(ctx, command)
+	result, err := n.client.Propose(ctx, command)
 	if errors.Is(result.Rejected, metadata.ErrInvalidNode) {
 		return fmt.Errorf("%w: %w", bootstrap.ErrJoin, result.Rejected)
 	}

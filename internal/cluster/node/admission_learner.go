@@ -48,7 +48,7 @@ func (n *Node) retireIfNotVoting(ctx context.Context, view *metadata.View, node 
 		err = n.retireSurveyedDisk(ctx, view, node)
 	}
 	if err == nil {
-		err = n.execute(ctx, &metadata.Force{Finished: []int32{node}})
+		err = n.client.Execute(ctx, &metadata.Force{Finished: []int32{node}})
 	}
 	return err
 }
@@ -58,7 +58,7 @@ func (n *Node) retireIfNotVoting(ctx context.Context, view *metadata.View, node 
 func (n *Node) retireSurveyedDisk(ctx context.Context, view *metadata.View, node int32) error {
 	surveyed, _ := view.Node(node)
 	retired := errors.New("the disk is retired already")
-	result, err := n.proposeIf(ctx, &metadata.RetireDisks{Nodes: []int32{node}}, func(current *metadata.View) error {
+	result, err := n.client.ProposeIf(ctx, &metadata.RetireDisks{Nodes: []int32{node}}, func(current *metadata.View) error {
 		switch now, _ := current.Node(node); {
 		case now.Loss != "":
 			return retired

@@ -116,7 +116,7 @@ func nodesOf(t *testing.T, n *Node) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	if err := n.refresh(ctx); err != nil {
+	if err := n.client.ConfirmRetrying(ctx); err != nil {
 		t.Fatal(err)
 	}
 	return fmt.Sprint(n.Topics().Nodes())

@@ -20,7 +20,7 @@ import (
 
 // ReadMetadata serves adminapi.ReadMetadata.
 func (n *Node) ReadMetadata(ctx context.Context, a adminapi.ReadMetadataArguments) (adminapi.Chunk, error) {
-	if err := n.Refresh(ctx); err != nil {
+	if err := n.client.Confirm(ctx); err != nil {
 		return adminapi.Chunk{}, err
 	}
 	body, err := n.metadata.Export(ctx)
@@ -126,7 +126,7 @@ func (n *Node) findLog(ctx context.Context, id adminapi.LogID) (*metadata.Topic,
 		if confirmed {
 			return nil, metadata.ErrUnknownTopic
 		}
-		if err := n.Refresh(ctx); err != nil {
+		if err := n.client.Confirm(ctx); err != nil {
 			return nil, err
 		}
 	}

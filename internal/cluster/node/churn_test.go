@@ -84,7 +84,7 @@ func churn(t *testing.T, c *testCluster, rng *rand.Rand) {
 // checkAgainstMetadata checks each node's replicas against its own view of the metadata.
 func checkAgainstMetadata(t *testing.T, c *testCluster) {
 	for i, n := range c.nodes {
-		if err := n.refresh(t.Context()); err != nil {
+		if err := n.client.ConfirmRetrying(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		local, view := 0, n.Topics()

@@ -374,7 +374,7 @@ func TestRecoverFromLossInJointConfiguration(t *testing.T) {
 		c := startCluster(t, 3)
 		defer c.stopAll()
 		m := c.withPartitionOn(1, 2, 3)
-		leader := int(m.current().MetadataLeader()) - 1
+		leader := int(m.current().client.Leader()) - 1
 		replaced, second := (leader+1)%3, (leader+2)%3
 		n := m.nodes[leader]
 		var cut atomic.Bool

@@ -17,6 +17,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -65,7 +66,7 @@ func awaitRemoval(t testing.TB, n *Node) {
 
 func producerID(t testing.TB, n *Node) batch.ProducerID {
 	t.Helper()
-	id, err := n.NextProducerID()
+	id, err := n.ProducerIDFor(t.Context(), security.Anonymous)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/storage/diskspace"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -153,7 +154,7 @@ func (l *topicHistory) runWithFault(t *testing.T, mem *memfs.FS, index *errfs.In
 // run creates, fills and deletes a topic, and creates and fills it again. It retries failed steps
 // until the node reports a fatal error.
 func (l *topicHistory) run(t *testing.T, n *Node, ended *atomic.Bool) {
-	id, err := n.NextProducerID()
+	id, err := n.ProducerIDFor(t.Context(), security.Anonymous)
 	if err != nil {
 		t.Fatal(err)
 	}

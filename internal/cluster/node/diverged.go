@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/cluster/transport"
+	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -65,7 +65,7 @@ func (n *Node) compareProducers(s *storedLog) {
 			votes[local.Own]++
 			continue
 		}
-		reply, err := n.callPeer(n.running, transport.NodeID(node), callCompareProducers, request)
+		reply, err := n.Call(n.running, node, peercall.CompareProducers, request)
 		if err != nil || len(reply) != comparisonBytes {
 			continue
 		}
@@ -84,10 +84,10 @@ func (n *Node) compareProducers(s *storedLog) {
 	}
 }
 
-// serveCompareProducers serves callCompareProducers.
+// serveCompareProducers serves peercall.CompareProducers.
 func (n *Node) serveCompareProducers(body []byte) ([]byte, error) {
 	if len(body) != 8+comparisonBytes {
-		return nil, errMalformedCall
+		return nil, peercall.ErrMalformed
 	}
 	group, theirs := seglog.GroupID(binary.BigEndian.Uint64(body)), parseComparison(body[8:])
 	s := n.repair.logs.get(group)

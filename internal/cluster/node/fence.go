@@ -9,12 +9,13 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/clienterr"
 	"github.com/oncemq/oncemq/internal/base/monotonic"
+	"github.com/oncemq/oncemq/internal/cluster/metaclient"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
 // fenceDelay is how long after a commit all leases that predate it have expired. The margin allows
 // for clocks that run at different rates.
-const fenceDelay = leaseDuration + leaseDuration/10
+const fenceDelay = metaclient.LeaseDuration + metaclient.LeaseDuration/10
 
 // errNotFenced explains why a wait for the fence timed out.
 var errNotFenced = clienterr.New("an unreachable node may still accept writes to a deleted topic")

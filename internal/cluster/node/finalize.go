@@ -2,12 +2,12 @@ package node
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/base/clienterr"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 )
 
@@ -19,7 +19,7 @@ var ErrCannotFinalize = clienterr.New("nothing was changed")
 // minority in without, which follow when they next connect. After any error but ErrCannotFinalize,
 // some nodes may be finalized; calling Finalize again, on any node, completes the change.
 func (n *Node) Finalize(ctx context.Context, without []int32) error {
-	if err := n.refresh(ctx); err != nil {
+	if err := n.client.ConfirmRetrying(ctx); err != nil {
 		return err
 	}
 	if n.metadata.View().Version() >= metadata.Version2 {
@@ -34,7 +34,7 @@ func (n *Node) Finalize(ctx context.Context, without []int32) error {
 		return err
 	}
 	for _, node := range peers {
-		if _, err := n.callPeer(ctx, node, callFinalize, nil); err != nil {
+		if _, err := n.Call(ctx, int32(node), peercall.Finalize, nil); err != nil {
 			return fmt.Errorf("%w: %w", clienterr.New("node %d was not finalized; run `oncemq cluster finalize` again", node), err)
 		}
 	}
@@ -73,7 +73,7 @@ func (n *Node) checkFinalize(ctx context.Context, without []int32) (ready []tran
 	}
 	for _, p := range n.dir.Identity.Peers() {
 		node := transport.NodeID(p.Node)
-		switch _, err := n.callPeer(ctx, node, callCanFinalize, nil); {
+		switch _, err := n.Call(ctx, int32(node), peercall.CanFinalize, nil); {
 		case err == nil:
 			ready = append(ready, node)
 		case ctx.Err() != nil:
@@ -137,8 +137,7 @@ func (n *Node) commitVersion(ctx context.Context) error {
 	for _, p := range identity.Peers() {
 		founders = append(founders, metadata.Founder{Node: int32(p.Node), Disk: p.Disk, Address: p.Address})
 	}
-	result, err := n.propose(ctx, &metadata.Finalize{Version: metadata.Version2, Founders: founders})
-	if err = errors.Join(err, result.Rejected); err != nil {
+	if err := n.client.Execute(ctx, &metadata.Finalize{Version: metadata.Version2, Founders: founders}); err != nil {
 		return fmt.Errorf("commit cluster version: %w", err)
 	}
 	return nil

@@ -8,6 +8,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/lossrules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -94,7 +95,7 @@ func (n *Node) withoutNewerMetadata(ctx context.Context, target raftgroup.Target
 		if members.Contains(r) || !n.Up(node) {
 			return !members.Contains(r)
 		}
-		end, err := askNode[datadir.LogEnd](ctx, n, node, callMetadataEnd, nil)
+		end, err := peercall.Ask[datadir.LogEnd](ctx, n, node, peercall.MetadataEnd, nil)
 		newer := err == nil && end.Compare(datadir.LogEnd{Term: forced.Term, Index: forced.Index}) > 0 && !datadir.IsForced(forced, end.Term)
 		if _, reported := n.moves.newerMetadata.Load(r); newer && !reported {
 			n.moves.newerMetadata.Store(r, true)

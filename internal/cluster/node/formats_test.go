@@ -16,6 +16,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
@@ -78,7 +79,7 @@ func writeExample(t *testing.T) *memfs.FS {
 		t.Fatal(err)
 	}
 	topic := create(t, n, "payments", 1)
-	id, err := n.NextProducerID()
+	id, err := n.ProducerIDFor(t.Context(), security.Anonymous)
 	if err != nil {
 		t.Fatal(err)
 	}

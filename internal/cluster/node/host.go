@@ -53,7 +53,7 @@ func (h *host) ClaimSpace(int) bool { return !h.node.space.Full() }
 // replica may still be open.
 func (h *host) MetadataStale() bool {
 	n := h.node
-	return n.cluster.multiNode() && (!n.MetadataCurrent() || n.Topics().GroupDeleted(uint64(h.group)))
+	return n.cluster.multiNode() && (!n.client.LeaseValid() || n.Topics().GroupDeleted(uint64(h.group)))
 }
 
 // RecoveringReplicas implements partition.Host.

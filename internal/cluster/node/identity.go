@@ -70,7 +70,7 @@ func (n *Node) newIdentity(ctx context.Context) (raftlog.NodeIdentity, error) {
 	}
 	identity := n.dir.Identity
 	err := identity.Bootstrap(ctx, n.sendBootstrapQuery)
-	n.lease.epoch = monotonic.Now() // the wait for the cluster is no slowStart
+	n.cluster.started = monotonic.Now() // the wait for the cluster is no slowStart
 	result := raftlog.NodeIdentity{Cluster: identity.Origin(), Node: identity.Node()}
 	if err == nil && !identity.Bootstrapped() { // a single node at version 1
 		if _, err := io.ReadFull(n.env.Random, result.Cluster[:]); err != nil {

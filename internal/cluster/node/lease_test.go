@@ -5,11 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/metaclient"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
@@ -19,7 +22,7 @@ import (
 func (c *testCluster) roles() (leader, follower, third int) {
 	c.t.Helper()
 	advance(2 * statusInterval)
-	leader = int(c.nodes[0].MetadataLeader()) - 1
+	leader = int(c.nodes[0].client.Leader()) - 1
 	return leader, (leader + 1) % 3, (leader + 2) % 3
 }
 
@@ -60,7 +63,7 @@ func TestMetadataIsRelayed(t *testing.T) {
 					t.Fatal(err)
 				}
 				for elapsed := time.Duration(0); elapsed < 30*time.Second; elapsed += 10 * time.Millisecond {
-					if advance(10 * time.Millisecond); !c.nodes[follower].MetadataCurrent() {
+					if advance(10 * time.Millisecond); !c.nodes[follower].client.LeaseValid() {
 						t.Fatalf("the lease expired %v after the link failed", elapsed)
 					}
 				}
@@ -68,7 +71,7 @@ func TestMetadataIsRelayed(t *testing.T) {
 					t.Errorf("retention.ms = %q, want -1", got)
 				}
 				c.createOn("orders", nil, follower)
-				if got := c.nodes[leader].MetadataLeader(); got != transport.NodeID(leader+1) {
+				if got := c.nodes[leader].client.Leader(); got != transport.NodeID(leader+1) {
 					t.Errorf("metadata leader = %d, want %d as before", got, leader+1)
 				}
 			})
@@ -153,7 +156,7 @@ func TestLeaseOutlastsMetadataFailover(t *testing.T) {
 				leader, follower, third := c.roles()
 				defer lose(c, leader)()
 				for range 2000 {
-					if advance(10 * time.Millisecond); !c.nodes[follower].MetadataCurrent() || !c.nodes[third].MetadataCurrent() {
+					if advance(10 * time.Millisecond); !c.nodes[follower].client.LeaseValid() || !c.nodes[third].client.LeaseValid() {
 						t.Fatal("a lease expired")
 					}
 				}
@@ -201,7 +204,7 @@ func TestDeletionFencesAnIsolatedNode(t *testing.T) {
 					t.Errorf("write to the deleted topic: %+v", a)
 				}
 				c.net.Reconnect(c.founders[follower])
-				eventually(t, "a new lease", n.MetadataCurrent)
+				eventually(t, "a new lease", n.client.LeaseValid)
 				if h := (&host{node: n, group: 1}); !h.MetadataStale() {
 					t.Error("a replica of the deleted topic that is still open would accept writes")
 				}
@@ -234,6 +237,28 @@ func TestDeletionIsQuickWithAllNodesUp(t *testing.T) {
 	})
 }
 
+// lossyTransport calls fail before the first proposal. It loses the response to each proposal that
+// is sent before retry is closed, and reports that only then.
+type lossyTransport struct {
+	metaclient.Transport
+	fail  func()
+	retry chan struct{}
+}
+
+func (l lossyTransport) Call(ctx context.Context, node transport.NodeID, method uint8, body []byte) ([]byte, error) {
+	select {
+	case <-l.retry:
+	default:
+		if method == peercall.ProposeOnce || method == peercall.Relay && body[4] == peercall.ProposeOnce {
+			l.fail()
+			_, _ = l.Transport.Call(ctx, node, method, body) // may time out
+			<-l.retry
+			return nil, transport.ErrNotConnected
+		}
+	}
+	return l.Transport.Call(ctx, node, method, body)
+}
+
 // A change of settings whose first attempt is held up in the network, in either direction, does not
 // undo a later change.
 func TestForwardedChangeIsAppliedOnce(t *testing.T) {
@@ -250,25 +275,21 @@ func TestForwardedChangeIsAppliedOnce(t *testing.T) {
 				}
 				n, command := c.nodes[follower], &metadata.AlterTopic{Name: topic.Name, ID: topic.ID, Change: set("1000")}
 				c.awaitTopic(follower, topic.Name)
-				f := forwardedCommand{command: command, encoded: metadata.Encode(command), after: n.metadata.Applied()}
-				fail(c, c.founders[leader], c.founders[follower])
-				first := make(chan struct{})
-				go func() {
-					defer close(first)
-					_, _ = n.attempt(t.Context(), &f) // may time out
-				}()
+				retry, result := make(chan struct{}), make(chan error)
+				failOnce := sync.OnceFunc(func() { fail(c, c.founders[leader], c.founders[follower]) })
+				client := n.newClient(lossyTransport{n.cluster.transport, failOnce, retry})
+				client.SetReplica(n.metadata)
+				go func() { result <- client.Execute(t.Context(), command) }()
 				eventually(t, "the first change", func() bool { return c.awaitTopic(leader, topic.Name).Settings["retention.ms"] == "1000" })
 				if err := c.nodes[leader].AlterTopic(t.Context(), topic, set("-1")); err != nil {
 					t.Fatal(err)
 				}
 				c.net.Hold(c.founders[leader], c.founders[follower])()
 				c.net.Hold(c.founders[follower], c.founders[leader])()
-				<-first
+				advance(peercall.Timeout)
 				c.kill(leader) // the retry goes to another leader
-				err := n.retryAtLeader(t.Context(), func(ctx context.Context) error {
-					_, err := n.attempt(ctx, &f)
-					return err
-				})
+				close(retry)
+				err := <-result
 				if got := c.awaitTopic(follower, topic.Name).Settings["retention.ms"]; err != nil || got != "-1" {
 					t.Errorf("after the retry: retention.ms = %s, %v; want -1", got, err)
 				}
@@ -284,13 +305,13 @@ func TestMalformedCallsAreRejected(t *testing.T) {
 		c := startCluster(t, 3)
 		defer c.stopAll()
 		for method, bodies := range map[uint8][][]byte{
-			callProposeOnce: {nil, make([]byte, 7)},
-			callStatus:      {nil},
-			callRaftChunk:   {make([]byte, 11), make([]byte, 12), {0, 0, 0, 2, 0, 0, 0, 0, 255, 0, 0, 0}},
-			callRelay:       {make([]byte, 4), relayRequest(3, callRelay, nil), relayRequest(toLeader, callTransfer, nil)},
+			peercall.ProposeOnce: {nil, make([]byte, 7)},
+			peercall.Status:      {nil},
+			peercall.RaftChunk:   {make([]byte, 11), make([]byte, 12), {0, 0, 0, 2, 0, 0, 0, 0, 255, 0, 0, 0}},
+			peercall.Relay:       {make([]byte, 4), peercall.RelayRequest(3, peercall.Relay, nil), peercall.RelayRequest(peercall.ToLeader, peercall.Transfer, nil)},
 		} {
 			for _, body := range bodies {
-				if _, err := (peerHandler{c.nodes[0]}).Call(t.Context(), 2, method, body); !errors.Is(err, errMalformedCall) {
+				if _, err := (peerHandler{c.nodes[0]}).Call(t.Context(), 2, method, body); !errors.Is(err, peercall.ErrMalformed) {
 					t.Errorf("method %d, body %x: %v", method, body, err)
 				}
 			}

@@ -15,6 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -101,14 +102,14 @@ func (l *storedLogs) groups() []seglog.GroupID {
 	return slices.Sorted(maps.Keys(l.byGroup))
 }
 
-// lendRequestBytes is the size of a request of callLendEntries or callLendSnapshot.
+// lendRequestBytes is the size of a request of peercall.LendEntries or peercall.LendSnapshot.
 const lendRequestBytes = 20
 
-// serveLend serves callLendEntries and callLendSnapshot. It needs no metadata, since that may be
+// serveLend serves peercall.LendEntries and peercall.LendSnapshot. It needs no metadata, since that may be
 // what is corrupt.
 func (n *Node) serveLend(method uint8, body []byte) ([]byte, error) {
 	if len(body) != lendRequestBytes {
-		return nil, errMalformedCall
+		return nil, peercall.ErrMalformed
 	}
 	group, index := seglog.GroupID(binary.BigEndian.Uint64(body)), seglog.Index(binary.BigEndian.Uint64(body[8:]))
 	skip := int(binary.BigEndian.Uint32(body[16:]))
@@ -116,7 +117,7 @@ func (n *Node) serveLend(method uint8, body []byte) ([]byte, error) {
 	if s == nil {
 		return nil, fmt.Errorf("no replica of Raft group %d", group)
 	}
-	if method == callLendSnapshot {
+	if method == peercall.LendSnapshot {
 		return raftlog.LendSnapshot(s.cfg, index, skip)
 	}
 	if s.log == nil {
@@ -159,7 +160,7 @@ type borrowing struct {
 var errLenderSilent = errors.New("node does not respond")
 
 // slowLoan is the response time from which a lender is asked only after the others.
-const slowLoan = callTimeout / 3
+const slowLoan = peercall.Timeout / 3
 
 // borrowFrom returns lenders of a Raft group on the given nodes, other than this one.
 func (n *Node) borrowFrom(ctx context.Context, group seglog.GroupID, nodes []int32) borrowing {
@@ -183,7 +184,7 @@ func (n *Node) borrowFrom(ctx context.Context, group seglog.GroupID, nodes []int
 					request := binary.BigEndian.AppendUint64(nil, uint64(group))
 					request = binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(request, uint64(index)), uint32(skip))
 					asked := monotonic.Now()
-					reply, err = n.callPeer(ctx, transport.NodeID(node), method, request)
+					reply, err = n.Call(ctx, node, method, request)
 					n.repair.slowLenders.Store(node, monotonic.Since(asked) >= slowLoan)
 				}
 				if err != nil {
@@ -194,7 +195,7 @@ func (n *Node) borrowFrom(ctx context.Context, group seglog.GroupID, nodes []int
 				return reply, nil
 			}
 		}
-		b.lenders = append(b.lenders, raftlog.Lender{Entries: lend(callLendEntries), Snapshot: lend(callLendSnapshot)})
+		b.lenders = append(b.lenders, raftlog.Lender{Entries: lend(peercall.LendEntries), Snapshot: lend(peercall.LendSnapshot)})
 	}
 	return b
 }

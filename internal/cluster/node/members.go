@@ -81,6 +81,6 @@ func (n *Node) tick(stop <-chan struct{}) {
 			peers = append(peers, raftgroup.LivePeer{Node: uint32(p.Node), Process: p.Process, Sleeps: p.Protocol >= transport.Protocol2})
 		}
 		n.members.scheduler.Tick(peers, n.conditions()|
-			raftgroup.DiskFull.If(n.space.Full())|raftgroup.MetadataStale.If(!n.MetadataCurrent()))
+			raftgroup.DiskFull.If(n.space.Full())|raftgroup.MetadataStale.If(!n.client.LeaseValid()))
 	}
 }

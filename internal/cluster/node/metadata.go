@@ -10,16 +10,16 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/controller"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
+	"github.com/oncemq/oncemq/internal/cluster/metaclient"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/producerids"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 )
 
 const metadataGroup = datadir.MetadataGroup
-
-// ErrNotReady means that the node has no producer IDs left and is acquiring a new block.
-var ErrNotReady = errors.New("no producer ids available yet")
 
 func (n *Node) openMetadata(ctx context.Context) error {
 	cfg := n.dir.MetadataConfig()
@@ -48,13 +48,24 @@ func (n *Node) openMetadata(ctx context.Context) error {
 	if err != nil {
 		return errors.Join(err, log.Close())
 	}
+	n.client.SetReplica(n.metadata)
+	n.producerIDs = producerids.New(producerids.Config{
+		Metadata: n.client, Register: n.registerProcess, Random: n.env.Random, Logger: n.env.Logger,
+		Running: n.running, Tasks: &n.tasks,
+	})
 	if n.cluster.multiNode() {
 		n.members.add(metadataGroup, cfg.Identity.Replica, n.metadata)
 		n.metadataOpen.Store(true)
 		n.announceStatus()
-		n.tasks.Go(n.renewLease)
+		n.tasks.Go(func() { n.client.RenewLease(n.env.Logger, n.ready.Load) })
 	}
 	return n.metadata.WaitOpen(ctx)
+}
+
+func (n *Node) newClient(t metaclient.Transport) *metaclient.Client {
+	return metaclient.New(metaclient.Config{
+		Self: transport.NodeID(n.NodeID()), Transport: t, Peers: n.peerList, Running: n.running, Tasks: &n.tasks,
+	})
 }
 
 // metadataListener returns the callbacks of the metadata group, whose log is log.
@@ -95,7 +106,7 @@ func (n *Node) register(ctx context.Context) error {
 			err = n.checkStartVersion(ctx)
 		}
 		if err == nil {
-			err = n.acquireProducerIDBlock(ctx)
+			err = n.producerIDs.Renew(ctx)
 		}
 		if err == nil {
 			err = repeatWhileUnknown(ctx, n.noteStaticSettings)
@@ -107,7 +118,7 @@ func (n *Node) register(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		result, err := n.propose(ctx, &metadata.CreateCluster{ID: n.dir.State.Node().Cluster, FirstProducerIDBlock: first})
+		result, err := n.client.Propose(ctx, &metadata.CreateCluster{ID: n.dir.State.Node().Cluster, FirstProducerIDBlock: first})
 		if err == nil && !errors.Is(result.Rejected, metadata.ErrClusterExists) {
 			err = result.Rejected
 		}
@@ -131,37 +142,18 @@ func (n *Node) randomFirstBlock() (uint32, error) {
 	}
 }
 
-func (n *Node) acquireProducerIDBlock(ctx context.Context) error {
+// registerProcess is producerids.Config.Register.
+func (n *Node) registerProcess(ctx context.Context) (block uint32, _ error) {
 	start := metadata.RegisterNode{Node: n.NodeID(), Host: n.cfg.Host, Port: n.cfg.Port, Rack: n.cfg.Rack, Listeners: n.cfg.Listeners}
 	if _, err := io.ReadFull(n.env.Random, start.Nonce[:]); err != nil {
-		return fmt.Errorf("generate nonce: %w", err)
+		return 0, fmt.Errorf("generate nonce: %w", err)
 	}
 	copy(start.Nonce[:], n.dir.ForkNoncePrefix())
-	result, err := n.propose(ctx, &start)
+	result, err := n.client.Propose(ctx, &start)
 	if err = errors.Join(err, result.Rejected); err != nil {
-		return fmt.Errorf("acquire producer ID block: %w", err)
+		return 0, fmt.Errorf("acquire producer ID block: %w", err)
 	}
-	n.ids.Use(result.ProducerIDBlock)
-	return nil
-}
-
-// NextProducerID returns a producer ID that is unique for the lifetime of the cluster. It does not
-// block. It returns ErrNotReady if the block's 2^32 IDs are used up and a new block is being
-// acquired.
-func (n *Node) NextProducerID() (batch.ProducerID, error) {
-	id, ok := n.ids.Next()
-	if (!ok || lags(uint32(id>>32), n.Topics())) && n.renewing.CompareAndSwap(false, true) {
-		n.tasks.Go(func() {
-			defer n.renewing.Store(false)
-			if err := n.acquireProducerIDBlock(n.running); err != nil {
-				n.env.Logger.Error("failed to acquire a new producer ID block", "error", err)
-			}
-		})
-	}
-	if !ok {
-		return -1, ErrNotReady
-	}
-	return id, nil
+	return result.ProducerIDBlock, nil
 }
 
 // Brokers returns the nodes of the cluster. In a fork it omits those that have registered only in the
@@ -190,3 +182,24 @@ func (n *Node) Space() (free, total int64, err error) {
 
 // Topics returns this node's current view of the metadata.
 func (n *Node) Topics() *metadata.View { return n.metadata.View() }
+
+// Metadata returns the node's client of the metadata group.
+func (n *Node) Metadata() *metaclient.Client { return n.client }
+
+// Refresh is metaclient.Client.Confirm, for the server and the group coordinator.
+func (n *Node) Refresh(ctx context.Context) error { return n.client.Confirm(ctx) }
+
+// ProducerIDFor is producerids.Issuer.For, for the server.
+func (n *Node) ProducerIDFor(ctx context.Context, p security.Principal) (batch.ProducerID, error) {
+	return n.producerIDs.For(ctx, p)
+}
+
+// Execute commits a command that needs nothing more from the node, and returns once Topics shows it.
+// Errors are the command's rejection, those of Controller.Propose, and ctx's, after which the command
+// may still take effect.
+func (n *Node) Execute(ctx context.Context, command metadata.Command) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	return n.client.Execute(ctx, command)
+}

@@ -55,7 +55,7 @@ func (n *Node) runMover() {
 func (m *mover) round() {
 	n := m.node
 	cluster := m.observe()
-	if cluster.View.Version() < metadata.Version2 || n.MetadataLeader() != transport.NodeID(n.NodeID()) || !n.MetadataCurrent() {
+	if cluster.View.Version() < metadata.Version2 || n.client.Leader() != transport.NodeID(n.NodeID()) || !n.client.LeaseValid() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(n.running, moverTimeout)
@@ -111,7 +111,7 @@ func (m *mover) evacuate(ctx context.Context, c planner.Cluster) error {
 		return nil
 	}
 	if len(unbalanced) > 0 { // so that they are refilled if they return
-		if err := m.node.execute(ctx, &metadata.Reassign{Unbalanced: unbalanced}); err != nil {
+		if err := m.node.client.Execute(ctx, &metadata.Reassign{Unbalanced: unbalanced}); err != nil {
 			return err
 		}
 	}
@@ -174,7 +174,7 @@ func (m *mover) balance(ctx context.Context) error {
 	case m.quiet < joinQuiet || len(joined) == 0 && !due:
 		return nil
 	case mode == settings.BalanceOff:
-		return n.execute(ctx, &metadata.Reassign{Balanced: joined})
+		return n.client.Execute(ctx, &metadata.Reassign{Balanced: joined})
 	}
 	m.quiet, m.unbalanced = 0, 0
 	moves, err := n.Rebalance(ctx, adminapi.RebalanceArguments{})
@@ -187,7 +187,7 @@ func (m *mover) balance(ctx context.Context) error {
 	if len(joined) == 0 || slices.ContainsFunc(view.All(), isMoving) {
 		return nil
 	}
-	return n.execute(ctx, &metadata.Reassign{Balanced: joined})
+	return n.client.Execute(ctx, &metadata.Reassign{Balanced: joined})
 }
 
 func isMoving(t *metadata.Topic) bool {

@@ -243,7 +243,7 @@ func TestDrainedNodeLeadsNothing(t *testing.T) {
 			}
 		}
 		setState(metadata.NodeDrained)
-		eventually(t, "node 2 leads nothing", func() bool { return c.leader(topic, 0) != 1 && c.nodes[0].MetadataLeader() != 2 })
+		eventually(t, "node 2 leads nothing", func() bool { return c.leader(topic, 0) != 1 && c.nodes[0].client.Leader() != 2 })
 		advance(time.Second)
 		for _, n := range c.nodes {
 			if err := n.ElectLeader(t.Context(), topic, 0); !errors.Is(err, ErrPreferredNotAvailable) {
@@ -310,11 +310,11 @@ func TestVersion2CommandStaysOutOfVersion1Log(t *testing.T) {
 		c := startClusterWith(t, 3, atVersion1)
 		defer c.stopAll()
 		for _, n := range c.nodes {
-			if err := n.refresh(t.Context()); err != nil {
+			if err := n.client.ConfirmRetrying(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 			before := n.metadata.Applied()
-			err := n.execute(t.Context(), &metadata.SetNodeState{Node: 1, State: metadata.NodeDrained})
+			err := n.client.Execute(t.Context(), &metadata.SetNodeState{Node: 1, State: metadata.NodeDrained})
 			if !errors.Is(err, metadata.ErrNotFinalized) || n.metadata.Applied() != before {
 				t.Errorf("node %d: %v; the log grew from %d to %d", n.NodeID(), err, before, n.metadata.Applied())
 			}

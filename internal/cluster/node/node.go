@@ -19,7 +19,9 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/eventlog"
 	"github.com/oncemq/oncemq/internal/cluster/leaders"
+	"github.com/oncemq/oncemq/internal/cluster/metaclient"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/producerids"
 	"github.com/oncemq/oncemq/internal/cluster/survey"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -122,8 +124,7 @@ type Node struct {
 	repair                repairer
 	balancer              balancer
 	backupPins            backupPins
-	refreshes             refreshes
-	lease                 lease
+	client                *metaclient.Client
 	deletions             recentDeletions
 	peers                 peerStatuses
 	roster                roster
@@ -135,9 +136,7 @@ type Node struct {
 	metadata              *controller.Controller
 	// events is Env.Logger for the replica loops and the transport, which must not wait for it.
 	events *eventlog.Log
-	// forwarding holds a token for each command that is being forwarded to the metadata leader.
-	forwarding chan struct{}
-	// transferCalls holds a token for each callTransfer in flight.
+	// transferCalls holds a token for each peercall.Transfer in flight.
 	transferCalls chan struct{}
 	// retentionRequested triggers a retention check before the next regular one. Its capacity is 1.
 	retentionRequested chan struct{}
@@ -146,10 +145,8 @@ type Node struct {
 	// metadataOpen is set while the metadata group is open and can serve peers. draining is set by
 	// Drain.
 	metadataOpen, draining atomic.Bool
-	ids                    metadata.ProducerIDs
-	owned                  ownedIDs
+	producerIDs            *producerids.Issuer
 	drained                atomic.Bool // by an operator; see followNodeState
-	renewing               atomic.Bool
 	partitionLimit         partitionLimit
 	pending                pendingPartitions
 	placer                 placer
@@ -190,13 +187,13 @@ func Open(ctx context.Context, env Env, cfg Config) (*Node, error) {
 	n := &Node{
 		env: env, cfg: cfg, pending: pendingPartitions{assigned: map[partitionRange]*pendingRange{}},
 		retentionRequested: make(chan struct{}, 1), reads: readHealth{watch: reads},
-		forwarding: make(chan struct{}, forwardingMax), transferCalls: make(chan struct{}, transferCallsMax),
+		transferCalls: make(chan struct{}, transferCallsMax),
 	}
 	n.dir = &datadir.Dir{
 		FS: env.FS, Path: cfg.Dir, Boot: env.Boot,
 		SegmentBytes: cfg.Settings.SegmentBytes, SegmentEntries: cfg.Settings.SegmentEntries,
 	}
-	n.lease.epoch = monotonic.Now()
+	n.cluster.started = monotonic.Now()
 	n.expulsion.machine.Dir = cfg.Dir
 	n.events = eventlog.New(env.Logger)
 	n.effective.Store(&cfg.Settings)
@@ -231,6 +228,8 @@ func (n *Node) open(ctx context.Context) error {
 		if err := n.joinPeers(ctx); err != nil {
 			return err
 		}
+	} else {
+		n.client = n.newClient(nil)
 	}
 	// after the peers' verdict, because the replay changes the directory and its state sequence
 	if err := n.retryWithSpace(ctx, n.replayWAL); err != nil {

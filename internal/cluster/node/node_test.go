@@ -24,6 +24,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -145,7 +146,7 @@ func TestSingleNodeKeepsStateAcrossRestarts(t *testing.T) {
 		t.Fatalf("cluster %q node %d", cluster, n.NodeID())
 	}
 	topic := create(t, n, "payments", 3)
-	first, err := n.NextProducerID()
+	first, err := n.ProducerIDFor(t.Context(), security.Anonymous)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -173,7 +174,7 @@ func TestSingleNodeKeepsStateAcrossRestarts(t *testing.T) {
 				t.Fatalf("retry of batch %d after restart %d: %+v", i, restart, a)
 			}
 		}
-		id, err := n.NextProducerID()
+		id, err := n.ProducerIDFor(t.Context(), security.Anonymous)
 		if err != nil || id>>32 != first>>32+restart+1 {
 			t.Fatalf("producer id %x after restart %d, %v; the first was %x", id, restart, err, first)
 		}
@@ -327,7 +328,7 @@ func crashAt(t *testing.T, n, percent int, rng *mathrand.Rand) bool {
 	note := func(f func()) { mu.Lock(); defer mu.Unlock(); f() }
 
 	node := open(t, fs, 1)
-	id, err := node.NextProducerID()
+	id, err := node.ProducerIDFor(t.Context(), security.Anonymous)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -362,7 +363,7 @@ func (s ackedState) check(t *testing.T, fs vfs.FS, when string) {
 		t.Fatalf("%s: %v", when, err)
 	}
 	defer closeNode(t, n)
-	if id, err := n.NextProducerID(); err != nil || s.id != 0 && id>>32 == s.id>>32 {
+	if id, err := n.ProducerIDFor(t.Context(), security.Anonymous); err != nil || s.id != 0 && id>>32 == s.id>>32 {
 		t.Fatalf("%s: producer id %x, %v; before the crash %x", when, id, err, s.id)
 	}
 	topic, ok := n.Topics().ByName("topic")

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -77,21 +78,11 @@ func TestManyPrincipalsAtOnce(t *testing.T) {
 			t.Errorf("ID from a young block = %#x, want %#x", id, early+1)
 		}
 		idOf(t, n, security.Anonymous, false) // starts the renewal
-		advance(ownedBlockAgeMin)
+		advance(time.Hour)                    // for which a principal keeps its block
 		for _, id := range []batch.ProducerID{idOf(t, n, security.Anonymous, false), idOf(t, n, "User:early", true)} {
 			if id>>32 < anonymous>>32+principals {
 				t.Errorf("ID %#x is from a block that lags", id)
 			}
 		}
 	})
-}
-
-func TestOwnedBlocksAreLimited(t *testing.T) {
-	o := ownedIDs{blocks: make(map[metadata.ID]*ownedBlock)}
-	for i := range uint32(ownedBlocksMax + 5) {
-		o.keep(metadata.ID{byte(i), byte(i >> 8)}, i)
-	}
-	if len(o.blocks) != ownedBlocksMax {
-		t.Errorf("%d blocks, want %d", len(o.blocks), ownedBlocksMax)
-	}
 }

@@ -70,7 +70,7 @@ func (n *Node) goneAt(p datadir.PeerRecord, silentSince map[transport.NodeID]tim
 		delete(silentSince, p.ID)
 		return 0
 	}
-	if !n.MetadataCurrent() {
+	if !n.client.LeaseValid() {
 		delete(silentSince, p.ID)
 		return p.GoneAt
 	}

@@ -2,14 +2,18 @@ package node
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"math"
 	"slices"
+	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/base/workqueue"
+	"github.com/oncemq/oncemq/internal/cluster/metaclient"
+	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -21,6 +25,7 @@ type cluster struct {
 	listener  *transport.Listener
 	transport *transport.Transport
 	catchUp   *raftgroup.CatchUpBudget // of the partitions; nil until the transport has started
+	started   time.Time                // by the monotonic clock; see slowStart
 	// peers are the other nodes as the identity has them; see Node.peerList for the current ones.
 	peers []transport.Peer
 }
@@ -49,6 +54,7 @@ func (n *Node) joinPeers(ctx context.Context) error {
 	n.roster.changed = make(chan struct{}, 1)
 	n.producerExpirationMin.Store(math.MaxInt64) // until the first poll
 	n.cluster.transport = n.cluster.listener.NewTransport(cfg)
+	n.client = n.newClient(n.cluster.transport)
 	n.cluster.catchUp = raftgroup.NewCatchUpBudget(n.cluster.transport)
 	n.cluster.listener.Start(n.cluster.transport)
 	n.publishPeers(cfg.Peers)
@@ -174,45 +180,50 @@ func (p peerHandler) Notified(from transport.NodeID, kind uint8, body []byte) {
 
 // Call implements transport.Handler.
 func (p peerHandler) Call(ctx context.Context, from transport.NodeID, method uint8, body []byte) ([]byte, error) {
-	if method == callLendEntries || method == callLendSnapshot {
+	if method == peercall.LendEntries || method == peercall.LendSnapshot {
 		return p.node.serveLend(method, body)
 	}
 	if !p.node.metadataOpen.Load() { // starting or shutting down
-		if method == callMetadataEnd {
+		if method == peercall.MetadataEnd {
 			return p.node.serveOrder()
 		}
-		return nil, errNoLeader
+		return nil, metaclient.ErrNoLeader
 	}
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	ctx, cancel := context.WithTimeout(ctx, peercall.Timeout)
 	defer cancel()
+	return p.node.serve(ctx, from, method, body)
+}
+
+// serve responds to a call. The metadata group must be open.
+func (n *Node) serve(ctx context.Context, from transport.NodeID, method uint8, body []byte) ([]byte, error) {
 	switch method {
-	case callReadIndex, callProposeOnce:
-		return p.node.serveAsLeader(ctx, method, body)
-	case callRelay:
-		return p.node.serveRelay(ctx, body)
-	case callRaftChunk:
-		if p.node.mustFinalizeFor(from) {
+	case peercall.ReadIndex, peercall.ProposeOnce:
+		return n.client.Serve(ctx, method, body)
+	case peercall.Relay:
+		return n.serveRelay(ctx, body)
+	case peercall.RaftChunk:
+		if n.mustFinalizeFor(from) {
 			return nil, errors.New("node is not finalized yet")
 		}
-		return nil, p.node.serveRaftChunk(body)
-	case callStatus:
-		return p.node.serveStatus(ctx, body)
-	case callNodeReport:
-		return p.node.serveNodeReport(ctx)
-	case callDeletedGroups:
-		return p.node.serveDeletedGroups(body)
-	case callCanFinalize:
+		return nil, n.serveRaftChunk(body)
+	case peercall.Status:
+		return n.serveStatus(ctx, body)
+	case peercall.NodeReport:
+		return json.Marshal(n.localReport(ctx))
+	case peercall.DeletedGroups:
+		return n.serveDeletedGroups(body)
+	case peercall.CanFinalize:
 		return nil, nil
-	case callFinalize:
-		return nil, p.node.finalizeIdentity()
-	case callCompareProducers:
-		return p.node.serveCompareProducers(body)
-	case callSurvey, callCommitsBeyond, callMetadataEnd, callFaultyReplicas:
-		return p.node.serveSurvey(ctx, method, body)
-	case callReplicaSizes:
-		return p.node.serveReplicaSizes(), nil
-	case callTransfer:
-		return nil, p.node.serveTransfer(body)
+	case peercall.Finalize:
+		return nil, n.finalizeIdentity()
+	case peercall.CompareProducers:
+		return n.serveCompareProducers(body)
+	case peercall.Survey, peercall.CommitsBeyond, peercall.MetadataEnd, peercall.FaultyReplicas:
+		return n.serveSurvey(ctx, method, body)
+	case peercall.ReplicaSizes:
+		return n.serveReplicaSizes(), nil
+	case peercall.Transfer:
+		return nil, n.serveTransfer(body)
 	}
 	// Peers parse this text, so it must not change.
 	return nil, fmt.Errorf("node %d calls method %d, which this version does not have", from, method)
@@ -232,4 +243,14 @@ func (n *Node) groupAttrs(group seglog.GroupID) []any {
 		}
 	}
 	return nil
+}
+
+// Call implements peercall.Caller.
+func (n *Node) Call(ctx context.Context, node int32, method uint8, request []byte) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, peercall.Timeout)
+	defer cancel()
+	if node == n.NodeID() {
+		return n.serve(ctx, transport.NodeID(node), method, request)
+	}
+	return n.cluster.transport.Call(ctx, transport.NodeID(node), method, request)
 }

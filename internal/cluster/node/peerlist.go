@@ -147,8 +147,7 @@ func (n *Node) recordAddress(ctx context.Context) error {
 	if !listed || self.Address == n.cfg.PeerAddress {
 		return nil
 	}
-	result, err := n.propose(ctx, &metadata.SetAddress{Node: self.ID, Disk: n.dir.Identity.Disk(), Address: n.cfg.PeerAddress})
-	if err = cmp.Or(err, result.Rejected); err != nil {
+	if err := n.client.Execute(ctx, &metadata.SetAddress{Node: self.ID, Disk: n.dir.Identity.Disk(), Address: n.cfg.PeerAddress}); err != nil {
 		return fmt.Errorf("record peer address %s: %w", n.cfg.PeerAddress, err)
 	}
 	n.env.Logger.Info("peer address changed", "address", n.cfg.PeerAddress, "previous", self.Address)

@@ -375,7 +375,7 @@ func TestRemovedNodeStops(t *testing.T) {
 		fatal := c.mustStartAt(3, "node4:9192", c.founders[0])
 		for _, state := range []metadata.NodeState{metadata.NodeDecommissioning, metadata.NodeRemoved} {
 			eventually(t, "node 4 is "+string(state), func() bool {
-				result, err := c.nodes[0].propose(t.Context(), &metadata.SetNodeState{Node: 4, State: state})
+				result, err := c.nodes[0].client.Propose(t.Context(), &metadata.SetNodeState{Node: 4, State: state})
 				return err == nil && result.Rejected == nil
 			})
 		}

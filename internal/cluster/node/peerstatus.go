@@ -12,6 +12,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
+	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -20,13 +21,13 @@ const (
 	// statusInterval is how often each peer is asked for its status, and how long a peer waits for
 	// the requested metadata index before it responds anyway.
 	statusInterval = time.Second
-	// statusTimeout is the timeout of a callStatus.
+	// statusTimeout is the timeout of a peercall.Status.
 	statusTimeout = 2 * time.Second
 	// statusAgeMax is how long a status is used after it was received.
 	statusAgeMax = 10 * time.Second
 )
 
-// statusReport is the response to a callStatus. Unknown fields are ignored, so versions can mix.
+// statusReport is the response to a peercall.Status. Unknown fields are ignored, so versions can mix.
 type statusReport struct {
 	// Applied is the last metadata entry that the node has applied.
 	Applied seglog.Index `json:"applied"`
@@ -203,7 +204,7 @@ func (n *Node) watchPeer(node transport.NodeID, waker <-chan struct{}) {
 func (n *Node) fetchStatus(ctx context.Context, node transport.NodeID, index seglog.Index) (peerStatus, error) {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
-	reply, err := n.cluster.transport.Call(ctx, node, callStatus, binary.BigEndian.AppendUint64(nil, uint64(index)))
+	reply, err := n.cluster.transport.Call(ctx, node, peercall.Status, binary.BigEndian.AppendUint64(nil, uint64(index)))
 	status := peerStatus{received: monotonic.Now()}
 	if err == nil {
 		err = json.Unmarshal(reply, &status.statusReport)
@@ -216,14 +217,14 @@ func (n *Node) fetchStatus(ctx context.Context, node transport.NodeID, index seg
 
 func (n *Node) serveStatus(ctx context.Context, body []byte) ([]byte, error) {
 	if len(body) < 8 {
-		return nil, errMalformedCall
+		return nil, peercall.ErrMalformed
 	}
 	ctx, cancel := context.WithTimeout(ctx, statusInterval)
 	defer cancel()
 	// the report shows how far it got
 	_ = n.metadata.WaitApplied(ctx, seglog.Index(binary.BigEndian.Uint64(body)))
 	report := statusReport{Applied: n.metadata.Applied(), Clock: n.env.Clock.Now().UnixMilli(), Settings: n.cfg.Settings.Expiry()}
-	report.PartitionsMax, report.SlowStart = n.cfg.PartitionsMax, !n.ready.Load() && monotonic.Since(n.lease.epoch) > slowStart
+	report.PartitionsMax, report.SlowStart = n.cfg.PartitionsMax, !n.ready.Load() && monotonic.Since(n.cluster.started) > slowStart
 	report.ReadsHung = n.reads.failing.Load() || n.reads.probation.Load()
 	for _, p := range n.peerList() {
 		if n.cluster.transport.Connected(p.ID) {

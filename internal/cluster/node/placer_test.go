@@ -53,7 +53,7 @@ func withMovingPartition(t *testing.T, nodes []int32, test func(*testing.T, *mov
 func (m *movingPartition) current() *Node {
 	m.t.Helper()
 	n := m.nodes[slices.IndexFunc(m.nodes, func(n *Node) bool { return n != nil })]
-	if err := n.refresh(m.t.Context()); err != nil {
+	if err := n.client.ConfirmRetrying(m.t.Context()); err != nil {
 		m.t.Fatal(err)
 	}
 	return n
@@ -95,7 +95,7 @@ func (m *movingPartition) write() {
 func (m *movingPartition) moveTo(nodes ...int32) {
 	m.t.Helper()
 	move := metadata.Move{PartitionID: m.id, Revision: m.placement().Revision, Nodes: nodes}
-	result, err := m.current().propose(m.t.Context(), &metadata.Reassign{Moves: []metadata.Move{move}})
+	result, err := m.current().client.Propose(m.t.Context(), &metadata.Reassign{Moves: []metadata.Move{move}})
 	if err = cmp.Or(err, result.Rejected); err != nil {
 		m.t.Fatal(err)
 	}
@@ -356,7 +356,7 @@ func TestManyPartitionsMoveAtOnce(t *testing.T) {
 				command.Moves = append(command.Moves, metadata.Move{PartitionID: id, Revision: p.Placement().Revision, Nodes: []int32{node}})
 			}
 			before := n.metadata.Applied()
-			if result, err := n.propose(t.Context(), command); err != nil || result.Rejected != nil {
+			if result, err := n.client.Propose(t.Context(), command); err != nil || result.Rejected != nil {
 				t.Fatal(err, result.Rejected)
 			}
 			took := eventually(t, "all have moved", func() bool {

@@ -51,7 +51,7 @@ func (n *Node) takePoll(ctx context.Context) (*poll, error) {
 		})
 	}
 	calls.Wait()
-	if err := n.Refresh(ctx); err != nil {
+	if err := n.client.Confirm(ctx); err != nil {
 		return nil, err
 	}
 	p.view = n.Topics()

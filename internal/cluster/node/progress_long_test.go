@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/metaclient"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/testutil/memnet"
 )
@@ -20,7 +21,7 @@ func TestElectionWaitsForSlowVoter(t *testing.T) {
 		w.produce(10, 100*time.Millisecond)
 		advance(5 * time.Second)
 		w.net.Isolate(w.founders[0])
-		advance(leaseDuration + time.Second)
+		advance(metaclient.LeaseDuration + time.Second)
 		w.awaitProgress(90 * time.Second)
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
+	"github.com/oncemq/oncemq/internal/cluster/metaclient"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/testutil/memnet"
@@ -63,8 +64,8 @@ func TestVerySlowDisksKeepAndElectLeaders(t *testing.T) {
 			w.slowAllDisks(delays...)
 		}
 		w.slowAllDisks(3 * time.Second)
-		w.net.Isolate(w.founders[w.nodes[0].MetadataLeader()-1])
-		advance(leaseDuration + time.Second)
+		w.net.Isolate(w.founders[w.nodes[0].client.Leader()-1])
+		advance(metaclient.LeaseDuration + time.Second)
 		w.awaitProgress(40 * time.Second)
 	})
 }

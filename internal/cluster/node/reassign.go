@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/planner"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
@@ -26,7 +27,7 @@ func (n *Node) Reassign(ctx context.Context, moves []metadata.Move) error {
 		return err
 	}
 	for some := range slices.Chunk(moves, movesPerCommand) {
-		if err := n.execute(ctx, &metadata.Reassign{Moves: some}); err != nil {
+		if err := n.client.Execute(ctx, &metadata.Reassign{Moves: some}); err != nil {
 			return err
 		}
 	}
@@ -44,7 +45,7 @@ func (n *Node) ChangeNodeState(ctx context.Context, node int32, from, to metadat
 	if err := n.requireVersion2(ctx); err != nil {
 		return err
 	}
-	return n.execute(ctx, &metadata.SetNodeState{Node: node, From: from, State: to})
+	return n.client.Execute(ctx, &metadata.SetNodeState{Node: node, From: from, State: to})
 }
 
 // Rebalance returns the moves that even out the nodes, and starts them unless DryRun is set. Errors
@@ -74,19 +75,13 @@ func (n *Node) PlanReplicationFactor(topic *metadata.Topic, factor int) ([]metad
 
 // requireVersion2 confirms the metadata and checks its version.
 func (n *Node) requireVersion2(ctx context.Context) error {
-	if err := n.refresh(ctx); err != nil {
+	if err := n.client.ConfirmRetrying(ctx); err != nil {
 		return err
 	}
 	if n.Topics().Version() < metadata.Version2 {
 		return metadata.ErrNotFinalized
 	}
 	return nil
-}
-
-// execute proposes a command and returns its rejection as the error.
-func (n *Node) execute(ctx context.Context, c metadata.Command) error {
-	result, err := n.propose(ctx, c)
-	return cmp.Or(err, result.Rejected)
 }
 
 // checkRoomFor fails if the wanted replicas would take a node above its partition limit.
@@ -124,7 +119,7 @@ func (n *Node) reachable(node int32) bool {
 
 // replicaSizes returns the size of each Raft group's largest replica on the nodes that respond.
 func (n *Node) replicaSizes(ctx context.Context, c planner.Cluster) map[uint64]int64 {
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	ctx, cancel := context.WithTimeout(ctx, peercall.Timeout)
 	defer cancel()
 	brokers := c.View.Brokers()
 	responses := make([][]byte, len(brokers))
@@ -134,7 +129,9 @@ func (n *Node) replicaSizes(ctx context.Context, c planner.Cluster) map[uint64]i
 			responses[i] = n.serveReplicaSizes()
 		} else if n.Up(b.ID) {
 			// Without a node's sizes the plan is only less even.
-			calls.Go(func() { responses[i], _ = n.cluster.transport.Call(ctx, transport.NodeID(b.ID), callReplicaSizes, nil) })
+			calls.Go(func() {
+				responses[i], _ = n.cluster.transport.Call(ctx, transport.NodeID(b.ID), peercall.ReplicaSizes, nil)
+			})
 		}
 	}
 	calls.Wait()

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -142,8 +141,7 @@ func (n *Node) tryRebuild(id metadata.PartitionID, request *rebuildRequest) bool
 	default:
 		ctx, cancel := context.WithTimeout(n.running, reconcileTimeout)
 		defer cancel()
-		result, failed := n.propose(ctx, &metadata.Rebuild{PartitionID: id, Replica: request.replica})
-		err = cmp.Or(failed, result.Rejected)
+		err = n.client.Execute(ctx, &metadata.Rebuild{PartitionID: id, Replica: request.replica})
 	}
 	request.log(logger, err)
 	return err == nil

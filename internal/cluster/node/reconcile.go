@@ -1,7 +1,6 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"sync"
 	"sync/atomic"
@@ -147,7 +146,7 @@ func (d *reconcileDriver) startRounds() {
 			rounds = append(rounds, begun{round, g, member})
 		}
 	}
-	if len(rounds) == 0 || n.Refresh(n.running) != nil {
+	if len(rounds) == 0 || n.client.Confirm(n.running) != nil {
 		return
 	}
 	view := n.Topics()
@@ -220,8 +219,7 @@ func (d *reconcileDriver) propose(pending []pendingReport) {
 	}
 	ctx, cancel := context.WithTimeout(n.running, reconcileTimeout)
 	defer cancel()
-	result, err := n.propose(ctx, command)
-	if err = cmp.Or(err, result.Rejected); err != nil && n.running.Err() == nil {
+	if err := n.client.Execute(ctx, command); err != nil && n.running.Err() == nil {
 		n.events.Warn("failed to report replica changes to the metadata leader; retrying", "raft_groups", len(pending), "error", err)
 	}
 	for _, p := range pending {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/survey"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -83,7 +84,7 @@ func (n *Node) Recover(ctx context.Context, arguments adminapi.RecoverArguments)
 	}
 	r, err := plan(arguments.Lost)
 	if err == nil && len(r.lost) > 0 {
-		err = n.execute(ctx, &metadata.RetireDisks{Nodes: r.lost})
+		err = n.client.Execute(ctx, &metadata.RetireDisks{Nodes: r.lost})
 	}
 	if err == nil {
 		err = n.retireVacantVoters(ctx)
@@ -105,11 +106,11 @@ func (n *Node) Recover(ctx context.Context, arguments adminapi.RecoverArguments)
 		}
 	}
 	for some := range slices.Chunk(survivors, survivorsPerCommand) {
-		if err := n.execute(ctx, &metadata.Force{Survivors: some}); err != nil {
+		if err := n.client.Execute(ctx, &metadata.Force{Survivors: some}); err != nil {
 			return adminapi.Recovery{}, err
 		}
 	}
-	if err := n.execute(ctx, &metadata.Force{Finished: r.lost}); err != nil {
+	if err := n.client.Execute(ctx, &metadata.Force{Finished: r.lost}); err != nil {
 		return adminapi.Recovery{}, err
 	}
 	if err := n.announceCorruptSurvivors(ctx, r); err != nil {
@@ -143,7 +144,7 @@ func (n *Node) planRecovery(ctx context.Context, lost []int32, keep []adminapi.K
 
 // surveyCluster checks the lost nodes, and collects the replicas of all others.
 func (n *Node) surveyCluster(ctx context.Context, lost []int32) (*recovery, error) {
-	if err := n.refresh(ctx); err != nil {
+	if err := n.client.ConfirmRetrying(ctx); err != nil {
 		return nil, err
 	}
 	r := &recovery{view: n.Topics(), lost: append([]int32{}, lost...), replicas: map[metadata.PartitionID][]survey.Replica{}}
@@ -283,7 +284,7 @@ func (n *Node) findCommitsBeyond(ctx context.Context, r *recovery, ends []survey
 	complete = true
 	for _, node := range slices.Sorted(maps.Keys(byNode)) {
 		for some := range slices.Chunk(ends, adminapi.ListedMax) {
-			found, err := askNode[[]adminapi.CommitBeyond](ctx, n, node, callCommitsBeyond, survey.CommitsRequest{Offsets: byNode[node], Ends: some})
+			found, err := peercall.Ask[[]adminapi.CommitBeyond](ctx, n, node, peercall.CommitsBeyond, survey.CommitsRequest{Offsets: byNode[node], Ends: some})
 			if beyond = append(beyond, found...); err != nil {
 				n.events.Warn("failed to read the committed offsets on a node", "peer", node, "error", err)
 				complete = false

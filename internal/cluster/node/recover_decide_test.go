@@ -18,7 +18,7 @@ import (
 func TestReplicaThatLostEntriesCountsTowardNoMajority(t *testing.T) {
 	t.Parallel()
 	runWithFollowerThatLostEntry(t, func(t *testing.T, c *corruptible) {
-		eventually(t, "the survivors are connected", func() bool { return c.nodes[1].Up(3) && c.nodes[1].MetadataCurrent() })
+		eventually(t, "the survivors are connected", func() bool { return c.nodes[1].Up(3) && c.nodes[1].client.LeaseValid() })
 		c.recoverOn(1, "payments forced on 3 from 30", 1)
 		c.awaitLeader(2)
 	})

@@ -10,10 +10,12 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
+	"github.com/oncemq/oncemq/internal/cluster/metaclient"
+	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/standing"
 )
 
-// survivorEnd is the response to callMetadataEnd.
+// survivorEnd is the response to peercall.MetadataEnd.
 type survivorEnd struct {
 	datadir.LogEnd
 	Ordered bool `json:"ordered,omitempty"`
@@ -48,7 +50,7 @@ func (n *Node) settleOrder(ctx context.Context) error {
 func (n *Node) askSurvivors(ctx context.Context, o datadir.RecoveryOrder) standing.Ordered {
 	ordered := standing.Ordered{Node: n.NodeID(), Lost: o.Lost}
 	for _, node := range o.Others {
-		end, err := askNode[survivorEnd](ctx, n, node, callMetadataEnd, n.dir.Referrer(o.End))
+		end, err := peercall.Ask[survivorEnd](ctx, n, node, peercall.MetadataEnd, n.dir.Referrer(o.End))
 		ordered.Others = append(ordered.Others, standing.Survivor{Node: node, Responded: err == nil, Ordered: end.Ordered, Newer: end.Compare(o.End)})
 	}
 	if at := slices.IndexFunc(o.Lost, n.Up); at >= 0 {
@@ -57,16 +59,16 @@ func (n *Node) askSurvivors(ctx context.Context, o datadir.RecoveryOrder) standi
 	return ordered
 }
 
-// serveOrder serves callMetadataEnd while the metadata group is not open.
+// serveOrder serves peercall.MetadataEnd while the metadata group is not open.
 func (n *Node) serveOrder() ([]byte, error) {
 	o, err := n.dir.ReadOrder()
 	if err != nil {
-		return nil, errNoLeader
+		return nil, metaclient.ErrNoLeader
 	}
 	return json.Marshal(survivorEnd{o.End, true})
 }
 
-// serveMetadataEnd serves callMetadataEnd while the metadata group is open.
+// serveMetadataEnd serves peercall.MetadataEnd while the metadata group is open.
 func (n *Node) serveMetadataEnd(request []byte) (datadir.LogEnd, error) {
 	end, err := datadir.EndOfLog(n.metadata.Segments())
 	var from int32

@@ -40,7 +40,7 @@ func (n *Node) retireVacantVoters(ctx context.Context) error {
 		}
 		only := []int32{node.ID}
 		for _, command := range []metadata.Command{&metadata.Force{Finished: only}, admit, &metadata.RetireDisks{Nodes: only}} {
-			if err := n.execute(ctx, command); err != nil {
+			if err := n.client.Execute(ctx, command); err != nil {
 				return err
 			}
 		}

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/metaclient"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
@@ -40,20 +41,13 @@ func TestRefreshShowsWhatIsCommitted(t *testing.T) {
 	})
 }
 
-// One round is in flight at a time, and callers that arrive meanwhile share the next. None waits
-// longer than 2 s.
-func TestRefreshesAreShared(t *testing.T) {
+// No caller waits longer than 2 s, however many there are.
+func TestRefreshFailsInTime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		n := c.nodes[0]
 		c.net.Isolate(c.founders[0])
-		first := n.joinRefresh()
-		synctest.Wait()
-		second := n.joinRefresh()
-		if second == first || n.joinRefresh() != second {
-			t.Error("callers must share the pending round, not the one in flight")
-		}
 		start := time.Now()
 		var all sync.WaitGroup
 		for range 1000 {
@@ -64,13 +58,8 @@ func TestRefreshesAreShared(t *testing.T) {
 			})
 		}
 		all.Wait()
-		if took := time.Since(start); took > refreshTimeout {
-			t.Errorf("Refresh took %v, want at most refreshTimeout", took)
-		}
-		<-first.done
-		synctest.Wait()
-		if n.joinRefresh() == second {
-			t.Error("a caller joined a round that had already started")
+		if took := time.Since(start); took > metaclient.ConfirmTimeout {
+			t.Errorf("Refresh took %v, want at most ConfirmTimeout", took)
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()

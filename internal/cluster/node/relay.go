@@ -11,6 +11,8 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/oncemq/oncemq/internal/cluster/metaclient"
+	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -19,8 +21,6 @@ import (
 // and the messages of the metadata group. The messages of partitions are not relayed.
 
 const (
-	// toLeader, as the target of a callRelay, is the metadata leader that the relaying node knows.
-	toLeader transport.NodeID = 0
 	// relayChunkBytes is the largest Raft message that is relayed in one piece.
 	relayChunkBytes = 256 << 10
 	// relayMessageMax limits a relayed Raft message. It is above the size of the largest metadata
@@ -116,7 +116,7 @@ func (n *Node) sendChunks(via, target transport.NodeID, encoded []byte) error {
 		for _, field := range []int{int(n.NodeID()), offset, len(encoded)} {
 			request = binary.BigEndian.AppendUint32(request, uint32(field))
 		}
-		_, err := n.callPeer(n.running, via, callRelay, relayRequest(target, callRaftChunk, append(request, chunk...)))
+		_, err := n.Call(n.running, int32(via), peercall.Relay, peercall.RelayRequest(target, peercall.RaftChunk, append(request, chunk...)))
 		if err != nil {
 			return err
 		}
@@ -140,11 +140,11 @@ func (n *Node) receiveRelayed(encoded []byte) {
 
 func (n *Node) serveRaftChunk(body []byte) error {
 	if len(body) < 12 {
-		return errMalformedCall
+		return peercall.ErrMalformed
 	}
 	sender, offset, size := binary.BigEndian.Uint32(body), binary.BigEndian.Uint32(body[4:]), binary.BigEndian.Uint32(body[8:])
 	if !n.isPeer(transport.NodeID(sender)) || size > relayMessageMax {
-		return errMalformedCall
+		return peercall.ErrMalformed
 	}
 	encoded, err := n.relay.addChunk(transport.NodeID(sender), int(offset), int(size), body[12:])
 	if encoded != nil {
@@ -175,27 +175,22 @@ func (r *relay) addChunk(sender transport.NodeID, offset, size int, chunk []byte
 	return nil, nil
 }
 
-// relayRequest encodes the request of a callRelay.
-func relayRequest(target transport.NodeID, method uint8, body []byte) []byte {
-	return append(append(binary.BigEndian.AppendUint32(nil, uint32(target)), method), body...)
-}
-
 // serveRelay passes a call on over the direct link, so a call takes at most two hops.
 func (n *Node) serveRelay(ctx context.Context, body []byte) ([]byte, error) {
 	if len(body) < 5 {
-		return nil, errMalformedCall
+		return nil, peercall.ErrMalformed
 	}
 	target, method, request := transport.NodeID(binary.BigEndian.Uint32(body)), body[4], body[5:]
 	switch {
-	case target == toLeader && (method == callReadIndex || method == callProposeOnce):
-		switch target = n.MetadataLeader(); target {
+	case target == peercall.ToLeader && (method == peercall.ReadIndex || method == peercall.ProposeOnce):
+		switch target = n.client.Leader(); target {
 		case 0:
-			return nil, errNoLeader
+			return nil, metaclient.ErrNoLeader
 		case transport.NodeID(n.NodeID()):
-			return n.serveAsLeader(ctx, method, request)
+			return n.client.Serve(ctx, method, request)
 		}
-	case method != callRaftChunk:
-		return nil, fmt.Errorf("%w: method %d is not relayed", errMalformedCall, method)
+	case method != peercall.RaftChunk:
+		return nil, fmt.Errorf("%w: method %d is not relayed", peercall.ErrMalformed, method)
 	}
 	return n.cluster.transport.Call(ctx, target, method, request)
 }

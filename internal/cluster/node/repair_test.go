@@ -15,6 +15,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/partition"
@@ -484,7 +485,7 @@ func TestSlowLenderDelaysOnlyOnePatch(t *testing.T) {
 		flipRecord(t, c.fs[0], filesOf(t, c.fs[0], 2, ".log")[0], 0)
 		_ = readAt(c.nodes[0], other, 0)
 		wantPatched(slowLoan/4, 1)
-		wantPatched(2*callTimeout, 2)
+		wantPatched(2*peercall.Timeout, 2)
 		_ = readAt(c.nodes[0], c.topic, flipFirstRecord(t, c.fs[0], 1))
 		wantPatched(slowLoan/4, 3)
 	})

@@ -18,8 +18,8 @@ import (
 // follower returns a node that does not lead the metadata group, once all nodes have registered.
 func (c *testCluster) follower() *Node {
 	c.t.Helper()
-	eventually(c.t, "a metadata leader", func() bool { return c.nodes[0].MetadataLeader() != 0 })
-	n := c.nodes[int(c.nodes[0].MetadataLeader())%len(c.nodes)]
+	eventually(c.t, "a metadata leader", func() bool { return c.nodes[0].client.Leader() != 0 })
+	n := c.nodes[int(c.nodes[0].client.Leader())%len(c.nodes)]
 	eventually(c.t, "all registrations", func() bool { return len(n.Brokers()) == len(c.nodes) })
 	return n
 }
@@ -87,7 +87,7 @@ func TestConcurrentChangesShareMetadataRounds(t *testing.T) {
 			_, err := n.CreateTopic(t.Context(), newTopic("orders", 1, 1), true)
 			return err
 		})
-		if took := time.Since(began); took >= callBackoff {
+		if took := time.Since(began); took >= 50*time.Millisecond {
 			t.Errorf("validation took %v, want no retried call", took)
 		}
 	})

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"math"
@@ -154,17 +153,6 @@ func (n *Node) AlterNodes(ctx context.Context, node int32, change metadata.Chang
 	return n.Execute(ctx, &metadata.AlterNodes{Node: node, Change: change})
 }
 
-// Execute commits a command that needs nothing more from the node, and returns once Topics shows it.
-// Errors are the command's rejection, those of Controller.Propose, and ctx's, after which the command
-// may still take effect.
-func (n *Node) Execute(ctx context.Context, command metadata.Command) error {
-	if err := ctx.Err(); err != nil {
-		return err
-	}
-	result, err := n.propose(ctx, command)
-	return cmp.Or(err, result.Rejected)
-}
-
 // AddPartitions extends a topic from a View to count partitions, and returns when each new one has
 // a ready leader. assignment lists the nodes of each new partition, preferred leader first; if it
 // is nil, they are assigned as for a new topic. With validateOnly nothing is changed. Errors are
@@ -173,7 +161,7 @@ func (n *Node) AddPartitions(ctx context.Context, topic *metadata.Topic, count i
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if err := n.refresh(ctx); err != nil { // see partitions added through other nodes
+	if err := n.client.ConfirmRetrying(ctx); err != nil { // see partitions added through other nodes
 		return err
 	}
 	command, err := n.planPartitions(topic, count, assignment)

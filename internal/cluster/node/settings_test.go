@@ -11,6 +11,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
@@ -178,7 +179,7 @@ func TestAddedPartitionAcceptsSurvivingProducer(t *testing.T) {
 	n := open(t, memfs.New(), 1)
 	defer closeNode(t, n)
 	old := create(t, n, "payments", 2)
-	alive, err := n.NextProducerID()
+	alive, err := n.ProducerIDFor(t.Context(), security.Anonymous)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -189,10 +190,10 @@ func TestAddedPartitionAcceptsSurvivingProducer(t *testing.T) {
 		t.Fatal(err)
 	}
 	topic := create(t, n, "payments", 1)
-	if err := n.acquireProducerIDBlock(t.Context()); err != nil { // as after a restart
+	if err := n.producerIDs.Renew(t.Context()); err != nil { // as after a restart
 		t.Fatal(err)
 	}
-	late, err := n.NextProducerID()
+	late, err := n.ProducerIDFor(t.Context(), security.Anonymous)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/metaclient"
 	"github.com/oncemq/oncemq/internal/testutil/memnet"
 )
 
@@ -33,20 +34,20 @@ func TestSlowLinksStopNoMajority(t *testing.T) {
 				runWorkload(t, 1, nil, func(t *testing.T, w *workload) {
 					var at [3]int
 					at[leader], at[follower], at[third] = w.roles()
-					before := w.nodes[at[third]].MetadataLeader()
+					before := w.nodes[at[third]].client.Leader()
 					var links [][2]int
 					for _, link := range c.slow {
 						links = append(links, [2]int{at[link[0]], at[link[1]]})
 					}
 					w.slowDown(lag, links...)
-					advance(2 * leaseDuration)
+					advance(2 * metaclient.LeaseDuration)
 					w.createOn("payments", nil, at[c.current[0]])
 					var current []int
 					for _, role := range c.current {
 						current = append(current, at[role])
 					}
 					w.wantLeasesWithoutElection(current...)
-					if after := w.nodes[at[third]].MetadataLeader(); (after != before) != c.replaced {
+					if after := w.nodes[at[third]].client.Leader(); (after != before) != c.replaced {
 						t.Errorf("metadata leader = %d after %d, want replaced = %t", after, before, c.replaced)
 					}
 				})
@@ -62,9 +63,9 @@ func TestNodeOnSlowLinksGivesUpQuietPartitions(t *testing.T) {
 		runWorkload(t, 3, nil, func(t *testing.T, w *workload) {
 			leader, slow, third := w.roles()
 			pair := w.createOn("pair", nil, slow, third)
-			advance(leaseDuration)
+			advance(metaclient.LeaseDuration)
 			w.slowDown(lag, [2]int{slow, leader}, [2]int{slow, third})
-			advance(leaseDuration)
+			advance(metaclient.LeaseDuration)
 			for range 20 { // the balancer must not bring it back
 				if advance(time.Second); w.leaderOf(slow) != leader && w.leaderOf(slow) != third {
 					t.Fatalf("%v: leader = %d, want %d or %d", lag, w.leaderOf(slow)+1, leader+1, third+1)
@@ -84,11 +85,11 @@ func TestDrainOverSlowLinks(t *testing.T) {
 	t.Parallel()
 	runWorkload(t, 1, nil, func(t *testing.T, w *workload) {
 		w.slowDown(700*time.Millisecond, [2]int{0, 1}, [2]int{0, 2}, [2]int{1, 2})
-		if advance(leaseDuration); w.leaderOf(0) != 0 {
+		if advance(metaclient.LeaseDuration); w.leaderOf(0) != 0 {
 			t.Fatalf("leader = %d although no node is faster, want 1", w.leaderOf(0)+1)
 		}
 		w.nodes[0].Drain(t.Context())
-		if advance(leaseDuration); w.leaderOf(0) < 1 {
+		if advance(metaclient.LeaseDuration); w.leaderOf(0) < 1 {
 			t.Errorf("leader = %d after the drain, want 2 or 3", w.leaderOf(0)+1)
 		}
 	})
@@ -108,7 +109,7 @@ func TestSlowLinkSurvivesThirdNode(t *testing.T) {
 			runWorkload(t, 1, nil, func(_ *testing.T, w *workload) {
 				leader, follower, third := w.roles()
 				w.slowDown(700*time.Millisecond, [2]int{leader, follower})
-				advance(leaseDuration)
+				advance(metaclient.LeaseDuration)
 				defer fail(w, third)()
 				w.wantLeasesWithoutElection(leader, follower)
 			})
@@ -132,8 +133,8 @@ func (w *workload) wantLeasesWithoutElection(places ...int) {
 	for range 15 * time.Second / lagStep {
 		advance(lagStep)
 		for _, i := range places {
-			if n := w.nodes[i]; !n.MetadataCurrent() || n.metadata.Leadership().Term != before {
-				w.t.Fatalf("node %d: lease = %t in term %d, want a lease in term %d", i+1, n.MetadataCurrent(), n.metadata.Leadership().Term, before)
+			if n := w.nodes[i]; !n.client.LeaseValid() || n.metadata.Leadership().Term != before {
+				w.t.Fatalf("node %d: lease = %t in term %d, want a lease in term %d", i+1, n.client.LeaseValid(), n.metadata.Leadership().Term, before)
 			}
 		}
 	}

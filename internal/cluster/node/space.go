@@ -10,6 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
+	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
@@ -24,7 +25,7 @@ const (
 	// active segment.
 	reopenAfter = 3 * time.Second
 	reopenPause = 10 * time.Second
-	// deletedGroupsMax limits the Raft groups in one callDeletedGroups.
+	// deletedGroupsMax limits the Raft groups in one peercall.DeletedGroups.
 	deletedGroupsMax = 1 << 18
 )
 
@@ -158,7 +159,7 @@ func (r *rescue) shedDeleted() {
 	}
 	for _, peer := range n.peerList() {
 		ctx, cancel := context.WithTimeout(n.running, rescueInterval)
-		reply, err := n.cluster.transport.Call(ctx, peer.ID, callDeletedGroups, request)
+		reply, err := n.cluster.transport.Call(ctx, peer.ID, peercall.DeletedGroups, request)
 		cancel()
 		for ; err == nil && len(reply) >= 8; reply = reply[8:] {
 			g := seglog.GroupID(binary.BigEndian.Uint64(reply))
@@ -185,7 +186,7 @@ func (n *Node) shedIndexes(g seglog.GroupID) error {
 
 func (n *Node) serveDeletedGroups(body []byte) (reply []byte, err error) {
 	if len(body)%8 != 0 {
-		return nil, errMalformedCall
+		return nil, peercall.ErrMalformed
 	}
 	for view := n.Topics(); len(body) > 0; body = body[8:] {
 		if view.GroupDeleted(binary.BigEndian.Uint64(body)) {

@@ -17,7 +17,7 @@ func (n *Node) checkStartVersion(ctx context.Context) error {
 	if n.cfg.NeedsVersion2 == "" || n.Topics().Version() >= metadata.Version2 {
 		return nil
 	}
-	if err := n.refresh(ctx); err != nil {
+	if err := n.client.ConfirmRetrying(ctx); err != nil {
 		return fmt.Errorf("confirm the cluster version: %w", err)
 	}
 	if n.Topics().Version() >= metadata.Version2 {

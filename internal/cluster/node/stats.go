@@ -48,7 +48,7 @@ type Stats struct {
 	ReadsHung bool
 	// CatchUp describes the reads for lagging followers of the partitions that this node leads.
 	CatchUp raftgroup.CatchUpStats
-	// MetadataCurrent is the result of Node.MetadataCurrent.
+	// MetadataCurrent is the result of metaclient.Client.LeaseValid.
 	MetadataCurrent bool
 	// CorruptReplicas is the number of local replicas with corrupt or unreadable data.
 	CorruptReplicas int
@@ -72,7 +72,7 @@ func (n *Node) Stats() Stats {
 		Producers: n.producers.Load(), ProducersMax: int64(n.cfg.Settings.ProducersPerNode),
 		Expired: n.expired.Load(), Evicted: n.evicted.Load(), ElectionsWon: n.leaders.ElectionsWon(),
 		DiskFull: n.space.Full(), Parked: n.flushers.Parked(), Reopened: n.reopened.Load(),
-		MetadataCurrent: n.MetadataCurrent(), Drift: n.drift(), ReadsHung: n.reads.failing.Load() || n.reads.probation.Load(),
+		MetadataCurrent: n.client.LeaseValid(), Drift: n.drift(), ReadsHung: n.reads.failing.Load() || n.reads.probation.Load(),
 		CatchUp: n.cluster.catchUp.Stats(), Cleaner: n.cleanerStats(), Keys: n.keyStats(),
 		DiskResignations: n.resignations[raftgroup.DiskStall].Load(), LinkResignations: n.resignations[raftgroup.LinkStall].Load(),
 		FlushDelay: time.Duration(n.flushers.ExpectedDelay()) * tickInterval, WAL: n.flushers.WALStats(),

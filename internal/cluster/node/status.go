@@ -25,7 +25,7 @@ func (n *Node) Status(ctx context.Context, arguments adminapi.StatusArguments) (
 	ctx, cancel := context.WithTimeout(ctx, clusterStatusTimeout)
 	defer cancel()
 	confirmed := make(chan bool)
-	go func() { confirmed <- n.Refresh(ctx) == nil }()
+	go func() { confirmed <- n.client.Confirm(ctx) == nil }()
 	reports := n.collectReports(ctx)
 	s := adminapi.Status{ClusterID: n.ClusterID(), ReportedBy: n.NodeID(), Current: <-confirmed}
 	view := n.Topics()

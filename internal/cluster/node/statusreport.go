@@ -8,31 +8,19 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// nodeReportTimeout limits how long a node asks its replicas for a nodeReport. It leaves time for
+// nodeReportTimeout limits how long a node asks its replicas for a peercall.Report. It leaves time for
 // the response within clusterStatusTimeout.
 const nodeReportTimeout = 500 * time.Millisecond
 
-// nodeReport is what only one node knows of the cluster's status, and the response to a
-// callNodeReport. Unknown fields are ignored, so versions can mix.
-type nodeReport struct {
-	VersionMax metadata.Version `json:"version_max"`
-	FreeBytes  *int64           `json:"free_bytes,omitempty"`
-	// Quorum is set by the metadata leader.
-	Quorum *adminapi.Quorum `json:"quorum,omitempty"`
-	// BytesLeft has, for up to adminapi.ListedMax moving partitions that the node leads, what their
-	// new replicas have yet to copy, and BytesTotal what they copy in all.
-	BytesLeft  map[seglog.GroupID]int64 `json:"bytes_left,omitempty"`
-	BytesTotal map[seglog.GroupID]int64 `json:"bytes_total,omitempty"`
-}
-
 // nodeReports has the report of each node that responded.
-type nodeReports map[int32]nodeReport
+type nodeReports map[int32]peercall.Report
 
 // bytesLeft returns nil unless the partition's leader has reported it.
 func (r nodeReports) bytesLeft(p metadata.Partition, leader int32) *int64 {
@@ -62,20 +50,16 @@ func (n *Node) collectReports(ctx context.Context) nodeReports {
 	return reports
 }
 
-func (n *Node) fetchNodeReport(ctx context.Context, node transport.NodeID) (report nodeReport, ok bool) {
-	reply, err := n.cluster.transport.Call(ctx, node, callNodeReport, nil)
+func (n *Node) fetchNodeReport(ctx context.Context, node transport.NodeID) (report peercall.Report, ok bool) {
+	reply, err := n.cluster.transport.Call(ctx, node, peercall.NodeReport, nil)
 	ok = err == nil && json.Unmarshal(reply, &report) == nil
 	return report, ok
 }
 
-func (n *Node) serveNodeReport(ctx context.Context) ([]byte, error) {
-	return json.Marshal(n.localReport(ctx))
-}
-
-func (n *Node) localReport(ctx context.Context) nodeReport {
+func (n *Node) localReport(ctx context.Context) peercall.Report {
 	ctx, cancel := context.WithTimeout(ctx, nodeReportTimeout)
 	defer cancel()
-	report := nodeReport{VersionMax: metadata.VersionMax, Quorum: n.leaderQuorum(ctx)}
+	report := peercall.Report{VersionMax: metadata.VersionMax, Quorum: n.leaderQuorum(ctx)}
 	report.BytesLeft, report.BytesTotal = n.copyProgress(ctx)
 	if free, _, err := n.Space(); err == nil {
 		report.FreeBytes = &free
@@ -83,7 +67,7 @@ func (n *Node) localReport(ctx context.Context) nodeReport {
 	return report
 }
 
-// copyProgress returns nodeReport.BytesLeft and BytesTotal, as far as it gets before ctx ends.
+// copyProgress returns peercall.Report.BytesLeft and BytesTotal, as far as it gets before ctx ends.
 func (n *Node) copyProgress(ctx context.Context) (lefts, totals map[seglog.GroupID]int64) {
 	lefts, totals = make(map[seglog.GroupID]int64), make(map[seglog.GroupID]int64)
 	for _, t := range n.Topics().All() {

@@ -11,34 +11,15 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/leaders"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/survey"
-	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// askNode calls a method with JSON bodies on a node, which may be this one.
-func askNode[Response any](ctx context.Context, n *Node, node int32, method uint8, request any) (response Response, err error) {
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
-	defer cancel()
-	body, err := json.Marshal(request)
-	switch {
-	case err != nil:
-		return response, err
-	case node == n.NodeID():
-		body, err = n.serveSurvey(ctx, method, body)
-	default:
-		body, err = n.cluster.transport.Call(ctx, transport.NodeID(node), method, body)
-	}
-	if err == nil {
-		err = json.Unmarshal(body, &response)
-	}
-	return response, err
-}
-
-// serveSurvey serves callSurvey, callCommitsBeyond, callMetadataEnd and callFaultyReplicas.
+// serveSurvey serves peercall.Survey, peercall.CommitsBeyond, peercall.MetadataEnd and peercall.FaultyReplicas.
 func (n *Node) serveSurvey(ctx context.Context, method uint8, body []byte) ([]byte, error) {
 	var request survey.Request
 	var commits survey.CommitsRequest
@@ -46,16 +27,16 @@ func (n *Node) serveSurvey(ctx context.Context, method uint8, body []byte) ([]by
 	var response any
 	var err error
 	switch {
-	case method == callMetadataEnd:
+	case method == peercall.MetadataEnd:
 		response, err = n.serveMetadataEnd(body)
-	case method == callSurvey && json.Unmarshal(body, &request) == nil && len(request.Partitions) <= survey.PartitionsMax:
+	case method == peercall.Survey && json.Unmarshal(body, &request) == nil && len(request.Partitions) <= survey.PartitionsMax:
 		response, err = n.surveyReplicas(ctx, request)
-	case method == callCommitsBeyond && json.Unmarshal(body, &commits) == nil:
+	case method == peercall.CommitsBeyond && json.Unmarshal(body, &commits) == nil:
 		response, err = n.commitsBeyond(ctx, commits)
-	case method == callFaultyReplicas && json.Unmarshal(body, &applied) == nil:
+	case method == peercall.FaultyReplicas && json.Unmarshal(body, &applied) == nil:
 		response, err = n.faultyReplicas(ctx, applied)
 	default:
-		err = errMalformedCall
+		err = peercall.ErrMalformed
 	}
 	if err != nil {
 		return nil, err
@@ -66,9 +47,9 @@ func (n *Node) serveSurvey(ctx context.Context, method uint8, body []byte) ([]by
 // survey returns a row for each partition of a request from a node, which may be this one. If that
 // node gives no verdict on a replica, the one that it has last reported stands in.
 func (n *Node) survey(ctx context.Context, node int32, request survey.Request) ([]survey.Replica, error) {
-	rows, err := askNode[[]survey.Replica](ctx, n, node, callSurvey, request)
+	rows, err := peercall.Ask[[]survey.Replica](ctx, n, node, peercall.Survey, request)
 	if err != nil || len(rows) != len(request.Partitions) {
-		return nil, cmp.Or(err, errMalformedCall)
+		return nil, cmp.Or(err, peercall.ErrMalformed)
 	}
 	for i, id := range request.Partitions {
 		if t, ok := n.Topics().ByID(id.Topic); ok && rows[i].Fault.Intact() {
@@ -142,7 +123,7 @@ func (n *Node) faultyReplicas(ctx context.Context, applied seglog.Index) (groups
 	return groups, nil
 }
 
-// commitsBeyond serves callCommitsBeyond.
+// commitsBeyond serves peercall.CommitsBeyond.
 func (n *Node) commitsBeyond(ctx context.Context, request survey.CommitsRequest) ([]adminapi.CommitBeyond, error) {
 	view := n.Topics()
 	offsets, exists := view.ByName(metadata.OffsetsTopic)

@@ -49,7 +49,7 @@ func TestThrottleSettingsLimitMoves(t *testing.T) {
 					}
 					moves = append(moves, metadata.Move{PartitionID: metadata.PartitionID{Topic: topic.ID, Partition: i}, Nodes: []int32{3}})
 				}
-				if result, err := n.propose(t.Context(), &metadata.Reassign{Moves: moves}); err != nil || result.Rejected != nil {
+				if result, err := n.client.Propose(t.Context(), &metadata.Reassign{Moves: moves}); err != nil || result.Rejected != nil {
 					t.Fatal(err, result.Rejected)
 				}
 				advance(want / 2)

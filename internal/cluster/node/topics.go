@@ -50,7 +50,7 @@ func (n *Node) createTopic(ctx context.Context, t NewTopic, validateOnly bool) (
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	if err := n.refresh(ctx); err != nil { // see deletions made through other nodes
+	if err := n.client.ConfirmRetrying(ctx); err != nil { // see deletions made through other nodes
 		return nil, err
 	}
 	if err := cmp.Or(n.Topics().CheckNewTopic(t.Name), n.checkReplicas(t, n.expectedBrokers())); err != nil {
@@ -236,14 +236,14 @@ func (n *Node) proposePartitions(ctx context.Context, topic metadata.ID, partiti
 	if !n.partitionLimit.reserve(topic, local) {
 		return n.reservationError(local)
 	}
-	result, err := n.propose(ctx, command)
+	result, err := n.client.Propose(ctx, command)
 	switch {
 	case outcomeKnown(err), n.cluster.multiNode():
 		// if the command is applied later, it is counted like another node's
 		n.partitionLimit.release(topic)
 	case ctx.Err() != nil && local > 0:
 		n.tasks.Go(func() {
-			if _, err := n.propose(n.running, command); outcomeKnown(err) {
+			if _, err := n.client.Propose(n.running, command); outcomeKnown(err) {
 				n.partitionLimit.release(topic)
 			}
 		})
@@ -299,8 +299,7 @@ func (n *Node) DeleteTopic(ctx context.Context, topic *metadata.Topic) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	result, err := n.propose(ctx, &metadata.DeleteTopic{Name: topic.Name, ID: topic.ID, Time: n.ClusterTime().UnixMilli()})
-	if err = cmp.Or(err, result.Rejected); err != nil {
+	if err := n.client.Execute(ctx, &metadata.DeleteTopic{Name: topic.Name, ID: topic.ID, Time: n.ClusterTime().UnixMilli()}); err != nil {
 		return err
 	}
 	for {

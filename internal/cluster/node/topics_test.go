@@ -91,10 +91,10 @@ func TestTopicDeletedWhileOpeningLeavesNoReplicas(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if _, err := n.propose(t.Context(), command); err != nil {
+			if _, err := n.client.Propose(t.Context(), command); err != nil {
 				t.Fatal(err)
 			}
-			if _, err := n.propose(t.Context(), &metadata.DeleteTopic{Name: "brief", ID: command.ID, Time: 1}); err != nil {
+			if _, err := n.client.Propose(t.Context(), &metadata.DeleteTopic{Name: "brief", ID: command.ID, Time: 1}); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -97,14 +98,14 @@ func (n *Node) requestTransfer(ctx context.Context, t *metadata.Topic, partition
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
-	if _, err := n.callPeer(ctx, transport.NodeID(known.Leader), callTransfer, body); err != nil {
+	if _, err := n.Call(ctx, known.Leader, peercall.Transfer, body); err != nil {
 		return fmt.Errorf("%w: %s/%d, leadership transfer from node %d failed: %w",
 			ErrNoLeader, t.Name, partition, known.Leader, err)
 	}
 	return nil
 }
 
-// serveTransfer serves a callTransfer. The request is the Raft group as u64 and the transferee's
+// serveTransfer serves a peercall.Transfer. The request is the Raft group as u64 and the transferee's
 // node as u32.
 func (n *Node) serveTransfer(body []byte) error {
 	if len(body) != 12 {

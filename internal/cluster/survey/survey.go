@@ -18,7 +18,7 @@ import (
 // PartitionsMax limits the partitions in one call, to about 1 MiB of response.
 const PartitionsMax = 4000
 
-// Request is the request of callSurvey.
+// Request is the request of peercall.Survey.
 type Request struct {
 	// Applied is the metadata index that the node must apply first.
 	Applied    seglog.Index           `json:"applied"`
@@ -28,7 +28,7 @@ type Request struct {
 	Verify uint64 `json:"verify,omitempty"`
 }
 
-// Replica is a row of the response to callSurvey. Only ID is set if the replica is not open
+// Replica is a row of the response to peercall.Survey. Only ID is set if the replica is not open
 // yet, and nothing about its log or membership if it is offline.
 type Replica struct {
 	ID seglog.ReplicaID `json:"id"`
@@ -51,7 +51,7 @@ type Replica struct {
 	MembersIndex seglog.Index       `json:"members_index"`
 }
 
-// CommitsRequest is the request of callCommitsBeyond.
+// CommitsRequest is the request of peercall.CommitsBeyond.
 type CommitsRequest struct {
 	// Offsets are the partitions of __consumer_offsets to read.
 	Offsets []int32        `json:"offsets"`
