@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/oncemq/oncemq/internal/cluster/admin"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
@@ -14,6 +15,7 @@ import (
 // serverNode adapts a node to request.Node.
 type serverNode struct {
 	*node.Node
+	*admin.Admin
 	dir string // the data directory, absolute
 }
 

@@ -6,10 +6,12 @@ import (
 	"fmt"
 	"net"
 	"path/filepath"
+	"sync"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/cluster/admin"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
@@ -53,9 +55,12 @@ type Core struct {
 
 	aborted context.Context // canceled by Abort
 	abort   context.CancelFunc
+
+	mover     sync.WaitGroup
+	stopMover context.CancelFunc
 }
 
-// OpenCore opens the node, waiting as node.Open does, and starts its group coordinator. Clients are
+// OpenCore opens the node, waiting as node.Open does, and starts its mover and group coordinator. Clients are
 // not served before Serve. The caller must call Close.
 func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) {
 	env.Logger = loglimit.Bound(env.Logger)
@@ -90,9 +95,17 @@ func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) 
 	}
 	c := &Core{Node: n}
 	c.aborted, c.abort = context.WithCancel(context.Background())
+	operator := admin.New(n, admin.Config{
+		PeerAddress: cfg.Node.PeerAddress, Settings: cfg.Node.Settings, Random: env.Random, Logger: env.Logger,
+	})
+	var moving context.Context
+	moving, c.stopMover = context.WithCancel(context.WithoutCancel(ctx))
+	if cfg.Node.PeerListener != nil {
+		c.mover.Go(func() { operator.RunMover(moving) })
+	}
 	c.Groups = coordinator.New(groupsConfig(cfg.Node.Settings), groupsNode{n}, env.Random, env.Logger, env.Clock.Now)
 	c.Groups.Start()
-	c.Server, err = server.New(cfg.serverConfig(n, env.Random), serverNode{Node: n, dir: dir}, c.Groups, env.Logger, env.Clock.Now)
+	c.Server, err = server.New(cfg.serverConfig(n, env.Random), serverNode{Node: n, Admin: operator, dir: dir}, c.Groups, env.Logger, env.Clock.Now)
 	if err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
@@ -134,8 +147,10 @@ func (c *Core) Abort() {
 	c.Server.Abort()
 }
 
-// Close closes the group coordinator and then the node. Serve must have returned.
+// Close closes the group coordinator, the mover and then the node. Serve must have returned.
 func (c *Core) Close() error {
 	c.Groups.Close()
+	c.stopMover()
+	c.mover.Wait()
 	return c.Node.Close()
 }

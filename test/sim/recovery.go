@@ -45,12 +45,12 @@ var recoveryBugs = []testedBug{
 	{"recovery: a plan of an old revision is accepted", recoveryFile, []edit{
 		{"p.Revision != s.Revision || ", ""},
 	}, "TestForceNeedsCurrentRevision"},
-	{"recovery: the oldest survivor goes on", nodeDir + "recover_decide.go", []edit{
+	{"recovery: the oldest survivor goes on", "internal/cluster/admin/recover_decide.go", []edit{
 		{"slices.MaxFunc(replicas,", "slices.MinFunc(replicas,"},
-	}, "TestRecoverChoosesNewestSurvivor"},
-	{"recovery: an offline survivor is ignored", nodeDir + "recover_decide.go", []edit{
+	}, nodeDir + "TestRecoverChoosesNewestSurvivor"},
+	{"recovery: an offline survivor is ignored", "internal/cluster/admin/recover_decide.go", []edit{
 		{"case offline >= 0:", "case offline >= len(replicas):"},
-	}, "TestRecoverLeavesOfflineSurvivorAlone"},
+	}, nodeDir + "TestRecoverLeavesOfflineSurvivorAlone"},
 	{"recovery: a node with newer metadata rejoins", nodeDir + "forced.go", []edit{
 		{"return err != nil || newer", "return err != nil"},
 	}, "TestRecoveredMetadataAdmitsOnlyOlderSurvivors"},

@@ -115,7 +115,7 @@ func claimedNode(view *metadata.View, a bootstrap.Application) (int32, error) {
 // replacement returns the command that gives a silent node the applicant's disk. The empty disk may
 // be an unmounted volume, so only intact replicas count toward the majorities that must remain.
 func (n *Node) replacement(ctx context.Context, view *metadata.View, claimed metadata.Node, a bootstrap.Application) (metadata.Command, error) {
-	running, err := n.runningNodes(ctx)
+	running, err := n.RunningNodes(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -168,31 +168,10 @@ func (n *Node) findFaults(ctx context.Context, view *metadata.View, except int32
 	return down, faulty
 }
 
-// runningNodes returns this node, its connected peers and theirs. It asks each peer anew.
-func (n *Node) runningNodes(ctx context.Context) (map[int32]bool, error) {
-	nodes := n.peerList()
-	statuses, errs := make([]peerStatus, len(nodes)), make([]error, len(nodes))
-	running := map[int32]bool{n.NodeID(): true}
-	var calls sync.WaitGroup
-	for i, node := range nodes {
-		if n.Up(int32(node.ID)) {
-			running[int32(node.ID)] = true
-			calls.Go(func() { statuses[i], errs[i] = n.fetchStatus(ctx, node.ID, 0) })
-		}
-	}
-	calls.Wait()
-	for _, status := range statuses {
-		for _, node := range status.Connected {
-			running[int32(node)] = true
-		}
-	}
-	return running, cmp.Or(errs...)
-}
-
 // commitAdmission proposes a JoinNode or a ReplaceDisk.
 func (n *Node) commitAdmission(ctx context.Context, command metadata.Command) error {
 	if replace, ok := command.(*metadata.ReplaceDisk); ok {
-		if err := n.inheritSettings(ctx, replace.Node); err != nil {
+		if err := n.InheritSettings(ctx, replace.Node); err != nil {
 			return err
 		}
 	}

@@ -27,12 +27,12 @@ func (n *Node) retireIfNotVoting(ctx context.Context, view *metadata.View, node 
 	if err := view.CheckReplacement(node, down, faulty, unreported); err != nil {
 		return err
 	}
-	r := &recovery{view: view, replicas: map[metadata.PartitionID][]survey.Replica{}}
+	r := survey.NewResult(view)
 	for _, other := range view.Nodes() {
 		if other.ID == node || other.State == metadata.NodeRemoved || slices.Contains(down, other.ID) {
 			continue
 		}
-		if err := n.surveyNode(ctx, r, other.ID, n.metadata.Applied()); err != nil {
+		if err := r.Add(ctx, n, other.ID, n.metadata.Applied()); err != nil {
 			return view.CheckReplacement(node, down, faulty, nil)
 		}
 	}
@@ -41,8 +41,8 @@ func (n *Node) retireIfNotVoting(ctx context.Context, view *metadata.View, node 
 		if id == metadata.MetadataGroup { // its majority has just confirmed the metadata
 			return unreported(id, p) && !n.metadata.Membership().Votes(own)
 		}
-		members := survey.NewestMembers(p, r.replicas[id])
-		return unreported(id, p) && !members.Votes(own) && members.HasMajority(r.replicas[id], leaders.Fault.Intact)
+		members := survey.NewestMembers(p, r.Replicas[id])
+		return unreported(id, p) && !members.Votes(own) && members.HasMajority(r.Replicas[id], leaders.Fault.Intact)
 	})
 	if err == nil {
 		err = n.retireSurveyedDisk(ctx, view, node)

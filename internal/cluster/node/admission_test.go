@@ -52,7 +52,7 @@ func (c *testCluster) launch(fs vfs.FS, flags Config) *starting {
 	}
 	go func() {
 		defer close(s.done)
-		s.node, s.err = Open(ctx, e, cfg)
+		s.node, s.err = openWithMover(ctx, e, cfg)
 	}()
 	return s
 }

@@ -91,7 +91,7 @@ func (n *Node) assignPending(t NewTopic, first int) ([][]int32, error) {
 		for _, replicas := range partitions {
 			added.Add(replicas, 1)
 		}
-		full, err := n.checkPartitionLimits(loads, added)
+		full, err := n.CheckPartitionLimits(loads, added)
 		if err != nil && t.Assignment == nil && len(candidates) > int(n.replication(t)) {
 			candidates = slices.DeleteFunc(candidates, func(b metadata.Broker) bool { return b.ID == full })
 			continue
@@ -121,11 +121,11 @@ func (n *Node) assign(t NewTopic, candidates []metadata.Broker, loads metadata.L
 	return metadata.Assign(candidates, loads, t.Partitions, replication)
 }
 
-// checkPartitionLimits returns the first node whose partition limit the added replicas would
+// CheckPartitionLimits returns the first node whose partition limit the added replicas would
 // exceed, and the error.
-func (n *Node) checkPartitionLimits(loads, added metadata.Loads) (node int32, err error) {
+func (n *Node) CheckPartitionLimits(loads, added metadata.Loads) (node int32, err error) {
 	for _, node := range slices.Sorted(maps.Keys(added)) {
-		limit := n.partitionsMax(node)
+		limit := n.PartitionsMax(node)
 		if free := max(limit-loads[node].Replicas, 0); limit > 0 && added[node].Replicas > free {
 			return node, partitionLimitError(node, added[node].Replicas, free)
 		}
@@ -133,9 +133,9 @@ func (n *Node) checkPartitionLimits(loads, added metadata.Loads) (node int32, er
 	return 0, nil
 }
 
-// partitionsMax returns a node's partition limit. A peer's is the one that it last reported, even
+// PartitionsMax returns a node's partition limit. A peer's is the one that it last reported, even
 // if it is down, or 0 if it has reported none.
-func (n *Node) partitionsMax(node int32) int {
+func (n *Node) PartitionsMax(node int32) int {
 	if node == n.NodeID() {
 		return n.cfg.PartitionsMax
 	}

@@ -103,7 +103,7 @@ func (c *testCluster) start(i int) error {
 	}
 	ctx, cancel := context.WithTimeout(c.t.Context(), time.Minute)
 	defer cancel()
-	n, err := Open(ctx, e, cfg)
+	n, err := openWithMover(ctx, e, cfg)
 	c.set(i, n)
 	return err
 }

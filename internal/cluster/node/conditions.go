@@ -76,7 +76,7 @@ func (n *Node) watchReads() {
 // announceStatus makes the peers read this node's status at once, and then return the leaderships
 // that it prefers.
 func (n *Node) announceStatus() {
-	for _, p := range n.peerList() {
+	for _, p := range n.Peers() {
 		n.cluster.transport.Notify(p.ID, notifyStatusChanged, nil)
 	}
 }

@@ -62,7 +62,7 @@ func (m *movingPartition) follow(message string) (commands string) {
 			if node, err := strconv.Atoi(recovery[2]); err == nil {
 				arguments.Keep = []adminapi.KeptReplica{{Topic: "payments", Node: int32(node)}}
 			}
-			r, err := m.current().Recover(m.t.Context(), arguments)
+			r, err := adminOf(m.current()).Recover(m.t.Context(), arguments)
 			if err != nil || r.Count != 1 {
 				m.t.Fatalf("%s = %+v, %v, want one partition", recovery[0], r, err)
 			}
@@ -94,7 +94,7 @@ func (m *movingPartition) wantFollowed(message, commands string) {
 func (m *movingPartition) statusAdvice() (text string) {
 	m.t.Helper()
 	eventually(m.t, "the status names a command", func() bool {
-		s, err := m.current().Status(m.t.Context(), adminapi.StatusArguments{Listed: 1})
+		s, err := adminOf(m.current()).Status(m.t.Context(), adminapi.StatusArguments{Listed: 1})
 		if err == nil && len(s.Partitions) > 0 {
 			text = s.Partitions[0].WaitsFor
 		}
@@ -261,11 +261,11 @@ func TestKeepFreesPartitionThatCannotRepairItself(t *testing.T) {
 		c.produce(1)
 
 		keep := adminapi.RecoverArguments{Keep: []adminapi.KeptReplica{{Topic: "payments", Node: 2}}}
-		if r, err := c.nodes[0].Recover(t.Context(), keep); err != nil || r.Count != 0 {
+		if r, err := adminOf(c.nodes[0]).Recover(t.Context(), keep); err != nil || r.Count != 0 {
 			t.Errorf("Recover of an intact partition = %+v, %v, want no change", r, err)
 		}
 		keep.Keep[0].Node = 3
-		_, err := c.nodes[0].Recover(t.Context(), keep)
+		_, err := adminOf(c.nodes[0]).Recover(t.Context(), keep)
 		wantErrorText(t, err, metadata.ErrCannotRecover, "node 3 has no surviving replica")
 	})
 }
@@ -401,7 +401,7 @@ func TestRecoverFromLossInJointConfiguration(t *testing.T) {
 			t.Fatal(err)
 		}
 		m.mustRestart(leader, replaced)
-		if _, err := m.nodes[leader].Recover(t.Context(), lose(int32(second+1))); err != nil {
+		if _, err := adminOf(m.nodes[leader]).Recover(t.Context(), lose(int32(second+1))); err != nil {
 			t.Fatal(err)
 		}
 		m.returnEmpty(second)

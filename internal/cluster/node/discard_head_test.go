@@ -52,7 +52,7 @@ func TestNodeIsDecommissionedAfterAcceptLoss(t *testing.T) {
 		mustSucceed(t, err)
 		l.mustStartAt(0, l.founders[0]) // tolerates the exit after the removal
 		l.mustStartAt(3, "node4:9192", l.founders...)
-		mustSucceed(t, l.nodes[1].SetNodeState(t.Context(), 1, metadata.NodeDecommissioning))
+		mustSucceed(t, adminOf(l.nodes[1]).ChangeNodeState(t.Context(), 1, "", metadata.NodeDecommissioning))
 		eventually(t, "node 1 is removed", func() bool {
 			node, _ := l.nodes[1].Topics().Node(1)
 			return node.State == metadata.NodeRemoved

@@ -366,7 +366,7 @@ func TestDiscardWALAfterClusterHasShrunk(t *testing.T) {
 		second := c.launch(memfs.New(), Config{PeerAddress: "node2:9192", Join: c.founders})
 		second.wantNode(2)
 		second.stop()
-		if err := n.SetNodeState(t.Context(), 2, metadata.NodeDecommissioning); err != nil {
+		if err := adminOf(n).ChangeNodeState(t.Context(), 2, "", metadata.NodeDecommissioning); err != nil {
 			t.Fatal(err)
 		}
 		eventually(t, "node 2 is removed", func() bool { return len(n.Brokers()) == 1 })

@@ -35,7 +35,7 @@ func (n *Node) compare(node transport.NodeID, status peerStatus) Drift {
 
 func (n *Node) drift() []Drift {
 	all := []Drift{{Node: n.NodeID()}}
-	for _, p := range n.peerList() {
+	for _, p := range n.Peers() {
 		if status, ok := n.peers.recent(p.ID); ok {
 			all = append(all, n.compare(p.ID, status))
 		}
@@ -72,7 +72,7 @@ func (n *Node) logDifferences(before Drift, node transport.NodeID, status peerSt
 func (n *Node) ClusterTime() time.Time {
 	own := n.env.Clock.Now()
 	clocks := []int64{own.UnixMilli()}
-	for _, p := range n.peerList() {
+	for _, p := range n.Peers() {
 		if status, ok := n.peers.recent(p.ID); ok {
 			clocks = append(clocks, status.clock().UnixMilli())
 		}

@@ -100,7 +100,7 @@ func (n *Node) awaitPeers(ctx context.Context, saved datadir.PeersRecord) error 
 	t := n.cluster.transport
 	_, err := n.pass(ctx, "waiting for the peers", t.Answered(), func(waited time.Duration) (standing.Evidence, error) {
 		polled := standing.Polled{For: waited, Unused: !n.dir.State.HasReplica(metadataGroup)}
-		for _, p := range n.peerList() {
+		for _, p := range n.Peers() {
 			answer := t.Answer(p.ID)
 			if answer == standing.Silent && saved.Peer(p.ID).WasGone(n.env.Clock.Now()) {
 				answer = standing.Gone

@@ -173,7 +173,7 @@ func (n *Node) reportFaults() {
 		clear(f.informed)
 		n.leaders.SetFaults(uint32(n.NodeID()), found)
 	}
-	for _, p := range n.peerList() {
+	for _, p := range n.Peers() {
 		if !f.informed[p.ID] && n.cluster.transport.Connected(p.ID) {
 			f.informed[p.ID] = n.cluster.transport.Notify(p.ID, notifyFaults, found.AppendTo(nil))
 		}

@@ -51,7 +51,7 @@ func (n *Node) connectedSkippedNode(ctx context.Context, ready []transport.NodeI
 	if len(ready) == len(n.dir.Identity.Peers()) {
 		return 0
 	}
-	running, err := n.runningNodes(ctx)
+	running, err := n.RunningNodes(ctx)
 	for _, p := range n.dir.Identity.Peers() {
 		if !slices.Contains(ready, transport.NodeID(p.Node)) && (err != nil || running[int32(p.Node)]) {
 			return int32(p.Node)

@@ -1,12 +1,14 @@
 package node
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/admin"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/offline"
@@ -83,4 +85,22 @@ func replayedDir(t *testing.T, fs vfs.FS, boot byte) *datadir.Dir {
 	_, err = d.State.ReplayWAL(d.GroupDir)
 	mustSucceed(t, err)
 	return d
+}
+
+func adminOf(n *Node) *admin.Admin { return adminThrough(n, n) }
+
+// adminThrough returns an Admin that sees n through a wrapper.
+func adminThrough(wrapper admin.Node, n *Node) *admin.Admin {
+	return admin.New(wrapper, admin.Config{
+		PeerAddress: n.cfg.PeerAddress, Settings: n.cfg.Settings, Random: n.env.Random, Logger: n.env.Logger,
+	})
+}
+
+// openWithMover opens a node and runs its mover, as a broker does.
+func openWithMover(ctx context.Context, env Env, cfg Config) (*Node, error) {
+	n, err := Open(ctx, env, cfg)
+	if err == nil && cfg.PeerListener != nil {
+		n.tasks.Go(func() { adminOf(n).RunMover(n.running) })
+	}
+	return n, err
 }

@@ -114,7 +114,9 @@ func TestForkOfOneDirectoryIsRecovered(t *testing.T) {
 		if brokers := drill.nodes[0].Brokers(); len(brokers) != 1 || brokers[0].ID != 1 {
 			t.Errorf("brokers of the fork = %+v, want only node 1", brokers)
 		}
-		if nodes := drill.nodes[0].describeNodes(drill.nodes[0].Topics(), nil); nodes[0].Address == "" || nodes[1].Address != "" {
+		status, err := adminOf(drill.nodes[0]).Status(t.Context(), adminapi.StatusArguments{})
+		mustSucceed(t, err)
+		if nodes := status.Nodes; nodes[0].Address == "" || nodes[1].Address != "" {
 			t.Errorf("nodes of the fork = %+v, want a client address only for node 1", nodes)
 		}
 		second := drill.launch(memfs.New(), Config{PeerAddress: drill.founders[1], Join: drill.founders[:1], NodeID: 2})

@@ -67,7 +67,7 @@ func (n *Node) gossip() {
 // sync when it reconnects.
 func (n *Node) sendLeaderUpdates() {
 	changes, needFullSync := n.leaders.TakeUnsent()
-	for _, p := range n.peerList() {
+	for _, p := range n.Peers() {
 		node := uint32(p.ID)
 		if !n.cluster.transport.Connected(p.ID) {
 			continue

@@ -21,7 +21,7 @@ const gossipRelayInterval = time.Second
 // relayRows exchanges rows with the disconnected peers until the node is closed.
 func (n *Node) relayRows() {
 	workqueue.Repeat(n.running, gossipRelayInterval, nil, func() {
-		for _, p := range n.peerList() {
+		for _, p := range n.Peers() {
 			if via, ok := n.relayFor(p.ID); ok {
 				route := binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(nil, uint32(n.NodeID())), uint32(p.ID))
 				n.sendRows(via, notifyRelayedLeaders, route, n.leaders.LocalRows())

@@ -291,7 +291,7 @@ func (l *ledger) moveReplicas(what string, places ...int) {
 	eventually(l.t, fmt.Sprint(what, ": a move to ", nodes), func() bool {
 		p, _ := n.Topics().Placement(id)
 		move := metadata.Move{PartitionID: id, Nodes: nodes, Revision: p.Revision, Pinned: true}
-		return n.Reassign(l.t.Context(), []metadata.Move{move}) == nil
+		return adminOf(n).Reassign(l.t.Context(), []metadata.Move{move}) == nil
 	})
 	eventually(l.t, fmt.Sprint(what, ": the replicas are on ", nodes), func() bool {
 		p, _ := n.Topics().Placement(id)
@@ -669,7 +669,7 @@ func TestRecoverLeavesOrdinaryPartition(t *testing.T) {
 			_, err := l.recoverMetadata(2, 1, 2)
 			mustSucceed(t, err)
 			mustSucceed(t, l.start(2))
-			r, err := l.nodes[2].Recover(t.Context(), lose(1, 2))
+			r, err := adminOf(l.nodes[2]).Recover(t.Context(), lose(1, 2))
 			mustSucceed(t, err)
 			row := r.Partitions[slices.IndexFunc(r.Partitions, func(p adminapi.RecoveredPartition) bool { return p.Topic == "payments" })]
 			loss := namedLoss{what: fault.name, groups: map[string]batch.Offset{}}
@@ -703,7 +703,7 @@ func TestInterruptedAcceptLossOnKeptSurvivor(t *testing.T) {
 			corruptBatch(t, m.fs[1], topic, 1)
 			corruptBatch(t, m.fs[2], topic, 1)
 			m.mustRestart(0, 1, 2)
-			r, err := m.nodes[0].Recover(t.Context(), adminapi.RecoverArguments{Keep: []adminapi.KeptReplica{{Topic: "payments", Node: 2}}})
+			r, err := adminOf(m.nodes[0]).Recover(t.Context(), adminapi.RecoverArguments{Keep: []adminapi.KeptReplica{{Topic: "payments", Node: 2}}})
 			if err != nil || r.Count != 1 {
 				t.Fatalf("round %d: Recover = %+v, %v, want one partition", round, r, err)
 			}

@@ -64,7 +64,7 @@ func (n *Node) openMetadata(ctx context.Context) error {
 
 func (n *Node) newClient(t metaclient.Transport) *metaclient.Client {
 	return metaclient.New(metaclient.Config{
-		Self: transport.NodeID(n.NodeID()), Transport: t, Peers: n.peerList, Running: n.running, Tasks: &n.tasks,
+		Self: transport.NodeID(n.NodeID()), Transport: t, Peers: n.Peers, Running: n.running, Tasks: &n.tasks,
 	})
 }
 

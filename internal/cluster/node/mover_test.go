@@ -38,7 +38,7 @@ func TestJoinBalancesAndDecommissionEmpties(t *testing.T) {
 		defer c.stopAll()
 		n := c.nodes[0]
 		c.create(0, newTopic("payments", 4, 3))
-		if err := n.SetNodeState(t.Context(), 3, metadata.NodeDecommissioning); !errors.Is(err, metadata.ErrInvalidReplication) {
+		if err := adminOf(n).ChangeNodeState(t.Context(), 3, "", metadata.NodeDecommissioning); !errors.Is(err, metadata.ErrInvalidReplication) {
 			t.Fatalf("decommission below the replication factor: %v", err)
 		}
 		fourth := c.launch(memfs.New(), Config{PeerAddress: "node4:9192", Join: c.founders})
@@ -47,7 +47,7 @@ func TestJoinBalancesAndDecommissionEmpties(t *testing.T) {
 		awaitReplicas(t, n, 3, 3, 3, 3)
 
 		c.kill(2) // a dead node can be decommissioned
-		if err := n.SetNodeState(t.Context(), 3, metadata.NodeDecommissioning); err != nil {
+		if err := adminOf(n).ChangeNodeState(t.Context(), 3, "", metadata.NodeDecommissioning); err != nil {
 			t.Fatal(err)
 		}
 		awaitReplicas(t, n, 4, 4, 0, 4)
@@ -106,7 +106,7 @@ func TestBalanceOffLeavesNewNodeEmpty(t *testing.T) {
 			return ok && !node.AwaitsBalancing
 		})
 		awaitReplicas(t, n, 2, 0)
-		if _, err := n.Rebalance(t.Context(), adminapi.RebalanceArguments{}); err != nil {
+		if _, err := adminOf(n).Rebalance(t.Context(), adminapi.RebalanceArguments{}); err != nil {
 			t.Fatal(err)
 		}
 		awaitReplicas(t, n, 1, 1)
@@ -120,12 +120,12 @@ func TestRebalanceMovesPinnedPartitionsOnRequest(t *testing.T) {
 		n, topic := c.nodes[0], c.create(0, NewTopic{Name: "payments", Assignment: [][]int32{{1}, {1}}})
 		for i := range int32(2) {
 			pin := metadata.Move{PartitionID: metadata.PartitionID{Topic: topic.ID, Partition: i}, Nodes: []int32{1}, Pinned: true}
-			if err := n.Reassign(t.Context(), []metadata.Move{pin}); err != nil {
+			if err := adminOf(n).Reassign(t.Context(), []metadata.Move{pin}); err != nil {
 				t.Fatal(err)
 			}
 		}
 		for want, include := range []bool{false, true} {
-			if moves, err := n.Rebalance(t.Context(), adminapi.RebalanceArguments{IncludePinned: include}); err != nil || len(moves) != want {
+			if moves, err := adminOf(n).Rebalance(t.Context(), adminapi.RebalanceArguments{IncludePinned: include}); err != nil || len(moves) != want {
 				t.Errorf("IncludePinned = %t: moves %v, %v, want %d", include, moves, err, want)
 			}
 		}
@@ -138,7 +138,7 @@ func TestLowerFactorRemovesCorruptReplica(t *testing.T) {
 	runCorruptible(t, func(t *testing.T, c *corruptible) {
 		c.corruptLeader(c.restartUnpatchable(), 0)
 		c.awaitFaults(nil, []int32{1})
-		moves, err := c.nodes[1].PlanReplicationFactor(c.awaitTopic(1, "payments"), 1)
+		moves, err := adminOf(c.nodes[1]).PlanReplicationFactor(c.awaitTopic(1, "payments"), 1)
 		if err != nil || len(moves) != 1 || !slices.Equal(moves[0].Nodes, []int32{2}) {
 			t.Errorf("moves = %+v, %v, want one to node 2", moves, err)
 		}
@@ -150,7 +150,7 @@ func TestBalanceAlwaysNeedsNoJoin(t *testing.T) {
 		c := startClusterWith(t, 2, func(cfg *Config) { cfg.Settings.ReplicaBalance = settings.BalanceAlways })
 		defer c.stopAll()
 		c.create(0, NewTopic{Name: "payments", Assignment: [][]int32{{1}, {1}}})
-		advance(replicaBalanceInterval)
+		advance(5 * time.Minute) // the interval of replica.balance=always
 		awaitReplicas(t, c.nodes[0], 1, 1)
 	})
 }
@@ -162,7 +162,7 @@ func TestReplicasLeaveOnlyDeadNodes(t *testing.T) {
 		defer c.stopAll()
 		c.create(0, NewTopic{Name: "payments", Assignment: [][]int32{{1, 2, 3}}})
 		c.kill(2)
-		advance(dead - 2*moverInterval)
+		advance(dead - 2*time.Second)
 		if topic, _ := c.nodes[0].Topics().ByName("payments"); isMoving(topic) || len(topic.Partitions[0].Replicas) != 3 {
 			t.Fatalf("replicas %v before node.dead.ms", topic.Partitions[0].Replicas)
 		}
@@ -188,7 +188,7 @@ func TestEvacuatedNodeIsRefilledWhenItReturns(t *testing.T) {
 func awaitObstacle(t *testing.T, n *Node, node int32, text string) {
 	t.Helper()
 	eventually(t, "a wait for "+text, func() bool {
-		s, err := n.Status(t.Context(), adminapi.StatusArguments{})
+		s, err := adminOf(n).Status(t.Context(), adminapi.StatusArguments{})
 		return err == nil && strings.Contains(s.Nodes[node-1].WaitsFor, text)
 	})
 }
@@ -202,7 +202,7 @@ func TestDecommissionPassesOverSuccessorThatIsDown(t *testing.T) {
 		fourth := c.launch(memfs.New(), Config{PeerAddress: "node4:9192", Join: c.founders})
 		fourth.wantNode(4)
 		fourth.stop()
-		if err := n.SetNodeState(t.Context(), 3, metadata.NodeDecommissioning); err != nil {
+		if err := adminOf(n).ChangeNodeState(t.Context(), 3, "", metadata.NodeDecommissioning); err != nil {
 			t.Fatal(err)
 		}
 		awaitObstacle(t, n, 3, "node 4 to come up")
@@ -222,7 +222,7 @@ func TestDecommissionWithoutRoomSaysWhy(t *testing.T) {
 		c.startAll()
 		c.create(0, newTopic("payments", 3, 1))
 		advance(2 * statusInterval) // the nodes report their limits
-		if err := c.nodes[0].SetNodeState(t.Context(), 3, metadata.NodeDecommissioning); err != nil {
+		if err := adminOf(c.nodes[0]).ChangeNodeState(t.Context(), 3, "", metadata.NodeDecommissioning); err != nil {
 			t.Fatal(err)
 		}
 		awaitObstacle(t, c.nodes[0], 3, "a spare node for 1 of its replicas")
@@ -238,7 +238,7 @@ func TestDrainedNodeLeadsNothing(t *testing.T) {
 		defer c.stopAll()
 		topic := c.create(0, NewTopic{Name: "payments", Assignment: [][]int32{{2, 1, 3}}})
 		setState := func(state metadata.NodeState) {
-			if err := c.nodes[0].SetNodeState(t.Context(), 2, state); err != nil {
+			if err := adminOf(c.nodes[0]).ChangeNodeState(t.Context(), 2, "", state); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -269,7 +269,7 @@ func TestLastActiveNodeCannotBeDrained(t *testing.T) {
 		c := startCluster(t, 3)
 		defer c.stopAll()
 		for i, want := range []error{nil, nil, metadata.ErrConflict} {
-			if err := c.nodes[2].SetNodeState(t.Context(), int32(i+1), metadata.NodeDrained); !errors.Is(err, want) {
+			if err := adminOf(c.nodes[2]).ChangeNodeState(t.Context(), int32(i+1), "", metadata.NodeDrained); !errors.Is(err, want) {
 				t.Fatalf("drain of node %d = %v, want %v", i+1, err, want)
 			}
 		}
@@ -292,7 +292,7 @@ func TestReelectedLeaderForgetsItsOldISR(t *testing.T) {
 		for range 3 {
 			for _, state := range []metadata.NodeState{metadata.NodeDrained, metadata.NodeActive} {
 				advance(2 * loglimit.Interval)
-				if err := c.nodes[0].SetNodeState(t.Context(), 1, state); err != nil {
+				if err := adminOf(c.nodes[0]).ChangeNodeState(t.Context(), 1, "", state); err != nil {
 					t.Fatal(err)
 				}
 				eventually(t, "leadership follows the state", func() bool { return (c.leader(topic, 0) == 0) == (state == metadata.NodeActive) })
@@ -320,4 +320,8 @@ func TestVersion2CommandStaysOutOfVersion1Log(t *testing.T) {
 			}
 		}
 	})
+}
+
+func isMoving(t *metadata.Topic) bool {
+	return slices.ContainsFunc(t.Partitions, func(p metadata.Partition) bool { return !p.Settled() })
 }

@@ -22,7 +22,7 @@ func TestMovesMakeNoWriteWaitForTimer(t *testing.T) {
 		// The leader leaves, is exchanged, stays while a follower is exchanged, and stays alone.
 		for _, nodes := range [][]int32{{2, 3}, {1}, {2, 3}, {2, 1}, {2}, {1, 2, 3}} {
 			move := metadata.Move{PartitionID: id, Revision: placement().Revision, Nodes: nodes}
-			if err := w.nodes[0].Reassign(t.Context(), []metadata.Move{move}); err != nil {
+			if err := adminOf(w.nodes[0]).Reassign(t.Context(), []metadata.Move{move}); err != nil {
 				t.Fatal(err)
 			}
 			acked, ackedAt := w.acked[0].Load(), time.Now()

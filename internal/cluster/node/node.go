@@ -260,7 +260,6 @@ func (n *Node) open(ctx context.Context) error {
 	if n.cluster.multiNode() {
 		n.tasks.Go(func() { workqueue.Repeat(n.running, eventlog.CheckInterval, nil, n.events.Leaders.Check) })
 		n.tasks.Go(n.followNodeState)
-		n.tasks.Go(n.runMover)
 	}
 	n.tasks.Go(func() {
 		workqueue.Repeat(n.running, n.cfg.Settings.RetentionInterval, n.retentionRequested, n.applyRetention)
@@ -449,3 +448,9 @@ func (n *Node) ClusterID() string { return n.dir.ClusterID() }
 // and remove the files of deleted topics, in parallel with the flushers. A replica queues at most two
 // jobs, and the removal one. The next start finds the work of those that Close drops.
 const backgroundWorkers = 4
+
+// Events returns the operator log, which does not block and summarizes bursts.
+func (n *Node) Events() *slog.Logger { return n.events.Logger }
+
+// Leaders returns what this node knows about the leaders and the faulty replicas of all partitions.
+func (n *Node) Leaders() *leaders.Table { return n.leaders }

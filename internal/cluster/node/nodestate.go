@@ -1,9 +1,14 @@
 package node
 
 import (
+	"time"
+
 	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 )
+
+// nodeStateInterval is how often a node looks whether an operator has drained it.
+const nodeStateInterval = time.Second
 
 // avoidsLeadership reports whether an operator has drained a node or is decommissioning it.
 func (n *Node) avoidsLeadership(node int32) bool {
@@ -15,7 +20,7 @@ func (n *Node) avoidsLeadership(node int32) bool {
 // is closed.
 func (n *Node) followNodeState() {
 	round := 0
-	workqueue.Repeat(n.running, moverInterval, nil, func() {
+	workqueue.Repeat(n.running, nodeStateInterval, nil, func() {
 		drained := n.avoidsLeadership(n.NodeID())
 		switch was := n.drained.Swap(drained); {
 		case drained && !was:

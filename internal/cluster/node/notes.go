@@ -64,9 +64,9 @@ func repeatWhileUnknown(ctx context.Context, change func(context.Context) error)
 	}
 }
 
-// inheritSettings lets the cluster inherit a node's longer retention. Call it before the node is
+// InheritSettings lets the cluster inherit a node's longer retention. Call it before the node is
 // removed or its disk replaced, which ends its own say in a poll.
-func (n *Node) inheritSettings(ctx context.Context, node int32) error {
+func (n *Node) InheritSettings(ctx context.Context, node int32) error {
 	view := n.Topics()
 	cluster := view.Settings(metadata.AllNodes)
 	before := settings.NotedExpiry(cluster)

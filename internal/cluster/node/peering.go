@@ -26,7 +26,7 @@ type cluster struct {
 	transport *transport.Transport
 	catchUp   *raftgroup.CatchUpBudget // of the partitions; nil until the transport has started
 	started   time.Time                // by the monotonic clock; see slowStart
-	// peers are the other nodes as the identity has them; see Node.peerList for the current ones.
+	// peers are the other nodes as the identity has them; see Node.Peers for the current ones.
 	peers []transport.Peer
 }
 

@@ -19,7 +19,7 @@ import (
 // may be older than those files, so it only adds to them. The transport keeps the newest disk and
 // address of each node.
 type roster struct {
-	current atomic.Pointer[[]transport.Peer] // see Node.peerList
+	current atomic.Pointer[[]transport.Peer] // see Node.Peers
 	changed chan struct{}                    // triggers savePeers; capacity 1
 
 	mu     sync.Mutex
@@ -29,9 +29,9 @@ type roster struct {
 	confirmed bool
 }
 
-// peerList returns the other nodes that were not removed, sorted by ID. It shows a change of the
+// Peers returns the other nodes that were not removed, sorted by ID. It shows a change of the
 // metadata before the View does. The caller must not modify the slice.
-func (n *Node) peerList() []transport.Peer {
+func (n *Node) Peers() []transport.Peer {
 	if list := n.roster.current.Load(); list != nil {
 		return *list
 	}
@@ -93,10 +93,10 @@ func (n *Node) followNodes() {
 	n.publishPeers(peers)
 }
 
-// publishPeers updates peerList and what depends on it, after the transport was given these peers.
+// publishPeers updates Peers and what depends on it, after the transport was given these peers.
 // roster.mu must be held once the metadata group is open.
 func (n *Node) publishPeers(peers []transport.Peer) {
-	r, before := &n.roster, n.peerList()
+	r, before := &n.roster, n.Peers()
 	var current []transport.Peer
 	r.listed = nil
 	for _, p := range slices.SortedFunc(slices.Values(peers), func(a, b transport.Peer) int { return cmp.Compare(a.ID, b.ID) }) {

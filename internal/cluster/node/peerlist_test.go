@@ -43,7 +43,7 @@ func (c *testCluster) startAt(i int, address string, seeds ...string) (fatal <-c
 	cfg.Host, cfg.Join, cfg.PeerAddress, cfg.PeerListener = fmt.Sprintf("kafka%d", i+1), seeds, address, c.net.Listen(address)
 	ctx, cancel := context.WithTimeout(c.t.Context(), time.Minute)
 	defer cancel()
-	n, err := Open(ctx, e, cfg)
+	n, err := openWithMover(ctx, e, cfg)
 	c.set(i, n)
 	return failed, err
 }
@@ -127,7 +127,7 @@ func (c *testCluster) wantRejectedStart(i int, address string, reason error, rem
 }
 
 func peerIDs(n *Node) (ids []transport.NodeID) {
-	for _, p := range n.peerList() {
+	for _, p := range n.Peers() {
 		ids = append(ids, p.ID)
 	}
 	return ids
@@ -318,7 +318,7 @@ func TestRetiredDiskIsRejected(t *testing.T) {
 		alone.Go(func() { // without a majority, it does not get beyond replaying its metadata
 			e, cfg := env(t, c.fs[3], 0), config
 			e.Dial, cfg.PeerAddress, cfg.PeerListener = c.net.Dialer(c.founders[3]), c.founders[3], c.net.Listen(c.founders[3])
-			if _, err := Open(ctx, e, cfg); !errors.Is(err, context.Canceled) {
+			if _, err := openWithMover(ctx, e, cfg); !errors.Is(err, context.Canceled) {
 				t.Errorf("node 4 without a majority: %v", err)
 			}
 		})

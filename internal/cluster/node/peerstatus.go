@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"encoding/json"
@@ -226,7 +227,7 @@ func (n *Node) serveStatus(ctx context.Context, body []byte) ([]byte, error) {
 	report := statusReport{Applied: n.metadata.Applied(), Clock: n.env.Clock.Now().UnixMilli(), Settings: n.cfg.Settings.Expiry()}
 	report.PartitionsMax, report.SlowStart = n.cfg.PartitionsMax, !n.ready.Load() && monotonic.Since(n.cluster.started) > slowStart
 	report.ReadsHung = n.reads.failing.Load() || n.reads.probation.Load()
-	for _, p := range n.peerList() {
+	for _, p := range n.Peers() {
 		if n.cluster.transport.Connected(p.ID) {
 			report.Connected = append(report.Connected, p.ID)
 		}
@@ -239,11 +240,41 @@ func (n *Node) relayFor(target transport.NodeID) (via transport.NodeID, ok bool)
 	if n.cluster.transport.Connected(target) {
 		return 0, false
 	}
-	for _, p := range n.peerList() {
+	for _, p := range n.Peers() {
 		status, recent := n.peers.recent(p.ID)
 		if recent && slices.Contains(status.Connected, target) && n.cluster.transport.Connected(p.ID) {
 			return p.ID, true
 		}
 	}
 	return 0, false
+}
+
+// Reachable reports whether this node or one of its peers is connected to a node.
+func (n *Node) Reachable(node int32) bool {
+	if n.Up(node) || !n.cluster.multiNode() {
+		return n.Up(node)
+	}
+	_, relayed := n.relayFor(transport.NodeID(node))
+	return relayed
+}
+
+// RunningNodes returns this node, its connected peers and theirs. It asks each peer anew.
+func (n *Node) RunningNodes(ctx context.Context) (map[int32]bool, error) {
+	nodes := n.Peers()
+	statuses, errs := make([]peerStatus, len(nodes)), make([]error, len(nodes))
+	running := map[int32]bool{n.NodeID(): true}
+	var calls sync.WaitGroup
+	for i, node := range nodes {
+		if n.Up(int32(node.ID)) {
+			running[int32(node.ID)] = true
+			calls.Go(func() { statuses[i], errs[i] = n.fetchStatus(ctx, node.ID, 0) })
+		}
+	}
+	calls.Wait()
+	for _, status := range statuses {
+		for _, node := range status.Connected {
+			running[int32(node)] = true
+		}
+	}
+	return running, cmp.Or(errs...)
 }

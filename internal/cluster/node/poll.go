@@ -40,7 +40,7 @@ func (n *Node) takePoll(ctx context.Context) (*poll, error) {
 	p := &poll{self: n.NodeID(), voters: map[int32]voter{n.NodeID(): {now: n.env.Clock.Now()}}}
 	var mu sync.Mutex
 	var calls sync.WaitGroup
-	for _, other := range n.peerList() {
+	for _, other := range n.Peers() {
 		calls.Go(func() {
 			status, err := n.fetchStatus(ctx, other.ID, 0)
 			mu.Lock()
@@ -56,7 +56,7 @@ func (n *Node) takePoll(ctx context.Context) (*poll, error) {
 	}
 	p.view = n.Topics()
 	p.addSettings(p.self, n.cfg.Settings)
-	for _, other := range n.peerList() {
+	for _, other := range n.Peers() {
 		node := int32(other.ID)
 		v, responded := p.voters[node]
 		if !responded {

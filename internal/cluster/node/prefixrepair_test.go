@@ -202,7 +202,7 @@ func reassign(t testing.TB, n *Node, topic *metadata.Topic, nodes ...int32) {
 	id := metadata.PartitionID{Topic: topic.ID}
 	eventually(t, "a reassignment", func() bool {
 		p, _ := n.Topics().Placement(id)
-		return p.Settled() && n.Reassign(t.Context(), []metadata.Move{{PartitionID: id, Nodes: nodes, Revision: p.Revision, Pinned: true}}) == nil
+		return p.Settled() && adminOf(n).Reassign(t.Context(), []metadata.Move{{PartitionID: id, Nodes: nodes, Revision: p.Revision, Pinned: true}}) == nil
 	})
 }
 

@@ -46,10 +46,10 @@ func TestRecoverLeavesIntactOfflineReplicaAlone(t *testing.T) {
 			t.Errorf("the status advises to %s", remedy)
 		}
 		keep := adminapi.RecoverArguments{Keep: []adminapi.KeptReplica{{Topic: "payments", Node: 1}}}
-		if r, err := c.nodes[0].PlanRecovery(t.Context(), keep); err != nil || r.Count != 1 || !strings.Contains(r.Partitions[0].Remedy, "is corrupt") {
+		if r, err := adminOf(c.nodes[0]).PlanRecovery(t.Context(), keep); err != nil || r.Count != 1 || !strings.Contains(r.Partitions[0].Remedy, "is corrupt") {
 			t.Errorf("plan with --keep = %+v, %v, want a warning that the survivor is corrupt", r, err)
 		}
-		if r, err := c.nodes[0].Recover(t.Context(), lose()); err != nil || r.Blocked != 1 || r.Partitions[0].Node != 2 {
+		if r, err := adminOf(c.nodes[0]).Recover(t.Context(), lose()); err != nil || r.Blocked != 1 || r.Partitions[0].Node != 2 {
 			t.Fatalf("Recover = %+v, %v, want the partition blocked by node 2", r, err)
 		}
 		faults.Set()
@@ -73,12 +73,12 @@ func TestRepeatedRecoveryNamesGroupsAgain(t *testing.T) {
 		m.stop(2)
 		want := []adminapi.CommitBeyond{{Group: "billing", Topic: "payments", Committed: 5, NextOffset: 2}}
 		for _, forced := range []int{1, 0} {
-			if r, err := c.nodes[0].Recover(t.Context(), lose(3)); err != nil || r.Count != forced || !r.GroupsComplete || !slices.Equal(r.Groups, want) {
+			if r, err := adminOf(c.nodes[0]).Recover(t.Context(), lose(3)); err != nil || r.Count != forced || !r.GroupsComplete || !slices.Equal(r.Groups, want) {
 				t.Fatalf("Recover = %+v, %v, want %d partitions and the groups %+v", r, err, forced, want)
 			}
 		}
 		m.write() // a reset to the new end would skip this record
-		if r, err := c.nodes[0].Recover(t.Context(), lose(3)); err != nil || r.GroupsComplete || len(r.Groups) > 0 {
+		if r, err := adminOf(c.nodes[0]).Recover(t.Context(), lose(3)); err != nil || r.GroupsComplete || len(r.Groups) > 0 {
 			t.Fatalf("Recover after a write = %+v, %v, want no group, and the list marked as incomplete", r, err)
 		}
 	})

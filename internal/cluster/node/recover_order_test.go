@@ -179,7 +179,7 @@ func TestRecoveryReusesNoReplicaID(t *testing.T) {
 			}
 			topic := m.awaitTopic(0, "late")
 			m.id, m.written, m.producer = metadata.PartitionID{Topic: topic.ID}, 0, producerID(t, m.nodes[0])
-			if _, err := m.nodes[0].Recover(t.Context(), lose(lost...)); err != nil {
+			if _, err := adminOf(m.nodes[0]).Recover(t.Context(), lose(lost...)); err != nil {
 				t.Fatal(err)
 			}
 			m.write()

@@ -32,9 +32,9 @@ func (c *testCluster) recoverMetadata(i int, lost ...int32) (offline.MetadataRec
 func (c *testCluster) recoverOn(i int, want string, lost ...int32) {
 	c.t.Helper()
 	for _, execute := range []bool{false, true} {
-		run := c.nodes[i].PlanRecovery
+		run := adminOf(c.nodes[i]).PlanRecovery
 		if execute {
-			run = c.nodes[i].Recover
+			run = adminOf(c.nodes[i]).Recover
 		}
 		r, err := run(c.t.Context(), lose(lost...))
 		var rows []string
@@ -122,7 +122,7 @@ func TestRecoverFromTwoLostDisks(t *testing.T) {
 		if p := m.awaitTopic(0, "solo").Partitions[0]; !slices.Equal(p.Replicas, []int32{3}) {
 			t.Errorf("solo is on nodes %v, want it back on node 3", p.Replicas)
 		}
-		_, err = m.nodes[0].Recover(t.Context(), lose(2, 3))
+		_, err = adminOf(m.nodes[0]).Recover(t.Context(), lose(2, 3))
 		wantErrorText(t, err, metadata.ErrCannotRecover, "node 2 is connected")
 		m.stop(0)
 		m.write()
@@ -191,7 +191,7 @@ func TestRecoveryPlanCountsUncommittedRecordsAsLost(t *testing.T) {
 		}
 		m.restart(survivor)
 		synctest.Wait()
-		r, err := m.nodes[survivor].PlanRecovery(t.Context(), lose(lost...))
+		r, err := adminOf(m.nodes[survivor]).PlanRecovery(t.Context(), lose(lost...))
 		if err != nil || r.Count != 1 {
 			t.Fatalf("PlanRecovery = %+v, %v, want one partition", r, err)
 		}
@@ -259,9 +259,9 @@ func TestRecoverChoosesNewestSurvivor(t *testing.T) {
 		early := m.launch(m.fs[0], Config{PeerAddress: m.founders[0], Founders: m.founders})
 		m.restart(1)
 		m.set(0, early.wantNode(1))
-		_, err := m.nodes[0].Recover(m.t.Context(), lose(4))
+		_, err := adminOf(m.nodes[0]).Recover(m.t.Context(), lose(4))
 		wantErrorText(m.t, err, metadata.ErrCannotRecover, "node 5 does not respond")
-		r, err := m.nodes[0].Recover(m.t.Context(), lose(4, 5))
+		r, err := adminOf(m.nodes[0]).Recover(m.t.Context(), lose(4, 5))
 		if err != nil || r.Count != 1 || r.Partitions[0].Node != 2 || *r.Partitions[0].NextOffset != 2 {
 			m.t.Fatalf("Recover = %+v, %v, want node 2 to go on from offset 2", r, err)
 		}
@@ -272,7 +272,7 @@ func TestRecoverChoosesNewestSurvivor(t *testing.T) {
 		}
 		m.moveTo(2, 1, 3)
 		for _, node := range []int32{4, 5} {
-			if err := m.nodes[0].SetNodeState(m.t.Context(), node, metadata.NodeDecommissioning); err != nil {
+			if err := adminOf(m.nodes[0]).ChangeNodeState(m.t.Context(), node, "", metadata.NodeDecommissioning); err != nil {
 				m.t.Fatal(err)
 			}
 		}
@@ -307,7 +307,7 @@ func TestRecoveredMetadataAdmitsOnlyOlderSurvivors(t *testing.T) {
 			if members := m.nodes[1].metadata.Membership(); len(members.Voters)+len(members.Learners) != 1 {
 				m.t.Fatalf("metadata group = %x, want only the recovered node", members)
 			}
-			_, err := m.nodes[1].Recover(m.t.Context(), lose(3, 4, 5))
+			_, err := adminOf(m.nodes[1]).Recover(m.t.Context(), lose(3, 4, 5))
 			wantErrorText(m.t, err, metadata.ErrCannotRecover, "node 1 does not respond or does not follow")
 		})
 	}
@@ -327,16 +327,16 @@ func TestRecoverLeavesOfflineSurvivorAlone(t *testing.T) {
 			t.Fatal(err)
 		}
 		m.restart(0)
-		shown, err := m.nodes[0].PlanRecovery(t.Context(), lose(2, 3))
+		shown, err := adminOf(m.nodes[0]).PlanRecovery(t.Context(), lose(2, 3))
 		mustSucceed(t, err)
 		asShown := adminapi.RecoverArguments{Lost: shown.Lost, PlanID: shown.PlanID}
-		if r, err := m.nodes[0].Recover(t.Context(), asShown); err != nil || r.Count != 1 || r.Blocked != 1 {
+		if r, err := adminOf(m.nodes[0]).Recover(t.Context(), asShown); err != nil || r.Count != 1 || r.Blocked != 1 {
 			t.Fatalf("Recover = %+v, %v, want one blocked partition", r, err)
 		}
 		m.stop(0)
 		flip()
 		m.restart(0)
-		if r, err := m.nodes[0].Recover(t.Context(), asShown); !errors.Is(err, errPlanChanged) {
+		if r, err := adminOf(m.nodes[0]).Recover(t.Context(), asShown); !errors.Is(err, metadata.ErrCannotRecover) || !strings.Contains(err.Error(), "the plan has changed") {
 			t.Fatalf("Recover = %+v, %v, although the confirmed plan named no loss", r, err)
 		}
 		m.fs[1], m.fs[2] = memfs.New(), memfs.New()
@@ -357,7 +357,7 @@ func TestRecoveryPlanCountsNoOfflineReplicaTowardsMajority(t *testing.T) {
 		early := m.launch(m.fs[0], Config{PeerAddress: m.founders[0], Founders: m.founders})
 		m.restart(1)
 		m.set(0, early.wantNode(1))
-		if r, err := m.nodes[0].PlanRecovery(t.Context(), lose(3)); err != nil || r.Blocked != 1 || r.Partitions[0].Node != 2 {
+		if r, err := adminOf(m.nodes[0]).PlanRecovery(t.Context(), lose(3)); err != nil || r.Blocked != 1 || r.Partitions[0].Node != 2 {
 			t.Fatalf("PlanRecovery = %+v, %v, want the partition blocked by node 2", r, err)
 		}
 	})
@@ -418,7 +418,7 @@ func TestRecoverSurvivesEveryCrash(t *testing.T) {
 			if id := producerID(t, m.nodes[0]); id>>32 < m.producer>>32+batch.ProducerID(100_000) {
 				t.Fatalf("crash %d: producer ID %x has not jumped from %x", i, id, m.producer)
 			}
-			if _, err := m.nodes[0].Recover(t.Context(), lose(2, 3)); err != nil {
+			if _, err := adminOf(m.nodes[0]).Recover(t.Context(), lose(2, 3)); err != nil {
 				t.Fatalf("crash %d: %v", i, err)
 			}
 			m.write()

@@ -251,7 +251,7 @@ func (n *Node) replicaNodes(s *storedLog) (nodes []int32) {
 		placement, _ := n.Topics().Placement(s.partition())
 		return metadata.NodesOf(placement.Live)
 	}
-	for _, peer := range n.peerList() {
+	for _, peer := range n.Peers() {
 		nodes = append(nodes, int32(peer.ID))
 	}
 	return nodes

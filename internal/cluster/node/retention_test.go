@@ -195,7 +195,7 @@ func TestJoinedNodesDoNotOutvoteAStaticRetention(t *testing.T) {
 func TestDefaultDoesNotReplaceTheRetentionOfANodeThatIsGone(t *testing.T) {
 	t.Parallel()
 	decommission := func(t *testing.T, c *testCluster) {
-		if err := c.nodes[0].SetNodeState(t.Context(), 3, metadata.NodeDecommissioning); err != nil {
+		if err := adminOf(c.nodes[0]).ChangeNodeState(t.Context(), 3, "", metadata.NodeDecommissioning); err != nil {
 			t.Fatal(err)
 		}
 		eventually(t, "the removal", func() bool { node, _ := c.nodes[0].Topics().Node(3); return node.State == metadata.NodeRemoved })

@@ -157,7 +157,7 @@ func (r *rescue) shedDeleted() {
 	for _, g := range groups[:min(len(groups), deletedGroupsMax)] {
 		request = binary.BigEndian.AppendUint64(request, uint64(g))
 	}
-	for _, peer := range n.peerList() {
+	for _, peer := range n.Peers() {
 		ctx, cancel := context.WithTimeout(n.running, rescueInterval)
 		reply, err := n.cluster.transport.Call(ctx, peer.ID, peercall.DeletedGroups, request)
 		cancel()

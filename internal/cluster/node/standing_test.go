@@ -210,7 +210,7 @@ func TestCopiedSingleNodeDoesNotIgnoreJoin(t *testing.T) {
 		c.net.Route("alias:9192", cfg.PeerListener.(*memnet.Listener))
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		n, err := Open(ctx, e, cfg)
+		n, err := openWithMover(ctx, e, cfg)
 		if err != nil {
 			t.Fatal(err)
 		}

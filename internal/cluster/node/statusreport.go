@@ -2,59 +2,20 @@ package node
 
 import (
 	"context"
-	"encoding/json"
+	"encoding/binary"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
-	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // nodeReportTimeout limits how long a node asks its replicas for a peercall.Report. It leaves time for
-// the response within clusterStatusTimeout.
+// the response within the second that admin.Admin.Status waits.
 const nodeReportTimeout = 500 * time.Millisecond
-
-// nodeReports has the report of each node that responded.
-type nodeReports map[int32]peercall.Report
-
-// bytesLeft returns nil unless the partition's leader has reported it.
-func (r nodeReports) bytesLeft(p metadata.Partition, leader int32) *int64 {
-	if left, ok := r[leader].BytesLeft[seglog.GroupID(p.Group)]; ok && !p.Settled() {
-		return &left
-	}
-	return nil
-}
-
-// collectReports asks all nodes at once, until ctx ends.
-func (n *Node) collectReports(ctx context.Context) nodeReports {
-	reports := make(nodeReports)
-	var mu sync.Mutex
-	var calls sync.WaitGroup
-	for _, p := range n.peerList() {
-		calls.Go(func() {
-			if report, ok := n.fetchNodeReport(ctx, p.ID); ok {
-				mu.Lock()
-				defer mu.Unlock()
-				reports[int32(p.ID)] = report
-			}
-		})
-	}
-	local := n.localReport(ctx)
-	calls.Wait()
-	reports[n.NodeID()] = local
-	return reports
-}
-
-func (n *Node) fetchNodeReport(ctx context.Context, node transport.NodeID) (report peercall.Report, ok bool) {
-	reply, err := n.cluster.transport.Call(ctx, node, peercall.NodeReport, nil)
-	ok = err == nil && json.Unmarshal(reply, &report) == nil
-	return report, ok
-}
 
 func (n *Node) localReport(ctx context.Context) peercall.Report {
 	ctx, cancel := context.WithTimeout(ctx, nodeReportTimeout)
@@ -102,8 +63,8 @@ func (n *Node) bytesToCopy(ctx context.Context, t *metadata.Topic, partition int
 	return left, total, err == nil
 }
 
-// localQuorum returns what any replica knows about the metadata group.
-func (n *Node) localQuorum() adminapi.Quorum {
+// LocalQuorum returns what any replica knows about the metadata group.
+func (n *Node) LocalQuorum() adminapi.Quorum {
 	l, m := n.metadata.Leadership(), n.metadata.Membership()
 	q := adminapi.Quorum{Term: int64(l.Term), Applied: int64(n.metadata.Applied()), Members: []adminapi.QuorumMember{}}
 	if l.Leader != 0 {
@@ -120,7 +81,7 @@ func (n *Node) localQuorum() adminapi.Quorum {
 // leaderQuorum returns the metadata group with each member's progress, or nil unless this node
 // leads it.
 func (n *Node) leaderQuorum(ctx context.Context) *adminapi.Quorum {
-	q := n.localQuorum() // before the progress, so that the leader's match index covers Applied
+	q := n.LocalQuorum() // before the progress, so that the leader's match index covers Applied
 	progress, err := n.metadata.Progress(ctx)
 	if err != nil {
 		return nil
@@ -146,4 +107,15 @@ func (n *Node) leaderQuorum(ctx context.Context) *adminapi.Quorum {
 		q.Members = append(q.Members, m)
 	}
 	return &q
+}
+
+func (n *Node) serveReplicaSizes() (rows []byte) {
+	for _, t := range n.Topics().All() {
+		for i, p := range t.Partitions {
+			if r, ok := n.Partition(t.ID, int32(i)); ok {
+				rows = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(rows, p.Group), uint64(r.Size()))
+			}
+		}
+	}
+	return rows
 }

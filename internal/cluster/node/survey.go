@@ -9,7 +9,6 @@ import (
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
-	"github.com/oncemq/oncemq/internal/cluster/leaders"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/survey"
@@ -42,26 +41,6 @@ func (n *Node) serveSurvey(ctx context.Context, method uint8, body []byte) ([]by
 		return nil, err
 	}
 	return json.Marshal(response)
-}
-
-// survey returns a row for each partition of a request from a node, which may be this one. If that
-// node gives no verdict on a replica, the one that it has last reported stands in.
-func (n *Node) survey(ctx context.Context, node int32, request survey.Request) ([]survey.Replica, error) {
-	rows, err := peercall.Ask[[]survey.Replica](ctx, n, node, peercall.Survey, request)
-	if err != nil || len(rows) != len(request.Partitions) {
-		return nil, cmp.Or(err, peercall.ErrMalformed)
-	}
-	for i, id := range request.Partitions {
-		if t, ok := n.Topics().ByID(id.Topic); ok && rows[i].Fault.Intact() {
-			rows[i].Fault = n.leaders.Fault(uint32(node), seglog.GroupID(t.Partitions[id.Partition].Group)) & leaders.Corrupt
-		}
-		if rows[i].Offline {
-			rows[i].Fault |= leaders.Offline
-		} else if rows[i].End.Index == 0 {
-			rows[i].Fault |= leaders.Incomplete
-		}
-	}
-	return rows, nil
 }
 
 // surveyReplicas returns a row for each partition of the request.

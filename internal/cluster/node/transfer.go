@@ -187,7 +187,7 @@ func (n *Node) Drain(ctx context.Context) {
 		return
 	}
 	n.draining.Store(true)
-	for _, p := range n.peerList() {
+	for _, p := range n.Peers() {
 		// a peer that misses this may, at worst, transfer leadership back
 		n.cluster.transport.Notify(p.ID, notifyDraining, nil)
 	}

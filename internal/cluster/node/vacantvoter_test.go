@@ -22,7 +22,7 @@ func TestVacantVotersReuseNoOffset(t *testing.T) {
 		defer cancel()
 		_, _ = c.nodes[0].CreateTopic(ctx, NewTopic{Name: "late", Assignment: [][]int32{{1, 2, 3}}}, false) // gets no leader yet
 		topic := c.awaitTopic(0, "late")
-		_, err := c.nodes[0].Recover(t.Context(), lose(2, 3))
+		_, err := adminOf(c.nodes[0]).Recover(t.Context(), lose(2, 3))
 		mustSucceed(t, err)
 		m := &movingPartition{testCluster: c, id: metadata.PartitionID{Topic: topic.ID}, producer: producerID(t, c.nodes[0])}
 		m.write()

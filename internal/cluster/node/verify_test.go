@@ -36,9 +36,9 @@ func (c *corruptible) awaitIntactOn(replicas int) {
 
 func (c *corruptible) setFactor(factor int) {
 	c.t.Helper()
-	moves, err := c.nodes[0].PlanReplicationFactor(c.awaitTopic(0, "payments"), factor)
+	moves, err := adminOf(c.nodes[0]).PlanReplicationFactor(c.awaitTopic(0, "payments"), factor)
 	if err == nil {
-		err = c.nodes[0].Reassign(c.t.Context(), moves)
+		err = adminOf(c.nodes[0]).Reassign(c.t.Context(), moves)
 	}
 	if err != nil {
 		c.t.Fatal(err)
@@ -52,7 +52,7 @@ func (c *corruptible) moving() *movingPartition {
 // pinTo starts a move to nodes that an operator has chosen.
 func (c *corruptible) pinTo(nodes ...int32) {
 	c.t.Helper()
-	if err := c.nodes[0].Reassign(c.t.Context(), []metadata.Move{{PartitionID: c.moving().id, Nodes: nodes, Pinned: true}}); err != nil {
+	if err := adminOf(c.nodes[0]).Reassign(c.t.Context(), []metadata.Move{{PartitionID: c.moving().id, Nodes: nodes, Pinned: true}}); err != nil {
 		c.t.Fatal(err)
 	}
 }
@@ -116,7 +116,7 @@ func TestCanceledMoveLetsCorruptReplicaBeRebuilt(t *testing.T) {
 		flipFirstRecord(t, disk, 1)
 		c.pinTo(2)
 		advance(20 * time.Second) // the next attempt to patch is seconds away
-		s, err := c.nodes[0].Status(t.Context(), adminapi.StatusArguments{Listed: 1})
+		s, err := adminOf(c.nodes[0]).Status(t.Context(), adminapi.StatusArguments{Listed: 1})
 		if err != nil || len(s.Partitions) != 1 || !strings.Contains(s.Partitions[0].WaitsFor, "`kafka-reassign-partitions --cancel`") {
 			t.Fatalf("Status lists %+v, %v, want the advice to cancel the move", s.Partitions, err)
 		}
@@ -161,7 +161,7 @@ func TestManySimultaneousMovesAreAllVerified(t *testing.T) {
 		for i := range int32(partitions) {
 			moves = append(moves, metadata.Move{PartitionID: metadata.PartitionID{Topic: topic.ID, Partition: i}, Nodes: []int32{3, 1, 2}})
 		}
-		if err := c.nodes[0].Reassign(t.Context(), moves); err != nil {
+		if err := adminOf(c.nodes[0]).Reassign(t.Context(), moves); err != nil {
 			t.Fatal(err)
 		}
 		advance(time.Minute)

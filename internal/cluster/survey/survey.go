@@ -7,9 +7,15 @@
 package survey
 
 import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/leaders"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -70,3 +76,77 @@ type CommitFinder func(view *metadata.View, ends []PartitionEnd, read BatchReade
 
 // BatchReader passes stored batches to visit in log order, and stops at the first error.
 type BatchReader func(visit func([]byte, batch.Header) error) error
+
+// ErrStillOpening means that a node has not opened all its replicas, so a later survey may succeed.
+var ErrStillOpening = fmt.Errorf("%w yet", metadata.ErrCannotRecover)
+
+// Asker is the node that takes a survey.
+type Asker interface {
+	peercall.Caller
+	Topics() *metadata.View
+	Leaders() *leaders.Table
+	// Events returns the operator log.
+	Events() *slog.Logger
+}
+
+// Result collects the replicas of the partitions in View.
+type Result struct {
+	View     *metadata.View
+	Replicas map[metadata.PartitionID][]Replica
+}
+
+// NewResult returns a Result without replicas.
+func NewResult(view *metadata.View) Result {
+	return Result{View: view, Replicas: map[metadata.PartitionID][]Replica{}}
+}
+
+// Add adds the replicas of a node, once that has applied a metadata index. It calls the node even if there are none, since
+// every node must have fenced the lost disks. Errors wrap metadata.ErrCannotRecover.
+func (r *Result) Add(ctx context.Context, n Asker, node int32, applied seglog.Index) error {
+	var ids []metadata.PartitionID
+	for _, t := range r.View.All() {
+		for i, p := range t.Partitions {
+			if _, ok := p.Placement().On(node); ok {
+				ids = append(ids, metadata.PartitionID{Topic: t.ID, Partition: int32(i)})
+			}
+		}
+	}
+	for more := true; more; more = len(ids) > 0 {
+		some := ids[:min(len(ids), PartitionsMax)]
+		rows, err := Ask(ctx, n, node, Request{Applied: applied, Partitions: some})
+		if err != nil {
+			n.Events().Warn("failed to survey the replicas of a node", "peer", node, "error", err)
+			return fmt.Errorf("%w: node %d does not respond or does not follow the metadata, and may have newer records; "+
+				"start it, or add it to --lost", metadata.ErrCannotRecover, node)
+		}
+		for i, row := range rows {
+			p, _ := r.View.Placement(some[i])
+			if wanted, _ := p.On(node); row.ID != wanted || !row.Offline && (row.End.Index == 0 || p.Forced.Replica == row.ID && !datadir.IsForced(p.Forced, row.Term)) {
+				return fmt.Errorf("%w: node %d is still opening replicas; try again", ErrStillOpening, node)
+			}
+			r.Replicas[some[i]] = append(r.Replicas[some[i]], row)
+		}
+		ids = ids[len(some):]
+	}
+	return nil
+}
+
+// Ask returns a row for each partition of a request from a node, which may be this one. If that
+// node gives no verdict on a replica, the one that it has last reported stands in.
+func Ask(ctx context.Context, n Asker, node int32, request Request) ([]Replica, error) {
+	rows, err := peercall.Ask[[]Replica](ctx, n, node, peercall.Survey, request)
+	if err != nil || len(rows) != len(request.Partitions) {
+		return nil, cmp.Or(err, peercall.ErrMalformed)
+	}
+	for i, id := range request.Partitions {
+		if t, ok := n.Topics().ByID(id.Topic); ok && rows[i].Fault.Intact() {
+			rows[i].Fault = n.Leaders().Fault(uint32(node), seglog.GroupID(t.Partitions[id.Partition].Group)) & leaders.Corrupt
+		}
+		if rows[i].Offline {
+			rows[i].Fault |= leaders.Offline
+		} else if rows[i].End.Index == 0 {
+			rows[i].Fault |= leaders.Incomplete
+		}
+	}
+	return rows, nil
+}

@@ -1,15 +1,19 @@
-package node
+package admin
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"net"
 	"slices"
 	"strconv"
+	"sync"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/advice"
+	"github.com/oncemq/oncemq/internal/cluster/leaders"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/planner"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -21,16 +25,16 @@ const clusterStatusTimeout = time.Second
 
 // Status describes the cluster from the metadata, the leader table and one call to each node. It
 // wakes no Raft group that is not moving. It fails only with metadata.ErrUnknownTopic.
-func (n *Node) Status(ctx context.Context, arguments adminapi.StatusArguments) (adminapi.Status, error) {
+func (a *Admin) Status(ctx context.Context, arguments adminapi.StatusArguments) (adminapi.Status, error) {
 	ctx, cancel := context.WithTimeout(ctx, clusterStatusTimeout)
 	defer cancel()
 	confirmed := make(chan bool)
-	go func() { confirmed <- n.client.Confirm(ctx) == nil }()
-	reports := n.collectReports(ctx)
-	s := adminapi.Status{ClusterID: n.ClusterID(), ReportedBy: n.NodeID(), Current: <-confirmed}
-	view := n.Topics()
-	s.Version, s.Nodes, s.Quorum = int16(view.Version()), n.describeNodes(view, reports), n.describeQuorum(view, reports)
-	n.explainDecommissions(s.Nodes, reports)
+	go func() { confirmed <- a.client.Confirm(ctx) == nil }()
+	reports := a.collectReports(ctx)
+	s := adminapi.Status{ClusterID: a.node.ClusterID(), ReportedBy: a.node.NodeID(), Current: <-confirmed}
+	view := a.node.Topics()
+	s.Version, s.Nodes, s.Quorum = int16(view.Version()), a.describeNodes(view, reports), a.describeQuorum(view, reports)
+	a.explainDecommissions(s.Nodes, reports)
 	topics := view.All()
 	if arguments.Topic != "" {
 		t, ok := view.ByName(arguments.Topic)
@@ -39,11 +43,11 @@ func (n *Node) Status(ctx context.Context, arguments adminapi.StatusArguments) (
 		}
 		topics = slices.DeleteFunc(topics, func(other *metadata.Topic) bool { return other != t })
 	}
-	addPartitions(&s, topics, n.Leadership, reports, min(max(arguments.Listed, 0), adminapi.ListedMax))
+	addPartitions(&s, topics, a.node.Leaders().Leadership, reports, min(max(arguments.Listed, 0), adminapi.ListedMax))
 	for i := range s.Partitions {
 		p := &s.Partitions[i]
 		t, _ := view.ByName(p.Topic)
-		if remedy := advice.ForPartition(t, p.Partition, n.leaders, n.Up); remedy != "" {
+		if remedy := advice.ForPartition(t, p.Partition, a.node.Leaders(), a.node.Up); remedy != "" {
 			p.WaitsFor += "; as a last resort, " + remedy
 		}
 		if !arguments.Details {
@@ -54,19 +58,20 @@ func (n *Node) Status(ctx context.Context, arguments adminapi.StatusArguments) (
 }
 
 // describeNodes returns the nodes without their counts of replicas.
-func (n *Node) describeNodes(view *metadata.View, reports nodeReports) []adminapi.Node {
+func (a *Admin) describeNodes(view *metadata.View, reports nodeReports) []adminapi.Node {
 	members := slices.Clone(view.Nodes())
 	if view.Version() == metadata.Version1 {
-		members = []metadata.Node{{ID: n.NodeID(), Address: n.cfg.PeerAddress, State: metadata.NodeActive}}
-		for _, p := range n.peerList() {
+		members = []metadata.Node{{ID: a.node.NodeID(), Address: a.cfg.PeerAddress, State: metadata.NodeActive}}
+		for _, p := range a.node.Peers() {
 			members = append(members, metadata.Node{ID: int32(p.ID), Address: p.Address, State: metadata.NodeActive})
 		}
 		slices.SortFunc(members, func(a, b metadata.Node) int { return int(a.ID - b.ID) })
 	}
-	nodes := make([]adminapi.Node, len(members))
+	nodes, brokers := make([]adminapi.Node, len(members)), a.node.Brokers()
 	for i, m := range members {
 		nodes[i] = adminapi.Node{ID: m.ID, PeerAddress: m.Address, State: adminapi.NodeState(m.State)}
-		if b, ok := view.Broker(m.ID); ok && !n.dir.IsOfOriginal(b) {
+		if at := slices.IndexFunc(brokers, func(b metadata.Broker) bool { return b.ID == m.ID }); at >= 0 {
+			b := brokers[at]
 			nodes[i].Address, nodes[i].Rack = net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port))), b.Rack
 		}
 		if r, ok := reports[m.ID]; ok {
@@ -77,11 +82,11 @@ func (n *Node) describeNodes(view *metadata.View, reports nodeReports) []adminap
 }
 
 // explainDecommissions sets WaitsFor of the nodes whose decommission is held up.
-func (n *Node) explainDecommissions(nodes []adminapi.Node, reports nodeReports) {
+func (a *Admin) explainDecommissions(nodes []adminapi.Node, reports nodeReports) {
 	if !slices.ContainsFunc(nodes, func(node adminapi.Node) bool { return node.State == adminapi.NodeDecommissioning }) {
 		return
 	}
-	c := n.plannerCluster()
+	c := a.plannerCluster()
 	stranded := planner.Stranded(c)
 	quorum, _ := c.View.Placement(metadata.MetadataGroup)
 	down := slices.DeleteFunc(metadata.NodesOf(quorum.Wanted), func(id int32) bool {
@@ -100,8 +105,8 @@ func (n *Node) explainDecommissions(nodes []adminapi.Node, reports nodeReports) 
 }
 
 // describeQuorum returns the metadata group as its leader reports it, or else as this node knows it.
-func (n *Node) describeQuorum(view *metadata.View, reports nodeReports) adminapi.Quorum {
-	q := n.localQuorum()
+func (a *Admin) describeQuorum(view *metadata.View, reports nodeReports) adminapi.Quorum {
+	q := a.node.LocalQuorum()
 	for _, r := range reports {
 		if r.Quorum != nil && r.Quorum.Term >= q.Term {
 			q = *r.Quorum
@@ -115,7 +120,7 @@ func (n *Node) describeQuorum(view *metadata.View, reports nodeReports) adminapi
 
 // addPartitions adds the partitions of topics to the counts of s and its nodes, and lists up to
 // limit of them.
-func addPartitions(s *adminapi.Status, topics []*metadata.Topic, leadership func(*metadata.Topic, int32) Leadership, reports nodeReports, limit int) {
+func addPartitions(s *adminapi.Status, topics []*metadata.Topic, leadership func(*metadata.Partition) leaders.Leadership, reports nodeReports, limit int) {
 	nodes := make(map[int32]*adminapi.Node, len(s.Nodes))
 	for i := range s.Nodes {
 		nodes[s.Nodes[i].ID] = &s.Nodes[i]
@@ -123,7 +128,7 @@ func addPartitions(s *adminapi.Status, topics []*metadata.Topic, leadership func
 	var lists [3][]adminapi.Partition // in the order of Status.Partitions
 	for _, t := range topics {
 		for i, p := range t.Partitions {
-			known := leadership(t, int32(i))
+			known := leadership(&t.Partitions[i])
 			countReplicas(nodes, p, known.Leader)
 			s.PartitionCount++
 			list, left := 2, reports.bytesLeft(p, known.Leader)
@@ -171,7 +176,7 @@ func countReplicas(nodes map[int32]*adminapi.Node, p metadata.Partition, leader 
 
 // underReplicated reports whether a partition with a leader has fewer good copies than it should.
 // As in Kafka, a move alone does not count.
-func underReplicated(p metadata.Partition, known Leadership) bool {
+func underReplicated(p metadata.Partition, known leaders.Leadership) bool {
 	copies := len(p.Replicas)
 	if !p.Settled() {
 		placement := p.Placement()
@@ -180,7 +185,7 @@ func underReplicated(p metadata.Partition, known Leadership) bool {
 	return len(known.InSync) < copies || len(known.Corrupt) > 0
 }
 
-func describePartition(p metadata.Partition, known Leadership, reports nodeReports) adminapi.Partition {
+func describePartition(p metadata.Partition, known leaders.Leadership, reports nodeReports) adminapi.Partition {
 	row := adminapi.Partition{
 		Replicas: p.Replicas, Adding: []int32{}, Removing: p.Replicas[p.ReplicationFactor():], BytesLeft: reports.bytesLeft(p, known.Leader),
 		PartitionDetails: &adminapi.PartitionDetails{Rebuilding: []int32{}, Corrupt: append([]int32{}, known.Corrupt...)},
@@ -206,7 +211,7 @@ func describePartition(p metadata.Partition, known Leadership, reports nodeRepor
 }
 
 // waitsFor returns what must happen next for a partition to become healthy and settled.
-func waitsFor(p adminapi.Partition, known Leadership, reports nodeReports) string {
+func waitsFor(p adminapi.Partition, known leaders.Leadership, reports nodeReports) string {
 	without := func(nodes, others []int32) []int32 {
 		return slices.DeleteFunc(slices.Clone(nodes), func(id int32) bool { return slices.Contains(others, id) })
 	}
@@ -231,4 +236,36 @@ func waitsFor(p adminapi.Partition, known Leadership, reports nodeReports) strin
 		return "the verification of the replicas that stay"
 	}
 	return "the membership change to commit"
+}
+
+// nodeReports has the report of each node that responded.
+type nodeReports map[int32]peercall.Report
+
+// bytesLeft returns nil unless the partition's leader has reported it.
+func (r nodeReports) bytesLeft(p metadata.Partition, leader int32) *int64 {
+	if left, ok := r[leader].BytesLeft[seglog.GroupID(p.Group)]; ok && !p.Settled() {
+		return &left
+	}
+	return nil
+}
+
+// collectReports asks all nodes at once, until ctx ends.
+func (a *Admin) collectReports(ctx context.Context) nodeReports {
+	reports := make(nodeReports)
+	var mu sync.Mutex
+	ask := func(node int32) {
+		var report peercall.Report
+		if reply, err := a.node.Call(ctx, node, peercall.NodeReport, nil); err == nil && json.Unmarshal(reply, &report) == nil {
+			mu.Lock()
+			defer mu.Unlock()
+			reports[node] = report
+		}
+	}
+	var calls sync.WaitGroup
+	for _, p := range a.node.Peers() {
+		calls.Go(func() { ask(int32(p.ID)) })
+	}
+	ask(a.node.NodeID())
+	calls.Wait()
+	return reports
 }

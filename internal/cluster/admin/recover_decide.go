@@ -1,4 +1,4 @@
-package node
+package admin
 
 import (
 	"cmp"
@@ -17,12 +17,12 @@ import (
 func (r *recovery) resolveKept(keep []adminapi.KeptReplica) (map[metadata.PartitionID]int32, error) {
 	kept := map[metadata.PartitionID]int32{}
 	for _, k := range keep {
-		t, ok := r.view.ByName(k.Topic)
+		t, ok := r.View.ByName(k.Topic)
 		if !ok || k.Partition < 0 || int(k.Partition) >= len(t.Partitions) {
 			return nil, fmt.Errorf("%w: there is no partition %d of topic %.300q; see `oncemq topic list`", metadata.ErrCannotRecover, k.Partition, k.Topic)
 		}
 		id := metadata.PartitionID{Topic: t.ID, Partition: k.Partition}
-		switch replica, ok := replicaOnNode(r.replicas[id], k.Node); {
+		switch replica, ok := replicaOnNode(r.Replicas[id], k.Node); {
 		case !ok:
 			return nil, fmt.Errorf("%w: node %d has no surviving replica of %s/%d; leave out --keep to see the choices",
 				metadata.ErrCannotRecover, k.Node, t.Name, k.Partition)
@@ -40,11 +40,11 @@ func (r *recovery) resolveKept(keep []adminapi.KeptReplica) (map[metadata.Partit
 // decide chooses the outcome of each partition that cannot elect a leader, and of those in kept that
 // cannot repair themselves. epoch returns the highest leader epoch that clients may have seen.
 func (r *recovery) decide(kept map[metadata.PartitionID]int32, epoch func(*metadata.Partition) batch.Term) {
-	loads := r.view.Loads()
-	for _, t := range r.view.All() {
+	loads := r.View.Loads()
+	for _, t := range r.View.All() {
 		for i := range t.Partitions {
 			id, placement := metadata.PartitionID{Topic: t.ID, Partition: int32(i)}, t.Partitions[i].Placement()
-			replicas := r.replicas[id]
+			replicas := r.Replicas[id]
 			members := survey.NewestMembers(placement, replicas)
 			chosen, isChosen := replicaOnNode(replicas, kept[id])
 			if members.HasMajority(replicas, leaders.Fault.Intact) || !isChosen && members.HasMajority(replicas, leaders.Fault.Votes) {
@@ -136,8 +136,8 @@ func newestReplica(replicas []survey.Replica) survey.Replica {
 
 // leastLoaded returns the surviving broker with the fewest replicas.
 func (r *recovery) leastLoaded(loads metadata.Loads) (best int32) {
-	for _, b := range r.view.Brokers() {
-		node, _ := r.view.Node(b.ID)
+	for _, b := range r.View.Brokers() {
+		node, _ := r.View.Node(b.ID)
 		if node.Loss == "" && !slices.Contains(r.lost, b.ID) && (best == 0 || loads[b.ID].Replicas < loads[best].Replicas) {
 			best = b.ID
 		}

@@ -1,4 +1,4 @@
-package node
+package admin
 
 import (
 	"cmp"
@@ -34,7 +34,7 @@ const (
 // balances. Every node runs one, to know how long its peers have been silent, and that of the
 // metadata leader acts.
 type mover struct {
-	node    *Node
+	*Admin
 	silence map[int32]time.Duration
 	brokers int           // in the previous round
 	quiet   time.Duration // since their number has changed, or a node that awaits balancing has returned
@@ -46,32 +46,32 @@ type mover struct {
 	failures loglimit.Limiter
 }
 
-// runMover runs the mover until the node is closed.
-func (n *Node) runMover() {
-	m := &mover{node: n, silence: map[int32]time.Duration{}, failures: loglimit.Limiter{Interval: time.Minute}}
-	workqueue.Repeat(n.running, moverInterval, nil, m.round)
+// RunMover runs the mover until ctx ends, which must be before the node closes. A node without a
+// peer listener needs none.
+func (a *Admin) RunMover(ctx context.Context) {
+	m := &mover{Admin: a, silence: map[int32]time.Duration{}, failures: loglimit.Limiter{Interval: time.Minute}}
+	workqueue.Repeat(ctx, moverInterval, nil, func() { m.round(ctx) })
 }
 
-func (m *mover) round() {
-	n := m.node
+func (m *mover) round(running context.Context) {
 	cluster := m.observe()
-	if cluster.View.Version() < metadata.Version2 || n.client.Leader() != transport.NodeID(n.NodeID()) || !n.client.LeaseValid() {
+	if cluster.View.Version() < metadata.Version2 || m.client.Leader() != transport.NodeID(m.node.NodeID()) || !m.client.LeaseValid() {
 		return
 	}
-	ctx, cancel := context.WithTimeout(n.running, moverTimeout)
+	ctx, cancel := context.WithTimeout(running, moverTimeout)
 	defer cancel()
 	err := cmp.Or(m.evacuate(ctx, cluster), m.reroute(ctx), m.removeEmptyNodes(ctx), m.balance(ctx))
-	if err == nil || n.running.Err() != nil {
+	if err == nil || running.Err() != nil {
 		return
 	}
 	if _, ok := m.failures.Allow(monotonic.Now()); ok {
-		n.events.Warn("failed to move replicas; will retry", "error", err)
+		m.node.Events().Warn("failed to move replicas; will retry", "error", err)
 	}
 }
 
 // observe advances the mover's times by one round, and returns the cluster with its dead nodes.
 func (m *mover) observe() planner.Cluster {
-	cluster, limit := m.node.plannerCluster(), m.node.cfg.Settings.NodeDead
+	cluster, limit := m.plannerCluster(), m.cfg.Settings.NodeDead
 	for id, node := range cluster.Nodes {
 		m.silence[id] += moverInterval
 		if node.Up {
@@ -111,16 +111,16 @@ func (m *mover) evacuate(ctx context.Context, c planner.Cluster) error {
 		return nil
 	}
 	if len(unbalanced) > 0 { // so that they are refilled if they return
-		if err := m.node.client.Execute(ctx, &metadata.Reassign{Unbalanced: unbalanced}); err != nil {
+		if err := m.client.Execute(ctx, &metadata.Reassign{Unbalanced: unbalanced}); err != nil {
 			return err
 		}
 	}
-	m.node.events.Info("moving replicas from decommissioning or dead nodes", "nodes", leaving, "partitions", len(moves))
-	return m.node.Reassign(ctx, moves)
+	m.node.Events().Info("moving replicas from decommissioning or dead nodes", "nodes", leaving, "partitions", len(moves))
+	return m.Reassign(ctx, moves)
 }
 
 func (m *mover) reroute(ctx context.Context) error {
-	c := m.node.plannerCluster()
+	c := m.plannerCluster()
 	if len(c.Faulty) == 0 || !slices.ContainsFunc(c.View.All(), isMoving) {
 		return nil
 	}
@@ -128,14 +128,14 @@ func (m *mover) reroute(ctx context.Context) error {
 	if len(moves) == 0 {
 		return nil
 	}
-	m.node.events.Warn("keeping intact replicas in place of faulty ones that were to stay", "partitions", len(moves))
-	return m.node.Reassign(ctx, moves)
+	m.node.Events().Warn("keeping intact replicas in place of faulty ones that were to stay", "partitions", len(moves))
+	return m.Reassign(ctx, moves)
 }
 
 func (m *mover) logStranded(stranded map[int32]int) {
 	for node, replicas := range stranded {
 		if m.stranded[node] == 0 {
-			m.node.events.Warn("decommission waits for a spare node that is up and below partition.max.per.node", "node", node, "replicas", replicas)
+			m.node.Events().Warn("decommission waits for a spare node that is up and below partition.max.per.node", "node", node, "replicas", replicas)
 		}
 	}
 	m.stranded = stranded
@@ -148,13 +148,13 @@ func (m *mover) removeEmptyNodes(ctx context.Context) error {
 		if node.State != metadata.NodeDecommissioning || view.CheckRemoval(node) != nil {
 			continue
 		}
-		if err := m.node.inheritSettings(ctx, node.ID); err != nil {
+		if err := m.node.InheritSettings(ctx, node.ID); err != nil {
 			return err
 		}
-		if err := m.node.SetNodeState(ctx, node.ID, metadata.NodeRemoved); err != nil {
+		if err := m.ChangeNodeState(ctx, node.ID, "", metadata.NodeRemoved); err != nil {
 			return err
 		}
-		m.node.events.Info("node decommissioned", "node", node.ID)
+		m.node.Events().Info("node decommissioned", "node", node.ID)
 	}
 	return nil
 }
@@ -163,10 +163,10 @@ func (m *mover) removeEmptyNodes(ctx context.Context) error {
 // interval has passed. A plan leaves out partitions that are moving, so the nodes await balancing
 // until a plan has seen none.
 func (m *mover) balance(ctx context.Context) error {
-	n, view, mode := m.node, m.node.Topics(), m.node.cfg.Settings.ReplicaBalance
+	view, mode := m.node.Topics(), m.cfg.Settings.ReplicaBalance
 	var joined []int32
 	for _, node := range view.Nodes() {
-		if _, registered := view.Broker(node.ID); node.AwaitsBalancing && registered && n.Available(node.ID) {
+		if _, registered := view.Broker(node.ID); node.AwaitsBalancing && registered && m.node.Available(node.ID) {
 			joined = append(joined, node.ID)
 		}
 	}
@@ -174,20 +174,20 @@ func (m *mover) balance(ctx context.Context) error {
 	case m.quiet < joinQuiet || len(joined) == 0 && !due:
 		return nil
 	case mode == settings.BalanceOff:
-		return n.client.Execute(ctx, &metadata.Reassign{Balanced: joined})
+		return m.client.Execute(ctx, &metadata.Reassign{Balanced: joined})
 	}
 	m.quiet, m.unbalanced = 0, 0
-	moves, err := n.Rebalance(ctx, adminapi.RebalanceArguments{})
+	moves, err := m.Rebalance(ctx, adminapi.RebalanceArguments{})
 	if err != nil {
 		return err
 	}
 	if len(moves) > 0 {
-		n.events.Info("balancing replicas", "partitions", len(moves))
+		m.node.Events().Info("balancing replicas", "partitions", len(moves))
 	}
 	if len(joined) == 0 || slices.ContainsFunc(view.All(), isMoving) {
 		return nil
 	}
-	return n.client.Execute(ctx, &metadata.Reassign{Balanced: joined})
+	return m.client.Execute(ctx, &metadata.Reassign{Balanced: joined})
 }
 
 func isMoving(t *metadata.Topic) bool {

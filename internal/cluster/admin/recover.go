@@ -1,4 +1,4 @@
-package node
+package admin
 
 import (
 	"cmp"
@@ -6,17 +6,16 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"slices"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/survey"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 const (
@@ -26,18 +25,13 @@ const (
 	surveyAttempts, surveyPause = 25, 200 * time.Millisecond
 )
 
-var (
-	errStillOpening = fmt.Errorf("%w yet", metadata.ErrCannotRecover)
-	errPlanChanged  = fmt.Errorf("%w: the plan has changed since it was shown, so no partition was recovered; run the command again", metadata.ErrCannotRecover)
-)
+var errPlanChanged = fmt.Errorf("%w: the plan has changed since it was shown, so no partition was recovered; run the command again", metadata.ErrCannotRecover)
 
 // recovery is the plan for the partitions without a majority.
 type recovery struct {
-	view *metadata.View
-	lost []int32
-	// replicas are the surviving ones of each partition.
-	replicas   map[metadata.PartitionID][]survey.Replica
-	partitions []recoveredPartition
+	survey.Result // of the surviving nodes
+	lost          []int32
+	partitions    []recoveredPartition
 }
 
 type recoveredPartition struct {
@@ -60,12 +54,12 @@ func (r *recovery) id() string {
 
 // PlanRecovery returns what Recover would do. It fails with metadata.ErrCannotRecover if a lost
 // node is connected or another one is not, and with the errors of View.CheckLost.
-func (n *Node) PlanRecovery(ctx context.Context, arguments adminapi.RecoverArguments) (adminapi.Recovery, error) {
-	r, err := n.planRecovery(ctx, arguments.Lost, arguments.Keep)
+func (a *Admin) PlanRecovery(ctx context.Context, arguments adminapi.RecoverArguments) (adminapi.Recovery, error) {
+	r, err := a.planRecovery(ctx, arguments.Lost, arguments.Keep)
 	if err != nil {
 		return adminapi.Recovery{}, err
 	}
-	return n.describeRecovery(ctx, r), nil
+	return a.describeRecovery(ctx, r), nil
 }
 
 // Recover retires the disks of lost nodes, and makes the newest surviving replica of each partition
@@ -74,9 +68,9 @@ func (n *Node) PlanRecovery(ctx context.Context, arguments adminapi.RecoverArgum
 // out.
 //
 // It rejects what PlanRecovery rejects. After any error, the call can be repeated on any node.
-func (n *Node) Recover(ctx context.Context, arguments adminapi.RecoverArguments) (adminapi.Recovery, error) {
+func (a *Admin) Recover(ctx context.Context, arguments adminapi.RecoverArguments) (adminapi.Recovery, error) {
 	plan := func(lost []int32) (*recovery, error) {
-		r, err := n.planRecovery(ctx, lost, arguments.Keep)
+		r, err := a.planRecovery(ctx, lost, arguments.Keep)
 		if err == nil && arguments.PlanID != "" && arguments.PlanID != r.id() {
 			err = errPlanChanged
 		}
@@ -84,21 +78,21 @@ func (n *Node) Recover(ctx context.Context, arguments adminapi.RecoverArguments)
 	}
 	r, err := plan(arguments.Lost)
 	if err == nil && len(r.lost) > 0 {
-		err = n.client.Execute(ctx, &metadata.RetireDisks{Nodes: r.lost})
+		err = a.client.Execute(ctx, &metadata.RetireDisks{Nodes: r.lost})
 	}
 	if err == nil {
-		err = n.retireVacantVoters(ctx)
+		err = a.retireVacantVoters(ctx)
 	}
 	if err == nil {
 		r, err = plan(r.lost) // final, now that the lost disks cannot take part any more
 	}
-	if err == nil && len(withVacantVoters(r.view)) > 0 {
+	if err == nil && len(withVacantVoters(r.View)) > 0 {
 		err = fmt.Errorf("%w: a partition was created on a lost node meanwhile; run the command again", metadata.ErrConflict)
 	}
 	if err != nil {
 		return adminapi.Recovery{}, err
 	}
-	result := n.describeRecovery(ctx, r)
+	result := a.describeRecovery(ctx, r)
 	var survivors []metadata.Survivor
 	for _, p := range r.partitions {
 		if p.outcome != adminapi.RecoveryBlocked {
@@ -106,32 +100,32 @@ func (n *Node) Recover(ctx context.Context, arguments adminapi.RecoverArguments)
 		}
 	}
 	for some := range slices.Chunk(survivors, survivorsPerCommand) {
-		if err := n.client.Execute(ctx, &metadata.Force{Survivors: some}); err != nil {
+		if err := a.client.Execute(ctx, &metadata.Force{Survivors: some}); err != nil {
 			return adminapi.Recovery{}, err
 		}
 	}
-	if err := n.client.Execute(ctx, &metadata.Force{Finished: r.lost}); err != nil {
+	if err := a.client.Execute(ctx, &metadata.Force{Finished: r.lost}); err != nil {
 		return adminapi.Recovery{}, err
 	}
-	if err := n.announceCorruptSurvivors(ctx, r); err != nil {
+	if err := a.announceCorruptSurvivors(ctx, r); err != nil {
 		return adminapi.Recovery{}, err
 	}
-	n.env.Logger.Warn("recovered from lost nodes; acknowledged records may be lost", "nodes", r.lost,
+	a.cfg.Logger.Warn("recovered from lost nodes; acknowledged records may be lost", "nodes", r.lost,
 		"partitions", len(survivors), "empty", result.Empty, "blocked", result.Blocked)
 	return result, nil
 }
 
-func (n *Node) planRecovery(ctx context.Context, lost []int32, keep []adminapi.KeptReplica) (*recovery, error) {
+func (a *Admin) planRecovery(ctx context.Context, lost []int32, keep []adminapi.KeptReplica) (*recovery, error) {
 	for attempt := 1; ; attempt++ {
-		r, err := n.surveyCluster(ctx, lost)
+		r, err := a.surveyCluster(ctx, lost)
 		var kept map[metadata.PartitionID]int32
 		if err == nil {
 			kept, err = r.resolveKept(keep)
 		}
 		if err == nil {
-			r.decide(kept, func(p *metadata.Partition) batch.Term { return batch.Term(n.leaders.Leadership(p).Epoch) })
+			r.decide(kept, func(p *metadata.Partition) batch.Term { return batch.Term(a.node.Leaders().Leadership(p).Epoch) })
 		}
-		if !errors.Is(err, errStillOpening) || attempt == surveyAttempts {
+		if !errors.Is(err, survey.ErrStillOpening) || attempt == surveyAttempts {
 			return r, err
 		}
 		select {
@@ -143,21 +137,21 @@ func (n *Node) planRecovery(ctx context.Context, lost []int32, keep []adminapi.K
 }
 
 // surveyCluster checks the lost nodes, and collects the replicas of all others.
-func (n *Node) surveyCluster(ctx context.Context, lost []int32) (*recovery, error) {
-	if err := n.client.ConfirmRetrying(ctx); err != nil {
+func (a *Admin) surveyCluster(ctx context.Context, lost []int32) (*recovery, error) {
+	if err := a.client.ConfirmRetrying(ctx); err != nil {
 		return nil, err
 	}
-	r := &recovery{view: n.Topics(), lost: append([]int32{}, lost...), replicas: map[metadata.PartitionID][]survey.Replica{}}
-	applied := n.metadata.Applied()
-	if err := r.view.CheckLost(lost); err != nil {
+	r := &recovery{Result: survey.NewResult(a.node.Topics()), lost: append([]int32{}, lost...)}
+	applied := a.client.Applied()
+	if err := r.View.CheckLost(lost); err != nil {
 		return nil, err
 	}
-	running, err := n.runningNodes(ctx)
+	running, err := a.node.RunningNodes(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("%w: a connected node does not respond; try again", metadata.ErrCannotRecover)
 	}
 	var others []int32
-	for _, node := range r.view.Nodes() {
+	for _, node := range r.View.Nodes() {
 		switch listed := slices.Contains(lost, node.ID); {
 		case listed && running[node.ID]:
 			return nil, fmt.Errorf("%w: node %d is connected to the cluster, so it is not lost; stop it, or leave it out of --lost",
@@ -171,50 +165,19 @@ func (n *Node) surveyCluster(ctx context.Context, lost []int32) (*recovery, erro
 	slices.Sort(r.lost)
 	r.lost = slices.Compact(r.lost)
 	for _, node := range others {
-		if err := n.surveyNode(ctx, r, node, applied); err != nil {
+		if err := r.Add(ctx, a.node, node, applied); err != nil {
 			return nil, err
 		}
 	}
 	return r, nil
 }
 
-// surveyNode adds the replicas of a node to r. It calls the node even if there are none, since
-// every node must have fenced the lost disks.
-func (n *Node) surveyNode(ctx context.Context, r *recovery, node int32, applied seglog.Index) error {
-	var ids []metadata.PartitionID
-	for _, t := range r.view.All() {
-		for i, p := range t.Partitions {
-			if _, ok := p.Placement().On(node); ok {
-				ids = append(ids, metadata.PartitionID{Topic: t.ID, Partition: int32(i)})
-			}
-		}
-	}
-	for more := true; more; more = len(ids) > 0 {
-		some := ids[:min(len(ids), survey.PartitionsMax)]
-		rows, err := n.survey(ctx, node, survey.Request{Applied: applied, Partitions: some})
-		if err != nil {
-			n.events.Warn("failed to survey the replicas of a node", "peer", node, "error", err)
-			return fmt.Errorf("%w: node %d does not respond or does not follow the metadata, and may have newer records; "+
-				"start it, or add it to --lost", metadata.ErrCannotRecover, node)
-		}
-		for i, row := range rows {
-			p, _ := r.view.Placement(some[i])
-			if wanted, _ := p.On(node); row.ID != wanted || !row.Offline && (row.End.Index == 0 || p.Forced.Replica == row.ID && !datadir.IsForced(p.Forced, row.Term)) {
-				return fmt.Errorf("%w: node %d is still opening replicas; try again", errStillOpening, node)
-			}
-			r.replicas[some[i]] = append(r.replicas[some[i]], row)
-		}
-		ids = ids[len(some):]
-	}
-	return nil
-}
-
-func (n *Node) describeRecovery(ctx context.Context, r *recovery) adminapi.Recovery {
+func (a *Admin) describeRecovery(ctx context.Context, r *recovery) adminapi.Recovery {
 	result := adminapi.Recovery{PlanID: r.id(), Lost: r.lost, Count: len(r.partitions)}
 	rows := map[adminapi.RecoveryOutcome][]adminapi.RecoveredPartition{}
 	var ends []survey.PartitionEnd
 	for _, p := range r.partitions {
-		t, _ := r.view.ByID(p.Topic)
+		t, _ := r.View.ByID(p.Topic)
 		row := adminapi.RecoveredPartition{Topic: t.Name, Partition: p.Partition, Outcome: p.outcome, Node: p.Node, Remedy: p.remedy, Warning: p.warning}
 		switch p.outcome {
 		case adminapi.RecoveryBlocked:
@@ -230,7 +193,7 @@ func (n *Node) describeRecovery(ctx context.Context, r *recovery) adminapi.Recov
 	result.Empty, result.Blocked = len(empty), len(blocked)
 	result.Partitions = firstListed(slices.Concat(blocked, empty, rows[adminapi.RecoveryCorrupt], rows[adminapi.RecoveryForced]))
 	earlier, resumed := r.earlierEnds()
-	groups, complete := n.findCommitsBeyond(ctx, r, append(ends, earlier...))
+	groups, complete := a.findCommitsBeyond(ctx, r, append(ends, earlier...))
 	slices.SortFunc(groups, func(a, b adminapi.CommitBeyond) int {
 		return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
 	})
@@ -247,13 +210,13 @@ func (r *recovery) earlierEnds() (ends []survey.PartitionEnd, resumed bool) {
 	for _, p := range r.partitions {
 		planned[p.PartitionID] = true
 	}
-	for _, t := range r.view.All() {
+	for _, t := range r.View.All() {
 		for i, p := range t.Partitions {
 			id := metadata.PartitionID{Topic: t.ID, Partition: int32(i)}
 			if p.Placement().Forced.Replica == 0 || planned[id] {
 				continue
 			}
-			if newest := newestReplica(r.replicas[id]); newest.Resumed {
+			if newest := newestReplica(r.Replicas[id]); newest.Resumed {
 				resumed = true
 			} else {
 				ends = append(ends, survey.PartitionEnd{PartitionID: id, Next: newest.Next})
@@ -269,14 +232,14 @@ func firstListed[Row any](rows []Row) []Row {
 }
 
 // findCommitsBeyond reads the newest surviving replica of each partition of __consumer_offsets.
-func (n *Node) findCommitsBeyond(ctx context.Context, r *recovery, ends []survey.PartitionEnd) (beyond []adminapi.CommitBeyond, complete bool) {
-	offsets, exists := r.view.ByName(metadata.OffsetsTopic)
+func (a *Admin) findCommitsBeyond(ctx context.Context, r *recovery, ends []survey.PartitionEnd) (beyond []adminapi.CommitBeyond, complete bool) {
+	offsets, exists := r.View.ByName(metadata.OffsetsTopic)
 	if !exists || len(ends) == 0 {
 		return nil, true
 	}
 	byNode := map[int32][]int32{}
 	for i := range int32(len(offsets.Partitions)) {
-		if replicas := r.replicas[metadata.PartitionID{Topic: offsets.ID, Partition: i}]; len(replicas) > 0 {
+		if replicas := r.Replicas[metadata.PartitionID{Topic: offsets.ID, Partition: i}]; len(replicas) > 0 {
 			node := metadata.NodeOf(newestReplica(replicas).ID)
 			byNode[node] = append(byNode[node], i)
 		}
@@ -284,13 +247,66 @@ func (n *Node) findCommitsBeyond(ctx context.Context, r *recovery, ends []survey
 	complete = true
 	for _, node := range slices.Sorted(maps.Keys(byNode)) {
 		for some := range slices.Chunk(ends, adminapi.ListedMax) {
-			found, err := peercall.Ask[[]adminapi.CommitBeyond](ctx, n, node, peercall.CommitsBeyond, survey.CommitsRequest{Offsets: byNode[node], Ends: some})
+			found, err := peercall.Ask[[]adminapi.CommitBeyond](ctx, a.node, node, peercall.CommitsBeyond, survey.CommitsRequest{Offsets: byNode[node], Ends: some})
 			if beyond = append(beyond, found...); err != nil {
-				n.events.Warn("failed to read the committed offsets on a node", "peer", node, "error", err)
+				a.node.Events().Warn("failed to read the committed offsets on a node", "peer", node, "error", err)
 				complete = false
 				break
 			}
 		}
 	}
 	return beyond, complete
+}
+
+// announceCorruptSurvivors surveys each survivor of a recovery that needs accept-loss. Its node then
+// has applied the recovery, and can be stopped at once.
+func (a *Admin) announceCorruptSurvivors(ctx context.Context, r *recovery) error {
+	for _, p := range r.partitions {
+		if p.outcome != adminapi.RecoveryCorrupt {
+			continue
+		}
+		if _, err := survey.Ask(ctx, a.node, p.Node, survey.Request{Applied: a.client.Applied(), Partitions: []metadata.PartitionID{p.PartitionID}}); err != nil {
+			return fmt.Errorf("%w: node %d has not confirmed the recovery; run the command again", metadata.ErrConflict, p.Node)
+		}
+	}
+	return nil
+}
+
+// A partition that is created on a node whose disk is lost has a vacant voter: a replica that has
+// never run, but is a voter of the initial snapshot. If a recovery let the partition go on without
+// such replicas and kept their IDs, they would start from that snapshot on their nodes' next disks,
+// and could elect an empty log among themselves. So a recovery first gives them new IDs.
+
+// withVacantVoters returns the nodes that have a vacant voter.
+func withVacantVoters(view *metadata.View) (nodes []metadata.Node) {
+	for _, node := range view.Nodes() {
+		isVoter := func(p metadata.Partition) bool {
+			placement := p.Placement()
+			replica, _ := placement.On(node.ID)
+			return slices.Contains(placement.Initial, replica)
+		}
+		if node.Loss != "" && slices.ContainsFunc(view.All(), func(t *metadata.Topic) bool { return slices.ContainsFunc(t.Partitions, isVoter) }) {
+			nodes = append(nodes, node)
+		}
+	}
+	return nodes
+}
+
+// retireVacantVoters gives the vacant voters new IDs, and leaves their nodes in DiskRecovering.
+// RetireDisks skips a node without a disk, and every release must apply it alike, so each node gets
+// a disk that does not exist first. An interruption leaves the node vacant or down.
+func (a *Admin) retireVacantVoters(ctx context.Context) error {
+	for _, node := range withVacantVoters(a.node.Topics()) {
+		admit := &metadata.ReplaceDisk{Node: node.ID, Old: node.Disk, Address: node.Address}
+		if _, err := io.ReadFull(a.cfg.Random, admit.New[:]); err != nil {
+			return fmt.Errorf("generate disk ID: %w", err)
+		}
+		only := []int32{node.ID}
+		for _, command := range []metadata.Command{&metadata.Force{Finished: only}, admit, &metadata.RetireDisks{Nodes: only}} {
+			if err := a.client.Execute(ctx, command); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }

@@ -1,0 +1,127 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/peercall"
+	"github.com/oncemq/oncemq/internal/cluster/planner"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+)
+
+// movesPerCommand keeps a Reassign below the size limit of a call. It is the most that one topic
+// can need.
+const movesPerCommand = metadata.PartitionsPerTopicMax
+
+// Reassign starts moves and returns when this node's View shows them. Each 10,000 start together or
+// not at all. Errors are the rejections of metadata.Reassign; metadata.ErrInvalidAssignment if a
+// node would exceed its partition limit; and ctx's, after which the moves may start anyway.
+func (a *Admin) Reassign(ctx context.Context, moves []metadata.Move) error {
+	if err := cmp.Or(a.requireVersion2(ctx), a.checkRoomFor(moves)); err != nil {
+		return err
+	}
+	for some := range slices.Chunk(moves, movesPerCommand) {
+		if err := a.client.Execute(ctx, &metadata.Reassign{Moves: some}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// ChangeNodeState changes a node's state. from is metadata.SetNodeState.From, and may be empty. Errors
+// are the rejections of that command, and ctx's, after which the state may change anyway.
+func (a *Admin) ChangeNodeState(ctx context.Context, node int32, from, to metadata.NodeState) error {
+	if err := a.requireVersion2(ctx); err != nil {
+		return err
+	}
+	return a.client.Execute(ctx, &metadata.SetNodeState{Node: node, From: from, State: to})
+}
+
+// Rebalance returns the moves that even out the nodes, and starts them unless DryRun is set. Errors
+// are those of Reassign.
+func (a *Admin) Rebalance(ctx context.Context, arguments adminapi.RebalanceArguments) ([]metadata.Move, error) {
+	if err := a.requireVersion2(ctx); err != nil {
+		return nil, err
+	}
+	cluster := a.plannerCluster()
+	cluster.Bytes, cluster.IncludePinned = a.replicaSizes(ctx, cluster), arguments.IncludePinned
+	moves := planner.Balance(cluster)
+	if arguments.DryRun {
+		return moves, nil
+	}
+	return moves, a.Reassign(ctx, moves)
+}
+
+// PlanReplicationFactor returns the moves that give a topic's partitions factor replicas, for
+// Reassign. Errors are metadata.ErrNotFinalized and those of planner.ChangeFactor.
+func (a *Admin) PlanReplicationFactor(topic *metadata.Topic, factor int) ([]metadata.Move, error) {
+	cluster := a.plannerCluster()
+	if cluster.View.Version() < metadata.Version2 {
+		return nil, metadata.ErrNotFinalized
+	}
+	return planner.ChangeFactor(cluster, topic, factor)
+}
+
+// requireVersion2 confirms the metadata and checks its version.
+func (a *Admin) requireVersion2(ctx context.Context) error {
+	if err := a.client.ConfirmRetrying(ctx); err != nil {
+		return err
+	}
+	if a.node.Topics().Version() < metadata.Version2 {
+		return metadata.ErrNotFinalized
+	}
+	return nil
+}
+
+// checkRoomFor fails if the wanted replicas would take a node above its partition limit.
+func (a *Admin) checkRoomFor(moves []metadata.Move) error {
+	view, added := a.node.Topics(), metadata.Loads{}
+	for _, m := range moves {
+		if p, ok := view.Placement(m.PartitionID); ok && m.PartitionID != metadata.MetadataGroup && m.Nodes != nil {
+			added.Add(m.Nodes, 1)
+			added.Add(metadata.NodesOf(p.Wanted), -1)
+		}
+	}
+	if node, err := a.node.CheckPartitionLimits(view.Loads(), added); err != nil {
+		return fmt.Errorf("%w: node %d would exceed its limit of %d partitions", metadata.ErrInvalidAssignment, node, a.node.PartitionsMax(node))
+	}
+	return nil
+}
+
+// plannerCluster returns the cluster as this node sees it, without sizes and dead nodes.
+func (a *Admin) plannerCluster() planner.Cluster {
+	c := planner.Cluster{View: a.node.Topics(), Nodes: map[int32]planner.Node{}, Faulty: a.node.Leaders().Faulty()}
+	for _, b := range c.View.Brokers() {
+		c.Nodes[b.ID] = planner.Node{Up: a.node.Reachable(b.ID), PartitionsMax: a.node.PartitionsMax(b.ID)}
+	}
+	return c
+}
+
+// replicaSizes returns the size of each Raft group's largest replica on the nodes that respond.
+func (a *Admin) replicaSizes(ctx context.Context, c planner.Cluster) map[uint64]int64 {
+	brokers := c.View.Brokers()
+	responses := make([][]byte, len(brokers))
+	var calls sync.WaitGroup
+	for i, b := range brokers {
+		if a.node.Up(b.ID) {
+			// Without a node's sizes the plan is only less even.
+			calls.Go(func() {
+				responses[i], _ = a.node.Call(ctx, b.ID, peercall.ReplicaSizes, nil)
+			})
+		}
+	}
+	calls.Wait()
+	sizes := map[uint64]int64{}
+	for _, rows := range responses {
+		for ; len(rows) >= 16; rows = rows[16:] {
+			group := binary.BigEndian.Uint64(rows)
+			sizes[group] = max(sizes[group], int64(binary.BigEndian.Uint64(rows[8:])))
+		}
+	}
+	return sizes
+}
